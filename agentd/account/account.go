@@ -36,23 +36,28 @@ func Current(ctx context.Context) Account {
 			return a
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
+
 	if out, err := exec.CommandContext(ctx, "getent", "passwd", strconv.Itoa(uid)).Output(); err == nil {
 		if a, ok := parse(bytes.NewReader(out), uid); ok {
 			return a
 		}
 	}
+
 	a := Account{Name: os.Getenv("USER"), UID: uid, Home: os.Getenv("HOME"), Shell: os.Getenv("SHELL")}
 	if a.Name == "" {
 		a.Name = os.Getenv("LOGNAME")
 	}
+
 	if runtime.GOOS == "darwin" && a.Name != "" {
 		out, err := exec.CommandContext(ctx, "dscl", ".", "-read", "/Users/"+a.Name, "UserShell").Output()
 		if _, shell, ok := strings.Cut(string(out), ":"); err == nil && ok {
 			a.Shell = strings.TrimSpace(shell)
 		}
 	}
+
 	if a.Name == "" {
 		a.Name = strconv.Itoa(uid)
 	}
@@ -62,6 +67,7 @@ func Current(ctx context.Context) Account {
 	if a.Shell == "" {
 		a.Shell = "/bin/sh"
 	}
+
 	return a
 }
 
@@ -73,6 +79,7 @@ func parse(r io.Reader, uid int) (Account, bool) {
 		if len(f) < 7 || f[2] != strconv.Itoa(uid) {
 			continue
 		}
+
 		a := Account{Name: f[0], UID: uid, Home: f[5], Shell: f[6]}
 		if a.Home == "" {
 			a.Home = "/"
@@ -80,8 +87,10 @@ func parse(r io.Reader, uid int) (Account, bool) {
 		if a.Shell == "" {
 			a.Shell = "/bin/sh"
 		}
+
 		return a, true
 	}
+
 	return Account{}, false
 }
 
@@ -106,18 +115,21 @@ func (a Account) Environ(getenv func(string) string) []string {
 	if path == "" {
 		path = defaultPath
 	}
+
 	env := []string{"HOME=" + a.Home, "USER=" + a.Name, "LOGNAME=" + a.Name, "SHELL=" + a.Shell, "PATH=" + path}
 	for _, k := range inherited {
 		if v := getenv(k); v != "" {
 			env = append(env, k+"="+v)
 		}
 	}
+
 	if getenv("LANG") == "" && getenv("LC_ALL") == "" && runtime.GOOS != "darwin" {
 		env = append(env, "LANG=C.UTF-8")
 	}
 	if dir := getenv("TMPDIR"); dir != "" && usableTemp(dir) {
 		env = append(env, "TMPDIR="+dir)
 	}
+
 	// systemctl --user and D-Bus need these variables. A system-scope service does not get them
 	// from systemd.
 	if runtime.GOOS == "linux" {
@@ -129,6 +141,7 @@ func (a Account) Environ(getenv func(string) string) []string {
 			}
 		}
 	}
+
 	return env
 }
 

@@ -163,18 +163,22 @@ func (r *Record) appendLine(line []byte) error {
 		return err
 	}
 	defer f.Close()
+
 	size, err := f.Seek(0, io.SeekEnd)
 	if err != nil {
 		return err
 	}
+
 	var last [1]byte
 	if _, err := f.ReadAt(last[:], size-1); err == nil && last[0] != '\n' {
 		line = append([]byte{'\n'}, line...)
 	}
+
 	if size+int64(len(line)) > wire.MaxActivityRecord {
 		const kept = wire.MaxActivityRecord / 4 * 3
 		return r.replace(io.MultiReader(io.NewSectionReader(f, size-kept, kept), bytes.NewReader(line)))
 	}
+
 	_, err = f.Write(line)
 	return err
 }
@@ -214,6 +218,7 @@ func (r *Record) WriteSince(w io.Writer, since time.Time) error {
 	if r == nil {
 		return nil
 	}
+
 	f, err := r.open(os.O_RDONLY)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -222,6 +227,7 @@ func (r *Record) WriteSince(w io.Writer, since time.Time) error {
 		return err
 	}
 	defer f.Close()
+
 	lines := bufio.NewReaderSize(io.LimitReader(f, wire.MaxActivityRecord), wire.MaxActivityLine)
 	hasOldest := false
 	for {

@@ -18,6 +18,7 @@ func (r *Record) AddSigners(ctx context.Context, before, after []wire.Signer) {
 			r.AddSigner(ctx, "change", key)
 		}
 	}
+
 	for _, key := range before {
 		if indexOfKey(after, key) < 0 {
 			r.AddSigner(ctx, "remove", key)

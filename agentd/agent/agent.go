@@ -186,14 +186,17 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	restartedInPlace := a.Sockets != nil && a.Sockets.String() != "" // by a user's restart or update, not by the service manager
 	pings, stopHeartbeat := a.startHeartbeat()
 	defer stopHeartbeat()
+
 	unlock, err := a.lock(ctx)
 	if err != nil {
 		return err
 	}
 	defer unlock()
+
 	if err := a.setUp(ctx); err != nil {
 		return err
 	}
+
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP)
 	defer func() {
@@ -212,6 +215,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	rctx, cancel := context.WithCancel(ctx)
 	opening, tried := context.WithTimeout(rctx, journalWithin)
 	defer tried()
+
 	a.journalTried = opening.Done()
 	var wg sync.WaitGroup
 	wg.Go(func() { a.capacity.Run(rctx) })
@@ -224,6 +228,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	wg.Go(func() { a.runOrders(rctx, tried) })
 	wg.Go(func() { a.uploads.Run(rctx) })
 	wg.Go(func() { a.depotWatch.Run(rctx) })
+
 	wg.Go(func() { a.keepGuard(rctx, restartedInPlace) })
 	defer func() {
 		a.handingOver.Store(errors.Is(err, ErrHandoff) || a.replaced())
@@ -232,6 +237,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 		a.sessions.Close()
 		a.Children, a.Groups = a.sessions.Children(), a.groups.AtStart
 	}()
+
 	checks := a.startChecks()
 	a.notify(daemon.SdNotifyReady)
 	a.Log.Info("agentd is running", "version", a.Version, "machine", a.store.Machine(), "pid", os.Getpid())
@@ -245,6 +251,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 
 	recheck := time.NewTicker(recheckEvery)
 	defer recheck.Stop()
+
 	for {
 		var next action
 		select {
@@ -258,9 +265,11 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 				next = action{kind: actionLeave}
 				break
 			}
+
 			if a.unwritable.Load() != nil {
 				a.probes.Soon() // each probe run tests whether the disk is writable again
 			}
+
 			a.capacity.Soon()
 			a.health.Look()
 			a.probes.Recheck()
@@ -269,6 +278,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 			if checks == nil && !a.staysWhenStopped() && stopfile.Stop(a.Dirs).Present() {
 				return nil // the latch is on disk now, so the service manager will not restart agentd
 			}
+
 			a.stopIfLatched()
 			a.sessions.SweepSoon()
 			continue
@@ -282,6 +292,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 			a.sessions.NoteShutdown(hostshutdown.Underway)
 		case next = <-a.actions:
 		}
+
 		switch next.kind {
 		case actionLeave:
 			a.pauseOrders()
@@ -301,9 +312,11 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 				a.Log.Info("the agent is stopped and sends no checks; its process keeps running, because otherwise the service manager would restart it")
 				continue
 			}
+
 			if next.reason == wire.ReasonPerson && !next.signal && len(a.actions) > 0 && !stopfile.Stop(a.Dirs).Present() {
 				continue // a person has started the agent again during the final check
 			}
+
 			a.Log.Info("agentd is exiting", "reason", next.reason)
 			return nil
 		case actionRestart:
@@ -328,17 +341,21 @@ func (a *Agent) setUp(ctx context.Context) error {
 		a.programs = filepath.Dir(exe)
 		a.plugins = artifact.ContentsIn(a.programs).Plugins
 	}
+
 	a.noteRepairs(a.Repaired, nil)
 	if rec, err := installation.ReadService(a.Dirs.Data); err == nil {
 		a.record = *rec
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		a.Log.Warn("cannot read the service record", "error", err)
 	}
+
 	if err := durable.Sweep(a.Dirs.Data); err != nil {
 		a.Log.Warn("cannot remove temporary files from the data directory", "error", err)
 	}
+
 	_, err := os.Lstat(filepath.Join(a.Dirs.Data, agentpath.DrainFile))
 	a.draining.Store(!errors.Is(err, fs.ErrNotExist) || stopfile.Drain(a.Dirs).Present()) // any error except "not found" counts as drained
+
 	// Some service managers ignore the latch, and none sees a temporary latch, so agentd can be started even though a
 	// person has stopped it. agentd then begins in the stopped state. In all other cases, `agentd run` exits earlier
 	// if the latch exists. A latch found here is then a new stop request, which stopIfLatched handles.
@@ -348,10 +365,12 @@ func (a *Agent) setUp(ctx context.Context) error {
 	a.lookAtMount()
 	a.proxySource = newProxySource(a.Dirs.Data)
 	a.loadProxy()
+
 	a.store = credential.Open(credential.Dir(a.Dirs.Data))
 	a.readSigners() // for the first check; findings reports an error
 	a.certs = certificate.Open(credential.Dir(a.Dirs.Data), a.store.Machine)
 	a.tokens = &token.Set{}
+
 	a.groups = &login.Groups{Account: a.Account.Name, AtStart: a.Groups, Inherited: a.underSystemd("user")}
 	// A system service needs no file that records the account's groups, because systemd always starts it with the
 	// current ones.
@@ -361,15 +380,18 @@ func (a *Agent) setUp(ctx context.Context) error {
 	if a.Sockets == nil {
 		a.Sockets = &Sockets{}
 	}
+
 	a.logRequests, a.probeRequests = newAnswerer(), newAnswerer()
 	a.facts = &facts.Reader{
 		Dir:      filepath.Join(a.Dirs.Data, agentpath.FactsDir),
 		Log:      a.Log,
 		Sessions: func() (wire.SessionCounts, uint64) { return a.sessions.CountNamed(ctx) },
 	}
+
 	if err := os.Mkdir(a.facts.Dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		a.Log.Warn("cannot create the directory for facts", "error", err)
 	}
+
 	a.setUpReleases()
 	a.setUpHealth()
 	a.capacity = &capacity.Reader{Measure: a.measure, Crossed: func() { a.probes.Soon() }}
@@ -377,6 +399,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 	a.sessions = &session.Manager{Dir: filepath.Join(a.Dirs.Data, agentpath.SessionsDir), Run: a.Dirs.Runtime,
 		Shim: filepath.Join(a.programs, "agentd-shim"), Account: a.Account, Getenv: a.Getenv, Umask: a.Umask,
 		Host: a.host, Machine: a.store.Machine, Log: a.Log, Changed: func() { a.probes.Recheck() }, Started: a.capacity.WorkStarted, Ended: a.orderEnded}
+
 	a.workspaces = &workspace.Manager{
 		Dir:     filepath.Join(a.Dirs.Data, agentpath.WorkspacesDir),
 		Run:     a.Dirs.Runtime,
@@ -385,6 +408,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 		Umask:   a.Umask,
 		Log:     a.Log,
 	}
+
 	a.uploads = &outputupload.Uploader{Sessions: a.sessions, Dial: a.dialDepot, Paused: a.latched.Load, Key: a.signingKey, PlaneNow: a.planeNow, Log: a.Log}
 	a.uploads.Init()
 	a.setUpDepotWatch()
@@ -394,6 +418,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 	a.sessions.Adopt(a.Children)
 	a.sessions.SweepSoon()
 	a.sessions.Resume()
+
 	a.probes = &readiness.Keeper{Program: filepath.Join(a.programs, "agentd-probes"), Data: a.Dirs.Data,
 		Env: a.Account.Environ(a.Getenv), Own: a.findings, Log: a.Log, Changed: a.checkSoon,
 		Facts: func() {
@@ -403,10 +428,12 @@ func (a *Agent) setUp(ctx context.Context) error {
 			a.fillReserve()
 			a.writeFacts()
 		}}
+
 	a.probes.Init()
 	if a.diskForgets() { // an install asks for this warning before the probes have run
 		a.probes.Recheck()
 	}
+
 	return nil
 }
 
@@ -421,6 +448,7 @@ func (a *Agent) findings() []wire.Blocker {
 	if problem := cmp.Or(st.Problem, cert.Problem); problem != "" {
 		add("credential_unwritable", wire.SeverityBlock, problem, "free some disk space, and make the agent's data directory writable")
 	}
+
 	if len(st.Damaged) > 0 {
 		add("credential_damaged", wire.SeverityWarn, strings.Join(st.Damaged, "; "),
 			"if fleet ls shows this machine as absent, install the machine again; agentd keeps the damaged file")
@@ -433,6 +461,7 @@ func (a *Agent) findings() []wire.Blocker {
 		add("credential_behind", wire.SeverityBlock, "this machine's credential is older than the generation recorded at the plane",
 			"restore the newer credential file from a backup of the data directory, or delete the machine and install it again")
 	}
+
 	if l := a.loop.Load(); l != nil {
 		if off := l.ClockProblem(); off != "" {
 			_, err := os.Stat("/run/systemd/system") // see sd_booted(3)
@@ -443,6 +472,7 @@ func (a *Agent) findings() []wire.Blocker {
 				"make the plane's mutual TLS listener reachable (planed serve --mtls-listen, --mtls-url), or run fleet rotate MACHINE --kind bearer")
 		}
 	}
+
 	if a.draining.Load() {
 		add("draining", wire.SeverityBlock, "a user drained this machine, so it does not start new sessions", "fleet undrain MACHINE")
 	}
@@ -452,6 +482,7 @@ func (a *Agent) findings() []wire.Blocker {
 	if b := a.unwritable.Load(); b != nil {
 		out = append(out, *b)
 	}
+
 	if b := a.forgetsBlocker(); b != nil {
 		out = append(out, *b)
 	}
@@ -461,6 +492,7 @@ func (a *Agent) findings() []wire.Blocker {
 	if b := a.serviceBlocker(); b != nil {
 		out = append(out, *b)
 	}
+
 	if b := a.journalBlocker(); b != nil {
 		out = append(out, *b)
 	}
@@ -470,6 +502,7 @@ func (a *Agent) findings() []wire.Blocker {
 	if b := a.groupBlocker(); b != nil {
 		out = append(out, *b)
 	}
+
 	if b := a.depotWatch.Warning(); b != nil {
 		out = append(out, *b)
 	}
@@ -480,17 +513,20 @@ func (a *Agent) findings() []wire.Blocker {
 	if err := a.readSigners(); err != nil {
 		add(wire.OrderSignersUnreadable, wire.SeverityBlock, err.Error(), a.signersRemedy(nil))
 	}
+
 	if err := a.proxy.Load().err; err != nil {
 		add("proxy_unreadable", wire.SeverityWarn, err.Error(), "set the proxy again with fleet proxy set MACHINE --proxy URL")
 	}
 	if e := a.ordersErr.Load(); e != nil {
 		add("orders_unusable", wire.SeverityWarn, *e, "make the agent's data directory readable and writable")
 	}
+
 	if e := a.loopErr.Load(); e != nil {
 		add("listener_unusable", wire.SeverityWarn,
 			*e, "to use another port, run fleet install HOST --listen ADDR; to disable the listener, run fleet install HOST --listen off"+
 				byRepair+printable.Shell("rm", filepath.Join(a.Dirs.Data, agentpath.ListenFile))+" && fleet restart MACHINE --or-order")
 	}
+
 	return out
 }
 

@@ -32,6 +32,7 @@ func (a *Agent) startChecks() *checks {
 	if a.latched.Load() {
 		return nil
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	receipts := receipt.Open(filepath.Join(a.Dirs.Data, "receipt"))
 	asWitness := func(client *plane.Client, err error) (*plane.Client, error) {
@@ -40,10 +41,12 @@ func (a *Agent) startChecks() *checks {
 		}
 		return client, err
 	}
+
 	worked := func() {
 		receipts.SaveIfDue()
 		a.keepChangedFiles()
 	}
+
 	c := &checks{receipts: receipts, cancel: cancel, done: make(chan struct{}), loop: &check.Loop{
 		Store: a.store, Body: a.body, Log: a.Log, Changed: func() { a.probes.Recheck() },
 		Skewed: a.probes.Soon, Clock: clock.New(clock.Machine()), Accepted: a.checkAccepted,
@@ -52,16 +55,19 @@ func (a *Agent) startChecks() *checks {
 			return asWitness(plane.New(p, gate, a.proxy.Load().Setting))
 		},
 	}}
+
 	c.loop.MutualTLS = &check.MutualTLS{Certs: a.certs,
 		Dial: func(p credential.Plane, gate *wire.CredentialGate, url string, source func() *tls.Certificate) (check.MutualPlane, error) {
 			return asWitness(plane.NewMutual(p, gate, a.proxy.Load().Setting, url, source))
 		}}
+
 	c.loop.Init()
 	a.loop.Store(c.loop)
 	go func() { // checks.stop waits for this goroutine
 		defer close(c.done)
 		c.loop.Run(ctx)
 	}()
+
 	return c
 }
 
@@ -89,6 +95,7 @@ func (c *checks) stop(log hclog.Logger, reason string) {
 func (a *Agent) body() wire.CheckBody {
 	b := wire.CheckBody{Boot: hostshutdown.BootID(), Boots: a.boots, Name: a.host, Version: a.Version, OS: runtime.GOOS, Arch: runtime.GOARCH,
 		Scope: a.record.Scope, ServiceManager: a.record.Manager, Answers: wire.AgentFeatures, Proxy: a.usesProxy()}
+
 	// Read the acknowledgements (Echo) before the probe results. Otherwise a check could acknowledge a probe
 	// request but carry results from before that request.
 	b.Echo.Probe, b.Echo.Logs = a.probeRequests.echo.Load(), a.logRequests.echo.Load()
@@ -100,6 +107,7 @@ func (a *Agent) body() wire.CheckBody {
 	b.Readiness, b.Own = a.probes.Snapshot()
 	signers := a.signers.Load()
 	b.Signers, b.SignerKinds = signers.fingerprints, signers.kinds
+
 	st := a.store.Status()
 	if b.Have = st.Have; st.Gate > 0 {
 		if b.Have == nil {
@@ -107,6 +115,7 @@ func (a *Agent) body() wire.CheckBody {
 		}
 		b.Have[wire.MaterialGate] = st.Gate
 	}
+
 	return b
 }
 
@@ -138,11 +147,13 @@ func (a *Agent) measure() (wire.Capacity, error) {
 	if after := a.facts.Last(); wire.SessionCountsOf(after) != wire.SessionCountsOf(before) || wire.SessionNoticesOf(after) != wire.SessionNoticesOf(before) {
 		a.checkSoon()
 	}
+
 	c, err := capacity.System(a.Dirs.Data)
 	if err == nil && c.DiskBytes < release.LowDisk {
 		release.FilesIn(a.Dirs.Data).MakeRoom(0)
 		c, err = capacity.System(a.Dirs.Data)
 	}
+
 	c.Sessions = a.sessions.Running()
 	if r := a.orders.Load(); r != nil && c.Sessions > 0 {
 		for _, e := range r.Journal.Orders() {
@@ -152,5 +163,6 @@ func (a *Agent) measure() (wire.Capacity, error) {
 			}
 		}
 	}
+
 	return c, err
 }

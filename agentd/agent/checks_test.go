@@ -17,10 +17,12 @@ func TestFirstCheckReportsSigners(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(a.Dirs.Data, agentpath.SignersFile), []byte(key), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := a.setUp(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	defer a.sessions.Close()
+
 	if b := a.body(); len(b.Signers) != 1 || b.SignerKinds.Incomplete {
 		t.Errorf("want a complete report with one key, got %v and %+v", b.Signers, b.SignerKinds)
 	}

@@ -21,12 +21,14 @@ func TestOnlyNewInstallationReplacesDataDirectory(t *testing.T) { // R29
 		t.Fatal(err)
 	}
 	defer unlock()
+
 	install := func() error { return os.WriteFile(filepath.Join(data, agentpath.InstallationFile), nil, 0o600) }
 	expect := func(when string, err error, want bool) {
 		if err != nil || a.replaced() != want {
 			t.Errorf("%s: replaced %v, error %v", when, a.replaced(), err)
 		}
 	}
+
 	expect("at first", install(), false)
 	expect("without the lock file", os.Remove(filepath.Join(data, agentpath.LockFile)), false)
 	expect("without the directory", os.RemoveAll(data), false)

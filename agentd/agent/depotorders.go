@@ -37,6 +37,7 @@ func (d *depotOrders) started(id string, o *wire.Order) {
 	default:
 		return
 	}
+
 	d.watcher.Retry(use.depot)
 	d.mu.Lock()
 	defer d.mu.Unlock()

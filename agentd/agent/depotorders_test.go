@@ -18,6 +18,7 @@ func TestFailedRelaysAndDownloadsRaiseDepotWarning(t *testing.T) {
 	stuck := func(why string) session.Outcome {
 		return session.Outcome{State: wire.SessionRunning, Download: wire.OrderDownload{Stuck: why}}
 	}
+
 	for name, c := range map[string]struct {
 		order   *wire.Order
 		outcome session.Outcome

@@ -21,14 +21,17 @@ func countBoot(data, boot string) int64 {
 	if boot == "" {
 		return 0
 	}
+
 	count, last := readBoots(data)
 	if last == boot {
 		return count
 	}
+
 	count++
 	if durable.WriteFile(filepath.Join(data, agentpath.BootsFile), fmt.Appendf(nil, "%d %s\n", count, boot), 0o600) != nil {
 		return 0
 	}
+
 	return count
 }
 

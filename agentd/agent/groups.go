@@ -29,15 +29,18 @@ func (a *Agent) AwaitsGroups(ctx context.Context, ask bool) bool {
 			a.probes.Recheck()
 		}
 	}
+
 	if a.groups.Change() == nil || !a.underSystemd("system") {
 		return false
 	}
+
 	a.exiting.Do(func() {
 		a.Log.Info("the account's groups have changed; exiting so that systemd restarts agentd with the new groups")
 		// The file makes `agentd login` wait for the restart. Writing it is best effort.
 		os.WriteFile(filepath.Join(a.Dirs.Runtime, agentpath.RestartingFile), nil, 0o600)
 		a.send(action{kind: actionStop, reason: wire.ReasonRestart})
 	})
+
 	return true
 }
 
@@ -48,6 +51,7 @@ func (a *Agent) groupBlocker() *wire.Blocker {
 	if c == nil || a.underSystemd("system") {
 		return nil
 	}
+
 	ids := func(list []int) string { return strings.Trim(fmt.Sprint(list), "[]") }
 	b := &wire.Blocker{Code: "groups_changed", Severity: wire.SeverityWarn,
 		Detail: "the account was added to groups that the running agent and its sessions do not have yet (group IDs: " + ids(c.Gained) + ")",
@@ -59,6 +63,7 @@ func (a *Agent) groupBlocker() *wire.Blocker {
 	if a.underSystemd("user") {
 		b.Remedy = fmt.Sprintf("restart all services and sessions of the account: sudo systemctl restart user@%d.service", a.Account.UID)
 	}
+
 	b.Remedy += byRepair + "sudo -n reboot"
 	return b
 }

@@ -29,6 +29,7 @@ func (a *Agent) keepGuard(ctx context.Context, retry bool) {
 	if a.record.Manager == "" || !installed {
 		return
 	}
+
 	for !a.isCurrent() {
 		select {
 		case <-ctx.Done():
@@ -36,13 +37,16 @@ func (a *Agent) keepGuard(ctx context.Context, retry bool) {
 		case <-time.After(trialPoll):
 		}
 	}
+
 	if err := crashguard.Repair(a.Dirs.Data); err != nil {
 		a.Log.Warn("cannot write the guard's script", "error", err)
 		return
 	}
+
 	if !servicestate.Pending(a.Dirs.Data, filepath.Base(a.programs), retry) {
 		return
 	}
+
 	// The step restarts this process, so it must not be its child. It logs its own result.
 	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", `"$@" &`, "sh", filepath.Join(a.programs, artifact.Plugins), "service",
 		"--data", a.Dirs.Data, "--runtime", a.Dirs.Runtime, "--retry="+strconv.FormatBool(retry), "catch-up")
@@ -74,6 +78,7 @@ func (a *Agent) returnBlocker() *wire.Blocker {
 	if r == nil || !a.isCurrent() {
 		return nil
 	}
+
 	left := r.From
 	versions := filepath.Join(a.Dirs.Data, agentpath.VersionsDir)
 	installed, _ := os.ReadDir(versions) // without the directory, the warning has the version's hash
@@ -82,15 +87,18 @@ func (a *Agent) returnBlocker() *wire.Blocker {
 			left = cmp.Or(enroll.VersionIn(filepath.Join(versions, dir.Name())), left)
 		}
 	}
+
 	b := &wire.Blocker{Code: wire.CodeVersionFailed, Severity: wire.SeverityWarn,
 		Detail: "version " + left + " kept crashing, so the machine rolled back to version " + a.Version,
 		Remedy: "check the service log for the cause, then run fleet update MACHINE with a working version"}
 	if r.Ended {
 		b.Detail = "version " + left + " did not keep running after the update, so the machine rolled back to version " + a.Version
 	}
+
 	if r.Damaged {
 		b.Detail = "the executable of version " + left + " is damaged, so the machine rolled back to version " + a.Version
 		b.Remedy = "check the machine's disk, then run fleet update MACHINE"
 	}
+
 	return b
 }

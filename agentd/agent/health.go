@@ -31,6 +31,7 @@ func (a *Agent) setUpHealth() {
 		},
 		Log: a.Log,
 	}
+
 	if err := os.Mkdir(a.health.Dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		a.Log.Warn("cannot create the directory for health checks", "error", err)
 	}

@@ -42,12 +42,14 @@ func (a *Agent) startHeartbeat() (pings <-chan struct{}, stop func()) {
 	if timeout, err := daemon.SdWatchdogEnabled(false); err == nil && timeout > 0 {
 		h.every = min(h.every, timeout/4)
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		h.run(ctx)
 	}()
+
 	return loop, func() {
 		cancel()
 		<-done
@@ -63,11 +65,13 @@ func (h *heartbeat) run(ctx context.Context) {
 			return
 		case <-time.After(h.every):
 		}
+
 		if h.loopAnswers(ctx) || !h.diskAnswers(ctx) {
 			missed = 0
 			h.beat()
 			continue
 		}
+
 		missed++
 		if missed == hungAfter {
 			h.hung()
@@ -96,18 +100,21 @@ func (h *heartbeat) diskAnswers(ctx context.Context) bool {
 			return false
 		}
 	}
+
 	done := make(chan struct{})
 	h.diskDone = done
 	go func() {
 		defer close(done)
 		h.disk()
 	}()
+
 	select {
 	case <-done:
 		return true
 	case <-ctx.Done():
 	case <-time.After(h.every / 2):
 	}
+
 	return false
 }
 

@@ -33,6 +33,7 @@ func (a *Agent) lock(ctx context.Context) (func(), error) {
 		a.Log.Warn("cannot open the lock file; continuing without it", "error", err)
 		return func() {}, nil
 	}
+
 	err = filelock.Wait(ctx, f, time.Until(deadline), 100*time.Millisecond)
 	switch {
 	case errors.Is(err, filelock.ErrHeld):
@@ -45,6 +46,7 @@ func (a *Agent) lock(ctx context.Context) (func(), error) {
 		a.Log.Warn("cannot lock the data directory; continuing without a lock", "error", err)
 		return func() { f.Close() }, nil
 	}
+
 	os.WriteFile(path, fmt.Appendf(nil, "%d\n", os.Getpid()), 0o600) // only people read it
 	a.lockFile = f
 	a.lockedDir, _ = os.Open(a.Dirs.Data) // kept open so that its inode number cannot be reused

@@ -30,12 +30,14 @@ func TestAgentWaitsForFreeFileDescriptorToLock(t *testing.T) { // R29
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &was); err != nil {
 		t.Fatal(err)
 	}
+
 	restore := func() {
 		if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &was); err != nil {
 			t.Error(err)
 		}
 	}
 	defer restore()
+
 	a := &Agent{Dirs: agentpath.Dirs{Data: t.TempDir()}, Log: hclog.NewNullLogger()}
 	for _, freed := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -45,12 +47,14 @@ func TestAgentWaitsForFreeFileDescriptorToLock(t *testing.T) { // R29
 			if freed {
 				time.AfterFunc(time.Second, restore)
 			}
+
 			unlock, err := a.lock(t.Context())
 			restore()
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer unlock()
+
 			if _, err := os.Stat(filepath.Join(a.Dirs.Data, agentpath.LockFile)); freed && err != nil {
 				t.Error("the agent did not lock the directory:", err)
 			}

@@ -28,6 +28,7 @@ func (a *Agent) noteJournal(recipient string, damaged bool) {
 	if b, err := durable.ReadPrivate(file, 1<<10); err != nil || json.Unmarshal(b, &note) != nil {
 		note = journalNote{}
 	}
+
 	if note.Recipient != recipient {
 		if damaged || note.Recipient != "" {
 			note.LostAt = time.Now()
@@ -38,6 +39,7 @@ func (a *Agent) noteJournal(recipient string, damaged bool) {
 			a.Log.Warn("cannot record the key of the journal of orders", "error", err)
 		}
 	}
+
 	if !note.LostAt.IsZero() {
 		a.journalLostAt.Store(&note.LostAt)
 	}
@@ -64,6 +66,7 @@ func (a *Agent) mendJournal() (intact bool) {
 	if r == nil {
 		return false
 	}
+
 	if !r.Journal.Intact() {
 		if r.Gate.Own.Audience != OrderAudience(a.Dirs.Data) {
 			return false
@@ -75,6 +78,7 @@ func (a *Agent) mendJournal() (intact bool) {
 		}
 		a.noteRepairs([]string{agentpath.OrdersFile}, nil)
 	}
+
 	a.ordersErr.Store(nil)
 	return true
 }
@@ -86,16 +90,19 @@ func (a *Agent) journalBlocker() *wire.Blocker {
 	if lostAt == nil || r == nil {
 		return nil
 	}
+
 	b := &wire.Blocker{Code: wire.OrderJournalLost, Severity: wire.SeverityBlock,
 		Detail: "the machine lost its order journal, and rejects orders from any workstation that does not have its new encryption key" +
 			r.Gate.Own.SignedNote(a.signingKey(), a.store.Machine()),
 		Remedy: "run fleet host audience MACHINE " + r.Gate.Own.Announcement() + " and submit an order"}
+
 	if r.Journal.Unused() {
 		return b
 	}
 	if time.Since(*lostAt) > wire.MaxOrderLife {
 		return nil
 	}
+
 	b.Severity = wire.SeverityWarn
 	return b
 }

@@ -31,16 +31,19 @@ func AdoptOneTime(data string, admission *join.Admission, own orderformat.Audien
 	if err != nil {
 		return join.Keys{}, err
 	}
+
 	keys, err := OwnKeys(data, own)
 	if err != nil {
 		return join.Keys{}, err
 	}
+
 	// The machine's clock cannot date the join: it may be in 1970 now, and be set before the orders arrive.
 	until := wire.Time{Time: admission.ExpiresAt.Add(wire.MaxOrderLife + 24*time.Hour)}
 	content, err := json.Marshal(oneTimeKey{public.AudienceKey.String(), oneTime.Key.Reveal(), own.String(), until})
 	if err == nil {
 		err = durable.WriteFile(filepath.Join(data, agentpath.OneTimeKeyFile), content, 0o600)
 	}
+
 	return keys, err
 }
 
@@ -64,14 +67,17 @@ func readOneTimeKey(data string, own orderformat.AudienceKey, now time.Time) (or
 	if err != nil || json.Unmarshal(content, &kept) != nil {
 		return orderformat.AudienceKey{}, nil
 	}
+
 	if now.After(kept.Until.Time) {
 		durable.Remove(file) // it stays void if this fails
 		return orderformat.AudienceKey{}, nil
 	}
+
 	at, addressErr := orderformat.ParseAudienceKey(kept.AudienceKey)
 	key, keyErr := orderformat.ParseKey(secret.Of(kept.Key))
 	if addressErr != nil || keyErr != nil || kept.Own != own.String() {
 		return orderformat.AudienceKey{}, nil
 	}
+
 	return at, key
 }

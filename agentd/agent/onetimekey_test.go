@@ -19,14 +19,17 @@ func TestOneTimeKeyOutlastsSettingOfClock(t *testing.T) { // R7
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	data, own := t.TempDir(), address.AudienceKey{Audience: "audience", EncryptionKey: "recipient"}
 	if err := os.WriteFile(filepath.Join(data, agentpath.InstallationFile), []byte(strings.Repeat("ab", 16)), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	trueTime := time.Now().AddDate(50, 0, 0)
 	if _, err := AdoptOneTime(data, &join.Admission{ExpiresAt: trueTime.Add(time.Hour), OneTime: oneTime}, own); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, key := readOneTimeKey(data, own, trueTime.Add(wire.MaxOrderLife)); key == nil {
 		t.Error("the key is gone before the orders for it have expired")
 	}

@@ -29,9 +29,11 @@ func (a *Agent) runOrders(ctx context.Context, tried func()) {
 	if j == nil {
 		return
 	}
+
 	if err := createSigningKey(a.Dirs.Data); err != nil { // the machine still takes orders, because one may repair its disk
 		a.Log.Warn("this machine cannot sign what it says", "error", err)
 	}
+
 	a.readSigners() // a new key signs the report; findings reports an error
 	sessions := &orderSessions{sessions: a.sessions, workspaces: a.workspaces, uploads: a.uploads, route: a.depotRoute, data: a.Dirs.Data,
 		planeNow: a.planeNow, releases: a.releases, checks: releaseChecks{a}, settle: a.settleReleases, depotUses: newDepotOrders(&a.depotWatch)}
@@ -45,20 +47,24 @@ func (a *Agent) runOrders(ctx context.Context, tried func()) {
 	r.Signers = a.readableSigners
 	r.RelaysOff = a.relaysOff
 	a.endUntrustedSessions()
+
 	sessions.rebootStrands = a.rebootStrands
 	sessions.runtime = a.Dirs.Runtime
 	sessions.openEach = r.Gate.OpenEach
 	a.continueOrders(j)
+
 	lostAt := a.journalLostAt.Load()
 	if lostAt != nil {
 		r.JournalLostAt = *lostAt
 	}
+
 	a.orders.Store(r)
 	tried()
 	a.settleReleases()
 	if lostAt != nil {
 		a.probes.Recheck()
 	}
+
 	r.Run(ctx)
 	a.mendJournal() // a bit can flip without a change of the file's size or time
 }
@@ -95,6 +101,7 @@ func (a *Agent) openJournal(ctx context.Context, failed func()) *order.Journal {
 			a.setOrdersError(nil)
 			return j
 		}
+
 		a.setOrdersError(err)
 		failed()
 		select {
@@ -180,11 +187,13 @@ func (a *Agent) holdsOrders() string {
 	if _, known := a.planeTime(); !known {
 		return wire.CodeClockSkew
 	}
+
 	holds, vendorHolds := "", ""
 	blockers, probed := a.probes.Blockers()
 	if !probed {
 		holds = wire.OrderNotProbed
 	}
+
 	for _, b := range blockers {
 		if b.Severity != wire.SeverityBlock || !wire.HoldsOrders(b.Code) {
 			continue
@@ -198,9 +207,11 @@ func (a *Agent) holdsOrders() string {
 			holds = cmp.Or(holds, b.Code)
 		}
 	}
+
 	if a.AwaitsGroups(context.Background(), false) {
 		return "groups_changed"
 	}
+
 	return cmp.Or(holds, vendorHolds)
 }
 

@@ -51,6 +51,7 @@ func (s *orderSessions) start(ctx context.Context, o *wire.Order, id string, beg
 	if unusable != nil {
 		s.sessions.Log.Warn("starting an order without the saved login environment; run fleet install to save it again", "error", unusable)
 	}
+
 	ctx = login.With(ctx, kept)
 	if o.Relay != nil {
 		return s.startRelay(ctx, o, id, begin)
@@ -58,6 +59,7 @@ func (s *orderSessions) start(ctx context.Context, o *wire.Order, id string, beg
 	if o.Release != nil {
 		return s.startRelease(ctx, o, id, begin)
 	}
+
 	return s.startSession(ctx, o, id, func(wire.SessionRequest) error { return begin() })
 }
 
@@ -69,13 +71,16 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 			return &order.NotStarted{State: wire.OrderRefused, Code: wire.OrderEachUnreadable}
 		}
 	}
+
 	req := wire.SessionRequest{ID: id, Dir: o.Dir, Workspace: o.Workspace, Stdin: len(o.Input) > 0, Env: map[string]string{}}
 	for _, arg := range o.Argv {
 		req.Argv = append(req.Argv, string(arg))
 	}
+
 	for k, v := range o.Env {
 		req.Env[k] = string(v)
 	}
+
 	if o.Workspace != "" {
 		ws, leave, err := s.workspaces.Enter(ctx, o.Workspace, req.Env, func() bool { return false })
 		switch {
@@ -90,11 +95,13 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 		defer leave()
 		req.Dir, req.Env = workspace.Inside(ws, s.workspaces.Account.Expand(req.Dir)), workspace.Variables(ws, req.Env)
 	}
+
 	if r := o.Release; r != nil {
 		req.Env["FLEET_RELEASE"] = r.Name
 		req.Env["FLEET_VERSION"] = r.Version
 		req.Env[wire.AuthorVariable] = authorOf(o, order.SignerOf(ctx))
 	}
+
 	timeout := time.Duration(min(o.TimeoutS, int64(math.MaxInt64/time.Second))) * time.Second
 	if o.Phases != nil && o.Phases.Reboot {
 		if err := hostshutdown.CanReboot(ctx); err != nil {
@@ -105,6 +112,7 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 			return &order.NotStarted{State: wire.OrderRefused, Code: wire.CodeNotAtBoot}
 		}
 	}
+
 	// Ask only here and not before each claim, because the question starts programs.
 	isShuttingDown := hostshutdown.Pending
 	if o.Repair { // it may be the order that calls a scheduled shutdown off
@@ -113,6 +121,7 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 	if isShuttingDown(time.Now()) {
 		return &order.NotStarted{State: wire.OrderWaiting, Code: wire.OrderShuttingDown}
 	}
+
 	signer := order.SignerOf(ctx)
 	setting := orderrun.Setting{
 		Each:   each,
@@ -123,6 +132,7 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 		Keys: &orderrun.Keys{Data: wire.Exact(s.data), Audience: OrderAudience(s.data), Release: o.Release,
 			Fingerprints: []string{signer.Fingerprint, authorOf(o, signer)}},
 	}
+
 	err = s.sessions.CreateForOrder(ctx, req, session.Order{
 		ID:      o.ID,
 		Input:   o.Input,
@@ -135,9 +145,11 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 		Phased:  o.Phases != nil,
 		Begin:   func() error { return begin(req) },
 	})
+
 	if o.Depot != nil {
 		s.uploads.Changed()
 	}
+
 	return notStarted(err)
 }
 
@@ -158,6 +170,7 @@ func (s *orderSessions) explainConflict(name string, err error) error {
 	if !errors.As(err, &refusal) || refusal.Code != wire.CodeConflict {
 		return err
 	}
+
 	ws, err := s.workspaces.Get(name)
 	switch {
 	case err != nil:
@@ -165,6 +178,7 @@ func (s *orderSessions) explainConflict(name string, err error) error {
 	case ws.Removing:
 		return wire.Refuse(wire.CodeWorkspaceMissing, "%s", refusal)
 	}
+
 	return wire.Refuse(wire.CodeWorkspaceFailed, "%s", refusal)
 }
 
@@ -173,6 +187,7 @@ func notStarted(err error) error {
 	var ws *wire.Refusal
 	var request *session.RequestError
 	var alone *session.AloneError
+
 	waits := func(code string) error { return &order.NotStarted{State: wire.OrderWaiting, Code: code} }
 	switch {
 	case errors.Is(err, session.ErrUnclear):
@@ -188,6 +203,7 @@ func notStarted(err error) error {
 	case errors.As(err, &ws): // keep only the code: the text may contain script output, which must not be logged (R39)
 		return &order.NotStarted{State: wire.OrderRefused, Code: ws.Code}
 	}
+
 	return err
 }
 

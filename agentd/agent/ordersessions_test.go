@@ -50,9 +50,11 @@ func TestRelayLastsAtMostEightHours(t *testing.T) { // R50
 		if err := errors.Join(createSigningKey(s.data), os.WriteFile(s.sessions.Shim, []byte(saveConfig), 0o700)); err != nil {
 			t.Fatal(err)
 		}
+
 		o := &wire.Order{Relay: &wire.OrderRelay{Until: wire.HashedTime{Time: s.planeNow().Add(asked)}}}
 		t.Log(s.start(t.Context(), o, wire.NewSessionID(), nil))
 		config := readJSON[shim.Config](t, s.sessions.Shim+".json")
+
 		var plan wire.RelayPlan
 		if err := json.Unmarshal(config.Input, &plan); err != nil || plan.Life != want || config.TimeoutS != want.Seconds()+60 {
 			t.Errorf("asked for %v: got %v, a timeout of %v s, error %v", asked, plan.Life, config.TimeoutS, err)
@@ -89,14 +91,17 @@ func contextSignedBy(t *testing.T, by wire.Signer) (ctx context.Context) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		o := &wire.Order{Schema: wire.SchemaOrderText, ID: "one", Machine: wire.NewMachineID(), Audience: strings.Repeat("a", 64),
 			Recipient: j.Recipient(), Argv: []wire.Exact{"job"}, Script: []byte("true")}
 		o.SignedAt.Time = time.Now()
 		o.ExpiresAt.Time = time.Now().Add(time.Hour)
+
 		text, err := o.Text()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		one := &oneOrder{offer: wire.OrderOffer{ID: o.ID, Sealed: text}, started: make(chan context.Context, 1)}
 		r := &order.Runner{Journal: j, Sessions: one, Now: time.Now, Log: hclog.NewNullLogger()}
 		r.Dial = func() (order.Plane, error) { return one, nil }
@@ -109,6 +114,7 @@ func contextSignedBy(t *testing.T, by wire.Signer) (ctx context.Context) {
 		ctx = context.WithoutCancel(<-one.started)
 		synctest.Wait()
 	})
+
 	return ctx
 }
 
@@ -129,6 +135,7 @@ func TestFetchOfLimitedKeyStartsInsideFence(t *testing.T) { // R37
 			got = readJSON[carriedFetch](t, filepath.Join(s.sessions.Dir, id, shim.CarryFile))
 			return errors.ErrUnsupported
 		})
+
 		want := carriedFetch{Fetch: []string{"/var/log/app"}}
 		if limits != nil {
 			want = carriedFetch{Fence: orderrun.Fence{Below: limits.Fetch, Except: []string{s.data, s.runtime}}}

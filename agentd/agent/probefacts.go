@@ -34,16 +34,19 @@ func (a *Agent) writeFacts() {
 			facts.ClockOffsetMS = new(float64(off.Microseconds()) / 1000)
 		}
 	}
+
 	path := filepath.Join(a.Dirs.Data, agentpath.FactsFile)
 	written := a.factsWritten.Load()
 	isRecent := written != nil && time.Since(*written) < rewriteFactsAfter
 	if isRecent && unix.Access(a.Dirs.Data, unix.W_OK) == nil && hasFacts(path, facts) {
 		return
 	}
+
 	text, err := json.Marshal(facts)
 	if err != nil {
 		return
 	}
+
 	err = durable.WriteFile(path, append(text, '\n'), 0o600)
 	a.unwritable.Store(diskBlocker(a.Dirs.Data, err))
 	if err != nil {

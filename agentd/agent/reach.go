@@ -43,17 +43,21 @@ func (a *Agent) Reach(ctx context.Context, to wire.OrderReach) error {
 	if to.Depot != "" {
 		return a.reachInNewProcess(ctx, to.Depot, to.Pin, a.clockLag().String())
 	}
+
 	a.keepFiles() // a start repairs damaged files too
 	if err := a.reachInNewProcess(ctx); err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, reportWithin)
 	defer cancel()
+
 	r := a.orders.Load()
 	paused := r != nil && !r.Report(ctx)
 	if last := loop.Status(); paused || (last != nil && !last.OK) {
 		a.checkSoon() // the way is open again, but failed checks have made the pause long
 	}
+
 	return nil
 }
 
@@ -63,8 +67,10 @@ func (a *Agent) reachInNewProcess(ctx context.Context, depotArgs ...string) erro
 			return fmt.Errorf("the agent could not restart: %w", err)
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, reachWithin)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, filepath.Join(a.programs, "agentd"), append([]string{ReachVerb, a.Dirs.Data}, depotArgs...)...)
 	cmd.WaitDelay = time.Second
 	_, err := cmd.Output()
@@ -75,6 +81,7 @@ func (a *Agent) reachInNewProcess(ctx context.Context, depotArgs ...string) erro
 	if err != nil {
 		return fmt.Errorf("a new agent process failed: %w", err)
 	}
+
 	return nil
 }
 

@@ -17,19 +17,23 @@ func TestOneTimeKeyRequiresOriginalJournalAndExpires(t *testing.T) { // R7
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	data, own := t.TempDir(), order.AudienceKey{Audience: "audience", EncryptionKey: "recipient"}
 	if err := os.WriteFile(filepath.Join(data, agentpath.InstallationFile), []byte(strings.Repeat("ab", 16)), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	expiry := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 	_, err = AdoptOneTime(data, &join.Admission{ExpiresAt: expiry, OneTime: oneTime}, own)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	last := expiry.AddDate(0, 0, 31)
 	if _, key := readOneTimeKey(data, own, last); key == nil {
 		t.Error("the key expired early")
 	}
+
 	if _, key := readOneTimeKey(data, order.AudienceKey{Audience: own.Audience, EncryptionKey: "new"}, last); key != nil {
 		t.Error("the key works with a new journal")
 	}

@@ -28,16 +28,19 @@ func (s *orderSessions) startRelay(ctx context.Context, o *wire.Order, id string
 	if life <= 0 {
 		return &order.NotStarted{State: wire.OrderRefused, Code: wire.OrderExpiredCode}
 	}
+
 	seed, err := readSeed(dirs.Data)
 	if err != nil {
 		return err
 	}
+
 	route := s.route()
 	plan, err := json.Marshal(wire.RelayPlan{OrderRelay: *o.Relay, Life: life, Signer: signer, Data: dirs.Data, Runtime: dirs.Runtime,
 		KeySeed: seed.Reveal(), Audience: o.Audience, Proxy: route.Proxy.URL.Reveal(), NoProxy: route.Proxy.NoProxy, ProxyRoots: route.ProxyRoots})
 	if err != nil {
 		return err
 	}
+
 	program := filepath.Join(filepath.Dir(s.sessions.Shim), artifact.Plugins)
 	request := wire.SessionRequest{ID: id, Argv: []string{program, wire.RelayVerb}, Dir: "/", Stdin: true}
 	return notStarted(s.sessions.CreateForOrder(ctx, request, session.Order{

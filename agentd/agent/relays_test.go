@@ -42,6 +42,7 @@ func testRelayedSessionEnds(t *testing.T, event func(*Agent)) {
 				t.Fatal(err)
 			}
 		}
+
 		a.sessions = &session.Manager{Dir: filepath.Join(a.Dirs.Data, "sessions"), Run: t.TempDir(), Log: hclog.NewNullLogger()}
 		id, relay := wire.NewSessionID(), wire.NewSessionID()
 		dir, relayDir := filepath.Join(a.sessions.Dir, id), filepath.Join(a.sessions.Dir, relay)
@@ -51,12 +52,14 @@ func testRelayedSessionEnds(t *testing.T, event func(*Agent)) {
 			os.MkdirAll(relayDir, 0o700),
 			os.WriteFile(filepath.Join(dir, "record"), record, 0o600),
 		)
+
 		if state == "cancelled" {
 			err = errors.Join(err, shim.Mark(relayDir, shim.StopFile))
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		holdSessionLock(t, dir)
 		a.store = credential.Open(credential.Dir(a.Dirs.Data))
 		a.health = new(health.Keeper)

@@ -37,18 +37,22 @@ func (a releaseChecks) of(o *wire.Order, req wire.SessionRequest) *release.Healt
 	if o.Phases == nil || o.Phases.Verify == nil || o.Release.Removes() {
 		return nil
 	}
+
 	verify := o.Phases.Verify
 	c := &release.HealthScript{Script: verify.Content, Env: map[string]wire.Exact{}, Dir: wire.Exact(req.Dir)}
 	c.Argv = []wire.Exact{wire.Exact(shim.ScriptName(string(verify.Name)))}
 	if len(o.Script) > 0 {
 		c.Argv = append(c.Argv, o.Argv[1:]...)
 	}
+
 	for name, value := range req.Env {
 		c.Env[name] = wire.Exact(value)
 	}
+
 	if o.Each != nil {
 		c.Env["FLEET_EACH"] = wire.Exact(filepath.Join(a.releases.EachDir(req.ID), string(o.Each.Name)))
 	}
+
 	return c
 }
 
@@ -57,15 +61,18 @@ func (a releaseChecks) forCarrier(ctx context.Context, o *wire.Order, req wire.S
 	if o.Release == nil || o.Phases == nil {
 		return nil
 	}
+
 	checks := &orderrun.Checks{EachDir: wire.Exact(a.releases.EachDir(req.ID))}
 	if own := a.of(o, req); own != nil {
 		checks.Own = a.lastingForm(ctx, req.ID, own)
 	}
+
 	for _, v := range a.releases.Current() {
 		if v.Name == o.Release.Name && v.Checked {
 			checks.Previous, _ = a.load(ctx, v) // a check that is stopped or damaged counts as none
 		}
 	}
+
 	return checks
 }
 
@@ -86,13 +93,16 @@ func (a releaseChecks) lastingForm(ctx context.Context, session string, c *relea
 	if !filepath.IsAbs(dir) {
 		dir = filepath.Join(a.Account.Home, dir)
 	}
+
 	lasting := &orderrun.VerifyScript{Script: c.Script, Path: wire.Exact(a.releases.ScriptPath(session, c)), Argv: c.Argv, Dir: wire.Exact(dir)}
 	for _, variable := range a.checkEnviron(ctx) {
 		lasting.Env = append(lasting.Env, wire.Exact(variable))
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(c.Env)) {
 		lasting.Env = append(lasting.Env, wire.Exact(name)+"="+c.Env[name])
 	}
+
 	return lasting
 }
 
@@ -142,13 +152,16 @@ func (a releaseChecks) run(ctx context.Context, v release.Version) health.Outcom
 	if err != nil {
 		return health.CannotStart(err)
 	}
+
 	cmd, err := c.Command()
 	if err != nil {
 		return health.CannotStart(err)
 	}
+
 	outcome := health.Execute(ctx, a.sessions.NewCheck(), cmd.Args[0], cmd.Dir, cmd.Env, cmd.Args[1:]...)
 	if outcome.State == wire.HealthWarning { // a verification knows only success and failure
 		outcome.State = wire.HealthCritical
 	}
+
 	return outcome
 }

@@ -21,6 +21,7 @@ func (a *Agent) setUpReleases() {
 			a.checkSoon()
 		},
 	}
+
 	if err := a.releases.Load(); err != nil {
 		a.Log.Error("this machine does not know its releases", "error", err)
 	}
@@ -52,11 +53,13 @@ func (a *Agent) fateOf(session string, j *order.Journal) release.Fate {
 	case o.State != wire.SessionGone:
 		return release.Undecided
 	}
+
 	for _, e := range j.Orders() {
 		if e.Session == session && e.State == wire.OrderRunning {
 			return release.Undecided
 		}
 	}
+
 	return release.Failed
 }
 
@@ -76,6 +79,7 @@ func (s *orderSessions) startRelease(ctx context.Context, o *wire.Order, id stri
 		return NotReserved(err)
 	}
 	defer s.releases.Started(o.Release.Name)
+
 	return s.startSession(ctx, o, id, func(req wire.SessionRequest) error {
 		if err := s.releases.Record(o.Release.Name, s.checks.of(o, req)); err != nil {
 			return err
@@ -99,6 +103,7 @@ func NotReserved(err error) error {
 	case errors.Is(err, release.ErrBusy):
 		return &order.NotStarted{State: wire.OrderWaiting, Code: wire.OrderWaitsTurn}
 	}
+
 	return err
 }
 

@@ -105,6 +105,7 @@ func (a *Agent) answerLog(ctx context.Context, r request) error {
 		return nil
 	}
 	defer debug.FreeOSMemory() // give back the several MiB that the log and the compressor use
+
 	// Read in a goroutine, because a read from a hung disk cannot be interrupted. A stuck goroutine does not
 	// keep agentd from exiting or restarting.
 	read := make(chan []byte, 1)
@@ -117,10 +118,12 @@ func (a *Agent) answerLog(ctx context.Context, r request) error {
 			return err
 		}
 	}
+
 	a.Log.Info("uploaded the log at the plane's request")
 	if err := durable.WriteFile(note, []byte(value), 0o600); err != nil {
 		a.Log.Warn("cannot record that the log request was answered", "error", err)
 	}
+
 	return nil
 }
 
@@ -128,15 +131,18 @@ func (a *Agent) uploadLog(ctx context.Context, request time.Time, lines []byte) 
 	if a.latched.Load() {
 		return errors.New("a user stopped this agent")
 	}
+
 	packed, truncated := logtext.Pack(logfile.WithoutPaths(lines))
 	c, cred, err := a.loop.Load().Connect()
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	client, ok := c.(*plane.Client)
 	if !ok {
 		return errors.New("this connection does not support uploads")
 	}
+
 	return client.UploadLog(ctx, cred, request, packed, truncated)
 }

@@ -27,10 +27,12 @@ func TestRequestIsAnsweredOnce(t *testing.T) { // R16
 			answered = append(answered, r.at.Unix())
 			w.echo.Store(&r.at)
 		})
+
 		for _, at := range []int64{1, 1, 2} {
 			w.offer(new(time.Unix(at, 0)), 0)
 			synctest.Wait()
 		}
+
 		if !slices.Equal(answered, []int64{1, 2}) {
 			t.Errorf("answered %v", answered)
 		}
@@ -61,6 +63,7 @@ func TestUploadedLogHasNoPaths(t *testing.T) { // R39
 		if _, err := l.Store.Install(doc, false); err != nil {
 			t.Fatal(err)
 		}
+
 		l.Body = func() wire.CheckBody { return wire.CheckBody{} }
 		l.Dial = func(at credential.Plane, _ *wire.CredentialGate) (check.Plane, error) {
 			return plane.Over(p, at, nil), nil
@@ -68,11 +71,13 @@ func TestUploadedLogHasNoPaths(t *testing.T) { // R39
 		l.Init()
 		go l.Run(t.Context())
 		synctest.Wait()
+
 		a := new(Agent)
 		a.loop.Store(l)
 		if err := a.uploadLog(t.Context(), time.Now(), []byte("open /home/dana: denied\n")); err != nil {
 			t.Fatal(err)
 		}
+
 		if got, err := logtext.Unpack(p.packed); string(got) != "open [path]: denied\n" {
 			t.Errorf("got %q, error %v", got, err)
 		}

@@ -32,6 +32,7 @@ func (p withFacts) ReportOrder(ctx context.Context, id string, r wire.OrderRepor
 			p.agent.checkSoon()
 		}
 	}
+
 	return p.Plane.ReportOrder(ctx, id, r)
 }
 

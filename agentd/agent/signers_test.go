@@ -64,6 +64,7 @@ func TestHealthCheckRequiresTrustedAuthor(t *testing.T) { // R51
 			Argv:   []wire.Exact{"verify"},
 			Env:    map[string]wire.Exact{wire.AuthorVariable: wire.Exact(author)},
 		}
+
 		if err := a.releases.Reserve(&wire.Order{Release: &v.ReleaseMark}, v.Session, time.Now()); err != nil {
 			t.Fatal(err)
 		}
@@ -84,16 +85,19 @@ func agentInTeam(t *testing.T) (*Agent, *teamlist.Signed) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	list := teamlist.List{Team: rand.Text(), Number: 1, Key: teamKey.Recipient().String()}
 	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.Of(key.PublicKey()).Key}}}
 	first, err := teamlist.SignList(list, memberKey{key})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	stored := teamlist.Update{First: first.Digest, Head: first.Digest, Lists: []teamlist.File{first.File}}
 	if err := os.WriteFile(filepath.Join(a.Dirs.Data, agentpath.TeamChainFile), stored.Format(), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	return a, first
 }
 
@@ -119,6 +123,7 @@ func TestMachineSignsItsListTogetherWithItsSigners(t *testing.T) { // R49
 	if err != nil || len(fingerprints) != 1 || kinds.Team.List != string(first.Digest) {
 		t.Fatalf("got %v, %+v, error %v", fingerprints, kinds, err)
 	}
+
 	for name, reported := range map[string][]wire.ReportedSigner{
 		"unchanged":  {{Fingerprint: fingerprints[0], Kind: wire.SignerFull}},
 		"restricted": {{Fingerprint: fingerprints[0], Kind: wire.SignerLimited}},

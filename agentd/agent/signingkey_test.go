@@ -17,6 +17,7 @@ func TestSigningKeyLastsAsLongAsInstallation(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	load := func() machinekey.Public {
 		if _, err := Repair(data); err != nil {
 			t.Fatal(err)
@@ -30,15 +31,18 @@ func TestSigningKeyLastsAsLongAsInstallation(t *testing.T) {
 		}
 		return key.Public()
 	}
+
 	write(agentpath.InstallationFile, strings.Repeat("ab", 16))
 	first := load()
 	if load() != first {
 		t.Error("a restart has changed the key")
 	}
+
 	write(agentpath.SigningKeyFile, "")
 	if load() != first {
 		t.Error("the key has not come back from its copy")
 	}
+
 	write(agentpath.InstallationFile, strings.Repeat("cd", 16))
 	if load() == first {
 		t.Error("another installation has the same key")

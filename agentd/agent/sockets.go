@@ -80,5 +80,6 @@ func Inherited(words string) *Sockets {
 		}
 		s.Put(name, l)
 	}
+
 	return s
 }

@@ -105,6 +105,7 @@ func (a *Agent) keepFiles() (damaged []string) {
 	if a.store.TakeRestored() { // from the copy in memory, if a check has noticed the damage first
 		a.noteRepairs([]string{credential.CurrentFile}, nil)
 	}
+
 	if len(result.Repaired) > 0 {
 		a.loadProxy()
 		a.store.Reload()
@@ -113,6 +114,7 @@ func (a *Agent) keepFiles() (damaged []string) {
 			l.Reload()
 		}
 	}
+
 	return result.Damaged
 }
 
@@ -137,6 +139,7 @@ func (a *Agent) noteRepairs(repaired []string, err error) {
 		r.problem = err.Error()
 		a.Log.Warn("cannot keep the copies of the agent's files", "error", err)
 	}
+
 	for _, name := range repaired {
 		a.Log.Warn("repaired a damaged file", "file", name)
 		r.repairedAt = time.Now()
@@ -155,10 +158,12 @@ func (a *Agent) signersRemedy(damaged []string) string {
 	if len(lost) == 0 || slices.Contains(lost, agentpath.SignersFile) {
 		return install + "; without SSH, run agentd enroll --signers FILE on the machine"
 	}
+
 	remove := []string{"rm", "-f"}
 	for _, name := range slices.Compact(lost) {
 		remove = append(remove, name, name+statebackup.Suffix)
 	}
+
 	return install + "; without SSH, delete the signer list and then add its keys again: fleet run MACHINE --repair --dir " +
 		printable.Shell(a.Dirs.Data) + " -- " + printable.Shell(remove...)
 }
@@ -173,24 +178,29 @@ func (a *Agent) fileBlockers() (out []wire.Blocker) {
 			Detail: "the artifact-signers file is damaged or missing, so the machine may reject updates from a bundle",
 			Remedy: "run fleet install HOST; without SSH, create a bundle with fleet artifact bundle, and run it on the machine"})
 	}
+
 	if len(damaged) > 0 {
 		out = append(out, wire.Blocker{Code: "signers_damaged", Severity: wire.SeverityBlock,
 			Detail: "a signer list is damaged or missing, so the machine may reject keys that it should accept: " + strings.Join(damaged, ", "),
 			Remedy: a.signersRemedy(damaged)})
 	}
+
 	id, err := os.ReadFile(filepath.Join(a.Dirs.Data, agentpath.InstallationFile))
 	if err == nil && !isInstallationID(id) {
 		out = append(out, wire.Blocker{Code: "installation_damaged", Severity: wire.SeverityBlock,
 			Detail: "the file named installation is damaged and has no usable copy, so the machine rejects all orders",
 			Remedy: "restore the file from a backup; or delete the machine, remove the file, and install the machine again"})
 	}
+
 	r := &a.repairs
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if len(r.repaired) > 0 && time.Since(r.repairedAt) < repairShownFor {
 		out = append(out, wire.Blocker{Code: "file_repaired", Severity: wire.SeverityWarn,
 			Detail: "agentd repaired damaged files: " + strings.Join(r.repaired, ", "),
 			Remedy: "check the machine's disk; this warning clears after a day, or when agentd restarts"})
 	}
+
 	return out
 }

@@ -28,6 +28,7 @@ const sockRetry = 15 * time.Second
 func (a *Agent) serve(ctx context.Context) {
 	watches := &watch.Set{}
 	defer watches.Close()
+
 	s := &api.Server{
 		Agent:          a,
 		Sessions:       a.sessions,
@@ -40,9 +41,11 @@ func (a *Agent) serve(ctx context.Context) {
 		Workspaces:     a.workspaces,
 		Files:          &files.Files{Tree: files.Everything{}, Home: a.Account.Home, Umask: fs.FileMode(a.Umask)},
 	}
+
 	handOver := a.handingOver.Load
 	var beside sync.WaitGroup
 	defer beside.Wait()
+
 	beside.Go(func() { a.serveLoopback(ctx, s) })
 	beside.Go(func() { a.workspaces.SweepKept(ctx) })
 	for ctx.Err() == nil {
@@ -65,6 +68,7 @@ func (a *Agent) serve(ctx context.Context) {
 			}
 			continue
 		}
+
 		a.sockErr.Store(nil)
 		a.stopIfLatched() // `agentd stop` may have created the latch before the socket existed
 		a.probes.Recheck()
@@ -97,6 +101,7 @@ func (a *Agent) serveLoopback(ctx context.Context, s *api.Server) {
 		}
 		addr = strings.TrimSpace(string(b))
 	}
+
 	for ctx.Err() == nil {
 		l, err := api.ListenLoopback(addr, a.Sockets.Take(loopbackName))
 		var srv *api.HTTP
@@ -117,6 +122,7 @@ func (a *Agent) serveLoopback(ctx context.Context, s *api.Server) {
 			}
 			err = errors.New("the listener was closed unexpectedly; opening it again")
 		}
+
 		a.setLoopbackError(err)
 		select {
 		case <-ctx.Done():
@@ -144,6 +150,7 @@ func (a *Agent) setLoopbackError(err error) {
 func (a *Agent) guardSockets(ctx context.Context) {
 	t := time.NewTicker(sockRetry)
 	defer t.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -182,6 +189,7 @@ func (a *Agent) Identity() wire.Identity {
 		}
 		id.Row = row
 	}
+
 	return id
 }
 
@@ -192,31 +200,38 @@ func (a *Agent) Status() wire.AgentStatus {
 		Version: a.Version, PID: os.Getpid(), StartedAt: wire.TimeOf(a.started), Plane: st.Plane, Credential: st.State,
 		Generation: st.Generation, Sessions: a.sessions.Running(), Draining: a.draining.Load(),
 		DataDir: a.Dirs.Data, Socket: filepath.Join(a.Dirs.Runtime, agentpath.AgentSocket)}
+
 	if at := a.loopback.Load(); at != nil {
 		s.Listen = *at
 	}
+
 	cert := a.certs.Status()
 	s.CredentialKind = cert.Kind
 	if cert.Expires != nil {
 		s.ExpiresAt = wire.TimeOf(*cert.Expires)
 	}
+
 	switch {
 	case s.Latched:
 		s.State = "stopped"
 	case st.Revoked:
 		s.State = "revoked"
 	}
+
 	if dir, id := filepath.Split(a.programs); filepath.Base(dir) == agentpath.VersionsDir {
 		s.Artifact = id
 	}
+
 	s.Blockers, s.Probed = a.probes.Blockers()
 	s.FailedProbes = a.probes.FailedProbes()
 	if l := a.loop.Load(); l != nil {
 		s.LastCheck = l.Status()
 	}
+
 	if now, known := a.planeTime(); known {
 		s.PlaneTime = wire.TimeOf(now)
 	}
+
 	return s
 }
 
@@ -310,13 +325,16 @@ func (a *Agent) Update(artifact string, within time.Duration) error {
 	if !artifactID.MatchString(artifact) {
 		return errors.New("the version must be 64 hexadecimal digits")
 	}
+
 	st, err := os.Stat(filepath.Join(a.Dirs.Data, agentpath.VersionsDir, artifact, "agentd"))
 	if err != nil || !st.Mode().IsRegular() || st.Mode()&0o100 == 0 {
 		return fmt.Errorf("version %s is not installed on this machine", artifact[:12])
 	}
+
 	if err := a.canFinishOrders(artifact); err != nil {
 		return err
 	}
+
 	a.send(action{kind: actionRestart, reason: wire.ReasonUpdate, trial: Trial{artifact, within}})
 	return nil
 }
@@ -335,12 +353,14 @@ func (a *Agent) Drain(on bool) error {
 	if on {
 		change = stopfile.Drain(a.Dirs).Set
 	}
+
 	if err := change(); err != nil {
 		return err
 	}
 	if a.draining.Swap(on) != on {
 		a.Log.Info("changed the drain setting", "on", on)
 	}
+
 	a.probes.Recheck()
 	return nil
 }
@@ -360,12 +380,14 @@ func (a *Agent) Reload() {
 		a.send(action{kind: actionLeave})
 		return
 	}
+
 	a.keepFiles()
 	a.loadProxy()
 	a.store.Reload()
 	if a.releases.ForgetFormer(a.store.Machine()) {
 		a.health.Refresh()
 	}
+
 	a.certs.Reload()
 	a.Log.Info("the credential files were read again", "machine", a.store.Machine())
 	a.probes.Recheck()

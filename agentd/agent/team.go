@@ -23,6 +23,7 @@ func (a *Agent) teamLists(ctx context.Context) func([]byte, func() bool) error {
 			return err
 		})
 	}
+
 	return func(text []byte, byFullSigner func() bool) error {
 		update, err := teamlist.ParseUpdate(text)
 		if errors.Is(err, teamlist.ErrNoUpdate) {
@@ -31,6 +32,7 @@ func (a *Agent) teamLists(ctx context.Context) func([]byte, func() bool) error {
 		if err != nil {
 			return &order.NotStarted{State: wire.OrderRefused, Code: wire.OrderUnreadable}
 		}
+
 		before, _ := signers.Readable(a.Dirs.Data) // findings reports an error
 		changed, err := signers.Follow(ctx, a.Dirs.Data, signers.Delivery{Update: update, ByFullSigner: byFullSigner, Logins: logins})
 		if changed {
@@ -46,6 +48,7 @@ func (a *Agent) teamLists(ctx context.Context) func([]byte, func() bool) error {
 		if err != nil { // the order goes on, because it may repair the disk; the next one brings the lists again
 			a.Log.Warn("cannot apply the team's lists", "error", err)
 		}
+
 		return nil
 	}
 }
@@ -56,14 +59,17 @@ func ReportSigners(data, home, machine string, signingKey func() *machinekey.Key
 	keys, unreadable := signers.List(data)
 	fingerprints, kinds := signers.Report(keys)
 	kinds.Incomplete = kinds.Incomplete || unreadable != nil
+
 	inForce := signers.Chain(data)
 	if inForce == nil {
 		return fingerprints, kinds, unreadable
 	}
+
 	var former []string
 	for _, f := range inForce.Head.Former {
 		former = append(former, f.Fingerprint)
 	}
+
 	logins, err := authorizedkeys.Find(authorizedkeys.Path(home), former)
 	kinds.Incomplete = kinds.Incomplete || err != nil || len(logins) > wire.MaxReportedSigners
 	kinds.Team = &wire.TeamReport{Identity: string(inForce.Head.Identity()), List: string(inForce.Head.Digest), Number: inForce.Head.Number,
@@ -72,8 +78,10 @@ func ReportSigners(data, home, machine string, signingKey func() *machinekey.Key
 	for _, f := range fingerprints {
 		said.Signers = append(said.Signers, wire.ReportedSigner{Fingerprint: f, Kind: kinds.Of(f)})
 	}
+
 	if key := signingKey(); key != nil {
 		kinds.Team.Signature, _ = key.Sign(machinekey.Signers, machine, said.Statement()) // without it, the list is unconfirmed
 	}
+
 	return fingerprints, kinds, unreadable
 }

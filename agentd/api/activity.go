@@ -20,15 +20,18 @@ func (s *Server) actorFor(r *http.Request, stated wire.Actor) wire.Actor {
 		by, _ := s.Sessions.StartedBy(relay)
 		return by
 	}
+
 	if user := r.Header.Get(wire.HeaderSudoUser); user != "" {
 		stated = wire.Actor{Name: user, Source: wire.SourceSudo}
 	}
+
 	switch {
 	case stated.Name == "":
 		return wire.Actor{}
 	case stated.Source == wire.SourceSudo && os.Geteuid() == 0:
 		return wire.Actor{Name: stated.Name, Source: wire.SourceSudo}
 	}
+
 	return wire.Actor{Name: stated.Name, Source: wire.SourceClaimed}
 }
 

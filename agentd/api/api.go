@@ -187,12 +187,14 @@ func (s *Server) mux(routes []route) http.Handler {
 			}
 		})
 	}
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, pattern := mux.Handler(r)
 		if scope := scopeOf(r); scope != "" && !inWorkspace[pattern] {
 			writeError(w, scopeError(scope))
 			return
 		}
+
 		if pattern == "" {
 			if _, p := mux.Handler(&http.Request{Method: otherMethod(r.Method), URL: r.URL, Host: r.Host}); p != "" {
 				writeError(w, refuse(http.StatusMethodNotAllowed, wire.CodeBadRequest, "method not allowed: "+r.Method))
@@ -201,6 +203,7 @@ func (s *Server) mux(routes []route) http.Handler {
 			writeError(w, refuse(http.StatusNotFound, wire.CodeNotFound, "no such path"))
 			return
 		}
+
 		r.Body = http.MaxBytesReader(w, r.Body, maxBody)
 		mux.ServeHTTP(w, r)
 	})
@@ -221,12 +224,14 @@ func (s *Server) authenticate(next http.Handler) http.Handler {
 		if ok {
 			grant, valid = s.Tokens.Check(secret.Of(t))
 		}
+
 		// A restart to pick up the account's new groups invalidates all tokens. If such a restart is pending,
 		// refuse the token now, so that the client asks for a new one.
 		if !valid || !loopback.Admit(r) || s.awaitsGroups(r, false) {
 			writeError(w, refuse(http.StatusUnauthorized, wire.CodeUnauthorized, ""))
 			return
 		}
+
 		ctx := session.InRelay(login.With(r.Context(), grant.Login), grant.Relay)
 		ctx = activitylog.WithActor(ctx, grant.By)
 		next.ServeHTTP(w, withScope(r.WithContext(ctx), grant.Scope))
@@ -249,11 +254,13 @@ func (s *Server) AgentServer() *HTTP {
 		}
 		rest.ServeHTTP(w, r)
 	}))))
+
 	stopping, stop := context.WithCancel(context.Background())
 	srv.endStreams = func() { // streams do not end by themselves and would delay the shutdown
 		s.Watches.DisconnectReaders()
 		stop()
 	}
+
 	srv.RegisterOnShutdown(srv.endStreams)
 	srv.BaseContext = func(net.Listener) context.Context {
 		return context.WithValue(context.Background(), shutdownKey{}, stopping)
@@ -348,13 +355,16 @@ func readBody(w http.ResponseWriter, r *http.Request, v any) error {
 	case err != nil:
 		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "the request is incomplete")
 	}
+
 	http.NewResponseController(w).SetReadDeadline(time.Time{})
 	if len(b) == 0 {
 		return nil
 	}
+
 	if err := json.Unmarshal(b, v); err != nil {
 		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "invalid JSON: "+err.Error())
 	}
+
 	return nil
 }
 

@@ -59,6 +59,7 @@ func TestEveryAgentRouteNeedsToken(t *testing.T) { // R31
 			if auth != "" {
 				r.Header.Set("Authorization", auth)
 			}
+
 			w := httptest.NewRecorder()
 			h.ServeHTTP(w, r)
 			got := w.Body.String()
@@ -70,6 +71,7 @@ func TestEveryAgentRouteNeedsToken(t *testing.T) { // R31
 			}
 		}
 	}
+
 	if a.stopped != "" {
 		t.Fatal("an unauthenticated request stopped the agent")
 	}
@@ -81,12 +83,14 @@ func TestListenRefusesUnsafePaths(t *testing.T) { // R31
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
+
 	open, private := filepath.Join(dir, "open"), filepath.Join(dir, "private")
 	os.Mkdir(open, 0o755)
 	os.Chmod(open, 0o755)
 	os.Mkdir(private, 0o700)
 	os.Symlink(private, filepath.Join(dir, "link"))
 	os.WriteFile(filepath.Join(private, "file"), nil, 0o600)
+
 	for name, path := range map[string]string{
 		"a directory with mode 0755": filepath.Join(open, "s"), "a symbolic link": filepath.Join(dir, "link", "s"),
 		"a file in the way": filepath.Join(private, "file"), "a path that is too long": filepath.Join(private, strings.Repeat("x", 104)),
@@ -96,6 +100,7 @@ func TestListenRefusesUnsafePaths(t *testing.T) { // R31
 			t.Errorf("Listen accepted %s", name)
 		}
 	}
+
 	for range 2 { // the second call replaces the first socket
 		l, err := Listen(filepath.Join(private, "s"), nil)
 		if err != nil {
@@ -115,12 +120,14 @@ func FuzzSessionRequest(f *testing.F) {
 		if err := s.createSession(w, r); err != nil {
 			writeError(w, err)
 		}
+
 		var e wire.Error
 		// No session host exists, so nothing can be started, and every request must be refused with
 		// an error.
 		if w.Code < 400 || json.Unmarshal(w.Body.Bytes(), &e) != nil || e.Error.Code == "" {
 			t.Fatalf("got status %d, body %s; want an error status with a JSON error code", w.Code, w.Body)
 		}
+
 		if entries, _ := os.ReadDir(s.Sessions.Dir); len(entries) > 0 {
 			t.Fatal("a session that did not start left a directory")
 		}
@@ -133,14 +140,17 @@ func TestCloseEndsAcceptOfFullListener(t *testing.T) { // R29
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
+
 	path := filepath.Join(dir, "s")
 	l, err := Listen(path, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ended := make(chan struct{})
 	const most = maxConns + extraConns
 	full := make(chan struct{}, most)
+
 	go func() {
 		defer close(ended)
 		for {
@@ -152,6 +162,7 @@ func TestCloseEndsAcceptOfFullListener(t *testing.T) { // R29
 			full <- struct{}{}
 		}
 	}()
+
 	for range most {
 		c, err := net.Dial("unix", path)
 		if err != nil {
@@ -160,11 +171,13 @@ func TestCloseEndsAcceptOfFullListener(t *testing.T) { // R29
 		defer c.Close()
 		<-full
 	}
+
 	c, err := net.Dial("unix", path) // the listener accepts this connection, but has no slot for it
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	l.Close()
 	select {
 	case <-ended:
@@ -184,16 +197,19 @@ func TestRelayedOutputReachesClientThatStillAcknowledges(t *testing.T) { // R34
 			t.Fatal(err)
 		}
 		defer l.Close()
+
 		if near, err = net.Dial(network, l.Addr().String()); err != nil {
 			t.Fatal(err)
 		}
 		if far, err = l.Accept(); err != nil {
 			t.Fatal(err)
 		}
+
 		near.SetDeadline(time.Now().Add(time.Minute))
 		t.Cleanup(func() { near.Close(); far.Close() })
 		return near, far
 	}
+
 	client, nearClient := pair("tcp", "127.0.0.1:0")
 	shim, nearShim := pair("unix", dir+"/s")
 	client.(*net.TCPConn).SetReadBuffer(32 << 10) // most of the output stays in the agent's buffer
@@ -202,10 +218,12 @@ func TestRelayedOutputReachesClientThatStillAcknowledges(t *testing.T) { // R34
 		defer close(relayed)
 		relay(nearClient, nearShim, []byte("x"))
 	}()
+
 	const total = 128 << 10
 	if _, err := shim.Write(make([]byte, total-1)); err != nil {
 		t.Fatal(err)
 	}
+
 	shim.(*net.UnixConn).CloseWrite()
 	io.Copy(io.Discard, shim) // returns when the relay has read everything
 	got := 0
@@ -220,9 +238,11 @@ func TestRelayedOutputReachesClientThatStillAcknowledges(t *testing.T) { // R34
 			t.Fatalf("after %d bytes of %d: %v", got, total, err)
 		}
 	}
+
 	if got != total {
 		t.Errorf("%d bytes of %d", got, total)
 	}
+
 	client.Close()
 	<-relayed
 }

@@ -86,14 +86,18 @@ func (c *slotConn) Close() error {
 			}
 		}
 		c.mu.Unlock()
+
 		c.listener.mu.Lock()
 		delete(c.listener.open, c)
 		c.listener.mu.Unlock()
+
 		c.mu.Lock()
 		defer c.mu.Unlock()
+
 		<-c.slot
 		c.slot = nil
 	})
+
 	return c.stream.Close()
 }
 
@@ -102,9 +106,11 @@ func (c *slotConn) Close() error {
 func (c *slotConn) hasSlot() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.slot != c.listener.extra {
 		return true
 	}
+
 	select {
 	case c.listener.slots <- struct{}{}:
 		<-c.slot

@@ -29,26 +29,32 @@ func (s *Server) mint(w http.ResponseWriter, r *http.Request) error {
 	if err := readBody(w, r, &req); err != nil {
 		return err
 	}
+
 	if req.Workspace != "" {
 		if _, err := s.Workspaces.Get(req.Workspace); err != nil {
 			return err
 		}
 	}
+
 	if !(req.LifetimeS >= 0 && req.LifetimeS <= token.MaxLifetime.Seconds()) {
 		return refuse(http.StatusBadRequest, wire.CodeBadRequest, fmt.Sprintf("invalid token lifetime (limit %v)", token.MaxLifetime))
 	}
+
 	if req.Login != nil {
 		if err := login.Check(req.Login); err != nil {
 			return refuse(http.StatusBadRequest, wire.CodeBadRequest, err.Error())
 		}
 	}
+
 	if s.awaitsGroups(r, req.Login != nil) {
 		return refuse(http.StatusServiceUnavailable, wire.CodeBusy, "the agent is restarting because the account's groups have changed")
 	}
+
 	grant := token.Grant{Scope: req.Workspace, Login: req.Login, Relay: r.Header.Get(wire.HeaderRelay), By: s.actorFor(r, req.By)}
 	if grant.Relay != "" { // a relay has no SSH login, so it gets the one that orders have
 		grant.Login, _ = login.Kept(s.Sessions.Dirs().Data) // the start of the relay has logged the error
 	}
+
 	t, until := s.Tokens.Mint(time.Duration(req.LifetimeS*float64(time.Second)), grant)
 	answer(w, wire.TokenMinted{Token: t.Reveal(), ExpiresAt: wire.Time{Time: until}})
 	s.Sessions.Prepare() // the client is likely to start a session next
@@ -64,11 +70,13 @@ func (s *Server) stop(w http.ResponseWriter, r *http.Request) error {
 	if err := readBody(w, r, &req); err != nil {
 		return err
 	}
+
 	switch req.Reason {
 	case wire.ReasonPerson, wire.ReasonUpdate, wire.ReasonRestart, wire.ReasonUninstall:
 	default:
 		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "the reason for a stop must be person, update, restart or uninstall")
 	}
+
 	if session.RelayOf(r.Context()) != "" {
 		return refuse(http.StatusForbidden, wire.CodeForbidden,
 			"cannot stop the agent over a relayed connection, because there would be no way to start it again")
@@ -76,6 +84,7 @@ func (s *Server) stop(w http.ResponseWriter, r *http.Request) error {
 	if hasToken := r.Header.Get("Authorization") != ""; hasToken && req.Reason == wire.ReasonPerson { // agentd stop writes its own entry
 		s.Sessions.Activity.AddAgent(r.Context(), "stop")
 	}
+
 	return s.answerStatus(w, s.Agent.Stop(req.Reason))
 }
 
@@ -113,6 +122,7 @@ func (s *Server) update(w http.ResponseWriter, r *http.Request) error {
 	if !req.BesideSessions && s.Sessions.Running()+s.Workspaces.InUse() > 0 {
 		return refuse(http.StatusConflict, wire.CodeDeferred, "the update is deferred because sessions are running or workspaces are being prepared")
 	}
+
 	err := s.Agent.Update(req.Artifact, time.Duration(req.WithinS*float64(time.Second)))
 	if why, refused := errors.AsType[*wire.Refusal](err); refused {
 		return refuse(http.StatusConflict, why.Code, err.Error())
@@ -120,6 +130,7 @@ func (s *Server) update(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return refuse(http.StatusConflict, wire.CodeNoVersion, err.Error())
 	}
+
 	return answer(w, s.Agent.Status())
 }
 
@@ -154,6 +165,7 @@ func (s *Server) cancelOrder(w http.ResponseWriter, r *http.Request) error {
 	if err := readBody(w, r, &req); err != nil {
 		return err
 	}
+
 	now := time.Now()
 	if at := s.Agent.Status().PlaneTime; at != nil && at.After(now) { // neither clock alone may make the machine refuse a cancel
 		now = at.Time
@@ -161,9 +173,11 @@ func (s *Server) cancelOrder(w http.ResponseWriter, r *http.Request) error {
 	if !wire.IsOrderID(req.Order) || req.At.IsZero() || req.At.Sub(now) > wire.MaxOrderAhead {
 		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "malformed order ID or time")
 	}
+
 	if err := s.Agent.CancelOrder(req.Order, req.At.Time); err != nil {
 		return refuse(http.StatusServiceUnavailable, wire.CodeCannotTell, err.Error())
 	}
+
 	return s.answerStatus(w, nil)
 }
 
@@ -201,6 +215,7 @@ func (s *Server) logs(w http.ResponseWriter, r *http.Request) error {
 			return refuse(http.StatusBadRequest, wire.CodeBadRequest, "n must be a number of lines")
 		}
 	}
+
 	n = min(n, maxLogLines)
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	follow := r.URL.Query().Get("follow")
@@ -208,16 +223,20 @@ func (s *Server) logs(w http.ResponseWriter, r *http.Request) error {
 		w.Write(s.Log.Tail(n))
 		return nil
 	}
+
 	after := r.URL.Query().Get("after")
 	if after != "" {
 		w.Header().Set(wire.HeaderAfter, "1")
 	}
+
 	rc := http.NewResponseController(w)
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
+
 	if stopping, ok := ctx.Value(shutdownKey{}).(context.Context); ok {
 		defer context.AfterFunc(stopping, cancel)()
 	}
+
 	s.Log.Follow(ctx, n, after, w, func() { rc.Flush() })
 	return nil
 }

@@ -41,11 +41,13 @@ func (a *scopeTest) mintWith(r *http.Request, status int) secret.Text {
 func TestMintedTokenHasRequestedLimits(t *testing.T) { // R31, R33
 	a := newScopeTest(t)
 	t.Cleanup(a.s.Sessions.Close) // minting prepares a session host in the background
+
 	mint := func(req wire.TokenMint, status int) secret.Text {
 		t.Helper()
 		body, _ := json.Marshal(req)
 		return a.mintWith(httptest.NewRequest("POST", wire.PathTokens, bytes.NewReader(body)), status)
 	}
+
 	const week = 7 * 24 * 60 * 60
 	mint(wire.TokenMint{LifetimeS: week + 1}, http.StatusBadRequest)
 	mint(wire.TokenMint{LifetimeS: -1}, http.StatusBadRequest)
@@ -77,16 +79,19 @@ func TestListenerDropsOtherAccounts(t *testing.T) { // R31
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
+
 	l, err := Listen(dir+"/s", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	isOwn, peers := l.isOwnPeer, 0
 	l.isOwnPeer = func(c net.Conn) bool {
 		peers++
 		return peers > 1 && isOwn(c)
 	}
+
 	for _, name := range []string{"other", "own"} {
 		c, err := net.Dial("unix", dir+"/s")
 		if err != nil {
@@ -96,11 +101,13 @@ func TestListenerDropsOtherAccounts(t *testing.T) { // R31
 		io.WriteString(c, name)
 		c.(*net.UnixConn).CloseWrite()
 	}
+
 	c, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	if got, _ := io.ReadAll(c); string(got) != "own" {
 		t.Errorf("accepted the connection %q, want own", got)
 	}

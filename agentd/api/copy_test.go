@@ -18,6 +18,7 @@ func TestInvalidCopyRequestsAreRefused(t *testing.T) {
 	s.Files = &files.Files{Tree: files.Everything{}, Home: t.TempDir()}
 	h := s.AgentServer().Handler
 	tok, _ := s.Tokens.Mint(time.Minute, token.Grant{})
+
 	id := strings.Repeat("0a", 16)
 	for _, x := range []struct {
 		upgrade, body string
@@ -46,6 +47,7 @@ func TestInvalidCopyRequestsAreRefused(t *testing.T) {
 			t.Errorf("%s: got status %d, body %s; want status %v", x.body, w.Code, w.Body, x.status)
 		}
 	}
+
 	if len(s.copies.byID) != 0 {
 		t.Errorf("%d copies are in progress", len(s.copies.byID))
 	}
@@ -65,9 +67,11 @@ func TestNumberOfCopiesIsLimited(t *testing.T) {
 			first = n
 		}
 	}
+
 	if _, err := c.begin("more", func() {}); err == nil {
 		t.Error("a copy beyond the limit was accepted")
 	}
+
 	ended := false
 	first.end = func() {
 		if !ended {
@@ -75,6 +79,7 @@ func TestNumberOfCopiesIsLimited(t *testing.T) {
 			c.finish("a", first)
 		}
 	}
+
 	if n, err := c.begin("a", func() {}); err != nil || n == first || !ended {
 		t.Errorf("%v, ended: %v", err, ended)
 	}

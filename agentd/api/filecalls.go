@@ -28,6 +28,7 @@ type fileCallSet struct {
 func (c *fileCallSet) begin(w http.ResponseWriter) *fileCall {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if len(c.open) >= maxFileCalls {
 		var slowest *fileCall
 		longest := slowAfter
@@ -36,15 +37,19 @@ func (c *fileCallSet) begin(w http.ResponseWriter) *fileCall {
 				slowest, longest = n, waited
 			}
 		}
+
 		if slowest == nil {
 			return nil
 		}
+
 		slowest.abort()
 		delete(c.open, slowest)
 	}
+
 	if c.open == nil {
 		c.open = map[*fileCall]struct{}{}
 	}
+
 	n := &fileCall{rc: http.NewResponseController(w)}
 	c.open[n] = struct{}{}
 	return n
@@ -91,14 +96,17 @@ func (n *fileCall) transfer(p []byte, do func([]byte) (int, error), until func(t
 		until(n.since.Add(stallTimeout))
 	}
 	n.mu.Unlock()
+
 	done, err := do(p)
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	n.waited += time.Since(n.since)
 	n.since = time.Time{}
 	if n.moved += done; n.moved >= pieceSize {
 		n.moved, n.waited = 0, 0
 	}
+
 	n.timedOut = n.timedOut || errors.Is(err, os.ErrDeadlineExceeded)
 	return done, err
 }

@@ -76,6 +76,7 @@ func TestSlowClientsDoNotBlockFileRequests(t *testing.T) {
 		{
 			c, r := ask("GET", "large", "")
 			defer c.Close()
+
 			go func() {
 				resp, err := http.ReadResponse(r, nil)
 				var n int64
@@ -88,6 +89,7 @@ func TestSlowClientsDoNotBlockFileRequests(t *testing.T) {
 				steady <- n
 			}()
 		}
+
 		_, idle := ask("PUT", "nothing", "Content-Length: 1\r\n")
 		for i := range maxFileCalls - 2 {
 			if i%2 == 0 {
@@ -95,8 +97,10 @@ func TestSlowClientsDoNotBlockFileRequests(t *testing.T) {
 				defer c.Close()
 				continue
 			}
+
 			c, _ := ask("PUT", fmt.Sprint("new", i), fmt.Sprintf("Content-Length: %d\r\n", size))
 			defer c.Close()
+
 			go func() { // this goroutine ends when the connection is closed
 				for {
 					if _, err := c.Write([]byte("x")); err != nil {
@@ -106,10 +110,12 @@ func TestSlowClientsDoNotBlockFileRequests(t *testing.T) {
 				}
 			}()
 		}
+
 		synctest.Wait()
 		if got := stat(); got != http.StatusTooManyRequests {
 			t.Errorf("while all requests are new: status %d", got)
 		}
+
 		time.Sleep(slowAfter)
 		for range maxFileCalls - 1 { // the server ends a slow request to make room for each of these
 			c, r := ask("GET", "large", "")
@@ -118,6 +124,7 @@ func TestSlowClientsDoNotBlockFileRequests(t *testing.T) {
 				t.Fatalf("with slow requests to replace: status %d", got)
 			}
 		}
+
 		if got := status(idle); got != http.StatusBadRequest {
 			t.Errorf("client that sent nothing: status %d", got)
 		}
@@ -127,6 +134,7 @@ func TestSlowClientsDoNotBlockFileRequests(t *testing.T) {
 		if got := stat(); got != http.StatusTooManyRequests {
 			t.Errorf("after all slow requests were replaced: status %d", got)
 		}
+
 		if n := <-steady; n != size {
 			t.Errorf("the steady client got %d bytes of %d", n, size)
 		}

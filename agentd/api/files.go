@@ -34,15 +34,18 @@ func (s *Server) files(w http.ResponseWriter, r *http.Request) error {
 		return refuse(http.StatusTooManyRequests, wire.CodeBusy, "too many file requests are in progress")
 	}
 	defer s.fileCalls.end(c)
+
 	p, err := url.PathUnescape(strings.TrimPrefix(r.URL.EscapedPath(), wire.PathFiles))
 	if err != nil {
 		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "invalid escape sequence in the path")
 	}
+
 	f, release, err := s.filesOf(r)
 	if err != nil {
 		return err
 	}
 	defer release()
+
 	q := r.URL.Query()
 	switch {
 	case r.Method == http.MethodGet && q.Has("stat"):
@@ -67,6 +70,7 @@ func (s *Server) files(w http.ResponseWriter, r *http.Request) error {
 	default:
 		return refuse(http.StatusMethodNotAllowed, wire.CodeBadRequest, "method not allowed: "+r.Method)
 	}
+
 	return err
 }
 
@@ -78,6 +82,7 @@ func listFiles(w http.ResponseWriter, c *fileCall, f *files.Files, p string) err
 		begun = true
 		return enc.Encode(wire.FileLine{File: i})
 	})
+
 	switch {
 	case err == nil:
 		enc.Encode(wire.FileLine{End: true})
@@ -87,6 +92,7 @@ func listFiles(w http.ResponseWriter, c *fileCall, f *files.Files, p string) err
 		_, d := explain(err)
 		enc.Encode(wire.FileLine{Error: &d})
 	}
+
 	return nil
 }
 
@@ -98,40 +104,48 @@ func readFile(w http.ResponseWriter, r *http.Request, c *fileCall, f *files.File
 		return err
 	}
 	defer file.Close()
+
 	if m := unquote(r.Header.Get("If-Match")); m != "" && m != "*" && m != i.ETag {
 		return &wire.Refusal{Code: wire.CodePrecondition, Msg: string(i.Path) + " does not match the given ETag"}
 	}
+
 	whole := io.NewSectionReader(file, 0, i.Size)
 	if r.Header.Get("Range") != "" { // a range needs the true size, which stat does not report in /proc and /sys
 		if whole, err = filecopy.Content(file, string(i.Path)); err != nil {
 			return wire.RefuseFile(err, string(i.Path))
 		}
 	}
+
 	from, to, partial, err := parseRange(r.Header.Get("Range"), whole.Size())
 	if err != nil {
 		return err
 	}
+
 	i.Schema = wire.SchemaFile
 	described, err := json.Marshal(i)
 	if err != nil {
 		return err
 	}
+
 	h := w.Header()
 	h.Set("Content-Type", "application/octet-stream")
 	h.Set("ETag", strconv.Quote(i.ETag))
 	h.Set("Accept-Ranges", "bytes")
 	h.Set(wire.HeaderFile, url.QueryEscape(string(described)))
 	h.Set("Trailer", wire.HeaderSHA256+", "+wire.HeaderFileState)
+
 	status := http.StatusOK
 	if partial {
 		status = http.StatusPartialContent
 		h.Set("Content-Range", "bytes "+strconv.FormatInt(from, 10)+"-"+strconv.FormatInt(to-1, 10)+"/"+strconv.FormatInt(whole.Size(), 10))
 	}
+
 	w.WriteHeader(status)
 	var content io.Reader = io.NewSectionReader(whole, from, to-from)
 	if i.Size == 0 && !partial { // files in /proc report size 0 although they have content, see proc(5)
 		content = file
 	}
+
 	sum := sha256.New()
 	sent, err := io.CopyBuffer(io.MultiWriter(pacedWriter{w, c}, sum), content, make([]byte, pieceSize))
 	state := wire.CodeChanged
@@ -139,6 +153,7 @@ func readFile(w http.ResponseWriter, r *http.Request, c *fileCall, f *files.File
 	if err == nil && (f.Unchanged(file, i) == nil || files.OnlyGrew(file, i, io.NewSectionReader(file, from, sent), sum.Sum(nil))) {
 		state = wire.FileAsItWas
 	}
+
 	h.Set(wire.HeaderSHA256, hex.EncodeToString(sum.Sum(nil)))
 	h.Set(wire.HeaderFileState, state)
 	return nil
@@ -150,12 +165,14 @@ func parseRange(header string, size int64) (from, to int64, partial bool, err er
 	if header == "" {
 		return 0, size, false, nil
 	}
+
 	bad := &wire.Refusal{Code: wire.CodeBadRange, Msg: "invalid range for a file of " + strconv.FormatInt(size, 10) + " bytes"}
 	r, ok := strings.CutPrefix(header, "bytes=")
 	first, last, dash := strings.Cut(r, "-")
 	if !ok || !dash {
 		return 0, 0, false, bad
 	}
+
 	if first == "" { // "-n" means the last n bytes
 		n, err := strconv.ParseInt(last, 10, 64)
 		if err != nil || n <= 0 {
@@ -163,10 +180,12 @@ func parseRange(header string, size int64) (from, to int64, partial bool, err er
 		}
 		return max(0, size-n), size, true, nil
 	}
+
 	from, err = strconv.ParseInt(first, 10, 64)
 	if err != nil || from < 0 || from > size {
 		return 0, 0, false, bad
 	}
+
 	to = size
 	if last != "" {
 		n, err := strconv.ParseInt(last, 10, 64)
@@ -175,6 +194,7 @@ func parseRange(header string, size int64) (from, to int64, partial bool, err er
 		}
 		to = min(size-1, n) + 1
 	}
+
 	return from, max(from, to), true, nil
 }
 

@@ -24,6 +24,7 @@ func TestRangeSelectsBytes(t *testing.T) {
 			t.Errorf("%q: got [%d:%d], partial %t, error %v; want %q", header, from, to, partial, err, want)
 		}
 	}
+
 	for _, header := range []string{"2-4", "bytes=2", "bytes=-", "bytes=-0", "bytes=--2", "bytes=11-", "bytes=4-3", "bytes=x-", "bytes=0-1,3-4"} {
 		_, _, _, err := parseRange(header, int64(len(file)))
 		if refusal, ok := errors.AsType[*wire.Refusal](err); !ok || refusal.Code != wire.CodeBadRange {

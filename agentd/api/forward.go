@@ -34,13 +34,16 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer done()
+
 	f, release, err := s.filesOf(r)
 	if err != nil {
 		return err
 	}
+
 	to := r.URL.Query().Get("to")
 	far, err := dialTarget(r.Context(), f, to)
 	release()
+
 	s.recordOnce(r, operation(wire.ActivityForward, "to", to), err)
 	if err != nil {
 		return targetError(to, err)
@@ -70,11 +73,13 @@ func switchProtocol(w http.ResponseWriter, protocol, header string, serve func(n
 		return err
 	}
 	defer near.Close()
+
 	near.SetDeadline(time.Now().Add(headerTimeout))
 	io.WriteString(rw, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: "+protocol+"\r\n"+header+"\r\n")
 	if rw.Flush() != nil {
 		return nil
 	}
+
 	near.SetDeadline(time.Time{})
 	serve(bufferedConn{rawConn(near), rw.Reader})
 	return nil
@@ -85,6 +90,7 @@ var errTarget = errors.New("not a port or a socket path")
 func dialTarget(ctx context.Context, f *files.Files, to string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
 	defer cancel()
+
 	var d net.Dialer
 	if strings.HasPrefix(to, "~/") || strings.HasPrefix(to, "/") {
 		at, release, err := f.Socket(to)
@@ -94,16 +100,19 @@ func dialTarget(ctx context.Context, f *files.Files, to string) (net.Conn, error
 		defer release()
 		return d.DialContext(ctx, "unix", at)
 	}
+
 	port, err := strconv.ParseUint(to, 10, 16)
 	if err != nil || port == 0 {
 		return nil, errTarget
 	}
+
 	far, err := d.DialContext(ctx, "tcp", net.JoinHostPort("127.0.0.1", to))
 	if errors.Is(err, syscall.ECONNREFUSED) { // some programs listen only on IPv6
 		if six, err6 := d.DialContext(ctx, "tcp", net.JoinHostPort("::1", to)); err6 == nil {
 			return six, nil
 		}
 	}
+
 	return far, err
 }
 
@@ -111,6 +120,7 @@ func targetError(to string, err error) error {
 	if confined := new(wire.Refusal); errors.As(err, &confined) {
 		return err
 	}
+
 	switch {
 	case errors.Is(err, errTarget):
 		return refuse(http.StatusBadRequest, wire.CodeBadRequest, fmt.Sprintf("cannot forward to %.64q: %v", to, err))
@@ -122,5 +132,6 @@ func targetError(to string, err error) error {
 	case errors.Is(err, fs.ErrPermission):
 		return refuse(http.StatusForbidden, wire.CodeForbidden, fmt.Sprintf("the account is not allowed to connect to %.64s", to))
 	}
+
 	return refuse(http.StatusBadGateway, wire.CodeNoListener, fmt.Sprintf("cannot connect to %.64s on the machine: %v", to, err))
 }

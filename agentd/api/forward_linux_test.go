@@ -23,30 +23,36 @@ func TestForwardNamesBusyListener(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
+
 	busy := filepath.Join(dir, "s")
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer unix.Close(fd)
+
 	if err := unix.Bind(fd, &unix.SockaddrUnix{Name: busy}); err != nil {
 		t.Fatal(err)
 	}
 	if err := unix.Listen(fd, 0); err != nil { // the queue has room for one connection
 		t.Fatal(err)
 	}
+
 	first, err := net.Dial("unix", busy)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer first.Close()
+
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	late, cancel := context.WithDeadline(t.Context(), time.Unix(0, 0))
 	defer cancel()
+
 	f := &files.Files{Tree: files.Everything{}}
 	for _, x := range []struct {
 		ctx  context.Context

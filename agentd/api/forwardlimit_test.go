@@ -12,6 +12,7 @@ func TestForwardLimitCountsOnlyOpenConnections(t *testing.T) {
 	var s Server
 	request := httptest.NewRequest(http.MethodGet, "/", nil)
 	request.Header.Set("Upgrade", wire.UpgradeForward)
+
 	var closeLast func()
 	for i := range maxForwards {
 		done, err := s.beginForward(httptest.NewRecorder(), request)
@@ -20,9 +21,11 @@ func TestForwardLimitCountsOnlyOpenConnections(t *testing.T) {
 		}
 		closeLast = done
 	}
+
 	if _, err := s.beginForward(httptest.NewRecorder(), request); err == nil {
 		t.Fatal("a connection beyond the limit was accepted")
 	}
+
 	closeLast()
 	if _, err := s.beginForward(httptest.NewRecorder(), request); err != nil {
 		t.Errorf("after one connection closed: %v", err)

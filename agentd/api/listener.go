@@ -30,9 +30,11 @@ func Listen(path string, left Left) (*Listener, error) {
 	if len(path) > maxSockPath {
 		return nil, fmt.Errorf("socket path %s is too long: %d bytes (limit %d)", path, len(path), maxSockPath)
 	}
+
 	if err := installation.Prepare(filepath.Dir(path)); err != nil {
 		return nil, err
 	}
+
 	st, err := os.Lstat(path)
 	exists := err == nil && st.Mode()&fs.ModeSocket != 0
 	l := &Listener{isOwnPeer: func(c net.Conn) bool { u, ok := c.(*net.UnixConn); return ok && socket.OwnPeer(u) }}
@@ -40,10 +42,12 @@ func Listen(path string, left Left) (*Listener, error) {
 		kept.SetUnlinkOnClose(true)
 		return l.use(kept, left.conns()), nil
 	}
+
 	made, err := socket.ListenPrivate(path)
 	if err != nil {
 		return nil, err
 	}
+
 	return l.use(made, nil), nil
 }
 
@@ -55,6 +59,7 @@ func ListenLoopback(addr string, left Left) (*Listener, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	l := &Listener{guarded: true}
 	if kept, ok := left.listener().(*net.TCPListener); ok {
 		if at, ok := kept.Addr().(*net.TCPAddr); ok && at.AddrPort().Addr().Unmap() == a.Addr() && (a.Port() == 0 || at.AddrPort().Port() == a.Port()) {
@@ -62,15 +67,18 @@ func ListenLoopback(addr string, left Left) (*Listener, error) {
 		}
 		kept.Close()
 	}
+
 	made, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(a))
 	if err != nil {
 		return nil, err
 	}
+
 	// Validate the address that was actually bound, which may differ from the requested one.
 	if at, ok := made.Addr().(*net.TCPAddr); !ok || !at.IP.IsLoopback() {
 		made.Close()
 		return nil, fmt.Errorf("refusing to listen on %s: not a loopback address", made.Addr())
 	}
+
 	return l.use(made, nil), nil
 }
 
@@ -133,23 +141,28 @@ func (l *Listener) Accept() (net.Conn, error) {
 				return nil, err
 			}
 		}
+
 		s, ok := c.(stream)
 		if !ok || (l.isOwnPeer != nil && !l.isOwnPeer(c)) {
 			c.Close()
 			continue
 		}
+
 		place := l.takeSlot()
 		if place == nil {
 			l.giveBack(c)
 			return nil, net.ErrClosed
 		}
+
 		out := &slotConn{stream: s, listener: l, slot: place}
 		l.mu.Lock()
 		l.open[out] = struct{}{}
 		l.mu.Unlock()
+
 		if l.guarded {
 			return l.strangers.Guard(out), nil
 		}
+
 		return out, nil
 	}
 }
@@ -164,9 +177,11 @@ func (l *Listener) takeSlot() chan struct{} {
 			return l.slots
 		default:
 		}
+
 		if l.strangers.MakeRoom() {
 			continue
 		}
+
 		select {
 		case l.slots <- struct{}{}:
 			return l.slots
@@ -223,9 +238,11 @@ func (l *Listener) handOver() {
 		l.Close()
 		return
 	}
+
 	if u, ok := l.rawListener.(*net.UnixListener); ok {
 		u.SetUnlinkOnClose(false)
 	}
+
 	l.mu.Lock()
 	l.handedOver = &Left{f}
 	l.mu.Unlock()
@@ -240,6 +257,7 @@ func (l *Listener) handOverConns() {
 		l.mu.Unlock()
 		return
 	}
+
 	for _, c := range l.inherited { // conns() does not include these connections, because Accept never returned them
 		if s, ok := c.(stream); ok {
 			if f, err := s.File(); err == nil {
@@ -248,8 +266,10 @@ func (l *Listener) handOverConns() {
 		}
 		c.Close()
 	}
+
 	l.inherited = nil
 	l.mu.Unlock()
+
 	for _, c := range l.conns() {
 		c.handOver()
 	}

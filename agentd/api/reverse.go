@@ -16,12 +16,14 @@ func (s *Server) listenReverse(w http.ResponseWriter, r *http.Request) error {
 	if !strings.EqualFold(r.Header.Get("Upgrade"), wire.UpgradeReverse) {
 		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "this request needs the header Upgrade: "+wire.UpgradeReverse)
 	}
+
 	l, leave, err := s.reverses.Open(r.PathValue("id"), s.Sessions.Account.Expand(r.URL.Query().Get("listen")))
 	s.recordOnce(r, operation(wire.ActivityForward, "from", r.URL.Query().Get("listen")), err)
 	if err != nil {
 		return err
 	}
 	defer leave()
+
 	return switchProtocol(w, wire.UpgradeReverse, wire.HeaderListen+": "+url.PathEscape(l.Address())+"\r\n", func(client net.Conn) {
 		l.Serve(r.Context().Value(shutdownKey{}).(context.Context), client)
 	})

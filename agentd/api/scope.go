@@ -32,17 +32,21 @@ func (s *Server) filesOf(r *http.Request) (f *files.Files, release func(), err e
 		f.Umask = fs.FileMode(login.Umask(r.Context(), int(f.Umask)))
 		return f
 	}
+
 	if scope == "" {
 		return within(s.Files.Tree, s.Files.Home), func() {}, nil
 	}
+
 	ws, err := s.Workspaces.Get(scope)
 	if err != nil {
 		return nil, nil, &wire.Refusal{Code: wire.CodeNotFound, Msg: err.Error()}
 	}
+
 	tree, err := files.Confine(append([]string{ws.Path}, ws.Binds...)...)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	return within(tree, ws.Path), tree.Close, nil
 }
 

@@ -44,6 +44,7 @@ func swap(dir string) {
 		io.Copy(io.Discard, os.Stdin)
 		close(over)
 	}()
+
 	for {
 		select {
 		case <-over:
@@ -65,12 +66,14 @@ func (a *scopeTest) startSwapping(dir string) {
 	if err != nil {
 		a.t.Fatal(err)
 	}
+
 	c := exec.Command(exe)
 	c.Env = append(os.Environ(), swapEnv+"="+dir)
 	in, err := c.StdinPipe()
 	if err != nil {
 		a.t.Fatal(err)
 	}
+
 	if err := c.Start(); err != nil {
 		a.t.Fatal(err)
 	}
@@ -95,14 +98,17 @@ func (a *scopeTest) serve() func(tok secret.Text) *agentclient.Client {
 	if err != nil {
 		a.t.Fatal(err)
 	}
+
 	l, err := net.Listen("unix", dir+"/s")
 	if err != nil {
 		a.t.Fatal(err)
 	}
+
 	srv := a.s.AgentServer()
 	over := make(chan struct{})
 	go func() { srv.Serve(l); close(over) }()
 	a.t.Cleanup(func() { a.s.Watches.Close(); srv.Close(); <-over; os.RemoveAll(dir) })
+
 	return func(tok secret.Text) *agentclient.Client {
 		c := agentclient.New(testDialer{dir + "/s", tok})
 		a.t.Cleanup(c.Close)
@@ -138,6 +144,7 @@ func upload(ctx context.Context, c *agentclient.Client, here, path string) error
 		return err
 	}
 	defer src.Close()
+
 	conn, _, err := c.Tree(ctx, wire.TreeRequest{
 		Op:        wire.TreeReceive,
 		ID:        newID(),
@@ -148,6 +155,7 @@ func upload(ctx context.Context, c *agentclient.Client, here, path string) error
 	if err != nil {
 		return err
 	}
+
 	_, err = filecopy.NewSender(ctx, conn, src, filecopy.SendOptions{}).Run()
 	return err
 }
@@ -188,8 +196,10 @@ func TestWorkspaceTokenLimitsCopies(t *testing.T) { // R33
 	mine := a.links()
 	client := a.serve()
 	c, all, here := client(a.mine), client(a.all), t.TempDir()
+
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+
 	for path, want := range map[string]string{"file": "mine", "~/file": "mine", mine + "/file": "mine", a.bound + "/file": "bound"} {
 		to := here + "/" + newID()
 		if err := download(ctx, c, path, to, false); err != nil {
@@ -198,12 +208,14 @@ func TestWorkspaceTokenLimitsCopies(t *testing.T) { // R33
 			t.Errorf("%s: copied file: got %q, want the expected content", path, b)
 		}
 	}
+
 	a.put(here+"/new", "new")
 	for _, path := range []string{"new", mine + "/new2", a.bound + "/new", "."} {
 		if err := upload(ctx, c, here+"/new", path); err != nil {
 			t.Errorf(`%s: upload(c, here + "/new", path) failed: %v`, path, err)
 		}
 	}
+
 	for _, path := range a.outside() {
 		to := here + "/" + newID()
 		if err := download(ctx, c, path, to, false); !forbidden(err) || fault.Of(err).Code != a.code(path) {
@@ -217,12 +229,14 @@ func TestWorkspaceTokenLimitsCopies(t *testing.T) { // R33
 			t.Errorf("%s was written: %v", path, err)
 		}
 	}
+
 	if b, err := os.ReadFile(a.dir + "/secret"); err != nil || string(b) != "secret" {
 		t.Errorf("file outside the workspace: got %q, error %v; want it unchanged", b, err)
 	}
 	if _, err := os.Lstat(a.dir + "/new"); err == nil {
 		t.Error("a file was created outside the workspace")
 	}
+
 	// Copying the whole workspace copies its symlinks as symlinks.
 	if err := download(ctx, c, ".", here+"/whole", true); err != nil {
 		t.Error(err)
@@ -230,6 +244,7 @@ func TestWorkspaceTokenLimitsCopies(t *testing.T) { // R33
 	if to, err := os.Readlink(here + "/whole/link"); err != nil || to != a.dir+"/secret" {
 		t.Errorf("copied link: got %q, error %v; want it to keep its target", to, err)
 	}
+
 	// A client that knows the ID of another token's copy can neither join nor end that copy.
 	id := newID()
 	conn, _, err := all.Tree(ctx, wire.TreeRequest{Op: wire.TreeSend, ID: id, Path: "workspaces/mine/file"})
@@ -237,20 +252,24 @@ func TestWorkspaceTokenLimitsCopies(t *testing.T) { // R33
 		t.Fatal(err)
 	}
 	defer conn.Close()
+
 	if lane, _, err := c.Tree(ctx, wire.TreeRequest{Op: wire.TreeLane, ID: id}); err == nil {
 		lane.Close()
 		t.Error("a copy of another token was joined")
 	}
+
 	again, _, err := c.Tree(ctx, wire.TreeRequest{Op: wire.TreeSend, ID: id, Path: "file"})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	again.Close()
 	dst, err := filecopy.OpenDestination(filecopy.Local{}, here+"/still", "x", "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer dst.Close()
+
 	if r, err := filecopy.NewReceiver(ctx, conn, dst, filecopy.ReceiveOptions{}).Run(); err != nil || r.Files != 1 {
 		t.Errorf("the copy of the other token ended: %+v, %v", r, err)
 	}
@@ -263,22 +282,28 @@ func TestCopiesCannotEscapeByRace(t *testing.T) { // R33
 	if err := os.MkdirAll(mine+"/real/sub", 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	a.put(mine+"/real/secret", "inside")
 	a.put(mine+"/real/sub/secret", "inside")
 	if err := os.MkdirAll(here+"/src/sub", 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, p := range []string{"/src/secret", "/src/sub/secret"} {
 		a.put(here+p, "inside")
 	}
+
 	if err := os.Mkdir(a.dir+"/sub", 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	a.put(a.dir+"/sub/secret", "secret")
 	c := a.serve()(a.mine)
 	a.startSwapping(mine)
+
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
+
 	for i := range 150 {
 		to := fmt.Sprintf("%s/%d", here, i)
 		for j, path := range []string{"swap/secret", "swap/", "swap/sub/.", "."} {
@@ -294,15 +319,19 @@ func TestCopiesCannotEscapeByRace(t *testing.T) { // R33
 			})
 			os.RemoveAll(at)
 		}
+
 		for _, path := range []string{"swap/secret", "swap/."} {
 			upload(ctx, c, here+"/src/secret", path)
 		}
+
 		upload(ctx, c, here+"/src/.", "swap/.")
 		upload(ctx, c, here+"/src/.", "swap")
 	}
+
 	if ctx.Err() != nil {
 		t.Fatal("timeout after two minutes")
 	}
+
 	for _, p := range []string{"/secret", "/sub/secret"} {
 		if b, err := os.ReadFile(a.dir + p); err != nil || string(b) != "secret" {
 			t.Errorf("%s: file outside the workspace: got %q, error %v; want it unchanged", p, b, err)
@@ -315,8 +344,10 @@ func TestWorkspaceTokenLimitsWatches(t *testing.T) { // R33
 	mine := a.links()
 	client := a.serve()
 	c, all := client(a.mine), client(a.all)
+
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+
 	seen := errors.New("seen")
 	for path, inside := range map[string]string{".": mine, mine: mine, a.bound: a.bound} {
 		err := c.Watch(ctx, agentclient.Watching{Path: path, Patience: -1}, func(ev wire.WatchEvent) error {
@@ -332,6 +363,7 @@ func TestWorkspaceTokenLimitsWatches(t *testing.T) { // R33
 			t.Errorf("%s: Watch: got %v, want %v", path, err, seen)
 		}
 	}
+
 	for _, path := range a.outside() {
 		err := c.Watch(ctx, agentclient.Watching{Path: path, Patience: -1}, func(ev wire.WatchEvent) error {
 			t.Errorf("%s is watched: %+v", path, ev)
@@ -341,6 +373,7 @@ func TestWorkspaceTokenLimitsWatches(t *testing.T) { // R33
 			t.Errorf("%s: Watch: got %v, want a refusal as forbidden", path, err)
 		}
 	}
+
 	// A client with a workspace token cannot continue a watch that a client with full access
 	// started.
 	var token string
@@ -352,6 +385,7 @@ func TestWorkspaceTokenLimitsWatches(t *testing.T) { // R33
 	}); err != seen {
 		t.Fatalf("Watch: got %v, want %v", err, seen)
 	}
+
 	a.put(mine+"/meanwhile", "x")
 	for _, x := range []struct {
 		c    *agentclient.Client
@@ -373,14 +407,17 @@ func TestWatchesCannotEscapeByRace(t *testing.T) { // R33
 	if err := os.MkdirAll(mine+"/real", 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	a.put(mine+"/real/inside", "x")
 	a.put(a.dir+"/outside", "x")
 	c := a.serve()(a.mine)
 	a.startSwapping(mine)
+
 	for i := range 60 {
 		path := []string{"swap", ".", "swap/."}[i%3]
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		events := 0
+
 		c.Watch(ctx, agentclient.Watching{Path: path, Initial: true, Patience: -1}, func(ev wire.WatchEvent) error {
 			if strings.Contains(string(ev.Path), "outside") || strings.Contains(string(ev.Path), "workspaces") {
 				t.Fatalf("watching %s reported %s", path, ev.Path)
@@ -391,6 +428,7 @@ func TestWatchesCannotEscapeByRace(t *testing.T) { // R33
 			}
 			return nil
 		})
+
 		cancel()
 	}
 }
@@ -400,14 +438,17 @@ func TestWorkspaceTokenLimitsForwards(t *testing.T) { // R33
 	mine := a.links()
 	client := a.serve()
 	c := client(a.mine)
+
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+
 	listen := func(network, at, say string) net.Listener {
 		l, err := net.Listen(network, at)
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { l.Close() })
+
 		go func() { // this goroutine ends when the listener is closed
 			for {
 				conn, err := l.Accept()
@@ -418,8 +459,10 @@ func TestWorkspaceTokenLimitsForwards(t *testing.T) { // R33
 				conn.Close()
 			}
 		}()
+
 		return l
 	}
+
 	t.Chdir(mine) // the path of a socket must be short
 	listen("unix", "in.sock", "inside")
 	t.Chdir(a.dir)
@@ -430,6 +473,7 @@ func TestWorkspaceTokenLimitsForwards(t *testing.T) { // R33
 			t.Fatal(err)
 		}
 	}
+
 	said := func(to string) (string, error) {
 		conn, err := c.Forward(ctx, to)
 		if err != nil {
@@ -439,17 +483,20 @@ func TestWorkspaceTokenLimitsForwards(t *testing.T) { // R33
 		b, err := io.ReadAll(conn)
 		return string(b), err
 	}
+
 	for to, want := range map[string]string{mine + "/in.sock": "inside", "~/in.sock": "inside", fmt.Sprint(port): "port"} {
 		if got, err := said(to); err != nil || got != want {
 			t.Errorf("%s: said(to): got %q, error %v; want %v and no error", to, got, err, want)
 		}
 	}
+
 	for _, to := range []string{a.dir + "/out.sock", mine + "/away.sock", mine + "/up/out.sock",
 		mine + "/../../out.sock", "~/../../out.sock", a.dir + "/none.sock", mine + "/file", "~/"} {
 		if got, err := said(to); !forbidden(err) {
 			t.Errorf("%s: forward: got %q, error %v; want a refusal as forbidden", to, got, err)
 		}
 	}
+
 	if conn, err := client(a.all).Forward(ctx, a.dir+"/out.sock"); err != nil {
 		t.Error(err)
 	} else {
@@ -481,13 +528,16 @@ func TestTokenOfRemovedWorkspaceOpensNothing(t *testing.T) { // R31
 	}, func() error { return nil }); err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	port := fmt.Sprint(l.Addr().(*net.TCPAddr).Port)
 	for name, err := range map[string]error{
 		"copy":    download(ctx, c, a.bound+"/file", t.TempDir()+"/x", false),

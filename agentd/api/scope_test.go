@@ -37,17 +37,20 @@ func newScopeTest(t *testing.T) *scopeTest {
 	t.Helper()
 	s, _ := newTestServer(t)
 	dir := t.TempDir()
+
 	s.Workspaces = &workspace.Manager{
 		Dir:     dir + "/workspaces",
 		Account: account.Account{Home: dir, Shell: "/bin/sh"},
 		Getenv:  os.Getenv,
 		Log:     hclog.NewNullLogger(),
 	}
+
 	s.Files = &files.Files{Tree: files.Everything{}, Home: dir, Umask: 0o027}
 	a := &scopeTest{t: t, s: s, h: s.AgentServer().Handler, dir: dir, bound: dir + "/bound", sessionOf: map[string]string{}}
 	if err := os.Mkdir(a.bound, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, name := range []string{"mine", "other"} {
 		if _, err := s.Workspaces.Create(t.Context(), wire.WorkspaceRequest{Name: name, Binds: []string{a.bound, dir + "/none"}}); err != nil {
 			t.Fatal(err)
@@ -61,6 +64,7 @@ func newScopeTest(t *testing.T) *scopeTest {
 		a.put(filepath.Join(s.Sessions.Dir, id, "record"), `{"id":"`+id+`","argv":["make","private"],"workspace":"`+name+`"}`)
 		a.sessionOf[name] = id
 	}
+
 	a.put(dir+"/secret", "secret")
 	a.put(a.bound+"/file", "bound")
 	a.mine, _ = s.Tokens.Mint(0, token.Grant{Scope: "mine"})
@@ -120,11 +124,13 @@ func TestWorkspaceTokenIsLimitedToItsWorkspace(t *testing.T) { // R31, R33
 			t.Errorf("%s %s: ask: got status %d, body %s; want status %v", c.method, c.path, w.Code, w.Body, c.want)
 		}
 	}
+
 	var list wire.Sessions
 	if err := json.Unmarshal(a.ask(a.mine, "GET", wire.PathSessions, "").Body.Bytes(), &list); err != nil ||
 		len(list.Sessions) != 1 || list.Sessions[0].Workspace != "mine" {
 		t.Errorf(`json.Unmarshal: got list %+v, error %v; want 1 entry in list.Sessions, list.Sessions[0].Workspace = "mine" and no error`, list, err)
 	}
+
 	if err := json.Unmarshal(a.ask(a.all, "GET", wire.PathSessions, "").Body.Bytes(), &list); err != nil || len(list.Sessions) != 2 {
 		t.Errorf("json.Unmarshal: got list %+v, error %v; want 2 entries in list.Sessions and no error", list, err)
 	}
@@ -141,6 +147,7 @@ func TestWorkspaceTokenReachesOnlyItsFilesAndBinds(t *testing.T) { // R33
 			t.Fatal(err)
 		}
 	}
+
 	file := func(p string) string { return wire.PathFiles + url.PathEscape(p) }
 	for p, want := range map[string]string{
 		"file": "mine", "~/file": "mine", mine + "/file": "mine", mine + "//./file": "mine", a.bound + "/file": "bound",
@@ -149,6 +156,7 @@ func TestWorkspaceTokenReachesOnlyItsFilesAndBinds(t *testing.T) { // R33
 			t.Errorf("%s: GET request: got status %d, body %s; want status 200 and body %v", p, w.Code, w.Body, want)
 		}
 	}
+
 	for _, p := range []string{
 		a.dir + "/secret", "../../secret", mine + "/../../secret", mine + "/../mine/../../secret", "up/secret", "link", "beside/file", mine + "x/file",
 		a.dir + "/workspaces/other/file", a.bound + "/../secret", "bound/file", "/proc/self/root" + a.dir + "/secret", "", a.dir,
@@ -162,10 +170,12 @@ func TestWorkspaceTokenReachesOnlyItsFilesAndBinds(t *testing.T) { // R33
 		if p == "link" {
 			continue // removing the symlink itself is allowed, because it is in the workspace
 		}
+
 		if w := a.ask(a.mine, "DELETE", file(p)+"?recursive", ""); w.Code/100 == 2 {
 			t.Errorf("removed %q: %d", p, w.Code)
 		}
 	}
+
 	for path, want := range map[string]string{
 		a.dir + "/secret":                "secret",
 		a.dir + "/workspaces/other/file": "other",
@@ -176,6 +186,7 @@ func TestWorkspaceTokenReachesOnlyItsFilesAndBinds(t *testing.T) { // R33
 			t.Errorf("%s: %q, %v", path, b, err)
 		}
 	}
+
 	// A workspace whose directory was replaced by a symlink gives access to nothing.
 	if err := os.Rename(mine, mine+".away"); err != nil {
 		t.Fatal(err)
@@ -195,14 +206,17 @@ func TestFileRequestsCannotEscapeByRace(t *testing.T) { // R33
 	if err := os.MkdirAll(mine+"/real", 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	a.put(mine+"/real/secret", "inside")
 	a.startSwapping(mine)
 	at := wire.PathFiles + url.PathEscape("swap/secret")
+
 	inside, refused := 0, 0
 	for n, deadline := 0, time.Now().Add(time.Minute); n < 500 || inside == 0 || refused == 0; n++ {
 		if time.Now().After(deadline) {
 			t.Fatalf("the race never happened: %d reads succeeded, %d were refused", inside, refused)
 		}
+
 		switch w := a.ask(a.mine, "GET", at, ""); {
 		case w.Body.String() == "secret":
 			t.Fatal("a file outside the workspace was read")
@@ -211,9 +225,11 @@ func TestFileRequestsCannotEscapeByRace(t *testing.T) { // R33
 		case w.Code == 403:
 			refused++
 		}
+
 		a.ask(a.mine, "PUT", at, "inside")
 		a.ask(a.mine, "DELETE", wire.PathFiles+url.PathEscape("swap"), "")
 	}
+
 	if b, err := os.ReadFile(a.dir + "/secret"); err != nil || string(b) != "secret" {
 		t.Errorf("file outside the workspace: got %q, error %v; want it unchanged", b, err)
 	}

@@ -39,12 +39,15 @@ func Serve(ctx context.Context, srv *HTTP, l *Listener, handOver func() bool) {
 			srv.SetKeepAlivesEnabled(false)
 			l.waitIdle(grace)
 		}
+
 		sctx, cancel := context.WithTimeout(context.Background(), grace)
 		defer cancel()
+
 		if srv.Shutdown(sctx) != nil {
 			srv.Close()
 		}
 	})
+
 	srv.Serve(l)
 	close(served)
 	if stop() {

@@ -26,6 +26,7 @@ func (s *Server) listSessions(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	own := list[:0]
 	for _, one := range list {
 		one.Schema = ""
@@ -33,6 +34,7 @@ func (s *Server) listSessions(w http.ResponseWriter, r *http.Request) error {
 			own = append(own, visible(r, one))
 		}
 	}
+
 	return answer(w, wire.Sessions{Schema: wire.SchemaSessions, Sessions: own, HasNames: true})
 }
 
@@ -64,6 +66,7 @@ func (s *Server) mayReach(r *http.Request) error {
 	if scope == "" {
 		return nil
 	}
+
 	in, err := s.Sessions.WorkspaceOf(r.PathValue("id"))
 	if err == nil && in != scope {
 		err = session.ErrNotFound
@@ -71,6 +74,7 @@ func (s *Server) mayReach(r *http.Request) error {
 	if err != nil {
 		return sessionError(err)
 	}
+
 	return nil
 }
 
@@ -81,9 +85,11 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request) error {
 	if err := readBody(w, r, &req); err != nil {
 		return err
 	}
+
 	if err := s.checkDraining(req.ID); err != nil {
 		return err
 	}
+
 	if scope := scopeOf(r); scope != "" {
 		if req.Workspace == "" {
 			req.Workspace = scope
@@ -93,6 +99,7 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request) error {
 			return scopeError(scope)
 		}
 	}
+
 	s.warnOfLogout(w, r)
 	leave := func() {}
 	if req.Workspace != "" {
@@ -105,11 +112,13 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request) error {
 			return err
 		}
 	}
+
 	id, err := s.Sessions.Create(r.Context(), req)
 	leave()
 	if err != nil {
 		return sessionError(err)
 	}
+
 	s.Sessions.SweepSoon()
 	if wantsStream(r) {
 		host, err := s.Sessions.Connect(r.Context(), id)
@@ -119,10 +128,12 @@ func (s *Server) createSession(w http.ResponseWriter, r *http.Request) error {
 		}
 		return s.stream(w, r, id, host, req.First)
 	}
+
 	one, err := s.Sessions.Get(r.Context(), id)
 	if err != nil {
 		return sessionError(err)
 	}
+
 	return answerWith(w, http.StatusCreated, visible(r, *one))
 }
 
@@ -156,19 +167,23 @@ func (s *Server) signalSession(w http.ResponseWriter, r *http.Request) error {
 	if err := readBody(w, r, &req); err != nil {
 		return err
 	}
+
 	if err := s.mayReach(r); err != nil {
 		return err
 	}
+
 	id := r.PathValue("id")
 	if err := s.Sessions.Signal(r.Context(), id, req.Signal); err != nil {
 		return sessionError(err)
 	}
+
 	s.record(r, wire.Activity{ID: id, Kind: wire.ActivitySignal, Argv: []string{strings.ToUpper(req.Signal)}}, nil)
 	s.Logger.Info("session signalled", "session", id, "signal", strings.ToUpper(req.Signal))
 	one, err := s.Sessions.Get(r.Context(), id)
 	if err != nil {
 		return sessionError(err)
 	}
+
 	return answer(w, visible(r, *one))
 }
 
@@ -203,6 +218,7 @@ func sessionError(err error) error {
 	case session.MayLackTasks(err):
 		return &refusal{http.StatusInternalServerError, wire.ErrorDetail{Code: wire.CodeSessionUnusable, Message: err.Error(), Hint: shim.TaskLimitHint}}
 	}
+
 	return refuse(http.StatusInternalServerError, wire.CodeSessionUnusable, err.Error())
 }
 
@@ -215,14 +231,17 @@ func (s *Server) streamSession(w http.ResponseWriter, r *http.Request) error {
 		w.Header().Set("Upgrade", wire.UpgradeSession)
 		return refuse(http.StatusUpgradeRequired, wire.CodeBadRequest, "a stream request needs the header Upgrade: "+wire.UpgradeSession)
 	}
+
 	if err := s.mayReach(r); err != nil {
 		return err
 	}
+
 	id := r.PathValue("id")
 	host, err := s.Sessions.Connect(r.Context(), id)
 	if err != nil {
 		return sessionError(err)
 	}
+
 	s.recordAttach(r, id)
 	return s.stream(w, r, id, host, nil)
 }
@@ -239,16 +258,19 @@ func (s *Server) stream(w http.ResponseWriter, request *http.Request, id string,
 		return err
 	}
 	defer nc.Close()
+
 	nc.SetDeadline(time.Now().Add(headerTimeout))
 	io.WriteString(rw, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: "+wire.UpgradeSession+
 		"\r\n"+wire.HeaderSession+": "+id+"\r\n"+wire.HeaderFirst+": "+strconv.Itoa(len(first))+"\r\n")
 	if warning := w.Header().Get(wire.HeaderWarning); warning != "" {
 		io.WriteString(rw, wire.HeaderWarning+": "+warning+"\r\n")
 	}
+
 	io.WriteString(rw, "\r\n")
 	err = rw.Flush()
 	brought := bytes.NewReader(first)
 	r := frame.NewReader(io.MultiReader(brought, rw.Reader))
+
 	var read []byte
 	if err == nil {
 		var t frame.Type
@@ -263,10 +285,12 @@ func (s *Server) stream(w http.ResponseWriter, request *http.Request, id string,
 		}
 		return nil
 	}
+
 	read = append(read, first[len(first)-brought.Len():]...)
 	buffered, _ := rw.Reader.Peek(rw.Reader.Buffered())
 	read = append(read, buffered...)
 	nc.SetDeadline(time.Time{})
+
 	host, answer, err := s.handToHost(request.Context(), id, host, rawConn(nc), read)
 	switch {
 	case err != nil:
@@ -281,6 +305,7 @@ func (s *Server) stream(w http.ResponseWriter, request *http.Request, id string,
 	if err != nil {
 		s.Logger.Debug("stream ended", "session", id, "error", err)
 	}
+
 	return nil
 }
 
@@ -291,6 +316,7 @@ func (s *Server) stream(w http.ResponseWriter, request *http.Request, id string,
 func (s *Server) handToHost(ctx context.Context, id string, host *session.HostConn, client net.Conn, read []byte) (*session.HostConn, []byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, headerTimeout)
 	defer cancel()
+
 	deadline, _ := ctx.Deadline()
 	pauses := backoff.Pauses{First: time.Millisecond, Limit: 200 * time.Millisecond}
 	for host != nil {
@@ -299,6 +325,7 @@ func (s *Server) handToHost(ctx context.Context, id string, host *session.HostCo
 		if handed {
 			return host, nil, nil
 		}
+
 		var answer [4 << 10]byte
 		n := 0
 		if err == nil {
@@ -306,10 +333,12 @@ func (s *Server) handToHost(ctx context.Context, id string, host *session.HostCo
 				n, err = host.Read(answer[:])
 			}
 		}
+
 		if n > 0 {
 			host.SetDeadline(time.Time{})
 			return host, answer[:n], nil
 		}
+
 		host.Close()
 		if errors.Is(err, os.ErrDeadlineExceeded) {
 			return nil, nil, err
@@ -317,10 +346,12 @@ func (s *Server) handToHost(ctx context.Context, id string, host *session.HostCo
 		if pauses.Wait(ctx) != nil {
 			return nil, nil, err
 		}
+
 		if host, err = s.Sessions.Connect(ctx, id); err != nil {
 			return nil, nil, err
 		}
 	}
+
 	return nil, nil, nil
 }
 
@@ -335,9 +366,11 @@ func relay(client, host net.Conn, answer []byte) {
 		defer endOfInput(host)
 		io.Copy(host, rawConn(client))
 	}()
+
 	if _, err := client.Write(answer); err == nil {
 		io.Copy(rawConn(client), host)
 	}
+
 	host.Close()
 	closeAfterClient(client)
 	<-sent

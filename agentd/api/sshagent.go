@@ -16,6 +16,7 @@ func (s *Server) lendSSHAgent(w http.ResponseWriter, r *http.Request) error {
 	if !wire.IsSessionID(id) || !strings.EqualFold(r.Header.Get("Upgrade"), wire.UpgradeSSHAgent) {
 		return refuse(http.StatusBadRequest, wire.CodeBadRequest, "this request needs a session ID and the header Upgrade: "+wire.UpgradeSSHAgent)
 	}
+
 	path := filepath.Join(s.Sessions.Run, id+".auth")
 	lender, leave, err := s.sshAgents.Open(path)
 	if err != nil { // the runtime directory may be on a full or read-only disk, so try the fallback directory

@@ -25,6 +25,7 @@ func TestWorkDefersUpdateButNotRollback(t *testing.T) { // R4
 				t.Fatal(err)
 			}
 		}
+
 		if c.workspace {
 			_, leave, err := a.s.Workspaces.Enter(t.Context(), "mine", nil, func() bool { return false })
 			if err != nil {
@@ -32,6 +33,7 @@ func TestWorkDefersUpdateButNotRollback(t *testing.T) { // R4
 			}
 			t.Cleanup(leave)
 		}
+
 		body, _ := json.Marshal(wire.UpdateRequest{BesideSessions: c.rollback})
 		w := a.ask(a.all, "POST", wire.PathUpdate, string(body))
 		if strings.Contains(w.Body.String(), wire.CodeDeferred) != c.deferred {

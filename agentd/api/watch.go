@@ -22,22 +22,27 @@ func (s *Server) watch(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	place, err := f.OpenForWatch(q.Get("path"))
 	release()
 	if err != nil {
 		return err
 	}
+
 	reader, err := s.Watches.Open(watch.Target{Dir: place.Dir, Path: place.Path, Name: place.Name, Real: !f.Confined(), Scope: scopeOf(r),
 		Shallow: q.Has("shallow"), Initial: q.Has("initial")}, q.Get("from"))
 	if err != nil {
 		return err
 	}
 	defer reader.Close()
+
 	rc := http.NewResponseController(w)
 	defer rc.SetWriteDeadline(time.Time{})
+
 	w.Header().Set("Content-Type", "application/jsonl")
 	w.WriteHeader(http.StatusOK)
 	rc.Flush()
+
 	buf := make([]byte, 0, eventsAtOnce+4<<10)
 	for {
 		buf, err = reader.Next(r.Context(), buf[:0], eventsAtOnce)

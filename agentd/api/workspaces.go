@@ -13,17 +13,21 @@ func (s *Server) listWorkspaces(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	running, err := s.Sessions.RunningIn()
 	if err != nil {
 		return err
 	}
+
 	for i := range list {
 		list[i].Schema, list[i].Sessions = "", running[list[i].Name]
 	}
+
 	kept := s.Workspaces.Kept()
 	if r.URL.Query().Get("usage") == "1" {
 		s.Workspaces.Measure(r.Context(), list, kept)
 	}
+
 	return answer(w, wire.Workspaces{Schema: wire.SchemaWorkspaces, Workspaces: list, Kept: kept})
 }
 
@@ -32,6 +36,7 @@ func (s *Server) showWorkspace(w http.ResponseWriter, r *http.Request) error {
 	if scope := scopeOf(r); scope != "" && scope != name {
 		return scopeError(scope) // the answer must not reveal whether the workspace exists
 	}
+
 	one, err := s.Workspaces.Get(name)
 	if err == nil {
 		one.Sessions, err = s.runningIn(name)
@@ -39,6 +44,7 @@ func (s *Server) showWorkspace(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	return answer(w, one)
 }
 
@@ -60,10 +66,12 @@ func (s *Server) removeWorkspace(w http.ResponseWriter, r *http.Request) error {
 	if err := readBody(w, r, &req); err != nil {
 		return err
 	}
+
 	name := r.PathValue("name")
 	if wire.IsKeptName(name) {
 		return s.freeWorkspace(w, r, name)
 	}
+
 	done, err := s.Workspaces.Remove(r.Context(), name, req,
 		func() (int, error) { return s.Sessions.CountUsing(name) },
 		func() error { return s.Sessions.Forget(name) })
@@ -71,6 +79,7 @@ func (s *Server) removeWorkspace(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	s.Tokens.Revoke(name) // the old tokens must not work for a new workspace with the same name
 	return answer(w, done)
 }
@@ -118,6 +127,7 @@ func (s *Server) enterWorkspace(ctx context.Context, req *wire.SessionRequest) (
 		_, err := s.Sessions.WorkspaceOf(req.ID)
 		return err == nil
 	}
+
 	var ws *wire.Workspace
 	if started() {
 		ws, err = s.Workspaces.Get(req.Workspace)
@@ -128,6 +138,7 @@ func (s *Server) enterWorkspace(ctx context.Context, req *wire.SessionRequest) (
 	if err != nil {
 		return nil, err
 	}
+
 	// Apply the workspace's settings to a retried request too: if the first attempt failed to start the
 	// session, the retry will start it.
 	req.Dir = workspace.Inside(ws, s.Workspaces.Account.Expand(req.Dir))

@@ -56,6 +56,7 @@ func Sync(path string, list signerfile.TeamList) (Result, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return Result{}, err
 	}
+
 	text, result, err := edit(string(content), list, list.AuthorizedKeys)
 	if err != nil {
 		return Result{}, fmt.Errorf("%s: %w", path, err)
@@ -63,6 +64,7 @@ func Sync(path string, list signerfile.TeamList) (Result, error) {
 	if !result.Changed {
 		return result, nil
 	}
+
 	return result, write(path, text)
 }
 
@@ -85,12 +87,14 @@ func edit(content string, list signerfile.TeamList, create bool) (string, Result
 			*outside = append(*outside, strings.TrimSuffix(line, "\n")+"\n")
 		}
 	}
+
 	switch {
 	case begins != ends || begins > 1:
 		return "", Result{}, fmt.Errorf("the lines %q and %q must each appear once", begin, end)
 	case begins == 0 && !create:
 		return content, Result{Former: former}, nil
 	}
+
 	keys := signerfile.FormatPlain(signerfile.OfKind(list.Keys, wire.SignerFull))
 	text := strings.Join(before, "") + begin + "\n" + string(keys) + end + "\n" + strings.Join(after, "")
 	return text, Result{Changed: text != content}, nil
@@ -110,6 +114,7 @@ func write(path, text string) error {
 	if err := os.Mkdir(filepath.Dir(path), 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
+
 	mode := fs.FileMode(0o600)
 	if info, err := os.Stat(path); err == nil {
 		mode = info.Mode().Perm()
@@ -117,9 +122,11 @@ func write(path, text string) error {
 			return err
 		}
 	}
+
 	if err := durable.WriteFile(path, []byte(text), mode); err != nil {
 		return fmt.Errorf("cannot write %s: %w", path, err)
 	}
+
 	return durable.SyncDir(filepath.Dir(filepath.Dir(path))) // .ssh may be new
 }
 

@@ -43,9 +43,11 @@ func TestEditChangesOnlyBlockAndFormerKeys(t *testing.T) {
 			t.Errorf("%s: got %q, %+v, %v", name, got, result, err)
 		}
 	}
+
 	if _, result, _ := edit(ira, teamList(t), false); !slices.Equal(result.Former, []string{fingerprintOf(ira)}) {
 		t.Errorf("the former key is not named: %+v", result)
 	}
+
 	for _, broken := range []string{begin + "\n" + job, block + block} {
 		if _, _, err := edit(broken, teamList(t), true); err == nil {
 			t.Errorf("%q is accepted", broken)
@@ -58,6 +60,7 @@ func TestSyncKeepsSymbolicLinkAndMode(t *testing.T) {
 	if _, err := Sync(Path(home), teamList(t)); err != nil {
 		t.Fatal(err)
 	}
+
 	target := filepath.Join(home, "dotfiles")
 	os.WriteFile(target, []byte(job), 0o600)
 	os.Chmod(target, 0o644)
@@ -66,6 +69,7 @@ func TestSyncKeepsSymbolicLinkAndMode(t *testing.T) {
 	if _, err := Sync(Path(home), teamList(t)); err != nil {
 		t.Fatal(err)
 	}
+
 	got, _ := os.ReadFile(target)
 	if info, _ := os.Stat(target); string(got) != job+block || info.Mode().Perm() != 0o644 {
 		t.Errorf("got %q with the mode %v", got, info.Mode())
@@ -76,6 +80,7 @@ func FuzzEdit(f *testing.F) {
 	f.Add(job + block + ira)
 	f.Add(end + "\n" + ira)
 	list := teamList(f)
+
 	f.Fuzz(func(t *testing.T, content string) {
 		once, _, err := edit(content, list, true)
 		if err != nil {

@@ -78,6 +78,7 @@ func (r *Reader) Run(ctx context.Context) {
 		case <-busy:
 		case <-r.soon:
 		}
+
 		r.Read()
 		busy = nil
 		if c := r.Last(); c != nil && c.Sessions+c.Orders > 0 {
@@ -90,14 +91,17 @@ func (r *Reader) Run(ctx context.Context) {
 func (r *Reader) Read() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	c, err := r.Measure()
 	if err != nil {
 		return // no need to log: the probes hit the same error and log it
 	}
+
 	before, below := r.Last(), floorsOf(c)
 	if before == nil {
 		before, r.floors = &wire.Capacity{}, below
 	}
+
 	c.Load = steadyLoad(before.Load, c.Load)
 	c.MemoryBytes = steadyBytes(before.MemoryBytes, c.MemoryBytes)
 	c.DiskBytes = steadyBytes(before.DiskBytes, c.DiskBytes)

@@ -75,6 +75,7 @@ func TestReaderRestsAfterWorkHasEnded(t *testing.T) {
 			reads.Add(1)
 			return wire.Capacity{Sessions: int(sessions.Load())}, nil
 		}}
+
 		r.Init()
 		go r.Run(t.Context())
 		synctest.Wait()
@@ -83,6 +84,7 @@ func TestReaderRestsAfterWorkHasEnded(t *testing.T) {
 		if time.Sleep(busyEvery + 1); r.Last().Sessions != 1 {
 			t.Fatalf("Last: got %v, want 1 session", r.Last())
 		}
+
 		sessions.Store(0)
 		if time.Sleep(time.Hour); r.Last().Sessions != 0 || reads.Load() != 3 {
 			t.Fatalf("Last after the work ended: got %v, %v; want no sessions and 3 reads", r.Last(), reads.Load())

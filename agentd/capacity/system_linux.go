@@ -21,16 +21,19 @@ func freeMemory() (int64, error) {
 		return 0, err
 	}
 	defer unix.Close(fd)
+
 	var head [256]byte // MemAvailable is the third line
 	n, err := unix.Read(fd, head[:])
 	if err != nil {
 		return 0, err
 	}
+
 	_, rest, _ := bytes.Cut(head[:n], []byte("MemAvailable:"))
 	number, _, ok := bytes.Cut(rest, []byte(" kB"))
 	if !ok {
 		return 0, errors.New("no MemAvailable in /proc/meminfo")
 	}
+
 	kib, err := strconv.ParseUint(string(bytes.TrimSpace(number)), 10, 53)
 	return int64(kib) << 10, err
 }

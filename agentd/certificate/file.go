@@ -102,27 +102,33 @@ func decode(b []byte) (*KeyPair, error) {
 	if json.Unmarshal(b, &f) != nil || f.Schema != fileSchema || f.sum() != f.Sum || !wire.IsMachineID(f.Machine) {
 		return nil, errDamaged
 	}
+
 	block, _ := pem.Decode([]byte(f.Key))
 	if block == nil {
 		return nil, errDamaged
 	}
+
 	k, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {
 		return nil, errDamaged
 	}
+
 	key, ok := k.(*ecdsa.PrivateKey)
 	if !ok {
 		return nil, errDamaged
 	}
+
 	h := &KeyPair{Machine: f.Machine, Answers: f.Answers, key: key}
 	if f.Chain == "" {
 		return h, nil
 	}
+
 	// An older agentd may have stored a certificate that fails the current validation. In that case, keep only
 	// the key, so that the machine requests a new certificate.
 	if n, err := h.with(wire.CertificateAnswer{Machine: f.Machine, Chain: f.Chain, URL: f.URL, IssuedAt: f.IssuedAt}, f.Plane); err == nil {
 		return n, nil
 	}
+
 	return h, nil
 }
 
@@ -136,6 +142,7 @@ func (h *KeyPair) with(a wire.CertificateAnswer, plane string) (*KeyPair, error)
 	if len(a.Chain) > maxChainText {
 		return nil, errors.New("the plane returned a certificate chain that is too long")
 	}
+
 	var c tls.Certificate
 	for rest := []byte(a.Chain); ; {
 		var block *pem.Block
@@ -147,9 +154,11 @@ func (h *KeyPair) with(a wire.CertificateAnswer, plane string) (*KeyPair, error)
 		}
 		c.Certificate = append(c.Certificate, block.Bytes)
 	}
+
 	if len(c.Certificate) == 0 {
 		return nil, errors.New("the plane's response contains no certificate")
 	}
+
 	leaf, err := x509.ParseCertificate(c.Certificate[0])
 	if err != nil {
 		return nil, errors.New("the plane returned a malformed certificate")
@@ -157,12 +166,14 @@ func (h *KeyPair) with(a wire.CertificateAnswer, plane string) (*KeyPair, error)
 	if a.Machine != h.Machine || !h.key.PublicKey.Equal(leaf.PublicKey) {
 		return nil, errors.New("the plane returned a certificate for another key or machine")
 	}
+
 	if _, err := wire.PlaneURL(a.URL); err != nil || len(a.URL) > maxURL {
 		return nil, errors.New("the plane's response has no valid mutual TLS URL")
 	}
 	if a.IssuedAt.Before(leaf.NotBefore) || !a.IssuedAt.Before(leaf.NotAfter) {
 		return nil, errors.New("the plane returned a certificate that has expired or is not valid yet")
 	}
+
 	c.PrivateKey, c.Leaf = h.key, leaf
 	n := *h
 	n.chain, n.URL, n.Plane, n.IssuedAt, n.Expires, n.TLS = a.Chain, a.URL, plane, a.IssuedAt.UTC(), leaf.NotAfter.UTC(), &c
@@ -172,6 +183,7 @@ func (h *KeyPair) with(a wire.CertificateAnswer, plane string) (*KeyPair, error)
 	if n.IssuedAt.Year() < 0 || n.Expires.Year() > 9999 { // the file could not hold these times
 		return nil, errors.New("the plane returned a certificate with an invalid date")
 	}
+
 	n.at = renewAt()
 	return &n, nil
 }

@@ -65,6 +65,7 @@ func (s *Store) reload() {
 	s.mu.Lock()
 	had := s.keyPairs
 	s.mu.Unlock()
+
 	var keyPairs [slots]*KeyPair
 	var damaged [slots]string
 	var blocked error
@@ -78,6 +79,7 @@ func (s *Store) reload() {
 			keyPairs[i], blocked = had[i], fmt.Errorf("cannot read %s: %w", name, err)
 			continue
 		}
+
 		h, err := decode(b)
 		switch {
 		case err != nil:
@@ -88,8 +90,10 @@ func (s *Store) reload() {
 			keyPairs[i] = h
 		}
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.keyPairs = keyPairs
 	s.damaged = damaged
 	s.blocked = blocked
@@ -191,18 +195,22 @@ func (s *Store) Refused(h *KeyPair, handshake bool) {
 func (s *Store) Stage(answers time.Time) (*KeyPair, error) {
 	s.io.Lock()
 	defer s.io.Unlock()
+
 	unlock, err := s.begin()
 	if err != nil {
 		return nil, err
 	}
 	defer unlock()
+
 	if h := s.Next(); h != nil {
 		return h, s.wrote(nil)
 	}
+
 	key, err := newKey()
 	if err != nil {
 		return nil, err
 	}
+
 	h := &KeyPair{Machine: s.machine(), Answers: answers, key: key}
 	return h, s.wrote(s.put(next, h))
 }
@@ -214,17 +222,21 @@ func (s *Store) Certified(h *KeyPair, a wire.CertificateAnswer, plane string) (*
 	if err != nil {
 		return nil, err
 	}
+
 	s.io.Lock()
 	defer s.io.Unlock()
+
 	unlock, err := s.begin()
 	if err != nil {
 		return nil, err
 	}
 	defer unlock()
+
 	for i := range slots {
 		s.mu.Lock()
 		is := s.keyPairs[i].Same(h)
 		s.mu.Unlock()
+
 		if is && i >= previous {
 			// The plane was restored from a backup and knows only an earlier key. Stage that key in certificate.next.
 			if err := s.put(next, n); err != nil {
@@ -232,10 +244,12 @@ func (s *Store) Certified(h *KeyPair, a wire.CertificateAnswer, plane string) (*
 			}
 			return n, s.wrote(nil)
 		}
+
 		if is {
 			return n, s.wrote(s.put(i, n))
 		}
 	}
+
 	return nil, errors.New("the new certificate's private key is missing")
 }
 
@@ -243,26 +257,32 @@ func (s *Store) Certified(h *KeyPair, a wire.CertificateAnswer, plane string) (*
 func (s *Store) Promote() error {
 	s.io.Lock()
 	defer s.io.Unlock()
+
 	unlock, err := s.begin()
 	if err != nil {
 		return err
 	}
 	defer unlock()
+
 	s.mu.Lock()
 	h, old := s.keyPairs[next], s.keyPairs[current]
 	s.mu.Unlock()
+
 	if h == nil {
 		return s.wrote(nil)
 	}
+
 	if old != nil {
 		if err := s.fs.Rename(CurrentFile, PreviousFile); err != nil {
 			return s.wrote(err)
 		}
 		s.set(func() { s.keyPairs[previous], s.keyPairs[current] = old, nil })
 	}
+
 	if err := s.fs.Rename(NextFile, CurrentFile); err != nil {
 		return s.wrote(err)
 	}
+
 	s.set(func() { s.keyPairs[current], s.keyPairs[next], s.tried = h, nil, nil })
 	return s.wrote(s.fs.SyncDir())
 }
@@ -274,11 +294,14 @@ func (s *Store) KeepLasting() error {
 	h := s.mine(current)
 	done := h == nil || h.Same(s.keyPairs[lasting])
 	s.mu.Unlock()
+
 	if done {
 		return nil
 	}
+
 	s.io.Lock()
 	defer s.io.Unlock()
+
 	unlock, err := s.begin()
 	if err != nil {
 		return err
@@ -311,9 +334,11 @@ func (s *Store) retire(i slot) error {
 	s.mu.Lock()
 	h, old := s.keyPairs[i], s.keyPairs[previous]
 	s.mu.Unlock()
+
 	if h == nil {
 		return nil
 	}
+
 	if i == next && old != nil {
 		if err := s.fs.Remove(NextFile); err != nil {
 			return err
@@ -321,9 +346,11 @@ func (s *Store) retire(i slot) error {
 		s.set(func() { s.keyPairs[next], s.tried = nil, nil })
 		return s.fs.SyncDir()
 	}
+
 	if err := s.fs.Rename(names[i], PreviousFile); err != nil {
 		return err
 	}
+
 	s.set(func() { s.keyPairs[previous], s.keyPairs[i] = h, nil })
 	return s.fs.SyncDir()
 }
@@ -340,19 +367,23 @@ func (s *Store) begin() (unlock func(), err error) {
 	if unlock, err = s.fs.Lock(); err != nil {
 		return nil, s.wrote(err)
 	}
+
 	s.reload()
 	s.mu.Lock()
 	damaged, blocked := s.damaged, s.blocked
 	s.mu.Unlock()
+
 	for i, why := range damaged {
 		if why != "" && blocked == nil {
 			blocked = s.fs.Rename(names[i], names[i]+".damaged")
 		}
 	}
+
 	if blocked != nil {
 		unlock()
 		return nil, s.wrote(blocked)
 	}
+
 	return unlock, nil
 }
 
@@ -392,6 +423,7 @@ func (s *Store) Status() Status {
 	h := s.Present()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	st := Status{Kind: wire.KindBearer, Problem: s.problem}
 	if h != nil {
 		st.Kind = wire.KindMTLS
@@ -399,10 +431,12 @@ func (s *Store) Status() Status {
 			st.Expires = &h.Expires
 		}
 	}
+
 	for _, d := range s.damaged {
 		if d != "" {
 			st.Damaged = append(st.Damaged, d)
 		}
 	}
+
 	return st
 }

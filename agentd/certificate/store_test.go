@@ -100,16 +100,19 @@ func (a authority) answer(t testing.TB, h *KeyPair, from time.Time, life time.Du
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	block, _ := pem.Decode([]byte(text))
 	r, err := x509.ParseCertificateRequest(block.Bytes)
 	if err != nil || r.CheckSignature() != nil || len(r.Subject.Names) > 0 {
 		t.Fatal("the certificate request is invalid", err)
 	}
+
 	tmpl := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: from, NotAfter: from.Add(life)}
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, r.PublicKey, a.key)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return wire.CertificateAnswer{Machine: machine, Chain: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})),
 		URL: "https://plane.example:9443", IssuedAt: from, ExpiresAt: from.Add(life)}
 }
@@ -144,14 +147,17 @@ func TestDiskAlwaysHoldsKeyThatPlaneKnows(t *testing.T) { // R21, R27
 				if err != nil {
 					return err
 				}
+
 				p.next = h
 				if h, err = s.Certified(h, a.answer(t, h, now, time.Hour), "https://plane.example"); err != nil {
 					return err
 				}
+
 				p.use(h)
 				if err := s.Promote(); err != nil {
 					return err
 				}
+
 				if _, err = s.Certified(h, a.answer(t, h, now.Add(time.Minute), time.Hour), "https://plane.example"); err != nil {
 					return err
 				}
@@ -159,12 +165,15 @@ func TestDiskAlwaysHoldsKeyThatPlaneKnows(t *testing.T) { // R21, R27
 					t.Fatal("after a round, another key is in use")
 				}
 			}
+
 			return s.Retire()
 		}()
+
 		finished = err == nil
 		if err != nil && !errors.Is(err, errGone) {
 			t.Fatalf("step %d: %v", n, err)
 		}
+
 		d.left = -1
 		s := d.open()
 		if p.key != nil {
@@ -180,9 +189,11 @@ func TestDiskAlwaysHoldsKeyThatPlaneKnows(t *testing.T) { // R21, R27
 				}
 			}
 		}
+
 		if p.next != nil && s.Next() != nil && !s.Next().Same(p.next) {
 			t.Fatalf("after a crash at step %d, the next key is not the one that was sent to the plane", n)
 		}
+
 		// A file that was written only in part does not prevent a new key.
 		if _, err := s.Stage(now); err != nil {
 			t.Fatalf("after a crash at step %d: %v", n, err)
@@ -212,19 +223,23 @@ func TestFullDiskKeepsKeyAndCertificate(t *testing.T) { // R21
 	if _, err := s.Certified(h, a.answer(t, h, now, time.Hour), "https://plane.example"); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := s.Promote(); err != nil {
 		t.Fatal(err)
 	}
+
 	d.full = true
 	if _, err := s.Stage(now); err == nil || s.Status().Problem == "" || s.Next() != nil {
 		t.Errorf("Stage on a full disk: got error %v, %v; want an error, a reported problem and nothing staged", err, s.Status())
 	}
+
 	if _, err := s.Certified(s.Current(), a.answer(t, h, now.Add(time.Hour), time.Hour), "https://plane.example"); err == nil {
 		t.Error("a certificate that is not on disk is used")
 	}
 	if c := s.Current(); !c.Same(h) || !c.Expires.Equal(now.Add(time.Hour)) {
 		t.Errorf("Current: got %+v, want the same credential, expiring in an hour", c)
 	}
+
 	d.full = false
 	if _, err := s.Stage(now); err != nil || s.Status().Problem != "" {
 		t.Errorf("Stage: got error %v, %v; want no error and no problem", err, s.Status())
@@ -237,10 +252,12 @@ func TestCertificateForAnotherKeyIsRefused(t *testing.T) {
 	d := &disk{files: map[string][]byte{}, left: -1}
 	s := d.open()
 	h, _ := s.Stage(now)
+
 	other, err := newKey()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	good := a.answer(t, h, now, time.Hour)
 	for name, bad := range map[string]wire.CertificateAnswer{
 		"another key":     a.answer(t, &KeyPair{Machine: machine, key: other}, now, time.Hour),
@@ -261,6 +278,7 @@ func TestCertificateForAnotherKeyIsRefused(t *testing.T) {
 			t.Errorf("an answer with %s was accepted", name)
 		}
 	}
+
 	if s.Next().TLS != nil {
 		t.Error("a part of a refused answer was kept")
 	}
@@ -302,6 +320,7 @@ func TestCertificateIsUsedForTwoDaysAtMost(t *testing.T) { // R27
 	d := &disk{files: map[string][]byte{}, left: -1}
 	s := d.open()
 	h, _ := s.Stage(now)
+
 	// Two answers claim too long a lifetime. The first one states a later expiry time than its certificate has, so
 	// the certificate's time applies. The second one has a certificate that is valid for longer than maxLife, so
 	// maxLife applies.
@@ -330,10 +349,12 @@ func TestStoredCertificateOfHostilePlaneIsReplaced(t *testing.T) { // R27
 		f := file{Schema: fileSchema, Machine: machine, Key: keyText(t, h), Chain: bad.Chain, URL: "https://evil.example:9443", Plane: "https://plane.example",
 			IssuedAt: issued, Expires: now.Add(2 * century)}
 		f.Sum = f.sum()
+
 		b, err := json.Marshal(f)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		d.files[CurrentFile] = b
 		s := d.open()
 		if n := s.Current(); !n.Same(h) || !s.Due(n, now, "https://plane.example") || len(s.Status().Damaged) > 0 {
@@ -371,12 +392,14 @@ func TestRenewalTimesAreRandomAroundHalfLifetime(t *testing.T) { // R27
 	a, now := newAuthority(t), time.Now().Truncate(time.Second)
 	s := (&disk{files: map[string][]byte{}, left: -1}).open()
 	h, _ := s.Stage(now)
+
 	moments := map[float64]bool{}
 	for range 20 {
 		n, err := s.Certified(h, a.answer(t, h, now, 8*time.Hour), "https://plane.example")
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		moments[n.at] = true
 		if s.Due(n, now.Add(3*time.Hour+30*time.Minute), "https://plane.example") || !s.Due(n, now.Add(4*time.Hour+30*time.Minute), "https://plane.example") {
 			t.Errorf("the renewal is due after %v of its lifetime", n.at)
@@ -388,6 +411,7 @@ func TestRenewalTimesAreRandomAroundHalfLifetime(t *testing.T) { // R27
 			t.Error("usable after its expiry, or unusable by a clock that is behind")
 		}
 	}
+
 	if len(moments) < 10 {
 		t.Error("all renewals are at the same time")
 	}
@@ -400,10 +424,12 @@ func FuzzDecode(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(d.files[NextFile])
 	if _, err := s.Certified(h, newAuthority(f).answer(f, h, time.Unix(1e9, 0), time.Hour), "https://plane.example"); err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(d.files[NextFile])
 	f.Add([]byte(`{"schema":"fleet.machine-certificate/v1"}`))
 	f.Fuzz(func(t *testing.T, b []byte) {

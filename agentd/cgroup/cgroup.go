@@ -27,20 +27,24 @@ func OfService() (string, error) {
 		return "", err
 	}
 	defer f.Close()
+
 	membership, err := io.ReadAll(io.LimitReader(f, maxMembership))
 	if err != nil {
 		return "", err
 	}
+
 	path := servicePath(string(membership))
 	if path == "" {
 		return "", errors.New("the service is not in a cgroup v2 hierarchy")
 	}
+
 	for _, mount := range []string{"/sys/fs/cgroup", "/sys/fs/cgroup/unified"} {
 		dir := filepath.Join(mount, path)
 		if _, err := os.Stat(filepath.Join(dir, "cgroup.events")); err == nil { // only version 2 has this file
 			return dir, nil
 		}
 	}
+
 	return "", errors.New("cgroup version 2 is not mounted")
 }
 
@@ -79,11 +83,13 @@ func Remove(dir string) {
 	if syscall.Rmdir(dir) != syscall.EBUSY {
 		return
 	}
+
 	// An empty child can still be in use while the cgroup has a process, for example by a container runtime.
 	events, err := os.ReadFile(filepath.Join(dir, "cgroup.events"))
 	if err != nil || !strings.Contains(string(events), "populated 0") {
 		return
 	}
+
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {
 		if e.IsDir() {

@@ -30,6 +30,7 @@ func TestHandshakeRefusalIsRecognized(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	tmpl := &x509.Certificate{
 		SerialNumber:          big.NewInt(1),
 		NotBefore:             time.Now().Add(-2 * time.Hour),
@@ -39,21 +40,26 @@ func TestHandshakeRefusalIsRecognized(t *testing.T) {
 		BasicConstraintsValid: true,
 		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}
+
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, key.Public(), key)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	own, err := x509.ParseCertificate(der)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	pool := x509.NewCertPool()
 	pool.AddCert(own)
 	s := httptest.NewUnstartedServer(http.NotFoundHandler())
 	s.TLS = &tls.Config{ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: pool, MinVersion: tls.VersionTLS13}
 	s.Config.ErrorLog = log.New(io.Discard, "", 0)
+
 	s.StartTLS()
 	defer s.Close()
+
 	ask := func(certs ...tls.Certificate) error {
 		c := s.Client()
 		c.Transport.(*http.Transport).TLSClientConfig.Certificates = certs
@@ -64,17 +70,20 @@ func TestHandshakeRefusalIsRecognized(t *testing.T) {
 		}
 		return err
 	}
+
 	if err := ask(tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}); !handshakeRefused(err) {
 		t.Errorf("%v is not recognized", err)
 	}
 	if !handshakeRefused(expiredAlert) {
 		t.Error("the error that other tests use is not recognized")
 	}
+
 	s.CloseClientConnections()
 	closed, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	closed.Close()
 	_, dialErr := net.Dial("tcp", closed.Addr().String())
 	for _, err := range []error{nil, io.EOF, dialErr, os.ErrDeadlineExceeded, &net.OpError{Op: "read", Err: os.ErrDeadlineExceeded}} {

@@ -34,10 +34,12 @@ func (l *Loop) noteClock(err error) {
 	case err != nil && !errors.As(err, &answered):
 		return
 	}
+
 	l.mu.Lock()
 	changed := (l.clockProblem == "") != (problem == "")
 	l.clockProblem = problem
 	l.mu.Unlock()
+
 	if changed {
 		poke(l.work)
 	}
@@ -61,10 +63,12 @@ func (l *Loop) refusal(cred credential.Credential, err error, now time.Time) tim
 		l.bearerUnanswered()
 		return l.pace.failed()
 	}
+
 	code, machine := r.Code, r.Machine
 	if code == wire.CodeUnauthorized && l.unauthorized() {
 		code, machine = wire.CodeRevoked, cred.Machine
 	}
+
 	switch {
 	case code == wire.CodeRevoked && machine == cred.Machine:
 		if l.revokedAt.IsZero() {
@@ -77,13 +81,16 @@ func (l *Loop) refusal(cred credential.Credential, err error, now time.Time) tim
 				// check gets through and tells people why the machine has gone silent (R11).
 				l.Last(wire.ReasonRevoked)
 			}
+
 			l.askAgain = now.Add(askAgainEvery)
 			l.mu.Lock()
 			l.stopped = true
 			l.mu.Unlock()
+
 			poke(l.work)
 			return idleWait
 		}
+
 		// Schedule the check that confirms the deletion. It must come at least l.pace.doubt() after this answer. The
 		// caller measures the returned wait from the start of this check, so add the duration of this check. The
 		// duration is clamped, in case the clock was set during the check.
@@ -109,6 +116,7 @@ func (l *Loop) refusal(cred credential.Credential, err error, now time.Time) tim
 	case r.RetryAfter > 0:
 		return l.pace.asked(r.RetryAfter)
 	}
+
 	return l.pace.failed()
 }
 
@@ -127,15 +135,18 @@ func (l *Loop) noteOffset(at, now time.Time, took time.Duration) {
 	if at.IsZero() {
 		return
 	}
+
 	// The plane read its clock half a round trip ago. The round trip is measured on the monotonic
 	// clock, which cannot be set.
 	off := at.Sub(now.Add(-took / 2))
 	l.offset = &off
 	l.planeTime, l.planeElapsed = at.Add(took/2), l.Clock.Elapsed()
+
 	moved, elapsed := off-l.reportedOffset, l.Clock.Elapsed()
 	if l.Skewed == nil || moved.Abs() <= offsetMatters {
 		return
 	}
+
 	// Rate-limit the Skewed callback to one call per skewedGap. A skipped call leaves reportedOffset unchanged,
 	// so the next check tries again.
 	if since := elapsed - l.skewedElapsed; l.reportedOffset == 0 || l.clockSet || since < 0 || since >= skewedGap {
@@ -148,14 +159,17 @@ func (l *Loop) noteOffset(at, now time.Time, took time.Duration) {
 func (l *Loop) report(err error, now time.Time, wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	words := ""
 	if err != nil {
 		words = err.Error()
 	}
+
 	first := l.last.At.IsZero()
 	changed := words != l.last.Error
 	l.lastElapsed = l.Clock.Elapsed()
 	l.last = wire.LastCheck{At: wire.Time{Time: now}, OK: err == nil, Error: words, NextInS: wait.Seconds(), IntervalS: l.pace.interval.Seconds(), URL: l.url}
+
 	switch {
 	case err != nil && changed:
 		l.Log.Warn("check failed", "error", words)

@@ -51,6 +51,7 @@ func TestPlaneCannotSilenceMachine(t *testing.T) { // R9
 			}
 		})
 	}
+
 	within(t, paced(30, month, 0), func(l *Loop, p *fake) {
 		time.Sleep(time.Minute)
 		l.Kick()
@@ -73,6 +74,7 @@ func TestPlaneCannotMakeMachineSpin(t *testing.T) { // R9
 			t.Errorf("%d checks in ten minutes", more)
 		}
 	})
+
 	// Even in a test lab, checks are at least 100 ms apart.
 	within(t, paced(0.001, 0.001, 0.001), func(l *Loop, p *fake) {
 		time.Sleep(time.Minute)
@@ -90,21 +92,25 @@ func TestMachineReturnsAfterFalseDeletion(t *testing.T) { // R22
 		if n := len(p.times()); !l.Store.Status().Revoked || n > 12 {
 			t.Fatalf("%d checks of a deleted machine in three days", n)
 		}
+
 		p.set(ok(30))
 		time.Sleep(25 * time.Hour)
 		n := len(p.times())
 		if st := l.Store.Status(); st.Revoked || st.State != wire.CredentialOK {
 			t.Errorf("the machine did not return: %+v", st)
 		}
+
 		l.Store.Reload()
 		if l.Store.Status().Revoked {
 			t.Error("the deletion is still recorded on the disk")
 		}
+
 		time.Sleep(time.Hour)
 		if more := len(p.times()) - n; more < 100 {
 			t.Errorf("%d checks in an hour", more)
 		}
 	})
+
 	within(t, gone, func(l *Loop, p *fake) {
 		time.Sleep(31 * 24 * time.Hour)
 		n := len(p.times())
@@ -113,6 +119,7 @@ func TestMachineReturnsAfterFalseDeletion(t *testing.T) { // R22
 			t.Errorf("a deleted machine made %d checks in a month, and %d in the three days after", n, more)
 		}
 	})
+
 	// While the plane does not answer, a deleted machine makes only a few checks a day.
 	within(t, gone, func(l *Loop, p *fake) {
 		time.Sleep(time.Hour)
@@ -139,6 +146,7 @@ func TestSecondCheckConfirmsDeletionAfterSlowAnswer(t *testing.T) { // R22
 		})
 		return n
 	}
+
 	if quick, slow := checks(0), checks(20*time.Second); slow != quick {
 		t.Errorf("%d checks after a slow answer, but %d after a quick one", slow, quick)
 	}
@@ -159,10 +167,12 @@ func TestPlaneDecidesOnlyPortOfMTLSListener(t *testing.T) { // R27
 			t.Errorf("%q becomes %q, want %q", named, got, want)
 		}
 	}
+
 	withMTLS(t, func(r *row, l *Loop, _ func() *Loop) {
 		r.look(func() { r.url = "https://evil.example:9443" })
 		r.ask(wire.KindMTLS)
 		time.Sleep(24 * time.Hour)
+
 		r.look(func() {
 			if !r.mtls || r.refused+r.missed > 0 || len(r.dialed) == 0 {
 				t.Errorf("the machine does not use mutual TLS: %d refused, %d missed", r.refused, r.missed)
@@ -171,6 +181,7 @@ func TestPlaneDecidesOnlyPortOfMTLSListener(t *testing.T) { // R27
 				t.Errorf("the machine presented its certificate at %v", r.dialed)
 			}
 		})
+
 		if at := l.Status().URL; at != "https://p.example:9443" {
 			t.Errorf("the status says that checks go to %s", at)
 		}
@@ -222,6 +233,7 @@ func TestPreviousPlaneGetsTokenOnlyForAMonth(t *testing.T) { // R26
 			Secret: secret.New("fm_").Reveal(), Plane: wire.CredentialPlane{URL: "https://new.example", RootsPEM: "system"}}, false); err != nil {
 			t.Fatal(err)
 		}
+
 		asks := func(replaced time.Time) (asked bool) {
 			b, err := json.Marshal(map[string]any{"url": "https://old.example", "roots_pem": "system", "replaced_at": replaced})
 			if err == nil {
@@ -230,19 +242,23 @@ func TestPreviousPlaneGetsTokenOnlyForAMonth(t *testing.T) { // R26
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			s.Reload()
 			l := &Loop{Store: s, Dial: func(p credential.Plane, _ *wire.CredentialGate) (Plane, error) {
 				asked = p.URL == "https://old.example"
 				return &fake{}, nil
 			}}
+
 			l.askPreviousPlane(t.Context())
 			return asked
 		}
+
 		for age, want := range map[time.Duration]bool{0: true, 29 * 24 * time.Hour: true, 31 * 24 * time.Hour: false, -24 * time.Hour: false} {
 			if got := asks(time.Now().Add(-age)); got != want {
 				t.Errorf("%v after the change: asked %v, want %v", age, got, want)
 			}
 		}
+
 		if asks(time.Time{}) {
 			t.Error("the previous plane was asked although the time of the change is unknown")
 		}

@@ -34,10 +34,12 @@ func listener(named string, planes ...*credential.Plane) string {
 			}
 		}
 	}
+
 	at := "https://" + net.JoinHostPort(host, port)
 	if normal, err := wire.PlaneURL(at); err == nil {
 		return normal
 	}
+
 	return at
 }
 
@@ -49,6 +51,7 @@ func (l *Loop) newKey(ctx context.Context, through Plane, request time.Time) (mo
 	if err != nil {
 		return false, err
 	}
+
 	if h.TLS == nil || l.needsRenewal(h) {
 		if err := l.certify(ctx, through, h); err != nil {
 			return false, err
@@ -57,16 +60,19 @@ func (l *Loop) newKey(ctx context.Context, through Plane, request time.Time) (mo
 			return false, nil
 		}
 	}
+
 	p, gate := l.Store.Plane()
 	if p == nil {
 		return false, nil
 	}
+
 	at := listener(h.URL, p, l.Store.Previous())
 	c, err := r.Dial(*p, gate, at, func() *tls.Certificate { return h.TLS })
 	if err != nil {
 		return false, err
 	}
 	defer c.Close()
+
 	if err := c.Reach(ctx); err != nil {
 		// Use %s, not %w: a wrapped plane.ClockError would raise the clock_skew blocker. That would be wrong, because
 		// checks do not use this certificate yet and still work.
@@ -74,6 +80,7 @@ func (l *Loop) newKey(ctx context.Context, through Plane, request time.Time) (mo
 		l.setProblem(err.Error())
 		return false, err
 	}
+
 	l.setProblem("")
 	r.Certs.Tried(h)
 	return true, nil
@@ -94,15 +101,18 @@ func (l *Loop) renewNow(ctx context.Context, client Plane) (moved bool, err erro
 	earlier := r.renewEarlier
 	r.renewEarlier = false
 	l.mu.Unlock()
+
 	keys := []*certificate.KeyPair{r.Certs.Present()}
 	if keys[0] == nil || earlier {
 		keys = r.Certs.Earlier()
 	}
+
 	for _, h := range keys {
 		if moved, err = l.renewKey(ctx, client, h); err == nil {
 			break
 		}
 	}
+
 	return moved, err
 }
 
@@ -112,12 +122,15 @@ func (l *Loop) renewKey(ctx context.Context, client Plane, h *certificate.KeyPai
 	if err := l.certify(ctx, client, h); err != nil {
 		return false, err
 	}
+
 	if n := r.Certs.Next(); n.Same(h) {
 		r.Certs.Tried(n)
 	}
+
 	l.mu.Lock()
 	r.renew, r.certificateRefused = false, false
 	l.mu.Unlock()
+
 	l.Log.Info("certificate renewed")
 	n := r.Certs.Present()
 	return n != nil && (!usable || n.URL != url), nil
@@ -143,13 +156,16 @@ func (l *Loop) certifyAt(ctx context.Context, through Plane, cred credential.Cre
 	if !ok {
 		return errNoCertifier
 	}
+
 	csr, err := h.Request()
 	if err != nil {
 		return err
 	}
+
 	l.mu.Lock()
 	unreachable := r.unreachable
 	l.mu.Unlock()
+
 	began := time.Now()
 	a, err := via.Certify(ctx, cred, wire.CertificateRequest{CSR: csr, Unreachable: unreachable})
 	var no *plane.Refusal
@@ -172,9 +188,11 @@ func (l *Loop) certifyAt(ctx context.Context, through Plane, cred credential.Cre
 	if err != nil {
 		return err
 	}
+
 	if _, err = r.Certs.Certified(h, *a, at); err != nil {
 		return err
 	}
+
 	// Refresh the clock offset. With a stale offset, the machine could consider the new certificate expired and
 	// stop sending checks.
 	l.mu.Lock()
@@ -184,9 +202,11 @@ func (l *Loop) certifyAt(ctx context.Context, through Plane, cred credential.Cre
 		r.switchOffer = &switchOffer{h, a.Generation, a.SwitchRequestedAt}
 	}
 	l.mu.Unlock()
+
 	p, _ := l.Store.Plane()
 	if used := listener(a.URL, &credential.Plane{URL: at}, p, l.Store.Previous()); !strings.EqualFold(wire.HostOf(used), wire.HostOf(a.URL)) {
 		l.Log.Warn("the host in the mutual TLS URL is not a known host of the plane; using the host of the plane's main URL instead", "used", used)
 	}
+
 	return nil
 }

@@ -57,6 +57,7 @@ func onHost(t *testing.T, p *fake, f func(h *host, l *Loop)) {
 		Secret: secret.New("fm_").Reveal(), Plane: wire.CredentialPlane{URL: "https://p.example", RootsPEM: "system"}}, false); err != nil {
 		t.Fatal(err)
 	}
+
 	synctest.Test(t, func(t *testing.T) {
 		h := &host{began: time.Now(), synced: true}
 		l := &Loop{Store: s, Body: func() wire.CheckBody { return wire.CheckBody{} }, Log: hclog.NewNullLogger(), Clock: clock.New(h.source()),
@@ -81,11 +82,13 @@ func TestCheckAfterWakeWaitsForClockUpToLimit(t *testing.T) { // R10, R17, R27
 		if n := len(p.times()); n != 1 {
 			t.Errorf("%d checks by a clock that is not synchronized", n)
 		}
+
 		h.change(func() { h.ahead = -3 * time.Second; h.synced = true })
 		time.Sleep(5 * time.Second) // long enough for the loop to notice the clock step and make the check
 		if n := len(p.times()); n != 2 {
 			t.Errorf("%d checks although the clock is right", n)
 		}
+
 		// If the clock is never synchronized, the check waits only for 20 seconds.
 		h.change(func() { h.asleep += time.Hour; h.synced = false })
 		time.Sleep(wakeEvery + 22*time.Second)
@@ -107,6 +110,7 @@ func TestSleepBetweenTwoReadingsIsNoticedBeforeCheck(t *testing.T) { // R27
 					}
 				}
 			})
+
 			time.Sleep(wakeEvery + time.Second)
 			if n := len(p.times()); n != 1 {
 				t.Errorf("after a sleep before reading %d: %d checks, want 1", before, n)
@@ -135,11 +139,13 @@ func TestClockProblemLastsUntilPlaneAnswers(t *testing.T) { // R22, R27, R30
 		if l.ClockProblem() == "" {
 			t.Error("the clock problem is not reported")
 		}
+
 		p.set(func(int, credential.Credential) (*wire.CheckAnswer, error) { return nil, context.DeadlineExceeded })
 		time.Sleep(2 * time.Minute)
 		if l.ClockProblem() == "" {
 			t.Error("a failed connection cleared the clock problem")
 		}
+
 		p.set(ok(60))
 		h.change(func() { h.ahead = time.Hour })
 		time.Sleep(wakeEvery + time.Second)
@@ -184,6 +190,7 @@ func TestFalsePlaneTimeRunsProbesAtMostOnceAMinute(t *testing.T) {
 		n := 0
 		l := &Loop{Skewed: func() { n++ }, Clock: clock.New((&host{began: time.Now()}).source())}
 		initSteady(l)
+
 		for i := range 60 { // for ten minutes
 			l.noteOffset(time.Now().Add(time.Duration(i%2+1)*time.Hour), time.Now(), 0)
 			if i == 0 && n != 1 {
@@ -191,9 +198,11 @@ func TestFalsePlaneTimeRunsProbesAtMostOnceAMinute(t *testing.T) {
 			}
 			time.Sleep(10 * time.Second)
 		}
+
 		if n < 5 || n > 10 {
 			t.Errorf("the probes ran %d times in ten minutes", n)
 		}
+
 		l.noteOffset(time.Now().Add(5*time.Hour), time.Now(), 0)
 		for _, set := range []bool{false, true} {
 			n, l.clockSet = 0, set

@@ -62,6 +62,7 @@ func Reach(ctx context.Context, store *credential.Store, certs *certificate.Stor
 	if _, has := store.Present(); !has || p == nil {
 		return errors.New("this machine has no usable credential")
 	}
+
 	var client *plane.Client
 	if cert := certs.Current(); cert != nil && cert.TLS != nil {
 		client, err = plane.NewMutual(*p, gate, via, listener(cert.URL, p, store.Previous()), func() *tls.Certificate { return cert.TLS })
@@ -72,9 +73,11 @@ func Reach(ctx context.Context, store *credential.Store, certs *certificate.Stor
 		return err
 	}
 	defer client.Close()
+
 	err = client.Reach(ctx)
 	if _, answered := errors.AsType[*plane.Refusal](err); answered {
 		return nil
 	}
+
 	return err
 }

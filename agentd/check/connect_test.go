@@ -16,13 +16,16 @@ func TestFurtherConnectionPresentsAcceptedCredential(t *testing.T) { // R27
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if _, err := c.Check(t.Context(), cred, wire.CheckHeader{}, nil); err != nil {
 				t.Errorf("%s: Check failed: %v", kind, err)
 			}
+
 			c.Close()
 			if c, cred, err = l.Share(); err != nil {
 				t.Fatal(err)
 			}
+
 			if _, err := c.Check(t.Context(), cred, wire.CheckHeader{}, nil); err != nil {
 				t.Errorf("%s, on the connection of the checks: %v", kind, err)
 			}

@@ -28,6 +28,7 @@ func (l *Loop) fallbackAt(p *credential.Plane, bearer Plane) *fallback {
 	if r == nil || p == nil {
 		return f
 	}
+
 	var seen []*certificate.KeyPair
 	for _, key := range []*certificate.KeyPair{r.Certs.Present(), r.Certs.Next(), r.Certs.Current()} {
 		if key == nil || key.TLS == nil || slices.ContainsFunc(seen, key.Same) {
@@ -39,6 +40,7 @@ func (l *Loop) fallbackAt(p *credential.Plane, bearer Plane) *fallback {
 			f.keys = append(f.keys, client)
 		}
 	}
+
 	return f
 }
 
@@ -52,6 +54,7 @@ func (f *fallback) Material(ctx context.Context, c credential.Credential, kind s
 		}
 		return nil, 0, errNoFetcher
 	}
+
 	for len(f.keys) > 0 {
 		m, want, err := fetch(f.keys[0])
 		rejected := refusesCredential(err) || handshakeRefused(err)
@@ -62,6 +65,7 @@ func (f *fallback) Material(ctx context.Context, c credential.Credential, kind s
 		f.keys[0].Close()
 		f.keys = f.keys[1:]
 	}
+
 	return fetch(f.bearer)
 }
 

@@ -46,6 +46,7 @@ func TestForgetfulDiskIgnoresRotations(t *testing.T) { // R21
 		if _, err := store.Install(doc, false); err != nil {
 			t.Fatal(err)
 		}
+
 		synctest.Test(t, func(t *testing.T) {
 			p := new(rotatingFake)
 			l := &Loop{
@@ -55,6 +56,7 @@ func TestForgetfulDiskIgnoresRotations(t *testing.T) { // R21
 				Dial:        func(credential.Plane, *wire.CredentialGate) (Plane, error) { return p, nil },
 				DiskForgets: func() bool { return forgets },
 			}
+
 			initSteady(l)
 			go l.Run(t.Context())
 			synctest.Wait()

@@ -43,22 +43,27 @@ func (f *gatedFake) passes(g *wire.CredentialGate) bool {
 func (w gatedClient) Check(_ context.Context, c credential.Credential, _ wire.CheckHeader, _ []byte) (*wire.CheckAnswer, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	var version int64
 	if w.gate != nil {
 		version = w.gate.Version
 	}
+
 	w.checks = append(w.checks, version)
 	if !w.passes(w.gate) {
 		w.refused++
 		return nil, &plane.Refusal{Status: http.StatusUnauthorized, Code: wire.CodeUnauthorized}
 	}
+
 	if w.deleted {
 		return nil, &plane.Refusal{Status: http.StatusGone, Code: wire.CodeRevoked, Machine: c.Machine}
 	}
+
 	a := &wire.CheckAnswer{Machine: c.Machine, Generation: c.Generation, IntervalS: 30, MinGapS: 10, Mark: "m", PlaneTime: time.Now()}
 	if want := w.accepts[0].Version; want != version {
 		a.Want = map[string]int64{wire.MaterialGate: want}
 	}
+
 	return a, nil
 }
 
@@ -103,6 +108,7 @@ func throughGate(t *testing.T, p *gatedFake, held *wire.CredentialGate, f func(l
 		Secret: secret.New("fm_").Reveal(), Plane: wire.CredentialPlane{URL: "https://p.example", RootsPEM: "system"}}, false); err != nil {
 		t.Fatal(err)
 	}
+
 	synctest.Test(t, func(t *testing.T) {
 		l := &Loop{Store: s, Body: func() wire.CheckBody { return wire.CheckBody{Name: "box"} }, Log: hclog.NewNullLogger(),
 			Dial: func(_ credential.Plane, g *wire.CredentialGate) (Plane, error) { return gatedClient{p, g}, nil }}
@@ -125,10 +131,12 @@ func TestGateRotationCausesNoRefusedCheck(t *testing.T) { // R9, R26
 		time.Sleep(time.Minute)
 		p.accept(two, one)
 		time.Sleep(2 * time.Minute)
+
 		checks, refused := p.seen()
 		if refused != 0 || checks[len(checks)-1] != 2 || len(checks) < 6 || len(checks) > 8 || l.Store.Status().Gate != 2 {
 			t.Errorf("%v, %d refused", checks, refused)
 		}
+
 		p.accept(two)
 		time.Sleep(2 * time.Minute)
 		if _, refused := p.seen(); refused != 0 {
@@ -165,10 +173,12 @@ func TestDeletedMachineWithOldGateTokenStops(t *testing.T) { // R22, R26
 		if l.Store.Status().Revoked {
 			t.Error("the machine stopped after one answer")
 		}
+
 		time.Sleep(10 * time.Minute)
 		if !l.Store.Status().Revoked {
 			t.Error("the machine did not stop")
 		}
+
 		checks, _ := p.seen()
 		time.Sleep(23 * time.Hour) // the machine asks again only after a day
 		if now, _ := p.seen(); len(now) != len(checks) {

@@ -64,6 +64,7 @@ func (h *hostile) err(machine string) error {
 	default:
 		return errors.New("connection refused")
 	}
+
 	return r
 }
 
@@ -73,9 +74,11 @@ func (h *hostile) check(s side, c credential.Credential) (*wire.CheckAnswer, err
 		cert := s.source()
 		known = cert != nil && (bytes.Equal(cert.Leaf.RawSubjectPublicKeyInfo, s.key) || h.hasKey(cert.Leaf.RawSubjectPublicKeyInfo))
 	}
+
 	if !known || h.IntN(3) == 0 {
 		return nil, h.err(c.Machine)
 	}
+
 	h.keyUsed = h.keyUsed || s.source != nil && h.hasKey(s.source().Leaf.RawSubjectPublicKeyInfo)
 	a := &wire.CheckAnswer{Machine: c.Machine, Generation: s.generation - h.Int64N(3), IntervalS: h.seconds(), MinGapS: h.seconds(), TestFloorS: h.seconds(),
 		Mark: "m", PlaneTime: h.time(), Want: map[string]int64{wire.MaterialGate: h.Int64N(9), wire.MaterialURL: h.Int64N(9), wire.MaterialTrust: h.Int64N(9)}}
@@ -83,6 +86,7 @@ func (h *hostile) check(s side, c credential.Credential) (*wire.CheckAnswer, err
 		at := h.time()
 		a.Requests = wire.Requests{Rotate: &at, RotateKind: []string{"", wire.KindBearer, wire.KindMTLS, "x"}[h.IntN(4)]}
 	}
+
 	return a, nil
 }
 
@@ -104,15 +108,18 @@ func (h *hostile) certify(s side, c credential.Credential, req wire.CertificateR
 	if err != nil {
 		return nil, err
 	}
+
 	key := r.RawSubjectPublicKeyInfo
 	if known := bytes.Equal(key, s.key) || h.hasKey(key); !known && h.once && len(h.keys) > 0 || h.IntN(3) == 0 {
 		return nil, h.err(c.Machine)
 	} else if !known {
 		h.keys = append(h.keys, key)
 	}
+
 	from := h.time()
 	tmpl := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: from, NotAfter: from.Add(time.Duration(h.Int64N(int64(100 * 365 * 24 * time.Hour))))}
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, r.PublicKey, s.issuer)
+
 	return &wire.CertificateAnswer{
 		Machine:   c.Machine,
 		URL:       []string{"https://evil.example", "https://p.example:1", "x"}[h.IntN(3)],
@@ -134,17 +141,21 @@ func TestMachineReturnsAfterAnyHostileAnswers(t *testing.T) { // R9, R22, R27
 				r.ask(wire.KindMTLS)
 				time.Sleep(2 * time.Minute)
 			}
+
 			if !once {
 				r.waitDay()
 			}
+
 			r.look(func() { r.hostile = &hostile{Rand: mathrand.New(mathrand.NewPCG(seed, 0)), once: once} })
 			time.Sleep(3 * time.Hour)
 			deleted := l.Store.Status().Revoked
 			r.look(func() { r.hostile, r.checks = nil, 0 })
+
 			within := 12 * time.Hour
 			if deleted {
 				within = 25 * time.Hour
 			}
+
 			time.Sleep(within)
 			r.look(func() {
 				if r.checks < 10 || time.Since(r.last) > time.Minute {

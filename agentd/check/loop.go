@@ -128,6 +128,7 @@ func (l *Loop) Init() {
 	l.instance = strings.ToLower(base32.StdEncoding.EncodeToString(b[:]))
 	l.kick, l.work, l.reload, l.redial = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
 	l.pace = newPace()
+
 	switch {
 	case l.Now != nil:
 	case l.Clock != nil:
@@ -135,10 +136,12 @@ func (l *Loop) Init() {
 	default:
 		l.Now = time.Now
 	}
+
 	l.Now = stripMonotonic(l.Now)
 	if l.Clock == nil {
 		l.Clock = clock.New(clock.Fixed(l.Now))
 	}
+
 	l.last.IntervalS = l.pace.interval.Seconds()
 	l.initElapsed = l.Clock.Elapsed()
 }
@@ -226,21 +229,26 @@ func (l *Loop) PlaneNow() (now time.Time, known bool) {
 func (l *Loop) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	wctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	wg.Go(func() { l.worker(wctx) })
 	l.due = l.Now()
 	l.begin()
+
 	for {
 		if !l.await(ctx) {
 			return
 		}
+
 		l.doubtDeletion()
 		cred, ok := l.ready()
 		if !ok {
 			l.due = l.Now().Add(idleWait)
 			continue
 		}
+
 		if a, ok := l.choose(cred); ok {
 			l.check(ctx, a)
 		} else {
@@ -266,6 +274,7 @@ func (l *Loop) await(ctx context.Context) bool {
 			if l.MutualTLS != nil {
 				l.MutualTLS.close()
 			}
+
 			// The agent accepts a deletion only after two `revoked` answers a minute apart. A clock step could make
 			// that minute seem to have passed, so forget the first answer.
 			l.due, l.started, l.revokedAt = l.Now(), time.Time{}, time.Time{}
@@ -274,15 +283,18 @@ func (l *Loop) await(ctx context.Context) bool {
 			l.mu.Unlock()
 			continue
 		}
+
 		if earliest := l.started.Add(l.pace.floor); !l.started.IsZero() && l.due.Before(earliest) {
 			l.due = earliest
 		}
+
 		wait := l.due.Sub(now)
 		if wait <= 0 {
 			if wait = l.Clock.Hold(l.pace.settle()); wait == 0 {
 				return ctx.Err() == nil
 			}
 		}
+
 		t := time.NewTimer(min(wait, wakeEvery))
 		select {
 		case <-ctx.Done():
@@ -298,6 +310,7 @@ func (l *Loop) await(ctx context.Context) bool {
 			l.open()
 		case <-t.C:
 		}
+
 		t.Stop()
 	}
 }
@@ -317,6 +330,7 @@ func (l *Loop) doubtDeletion() {
 	st, now := l.Store.Status(), l.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	switch {
 	case !st.Revoked || now.Before(l.askAgain):
 	case !l.stopped: // the plane did not answer within askAgainWithin
@@ -335,15 +349,18 @@ func (l *Loop) open() {
 		l.client.Close()
 		l.client = nil
 	}
+
 	if r := l.MutualTLS; r != nil {
 		r.close()
 		r.next, r.refusals, r.unanswered = newest, 0, 0
 	}
+
 	p, gate := l.Store.Plane()
 	l.gate = 0
 	if gate != nil {
 		l.gate = gate.Version
 	}
+
 	if p != nil {
 		c, err := l.Dial(*p, gate)
 		if err != nil {
@@ -352,6 +369,7 @@ func (l *Loop) open() {
 			l.client, l.home = c, p.URL
 		}
 	}
+
 	l.mu.Lock()
 	l.workerPlane = l.client
 	if r := l.MutualTLS; r != nil {
@@ -377,6 +395,7 @@ func (l *Loop) check(ctx context.Context, a auth) {
 	began := time.Now()
 	l.seq++
 	var answer *wire.CheckAnswer
+
 	client, err := l.clientFor(a)
 	if err == nil {
 		answer, err = client.Check(ctx, a.cred, l.header(), l.body(a, wire.Lifecycle{State: wire.SaidRunning}))
@@ -384,6 +403,7 @@ func (l *Loop) check(ctx context.Context, a auth) {
 	if ctx.Err() != nil {
 		return
 	}
+
 	now := l.Now()
 	var wait time.Duration
 	switch {
@@ -394,10 +414,12 @@ func (l *Loop) check(ctx context.Context, a auth) {
 		l.accepted(a, answer.Generation, now)
 		l.Store.GateAccepted(l.gate)
 		l.note(answer, now, time.Since(began))
+
 		l.mu.Lock()
 		l.answered, l.wantGate, l.want, l.unauthorizedCheck, l.deleted = a.cred, answer.Want[wire.MaterialGate], answer.Want, false, false
 		l.returned = l.returned || l.Store.Status().Revoked
 		l.mu.Unlock()
+
 		if l.Accepted != nil { // first, because the answer can change the result of DiskForgets
 			l.Accepted(answer)
 		}
@@ -407,6 +429,7 @@ func (l *Loop) check(ctx context.Context, a auth) {
 	default:
 		wait = l.refusal(a.cred, err, now)
 	}
+
 	l.noteClock(err)
 	l.countUnanswered(err)
 	l.due = l.started.Add(wait)
@@ -436,6 +459,7 @@ func (l *Loop) body(a auth, life wire.Lifecycle) []byte {
 	if at := a.answers(); !at.IsZero() {
 		b.Echo.Rotate = &at
 	}
+
 	if b.Readiness != nil {
 		all := b.Readiness.Blockers
 		kept := slices.Clone(all[:min(len(all), wire.MaxBlockers)])
@@ -444,10 +468,12 @@ func (l *Loop) body(a auth, life wire.Lifecycle) []byte {
 		}
 		b.Readiness = &wire.CheckReadiness{Blockers: kept}
 	}
+
 	out, err := json.Marshal(b)
 	if err != nil || len(out) > wire.MaxCheckBody { // cannot happen, because Body limits the other fields
 		out, _ = json.Marshal(wire.CheckBody{Lifecycle: life})
 	}
+
 	return out
 }
 
@@ -469,16 +495,20 @@ func (l *Loop) Last(reason string) error {
 	if !ok {
 		return nil
 	}
+
 	a, ok := l.choose(cred)
 	if !ok {
 		return errExpired
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), lastBudget)
 	defer cancel()
+
 	client, err := l.clientFor(a)
 	if err != nil {
 		return err
 	}
+
 	for {
 		l.seq++
 		_, err = client.Check(ctx, a.cred, l.header(), l.body(a, wire.Lifecycle{State: wire.SaidStopping, Reason: &reason}))

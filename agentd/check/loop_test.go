@@ -39,6 +39,7 @@ func (f *fake) Check(ctx context.Context, c credential.Credential, m wire.CheckH
 	f.gens = append(f.gens, c.Generation)
 	n, answer, hang := len(f.at), f.answer, f.hang
 	f.mu.Unlock()
+
 	if hang > 0 {
 		select {
 		case <-time.After(hang):
@@ -46,6 +47,7 @@ func (f *fake) Check(ctx context.Context, c credential.Credential, m wire.CheckH
 			return nil, ctx.Err()
 		}
 	}
+
 	return answer(n, c)
 }
 
@@ -96,6 +98,7 @@ func within(t *testing.T, answer func(int, credential.Credential) (*wire.CheckAn
 		Secret: secret.New("fm_").Reveal(), Plane: wire.CredentialPlane{URL: "https://p.example", RootsPEM: "system"}}, false); err != nil {
 		t.Fatal(err)
 	}
+
 	synctest.Test(t, func(t *testing.T) {
 		p := &fake{answer: answer}
 		l := &Loop{Store: s, Body: func() wire.CheckBody { return wire.CheckBody{Name: "box"} }, Log: hclog.NewNullLogger(),
@@ -124,12 +127,14 @@ func TestPlaneSetsInterval(t *testing.T) { // R9
 		if n := len(p.times()); n != 1 {
 			t.Fatalf("%d checks at the start, want one at once", n)
 		}
+
 		time.Sleep(10 * time.Minute)
 		for _, g := range gaps(p.times()) {
 			if g < 57*time.Second || g > 63*time.Second {
 				t.Errorf("%v between two checks, want about 60 s", g)
 			}
 		}
+
 		p.set(ok(300))
 		time.Sleep(7 * time.Minute)
 		n := len(p.times())
@@ -152,9 +157,11 @@ func TestChecksRespectFloor(t *testing.T) { // R9, R10
 			}
 		}
 	})
+
 	lab := func(_ int, c credential.Credential) (*wire.CheckAnswer, error) {
 		return &wire.CheckAnswer{Machine: c.Machine, IntervalS: 2, MinGapS: 1, TestFloorS: 1}, nil
 	}
+
 	within(t, lab, func(l *Loop, p *fake) {
 		time.Sleep(time.Minute)
 		if n := len(p.times()); n < 25 || n > 35 {
@@ -182,19 +189,23 @@ func TestChecksSpreadAfterOutage(t *testing.T) { // R19, R22
 				return nil, errors.New("connection refused")
 			})
 			time.Sleep(30 * time.Minute)
+
 			at := p.times()
 			for i, g := range gaps(at)[1:] {
 				if g < 10*time.Second || g > 61*time.Second {
 					t.Errorf("check %d was made after %v, want 10 s to 61 s", i, g)
 				}
 			}
+
 			p.set(ok(60))
 			n := len(at)
 			time.Sleep(5 * time.Minute)
+
 			at = p.times()
 			if len(at) < n+3 {
 				t.Fatalf("%d checks in the five minutes after the outage", len(at)-n)
 			}
+
 			g := gaps(at[n:])[0]
 			after[g] = true
 			if g < 10*time.Second || g > 70*time.Second {
@@ -202,6 +213,7 @@ func TestChecksSpreadAfterOutage(t *testing.T) { // R19, R22
 			}
 		})
 	}
+
 	if len(after) < 15 {
 		t.Errorf("only %d different first gaps for 20 machines", len(after))
 	}
@@ -249,6 +261,7 @@ func TestChecksEndAfterTwoRevokedAnswersAMinuteApart(t *testing.T) { // R22
 		if len(at) > 4 {
 			t.Fatalf("%d checks of a deleted machine", len(at))
 		}
+
 		if d := at[len(at)-1].Sub(at[0]); d < time.Minute {
 			t.Fatalf("the machine accepted its deletion after %v, want at least a minute", d)
 		}
@@ -259,6 +272,7 @@ func TestChecksEndAfterTwoRevokedAnswersAMinuteApart(t *testing.T) { // R22
 			t.Fatal("the credential was discarded")
 		}
 	})
+
 	for name, r := range map[string]plane.Refusal{
 		"another machine": {Code: wire.CodeRevoked, Status: 410, Machine: wire.NewMachineID()},
 		"no machine":      {Code: wire.CodeRevoked, Status: 410},
@@ -271,6 +285,7 @@ func TestChecksEndAfterTwoRevokedAnswersAMinuteApart(t *testing.T) { // R22
 			}
 		})
 	}
+
 	within(t, func(n int, c credential.Credential) (*wire.CheckAnswer, error) {
 		if n%2 == 0 {
 			return ok(60)(n, c)
@@ -304,15 +319,19 @@ func TestLastCheckHasOwnDeadlineAndIgnoresFloor(t *testing.T) { // R10, R11
 		p.mu.Lock()
 		p.hang = time.Hour
 		p.mu.Unlock()
+
 		began := time.Now()
 		if err := l.Last(wire.ReasonSignal); err == nil {
 			t.Error("a last check that hangs succeeded")
 		}
+
 		if d := time.Since(began); d > 6*time.Second {
 			t.Errorf("the last check took %v", d)
 		}
+
 		p.mu.Lock()
 		defer p.mu.Unlock()
+
 		last := p.bodies[len(p.bodies)-1].Lifecycle
 		if last.State != wire.SaidStopping || last.Reason == nil || *last.Reason != wire.ReasonSignal {
 			t.Errorf("got last %+v, want last.State = wire.SaidStopping, last.Reason set and *last.Reason = wire.ReasonSignal", last)
@@ -327,6 +346,7 @@ func TestClockStepCausesCheck(t *testing.T) {
 		Secret: secret.New("fm_").Reveal(), Plane: wire.CredentialPlane{URL: "https://p.example", RootsPEM: "system"}}, false); err != nil {
 		t.Fatal(err)
 	}
+
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
 		var jumped time.Duration
@@ -335,24 +355,30 @@ func TestClockStepCausesCheck(t *testing.T) {
 			Now:  func() time.Time { mu.Lock(); defer mu.Unlock(); return time.Now().Add(jumped) },
 			Dial: func(credential.Plane, *wire.CredentialGate) (Plane, error) { return p, nil }}
 		initSteady(l)
+
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
 		go func() { l.Run(ctx); close(done) }()
 		time.Sleep(time.Minute)
+
 		mu.Lock()
 		jumped = 20 * time.Minute // the machine slept
 		mu.Unlock()
+
 		time.Sleep(2 * wakeEvery)
 		if n := len(p.times()); n != 2 || p.closed == 0 {
 			t.Errorf("%d checks, connection dropped %d times", n, p.closed)
 		}
+
 		mu.Lock()
 		jumped = -48 * time.Hour // the clock was set back
 		mu.Unlock()
+
 		time.Sleep(2 * wakeEvery)
 		if n := len(p.times()); n != 3 {
 			t.Errorf("%d checks after the clock was set back", n)
 		}
+
 		cancel()
 		<-done
 	})
@@ -371,6 +397,7 @@ func TestClockStepDuringCheckDelaysNoCheck(t *testing.T) {
 				Secret: secret.New("fm_").Reveal(), Plane: wire.CredentialPlane{URL: "https://p.example", RootsPEM: "system"}}, false); err != nil {
 				t.Fatal(err)
 			}
+
 			synctest.Test(t, func(t *testing.T) {
 				var jumped atomic.Int64
 				p := &fake{hang: 20 * time.Second}
@@ -378,6 +405,7 @@ func TestClockStepDuringCheckDelaysNoCheck(t *testing.T) {
 					jumped.Store(int64(by)) // the clock is set while the first check waits for its answer
 					return ok(60)(n, c)
 				}
+
 				l := &Loop{Store: s, Body: func() wire.CheckBody { return wire.CheckBody{} }, Log: hclog.NewNullLogger(),
 					Now:  func() time.Time { return time.Now().Add(time.Duration(jumped.Load())) },
 					Dial: func(credential.Plane, *wire.CredentialGate) (Plane, error) { return p, nil }}
@@ -389,6 +417,7 @@ func TestClockStepDuringCheckDelaysNoCheck(t *testing.T) {
 				if n := len(p.times()); n < 9 || n > 12 {
 					t.Errorf("%d checks in ten minutes at one a minute", n)
 				}
+
 				cancel()
 				<-done
 			})

@@ -28,6 +28,7 @@ func (l *Loop) countUnanswered(err error) {
 		l.unanswered = 0
 		return
 	}
+
 	l.unanswered++
 	if n := l.unanswered; n == askPreviousAfter || n == 2*askPreviousAfter || n%askPreviousEvery == 0 {
 		l.askPrevious = true
@@ -43,8 +44,10 @@ func (l *Loop) advancePlane(ctx context.Context, client Plane) {
 	cred, want, seekStatement, askPrevious := l.answered, l.want, l.seekStatement, l.askPrevious
 	l.seekStatement, l.askPrevious = false, false
 	l.mu.Unlock()
+
 	ctx, cancel := context.WithTimeout(ctx, workBudget)
 	defer cancel()
+
 	var moved bool
 	var err error
 	switch {
@@ -65,6 +68,7 @@ func (l *Loop) advancePlane(ctx context.Context, client Plane) {
 	if err != nil && ctx.Err() == nil && !seekStatement && !askPrevious {
 		l.Log.Warn("cannot apply a signed statement", "error", err)
 	}
+
 	if moved {
 		st := l.Store.Status()
 		l.Log.Info("applied a signed statement", "plane", st.Plane, "have", st.Have)
@@ -80,6 +84,7 @@ func (l *Loop) askPreviousPlane(ctx context.Context) (moved bool, err error) {
 	if before == nil {
 		return false, nil
 	}
+
 	// Someone else may own the previous URL by now, so do not send the gate token there. Signed statements can
 	// be fetched without it.
 	var bearer Plane
@@ -89,8 +94,10 @@ func (l *Loop) askPreviousPlane(ctx context.Context) (moved bool, err error) {
 		}
 		defer bearer.Close()
 	}
+
 	each := l.fallbackAt(before, bearer)
 	defer each.close()
+
 	each.onlyIfRejected = true
 	return l.Store.SeekPlane(ctx, each, l.tryPlane)
 }
@@ -113,12 +120,14 @@ func (l *Loop) tryPlane(ctx context.Context, p credential.Plane, m *wire.Materia
 		return err
 	}
 	defer client.Close()
+
 	err = errors.New("this machine has no credential to present")
 	for _, cred := range l.Store.Candidates() {
 		if err = l.tryCredential(ctx, client, cred, p.URL, m); !refusesCredential(err) {
 			break
 		}
 	}
+
 	return err
 }
 
@@ -134,15 +143,18 @@ func (l *Loop) tryCredential(ctx context.Context, client Plane, cred credential.
 	if h := l.known(); h != nil {
 		return l.certifyAt(ctx, client, cred, h, url)
 	}
+
 	f, ok := client.(credential.Fetcher)
 	if !ok {
 		return errors.New("this client cannot request signed statements")
 	}
+
 	got, want, err := f.Material(ctx, cred, m.Kind, m.Version)
 	// After a refused check, a machine with a certificate does not know which of its credentials the plane accepts.
 	if h := l.likely(); h != nil && errors.As(err, new(*plane.Refusal)) {
 		return l.certifyAt(ctx, client, cred, h, url)
 	}
+
 	switch {
 	case err != nil:
 		return err
@@ -151,5 +163,6 @@ func (l *Loop) tryCredential(ctx context.Context, client Plane, cred credential.
 	case *got != *m:
 		return errors.New("the plane at the new URL has a conflicting signed statement for this version")
 	}
+
 	return nil
 }

@@ -152,12 +152,15 @@ func (l *Loop) choose(cred credential.Credential) (auth, bool) {
 	if r == nil {
 		return auth{cred: cred}, true
 	}
+
 	h := r.cert()
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if r.toBearer || r.certificateRefused || h == nil {
 		return auth{cred: cred}, true
 	}
+
 	offset := time.Duration(0)
 	if l.offset != nil {
 		offset = *l.offset
@@ -165,6 +168,7 @@ func (l *Loop) choose(cred credential.Credential) (auth, bool) {
 	if r.Certs.Usable(h, l.Now().Add(offset)) {
 		return auth{cred: cred, cert: h}, true
 	}
+
 	r.renew, r.by = true, nil
 	return auth{}, false
 }
@@ -175,11 +179,13 @@ func (l *Loop) clientFor(a auth) (Plane, error) {
 		l.url = l.home
 		return l.client, nil
 	}
+
 	r := l.MutualTLS
 	p, gate := l.Store.Plane()
 	if p == nil {
 		return nil, errors.New("the data directory no longer contains the plane's URL")
 	}
+
 	l.url = listener(a.cert.URL, p, l.Store.Previous())
 	r.presented.Store(a.cert.TLS)
 	if r.client == nil || r.address != l.url {
@@ -190,6 +196,7 @@ func (l *Loop) clientFor(a auth) (Plane, error) {
 		}
 		r.client, r.address = c, l.url
 	}
+
 	l.mu.Lock()
 	r.mutual = r.client
 	l.mu.Unlock()
@@ -224,13 +231,16 @@ func (l *Loop) accepted(a auth, generation int64, now time.Time) {
 	} else {
 		l.Store.Confirmed(a.cred.Machine, generation, a.cert.KeyID(), now)
 	}
+
 	r := l.MutualTLS
 	if r == nil {
 		return
 	}
+
 	r.next, r.refusals, r.unanswered = newest, 0, 0
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	r.by = &a
 	r.unreachable = false
 	r.toBearer, r.certificateRefused = false, false
@@ -247,18 +257,22 @@ func (l *Loop) tryOther(a auth) (soon bool) {
 	if r == nil || (r.Certs.Present() == nil && len(r.Certs.Earlier()) == 0) {
 		return false
 	}
+
 	if r.next = l.candidateOf(a) + 1; r.next > bearerToken {
 		r.next = nextKey
 	}
+
 	r.refusals++
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	r.by, r.toBearer, r.certificateRefused = nil, false, false
 	// A plane restored from an older backup may know only one of this machine's earlier keys. If the plane has
 	// refused all current credentials, request a certificate for an earlier key.
 	if a.cert == nil && (r.Certs.Present() == nil || (r.refusals > 2 && len(r.Certs.Earlier()) > 0)) {
 		r.renew, r.renewEarlier = true, true
 	}
+
 	return r.refusals <= 2
 }
 
@@ -303,8 +317,10 @@ func (l *Loop) refusedCertificate(a auth, err error, now time.Time) time.Duratio
 		l.renewSoon()
 		return l.pace.failed()
 	}
+
 	r.Certs.Refused(a.cert, false)
 	r.next = newest
+
 	// The listener may have moved, or a firewall may block it. Request a certificate, because that tells the plane, and the answer
 	// includes the current URL and any request to switch to a bearer token. Back off, since this does not help if it is merely down.
 	r.unanswered++
@@ -315,6 +331,7 @@ func (l *Loop) refusedCertificate(a auth, err error, now time.Time) time.Duratio
 		l.mu.Unlock()
 		l.renewSoon()
 	}
+
 	return l.pace.failed()
 }
 
@@ -341,12 +358,14 @@ func (l *Loop) advance(ctx context.Context, client Plane, req wire.Requests) (mo
 	if r == nil {
 		return l.Store.Advance(ctx, client, req.Rotate)
 	}
+
 	l.mu.Lock()
 	by, renew, mutual := r.by, r.renew, r.mutual
 	if r.unreachable {
 		mutual = nil // a rotation that waits for the listener must not hold back the renewal
 	}
 	l.mu.Unlock()
+
 	switch {
 	case by != nil && by.cert == nil:
 		return l.afterBearer(ctx, client, req)
@@ -357,9 +376,11 @@ func (l *Loop) advance(ctx context.Context, client Plane, req wire.Requests) (mo
 	case !renew:
 		return false, nil
 	}
+
 	if moved, err = l.renewNow(ctx, client); err != nil {
 		return moved, err
 	}
+
 	switched, err := l.switchByRenewal(ctx, client)
 	return moved || switched, err
 }
@@ -372,23 +393,27 @@ func (l *Loop) afterBearer(ctx context.Context, client Plane, req wire.Requests)
 	if !wantsMTLS {
 		l.setProblem("")
 	}
+
 	if h := certs.Next(); h != nil && !wantsMTLS {
 		if err := certs.Abandon(); err != nil {
 			return false, err
 		}
 	}
+
 	if certs.Current() != nil {
 		l.Log.Info("the machine now uses its bearer token instead of a certificate")
 		if err := certs.Retire(); err != nil {
 			return false, err
 		}
 	}
+
 	if !wantsMTLS {
 		return l.Store.Advance(ctx, client, req.Rotate)
 	}
 	if moved, err := l.Store.Advance(ctx, client, nil); err != nil || moved {
 		return moved, err
 	}
+
 	return l.newKey(ctx, client, *req.Rotate)
 }
 
@@ -402,11 +427,13 @@ func (l *Loop) afterCertificate(ctx context.Context, client, mutual Plane, keyPa
 		}
 		l.Log.Info("the machine now uses a new client certificate", "expires", keyPair.Expires)
 	}
+
 	if l.Store.Lasts() {
 		if err := certs.KeepLasting(); err != nil {
 			return false, err
 		}
 	}
+
 	if req.Rotate == nil || (req.RotateKind != wire.KindBearer && req.Rotate.Equal(keyPair.Answers)) {
 		// If a rotation of the bearer token was started earlier, complete it now.
 		if moved, err = l.Store.Advance(ctx, mutual, nil); err != nil {
@@ -417,10 +444,12 @@ func (l *Loop) afterCertificate(ctx context.Context, client, mutual Plane, keyPa
 		}
 		return false, nil
 	}
+
 	moved, err = l.Store.Advance(ctx, mutual, req.Rotate)
 	if err != nil {
 		return false, err
 	}
+
 	cred, ok := l.Store.Present()
 	if !ok || !cred.Answers.Equal(*req.Rotate) {
 		// The current bearer token was not created for this rotation request, so it cannot satisfy the request. First
@@ -430,6 +459,7 @@ func (l *Loop) afterCertificate(ctx context.Context, client, mutual Plane, keyPa
 		}
 		return false, nil
 	}
+
 	if req.RotateKind == wire.KindBearer {
 		if moved {
 			l.mu.Lock()
@@ -438,5 +468,6 @@ func (l *Loop) afterCertificate(ctx context.Context, client, mutual Plane, keyPa
 		}
 		return moved, nil
 	}
+
 	return l.newKey(ctx, mutual, *req.Rotate)
 }

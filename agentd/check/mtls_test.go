@@ -72,28 +72,34 @@ func (s side) holder() ([]byte, error) {
 	if s.down {
 		return nil, errors.New("connection refused")
 	}
+
 	c := s.source()
 	if c == nil {
 		return nil, errors.New("no certificate")
 	}
+
 	if time.Now().After(c.Leaf.NotAfter) {
 		s.expiredAlerts++
 		return nil, expiredAlert
 	}
+
 	return c.Leaf.RawSubjectPublicKeyInfo, nil
 }
 
 func (s side) Check(_ context.Context, c credential.Credential, _ wire.CheckHeader, body []byte) (*wire.CheckAnswer, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.hostile != nil {
 		return s.hostile.check(s, c)
 	}
+
 	was := struct {
 		mtls       bool
 		generation int64
 		key        []byte
 	}{s.mtls, s.generation, s.key}
+
 	answer, err := s.judge(c, body)
 	var no *plane.Refusal
 	switch {
@@ -113,6 +119,7 @@ func (s side) Check(_ context.Context, c credential.Credential, _ wire.CheckHead
 	default:
 		s.missed++
 	}
+
 	return answer, err
 }
 
@@ -139,11 +146,13 @@ func (s side) judge(c credential.Credential, body []byte) (*wire.CheckAnswer, er
 			return nil, unauthorized()
 		}
 	}
+
 	var b wire.CheckBody
 	json.Unmarshal(body, &b)
 	if at := b.Echo.Rotate; at != nil && s.request != nil && at.Equal(*s.request) && (s.kind == "" || s.mtls == (s.kind == wire.KindMTLS)) {
 		s.request, s.kind = nil, ""
 	}
+
 	return &wire.CheckAnswer{
 		Machine:    c.Machine,
 		Generation: cmp.Or(s.claims, s.generation),
@@ -158,9 +167,11 @@ func (s side) judge(c credential.Credential, body []byte) (*wire.CheckAnswer, er
 func (s side) Rotate(_ context.Context, c credential.Credential, req wire.RotateRequest) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.hostile != nil {
 		return s.hostile.rotate(c, req)
 	}
+
 	if s.source != nil {
 		if key, err := s.holder(); err != nil || !bytes.Equal(key, s.key) {
 			return unauthorized()
@@ -168,28 +179,34 @@ func (s side) Rotate(_ context.Context, c credential.Credential, req wire.Rotate
 	} else if s.mtls || c.Secret.Digest() != s.secret {
 		return unauthorized()
 	}
+
 	d, err := secret.ParseDigest(req.Digest)
 	if err == nil && d != s.secret {
 		s.next = d
 	}
+
 	return err
 }
 
 func (s side) Certify(_ context.Context, c credential.Credential, req wire.CertificateRequest) (*wire.CertificateAnswer, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.hostile != nil {
 		return s.hostile.certify(s, c, req)
 	}
+
 	d := c.Secret.Digest()
 	if d != s.secret && d != s.next {
 		return nil, unauthorized()
 	}
+
 	block, _ := pem.Decode([]byte(req.CSR))
 	r, err := x509.ParseCertificateRequest(block.Bytes)
 	if err != nil || r.CheckSignature() != nil {
 		return nil, errors.New("no request")
 	}
+
 	if key := r.RawSubjectPublicKeyInfo; !bytes.Equal(key, s.key) && !bytes.Equal(key, s.nextKey) {
 		held := false
 		if s.source != nil {
@@ -201,10 +218,12 @@ func (s side) Certify(_ context.Context, c credential.Credential, req wire.Certi
 		}
 		s.nextKey = key
 	}
+
 	if d == s.next {
 		s.secret, s.next = s.next, secret.Digest{}
 		s.generation++
 	}
+
 	now := time.Now()
 	tmpl := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: now.Add(-time.Hour), NotAfter: now.Add(s.life)}
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, r.PublicKey, s.issuer)
@@ -256,12 +275,14 @@ func withMTLS(t *testing.T, f func(r *row, l *Loop, restart func() *Loop)) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	dir := credential.Dir(t.TempDir())
 	first := secret.New("fm_")
 	if _, err := credential.Open(dir).Install(&wire.Credential{Schema: wire.SchemaCredential, Machine: wire.NewMachineID(), Generation: 7,
 		Secret: first.Reveal(), Plane: wire.CredentialPlane{URL: "https://p.example", RootsPEM: "system"}}, false); err != nil {
 		t.Fatal(err)
 	}
+
 	synctest.Test(t, func(t *testing.T) {
 		r := &row{t: t, interval: 30, generation: 7, secret: first.Digest(), life: 8 * time.Hour, issuer: issuer, url: "https://p.example:9443"}
 		var stop func()
@@ -274,6 +295,7 @@ func withMTLS(t *testing.T, f func(r *row, l *Loop, restart func() *Loop)) {
 						r.look(func() { r.dialed = append(r.dialed, url) })
 						return side{row: r, source: source}, nil
 					}}}
+
 			initSteady(l)
 			ctx, cancel := context.WithCancel(t.Context())
 			done := make(chan struct{})
@@ -282,6 +304,7 @@ func withMTLS(t *testing.T, f func(r *row, l *Loop, restart func() *Loop)) {
 			synctest.Wait()
 			return l
 		}
+
 		l := start()
 		f(r, l, func() *Loop { stop(); return start() })
 		stop()
@@ -298,6 +321,7 @@ func TestNoCheckIsMissedWhileCredentialKindChanges(t *testing.T) { // R9, R20, R
 				t.Fatal("the machine does not use mutual TLS")
 			}
 		})
+
 		r.ask("")
 		time.Sleep(2 * time.Minute)
 		r.look(func() {
@@ -305,9 +329,11 @@ func TestNoCheckIsMissedWhileCredentialKindChanges(t *testing.T) { // R9, R20, R
 				t.Errorf("the machine did not rotate: generation %d", r.generation)
 			}
 		})
+
 		time.Sleep(24 * time.Hour) // three lifetimes of a certificate
 		r.ask(wire.KindBearer)
 		time.Sleep(2 * time.Minute)
+
 		r.look(func() {
 			if r.mtls || r.request != nil || r.generation != 9 {
 				t.Errorf("the machine did not return to a bearer token: generation %d", r.generation)
@@ -316,6 +342,7 @@ func TestNoCheckIsMissedWhileCredentialKindChanges(t *testing.T) { // R9, R20, R
 				t.Errorf("%d checks refused, %d missed, %v between two", r.refused, r.missed, r.widest)
 			}
 		})
+
 		if l.MutualTLS.Certs.Present() != nil || len(l.MutualTLS.Certs.Earlier()) == 0 {
 			t.Error("the certificate is still in use")
 		}
@@ -329,21 +356,25 @@ func TestNoCheckIsMissedWhileMTLSListenerIsUnreachable(t *testing.T) { // R17, R
 		r.look(func() { r.down = true })
 		r.ask(wire.KindMTLS)
 		time.Sleep(10 * time.Minute)
+
 		r.look(func() {
 			if r.mtls || r.refused+r.missed > 0 || r.widest > 32*time.Second {
 				t.Errorf("%d refused, %d missed, %v", r.refused, r.missed, r.widest)
 			}
 			r.down = false
 		})
+
 		if l.CertificateProblem() == "" {
 			t.Error("the problem is not reported")
 		}
+
 		time.Sleep(2 * time.Minute)
 		r.look(func() {
 			if !r.mtls || r.missed > 0 {
 				t.Error("the machine does not use mutual TLS although it could")
 			}
 		})
+
 		if p := l.CertificateProblem(); p != "" {
 			t.Errorf(`CertificateProblem: got %q, want ""`, p)
 		}
@@ -359,12 +390,14 @@ func TestMachineWithExpiredCertificateRecovers(t *testing.T) { // R27
 			time.Sleep(2 * time.Minute)
 			r.look(func() { r.down = true })
 			time.Sleep(9 * time.Hour) // the plane answers neither checks nor renewals during this time
+
 			r.look(func() {
 				r.down, r.checks, r.refused = false, 0, 0
 				if clock == "frozen" { // the certificate has expired by the plane's clock, but not by the machine's clock
 					r.life = -time.Minute
 				}
 			})
+
 			restart()
 			time.Sleep(time.Second)
 			r.look(func() { r.life = 8 * time.Hour })
@@ -390,14 +423,17 @@ func TestLostAnswerKeepsIdentity(t *testing.T) { // R20, R27
 				r.look(func() { lost = !r.loseMove })
 				return lost
 			}
+
 			for end := time.Now().Add(10 * time.Minute); !lost(); time.Sleep(time.Second) {
 				if time.Now().After(end) {
 					t.Fatalf("%q: the credential did not change", kind)
 				}
 			}
+
 			if i%2 == 0 { // in every other round, agentd restarts before it learns that the credential changed
 				restart()
 			}
+
 			r.look(func() { r.widest, r.last = 0, time.Now() })
 			time.Sleep(5 * time.Minute)
 			r.look(func() {
@@ -438,16 +474,19 @@ func TestRestoredPlaneRecognizesCredentialThatLasted(t *testing.T) { // R21, R27
 			if kind != wire.KindBearer {
 				r.ask(wire.KindMTLS)
 			}
+
 			r.waitDay()
 			b := r.backup()
 			if kind != wire.KindBearer && kind != wire.KindMTLS {
 				r.look(func() { r.claims = r.generation })
 			}
+
 			for range 4 {
 				r.ask("")
 				time.Sleep(2 * time.Minute)
 				r.look(func() { r.claims = 0 })
 			}
+
 			r.restore(b)
 			time.Sleep(15 * time.Minute)
 			r.look(func() {
@@ -455,17 +494,20 @@ func TestRestoredPlaneRecognizesCredentialThatLasted(t *testing.T) { // R21, R27
 					t.Errorf("%s: the plane did not hear from the machine", kind)
 				}
 			})
+
 			// After the plane has accepted the restored credential for a day, the machine can rotate again.
 			r.waitDay()
 			restart()
 			r.ask("")
 			time.Sleep(15 * time.Minute)
+
 			r.look(func() {
 				if r.request != nil || r.generation != b.generation+1 || r.mtls != b.mtls {
 					t.Errorf("%s: the machine did not rotate: generation %d, %v", kind, r.generation, r.request)
 				}
 				r.widest, r.refused = 0, 0
 			})
+
 			time.Sleep(time.Hour)
 			r.look(func() {
 				if r.widest > 32*time.Second || r.refused > 0 {
@@ -491,12 +533,14 @@ func TestRestoredPlaneRecognizesMachine(t *testing.T) { // R21, R27
 				}
 			})
 		}
+
 		before := r.backup()
 		r.ask(wire.KindMTLS)
 		time.Sleep(2 * time.Minute)
 		restore(before)
 		r.ask(wire.KindMTLS)
 		time.Sleep(2 * time.Minute)
+
 		up := r.backup()
 		r.ask(wire.KindBearer)
 		time.Sleep(2 * time.Minute)
@@ -505,12 +549,14 @@ func TestRestoredPlaneRecognizesMachine(t *testing.T) { // R21, R27
 				t.Fatal("the machine still uses mutual TLS")
 			}
 		})
+
 		restore(up)
 		r.look(func() {
 			if !r.mtls {
 				t.Fatal("the machine does not use mutual TLS")
 			}
 		})
+
 		up = r.backup()
 		r.ask("") // asks the machine to replace its key
 		time.Sleep(2 * time.Minute)

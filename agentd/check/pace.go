@@ -51,13 +51,16 @@ func (p *pace) answered(a *wire.CheckAnswer, lab bool) time.Duration {
 		p.testFloor = min(max(seconds(a.TestFloorS), minTestFloor), baseFloor)
 		least = p.testFloor
 	}
+
 	p.floor = min(max(seconds(a.MinGapS), least), maxFloor)
 	p.interval = defaultInterval
 	if a.IntervalS > 0 {
 		p.interval = seconds(a.IntervalS)
 	}
+
 	p.interval = min(max(p.interval, p.floor), wire.MaxInterval)
 	grown := p.testFloor == 0 && p.interval > p.told*5/4
+
 	// If Kick cut a random wait short, choose a random wait again. Machines that boot together finish their
 	// probes and call Kick at the same time, so their checks are still in step.
 	p.scattered = p.failures > 0 || grown || (p.scattered && p.kicked)
@@ -65,6 +68,7 @@ func (p *pace) answered(a *wire.CheckAnswer, lab bool) time.Duration {
 	if p.scattered {
 		return p.spread(p.floor, p.floor+p.interval)
 	}
+
 	return max(p.floor, p.spread(p.interval*95/100, p.interval*105/100))
 }
 

@@ -25,15 +25,18 @@ func (l *Loop) switchByRenewal(ctx context.Context, client Plane) (moved bool, e
 	offer := r.switchOffer
 	r.switchOffer = nil
 	l.mu.Unlock()
+
 	via, ok := client.(Certifier)
 	if offer == nil || !ok || l.diskForgets() {
 		return false, nil
 	}
+
 	if moved, err = l.Store.Succeed(ctx, renewalRotator{via, offer}, offer.generation, offer.requestedAt); moved {
 		l.mu.Lock()
 		r.toBearer = true
 		l.mu.Unlock()
 	}
+
 	return moved, err
 }
 
@@ -48,13 +51,16 @@ func (r renewalRotator) Rotate(ctx context.Context, cred credential.Credential, 
 	if err != nil {
 		return err
 	}
+
 	toBearer := &wire.BearerSwitch{RequestedAt: r.offer.requestedAt, Generation: req.Generation, Digest: req.Digest}
 	if toBearer.Signature, err = r.offer.key.Sign(toBearer.Sum(cred.Machine)); err != nil {
 		return err
 	}
+
 	answer, err := r.via.Certify(ctx, cred, wire.CertificateRequest{CSR: csr, Switch: toBearer})
 	if err == nil && answer.SwitchRequestedAt.IsZero() {
 		return errors.New("a replica of the plane is too old to switch to a bearer token in a renewal")
 	}
+
 	return err
 }

@@ -34,10 +34,12 @@ func TestSwitchInRenewalIsSignedWithCertificateKey(t *testing.T) { // R27
 			r.look(func() { r.down = unreachable })
 			time.Sleep(5 * time.Minute)
 			synctest.Wait()
+
 			via, key := &switchingSide{side: side{row: r}}, l.MutualTLS.Certs.Present()
 			if err := l.certify(t.Context(), via, key); err != nil {
 				r.t.Fatal(err)
 			}
+
 			moved, err := l.switchByRenewal(t.Context(), via)
 			if err != nil || moved != unreachable {
 				r.t.Errorf("unreachable %t: got moved %t, error %v", unreachable, moved, err)

@@ -14,20 +14,26 @@ func (l *Loop) advanceGate(ctx context.Context, client Plane) {
 	l.mu.Lock()
 	f, ok := l.preferMutual(client).(credential.Fetcher)
 	l.mu.Unlock()
+
 	if !ok {
 		return
 	}
+
 	l.mu.Lock()
 	cred, want, unauthorizedCheck := l.answered, l.wantGate, l.unauthorizedCheck
 	l.unauthorizedCheck = false
 	l.mu.Unlock()
+
 	ctx, cancel := context.WithTimeout(ctx, workBudget)
 	defer cancel()
+
 	var moved bool
 	var err error
+
 	l.mu.Lock()
 	l.seekStatement = unauthorizedCheck
 	l.mu.Unlock()
+
 	if unauthorizedCheck {
 		p, _ := l.Store.Plane()
 		each := l.fallbackAt(p, client)
@@ -42,6 +48,7 @@ func (l *Loop) advanceGate(ctx context.Context, client Plane) {
 	if err != nil && ctx.Err() == nil && !unauthorizedCheck {
 		l.Log.Warn("cannot switch to the gate token that the plane wants", "wanted", want, "error", err)
 	}
+
 	if moved {
 		l.Log.Info("the machine now uses another version of the gate token", "version", l.Store.Status().Gate)
 		poke(l.redial)
@@ -63,15 +70,18 @@ func (l *Loop) worker(ctx context.Context) {
 			return
 		case <-l.work:
 		}
+
 		l.mu.Lock()
 		client, stopped, returned, requests := l.workerPlane, l.stopped, l.returned, l.requests
 		l.mu.Unlock()
+
 		if stopped {
 			if err := l.Store.MarkRevoked(l.Now()); err != nil {
 				l.Log.Error("cannot record that this machine was deleted", "error", err)
 			}
 			continue
 		}
+
 		if returned {
 			if err := l.Store.MarkReturned(); err != nil {
 				l.Log.Error("cannot record that the plane accepts this machine again", "error", err)
@@ -82,9 +92,11 @@ func (l *Loop) worker(ctx context.Context) {
 				l.Log.Info("the plane accepts this machine again, although it reported earlier that the machine was deleted")
 			}
 		}
+
 		if l.diskForgets() {
 			requests.Rotate = nil
 		}
+
 		if client != nil {
 			l.advanceGate(ctx, client)
 			l.advancePlane(ctx, client)
@@ -105,11 +117,13 @@ func (l *Loop) worker(ctx context.Context) {
 			} else if err == nil {
 				said = ""
 			}
+
 			if moved {
 				l.Log.Info("the machine now uses a new credential")
 				l.Kick()
 			}
 		}
+
 		now, off := l.Store.Status(), l.ClockProblem()
 		statusChanged := now.State != state.State || now.Problem != state.Problem || now.Refused != state.Refused
 		clockChanged := (off == "") != (problem == "")

@@ -21,6 +21,7 @@ func recordFor(ctx context.Context, c *command.Call, d agentpath.Dirs) (context.
 	if syscall.Stat(d.Data, &dir) != nil || int(dir.Uid) != os.Geteuid() {
 		return ctx, nil // the agent could not write a file that root has created
 	}
+
 	by := actorOf(c)
 	switch {
 	case by.Name == "":
@@ -28,6 +29,7 @@ func recordFor(ctx context.Context, c *command.Call, d agentpath.Dirs) (context.
 	case os.Geteuid() != 0: // as at the agent, only root can state that a name comes from sudo
 		by.Source = wire.SourceClaimed
 	}
+
 	return activitylog.WithActor(ctx, by), activitylog.In(d.Data, hclog.NewNullLogger())
 }
 

@@ -33,6 +33,7 @@ func idCommand() *command.Command {
 			if machine == "" {
 				return fault.New(fault.NotFound, "no_credential", "no credential is installed in %s", d.Data)
 			}
+
 			doc := idDoc{Schema: schemaID, Machine: machine, OrderAudience: agent.OrderAudience(d.Data)}
 			if opts.audience {
 				recipient, err := agent.OrderRecipient(d.Data)
@@ -41,6 +42,7 @@ func idCommand() *command.Command {
 				}
 				doc.OrderAudienceKey = order.AudienceKey{Audience: doc.OrderAudience, EncryptionKey: recipient}.String()
 			}
+
 			switch {
 			case c.WantsJSON():
 				return c.Print(doc)
@@ -48,6 +50,7 @@ func idCommand() *command.Command {
 				c.Stdout.Println(doc.OrderAudienceKey)
 				return nil
 			}
+
 			c.Stdout.Println(machine)
 			return nil
 		})}
@@ -116,6 +119,7 @@ func revokeTokens(ctx context.Context, c *command.Call, d agentpath.Dirs, opts t
 	if !opts.all {
 		return fault.Usagef("revoke requires --all; individual tokens cannot be revoked")
 	}
+
 	n := revokedDoc{Schema: schemaRevoked}
 	if err := newLocal(d.Runtime).call(ctx, "DELETE", wire.PathTokens, nil, &n); err != nil {
 		return err
@@ -123,6 +127,7 @@ func revokeTokens(ctx context.Context, c *command.Call, d agentpath.Dirs, opts t
 	if c.WantsJSON() {
 		return c.Print(n)
 	}
+
 	c.Notef("tokens revoked: %d", n.Revoked)
 	return nil
 }
@@ -179,6 +184,7 @@ func printStatus(w *command.Text, s wire.AgentStatus) error {
 	if state == "revoked" {
 		state += ": this machine was deleted and must be installed again"
 	}
+
 	w.Printf("agent       %s\n", state)
 	w.Printf("machine     %s\nplane       %s\ncredential  %s, generation %d\n", dash(s.Machine), dash(s.Plane), s.Credential, s.Generation)
 	if l := s.LastCheck; l != nil {
@@ -192,9 +198,11 @@ func printStatus(w *command.Text, s wire.AgentStatus) error {
 		}
 		w.Printf("last check  %s ago%s: %s\n", time.Duration(l.AgeS*float64(time.Second)).Round(time.Second), at, verdict)
 	}
+
 	if s.PID != 0 {
 		w.Printf("sessions    %d\n", s.Sessions)
 	}
+
 	printReadiness(w, s)
 	w.Printf("version     %s\ndata        %s\n", s.Version, s.DataDir)
 	return nil
@@ -207,6 +215,7 @@ func printReadiness(w *command.Text, s wire.AgentStatus) {
 	case s.PID != 0 && !slices.ContainsFunc(s.Blockers, wire.Blocker.Blocks):
 		w.Println("readiness   ready")
 	}
+
 	for _, b := range s.Blockers {
 		w.Printf("%-11s %s: %s\n", b.Severity, b.Code, b.Detail)
 		if b.Remedy != "" {
@@ -224,12 +233,14 @@ func statusFromDisk(d agentpath.Dirs, version string) wire.AgentStatus {
 	if stopfile.Drain(d).Present() {
 		s.Draining = true
 	}
+
 	switch {
 	case s.Latched:
 		s.State = "stopped"
 	case st.Revoked:
 		s.State = "revoked"
 	}
+
 	return s
 }
 

@@ -24,6 +24,7 @@ func carryCommand() *command.Command {
 			if len(args) != 3 {
 				return fault.Usage
 			}
+
 			agent := newLocal(args[1])
 			reach := func(ctx context.Context, to wire.OrderReach) error {
 				return agent.call(ctx, "POST", wire.PathOrderReach, to, nil)
@@ -32,6 +33,7 @@ func carryCommand() *command.Command {
 				err = agent.call(ctx, "GET", wire.PathStatus, nil, &s)
 				return s, err
 			}
+
 			return orderrun.Main(orderrun.Session{Status: status, Dir: args[0], Cgroup: args[2], Stderr: std.Stderr, Reach: reach})
 		},
 	}

@@ -92,13 +92,16 @@ func TestEnrollLeavesAnotherPlaneOnlyWithReplace(t *testing.T) { // R6
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := creds.Install(doc, false); err != nil {
 		t.Fatal(err)
 	}
+
 	creds.Reload()
 	if m, err := admitted(creds, "https://plane.example", false); err != nil || m != doc.Machine {
 		t.Errorf("at the same plane: %q, %v", m, err)
 	}
+
 	if m, err := admitted(creds, "https://other.example", false); m != "" || err == nil || !strings.Contains(fault.Of(err).Hint, "--replace") {
 		t.Errorf("at another plane: %q, %v", m, err)
 	}

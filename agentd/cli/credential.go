@@ -30,24 +30,29 @@ func (opts *credentialInstallOptions) run(ctx context.Context, c *command.Call, 
 	if err != nil {
 		return err
 	}
+
 	if err := makeData(d.Data); err != nil {
 		return err
 	}
+
 	outcome, err := installAs(credential.Open(credential.Dir(d.Data)), d.Data, doc, opts.replace)
 	if err != nil {
 		return err
 	}
+
 	// Tell a running agent to use the credential at once. If none is running, agentd reads the
 	// credential when it starts.
 	told := newLocal(d.Runtime).call(ctx, "POST", wire.PathReload, nil, nil) == nil
 	if c.WantsJSON() {
 		return c.Print(installedDoc{schemaInstalled, doc.Machine, doc.Generation, outcome, told})
 	}
+
 	sentence := map[string]string{
 		credential.Installed: "installed the credential of %s, generation %d",
 		credential.Same:      "the credential of %s, generation %d, is already installed",
 		credential.Replaced:  "replaced the old credential with that of %s, generation %d",
 	}[outcome]
+
 	c.Notef(sentence, doc.Machine, doc.Generation)
 	return nil
 }

@@ -136,6 +136,7 @@ type enrolling struct {
 func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version string) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
+
 	e := &enrolling{Call: c, opts: opts, globals: globalsOf(c), version: version, account: account.Current(ctx), doc: enrollDoc{Schema: schemaEnroll}}
 	if err := e.readAdmission(); err != nil {
 		return err
@@ -146,35 +147,43 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 	if e.opts.plane == "" {
 		return fault.Usagef("--plane URL is required")
 	}
+
 	var err error
 	if e.planeURL, err = wire.PlaneURL(e.opts.plane); err != nil {
 		return fault.Usagef("--plane: %s", err)
 	}
+
 	choice, err := opts.proxy.Read(c, false)
 	if err != nil {
 		return err
 	}
+
 	if err := e.findDirs(); err != nil {
 		return err
 	}
+
 	bundle, err := e.bundle()
 	if err != nil {
 		return err
 	}
+
 	machine, err := admitted(credential.Open(credential.Dir(e.dirs.Data)), e.planeURL, opts.replace)
 	if err != nil {
 		return err
 	}
+
 	e.proxy = planProxy(ctx, c, e.dirs, choice)
 	roots := planeclient.SystemRoots
 	if e.admission != nil {
 		roots = e.admission.Plane.RootsPEM
 	}
+
 	if pin := e.opts.caPin; pin != "" {
 		if roots, err = planeclient.VerifyPinVia(ctx, e.planeURL, pin, *e.proxy.setting()); err != nil {
 			return e.proxy.advise(err)
 		}
 	}
+
 	if machine != "" {
 		gone, err := e.goneFromPlane(ctx, machine, roots)
 		if err != nil {
@@ -185,17 +194,21 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 			machine = ""
 		}
 	}
+
 	if err := e.refuseOtherAdmission(machine); err != nil {
 		return err
 	}
+
 	signers, err := e.readSigners(machine != "")
 	if err != nil {
 		return err
 	}
+
 	if e.lock, err = lockForEnroll(ctx, e.dirs.Data); err != nil {
 		return err
 	}
 	defer e.lock.release()
+
 	// If the machine is already enrolled, update its agent before changing anything else, so that a failed
 	// update leaves the version and the keys as they were.
 	if machine != "" {
@@ -206,6 +219,7 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 			return err
 		}
 	}
+
 	// Finish every local step that can fail, and only then ask a person for approval.
 	if err := e.place(bundle, machine != ""); err != nil {
 		return err
@@ -216,19 +230,23 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 	if err := e.setRelays(); err != nil {
 		return err
 	}
+
 	if err := e.ensureAdmitted(ctx, roots, signers); err != nil {
 		return err
 	}
+
 	e.keepLogin(ctx)
 	if err := e.startService(ctx); err != nil {
 		return err
 	}
+
 	if err := e.settleVersion(ctx, bundle); err != nil {
 		return err
 	}
 	if err := e.switchManager(ctx); err != nil {
 		return err
 	}
+
 	stops := e.surviveLogout(ctx)
 	defer e.warnOfLogout(stops) // it must be the last thing on the screen
 	return e.printResult()
@@ -252,15 +270,18 @@ func (e *enrolling) printResult() error {
 	if e.WantsJSON() {
 		return e.Print(e.doc)
 	}
+
 	words := "enrolled"
 	if e.doc.UpdatedTo != "" {
 		words = "updated to " + e.doc.UpdatedTo
 	}
+
 	e.Stdout.Printf("%s  %s, running and checked in (%s)\n", e.doc.Machine, words, e.doc.Manager)
 	e.Notef("agentd is installed at %s", filepath.Join(e.dirs.Data, agentpath.CurrentLink, artifact.Agent))
 	if audienceKey, err := e.orderAudienceKey(); err == nil && !e.audienceKeySent {
 		e.Notef("before you send the first order to this machine, run this command on your workstation: fleet host audience %s %s", e.doc.Machine, audienceKey)
 	}
+
 	return nil
 }
 
@@ -281,16 +302,19 @@ func (e *enrolling) bundle() (*enroll.Bundle, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the artifact signers: %w", err)
 	}
+
 	if e.signers, err = artifact.ParseSigners(b); err != nil {
 		return nil, fmt.Errorf("cannot read %s: %w", file, err)
 	}
 	if len(e.signers) == 0 {
 		return nil, fault.New(fault.Refused, "artifact_refused", "%s contains no public key", file) // R24
 	}
+
 	dir, err := programDir()
 	if err != nil {
 		return nil, err
 	}
+
 	return enroll.OpenBundle(dir, e.signers)
 }
 
@@ -318,15 +342,18 @@ func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []
 	if err != nil {
 		return err
 	}
+
 	if machine != "" && machine != e.deleted {
 		e.doc.Machine = machine
 		e.Notef("this machine is already admitted as %s", machine)
 		return e.writeSigners(ctx, signers)
 	}
+
 	installation, err := enroll.Installation(e.dirs.Data)
 	if err != nil {
 		return err
 	}
+
 	request := enroll.Request{Installation: installation, Notice: e.Notef, NetworkHint: e.proxy.hint()}
 	var got granted
 	if e.admission != nil {
@@ -337,6 +364,7 @@ func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []
 	if err != nil {
 		return err
 	}
+
 	if signers, err = e.withAdmitter(signers, got.signer); err != nil {
 		return err
 	}
@@ -346,6 +374,7 @@ func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []
 	if err := e.installCredential(ctx, creds, got.credential, e.opts.replace || machine != ""); err != nil {
 		return err
 	}
+
 	// When a deleted machine is enrolled again, its agent may still be running. Tell the agent to use the new
 	// credential at once.
 	newLocal(e.dirs.Runtime).call(ctx, "POST", wire.PathReload, nil, nil)
@@ -362,14 +391,17 @@ func (e *enrolling) gate() (*wire.CredentialGate, error) {
 	if file == "" {
 		return nil, nil
 	}
+
 	b, err := durable.ReadSecret(file, 4<<10)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the gate token: %w", err)
 	}
+
 	g, err := wire.ParseGate(string(textfile.Decode(b)))
 	if err != nil {
 		return nil, fault.Usagef("cannot use the gate token in %s: %s", file, err)
 	}
+
 	return &g, nil
 }
 
@@ -422,26 +454,32 @@ func (e *enrolling) startService(ctx context.Context) error {
 			"the machine is admitted, but its service cannot be registered: %s", strings.TrimSpace(said+" "+err.Error())).
 			WithHint("run the same command again to finish; no second approval is needed")
 	}
+
 	var reg wire.Registered
 	if err := json.Unmarshal(out, &reg); err != nil || reg.Schema != wire.SchemaRegistered {
 		return fmt.Errorf("cannot read the output of the service manager plugins: %.200q", out)
 	}
+
 	e.stopsAtLogout = reg.StopsAtLogout
 	if b := reg.StopsAtLogout; b != nil && e.lingerWithSudo(ctx, false) {
 		e.stopsAtLogout = nil
 		reg.Caveats = slices.DeleteFunc(reg.Caveats, func(caveat string) bool { return strings.HasPrefix(caveat, b.Detail) })
 	}
+
 	for _, w := range reg.Caveats {
 		e.Notef("%s", w)
 	}
+
 	if why := volatile.Reason(e.dirs.Data); why != "" {
 		e.Notef("warning: this installation will be lost at the next reboot: %s; %s", why, volatile.Remedy(e.dirs.Data))
 	}
+
 	e.doc.Manager = reg.Manager
 	if reg.Stopped || stopfile.Stop(e.dirs).Present() {
 		return fault.New(fault.Refused, "stopped", "the agent is installed but was not started, because a user stopped it").
 			WithHint("%s start", command.Quote(filepath.Join(e.dirs.Data, agentpath.CurrentLink, artifact.Agent)))
 	}
+
 	return e.firstCheck(ctx)
 }
 
@@ -452,6 +490,7 @@ const firstCheckWait = 45 * time.Second
 func (e *enrolling) firstCheck(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, firstCheckWait)
 	defer cancel()
+
 	agentd := newLocal(e.dirs.Runtime)
 	var last error
 	pauses := backoff.Pauses{First: 50 * time.Millisecond, Limit: time.Second}
@@ -470,6 +509,7 @@ func (e *enrolling) firstCheck(ctx context.Context) error {
 		default:
 			last = errors.New("no check-in yet")
 		}
+
 		err = pauses.Wait(ctx)
 		if errors.Is(err, context.DeadlineExceeded) {
 			return fault.New(fault.NotYet, "no_check", "the agent is running but has not checked in: %w", last).

@@ -28,6 +28,7 @@ func (e *enrolling) readAdmission() error {
 	if file == "" {
 		return nil
 	}
+
 	b, err := durable.ReadSecret(file, join.MaxAdmission)
 	isExposed := errors.Is(err, durable.ErrNotPrivate)
 	if isExposed { // joining spends the secret, whereas refusing would leave it valid (R1)
@@ -36,18 +37,22 @@ func (e *enrolling) readAdmission() error {
 	if err != nil {
 		return fmt.Errorf("cannot read the admission file: %w", err)
 	}
+
 	e.admission, err = join.ParseAdmission(textfile.Decode(b))
 	if err != nil {
 		return fault.Usagef("cannot use the admission in %s: %s", file, err)
 	}
+
 	keys, err := artifact.ParseSigners([]byte(e.admission.Signer))
 	if err != nil || len(keys) != 1 {
 		return fault.Usagef(`cannot use the admission in %s: its "signer" field is malformed`, file)
 	}
+
 	if isExposed {
 		tighten(file)
 		e.Notef("warning: other accounts had access to the secret in %s; delete the file once the machine has joined", file)
 	}
+
 	e.opts.plane = e.admission.Plane.URL
 	e.opts.caPin = ""
 	return nil
@@ -78,6 +83,7 @@ func (e *enrolling) useAdmission(ctx context.Context, request enroll.Request) (g
 	if err != nil {
 		return granted{}, err
 	}
+
 	request.AudienceKey = audienceKey
 	if !file.OneTime.Empty() {
 		own, err := agent.AdoptOneTime(e.dirs.Data, file, audienceKey)
@@ -86,6 +92,7 @@ func (e *enrolling) useAdmission(ctx context.Context, request enroll.Request) (g
 		}
 		request.SigningKey = own.Signing
 	}
+
 	gate, err := e.gate()
 	if err != nil {
 		return granted{}, err
@@ -93,11 +100,13 @@ func (e *enrolling) useAdmission(ctx context.Context, request enroll.Request) (g
 	if gate != nil {
 		file.Gate = gate
 	}
+
 	client, err := plane.New(credential.Plane(file.Plane), file.Gate, *e.proxy.setting())
 	if err != nil {
 		return granted{}, err
 	}
 	defer client.Close()
+
 	doc, err := enroll.Join(ctx, client, file, request)
 	return granted{credential: doc, name: file.Name, signer: file.Signer}, err
 }

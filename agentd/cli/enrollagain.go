@@ -26,6 +26,7 @@ func admitted(creds *credential.Store, planeURL string, replace bool) (machine s
 	case replace:
 		return "", nil
 	}
+
 	return "", fault.New(fault.Refused, "credential_lives", "this machine is already admitted as %s at another plane", st.Machine).
 		WithHint("to leave that plane, run the same command with --replace")
 }
@@ -45,13 +46,16 @@ func (e *enrolling) goneFromPlane(ctx context.Context, machine, roots string) (b
 	if p == nil || !ok {
 		return false, nil
 	}
+
 	client, err := plane.New(*p, gate, *e.proxy.setting())
 	if err != nil {
 		return false, nil
 	}
 	defer client.Close()
+
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
+
 	// A check from a second process would make the plane suspect a cloned machine, so send a read-only
 	// request instead.
 	_, _, err = client.Material(ctx, cred, wire.MaterialURL, 1)
@@ -67,6 +71,7 @@ func (e *enrolling) goneFromPlane(ctx context.Context, machine, roots string) (b
 	case e.opts.replace:
 		return true, nil
 	}
+
 	return false, fault.New(fault.Refused, "credential_lives",
 		"this machine is already admitted as %s at a plane with the same URL but a different root certificate", machine).
 		WithHint("if the plane was set up again from scratch, run the same command with --replace")

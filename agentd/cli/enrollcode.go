@@ -23,27 +23,33 @@ func (e *enrolling) awaitApproval(ctx context.Context, roots string, request enr
 	if err != nil {
 		return granted{}, err
 	}
+
 	options := planeclient.Options{URL: e.planeURL, RootsPEM: roots, Proxy: e.proxy.setting(), Joining: true}
 	if gate != nil {
 		options.Gate = secret.Of(gate.Value)
 	}
+
 	client, err := planeclient.New(options)
 	if err != nil {
 		return granted{}, err
 	}
 	defer client.Close()
+
 	if e.opts.image != "" {
 		got, err := e.askAsCopy(ctx, client, roots, gate, request.Installation)
 		return granted{credential: got.Document(e.planeURL, roots, gate), name: got.Name, owner: got.Owner}, err
 	}
+
 	host, _ := os.Hostname()
 	request.AudienceKey, _ = e.orderAudienceKey() // a machine with a damaged journal of orders can still join with a short code
 	request.Show = e.show
 	request.Report = wire.EnrollReport{Host: host, Account: e.account.Name, OS: runtime.GOOS, Arch: runtime.GOARCH, Version: e.version, Scope: e.scope}
+
 	got, err := enroll.Await(ctx, client, request)
 	if err != nil {
 		return granted{}, err
 	}
+
 	return granted{credential: got.Document(e.planeURL, roots, gate), name: got.Name, owner: got.Owner, signer: got.Signer}, nil
 }
 
@@ -53,6 +59,7 @@ func (e *enrolling) show(a wire.EnrollAnswer, code join.Code) {
 	if !strings.HasPrefix(a.URL, e.planeURL+"/") {
 		a.URL = e.planeURL + wire.PathApprovePage // ignore the URL in the response, which could point to another server
 	}
+
 	if e.JSONLines {
 		doc := enrollDoc{Schema: schemaEnroll, Status: "waiting", Code: a.Code, URL: a.URL, ExpiresAt: &a.ExpiresAt}
 		if code.IsLong() {
@@ -60,9 +67,11 @@ func (e *enrolling) show(a wire.EnrollAnswer, code join.Code) {
 		}
 		e.Print(doc)
 	}
+
 	if command.IsTerminal(e.Stderr) && !e.opts.noQR {
 		qrterminal.GenerateHalfBlock(a.URL, qrterminal.L, e.Stderr.Raw())
 	}
+
 	e.Notef("open  %s", a.URL)
 	e.Notef("code  %s   (or: fleet approve %s)", a.Code, code.Reveal())
 	if code.IsLong() {

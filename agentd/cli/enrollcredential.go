@@ -18,16 +18,20 @@ func (e *enrolling) installCredential(ctx context.Context, creds *credential.Sto
 	if hadJoinToken {
 		doc.Gate = nil
 	}
+
 	if _, err := installAs(creds, e.dirs.Data, doc, replace); err != nil || !hadJoinToken {
 		return err
 	}
+
 	client, err := plane.New(credential.Plane(doc.Plane), nil, *e.proxy.setting())
 	if err != nil {
 		return err
 	}
 	defer client.Close()
+
 	ctx, cancel := context.WithTimeout(ctx, fetchGateWithin)
 	defer cancel()
+
 	creds.SeekGate(ctx, client) // after a failure, the agent does the same when the plane has refused its first check
 	return nil
 }

@@ -30,38 +30,46 @@ func (e *enrolling) askAsCopy(
 			return enroll.Approved{}, err
 		}
 	}
+
 	key, err := join.ParseImageKey(files[0])
 	if err != nil {
 		return enroll.Approved{}, fmt.Errorf("cannot use the key in %s: %w", e.opts.image, err)
 	}
+
 	rotator, err := plane.New(credential.Plane{URL: e.planeURL, RootsPEM: roots}, gate, *e.proxy.setting())
 	if err != nil {
 		return enroll.Approved{}, err
 	}
 	defer rotator.Close()
+
 	device := enroll.Copy{Dir: e.opts.image, Data: e.dirs.Data, Key: key, Plane: p, Rotator: rotator}
 	asking, err := device.Credential()
 	if err != nil {
 		return enroll.Approved{}, err
 	}
+
 	audienceKey, err := e.orderAudienceKey()
 	if err != nil {
 		return enroll.Approved{}, err
 	}
+
 	keys, err := agent.OwnKeys(e.dirs.Data, audienceKey)
 	if err != nil {
 		return enroll.Approved{}, err
 	}
+
 	r := join.Request{Installation: installation.Digest(), Credential: asking.Digest(), Keys: keys,
 		Serial: join.Describe(string(files[1])), Model: join.Describe(string(files[2]))}
 	if why := volatile.Reason(e.dirs.Data); why != "" {
 		r.Model = join.Describe(join.InMemory + cmp.Or(r.Model, "unknown model"))
 		e.Notef("warning: this installation will be lost at the next reboot: %s", why)
 	}
+
 	e.Notef("asking for approval with the serial number %q and the code %s", r.Serial, r.Code().Reveal())
 	approved, err := device.Join(ctx, asking, r)
 	if errors.Is(err, enroll.ErrTaken) {
 		return approved, fmt.Errorf("%w; this machine will try again with new keys", err)
 	}
+
 	return approved, err
 }

@@ -27,14 +27,17 @@ func lockForEnroll(ctx context.Context, data string) (*enrollLock, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot lock the data directory: %w", err)
 	}
+
 	if err := filelock.Try(f); err != nil {
 		f.Close()
 		return nil, lockError(err, data)
 	}
+
 	if err := lock.Try(ctx, data); err != nil {
 		f.Close()
 		return nil, err
 	}
+
 	return &enrollLock{data: data, enrollFile: f, shared: true}, nil
 }
 

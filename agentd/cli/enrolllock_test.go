@@ -32,18 +32,21 @@ func TestEnrollLendsLockOnlyWhileChildRuns(t *testing.T) {
 	if installCanLock(t, data) {
 		t.Error("an install got the lock of an enrollment")
 	}
+
 	child := func() error {
 		if !installCanLock(t, data) {
 			t.Error("the child cannot take the lock")
 		}
 		return nil
 	}
+
 	if err := l.lend(t.Context(), child, func() { t.Error("waiting for a child that has ended") }); err != nil {
 		t.Fatal(err)
 	}
 	if installCanLock(t, data) {
 		t.Error("the enrollment has not taken the lock back")
 	}
+
 	l.release()
 	if !installCanLock(t, data) {
 		t.Error("the lock is held after the enrollment")
@@ -56,18 +59,22 @@ func TestEnrollAndReleasedEnrollExcludeEachOther(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	released, err := os.Open(filepath.Join(data, "enroll.lock"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer released.Close()
+
 	if filelock.Try(released) == nil {
 		t.Error("a released enrollment got its lock during an enrollment")
 	}
+
 	l.release()
 	if err := filelock.Try(released); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := lockForEnroll(t.Context(), data); err == nil || fault.Of(err).Code != wire.CodeConflict {
 		t.Errorf("during a released enrollment: got %v, want a conflict", err)
 	}

@@ -26,9 +26,11 @@ const (
 func (e *enrolling) lingerWithSudo(ctx context.Context, mayPrompt bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, sudoWithin)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, "sudo", "loginctl", "enable-linger", strconv.Itoa(e.account.UID))
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // sudo then restores the terminal
 	cmd.WaitDelay = 5 * time.Second
+
 	switch {
 	case cmd.Err != nil:
 		return false
@@ -39,6 +41,7 @@ func (e *enrolling) lingerWithSudo(ctx context.Context, mayPrompt bool) bool {
 	default:
 		cmd.Args = slices.Insert(cmd.Args, 1, "-n")
 	}
+
 	return cmd.Run() == nil
 }
 
@@ -51,12 +54,15 @@ func (e *enrolling) surviveLogout(ctx context.Context) *wire.Blocker {
 			return e.stopsAtLogout
 		}
 	}
+
 	if e.scope == agentpath.System {
 		return nil
 	}
+
 	// The probes find the causes that lingering does not fix. Running them also clears the agent's own blocker.
 	ctx, cancel := context.WithTimeout(ctx, probeWithin)
 	defer cancel()
+
 	var st wire.AgentStatus
 	newLocal(e.dirs.Runtime).call(ctx, "POST", wire.PathProbe, nil, &st) // after a failure, fleet still shows the blocker
 	return cmp.Or(wire.FindBlocker(st.Blockers, wire.CodeLingerDisabled), wire.FindBlocker(st.Blockers, wire.CodeLoginBound))

@@ -17,6 +17,7 @@ func (e *enrolling) findDirs() error {
 	if e.account.UID == 0 {
 		e.scope = agentpath.System // a user-scope service of root might stop when root logs out
 	}
+
 	var err error
 	if d := e.globals.data; d != "" {
 		if e.dirs.Data, err = filepath.Abs(d); err != nil {
@@ -29,23 +30,28 @@ func (e *enrolling) findDirs() error {
 		if e.dirs, err = installation.Resolve(f); err != nil {
 			return err
 		}
+
 		if err := e.refuseSecond(f); err != nil {
 			return err
 		}
+
 		// In system scope, all accounts share the parent directory. A failure to create it is ignored here,
 		// because makeData reports it below.
 		if parent := filepath.Dir(e.dirs.Data); e.scope == agentpath.System && os.MkdirAll(parent, 0o755) == nil {
 			os.Chmod(parent, 0o755)
 		}
 	}
+
 	if rec, err := installation.ReadService(e.dirs.Data); err == nil && rec.RuntimeDir != "" {
 		e.dirs.Runtime = rec.RuntimeDir // keep the recorded directory: the agent and its sessions have their sockets in it
 	}
+
 	if r := e.globals.runtime; r != "" {
 		if e.dirs.Runtime, err = filepath.Abs(r); err != nil {
 			return err
 		}
 	}
+
 	return makeData(e.dirs.Data)
 }
 
@@ -56,13 +62,16 @@ func (e *enrolling) refuseSecond(f agentpath.Facts) error {
 		_, err := installation.ReadService(d.Data)
 		return err == nil
 	}
+
 	if f.Scope = agentpath.System; e.scope == agentpath.System {
 		f.Scope = agentpath.User
 	}
+
 	other, err := installation.Resolve(f)
 	if err != nil || registered(e.dirs) || !registered(other) {
 		return nil
 	}
+
 	agentd := command.Quote(filepath.Join(other.Data, agentpath.CurrentLink, artifact.Agent))
 	return fault.New(fault.Refused, "other_scope", "this account already has an agent in %s scope, in %s", f.Scope, other.Data).
 		WithHint("to update that agent, run %s update BUNDLE; to enroll a new one, uninstall that agent first", agentd)

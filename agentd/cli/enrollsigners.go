@@ -23,13 +23,16 @@ func (e *enrolling) readSigners(admitted bool) ([]wire.Signer, error) {
 		flag = "initial-signers"
 		file = e.opts.initialSigners
 	}
+
 	if file == "" {
 		return nil, nil
 	}
+
 	b, err := artifact.ReadFile(file, signerfile.MaxTeamText)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the signers: %w", err)
 	}
+
 	withoutChain, _ := signerfile.CutChain(b)
 	keys, warnings, err := signerfile.Read(withoutChain)
 	if err != nil {
@@ -38,13 +41,16 @@ func (e *enrolling) readSigners(admitted bool) ([]wire.Signer, error) {
 	if len(keys) == 0 {
 		return nil, fault.Usagef("--%s: %s contains no public key", flag, file)
 	}
+
 	if list, err := signerfile.ParseTeam(b); err == nil {
 		list.TakeOver = true // an enrollment replaces all signers
 		e.team = &list
 	}
+
 	for _, warning := range warnings {
 		e.Notef("warning: %s: %s", file, warning)
 	}
+
 	return keys, nil
 }
 
@@ -59,9 +65,11 @@ func (e *enrolling) writeSigners(ctx context.Context, keys []wire.Signer) error 
 		e.Notef("without --signers FILE, this machine will not accept orders or changes to the plane's URL or root certificate")
 		return nil
 	}
+
 	if e.team == nil {
 		return e.replaceSigners(ctx, keys)
 	}
+
 	return signers.UnderList(ctx, e.dirs.Data, *e.team, signers.Now, func(change signers.Change) error {
 		if _, err := syncLogins(e.dirs.Data, authorizedkeys.Path(e.account.Home), change.Logins()); err != nil {
 			e.Notef("warning: %s", err) // the machine can join without it
@@ -92,15 +100,18 @@ func (e *enrolling) withAdmitter(keys []wire.Signer, key string) ([]wire.Signer,
 	if key == "" || e.opts.signers != "" {
 		return keys, nil
 	}
+
 	admitters, _, err := signerfile.Read([]byte(key))
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the admitting user's key: %w", err)
 	}
+
 	for _, admitter := range admitters {
 		hasLeft := e.team != nil && slices.Contains(e.team.Former, admitter.Fingerprint)
 		if _, listed := signerfile.Find(keys, admitter.Fingerprint); !listed && !hasLeft {
 			keys = append(keys, admitter)
 		}
 	}
+
 	return keys, nil
 }

@@ -37,5 +37,6 @@ func errIfForgets(ctx context.Context, d agentpath.Dirs, consequence string) err
 		}
 		why = b.Detail
 	}
+
 	return fault.New(fault.Refused, wire.CodeDiskForgets, "%s: %s", consequence, why).WithHint("%s", volatile.Remedy(d.Data))
 }

@@ -105,6 +105,7 @@ func (l *local) call(ctx context.Context, method, path string, in, out any) erro
 		}
 		body = bytes.NewReader(b)
 	}
+
 	req, err := http.NewRequestWithContext(ctx, method, "http://agent"+path, body)
 	if err != nil {
 		return err
@@ -112,6 +113,7 @@ func (l *local) call(ctx context.Context, method, path string, in, out any) erro
 	if !l.token.Empty() {
 		req.Header.Set("Authorization", "Bearer "+l.token.Reveal())
 	}
+
 	resp, err := l.http.Do(req)
 	if err != nil {
 		if nobodyListens(err) {
@@ -120,10 +122,12 @@ func (l *local) call(ctx context.Context, method, path string, in, out any) erro
 		return fault.New(fault.Unreachable, "agent_unreachable", "cannot reach agentd: %w", err)
 	}
 	defer resp.Body.Close()
+
 	b, err := io.ReadAll(io.LimitReader(resp.Body, 4<<20))
 	if err != nil {
 		return fmt.Errorf("cannot read agentd's response: %w", err)
 	}
+
 	if resp.StatusCode >= 300 {
 		var e wire.Error
 		if json.Unmarshal(b, &e) != nil || e.Error.Code == "" {
@@ -131,8 +135,10 @@ func (l *local) call(ctx context.Context, method, path string, in, out any) erro
 		}
 		return fault.New(fault.Failure, e.Error.Code, "%s", e.Error.Message)
 	}
+
 	if out == nil {
 		return nil
 	}
+
 	return json.Unmarshal(b, out)
 }

@@ -34,6 +34,7 @@ the shell in which you run this command. fleet runs it once per SSH connection.`
 			if err != nil {
 				return err
 			}
+
 			l := login.ReadFrom(ctx, acct.Home, opts.process)
 			l.Env = append(l.Env, wire.Bytes("SHELL="+acct.Shell)) // the account's shell may have changed since the agent started
 			if opts.keep {
@@ -41,16 +42,19 @@ the shell in which you run this command. fleet runs it once per SSH connection.`
 				l.Env = slices.DeleteFunc(l.Env, func(kv wire.Bytes) bool { return strings.HasPrefix(string(kv), "SUDO_") })
 				return login.Keep(d.Data, l)
 			}
+
 			for {
 				minted, err := newToken(ctx, d.Runtime, wire.TokenMint{Login: l, By: actorOf(c)})
 				if err == nil {
 					_, err = c.Stdout.Println(minted.Token)
 					return err
 				}
+
 				if st, missing := os.Stat(filepath.Join(d.Runtime, agentpath.RestartingFile)); missing != nil ||
 					time.Since(st.ModTime()).Abs() > restartTimeout {
 					return err
 				}
+
 				select {
 				case <-ctx.Done():
 					return ctx.Err()

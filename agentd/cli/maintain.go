@@ -44,28 +44,34 @@ func inInstallation(run func(ctx context.Context, c *command.Call, d agentpath.D
 	return func(ctx context.Context, c *command.Call) error {
 		ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 		defer stop()
+
 		globals := globalsOf(c)
 		data := globals.data
 		if data == "" {
 			data = installation.OfProgram()
 		}
+
 		d, err := installation.Find(account.Current(ctx), c.Getenv, data, globals.runtime)
 		if err != nil {
 			return err
 		}
+
 		if d.Runtime, err = filepath.Abs(d.Runtime); err != nil {
 			return err
 		}
+
 		// Use the data directory's path from the service record. It names the same directory, but is spelled exactly
 		// as in the service files.
 		if rec, err := installation.ReadService(d.Data); err == nil && sameFile(rec.DataDir, d.Data) {
 			d.Data = rec.DataDir
 		}
+
 		if err := installation.CheckPrivate(d.Data); errors.Is(err, fs.ErrNotExist) {
 			return errNotInstalled(d)
 		} else if err != nil {
 			return fault.New(fault.Failure, "data_unusable", "cannot use the data directory: %w", err)
 		}
+
 		return run(ctx, c, d)
 	}
 }
@@ -95,6 +101,7 @@ func maintainFrom(ctx context.Context, c *command.Call, d agentpath.Dirs, dir st
 	if _, err := os.Lstat(filepath.Join(d.Data, agentpath.VersionsDir)); errors.Is(err, fs.ErrNotExist) {
 		return nil, errNotInstalled(d)
 	}
+
 	cmd := exec.CommandContext(ctx, filepath.Join(dir, artifact.Plugins),
 		append([]string{"maintain", "--data", d.Data, "--runtime", d.Runtime, "--session", c.Getenv(sessionEnv)}, args...)...)
 	if in, ok := c.Stdin.(*os.File); ok {
@@ -103,6 +110,7 @@ func maintainFrom(ctx context.Context, c *command.Call, d agentpath.Dirs, dir st
 	if !c.WantsJSON() {
 		cmd.Stderr = c.Stderr.Raw() // fleet-plugins has already escaped the control characters in its output
 	}
+
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = 10 * time.Second
 	out, err := cmd.Output()
@@ -111,6 +119,7 @@ func maintainFrom(ctx context.Context, c *command.Call, d agentpath.Dirs, dir st
 		Exit            int
 		Code, Msg, Hint string
 	}
+
 	switch unreadable := json.Unmarshal(out, &outcome); {
 	case unreadable == nil && outcome.Exit == 0:
 		return outcome.Doc, nil
@@ -119,5 +128,6 @@ func maintainFrom(ctx context.Context, c *command.Call, d agentpath.Dirs, dir st
 	case unreadable != nil:
 		return nil, fmt.Errorf("cannot run %s: %w", cmd.Path, cmp.Or(err, unreadable))
 	}
+
 	return outcome.Doc, fault.New(outcome.Exit, outcome.Code, "%s", outcome.Msg).WithHint("%s", outcome.Hint)
 }

@@ -24,11 +24,13 @@ func leaveToOtherHost(ctx context.Context, c *command.Call, data string, rec *wi
 	if foreign, err := installation.Foreign(data); !foreign {
 		return false, err
 	}
+
 	f := errOtherHost(data)
 	c.Notef("agentd: %s; %s", f.Msg, f.Hint)
 	if err := installation.MarkShared(data); err != nil {
 		c.Notef("agentd: cannot record that several hosts share the home directory: %v", err)
 	}
+
 	// systemd would restart the agent even after exit code 0, so stop the unit. This affects only this host.
 	if rec != nil && len(rec.Stop) > 0 && rec.Stop[0] == "systemctl" && c.Getenv("NOTIFY_SOCKET") != "" {
 		// Wait for systemd's SIGTERM. If agentd exited before the signal, systemd would mark the unit as failed.
@@ -40,6 +42,7 @@ func leaveToOtherHost(ctx context.Context, c *command.Call, data string, rec *wi
 			c.Notef("agentd: cannot stop %s on this host: %v", rec.Unit, err)
 		}
 	}
+
 	return true, nil
 }
 

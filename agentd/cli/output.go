@@ -36,8 +36,10 @@ func runOutput(_ context.Context, c *command.Call, d agentpath.Dirs) error {
 	if err != nil {
 		return err
 	}
+
 	cursor := stored.Cursor(0)
 	defer cursor.Close()
+
 	for {
 		chunk, ok, err := cursor.Next(outputspool.MaxRecord)
 		switch {

@@ -122,6 +122,7 @@ func (p proxyPlan) apply(ctx context.Context, notef func(string, ...any)) error 
 	if p.next == nil {
 		return nil
 	}
+
 	switch err := p.store(ctx, false); {
 	case err == nil:
 		notef("the machine %s", proxyDoc(p.next, p.dirs).Words())
@@ -135,6 +136,7 @@ func (p proxyPlan) apply(ctx context.Context, notef func(string, ...any)) error 
 			proxyPlan{dirs: p.dirs, next: &proxy.Setting{}}.store(ctx, false)
 		}
 	}
+
 	return nil
 }
 
@@ -143,6 +145,7 @@ func (p proxyPlan) store(ctx context.Context, force bool) error {
 	if err := p.next.Check(); err != nil {
 		return err
 	}
+
 	if at, gate := credential.Open(credential.Dir(p.dirs.Data)).Plane(); at != nil && !force {
 		// The service does not inherit these variables from the login. Unset them, so that the test trusts the same
 		// roots as the service.
@@ -158,9 +161,11 @@ func (p proxyPlan) store(ctx context.Context, force bool) error {
 			return fault.New(fault.Unreachable, "plane_unreachable", "%w; the proxy setting is unchanged", err)
 		}
 	}
+
 	if err := p.next.Store(p.dirs.Data); err != nil {
 		return err
 	}
+
 	newLocal(p.dirs.Runtime).call(ctx, "POST", wire.PathReload, nil, nil) // if the agent is down, it reads the file when it starts
 	return nil
 }

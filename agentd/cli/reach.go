@@ -26,13 +26,16 @@ func reachCommand() *command.Command {
 				to = wire.OrderReach{Depot: args[1], Pin: args[2]}
 				lag, malformed = time.ParseDuration(args[3])
 			}
+
 			if malformed != nil || (len(args) != 1 && len(args) != 4) {
 				return fault.Usage
 			}
+
 			if err := agent.ReachAfresh(ctx, args[0], to, lag); err != nil {
 				fmt.Fprintln(std.Stderr, err)
 				return fault.Unreachable
 			}
+
 			return 0
 		},
 	}

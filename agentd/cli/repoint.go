@@ -36,21 +36,25 @@ func runRepoint(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	if json.NewDecoder(io.LimitReader(c.Input(), maxPlaneDocument)).Decode(&doc) != nil {
 		return fault.Usagef("the input is not a JSON object with the fields url and roots_pem")
 	}
+
 	store := credential.Open(credential.Dir(d.Data))
 	stored, _ := store.Plane()
 	given := credential.Plane{URL: doc.URL, RootsPEM: doc.RootsPEM}
 	if stored != nil && stored.URL == given.URL && stored.RootsPEM == given.RootsPEM {
 		return nil
 	}
+
 	source := proxy.Source{Data: d.Data, Service: proxy.FromEnv(c.Getenv)}
 	via := source.Current()
 	// The stored values come last, so that a plane that is just starting does not make them look wrong.
 	if !reaches(ctx, given, via) || (stored != nil && reaches(ctx, *stored, via)) {
 		return nil
 	}
+
 	if err := store.Repoint(given.URL, given.RootsPEM); err != nil {
 		return fmt.Errorf("cannot write the plane's URL and roots: %w", err)
 	}
+
 	newLocal(d.Runtime).call(ctx, "POST", wire.PathReload, nil, nil) // an agent that is not running reads the file when it starts
 	_, err := c.Stdout.Printf("replaced the URL and root with which the machine could not reach the plane\n")
 	return err

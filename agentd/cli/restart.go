@@ -25,8 +25,10 @@ func runRestart(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	if err := agent.call(ctx, "POST", wire.PathRestart, nil, &before); err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, restartWait)
 	defer cancel()
+
 	for {
 		var now wire.AgentStatus
 		err := agent.call(ctx, "GET", wire.PathStatus, nil, &now)

@@ -52,14 +52,17 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 			return fault.Usagef("cannot listen: %s", err)
 		}
 	}
+
 	umask := syscall.Umask(0o077)
 	d, acct, err := dirs(ctx, c)
 	if d.Data == "" {
 		return err
 	}
+
 	if err := installation.CheckPrivate(d.Data); err != nil {
 		return fault.New(fault.Failure, "data_unusable", "cannot use the data directory: %w", err)
 	}
+
 	repair, _ := agent.Repair(d.Data) // the agent tries again, and logs an error
 	if len(repair.Repaired) > 0 {
 		d, _, err = dirs(ctx, c) // the service record names the runtime directory
@@ -67,17 +70,21 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 	if d.Data == "" {
 		return err
 	}
+
 	rec, _ := installation.ReadService(d.Data)
 	if left, err := leaveToOtherHost(ctx, c, d.Data, rec); left || err != nil {
 		return err
 	}
+
 	if err := installation.Claim(d.Data); err != nil {
 		c.Notef("agentd: cannot record which host the installation belongs to: %v", err)
 	}
+
 	if l := stopfile.Stop(d); l.Present() && !l.Temporary() && (rec == nil || !rec.StayWhenStopped) {
 		c.Notef("agentd: a user stopped this agent; run `agentd start` to start it again")
 		return nil
 	}
+
 	// agentd is idle most of the time, so frequent garbage collection costs little
 	// and saves memory. GOGC and GOMEMLIMIT in the environment take precedence.
 	if c.Getenv("GOGC") == "" {
@@ -86,11 +93,13 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 	if c.Getenv("GOMEMLIMIT") == "" {
 		debug.SetMemoryLimit(64 << 20)
 	}
+
 	file := logfile.Open(filepath.Join(d.Data, agentpath.LogFile))
 	stderr := logfile.LimitOutput(c.Stderr.Raw(), filepath.Join(d.Data, agentpath.ServiceLogFile))
 	lines := logfile.NewQueue(io.MultiWriter(file, stderr))
 	flush := func() { lines.Flush(time.Second) }
 	defer flush()
+
 	log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Level: hclog.Info, Output: printable.Lines(lines)})
 	a := &agent.Agent{Dirs: d, Version: artifactVersion(version), Log: log, LogFile: file, Account: acct, Getenv: c.Getenv, Umask: umask,
 		Children: inheritedChildren(c.Getenv(childrenEnv)), Sockets: agent.Inherited(c.Getenv(socketsEnv)), Listen: opts.listen, Repaired: repair.Repaired}
@@ -100,6 +109,7 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 	os.Unsetenv(socketsEnv)
 	shim.ReserveThreads(spareThreads)
 	oom.Spare()
+
 	err = a.Run(ctx)
 	oom.Unspare(os.Getpid())
 	switch {
@@ -120,6 +130,7 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 	case errors.Is(err, agent.ErrRunning):
 		return fault.New(fault.Refused, "already_running", "%w: %s", err, d.Data)
 	}
+
 	return err
 }
 
@@ -161,14 +172,17 @@ func handOff(d agentpath.Dirs, trial string, log hclog.Logger, flush func()) err
 	if err != nil {
 		self = os.Args[0]
 	}
+
 	programs := []string{filepath.Join(d.Data, agentpath.CurrentLink, "agentd"), self}
 	if trial != "" {
 		programs = append([]string{filepath.Join(d.Data, agentpath.VersionsDir, trial, "agentd")}, programs...)
 	}
+
 	for _, program := range programs {
 		flush()
 		err = syscall.Exec(program, os.Args, os.Environ())
 		log.Warn("cannot restart the agent in place: exec failed", "program", filepath.Base(program), "error", err)
 	}
+
 	return err
 }

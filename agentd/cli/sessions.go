@@ -24,6 +24,7 @@ func runSessions(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	if err != nil {
 		return err
 	}
+
 	var list wire.Sessions
 	err = agent.call(ctx, "GET", wire.PathSessions, nil, &list)
 	return c.Show(list, err, func() error {
@@ -31,6 +32,7 @@ func runSessions(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 			c.Notef("no sessions")
 			return nil
 		}
+
 		table := tabwriter.NewWriter(c.Stdout.Raw(), 0, 0, 2, ' ', 0)
 		fmt.Fprintln(table, "SESSION\tORDER\tSTARTED\tSTATE\tEXIT\tCOMMAND")
 		for _, s := range list.Sessions {
@@ -41,6 +43,7 @@ func runSessions(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 			started := s.StartedAt.Local().Format(time.DateTime)
 			fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\n", s.ID, dash(printable.Line(s.Order)), started, s.State, dash(exit), printable.Line(s.Argv0))
 		}
+
 		return table.Flush()
 	})
 }

@@ -84,6 +84,7 @@ func (opts *signersAddOptions) run(ctx context.Context, c *command.Call, d agent
 	case len(text) > maxKeyFile:
 		return fault.Usagef("standard input is too long (limit %d bytes)", maxKeyFile)
 	}
+
 	keys, warnings, err := signerfile.Read(text)
 	if err != nil {
 		return err
@@ -91,9 +92,11 @@ func (opts *signersAddOptions) run(ctx context.Context, c *command.Call, d agent
 	if len(keys) == 0 {
 		return errors.New("standard input contains no public key")
 	}
+
 	for _, warning := range warnings {
 		c.Notef("warning: %s", warning)
 	}
+
 	if keys, err = opts.narrowing.Apply(keys, time.Now()); err != nil {
 		return err
 	}
@@ -101,6 +104,7 @@ func (opts *signersAddOptions) run(ctx context.Context, c *command.Call, d agent
 		return err
 	}
 	defer changingSigners(ctx, c, d)()
+
 	changed, err := signers.Set(d.Data, keys, cmp.Or(signers.Number(opts.number), signers.Now))
 	if errors.Is(err, signers.ErrRemovedSince) {
 		return fault.New(fault.Refused, "signer_removed", "%w", err)
@@ -108,6 +112,7 @@ func (opts *signersAddOptions) run(ctx context.Context, c *command.Call, d agent
 	if err != nil {
 		return err
 	}
+
 	c.Notef("keys added: %d", len(changed))
 	return nil
 }
@@ -119,6 +124,7 @@ func refuseHiddenWidening(data string, keys []wire.Signer) error {
 	if err != nil {
 		return err
 	}
+
 	for _, key := range keys {
 		old, _ := signerfile.Find(have, key.Fingerprint)
 		if old.Confined() && !key.Confined() && key.Kind() != wire.SignerFull {
@@ -126,6 +132,7 @@ func refuseHiddenWidening(data string, keys []wire.Signer) error {
 				"cannot give limited key %s permission to run any command; pass --allow and --allow-script again, or remove the key first", key.Fingerprint)
 		}
 	}
+
 	return nil
 }
 

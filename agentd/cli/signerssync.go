@@ -45,15 +45,18 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 	if err != nil {
 		return err
 	}
+
 	text, err := io.ReadAll(io.LimitReader(c.Input(), signerfile.MaxTeamText+1))
 	if err != nil {
 		return fmt.Errorf("cannot read the member list: %w", err)
 	}
+
 	list, err := signerfile.ParseTeam(text)
 	if err != nil {
 		return fmt.Errorf("cannot read the member list: %w", err)
 	}
 	defer changingSigners(ctx, c, d)()
+
 	number := cmp.Or(signers.Number(opts.number), signers.Now)
 	err = signers.UnderList(ctx, d.Data, list, number, func(change signers.Change) error {
 		added, removed, err := signers.Sync(d.Data, change.TeamList, opts.exact, number)
@@ -73,6 +76,7 @@ func (opts *signersSyncOptions) run(ctx context.Context, c *command.Call) error 
 		return fault.New(fault.Refused, "team_list_foreign", "%w", err).
 			WithHint("update your copy of the team directory, and resolve any fork with fleet team merge; to replace the machine's team, run: fleet team sync --take-over")
 	}
+
 	return cmp.Or(err, reportLostRemoval(ctx, d))
 }
 

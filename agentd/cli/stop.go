@@ -47,6 +47,7 @@ func stop(ctx context.Context, c *command.Call, d agentpath.Dirs, version string
 	if err := stopfile.Stop(d).Set(); err != nil {
 		return err
 	}
+
 	acting, record := recordFor(ctx, c, d)
 	record.AddAgent(acting, "stop")
 	var s wire.AgentStatus
@@ -54,12 +55,14 @@ func stop(ctx context.Context, c *command.Call, d agentpath.Dirs, version string
 	if err != nil && !errors.Is(err, errNotRunning) {
 		return err
 	}
+
 	// An agent that has just started may not answer requests yet. It will still find the latch and exit, so
 	// wait even if the request failed.
 	rec, _ := installation.ReadService(d.Data)
 	if (rec == nil || !rec.StayWhenStopped) && !stopfile.Stop(d).Temporary() && !awaitEnd(ctx, d.Data, endWait) {
 		return fault.New(fault.NotYet, "not_stopped", "the agent has not exited yet; once it exits, it will stay stopped")
 	}
+
 	return status(ctx, c, d, version)
 }
 
@@ -117,10 +120,12 @@ func start(ctx context.Context, c *command.Call, d agentpath.Dirs, opts startOpt
 	if _, err := os.Stat(d.Data); err != nil {
 		return errNotInstalled(d)
 	}
+
 	err := requireThisHost(d.Data, opts.adopt)
 	if err != nil {
 		return err
 	}
+
 	mint := newLocal(d.Runtime)
 	wasStopped := stopfile.Stop(d).Present()
 	if opts.unlessStopped {
@@ -149,10 +154,12 @@ func start(ctx context.Context, c *command.Call, d agentpath.Dirs, opts startOpt
 	} else if err != nil {
 		return err
 	}
+
 	if wasStopped {
 		acting, record := recordFor(ctx, c, d)
 		record.AddAgent(acting, "start")
 	}
+
 	return status(ctx, c, d, version)
 }
 
@@ -176,19 +183,24 @@ func serviceStartCommand(ctx context.Context, d agentpath.Dirs) []string {
 	if len(rec.Start) > 0 {
 		return rec.Start
 	}
+
 	dir, err := programDir()
 	if err != nil {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, startWait)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, filepath.Join(dir, artifact.Plugins), "maintain", "--data", d.Data, "--runtime", d.Runtime, "start-command")
 	cmd.WaitDelay = time.Second
 	out, err := cmd.Output()
+
 	var outcome struct{ Start []string }
 	if err != nil || json.Unmarshal(out, &outcome) != nil {
 		return nil
 	}
+
 	return outcome.Start
 }
 
@@ -200,16 +212,20 @@ func startService(ctx context.Context, d agentpath.Dirs, wasStopped bool) error 
 		return fault.New(fault.Failure, "no_service", "cannot start the agent: its service record contains no start command").
 			WithHint("run %s on the machine; then start the agent with its service manager, or install the machine again", removeLatch)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, startWait)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	cmd.WaitDelay = time.Second
+
 	cmd.Env = os.Environ()
 	if os.Getenv("XDG_RUNTIME_DIR") == "" { // systemctl --user needs it, and su and cron do not set it
 		cmd.Env = append(cmd.Env, fmt.Sprintf("XDG_RUNTIME_DIR=/run/user/%d", os.Getuid()))
 	}
+
 	if err := cmd.Run(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
 		hint := repairHint(d)
 		usesSudo := len(argv) > 2 && argv[0] == "sudo" && argv[1] == "-n"
@@ -222,6 +238,7 @@ func startService(ctx context.Context, d agentpath.Dirs, wasStopped bool) error 
 		return fault.New(fault.Failure, "start_failed", "cannot start the service: %s: %w: %s", strings.Join(argv, " "), err, strings.TrimSpace(out.String())).
 			WithHint("%s", hint)
 	}
+
 	return nil
 }
 
@@ -234,6 +251,7 @@ func awaitAnswer(ctx context.Context, d agentpath.Dirs, mint *local) error {
 		if stopfile.Stop(d).Present() {
 			return errStopped()
 		}
+
 		err := mint.call(ctx, "GET", wire.PathStatus, nil, nil)
 		if err == nil {
 			return nil
@@ -241,6 +259,7 @@ func awaitAnswer(ctx context.Context, d agentpath.Dirs, mint *local) error {
 		if time.Now().After(deadline) || ctx.Err() != nil {
 			return fault.New(fault.NotYet, "not_started", "the service was started, but agentd is not responding: %w", err).WithHint("%s", repairHint(d))
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-again:

@@ -71,11 +71,13 @@ func oversee(d agentpath.Dirs, t agent.Trial, log hclog.Logger) []int {
 	if t.Within == 0 {
 		t.Within = trialWithin
 	}
+
 	self, err := os.Executable()
 	if err != nil {
 		log.Warn("cannot start the process that monitors the new version", "error", err)
 		return nil
 	}
+
 	cmd := exec.Command(self, "oversee", t.Artifact, "--within", t.Within.String(),
 		"--process", strconv.Itoa(os.Getpid()), "--data", d.Data, "--runtime", d.Runtime)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
@@ -83,6 +85,7 @@ func oversee(d agentpath.Dirs, t agent.Trial, log hclog.Logger) []int {
 		log.Warn("cannot start the process that monitors the new version", "error", err)
 		return nil
 	}
+
 	return []int{cmd.Process.Pid}
 }
 
@@ -99,8 +102,10 @@ type overseer struct {
 func (o *overseer) run(ctx context.Context, within time.Duration) error {
 	trial, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
+
 	tick := time.NewTicker(trialEvery)
 	defer tick.Stop()
+
 	for {
 		var st wire.AgentStatus
 		switch err := o.mint.call(trial, "GET", wire.PathStatus, nil, &st); {
@@ -115,6 +120,7 @@ func (o *overseer) run(ctx context.Context, within time.Duration) error {
 			o.log.Warn("the new version exited, and another version is running", "left", o.artifact[:12], "runs", st.Version)
 			return nil
 		}
+
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -131,6 +137,7 @@ func (o *overseer) run(ctx context.Context, within time.Duration) error {
 func (o *overseer) rollBack(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, leaveWithin)
 	defer cancel()
+
 	o.mint.call(ctx, "POST", wire.PathRestart, nil, nil) // ignore the error: the loop below checks whether the agent restarted
 	for ctx.Err() == nil {
 		var st wire.AgentStatus
@@ -142,9 +149,11 @@ func (o *overseer) rollBack(ctx context.Context) error {
 		case <-time.After(trialEvery):
 		}
 	}
+
 	if o.agent <= 1 || o.agentExited() {
 		return nil // the service manager starts the old version next
 	}
+
 	return syscall.Kill(o.agent, syscall.SIGKILL)
 }
 
@@ -161,6 +170,7 @@ func settle(data, artifact string) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	if was != next {
 		if was != "" {
 			if err := relink(was, filepath.Join(data, agentpath.PreviousLink)); err != nil {
@@ -171,10 +181,12 @@ func settle(data, artifact string) error {
 			return err
 		}
 	}
+
 	skippedFile := filepath.Join(data, agentpath.SkippedVersionFile)
 	if b, err := os.ReadFile(skippedFile); err == nil && strings.TrimSpace(string(b)) == artifact {
 		return durable.Remove(skippedFile)
 	}
+
 	return nil
 }
 

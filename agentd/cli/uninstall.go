@@ -89,10 +89,12 @@ func (opts *uninstallOptions) uninstall(ctx context.Context, c *command.Call, d 
 			return err
 		}
 	}
+
 	doc, err := maintain(ctx, c, d, opts.lostWorkArg(), action)
 	if err == nil && asOrder {
 		err = opts.uninstallLater(ctx, d)
 	}
+
 	return c.Show(doc, err, func() error {
 		c.Stdout.Println(words)
 		noteTeamLogins(c, authorizedkeys.Path(account.Current(ctx).Home))
@@ -110,6 +112,7 @@ func (opts *uninstallOptions) uninstallLater(ctx context.Context, d agentpath.Di
 	if err != nil {
 		return fmt.Errorf("cannot find this program: %w", err)
 	}
+
 	drain := stopfile.Drain(d)
 	ownDrain := !drain.Present() // do not touch a drain that a person started
 	if ownDrain {
@@ -118,32 +121,38 @@ func (opts *uninstallOptions) uninstallLater(ctx context.Context, d agentpath.Di
 		}
 		drain.Clear()
 	}
+
 	cmd := exec.Command(self, "finish-uninstall", opts.lostWorkArg(), "--undrain="+strconv.FormatBool(ownDrain), "--data", d.Data, "--runtime", d.Runtime)
 	cmd.Dir, cmd.SysProcAttr = "/", &syscall.SysProcAttr{Setsid: true}
 	if err = cmd.Start(); err != nil && ownDrain {
 		err = errors.Join(err, control(ctx, d.Runtime, wire.PathUndrain))
 	}
+
 	return err
 }
 
 func (opts *uninstallOptions) finishUninstall(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 	wait, cancel := context.WithTimeout(ctx, reportWithin)
 	defer cancel()
+
 	for wait.Err() == nil && orderUnreported(d, c.Getenv(sessionEnv)) {
 		select {
 		case <-wait.Done():
 		case <-time.After(250 * time.Millisecond):
 		}
 	}
+
 	_, err := maintain(ctx, c, d, opts.lostWorkArg(), "uninstall")
 	if _, gone := os.Lstat(d.Data); err == nil || gone != nil {
 		return err
 	}
+
 	log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Output: printable.Lines(logfile.Open(filepath.Join(d.Data, agentpath.LogFile)))})
 	log.Error("cannot uninstall the agent as an order requested", "code", fault.Of(err).Code) // log only the code, because the message can contain paths (R39)
 	if opts.undrain {
 		err = errors.Join(err, control(context.WithoutCancel(ctx), d.Runtime, wire.PathUndrain))
 	}
+
 	return err
 }
 

@@ -115,9 +115,11 @@ func (e *enrolling) place(b *enroll.Bundle, admitted bool) error {
 	if loss != nil {
 		return loss
 	}
+
 	if admitted && artifact.Newer(enroll.CurrentVersion(e.dirs.Data), b.Version()) && enroll.CurrentIntact(e.dirs.Data) {
 		return b.Store(e.dirs.Data)
 	}
+
 	return b.Place(e.dirs.Data, e.signers)
 }
 
@@ -128,18 +130,21 @@ func (e *enrolling) settleVersion(ctx context.Context, b *enroll.Bundle) error {
 	if err := newLocal(e.dirs.Runtime).call(ctx, "GET", wire.PathStatus, nil, &st); err != nil {
 		return err
 	}
+
 	if st.Artifact == b.ID {
 		if servicestate.Read(e.dirs.Data).Outdated == nil {
 			return nil
 		}
 		return e.update(ctx, b) // applies the service files
 	}
+
 	current := filepath.Join(e.dirs.Data, agentpath.CurrentLink)
 	// Also update if the `current` symlink already points to this bundle's version while the agent runs another one.
 	// Bundle.Place switches the symlink when it finds that the running version was altered or is no longer trusted.
 	if e.isNewer(b) || sameFile(current, artifact.VersionDir(e.dirs.Data, b.ID)) {
 		return e.update(ctx, b)
 	}
+
 	e.Notef("the agent keeps version %s, because the bundle's version %s is not newer; to install the bundle anyway, run agentd update BUNDLE",
 		e.current(), artifact.ContentsIn(b.Dir))
 	return nil
@@ -150,15 +155,18 @@ func (e *enrolling) update(ctx context.Context, b *enroll.Bundle) error {
 	if err := b.Store(e.dirs.Data); err != nil {
 		return err
 	}
+
 	dir := artifact.VersionDir(e.dirs.Data, b.ID)
 	switchVersion := func() error {
 		_, err := maintainFrom(ctx, e.Call, e.dirs, dir, "--artifact-signers", e.artifactSigners(), "switch", filepath.Join(dir, artifact.ManifestFile))
 		return err
 	}
+
 	waiting := func() { e.Notef("waiting for another install for this account to finish") }
 	if err := e.lock.lend(ctx, switchVersion, waiting); err != nil {
 		return err
 	}
+
 	e.doc.UpdatedTo = b.Version()
 	return nil
 }
@@ -169,13 +177,16 @@ func (e *enrolling) switchManager(ctx context.Context) error {
 	if want == "" || want == "auto" || want == e.doc.Manager {
 		return nil
 	}
+
 	change := func() error {
 		_, err := maintainFrom(ctx, e.Call, e.dirs, filepath.Join(e.dirs.Data, agentpath.CurrentLink), "switch-manager", want)
 		return err
 	}
+
 	if err := e.lock.lend(ctx, change, func() {}); err != nil {
 		return err
 	}
+
 	e.doc.Manager = want
 	return nil
 }

@@ -128,6 +128,7 @@ func (c Change) Matters() bool {
 func (w *Watch) Look() Change {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	was, is := w.last, w.src.Read()
 	w.last = is
 	ran := is.Mono - was.Mono
@@ -136,9 +137,11 @@ func (w *Watch) Look() Change {
 		c.Slept = is.Boot - was.Boot - ran
 		c.Stepped -= c.Slept
 	}
+
 	if c.Matters() && !w.awaitsSync {
 		w.awaitsSync, w.since = true, is.Mono
 	}
+
 	return c
 }
 

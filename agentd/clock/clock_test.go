@@ -74,11 +74,13 @@ func TestBootWaitsForClockAndRestartDoesNot(t *testing.T) { // R27
 	if d := New(h.source()).Hold(Settle); d != 0 {
 		t.Errorf("a restart waits %v", d)
 	}
+
 	h.r.Boot = 15 * time.Second
 	w := New(h.source())
 	if d := w.Hold(Settle); d <= 0 || d > recheck {
 		t.Errorf("a boot waits %v", d)
 	}
+
 	h.synced = true
 	if d := w.Hold(Settle); d != 0 {
 		t.Errorf("a clock that is right is waited for, %v", d)
@@ -93,6 +95,7 @@ func TestWaitNeverExceedsSettle(t *testing.T) { // R27
 		if rapid.Bool().Draw(t, "boot") {
 			h.r.Boot = time.Second
 		}
+
 		w := New(h.source())
 		var blockedFor time.Duration // how long the caller has waited without interruption, not counting sleep
 		for range rapid.IntRange(1, 200).Draw(t, "looks") {
@@ -102,6 +105,7 @@ func TestWaitNeverExceedsSettle(t *testing.T) { // R27
 			case 1:
 				h.sleep(time.Duration(rapid.Int64Range(0, 1e15).Draw(t, "sleep")))
 			}
+
 			c := w.Look()
 			d := w.Hold(Settle)
 			if d < 0 || d > recheck {
@@ -110,11 +114,13 @@ func TestWaitNeverExceedsSettle(t *testing.T) { // R27
 			if c.Matters() && d == 0 && blockedFor == 0 {
 				t.Fatal("a clock that was set is believed at once")
 			}
+
 			if d == 0 {
 				blockedFor = 0
 				h.run(time.Second)
 				continue
 			}
+
 			h.run(d)
 			if blockedFor += d; blockedFor > Settle {
 				t.Fatalf("held back for %v", blockedFor)

@@ -49,6 +49,7 @@ func (s *Store) advance(ctx context.Context, r Rotator, acc *Credential, request
 	if err != nil || target == nil {
 		return false, err
 	}
+
 	// An install may replace the files while this request is in flight, so check afterwards that the store still
 	// holds `target`.
 	err = r.Rotate(ctx, *acc, wire.RotateRequest{Generation: target.Generation, Digest: target.Secret.Digest().Hex()})
@@ -56,8 +57,10 @@ func (s *Store) advance(ctx context.Context, r Rotator, acc *Credential, request
 	if err != nil && !(errors.As(err, &b) && b.Behind()) {
 		return false, err
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for i := range slots {
 		if s.loaded[i].is(target) {
 			s.cursor = i
@@ -65,6 +68,7 @@ func (s *Store) advance(ctx context.Context, r Rotator, acc *Credential, request
 			return true, nil
 		}
 	}
+
 	return false, nil
 }
 
@@ -75,11 +79,13 @@ func (s *Store) TakeRestored() bool { return s.restored.Swap(false) }
 func (s *Store) prepare(acc *Credential, request *time.Time) (target *Credential, err error) {
 	s.io.Lock()
 	defer s.io.Unlock()
+
 	unlock, err := s.fs.Lock()
 	if err != nil {
 		return nil, s.wrote(err)
 	}
 	defer unlock()
+
 	// Another process may have changed the files: an install, or a second agentd that runs without the
 	// single-instance lock. If that process wrote a secret to credential.next, use that secret as the next
 	// generation; never replace it.
@@ -88,12 +94,14 @@ func (s *Store) prepare(acc *Credential, request *time.Time) (target *Credential
 	loaded, damaged, record, blocked := s.loaded, s.damaged, s.record, s.blocked
 	stale := s.accepted == nil
 	s.mu.Unlock()
+
 	switch {
 	case stale:
 		return nil, nil
 	case blocked != nil: // rename nothing while a file is unreadable
 		return nil, s.wrote(blocked)
 	}
+
 	if lost != nil {
 		if err := s.stage(lost, damaged); err != nil {
 			return nil, s.wrote(fmt.Errorf("cannot restore the missing credential file: %w", err))
@@ -103,6 +111,7 @@ func (s *Store) prepare(acc *Credential, request *time.Time) (target *Credential
 			s.restored.Store(true)
 		}
 	}
+
 	if acc.is(loaded[next]) {
 		if err := s.promote(loaded, damaged); err != nil {
 			return nil, s.wrote(fmt.Errorf("cannot switch to the new credential: %w", err))
@@ -111,6 +120,7 @@ func (s *Store) prepare(acc *Credential, request *time.Time) (target *Credential
 		loaded, damaged = s.loaded, s.damaged
 		s.mu.Unlock()
 	}
+
 	lasts := record.lasts() && record.Generation == acc.Generation
 	if lasts && acc.is(loaded[current]) && !acc.is(loaded[lasting]) {
 		if err := s.keepLasting(acc, damaged); err != nil {
@@ -118,31 +128,38 @@ func (s *Store) prepare(acc *Credential, request *time.Time) (target *Credential
 		}
 		loaded[lasting] = acc
 	}
+
 	s.saveRecord(record)
 	for _, c := range loaded {
 		if c != nil && c.Generation == acc.Generation+1 {
 			return c, nil
 		}
 	}
+
 	newest := true
 	for _, c := range loaded {
 		newest = newest && (c == nil || c.Generation <= acc.Generation)
 	}
+
 	if !newest && lasts && acc.is(loaded[lasting]) {
 		if err := s.returnTo(acc, loaded, damaged); err != nil {
 			return nil, s.wrote(fmt.Errorf("cannot switch back to an earlier credential: %w", err))
 		}
 	}
+
 	if !newest || (request == nil && acc.Generation > 1) {
 		return nil, s.wrote(nil)
 	}
+
 	c := &Credential{Machine: acc.Machine, Generation: acc.Generation + 1, Secret: secret.New("fm_")}
 	if request != nil {
 		c.Answers = *request
 	}
+
 	if err := s.stage(c, damaged); err != nil {
 		return nil, s.wrote(fmt.Errorf("cannot write the new credential: %w", err))
 	}
+
 	s.wrote(nil)
 	return c, nil
 }
@@ -174,12 +191,15 @@ func (s *Store) stage(c *Credential, damaged [slots]string) error {
 	if err := Replace(s.fs, NextFile, encode(c)); err != nil {
 		return err
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.loaded[next], s.damaged[next] = c, ""
 	if s.cursor == next {
 		s.cursor = current // present the accepted credential until the plane has the digest of c
 	}
+
 	return nil
 }
 
@@ -201,35 +221,43 @@ func (s *Store) promote(loaded [slots]*Credential, damaged [slots]string) error 
 	if err := s.setAside(current, damaged); err != nil {
 		return err
 	}
+
 	if loaded[current] != nil {
 		if err := s.copyCurrent(previous, loaded[current], damaged); err != nil {
 			return err
 		}
 	}
+
 	if err := s.fs.Rename(NextFile, CurrentFile); err != nil {
 		return err
 	}
 	if err := s.fs.SyncDir(); err != nil {
 		return err
 	}
+
 	b, err := s.fs.Read(CurrentFile)
 	if err != nil {
 		return err
 	}
+
 	if c, err := decode(b); err != nil || !c.is(loaded[next]) {
 		return errors.New("the credential file has unexpected content after being replaced")
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if loaded[current] != nil {
 		s.loaded[previous] = loaded[current]
 		s.damaged[previous] = ""
 	}
+
 	s.loaded[current], s.loaded[next] = loaded[next], nil
 	s.damaged[current] = ""
 	if s.cursor == next {
 		s.cursor = current
 	}
+
 	return nil
 }
 
@@ -239,21 +267,25 @@ func (s *Store) copyCurrent(i slot, c *Credential, damaged [slots]string) error 
 	if err := s.setAside(i, damaged); err != nil {
 		return err
 	}
+
 	tmp := names[i] + ".tmp"
 	if err := s.fs.Remove(tmp); err != nil {
 		return err
 	}
+
 	if err := s.fs.Link(CurrentFile, tmp); err != nil {
 		return Replace(s.fs, names[i], encode(c))
 	}
 	if err := s.fs.Rename(tmp, names[i]); err != nil {
 		return err
 	}
+
 	// Remove tmp in case it still exists. If tmp and the destination are hard links to the same file, rename(2) does
 	// nothing and keeps both names.
 	if err := s.fs.Remove(tmp); err != nil {
 		return err
 	}
+
 	return s.fs.SyncDir()
 }
 
@@ -280,12 +312,14 @@ func (s *Store) returnTo(c *Credential, loaded [slots]*Credential, damaged [slot
 			}
 		}
 	}
+
 	if err := s.setAside(current, damaged); err != nil {
 		return err
 	}
 	if err := Replace(s.fs, CurrentFile, encode(c)); err != nil {
 		return err
 	}
+
 	s.reload()
 	return nil
 }

@@ -78,14 +78,17 @@ func (d Dir) Lock() (func(), error) {
 	if err != nil {
 		return nil, err
 	}
+
 	err = filelock.Wait(context.Background(), f, lockWait, 10*time.Millisecond)
 	if err == nil {
 		return func() { f.Close() }, nil
 	}
+
 	f.Close()
 	if errors.Is(err, filelock.ErrHeld) {
 		return nil, errors.New("cannot lock the credential files: another process holds the lock")
 	}
+
 	return nil, fmt.Errorf("cannot lock the credential files: %w", err)
 }
 
@@ -139,11 +142,13 @@ func decode(b []byte) (*Credential, error) {
 	if json.Unmarshal(b, &f) != nil {
 		return nil, errDamaged
 	}
+
 	c := &Credential{Machine: f.Machine, Generation: f.Generation, Secret: secret.Of(f.Secret), Answers: f.Answers}
 	validHeader := f.Schema == fileSchema && wire.IsMachineID(f.Machine) && f.Generation >= 1
 	if !validHeader || c.Secret.Empty() || c.Secret.Digest().Hex() != f.Digest {
 		return nil, errDamaged
 	}
+
 	return c, nil
 }
 
@@ -161,6 +166,7 @@ func Replace(d FS, name string, data []byte) error {
 		d.Remove(tmp)
 		return err
 	}
+
 	if err := d.Sync(tmp); err != nil {
 		return err
 	}
@@ -170,11 +176,13 @@ func Replace(d FS, name string, data []byte) error {
 	if err := d.Rename(tmp, name); err != nil {
 		return err
 	}
+
 	if err := d.SyncDir(); err != nil {
 		return err
 	}
 	if back, err := d.Read(name); err != nil || !bytes.Equal(back, data) {
 		return errors.Join(errors.New("the file on disk differs from what was written"), err)
 	}
+
 	return nil
 }

@@ -68,20 +68,24 @@ func (s *Store) readGate() (g gates, err error) {
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return g, err
 	}
+
 	if b, err = s.fs.Read(GateFile); errors.Is(err, fs.ErrNotExist) {
 		return g, nil
 	}
 	if err != nil {
 		return g, err
 	}
+
 	v, err := wire.ParseGate(string(b))
 	if err != nil {
 		return g, errDamaged
 	}
+
 	g.loaded = &v
 	if g.next != nil && *g.next == v {
 		g.next = nil
 	}
+
 	return g, nil
 }
 
@@ -115,26 +119,31 @@ func (s *Store) AdvanceGate(ctx context.Context, f Fetcher, c Credential, want i
 	if err := s.keepGate(); err != nil {
 		return false, err
 	}
+
 	s.mu.Lock()
 	p := s.gates.present()
 	if want == 0 && s.gates.next != nil && s.gates.nextRefused && s.gates.loadedAccepted {
 		s.mu.Unlock()
 		return false, s.dropNext()
 	}
+
 	if want == 0 || (p != nil && p.Version == want) {
 		s.mu.Unlock()
 		return false, nil
 	}
+
 	if v := s.gates.version(want); v != nil {
 		s.gates.use(v)
 		s.mu.Unlock()
 		return true, nil
 	}
 	s.mu.Unlock()
+
 	m, _, err := f.Material(ctx, c, wire.MaterialGate, want)
 	if err != nil || m == nil { // m is nil if the plane's version has changed again; the next check reports it
 		return false, err
 	}
+
 	return s.stageGate(m)
 }
 
@@ -149,6 +158,7 @@ func (s *Store) SeekGate(ctx context.Context, f Fetcher) (moved bool, err error)
 		has = p.Version
 	}
 	s.mu.Unlock()
+
 	var last error
 	for _, c := range s.credentials() {
 		m, want, err := f.Material(ctx, c, wire.MaterialGate, has)
@@ -159,6 +169,7 @@ func (s *Store) SeekGate(ctx context.Context, f Fetcher) (moved bool, err error)
 			last = errors.Join(last, err)
 			continue
 		}
+
 		s.mu.Lock()
 		for i := range slots {
 			if s.loaded[i].is(&c) {
@@ -166,11 +177,14 @@ func (s *Store) SeekGate(ctx context.Context, f Fetcher) (moved bool, err error)
 			}
 		}
 		s.mu.Unlock()
+
 		if m == nil { // the plane requires no gate token
 			return false, nil
 		}
+
 		return s.stageGate(m)
 	}
+
 	if last != nil {
 		// All requests failed, so the gate token may still be the cause of the refused check. If the machine has both
 		// a current and a new gate token, switch to the one that it did not present last.
@@ -181,6 +195,7 @@ func (s *Store) SeekGate(ctx context.Context, f Fetcher) (moved bool, err error)
 			return true, last
 		}
 	}
+
 	return false, last
 }
 
@@ -190,13 +205,16 @@ func (s *Store) stageGate(m *wire.Material) (moved bool, err error) {
 	if err := v.Check(); err != nil {
 		return false, fmt.Errorf("cannot use the gate token: %w", err)
 	}
+
 	s.io.Lock()
 	defer s.io.Unlock()
+
 	unlock, err := s.fs.Lock()
 	if err != nil {
 		return false, s.wroteGate(err)
 	}
 	defer unlock()
+
 	s.mu.Lock()
 	before := s.gates.present()
 	if o := s.gates.version(v.Version); o != nil && *o == v {
@@ -205,9 +223,11 @@ func (s *Store) stageGate(m *wire.Material) (moved bool, err error) {
 		return before != o, nil
 	}
 	s.mu.Unlock()
+
 	if err := Replace(s.fs, gateNextFile, []byte(v.Line())); err != nil {
 		return false, s.wroteGate(fmt.Errorf("cannot write the new gate token: %w", err))
 	}
+
 	s.mu.Lock()
 	s.gates.next = &v
 	s.gates.nextRefused = false
@@ -222,16 +242,20 @@ func (s *Store) keepGate() error {
 	s.mu.Lock()
 	n, accepted := s.gates.next, s.gates.nextAccepted
 	s.mu.Unlock()
+
 	if n == nil || !accepted {
 		return nil
 	}
+
 	s.io.Lock()
 	defer s.io.Unlock()
+
 	unlock, err := s.fs.Lock()
 	if err != nil {
 		return s.wroteGate(err)
 	}
 	defer unlock()
+
 	// Another process may have replaced the file, so compare its content with the accepted token.
 	b, err := s.fs.Read(gateNextFile)
 	if err == nil {
@@ -246,12 +270,14 @@ func (s *Store) keepGate() error {
 			return s.wroteGate(fmt.Errorf("cannot store the accepted gate token: %w", err))
 		}
 	}
+
 	if err := s.fs.Rename(gateNextFile, GateFile); err != nil {
 		return s.wroteGate(fmt.Errorf("cannot store the accepted gate token: %w", err))
 	}
 	if err := s.fs.SyncDir(); err != nil {
 		return s.wroteGate(fmt.Errorf("cannot store the accepted gate token: %w", err))
 	}
+
 	s.mu.Lock()
 	s.gates.loaded = n
 	s.gates.next = nil
@@ -266,14 +292,17 @@ func (s *Store) keepGate() error {
 func (s *Store) dropNext() error {
 	s.io.Lock()
 	defer s.io.Unlock()
+
 	unlock, err := s.fs.Lock()
 	if err != nil {
 		return s.wroteGate(err)
 	}
 	defer unlock()
+
 	if err := errors.Join(s.fs.Remove(gateNextFile), s.fs.SyncDir()); err != nil {
 		return s.wroteGate(fmt.Errorf("cannot remove the withdrawn gate token: %w", err))
 	}
+
 	s.mu.Lock()
 	s.gates.next = nil
 	s.gates.nextRefused = false

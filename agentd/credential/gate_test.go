@@ -35,6 +35,7 @@ func (g *gatePlane) Material(_ context.Context, c Credential, kind string, versi
 	case g.gives.Version != version:
 		return nil, g.gives.Version, nil
 	}
+
 	return &wire.Material{Schema: wire.SchemaMaterial, Kind: kind, Version: version, Value: g.gives.Value}, 0, nil
 }
 
@@ -80,13 +81,16 @@ func versionIn(t *testing.T, dir, name string) int64 {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	v, err := wire.ParseGate(string(b))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if st, err := os.Stat(filepath.Join(dir, name)); err != nil || st.Mode().Perm() != 0o600 {
 		t.Errorf("%s: os.Stat: got mode %v, error %v; want mode 0600 and no error", name, st.Mode(), err)
 	}
+
 	return v.Version
 }
 
@@ -110,13 +114,16 @@ func TestGateTokenIsReplacedAfterItsSuccessorWorks(t *testing.T) { // R26
 	if moved, err := s.AdvanceGate(t.Context(), g, c, 0); moved || err != nil || len(g.asked) != 0 {
 		t.Fatalf("AdvanceGate(g, c, 0): got moved %v, error %v, g.asked %v; want moved = false, no error and empty g.asked", moved, err, g.asked)
 	}
+
 	if moved, err := s.AdvanceGate(t.Context(), g, c, 2); !moved || err != nil {
 		t.Fatalf("AdvanceGate(g, c, 2): got moved %v, error %v; want moved = true and no error", moved, err)
 	}
+
 	presents(t, s, 2)
 	if versionIn(t, dir, GateFile) != 1 || versionIn(t, dir, gateNextFile) != 2 {
 		t.Fatal("one of the two files is missing")
 	}
+
 	// If agentd restarts before the first answer, it presents the new token again.
 	s = Open(fs)
 	presents(t, s, 2)
@@ -124,6 +131,7 @@ func TestGateTokenIsReplacedAfterItsSuccessorWorks(t *testing.T) { // R26
 	if _, err := s.AdvanceGate(t.Context(), g, c, 0); err != nil || versionIn(t, dir, GateFile) != 1 {
 		t.Fatalf("AdvanceGate(g, c, 0): got %v, want no error and version 1 on disk", err)
 	}
+
 	s.GateAccepted(2)
 	if moved, err := s.AdvanceGate(t.Context(), g, c, 0); moved || err != nil {
 		t.Fatalf("AdvanceGate(g, c, 0): got moved %v, error %v; want moved = false and no error", moved, err)
@@ -141,14 +149,17 @@ func TestFullDiskKeepsWorkingGateToken(t *testing.T) { // R21, R26
 	if moved, err := s.AdvanceGate(t.Context(), g, c, 2); moved || err == nil {
 		t.Fatalf("AdvanceGate(g, c, 2): got moved %v, error %v; want moved = false and an error", moved, err)
 	}
+
 	presents(t, s, 1)
 	if st := s.Status(); !strings.Contains(st.Problem, "gate token") {
 		t.Fatalf(`Status: got %+v, want st.Problem containing "gate token"`, st)
 	}
+
 	fs.full = false
 	if moved, err := s.AdvanceGate(t.Context(), g, c, 2); !moved || err != nil || s.Status().Problem != "" {
 		t.Fatalf("AdvanceGate(g, c, 2): got moved %v, error %v, %v; want a move without an error or a problem", moved, err, s.Status())
 	}
+
 	// Promoting an accepted token needs no disk space.
 	fs.full = true
 	s.GateAccepted(2)
@@ -165,13 +176,16 @@ func TestWithdrawnGateTokenIsRemoved(t *testing.T) { // R26
 	if _, err := s.AdvanceGate(t.Context(), g, c, 2); err != nil {
 		t.Fatal(err)
 	}
+
 	if moved, err := s.AdvanceGate(t.Context(), g, c, 1); !moved || err != nil || len(g.asked) != 1 {
 		t.Fatalf("AdvanceGate(g, c, 1): got moved %v, error %v, g.asked %v; want moved = true, no error and 1 entry in g.asked", moved, err, g.asked)
 	}
+
 	presents(t, s, 1)
 	if s.AdvanceGate(t.Context(), g, c, 0); versionIn(t, dir, gateNextFile) != 2 {
 		t.Fatal("it was removed before the other one was accepted")
 	}
+
 	s.GateAccepted(1)
 	if _, err := s.AdvanceGate(t.Context(), g, c, 0); err != nil || versionIn(t, dir, gateNextFile) != 0 || versionIn(t, dir, GateFile) != 1 {
 		t.Fatalf("AdvanceGate(g, c, 0): got %v, want no error, version 1 on disk and no staged token", err)
@@ -189,10 +203,12 @@ func TestSeekGateFindsCurrentToken(t *testing.T) { // R26
 			if moved, err := s.SeekGate(t.Context(), g); !moved || err != nil {
 				t.Fatalf("SeekGate: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
+
 			presents(t, s, 5)
 			if !slices.Contains(g.asked, 5) || versionIn(t, dir, gateNextFile) != 5 {
 				t.Errorf("asked for %v", g.asked)
 			}
+
 			// The machine now has the current token, so the token cannot be the reason for a
 			// refusal.
 			if moved, err := s.SeekGate(t.Context(), g); moved || err != nil {
@@ -200,6 +216,7 @@ func TestSeekGateFindsCurrentToken(t *testing.T) { // R26
 			}
 		})
 	}
+
 	// The plane distributes the version that the machine has, but with another value. The machine's
 	// token was therefore altered, and must be replaced.
 	s, _, c, _ := gatedStore(t, gateOf(5))
@@ -207,6 +224,7 @@ func TestSeekGateFindsCurrentToken(t *testing.T) { // R26
 	if moved, err := s.SeekGate(t.Context(), g); !moved || err != nil {
 		t.Fatalf("SeekGate: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
+
 	if _, p := s.Plane(); *p != *g.gives {
 		t.Error("the altered token is still presented")
 	}
@@ -218,15 +236,18 @@ func TestUnansweredSeekTriesOtherToken(t *testing.T) { // R26
 	if moved, _ := s.SeekGate(t.Context(), &gatePlane{err: errors.New("no route")}); moved {
 		t.Error("there is no other token to try")
 	}
+
 	if _, err := s.AdvanceGate(t.Context(), g, c, 2); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, want := range []int64{1, 2, 1} {
 		if moved, err := s.SeekGate(t.Context(), &gatePlane{err: errors.New("no route")}); !moved || err == nil {
 			t.Fatalf("SeekGate: got moved %v, error %v; want moved = true and an error", moved, err)
 		}
 		presents(t, s, want)
 	}
+
 	// If the plane requires no gate token, the gate token cannot be the reason for the refusal.
 	if moved, err := s.SeekGate(t.Context(), &gatePlane{to: c.Secret.Digest()}); moved || err != nil {
 		t.Fatalf("SeekGate: got moved %v, error %v; want moved = false and no error", moved, err)
@@ -253,9 +274,11 @@ func TestDamagedStagedGateTokenIsIgnored(t *testing.T) { // R26
 	if _, err := s.AdvanceGate(t.Context(), g, c, 2); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.Truncate(filepath.Join(dir, gateNextFile), 10); err != nil {
 		t.Fatal(err)
 	}
+
 	s = Open(fs)
 	presents(t, s, 1)
 	if moved, err := s.AdvanceGate(t.Context(), g, c, 2); !moved || err != nil || versionIn(t, dir, gateNextFile) != 2 {
@@ -269,14 +292,17 @@ func TestInstallDropsStagedGateToken(t *testing.T) { // R6, R26
 	if _, err := s.AdvanceGate(t.Context(), g, c, 2); err != nil {
 		t.Fatal(err)
 	}
+
 	doc := testDoc()
 	doc.Gate = gateOf(4)
 	if _, err := s.Install(doc, true); err != nil {
 		t.Fatal(err)
 	}
+
 	if presents(t, s, 4); versionIn(t, dir, gateNextFile) != 0 {
 		t.Error("the staged token still exists")
 	}
+
 	doc = testDoc()
 	if _, err := s.Install(doc, true); err != nil {
 		t.Fatal(err)
@@ -293,26 +319,31 @@ func TestReloadReadsGateToken(t *testing.T) { // R26
 	if _, err := s.AdvanceGate(t.Context(), g, c, 3); err != nil {
 		t.Fatal(err)
 	}
+
 	s.Reload()
 	presents(t, s, 3) // the staged version is still presented
 	s.GateAccepted(3)
 	if _, err := s.AdvanceGate(t.Context(), g, c, 0); err != nil {
 		t.Fatal(err)
 	}
+
 	byHand := gateOf(4)
 	if err := os.WriteFile(filepath.Join(dir, GateFile), []byte("\n "+byHand.Line()), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	s.Reload()
 	presents(t, s, 4)
 	if err := os.WriteFile(filepath.Join(dir, GateFile), []byte("4"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	s.Reload()
 	presents(t, s, 0)
 	if st := s.Status(); len(st.Damaged) != 1 {
 		t.Errorf("Status: got %+v, want 1 entry in st.Damaged", st)
 	}
+
 	if moved, err := s.SeekGate(t.Context(), g); !moved || err != nil {
 		t.Fatalf("SeekGate: got moved %v, error %v; want moved = true and no error", moved, err)
 	}

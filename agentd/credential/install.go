@@ -27,13 +27,16 @@ func ReadDocument(r io.Reader) (*wire.Credential, error) {
 	if len(b) > maxDocument {
 		return nil, fault.Usagef("the credential document is longer than %d bytes", maxDocument)
 	}
+
 	var doc wire.Credential
 	if json.Unmarshal(b, &doc) != nil {
 		return nil, fault.Usagef("the credential document is truncated or is not JSON")
 	}
+
 	if err := checkDocument(&doc); err != nil {
 		return nil, fault.Usagef("cannot use the credential document: %s", err)
 	}
+
 	return &doc, nil
 }
 
@@ -51,6 +54,7 @@ func checkDocument(doc *wire.Credential) error {
 	case doc.Gate != nil && doc.Gate.Check() != nil:
 		return errors.New("its gate token is malformed")
 	}
+
 	return checkPlane(doc.Plane)
 }
 
@@ -76,6 +80,7 @@ func checkPlane(p wire.CredentialPlane) error {
 	if p.RootsPEM != "system" && !x509.NewCertPool().AppendCertsFromPEM([]byte(p.RootsPEM)) {
 		return errors.New("the plane's roots contain no certificate")
 	}
+
 	return nil
 }
 
@@ -115,6 +120,7 @@ func (s *Store) Install(doc *wire.Credential, force bool) (outcome string, err e
 	c := &Credential{Machine: doc.Machine, Generation: doc.Generation, Secret: secret.Of(doc.Secret)}
 	old := newest(loaded)
 	proven := record != nil && !revoked
+
 	outcome = Installed
 	if old != nil {
 		outcome = Replaced
@@ -133,14 +139,17 @@ func (s *Store) Install(doc *wire.Credential, force bool) (outcome string, err e
 		}
 	}
 	defer s.reload()
+
 	if outcome == Replaced {
 		if err := s.moveAside(loaded, damaged); err != nil {
 			return "", s.wrote(fmt.Errorf("cannot rename the old credential: %w", err))
 		}
 	}
+
 	if err := s.writePlane(doc); err != nil {
 		return "", s.wrote(fmt.Errorf("cannot write the plane's URL and the gate token: %w", err))
 	}
+
 	if outcome != Same {
 		if damaged[current] != "" {
 			if err := s.fs.Rename(CurrentFile, CurrentFile+".damaged"); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -151,11 +160,13 @@ func (s *Store) Install(doc *wire.Credential, force bool) (outcome string, err e
 			return "", s.wrote(fmt.Errorf("cannot write the credential: %w", err))
 		}
 	}
+
 	if revoked {
 		if err := errors.Join(s.fs.Remove(revokedFile), s.fs.SyncDir()); err != nil {
 			return "", s.wrote(err)
 		}
 	}
+
 	s.wrote(nil)
 	return outcome, nil
 }
@@ -198,6 +209,7 @@ func (s *Store) moveAside(loaded [slots]*Credential, damaged [slots]string) erro
 			return err
 		}
 	}
+
 	for _, i := range []slot{next, previous, lasting} {
 		var err error
 		switch {
@@ -213,9 +225,11 @@ func (s *Store) moveAside(loaded [slots]*Credential, damaged [slots]string) erro
 			return err
 		}
 	}
+
 	if err := s.fs.Remove(recordFile); err != nil {
 		return err
 	}
+
 	return s.fs.SyncDir()
 }
 
@@ -224,10 +238,12 @@ func (s *Store) writePlane(doc *wire.Credential) error {
 	if err := s.fs.Remove(nextPlaneFile); err != nil {
 		return err
 	}
+
 	b, err := encodePlane(Plane(doc.Plane))
 	if err != nil {
 		return err
 	}
+
 	if err := Replace(s.fs, PlaneFile, b); err != nil {
 		return err
 	}
@@ -237,9 +253,11 @@ func (s *Store) writePlane(doc *wire.Credential) error {
 	if doc.Gate == nil {
 		return errors.Join(s.fs.Remove(gateNextFile), s.fs.Remove(GateFile))
 	}
+
 	if err := Replace(s.fs, GateFile, []byte(doc.Gate.Line())); err != nil {
 		return err
 	}
+
 	// An install cancels any pending gate token rotation.
 	return s.fs.Remove(gateNextFile)
 }

@@ -16,17 +16,21 @@ func rotatedOnce(t *testing.T) (*disk, *Store, *server) {
 	t.Helper()
 	d := newDisk()
 	doc := testDoc()
+
 	s := Open(d)
 	if _, err := s.Install(doc, false); err != nil {
 		t.Fatal(err)
 	}
+
 	p := &server{gen: 1, current: secret.Of(doc.Secret).Digest()}
 	for range 3 {
 		once(t, s, p, nil)
 	}
+
 	if p.gen != 2 || s.Status().Generation != 2 {
 		t.Fatalf("after one rotation: got p.gen %v, %v; want generation 2 on both sides", p.gen, s.Status())
 	}
+
 	return d, s, p
 }
 
@@ -69,6 +73,7 @@ func TestTwoAgentsShareStagedSecret(t *testing.T) { // R21
 		c, _ := s.Present()
 		s.Accepted(c, time.Now())
 	}
+
 	p.lose = true
 	a.Advance(context.Background(), p, &asked)
 	p.lose = false
@@ -77,10 +82,12 @@ func TestTwoAgentsShareStagedSecret(t *testing.T) { // R21
 	if got := onDisk(t, d, NextFile); first == nil || !got.is(first) || p.next != first.Secret.Digest() {
 		t.Fatal("the second agent replaced what the first one staged")
 	}
+
 	for range 4 {
 		once(t, a, p, &asked)
 		once(t, b, p, &asked)
 	}
+
 	if p.gen != 3 || !onDisk(t, d, CurrentFile).is(first) {
 		t.Fatalf("generation %d", p.gen)
 	}
@@ -92,10 +99,12 @@ func TestUnreadableFileKeepsCredentialInMemory(t *testing.T) { // R21
 	d.Write(GateFile, []byte("3 "+secret.New("fg_").Reveal()+"\n"))
 	d.Sync(GateFile)
 	s.Reload()
+
 	plane, gate := s.Plane()
 	if plane == nil || gate == nil {
 		t.Fatalf("Plane: got plane %v, gate %v, %v; want plane set and gate set", plane, gate, s.Status().Damaged)
 	}
+
 	for _, err := range []error{syscall.EMFILE, syscall.EIO, syscall.EACCES} {
 		d.unread = err
 		c, _ := s.Present()
@@ -105,6 +114,7 @@ func TestUnreadableFileKeepsCredentialInMemory(t *testing.T) { // R21
 		if got, ok := s.Present(); !ok || !got.is(&c) {
 			t.Fatalf("%v: the credential in use was dropped", err)
 		}
+
 		if p, g := s.Plane(); p == nil || *p != *plane || g == nil || *g != *gate {
 			t.Fatalf("%v: the plane's URL or the gate token was dropped: %v %v", err, p, g)
 		}
@@ -112,6 +122,7 @@ func TestUnreadableFileKeepsCredentialInMemory(t *testing.T) { // R21
 			t.Errorf("%v: the problem is not reported", err)
 		}
 	}
+
 	d.unread = nil
 	once(t, s, p, nil)
 	if st := s.Status(); len(st.Damaged) != 0 || st.State != wire.CredentialOK {
@@ -132,24 +143,29 @@ func TestDeletedCredentialIsWrittenBack(t *testing.T) { // R21
 			if name == NextFile {
 				once(t, s, p, &asked) // the new secret is staged, and the next check presents it
 			}
+
 			want := s.Status().Generation
 			c, _ := s.Present()
 			if code := p.use(c.Secret.Digest()); code != "" {
 				t.Fatalf(`use: got %q, want ""`, code)
 			}
+
 			s.Accepted(c, time.Now())
 			harm(d, name)
 			d.full = true
 			if _, err := s.Advance(context.Background(), p, nil); err == nil || s.Status().Problem == "" {
 				t.Fatalf("%s %s: a write to a full disk succeeded", name, what)
 			}
+
 			if got, ok := s.Present(); !ok || !got.is(&c) {
 				t.Fatalf("%s %s: the credential in use was dropped", name, what)
 			}
+
 			d.full = false
 			if _, err := s.Advance(context.Background(), p, nil); err != nil || s.Status().Problem != "" {
 				t.Fatalf("Advance: got name %v, what %v, error %v, %v; want no error and no problem", name, what, err, s.Status())
 			}
+
 			if got := onDisk(t, d, CurrentFile); !got.is(&c) || got.Generation != want {
 				t.Errorf("%s %s: it was not written back", name, what)
 			}
@@ -170,6 +186,7 @@ func TestDeletedStagedSecretIsRestored(t *testing.T) { // R21
 	c, _ := s.Present()
 	s.Accepted(c, time.Now())
 	s.Advance(context.Background(), p, &asked)
+
 	p.lose = false
 	first := onDisk(t, d, NextFile)
 	d.now[NextFile].data = "torn"
@@ -177,6 +194,7 @@ func TestDeletedStagedSecretIsRestored(t *testing.T) { // R21
 	if moved, err := s.Advance(context.Background(), p, &asked); !moved || err != nil {
 		t.Fatalf("Advance: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
+
 	if got := onDisk(t, d, NextFile); first == nil || !got.is(first) || p.next != first.Secret.Digest() {
 		t.Fatal("another secret was staged in its place")
 	}
@@ -197,6 +215,7 @@ func TestInstallByAnotherProcessIsKept(t *testing.T) { // R6
 		if _, err := Open(d).Install(doc, true); err != nil {
 			t.Fatal(err)
 		}
+
 		s.Advance(context.Background(), p, nil)
 		if got := onDisk(t, d, CurrentFile); got.Secret.Digest() != secret.Of(doc.Secret).Digest() {
 			t.Errorf("%s: the install was undone", name)
@@ -212,20 +231,24 @@ func TestEarlierSecretDoesNotAnswerRequest(t *testing.T) { // R16
 	s.Accepted(c, time.Now())
 	p.lose = true
 	s.Advance(context.Background(), p, &first)
+
 	p.lose = false
 	staged := onDisk(t, d, NextFile)
 	for range 6 {
 		once(t, s, p, &second)
 	}
+
 	c, _ = s.Present()
 	if p.gen != 4 || !c.Answers.Equal(second) || staged.Generation != 3 || !staged.Answers.Equal(first) {
 		t.Fatalf("generation %d answers %v; what was staged before was %d for %v", p.gen, c.Answers, staged.Generation, staged.Answers)
 	}
+
 	// After a restart, the machine still knows that it answered the request.
 	s = Open(d)
 	for range 4 {
 		once(t, s, p, &second)
 	}
+
 	if p.gen != 4 {
 		t.Fatal("an answered request was answered again")
 	}
@@ -250,36 +273,44 @@ func TestMachineReturnsToCredentialThatLasted(t *testing.T) { // R21
 			s.Accepted(c, now)
 			s.Advance(t.Context(), p, request)
 		}
+
 		check(nil)
 		now = now.Add(24 * time.Hour)
 		check(nil)
 		backup := *p
+
 		for i := range rotations {
 			asked := time.Unix(int64(i+1), 0)
 			for range 4 {
 				check(&asked)
 			}
 		}
+
 		if p.gen != 2+int64(rotations) {
 			t.Fatalf("%d rotations led to generation %d", rotations, p.gen)
 		}
+
 		p = &backup
 		for range 10 {
 			check(nil)
 		}
+
 		if st := s.Status(); st.State != wire.CredentialOK {
 			t.Fatalf("after %d rotations: %+v", rotations, st)
 		}
+
 		// After a day at the latest, the machine can rotate again, even if agentd restarts.
 		asked := time.Unix(100, 0)
 		for range 10 {
 			check(&asked)
 		}
+
 		now = now.Add(24 * time.Hour)
 		s = Open(d)
 		for range 10 {
 			check(&asked)
 		}
+
 		c, _ := s.Present()
 		if st := s.Status(); st.State != wire.CredentialOK || len(st.Damaged) > 0 || !c.Answers.Equal(asked) || !onDisk(t, d, CurrentFile).is(&c) {
 			t.Errorf("after %d rotations, the machine does not rotate any more: %+v", rotations, st)
@@ -294,10 +325,12 @@ func TestCredentialRestoredFromMemoryIsReportedOnce(t *testing.T) {
 	if s.TakeRestored() {
 		t.Error("a rotation counts as a repair")
 	}
+
 	d.now[CurrentFile].data = "torn"
 	if _, err := s.Advance(context.Background(), p, nil); err != nil {
 		t.Fatal(err)
 	}
+
 	if first, second := s.TakeRestored(), s.TakeRestored(); !first || second {
 		t.Errorf("reported: %t, then %t", first, second)
 	}

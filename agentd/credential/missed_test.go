@@ -12,15 +12,18 @@ func TestRootsThatWereMissedAtThePreviousURLAreAccepted(t *testing.T) { // R26
 	dana := signer(t)
 	s, _ := movable(t, dana)
 	c, _ := s.Present()
+
 	plane := statements{wire.MaterialURL: signed(t, dana, wire.NamespaceMaterial, movedTo(2, placeB, placeA))}
 	if moved, err := s.AdvancePlane(t.Context(), plane, c, wants(wire.MaterialURL, 2), works); !moved {
 		t.Fatalf("AdvancePlane: got %v, want moved = true", err)
 	}
+
 	p, _ := s.Plane()
 	missed := signed(t, dana, wire.NamespaceMaterial, trusting(2, rootPEM(t, true), placeA))
 	if _, err := s.apply(*p, missed); err != nil {
 		t.Error("the roots that were signed before the move are refused:", err)
 	}
+
 	for name, st := range map[string]wire.Statement{
 		"roots for another URL":            trusting(2, rootPEM(t, true), placeC),
 		"system roots for another URL":     trusting(2, wire.SystemRoots, placeC),
@@ -30,6 +33,7 @@ func TestRootsThatWereMissedAtThePreviousURLAreAccepted(t *testing.T) { // R26
 			t.Errorf("%s: apply: got %v, want errOther", name, err)
 		}
 	}
+
 	s.replacedAt = time.Unix(0, 0).Add(-2 * clockSlack)
 	if _, err := s.apply(*p, missed); !errors.Is(err, errOther) {
 		t.Error("roots that were signed after the move:", err)

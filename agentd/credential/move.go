@@ -129,10 +129,12 @@ func (s *Store) apply(p Plane, m *wire.Material) (Plane, error) {
 	if err != nil {
 		return p, fmt.Errorf("cannot read the signers: %w", err)
 	}
+
 	listed, _, err := signerfile.Parse(keys)
 	if err != nil {
 		return p, fmt.Errorf("cannot read the signers: %w", err)
 	}
+
 	signers, err := signerfile.PublicKeys(signerfile.OfKind(listed, wire.SignerFull))
 	if err != nil {
 		return p, fmt.Errorf("cannot read the signers: %w", err)
@@ -143,12 +145,14 @@ func (s *Store) apply(p Plane, m *wire.Material) (Plane, error) {
 	if len(m.Value) > wire.MaxStatement || len(m.Signature) > wire.MaxStatement {
 		return p, errors.New("the statement is too long")
 	}
+
 	switch _, err := artifact.Signers(signers).VerifyIn(wire.NamespaceMaterial, []byte(m.Value), []byte(m.Signature)); {
 	case errors.Is(err, artifact.ErrUntrusted), errors.Is(err, artifact.ErrSignature):
 		return p, err
 	case err != nil:
 		return p, errSignature // do not return err: it can contain text that the plane chose
 	}
+
 	st, err := wire.ParseStatement([]byte(m.Value))
 	switch {
 	case err != nil:
@@ -160,6 +164,7 @@ func (s *Store) apply(p Plane, m *wire.Material) (Plane, error) {
 	case st.Version <= p.Version(st.Kind):
 		return p, errOlder
 	}
+
 	if st.Kind == wire.MaterialURL {
 		p.URL, p.URLVersion = st.URL, st.Version
 	} else {
@@ -168,6 +173,7 @@ func (s *Store) apply(p Plane, m *wire.Material) (Plane, error) {
 		}
 		p.RootsPEM, p.TrustVersion = st.RootsPEM, st.Version
 	}
+
 	return p, nil
 }
 
@@ -199,6 +205,7 @@ func (s *Store) AdvancePlane(ctx context.Context, f Fetcher, c Credential, want 
 	if moved, err = s.resumeMove(ctx, try); moved || err != nil {
 		return moved, err
 	}
+
 	skipped := false
 	for _, kind := range signedKinds {
 		p, _ := s.Plane()
@@ -206,19 +213,24 @@ func (s *Store) AdvancePlane(ctx context.Context, f Fetcher, c Credential, want 
 			s.resetBackoff(kind)
 			continue
 		}
+
 		if s.skipped(kind) {
 			skipped = true
 			continue
 		}
+
 		m, _, err := f.Material(ctx, c, kind, want[kind])
 		if err != nil || m == nil {
 			return false, err
 		}
+
 		return s.move(ctx, m, try)
 	}
+
 	if !skipped {
 		s.refusedStatement(nil)
 	}
+
 	return false, nil
 }
 
@@ -227,6 +239,7 @@ func (s *Store) SeekPlane(ctx context.Context, f Fetcher, try Try) (moved bool, 
 	if moved, err = s.resumeMove(ctx, try); moved || err != nil {
 		return moved, err
 	}
+
 	for _, kind := range signedKinds {
 		p, _ := s.Plane()
 		if p == nil {
@@ -240,6 +253,7 @@ func (s *Store) SeekPlane(ctx context.Context, f Fetcher, try Try) (moved bool, 
 			return s.move(ctx, m, try)
 		}
 	}
+
 	return false, nil
 }
 
@@ -260,6 +274,7 @@ func (s *Store) seek(ctx context.Context, f Fetcher, kind string, has int64) (*w
 		}
 		last = errors.Join(last, err)
 	}
+
 	return nil, last
 }
 
@@ -304,9 +319,11 @@ func (s *Store) resumeMove(ctx context.Context, try Try) (moved bool, err error)
 	s.mu.Lock()
 	staged := s.moves.staged
 	s.mu.Unlock()
+
 	if !staged {
 		return false, nil
 	}
+
 	b, err := s.fs.Read(nextPlaneFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		s.mu.Lock()
@@ -314,6 +331,7 @@ func (s *Store) resumeMove(ctx context.Context, try Try) (moved bool, err error)
 		s.moves.staged = false
 		return false, nil
 	}
+
 	var m wire.Material
 	p, _ := s.Plane()
 	if err == nil && p != nil {
@@ -324,6 +342,7 @@ func (s *Store) resumeMove(ctx context.Context, try Try) (moved bool, err error)
 			}
 		}
 	}
+
 	return false, s.drop() // the statement is damaged or already applied, or its signer was removed
 }
 
@@ -331,22 +350,27 @@ func (s *Store) resumeMove(ctx context.Context, try Try) (moved bool, err error)
 func (s *Store) stageStatement(m *wire.Material) (loaded, next Plane, err error) {
 	s.io.Lock()
 	defer s.io.Unlock()
+
 	unlock, err := s.fs.Lock()
 	if err != nil {
 		return loaded, next, err
 	}
 	defer unlock()
+
 	p, _ := s.Plane()
 	if p == nil {
 		return loaded, next, errors.New("this machine has no plane URL")
 	}
+
 	if next, err = s.apply(*p, m); err != nil {
 		return *p, next, err
 	}
+
 	b, err := json.Marshal(m)
 	if err != nil {
 		return *p, next, err
 	}
+
 	s.mu.Lock()
 	s.moves.staged = true
 	s.mu.Unlock()
@@ -366,9 +390,11 @@ func (s *Store) decide(ctx context.Context, loaded, next Plane, m *wire.Material
 				s.refusedStatement(fmt.Errorf("version %d of the signed %s statement did not work and was rolled back: %w", m.Version, m.Kind, err)), s.drop())
 		}
 	}
+
 	if err := s.keep(loaded, m); err != nil {
 		return false, s.refusedStatement(fmt.Errorf("cannot store version %d of the signed %s statement: %w", m.Version, m.Kind, err))
 	}
+
 	s.resetBackoff(m.Kind)
 	return true, s.refusedStatement(nil)
 }
@@ -377,20 +403,24 @@ func (s *Store) decide(ctx context.Context, loaded, next Plane, m *wire.Material
 func (s *Store) keep(loaded Plane, m *wire.Material) error {
 	s.io.Lock()
 	defer s.io.Unlock()
+
 	unlock, err := s.fs.Lock()
 	if err != nil {
 		return err
 	}
 	defer unlock()
+
 	// An install may have replaced plane.json or removed a signer while the new configuration was being tested,
 	// so verify both again.
 	if now, err := s.decodePlane(PlaneFile); err != nil || *now != loaded {
 		return errors.New("the stored configuration changed while the new one was being tested")
 	}
+
 	next, err := s.apply(loaded, m)
 	if err != nil {
 		return err
 	}
+
 	at, other := time.Now(), loaded.URL != next.URL || loaded.RootsPEM != next.RootsPEM
 	if other {
 		b, err := json.Marshal(formerFile{planeFile(loaded), at})
@@ -401,16 +431,19 @@ func (s *Store) keep(loaded Plane, m *wire.Material) error {
 			return err
 		}
 	}
+
 	b, err := encodePlane(next)
 	if err != nil {
 		return err
 	}
+
 	if err := Replace(s.fs, PlaneFile, b); err != nil {
 		// Replace may have failed after its rename. If the new configuration is on disk, use it despite the error.
 		if now, e := s.decodePlane(PlaneFile); e != nil || *now != next {
 			return err
 		}
 	}
+
 	s.mu.Lock()
 	if other {
 		s.former, s.replacedAt = &loaded, at

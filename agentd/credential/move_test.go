@@ -45,12 +45,14 @@ func rootPEM(t testing.TB, isCA bool) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := &x509.Certificate{SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: "root"}, NotBefore: time.Now(),
 		NotAfter: time.Now().Add(time.Hour), IsCA: isCA, BasicConstraintsValid: true}
 	der, err := x509.CreateCertificate(rand.Reader, c, c, key.Public(), key)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 }
 
@@ -58,14 +60,17 @@ func signed(t testing.TB, by ssh.Signer, namespace string, st wire.Statement) *w
 	t.Helper()
 	st.Schema = wire.SchemaStatement
 	st.SignedAt = wire.HashedTime{Time: time.Unix(1, 0).UTC()}
+
 	b, err := json.Marshal(st)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	sig, err := artifact.Sign(b, by, namespace)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return &wire.Material{Schema: wire.SchemaMaterial, Kind: st.Kind, Version: st.Version, Value: string(b), Signature: string(sig)}
 }
 
@@ -143,6 +148,7 @@ func TestSignedStatementsChangePlane(t *testing.T) { // R26, R37
 	s, _ := movable(t, dana)
 	roots := rootPEM(t, true)
 	c, _ := s.Present()
+
 	plane := statements{wire.MaterialURL: signed(t, dana, wire.NamespaceMaterial, movedTo(2, placeB, placeC, placeA)),
 		wire.MaterialTrust: signed(t, dana, wire.NamespaceMaterial, trusting(2, roots, placeA, placeB))}
 	for _, kind := range []string{wire.MaterialURL, wire.MaterialTrust} {
@@ -151,14 +157,17 @@ func TestSignedStatementsChangePlane(t *testing.T) { // R26, R37
 			t.Fatalf("AdvancePlane: got kind %v, moved %v, error %v; want moved = true and no error", kind, moved, err)
 		}
 	}
+
 	p, _ := s.Plane()
 	if *p != (Plane{placeB, roots, 2, 2}) || s.Status().Have[wire.MaterialTrust] != 2 || s.Previous().URL != placeB || s.Previous().TrustVersion != 0 {
 		t.Fatalf("%+v, before %+v", p, s.Previous())
 	}
+
 	// A version that the machine already has is not fetched again.
 	if moved, err := s.AdvancePlane(t.Context(), statements{}, c, map[string]int64{wire.MaterialURL: 2, wire.MaterialTrust: 2}, nil); moved || err != nil {
 		t.Fatalf("AdvancePlane: got moved %v, error %v; want moved = false and no error", moved, err)
 	}
+
 	// If a newer statement names the URL that is already in use, the machine accepts the statement without testing
 	// the URL.
 	plane[wire.MaterialURL] = signed(t, dana, wire.NamespaceMaterial, movedTo(3, placeB, placeB))
@@ -179,6 +188,7 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 	renumbered := sign(good)
 	renumbered.Version = 7
 	recast := sign(good)
+
 	recast.Kind = wire.MaterialTrust
 	for name, m := range map[string]*wire.Material{
 		"unknown key":          signed(t, gone, wire.NamespaceMaterial, good),
@@ -212,6 +222,7 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 					t.Error("it was tried")
 					return nil
 				})
+
 			if name == "older" { // the plane cannot ask for version 0, so the test calls s.move directly
 				moved, err = s.move(t.Context(), m, works)
 			}
@@ -220,6 +231,7 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 			}
 		})
 	}
+
 	t.Run("limited signer", func(t *testing.T) {
 		s, d := movable(t, dana)
 		c, _ := s.Present()
@@ -228,6 +240,7 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 			t.Fatalf("AdvancePlane: got moved %v, error %v; want moved = false and an error", moved, err)
 		}
 	})
+
 	t.Run("removed signer", func(t *testing.T) {
 		s, d := movable(t, dana)
 		c, _ := s.Present()
@@ -241,6 +254,7 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 			t.Fatalf("move: got moved %v, error %v; want moved = false and errNoSigners", moved, err)
 		}
 	})
+
 	t.Run("replayed", func(t *testing.T) {
 		s, _ := movable(t, dana)
 		for _, st := range []wire.Statement{good, movedTo(3, placeA, placeA, placeB)} {
@@ -264,6 +278,7 @@ func TestUnreachableNewPlaneIsRolledBack(t *testing.T) { // R26
 	before := d.now[PlaneFile].data
 	plane := statements{wire.MaterialURL: signed(t, dana, wire.NamespaceMaterial, movedTo(2, placeB, placeA))}
 	dead := errors.New("connection refused")
+
 	tried := 0
 	for range 100 {
 		moved, err := s.AdvancePlane(t.Context(), plane, c, wants(wire.MaterialURL, 2), func(context.Context, Plane, *wire.Material) error {
@@ -274,12 +289,14 @@ func TestUnreachableNewPlaneIsRolledBack(t *testing.T) { // R26
 			t.Fatalf("AdvancePlane: got moved %v, error %v; want no move and unchanged plane files", moved, err)
 		}
 	}
+
 	if tried < 4 || tried > 8 {
 		t.Fatalf("%d trials in 100 checks", tried)
 	}
 	if words := s.Status().Refused; !strings.Contains(words, "rolled back") {
 		t.Fatalf(`words = %q, want text containing "rolled back"`, words)
 	}
+
 	// When the plane no longer asks for a new version, no problem is reported.
 	if _, err := s.AdvancePlane(t.Context(), plane, c, nil, works); err != nil || s.Status().Refused != "" {
 		t.Fatalf("AdvancePlane: got error %v, %v; want no error and no refusal", err, s.Status())
@@ -287,15 +304,18 @@ func TestUnreachableNewPlaneIsRolledBack(t *testing.T) { // R26
 	if moved, err := s.AdvancePlane(t.Context(), plane, c, wants(wire.MaterialURL, 2), works); !moved || err != nil {
 		t.Fatalf("AdvancePlane: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
+
 	// The new plane does not answer any more, and the previous one distributes a newer statement.
 	plane[wire.MaterialURL] = signed(t, dana, wire.NamespaceMaterial, movedTo(3, placeA, placeA, placeB))
 	if s.Previous().URL != placeA {
 		t.Fatalf("previous plane: got %+v, want the first URL", s.Previous())
 	}
+
 	unreachable := func(context.Context, Plane, *wire.Material) error { return errors.New("unreachable") }
 	if moved, err := s.SeekPlane(t.Context(), plane, unreachable); moved || err == nil { // this must not delay the next try
 		t.Fatalf("moved %t, %v", moved, err)
 	}
+
 	if moved, err := s.SeekPlane(t.Context(), plane, works); !moved || err != nil {
 		t.Fatalf("SeekPlane: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
@@ -321,13 +341,16 @@ func TestTrustInPreviousPlaneEndsWithSystemRoots(t *testing.T) { // R26
 					t.Fatal(err)
 				}
 			}
+
 			if moved, err := s.move(t.Context(), signed(t, dana, wire.NamespaceMaterial, movedTo(2, placeB, placeA)), works); !moved || err != nil {
 				t.Fatalf("move: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
+
 			time.Sleep(30*24*time.Hour - time.Minute)
 			if !s.TrustsPrevious() || !Open(d).TrustsPrevious() {
 				t.Errorf("own roots %v: the previous plane is not asked", own)
 			}
+
 			time.Sleep(time.Hour)
 			if s.TrustsPrevious() != own || Open(d).TrustsPrevious() != own {
 				t.Errorf("own roots %v: the previous plane is asked after %v: %v", own, askPreviousFor, !own)
@@ -348,10 +371,12 @@ func TestTrustInReplacedRootEnds(t *testing.T) { // R26
 				t.Fatalf("move: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
 		}
+
 		time.Sleep(30*24*time.Hour - time.Minute)
 		if !s.TrustsPrevious() {
 			t.Error("the machine cannot learn that the rotation was aborted")
 		}
+
 		time.Sleep(time.Hour)
 		if s.TrustsPrevious() || Open(d).TrustsPrevious() {
 			t.Error("a server with a certificate of the replaced root still gets the bearer token")
@@ -367,6 +392,7 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 	dana, mallory := signer(t), signer(t)
 	roots := []string{"system", rootPEM(t, true), rootPEM(t, true)}
 	places := []string{placeA, placeB, placeC}
+
 	rapid.Check(t, func(r *rapid.T) {
 		s, d := movable(t, dana)
 		// answered contains the installed configuration, and each configuration that worked when the machine tested
@@ -374,6 +400,7 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 		answered := map[[2]string]bool{}
 		p, _ := s.Plane()
 		answered[[2]string{p.URL, p.RootsPEM}] = true
+
 		rightful := map[string]bool{} // the statements that the machine is allowed to try
 		said := map[string]map[int64]string{wire.MaterialURL: {}, wire.MaterialTrust: {}}
 		alive := map[string]bool{placeA: true, placeB: true, placeC: true}
@@ -381,12 +408,14 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 		version := int64(1)
 		plane := statements{}
 		loaded := *p
+
 		check := func() {
 			for i, m := range d.images() {
 				f := m[PlaneFile]
 				if f == nil {
 					r.Fatalf("image %d has no plane.json", i)
 				}
+
 				img := &disk{now: m}
 				got, err := (&Store{fs: img}).decodePlane(PlaneFile)
 				if err != nil || !answered[[2]string{got.URL, got.RootsPEM}] ||
@@ -394,11 +423,13 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 					got.TrustVersion > 0 && said[wire.MaterialTrust][got.TrustVersion] != got.RootsPEM {
 					r.Fatalf("image %d: %s: %v", i, f.data, err)
 				}
+
 				if got.URLVersion < loaded.URLVersion || got.TrustVersion < loaded.TrustVersion {
 					r.Fatalf("image %d went back from %+v to %+v", i, loaded, got)
 				}
 			}
 		}
+
 		try := func(_ context.Context, next Plane, m *wire.Material) error {
 			if !rightful[m.Value] {
 				r.Fatalf("%s was tried", m.Value)
@@ -410,12 +441,14 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 			answered[[2]string{next.URL, next.RootsPEM}] = true
 			return nil
 		}
+
 		run := func(f func() error) {
 			defer func() {
 				if e := recover(); e != nil {
 					if _, ok := e.(crashed); !ok {
 						panic(e)
 					}
+
 					images := d.images()
 					m := images[rapid.IntRange(0, len(images)-1).Draw(r, "image")]
 					full := d.full
@@ -424,8 +457,10 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 					for k, v := range m {
 						d.now[k], d.durable[k] = v, v
 					}
+
 					s = Open(d)
 				}
+
 				d.crashIn = 0
 				check()
 				if now, _ := s.Plane(); now == nil {
@@ -434,8 +469,10 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 					loaded = *now
 				}
 			}()
+
 			f() // ignore a failure, because the next call must repair it
 		}
+
 		r.Repeat(map[string]func(*rapid.T){
 			"statement": func(r *rapid.T) {
 				version++
@@ -444,6 +481,7 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 				if kind == wire.MaterialTrust {
 					st = trusting(version, rapid.SampledFrom(roots[1:]).Draw(r, "roots"), places...)
 				}
+
 				by, namespace := dana, wire.NamespaceMaterial
 				switch rapid.IntRange(0, 5).Draw(r, "whose") {
 				case 0:
@@ -454,6 +492,7 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 					st.Planes = []string{"https://other.example"}
 				default:
 				}
+
 				m := signed(t, by, namespace, st)
 				if by == dana && namespace == wire.NamespaceMaterial {
 					// A statement for another plane must never lead to a test of its URL or roots. The machine may
@@ -461,6 +500,7 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 					rightful[m.Value] = len(st.Planes) > 1
 					said[kind][version] = st.Value()
 				}
+
 				if old := plane[kind]; old == nil || rapid.Bool().Draw(r, "hands out") {
 					plane[kind] = m
 				}
@@ -499,6 +539,7 @@ func FuzzApply(f *testing.F) {
 	good := signed(f, dana, wire.NamespaceMaterial, movedTo(2, placeB, placeA))
 	f.Add(good.Value, good.Signature, good.Kind, good.Version)
 	f.Add("{}", "", "trust", int64(1))
+
 	f.Fuzz(func(t *testing.T, value, signature, kind string, version int64) {
 		m := &wire.Material{Kind: kind, Version: version, Value: value, Signature: signature}
 		next, err := s.apply(*p, m)
@@ -523,6 +564,7 @@ func TestTrialUsesOtherCredentialsUnlessPresentedOneWorks(t *testing.T) { // R26
 			t.Errorf("%s: generations %v, want %v", when, got, generations)
 		}
 	}
+
 	c, _ := s.Present()
 	s.Accepted(c, time.Now())
 	want("after an accepted check", c.Generation)

@@ -79,13 +79,16 @@ func (s *Store) readPlane() (p *Plane, gate gates, problem string, unread bool) 
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, gates{}, "", false
 	}
+
 	var errno syscall.Errno
 	if err != nil {
 		return nil, gates{}, fmt.Sprintf("%s: %v", PlaneFile, err), errors.As(err, &errno)
 	}
+
 	if gate, err = s.readGate(); err != nil {
 		return p, gate, fmt.Sprintf("%s: %v", GateFile, err), errors.As(err, &errno)
 	}
+
 	return p, gate, "", false
 }
 
@@ -112,23 +115,29 @@ func (s *Store) Repoint(url, rootsPEM string) error {
 	if err := checkPlane(wire.CredentialPlane(next)); err != nil {
 		return err
 	}
+
 	s.io.Lock()
 	defer s.io.Unlock()
+
 	unlock, err := s.fs.Lock()
 	if err != nil {
 		return err
 	}
 	defer unlock()
 	defer s.reload()
+
 	if old, err := s.decodePlane(PlaneFile); err == nil {
 		next.URLVersion, next.TrustVersion = old.URLVersion, old.TrustVersion
 	}
+
 	b, err := encodePlane(next)
 	if err != nil {
 		return err
 	}
+
 	if err := errors.Join(s.fs.Remove(nextPlaneFile), s.fs.Remove(PreviousPlaneFile)); err != nil {
 		return err
 	}
+
 	return Replace(s.fs, PlaneFile, b)
 }

@@ -35,6 +35,7 @@ func TestCredentialFileIsPrivate(t *testing.T) { // R1
 	if err := Replace(dir, CurrentFile, []byte("secret")); err != nil {
 		t.Fatal(err)
 	}
+
 	if info, err := os.Stat(dir.path(CurrentFile)); err != nil || info.Mode() != 0o600 {
 		t.Fatalf("got %v, error %v", info, err)
 	}

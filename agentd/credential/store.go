@@ -127,9 +127,11 @@ func (s *Store) Reload() {
 func (s *Store) reload() (lost *Credential) {
 	var loaded [slots]*Credential
 	var damaged [slots]string
+
 	s.mu.Lock()
 	had := s.loaded
 	s.mu.Unlock()
+
 	var blocked error
 	for i, name := range names {
 		b, err := s.fs.Read(name)
@@ -147,6 +149,7 @@ func (s *Store) reload() (lost *Credential) {
 			damaged[i] = fmt.Sprintf("%s: %v", name, err)
 		}
 	}
+
 	// A rotation always leaves files with the same machine ID and with generations in order. Any other state
 	// means that another program changed them. In that case, trust only the file `credential`, and report the
 	// others as damaged.
@@ -162,11 +165,13 @@ func (s *Store) reload() (lost *Credential) {
 			}
 		}
 	}
+
 	// Another process may have been killed between renaming a file and syncing the directory. Sync now, so that a
 	// power cut cannot undo the rename once the file is in use.
 	for i := range loaded {
 		s.unsynced = s.unsynced || (loaded[i] != nil && !loaded[i].is(had[i]))
 	}
+
 	if s.unsynced {
 		if err := s.fs.SyncDir(); err == nil {
 			s.unsynced = false
@@ -174,22 +179,27 @@ func (s *Store) reload() (lost *Credential) {
 			blocked = fmt.Errorf("cannot sync the data directory: %w", err)
 		}
 	}
+
 	plane, gates, planeErr, unread := s.readPlane()
 	former, replacedAt := s.readFormer()
 	var record *Record
+
 	var r Record
 	if s.readJSON(recordFile, &r) == nil && wire.IsMachineID(r.Machine) {
 		record = &r
 	}
+
 	var mark Record
 	deleted := s.readJSON(revokedFile, &mark) == nil
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	lost, in := s.lostLocked(loaded)
 	if lost != nil {
 		loaded[in] = lost
 	}
+
 	same := s.loaded[s.cursor].is(loaded[s.cursor])
 	s.loaded = loaded
 	s.damaged = damaged
@@ -199,23 +209,27 @@ func (s *Store) reload() (lost *Credential) {
 		s.plane, s.former, s.replacedAt = plane, former, replacedAt
 		s.gates.adopt(gates)
 	}
+
 	s.moves.staged = true // plane.next may exist; resumeMove finds out
 	machine := s.machineLocked()
 	s.revoked = nil
 	if deleted && (machine == "" || mark.Machine == machine) {
 		s.revoked = &mark
 	}
+
 	if s.record == nil || s.record.Machine != machine {
 		s.record, s.noLab = nil, false
 		if record != nil && record.Machine == machine {
 			s.record, s.savedRecord, s.noLab = record, *record, record.NoLab
 		}
 	}
+
 	if !same {
 		s.cursor = next
 		s.state = ""
 		s.accepted = nil
 	}
+
 	return lost
 }
 
@@ -225,15 +239,18 @@ func (s *Store) lostLocked(disk [slots]*Credential) (*Credential, slot) {
 	if n := s.loaded[next]; n != nil && disk[next] == nil && s.loaded[current].is(disk[current]) {
 		return n, next
 	}
+
 	acc := s.accepted
 	if acc == nil || !acc.is(s.loaded[s.cursor]) || disk[current] != nil {
 		return nil, 0
 	}
+
 	for _, c := range disk[:lasting] {
 		if c != nil && (c.Machine != acc.Machine || c.Generation >= acc.Generation) {
 			return nil, 0
 		}
 	}
+
 	return acc, s.cursor
 }
 
@@ -344,9 +361,11 @@ func (s *Store) Lasts() bool {
 func (s *Store) Refused(c Credential, code string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if !c.is(s.loaded[s.cursor]) {
 		return // c is no longer the presented credential, because the files have changed
 	}
+
 	s.accepted = nil // a refusal overrides any earlier acceptance
 	switch code {
 	case wire.CodeUnauthorized:
@@ -397,28 +416,34 @@ type Status struct {
 func (s *Store) Status() Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	st := Status{State: s.state, Machine: s.machineLocked(), Problem: cmp.Or(s.problem, s.gates.problem)}
 	if s.revoked != nil {
 		st.Revoked, st.RevokedAt = true, s.revoked.At
 	}
+
 	for i := range slots {
 		if c := s.loaded[(s.cursor+i)%slots]; c != nil {
 			st.Generation = c.Generation
 			break
 		}
 	}
+
 	for _, d := range s.damaged {
 		if d != "" {
 			st.Damaged = append(st.Damaged, d)
 		}
 	}
+
 	if s.planeErr != "" {
 		st.Damaged = append(st.Damaged, s.planeErr)
 	}
+
 	if s.record != nil {
 		r := *s.record
 		st.Record = &r
 	}
+
 	if s.plane != nil {
 		st.Plane = s.plane.URL
 		for _, kind := range signedKinds {
@@ -430,10 +455,12 @@ func (s *Store) Status() Status {
 			}
 		}
 	}
+
 	st.Refused = s.moves.problem
 	if g := s.gates.present(); g != nil {
 		st.Gate = g.Version
 	}
+
 	switch {
 	case st.Machine == "":
 		st.State = wire.CredentialMissing
@@ -444,6 +471,7 @@ func (s *Store) Status() Status {
 	case st.State == "":
 		st.State = wire.CredentialUnproven
 	}
+
 	return st
 }
 
@@ -459,13 +487,16 @@ func (s *Store) saveRecord(record *Record) {
 	s.mu.Lock()
 	saved := s.savedRecord
 	s.mu.Unlock()
+
 	if record == nil || !record.outdates(saved) {
 		return
 	}
+
 	b, err := json.Marshal(record)
 	if err != nil || Replace(s.fs, recordFile, b) != nil {
 		return
 	}
+
 	s.mu.Lock()
 	s.savedRecord = *record
 	s.mu.Unlock()
@@ -480,12 +511,15 @@ func (s *Store) MarkRevoked(at time.Time) error {
 	}
 	mark := *s.revoked
 	s.mu.Unlock()
+
 	s.io.Lock()
 	defer s.io.Unlock()
+
 	b, err := json.Marshal(mark)
 	if err == nil {
 		err = Replace(s.fs, revokedFile, b)
 	}
+
 	return err
 }
 

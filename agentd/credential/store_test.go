@@ -130,9 +130,11 @@ func (d *disk) images() []map[string]*inode {
 		for k, v := range d.durable {
 			m[k] = v
 		}
+
 		for _, op := range d.ops[:n] {
 			op(m)
 		}
+
 		for k, v := range m {
 			if v == nil {
 				delete(m, k)
@@ -142,6 +144,7 @@ func (d *disk) images() []map[string]*inode {
 		}
 		out = append(out, m)
 	}
+
 	return out
 }
 
@@ -182,6 +185,7 @@ func (p *server) use(d secret.Digest) (code string) {
 		p.old = append(p.old, p.current)
 		p.current, p.next, p.gen = p.next, secret.Digest{}, p.gen+1
 	}
+
 	return ""
 }
 
@@ -230,8 +234,10 @@ func TestDiskAlwaysHoldsAcceptedCredential(t *testing.T) { // R20, R21
 		if _, err := s.Install(doc, false); err != nil {
 			r.Fatal(err)
 		}
+
 		p := &server{gen: 1, current: secret.Of(doc.Secret).Digest()}
 		now := time.Now()
+
 		// crashable runs f. If the disk crashes during f, the disk restarts in one of the states
 		// that the crash can leave.
 		crashable := func(f func()) {
@@ -241,6 +247,7 @@ func TestDiskAlwaysHoldsAcceptedCredential(t *testing.T) { // R20, R21
 					if _, ok := x.(crashed); !ok {
 						panic(x)
 					}
+
 					images := d.images()
 					m := images[rapid.IntRange(0, len(images)-1).Draw(r, "survives")]
 					full := d.full
@@ -249,27 +256,33 @@ func TestDiskAlwaysHoldsAcceptedCredential(t *testing.T) { // R20, R21
 					for k, v := range m {
 						d.now[k], d.durable[k] = v, v
 					}
+
 					s = Open(d)
 				}
 			}()
+
 			f()
 		}
+
 		check := func() {
 			c, ok := s.Present()
 			if !ok {
 				r.Fatal("nothing to present")
 			}
+
 			now = now.Add(30 * time.Second)
 			code := p.use(c.Secret.Digest())
 			if p.lose {
 				return
 			}
+
 			if code == "" {
 				s.Accepted(c, now)
 			} else {
 				s.Refused(c, code)
 			}
 		}
+
 		// Each rotation request gets its own timestamp.
 		asked := time.Unix(0, 0)
 		advance := func(rotate bool) {
@@ -282,6 +295,7 @@ func TestDiskAlwaysHoldsAcceptedCredential(t *testing.T) { // R20, R21
 			}
 			s.Advance(context.Background(), p, &asked)
 		}
+
 		r.Repeat(map[string]func(*rapid.T){
 			"check":   func(*rapid.T) { check() },
 			"advance": func(r *rapid.T) { rotate := rapid.Bool().Draw(r, "rotate"); crashable(func() { advance(rotate) }) },
@@ -319,6 +333,7 @@ func TestDiskAlwaysHoldsAcceptedCredential(t *testing.T) { // R20, R21
 					}
 					lasting = c
 				}
+
 				if s.record.lasts() && s.record.Generation > lasting.Generation {
 					return // credential.lasting is out of date until the next call of Advance
 				}
@@ -352,6 +367,7 @@ func TestDiskAlwaysHoldsAcceptedCredential(t *testing.T) { // R20, R21
 				}
 			},
 		})
+
 		// When the network and the disk work again, the machine recovers by itself and rotates.
 		p.lose, d.full = false, false
 		s = Open(d)
@@ -362,14 +378,17 @@ func TestDiskAlwaysHoldsAcceptedCredential(t *testing.T) { // R20, R21
 			check()
 			advance(false)
 		}
+
 		if st := s.Status(); st.State != wire.CredentialOK || st.Problem != "" {
 			r.Fatalf("%+v", st)
 		}
+
 		before := p.gen
 		for range 6 {
 			check()
 			advance(p.gen == before)
 		}
+
 		if p.gen != before+1 {
 			r.Fatalf("generation %d, want %d", p.gen, before+1)
 		}
@@ -383,6 +402,7 @@ func TestFullDiskKeepsCredentialAndReportsProblem(t *testing.T) { // R21
 	if _, err := s.Install(doc, false); err != nil {
 		t.Fatal(err)
 	}
+
 	p := &server{gen: 1, current: secret.Of(doc.Secret).Digest()}
 	d.full = true
 	c, _ := s.Present()
@@ -390,12 +410,14 @@ func TestFullDiskKeepsCredentialAndReportsProblem(t *testing.T) { // R21
 	if _, err := s.Advance(context.Background(), p, nil); err == nil {
 		t.Fatal("a rotation on a full disk succeeded")
 	}
+
 	if st := s.Status(); st.Problem == "" || st.State != wire.CredentialOK || strings.Contains(st.Problem, c.Secret.Reveal()) {
 		t.Fatalf("Status: got %+v, want a working credential and a problem that does not reveal the secret", st)
 	}
 	if !p.next.IsZero() {
 		t.Fatal("the digest of a secret that is not on disk was sent")
 	}
+
 	d.full = false
 	s.Accepted(c, time.Now())
 	if moved, err := s.Advance(context.Background(), p, nil); err != nil || !moved || s.Status().Problem != "" {
@@ -412,15 +434,18 @@ func TestPromotionNeedsNoDiskSpace(t *testing.T) { // R21
 	c, _ := s.Present()
 	s.Accepted(c, time.Now())
 	s.Advance(context.Background(), p, nil)
+
 	d.full = true
 	c, _ = s.Present()
 	if code := p.use(c.Secret.Digest()); code != "" || c.Generation != 2 {
 		t.Fatalf("use: got code %q, Generation %v; want empty code and Generation = 2", code, c.Generation)
 	}
+
 	s.Accepted(c, time.Now())
 	if _, err := s.Advance(context.Background(), p, nil); err != nil {
 		t.Fatal(err)
 	}
+
 	if got, err := decode([]byte(d.now[CurrentFile].data)); err != nil || got.Generation != 2 {
 		t.Fatalf("decode: got %+v, error %v; want Generation = 2 and no error", got, err)
 	}
@@ -440,12 +465,14 @@ func TestInstallNeverReplacesWorkingCredential(t *testing.T) { // R6
 		s.saveRecord(s.record)
 		return s, doc
 	}
+
 	other := func(doc *wire.Credential, change func(*wire.Credential)) *wire.Credential {
 		c := *doc
 		c.Secret = secret.New("fm_").Reveal()
 		change(&c)
 		return &c
 	}
+
 	for _, x := range []struct {
 		name   string
 		change func(*wire.Credential)
@@ -465,6 +492,7 @@ func TestInstallNeverReplacesWorkingCredential(t *testing.T) { // R6
 			t.Errorf("%s: %q, %v", x.name, got, err)
 		}
 	}
+
 	// A credential that never worked is replaced.
 	s := Open(newDisk())
 	first := testDoc()
@@ -472,6 +500,7 @@ func TestInstallNeverReplacesWorkingCredential(t *testing.T) { // R6
 	if got, err := s.Install(other(first, func(*wire.Credential) {}), false); got != Replaced || err != nil {
 		t.Fatalf("Install: got %v, error %v; want %v and no error", got, err, Replaced)
 	}
+
 	// An install replaces the credential of a deleted machine, which then no longer counts as
 	// deleted.
 	s, doc := proven(1)
@@ -479,6 +508,7 @@ func TestInstallNeverReplacesWorkingCredential(t *testing.T) { // R6
 	if !s.Status().Revoked {
 		t.Fatal("not revoked")
 	}
+
 	if got, err := s.Install(other(doc, func(c *wire.Credential) { c.Machine = wire.NewMachineID() }), false); got != Replaced ||
 		err != nil || s.Status().Revoked {
 		t.Fatalf("Install: got %v, error %v, %v; want the credential replaced and not revoked", got, err, s.Status())
@@ -523,6 +553,7 @@ func TestIdleMachineSavesItsRecordTwiceADay(t *testing.T) { // R45
 			writes++
 		}
 	}
+
 	if writes != 2 {
 		t.Errorf("the record was written %d times", writes)
 	}

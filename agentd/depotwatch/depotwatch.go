@@ -105,8 +105,10 @@ func (w *Watcher) record(at depot.Location, err error, probed *outage) {
 			w.warning = warningFor(at, err)
 		}
 	}
+
 	changed := warned != (w.warning != nil)
 	w.mu.Unlock()
+
 	if changed {
 		w.Changed()
 	}
@@ -146,6 +148,7 @@ func (w *Watcher) followOutage(ctx context.Context) {
 		}
 		o := *current
 		w.mu.Unlock()
+
 		if time.Since(o.probed) < o.pause || !w.CheckedInSince(o.probed) {
 			continue
 		}
@@ -170,10 +173,12 @@ func warningFor(at depot.Location, err error) *wire.Blocker {
 	if u, err := url.Parse(at.URL); err == nil {
 		port = cmp.Or(u.Port(), port)
 	}
+
 	tried := port
 	if at.HasSecondPort() {
 		tried += " or 443"
 	}
+
 	problem := "the machine checks in, but cannot reach the depot"
 	remedy := "check that the depot is running, and allow port " + port + " in the machine's firewall or proxy"
 	switch {
@@ -183,9 +188,11 @@ func warningFor(at depot.Location, err error) *wire.Blocker {
 		problem = "the machine's proxy refuses to connect to the depot"
 		remedy = "configure the proxy to allow the depot's host name and port " + port + " (in Squid: SSL_ports)"
 	}
+
 	if port != "443" {
 		remedy += `, or see "Use only port 443" in docs/guides/plane.md`
 	}
+
 	return &wire.Blocker{Code: wire.CodeDepotBlocked, Severity: wire.SeverityWarn, Remedy: remedy,
 		Detail: problem + " on port " + tried + consequence}
 }

@@ -25,9 +25,11 @@ func TestProxyThatForbidsDepotIsAWarning(t *testing.T) {
 		defer writer.Close()
 		return writer.Put(t.Context(), depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output}, []byte("x"))
 	}
+
 	var changed bool
 	w := &Watcher{Changed: func() { changed = true }}
 	w.Init()
+
 	for i, step := range []struct {
 		err            error
 		changed, warns bool
@@ -64,6 +66,7 @@ func failingFor(t *testing.T, depotDown, planeDown time.Duration) *machine {
 		last := time.Since(began).Truncate(30 * time.Second)
 		return last >= planeDown && began.Add(last).After(since)
 	}
+
 	m.Probe = func(context.Context, depot.Location) error {
 		m.probes.Add(1)
 		if time.Since(began) < depotDown {
@@ -71,6 +74,7 @@ func failingFor(t *testing.T, depotDown, planeDown time.Duration) *machine {
 		}
 		return nil
 	}
+
 	m.Init()
 	go m.Run(t.Context())
 	m.Note(depot.Location{}, depot.ErrUnreachable)

@@ -22,14 +22,17 @@ func TestSeveralClientsFollowOneSession(t *testing.T) { // R34
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
+
 	s, err := m.client().Create(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "echo begun; while read l; do echo got $l; done; exit 7"}, Stdin: true})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	type end struct {
 		who int
 		err error
 	}
+
 	ends := make(chan end, 4)
 	var outs [4]output
 	follow := func(who int, from int64, stdin io.Reader) {
@@ -45,6 +48,7 @@ func TestSeveralClientsFollowOneSession(t *testing.T) { // R34
 			ends <- end{who, err}
 		}()
 	}
+
 	in, typed := io.Pipe()
 	follow(0, 0, in)
 	follow(1, 0, nil)
@@ -52,6 +56,7 @@ func TestSeveralClientsFollowOneSession(t *testing.T) { // R34
 	for _, who := range []int{0, 1} {
 		m.waitFor("the first line", func() bool { return outs[who].String() == "begun\ngot one\n" })
 	}
+
 	follow(2, 0, nil)
 	follow(3, int64(len("begun\n")), nil)
 	m.waitFor("the output of the later clients", func() bool { return outs[2].String() == "begun\ngot one\n" && outs[3].String() == "got one\n" })
@@ -62,6 +67,7 @@ func TestSeveralClientsFollowOneSession(t *testing.T) { // R34
 			t.Errorf("client %d: %v", e.who, e.err)
 		}
 	}
+
 	for who, want := range []string{"begun\ngot one\ngot two\n", "begun\ngot one\ngot two\n", "begun\ngot one\ngot two\n", "got one\ngot two\n"} {
 		if got := outs[who].String(); got != want {
 			t.Errorf("client %d: %q", who, got)
@@ -79,6 +85,7 @@ func TestTerminalSession(t *testing.T) { // R34
 	in, typed := io.Pipe()
 	sizes := make(chan agentclient.Size)
 	done := make(chan error, 1)
+
 	go func() {
 		_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{PTY: &wire.PTY{Term: "xterm-256color", Rows: 24, Cols: 80},
 			Argv: []string{
@@ -92,6 +99,7 @@ func TestTerminalSession(t *testing.T) { // R34
 		}
 		done <- err
 	}()
+
 	m.waitFor("the terminal's type", func() bool { return out.String() == "xterm-256color\r\n" })
 	io.WriteString(typed, "hello\r")
 	m.waitFor("one echo and the reply", func() bool { return strings.HasSuffix(out.String(), "\nhello\r\nword is hello\r\n") })
@@ -101,6 +109,7 @@ func TestTerminalSession(t *testing.T) { // R34
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
+
 	if !strings.HasSuffix(out.String(), "interrupted\r\n") {
 		t.Errorf(`output = %q, want text ending in "interrupted\r\n"`, out.String())
 	}
@@ -113,18 +122,21 @@ func TestLocalTerminalIsRestored(t *testing.T) { // R34
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
+
 	outer, tty, err := pty.Open()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer outer.Close()
 	defer tty.Close()
+
 	var shown output
 	go io.Copy(&shown, outer) // this goroutine ends when the terminal is closed
 	before, err := unix.IoctlGetTermios(int(tty.Fd()), unix.TCGETS)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, x := range []struct {
 		name, script string
 		exit         int
@@ -171,12 +183,14 @@ func TestAttachRepeatsNoTerminalQueryAndLeavesCleanLine(t *testing.T) { // R34
 	}
 	defer tty.Close()
 	defer outer.Close()
+
 	go io.Copy(&shown, outer) // this goroutine ends when the terminal is closed
 	exit := make(chan int, 1)
 	go func() {
 		exit <- m.fleetApp(cliTarget{m}).Main([]string{"fleet", "attach", "box", s.ID},
 			command.IO{Stdin: tty, Stdout: tty, Stderr: tty, Getenv: func(string) string { return "" }})
 	}()
+
 	m.waitFor("the old output without its query", func() bool { return shown.String() == "old;" })
 	io.WriteString(outer, "\r")
 	m.waitFor("the new output with its query", func() bool { return shown.String() == "old;new\x1b[6n;" })

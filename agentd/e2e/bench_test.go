@@ -28,6 +28,7 @@ func statusKiB(t testing.TB, pid int, key string) float64 {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for line := range strings.Lines(string(b)) {
 		if v, ok := strings.CutPrefix(line, key+":"); ok {
 			n, err := strconv.ParseFloat(strings.Fields(v)[0], 64)
@@ -37,6 +38,7 @@ func statusKiB(t testing.TB, pid int, key string) float64 {
 			return n
 		}
 	}
+
 	t.Fatalf("no %s", key)
 	return 0
 }
@@ -78,6 +80,7 @@ func TestIdleAgentNeedsLittleMemory(t *testing.T) {
 			return
 		}
 	}
+
 	t.Fatalf("VmRSS was above %d KiB in each of %d starts", maxIdleRSS, starts)
 }
 
@@ -120,6 +123,7 @@ func BenchmarkExecTrue(b *testing.B) {
 		}
 		took = append(took, float64(time.Since(began).Microseconds())/1000)
 	}
+
 	b.ReportMetric(median(took), "ms-median")
 }
 
@@ -137,11 +141,13 @@ func BenchmarkLogin(b *testing.B) {
 	m, _ := benchMachine(b)
 	plain, login := m.client(), agentclient.New(loggedIn{m, secret.Of(strings.TrimSpace(m.must("", "login")))})
 	defer login.Close()
+
 	run := func(c *agentclient.Client) {
 		if _, exit, err := c.Run(b.Context(), wire.SessionRequest{Argv: []string{"true"}}, agentclient.Attachment{}); err != nil || exit.Code != 0 {
 			b.Fatalf("Run: got exit %+v, error %v; want exit code 0 and no error", exit, err)
 		}
 	}
+
 	steps := map[string]func(){"ms-read": func() { m.must("", "login") }, "ms-session-plain": func() { run(plain) }, "ms-session-login": func() { run(login) }}
 	took := map[string][]float64{}
 	for b.Loop() {
@@ -151,6 +157,7 @@ func BenchmarkLogin(b *testing.B) {
 			took[name] = append(took[name], float64(time.Since(began).Microseconds())/1000)
 		}
 	}
+
 	for name, times := range took {
 		b.ReportMetric(median(times), name)
 	}
@@ -174,6 +181,7 @@ func BenchmarkShimMemory(b *testing.B) {
 		rss = append(rss, statusKiB(b, pid, "VmRSS"))
 		c.Signal(b.Context(), s.ID, "KILL")
 	}
+
 	b.ReportMetric(median(rss), "KiB-median")
 }
 
@@ -183,6 +191,7 @@ func BenchmarkStreamOutput(b *testing.B) {
 	c := m.client()
 	const size = 64 << 20
 	b.SetBytes(size)
+
 	for b.Loop() {
 		var out counting
 		_, exit, err := c.Run(b.Context(), wire.SessionRequest{

@@ -109,10 +109,12 @@ func TestExecCommand(t *testing.T) { // R33, R34
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
+
 	env := m.root + "/env"
 	if err := os.WriteFile(env, []byte("# comment\nFROM_FILE=a b=c\n\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, x := range []struct {
 		stdin  string
 		args   []string
@@ -148,12 +150,14 @@ func TestExecEndsWithFullOutputPipe(t *testing.T) { // R34
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
+
 	read, full, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer read.Close()
 	defer full.Close()
+
 	app := m.fleetApp(cliTarget{m})
 	notify := func(c chan<- os.Signal, _ ...os.Signal) func() {
 		done := make(chan struct{})
@@ -168,8 +172,10 @@ func TestExecEndsWithFullOutputPipe(t *testing.T) { // R34
 				}
 			}
 		}()
+
 		return func() { close(done) }
 	}
+
 	var said output
 	exit := app.Main([]string{"fleet", "exec", "box", "--", "sh", "-c", "trap '' INT; exec cat /dev/zero"},
 		command.IO{Stdin: strings.NewReader(""), Stdout: full, Stderr: &said, Notify: notify, Getenv: func(string) string { return "" }})
@@ -183,17 +189,21 @@ func TestExecAndShellStartInRequestedDirectory(t *testing.T) {
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
+
 	account, err := user.Current()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	path, errOut, exit := m.fleet("", "workspace", "create", "box", "ws")
 	if path = strings.TrimSpace(path); exit != 0 {
 		t.Fatalf("fleet workspace create box ws: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
+
 	if err := os.Mkdir(path+"/sub", 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	for flags, want := range map[string]string{"": account.HomeDir, "--dir /usr": "/usr", "--dir ..": filepath.Dir(account.HomeDir),
 		"-w ws": path, "-w ws --dir sub": path + "/sub", "-w ws --dir /usr": "/usr"} {
 		words := append([]string{"box"}, strings.Fields(flags)...)
@@ -212,26 +222,31 @@ func TestSessionCommands(t *testing.T) { // R34
 	m, _, _ := installed(t)
 	m.start()
 	out, errOut, exit := m.fleet("", "sessions", "box", "--json")
+
 	var list wire.Sessions
 	if exit != 0 || json.Unmarshal([]byte(out), &list) != nil || list.Sessions == nil || len(list.Sessions) != 0 {
 		t.Fatalf("listing sessions: got exit %v, output %v, stderr %q; want exit 0 and an empty JSON list", exit, out, errOut)
 	}
+
 	out, errOut, exit = m.fleet("", "exec", "--detach", "box", "--", "sh", "-c", "echo one; sleep 1000; echo two")
 	id := strings.TrimSpace(out)
 	if exit != 0 || !strings.HasPrefix(id, "s_") {
 		t.Fatalf(`fleet exec --detach box: got exit %v, stdout %q, stderr %q; want exit 0 and id starting with "s_"`, exit, out, errOut)
 	}
+
 	m.waitForOutput(id, "one\n")
 	m.fleet("", "workspace", "create", "box", "task")
 	m.fleet("", "exec", "box", "-w", "task", "--", "echo", "ended")
 	if out, _, exit = m.fleet("", "sessions", "box"); exit != 0 || !strings.Contains(out, " task       echo ended\n") {
 		t.Fatalf(`fleet sessions box: got exit %v, stdout %q; want exit 0 and stdout containing " task       echo ended\n"`, exit, out)
 	}
+
 	out, _, exit = m.fleet("", "sessions", "box", "--running")
 	if exit != 0 || !strings.Contains(out, id+"  running") ||
 		!strings.Contains(out, "sh -c 'echo one; sleep 1000; echo two'") || strings.Contains(out, "ended") {
 		t.Fatal(exit, out)
 	}
+
 	if _, _, exit = m.fleet("", "drain", "box", "--wait", "--timeout", "1s"); exit != 8 {
 		t.Fatalf("exit %d after the timeout of a drain", exit)
 	}
@@ -242,6 +257,7 @@ func TestSessionCommands(t *testing.T) { // R34
 	if _, errOut, exit = m.fleet("", "kill", "box", id, "--signal", "KILL"); exit != 0 {
 		t.Fatalf("fleet kill box: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
+
 	if out, errOut, exit = m.fleet("", "attach", "box", id); exit != 137 || out != "one\n" {
 		t.Fatalf(`fleet attach box: got exit %v, stdout %q, stderr %q; want exit 137 and stdout "one\n"`, exit, out, errOut)
 	}
@@ -251,6 +267,7 @@ func TestSessionCommands(t *testing.T) { // R34
 	if _, errOut, exit = m.fleet("", "undrain", "box"); exit != 0 {
 		t.Fatalf("fleet undrain box: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
+
 	if out, errOut, exit = m.fleet("", "logs", "box", "-n", "1"); exit != 0 || strings.Count(out, "\n") != 1 {
 		t.Fatalf("fleet logs box -n 1: got exit %v, stdout %q, stderr %q; want exit 0 and one line", exit, out, errOut)
 	}
@@ -265,21 +282,26 @@ func TestRestartStopAndStartCommands(t *testing.T) { // R29
 			"-c",
 			fmt.Sprintf("nohup %s/current/agentd run --data %s --runtime %s >/dev/null 2>&1 & echo $! >%s/pid", m.data, m.data, m.run, m.root),
 		}})
+
 	if err := os.WriteFile(m.data+"/service.json", b, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	m.start()
 	p.Await(t, "a check", isCheck)
 	if _, errOut, exit := m.fleet("", "restart", "box"); exit != 0 || !strings.Contains(errOut, "box: running") {
 		t.Fatalf(`fleet restart box: got exit %v, stderr %q; want exit 0 and stderr containing "box: running"`, exit, errOut)
 	}
+
 	if _, errOut, exit := m.fleet("", "stop", "box"); exit != 0 || !strings.Contains(errOut, "box: stopped") {
 		t.Fatalf(`fleet stop box: got exit %v, stderr %q; want exit 0 and stderr containing "box: stopped"`, exit, errOut)
 	}
+
 	m.waitExit()
 	if _, errOut, exit := m.fleet("", "stop", "box"); exit != 0 || !strings.Contains(errOut, "box: stopped") {
 		t.Fatal("stopping again", exit, errOut)
 	}
+
 	if _, errOut, exit := m.fleet("", "exec", "box", "--", "true"); exit != 255 {
 		t.Fatalf("fleet exec box -- true: got exit %v, stderr %q; want exit 255", exit, errOut)
 	}
@@ -289,6 +311,7 @@ func TestRestartStopAndStartCommands(t *testing.T) { // R29
 	if out, errOut, exit := m.fleet("", "exec", "box", "--", "echo", "back"); exit != 0 || out != "back\n" {
 		t.Fatalf(`fleet exec box -- echo: got exit %v, stdout %q, stderr %q; want exit 0 and stdout "back\n"`, exit, out, errOut)
 	}
+
 	if _, errOut, exit := m.fleet("", "stop", "box"); exit != 0 {
 		t.Fatalf("fleet stop box: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}

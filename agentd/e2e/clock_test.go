@@ -36,6 +36,7 @@ func TestClockOffByOneDayOnlyCausesWarning(t *testing.T) { // R22, R27, R30
 			m.withProbes()
 			m.start()
 			p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 })
+
 			skewed := func(s seen) bool {
 				if s.Body.Readiness == nil {
 					return false
@@ -47,16 +48,19 @@ func TestClockOffByOneDayOnlyCausesWarning(t *testing.T) { // R22, R27, R30
 				}
 				return false
 			}
+
 			p.Await(t, "the blocker", skewed)
 			p.Lock()
 			n := p.Count()
 			p.Unlock()
+
 			p.Await(t, "more checks", func(seen) bool { return len(p.Seen()) >= n+5 })
 			for _, s := range p.Seen()[n:] {
 				if isCheck(s) && (s.Status != 200 || s.Generation != 2) { // a slow claim can still have the old credential
 					t.Errorf("check-in: got %+v, want status 200 and generation 2", s)
 				}
 			}
+
 			s := m.waitForStatus("an ok credential", func(s wire.AgentStatus) bool { return s.Credential == wire.CredentialOK })
 			if s.Machine != doc.Machine || s.LastCheck == nil || !s.LastCheck.OK || !m.running() {
 				t.Errorf("status: got %+v, want a running agent with a successful check-in", s)
@@ -72,10 +76,12 @@ func TestInvalidCertificateTimeKeepsCredential(t *testing.T) { // R22
 	p, doc := fakeplane.StartAt(t, 365*24*time.Hour)
 	m := newMachine(t)
 	m.install(doc)
+
 	before, err := os.ReadFile(m.data + "/credential")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	m.start()
 	m.waitForStatus("an error that mentions the clock", func(s wire.AgentStatus) bool {
 		return s.LastCheck != nil && !s.LastCheck.OK && strings.Contains(s.LastCheck.Error, "clock")

@@ -33,6 +33,7 @@ func openIdleConns(t *testing.T, network, addr string, n int) []net.Conn {
 		}
 		out[i] = c
 	}
+
 	return out
 }
 
@@ -44,6 +45,7 @@ func TestTooManyConnectionsAreRefusedWithError(t *testing.T) { // R31
 	socket, tok := m.run+"/agent.sock", strings.TrimSpace(m.must("", "token"))
 	const most = 1024
 	held := openIdleConns(t, "unix", socket, most)
+
 	status := func(token string) int {
 		t.Helper()
 		resp, err := getStatus("unix", socket, token, nil)
@@ -52,17 +54,21 @@ func TestTooManyConnectionsAreRefusedWithError(t *testing.T) { // R31
 		}
 		return resp.StatusCode
 	}
+
 	if got := status("fa_nobody"); got != http.StatusUnauthorized {
 		t.Errorf("without a token, status %d", got)
 	}
+
 	for range 100 { // more requests than the listener's 64 extra slots, to show that each request releases its slot
 		if got := status(tok); got != http.StatusServiceUnavailable {
 			t.Fatalf("the 1025th connection: status %d", got)
 		}
 	}
+
 	if _, words, exit := m.fleet("", "exec", "box", "--", "true"); exit != 255 || !strings.Contains(words, "too many connections to the agent (limit 1024)") {
 		t.Errorf("exit %d: %s", exit, words)
 	}
+
 	// Connections from before the limit was reached are still served, and closing one makes room
 	// for another.
 	fmt.Fprintf(held[0], "GET /v1/status HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer %s\r\n\r\n", tok)
@@ -70,6 +76,7 @@ func TestTooManyConnectionsAreRefusedWithError(t *testing.T) { // R31
 	if resp, err := http.ReadResponse(bufio.NewReader(held[0]), nil); err != nil || resp.StatusCode != http.StatusOK {
 		t.Errorf("one of the first 1024 connections: %v %v", resp, err)
 	}
+
 	held[1].Close()
 	m.waitFor("a free slot", func() bool { return status(tok) == http.StatusOK })
 }
@@ -91,6 +98,7 @@ func TestSlowClientsWithoutTokenDoNotBlockLoopbackPort(t *testing.T) { // R24
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r, w := io.Pipe()
 	ended := make(chan struct{})
 	go func() { // this goroutine ends when the session ends
@@ -98,15 +106,18 @@ func TestSlowClientsWithoutTokenDoNotBlockLoopbackPort(t *testing.T) { // R24
 		m.fleetTo(w, cliTarget{m}, tok+"\n", "forward", "--json", "--session", s.ID, "box", "0:agent")
 		w.Close()
 	}()
+
 	var doc wire.Forward
 	if err := json.NewDecoder(r).Decode(&doc); err != nil {
 		t.Fatal(err)
 	}
+
 	go io.Copy(io.Discard, r) // this goroutine ends when the command exits
 	checkBesideSlowClients(t, doc.Listen, tok, 600)
 	if _, err := m.client().Signal(ctx(t), s.ID, "KILL"); err != nil {
 		t.Fatal(err)
 	}
+
 	select {
 	case <-ended:
 	case <-time.After(time.Minute):
@@ -122,11 +133,13 @@ func checkBesideSlowClients(t *testing.T, port, tok string, n int) {
 			t.Fatalf("with %d idle connections: %v %v", n, resp, err)
 		}
 	}
+
 	// The agent soon closes a connection whose request stays incomplete.
 	last := all[len(all)-1]
 	last.SetDeadline(time.Now().Add(patience))
 	done := make(chan struct{})
 	defer close(done)
+
 	go func() { // this goroutine ends when the connection is closed or the test ends
 		for {
 			select {
@@ -139,6 +152,7 @@ func checkBesideSlowClients(t *testing.T, port, tok string, n int) {
 			}
 		}
 	}()
+
 	if b, err := io.ReadAll(last); len(b) == 0 && err != nil && os.IsTimeout(err) {
 		t.Error("a request that arrives byte by byte is not ended")
 	}

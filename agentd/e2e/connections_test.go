@@ -85,6 +85,7 @@ type brokenConn struct {
 func (c *brokenConn) spend(n int) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.left > 0 {
 		if c.left -= n; c.left <= 0 {
 			c.Conn.Close()
@@ -93,9 +94,11 @@ func (c *brokenConn) spend(n int) error {
 			}
 		}
 	}
+
 	if c.left <= 0 {
 		return errors.New("connection broken by the test")
 	}
+
 	return nil
 }
 

@@ -24,6 +24,7 @@ func TestCopyCommand(t *testing.T) {
 	m, _, _ := installed(t)
 	m.start()
 	dir := m.root + "/c"
+
 	sh := func(script string) string {
 		t.Helper()
 		cmd := exec.Command("sh", "-ec", script)
@@ -34,9 +35,11 @@ func TestCopyCommand(t *testing.T) {
 		}
 		return string(out)
 	}
+
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	sh(`mkdir -p src/sub/empty; echo a >src/a; echo b >src/sub/b; chmod 640 src/a; chmod 750 src/sub; ln -s ../a src/sub/l
 		head -c 3000000 /dev/urandom >src/large; touch -d '2001-02-03 04:05:06.789' src/sub/b src/sub; mkfifo src/pipe`)
 	for _, x := range []struct {
@@ -71,6 +74,7 @@ func TestCopyCommand(t *testing.T) {
 			sh(x.want)
 		}
 	}
+
 	out, _, exit := m.fleet("", "cp", "-r", "--json", "box:"+dir+"/src", dir+"/t3")
 	var doc wire.Copy
 	if err := json.Unmarshal([]byte(out), &doc); err != nil || exit != 0 || doc.Files != 3 ||
@@ -85,10 +89,12 @@ func TestCopyContinuesAfterLostConnections(t *testing.T) {
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
+
 	dir := m.root + "/c"
 	if err := os.MkdirAll(dir+"/src/sub", 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	large := make([]byte, 9<<20+17)
 	rand.Read(large)
 	for name, content := range map[string][]byte{"large": large, "sub/large": large[5:]} {
@@ -96,11 +102,13 @@ func TestCopyContinuesAfterLostConnections(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for i := range 300 {
 		if err := os.WriteFile(fmt.Sprintf("%s/src/sub/%03d", dir, i), bytes.Repeat([]byte("x"), i), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	for _, x := range []struct {
 		args string
 		kill bool
@@ -109,6 +117,7 @@ func TestCopyContinuesAfterLostConnections(t *testing.T) {
 		if x.kill { // kill and restart the agent whenever a connection breaks
 			dialer.then = func() { m.kill(); m.start() }
 		}
+
 		out, errOut, exit := m.fleetOver(dialer, "", strings.Fields("cp -r --json "+strings.ReplaceAll(x.args, "DIR", dir))...)
 		var doc wire.Copy
 		if err := json.Unmarshal([]byte(out), &doc); err != nil || exit != 0 || doc.Files != 302 || doc.KeptBytes == 0 {
@@ -117,10 +126,12 @@ func TestCopyContinuesAfterLostConnections(t *testing.T) {
 		if len(dialer.after) != 0 {
 			t.Errorf("%s: %d connections did not break", x.args, len(dialer.after))
 		}
+
 		to := x.args[strings.LastIndex(x.args, "/")+1:]
 		if x.kill { // a killed agent leaves temporary files
 			exec.Command("find", dir+"/"+to, "-name", ".fleet-tmp-*", "-delete").Run()
 		}
+
 		if diff, err := exec.Command("diff", "-r", dir+"/src", dir+"/"+to).CombinedOutput(); err != nil {
 			t.Errorf("%s: diff failed: %v, diff %s", x.args, err, diff)
 		}
@@ -135,6 +146,7 @@ func TestReconnectedCopyReplacesFilesWithSameSizeAndTime(t *testing.T) {
 	m, _, _ := installed(t)
 	m.start()
 	dir := m.root + "/c"
+
 	build := func(name string) {
 		if err := os.MkdirAll(dir+"/"+name, 0o700); err != nil {
 			t.Fatal(err)
@@ -148,6 +160,7 @@ func TestReconnectedCopyReplacesFilesWithSameSizeAndTime(t *testing.T) {
 			}
 		}
 	}
+
 	build("src")
 	for _, args := range []string{"DIR/src/. box:DIR/dst", "box:DIR/src/. DIR/dst", "box:DIR/src/. other:DIR/dst"} {
 		build("dst")

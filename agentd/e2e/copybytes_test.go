@@ -52,6 +52,7 @@ func TestCopyCompressesAndSkipsExistingFiles(t *testing.T) {
 	m, _, _ := installed(t)
 	m.start()
 	dir := t.TempDir()
+
 	sh := func(script string) {
 		t.Helper()
 		cmd := exec.Command("sh", "-ec", script)
@@ -60,9 +61,11 @@ func TestCopyCompressesAndSkipsExistingFiles(t *testing.T) {
 			t.Fatalf("%s: sh failed: %v, output %s", script, err, out)
 		}
 	}
+
 	const random, log = 700_000, 3_000_000 // approximate sizes in bytes
 	sh(`mkdir src; seq -f 'request %g was served in 12 ms' 100000 >src/log; head -c 500000 /dev/urandom >src/large
 		for i in $(seq 40); do head -c 5000 /dev/urandom >src/$i; done`)
+
 	for _, route := range []struct {
 		args, to string
 		hops     int64

@@ -31,9 +31,11 @@ func TestInstalledSecretIsReplacedAfterFirstCheck(t *testing.T) { // R1, R20
 		_, err := os.Stat(m.data + "/credential.next")
 		return !bytes.Contains(b, []byte(doc.Secret)) && os.IsNotExist(err)
 	})
+
 	if b, _ := os.ReadFile(m.data + "/credential.previous"); !bytes.Contains(b, []byte(doc.Secret)) {
 		t.Fatal("the previous credential was not kept")
 	}
+
 	var first seen
 	for _, s := range p.Seen() {
 		if s.Path == wire.PathCheck {
@@ -41,15 +43,18 @@ func TestInstalledSecretIsReplacedAfterFirstCheck(t *testing.T) { // R1, R20
 			break
 		}
 	}
+
 	if first.Mark.Seq != 1 || first.Mark.Mark != "" || first.Body.Version != "1.2.3" ||
 		first.Body.Readiness != nil || first.Body.Lifecycle.State != wire.SaidRunning {
 		t.Fatalf("first check-in: got %+v, want sequence 1, no mark, version 1.2.3, running and no readiness", first)
 	}
+
 	p.Await(t, "an echoed mark", func(s seen) bool { return s.Mark.Seq == 3 && s.Mark.Mark == "m2" }) // R28
 	s := m.waitForStatus("an ok credential", func(s wire.AgentStatus) bool { return s.Credential == wire.CredentialOK && s.Generation == 2 })
 	if s.Machine != doc.Machine || s.LastCheck == nil || !s.LastCheck.OK || s.Plane != p.URL {
 		t.Fatalf("status: got %+v, want a successful check-in at the plane", s)
 	}
+
 	id, err := m.client().Identity(ctx(t))
 	if err != nil || id.Row == nil || !id.Row.Fresh || id.Row.Machine != doc.Machine || len(id.OrderAudience) != 64 {
 		t.Fatalf("Identity: got %+v, error %v; want a fresh record of this machine and an order audience", id, err)
@@ -62,9 +67,11 @@ func TestRequestedRotationHappensOnce(t *testing.T) { // R16
 	m.start()
 	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 })
 	want := time.Now().UTC().Truncate(time.Millisecond)
+
 	p.Lock()
 	p.Requests.Rotate = &want
 	p.Unlock()
+
 	p.Await(t, "the echo", func(s seen) bool {
 		return s.Body.Echo.Rotate != nil && s.Body.Echo.Rotate.Equal(want) && s.Generation == 3
 	})
@@ -72,8 +79,10 @@ func TestRequestedRotationHappensOnce(t *testing.T) { // R16
 	n := len(p.Seen())
 	m.start()
 	p.Await(t, "more checks", func(s seen) bool { return len(p.Seen()) > n+3 })
+
 	p.Lock()
 	defer p.Unlock()
+
 	if p.Generation != 3 {
 		t.Fatalf("generation %d: an answered request was answered again", p.Generation)
 	}
@@ -82,39 +91,48 @@ func TestRequestedRotationHappensOnce(t *testing.T) { // R16
 func TestDeletedMachineStopsCheckingUntilReinstalled(t *testing.T) { // R22, R23
 	t.Parallel()
 	m, p, _ := installed(t)
+
 	p.Lock()
 	p.TestFloorS = 1 // agentd waits six times TestFloorS (6 s) before it confirms a deletion
 	p.Unlock()
+
 	m.start()
 	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 })
+
 	p.Lock()
 	p.Deleted = true
 	p.Unlock()
+
 	s := m.waitForStatus("revoked", func(s wire.AgentStatus) bool { return s.State == "revoked" })
 	if s.Credential != wire.CredentialRevoked || !m.running() {
 		t.Fatalf("status: got %+v, want a running agent with a revoked credential", s)
 	}
+
 	var refused []seen
 	for _, s := range p.Seen() {
 		if s.Status == http.StatusGone && s.Path == wire.PathCheck && s.Body.Lifecycle.State == wire.SaidRunning {
 			refused = append(refused, s)
 		}
 	}
+
 	if len(refused) != 2 || refused[1].At.Sub(refused[0].At) < 6*time.Second {
 		t.Fatalf("%d refusals, want two at least 6 s apart", len(refused))
 	}
+
 	m.waitFor("the mark on disk", func() bool { _, err := os.Stat(m.data + "/revoked"); return err == nil })
 	for _, f := range []string{"/credential", "/credential.previous"} {
 		if _, err := os.Stat(m.data + f); err != nil {
 			t.Fatal("a credential was discarded", err)
 		}
 	}
+
 	m.kill()
 	n := len(p.Seen())
 	m.start()
 	if s := m.status(); s.State != "revoked" || len(p.Seen()) != n {
 		t.Fatalf("status: got %+v, want state revoked and no further requests", s)
 	}
+
 	p2, doc2 := fakeplane.Start(t)
 	m.install(doc2)
 	p2.Await(t, "a check of the new machine", isCheck)
@@ -126,6 +144,7 @@ func TestBadResponsesDoNotChangeCredential(t *testing.T) { // R22
 	m, p, _ := installed(t)
 	m.start()
 	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 })
+
 	for name, answer := range map[string]func(w http.ResponseWriter, r *http.Request) bool{
 		"captive portal": func(w http.ResponseWriter, _ *http.Request) bool {
 			io.WriteString(w, "<html>please log in</html>")
@@ -172,15 +191,18 @@ func TestBadResponsesDoNotChangeCredential(t *testing.T) { // R22
 	} {
 		m.waitFor("the promotion on disk", func() bool { _, err := os.Stat(m.data + "/credential.next"); return os.IsNotExist(err) })
 		before, _ := os.ReadFile(m.data + "/credential")
+
 		p.Lock()
 		n := p.Count()
 		p.Answer = answer
 		p.Unlock()
+
 		p.Await(t, name, func(seen) bool { return len(p.Seen()) >= n+3 })
 		p.Lock()
 		p.Answer = nil
 		n = p.Count()
 		p.Unlock()
+
 		p.Await(t, "a check after "+name, func(seen) bool { return slices.ContainsFunc(p.Seen()[n:], isCheck) })
 		if after, _ := os.ReadFile(m.data + "/credential"); !bytes.Equal(before, after) || !m.running() {
 			t.Fatalf("%s: the credential changed, or agentd exited", name)
@@ -193,15 +215,18 @@ func TestAgentRecoversFromLostResponses(t *testing.T) { // R19, R22
 	m, p, doc := installed(t)
 	m.start()
 	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 })
+
 	p.Lock()
 	p.LoseAnswers = true
 	n := p.Count()
 	p.Unlock()
+
 	p.Await(t, "lost answers", func(seen) bool { return len(p.Seen()) > n+3 })
 	m.waitForStatus("a failed check", func(s wire.AgentStatus) bool { return s.LastCheck != nil && !s.LastCheck.OK && s.LastCheck.Error != "" })
 	if c := m.status().Credential; c != wire.CredentialOK {
 		t.Fatalf("credential is %s after a lost response", c)
 	}
+
 	p.Lock()
 	p.LoseAnswers = false
 	p.Unlock()
@@ -214,6 +239,7 @@ func TestDamagedCredentialIsReportedAndKept(t *testing.T) { // R21
 	if err := os.WriteFile(m.data+"/credential", []byte(`{"schema":"fleet.machine-se`), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	m.start()
 	s := m.waitForStatus("the blocker for the damaged file", func(s wire.AgentStatus) bool {
 		return s.Credential == wire.CredentialMissing && len(s.Blockers) > 0
@@ -221,6 +247,7 @@ func TestDamagedCredentialIsReportedAndKept(t *testing.T) { // R21
 	if s.Blockers[0].Code != "credential_damaged" || !m.running() {
 		t.Fatalf("status: got %+v, want a running agent with the blocker credential_damaged", s)
 	}
+
 	m.install(doc) // the running agent uses the credential immediately
 	p.Await(t, "a check", isCheck)
 	if b, err := os.ReadFile(m.data + "/credential.damaged"); err != nil || !bytes.HasPrefix(b, []byte("{")) {
@@ -236,6 +263,7 @@ func TestInstallNeverReplacesAWorkingCredential(t *testing.T) { // R6
 	m.waitFor("the promotion on disk", func() bool { _, err := os.Stat(m.data + "/credential.next"); return os.IsNotExist(err) })
 	m.waitFor("the row on disk", func() bool { _, err := os.Stat(m.data + "/row.json"); return err == nil })
 	m.install(doc) // installing the same credential again changes nothing
+
 	other := doc
 	other.Secret = "fm_" + strings.Repeat("x", 43)
 	b, _ := json.Marshal(other)
@@ -243,9 +271,11 @@ func TestInstallNeverReplacesAWorkingCredential(t *testing.T) { // R6
 	if _, errOut, exit := m.agentd(string(b), "credential", "install"); exit != 9 || strings.Contains(errOut, other.Secret) {
 		t.Fatalf("exit %d: %s", exit, errOut)
 	}
+
 	if after, _ := os.ReadFile(m.data + "/credential"); !bytes.Equal(before, after) {
 		t.Fatal("the credential was replaced")
 	}
+
 	for _, bad := range []string{"", "{", `{"schema":"fleet.credential/v1"}`, strings.Repeat("x", 1<<20), string(b[:len(b)-5])} {
 		if _, errOut, exit := m.agentd(bad, "credential", "install"); exit != 2 || strings.Contains(errOut, "fm_") {
 			t.Errorf("%.20q: exit %d: %s", bad, exit, errOut)

@@ -71,14 +71,17 @@ func TestAgentStartsWithDamagedHostFile(t *testing.T) { // R20
 	if err := os.Mkdir(filepath.Dir(perHost), 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.Rename(m.data, perHost); err != nil {
 		t.Fatal(err)
 	}
+
 	m.data = perHost
 	m.startAndCheck()
 	m.waitFor("the copy", func() bool { return m.stored("host.copy") != "" })
 	m.kill()
 	m.store("shared", "")
+
 	want := m.stored("host")
 	for how := range damage.Kinds {
 		m.damage("host", how)
@@ -97,16 +100,19 @@ func TestDamagedSettingsAreRepairedUnlessMissing(t *testing.T) { // R20
 		"listen": "127.0.0.1:0\n",
 		"held":   strings.Repeat("a", 64) + "\n",
 	}
+
 	eachDamage(t, func(t *testing.T, how string) {
 		m, _, _ := installed(t)
 		for name, content := range files {
 			m.store(name, content)
 		}
+
 		m.startAndCheck()
 		m.kill()
 		for name := range files {
 			m.damage(name, how)
 		}
+
 		m.startAndCheck()
 		for name, want := range files {
 			if how == "missing" {
@@ -127,6 +133,7 @@ func TestServiceScriptIsRepairedUnlessServiceHasChanged(t *testing.T) { // R20
 		m.store(name, script)
 		m.startAndCheck()
 		m.kill()
+
 		for how := range damage.Kinds {
 			m.damage(name, how)
 			m.startAndCheck("file_repaired")
@@ -135,6 +142,7 @@ func TestServiceScriptIsRepairedUnlessServiceHasChanged(t *testing.T) { // R20
 				t.Fatalf("%s, %s: it says %q", name, how, got)
 			}
 		}
+
 		m.damage(name, "missing")
 		m.store("service.json", `{"schema":"`+wire.SchemaService+`","manager":"another"}`)
 		m.startAndCheck()
@@ -194,6 +202,7 @@ func TestRunningAgentWritesDamagedJournalAgain(t *testing.T) { // R38
 			id, err := client.Identity(ctx(t))
 			return err == nil && id.OrderRecipient != ""
 		})
+
 		want := m.stored("orders")
 		m.damage("orders", how)
 		if how == "flipped" { // the file can keep its size and its time
@@ -202,6 +211,7 @@ func TestRunningAgentWritesDamagedJournalAgain(t *testing.T) { // R38
 			m.cmd.Process.Signal(syscall.SIGHUP) // saves the wait for the next regular look
 			m.waitForStatus("the warning", func(s wire.AgentStatus) bool { return reports(s, "file_repaired") })
 		}
+
 		if m.stored("orders") != want {
 			t.Error("the journal is not as it was")
 		}
@@ -214,13 +224,16 @@ func TestJournalOfRemovedInstallationStaysAway(t *testing.T) { // R39
 	m, _, _ := installed(t)
 	m.startAndCheck()
 	m.waitFor("the journal", func() bool { return m.stored("orders.note") != "" })
+
 	unlock, err := credential.Dir(m.data).Lock()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, name := range []string{"installation.copy", "installation", "orders"} {
 		m.damage(name, "missing")
 	}
+
 	unlock()
 	m.terminate()
 	if m.stored("orders") != "" {

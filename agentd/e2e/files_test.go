@@ -33,14 +33,17 @@ func TestFileCommands(t *testing.T) {
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
+
 	dir := m.root + "/files"
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	front := func(stdin string, args ...string) (string, string, int) {
 		t.Helper()
 		return m.fleet(stdin, append([]string{"file"}, args...)...)
 	}
+
 	for _, x := range []struct {
 		name   string
 		stdin  string
@@ -79,6 +82,7 @@ func TestFileCommands(t *testing.T) {
 			t.Errorf("%s: exit %d, stdout %q, stderr %q", x.name, exit, out, errOut)
 		}
 	}
+
 	// File names can contain any bytes, and control characters are not printed to a terminal.
 	for _, name := range []string{"plain", "new\nline", "\xff", "esc\x1b[31m"} {
 		if err := os.WriteFile(dir+"/"+name, []byte(name), 0o640); err != nil {
@@ -88,19 +92,23 @@ func TestFileCommands(t *testing.T) {
 			t.Errorf("%q: %q, %q, exit %d", name, out, errOut, exit)
 		}
 	}
+
 	out, _, exit := front("", "ls", "box:"+dir)
 	if exit != 0 || strings.Contains(out, "\x1b") || strings.Count(out, "\n") != 6 {
 		t.Errorf("exit %d: %q", exit, out)
 	}
+
 	out, _, _ = front("", "ls", "box:"+dir, "--json")
 	var list wire.Files
 	if err := json.Unmarshal([]byte(out), &list); err != nil || list.Schema != wire.SchemaFiles || len(list.Files) != 5 || list.Machine != "m_x" {
 		t.Errorf("file listing: got error %v, list %+v; want 5 files of machine m_x", err, list)
 	}
+
 	names := map[wire.Bytes]string{}
 	for _, f := range list.Files {
 		names[f.Name] = f.Mode
 	}
+
 	if names["\xff"] != "0640" || names["new\nline"] != "0640" {
 		t.Errorf("file modes: got %q, want 0640 for both unusual names", names)
 	}
@@ -116,6 +124,7 @@ func TestListLargeDirectory(t *testing.T) {
 	m.start()
 	dir := m.root + "/many"
 	os.Mkdir(dir, 0o700)
+
 	const n = 30_000
 	for i := range n {
 		f, err := os.Create(fmt.Sprintf("%s/%06d", dir, i))
@@ -124,13 +133,16 @@ func TestListLargeDirectory(t *testing.T) {
 		}
 		f.Close()
 	}
+
 	seen := map[wire.Bytes]bool{}
 	if err := m.client().List(ctx(t), dir, func(i wire.FileInfo) error { seen[i.Name] = true; return nil }); err != nil || len(seen) != n {
 		t.Errorf("%d of %d entries, %v", len(seen), n, err)
 	}
+
 	if rss := statusKiB(t, m.cmd.Process.Pid, "VmHWM"); rss > 64<<10 {
 		t.Errorf("the agent uses %.0f KiB", rss)
 	}
+
 	out, errOut, exit := m.fleet("", "file", "ls", "box:"+dir)
 	if lines := strings.Count(out, "\n"); exit != 0 || lines != n+2 { // n files and 2 header lines
 		t.Errorf("exit %d, %d lines: %s", exit, lines, errOut)
@@ -143,13 +155,16 @@ func TestReadContinuesAfterLostConnections(t *testing.T) {
 	m.start()
 	content := make([]byte, 3<<20+17)
 	rand.Read(content)
+
 	file := m.root + "/large"
 	if err := os.WriteFile(file, content, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	d := &cuttingDialer{machine: m, cuts: []int64{10, 400, 5000, 900_000, 1_000_000, 1}}
 	c := agentclient.New(d)
 	defer c.Close()
+
 	var out bytes.Buffer
 	if _, err := c.Read(ctx(t), file, 5, -1, &out); err != nil || !bytes.Equal(out.Bytes(), content[5:]) {
 		t.Fatalf("%v: %d bytes of %d", err, out.Len(), len(content)-5)
@@ -157,6 +172,7 @@ func TestReadContinuesAfterLostConnections(t *testing.T) {
 	if len(d.cuts) != 0 {
 		t.Errorf("%d connections were not cut", len(d.cuts))
 	}
+
 	// If the file changes while the connection is lost, the read fails instead of continuing.
 	d.cuts = []int64{900_000}
 	_, err := c.Read(ctx(t), file, 0, -1, writerFunc(func(p []byte) (int, error) {
@@ -176,20 +192,24 @@ func TestInterruptedWriteKeepsOldFile(t *testing.T) {
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
+
 	file := m.root + "/config"
 	if err := os.WriteFile(file, []byte("old"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	c := m.client()
 	broken := errors.New("input failed")
 	if _, err := c.Write(ctx(t), file, agentclient.Put{}, io.MultiReader(strings.NewReader(strings.Repeat("new", 100_000)),
 		readerFunc(func([]byte) (int, error) { return 0, broken }))); !errors.Is(err, broken) {
 		t.Errorf("Write: got %v, want error %v", err, broken)
 	}
+
 	m.waitFor("the temporary file to be removed", func() bool { l, _ := filepath.Glob(m.root + "/.fleet-tmp-*"); return len(l) == 0 })
 	if got := read(t, file); got != "old" {
 		t.Errorf(`read(file): got %.20q, want "old"`, got)
 	}
+
 	half := make(chan struct{})
 	sent := false
 	_, err := c.Write(ctx(t), file, agentclient.Put{}, readerFunc(func(p []byte) (int, error) {
@@ -201,17 +221,21 @@ func TestInterruptedWriteKeepsOldFile(t *testing.T) {
 		sent = true
 		return copy(p, strings.Repeat("new", 1000)), nil
 	}))
+
 	<-half
 	if err == nil {
 		t.Error("a write succeeded although the agent was killed")
 	}
+
 	if got := read(t, file); got != "old" {
 		t.Errorf(`read(file): got %.20q, want "old"`, got)
 	}
+
 	m.start()
 	if _, err := c.Write(ctx(t), file, agentclient.Put{}, strings.NewReader("new")); err != nil {
 		t.Error(err)
 	}
+
 	if got := read(t, file); got != "new" {
 		t.Errorf(`read(file): got %.20q, want "new"`, got)
 	}
@@ -228,6 +252,7 @@ func TestReadSystemFiles(t *testing.T) {
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
+
 	for _, name := range []string{"/proc/version", "/sys/kernel/mm/transparent_hugepage/enabled"} {
 		want, err := os.ReadFile(name)
 		if err != nil {

@@ -66,21 +66,25 @@ func TestForwardToAgentNeedsCallersToken(t *testing.T) { // R24, R31
 	if resp, err := getStatus("unix", m.run+"/agent.sock", tok, nil); err != nil || resp.StatusCode != 401 {
 		t.Errorf("getStatus: got resp %v, error %v; want status 401 and no error", resp, err)
 	}
+
 	call := func(method, path, body string) *http.Response {
 		t.Helper()
 		req, err := http.NewRequestWithContext(ctx(t), method, "http://"+doc.Listen+path, strings.NewReader(body))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		req.Header.Set("Authorization", "Bearer "+tok)
 		resp, err := http.DefaultClient.Do(req)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer resp.Body.Close()
+
 		io.Copy(io.Discard, resp.Body)
 		return resp
 	}
+
 	// Revoking the agent's tokens does not affect the forward, not even for requests with a
 	// body.
 	for range 2 {
@@ -92,6 +96,7 @@ func TestForwardToAgentNeedsCallersToken(t *testing.T) { // R24, R31
 			t.Errorf("unknown path: %s", resp.Status)
 		}
 	}
+
 	// A checksum in a trailer is passed on and verified.
 	for sum, want := range map[string]int{fmt.Sprintf("%x", sha256.Sum256([]byte("whole"))): 2, strings.Repeat("0", 64): 4} {
 		req, err := http.NewRequestWithContext(ctx(t), "PUT",
@@ -99,23 +104,27 @@ func TestForwardToAgentNeedsCallersToken(t *testing.T) { // R24, R31
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		req.Header.Set("Authorization", "Bearer "+tok)
 		req.Trailer = http.Header{wire.HeaderSHA256: {sum}}
 		resp, err := http.DefaultClient.Do(req)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		resp.Body.Close()
 		if resp.StatusCode/100 != want {
 			t.Errorf("write with checksum %s: %s", sum, resp.Status)
 		}
 	}
+
 	// Upgraded connections work too.
 	c, err := net.Dial("tcp", doc.Listen)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	c.SetDeadline(time.Now().Add(time.Minute))
 	fmt.Fprintf(c, "GET %s?to=%d HTTP/1.1\r\nHost: %s\r\nAuthorization: Bearer %s\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n",
 		wire.PathForward, echo, doc.Listen, tok, wire.UpgradeForward)
@@ -124,14 +133,17 @@ func TestForwardToAgentNeedsCallersToken(t *testing.T) { // R24, R31
 	if err != nil || resp.StatusCode != http.StatusSwitchingProtocols {
 		t.Fatalf("ReadResponse: got resp %v, error %v; want status http.StatusSwitchingProtocols and no error", resp, err)
 	}
+
 	io.WriteString(c, "stream")
 	c.(*net.TCPConn).CloseWrite()
 	if b, err := io.ReadAll(in); err != nil || string(b) != "maerts" {
 		t.Errorf(`reading the forward: got %q, error %v; want "maerts"`, b, err)
 	}
+
 	if _, err := m.client().Signal(ctx(t), s.ID, "KILL"); err != nil {
 		t.Fatal(err)
 	}
+
 	select {
 	case exit := <-ended:
 		if exit != 1 {
@@ -140,6 +152,7 @@ func TestForwardToAgentNeedsCallersToken(t *testing.T) { // R24, R31
 	case <-time.After(time.Minute):
 		t.Fatal("the forward is still running after its session has ended")
 	}
+
 	if c, err := net.Dial("tcp", doc.Listen); err == nil {
 		c.Close()
 		t.Error("the port is still open")

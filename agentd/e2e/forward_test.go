@@ -40,6 +40,7 @@ func answerReversed(l net.Listener) {
 		if err != nil {
 			return
 		}
+
 		go func() { // this goroutine ends when the connection is closed
 			defer c.Close()
 			b, _ := io.ReadAll(c)
@@ -73,23 +74,27 @@ func TestForwardPassesHalfClose(t *testing.T) {
 	port := func(l net.Listener) string { return strconv.Itoa(l.Addr().(*net.TCPAddr).Port) }
 	socket := m.root + "/s.sock"
 	serveReversed(t, "unix", socket)
+
 	targets := []string{port(tcp), socket}
 	if six, err := net.Listen("tcp6", "[::1]:0"); err == nil { // if the system has IPv6
 		six.Close()
 		targets = append(targets, port(serveReversed(t, "tcp6", "[::1]:0")))
 	}
+
 	c := m.client()
 	for _, to := range targets {
 		conn, err := c.Forward(ctx(t), to)
 		if err != nil {
 			t.Fatalf("Forward failed: %v, %v", to, err)
 		}
+
 		content := make([]byte, 300_000)
 		rand.Read(content)
 		go func() { // this goroutine ends when the connection is closed
 			conn.Write(content)
 			conn.(interface{ CloseWrite() error }).CloseWrite()
 		}()
+
 		got, err := io.ReadAll(conn)
 		for i := range len(got) / 2 {
 			got[i], got[len(got)-1-i] = got[len(got)-1-i], got[i]
@@ -108,6 +113,7 @@ func TestManyConcurrentForwards(t *testing.T) {
 	l := serveReversed(t, "tcp4", "127.0.0.1:0")
 	to := strconv.Itoa(l.Addr().(*net.TCPAddr).Port)
 	c := m.client()
+
 	conns := make([]net.Conn, 300)
 	for i := range conns {
 		conn, err := c.Forward(ctx(t), to)
@@ -117,6 +123,7 @@ func TestManyConcurrentForwards(t *testing.T) {
 		defer conn.Close()
 		conns[i] = conn
 	}
+
 	var wg sync.WaitGroup
 	for i, conn := range conns { // all connections are open before the first one sends data
 		wg.Go(func() {
@@ -128,6 +135,7 @@ func TestManyConcurrentForwards(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 }
 
@@ -137,31 +145,37 @@ func TestForwardEndsWithItsSession(t *testing.T) {
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
+
 	exe, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	socket := m.root + "/child.sock"
 	s, err := m.client().Create(ctx(t), wire.SessionRequest{Argv: []string{exe}, Env: map[string]string{serveEnv: socket}})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	m.waitFor("the command to accept connections", func() bool { return accepts("unix", socket) })
 	r, w := io.Pipe()
 	type end struct {
 		words string
 		exit  int
 	}
+
 	ended := make(chan end, 1)
 	go func() { // this goroutine ends when the session ends
 		words, exit := m.fleetTo(w, cliTarget{m}, "", "forward", "--json", "--session", s.ID, "box", "0:"+socket)
 		w.Close()
 		ended <- end{words, exit}
 	}()
+
 	var doc wire.Forward
 	if err := json.NewDecoder(r).Decode(&doc); err != nil || doc.Port == 0 {
 		t.Fatalf("Decode: got doc %+v, error %v; want doc.Port other than 0 and no error", doc, err)
 	}
+
 	go io.Copy(io.Discard, r) // this goroutine ends when the command exits
 	conns := make([]*net.TCPConn, 300)
 	for i := range conns {
@@ -174,6 +188,7 @@ func TestForwardEndsWithItsSession(t *testing.T) {
 		conns[i] = c.(*net.TCPConn)
 		io.WriteString(c, strconv.Itoa(100_000+i))
 	}
+
 	const stay = 3 // number of connections that stay open until the session ends
 	for i, c := range conns[stay:] {
 		c.CloseWrite()
@@ -183,9 +198,11 @@ func TestForwardEndsWithItsSession(t *testing.T) {
 			t.Errorf("%d: reading the forward: got %q, error %v; want all of the expected bytes", i, b, err)
 		}
 	}
+
 	if _, err := m.client().Signal(ctx(t), s.ID, "KILL"); err != nil {
 		t.Fatal(err)
 	}
+
 	select {
 	case e := <-ended:
 		if e.exit != 1 || !strings.Contains(e.words, "session "+s.ID+" exited, so forwarding stopped") {
@@ -194,11 +211,13 @@ func TestForwardEndsWithItsSession(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Fatal("the forward is still running after its session has ended")
 	}
+
 	for _, c := range conns[:stay] {
 		if b, err := io.ReadAll(c); len(b) > 0 || errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("a connection is still open after its session has ended: %q, %v", b, err)
 		}
 	}
+
 	if c, err := net.Dial("tcp", doc.Listen); err == nil {
 		c.Close()
 		t.Error("the port is still open")
@@ -210,6 +229,7 @@ func TestForwardToInvalidTargetFails(t *testing.T) {
 	m, _, _ := installed(t)
 	m.start()
 	l := serveReversed(t, "tcp4", "127.0.0.1:0")
+
 	// The test needs a port on which nothing listens, and uses the local port of this connection. No program can
 	// start to listen on that port while the connection is open.
 	outgoing, err := net.Dial("tcp4", l.Addr().String())
@@ -217,9 +237,11 @@ func TestForwardToInvalidTargetFails(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer outgoing.Close()
+
 	if err := os.WriteFile(m.root+"/file", nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	c := m.client()
 	for to, code := range map[string]string{
 		strconv.Itoa(outgoing.LocalAddr().(*net.TCPAddr).Port): wire.CodeNoListener,

@@ -31,10 +31,12 @@ func TestHostilePlaneCannotRedirectChecks(t *testing.T) { // R27
 	t.Parallel()
 	m, p, doc := installed(t)
 	var checks atomic.Int64
+
 	mutual := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != wire.PathCheck {
 			return // this request only tests the connection
 		}
+
 		checks.Add(1)
 		json.NewEncoder(w).Encode(wire.CheckAnswer{
 			Machine:    doc.Machine,
@@ -46,46 +48,57 @@ func TestHostilePlaneCannotRedirectChecks(t *testing.T) { // R27
 			PlaneTime:  time.Now(),
 		})
 	}))
+
 	mutual.TLS = p.TLS()
 	mutual.TLS.ClientAuth = tls.RequireAnyClientCert
 	mutual.Config.ErrorLog = log.New(io.Discard, "", 0)
+
 	mutual.StartTLS()
 	defer mutual.Close()
+
 	at, err := url.Parse(mutual.URL)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	issuer, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	now := time.Now()
 	p.Lock()
 	p.Requests = wire.Requests{Rotate: &now, RotateKind: wire.KindMTLS}
+
 	p.Answer = func(w http.ResponseWriter, r *http.Request) bool {
 		if r.URL.Path != wire.PathCertificate {
 			return false
 		}
+
 		var req wire.CertificateRequest
 		json.NewDecoder(r.Body).Decode(&req)
 		block, _ := pem.Decode([]byte(req.CSR))
 		if block == nil {
 			return false
 		}
+
 		csr, err := x509.ParseCertificateRequest(block.Bytes)
 		if err != nil {
 			return false
 		}
+
 		tmpl := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: now.Add(-time.Hour), NotAfter: now.AddDate(100, 0, 0)}
 		der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, csr.PublicKey, issuer)
 		if err != nil {
 			return false
 		}
+
 		json.NewEncoder(w).Encode(wire.CertificateAnswer{Machine: doc.Machine, Generation: 2, URL: "https://localhost:" + at.Port(),
 			Chain: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})), IssuedAt: time.Now(), ExpiresAt: tmpl.NotAfter})
 		return true
 	}
 	p.Unlock()
+
 	m.start()
 	s := m.waitForStatus("checks over mutual TLS", func(s wire.AgentStatus) bool {
 		return checks.Load() > 1 && s.CredentialKind == wire.KindMTLS && s.LastCheck != nil && s.LastCheck.OK
@@ -93,6 +106,7 @@ func TestHostilePlaneCannotRedirectChecks(t *testing.T) { // R27
 	if s.LastCheck.URL != mutual.URL || s.ExpiresAt == nil || s.ExpiresAt.After(now.Add(49*time.Hour)) {
 		t.Errorf("checks go to %s until %v, want %s for two days at most", s.LastCheck.URL, s.ExpiresAt, mutual.URL)
 	}
+
 	if out := m.must("", "status"); !strings.Contains(out, " at "+mutual.URL+": ok") {
 		t.Errorf("agentd status does not say where checks go:\n%s", out)
 	}

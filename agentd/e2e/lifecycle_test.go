@@ -54,28 +54,34 @@ func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
 			fmt.Sprintf("mkdir %[3]s/ignored && exit; nohup %[1]s/current/agentd run --data %[1]s --runtime %[2]s >/dev/null 2>&1 & echo $! >%[3]s/pid",
 				m.data, m.run, m.root),
 		}}
+
 	b, _ := json.Marshal(svc)
 	if err := os.WriteFile(m.data+"/service.json", b, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	m.start()
 	p.Await(t, "generation 2", isRotated)
 	s, err := m.client().Create(ctx(t), wire.SessionRequest{Argv: []string{"sleep", "1000"}})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	out := m.must("", "stop", "--json")
 	if exit := m.waitExit(); exit != 0 {
 		t.Fatalf("exit %d", exit)
 	}
+
 	var st wire.AgentStatus
 	if json.Unmarshal([]byte(out), &st) != nil || st.State != "stopped" || !st.Latched {
 		t.Fatalf("status: got %s, want stopped and latched", out)
 	}
+
 	last := lastCheck(t, p)
 	if r := last.Body.Lifecycle.Reason; last.Body.Lifecycle.State != wire.SaidStopping || r == nil || *r != wire.ReasonPerson {
 		t.Fatalf("the last check says %+v", last.Body.Lifecycle)
 	}
+
 	// Running `agentd run` does not remove the latch, so agentd exits at once.
 	for range 2 {
 		m.launch()
@@ -83,9 +89,11 @@ func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
 			t.Fatalf("with the latch agentd run exits %d", exit)
 		}
 	}
+
 	if slices.ContainsFunc(p.Seen(), isFromLaterRun(last)) {
 		t.Fatal("a latched agent made a check")
 	}
+
 	m.must("", "start")
 	var pid int
 	pb, _ := os.ReadFile(m.root + "/pid")
@@ -93,10 +101,12 @@ func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
 	if proc, err := os.FindProcess(pid); err == nil && pid > 1 {
 		defer proc.Kill()
 	}
+
 	p.Await(t, "a check after start", func(s seen) bool { return isCheck(s) && isFromLaterRun(last)(s) })
 	if one, err := m.client().Session(ctx(t), s.ID); err != nil || one.State != wire.SessionRunning { // R34
 		t.Fatalf("Session: got one %+v, error %v; want one.State = wire.SessionRunning and no error", one, err)
 	}
+
 	m.client().Signal(ctx(t), s.ID, "KILL")
 	m.must("", "stop")
 }
@@ -105,6 +115,7 @@ func TestStopDuringStartupWorks(t *testing.T) { // R11, R29
 	tier.NeedLinux(t)
 	t.Parallel()
 	m, p, _ := installed(t)
+
 	// The test holds the data directory's lock, so that the starting agentd has to wait for it. While agentd waits,
 	// it has already checked for the latch, but does not answer requests yet.
 	lock, err := os.OpenFile(m.data+"/lock", os.O_RDWR|os.O_CREATE, 0o600)
@@ -112,27 +123,33 @@ func TestStopDuringStartupWorks(t *testing.T) { // R11, R29
 		t.Fatal(err)
 	}
 	defer lock.Close()
+
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		t.Fatal(err)
 	}
+
 	m.launch()
 	m.waitFor("the agent at the lock", func() bool {
 		fds, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", m.cmd.Process.Pid))
 		return slices.ContainsFunc(fds, func(fd string) bool { to, _ := os.Readlink(fd); return to == m.data+"/lock" })
 	})
+
 	stopped := make(chan string, 1)
 	go func() {
 		out, errOut, exit := m.agentd("", "stop", "--json")
 		stopped <- fmt.Sprint(exit, errOut, out)
 	}()
+
 	m.waitFor("the latch", func() bool { _, err := os.Stat(m.data + "/latch"); return err == nil })
 	lock.Close()
 	if exit := m.waitExit(); exit != 0 {
 		t.Errorf("exit %d", exit)
 	}
+
 	if said := <-stopped; !strings.HasPrefix(said, "0{") || !strings.Contains(said, `"stopped"`) {
 		t.Errorf("agentd stop: %s", said)
 	}
+
 	p.Await(t, "a person's stop", func(s seen) bool {
 		return s.Body.Lifecycle.State == wire.SaidStopping && s.Body.Lifecycle.Reason != nil && *s.Body.Lifecycle.Reason == wire.ReasonPerson
 	})
@@ -141,12 +158,14 @@ func TestStopDuringStartupWorks(t *testing.T) { // R11, R29
 func TestStartUnlessStoppedKeepsLatch(t *testing.T) { // R29
 	t.Parallel()
 	m, _, _ := installed(t)
+
 	// Simulate a person who stops the agent while it is being started.
 	b, _ := json.Marshal(wire.ServiceRecord{Schema: wire.SchemaService, Manager: "plain",
 		Start: []string{"sh", "-c", fmt.Sprintf("a='%s/current/agentd'; d='--data %s --runtime %s'; $a stop $d; $a run $d", m.data, m.data, m.run)}})
 	if err := os.WriteFile(m.data+"/service.json", b, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, when := range []string{"during the start", "before the start"} {
 		if _, errOut, exit := m.agentd("", "start", "--unless-stopped"); exit != 9 || !strings.Contains(errOut, "stopped by a user") {
 			t.Errorf("stopped %s: exit %d: %s", when, exit, errOut)
@@ -164,6 +183,7 @@ func TestStoppedAgentThatStaysUpSendsNoChecks(t *testing.T) { // R29
 	if err := os.WriteFile(m.data+"/service.json", b, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	m.start()
 	p.Await(t, "generation 2", isRotated)
 	m.must("", "stop")
@@ -173,9 +193,11 @@ func TestStoppedAgentThatStaysUpSendsNoChecks(t *testing.T) { // R29
 	if s := m.status(); s.State != "stopped" || !m.running() {
 		t.Fatalf("status: got %+v, want state stopped while the agent keeps running", s)
 	}
+
 	if slices.ContainsFunc(p.Seen(), isFromLaterRun(last)) {
 		t.Fatal("a stopped agent made a check")
 	}
+
 	m.must("", "start")
 	p.Await(t, "a check after start", func(s seen) bool { return isCheck(s) && isFromLaterRun(last)(s) })
 	if s := m.status(); s.State != "running" || s.Latched {
@@ -194,6 +216,7 @@ func TestLastCheckContainsReasonOfStop(t *testing.T) { // R11
 				t.Fatal(err)
 			}
 		}
+
 		if exit := m.terminate(); exit != 0 {
 			t.Fatalf("exit %d", exit)
 		}
@@ -213,9 +236,11 @@ func TestRestartKeepsProcessAndSessions(t *testing.T) { // R29, R34
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := c.Restart(ctx(t)); err != nil {
 		t.Fatal(err)
 	}
+
 	p.Await(t, "the restart", func(s seen) bool {
 		return s.Body.Lifecycle.Reason != nil && *s.Body.Lifecycle.Reason == wire.ReasonRestart
 	})
@@ -223,6 +248,7 @@ func TestRestartKeepsProcessAndSessions(t *testing.T) { // R29, R34
 	if !m.running() {
 		t.Fatal("the process ended")
 	}
+
 	var out bytes.Buffer
 	exit, _, err := c.Attach(ctx(t), s.ID, 0, agentclient.Attachment{Stdin: strings.NewReader("still here"), Stdout: &out})
 	if err != nil || exit.Code != 0 || out.String() != "still here" {
@@ -253,6 +279,7 @@ func TestRestartKeepsUmaskAndReapsChildren(t *testing.T) { // R34
 	m.start()
 	syscall.Umask(old)
 	c := m.client()
+
 	umask := func() string {
 		var out bytes.Buffer
 		if _, _, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "umask"}}, agentclient.Attachment{Stdout: &out}); err != nil {
@@ -260,13 +287,16 @@ func TestRestartKeepsUmaskAndReapsChildren(t *testing.T) { // R34
 		}
 		return strings.TrimSpace(out.String())
 	}
+
 	if got := umask(); got != "0027" {
 		t.Fatal("umask", got)
 	}
+
 	s, err := c.Create(ctx(t), wire.SessionRequest{Argv: []string{"sleep", "1000"}})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for range 2 {
 		before := m.status().StartedAt
 		if _, err := c.Restart(ctx(t)); err != nil {
@@ -278,12 +308,14 @@ func TestRestartKeepsUmaskAndReapsChildren(t *testing.T) { // R34
 			return exit == 0 && json.Unmarshal([]byte(out), &now) == nil && now.StartedAt != nil && !now.StartedAt.Equal(before.Time)
 		})
 	}
+
 	if got := umask(); got != "0027" {
 		t.Errorf("umask %s after a restart", got)
 	}
 	if _, err := c.Signal(ctx(t), s.ID, "KILL"); err != nil {
 		t.Fatal(err)
 	}
+
 	m.waitFor("the zombies to be reaped", func() bool {
 		stats, _ := filepath.Glob("/proc/[0-9]*/stat")
 		for _, f := range stats {
@@ -312,6 +344,7 @@ func TestConnectionsSucceedDuringRestart(t *testing.T) { // R4, R29
 	stop := make(chan struct{})
 	var asked, kept atomic.Int64
 	var wg sync.WaitGroup
+
 	hammer := func(network, addr string, want int, wait func()) {
 		wg.Go(func() {
 			for {
@@ -329,16 +362,19 @@ func TestConnectionsSucceedDuringRestart(t *testing.T) { // R4, R29
 			}
 		})
 	}
+
 	for range 3 {
 		hammer("unix", m.run+"/mint.sock", 200, nil)
 		hammer("unix", m.run+"/agent.sock", 401, nil)
 	}
+
 	// Some connections are opened before a restart and used after it, like the connections that the
 	// mux keeps ready.
 	restarted := make([]chan struct{}, 4)
 	for i := range restarted {
 		restarted[i] = make(chan struct{})
 	}
+
 	connected := make(chan struct{}, 64)
 	for i := range restarted {
 		for _, at := range [][2]string{{"unix", m.run + "/mint.sock"}, {"unix", m.run + "/agent.sock"}, {"tcp", port}} {
@@ -352,6 +388,7 @@ func TestConnectionsSucceedDuringRestart(t *testing.T) { // R4, R29
 			<-connected
 		}
 	}
+
 	for i := range restarted {
 		before := m.status()
 		if _, err := m.client().Restart(ctx(t)); err != nil {
@@ -362,11 +399,13 @@ func TestConnectionsSucceedDuringRestart(t *testing.T) { // R4, R29
 		m.waitForStatus("another program", func(s wire.AgentStatus) bool { return s.StartedAt.After(before.StartedAt.Time) })
 		close(restarted[i])
 	}
+
 	close(stop)
 	wg.Wait()
 	if asked.Load() < 20 || kept.Load() != 12 {
 		t.Errorf("%d requests and %d delayed requests", asked.Load(), kept.Load())
 	}
+
 	m.waitForStatus("the same port", func(s wire.AgentStatus) bool { return s.Listen == port })
 	// The restarts must not leak file descriptors.
 	m.waitFor("at most 12 open sockets", func() bool {
@@ -374,6 +413,7 @@ func TestConnectionsSucceedDuringRestart(t *testing.T) { // R4, R29
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		sockets := 0
 		for _, f := range fds {
 			to, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/%s", m.cmd.Process.Pid, f.Name()))
@@ -381,6 +421,7 @@ func TestConnectionsSucceedDuringRestart(t *testing.T) { // R4, R29
 				sockets++
 			}
 		}
+
 		return sockets <= 12
 	})
 }

@@ -38,16 +38,20 @@ func checkTokenRequired(t *testing.T, port, tok string) {
 			t.Fatal(err)
 		}
 		defer c.Close()
+
 		c.SetDeadline(time.Now().Add(time.Minute))
 		if _, err := io.WriteString(c, request); err != nil {
 			t.Fatal(err)
 		}
+
 		b, err := io.ReadAll(c)
 		if err != nil && len(b) == 0 {
 			t.Fatalf("%q: reading the response: got %v, want data or a clean end", request, err)
 		}
+
 		return string(b)
 	}
+
 	good := "Authorization: Bearer " + tok + "\r\n"
 	host := "Host: " + port + "\r\n"
 	want := raw("GET /v1/status HTTP/1.1\r\n" + host + "\r\n")
@@ -55,6 +59,7 @@ func checkTokenRequired(t *testing.T, port, tok string) {
 		strings.Contains(want, "Server") || strings.Contains(want, "Date") {
 		t.Fatalf("%q", want)
 	}
+
 	for name, request := range map[string]string{
 		"another path":       "GET /nothing HTTP/1.1\r\n" + host + "\r\n",
 		"another method":     "DELETE /v1/tokens HTTP/1.1\r\n" + host + "\r\n",
@@ -81,16 +86,19 @@ func checkTokenRequired(t *testing.T, port, tok string) {
 			t.Errorf("%s: raw(request): got %q, want %q", name, got, want)
 		}
 	}
+
 	for _, name := range []string{port, "localhost:1", "127.0.0.1"} {
 		if got := raw("GET /v1/status HTTP/1.1\r\nHost: " + name + "\r\nConnection: close\r\n" + good + "\r\n"); !strings.HasPrefix(got, "HTTP/1.1 200 ") {
 			t.Errorf("with the token and host %s: %q", name, got)
 		}
 	}
+
 	// A socket on a wildcard address would also be reachable from other hosts.
 	addr := netip.MustParseAddrPort(port)
 	if !addr.Addr().IsLoopback() {
 		t.Errorf("%s is not a loopback address", port)
 	}
+
 	for name, wildcard := range map[string]string{"tcp": strings.Repeat("0", 8), "tcp6": strings.Repeat("0", 32)} {
 		b, _ := os.ReadFile("/proc/net/" + name)
 		for line := range strings.Lines(string(b)) {
@@ -110,10 +118,12 @@ func TestAgentRefusesOtherListenAddresses(t *testing.T) {
 			t.Errorf("agentd run --listen %s: exit %d: %s", addr, exit, words)
 		}
 	}
+
 	// A bad address in the configuration file does not stop the agent, and is not used.
 	os.WriteFile(m.data+"/listen", []byte("0.0.0.0:0\n"), 0o600)
 	m.start()
 	p.Await(t, "a check", isCheck)
+
 	m.waitForStatus("the finding", func(s wire.AgentStatus) bool {
 		for _, b := range s.Blockers {
 			if b.Code == "listener_unusable" && strings.Contains(b.Detail, "0.0.0.0") {

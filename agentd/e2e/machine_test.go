@@ -37,9 +37,11 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(0)
 	}
+
 	if socket := os.Getenv(serveEnv); socket != "" {
 		os.Exit(runReverseServer(socket))
 	}
+
 	os.Exit(programs.Main(m, &bin, func(dir string) error {
 		// These flags decide how much memory agentd needs, so they are those of the Makefile.
 		flags := []string{"-tags", "urfave_cli_no_docs,nethttpomithttp2", "-ldflags", "-s -w -X main.version=1.2.3"}
@@ -63,6 +65,7 @@ func newMachine(t testing.TB) *machine {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	m := &machine{t: t, root: root, data: root + "/d", run: root + "/r", log: &programs.Output{}}
 	home := root + "/h"
 	for _, d := range []string{m.data, home, m.data + "/v"} {
@@ -70,6 +73,7 @@ func newMachine(t testing.TB) *machine {
 			t.Fatal(err)
 		}
 	}
+
 	for _, p := range []string{"agentd", "agentd-shim"} {
 		if err := os.Link(filepath.Join(bin, p), m.data+"/v/"+p); err != nil {
 			b, err := os.ReadFile(filepath.Join(bin, p))
@@ -81,14 +85,17 @@ func newMachine(t testing.TB) *machine {
 			}
 		}
 	}
+
 	m.probeWith(`echo '{"schema":"` + wire.SchemaFindings + `","probes":[]}'`)
 	if err := os.Symlink("v", m.data+"/current"); err != nil {
 		t.Fatal(err)
 	}
+
 	m.env = []string{"HOME=" + home, "PATH=" + os.Getenv("PATH")}
 	if options := os.Getenv("GORACE"); options != "" {
 		m.env = append(m.env, "GORACE="+options)
 	}
+
 	if err := os.WriteFile(m.data+"/installation", []byte(strings.Repeat("ab", 16)+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -100,6 +107,7 @@ func newMachine(t testing.TB) *machine {
 		}
 		os.RemoveAll(root)
 	})
+
 	return m
 }
 
@@ -118,10 +126,12 @@ func (m *machine) killSessionHosts() {
 		var pid int
 		b, _ := os.ReadFile(l)
 		fmt.Sscan(string(b), &pid)
+
 		f, err := os.Open(l)
 		if err != nil {
 			continue
 		}
+
 		if err := syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB); err != nil && pid > 1 {
 			kids, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))
 			syscall.Kill(pid, syscall.SIGKILL) // kill the session host first, so that it cannot record its command's exit
@@ -131,6 +141,7 @@ func (m *machine) killSessionHosts() {
 				syscall.Kill(-kid, syscall.SIGKILL)
 			}
 		}
+
 		f.Close()
 	}
 }
@@ -140,16 +151,19 @@ func (m *machine) agentd(stdin string, args ...string) (out, errOut string, exit
 	m.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), hangAfter)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, m.data+"/current/agentd", append(args, "--data", m.data, "--runtime", m.run)...)
 	cmd.Env = m.env
 	cmd.Stdin = strings.NewReader(stdin)
 	var o, e bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &o, &e
 	err := cmd.Run()
+
 	var x *exec.ExitError
 	if err != nil && !errors.As(err, &x) {
 		m.t.Fatalf("running agentd: got %v, want an exit status", err)
 	}
+
 	return o.String(), e.String(), cmd.ProcessState.ExitCode()
 }
 
@@ -283,15 +297,18 @@ func (m *machine) Token(ctx context.Context, _ bool) (secret.Text, error) {
 		var d net.Dialer
 		return d.DialContext(ctx, "unix", m.run+"/mint.sock")
 	}}
+
 	req, err := http.NewRequestWithContext(ctx, "POST", "http://agent"+wire.PathTokens, http.NoBody)
 	if err != nil {
 		return secret.Text{}, err
 	}
+
 	resp, err := tr.RoundTrip(req)
 	if err != nil {
 		return secret.Text{}, err
 	}
 	defer resp.Body.Close()
+
 	var minted wire.TokenMinted
 	err = json.NewDecoder(resp.Body).Decode(&minted)
 	return secret.Of(minted.Token), err

@@ -39,8 +39,10 @@ func (p *orderPlane) answerOrders(w http.ResponseWriter, r *http.Request) bool {
 	if !isOrder {
 		return false
 	}
+
 	p.Lock()
 	defer p.Unlock()
+
 	var answer any = wire.OrderLease{LeaseS: 300}
 	if id == "claim" {
 		offer := wire.OrderOffer{NextS: 900}
@@ -60,6 +62,7 @@ func (p *orderPlane) answerOrders(w http.ResponseWriter, r *http.Request) bool {
 		}
 		p.reports = append(p.reports, said)
 	}
+
 	b, _ := json.Marshal(answer)
 	w.Write(b)
 	return true
@@ -120,14 +123,17 @@ func (m *machine) signed(p *orderPlane, a order.AudienceKey, key ssh.Signer, id,
 	if change != nil {
 		change(o)
 	}
+
 	text, err := o.Text()
 	if err != nil {
 		m.t.Fatal(err)
 	}
+
 	signature, err := artifact.Sign(text, key, wire.NamespaceOrder)
 	if err != nil {
 		m.t.Fatal(err)
 	}
+
 	return m.sealed(a, o, text, signature)
 }
 
@@ -149,6 +155,7 @@ func TestOrderRunsAsSession(t *testing.T) { // R36, R38
 	if id, err := m.client().Identity(ctx(t)); err != nil || id.OrderAudience != a.Audience || id.OrderRecipient != a.EncryptionKey {
 		t.Errorf("the socket names another address: %+v, %v", id, err)
 	}
+
 	p.send(
 		m.signed(p, a, key, "input", `cat; echo "$GREETING"; pwd; exit 3`, func(o *wire.Order) {
 			o.Input, o.Env, o.Dir = []byte("from the order\n"), map[string]wire.Exact{"GREETING": "hello"}, "/usr"
@@ -156,6 +163,7 @@ func TestOrderRunsAsSession(t *testing.T) { // R36, R38
 		m.signed(p, a, key, "slow", "trap '' TERM; (trap '' TERM; sleep 1000) & sleep 1000", func(o *wire.Order) { o.TimeoutS = 5 }),
 		m.signed(p, a, key, "nowhere", "true", func(o *wire.Order) { o.Workspace = "missing" }),
 	)
+
 	m.waitFor("the ends of the orders", func() bool {
 		return p.heard("input done 3") && p.heard("slow done timed_out 137") && p.heard("nowhere refused workspace_missing")
 	})
@@ -164,10 +172,12 @@ func TestOrderRunsAsSession(t *testing.T) { // R36, R38
 	m.awaitSessionOf(t, "lost")
 	m.killSessionHosts()
 	m.waitFor("the loss of its session", func() bool { return p.heard("lost interrupted") })
+
 	all, err := m.client().Sessions(ctx(t))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, s := range all.Sessions {
 		if s.Order != "input" {
 			continue
@@ -175,15 +185,19 @@ func TestOrderRunsAsSession(t *testing.T) { // R36, R38
 		if len(s.Argv) != 3 {
 			t.Errorf("the session has the command %q", s.Argv)
 		}
+
 		var out bytes.Buffer
 		if _, _, err := m.client().Attach(ctx(t), s.ID, 0, agentclient.Attachment{Stdout: &out}); err != nil {
 			t.Fatal(err)
 		}
+
 		if want := "from the order\nhello\n/usr\n"; out.String() != want {
 			t.Errorf("the output is %q, want %q", out.String(), want)
 		}
+
 		return
 	}
+
 	t.Errorf("no session names the order: %+v", all)
 }
 
@@ -202,10 +216,12 @@ func TestHostilePlaneStartsOnlyWhatWasSigned(t *testing.T) { // R37, R38
 	altered := good
 	altered.ID, altered.Sealed = "altered", slices.Clone(good.Sealed)
 	altered.Sealed[len(altered.Sealed)-20] ^= 1
+
 	renamed := good
 	renamed.ID = "renamed"
 	o := &wire.Order{ID: "unsigned", Machine: p.Machine}
 	signature, _ := artifact.Sign([]byte("another text"), key, wire.NamespaceOrder)
+
 	hostile := map[string]wire.OrderOffer{
 		wire.OrderSignerUnknown:    m.signed(p, a, newSigner(t), "stranger", script("stranger"), nil),
 		wire.OrderSignatureInvalid: m.sealed(a, o, []byte(`{"schema":"fleet.order-text/v1"}`), signature),
@@ -218,9 +234,11 @@ func TestHostilePlaneStartsOnlyWhatWasSigned(t *testing.T) { // R37, R38
 			o.SignedAt.Time, o.ExpiresAt.Time = time.Now().Add(48*time.Hour), time.Now().Add(72*time.Hour)
 		}),
 	}
+
 	for _, offer := range hostile {
 		p.send(offer)
 	}
+
 	p.send(altered, renamed, good, good)
 	m.waitFor("the answers of the machine", func() bool {
 		for code, offer := range hostile {

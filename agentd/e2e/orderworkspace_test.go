@@ -20,13 +20,16 @@ func TestOrderForCheckoutWithOtherOriginIsRefusedAsFailed(t *testing.T) {
 			t.Fatalf("git %v: %v: %s", args, err, out)
 		}
 	}
+
 	repo := t.TempDir()
 	git(repo, "init", "-q")
 	git(repo, "commit", "-q", "--allow-empty", "-m", "first")
+
 	ws, err := m.client().CreateWorkspace(ctx(t), wire.WorkspaceRequest{Name: "task", Repos: []wire.WorkspaceRepo{{URL: repo}}})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	git(filepath.Join(ws.Path, ws.Repos[0].Dir), "remote", "set-url", "origin", t.TempDir())
 	p.send(m.signed(p, m.orderAudienceKey(), key, "build", "true", func(o *wire.Order) { o.Workspace = "task" }))
 	m.waitFor("the refusal of the order", func() bool { return p.heard("build refused workspace_failed") })

@@ -72,6 +72,7 @@ func (c change) expect(report string, texts ...string) {
 		}
 		return last != "" && !strings.HasPrefix(last, "change running")
 	})
+
 	output := c.must("", "output", "change")
 	rest, found := output, true
 	for _, text := range texts {
@@ -79,6 +80,7 @@ func (c change) expect(report string, texts ...string) {
 			break
 		}
 	}
+
 	if last != "change "+report || !found {
 		c.t.Errorf("the report is %q, want %q; the output must have %q:\n%s", last, report, texts, output)
 	}
@@ -152,10 +154,12 @@ func TestSoakWritesOnlyTheTryThatFails(t *testing.T) { // R45, R47
 		o.Env = map[string]wire.Exact{"D": wire.Exact(c.data)}
 		o.Phases.SoakS = 600
 	})
+
 	c.expect("done undone 1", "try 1", "try 3", "try 4")
 	if output := c.must("", "output", "change"); strings.Contains(output, "try 2") {
 		t.Errorf("the output has a try of the soak that has passed:\n%s", output)
 	}
+
 	if written, err := os.ReadFile(c.work + "/written"); err != nil || len(written) > 0 {
 		t.Errorf("the tries have written %q (%v)", written, err)
 	}
@@ -175,6 +179,7 @@ func TestOrderGoesOnWhenItsProcessesAreKilled(t *testing.T) { // R38, R47
 	t.Parallel()
 	c := newChange(t)
 	c.send("echo script; sleep 1000", "echo verify", "test -e again || { touch again; echo undo; sleep 1000; }; echo undo", nil)
+
 	for _, line := range []string{"script\n", "undo\n"} {
 		c.waitFor("the line "+line, func() bool {
 			out, _, _ := c.agentd("", "output", "change")
@@ -184,6 +189,7 @@ func TestOrderGoesOnWhenItsProcessesAreKilled(t *testing.T) { // R38, R47
 		c.killSessionHosts()
 		c.start()
 	}
+
 	c.expect("done undone 143", "script\n", "undo\n", "undo\n", "verify\n")
 	if n := strings.Count(c.must("", "output", "change"), "script\n"); n != 1 {
 		t.Errorf("the script ran %d times", n)
@@ -240,6 +246,7 @@ func TestDrainAndRemovedKeyHoldNeitherUndoNorVerification(t *testing.T) { // R47
 		os.Remove(filepath.Join(c.data, agentpath.OrderSignersFile))); err != nil {
 		t.Fatal(err)
 	}
+
 	c.start()
 	c.expect("done undone 143", "undo", "verify")
 }
@@ -252,15 +259,18 @@ func TestVersionWithoutPhasesIsRefusedUntilOrderEnds(t *testing.T) { // R47
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := programs.WriteExecutable(dir+"/agentd", []byte("#!/bin/sh\nexit 2\n")); err != nil {
 		t.Fatal(err)
 	}
+
 	c.send("touch began; until test -e go; do sleep 0.1; done", "true", "true", nil)
 	c.awaitFile("began")
 	if _, err := c.client().Update(ctx(t), wire.UpdateRequest{Artifact: version, BesideSessions: true}); err == nil ||
 		!strings.Contains(err.Error(), "a multi-phase order is still in progress") {
 		t.Errorf("the rollback returns %v", err)
 	}
+
 	os.WriteFile(c.work+"/go", nil, 0o600)
 	c.expect("done 0")
 }
@@ -273,13 +283,16 @@ func (m *machine) signedStop(p *orderPlane, key ssh.Signer, id string, at time.T
 	if err != nil {
 		m.t.Fatal(err)
 	}
+
 	signature, err := artifact.Sign(text, key, wire.NamespaceOrder)
 	if err != nil {
 		m.t.Fatal(err)
 	}
+
 	sealed, err := a.SealStop(stop, text, signature)
 	if err != nil {
 		m.t.Fatal(err)
 	}
+
 	return sealed
 }

@@ -44,6 +44,7 @@ func (c change) ends(id, want string) {
 		}
 		return i >= 0
 	})
+
 	if last != id+" "+want {
 		c.t.Fatalf("the report is %q, want %q", last, want)
 	}
@@ -73,6 +74,7 @@ func TestMachineMovesOnlyToLaterVersions(t *testing.T) { // R51
 	if out := c.runs("good", "echo $FLEET_RELEASE $FLEET_VERSION", till(2), "done 0"); out != "till v2\n" {
 		t.Errorf("the output is %q", out)
 	}
+
 	c.has("[till=v2]")
 	c.kill()
 	c.start()
@@ -81,6 +83,7 @@ func TestMachineMovesOnlyToLaterVersions(t *testing.T) { // R51
 	if out := c.runs("again", "exit 1", till(2), "done 0"); !strings.Contains(out, "already has till=v2") {
 		t.Errorf("the output is %q", out)
 	}
+
 	c.has("[till=v2]")
 	c.runs("remove", "true", func(o *wire.Order) { o.Release = &wire.ReleaseMark{Name: "till", Number: 5} }, "done 0")
 	c.has("[]")
@@ -106,12 +109,14 @@ func TestVerificationStaysAsCheck(t *testing.T) { // R51
 		till(2)(o)
 		o.Env = map[string]wire.Exact{"PIN": "1234"}
 	})
+
 	c.ends("change", "done 0")
 	probe := func() string {
 		c.agentd("", "probe") // its exit code depends on this computer
 		out, _, _ := c.agentd("", "health")
 		return out
 	}
+
 	c.waitFor("the first check", func() bool { return strings.Contains(probe(), "v2 v2 1234") })
 	os.Remove(c.work + "/up")
 	c.waitFor("the warning", func() bool {
@@ -119,6 +124,7 @@ func TestVerificationStaysAsCheck(t *testing.T) { // R51
 		unhealthy := func(s fakeplane.Seen) bool { return len(s.Body.Releases) == 1 && s.Body.Releases[0].Unhealthy }
 		return slices.ContainsFunc(c.plane.Seen(), unhealthy)
 	})
+
 	c.runs("unchecked", "true", till(3), "done 0")
 	c.waitFor("the end of the check", func() bool { return !strings.Contains(probe(), "release/till") })
 	if left, _ := filepath.Glob(filepath.Join(c.data, agentpath.ReleaseChecksDir, "*")); len(left) > 0 {
@@ -134,6 +140,7 @@ func (c change) each(guarded bool, paths ...string) func(*wire.Order) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	var sealed bytes.Buffer
 	w, _ := age.Encrypt(&sealed, recipient)
 	archive := tar.NewWriter(w)
@@ -149,6 +156,7 @@ func (c change) each(guarded bool, paths ...string) func(*wire.Order) {
 			archive.Write([]byte(name))
 		}
 	}
+
 	archive.Close()
 	w.Close()
 	return func(o *wire.Order) {
@@ -163,11 +171,13 @@ func TestMachineGetsItsEntry(t *testing.T) { // R51
 	if out := c.runs("dir", `cat "$FLEET_EACH/key" kiosk/key`, c.each(false, "kiosk/", "kiosk/key"), "done 0"); out != "kiosk/keykiosk/key" {
 		t.Errorf("the output is %q", out)
 	}
+
 	c.waitFor("the removal of the entry", func() bool {
 		files, _ := filepath.Glob(c.data + "/sessions/*/files")
 		plans, _ := filepath.Glob(c.data + "/sessions/*/carry")
 		return len(files)+len(plans) == 0
 	})
+
 	c.runs("more", "true", c.each(false, "kiosk", "other"), "done 125")
 	c.runs("foreign", "true", func(o *wire.Order) {
 		o.Each = &wire.OrderEach{Name: "kiosk", Digest: "digest", Sealed: []byte("for another machine")}
@@ -180,6 +190,7 @@ func TestGuardedFilesCannotChangeHowScriptRuns(t *testing.T) { // R37
 	c.runs("link", "true", c.each(true, "kiosk/", "kiosk/log>../../script"), "done 125")
 	c.runs("module", "true", c.each(true, "kiosk/", "kiosk/__init__.py"), "done 125")
 	c.runs("unguarded", "true", c.each(false, "kiosk/", "kiosk/log>../../script"), "done 0")
+
 	out := c.runs("path", "echo $PATH ${BASH_ENV-unset}", func(o *wire.Order) {
 		c.each(true, "kiosk/", "kiosk/key", "kiosk/link>key")(o)
 		o.Env = map[string]wire.Exact{"PATH": ".:/usr/bin::bin:/bin", "BASH_ENV": "kiosk/key"}
@@ -196,9 +207,11 @@ func TestLimitedKeyPublishesReleaseWithFiles(t *testing.T) { // R37, R51
 	const script = `cat "$FLEET_EACH"`
 	file := filepath.Join(c.work, "deploy.sh")
 	os.WriteFile(file, []byte(script), 0o600)
+
 	allow := func(flags ...string) {
 		c.must(string(ssh.MarshalAuthorizedKey(c.key.PublicKey())), append([]string{"signers", "add", "--allow-script", file}, flags...)...)
 	}
+
 	deploy := func(number int64, paths ...string) func(*wire.Order) {
 		return func(o *wire.Order) {
 			till(number)(o)
@@ -206,6 +219,7 @@ func TestLimitedKeyPublishesReleaseWithFiles(t *testing.T) { // R37, R51
 			o.Argv, o.Script = []wire.Exact{"deploy.sh"}, []byte(script)
 		}
 	}
+
 	allow("--allow-release", "till")
 	c.runs("early", "", deploy(1, "kiosk"), "refused not_allowed")
 	allow("--allow-release", "till", "--allow-files")

@@ -43,12 +43,14 @@ func TestLogIsUploadedOnce(t *testing.T) { // R16
 	m, p, _ := installed(t)
 	var attempts atomic.Int32
 	var text atomic.Value
+
 	p.Lock()
 	id := p.Machine
 	p.Answer = func(w http.ResponseWriter, r *http.Request) bool {
 		if r.URL.Path != wire.PathLogUpload {
 			return false
 		}
+
 		packed, _ := io.ReadAll(r.Body)
 		switch attempts.Add(1) {
 		case 1:
@@ -60,20 +62,24 @@ func TestLogIsUploadedOnce(t *testing.T) { // R16
 			text.Store(string(lines))
 			json.NewEncoder(w).Encode(wire.LogReceipt{Machine: id, Stored: true})
 		}
+
 		return true
 	}
 	p.Unlock()
+
 	askForLog(p)
 	m.start()
 	m.waitFor("the second upload", func() bool { return attempts.Load() == 2 })
 	nextChecks(t, p, 2) // R17
 	p.Await(t, "generation 2", isRotated)
+
 	run := ""
 	for range 2 {
 		m.kill()
 		m.start()
 		run = p.Await(t, "the echo of a new run", func(s seen) bool { return s.Body.Echo.Logs != nil && s.Mark.Instance != run }).Mark.Instance
 	}
+
 	nextChecks(t, p, 2)
 	if got, _ := text.Load().(string); attempts.Load() != 3 || !strings.Contains(got, "agentd is running") {
 		t.Fatalf("%d attempts: %s", attempts.Load(), got)
@@ -88,6 +94,7 @@ func hangLog(m *machine, p *fakeplane.Plane) {
 	if err := syscall.Mkfifo(path, 0o600); err != nil {
 		m.t.Fatal(err)
 	}
+
 	askForLog(p)
 	m.waitFor("agentd to read its log", func() bool {
 		f, err := os.OpenFile(path, os.O_WRONLY|syscall.O_NONBLOCK, 0)
@@ -124,11 +131,14 @@ func TestHandoffAndDeletionHaveTheirReasons(t *testing.T) { // R11
 			t.Fatal(err)
 		}
 	}
+
 	if _, err := m.client().Restart(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	awaitReason(t, p, wire.ReasonHandoff)
 	nextChecks(t, p, 1)
+
 	p.Lock()
 	p.Deleted = true
 	p.Unlock()
@@ -144,12 +154,14 @@ func BenchmarkChecksWithSlowDisk(b *testing.B) {
 			if disk == "hangs" {
 				hangLog(m, p)
 			}
+
 			var gaps []float64
 			last := nextChecks(b, p, 5)[4]
 			for b.Loop() {
 				next := nextChecks(b, p, 1)[0]
 				gaps, last = append(gaps, 1000*next.At.Sub(last.At).Seconds()), next
 			}
+
 			b.ReportMetric(median(gaps), "ms-median")
 			b.ReportMetric(slices.Max(gaps), "ms-longest")
 		})
@@ -168,10 +180,12 @@ func BenchmarkIdleCheckBodies(b *testing.B) {
 		if _, err := c.Probe(b.Context()); err != nil {
 			b.Fatal(err)
 		}
+
 		next := nextChecks(b, p, 1)[0]
 		if next.Body.Capacity == nil {
 			b.Fatal("the check has no capacity")
 		}
+
 		if reflect.DeepEqual(next.Body, last.Body) {
 			same++
 		} else {
@@ -179,5 +193,6 @@ func BenchmarkIdleCheckBodies(b *testing.B) {
 		}
 		last = next
 	}
+
 	b.ReportMetric(100*float64(same)/float64(b.N), "same-of-100")
 }

@@ -35,10 +35,12 @@ func TestUnusualCommandsEndNormally(t *testing.T) { // R34
 	m, _, _ := installed(t)
 	m.start()
 	c := m.client()
+
 	big := map[string]string{}
 	for i := range 10 {
 		big[fmt.Sprintf("BIG%d", i)] = strings.Repeat("e", 100_000)
 	}
+
 	for _, x := range []struct {
 		name   string
 		script string
@@ -78,6 +80,7 @@ func TestUnreadInputIsLimited(t *testing.T) { // R34
 	c := m.client()
 	in, held := &endless{}, make(chan string, 1)
 	done := make(chan error, 1)
+
 	go func() {
 		_, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "echo up; exec sleep 1000"}},
 			agentclient.Attachment{Stdin: in, Stdout: firstOutput(held)})
@@ -86,6 +89,7 @@ func TestUnreadInputIsLimited(t *testing.T) { // R34
 		}
 		done <- err
 	}()
+
 	<-held
 	last := int64(-1)
 	m.waitFor("the input to stop", func() bool {
@@ -94,13 +98,16 @@ func TestUnreadInputIsLimited(t *testing.T) { // R34
 		last = now
 		return still
 	})
+
 	if last > 16<<20 {
 		t.Errorf("%d bytes were read from the client", last)
 	}
+
 	list, err := c.Sessions(ctx(t))
 	if err != nil || len(list.Sessions) != 1 {
 		t.Fatalf("Sessions: got list %v, error %v; want 1 entry in list.Sessions and no error", list, err)
 	}
+
 	if _, err := c.Signal(ctx(t), list.Sessions[0].ID, "KILL"); err != nil {
 		t.Fatal(err)
 	}
@@ -127,21 +134,25 @@ func TestKillEndsCommandThatIgnoresSignals(t *testing.T) { // R34
 	m.start()
 	c := m.client()
 	up := make(firstOutput, 1)
+
 	s, err := c.Create(ctx(t), wire.SessionRequest{Argv: []string{"sh", "-c", "trap '' TERM INT HUP QUIT; echo up; while :; do sleep 0.1; done"}})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	done := make(chan string, 1)
 	go func() {
 		exit, _, err := c.Attach(ctx(t), s.ID, 0, agentclient.Attachment{Stdout: up})
 		done <- fmt.Sprint(err, " ", exit != nil && exit.Signal == "KILL")
 	}()
+
 	<-up
 	for _, sig := range []string{"TERM", "INT", "HUP", "QUIT"} {
 		if _, err := c.Signal(ctx(t), s.ID, sig); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if one, err := c.Session(ctx(t), s.ID); err != nil || one.State != wire.SessionRunning {
 		t.Fatalf("Session: got one %v, error %v; want one.State = wire.SessionRunning and no error", one, err)
 	}
@@ -187,6 +198,7 @@ func TestOutputOnDiskIsLimited(t *testing.T) { // R34
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	most := int64(0)
 	m.waitFor("the end of the session", func() bool {
 		out, _ := exec.Command("du", "-sB1", m.data+"/sessions/"+s.ID+"/spool").Output()
@@ -196,9 +208,11 @@ func TestOutputOnDiskIsLimited(t *testing.T) { // R34
 		one, err := c.Session(ctx(t), s.ID)
 		return err == nil && one.State == wire.SessionExited
 	})
+
 	if most > 3*limit {
 		t.Errorf("%d bytes on disk (limit %d)", most, limit)
 	}
+
 	var got counting
 	missing := int64(0)
 	exit, at, err := c.Attach(ctx(t), s.ID, 0, agentclient.Attachment{Stdout: &got, Lost: func(from, to int64) { missing += to - from }})
@@ -211,6 +225,7 @@ func TestExitReportsResourceUsageAndCoreDump(t *testing.T) { // R34
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
+
 	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{
 		Argv: []string{"sh", "-c", "ulimit -c unlimited; i=0; while [ $i -lt 20000 ]; do i=$((i+1)); done; kill -SEGV $$"},
 		Dir:  m.root,
@@ -218,6 +233,7 @@ func TestExitReportsResourceUsageAndCoreDump(t *testing.T) { // R34
 	if err != nil || exit.Signal != "SEGV" || exit.Code != 139 || exit.UserS+exit.SystemS <= 0 || exit.MaxRSS <= 0 {
 		t.Fatalf("Run: got exit %+v, error %v; want SIGSEGV, code 139 and resource usage", exit, err)
 	}
+
 	var limit syscall.Rlimit
 	pattern, _ := os.ReadFile("/proc/sys/kernel/core_pattern")
 	if syscall.Getrlimit(syscall.RLIMIT_CORE, &limit); limit.Max > 0 && strings.HasPrefix(string(pattern), "core") && !exit.Core {
@@ -233,6 +249,7 @@ func TestThousandConcurrentSessionRequests(t *testing.T) { // R34
 	c := m.client()
 	var began, refused atomic.Int64
 	var wg sync.WaitGroup
+
 	slots := make(chan struct{}, 64) // limits the connections of this test
 	for range 1000 {
 		wg.Go(func() {
@@ -249,22 +266,27 @@ func TestThousandConcurrentSessionRequests(t *testing.T) { // R34
 			}
 		})
 	}
+
 	wg.Wait()
 	if began.Load() < 200 || began.Load()+refused.Load() != 1000 || refused.Load() == 0 {
 		t.Errorf("%d started, %d were refused", began.Load(), refused.Load())
 	}
+
 	if rss := statusKiB(t, m.cmd.Process.Pid, "VmHWM"); rss > 96<<10 {
 		t.Errorf("the agent uses %.0f KiB", rss)
 	}
+
 	list, err := c.Sessions(ctx(t))
 	if err != nil || int64(len(list.Sessions)) != began.Load() {
 		t.Fatalf("%d of %d sessions are listed: %v", len(list.Sessions), began.Load(), err)
 	}
+
 	for _, s := range list.Sessions {
 		if _, err := c.Signal(ctx(t), s.ID, "KILL"); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	m.waitFor("a free session", func() bool {
 		_, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"true"}}, agentclient.Attachment{})
 		return err == nil && exit.Code == 0

@@ -24,10 +24,12 @@ func (m *machine) startInWorkspace(t *testing.T) (*agentclient.Client, *wire.Wor
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s, err := c.Create(ctx(t), wire.SessionRequest{Workspace: "task", Argv: []string{"sh", "-c", "echo work >file; exec sleep 1000"}})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	m.waitFor("some work", func() bool { b, _ := os.ReadFile(ws.Path + "/file"); return string(b) == "work\n" })
 	return c, ws, s
 }
@@ -48,14 +50,17 @@ func TestKilledSessionHostLeavesWorkspaceUsable(t *testing.T) { // R34
 		one, err := c.Session(ctx(t), s.ID)
 		return err == nil && one.State == wire.SessionGone
 	})
+
 	var out strings.Builder
 	if _, exit, err := c.Run(ctx(t), wire.SessionRequest{Workspace: "task", Argv: []string{"cat", "file"}},
 		agentclient.Attachment{Stdout: &out}); err != nil || exit.Code != 0 || out.String() != "work\n" {
 		t.Errorf(`Run: got exit %+v, error %v, output %q; want exit code 0, output "work\n" and no error`, exit, err, out.String())
 	}
+
 	if _, err := c.RemoveWorkspace(ctx(t), "task", wire.WorkspaceRemoval{}); err != nil {
 		t.Error(err)
 	}
+
 	for _, gone := range []string{ws.Path, m.data + "/sessions/" + s.ID} {
 		if _, err := os.Lstat(gone); !os.IsNotExist(err) {
 			t.Errorf("%s still exists after its workspace was removed: %v", gone, err)
@@ -71,18 +76,22 @@ func TestReusedPIDIsNotSignalled(t *testing.T) { // R34
 	m.start()
 	c, _, s := m.startInWorkspace(t)
 	m.killSessionHosts()
+
 	other := exec.Command("sleep", "1000")
 	if err := other.Start(); err != nil {
 		t.Fatal(err)
 	}
 	defer func() { other.Process.Kill(); other.Wait() }()
+
 	if err := os.WriteFile(m.data+"/sessions/"+s.ID+"/lock", fmt.Appendln(nil, other.Process.Pid), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	m.waitFor("the session to be gone", func() bool {
 		one, err := c.Session(ctx(t), s.ID)
 		return err == nil && one.State == wire.SessionGone
 	})
+
 	if _, err := c.Signal(ctx(t), s.ID, "KILL"); !refusedWith(err, wire.CodeConflict) {
 		t.Errorf("a signal to it: %v", err)
 	}
@@ -102,13 +111,16 @@ func TestUnclearSessionIsNotTreatedAsGone(t *testing.T) { // R34
 	if err := os.Rename(lock, lock+".away"); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.Symlink("lock", lock); err != nil { // a symlink loop, which cannot be opened
 		t.Fatal(err)
 	}
+
 	socket := m.run + "/" + s.ID + ".sock"
 	if err := os.Rename(socket, socket+".away"); err != nil {
 		t.Fatal(err)
 	}
+
 	if one, err := c.Session(ctx(t), s.ID); err != nil || one.State != wire.SessionUnclear {
 		t.Errorf("Session: got one %+v, error %v; want one.State = wire.SessionUnclear and no error", one, err)
 	}
@@ -118,14 +130,17 @@ func TestUnclearSessionIsNotTreatedAsGone(t *testing.T) { // R34
 	if _, err := c.RemoveWorkspace(ctx(t), "task", wire.WorkspaceRemoval{}); !refusedWith(err, wire.CodeWorkspaceBusy) {
 		t.Errorf("remove workspace: %v", err)
 	}
+
 	if _, err := os.Stat(ws.Path + "/file"); err != nil {
 		t.Error(err)
 	}
+
 	for _, back := range []string{lock, socket} {
 		if err := os.Rename(back+".away", back); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if one, err := c.Session(ctx(t), s.ID); err != nil || one.State != wire.SessionRunning {
 		t.Errorf("after the lock is readable again: %+v, %v", one, err)
 	}

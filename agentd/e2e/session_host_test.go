@@ -26,6 +26,7 @@ func (m *machine) sessionHosts() (pids []int) {
 	if err != nil {
 		m.t.Fatal(err)
 	}
+
 	links, _ := filepath.Glob("/proc/[0-9]*/exe")
 	for _, l := range links {
 		if exe, err := os.Readlink(l); err == nil && exe == want {
@@ -33,6 +34,7 @@ func (m *machine) sessionHosts() (pids []int) {
 			pids = append(pids, pid)
 		}
 	}
+
 	return pids
 }
 
@@ -44,6 +46,7 @@ func TestRepeatedRequestStartsOneSession(t *testing.T) { // R34
 	c := m.client()
 	mark := t.TempDir() + "/runs"
 	req := wire.SessionRequest{ID: wire.NewSessionID(), Argv: []string{"sh", "-c", "echo run >> " + mark + "; echo output"}}
+
 	var wg sync.WaitGroup
 	for range 4 {
 		wg.Go(func() {
@@ -56,14 +59,17 @@ func TestRepeatedRequestStartsOneSession(t *testing.T) { // R34
 			}
 		})
 	}
+
 	wg.Wait()
 	var out bytes.Buffer
 	if _, exit, err := c.Run(ctx(t), req, agentclient.Attachment{Stdout: &out}); err != nil || exit.Code != 0 || out.String() != "output\n" {
 		t.Errorf(`Run: got exit %+v, error %v, output %q; want exit code 0, output "output\n" and no error`, exit, err, out.String())
 	}
+
 	if b, err := os.ReadFile(mark); err != nil || string(b) != "run\n" {
 		t.Errorf("the command ran %d times: %v", strings.Count(string(b), "\n"), err)
 	}
+
 	for _, id := range []string{"../../etc", "s_", "s_UPPERCASE1", req.ID + "x"} {
 		_, err := c.Create(ctx(t), wire.SessionRequest{ID: id, Argv: []string{"true"}})
 		if f := fault.Of(err); f == nil || f.Code != wire.CodeBadRequest {
@@ -79,6 +85,7 @@ func TestIdleSessionHostIsReplaced(t *testing.T) { // R34
 	m, _, _ := installed(t)
 	m.start()
 	c := m.client()
+
 	run := func() {
 		t.Helper()
 		var out bytes.Buffer
@@ -87,6 +94,7 @@ func TestIdleSessionHostIsReplaced(t *testing.T) { // R34
 			t.Errorf(`Run: got exit %+v, error %v, output %q; want exit code 0, output "hello\n" and no error`, exit, err, out.String())
 		}
 	}
+
 	for range 3 {
 		run()
 		m.waitFor("an idle session host", func() bool { return len(m.sessionHosts()) > 0 })
@@ -95,6 +103,7 @@ func TestIdleSessionHostIsReplaced(t *testing.T) { // R34
 		}
 		run()
 	}
+
 	m.waitFor("an idle session host", func() bool { return len(m.sessionHosts()) > 0 })
 	m.kill()
 	m.waitFor("all session hosts to exit", func() bool { return len(m.sessionHosts()) == 0 })
@@ -108,6 +117,7 @@ func TestReusedSessionHostKeepsSessionsSeparate(t *testing.T) { // R34
 	m.start()
 	c := m.client()
 	seen := map[int]bool{}
+
 	var before string
 	for i := range 20 {
 		var out bytes.Buffer
@@ -116,9 +126,11 @@ func TestReusedSessionHostKeepsSessionsSeparate(t *testing.T) { // R34
 		if err != nil || exit.Code != i || out.String() != "0022\n" && out.String() != "0077\n" && out.String() != "0002\n" {
 			t.Fatalf("Run: got exit %+v, error %v, output %q; want the session's own exit code and a usual umask", exit, err, out.String())
 		}
+
 		for _, pid := range m.sessionHosts() {
 			seen[pid] = true
 		}
+
 		if before != "" {
 			if _, err := c.Signal(ctx(t), before, "TERM"); fault.Of(err) == nil || fault.Of(err).Code != wire.CodeConflict {
 				t.Errorf("a signal to the previous session: %v", err)
@@ -128,12 +140,14 @@ func TestReusedSessionHostKeepsSessionsSeparate(t *testing.T) { // R34
 				t.Errorf("the previous session: %+v, %v, %q", exit, err, again.String())
 			}
 		}
+
 		before = id
 		m.waitFor("an idle session host", func() bool {
 			one, err := c.Session(ctx(t), before)
 			return err == nil && one.State == wire.SessionExited && shim.StateOf(m.data+"/sessions/"+before) == shim.Gone && len(m.sessionHosts()) > 0
 		})
 	}
+
 	if len(seen) > 4 {
 		t.Errorf("%d session hosts for 20 sessions", len(seen))
 	}

@@ -31,6 +31,7 @@ func writeStream(size string) error {
 	if _, err := fmt.Sscan(size, &left); err != nil {
 		return err
 	}
+
 	s, buf := expectedStream(), make([]byte, 64<<10)
 	for left > 0 {
 		s.Read(buf)
@@ -39,6 +40,7 @@ func writeStream(size string) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -57,6 +59,7 @@ func (c *streamChecker) Write(p []byte) (int, error) {
 	if cap(c.buf) < len(p) {
 		c.buf = make([]byte, len(p))
 	}
+
 	want := c.buf[:len(p)]
 	c.want.Read(want)
 	if c.wrong < 0 && !bytes.Equal(p, want) {
@@ -67,11 +70,13 @@ func (c *streamChecker) Write(p []byte) (int, error) {
 			}
 		}
 	}
+
 	c.at += int64(len(p))
 	if len(c.kills) > 0 && c.at >= c.kills[0] {
 		c.kills = c.kills[1:]
 		c.kill()
 	}
+
 	return len(p), nil
 }
 
@@ -85,22 +90,27 @@ func TestLargeOutputSurvivesLostConnections(t *testing.T) { // R34
 	draw := rand.New(rand.NewPCG(seed, 0))
 	m, _, _ := installed(t)
 	m.start()
+
 	exe, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
+
 	dialer := &cuttingDialer{machine: m}
 	for range cuts {
 		// Some cuts are within a response header, some within a frame, and all are before the end.
 		n := draw.Int64N([]int64{500, 100_000, size / int64(cuts)}[draw.IntN(3)])
 		dialer.cuts = append(dialer.cuts, n+1)
 	}
+
 	got := &streamChecker{want: expectedStream(), wrong: -1}
 	for range kills {
 		got.kills = append(got.kills, draw.Int64N(size*9/10))
 	}
+
 	slices.Sort(got.kills)
 	got.kill = func() { m.kill(); m.start() }
 	s, err := m.client().Create(ctx, wire.SessionRequest{Argv: []string{exe}, Env: map[string]string{streamEnv: fmt.Sprint(size)},
@@ -108,8 +118,10 @@ func TestLargeOutputSurvivesLostConnections(t *testing.T) { // R34
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := agentclient.New(dialer)
 	t.Cleanup(c.Close)
+
 	lost, notices := 0, 0
 	a := agentclient.Attachment{Stdout: got, Lost: func(from, to int64) { t.Errorf("output from %d to %d is lost", from, to) },
 		Notice: func(string) { notices++ }}
@@ -126,6 +138,7 @@ func TestLargeOutputSurvivesLostConnections(t *testing.T) { // R34
 			break // keep the remaining cuts for the client below, which reconnects by itself
 		}
 	}
+
 	a.Patience = 0
 	var exit any
 	for {
@@ -142,6 +155,7 @@ func TestLargeOutputSurvivesLostConnections(t *testing.T) { // R34
 			t.Fatalf("at %d of %d: %v (seed %d)", got.at, size, err, seed)
 		}
 	}
+
 	if got.wrong >= 0 || got.at != size {
 		t.Errorf("got %d bytes of %d, the first wrong one at %d (seed %d)", got.at, size, got.wrong, seed)
 	}

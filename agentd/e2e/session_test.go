@@ -31,6 +31,7 @@ func TestSessionReturnsOutputAndExit(t *testing.T) { // R34
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
+
 	c := m.client()
 	for _, x := range []struct {
 		argv   []string
@@ -56,6 +57,7 @@ func TestSessionReturnsOutputAndExit(t *testing.T) { // R34
 		if x.stdin != "" {
 			a.Stdin = strings.NewReader(x.stdin)
 		}
+
 		id, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: x.argv}, a)
 		if err != nil {
 			t.Fatalf("%.80v: Run failed: %.200v", x.argv, err)
@@ -63,6 +65,7 @@ func TestSessionReturnsOutputAndExit(t *testing.T) { // R34
 		if exit.Code != x.code || exit.Signal != x.signal || out.String() != x.out || errOut.String() != x.errOut || exit.Gone {
 			t.Errorf("%v: exit %+v, %d bytes out, stderr %q", x.argv, exit, out.Len(), errOut.String())
 		}
+
 		m.waitFor("the exit record", func() bool {
 			s, err := c.Session(ctx(t), id)
 			return err == nil && s.State == wire.SessionExited && s.Exit != nil && s.Exit.Code == x.code
@@ -78,20 +81,24 @@ func TestRequestMayContainBeginningOfStream(t *testing.T) { // R34
 	want := bytes.Repeat([]byte("0123456789abcdef"), 1000)
 	first := frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{Writer: "w"})
 	first = frame.AppendData(first, frame.Stdin, 0, want)
+
 	s, err := m.client().Exec(ctx(t), wire.SessionRequest{Argv: []string{"cat"}, Stdin: true, First: first})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer s.Close()
 	defer context.AfterFunc(ctx(t), func() { s.Close() })()
+
 	if _, err := s.Write(frame.AppendOffset(nil, frame.StdinEOF, int64(len(want)))); err != nil {
 		t.Fatal(err)
 	}
+
 	for got := 0; ; {
 		kind, p, err := s.Next()
 		if err != nil || kind == frame.Error {
 			t.Fatalf("after %d bytes: %c %s, %v", got, kind, p, err)
 		}
+
 		if kind == frame.Stdout {
 			_, data, _ := frame.ParseData(p)
 			if !bytes.HasPrefix(want[got:], data) {
@@ -99,6 +106,7 @@ func TestRequestMayContainBeginningOfStream(t *testing.T) { // R34
 			}
 			got += len(data)
 		}
+
 		if kind == frame.Exit {
 			if got != len(want) {
 				t.Errorf("%d bytes came back", got)
@@ -115,6 +123,7 @@ func TestSessionHasLoginEnvironment(t *testing.T) {
 	m.env = append(m.env, "NOTIFY_SOCKET=@nowhere", "FLEET_SECRET_THING=x")
 	m.start()
 	var out bytes.Buffer
+
 	_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{
 		Argv: []string{"sh", "-c", "env; pwd; umask; ls -l /proc/self/fd | wc -l"},
 		Env:  map[string]string{"ADDED": "yes=1"},
@@ -123,12 +132,14 @@ func TestSessionHasLoginEnvironment(t *testing.T) {
 	if err != nil || exit.Code != 0 {
 		t.Fatalf("Run: got exit %+v, error %v; want exit code 0 and no error", exit, err)
 	}
+
 	s := out.String()
 	for _, want := range []string{"HOME=", "USER=", "LOGNAME=", "SHELL=", "PATH=", "ADDED=yes=1\n", "\n/usr\n", "FLEET_SESSION=s_"} {
 		if !strings.Contains(s, want) {
 			t.Errorf("%q is missing in\n%s", want, s)
 		}
 	}
+
 	for _, not := range []string{"NOTIFY_SOCKET", "FLEET_SECRET_THING"} {
 		if strings.Contains(s, not) {
 			t.Errorf("%s reached the session", not)
@@ -143,6 +154,7 @@ func TestTildeInDirectoryIsHome(t *testing.T) {
 	if _, err := m.client().CreateWorkspace(ctx(t), wire.WorkspaceRequest{Name: "task"}); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, workspace := range []string{"", "task"} {
 		for _, dir := range []string{"~", "~/."} {
 			_, exit, err := m.client().Run(ctx(t), wire.SessionRequest{
@@ -170,6 +182,7 @@ func TestSessionWithTerminal(t *testing.T) {
 	if err != nil || exit.Code != 0 {
 		t.Fatalf("Run: got exit %+v, error %v, output %q; want exit code 0 and no error", exit, err, out.String())
 	}
+
 	for _, want := range []string{"33 77", "/dev/pts/", "xterm", "got typed"} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("%q is missing in %q", want, out.String())
@@ -189,20 +202,24 @@ func TestSignalReachesTheProcessGroup(t *testing.T) {
 	if s.State != wire.SessionRunning || s.PID == 0 || s.Argv0 != "sh" {
 		t.Fatalf(`Create: got %+v, want State = wire.SessionRunning, PID other than 0 and Argv0 = "sh"`, s)
 	}
+
 	if _, err := c.Signal(ctx(t), s.ID, "NOSUCH"); fault.Of(err).Exit != fault.Usage {
 		t.Fatalf("err = %v", err)
 	}
 	if _, err := c.Signal(ctx(t), s.ID, "KILL"); err != nil {
 		t.Fatal(err)
 	}
+
 	exit, _, err := c.Attach(ctx(t), s.ID, 0, agentclient.Attachment{})
 	if err != nil || exit.Signal != "KILL" || exit.Code != 137 {
 		t.Fatalf(`Attach: got exit %+v, error %v; want exit.Signal = "KILL", exit code 137 and no error`, exit, err)
 	}
+
 	m.waitFor("the session host to exit", func() bool {
 		_, err := c.Signal(ctx(t), s.ID, "TERM")
 		return err != nil && fault.Of(err).Code == wire.CodeConflict
 	})
+
 	if _, err := c.Session(ctx(t), "s_aaaaaaaaaa"); fault.Of(err).Exit != fault.NotFound {
 		t.Fatalf("err = %v", err)
 	}
@@ -213,16 +230,19 @@ func TestKilledAgentLosesNoOutput(t *testing.T) { // R34
 	m, _, _ := installed(t)
 	m.start()
 	c := m.client()
+
 	// The agent is killed repeatedly while input and output are in progress.
 	const lines = 200_000
 	var in, want bytes.Buffer
 	for i := range lines {
 		fmt.Fprintf(&in, "line %d\n", i)
 	}
+
 	want.Write(in.Bytes())
 	got := &output{}
 	notices := 0
 	done, killed := make(chan error, 1), make(chan struct{})
+
 	go func() {
 		_, exit, err := c.Run(ctx(t), wire.SessionRequest{Argv: []string{"cat"}},
 			agentclient.Attachment{Stdin: &slowReader{r: &in, hold: in.Len() / 4, until: killed}, Stdout: got, Notice: func(string) { notices++ }})
@@ -231,11 +251,13 @@ func TestKilledAgentLosesNoOutput(t *testing.T) { // R34
 		}
 		done <- err
 	}()
+
 	for i := range 3 {
 		m.waitFor("output", func() bool { return len(got.String()) > (i+1)*200_000 })
 		m.kill()
 		m.start()
 	}
+
 	close(killed)
 	if err := <-done; err != nil {
 		t.Fatal(err)
@@ -246,11 +268,13 @@ func TestKilledAgentLosesNoOutput(t *testing.T) { // R34
 	if notices > 0 { // the session host serves this connection, so killing agentd must not close it
 		t.Errorf("the connection was lost with the agent, %d times", notices/2)
 	}
+
 	// After the session has ended, another client can still read the output, from any offset.
 	list, err := c.Sessions(ctx(t))
 	if err != nil || len(list.Sessions) != 1 {
 		t.Fatalf("Sessions: got list %v, error %v; want 1 entry in list.Sessions and no error", list, err)
 	}
+
 	again := &output{}
 	exit, at, err := c.Attach(ctx(t), list.Sessions[0].ID, 1_000_003, agentclient.Attachment{Stdout: again})
 	if err != nil || exit.Code != 0 || at != int64(want.Len()) || !bytes.Equal(again.b, want.Bytes()[1_000_003:]) {
@@ -286,12 +310,14 @@ func TestSessionOfKilledHostIsGone(t *testing.T) { // R34
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	m.waitForOutput(s.ID, "begun")
 	m.killSessionHosts()
 	m.waitFor("the session to be gone", func() bool {
 		one, err := c.Session(ctx(t), s.ID)
 		return err == nil && one.State == wire.SessionGone
 	})
+
 	var out bytes.Buffer
 	exit, _, err := c.Attach(ctx(t), s.ID, 0, agentclient.Attachment{Stdout: &out})
 	if err != nil || !exit.Gone || out.String() != "begun\n" {
@@ -308,12 +334,14 @@ func TestRemovedSocketIsCreatedAgain(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.Remove(m.run + "/" + s.ID + ".sock"); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := c.Signal(ctx(t), s.ID, "TERM"); err != nil {
 		t.Fatal(err)
 	}
+
 	exit, _, err := c.Attach(ctx(t), s.ID, 0, agentclient.Attachment{})
 	if err != nil || exit.Signal != "TERM" {
 		t.Fatalf(`Attach: got exit %+v, error %v; want exit.Signal = "TERM" and no error`, exit, err)
@@ -327,10 +355,12 @@ func TestMissingSessionHostIsReported(t *testing.T) { // R30
 	if err := os.Rename(m.data+"/v/agentd-shim", m.data+"/v/away"); err != nil {
 		t.Fatal(err)
 	}
+
 	_, _, err := m.client().Run(ctx(t), wire.SessionRequest{Argv: []string{"true"}}, agentclient.Attachment{})
 	if f := fault.Of(err); f.Code != wire.CodeSessionUnusable {
 		t.Fatalf("err = %v", err)
 	}
+
 	s := p.Await(t, "the blocker", func(s seen) bool {
 		return s.Body.Readiness != nil && len(s.Body.Readiness.Blockers) > 0
 	})
@@ -348,22 +378,27 @@ func TestDrainRefusesSessionsAndSurvivesRestart(t *testing.T) { // R30
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := c.Drain(ctx(t)); err != nil {
 		t.Fatal(err)
 	}
+
 	// A repeated request for an existing session succeeds and starts nothing.
 	if again, err := c.Create(ctx(t), wire.SessionRequest{ID: before.ID, Argv: []string{"true"}}); err != nil || again.ID != before.ID {
 		t.Fatalf("Create: got again %+v, error %v; want again.ID = %v and no error", again, err, before.ID)
 	}
+
 	p.Await(t, "the blocker", func(s seen) bool {
 		return s.Body.Readiness != nil && len(s.Body.Readiness.Blockers) == 1 && s.Body.Readiness.Blockers[0].Code == "draining"
 	})
 	m.kill()
 	m.start()
+
 	_, err = c.Create(ctx(t), wire.SessionRequest{Argv: []string{"true"}})
 	if f := fault.Of(err); f.Code != wire.CodeDraining || f.Exit != fault.Refused || f.Hint == "" {
 		t.Fatalf("err = %v", err)
 	}
+
 	if _, err := c.Undrain(ctx(t)); err != nil {
 		t.Fatal(err)
 	}
@@ -376,16 +411,19 @@ func TestLargeEnvironment(t *testing.T) {
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
+
 	env := map[string]string{}
 	for i := range 10 { // nearly 1 MiB in total; each variable is within the limit of Linux
 		env[fmt.Sprintf("LARGE%d", i)] = strings.Repeat("<", 100_000)
 	}
+
 	req := wire.SessionRequest{Argv: []string{"sh", "-c", `printf %s "${#LARGE0} ${#LARGE9}"`}, Env: env}
 	var out bytes.Buffer
 	_, exit, err := m.client().Run(ctx(t), req, agentclient.Attachment{Stdout: &out})
 	if err != nil || exit.Code != 0 || out.String() != "100000 100000" {
 		t.Errorf(`Run: got exit %+v, error %v, output %q; want exit code 0, output "100000 100000" and no error`, exit, err, &out)
 	}
+
 	env["MORE"] = strings.Repeat("<", 100_000)
 	if _, err := m.client().Create(ctx(t), req); fault.Of(err) == nil || fault.Of(err).Exit != fault.Usage {
 		t.Errorf("environment of more than 1 MiB: %v", err)
@@ -396,6 +434,7 @@ func TestInvalidSessionRequestsAreRefused(t *testing.T) {
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
+
 	c := m.client()
 	for _, req := range []wire.SessionRequest{
 		{}, {Argv: []string{""}}, {Argv: []string{"a\x00b"}}, {Shell: true, Argv: []string{"x"}},
@@ -407,6 +446,7 @@ func TestInvalidSessionRequestsAreRefused(t *testing.T) {
 			t.Errorf("%.60v: err = %v", req, err)
 		}
 	}
+
 	if _, err := c.Create(ctx(t), wire.SessionRequest{Argv: []string{"true"}, Workspace: "w"}); fault.Of(err).Code != wire.CodeWorkspaceMissing {
 		t.Errorf("err = %v", err)
 	}
@@ -419,6 +459,7 @@ func TestEndOfSessionDoesNotLookLikeLostConnection(t *testing.T) {
 	m, _, _ := installed(t)
 	m.start()
 	c := m.client()
+
 	notices := 0
 	for range 40 {
 		var out counting
@@ -428,6 +469,7 @@ func TestEndOfSessionDoesNotLookLikeLostConnection(t *testing.T) {
 			t.Fatalf("Run: got error %v, exit %+v, output %v; want exit code 0, output 3_000_000 and no error", err, exit, out)
 		}
 	}
+
 	if notices > 0 {
 		t.Errorf("the connection was lost %d times", notices/2)
 	}
@@ -440,6 +482,7 @@ func TestClientMayAttachWhileSessionEnds(t *testing.T) { // R34
 	m, _, _ := installed(t)
 	m.start()
 	c := m.client()
+
 	var wg sync.WaitGroup
 	for range 8 {
 		wg.Go(func() {
@@ -452,6 +495,7 @@ func TestClientMayAttachWhileSessionEnds(t *testing.T) { // R34
 			}
 		})
 	}
+
 	wg.Wait()
 }
 

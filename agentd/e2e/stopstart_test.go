@@ -16,6 +16,7 @@ func TestStartDuringLastCheckIsNotLost(t *testing.T) { // R29
 	m, p, _ := installed(t)
 	m.start()
 	p.Await(t, "the first rotation", isRotated)
+
 	p.Lock()
 	p.Answer = func(_ http.ResponseWriter, r *http.Request) bool {
 		var body wire.CheckBody
@@ -25,6 +26,7 @@ func TestStartDuringLastCheckIsNotLost(t *testing.T) { // R29
 		return false
 	}
 	p.Unlock()
+
 	m.fleet("", "stop", "box")
 	stop := p.Await(t, "the last check", func(s fakeplane.Seen) bool { return s.Body.Lifecycle.State == wire.SaidStopping })
 	p.Await(t, "a check after the start", func(s fakeplane.Seen) bool { return isCheck(s) && s.At.After(stop.At) })

@@ -25,11 +25,13 @@ func (m *machine) addVersion(digit, program string) string {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		m.t.Fatal(err)
 	}
+
 	for _, p := range []string{"agentd", "agentd-shim"} {
 		if err := os.Link(m.data+"/v/"+p, filepath.Join(dir, p)); err != nil {
 			m.t.Fatal(err)
 		}
 	}
+
 	if program != "" {
 		at := filepath.Join(dir, "agentd")
 		if err := os.Remove(at); err != nil {
@@ -39,6 +41,7 @@ func (m *machine) addVersion(digit, program string) string {
 			m.t.Fatal(err)
 		}
 	}
+
 	return id
 }
 
@@ -76,10 +79,12 @@ func TestUpdateIsAcceptedAfterFirstCheck(t *testing.T) { // R4, R29
 			t.Errorf("an update to %q: %v", bad, err)
 		}
 	}
+
 	s, err := m.client().Create(ctx(t), wire.SessionRequest{Argv: []string{"sleep", "1000"}})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := m.client().Update(ctx(t), wire.UpdateRequest{Artifact: next}); fault.Of(err) == nil || fault.Of(err).Code != wire.CodeDeferred {
 		t.Errorf("an update while a session runs: %v", err)
 	}
@@ -92,6 +97,7 @@ func TestUpdateIsAcceptedAfterFirstCheck(t *testing.T) { // R4, R29
 	// would start it.
 	var silent atomic.Bool
 	silent.Store(true)
+
 	p.Lock()
 	p.Answer = func(w http.ResponseWriter, _ *http.Request) bool {
 		if silent.Load() {
@@ -100,13 +106,16 @@ func TestUpdateIsAcceptedAfterFirstCheck(t *testing.T) { // R4, R29
 		return silent.Load()
 	}
 	p.Unlock()
+
 	if _, err := m.client().Update(ctx(t), wire.UpdateRequest{Artifact: next}); err != nil {
 		t.Fatal(err)
 	}
+
 	m.waitForStatus("the new version", func(s wire.AgentStatus) bool { return s.Artifact == next && s.LastCheck != nil && !s.LastCheck.OK })
 	if to, _ := os.Readlink(m.data + "/current"); to != "v" || m.readHeld() != next {
 		t.Errorf("before the first check: current is %q, held is %q", to, m.readHeld())
 	}
+
 	silent.Store(false)
 	m.cmd.Process.Signal(syscall.SIGHUP) // SIGHUP makes agentd send a check immediately
 	m.waitForLink("current", "versions/"+next)
@@ -124,6 +133,7 @@ func TestUpdateWithoutCheckIsRolledBack(t *testing.T) { // R4
 	p.Await(t, "generation 2", isRotated)
 	mute := m.addVersion("b", "")
 	m.writeHeld(mute)
+
 	// Until the agent has logged the rollback, the plane answers only the checks of the old
 	// version.
 	before := m.status()
@@ -134,6 +144,7 @@ func TestUpdateWithoutCheckIsRolledBack(t *testing.T) { // R4
 			known = s.Mark.Instance
 		}
 	}
+
 	p.Lock()
 	p.Answer = func(w http.ResponseWriter, r *http.Request) bool {
 		mark, err := wire.ParseCheckHeader(r.Header.Get(wire.HeaderCheck))
@@ -144,9 +155,11 @@ func TestUpdateWithoutCheckIsRolledBack(t *testing.T) { // R4
 		return true
 	}
 	p.Unlock()
+
 	if _, err := m.client().Update(ctx(t), wire.UpdateRequest{Artifact: mute, WithinS: 2}); err != nil {
 		t.Fatal(err)
 	}
+
 	m.waitFor("the rollback", rolledBack)
 	m.waitForStatus("the former version", func(s wire.AgentStatus) bool {
 		return s.Artifact == before.Artifact && s.StartedAt.After(before.StartedAt.Time) && s.LastCheck != nil && s.LastCheck.OK
@@ -161,22 +174,27 @@ func TestUpdateThatDoesNotRunIsRolledBack(t *testing.T) { // R4
 	m, p, _ := installed(t)
 	m.start()
 	p.Await(t, "a check", isCheck)
+
 	for digit, program := range map[string]string{"d": "#!/bin/sh\nexit 1\n", "e": "not an executable format", "f": "#!/bin/sh\nexec sleep 1000\n"} {
 		id := m.addVersion(digit, program)
 		before := m.status()
+
 		// Only the version that hangs reaches its time limit. For the others, a short limit could end just after
 		// the old version has started, and the overseer would then restart agentd during the next update.
 		req := wire.UpdateRequest{Artifact: id}
 		if digit == "f" {
 			req.WithinS = 1
 		}
+
 		if _, err := m.client().Update(ctx(t), req); err != nil {
 			t.Fatal(err)
 		}
+
 		if digit != "e" {
 			m.waitExit()
 			m.start() // start agentd as the service manager would
 		}
+
 		m.waitForStatus("the former version", func(s wire.AgentStatus) bool {
 			return s.Artifact == before.Artifact && s.StartedAt != nil && s.StartedAt.After(before.StartedAt.Time)
 		})
@@ -192,10 +210,12 @@ func TestOverseerEndsWhenAgentExitsDuringTrial(t *testing.T) { // R4
 	m, p, _ := installed(t)
 	m.start()
 	p.Await(t, "a check", isCheck)
+
 	id := m.addVersion("d", "#!/bin/sh\nexit 0\n")
 	if _, err := m.client().Update(ctx(t), wire.UpdateRequest{Artifact: id, WithinS: 600}); err != nil {
 		t.Fatal(err)
 	}
+
 	m.waitExit()
 	// Nothing starts agentd again, as after a stop.
 	m.waitFor("the end of the overseer", func() bool {

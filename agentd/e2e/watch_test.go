@@ -27,16 +27,19 @@ func TestWatchCommand(t *testing.T) { // R35
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
+
 	dir := m.root + "/watched"
 	if err := os.MkdirAll(dir+"/a", 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	var got []string
 	act := writerFunc(func(p []byte) (int, error) {
 		var ev wire.WatchEvent
 		if err := json.Unmarshal(p, &ev); err != nil || ev.Schema != wire.SchemaWatch || ev.Machine != "m_x" || ev.Token == "" {
 			return 0, fmt.Errorf("%w: %s", err, p)
 		}
+
 		line := ev.Event + " " + string(ev.From) + " " + string(ev.Path)
 		got = append(got, strings.TrimSpace(line))
 		switch line {
@@ -49,14 +52,17 @@ func TestWatchCommand(t *testing.T) { // R35
 		case "removed  a/\xff":
 			return len(p), os.Rename(dir, dir+"-moved")
 		}
+
 		return len(p), nil
 	})
+
 	errOut, exit := m.fleetTo(act, cliTarget{m}, "", "file", "watch", "--json", "--initial", "box:"+dir)
 	if want := []string{"exists  a", "ready", "created  new", "renamed new a/\xff",
 		"removed  a/\xff", "ended"}; !slices.Equal(got, want) || exit != fault.NotFound ||
 		!strings.Contains(errOut, wire.CodeWatchGone) {
 		t.Errorf("%q, exit %d: %s", got, exit, errOut)
 	}
+
 	for words, want := range map[string]int{"watch box:" + dir: 5, "watch box": 2, "watch box:/dev/null/x": 9} {
 		if out, errOut, exit := m.fleet("", append([]string{"file"}, strings.Fields(words)...)...); exit != want {
 			t.Errorf("%s: exit %d: %s%s", words, exit, out, errOut)
@@ -70,13 +76,16 @@ func TestWatchContinuesAfterLostConnections(t *testing.T) { // R35
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
+
 	dir := m.root + "/watched"
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	d := &cuttingDialer{machine: m, cuts: []int64{3000, 10, 400, 20_000, 60_000, 1}}
 	c := agentclient.New(d)
 	defer c.Close()
+
 	const n = 3000
 	name := func(i int) wire.Bytes { return wire.Bytes(fmt.Sprintf("%04d-%s", i, strings.Repeat("n", 40))) }
 	seen, notices := 0, []string{}
@@ -95,16 +104,19 @@ func TestWatchContinuesAfterLostConnections(t *testing.T) { // R35
 				return errEnough
 			}
 		}
+
 		return nil
 	})
 	if !errors.Is(err, errEnough) || len(d.cuts) != 0 || !slices.Contains(notices, "reconnected") {
 		t.Fatalf("%v; %d connections were not cut; %q", err, len(d.cuts), notices)
 	}
+
 	var events []string
 	err = m.client().Watch(ctx(t), agentclient.Watching{Path: dir, Initial: true}, func(ev wire.WatchEvent) error {
 		if ev.Event != wire.WatchExists {
 			events = append(events, strings.TrimSpace(ev.Event+" "+ev.Reason))
 		}
+
 		switch {
 		case len(events) == 1 && ev.Event == wire.WatchReady:
 			m.kill()
@@ -117,8 +129,10 @@ func TestWatchContinuesAfterLostConnections(t *testing.T) { // R35
 		case ev.Event == wire.WatchCreated:
 			return errEnough
 		}
+
 		return nil
 	})
+
 	if want := []string{"ready", "overflow resume", "ready", "created"}; !errors.Is(err, errEnough) || !slices.Equal(events, want) {
 		t.Errorf("Watch: got error %v, events %q; want errEnough and events %v", err, events, want)
 	}
@@ -128,6 +142,7 @@ func TestWatchEndsWhenAgentExits(t *testing.T) {
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
+
 	err := m.client().Watch(ctx(t), agentclient.Watching{Path: m.root, Shallow: true, Patience: -1}, func(ev wire.WatchEvent) error {
 		if ev.Event != wire.WatchReady {
 			return nil
@@ -166,11 +181,14 @@ func changeBurst(t testing.TB, m *machine, n int) (came, overflows int, took tim
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	made := make(chan error, 1)
 	var began time.Time
 	known := map[wire.Bytes]bool{}
+
 	ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
 	defer cancel()
+
 	err = m.client().Watch(ctx, agentclient.Watching{Path: dir, Initial: true}, func(ev wire.WatchEvent) error {
 		switch ev.Event {
 		case wire.WatchReady:
@@ -192,15 +210,19 @@ func changeBurst(t testing.TB, m *machine, n int) (came, overflows int, took tim
 		case wire.WatchCreated, wire.WatchExists:
 			known[ev.Path] = true
 		}
+
 		if len(known) == n {
 			took = time.Since(began)
 			return errEnough
 		}
+
 		return nil
 	})
+
 	if err := errors.Join(<-made, err); !errors.Is(err, errEnough) {
 		t.Fatalf("got %v, want errEnough", err)
 	}
+
 	return len(known), overflows, took
 }
 
@@ -212,6 +234,7 @@ func BenchmarkWatchNotice(b *testing.B) {
 	if err := os.MkdirAll(dir+"/a/b/c", 0o700); err != nil {
 		b.Fatal(err)
 	}
+
 	var took []float64
 	var began time.Time
 	i := 0
@@ -220,6 +243,7 @@ func BenchmarkWatchNotice(b *testing.B) {
 		began = time.Now()
 		return os.Mkdir(fmt.Sprintf("%s/a/b/c/%d", dir, i), 0o700)
 	}
+
 	err := m.client().Watch(b.Context(), agentclient.Watching{Path: dir}, func(ev wire.WatchEvent) error {
 		if ev.Event == wire.WatchCreated {
 			took = append(took, float64(time.Since(began).Microseconds())/1000)
@@ -233,6 +257,7 @@ func BenchmarkWatchNotice(b *testing.B) {
 	if !errors.Is(err, errEnough) {
 		b.Fatalf("Watch: got %v, want errEnough", err)
 	}
+
 	slices.Sort(took)
 	b.ReportMetric(took[len(took)/2], "ms-median")
 	b.ReportMetric(took[len(took)*99/100], "ms-p99")

@@ -23,10 +23,12 @@ func (m *machine) createBlockedWorkspace(t *testing.T) (started func() int, proc
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	gate := filepath.Join(ws.Path, "gate")
 	if err := syscall.Mkfifo(gate, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	return func() int {
 			b, _ := os.ReadFile(filepath.Join(ws.Path, "began"))
 			return strings.Count(string(b), "x")
@@ -45,6 +47,7 @@ func TestRepeatedRequestJoinsSessionBeingPrepared(t *testing.T) { // R34
 	m.start()
 	started, proceed := m.createBlockedWorkspace(t)
 	req := wire.SessionRequest{ID: wire.NewSessionID(), Workspace: "task", Argv: []string{"sh", "-c", "echo ran >>ran; exit 4"}}
+
 	exits := make(chan int, 2)
 	for range cap(exits) {
 		go func() {
@@ -57,6 +60,7 @@ func TestRepeatedRequestJoinsSessionBeingPrepared(t *testing.T) { // R34
 			exits <- exit.Code
 		}()
 	}
+
 	m.waitFor("the script", func() bool { return started() == 1 })
 	proceed()
 	for range cap(exits) {
@@ -64,6 +68,7 @@ func TestRepeatedRequestJoinsSessionBeingPrepared(t *testing.T) { // R34
 			t.Errorf("exit code %d", code)
 		}
 	}
+
 	if n := started(); n != 1 {
 		t.Errorf("prepared %d times", n)
 	}
@@ -81,10 +86,12 @@ func TestPreparingDefersUpdates(t *testing.T) { // R4
 		_, _, err := m.client().Run(ctx(t), wire.SessionRequest{Workspace: "task", Argv: []string{"true"}}, agentclient.Attachment{})
 		ended <- err
 	}()
+
 	m.waitFor("the script", func() bool { return started() == 1 })
 	if s := m.status(); s.Workspaces != 1 || s.Sessions != 0 {
 		t.Errorf("%d workspaces, %d sessions", s.Workspaces, s.Sessions)
 	}
+
 	if _, err := m.client().Update(ctx(t), wire.UpdateRequest{Artifact: m.addVersion("a", "")}); fault.Of(err) == nil ||
 		fault.Of(err).Code != wire.CodeDeferred {
 		t.Errorf("an update during the preparation: %v", err)
@@ -92,10 +99,12 @@ func TestPreparingDefersUpdates(t *testing.T) { // R4
 	if _, err := m.client().Drain(ctx(t)); err != nil {
 		t.Fatal(err)
 	}
+
 	proceed()
 	if err := <-ended; fault.Of(err) == nil || fault.Of(err).Code != wire.CodeDraining {
 		t.Errorf("a session on a draining machine: %v", err)
 	}
+
 	if s := m.status(); s.Workspaces != 0 || s.Sessions != 0 {
 		t.Errorf("%d workspaces, %d sessions", s.Workspaces, s.Sessions)
 	}
@@ -107,25 +116,30 @@ func TestRemovingWorkspaceDeletesItsSessions(t *testing.T) { // R33
 	t.Parallel()
 	m, _, _ := installed(t)
 	m.start()
+
 	c := m.client()
 	if _, err := c.CreateWorkspace(ctx(t), wire.WorkspaceRequest{Name: "task"}); err != nil {
 		t.Fatal(err)
 	}
+
 	reader, err := c.Exec(ctx(t), wire.SessionRequest{Workspace: "task", Argv: []string{"head", "-c", "4194304", "/dev/zero"},
 		First: frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{})})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer reader.Close()
+
 	m.waitFor("the end", func() bool {
 		s, err := c.Session(ctx(t), reader.Session)
 		return err == nil && s.State == wire.SessionExited
 	})
+
 	removed := make(chan error, 1)
 	go func() {
 		_, err := c.RemoveWorkspace(ctx(t), "task", wire.WorkspaceRemoval{})
 		removed <- err
 	}()
+
 	// The removal waits while the session host is still sending output. It can finish at once if all output fits into
 	// the connection's buffers.
 	m.waitFor("the removal to begin or end", func() bool { return len(removed) == 1 || m.status().Workspaces == 1 })
@@ -133,6 +147,7 @@ func TestRemovingWorkspaceDeletesItsSessions(t *testing.T) { // R33
 	if err := <-removed; err != nil {
 		t.Error(err)
 	}
+
 	if _, err := os.Lstat(m.data + "/sessions/" + reader.Session); !os.IsNotExist(err) {
 		t.Errorf("the session's output still exists after its workspace was removed: %v", err)
 	}

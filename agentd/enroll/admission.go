@@ -31,12 +31,15 @@ func Join(ctx context.Context, p *plane.Client, file *join.Admission, r Request)
 	if err != nil {
 		return nil, fmt.Errorf("cannot encrypt the machine's keys: %w", err)
 	}
+
 	own := secret.New("fm_")
 	first := credential.Credential{Machine: file.Machine, Generation: 1, Secret: file.Credential}
 	request := wire.RotateRequest{Generation: 2, Digest: own.Digest().Hex(),
 		Join: &wire.Joining{InstallationDigest: r.Installation.Digest().Hex(), SealedAudienceKey: sealed}}
+
 	ctx, cancel := context.WithTimeout(ctx, joinWithin)
 	defer cancel()
+
 	pauses := backoff.Pauses{First: time.Second, Limit: 15 * time.Second}
 	for tries := 0; ; tries++ {
 		failure := p.Rotate(ctx, first, request)
@@ -44,6 +47,7 @@ func Join(ctx context.Context, p *plane.Client, file *join.Admission, r Request)
 			return &wire.Credential{Schema: wire.SchemaCredential, Machine: file.Machine, Generation: request.Generation, Secret: own.Reveal(),
 				Plane: file.Plane, Gate: file.Gate}, nil
 		}
+
 		if err := finalRefusal(failure, file); err != nil {
 			return nil, err
 		}
@@ -53,6 +57,7 @@ func Join(ctx context.Context, p *plane.Client, file *join.Admission, r Request)
 		if tries == 1 && r.NetworkHint != "" && !errors.As(failure, new(*plane.Refusal)) {
 			r.Notice("%s", r.NetworkHint)
 		}
+
 		err := pauses.Wait(ctx)
 		if errors.Is(err, context.DeadlineExceeded) {
 			return nil, fault.New(fault.Unreachable, "plane_unreachable", "cannot join at %s: %w", file.Plane.URL, failure).
@@ -69,10 +74,12 @@ func finalRefusal(failure error, file *join.Admission) error {
 	if errors.Is(failure, plane.ErrNotJoined) {
 		return fault.New(fault.Refused, tooold.CodePlane, "%w", failure).WithHint("update planed on all replicas, and admit the machine again")
 	}
+
 	var r *plane.Refusal
 	if !errors.As(failure, &r) {
 		return nil
 	}
+
 	switch {
 	case r.Code == wire.CodeBehind:
 		return fault.New(fault.Refused, "admission_used", "the admission of %s was already used", file.Name).
@@ -91,5 +98,6 @@ func finalRefusal(failure error, file *join.Admission) error {
 	case r.Status == http.StatusBadRequest:
 		return fault.New(fault.Refused, "admission_refused", "the plane refused the admission of %s: %w", file.Name, failure)
 	}
+
 	return nil
 }

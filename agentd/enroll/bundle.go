@@ -43,6 +43,7 @@ func OpenBundle(dir string, signers artifact.Signers) (*Bundle, error) {
 		return fault.New(fault.Refused, "artifact_refused", "the artifact in %s is refused: "+format, append([]any{dir}, args...)...)
 	}
 	b := &Bundle{Dir: dir}
+
 	var err error
 	if b.bytes, err = artifact.ReadFile(filepath.Join(dir, artifact.ManifestFile), maxManifest); errors.Is(err, fs.ErrNotExist) {
 		return nil, refuse("it has no %s", artifact.ManifestFile).(*fault.Error).
@@ -51,11 +52,13 @@ func OpenBundle(dir string, signers artifact.Signers) (*Bundle, error) {
 	} else if err != nil {
 		return nil, fmt.Errorf("cannot read the artifact: %w", err)
 	}
+
 	if b.signature, err = artifact.ReadFile(filepath.Join(dir, artifact.SignatureFile), maxSig); errors.Is(err, fs.ErrNotExist) {
 		return nil, refuse("it is not signed: there is no %s", artifact.SignatureFile)
 	} else if err != nil {
 		return nil, fmt.Errorf("cannot read the artifact: %w", err)
 	}
+
 	if b.SignedBy, err = signers.Verify(b.bytes, b.signature); err != nil {
 		return nil, refuse("%w", err)
 	}
@@ -65,6 +68,7 @@ func OpenBundle(dir string, signers artifact.Signers) (*Bundle, error) {
 	if b.manifest.OS != runtime.GOOS || b.manifest.Arch != runtime.GOARCH {
 		return nil, refuse("it is for %s/%s, but this machine is %s/%s", b.manifest.OS, b.manifest.Arch, runtime.GOOS, runtime.GOARCH)
 	}
+
 	b.ID = artifact.ID(b.bytes)
 	return b, nil
 }
@@ -146,24 +150,29 @@ func (b *Bundle) intact(dir string) error {
 			}
 			continue
 		}
+
 		st, err := os.Lstat(path)
 		if err != nil || !st.Mode().IsRegular() || st.Mode().Perm()&0o022 != 0 {
 			return fmt.Errorf("%s is missing, not a regular file, or writable by other accounts", f.Path)
 		}
+
 		in, err := os.Open(path)
 		if err != nil {
 			return err
 		}
+
 		err = hashed(io.Discard, in, f)
 		in.Close()
 		if err != nil {
 			return err
 		}
 	}
+
 	have, err := artifact.ReadFile(filepath.Join(dir, artifact.ManifestFile), maxManifest)
 	if err == nil && artifact.ID(have) != b.ID {
 		err = errors.New("the directory contains a different manifest")
 	}
+
 	return err
 }
 
@@ -188,6 +197,7 @@ func (b *Bundle) copy(versions, final string) (err error) {
 		return fmt.Errorf("cannot create a version directory: %w", err)
 	}
 	defer rmtree.Remove(tmp)
+
 	for _, f := range b.manifest.Files {
 		if f.Link != "" {
 			err = os.Symlink(f.Link, filepath.Join(tmp, f.Path))
@@ -198,14 +208,17 @@ func (b *Bundle) copy(versions, final string) (err error) {
 			return err
 		}
 	}
+
 	for name, content := range map[string][]byte{artifact.SignatureFile: b.signature, artifact.ManifestFile: b.bytes} {
 		if err := durable.WriteFile(filepath.Join(tmp, name), content, 0o644); err != nil {
 			return err
 		}
 	}
+
 	if err := durable.SyncDir(tmp); err != nil {
 		return err
 	}
+
 	if _, err := os.Lstat(final); err == nil { // the version exists, but its files were altered
 		aside := tmp + ".old"
 		if err := os.Rename(final, aside); err != nil {
@@ -213,9 +226,11 @@ func (b *Bundle) copy(versions, final string) (err error) {
 		}
 		defer rmtree.Remove(aside)
 	}
+
 	if err := os.Rename(tmp, final); err != nil {
 		return fmt.Errorf("cannot rename the new version's directory: %w", err)
 	}
+
 	return durable.SyncDir(versions)
 }
 
@@ -247,16 +262,19 @@ func (b *Bundle) setCurrent(data string, signers artifact.Signers) error {
 			return nil
 		}
 	}
+
 	tmp := current + ".fleet-tmp"
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	if err := os.Symlink(own, tmp); err != nil {
 		return fmt.Errorf("cannot set the current version: %w", err)
 	}
 	if err := os.Rename(tmp, current); err != nil {
 		return fmt.Errorf("cannot set the current version: %w", err)
 	}
+
 	return durable.SyncDir(data)
 }
 
@@ -276,10 +294,12 @@ func Installation(data string) (secret.Text, error) {
 	if err != nil {
 		return secret.Text{}, fmt.Errorf("cannot read the installation ID: %w", err)
 	}
+
 	t := secret.Of(string(b))
 	if raw, err := hex.DecodeString(t.Reveal()); err != nil || len(raw) != 16 {
 		return secret.Text{}, fault.New(fault.Refused, "installation_torn", "%s does not contain an installation ID", path).
 			WithHint("the file was altered; delete the machine with fleet delete, remove the file, and enroll again")
 	}
+
 	return t, nil
 }

@@ -70,6 +70,7 @@ func Await(ctx context.Context, p planeclient.Approver, r Request) (Approved, er
 		}
 		request.SealedAudienceKey = sealed
 	}
+
 	request.Show = func(a wire.EnrollAnswer) {
 		var shown join.Code
 		shown.Short, _ = wire.NormalCode(a.Code)
@@ -78,6 +79,7 @@ func Await(ctx context.Context, p planeclient.Approver, r Request) (Approved, er
 		}
 		r.Show(a, shown)
 	}
+
 	got, err := planeclient.AwaitApproval(ctx, p, request)
 	if errors.Is(err, planeclient.ErrNoApprovals) {
 		return Approved{}, errGate
@@ -85,14 +87,17 @@ func Await(ctx context.Context, p planeclient.Approver, r Request) (Approved, er
 	if err != nil {
 		return Approved{}, err
 	}
+
 	approved := Approved{EnrollPollAnswer: got, Secret: cred}
 	if len(got.SealedSigner) == 0 {
 		return approved, nil
 	}
+
 	approved.Signer, err = code.OpenSigner(got.SealedSigner)
 	if err != nil {
 		r.Notice("not adding the approver's key, as sent by the plane, to the signers: %s", err)
 	}
+
 	return approved, nil
 }
 

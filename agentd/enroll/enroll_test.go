@@ -84,11 +84,13 @@ func TestApprovalIsCollectedWithPollSecret(t *testing.T) { // R7
 		if strings.Count(said, "trying again") != 1 {
 			t.Errorf(`output: got %q, want exactly one "trying again"`, said)
 		}
+
 		for i := 1; i < len(p.at); i++ {
 			if d := p.at[i].Sub(p.at[i-1]); d != 5*time.Second {
 				t.Errorf("%s between two polls", d)
 			}
 		}
+
 		if doc := a.Document("https://plane", "system", nil); doc.Secret != a.Secret.Reveal() || doc.Machine != id || doc.Generation != 1 {
 			t.Errorf("Document: got %+v, want the approved machine and secret at generation 1", doc.Machine)
 		}
@@ -115,9 +117,11 @@ func TestAwaitReportsWhyWaitingEnded(t *testing.T) {
 			if f := fault.Of(err); f == nil || f.Exit != c.exit || !strings.Contains(f.Msg, c.want) {
 				t.Errorf("%s: await: got %v, want a fault with exit %v and message containing %q", name, err, c.exit, c.want)
 			}
+
 			if d := time.Since(start); d > 600*time.Second+planeclient.ApprovalOvertime {
 				t.Errorf("%s: waiting time: got %s, want at most 10 minutes plus the overtime", name, d)
 			}
+
 			lostOne := strings.Contains(name, "lost")
 			if strings.Contains(fault.Of(err).Hint, "a response from the plane was lost") != lostOne {
 				t.Errorf("%s: hint: got hint %s, want a lost response mentioned only if one was lost", name, fault.Of(err).Hint)
@@ -151,10 +155,12 @@ func bundleOf(t *testing.T, version string) (dir string, signers artifact.Signer
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	signer, err := ssh.NewSignerFromKey(priv)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	dir = t.TempDir()
 	m := &artifact.Manifest{Schema: wire.SchemaArtifact, Version: version, OS: runtime.GOOS, Arch: runtime.GOARCH,
 		Archive: artifact.Archive{SHA256: strings.Repeat("0", 64), Size: 1}}
@@ -171,19 +177,23 @@ func bundleOf(t *testing.T, version string) (dir string, signers artifact.Signer
 		}
 		m.Files = append(m.Files, f)
 	}
+
 	b, err := m.Encode()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	sig, err := artifact.Sign(b, signer, wire.NamespaceArtifact)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, content := range map[string][]byte{artifact.ManifestFile: b, artifact.SignatureFile: sig} {
 		if err := os.WriteFile(filepath.Join(dir, name), content, 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	return dir, artifact.Signers{signer.PublicKey()}
 }
 
@@ -195,6 +205,7 @@ func TestPlacedFilesMatchSignedManifest(t *testing.T) { // R3
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := b.Place(data, signers); err != nil {
 			t.Fatal(err)
 		}
@@ -204,11 +215,13 @@ func TestPlacedFilesMatchSignedManifest(t *testing.T) { // R3
 		if err := b.intact(filepath.Join(data, "versions", b.ID)); err != nil {
 			t.Fatal(err)
 		}
+
 		// Alter a file, which the next round of the loop must repair.
 		if err := os.WriteFile(filepath.Join(data, "versions", b.ID, artifact.Shim), []byte("x"), 0o755); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	left, err := filepath.Glob(filepath.Join(data, "versions", ".*"))
 	if err != nil || len(left) > 0 {
 		t.Errorf("got left %v, error %v; want empty left and no error", left, err)
@@ -241,10 +254,12 @@ func TestEnrollReplacesOnlyUntrustedVersion(t *testing.T) { // R3, R4
 			}
 			return "versions/" + b.ID
 		}
+
 		installed := map[string]string{first: install(first, firstKey)}
 		if err := x.alter(filepath.Join(data, installed[first])); err != nil {
 			t.Fatal(err)
 		}
+
 		installed[second] = install(second, x.signers)
 		if to, err := os.Readlink(filepath.Join(data, agentpath.CurrentLink)); err != nil || to != installed[x.want] {
 			t.Errorf("%s: the current version is %s, %v", name, to, err)
@@ -274,6 +289,7 @@ func TestAlteredArtifactIsRefused(t *testing.T) { // R3
 		if err := alter(dir); err != nil {
 			t.Fatal(err)
 		}
+
 		data := t.TempDir()
 		b, err := OpenBundle(dir, signers)
 		if err == nil {
@@ -282,10 +298,12 @@ func TestAlteredArtifactIsRefused(t *testing.T) { // R3
 		if err == nil {
 			t.Errorf("%s: the artifact was placed", name)
 		}
+
 		if _, err := os.Lstat(filepath.Join(data, agentpath.CurrentLink)); err == nil {
 			t.Errorf("%s: the link current exists", name)
 		}
 	}
+
 	dir, _ := bundle(t)
 	_, others := bundle(t)
 	if _, err := OpenBundle(dir, others); !errors.Is(err, artifact.ErrUntrusted) {
@@ -299,10 +317,12 @@ func TestInstallationIDIsNeverReplaced(t *testing.T) { // R6
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	b, err := Installation(data)
 	if err != nil || a.Digest() != b.Digest() || len(a.Reveal()) != 32 {
 		t.Fatalf("Installation: got %v, want the same 32-character ID as before", err)
 	}
+
 	if err := os.WriteFile(filepath.Join(data, agentpath.InstallationFile), []byte("torn"), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -89,11 +89,13 @@ func (c Copy) approval(ctx context.Context, asking secret.Text, r join.Request) 
 	if a.Answer, err = c.await(ctx, asking, r); err != nil {
 		return a, err
 	}
+
 	a.Secret = secret.New("fm_").Reveal()
 	text, err := json.Marshal(a)
 	if err != nil {
 		return a, err
 	}
+
 	return a, durable.WriteFile(c.approvalFile(), text, 0o600)
 }
 
@@ -103,6 +105,7 @@ func (c Copy) await(ctx context.Context, asking secret.Text, r join.Request) (go
 	if err != nil {
 		return got, err
 	}
+
 	for end := time.Now().Add(askFor); time.Now().Before(end); {
 		got, err = c.Plane.EnrollImage(ctx, asking, wire.ImageRequest{InstallationDigest: r.Installation.Hex(), Sealed: sealed, MakesNewKeys: true})
 		switch {
@@ -113,12 +116,14 @@ func (c Copy) await(ctx context.Context, asking secret.Text, r join.Request) (go
 		case got.Status == wire.EnrollApproved && wire.IsMachineID(got.Machine) && got.Generation > 0:
 			return got, nil
 		}
+
 		select {
 		case <-ctx.Done():
 			return got, ctx.Err()
 		case <-time.After(time.Duration(min(max(got.PollS, 1), 60)) * time.Second):
 		}
 	}
+
 	return got, fault.New(fault.NeedPerson, "not_approved", "the machine has not been approved yet")
 }
 
@@ -132,6 +137,7 @@ func (c Copy) claim(ctx context.Context, asking secret.Text, a approval) (Approv
 	if err == nil || rotated {
 		err = c.Rotator.Rotate(ctx, own, request)
 	}
+
 	switch code := refusalCode(err); {
 	case code == wire.CodeRevoked, code == wire.CodeUnauthorized && rotated:
 		return Approved{}, ErrTaken
@@ -140,6 +146,7 @@ func (c Copy) claim(ctx context.Context, asking secret.Text, a approval) (Approv
 	case err != nil:
 		return Approved{}, err
 	}
+
 	a.Answer.Generation = own.Generation
 	return Approved{EnrollPollAnswer: a.Answer, Secret: own.Secret}, nil
 }

@@ -42,6 +42,7 @@ func (p *approvingPlane) Rotate(_ context.Context, by credential.Credential, r w
 	default:
 		return &plane.Refusal{Code: wire.CodeUnauthorized}
 	}
+
 	p.rotations++
 	return p.after(p.rotations)
 }
@@ -62,16 +63,19 @@ func TestOneApprovalAdmitsOneDevice(t *testing.T) { // R7
 		copies := []Copy{bootedCopy(t, p), bootedCopy(t, p)}
 		results := make([]error, len(copies))
 		try := func(i int) { _, results[i] = copies[i].Join(t.Context(), sharedSecret, join.Request{}) }
+
 		p.after = func(rotation int) error {
 			if rotation == twinAfter {
 				try(1)
 			}
 			return nil
 		}
+
 		try(0)
 		if results[0] != nil {
 			try(0)
 		}
+
 		joined := 0
 		for i, err := range results {
 			_, missing := os.Stat(filepath.Join(copies[i].Data, agentpath.InstallationFile))
@@ -82,6 +86,7 @@ func TestOneApprovalAdmitsOneDevice(t *testing.T) { // R7
 				t.Errorf("after rotation %d, device %d: got %v, and for its keys %v", twinAfter, i, err, missing)
 			}
 		}
+
 		if joined != 1 {
 			t.Errorf("after rotation %d: %d devices have joined", twinAfter, joined)
 		}
@@ -96,10 +101,12 @@ func TestCopyKeepsApprovalAfterLostAnswer(t *testing.T) { // R6
 			}
 			return nil
 		}}
+
 		c := bootedCopy(t, p)
 		if _, err := c.Join(t.Context(), sharedSecret, join.Request{}); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Fatalf("answer %d: got %v", lost, err)
 		}
+
 		got, err := c.Join(t.Context(), sharedSecret, join.Request{})
 		if err != nil || got.Generation != 2 || got.Secret.Digest().Hex() != p.current {
 			t.Errorf("answer %d: got generation %d, %v", lost, got.Generation, err)

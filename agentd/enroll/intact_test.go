@@ -36,6 +36,7 @@ func TestInstalledVersionMustMatchManifest(t *testing.T) { // R3
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		files := []artifact.File{{Path: "agentd", Size: 5, SHA256: artifact.ID([]byte("agent"))}, {Path: "link", Link: "agentd"}}
 		b := &Bundle{ID: artifact.ID([]byte("signed")), manifest: &artifact.Manifest{Files: files}}
 		if err := b.intact(dir); (err == nil) != (name == "intact") {
@@ -50,36 +51,44 @@ func TestCurrentVersionIsIntactOnlyIfUnalteredAndTrusted(t *testing.T) { // R3, 
 	if !artifact.SupportedPlatform(build.OS, build.Arch) {
 		t.Skip("there is no agent for this platform")
 	}
+
 	for _, name := range build.Kind.Programs() {
 		build.Files[name] = []byte(name)
 	}
+
 	key, keyErr := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
 	packed, err := build.Pack()
 	if err := errors.Join(keyErr, err); err != nil {
 		t.Fatal(err)
 	}
+
 	signed, err := packed.SignedWith(key)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	data := t.TempDir()
 	version := artifact.VersionDir(data, signed.ID)
 	if err := errors.Join(os.MkdirAll(version, 0o700), os.Symlink(version, filepath.Join(data, agentpath.CurrentLink))); err != nil {
 		t.Fatal(err)
 	}
+
 	write := func(dir, name string, content []byte) {
 		if err := os.WriteFile(filepath.Join(dir, name), content, 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	check := func(situation string, unaltered, intact bool) {
 		if CurrentUnaltered(data) != unaltered || CurrentIntact(data) != intact {
 			t.Errorf("%s: got unaltered %t, intact %t", situation, CurrentUnaltered(data), CurrentIntact(data))
 		}
 	}
+
 	for name, content := range build.Files {
 		write(version, name, content)
 	}
+
 	write(version, artifact.ManifestFile, signed.Bytes)
 	write(version, artifact.SignatureFile, signed.Signature)
 	check("unknown key", true, false)

@@ -43,6 +43,7 @@ func TestOnlyReaderOfLongCodeBecomesSigner(t *testing.T) { // R7, R37
 				}
 				p.sealedSigner, _ = c.seals(code).SealSigner("key")
 			}
+
 			got, err := Await(t.Context(), p, Request{
 				Installation: secret.New(""),
 				AudienceKey:  order.AudienceKey{Audience: "a", EncryptionKey: "r"},

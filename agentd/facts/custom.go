@@ -30,6 +30,7 @@ func readCustom(dir string) (facts map[string]string, ignored []string) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return facts, []string{err.Error()}
 	}
+
 	for _, name := range names {
 		if strings.HasPrefix(name, ".") || textfile.IsBackup(name) {
 			continue
@@ -43,6 +44,7 @@ func readCustom(dir string) (facts map[string]string, ignored []string) {
 			ignored = append(ignored, fmt.Sprintf("%q: %v", path, err))
 		}
 	}
+
 	return facts, ignored
 }
 
@@ -53,6 +55,7 @@ func listFiles(dir string) ([]string, error) {
 		return nil, err
 	}
 	defer d.Close()
+
 	names, err := d.Readdirnames(maxFiles + 1)
 	switch {
 	case err != nil && err != io.EOF:
@@ -60,6 +63,7 @@ func listFiles(dir string) ([]string, error) {
 	case len(names) > maxFiles:
 		return nil, fmt.Errorf("%s has more than %d files", dir, maxFiles)
 	}
+
 	slices.Sort(names)
 	return names, nil
 }
@@ -71,6 +75,7 @@ func readSmallFile(path string) (string, error) {
 		return "", err
 	}
 	defer f.Close()
+
 	info, err := f.Stat()
 	if err != nil {
 		return "", err
@@ -78,10 +83,12 @@ func readSmallFile(path string) (string, error) {
 	if !info.Mode().IsRegular() {
 		return "", errors.New("it is not a regular file")
 	}
+
 	text, err := io.ReadAll(io.LimitReader(f, maxFileSize+1))
 	if len(text) > maxFileSize {
 		return "", fmt.Errorf("it is longer than %d bytes", maxFileSize)
 	}
+
 	return string(text), err
 }
 
@@ -100,6 +107,7 @@ func addFacts(facts map[string]string, text string) (first error) {
 			first = fmt.Errorf("line %d %w", number, err)
 		}
 	}
+
 	return first
 }
 
@@ -107,6 +115,7 @@ func addFact(facts map[string]string, line string) error {
 	key, value, found := strings.Cut(line, "=")
 	key = strings.TrimSpace(key)
 	value = strings.TrimSpace(value)
+
 	_, known := facts[key]
 	switch {
 	case !found || wire.CheckName(key) != nil:
@@ -124,5 +133,6 @@ func addFact(facts map[string]string, line string) error {
 	default:
 		facts[key] = value
 	}
+
 	return nil
 }

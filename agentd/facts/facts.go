@@ -55,12 +55,14 @@ func (r *Reader) Fresh(limit time.Duration) map[string]string {
 	if r.refreshing.Swap(true) {
 		return nil
 	}
+
 	done := make(chan struct{})
 	go func() { // nobody can wait for a disk that hangs; r.refreshing keeps this goroutine the only one
 		r.Read()
 		r.refreshing.Store(false)
 		close(done)
 	}()
+
 	select {
 	case <-done:
 		return r.Last()
@@ -73,6 +75,7 @@ func (r *Reader) Fresh(limit time.Duration) map[string]string {
 func (r *Reader) Read() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	facts, ignored := readCustom(r.Dir)
 	if !slices.Equal(ignored, r.ignored) {
 		for _, why := range ignored {
@@ -80,6 +83,7 @@ func (r *Reader) Read() {
 		}
 		r.ignored = ignored
 	}
+
 	release := kernelRelease()
 	facts[wire.FactKernel] = release
 	facts[wire.FactDistribution], facts[wire.FactDistributionVersion] = distribution()
@@ -93,6 +97,7 @@ func (r *Reader) Read() {
 		facts[wire.FactSessionsUnread] = strconv.Itoa(counts.Unread)
 		facts[wire.FactSessionNotices] = strconv.FormatUint(notices, 10)
 	}
+
 	maps.DeleteFunc(facts, func(_, value string) bool { return value == "" })
 	r.last.Store(&facts)
 }

@@ -39,13 +39,16 @@ func TestBadLinesAndFilesHideNoOtherFact(t *testing.T) {
 	} {
 		write(t, filepath.Join(dir, name), text)
 	}
+
 	if err := syscall.Mkfifo(filepath.Join(dir, "40-pipe"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	got, ignored := readCustom(dir)
 	if want := map[string]string{"app": "1.2, beta", "site": "new"}; !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
+
 	log := strings.Join(ignored, "\n")
 	if len(ignored) != 3 || !strings.Contains(log, "line 1 is not K=V") || strings.Contains(log, "hunter2") {
 		t.Errorf("ignored:\n%s", log)
@@ -74,6 +77,7 @@ func TestIdleMachineRepeatsItsFactsAndItsWarningOnce(t *testing.T) { // R44
 	if !maps.Equal(first, r.Last()) || first["app"] != "1" || first[wire.FactKernel] == "" || first[wire.FactBootTime] == "" {
 		t.Errorf("first %v, then %v", first, r.Last())
 	}
+
 	if strings.Count(log.String(), "ignoring facts") != 1 {
 		t.Errorf(`log: got %q, want exactly one "ignoring facts"`, log.String())
 	}

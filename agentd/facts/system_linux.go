@@ -68,14 +68,17 @@ func needsReboot(root, release string, started time.Time) bool {
 	if exists("run/reboot-required") || exists("run/reboot-needed") {
 		return true
 	}
+
 	modules := filepath.Join(root, "lib/modules")
 	if !changedSince(modules, started) {
 		return false
 	}
+
 	installed, _ := listFiles(modules)
 	if !exists("lib/modules", release) {
 		return len(installed) > 0
 	}
+
 	return slices.ContainsFunc(installed, func(other string) bool {
 		// A removed kernel can leave its modules behind.
 		return isNewerKernel(other, release) && (exists("boot", "vmlinuz-"+other) || exists("lib/modules", other, "vmlinuz"))
@@ -110,6 +113,7 @@ func parseKernel(release string) (k kernel) {
 	isLetter := func(c rune) bool { return c >= 'a' && c <= 'z' }
 	end := strings.IndexFunc(release+"z", isLetter)
 	k.version = numbersIn(release[:end])
+
 	rest := release[end:]
 	for _, tag := range []string{"el", "fc", "amzn", "deb", "bpo"} {
 		if after, found := strings.CutPrefix(rest, tag); found {
@@ -118,6 +122,7 @@ func parseKernel(release string) (k kernel) {
 			break
 		}
 	}
+
 	k.flavour = strings.Join(strings.FieldsFunc(rest, func(c rune) bool { return !isLetter(c) }), "")
 	return k
 }

@@ -32,6 +32,7 @@ func Confine(dirs ...string) (*Confined, error) {
 			return nil, refusal(err, dir)
 		}
 	}
+
 	return c, nil
 }
 
@@ -41,20 +42,24 @@ func openRoot(dir string) (*os.Root, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	notDir := &fs.PathError{Op: "open", Path: dir, Err: syscall.ENOTDIR}
 	if !named.IsDir() {
 		return nil, notDir
 	}
+
 	// If a FIFO has replaced the directory, OpenRoot would block. With the suffix "/." it fails
 	// instead.
 	root, err := os.OpenRoot(dir + "/.")
 	if err != nil {
 		return nil, err
 	}
+
 	if opened, err := root.Stat("."); err != nil || !os.SameFile(named, opened) {
 		root.Close()
 		return nil, notDir
 	}
+
 	return root, nil
 }
 
@@ -77,6 +82,7 @@ func (c *Confined) find(op, name string) (*os.Root, string, error) {
 			return r.root, rest, nil
 		}
 	}
+
 	return nil, "", &fs.PathError{Op: op, Path: name, Err: fs.ErrPermission}
 }
 
@@ -133,6 +139,7 @@ func (c *Confined) both(op, from, to string, do func(r *os.Root, from, to string
 	if err != nil {
 		return err
 	}
+
 	b, relTo, err := c.find(op, to)
 	if err != nil {
 		return err
@@ -140,6 +147,7 @@ func (c *Confined) both(op, from, to string, do func(r *os.Root, from, to string
 	if a != b {
 		return &os.LinkError{Op: op, Old: from, New: to, Err: syscall.EXDEV}
 	}
+
 	return do(a, relFrom, relTo)
 }
 

@@ -18,14 +18,17 @@ func TestConfinedSocketsAndWatchesStayInside(t *testing.T) { // R33
 			t.Fatal(err)
 		}
 	}
+
 	if err := errors.Join(os.Symlink("../site2", dir+"/site/out"), os.Symlink(".", dir+"/site/in"), os.Symlink(".", dir+"/site/2")); err != nil {
 		t.Fatal(err)
 	}
+
 	tree, err := Confine(dir + "/site")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer tree.Close()
+
 	f := free.Within(tree, dir+"/site")
 	for at, want := range map[string]bool{dir + "/site": true, "in": true, "out": false, "../site2": false, dir + "/site2": false} {
 		_, release, socketErr := f.Socket(at + "/s")
@@ -40,6 +43,7 @@ func TestConfinedSocketsAndWatchesStayInside(t *testing.T) { // R33
 			t.Errorf("%s: got %v for the socket, %v for the watch; want allowed %t", at, socketErr, watchErr, want)
 		}
 	}
+
 	if _, _, err := f.Socket("in"); code(err) != wire.CodeNotAFile {
 		t.Errorf("directory as socket: got %v", err)
 	}

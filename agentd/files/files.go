@@ -104,6 +104,7 @@ func (f *Files) lock(at string) (unlock func()) {
 	if f.parent != nil {
 		f = f.parent
 	}
+
 	f.mu.Lock()
 	if f.names == nil {
 		f.names = map[string]*nameLock{}
@@ -115,6 +116,7 @@ func (f *Files) lock(at string) (unlock func()) {
 	}
 	n.users++
 	f.mu.Unlock()
+
 	n.Lock()
 	return func() {
 		n.Unlock()
@@ -144,6 +146,7 @@ func (f *Files) resolve(p string) (string, error) {
 	case !strings.HasPrefix(p, "/"):
 		return f.Home + "/" + p, nil
 	}
+
 	return p, nil
 }
 
@@ -153,14 +156,17 @@ func (f *Files) Stat(p string, follow bool) (*wire.FileInfo, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	look := f.Tree.Lstat
 	if follow {
 		look = f.Tree.Stat
 	}
+
 	st, err := look(at)
 	if err != nil {
 		return nil, refusal(err, at)
 	}
+
 	return f.describe(at, st), nil
 }
 
@@ -171,11 +177,13 @@ func (f *Files) describe(at string, st fs.FileInfo) *wire.FileInfo {
 		i.UID, i.GID = int(s.Uid), int(s.Gid)
 		i.User, i.Group = f.owners.names(i.UID, i.GID)
 	}
+
 	if i.Type == wire.FileSymlink {
 		if to, err := f.Tree.Readlink(at); err == nil {
 			i.Target = wire.Bytes(to)
 		}
 	}
+
 	return i
 }
 
@@ -192,6 +200,7 @@ func fileType(m fs.FileMode) string {
 	case m&fs.ModeSocket != 0:
 		return wire.FileSocket
 	}
+
 	return wire.FileDevice
 }
 
@@ -217,6 +226,7 @@ func (f *Files) Open(p string) (*os.File, *wire.FileInfo, error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	st, err := f.Tree.Stat(at) // check first: opening a device can have side effects
 	if err == nil {
 		err = regular(st, at)
@@ -224,10 +234,12 @@ func (f *Files) Open(p string) (*os.File, *wire.FileInfo, error) {
 	if err != nil {
 		return nil, nil, refusal(err, at)
 	}
+
 	file, err := f.Tree.OpenFile(at, os.O_RDONLY|unix.O_NONBLOCK|unix.O_NOCTTY, 0)
 	if err != nil {
 		return nil, nil, refusal(err, at)
 	}
+
 	if st, err = file.Stat(); err == nil {
 		err = regular(st, at)
 	}
@@ -235,6 +247,7 @@ func (f *Files) Open(p string) (*os.File, *wire.FileInfo, error) {
 		file.Close()
 		return nil, nil, refusal(err, at)
 	}
+
 	return file, f.describe(at, st), nil
 }
 
@@ -279,6 +292,7 @@ func (f *Files) List(p string, each func(*wire.FileInfo) error) error {
 	if err != nil {
 		return err
 	}
+
 	st, err := f.Tree.Stat(at)
 	if err != nil {
 		return refusal(err, at)
@@ -286,11 +300,13 @@ func (f *Files) List(p string, each func(*wire.FileInfo) error) error {
 	if !st.IsDir() {
 		return wire.Refuse(wire.CodeNotADir, "%s is a %s, not a directory", at, fileType(st.Mode()))
 	}
+
 	dir, err := f.Tree.OpenFile(at, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return refusal(err, at)
 	}
 	defer dir.Close()
+
 	for {
 		entries, err := dir.ReadDir(listAtOnce)
 		for _, e := range entries {
@@ -305,6 +321,7 @@ func (f *Files) List(p string, each func(*wire.FileInfo) error) error {
 				return err
 			}
 		}
+
 		switch {
 		case err == io.EOF:
 			return nil
@@ -321,14 +338,17 @@ func (f *Files) containsHome(at string) bool {
 	if clean == "/" || clean == home || strings.HasPrefix(home, clean+"/") {
 		return true
 	}
+
 	// A symlink before ".." can make the cleaned path wrong, so compare the directories themselves.
 	st, err := f.Tree.Lstat(strings.TrimRight(at, "/"))
 	if err != nil || !st.IsDir() {
 		return false
 	}
+
 	if real, err := filepath.EvalSymlinks(home); err == nil {
 		home = real
 	}
+
 	for {
 		if above, err := os.Stat(home); err == nil && os.SameFile(st, above) {
 			return true
@@ -351,11 +371,14 @@ func (f *Files) Remove(p, tag string, all bool) error {
 	if f.containsHome(at) {
 		return wire.Refuse(wire.CodeForbidden, "refusing to remove %s: it contains the account's home directory", at)
 	}
+
 	if base := path.Base(at); base == "." || base == ".." {
 		return wire.Refuse(wire.CodeBadRequest, "cannot remove %s: the path must not end in . or ..", at)
 	}
+
 	unlock := f.lock(at)
 	defer unlock()
+
 	st, err := f.Tree.Lstat(strings.TrimRight(at, "/"))
 	if err != nil {
 		return refusal(err, at)
@@ -363,11 +386,13 @@ func (f *Files) Remove(p, tag string, all bool) error {
 	if tag != "" && etag(st) != tag {
 		return etagMismatch(at)
 	}
+
 	name := strings.TrimRight(at, "/")
 	err = f.Tree.Remove(name)
 	if all && (errors.Is(err, syscall.ENOTEMPTY) || errors.Is(err, syscall.EEXIST) || errors.Is(err, syscall.EBUSY)) {
 		err = f.removeTree(name)
 	}
+
 	return refusal(err, at)
 }
 

@@ -73,10 +73,12 @@ func TestWriteKeepsMode(t *testing.T) {
 	if err != nil || i.Mode != "4751" || i.Size != 3 {
 		t.Fatalf(`Write: got %+v, error %v; want Mode = "4751", Size = 3 and no error`, i, err)
 	}
+
 	checkContent(t, dir+"/run.sh", "new")
 	if i, err = f.Write(Content{Path: "run.sh", Body: strings.NewReader("x"), Mode: "600"}); err != nil || i.Mode != "0600" {
 		t.Errorf(`Write: got %+v, error %v; want Mode = "0600" and no error`, i, err)
 	}
+
 	if i, err = f.Write(content("fresh", "x")); err != nil || i.Mode != "0640" {
 		t.Errorf("a new file ignores the account's umask: %+v, %v", i, err)
 	}
@@ -87,18 +89,22 @@ func TestWriteKeepsOwner(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can change the owner of a file")
 	}
+
 	f, dir := newFiles(t)
 	writeFile(t, dir+"/theirs", "old", 0o640)
 	if err := os.Chown(dir+"/theirs", 1234, 2345); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := f.Write(content("theirs", "new")); err != nil {
 		t.Fatal(err)
 	}
+
 	st, err := os.Stat(dir + "/theirs")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if s := st.Sys().(*syscall.Stat_t); s.Uid != 1234 || s.Gid != 2345 || st.Mode() != 0o640 {
 		t.Errorf("owner %d:%d, mode %v", s.Uid, s.Gid, st.Mode())
 	}
@@ -113,6 +119,7 @@ func TestWriteFollowsAndKeepsSymlink(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for _, link := range []string{"absolute", "relative", "second"} {
 		if _, err := f.Write(content(link, "through "+link)); err != nil {
 			t.Fatal(err)
@@ -122,10 +129,12 @@ func TestWriteFollowsAndKeepsSymlink(t *testing.T) {
 			t.Errorf("%s is not a symlink any more: %v", link, err)
 		}
 	}
+
 	os.Symlink("loop", dir+"/loop")
 	if _, err := f.Write(content("loop", "x")); code(err) != wire.CodeBadRequest {
 		t.Errorf("Write: got %v, want code wire.CodeBadRequest", err)
 	}
+
 	os.Symlink("etc/made", dir+"/dangling")
 	if _, err := f.Write(content("dangling", "made")); err != nil {
 		t.Error(err)
@@ -139,6 +148,7 @@ func TestOnlyRegularFilesAreOpened(t *testing.T) {
 	if err := syscall.Mkfifo(dir+"/fifo", 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, p := range []string{"d", "fifo"} {
 		if _, _, err := f.Open(p); code(err) != wire.CodeNotAFile {
 			t.Errorf("reading %s: %v", p, err)
@@ -147,15 +157,18 @@ func TestOnlyRegularFilesAreOpened(t *testing.T) {
 			t.Errorf("writing %s: %v", p, err)
 		}
 	}
+
 	if _, err := f.Write(content("new/", "x")); code(err) != wire.CodeNotAFile {
 		t.Errorf("Write: got %v, want code wire.CodeNotAFile", err)
 	}
+
 	for p, want := range map[string]string{"none": wire.CodeNotFound, "fifo/x": wire.CodeNotADir, "none/x": wire.CodeNotFound, "a\x00b": wire.CodeBadRequest,
 		strings.Repeat("x", 5000): wire.CodeBadRequest, strings.Repeat("x", 300): wire.CodeBadRequest} {
 		if _, _, err := f.Open(p); code(err) != want {
 			t.Errorf("reading %.20q: %v, want %s", p, err, want)
 		}
 	}
+
 	if _, err := f.Write(content("none/x", "y")); code(err) != wire.CodeNotFound {
 		t.Errorf("Write: got %v, want code wire.CodeNotFound", err)
 	}
@@ -196,6 +209,7 @@ func TestFailedWriteKeepsOldFile(t *testing.T) {
 		checkContent(t, dir+"/x", "old")
 		checkEntries(t, dir, "x")
 	}
+
 	sum := sha256.Sum256([]byte("new"))
 	if _, err := f.Write(Content{Path: "x", Body: strings.NewReader("new"), Sum: func() string { return hex.EncodeToString(sum[:]) }}); err != nil {
 		t.Error(err)
@@ -209,18 +223,22 @@ func TestMergeReplacesAndAddsMembers(t *testing.T) {
 		_, err := f.Write(Content{Path: "settings.json", Body: strings.NewReader(body), OnConflict: wire.ConflictMergeJSON})
 		return err
 	}
+
 	source := "{\"a\":1,\t\"b\": {\"deep\": true}}"
 	if err := merge(source); err != nil {
 		t.Fatal(err)
 	}
+
 	checkContent(t, dir+"/settings.json", source) // merging into a missing file stores the content exactly as sent
 	if err := merge(`{"c":12345678901234567890.10, "b": "<gone>", "é": null}`); err != nil {
 		t.Fatal(err)
 	}
+
 	checkContent(t, dir+"/settings.json", "{\n  \"a\": 1,\n  \"b\": \"<gone>\",\n  \"c\": 12345678901234567890.10,\n  \"é\": null\n}\n")
 	if err := os.Chmod(dir+"/settings.json", 0); err != nil {
 		t.Fatal(err)
 	}
+
 	if os.Getuid() != 0 {
 		if err := merge(`{"d":1}`); code(err) != wire.CodeForbidden {
 			t.Errorf("unreadable file: %v", err)
@@ -242,16 +260,19 @@ func TestConcurrentMergesLoseNoMember(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	b, err := os.ReadFile(dir + "/x")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range 8 {
 		if !bytes.Contains(b, fmt.Appendf(nil, `"k%d"`, i)) {
 			t.Errorf("k%d is lost: %s", i, b)
 		}
 	}
+
 	checkEntries(t, dir, "x")
 	if len(f.names) != 0 {
 		t.Errorf("%d locks are left", len(f.names))
@@ -273,6 +294,7 @@ func TestConcurrentCreatesMakeOneFile(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	n := 0
 	made.Range(func(k, _ any) bool { n++; checkContent(t, dir+"/lock", fmt.Sprint(k)); return true })
@@ -288,16 +310,19 @@ func TestETagChangesWithContent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	j, err := f.Write(Content{Path: "x", Body: strings.NewReader("two"), Match: i.ETag})
 	if err != nil || j.ETag == i.ETag {
 		t.Fatalf("Write: got %+v, error %v; want ETag other than %v and no error", j, err, i.ETag)
 	}
+
 	if _, err := f.Write(Content{Path: "x", Body: strings.NewReader("three"), Match: i.ETag}); code(err) != wire.CodePrecondition {
 		t.Errorf("Write: got %v, want code wire.CodePrecondition", err)
 	}
 	if err := f.Remove("x", i.ETag, false); code(err) != wire.CodePrecondition {
 		t.Errorf(`Remove("x", i.ETag, false): got %v, want code wire.CodePrecondition`, err)
 	}
+
 	checkContent(t, dir+"/x", "two")
 	if err := f.Remove("x", j.ETag, false); err != nil {
 		t.Error(err)
@@ -313,9 +338,11 @@ func TestUnchangedDetectsChange(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer file.Close()
+
 	if err := f.Unchanged(file, i); err != nil {
 		t.Error(err)
 	}
+
 	writeFile(t, dir+"/x", "more content", 0o644)
 	if err := f.Unchanged(file, i); code(err) != wire.CodeChanged {
 		t.Errorf("Unchanged: got %v, want code wire.CodeChanged", err)
@@ -332,9 +359,11 @@ func TestListReturnsEveryEntry(t *testing.T) {
 		"link":          wire.FileSymlink,
 		"fifo":          wire.FileFIFO,
 	}
+
 	if runtime.GOOS == "darwin" {
 		delete(want, "\xff\xfe") // APFS accepts only UTF-8 names
 	}
+
 	for n, k := range want {
 		switch k {
 		case wire.FileDirectory:
@@ -347,6 +376,7 @@ func TestListReturnsEveryEntry(t *testing.T) {
 			writeFile(t, dir+"/"+n, "x", 0o644)
 		}
 	}
+
 	got := map[string]string{}
 	if err := f.List("", func(i *wire.FileInfo) error {
 		got[string(i.Name)] = i.Type
@@ -357,13 +387,16 @@ func TestListReturnsEveryEntry(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	if fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Errorf("got %q", got)
 	}
+
 	enough := errors.New("enough")
 	if err := f.List(dir, func(*wire.FileInfo) error { return enough }); err != enough {
 		t.Errorf("List: got %v, want %v", err, enough)
 	}
+
 	if err := f.List("plain", nil); code(err) != wire.CodeNotADir {
 		t.Errorf(`List("plain", nil): got %v, want code wire.CodeNotADir`, err)
 	}
@@ -379,6 +412,7 @@ func TestRemoveRefusesHomeAndItsParents(t *testing.T) {
 	os.MkdirAll(dir+"/a/b", 0o755)
 	writeFile(t, dir+"/a/b/c", "x", 0o644)
 	os.Symlink(dir+"/a", dir+"/link")
+
 	readOnly := &Files{Tree: readOnlyTree{}, Home: dir}
 	for p, want := range map[string]string{"": wire.CodeForbidden, "~": wire.CodeForbidden, "/": wire.CodeForbidden, filepath.Dir(dir): wire.CodeForbidden,
 		"a/../../" + filepath.Base(dir): wire.CodeForbidden, "a/.": wire.CodeBadRequest, "none": wire.CodeNotFound} {
@@ -386,12 +420,14 @@ func TestRemoveRefusesHomeAndItsParents(t *testing.T) {
 			t.Errorf("%q: %v, want %s", p, err, want)
 		}
 	}
+
 	if err := f.Remove("a", "", false); code(err) != wire.CodeNotEmpty {
 		t.Errorf(`Remove("a", "", false): got %v, want code wire.CodeNotEmpty`, err)
 	}
 	if err := f.Remove("link", "", true); err != nil {
 		t.Error(err)
 	}
+
 	checkContent(t, dir+"/a/b/c", "x")
 	if err := f.Remove("a/", "", true); err != nil {
 		t.Error(err)
@@ -410,11 +446,13 @@ func TestFilesStayInsideRoot(t *testing.T) { // R33
 		t.Fatal(err)
 	}
 	defer root.Close()
+
 	f := &Files{Tree: root, Home: "."}
 	os.Symlink(outside, dir+"/out")
 	os.Symlink(outside+"/secret", dir+"/file")
 	os.Symlink("../"+filepath.Base(outside)+"/secret", dir+"/up")
 	paths := []string{"out/secret", "file", "up", "../" + filepath.Base(outside) + "/secret", outside + "/secret", "a/../../x"}
+
 	try := func() {
 		for _, p := range paths {
 			if file, _, err := f.Open(p); err == nil {
@@ -426,15 +464,18 @@ func TestFilesStayInsideRoot(t *testing.T) { // R33
 			}
 			f.Remove(p, "", true) // removing a symlink itself is allowed
 		}
+
 		checkContent(t, outside+"/secret", "secret")
 		checkEntries(t, outside, "secret")
 	}
+
 	try()
 	// Replace a directory with a symlink to the outside and back, again and again.
 	os.Mkdir(dir+"/real", 0o755)
 	writeFile(t, dir+"/real/secret", "inside", 0o644)
 	stop := make(chan struct{})
 	var wg sync.WaitGroup
+
 	wg.Go(func() {
 		for {
 			select {
@@ -449,11 +490,13 @@ func TestFilesStayInsideRoot(t *testing.T) { // R33
 			os.Rename(dir+"/swap", dir+"/real")
 		}
 	})
+
 	inside, refused := 0, 0
 	for n, deadline := 0, time.Now().Add(time.Minute); n < 2000 || inside == 0 || refused == 0; n++ {
 		if time.Now().After(deadline) {
 			t.Fatalf("the race never happened: %d reads succeeded, %d were refused", inside, refused)
 		}
+
 		file, _, err := f.Open("swap/secret")
 		switch {
 		case err == nil:
@@ -466,8 +509,10 @@ func TestFilesStayInsideRoot(t *testing.T) { // R33
 		case code(err) != wire.CodeNotFound:
 			refused++
 		}
+
 		f.Write(content("swap/new", "x"))
 	}
+
 	close(stop)
 	wg.Wait()
 	checkContent(t, outside+"/secret", "secret")
@@ -480,6 +525,7 @@ func TestConfineDoesNotBlockOnFIFO(t *testing.T) { // R33
 	if err := errors.Join(os.Mkdir(dir+"/real", 0o700), syscall.Mkfifo(dir+"/fifo", 0o600)); err != nil {
 		t.Fatal(err)
 	}
+
 	stop := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -495,6 +541,7 @@ func TestConfineDoesNotBlockOnFIFO(t *testing.T) { // R33
 			}
 		}
 	})
+
 	done := make(chan int)
 	go func() { // this goroutine blocks forever if Confine opens the FIFO
 		opened := 0
@@ -506,11 +553,13 @@ func TestConfineDoesNotBlockOnFIFO(t *testing.T) { // R33
 		}
 		done <- opened
 	}()
+
 	select {
 	case <-done:
 	case <-time.After(time.Minute):
 		t.Error("Confine is blocked by a FIFO")
 	}
+
 	close(stop)
 	wg.Wait()
 }
@@ -523,23 +572,28 @@ func FuzzMerge(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		b, err := parseObject(over)
 		if err != nil {
 			return
 		}
+
 		out, err := parseObject(mergeMembers(a, b))
 		if err != nil {
 			t.Fatalf("the result is not an object: %v", err)
 		}
+
 		got := map[string]bool{}
 		for _, m := range out {
 			got[m.key] = true
 		}
+
 		for _, m := range append(a, b...) {
 			if !got[m.key] {
 				t.Fatalf("%q is lost", m.key)
 			}
 		}
+
 		if len(got) != len(out) {
 			t.Fatal("a key occurs twice")
 		}
@@ -551,11 +605,13 @@ func TestAllSpellingsOfPathShareOneLock(t *testing.T) {
 	if err := os.Symlink(dir, dir+"/again"); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, at := range []string{dir + "/./j", dir + "//j", dir + "/j/", dir + "/again/j", dir + "/again/../" + filepath.Base(dir) + "/j"} {
 		if f.lockKey(at) != f.lockKey(dir+"/j") {
 			t.Errorf("%s has another lock", at)
 		}
 	}
+
 	if f.lockKey(dir+"/k") == f.lockKey(dir+"/j") {
 		t.Error("two names share a lock")
 	}
@@ -568,15 +624,18 @@ func TestRemoveThroughSymlinkKeepsHome(t *testing.T) {
 	if err := os.Mkdir(dir+"/x", 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	f.Home = dir + "/home"
 	if err := os.Mkdir(f.Home, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	writeFile(t, f.Home+"/kept", "x", 0o600)
 	elsewhere := t.TempDir()
 	if err := os.Symlink(dir+"/x", elsewhere+"/link"); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := f.Remove(elsewhere+"/link/../home", "", true); err == nil {
 		t.Error("the home directory was removed")
 	}

@@ -25,19 +25,23 @@ func (w *writeOp) overwrite(body io.Reader) error {
 		return err
 	}
 	defer file.Close()
+
 	body = io.TeeReader(body, w.sum)
 	start, err := io.ReadAll(io.LimitReader(body, maxBuffered))
 	if err != nil {
 		return err
 	}
+
 	if len(start) < maxBuffered {
 		if err := w.verifySum(); err != nil {
 			return err
 		}
 	}
+
 	if err := w.prepareOpen(file); err != nil {
 		return err
 	}
+
 	size, err := io.Copy(file, io.MultiReader(bytes.NewReader(start), body))
 	if err != nil {
 		return err
@@ -45,12 +49,14 @@ func (w *writeOp) overwrite(body io.Reader) error {
 	if w.verifySum() != nil {
 		return wire.Refuse(wire.CodeDamaged, "checksum mismatch: the content was damaged during the transfer; write %s again", w.at)
 	}
+
 	if err := file.Truncate(size); err != nil {
 		return err
 	}
 	if err := file.Sync(); err != nil && !errors.Is(err, syscall.EINVAL) { // files in /proc cannot be flushed
 		return err
 	}
+
 	return file.Close()
 }
 

@@ -15,12 +15,14 @@ func TestWriteInPlaceKeepsTheFile(t *testing.T) {
 	if err := os.Link(dir+"/x", dir+"/link"); err != nil {
 		t.Fatal(err)
 	}
+
 	damaged := content("x", "damaged")
 	damaged.OnConflict = wire.ConflictInPlace
 	damaged.Sum = func() string { return "00" }
 	if _, err := f.Write(damaged); code(err) != wire.CodeDamaged {
 		t.Errorf("Write: got %v, want code wire.CodeDamaged", err)
 	}
+
 	checkContent(t, dir+"/x", "old content")
 	whole := content("x", "new")
 	whole.OnConflict = wire.ConflictInPlace
@@ -38,6 +40,7 @@ func TestOnlyGrewTellsAppendingFromRewriting(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer file.Close()
+
 	sum := sha256.Sum256([]byte("one"))
 	for later, want := range map[string]bool{"one two": true, "two one": false, "on": false} {
 		writeFile(t, dir+"/x", later, 0o644)

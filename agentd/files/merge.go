@@ -32,10 +32,12 @@ func (w *writeOp) merge(st fs.FileInfo) error {
 	if source.Len() > maxJSON {
 		return wire.Refuse(wire.CodeTooLarge, "the JSON document is too large (limit %d bytes)", maxJSON)
 	}
+
 	members, err := parseObject(source.Bytes())
 	if err != nil {
 		return wire.Refuse(wire.CodeNotJSON, "the content is not a JSON object: %v", err)
 	}
+
 	sent := source.Bytes()
 	w.content.Sum = nil // w.receive has verified the checksum, which would not match the merged content
 	for range mergeTries {
@@ -45,6 +47,7 @@ func (w *writeOp) merge(st fs.FileInfo) error {
 				return err
 			}
 		}
+
 		if err = w.replace(st, bytes.NewReader(content)); !errors.Is(err, errOvertaken) {
 			return err
 		}
@@ -55,6 +58,7 @@ func (w *writeOp) merge(st fs.FileInfo) error {
 			return err
 		}
 	}
+
 	return wire.Refuse(wire.CodeConflict, "cannot merge into %s: other writers changed it during all %d attempts", w.at, mergeTries)
 }
 
@@ -65,6 +69,7 @@ func (w *writeOp) merged(members []member) ([]byte, error) {
 		return nil, err
 	}
 	defer file.Close()
+
 	b, err := io.ReadAll(io.LimitReader(file, maxJSON+1))
 	if err != nil {
 		return nil, err
@@ -72,10 +77,12 @@ func (w *writeOp) merged(members []member) ([]byte, error) {
 	if len(b) > maxJSON {
 		return nil, wire.Refuse(wire.CodeTooLarge, "%s is too large to merge (limit %d bytes); it was not changed", w.at, maxJSON)
 	}
+
 	there, err := parseObject(b)
 	if err != nil {
 		return nil, wire.Refuse(wire.CodeNotJSON, "%s is not a JSON object: %v; it was not changed", w.at, err)
 	}
+
 	return mergeMembers(there, members), nil
 }
 
@@ -92,6 +99,7 @@ func parseObject(b []byte) ([]member, error) {
 	if !utf8.Valid(b) {
 		return nil, errors.New("invalid UTF-8")
 	}
+
 	var whole map[string]json.RawMessage
 	if err := json.Unmarshal(b, &whole); err != nil {
 		return nil, err
@@ -99,10 +107,12 @@ func parseObject(b []byte) ([]member, error) {
 	if whole == nil {
 		return nil, errors.New("the value is null")
 	}
+
 	d := json.NewDecoder(bytes.NewReader(b))
 	if _, err := d.Token(); err != nil { // skip the opening brace
 		return nil, err
 	}
+
 	var members []member
 	place := map[string]int{}
 	for d.More() {
@@ -110,18 +120,22 @@ func parseObject(b []byte) ([]member, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		key, _ := t.(string)
 		var v json.RawMessage
 		if err := d.Decode(&v); err != nil {
 			return nil, err
 		}
+
 		if i, twice := place[key]; twice {
 			members[i].value = v
 			continue
 		}
+
 		place[key] = len(members)
 		members = append(members, member{key, v})
 	}
+
 	return members, nil
 }
 
@@ -133,6 +147,7 @@ func mergeMembers(there, over []member) []byte {
 	for i, m := range all {
 		place[m.key] = i
 	}
+
 	for _, m := range over {
 		if i, ok := place[m.key]; ok {
 			all[i].value = m.value
@@ -140,6 +155,7 @@ func mergeMembers(there, over []member) []byte {
 		}
 		all = append(all, m)
 	}
+
 	var b bytes.Buffer
 	b.WriteByte('{')
 	for i, m := range all {
@@ -152,11 +168,13 @@ func mergeMembers(there, over []member) []byte {
 		b.WriteByte(':')
 		b.Write(m.value)
 	}
+
 	b.WriteByte('}')
 	var out bytes.Buffer
 	if json.Indent(&out, b.Bytes(), "", "  ") != nil {
 		panic("files: invalid JSON") // cannot happen: every member was parsed before
 	}
+
 	out.WriteByte('\n')
 	return out.Bytes()
 }

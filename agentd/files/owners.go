@@ -25,19 +25,23 @@ type owners struct {
 func (o *owners) names(uid, gid int) (userName, groupName string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	if time.Since(o.since) > ownersFor || len(o.known) >= maxOwners {
 		o.since, o.known = time.Now(), map[[2]int][2]string{}
 	}
+
 	ids := [2]int{uid, gid}
 	if names, ok := o.known[ids]; ok {
 		return names[0], names[1]
 	}
+
 	if u, err := user.LookupId(strconv.Itoa(uid)); err == nil {
 		userName = u.Username
 	}
 	if g, err := user.LookupGroupId(strconv.Itoa(gid)); err == nil {
 		groupName = g.Name
 	}
+
 	o.known[ids] = [2]string{userName, groupName}
 	return userName, groupName
 }

@@ -40,10 +40,12 @@ func TestNewParentsArePrivateIfFileIs(t *testing.T) {
 			if write(false) == nil {
 				t.Error("the write succeeded without Parents")
 			}
+
 			checkEntries(t, dir)
 			if err := write(true); err != nil {
 				t.Fatal(err)
 			}
+
 			checkMode(t, dir+"/a", fs.ModeDir|c.want)
 			checkMode(t, dir+"/a/b", fs.ModeDir|c.want)
 			checkEntries(t, dir+"/a/b", "file")

@@ -21,13 +21,16 @@ func (f *Files) Socket(p string) (at string, release func(), err error) {
 	if !f.Confined() {
 		return at, func() {}, nil
 	}
+
 	found, err := f.Tree.OpenFile(at, unix.O_PATH, 0)
 	if err != nil {
 		return "", nil, refusal(err, at)
 	}
+
 	if st, err := found.Stat(); err != nil || st.Mode().Type() != os.ModeSocket {
 		found.Close()
 		return "", nil, wire.Refuse(wire.CodeNotAFile, "%s is not a socket", at)
 	}
+
 	return "/proc/self/fd/" + strconv.Itoa(int(found.Fd())), func() { found.Close() }, nil
 }

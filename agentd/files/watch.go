@@ -24,10 +24,12 @@ func (f *Files) OpenForWatch(p string) (*WatchTarget, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	st, err := f.Tree.Lstat(at)
 	if err != nil {
 		return nil, refusal(err, at)
 	}
+
 	if st.Mode()&os.ModeSymlink != 0 {
 		if st, err = f.Tree.Stat(at); err != nil {
 			return nil, refusal(err, at)
@@ -38,13 +40,16 @@ func (f *Files) OpenForWatch(p string) (*WatchTarget, error) {
 			return nil, e
 		}
 	}
+
 	place := &WatchTarget{Path: at}
 	if !st.IsDir() {
 		place.Path, place.Name = parentDir(at), path.Base(at)
 	}
+
 	if place.Dir, err = f.Tree.OpenFile(place.Path, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NONBLOCK, 0); err != nil {
 		return nil, refusal(err, place.Path)
 	}
+
 	return place, nil
 }
 

@@ -51,15 +51,18 @@ func (f *Files) Write(c Content) (*wire.FileInfo, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	perm, err := parseMode(c.Mode)
 	if err != nil {
 		return nil, err
 	}
+
 	switch c.OnConflict {
 	case "", wire.ConflictReplace, wire.ConflictMergeJSON, wire.ConflictFail, wire.ConflictInPlace:
 	default:
 		return nil, wire.Refuse(wire.CodeBadRequest, "on_conflict must be replace, merge-json, in-place or fail")
 	}
+
 	at, st, err := f.followLinks(at)
 	if err == nil {
 		err = c.check(at, st)
@@ -67,6 +70,7 @@ func (f *Files) Write(c Content) (*wire.FileInfo, error) {
 	if err != nil {
 		return nil, refusal(err, at)
 	}
+
 	w := &writeOp{files: f, at: at, content: c, perm: perm, sum: sha256.New()}
 	switch {
 	case c.OnConflict == wire.ConflictMergeJSON:
@@ -79,6 +83,7 @@ func (f *Files) Write(c Content) (*wire.FileInfo, error) {
 	if err != nil {
 		return nil, w.explain(err, st)
 	}
+
 	return f.Stat(at, false)
 }
 
@@ -89,6 +94,7 @@ func (f *Files) followLinks(at string) (string, fs.FileInfo, error) {
 		if strings.HasSuffix(at, "/") {
 			return at, nil, wire.Refuse(wire.CodeNotAFile, "cannot write to %s: a path that ends in a slash is a directory", at)
 		}
+
 		st, err := f.Tree.Lstat(at)
 		if errors.Is(err, fs.ErrNotExist) {
 			return at, nil, nil
@@ -96,6 +102,7 @@ func (f *Files) followLinks(at string) (string, fs.FileInfo, error) {
 		if err != nil || st.Mode()&fs.ModeSymlink == 0 {
 			return at, st, err
 		}
+
 		to, err := f.Tree.Readlink(at)
 		if err != nil {
 			return at, nil, err
@@ -105,6 +112,7 @@ func (f *Files) followLinks(at string) (string, fs.FileInfo, error) {
 		}
 		at = to
 	}
+
 	return at, nil, unix.ELOOP
 }
 
@@ -174,6 +182,7 @@ func (w *writeOp) replace(st fs.FileInfo, body io.Reader) (err error) {
 			w.files.Tree.Remove(tmp)
 		}
 	}()
+
 	if err := w.receive(file, body); err != nil {
 		return err
 	}
@@ -183,6 +192,7 @@ func (w *writeOp) replace(st fs.FileInfo, body io.Reader) (err error) {
 	if err := errors.Join(file.Sync(), file.Close()); err != nil {
 		return err
 	}
+
 	return w.commit(tmp, st)
 }
 
@@ -202,9 +212,11 @@ func (w *writeOp) makeDirs(dir string) error {
 	if _, err := tree.Stat(dir); !errors.Is(err, fs.ErrNotExist) || dir == parentDir(dir) {
 		return err
 	}
+
 	if err := w.makeDirs(parentDir(dir)); err != nil {
 		return err
 	}
+
 	err := tree.Mkdir(dir, 0o700)
 	if errors.Is(err, fs.ErrExist) { // another writer has created it
 		return nil
@@ -212,6 +224,7 @@ func (w *writeOp) makeDirs(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	if isPrivate := w.newFileMode()&0o077 == 0; !isPrivate {
 		created, err := tree.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 		if err != nil {
@@ -221,6 +234,7 @@ func (w *writeOp) makeDirs(dir string) error {
 			return err
 		}
 	}
+
 	return w.syncParent(dir)
 }
 
@@ -277,9 +291,11 @@ func (w *writeOp) copyMetadata(file *os.File, st fs.FileInfo) error {
 		durable.LabelAs(file, dir, path.Base(w.at))
 		dir.Close()
 	}
+
 	if w.perm != nil {
 		perm = *w.perm
 	}
+
 	return file.Chmod(perm) // set the mode last, because chown clears the setuid bit
 }
 
@@ -290,18 +306,22 @@ func (w *writeOp) copyOwner(file *os.File, st fs.FileInfo) error {
 	if !ok {
 		return nil
 	}
+
 	now, err := file.Stat()
 	if err != nil {
 		return err
 	}
+
 	own, ok := now.Sys().(*syscall.Stat_t)
 	if !ok || (own.Uid == old.Uid && own.Gid == old.Gid) {
 		return nil
 	}
+
 	uid, gid := -1, int(old.Gid)
 	if own.Uid != old.Uid {
 		uid = int(old.Uid)
 	}
+
 	if err := file.Chown(uid, gid); err != nil {
 		return &wire.Refusal{
 			Code: wire.CodeForbidden,
@@ -309,6 +329,7 @@ func (w *writeOp) copyOwner(file *os.File, st fs.FileInfo) error {
 			Hint: "remove the file first, or write it from the account that owns it",
 		}
 	}
+
 	return nil
 }
 
@@ -317,6 +338,7 @@ func (w *writeOp) copyOwner(file *os.File, st fs.FileInfo) error {
 func (w *writeOp) commit(tmp string, was fs.FileInfo) error {
 	unlock := w.files.lock(w.at)
 	defer unlock()
+
 	tree := w.files.Tree
 	st, err := tree.Lstat(w.at)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -328,9 +350,11 @@ func (w *writeOp) commit(tmp string, was fs.FileInfo) error {
 	if err != nil {
 		return err
 	}
+
 	if w.content.OnConflict == wire.ConflictMergeJSON && !same(st, was) {
 		return errOvertaken
 	}
+
 	if w.content.OnConflict == wire.ConflictFail {
 		err = durable.RenameNewIn(tree, tmp, w.at)
 	} else {
@@ -339,6 +363,7 @@ func (w *writeOp) commit(tmp string, was fs.FileInfo) error {
 	if err != nil {
 		return err
 	}
+
 	return w.syncParent(w.at)
 }
 
@@ -349,6 +374,7 @@ func (w *writeOp) syncParent(at string) error {
 		return nil // the directory is writable but not readable, so it cannot be synced
 	}
 	defer dir.Close()
+
 	err = dir.Sync()
 	if errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.ENOTSUP) {
 		return nil // this file system does not support syncing directories
@@ -356,6 +382,7 @@ func (w *writeOp) syncParent(at string) error {
 	if err != nil {
 		return fmt.Errorf("%s was written, but a power failure may undo the write: %w", at, err)
 	}
+
 	return nil
 }
 

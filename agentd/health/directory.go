@@ -29,6 +29,7 @@ func list(dir string) ([]file, error) {
 		return nil, err
 	}
 	defer d.Close()
+
 	names, err := d.Readdirnames(maxFiles + 1)
 	if err != nil && err != io.EOF {
 		return nil, err
@@ -36,6 +37,7 @@ func list(dir string) ([]file, error) {
 	if len(names) > maxFiles {
 		return nil, fmt.Errorf("%s has more than %d files", dir, maxFiles)
 	}
+
 	slices.Sort(names)
 	var files []file
 	for _, name := range names {
@@ -43,6 +45,7 @@ func list(dir string) ([]file, error) {
 			files = append(files, file{name, whySkipped(dir, name)})
 		}
 	}
+
 	return files, nil
 }
 
@@ -50,6 +53,7 @@ func whySkipped(dir, name string) string {
 	if textfile.IsBackup(name) {
 		return "its name marks it as a backup or a disabled file"
 	}
+
 	info, err := os.Stat(filepath.Join(dir, name))
 	switch {
 	case err != nil:
@@ -59,5 +63,6 @@ func whySkipped(dir, name string) string {
 	case info.Mode()&0o111 == 0:
 		return "it is not executable"
 	}
+
 	return ""
 }

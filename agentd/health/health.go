@@ -85,10 +85,12 @@ func (k *Keeper) Init() {
 	k.now = make(chan chan struct{})
 	k.results = map[string]wire.HealthCheck{}
 	k.running = map[string]bool{}
+
 	text, err := durable.ReadPrivate(k.Note, maxNoteSize)
 	if err != nil || json.Unmarshal(text, &k.noted) != nil { // without the file, the warnings take three minutes to return
 		return
 	}
+
 	for _, name := range k.noted[:min(len(k.noted), maxChecks+wire.MaxReleases)] {
 		k.results[name] = wire.HealthCheck{Name: name, State: wire.HealthPending, Failures: failuresToWarn}
 	}
@@ -106,10 +108,12 @@ func (k *Keeper) Serve(ctx context.Context) {
 		} else {
 			next = nil
 		}
+
 		if asked != nil {
 			close(asked)
 			asked = nil
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-next:
@@ -154,15 +158,18 @@ func (k *Keeper) round(ctx context.Context) bool {
 	if k.Paused() {
 		return false
 	}
+
 	files, err := list(k.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		k.cannotList(err)
 		return false
 	}
+
 	var others []Check
 	if k.Others != nil {
 		others = k.Others()
 	}
+
 	checks := k.adopt(files, others)
 	k.reportBlockers()
 	var all sync.WaitGroup
@@ -176,11 +183,13 @@ func (k *Keeper) round(ctx context.Context) bool {
 				k.reportBlockers()
 			}
 		})
+
 		select {
 		case <-ended:
 		case <-time.After(stagger):
 		}
 	}
+
 	all.Wait()
 	return len(checks) > 0
 }
@@ -197,6 +206,7 @@ func (k *Keeper) cannotList(err error) {
 func (k *Keeper) adopt(files []file, others []Check) (checks []Check) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	before := k.results
 	k.results, k.problem = map[string]wire.HealthCheck{}, ""
 	for _, f := range files {
@@ -210,6 +220,7 @@ func (k *Keeper) adopt(files []file, others []Check) (checks []Check) {
 		}
 		checks = append(checks, Check{f.name, timeLimit, func(ctx context.Context) Outcome { return k.Run(ctx, k.Dir+"/"+f.name) }})
 	}
+
 	checks = append(checks, others...)
 	for _, c := range checks {
 		result, known := before[c.Name]
@@ -218,6 +229,7 @@ func (k *Keeper) adopt(files []file, others []Check) (checks []Check) {
 		}
 		k.results[c.Name] = result
 	}
+
 	return checks
 }
 
@@ -227,19 +239,23 @@ func (k *Keeper) turn(ctx context.Context, c Check) Outcome {
 	if ctx.Err() != nil || k.setRunning(c.Name, true) {
 		return stuck
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, c.Limit)
 	defer cancel()
+
 	outcome := make(chan Outcome, 1)
 	go func() { // nobody can wait for this goroutine if its process hangs in the kernel; k.running keeps it the only one
 		o := c.Run(ctx)
 		k.setRunning(c.Name, false)
 		outcome <- o
 	}()
+
 	select {
 	case o := <-outcome:
 		return o
 	case <-ctx.Done():
 	}
+
 	select {
 	case o := <-outcome:
 		return o
@@ -274,15 +290,18 @@ func (k *Keeper) record(name string, o Outcome) {
 func (k *Keeper) reportBlockers() {
 	k.telling.Lock()
 	defer k.telling.Unlock()
+
 	if blockers := k.Blockers(); !slices.Equal(blockers, k.told) {
 		k.told = blockers
 		k.Log.Info("the warnings of the health checks have changed", "warnings", len(blockers))
 		k.Changed()
 	}
+
 	failing := k.failing()
 	if slices.Equal(failing, k.noted) {
 		return
 	}
+
 	text, _ := json.Marshal(failing)
 	if durable.WriteFile(k.Note, text, 0o600) == nil { // other blockers report a disk that cannot be written
 		k.noted = failing
@@ -334,15 +353,19 @@ func (k *Keeper) Blockers() (blockers []wire.Blocker) {
 	for _, name := range k.failing() {
 		warn("the health check "+name+" fails", remedy)
 	}
+
 	for _, result := range k.Results() {
 		if result.State == wire.HealthStopped {
 			warn("the health check "+result.Name+" is stopped because its author's key is no longer valid", result.Reason)
 		}
 	}
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	if k.problem != "" {
 		warn(k.problem, fmt.Sprintf("make $FLEET_CHECKS a readable directory with at most %d checks", maxChecks))
 	}
+
 	return blockers
 }

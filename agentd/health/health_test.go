@@ -140,6 +140,7 @@ func TestMachineWithoutChecksWaitsForLook(t *testing.T) {
 		if _, err := os.Stat(m.Note); m.runs.Load() > 0 || err == nil {
 			t.Error("the keeper has worked by itself")
 		}
+
 		m.Look()
 		m.after(0)
 		m.Look() // this must not shorten the minute

@@ -59,6 +59,7 @@ func Execute(ctx context.Context, in shim.HealthCheckJob, path, dir string, env 
 	if err != nil {
 		return CannotStart(err)
 	}
+
 	o := Outcome{State: wire.HealthUnknown, Output: strings.ToValidUTF8(string(output.kept), "?")}
 	states := []string{wire.HealthOK, wire.HealthWarning, wire.HealthCritical, wire.HealthUnknown}
 	switch {
@@ -71,6 +72,7 @@ func Execute(ctx context.Context, in shim.HealthCheckJob, path, dir string, env 
 	default:
 		o.Reason = fmt.Sprintf("it exited with status %d", exit.Code)
 	}
+
 	return o
 }
 

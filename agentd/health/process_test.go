@@ -42,6 +42,7 @@ func TestExitCodesAreThoseOfNagios(t *testing.T) {
 			t.Errorf("%q: got %.80q", text, got)
 		}
 	}
+
 	if got := Execute(t.Context(), inShim(t), "/nonexistent", "/", env); got.State != "unknown" || !strings.Contains(got.Reason, "no such file") {
 		t.Errorf("a missing program: %+v", got)
 	}
@@ -52,16 +53,20 @@ func TestTimeLimitEndsTheWholeGroup(t *testing.T) {
 	if err := syscall.Mkfifo(dir+"/pipe", 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+
 	check := script(t, `trap "exit 0" TERM; (trap "" TERM; exec sleep 1000 >pipe) & wait`)
 	outcome := make(chan Outcome)
 	go func() { outcome <- Execute(ctx, inShim(t), check, dir, env) }()
+
 	pipe, err := os.Open(dir + "/pipe") // this returns when the child ignores SIGTERM
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer pipe.Close()
+
 	cancel()
 	if got := <-outcome; got.State != "unknown" || !strings.Contains(got.Reason, "timed out after") {
 		t.Errorf(`got %+v, want State = "unknown" and Reason containing "timed out after"`, got)
@@ -74,6 +79,7 @@ func TestCheckLeavesNoProcess(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux keeps a process that has called setsid in its job")
 	}
+
 	for name, start := range map[string]string{"own group": "timeout 1000", "own session": "setsid", "orphan": "setsid -f"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -54,16 +54,19 @@ func (m machine) softReboot() uint64 {
 	if !m.hasSystemd() || !m.has("usr/lib/systemd/system/soft-reboot.target") {
 		return 0
 	}
+
 	manager := m.askAgainIfSlow("systemctl", "show", "--property=SoftRebootsCount,FinishTimestampMonotonic")
 	if count, known := property(manager, "SoftRebootsCount"); known {
 		return count
 	}
+
 	// systemd 254 and 255 do not count. They keep the end of the first boot, and start sysinit.target again after it.
 	finished, _ := property(manager, "FinishTimestampMonotonic")
 	target := m.askAgainIfSlow("systemctl", "show", "--property=ActiveEnterTimestampMonotonic", "sysinit.target")
 	if started, _ := property(target, "ActiveEnterTimestampMonotonic"); finished > 0 && started > finished {
 		return started
 	}
+
 	return 0
 }
 

@@ -84,12 +84,14 @@ func TestSlowAnswerDoesNotHideSoftReboot(t *testing.T) {
 		"run/systemd/system/x":                      "",
 		"usr/lib/systemd/system/soft-reboot.target": "",
 	}, nil)
+
 	answers := []string{tooSlow, tooSlow, "SoftRebootsCount=2"}
 	m.ask = func(...string) string {
 		answer := answers[0]
 		answers = answers[1:]
 		return answer
 	}
+
 	if got := m.bootID(); got != "k.s2" {
 		t.Errorf("got %q", got)
 	}

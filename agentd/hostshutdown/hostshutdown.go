@@ -64,15 +64,18 @@ func (m machine) underway(now time.Time) bool {
 	if !m.hasSystemd() {
 		return m.underwayWithoutSystemd(now)
 	}
+
 	preparing := m.ask("busctl", "--auto-start=no", "call", "org.freedesktop.login1", "/org/freedesktop/login1",
 		"org.freedesktop.DBus.Properties", "Get", "ss", "org.freedesktop.login1.Manager", "PreparingForShutdown")
 	if preparing == "v b true" {
 		return true
 	}
+
 	state := m.ask("systemctl", "is-system-running")
 	if state == tooSlow { // systemd is busiest while it stops its units
 		state = m.ask("systemctl", "is-system-running")
 	}
+
 	return state == "stopping"
 }
 

@@ -29,6 +29,7 @@ func TestPending(t *testing.T) {
 		text := fmt.Sprintf("USEC=%d\nWARN_WALL=1\nMODE=%s\n", now.Add(in).UnixMicro(), mode)
 		return map[string]string{"run/systemd/system/x": "", "run/systemd/shutdown/scheduled": text}
 	}
+
 	systemd := map[string]string{"run/systemd/system/x": "", "run/nologin": ""}
 	for name, c := range map[string]struct {
 		files   map[string]string

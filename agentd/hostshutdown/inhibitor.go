@@ -29,10 +29,12 @@ func (m machine) inhibitors() string {
 			holders = append(holders, fmt.Sprintf("%.100q (process %s, %.200q)", unescape(who), pid, unescape(why)))
 		}
 	}
+
 	slices.Sort(holders)
 	if more := len(holders) - maxNamed; more > 0 {
 		holders = append(holders[:maxNamed], fmt.Sprintf("and %d more", more))
 	}
+
 	return strings.Join(holders, ", ")
 }
 

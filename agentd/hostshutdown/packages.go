@@ -28,15 +28,18 @@ func (m machine) packageManagers() (holders []string) {
 		if unix.Stat(filepath.Join(m.root, lock.file), &st) != nil {
 			continue
 		}
+
 		id := fmt.Sprintf(":%d", st.Ino)
 		if major := unix.Major(uint64(st.Dev)); major != 0 { // for btrfs and overlays, the list has another device
 			id = fmt.Sprintf("%02x:%02x%s", major, unix.Minor(uint64(st.Dev)), id)
 		}
+
 		for line := range strings.Lines(string(locks)) {
 			if f := strings.Fields(line); len(f) > 5 && f[3] == "WRITE" && strings.HasSuffix(f[5], id) {
 				holders = append(holders, fmt.Sprintf("%s (process %s)", lock.manager, f[4]))
 			}
 		}
 	}
+
 	return slices.Compact(holders)
 }

@@ -17,11 +17,13 @@ func TestLockedPackageDatabaseInhibits(t *testing.T) {
 		if err := errors.Join(os.Symlink("/proc", m.root+"/proc"), os.MkdirAll(filepath.Dir(path), 0o700)); err != nil {
 			t.Fatal(err)
 		}
+
 		file, err := os.Create(path)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer file.Close()
+
 		if got := m.inhibitors(); got != "" {
 			t.Errorf("without a lock: %s", got)
 		}

@@ -33,14 +33,17 @@ func CanReboot(ctx context.Context) error {
 	if err != nil || os.Geteuid() == 0 {
 		return err
 	}
+
 	if _, err := run(ctx, "sudo", "-n", "-l", program); err != nil {
 		return err
 	}
+
 	// That test also passes for a rule that needs a password, as long as any other rule needs none.
 	rules, _ := run(ctx, "sudo", "-n", "-l")
 	if runsWithoutPassword(rules, filepath.Base(program)) {
 		return nil
 	}
+
 	_, err = run(ctx, "sudo", "-n", "true")
 	return err
 }
@@ -67,6 +70,7 @@ func Reboot(ctx context.Context, despiteInhibitors bool) error {
 	if filepath.Base(program) == openRCShutdown {
 		return runAsRoot(ctx, program, "--reboot", "now")
 	}
+
 	err = runAsRoot(ctx, program)
 	if err != nil && despiteInhibitors { // reboot(8) has no such option
 		if again := runAsRoot(ctx, "systemctl", "reboot", "--ignore-inhibitors"); again != nil {
@@ -74,6 +78,7 @@ func Reboot(ctx context.Context, despiteInhibitors bool) error {
 		}
 		return nil
 	}
+
 	return err
 }
 

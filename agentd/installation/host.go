@@ -80,15 +80,18 @@ func Foreign(data string) (bool, error) {
 	if !agentpath.PerHost(data) || !exists(filepath.Join(data, agentpath.InstallationFile)) {
 		return false, nil
 	}
+
 	s, err := survey(data)
 	if err != nil || s.Runs(thisHost()) != data {
 		return err == nil, err
 	}
+
 	// Another host seems to hold the lock, but it may be this host under a former hostname. Return an error instead
 	// of reporting the installation as foreign, so that the service manager tries again.
 	if rival := s.Rival(thisHost(), data); rival != "" {
 		return false, fmt.Errorf("the installation is locked by host %s, which has the same OS machine ID as this host (data directory: %s)", rival, data)
 	}
+
 	return false, nil
 }
 
@@ -107,16 +110,19 @@ func Adopt(data string) error {
 	if !agentpath.PerHost(data) {
 		return nil
 	}
+
 	s, err := survey(data)
 	if err != nil {
 		return err
 	}
+
 	if own := s.Own(thisHost()); own != "" && own != data {
 		return fault.New(fault.Refused, "two_installations", "this host already has its own installation, in %s", own)
 	}
 	if slices.ContainsFunc(s, func(c agentpath.Candidate) bool { return c.Data == data && c.Elsewhere }) {
 		return fault.New(fault.Refused, "other_host", "the agent in %s is running on another host", data)
 	}
+
 	return Claim(data)
 }
 

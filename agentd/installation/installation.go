@@ -32,10 +32,12 @@ func Local(a account.Account, getenv func(string) string) agentpath.Facts {
 		DataHome:  getenv("XDG_DATA_HOME"),
 		MachineID: machineID(),
 	}
+
 	if st, err := os.Lstat(fmt.Sprintf("/run/user/%d", a.UID)); err == nil && st.IsDir() {
 		sys, ok := st.Sys().(*syscall.Stat_t)
 		f.RunUser = ok && int(sys.Uid) == a.UID
 	}
+
 	return f
 }
 
@@ -55,11 +57,13 @@ var machineID = sync.OnceValue(func() string {
 		}
 		return ""
 	}
+
 	for _, p := range []string{"/etc/machine-id", "/var/lib/dbus/machine-id"} {
 		if b, err := os.ReadFile(p); err == nil && len(strings.TrimSpace(string(b))) > 0 {
 			return string(b)
 		}
 	}
+
 	return ""
 })
 
@@ -73,12 +77,14 @@ func Find(a account.Account, getenv func(string) string, data, run string) (agen
 		if err != nil {
 			return d, err
 		}
+
 		sys, serr := agentpath.Resolve(agentpath.Facts{Scope: agentpath.System, Account: a.Name, UID: a.UID})
 		if _, err := os.Stat(d.Data); errors.Is(err, fs.ErrNotExist) && serr == nil {
 			if _, err := os.Stat(sys.Data); err == nil {
 				d = sys
 			}
 		}
+
 		data = d.Data
 		if own := OfProgram(); own != "" && !exists(data) {
 			if foreign, err := Foreign(own); err == nil && !foreign {
@@ -86,10 +92,12 @@ func Find(a account.Account, getenv func(string) string, data, run string) (agen
 			}
 		}
 	}
+
 	data, err := filepath.Abs(data)
 	if err != nil {
 		return agentpath.Dirs{}, err
 	}
+
 	if run == "" {
 		rec, err := ReadService(data)
 		switch {
@@ -101,6 +109,7 @@ func Find(a account.Account, getenv func(string) string, data, run string) (agen
 			return agentpath.Dirs{Data: data, Runtime: guessRuntime(Local(a, getenv), data)}, err
 		}
 	}
+
 	return agentpath.Dirs{Data: data, Runtime: run}, nil
 }
 
@@ -121,6 +130,7 @@ func ReadService(data string) (*wire.ServiceRecord, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var r wire.ServiceRecord
 	if err := json.Unmarshal(b, &r); err != nil {
 		return nil, fmt.Errorf("cannot read %s: %w", agentpath.ServiceFile, err)
@@ -128,6 +138,7 @@ func ReadService(data string) (*wire.ServiceRecord, error) {
 	if r.Schema != wire.SchemaService {
 		return nil, fmt.Errorf("cannot read %s: its schema is %q, not %s", agentpath.ServiceFile, r.Schema, wire.SchemaService)
 	}
+
 	return &r, nil
 }
 
@@ -160,6 +171,7 @@ func CheckPrivate(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	sys, ok := st.Sys().(*syscall.Stat_t)
 	switch {
 	case st.Mode()&fs.ModeSymlink != 0:
@@ -171,5 +183,6 @@ func CheckPrivate(dir string) error {
 	case st.Mode().Perm()&0o077 != 0:
 		return fmt.Errorf("%s has mode %04o: %w", dir, st.Mode().Perm(), durable.ErrNotPrivate)
 	}
+
 	return nil
 }

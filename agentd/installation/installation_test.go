@@ -14,6 +14,7 @@ func TestPrivateDirectoryExcludesOtherAccounts(t *testing.T) { // R29
 			t.Errorf("mode %o: got %v", mode, err)
 		}
 	}
+
 	if err := os.Symlink(dir, link); err != nil || CheckPrivate(link) == nil {
 		t.Errorf("a symlink is accepted, or was not created: %v", err)
 	}

@@ -100,6 +100,7 @@ func (l *File) Follow(ctx context.Context, n int, after string, w io.Writer, flu
 		delete(l.subs, ch)
 		l.mu.Unlock()
 	}()
+
 	for {
 		if _, err := w.Write(first); err != nil {
 			return err

@@ -13,14 +13,17 @@ func LimitOutput(w io.Writer, path string) io.Writer {
 	if !ok {
 		return w
 	}
+
 	opened, err := f.Stat()
 	if err != nil {
 		return w
 	}
+
 	named, err := os.Stat(path)
 	if err != nil || !os.SameFile(opened, named) {
 		return w
 	}
+
 	return limitedOutput{f}
 }
 

@@ -23,12 +23,14 @@ func TestOnlyServiceLogIsLimited(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer f.Close()
+
 		w := LimitOutput(f, serviceLog)
 		for range 5 {
 			if _, err := w.Write(make([]byte, Limit/2)); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		if info, err := f.Stat(); err != nil || info.Size() != c.want {
 			t.Errorf("%+v: got %v, %v", c, info, err)
 		}

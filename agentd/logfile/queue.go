@@ -49,12 +49,14 @@ func (q *Queue) run() {
 		if i.flushed == nil {
 			q.to.Write(i.line)
 		}
+
 		if len(q.items) == 0 {
 			if n := q.dropped.Swap(0); n > 0 {
 				fmt.Fprintf(q.to, "%s [WARN]  agentd: the disk was too slow, so log lines were dropped: lines=%d\n",
 					time.Now().UTC().Format("2006-01-02T15:04:05.000Z0700"), n)
 			}
 		}
+
 		if i.flushed != nil {
 			close(i.flushed)
 		}

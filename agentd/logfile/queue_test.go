@@ -25,19 +25,23 @@ func TestHangingDiskDelaysNoWriter(t *testing.T) { // R17
 		disk := &hanging{released: make(chan struct{})}
 		q := NewQueue(disk)
 		defer close(q.items)
+
 		began := time.Now()
 		q.Write([]byte("line 0\n"))
 		synctest.Wait() // by now, the write of the first line hangs
 		for i := 1; i < maxQueued+8; i++ {
 			q.Write(fmt.Appendf(nil, "line %d\n", i))
 		}
+
 		if waited := time.Since(began); waited != 0 {
 			t.Fatalf("writers waited %v", waited)
 		}
+
 		q.Flush(time.Second)
 		if waited := time.Since(began); waited != time.Second {
 			t.Fatalf("Flush waited %v", waited)
 		}
+
 		close(disk.released)
 		q.Flush(time.Second)
 		lines := strings.Split(strings.TrimSpace(disk.String()), "\n")

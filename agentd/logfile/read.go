@@ -21,12 +21,14 @@ const pollEvery = 200 * time.Millisecond
 func Print(ctx context.Context, path string, n int, follow bool, w io.Writer) error {
 	var at position
 	defer func() { at.f.Close() }()
+
 	var first bytes.Buffer
 	for _, p := range []string{path + ".1", path} {
 		if err := at.advance(p, &first); err != nil {
 			return err
 		}
 	}
+
 	_, err := w.Write(logtext.Tail(first.Bytes(), n))
 	for follow && err == nil {
 		select {
@@ -36,6 +38,7 @@ func Print(ctx context.Context, path string, n int, follow bool, w io.Writer) er
 			err = at.advance(path, w)
 		}
 	}
+
 	return err
 }
 
@@ -53,6 +56,7 @@ func (p *position) advance(path string, w io.Writer) error {
 		}
 		return err
 	}
+
 	if p.f != nil {
 		_, err := io.Copy(w, io.LimitReader(p.f, 2*Limit))
 		was, _ := p.f.Stat()
@@ -63,6 +67,7 @@ func (p *position) advance(path string, w io.Writer) error {
 		}
 		p.f.Close()
 	}
+
 	p.f = next
 	_, err = io.Copy(w, io.LimitReader(next, 2*Limit))
 	return err

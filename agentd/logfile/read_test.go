@@ -14,8 +14,10 @@ func TestPrintFollowsLogIntoNewFile(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "log")
 		l := Open(path)
 		io.WriteString(l, "one\ntwo\n")
+
 		ctx, cancel := context.WithTimeout(t.Context(), 10*pollEvery)
 		defer cancel()
+
 		var out strings.Builder
 		done := make(chan error)
 		go func() { done <- Print(ctx, path, 1, true, &out) }()
@@ -26,6 +28,7 @@ func TestPrintFollowsLogIntoNewFile(t *testing.T) {
 		if err := <-done; out.String() != "two\n"+long+"in the new file\n" {
 			t.Errorf("Print wrote %d bytes: %v", out.Len(), err)
 		}
+
 		out.Reset()
 		if err := Print(t.Context(), path, 2, false, &out); err != nil || out.String() != long+"in the new file\n" {
 			t.Errorf("want one line of each file, got %d bytes: %v", out.Len(), err)

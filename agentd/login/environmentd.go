@@ -22,11 +22,13 @@ func addEnvironmentD(env []string, dirs ...string) []string {
 			}
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		if text, err := textfile.ReadFile(files[name], maxEnv); err == nil {
 			env = addAssignments(env, string(text))
 		}
 	}
+
 	return env
 }
 
@@ -41,6 +43,7 @@ func addAssignments(env []string, text string) []string {
 			text = rest
 			continue
 		}
+
 		if v, text = cutValue(text[len(line)-len(v):]); strings.ContainsRune(v, 0) {
 			continue
 		}
@@ -49,6 +52,7 @@ func addAssignments(env []string, text string) []string {
 		}
 		env = append(env, k+"="+v)
 	}
+
 	return env
 }
 
@@ -80,8 +84,10 @@ func cutValue(s string) (value, rest string) {
 		default:
 			out = append(out, c)
 		}
+
 		plain, keep = quote == 0, len(out)
 	}
+
 	return string(out[:keep]), ""
 }
 
@@ -93,20 +99,25 @@ func expand(s string, env []string, room *int, depth int) string {
 	if depth > maxNesting {
 		return s
 	}
+
 	value := func(name string) string {
 		if name == "$" {
 			return name
 		}
+
 		name, operation, _ := strings.Cut(name, ":")
 		v := lookup(env, name)
 		if (strings.HasPrefix(operation, "-") && v == "") || (strings.HasPrefix(operation, "+") && v != "") {
 			return expand(operation[1:], env, room, depth+1)
 		}
+
 		if *room -= len(v); *room < 0 {
 			return ""
 		}
+
 		return v
 	}
+
 	var out strings.Builder
 	for { // os.Expand alone would end a nested ${…} at the first closing brace
 		before, rest, _ := strings.Cut(s, "${")
@@ -133,5 +144,6 @@ func closingBrace(s string) int {
 			}
 		}
 	}
+
 	return -1
 }

@@ -103,14 +103,17 @@ func (g *Groups) difference(own, now []int) *GroupChange {
 	if g.AtStart == nil {
 		g.AtStart = now
 	}
+
 	c := GroupChange{Lost: without(own, now), Gained: without(now, own)}
 	if !g.Inherited {
 		intended := without(own, slices.Concat(g.AtStart, g.former(own, now)))
 		c.Lost, c.Gained = without(c.Lost, intended), without(c.Gained, g.AtStart)
 	}
+
 	if len(c.Lost)+len(c.Gained) == 0 {
 		return nil
 	}
+
 	return &c
 }
 

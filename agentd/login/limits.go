@@ -38,6 +38,7 @@ func inheritedFrom(ctx context.Context, shell int) (all []wire.Limit) {
 		}
 		all = append(all, wire.Limit{Resource: resource, Soft: l.Cur, Hard: l.Max})
 	}
+
 	return all
 }
 
@@ -78,6 +79,7 @@ func (c *Limits) Changes(ctx context.Context) (changes []wire.Limit) {
 	if l == nil {
 		return nil
 	}
+
 	c.once.Do(func() { c.own = Inherited(context.WithoutCancel(ctx)) })
 	for _, want := range l.Limits {
 		for _, own := range c.own {
@@ -90,5 +92,6 @@ func (c *Limits) Changes(ctx context.Context) (changes []wire.Limit) {
 			}
 		}
 	}
+
 	return changes
 }

@@ -105,12 +105,14 @@ func Check(l *wire.SSHLogin) error {
 		}
 		size += len(kv)
 	}
+
 	switch {
 	case size > maxEnv:
 		return fmt.Errorf("the login environment is too large: %d bytes (limit %d)", size, maxEnv)
 	case l.Umask&^0o777 != 0, len(l.Limits) > resources:
 		return errors.New("the login has an invalid umask or too many resource limits")
 	}
+
 	return nil
 }
 
@@ -135,6 +137,7 @@ func Kept(data string) (*wire.SSHLogin, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var l wire.SSHLogin
 	if json.Unmarshal(b, &l) != nil || Check(&l) != nil {
 		return nil, fmt.Errorf("%s is damaged", agentpath.LoginFile)
@@ -142,6 +145,7 @@ func Kept(data string) (*wire.SSHLogin, error) {
 	if isFromFirstBoot(&l, os.Geteuid()) {
 		l.Umask = defaultUmask(readSystemFile(loginDefs))
 	}
+
 	return &l, nil
 }
 
@@ -174,19 +178,23 @@ func Environ(ctx context.Context, service []string) []string {
 	if l == nil {
 		return service
 	}
+
 	env := slices.Clone(service)
 	if slices.ContainsFunc(l.Env, func(kv wire.Bytes) bool { return strings.HasPrefix(string(kv), "LANG=") }) {
 		env = slices.DeleteFunc(env, func(kv string) bool { return strings.HasPrefix(kv, "LC_") || strings.HasPrefix(kv, "LANGUAGE=") })
 	}
+
 	for _, kv := range l.Env {
 		env = append(env, string(kv))
 	}
+
 	path := filepath.SplitList(lookup(env, "PATH"))
 	for _, dir := range filepath.SplitList(lookup(service, "PATH")) {
 		if !slices.Contains(path, dir) {
 			path = append(path, dir)
 		}
 	}
+
 	return append(env, "PATH="+strings.Join(path, ":"))
 }
 

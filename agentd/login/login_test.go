@@ -58,6 +58,7 @@ func TestKeptLoginHasEveryByte(t *testing.T) {
 	if got, err := Kept(dir); got != nil || err != nil {
 		t.Errorf("without a file: %v, %v", got, err)
 	}
+
 	if err := Keep(dir, want); err != nil {
 		t.Fatal(err)
 	}
@@ -67,6 +68,7 @@ func TestKeptLoginHasEveryByte(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, agentpath.LoginFile), []byte(`{"env":["=x"]}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := Kept(dir); err == nil {
 		t.Error("a damaged file is accepted")
 	}

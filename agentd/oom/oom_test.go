@@ -18,9 +18,11 @@ func TestOnlyTheExpectedScoreIsReplaced(t *testing.T) {
 		if err := os.Mkdir(dir+"/7", 0o700); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := os.WriteFile(file, []byte(c.before), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		procfs(dir).replaceScore(7, c.old, c.score)
 		if got, _ := os.ReadFile(file); string(got) != c.want {
 			t.Errorf("%+v: got %q", c, got)

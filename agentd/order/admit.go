@@ -46,6 +46,7 @@ func (g *Gate) Admit(id string, sealed []byte) (*wire.Order, Origin, error) {
 	if err != nil {
 		return nil, Origin{}, err
 	}
+
 	o, err := wire.ParseOrder(text)
 	switch {
 	case err != nil, o.ID != id:
@@ -57,16 +58,19 @@ func (g *Gate) Admit(id string, sealed []byte) (*wire.Order, Origin, error) {
 	case !by.CountsOn(audience):
 		return nil, Origin{}, refused(wire.OrderNotAllowed)
 	}
+
 	ticket, err := g.Own.Ticket(o, opened) // before confine changes the order
 	if err != nil {
 		return nil, Origin{}, refused(wire.OrderUnreadable)
 	}
+
 	if _, message, err := order.ParseMember(opened); err == nil {
 		ticket.Evidence = order.Evidence(message, by.Fingerprint, o)
 	}
 	if err := confine(o, by); err != nil {
 		return nil, Origin{}, err
 	}
+
 	return o, Origin{by, ticket}, nil
 }
 
@@ -77,6 +81,7 @@ func (g *Gate) AdmitStop(id string, sealed []byte) (*wire.OrderStop, wire.Signer
 	if err != nil {
 		return nil, by, err
 	}
+
 	s, err := wire.ParseOrderStop(text)
 	switch {
 	case err != nil, s.Order != id:
@@ -84,6 +89,7 @@ func (g *Gate) AdmitStop(id string, sealed []byte) (*wire.OrderStop, wire.Signer
 	case s.Machine != g.Machine() || s.Audience != g.Own.Audience:
 		return nil, by, refused(wire.OrderNotForMachine)
 	}
+
 	return s, by, nil
 }
 
@@ -104,14 +110,17 @@ func (g *Gate) forKeyOf(sealed []byte) *Gate {
 	if g.OneTime == nil {
 		return g
 	}
+
 	other := *g
 	other.Own, other.Key = g.OneTime()
 	if other.Key == nil {
 		return g
 	}
+
 	if _, _, err := other.Key.Open(sealed); err != nil {
 		return g
 	}
+
 	return &other
 }
 
@@ -121,6 +130,7 @@ func (g *Gate) signedText(sealed []byte) (text, opened []byte, by wire.Signer, e
 	if err != nil {
 		return nil, nil, by, refused(wire.OrderUnreadable)
 	}
+
 	text, message, namespace := opened, opened, wire.NamespaceOrder
 	if order.IsMember(opened) {
 		namespace = wire.NamespaceBatch
@@ -128,15 +138,18 @@ func (g *Gate) signedText(sealed []byte) (text, opened []byte, by wire.Signer, e
 			return nil, nil, by, refused(wire.OrderUnreadable)
 		}
 	}
+
 	byFullSigner := func() bool {
 		by, err := g.Signature(namespace, message, signature)
 		return err == nil && by.Kind() == wire.SignerFull
 	}
+
 	if g.Lists != nil {
 		if err := g.Lists(signature, byFullSigner); err != nil {
 			return nil, nil, by, err
 		}
 	}
+
 	by, err = g.Signature(namespace, message, signature)
 	return text, opened, by, err
 }
@@ -150,6 +163,7 @@ func SignedBy(signers func() ([]wire.Signer, error)) Verifier {
 		if err != nil {
 			return wire.Signer{}, waits(wire.OrderSignersUnreadable)
 		}
+
 		fingerprint, err := artifact.Signers(keys).VerifyIn(namespace, message, signature)
 		by, found := signerfile.Find(all, fingerprint)
 		switch {
@@ -160,6 +174,7 @@ func SignedBy(signers func() ([]wire.Signer, error)) Verifier {
 		case err != nil, !found:
 			return wire.Signer{}, refused(wire.OrderSignatureInvalid)
 		}
+
 		return by, nil
 	}
 }

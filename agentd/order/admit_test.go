@@ -94,18 +94,21 @@ func TestGateAppliesMemberListsBeforeCheckingSigner(t *testing.T) { // R49
 		_, _, err = w.r.Gate.Admit("a", sealed)
 		return byFull, err
 	}
+
 	unchanged := func() error { return nil }
 	for _, w.signer = range []wire.Signer{{}, {OrdersOnly: true}, limitedKey("ci")} {
 		if byFull, err := admit(unchanged); err != nil || byFull == w.signer.OrdersOnly {
 			t.Errorf("%s key: got full access %t, error %v", w.signer.Kind(), byFull, err)
 		}
 	}
+
 	_, err := admit(func() error { return refused(wire.OrderListsMissing) })
 	expectVerdict(t, "missing lists", err, refused(wire.OrderListsMissing))
 	_, err = admit(func() error {
 		clear(w.signed)
 		return nil
 	})
+
 	expectVerdict(t, "list removes the signer", err, refused(wire.OrderSignatureInvalid))
 	if byFull, _ := admit(unchanged); byFull {
 		t.Error("an invalid signature counts as full access")
@@ -117,10 +120,12 @@ func TestSignedByAcceptsOnlyListedKeyForSamePurpose(t *testing.T) { // R37
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	signature, err := artifact.Sign([]byte("text"), key, wire.NamespaceOrder)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	listed := []wire.Signer{signerfile.Of(key.PublicKey())}
 	listed[0].OrdersOnly = true
 	for name, c := range map[string]struct {
@@ -152,6 +157,7 @@ func TestRelayRequiresFullAccess(t *testing.T) { // R50
 			place := wire.RelayPlace{URL: "https://depot.example", Pin: "pin", Name: "name", Token: "token"}
 			o.Relay = &wire.OrderRelay{Place: place, Key: "key", Authority: make([]byte, 32), Until: wire.HashedTime{Time: until}}
 		}
+
 		off := false
 		b.r.RelaysOff = func() bool { return off }
 		b.expect(b.hand("full", relay), "full running")

@@ -15,6 +15,7 @@ func TestWorkEndsWithItsAuthor(t *testing.T) { // R51
 	job := func(release string, until time.Time) []wire.Signer {
 		return []wire.Signer{{Fingerprint: "ci", Limits: &wire.SignerLimits{Releases: []string{release}, Until: wire.Time{Time: until}}}}
 	}
+
 	for name, c := range map[string]struct {
 		signers          []wire.Signer
 		unreadable, want error

@@ -84,6 +84,7 @@ func TestRepairStartsBesideHungOrders(t *testing.T) {
 		b.expect(b.hand("next", ordinary), "holds order_alone", "next waiting order_alone")
 		b.expect(b.hand("fix", repair), "fix running")
 	})
+
 	onBench(t, func(b bench) {
 		for _, id := range []string{"a", "b", "c", "d"} {
 			b.hand(id, ordinary)
@@ -176,6 +177,7 @@ func TestStopNeedsSignatureForThisOrder(t *testing.T) { // R37
 		old := b.signStop(thisMachine, "a")
 		b.now = b.now.Add(40 * 24 * time.Hour)
 		b.expect(b.stop(old), "receipt a expired")
+
 		unsigned := b.signStop(thisMachine, "a")
 		clear(b.signed)
 		b.expect(b.stop(unsigned), "receipt a signature_invalid")
@@ -221,9 +223,11 @@ func TestMachineAsksSoonOnlyWhileInvited(t *testing.T) {
 		if said := b.plane.take(); len(said) != 5 {
 			t.Errorf("want a claim every two seconds, got %q", said)
 		}
+
 		b.plane.mu.Lock() // the runner wakes up by itself
 		b.plane.nextS = 900
 		b.plane.mu.Unlock()
+
 		time.Sleep(24 * time.Hour)
 		synctest.Wait()
 		if said := b.plane.take(); len(said) != 1 {

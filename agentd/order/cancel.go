@@ -20,6 +20,7 @@ func cancelName(n Name) Name {
 func (j *Journal) Cancel(n Name, at time.Time) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	name := cancelName(n)
 	was, known := j.orders[name]
 	if !known && len(j.orders) >= maxOrders {
@@ -29,6 +30,7 @@ func (j *Journal) Cancel(n Name, at time.Time) error {
 		j.orders[name] = Entry{State: wire.OrderRefused, Code: wire.OrderStopped, Confirmed: true,
 			SignedAt: wire.Time{Time: at}, ExpiresAt: wire.Time{Time: at.Add(wire.MaxOrderLife)}}
 	}
+
 	return j.save()
 }
 

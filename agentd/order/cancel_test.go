@@ -13,6 +13,7 @@ func TestCancelOutlastsRestartAndSparesLaterOrder(t *testing.T) { // R48
 	file := Disk(filepath.Join(t.TempDir(), "orders"))
 	now := time.Now().Truncate(time.Millisecond)
 	o := &wire.Order{Machine: wire.NewMachineID(), ID: "a", SignedAt: wire.HashedTime{Time: now}, ExpiresAt: wire.HashedTime{Time: now.Add(time.Hour)}}
+
 	j, _, err := Open(file)
 	if err == nil {
 		err = j.Cancel(Name{o.Machine, o.ID}, now)
@@ -23,12 +24,14 @@ func TestCancelOutlastsRestartAndSparesLaterOrder(t *testing.T) { // R48
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if why, _ := errors.AsType[*NotStarted](j.Check(o, at(now))); why == nil || why.Code != wire.OrderStopped {
 		t.Errorf("the cancelled order is not refused: %v", why)
 	}
 	if n := len(j.Orders()); n != 0 {
 		t.Errorf("the plane would get %d reports", n)
 	}
+
 	o.SignedAt.Time = now.Add(time.Second)
 	if err := j.Check(o, at(now)); err != nil {
 		t.Errorf("a later order with the same ID: %v", err)

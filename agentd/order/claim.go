@@ -32,31 +32,38 @@ func (r *Runner) busy() busy {
 		if n.Machine == machine {
 			b.have = append(b.have, n.ID)
 		}
+
 		if relay {
 			b.relays++
 			return
 		}
+
 		b.orders++
 		if repair {
 			b.repairs++
 			workspaceDigest = ""
 		}
+
 		b.alone = b.alone || alone
 		if workspaceDigest != "" {
 			b.workspaces[workspaceDigest] = true
 		}
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	b.unreported = len(r.answers) > 0
 	for n, e := range r.Journal.Orders() {
 		if _, starts := r.starting[n]; !starts && e.State == wire.OrderRunning {
 			add(n, e.WorkspaceDigest, e.Alone, e.Repair, e.Relay)
 		}
 	}
+
 	for n, s := range r.starting {
 		add(n, s.workspaceDigest, s.alone, s.repair, s.relay)
 	}
+
 	return b
 }
 
@@ -84,9 +91,11 @@ func (r *Runner) mayClaim() bool {
 	told := r.toldHolds
 	oldPlane := r.deafPlane.Likely()
 	r.mu.Unlock()
+
 	if !wanted && told == "" {
 		return false
 	}
+
 	switch holds := r.holds(r.busy()); {
 	case holds == "":
 		return true
@@ -107,6 +116,7 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 		// same order again and then ignore the failure report as outdated.
 		return nil
 	}
+
 	r.announced.Store(false) // clear it before the request, so that a check can set it again during the request
 	request := wire.OrderClaim{
 		Have:    b.have,
@@ -115,17 +125,20 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 		Stopped: r.takeReceipts(),
 		Recalls: true,
 	}
+
 	holds := r.holds(b)
 	if wire.IsVendorCode(holds) {
 		request.VendorHolds = holds
 	} else {
 		request.Holds = holds
 	}
+
 	shift, _ := r.dayShift()
 	request.DayShiftS = int32(shift / time.Second)
 	if request.Holds == "" { // so the plane's time is known, and the disk has room
 		r.Journal.Forget(r.clocks().Earliest())
 	}
+
 	offer, err := p.ClaimOrder(ctx, request)
 	if rejected(err) { // this version of the plane does not support orders
 		offer, err = &wire.OrderOffer{}, nil
@@ -133,17 +146,20 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 	if err != nil {
 		return err
 	}
+
 	r.mu.Lock()
 	r.askAt = time.Now().Add(askAfter(offer))
 	r.toldHolds = holds
 	r.toldShift = shift
 	r.deafPlane.Heard(offer.Batches)
 	r.mu.Unlock()
+
 	r.takeStops(ctx, offer.Stops)
 	r.recall(offer.Recalls)
 	if wire.IsOrderID(offer.ID) && r.accept(ctx, offer) && offer.More {
 		r.announced.Store(true)
 	}
+
 	return nil
 }
 
@@ -167,10 +183,12 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 		r.warn("the plane sent an order that this machine does not accept", err)
 		return r.refuse(offer.ID, offer.Claim, err)
 	}
+
 	n := Name{o.Machine, o.ID}
 	s := start{workspaceDigest: r.Gate.Own.WorkspaceDigest(o), alone: excludesOthers(o), repair: o.Repair, relay: o.Relay != nil,
 		claim: offer.Claim, fetched: r.clocksFor(o, by.Signer), by: by}
 	b := r.busy()
+
 	err = r.Journal.Check(o, s.fetched)
 	switch {
 	case errors.Is(err, errKnown):
@@ -179,6 +197,7 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 	case slices.Contains(b.have, o.ID): // the plane has handed out the order twice, and it is already being started
 		return true
 	}
+
 	// A blocker comes first, because the other verdicts need the plane's time.
 	err = cmp.Or(r.blocked(o), r.checkRelay(o, by.Signer), checkUntil(by.Signer, s.fetched), r.checkAuthor(o), err,
 		r.checkWindow(o), r.canContinue(o), b.roomFor(o, s.workspaceDigest))
@@ -186,10 +205,12 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 		r.warn("did not start order "+o.ID, err)
 		return r.refuse(o.ID, offer.Claim, err)
 	}
+
 	ctx, s.cancel = context.WithCancelCause(withSigner(ctx, by.Signer))
 	r.mu.Lock()
 	r.starting[n] = s
 	r.mu.Unlock()
+
 	r.spawn(func() { r.start(ctx, o, n, s) })
 	return true
 }
@@ -229,6 +250,7 @@ func (b busy) roomFor(o *wire.Order, workspaceDigest string) error {
 	case o.InTurn && ordinary > 0:
 		return waits(wire.OrderWaitsTurn)
 	}
+
 	return nil
 }
 
@@ -284,9 +306,11 @@ func (r *Runner) start(ctx context.Context, o *wire.Order, n Name, s start) {
 			r.refuse(o.ID, s.claim, err)
 		}
 	}
+
 	if ctx.Err() == nil {
 		r.warn("did not start order "+o.ID, err)
 	}
+
 	r.mu.Lock()
 	delete(r.starting, n)
 	r.mu.Unlock()

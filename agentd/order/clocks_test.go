@@ -23,6 +23,7 @@ func TestBothClocksJudgeOrder(t *testing.T) { // R37, R43
 		expired(o)
 		repair(o)
 	}
+
 	for name, c := range map[string]struct {
 		machine, plane time.Duration // how far each clock is ahead
 		ordersOnly     bool
@@ -70,6 +71,7 @@ func TestOneWrongClockMakesJournalForgetNothing(t *testing.T) { // R38
 		b.hand("old", ordinary)
 		b.sessionOf("old").state = wire.SessionExited
 		b.settle()
+
 		for _, c := range []struct {
 			machine, plane time.Duration
 			forgets        bool
@@ -104,12 +106,14 @@ func TestFullJournalTakesRepairs(t *testing.T) { // R43
 			j.orders[Name{thisMachine, fmt.Sprint(i)}] = Entry{State: wire.OrderDone}
 		}
 	}
+
 	fix := w.newOrder("fix", time.Hour)
 	fix.Repair = true
 	fill(maxOrders + repairRoom - 1)
 	if err := j.Check(fix, at(w.now)); err != nil {
 		t.Error(err)
 	}
+
 	fill(maxOrders + repairRoom)
 	if got := code(j.Check(fix, at(w.now))); got != wire.OrderJournalFull {
 		t.Errorf("want a limit for repairs too, got %q", got)

@@ -44,16 +44,20 @@ func (r *Runner) confirmStart(ctx context.Context, n Name) bool {
 	if !r.reached.Load() {
 		return false
 	}
+
 	p, err := r.Dial()
 	if err != nil {
 		return false
 	}
+
 	lease, err := p.ReportOrder(ctx, n.ID, wire.OrderReport{State: wire.OrderRunning})
 	if err != nil || lease.LeaseS <= 0 {
 		return false
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.renewAt[n] = time.Now().Add(within(lease.LeaseS/3, lookEvery, maxAskAfter))
 	return true
 }

@@ -67,6 +67,7 @@ func TestOnlyRepairStartsOnReadOnlyDisk(t *testing.T) { // R38
 		if len(b.sessions) != 1 {
 			t.Errorf("the machine has %d sessions", len(b.sessions))
 		}
+
 		b.readOnly = false
 		b.settle()
 		if !strings.Contains(string(b.journal), "/fix") {
@@ -95,6 +96,7 @@ func TestRepairStartsOnFullDisk(t *testing.T) { // R38, R43
 		if b.hand("ordinary", ordinary); b.sessionOf("ordinary") != nil || b.reserve != 1 {
 			t.Error("an ordinary order has started, or has used the reserve")
 		}
+
 		b.expect(b.hand("first", repair), "first running")
 		b.expect(b.hand("second", repair), "second running")
 		afterBoot := openJournal(t, b.world)

@@ -126,19 +126,23 @@ func Open(f File) (_ *Journal, created bool, err error) {
 			return j, false, err
 		}
 	}
+
 	write := f.Replace
 	if errors.Is(err, fs.ErrNotExist) {
 		write = f.Create
 	} else if !errors.Is(err, errDamaged) {
 		return nil, false, fmt.Errorf("cannot read the order journal: %w", err)
 	}
+
 	key, err := order.NewKey()
 	if err != nil {
 		return nil, false, err
 	}
+
 	j.key, j.recipient, j.floor, j.orders = key.Secret(), key.Recipient(), time.Time{}, map[Name]Entry{}
 	fresh := j.encode()
 	j.stored = sha256.Sum256(fresh)
+
 	err = write(fresh)
 	if errors.Is(err, fs.ErrExist) { // another process has just created it
 		if b, err = f.Read(); err == nil {
@@ -149,6 +153,7 @@ func Open(f File) (_ *Journal, created bool, err error) {
 	if err != nil {
 		return nil, false, fmt.Errorf("cannot create the order journal: %w", err)
 	}
+
 	return j, true, nil
 }
 
@@ -168,11 +173,13 @@ func (j *Journal) read(b []byte) error {
 	if d.Key == "" || d.Recipient == "" {
 		return errDamaged
 	}
+
 	j.key, j.recipient, j.floor, j.orders = secret.Of(d.Key), d.Recipient, d.Floor.Time, d.Orders
 	j.stored = sha256.Sum256(b)
 	if j.orders == nil {
 		j.orders = map[Name]Entry{}
 	}
+
 	return nil
 }
 
@@ -273,15 +280,18 @@ func (j *Journal) check(o *wire.Order, now Clocks) error {
 	if err := now.checkBefore(o.ExpiresAt.Time, wire.OrderExpiredCode); err != nil {
 		return err
 	}
+
 	switch {
 	case o.SignedAt.After(now.Plane.Add(wire.MaxOrderAhead)):
 		return refused(wire.OrderSignedAhead)
 	case !o.ExpiresAt.After(j.floor):
 		return refused(wire.OrderJournalLost)
 	}
+
 	if err := now.checkDue(o.NotBefore.Time); err != nil {
 		return err
 	}
+
 	if o.Replaces != "" {
 		for n, e := range j.orders {
 			if n.Machine == o.Machine && e.Replaces == o.Replaces && e.SignedAt.After(o.SignedAt.Time) {
@@ -289,6 +299,7 @@ func (j *Journal) check(o *wire.Order, now Clocks) error {
 			}
 		}
 	}
+
 	limit := maxOrders
 	if o.Repair {
 		limit += repairRoom
@@ -296,6 +307,7 @@ func (j *Journal) check(o *wire.Order, now Clocks) error {
 	if len(j.orders) >= limit {
 		return waits(wire.OrderJournalFull)
 	}
+
 	return nil
 }
 
@@ -306,9 +318,11 @@ func (j *Journal) check(o *wire.Order, now Clocks) error {
 func (j *Journal) Start(o *wire.Order, by Origin, workspaceDigest, session string, now Clocks) (onDisk bool, err error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	if err := j.check(o, now); err != nil {
 		return false, err
 	}
+
 	n := Name{o.Machine, o.ID}
 	j.orders[n] = Entry{
 		Session:         session,
@@ -323,10 +337,12 @@ func (j *Journal) Start(o *wire.Order, by Origin, workspaceDigest, session strin
 		SignedAt:        wire.Time(o.SignedAt),
 		ExpiresAt:       wire.Time(o.ExpiresAt),
 	}
+
 	write := j.file.Replace
 	if o.Repair && o.Relay == nil {
 		write = j.file.Rescue
 	}
+
 	err = j.saveWith(write)
 	if o.Repair && (errors.Is(err, syscall.EROFS) || wire.DiskFull(err)) {
 		return false, nil
@@ -334,6 +350,7 @@ func (j *Journal) Start(o *wire.Order, by Origin, workspaceDigest, session strin
 	if err != nil {
 		delete(j.orders, n)
 	}
+
 	return err == nil, err
 }
 
@@ -368,8 +385,10 @@ func (j *Journal) End(n Name, how Ending) error {
 func (j *Journal) Forbid(s *wire.OrderStop) error {
 	n := Name{s.Machine, s.Order}
 	latest := s.SignedAt.Add(wire.MaxOrderAhead)
+
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	if _, known := j.orders[n]; !known {
 		if len(j.orders) >= maxOrders {
 			return waits(wire.OrderJournalFull)
@@ -381,6 +400,7 @@ func (j *Journal) Forbid(s *wire.OrderStop) error {
 			ExpiresAt: wire.Time{Time: latest.Add(wire.MaxOrderLife)},
 		}
 	}
+
 	return j.save()
 }
 
@@ -421,6 +441,7 @@ func (j *Journal) change(f func()) error {
 func (j *Journal) Forget(now time.Time) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	past := now.Add(-rememberAfter)
 	for n, e := range j.orders {
 		until := e.SignedAt.Add(wire.MaxOrderLife)
@@ -430,6 +451,7 @@ func (j *Journal) Forget(now time.Time) {
 		if e.State == wire.OrderRunning || !until.Before(past) {
 			continue
 		}
+
 		delete(j.orders, n)
 		if until.After(j.floor) {
 			j.floor = until

@@ -42,6 +42,7 @@ func TestJournalRemembersOrderUntilItCannotRun(t *testing.T) { // R38
 	if _, err := j.Start(first, Origin{}, "", "s", at(w.now)); err != nil {
 		t.Fatal(err)
 	}
+
 	j.End(Name{thisMachine, "a"}, Ending{State: wire.OrderDone, Exit: new(int)})
 	day := 24 * time.Hour
 	for _, after := range []time.Duration{2 * day, 19 * day, 30*day + time.Hour} {
@@ -50,15 +51,18 @@ func TestJournalRemembersOrderUntilItCannotRun(t *testing.T) { // R38
 			t.Errorf("after %v: %v", after, err)
 		}
 	}
+
 	// Simulate a clock that is two years ahead during Forget and correct afterwards. The journal then forgets orders
 	// that have not expired, and must still refuse to start them.
 	j.Forget(w.now.Add(2 * 365 * day))
 	if got := code(j.Check(&again, at(w.now))); got != wire.OrderJournalLost {
 		t.Errorf("a forgotten order can start: %q", got)
 	}
+
 	if got := code(j.Check(second, at(w.now))); got != wire.OrderJournalLost {
 		t.Errorf("an order that is possibly forgotten can start: %q", got)
 	}
+
 	later := w.newOrder("c", time.Hour)
 	later.SignedAt.Time, later.ExpiresAt.Time = w.now.Add(30*day), w.now.Add(31*day)
 	if err := j.Check(later, at(w.now.Add(30*day))); err != nil {
@@ -74,14 +78,17 @@ func TestOnlyNewestOrderWithKeyStarts(t *testing.T) { // R38
 		o.Replaces = "nightly"
 		o.SignedAt.Time = w.now.Add(time.Duration(i) * time.Minute)
 	}
+
 	if _, err := j.Start(tuesday, Origin{}, "", "s", at(w.now)); err != nil {
 		t.Fatal(err)
 	}
+
 	j.End(Name{thisMachine, "tue"}, Ending{State: wire.OrderDone, Exit: new(int)})
 	j.Forget(w.now.Add(20 * 24 * time.Hour)) // the newer order has expired, the older one has not
 	if got := code(j.Check(monday, at(w.now.Add(20*24*time.Hour)))); got != wire.OrderReplaced {
 		t.Errorf("a replaced order can start: %q", got)
 	}
+
 	if err := j.Check(wednesday, at(w.now)); err != nil {
 		t.Error(err)
 	}
@@ -98,15 +105,18 @@ func TestFullJournalForgetsExpiredOrdersOnly(t *testing.T) {
 		o := w.newOrder("o"+strconv.Itoa(i), life)
 		j.orders[Name{thisMachine, o.ID}] = Entry{State: wire.OrderDone, SignedAt: wire.Time(o.SignedAt), ExpiresAt: wire.Time(o.ExpiresAt)}
 	}
+
 	o := w.newOrder("new", 3*24*time.Hour)
 	if got := code(j.Check(o, at(w.now))); got != wire.OrderJournalFull {
 		t.Errorf("Check: got %q, want wire.OrderJournalFull", got)
 	}
+
 	now := w.now.Add(2 * 24 * time.Hour)
 	j.Forget(now)
 	if len(j.orders) != maxOrders/2 {
 		t.Errorf("%d orders are remembered", len(j.orders))
 	}
+
 	if err := j.Check(o, at(now)); err != nil {
 		t.Error(err)
 	}
@@ -129,14 +139,17 @@ func TestOnlyLostJournalIsReplaced(t *testing.T) { // R38
 	if _, _, err := Open(unreadable{w}); !errors.Is(err, errRead) || string(w.journal) != was {
 		t.Errorf("%v; the journal has changed: %t", err, string(w.journal) != was)
 	}
+
 	w.journal = []byte(`{"schema":"fleet.order-journal/v2"}`)
 	if _, _, err := Open(w); err == nil {
 		t.Error("a journal of a newer agentd was accepted")
 	}
+
 	w.journal = []byte(was)
 	if j, created, err := Open(w); err != nil || created || j.Recipient() != key {
 		t.Errorf("created %t, %v", created, err)
 	}
+
 	w.journal = []byte(was[:len(was)/2])
 	if j, created, err := Open(w); err != nil || !created || j.Recipient() == key {
 		t.Errorf("a damaged journal keeps its key: created %t, %v", created, err)
@@ -149,6 +162,7 @@ func FuzzOpen(f *testing.F) {
 	if _, err := j.Start(w.newOrder("a", time.Hour), Origin{}, "", "s", at(w.now)); err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(w.journal)
 	f.Add([]byte("{}"))
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -172,6 +186,7 @@ func TestJournalWithAFlippedBitIsNeverMisread(t *testing.T) { // R38
 	if _, err := j.Start(o, Origin{}, "", "s", at(w.now)); err != nil {
 		t.Fatal(err)
 	}
+
 	good := j.encode()
 	for bit := range 8 * len(good) {
 		flipped := bytes.Clone(good)
@@ -187,14 +202,17 @@ func TestRewrittenJournalStillKnowsItsOrders(t *testing.T) { // R38
 	w := newWorld(t, 0)
 	j := openJournal(t, w)
 	before := bytes.Clone(w.journal)
+
 	o := w.newOrder("a", time.Hour)
 	if _, err := j.Start(o, Origin{}, "", "s", at(w.now)); err != nil || !j.Intact() {
 		t.Fatalf("%v; intact: %t", err, j.Intact())
 	}
+
 	w.journal = before
 	if j.Intact() {
 		t.Error("an earlier state of the file counts as intact")
 	}
+
 	if err := j.Rewrite(); err != nil {
 		t.Fatal(err)
 	}

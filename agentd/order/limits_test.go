@@ -43,14 +43,17 @@ func TestLimitedKeyRunsOnlyWhatIsAllowed(t *testing.T) { // R37
 			t.Errorf("%s: confine: got %v, want a refusal as not allowed", name, err)
 		}
 	}
+
 	withOutput := &wire.Order{Argv: []wire.Exact{"df", "-h"}, InTurn: true, TimeoutS: 5, Depot: &wire.OrderDepot{Readers: []string{"age1"}}}
 	if err := confine(withOutput, limitedKey("ci")); err != nil {
 		t.Error(err)
 	}
+
 	script := &wire.Order{Argv: []wire.Exact{"chosen name"}, Script: allowedScript}
 	if err := confine(script, limitedKey("ci")); err != nil || script.Argv[0] != "hello.sh" {
 		t.Errorf(`confine: got script.Argv %v, error %v; want script.Argv[0] = "hello.sh" and no error`, script.Argv, err)
 	}
+
 	script.Phases = &wire.OrderPhases{Undo: &wire.OrderScript{Name: "chosen name", Content: allowedScript}}
 	if err := confine(script, limitedKey("ci")); err != nil || script.Phases.Undo.Name != "hello.sh" {
 		t.Errorf(`confine: got %q, error %v; want script.Phases.Undo.Name = "hello.sh" and no error`, script.Phases.Undo.Name, err)
@@ -94,6 +97,7 @@ func TestLimitedKeyStopsOnlyItsOwnOrders(t *testing.T) { // R37
 		for _, id := range []string{"full", "other", "future"} {
 			b.expect(b.stop(b.signStop(thisMachine, id)), "receipt "+id+" not_allowed")
 		}
+
 		b.expect(b.stop(b.signStop(thisMachine, "own")), "receipt own")
 		if b.sessionOf("full").cutOff != "" || b.sessionOf("other").cutOff != "" || b.sessionOf("own").cutOff == "" {
 			t.Error("the wrong orders were ended")

@@ -104,12 +104,14 @@ func (w *world) Replace(b []byte) error {
 	if w.readOnly {
 		return syscall.EROFS
 	}
+
 	if w.full {
 		if w.chance(20) { // only the last step of the write failed, so the file has the new content
 			w.journal = b
 		}
 		return syscall.ENOSPC
 	}
+
 	w.journal = b
 	w.op()
 	return nil
@@ -129,9 +131,11 @@ func (w *world) Start(_ context.Context, o *wire.Order, id string, begin func() 
 	if w.chance(5) {
 		return refused(wire.OrderWorkspaceMissing)
 	}
+
 	if err := begin(); err != nil {
 		return err
 	}
+
 	w.op()
 	if w.chance(5) {
 		return errors.New("no process can be started")
@@ -139,25 +143,30 @@ func (w *world) Start(_ context.Context, o *wire.Order, id string, begin func() 
 	if w.chance(5) {
 		return ErrUnclear
 	}
+
 	w.note("order %s starts as %s", o.ID, id)
 	w.sessions[id] = &session{order: o.ID, state: wire.SessionRunning}
 	key := run{o.ID, o.Recipient}
 	if w.runs[key]++; w.runs[key] > 1 {
 		w.fail("order %s started twice", o.ID)
 	}
+
 	text, err := o.Text()
 	if err != nil || !w.signed[string(text)] || o.Machine != thisMachine || o.Recipient != w.r.Gate.Own.EncryptionKey {
 		w.fail("an order started that nobody signed for this machine: %+v", o)
 	}
+
 	oneIsRight := w.ahead == 0 || w.planeAhead == 0
 	startsAtOnce := w.rng != nil // in a random schedule, no time passes between the claim and the start
 	if oneIsRight && startsAtOnce && !w.now.Before(o.ExpiresAt.Time) {
 		w.fail("order %s started after its expiry, although one clock was right", o.ID)
 	}
+
 	w.op()
 	if w.chance(5) {
 		return ErrUnclear
 	}
+
 	return nil
 }
 
@@ -252,6 +261,7 @@ func (w *world) boot() {
 			w.Fatal(err)
 		}
 	}
+
 	audienceKey := order.AudienceKey{Audience: audience, EncryptionKey: j.Recipient()}
 	w.r = &Runner{Journal: j, Sessions: w, Log: hclog.NewNullLogger(), began: time.Now().Add(-time.Hour), spawn: func(f func()) { f() },
 		Now: func() time.Time { return w.now.Add(w.ahead) }, Dial: func() (Plane, error) { return w.plane, nil },
@@ -268,6 +278,7 @@ func (w *world) boot() {
 				return w.signer, nil
 			},
 		}}
+
 	w.r.init()
 }
 
@@ -282,6 +293,7 @@ func (w *world) check() {
 			w.boot()
 		}
 	}()
+
 	w.r.Checked(w.plane.checked())
 	for len(w.r.wake) > 0 {
 		<-w.r.wake

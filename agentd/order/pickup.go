@@ -27,9 +27,11 @@ func (r *Runner) finishStep() {
 func (r *Runner) PickUp(ctx context.Context, id string) (session string) {
 	r.init()
 	r.announced.Store(true)
+
 	r.mu.Lock()
 	before := r.steps.begun // only a later step is certain to see the announcement
 	r.mu.Unlock()
+
 	r.poke()
 	n := Name{r.Gate.Machine(), id}
 	for id != "" {
@@ -38,15 +40,18 @@ func (r *Runner) PickUp(ctx context.Context, id string) (session string) {
 		e, known := r.Journal.Lookup(n)
 		steps := r.steps
 		r.mu.Unlock()
+
 		if !starts && (known || steps.finished > before) {
 			return e.Session
 		}
+
 		select {
 		case <-steps.changed:
 		case <-ctx.Done():
 			return ""
 		}
 	}
+
 	return ""
 }
 
@@ -57,6 +62,7 @@ func (r *Runner) Report(ctx context.Context) (sends bool) {
 	r.mu.Lock()
 	before := r.steps.begun
 	r.mu.Unlock()
+
 	r.poke()
 	for r.reached.Load() {
 		r.mu.Lock()
@@ -71,5 +77,6 @@ func (r *Runner) Report(ctx context.Context) (sends bool) {
 			return true
 		}
 	}
+
 	return false
 }

@@ -10,6 +10,7 @@ func (r *Runner) recall(asked []wire.OrderRecall) {
 		_, starts := r.starting[n]
 		_, known := r.Journal.Lookup(n)
 		r.mu.Unlock()
+
 		switch {
 		case !wire.IsOrderID(a.ID), starts: // the plane asks again if the start fails
 		case known:

@@ -15,6 +15,7 @@ func TestMachineTellsRestoredPlaneWhatRan(t *testing.T) {
 				Recalls: []wire.OrderRecall{{ID: id, SubmittedAt: wire.Time{Time: now}, ExpiresAt: wire.Time{Time: now.Add(time.Hour)}}},
 			})
 		}
+
 		b.hand("ran", ordinary)
 		b.sessionOf("ran").state = wire.SessionExited
 		b.settle()
@@ -22,6 +23,7 @@ func TestMachineTellsRestoredPlaneWhatRan(t *testing.T) {
 		b.expect(ask("ran"), "ran done 0")
 		b.expect(ask("runs"), "runs running")
 		b.expect(ask("other"), "other refused not_run")
+
 		b.r.JournalLostAt = time.Now()
 		b.expect(ask("other"), "other refused journal_lost")
 		if len(b.sessions) != 2 {

@@ -38,11 +38,13 @@ func (r *Runner) report(ctx context.Context, p Plane) error {
 	answers := r.answers
 	r.answers = nil // if a report is lost, the plane hands the order out again
 	r.mu.Unlock()
+
 	for _, a := range answers {
 		if _, err := p.ReportOrder(ctx, a.id, a.report); err != nil && !rejected(err) {
 			return err
 		}
 	}
+
 	for n, e := range r.own() {
 		var err error
 		if e.State == wire.OrderRunning {
@@ -54,6 +56,7 @@ func (r *Runner) report(ctx context.Context, p Plane) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -102,6 +105,7 @@ func (r *Runner) reportRunning(ctx context.Context, p Plane, n Name) error {
 	if !r.mustRenew(n) {
 		return nil
 	}
+
 	r.mu.Lock()
 	_, told := r.renewAt[n]
 	report := wire.OrderReport{State: wire.OrderRunning, Phase: r.progress[n].phase, Download: r.progress[n].reportedDownload()}
@@ -109,6 +113,7 @@ func (r *Runner) reportRunning(ctx context.Context, p Plane, n Name) error {
 		report.Code = wire.OrderSurvivors
 	}
 	r.mu.Unlock()
+
 	var lease *wire.OrderLease
 	var err error
 	if told {
@@ -116,6 +121,7 @@ func (r *Runner) reportRunning(ctx context.Context, p Plane, n Name) error {
 	} else {
 		lease, err = p.ReportOrder(ctx, n.ID, report)
 	}
+
 	after := maxAskAfter // time until the next renewal if the plane does not know the order or considers it finished
 	if err == nil && lease.RenewS > 0 {
 		after = within(lease.RenewS, lookEvery, maxRenewAfter)
@@ -124,8 +130,10 @@ func (r *Runner) reportRunning(ctx context.Context, p Plane, n Name) error {
 	} else if err != nil && !rejected(err) {
 		return err
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.renewAt[n] = time.Now().Add(after)
 	return nil
 }

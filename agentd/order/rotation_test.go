@@ -27,12 +27,14 @@ func TestClaimWithReplacedCredentialDoesNotWaitForAnotherCheck(t *testing.T) { /
 		hands("a")
 		old := outdated{p, make(chan struct{})}
 		connections := 0
+
 		w.r.Dial = func() (Plane, error) {
 			if connections++; connections == 1 {
 				return old, nil
 			}
 			return p, nil
 		}
+
 		w.r.Checked(true)
 		synctest.Wait()
 		w.r.Checked(true) // the first check with the new credential

@@ -170,6 +170,7 @@ func (r *Runner) init() {
 		if r.began.IsZero() {
 			r.began = time.Now()
 		}
+
 		if r.spawn == nil {
 			r.spawn = r.starts.Go
 		}
@@ -209,6 +210,7 @@ func (r *Runner) poke() {
 func (r *Runner) Run(ctx context.Context) {
 	r.init()
 	defer r.starts.Wait()
+
 	for ctx.Err() == nil {
 		r.beginStep()
 		running := r.step(ctx)
@@ -242,6 +244,7 @@ func (r *Runner) step(ctx context.Context) (running bool) {
 	if !r.due() {
 		return running
 	}
+
 	checks := r.checks.Load()
 	p, err := r.Dial()
 	if err == nil {
@@ -259,6 +262,7 @@ func (r *Runner) step(ctx context.Context) (running bool) {
 			r.reached.Store(true)
 		}
 	}
+
 	r.warn("cannot exchange orders with the plane; trying again after the next check", err)
 	return running
 }
@@ -270,6 +274,7 @@ func (r *Runner) warn(what string, err error) {
 	if err != nil {
 		text = err.Error()
 	}
+
 	r.mu.Lock()
 	changed := r.logged[what] != text
 	if len(r.logged) >= maxLogged {
@@ -300,6 +305,7 @@ func (r *Runner) exchange(ctx context.Context, p Plane) error {
 			return err
 		}
 	}
+
 	return errTooMany
 }
 
@@ -310,6 +316,7 @@ func (r *Runner) look() (running bool) {
 		if e.State != wire.OrderRunning {
 			continue
 		}
+
 		switch o := r.Sessions.Look(e.Session); {
 		case o.State == wire.SessionExited:
 			if o.CutOff != "" && o.Exit == 0 {
@@ -324,6 +331,7 @@ func (r *Runner) look() (running bool) {
 			running = true
 		}
 	}
+
 	r.warn("cannot save the result of an order; trying again", r.Journal.Save())
 	return running
 }
@@ -374,17 +382,21 @@ func (r *Runner) due() bool {
 	if !r.reached.Load() {
 		return false
 	}
+
 	r.mu.Lock()
 	answers := len(r.answers)
 	r.mu.Unlock()
+
 	if answers > 0 || r.mayClaim() {
 		return true
 	}
+
 	for n, e := range r.own() {
 		if e.State != wire.OrderRunning || r.mustRenew(n) {
 			return true
 		}
 	}
+
 	return false
 }
 

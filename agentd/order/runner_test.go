@@ -48,17 +48,22 @@ func (p *recorder) ClaimOrder(_ context.Context, c wire.OrderClaim) (*wire.Order
 	if err := p.note("claim have %d", len(c.Have)); err != nil {
 		return nil, err
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.batches && c.Holds != "" {
 		p.said = append(p.said, "holds "+c.Holds)
 	}
+
 	for _, receipt := range c.Stopped {
 		p.said = append(p.said, strings.TrimSpace("receipt "+receipt.Order+" "+receipt.Refused))
 	}
+
 	if len(p.queue) == 0 {
 		return &wire.OrderOffer{NextS: cmp.Or(p.nextS, 900), Batches: p.batches}, nil
 	}
+
 	offer := p.queue[0]
 	p.queue = p.queue[1:]
 	offer.More, offer.Batches = len(p.queue) > 0, p.batches
@@ -93,6 +98,7 @@ func running(t *testing.T) (w *world, p *recorder, hands func(ids ...string)) {
 	w.r.Dial = func() (Plane, error) { return p, nil }
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
+
 	go func() {
 		defer close(done)
 		w.r.Run(ctx)
@@ -101,6 +107,7 @@ func running(t *testing.T) (w *world, p *recorder, hands func(ids ...string)) {
 		cancel()
 		<-done
 	})
+
 	return w, p, func(ids ...string) {
 		for _, id := range ids {
 			p.queue = append(p.queue, wire.OrderOffer{ID: id, Sealed: w.sign(w.newOrder(id, time.Hour))})
@@ -116,16 +123,19 @@ func TestRunnerRunsFourOrdersAtOnce(t *testing.T) { // R38
 		if said := p.take(); said != nil {
 			t.Errorf("before an accepted check, it sends %q", said)
 		}
+
 		w.r.Checked(true)
 		synctest.Wait()
 		if got := p.take(); len(w.sessions) != 4 || !slices.Contains(got, "claim have 3") {
 			t.Fatalf("%d sessions run; requests: %q", len(w.sessions), got)
 		}
+
 		for _, s := range w.sessions {
 			if s.order == "a" {
 				s.state = wire.SessionExited
 			}
 		}
+
 		w.r.poke()
 		synctest.Wait()
 		if got := p.take(); len(w.sessions) != 5 || !slices.Contains(got, "a done") || !slices.Contains(got, "e running") {
@@ -169,18 +179,21 @@ func TestRunnerReportsAgainAfterNextCheck(t *testing.T) { // R19, R38
 		for _, s := range w.sessions {
 			s.state = wire.SessionExited
 		}
+
 		w.r.poke()
 		time.Sleep(time.Hour)
 		synctest.Wait()
 		if got := p.take(); !slices.Equal(got, []string{"a done"}) {
 			t.Errorf("while the plane does not answer: %q", got)
 		}
+
 		p.fails = false
 		w.r.Checked(false)
 		synctest.Wait()
 		if got := p.take(); len(got) == 0 || got[0] != "a done" {
 			t.Errorf("after the next check: %q", got)
 		}
+
 		w.r.Checked(false)
 		synctest.Wait()
 		if got := p.take(); slices.Contains(got, "a done") {
@@ -214,6 +227,7 @@ func TestFailedStartIsReportedBeforeNextClaim(t *testing.T) { // R38
 	for _, id := range []string{"a", "b", "c"} {
 		p.queue = append(p.queue, wire.OrderOffer{ID: id, Sealed: w.sign(w.newOrder(id, time.Hour))})
 	}
+
 	// Every start of an order fails. To control when it fails, the test delays each start until the next start begins
 	// or the runner sends a report.
 	pending := func() {}
@@ -223,6 +237,7 @@ func TestFailedStartIsReportedBeforeNextClaim(t *testing.T) { // R38
 	if err := w.r.exchange(t.Context(), slowReports{p, func() { pending() }}); err != nil {
 		t.Fatal(err)
 	}
+
 	want := []string{"claim have 0", "claim have 1", "a refused", "b refused", "claim have 0"}
 	if got := p.take(); !slices.Equal(got, want) {
 		t.Errorf("the requests are %q, want %q", got, want)

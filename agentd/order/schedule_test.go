@@ -73,11 +73,13 @@ func (p *honestPlane) send(request func()) error {
 		p.late = append(p.late, request)
 		return errNetwork
 	}
+
 	request()
 	p.op()
 	if !p.works && fate == 2 {
 		return errNetwork
 	}
+
 	return nil
 }
 
@@ -94,6 +96,7 @@ func (p *honestPlane) ClaimOrder(_ context.Context, c wire.OrderClaim) (*wire.Or
 		p.note("the plane hands out %s", o.ID)
 		offer = wire.OrderOffer{ID: o.ID, Claim: o.Claims, Sealed: p.sealed[o.ID], More: true}
 	})
+
 	return &offer, err
 }
 
@@ -120,10 +123,12 @@ func (p *honestPlane) submit(id string) {
 		o.Workspace = "site"
 		workspaceDigest = p.r.Gate.Own.WorkspaceDigest(o)
 	}
+
 	sealed := p.sign(o)
 	if p.find(id) != nil {
 		return
 	}
+
 	p.note("submit %s, alone %t, workspace %q, expires %v", id, o.Alone, o.Workspace, o.ExpiresAt)
 	s := &wire.OrderSubmission{Machine: thisMachine, ID: id, Alone: o.Alone, WorkspaceDigest: workspaceDigest, ExpiresAt: wire.Time(o.ExpiresAt)}
 	p.orders, p.sealed[id] = append(p.orders, order.New(s, person, "dana", p.now)), sealed
@@ -145,6 +150,7 @@ func TestEveryOrderEndsInOneState(t *testing.T) { // R38
 		p := &honestPlane{world: w, sealed: map[string][]byte{}}
 		w.plane = p
 		w.boot()
+
 		for range 10 + w.rng.IntN(30) {
 			switch w.rng.IntN(8) {
 			case 0, 1:
@@ -167,6 +173,7 @@ func TestEveryOrderEndsInOneState(t *testing.T) { // R38
 				w.check()
 			}
 		}
+
 		w.note("everything works again")
 		w.full, w.ahead, w.crashIn, p.works = false, 0, 0, true
 		for range 50 {
@@ -175,6 +182,7 @@ func TestEveryOrderEndsInOneState(t *testing.T) { // R38
 			w.endSessions(100)
 			w.check()
 		}
+
 		p.agree()
 	}
 }
@@ -185,6 +193,7 @@ func (p *honestPlane) agree() {
 	if left := p.r.Journal.Orders(); len(left) > 0 {
 		p.fail("the plane never heard the end of %v", left)
 	}
+
 	for _, o := range p.orders {
 		var ran *session
 		for _, s := range p.sessions {
@@ -192,6 +201,7 @@ func (p *honestPlane) agree() {
 				ran = s
 			}
 		}
+
 		switch state := o.StateAt(p.now); {
 		case !wire.OrderEnded(state):
 			p.fail("%s is still %s", o.ID, state)
@@ -219,6 +229,7 @@ func (p *hostilePlane) ClaimOrder(context.Context, wire.OrderClaim) (*wire.Order
 	if len(p.sealed) == 0 || p.chance(10) {
 		return nil, errNetwork
 	}
+
 	offer := p.sealed[p.rng.IntN(len(p.sealed))]
 	switch p.rng.IntN(6) {
 	case 0: // send the order under the ID of another one
@@ -229,11 +240,13 @@ func (p *hostilePlane) ClaimOrder(context.Context, wire.OrderClaim) (*wire.Order
 		s.For = p.r.Gate.Own.EncryptionKey
 		offer.Sealed, _ = json.Marshal(s)
 	}
+
 	offer.More, offer.Batches = true, true
 	if len(p.stops) > 0 && p.chance(20) { // send a stop or an order as the stop of any order
 		sealed := [][]byte{p.stops[p.rng.IntN(len(p.stops))].Sealed, offer.Sealed}[p.rng.IntN(2)]
 		offer.Stops = []wire.SealedStop{{Order: p.sealed[p.rng.IntN(len(p.sealed))].ID, Sealed: sealed}}
 	}
+
 	return &offer, nil
 }
 
@@ -262,6 +275,7 @@ func (p *hostilePlane) collect() {
 	case 3:
 		p.stops = append(p.stops, p.signStop([]string{thisMachine, otherMachine}[p.rng.IntN(2)], o.ID))
 	}
+
 	if sealed == nil {
 		sealed = p.sign(o)
 	}
@@ -276,6 +290,7 @@ func TestHostilePlaneCannotRepeatOrForge(t *testing.T) { // R37, R38
 		p := &hostilePlane{world: w}
 		w.plane = p
 		w.boot()
+
 		for range 20 + w.rng.IntN(40) {
 			switch w.rng.IntN(10) {
 			case 0, 1, 2:

@@ -27,6 +27,7 @@ func (r *Runner) takeStops(ctx context.Context, stops []wire.SealedStop) {
 		if !wire.IsOrderID(sealed.Order) {
 			continue
 		}
+
 		digest := sha256.Sum256(sealed.Sealed)
 		receipt := wire.StopReceipt{Order: sealed.Order, Digest: hex.EncodeToString(digest[:])}
 		stop, by, err := r.Gate.AdmitStop(sealed.Order, sealed.Sealed)
@@ -37,12 +38,14 @@ func (r *Runner) takeStops(ctx context.Context, stops []wire.SealedStop) {
 			r.acknowledge(receipt)
 			continue
 		}
+
 		r.mu.Lock()
 		if len(r.stops) < maxRunning+maxRepairs+wire.MaxStops {
 			r.stops[Name{stop.Machine, stop.Order}] = pendingStop{stop, by, receipt}
 		}
 		r.mu.Unlock()
 	}
+
 	r.obeyStops(ctx)
 }
 
@@ -62,6 +65,7 @@ func (r *Runner) obeyStops(ctx context.Context) {
 		}
 	}
 	r.mu.Unlock()
+
 	for n, stop := range ready {
 		var err error
 		stop.receipt.Refused, err = r.obey(ctx, n, stop)
@@ -92,6 +96,7 @@ func (r *Runner) obey(ctx context.Context, n Name, stop pendingStop) (refusal st
 	case !stop.Covers(r.clocks().Earliest().Add(-wire.MaxOrderLife)): // every order that it covers has expired
 		return wire.OrderExpiredCode, nil
 	}
+
 	return "", r.Journal.Forbid(stop.OrderStop)
 }
 

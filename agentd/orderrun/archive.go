@@ -45,10 +45,12 @@ func (s *archiveSource) unpackInto(ctx context.Context, dir string) error {
 	if archive := s.openKept(s.files.SHA256); archive != nil {
 		return s.unpackVerified(archive, dir)
 	}
+
 	offer, err := s.client.ReceiveOffer(ctx, s.files, s.objects, s.tell)
 	if err != nil {
 		return err
 	}
+
 	archive, err := s.applyPatch(ctx, offer.Patch)
 	switch {
 	case archive != nil:
@@ -60,6 +62,7 @@ func (s *archiveSource) unpackInto(ctx context.Context, dir string) error {
 	case err != nil:
 		s.say("downloading the full version because the patch cannot be used: %v", err)
 	}
+
 	return s.unpackWhole(ctx, offer, dir)
 }
 
@@ -95,20 +98,24 @@ func (s *archiveSource) unpackWhole(ctx context.Context, offer *depot.Offer, dir
 	if err := s.makeRoom(max(s.files.SizeBytes-sizeOfFiles(s.objects), 0)); err != nil {
 		return err
 	}
+
 	archive, err := s.client.Receive(ctx, offer, s.objects, s.tell)
 	if err != nil {
 		return err
 	}
 	defer archive.Close()
+
 	s.downloaded += min(archive.Bytes, s.files.SizeBytes)
 	if s.release == "" || !s.kept.HasRoom(s.files.SizeBytes) {
 		return s.unpackChecked(archive, dir)
 	}
+
 	spare := s.newCopy()
 	err = s.unpackChecked(io.TeeReader(archive, spare), dir)
 	if spare.finish() == nil && !errors.Is(err, depot.ErrWrongFiles) {
 		s.kept.Keep(s.release, s.files.SHA256, spare.path)
 	}
+
 	return err
 }
 

@@ -48,16 +48,20 @@ func offerOf(t *testing.T, text string) (*depot.Client, *depot.Offer) {
 	d := new(memoryDepot)
 	d.server = httptest.NewTLSServer(d)
 	t.Cleanup(d.server.Close)
+
 	files, err := depot.SendFiles(t.Context(), d, depot.Route{}, strings.NewReader(text), false)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	client := depot.NewClient(d.server.URL, depot.PinOf(d.server.Certificate()), depot.Route{})
 	t.Cleanup(client.Close)
+
 	offer, err := client.ReceiveOffer(t.Context(), files, t.TempDir(), func(wire.OrderDownload) {})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return client, offer
 }
 
@@ -73,6 +77,7 @@ func TestPatchMustProduceArchiveOfOrder(t *testing.T) { // R53
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	kept := release.FilesIn(dir)
 	kept.Keep("till", digest(base), dir+"/base")
 	for name, c := range map[string]struct {
@@ -95,6 +100,7 @@ func TestPatchMustProduceArchiveOfOrder(t *testing.T) { // R53
 			kept:    kept,
 			release: "till",
 		}
+
 		var got strings.Builder
 		archive, err := s.applyPatch(t.Context(), offer)
 		if archive != nil {

@@ -62,13 +62,16 @@ func (h *host) keepEntry() error {
 	if checks == nil || checks.Own == nil || h.plan.Each == nil {
 		return nil
 	}
+
 	dir := string(checks.EachDir)
 	if err := errors.Join(rmtree.Remove(dir), os.Mkdir(dir, 0o700)); err != nil {
 		return err
 	}
+
 	if err := h.plan.Each.unpack(dir+".new", dir); err != nil {
 		return err
 	}
+
 	return shim.FlushTree(filepath.Dir(dir))
 }
 
@@ -93,16 +96,19 @@ func (c *conductor) tryCheck(ctx context.Context) (warning string, err error) {
 	if c.undoing() || c.checks == nil || c.checks.Own == nil || passes() {
 		return "", nil
 	}
+
 	err = c.try(ctx, tryWithin, true)
 	if err == nil && passes() {
 		return "", nil
 	}
+
 	if disturbed := c.disturbed(ctx); disturbed != nil {
 		return "", disturbed
 	}
 	if err != nil {
 		return "", fmt.Errorf("verification passed at first, then failed: %w", err)
 	}
+
 	c.machine.say("warning: %s fails without the order's files, so the machine will not keep it as a health check", c.phases.Verify.Name)
 	return wire.WarningCheckNotKept, nil
 }

@@ -13,12 +13,14 @@ func TestUndoOfRelease(t *testing.T) { // R47
 		k.verify = exits(1)
 		k.expect(t, "1 undone verify", "script verify undo undo_verify")
 	})
+
 	onKiosk(t, "fails with the previous check", func(t *testing.T, k *kiosk) {
 		k.checks = &Checks{Own: &VerifyScript{}, Previous: &VerifyScript{}}
 		k.script = exits(2)
 		k.previousCheck = exits(1)
 		k.expect(t, "2 undo_failed script", "script undo undo_verify")
 	})
+
 	onKiosk(t, "needs only the plane without a previous check", func(t *testing.T, k *kiosk) {
 		k.checks = &Checks{Own: &VerifyScript{}}
 		k.verify = exits(1)
@@ -36,6 +38,7 @@ func TestCheckIsTriedInItsLastingForm(t *testing.T) { // R51
 			}
 		})
 	}
+
 	onKiosk(t, "with a service that has just crashed", func(t *testing.T, k *kiosk) {
 		k.checks = &Checks{Own: &VerifyScript{}}
 		k.check = exits(1)
@@ -54,12 +57,14 @@ func TestCommandWaitsForNextWindow(t *testing.T) {
 			k.expect(t, "0", "script verify")
 		})
 	}
+
 	onKiosk(t, "and ends with its key", func(t *testing.T, k *kiosk) {
 		k.window = "00:00-00:30"
 		k.startBy = k.began.Add(48 * time.Hour)
 		k.keyEnds = time.Hour
 		k.expect(t, "125 "+wire.OrderAuthorEnded+" script", "")
 	})
+
 	onKiosk(t, "until the order expires", func(t *testing.T, k *kiosk) {
 		k.window, _ = wire.ParseDailyWindow("00:00-00:30")
 		k.startBy = k.began.Add(time.Hour)

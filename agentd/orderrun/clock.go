@@ -46,6 +46,7 @@ func (c *conductor) awaitWindow(ctx context.Context) {
 	if open() {
 		return
 	}
+
 	c.machine.say("the window %s has closed, so the command will wait for the next one", c.window)
 	for !open() && time.Now().Before(c.startBy) {
 		if pause(ctx, time.Minute/2) != nil {

@@ -37,6 +37,7 @@ func (h *host) bring(ctx context.Context) error {
 	if shim.Marked(h.Dir, arrivedFile) {
 		return nil
 	}
+
 	p := &h.plan
 	dir := filepath.Join(h.Dir, shim.FilesDir)
 	err := errors.Join(rmtree.Remove(dir), os.Mkdir(dir, 0o700))
@@ -52,12 +53,14 @@ func (h *host) bring(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if p.Phases == nil && !h.shutdownPending() { // the command starts at once, and no other carrier follows it
 		return nil
 	}
 	if err := shim.FlushTree(dir); err != nil {
 		return err
 	}
+
 	return os.WriteFile(filepath.Join(h.Dir, arrivedFile), nil, 0o600)
 }
 
@@ -70,16 +73,20 @@ func (h *host) receive(ctx context.Context, dir string) error {
 	}
 	defer rmtree.Remove(objects)
 	defer depot.CollectEarly()()
+
 	route := depot.Route{Proxy: proxy.Setting{URL: secret.Of(p.Proxy), NoProxy: p.NoProxy}, ProxyRoots: p.ProxyRoots}
 	if p.Keys != nil {
 		source := proxy.Source{Data: string(p.Keys.Data), Service: route.Proxy}
 		route.CurrentProxy = source.Current
 	}
+
 	route.ClockLag = func() time.Duration { return h.clockLag(ctx) }
 	client := depot.NewClient(p.URL, p.Pin, route)
 	defer client.Close()
+
 	tell, stop := recordProgress(h.Dir, p.Files.SizeBytes)
 	defer stop()
+
 	source := &archiveSource{host: h, files: p.Files, client: client, objects: objects, tell: tell}
 	if p.Keys != nil {
 		source.kept = release.FilesIn(string(p.Keys.Data))
@@ -87,9 +94,11 @@ func (h *host) receive(ctx context.Context, dir string) error {
 			source.release = p.Keys.Release.Name
 		}
 	}
+
 	if err := source.unpackInto(ctx, dir); err != nil {
 		return err
 	}
+
 	total := wire.OrderDownload{ReceivedBytes: source.downloaded, SizeBytes: p.Files.SizeBytes}
 	shim.WriteDownload(h.Dir, shim.DownloadedFile, total) // a failure costs only a report
 	return nil
@@ -112,6 +121,7 @@ func recordProgress(dir string, size int64) (tell func(wire.OrderDownload), stop
 	latest := wire.OrderDownload{SizeBytes: size}
 	ctx, cancel := context.WithCancel(context.Background())
 	var recording sync.WaitGroup
+
 	recording.Go(func() {
 		began := time.Now()
 		for gap := firstProgress; pause(ctx, gap) == nil; gap = min(max(time.Since(began)/4, shortestProgress), longestProgress) {
@@ -121,11 +131,13 @@ func recordProgress(dir string, size int64) (tell func(wire.OrderDownload), stop
 			shim.WriteDownload(dir, shim.ProgressFile, d) // a failure costs only a report
 		}
 	})
+
 	tell = func(d wire.OrderDownload) {
 		mu.Lock()
 		defer mu.Unlock()
 		latest = d
 	}
+
 	return tell, func() {
 		cancel()
 		recording.Wait()

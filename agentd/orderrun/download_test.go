@@ -35,6 +35,7 @@ func archiveOf(t *testing.T, entries string) []byte {
 			t.Fatal(err)
 		}
 	}
+
 	w.Close()
 	return archive.Bytes()
 }

@@ -29,13 +29,16 @@ func (e *entry) unpack(scratch, files string) error {
 	if _, err := os.Lstat(filepath.Join(files, name)); err == nil {
 		return fmt.Errorf("--file and --each both provide %q", name)
 	}
+
 	if err := errors.Join(rmtree.Remove(scratch), os.Mkdir(scratch, 0o700)); err != nil {
 		return err
 	}
 	defer rmtree.Remove(scratch)
+
 	if _, err := filearchive.Unpack(bytes.NewReader(e.Archive), scratch, true); err != nil {
 		return fmt.Errorf("cannot unpack the per-machine file: %w", err)
 	}
+
 	top, err := os.ReadDir(scratch)
 	if err != nil {
 		return err
@@ -43,5 +46,6 @@ func (e *entry) unpack(scratch, files string) error {
 	if len(top) != 1 || top[0].Name() != name {
 		return fmt.Errorf("the per-machine archive must contain only %q", name)
 	}
+
 	return os.Rename(filepath.Join(scratch, name), filepath.Join(files, name))
 }

@@ -60,6 +60,7 @@ func (f *Fence) resolveAndOpen(path string) (*os.File, error) {
 	if err != nil {
 		return nil, errOutside
 	}
+
 	for _, dir := range f.Below {
 		isAbove := func(other string) bool { return other != dir && signerfile.IsBelow(dir, other) }
 		if slices.ContainsFunc(f.Below, isAbove) { // it could be a symlink out of the other directory
@@ -69,6 +70,7 @@ func (f *Fence) resolveAndOpen(path string) (*os.File, error) {
 			return f.openResolved(resolved)
 		}
 	}
+
 	return nil, errOutside
 }
 
@@ -87,10 +89,12 @@ func resolveOwnSymlinks(path string) (string, error) {
 		if err != nil {
 			return "", err
 		}
+
 		if info.Mode().Type() != fs.ModeSymlink {
 			resolved = next
 			continue
 		}
+
 		symlinks++
 		target, err := readOwnSymlink(next, info)
 		if err != nil || symlinks > maxSymlinks {
@@ -99,8 +103,10 @@ func resolveOwnSymlinks(path string) (string, error) {
 		if filepath.IsAbs(target) {
 			resolved = "/"
 		}
+
 		path = target + "/" + path
 	}
+
 	return resolved, nil
 }
 
@@ -121,27 +127,32 @@ func (f *Fence) openResolved(path string) (*os.File, error) {
 	if err := f.check(os.Lstat(path)); err != nil { // opening a device can have an effect
 		return nil, err
 	}
+
 	const flags = unix.O_RDONLY | unix.O_NOFOLLOW | unix.O_NONBLOCK | unix.O_NOCTTY | unix.O_CLOEXEC
 	file, err := os.OpenFile("/", flags, 0)
 	if err != nil {
 		return nil, err
 	}
+
 	for name := range strings.FieldsFuncSeq(path, func(r rune) bool { return r == '/' }) {
 		mode := flags
 		if filepath.Join(file.Name(), name) != path {
 			mode |= unix.O_DIRECTORY | searchOnly
 		}
+
 		fd, err := unix.Openat(int(file.Fd()), name, mode, 0)
 		file.Close()
 		if err != nil {
 			return nil, err
 		}
+
 		file = os.NewFile(uintptr(fd), filepath.Join(file.Name(), name))
 		if err := f.check(file.Stat()); err != nil {
 			file.Close()
 			return nil, err
 		}
 	}
+
 	return file, nil
 }
 
@@ -153,10 +164,12 @@ func (f *Fence) check(info fs.FileInfo, err error) error {
 	if !info.IsDir() {
 		return errSpecial
 	}
+
 	for _, dir := range f.Except {
 		if own, err := os.Stat(dir); err == nil && os.SameFile(own, info) {
 			return errAgentFiles
 		}
 	}
+
 	return nil
 }

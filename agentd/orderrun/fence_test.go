@@ -19,10 +19,12 @@ func TestFenceLetsOnlyRegularFilesBelowItsDirectoryOut(t *testing.T) { // R37
 		for f in data/day data/agent/key data/agent/sub/key data2/secret; do echo x >$f; done
 		ln -s data mounted; cd data; mkfifo pipe
 		ln -s day latest; ln -s ../data2 out; ln -s "$PWD/../data2/secret" absolute; ln -s agent/key inward`)
+
 	build.Dir = top
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("the command failed: %v, output: %s", err, string(out))
 	}
+
 	for _, c := range []struct {
 		below, path string
 		want        []string
@@ -70,14 +72,17 @@ func fetchedNames(t *testing.T, p *plan) (names []string) {
 		t.Fatal(err)
 	}
 	defer archive.Close()
+
 	if _, err := filearchive.Unpack(archive, unpacked, false); err != nil {
 		t.Fatal(err)
 	}
+
 	fs.WalkDir(os.DirFS(unpacked), ".", func(name string, entry fs.DirEntry, err error) error {
 		if err == nil && !entry.IsDir() {
 			names = append(names, name)
 		}
 		return err
 	})
+
 	return names
 }

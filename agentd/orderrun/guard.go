@@ -39,6 +39,7 @@ func inspect(dir string) error {
 		return err
 	}
 	defer root.Close()
+
 	return filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
 		if err != nil || path == dir {
 			return err

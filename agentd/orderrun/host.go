@@ -43,15 +43,18 @@ func (h *host) scripts() map[string]script {
 	if len(h.config.Script) > 0 {
 		arguments = h.config.Argv[1:]
 	}
+
 	add := func(step string, s *wire.OrderScript) {
 		if s != nil {
 			all[step] = script{s.Content, append([]string{string(s.Name)}, arguments...)}
 		}
 	}
+
 	if p := h.plan.Phases; p != nil {
 		add(wire.PhaseVerify, p.Verify)
 		add(wire.PhaseUndo, p.Undo)
 	}
+
 	return all
 }
 
@@ -106,12 +109,14 @@ func (h *host) prepare(ctx context.Context) error {
 			return fmt.Errorf("its script cannot be stored: %w", err)
 		}
 	}
+
 	if h.plan.hasFiles() {
 		h.save(state{Phase: wire.PhaseDownload}) // only for the report
 		if err := h.bring(ctx); err != nil {
 			return fmt.Errorf("its files were not received: %w", err)
 		}
 	}
+
 	if h.plan.Phases == nil {
 		return nil
 	}
@@ -121,6 +126,7 @@ func (h *host) prepare(ctx context.Context) error {
 	if err := shim.FlushTree(filepath.Join(h.Dir, shim.ScriptDir)); err != nil {
 		return fmt.Errorf("its script cannot be stored: %w", err)
 	}
+
 	return nil
 }
 
@@ -175,10 +181,12 @@ func (h *host) process(step string) (*exec.Cmd, error) {
 	case step == wire.PhaseUndoVerify:
 		step = wire.PhaseVerify
 	}
+
 	argv, failure := h.command(step)
 	if failure != nil {
 		return nil, failure.error
 	}
+
 	return &exec.Cmd{Args: argv, Dir: h.cwd(), Env: slices.Clone(h.env)}, nil
 }
 
@@ -188,15 +196,18 @@ func (h *host) runInto(ctx context.Context, name string, limit time.Duration, st
 		h.say("%v", err)
 		return shim.Result{Exit: (&cannotStart{err}).exit(), Unstarted: true}
 	}
+
 	if name == wire.PhaseUndoVerify {
 		cmd.Env = append(cmd.Env, undoneVariable)
 	}
+
 	cmd.Stdout = stdout
 	cmd.Stderr = stderr
 	cmd.WaitDelay = time.Second // a process that the step leaves running can keep the pipes of runQuietly open
 	if name == wire.PhaseScript {
 		cmd.Stdin = os.Stdin
 	}
+
 	step := h.step(name)
 	step.Timeout = limit
 	return step.Run(ctx, h.shim, cmd)

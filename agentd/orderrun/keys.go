@@ -26,6 +26,7 @@ func (h *host) keyEnded(ctx context.Context) bool {
 	if k == nil {
 		return false
 	}
+
 	all, unreadable := signers.Readable(string(k.Data))
 	read := func() ([]wire.Signer, error) { return all, unreadable }
 	now := time.Now()
@@ -34,6 +35,7 @@ func (h *host) keyEnded(ctx context.Context) bool {
 	}) {
 		now = now.Add(h.clockLag(ctx))
 	}
+
 	return slices.ContainsFunc(k.Fingerprints, func(fingerprint string) bool {
 		err := order.CheckAuthor(read, k.Audience, fingerprint, k.Release, order.Clocks{Machine: now, Plane: now})
 		why, isNotStarted := errors.AsType[*order.NotStarted](err)

@@ -76,10 +76,12 @@ func PlanFor(o *wire.Order, s Setting) []byte {
 	if o.Depot.Content() == nil && o.Phases == nil && o.Each == nil {
 		return nil
 	}
+
 	p := plan{Phases: o.Phases, Window: o.Window, Checks: s.Checks, Keys: s.Keys, GuardFiles: o.GuardFiles, Enter: o.Dir == "" && o.Workspace == ""}
 	if o.Each != nil {
 		p.Each = &entry{o.Each.Name, s.Each}
 	}
+
 	if d := o.Depot; d != nil {
 		p.URL = d.URL
 		p.Pin = d.Pin
@@ -90,17 +92,21 @@ func PlanFor(o *wire.Order, s Setting) []byte {
 		p.Fetch = d.Fetch
 		p.OnlyFetch = order.OnlyFetches(o)
 	}
+
 	if s.Fence != nil && len(p.Fetch) > 0 {
 		p.Fenced = &fencedFetch{*s.Fence, p.Fetch}
 		p.Fetch = nil
 	}
+
 	if o.Phases != nil || !o.NotBefore.IsZero() || !o.Window.IsZero() { // for other orders, the expiry limits only the claim
 		p.StartBy = s.Expiry
 	}
+
 	text, err := json.Marshal(p)
 	if err != nil {
 		panic(err) // cannot happen: the plan has only strings, numbers and a time that comes from JSON
 	}
+
 	return text
 }
 
@@ -123,11 +129,13 @@ func Main(s Session) int {
 		return ExitNotRun // without a result, so agentd tries again and then gives the order up
 	}
 	defer h.stopOnInterrupt()()
+
 	c := conductor{state: h.load(), machine: h, phases: h.plan.Phases, startBy: h.plan.StartBy, window: h.plan.Window, checks: h.plan.Checks}
 	c.timeout = time.Duration(h.config.TimeoutS * float64(time.Second))
 	if c.phases != nil {
 		c.boot = cmp.Or(hostshutdown.BootID(), rand.Text()) // without an ID, every new carrier counts as a boot
 	}
+
 	result := c.conduct()
 	if result == nil {
 		return h.runCommand()
@@ -138,11 +146,13 @@ func Main(s Session) int {
 	if result.Phase == wire.PhaseDownload && !h.plan.hasFiles() {
 		result.Phase = ""
 	}
+
 	shim.FlushOutput(h.Dir)
 	pauses := backoff.Pauses{First: 100 * time.Millisecond, Limit: 30 * time.Second}
 	for result.Write(filepath.Join(h.Dir, shim.ResultFile)) != nil && shim.Unfinished(h.Dir) {
 		time.Sleep(pauses.Next())
 	}
+
 	return result.Exit
 }
 
@@ -158,13 +168,16 @@ func (h *host) open() error {
 	if h.plan.Fenced != nil {
 		h.plan.Fetch = h.plan.Fenced.Paths
 	}
+
 	if h.config, err = shim.ReadSaved(h.Dir); err != nil {
 		return err
 	}
+
 	self, err := os.Executable()
 	if err != nil {
 		return err
 	}
+
 	h.shim = filepath.Join(filepath.Dir(self), "agentd-shim")
 	if h.plan.hasFiles() {
 		os.Setenv("FLEET_FILES", filepath.Join(h.Dir, shim.FilesDir))
@@ -172,16 +185,19 @@ func (h *host) open() error {
 	if h.plan.hasFiles() && h.plan.Enter {
 		os.Setenv("PWD", h.cwd())
 	}
+
 	if e := h.plan.Each; e != nil {
 		os.Setenv("FLEET_EACH", filepath.Join(h.Dir, shim.FilesDir, string(e.Name)))
 	}
 	if h.plan.hasFiles() && h.plan.GuardFiles {
 		dropRelativePaths()
 	}
+
 	h.env = os.Environ()
 	if h.plan.Phases != nil { // package hostshutdown must find its programs, whatever PATH the order has
 		os.Setenv("PATH", "/usr/sbin:/usr/bin:/sbin:/bin:"+os.Getenv("PATH"))
 	}
+
 	return nil
 }
 
@@ -190,12 +206,14 @@ func (h *host) stopOnInterrupt() (release func()) {
 	interrupts := make(chan os.Signal, 1)
 	signal.Notify(interrupts, syscall.SIGINT, syscall.SIGQUIT)
 	done := make(chan struct{})
+
 	go func() {
 		defer close(done)
 		for range interrupts {
 			shim.RecordStop(h.Dir, wire.OrderKilled, time.Now())
 		}
 	}()
+
 	return func() {
 		signal.Stop(interrupts)
 		close(interrupts)
@@ -209,17 +227,21 @@ func (h *host) runCommand() int {
 		h.say("the command was not run because its start could not be recorded: %v", err)
 		return ExitNotRun
 	}
+
 	if stops := h.stops(); len(stops) > 0 {
 		shim.RecordCutOff(h.Dir, stops[0])
 		return wire.ExitCutOff
 	}
+
 	if h.plan.hasFiles() {
 		h.save(state{Phase: wire.PhaseScript}) // only for the report
 	}
+
 	status, failure := h.startCommand()
 	if failure != nil {
 		h.say("cannot start %s: %v", h.config.Argv[0], failure)
 	}
+
 	if len(h.plan.Fetch) > 0 {
 		complete := h.fetch(shim.ReadCutOff(h.Dir))
 		succeeded := failure == nil && status == 0 && shim.ReadCutOff(h.Dir) == ""
@@ -227,9 +249,11 @@ func (h *host) runCommand() int {
 			return h.recordFailedFetch()
 		}
 	}
+
 	if failure != nil {
 		return failure.exit()
 	}
+
 	return exitLike(status)
 }
 
@@ -239,9 +263,11 @@ func (h *host) startCommand() (status syscall.WaitStatus, _ *cannotStart) {
 	if failure != nil {
 		return 0, failure
 	}
+
 	if err := os.Chdir(h.cwd()); err != nil {
 		return 0, &cannotStart{err}
 	}
+
 	program, err := exec.LookPath(argv[0])
 	if errors.Is(err, exec.ErrDot) { // the order's PATH asks for it
 		err = nil
@@ -255,6 +281,7 @@ func (h *host) startCommand() (status syscall.WaitStatus, _ *cannotStart) {
 	if err != nil {
 		return 0, &cannotStart{err}
 	}
+
 	return status, nil
 }
 
@@ -270,10 +297,12 @@ func run(program string, argv []string) (syscall.WaitStatus, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	state, err := process.Wait()
 	if err != nil {
 		return 0, err
 	}
+
 	return state.Sys().(syscall.WaitStatus), nil
 }
 

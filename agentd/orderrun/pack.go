@@ -72,6 +72,7 @@ func pack(dir string, p *plan, stderr io.Writer) (complete bool) {
 		complete = false
 		fmt.Fprintf(stderr, "agentd: cannot fetch: %v\n", err)
 	}
+
 	unfinished := filepath.Join(dir, shim.PackingFile)
 	os.Remove(unfinished) // an earlier carrier may have left it
 	err := writeArchive(unfinished, p, failed)
@@ -81,6 +82,7 @@ func pack(dir string, p *plan, stderr io.Writer) (complete bool) {
 	if err != nil {
 		failed(err)
 	}
+
 	return complete
 }
 
@@ -89,6 +91,7 @@ func writeArchive(path string, p *plan, failed func(error)) error {
 	if err != nil {
 		return err
 	}
+
 	buffered := bufio.NewWriterSize(file, 256<<10)
 	packer := filearchive.NewPacker(buffered)
 	packer.Failed = failed
@@ -96,6 +99,7 @@ func writeArchive(path string, p *plan, failed func(error)) error {
 	if p.Fenced != nil {
 		packer.Open = p.Fenced.Open
 	}
+
 	for _, path := range p.Fetch {
 		if err = packer.Add(string(path)); err != nil {
 			break
@@ -107,5 +111,6 @@ func writeArchive(path string, p *plan, failed func(error)) error {
 	if err == nil {
 		err = errors.Join(packer.Close(), buffered.Flush())
 	}
+
 	return errors.Join(err, file.Close())
 }

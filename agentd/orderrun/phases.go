@@ -97,6 +97,7 @@ func (c *conductor) conduct() *shim.Result {
 func (c *conductor) runPhase() {
 	ctx, release := c.untilStopped()
 	defer release()
+
 	switch c.Phase {
 	case wire.PhaseDownload:
 		c.download(ctx)
@@ -122,12 +123,14 @@ func (c *conductor) untilStopped() (_ context.Context, release func()) {
 	if c.undoing() {
 		tolerated = 1
 	}
+
 	ctx, cancel := context.WithCancelCause(context.Background())
 	look := func() {
 		if len(c.machine.stops()) > tolerated {
 			cancel(errStopped)
 		}
 	}
+
 	look()
 	done := make(chan struct{})
 	go func() {
@@ -136,6 +139,7 @@ func (c *conductor) untilStopped() (_ context.Context, release func()) {
 			look()
 		}
 	}()
+
 	return ctx, func() {
 		cancel(nil)
 		<-done
@@ -173,6 +177,7 @@ func (c *conductor) download(ctx context.Context) {
 		inTime, cancel = context.WithDeadline(ctx, c.deadline(ctx))
 		defer cancel()
 	}
+
 	if err := c.machine.prepare(inTime); err != nil && inTime.Err() != nil {
 		c.notRun(ctx, wire.OrderExpiredCode, errors.New("the order expired during the download"))
 	} else if err != nil {
@@ -198,6 +203,7 @@ func (c *conductor) mayBegin(ctx context.Context) bool {
 	case c.machine.keyEnded(ctx):
 		c.notRun(ctx, wire.OrderAuthorEnded, errors.New("the order's author or signer no longer has a valid key"))
 	}
+
 	return c.result == nil
 }
 
@@ -259,6 +265,7 @@ func (c *conductor) script(ctx context.Context) {
 	case !known:
 		r = shim.Result{Exit: wire.ExitCutOff, Code: wire.OrderInterrupted}
 	}
+
 	switch {
 	case r.Unstarted:
 		c.result = &shim.Result{Exit: r.Exit, Phase: c.Phase}
@@ -281,11 +288,13 @@ func (c *conductor) undo(ctx context.Context) {
 			c.fail(ctx, c.Exit, fmt.Errorf("the undo was interrupted %d times", maxStarts))
 			return
 		}
+
 		c.machine.say("undoing the change")
 		c.machine.forget(wire.PhaseUndo)
 		c.noteStart() // an undo that is not counted is better than none
 		r = c.machine.run(ctx, wire.PhaseUndo, c.timeout)
 	}
+
 	switch {
 	case interrupted(r), r.Exit != 0 && c.machine.shutdownUnderway(): // a shutdown also takes what the undo needs
 		c.machine.forget(wire.PhaseUndo)
@@ -340,18 +349,22 @@ func (c *conductor) fail(ctx context.Context, exit int, why error) {
 		why = errStopped
 		exit = wire.ExitCutOff
 	}
+
 	c.machine.say("%v", why)
 	if c.Phase == wire.PhaseUndoVerify {
 		c.end(wire.OrderUndoFailed, "the undo ran but failed verification, so the machine's state is unknown")
 		return
 	}
+
 	if c.undoing() {
 		c.end(wire.OrderUndoFailed, "the undo failed, so the machine's state is unknown")
 		return
 	}
+
 	c.Failed = c.Phase
 	c.Exit = exit
 	c.Cause = causeOf(why)
+
 	switch {
 	case c.phases.Undo != nil:
 		c.enter(wire.PhaseUndo)

@@ -86,6 +86,7 @@ func (k *kiosk) conductUntilDown() *shim.Result {
 			panic(cause)
 		}
 	}()
+
 	c := conductor{state: k.saved, machine: k, phases: &k.phases, timeout: k.timeout, startBy: k.startBy, boot: fmt.Sprint(k.boots),
 		window: k.window, checks: k.checks}
 	return c.conduct()
@@ -138,21 +139,26 @@ func (k *kiosk) run(ctx context.Context, step string, limit time.Duration) shim.
 	if step == wire.PhaseUndoVerify && k.checks == nil { // the same script runs
 		step = wire.PhaseVerify
 	}
+
 	k.forget(step)
 	k.events = append(k.events, step)
 	k.changed = k.changed || step == wire.PhaseScript
 	k.op()
+
 	job, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	if limit > 0 {
 		defer time.AfterFunc(limit, cancel).Stop()
 	}
+
 	var r shim.Result
 	pause(job, time.Second/2)
 	if does := map[string]func(context.Context) int{wire.PhaseScript: k.script, wire.PhaseVerify: k.verify, wire.PhaseUndo: k.undo,
 		stepCheck: k.check, wire.PhaseUndoVerify: k.previousCheck}[step]; does != nil {
 		r.Exit = does(job)
 	}
+
 	switch {
 	case ctx.Err() != nil:
 		r = shim.Result{Exit: 143, Code: wire.OrderStopped}
@@ -161,9 +167,11 @@ func (k *kiosk) run(ctx context.Context, step string, limit time.Duration) shim.
 	case step == wire.PhaseUndo && r.Exit == 0:
 		k.changed = false
 	}
+
 	if !k.diskFull {
 		k.results[step] = r
 	}
+
 	k.op()
 	return r
 }
@@ -277,6 +285,7 @@ func TestVerification(t *testing.T) { // R47
 			t.Errorf("%d tries in %v", k.count("verify"), k.age())
 		}
 	})
+
 	onKiosk(t, "gets a minute for each try", func(t *testing.T, k *kiosk) {
 		k.phases.WithinS = 150
 		k.phases.Undo = nil
@@ -286,19 +295,23 @@ func TestVerification(t *testing.T) { // R47
 			t.Errorf("%d tries in %v", k.count("verify"), k.age())
 		}
 	})
+
 	onKiosk(t, "needs the plane", func(t *testing.T, k *kiosk) {
 		k.offline = k.isChanged
 		k.expect(t, "1 undone verify", "script undo verify")
 	})
+
 	onKiosk(t, "needs the plane also without a script", func(t *testing.T, k *kiosk) {
 		k.phases = wire.OrderPhases{WithinS: 60}
 		k.offline = k.isChanged
 		k.expect(t, "1 unverified verify", "script")
 	})
+
 	onKiosk(t, "outlasts a short outage of the plane", func(t *testing.T, k *kiosk) {
 		k.offline = func() bool { return k.age() < 40*time.Second }
 		k.expect(t, "0", "script verify")
 	})
+
 	onKiosk(t, "begins again after a sleep", func(t *testing.T, k *kiosk) {
 		k.verify = failsIf(func() bool {
 			k.asleep = k.count("verify") == 10
@@ -306,6 +319,7 @@ func TestVerification(t *testing.T) { // R47
 		})
 		k.expect(t, "0", "script verify")
 	})
+
 	onKiosk(t, "fails at the third unplanned boot", func(t *testing.T, k *kiosk) {
 		k.verify = func(context.Context) int {
 			if k.changed {
@@ -328,16 +342,19 @@ func TestSoak(t *testing.T) { // R47
 			t.Errorf("%d tries in %v", k.count("verify"), k.age())
 		}
 	})
+
 	onKiosk(t, "ends at the first failure", func(t *testing.T, k *kiosk) {
 		k.phases.SoakS = 120
 		k.verify = failsIf(func() bool { return k.count("verify") == 12 })
 		k.expect(t, "1 undone soak", "script verify undo verify")
 	})
+
 	onKiosk(t, "ends with the plane", func(t *testing.T, k *kiosk) {
 		k.phases.SoakS = 120
 		k.offline = func() bool { return k.changed && k.age() > time.Minute }
 		k.expect(t, "1 undone soak", "script verify undo verify")
 	})
+
 	onKiosk(t, "begins again after a sleep that has spoilt a try", func(t *testing.T, k *kiosk) {
 		k.phases.SoakS = 120
 		k.verify = failsIf(func() bool {
@@ -349,6 +366,7 @@ func TestSoak(t *testing.T) { // R47
 			t.Errorf("%d tries", k.count("verify"))
 		}
 	})
+
 	onKiosk(t, "begins again after a shutdown that has stopped the service", func(t *testing.T, k *kiosk) {
 		k.phases.SoakS = 120
 		k.goesDownAt = time.Now().Add(time.Minute)
@@ -366,17 +384,20 @@ func TestLateDamageIsFound(t *testing.T) { // R47
 		k.offline = func() bool { return k.changed && k.age() > 15*time.Second }
 		k.expect(t, "1 undone soak", "script undo")
 	})
+
 	onKiosk(t, "15 seconds after the end of the boot", func(t *testing.T, k *kiosk) {
 		k.phases = wire.OrderPhases{Reboot: true, WithinS: 300}
 		k.bootTakes = 2 * time.Minute
 		k.offline = func() bool { return k.age() > k.bootTakes+15*time.Second }
 		k.expect(t, "1 unverified soak", "script reboot")
 	})
+
 	onKiosk(t, "unless the soak is shorter", func(t *testing.T, k *kiosk) {
 		k.phases.SoakS = 1
 		k.offline = func() bool { return k.age() > 3*time.Second }
 		k.expect(t, "0", "script verify")
 	})
+
 	onKiosk(t, "but a boot gets only half of the time", func(t *testing.T, k *kiosk) {
 		k.phases = wire.OrderPhases{Reboot: true, WithinS: 60}
 		k.bootTakes = 1000 * time.Hour
@@ -404,18 +425,22 @@ func TestRebootWaitsForInhibitor(t *testing.T) { // R47
 			t.Errorf("the reboot came after %v, want %v and the holder's name\n%s", after, want, k.output)
 		}
 	}
+
 	onKiosk(t, "until it ends", func(t *testing.T, k *kiosk) {
 		k.inhibited = func() bool { return k.age() < 10*time.Minute }
 		rebootsAfter(t, k, 10*time.Minute)
 	})
+
 	onKiosk(t, "for at most 15 minutes", func(t *testing.T, k *kiosk) {
 		k.inhibited = func() bool { return true }
 		rebootsAfter(t, k, 15*time.Minute)
 	})
+
 	onKiosk(t, "that comes right before the request", func(t *testing.T, k *kiosk) {
 		k.inhibited = func() bool { return k.saved.Starts > 0 && k.age() < time.Minute }
 		rebootsAfter(t, k, time.Minute)
 	})
+
 	onKiosk(t, "until a person stops the order", func(t *testing.T, k *kiosk) {
 		k.phases.Reboot = true
 		k.inhibited = k.isChanged
@@ -429,15 +454,18 @@ func TestUndo(t *testing.T) { // R47
 		k.script = exits(7)
 		k.expect(t, "7 undone script", "script undo verify")
 	})
+
 	onKiosk(t, "fails", func(t *testing.T, k *kiosk) {
 		k.script = exits(7)
 		k.undo = exits(2)
 		k.expect(t, "7 undo_failed script", "script undo")
 	})
+
 	onKiosk(t, "does not help", func(t *testing.T, k *kiosk) {
 		k.verify = exits(1)
 		k.expect(t, "1 undo_failed verify", "script verify undo verify")
 	})
+
 	onKiosk(t, "has a time limit of its own", func(t *testing.T, k *kiosk) {
 		k.timeout = time.Hour
 		k.script = hangs
@@ -447,6 +475,7 @@ func TestUndo(t *testing.T) { // R47
 			t.Errorf("it took %v", k.age())
 		}
 	})
+
 	onKiosk(t, "starts at most three times", func(t *testing.T, k *kiosk) {
 		k.script = exits(7)
 		k.undo = func(context.Context) int { panic(down{}) }
@@ -455,12 +484,14 @@ func TestUndo(t *testing.T) { // R47
 			t.Errorf("%d starts", k.count("undo"))
 		}
 	})
+
 	onKiosk(t, "starts again if a shutdown has made it fail", func(t *testing.T, k *kiosk) {
 		k.script = exits(7)
 		k.goesDownAt = time.Now().Add(time.Second)
 		k.undo = failsIf(k.shutdownUnderway)
 		k.expect(t, "7 undone script", "script undo verify")
 	})
+
 	onKiosk(t, "runs on a disk that the script has filled", func(t *testing.T, k *kiosk) {
 		k.script = failsIf(func() bool {
 			k.diskFull = true
@@ -475,16 +506,19 @@ func TestNothingIsUndoneIfScriptNeverBegan(t *testing.T) { // R47
 		k.stop()
 		k.expect(t, "143 stopped script", "")
 	})
+
 	onKiosk(t, "disk full", func(t *testing.T, k *kiosk) {
 		k.diskFull = true
 		k.expect(t, "125 script", "")
 	})
+
 	onKiosk(t, "expired only by the plane's clock", func(t *testing.T, k *kiosk) {
 		k.startBy = time.Now().Add(time.Hour)
 		k.lag = time.Hour - time.Minute
 		k.pendingUntil = time.Now().Add(2 * time.Minute)
 		k.expect(t, "125 expired script", "")
 	})
+
 	onKiosk(t, "expired while a shutdown was pending", func(t *testing.T, k *kiosk) {
 		k.startBy = time.Now().Add(time.Minute)
 		k.pendingUntil = time.Now().Add(2 * time.Minute)
@@ -506,6 +540,7 @@ func TestStops(t *testing.T) { // R43
 		time.AfterFunc(time.Minute, k.stop)
 		k.expect(t, "143 undone soak", "script verify undo verify")
 	})
+
 	onKiosk(t, "the second ends it", func(t *testing.T, k *kiosk) {
 		k.script = hangs
 		k.undo = hangs
@@ -513,6 +548,7 @@ func TestStops(t *testing.T) { // R43
 		time.AfterFunc(time.Hour, k.stop)
 		k.expect(t, "143 undo_failed script", "script undo")
 	})
+
 	onKiosk(t, "without an undo", func(t *testing.T, k *kiosk) {
 		k.phases.Undo = nil
 		k.script = hangs
@@ -527,11 +563,13 @@ func TestReboot(t *testing.T) { // R47
 		k.verify = failsIf(k.isChanged)
 		k.expect(t, "1 undone verify", "script reboot verify undo reboot verify")
 	})
+
 	onKiosk(t, "is refused", func(t *testing.T, k *kiosk) {
 		k.phases.Reboot = true
 		k.rebootFails = true
 		k.expect(t, "1 undo_failed reboot", "script undo")
 	})
+
 	onKiosk(t, "that the script requests precedes the verification", func(t *testing.T, k *kiosk) {
 		k.script = func(context.Context) int {
 			k.goesDownAt = time.Now().Add(10 * time.Minute)
@@ -545,6 +583,7 @@ func TestReboot(t *testing.T) { // R47
 			t.Errorf("%d tries", k.count("verify"))
 		}
 	})
+
 	onKiosk(t, "that the script requests is called off", func(t *testing.T, k *kiosk) {
 		k.script = func(context.Context) int {
 			k.pendingUntil = time.Now().Add(time.Minute)
@@ -563,6 +602,7 @@ func TestOrderGoesOnAfterPowerCutAtAnyMoment(t *testing.T) { // R38, R47
 				k.phases.SoakS = 10
 				k.cutAt = at
 				k.verify = failsIf(func() bool { return !good && k.changed && k.saved.Phase == wire.PhaseSoak })
+
 				var r *shim.Result
 				for r == nil {
 					r = k.conductUntilDown()
@@ -570,6 +610,7 @@ func TestOrderGoesOnAfterPowerCutAtAnyMoment(t *testing.T) { // R38, R47
 						cutIn[k.saved.Phase] = true
 					}
 				}
+
 				reached = k.ops >= at
 				succeeded := *r == shim.Result{} && good && k.changed && k.count("undo") == 0
 				undone := r.Code == wire.OrderUndone && r.Exit != 0 && !k.changed && (!good || r.Phase == wire.PhaseScript)
@@ -578,6 +619,7 @@ func TestOrderGoesOnAfterPowerCutAtAnyMoment(t *testing.T) { // R38, R47
 				}
 			})
 		}
+
 		if !good && len(cutIn) != 8 {
 			t.Errorf("the power was cut only in %q", slices.Sorted(maps.Keys(cutIn)))
 		}

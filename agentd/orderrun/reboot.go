@@ -25,6 +25,7 @@ func (c *conductor) reboot(ctx context.Context) error {
 	c.report(ctx)
 	inTime, cancel := context.WithTimeout(ctx, shutdownWithin)
 	defer cancel()
+
 	going := c.machine.shutdownPending
 	if c.phases.Reboot && ctx.Err() == nil {
 		going = func() bool { return true } // not every system shows that it shuts down
@@ -32,10 +33,12 @@ func (c *conductor) reboot(ctx context.Context) error {
 			return fmt.Errorf("cannot reboot: %w", err)
 		}
 	}
+
 	c.outlast(inTime, going)
 	if ctx.Err() != nil || going() {
 		return fmt.Errorf("the machine did not reboot within %v", shutdownWithin)
 	}
+
 	return nil
 }
 
@@ -56,6 +59,7 @@ func (c *conductor) requestReboot(ctx context.Context) error {
 			return err
 		}
 	}
+
 	return fmt.Errorf("the machine did not reboot after %d requests", maxStarts)
 }
 
@@ -74,6 +78,7 @@ func (c *conductor) awaitInhibitors(ctx context.Context, deadline time.Time) (in
 			c.machine.say("waiting to reboot because shutdowns are blocked by %s", holders)
 			named = holders
 		}
+
 		if err := pause(ctx, shutdownEvery); err != nil {
 			return false, err
 		}

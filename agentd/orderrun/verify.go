@@ -54,16 +54,19 @@ func (c *conductor) verify(ctx context.Context) {
 		c.keep()
 		c.machine.say("the machine rebooted; restarting verification")
 	}
+
 	if c.Boots >= maxBoots {
 		c.fail(ctx, exitUnverified, fmt.Errorf("%w %d times during verification", errBooted, c.Boots))
 		return
 	}
+
 	c.machine.slept()
 	var warning string
 	err := c.prove(ctx)
 	if err == nil {
 		warning, err = c.tryCheck(ctx)
 	}
+
 	switch {
 	case errors.Is(err, errSlept):
 		c.machine.say("the machine was suspended; restarting verification")
@@ -102,6 +105,7 @@ func (c *conductor) prove(ctx context.Context) error {
 	if c.phases.Risky() {
 		c.awaitEndOfBoot(ctx)
 	}
+
 	if err := c.reachBy(ctx, deadline); err != nil {
 		return err
 	}
@@ -111,9 +115,11 @@ func (c *conductor) prove(ctx context.Context) error {
 	if c.undoing() || c.phases.Soak() == 0 {
 		return nil
 	}
+
 	if err := c.soak(ctx); err != nil {
 		return err
 	}
+
 	return c.reachBy(ctx, time.Now().Add(c.within())) // a change can cut the network late, and nobody could undo it then
 }
 
@@ -152,10 +158,12 @@ func (c *conductor) reachBy(ctx context.Context, deadline time.Time) error {
 		if failure == nil || try.Err() == nil { // an earlier error says more than the end of the time
 			failure = err
 		}
+
 		cancel()
 		if err != nil {
 			pause(ctx, min(gap-time.Since(began), time.Until(deadline)))
 		}
+
 		if disturbed := c.disturbed(ctx); disturbed != nil || err == nil {
 			return disturbed
 		}
@@ -188,6 +196,7 @@ func (c *conductor) soak(ctx context.Context) error {
 	length := c.phases.Soak()
 	c.machine.say("soaking for %v", length)
 	c.enter(wire.PhaseSoak)
+
 	start := time.Now()
 	for began := start; began.Sub(start) < length; {
 		if err := pause(ctx, min(tryEvery-time.Since(began), length-time.Since(start))); err != nil {
@@ -202,6 +211,7 @@ func (c *conductor) soak(ctx context.Context) error {
 			return fmt.Errorf("%w after %v of the soak: %w", errSoakFailed, began.Sub(start).Round(time.Second), err)
 		}
 	}
+
 	return nil
 }
 
@@ -211,12 +221,15 @@ func (c *conductor) try(ctx context.Context, limit time.Duration, quietly bool) 
 	if step == "" {
 		return nil
 	}
+
 	run := c.machine.run
 	if quietly {
 		run = c.machine.runQuietly
 	}
+
 	if r := run(ctx, step, limit); r.Exit != 0 {
 		return stepError(string(name), r)
 	}
+
 	return nil
 }

@@ -36,10 +36,12 @@ func (s *Spool) keepInMemory(rec []byte) bool {
 		}
 		s.dropOldest()
 	}
+
 	if m := s.inMemory(); len(m) == 0 || m[len(m)-1].disk >= memorySegment {
 		s.closeFile()
 		s.segs = append(s.segs, segment{start: s.end})
 	}
+
 	s.end += int64(len(rec) - headerLen)
 	g := &s.segs[len(s.segs)-1]
 	g.memory = append(g.memory, rec...)

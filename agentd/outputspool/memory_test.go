@@ -12,6 +12,7 @@ func TestOutputContinuesInMemoryWhileDiskFails(t *testing.T) { // R34
 		s := create(t, 8*MinLimit, false)
 		dir, c := s.dir, s.Cursor(0)
 		defer c.Close()
+
 		c.path = func(start int64) string { return segmentPath(dir, start) } // reads keep working
 		// Simulate a failing disk with an invalid directory name. No segment after the first can get a file.
 		s.dir += "\x00"
@@ -21,6 +22,7 @@ func TestOutputContinuesInMemoryWhileDiskFails(t *testing.T) { // R34
 		if synctest.Wait(); !s.Waiting() || s.Save() == nil {
 			t.Fatalf("the spool does not wait for an acknowledgement: %+v", s.State())
 		}
+
 		var got []byte
 		for len(got) < len(want) {
 			s.Ack(int64(len(got)) - s.AckEvery())
@@ -31,17 +33,21 @@ func TestOutputContinuesInMemoryWhileDiskFails(t *testing.T) { // R34
 			}
 			got = append(got, more...)
 		}
+
 		if !bytes.Equal(got, want) {
 			t.Fatal("the output differs")
 		}
+
 		s.dir, s.stale[0] = dir, dir+"/0000000000000000"+suffix
 		if err := s.Save(); err != nil {
 			t.Fatal(err)
 		}
+
 		stored, err := Open(dir)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if got, lost := readAll(t, stored.Cursor(0), MaxRecord); lost > s.acked || !bytes.Equal(got[lost:], want[lost:]) {
 			t.Errorf("after the repair, the files have %d bytes, of which %d are lost", len(got), lost)
 		}

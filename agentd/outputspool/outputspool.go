@@ -148,6 +148,7 @@ func (s *Spool) Record(stream byte, recs ...[]byte) (n int, end Position, err er
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.signal()
+
 	for n < len(recs) && end.Offset >= 0 {
 		rec := recs[n]
 		rec[0] = stream
@@ -161,8 +162,10 @@ func (s *Spool) Record(stream byte, recs ...[]byte) (n int, end Position, err er
 		} else {
 			break
 		}
+
 		n++
 	}
+
 	return n, end, nil
 }
 
@@ -172,15 +175,18 @@ func (s *Spool) record(rec []byte) (Position, error) {
 		if s.closed {
 			return Position{}, ErrClosed
 		}
+
 		if !s.makeRoom(int64(len(rec))) {
 			s.wait(0)
 			continue
 		}
+
 		err := s.write(rec)
 		if err == nil {
 			s.broken = time.Time{}
 			return s.position(), nil
 		}
+
 		// The disk is full or broken. If s.drop is true, old output is deleted first. If that does not help,
 		// the new output is discarded. If s.drop is false, the new output is kept in memory. If the session's
 		// directory was removed, its output is discarded.
@@ -189,6 +195,7 @@ func (s *Spool) record(rec []byte) (Position, error) {
 		if s.broken.IsZero() {
 			s.broken = time.Now()
 		}
+
 		switch {
 		// The disk is not full, so deleting old output would not help. Retry the write.
 		case s.drop && !full && !removed && time.Since(s.broken) < brokenDiskTimeout:
@@ -222,12 +229,14 @@ func (s *Spool) wait(d time.Duration) {
 		s.mu.Lock()
 		s.waiting--
 	}()
+
 	var timer <-chan time.Time
 	if d > 0 {
 		t := time.NewTimer(d)
 		defer t.Stop()
 		timer = t.C
 	}
+
 	select {
 	case <-ch:
 	case <-timer:
@@ -314,6 +323,7 @@ func (s *Spool) write(rec []byte) error {
 	if err := s.save(); err != nil {
 		return err
 	}
+
 	if s.file == nil || s.segs[len(s.segs)-1].disk >= s.segSize {
 		f, err := os.OpenFile(s.path(s.end), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 		if err != nil {
@@ -325,6 +335,7 @@ func (s *Spool) write(rec []byte) error {
 			s.segs = append(s.segs, segment{start: s.end, end: s.end})
 		}
 	}
+
 	g := &s.segs[len(s.segs)-1]
 	if _, err := s.file.WriteAt(rec, g.disk); err != nil {
 		// Remove the part of the record that was written. If that fails, the next record overwrites
@@ -337,6 +348,7 @@ func (s *Spool) write(rec []byte) error {
 		}
 		return err
 	}
+
 	g.disk += int64(len(rec))
 	g.end += int64(len(rec) - headerLen)
 	s.end = g.end

@@ -53,6 +53,7 @@ func readAll(t interface{ Fatalf(string, ...any) }, c *Cursor, limit int) (out [
 		if !ok {
 			return out, lost
 		}
+
 		if ch.Data == nil {
 			lost += ch.To - ch.Offset
 			out = append(out, make([]byte, ch.To-ch.Offset)...)
@@ -69,10 +70,12 @@ func TestCursorReadsSameBytesFromAnyOffset(t *testing.T) { // R34
 			r.Fatal(err)
 		}
 		defer os.RemoveAll(dir)
+
 		s, err := Create(filepath.Join(dir, "s"), 8<<20, false)
 		if err != nil {
 			r.Fatal(err)
 		}
+
 		s.segSize = 4 << 10
 		var want []byte
 		rnd := rand.New(rand.NewPCG(rapid.Uint64().Draw(r, "seed"), 1))
@@ -86,17 +89,20 @@ func TestCursorReadsSameBytesFromAnyOffset(t *testing.T) { // R34
 				r.Fatal(err)
 			}
 		}
+
 		from := rapid.IntRange(0, len(want)).Draw(r, "from")
 		limit := rapid.SampledFrom([]int{1 << 10, MaxRecord}).Draw(r, "limit")
 		got, lost := readAll(r, s.Cursor(int64(from)), limit)
 		if lost != 0 || !bytes.Equal(got, want[from:]) {
 			r.Fatalf("live: %d bytes from %d, %d lost", len(got), from, lost)
 		}
+
 		s.Close()
 		st, err := Open(filepath.Join(dir, "s"))
 		if err != nil {
 			r.Fatal(err)
 		}
+
 		if got, lost = readAll(r, st.Cursor(int64(from)), limit); lost != 0 || !bytes.Equal(got, want[from:]) {
 			r.Fatalf("stored: %d bytes from %d, %d lost", len(got), from, lost)
 		}
@@ -113,13 +119,16 @@ func TestDropKeepsNewestOutputAndCountsLoss(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	st := s.State()
 	if st.End != int64(len(want)) || st.Oldest == 0 || st.Lost != st.Oldest {
 		t.Fatalf("State: got %+v, want the full length with the oldest output counted as lost", st)
 	}
+
 	if n := s.onDisk(); n > MinLimit {
 		t.Fatalf("%d bytes on disk", n)
 	}
+
 	got, lost := readAll(t, s.Cursor(0), MaxRecord)
 	if lost != st.Oldest || !bytes.Equal(got[lost:], want[lost:]) {
 		t.Fatalf("%d lost, %d read", lost, len(got))
@@ -130,6 +139,7 @@ func TestWithoutDropRecordWaitsForAck(t *testing.T) { // R34
 	s := create(t, MinLimit, false)
 	const total = 3 * MinLimit
 	done := make(chan error, 1)
+
 	go func() {
 		for i := range total / 1024 {
 			if err := write(s, Stdout, bytes.Repeat([]byte{byte(i)}, 1024)); err != nil {
@@ -139,6 +149,7 @@ func TestWithoutDropRecordWaitsForAck(t *testing.T) { // R34
 		}
 		done <- nil
 	}()
+
 	c := s.Cursor(0)
 	var got []byte
 	deadline := time.After(time.Minute)
@@ -148,6 +159,7 @@ func TestWithoutDropRecordWaitsForAck(t *testing.T) { // R34
 		if err != nil || ok && ch.Data == nil {
 			t.Fatalf("Next: got %v, error %v; want no error and no gap", ch, err)
 		}
+
 		if !ok {
 			select {
 			case <-changed:
@@ -156,17 +168,21 @@ func TestWithoutDropRecordWaitsForAck(t *testing.T) { // R34
 			}
 			continue
 		}
+
 		got = append(got, ch.Data...)
 		s.Ack(c.At())
 	}
+
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range got {
 		if got[i] != byte(i/1024) {
 			t.Fatalf("byte %d is %d", i, got[i])
 		}
 	}
+
 	if st := s.State(); st.Lost != 0 {
 		t.Fatalf("lost %d", st.Lost)
 	}
@@ -180,16 +196,19 @@ func TestReadersRunConcurrentlyWithWriter(t *testing.T) { // R34
 		wg.Go(func() {
 			c := s.Cursor(0)
 			defer c.Close()
+
 			for at := int64(0); at < total; {
 				ch, ok, err := c.Next(MaxRecord)
 				if err != nil {
 					t.Errorf("at %d: %v", at, err)
 					return
 				}
+
 				if !ok {
 					runtime.Gosched()
 					continue
 				}
+
 				for i, b := range ch.Data {
 					if want := byte((ch.Offset + int64(i)) / 512); b != want {
 						t.Errorf("byte %d is %d, want %d", ch.Offset+int64(i), b, want)
@@ -200,6 +219,7 @@ func TestReadersRunConcurrentlyWithWriter(t *testing.T) { // R34
 			}
 		})
 	}
+
 	for off := 0; off < total; off += 512 {
 		if err := write(s, Stdout, bytes.Repeat([]byte{byte(off / 512)}, 512)); err != nil {
 			t.Fatal(err)
@@ -227,9 +247,11 @@ func TestRecordKeepsRecordsTogether(t *testing.T) { // R34
 			}
 		})
 	}
+
 	wg.Wait()
 	c := s.Cursor(0)
 	defer c.Close()
+
 	stream := byte(0)
 	for at := range 2 * 2000 * together {
 		ch, ok, err := c.Next(MaxRecord)
@@ -254,14 +276,17 @@ func TestRecordReturnsWhatItHasStored(t *testing.T) { // R34
 	for i := range recs {
 		recs[i] = append(make([]byte, Room), bytes.Repeat([]byte{byte(i)}, MaxRecord)...)
 	}
+
 	n, end, err := s.Record(Stdout, recs[:]...)
 	if err != nil || n == 0 || n == all || end.Offset != int64(n)*MaxRecord || end.Offset != s.State().End {
 		t.Fatalf("%d records, %+v, %v", n, end, err)
 	}
+
 	s.Ack(end.Offset)
 	if n, end, err = s.Record(Stdout, recs[n:]...); err != nil || n == 0 {
 		t.Fatalf("%d records, %+v, %v", n, end, err)
 	}
+
 	got, lost := readAll(t, s.Cursor(end.Offset-MaxRecord), MaxRecord)
 	if want := byte(end.Offset/MaxRecord - 1); lost != 0 || len(got) != MaxRecord || got[0] != want {
 		t.Errorf("%d bytes, %d of them lost", len(got), lost)
@@ -280,15 +305,18 @@ func TestSkipToClosesOldSegment(t *testing.T) {
 		}
 		return at
 	}
+
 	rec("one")
 	c := s.Cursor(0)
 	defer c.Close()
+
 	if got, ok, err := c.Next(MaxRecord); err != nil || !ok || string(got.Data) != "one" {
 		t.Fatalf(`Next: got %+v, %v, error %v; want "one"`, got, ok, err)
 	}
 	if c.SkipTo(rec("two")); c.file != nil {
 		t.Error("the first segment is still open")
 	}
+
 	rec("three")
 	if got, ok, err := c.Next(MaxRecord); err != nil || !ok || string(got.Data) != "three" {
 		t.Fatalf(`Next: got %+v, %v, error %v; want "three"`, got, ok, err)
@@ -320,10 +348,12 @@ func TestDropEndsWaitingRecord(t *testing.T) {
 		if !s.Waiting() {
 			t.Fatal("the record does not wait")
 		}
+
 		s.Drop()
 		if err := <-done; err != nil {
 			t.Fatal(err)
 		}
+
 		if st := s.State(); st.End != 3*MinLimit || st.Lost == 0 || st.Oldest == 0 {
 			t.Errorf("State: got %+v, want all output accepted and some of it dropped", st)
 		}
@@ -335,16 +365,19 @@ func TestRecordDoesNotWaitAfterDirectoryIsRemoved(t *testing.T) { // as after an
 	if err := write(s, Stdout, make([]byte, MaxRecord)); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.RemoveAll(s.dir); err != nil {
 		t.Fatal(err)
 	}
 	if err := write(s, Stdout, make([]byte, 3*MinLimit)); err != nil {
 		t.Fatal(err)
 	}
+
 	const all = MaxRecord + 3*MinLimit
 	if st := s.State(); st.End != all || st.Lost == 0 {
 		t.Errorf("State: got %+v, want st.End = %v and st.Lost other than 0", st, all)
 	}
+
 	if out, lost := readAll(t, s.Cursor(0), MaxRecord); len(out) != all || lost != all {
 		t.Errorf("%d bytes, %d of them lost", len(out), lost)
 	}
@@ -359,11 +392,13 @@ func TestFailingDiskDelaysOutputOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer s.Close()
+
 		s.dir += "\x00" // an invalid name, so that every open fails
 		begun := time.Now()
 		if err := write(s, Stdout, make([]byte, 100*MaxRecord)); err != nil {
 			t.Fatal(err)
 		}
+
 		if took := time.Since(begun); took < brokenDiskTimeout || took > 2*brokenDiskTimeout {
 			t.Errorf("it took %v", took)
 		}
@@ -375,16 +410,19 @@ func TestOpenIgnoresPartialRecord(t *testing.T) { // R34: the session host was k
 	if err := write(s, Stderr, []byte("whole")); err != nil {
 		t.Fatal(err)
 	}
+
 	f, err := os.OpenFile(s.path(0), os.O_WRONLY|os.O_APPEND, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	f.Write([]byte{Stdout, 0, 0, 0, 9, 'h', 'a', 'l', 'f'})
 	f.Close()
 	st, err := Open(s.dir)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if got, _ := readAll(t, st.Cursor(0), MaxRecord); string(got) != "whole" {
 		t.Fatalf("got %q", got)
 	}
@@ -396,6 +434,7 @@ func TestSpoolOpensAfterCrashAtAnyByte(t *testing.T) { // R34
 	if n, _, err := s.Record(Stdout, recs...); n != len(recs) || err != nil {
 		t.Fatalf("Record: got %v, error %v; want all records written", n, err)
 	}
+
 	size := s.segs[0].disk
 	s.Close()
 	whole := []string{"", "one", "onesecond", "onesecondthird one"}
@@ -403,10 +442,12 @@ func TestSpoolOpensAfterCrashAtAnyByte(t *testing.T) { // R34
 		if err := os.Truncate(s.path(0), size); err != nil {
 			t.Fatal(err)
 		}
+
 		st, err := Open(s.dir)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		got, lost := readAll(t, st.Cursor(0), MaxRecord)
 		if n := len(whole) - 1; lost != 0 || string(got) != whole[n] {
 			if whole = whole[:n]; n == 0 || string(got) != whole[n-1] {
@@ -415,6 +456,7 @@ func TestSpoolOpensAfterCrashAtAnyByte(t *testing.T) { // R34
 		}
 		size--
 	}
+
 	if len(whole) != 1 {
 		t.Errorf("the empty file still contains %q", whole)
 	}
@@ -428,10 +470,12 @@ func FuzzOpen(f *testing.F) {
 		if err := os.WriteFile(filepath.Join(dir, "0000000000000000.out"), in, 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		st, err := Open(dir)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		got, lost := readAll(t, st.Cursor(0), MaxRecord)
 		if int64(len(got)) != st.State().End || lost != 0 || len(got) > len(in) {
 			t.Fatalf("%d bytes of %d, end %d", len(got), len(in), st.State().End)
@@ -445,6 +489,7 @@ func TestMinLimitFitsOneAcknowledgementStep(t *testing.T) {
 	s := create(t, 0, false)
 	const together, total = 32 << 10, 4 * (32 << 10)
 	done := make(chan error, 1)
+
 	go func() {
 		for range total {
 			if err := write(s, Stdout, []byte{'x'}); err != nil {
@@ -454,6 +499,7 @@ func TestMinLimitFitsOneAcknowledgementStep(t *testing.T) {
 		}
 		done <- nil
 	}()
+
 	for at := int64(0); at < total; {
 		changed := s.next()
 		st := s.State()
@@ -462,6 +508,7 @@ func TestMinLimitFitsOneAcknowledgementStep(t *testing.T) {
 			s.Ack(at)
 			continue
 		}
+
 		select {
 		case <-changed:
 		case <-time.After(time.Minute):
@@ -469,6 +516,7 @@ func TestMinLimitFitsOneAcknowledgementStep(t *testing.T) {
 			t.Fatalf("the command waits at offset %d, and the client waits for offset %d", st.End, at+together)
 		}
 	}
+
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
@@ -479,14 +527,17 @@ func TestCursorRereadsOverwrittenPartialRecord(t *testing.T) { // R34: the disk 
 	if err := write(s, Stdout, []byte("whole")); err != nil {
 		t.Fatal(err)
 	}
+
 	f, err := os.OpenFile(s.path(0), os.O_WRONLY|os.O_APPEND, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	f.Write([]byte{Stdout, 0, 0, 0, 9, 'h', 'a', 'l', 'f'})
 	f.Close()
 	c := s.Cursor(0)
 	defer c.Close()
+
 	if got, ok, err := c.Next(MaxRecord); err != nil || !ok || string(got.Data) != "whole" {
 		t.Fatalf(`Next: got %+v, %v, error %v; want "whole"`, got, ok, err)
 	}

@@ -24,6 +24,7 @@ func Open(dir string) (*Stored, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	st := &Stored{dir: dir}
 	for _, e := range entries {
 		name, ok := strings.CutSuffix(e.Name(), suffix)
@@ -36,6 +37,7 @@ func Open(dir string) (*Stored, error) {
 		}
 		st.segs = append(st.segs, segment{start: start, end: start})
 	}
+
 	sort.Slice(st.segs, func(i, j int) bool { return st.segs[i].start < st.segs[j].start })
 	for i := range st.segs {
 		g := &st.segs[i]
@@ -47,6 +49,7 @@ func Open(dir string) (*Stored, error) {
 			return nil, err
 		}
 	}
+
 	return st, nil
 }
 
@@ -57,10 +60,12 @@ func lastOffset(path string, start int64) (int64, error) {
 		return 0, err
 	}
 	defer f.Close()
+
 	info, err := f.Stat()
 	if err != nil {
 		return 0, err
 	}
+
 	var head [headerLen]byte
 	end := start
 	for pos := int64(0); ; {
@@ -139,12 +144,14 @@ func (c *Cursor) Next(limit int) (chunk Chunk, ok bool, err error) {
 		if c.at >= st.End {
 			return Chunk{}, false, nil
 		}
+
 		c.end = st.End
 		if c.at < st.Oldest {
 			chunk = Chunk{Offset: c.at, To: st.Oldest}
 			c.at = st.Oldest
 			return chunk, true, nil
 		}
+
 		if g.memory != nil {
 			if c.seg != g.start {
 				c.rewind(g.start)
@@ -160,9 +167,11 @@ func (c *Cursor) Next(limit int) (chunk Chunk, ok bool, err error) {
 				return Chunk{}, false, err
 			}
 		}
+
 		if p := c.skipTo; p.seg == c.seg && p.Offset > c.off && p.Offset <= c.at {
 			c.pos, c.off, c.buf = p.pos, p.Offset, c.buf[:0]
 		}
+
 		return c.record(limit)
 	}
 }
@@ -190,23 +199,28 @@ func (c *Cursor) record(limit int) (Chunk, bool, error) {
 		if c.off >= c.bufEnd {
 			c.buf = c.buf[:0]
 		}
+
 		head, err := c.peek(headerLen)
 		if err != nil {
 			return Chunk{}, false, err
 		}
+
 		stream, n := head[0], int64(binary.BigEndian.Uint32(head[1:]))
 		if n == 0 || n > MaxRecord {
 			return Chunk{}, false, errDamaged
 		}
+
 		if c.off+n <= c.at {
 			c.skip(headerLen + n)
 			c.off += n
 			continue
 		}
+
 		rec, err := c.peek(int(headerLen + n))
 		if err != nil {
 			return Chunk{}, false, err
 		}
+
 		data := rec[headerLen:][c.at-c.off:]
 		chunk := Chunk{Stream: stream, Offset: c.at, Data: data[:min(len(data), limit)]}
 		c.at += int64(len(chunk.Data))
@@ -222,9 +236,11 @@ func (c *Cursor) peek(n int) ([]byte, error) {
 	if cap(c.buf) < MaxRecord+headerLen {
 		c.buf = append(make([]byte, 0, 2*MaxRecord), c.buf...)
 	}
+
 	full := c.buf[:cap(c.buf)]
 	m, err := c.source.ReadAt(full, c.pos)
 	c.bufEnd = c.end
+
 	c.buf = full[:m]
 	if m >= n {
 		return c.buf[:n], nil
@@ -232,6 +248,7 @@ func (c *Cursor) peek(n int) ([]byte, error) {
 	if err == nil || err == io.EOF {
 		err = errDamaged
 	}
+
 	return nil, err
 }
 

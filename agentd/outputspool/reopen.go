@@ -18,6 +18,7 @@ func Reopen(dir string, limit int64, drop bool) (*Spool, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s := newSpool(dir, limit, drop)
 	s.end = stored.State().End
 	for _, g := range stored.segs {
@@ -26,18 +27,22 @@ func Reopen(dir string, limit int64, drop bool) (*Spool, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		info, err := os.Stat(path)
 		if err != nil {
 			return nil, err
 		}
+
 		g.disk = info.Size()
 		s.segs = append(s.segs, g)
 		for end != g.end && len(s.segs) > 0 {
 			s.dropOldest()
 		}
 	}
+
 	if last := len(s.segs) - 1; last >= 0 && s.segs[last].start == s.end { // the next write creates this file again
 		s.segs = s.segs[:last]
 	}
+
 	return s, nil
 }

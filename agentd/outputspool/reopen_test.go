@@ -32,17 +32,21 @@ func TestReopenContinuesAfterPowerCut(t *testing.T) {
 					}
 				}
 			}
+
 			write(records, bytes.Repeat([]byte("a"), size))
 			if err := os.Truncate(segmentPath(dir, c.segment), c.keep); err != nil {
 				t.Fatal(err)
 			}
+
 			write(1, []byte("after the boot"))
 			stored, err := Open(dir)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			cursor := stored.Cursor(c.oldest)
 			defer cursor.Close()
+
 			var got []byte
 			for more := true; more; {
 				var chunk Chunk
@@ -51,6 +55,7 @@ func TestReopenContinuesAfterPowerCut(t *testing.T) {
 				}
 				got = append(got, chunk.Data...)
 			}
+
 			want := append(bytes.Repeat([]byte("a"), int(c.end-c.oldest)), "after the boot"...)
 			if stored.State().Oldest != c.oldest || !bytes.Equal(got, want) {
 				t.Errorf("read %d bytes of %+v, want %d from %d on", len(got), stored.State(), len(want), c.oldest)

@@ -25,9 +25,11 @@ func (j *job) sendFetched(ctx context.Context) (more bool, err error) {
 	if err != nil {
 		return false, err
 	}
+
 	if _, err := j.put(ctx, t.object(depot.Fetched, t.NextFetched), piece, last); err != nil || last {
 		return false, err
 	}
+
 	t.NextFetched++
 	j.keepTicket()
 	return true, nil
@@ -39,10 +41,12 @@ func readPiece(path string, number int) (piece []byte, last bool, err error) {
 		return nil, false, err
 	}
 	defer file.Close()
+
 	info, err := file.Stat()
 	if err != nil {
 		return nil, false, err
 	}
+
 	offset := int64(number) * depot.FilesPiece
 	rest := max(info.Size()-offset, 0)
 	piece = make([]byte, min(rest, depot.FilesPiece))

@@ -56,6 +56,7 @@ func (j *job) run(ctx context.Context) {
 		j.Log.Warn("cannot read the state of an upload", "session", j.session, "error", err)
 		return
 	}
+
 	err := j.upload(ctx)
 	if ctx.Err() != nil {
 		return
@@ -63,6 +64,7 @@ func (j *job) run(ctx context.Context) {
 	if err != nil {
 		j.Log.Warn("the output of an order stays on this machine", "order", j.ticket.Order, "session", j.session, "error", err)
 	}
+
 	// The ticket goes first. Without its archive, it would tell the depot that nothing was packed.
 	for _, name := range []string{shim.UploadFile, shim.FetchedFile, shim.SealedFile} {
 		if err := os.Remove(filepath.Join(j.dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -77,16 +79,19 @@ func (j *job) upload(ctx context.Context) error {
 	retries := backoff.Pauses{First: time.Second, Limit: longestRetry}
 	failing := false
 	silences := 0
+
 	pause := shortestLook
 	for {
 		if err := j.wait(ctx, pause); err != nil {
 			return err
 		}
+
 		before := j.ticket.Next.Number + j.ticket.NextFetched
 		err := j.sendAvailable(ctx)
 		if j.ticket.Next.Number+j.ticket.NextFetched > before || depot.Progressed(err) {
 			retries.Reset()
 		}
+
 		switch {
 		case err == nil && j.ended, hopeless(err), ctx.Err() != nil:
 			return err
@@ -107,6 +112,7 @@ func (j *job) upload(ctx context.Context) error {
 		} else {
 			silences++
 		}
+
 		failing = true
 		pause = retries.Next()
 		j.stuck = pause == longestRetry
@@ -133,6 +139,7 @@ func hopeless(err error) bool {
 func (j *job) wait(ctx context.Context, pause time.Duration) error {
 	timer := time.NewTimer(pause)
 	defer timer.Stop()
+
 	for {
 		if !j.ended && j.Sessions.Finished(j.session) {
 			j.ended = true
@@ -166,12 +173,14 @@ func (j *job) sendNext(ctx context.Context) (more bool, err error) {
 	case <-ctx.Done():
 		return false, ctx.Err()
 	}
+
 	if _, err := os.Lstat(j.ticketPath()); errors.Is(err, fs.ErrNotExist) {
 		return false, errRemoved
 	}
 	if j.ticket.OutputSent {
 		return j.sendFetched(ctx)
 	}
+
 	return j.sendOutput(ctx)
 }
 
@@ -183,6 +192,7 @@ func (j *job) sendOutput(ctx context.Context) (more bool, err error) {
 	if err != nil {
 		return false, err
 	}
+
 	t := &j.ticket
 	if !t.Next.Fixed {
 		if state := stored.State(); !t.fix(state.Oldest, state.End, j.ended) {
@@ -193,20 +203,24 @@ func (j *job) sendOutput(ctx context.Context) (more bool, err error) {
 		}
 		j.keepTicket()
 	}
+
 	next := t.Next
 	part, err := readPart(stored, next)
 	if err != nil && !j.ended {
 		return false, err // the session host may just have deleted old output
 	}
+
 	size, err := j.put(ctx, t.object(depot.Output, next.Number), part.Body(), next.Last)
 	if err != nil {
 		return false, err
 	}
+
 	if next.Last {
 		j.replaceParts(ctx, stored)
 		t.OutputSent = true
 		return len(t.Depot.Fetch) > 0, nil
 	}
+
 	t.UsedBytes += depot.Cost(size)
 	t.Next = span{Number: next.Number + 1, From: next.To}
 	return j.ended || next.To-next.From == depot.MaxPart, nil
@@ -243,6 +257,7 @@ func (j *job) put(ctx context.Context, o depot.Object, body []byte, last bool) (
 	if j.Paused() {
 		return 0, errPaused
 	}
+
 	data, kept, err := j.seal(o, body, last)
 	if err != nil {
 		return 0, err
@@ -250,6 +265,7 @@ func (j *job) put(ctx context.Context, o depot.Object, body []byte, last bool) (
 	if j.storage == nil {
 		j.storage = j.Dial(&j.ticket.Depot.DepotGrant, j.stuck)
 	}
+
 	if kept || len(data) <= depot.SmallObject {
 		err = j.storage.Put(ctx, o, data)
 	} else {
@@ -258,6 +274,7 @@ func (j *job) put(ctx context.Context, o depot.Object, body []byte, last bool) (
 	if err == nil {
 		os.Remove(j.sealedPath())
 	}
+
 	return int64(max(len(data), len(body))), err
 }
 

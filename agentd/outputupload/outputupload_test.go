@@ -51,14 +51,17 @@ func newMachine(t *testing.T, usedBytes int64) *machine {
 	must(t, err)
 	m.spool, err = outputspool.Create(filepath.Join(m.dir, shim.SpoolDir), 64<<20, true)
 	must(t, err)
+
 	d := &wire.OrderDepot{Readers: []string{m.key.Reader()}, DepotGrant: wire.DepotGrant{Until: wire.HashedTime{Time: time.Now().Add(time.Hour)}}}
 	ticket := Ticket{Order: "o", Depot: *d, UsedBytes: usedBytes}
 	must(t, os.WriteFile(filepath.Join(m.dir, shim.UploadFile), ticket.encode(), 0o600))
+
 	m.start()
 	t.Cleanup(func() {
 		m.stop()
 		m.spool.Close()
 	})
+
 	return m
 }
 
@@ -104,16 +107,19 @@ func (m *machine) ReplaceOutput(context.Context, depot.Slot, []byte) error {
 func (m *machine) Put(_ context.Context, o depot.Object, data []byte) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	m.sent[string(data)] = true
 	body, last, err := o.Open(m.key, data)
 	part, partErr := depot.ParsePart(body)
 	if err != nil || partErr != nil || o.Number > len(m.parts) {
 		m.t.Errorf("object %d after %d: %v, %v", o.Number, len(m.parts), err, partErr)
 	}
+
 	if o.Number == len(m.parts) {
 		m.parts = append(m.parts, part)
 		m.complete = last
 	}
+
 	return m.answer
 }
 
@@ -136,6 +142,7 @@ func (m *machine) print(text string) {
 func (m *machine) uploaded() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	var text strings.Builder
 	var at int64
 	for _, part := range m.parts {
@@ -148,9 +155,11 @@ func (m *machine) uploaded() string {
 			at += int64(len(piece.Data))
 		}
 	}
+
 	if m.complete {
 		text.WriteString("$")
 	}
+
 	return text.String()
 }
 
@@ -184,6 +193,7 @@ func TestLostAnswerAndRestartLoseNothing(t *testing.T) {
 			m.print("one ")
 			m.answer = errors.New("connection lost")
 		})
+
 		m.stop()
 		m.print("two")
 		m.finished = true
@@ -250,6 +260,7 @@ func TestRepeatedUploadHasSameBytesAfterRestart(t *testing.T) {
 			m.finished = true
 			m.answer = errors.New("connection lost")
 		})
+
 		m.stop()
 		m.start()
 		m.after(longestRetry, func() { m.answer = nil })

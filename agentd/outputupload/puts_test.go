@@ -26,6 +26,7 @@ func TestOutputEndsWithinPresignedObjects(t *testing.T) {
 				ticket.Next = span{Number: next.Number + 1, From: next.To}
 			}
 		}
+
 		if last := ticket.Next; last.Number >= depot.OutputPuts || last.To != end || (sent == end) != c.whole {
 			t.Errorf("%s: sent %d of %d bytes, and ended with %+v", name, sent, end, last)
 		}

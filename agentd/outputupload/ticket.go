@@ -70,6 +70,7 @@ func (t *Ticket) fix(oldest, end int64, ended bool) bool {
 		}
 		oldest = max(oldest, end-depot.MaxPart) // the end of the output says the most about a failure
 	}
+
 	next.From = max(next.From, oldest)
 	next.To = max(next.From, min(end, next.From+depot.MaxPart))
 	next.Last = ended && next.To >= end
@@ -79,6 +80,7 @@ func (t *Ticket) fix(oldest, end int64, ended bool) bool {
 	if counted && next.Number >= depot.OutputPuts-depot.FullPuts && !ended && next.To-next.From < depot.MaxPart {
 		return false
 	}
+
 	next.Fixed = true
 	t.Next = next
 	return true

@@ -68,6 +68,7 @@ func notify(c chan struct{}) {
 func (u *Uploader) Run(ctx context.Context) {
 	var working sync.WaitGroup
 	defer working.Wait()
+
 	jobs := map[string]*job{}
 	for {
 		// A job stays in the map as long as its ticket exists, so one that has given up does not start again.
@@ -81,6 +82,7 @@ func (u *Uploader) Run(ctx context.Context) {
 			notify(j.wake)
 			current[id] = j
 		}
+
 		jobs = current
 		select {
 		case <-ctx.Done():

@@ -18,10 +18,12 @@ func (j *job) replaceParts(ctx context.Context, stored *outputspool.Stored) {
 	builtIn := t.Depot.Token != ""
 	savesHalf := depot.Cost(size) <= (t.UsedBytes+depot.Cost(0))/2
 	hasAll := stored.State().Oldest == 0 && stored.State().End == size
+
 	worthwhile := t.Next.Number != 0 && size <= maxWhole && savesHalf
 	if !builtIn || !worthwhile || !hasAll {
 		return
 	}
+
 	if err := j.sendWhole(ctx, stored, size); err != nil {
 		j.Log.Debug("the output of an order stays in parts", "order", t.Order, "error", err)
 	}

@@ -49,10 +49,12 @@ func (c *Client) clockError(err error, now time.Time) *ClockError {
 	if !errors.As(err, &failed) || len(failed.UnverifiedCertificates) == 0 {
 		return nil
 	}
+
 	u, perr := url.Parse(c.base)
 	if perr != nil {
 		return nil
 	}
+
 	certs := failed.UnverifiedCertificates
 	off := &ClockError{NotBefore: certs[0].NotBefore, NotAfter: certs[0].NotAfter}
 	opts := x509.VerifyOptions{Roots: c.roots, DNSName: u.Hostname(), Intermediates: x509.NewCertPool()}
@@ -65,6 +67,7 @@ func (c *Client) clockError(err error, now time.Time) *ClockError {
 			off.NotAfter = cert.NotAfter
 		}
 	}
+
 	switch {
 	case now.Before(off.NotBefore):
 		off.Off = now.Sub(off.NotBefore)
@@ -73,11 +76,13 @@ func (c *Client) clockError(err error, now time.Time) *ClockError {
 	default:
 		return nil
 	}
+
 	for _, at := range []time.Time{off.NotBefore, off.NotAfter} {
 		opts.CurrentTime = at
 		if _, err := certs[0].Verify(opts); err == nil {
 			return off
 		}
 	}
+
 	return nil
 }

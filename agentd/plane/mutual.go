@@ -36,6 +36,7 @@ func (m *mutualTransport) CloseIdleConnections() { m.current().CloseIdleConnecti
 func (m *mutualTransport) current() *http.Transport {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	cert := m.source()
 	if m.pool != nil {
 		if cert == m.cert {
@@ -43,6 +44,7 @@ func (m *mutualTransport) current() *http.Transport {
 		}
 		m.pool.CloseIdleConnections()
 	}
+
 	m.cert, m.pool = cert, m.template.Clone()
 	m.pool.TLSClientConfig.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		if cert == nil {
@@ -50,5 +52,6 @@ func (m *mutualTransport) current() *http.Transport {
 		}
 		return cert, nil
 	}
+
 	return m.pool
 }

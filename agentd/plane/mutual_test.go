@@ -45,12 +45,15 @@ func TestBusyConnectionIsNotReusedAfterCertificateChanges(t *testing.T) { // R20
 		}
 		json.NewEncoder(w).Encode(wire.CheckAnswer{Generation: r.TLS.PeerCertificates[0].SerialNumber.Int64()})
 	}))
+
 	server.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert, VerifyConnection: func(tls.ConnectionState) error {
 		connections.Add(1)
 		return nil
 	}}
+
 	server.StartTLS()
 	t.Cleanup(server.Close)
+
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
 	var presented atomic.Pointer[tls.Certificate]
 	c, err := NewMutual(credential.Plane{RootsPEM: string(roots)}, nil, proxy.Setting{}, server.URL, presented.Load)
@@ -69,12 +72,14 @@ func TestBusyConnectionIsNotReusedAfterCertificateChanges(t *testing.T) { // R20
 			answer, err = c.Check(t.Context(), credential.Credential{}, mark, nil)
 			done <- err
 		}()
+
 		var release chan struct{}
 		select {
 		case release = <-arrived:
 		case err := <-done:
 			t.Fatal(err)
 		}
+
 		return func() {
 			close(release)
 			if err := <-done; err != nil {
@@ -85,16 +90,19 @@ func TestBusyConnectionIsNotReusedAfterCertificateChanges(t *testing.T) { // R20
 			}
 		}
 	}
+
 	presented.Store(numberedCertificate(t, 1))
 	finishOld := start(1)
 	presented.Store(numberedCertificate(t, 2))
 	finishNew := start(2)
 	finishOld()
 	finishNew()
+
 	const later = 10
 	for range later {
 		start(2)()
 	}
+
 	if connections.Load() >= 2+later {
 		t.Error("no connection was reused")
 	}

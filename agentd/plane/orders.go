@@ -49,6 +49,7 @@ func (o Orders) send(ctx context.Context, path, id string, body, into any) error
 			return err
 		}
 	}
+
 	path = strings.Replace(path, "{id}", id, 1)
 	var reused atomic.Bool
 	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(c httptrace.GotConnInfo) { reused.Store(c.Reused) }})
@@ -57,6 +58,7 @@ func (o Orders) send(ctx context.Context, path, id string, body, into any) error
 	if errors.As(err, new(*networkError)) && reused.Load() && ctx.Err() == nil {
 		return o.post(ctx, path, o.Credential, "", b, into)
 	}
+
 	return err
 }
 

@@ -21,10 +21,12 @@ func TestOnlyClaimMayHaveLongAnswer(t *testing.T) { // R17
 		w.Write(b)
 		return true
 	}
+
 	offer, err := o.ClaimOrder(t.Context(), wire.OrderClaim{})
 	if err != nil || !bytes.Equal(offer.Sealed, sealed) {
 		t.Errorf("%d bytes, %v", len(offer.Sealed), err)
 	}
+
 	if _, err := o.RenewOrder(t.Context(), "large"); err == nil {
 		t.Error("a long answer to another request is accepted")
 	}
@@ -47,6 +49,7 @@ func TestRequestOnDeadKeptConnectionIsRepeatedOnce(t *testing.T) {
 	p, doc := fakeplane.Start(t)
 	o := Orders{connect(t, p), cred(doc)}
 	var requests, cuts atomic.Int32
+
 	p.Answer = func(w http.ResponseWriter, r *http.Request) bool {
 		requests.Add(1)
 		if cuts.Add(-1) >= 0 {
@@ -55,6 +58,7 @@ func TestRequestOnDeadKeptConnectionIsRepeatedOnce(t *testing.T) {
 		w.Write([]byte("{}"))
 		return true
 	}
+
 	for _, c := range []struct {
 		cuts, requests int32
 		fails          bool

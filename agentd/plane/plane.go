@@ -94,6 +94,7 @@ func transport(p credential.Plane, via proxy.Setting) (*http.Transport, error) {
 			return nil, errors.New("the plane's roots contain no certificate")
 		}
 	}
+
 	return via.Apply(&http.Transport{
 		DialContext:            dial,
 		TLSClientConfig:        planecert.Config(p.URL, p.RootsPEM, roots),
@@ -195,11 +196,13 @@ func checkAnswer(a *wire.CheckAnswer, machine string) error {
 	if a.Machine != machine {
 		return &Refusal{Status: http.StatusOK, Message: "the response is for another machine"}
 	}
+
 	for _, v := range []*float64{&a.IntervalS, &a.MinGapS, &a.TestFloorS} {
 		if math.IsNaN(*v) || *v < 0 || *v > 30*24*3600 {
 			*v = 0
 		}
 	}
+
 	// Drop the plane's request for a rotation, logs or a probe if its time cannot be encoded as JSON, because the
 	// machine must store that time and send it back. The time package can parse some times that it cannot encode.
 	for _, at := range []**time.Time{&a.Requests.Rotate, &a.Requests.Logs, &a.Requests.Probe} {
@@ -207,11 +210,13 @@ func checkAnswer(a *wire.CheckAnswer, machine string) error {
 			*at = nil
 		}
 	}
+
 	// The machine repeats a.Mark in a header of its next check. With a malformed mark, net/http
 	// might refuse to send that check.
 	if h, err := wire.ParseCheckHeader("instance=x; seq=1; mark=" + a.Mark); err != nil || h.Mark != a.Mark {
 		a.Mark = ""
 	}
+
 	return nil
 }
 
@@ -222,6 +227,7 @@ func (c *Client) Rotate(ctx context.Context, cred credential.Credential, req wir
 	if err != nil {
 		return err
 	}
+
 	var answer wire.RotateAnswer
 	if err := c.post(ctx, wire.PathRotate, cred, "", body, &answer); err != nil {
 		return err
@@ -232,6 +238,7 @@ func (c *Client) Rotate(ctx context.Context, cred credential.Credential, req wir
 	if req.Join != nil && !answer.Joined {
 		return ErrNotJoined
 	}
+
 	return nil
 }
 
@@ -252,6 +259,7 @@ func (c *Client) Material(ctx context.Context, cred credential.Credential, kind 
 	case m.Kind != kind || m.Version != version:
 		return nil, 0, &Refusal{Status: http.StatusOK, Message: "the response does not contain the requested shared settings"}
 	}
+
 	return m, 0, nil
 }
 
@@ -261,6 +269,7 @@ func (c *Client) Certify(ctx context.Context, cred credential.Credential, req wi
 	if err != nil {
 		return nil, err
 	}
+
 	var answer wire.CertificateAnswer
 	if err := c.post(ctx, wire.PathCertificate, cred, "", body, &answer); err != nil {
 		return nil, err
@@ -268,9 +277,11 @@ func (c *Client) Certify(ctx context.Context, cred credential.Credential, req wi
 	if answer.Machine != cred.Machine {
 		return nil, &Refusal{Status: http.StatusOK, Message: "the response is for another machine"}
 	}
+
 	if _, err := json.Marshal(answer.SwitchRequestedAt); err != nil { // as in checkAnswer
 		answer.SwitchRequestedAt = time.Time{}
 	}
+
 	return &answer, nil
 }
 
@@ -280,16 +291,19 @@ func (c *Client) Reach(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	c.Receipts.Present(req.Header)
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return c.explain(err)
 	}
 	defer resp.Body.Close()
+
 	io.Copy(io.Discard, io.LimitReader(resp.Body, wire.MaxAnswer))
 	if resp.StatusCode != http.StatusOK {
 		return refusal(resp.StatusCode, nil, nil)
 	}
+
 	return nil
 }
 
@@ -302,12 +316,14 @@ func (c *Client) do(ctx context.Context, method, path string, cred credential.Cr
 	if err != nil {
 		return err
 	}
+
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("User-Agent", "fleet-agent")
 	c.Receipts.Present(req.Header)
 	if mark != "" {
 		req.Header.Set(wire.HeaderCheck, mark)
 	}
+
 	client, limit := *c.http, wire.MaxAnswer
 	switch route, _, _ := strings.Cut(path, "?"); route {
 	case wire.PathOrderClaim:
@@ -316,10 +332,12 @@ func (c *Client) do(ctx context.Context, method, path string, cred credential.Cr
 		client.Timeout = uploadTimeout
 		req.Header.Set("Content-Type", "application/gzip")
 	}
+
 	got, err := c.exchange(&client, req, limit)
 	if err != nil {
 		return err
 	}
+
 	return got.decode(into)
 }
 
@@ -329,6 +347,7 @@ func (c *Client) request(ctx context.Context, method, path string, cred credenti
 	if err != nil {
 		return nil, err
 	}
+
 	// Over a connection with a client certificate, the bearer token is sent only to
 	// request another certificate.
 	if !c.mutual || path == wire.PathCertificate {
@@ -337,6 +356,7 @@ func (c *Client) request(ctx context.Context, method, path string, cred credenti
 	if c.gate != "" {
 		req.Header.Set(wire.HeaderGate, c.gate)
 	}
+
 	// Every request can be repeated safely. This map entry lets net/http retry the request if a reused connection
 	// turns out to be closed. Because the value is nil, no header is sent.
 	req.Header["X-Idempotency-Key"] = nil
@@ -362,15 +382,18 @@ func (c *Client) exchange(client *http.Client, req *http.Request, limit int) (re
 		return response{}, c.explain(err)
 	}
 	defer resp.Body.Close()
+
 	b, err := io.ReadAll(io.LimitReader(resp.Body, int64(limit)+1))
 	if err != nil {
 		c.Close()
 		return response{}, c.explain(err)
 	}
+
 	if len(b) > limit {
 		c.Close()
 		return response{}, &Refusal{Status: resp.StatusCode, Message: "the response is too long"}
 	}
+
 	c.short.isOpen.Store(!resp.Close)
 	c.Receipts.Take(resp.Header)
 	return response{resp.StatusCode, resp.Header, b}, nil
@@ -400,6 +423,7 @@ func refusal(status int, header http.Header, body []byte) *Refusal {
 		}
 		return r
 	}
+
 	agreed := map[string]int{wire.CodeUnauthorized: 401, wire.CodeBehind: 409, wire.CodeRevoked: 410}
 	switch code := doc.Error.Code; {
 	case code == wire.CodeNotFound && status == http.StatusNotFound:
@@ -411,6 +435,7 @@ func refusal(status int, header http.Header, body []byte) *Refusal {
 	case status == http.StatusServiceUnavailable || status == http.StatusTooManyRequests:
 		r.Code = wire.CodeBusy
 	}
+
 	return r
 }
 
@@ -444,10 +469,12 @@ func (c *Client) networkError(err error) error {
 	var request *url.Error
 	var lookup *net.DNSError
 	var errno syscall.Errno
+
 	var timeout net.Error
 	if errors.As(err, &request) {
 		err = request.Err
 	}
+
 	who := "the plane at " + strings.TrimPrefix(c.base, "https://")
 	text := fmt.Sprintf("cannot reach %s: %s", who, err)
 	switch {
@@ -458,6 +485,7 @@ func (c *Client) networkError(err error) error {
 	case errors.As(err, &timeout) && timeout.Timeout():
 		text = who + " did not respond in time"
 	}
+
 	return failed(text, err)
 }
 
@@ -466,6 +494,7 @@ func (c *Client) explain(err error) error {
 	if cause := proxy.Failure(err); cause != nil {
 		return failed(cause.Error(), cause)
 	}
+
 	var expired x509.CertificateInvalidError
 	var unknown x509.UnknownAuthorityError
 	var name x509.HostnameError
@@ -480,6 +509,7 @@ func (c *Client) explain(err error) error {
 	case errors.As(err, &name):
 		return wrongCertificate("is for another host name", err)
 	}
+
 	return c.networkError(err)
 }
 

@@ -44,22 +44,27 @@ func TestOnlyThePlanesRootsAreTrusted(t *testing.T) { // R22
 	if _, err := connect(t, p).Check(t.Context(), cred(doc), mark, []byte("{}")); err != nil {
 		t.Fatal(err)
 	}
+
 	other, _ := fakeplane.Start(t)
 	c, err := New(credential.Plane{URL: p.URL, RootsPEM: other.Roots}, nil, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	n := len(p.Seen())
 	_, err = c.Check(t.Context(), cred(doc), mark, []byte("{}"))
 	if err == nil || !strings.Contains(err.Error(), "not issued by the plane's CA") || len(p.Seen()) != n {
 		t.Fatalf("err = %v", err)
 	}
+
 	plain := httptest.NewServer(http.NotFoundHandler())
 	defer plain.Close()
+
 	c, err = New(credential.Plane{URL: strings.Replace(plain.URL, "http:", "https:", 1), RootsPEM: p.Roots}, nil, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := c.Check(t.Context(), cred(doc), mark, []byte("{}")); err == nil {
 		t.Fatal("a server without TLS was accepted")
 	}
@@ -82,13 +87,16 @@ func TestRequestToSilentServerEndsAtDeadline(t *testing.T) { // R17
 		t.Fatal(err)
 	}
 	defer l.Close() // the test never accepts the connection, so the handshake hangs
+
 	_, doc := fakeplane.Start(t)
 	c, err := New(credential.Plane{URL: "https://" + l.Addr().String(), RootsPEM: doc.Plane.RootsPEM}, nil, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
+
 	if _, err := c.Check(ctx, cred(doc), mark, []byte("{}")); !errors.Is(err, context.DeadlineExceeded) ||
 		!strings.HasSuffix(err.Error(), "did not respond in time") {
 		t.Fatalf("err = %v", err)
@@ -100,11 +108,13 @@ func TestNetworkErrorsNameThePlane(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, doc := fakeplane.Start(t)
 	c, err := New(credential.Plane{URL: "https://" + addr, RootsPEM: doc.Plane.RootsPEM}, nil, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	want := "cannot reach the plane at " + addr + ": connection refused"
 	if _, err := c.Check(t.Context(), cred(doc), mark, []byte("{}")); err == nil || err.Error() != want {
 		t.Errorf("%v, want %s", err, want)
@@ -150,10 +160,12 @@ func TestHostileMarkDoesNotPreventNextCheck(t *testing.T) { // R28
 			json.NewEncoder(w).Encode(wire.CheckAnswer{Machine: doc.Machine, Mark: hostile})
 			return true
 		}
+
 		a, err := c.Check(t.Context(), cred(doc), mark, []byte("{}"))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		next := mark
 		next.Mark = a.Mark
 		if _, err := c.Check(t.Context(), cred(doc), next, []byte("{}")); err != nil || a.Mark != "" {
@@ -179,11 +191,13 @@ func TestRedirectIsNotFollowed(t *testing.T) { // R26
 		w.WriteHeader(http.StatusTemporaryRedirect)
 		return true
 	}
+
 	c, err := New(credential.Plane{URL: p.URL, RootsPEM: p.Roots + elsewhere.Roots}, &wire.CredentialGate{Version: 1, Value: aGate}, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	if _, err := c.Check(t.Context(), cred(doc), mark, []byte("{}")); err == nil || len(p.Seen()) != 1 || len(elsewhere.Seen()) != 0 {
 		t.Errorf("%v, %d requests elsewhere", err, len(elsewhere.Seen()))
 	}
@@ -201,29 +215,35 @@ func TestProxyGetsNoSecret(t *testing.T) { // R26
 			return
 		}
 		defer far.Close()
+
 		near, _, err := http.NewResponseController(w).Hijack()
 		if err != nil {
 			return
 		}
 		defer near.Close()
+
 		io.WriteString(near, "HTTP/1.1 200 OK\r\n\r\n")
 		go io.Copy(far, near) // this goroutine ends when the test closes the connection
 		io.Copy(near, far)
 	}))
 	defer server.Close()
+
 	at, err := url.Parse(server.URL)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := New(credential.Plane{URL: p.URL, RootsPEM: p.Roots}, &wire.CredentialGate{Version: 1, Value: aGate}, proxy.Setting{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	c.http.Transport.(*http.Transport).Proxy = http.ProxyURL(at)
 	if _, err := c.Check(t.Context(), cred(doc), mark, []byte("{}")); err != nil {
 		t.Fatal(err)
 	}
+
 	if text := <-seen; !strings.HasPrefix(text, "CONNECT ") || strings.Contains(text, aGate) || strings.Contains(text, doc.Secret) {
 		t.Errorf("the proxy got %q", text)
 	}
@@ -233,6 +253,7 @@ func FuzzAnswer(f *testing.F) { // R22
 	f.Add(200, `{"machine":"m_x","interval_s":30}`, "")
 	f.Add(410, `{"error":{"code":"revoked","machine":"m_x"}}`, "")
 	f.Add(503, `<html>`, "1e300")
+
 	f.Fuzz(func(t *testing.T, status int, body, after string) {
 		r := refusal(status, http.Header{"Retry-After": {after}}, []byte(body))
 		if r.RetryAfter < 0 || r.RetryAfter > maxRetryAfter {
@@ -264,18 +285,22 @@ func TestClockErrorNeedsThePlanesCertificate(t *testing.T) { // R22, R27
 		if !errors.As(err, &off) || !strings.Contains(err.Error(), v.words) || (off.Off < 0) != (v.ahead > 0) {
 			t.Errorf("%s: certificate outside its validity: got %v, want a clock error with the right direction", name, err)
 		}
+
 		other, _ := fakeplane.Start(t)
 		c, err := New(credential.Plane{URL: p.URL, RootsPEM: other.Roots}, nil, proxy.Setting{})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err = c.Check(t.Context(), cred(doc), mark, []byte("{}")); err == nil || errors.As(err, &off) || !strings.Contains(err.Error(), "not the plane") {
 			t.Errorf("%s, of another root: %v", name, err)
 		}
+
 		c, err = New(credential.Plane{URL: strings.Replace(p.URL, "127.0.0.1", "localhost", 1), RootsPEM: p.Roots}, nil, proxy.Setting{})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err = c.Check(t.Context(), cred(doc), mark, []byte("{}")); err == nil || errors.As(err, &off) {
 			t.Errorf("%s, under another name: %v", name, err)
 		}

@@ -27,32 +27,39 @@ func TestOnlyNewConnectionAddsReceiptToShortCheck(t *testing.T) { // R45
 		json.NewEncoder(w).Encode(wire.CheckAnswer{Machine: machine, Short: true})
 	}))
 	defer server.Close()
+
 	file := filepath.Join(t.TempDir(), "receipt")
 	client := Over(new(http.Transport), credential.Plane{URL: server.URL}, nil)
 	client.Receipts = receipt.Open(file)
+
 	check := func(when string, want ...string) {
 		t.Helper()
 		if _, err := client.Check(t.Context(), credential.Credential{Machine: machine}, wire.CheckHeader{Instance: "a", Seq: 1}, nil); err != nil {
 			t.Fatal(err)
 		}
+
 		var got []string
 		for len(presented) > 0 {
 			got = append(got, <-presented)
 		}
+
 		if !slices.Equal(got, want) {
 			t.Errorf("%s, the requests present %q, want %q", when, got, want)
 		}
 		client.Receipts.SaveIfDue()
 	}
+
 	check("at first", wire.NoReceipt)
 	if saved, _ := os.ReadFile(file); string(saved) != issued {
 		t.Errorf("the file contains %q, want the receipt", saved)
 	}
+
 	os.Remove(file)
 	check("on an open connection", "")
 	if _, err := os.Stat(file); err == nil {
 		t.Error("an unchanged check-in wrote to the disk")
 	}
+
 	client.http.CloseIdleConnections()
 	check("after the connection broke", "", issued)
 	client.Close()

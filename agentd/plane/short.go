@@ -59,6 +59,7 @@ func (s *shortForm) ended(body wire.ShortDigest, offered bool) {
 func (c *Client) sendCheck(ctx context.Context, cred credential.Credential, mark wire.CheckHeader, body []byte) (answer wire.CheckAnswer, err error) {
 	digest := wire.DigestShort(body)
 	defer func() { c.short.ended(digest, err == nil && answer.Short) }()
+
 	if c.short.use(digest) {
 		answer, err = c.sendShort(ctx, cred, wire.ShortCheck{Header: mark, Body: digest})
 		if err == nil {
@@ -72,6 +73,7 @@ func (c *Client) sendCheck(ctx context.Context, cred credential.Credential, mark
 			}
 		}
 	}
+
 	mark.Short = true
 	answer = wire.CheckAnswer{}
 	err = c.post(ctx, wire.PathCheck, cred, mark.String(), body, &answer)
@@ -85,11 +87,13 @@ func (c *Client) sendShort(ctx context.Context, cred credential.Credential, chec
 	if err != nil {
 		return answer, err
 	}
+
 	req.Header.Set("User-Agent", "") // net/http then sends none
 	expectsOpen := c.short.isOpen.Load()
 	if !expectsOpen {
 		c.Receipts.Present(req.Header)
 	}
+
 	got, err := c.exchange(c.http, req, wire.MaxAnswer)
 	if err != nil {
 		return answer, err
@@ -97,6 +101,7 @@ func (c *Client) sendShort(ctx context.Context, cred credential.Credential, chec
 	if expectsOpen && reconnected.Load() && c.Receipts != nil {
 		c.Reach(ctx) // presents the receipt, because the plane may have restarted from a snapshot; the check counts either way
 	}
+
 	switch got.status {
 	case http.StatusResetContent:
 		return answer, errSendFull
@@ -107,6 +112,7 @@ func (c *Client) sendShort(ctx context.Context, cred credential.Credential, chec
 		}
 		return answer, nil
 	}
+
 	err = got.decode(&answer)
 	return answer, err
 }

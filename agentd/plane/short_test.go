@@ -28,10 +28,12 @@ func (p *formPlane) RoundTrip(r *http.Request) (*http.Response, error) {
 		io.WriteString(w, map[bool]string{false: `{"machine":"m_abcd"}`, true: `{"machine":"m_abcd","short":true}`}[p.offers])
 		return w.Result(), nil
 	}
+
 	p.forms += "s"
 	if p.status == 0 {
 		return nil, errors.New("the connection is lost")
 	}
+
 	w.Header().Set(wire.HeaderCheck, p.header)
 	w.WriteHeader(p.status)
 	io.WriteString(w, p.body)

@@ -61,46 +61,57 @@ func Main(args []string, version string, builtIn BuiltIn, stdout, stderr io.Writ
 	f.BoolVar(&o.json, "json", false, "print the fleet.findings/v1 document")
 	f.DurationVar(&o.deadline, "timeout", 45*time.Second, "time limit for all probes together")
 	f.DurationVar(&o.each, "probe-timeout", 15*time.Second, "time limit for one probe")
+
 	show := f.Bool("version", false, "print the version")
 	if err := f.Parse(args[1:]); err != nil {
 		return 2
 	}
+
 	if *show {
 		fmt.Fprintf(stdout, "agentd-probes %s\n", version)
 		return 0
 	}
+
 	if f.NArg() > 0 || !filepath.IsAbs(o.data) || o.deadline <= 0 || o.each <= 0 {
 		fmt.Fprintln(stderr, "agentd-probes: usage: agentd-probes --data DIR [--json] [--timeout D] [--probe-timeout D]")
 		return 2
 	}
+
 	if err := run(o, version, builtIn, stdout, stderr); err != nil {
 		fmt.Fprintf(stderr, "agentd-probes: %s\n", err)
 		return 1
 	}
+
 	return 0
 }
 
 func run(o options, version string, builtIn BuiltIn, stdout, stderr io.Writer) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+
 	ctx, cancel := context.WithTimeout(ctx, o.deadline)
 	defer cancel()
+
 	exe, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("cannot find the plugins: %w", err)
 	}
+
 	facts, runBase, err := gather(o.data)
 	if err != nil {
 		return err
 	}
+
 	if !plugin.FitsRunBase(runBase) {
 		runBase = "/tmp/fleet-probes-" + strconv.Itoa(os.Geteuid())
 		defer os.Remove(runBase) // fails harmlessly if another process still has files there
 	}
+
 	c := plugin.ForMachine(exe, runBase)
 	c.Version = version
 	c.KeepDir = filepath.Join(o.data, plugin.KeptDirName)
 	c.Log = hclog.New(&hclog.LoggerOptions{Name: "agentd-probes", Level: hclog.Info, Output: stderr, DisableTime: true})
+
 	doc, err := Findings(ctx, c, builtIn, &localhost.Host{F: facts}, o.each)
 	if err != nil {
 		return err
@@ -108,6 +119,7 @@ func run(o options, version string, builtIn BuiltIn, stdout, stderr io.Writer) e
 	if !o.json {
 		return print(stdout, doc)
 	}
+
 	return json.NewEncoder(stdout).Encode(doc)
 }
 
@@ -127,11 +139,13 @@ func gather(data string) (sdk.Facts, string, error) {
 	if err != nil {
 		return f, "", err
 	}
+
 	f.DataDir = data
 	var service wire.ServiceRecord
 	if err := read(filepath.Join(data, agentpath.ServiceFile), wire.SchemaService, &service.Schema, &service); err != nil {
 		return f, "", err
 	}
+
 	f.Scope, f.ServiceManager, f.ServiceNeeds = sdk.Scope(service.Scope), service.Manager, service.Needs
 	if f.ServiceNeeds == nil {
 		f.ServiceNeeds = formerNeeds[service.Manager]
@@ -139,10 +153,12 @@ func gather(data string) (sdk.Facts, string, error) {
 	if service.Account != "" {
 		f.User = service.Account
 	}
+
 	var known wire.AgentFacts
 	if err := read(filepath.Join(data, agentpath.FactsFile), wire.SchemaAgentFacts, &known.Schema, &known); err != nil {
 		return f, "", err
 	}
+
 	f.CredentialWriteError = known.CredentialError
 	if known.ClockOffsetMS != nil {
 		// The document stores the plane's clock minus the machine's clock. Negate that value, because ClockOffset is
@@ -150,11 +166,13 @@ func gather(data string) (sdk.Facts, string, error) {
 		d := time.Duration(min(max(-*known.ClockOffsetMS, -1e12), 1e12) * float64(time.Millisecond))
 		f.ClockOffset = &d
 	}
+
 	// Put the plugins' sockets in the runtime directory, which other accounts cannot access.
 	base := ""
 	if st, err := os.Lstat(service.RuntimeDir); err == nil && st.IsDir() {
 		base = service.RuntimeDir
 	}
+
 	return f, base, nil
 }
 
@@ -169,12 +187,14 @@ func read(path, want string, schema *string, v any) error {
 		return err
 	}
 	defer file.Close()
+
 	if err := json.NewDecoder(io.LimitReader(file, maxFile)).Decode(v); err != nil {
 		return fmt.Errorf("cannot read %s: %w", path, err)
 	}
 	if *schema != want {
 		return fmt.Errorf("cannot read %s: schema is %q, not %q", path, *schema, want)
 	}
+
 	return nil
 }
 
@@ -186,10 +206,12 @@ func Findings(ctx context.Context, c *plugin.Catalog, builtIn BuiltIn, h sdk.Hos
 	if err != nil {
 		return doc, err
 	}
+
 	for _, f := range found {
 		if f.Kind != sdk.KindProbe || f.State == plugin.StateShadowed {
 			continue
 		}
+
 		p := wire.ProbeFindings{Name: f.Name, Findings: []wire.Blocker{}}
 		got, err := one(ctx, c, f, builtIn[f.Name], h, each)
 		if err != nil {
@@ -202,11 +224,14 @@ func Findings(ctx context.Context, c *plugin.Catalog, builtIn BuiltIn, h sdk.Hos
 				})
 			}
 		}
+
 		doc.Probes = append(doc.Probes, p)
 	}
+
 	if len(doc.Probes) == 0 {
 		return doc, errors.New("no probe plugin found in the executable's directory")
 	}
+
 	return doc, nil
 }
 
@@ -215,12 +240,14 @@ func Findings(ctx context.Context, c *plugin.Catalog, builtIn BuiltIn, h sdk.Hos
 func one(ctx context.Context, c *plugin.Catalog, f plugin.Found, builtIn sdk.Probe, h sdk.Host, each time.Duration) ([]sdk.Finding, error) {
 	ctx, cancel := context.WithTimeout(ctx, each)
 	defer cancel()
+
 	if builtIn != nil && f.State == plugin.StateTaken && isThisProgram(f.Path) {
 		if err := c.Verify(f); err != nil {
 			return nil, err
 		}
 		return runBuiltIn(ctx, builtIn, h)
 	}
+
 	p, err := c.LaunchProbe(ctx, f.Name)
 	if err != nil {
 		return nil, err
@@ -246,11 +273,13 @@ func runBuiltIn(ctx context.Context, probe sdk.Probe, h sdk.Host) ([]sdk.Finding
 		found []sdk.Finding
 		err   error
 	}
+
 	done := make(chan result, 1)
 	go func() { // this goroutine ends with the probe, or with the process
 		found, err := probe.Probe(ctx, h)
 		done <- result{found, err}
 	}()
+
 	select {
 	case r := <-done:
 		return r.found, r.err
@@ -268,16 +297,19 @@ func print(w io.Writer, doc wire.Findings) error {
 			}
 			continue
 		}
+
 		if len(p.Findings) == 0 {
 			if _, err := fmt.Fprintf(w, "%s: no findings\n", p.Name); err != nil {
 				return err
 			}
 		}
+
 		for _, f := range p.Findings {
 			if _, err := fmt.Fprintf(w, "%s: %s (%s): %s\n  %s\n", p.Name, f.Code, f.Severity, f.Detail, f.Remedy); err != nil {
 				return err
 			}
 		}
 	}
+
 	return nil
 }

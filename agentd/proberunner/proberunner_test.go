@@ -41,17 +41,21 @@ func probe(t testing.TB, dir, data string, args ...string) (wire.Findings, *exec
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, filepath.Join(dir, "agentd-probes"), append([]string{"--data", data, "--json"}, args...)...)
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
+
 	out, err := cmd.Output()
 	if err != nil {
 		return wire.Findings{}, cmd, fmt.Errorf("%w: %s", err, stderr.String())
 	}
+
 	var doc wire.Findings
 	if err := json.Unmarshal(out, &doc); err != nil {
 		t.Fatalf("json.Unmarshal(out, &doc) failed: %v, output %s", err, out)
 	}
+
 	return doc, cmd, nil
 }
 
@@ -62,6 +66,7 @@ func TestRunsProbesInDirectoryOfExecutable(t *testing.T) { // R30, R40
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(runtime)
+
 	put := func(name string, v any) {
 		b, err := json.Marshal(v)
 		if err != nil {
@@ -71,9 +76,11 @@ func TestRunsProbesInDirectoryOfExecutable(t *testing.T) { // R30, R40
 			t.Fatal(err)
 		}
 	}
+
 	offset := -75000.0 // the plane's clock minus the machine's clock, in milliseconds
 	put("service.json", wire.ServiceRecord{Schema: wire.SchemaService, Scope: "user", Manager: "launchd", Account: "dana", RuntimeDir: runtime})
 	put("facts.json", wire.AgentFacts{Schema: wire.SchemaAgentFacts, ClockOffsetMS: &offset, CredentialError: "disk quota exceeded"})
+
 	doc, _, err := probe(t, dir, data)
 	if err != nil {
 		t.Fatal(err)
@@ -81,10 +88,12 @@ func TestRunsProbesInDirectoryOfExecutable(t *testing.T) { // R30, R40
 	if doc.Schema != wire.SchemaFindings || len(doc.Probes) != 1 || doc.Probes[0].Name != "host" || !doc.Probes[0].OK {
 		t.Fatalf("probe(dir, data): got %+v, want one successful probe named host", doc)
 	}
+
 	got := map[string]wire.Blocker{}
 	for _, f := range doc.Probes[0].Findings {
 		got[f.Code] = f
 	}
+
 	for code, detail := range map[string]string{
 		"clock_skew":            "the machine's clock is 1m15s ahead of the plane's clock",
 		"credential_unwritable": "the last attempt to store a credential failed: disk quota exceeded",
@@ -94,6 +103,7 @@ func TestRunsProbesInDirectoryOfExecutable(t *testing.T) { // R30, R40
 			t.Errorf("%s: finding: got %+v, want the expected severity and detail, and a remedy", code, f)
 		}
 	}
+
 	if _, blocked := got["login_bound_service"]; blocked || got["not_at_boot"].Severity != wire.SeverityWarn {
 		t.Errorf("a job of launchd must cause only the warning not_at_boot: %+v", got)
 	}
@@ -109,26 +119,31 @@ func TestRunsProbesInDirectoryOfExecutable(t *testing.T) { // R30, R40
 			t.Errorf("probe(dir, data): got doc %+v, error %v; want the finding login_bound_service", doc, err)
 		}
 	})
+
 	t.Run("fleet's own probe is not copied", func(t *testing.T) {
 		kept, _ := filepath.Glob(filepath.Join(data, plugin.KeptDirName, "*"))
 		if len(kept) != 1 || filepath.Ext(kept[0]) != ".source" {
 			t.Errorf("want only the record of the verified program, got %v", kept)
 		}
 	})
+
 	t.Run("an altered probe is reported as failed", func(t *testing.T) {
 		f, err := os.OpenFile(filepath.Join(dir, "fleet-plugins"), os.O_APPEND|os.O_WRONLY, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := f.Write([]byte{0}); err != nil {
 			t.Fatal(err)
 		}
+
 		f.Close()
 		doc, _, err := probe(t, dir, data)
 		if err != nil || len(doc.Probes) != 1 || doc.Probes[0].OK || doc.Probes[0].Error == "" {
 			t.Errorf("probe(dir, data): got doc %+v, error %v; want one failed probe with an error", doc, err)
 		}
 	})
+
 	t.Run("truncated facts are an error", func(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(data, "facts.json"), []byte(`{"schema":`), 0o600); err != nil {
 			t.Fatal(err)
@@ -166,5 +181,6 @@ func BenchmarkOneRun(b *testing.B) {
 		u := cmd.ProcessState.SysUsage().(*syscall.Rusage)
 		spent += time.Duration(u.Utime.Nano() + u.Stime.Nano())
 	}
+
 	b.ReportMetric(float64(spent.Milliseconds())/float64(b.N), "cpu-ms/op")
 }

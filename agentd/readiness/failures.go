@@ -35,6 +35,7 @@ func (f *failures) note(log hclog.Logger, errors map[string]string, unknown bool
 			log.Warn("a probe failed; keeping its last result", "probe", name, "error", why)
 		}
 	}
+
 	f.errors, f.unknown = errors, unknown
 	f.runs++
 	if len(errors) == 0 {
@@ -53,6 +54,7 @@ func (f *failures) blockers() []wire.Blocker {
 		}
 		severity = wire.SeverityWarn
 	}
+
 	var reasons []string
 	for _, name := range slices.Sorted(maps.Keys(f.errors)) {
 		if name == allProbes {
@@ -61,6 +63,7 @@ func (f *failures) blockers() []wire.Blocker {
 			reasons = append(reasons, "the probe "+name+" failed: "+f.errors[name])
 		}
 	}
+
 	detail := strings.Join(reasons, "; ")
 	detail = strings.ToValidUTF8(detail[:min(len(detail), maxFailureDetail)], "")
 	return []wire.Blocker{{Code: wire.CodeProbeFailed, Severity: severity, Detail: detail,

@@ -99,16 +99,19 @@ func (k *Keeper) schedule(ctx context.Context, probe func(context.Context)) {
 		if ctx.Err() != nil {
 			return
 		}
+
 		if done != nil {
 			close(done)
 			done = nil
 		}
+
 		wait := Every
 		if k.blocked() {
 			wait = retries.Next()
 		} else {
 			retries.Reset()
 		}
+
 		select {
 		case <-ctx.Done():
 			return
@@ -118,6 +121,7 @@ func (k *Keeper) schedule(ctx context.Context, probe func(context.Context)) {
 		case done = <-k.ask:
 			retries.Reset() // a requested run suggests that someone is fixing the problem, so retry soon
 		}
+
 		k.numbersAt = time.Time{}
 	}
 }
@@ -153,6 +157,7 @@ func (k *Keeper) Now(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+
 	select {
 	case <-done:
 		return nil
@@ -175,9 +180,11 @@ func (k *Keeper) probe(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
+
 	k.takeOwn()
 	k.mu.Lock()
 	failed := map[string]string{}
+
 	unknown := false // a probe has failed that has never returned a result
 	if err != nil {
 		failed[allProbes] = err.Error()
@@ -192,6 +199,7 @@ func (k *Keeper) probe(ctx context.Context) {
 				found[p.Name] = p.Findings
 				continue
 			}
+
 			failed[p.Name] = p.Error
 			if last, ok := k.byProbe[p.Name]; ok {
 				found[p.Name] = last
@@ -201,14 +209,17 @@ func (k *Keeper) probe(ctx context.Context) {
 				unknown = true
 			}
 		}
+
 		if time.Since(k.numbersAt) >= numbersFor || !sameFindings(found, k.byProbe) {
 			k.byProbe, k.numbersAt = found, time.Now()
 		}
 	}
+
 	k.failures.note(k.Log, failed, unknown)
 	k.probed = true
 	holding := vendorBlocks(k.byProbe)
 	k.mu.Unlock()
+
 	k.settle()
 	k.store(holding)
 }
@@ -244,6 +255,7 @@ func (k *Keeper) settle() {
 	for _, b := range k.blockers {
 		since[b.Identity()] = b.Since
 	}
+
 	now := &wire.Time{Time: time.Now()}
 	blockers := append([]wire.Blocker{}, k.own...)
 	blockers = append(blockers, k.failures.blockers()...)
@@ -255,21 +267,25 @@ func (k *Keeper) settle() {
 			}
 		}
 	}
+
 	for i := range blockers {
 		b := &blockers[i]
 		b.Severity = cmp.Or(b.Severity, wire.SeverityBlock)
 		b.Since = cmp.Or(since[b.Identity()], now)
 	}
+
 	sort.SliceStable(blockers, func(i, j int) bool { return blockers[i].Code < blockers[j].Code })
 	same := len(blockers) == len(k.blockers)
 	for i := 0; same && i < len(blockers); i++ {
 		// The texts can contain numbers that change all the time, so they are not compared.
 		same = blockers[i].Code == k.blockers[i].Code && blockers[i].Severity == k.blockers[i].Severity
 	}
+
 	first := k.probed && !k.told // going from "unknown" to "no blockers" is also a change
 	k.told = k.probed
 	k.blockers = blockers
 	k.mu.Unlock()
+
 	if !same || first {
 		k.Changed()
 	}
@@ -282,16 +298,19 @@ func (k *Keeper) settle() {
 func (k *Keeper) Snapshot() (r *wire.CheckReadiness, own []string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	if !k.probed {
 		own = slices.Clone(k.ownCodes)
 		if len(k.own) == 0 {
 			return nil, own
 		}
 	}
+
 	r = &wire.CheckReadiness{Blockers: append([]wire.Blocker{}, k.blockers...)}
 	for i := range r.Blockers {
 		r.Blockers[i].Since = nil // the plane keeps its own record of when a blocker appeared
 	}
+
 	return r, own
 }
 
@@ -307,8 +326,10 @@ func (k *Keeper) run(ctx context.Context) (*wire.Findings, error) {
 	if _, err := os.Stat(k.Program); err != nil {
 		return nil, errors.New("agentd-probes is missing")
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, deadline)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, k.Program, "--data", k.Data, "--json")
 	cmd.Env = k.Env
 	cmd.Dir = "/"
@@ -318,6 +339,7 @@ func (k *Keeper) run(ctx context.Context) (*wire.Findings, error) {
 	cmd.Stdout, cmd.Stderr = out, errOut
 	err := oom.Run(cmd)
 	k.logOutput(errOut.Bytes())
+
 	switch {
 	case ctx.Err() != nil:
 		return nil, fmt.Errorf("agentd-probes took longer than %v", deadline)
@@ -326,6 +348,7 @@ func (k *Keeper) run(ctx context.Context) (*wire.Findings, error) {
 	case err != nil:
 		return nil, fmt.Errorf("agentd-probes: %w: %s", err, lastLine(errOut.Bytes()))
 	}
+
 	return parse(out.Bytes())
 }
 
@@ -350,6 +373,7 @@ func parse(b []byte) (*wire.Findings, error) {
 	if err := json.Unmarshal(b, &doc); err != nil || doc.Schema != wire.SchemaFindings {
 		return nil, errors.New("the output of agentd-probes is not a " + wire.SchemaFindings + " document")
 	}
+
 	for i := range doc.Probes {
 		kept := doc.Probes[i].Findings[:0]
 		for _, f := range doc.Probes[i].Findings {
@@ -359,6 +383,7 @@ func parse(b []byte) (*wire.Findings, error) {
 		}
 		doc.Probes[i].Findings = kept
 	}
+
 	return &doc, nil
 }
 

@@ -24,6 +24,7 @@ func keeper(t *testing.T, script string) (*Keeper, *int, func(string)) {
 			t.Fatal(err)
 		}
 	}
+
 	write(script)
 	changed := 0
 	k := &Keeper{Program: program, Data: t.TempDir(), Own: func() []wire.Blocker { return nil }, Facts: func() {},
@@ -62,11 +63,13 @@ func TestFailedProbesDoNotMeanReady(t *testing.T) { // R15
 			t.Errorf("%s: probed %v, %+v", name, probed, blockers)
 		}
 	}
+
 	k, changed, _ := keeper(t, clean)
 	k.Recheck()
 	if s, own := k.Snapshot(); s != nil || own != nil || *changed != 0 {
 		t.Fatal("readiness before the first run")
 	}
+
 	k.probe(t.Context())
 	if s, _ := k.Snapshot(); s == nil || len(s.Blockers) != 0 || *changed != 1 {
 		t.Fatalf("%+v, %d changes", s, *changed)
@@ -92,11 +95,13 @@ func TestOnlyOwnBlockersAreReportedBeforeProbes(t *testing.T) { // R15
 	if s, covers := k.Snapshot(); s == nil || len(s.Blockers) != 1 || !slices.Equal(covers, []string{"draining"}) {
 		t.Fatalf("%+v, covers %v", s, covers)
 	}
+
 	own = nil
 	k.Recheck()
 	if s, covers := k.Snapshot(); s != nil || !slices.Equal(covers, []string{"draining"}) {
 		t.Fatalf("%+v, covers %v", s, covers)
 	}
+
 	write(clean)
 	k.probe(t.Context())
 	if s, covers := k.Snapshot(); s == nil || covers != nil {
@@ -112,6 +117,7 @@ func TestFailedProbeKeepsItsLastResult(t *testing.T) { // R30
 	if got := codes(k); !slices.Equal(got, []string{"linger_disabled"}) || *changed != 1 {
 		t.Fatalf("after one failure: %v, %d changes", got, *changed)
 	}
+
 	for _, script := range []string{`echo '{"schema":"fleet.findings/v1","probes":[{"name":"host","ok":false,"error":"no"}]}'`, "echo garbage"} {
 		write(script)
 		k.probe(t.Context())
@@ -120,6 +126,7 @@ func TestFailedProbeKeepsItsLastResult(t *testing.T) { // R30
 			t.Fatalf("%s: %+v, %d changes", script, blockers, *changed)
 		}
 	}
+
 	write(clean)
 	k.probe(t.Context())
 	if got := codes(k); len(got) != 0 || *changed != 3 {

@@ -16,6 +16,7 @@ func TestBlockedMachineIsProbedSoon(t *testing.T) { // R30
 		k.Init()
 		result := make(chan string)
 		go k.schedule(t.Context(), func(context.Context) { k.byProbe["host"] = []wire.Blocker{{Severity: <-result}} })
+
 		probesAfter := func(severity string, seconds ...time.Duration) {
 			t.Helper()
 			for _, s := range seconds {
@@ -26,6 +27,7 @@ func TestBlockedMachineIsProbedSoon(t *testing.T) { // R30
 				}
 			}
 		}
+
 		probesAfter(wire.SeverityBlock, 0, 15, 30, 60, 120, 240, 300, 300)
 		go k.Now(t.Context())
 		probesAfter(wire.SeverityBlock, 0, 15)
@@ -44,6 +46,7 @@ func TestNewNumbersAloneDoNotChangeCheck(t *testing.T) {
 			t.Fatalf("got %q, want %q", s.Blockers[0].Detail, want)
 		}
 	}
+
 	reports("200 MiB free", "200 MiB free")
 	reports("99 MiB free", "200 MiB free")
 	k.numbersAt = k.numbersAt.Add(-numbersFor)

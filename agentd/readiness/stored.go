@@ -39,6 +39,7 @@ func (k *Keeper) store(blocks map[string][]wire.Blocker) {
 	if sameFindings(blocks, k.stored) {
 		return
 	}
+
 	file := filepath.Join(k.Data, storedFile)
 	var err error
 	if len(blocks) == 0 { // this works on a full disk
@@ -51,5 +52,6 @@ func (k *Keeper) store(blocks map[string][]wire.Blocker) {
 		k.Log.Warn("cannot store the probes' findings", "error", err)
 		return
 	}
+
 	k.stored = blocks
 }

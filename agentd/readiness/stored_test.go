@@ -10,6 +10,7 @@ func TestVendorBlockOutlastsRestart(t *testing.T) { // R30
 		return `echo '{"schema":"fleet.findings/v1","probes":[{"name":"acme",` + result + `}]}'`
 	}
 	blocks := acme(`"ok":true,"findings":[{"code":"acme.no_licence","severity":"block"}]`)
+
 	fails := acme(`"ok":false,"error":"not up yet"`)
 	for _, c := range []struct {
 		name string
@@ -31,6 +32,7 @@ func TestVendorBlockOutlastsRestart(t *testing.T) { // R30
 			k.probe(t.Context())
 			k.probe(t.Context())
 		}
+
 		if slices.Contains(codes(k), "acme.no_licence") != c.want {
 			t.Errorf("%s: got the blockers %v, want the vendor's among them: %t", c.name, codes(k), c.want)
 		}

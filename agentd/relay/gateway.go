@@ -56,10 +56,12 @@ func GatewayMain(in io.ReadCloser, out, stderr io.Writer, runtime, sudoPath stri
 		fmt.Fprintf(stderr, "cannot start the gateway: %s\n", err)
 		return exitGatewayFailed
 	}
+
 	// sudo starts as a background job, which ignores SIGINT. With a handler here, scripts get the default again.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGINT)
 	env := append(os.Environ(), "PATH="+safePath(sudoPath, os.Getenv("PATH")))
 	var working atomic.Int32
+
 	s := &server{
 		config: config,
 		origin: http.Header{wire.HeaderSudoUser: {os.Getenv("SUDO_USER")}},
@@ -77,6 +79,7 @@ func GatewayMain(in io.ReadCloser, out, stderr io.Writer, runtime, sudoPath stri
 			return socket.DialPrivate(ctx, filepath.Join(runtime, name))
 		},
 	}
+
 	s.session = func(request ssh.NewChannel) { s.serveSession(request, env) }
 	ctx := context.Background()
 	want := tokenRequest(ctx, env)
@@ -147,10 +150,13 @@ func (s *server) serveSession(request ssh.NewChannel, env []string) {
 	if err != nil {
 		return
 	}
+
 	var running sync.WaitGroup
 	defer running.Wait()
+
 	ctx, terminate := context.WithCancel(context.Background())
 	defer terminate()
+
 	started := false
 	for r := range requests {
 		var payload struct{ Command string }
@@ -164,6 +170,7 @@ func (s *server) serveSession(request ssh.NewChannel, env []string) {
 			terminate()
 		}
 	}
+
 	running.Wait() // as with sshd, a lost connection only closes the command's input and output
 }
 
@@ -191,6 +198,7 @@ func runCommand(ctx context.Context, channel ssh.Channel, line string, env []str
 	var copying sync.WaitGroup
 	defer copying.Wait()
 	defer channel.Close()
+
 	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", "exec "+line)
 	cmd.Env = env
 	cmd.Stdout = channel
@@ -198,6 +206,7 @@ func runCommand(ctx context.Context, channel ssh.Channel, line string, env []str
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
 	cmd.WaitDelay = outputAfterExit
+
 	in, err := cmd.StdinPipe()
 	if err == nil {
 		err = cmd.Start()
@@ -206,6 +215,7 @@ func runCommand(ctx context.Context, channel ssh.Channel, line string, env []str
 		fmt.Fprintln(channel.Stderr(), err)
 		return
 	}
+
 	copying.Go(func() {
 		io.Copy(in, channel)
 		in.Close()

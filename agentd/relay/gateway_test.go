@@ -36,6 +36,7 @@ func startGateway(t *testing.T, runtime, sudoPath string) ssh.Conn {
 	if err := errors.Join(inErr, outErr); err != nil {
 		t.Fatal(err)
 	}
+
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -46,11 +47,13 @@ func startGateway(t *testing.T, runtime, sudoPath string) ssh.Conn {
 		toGateway.Close()
 		<-ended
 	})
+
 	// An SSH client skips the line wire.GatewayReady.
 	conn, _, _, err := ssh.NewClientConn(stdio{fromGateway, toGateway}, "", &ssh.ClientConfig{HostKeyCallback: ssh.InsecureIgnoreHostKey()})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return conn
 }
 
@@ -71,6 +74,7 @@ func TestGatewayGetsTokenForItsLogin(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer listener.Close()
+
 	asked := make(chan wire.TokenMint, 1)
 	go http.Serve(listener, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var request wire.TokenMint
@@ -78,10 +82,12 @@ func TestGatewayGetsTokenForItsLogin(t *testing.T) {
 		asked <- request
 		json.NewEncoder(w).Encode(wire.TokenMinted{Token: "fa_token"})
 	}))
+
 	granted, token, err := gateway.SendRequest(wire.GatewayLogin, true, nil)
 	if !granted || string(token) != "fa_token" {
 		t.Fatalf("got %v, %q, %v", granted, token, err)
 	}
+
 	request := <-asked
 	if request.By != (wire.Actor{Name: "mo", Source: wire.SourceSudo}) {
 		t.Errorf("the person is %+v", request.By)

@@ -32,18 +32,22 @@ func TestGatewayAsksSudoAboutItsUserAfterAMinute(t *testing.T) { // R5
 	t.Setenv("SUDO_USER", "mo")
 	signal.Notify(make(chan os.Signal, 1), os.Interrupt) // the first call starts a goroutine, which must be outside the bubble
 	defer signal.Reset(os.Interrupt)
+
 	synctest.Test(t, func(t *testing.T) {
 		client, near := net.Pipe()
 		far, gateway := net.Pipe()
 		defer client.Close()
 		defer far.Close()
+
 		go io.Copy(near, far) // both sides of SSH write first, so they need a buffer
 		go io.Copy(far, near)
 		go GatewayMain(gateway, gateway, io.Discard, t.TempDir(), "")
+
 		conn, _, requests, err := ssh.NewClientConn(client, "", &ssh.ClientConfig{HostKeyCallback: ssh.InsecureIgnoreHostKey()})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		go ssh.DiscardRequests(requests)
 		time.Sleep(61 * time.Second)
 		_, _, err = conn.SendRequest(wire.GatewayLogin, true, nil)

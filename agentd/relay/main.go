@@ -53,14 +53,17 @@ func prepare(stdin io.Reader, session string) (*relay, error) {
 	if json.NewDecoder(io.LimitReader(stdin, maxPlan)).Decode(&plan) != nil || !wire.IsSessionID(session) {
 		return nil, errors.New("only agentd can open a relayed connection")
 	}
+
 	guest, _, _, _, err := ssh.ParseAuthorizedKey([]byte(plan.Key))
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the user's key: %w", err)
 	}
+
 	hostKey, err := certifiedHostKey(plan)
 	if err != nil {
 		return nil, err
 	}
+
 	h := &host{plan: plan}
 	h.router.source = proxy.Source{Data: plan.Data, Service: proxy.Setting{URL: secret.Of(plan.Proxy), NoProxy: plan.NoProxy}}
 	return &relay{session: session, life: plan.Life, config: serverConfig(hostKey, guest), host: h}, nil
@@ -72,19 +75,23 @@ func certifiedHostKey(plan wire.RelayPlan) (ssh.Signer, error) {
 	if err != nil || len(plan.Authority) != ed25519.SeedSize {
 		return nil, errors.New("the machine has no signing key")
 	}
+
 	authority, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(plan.Authority))
 	if err != nil {
 		return nil, err
 	}
+
 	cert := &ssh.Certificate{
 		Key:             key.HostKey().PublicKey(),
 		CertType:        ssh.HostCert,
 		ValidPrincipals: []string{wire.RelayVerb},
 		ValidBefore:     ssh.CertTimeInfinity,
 	}
+
 	if err := cert.SignCert(rand.Reader, authority); err != nil {
 		return nil, err
 	}
+
 	return ssh.NewCertSigner(cert, key.HostKey())
 }
 

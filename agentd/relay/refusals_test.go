@@ -21,6 +21,7 @@ func TestRelayEndsWithItsPermission(t *testing.T) { // R50
 	key, other := signerfile.Of(newKey().PublicKey()), signerfile.Of(newKey().PublicKey())
 	restricted := key
 	restricted.OrdersOnly = true
+
 	for name, c := range map[string]struct {
 		keys []wire.Signer
 		file string
@@ -51,6 +52,7 @@ func TestGatewayFollowsAnswerOfSudo(t *testing.T) { // R5
 	if err := os.WriteFile(filepath.Join(dir, "sudo"), []byte(script), 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	for user, want := range map[string]bool{"fleet-admin": true, "fleet-former": false} {
 		refusals := 0
 		s := &server{sudo: newSudoCheck(user, []string{"PATH=" + dir}), refused: func() { refusals++ }, session: func(ssh.NewChannel) {}}

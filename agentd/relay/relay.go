@@ -82,6 +82,7 @@ func (m *relay) watch(ctx context.Context) error {
 		if objection := m.host.objection(); objection != nil {
 			return objection
 		}
+
 		// Only the wall clock counts the time in which the machine sleeps, and only the other one cannot be set back.
 		if max(time.Since(began), time.Since(began.Round(0))) >= m.life {
 			return &ending{0, "it reached its time limit"}
@@ -121,9 +122,11 @@ func (m *relay) unusedFor() time.Duration {
 func (m *relay) attend(ctx context.Context, end context.CancelCauseFunc) {
 	var serving sync.WaitGroup
 	defer serving.Wait()
+
 	slots := make(chan struct{}, maxConnections)
 	pauses := backoff.Pauses{First: 100 * time.Millisecond, Limit: 3 * time.Second}
 	giveUp := time.Now().Add(firstArrivalWithin)
+
 	arrived, logged := false, ""
 	for ctx.Err() == nil {
 		w, err := m.host.arrive(ctx)
@@ -131,6 +134,7 @@ func (m *relay) attend(ctx context.Context, end context.CancelCauseFunc) {
 			end(unreached(err))
 			return
 		}
+
 		var stream net.Conn
 		if err == nil {
 			arrived = true
@@ -144,6 +148,7 @@ func (m *relay) attend(ctx context.Context, end context.CancelCauseFunc) {
 			pauses.Wait(ctx)
 			continue
 		}
+
 		pauses.Reset()
 		select {
 		case slots <- struct{}{}:
@@ -151,6 +156,7 @@ func (m *relay) attend(ctx context.Context, end context.CancelCauseFunc) {
 			stream.Close()
 			return
 		}
+
 		serving.Go(func() {
 			if !m.server().serve(ctx, stream) {
 				backoff.Sleep(ctx, strangerPause)

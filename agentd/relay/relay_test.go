@@ -53,6 +53,7 @@ func (f *fakeMachine) dial(context.Context, string) (net.Conn, error) {
 			io.WriteString(far, "HTTP/1.1 204 No Content\r\nSeen: "+r.Header.Get(wire.HeaderRelay)+"\r\n\r\n")
 		}
 	}()
+
 	return halfCloser{near}, nil
 }
 
@@ -79,6 +80,7 @@ func (f *fakeMachine) logIn(key ssh.Signer) (*ssh.Client, error) {
 		io.Copy(to, from)
 		to.Close()
 	}
+
 	go relay(left, right)
 	go relay(right, left)
 	f.streams <- machine
@@ -87,6 +89,7 @@ func (f *fakeMachine) logIn(key ssh.Signer) (*ssh.Client, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return ssh.NewClient(conn, channels, requests), nil
 }
 
@@ -107,10 +110,12 @@ func TestOnlyUseKeepsRelayOpen(t *testing.T) { // R50
 		if _, err := f.logIn(newKey()); err == nil {
 			t.Error("a stranger has logged in")
 		}
+
 		client, err := f.logIn(guest)
 		if err == nil {
 			_, err = client.Dial("unix", agentpath.AgentSocket)
 		}
+
 		if end, after := wait(); err != nil || end.exit != 0 || after != wire.RelayIdle {
 			t.Errorf("%v: ended after %v: %v", err, after, end)
 		}
@@ -125,13 +130,16 @@ func TestRelayReachesOnlyAgentForEightHours(t *testing.T) { // R50
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		_, session := client.NewSession()
 		_, port := client.Dial("tcp", "127.0.0.1:80")
 		_, socket := client.Dial("unix", "../"+agentpath.AgentSocket)
+
 		_, stop := ask(client, agentpath.MintSocket, "POST "+wire.PathStop)
 		if session == nil || port == nil || socket == nil || stop == nil {
 			t.Errorf("want four refusals, got %v, %v, %v, %v", session, port, socket, stop)
 		}
+
 		if granted, _, err := client.SendRequest(wire.GatewayLogin, true, nil); granted || err != nil {
 			t.Errorf("want a refusal of the gateway's request, got %v, %v", granted, err)
 		}

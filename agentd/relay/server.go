@@ -62,6 +62,7 @@ func serverConfig(hostKey ssh.Signer, guest ssh.PublicKey) *ssh.ServerConfig {
 			return nil, nil
 		},
 	}
+
 	good := ssh.SupportedAlgorithms()
 	config.KeyExchanges = good.KeyExchanges
 	config.Ciphers = good.Ciphers
@@ -82,18 +83,22 @@ func (w watched) Read(p []byte) (int, error) {
 func (s *server) serve(ctx context.Context, stream net.Conn) (loggedIn bool) {
 	var work sync.WaitGroup
 	defer work.Wait()
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	work.Go(func() {
 		<-ctx.Done()
 		stream.Close()
 	})
+
 	late := time.AfterFunc(loginWithin, cancel)
 	conn, channels, requests, err := ssh.NewServerConn(watched{stream}, s.config)
 	late.Stop()
 	if err != nil {
 		return false
 	}
+
 	work.Go(func() { s.serveRequests(ctx, requests) })
 	work.Go(func() { keepAlive(ctx, conn) })
 	var open atomic.Int32
@@ -108,6 +113,7 @@ func (s *server) serve(ctx context.Context, stream net.Conn) (loggedIn bool) {
 			s.serveChannel(ctx, request)
 		})
 	}
+
 	return true
 }
 
@@ -152,10 +158,12 @@ func (s *server) serveChannel(ctx context.Context, request ssh.NewChannel) {
 		s.refused()
 		return
 	}
+
 	if request.ChannelType() == "session" && s.session != nil {
 		s.session(request)
 		return
 	}
+
 	var to struct {
 		Socket, Reserved string
 		Port             uint32
@@ -165,6 +173,7 @@ func (s *server) serveChannel(ctx context.Context, request ssh.NewChannel) {
 		request.Reject(ssh.Prohibited, "a relayed connection can only reach the agent")
 		return
 	}
+
 	dialing, cancel := context.WithTimeout(ctx, dialWithin)
 	agent, err := s.dial(dialing, to.Socket)
 	cancel()
@@ -174,10 +183,12 @@ func (s *server) serveChannel(ctx context.Context, request ssh.NewChannel) {
 	}
 	defer agent.Close()
 	defer context.AfterFunc(ctx, func() { agent.Close() })()
+
 	channel, requests, err := request.Accept()
 	if err != nil {
 		return
 	}
+
 	person := &usedChannel{Channel: channel, server: s}
 	closed := make(chan struct{})
 	go func() {
@@ -185,11 +196,13 @@ func (s *server) serveChannel(ctx context.Context, request ssh.NewChannel) {
 		ssh.DiscardRequests(requests)          // it returns when the person has closed the channel
 		agent.SetReadDeadline(time.Unix(1, 0)) // what the person has sent still reaches the agent
 	}()
+
 	if to.Socket == agentpath.MintSocket {
 		s.passMint(person, agent)
 	} else {
 		splice(person, agent)
 	}
+
 	channel.Close()
 	if person.done != nil {
 		person.done()
@@ -240,18 +253,22 @@ func (s *server) passMint(person io.ReadWriter, agent net.Conn) {
 		if err != nil {
 			return
 		}
+
 		if call := r.Method + " " + r.RequestURI; call != "GET "+wire.PathIdentity && call != "POST "+wire.PathTokens {
 			return
 		}
+
 		r.Header = s.origin
 		agent.SetDeadline(time.Now().Add(loginWithin))
 		if r.Write(agent) != nil {
 			return
 		}
+
 		answer, err := http.ReadResponse(answers, r)
 		if err != nil {
 			return
 		}
+
 		buffered := bufio.NewWriter(person)
 		if answer.Write(buffered) != nil || buffered.Flush() != nil {
 			return

@@ -42,12 +42,14 @@ func TestNoNewWorkAfterSudoRuleIsRemoved(t *testing.T) { // R5
 				t.Errorf("%s, allowed %t: read %d bytes, error %v", name, allowed, n, err)
 			}
 		}
+
 		var minted, opened bool
 		s.session = func(ssh.NewChannel) { opened = true }
 		s.loginToken = func(context.Context) (string, error) {
 			minted = true
 			return "", nil
 		}
+
 		requests := make(chan *ssh.Request, 1)
 		requests <- &ssh.Request{Type: wire.GatewayLogin}
 		close(requests)

@@ -47,14 +47,17 @@ func (c *sudoCheck) allows() bool {
 	if c == nil {
 		return true
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	version := c.version()
 	if time.Since(c.askedAt).Abs() >= sudoAnswerHolds || version != c.askedVersion {
 		c.refused = !c.ask()
 		c.askedAt = time.Now().Round(0)
 		c.askedVersion = version
 	}
+
 	return !c.refused
 }
 
@@ -83,8 +86,10 @@ func rulesVersion() string {
 func sudoAllows(user string, env []string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), sudoAnswerWithin)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, "/usr/bin/env", "sudo", "-n", "-l", "-U", user, "-u", "root", "--", "/bin/sh")
 	cmd.Env = env
+
 	// requiretty can apply to root, although the person is exempt.
 	if master, terminal, err := pty.Open(); err == nil {
 		defer master.Close()
@@ -92,6 +97,7 @@ func sudoAllows(user string, env []string) bool {
 		cmd.Stdin = terminal
 		cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	}
+
 	return cmd.Run() == nil
 }
 
@@ -128,5 +134,6 @@ func parseShadow(shadow []byte, user string) (state accountState) {
 		}
 		break
 	}
+
 	return state
 }

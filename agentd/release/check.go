@@ -46,19 +46,23 @@ func (k *Keeper) EachDir(session string) string { return filepath.Join(k.Dir, se
 func (k *Keeper) SetAuthor(name, fingerprint string) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	v := k.doc.Current[name]
 	if !v.Checked {
 		return nil
 	}
+
 	c, _, err := k.ReadCheck(v)
 	if err != nil || (v.Bound && c.Author() == fingerprint) {
 		return err
 	}
 	defer k.Changed()
+
 	c.Env[wire.AuthorVariable] = wire.Exact(fingerprint)
 	if err := k.storeCheck(v.Session, &c); err != nil {
 		return err
 	}
+
 	v.Bound = true
 	k.doc.Current[name] = v
 	k.publish()
@@ -90,6 +94,7 @@ func (k *Keeper) ReadCheck(v Version) (c HealthScript, path string, err error) {
 	if c.Env == nil {
 		c.Env = map[string]wire.Exact{}
 	}
+
 	path = k.ScriptPath(v.Session, &c)
 	c.Script, err = durable.ReadPrivate(path, wire.MaxOrderInput)
 	return c, path, err
@@ -103,6 +108,7 @@ func (k *Keeper) sweepChecks() {
 			named[v.Session] = v.Checked
 		}
 	}
+
 	entries, _ := os.ReadDir(k.Dir)
 	for _, e := range entries {
 		if !named[e.Name()] {

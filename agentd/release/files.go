@@ -47,15 +47,18 @@ func (f Files) Open(release, digest string) *os.File {
 	if _, err := secret.ParseDigest(digest); err != nil {
 		return nil
 	}
+
 	file, err := os.Open(filepath.Join(f.dir, release, digest))
 	if err != nil {
 		return nil
 	}
+
 	hash := sha256.New()
 	if _, err := io.Copy(hash, io.NewSectionReader(file, 0, maxKeptBytes)); err != nil || hex.EncodeToString(hash.Sum(nil)) != digest {
 		file.Close()
 		return nil
 	}
+
 	return file
 }
 
@@ -82,6 +85,7 @@ func (f Files) settle(attempt Version, succeeded bool) {
 		rmtree.Remove(dir)
 		return
 	}
+
 	tried := f.linked(name, linkAttempt)
 	sameFiles := tried != "" && tried == f.linked(name, linkCurrent)
 	if succeeded && !sameFiles {
@@ -89,6 +93,7 @@ func (f Files) settle(attempt Version, succeeded bool) {
 		os.Rename(filepath.Join(dir, linkCurrent), filepath.Join(dir, linkPrevious))
 		os.Rename(filepath.Join(dir, linkAttempt), filepath.Join(dir, linkCurrent))
 	}
+
 	stay := []string{linkCurrent, linkPrevious, f.linked(name, linkCurrent), f.linked(name, linkPrevious)}
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {
@@ -165,6 +170,7 @@ func (f Files) inDropOrder() []keptArchive {
 			}
 		}
 	}
+
 	largestFirst := func(a, b keptArchive) int { return cmp.Compare(b.size, a.size) }
 	slices.SortFunc(previous, largestFirst)
 	slices.SortFunc(others, largestFirst)

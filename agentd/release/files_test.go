@@ -20,6 +20,7 @@ func filesAfter(t *testing.T, attempts string) Files {
 	if f.freeBytes() < LowDisk+1<<20 {
 		t.Skip("the disk is too full to keep archives")
 	}
+
 	for word := range strings.FieldsSeq(attempts) {
 		content, fails := strings.CutSuffix(word, "!")
 		mark := wire.ReleaseMark{Name: "till", Version: "v"}
@@ -34,8 +35,10 @@ func filesAfter(t *testing.T, attempts string) Files {
 			}
 			f.Keep("till", digestOf(content), path)
 		}
+
 		f.settle(Version{ReleaseMark: mark}, !fails)
 	}
+
 	return f
 }
 

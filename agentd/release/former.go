@@ -36,10 +36,12 @@ func NoteFormer(data, machine string) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("cannot read the record of releases: %w", err)
 	}
+
 	var stored document
 	if json.Unmarshal(text, &stored) != nil {
 		return nil // without a record, every release is installed again
 	}
+
 	note := former{Machine: machine}
 	for _, versions := range []map[string]Version{stored.Current, stored.Attempts} {
 		for _, v := range versions {
@@ -48,6 +50,7 @@ func NoteFormer(data, machine string) error {
 			}
 		}
 	}
+
 	text, _ = json.Marshal(note) // never fails: it has only strings
 	return durable.WriteFile(filepath.Join(data, formerFile), text, 0o600)
 }
@@ -60,8 +63,10 @@ func (k *Keeper) ForgetFormer(machine string) bool {
 	if json.Unmarshal(text, &note) != nil || machine == "" || machine == note.Machine {
 		return false
 	}
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	k.former = note.Sessions
 	before := len(k.doc.Current)
 	for name, v := range k.doc.Current {
@@ -70,9 +75,11 @@ func (k *Keeper) ForgetFormer(machine string) bool {
 			delete(k.doc.Current, name)
 		}
 	}
+
 	if len(k.doc.Current) == before {
 		return false
 	}
+
 	k.unsaved = true
 	k.publish()
 	return true

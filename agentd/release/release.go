@@ -110,6 +110,7 @@ func (k *Keeper) load() error {
 	if k.doc.Current != nil {
 		return nil
 	}
+
 	text, err := durable.ReadPrivate(k.File, maxFile)
 	var stored document
 	switch {
@@ -120,6 +121,7 @@ func (k *Keeper) load() error {
 	case json.Unmarshal(text, &stored) != nil:
 		stored, err = document{}, ErrDamaged
 	}
+
 	k.doc = document{valid(stored.Current), valid(stored.Attempts), valid(stored.Former)}
 	k.starting = map[string]bool{}
 	k.publish()
@@ -178,9 +180,11 @@ func (k *Keeper) Reserve(o *wire.Order, session string, now time.Time) error {
 	mark := *o.Release
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	if err := k.load(); err != nil && !errors.Is(err, ErrDamaged) {
 		return err
 	}
+
 	has := k.doc.Current[mark.Name]
 	_, busy := k.doc.Attempts[mark.Name]
 	switch {
@@ -197,11 +201,13 @@ func (k *Keeper) Reserve(o *wire.Order, session string, now time.Time) error {
 	case !mark.Removes() && has.Removes() && k.count() >= wire.MaxReleases:
 		return ErrFull
 	}
+
 	attempt := Version{ReleaseMark: mark, Session: session, Entry: max(o.Each.Number(), has.Entry)}
 	attempt.Unnumbered = o.Each != nil && attempt.Entry == 0
 	if mark.Removes() && mark.Number > has.Number { // the team has forgotten all entries
 		attempt.Entry = 0
 	}
+
 	k.doc.Attempts[mark.Name] = attempt
 	k.starting[mark.Name] = true
 	return nil
@@ -222,6 +228,7 @@ func (k *Keeper) count() int {
 func (k *Keeper) Record(name string, check *HealthScript) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	attempt := k.doc.Attempts[name]
 	k.unsaved = true // so that Settle removes what a failure leaves
 	if check != nil && !attempt.Removes() {
@@ -232,6 +239,7 @@ func (k *Keeper) Record(name string, check *HealthScript) error {
 		attempt.Bound = check.Author() != ""
 		k.doc.Attempts[name] = attempt
 	}
+
 	return k.save()
 }
 
@@ -246,14 +254,17 @@ func (k *Keeper) Started(name string) {
 func (k *Keeper) Settle(fate func(session string) Fate) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	if err := k.load(); err != nil {
 		return err
 	}
+
 	changed := false
 	for name, attempt := range k.doc.Attempts {
 		if k.starting[name] {
 			continue
 		}
+
 		ended := fate(attempt.Session)
 		if ended != Undecided && slices.Contains(k.former, attempt.Session) {
 			if ended != Failed {
@@ -262,6 +273,7 @@ func (k *Keeper) Settle(fate func(session string) Fate) error {
 			}
 			ended = Failed
 		}
+
 		switch ended {
 		case Undecided:
 			continue
@@ -273,19 +285,23 @@ func (k *Keeper) Settle(fate func(session string) Fate) error {
 			delete(k.doc.Former, name)
 			changed = true
 		}
+
 		k.files().settle(attempt, ended != Failed)
 		delete(k.doc.Attempts, name)
 		k.unsaved = true
 	}
+
 	if !k.unsaved {
 		return nil
 	}
+
 	k.forgetRemoved()
 	err := k.save()
 	if changed {
 		k.publish()
 		k.Changed()
 	}
+
 	return err
 }
 

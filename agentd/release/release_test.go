@@ -60,10 +60,12 @@ func TestAttemptHoldsItsReleaseUntilItFails(t *testing.T) { // R51
 	if err := k.Reserve(&wire.Order{Release: &wire.ReleaseMark{Name: "till", Version: "v3", Number: 3}}, wire.NewSessionID(), time.Now()); err != nil {
 		t.Fatal(err)
 	}
+
 	failed := func(string) Fate { return Failed }
 	if err := errors.Join(k.Settle(failed), install(k, "till", "v2", 2)); !errors.Is(err, ErrBusy) {
 		t.Errorf("before the session exists: %v", err)
 	}
+
 	k.Started("till")
 	if err := errors.Join(k.Settle(failed), install(k, "till", "v2", 2)); err != nil {
 		t.Errorf("after the failure: %v", err)
@@ -106,9 +108,11 @@ func TestMachineRepeatsAndLeavesButTakesNoEarlierEntry(t *testing.T) { // R51
 			Release: &wire.ReleaseMark{Name: "till", Version: c.version, Number: c.number},
 			Env:     map[string]wire.Exact{wire.AgainVariable: c.again},
 		}
+
 		if c.entry != 0 {
 			o.Each = wire.OrderEach{Digest: "digest"}.WithNumber(c.entry)
 		}
+
 		k := newKeeper(dir)
 		err := k.Reserve(o, wire.NewSessionID(), time.Now())
 		if err == nil {
@@ -130,6 +134,7 @@ func TestNewIDForgetsOnlyVersionsWithPerMachineFiles(t *testing.T) { // R51
 		k.Started("vpn")
 		return errors.Join(err, k.Settle(succeeded))
 	}
+
 	wantReleases := func(when, machine string, want int, err error) {
 		t.Helper()
 		k = newKeeper(dir)
@@ -139,6 +144,7 @@ func TestNewIDForgetsOnlyVersionsWithPerMachineFiles(t *testing.T) { // R51
 			t.Fatalf("%s: got %v and %v, want %d releases", when, got, err, want)
 		}
 	}
+
 	wantReleases("after an update", "m_a", 1, installSecret(5))
 	wantReleases("after a failed enrollment", "m_a", 1, NoteFormer(dir, "m_a"))
 	wantReleases("under a new ID", "m_b", 0, nil)
@@ -146,10 +152,12 @@ func TestNewIDForgetsOnlyVersionsWithPerMachineFiles(t *testing.T) { // R51
 	if got := k.Former(); len(got) != 1 || got[0].Number != 5 {
 		t.Errorf("got the former versions %v, want number 5", got)
 	}
+
 	wantReleases("with the new customer's earlier version", "m_b", 1, installSecret(3))
 	if got := k.Former(); len(got) != 0 {
 		t.Errorf("got the former versions %v after an installation, want none", got)
 	}
+
 	wantReleases("with another release", "m_b", 2, install(k, "till", "v1", 1))
 	wantReleases("under a third ID", "m_c", 1, NoteFormer(dir, "m_b"))
 }
@@ -172,6 +180,7 @@ func TestNewIDForgetsUnnumberedFilesAndRunningOrders(t *testing.T) { // R51
 		if err := errors.Join(err, k.Settle(succeeded)); err != nil || len(k.Current()) != 0 {
 			t.Errorf("%s: got %v and %v, want no release", name, k.Current(), err)
 		}
+
 		if got := k.Former(); len(got) != 1 {
 			t.Errorf("%s: got the former versions %v, want one", name, got)
 		}

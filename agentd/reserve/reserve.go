@@ -46,10 +46,12 @@ func Fill(data string, largest int64) error {
 	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
+
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return err
 	}
+
 	have := map[string]bool{}
 	for _, entry := range entries {
 		info, err := entry.Info()
@@ -59,6 +61,7 @@ func Fill(data string, largest int64) error {
 			os.Remove(filepath.Join(dir, entry.Name())) // a crash has left it; the next call tries again
 		}
 	}
+
 	for i := range minSlots + int(largest/slotBytes) {
 		name := slotPrefix + strconv.Itoa(i)
 		if have[name] {
@@ -71,6 +74,7 @@ func Fill(data string, largest int64) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -119,6 +123,7 @@ func spend(data string, write func() error, use func(slot string) bool) error {
 	if !wire.DiskFull(err) {
 		return err
 	}
+
 	dir := filepath.Join(data, agentpath.ReserveDir)
 	entries, _ := os.ReadDir(dir) // without a reserve, the disk is simply full
 	for _, entry := range entries {
@@ -134,6 +139,7 @@ func spend(data string, write func() error, use func(slot string) bool) error {
 			return err
 		}
 	}
+
 	return err
 }
 
@@ -152,12 +158,15 @@ func overwrite(slot, target string, content []byte) error {
 	if err != nil {
 		return err
 	}
+
 	_, err = f.Write(content)
 	if err == nil {
 		err = f.Truncate(int64(len(content)))
 	}
+
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
 	}
+
 	return durable.Rename(slot, target)
 }

@@ -71,14 +71,17 @@ func TestEachSlotTakesOneWriteOnFullDisk(t *testing.T) { // R43
 	if d.writes([]byte("with room")); d.slots() != minSlots {
 		t.Fatalf("a disk with room has used the reserve: %d slots are left", d.slots())
 	}
+
 	for i := range minSlots {
 		d.exhaust()
 		d.writes(fmt.Append(nil, "version ", i))
 	}
+
 	d.exhaust()
 	if err := WriteFile(filepath.Join(d.dir, "journal"), []byte("lost")); !wire.DiskFull(err) {
 		t.Errorf("want a full disk, got %v", err)
 	}
+
 	if got, _ := os.ReadFile(filepath.Join(d.dir, "journal")); string(got) != fmt.Sprint("version ", minSlots-1) {
 		t.Errorf("the failed write has left %q", got)
 	}
@@ -105,9 +108,11 @@ func TestFillWaitsForRoom(t *testing.T) {
 	for i := range d.files {
 		d.must(os.Remove(filepath.Join(d.dir, fmt.Sprint("empty", i))))
 	}
+
 	if d.must(Fill(d.dir, 0)); d.slots() != minSlots-1 {
 		t.Errorf("a disk with little room has %d slots", d.slots())
 	}
+
 	d.must(os.Remove(filepath.Join(d.dir, "log")))
 	d.must(os.WriteFile(filepath.Join(d.dir, agentpath.ReserveDir, "used-before-a-crash"), nil, 0o600))
 	if d.must(Fill(d.dir, 0)); d.slots() != minSlots {

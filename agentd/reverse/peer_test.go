@@ -20,10 +20,12 @@ func connectedTo(t *testing.T, account string) (near, far net.Conn) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	if near, err = net.Dial("unix", path); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { near.Close() })
+
 	if far, err = l.Accept(); err != nil {
 		t.Fatal(err)
 	}

@@ -55,11 +55,13 @@ type Listener struct {
 func (s *Set) Open(id, address string) (_ *Listener, leave func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if old := s.byID[id]; old != nil {
 		old.socket.Close()
 	} else if len(s.byID) >= maxListeners {
 		return nil, nil, wire.Refuse(wire.CodeBusy, "too many reverse forwards (limit %d)", maxListeners)
 	}
+
 	l := &Listener{waiting: make(chan net.Conn)}
 	if l.socket, err = listen(address); err != nil {
 		return nil, nil, refusal(address, err)
@@ -67,6 +69,7 @@ func (s *Set) Open(id, address string) (_ *Listener, leave func(), err error) {
 	if s.byID == nil {
 		s.byID = map[string]*Listener{}
 	}
+
 	s.byID[id] = l
 	return l, func() {
 		s.mu.Lock()
@@ -85,13 +88,16 @@ func listen(address string) (net.Listener, error) {
 		}
 		return net.Listen("tcp", at.String())
 	}
+
 	if len(address) > maxSocketPath {
 		return nil, syscall.ENAMETOOLONG
 	}
+
 	// Other accounts could replace the socket in a world-writable directory that lacks the sticky bit.
 	if dir, err := os.Stat(filepath.Dir(address)); err == nil && dir.Mode()&0o002 != 0 && dir.Mode()&fs.ModeSticky == 0 {
 		return nil, errors.New("the socket's directory is world-writable and lacks the sticky bit")
 	}
+
 	if st, err := os.Lstat(address); err == nil {
 		if st.Mode().Type() != fs.ModeSocket {
 			return nil, syscall.EEXIST
@@ -104,6 +110,7 @@ func listen(address string) (net.Listener, error) {
 			return nil, syscall.EADDRINUSE
 		}
 	}
+
 	return socket.ListenPrivate(address) // other accounts may have access to the directory, so Serve also checks each peer's UID
 }
 
@@ -127,11 +134,13 @@ func (l *Listener) Serve(ctx context.Context, client net.Conn) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
+
 	wg.Go(func() {
 		<-ctx.Done()
 		l.socket.Close()
 		client.Close()
 	})
+
 	wg.Go(func() {
 		defer cancel()
 		for beat := make([]byte, 64); ; {
@@ -141,6 +150,7 @@ func (l *Listener) Serve(ctx context.Context, client net.Conn) {
 			}
 		}
 	})
+
 	for slots := make(chan struct{}, maxWaiting); ; {
 		slots <- struct{}{}
 		conn, ok := socket.Accept(l.socket)
@@ -161,16 +171,19 @@ func (l *Listener) offer(ctx context.Context, client, conn net.Conn) bool {
 	if unix, ok := conn.(*net.UnixConn); ok && !socket.OwnPeer(unix) {
 		return false
 	}
+
 	client.SetWriteDeadline(time.Now().Add(takeTimeout))
 	if _, err := client.Write([]byte{0}); err != nil {
 		return false
 	}
+
 	select {
 	case l.waiting <- conn:
 		return true
 	case <-ctx.Done():
 	case <-time.After(takeTimeout):
 	}
+
 	return false
 }
 
@@ -179,6 +192,7 @@ func (s *Set) Take(ctx context.Context, id string) (net.Conn, error) {
 	s.mu.Lock()
 	l := s.byID[id]
 	s.mu.Unlock()
+
 	if l != nil {
 		select {
 		case conn := <-l.waiting:
@@ -187,5 +201,6 @@ func (s *Set) Take(ctx context.Context, id string) (net.Conn, error) {
 		case <-time.After(takeTimeout):
 		}
 	}
+
 	return nil, wire.Refuse(wire.CodeNotFound, "the incoming connection for the reverse forward is no longer pending on the machine")
 }

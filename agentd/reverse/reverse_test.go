@@ -27,6 +27,7 @@ func TestReplacesOnlyOwnOrDeadSockets(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
+
 	var s Set
 	refused := func(path, why string) {
 		t.Helper()
@@ -34,15 +35,18 @@ func TestReplacesOnlyOwnOrDeadSockets(t *testing.T) {
 			t.Errorf("%s: want %q, got %v", path, why, err)
 		}
 	}
+
 	if err := os.WriteFile(dir+"/file", nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	refused(dir+"/file", "file exists")
 	refused(dir+"/"+strings.Repeat("x", 100), "too long")
 	dead, err := net.ListenUnix("unix", &net.UnixAddr{Name: dir + "/s"})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	dead.SetUnlinkOnClose(false)
 	dead.Close()
 	var leave [2]func()
@@ -51,6 +55,7 @@ func TestReplacesOnlyOwnOrDeadSockets(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	leave[0]() // the first client leaves; this must not remove the socket of the second one
 	refused(dir+"/s", "already in use")
 	leave[1]()

@@ -45,14 +45,17 @@ func (m *Manager) recordEnd(id string) {
 	if m.Activity == nil || shim.Marked(dir, endRecordedFile) {
 		return
 	}
+
 	o := m.Outcome(id)
 	if _, err := m.load(id); err != nil { // a sweep has removed the session, so the outcome says nothing
 		return
 	}
+
 	at := time.Now()
 	if exit, err := shim.ReadExit(dir); err == nil {
 		at = exit.At.Time
 	}
+
 	recorded := false
 	switch o.State {
 	case wire.SessionExited:
@@ -60,6 +63,7 @@ func (m *Manager) recordEnd(id string) {
 	case wire.SessionGone:
 		recorded = m.Activity.End(id, at, wire.SessionGone, nil)
 	}
+
 	if recorded {
 		os.WriteFile(filepath.Join(dir, endRecordedFile), nil, 0o600)
 	}

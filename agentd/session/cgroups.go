@@ -39,6 +39,7 @@ func (m *Manager) cgroupParent() string {
 		if !m.Delegated {
 			return
 		}
+
 		parent, err := cgroup.OfService()
 		if err == nil {
 			err = m.tryCgroup(filepath.Join(parent, trialCgroup))
@@ -47,8 +48,10 @@ func (m *Manager) cgroupParent() string {
 			m.Log.Info("sessions get no cgroup of their own", "reason", err)
 			return
 		}
+
 		m.cgroups = parent
 	})
+
 	return m.cgroups
 }
 
@@ -61,14 +64,17 @@ func (m *Manager) tryCgroup(dir string) error {
 	}
 	defer cgroup.Remove(dir)
 	defer group.Close()
+
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, m.Shim)
 	cmd.Env, cmd.SysProcAttr = []string{}, &syscall.SysProcAttr{}
 	cgroup.StartIn(cmd.SysProcAttr, group)
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("cannot run a program in a new cgroup: %w", err)
 	}
+
 	return nil
 }
 
@@ -94,6 +100,7 @@ func (m *Manager) clearAbandoned(id string) {
 	if m.isStarting(id) || stateOf(dir) != shim.Gone || shim.Marked(dir, shim.ExitFile) {
 		return
 	}
+
 	if r, err := m.load(id); err != nil || r.Order == "" {
 		return
 	}

@@ -28,12 +28,14 @@ func (c *children) init() {
 func (c *children) add(pids ...int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.init()
 	for _, p := range pids {
 		if p > 1 {
 			c.pids[p] = struct{}{}
 		}
 	}
+
 	select {
 	case c.wake <- struct{}{}:
 	default:
@@ -58,9 +60,11 @@ func (m *Manager) Reap(ctx context.Context) {
 	c.mu.Lock()
 	c.init()
 	c.mu.Unlock()
+
 	ended := make(chan os.Signal, 1)
 	signal.Notify(ended, syscall.SIGCHLD)
 	defer signal.Stop(ended)
+
 	for {
 		c.reap()
 		select {

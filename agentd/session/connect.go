@@ -23,6 +23,7 @@ import (
 func (m *Manager) dial(ctx context.Context, r *record) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
+
 	dir := m.dirOf(r.ID)
 	asked := false
 	pauses := backoff.Pauses{First: time.Millisecond, Limit: 20 * time.Millisecond}
@@ -33,12 +34,14 @@ func (m *Manager) dial(ctx context.Context, r *record) (net.Conn, error) {
 		if err == nil || !notListening || shim.StateOf(dir) != shim.Alive {
 			return nc, err
 		}
+
 		if absent && !asked {
 			asked = true
 			if pid, err := shim.PID(dir); err == nil && pid > 1 && shim.StateOf(dir) == shim.Alive {
 				syscall.Kill(pid, syscall.SIGHUP) // ask the session host to recreate its socket; the PID is valid while the lock is held
 			}
 		}
+
 		if pauses.Wait(ctx) != nil {
 			return nil, err
 		}
@@ -120,9 +123,11 @@ func (m *Manager) sendSignal(ctx context.Context, r *record, name string) error 
 		}
 		return fmt.Errorf("cannot reach session host: %w", err)
 	}
+
 	if t == frame.Done {
 		return nil
 	}
+
 	var e frame.ErrorDetail
 	if err := frame.ParseJSON(p, &e); err != nil {
 		return err
@@ -130,6 +135,7 @@ func (m *Manager) sendSignal(ctx context.Context, r *record, name string) error 
 	if e.Code == wire.CodeConflict {
 		return ErrEnded
 	}
+
 	return fmt.Errorf("%w: %s", ErrBadSignal, e.Message)
 }
 
@@ -152,10 +158,12 @@ func (s *HostConn) HandOver(client net.Conn, read []byte) (bool, error) {
 	if !s.acceptsHandover || !unix || !socket || len(read) > frame.MaxPayload {
 		return false, nil
 	}
+
 	raw, err := from.SyscallConn()
 	if err != nil {
 		return false, err
 	}
+
 	message := frame.Append(nil, frame.Take, read)
 	var n int
 	var sent error
@@ -168,10 +176,12 @@ func (s *HostConn) HandOver(client net.Conn, read []byte) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	t, _, err := frame.NewReader(to).Next()
 	if err == nil && t != frame.Done {
 		err = frame.ErrMalformed
 	}
+
 	return err == nil, err
 }
 
@@ -183,6 +193,7 @@ func (m *Manager) Connect(ctx context.Context, id string) (*HostConn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	nc, err := m.dial(ctx, r)
 	if err == nil {
 		return &HostConn{nc, r.AcceptsHandover}, nil
@@ -190,12 +201,14 @@ func (m *Manager) Connect(ctx context.Context, id string) (*HostConn, error) {
 	if shim.Unfinished(m.dirOf(id)) { // its next session host is about to start
 		return nil, ErrUnclear
 	}
+
 	switch shim.StateOf(m.dirOf(id)) {
 	case shim.Gone:
 		return nil, nil
 	case shim.Unclear:
 		return nil, ErrUnclear
 	}
+
 	return nil, fmt.Errorf("cannot reach session host: %w", err)
 }
 

@@ -44,16 +44,19 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	if err != nil {
 		return "", err
 	}
+
 	relay, err := m.relayFor(ctx, o)
 	if err != nil {
 		return "", err
 	}
+
 	id := req.ID
 	if id == "" {
 		id = wire.NewSessionID()
 	} else if there, err := m.exists(ctx, id); err != nil || there {
 		return id, err
 	}
+
 	others, mine := m.reserve(id)
 	if !mine { // another request for the same ID is in progress
 		return m.joinOther(ctx, id)
@@ -66,9 +69,11 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 		}
 		m.mu.Unlock()
 	}()
+
 	if _, err := os.Lstat(m.dirOf(id)); err == nil { // another request has just created it
 		return id, nil
 	}
+
 	if req.Name != "" {
 		m.naming.Lock()
 		defer m.naming.Unlock()
@@ -76,9 +81,11 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 			return "", err
 		}
 	}
+
 	if err := m.admit(id, o, req.BesideOrder, others); err != nil {
 		return "", err
 	}
+
 	token := secret.New("fx_")
 	rec := record{ID: id, Argv0: argv0, Workspace: req.Workspace, StartedAt: wire.Time{Time: time.Now()}, PTY: req.PTY != nil,
 		Token: token.Reveal(), AcceptsHandover: true, Order: o.ID, Alone: o.Alone && !o.Repair, Relay: relay, By: activitylog.ActorOf(ctx)}
@@ -92,10 +99,12 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	cfg.Tied = o.ID != ""
 	cfg.Cgroup = m.cgroupOf(id)
 	cfg.ID, cfg.Token = id, rec.Token
+
 	cfg.Env = append(cfg.Env, "FLEET_SESSION="+id)
 	if req.Name != "" {
 		cfg.Env = append(cfg.Env, "FLEET_SESSION_NAME="+req.Name)
 	}
+
 	cfg.Env = append(cfg.Env, Variables(filepath.Dir(m.Dir))...)
 	if len(o.Carry) > 0 {
 		err = m.startCarried(ctx, rec, cfg, o)
@@ -105,14 +114,17 @@ func (m *Manager) create(ctx context.Context, req wire.SessionRequest, o Order) 
 	if err != nil {
 		return "", err
 	}
+
 	if relay != nil && m.Finished(relay.Session) && m.Ended != nil {
 		m.Ended() // the relay has ended during the start, so EndUntrusted may have missed this session
 	}
+
 	m.Prepare()
 	m.Log.Info("session started", "session", id)
 	if m.Started != nil {
 		m.Started()
 	}
+
 	return id, nil
 }
 
@@ -123,14 +135,17 @@ func (m *Manager) startPlain(ctx context.Context, rec record, cfg *shim.Config, 
 			return err
 		}
 	}
+
 	m.recordStart(ctx, rec)
 	defer func() {
 		m.noteStart(err)
 		m.recordFailedStart(rec.ID, err)
 	}()
+
 	if cfg.Dir, err = m.makeDir(rec); err != nil {
 		return err
 	}
+
 	err = m.startIn(ctx, cfg)
 	if lackedSpace(err) && !m.inReserve(cfg.Dir) { // the record may fit in the quota while the other files do not
 		if dir, ok := m.makeDirInReserve(rec); ok {
@@ -138,6 +153,7 @@ func (m *Manager) startPlain(ctx context.Context, rec record, cfg *shim.Config, 
 			err = m.startIn(ctx, cfg)
 		}
 	}
+
 	return err
 }
 
@@ -187,12 +203,14 @@ func MayLackTasks(err error) bool {
 func (m *Manager) reserve(id string) (others map[string]bool, free bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if m.starting[id] {
 		return nil, false
 	}
 	if m.starting == nil {
 		m.starting = map[string]bool{}
 	}
+
 	others = maps.Clone(m.starting)
 	m.starting[id] = true
 	m.findOpen()
@@ -257,10 +275,12 @@ func (m *Manager) waitStarted(ctx context.Context, id string) error {
 func (m *Manager) spawn(ctx context.Context, cfg *shim.Config) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
+
 	b, err := json.Marshal(cfg)
 	if err != nil {
 		return err
 	}
+
 	id, order := cfg.ID, cfg.Tied // the callback must not keep cfg, which contains secrets
 	ended := func() { m.sessionEnded(id, order) }
 	if h := m.spares.take(); h != nil {
@@ -271,10 +291,12 @@ func (m *Manager) spawn(ctx context.Context, cfg *shim.Config) error {
 			return err
 		}
 	}
+
 	h, err := m.launchHost()
 	if err != nil {
 		return err
 	}
+
 	return m.startOn(ctx, h, b, ended)
 }
 
@@ -288,14 +310,17 @@ func (m *Manager) startOn(ctx context.Context, h *sessionHost, config []byte, en
 			m.spares.track(h, ended)
 		}
 	}()
+
 	deadline, _ := ctx.Deadline()
 	if err := h.configure(config, deadline); err != nil {
 		return err
 	}
+
 	ready := h.ready
 	ready.SetReadDeadline(deadline)
 	stop := context.AfterFunc(ctx, func() { ready.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
+
 	said := make([]byte, 1)
 	_, err = io.ReadFull(ready, said)
 	switch {

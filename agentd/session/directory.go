@@ -87,6 +87,7 @@ func (m *Manager) ids() (ids []string, _ error) {
 	if m.usesReserve() {
 		dirs = append(dirs, m.reserveDir())
 	}
+
 	for _, dir := range dirs {
 		entries, err := os.ReadDir(dir)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -98,6 +99,7 @@ func (m *Manager) ids() (ids []string, _ error) {
 			}
 		}
 	}
+
 	return ids, nil
 }
 
@@ -106,18 +108,22 @@ func (m *Manager) makeDir(r record) (string, error) {
 	if n := freeBytes(m.Dir); n >= 0 && n < minFree {
 		m.Sweep(time.Now())
 	}
+
 	if !nearlyFull(filepath.Dir(m.Dir)) {
 		if dir, err := m.makeDirIn(m.Dir, r); err == nil {
 			return dir, nil
 		}
 	}
+
 	if dir, ok := m.makeDirInReserve(r); ok {
 		return dir, nil
 	}
+
 	dir, err := m.makeDirIn(m.Dir, r) // the remaining space, or root's reserved blocks, may still be enough
 	if err != nil {
 		return "", fmt.Errorf("cannot create session directory: %w", err)
 	}
+
 	return dir, nil
 }
 
@@ -149,12 +155,14 @@ func (m *Manager) makeDirIn(parent string, r record) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	if err := os.MkdirAll(parent, 0o700); err != nil {
 		return "", err
 	}
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return "", err
 	}
+
 	// The record is not synced: a power failure ends the session anyway, unless shim.Save follows.
 	err = os.WriteFile(filepath.Join(dir, recordFile), b, 0o600)
 	for name, content := range r.files {
@@ -165,5 +173,6 @@ func (m *Manager) makeDirIn(parent string, r record) (string, error) {
 	if err != nil {
 		rmtree.Remove(dir)
 	}
+
 	return dir, err
 }

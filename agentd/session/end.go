@@ -45,6 +45,7 @@ func (m *Manager) Outcome(id string) Outcome {
 	life := stateOf(dir)
 	exit, err := shim.ReadExit(dir)
 	o := Outcome{CutOff: shim.ReadCutOff(dir)} // read last, because it is written before the exit record
+
 	result, carried := shim.ReadResult(filepath.Join(dir, shim.ResultFile))
 	switch {
 	case carried && (err == nil || life == shim.Gone): // the carrier's result counts, however its process has ended
@@ -71,6 +72,7 @@ func (m *Manager) Outcome(id string) Outcome {
 	default:
 		o.State = wire.SessionGone
 	}
+
 	return o
 }
 
@@ -102,6 +104,7 @@ func (m *Manager) Signal(ctx context.Context, id, name string) error {
 	if err != nil {
 		return err
 	}
+
 	switch {
 	case shim.EndsJob(name):
 		if asked, err := m.askToStop(id, wire.OrderKilled, time.Now()); asked {
@@ -111,6 +114,7 @@ func (m *Manager) Signal(ctx context.Context, id, name string) error {
 	case shim.Unfinished(m.dirOf(id)):
 		return fmt.Errorf("%w: a multi-phase order only accepts signals that terminate it", ErrBadSignal)
 	}
+
 	return m.sendSignal(ctx, r, name)
 }
 
@@ -131,12 +135,14 @@ func (m *Manager) Terminate(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
+
 	if _, underway := m.terminating.LoadOrStore(id, struct{}{}); underway {
 		return nil
 	}
 	if err := shim.Mark(m.dirOf(id), shim.StopFile); err != nil {
 		m.Log.Warn("cannot record that the session must end", "session", id, "error", err)
 	}
+
 	if err := m.cutOff(ctx, r, wire.OrderStopped, "TERM"); err != nil && !errors.Is(err, ErrBadSignal) {
 		m.terminating.Delete(id)
 		if errors.Is(err, ErrEnded) {
@@ -144,6 +150,7 @@ func (m *Manager) Terminate(ctx context.Context, id string) error {
 		}
 		return err
 	}
+
 	m.background.Go(func() { m.killLater(r) })
 	return nil
 }
@@ -155,15 +162,18 @@ func (m *Manager) cutOff(ctx context.Context, r *record, cause, signal string) e
 	if m.Outcome(r.ID).State == wire.SessionExited {
 		return ErrEnded
 	}
+
 	first, err := shim.RecordCutOff(dir, cause)
 	if err != nil {
 		m.Log.Warn("cannot record why the session is ended", "session", r.ID, "error", err)
 	}
+
 	err = m.sendSignal(ctx, r, signal)
 	refused := errors.Is(err, ErrBadSignal) && cause == wire.OrderKilled // no process got the signal, and none follows
 	if first && (refused || errors.Is(err, ErrEnded)) {
 		os.Remove(filepath.Join(dir, shim.CutOffFile))
 	}
+
 	return err
 }
 
@@ -173,6 +183,7 @@ func (m *Manager) killLater(r *record) {
 	if st, err := os.Lstat(filepath.Join(m.dirOf(r.ID), shim.StopFile)); err == nil && st.ModTime().Before(time.Now()) {
 		deadline = time.Now().Add(time.Until(st.ModTime().Add(shim.KillAfter)))
 	}
+
 	signal := func(name string) bool {
 		err := m.sendSignal(context.Background(), r, name) // each request has its own deadline
 		refused := errors.Is(err, ErrBadSignal)            // all processes belong to other accounts
@@ -181,6 +192,7 @@ func (m *Manager) killLater(r *record) {
 		}
 		return err == nil || refused
 	}
+
 	compat.FinishStop(compat.Job{Signal: signal, StillRuns: func() bool { return m.stillRuns(r.ID) }}, deadline)
 	m.terminating.Delete(r.ID)
 }
@@ -238,6 +250,7 @@ func (m *Manager) NoteShutdown(underway func(now time.Time) bool) {
 	if len(running) == 0 || !underway(time.Now()) {
 		return
 	}
+
 	for _, r := range running {
 		if r.Order == "" && !m.Delegated { // other systems send SIGTERM themselves, and their signs of a shutdown can be wrong
 			continue
@@ -277,6 +290,7 @@ func (m *Manager) runningSessions() (running []*record) {
 	if err != nil {
 		m.Log.Warn("cannot find the running sessions", "error", err)
 	}
+
 	for _, id := range ids {
 		if shim.StateOf(m.dirOf(id)) == shim.Gone {
 			continue
@@ -285,5 +299,6 @@ func (m *Manager) runningSessions() (running []*record) {
 			running = append(running, r)
 		}
 	}
+
 	return running
 }

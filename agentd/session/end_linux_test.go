@@ -36,6 +36,7 @@ func newAgent(t *testing.T, shimDir string) *agent {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	a := &agent{t: t, home: home, ended: make(chan struct{}, 1)}
 	a.boot(filepath.Join(shimDir, "agentd-shim"))
 	t.Cleanup(func() {
@@ -45,6 +46,7 @@ func newAgent(t *testing.T, shimDir string) *agent {
 		a.stop()
 		os.RemoveAll(home)
 	})
+
 	return a
 }
 

@@ -26,22 +26,26 @@ func (m *Manager) launchHost() (*sessionHost, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	ready, readyW, err := os.Pipe()
 	if err != nil {
 		in.Close()
 		inW.Close()
 		return nil, err
 	}
+
 	cmd := &exec.Cmd{Path: m.Shim, Args: []string{"agentd-shim"}, Env: []string{}, Dir: "/",
 		Stdin: in, ExtraFiles: []*os.File{readyW}, SysProcAttr: &syscall.SysProcAttr{Setsid: true}}
 	err = cmd.Start()
 	in.Close()
+
 	readyW.Close()
 	if err != nil {
 		inW.Close()
 		ready.Close()
 		return nil, fmt.Errorf("cannot start session host: %w", err)
 	}
+
 	m.children.add(cmd.Process.Pid)
 	cmd.Process.Release() // no Wait here, because the session host can outlive agentd; see Reap
 	return &sessionHost{inW, ready}, nil
@@ -108,14 +112,17 @@ func (m *Manager) Prepare() {
 	s := &m.spares
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.closed || s.starting || len(s.free) > 0 {
 		return
 	}
+
 	s.starting = true
 	s.wg.Go(func() {
 		h, err := m.launchHost()
 		s.mu.Lock()
 		defer s.mu.Unlock()
+
 		s.starting = false
 		switch {
 		case err != nil: // nothing to do: the next request will fail with the same error
@@ -133,13 +140,16 @@ func (m *Manager) Prepare() {
 func (s *spares) track(h *sessionHost, ended func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.closed {
 		h.close()
 		return
 	}
+
 	if s.busy == nil {
 		s.busy = map[*sessionHost]struct{}{}
 	}
+
 	s.busy[h] = struct{}{}
 	s.postponeExpiry()
 	s.wg.Go(func() {

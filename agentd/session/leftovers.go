@@ -23,6 +23,7 @@ func Leftovers(sessions string) (dirs []string) {
 			dirs = append(dirs, dir)
 		}
 	}
+
 	return dirs
 }
 

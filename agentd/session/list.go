@@ -28,15 +28,18 @@ func (m *Manager) List(ctx context.Context) ([]wire.Session, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var before map[string]*exited
 	if p := m.exited.Load(); p != nil {
 		before = *p
 	}
+
 	ended := make(map[string]*exited, len(ids))
 	out := make([]wire.Session, len(ids))
 	machine := m.Machine()
 	caller := m.caller(ctx)
 	var wg sync.WaitGroup
+
 	gate := make(chan struct{}, maxQueries)
 	for i, id := range ids {
 		if e := m.describeExited(ctx, id, before[id]); e != nil {
@@ -46,6 +49,7 @@ func (m *Manager) List(ctx context.Context) ([]wire.Session, error) {
 			out[i].Unread = e.session.Unread && m.isUnread(id)
 			continue
 		}
+
 		gate <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-gate }()
@@ -54,6 +58,7 @@ func (m *Manager) List(ctx context.Context) ([]wire.Session, error) {
 			}
 		})
 	}
+
 	wg.Wait()
 	m.exited.Store(&ended)
 	out = slices.DeleteFunc(out, func(s wire.Session) bool { return s.ID == "" })
@@ -72,9 +77,11 @@ func (m *Manager) describeExited(ctx context.Context, id string, known *exited) 
 	if known != nil && known.written.Equal(st.ModTime()) {
 		return known
 	}
+
 	s, err := m.Get(ctx, id)
 	if err != nil || s.Exit == nil {
 		return nil
 	}
+
 	return &exited{*s, st.ModTime()}
 }

@@ -18,6 +18,7 @@ func TestListShowsNoOutdatedSessions(t *testing.T) {
 	m := &Manager{Dir: t.TempDir(), Machine: func() string { return machine }}
 	id := wire.NewSessionID()
 	dir := filepath.Join(m.Dir, id)
+
 	end := func(code int) {
 		t.Helper()
 		exit, at := filepath.Join(dir, shim.ExitFile), time.Unix(int64(code), 0)
@@ -28,6 +29,7 @@ func TestListShowsNoOutdatedSessions(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	expect := func(when, want string) {
 		t.Helper()
 		list, err := m.List(t.Context())
@@ -39,6 +41,7 @@ func TestListShowsNoOutdatedSessions(t *testing.T) {
 			t.Errorf("%s: got %q, %v; want %q", when, got, err, want)
 		}
 	}
+
 	end(1)
 	expect("at first", "first 1")
 	machine = "second"
@@ -48,6 +51,7 @@ func TestListShowsNoOutdatedSessions(t *testing.T) {
 	if err := os.RemoveAll(dir); err != nil {
 		t.Fatal(err)
 	}
+
 	expect("after the session was deleted", "")
 }
 

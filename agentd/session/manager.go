@@ -142,6 +142,7 @@ func (m *Manager) load(id string) (*record, error) {
 	if !wire.IsSessionID(id) {
 		return nil, ErrNotFound
 	}
+
 	b, err := durable.ReadPrivate(filepath.Join(m.dirOf(id), recordFile), 64<<10)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, ErrNotFound
@@ -149,10 +150,12 @@ func (m *Manager) load(id string) (*record, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read session record: %w", err)
 	}
+
 	var r record
 	if err := json.Unmarshal(b, &r); err != nil || r.ID != id {
 		return nil, errors.New("cannot read session record: it is damaged")
 	}
+
 	return &r, nil
 }
 
@@ -180,11 +183,13 @@ func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 	if r.Relay != nil {
 		s.Person = r.Relay.Person
 	}
+
 	if e, err := shim.ReadExit(dir); err == nil {
 		s.State, s.Exit, s.LostBytes = wire.SessionExited, &e.SessionExit, e.Lost
 		s.UptimeS = e.At.Sub(r.StartedAt.Time).Seconds()
 		return s
 	}
+
 	s.UptimeS = time.Since(r.StartedAt.Time).Seconds()
 	starting := m.isStarting(r.ID)
 	switch life := stateOf(dir); {
@@ -204,6 +209,7 @@ func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 	default:
 		s.State = wire.SessionUnclear
 	}
+
 	return s
 }
 
@@ -217,6 +223,7 @@ func (m *Manager) countRunning(starting map[string]bool) int {
 	m.findOpen()
 	ids := slices.Collect(maps.Keys(m.maybeAlive))
 	m.mu.Unlock()
+
 	n := 0
 	for _, id := range ids {
 		switch {
@@ -231,6 +238,7 @@ func (m *Manager) countRunning(starting map[string]bool) int {
 			m.mu.Unlock()
 		}
 	}
+
 	return n
 }
 
@@ -243,6 +251,7 @@ func (m *Manager) findOpen() {
 	if m.foundOpen {
 		return
 	}
+
 	ids, err := m.ids()
 	m.foundOpen = err == nil
 	for _, id := range ids {

@@ -28,6 +28,7 @@ func newManager(t *testing.T, script string) *Manager {
 	if err := os.WriteFile(program, []byte("#!/bin/sh\nPATH=/usr/bin:/bin\nread -r c || exit 0\n"+script), 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	m := &Manager{Dir: filepath.Join(dir, "sessions"), Run: dir, Shim: program, Getenv: func(string) string { return "" },
 		Account: account.Account{Home: "/"}, Machine: func() string { return "" }, Log: hclog.NewNullLogger()}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -38,6 +39,7 @@ func newManager(t *testing.T, script string) *Manager {
 		cancel()
 		<-done
 	})
+
 	return m
 }
 
@@ -59,18 +61,22 @@ func TestRunningSessionsAreFoundAfterFailedListing(t *testing.T) { // R34
 	if err := os.WriteFile(m.Dir, nil, 0o600); err != nil { // a file in place of the directory, so that listing fails
 		t.Fatal(err)
 	}
+
 	if n := m.Running(); n != 0 {
 		t.Fatalf("Running: got %v, want 0", n)
 	}
+
 	dir := filepath.Join(m.Dir, wire.NewSessionID())
 	if err := errors.Join(os.Remove(m.Dir), os.MkdirAll(dir, 0o700)); err != nil {
 		t.Fatal(err)
 	}
+
 	lock, err := os.Create(filepath.Join(dir, shim.LockFile))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer lock.Close()
+
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		t.Fatal(err)
 	}
@@ -95,18 +101,22 @@ func TestClientDisconnectDuringStartIsNoFailure(t *testing.T) { // R30
 		f.SetDeadline(time.Now().Add(time.Minute))
 		return f
 	}
+
 	starting, proceed := pipe("starting"), pipe("continue")
 	ctx, disconnect := context.WithCancel(t.Context())
 	defer disconnect()
+
 	go func() {
 		starting.Read(make([]byte, 1))
 		disconnect()
 		proceed.WriteString("\n")
 	}()
+
 	id, err := m.Create(ctx, wire.SessionRequest{Argv: []string{"true"}})
 	if f := m.Unusable(); err != nil || f != nil || ctx.Err() == nil {
 		t.Fatalf("Create: got error %v, %+v, %v; want a canceled context but no failure", err, f, ctx.Err())
 	}
+
 	if _, err := os.Stat(filepath.Join(m.Dir, id, recordFile)); err != nil {
 		t.Error(err)
 	}
@@ -125,11 +135,13 @@ func TestConcurrentRequestsForOneIDStartOneSession(t *testing.T) { // R34
 				}
 			})
 		}
+
 		wg.Wait()
 		if b, err := os.ReadFile(filepath.Join(m.Dir, id, "started")); string(b) != "\n" {
 			t.Fatalf("record of starts: got %q, error %v; want exactly one", b, err)
 		}
 	}
+
 	if f := m.Unusable(); f != nil {
 		t.Errorf("Unusable: got %+v, want nil", f)
 	}
@@ -148,6 +160,7 @@ func TestFailedStartLeavesNoFiles(t *testing.T) { // R30
 			t.Fatalf("os.ReadDir(m.Dir): got left %v, error %v; want empty left and no error", left, err)
 		}
 	}
+
 	before := *m.failed.Load()
 	before.at = before.at.Add(-failureExpiry)
 	m.failed.Store(&before)
@@ -171,6 +184,7 @@ func TestLateSessionHostKeepsItsSession(t *testing.T) { // R34
 			syscall.Kill(pid, syscall.SIGKILL)
 		}
 	})
+
 	if id, err := m.Create(t.Context(), req); id != req.ID || err != nil {
 		t.Errorf("Create: got %q, error %v; want id %v and no error", id, err, req.ID)
 	}

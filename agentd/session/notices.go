@@ -45,8 +45,10 @@ func (m *Manager) CountNamed(ctx context.Context) (counts wire.SessionCounts, to
 			counts.Unread++
 			current = append(current, s.ID+" unread")
 		}
+
 		seen[key] = true
 	}
+
 	return counts, m.countNotices(current)
 }
 
@@ -58,19 +60,23 @@ func (m *Manager) countNotices(current []string) uint64 {
 		content, _ := durable.ReadPrivate(path, maxNoticesFile)
 		json.Unmarshal(content, m.notices) // a missing or damaged file starts a new total
 	}
+
 	n := m.notices
 	if slices.Equal(current, n.Counted) {
 		return n.Total
 	}
+
 	for _, entry := range current {
 		if !slices.Contains(n.Counted, entry) {
 			n.Total++
 		}
 	}
+
 	n.Counted = current
 	content, _ := json.Marshal(n) // it contains only numbers and strings
 	if err := durable.WriteFile(path, content, 0o600); err != nil {
 		m.Log.Warn("cannot record which sessions were reported; a restart may repeat a notification", "error", err)
 	}
+
 	return n.Total
 }

@@ -77,6 +77,7 @@ func (m *Manager) admit(id string, o Order, besideOrder bool, starting map[strin
 func (m *Manager) enterAlone(id string, o Order) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if a := m.alone; a != nil && a.session != id {
 		// The order stops excluding other sessions once its exit record exists, even if its session host is still
 		// alive, because from then on the order is reported as ended.
@@ -86,21 +87,25 @@ func (m *Manager) enterAlone(id string, o Order) error {
 		}
 		m.alone = nil
 	}
+
 	if !o.Alone {
 		return nil
 	}
+
 	// Set m.alone first, and then count the other sessions. A session that starts at the same time
 	// therefore either sees m.alone and gives up, or is counted here.
 	m.alone = &alone{id, o.ID}
 	others := maps.Clone(m.starting)
 	delete(others, id)
 	m.mu.Unlock()
+
 	running := len(others) + m.countRunning(others)
 	m.mu.Lock()
 	if running > 0 {
 		m.alone = nil
 		return &AloneError{o.ID}
 	}
+
 	return nil
 }
 
@@ -155,6 +160,7 @@ func (m *Manager) OrderOutput(order string) (*outputspool.Stored, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var latest *record
 	for _, id := range ids {
 		r, err := m.load(id)
@@ -162,8 +168,10 @@ func (m *Manager) OrderOutput(order string) (*outputspool.Stored, error) {
 			latest = r
 		}
 	}
+
 	if latest == nil || order == "" {
 		return nil, ErrNotFound
 	}
+
 	return outputspool.Open(filepath.Join(m.dirOf(latest.ID), shim.SpoolDir))
 }

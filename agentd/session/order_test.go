@@ -18,11 +18,13 @@ func TestEndedOrderBlocksNoSessionWhileItsHostExits(t *testing.T) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	lock, err := os.Create(filepath.Join(dir, shim.LockFile))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer lock.Close()
+
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		t.Fatal(err)
 	}
@@ -32,6 +34,7 @@ func TestEndedOrderBlocksNoSessionWhileItsHostExits(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, shim.ExitFile), []byte("{}"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := m.enterAlone(wire.NewSessionID(), Order{}); err != nil {
 		t.Errorf("no session can start after the order has ended: %v", err)
 	}

@@ -35,6 +35,7 @@ func (m *Manager) configure(ctx context.Context, req wire.SessionRequest) (*shim
 			return bad("%s", err)
 		}
 	}
+
 	switch {
 	case req.Shell && len(req.Argv) > 0:
 		return bad("a request cannot specify both argv and the login shell")
@@ -44,6 +45,7 @@ func (m *Manager) configure(ctx context.Context, req wire.SessionRequest) (*shim
 	case len(req.Argv) > maxArgs:
 		return bad("argv has too many arguments: %d (limit %d)", len(req.Argv), maxArgs)
 	}
+
 	size := 0
 	for _, a := range req.Argv {
 		if strings.ContainsRune(a, 0) {
@@ -51,15 +53,18 @@ func (m *Manager) configure(ctx context.Context, req wire.SessionRequest) (*shim
 		}
 		size += len(a)
 	}
+
 	env := map[string]string{}
 	for _, kv := range login.Environ(ctx, m.Account.Environ(m.Getenv)) {
 		k, v, _ := strings.Cut(kv, "=")
 		env[k] = v
 	}
+
 	if req.Shell {
 		// The leading dash makes the shell a login shell.
 		cfg.Path, cfg.Argv = env["SHELL"], []string{"-" + filepath.Base(env["SHELL"])}
 	}
+
 	for k, v := range req.Env {
 		if k == "" || strings.ContainsAny(k, "=\x00") || strings.ContainsRune(v, 0) {
 			return bad("an environment variable has a malformed name or contains a NUL byte")
@@ -67,9 +72,11 @@ func (m *Manager) configure(ctx context.Context, req wire.SessionRequest) (*shim
 		env[k] = v
 		size += len(k) + len(v)
 	}
+
 	if size > maxArgBytes {
 		return bad("argv and environment are too large: %d bytes (limit %d)", size, maxArgBytes)
 	}
+
 	if req.PTY != nil {
 		if len(req.PTY.Term) > 64 || strings.ContainsAny(req.PTY.Term, "/\x00") {
 			return bad("malformed terminal name")
@@ -81,9 +88,11 @@ func (m *Manager) configure(ctx context.Context, req wire.SessionRequest) (*shim
 			}
 		}
 	}
+
 	for _, k := range slices.Sorted(maps.Keys(env)) {
 		cfg.Env = append(cfg.Env, k+"="+env[k])
 	}
+
 	if req.Dir != "" {
 		if strings.ContainsRune(req.Dir, 0) {
 			return bad("the path of the working directory contains a NUL byte")
@@ -93,6 +102,7 @@ func (m *Manager) configure(ctx context.Context, req wire.SessionRequest) (*shim
 			cfg.Cwd = filepath.Join(m.Account.Home, cfg.Cwd)
 		}
 	}
+
 	if p := req.Spool; p != nil {
 		switch p.Policy {
 		case "":
@@ -103,6 +113,7 @@ func (m *Manager) configure(ctx context.Context, req wire.SessionRequest) (*shim
 		default:
 			return bad("invalid spool policy %q: use %s or %s", p.Policy, wire.SpoolBlock, wire.SpoolDropOldest)
 		}
+
 		if p.LimitBytes < 0 || p.LimitBytes > maxLimit {
 			return bad("invalid spool limit: use 0 to %d bytes", int64(maxLimit))
 		}
@@ -110,5 +121,6 @@ func (m *Manager) configure(ctx context.Context, req wire.SessionRequest) (*shim
 			cfg.Limit = p.LimitBytes
 		}
 	}
+
 	return cfg, filepath.Base(cfg.Argv[0]), nil
 }

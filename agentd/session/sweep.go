@@ -57,17 +57,20 @@ func (m *Manager) sweep(now time.Time, free int64) {
 		m.Log.Warn("cannot delete old sessions", "error", err)
 		return
 	}
+
 	m.sweepCgroups()
 	m.sweepFailed(m.Dir)
 	if m.usesReserve() {
 		m.sweepFailed(m.reserveDir())
 	}
+
 	var all []endedSession
 	for _, id := range ids {
 		if !m.isStarting(id) && stateOf(m.dirOf(id)) == shim.Gone {
 			all = append(all, m.examine(id, now))
 		}
 	}
+
 	for _, e := range surplus(all, free) {
 		// Leftovers reports the files of an order, without the names that its command has chosen (R39).
 		if err := m.remove(e.id); err != nil && !shim.Marked(m.dirOf(e.id), shim.FilesDir) {
@@ -121,6 +124,7 @@ func (m *Manager) examine(id string, now time.Time) endedSession {
 		}
 		m.clearAbandoned(id)
 	}
+
 	m.recordEnd(id)
 	switch {
 	case !e.inReserve && shim.Marked(dir, shim.UploadFile):
@@ -136,6 +140,7 @@ func (m *Manager) examine(id string, now time.Time) endedSession {
 	default:
 		e.rank = unread
 	}
+
 	return e
 }
 
@@ -144,13 +149,16 @@ func surplus(all []endedSession, free int64) (doomed []endedSession) {
 	if len(all) == 0 {
 		return nil
 	}
+
 	slices.SortFunc(all, func(a, b endedSession) int { return cmp.Compare(a.age, b.age) })
 	newest := all[0].id
 	slices.SortStableFunc(all, func(a, b endedSession) int { return cmp.Compare(a.rank, b.rank) })
+
 	var taken, onDisk, inReserve int64
 	for _, e := range all {
 		taken += e.size
 	}
+
 	bound, freshBound := sizeLimit(taken, free, keepBytes), sizeLimit(taken, free, freshBytes)
 	kept := map[rank]int{}
 	for _, e := range all {
@@ -169,10 +177,12 @@ func surplus(all []endedSession, free int64) (doomed []endedSession) {
 		default:
 			keep = number < keepEnded && size <= bound
 		}
+
 		if !keep {
 			doomed = append(doomed, e)
 			continue
 		}
+
 		kept[e.rank]++
 		if e.inReserve {
 			inReserve += e.size
@@ -180,6 +190,7 @@ func surplus(all []endedSession, free int64) (doomed []endedSession) {
 			onDisk = size
 		}
 	}
+
 	return doomed
 }
 
@@ -212,6 +223,7 @@ func usage(dir string) (n int64) {
 		}
 		return nil
 	})
+
 	return n
 }
 
@@ -232,17 +244,20 @@ func (m *Manager) SweepSoon() {
 	if !m.sweeping.CompareAndSwap(false, true) {
 		return
 	}
+
 	m.background.Go(func() {
 		defer m.sweeping.Store(false)
 		gap := sweepGap
 		if n := freeBytes(m.Dir); n >= 0 && n < lowSpace {
 			gap = urgentGap
 		}
+
 		select {
 		case <-time.After(time.Until(time.Unix(0, m.lastSweep.Load()).Add(gap))):
 		case <-m.closedChan():
 			return
 		}
+
 		m.lastSweep.Store(time.Now().UnixNano())
 		m.Sweep(time.Now())
 	})

@@ -32,17 +32,20 @@ func TestSweepLeavesFreeSpace(t *testing.T) {
 				if err := os.Mkdir(dir, 0o700); err != nil {
 					t.Fatal(err)
 				}
+
 				if err := os.WriteFile(filepath.Join(dir, "output"), nil, 0o600); err != nil {
 					t.Fatal(err)
 				}
 				if err := os.Truncate(filepath.Join(dir, "output"), mib); err != nil {
 					t.Fatal(err)
 				}
+
 				at := now.Add(-time.Duration(i) * time.Minute)
 				if err := os.Chtimes(dir, at, at); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			m.sweep(now, c.free)
 			for i, id := range ids {
 				if _, err := os.Stat(filepath.Join(m.Dir, id)); (err == nil) != (i < c.left) {
@@ -51,6 +54,7 @@ func TestSweepLeavesFreeSpace(t *testing.T) {
 			}
 		})
 	}
+
 	if n := freeBytes(t.TempDir()); n <= 0 {
 		t.Errorf("%d bytes are free", n)
 	}
@@ -71,13 +75,16 @@ func TestSweepKeepsSessionsThatJustEnded(t *testing.T) { // R34
 				t.Fatal(err)
 			}
 		}
+
 		m.sweep(now, -1)
 		left, err := os.ReadDir(m.Dir)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return len(left)
 	}
+
 	if n := kept(3 * time.Minute); n != keepEnded+50 {
 		t.Errorf("%d sessions that have just ended are left", n)
 	}
@@ -94,13 +101,16 @@ func TestEndOfSessionTriggersSweep(t *testing.T) {
 	if err := os.MkdirAll(old, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	at := time.Now().Add(-2 * keepAge)
 	if err := os.Chtimes(old, at, at); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := m.Create(t.Context(), wire.SessionRequest{Argv: []string{"true"}}); err != nil {
 		t.Fatal(err)
 	}
+
 	m.spares.wg.Wait() // wait until the session is over
 	m.background.Wait()
 	if _, err := os.Stat(old); !os.IsNotExist(err) {
@@ -130,6 +140,7 @@ func TestSkippedOutputOutlastsReadOutput(t *testing.T) { // R34
 	if err := errors.Join(err, shim.Mark(dir, shim.TailFile)); err != nil {
 		t.Fatal(err)
 	}
+
 	if got := m.examine(id, time.Now()).rank; got <= unread || got >= read || m.isUnread(id) {
 		t.Errorf("after the tail, the rank is %d, and unread is %t", got, m.isUnread(id))
 	}
@@ -148,10 +159,12 @@ func TestAgeOfCrashedSessionCountsFromItsEnd(t *testing.T) { // R34
 	if err := errors.Join(err, os.Chtimes(dir, started, started)); err != nil {
 		t.Fatal(err)
 	}
+
 	m.sweep(time.Now(), -1)
 	if err := shim.Mark(dir, endRecordedFile); err != nil {
 		t.Fatalf("the first sweep has deleted the session: %v", err)
 	}
+
 	m.sweep(time.Now().Add(keepAge+time.Hour), -1)
 	if _, err := os.Stat(dir); err == nil {
 		t.Error("the session stays for more than a week")

@@ -66,6 +66,7 @@ func (m *Manager) startCarried(ctx context.Context, r record, cfg *shim.Config, 
 	if err != nil {
 		return err
 	}
+
 	if o.Phased && m.inReserve(dir) { // a reboot empties the reserve
 		err = syscall.ENOSPC
 	} else {
@@ -78,6 +79,7 @@ func (m *Manager) startCarried(ctx context.Context, r record, cfg *shim.Config, 
 		m.remove(r.ID) // if this fails, the next agentd removes it
 		return err
 	}
+
 	m.useCarrier(cfg)
 	cfg.Dir = dir
 	m.recordStart(ctx, r)
@@ -100,6 +102,7 @@ func (m *Manager) keepGoing(id string) {
 	dir := m.dirOf(id)
 	var tried time.Time
 	continued := 0
+
 	warned := false
 	for shim.Unfinished(dir) {
 		if shim.StateOf(dir) == shim.Gone && time.Since(tried) >= continuePause {
@@ -117,6 +120,7 @@ func (m *Manager) keepGoing(id string) {
 				warned = true
 			}
 		}
+
 		if !m.stillRuns(id) {
 			return
 		}
@@ -133,14 +137,17 @@ func (m *Manager) continueOnce(id string, continued int) error {
 	if (m.Halted != nil && m.Halted()) || !shim.Unfinished(dir) {
 		return errNotNow
 	}
+
 	cfg, err := shim.ReadSaved(dir)
 	if _, transient := errors.AsType[syscall.Errno](err); transient {
 		return err
 	}
+
 	r, unreadable := m.load(id)
 	if err != nil || unreadable != nil || continued == maxContinued {
 		return errHopeless
 	}
+
 	os.Remove(filepath.Join(dir, shim.ShutdownFile))
 	m.useCarrier(cfg)
 	cfg.Continues = true
@@ -153,6 +160,7 @@ func (m *Manager) continueOnce(id string, continued int) error {
 		text, _ := json.Marshal(r)                                     // never fails: it was read from JSON
 		durable.WriteFile(filepath.Join(dir, recordFile), text, 0o600) // only clients need it
 	}
+
 	return m.spawn(context.Background(), cfg)
 }
 

@@ -40,10 +40,12 @@ func (m *Manager) Unusable() *wire.Blocker {
 		Severity: wire.SeverityBlock,
 		Remedy:   "install the agent again with fleet update MACHINE; without SSH, create a bundle with fleet artifact bundle, and run it on the machine",
 	}
+
 	if err := m.checkShim(); err != nil {
 		f.Detail = err.Error()
 		return f
 	}
+
 	if e := m.failed.Load(); e != nil && time.Since(e.at) < failureExpiry {
 		f.Detail = e.why.Error()
 		f.Remedy = "check the agent's log and the account's process limit"
@@ -55,6 +57,7 @@ func (m *Manager) Unusable() *wire.Blocker {
 		}
 		return f
 	}
+
 	return nil
 }
 
@@ -62,6 +65,7 @@ func (m *Manager) checkShim() error {
 	c := &m.shimSeen
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	st, err := os.Stat(m.Shim)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -73,22 +77,27 @@ func (m *Manager) checkShim() error {
 	case unix.Access(m.Shim, unix.X_OK) != nil:
 		return errors.New("agentd-shim is not executable")
 	}
+
 	if c.known && st.Size() == c.size && st.ModTime().Equal(c.mtime) {
 		return nil
 	}
+
 	file, err := os.Open(m.Shim)
 	if err != nil {
 		return fmt.Errorf("cannot read agentd-shim: %w", err)
 	}
 	defer file.Close()
+
 	h := sha256.New()
 	if _, err := io.Copy(h, file); err != nil {
 		return fmt.Errorf("cannot read agentd-shim: %w", err)
 	}
+
 	sum := [sha256.Size]byte(h.Sum(nil))
 	if c.known && sum != c.sum {
 		return errors.New("agentd-shim was altered")
 	}
+
 	c.known, c.sum, c.size, c.mtime = true, sum, st.Size(), st.ModTime()
 	return nil
 }

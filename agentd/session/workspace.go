@@ -35,15 +35,18 @@ func (m *Manager) countByWorkspace(sending bool) (map[string]int, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	n := map[string]int{}
 	for _, id := range ids {
 		dir := m.dirOf(id)
 		if _, err := shim.ReadExit(dir); err == nil && !sending {
 			continue
 		}
+
 		if life := shim.StateOf(dir); life == shim.Gone && !m.isStarting(id) {
 			continue
 		}
+
 		r, err := m.load(id)
 		if errors.Is(err, ErrNotFound) {
 			continue // the session was just removed, or is not created yet
@@ -53,6 +56,7 @@ func (m *Manager) countByWorkspace(sending bool) (map[string]int, error) {
 		}
 		n[r.Workspace]++
 	}
+
 	return n, nil
 }
 
@@ -68,6 +72,7 @@ func (m *Manager) Forget(workspace string) error {
 	if err != nil {
 		return err
 	}
+
 	var errs []error
 	for _, id := range ids {
 		if r, err := m.load(id); err != nil || r.Workspace != workspace {
@@ -76,5 +81,6 @@ func (m *Manager) Forget(workspace string) error {
 		m.recordEnd(id)
 		errs = append(errs, m.remove(id))
 	}
+
 	return errors.Join(errs...)
 }

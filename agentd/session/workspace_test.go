@@ -17,19 +17,23 @@ func TestUnreadableRecordFailsWorkspaceCount(t *testing.T) { // R34
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.WriteFile(filepath.Join(dir, recordFile), []byte(`{"id":"`+id+`","workspace":"w"}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	m.starting = map[string]bool{id: true}
 	if n, err := m.RunningIn(); err != nil || n["w"] != 1 || n["other"] != 0 {
 		t.Fatalf("RunningIn: got %v, error %v; want one session in w and none in other", n, err)
 	}
+
 	if err := os.WriteFile(filepath.Join(dir, recordFile), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if n, err := m.RunningIn(); err == nil {
 		t.Error("got a count in spite of the unreadable record:", n)
 	}
+
 	m.starting = nil
 	if n, err := m.RunningIn(); err != nil || len(n) != 0 {
 		t.Error("the session is over:", n, err)

@@ -37,6 +37,7 @@ func (b *batch) read(f *os.File, now bool) (framed []byte, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	n, failure := 0, error(nil)
 	err = raw.Read(func(fd uintptr) bool {
 		for {
@@ -45,6 +46,7 @@ func (b *batch) read(f *os.File, now bool) (framed []byte, err error) {
 			}
 		}
 	})
+
 	switch {
 	case err != nil:
 		return nil, err
@@ -53,6 +55,7 @@ func (b *batch) read(f *os.File, now bool) (framed []byte, err error) {
 	case n <= 0:
 		return nil, io.EOF
 	}
+
 	headers := (n + outputspool.MaxRecord - 1) / outputspool.MaxRecord
 	return b.buf[:n+headers*frame.DataRoom], nil
 }

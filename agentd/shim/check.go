@@ -54,11 +54,13 @@ func (c HealthCheckJob) Run(ctx context.Context, cmd *exec.Cmd) (exit wire.Sessi
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.WaitDelay = CheckGrace // on macOS, a process can leave the job and keep its output
 	err = cmd.Start()
+
 	theirRecord.Close()
 	if err != nil {
 		return exit, err
 	}
 	defer context.AfterFunc(ctx, func() { stop.Close() })()
+
 	err = json.NewDecoder(io.LimitReader(record, maxExitRecord)).Decode(&exit)
 	if c.Cgroup != "" {
 		if err != nil {
@@ -66,6 +68,7 @@ func (c HealthCheckJob) Run(ctx context.Context, cmd *exec.Cmd) (exit wire.Sessi
 		}
 		defer cgroup.Remove(c.Cgroup)
 	}
+
 	cmd.Wait() // the record says all that matters
 	switch {
 	case err != nil:
@@ -73,6 +76,7 @@ func (c HealthCheckJob) Run(ctx context.Context, cmd *exec.Cmd) (exit wire.Sessi
 	case exit.Error != "":
 		return exit, errors.New(exit.Error)
 	}
+
 	return exit, nil
 }
 
@@ -98,9 +102,11 @@ func superviseCheck(cgroupDir string, argv []string) wire.SessionExit {
 	if err != nil {
 		return startFailure(err)
 	}
+
 	j.grace = CheckGrace
 	j.leavesNothing = true
 	defer tie(j.leader)()
+
 	go terminateOnStop(j)
 	exit, _ := j.wait(caught, 0, func(progress) {})
 	return exit

@@ -68,6 +68,7 @@ func start(c *Config) (*command, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if st, err := os.Stat(c.Cwd); err != nil {
 		return nil, fmt.Errorf("cannot use working directory: %w", err)
 	} else if !st.IsDir() {
@@ -75,11 +76,13 @@ func start(c *Config) (*command, error) {
 	} else if _, err := os.Stat(c.Cwd + "/."); err != nil { // check access here, because exec's error would name the program instead of the directory
 		return nil, fmt.Errorf("cannot use working directory: %w", err)
 	}
+
 	var cmd *command
 	err = StartLikeShell(path, argv, func(path string, argv []string) (err error) {
 		cmd, err = launchInCgroup(c, path, argv)
 		return err
 	})
+
 	return cmd, err
 }
 
@@ -107,13 +110,16 @@ func launch(c *Config, path string, argv []string, group *os.File) (*command, er
 		cgroup.StartIn(cmd.SysProcAttr, group)
 		groupDir = group.Name()
 	}
+
 	started := func() *job {
 		defer cmd.Process.Release() // the job reaps the process
 		return newJob(cmd.Process.Pid, groupDir)
 	}
+
 	if err := withLimits(cmd, c.Limits); err != nil {
 		return nil, err
 	}
+
 	if c.PTY != nil {
 		made, err := startInTerminal(cmd, c.PTY)
 		if err != nil {
@@ -127,6 +133,7 @@ func launch(c *Config, path string, argv []string, group *os.File) (*command, er
 		}
 		return &command{job: started(), stdin: tty, tty: tty, outs: []*os.File{tty}}, nil
 	}
+
 	out := &command{}
 	var theirs []*os.File
 	fail := func(err error) (*command, error) {
@@ -138,6 +145,7 @@ func launch(c *Config, path string, argv []string, group *os.File) (*command, er
 		}
 		return nil, err
 	}
+
 	for _, w := range []*io.Writer{&cmd.Stdout, &cmd.Stderr} {
 		r, wr, err := os.Pipe()
 		if err != nil {
@@ -146,6 +154,7 @@ func launch(c *Config, path string, argv []string, group *os.File) (*command, er
 		out.outs, theirs = append(out.outs, r), append(theirs, wr)
 		*w = wr
 	}
+
 	if c.Stdin {
 		r, w, err := os.Pipe()
 		if err != nil {
@@ -153,12 +162,15 @@ func launch(c *Config, path string, argv []string, group *os.File) (*command, er
 		}
 		cmd.Stdin, out.stdin, theirs = r, w, append(theirs, r)
 	}
+
 	if err := cmd.Start(); err != nil {
 		return fail(err)
 	}
+
 	for _, f := range theirs {
 		f.Close()
 	}
+
 	out.job = started()
 	return out, nil
 }
@@ -195,12 +207,14 @@ func lookPath(name, cwd string, env []string) (string, error) {
 		}
 		return nil
 	}
+
 	abs := func(p string) string {
 		if !filepath.IsAbs(p) {
 			p = filepath.Join(cwd, p)
 		}
 		return p
 	}
+
 	if strings.Contains(name, "/") {
 		if err := check(abs(name)); err != nil {
 			if errors.Is(err, fs.ErrNotExist) {
@@ -210,12 +224,14 @@ func lookPath(name, cwd string, env []string) (string, error) {
 		}
 		return abs(name), nil
 	}
+
 	var path string
 	for _, kv := range env {
 		if v, ok := strings.CutPrefix(kv, "PATH="); ok {
 			path = v
 		}
 	}
+
 	var denied error
 	for _, dir := range filepath.SplitList(path) {
 		if dir == "" {
@@ -230,9 +246,11 @@ func lookPath(name, cwd string, env []string) (string, error) {
 			denied = err
 		}
 	}
+
 	if denied != nil {
 		return "", denied
 	}
+
 	return "", fmt.Errorf("%s: %w", name, exec.ErrNotFound)
 }
 

@@ -57,10 +57,12 @@ func (s *session) serve(nc net.Conn) {
 		s.conns[c] = struct{}{}
 	}
 	s.mu.Unlock()
+
 	if full {
 		nc.Close()
 		return
 	}
+
 	s.wg.Go(func() {
 		defer func() {
 			c.nc.Close()
@@ -72,12 +74,14 @@ func (s *session) serve(nc net.Conn) {
 			}
 			s.updateFocus()
 			s.mu.Unlock()
+
 			select {
 			case s.connClosed <- struct{}{}:
 			default:
 			}
 			s.ack()
 		}()
+
 		c.run()
 	})
 }
@@ -86,12 +90,14 @@ func (s *session) serve(nc net.Conn) {
 func (c *conn) run() {
 	in := &fdConn{Conn: c.nc}
 	defer in.closeFile()
+
 	r := frame.NewReader(in)
 	c.nc.SetDeadline(time.Now().Add(helloTimeout))
 	t, p, err := r.Next()
 	if err != nil || t != frame.Hello || secret.Match(secret.Of(string(p)).Digest(), c.s.digest) < 0 {
 		return
 	}
+
 	t, p, err = r.Next()
 	if err == nil && t == frame.Take {
 		if r, err = c.takeOver(in, p); err == nil {
@@ -101,6 +107,7 @@ func (c *conn) run() {
 	if err != nil {
 		return
 	}
+
 	switch t {
 	case frame.Query:
 		c.nc.Write(frame.AppendJSON(nil, frame.Info, c.s.status()))
@@ -140,23 +147,28 @@ func (c *conn) attach(a frame.AttachRequest) (st outputspool.State, from int64, 
 	s := c.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for old := range s.conns {
 		if old != c && a.Client != "" && old.request.Client == a.Client {
 			old.attached.Store(false)
 			old.nc.Close()
 		}
 	}
+
 	if s.attached() >= maxClients {
 		return st, 0, errTooManyClients
 	}
+
 	st = s.spool.State()
 	from = a.From
 	if from < 0 || from > st.End {
 		from = st.End
 	}
+
 	if err := c.claimInput(a); err != nil {
 		return st, 0, err
 	}
+
 	c.forgiveReplies(from, st.End) // the client strips the queries from missed output
 	s.stopAwaitingClient()
 	c.request = a
@@ -187,6 +199,7 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 		c.refuse(wire.CodeBusy, err)
 		return
 	}
+
 	c.s.ack()
 	answer := frame.AttachedAnswer{
 		Session:  c.s.cfg.ID,
@@ -196,6 +209,7 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 		PTY:      c.s.cfg.PTY != nil,
 		AckEvery: c.s.spool.AckEvery(),
 	}
+
 	answer.Window = frame.MaxWindow
 	answer.Confirm = a.Confirms
 	answer.Text = a.Text
@@ -203,19 +217,23 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 	if a.Tail {
 		answer.AckEvery = frame.MaxData
 	}
+
 	answer.Input = c.s.input != nil && c.s.input.w != nil
 	answer.Stdin = c.inputFrom
 	if c.writer != nil {
 		defer c.s.input.release(c.writer, c)
 	}
+
 	c.size = windowSize{a.Rows, a.Cols}
 	if !a.Reconnect || c.s.clients() == 1 {
 		c.s.terminal.resize(c.size)
 	}
+
 	socket.WidenBuffer(c.nc) // if a whole batch fits in the socket buffer, the command need not wait for the client
 	first, next := c.appendTranscript(frame.AppendJSON(nil, frame.Attached, answer), from, st.End)
 	c.outbox.open(first, c.s.spool.Cursor(next))
 	received := make(chan struct{})
+
 	go func() { // this goroutine ends when the connection is closed below
 		defer close(received)
 		if err := c.receive(r, c.writer); err != nil {
@@ -225,6 +243,7 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 			c.nc.Close()
 		}
 	}()
+
 	c.send()
 	if t, ok := c.nc.(*net.TCPConn); ok && t.CloseWrite() == nil {
 		<-received // read to the end first: closing TCP with unread input would discard the data that is still being sent
@@ -235,6 +254,7 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 	if c.outbox.sentExit && !c.dropped.Load() { // Received can be lost when fleet exits, so the client's own close counts too
 		c.s.markRead(max(from, c.outbox.tail.missedEnd), st.Oldest)
 	}
+
 	c.nc.Close()
 	<-received
 }
@@ -243,8 +263,10 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 func (c *conn) receive(r *frame.Reader, w *writer) error {
 	silence := time.AfterFunc(reconnectWindow, func() { c.setSilent(true) })
 	defer silence.Stop()
+
 	absence := time.AfterFunc(awayAfter, func() { c.setAway(true) })
 	defer absence.Stop()
+
 	heardAt := time.Now()
 	for {
 		t, p, err := r.Next()
@@ -255,21 +277,25 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 			c.dropped.Store(errors.Is(err, net.ErrClosed))
 			return nil
 		}
+
 		if c.sleptThroughOutput(heardAt) {
 			c.dropped.Store(true)
 			return nil // the client reconnects, and decides whether to resend its keys
 		}
+
 		heardAt = time.Now()
 		silence.Reset(reconnectWindow)
 		c.setSilent(false)
 		absence.Reset(awayAfter)
 		c.setAway(false)
+
 		switch t {
 		case frame.Stdin, frame.StdinEOF:
 			offset, data, err := frame.ParseData(p)
 			if err != nil {
 				return err
 			}
+
 			if w == nil {
 				if c.s.input == nil {
 					c.acknowledge(offset + int64(len(data))) // the command never started, so nobody will read the input
@@ -277,6 +303,7 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 				}
 				return errors.New("cannot accept input: the client attached without a writer name")
 			}
+
 			c.s.terminal.noteInput(data, c.size)
 			c.s.noteFocusReport(data)
 			if err := c.s.input.offer(w, c, offset, data, t == frame.StdinEOF); err != nil {
@@ -325,6 +352,7 @@ func (c *conn) recordAck(offset int64) {
 	if offset <= c.acked.Load() {
 		return
 	}
+
 	c.acked.Store(offset)
 	c.s.lastTaken.Store(time.Now().UnixNano())
 	c.s.ack()

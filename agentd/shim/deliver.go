@@ -63,22 +63,26 @@ func (s *session) writeOutput(stream byte, framed []byte) error {
 		for at := 0; at < len(framed); at += slotSize {
 			recs = append(recs, framed[at+frame.DataRoom-outputspool.Room:min(at+slotSize, len(framed))])
 		}
+
 		// If the spool fills up, Record stores only some of the records. Deliver those before calling Record
 		// again, because the next call blocks until a client acknowledges output.
 		n, end, err := s.spool.Record(stream, recs...)
 		if err != nil {
 			return err
 		}
+
 		s.lastOutput.Store(time.Now().UnixNano())
 		for _, rec := range recs[:n] {
 			for _, q := range s.terminal.scan(rec[outputspool.Room:]) {
 				s.answer(q)
 			}
 		}
+
 		stored := min(n*slotSize, len(framed))
 		s.deliver(stream, framed[:stored], end)
 		framed = framed[stored:]
 	}
+
 	return nil
 }
 
@@ -87,6 +91,7 @@ func (s *session) writeOutput(stream byte, framed []byte) error {
 func (s *session) deliver(stream byte, framed []byte, end outputspool.Position) {
 	var few [4]*conn
 	clients := few[:0]
+
 	s.mu.Lock()
 	for c := range s.conns {
 		if c.attached.Load() {
@@ -94,14 +99,17 @@ func (s *session) deliver(stream byte, framed []byte, end outputspool.Position) 
 		}
 	}
 	s.mu.Unlock()
+
 	if len(clients) == 0 {
 		return
 	}
+
 	records := (len(framed) + slotSize - 1) / slotSize
 	from := end.Offset - int64(len(framed)-records*frame.DataRoom)
 	for i := range records {
 		frame.PutData(framed[i*slotSize:min((i+1)*slotSize, len(framed))], frameOf(stream), max(from, 0)+int64(i)*outputspool.MaxRecord)
 	}
+
 	until := time.Now().Add(deliverTimeout)
 	for _, c := range clients {
 		until = c.deliver(framed, from, end, until)
@@ -121,8 +129,10 @@ func (c *conn) deliver(framed []byte, at int64, end outputspool.Position, until 
 			c.wakeSender()
 			return until
 		}
+
 		t := time.NewTimer(time.Until(until))
 		defer t.Stop()
+
 		select {
 		case o.lock <- struct{}{}:
 		case <-t.C:
@@ -132,6 +142,7 @@ func (c *conn) deliver(framed []byte, at int64, end outputspool.Position, until 
 		}
 	}
 	defer func() { <-o.lock }()
+
 	switch {
 	case o.next != nil && end.Offset >= 0 && o.next.At() >= end.Offset: // send() has already read this output from the spool
 		return until
@@ -139,6 +150,7 @@ func (c *conn) deliver(framed []byte, at int64, end outputspool.Position, until 
 		c.wakeSender()
 		return until
 	}
+
 	for {
 		c.nc.SetWriteDeadline(until)
 		n, _ := c.nc.Write(framed) // ignore an error, because send() will get the same error
@@ -148,12 +160,14 @@ func (c *conn) deliver(framed []byte, at int64, end outputspool.Position, until 
 		}
 		until = time.Now().Add(deliverTimeout)
 	}
+
 	o.next.SkipTo(end)
 	c.s.lastTaken.Store(time.Now().UnixNano())
 	if len(framed) > 0 {
 		o.unsent = append(o.unsent, framed...)
 		c.wakeSender()
 	}
+
 	return until
 }
 
@@ -171,10 +185,12 @@ func (c *conn) send() {
 		for again := true; again; {
 			again, over = c.catchUp(&buf)
 		}
+
 		<-c.outbox.lock
 		if over {
 			return
 		}
+
 		select {
 		case <-c.wake:
 		case <-c.s.exited:
@@ -191,11 +207,13 @@ func (c *conn) catchUp(buf *[]byte) (again, over bool) {
 	b, failure := c.takeControl(append((*buf)[:0], o.unsent...))
 	o.unsent = o.unsent[:0]
 	defer func() { *buf = b }()
+
 	c.nc.SetWriteDeadline(time.Time{})
 	if failure != nil {
 		c.nc.Write(frame.AppendJSON(b, frame.Error, *failure))
 		return false, true
 	}
+
 	b = c.skipIfBehind(b)
 	for len(b) < writeSize && !c.windowIsFull() { // collect several records for one write
 		chunk, ok, err := o.next.Next(frame.MaxData)
@@ -206,6 +224,7 @@ func (c *conn) catchUp(buf *[]byte) (again, over bool) {
 			}))
 			return false, true
 		}
+
 		if !ok {
 			break
 		}
@@ -214,6 +233,7 @@ func (c *conn) catchUp(buf *[]byte) (again, over bool) {
 		}
 		b = appendChunk(b, chunk)
 	}
+
 	if len(b) > 0 {
 		if _, err := c.nc.Write(b); err != nil {
 			return false, true
@@ -221,14 +241,17 @@ func (c *conn) catchUp(buf *[]byte) (again, over bool) {
 		c.s.lastTaken.Store(time.Now().UnixNano())
 		return true, false
 	}
+
 	if !c.s.hasExited() {
 		o.laggedAt.Store(0)
 		c.redrawIfCaughtUp()
 		return false, false
 	}
+
 	if o.next.At() < c.s.spool.State().End {
 		return true, false
 	}
+
 	b, _ = c.takeControl(b)
 	_, err := c.nc.Write(frame.AppendJSON(b, frame.Exit, *c.s.exit))
 	o.sentExit = err == nil

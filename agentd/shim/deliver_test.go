@@ -63,6 +63,7 @@ func TestUnresponsiveClientsBarelyDelayCommand(t *testing.T) { // R34
 			nc, _ := s.attach(t, "")
 			defer nc.Close()
 		}
+
 		const works, most = 3 * time.Second, 150 * time.Millisecond
 		begun := time.Now()
 		for range works / time.Millisecond {
@@ -71,6 +72,7 @@ func TestUnresponsiveClientsBarelyDelayCommand(t *testing.T) { // R34
 				t.Fatal(err)
 			}
 		}
+
 		if took := time.Since(begun); took > works+most {
 			t.Errorf("a command of %v took %v", works, took)
 		}
@@ -117,6 +119,7 @@ func TestClientGetsStoredOutputWhileCommandWaits(t *testing.T) { // R34
 		s := newLimitedTestSession(t, dir)
 		nc, r := s.attach(t, "")
 		defer nc.Close()
+
 		var got atomic.Int64
 		go func() { // this goroutine ends when the connection is closed
 			for {
@@ -127,6 +130,7 @@ func TestClientGetsStoredOutputWhileCommandWaits(t *testing.T) { // R34
 				got.Add(int64(len(p) - 8))
 			}
 		}()
+
 		const batch = maxBatch * outputspool.MaxRecord
 		done := make(chan error, 1)
 		go func() {
@@ -136,10 +140,12 @@ func TestClientGetsStoredOutputWhileCommandWaits(t *testing.T) { // R34
 			}
 			done <- err
 		}()
+
 		synctest.Wait()
 		if end := s.spool.State().End; !s.spool.Waiting() || end%batch == 0 || got.Load() != end {
 			t.Errorf("the command waits: %v; the client has %d of %d bytes", s.spool.Waiting(), got.Load(), end)
 		}
+
 		s.spool.Drop()
 		if err := <-done; err != nil {
 			t.Error(err)
@@ -175,6 +181,7 @@ func TestOtherClientsDoNotAcknowledgeForStarter(t *testing.T) { // R34
 				starter, _ := s.attach(t, "starter")
 				other, r := s.attach(t, "other")
 				defer other.Close()
+
 				go keepUp(other, r)
 				x.leave(t, s, starter)
 				starter.Close()
@@ -185,6 +192,7 @@ func TestOtherClientsDoNotAcknowledgeForStarter(t *testing.T) { // R34
 						t.Fatal(err)
 					}
 				}
+
 				if took := time.Since(begun); (took >= reconnectWindow) != x.held || took > reconnectWindow+time.Second {
 					t.Errorf("the command waited for %v", took)
 				}
@@ -201,21 +209,25 @@ func TestExitReachesClientThatStillAcknowledges(t *testing.T) { // R34
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	near, err := net.Dial("tcp", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer near.Close()
+
 	near.SetDeadline(time.Now().Add(time.Minute))
 	near.(*net.TCPConn).SetReadBuffer(32 << 10) // most of the output stays in the session host's buffer
 	far, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	sp, err := outputspool.Create(t.TempDir()+"/spool", 0, false)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s := newTestSession(sp)
 	const total = 4 * outputspool.MaxRecord
 	for range total / outputspool.MaxRecord {
@@ -223,19 +235,23 @@ func TestExitReachesClientThatStillAcknowledges(t *testing.T) { // R34
 			t.Fatal(err)
 		}
 	}
+
 	s.exit = &frame.ExitStatus{End: total}
 	close(s.exited)
 	s.serve(far)
 	if _, err := near.Write(frame.AppendJSON(frame.Append(nil, frame.Hello, []byte("fx_t")), frame.Attach, frame.AttachRequest{})); err != nil {
 		t.Fatal(err)
 	}
+
 	r := frame.NewReader(near)
 	if kind, p, err := r.Next(); err != nil || kind != frame.Attached {
 		t.Fatalf("Next: got kind %c, %s, error %v; want kind frame.Attached and no error", kind, p, err)
 	}
+
 	for !s.sentAll() {
 		runtime.Gosched()
 	}
+
 	got := 0
 	for kind := frame.Attached; kind != frame.Exit; {
 		var p []byte
@@ -247,6 +263,7 @@ func TestExitReachesClientThatStillAcknowledges(t *testing.T) { // R34
 			near.Write(frame.AppendOffset(nil, frame.Ack, int64(got)))
 		}
 	}
+
 	near.Close()
 	s.wg.Wait()
 }

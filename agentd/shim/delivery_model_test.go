@@ -69,6 +69,7 @@ func scenarios(r *rapid.T) scenario {
 	links := rapid.SliceOfN(rapid.Custom(func(r *rapid.T) link {
 		return link{pauses.Draw(r, "pause"), sizes.Draw(r, "little"), rapid.IntRange(0, 20).Draw(r, "often"), resets.Draw(r, "whole")}
 	}), 0, 4)
+
 	c := scenario{
 		drop:           rapid.IntRange(0, 3).Draw(r, "drop") == 3,
 		waitForClients: rapid.Bool().Draw(r, "late"),
@@ -77,6 +78,7 @@ func scenarios(r *rapid.T) scenario {
 			return follower{pauses.Draw(r, "pause"), rapid.Bool().Draw(r, "fresh"), links.Draw(r, "links")}
 		}), 1, 4).Draw(r, "clients"),
 	}
+
 	c.clients[0].fresh = false
 	return c
 }
@@ -94,6 +96,7 @@ func TestEachClientGetsEachByteOnce(t *testing.T) { // R34
 			r.Fatal(err)
 		}
 		defer os.RemoveAll(dir)
+
 		synctest.Test(t, func(*testing.T) { err = c.run(dir) })
 		if err != nil {
 			r.Fatal(err)
@@ -110,6 +113,7 @@ func (c *scenario) run(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	h := &machine{session: newTestSession(sp), listener: &pipeListener{come: make(chan net.Conn), closed: make(chan struct{})}}
 	s := h.session
 	s.cfg.Dir, s.listen, s.accepted = dir, h.listener, make(chan struct{})
@@ -117,11 +121,14 @@ func (c *scenario) run(dir string) error {
 		defer close(s.accepted)
 		s.accept(h.listener)
 	})
+
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, sp.Close)()
+
 	var all sync.WaitGroup
 	defer all.Wait()
+
 	all.Go(func() {
 		if c.waitForClients {
 			time.Sleep(time.Hour)
@@ -135,16 +142,19 @@ func (c *scenario) run(dir string) error {
 		s.finish(wire.SessionExit{Code: 3}, "")
 		s.run()
 	})
+
 	seen := make([]*received, len(c.clients))
 	errs := make([]error, len(c.clients))
 	var clients sync.WaitGroup
 	for i, f := range c.clients {
 		clients.Go(func() { seen[i], errs[i] = h.follow(ctx, f) })
 	}
+
 	clients.Wait()
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
+
 	return c.compare(seen)
 }
 
@@ -188,6 +198,7 @@ func (c *scenario) compare(clients []*received) error {
 			total += p.n
 		}
 	}
+
 	all := make([]uint16, total)
 	lost, torn := false, false
 	for i, s := range clients {
@@ -197,6 +208,7 @@ func (c *scenario) compare(clients []*received) error {
 		if s.reported > s.breaks {
 			return fmt.Errorf("client %d reported %d lost connections, but only %d broke", i, s.reported, s.breaks)
 		}
+
 		lost, torn = lost || s.lost, torn || s.breaks > 0
 		for j, b := range s.got {
 			at := &all[int(s.from)+j]
@@ -206,6 +218,7 @@ func (c *scenario) compare(clients []*received) error {
 			*at |= b
 		}
 	}
+
 	// The spool is allowed to delete output that all connected clients have received, even if
 	// another client is disconnected and has not received it.
 	if lost && !c.drop && (len(clients) == 1 || total < outputspool.MinLimit/2 || c.waitForClients && !torn) {
@@ -214,6 +227,7 @@ func (c *scenario) compare(clients []*received) error {
 	if lost {
 		return nil
 	}
+
 	var next [3]int
 	for at, b := range all {
 		stream := byte(b >> 8)
@@ -222,6 +236,7 @@ func (c *scenario) compare(clients []*received) error {
 		}
 		next[stream]++
 	}
+
 	return nil
 }
 
@@ -239,6 +254,7 @@ func (h *machine) follow(ctx context.Context, f follower) (*received, error) {
 	if f.fresh {
 		from = -1
 	}
+
 	get := func(stream byte) io.Writer {
 		return writerFunc(func(p []byte) {
 			for _, b := range p {
@@ -246,6 +262,7 @@ func (h *machine) follow(ctx context.Context, f follower) (*received, error) {
 			}
 		})
 	}
+
 	a := agentclient.Attachment{Patience: testTimeout, Stdout: get(outputspool.Stdout), Stderr: get(outputspool.Stderr), Lost: func(from, to int64) {
 		s.lost = true
 		s.got = append(s.got, make([]uint16, to-from)...)
@@ -254,23 +271,28 @@ func (h *machine) follow(ctx context.Context, f follower) (*received, error) {
 			s.reported++
 		}
 	}}
+
 	c := agentclient.New(&dialer{h, f.links, &s.breaks})
 	defer c.Close()
+
 	for {
 		exit, at, err := c.Attach(ctx, "s_1", from, a)
 		if ctx.Err() != nil {
 			return s, fmt.Errorf("a client hangs at %d", at)
 		}
+
 		if f := fault.Of(err); f != nil && f.Code == "agent_unreachable" {
 			continue // the first connection broke during the handshake
 		}
 		if err != nil {
 			return s, fmt.Errorf("a client ends at %d: %w", at, err)
 		}
+
 		s.from = at - int64(len(s.got))
 		if exit.Code != 3 || exit.End != at {
 			err = fmt.Errorf("a client ends at %d with %+v", at, exit)
 		}
+
 		return s, err
 	}
 }
@@ -324,6 +346,7 @@ func (d *dialer) serve(far net.Conn) {
 		far.Close()
 		return
 	}
+
 	io.WriteString(far, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: "+wire.UpgradeSession+"\r\n\r\n")
 	hello := bytes.NewReader(frame.Append(nil, frame.Hello, []byte("fx_t")))
 	select {
@@ -360,6 +383,7 @@ func newSlowConn(c net.Conn, w link, torn *int) *slowConn {
 	if time.Duration(w.slowReads)*w.pause >= helloTimeout {
 		*torn++
 	}
+
 	go func() { // this goroutine ends when the connection is closed
 		defer close(l.inFlight)
 		for {
@@ -375,6 +399,7 @@ func newSlowConn(c net.Conn, w link, torn *int) *slowConn {
 			}
 		}
 	}()
+
 	return l
 }
 
@@ -384,11 +409,13 @@ func (l *slowConn) Read(p []byte) (int, error) {
 		time.Sleep(l.pause)
 		p = p[:min(len(p), l.maxRead)]
 	}
+
 	if l.resetAfter == 0 {
 		l.Close()
 		*l.breaks++
 		return 0, syscall.ECONNRESET
 	}
+
 	for len(l.rest) == 0 {
 		select {
 		case b, ok := <-l.inFlight:
@@ -400,6 +427,7 @@ func (l *slowConn) Read(p []byte) (int, error) {
 			return 0, net.ErrClosed
 		}
 	}
+
 	n := copy(p[:min(len(p), l.resetAfter)], l.rest)
 	l.rest, l.resetAfter = l.rest[n:], l.resetAfter-n
 	return n, nil

@@ -106,6 +106,7 @@ func StateOf(dir string) State {
 		return Unclear
 	}
 	defer f.Close()
+
 	switch err := filelock.TryShared(f); {
 	case err == nil:
 		return Gone

@@ -25,6 +25,7 @@ func (p *fdConn) Read(b []byte) (int, error) {
 	if !ok {
 		return p.Conn.Read(b)
 	}
+
 	oob := make([]byte, unix.CmsgSpace(4))
 	n, m, _, _, err := u.ReadMsgUnix(b, oob)
 	if m > 0 {
@@ -33,6 +34,7 @@ func (p *fdConn) Read(b []byte) (int, error) {
 	if n == 0 && err == nil && len(b) > 0 {
 		err = io.EOF
 	}
+
 	return max(n, 0), err
 }
 
@@ -42,6 +44,7 @@ func (p *fdConn) keepFile(oob []byte) {
 	if err != nil {
 		return
 	}
+
 	for _, m := range messages {
 		fds, _ := unix.ParseUnixRights(&m)
 		for _, fd := range fds {
@@ -69,20 +72,25 @@ func (c *conn) takeOver(in *fdConn, read []byte) (*frame.Reader, error) {
 	if in.file == nil {
 		return nil, errNoClient
 	}
+
 	nc, err := net.FileConn(in.file)
 	in.closeFile()
 	if err != nil {
 		return nil, err
 	}
+
 	read = bytes.Clone(read)
 	nc.SetDeadline(time.Now().Add(helloTimeout))
+
 	c.s.mu.Lock()
 	from := c.nc
 	c.nc = nc
 	c.s.mu.Unlock()
 	defer from.Close()
+
 	if _, err := from.Write(frame.Append(nil, frame.Done, nil)); err != nil {
 		return nil, err
 	}
+
 	return frame.NewReader(io.MultiReader(bytes.NewReader(read), nc)), nil
 }

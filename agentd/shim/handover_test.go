@@ -20,6 +20,7 @@ func TestClientConnectionIsHandedOver(t *testing.T) { // R34
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	near := os.NewFile(uintptr(pair[0]), "near")
 	client0, err := net.FileConn(near)
 	near.Close()
@@ -27,22 +28,27 @@ func TestClientConnectionIsHandedOver(t *testing.T) { // R34
 		t.Fatal(err)
 	}
 	defer client0.Close()
+
 	read := frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{Writer: "w"})
 	read = frame.AppendData(read, frame.Stdin, 0, []byte("one\n"))
 	from := h.dial().(*net.UnixConn)
 	defer from.Close()
+
 	_, _, err = from.WriteMsgUnix(frame.Append(nil, frame.Take, read), syscall.UnixRights(pair[1]), nil)
 	syscall.Close(pair[1])
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if kind, p, err := frame.NewReader(from).Next(); err != nil || kind != frame.Done {
 		t.Fatalf("Next: got kind %c, %s, error %v; want kind frame.Done and no error", kind, p, err)
 	}
+
 	c := client{client0, frame.NewReader(client0)}
 	if kind, p, err := c.Next(); err != nil || kind != frame.Attached {
 		t.Fatalf("Next: got kind %c, %s, error %v; want kind frame.Attached and no error", kind, p, err)
 	}
+
 	if _, err := c.Write(frame.AppendData(nil, frame.Stdin, 4, []byte("two\n"))); err != nil {
 		t.Fatal(err)
 	}

@@ -24,6 +24,7 @@ func TestSessionHangsUpThreeMinutesAfterItsLastClient(t *testing.T) {
 		nc, _ := s.attach(t, "rsync")
 		nc.Close()
 	}
+
 	for name, c := range map[string]struct {
 		hangUp bool
 		client func(t *testing.T, s *session)

@@ -64,8 +64,10 @@ func (in *input) claim(name string, c *conn) (*writer, int64, error) {
 	if len(name) > 32 {
 		return nil, 0, errWriterName
 	}
+
 	in.mu.Lock()
 	defer in.mu.Unlock()
+
 	w := in.writers[name]
 	if w == nil {
 		if len(in.writers) >= maxWriters && !in.forget() {
@@ -74,9 +76,11 @@ func (in *input) claim(name string, c *conn) (*writer, int64, error) {
 		w = &writer{}
 		in.writers[name] = w
 	}
+
 	if w.conn != nil && w.conn != c {
 		w.conn.nc.Close()
 	}
+
 	w.conn = c
 	c.acknowledge(w.taken) // repeat the acknowledgement, which may have been lost with the previous connection
 	return w, w.received, nil
@@ -112,37 +116,45 @@ func (in *input) release(w *writer, c *conn) {
 func (in *input) offer(w *writer, c *conn, offset int64, data []byte, eof bool) error {
 	in.mu.Lock()
 	defer in.mu.Unlock()
+
 	if w.conn != c {
 		return errors.New("cannot accept input: the client has opened a newer connection")
 	}
 	if offset > w.received {
 		return fmt.Errorf("%w: input starts at offset %d instead of %d", frame.ErrMalformed, offset, w.received)
 	}
+
 	if skip := w.received - offset; skip >= int64(len(data)) {
 		data = nil
 	} else {
 		data = data[skip:]
 	}
+
 	if w.received+int64(len(data))-w.taken > frame.MaxWindow {
 		return fmt.Errorf("%w: more than %d bytes of unread input", frame.ErrMalformed, frame.MaxWindow)
 	}
+
 	w.received += int64(len(data))
 	if in.closed || in.w == nil {
 		w.taken = w.received
 		w.conn.acknowledge(w.taken)
 		return nil
 	}
+
 	if len(data) > 0 {
 		in.queue = append(in.queue, inputItem{from: w, data: w.replies.filter(data), size: len(data)})
 	}
+
 	if eof && !w.ended { // queue EOF only once, although a client that reconnects sends it again
 		w.ended = true
 		in.queue = append(in.queue, inputItem{from: w, eof: true})
 	}
+
 	select {
 	case in.wake <- struct{}{}:
 	default:
 	}
+
 	return nil
 }
 
@@ -172,6 +184,7 @@ func (in *input) run() {
 			in.queue = in.queue[1:]
 		}
 		in.mu.Unlock()
+
 		if next.from == nil {
 			select {
 			case <-in.wake:
@@ -180,6 +193,7 @@ func (in *input) run() {
 				return
 			}
 		}
+
 		if next.eof {
 			if in.tty {
 				in.w.Write([]byte{4}) // VEOF (Ctrl-D) ends the input of a terminal
@@ -188,6 +202,7 @@ func (in *input) run() {
 			in.close()
 			return
 		}
+
 		_, err := in.w.Write(next.data)
 		in.mu.Lock()
 		next.from.taken += int64(next.size)
@@ -205,15 +220,18 @@ func (in *input) run() {
 func (in *input) close() {
 	in.mu.Lock()
 	defer in.mu.Unlock()
+
 	if in.closed {
 		return
 	}
+
 	in.closed = true
 	close(in.done)
 	in.queue = nil
 	if in.w != nil && !in.tty {
 		in.w.Close()
 	}
+
 	for _, w := range in.writers {
 		w.taken = w.received
 		w.conn.acknowledge(w.taken)

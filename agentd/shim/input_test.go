@@ -42,6 +42,7 @@ func TestReconnectDoesNotRepeatEndOfInput(t *testing.T) {
 		defer close(stopped)
 		in.run()
 	}()
+
 	for range 3 {
 		c := newTestConn()
 		wr, at, err := in.claim("one", c)
@@ -57,8 +58,10 @@ func TestReconnectDoesNotRepeatEndOfInput(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		in.release(wr, c)
 	}
+
 	// Send "." from a second writer. The command gets it after all earlier input, so its arrival shows that the
 	// earlier input is complete.
 	c := newTestConn()
@@ -69,6 +72,7 @@ func TestReconnectDoesNotRepeatEndOfInput(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	<-w.wrote
 	in.close()
 	<-stopped
@@ -86,12 +90,14 @@ func TestReconnectedWriterLearnsWhatWasRead(t *testing.T) { // R34
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w.received, w.taken = frame.Window, frame.Window-1 // the writer does not know yet what was read
 	in.release(w, before)
 	c := newTestConn()
 	if _, at, err := in.claim("one", c); err != nil || at != frame.Window {
 		t.Fatalf(`claim("one", c): got %v, error %v; want at frame.Window and no error`, at, err)
 	}
+
 	for _, taken := range []int64{frame.Window - 1, frame.Window} {
 		c.acknowledge(taken)
 		if b, _ := c.takeControl(nil); !bytes.Equal(b, frame.AppendOffset(nil, frame.StdinAck, taken)) {
@@ -105,6 +111,7 @@ func TestOldWritersAreForgottenForNewOnes(t *testing.T) {
 	name := func(i int) string {
 		return string(rune('a'+i/26/26)) + string(rune('a'+i/26%26)) + string(rune('a'+i%26))
 	}
+
 	for i := range maxWriters {
 		c := newTestConn()
 		w, _, err := in.claim(name(i), c)
@@ -113,11 +120,13 @@ func TestOldWritersAreForgottenForNewOnes(t *testing.T) {
 		}
 		in.release(w, c)
 	}
+
 	// Writers that have just disconnected can still reconnect and send their input again. None of them may be
 	// forgotten to make room for a new writer.
 	if _, _, err := in.claim("new", newTestConn()); err == nil {
 		t.Fatal("a writer that may reconnect was forgotten")
 	}
+
 	in.writers[name(7)].disconnectedAt = time.Now().Add(-forgetAfter)
 	in.writers[name(9)].disconnectedAt = time.Now().Add(-forgetAfter)
 	in.writers[name(9)].received = 1 // the command has not read all input of this writer, so the writer must be kept

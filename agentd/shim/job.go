@@ -90,10 +90,12 @@ func (j *job) signalAll(sig syscall.Signal) error {
 		j.signalGroup(unix.SIGCONT)
 		signalled = j.leader
 	}
+
 	reached := signalOthers(j.leader, signalled, sig)
 	if sig == unix.SIGKILL && j.cgroup != "" && cgroup.Kill(j.cgroup) == nil {
 		reached = true
 	}
+
 	j.terminated = j.terminated || sig == unix.SIGTERM
 	switch {
 	case reached:
@@ -101,6 +103,7 @@ func (j *job) signalAll(sig syscall.Signal) error {
 	case errors.Is(err, errEnded): // only processes of other accounts are left
 		return unix.EPERM
 	}
+
 	return err
 }
 
@@ -108,16 +111,19 @@ func (j *job) signalAll(sig syscall.Signal) error {
 func (j *job) kill(sig syscall.Signal) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	if j.over {
 		return errEnded
 	}
 	if err := j.signalAll(sig); err != nil {
 		return err
 	}
+
 	j.cutOff(wire.OrderKilled)
 	if sig == unix.SIGKILL {
 		j.killIn(0)
 	}
+
 	return nil
 }
 
@@ -168,6 +174,7 @@ func (j *job) wait(from signals, limit time.Duration, report func(progress)) (_ 
 	if limit > 0 && j.unfinished == nil {
 		timeout = time.After(limit)
 	}
+
 	var reported progress
 	var warned time.Time // when the session host itself got SIGTERM
 	for {
@@ -175,16 +182,19 @@ func (j *job) wait(from signals, limit time.Duration, report func(progress)) (_ 
 		if over && now.cause == "" && (len(from.terms) > 0 || time.Since(warned) < shutdownTakes) {
 			now.cause = wire.OrderShutDown
 		}
+
 		if now != reported {
 			reported = now
 			report(now)
 		}
+
 		if over {
 			return *j.exit, now.cause
 		}
 		if pause > 0 {
 			again = time.After(pause)
 		}
+
 		select {
 		case <-from.children:
 		case <-from.terms:
@@ -206,14 +216,17 @@ func (j *job) wait(from signals, limit time.Duration, report func(progress)) (_ 
 func (j *job) advance() (_ progress, pause time.Duration, over bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	hasChildren := reap(func(pid int, exit wire.SessionExit) {
 		if pid == j.leader && j.exit == nil {
 			j.exit = &exit
 		}
 	})
+
 	if j.exit != nil && j.cause == "" && (j.leavesNothing || (j.unfinished != nil && j.unfinished())) {
 		j.cause = abandoned
 	}
+
 	now := progress{cause: j.cause}
 	if j.exit != nil {
 		if j.cause == "" || !anyLeft(j.leader, hasChildren) {
@@ -226,13 +239,16 @@ func (j *job) advance() (_ progress, pause time.Duration, over bool) {
 		}
 		j.killIn(j.grace)
 	}
+
 	if j.killAt.IsZero() {
 		return now, 0, false
 	}
+
 	overdue := time.Since(j.killAt)
 	if overdue < 0 {
 		return now, min(-overdue, lookAgain), false
 	}
+
 	j.signalAll(unix.SIGKILL)
 	now.survivors = overdue >= survivorsAfter
 	return now, min(max(overdue/2, firstRepeat), lastRepeat), false
@@ -261,10 +277,12 @@ func exitOf(status syscall.WaitStatus, usage *syscall.Rusage) wire.SessionExit {
 		e.Signal = strings.TrimPrefix(unix.SignalName(status.Signal()), "SIG")
 		e.Core = status.CoreDump()
 	}
+
 	e.UserS = time.Duration(usage.Utime.Nano()).Seconds()
 	e.SystemS = time.Duration(usage.Stime.Nano()).Seconds()
 	if runtime.GOOS != "darwin" {
 		e.MaxRSS *= 1024 // all systems except darwin report kilobytes
 	}
+
 	return e
 }

@@ -42,6 +42,7 @@ func execLimited(text, program string, argv []string) (exit int) {
 	if err == nil {
 		err = StartLikeShell(program, argv, Exec)
 	}
+
 	fmt.Fprintf(os.Stderr, "cannot start the command: %v\n", err)
 	return startFailure(err).Code
 }

@@ -36,6 +36,7 @@ func Main() int {
 	if len(os.Args) > 3 && os.Args[1] == stepArg {
 		return stepMain(os.Args[2], os.Args[3:])
 	}
+
 	debug.SetGCPercent(10)
 	debug.SetMemoryLimit(16 << 20)
 	caught := catchSignals()
@@ -45,11 +46,13 @@ func Main() int {
 	in := bufio.NewReader(configInput())
 	warmUp()
 	ReserveThreads(spareThreads)
+
 	for n := 1; ; n++ {
 		cfg, err := readConfig(in)
 		if errors.Is(err, errNoSession) {
 			return 0
 		}
+
 		var s *session
 		if err == nil {
 			s, err = setUp(cfg)
@@ -60,6 +63,7 @@ func Main() int {
 			fmt.Fprintf(ready, "-%s", err)
 			return 1
 		}
+
 		caught.forget()
 		s.signals = caught
 		s.startCommand()
@@ -70,12 +74,14 @@ func Main() int {
 		if cfg.Cgroup != "" {
 			cgroup.Remove(cfg.Cgroup)
 		}
+
 		s.lock.Close()
 		redirectStderr(os.DevNull) // an idle session host must not prevent a read-only remount
 		hasChildren := reap(func(int, wire.SessionExit) {})
 		if hasChildren || n == maxSessions || st.End > maxOutput {
 			return 0
 		}
+
 		if _, err := ready.Write([]byte{Idle}); err != nil {
 			return 0
 		}

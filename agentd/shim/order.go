@@ -31,6 +31,7 @@ func FlushOutput(dir string) {
 			f.Close()
 		}
 	}
+
 	for _, parent := range []string{filepath.Join(dir, SpoolDir), dir} {
 		entries, _ := os.ReadDir(parent)
 		for _, e := range entries {
@@ -40,5 +41,6 @@ func FlushOutput(dir string) {
 		}
 		flush(parent)
 	}
+
 	flush(filepath.Dir(dir))
 }

@@ -25,11 +25,13 @@ func tie(group int) (release func()) {
 	if unix.Pipe2(ends[:], unix.O_CLOEXEC) != nil {
 		return func() {}
 	}
+
 	set := func(command, value int) {
 		for _, fd := range ends {
 			unix.FcntlInt(uintptr(fd), command, value)
 		}
 	}
+
 	set(unix.F_SETOWN, -group)
 	set(unix.F_SETSIG, int(unix.SIGKILL))
 	set(unix.F_SETFL, unix.O_ASYNC)

@@ -46,6 +46,7 @@ func startSession(t *testing.T, change func(*shim.Config), argv ...string) *sess
 		}
 		os.RemoveAll(dir)
 	})
+
 	h := &sessionHost{t: t, cfg: shim.Config{
 		ID:     "s_1",
 		Dir:    dir,
@@ -55,22 +56,27 @@ func startSession(t *testing.T, change func(*shim.Config), argv ...string) *sess
 		Cwd:    "/",
 		Env:    []string{"PATH=" + os.Getenv("PATH"), "TERM=dumb"},
 	}}
+
 	if change != nil {
 		change(&h.cfg)
 	}
+
 	in, inW, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ready, readyW, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	h.cmd = exec.Command(filepath.Join(programs.Dir(t, "agentd-shim"), "agentd-shim"))
 	h.cmd.Stdin, h.cmd.ExtraFiles = in, []*os.File{readyW}
 	if err := h.cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	in.Close()
 	readyW.Close()
 	t.Cleanup(func() {
@@ -79,6 +85,7 @@ func startSession(t *testing.T, change func(*shim.Config), argv ...string) *sess
 		h.cmd.Wait()
 		ready.Close()
 	})
+
 	b, err := json.Marshal(h.cfg)
 	if err == nil {
 		_, err = inW.Write(append(b, '\n'))
@@ -86,11 +93,13 @@ func startSession(t *testing.T, change func(*shim.Config), argv ...string) *sess
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ready.SetReadDeadline(time.Now().Add(patience))
 	h.ready = bufio.NewReader(ready)
 	if c, err := h.ready.ReadByte(); err != nil || c != '+' {
 		t.Fatalf("the session host reports %q, %v", c, err)
 	}
+
 	return h
 }
 
@@ -176,6 +185,7 @@ func (c client) follow() (out []byte, exit frame.ExitStatus, err error) {
 		if err != nil {
 			return out, exit, fmt.Errorf("after %d bytes: %w", len(out), err)
 		}
+
 		switch kind {
 		case frame.Stdout, frame.Stderr:
 			at, data, err := frame.ParseData(p)
@@ -221,11 +231,13 @@ func TestQuietSessionNoticesThatClientsLeft(t *testing.T) { // R34
 	for range 150 {
 		h.attached(frame.AttachRequest{From: -1}).Close()
 	}
+
 	h.waitFor("no client is left", func() bool { return h.clients() == 0 })
 	last := h.attached(frame.AttachRequest{}) // before the signal, because an ended session waits for no new client
 	if kind, p := h.ask(frame.Signal, "TERM"); kind != frame.Done {
 		t.Fatalf(`ask(frame.Signal, "TERM"): got kind %c, %s; want kind frame.Done`, kind, p)
 	}
+
 	if _, exit := last.followed(t); exit.Signal != "TERM" || exit.Code != 143 {
 		t.Errorf(`followed: got exit %+v, want exit.Signal = "TERM" and exit code 143`, exit)
 	}
@@ -238,12 +250,14 @@ func TestSessionEndsAfterDirectoryIsRemoved(t *testing.T) {
 	h := startSession(t, func(c *shim.Config) { c.Stdin, c.Limit = true, 1 }, "sh", "-c", "read x; head -c 4000000 /dev/zero; exit 3")
 	c := h.attached(frame.AttachRequest{Writer: "w"})
 	defer c.Close()
+
 	if err := errors.Join(os.RemoveAll(h.cfg.Dir), os.MkdirAll(h.cfg.Dir+"/"+shim.SpoolDir, 0o700)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := c.Write(frame.AppendOffset(nil, frame.StdinEOF, 0)); err != nil {
 		t.Fatal(err)
 	}
+
 	for {
 		kind, p, err := c.Next()
 		if err != nil {
@@ -257,6 +271,7 @@ func TestSessionEndsAfterDirectoryIsRemoved(t *testing.T) {
 			break
 		}
 	}
+
 	h.waitUntilIdle()
 	if err := errors.Join(os.Remove(h.cfg.Dir+"/"+shim.SpoolDir), os.Remove(h.cfg.Dir)); err != nil {
 		t.Errorf("the session has written to the new directory: %v", err)
@@ -269,6 +284,7 @@ func TestReplayReportsOutputLostToFullDisk(t *testing.T) {
 	if err := os.Mkdir(dir+"/"+shim.SpoolDir, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	record, err := json.Marshal(shim.Exit{End: 100, Lost: 100, SessionExit: wire.SessionExit{Code: 4}})
 	if err == nil {
 		err = os.WriteFile(dir+"/"+shim.ExitFile, record, 0o600)
@@ -276,19 +292,24 @@ func TestReplayReportsOutputLostToFullDisk(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	near, far := net.Pipe()
 	defer near.Close()
+
 	go func() {
 		defer far.Close()
 		shim.Replay(far, frame.NewReader(far), "s_1", dir)
 	}()
+
 	if _, err := near.Write(frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{From: 40})); err != nil {
 		t.Fatal(err)
 	}
+
 	c := client{near, frame.NewReader(near)}
 	if kind, p, err := c.Next(); err != nil || kind != frame.Attached || !strings.Contains(string(p), `"end":100`) {
 		t.Errorf("Next: got kind %c, %s, error %v; want an attached frame that ends at 100", kind, p, err)
 	}
+
 	if kind, p, err := c.Next(); err != nil || kind != frame.Lost || !bytes.Equal(p, frame.AppendLost(nil, 40, 100)[5:]) {
 		t.Errorf("Next: got kind %c, %x, error %v; want a frame that reports bytes 40 to 100 as lost", kind, p, err)
 	}
@@ -303,17 +324,20 @@ func TestSessionWithTooManyClientsCanBeSignalled(t *testing.T) {
 	for range 64 {
 		all = append(all, h.attached(frame.AttachRequest{From: -1}))
 	}
+
 	c, kind, p := h.attach(frame.AttachRequest{From: -1})
 	c.Close()
 	if kind != frame.Error || !strings.Contains(string(p), wire.CodeBusy) || !strings.Contains(string(p), "limit 64") {
 		t.Fatalf("one client too many: got kind %c, %s; want a busy error that names the limit of 64", kind, p)
 	}
+
 	if n := h.clients(); n != 64 {
 		t.Errorf("%d clients", n)
 	}
 	if kind, p := h.ask(frame.Signal, "KILL"); kind != frame.Done {
 		t.Fatalf(`ask(frame.Signal, "KILL"): got kind %c, %s; want kind frame.Done`, kind, p)
 	}
+
 	for _, c := range all {
 		if _, exit := c.followed(t); exit.Signal != "KILL" {
 			t.Fatalf(`followed: got exit %+v, want exit.Signal = "KILL"`, exit)
@@ -329,20 +353,24 @@ func TestReconnectedClientReplacesDeadConnection(t *testing.T) { // R34
 	h := startSession(t, func(c *shim.Config) { c.Limit = 1 << 20 }, "head", "-c", strconv.Itoa(total), "/dev/zero")
 	dead := h.attached(frame.AttachRequest{Client: "one"}) // this client reads and acknowledges nothing
 	defer dead.Close()
+
 	other := h.attached(frame.AttachRequest{Client: "two"})
 	type followed struct {
 		n   int
 		err error
 	}
+
 	done := make(chan followed, 1)
 	go func() { // the client with the other name stays connected
 		out, _, err := other.follow()
 		done <- followed{len(out), err}
 	}()
+
 	out, exit := h.attached(frame.AttachRequest{Client: "one"}).followed(t)
 	if len(out) != total || exit.Code != 0 || exit.End != total {
 		t.Errorf("%d bytes, %+v", len(out), exit)
 	}
+
 	if f := <-done; f.n != total || f.err != nil {
 		t.Errorf("the other client got %d bytes: %v", f.n, f.err)
 	}
@@ -359,19 +387,23 @@ func TestBackgroundJobDoesNotKeepSessionOpen(t *testing.T) {
 	if _, err := c.Write(frame.AppendOffset(nil, frame.StdinEOF, 0)); err != nil {
 		t.Fatal(err)
 	}
+
 	out, exit := c.followed(t)
 	if exit.Code != 3 {
 		t.Errorf("followed: got exit %+v, want exit code 3", exit)
 	}
+
 	var job int
 	if _, err := fmt.Sscanf(string(out), "job %d.", &job); err != nil {
 		t.Fatalf("unexpected error: output: %s", out)
 	}
 	defer syscall.Kill(job, syscall.SIGKILL)
+
 	h.waitUntilIdle()
 	if err := syscall.Kill(job, 0); err != nil {
 		t.Errorf("the job was killed too: %v", err)
 	}
+
 	if e, err := shim.ReadExit(h.cfg.Dir); err != nil || e.Code != 3 || e.End != int64(len(out)) {
 		t.Errorf("ReadExit: got %+v, error %v; want code 3 at the end of the output", e, err)
 	}
@@ -382,6 +414,7 @@ func TestResizeReachesTerminal(t *testing.T) {
 		"sh", "-c", `trap 'stty size; exit' WINCH; stty size; while :; do sleep 0.05; done`)
 	c := h.attached(frame.AttachRequest{Writer: "w"})
 	defer c.Close()
+
 	resized := false
 	var out []byte
 	for {
@@ -395,6 +428,7 @@ func TestResizeReachesTerminal(t *testing.T) {
 		if kind == frame.Stdout {
 			out = append(out, p[8:]...)
 		}
+
 		if !resized && bytes.Contains(out, []byte("24 80")) {
 			resized = true
 			if _, err := c.Write(frame.AppendResize(nil, 40, 132)); err != nil {
@@ -402,6 +436,7 @@ func TestResizeReachesTerminal(t *testing.T) {
 			}
 		}
 	}
+
 	if !bytes.Contains(out, []byte("40 132")) {
 		t.Errorf("terminal size: got %q, want 40 132", out)
 	}
@@ -411,14 +446,17 @@ func TestResizeReachesTerminal(t *testing.T) {
 func TestReplayReportsUnreadableSpool(t *testing.T) {
 	near, far := net.Pipe()
 	defer near.Close()
+
 	go func() { // this goroutine ends when the connection is closed
 		shim.Replay(far, frame.NewReader(far), "s_1", t.TempDir())
 		far.Close()
 	}()
+
 	near.SetDeadline(time.Now().Add(patience))
 	if _, err := near.Write(frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{})); err != nil {
 		t.Fatal(err)
 	}
+
 	kind, p, err := frame.NewReader(near).Next()
 	if err != nil || kind != frame.Error || !strings.Contains(string(p), "cannot read the session's stored output") {
 		t.Fatalf("Next: got kind %c, %s, error %v; want an error frame about unreadable output", kind, p, err)
@@ -430,18 +468,22 @@ func TestChildrenCanCleanUpAfterTimeLimit(t *testing.T) {
 	// prints nothing, so the test also accepts empty output.
 	child := `trap 'while kill -0 $PPID; do sleep 0.01; done; echo cleaned; exit' TERM; printf "began "; sleep 1000 & wait`
 	h := startSession(t, func(c *shim.Config) { c.TimeoutS = 1 }, "sh", "-c", `sh -c "$0" 2>/dev/null; exit 0`, child)
+
 	// The session can end before a client attaches, so the test reads the stored output.
 	h.waitUntilIdle()
 	near, far := net.Pipe()
 	defer near.Close()
+
 	go func() { // this goroutine ends when the connection is closed
 		defer far.Close()
 		shim.Replay(far, frame.NewReader(far), h.cfg.ID, h.cfg.Dir)
 	}()
+
 	near.SetDeadline(time.Now().Add(patience))
 	if _, err := near.Write(frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{})); err != nil {
 		t.Fatal(err)
 	}
+
 	out, exit := client{near, frame.NewReader(near)}.followed(t)
 	if got := string(out); got != "began cleaned\n" && got != "cleaned\n" && got != "" || exit.Signal != "TERM" {
 		t.Errorf("got %q, %+v", out, exit)

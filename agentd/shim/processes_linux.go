@@ -46,6 +46,7 @@ func parseStat(stat []byte) (p process, ok bool) {
 	if from < 0 || to < from || len(fields) < 20 {
 		return process{}, false
 	}
+
 	p.name = string(stat[from+1 : to])
 	p.parent, _ = strconv.Atoi(fields[1])
 	p.group, _ = strconv.Atoi(fields[2])
@@ -61,6 +62,7 @@ func descendants(root process, all []process, skip func(process) bool) []process
 	for _, p := range all {
 		children[p.parent] = append(children[p.parent], p)
 	}
+
 	found := []process{root}
 	for i := 0; i < len(found); i++ {
 		parent := found[i]
@@ -72,6 +74,7 @@ func descendants(root process, all []process, skip func(process) bool) []process
 		}
 		delete(children, parent.pid)
 	}
+
 	return found[1:]
 }
 
@@ -84,6 +87,7 @@ func members(leader int) (job []process, spared bool) {
 	if !ok {
 		return nil, false
 	}
+
 	var all []process
 	entries, _ := os.ReadDir("/proc")
 	for _, e := range entries {
@@ -93,16 +97,19 @@ func members(leader int) (job []process, spared bool) {
 			}
 		}
 	}
+
 	agents := map[int]bool{} // the POSIX sessions of agentd, which include its supervisor, and of session hosts
 	for _, p := range all {
 		if p.session != leader && p.servesAgent() {
 			agents[p.session] = true
 		}
 	}
+
 	job = descendants(self, all, func(p process) bool {
 		spared = spared || agents[p.session]
 		return agents[p.session]
 	})
+
 	return job, spared
 }
 
@@ -111,13 +118,16 @@ func (p process) servesAgent() bool {
 	if p.name != "agentd" && p.name != "agentd-shim" {
 		return false
 	}
+
 	dir := "/proc/" + strconv.Itoa(p.pid)
 	own, _ := os.Executable()
 	program, err := os.Readlink(dir + "/exe")
+
 	versions := filepath.Dir(filepath.Dir(own))
 	if err != nil || filepath.Dir(filepath.Dir(program)) != versions {
 		return false
 	}
+
 	arguments, _ := os.ReadFile(dir + "/cmdline")
 	return p.name == "agentd-shim" || bytes.Contains(arguments, []byte("\x00run\x00"))
 }

@@ -93,6 +93,7 @@ func whyRefused(errno syscall.Errno, head []byte) string {
 	case errno != syscall.ENOENT && errno != syscall.ENOEXEC && errno != syscall.EACCES:
 		return errno.Error()
 	}
+
 	named, err := interpreter(head)
 	switch {
 	case err != nil:
@@ -100,6 +101,7 @@ func whyRefused(errno syscall.Errno, head []byte) string {
 	case bytes.HasPrefix(head, []byte("#!")):
 		return fmt.Sprintf("cannot run its interpreter %q: %v", named[0], errno)
 	}
+
 	return errno.Error()
 }
 

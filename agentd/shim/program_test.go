@@ -28,9 +28,11 @@ func TestExecutableFilesStartAsInAShell(t *testing.T) {
 			if err := os.WriteFile(file, []byte(c.content), 0o700); err != nil {
 				t.Fatal(err)
 			}
+
 			var exit frame.ExitStatus
 			h := startSession(t, nil, file, "7")
 			h.waitUntilIdle()
+
 			record, err := os.ReadFile(h.cfg.Dir + "/" + shim.ExitFile)
 			if err != nil || frame.ParseJSON(record, &exit) != nil {
 				t.Fatalf("exit record: got record %s, error %v; want valid JSON", record, err)
@@ -51,6 +53,7 @@ func TestBackgroundProcessCanWriteAfterTheSession(t *testing.T) { // R34
 	if err := os.WriteFile(dir+"/go", nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	h.waitFor("the background process has written", func() bool {
 		_, err := os.Stat(dir + "/alive")
 		return err == nil
@@ -63,18 +66,22 @@ func TestHangUpClosesInputAndOutput(t *testing.T) {
 		c.Stdin = true
 		c.Limit = 1 << 20
 	}
+
 	for _, program := range []string{"cat", "yes"} {
 		t.Run(program, func(t *testing.T) {
 			h := startSession(t, hangUp, program)
 			nc := h.dial()
 			defer nc.Close()
+
 			frames := frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{Client: "c", Writer: "w"})
 			if _, err := nc.Write(frame.AppendOffset(frames, frame.Ack, math.MaxInt64)); err != nil {
 				t.Fatal(err)
 			}
+
 			if kind, _, err := frame.NewReader(nc).Next(); err != nil || kind != frame.Attached {
 				t.Fatalf("Next: got kind %c, error %v; want kind frame.Attached and no error", kind, err)
 			}
+
 			nc.Close()
 			h.waitUntilIdle()
 		})

@@ -61,6 +61,7 @@ func (p *pumps) run(i int) {
 	take := func(framed []byte) bool {
 		return len(framed) == 0 || p.to.writeOutput(outputspool.Stdout+byte(i), framed) == nil
 	}
+
 	for p.startWaiting(i) {
 		framed, err := b.read(f, false)
 		p.stopWaiting(i)
@@ -72,6 +73,7 @@ func (p *pumps) run(i int) {
 			enlargePipe(f, pipeSize)
 		}
 	}
+
 	f.SetReadDeadline(time.Time{}) // stop() has set a deadline in the past, which would make every read fail
 	for got := 0; got < maxFinalRead; {
 		framed, err := b.read(f, true)

@@ -39,17 +39,20 @@ func TestSlowDiskLosesNoOutput(t *testing.T) { // R34
 		t.Fatal(err)
 	}
 	defer r.Close()
-	defer w.Close()                                         // the write end stays open, as if a background process still used the pipe
+	defer w.Close() // the write end stays open, as if a background process still used the pipe
+
 	want := bytes.Repeat([]byte("0123456789abcdef"), 3<<10) // more than one piece, but less than a pipe holds
 	if _, err := w.Write(want); err != nil {
 		t.Fatal(err)
 	}
+
 	sink := &blockingWriter{started: make(chan struct{}), proceed: make(chan struct{})}
 	p := (&command{outs: []*os.File{r}}).pump(sink)
 	<-sink.started
 	if p.idleFor(0) {
 		t.Error("a pump that is writing counts as idle")
 	}
+
 	p.stop() // stop while the first write is in progress
 	for ended := false; !ended; {
 		select {
@@ -59,6 +62,7 @@ func TestSlowDiskLosesNoOutput(t *testing.T) { // R34
 			ended = true
 		}
 	}
+
 	if !bytes.Equal(sink.b, want) {
 		t.Fatalf("got %d bytes of %d", len(sink.b), len(want))
 	}
@@ -75,6 +79,7 @@ func TestStopLeavesNothingInFullPipe(t *testing.T) { // R34
 	}
 	defer r.Close()
 	defer w.Close()
+
 	wrote := 0
 	write := func(n int) {
 		for {
@@ -86,6 +91,7 @@ func TestStopLeavesNothingInFullPipe(t *testing.T) { // R34
 			}
 		}
 	}
+
 	sink := &blockingWriter{started: make(chan struct{}), proceed: make(chan struct{})}
 	write(outputspool.MaxRecord) // a full record, so that the pump makes the pipe larger
 	p := (&command{outs: []*os.File{r}}).pump(sink)
@@ -95,6 +101,7 @@ func TestStopLeavesNothingInFullPipe(t *testing.T) { // R34
 	<-sink.started
 	write(2 * pipeSize)
 	p.stop()
+
 	for ended := false; !ended; {
 		select {
 		case sink.proceed <- struct{}{}:
@@ -103,6 +110,7 @@ func TestStopLeavesNothingInFullPipe(t *testing.T) { // R34
 			ended = true
 		}
 	}
+
 	if len(sink.b) != wrote {
 		t.Errorf("got %d bytes of %d", len(sink.b), wrote)
 	}
@@ -116,10 +124,12 @@ func TestStopEndsIdlePump(t *testing.T) {
 	}
 	defer r.Close()
 	defer w.Close()
+
 	s, err := outputspool.Create(t.TempDir()+"/spool", 0, false)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p := (&command{outs: []*os.File{r}}).pump(&session{spool: s})
 	for !p.idleFor(time.Millisecond) {
 		select {
@@ -128,6 +138,7 @@ func TestStopEndsIdlePump(t *testing.T) {
 		case <-time.After(time.Millisecond):
 		}
 	}
+
 	p.stop()
 	<-p.ended
 }
@@ -139,6 +150,7 @@ func TestStopEndsPumpOfEndlessOutput(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	flooding := make(chan struct{})
 	go func() { // this goroutine ends when the read end is closed
 		defer close(flooding)
@@ -148,10 +160,12 @@ func TestStopEndsPumpOfEndlessOutput(t *testing.T) {
 			}
 		}
 	}()
+
 	s, err := outputspool.Create(t.TempDir()+"/spool", 0, true)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p := (&command{outs: []*os.File{r}}).pump(&session{spool: s})
 	p.stop()
 	<-p.ended

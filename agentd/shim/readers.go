@@ -88,10 +88,12 @@ func (c *conn) setSilent(silent bool) {
 func (s *session) ack() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	held := int64(math.MaxInt64)
 	if s.starter.timer != nil {
 		held = s.starter.acked
 	}
+
 	acked := held
 	for c := range s.conns {
 		if !c.attached.Load() {
@@ -102,6 +104,7 @@ func (s *session) ack() {
 			held = min(held, c.acked.Load())
 		}
 	}
+
 	if s.attached() > 0 {
 		s.spool.Ack(acked)
 	}

@@ -46,6 +46,7 @@ func TestCommandWaitsOnlyForPipes(t *testing.T) { // R34
 		nc.Write(frame.AppendOffset(nil, frame.Ack, math.MaxInt64))
 		nc.Close()
 	}
+
 	slow := func(nc net.Conn) {
 		for range time.Hour / frame.Heartbeat {
 			time.Sleep(frame.Heartbeat)
@@ -53,6 +54,7 @@ func TestCommandWaitsOnlyForPipes(t *testing.T) { // R34
 		}
 		leaves(nc)
 	}
+
 	for name, c := range map[string]struct {
 		client *frame.AttachRequest
 		does   func(net.Conn)
@@ -78,11 +80,13 @@ func TestCommandWaitsOnlyForPipes(t *testing.T) { // R34
 				s := newFollowedSession(t, dir)
 				var client sync.WaitGroup
 				defer client.Wait()
+
 				if c.client != nil {
 					nc, _ := s.attachWith(t, *c.client)
 					defer nc.Close()
 					client.Go(func() { c.does(nc) })
 				}
+
 				begun := time.Now()
 				s.print(t, strings.Repeat("x", 3*outputspool.MinLimit))
 				if took := time.Since(begun).Truncate(time.Second); took != c.waits {
@@ -103,6 +107,7 @@ func TestTerminalGetsModesAndTail(t *testing.T) { // R34
 				request := frame.AttachRequest{Terminal: true, Tail: true}
 				nc, r := s.attachWith(t, request)
 				s.print(t, modes+strings.Repeat(line, 4*maxLag/len(line))+"end")
+
 				limit := 2*tailWindow + tailSize
 				if returns {
 					nc.Close()
@@ -111,6 +116,7 @@ func TestTerminalGetsModesAndTail(t *testing.T) { // R34
 					limit = tailSize
 				}
 				defer nc.Close()
+
 				var gap frame.Skipped
 				var tail []byte
 				total := 0
@@ -127,9 +133,11 @@ func TestTerminalGetsModesAndTail(t *testing.T) { // R34
 						nc.Write(frame.AppendOffset(nil, frame.Ack, at+int64(len(data))))
 					}
 				}
+
 				if total > limit || gap.Modes != modes || !bytes.HasPrefix(tail, []byte(line)) {
 					t.Errorf("got %d bytes, the modes %q, and a tail that begins with %.20q", total, gap.Modes, tail)
 				}
+
 				synctest.Wait()
 				if !s.terminal.shrunk {
 					t.Error("the program is not asked to redraw")
@@ -146,11 +154,13 @@ func TestDeliveredOutputOfRshIsDeleted(t *testing.T) {
 		s.cfg.HangUp = true
 		nc, r := s.attach(t, "rsync")
 		defer nc.Close()
+
 		s.print(t, strings.Repeat("x", outputspool.MinLimit/2))
 		s.spool.Close()
 		if oldest := s.spool.State().Oldest; oldest != 0 {
 			t.Errorf("%d bytes were deleted before their delivery", oldest)
 		}
+
 		go keepUp(nc, r)
 		synctest.Wait()
 		if st := s.spool.State(); st.Oldest != st.End || st.Lost != 0 {
@@ -166,22 +176,26 @@ func TestEndOverSilentLinkStaysUnread(t *testing.T) { // R34
 		s.cfg.Dir = dir
 		s.exit = &frame.ExitStatus{}
 		close(s.exited)
+
 		listener, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer listener.Close()
+
 		client, err := net.Dial("tcp", listener.Addr().String())
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer client.Close()
+
 		host, acceptErr := listener.Accept()
 		s.lock, err = os.Create(dir + "/" + LockFile)
 		if err := errors.Join(acceptErr, err); err != nil {
 			t.Fatal(err)
 		}
 		defer s.lock.Close()
+
 		s.serve(host)
 		client.Write(frame.AppendJSON(frame.Append(nil, frame.Hello, []byte("fx_t")), frame.Attach, frame.AttachRequest{Confirms: true}))
 		io.Copy(io.Discard, client)
@@ -190,6 +204,7 @@ func TestEndOverSilentLinkStaysUnread(t *testing.T) { // R34
 		} else {
 			host.Close() // as after drainTimeout
 		}
+
 		s.wg.Wait()
 		if Marked(dir, ReadFile) != arrives {
 			t.Errorf("the end arrives: %t; the mark says otherwise", arrives)
@@ -226,6 +241,7 @@ func newEndingSession(t *testing.T, size int) *session {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { lock.Close() })
+
 	s := newLimitedTestSession(t, dir)
 	s.cfg.Dir = dir
 	s.lock = lock

@@ -31,24 +31,29 @@ func replay(nc net.Conn, r *frame.Reader, id, dir string) (last []byte, err erro
 	if err != nil {
 		return nil, err
 	}
+
 	var a frame.AttachRequest
 	if t != frame.Attach || frame.ParseJSON(p, &a) != nil {
 		return nil, frame.ErrMalformed
 	}
+
 	exit := frame.ExitStatus{Gone: true}
 	if e, err := ReadExit(dir); err == nil {
 		exit = frame.ExitStatus{End: e.End, SessionExit: e.SessionExit}
 	}
+
 	exit.Shutdown = endedByShutdown(dir, "", exit)
 	st, err := outputspool.Open(dir + "/" + SpoolDir)
 	if err != nil {
 		return nil, err
 	}
+
 	state := st.State()
 	exit.End = max(exit.End, state.End)
 	if a.From < 0 || a.From > exit.End {
 		a.From = exit.End
 	}
+
 	buf := frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{
 		Session: id,
 		State:   wire.SessionExited,
@@ -56,6 +61,7 @@ func replay(nc net.Conn, r *frame.Reader, id, dir string) (last []byte, err erro
 		End:     exit.End,
 		Text:    a.Text,
 	})
+
 	missedEnd := a.From
 	if a.Text || (wantsTranscript(a, a.From, state.End) && hasTranscript(dir)) {
 		t := transcribe(dir, st, nil, state.End)
@@ -75,8 +81,10 @@ func replay(nc net.Conn, r *frame.Reader, id, dir string) (last []byte, err erro
 		a.From = skip.To
 		missedEnd = skip.To
 	}
+
 	cur := st.Cursor(a.From)
 	defer cur.Close()
+
 	for {
 		chunk, ok, err := cur.Next(frame.MaxData)
 		if err != nil {
@@ -85,6 +93,7 @@ func replay(nc net.Conn, r *frame.Reader, id, dir string) (last []byte, err erro
 		if !ok {
 			break
 		}
+
 		if buf = appendChunk(buf, chunk); len(buf) >= frame.MaxData {
 			nc.SetDeadline(time.Now().Add(drainTimeout))
 			if _, err := nc.Write(buf); err != nil {
@@ -93,9 +102,11 @@ func replay(nc net.Conn, r *frame.Reader, id, dir string) (last []byte, err erro
 			buf = buf[:0]
 		}
 	}
+
 	if at := cur.At(); at < exit.End { // output that was lost because the disk was full
 		buf = frame.AppendLost(buf, at, exit.End)
 	}
+
 	Mark(dir, readMark(missedEnd, state.Oldest)) // without the mark, the session only stays longer
 	return frame.AppendJSON(buf, frame.Exit, exit), nil
 }

@@ -42,6 +42,7 @@ type replyFilter struct {
 func (s *session) chooseAnswerer(q query) {
 	s.input.mu.Lock()
 	defer s.input.mu.Unlock()
+
 	var windows []*conn
 	var answerer *conn
 	for c := range s.conns {
@@ -54,9 +55,11 @@ func (s *session) chooseAnswerer(q query) {
 			answerer = c
 		}
 	}
+
 	if answerer == nil || len(windows) == 1 {
 		return
 	}
+
 	shared := &sharedQuery{query: q, s: s, answerer: &answerer.writer.replies}
 	shared.addTo(&shared.answerer.chosenFor)
 	for _, c := range windows {
@@ -72,10 +75,12 @@ func (q *sharedQuery) addTo(list *[]*sharedQuery) {
 func (q *sharedQuery) useSpare() {
 	q.s.input.mu.Lock()
 	defer q.s.input.mu.Unlock()
+
 	late := q.answerer
 	if late == nil {
 		return
 	}
+
 	late.activeAt = time.Time{}
 	for _, earlier := range late.chosenFor[:slices.Index(late.chosenFor, q)+1] {
 		if earlier.answerer != nil && earlier.spare != "" {
@@ -126,9 +131,11 @@ func (f *replyFilter) filter(input []byte) []byte {
 			at++
 		}
 	}
+
 	if ansi.IsTyped(input) {
 		f.activeAt = time.Now()
 	}
+
 	return input
 }
 
@@ -137,6 +144,7 @@ func (f *replyFilter) takeReply(input []byte) (_ *sharedQuery, size int, isCut b
 	if input[0] != ansi.Escape {
 		return nil, 0, false
 	}
+
 	for i, q := range f.owed {
 		size, mayBe := q.kind.Reply(input)
 		if size > 0 {
@@ -145,5 +153,6 @@ func (f *replyFilter) takeReply(input []byte) (_ *sharedQuery, size int, isCut b
 		}
 		isCut = isCut || mayBe
 	}
+
 	return nil, 0, isCut
 }

@@ -52,10 +52,12 @@ func ScriptCommand(script []byte, path string, given []string, cwd string) (prog
 	if err != nil {
 		return "", nil, fmt.Errorf("%s: %w", given[0], err)
 	}
+
 	program = argv[0]
 	if !filepath.IsAbs(program) { // the kernel does not search PATH for an interpreter
 		program = "./" + program
 	}
+
 	program, err = lookPath(program, cwd, nil)
 	if errors.Is(err, exec.ErrNotFound) {
 		err = fs.ErrNotExist
@@ -63,6 +65,7 @@ func ScriptCommand(script []byte, path string, given []string, cwd string) (prog
 	if err != nil {
 		return "", nil, fmt.Errorf("%s: cannot run its interpreter %q: %w", given[0], argv[0], err)
 	}
+
 	argv = append(argv, path)
 	return program, append(argv, given[1:]...), nil
 }
@@ -84,10 +87,12 @@ func interpreter(script []byte) ([]string, error) {
 	case len(first) > maxInterpreterLine:
 		return nil, fmt.Errorf("the #! line is too long: %d bytes (limit %d)", len(first), maxInterpreterLine)
 	}
+
 	line = strings.Trim(line, " \t")
 	end := strings.IndexAny(line, " \t")
 	if end < 0 {
 		return []string{line}, nil
 	}
+
 	return []string{line[:end], strings.TrimLeft(line[end:], " \t")}, nil
 }

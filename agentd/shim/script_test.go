@@ -9,6 +9,7 @@ func FuzzInterpreter(f *testing.F) {
 	for _, seed := range []string{"", "#!", "#!/bin/sh -e -u\n", "#! \t/bin/sh\r\n", "#!\x00", "#!" + strings.Repeat("x", 300)} {
 		f.Add([]byte(seed))
 	}
+
 	f.Fuzz(func(t *testing.T, script []byte) {
 		argv, err := interpreter(script)
 		if err != nil {

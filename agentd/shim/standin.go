@@ -98,6 +98,7 @@ func (s *session) updateFocus() {
 	if s.terminal == nil || isAttended == st.isAttended {
 		return
 	}
+
 	st.isAttended = isAttended
 	switch {
 	case !s.terminal.modes().ReportsFocus():
@@ -122,6 +123,7 @@ func (s *session) hasUserBefore(offset int64) bool {
 func (s *session) answer(q query) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	st := &s.standIn
 	switch {
 	case q.kind == ansi.FocusQuery:
@@ -152,6 +154,7 @@ func (s *session) sendReports() {
 	from := new(writer)
 	firstClient := time.NewTimer(awayAfter)
 	defer firstClient.Stop()
+
 	for {
 		select {
 		case <-s.exited:

@@ -62,6 +62,7 @@ func withStandIn(t *testing.T, startsAttached bool, test func(x *standInTest)) {
 		x.input = newInput(x, true)
 		x.adoptTerminal(newTerminal(nil, windowSize{24, 80}))
 		go x.input.run()
+
 		go x.sendReports()
 		defer x.input.close()
 		defer func() {
@@ -70,6 +71,7 @@ func withStandIn(t *testing.T, startsAttached bool, test func(x *standInTest)) {
 			x.exit = new(frame.ExitStatus)
 			close(x.exited)
 		}()
+
 		test(x)
 	})
 }
@@ -83,6 +85,7 @@ func TestFocusFollowsUser(t *testing.T) {
 		script := x.window(frame.AttachRequest{From: -1})
 		script.Close()
 		x.expect("after a script attached", "")
+
 		nc := x.window(frame.AttachRequest{})
 		x.expect("after attaching", ansi.FocusIn)
 		time.Sleep(awayAfter)
@@ -148,6 +151,7 @@ func TestShortSessionStartsAtTopOfWindow(t *testing.T) {
 		x.print(x.t, "Push?\r\n> ")
 		nc, r := x.attachWith(x.t, frame.AttachRequest{Tail: true, Transcript: true, Rows: 24, Cols: 80})
 		defer nc.Close()
+
 		window := ansi.NewScreen(24, 80)
 		window.Scan([]byte("local text\r\n$ fleet attach box\r\n"))
 		for kind, payload, err := r.Next(); err == nil && kind != frame.Skip; kind, payload, err = r.Next() {
@@ -155,6 +159,7 @@ func TestShortSessionStartsAtTopOfWindow(t *testing.T) {
 				window.Scan(payload)
 			}
 		}
+
 		window.Scan([]byte("y\x1b[HPull?"))
 		if got, want := string(window.Text()), "local text\n$ fleet attach box\nPull?\n> y\n"; got != want {
 			x.t.Errorf("the window shows %q, want %q", got, want)

@@ -54,10 +54,12 @@ func (s Step) Run(ctx context.Context, program string, cmd *exec.Cmd) Result {
 		s.Cgroup = filepath.Join(s.Cgroup, s.Name+"-"+strconv.FormatInt(time.Now().UnixNano(), 36))
 		defer cgroup.Remove(s.Cgroup)
 	}
+
 	text, _ := json.Marshal(s) // never fails: it has only numbers and strings
 	name := cmd.Args[0]
 	cmd.Path = program
 	cmd.Args = append([]string{program, stepArg, string(text)}, cmd.Args...)
+
 	stop, result, err := startWithPipes(cmd)
 	if err != nil {
 		fmt.Fprintf(cmd.Stderr, "agentd: cannot start %s: %v\n", name, err)
@@ -69,17 +71,20 @@ func (s Step) Run(ctx context.Context, program string, cmd *exec.Cmd) Result {
 	defer stop.Close()
 	defer result.Close()
 	defer context.AfterFunc(ctx, func() { stop.Close() })()
+
 	cmd.Wait()
 	var told Result
 	if json.NewDecoder(result).Decode(&told) == nil {
 		return told
 	}
+
 	if r, found := s.Result(); found { // the process was killed between the two
 		return r
 	}
 	if s.Cgroup != "" {
 		cgroup.Kill(s.Cgroup)
 	}
+
 	return Result{Exit: wire.ExitCutOff, Code: abandoned}
 }
 
@@ -90,6 +95,7 @@ func startWithPipes(cmd *exec.Cmd) (stop, result *os.File, err error) {
 		return nil, nil, err
 	}
 	defer theirStop.Close()
+
 	result, theirResult, err := os.Pipe()
 	if err == nil {
 		defer theirResult.Close()
@@ -101,6 +107,7 @@ func startWithPipes(cmd *exec.Cmd) (stop, result *os.File, err error) {
 		result.Close()
 		return nil, nil, err
 	}
+
 	return stop, result, nil
 }
 
@@ -124,17 +131,20 @@ func (s Step) supervise(argv []string) Result {
 	adoptOrphans()
 	ReserveThreads(spareThreads)
 	syscall.CloseOnExec(stopFD)
+
 	j, err := startJob(argv, s.Cgroup)
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "agentd: cannot start %s: %v\n", argv[0], err)
 		return Result{Exit: startFailure(err).Code, Unstarted: true}
 	}
 	defer tie(j.leader)()
+
 	go terminateOnStop(j)
 	exit, cause := j.wait(caught, s.Timeout, func(p progress) { markSurvivors(s.Dir, p.survivors) })
 	if cause != "" && exit.Code == 0 {
 		exit.Code = wire.ExitCutOff
 	}
+
 	return Result{Exit: exit.Code, Code: cause}
 }
 
@@ -150,6 +160,7 @@ func startJob(argv []string, cgroupDir string) (j *job, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	launch := func(path string, argv []string, attr *syscall.SysProcAttr, group string) error {
 		process, err := os.StartProcess(path, argv, &os.ProcAttr{Files: []*os.File{os.Stdin, os.Stdout, os.Stderr}, Sys: attr})
 		if err != nil {
@@ -158,6 +169,7 @@ func startJob(argv []string, cgroupDir string) (j *job, err error) {
 		j = newJob(process.Pid, group)
 		return process.Release() // the job reaps the process
 	}
+
 	err = StartLikeShell(path, argv, func(path string, argv []string) error {
 		if group, err := cgroup.Create(cgroupDir); err == nil {
 			defer group.Close()
@@ -169,5 +181,6 @@ func startJob(argv []string, cgroupDir string) (j *job, err error) {
 		}
 		return launch(path, argv, &syscall.SysProcAttr{Setsid: true}, "")
 	})
+
 	return j, err
 }

@@ -38,16 +38,19 @@ func (c *conn) skipIfBehind(b []byte) []byte {
 	if !c.request.Tail || gapInFlight || c.windowIsFull() {
 		return b
 	}
+
 	allowed := int64(maxLag)
 	if !o.tail.begun && c.request.Redraw { // the person returns
 		allowed = tailSize
 	}
+
 	o.tail.begun = true
 	end := c.s.spool.State().End
 	skip := frame.Skipped{From: o.next.At()}
 	if end-skip.From <= allowed {
 		return b
 	}
+
 	if c.s.terminal != nil {
 		start := c.s.terminal.tailStart()
 		skip.To = start.offset
@@ -55,9 +58,11 @@ func (c *conn) skipIfBehind(b []byte) []byte {
 	} else {
 		skip.To = nextBoundary(c.s.spool.Cursor(end - tailSize))
 	}
+
 	if skip.To <= skip.From {
 		return b
 	}
+
 	o.next.Close()
 	o.next = c.s.spool.Cursor(skip.To)
 	c.forgiveReplies(skip.From, skip.To)

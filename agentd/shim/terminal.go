@@ -65,12 +65,15 @@ func (t *terminal) scan(record []byte) []query {
 	if t == nil {
 		return nil
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	title := t.output.Title
 	if t.output.Alert == "" {
 		t.alertedAt = time.Now()
 	}
+
 	cut := 0
 	if since := t.scanned - t.checkpoints[len(t.checkpoints)-1].offset; since >= checkpointEvery {
 		cut = ansi.Boundary(record)
@@ -83,16 +86,19 @@ func (t *terminal) scan(record []byte) []query {
 			}
 		}
 	}
+
 	t.advance(record[cut:])
 	for len(t.checkpoints) > 1 && t.scanned-t.checkpoints[0].offset > tailSize {
 		t.checkpoints = slices.Delete(t.checkpoints, 0, 1)
 	}
+
 	if t.output.Title != title {
 		t.titleGroup = t.foreground()
 	}
 	if time.Since(t.typedAt) < echoWithin {
 		t.output.Alert = ""
 	}
+
 	asked := t.asked
 	t.asked = nil
 	return asked
@@ -192,11 +198,14 @@ func (t *terminal) redraw() {
 	if t == nil {
 		return
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if t.shrunk || t.size.rows < 2 {
 		return
 	}
+
 	t.shrunk = true
 	t.setSize(windowSize{t.size.rows - 1, t.size.cols})
 	time.AfterFunc(redrawPause, func() { // after the session's end, the file is closed and nothing happens
@@ -211,12 +220,15 @@ func (t *terminal) status() (status wire.SessionStatus) {
 	if t == nil {
 		return status
 	}
+
 	group := t.foreground()
 	if group > 0 {
 		status.Program = processName(group)
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	status.Alert = t.output.Alert
 	if status.Alert != "" {
 		status.WaitingS = time.Since(t.alertedAt).Seconds()
@@ -224,6 +236,7 @@ func (t *terminal) status() (status wire.SessionStatus) {
 	if group == t.titleGroup { // the title of a shell's prompt does not describe the command that runs now
 		status.Title = t.output.Title
 	}
+
 	return status
 }
 
@@ -257,17 +270,21 @@ func startInTerminal(cmd *exec.Cmd, want *wire.PTY) (_ *os.File, err error) {
 			master.Close()
 		}
 	}()
+
 	settings, err := unix.IoctlGetTermios(int(tty.Fd()), getTermios)
 	if err != nil {
 		return nil, err
 	}
+
 	settings.Iflag |= unix.IUTF8
 	if err := unix.IoctlSetTermios(int(tty.Fd()), setTermios, settings); err != nil {
 		return nil, err
 	}
+
 	if err := pty.Setsize(master, &pty.Winsize{Rows: want.Rows, Cols: want.Cols}); err != nil {
 		return nil, err
 	}
+
 	cmd.Stdin = tty
 	cmd.Stdout = tty
 	cmd.Stderr = tty

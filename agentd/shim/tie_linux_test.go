@@ -20,16 +20,19 @@ func startTied(t *testing.T, script string) (*sessionHost, *os.File) {
 	if err := syscall.Mkfifo(fifo, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	h := startSession(t, func(c *shim.Config) { c.Tied = true }, "sh", "-c", `exec 4>"$0"; `+script, fifo)
 	pipe, err := os.Open(fifo)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { pipe.Close() })
+
 	pipe.SetReadDeadline(time.Now().Add(patience))
 	if _, err := pipe.Read(make([]byte, 1)); err != nil {
 		t.Fatal(err)
 	}
+
 	return h, pipe
 }
 

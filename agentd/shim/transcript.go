@@ -62,22 +62,27 @@ func transcribe(dir string, output storedOutput, marks []checkpoint, end int64) 
 	case end > maxScan:
 		start = savedScreen{Offset: nextBoundary(output.Cursor(end - maxScan)), Rows: start.Rows, Cols: start.Cols, Truncated: true}
 	}
+
 	t := &transcript{Screen: ansi.NewScreen(start.Rows, start.Cols), end: start.Offset, hasGaps: start.Truncated}
 	t.ImpliesReturn = !hadTerminal
 	t.Scan(start.Snapshot)
+
 	cursor := output.Cursor(start.Offset)
 	defer cursor.Close()
+
 	for _, mark := range marks {
 		if mark.offset >= start.Offset {
 			t.readUpTo(cursor, mark.offset)
 			t.Resize(int(mark.size.rows), int(mark.size.cols))
 		}
 	}
+
 	t.readUpTo(cursor, end)
 	t.end = min(cursor.At(), end) // after a power failure, the saved screen can be ahead of the spool
 	if t.Pending() < frame.MaxData {
 		t.end = max(t.end-int64(t.Pending()), 0) // the next reader needs the whole sequence
 	}
+
 	return t
 }
 
@@ -155,6 +160,7 @@ func (s *session) keepTranscript() {
 			}
 			continue
 		}
+
 		s.saveTranscript()
 		select {
 		case <-time.After(savePause):
@@ -191,10 +197,12 @@ func wantsTranscript(a frame.AttachRequest, from, end int64) bool {
 func (c *conn) appendTranscript(b []byte, from, end int64) (frames []byte, next int64) {
 	frames, next = b, from // after a panic, the client gets the tail
 	defer surviveEmulator()
+
 	isReturn := c.s.terminal != nil && wantsTranscript(c.request, from, end)
 	if !isReturn && !c.request.Text {
 		return b, from
 	}
+
 	t := c.s.transcribe()
 	var text []byte
 	switch {
@@ -206,19 +214,24 @@ func (c *conn) appendTranscript(b []byte, from, end int64) (frames []byte, next 
 		t.Resize(int(c.size.rows), int(c.size.cols))
 		text = t.Snapshot()
 	}
+
 	b, skip := t.appendFrames(b, from, text)
 	c.forgiveReplies(from, skip.To)
 	c.s.terminal.requestSave()
+
 	c.outbox.lock <- struct{}{}
 	defer func() { <-c.outbox.lock }()
+
 	tail := &c.outbox.tail
 	tail.begun = true
 	if isReturn && !c.s.terminal.modes().IsAlternate() {
 		tail.redraw = false // on the main screen, a program such as less -X would print its lines again
 	}
+
 	tail.skipEnd = skip.To
 	if !skip.Whole {
 		tail.missedEnd = skip.To
 	}
+
 	return b, skip.To
 }

@@ -91,6 +91,7 @@ func FuzzSavedScreen(f *testing.F) {
 	f.Add(`{"offset":2,"rows":24,"cols":80,"snapshot":"aGk="}`)
 	f.Add(`{"offset":9000000000,"rows":-1,"cols":9000000000}`)
 	f.Add(`{"offset":-1`)
+
 	f.Fuzz(func(t *testing.T, content string) {
 		r := newRecording(t)
 		r.print("hi there", false)
@@ -109,6 +110,7 @@ func BenchmarkLongestTranscript(b *testing.B) {
 	for n := 0; log.Len() < maxScan-markEvery; n++ {
 		fmt.Fprintf(&log, "\x1b[32mok\x1b[0m compiled package %d of the project in 0.%03d seconds\r\n", n, n%1000)
 	}
+
 	for name, output := range map[string]string{"spinner": spinner(maxScan - markEvery), "log": log.String()} {
 		b.Run(name, func(b *testing.B) {
 			r := newRecording(b)

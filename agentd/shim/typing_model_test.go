@@ -71,6 +71,7 @@ func drawTypingPlan(r *rapid.T) typingPlan {
 			Reattaches: reattaches && rapid.Bool().Draw(r, "reattaches"),
 		}
 	})
+
 	stall := rapid.Custom(func(r *rapid.T) outage {
 		directions := rapid.IntRange(0, 2).Draw(r, "directions")
 		return outage{
@@ -79,6 +80,7 @@ func drawTypingPlan(r *rapid.T) typingPlan {
 			Up:    directions != 1, Down: directions != 2, End: rapid.SampledFrom([]ending{recovers, replaced, breaks}).Draw(r, "end"),
 		}
 	})
+
 	return typingPlan{
 		AwaitsRelay: rapid.Bool().Draw(r, "awaits a relay"),
 		OneWay:      rapid.SampledFrom([]time.Duration{s / 100, s / 5, s / 2}).Draw(r, "one way"),
@@ -101,6 +103,7 @@ func TestTypingAcrossOutages(t *testing.T) { // R34
 	long := []typedLine{{After: s, PerKey: s / 10, Length: 150, End: "\r"}}
 	enter := []typedLine{{After: 12 * s, End: "\r"}}
 	ahead := []typedLine{{After: s, PerKey: s / 10, Length: 40, End: "\r", Reattaches: true}}
+
 	silence := func(lasts time.Duration, end ending) []outage { return []outage{{3 * s, lasts, true, true, end}} }
 	for name, c := range map[string]struct {
 		plan     typingPlan
@@ -184,9 +187,11 @@ func (m *typingRun) play() {
 	m.print("$ ")
 	ctx, stop := context.WithCancel(context.Background())
 	m.wg.Go(func() { m.askPeriodically(ctx) })
+
 	window := m.openWindow()
 	time.Sleep(4 * m.OneWay)
 	m.wg.Go(m.causeOutages)
+
 	const settle = 4 * time.Minute // longer than all outages together
 	for _, line := range m.Lines {
 		time.Sleep(line.After)
@@ -195,15 +200,18 @@ func (m *typingRun) play() {
 			window.close()
 			window = m.openWindow()
 		}
+
 		for range line.Length {
 			m.press(window, "")
 			time.Sleep(line.PerKey)
 		}
+
 		if line.End == "\x03" { // before the terminal is in raw mode, Ctrl-C is a signal
 			<-window.connected
 		}
 		m.press(window, line.End)
 	}
+
 	time.Sleep(settle)
 	window.close()
 	stop()
@@ -275,15 +283,18 @@ func (m *typingRun) openWindow() *typingWindow {
 		cancel()
 		close(w.keys)
 	}
+
 	keyboard := &agentclient.Keyboard{Discarding: w.notice, Discarded: func() {}, Recovered: func() {}}
 	if m.AwaitsRelay {
 		keyboard.Drain = w.drain
 	}
+
 	m.wg.Go(func() {
 		client := agentclient.New(m)
 		defer client.Close()
 		client.Attach(ctx, "s_1", 0, agentclient.Attachment{Stdin: w, Stdout: w, Keyboard: keyboard, Watched: true, Patience: agentclient.Forever})
 	})
+
 	return w
 }
 
@@ -313,9 +324,11 @@ func (w *typingWindow) Write(p []byte) (int, error) {
 	m := w.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if w.shown == 0 {
 		close(w.connected)
 	}
+
 	w.shown += len(p)
 	m.shown = max(m.shown, w.shown)
 	for i, q := range m.questions {
@@ -323,6 +336,7 @@ func (w *typingWindow) Write(p []byte) (int, error) {
 			m.questions[i].shownAt = time.Now()
 		}
 	}
+
 	return len(p), nil
 }
 
@@ -338,6 +352,7 @@ func (m *typingRun) causeOutages() {
 			m.downUntil = until
 		}
 		m.mu.Unlock()
+
 		time.Sleep(o.Lasts)
 		m.mu.Lock()
 		switch o.End {
@@ -365,6 +380,7 @@ func (m *typingRun) Dial(context.Context) (net.Conn, error) {
 	m.mu.Lock()
 	m.abandonedAt = time.Now() // the mux replaces another connection before this one succeeds
 	m.mu.Unlock()
+
 	client, near := net.Pipe()
 	m.wg.Go(func() {
 		defer near.Close()
@@ -372,19 +388,23 @@ func (m *typingRun) Dial(context.Context) (net.Conn, error) {
 		if _, err := http.ReadRequest(sent); err != nil {
 			return
 		}
+
 		io.WriteString(near, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: "+wire.UpgradeSession+"\r\n\r\n")
 		far, host := net.Pipe()
 		m.host.serve(host)
 		far.Write(frame.Append(nil, frame.Hello, []byte("fx_t")))
+
 		m.mu.Lock()
 		m.conns = append(m.conns, func() {
 			near.Close()
 			far.Close()
 		})
 		m.mu.Unlock()
+
 		m.wg.Go(func() { m.carry(sent, far, &m.upUntil) })
 		m.carry(far, near, &m.downUntil)
 	})
+
 	return client, nil
 }
 
@@ -395,6 +415,7 @@ func (m *typingRun) carry(from io.Reader, to net.Conn, stalledUntil *time.Time) 
 		kind    frame.Type
 		payload []byte
 	}
+
 	packets := make(chan packet, 10_000)
 	m.wg.Go(func() {
 		defer close(packets)
@@ -407,6 +428,7 @@ func (m *typingRun) carry(from io.Reader, to net.Conn, stalledUntil *time.Time) 
 		}
 	})
 	defer to.Close()
+
 	for p := range packets {
 		time.Sleep(time.Until(p.due))
 		m.mu.Lock()
@@ -428,6 +450,7 @@ func (m *typingRun) check() error {
 			windows++
 		}
 	}
+
 	for i, key := range m.keys {
 		typed += key.text
 		if key.arrivedAt.IsZero() {
@@ -441,9 +464,11 @@ func (m *typingRun) check() error {
 			return err
 		}
 	}
+
 	withoutCtrlC := strings.NewReplacer("\x03", "").Replace
 	isHealthy := len(m.Outages) == 0
 	onlyStalls := !slices.ContainsFunc(m.Outages, func(o outage) bool { return o.End == breaks || o.Lasts >= frame.MaxStall })
+
 	typedAtRelay := m.AwaitsRelay && windows > 1
 	switch {
 	case withoutCtrlC(m.received) != withoutCtrlC(arrived):
@@ -459,6 +484,7 @@ func (m *typingRun) check() error {
 	case m.TickEvery == 0 && windows == 1 && m.received != typed:
 		return fmt.Errorf("keys were discarded although the user missed nothing: typed %q, received %q", typed, m.received)
 	}
+
 	return nil
 }
 
@@ -469,6 +495,7 @@ func (m *typingRun) checkGapBefore(i int) error {
 	for first > 0 && m.keys[first-1].arrivedAt.IsZero() {
 		first--
 	}
+
 	key := m.keys[i]
 	switch {
 	case first == i:
@@ -478,11 +505,13 @@ func (m *typingRun) checkGapBefore(i int) error {
 	case key.shown < m.keys[first].printed:
 		return fmt.Errorf("keys %d to %d were discarded, but key %d was delivered before the screen was current", first, i-1, i)
 	}
+
 	for _, at := range m.notices {
 		if !at.Before(m.keys[first].typedAt) && key.typedAt.Sub(at) >= pause {
 			return nil
 		}
 	}
+
 	return fmt.Errorf("keys %d to %d were discarded, but key %d was delivered before the user could read the notice", first, i-1, i)
 }
 
@@ -499,5 +528,6 @@ func (m *typingRun) checkNotBlind(i int) error {
 			}
 		}
 	}
+
 	return nil
 }

@@ -58,13 +58,16 @@ func Save(dir string, c *Config) error {
 	if err != nil {
 		return err
 	}
+
 	if err := os.MkdirAll(filepath.Join(dir, StopsDir), 0o700); err != nil {
 		return err
 	}
+
 	sessions := filepath.Dir(dir)
 	if err := errors.Join(FlushTree(dir), durable.SyncDir(sessions), durable.SyncDir(filepath.Dir(sessions))); err != nil {
 		return err
 	}
+
 	return durable.WriteFile(filepath.Join(dir, SavedFile), b, 0o600)
 }
 
@@ -79,6 +82,7 @@ func FlushTree(root string) error {
 		case !entry.Type().IsRegular():
 			return nil
 		}
+
 		f, err := os.Open(path)
 		if err != nil {
 			return err
@@ -169,15 +173,18 @@ func openSpool(c *Config) (*outputspool.Spool, error) {
 	if !Unfinished(c.Dir) {
 		return nil, errors.New("the session has ended")
 	}
+
 	for _, name := range []string{CutOffFile, SurvivorsFile} {
 		os.Remove(filepath.Join(c.Dir, name))
 	}
+
 	for deadline := time.Now().Add(survivorsAfter); c.Cgroup != "" && time.Now().Before(deadline); time.Sleep(firstRepeat) {
 		cgroup.Remove(c.Cgroup)
 		if cgroup.Kill(c.Cgroup) != nil { // it is gone, or this kernel cannot kill it
 			break
 		}
 	}
+
 	return outputspool.Reopen(dir, c.Limit, c.Drop)
 }
 

@@ -81,9 +81,11 @@ func storeChain(data string, before, inForce *teamlist.InForce) (err error) {
 	if err != nil {
 		return fmt.Errorf("cannot store the team's member lists: %w", err)
 	}
+
 	if before != nil && inForce != nil && before.Head.Digest != inForce.Head.Digest {
 		os.Remove(filepath.Join(data, agentpath.TeamStagedFile)) // a file that stays grants nothing
 	}
+
 	return nil
 }
 
@@ -107,19 +109,23 @@ func Follow(ctx context.Context, data string, d Delivery) (changed bool, err err
 	if _, got, err := d.nextInForce(data); got == nil {
 		return false, err // most orders bring nothing new, and must not wait for a sync
 	}
+
 	unlock, err := lockTeam(ctx, data)
 	if err != nil {
 		return false, err
 	}
 	defer unlock()
+
 	before, got, err := d.nextInForce(data)
 	if got == nil {
 		return false, err
 	}
+
 	have, err := List(data)
 	if err != nil || !followsAdmins(have, before, got.InForce) {
 		return false, err
 	}
+
 	unrecorded := errors.Join(recordNumber(data, got.List), dateRemovals(data, got.InForce.Head.Former))
 	change := changeOf(data, before, *got)
 	news := change.TeamList
@@ -127,10 +133,12 @@ func Follow(ctx context.Context, data string, d Delivery) (changed bool, err err
 	if _, _, err := Sync(data, news, false, Now); err != nil {
 		return true, err
 	}
+
 	logins := change.Logins()
 	if have, err = List(data); err != nil {
 		return true, err
 	}
+
 	logins.Keys = slices.DeleteFunc(slices.Clone(logins.Keys), func(key wire.Signer) bool { return !hasFull(have, key.Fingerprint) })
 	return true, errors.Join(d.Logins(logins), unrecorded, storeChain(data, before, got.InForce))
 }
@@ -148,9 +156,11 @@ func (d Delivery) nextInForce(data string) (before *teamlist.InForce, got *teaml
 	if errors.Is(err, teamlist.ErrGap) {
 		return nil, nil, err
 	}
+
 	if next == nil {
 		return nil, nil, nil
 	}
+
 	list := next.Flat(next.Update(next.Head.Digest))
 	last, inTeam := records[list.Team]
 	if before == nil {
@@ -161,6 +171,7 @@ func (d Delivery) nextInForce(data string) (before *teamlist.InForce, got *teaml
 	} else if last.Number > list.Number || (next.Head.Digest == before.Head.Digest && slices.EqualFunc(before.Keys, next.Keys, sameKey)) {
 		return nil, nil, nil
 	}
+
 	return before, &teamlist.Received{InForce: next, List: list}, nil
 }
 

@@ -245,6 +245,7 @@ func TestSlowClockLetsNoDelayedOrderUndoRemoval(t *testing.T) { // R37, R49
 		removing(mo)(r)
 		r.Former[0].At = removedAt
 	})
+
 	m.gets(c.inForce().ForNewParty(), true, nil)
 	m.hasFull(dana, ada)
 	delayed := Number(removedAt.Add(-time.Hour).UnixMilli())

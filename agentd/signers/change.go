@@ -21,13 +21,16 @@ func Set(data string, keys []wire.Signer, number Number) (changed []wire.Signer,
 		return nil, err
 	}
 	defer unlock()
+
 	if err := checkNotRemoved(data, keys, number); err != nil {
 		return nil, err
 	}
+
 	all, err := List(data)
 	if err != nil {
 		return nil, err
 	}
+
 	var superseded []string
 	for _, s := range keys {
 		i := slices.IndexFunc(all, func(have wire.Signer) bool { return have.Fingerprint == s.Fingerprint })
@@ -35,6 +38,7 @@ func Set(data string, keys []wire.Signer, number Number) (changed []wire.Signer,
 		if s.Kind() != wire.SignerFull || (i >= 0 && !all[i].SameRights(s)) {
 			superseded = append(superseded, s.Fingerprint)
 		}
+
 		switch {
 		case i < 0:
 			all = append(all, s)
@@ -44,14 +48,17 @@ func Set(data string, keys []wire.Signer, number Number) (changed []wire.Signer,
 			changed = append(changed, s)
 		}
 	}
+
 	if len(superseded) > 0 {
 		if err := recordRemoval(data, superseded, number.justBefore()); err != nil {
 			return nil, err
 		}
 	}
+
 	if err := store(data, all); err != nil {
 		return nil, err
 	}
+
 	return changed, nil
 }
 
@@ -63,6 +70,7 @@ func Replace(data string, keys []wire.Signer) (dropped []wire.Signer, err error)
 		return nil, err
 	}
 	defer unlock()
+
 	for _, l := range lists {
 		have, _ := l.read(data)
 		for _, s := range have {
@@ -71,12 +79,15 @@ func Replace(data string, keys []wire.Signer) (dropped []wire.Signer, err error)
 			}
 		}
 	}
+
 	if err := store(data, keys); err != nil {
 		return dropped, err
 	}
+
 	for _, l := range lists { // a list that is lost and has no keys to get is not written
 		err = errors.Join(err, statebackup.Forget(filepath.Join(data, l.name)))
 	}
+
 	return dropped, err
 }
 
@@ -95,6 +106,7 @@ func store(data string, keys []wire.Signer) error {
 			return err
 		}
 	}
+
 	for _, l := range slices.Backward(lists) {
 		text, differs := texts[l]
 		if !differs {
@@ -104,6 +116,7 @@ func store(data string, keys []wire.Signer) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -115,9 +128,11 @@ func Remove(data string, fingerprints []string, number Number) (missing []string
 		return nil, err
 	}
 	defer unlock()
+
 	for _, f := range fingerprints {
 		missing = append(missing, strings.TrimSuffix(f, "=")) // some programs print a fingerprint with padding
 	}
+
 	fingerprints = slices.Clone(missing)
 	failures := []error{recordRemoval(data, fingerprints, number)} // the keys go even without the record
 	for _, l := range lists {
@@ -125,9 +140,11 @@ func Remove(data string, fingerprints []string, number Number) (missing []string
 		failures = append(failures, err)
 		missing = slices.DeleteFunc(missing, func(f string) bool { return has(have, f) })
 	}
+
 	if err := errors.Join(failures...); err != nil {
 		return nil, err
 	}
+
 	return missing, nil
 }
 
@@ -137,14 +154,17 @@ func (l list) remove(data string, fingerprints []string) ([]wire.Signer, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	keep := slices.DeleteFunc(slices.Clone(have), func(s wire.Signer) bool { return slices.Contains(fingerprints, s.Fingerprint) })
 	if len(keep) == len(have) {
 		return have, nil
 	}
+
 	text, err := l.format(keep)
 	if err != nil {
 		return nil, err
 	}
+
 	return have, l.write(data, text)
 }
 

@@ -69,10 +69,12 @@ func TestListShowsWidestRightThatAnAgentGrants(t *testing.T) {
 	edited, _ := key(t, "b")
 	writeList(t, data, agentpath.LimitedSignersFile, `command="id" `+both)
 	writeList(t, data, agentpath.SignersFile, `command="id" `+edited+"\n"+both)
+
 	all, err := List(data)
 	if err != nil || len(all) != 2 || all[0].Key != both || all[0].Kind() != wire.SignerFull || all[1].Kind() != wire.SignerLimited {
 		t.Errorf("List: got all %+v, error %v; want a full signer, then a limited one", all, err)
 	}
+
 	writeList(t, data, agentpath.LimitedSignersFile, both)
 	if _, err := List(data); err == nil {
 		t.Error("a limited key without limits is accepted")

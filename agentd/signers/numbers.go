@@ -59,6 +59,7 @@ func readRemovals(data string) (removals, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read %s: %w", file, err)
 	}
+
 	return all, nil
 }
 
@@ -67,15 +68,18 @@ func checkNotRemoved(data string, keys []wire.Signer, number Number) error {
 	if number == Now {
 		return nil
 	}
+
 	removed, err := readRemovals(data)
 	if err != nil {
 		return err
 	}
+
 	for _, key := range keys {
 		if removed[key.Fingerprint] >= number {
 			return fmt.Errorf("cannot add %s: %w", key.Fingerprint, ErrRemovedSince)
 		}
 	}
+
 	return nil
 }
 
@@ -92,9 +96,11 @@ func dateRemovals(data string, former []teamlist.Former) error {
 			}
 		}
 	}
+
 	if len(fingerprints) == 0 {
 		return nil
 	}
+
 	unlock, err := credential.Dir(data).Lock()
 	if err != nil {
 		return err
@@ -109,19 +115,24 @@ func recordRemoval(data string, fingerprints []string, number Number) error {
 	if removed == nil {
 		removed = removals{}
 	}
+
 	for _, f := range fingerprints {
 		removed[f] = max(removed[f], number)
 	}
+
 	latestFirst := slices.SortedFunc(maps.Keys(removed), func(a, b string) int { return cmp.Compare(removed[b], removed[a]) })
 	for _, f := range latestFirst[min(len(latestFirst), maxKeys):] {
 		delete(removed, f)
 	}
+
 	b, err := json.Marshal(removed)
 	if err != nil {
 		return err
 	}
+
 	if err := reserve.WriteFile(filepath.Join(data, agentpath.RemovedSignersFile), b); err != nil {
 		return fmt.Errorf("cannot record the removal: %w", err)
 	}
+
 	return nil
 }

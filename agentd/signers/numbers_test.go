@@ -19,11 +19,13 @@ func TestOlderAdditionDoesNotUndoRemoval(t *testing.T) { // R37
 			t.Fatal(err)
 		}
 	}
+
 	for _, number := range []Number{10, 20} {
 		if _, err := add(data, []byte(line), false, number); !errors.Is(err, ErrRemovedSince) {
 			t.Errorf("addition %d: %v", number, err)
 		}
 	}
+
 	if added, err := add(data, []byte(line), false, 21); err != nil || len(added) != 1 {
 		t.Errorf("add: got added %v, error %v; want 1 entry in added and no error", added, err)
 	}
@@ -33,6 +35,7 @@ func FuzzDamagedRemovalsPreventNoRemoval(f *testing.F) {
 	for _, s := range []string{"", "null", `{"a":1`, `{"a":"b"}`} {
 		f.Add([]byte(s))
 	}
+
 	f.Fuzz(func(t *testing.T, record []byte) {
 		data := t.TempDir()
 		line, k := key(t, "a")
@@ -46,6 +49,7 @@ func FuzzDamagedRemovalsPreventNoRemoval(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := add(data, []byte(line), false, 1); !errors.Is(err, ErrRemovedSince) {
 			t.Errorf("add: got %v, want ErrRemovedSince", err)
 		}

@@ -65,16 +65,19 @@ func (l list) read(data string) ([]wire.Signer, error) {
 	if l.kind == wire.SignerLimited && statebackup.Flipped(file) { // the bit could widen a limit
 		return nil, fmt.Errorf("cannot read the signers: %s is damaged", file)
 	}
+
 	keys, _, err := signerfile.Parse(b)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the signers: %s: %w", file, err)
 	}
+
 	for i, s := range keys {
 		if l.kind == wire.SignerLimited && s.Limits == nil {
 			return nil, fmt.Errorf("cannot read the signers: %s: the key %s has no limits", file, s.Fingerprint)
 		}
 		keys[i].OrdersOnly = s.OrdersOnly || l.kind != wire.SignerFull
 	}
+
 	return keys, nil
 }
 
@@ -88,12 +91,14 @@ func (l list) format(keys []wire.Signer) ([]byte, error) {
 		}
 		text = append(text, format([]wire.Signer{s})...)
 	}
+
 	switch {
 	case len(keys) > maxKeys:
 		return nil, fmt.Errorf("too many signers (limit %d)", maxKeys)
 	case len(text) > maxFile: // read rejects a larger file, so even Remove could not shrink it again
 		return nil, fmt.Errorf("the list of signers is too large (limit %d bytes)", maxFile)
 	}
+
 	return text, nil
 }
 
@@ -122,6 +127,7 @@ func Readable(data string) (distinct []wire.Signer, failure error) {
 		failure = cmp.Or(failure, err)
 		all = append(all, keys...)
 	}
+
 	seen := map[string]bool{}
 	for _, l := range lists {
 		for _, s := range signerfile.OfKind(all, l.kind) {
@@ -131,6 +137,7 @@ func Readable(data string) (distinct []wire.Signer, failure error) {
 			seen[s.Fingerprint] = true
 		}
 	}
+
 	return distinct, failure
 }
 
@@ -158,5 +165,6 @@ func Report(keys []wire.Signer) (fingerprints []string, kinds *wire.SignerKinds)
 			kinds.AddEnd(s.Fingerprint, s.Limits.Until)
 		}
 	}
+
 	return fingerprints, kinds
 }

@@ -37,22 +37,27 @@ func TestKeysForOrdersCannotSignStatements(t *testing.T) { // R37
 			t.Fatal(err)
 		}
 	}
+
 	all, err := List(data)
 	if err != nil || len(all) != 2 || all[0].OrdersOnly || all[0].Comment != "dana@laptop" || !all[1].OrdersOnly || all[1].Comment != "nightly jobs" {
 		t.Fatalf("List: got all %+v, error %v; want dana's full key, then the key for orders only", all, err)
 	}
+
 	if keys, err := List(data); err != nil || len(keys) != 2 {
 		t.Errorf("List: got keys %v, error %v; want 2 keys and no error", keys, err)
 	}
+
 	// agentd/credential reads this file when it verifies a statement.
 	statements, err := artifact.LoadSigners(filepath.Join(data, agentpath.SignersFile))
 	if err != nil || len(statements) != 1 {
 		t.Errorf("LoadSigners: got statements %v, error %v; want 1 entry in statements and no error", statements, err)
 	}
+
 	missing, err := Remove(data, []string{ssh.FingerprintSHA256(ciKey), "SHA256:unknown"}, 1)
 	if err != nil || !slices.Equal(missing, []string{"SHA256:unknown"}) {
 		t.Errorf(`Remove: got missing %v, error %v; want missing ["SHA256:unknown"] and no error`, missing, err)
 	}
+
 	if all, err = List(data); err != nil || len(all) != 1 {
 		t.Errorf("List: got all %+v, error %v; want 1 entry in all and no error", all, err)
 	}
@@ -78,6 +83,7 @@ func TestDamagedListIsNotReplaced(t *testing.T) {
 	if err := os.WriteFile(file, []byte("ssh-ed25519 A\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := add(data, []byte(line), false, Now); err == nil || !strings.Contains(err.Error(), "line 1 is not a public key") {
 		t.Errorf(`add: got %v, want an error containing "line 1 is not a public key"`, err)
 	}

@@ -39,12 +39,15 @@ func TestMachineSleepsThroughLongChain(t *testing.T) { // R49
 					r.Members = append(r.Members, teamlist.Member{Name: fmt.Sprint("p", i), Keys: []string{test.line(i)}})
 				}
 			})
+
 			for len(c.lists) < test.lists-2 {
 				c = c.edit(dana, func(*teamlist.Roster) {})
 			}
+
 			c = c.edit(dana, removing(thief)).edit(dana, removing(mo))
 			end := c.inForce()
 			known := start.head().Digest
+
 			hasEnd := func(t *testing.T, m *teamMachine) {
 				t.Helper()
 				have := must(List(m.data))
@@ -55,6 +58,7 @@ func TestMachineSleepsThroughLongChain(t *testing.T) { // R49
 					t.Errorf("the machine stores %d bytes", size)
 				}
 			}
+
 			t.Run("by orders", func(t *testing.T) {
 				m := newChainMachine(t, start)
 				m.gets(end.Update(end.Head.Digest), true, teamlist.ErrGap)
@@ -68,6 +72,7 @@ func TestMachineSleepsThroughLongChain(t *testing.T) { // R49
 				m.gets(end.Update(end.Head.Digest), false, nil)
 				hasEnd(t, m)
 			})
+
 			t.Run("over SSH", func(t *testing.T) {
 				m := newChainMachine(t, start)
 				route := end.Route(known)
@@ -77,6 +82,7 @@ func TestMachineSleepsThroughLongChain(t *testing.T) { // R49
 				}
 				hasEnd(t, m)
 			})
+
 			t.Run("from the pin", func(t *testing.T) {
 				m := newChainMachine(t, c)
 				hasEnd(t, m)

@@ -44,17 +44,20 @@ func changeOf(data string, before *teamlist.InForce, got teamlist.Received) Chan
 	if before == nil {
 		return c
 	}
+
 	for _, key := range before.Keys {
 		if !has(c.Keys, key.Fingerprint) && !slices.Contains(c.Former, key.Fingerprint) {
 			c.Former = append(c.Former, key.Fingerprint)
 		}
 	}
+
 	have, _ := Readable(data) // Sync reports the error
 	for _, fingerprint := range before.Lapsed {
 		if !has(c.Keys, fingerprint) && !hasFull(have, fingerprint) {
 			c.Former = append(c.Former, fingerprint)
 		}
 	}
+
 	return c
 }
 
@@ -69,6 +72,7 @@ func UnderList(ctx context.Context, data string, sent signerfile.TeamList, numbe
 		return err
 	}
 	defer unlock()
+
 	before := Chain(data)
 	last := readRecords(data)[sent.Team]
 	got, err := teamlist.Receive(before, stagedLists(data), last, sent)
@@ -80,9 +84,11 @@ func UnderList(ctx context.Context, data string, sent signerfile.TeamList, numbe
 	if err != nil {
 		return fmt.Errorf("the machine rejected the member list because %w", err)
 	}
+
 	if got.IsStep {
 		return storeStaged(data, got.Staged)
 	}
+
 	unrecorded := recordNumber(data, got.List) // the keys change even without the record
 	return errors.Join(change(changeOf(data, before, got)), unrecorded, storeChain(data, before, got.InForce))
 }
@@ -97,10 +103,12 @@ func lockTeam(ctx context.Context, data string) (unlock func() error, err error)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := filelock.Wait(ctx, lock, teamLockWithin, 50*time.Millisecond); err != nil {
 		lock.Close()
 		return nil, fmt.Errorf("cannot lock the signers: %w", err)
 	}
+
 	return lock.Close, nil
 }
 
@@ -132,6 +140,7 @@ func Sync(data string, list signerfile.TeamList, exact bool, number Number) (add
 	if err != nil {
 		return nil, nil, err
 	}
+
 	var failures []error
 	for _, key := range list.Keys {
 		if was, found := signerfile.Find(have, key.Fingerprint); found && was.SameRights(key) {
@@ -141,9 +150,11 @@ func Sync(data string, list signerfile.TeamList, exact bool, number Number) (add
 		added = append(added, changed...)
 		failures = append(failures, err)
 	}
+
 	if have, err = List(data); err != nil {
 		return added, nil, err
 	}
+
 	unwanted := slices.Clone(list.Former) // the removal is recorded also for a key that the machine does not have yet
 	fullRemains := false
 	for _, s := range have {
@@ -157,6 +168,7 @@ func Sync(data string, list signerfile.TeamList, exact bool, number Number) (add
 			fullRemains = true
 		}
 	}
+
 	if !fullRemains {
 		return added, nil, errors.Join(append(failures, errors.New("cannot remove keys: no signer with full access would remain"))...)
 	}
@@ -166,5 +178,6 @@ func Sync(data string, list signerfile.TeamList, exact bool, number Number) (add
 	if _, err := Remove(data, unwanted, number.justBefore()); err != nil {
 		return added, nil, err
 	}
+
 	return added, removed, errors.Join(failures...)
 }

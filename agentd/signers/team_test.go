@@ -112,6 +112,7 @@ func TestRivalListBringsNoKeyBack(t *testing.T) { // R46
 			t.Errorf("list %d: want a refusal, got %v", rival.Number, err)
 		}
 	}
+
 	m.accepts(m.outsider, m.dana)
 	rival.Returned = []string{m.ira.Fingerprint}
 	if err := m.sync(rival, false, Now); err != nil {

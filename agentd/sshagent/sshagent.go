@@ -55,6 +55,7 @@ type request struct {
 func (s *Sockets) Open(path string) (_ *Lender, leave func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	l := s.byPath[path]
 	if l == nil {
 		l = &listener{}
@@ -68,6 +69,7 @@ func (s *Sockets) Open(path string) (_ *Lender, leave func(), err error) {
 		s.byPath[path], l.cancel = l, cancel
 		l.wg.Go(func() { s.accept(ctx, l) })
 	}
+
 	lender := &Lender{requests: make(chan request), gone: make(chan struct{})}
 	l.lenders = append(l.lenders, lender)
 	return lender, func() {
@@ -100,6 +102,7 @@ func (s *Sockets) accept(ctx context.Context, l *listener) {
 		if !ok {
 			return
 		}
+
 		l.wg.Go(func() {
 			defer func() { c.Close(); <-slots }()
 			defer context.AfterFunc(ctx, func() { c.Close() })()
@@ -119,6 +122,7 @@ func (s *Sockets) ask(l *listener, message []byte) []byte {
 	s.mu.Lock()
 	lenders := slices.Clone(l.lenders)
 	s.mu.Unlock()
+
 	for _, lender := range slices.Backward(lenders) {
 		r := request{message, make(chan []byte, 1)}
 		select {
@@ -129,6 +133,7 @@ func (s *Sockets) ask(l *listener, message []byte) []byte {
 		case <-lender.gone:
 		}
 	}
+
 	return []byte(wire.SSHAgentFailure)
 }
 
@@ -150,6 +155,7 @@ func (l *Lender) Serve(client net.Conn) {
 		for range answers {
 		}
 	}()
+
 	for {
 		select {
 		case <-answers: // the client has gone, or has answered without a request

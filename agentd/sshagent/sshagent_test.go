@@ -19,9 +19,11 @@ func TestNewestLenderAnswers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		near, far := net.Pipe()
 		left := make(chan struct{})
 		go func() { lender.Serve(near); leave(); close(left) }()
+
 		go func() {
 			for {
 				if _, err := wire.ReadSSHAgentMessage(far); err != nil {
@@ -30,14 +32,17 @@ func TestNewestLenderAnswers(t *testing.T) {
 				far.Write([]byte{0, 0, 0, 1, name})
 			}
 		}()
+
 		return func() { far.Close(); <-left }
 	}
+
 	first, second := lend('1'), lend('2')
 	program, err := net.Dial("unix", path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer program.Close()
+
 	expect := func(name byte) {
 		t.Helper()
 		program.Write([]byte{0, 0, 0, 1, 11})
@@ -45,6 +50,7 @@ func TestNewestLenderAnswers(t *testing.T) {
 			t.Errorf("got %q, %v; want an answer of %c", m, err, name)
 		}
 	}
+
 	expect('2')
 	second()
 	expect('1')
@@ -52,6 +58,7 @@ func TestNewestLenderAnswers(t *testing.T) {
 	if _, err := wire.ReadSSHAgentMessage(program); err != io.EOF {
 		t.Errorf("the program's connection after the last lender: %v", err)
 	}
+
 	if _, err := os.Lstat(path); err == nil {
 		t.Error("the socket stays after the last lender")
 	}

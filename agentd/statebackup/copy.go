@@ -69,6 +69,7 @@ func readOriginal(file string) (*version, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	v := &version{Born: born(file), Changed: info.ModTime().UnixNano()}
 	v.Content, err = durable.ReadPrivate(file, maxFile)
 	if errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EBADMSG) { // a bad block, or the file system's own checksum
@@ -77,12 +78,14 @@ func readOriginal(file string) (*version, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if after, err := os.Stat(file); err != nil || !os.SameFile(info, after) {
 		return nil, fmt.Errorf("%s was replaced while it was being read", file)
 	}
 	if sys, ok := info.Sys().(*syscall.Stat_t); ok {
 		v.Inode = sys.Ino
 	}
+
 	return v, nil
 }
 

@@ -62,6 +62,7 @@ func Keep(data string, files []File, lock func() (unlock func(), err error)) (Re
 		findings, err = examineAll(data, files)
 		break
 	}
+
 	var result Result
 	for _, f := range findings {
 		failure := f.carryOut(filepath.Join(data, f.Name))
@@ -74,6 +75,7 @@ func Keep(data string, files []File, lock func() (unlock func(), err error)) (Re
 			result.Damaged = append(result.Damaged, f.Name)
 		}
 	}
+
 	return result, err
 }
 
@@ -90,11 +92,13 @@ func examineAll(data string, files []File) (findings []finding, failures error) 
 		}
 		findings = append(findings, f)
 	}
+
 	if len(missing) > 1 {
 		for _, i := range missing {
 			findings[i].action = forget
 		}
 	}
+
 	return findings, failures
 }
 
@@ -108,10 +112,12 @@ func examine(data string, file File) (f finding, err error) {
 	if f.original == nil && f.copy == nil {
 		return f, nil
 	}
+
 	witnesses, err := digestOfFiles(data, file.Witnesses)
 	if err != nil {
 		return f, err
 	}
+
 	now, was := f.original, f.copy
 	valid := now != nil && file.Valid(now.Content)
 	corrupted := valid && was != nil && (now.flippedFrom(was) || now.cutFrom(was))
@@ -133,6 +139,7 @@ func examine(data string, file File) (f finding, err error) {
 	default:
 		f.action = repair
 	}
+
 	return f, nil
 }
 
@@ -153,6 +160,7 @@ func (f finding) carryOut(path string) error {
 		repaired.Witnesses = f.copy.Witnesses
 		return durable.WriteFile(path+Suffix, repaired.encode(), 0o600)
 	}
+
 	return nil
 }
 

@@ -69,6 +69,7 @@ func TestEveryFlipAndCutIsRepairedOrReported(t *testing.T) {
 		flipped[i] ^= 1 << (i % 8)
 		damaged = append(damaged, first[:i], string(flipped))
 	}
+
 	d := newDirectory(t)
 	for _, text := range damaged {
 		d.overwrite("a", text)
@@ -78,6 +79,7 @@ func TestEveryFlipAndCutIsRepairedOrReported(t *testing.T) {
 			t.Fatalf("%q: keep: got %+v, want a repaired and list reported as damaged", text, got)
 		}
 	}
+
 	d.replace("list", "")
 	if got := d.keep(); got.Damaged != nil {
 		t.Errorf("a list that was replaced still counts as damaged: %+v", got)

@@ -18,9 +18,11 @@ func TestTemporaryLatchMovesToRepairedDisk(t *testing.T) { // R29
 			t.Errorf("%s: present %v, temporary %v, error %v", when, l.Present(), l.Temporary(), err)
 		}
 	}
+
 	if l.Set() == nil {
 		t.Error("Set succeeds without any directory")
 	}
+
 	expect("at first", os.Mkdir(d.Runtime, 0o700), false, false)
 	expect("without a data directory", l.Set(), true, true)
 	expect("after the repair", os.Mkdir(d.Data, 0o700), true, false)
@@ -35,10 +37,12 @@ func TestLatchInOpenFallbackDirectoryDoesNotCount(t *testing.T) { // R29
 	d := agentpath.Dirs{Data: data, Runtime: data + "/run"}
 	dir := d.Fallback(runtime.GOOS)
 	t.Cleanup(func() { os.RemoveAll(dir) })
+
 	l := Stop(d)
 	if err := l.Set(); err != nil || !l.Temporary() {
 		t.Fatalf("temporary %v, error %v", l.Temporary(), err)
 	}
+
 	if err := os.Chmod(dir, 0o777); err != nil {
 		t.Fatal(err)
 	}

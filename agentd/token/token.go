@@ -48,11 +48,14 @@ func (s *Set) Mint(life time.Duration, g Grant) (secret.Text, time.Time) {
 	if life <= 0 {
 		life = defaultLifetime
 	}
+
 	t := secret.New("fa_")
 	now := time.Now()
 	e := entry{t.Digest(), now.Add(min(life, MaxLifetime)), g}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.prune(now)
 	if len(s.list) >= maxTokens {
 		first := 0
@@ -63,9 +66,11 @@ func (s *Set) Mint(life time.Duration, g Grant) (secret.Text, time.Time) {
 		}
 		s.list = append(s.list[:first], s.list[first+1:]...)
 	}
+
 	if i := slices.IndexFunc(s.list, func(o entry) bool { return reflect.DeepEqual(o.Login, e.Login) }); i >= 0 {
 		e.Login = s.list[i].Login // most tokens have identical login environments, so share one copy
 	}
+
 	s.list = append(s.list, e)
 	return t, e.until
 }
@@ -87,14 +92,17 @@ func (s *Set) Check(t secret.Text) (g Grant, valid bool) {
 	d := t.Digest()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.prune(time.Now())
 	digests := make([]secret.Digest, len(s.list))
 	for i := range s.list {
 		digests[i] = s.list[i].digest
 	}
+
 	if i := secret.Match(d, digests...); i >= 0 && !t.Empty() {
 		return s.list[i].Grant, true
 	}
+
 	return Grant{}, false
 }
 

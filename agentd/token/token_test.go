@@ -17,10 +17,12 @@ func TestTokenExpires(t *testing.T) { // R31
 			if got := time.Until(until); got != want {
 				t.Errorf("Mint(%v): got lifetime %v, want %v", asked, got, want)
 			}
+
 			time.Sleep(want - time.Nanosecond)
 			if _, valid := s.Check(minted); !valid {
 				t.Errorf("Mint(%v): the token expired early", asked)
 			}
+
 			time.Sleep(time.Nanosecond)
 			if _, valid := s.Check(minted); valid {
 				t.Errorf("Mint(%v): the token is still valid after %v", asked, want)
@@ -37,6 +39,7 @@ func TestTokenKeepsItsGrantUntilRevoked(t *testing.T) { // R31, R33
 			t.Errorf("%s: got scope %q, valid %t; want %q, %t", what, g.Scope, valid, scope, want)
 		}
 	}
+
 	full, _ := s.Mint(0, Grant{})
 	site, _ := s.Mint(0, Grant{Scope: "site"})
 	foreign, _ := restarted.Mint(0, Grant{})

@@ -46,6 +46,7 @@ func (l *nameScan) listAgain(dir string) error {
 	if err != nil {
 		return nil // the watch of the parent directory reports the change
 	}
+
 	present := map[string]bool{}
 	for _, e := range entries {
 		present[e.Name()] = true
@@ -54,6 +55,7 @@ func (l *nameScan) listAgain(dir string) error {
 			l.remember(at)
 			continue
 		}
+
 		if e.Type().IsRegular() {
 			l.notify.Add(at) // fsnotify has not opened the file; if that fails, only its later changes are missed
 		}
@@ -61,6 +63,7 @@ func (l *nameScan) listAgain(dir string) error {
 			return err
 		}
 	}
+
 	for name := range l.entries[dir] {
 		if present[name] {
 			continue
@@ -69,5 +72,6 @@ func (l *nameScan) listAgain(dir string) error {
 			return err
 		}
 	}
+
 	return nil
 }

@@ -72,6 +72,7 @@ func (e *events) append(ctx context.Context, ev wire.WatchEvent) (waited bool, e
 		}
 		changed := e.changed
 		e.mu.Unlock()
+
 		waited = true
 		select {
 		case <-changed:
@@ -80,11 +81,13 @@ func (e *events) append(ctx context.Context, ev wire.WatchEvent) (waited bool, e
 		}
 	}
 	defer e.mu.Unlock()
+
 	ev.Token = e.id + "." + strconv.FormatUint(e.first+uint64(len(e.lines)), 10)
 	line, err := json.Marshal(ev)
 	if err != nil {
 		return waited, err
 	}
+
 	e.lines = append(e.lines, append(line, '\n'))
 	e.unsent += len(line) + lineCost
 	e.last = k
@@ -105,14 +108,17 @@ func (e *events) end() {
 func (e *events) attach(after uint64) (reader int, ok bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	end := e.first + uint64(len(e.lines))
 	if after+1 < e.first || after+1 > end || after+1 > e.next {
 		return 0, false
 	}
+
 	for n := after + 1; n < e.next; n++ {
 		size := len(e.lines[n-e.first]) - 1 + lineCost
 		e.unsent, e.kept = e.unsent+size, e.kept-size
 	}
+
 	e.next = after + 1
 	e.reader++
 	e.notify()
@@ -146,9 +152,11 @@ func (e *events) take(ctx context.Context, reader int, buf []byte, max int) ([]b
 		}
 		over, changed := e.ended, e.changed
 		e.mu.Unlock()
+
 		if over {
 			return buf, nil
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -156,20 +164,24 @@ func (e *events) take(ctx context.Context, reader int, buf []byte, max int) ([]b
 		}
 	}
 	defer e.mu.Unlock()
+
 	for end := e.first + uint64(len(e.lines)); e.next < end && len(buf) < max; e.next++ {
 		line := e.lines[e.next-e.first]
 		buf = append(buf, line...)
 		size := len(line) - 1 + lineCost
 		e.unsent, e.kept = e.unsent-size, e.kept+size
 	}
+
 	drop := 0
 	for ; e.kept > maxKept; drop++ {
 		e.kept -= len(e.lines[drop]) - 1 + lineCost
 		e.lines[drop] = nil
 	}
+
 	if drop > 0 {
 		e.lines, e.first = e.lines[drop:], e.first+uint64(drop)
 	}
+
 	e.notify()
 	return buf, nil
 }

@@ -93,6 +93,7 @@ func TestRenamesArePaired(t *testing.T) { // R35
 		must(t, os.Rename(dir+"/f", dir+"/a/g"), os.Rename(dir+"/a", dir+"/b/a"),
 			os.WriteFile(dir+"/b/a/deep/x", nil, 0o600), os.Rename(dir+"/b/a/g", dir+"/f"))
 	})
+
 	f.want("created held/", "renamed f a/g", "renamed a b/a/", "created b/a/deep/x", "written b/a/deep/x", "renamed b/a/g f")
 	must(t, os.Rename(dir+"/b/a", out+"/a"))
 	f.want("removed b/a/")
@@ -140,6 +141,7 @@ func FuzzNotices(f *testing.F) {
 	f.Add([]byte{1, 0, 0, 0, 0, 1, 0, 0x40, 0, 0, 0, 0, 16, 0, 0, 0, 'n', 'a', 'm', 'e', 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0})
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff, 0, 0x40, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1})
 	f.Add([]byte{1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0x7f})
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		q := &queue{bindings: map[binding]int{}}
 		q.parse(b)
@@ -147,9 +149,11 @@ func FuzzNotices(f *testing.F) {
 		for _, n := range q.list {
 			bytes += noticeCost + len(n.name)
 		}
+
 		if bytes != q.bytes || len(q.list)*unix.SizeofInotifyEvent > len(b) {
 			t.Fatalf("%d bytes were parsed as %d bytes in %d notices", len(b), q.bytes, len(q.list))
 		}
+
 		for {
 			n, ok, _ := q.next()
 			if !ok {
@@ -160,9 +164,11 @@ func FuzzNotices(f *testing.F) {
 				t.Fatalf("%+v is counted but not in the queue", n)
 			}
 		}
+
 		if q.bytes != 0 || len(q.bindings) != 0 {
 			t.Fatalf("%d bytes and %v remain", q.bytes, q.bindings)
 		}
+
 		for rest := b; len(rest) > 0; {
 			var e entry
 			before := len(rest)

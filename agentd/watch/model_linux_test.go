@@ -86,6 +86,7 @@ func TestApplyingEventsReproducesTree(t *testing.T) { // R35
 	base := t.TempDir()
 	runs := 0
 	lost := 0
+
 	rapid.Check(t, func(t *rapid.T) {
 		runs++
 		dir, outside := fmt.Sprintf("%s/%d/in", base, runs), fmt.Sprintf("%s/%d/out", base, runs)
@@ -95,20 +96,25 @@ func TestApplyingEventsReproducesTree(t *testing.T) { // R35
 			}
 		}
 		defer os.RemoveAll(filepath.Dir(dir))
+
 		for _, d := range rapid.SliceOfN(actions, 0, 6).Draw(t, "before") {
 			d.do(dir, outside)
 		}
+
 		meanwhile := rapid.SliceOfN(rapid.SliceOfN(actions, 0, 3), 0, 12).Draw(t, "meanwhile")
 		var mu sync.Mutex
 		log := []string{}
+
 		do := func(list []action, when string) {
 			for _, d := range list {
 				log = append(log, fmt.Sprintf("%s: %s %q %q", when, d.what, d.a, d.b))
 				d.do(dir, outside)
 			}
 		}
+
 		s := &Set{}
 		defer s.Close()
+
 		r, err := s.Open(Target{Dir: open(t, dir), Path: dir, Initial: true, testHook: func(step string) {
 			mu.Lock()
 			defer mu.Unlock()
@@ -120,6 +126,7 @@ func TestApplyingEventsReproducesTree(t *testing.T) { // R35
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		known := &replica{entries: map[string]bool{}}
 		events := &follower{t: t, r: r}
 		for _, list := range rapid.SliceOfN(rapid.SliceOfN(actions, 1, 8), 1, 4).Draw(t, "after") {
@@ -130,9 +137,11 @@ func TestApplyingEventsReproducesTree(t *testing.T) { // R35
 				events.sync(known, dir)
 			}
 		}
+
 		mu.Lock()
 		meanwhile = nil
 		mu.Unlock()
+
 		events.sync(known, dir)
 		lost += known.lost
 		if want := onDisk(t, dir); !maps.Equal(want, known.entries) {
@@ -140,5 +149,6 @@ func TestApplyingEventsReproducesTree(t *testing.T) { // R35
 				slices.Sorted(maps.Keys(known.entries)), strings.Join(events.seen, "\n"), strings.Join(log, "\n"))
 		}
 	})
+
 	t.Logf("%d trees, %d overflows", runs, lost)
 }

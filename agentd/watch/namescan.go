@@ -39,6 +39,7 @@ func newNameScan(t *Target) (*nameScan, error) {
 			Msg:  "cannot watch " + t.Path + " with a workspace token: on this system, the watch could follow a symlink out of the workspace",
 		}
 	}
+
 	n, err := fsnotify.NewWatcher()
 	if err == nil {
 		if err = n.Add(t.Path); err != nil {
@@ -48,6 +49,7 @@ func newNameScan(t *Target) (*nameScan, error) {
 	if err != nil {
 		return nil, nameScanError(err, t.Path)
 	}
+
 	return &nameScan{target: t, notify: n, dirs: map[string]bool{t.Path: true}, kind: wire.WatchExists,
 		changes: n.Events, entries: map[string]map[string]bool{}, blocked: map[string]bool{}}, nil
 }
@@ -64,6 +66,7 @@ func nameScanError(err error, path string) error {
 		return &wire.Refusal{Code: wire.CodeForbidden, Msg: fmt.Sprintf("the account does not have permission to read %s", path),
 			Hint: macprivacy.FileHint(runtime.GOOS, err, path)}
 	}
+
 	return &wire.Refusal{Code: wire.CodeInternal, Msg: fmt.Sprintf("cannot watch %s: %v", path, err)}
 }
 
@@ -76,8 +79,10 @@ func (l *nameScan) run(ctx context.Context, t *reporter) error {
 		l.kind = wire.WatchCreated
 		err = t.reportReady()
 	}
+
 	looks := time.NewTicker(existsInterval)
 	defer looks.Stop()
+
 	for err == nil {
 		select {
 		case <-ctx.Done():
@@ -102,6 +107,7 @@ func (l *nameScan) run(ctx context.Context, t *reporter) error {
 			}
 		}
 	}
+
 	return err
 }
 
@@ -115,11 +121,13 @@ func (l *nameScan) list(dir string) error {
 	if err != nil && dir == l.target.Path {
 		return nameScanError(err, dir)
 	}
+
 	for _, e := range entries {
 		if err := l.found(filepath.Join(dir, e.Name()), e.IsDir()); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -131,9 +139,11 @@ func (l *nameScan) found(at string, dir bool) error {
 			return err
 		}
 	}
+
 	if !dir || !l.target.recursive() || l.dirs[at] {
 		return nil
 	}
+
 	err := l.notify.Add(at)
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR):
@@ -143,6 +153,7 @@ func (l *nameScan) found(at string, dir bool) error {
 	case err != nil:
 		return nameScanError(err, at)
 	}
+
 	l.dirs[at] = true
 	return l.list(at)
 }
@@ -169,6 +180,7 @@ func (l *nameScan) process(ev fsnotify.Event) error {
 		}
 		return nil
 	}
+
 	switch {
 	case ev.Has(fsnotify.Create):
 		if l.knows(at) && blocks(at) {
@@ -196,5 +208,6 @@ func (l *nameScan) process(ev fsnotify.Event) error {
 	case ev.Has(fsnotify.Chmod):
 		return l.reportEntry(wire.WatchAttributes, at, l.dirs[at])
 	}
+
 	return nil
 }

@@ -20,13 +20,16 @@ func TestNameScanReportsChangesAndEnd(t *testing.T) { // R35
 			t.Fatal(err)
 		}
 	}
+
 	do(os.MkdirAll(dir+"/a/b", 0o700))
 	target := Target{Dir: open(t, dir), Path: dir, Real: true, Initial: true}
 	defer target.Dir.Close()
+
 	l, err := newNameScan(&target)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w := &watch{target: target, events: newEvents("x")}
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan struct{})
@@ -35,11 +38,13 @@ func TestNameScanReportsChangesAndEnd(t *testing.T) { // R35
 		w.run(ctx, l, false)
 	}()
 	defer func() { cancel(); <-ended }()
+
 	n, _ := w.events.attach(0)
 	f := &follower{t: t, r: &Reader{watch: w, number: n}}
 	known := &replica{entries: map[string]bool{}}
 	f.sync(known, dir)
 	do(os.MkdirAll(dir+"/x/y/z", 0o700), os.WriteFile(dir+"/x/y/f", []byte("f"), 0o600), os.Rename(dir+"/a", dir+"/x/a"), os.Remove(dir+"/x/y/z"))
+
 	want := map[string]bool{"x": true, "x/y": true, "x/y/f": false, "x/a": true, "x/a/b": true}
 	for {
 		f.sync(known, dir)
@@ -53,6 +58,7 @@ func TestNameScanReportsChangesAndEnd(t *testing.T) { // R35
 			break // if not equal, wait for more events: this scan does not order the events of different directories
 		}
 	}
+
 	do(os.RemoveAll(dir))
 	for ev := f.next(); ev.Event != wire.WatchEnded; ev = f.next() {
 	}

@@ -28,16 +28,19 @@ func runInside(t *testing.T, attr *syscall.SysProcAttr) bool {
 	if os.Getenv(inNamespace) == t.Name() {
 		return true
 	}
+
 	cmd := exec.Command("/proc/self/exe", "-test.run", "^"+t.Name()+"$", "-test.v")
 	dir := t.TempDir()
 	must(t, os.Chmod(dir, 0o777))
 	for up := dir; len(up) > len(os.TempDir()); up = up[:strings.LastIndexByte(up, '/')] {
 		os.Chmod(up, 0o777) // the other account must be able to reach the directory
 	}
+
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), inNamespace+"="+t.Name(), "TMPDIR="+dir)
 	cmd.SysProcAttr = attr
 	out, err := cmd.CombinedOutput()
+
 	var failed *exec.ExitError
 	switch {
 	case err == nil && strings.Contains(string(out), "--- PASS: "+t.Name()):
@@ -46,6 +49,7 @@ func runInside(t *testing.T, attr *syscall.SysProcAttr) bool {
 	default:
 		t.Skipf("cannot create a namespace: %v", err)
 	}
+
 	return false
 }
 
@@ -64,27 +68,33 @@ func TestReachedLimitIsNamedWithRemedy(t *testing.T) { // R35
 	if !runInside(t, namespaces()) {
 		return
 	}
+
 	limit := func(name string, n int) {
 		t.Helper()
 		must(t, os.WriteFile("/proc/sys/user/"+name, []byte(strconv.Itoa(n)), 0o644))
 	}
+
 	dir := t.TempDir()
 	for i := range 3 {
 		must(t, os.Mkdir(fmt.Sprint(dir, "/", i), 0o700))
 	}
+
 	limit("max_inotify_watches", 6)
 	s := newSet(t)
 	f := startWatch(t, s, Target{Path: dir})
 	for i := range 3 {
 		must(t, os.Mkdir(fmt.Sprint(dir, "/new", i), 0o700))
 	}
+
 	var ev wire.WatchEvent
 	for ev = f.next(); ev.Event == wire.WatchCreated; ev = f.next() {
 	}
+
 	if ev.Event != wire.WatchEnded || ev.Error.Code != wire.CodeWatchLimit || !strings.Contains(ev.Error.Message, "user.max_inotify_watches is 6") ||
 		!strings.Contains(ev.Error.Message, dir+"/new2") || !strings.Contains(ev.Error.Hint, "sysctl user.max_inotify_watches=") {
 		t.Errorf("%+v %+v", ev, ev.Error)
 	}
+
 	// The ended watch has freed its inotify watches, so a new watch fits within the limit.
 	startWatch(t, s, Target{Path: dir, Shallow: true})
 	limit("max_inotify_instances", 1)
@@ -100,12 +110,14 @@ func TestBindMountIsWatchedAtOnePath(t *testing.T) { // R35
 	if !runInside(t, namespaces()) {
 		return
 	}
+
 	dir := t.TempDir()
 	must(t, os.MkdirAll(dir+"/a/in", 0o700), os.Mkdir(dir+"/a/in/loop", 0o700))
 	if err := unix.Mount(dir+"/a", dir+"/a/in/loop", "", unix.MS_BIND, ""); err != nil {
 		t.Fatal(err)
 	}
 	defer unix.Unmount(dir+"/a/in/loop", unix.MNT_DETACH)
+
 	s := newSet(t)
 	r, err := s.Open(Target{Dir: open(t, dir), Path: dir}, "")
 	must(t, err)
@@ -121,9 +133,11 @@ func TestUnreadableDirectoryIsReported(t *testing.T) { // R35
 	if os.Getuid() == 0 && !runInside(t, &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}) {
 		return
 	}
+
 	dir := t.TempDir()
 	must(t, os.MkdirAll(dir+"/closed/in", 0o700), os.Chmod(dir+"/closed", 0))
 	defer os.Chmod(dir+"/closed", 0o700)
+
 	s := newSet(t)
 	r, err := s.Open(Target{Dir: open(t, dir), Path: dir}, "")
 	must(t, err)

@@ -22,6 +22,7 @@ func (l *treeScan) run(ctx context.Context, t *reporter) error {
 	if err != nil {
 		return watchError(err, l.target.Path)
 	}
+
 	err = l.list(l.root, fd)
 	unix.Close(fd)
 	if err == nil {
@@ -31,17 +32,21 @@ func (l *treeScan) run(ctx context.Context, t *reporter) error {
 		l.kind = wire.WatchCreated
 		err = t.reportReady()
 	}
+
 	looks := time.NewTicker(existsInterval)
 	defer looks.Stop()
+
 	for err == nil {
 		n, ok, failed := l.queue.next()
 		if ok {
 			err = l.process(ctx, n)
 			continue
 		}
+
 		if err = failed; err != nil {
 			break
 		}
+
 		l.release()
 		select {
 		case <-ctx.Done():
@@ -51,6 +56,7 @@ func (l *treeScan) run(ctx context.Context, t *reporter) error {
 			err = l.target.checkExists()
 		}
 	}
+
 	return err
 }
 
@@ -59,10 +65,12 @@ func (l *treeScan) process(ctx context.Context, x notice) error {
 	if x.mask&unix.IN_Q_OVERFLOW != 0 {
 		return overflow{wire.OverflowKernel}
 	}
+
 	n := l.byWd[x.wd]
 	if n == nil {
 		return nil // the notice is for a directory that is no longer in the tree
 	}
+
 	switch {
 	case x.mask&unix.IN_UNMOUNT != 0 && n != l.root:
 		return overflow{wire.OverflowChanged}
@@ -82,11 +90,13 @@ func (l *treeScan) process(ctx context.Context, x notice) error {
 		}
 		return nil // the watch of the parent directory reports the same change
 	}
+
 	dir := x.mask&unix.IN_ISDIR != 0
 	came := n.came
 	if x.mask&(unix.IN_CREATE|unix.IN_MOVED_TO|unix.IN_DELETE|unix.IN_MOVED_FROM) != 0 {
 		n.came = arrival{}
 	}
+
 	switch {
 	case x.mask&unix.IN_CREATE != 0:
 		return l.added(n, x.name, dir, n.wasListed(x.name, l.queue.lastTaken()))
@@ -110,6 +120,7 @@ func (l *treeScan) process(ctx context.Context, x notice) error {
 			return l.watchMissing(c)
 		}
 	}
+
 	return nil
 }
 
@@ -131,18 +142,22 @@ func (l *treeScan) added(n *node, name string, dir, known bool) error {
 	case c != nil && !dir:
 		l.drop(c)
 	}
+
 	if !known {
 		if err := l.reportEntry(wire.WatchCreated, n, name, dir); err != nil {
 			return err
 		}
 	}
+
 	if !dir || !l.target.recursive() {
 		return nil
 	}
+
 	if c = n.children[name]; c == nil {
 		c = n.child(name)
 		l.unwatched++
 	}
+
 	return l.watchMissing(c)
 }
 
@@ -163,6 +178,7 @@ func (l *treeScan) moved(ctx context.Context, n *node, x notice, came arrival) e
 	target := l.byWd[to.wd]
 	paired = paired && target != nil
 	var there, thereDir bool
+
 	back := paired && came.from == (binding{to.wd, to.name})
 	switch {
 	case came.name != x.name, paired && !back && came.from.wd > 0:
@@ -179,6 +195,7 @@ func (l *treeScan) moved(ctx context.Context, n *node, x notice, came arrival) e
 			return overflow{wire.OverflowChanged}
 		}
 	}
+
 	var err error
 	if paired {
 		target.came = arrival{to.name, dir, binding{n.wd, x.name}}
@@ -189,6 +206,7 @@ func (l *treeScan) moved(ctx context.Context, n *node, x notice, came arrival) e
 	if err != nil || !there {
 		return err
 	}
+
 	return l.added(n, x.name, thereDir, false)
 }
 
@@ -196,6 +214,7 @@ func (l *treeScan) moved(ctx context.Context, n *node, x notice, came arrival) e
 func (l *treeScan) pair(ctx context.Context, cookie uint32) (notice, bool) {
 	deadline := time.NewTimer(pairWait)
 	defer deadline.Stop()
+
 	for over := false; ; {
 		if _, err := l.queue.drain(); err != nil {
 			return notice{}, false // queue.next() returns this error later, which ends the scan
@@ -203,6 +222,7 @@ func (l *treeScan) pair(ctx context.Context, cookie uint32) (notice, bool) {
 		if to, ok := l.queue.pair(cookie); ok || over {
 			return to, ok
 		}
+
 		select {
 		case <-l.queue.arrived:
 		case <-ctx.Done():
@@ -226,6 +246,7 @@ func (l *treeScan) renamed(n *node, name string, to *node, toName string, dir bo
 	case c != nil && !dir:
 		l.drop(c)
 	}
+
 	seen, seenTo := n != l.root || l.target.includes(name), to != l.root || l.target.includes(toName)
 	var err error
 	switch {
@@ -239,9 +260,11 @@ func (l *treeScan) renamed(n *node, name string, to *node, toName string, dir bo
 	if err != nil {
 		return err
 	}
+
 	if !dir || !l.target.recursive() {
 		return nil
 	}
+
 	if c == nil {
 		c = to.child(toName)
 		l.unwatched++
@@ -253,6 +276,7 @@ func (l *treeScan) renamed(n *node, name string, to *node, toName string, dir bo
 		}
 		to.children[toName] = c
 	}
+
 	return l.watchMissing(c)
 }
 

@@ -18,6 +18,7 @@ func TestWatchEndsWhenItsPathLeadsElsewhere(t *testing.T) { // R35
 		must(t, os.Rename(dir+"/next", dir+"/current"), os.WriteFile(dir+"/1/f", nil, 0o600))
 		f.wantGone()
 	})
+
 	t.Run("a parent is renamed", func(t *testing.T) {
 		dir := t.TempDir()
 		must(t, os.MkdirAll(dir+"/app/conf", 0o700))
@@ -40,6 +41,7 @@ func TestNameScanFindsFilesAfterADanglingLink(t *testing.T) { // R35
 	must(t, os.Symlink("dana@box.1234", dir+"/.#lock"))
 	w := &watch{target: Target{Dir: open(t, dir), Path: dir, Real: true}, events: newEvents("x")}
 	defer w.target.Dir.Close()
+
 	l, err := newNameScan(&w.target)
 	must(t, err)
 	l.changes = nil
@@ -50,11 +52,13 @@ func TestNameScanFindsFilesAfterADanglingLink(t *testing.T) { // R35
 		w.run(ctx, l, false)
 	}()
 	defer func() { cancel(); <-ended }()
+
 	reader, _ := w.events.attach(0)
 	f := &follower{t: t, r: &Reader{watch: w, number: reader}}
 	if ev := f.next(); ev.Event != wire.WatchReady {
 		t.Fatalf("next: got %v, want ev.Event = wire.WatchReady", describe(ev))
 	}
+
 	must(t, os.WriteFile(dir+"/new", nil, 0o600))
 	f.want("created new")
 	must(t, os.Remove(dir+"/.#lock"))

@@ -67,6 +67,7 @@ func newQueue() (*queue, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	q := &queue{fd: fd, file: os.NewFile(uintptr(fd), "inotify"), arrived: make(chan struct{}, 1), bindings: map[binding]int{},
 		buf: make([]byte, readSize), done: make(chan struct{})}
 	conn, err := q.file.SyscallConn()
@@ -74,6 +75,7 @@ func newQueue() (*queue, error) {
 		q.file.Close()
 		return nil, err
 	}
+
 	go func() {
 		defer close(q.done)
 		for q.collect(conn.Read) {
@@ -83,6 +85,7 @@ func newQueue() (*queue, error) {
 			}
 		}
 	}()
+
 	return q, nil
 }
 
@@ -98,12 +101,14 @@ func (q *queue) collect(read func(func(uintptr) bool) error) bool {
 	if err != nil { // the queue was closed
 		return false
 	}
+
 	if !more {
 		select {
 		case q.arrived <- struct{}{}:
 		default:
 		}
 	}
+
 	return more
 }
 
@@ -111,6 +116,7 @@ func (q *queue) collect(read func(func(uintptr) bool) error) bool {
 func (q *queue) drain() (int, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	took := 0
 	for q.err == nil {
 		n, err := unix.Read(q.fd, q.buf)
@@ -128,6 +134,7 @@ func (q *queue) drain() (int, error) {
 			took += n
 		}
 	}
+
 	return took, q.err
 }
 
@@ -191,6 +198,7 @@ func (q *queue) remove(i int) {
 			delete(q.bindings, b)
 		}
 	}
+
 	copy(q.list[q.head+1:i+1], q.list[q.head:i])
 	q.list[q.head] = notice{}
 	q.head++

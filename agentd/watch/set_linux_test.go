@@ -26,6 +26,7 @@ func TestStalledReaderGetsOverflow(t *testing.T) { // R35
 	s := newSet(t)
 	f := startWatch(t, s, Target{Path: dir, Initial: true})
 	w := f.r.watch
+
 	// First fill the reader's queue, in steps that fit into the kernel's queue. If the kernel's queue overflowed
 	// earlier, the overflow would have another reason.
 	const step = 4000
@@ -33,6 +34,7 @@ func TestStalledReaderGetsOverflow(t *testing.T) { // R35
 		for range step / 2 {
 			must(t, os.Chmod(dir+"/a", 0o600), os.Chmod(dir+"/b", 0o600))
 		}
+
 		sent += step
 		if !programs.Await(patience, func() bool {
 			w.events.mu.Lock()
@@ -43,22 +45,27 @@ func TestStalledReaderGetsOverflow(t *testing.T) { // R35
 			t.Fatal("the changes are not reported")
 		}
 	}
+
 	const more = maxQueue/noticeCost + 1<<15 // more changes than fit into all queues
 	for range more / 2 {                     // alternate between two files, because the kernel merges repeated changes of one file
 		must(t, os.Chmod(dir+"/a", 0o600), os.Chmod(dir+"/b", 0o600))
 	}
+
 	w.events.mu.Lock()
 	held := w.events.unsent + w.events.kept
 	w.events.mu.Unlock()
+
 	if held > maxUnsent+maxKept+64<<10 {
 		t.Errorf("%d bytes of events are in use", held)
 	}
+
 	runtime.GC()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	if m.HeapAlloc > 96<<20 {
 		t.Errorf("%d MiB are in use", m.HeapAlloc>>20)
 	}
+
 	must(t, os.Remove(dir+"/b"), os.WriteFile(dir+"/c", nil, 0o600))
 	for {
 		if ev := f.next(); ev.Event == wire.WatchOverflow {
@@ -68,6 +75,7 @@ func TestStalledReaderGetsOverflow(t *testing.T) { // R35
 			break
 		}
 	}
+
 	known := &replica{entries: map[string]bool{}}
 	for {
 		ev := f.next()
@@ -76,6 +84,7 @@ func TestStalledReaderGetsOverflow(t *testing.T) { // R35
 			break
 		}
 	}
+
 	if _, b := known.entries["b"]; b || len(known.entries) != 2 {
 		t.Errorf("known entries: got %v, want two, without b", known.entries)
 	}
@@ -92,6 +101,7 @@ func TestReaderResumesWatch(t *testing.T) { // R35
 	f.want("created b/") // the client resumes from the token before this event, so it must get the event again
 	f.r.Close()
 	must(t, os.Mkdir(dir+"/d", 0o700))
+
 	again := func(target Target, from string) *follower {
 		t.Helper()
 		target.Dir = open(t, target.Path)
@@ -99,34 +109,41 @@ func TestReaderResumesWatch(t *testing.T) { // R35
 		must(t, err)
 		return &follower{t: t, r: r}
 	}
+
 	two := again(Target{Path: dir}, token)
 	two.want("created b/", "created c/", "created d/")
+
 	// A client can reconnect before agentd notices the loss of the old connection. The new reader
 	// replaces the old one.
 	three := again(Target{Path: dir}, token)
 	if _, err := two.r.Next(t.Context(), nil, 1); !errors.Is(err, errReplaced) {
 		t.Errorf("Next(nil, 1): got %v, want errReplaced", err)
 	}
+
 	two.r.Close()
 	three.want("created b/", "created c/", "created d/")
 	s.DisconnectReaders() // as agentd does when it exits
 	if _, err := three.r.Next(t.Context(), nil, 1); !errors.Is(err, errReplaced) {
 		t.Errorf("Next(nil, 1): got %v, want errReplaced", err)
 	}
+
 	last := again(Target{Path: dir}, token)
 	last.want("created b/")
 	for _, from := range []string{"x", "x.1", ".", token[:len(token)-1] + "900", token + "0000000000000000000000", "\x00.-1"} {
 		again(Target{Path: dir}, from).want("overflow resume", "ready")
 	}
+
 	for _, other := range []Target{{Path: dir, Shallow: true}, {Path: dir, Name: "a"}, {Path: dir + "/a"}} {
 		again(other, token).want("overflow resume", "ready")
 	}
+
 	all := again(Target{Path: dir, Initial: true}, token)
 	all.want("overflow resume")
 	known := &replica{entries: map[string]bool{}}
 	for ev := all.next(); ev.Event != wire.WatchReady; ev = all.next() {
 		known.apply(ev)
 	}
+
 	if len(known.entries) != 4 {
 		t.Errorf("known.entries = %v, want 4 entries", known.entries)
 	}
@@ -146,16 +163,19 @@ func TestOldSentEventsAreDeleted(t *testing.T) {
 			t.Fatalf("take(reader, nil, 1) failed: %v, %v", i, err)
 		}
 	}
+
 	if e.kept > maxKept || e.unsent != 0 || len(e.lines)*len(name) > maxKept {
 		t.Errorf("%d bytes and %d lines are kept, %d unsent", e.kept, len(e.lines), e.unsent)
 	}
 	if _, ok := e.attach(1); ok {
 		t.Error("the second event was not deleted")
 	}
+
 	last := e.next - 1
 	if _, ok := e.attach(last - 10); !ok {
 		t.Error("the last ten events were deleted")
 	}
+
 	if _, ok := e.attach(last + 1); ok {
 		t.Error("a token of a future event was accepted")
 	}
@@ -169,6 +189,7 @@ func TestRepeatedUnsentChangesAreMerged(t *testing.T) {
 	for range 3 {
 		say(wire.WatchModified, "a")
 	}
+
 	say(wire.WatchModified, "b")
 	say(wire.WatchModified, "a")
 	say(wire.WatchCreated, "a")
@@ -176,6 +197,7 @@ func TestRepeatedUnsentChangesAreMerged(t *testing.T) {
 	if len(e.lines) != 5 {
 		t.Fatalf("e.lines = %q, want 5 entries", e.lines)
 	}
+
 	reader, _ := e.attach(0)
 	e.append(t.Context(), wire.WatchEvent{Event: wire.WatchModified, Path: "a"})
 	e.take(t.Context(), reader, nil, 1<<20)
@@ -194,9 +216,11 @@ func TestRemovedOrMovedDirectoryEndsWatch(t *testing.T) { // R35
 		must(t, os.Mkdir(dir, 0o700))
 		f := startWatch(t, newSet(t), Target{Path: dir})
 		must(t, end(dir))
+
 		var ev wire.WatchEvent
 		for ev = f.next(); ev.Event == wire.WatchAttributes; ev = f.next() {
 		}
+
 		if ev.Event != wire.WatchEnded || ev.Error.Code != wire.CodeWatchGone {
 			t.Errorf("%s: got %s, want ev.Event = wire.WatchEnded and ev.Error.Code = wire.CodeWatchGone", name, describe(ev))
 		}
@@ -232,6 +256,7 @@ func TestSymlinksAreNotFollowed(t *testing.T) { // R33, R35
 	dir, out := t.TempDir(), t.TempDir()
 	must(t, os.Symlink(out, dir+"/l"), os.Mkdir(out+"/secret", 0o700))
 	swaps := 0
+
 	f := startWatch(t, newSet(t), Target{Path: dir, Initial: true, testHook: func(string) {
 		if swaps++; swaps%2 == 1 { // replace what is being opened with a symlink, and then with a new directory
 			os.Remove(dir + "/n")
@@ -241,11 +266,13 @@ func TestSymlinksAreNotFollowed(t *testing.T) { // R33, R35
 			os.Mkdir(dir+"/n", 0o700)
 		}
 	}})
+
 	known := &replica{entries: map[string]bool{}}
 	for range 50 {
 		os.RemoveAll(dir + "/n")
 		os.Mkdir(dir+"/n", 0o700)
 	}
+
 	must(t, os.WriteFile(out+"/secret/x", nil, 0o600))
 	f.sync(known, dir)
 	for _, line := range f.seen {
@@ -263,10 +290,12 @@ func TestNumberOfWatchesIsLimited(t *testing.T) {
 	for range maxWatches {
 		all = append(all, startWatch(t, s, Target{Path: dir}))
 	}
+
 	var refused *wire.Refusal
 	if _, err := s.Open(Target{Dir: open(t, dir), Path: dir}, ""); !errors.As(err, &refused) || refused.Code != wire.CodeBusy {
 		t.Fatalf("Open beyond the limit: got %v, want a refusal as busy", err)
 	}
+
 	all[3].r.Close()
 	all[5].r.Close()
 	startWatch(t, s, Target{Path: dir})
@@ -274,10 +303,12 @@ func TestNumberOfWatchesIsLimited(t *testing.T) {
 	if _, err := s.Open(Target{Dir: open(t, dir), Path: dir}, ""); !errors.As(err, &refused) {
 		t.Fatalf("Open: got %v, want a refusal", err)
 	}
+
 	s.Close()
 	if _, err := s.Open(Target{Dir: open(t, dir), Path: dir}, ""); err == nil {
 		t.Error("a closed set opened a watch")
 	}
+
 	for _, f := range all { // every reader gets an end or an error
 		for {
 			ctx, cancel := context.WithTimeout(t.Context(), patience)

@@ -116,6 +116,7 @@ func newTreeScan(t *Target) (*treeScan, error) {
 	if err != nil {
 		return nil, watchError(err, t.Path)
 	}
+
 	l := &treeScan{target: t, fd: int(t.Dir.Fd()), root: &node{wd: -1}, byWd: map[int]*node{}, queue: q, kind: wire.WatchExists,
 		buf: make([]byte, 32<<10), lastFd: -1}
 	var st unix.Stat_t
@@ -127,6 +128,7 @@ func newTreeScan(t *Target) (*treeScan, error) {
 		q.close()
 		return nil, watchError(err, t.Path)
 	}
+
 	l.byWd[l.root.wd] = l.root
 	return l, nil
 }
@@ -158,15 +160,18 @@ func (l *treeScan) open(n *node) (int, error) {
 	if n == l.lastDir {
 		return l.lastFd, nil
 	}
+
 	l.release()
 	var steps []*node
 	for x := n; x.parent != nil; x = x.parent {
 		steps = append(steps, x)
 	}
+
 	fd, err := unix.Openat(l.fd, ".", unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return -1, err
 	}
+
 	for i := len(steps) - 1; i >= 0; i-- {
 		next, err := unix.Openat(fd, steps[i].name, unix.O_PATH|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 		unix.Close(fd)
@@ -180,6 +185,7 @@ func (l *treeScan) open(n *node) (int, error) {
 			return -1, errMoving
 		}
 	}
+
 	l.lastDir, l.lastFd = n, fd
 	return fd, nil
 }
@@ -201,14 +207,17 @@ func (l *treeScan) openAndWatch(n *node) (int, error) {
 	if n.parent.wd < 0 {
 		return -1, errMoving
 	}
+
 	at, err := l.open(n.parent)
 	if err != nil {
 		return -1, err
 	}
+
 	fd, err := unix.Openat(at, n.name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return -1, err
 	}
+
 	l.testHook("watch")
 	var st unix.Stat_t
 	wd := -1
@@ -234,6 +243,7 @@ func (l *treeScan) openAndWatch(n *node) (int, error) {
 		unix.Close(fd)
 		return -1, err
 	}
+
 	n.wd, n.dev, n.ino = wd, uint64(st.Dev), st.Ino
 	l.byWd[wd] = n
 	l.unwatched--
@@ -277,9 +287,11 @@ func (l *treeScan) notAttached(n *node, err error) error {
 	default:
 		return watchError(err, l.target.Path+"/"+n.path())
 	}
+
 	if n.refused {
 		return nil
 	}
+
 	n.refused = true
 	return l.report(wire.WatchEvent{Event: wire.WatchUnwatched, Path: wire.Bytes(n.path()), Directory: true, Reason: reason})
 }
@@ -301,11 +313,13 @@ func (l *treeScan) list(n *node, fd int) error {
 		if err != nil {
 			return watchError(err, l.target.Path+"/"+n.path())
 		}
+
 		for b := l.buf[:size]; len(b) > 0; {
 			var e entry
 			if e, b = parseEntry(b); e.name == "" || e.name == "." || e.name == ".." {
 				continue
 			}
+
 			if e.unknown {
 				var st unix.Stat_t
 				if unix.Fstatat(fd, e.name, &st, unix.AT_SYMLINK_NOFOLLOW) != nil {
@@ -313,6 +327,7 @@ func (l *treeScan) list(n *node, fd int) error {
 				}
 				e.dir = st.Mode&unix.S_IFMT == unix.S_IFDIR
 			}
+
 			if err := l.found(n, e); err != nil {
 				return err
 			}
@@ -321,16 +336,19 @@ func (l *treeScan) list(n *node, fd int) error {
 			}
 		}
 	}
+
 	if _, err := l.queue.drain(); err != nil {
 		return err
 	}
 	if n.until = l.queue.lastQueued(); n.until == 0 || (l.kind == wire.WatchExists && !l.target.Initial) {
 		return nil
 	}
+
 	n.listed = make(map[string]bool, len(names))
 	for _, name := range names {
 		n.listed[name] = true
 	}
+
 	return nil
 }
 
@@ -370,6 +388,7 @@ func (l *treeScan) watchMissing(n *node) error {
 	if l.unwatched == 0 {
 		return nil
 	}
+
 	for todo := []*node{n}; len(todo) > 0; {
 		x := todo[0]
 		todo = todo[1:]
@@ -382,6 +401,7 @@ func (l *treeScan) watchMissing(n *node) error {
 			todo = append(todo, c)
 		}
 	}
+
 	return nil
 }
 
@@ -390,15 +410,18 @@ func (l *treeScan) drop(n *node) {
 	if n == l.lastDir {
 		l.release()
 	}
+
 	if n.wd >= 0 {
 		delete(l.byWd, n.wd)
 		unix.InotifyRmWatch(l.queue.fd, uint32(n.wd)) // the call fails if the watch has already ended
 	} else {
 		l.unwatched--
 	}
+
 	for _, c := range n.children {
 		l.drop(c)
 	}
+
 	if n.parent != nil && n.parent.children[n.name] == n {
 		delete(n.parent.children, n.name)
 	}
@@ -417,6 +440,7 @@ func watchError(err error, path string) error {
 	case errors.Is(err, unix.EACCES), errors.Is(err, unix.EPERM):
 		return &wire.Refusal{Code: wire.CodeForbidden, Msg: fmt.Sprintf("the account does not have permission to read %s", path)}
 	}
+
 	return &wire.Refusal{Code: wire.CodeInternal, Msg: fmt.Sprintf("cannot watch %s: %v", path, err)}
 }
 

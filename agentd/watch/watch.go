@@ -77,18 +77,22 @@ type watch struct {
 func (s *Set) Open(t Target, from string) (*Reader, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.closed {
 		t.Dir.Close()
 		return nil, &wire.Refusal{Code: wire.CodeBusy, Msg: "the agent is stopping"}
 	}
+
 	if r := s.resume(&t, from); r != nil {
 		t.Dir.Close()
 		return r, nil
 	}
+
 	if err := s.makeRoom(); err != nil {
 		t.Dir.Close()
 		return nil, err
 	}
+
 	id := make([]byte, 12)
 	rand.Read(id)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -99,15 +103,18 @@ func (s *Set) Open(t Target, from string) (*Reader, error) {
 		t.Dir.Close()
 		return nil, err
 	}
+
 	if s.watches == nil {
 		s.watches = map[string]*watch{}
 	}
+
 	s.watches[w.events.id] = w
 	s.running.Go(func() {
 		defer t.Dir.Close()
 		defer w.events.end()
 		w.run(ctx, first, from != "")
 	})
+
 	reader, _ := w.events.attach(0)
 	return &Reader{set: s, watch: w, number: reader}, nil
 }
@@ -120,14 +127,17 @@ func (s *Set) resume(t *Target, token string) *Reader {
 	if w == nil || err != nil || !w.target.same(t) {
 		return nil
 	}
+
 	reader, ok := w.events.attach(after)
 	if !ok {
 		return nil
 	}
+
 	w.unreadSince = time.Time{}
 	if w.expire != nil {
 		w.expire.Stop()
 	}
+
 	return &Reader{set: s, watch: w, number: reader}
 }
 
@@ -136,15 +146,18 @@ func (s *Set) makeRoom() error {
 	if len(s.watches) < maxWatches {
 		return nil
 	}
+
 	var oldest *watch
 	for _, w := range s.watches {
 		if !w.unreadSince.IsZero() && (oldest == nil || w.unreadSince.Before(oldest.unreadSince)) {
 			oldest = w
 		}
 	}
+
 	if oldest == nil {
 		return &wire.Refusal{Code: wire.CodeBusy, Msg: fmt.Sprintf("too many watches (limit %d)", maxWatches)}
 	}
+
 	s.drop(oldest)
 	return nil
 }
@@ -224,6 +237,7 @@ func (w *watch) run(ctx context.Context, first scan, lost bool) {
 	if lost {
 		t.report(wire.WatchEvent{Event: wire.WatchOverflow, Reason: wire.OverflowResume})
 	}
+
 	l := first
 	for {
 		var err error
@@ -236,6 +250,7 @@ func (w *watch) run(ctx context.Context, first scan, lost bool) {
 			l.close()
 			l = nil
 		}
+
 		var o overflow
 		switch {
 		case ctx.Err() != nil:
@@ -323,6 +338,7 @@ func (t *Target) checkPath() error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
 		return nil // the path may still be right
 	}
+
 	opened, err := t.Dir.Stat()
 	switch {
 	case err != nil || isRemoved(opened): // the removal of its entries is still reported
@@ -333,6 +349,7 @@ func (t *Target) checkPath() error {
 		return wire.Refuse(wire.CodeWatchGone, "%s points to a different directory than when the watch started", t.Path).
 			WithHint("start the watch again")
 	}
+
 	return nil
 }
 

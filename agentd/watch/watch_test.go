@@ -46,10 +46,12 @@ func (f *follower) next() wire.WatchEvent {
 	if len(f.rest) == 0 {
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		defer cancel()
+
 		b, err := f.r.Next(ctx, nil, 64<<10)
 		if err != nil || len(b) == 0 {
 			f.t.Fatalf("no more events: %v; so far: %s", err, f.seen)
 		}
+
 		for line := range bytes.Lines(b) {
 			var ev wire.WatchEvent
 			if err := json.Unmarshal(line, &ev); err != nil {
@@ -58,6 +60,7 @@ func (f *follower) next() wire.WatchEvent {
 			f.rest = append(f.rest, ev)
 		}
 	}
+
 	ev := f.rest[0]
 	f.rest = f.rest[1:]
 	f.seen = append(f.seen, describe(ev))
@@ -71,12 +74,14 @@ func describe(ev wire.WatchEvent) string {
 			s += " " + word
 		}
 	}
+
 	if ev.Directory {
 		s += "/"
 	}
 	if ev.Error != nil {
 		s += " " + ev.Error.Code
 	}
+
 	return s
 }
 
@@ -128,6 +133,7 @@ func (f *follower) sync(known *replica, dir string) {
 		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o600); err != nil {
 			f.t.Fatal(err)
 		}
+
 		for {
 			ev := f.next()
 			known.apply(ev)

@@ -51,10 +51,12 @@ func (m *Manager) ensureCheckouts(ctx context.Context, r *record, env map[string
 	if len(r.Repos) == 0 {
 		return nil, nil
 	}
+
 	g, err := m.git(ctx, r, env)
 	if err != nil {
 		return nil, err
 	}
+
 	g.hostKeys = keys
 	for i, p := range r.Repos {
 		if err := g.checkout(ctx, p, filepath.Join(r.Path, p.Dir)); err != nil {
@@ -64,6 +66,7 @@ func (m *Manager) ensureCheckouts(ctx context.Context, r *record, env map[string
 			hide(r.Path, p.Dir)
 		}
 	}
+
 	return g.notes, nil
 }
 
@@ -149,6 +152,7 @@ func (g *git) checkout(ctx context.Context, p wire.WorkspaceRepo, at string) err
 func (g *git) sameOrigin(ctx context.Context, p wire.WorkspaceRepo, at string) error {
 	asking, cancel := context.WithTimeout(ctx, g.answerTimeout)
 	defer cancel()
+
 	origin, tail, err := g.run(asking, at, "config", "--get", "remote.origin.url")
 	origin = strings.TrimSuffix(origin, "\n")
 	switch {
@@ -164,6 +168,7 @@ func (g *git) sameOrigin(ctx context.Context, p wire.WorkspaceRepo, at string) e
 				"to keep the new origin, run fleet workspace create again with that origin in --repo; to restore the old origin, run: fleet exec MACHINE -- " +
 					printable.Shell("git", "-C", at, "config", "remote.origin.url", p.URL))
 	}
+
 	return nil
 }
 
@@ -177,18 +182,22 @@ func (g *git) clone(ctx context.Context, p wire.WorkspaceRepo, at string) (err e
 		return wire.Refuse(wire.CodeWorkspaceFailed, "cannot create a checkout: %v", err)
 	}
 	defer func() { err = errors.Join(err, rmtree.Remove(tmp)) }()
+
 	whole := filepath.Join(tmp, "checkout")
 	if err := g.download(ctx, p.URL, whole); err != nil {
 		return cmp.Or(ctx.Err(), err)
 	}
+
 	if err := g.switchTo(ctx, p, whole); err != nil {
 		return cmp.Or[error](ctx.Err(), wire.Refuse(wire.CodeWorkspaceFailed, "cannot check out %s of %s: %v", p.Branch, p.URL, err))
 	}
+
 	g.addSubmodules(ctx, p.URL, whole, at)
 	g.recordFetched(ctx, whole)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
+
 	if at == g.r.Path {
 		st, err := os.Stat(whole)
 		if err == nil {
@@ -200,10 +209,12 @@ func (g *git) clone(ctx context.Context, p wire.WorkspaceRepo, at string) (err e
 			return wire.Refuse(wire.CodeWorkspaceFailed, "cannot create a checkout: %v", err)
 		}
 	}
+
 	// Unlike os.Rename, rename(2) can replace an existing empty directory.
 	if err := syscall.Rename(whole, at); err != nil {
 		return wire.Refuse(wire.CodeWorkspaceFailed, "cannot move the new checkout of %s into the workspace: %v", p.URL, err)
 	}
+
 	return nil
 }
 
@@ -233,6 +244,7 @@ const maxExclude = 1 << 20
 func hide(root, dir string) {
 	path := filepath.Join(root, ".git", "info", "exclude")
 	line := "/" + dir + "/"
+
 	// A session can replace the file, for example with a FIFO. Without O_NONBLOCK, opening a FIFO
 	// would block.
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_APPEND|os.O_CREATE|unix.O_NONBLOCK, 0o666)
@@ -240,18 +252,22 @@ func hide(root, dir string) {
 		return
 	}
 	defer f.Close()
+
 	if st, err := f.Stat(); err != nil || !st.Mode().IsRegular() {
 		return
 	}
+
 	b, err := io.ReadAll(io.LimitReader(f, maxExclude))
 	if err != nil || len(b) == maxExclude {
 		return
 	}
+
 	for have := range strings.Lines(string(b)) {
 		if strings.TrimSpace(have) == line {
 			return
 		}
 	}
+
 	if len(b) > 0 && b[len(b)-1] != '\n' {
 		line = "\n" + line
 	}

@@ -17,8 +17,10 @@ import (
 func (m *Manager) Clean(ctx context.Context, name string, env map[string]string, running func() (int, error)) (*wire.Workspace, error) {
 	h := m.lockFor(name)
 	defer m.release(name, h)
+
 	h.Lock()
 	defer h.Unlock()
+
 	r, err := m.loadIdle(ctx, name, running)
 	switch {
 	case err != nil:
@@ -28,6 +30,7 @@ func (m *Manager) Clean(ctx context.Context, name string, env map[string]string,
 	case r.Cleanup == "":
 		return r.describe(), nil
 	}
+
 	tail, err := m.script(ctx, r, "cleanup", r.Cleanup, env)
 	if notStarted := new(wire.Refusal); errors.As(err, &notStarted) {
 		return nil, notStarted
@@ -35,6 +38,7 @@ func (m *Manager) Clean(ctx context.Context, name string, env map[string]string,
 	if err != nil {
 		return nil, scriptFailure("cleanup", name, err, tail)
 	}
+
 	m.Log.Info("workspace cleaned", "workspace", name)
 	return r.describe(), nil
 }
@@ -45,6 +49,7 @@ func (m *Manager) loadIdle(ctx context.Context, name string, running func() (int
 	if err != nil {
 		return nil, err
 	}
+
 	n, err := m.remaining(ctx, running)
 	if err != nil {
 		return nil, err
@@ -53,6 +58,7 @@ func (m *Manager) loadIdle(ctx context.Context, name string, running func() (int
 		return nil, wire.Refuse(wire.CodeWorkspaceBusy, "workspace %s is in use (sessions still running or sending output: %d)", name, n).
 			WithHint("to list these sessions, run fleet sessions MACHINE --json")
 	}
+
 	return r, nil
 }
 
@@ -65,12 +71,15 @@ func (m *Manager) Remove(
 ) (*wire.WorkspaceRemoved, error) {
 	h := m.lockFor(name)
 	defer m.release(name, h)
+
 	h.Lock()
 	defer h.Unlock()
+
 	r, err := m.loadIdle(ctx, name, running)
 	if err != nil {
 		return nil, err
 	}
+
 	done := &wire.WorkspaceRemoved{Schema: wire.SchemaWorkspace, Name: name}
 	if !r.Cleaned {
 		_, err := os.Stat(r.Path)
@@ -87,17 +96,20 @@ func (m *Manager) Remove(
 				m.Log.Warn("cleanup failed", "workspace", name) // omit the error, because it can contain paths (R39)
 			}
 		}
+
 		r.Cleaned = true
 		if err := m.save(r); err != nil && !wire.DiskFull(err) { // continue on a full disk, because the removal frees space
 			return nil, err
 		}
 	}
+
 	if !req.Discard {
 		done.Unsaved = m.findUnsaved(ctx, r)
 	}
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
+
 	keptName := m.keptName(r)
 	if len(done.Unsaved) > 0 {
 		err = m.moveAside(ctx, r, keptPath(r, keptName))
@@ -107,12 +119,14 @@ func (m *Manager) Remove(
 	if err != nil {
 		return nil, fmt.Errorf("cannot remove the workspace: %w", err)
 	}
+
 	if err := forget(); err != nil {
 		return nil, fmt.Errorf("cannot remove the workspace's sessions: %w", err)
 	}
 	if done.Kept, err = m.retireRecord(r, keptName); err != nil {
 		return nil, fmt.Errorf("cannot remove the workspace record: %w", err)
 	}
+
 	m.Log.Info("workspace removed", "workspace", name)
 	return done, nil
 }
@@ -133,6 +147,7 @@ func (m *Manager) remaining(ctx context.Context, running func() (int, error)) (i
 		if n == 0 || time.Now().After(end) {
 			return n, nil
 		}
+
 		select {
 		case <-ctx.Done():
 			return 0, ctx.Err()

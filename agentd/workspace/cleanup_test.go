@@ -18,6 +18,7 @@ func TestCleanRunsTheScriptAndKeepsTheFiles(t *testing.T) {
 		_, err := w.Clean(t.Context(), "a", nil, func() (int, error) { return sessions, nil })
 		return err
 	}
+
 	if err := clean(1); code(err) != wire.CodeWorkspaceBusy {
 		t.Errorf("beside a session: %v", err)
 	}
@@ -27,6 +28,7 @@ func TestCleanRunsTheScriptAndKeepsTheFiles(t *testing.T) {
 	if err := clean(0); code(err) != wire.CodeWorkspaceFailed || !strings.Contains(err.Error(), "mkdir") {
 		t.Errorf("with a script that fails: %v", err)
 	}
+
 	if _, err := os.Stat(path + "/cleaned"); err != nil {
 		t.Error(err)
 	}
@@ -45,6 +47,7 @@ func TestUnsavedCountsWorkThatOnlyTheWorkspaceHas(t *testing.T) {
 			t.Fatalf(`Unsaved("a"): got %+v, error %v; want Checkouts %v and no error`, got, err, want)
 		}
 	}
+
 	expect()
 	w.sh(`cd workspaces/a && touch new && cd lib && git checkout -q -b topic && git commit -q --allow-empty -m mine &&
 		git checkout -q main && echo three >file && git stash -q`)
@@ -58,6 +61,7 @@ func TestBackgroundProcessOfAScriptCanWrite(t *testing.T) {
 	if err := w.enter("a"); err != nil {
 		t.Fatal(err)
 	}
+
 	w.sh("touch workspaces/a/go")
 	alive := func() bool {
 		_, err := os.Stat(path + "/alive")

@@ -31,6 +31,7 @@ func (g *git) download(ctx context.Context, url, to string) error {
 		_, tail, err = g.run(ctx, filepath.Dir(to), append(args, "--", url, to)...)
 		return tail, err
 	}
+
 	tail, err := clone()
 	if err != nil && strings.Contains(tail, sshUnknownHost) && g.addHostKeys(ctx, url) {
 		tail, err = clone()
@@ -42,6 +43,7 @@ func (g *git) download(ctx context.Context, url, to string) error {
 	if err != nil {
 		return wire.Refuse(wire.CodeWorkspaceFailed, "cannot clone %s: %v%s", url, err, quoted(tail)).WithHint(accessHint(url, tail))
 	}
+
 	return nil
 }
 
@@ -89,19 +91,23 @@ func (g *git) addHostKeys(ctx context.Context, url string) bool {
 			lines += k.Host + " " + k.Key + "\n"
 		}
 	}
+
 	file := filepath.Join(g.m.Account.Home, ".ssh", "known_hosts")
 	if host == "" || g.mayKnowHost(ctx, file, host) || g.mayKnowHost(ctx, "/etc/ssh/ssh_known_hosts", host) {
 		return false
 	}
+
 	os.Mkdir(filepath.Dir(file), 0o700) // after a failure, the next call fails too
 	f, err := os.OpenFile(file, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
 	if err != nil {
 		return false
 	}
+
 	_, err = f.WriteString("\n" + lines) // the last line may lack its end
 	if errors.Join(err, f.Close()) != nil {
 		return false
 	}
+
 	g.notef("copied the host key of %s from your known_hosts file to the machine", host)
 	return true
 }

@@ -24,6 +24,7 @@ func TestHostKeyIsAddedOnlyForUnknownServer(t *testing.T) {
 	if _, err := exec.LookPath("ssh-keygen"); err != nil {
 		t.Skip("ssh-keygen is not installed")
 	}
+
 	offered := wire.RepoHostKey{URL: "git.example:app", Host: "git.example", Key: hostKeyOf(1)}
 	path := os.Getenv("PATH")
 	for name, c := range map[string]struct {
@@ -45,10 +46,12 @@ func TestHostKeyIsAddedOnlyForUnknownServer(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		want := c.knownHosts
 		if c.added {
 			want += "\ngit.example " + offered.Key + "\n"
 		}
+
 		added := g.addHostKeys(t.Context(), c.url)
 		if got, _ := os.ReadFile(file); added != c.added || string(got) != want {
 			t.Errorf("%s: got %t, %q; want %t, %q", name, added, got, c.added, want)

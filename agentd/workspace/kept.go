@@ -56,12 +56,15 @@ func (m *Manager) moveAside(ctx context.Context, r *record, to string) error {
 	if err := durable.Rename(r.Path, to); err != nil {
 		return err
 	}
+
 	g, noGit := m.git(ctx, r, nil)
 	if noGit != nil {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
+
 	var in contents
 	in.scan(ctx, to, true)
 	for _, dir := range append(in.checkouts, in.gitDirs...) {
@@ -73,6 +76,7 @@ func (m *Manager) moveAside(ctx context.Context, r *record, to string) error {
 			g.run(ctx, dir, "worktree", "repair", path)
 		}
 	}
+
 	return nil
 }
 
@@ -81,14 +85,17 @@ func (m *Manager) retireRecord(r *record, keptName string) (*wire.KeptWorkspace,
 	if !exists(keptPath(r, keptName)) {
 		return nil, durable.Remove(m.recordPath(r.Name))
 	}
+
 	m.markUsed(r.Name)
 	if err := durable.Rename(m.recordPath(r.Name), m.keptRecord(keptName)); err != nil {
 		return nil, err
 	}
+
 	kept, err := m.loadKept(keptName)
 	if err == nil {
 		shortenForDisk(kept)
 	}
+
 	return kept, err
 }
 
@@ -96,15 +103,18 @@ func (m *Manager) loadKept(keptName string) (*wire.KeptWorkspace, error) {
 	if !wire.IsKeptName(keptName) {
 		return nil, missing(keptName)
 	}
+
 	info, err := os.Stat(m.keptRecord(keptName))
 	if err != nil {
 		return nil, missing(keptName)
 	}
+
 	name, _, _ := strings.Cut(keptName, "@")
 	r, err := m.read(m.keptRecord(keptName), name, "."+keptName)
 	if err != nil {
 		return nil, err
 	}
+
 	return &wire.KeptWorkspace{Name: keptName, Path: r.Path, Until: wire.Time{Time: info.ModTime().Add(keepFor).UTC()}}, nil
 }
 

@@ -58,6 +58,7 @@ func TestRemoveKeepsWorkThatExistsNowhereElse(t *testing.T) {
 			t.Errorf("%s: Remove: got %+v, want the workspace gone and only unsaved work kept", name, done)
 		}
 	}
+
 	w.sh("git -C outer status && git -C workspaces/.worktree@*/deep/er/w status")
 	w.create(wire.WorkspaceRequest{Name: "two", Repos: []wire.WorkspaceRepo{{URL: w.repo}, {URL: w.repo, Branch: "other", Dir: "api"}}})
 	w.sh("rm -rf workspaces/two/api/.git")
@@ -73,10 +74,12 @@ func TestInterruptedRemovalStillListsTheWork(t *testing.T) {
 		w.Remove(t.Context(), "a", wire.WorkspaceRemoval{}, func() (int, error) { return 0, nil }, func() error { return errors.New("stopped") })
 		w.removeOrKeep("a")
 	}
+
 	kept := w.Kept()
 	if len(kept) != 2 {
 		t.Fatalf("Kept: got %+v, want 2 entries", kept)
 	}
+
 	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{Name: "b", Root: kept[0].Path}); code(err) != wire.CodeConflict {
 		t.Errorf("a workspace inside kept work: %v", err)
 	}

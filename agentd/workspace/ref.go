@@ -24,14 +24,17 @@ func (g *git) switchTo(ctx context.Context, p wire.WorkspaceRepo, dir string) er
 	if p.Branch == "" {
 		return nil
 	}
+
 	name := strings.TrimPrefix(p.Branch, "refs/heads/")
 	current, _ := g.output(ctx, dir, "symbolic-ref", "HEAD") // a detached HEAD has no name
 	current = strings.TrimPrefix(current, "refs/heads/")
 	isBranch := name != "HEAD" && g.commitOf(ctx, dir, remoteBranches+name) != ""
+
 	isOnlyName := !slices.ContainsFunc(g.r.Repos, func(other wire.WorkspaceRepo) bool { return other.Branch != p.Branch })
 	if g.r.Base != "" && isOnlyName && !isBranch { // the base asks for a branch, even if a tag has its name
 		return g.createBranch(ctx, p, dir, current)
 	}
+
 	commit, err := g.resolve(ctx, dir, p.Branch)
 	switch {
 	case err != nil:
@@ -47,10 +50,12 @@ func (g *git) switchTo(ctx context.Context, p wire.WorkspaceRepo, dir string) er
 	if err != nil || g.r.Base == "" {
 		return err
 	}
+
 	g.notef("%s: %s already exists, so it was not created from %s", p.URL, p.Branch, g.r.Base)
 	if p.Dir == "" { // further repositories need the base only for a new branch
 		_, err = g.resolveBase(ctx, dir)
 	}
+
 	return err
 }
 
@@ -67,14 +72,17 @@ func (g *git) createBranch(ctx context.Context, p wire.WorkspaceRepo, dir, curre
 		from = g.r.Base
 		args = append(args, commit)
 	}
+
 	if _, err := g.output(ctx, dir, args...); err != nil {
 		return err
 	}
+
 	if commit := g.commitOf(ctx, dir, "HEAD"); commit != "" {
 		g.notef("%s: created the branch %s from %s (%.*s)", p.URL, p.Branch, from, shortCommit, commit)
 	} else {
 		g.notef("%s: created the branch %s without a commit, because the default branch has none", p.URL, p.Branch)
 	}
+
 	return nil
 }
 
@@ -93,23 +101,27 @@ func (g *git) resolve(ctx context.Context, dir, name string) (string, error) {
 	if strings.Contains(name, "/") || (isHex && len(name) >= shortCommit) {
 		candidates = append(candidates, name)
 	}
+
 	for _, ref := range candidates {
 		if commit := g.commitOf(ctx, dir, ref); commit != "" {
 			return commit, nil
 		}
 	}
+
 	// A clone has only branches and tags.
 	isReview, _ := regexp.MatchString(`^(pull|merge-requests)/\d+/(head|merge)$`, name)
 	isFullName := strings.HasPrefix(name, "refs/") || (isHex && len(name) >= fullCommit)
 	if !isReview && !isFullName {
 		return "", nil
 	}
+
 	if _, err := g.output(ctx, dir, "fetch", "--quiet", "origin", name); err != nil {
 		return "", err
 	}
 	if commit := g.commitOf(ctx, dir, "FETCH_HEAD"); commit != "" {
 		return commit, nil
 	}
+
 	return "", errors.New(name + " is not a commit")
 }
 

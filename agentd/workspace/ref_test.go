@@ -64,10 +64,12 @@ func TestCheckoutIsWhatWasAskedFor(t *testing.T) {
 			}
 			continue
 		}
+
 		has := w.sh("cd " + got.Path + " && echo $(cat file; git branch --show-current; git rev-parse --abbrev-ref @{u} 2>/dev/null)")
 		if has != c.want || !strings.Contains(strings.Join(got.Notes, "\n"), c.says) {
 			t.Errorf("%s: has %q, and says %q", name, has, got.Notes)
 		}
+
 		if done := w.removeOrKeep(name); done.Kept != nil {
 			t.Errorf("%s: a new checkout has the work %+v", name, done.Unsaved)
 		}
@@ -109,6 +111,7 @@ func TestChangedOriginCanBeRestoredOrKept(t *testing.T) {
 	if err := w.enter("a"); err != nil {
 		t.Error(err)
 	}
+
 	w.sh(change)
 	req.Repos[0].URL = "/fork.git"
 	w.create(req)
@@ -133,9 +136,11 @@ func TestFirstLineChoosesTheInterpreter(t *testing.T) {
 			t.Errorf("%s: %v, %v", name, err, cleanErr)
 		}
 	}
+
 	if got := hint(w.enter("option")); !strings.Contains(got, "~/.local/bin") {
 		t.Errorf("the hint for a missing tool is %q", got)
 	}
+
 	w.sh(`f=workspaces/.records/option.json && sed 's/,"by_first_line":true//' $f >edited && cat edited >$f`)
 	if err := w.enter("option"); err != nil {
 		t.Errorf("the script of an older agent has changed its meaning: %v", err)

@@ -55,6 +55,7 @@ var errTimeout = errors.New("timeout")
 func run(ctx context.Context, c command) (out, tail string, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, c.timeout, errTimeout)
 	defer cancel()
+
 	// agentd cannot change its own umask for one command, so the shell sets it.
 	masked := []string{"-c", fmt.Sprintf(`umask %04o && exec "$@"`, c.umask), "sh"}
 	cmd := exec.CommandContext(ctx, "/bin/sh", append(masked, c.argv...)...)
@@ -64,6 +65,7 @@ func run(ctx context.Context, c command) (out, tail string, err error) {
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = lastWords
 	var said tailWriter
+
 	head := headWriter{}
 	switch {
 	case c.wantStdout:
@@ -74,6 +76,7 @@ func run(ctx context.Context, c command) (out, tail string, err error) {
 	default:
 		err = runScript(cmd, &said)
 	}
+
 	switch {
 	case head.Len() == maxOut:
 		err = fmt.Errorf("too much output (limit %d bytes)", maxOut)
@@ -82,6 +85,7 @@ func run(ctx context.Context, c command) (out, tail string, err error) {
 	case err != nil && errors.Is(context.Cause(ctx), errTimeout):
 		err = fmt.Errorf("%w after %v", errTimeout, c.timeout)
 	}
+
 	return head.String(), said.String(), err
 }
 
@@ -93,26 +97,31 @@ func runScript(cmd *exec.Cmd, output io.Writer) error {
 		return err
 	}
 	defer r.Close()
+
 	cmd.Stdout, cmd.Stderr = w, w
 	err = cmd.Start()
 	w.Close()
 	if err != nil {
 		return err
 	}
+
 	oom.Unspare(cmd.Process.Pid)
 	copied := make(chan error, 1)
 	go func() { // this goroutine ends with the pipe or at its deadline
 		_, err := io.Copy(output, r)
 		copied <- err
 	}()
+
 	err = cmd.Wait()
 	r.SetReadDeadline(time.Now().Add(lastWords))
 	if <-copied == nil {
 		return err
 	}
+
 	if reader, failed := shim.Discard(r); failed == nil { // a failure must not change the script's result
 		go reader.Wait() // this goroutine ends with the last background process
 	}
+
 	return err
 }
 
@@ -180,10 +189,12 @@ func (m *Manager) script(ctx context.Context, r *record, what, text string, env 
 		return "", fmt.Errorf("cannot write the script: %w", err)
 	}
 	defer os.Remove(file)
+
 	argv, err := r.scriptCommand(what, text, file)
 	if err != nil {
 		return "", err
 	}
+
 	live, _ := ctx.Value(outputKey{}).(io.Writer)
 	_, tail, err = run(ctx, command{live: live, argv: argv, env: m.environ(ctx, r, env), dir: r.Path, umask: login.Umask(ctx, m.Umask),
 		timeout: time.Duration(r.TimeoutS * float64(time.Second))})
@@ -198,10 +209,12 @@ func (r *record) scriptCommand(what, text, file string) ([]string, error) {
 		}
 		return []string{r.Shell, file}, nil
 	}
+
 	program, argv, err := shim.ScriptCommand([]byte(text), file, []string{"the " + what + " script"}, r.Path)
 	if err != nil {
 		return nil, wire.Refuse(wire.CodeToolMissing, "%v", err)
 	}
+
 	argv[0] = program
 	return argv, nil
 }

@@ -47,6 +47,7 @@ func (m *Manager) Unsaved(ctx context.Context, name string) (*wire.WorkspaceUnsa
 func (m *Manager) findUnsaved(ctx context.Context, r *record) []wire.UnsavedCheckout {
 	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
+
 	var in contents
 	in.scan(ctx, r.Path, false)
 	for _, p := range r.Repos { // hide() has made the first checkout ignore the others
@@ -54,6 +55,7 @@ func (m *Manager) findUnsaved(ctx context.Context, r *record) []wire.UnsavedChec
 			in.scan(ctx, at, false)
 		}
 	}
+
 	all := []wire.UnsavedCheckout{}
 	add := func(found wire.UnsavedCheckout, doubt error) {
 		if doubt != nil {
@@ -63,6 +65,7 @@ func (m *Manager) findUnsaved(ctx context.Context, r *record) []wire.UnsavedChec
 			all = append(all, found)
 		}
 	}
+
 	add(wire.UnsavedCheckout{Path: r.Path, Files: in.files}, in.err)
 	g, noGit := m.git(ctx, r, map[string]string{"GIT_OPTIONAL_LOCKS": "0"})
 	counted := map[string]bool{}
@@ -78,8 +81,10 @@ func (m *Manager) findUnsaved(ctx context.Context, r *record) []wire.UnsavedChec
 		if err == nil {
 			err = g.countCommits(ctx, &found, counted)
 		}
+
 		add(found, err)
 	}
+
 	return all
 }
 
@@ -97,13 +102,16 @@ func (c *contents) scan(ctx context.Context, dir string, inGit bool) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return
 	}
+
 	if err = cmp.Or(ctx.Err(), err); err != nil {
 		c.err = cmp.Or(c.err, err)
 		return
 	}
+
 	has := func(name string) bool {
 		return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == name })
 	}
+
 	switch {
 	case has(".git"):
 		c.checkouts = append(c.checkouts, dir)
@@ -114,6 +122,7 @@ func (c *contents) scan(ctx context.Context, dir string, inGit bool) {
 		}
 		inGit = true
 	}
+
 	for _, e := range entries {
 		if e.IsDir() {
 			c.scan(ctx, filepath.Join(dir, e.Name()), inGit)
@@ -129,6 +138,7 @@ func (g *git) countChanges(ctx context.Context, dir string) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	changes := countLines(status)
 	index, err := g.output(ctx, dir, "ls-files", "-v", "--stage", "-z")
 	for entry := range strings.SplitSeq(index, "\x00") {
@@ -137,6 +147,7 @@ func (g *git) countChanges(ctx context.Context, dir string) (int, error) {
 			changes++
 		}
 	}
+
 	return changes, err
 }
 
@@ -162,6 +173,7 @@ func (g *git) countCommits(ctx context.Context, found *wire.UnsavedCheckout, cou
 	if err != nil || counted[own] {
 		return err
 	}
+
 	counted[own] = true
 	doubt := checkSettled(own)
 	refs := []string{"HEAD", "--glob=refs/worktree", "--not", "--branches"}
@@ -170,17 +182,20 @@ func (g *git) countCommits(ctx context.Context, found *wire.UnsavedCheckout, cou
 		found.Stashes, err = g.countStashes(ctx, found.Path)
 		doubt = cmp.Or(doubt, err, g.checkWorktreesInside(ctx, found.Path))
 	}
+
 	revisions := g.abandonedCommits(ctx, found.Path)
 	fetched, _ := durable.ReadPrivate(filepath.Join(shared, fetchedFile), maxOut) // without it, more commits count
 	for object := range strings.FieldsSeq(string(fetched)) {
 		revisions = append(revisions, "^"+object)
 	}
+
 	count := g.command(found.Path, slices.Concat([]string{"rev-list", "--count", "--ignore-missing", "--stdin"}, refs, []string{"--remotes", "--"})...)
 	count.input = strings.NewReader(strings.Join(revisions, "\n"))
 	out, tail, err := run(ctx, count)
 	if err != nil {
 		return fmt.Errorf("git rev-list failed: %w%s", err, quoted(tail))
 	}
+
 	found.Unpushed, err = strconv.Atoi(strings.TrimSpace(out))
 	return cmp.Or(doubt, err)
 }

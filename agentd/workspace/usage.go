@@ -39,9 +39,11 @@ func (m *Manager) Measure(ctx context.Context, list []wire.Workspace, kept []wir
 		left--
 		return m.measure(within, w)
 	}
+
 	for i := range list {
 		list[i].Usage = next(list[i])
 	}
+
 	for i := range kept {
 		kept[i].Usage = next(wire.Workspace{Name: kept[i].Name, Path: kept[i].Path})
 	}
@@ -55,6 +57,7 @@ func (m *Manager) measure(ctx context.Context, w wire.Workspace) *wire.Workspace
 	if st, err := os.Stat(m.recordPath(w.Name)); err == nil {
 		used = st.ModTime()
 	}
+
 	var root *syscall.Stat_t
 	counted := map[uint64]bool{}
 	filepath.WalkDir(realPath(w.Path), func(_ string, d fs.DirEntry, err error) error {
@@ -62,6 +65,7 @@ func (m *Manager) measure(ctx context.Context, w wire.Workspace) *wire.Workspace
 			u.Partial = true
 			return fs.SkipAll
 		}
+
 		var info fs.FileInfo
 		if err == nil {
 			info, err = d.Info()
@@ -70,6 +74,7 @@ func (m *Manager) measure(ctx context.Context, w wire.Workspace) *wire.Workspace
 			u.Partial = u.Partial || !errors.Is(err, fs.ErrNotExist)
 			return nil
 		}
+
 		st := info.Sys().(*syscall.Stat_t)
 		switch {
 		case root == nil:
@@ -82,15 +87,19 @@ func (m *Manager) measure(ctx context.Context, w wire.Workspace) *wire.Workspace
 		case len(counted) < maxHardLinks:
 			counted[st.Ino] = true
 		}
+
 		u.SizeBytes += st.Blocks * 512
 		if at := info.ModTime(); at.After(used) && !at.After(time.Now()) { // ignore future times, which unpacked files can have
 			used = at
 		}
+
 		return nil
 	})
+
 	if w.Sessions > 0 {
 		used = time.Now()
 	}
+
 	u.UsedAt, u.IdleS = wire.Time{Time: used.UTC()}, max(0, time.Since(used).Truncate(time.Second).Seconds())
 	return &u
 }

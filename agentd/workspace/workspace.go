@@ -105,14 +105,17 @@ func missing(name string) *wire.Refusal {
 func (m *Manager) lockFor(name string) *workspaceLock {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if m.locks == nil {
 		m.locks = map[string]*workspaceLock{}
 	}
+
 	h := m.locks[name]
 	if h == nil {
 		h = &workspaceLock{}
 		m.locks[name] = h
 	}
+
 	h.users++
 	return h
 }
@@ -153,10 +156,12 @@ func (m *Manager) read(file, name, entry string) (*record, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the workspace record: %w", err)
 	}
+
 	var r record
 	if err := json.Unmarshal(b, &r); err != nil || r.Name != name || !filepath.IsAbs(r.Path) {
 		return nil, errors.New("cannot read the workspace record: it is damaged")
 	}
+
 	// The data directory may have moved since the record was written, for example with the home directory.
 	// Workspaces in the default location move along with it.
 	usual := filepath.Join(m.Dir, entry)
@@ -165,6 +170,7 @@ func (m *Manager) read(file, name, entry string) (*record, error) {
 			r.Path = usual
 		}
 	}
+
 	r.Path = filepath.Join(filepath.Dir(r.Path), entry)
 	return &r, nil
 }
@@ -228,6 +234,7 @@ func (m *Manager) List() ([]wire.Workspace, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	out := make([]wire.Workspace, 0, len(names))
 	for _, name := range names {
 		w, err := m.Get(name)
@@ -237,6 +244,7 @@ func (m *Manager) List() ([]wire.Workspace, error) {
 		}
 		out = append(out, *w)
 	}
+
 	return out, nil
 }
 
@@ -248,12 +256,14 @@ func (m *Manager) names() ([]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot list workspaces: %w", err)
 	}
+
 	var names []string
 	for _, e := range entries {
 		if name, ok := strings.CutSuffix(e.Name(), ".json"); ok && wire.CheckName(name) == nil {
 			names = append(names, name)
 		}
 	}
+
 	slices.Sort(names)
 	return names, nil
 }
@@ -266,10 +276,13 @@ func (m *Manager) Create(ctx context.Context, req wire.WorkspaceRequest) (*wire.
 	if err != nil {
 		return nil, err
 	}
+
 	h := m.lockFor(r.Name)
 	defer m.release(r.Name, h)
+
 	h.Lock()
 	defer h.Unlock()
+
 	there, err := m.load(r.Name)
 	var gone *wire.Refusal
 	switch {
@@ -281,13 +294,16 @@ func (m *Manager) Create(ctx context.Context, req wire.WorkspaceRequest) (*wire.
 	case !errors.As(err, &gone):
 		return nil, err
 	}
+
 	if err := m.createFiles(r); err != nil {
 		return nil, err
 	}
+
 	created := r.describe()
 	if created.Notes, err = m.ensureCheckouts(ctx, r, req.Env, req.HostKeys); err != nil {
 		return nil, errors.Join(err, rmtree.Remove(r.Path), durable.Remove(m.recordPath(r.Name)))
 	}
+
 	m.Log.Info("workspace created", "workspace", r.Name)
 	return created, nil
 }
@@ -300,16 +316,19 @@ func (m *Manager) update(ctx context.Context, stored, wanted *record, req wire.W
 		return nil, wire.Refuse(wire.CodeExists, "workspace %s already exists with different repositories or directories, or a different base", r.Name).
 			WithHint("to see them, run fleet workspace show MACHINE " + r.Name)
 	}
+
 	r.takeScripts(wanted)
 	if !reflect.DeepEqual(&r, stored) {
 		if err := m.save(&r); err != nil {
 			return nil, err
 		}
 	}
+
 	updated := r.describe()
 	if updated.Notes, err = m.ensureCheckouts(ctx, &r, req.Env, req.HostKeys); err != nil {
 		return nil, err
 	}
+
 	return updated, nil
 }
 
@@ -318,12 +337,14 @@ func (m *Manager) update(ctx context.Context, stored, wanted *record, req wire.W
 func (m *Manager) createFiles(r *record) error {
 	m.creating.Lock()
 	defer m.creating.Unlock()
+
 	if err := m.checkFits(r); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(filepath.Dir(r.Path), 0o700); err != nil {
 		return wire.Refuse(wire.CodeForbidden, "cannot create the workspace's directory: %v", err)
 	}
+
 	err := os.Mkdir(r.Path, 0o700)
 	if errors.Is(err, fs.ErrExist) {
 		return wire.Refuse(wire.CodeExists, "%s already exists and does not belong to a workspace", r.Path)
@@ -331,9 +352,11 @@ func (m *Manager) createFiles(r *record) error {
 	if err != nil {
 		return wire.Refuse(wire.CodeForbidden, "cannot create the workspace's directory: %v", err)
 	}
+
 	if err := m.save(r); err != nil {
 		return errors.Join(err, os.Remove(r.Path))
 	}
+
 	return nil
 }
 
@@ -348,12 +371,14 @@ func (m *Manager) checkFits(r *record) error {
 	if len(names) >= maxWorkspaces {
 		return wire.Refuse(wire.CodeBusy, "too many workspaces (limit %d)", maxWorkspaces)
 	}
+
 	mine := realPath(r.Path)
 	for _, kept := range m.Kept() {
 		if strings.HasPrefix(mine, realPath(kept.Path)+"/") {
 			return wire.Refuse(wire.CodeConflict, "%s is inside a removed workspace, which the agent will delete", r.Path)
 		}
 	}
+
 	for _, name := range names {
 		other, err := m.load(name)
 		if gone := new(wire.Refusal); errors.As(err, &gone) {
@@ -363,11 +388,13 @@ func (m *Manager) checkFits(r *record) error {
 			return wire.Refuse(wire.CodeWorkspaceFailed, "cannot tell whether %s overlaps with workspace %s: %v", r.Path, name, err).
 				WithHint("if workspace " + name + " is no longer needed, delete " + m.recordPath(name) + " on the machine")
 		}
+
 		if theirs := realPath(other.Path); strings.HasPrefix(mine+"/", theirs+"/") || strings.HasPrefix(theirs+"/", mine+"/") {
 			return wire.Refuse(wire.CodeConflict, "%s overlaps with workspace %s at %s", r.Path, name, other.Path).
 				WithHint("use --root with a directory outside all workspaces")
 		}
 	}
+
 	return nil
 }
 
@@ -388,14 +415,17 @@ func (m *Manager) parse(req wire.WorkspaceRequest) (*record, error) {
 	if err := wire.CheckWorkspaceName(req.Name); err != nil {
 		return bad("%s", err)
 	}
+
 	root := m.Dir
 	if req.Root != "" {
 		root = filepath.Clean(m.Account.Expand(req.Root))
 	}
+
 	shell := m.Account.Expand(req.Shell)
 	if shell == "" {
 		shell = m.Account.Shell
 	}
+
 	r := &record{
 		Name:        req.Name,
 		Path:        filepath.Join(root, req.Name),
@@ -409,6 +439,7 @@ func (m *Manager) parse(req wire.WorkspaceRequest) (*record, error) {
 		TimeoutS:    req.TimeoutS,
 		CreatedAt:   wire.Time{Time: time.Now().UTC()},
 	}
+
 	switch {
 	case strings.ContainsRune(req.Root+req.Shell, 0):
 		return bad("a path must not contain a NUL byte")
@@ -421,9 +452,11 @@ func (m *Manager) parse(req wire.WorkspaceRequest) (*record, error) {
 	case len(req.Repos) > maxRepos || len(req.Binds) > maxBinds:
 		return bad("a workspace can have at most %d repositories and %d bound directories", maxRepos, maxBinds)
 	}
+
 	if r.TimeoutS == 0 {
 		r.TimeoutS = defaultTimeout.Seconds()
 	}
+
 	for _, b := range req.Binds {
 		b = m.Account.Expand(b)
 		if !filepath.IsAbs(b) || strings.ContainsRune(b, 0) {
@@ -431,15 +464,18 @@ func (m *Manager) parse(req wire.WorkspaceRequest) (*record, error) {
 		}
 		r.Binds = append(r.Binds, filepath.Clean(b))
 	}
+
 	if r.Repos == nil {
 		r.Repos = []wire.WorkspaceRepo{}
 	}
+
 	seen := map[string]bool{}
 	for i := range r.Repos {
 		p := &r.Repos[i]
 		if err := cmp.Or(checkRepo(*p), checkRepo(wire.WorkspaceRepo{URL: p.URL, Branch: r.Base})); err != nil {
 			return nil, err
 		}
+
 		switch {
 		case i == 0 && p.Dir != "":
 			return bad("cannot set a directory for the first repository: it is always checked out in the workspace directory")
@@ -450,8 +486,10 @@ func (m *Manager) parse(req wire.WorkspaceRequest) (*record, error) {
 		case seen[p.Dir]:
 			return bad("two repositories would use the same directory %s", p.Dir)
 		}
+
 		seen[p.Dir] = true
 	}
+
 	return r, nil
 }
 
@@ -474,6 +512,7 @@ func (m *Manager) Enter(ctx context.Context, name string, env map[string]string,
 			end()
 		}
 	}()
+
 	r, err := m.load(name)
 	if err != nil {
 		return nil, nil, err
@@ -481,16 +520,19 @@ func (m *Manager) Enter(ctx context.Context, name string, env map[string]string,
 	if r.Cleaned {
 		return nil, nil, wire.Refuse(wire.CodeConflict, "workspace %s is being removed", name)
 	}
+
 	if st, err := os.Stat(r.Path); err != nil || !st.IsDir() {
 		return nil, nil, wire.Refuse(wire.CodeWorkspaceFailed, "the workspace's directory %s does not exist", r.Path)
 	}
 	if started() {
 		return r.describe(), end, nil
 	}
+
 	m.markUsed(name)
 	if _, err := m.ensureCheckouts(ctx, r, env, nil); err != nil {
 		return nil, nil, err
 	}
+
 	if r.Prepare != "" {
 		tail, err := m.script(ctx, r, "prepare", r.Prepare, env)
 		if missing := new(wire.Refusal); errors.As(err, &missing) { // the script could not be started
@@ -500,6 +542,7 @@ func (m *Manager) Enter(ctx context.Context, name string, env map[string]string,
 			return nil, nil, r.withRepairHint(scriptFailure("prepare", name, err, tail))
 		}
 	}
+
 	return r.describe(), end, nil
 }
 

@@ -30,11 +30,13 @@ func newTestManager(t *testing.T) *testManager {
 	if _, err := exec.LookPath("git"); err != nil {
 		t.Skip("git is not installed")
 	}
+
 	dir := t.TempDir()
 	home := filepath.Join(dir, "home")
 	if err := os.Mkdir(home, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	w := &testManager{t: t, dir: dir, repo: filepath.Join(dir, "repo.git")}
 	w.Manager = &Manager{Dir: filepath.Join(dir, "workspaces"), Account: account.Account{Name: "dana", UID: os.Getuid(), Home: home, Shell: "/bin/sh"},
 		Getenv: func(k string) string {
@@ -43,6 +45,7 @@ func newTestManager(t *testing.T) *testManager {
 			}
 			return ""
 		}, Umask: 0o027, Log: hclog.NewNullLogger()}
+
 	w.sh(`git init -q --bare -b main repo.git && git init -q -b main seed && cd seed && echo one >file && git add file &&
 		git commit -q -m one && git push -q ../repo.git main && git checkout -q -b other && echo two >file && git commit -q -a -m two && git push -q ../repo.git other`)
 	return w
@@ -112,10 +115,12 @@ func TestCreateMakesCheckouts(t *testing.T) {
 	if got.Path != filepath.Join(w.Dir, "task") {
 		t.Errorf("workspace path: got %v, want task in the manager's directory", got.Path)
 	}
+
 	if s := w.sh("cd " + got.Path +
 		" && cat file repo-other/file repo-fresh/file && git branch --show-current && git -C repo-other branch --show-current && git -C repo-fresh branch --show-current && git status --short"); s != "one\ntwo\none\nmain\nother\nfresh" {
 		t.Errorf("files and branches: got %q, want clean checkouts of main, other and fresh", s)
 	}
+
 	w.checkMode(filepath.Join(got.Path, "file"), 0o640)
 	if left := w.sh("ls -A workspaces"); left != ".records\ntask" {
 		t.Errorf(`sh("ls -A workspaces"): got %q, want ".records\ntask"`, left)
@@ -143,6 +148,7 @@ func TestCreateAndEnterKeepChangesInCheckout(t *testing.T) {
 	if err := w.enter("task"); err != nil {
 		t.Error(err)
 	}
+
 	if after := state(); after != before {
 		t.Errorf("before:\n%s\nafter:\n%s", before, after)
 	}
@@ -157,6 +163,7 @@ func TestUserNameInURLIsIgnored(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, url := range []string{"https://dana@git.example/x", "https://git.example/x"} {
 		r.Repos[0].URL = url
 		if err := w.save(r); err != nil {
@@ -170,6 +177,7 @@ func TestUserNameInURLIsIgnored(t *testing.T) {
 			}
 		}
 	}
+
 	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{
 		Name:  "task",
 		Repos: []wire.WorkspaceRepo{{URL: "https://git.example/y"}},
@@ -197,6 +205,7 @@ func TestEnterRefusesChangedCheckout(t *testing.T) {
 		}
 		w.sh(c.mend)
 	}
+
 	if _, err := os.Stat(filepath.Join(w.Dir, "ran")); err == nil {
 		t.Error("the prepare script ran")
 	}
@@ -213,6 +222,7 @@ func TestPrepareRunsBeforeEachSession(t *testing.T) {
 	w := newTestManager(t)
 	w.create(wire.WorkspaceRequest{Name: "task", Repos: []wire.WorkspaceRepo{{URL: w.repo, Branch: "other"}},
 		Prepare: `echo "$FLEET_WORKSPACE|$FLEET_BRANCH|$FLEET_REPO|$SECRET|$(pwd)|$(umask)" >>ran; tr '\0' ' ' </proc/$$/cmdline >words`})
+
 	for range 2 {
 		_, leave, err := w.Enter(t.Context(), "task", map[string]string{"SECRET": "s3cret"}, notStarted)
 		if err != nil {
@@ -220,11 +230,13 @@ func TestPrepareRunsBeforeEachSession(t *testing.T) {
 		}
 		leave()
 	}
+
 	path := filepath.Join(w.Dir, "task")
 	line := "task|other|" + w.repo + "|s3cret|" + path + "|0027"
 	if s := w.sh("cat workspaces/task/ran"); s != line+"\n"+line {
 		t.Errorf("record of Prepare: got %q, want the same line for both sessions", s)
 	}
+
 	if s := w.sh("cat workspaces/task/words"); strings.Contains(s, "s3cret") || !strings.HasPrefix(s, "/bin/sh /") {
 		t.Errorf(`got %q, want text without "s3cret" and starting with "/bin/sh /"`, s)
 	}
@@ -241,6 +253,7 @@ func TestFailedPrepareStartsNothing(t *testing.T) {
 		!strings.HasSuffix(err.Error(), "the reason") || len(err.Error()) > 2*maxTail {
 		t.Errorf("%v", err)
 	}
+
 	// On a busy computer, a short time limit can end before the script has printed its line.
 	for limit, printed := 0.5, false; !printed; limit *= 4 {
 		if limit > 60 {
@@ -254,14 +267,17 @@ func TestFailedPrepareStartsNothing(t *testing.T) {
 			t.Fatalf(`enter("slow"): got %v, want a timeout that includes the script's output`, err)
 		}
 	}
+
 	// A background process of the script neither delays the start nor makes it fail.
 	w.create(wire.WorkspaceRequest{Name: "behind", Prepare: "sleep 1000 & echo $! >pid"})
 	if err := w.enter("behind"); err != nil {
 		t.Error(err)
 	}
+
 	w.sh("kill $(cat workspaces/behind/pid)")
 	ctx, cancel := context.WithCancel(t.Context())
 	w.create(wire.WorkspaceRequest{Name: "left", Prepare: "touch begun; sleep 1000"})
+
 	go func() {
 		for ctx.Err() == nil {
 			if _, err := os.Stat(filepath.Join(w.Dir, "left", "begun")); err == nil {
@@ -271,6 +287,7 @@ func TestFailedPrepareStartsNothing(t *testing.T) {
 			time.Sleep(5 * time.Millisecond)
 		}
 	}()
+
 	if _, _, err := w.Enter(ctx, "left", nil, notStarted); err == nil {
 		t.Error("the session was started after its client had disconnected")
 	}
@@ -290,14 +307,17 @@ func TestFailedCreateLeavesNothing(t *testing.T) {
 			t.Errorf("%s: left %v", name, left)
 		}
 	}
+
 	// An existing directory can contain a person's files, so Create refuses it and keeps them.
 	w.sh("mkdir -p elsewhere/task && echo mine >elsewhere/task/file")
 	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{Name: "task", Root: w.dir + "/elsewhere"}); code(err) != wire.CodeExists {
 		t.Errorf("Create: got %v, want code wire.CodeExists", err)
 	}
+
 	if s := w.sh("cat elsewhere/task/file"); s != "mine" {
 		t.Errorf(`sh("cat elsewhere/task/file"): got %q, want "mine"`, s)
 	}
+
 	first := wire.WorkspaceRequest{Name: "task", Root: w.dir + "/roots/a"}
 	w.create(first)
 	w.create(first)
@@ -305,6 +325,7 @@ func TestFailedCreateLeavesNothing(t *testing.T) {
 	if _, err := w.Create(t.Context(), first); code(err) != wire.CodeExists {
 		t.Errorf("with another root: %v", err)
 	}
+
 	// If git is missing, a workspace with repositories is refused before anything runs.
 	w.Getenv = func(k string) string {
 		if k == "PATH" {
@@ -312,6 +333,7 @@ func TestFailedCreateLeavesNothing(t *testing.T) {
 		}
 		return ""
 	}
+
 	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{
 		Name:    "toolless",
 		Repos:   []wire.WorkspaceRepo{{URL: w.repo}},
@@ -332,9 +354,11 @@ func TestWorkspacesCannotOverlap(t *testing.T) {
 			t.Errorf("in %s: %v", root, err)
 		}
 	}
+
 	if left := w.sh("ls -A " + outer); left != "" {
 		t.Errorf("%q was created", left)
 	}
+
 	w.sh("rm -r roots") // deleted by hand; the record still exists
 	if _, err := w.Create(t.Context(), wire.WorkspaceRequest{Name: "roots", Root: w.dir}); code(err) != wire.CodeConflict {
 		t.Errorf("around: %v", err)
@@ -363,6 +387,7 @@ func TestFIFOInCheckoutDoesNotBlock(t *testing.T) {
 	w.sh("cd " + path + "/.git/info && rm exclude && mkfifo exclude")
 	entered := make(chan error, 1)
 	go func() { entered <- w.enter("task") }()
+
 	select {
 	case err := <-entered:
 		if err != nil {
@@ -371,15 +396,18 @@ func TestFIFOInCheckoutDoesNotBlock(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Fatal("Enter is blocked by a FIFO")
 	}
+
 	w.sh("cd " + path + "/.git && mv config aside && mkfifo config")
 	r, err := w.load("task")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	g, err := w.git(t.Context(), r, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	g.answerTimeout = 200 * time.Millisecond
 	if err := g.checkout(t.Context(), r.Repos[0], path); code(err) != wire.CodeWorkspaceFailed || !strings.Contains(err.Error(), "did not report its origin") {
 		t.Errorf(`checkout(r.Repos[0], path): got %v, want code wire.CodeWorkspaceFailed and an error containing "did not report its origin"`, err)
@@ -393,11 +421,13 @@ func TestMissingToolIsReportedBeforePrepare(t *testing.T) {
 	if err := w.enter("shell"); code(err) != wire.CodeToolMissing || !strings.Contains(err.Error(), "no-such-shell") {
 		t.Errorf(`enter("shell"): got %v, want code wire.CodeToolMissing and an error containing "no-such-shell"`, err)
 	}
+
 	w.create(wire.WorkspaceRequest{Name: "git", Repos: []wire.WorkspaceRepo{{URL: w.repo}}, Prepare: "touch " + w.dir + "/ran"})
 	w.Getenv = func(k string) string { return map[string]string{"PATH": w.dir}[k] }
 	if err := w.enter("git"); code(err) != wire.CodeToolMissing || !strings.Contains(err.Error(), "git") {
 		t.Errorf(`enter("git"): got %v, want code wire.CodeToolMissing and an error containing "git"`, err)
 	}
+
 	if _, err := os.Stat(w.dir + "/ran"); err == nil {
 		t.Error("the prepare script ran")
 	}
@@ -412,11 +442,13 @@ func TestCreateUpdatesScripts(t *testing.T) {
 	if err := w.enter("task"); code(err) != wire.CodeWorkspaceFailed {
 		t.Errorf(`enter("task"): got %v, want code wire.CodeWorkspaceFailed`, err)
 	}
+
 	req.Prepare = "test -e work"
 	w.create(req)
 	if err := w.enter("task"); err != nil {
 		t.Error(err)
 	}
+
 	req.Repos = nil
 	if _, err := w.Create(t.Context(), req); code(err) != wire.CodeExists {
 		t.Errorf("without the repository: %v", err)
@@ -430,6 +462,7 @@ func TestRemoveRunsCleanupOnceAndDeletesWorkspace(t *testing.T) {
 		Repos:   []wire.WorkspaceRepo{{URL: w.repo}},
 		Cleanup: "echo $FLEET_WORKSPACE >>" + w.dir + "/cleaned; echo cannot; exit 4",
 	})
+
 	w.sh("cd workspaces/task && mkdir -p closed/deep && touch closed/deep/file && chmod 0 closed/deep && chmod 500 closed")
 	_, leave, err := w.Enter(t.Context(), "task", nil, notStarted)
 	if err != nil {
@@ -438,6 +471,7 @@ func TestRemoveRunsCleanupOnceAndDeletesWorkspace(t *testing.T) {
 	if w.locks["task"].TryLock() {
 		t.Error("the workspace is not locked while a session starts")
 	}
+
 	leave()
 	leave()
 	if _, err := w.Remove(t.Context(), "task", wire.WorkspaceRemoval{Discard: true}, func() (int, error) {
@@ -445,6 +479,7 @@ func TestRemoveRunsCleanupOnceAndDeletesWorkspace(t *testing.T) {
 	}, nil); code(err) != wire.CodeWorkspaceBusy {
 		t.Errorf("removed while a session runs: %v", err)
 	}
+
 	// An interrupted removal continues without running the cleanup script again.
 	stopped := errors.New("stopped")
 	if _, err := w.Remove(t.Context(), "task", wire.WorkspaceRemoval{Discard: true}, func() (int, error) {
@@ -452,13 +487,16 @@ func TestRemoveRunsCleanupOnceAndDeletesWorkspace(t *testing.T) {
 	}, func() error { return stopped }); !errors.Is(err, stopped) {
 		t.Errorf("Remove: got %v, want error %v", err, stopped)
 	}
+
 	if err := w.enter("task"); code(err) != wire.CodeConflict && code(err) != wire.CodeWorkspaceFailed {
 		t.Errorf("entered during the removal: %v", err)
 	}
+
 	done, err := w.remove("task")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if s := w.sh("cat cleaned; ls -A workspaces workspaces/.records"); s != "task\nworkspaces:\n.records\n\nworkspaces/.records:" {
 		t.Errorf(`got %q, want "task\nworkspaces:\n.records\n\nworkspaces/.records:"`, s)
 	}
@@ -468,19 +506,23 @@ func TestRemoveRunsCleanupOnceAndDeletesWorkspace(t *testing.T) {
 	if _, err := w.remove("task"); code(err) != wire.CodeWorkspaceMissing {
 		t.Errorf(`remove("task"): got %v, want code wire.CodeWorkspaceMissing`, err)
 	}
+
 	w.create(wire.WorkspaceRequest{Name: "hidden", Cleanup: "touch $OLDPWD/cleaned"})
 	w.sh("cd workspaces && mv hidden aside && ln -s hidden hidden") // `hidden` is now a symlink to itself
 	if _, err := w.remove("hidden"); err == nil {
 		t.Error("a workspace that cannot be examined was removed without its cleanup script")
 	}
+
 	w.sh("cd workspaces && rm hidden && mv aside hidden")
 	if _, err := w.remove("hidden"); err != nil {
 		t.Error(err)
 	}
+
 	w.create(wire.WorkspaceRequest{Name: "loud", Cleanup: "echo cannot; exit 4"})
 	if done, err := w.remove("loud"); err != nil || done.Cleanup != "exit status 4" || done.Tail != "cannot\n" {
 		t.Errorf(`remove("loud"): got done %+v, error %v; want done.Cleanup = "exit status 4", done.Tail = "cannot\n" and no error`, done, err)
 	}
+
 	w.create(wire.WorkspaceRequest{Name: "stuck", Cleanup: "sleep 1000", TimeoutS: 0.2})
 	if done, err := w.remove("stuck"); err != nil || !strings.Contains(done.Cleanup, "timeout") {
 		t.Errorf(`remove("stuck"): got done %+v, error %v; want done.Cleanup containing "timeout" and no error`, done, err)
@@ -498,6 +540,7 @@ func TestPrepareRunsForOneSessionAtATime(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	if s := w.sh("wc -l <workspaces/task/ran"); s != "6" {
 		t.Errorf(`got %q, want "6"`, s)
@@ -512,6 +555,7 @@ func TestInvalidRequestsAreRefused(t *testing.T) {
 	repo := func(url, branch, dir string) wire.WorkspaceRequest {
 		return wire.WorkspaceRequest{Name: "x", Repos: []wire.WorkspaceRepo{{URL: w.repo}, {URL: url, Branch: branch, Dir: dir}}}
 	}
+
 	for name, req := range map[string]wire.WorkspaceRequest{
 		"option":        repo("--upload-pack=touch x", "", "d"),
 		"ext":           repo("ext::sh -c 'touch x'", "", "d"),
@@ -542,6 +586,7 @@ func TestInvalidRequestsAreRefused(t *testing.T) {
 			t.Errorf(`%s: Create: got %v, want code wire.CodeBadRequest and an error without "s3cret"`, name, err)
 		}
 	}
+
 	if s := w.sh("ls -A; ls -A workspaces 2>/dev/null || true"); strings.Contains(s, "x") {
 		t.Errorf(`got %q, want text without "x"`, s)
 	}
@@ -555,6 +600,7 @@ func FuzzRecord(f *testing.F) {
 		if err := os.MkdirAll(filepath.Join(m.Dir, recordsDir), 0o700); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := os.WriteFile(m.recordPath("task"), b, 0o600); err != nil {
 			t.Fatal(err)
 		}

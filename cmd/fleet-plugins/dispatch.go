@@ -32,19 +32,23 @@ func dispatch(args []string, version string, stdout, stderr io.Writer) int {
 	if len(args) == 0 {
 		return 2
 	}
+
 	name := filepath.Base(args[0])
 	if name == probesName {
 		builtIn := proberunner.BuiltIn{host.Describe(version).Name: host.Probe{}}
 		return proberunner.Main(args, version, builtIn, stdout, stderr)
 	}
+
 	if name == firstparty.Program && len(args) > 1 && args[1] == osservice.Verb {
 		return osservice.Main(args[2:], version, stdout, stderr)
 	}
+
 	if name == firstparty.Program && len(args) == 3 && args[1] == osservice.ImageVerb {
 		if manager := firstparty.ImageManager(args[2]); manager != nil {
 			return osservice.ImageMain(manager, stderr)
 		}
 	}
+
 	if name == firstparty.Program && len(args) > 1 && args[1] == osservice.JoinVerb {
 		return osservice.JoinMain(args[2:], version, stderr)
 	}
@@ -54,6 +58,7 @@ func dispatch(args []string, version string, stdout, stderr io.Writer) int {
 	if name == firstparty.Program && len(args) > 1 && args[1] == maintain.Verb {
 		return maintain.Main(args[2:], version, stdout, stderr)
 	}
+
 	if name == firstparty.Program && len(args) == 2 && args[1] == wire.RelayVerb {
 		return relay.Main(os.Stdin, stderr, os.Getenv("FLEET_SESSION"))
 	}
@@ -63,12 +68,14 @@ func dispatch(args []string, version string, stdout, stderr io.Writer) int {
 	if name == firstparty.Program && len(args) == 4 && args[1] == wire.GatewayVerb {
 		return relay.GatewayMain(os.Stdin, stdout, stderr, args[2], args[3])
 	}
+
 	plugins := firstparty.Plugins(version)
 	for _, p := range plugins {
 		if p.Description.FileName() == name {
 			return p.Main(args)
 		}
 	}
+
 	err := errors.New("usage: fleet-plugins ls | lock DIR | register … | maintain … | --version")
 	switch {
 	case len(args) == 2 && args[1] == "ls":
@@ -82,6 +89,7 @@ func dispatch(args []string, version string, stdout, stderr io.Writer) int {
 		fmt.Fprintf(stderr, "fleet-plugins: %s\n", err)
 		return 1
 	}
+
 	return 0
 }
 

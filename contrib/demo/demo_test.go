@@ -26,10 +26,12 @@ func TestSmokeDemo(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	tools := t.TempDir()
 	if out, err := exec.Command("go", "build", "-o", tools, "./terminal", "../test/lab/cmd/loopback").CombinedOutput(); err != nil {
 		t.Fatalf("go failed: %v, output %s", err, out)
 	}
+
 	env := []string{"SCOPE=user", "FLEET_BIN=" + bin, "DEMO_TOOLS=" + tools}
 	t.Run("over SSH", func(t *testing.T) {
 		if _, err := loopback.FindSSHD(); err != nil {
@@ -38,6 +40,7 @@ func TestSmokeDemo(t *testing.T) {
 		t.Parallel()
 		runDemo(t, "$ fleet install ", env)
 	})
+
 	t.Run("without sshd", func(t *testing.T) {
 		t.Parallel()
 		runDemo(t, "$ sh join-box.sh", append(slices.Clone(env), "DEMO_SSHD=no"))

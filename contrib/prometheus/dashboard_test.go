@@ -15,18 +15,22 @@ func dashboardQueries(t *testing.T) (queries []string) {
 	var dashboard struct {
 		Panels []struct{ Targets []struct{ Expr string } }
 	}
+
 	text, err := os.ReadFile("fleet.dashboard.json")
 	if err := errors.Join(err, json.Unmarshal(text, &dashboard)); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, panel := range dashboard.Panels {
 		for _, target := range panel.Targets {
 			queries = append(queries, strings.ReplaceAll(target.Expr, "$__rate_interval", "5m"))
 		}
 	}
+
 	if len(queries) == 0 {
 		t.Fatal("the dashboard has no queries")
 	}
+
 	return queries
 }
 

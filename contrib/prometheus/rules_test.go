@@ -53,6 +53,7 @@ func TestRulesFireWithBucketLabelsOfPrometheus3(t *testing.T) {
 	tier.Slow(t)
 	t.Parallel()
 	tool := promtool(t)
+
 	dir := t.TempDir()
 	for _, name := range []string{"fleet.rules.yml", "fleet.rules.test.yml"} {
 		b, err := os.ReadFile(name)
@@ -66,6 +67,7 @@ func TestRulesFireWithBucketLabelsOfPrometheus3(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	run(t, nil, tool, "test", "rules", filepath.Join(dir, "fleet.rules.test.yml"))
 }
 
@@ -75,19 +77,23 @@ func TestEveryRuleHasATest(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	tests, err := os.ReadFile("fleet.rules.test.yml")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	alerts := regexp.MustCompile(`(?m)- alert: (\w+)`).FindAllSubmatch(rules, -1)
 	if len(alerts) == 0 {
 		t.Fatal("fleet.rules.yml has no alerts")
 	}
+
 	for _, a := range alerts {
 		if !regexp.MustCompile(`alertname: ` + string(a[1]) + `\n\s+exp_alerts:\n\s+- exp_labels`).Match(tests) {
 			t.Errorf("no test expects %s to fire", a[1])
 		}
 	}
+
 	for _, quiet := range []string{"FleetRetiringGateInUse", "FleetRotationLeftWide", "FleetClocksDiffer", "FleetCertificatesNotRenewed"} {
 		if !bytes.Contains(tests, []byte("alertname: "+quiet+"}")) {
 			t.Errorf("no test expects %s not to fire", quiet)
@@ -100,31 +106,38 @@ func exported(t *testing.T) []byte {
 	t.Helper()
 	dir := t.TempDir()
 	planed := filepath.Join(dir, "planed")
+
 	err := programs.Build(dir, nil, "planed")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	gate := filepath.Join(dir, "gate")
 	if out, err := exec.Command(planed, "gate", "new", gate).CombinedOutput(); err != nil {
 		t.Fatalf("cannot create a gate token: %s", out)
 	}
+
 	p, err := swarm.Prepare(t.Context(), planed, filepath.Join(dir, "plane"), 2, "--gate-token-file", gate)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := p.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { p.Kill() })
+
 	resp, err := http.Get("http://" + p.Metrics + "/metrics")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer resp.Body.Close()
+
 	b, err := io.ReadAll(resp.Body)
 	if err != nil || resp.StatusCode != http.StatusOK {
 		t.Fatalf("want the metrics, got status %d, %v: %s", resp.StatusCode, err, b)
 	}
+
 	return b
 }
 
@@ -132,6 +145,7 @@ func TestRulesAndDashboardUseOnlyExportedMetrics(t *testing.T) {
 	tier.Slow(t)
 	t.Parallel()
 	metrics := exported(t)
+
 	names := map[string]bool{"fleet_machines_by_blocker": true} // exported only while a machine has a blocker
 	for _, m := range regexp.MustCompile(`(?m)^# TYPE (\w+) (\w+)$`).FindAllSubmatch(metrics, -1) {
 		names[string(m[1])] = true
@@ -141,22 +155,27 @@ func TestRulesAndDashboardUseOnlyExportedMetrics(t *testing.T) {
 			}
 		}
 	}
+
 	rules, err := os.ReadFile("fleet.rules.yml")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var unknown []string
 	for _, name := range regexp.MustCompile(`\b(fleet|process|go)_\w+`).FindAllString(string(rules)+strings.Join(dashboardQueries(t), " "), -1) {
 		if !names[name] && !slices.Contains(unknown, name) {
 			unknown = append(unknown, name)
 		}
 	}
+
 	if len(unknown) > 0 {
 		t.Errorf("the rules or the dashboard use metrics that a plane does not export: %v", unknown)
 	}
+
 	for _, never := range regexp.MustCompile(`m_[a-z2-7]{26}|box-\d`).FindAll(metrics, -1) {
 		t.Errorf("a metric names a machine: %s", never) // R18
 	}
+
 	if tool, err := exec.LookPath("promtool"); err == nil || os.Getenv("FLEET_PROMTOOL") == "required" {
 		run(t, metrics, tool, "check", "metrics")
 	}

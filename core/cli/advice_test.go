@@ -27,12 +27,14 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 	box, names := []wire.MachinePlace{{Name: "box", ID: troubledID}}, []string{"box"}
 	m := wire.Machine{ID: troubledID, Name: "box", Owner: "dana", Presence: wire.Present}
 	m.Readiness.Blockers = []wire.Blocker{{Code: "disk_floor", Remedy: "fleet run MACHINE --repair -- rm big"}}
+
 	f := &advice.Facts{Now: time.Now(), Caller: caller, HasDepot: true, CanRelay: true, WaitingCopies: 1,
 		Machines: map[string]wire.Machine{"box": m, troubledID: m}, Hosts: map[string]string{troubledID: host},
 		OpenOrders: map[string][]wire.OrderRecord{troubledID: {{ID: "long", State: wire.OrderRunning}}},
 		Usage:      &depot.Usage{Space: depot.Space{UsedBytes: 9, LimitBytes: 10}}, Outdated: staleimages.Names{Images: names, Admissions: names},
 		Rotations: map[string]wire.MaterialRotation{wire.MaterialTrust: {Stragglers: []wire.RotationStraggler{{Machine: troubledID}}}},
 	}
+
 	f.Overview = wire.Overview{Rollback: &wire.Rollback{}, CannotWrite: true, CannotNotify: true, LowDisk: &wire.LowDisk{},
 		GateReverted: true, UndoneRotations: []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust},
 		Backup: &wire.BackupState{Overdue: true}, GateRefused: &wire.GateRefused{}, Stragglers: map[string]int{wire.MaterialTrust: 1},
@@ -40,16 +42,19 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 		FailedBatches: []wire.FailedBatch{{Submitter: "dana", ID: "backup", Count: 1, EndedAt: wire.Time{Time: f.Now}, First: box}},
 		Expiring:      []wire.Expiry{{Kind: wire.ExpiryToken, Name: "ci"}, {Kind: wire.ExpiryRoot}, {Kind: wire.ExpiryIntermediate}, {Kind: wire.ExpiryPages}},
 	}
+
 	for _, kind := range []string{wire.ConcernSilent, wire.ConcernDown, wire.ConcernNever, wire.ConcernBlocked, wire.ConcernClone,
 		wire.ConcernVersion, wire.ConcernHealth, wire.ConcernDepot, wire.ConcernStuck, wire.ConcernBehind, wire.ConcernMTLS, wire.ConcernRevived} {
 		f.Overview.Concerns = append(f.Overview.Concerns, wire.Concern{Kind: kind, Count: 1, First: box})
 	}
+
 	if caller.Role == wire.RoleOwner {
 		f.Tokens = []wire.Token{{Name: "ci", Scopes: []string{wire.ScopeRead}}}
 	}
 	if !caller.InTeam {
 		return f
 	}
+
 	key := "SHA256:" + strings.Repeat("A", 43)
 	f.Team = &advice.Team{Forked: true, Unsealed: 1, Ending: []team.KeyEnd{{Name: "stu", Until: wire.Time{Time: f.Now}}}}
 	f.Team.Remains = team.Remains{OtherSide: names, NotInTeam: box, OlderAgents: names, NotAtPlane: []string{troubledID}, Revived: []string{troubledID},
@@ -57,6 +62,7 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 		Unexplained:   []team.UnexplainedKey{{Fingerprint: key, Machines: names}},
 		LabelDisputes: []team.LabelDispute{{Machine: troubledID, Name: "box", Plane: map[string]string{"site": "moor"}}},
 	}
+
 	f.Releases = []planner.Summary{
 		{Name: "tide", Outdated: names, Unsent: []planner.Unsent{{Version: "v3"}, {Version: "v1", Args: []string{"release", "back", "tide"}}},
 			Halts: []planner.Halt{{
@@ -74,6 +80,7 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 			{ID: troubledID, Name: "box", State: releasestate.Unhealthy, Remedy: planner.RemedyAgain,
 				Back: &planner.BackHint{From: "v2", To: "v1", Machines: names, Args: []string{"till", "-l", "ring=beta"}}}}},
 	}
+
 	return f
 }
 
@@ -90,6 +97,7 @@ func TestAdviceFitsRightsOfCaller(t *testing.T) {
 	isNotForOwners := func(line string) bool {
 		return !containsAny(line, "team add", "team rm", "team merge", "--keep", "--take-over", "person lock", "--leave", "release keep held")
 	}
+
 	for name, c := range map[string]struct {
 		caller advice.Caller
 		may    func(line string) bool
@@ -184,6 +192,7 @@ func TestEveryCommandOfAdviceParses(t *testing.T) {
 			lines += "# " + item.Kind + "\n" + strings.ReplaceAll(s.Command, " && ", "\n") + "\n"
 		}
 	}
+
 	const heading = "== overview\n"
 	before, after, found := strings.Cut(app.Examples, heading)
 	app.Examples = before + heading + lines + after
@@ -208,6 +217,7 @@ func TestRetryIsOfferedToThoseWhoCanDoIt(t *testing.T) {
 	member := adviceAdmin
 	member.Limited = []string{"pull"}
 	member.Former = []string{"ira"}
+
 	job := advice.Caller{Name: "pull", Role: wire.RoleLimited, InTeam: true}
 	for _, c := range []struct {
 		caller    advice.Caller

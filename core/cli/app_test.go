@@ -39,9 +39,11 @@ func TestHelpListsEverydayCommandsInGroups(t *testing.T) {
 			t.Errorf("fleet help lacks %q:\n%s", want, short)
 		}
 	}
+
 	if !strings.Contains(short, "fleet help all") {
 		t.Errorf("fleet help does not name fleet help all:\n%s", short)
 	}
+
 	for _, c := range App(noVariables, installenv.Build{}).Commands {
 		entry := "\n  " + c.Name + " "
 		if strings.Contains(short, entry) != c.Basic || strings.Contains(all, entry) == c.Hidden {
@@ -79,10 +81,12 @@ func TestEveryCommandHasJSON(t *testing.T) {
 			if c.Hidden || len(c.Sub) > 0 || name == "fleet completion" || name == "fleet depot serve" {
 				continue
 			}
+
 			flags := []string{"--json"}
 			if c.Name == "ls" {
 				flags = append(flags, "--jsonl", "--no-header")
 			}
+
 			var out strings.Builder
 			line := slices.Concat(strings.Fields(name), flags, []string{"--help"})
 			if Main(line, command.IO{Stdout: &out, Stderr: &out, Getenv: noVariables}, installenv.Build{}) != 0 {
@@ -90,6 +94,7 @@ func TestEveryCommandHasJSON(t *testing.T) {
 			}
 		}
 	}
+
 	check("fleet", App(noVariables, installenv.Build{}).Commands)
 }
 
@@ -120,6 +125,7 @@ func TestGuessedCommandGetsRealCommandLine(t *testing.T) {
 		if guess == "hosts" { // it is also a help topic
 			delete(lines, "help hosts")
 		}
+
 		for line, want := range lines {
 			if said, exit := printed(line); exit != 2 || !strings.Contains(said, want+"\n") {
 				t.Errorf("fleet %s: exit %d: %s", line, exit, said)

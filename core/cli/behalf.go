@@ -38,6 +38,7 @@ func runForClient(client reach.Behalf, commands []*command.Command) {
 		runForClient(client, cmd.Verbs)
 		cmd.Raw = nil
 		rule, run := cmd.Mux, cmd.Run
+
 		cmd.Run = func(ctx context.Context, c *command.Call) error {
 			if !allows(rule, c) {
 				return errDeclined

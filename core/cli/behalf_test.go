@@ -75,13 +75,16 @@ func TestOrderOfCommandsDoesNotChangeWhatMuxRuns(t *testing.T) {
 				slices.Reverse(cmd.Verbs)
 			}
 		}
+
 		if reversed {
 			slices.Reverse(table)
 		}
+
 		runForClient(idleClient{}, table)
 		for _, cmd := range all {
 			cmd.Run(t.Context(), &command.Call{Args: []string{"box"}, Stdout: command.NewText(io.Discard), Getenv: noVariables})
 		}
+
 		slices.Sort(ran)
 		if want := slices.Sorted(maps.Keys(inMux)); !slices.Equal(ran, want) {
 			t.Errorf("reversed %v: the mux ran %q, want %q", reversed, ran, want)

@@ -29,6 +29,7 @@ func externalCommands(path string) (found []*command.Command) {
 		if !filepath.IsAbs(dir) {
 			continue
 		}
+
 		entries, _ := os.ReadDir(dir) // PATH often names directories that do not exist
 		for _, e := range entries {
 			name, ok := strings.CutPrefix(e.Name(), "fleet-")
@@ -40,6 +41,7 @@ func externalCommands(path string) (found []*command.Command) {
 			}
 		}
 	}
+
 	slices.SortFunc(found, func(a, b *command.Command) int { return strings.Compare(a.Name, b.Name) })
 	return found
 }
@@ -70,6 +72,7 @@ func externalEnviron(c *factory.Call) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	env := os.Environ()
 	for _, s := range settings {
 		if s.Variable == "" || s.Source == wire.SettingDefault {
@@ -83,6 +86,7 @@ func externalEnviron(c *factory.Call) ([]string, error) {
 		env = slices.DeleteFunc(env, func(kv string) bool { return strings.HasPrefix(kv, s.Variable+"=") })
 		env = append(env, s.Variable+"="+s.Value)
 	}
+
 	return env, nil
 }
 
@@ -93,22 +97,28 @@ func completeExternal(ctx context.Context, call *command.Call, name string, word
 	if err != nil || !externalName(name) {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, complete.LookUpWithin)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, "fleet_complete-"+name, words...)
 	cmd.Env = env
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // without a terminal, the program cannot prompt
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+
 	out, err := cmd.StdoutPipe()
 	if err != nil || cmd.Start() != nil {
 		return nil
 	}
+
 	for lines := bufio.NewScanner(io.LimitReader(out, 1<<20)); lines.Scan(); {
 		word, description, _ := strings.Cut(lines.Text(), "\t")
 		found = append(found, command.Candidate{Word: word, Description: description})
 	}
+
 	if cmd.Wait() != nil {
 		return nil
 	}
+
 	return found
 }

@@ -209,6 +209,7 @@ func fill(v reflect.Value, name string) {
 		t.Time = time.Now().Add(time.Hour)
 		return
 	}
+
 	switch v.Kind() {
 	case reflect.String:
 		v.SetString(evil)
@@ -273,6 +274,7 @@ func hostileAnswers(agent bool) *http.ServeMux {
 			}
 		})
 	}
+
 	if agent {
 		on("/", filled[wire.AgentStatus]())
 		on("GET "+wire.PathSessions, filled[wire.Sessions]())
@@ -290,12 +292,14 @@ func hostileAnswers(agent bool) *http.ServeMux {
 		mux.HandleFunc(wire.PathLogs, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, strings.ReplaceAll(evil, "\n", " ")) })
 		return mux
 	}
+
 	on("GET "+wire.PathMachines, withSchema[wire.Machines](wire.SchemaMachines))
 	on("POST "+wire.PathMachines, filled[wire.AdmitAnswer]())
 	on(wire.PathMachines+"/", filled[wire.Machine]())
 	on("DELETE "+wire.PathMachines+"/", filled[wire.DeleteAnswer]())
 	on("GET "+wire.PathMachines+"/{id}/log", wire.Log{Machine: evilID, Text: evilLine})
 	on(wire.PathOverview, withSchema[wire.Overview](wire.SchemaOverview))
+
 	resolved := withSchema[wire.Resolved](wire.SchemaResolved)
 	resolved.Found[0].Word = evilID
 	on(wire.PathResolve, resolved)
@@ -335,6 +339,7 @@ func hostileBatches(mux *http.ServeMux) {
 		list.Batches[0].ID = r.FormValue("id")
 		clitest.AnswerJSON(w, list)
 	})
+
 	mux.HandleFunc("GET "+wire.PathOrders, func(w http.ResponseWriter, r *http.Request) {
 		list := withSchema[wire.Orders](wire.SchemaOrders)
 		if r.FormValue("batch") == "many" {
@@ -343,6 +348,7 @@ func hostileBatches(mux *http.ServeMux) {
 		}
 		clitest.AnswerJSON(w, list)
 	})
+
 	mux.HandleFunc("POST "+wire.PathBatches, func(w http.ResponseWriter, r *http.Request) {
 		var s wire.BatchSubmission
 		json.NewDecoder(r.Body).Decode(&s)
@@ -386,6 +392,7 @@ func TestNoCommandPrintsControlCharactersOfOthers(t *testing.T) {
 		if slices.Contains(internalCommands, name) {
 			continue
 		}
+
 		line, known := hostileLines[name]
 		if !known {
 			t.Errorf("add a command line for %q to hostileLines", name)
@@ -393,6 +400,7 @@ func TestNoCommandPrintsControlCharactersOfOthers(t *testing.T) {
 		if line == "" {
 			continue
 		}
+
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			said := ""
@@ -403,6 +411,7 @@ func TestNoCommandPrintsControlCharactersOfOthers(t *testing.T) {
 					}
 				}
 			}
+
 			if strings.Contains(said, "is not a plane") {
 				t.Errorf("fleet did not accept the plane's document, so it printed none of its texts:\n%s", said)
 			}
@@ -428,22 +437,27 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 			json.NewEncoder(w).Encode(wire.Error{Error: wire.ErrorDetail{Code: wire.CodeConflict, Message: evil, Hint: evil}})
 		})
 	}
+
 	plane, agent := httptest.NewTLSServer(serve(hostileAnswers(false))), httptest.NewServer(serve(hostileAnswers(true)))
 	defer plane.Close()
 	defer agent.Close()
+
 	closed, err := port.Reserve()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, closed, _ = net.SplitHostPort(closed)
 	dir := t.TempDir()
 	getenv := func(k string) string { return map[string]string{"HOME": dir, "XDG_RUNTIME_DIR": dir}[k] }
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: plane.Certificate().Raw})
 	private, public := clitest.KeyPair(t)
+
 	loginKey := "SHA256:x"
 	if name == "team replace-key" { // it asks the plane only if the login key is an administrator's
 		loginKey = keyring.InVariable("", func() ([]byte, error) { return public, nil }).Fingerprint()
 	}
+
 	p, err := localstate.DirsOf(getenv).SaveLogin(t.Context(), plane.URL, string(roots), loginKey, wire.LoginAnswer{
 		Token:     "fs_x",
 		Person:    "dana",
@@ -465,6 +479,7 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 	if err == nil {
 		err = p.Login().KeepKey(t.Context(), clitest.LoginKey)
 	}
+
 	next, _ := clitest.KeyPair(t)
 	for file, content := range map[string][]byte{"next": next, "private": private, "public": public} {
 		if err == nil {
@@ -474,6 +489,7 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	line = strings.NewReplacer("$URL", plane.URL, "$PORT", closed, "$PRIVATE", dir+"/private",
 		"$KEY", dir+"/public", "$NEXT", dir+"/next", "$OUT", dir+"/out").Replace(line)
 	words := append([]string{"fleet"}, strings.Fields(line)...)
@@ -481,10 +497,12 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 		n := 1 + len(strings.Fields(name))
 		words = append(append(words[:n:n], flag), words[n:]...)
 	}
+
 	var out, errOut bytes.Buffer
 	std := command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Getenv: getenv}
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute) // only a hung command takes this long, also with the race detector
 	defer cancel()
+
 	via := reach.Reach{Find: fanout.Linked, Open: func(context.Context, *factory.Call, lookup.Machine) (reach.Target, error) {
 		return hostileTarget{agent.Listener.Addr().String()}, nil
 	}}
@@ -495,6 +513,7 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 		out.Reset()
 		errOut.Reset()
 	}
+
 	app.MainContext(ctx, words, std)
 	if ctx.Err() != nil {
 		t.Errorf("%q is still running after five minutes", words)
@@ -502,6 +521,7 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 	if !raw[name] {
 		checkHarmless(t, words, out.String())
 	}
+
 	checkHarmless(t, words, errOut.String())
 	return out.String() + errOut.String()
 }

@@ -31,27 +31,32 @@ func serveHostileSSH(t *testing.T) (addr, fingerprint string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	conf := &ssh.ServerConfig{ServerVersion: "SSH-2.0-evil",
 		PublicKeyCallback: func(ssh.ConnMetadata, ssh.PublicKey) (*ssh.Permissions, error) { return nil, nil },
 		BannerCallback:    func(ssh.ConnMetadata) string { return evil }}
 	conf.AddHostKey(key)
+
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { l.Close() })
+
 	go func() { // this goroutine ends when the listener is closed
 		for {
 			c, err := l.Accept()
 			if err != nil {
 				return
 			}
+
 			go func() { // this goroutine ends when the connection is closed
 				defer c.Close()
 				_, channels, requests, err := ssh.NewServerConn(c, conf)
 				if err != nil {
 					return
 				}
+
 				go ssh.DiscardRequests(requests)
 				for ch := range channels {
 					if ch.ChannelType() != "session" {
@@ -63,6 +68,7 @@ func serveHostileSSH(t *testing.T) (addr, fingerprint string) {
 			}()
 		}
 	}()
+
 	return l.Addr().String(), ssh.FingerprintSHA256(key.PublicKey())
 }
 
@@ -74,6 +80,7 @@ func answerEvil(ch ssh.NewChannel) {
 	if err != nil {
 		return
 	}
+
 	go func() { // this goroutine ends when the SSH channel is closed
 		for r := range requests {
 			r.Reply(r.Type == "exec", nil)
@@ -94,16 +101,20 @@ func TestNoCommandPrintsControlCharactersOfHosts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	plane := httptest.NewTLSServer(hostileAnswers(false))
 	defer plane.Close()
+
 	dir := t.TempDir()
 	getenv := func(k string) string {
 		return map[string]string{"HOME": dir, "XDG_RUNTIME_DIR": dir, "PATH": os.Getenv("PATH")}[k]
 	}
+
 	private, _ := clitest.KeyPair(t)
 	if err := os.WriteFile(dir+"/key", private, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: plane.Certificate().Raw})
 	p, err := localstate.DirsOf(getenv).SaveLogin(t.Context(), plane.URL, string(roots), "SHA256:x", wire.LoginAnswer{
 		Token:     "fs_x",
@@ -117,6 +128,7 @@ func TestNoCommandPrintsControlCharactersOfHosts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	table := commands(installenv.Build{Version: "1"}, reach.OverLinks())
 	there := " u@127.0.0.1 -p " + port + " -i " + dir + "/key"
 	for _, line := range []string{
@@ -134,6 +146,7 @@ func TestNoCommandPrintsControlCharactersOfHosts(t *testing.T) {
 		if strings.Contains(line, "--json") && !json.Valid(out.Bytes()) {
 			t.Errorf("%s: this is not JSON: %s", line, &out)
 		}
+
 		if said := out.String() + errOut.String(); exit != 0 && !strings.Contains(said, `x1b[31m`) {
 			t.Errorf("%s: the text of the host is missing: %s", line, said)
 		}

@@ -77,6 +77,7 @@ func TestOnlyUserRelaysWithRedirectedStreams(t *testing.T) {
 	if err := os.WriteFile(token, []byte("fs_session\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, tc := range []struct {
 		args                string
 		hasTerminal, relays bool

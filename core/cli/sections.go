@@ -45,5 +45,6 @@ func arrange(commands []*command.Command) []*command.Command {
 			commands = slices.Delete(commands, i, i+1)
 		}
 	}
+
 	return append(arranged, commands...)
 }

@@ -23,9 +23,11 @@ func TestLinkedMachineNeedsNoPlane(t *testing.T) {
 	if _, errOut, exit := a.Run("stop", "web-1"); exit != 0 {
 		t.Errorf("stop web-1: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
+
 	if _, errOut, exit := a.Run("stop", "web-1", "--dry-run"); exit != 0 || len(a.Opened) != 1 {
 		t.Errorf("stop web-1 --dry-run: got exit %v, stderr %q, Opened %v; want exit 0 and 1 entry in Opened", exit, errOut, a.Opened)
 	}
+
 	// A label selector needs the plane, because only the plane knows the labels.
 	if _, errOut, exit := a.Run("stop", "-l", "env=prod"); exit != fault.Unreachable || len(a.Opened) != 1 {
 		t.Errorf("stop -l env=prod: got exit %v, stderr %q, Opened %v; want exit fault.Unreachable and 1 entry in Opened", exit, errOut, a.Opened)
@@ -48,6 +50,7 @@ func TestExactNameWinsOverPrefix(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if err := a.State().Links().Save(t.Context(), localstate.Link{
 		Machine: strings.Replace(clitest.IDWeb, "aaa", "ddd", 1),
 		Name:    "db-90",
@@ -55,12 +58,14 @@ func TestExactNameWinsOverPrefix(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := a.State().Links().Remove(t.Context(), clitest.IDWeb); err != nil {
 		t.Fatal(err)
 	}
 	if err := a.State().Links().Remove(t.Context(), a.Machines[1].ID); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, x := range []struct {
 		line string
 		exit int
@@ -81,11 +86,13 @@ func TestExactNameWinsOverPrefix(t *testing.T) {
 			t.Errorf("%s: exit %d, opened %v: %s", x.line, exit, a.Opened, errOut)
 		}
 	}
+
 	a.Server.Close()
 	a.Opened = nil
 	if _, errOut, exit := a.Run("stop", "db"); exit != fault.Unreachable || a.Opened != nil || !strings.Contains(errOut, `"db" may be short for db-90`) {
 		t.Errorf("exit %d, opened %v: %s", exit, a.Opened, errOut)
 	}
+
 	if _, errOut, exit := a.Run("stop", "web-1"); exit != fault.NotFound || a.Opened != nil {
 		t.Errorf("exit %d, opened %v: %s", exit, a.Opened, errOut)
 	}
@@ -101,6 +108,7 @@ func TestDryRunConnectsToNothing(t *testing.T) {
 			t.Errorf("%s: exit %d: %s%s", line, exit, out, errOut)
 		}
 	}
+
 	if len(a.Opened) != 0 {
 		t.Errorf("Opened = %v, want nothing", a.Opened)
 	}
@@ -122,6 +130,7 @@ func TestStaleLinkNameIsNotUninstalled(t *testing.T) {
 		app.Main([]string{"fleet", "find"}, command.IO{Stderr: &bytes.Buffer{}, Getenv: a.Getenv})
 		return m, err
 	}
+
 	if m, err := find("web-1"); fault.Of(err) == nil || fault.Of(err).Code != "ambiguous" {
 		t.Errorf(`find("web-1"): got %+v, error %v; want an ambiguous name`, m, err)
 	}
@@ -131,9 +140,11 @@ func TestStaleLinkNameIsNotUninstalled(t *testing.T) {
 	if m, err := find("db-9"); err != nil || m.Link == nil || m.Link.Host != "db-9.example" {
 		t.Errorf(`find("db-9"): got %+v, error %v; want Link set, Link.Host = "db-9.example" and no error`, m, err)
 	}
+
 	if _, err := find("db"); fault.Of(err) == nil || fault.Of(err).Exit != fault.NotFound {
 		t.Error("a prefix was taken: ", err)
 	}
+
 	a.Server.Close()
 	if _, err := find("db-9"); fault.Of(err) == nil || fault.Of(err).Exit != fault.Unreachable {
 		t.Error("a name that only the link vouches for was taken: ", err)

@@ -63,6 +63,7 @@ func (c *Call) Line(args []string, flags []TypedFlag) []string {
 	for _, cmd := range c.line.path {
 		words = append(words, cmd.Name)
 	}
+
 	words = append(words, args...)
 	for _, f := range flags {
 		switch {
@@ -74,9 +75,11 @@ func (c *Call) Line(args []string, flags []TypedFlag) []string {
 			words = append(words, dashed(f.Name), f.Value)
 		}
 	}
+
 	if len(c.Rest) > 0 {
 		words = append(append(words, "--"), c.Rest...)
 	}
+
 	return words
 }
 

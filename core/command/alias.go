@@ -14,6 +14,7 @@ func (a *App) alias(inv *invocation, table []*Command, word string, line, after 
 	if a.Aliases[word] == nil || (len(inv.path) == 0 && find(a.external(), word) != nil) {
 		return nil
 	}
+
 	before := line[:len(line)-len(after)-1]
 	var first *Command
 	for _, name := range a.Aliases[word] {
@@ -28,6 +29,7 @@ func (a *App) alias(inv *invocation, table []*Command, word string, line, after 
 			first = c
 		}
 	}
+
 	return first
 }
 
@@ -43,6 +45,7 @@ func (inv *invocation) jsonOutput(args []string) int {
 	if o := inv.flags.lookup("o"); o != nil && o.name != "output" {
 		return 0
 	}
+
 	format, words := "", 1
 	switch word := args[0]; {
 	case (word == "-o" || word == "--output") && len(args) > 1:
@@ -53,10 +56,12 @@ func (inv *invocation) jsonOutput(args []string) int {
 	case strings.HasPrefix(word, "-o"):
 		format = strings.TrimPrefix(word[len("-o"):], "=")
 	}
+
 	f := inv.flags.lookup(format)
 	if f == nil || (format != jsonFlag && format != jsonLinesFlag) {
 		return 0
 	}
+
 	inv.normal = append(inv.normal, "--"+f.name)
 	inv.json = true
 	return words

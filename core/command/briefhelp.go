@@ -28,6 +28,7 @@ func (a *App) describeBriefly(w io.Writer, inv *invocation) {
 		} else {
 			page += fmt.Sprintf("\n%s shows the details.\n", a.helpOf(inv.path))
 		}
+
 		switch tooLong := strings.Count(page, "\n") > Screen; {
 		case tooLong && len(examples) > 1:
 			examples = examples[:len(examples)-1]
@@ -49,9 +50,11 @@ func (a *App) briefFlags(path []*Command, all Flags) (rows [][2]string) {
 			rows = append(rows, [2]string{head, usual.Text})
 		}
 	}
+
 	if rows != nil {
 		return rows
 	}
+
 	words := strings.Fields(strings.Join(a.examplesOf(path), " "))
 	isInExample := func(name string) bool { return slices.Contains(words, "-"+name) || slices.Contains(words, "--"+name) }
 	var others [][2]string
@@ -66,6 +69,7 @@ func (a *App) briefFlags(path []*Command, all Flags) (rows [][2]string) {
 			others = append(others, [2]string{head, usage})
 		}
 	}
+
 	return append(rows, others...)[:min(len(all), mostBriefFlags)]
 }
 
@@ -81,14 +85,17 @@ func briefFlagSection(rows [][2]string) string {
 	if len(rows) == 0 {
 		return ""
 	}
+
 	column := 0
 	for _, row := range rows {
 		column = max(column, len(row[0])+1)
 	}
+
 	var section strings.Builder
 	section.WriteString("\nFlags:\n")
 	for _, row := range rows {
 		listed(&section, row[0], column, row[1])
 	}
+
 	return section.String()
 }

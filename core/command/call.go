@@ -17,19 +17,23 @@ func (a *App) prepare(ctx context.Context, inv *invocation, std IO) (*Call, erro
 	if leaf.Rest == RestRequired && len(inv.rest) == 0 && !inv.typed(leaf.Program) {
 		return nil, fault.Usagef("the command to run is missing").WithHint("usage: %s", a.usageLine(inv))
 	}
+
 	c, err := a.call(ctx, inv, std)
 	if err != nil {
 		return nil, err
 	}
+
 	var missing []string
 	for _, f := range inv.flags {
 		if f.required && c.sources[f.name] == FromDefault {
 			missing = append(missing, dashed(f.name))
 		}
 	}
+
 	if len(missing) > 0 {
 		return nil, fault.Usagef("%s missing", are(missing)).WithHint("usage: %s", c.Usage)
 	}
+
 	return c, nil
 }
 
@@ -43,10 +47,12 @@ func (a *App) call(ctx context.Context, inv *invocation, std IO) (*Call, error) 
 			return nil, err
 		}
 	}
+
 	values, sources, err := inv.parseFlags(std.Getenv)
 	if err != nil {
 		return nil, fault.Usagef("%s", err).WithHint("usage: %s", a.usageLine(inv))
 	}
+
 	for name, value := range config {
 		if inv.flags.has(name) && sources[name] == FromDefault {
 			if err := values.Set(name, value); err != nil {
@@ -55,6 +61,7 @@ func (a *App) call(ctx context.Context, inv *invocation, std IO) (*Call, error) 
 			sources[name] = FromConfig
 		}
 	}
+
 	call := &Call{
 		atEnd: &cleanups{},
 		Stdin: std.Stdin, Stdout: NewText(std.Stdout), Stderr: NewText(std.Stderr),
@@ -62,14 +69,17 @@ func (a *App) call(ctx context.Context, inv *invocation, std IO) (*Call, error) 
 		Args: inv.args, Rest: inv.rest, Usage: a.usageLine(inv),
 		ctx: ctx, dir: std.Dir, values: values, sources: sources, line: inv, app: a.Name, Version: a.Version, atAbort: std.atAbort,
 	}
+
 	if err := call.checkFileSettings(); err != nil {
 		return nil, err
 	}
+
 	call.JSONLines = values.Bool(jsonLinesFlag)
 	call.JSON = values.Bool(jsonFlag) && !call.JSONLines
 	if a.JSONNotes && call.WantsJSON() {
 		call.Stderr.note = &wire.Note{Schema: wire.SchemaNote}
 	}
+
 	call.Strict = inv.strict
 	call.NoHeader = values.Bool(noHeaderFlag)
 	call.noInput = values.Bool(noInputFlag)
@@ -80,6 +90,7 @@ func (a *App) call(ctx context.Context, inv *invocation, std IO) (*Call, error) 
 			*into = call.Arg(i)
 		}
 	}
+
 	return call, nil
 }
 

@@ -265,6 +265,7 @@ func TerminalWidth(stream any) int {
 	if t, ok := stream.(*Text); ok {
 		stream = t.Raw()
 	}
+
 	switch s := stream.(type) {
 	case interface{ TerminalWidth() int }:
 		return s.TerminalWidth()
@@ -273,6 +274,7 @@ func TerminalWidth(stream any) int {
 			return max(columns, 1)
 		}
 	}
+
 	return 0
 }
 
@@ -362,6 +364,7 @@ func (a *App) run(ctx context.Context, args []string, std IO) int {
 	if err == nil {
 		return fault.OK
 	}
+
 	// An Exit error keeps its exit code even after an interrupt, because that code comes from a
 	// remote command.
 	if passed := (*Exit)(nil); ctx.Err() != nil && !asExit(err, &passed) && followsFromInterrupt(err) {
@@ -370,6 +373,7 @@ func (a *App) run(ctx context.Context, args []string, std IO) int {
 	if f := fault.Of(err); f.Exit == fault.Interrupted && inv != nil && inv.leaf != nil && inv.leaf.Resumes && f.Hint == "" {
 		err = f.WithHint("to continue, run the same command again")
 	}
+
 	return a.report(std, inv, err)
 }
 
@@ -383,15 +387,18 @@ func (a *App) report(std IO, inv *invocation, err error) int {
 			f = f.WithHint("%s", joined(f.Hint, inv.leaf.MistakenFor))
 		}
 	}
+
 	var passed *Exit
 	if asExit(err, &passed) {
 		return passed.Status
 	}
+
 	if inv != nil && inv.json {
 		WriteJSON(std.Stderr, wire.CLIError{Schema: wire.SchemaError, Error: wire.CLIErrorDetail{
 			Code: f.Code, Message: f.Msg, Hint: f.Hint, Exit: exit}}, false)
 		return exit
 	}
+
 	PrintError(std.Stderr, a.Name, f)
 	return exit
 }
@@ -437,10 +444,12 @@ func (a *App) invoke(ctx context.Context, inv *invocation, std IO) error {
 		return err
 	}
 	defer call.atEnd.run()
+
 	run := func(ctx context.Context) error {
 		call.ctx = ctx
 		return inv.leaf.Run(ctx, call)
 	}
+
 	if a.Around != nil {
 		err = a.Around(ctx, call, run)
 	} else {
@@ -449,5 +458,6 @@ func (a *App) invoke(ctx context.Context, inv *invocation, std IO) error {
 	if err != nil {
 		return err
 	}
+
 	return call.Stdout.firstError()
 }

@@ -35,6 +35,7 @@ func run(t *testing.T, args ...string) (g *got, exit int, out, errOut string) {
 		boolB, boolC bool
 		dur          time.Duration
 	)
+
 	action := func(_ context.Context, c *Call) error {
 		g = &got{c.Args, c.Rest, slice, str, boolB, boolC, dur, c.Without("")[1:]}
 		if c.Arg(0) == "fail" {
@@ -45,6 +46,7 @@ func run(t *testing.T, args ...string) (g *got, exit int, out, errOut string) {
 		}
 		return nil
 	}
+
 	flags := func() Flags {
 		return append(JSONFlags(true),
 			String(&str, "str", "", "").Alias("s"),
@@ -53,6 +55,7 @@ func run(t *testing.T, args ...string) (g *got, exit int, out, errOut string) {
 			Strings(&slice, "slice", "").Alias("l"),
 			Duration(&dur, "dur", time.Minute, "how `LONG`"))
 	}
+
 	app := &App{Name: "fleet", Summary: "x", Version: "1",
 		Flags: Flags{String(new(string), "plane", "", "")},
 		Commands: []*Command{
@@ -63,6 +66,7 @@ func run(t *testing.T, args ...string) (g *got, exit int, out, errOut string) {
 		},
 		Topics: []Topic{{Name: "exit-codes", Summary: "what they mean", Text: "0 is good"}},
 	}
+
 	var o, e strings.Builder
 	exit = app.run(t.Context(), append([]string{"fleet"}, args...),
 		IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: func(string) string { return "" }})
@@ -127,6 +131,7 @@ func TestErrorIsTextOrJSON(t *testing.T) {
 	if exit != 5 || e != "fleet: no such thing\nhint: look elsewhere\n" {
 		t.Errorf("exit %d, %q", exit, e)
 	}
+
 	for _, args := range [][]string{{"do", "--json", "fail"}, {"do", "fail", "--jsonl"}} {
 		_, exit, _, e = run(t, args...)
 		var doc wire.CLIError
@@ -140,6 +145,7 @@ func TestErrorIsTextOrJSON(t *testing.T) {
 			t.Errorf(`Diff: got %q, want ""`, d)
 		}
 	}
+
 	if _, exit, _, e := run(t, "do", "--json", "--nope"); exit != 2 || !strings.HasPrefix(e, `{"schema":"fleet.error/v1"`) {
 		t.Errorf("exit %d, %q", exit, e)
 	}
@@ -164,8 +170,10 @@ func TestSecondInterruptEndsTheProcess(t *testing.T) {
 		}}}}
 		a.Main([]string{"x", "stay"}, IO{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Getenv: os.Getenv})
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+
 	c := exec.CommandContext(ctx, os.Args[0], "-test.run=^"+t.Name()+"$")
 	c.Env = append(os.Environ(), program+"=1")
 	out, err := c.StdoutPipe()
@@ -175,6 +183,7 @@ func TestSecondInterruptEndsTheProcess(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	lines := bufio.NewScanner(out)
 	for _, want := range []string{"begun", "cancelled"} {
 		if !lines.Scan() || lines.Text() != want {
@@ -182,15 +191,18 @@ func TestSecondInterruptEndsTheProcess(t *testing.T) {
 		}
 		c.Process.Signal(os.Interrupt)
 	}
+
 	ended := make(chan struct{})
 	go func() { // this goroutine closes a channel when the program has ended
 		defer close(ended)
 		c.Wait()
 	}()
+
 	// After the first interrupt, the program needs a moment to restore the default handling of
 	// signals. The second interrupt is therefore repeated until it ends the program.
 	again := time.NewTicker(10 * time.Millisecond)
 	defer again.Stop()
+
 	for running := true; running; {
 		select {
 		case <-ended:
@@ -199,6 +211,7 @@ func TestSecondInterruptEndsTheProcess(t *testing.T) {
 			c.Process.Signal(os.Interrupt)
 		}
 	}
+
 	if s, ok := c.ProcessState.Sys().(syscall.WaitStatus); !ok || s.Signal() != syscall.SIGINT {
 		t.Errorf("process: got %v, want it killed by SIGINT", c.ProcessState)
 	}
@@ -238,13 +251,16 @@ func TestExternalCommandsExistOnlyAtTheTopLevel(t *testing.T) {
 			}}}
 		},
 	}
+
 	std := IO{Stdin: strings.NewReader(""), Stdout: &strings.Builder{}, Stderr: &strings.Builder{}, Getenv: func(string) string { return "" }}
 	if exit := app.run(t.Context(), []string{"fleet", "--plane", "https://p", "hello", "-x"}, std); exit != 7 || name != "hello" {
 		t.Fatalf(`run: got exit %v, name %q; want exit 7 and name "hello"`, exit, name)
 	}
+
 	if diff := cmp.Diff([]string{"--plane=https://p", "-x"}, words); diff != "" {
 		t.Errorf(`Diff: got %q, want ""`, diff)
 	}
+
 	name = ""
 	if exit := app.run(t.Context(), []string{"fleet", "group", "hello"}, std); exit != fault.Usage || name != "" {
 		t.Errorf("run: got exit %v, name %q; want exit fault.Usage and empty name", exit, name)
@@ -259,20 +275,24 @@ func TestHelpWrapsAtWidth(t *testing.T) {
 		Commands: []*Command{{Name: "do", Summary: strings.TrimSpace(long), Help: long + "\n\n  as it\n  is   typed\n\nlast", Max: 0,
 			Flags: Flags{String(new(string), "a-flag-with-a-name-that-is-long", "", long)}, Run: func(context.Context, *Call) error { return nil }}},
 	}
+
 	for _, args := range [][]string{{"help"}, {"help", "do"}} {
 		var out strings.Builder
 		if exit := app.run(t.Context(), append([]string{"fleet"}, args...), IO{Stdout: &out, Getenv: func(string) string { return "" }}); exit != 0 {
 			t.Fatalf("run: got exit %v, want 0", exit)
 		}
+
 		for line := range strings.Lines(out.String()) {
 			if n := len(strings.TrimSuffix(line, "\n")); n > Width || strings.HasSuffix(line, " \n") {
 				t.Errorf("help line: got %d, line %q; want it within the width and without a trailing space", n, line)
 			}
 		}
+
 		if args := len(args); args == 2 && !strings.Contains(out.String(), "\n\n  as it\n  is   typed\n\nlast\n") {
 			t.Errorf("an indented paragraph was wrapped:\n%s", out.String())
 		}
 	}
+
 	if got := Wrap(strings.Repeat("x", 100)+" y", "  "); got != strings.Repeat("x", 100)+"\n  y" {
 		t.Errorf("Wrap: got %q, want the long word unbroken on its own line", got)
 	}
@@ -293,6 +313,7 @@ func TestGivenIgnoresConfiguration(t *testing.T) {
 					return nil
 				},
 			}}}
+
 		var e strings.Builder
 		if exit := app.run(t.Context(), append([]string{"fleet"}, args...), IO{Stderr: &e, Getenv: func(string) string { return "" }}); exit != 0 {
 			t.Fatalf("run: got exit %v, %q; want exit 0", exit, e.String())
@@ -309,6 +330,7 @@ func TestUsageErrorMessages(t *testing.T) {
 		Run: func(context.Context, *Call) error { return nil }},
 		{Name: "move", Args: "SRC DST", Min: 2, Max: 2}, {Name: "lead", Args: "MACHINE [PORT:]TARGET…", Min: 2, Max: -1},
 		{Name: "group", Sub: []*Command{{Name: "two"}}}}}
+
 	for _, c := range []struct{ args, quiet, want string }{
 		{"do", "", "t: --key is missing\nhint: usage: t do [FLAGS]\n"},
 		{"do --key k -n x", "", "t: -n takes a whole number, not \"x\"\nhint: usage: t do [FLAGS]\n"},
@@ -347,6 +369,7 @@ func TestChoiceFlagFromEverySource(t *testing.T) {
 		t.Setenv("T_WHEN", tt.variable)
 		var when, other string
 		var out, errOut strings.Builder
+
 		app := &App{Name: "t", Commands: []*Command{
 			{Name: "do", Flags: Flags{Choice(&when, "when", "now", "", "now", "never").Env("T_WHEN"), Choice(&other, "other", "now", "", "now", "never")},
 				Run: func(_ context.Context, c *Call) error {
@@ -360,6 +383,7 @@ func TestChoiceFlagFromEverySource(t *testing.T) {
 				}
 				return map[string]string{"when": tt.config}, nil
 			}}
+
 		app.Main(append([]string{"t", "do"}, strings.Fields(tt.arg)...), IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Getenv: os.Getenv})
 		if got := out.String() + errOut.String(); got != tt.want {
 			t.Errorf("%+v: got %q, want %q", tt, got, tt.want)
@@ -380,6 +404,7 @@ func TestMisplacedDashesAndFlagsGetHint(t *testing.T) {
 		},
 		{Name: "show", Max: 1, Flags: append(JSONFlags(false), Int(new(int), "n", 0, ""))},
 		{Name: "group", Sub: []*Command{{Name: "ls", Flags: JSONFlags(false)}}}}}
+
 	const dashes = "t: `--` is missing before the command to run\nhint: "
 	for line, want := range map[string]string{
 		"exec box uname -a":         dashes + "t exec box -- uname -a\n",
@@ -402,6 +427,7 @@ func TestMisplacedDashesAndFlagsGetHint(t *testing.T) {
 		for i := range words {
 			words[i] = strings.ReplaceAll(words[i], "_", " ")
 		}
+
 		exit := app.Main(append([]string{"t"}, words...), IO{
 			Stdin:  strings.NewReader(""),
 			Stdout: &out,
@@ -424,6 +450,7 @@ func TestDistanceCountsTypos(t *testing.T) {
 			t.Errorf("%q to %q: %d, want %d", tt.a, tt.b, got, tt.want)
 		}
 	}
+
 	if near := Nearest("zzzzz", []string{"exec", "logs"}); len(near) != 0 {
 		t.Errorf("Nearest: got %v, want nothing", near)
 	}

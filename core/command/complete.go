@@ -69,9 +69,11 @@ type completion struct {
 func (a *App) complete(ctx context.Context, with Completer, std IO, words []string) completion {
 	ctx, cancel := context.WithTimeout(ctx, completeWithin)
 	defer cancel()
+
 	std.Stdin, std.Stdout, std.Stderr = strings.NewReader(""), io.Discard, io.Discard
 	before, word := words[:len(words)-1], words[len(words)-1]
 	answer := make(chan completion, 1)
+
 	// Use a goroutine, because some reads, such as from a hung network file system, cannot be canceled. A stuck
 	// goroutine is abandoned.
 	go func() { answer <- a.candidates(ctx, with, std, before, word) }()
@@ -115,10 +117,12 @@ func (a *App) candidates(ctx context.Context, with Completer, std IO, before []s
 		}
 		return completion{with.External(ctx, c, inv.unknown, append(inv.raw[len(inv.normal):], word)), true}
 	}
+
 	flagsEnded := slices.Contains(before, "--")
 	if strings.HasPrefix(word, "-") && !flagsEnded {
 		return a.flagWords(ctx, with, std, inv, word)
 	}
+
 	if inv.leaf == nil {
 		found := commandWords(a.topLevel())
 		if !slices.Contains(before, "help") {
@@ -132,6 +136,7 @@ func (a *App) candidates(ctx context.Context, with Completer, std IO, before []s
 		}
 		return completion{found: found}
 	}
+
 	var c completion
 	if !inv.help && !(inv.leaf.Rest == RestRequired && (flagsEnded || len(inv.args) >= inv.most())) {
 		c = a.values(ctx, with, std, inv, Slot{Name: argumentName(inv.leaf, len(inv.args)), Word: word})
@@ -139,6 +144,7 @@ func (a *App) candidates(ctx context.Context, with Completer, std IO, before []s
 	if len(inv.args) == 0 {
 		c.found = append(c.found, commandWords(slices.Concat(inv.leaf.Sub, inv.leaf.Verbs))...)
 	}
+
 	return c
 }
 
@@ -162,6 +168,7 @@ func (a *App) flagWords(ctx context.Context, with Completer, std IO, inv *invoca
 		}
 		return c
 	}
+
 	c.found = []Candidate{{"--help", "describe the command"}}
 	for _, f := range inv.flags.shown() {
 		_, usage := valueName(f)
@@ -169,6 +176,7 @@ func (a *App) flagWords(ctx context.Context, with Completer, std IO, inv *invoca
 			c.found = append(c.found, Candidate{dashed(name), usage})
 		}
 	}
+
 	return c
 }
 

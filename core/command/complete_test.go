@@ -25,6 +25,7 @@ func completing(values func(*Call, Slot) []string) *App {
 			return found, s.Takes("FILE")
 		}}),
 	}
+
 	return a
 }
 
@@ -49,6 +50,7 @@ func TestCompletionFollowsTheTable(t *testing.T) {
 			}
 			return nil
 		})
+
 		got := answerOf(a, "bash", "p "+line, line[strings.LastIndex(line, " ")+1:])
 		if got = strings.Join(strings.Fields(got), " "); got != want {
 			t.Errorf("%q: got %q, want %q", line, got, want)
@@ -92,6 +94,7 @@ func FuzzCompletion(f *testing.F) {
 	for _, seed := range []string{"a b", "$(id)", `it's "x"`, "run -tw", "run --when=", "help ", "x\\", "'", "__complete words ", "-- "} {
 		f.Add(seed)
 	}
+
 	f.Fuzz(func(t *testing.T, text string) {
 		answerOf(completing(func(*Call, Slot) []string { return []string{text} }), "bash", "p "+text, "")
 		for open, quote := range map[string]byte{"": 0, "'": '\'', `"`: '"'} {

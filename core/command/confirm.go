@@ -16,12 +16,14 @@ func (c *Call) Confirm(ctx context.Context, question string) (bool, error) {
 		return false, err
 	}
 	defer release()
+
 	c.Stderr.Plain().Printf("%s", question)
 	answer := make(chan string, 1)
 	go func() { // this goroutine ends when the person has typed a line, or when the program ends
 		line, _ := bufio.NewReader(c.Stdin).ReadString('\n')
 		answer <- strings.ToLower(strings.TrimSpace(line))
 	}()
+
 	select {
 	case a := <-answer:
 		return a == "yes" || a == "y", nil

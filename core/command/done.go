@@ -22,5 +22,6 @@ func WithDone(cmd *Command) *Command {
 		}
 		return c.Print(wire.Done{Schema: wire.SchemaDone, Command: fullName(c.line.path)})
 	}
+
 	return cmd
 }

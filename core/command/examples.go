@@ -18,6 +18,7 @@ func (a *App) examplesOf(path []*Command) (examples []string) {
 		}
 		return examples
 	}
+
 	for _, sub := range path[len(path)-1].Sub {
 		if isAdvanced(sub) {
 			continue
@@ -25,6 +26,7 @@ func (a *App) examplesOf(path []*Command) (examples []string) {
 		all := a.examplesOf(append(slices.Clip(path), sub))
 		examples = append(examples, all[:min(1, len(all))]...)
 	}
+
 	return examples
 }
 
@@ -45,6 +47,7 @@ func (a *App) CheckExamples(ctx context.Context) error {
 	a = a.builtIn()
 	var problems []error
 	names := map[string]bool{}
+
 	walk(a.Commands, nil, func(path []*Command) {
 		name, called := fullName(path), false
 		names[name] = true
@@ -57,15 +60,18 @@ func (a *App) CheckExamples(ctx context.Context) error {
 				called = called || slices.Contains(inv.path, path[len(path)-1])
 			}
 		}
+
 		if !called {
 			problems = append(problems, fmt.Errorf("%s %s has no example", a.Name, name))
 		}
 	})
+
 	for line := range strings.SplitSeq(a.Examples, "\n") {
 		if name, ok := strings.CutPrefix(line, "== "); ok && !names[name] {
 			problems = append(problems, fmt.Errorf("%s has examples for %q, but no such command", a.Name, name))
 		}
 	}
+
 	return errors.Join(problems...)
 }
 
@@ -85,6 +91,7 @@ func (a *App) callsIn(example string) (calls [][]string) {
 			calls = append(calls, args)
 		}
 	}
+
 	return calls
 }
 

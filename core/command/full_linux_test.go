@@ -13,6 +13,7 @@ func TestOutputToFullDiskFails(t *testing.T) {
 		t.Skip(err)
 	}
 	defer full.Close()
+
 	unchecked := func(_ context.Context, c *Call) error { c.Stdout.Println("text"); return nil }
 	for _, word := range []string{"help", "y"} {
 		var said strings.Builder

@@ -25,15 +25,18 @@ func (a *App) resolveHelp(inv *invocation, names []string) (*invocation, error) 
 		if strings.HasPrefix(name, "-") {
 			continue
 		}
+
 		c := find(table, name)
 		for _, meant := range a.Aliases[name] {
 			c = cmp.Or(c, find(table, meant))
 		}
+
 		if c == nil {
 			if i == 0 && name == allCommands {
 				inv.all = true
 				return inv, nil
 			}
+
 			if i == 0 {
 				for _, t := range a.Topics {
 					if t.Name == name {
@@ -43,8 +46,10 @@ func (a *App) resolveHelp(inv *invocation, names []string) (*invocation, error) 
 					}
 				}
 			}
+
 			return inv, a.unknownTopic(inv, table, name)
 		}
+
 		if i == 0 && !inv.completing && find(a.external(), name) != nil { // the program describes itself
 			inv.help = false
 			inv.missing = true
@@ -52,12 +57,15 @@ func (a *App) resolveHelp(inv *invocation, names []string) (*invocation, error) 
 			inv.raw = []string{"--help"} // without further words, which a script might act on
 			return inv, nil
 		}
+
 		if inv.leaf != nil && find(inv.leaf.Verbs, name) == c {
 			inv.flags = a.Flags
 		}
+
 		inv.path, inv.leaf, table = append(inv.path, c), c, append(c.Sub[:len(c.Sub):len(c.Sub)], c.Verbs...)
 		inv.flags = append(inv.flags[:len(inv.flags):len(inv.flags)], c.Flags...)
 	}
+
 	return inv, nil
 }
 
@@ -81,6 +89,7 @@ func (a *App) unknownCommand(inv *invocation) error {
 	if inv.leaf != nil {
 		table = inv.leaf.Sub
 	}
+
 	near := meant(inv.unknown, append(shownNames(table), "help"), func(n string) string { return name + " " + n })
 	if step, known := a.guess(inv.path, inv.unknown); known {
 		near = step.Sentence()
@@ -88,6 +97,7 @@ func (a *App) unknownCommand(inv *invocation) error {
 			near = strings.Replace(near, "MACHINE", Quote(inv.raw[0]), 1)
 		}
 	}
+
 	return fault.Usagef("%s has no command %q", name, inv.unknown).
 		WithHint("%s", joined(near, a.helpOf(inv.path)+" lists the commands"))
 }
@@ -125,6 +135,7 @@ func (a *App) usageLine(inv *invocation) string {
 	for _, c := range inv.path {
 		words = append(words, c.Name)
 	}
+
 	if inv.leaf != nil {
 		switch {
 		case len(inv.leaf.Sub) > 0:
@@ -138,6 +149,7 @@ func (a *App) usageLine(inv *invocation) string {
 	} else {
 		words = append(words, "COMMAND", "…")
 	}
+
 	return strings.Join(words, " ")
 }
 
@@ -158,9 +170,11 @@ func (a *App) showHelp(std IO, inv *invocation) int {
 	default:
 		a.listAll(w, inv)
 	}
+
 	if err := page.Flush(); err != nil {
 		return a.report(std, nil, fmt.Errorf("cannot print the help: %w", err))
 	}
+
 	return fault.OK
 }
 
@@ -171,6 +185,7 @@ func (t *Topic) describe(w io.Writer, args []string) error {
 		io.WriteString(w, page)
 		return err
 	}
+
 	fmt.Fprintln(w, paragraphs(t.Text))
 	if t.Index != nil {
 		fmt.Fprintln(w)
@@ -178,6 +193,7 @@ func (t *Topic) describe(w io.Writer, args []string) error {
 			listed(w, row[0], 26, row[1])
 		}
 	}
+
 	return nil
 }
 
@@ -242,9 +258,11 @@ func Wrap(text, indent string) string {
 			b.WriteByte(' ')
 			at++
 		}
+
 		b.WriteString(word)
 		at += n
 	}
+
 	return b.String()
 }
 
@@ -288,9 +306,11 @@ func listCommands(w io.Writer, table []*Command) {
 		}
 		by[c.Group] = append(by[c.Group], c)
 	}
+
 	if i := slices.Index(groups, Advanced); i >= 0 && by[""] != nil {
 		groups = append(slices.Delete(groups, i, i+1), Advanced)
 	}
+
 	for _, g := range groups {
 		if g == "" {
 			fmt.Fprintf(w, "\nCommands:\n")
@@ -314,6 +334,7 @@ func describeFlag(f Flag) (head, usage string) {
 			names = append(names, "--"+n)
 		}
 	}
+
 	value, usage := valueName(f)
 	if f.initial != "" {
 		usage += " (default " + f.initial + ")"
@@ -321,6 +342,7 @@ func describeFlag(f Flag) (head, usage string) {
 	if f.variable != "" {
 		usage += " [$" + f.variable + "]"
 	}
+
 	return strings.TrimSpace(strings.Join(names, ", ") + " " + value), usage
 }
 

@@ -61,6 +61,7 @@ func listFlags(w io.Writer, heading string, flags Flags) {
 		}
 		under[own] = append(under[own], f)
 	}
+
 	for _, own := range headings {
 		for i, row := range under[own].Index() {
 			if i == 0 {
@@ -92,6 +93,7 @@ func (a *App) Variables(others [][2]string) [][2]string {
 			}
 		}
 	}
+
 	add(a.Flags)
 	walk(a.Commands, nil, func(path []*Command) { add(path[len(path)-1].Flags) })
 	slices.SortStableFunc(rows, func(x, y [2]string) int { return cmp.Compare(x[0], y[0]) })

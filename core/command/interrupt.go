@@ -18,11 +18,13 @@ import (
 func (a *App) runInterruptible(ctx context.Context, args []string, std IO) int {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	own := std.Notify == nil
 	std.atAbort = new(atomic.Pointer[func()])
 	got, done := make(chan os.Signal, 1), make(chan struct{})
 	stop := sync.OnceFunc(std.Signals(got, syscall.SIGINT, syscall.SIGTERM))
 	defer stop()
+
 	var caught os.Signal
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -38,8 +40,10 @@ func (a *App) runInterruptible(ctx context.Context, args []string, std IO) int {
 		case <-done:
 		}
 	})
+
 	finish := sync.OnceFunc(func() { close(done); wg.Wait() })
 	defer finish() // fleet-host survives a command's panic, so without this defer the goroutine would leak
+
 	exit := a.run(ctx, args, std)
 	finish()
 	if own && exit == fault.Interrupted {
@@ -48,6 +52,7 @@ func (a *App) runInterruptible(ctx context.Context, args []string, std IO) int {
 		}
 		interrupt.StopScript(caught)
 	}
+
 	return exit
 }
 

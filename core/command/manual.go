@@ -43,14 +43,17 @@ func (a *App) manual(section string) (pages []*manPage) {
 		pages = append(pages, p)
 		return p
 	}
+
 	root := begin(a.Name, section, a.Summary)
 	root.text("SYNOPSIS", a.usageLine(&invocation{}))
 	root.commands(a.Commands)
 	root.flags("GLOBAL FLAGS", a.Flags)
+
 	for i, t := range a.Topics {
 		if i == 0 {
 			root.WriteString(".SH TOPICS\n")
 		}
+
 		p := begin(a.Name+"-"+t.Name, "7", t.Summary)
 		root.item(p.name+"(7)", t.Summary)
 		p.text("DESCRIPTION", t.Text)
@@ -59,8 +62,10 @@ func (a *App) manual(section string) (pages []*manPage) {
 				p.item(row[0], row[1])
 			}
 		}
+
 		p.text("SEE ALSO", a.Name+"("+section+")")
 	}
+
 	walk(a.Commands, nil, func(path []*Command) {
 		inv, _ := a.resolve(strings.Fields(fullName(path))) // the command exists, so there is no error
 		c := inv.leaf
@@ -74,6 +79,7 @@ func (a *App) manual(section string) (pages []*manPage) {
 		p.flags("FLAGS", inv.flags[len(a.Flags):])
 		p.text("SEE ALSO", a.Name+"("+section+")")
 	})
+
 	return pages
 }
 
@@ -130,5 +136,6 @@ func roff(text string) string {
 			b.WriteRune(r)
 		}
 	}
+
 	return b.String()
 }

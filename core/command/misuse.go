@@ -13,18 +13,21 @@ func misuse(err error, flags Flags) string {
 	badValue := regexp.MustCompile(`^invalid (?:boolean )?value (".*") for (?:flag )?-([^ :]+): (.*)$`)
 	badVariable := regexp.MustCompile(`^could not parse (".*") (?:as \w+ value )?from environment variable "(\w+)" (?:as value )?for flag ([^ :]+): (.*)$`)
 	text := err.Error()
+
 	wrong := func(shown, value, name, why string) string {
 		if why != "parse error" && why != "value out of range" && !strings.HasPrefix(why, "strconv.") {
 			return unfit(shown, why)
 		}
 		return fmt.Sprintf("%s takes %s, not %s", shown, wanted(flags.lookup(name)), value)
 	}
+
 	if m := badValue.FindStringSubmatch(text); m != nil {
 		return wrong(dashed(m[2]), m[1], m[2], m[3])
 	}
 	if m := badVariable.FindStringSubmatch(text); m != nil {
 		return wrong(m[2], m[1], m[3], m[4])
 	}
+
 	return text
 }
 
@@ -93,5 +96,6 @@ func required(usage string) (names []string) {
 			names = append(names, word)
 		}
 	}
+
 	return names
 }

@@ -70,6 +70,7 @@ func Nearest(word string, names []string) []string {
 			near = append(near, n)
 		}
 	}
+
 	slices.Sort(near)
 	near = slices.Compact(near)
 	return near[:min(len(near), maxNear)]
@@ -81,11 +82,13 @@ func distance(a, b string) int {
 	if len(a) > 64 || len(b) > 64 {
 		return 64
 	}
+
 	var rows [3][65]int
 	two, one, now := &rows[0], &rows[1], &rows[2]
 	for j := range len(b) + 1 {
 		one[j] = j
 	}
+
 	for i := 1; i <= len(a); i++ {
 		now[0] = i
 		for j := 1; j <= len(b); j++ {
@@ -98,8 +101,10 @@ func distance(a, b string) int {
 				now[j] = min(now[j], two[j-2]+1)
 			}
 		}
+
 		two, one, now = one, now, two
 	}
+
 	return one[len(b)]
 }
 

@@ -45,6 +45,7 @@ func (a *App) resolveInto(inv *invocation, line []string) (*invocation, error) {
 			inv.help = true
 			return inv, nil
 		}
+
 		word := args[0]
 		if strings.HasPrefix(word, "-") && word != "-" && word != "--" {
 			switch {
@@ -66,18 +67,22 @@ func (a *App) resolveInto(inv *invocation, line []string) (*invocation, error) {
 				continue
 			}
 		}
+
 		args = args[1:]
 		if word == "help" && find(table, "help") == nil {
 			return a.resolveHelp(inv, args)
 		}
+
 		c := find(table, word)
 		if c == nil {
 			c = a.alias(inv, table, word, line, args)
 		}
+
 		if c == nil || a.replaced(c) {
 			inv.missing, inv.unknown, inv.raw = true, word, append(inv.normal, args...)
 			return inv, nil
 		}
+
 		inv.path, inv.leaf, table = append(inv.path, c), c, c.Sub
 		inv.flags = append(inv.flags[:len(inv.flags):len(inv.flags)], c.Flags...)
 		if c.Raw != nil {
@@ -85,9 +90,11 @@ func (a *App) resolveInto(inv *invocation, line []string) (*invocation, error) {
 			return inv, nil
 		}
 	}
+
 	if inv.leaf != nil && len(inv.leaf.Verbs) > 0 {
 		args = a.verb(inv, args)
 	}
+
 	// Search for --json before anything else is parsed, so that usage errors are printed as JSON
 	// too.
 	for _, word := range args {
@@ -98,6 +105,7 @@ func (a *App) resolveInto(inv *invocation, line []string) (*invocation, error) {
 			inv.json = true
 		}
 	}
+
 	for len(args) > 0 {
 		word := args[0]
 		switch {
@@ -148,6 +156,7 @@ func (a *App) resolveInto(inv *invocation, line []string) (*invocation, error) {
 			args = args[1:]
 		}
 	}
+
 	return inv, nil
 }
 
@@ -230,6 +239,7 @@ func (a *App) earlyFlag(line, args []string, table []*Command) error {
 			}
 			flags, level = append(flags[:len(flags):len(flags)], c.Flags...), c.Sub
 		}
+
 		trial := &invocation{flags: flags}
 		if used, err := trial.flag(args); err == nil && used == n && end > n {
 			name, _, _ := strings.Cut(args[0], "=")
@@ -237,6 +247,7 @@ func (a *App) earlyFlag(line, args []string, table []*Command) error {
 				WithHint("%s", a.line(line[:len(line)-len(args)], args[n:end], args[:n], args[end:]))
 		}
 	}
+
 	return nil
 }
 
@@ -265,14 +276,17 @@ func (a *App) verb(inv *invocation, args []string) []string {
 			i += n
 			continue
 		}
+
 		c := find(inv.leaf.Verbs, word)
 		if c == nil {
 			return args
 		}
+
 		inv.path, inv.leaf = append(inv.path, c), c
 		inv.flags = append(a.Flags[:len(a.Flags):len(a.Flags)], c.Flags...)
 		return append(args[:i:i], args[i+1:]...)
 	}
+
 	return args
 }
 
@@ -292,6 +306,7 @@ func (inv *invocation) flag(args []string) (int, error) {
 	if n := inv.jsonOutput(args); n > 0 {
 		return n, nil
 	}
+
 	word := args[0]
 	if name, ok := strings.CutPrefix(word, "--"); ok {
 		name, value, given := strings.Cut(name, "=")
@@ -305,6 +320,7 @@ func (inv *invocation) flag(args []string) (int, error) {
 		}
 		return inv.take(f, "--"+name, value, given, args)
 	}
+
 	letters := word[1:]
 	for i, l := range letters {
 		name := string(l)
@@ -319,6 +335,7 @@ func (inv *invocation) flag(args []string) (int, error) {
 		value := letters[i+len(name):]
 		return inv.take(f, "-"+name, value, value != "", args)
 	}
+
 	return 1, nil
 }
 

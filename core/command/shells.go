@@ -66,20 +66,25 @@ func CompleteCommand(app func() *App, with Completer) *Command {
 			kept, quote := splitLine(strings.TrimSuffix(args[1], args[2]))
 			format = func(c Candidate) string { return bashLine(c.Word, kept[len(kept)-1], quote) }
 		}
+
 		if len(words) == 0 {
 			return fault.Usage
 		}
+
 		c := app().complete(ctx, with, std, words)
 		lines := []string{"words\n"}
 		if c.files {
 			lines[0] = "files\n"
 		}
+
 		for _, f := range c.found {
 			lines = append(lines, format(f))
 		}
+
 		if _, err := io.WriteString(std.Stdout, strings.Join(lines, "")); err != nil {
 			return fault.Failure
 		}
+
 		return fault.OK
 	}}
 }
@@ -117,8 +122,10 @@ func splitLine(line string) (words []string, quote byte) {
 		default:
 			word = append(word, b)
 		}
+
 		begun = true
 	}
+
 	return append(words, string(word)), quote
 }
 
@@ -134,6 +141,7 @@ func bashLine(candidate, kept string, quote byte) string {
 	case quote != 0:
 		return rest + "\n"
 	}
+
 	var b strings.Builder
 	for _, r := range rest {
 		if r < utf8.RuneSelf && !printable.PlainInShell(r) {
@@ -141,5 +149,6 @@ func bashLine(candidate, kept string, quote byte) string {
 		}
 		b.WriteRune(r)
 	}
+
 	return b.String() + "\n"
 }

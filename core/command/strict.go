@@ -26,6 +26,7 @@ func (inv *invocation) applyStrict(set *flag.FlagSet, sources map[string]Source,
 	if strict == nil {
 		return nil
 	}
+
 	value := set.Lookup(strictFlag).Value
 	if getenv != nil && sources[strictFlag] == FromDefault {
 		if text := getenv(strict.variable); text != "" {
@@ -35,11 +36,13 @@ func (inv *invocation) applyStrict(set *flag.FlagSet, sources map[string]Source,
 			}
 		}
 	}
+
 	inv.strict = value.String() == "true"
 	for _, f := range inv.flags {
 		if inv.strict && f.onInStrict && sources[f.name] == FromDefault {
 			set.Lookup(f.name).Value.Set("true") // a Bool flag accepts this value
 		}
 	}
+
 	return nil
 }

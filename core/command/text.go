@@ -99,6 +99,7 @@ func (t *Text) Columns(rows [][]string) error {
 		}
 		io.WriteString(w, "\n")
 	}
+
 	w.Flush() // a Builder does not fail
 	_, err := t.print(table.String())
 	return err
@@ -115,6 +116,7 @@ func Sprintf(format string, args ...any) string {
 	if false {
 		_ = fmt.Sprintf(format, args...) // makes go vet check the formats
 	}
+
 	safe := make([]any, len(args))
 	for i, a := range args {
 		switch a := a.(type) {
@@ -130,6 +132,7 @@ func Sprintf(format string, args ...any) string {
 			safe[i] = argument{a}
 		}
 	}
+
 	return fmt.Sprintf(format, safe...)
 }
 

@@ -44,6 +44,7 @@ func TestPrintfEscapesOnlyArguments(t *testing.T) {
 			t.Errorf("%s: %q, want %q", x.format, b.String(), x.want)
 		}
 	}
+
 	b.Reset()
 	out.Println("a\n", "b")
 	if err := out.Columns([][]string{{"x", "y"}, {"a\tb", "c\nd"}}); err != nil || b.String() != "a\\n b\nx     y\na\\tb  c\\nd\n" {
@@ -68,6 +69,7 @@ func TestJSONEscapesWhatTerminalsExecute(t *testing.T) {
 	if printable.Text(b.String()) != b.String() {
 		t.Errorf("JSON: got %q, want only printable text", b.String())
 	}
+
 	var back map[string]string
 	if err := json.Unmarshal(b.Bytes(), &back); err != nil || back["<"+text] != text {
 		t.Errorf("json.Unmarshal: got error %v, back %q; want the original text after a round trip", err, back)

@@ -22,13 +22,16 @@ func TerminalOfTypedCommand() *Terminal {
 	if parentGroup, err := unix.Getpgid(os.Getppid()); err != nil || parentGroup == group || parentSession != session {
 		return nil
 	}
+
 	tty, err := os.OpenFile("/dev/tty", os.O_RDWR, 0)
 	if err != nil {
 		return nil
 	}
+
 	if foreground, _ := unix.IoctlGetInt(int(tty.Fd()), unix.TIOCGPGRP); foreground != group {
 		tty.Close()
 		return nil
 	}
+
 	return &Terminal{&Call{Stdin: tty, Stderr: NewText(tty)}, tty}
 }

@@ -35,9 +35,11 @@ func (inv *invocation) parseFlags(getenv func(string) string) (values *cli.Conte
 			sources[f.name] = FromVariable
 		}
 	}
+
 	if err := set.Parse(inv.normal); err != nil {
 		return nil, nil, errors.New(misuse(err, inv.flags))
 	}
+
 	set.Visit(func(f *flag.Flag) { sources[f.Name] = FromCommandLine })
 	return cli.NewContext(nil, set, nil), sources, inv.applyStrict(set, sources, getenv)
 }
@@ -48,6 +50,7 @@ func (f *Flag) define() cli.Flag {
 	if f.variable != "" && f.name != strictFlag {
 		variables = []string{f.variable}
 	}
+
 	switch f.kind {
 	case boolFlag:
 		return &cli.BoolFlag{Name: f.name, EnvVars: variables}
@@ -63,6 +66,7 @@ func (f *Flag) define() cli.Flag {
 	case choiceFlag:
 		return &cli.GenericFlag{Name: f.name, EnvVars: variables, Value: &choice{f.initial, f.allowed}}
 	}
+
 	return &cli.StringFlag{Name: f.name, EnvVars: variables, Value: f.initial}
 }
 
@@ -111,6 +115,7 @@ func (c *Call) Bind(flags Flags) {
 		if c.line == nil || !c.line.flags.has(f.name) {
 			continue
 		}
+
 		f.store(c.values)
 		if f.set != nil {
 			*f.set = c.sources[f.name] >= FromConfig

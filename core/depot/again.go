@@ -17,6 +17,7 @@ func OfferAgain(ctx context.Context, storage Storage, room Reservation, route Ro
 	if err != nil {
 		return nil, err
 	}
+
 	slot := filesSlot(&files)
 	first := Object{slot, Index, 0}
 	data, err := storage.Get(ctx, first)
@@ -26,13 +27,16 @@ func OfferAgain(ctx context.Context, storage Storage, room Reservation, route Ro
 	if sha256Hex(data) != files.IndexSHA256 {
 		return nil, ErrWrongFiles
 	}
+
 	if objectURL, err := room.ObjectURL(first); err != nil || objectURL == files.Index {
 		return &files, err
 	}
+
 	lines, _, err := first.Open(key, data)
 	if err != nil {
 		return nil, err
 	}
+
 	var index []byte
 	for number, line := range slices.Collect(strings.Lines(string(lines))) {
 		objectURL, err := room.ObjectURL(Object{slot, Files, number})
@@ -42,6 +46,7 @@ func OfferAgain(ctx context.Context, storage Storage, room Reservation, route Ro
 		mac, _, _ := strings.Cut(line, " ")
 		index = fmt.Appendf(index, "%s %s\n", mac, objectURL)
 	}
+
 	return withIndex(ctx, room, route, files, key, index)
 }
 
@@ -51,15 +56,18 @@ func withIndex(ctx context.Context, room Reservation, route Route, files wire.Or
 	if err != nil {
 		return nil, err
 	}
+
 	files.IndexSHA256 = sha256Hex(data)
 	place := Object{RandomSlot(), Index, 0} // an object never changes, so each index needs a slot of its own
 	if files.Index, err = room.ObjectURL(place); err != nil {
 		return nil, err
 	}
+
 	grant, err := room.Grant(place.Slot, Index)
 	if err != nil {
 		return nil, err
 	}
+
 	writer := writerIn(room, &grant, route)
 	defer writer.Close()
 	return &files, persist(ctx, personPatience, func() error { return writer.Put(ctx, place, data) })

@@ -33,13 +33,16 @@ func sealTwice(t *testing.T, stream, text string) (files wire.OrderFiles, signed
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	files = wire.OrderFiles{Secret: "secret", Key: key.Secret().Reveal()}
 	object := Object{filesSlot(&files), stream, 0}
 	signed, signedErr := object.Seal([]string{key.Reader()}, []byte(text), true)
+
 	other, otherErr := object.Seal([]string{key.Reader()}, []byte(text), true)
 	if err := errors.Join(signedErr, otherErr); err != nil {
 		t.Fatal(err)
 	}
+
 	return files, signed, other
 }
 

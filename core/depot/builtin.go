@@ -45,27 +45,34 @@ func (b BuiltIn) makeRoom(ctx context.Context, path string, need Need) (Room, er
 			return Room{}, err
 		}
 	}
+
 	text, err := json.Marshal(RoomRequest{Pin: b.pin, SignedAt: time.Now().UTC(), Until: need.Until.UTC(), LimitBytes: need.LimitBytes, Urgent: need.Urgent})
 	if err != nil {
 		return Room{}, err
 	}
+
 	signature, err := need.Sign(text)
 	if err != nil {
 		return Room{}, err
 	}
+
 	body, err := json.Marshal(SignedRequest{Text: text, Signature: string(signature)})
 	if err != nil {
 		return Room{}, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, ReserveWithin)
 	defer cancel()
+
 	room, err := b.do(ctx, request{method: http.MethodPost, path: path, body: [][]byte{body}, limit: maxText})
 	if err != nil {
 		return Room{}, err
 	}
+
 	if valid, _ := regexp.Match(tokenPattern, room); !valid {
 		return Room{}, errors.New("the depot returned an invalid storage reservation")
 	}
+
 	return Room{secret.Of(string(room))}, nil
 }
 
@@ -85,16 +92,20 @@ func (b BuiltIn) signedForTeam(ctx context.Context, r request, list []byte, sign
 	if err != nil {
 		return nil, err
 	}
+
 	signature, err := sign(text)
 	if err != nil {
 		return nil, err
 	}
+
 	body, err := json.Marshal(SignedRequest{Text: text, Signature: string(signature)})
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, sendTeamWithin)
 	defer cancel()
+
 	r.body = [][]byte{body}
 	return b.do(ctx, r)
 }

@@ -68,10 +68,12 @@ func (s builtInShelf) List(ctx context.Context, prefix string) (items []ShelfIte
 		if err != nil {
 			return nil, err
 		}
+
 		var page ShelfPage
 		if quickjson.Decode(bytes.TrimSpace(text), &page) != nil || (page.More && len(page.Items) == 0) {
 			return nil, ErrListing
 		}
+
 		if items, err = AppendPage(items, page.Items, prefix); err != nil || !page.More {
 			return items, err
 		}
@@ -83,6 +85,7 @@ func (s builtInShelf) Get(ctx context.Context, name string) ([]byte, error) {
 	if err := CheckShelfName(name); err != nil {
 		return nil, err
 	}
+
 	var data []byte
 	err := s.pass.present(ctx, s.client, func(header http.Header) (err error) {
 		data, err = s.client.followWith(ctx, PathShelves+s.id+"/"+name, header)
@@ -93,6 +96,7 @@ func (s builtInShelf) Get(ctx context.Context, name string) ([]byte, error) {
 			return nil, err
 		}
 	}
+
 	return data, err
 }
 
@@ -122,20 +126,24 @@ func (s builtInShelf) Put(ctx context.Context, room Reservation, name string, da
 	if err = errors.Join(err, CheckShelfObject(name, data)); err != nil {
 		return err
 	}
+
 	query := url.Values{"list": {s.list}}
 	if !until.IsZero() {
 		query.Set("until", strconv.FormatInt(until.Unix(), 10))
 	}
+
 	path := PathShelfUploads + s.id + "/" + name + "?" + query.Encode()
 	w := &Writer{client: s.client, grant: &wire.DepotGrant{Token: token}}
 	digest := sha256Hex(data)
 	if len(data) <= smallDocument && w.putFromStart(ctx, path, digest, data, silentFor) == nil {
 		return nil
 	}
+
 	err = persist(ctx, personPatience, func() error { return w.putRest(ctx, path, digest, data) })
 	if errors.Is(err, errCannotContinue) {
 		return ErrNoShelf
 	}
+
 	return err
 }
 

@@ -140,6 +140,7 @@ func newClient(url, pin string, route Route, dial dialFunc) *Client {
 		}
 		return nil
 	}
+
 	config := &tls.Config{MinVersion: tls.VersionTLS12} // some S3 servers have no TLS 1.3
 	if pin != "" {
 		config.InsecureSkipVerify = true // the pin replaces the check of names, dates and roots
@@ -148,6 +149,7 @@ func newClient(url, pin string, route Route, dial dialFunc) *Client {
 	} else if route.ClockLag != nil {
 		config.Time = func() time.Time { return time.Now().Add(route.ClockLag()) }
 	}
+
 	transport := &http.Transport{
 		DialContext:            dialWatched(dial),
 		TLSClientConfig:        config,
@@ -158,15 +160,18 @@ func newClient(url, pin string, route Route, dial dialFunc) *Client {
 		DisableCompression:     true,
 		ExpectContinueTimeout:  2 * time.Second,
 	}
+
 	if route.CurrentProxy != nil {
 		transport.DialContext = route.throughCurrentProxy(transport.DialContext)
 		route.Proxy = proxy.Setting{}
 	}
+
 	history := cmp.Or(route.Ports, new(PortHistory))
 	hasSecondPort := Location{URL: url, Pin: pin}.HasSecondPort()
 	if !hasSecondPort || (route.SaveTraffic && !history.usedPlanePort.Load()) {
 		return &Client{url: url, pin: pin, transport: route.Proxy.Apply(transport, route.ProxyRoots), skipsPort: hasSecondPort}
 	}
+
 	ports := &portDialer{open: route.Proxy.Tunnel(transport.DialContext, route.ProxyRoots), config: config, history: history}
 	transport.DialTLSContext = ports.dial
 	return &Client{url: url, pin: pin, transport: transport, ports: ports}
@@ -213,6 +218,7 @@ func (c *Client) prepare(ctx context.Context, r request) (*http.Request, error) 
 	if err != nil || !strings.HasPrefix(r.path, "/") || prepared.URL.Scheme != "https" {
 		return nil, errors.New("invalid depot URL")
 	}
+
 	maps.Copy(prepared.Header, r.header)
 	prepared.ContentLength = r.size()
 	if prepared.ContentLength > 0 {
@@ -222,9 +228,11 @@ func (c *Client) prepare(ctx context.Context, r request) (*http.Request, error) 
 		}
 		prepared.Body, _ = prepared.GetBody()
 	}
+
 	if prepared.ContentLength > 64<<10 && !r.eager {
 		prepared.Header.Set("Expect", "100-continue") // a refused upload then costs the machine no data
 	}
+
 	return prepared, nil
 }
 
@@ -244,22 +252,27 @@ func (c *Client) do(ctx context.Context, r request) (body []byte, err error) {
 func (c *Client) exchange(ctx context.Context, r request, receive func(*http.Response) error) error {
 	ctx, release := untilSilent(ctx, cmp.Or(r.silence, silentFor))
 	defer release()
+
 	prepared, err := c.prepare(ctx, r)
 	if err != nil {
 		return err
 	}
+
 	response, err := c.transport.RoundTrip(prepared)
 	if err != nil {
 		return c.unreachable(ctx, err)
 	}
 	defer response.Body.Close()
+
 	if response.StatusCode/100 != 2 {
 		text, _ := io.ReadAll(io.LimitReader(response.Body, maxText))
 		return &Refusal{response.StatusCode, reasonIn(string(text))}
 	}
+
 	if err := receive(response); err != nil {
 		return c.unreachable(ctx, err)
 	}
+
 	return nil
 }
 
@@ -287,6 +300,7 @@ func (c *Client) unreachable(ctx context.Context, err error) error {
 	default:
 		err = ErrSilent
 	}
+
 	return fmt.Errorf("%w %s: %w", ErrUnreachable, c.url, err)
 }
 

@@ -11,10 +11,12 @@ func TestOnlyOrdersThatAskAreCompressed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	plain := []string{key.Reader()}
 	text := bytes.Repeat([]byte("a line of a log\n"), 20_000)
 	noise := make([]byte, len(text))
 	rand.Read(noise)
+
 	for name, c := range map[string]struct {
 		readers []string
 		body    []byte

@@ -34,6 +34,7 @@ func (c *concatenation) readAhead(next func(context.Context) ([]byte, bool, erro
 		if last && err == nil {
 			err = io.EOF
 		}
+
 		select {
 		case c.pieces <- piece{body, err}:
 		case <-c.ctx.Done():
@@ -57,6 +58,7 @@ func (c *concatenation) Read(p []byte) (int, error) {
 			c.current.err = c.ctx.Err()
 		}
 	}
+
 	n := copy(p, c.current.body)
 	c.current.body = c.current.body[n:]
 	return n, nil

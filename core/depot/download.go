@@ -54,12 +54,14 @@ func (c *Client) resume(ctx context.Context, objectURL string, a *arrival) error
 	if a.data.Len() > 0 {
 		r.header.Set("Range", fmt.Sprintf("bytes=%d-", a.data.Len()))
 	}
+
 	before := a.most
 	var local error
 	err := c.exchange(ctx, r, func(response *http.Response) (lost error) {
 		lost, local = a.receive(response)
 		return lost
 	})
+
 	refusal, refused := errors.AsType[*Refusal](err)
 	switch {
 	case local != nil:
@@ -73,6 +75,7 @@ func (c *Client) resume(ctx context.Context, objectURL string, a *arrival) error
 	case err != nil && a.most > before:
 		return progressed{err}
 	}
+
 	return err
 }
 
@@ -84,9 +87,11 @@ func (a *arrival) receive(response *http.Response) (lost, local error) {
 			return nil, err
 		}
 	}
+
 	room := int64(MaxObject - a.data.Len())
 	a.data.Grow(int(min(max(response.ContentLength, 0), room)))
 	body := io.LimitReader(response.Body, room)
+
 	buffer := make([]byte, 16<<10)
 	for {
 		n, lost := body.Read(buffer)
@@ -105,6 +110,7 @@ func (a *arrival) add(p []byte) error {
 			return err
 		}
 	}
+
 	a.data.Write(p)
 	if a.data.Len() > a.most {
 		a.most = a.data.Len()
@@ -112,6 +118,7 @@ func (a *arrival) add(p []byte) error {
 			a.grown()
 		}
 	}
+
 	return nil
 }
 

@@ -97,6 +97,7 @@ func inPieces(archive io.Reader, files *wire.OrderFiles, use func(number int, pi
 			return err
 		}
 	}
+
 	files.SHA256 = hex.EncodeToString(whole.Sum(nil))
 	return nil
 }
@@ -125,11 +126,14 @@ func (s *fileSender) upload(put func() error) error {
 	if !passing(err) {
 		return err
 	}
+
 	s.link.Lock()
 	defer s.link.Unlock()
+
 	if s.stored.Load() == before {
 		return err
 	}
+
 	return put()
 }
 
@@ -139,23 +143,27 @@ func (s *fileSender) send(ctx context.Context, o Object, body []byte, last bool)
 	if s.compress && o.Stream == Files { // the index has the depot's URLs
 		readers = AcceptCompression(readers)
 	}
+
 	if data, err = o.Seal(readers, body, last); err != nil {
 		return "", nil, err
 	}
 	if objectURL, err = s.room.ObjectURL(o); err != nil {
 		return "", nil, err
 	}
+
 	if o.Number == 0 && !last && s.writer.acceptsSideBySide(ctx, o, data) {
 		for range piecesAtOnce - 1 {
 			s.idle <- new(*s.writer) // the copies share its connections
 		}
 	}
+
 	var writer *Writer
 	select {
 	case writer = <-s.idle:
 	case <-ctx.Done():
 		return "", nil, cmp.Or(s.uploads.Wait(), ctx.Err())
 	}
+
 	s.uploads.Go(func() error {
 		err := s.upload(func() error { return writer.putNew(ctx, o, data) })
 		if err == nil {
@@ -163,5 +171,6 @@ func (s *fileSender) send(ctx context.Context, o Object, body []byte, last bool)
 		}
 		return err
 	})
+
 	return objectURL, data, nil
 }

@@ -19,6 +19,7 @@ func FuzzParsePart(f *testing.F) {
 	part.Add(true, []byte("err"))
 	f.Add(part.Body())
 	f.Add([]byte{0, 0xff, 0xff, 0xff, 0xff, 0x0f})
+
 	f.Fuzz(func(t *testing.T, body []byte) {
 		part, err := ParsePart(body)
 		if err != nil {
@@ -37,6 +38,7 @@ func FuzzCheckToken(f *testing.F) {
 	f.Add(valid)
 	f.Add("9" + valid)
 	f.Add(roomOf(key, "100,200,SHA256:x,NONCE").Secret().Reveal())
+
 	f.Fuzz(func(t *testing.T, text string) {
 		token := secret.Of(text)
 		if _, accepted := CheckToken(key, token, slot.name); accepted != (token.Reveal() == valid) {
@@ -52,8 +54,10 @@ func FuzzShelfListing(f *testing.F) {
 	f.Add(`{"items":[{"name":"b"}]}`)
 	f.Add(`{"more":true}`)
 	var answer atomic.Pointer[string]
+
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, *answer.Load()) }))
 	f.Cleanup(server.Close)
+
 	shelf := BuiltIn{Client: NewClient(server.URL, PinOf(server.Certificate()), Route{})}.Shelf("team")
 	f.Fuzz(func(t *testing.T, text string) {
 		answer.Store(&text)

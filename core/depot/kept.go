@@ -44,19 +44,23 @@ func KeepFiles(ctx context.Context, shelf Shelf, room Reservation, prefix string
 	if err != nil {
 		return new(KeptFiles), err
 	}
+
 	k := &KeptFiles{OrderFiles: wire.OrderFiles{Secret: rand.Text(), Key: key.Secret().Reveal()}, Prefix: prefix}
 	slot := filesSlot(&k.OrderFiles)
 	var uploads errgroup.Group // a failure cancels no other upload, which could then arrive after the caller's cleanup
 	uploads.SetLimit(piecesAtOnce)
 	var failed atomic.Bool
+
 	err = inPieces(archive, &k.OrderFiles, func(number int, piece []byte, last bool) error {
 		if failed.Load() {
 			return uploads.Wait()
 		}
+
 		data, err := Object{slot, Files, number}.Seal(AcceptCompression([]string{key.Reader()}), piece, last) // every program that knows releases can read it
 		if err != nil {
 			return err
 		}
+
 		k.StoredBytes += int64(len(data))
 		k.MACs = append(k.MACs, macHex(data))
 		uploads.Go(func() error {
@@ -66,8 +70,10 @@ func KeepFiles(ctx context.Context, shelf Shelf, room Reservation, prefix string
 			}
 			return err
 		})
+
 		return nil
 	})
+
 	return k, cmp.Or(err, uploads.Wait())
 }
 
@@ -77,10 +83,12 @@ func (k *KeptFiles) Offer(ctx context.Context, shelf Shelf, room Reservation, ro
 	if err != nil {
 		return nil, err
 	}
+
 	offer, err := k.withURLs(shelf, room)
 	if err != nil {
 		return nil, err
 	}
+
 	last := offer
 	for _, patch := range patches {
 		if last.Patch, err = patch.withURLs(shelf, room); err != nil {
@@ -89,6 +97,7 @@ func (k *KeptFiles) Offer(ctx context.Context, shelf Shelf, room Reservation, ro
 		last = last.Patch
 		last.Base = patch.Base
 	}
+
 	return withIndex(ctx, room, route, k.OrderFiles, key, offer.index())
 }
 
@@ -111,6 +120,7 @@ func (k *KeptFiles) Open(ctx context.Context, shelf Shelf) io.Reader {
 		if err != nil {
 			return nil, err
 		}
+
 		data, err := shelf.Get(ctx, k.name(number))
 		if err != nil {
 			return nil, err
@@ -118,6 +128,7 @@ func (k *KeptFiles) Open(ctx context.Context, shelf Shelf) io.Reader {
 		if macHex(data) != k.MACs[number] {
 			return nil, ErrWrongFiles
 		}
+
 		piece, _, err := Object{filesSlot(&k.OrderFiles), Files, number}.Open(key, data)
 		return piece, err
 	}}
@@ -152,13 +163,16 @@ func (r *pieceReader) fetchSome() error {
 			return err
 		})
 	}
+
 	if err := downloads.Wait(); err != nil {
 		return err
 	}
+
 	for _, piece := range pieces {
 		r.rest.Write(piece)
 		r.whole.Write(piece)
 	}
+
 	r.next += len(pieces)
 	return nil
 }

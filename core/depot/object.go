@@ -83,16 +83,19 @@ func (o Object) SealAs(by Signer, readers []string, body []byte, last bool) ([]b
 	if err != nil {
 		return nil, err
 	}
+
 	flag := []byte{0}
 	if last {
 		flag[0] = flagLast
 	}
+
 	if mayCompress {
 		if compressed := compress(body, o.Stream); compressed != nil {
 			flag[0] |= flagCompressed
 			body = compressed
 		}
 	}
+
 	if by.Key != nil {
 		signature, err := by.Key.Sign(machinekey.Object, by.Machine, o.statement(flag, body))
 		if err != nil {
@@ -100,6 +103,7 @@ func (o Object) SealAs(by Signer, readers []string, body []byte, last bool) ([]b
 		}
 		recipients = append(recipients, &signatureStanza{signature})
 	}
+
 	var out bytes.Buffer
 	out.Grow(len(body) + minCost)
 	w, err := age.Encrypt(&out, recipients...)
@@ -112,6 +116,7 @@ func (o Object) SealAs(by Signer, readers []string, body []byte, last bool) ([]b
 	if err != nil {
 		return nil, fmt.Errorf("cannot encrypt for the depot: %w", err)
 	}
+
 	out.Write(o.mac(out.Bytes()))
 	return out.Bytes(), nil
 }
@@ -152,6 +157,7 @@ func (o Object) OpenFrom(from Origin, key *Key, data []byte) (body []byte, last 
 	if !o.Authentic(data) {
 		return nil, false, ErrForged
 	}
+
 	reader := &signatureReader{Identity: key}
 	r, err := age.Decrypt(bytes.NewReader(data[:len(data)-sha256.Size]), reader)
 	if errors.As(err, new(*age.NoIdentityMatchError)) {
@@ -160,13 +166,16 @@ func (o Object) OpenFrom(from Origin, key *Key, data []byte) (body []byte, last 
 	if err != nil {
 		return nil, false, errDamaged
 	}
+
 	var opened bytes.Buffer
 	opened.Grow(len(data) + bytes.MinRead)
 	_, err = opened.ReadFrom(r)
+
 	plain := opened.Bytes()
 	if err != nil || len(plain) == 0 || plain[0] > flagLast|flagCompressed {
 		return nil, false, errDamaged
 	}
+
 	body = plain[1:]
 	if from.Key != "" && from.Key.Verify(machinekey.Object, from.Machine, o.statement(plain[:1], body), reader.signature) != nil {
 		return nil, false, ErrUnsigned
@@ -174,6 +183,7 @@ func (o Object) OpenFrom(from Origin, key *Key, data []byte) (body []byte, last 
 	if plain[0]&flagCompressed != 0 {
 		body, err = decompress(body)
 	}
+
 	return body, plain[0]&flagLast != 0, err
 }
 

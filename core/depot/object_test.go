@@ -16,16 +16,19 @@ func TestObjectIsBoundToMachineOrderAndPosition(t *testing.T) { // R39
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	at := time.Unix(100, 0)
 	own := Object{SlotOf("audience", "m_1", "a", at), Output, 0}
 	data, err := own.Seal([]string{key.Reader()}, []byte("text"), true)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, _, err = own.Open(key, data)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, o := range map[string]Object{
 		"audience": {SlotOf("other", "m_1", "a", at), Output, 0},
 		"machine":  {SlotOf("audience", "m_2", "a", at), Output, 0},
@@ -55,6 +58,7 @@ func TestReceivedFilesMustBeThoseOfOrder(t *testing.T) { // R39
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	files := wire.OrderFiles{Secret: "secret", Key: key.Secret().Reveal(), Index: "/index", SizeBytes: 5}
 	seal := func(stream string) []byte {
 		data, err := Object{filesSlot(&files), stream, 0}.Seal([]string{key.Reader()}, []byte("text\n"), true)
@@ -63,8 +67,10 @@ func TestReceivedFilesMustBeThoseOfOrder(t *testing.T) { // R39
 		}
 		return data
 	}
+
 	index, piece := seal(Index), seal(Files)
 	files.IndexSHA256 = sha256Hex(index)
+
 	// Every machine of a batch has the secret, so it can make authentic objects.
 	for want, stored := range map[error]map[string][]byte{
 		nil:           {"/index": index, "/piece": piece},
@@ -75,6 +81,7 @@ func TestReceivedFilesMustBeThoseOfOrder(t *testing.T) { // R39
 		if _, err := c.ReceiveOffer(t.Context(), &files, t.TempDir(), ignore); !errors.Is(err, want) {
 			t.Errorf("index: got %v, want %v", err, want)
 		}
+
 		received, err := c.Receive(t.Context(), &Offer{Files: files, Lines: macHex(piece) + " /piece\n"}, t.TempDir(), ignore)
 		if err == nil {
 			io.Copy(io.Discard, received)

@@ -60,6 +60,7 @@ func ParsePart(body []byte) (Part, error) {
 	if n <= 0 || offset > math.MaxInt64-MaxPart {
 		return Part{}, errDamaged
 	}
+
 	part := Part{Offset: int64(offset)}
 	room := uint64(MaxPart)
 	for rest := body[n:]; len(rest) > 0; {
@@ -73,5 +74,6 @@ func ParsePart(body []byte) (Part, error) {
 		rest = rest[size:]
 		room -= size
 	}
+
 	return part, nil
 }

@@ -58,14 +58,17 @@ func (p *Pass) present(ctx context.Context, c *Client, send func(http.Header) er
 	if p == nil {
 		return send(nil)
 	}
+
 	if !p.RenewsFirst {
 		if err := send(p.header()); !HasStatus(err, http.StatusUnauthorized) {
 			return err
 		}
 	}
+
 	if err := p.renewOnce(ctx, c); err != nil {
 		return err
 	}
+
 	return send(p.header())
 }
 
@@ -96,13 +99,16 @@ func (p *Pass) renew(ctx context.Context, c *Client) error {
 	if err != nil {
 		return err
 	}
+
 	token, err := c.do(ctx, request{method: http.MethodPost, path: PathDirectories + p.Team + "/pass", body: [][]byte{body}, limit: maxText})
 	if err != nil {
 		return err
 	}
+
 	if valid, _ := regexp.Match(tokenPattern, token); !valid {
 		return errors.New("the depot returned an invalid read pass")
 	}
+
 	p.Token = secret.Of(string(token))
 	return p.Keep(p.Token)
 }

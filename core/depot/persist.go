@@ -41,6 +41,7 @@ func persist(ctx context.Context, patience time.Duration, attempt func() error) 
 		if deadline.IsZero() || Progressed(err) {
 			deadline = time.Now().Add(patience)
 		}
+
 		switch {
 		case !passing(err) || ctx.Err() != nil || time.Now().After(deadline):
 			return err

@@ -90,17 +90,20 @@ func (d *portDialer) dial(ctx context.Context, _, address string) (net.Conn, err
 	if err != nil {
 		return nil, err
 	}
+
 	own := &portAttempt{address: address, failed: make(chan struct{})}
 	plane := &portAttempt{address: net.JoinHostPort(host, planePort), viaPlane: true, failed: make(chan struct{})}
 	winner := d.race(ctx, own, plane)
 	if winner == nil {
 		return nil, &portsError{own.err, plane.err}
 	}
+
 	for _, a := range []*portAttempt{own, plane} {
 		if a != winner && a.conn != nil {
 			a.conn.Close()
 		}
 	}
+
 	d.history.usedPlanePort.Store(winner == plane)
 	d.history.took.Store(int64(winner.took))
 	return winner.conn, nil
@@ -138,6 +141,7 @@ func (d *portDialer) race(ctx context.Context, own, plane *portAttempt) *portAtt
 	start(second, first)
 	d.tryingBoth.Add(1)
 	defer d.tryingBoth.Add(-1)
+
 	if result == nil {
 		result = <-ended
 	}
@@ -154,9 +158,11 @@ func (d *portDialer) race(ctx context.Context, own, plane *portAttempt) *portAtt
 		})
 		defer giveUp.Stop()
 	}
+
 	if last := <-ended; last.err == nil {
 		return last
 	}
+
 	return nil
 }
 
@@ -177,6 +183,7 @@ func (d *portDialer) connect(ctx context.Context, a, rival *portAttempt) error {
 	if err != nil {
 		return err
 	}
+
 	opening := time.Since(began)
 	rivalOpened := rival.opened.Load()
 	a.opened.Store(new(time.Now()))
@@ -189,11 +196,13 @@ func (d *portDialer) connect(ctx context.Context, a, rival *portAttempt) error {
 			return ctx.Err()
 		}
 	}
+
 	began = time.Now()
 	if a.conn, err = d.handshake(ctx, raw, a); err != nil {
 		raw.Close()
 		return err
 	}
+
 	a.took = opening + time.Since(began)
 	return nil
 }
@@ -204,13 +213,16 @@ func (d *portDialer) handshake(ctx context.Context, raw net.Conn, a *portAttempt
 	if a.viaPlane { // without HTTP in the list, a web server or an older plane rejects the hello instead of sending its certificates
 		config.NextProtos = []string{alpn.Depot}
 	}
+
 	conn := tls.Client(raw, config)
 	if err := conn.HandshakeContext(ctx); err != nil {
 		return nil, err
 	}
+
 	// A pinned bucket may share its certificate with a website on port 443.
 	if a.viaPlane && conn.ConnectionState().PeerCertificates[0].Subject.CommonName != CertificateName {
 		return nil, errNotDepotd
 	}
+
 	return conn, nil
 }

@@ -53,12 +53,14 @@ func newTwoPorts(t *testing.T, own, plane, commonName string) *twoPorts {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	leaf, _ := x509.ParseCertificate(der)
 	h := &twoPorts{own: own, plane: plane, pin: PinOf(leaf)}
 	config := &tls.Config{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 		h.handshakes.Add(1)
 		return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private}, nil
 	}}
+
 	h.depot = serveOnPipes(t, config, func(http.ResponseWriter, *http.Request) { h.requests.Add(1) })
 	return h
 }
@@ -100,6 +102,7 @@ func (h *twoPorts) dial(ctx context.Context, _, address string) (net.Conn, error
 			return nil, os.ErrDeadlineExceeded
 		}
 	}
+
 	return nil, syscall.ECONNREFUSED
 }
 
@@ -139,6 +142,7 @@ func TestClientFindsAndRemembersWorkingPort(t *testing.T) {
 						t.Errorf("got %v after %v, with dials, handshakes and requests %v; want %v after %v", err, took, got, want, wantTook)
 					}
 				}
+
 				check(c.first, c.firstDials)
 				check(c.later, 1)
 				h.own, h.plane = "works", "refuses"
@@ -207,14 +211,17 @@ func (h *twoPorts) connect(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusForbidden)
 		return
 	}
+
 	server, err := h.dial(r.Context(), "", r.Host)
 	if err != nil {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		return
 	}
 	defer server.Close()
+
 	client, _, _ := http.NewResponseController(w).Hijack()
 	defer client.Close()
+
 	io.WriteString(client, "HTTP/1.1 200 OK\r\n\r\n")
 	go io.Copy(client, server)
 	io.Copy(server, client)

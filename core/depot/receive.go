@@ -33,16 +33,19 @@ func (c *Client) ReceiveOffer(ctx context.Context, files *wire.OrderFiles, dir s
 	if err != nil {
 		return nil, err
 	}
+
 	tellStuck := func(d wire.OrderDownload) { tell(wire.OrderDownload{SizeBytes: files.SizeBytes, Stuck: d.Stuck}) }
 	r := &receiver{client: c, dir: dir, tell: tellStuck}
 	index := Object{filesSlot(files), Index, 0}
 	if err := r.get(ctx, index, files.Index, func(data []byte) bool { return sha256Hex(data) == files.IndexSHA256 }); err != nil {
 		return nil, err
 	}
+
 	body, _, err := index.Open(key, r.current.data.Bytes())
 	if err != nil {
 		return nil, err
 	}
+
 	return parseIndex(*files, body), nil
 }
 
@@ -63,9 +66,11 @@ func (c *Client) Receive(ctx context.Context, offer *Offer, dir string, tell fun
 	if err != nil {
 		return nil, err
 	}
+
 	r := &receiver{client: c, dir: dir, tell: tell, size: offer.Files.SizeBytes}
 	slot := filesSlot(&offer.Files)
 	var macs []string
+
 	received := new(Received)
 	for line := range strings.Lines(offer.Lines) {
 		mac, objectURL, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
@@ -79,9 +84,11 @@ func (c *Client) Receive(ctx context.Context, offer *Offer, dir string, tell fun
 		r.current.most = 0
 		r.report("")
 	}
+
 	r.current = arrival{}
 	next := Object{slot, Files, 0}
 	left := offer.Files.SizeBytes // the caller has room for no more
+
 	received.ReadCloser = Concatenate(ctx, func(context.Context) ([]byte, bool, error) {
 		o := next
 		next.Number++
@@ -89,17 +96,21 @@ func (c *Client) Receive(ctx context.Context, offer *Offer, dir string, tell fun
 		if err != nil {
 			return nil, false, err
 		}
+
 		os.Remove(r.path(o)) // the caller removes the directory in the end
 		if o.Number >= len(macs) || macHex(data) != macs[o.Number] {
 			return nil, false, ErrWrongFiles
 		}
+
 		body, last, err := o.Open(key, data) // checks that the HMAC belongs to the bytes
 		left -= int64(len(body))
 		if left < 0 {
 			return nil, false, ErrWrongFiles
 		}
+
 		return body, last, err
 	})
+
 	return received, nil
 }
 
@@ -114,6 +125,7 @@ func (r *receiver) get(ctx context.Context, o Object, objectURL string, valid fu
 		return err
 	}
 	defer file.Close()
+
 	a := &r.current
 	a.file = file
 	a.grown = func() { r.report("") }
@@ -121,6 +133,7 @@ func (r *receiver) get(ctx context.Context, o Object, objectURL string, valid fu
 	if _, err := a.data.ReadFrom(io.LimitReader(file, MaxObject)); err != nil {
 		return err
 	}
+
 	a.most = a.data.Len()
 	inherited := a.most > 0
 	for fresh := false; !valid(a.data.Bytes()); fresh = true {
@@ -134,10 +147,12 @@ func (r *receiver) get(ctx context.Context, o Object, objectURL string, valid fu
 				return err
 			}
 		}
+
 		if err := persist(ctx, machinePatience, func() error { return r.attempt(ctx, objectURL) }); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 

@@ -91,6 +91,7 @@ func Arrive(ctx context.Context, place wire.RelayPlace, as Party, route Route) (
 func (c *Client) arrive(ctx context.Context, place string, as Party, token secret.Text) (*Waiting, error) {
 	ctx, cancel := context.WithTimeout(ctx, silentFor)
 	defer cancel()
+
 	var conn net.Conn
 	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) { conn = info.Conn }})
 	header := http.Header{"Authorization": {"Bearer " + token.Reveal()}, "Connection": {"Upgrade"}, "Upgrade": {UpgradeRelay}}
@@ -98,15 +99,18 @@ func (c *Client) arrive(ctx context.Context, place string, as Party, token secre
 	if err != nil {
 		return nil, err
 	}
+
 	response, err := c.transport.RoundTrip(prepared)
 	if err != nil {
 		return nil, c.unreachable(ctx, err)
 	}
+
 	if response.StatusCode != http.StatusSwitchingProtocols {
 		defer response.Body.Close()
 		text, _ := io.ReadAll(io.LimitReader(response.Body, maxText))
 		return nil, &Refusal{response.StatusCode, reasonIn(string(text))}
 	}
+
 	return &Waiting{upgraded{conn, response.Body}}, nil
 }
 
@@ -123,6 +127,7 @@ func (w *Waiting) Join(ctx context.Context) (net.Conn, error) {
 		w.stream.SetReadDeadline(time.Now().Add(2 * WaitingEvery))
 		_, err = io.ReadFull(w.stream, sign)
 	}
+
 	if !stop() {
 		return nil, ctx.Err()
 	}
@@ -130,6 +135,7 @@ func (w *Waiting) Join(ctx context.Context) (net.Conn, error) {
 		w.stream.Close()
 		return nil, ErrNobodyCame
 	}
+
 	w.stream.SetReadDeadline(time.Time{})
 	return w.stream, nil
 }

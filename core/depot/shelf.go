@@ -106,6 +106,7 @@ func Seal(readers []string, data []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var sealed bytes.Buffer
 	w, err := age.Encrypt(&sealed, recipients...)
 	if err == nil {
@@ -117,6 +118,7 @@ func Seal(readers []string, data []byte) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot encrypt for the depot: %w", err)
 	}
+
 	return sealed.Bytes(), nil
 }
 
@@ -132,9 +134,11 @@ func (k *Key) Open(sealed []byte) ([]byte, error) {
 	if err != nil {
 		return nil, ErrNotSealed
 	}
+
 	data, err := io.ReadAll(r)
 	if err != nil {
 		return nil, ErrNotSealed
 	}
+
 	return data, nil
 }

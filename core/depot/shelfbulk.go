@@ -70,10 +70,12 @@ func (r *bulkRead) together(ctx context.Context, s builtInShelf, names []string)
 				return readObjects(response.Body, names, r.deliver)
 			})
 		})
+
 		isCutOff := answered && err != nil && ctx.Err() == nil
 		if !isCutOff && !missing(err) {
 			return err
 		}
+
 		names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return r.visited[name] })
 		if len(r.visited) > MaxShelfItems {
 			return ErrListing
@@ -95,6 +97,7 @@ func readObjects(answer io.Reader, names []string, visit func(ShelfItem, []byte)
 	for _, name := range names {
 		asked[name] = true
 	}
+
 	lines := bufio.NewReader(answer) // its buffer limits a line
 	for range MaxShelfItems {
 		line, err := lines.ReadSlice('\n')
@@ -104,6 +107,7 @@ func readObjects(answer io.Reader, names []string, visit func(ShelfItem, []byte)
 		if err != nil {
 			return err
 		}
+
 		var item ShelfItem
 		if json.Unmarshal(line, &item) != nil || CheckShelfName(item.Name) != nil || item.Size < 0 || item.Size > MaxObject {
 			return ErrListing
@@ -111,12 +115,14 @@ func readObjects(answer io.Reader, names []string, visit func(ShelfItem, []byte)
 		if !asked[item.Name] && !asked[ShelfDir(item.Name)] {
 			return ErrListing
 		}
+
 		data := make([]byte, item.Size)
 		if _, err := io.ReadFull(lines, data); err != nil {
 			return err
 		}
 		visit(item, data)
 	}
+
 	return ErrListing
 }
 
@@ -143,6 +149,7 @@ func (r *bulkRead) readNamed(ctx context.Context, shelf Shelf, name string) (err
 		}
 		items = slices.DeleteFunc(items, func(item ShelfItem) bool { return ShelfDir(item.Name) != name })
 	}
+
 	for _, item := range items {
 		data, err := shelf.Get(ctx, item.Name)
 		if err == nil {
@@ -151,6 +158,7 @@ func (r *bulkRead) readNamed(ctx context.Context, shelf Shelf, name string) (err
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -174,16 +182,19 @@ func (s builtInShelf) deleteTogether(ctx context.Context, room Reservation, name
 	if err != nil {
 		return err
 	}
+
 	for _, name := range names {
 		if err := CheckShelfName(name); err != nil {
 			return err
 		}
 	}
+
 	header := http.Header{"Authorization": {"Bearer " + token}}
 	for part := range slices.Chunk(names, MaxBulkNames) {
 		if _, err := s.client.do(ctx, s.bulkRequest(http.MethodDelete, header, part)); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }

@@ -21,6 +21,7 @@ func TestReadManyGetsAllFromOlderOrInterruptedDepot(t *testing.T) {
 			io.WriteString(w, "{")
 		}
 	}
+
 	for name, c := range map[string]struct {
 		bulk    http.HandlerFunc
 		singles int32
@@ -33,13 +34,17 @@ func TestReadManyGetsAllFromOlderOrInterruptedDepot(t *testing.T) {
 				singles.Add(1)
 				io.WriteString(w, path.Base(r.URL.Path))
 			})
+
 			server := httptest.NewTLSServer(mux)
 			defer server.Close()
+
 			client := NewClient(server.URL, PinOf(server.Certificate()), Route{})
 			defer client.Close()
+
 			want := []string{"a", "b", "c"}
 			var got []string
 			err := ReadMany(t.Context(), BuiltIn{Client: client}.Shelf("team"), want, func(_ ShelfItem, data []byte) { got = append(got, string(data)) })
+
 			slices.Sort(got)
 			if err != nil || !slices.Equal(got, want) || singles.Load() != c.singles {
 				t.Errorf("got %q with %d single requests: %v", got, singles.Load(), err)

@@ -66,10 +66,12 @@ func untilSilent(ctx context.Context, limit time.Duration) (_ context.Context, r
 		// Without this function, net/http limits the number of the depot's signs of progress.
 		Got1xxResponse: func(int, textproto.MIMEHeader) error { return nil },
 	}))
+
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		defer cancel()
+
 		for left := limit; left > 0; {
 			select {
 			case <-ctx.Done():
@@ -82,6 +84,7 @@ func untilSilent(ctx context.Context, limit time.Duration) (_ context.Context, r
 			}
 		}
 	}()
+
 	return ctx, func() {
 		cancel()
 		<-done

@@ -56,6 +56,7 @@ func clientOf(t *testing.T, handler http.HandlerFunc) *Client {
 			panic(http.ErrAbortHandler)
 		}
 	}
+
 	server := &httptest.Server{Listener: network, Config: &http.Server{Handler: http.HandlerFunc(serve)}}
 	server.StartTLS()
 	client := newClient("https://depot", PinOf(server.Certificate()), Route{}, network.dial)
@@ -63,6 +64,7 @@ func clientOf(t *testing.T, handler http.HandlerFunc) *Client {
 		client.Close()
 		server.Close()
 	})
+
 	return client
 }
 
@@ -77,6 +79,7 @@ func TestSlowDownloadHasNoDeadline(t *testing.T) {
 				w.(http.Flusher).Flush()
 			}
 		})
+
 		if data, err := client.Follow(t.Context(), "/"); len(data) != 500 || err != nil || requests.Load() != 1 {
 			t.Errorf("got %d bytes and %v with %d requests", len(data), err, requests.Load())
 		}
@@ -106,6 +109,7 @@ func TestDownloadContinuesAfterSilence(t *testing.T) {
 					<-r.Context().Done()
 					panic(http.ErrAbortHandler) // a return would end the body
 				})
+
 				began := time.Now()
 				data, err := client.Follow(t.Context(), "/")
 				if string(data) != c.want || errors.Is(err, ErrSilent) != (c.want == "") || time.Since(began) > 2*personPatience {
@@ -122,20 +126,24 @@ func TestWriterLearnsToWaitForWholeUpload(t *testing.T) {
 		data := make([]byte, 1<<20)
 		var puts atomic.Int32
 		w := NewWriter(&wire.DepotGrant{Token: "token"}, Route{})
+
 		w.client = clientOf(t, func(w http.ResponseWriter, r *http.Request) {
 			if !strings.HasPrefix(r.URL.Path, PathObjects) {
 				http.NotFound(w, r)
 				return
 			}
+
 			puts.Add(1)
 			if got, _ := io.ReadAll(r.Body); !bytes.Equal(got, data) {
 				t.Errorf("the depot got %d bytes", len(got))
 			}
+
 			select {
 			case <-time.After(5 * time.Minute):
 			case <-r.Context().Done():
 			}
 		})
+
 		err := persist(t.Context(), personPatience, func() error { return w.Put(t.Context(), Object{}, data) })
 		if err != nil || puts.Load() != 2 {
 			t.Errorf("got %v after %d uploads", err, puts.Load())
@@ -148,20 +156,24 @@ func TestUploadContinuesAfterHang(t *testing.T) {
 		const size = 1 << 20
 		var has atomic.Int64
 		w := NewWriter(&wire.DepotGrant{Token: "token"}, Route{})
+
 		w.client = clientOf(t, func(w http.ResponseWriter, r *http.Request) {
 			if r.Method == http.MethodGet {
 				fmt.Fprint(w, has.Load())
 				return
 			}
+
 			io.Copy(io.Discard, r.Body)
 			if has.Add(size/4) < size { // each connection brings a quarter
 				<-r.Context().Done()
 				panic(http.ErrAbortHandler)
 			}
+
 			if r.ContentLength != size/4 {
 				t.Errorf("the last attempt has sent %d bytes", r.ContentLength)
 			}
 		})
+
 		began := time.Now()
 		if err := w.Put(t.Context(), Object{}, make([]byte, size)); err != nil || time.Since(began) != 3*uploadSilentFor {
 			t.Errorf("got %v after %v", err, time.Since(began))

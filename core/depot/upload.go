@@ -45,6 +45,7 @@ func (w *Writer) putRest(ctx context.Context, path, mac string, data []byte) (er
 			err = progressed{err}
 		}
 	}()
+
 	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}, HeaderUpload: {mac}}
 	r := request{method: http.MethodPut, path: path, header: header, limit: maxText, silence: uploadSilentFor}
 	var failure error
@@ -56,12 +57,14 @@ func (w *Writer) putRest(ctx context.Context, path, mac string, data []byte) (er
 		if err == nil {
 			w.confirmed = position{mac, offset}
 		}
+
 		switch {
 		case err != nil || stored:
 			return err
 		case offset <= sentFrom:
 			return failure
 		}
+
 		sentFrom = offset
 		header.Set(HeaderOffset, strconv.Itoa(offset))
 		r.body = [][]byte{data[offset:]}
@@ -96,6 +99,7 @@ func (w *Writer) acceptsSideBySide(ctx context.Context, o Object, data []byte) (
 	if w.grant.Token == "" {
 		return false
 	}
+
 	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}, HeaderUpload: {macHex(data)}}
 	r := request{method: http.MethodGet, path: PathUploads + o.Name(), header: header}
 	err := w.client.exchange(ctx, r, func(response *http.Response) error {
@@ -103,6 +107,7 @@ func (w *Writer) acceptsSideBySide(ctx context.Context, o Object, data []byte) (
 		_, err := io.Copy(io.Discard, io.LimitReader(response.Body, maxText))
 		return err
 	})
+
 	w.mustAsk = err != nil // Put retries, and reports the error
 	return accepts
 }
@@ -122,10 +127,12 @@ func (w *Writer) askOffset(ctx context.Context, upload request, size int) (offse
 	if err != nil || string(text) == TextStored {
 		return 0, err == nil, err
 	}
+
 	offset, err = strconv.Atoi(string(text))
 	if err != nil || offset < 0 || offset > size {
 		return 0, false, fmt.Errorf("the depot returned an invalid offset: %.20q", text)
 	}
+
 	return offset, false, nil
 }
 

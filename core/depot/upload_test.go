@@ -40,6 +40,7 @@ func TestCrowdedOutPieceGetsAnotherAttempt(t *testing.T) {
 			}
 			return ErrUnreachable
 		})
+
 		if attempts != want {
 			t.Errorf("another piece succeeds: %t; got %d attempts, want %d", otherSucceeds, attempts, want)
 		}
@@ -54,8 +55,10 @@ func TestUnreadableArchiveCancelsUploads(t *testing.T) {
 		}
 	}))
 	defer server.Close()
+
 	ctx, cancel := context.WithTimeout(t.Context(), silentFor)
 	defer cancel()
+
 	archive := io.MultiReader(bytes.NewReader(make([]byte, FilesPiece)), iotest.ErrReader(io.ErrClosedPipe))
 	_, err := SendFiles(ctx, openRoom{server: server}, Route{}, archive, false)
 	if !errors.Is(err, io.ErrClosedPipe) || ctx.Err() != nil {
@@ -69,6 +72,7 @@ func TestArchiveTakesOneRoundTripPerPiece(t *testing.T) {
 		questions, active, most := 0, 0, 0
 		full := make(chan struct{})
 		markFull := sync.OnceFunc(func() { close(full) })
+
 		count := func(r *http.Request, change int) {
 			mu.Lock()
 			defer mu.Unlock()
@@ -81,13 +85,16 @@ func TestArchiveTakesOneRoundTripPerPiece(t *testing.T) {
 				markFull()
 			}
 		}
+
 		server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			count(r, 1)
 			defer count(r, -1)
+
 			io.Copy(io.Discard, r.Body)
 			if atOnce > 1 {
 				w.Header().Set(HeaderSideBySide, "1")
 			}
+
 			if r.Method == http.MethodPut && strings.HasPrefix(r.URL.Path, PathUploads) {
 				select {
 				case <-full:
@@ -95,6 +102,7 @@ func TestArchiveTakesOneRoundTripPerPiece(t *testing.T) {
 				}
 			}
 		}))
+
 		_, err := SendFiles(t.Context(), openRoom{server: server}, Route{}, bytes.NewReader(make([]byte, 5*FilesPiece)), false)
 		server.Close()
 		if err != nil || questions != 1 || most != atOnce {

@@ -42,12 +42,14 @@ func (w *Writer) Put(ctx context.Context, o Object, data []byte) error {
 	if w.grant.Form != nil {
 		return w.post(ctx, o, data)
 	}
+
 	if w.grant.Token != "" && len(data) > SmallObject {
 		err := w.putRest(ctx, PathUploads+o.Name(), macHex(data), data)
 		if !errors.Is(err, errCannotContinue) {
 			return err
 		}
 	}
+
 	header := http.Header{"Authorization": {"Bearer " + w.grant.Token}}
 	_, err := w.sendWhole(ctx, request{method: http.MethodPut, path: PathObjects + o.Name(), header: header, body: [][]byte{data}})
 	return err
@@ -70,6 +72,7 @@ func (w *Writer) post(ctx context.Context, o Object, data []byte) error {
 	for name, value := range form.Fields {
 		parts.WriteField(name, value)
 	}
+
 	parts.CreateFormFile("file", "object")
 	head := text.Len()
 	parts.Close()

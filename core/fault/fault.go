@@ -129,6 +129,7 @@ func Of(err error) *Error {
 	if err == nil {
 		return nil
 	}
+
 	var e *Error
 	switch {
 	case errors.As(err, &e) && !errors.Is(err, ErrReadInterrupted):

@@ -29,22 +29,27 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 		p.Introduce(wire.EnrollReport{Host: facts.HostName, Account: facts.User, OS: facts.GOOS, Arch: facts.GOARCH,
 			Version: op.art.Manifest.Version, Scope: op.inst.Scope, ServiceManager: op.inst.ManagerName()})
 	}
+
 	was, err := op.inst.ReadAdmission(ctx)
 	if err != nil {
 		return false, "", err
 	}
+
 	if err := op.mayLeave(ctx, was); err != nil {
 		return false, "", err
 	}
+
 	fresh := secret.New("fm_")
 	request := wire.AdmitRequest{
 		InstallationDigest: op.inst.Id.Digest().Hex(), CredentialDigest: fresh.Digest().Hex(),
 		Name: cmp.Or(op.opts.Name, op.opts.TypedName()), Labels: op.opts.Labels, Scope: op.inst.Scope, ServiceManager: op.inst.ManagerName(),
 	}
+
 	a, err := op.env.Plane.Admit(ctx, request)
 	// A machine that moves back from another plane may still have an old record at this plane, but no longer has the
 	// matching credential. Replace that record.
 	fromOtherPlane := was.Machine != "" && was.Plane != op.env.PlaneURL
+
 	hasOldRecord := err == nil && a.Status == wire.AdmitLiving && was.Machine != a.Machine
 	if op.opts.Replace && fromOtherPlane && hasOldRecord {
 		if _, err := op.env.Plane.Delete(ctx, a.Machine); err != nil {
@@ -55,23 +60,28 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 	if err != nil {
 		return false, "", ExplainToken(ctx, op.env.Whoami, err)
 	}
+
 	op.admitted = a
 	op.inst.Machine = a.Machine
 	if was.Proven && was.Plane != op.env.PlaneURL {
 		op.leaves = was.Plane
 	}
+
 	if a.Status != wire.AdmitLiving {
 		op.secret = fresh
 		return false, a.Machine, op.env.Links.NoteFirstLabels(a.Machine, op.opts.Labels)
 	}
+
 	if !op.inst.Found.Credential {
 		return false, "", op.inst.CredentialLost()
 	}
+
 	if op.inst.Found.Exposed {
 		return false, "", fault.New(fault.Refused, "credential_exposed",
 			"the agent cannot use %s/credential because other accounts can access the file", op.inst.Dirs.Data).
 			WithHint("run this on the machine, and install again: %s", hostshell.CommandLine([]string{"chmod", "-R", "go-rwx", op.inst.Dirs.Data}))
 	}
+
 	return true, a.Machine + " (already admitted)", op.refuseClone(ctx)
 }
 
@@ -95,6 +105,7 @@ func (op *installer) mayLeave(ctx context.Context, was steps.Admission) error {
 	if _, err := op.env.Plane.Machine(ctx, was.Machine); !steps.UnknownAtPlane(err) {
 		return err // nil means that this is the same plane under a different URL
 	}
+
 	state := fmt.Sprintf("%s is already admitted as %s at another plane, %s", op.opts.Host, was.Machine, was.Plane)
 	refusal := fault.New(fault.Refused, "credential_lives", "%s", state)
 	if !op.opts.Replace {
@@ -103,11 +114,13 @@ func (op *installer) mayLeave(ctx context.Context, was steps.Admission) error {
 	if op.env.Agree == nil {
 		return nil
 	}
+
 	yes, err := op.env.Agree(ctx, state+".",
 		"The machine will be removed from that plane. It keeps its workspaces and sessions.", "Move it to "+op.env.PlaneURL)
 	if err == nil && !yes {
 		return refusal
 	}
+
 	return err
 }
 
@@ -124,9 +137,11 @@ func (op *installer) withdraw(ctx context.Context, cause error) error {
 	if op.admitted.Status != wire.AdmitNew || ctx.Err() != nil || f.Code == "stopped" || f.Code == lock.CodeHeld {
 		return cause
 	}
+
 	if f.Exit != fault.NotYet {
 		ctx, cancel := context.WithTimeout(ctx, withdrawTimeout)
 		defer cancel()
+
 		row, err := op.env.Plane.Machine(ctx, id)
 		if err == nil && row.LastCheck == nil {
 			_, err = op.env.Plane.Delete(ctx, id)
@@ -141,6 +156,7 @@ func (op *installer) withdraw(ctx context.Context, cause error) error {
 			return cause
 		}
 	}
+
 	return steps.AddHint(cause, "the plane keeps the machine record so that you can retry the install; to abandon it, run: fleet delete "+id)
 }
 

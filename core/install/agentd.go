@@ -56,6 +56,7 @@ func (e *Env) agentdScript(ctx context.Context, l sshlink.Link, open opener, bod
 		return nil, err
 	}
 	defer disconnect()
+
 	if _, err := m.match(ctx); err != nil {
 		if (refused(err) && !steps.HasCode(err, "stopped")) || ctx.Err() != nil {
 			return nil, err
@@ -65,10 +66,12 @@ func (e *Env) agentdScript(ctx context.Context, l sshlink.Link, open opener, bod
 			return nil, err
 		}
 	}
+
 	res, err := m.inst.Remote.Script(ctx, withSecret(hostshell.Script{Args: append([]string{m.inst.Dirs.Data}, args...), Body: `
 data=$1
 shift
 ` + body}, in))
+
 	switch {
 	case err != nil:
 		return nil, err
@@ -77,5 +80,6 @@ shift
 	case res.Exit != 0:
 		return nil, steps.AgentdError(res)
 	}
+
 	return res.Stdout, nil
 }

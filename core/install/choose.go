@@ -29,15 +29,18 @@ func (op *installer) chooseArtifact(ctx context.Context, current steps.Stored) (
 	if op.art, op.versionNote, err = op.keepOrReplace(ctx, current); err != nil {
 		return err
 	}
+
 	op.version = op.art.ID
 	full := checkSpace(inst.Facts)
 	if full == nil {
 		return nil
 	}
+
 	there, err := steps.Intact(ctx, inst.Remote, inst.Dirs.Data, op.art)
 	if err != nil || !there {
 		return errors.Join(err, full)
 	}
+
 	return nil
 }
 
@@ -49,6 +52,7 @@ func (op *installer) keepOrReplace(ctx context.Context, current steps.Stored) (_
 	if err != nil {
 		return nil, "", err
 	}
+
 	if why := WhyKept(current.Contents, recipe.Contents); why != "" {
 		kept, err := inst.IntactArtifact(ctx, current)
 		if kept != nil || err != nil {
@@ -60,6 +64,7 @@ func (op *installer) keepOrReplace(ctx context.Context, current steps.Stored) (_
 		}
 		note = fmt.Sprintf("replacing the damaged agent %s with the older %s", current.Version, recipe.Version)
 	}
+
 	art, err := artifactFor(ctx, inst, current.ID, recipe)
 	return art, note, err
 }

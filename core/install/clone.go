@@ -32,10 +32,12 @@ func (op *installer) refuseClone(ctx context.Context) error {
 	if same || err != nil {
 		return err
 	}
+
 	row, err := op.env.Plane.Machine(ctx, op.inst.Machine)
 	if err != nil {
 		return err
 	}
+
 	newID := agentpath.PerHost(op.inst.Dirs.Data) && path.Base(op.inst.Dirs.Data) != steps.HostOf(op.inst.Facts).Digest
 	allNew := l.Host != "" && newID && op.opts.Name != "" && op.opts.Name != row.Name
 	if row.CloneSuspected || (allNew && Running(row)) {
@@ -44,5 +46,6 @@ func (op *installer) refuseClone(ctx context.Context) error {
 			WithHint("if this host is a copy, run the following command on it, and then install again: %s\nif this host is the original, run: %s",
 				op.inst.AgentdCommand("uninstall"), op.conn.Destination().Command("host", "link", row.ID))
 	}
+
 	return nil
 }

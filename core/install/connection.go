@@ -140,17 +140,21 @@ func (c *borrowedSSH) TryLock(ctx context.Context, data string) error {
 	if err != nil {
 		return err
 	}
+
 	stop := context.AfterFunc(ctx, func() { shell.Close() })
 	defer stop()
+
 	var exit int
 	if _, err := fmt.Fscanln(io.LimitReader(shell, 256), &exit); err != nil {
 		shell.Close()
 		return fmt.Errorf("cannot lock the data directory on the machine: %w", cmp.Or(ctx.Err(), err))
 	}
+
 	if err := lock.Outcome(exit, ""); err != nil {
 		shell.Close()
 		return err
 	}
+
 	c.holder = shell
 	return nil
 }
@@ -164,11 +168,13 @@ func (c *borrowedSSH) unlock() {
 	if shell == nil {
 		return
 	}
+
 	input, ok := shell.(interface{ CloseWrite() error })
 	if !ok {
 		shell.Close()
 		return
 	}
+
 	input.CloseWrite()
 	// The shell should now remove the lock and exit. If the shell hangs, close its session. The next
 	// install then takes over the stale lock.

@@ -26,15 +26,18 @@ func (op *installer) credentialAndProxy(ctx context.Context) (bool, string, erro
 	if err := markSudo(ctx, op.inst); err != nil {
 		return false, "", err
 	}
+
 	skipped, note, err := op.credential(ctx)
 	if err != nil {
 		return false, "", err
 	}
+
 	args, in := op.opts.Proxy.Command()
 	script := hostshell.Script{Args: append([]string{op.inst.Dirs.Data, op.version}, args...), Body: `
 data=$1 version=$2
 shift 2
 exec "$data/versions/$version/agentd" "$@" --data "$data"`}
+
 	res, err := op.inst.Remote.Script(ctx, withSecret(script, in))
 	switch {
 	case err != nil:
@@ -46,6 +49,7 @@ exec "$data/versions/$version/agentd" "$@" --data "$data"`}
 	case res.Exit == fault.Usage:
 		return false, "", tooold.Agent(op.inst.Machine, "to store a proxy")
 	}
+
 	return false, "", steps.AgentdError(res)
 }
 
@@ -55,31 +59,37 @@ func (op *installer) credential(ctx context.Context) (bool, string, error) {
 	if err != nil {
 		return false, "", err
 	}
+
 	more, err := op.keepLogin(ctx)
 	if err != nil {
 		return false, "", err
 	}
+
 	note = strings.Trim(note+"; "+more, "; ")
 	if op.secret.Empty() {
 		repaired, err := op.repoint(ctx)
 		return repaired == "", strings.TrimSuffix(cmp.Or(repaired, "the machine has a working credential")+"; "+note, "; "), err
 	}
+
 	doc, err := json.Marshal(wire.Credential{Schema: wire.SchemaCredential, Machine: op.inst.Machine,
 		Generation: op.admitted.Generation, Secret: op.secret.Reveal(),
 		Plane: wire.CredentialPlane{URL: op.env.PlaneURL, RootsPEM: op.env.RootsPEM}, Gate: op.admitted.Gate})
 	if err != nil {
 		return false, "", err
 	}
+
 	_, err = op.inst.Remote.RunOK(ctx, false, hostshell.Script{
 		Args:      []string{op.inst.Dirs.Data, op.version, fmt.Sprint(op.opts.Replace)},
 		Stdin:     bytes.NewReader(doc),
 		StdinSize: int64(len(doc)),
 		Body:      `exec "$1/versions/$2/agentd" credential install --data "$1" --replace="$3"`,
 	})
+
 	clear(doc)
 	if err != nil {
 		return false, "", fmt.Errorf("cannot write the credential: %w", err)
 	}
+
 	op.inst.NewCredential = true
 	return false, note, nil
 }
@@ -91,12 +101,14 @@ func (op *installer) repoint(ctx context.Context) (note string, err error) {
 	if err != nil {
 		return "", err
 	}
+
 	res, err := op.inst.Remote.Script(ctx, hostshell.Script{
 		Args:      []string{op.inst.Dirs.Data, op.version},
 		Stdin:     bytes.NewReader(doc),
 		StdinSize: int64(len(doc)),
 		Body:      `exec "$1/versions/$2/agentd" credential repoint --data "$1"`,
 	})
+
 	switch {
 	case err != nil:
 		return "", err
@@ -105,6 +117,7 @@ func (op *installer) repoint(ctx context.Context) (note string, err error) {
 	case res.Exit != 0:
 		return "", steps.AgentdError(res)
 	}
+
 	return strings.TrimSpace(string(res.Stdout)), nil
 }
 

@@ -83,6 +83,7 @@ func choose(all []installed, l sshlink.Link) (string, error) {
 		return "", fault.New(fault.Refused, "two_installations", "the account has two installations, one with scope user and one with scope system").
 			WithHint("choose one with --scope, or remove one with fleet uninstall")
 	}
+
 	scope, best := "", 0
 	for _, in := range all {
 		fit := 0
@@ -94,10 +95,12 @@ func choose(all []installed, l sshlink.Link) (string, error) {
 		case in.machine == "" && (l.Scope == "" || in.scope == l.Scope):
 			fit = 1
 		}
+
 		if fit > best {
 			scope, best = in.scope, fit
 		}
 	}
+
 	if best == 0 {
 		what := "has no credential, so it is not machine " + l.Machine // an unfinished installation in another scope (user or system)
 		for _, in := range all {
@@ -108,5 +111,6 @@ func choose(all []installed, l sshlink.Link) (string, error) {
 		return "", fault.New(fault.Refused, "row_mismatch", "the agent at this SSH destination %s", what).
 			WithHint("to set the correct destination, run: fleet host link %s HOST", l.Machine)
 	}
+
 	return scope, nil
 }

@@ -37,23 +37,28 @@ func TestLocateChoosesInstallationOfMachine(t *testing.T) {
 				if machine == none {
 					continue
 				}
+
 				files := map[string]string{"installation": "00"}
 				if machine != "" {
 					files["credential"] = "{\n  \"schema\": \"x\",\n  \"machine\": \"" + machine + "\"\n}\n"
 				}
+
 				if err := os.Mkdir(data, 0o700); err != nil {
 					t.Fatal(err)
 				}
+
 				for file, content := range files {
 					if err := os.WriteFile(filepath.Join(data, file), []byte(content), 0o600); err != nil {
 						t.Fatal(err)
 					}
 				}
 			}
+
 			out, err := exec.Command("sh", "-c", locateScript, "sh", filepath.Join(dir, "system"), filepath.Join(dir, "user")).Output()
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			got, err := choose(parseInstalled(string(out)), x.link)
 			code := ""
 			if err != nil {

@@ -30,13 +30,16 @@ func (c firstContact) hostKey(ctx context.Context) (bool, string, error) {
 		c.doc.Matched.HostKey = true
 		return true, "pinned", nil
 	}
+
 	by, err := c.conn.env.Decide(ctx, c.conn.SeenKey(), c.confirm)
 	if err != nil {
 		return false, "", err
 	}
+
 	if err := c.conn.Confirm(ctx, by); err != nil {
 		return false, "", err
 	}
+
 	c.doc.Matched.HostKey = true
 	return false, "confirmed by " + by, c.conn.passSudo(ctx)
 }

@@ -55,9 +55,11 @@ func (e *Env) Install(ctx context.Context, o Options) (*wire.Install, error) {
 			e.JumpKey(m, by, err)
 		}
 	}
+
 	op := &installer{env: &env, opts: o, progress: p, conn: env.newOwnedSSH(o.Host, o.SSH)}
 	op.conn.sudo = o.Sudo
 	defer op.close()
+
 	contact := firstContact{op.conn, o.Confirm, p.Doc}
 	for _, s := range []steps.NamedStep{
 		{Name: "connect", Do: contact.connect},
@@ -75,6 +77,7 @@ func (e *Env) Install(ctx context.Context, o Options) (*wire.Install, error) {
 			return p.Doc, op.failed(ctx, s.Name, err)
 		}
 	}
+
 	return p.Doc, nil
 }
 
@@ -94,6 +97,7 @@ func (op *installer) failed(ctx context.Context, step string, err error) error {
 	if op.inst != nil && fapolicyd.MayHaveCaused(err.Error()) && runsFapolicyd(ctx, op.conn.Conn) {
 		err = fault.Of(err).WithHint("%s", fapolicyd.Hint(op.inst.Dirs.Data))
 	}
+
 	// If this install replaced a working version, roll back to it. Do not roll back on fault.Refused,
 	// which does not indicate that the new version is broken.
 	started := step == "service" || step == "first-check"
@@ -101,6 +105,7 @@ func (op *installer) failed(ctx context.Context, step string, err error) error {
 		change := steps.VersionChange{Progress: op.progress, Inst: op.inst, From: op.former, To: op.art.ID}
 		err = change.Undo(ctx, err)
 	}
+
 	return op.withdraw(ctx, op.withReturnHint(err))
 }
 
@@ -122,9 +127,11 @@ func (op *installer) verify(ctx context.Context) (bool, string, error) {
 	if err != nil {
 		return false, "", err
 	}
+
 	if op.inst.Found.Current == op.art.ID {
 		return !op.progress.Doc.Artifact.Sent, "", nil
 	}
+
 	if op.inst.Found.Current != "" {
 		err := op.inst.RequireIdle(ctx)
 		if steps.HasCode(err, wire.CodeDeferred) {
@@ -132,12 +139,14 @@ func (op *installer) verify(ctx context.Context) (bool, string, error) {
 		}
 		op.trial = err == nil && !op.inst.Found.Latched
 	}
+
 	op.former = op.inst.Found.Current
 	if !op.trial {
 		if err := op.inst.SetCurrent(ctx, op.art.ID); err != nil {
 			return false, "", err
 		}
 	}
+
 	return false, "signed by " + op.art.SignedBy, nil
 }
 
@@ -156,18 +165,21 @@ func (op *installer) firstCheck(ctx context.Context) (bool, string, error) {
 	if err != nil {
 		return false, "", err
 	}
+
 	// Even without a trial, the check can come from the former version, if the guard has returned to it.
 	if op.trial || op.former != "" {
 		if err := op.inst.MakeCurrent(ctx, op.version); err != nil {
 			return false, "", err
 		}
 	}
+
 	if op.trial {
 		op.inst.SetSkipped(ctx, "")
 	}
 	if op.former != "" {
 		op.inst.Prune(ctx)
 	}
+
 	return false, "generation " + fmt.Sprint(id.Generation) + op.inst.BlockersBeforeLogout(ctx) + op.inst.DiskWarning(ctx), nil
 }
 
@@ -178,28 +190,34 @@ func (op *installer) match(ctx context.Context) (bool, string, error) {
 	if err != nil {
 		return false, "", err
 	}
+
 	row, err := awaitPresent(ctx, op.env.Plane, op.inst.Machine)
 	if err != nil {
 		return false, "", err
 	}
+
 	if err := agentclient.Match(id, row.ID, op.inst.Facts.UID); err != nil {
 		return false, "", err
 	}
 	if row.Presence != wire.Present {
 		return false, "", fault.New(fault.NotYet, "not_present", "the plane reports that %s is %s", row.ID, row.Presence)
 	}
+
 	op.progress.Doc.Matched.PlaneRow = true
 	op.progress.Doc.Machine = &row
 	if err := op.env.learnAudienceKey(id); err != nil {
 		return false, "", err
 	}
+
 	detail := row.Name
 	if note := op.opts.notApplied(row); note != "" && !op.opts.CallerRenames {
 		detail += "; " + note
 	}
+
 	if was, _, err := op.formerLink(); err == nil && was.Host != "" && was.Host != op.opts.Host {
 		detail += fmt.Sprintf("; the link now points to %s instead of %s", op.opts.Host, was.Host)
 	}
+
 	l := newLink(op.inst, row, op.version)
 	l.Audience = id.OrderAudience
 	return false, detail, op.env.Links.Save(ctx, l)
@@ -231,14 +249,17 @@ func (o Options) notApplied(row wire.Machine) string {
 	if o.Name != "" && o.Name != row.Name {
 		notes = append(notes, fmt.Sprintf("the machine was already admitted and keeps its name; to rename it, run: fleet rename %s %s", row.ID, o.Name))
 	}
+
 	for _, k := range slices.Sorted(maps.Keys(o.Labels)) {
 		if v, ok := row.Labels[k]; !ok || v != o.Labels[k] {
 			labels = append(labels, k+"="+o.Labels[k])
 		}
 	}
+
 	if len(labels) > 0 {
 		notes = append(notes, fmt.Sprintf("the machine was already admitted and keeps its labels; to change them, run: fleet label %s %s",
 			row.ID, strings.Join(labels, " ")))
 	}
+
 	return strings.Join(notes, "; ")
 }

@@ -45,6 +45,7 @@ func TestInstallDefersUpdateWhileBusy(t *testing.T) { // R4
 			art:      &artifact.Artifact{ID: "new", Manifest: &artifact.Manifest{Version: "2"}},
 			version:  "new",
 		}
+
 		skipped, detail, err := op.verify(t.Context())
 		if !skipped || err != nil || op.version != "old" || op.trial || op.former != "" || !strings.Contains(detail, what) {
 			t.Errorf("%s: skipped %t, detail %q, err %v, version %q; want the old version to keep running", what, skipped, detail, err, op.version)

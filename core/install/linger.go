@@ -17,6 +17,7 @@ const lingerWithin = 3 * time.Minute
 func (op *installer) lingerAsRoot(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, lingerWithin)
 	defer cancel()
+
 	env := *op.env
 	prompted := false
 	env.SudoWithPassword = func(ctx context.Context, c *ssh.Conn) error {
@@ -24,14 +25,17 @@ func (op *installer) lingerAsRoot(ctx context.Context) {
 		op.env.ExplainSudo("To keep the agent and its sessions running after you log out, fleet must enable lingering as root.")
 		return op.env.SudoWithPassword(ctx, c)
 	}
+
 	root := env.newOwnedSSH(op.opts.Host, op.opts.SSH)
 	root.sudo = true
 	defer root.close()
+
 	err := root.dial(ctx, nil)
 	if err == nil {
 		script := hostshell.Script{Body: `loginctl enable-linger "$1"`, Args: []string{strconv.Itoa(op.inst.Facts.UID)}}
 		_, err = hostshell.OutputOf(root.Run(ctx, script))
 	}
+
 	switch {
 	case err == nil:
 	case prompted:

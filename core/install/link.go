@@ -18,15 +18,18 @@ func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig
 	if err != nil {
 		return sshlink.Link{}, err
 	}
+
 	m := e.newLinked(sshlink.Link{Machine: row.ID, Host: hostArg})
 	if sudo {
 		m.link = m.link.ThroughSudo()
 	}
+
 	disconnect, err := m.connectWith(ctx, flags, openToChange)
 	if err != nil {
 		return sshlink.Link{}, err
 	}
 	defer disconnect()
+
 	if m.inst.Found.Latched {
 		err = m.matchOnDisk(ctx)
 	} else {
@@ -38,6 +41,7 @@ func (e *Env) Link(ctx context.Context, machine, hostArg string, flags sshconfig
 	if err != nil {
 		return sshlink.Link{}, err
 	}
+
 	l := newLink(m.inst, row, m.inst.Found.Current)
 	return l, e.Links.Save(ctx, l)
 }

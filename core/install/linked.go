@@ -81,6 +81,7 @@ func (m *linked) connectWith(ctx context.Context, flags sshconfig.Flags, open op
 		conn.close()
 		return nil, err
 	}
+
 	return func() {
 		m.inst.StopManager()
 		conn.close()
@@ -108,11 +109,13 @@ func (m *linked) find(ctx context.Context, conn sshConnection, open opener) (boo
 	if !login.Pinned {
 		return false, "", ssh.Unconfirmed(login)
 	}
+
 	m.progress.Doc.Matched.HostKey = true
 	host, err := m.env.newSearch(ctx, conn, m.link)
 	if err != nil {
 		return false, "", err
 	}
+
 	m.inst, err = open(ctx, host)
 	return false, login.Config.String(), err
 }
@@ -130,6 +133,7 @@ func (m *linked) match(ctx context.Context) (id wire.Identity, err error) {
 		m.progress.Doc.Matched.PlaneRow = true
 		return false, m.link.Machine, m.env.learnAudienceKey(id)
 	})
+
 	return id, err
 }
 
@@ -163,10 +167,12 @@ func (m *linked) matchOnDisk(ctx context.Context) error {
 		if err != nil {
 			return false, "", err
 		}
+
 		if onDisk := strings.TrimSpace(string(b)); onDisk != machine {
 			return false, "", fault.New(fault.Refused, "row_mismatch",
 				"the credential on the machine belongs to %q, not to %s", printable.Line(onDisk), machine)
 		}
+
 		m.inst.Machine = machine
 		return false, machine, nil
 	})

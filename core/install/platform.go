@@ -27,6 +27,7 @@ func checkPlatform(f *hostshell.Facts, scope string) error {
 	if err := f.Supported(); err != nil {
 		return err
 	}
+
 	refuse := func(code, hint, format string, args ...any) error {
 		return fault.New(fault.Refused, code, format, args...).WithHint("%s", hint)
 	}
@@ -35,9 +36,11 @@ func checkPlatform(f *hostshell.Facts, scope string) error {
 			return refuse("missing_tool", "install "+t+" on the machine", "the machine has no %s", t)
 		}
 	}
+
 	if !f.Tools["sha256sum"] && !f.Tools["shasum"] && !f.Tools["openssl"] {
 		return refuse("missing_tool", "install coreutils or openssl on the machine", "the machine needs sha256sum, shasum or openssl, but none is installed")
 	}
+
 	if scope == agentpath.System {
 		if f.UID != 0 && !f.Sudo {
 			return refuse("no_root",
@@ -46,10 +49,12 @@ func checkPlatform(f *hostshell.Facts, scope string) error {
 		}
 		return checkSystemDisk(f)
 	}
+
 	what, where := "the home directory "+f.Home, f.Home
 	if f.Base != "" && f.Base != f.Home {
 		what, where = f.Base, f.Base
 	}
+
 	switch {
 	case f.NoHome && !path.IsAbs(f.XDGDataHome):
 		return refuse("no_home", "create the home directory for the account, or use --scope system", "the home directory %s does not exist", f.Home)
@@ -62,6 +67,7 @@ func checkPlatform(f *hostshell.Facts, scope string) error {
 		return refuse("home_noexec", "use --scope system, or set XDG_DATA_HOME on the machine to a directory that is not mounted noexec",
 			"programs cannot run in %s (noexec)", what)
 	}
+
 	return nil
 }
 
@@ -85,19 +91,23 @@ func (op *installer) platform(ctx context.Context) (bool, string, error) {
 	if err != nil {
 		return false, "", err
 	}
+
 	all, err := listInstalled(ctx, op.conn.Conn, host.places.Dirs)
 	if err != nil {
 		return false, "", err
 	}
+
 	if op.inst, err = op.chooseInstallation(ctx, host, all); err != nil {
 		return false, "", err
 	}
+
 	var current steps.Stored
 	if len(all) > 0 {
 		if current, err = op.inst.ReadCurrent(ctx); err != nil {
 			return false, "", err
 		}
 	}
+
 	if err := op.chooseArtifact(ctx, current); err != nil {
 		return false, "", err
 	}
@@ -107,6 +117,7 @@ func (op *installer) platform(ctx context.Context) (bool, string, error) {
 	if err := op.createAndLock(ctx); err != nil {
 		return false, "", err
 	}
+
 	inst := op.inst
 	if inst.Found.Current != current.ID { // another install has changed the version before this one got the lock
 		if current, err = inst.ReadCurrent(ctx); err != nil {
@@ -116,11 +127,13 @@ func (op *installer) platform(ctx context.Context) (bool, string, error) {
 			return false, "", err
 		}
 	}
+
 	note, err := inst.JoinHome(ctx, host.places.Others)
 	if len(all) == 1 && all[0].scope != inst.Scope && host.places.Rival == "" {
 		note += fmt.Sprintf("; the account's installation in %s scope remains as a separate machine; to remove it, run: %s",
 			all[0].scope, inst.UninstallCommand(all[0].scope, all[0].machine))
 	}
+
 	return false, fmt.Sprintf("%s, %s scope, %s%s", inst.Facts, inst.Scope, inst.ManagerName(), note), err
 }
 
@@ -131,6 +144,7 @@ func (op *installer) chooseInstallation(ctx context.Context, host *search, all [
 	if op.conn.ThroughSudo() {
 		scope = agentpath.System
 	}
+
 	if scope == "" {
 		existing, err := choose(preferAdmitted(all), sshlink.Link{})
 		if err != nil {
@@ -138,21 +152,26 @@ func (op *installer) chooseInstallation(ctx context.Context, host *search, all [
 		}
 		scope = cmp.Or(existing, steps.DefaultScope(host.facts))
 	}
+
 	if err := steps.AskSudo(ctx, op.conn, host.facts, scope); err != nil {
 		return nil, err
 	}
+
 	if scope == agentpath.System {
 		if err := measureSystemDisk(ctx, op.conn.Conn, host.facts); err != nil {
 			return nil, err
 		}
 	}
+
 	if err := checkPlatform(host.facts, scope); err != nil {
 		return nil, err
 	}
+
 	dirs, err := host.places.In(scope)
 	if err != nil {
 		return nil, err
 	}
+
 	return op.env.NewInstallation(op.conn, host.facts, scope, dirs), nil
 }
 
@@ -162,16 +181,19 @@ func (op *installer) chooseService(ctx context.Context) (err error) {
 	if inst.Record, err = inst.ReadRecord(ctx); err != nil {
 		return err
 	}
+
 	if err := inst.ChooseManager(ctx, op.opts.Manager); err != nil {
 		return err
 	}
 	if inst.Record != nil {
 		return nil
 	}
+
 	details := inst.AgentService().Spec.Details
 	if err := checkSystemFiles(ctx, op.conn.Conn, inst.Remote, inst.Manager, inst.Dirs, details); err != nil {
 		return err
 	}
+
 	return checkServiceFiles(ctx, op.conn.Conn, inst.Remote, inst.Manager, inst.Dirs, details)
 }
 
@@ -181,14 +203,17 @@ func (op *installer) createAndLock(ctx context.Context) error {
 	if err := inst.MakeDataDir(ctx); err != nil {
 		return err
 	}
+
 	if err := op.conn.TryLock(ctx, inst.Dirs.Data); err != nil {
 		return err
 	}
+
 	// Another install may have changed the service record before this one got the lock.
 	record, err := inst.ReadRecord(ctx)
 	if err != nil {
 		return err
 	}
+
 	if !reflect.DeepEqual(record, inst.Record) {
 		inst.Record = record
 		inst.StopManager()
@@ -196,10 +221,12 @@ func (op *installer) createAndLock(ctx context.Context) error {
 			return err
 		}
 	}
+
 	inst.SettleRuntime()
 	inst.Remote.Manager = inst.ManagerName()
 	if err := inst.ReadState(ctx); err != nil {
 		return err
 	}
+
 	return inst.Claim(ctx)
 }

@@ -41,23 +41,28 @@ func (c *ownedSSH) SendArchive(ctx context.Context, data string, art *artifact.A
 		return "", err
 	}
 	defer done()
+
 	to := steps.ArchivePath(data, art)
 	size := art.Manifest.Archive.Size
 	holder, lockErr := c.RunOK(ctx, hostshell.Script{Args: []string{path.Join(data, lock.File)}, Body: `cat "$1"`, MaxStdout: 4 << 10})
+
 	how, err = c.upload(ctx, to, f, size)
 	if lockErr != nil { // without the lock, nothing shows that resuming is safe; a Tryout has no lock file
 		return how, err
 	}
+
 	var best int64
 	stalls := 0
 	for n := 2; err != nil && ctx.Err() == nil && !c.CheckAlive(aliveWithin); n++ {
 		if stalls == maxStalls {
 			return "", fault.New(fault.Unreachable, "unreachable", "the upload made no progress after %d attempts on new connections: %w", maxStalls, err)
 		}
+
 		c.env.Notice("upload: connection lost; reconnecting")
 		if holder, err = c.reconnect(ctx, data, holder); err != nil {
 			return "", fmt.Errorf("cannot resume the upload after the connection was lost: %w", err)
 		}
+
 		var kept int64
 		kept, err = c.completeUpload(ctx, to, f)
 		stalls++
@@ -67,6 +72,7 @@ func (c *ownedSSH) SendArchive(ctx context.Context, data string, art *artifact.A
 		}
 		how = fmt.Sprintf("%d connections", n)
 	}
+
 	return how, err
 }
 
@@ -102,20 +108,24 @@ func (c *ownedSSH) reconnect(ctx context.Context, data string, holder []byte) ([
 		if err == nil {
 			break
 		}
+
 		if f := fault.Of(err); f.Exit != fault.Unreachable || wire.RefusesLogin(f.Code) || time.Now().After(end) {
 			return nil, err
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		case <-time.After(time.Second):
 		}
 	}
+
 	// Run refuses a host whose key is not pinned (R2).
 	res, err := c.Run(ctx, hostshell.Script{Args: []string{data, strings.TrimSpace(string(holder))}, Body: relockScript})
 	if err != nil {
 		return nil, err
 	}
+
 	return res.Stdout, lock.Outcome(res.Exit, res.Stderr)
 }
 
@@ -130,10 +140,12 @@ func (c *ownedSSH) completeUpload(ctx context.Context, partial string, f *io.Sec
 	if err != nil {
 		return 0, err
 	}
+
 	kept = f.Size()
 	for _, g := range gaps {
 		kept -= g.length
 	}
+
 	progress := &meter{kept, f.Size(), c.env.Sent}
 	for _, g := range gaps {
 		_, err := c.RunOK(ctx, hostshell.Script{
@@ -147,6 +159,7 @@ func (c *ownedSSH) completeUpload(ctx context.Context, partial string, f *io.Sec
 			return kept, err
 		}
 	}
+
 	return kept, nil
 }
 
@@ -184,14 +197,17 @@ func (c *ownedSSH) keepBlocks(ctx context.Context, partial string, f *io.Section
 		}
 		sums = fmt.Appendf(sums, "%x\n", h.Sum(nil))
 	}
+
 	out, err := c.RunOK(ctx, hostshell.Script{Args: []string{partial, strconv.Itoa(resumeBlock)}, Input: sums, Body: keepScript})
 	if err != nil {
 		return nil, err
 	}
+
 	marks := strings.TrimSpace(string(out))
 	if int64(len(marks)) != blocks {
 		return nil, fmt.Errorf("the machine reports an invalid list of uploaded blocks: %.20q (expected %d blocks)", out, blocks)
 	}
+
 	return findGaps(marks, f.Size()), nil
 }
 
@@ -212,5 +228,6 @@ func findGaps(marks string, size int64) []gap {
 			gaps = append(gaps, gap{offset, length})
 		}
 	}
+
 	return gaps
 }

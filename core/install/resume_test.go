@@ -17,10 +17,12 @@ func TestResumedUploadSendsOnlyMissingBlocks(t *testing.T) {
 	const b = resumeBlock
 	archive := make([]byte, 5*b+100)
 	rand.NewChaCha8([32]byte{}).Read(archive)
+
 	var sums []byte
 	for i := range len(archive) / b {
 		sums = fmt.Appendf(sums, "%x\n", sha256.Sum256(archive[i*b:][:b]))
 	}
+
 	damaged := func(offsets ...int) []byte {
 		partial := slices.Clone(archive)
 		for _, offset := range offsets {
@@ -28,6 +30,7 @@ func TestResumedUploadSendsOnlyMissingBlocks(t *testing.T) {
 		}
 		return partial
 	}
+
 	for name, c := range map[string]struct {
 		partial []byte
 		want    []gap
@@ -44,6 +47,7 @@ func TestResumedUploadSendsOnlyMissingBlocks(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			run := func(script string, input []byte, args ...string) string {
 				cmd := exec.CommandContext(t.Context(), "sh", append([]string{"-c", script, "sh", file, strconv.Itoa(b)}, args...)...)
 				cmd.Stdin = bytes.NewReader(input)
@@ -53,13 +57,16 @@ func TestResumedUploadSendsOnlyMissingBlocks(t *testing.T) {
 				}
 				return string(out)
 			}
+
 			gaps := findGaps(run(keepScript, sums), int64(len(archive)))
 			if !slices.Equal(gaps, c.want) {
 				t.Fatalf("gaps %v, want %v", gaps, c.want)
 			}
+
 			for _, g := range gaps {
 				run(fillScript, archive[g.offset:][:g.length], strconv.FormatInt(g.offset/b, 10))
 			}
+
 			if got, err := os.ReadFile(file); err != nil || !bytes.Equal(got, archive) {
 				t.Errorf("the file differs from the archive: %d of %d bytes, %v", len(got), len(archive), err)
 			}
@@ -73,6 +80,7 @@ func TestResumedUploadSurvivesAnotherLostConnection(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer lost.Close()
+
 	reader.Close()
 	file := filepath.Join(t.TempDir(), "archive")
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", fillScript, "sh", file, strconv.Itoa(resumeBlock), "0")
@@ -82,6 +90,7 @@ func TestResumedUploadSurvivesAnotherLostConnection(t *testing.T) {
 	if err := cmd.Run(); err != nil {
 		t.Error(err)
 	}
+
 	if got, err := os.ReadFile(file); string(got) != "a part" {
 		t.Errorf("the file holds %q: %v", got, err)
 	}

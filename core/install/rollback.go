@@ -19,6 +19,7 @@ func (e *Env) Rollback(ctx context.Context, l sshlink.Link) (*wire.Install, erro
 		return doc, err
 	}
 	defer disconnect()
+
 	change := steps.VersionChange{Progress: m.progress, Inst: m.inst}
 	if _, err := m.match(ctx); err != nil {
 		if !m.matchesWhileDown(ctx, err) {
@@ -26,15 +27,19 @@ func (e *Env) Rollback(ctx context.Context, l sshlink.Link) (*wire.Install, erro
 		}
 		change.AgentDown = true
 	}
+
 	if m.inst.IsOnTrial(ctx) {
 		return doc, steps.EndTrial(ctx, change)
 	}
+
 	id, err := steps.ReturnToPrevious(ctx, change)
 	if err != nil {
 		return doc, err
 	}
+
 	if err := e.Links.ForgetKey(l.Machine); err != nil { // the next connection shows whether that version signs
 		return doc, err
 	}
+
 	return doc, m.recordVersion(ctx, id)
 }

@@ -42,16 +42,19 @@ func (s *search) linkedDirs() ([]string, error) {
 	if s.link.DataDir != "" || s.env.Links == nil {
 		return []string{s.link.DataDir}, nil
 	}
+
 	links, err := s.env.Links.All()
 	if err != nil {
 		return nil, err
 	}
+
 	var dirs []string
 	for _, l := range links {
 		if leadsTo(l, s.conn.Destination()) && l.Account == s.facts.User {
 			dirs = append(dirs, l.DataDir)
 		}
 	}
+
 	return dirs, nil
 }
 
@@ -63,6 +66,7 @@ func (s *search) existing(ctx context.Context, onlyScope string) (*steps.Install
 	if s.conn.current().ThroughSudo() {
 		onlyScope = agentpath.System
 	}
+
 	scope, err := findScope(ctx, s.conn.current(), s.places.Dirs, s.link, onlyScope)
 	if err != nil {
 		return nil, err
@@ -71,13 +75,16 @@ func (s *search) existing(ctx context.Context, onlyScope string) (*steps.Install
 		return nil, fault.New(fault.NotFound, codeNotInstalled, "no agent is installed at %s for this account", s.conn.current().Config).
 			WithHint("%s", s.conn.Destination().Command("install"))
 	}
+
 	if err := steps.AskSudo(ctx, s.conn, s.facts, scope); err != nil {
 		return nil, err
 	}
+
 	dirs, err := s.places.In(scope)
 	if err != nil {
 		return nil, err
 	}
+
 	return s.env.NewInstallation(s.conn, s.facts, scope, dirs), nil
 }
 
@@ -88,16 +95,19 @@ func (s *search) orphan(ctx context.Context, onlyScope string) (*steps.Installat
 		if cmp.Or(onlyScope, s.link.Scope, scope) != scope {
 			continue
 		}
+
 		inst := s.env.NewInstallation(s.conn, s.facts, scope, s.places.Dirs[scope])
 		record, err := inst.RecoverRecord(ctx)
 		if err != nil {
 			return nil, err
 		}
+
 		if record != nil {
 			inst.UseRecord(record)
 			return inst, steps.AskSudo(ctx, s.conn, s.facts, scope)
 		}
 	}
+
 	return nil, nil
 }
 
@@ -114,10 +124,12 @@ func placesOf(ctx context.Context, c *ssh.Conn, f *hostshell.Facts, wanted strin
 	if err != nil {
 		return s, err
 	}
+
 	all, err := steps.Survey(ctx, c, f.Home, append([]string{computed.Data}, linked...)...)
 	if err != nil {
 		return s, err
 	}
+
 	facts.Data = all.Own(host, linked...)
 	switch {
 	case all.Has(wanted) && path.Base(wanted) == host.Digest:
@@ -127,11 +139,13 @@ func placesOf(ctx context.Context, c *ssh.Conn, f *hostshell.Facts, wanted strin
 	case facts.Data == "":
 		s.Others = all
 	}
+
 	s.Rival = all.Rival(host, facts.Data)
 	for _, facts.Scope = range []string{agentpath.User, agentpath.System} {
 		if s.Dirs[facts.Scope], err = agentpath.Resolve(facts); err != nil {
 			return s, err
 		}
 	}
+
 	return s, nil
 }

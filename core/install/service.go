@@ -33,32 +33,39 @@ func (op *installer) registerAndStart(ctx context.Context) (bool, string, error)
 	if err != nil {
 		return false, "", err
 	}
+
 	s := inst.AgentService()
 	if err := s.SettleName(ctx, inst.Remote, inst.Record); err != nil {
 		return false, "", err
 	}
+
 	renamed := s.Spec.Name != osservice.RecordedName(inst.Dirs.Data, inst.Record)
 	if op.env.ExplainSudo != nil {
 		s.LingerAsRoot = op.lingerAsRoot
 	}
+
 	reg, err := s.Register(ctx, op.version, inst.Record)
 	if err != nil {
 		return false, "", err
 	}
+
 	op.progress.Doc.StopsAtLogout = reg.StopsAtLogout
 	inst.Record = &reg.Record
 	raised, err := inst.RaiseLimits(ctx, s)
 	if err != nil {
 		return false, "", err
 	}
+
 	reg.Changed = reg.Changed || raised
 	if err := op.setRelays(ctx); err != nil {
 		return false, "", err
 	}
+
 	moved, err := op.listen(ctx)
 	if err != nil {
 		return false, "", err
 	}
+
 	detail := strings.Join(reg.Caveats, "; ")
 	if inst.Found.Latched {
 		if err := op.linkStopped(ctx); err != nil {
@@ -67,8 +74,10 @@ func (op *installer) registerAndStart(ctx context.Context) (bool, string, error)
 		return false, "", fault.New(fault.Refused, "stopped", "the agent is installed, but a user stopped it, and installing does not restart a stopped agent").
 			WithHint("fleet start %s", inst.Machine)
 	}
+
 	running := reg.Before.State == sdk.StateRunning
 	wasReplaced := op.former != "" || moved
+
 	// "stale" means that the running agentd needs a restart. For example, an earlier install may have been
 	// interrupted after it made the new version current, so that agentd still runs the former version.
 	stale := running && (wasReplaced || !inst.RunsVersion(ctx, op.version) || op.missesCredential(ctx))
@@ -92,9 +101,11 @@ func (op *installer) registerAndStart(ctx context.Context) (bool, string, error)
 	case !running:
 		s.Start(ctx)
 	}
+
 	if err := s.AwaitRunning(ctx); err != nil {
 		return false, "", err
 	}
+
 	changed := replaced || reg.Changed
 	return running && !changed && !stale, detail, nil
 }
@@ -105,29 +116,35 @@ func (op *installer) replaceServiceFiles(ctx context.Context) (replaced bool, er
 	if inst.Record == nil {
 		return false, nil
 	}
+
 	if name := inst.ManagerName(); name != inst.Record.Manager {
 		if err := inst.SwitchManager(ctx, op.version, name); err != nil {
 			return false, err
 		}
 		return true, inst.ChooseManager(ctx, "")
 	}
+
 	s := inst.AgentService()
 	if err := s.SettleName(ctx, inst.Remote, inst.Record); err != nil || !s.IsRegisteredAs(inst.Record) {
 		return false, err
 	}
+
 	if differ, err := s.FilesDiffer(ctx); err != nil || (!differ && !s.State.Unproven) {
 		return false, err
 	}
+
 	// Unlike an update, an install enables the service. Some managers cannot restart it until then.
 	if disabled, _ := s.Disabled(ctx); disabled {
 		if err := s.Manager.Enable(ctx, s.Host, s.Spec); err != nil && !errors.Is(err, sdk.ErrUnsupported) {
 			return false, err
 		}
 	}
+
 	outcome, err := inst.ApplyService(ctx, steps.ServiceRequest{Version: op.version}, "")
 	if err != nil {
 		return false, err
 	}
+
 	inst.StopManager() // and read again what the step has recorded
 	return outcome.Applied, inst.ChooseManager(ctx, "")
 }
@@ -146,6 +163,7 @@ func (op *installer) startTrial(ctx context.Context, s *osservice.Service, renam
 			return "", err
 		}
 	}
+
 	// Exclude the new version from automatic updates, in case it fails. The exclusion is removed once that
 	// version completes a check.
 	inst.SetSkipped(ctx, op.version)
@@ -154,6 +172,7 @@ func (op *installer) startTrial(ctx context.Context, s *osservice.Service, renam
 		inst.SetSkipped(ctx, inst.Found.Skipped)
 		return op.keepFormer(fault.Of(err)), nil
 	}
+
 	return "", err
 }
 
@@ -198,6 +217,7 @@ func (op *installer) listen(ctx context.Context) (changed bool, err error) {
 	if op.opts.Listen == "" {
 		return false, nil
 	}
+
 	file := path.Join(op.inst.Dirs.Data, agentpath.ListenFile)
 	if op.opts.Listen != "off" {
 		if changed, err = op.inst.Remote.WriteFile(ctx, file, []byte(op.opts.Listen+"\n"), 0o600, false); err != nil {
@@ -205,8 +225,10 @@ func (op *installer) listen(ctx context.Context) (changed bool, err error) {
 		}
 		return changed, nil
 	}
+
 	if _, _, err := op.inst.Remote.ReadFile(ctx, file, 0); errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
+
 	return true, op.inst.Remote.Remove(ctx, false, file)
 }

@@ -42,27 +42,32 @@ func checkServiceFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote,
 	if err != nil || h.Scope != sdk.ScopeUser {
 		return err
 	}
+
 	spec := osservice.Spec(dirs, agentpath.User, facts.User)
 	spec.Details = details
 	rendered, err := m.Render(ctx, facts, spec)
 	if err != nil {
 		return err
 	}
+
 	script := hostshell.Script{Body: unwritableScript}
 	for _, f := range rendered.Files {
 		if f.Owner != "root" || facts.UID == 0 {
 			script.Args = append(script.Args, path.Dir(f.Path))
 		}
 	}
+
 	r, err := conn.ReadOnly(ctx, script)
 	if err != nil {
 		return err
 	}
+
 	why, dir, _ := strings.Cut(string(r.Stdout), " ")
 	refuse := func(cause, remedy string) error {
 		return fault.New(fault.Refused, "service_unwritable", "cannot write the service files: %s %s", dir, cause).
 			WithHint("use --scope system, or %s", remedy)
 	}
+
 	switch why {
 	case "file":
 		return refuse("is not a directory", "rename or remove that file")
@@ -74,6 +79,7 @@ func checkServiceFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote,
 		}
 		return refuse("belongs to another account", "run on the machine: "+hostshell.CommandLine([]string{"sudo", "chown", facts.User, dir}))
 	}
+
 	return nil
 }
 

@@ -25,6 +25,7 @@ func (op *installer) signers(ctx context.Context) (note string, err error) {
 	if len(op.opts.StatementSigners) > 0 {
 		return op.replaceSigners(ctx, op.opts.StatementSigners)
 	}
+
 	if op.env.Team != nil && !op.secret.Empty() {
 		list, err := op.env.Team()
 		if err != nil {
@@ -32,27 +33,33 @@ func (op *installer) signers(ctx context.Context) (note string, err error) {
 		}
 		return op.joinTeam(ctx, *list)
 	}
+
 	if op.env.PersonKey == "" {
 		return "", nil
 	}
+
 	have, err := op.readSigners(ctx, agentpath.SignersFile)
 	if err != nil {
 		return "", err
 	}
+
 	admits := !op.secret.Empty()
 	keys, note := newSigners(have, op.env.PersonKey, admits)
 	if keys == nil {
 		return note, nil
 	}
+
 	// The former signers have added the narrowed keys, so these go with them. They stay if an admitted machine only
 	// gets its first signer.
 	if !admits {
 		return op.addFirstSigner(ctx, keys)
 	}
+
 	narrowed := op.listSigners(ctx, agentpath.OrderSignersFile, agentpath.LimitedSignersFile)
 	if len(narrowed) > 0 {
 		note = strings.TrimPrefix(note+"; removed the signers "+signerfile.Names(narrowed), "; ")
 	}
+
 	return note, op.writeSigners(ctx, keys, nil, nil)
 }
 
@@ -65,9 +72,11 @@ func (op *installer) joinTeam(ctx context.Context, list signerfile.TeamList) (no
 			keys = append(keys, key)
 		}
 	}
+
 	if note, err = op.replaceSigners(ctx, keys); err != nil {
 		return "", err
 	}
+
 	list.TakeOver = true // the signers of a former team have just been replaced
 	// agentd records the list, and writes authorized_keys. An older agent lacks the command.
 	res, err := op.inst.Remote.Script(ctx, withSecret(hostshell.Script{Args: []string{op.inst.Dirs.Data, op.version},
@@ -75,10 +84,12 @@ func (op *installer) joinTeam(ctx context.Context, list signerfile.TeamList) (no
 	if err != nil || res.Exit == 0 || res.Exit == fault.Usage {
 		return note, err
 	}
+
 	failure := fault.Of(steps.AgentdError(res))
 	if res.Exit == fault.Refused && op.hasRecorded(ctx, list) { // only a former key in authorized_keys is left
 		return strings.TrimPrefix(note+"; warning: "+failure.Msg, "; "), nil
 	}
+
 	return "", fmt.Errorf("cannot send the team's member list to the machine: %w", failure)
 }
 
@@ -105,16 +116,19 @@ func (op *installer) replaceSigners(ctx context.Context, keys []wire.Signer) (no
 		_, stays := signerfile.Find(keys, s.Fingerprint)
 		return stays
 	})
+
 	var notes []string
 	if len(dropped) > 0 {
 		notes = append(notes, "removed the signers that are not in the member list: "+signerfile.Names(dropped))
 	}
+
 	full := signerfile.FormatPlain(signerfile.OfKind(keys, wire.SignerFull))
 	ordersOnly := signerfile.FormatPlain(signerfile.OfKind(keys, wire.SignerOrdersOnly))
 	limited := signerfile.Format(signerfile.OfKind(keys, wire.SignerLimited))
 	if err := op.writeSigners(ctx, full, ordersOnly, limited); err != nil {
 		return "", err
 	}
+
 	// This also makes a running agent report the change. An older agent lacks the command.
 	res, err := op.inst.Remote.Script(ctx, hostshell.Script{Args: []string{op.inst.Dirs.Data, op.version},
 		Body: `exec "$1/versions/$2/agentd" signers report --data "$1"`})
@@ -124,6 +138,7 @@ func (op *installer) replaceSigners(ctx context.Context, keys []wire.Signer) (no
 	if res.Exit == fault.Usage && len(limited) > 0 {
 		notes = append(notes, "this agent is too old to support limited keys, and rejects their orders until it is updated")
 	}
+
 	return strings.Join(notes, "; "), nil
 }
 
@@ -185,6 +200,7 @@ func newSigners(have []byte, own string, admits bool) (keys []byte, note string)
 	if slices.ContainsFunc(list, func(s wire.Signer) bool { return s.Key == own }) {
 		return nil, ""
 	}
+
 	whose := signerfile.Names(list)
 	if err != nil {
 		whose = err.Error()
@@ -192,5 +208,6 @@ func newSigners(have []byte, own string, admits bool) (keys []byte, note string)
 	if admits {
 		return keys, fmt.Sprintf("your key replaces the previous owner's signers (%s)", whose)
 	}
+
 	return nil, fmt.Sprintf("your key is not one of the machine's signers (%s); to replace the signers, install with --signers FILE", whose)
 }

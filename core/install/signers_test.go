@@ -33,6 +33,7 @@ func machineOnLoopback(t *testing.T) *installer {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { s.Close() })
+
 	conn, err := ssh.Dial(t.Context(), ssh.Params{
 		Config: &sshconfig.Config{
 			Alias:           "box",
@@ -50,13 +51,16 @@ func machineOnLoopback(t *testing.T) *installer {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
+
 	if err := conn.Confirm(t.Context(), hostkey.ByPrompt); err != nil {
 		t.Fatal(err)
 	}
+
 	facts, err := conn.Facts(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	env := &Env{}
 	inst := env.NewInstallation(env.borrowSSH(conn, "box"), facts, agentpath.User, agentpath.Dirs{Data: t.TempDir()})
 	return &installer{env: env, inst: inst}
@@ -78,6 +82,7 @@ func TestInstallByNewOwnerReplacesSigners(t *testing.T) { // R37
 	op.env.PersonKey = own
 	file := filepath.Join(op.inst.Dirs.Data, agentpath.SignersFile)
 	long := strings.Repeat(other+"\n", 1000) // 80 KB
+
 	ordersOnly := filepath.Join(op.inst.Dirs.Data, agentpath.OrderSignersFile)
 	for _, x := range []struct {
 		name, have string
@@ -97,11 +102,13 @@ func TestInstallByNewOwnerReplacesSigners(t *testing.T) { // R37
 		if err := os.WriteFile(ordersOnly, []byte(other), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		if x.have != "" {
 			if err := os.WriteFile(file, []byte(x.have), 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		op.secret = secret.Text{}
 		if x.admits {
 			op.secret = secret.New("fm_")
@@ -109,10 +116,12 @@ func TestInstallByNewOwnerReplacesSigners(t *testing.T) { // R37
 		if x.admits && x.want != x.have {
 			x.note = strings.TrimPrefix(x.note+"; removed the signers "+fingerprint+" (orders-only)", "; ")
 		}
+
 		note, err := op.signers(t.Context())
 		if got, _ := os.ReadFile(file); err != nil || note != x.note || string(got) != x.want {
 			t.Errorf("%s: %v, note %q, signers %q", x.name, err, note, got)
 		}
+
 		if got, err := os.ReadFile(ordersOnly); err != nil || (string(got) == "\n") != (x.admits && x.want != x.have) {
 			t.Errorf("%s: the list of keys for orders only is %q, %v", x.name, got, err)
 		}
@@ -132,10 +141,12 @@ func TestInstallKeepsLimitsAndNamesDroppedKeys(t *testing.T) { // R37
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	note, err := op.signers(t.Context())
 	if err != nil || !strings.Contains(note, fingerprint+" (orders-only)") {
 		t.Errorf("note %q, %v", note, err)
 	}
+
 	full, _ := os.ReadFile(filepath.Join(data, agentpath.SignersFile))
 	limited, _ := os.ReadFile(filepath.Join(data, agentpath.LimitedSignersFile))
 	if string(full) != own+"\n" || !strings.Contains(string(limited), `command="id" `+job) {
@@ -150,6 +161,7 @@ func TestRemovalUnderOlderAgentReachesLimitedKeys(t *testing.T) { // R37
 	keys, _, err := signerfile.Read([]byte(`command="id" ` + job + "\n" + `command="id" ` + other))
 	const olderAgent = "#!/bin/sh\ncase $* in *--number*) exit 2; esac\nexit 5\n"
 	file := filepath.Join(data, agentpath.LimitedSignersFile)
+
 	err = errors.Join(err,
 		os.WriteFile(file, signerfile.Format(keys), 0o600),
 		os.Mkdir(filepath.Join(data, "current"), 0o700),
@@ -159,9 +171,11 @@ func TestRemovalUnderOlderAgentReachesLimitedKeys(t *testing.T) { // R37
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	remove := exec.Command("sh", "-c", RemoveSignersScript, "sh", "--number=1", fingerprint)
 	remove.Env = append(os.Environ(), "data="+data)
 	out, _ := remove.CombinedOutput()
+
 	left, err := durable.ReadPrivate(file, signerfile.MaxSize)
 	if remove.ProcessState.ExitCode() != 5 || err != nil || string(left) != string(signerfile.Format(keys[1:])) {
 		t.Errorf("%v: %s; the file has %q, %v", remove.ProcessState, out, left, err)

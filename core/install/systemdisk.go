@@ -37,6 +37,7 @@ func checkSystemDisk(f *hostshell.Facts) error {
 	if !f.ReadOnly {
 		hint += ", as root with:\n" + execMount
 	}
+
 	hint += "\nor " + ownAccountHint
 	switch {
 	case f.ReadOnly:
@@ -44,6 +45,7 @@ func checkSystemDisk(f *hostshell.Facts) error {
 	case f.NoExec:
 		return fault.New(fault.Refused, "data_noexec", "programs cannot run in %s (noexec)", f.Base).WithHint("%s", hint)
 	}
+
 	return nil
 }
 
@@ -54,12 +56,14 @@ func checkSystemFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote, 
 	if err != nil || h.Scope != sdk.ScopeSystem {
 		return err
 	}
+
 	spec := osservice.Spec(dirs, agentpath.System, facts.User)
 	spec.Details = details
 	rendered, err := m.Render(ctx, facts, spec)
 	if err != nil {
 		return err
 	}
+
 	for _, f := range rendered.Files {
 		disk, err := conn.Facts(ctx, hostshell.AskRootDir(path.Dir(f.Path)))
 		if err != nil {
@@ -70,5 +74,6 @@ func checkSystemFiles(ctx context.Context, conn *ssh.Conn, h *hostshell.Remote, 
 				WithHint(ownAccountHint)
 		}
 	}
+
 	return nil
 }

@@ -32,29 +32,35 @@ func (e *Env) Test(ctx context.Context, hostArg string, flags sshconfig.Flags, b
 	own := *e
 	t := &tester{Env: &own, doc: doc, keyChecked: time.Now()}
 	own.JumpKey = t.jump
+
 	conn, err := t.connect(ctx, hostArg, flags, by)
 	if err != nil {
 		return doc, err
 	}
 	defer conn.Close()
+
 	facts, err := t.platform(ctx, conn, scope)
 	if err != nil {
 		return doc, err
 	}
+
 	scope = cmp.Or(scope, steps.DefaultScope(facts))
 	h := hostshell.NewRemote(conn, facts)
 	if conn.Pinned {
 		h.Phase = sdk.PhaseExamine
 	}
+
 	h.Scope = sdk.Scope(scope)
 	places, err := placesOf(ctx, conn, facts, "")
 	if err != nil {
 		return doc, err
 	}
+
 	dirs, err := places.In(scope)
 	if err != nil {
 		t.failed("home", time.Now(), err)
 	}
+
 	h.DataDir = dirs.Data
 	t.account = facts.User
 	t.sftp(ctx, conn)
@@ -64,6 +70,7 @@ func (e *Env) Test(ctx context.Context, hostArg string, flags sshconfig.Flags, b
 	t.probes(ctx, h, probes)
 	t.artifact(ctx, h, facts)
 	t.forward(ctx, conn, dirs)
+
 	doc.OK = true
 	var failed []string
 	for _, s := range doc.Steps {
@@ -72,9 +79,11 @@ func (e *Env) Test(ctx context.Context, hostArg string, flags sshconfig.Flags, b
 			failed = append(failed, s.Name)
 		}
 	}
+
 	if !doc.OK {
 		return doc, fault.New(fault.Refused, "test_failed", "an install on %s would fail: %s", hostArg, strings.Join(failed, ", "))
 	}
+
 	return doc, nil
 }
 
@@ -104,10 +113,12 @@ func (t *tester) jump(m hostkey.SeenKey, by string, err error) {
 	t.keyChecked = time.Now()
 	d := jumpDoc(m, by, err)
 	t.doc.Jumps = append(t.doc.Jumps, d)
+
 	detail := m.Host + ": " + d.HostKey.Type + " " + d.HostKey.Fingerprint
 	if err == nil {
 		detail += ", " + d.Confirmed
 	}
+
 	for _, ev := range m.Evidence {
 		detail += "; " + ev.String()
 	}
@@ -115,6 +126,7 @@ func (t *tester) jump(m hostkey.SeenKey, by string, err error) {
 		t.add("jump-host-key", wire.StepOK, begin, detail, "")
 		return
 	}
+
 	f := fault.Of(err)
 	t.add("jump-host-key", wire.StepFailed, begin, detail+"; "+f.Msg, f.Hint)
 }
@@ -131,6 +143,7 @@ func (t *tester) connect(ctx context.Context, hostArg string, flags sshconfig.Fl
 		t.failed("connect", begin, err)
 		return nil, err
 	}
+
 	t.add("connect", wire.StepOK, begin, conn.Config.String(), "")
 	t.doc.HostKey, t.doc.Pinned = keyDoc(conn.SeenKey()), conn.Pinned
 	detail := t.doc.HostKey.Type + " " + t.doc.HostKey.Fingerprint
@@ -138,9 +151,11 @@ func (t *tester) connect(ctx context.Context, hostArg string, flags sshconfig.Fl
 		t.add("host-key", wire.StepOK, begin, detail+", pinned", "")
 		return conn, nil
 	}
+
 	for _, ev := range conn.Evidence {
 		detail += "; " + ev.String()
 	}
+
 	if len(by.Fingerprints) > 0 || by.Trust != "" {
 		how, err := t.Decide(ctx, conn.SeenKey(), by)
 		if err == nil {
@@ -153,6 +168,7 @@ func (t *tester) connect(ctx context.Context, hostArg string, flags sshconfig.Fl
 			return nil, err
 		}
 	}
+
 	t.add("host-key", wire.StepWarn, begin, detail+"; not confirmed yet", "compare the fingerprint with the one on the host, and then run "+
 		hostshell.CommandLine(slices.Concat([]string{"fleet", "install", hostArg}, flags.Args(), []string{"--fingerprint", t.doc.HostKey.Fingerprint})))
 	return conn, nil
@@ -164,6 +180,7 @@ func (t *tester) platform(ctx context.Context, conn *ssh.Conn, scope string) (*h
 	if scope == agentpath.System {
 		asks = append(asks, hostshell.AskSudo)
 	}
+
 	f, err := conn.Facts(ctx, asks...)
 	if err == nil && (scope == agentpath.System || (scope == "" && f.UID == 0)) {
 		scope = agentpath.System
@@ -173,24 +190,29 @@ func (t *tester) platform(ctx context.Context, conn *ssh.Conn, scope string) (*h
 		t.failed("platform", begin, err)
 		return nil, err
 	}
+
 	if err := checkPlatform(f, scope); err != nil {
 		t.failed("platform", begin, err)
 	} else {
 		t.add("platform", wire.StepOK, begin, fmt.Sprintf("%s, %s, process 1 is %s", f, f.OSRelease["PRETTY_NAME"], f.Init), "")
 	}
+
 	if f.GOOS == "" {
 		return nil, f.Supported()
 	}
+
 	t.add("shell", wire.StepOK, begin, path.Base(f.Shell)+", script round trip "+f.RoundTrip.Round(time.Millisecond).String(), "")
 	if off := f.ClockOffset; off > f.RoundTrip+2*time.Second || -off > f.RoundTrip+2*time.Second {
 		t.add("clock", wire.StepWarn, begin, fmt.Sprintf("the machine's clock is off by about %s", off.Round(time.Second)),
 			"set the clock, or run an NTP client on the machine")
 	}
+
 	if f.GitVer != "" {
 		t.add("git", wire.StepOK, begin, f.GitVer, "")
 	} else {
 		t.add("git", wire.StepWarn, begin, "git is not installed", "install git on the machine if workspaces need repositories")
 	}
+
 	return f, nil
 }
 
@@ -214,6 +236,7 @@ func (t *tester) managers(ctx context.Context, conn *ssh.Conn, h *hostshell.Remo
 	var unwritable error // the result of checkServiceFiles for the best service manager
 	managers := t.Managers(facts.GOOS, facts.GOARCH)
 	why := managers.Refused
+
 	begin := time.Now()
 	for _, name := range managers.Names {
 		begin := time.Now()
@@ -223,6 +246,7 @@ func (t *tester) managers(ctx context.Context, conn *ssh.Conn, h *hostshell.Remo
 			why = append(why, name+": "+err.Error())
 			continue
 		}
+
 		d, err := m.Detect(ctx, h.For(m.Description()))
 		switch {
 		case err != nil:
@@ -243,8 +267,10 @@ func (t *tester) managers(ctx context.Context, conn *ssh.Conn, h *hostshell.Remo
 				t.linger(ctx, m, h)
 			}
 		}
+
 		t.CloseManager(m)
 	}
+
 	if ctx.Err() != nil { // an interrupt makes plugins fail
 		t.failed("service", begin, ctx.Err())
 	} else if best == 0 {
@@ -274,6 +300,7 @@ func (t *tester) probes(ctx context.Context, h *hostshell.Remote, run ProbeRunne
 	if err != nil {
 		t.add("probes", wire.StepWarn, begin, err.Error(), "")
 	}
+
 	n := 0
 	for probe, list := range found {
 		for _, f := range list {
@@ -297,11 +324,13 @@ func (t *tester) artifact(ctx context.Context, h *hostshell.Remote, facts *hosts
 		t.failed("artifact", begin, err)
 		return
 	}
+
 	a, err := t.Artifacts.Stock(f.OS, f.Arch)
 	if err != nil {
 		t.failed("artifact", begin, err)
 		return
 	}
+
 	detail := fmt.Sprintf("%s, %.1f MiB, signed by %s", a.Manifest.Version, float64(a.Manifest.Archive.Size)/(1<<20), a.SignedBy)
 	full := checkSpace(facts)
 	if h.Phase == sdk.PhaseUnconfirmed {
@@ -312,6 +341,7 @@ func (t *tester) artifact(ctx context.Context, h *hostshell.Remote, facts *hosts
 		t.add("artifact", wire.StepOK, begin, detail, "")
 		return
 	}
+
 	ok, err := steps.Intact(ctx, h, h.DataDir, a)
 	switch {
 	case err != nil:

@@ -55,6 +55,7 @@ func (e *Env) Tryout(ctx context.Context, o Options) (*Tryout, error) {
 		conn:     e.newOwnedSSH(o.Host, o.SSH),
 		name:     "fleet-try-" + hex.EncodeToString(nonce[:]),
 	}
+
 	t.scopeGiven = o.Scope != ""
 	contact := firstContact{t.conn, o.Confirm, t.progress.Doc}
 	err := t.progress.Steps(ctx, []steps.NamedStep{
@@ -66,6 +67,7 @@ func (e *Env) Tryout(ctx context.Context, o Options) (*Tryout, error) {
 		t.Close()
 		return nil, err
 	}
+
 	return t, nil
 }
 
@@ -80,13 +82,16 @@ func (t *Tryout) platform(ctx context.Context, scope string) (bool, string, erro
 	if err != nil {
 		return false, "", err
 	}
+
 	if err := facts.Supported(); err != nil {
 		return false, "", err
 	}
+
 	scope = cmp.Or(scope, steps.DefaultScope(facts))
 	if err := steps.AskSudo(ctx, t.conn, facts, scope); err != nil {
 		return false, "", err
 	}
+
 	return false, facts.String(), t.useScope(ctx, facts, scope)
 }
 
@@ -109,6 +114,7 @@ func (t *Tryout) FitScope(ctx context.Context, m osservice.Manager) error {
 		found, err := m.Detect(ctx, h) // the conformance checks report an error
 		return err == nil && slices.Contains(found.Scopes, scope)
 	}
+
 	return t.progress.Step(ctx, "scope", func(ctx context.Context) (bool, string, error) {
 		if t.inst.Scope == agentpath.System || offers(ctx, sdk.ScopeUser) {
 			return false, t.inst.Scope, nil
@@ -146,18 +152,22 @@ func (t *Tryout) Prepare(ctx context.Context) (sdk.Spec, error) {
 	if err := checkPlatform(inst.Facts, inst.Scope); err != nil {
 		return sdk.Spec{}, err
 	}
+
 	art, err := t.env.Artifacts.Stock(inst.Facts.GOOS, inst.Facts.GOARCH)
 	if err != nil {
 		return sdk.Spec{}, err
 	}
+
 	if err := inst.MakeDataDir(ctx); err != nil {
 		return sdk.Spec{}, err
 	}
+
 	if inst.Scope == agentpath.User {
 		if _, err := t.conn.RunOK(ctx, hostshell.Script{Args: []string{inst.Dirs.Runtime}, Body: `umask 077; mkdir "$1"`}); err != nil {
 			return sdk.Spec{}, err
 		}
 	}
+
 	err = t.progress.Step(ctx, "upload", func(ctx context.Context) (bool, string, error) {
 		how, err := inst.Send(ctx, art)
 		if err != nil {
@@ -171,6 +181,7 @@ func (t *Tryout) Prepare(ctx context.Context) (sdk.Spec, error) {
 	if err != nil {
 		return sdk.Spec{}, err
 	}
+
 	t.spec = osservice.Spec(inst.Dirs, inst.Scope, inst.Facts.User)
 	t.spec.Name = t.name
 	return t.spec, osservice.MakeLogDir(ctx, inst.Remote, t.spec)
@@ -185,14 +196,17 @@ func (t *Tryout) Write(ctx context.Context, files []sdk.File) error {
 		if err != nil {
 			return err
 		}
+
 		for d := range strings.Lines(string(b)) {
 			t.dirs = append(t.dirs, strings.TrimSuffix(d, "\n"))
 		}
+
 		t.written = append(t.written, f)
 		if _, err := t.inst.Remote.WriteFile(ctx, f.Path, f.Content, f.Mode, root); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -223,11 +237,14 @@ func (t *Tryout) Clean(ctx context.Context) error {
 	// The timeout allows for a service that is still shutting down.
 	ctx, cancel := context.WithTimeout(ctx, 45*time.Second)
 	defer cancel()
+
 	if err := t.Remove(ctx, t.written); err != nil {
 		return err
 	}
+
 	slices.Sort(t.dirs)
 	slices.Reverse(t.dirs) // a directory comes before its parent
+
 	// Pass the name and the paths on standard input. The script searches the process list for this name, and would match
 	// itself if the name were in an argument.
 	lines := append([]string{t.name, t.inst.Dirs.Data, t.inst.Dirs.Runtime, t.inst.Facts.Home}, t.dirs...)
@@ -255,12 +272,14 @@ find /etc/ /var/ /opt/ /srv/ /usr/local/ "$home/" -maxdepth 3 -xdev -type d -nam
 done
 for d; do rmdir -- "$d" 2>/dev/null || [ ! -d "$d" ] || printf 'this directory is not empty and stays: %s\n' "$d"; done
 true`})
+
 	switch {
 	case err != nil:
 		return fmt.Errorf("cannot remove %s on the machine: %w", t.inst.Dirs.Data, err)
 	case len(out) > 0:
 		return errors.New(strings.ReplaceAll(strings.TrimSpace(string(out)), "\n", "; "))
 	}
+
 	return nil
 }
 
@@ -282,6 +301,7 @@ func (t *Tryout) Reach(ctx context.Context, dial func(ctx context.Context, targe
 		}
 		conns[i] = c
 	}
+
 	var both errgroup.Group
 	for i, c := range conns {
 		both.Go(func() error {
@@ -293,6 +313,7 @@ func (t *Tryout) Reach(ctx context.Context, dial func(ctx context.Context, targe
 			return err
 		})
 	}
+
 	return both.Wait()
 }
 

@@ -34,6 +34,7 @@ func (e *Env) Uninstall(ctx context.Context, l sshlink.Link) (*wire.Install, err
 	if err != nil {
 		return op.progress.Doc, err
 	}
+
 	return op.progress.Doc, e.Links.Forget(ctx, l.Machine)
 }
 
@@ -51,6 +52,7 @@ func (op *uninstaller) removeAll(ctx context.Context) error {
 	if err := op.mayDelete(ctx, nil); err != nil {
 		return err
 	}
+
 	if !op.env.AcceptLostWork {
 		name := printable.Shell(cmp.Or(op.link.Name, op.link.Machine))
 		noWork := func(ctx context.Context) error { return op.inst.RequireNoWork(ctx, name, "") }
@@ -58,26 +60,31 @@ func (op *uninstaller) removeAll(ctx context.Context) error {
 			return err
 		}
 	}
+
 	unregister := func(ctx context.Context) (bool, string, error) {
 		return op.inst.UnregisterOverSSH(ctx, op.env.AcceptLostWork)
 	}
 	if err := op.progress.Step(ctx, "service", unregister); err != nil {
 		return err
 	}
+
 	if err := op.progress.Step(ctx, "delete", op.deleteRecord); err != nil {
 		if ctx.Err() != nil {
 			err = steps.AddHint(err, "to continue, run the same command again")
 		}
 		return steps.AddHint(err, "the service is already removed; to restore it, run: "+op.inst.InstallCommand())
 	}
+
 	if err := op.env.settleKeys(ctx, op.progress, op.inst.Remote, op.inst.Facts.Home, op.link.UninstallAtHost()); err != nil {
 		return err
 	}
+
 	if !op.env.AcceptLostWork {
 		if err := op.inst.SaveKeptWork(ctx, op.progress); err != nil {
 			return err
 		}
 	}
+
 	return op.progress.Step(ctx, "files", op.inst.RemoveFiles)
 }
 
@@ -121,6 +128,7 @@ func (op *uninstaller) mayDelete(ctx context.Context, missing error) error {
 		return fault.New(fault.Refused, "agent_elsewhere", "nothing was removed: %v, but %s checked in with the plane recently", missing, row.Name).
 			WithHint("to set the correct destination, run: fleet host link %s HOST\nto delete only the record, run: fleet delete %s", row.ID, row.ID)
 	}
+
 	me, err := op.env.Whoami(ctx)
 	if err == nil && me.Kind == "token" {
 		return fault.New(fault.Refused, wire.CodeForbidden, "nothing was removed: an automation token cannot delete a machine")
@@ -129,6 +137,7 @@ func (op *uninstaller) mayDelete(ctx context.Context, missing error) error {
 		return fault.New(fault.Refused, wire.CodeForbidden, "nothing was removed: the machine belongs to another user").
 			WithHint("ask %s, an operator or an owner of the plane", row.Owner)
 	}
+
 	return err
 }
 
@@ -145,9 +154,11 @@ func openToRemove(ctx context.Context, host *search, onlyScope string) (inst *st
 	if err != nil {
 		return nil, false, err
 	}
+
 	if err := inst.LockAndReadToRemove(ctx); err != nil {
 		return nil, false, err
 	}
+
 	inst.SettleRuntime()
 	return inst, false, inst.Claim(ctx)
 }

@@ -35,6 +35,7 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, erro
 	op := &hostUninstaller{env: e, conn: e.newOwnedSSH(o.Host, o.SSH), scope: o.Scope, ignoreMissing: o.IgnoreMissing, onlyID: o.OnlyID}
 	op.conn.sudo = o.Sudo
 	defer op.close()
+
 	contact := firstContact{op.conn, o.Confirm, p.Doc}
 	err := p.Steps(ctx, []steps.NamedStep{
 		{Name: "connect", Do: contact.connect},
@@ -44,6 +45,7 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, erro
 	if err != nil {
 		return p.Doc, err
 	}
+
 	settleKeys := func() error {
 		again := sshlink.Link{Machine: op.was.Machine, Host: o.Host, SSHArgs: o.SSH.Args()}
 		if o.Sudo {
@@ -51,9 +53,11 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, erro
 		}
 		return e.settleKeys(ctx, p, hostshell.NewRemote(op.conn, op.facts), op.facts.Home, again.UninstallAtHost())
 	}
+
 	if op.inst == nil {
 		return p.Doc, settleKeys()
 	}
+
 	err = p.Steps(ctx, []steps.NamedStep{
 		{Name: "work", Do: op.work},
 		{Name: "service", Do: op.service},
@@ -68,6 +72,7 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, erro
 	if err == nil {
 		err = settleKeys()
 	}
+
 	return p.Doc, cmp.Or(err, op.undeleted)
 }
 
@@ -83,6 +88,7 @@ func (op *hostUninstaller) find(ctx context.Context) (bool, string, error) {
 	if err != nil {
 		return false, "", err
 	}
+
 	op.facts = host.facts
 	op.inst, _, err = openToRemove(ctx, host, op.scope)
 	if op.ignoreMissing && steps.HasCode(err, codeNotInstalled) {
@@ -91,12 +97,14 @@ func (op *hostUninstaller) find(ctx context.Context) (bool, string, error) {
 	if err != nil {
 		return false, "", err
 	}
+
 	if op.was, err = op.inst.ReadAdmission(ctx); err != nil {
 		return false, "", err
 	}
 	if other := op.was.Machine; op.onlyID != "" && other != "" && other != op.onlyID {
 		return false, "", fault.New(fault.Refused, wire.CodeConflict, "nothing was removed because the agent on the host is now %s, not %s", other, op.onlyID)
 	}
+
 	op.stays = op.whyRecordStays(ctx, op.was)
 	return false, op.inst.Dirs.Data, nil
 }
@@ -120,6 +128,7 @@ func (op *hostUninstaller) deleteRecord(ctx context.Context) (bool, string, erro
 	if op.stays != "" {
 		return true, "no record was deleted: " + op.stays, nil
 	}
+
 	machine := op.was.Machine
 	_, err := op.env.Plane.Delete(ctx, machine)
 	if err != nil && !steps.UnknownAtPlane(err) {
@@ -128,10 +137,12 @@ func (op *hostUninstaller) deleteRecord(ctx context.Context) (bool, string, erro
 			WithHint("fleet delete %s", machine)
 		return true, "cannot delete " + machine + " from the plane: " + err.Error(), ctx.Err()
 	}
+
 	linkErr := op.env.Links.Forget(ctx, machine)
 	if err != nil {
 		return true, "already deleted", linkErr
 	}
+
 	return false, machine, linkErr
 }
 
@@ -146,10 +157,12 @@ func (op *hostUninstaller) whyRecordStays(ctx context.Context, was steps.Admissi
 	if was.Machine == "" {
 		return "the agent has no credential"
 	}
+
 	later := "; if " + was.Plane + " still lists the machine, run: fleet delete " + was.Machine
 	if op.env.Plane == nil {
 		return "you are not logged in" + later
 	}
+
 	row, err := op.env.Plane.Machine(ctx, was.Machine)
 	switch {
 	case steps.UnknownAtPlane(err) && was.Plane == op.env.PlaneURL:
@@ -159,11 +172,13 @@ func (op *hostUninstaller) whyRecordStays(ctx context.Context, was steps.Admissi
 	case err != nil:
 		return err.Error() + later
 	}
+
 	id, _, err := op.inst.AskAgent(ctx)
 	checks := err == nil && id.Row != nil && id.Row.Fresh
 	if row.CloneSuspected || (Running(row) && !checks) {
 		return "a copy of this machine appears to be running on another host; if there is no copy, run: fleet delete " + was.Machine
 	}
+
 	return ""
 }
 

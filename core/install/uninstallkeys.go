@@ -27,11 +27,13 @@ func (e *Env) settleKeys(ctx context.Context, p *steps.Progress, host *hostshell
 	if err != nil && e.RemoveKeys && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	own := e.ownKeys()
 	rest, names := signerfile.WithoutTeamLogins(string(content), own)
 	if len(names) == 0 {
 		return nil
 	}
+
 	people := strings.Join(names, ", ")
 	return p.Step(ctx, StepKeys, func(ctx context.Context) (bool, string, error) {
 		switch {
@@ -43,10 +45,12 @@ func (e *Env) settleKeys(ctx context.Context, p *steps.Progress, host *hostshell
 		case len(own) == 0:
 			return false, "", fmt.Errorf("fleet does not know which key in %s is yours, because you are not logged in", file)
 		}
+
 		target, err := host.RunOK(ctx, false, hostshell.Script{Args: []string{file}, Body: `if [ -L "$1" ]; then readlink -f "$1"; fi`})
 		if err != nil {
 			return false, "", err
 		}
+
 		file := cmp.Or(strings.TrimSuffix(string(target), "\n"), file) // a symbolic link stays one
 		_, err = host.WriteFile(ctx, file, []byte(cmp.Or(rest, "\n")), 0o600, false)
 		return false, "removed the keys of " + people + " from " + file, err

@@ -25,6 +25,7 @@ func (e *Env) Update(ctx context.Context, l sshlink.Link) (*wire.Install, error)
 		return doc, err
 	}
 	defer disconnect()
+
 	update := steps.RequestedUpdate
 	if _, err := m.match(ctx); err != nil {
 		if _, down := m.inst.Status(ctx); down == nil || !m.matchesWhileDown(ctx, err) {
@@ -32,17 +33,21 @@ func (e *Env) Update(ctx context.Context, l sshlink.Link) (*wire.Install, error)
 		}
 		update = steps.RepairingUpdate
 	}
+
 	recipe, err := e.Artifacts.WithAll(m.inst.Facts.GOOS, m.inst.Facts.GOARCH, e.Losses.Remove...)
 	if err != nil {
 		return doc, err
 	}
+
 	if err := m.inst.CheckPluginsKept(ctx, recipe.Contents, e.Losses); err != nil {
 		return doc, err
 	}
+
 	art, err := artifactFor(ctx, m.inst, m.inst.Found.Current, recipe)
 	if err != nil {
 		return doc, err
 	}
+
 	changed, err := update(m.progress, m.inst, art).Run(ctx)
 	if err != nil {
 		return doc, m.inst.SuggestOverwrite(ctx, m.progress, err)
@@ -50,6 +55,7 @@ func (e *Env) Update(ctx context.Context, l sshlink.Link) (*wire.Install, error)
 	if changed {
 		err = m.recordVersion(ctx, art.ID)
 	}
+
 	return doc, err
 }
 
@@ -64,6 +70,7 @@ func (e *Env) UpdateOver(ctx context.Context, conn *ssh.Conn, l sshlink.Link, ru
 	if err != nil {
 		return nil, err
 	}
+
 	art, err := e.Artifacts.Stock(facts.GOOS, facts.GOARCH)
 	if err != nil {
 		if fault.Of(err).Code == "no_artifact" { // the newer artifact is for another platform
@@ -71,21 +78,25 @@ func (e *Env) UpdateOver(ctx context.Context, conn *ssh.Conn, l sshlink.Link, ru
 		}
 		return nil, err
 	}
+
 	m := e.newLinked(l)
 	doc := m.progress.Doc
 	doc.Artifact = &wire.InstallArtifact{Version: art.Manifest.Version, SHA256: art.ID}
 	if !artifact.Newer(art.Manifest.Version, runs) {
 		return doc, ErrNothing
 	}
+
 	disconnect, err := m.connectOver(ctx, conn, openToChange)
 	if err != nil {
 		return doc, err
 	}
 	defer disconnect()
+
 	id, err := m.match(ctx)
 	if err != nil {
 		return doc, err
 	}
+
 	// Ask the agent for its version again, because another person may have updated the machine.
 	st, err := m.inst.Status(ctx)
 	switch {
@@ -102,16 +113,19 @@ func (e *Env) UpdateOver(ctx context.Context, conn *ssh.Conn, l sshlink.Link, ru
 			path.Join(m.inst.Dirs.Data, agentpath.SkippedVersionFile)).
 			WithHint("run fleet update %s to install version %s anyway", l.Machine, art.Manifest.Version)
 	}
+
 	if err := refuseSkipped(ctx, m.inst, l.Machine, art); err != nil {
 		return doc, err
 	}
 	if art, err = e.withSamePlugins(ctx, m.inst); err != nil {
 		return doc, err
 	}
+
 	changed, err := steps.AutomaticUpdate(m.progress, m.inst, art).Run(ctx)
 	if !changed {
 		return doc, err
 	}
+
 	return doc, m.recordVersion(ctx, art.ID)
 }
 

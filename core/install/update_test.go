@@ -30,14 +30,17 @@ func stockOf(t *testing.T, host *hostshell.Facts, version string) (*addplugins.C
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	build := artifact.Build{OS: host.GOOS, Arch: host.GOARCH, Version: version, Out: t.TempDir(), Files: map[string][]byte{}}
 	for _, name := range []string{artifact.Agent, artifact.Shim, artifact.Probes, artifact.Plugins, artifact.Lock} {
 		build.Files[name] = []byte("{}")
 	}
+
 	id, err := build.Write(key)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return &addplugins.Composer{Dirs: []string{build.Out}, Signers: artifact.Signers{key.PublicKey()}, Catalog: new(plugin.Catalog)}, id
 }
 
@@ -45,6 +48,7 @@ func TestWhatStopsAutomaticUpdate(t *testing.T) { // R2, R4, R5
 	tier.NeedLinux(t) // an artifact for macOS needs real programs
 	host := machineOnLoopback(t).inst
 	conn := host.Conn.(sshConnection).current()
+
 	stock, id := stockOf(t, host.Facts, "2.0.0")
 	for name, c := range map[string]struct {
 		knownAs, runs, machine, skipped string
@@ -69,12 +73,14 @@ func TestWhatStopsAutomaticUpdate(t *testing.T) { // R2, R4, R5
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		agent := identified{id: wire.Identity{UID: host.Facts.UID, Row: &wire.IdentityRow{Machine: cmp.Or(c.machine, "m_1"), Fresh: !c.stale}}}
 		agent.status = wire.AgentStatus{Version: cmp.Or(c.runs, "1.0.0"), Forwards: 1}
 		env := installerOf(t, toAgent{}).env
 		env.Artifacts = stock
 		env.Open = func(context.Context, *fleetssh.Conn, agentpath.Dirs) (steps.Agent, error) { return agent, nil }
 		conn.Pinned = !c.unpinned
+
 		_, err = env.UpdateOver(t.Context(), conn, sshlink.Link{Machine: "m_1", Scope: agentpath.User, DataDir: data}, cmp.Or(c.knownAs, "1.0.0"))
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: got %v, want %q", name, err, c.want)

@@ -20,15 +20,18 @@ func SignChange(c *command.Call, p *localstate.Plane, nonce string, change wire.
 	if strings.ContainsFunc(change.Method+change.Path+nonce, unprintable) {
 		return "", fault.Usagef("cannot sign: the request or the plane's nonce contains an unprintable character")
 	}
+
 	key, done, err := changeKey(c, p, touch)
 	if err != nil {
 		return "", err
 	}
 	defer done()
+
 	sig, err := sshsig.Sign(bytes.NewReader(wire.ChangeMessage(nonce, p.URL(), change)), key, sshsig.HashSHA512, wire.NamespaceChange)
 	if err != nil {
 		return "", fmt.Errorf("signing with the key %s failed: %w", ssh.FingerprintSHA256(key.PublicKey()), err)
 	}
+
 	return wire.ChangeSignature{Nonce: nonce, Signature: sig.Marshal()}.String(), nil
 }
 
@@ -40,6 +43,7 @@ func changeKey(c *command.Call, p *localstate.Plane, touch bool) (ssh.Signer, fu
 	if touch {
 		return securityKey(c, p)
 	}
+
 	key, done, err := Login(c, "--key", "", p)
 	if err == nil && ssh.FingerprintSHA256(key.PublicKey()) == p.Login().Key() {
 		return key, done, nil
@@ -47,6 +51,7 @@ func changeKey(c *command.Call, p *localstate.Plane, touch bool) (ssh.Signer, fu
 	if err == nil {
 		done()
 	}
+
 	return nil, nil, fault.New(fault.NeedPerson, wire.CodeSignatureRequired,
 		"cannot sign this change: your login key %s is neither in the ssh-agent nor in ~/.ssh", p.Login().Key()).
 		WithHint("log in with fleet login %s --key FILE, and run the command again within ten minutes", command.Quote(p.URL()))

@@ -34,23 +34,28 @@ func writeNewKey(file string) error {
 	if _, err := os.Lstat(file + ".pub"); err == nil {
 		return fmt.Errorf("%s.pub exists without its private key", file)
 	}
+
 	public, private, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		return err
 	}
+
 	block, err := ssh.MarshalPrivateKey(private, "")
 	if err != nil {
 		return err
 	}
+
 	sshPublic, err := ssh.NewPublicKey(public)
 	if err != nil {
 		return err
 	}
+
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return err
 	}
 	if err := durable.CreateFile(file, pem.EncodeToMemory(block), 0o600); err != nil {
 		return err
 	}
+
 	return durable.CreateFile(file+".pub", ssh.MarshalAuthorizedKey(sshPublic), 0o644)
 }

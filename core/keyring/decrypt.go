@@ -26,8 +26,10 @@ func Decrypter(c *command.Call, public ssh.PublicKey, named ...string) (age.Iden
 	if err != nil {
 		return nil, err
 	}
+
 	keys := openKeyring(c)
 	defer keys.close()
+
 	keys.addConfigured()
 	fingerprint := ssh.FingerprintSHA256(public)
 	for _, path := range append(named, keys.files...) {
@@ -36,16 +38,19 @@ func Decrypter(c *command.Call, public ssh.PublicKey, named ...string) (age.Iden
 		if err != nil {
 			continue
 		}
+
 		private, err := ssh.ParseRawPrivateKey(text)
 		if locked, isLocked := errors.AsType[*ssh.PassphraseMissingError](err); isLocked {
 			if locked.PublicKey == nil || ssh.FingerprintSHA256(locked.PublicKey) == fingerprint { // a PEM file hides its public key
 				return agessh.NewEncryptedSSHIdentity(public, text, func() ([]byte, error) { return askPassphrase(c, path) })
 			}
 		}
+
 		if signer, err := ssh.NewSignerFromKey(private); err == nil && ssh.FingerprintSHA256(signer.PublicKey()) == fingerprint {
 			return agessh.ParseIdentity(text)
 		}
 	}
+
 	return nil, fault.New(fault.Usage, "no_key", "cannot find the private key file for %s, which is needed because an ssh-agent cannot decrypt", fingerprint).
 		WithHint("specify the file with --key; if the key is in a password manager, export it first")
 }
@@ -56,17 +61,20 @@ func askPassphrase(c *command.Call, path string) ([]byte, error) {
 		return nil, fmt.Errorf("%s has a passphrase, so run this command in a terminal", path)
 	}
 	defer tty.Close()
+
 	release, err := promptlock.Take(c.Context(), tty)
 	if err != nil {
 		return nil, err
 	}
 	defer release()
+
 	// In raw mode, Ctrl-C ends the prompt and not the process, so the terminal always gets its echo back.
 	state, err := term.MakeRaw(int(tty.Fd()))
 	if err != nil {
 		return nil, err
 	}
 	defer term.Restore(int(tty.Fd()), state)
+
 	passphrase, err := term.NewTerminal(tty, "").ReadPassword("Passphrase for " + printable.Line(path) + ": ")
 	return []byte(passphrase), cmp.Or(c.Context().Err(), err)
 }

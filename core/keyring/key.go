@@ -63,6 +63,7 @@ func (k *Key) open() error {
 	if err != nil {
 		return err
 	}
+
 	// Do not fall back to a different key. If the machine does not accept that key, the person would find out
 	// only when the machine fetches the order.
 	if fp := k.Plane.Login().Key(); !k.Source.namesKey() && fp != "" && fp != ssh.FingerprintSHA256(signer.PublicKey()) {
@@ -71,6 +72,7 @@ func (k *Key) open() error {
 			"cannot sign the order: your login key %s is neither in the ssh-agent nor in ~/.ssh", fp).
 			WithHint("specify the key with --sign-key FILE")
 	}
+
 	k.Signer = signer
 	k.done = done
 	k.since = time.Now()

@@ -62,11 +62,13 @@ func openKeyring(c *command.Call) *keyring {
 	if home == "" {
 		home, _ = os.UserHomeDir()
 	}
+
 	if home != "" {
 		for _, name := range sshconfig.DefaultKeyNames() {
 			k.files = append(k.files, filepath.Join(home, ".ssh", name))
 		}
 	}
+
 	return k
 }
 
@@ -80,15 +82,18 @@ func (k *keyring) addAgent(socket string) {
 	if socket == "" {
 		return
 	}
+
 	conn, err := net.DialTimeout("unix", socket, 5*time.Second)
 	if err != nil {
 		k.agentErr = err
 		return
 	}
+
 	stop := context.AfterFunc(k.call.Context(), func() { conn.Close() })
 	k.closers = append(k.closers, func() { stop(); conn.Close() })
 	signers, err := fleetssh.AgentKeys(conn, agent.NewClient(conn), 2*time.Minute) // allow time to touch a security key
 	k.agentErr = err
+
 	for _, s := range signers {
 		if cert := fleetssh.CertificateOf(s.PublicKey()); cert != nil {
 			k.expiries[ssh.FingerprintSHA256(cert.Key)] = fleetssh.Expiry(cert)
@@ -105,15 +110,18 @@ func (k *keyring) addConfigured() {
 	if k.configured {
 		return
 	}
+
 	k.configured = true
 	config, err := localstate.SSHResolver(k.call.Getenv).Resolve(k.call.Context(), signingHost, sshconfig.Flags{})
 	if err != nil {
 		cmdflags.Verbosef(k.call, "cannot look for keys in the ssh configuration: %v", err)
 		return
 	}
+
 	if config.IdentityAgent != k.call.Getenv("SSH_AUTH_SOCK") {
 		k.addAgent(config.IdentityAgent)
 	}
+
 	for _, file := range config.IdentityFiles {
 		if config.IdentityFileSet && !slices.Contains(k.files, file) {
 			k.files = append(k.files, file)
@@ -140,6 +148,7 @@ func (k *keyring) usable() ([]candidate, error) {
 		if _, err := os.Stat(path); err != nil {
 			continue
 		}
+
 		s, err := NewSource("", path).signer(k.inAgents)
 		switch {
 		case err == nil:
@@ -151,11 +160,13 @@ func (k *keyring) usable() ([]candidate, error) {
 			k.unusableFiles = append(k.unusableFiles, path)
 		}
 	}
+
 	var distinct []candidate
 	for _, c := range found {
 		if withFingerprint(distinct, ssh.FingerprintSHA256(c.signer.PublicKey())) == nil {
 			distinct = append(distinct, c)
 		}
 	}
+
 	return distinct, nil
 }

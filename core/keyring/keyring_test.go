@@ -33,13 +33,16 @@ func newKeyHome(t *testing.T) *keyHome {
 	if err != nil {
 		t.Skip("ssh is not installed")
 	}
+
 	h := &keyHome{dir: t.TempDir(), key: ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))}
 	block, err := ssh.MarshalPrivateKeyWithPassphrase(h.key, "", []byte("secret"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	h.write(t, ".ssh/id_ed25519", string(pem.EncodeToMemory(block)))
 	h.write(t, ".ssh/config", "")
+
 	// ssh ignores HOME, so this one names the configuration.
 	h.write(t, "bin/ssh", "#!/bin/sh\nexec "+real+" -F "+h.dir+"/.ssh/config \"$@\"\n")
 	t.Setenv("PATH", h.dir+"/bin:"+os.Getenv("PATH"))
@@ -70,6 +73,7 @@ func (h *keyHome) serve(t *testing.T, keys agent.Agent) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var serving sync.WaitGroup
 	serving.Go(func() {
 		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
@@ -104,6 +108,7 @@ func TestEncryptedKeyGetsHintToLoadIt(t *testing.T) {
 	if !strings.Contains(f.Hint, "ssh-add "+h.dir+"/.ssh/id_ed25519") || strings.Contains(f.Hint, "ssh-keygen") {
 		t.Errorf("the hint is %q", f.Hint)
 	}
+
 	if onMac := fleetssh.AddCommand("darwin", "key"); !strings.Contains(onMac, "--apple-load-keychain") {
 		t.Errorf("the hint on a Mac is %q", onMac)
 	}

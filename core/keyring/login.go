@@ -27,16 +27,19 @@ func (k *keyring) find(flag string, fingerprints []string, known *localstate.Pla
 		fingerprints = append([]string{known.Login().Key()}, fingerprints...)
 		k.files = append(k.files, known.Login().KeyFile())
 	}
+
 	for {
 		all, err := k.usable()
 		if err != nil {
 			return nil, err
 		}
+
 		for _, fingerprint := range fingerprints {
 			if s := withFingerprint(all, fingerprint); s != nil {
 				return s, nil
 			}
 		}
+
 		if k.configured {
 			return nil, k.notFound(flag, fingerprints)
 		}
@@ -66,6 +69,7 @@ func (k *keyring) choose(flag string, known *localstate.Plane) (ssh.Signer, erro
 	if known != nil {
 		remembered = known.Login().Key()
 	}
+
 	if known != nil && known.Login().KeyFile() != "" {
 		s, err := k.named(NewSource(flag, known.Login().KeyFile()))
 		if errors.Is(err, fault.ErrReadInterrupted) {
@@ -75,13 +79,16 @@ func (k *keyring) choose(flag string, known *localstate.Plane) (ssh.Signer, erro
 			return s, nil
 		}
 	}
+
 	all, err := k.usable()
 	if err != nil {
 		return nil, err
 	}
+
 	if s := withFingerprint(all, remembered); s != nil {
 		return s, nil
 	}
+
 	if len(all) == 0 || remembered != "" {
 		k.addConfigured()
 		wider, err := k.usable()
@@ -95,19 +102,24 @@ func (k *keyring) choose(flag string, known *localstate.Plane) (ssh.Signer, erro
 			all = wider
 		}
 	}
+
 	if len(all) == 0 {
 		return nil, k.noKey(flag)
 	}
+
 	for _, err := range k.unusable {
 		cmdflags.Verbosef(k.call, "%v", err)
 	}
+
 	if len(all) == 1 {
 		return all[0].signer, nil
 	}
+
 	var list []string
 	for _, c := range all {
 		list = append(list, fmt.Sprintf("%s %s (%s)", c.signer.PublicKey().Type(), ssh.FingerprintSHA256(c.signer.PublicKey()), c.from))
 	}
+
 	return nil, fault.New(fault.Usage, "which_key", "found %d keys; choose one with %s", len(all), flag).WithHint("%s", strings.Join(list, "\n"))
 }
 
@@ -122,9 +134,11 @@ func (k *keyring) noKey(flag string) error {
 		}
 		return f.WithHint("load your key into ssh-agent first: %s", hint)
 	}
+
 	if k.agentErr != nil { // the agent may have a key, so ErrNoKey is not the cause
 		return fault.New(fault.Usage, "no_key", "%s", ErrNoKey).
 			WithHint("cannot connect to the ssh-agent: %s; start the ssh-agent, or specify a key file with %s", k.agentErr, flag)
 	}
+
 	return fault.New(fault.Usage, "no_key", "%w", ErrNoKey).WithHint("create a key with ssh-keygen -t ed25519, or specify a key file with %s", flag)
 }

@@ -81,12 +81,14 @@ func (s *Source) Open(c *command.Call, known *localstate.Plane) (key ssh.Signer,
 			return key, func() {}, nil
 		}
 	}
+
 	keys := openKeyring(c)
 	key, err = s.openIn(keys, known)
 	if err = cmp.Or(c.Context().Err(), err); err != nil {
 		keys.close()
 		return nil, nil, err
 	}
+
 	return key, keys.close, nil
 }
 
@@ -110,15 +112,18 @@ func (s *Source) Fingerprint() string {
 	if s.read == nil {
 		return ""
 	}
+
 	text, _ := s.read() // Open reports the error
 	public := publicKeyIn(text)
 	if public == nil && s.File() != "" && secret.IsIn(string(text)) { // PEM and PKCS #8 encrypt the public key too
 		text, _ = textfile.ReadFile(s.path+".pub", MaxFile)
 		public = publicKeyIn(text)
 	}
+
 	if public == nil {
 		return ""
 	}
+
 	return ssh.FingerprintSHA256(public)
 }
 
@@ -128,10 +133,12 @@ func (s *Source) signer(inAgents []candidate) (ssh.Signer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the key: %w", err)
 	}
+
 	key, err := fleetssh.ParsePrivateKey(text)
 	if err == nil {
 		return key, nil
 	}
+
 	if key := withFingerprint(inAgents, s.Fingerprint()); key != nil {
 		return key, nil
 	}
@@ -139,6 +146,7 @@ func (s *Source) signer(inAgents []candidate) (ssh.Signer, error) {
 		return nil, fault.Usagef("%s does not contain a complete, unencrypted private key", s.setting).
 			WithHint("preserve the key file's line breaks, or encode the file with base64")
 	}
+
 	load := "load this key into ssh-agent first: " + fleetssh.AddCommand(runtime.GOOS, s.path)
 	switch public := publicKeyIn(text); {
 	case errors.As(err, new(*ssh.PassphraseMissingError)):
@@ -151,6 +159,7 @@ func (s *Source) signer(inAgents []candidate) (ssh.Signer, error) {
 	case public != nil && strings.HasPrefix(public.Type(), "sk-"):
 		return nil, fault.New(fault.Failure, "key_not_in_agent", "the security key %s is not in the ssh-agent", s.path).WithHint("%s", load)
 	}
+
 	return nil, fmt.Errorf("cannot read the key: %s: %w", s.path, err)
 }
 
@@ -162,20 +171,24 @@ func publicKeyIn(text []byte) ssh.PublicKey {
 	if key, err := ssh.ParsePrivateKey(text); err == nil {
 		return key.PublicKey()
 	}
+
 	block, _ := pem.Decode(text)
 	if block == nil {
 		return nil
 	}
+
 	var header struct { // see PROTOCOL.key of OpenSSH; this part is never encrypted
 		Cipher, KDF, KDFOptions string
 		Keys                    uint32
 		Public                  []byte
 		Private                 []byte `ssh:"rest"`
 	}
+
 	body, isOpenSSH := bytes.CutPrefix(block.Bytes, []byte("openssh-key-v1\x00"))
 	if !isOpenSSH || ssh.Unmarshal(body, &header) != nil {
 		return nil
 	}
+
 	public, _ := ssh.ParsePublicKey(header.Public) // nil if it is malformed
 	return withoutCertificate(public)
 }

@@ -18,12 +18,14 @@ func TestInvitedKeyIsFoundBehindIdentityAgent(t *testing.T) {
 	if err := writeNewKey(h.dir + "/.ssh/id_rsa"); err != nil {
 		t.Fatal(err)
 	}
+
 	invited := NewSource("", h.dir+"/.ssh/id_ed25519").Fingerprint()
 	key, done, err := NewSource("--key", "", invited).Open(h.call, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer done()
+
 	if got := ssh.FingerprintSHA256(key.PublicKey()); got != invited {
 		t.Errorf("got the key %s, want %s", got, invited)
 	}

@@ -24,11 +24,13 @@ func SignStatement(c *command.Call, p *localstate.Plane, file string, text []byt
 	if err != nil {
 		return "", fault.Usagef("cannot sign the statement: %s", err)
 	}
+
 	key, done, err := Login(c, "--key", file, p)
 	if err != nil {
 		return "", err
 	}
 	defer done()
+
 	what := "the plane is at " + st.Value()
 	if st.RootsPEM == wire.SystemRoots {
 		what = "the plane has a public certificate, verified by each machine's system roots"
@@ -39,6 +41,7 @@ func SignStatement(c *command.Call, p *localstate.Plane, file string, text []byt
 		}
 		what = "the plane's root is " + pin
 	}
+
 	c.Notef("using the key %s to sign the statement that %s (version %d, for the machines that reach the plane at %s)",
 		ssh.FingerprintSHA256(key.PublicKey()), what, st.Version, strings.Join(st.Planes, ", "))
 	sig, err := artifact.Sign(text, key, wire.NamespaceMaterial)
@@ -54,10 +57,12 @@ func pinOf(rootPEM string) (string, error) {
 	if len(bytes.TrimSpace(rest)) > 0 { // refuse a second certificate, because the person sees only one pin
 		return "", fault.Usagef("the statement contains more than one root certificate")
 	}
+
 	c, err := x509.ParseCertificate(block.Bytes)
 	if err != nil {
 		return "", fault.Usagef("the root certificate in the statement is malformed")
 	}
+
 	sum := sha256.Sum256(c.RawSubjectPublicKeyInfo)
 	return fmt.Sprintf("sha256:%x", sum), nil
 }

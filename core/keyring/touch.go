@@ -50,6 +50,7 @@ func securityKey(c *command.Call, p *localstate.Plane) (key ssh.Signer, done fun
 	if !slices.ContainsFunc(ring.inAgents, isSecurityKey) {
 		ring.addConfigured()
 	}
+
 	done = ring.close
 	var keys []ssh.Signer
 	var names []string
@@ -64,19 +65,23 @@ func securityKey(c *command.Call, p *localstate.Plane) (key ssh.Signer, done fun
 		keys = append(keys, held.signer)
 		names = append(names, fp)
 	}
+
 	if len(keys) == 1 {
 		return keys[0], done, nil
 	}
+
 	done()
 	if len(keys) > 1 {
 		return nil, nil, fault.New(fault.Usage, "which_key", "the ssh-agent has %d security keys", len(keys)).
 			WithHint("log in with the one that you want to use:\n%s", strings.Join(names, "\n"))
 	}
+
 	f := fault.New(fault.Refused, wire.CodeTouchRequired, "this plane requires you to touch a security key, but no security key is loaded in the ssh-agent").
 		WithHint("load it, for example with ssh-add ~/.ssh/id_ed25519_sk")
 	if ring.agentErr != nil {
 		f = f.WithHint("cannot connect to the ssh-agent: %s", ring.agentErr)
 	}
+
 	return nil, nil, f
 }
 
@@ -87,16 +92,19 @@ func Touch(ctx context.Context, c *command.Call, p *localstate.Plane, client *pl
 		return nil, err
 	}
 	defer done()
+
 	ch, err := client.Challenge(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	pub := key.PublicKey()
 	c.Notef("touch your security key %s", ssh.FingerprintSHA256(pub))
 	sig, err := artifact.Sign(wire.AdmitMessage(ch.Nonce, client.URL(), subject), key, wire.NamespaceAdmit)
 	if err != nil {
 		return nil, fmt.Errorf("signing with the security key failed: %w", err)
 	}
+
 	return &wire.Touch{Nonce: ch.Nonce, PublicKey: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(pub))), Signature: string(sig)}, nil
 }
 

@@ -98,6 +98,7 @@ func (s *Server) Do(ctx context.Context, h Hello, route Route) (net.Conn, *Answe
 	h.Command = s.command
 	h.Verbose = s.note != nil
 	h.Hears = s.stderr != nil
+
 	conn, err := s.dial(ctx)
 	for try := 0; ; try++ {
 		var a *Answer
@@ -111,6 +112,7 @@ func (s *Server) Do(ctx context.Context, h Hello, route Route) (net.Conn, *Answe
 				return nil, nil, err
 			}
 		}
+
 		if ctx.Err() != nil {
 			return nil, nil, ctx.Err()
 		}
@@ -126,12 +128,14 @@ func (s *Server) Do(ctx context.Context, h Hello, route Route) (net.Conn, *Answe
 func (s *Server) ask(parent context.Context, conn net.Conn, h Hello, route Route) (*Answer, error) {
 	ctx, cancel := context.WithCancel(parent)
 	defer cancel()
+
 	slow := time.AfterFunc(frozenAfter, func() {
 		if s.Shared() && s.frozen(ctx) {
 			cancel()
 		}
 	})
 	defer slow.Stop()
+
 	stop := context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })
 	a, err := s.exchange(conn, h, route)
 	switch {
@@ -140,6 +144,7 @@ func (s *Server) ask(parent context.Context, conn net.Conn, h Hello, route Route
 	case parent.Err() != nil:
 		return nil, parent.Err()
 	}
+
 	return nil, fault.New(fault.Unreachable, "mux", "the background process for shared connections (fleet-host) is not responding").
 		WithHint("use --no-mux to run the command without shared connections")
 }
@@ -167,6 +172,7 @@ func (s *Server) exchange(conn net.Conn, h Hello, route Route) (*Answer, error) 
 	if WriteMessage(conn, h) != nil {
 		return nil, errGone
 	}
+
 	for first := true; ; first = false {
 		var a Answer
 		err := ReadMessage(conn, &a)

@@ -20,8 +20,10 @@ func TestFrozenServerIsReported(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+
 	_, err = (&Server{socket: path}).Call(ctx, Hello{Op: OpToken})
 	if err == nil || !strings.Contains(fault.Of(err).Hint, "--no-mux") {
 		t.Errorf(`Call: got %v, want an error with hint containing "--no-mux"`, err)

@@ -17,6 +17,7 @@ func Take(conn *net.UnixConn) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var fds []int
 	if messages, err := unix.ParseSocketControlMessage(oob[:oobn]); err == nil {
 		for _, m := range messages {
@@ -27,17 +28,21 @@ func Take(conn *net.UnixConn) (*os.File, error) {
 			fds = append(fds, got...)
 		}
 	}
+
 	for _, fd := range fds {
 		unix.CloseOnExec(fd)
 	}
+
 	if n != 1 || len(fds) > 1 || flags&unix.MSG_CTRUNC != 0 {
 		for _, fd := range fds {
 			unix.Close(fd)
 		}
 		return nil, fmt.Errorf("%w: %d bytes with %d descriptors", ErrMalformed, n, len(fds))
 	}
+
 	if len(fds) == 0 {
 		return nil, nil
 	}
+
 	return os.NewFile(uintptr(fds[0]), "handed"), nil
 }

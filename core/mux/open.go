@@ -59,6 +59,7 @@ func Open(ctx context.Context, o Options) (*Server, error) {
 	if o.Private {
 		return s, s.startPrivate(ctx, o)
 	}
+
 	s.socket = o.Socket
 	conn, err := connect(ctx, s.socket)
 	switch {
@@ -75,10 +76,12 @@ func Open(ctx context.Context, o Options) (*Server, error) {
 			return nil, err
 		}
 	}
+
 	if o.MayStart {
 		s.again = func(ctx context.Context) (net.Conn, error) { return o.startShared(ctx, s.socket) }
 		return s, nil
 	}
+
 	var instead sync.Mutex // held while a goroutine starts the private fleet-host, so that only one is started
 	s.again = func(ctx context.Context) (net.Conn, error) {
 		instead.Lock()
@@ -90,6 +93,7 @@ func Open(ctx context.Context, o Options) (*Server, error) {
 		}
 		return connect(ctx, s.where())
 	}
+
 	return s, nil
 }
 
@@ -128,30 +132,37 @@ func (o Options) startShared(ctx context.Context, path string) (net.Conn, error)
 		return nil, err
 	}
 	defer unlock()
+
 	if conn, err := connect(ctx, path); err == nil || errors.Is(err, socket.ErrForeign) {
 		return conn, err
 	}
+
 	cmd := exec.Command(o.Program, "mux", "serve", "--shared", path)
 	cmd.Args[0] = "fleet-host"
 	cmd.Dir = "/"                                        // so that fleet-host does not keep the current directory in use
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // so that fleet-host outlives this terminal
+
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		return nil, err
 	}
+
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("cannot start %s: %w", o.Program, err)
 	}
+
 	r, err := ready(ctx, out)
 	if err != nil {
 		cmd.Process.Kill()
 		cmd.Wait()
 		return nil, err
 	}
+
 	cmd.Process.Release() // this process does not wait for fleet-host to exit
 	if o.Former != "" {
 		os.Remove(o.Former)
 	}
+
 	return connect(ctx, r.Socket)
 }
 
@@ -161,10 +172,12 @@ func lock(ctx context.Context, path string) (unlock func(), err error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot lock the shared connections: %w", err)
 	}
+
 	err = filelock.Wait(ctx, f, lockTimeout, 5*time.Millisecond)
 	if err == nil {
 		return func() { f.Close() }, nil
 	}
+
 	f.Close()
 	switch {
 	case errors.Is(err, filelock.ErrHeld), errors.Is(err, context.DeadlineExceeded):
@@ -173,6 +186,7 @@ func lock(ctx context.Context, path string) (unlock func(), err error) {
 	case errors.Is(err, context.Canceled):
 		return nil, err
 	}
+
 	return nil, fmt.Errorf("cannot lock the shared connections: %w", err)
 }
 
@@ -182,13 +196,16 @@ func ready(ctx context.Context, out io.Reader) (*Ready, error) {
 		b   []byte
 		err error
 	}
+
 	got := make(chan said, 1)
 	go func() { // returns once fleet-host prints a line or exits
 		b, err := bufio.NewReaderSize(io.LimitReader(out, MaxMessage), 4096).ReadBytes('\n')
 		got <- said{b, err}
 	}()
+
 	timer := time.NewTimer(startTimeout)
 	defer timer.Stop()
+
 	select {
 	case l := <-got:
 		var r Ready
@@ -219,18 +236,22 @@ func (s *Server) startPrivate(ctx context.Context, o Options) error {
 	if o.Verbose {
 		args = append(args, "--verbose")
 	}
+
 	cmd := exec.Command(o.Program, args...)
 	cmd.Args[0] = "fleet-host"
 	cmd.Stderr = o.Stderr
 	cmd.Env = append(cmd.Environ(), o.Env...)
+
 	death, err := cmd.StdinPipe()
 	if err != nil {
 		return err
 	}
+
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		return err
 	}
+
 	// A Ctrl-C at the terminal must not reach fleet-host, because this process decides whether the
 	// connection ends.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -240,14 +261,17 @@ func (s *Server) startPrivate(ctx context.Context, o Options) error {
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("cannot start %s: %w", o.Program, err)
 	}
+
 	p := &private{cmd: cmd, death: death}
 	r, err := ready(ctx, out)
 	if err != nil {
 		p.close()
 		return err
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.socket, s.own = r.Socket, p
 	return nil
 }
@@ -264,5 +288,6 @@ func (p *private) close() error {
 			<-done
 		}
 	})
+
 	return nil
 }

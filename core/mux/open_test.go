@@ -17,6 +17,7 @@ func TestFleetHostOfAnotherAccountIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
+
 	o := Options{Program: "/nonexistent", Socket: filepath.Join(dir, "s")}
 	foreign.Listen(t, o.Socket)
 	for _, o.MayStart = range []bool{false, true} {
@@ -24,6 +25,7 @@ func TestFleetHostOfAnotherAccountIsRefused(t *testing.T) {
 			t.Errorf("Open, which may start fleet-host: %t: %v", o.MayStart, err)
 		}
 	}
+
 	if _, err := Running(t.Context(), o); !errors.Is(err, socket.ErrForeign) {
 		t.Errorf("Running: %v", err)
 	}

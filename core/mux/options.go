@@ -19,15 +19,18 @@ func OptionsOf(c *factory.Call) (Options, error) {
 	if err != nil {
 		return Options{}, err
 	}
+
 	d := c.Factory.Dirs
 	dir, err := d.Runtime()
 	if err != nil {
 		return Options{}, err
 	}
+
 	state, err := d.State()
 	if err != nil {
 		return Options{}, err
 	}
+
 	o := Options{Program: program, Version: c.Version, Socket: clipath.MuxSocket(c.Getenv, dir, program),
 		Private: cmdflags.GlobalsOf(c.Call).NoMux, MayStart: hasTerminal(), Stderr: c.Stderr.Raw()}
 	if d.Job != nil { // the shared connections belong to the account's owner
@@ -35,12 +38,14 @@ func OptionsOf(c *factory.Call) (Options, error) {
 		o.Env = []string{"XDG_STATE_HOME=" + filepath.Dir(state), factory.InviteVariable + "="}
 		o.Socket = filepath.Join(dir, "mux-job.sock") // nothing listens there, so the job cannot stop the owner's mux
 	}
+
 	world := []string{program, state, c.Getenv("HOME"), c.Getenv("XDG_DATA_HOME"), c.Getenv("XDG_CONFIG_HOME"), c.Getenv("FLEET_PLUGIN_DIR")}
 	sum := sha256.Sum256([]byte(strings.Join(world, "\x00")))
 	o.Former = filepath.Join(dir, "mux-"+hex.EncodeToString(sum[:8])+".sock")
 	if cmdflags.GlobalsOf(c.Call).Verbose {
 		o.Note = func(text string) { c.Notef("%s", text) }
 	}
+
 	return o, nil
 }
 

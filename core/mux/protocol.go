@@ -159,15 +159,18 @@ func ReadText(r io.Reader, most int) ([]byte, error) {
 	if _, err := io.ReadFull(r, size[:]); err != nil {
 		return nil, err
 	}
+
 	n := binary.BigEndian.Uint32(size[:])
 	if int64(n) > int64(most) {
 		return nil, fmt.Errorf("%w: %d bytes", ErrMalformed, n)
 	}
+
 	b := make([]byte, n)
 	_, err := io.ReadFull(r, b)
 	if errors.Is(err, io.EOF) {
 		err = io.ErrUnexpectedEOF
 	}
+
 	return b, err
 }
 

@@ -18,6 +18,7 @@ func TestReadMessageLeavesFollowingBytes(t *testing.T) {
 	if err := WriteMessage(&b, want); err != nil {
 		t.Fatal(err)
 	}
+
 	b.WriteString("\x00\x00stream")
 	var got Hello
 	if err := ReadMessage(&b, &got); err != nil || !cmp.Equal(want, got) {
@@ -49,6 +50,7 @@ func TestKeyOfDependsOnEverySetting(t *testing.T) {
 		}
 		return k
 	}
+
 	seen := map[string]string{}
 	for name, change := range map[string]func(*sshconfig.Chain){
 		"as it is":   func(*sshconfig.Chain) {},
@@ -72,6 +74,7 @@ func TestKeyOfDependsOnEverySetting(t *testing.T) {
 		}
 		seen[k] = name
 	}
+
 	if again := route(func(*sshconfig.Chain) {}); seen[again] != "as it is" {
 		t.Error("the same route has two keys")
 	}
@@ -83,6 +86,7 @@ func FuzzReadMessage(f *testing.F) {
 	f.Add(b.Bytes())
 	f.Add([]byte("\x00\x00\x00\x02{}tail"))
 	f.Add([]byte("\xff\xff\xff\xff"))
+
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		r := bytes.NewReader(raw)
 		var h Hello

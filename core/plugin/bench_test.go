@@ -29,6 +29,7 @@ func BenchmarkCall(b *testing.B) {
 		b.Fatal(err)
 	}
 	defer p.Close()
+
 	h := here(b)
 	for b.Loop() {
 		if _, err := p.Probe(context.Background(), h); err != nil {

@@ -48,6 +48,7 @@ func (c *Catalog) BuildsFor(goos, goarch string) (builds []Build, leftOut []stri
 	if err != nil {
 		return nil, nil, err
 	}
+
 	platform := goos + "/" + goarch
 	for _, f := range found {
 		e := f.Entry
@@ -55,15 +56,18 @@ func (c *Catalog) BuildsFor(goos, goarch string) (builds []Build, leftOut []stri
 		if f.Own || f.Kind == sdk.KindTransport || !isActiveFile || !e.Description.ActsOn(goos, goarch) {
 			continue
 		}
+
 		if newer := newerShadowed(found, f); newer != nil {
 			leftOut = append(leftOut, fmt.Sprintf("%s (version %s) shadows the newer version %s in %s; to use the newer one, run: fleet plugin rm %s-%s",
 				f.Path, e.Description.Version, newer.Entry.Description.Version, filepath.Dir(newer.Path), f.Kind, f.Name))
 		}
+
 		b := Build{Path: f.Path, Entry: lock.Entry{File: e.File, SHA256: e.SHA256, Description: e.Description}}
 		if platform != ownPlatform {
 			b.Path = buildPath(f.Path, platform)
 			b.Entry.SHA256 = e.Builds[platform]
 		}
+
 		switch {
 		case f.State == StateRefused:
 			leftOut = append(leftOut, fmt.Sprintf("%s will not be installed on machines: %s", f.Path, f.Why))
@@ -73,6 +77,7 @@ func (c *Catalog) BuildsFor(goos, goarch string) (builds []Build, leftOut []stri
 			builds = append(builds, b)
 		}
 	}
+
 	return builds, leftOut, nil
 }
 
@@ -144,6 +149,7 @@ func readBuilds(paths []string) (own givenBuild, others map[string]givenBuild, e
 		if err != nil {
 			return own, nil, fmt.Errorf("cannot read %s: %w", path, err)
 		}
+
 		platform := platformOf(program)
 		if len(paths) == 1 {
 			platform = ownPlatform
@@ -151,16 +157,19 @@ func readBuilds(paths []string) (own givenBuild, others map[string]givenBuild, e
 		if platform == "" {
 			return own, nil, fault.Usagef("%s is not a program for a platform that fleet supports", path)
 		}
+
 		if first, twice := others[platform]; twice {
 			return own, nil, fault.Usagef("builds %s and %s both target platform %s", first.path, path, platform)
 		}
 		others[platform] = givenBuild{path, program}
 	}
+
 	own, found := others[ownPlatform]
 	if !found {
 		return own, nil, fault.Usagef("neither %s nor any of the other builds runs on this workstation", paths[0]).
 			WithHint("add the build for %s; fleet runs it to read the plugin's description", ownPlatform)
 	}
+
 	delete(others, ownPlatform)
 	return own, others, nil
 }

@@ -28,22 +28,27 @@ func TestBuildsForOtherPlatforms(t *testing.T) { // R3
 	if _, err := c.Install(t.Context(), arm, own); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, bad := range []string{own, writeBuild(t, "not a program")} {
 		if _, err := c.Install(t.Context(), own, bad); err == nil || fault.Of(err).Exit != fault.Usage {
 			t.Errorf("%s: Install: got %v, want an error with exit fault.Usage", bad, err)
 		}
 	}
+
 	builds, _, err := c.BuildsFor("linux", "arm")
 	if err != nil || len(builds) != 1 {
 		t.Fatalf(`BuildsFor("linux", "arm"): got builds %v, error %v; want 1 entry in builds and no error`, builds, err)
 	}
+
 	if program, err := c.ReadBuild(builds[0]); string(program) != armHeader {
 		t.Errorf("got %.30q, %v", program, err)
 	}
+
 	os.WriteFile(builds[0].Path, []byte("altered"), 0o644)
 	if _, err := c.ReadBuild(builds[0]); fault.CodeOf(err) != plugin.CodeAltered {
 		t.Errorf("an altered build: %v", err)
 	}
+
 	if builds, leftOut, _ := c.BuildsFor("darwin", "arm64"); len(builds)+len(leftOut) > 0 {
 		t.Errorf("a platform that is not a target: %v, %v", builds, leftOut)
 	}
@@ -85,9 +90,11 @@ func TestOldCopyThatHidesNewerPluginIsReported(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		locked, _ := os.ReadFile(packager.PersonLock)
 		os.WriteFile(system.PersonLock, bytes.ReplaceAll(locked, []byte("1.0.0"), []byte(c.packaged)), 0o644)
 		catalog.Dirs = append(catalog.Dirs, system.Dirs[1])
+
 		builds, warnings, err := catalog.BuildsFor(runtime.GOOS, runtime.GOARCH)
 		if runtime.GOOS == "linux" && (err != nil || len(builds) != 1 || (len(warnings) == 1) != c.warns) {
 			t.Errorf("%s: BuildsFor: got builds %v, warnings %q, error %v; want one build, with a warning only if it hides a newer one",

@@ -69,6 +69,7 @@ func (c *Catalog) Test(ctx context.Context, path string, g Ground) (TestDoc, err
 			doc.Checks = append(doc.Checks, t)
 		}
 	}
+
 	outcome := func(name string, err error) bool {
 		k := conformance.Check{Name: name, OK: err == nil}
 		if err != nil {
@@ -77,14 +78,17 @@ func (c *Catalog) Test(ctx context.Context, path string, g Ground) (TestDoc, err
 		add(k)
 		return err == nil
 	}
+
 	d, sum, err := c.Describe(ctx, path)
 	if !outcome("describe prints a valid description", err) {
 		return doc, ctx.Err()
 	}
+
 	f := Found{
 		Kind: d.Kind, Name: d.Name, Path: path, State: StateTaken,
 		Entry: lock.Entry{File: filepath.Base(path), SHA256: sum, Description: d},
 	}
+
 	p := f.doc()
 	p.Locked = false
 	doc.Plugin = &p
@@ -92,10 +96,12 @@ func (c *Catalog) Test(ctx context.Context, path string, g Ground) (TestDoc, err
 		outcome("fleet supports the plugin's protocol", errors.New(why))
 		return doc, ctx.Err()
 	}
+
 	end, err := c.tryOut(ctx, f, g, add, outcome)
 	if !outcome("the plugin starts in time", err) {
 		return doc, ctx.Err()
 	}
+
 	outcome("the plugin exits when fleet stops it", end())
 	return doc, ctx.Err()
 }
@@ -116,14 +122,17 @@ func (c *Catalog) tryOut(
 	case sdk.KindTransport:
 		return c.tryTransport(ctx, f, g, add, outcome)
 	}
+
 	s, err := c.launchService(ctx, f)
 	if err != nil {
 		return nil, err
 	}
+
 	facts, err := g.Host.Facts(ctx)
 	if err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
+
 	env := conformance.ServiceEnv{Host: g.Host, Facts: facts, Spec: exampleSpec(ctx, s, facts)}
 	if g.Service != nil {
 		env, err = g.Service(ctx, s)
@@ -132,6 +141,7 @@ func (c *Catalog) tryOut(
 			return s.endsByItself, nil
 		}
 	}
+
 	env.Description = d
 	add(conformance.Service(ctx, s, env)...)
 	return s.endsByItself, nil
@@ -151,30 +161,36 @@ func (c *Catalog) tryTransport(
 	if err := CheckOptions(f.Entry.Description, g.Options); err != nil {
 		return nil, err
 	}
+
 	var hops Hops
 	if g.Hops != nil {
 		if hops, err = g.Hops(); err != nil {
 			return nil, err
 		}
 	}
+
 	done := func() error {
 		if hops == nil {
 			return nil
 		}
 		return hops.Close()
 	}
+
 	var th sdk.TransportHost
 	if hops != nil {
 		th = hops
 	}
+
 	t, err := c.launchTransport(ctx, f, th)
 	if err != nil {
 		return nil, errors.Join(err, done())
 	}
+
 	ways := f.Entry.Description.Ways
 	if len(ways) == 0 {
 		ways = []string{sdk.WayDirect}
 	}
+
 	for _, way := range ways {
 		env, complete, prefix := conformance.TransportEnv{Way: way, Hops: hops}, func(*sdk.Target) {}, ""
 		switch {
@@ -191,6 +207,7 @@ func (c *Catalog) tryTransport(
 			add(conformance.Check{Name: "connecting with " + way, OK: true, Skipped: true, Detail: "this connection method cannot be tested here"})
 			continue
 		}
+
 		if way != sdk.WayDirect {
 			env.Target = func(host string, port int) sdk.Target {
 				t := sdk.Target{Destination: host, Hop: sdk.Hop{ID: "target", Host: host, Port: port, User: "nobody"}}
@@ -198,15 +215,18 @@ func (c *Catalog) tryTransport(
 				return t
 			}
 		}
+
 		checks := conformance.Transport(ctx, dialer{t, g.Options}, env)
 		for i := range checks {
 			checks[i].Name = prefix + checks[i].Name
 		}
+
 		add(checks...)
 		if g.Reach != nil {
 			outcome(prefix+"SSH works over the connection", g.Reach(ctx, completed{dialer{t, g.Options}, complete}))
 		}
 	}
+
 	return func() error { return errors.Join(t.endsByItself(), done()) }, nil
 }
 
@@ -259,6 +279,7 @@ func exampleSpec(ctx context.Context, m sdk.ServiceManager, f sdk.Facts) sdk.Spe
 		LogFile: "/srv/fleet-conformance/log", Latch: "/srv/fleet-conformance/latch",
 		StartTimeout: time.Minute, StopTimeout: 30 * time.Second,
 	}
+
 	if _, err := m.Render(ctx, f, spec); err != nil {
 		system := spec
 		system.Scope = sdk.ScopeSystem
@@ -266,6 +287,7 @@ func exampleSpec(ctx context.Context, m sdk.ServiceManager, f sdk.Facts) sdk.Spe
 			return system
 		}
 	}
+
 	return spec
 }
 

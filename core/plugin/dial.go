@@ -30,11 +30,13 @@ func (t *Transport) Dial(ctx context.Context, target sdk.Target) (conn net.Conn,
 		conn net.Conn
 		err  error
 	}
+
 	got := make(chan taken, 1)
 	go func() { // this goroutine ends when l closes or its deadline has passed
 		conn, err := takeOver(l)
 		got <- taken{conn, err}
 	}()
+
 	_, detached, err = sdk.RemoteDial(ctx, sdk.ForConnection(t, t.connection), target, path)
 	if err == nil {
 		// A short deadline is enough, because the plugin passes the connection before it replies to RemoteDial.
@@ -42,6 +44,7 @@ func (t *Transport) Dial(ctx context.Context, target sdk.Target) (conn net.Conn,
 	} else {
 		l.Close()
 	}
+
 	r := <-got
 	switch {
 	case err != nil:
@@ -53,6 +56,7 @@ func (t *Transport) Dial(ctx context.Context, target sdk.Target) (conn net.Conn,
 		return nil, false, t.c.problem(CodeGarbled, t.found.Path, t.found.Entry.Description.Version, "did not pass the connection to fleet: %s", r.err).
 			WithHint("upgrade the plugin, or report the problem to its vendor")
 	}
+
 	return r.conn, detached, nil
 }
 
@@ -67,6 +71,7 @@ func takeOver(l *net.UnixListener) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	_ = u.SetReadDeadline(time.Now().Add(10 * time.Second))
 	b, oob := make([]byte, 1), make([]byte, syscall.CmsgSpace(4*4))
 	n, oobn, _, _, err := u.ReadMsgUnix(b, oob)
@@ -74,19 +79,23 @@ func takeOver(l *net.UnixListener) (net.Conn, error) {
 		u.Close()
 		return nil, err
 	}
+
 	fds, err := descriptors(oob[:oobn])
 	if err == nil && n == 1 && b[0] == sdk.HandoverStream && len(fds) == 0 {
 		return u, u.SetReadDeadline(time.Time{})
 	}
+
 	u.Close()
 	if err == nil && n == 1 && b[0] == sdk.HandoverDescriptor && len(fds) == 1 {
 		f := os.NewFile(uintptr(fds[0]), "transport")
 		defer f.Close()
 		return net.FileConn(f) // FileConn fails if the file descriptor is not a socket
 	}
+
 	for _, fd := range fds {
 		_ = syscall.Close(fd)
 	}
+
 	return nil, errors.Join(err, errors.New("the plugin sent neither a file descriptor nor a stream"))
 }
 
@@ -94,6 +103,7 @@ func descriptors(oob []byte) (fds []int, err error) {
 	if len(oob) == 0 {
 		return nil, nil
 	}
+
 	msgs, err := syscall.ParseSocketControlMessage(oob)
 	for _, m := range msgs {
 		got, rightsErr := syscall.ParseUnixRights(&m)
@@ -103,5 +113,6 @@ func descriptors(oob []byte) (fds []int, err error) {
 		}
 		fds = append(fds, got...)
 	}
+
 	return fds, err
 }

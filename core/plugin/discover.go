@@ -72,9 +72,11 @@ func ForPerson(e Environment) *Catalog {
 	if runtime.GOOS != "linux" { // only Linux has sealed copies, and macOS scans every new program
 		c.KeepDir = filepath.Join(e.StateDir, KeptDirName)
 	}
+
 	if d := e.Getenv("FLEET_PLUGIN_DIR"); d != "" {
 		c.Dirs = append(c.Dirs, Dir{Path: d, Source: "FLEET_PLUGIN_DIR"})
 	}
+
 	data, source := e.Getenv("XDG_DATA_HOME"), "XDG_DATA_HOME"
 	if !filepath.IsAbs(data) {
 		if home := e.Getenv("HOME"); home != "" {
@@ -83,10 +85,12 @@ func ForPerson(e Environment) *Catalog {
 			data = ""
 		}
 	}
+
 	if data != "" {
 		c.InstallDir = filepath.Join(data, "fleet", "plugins")
 		c.Dirs = append(c.Dirs, Dir{Path: c.InstallDir, Source: source})
 	}
+
 	c.Dirs = append(c.Dirs, besideExecutable(e.Executable), Dir{Path: clipath.SystemRoot + SystemDir, Source: "system", Own: true})
 	return c
 }
@@ -142,6 +146,7 @@ func (c *Catalog) Discover() ([]Found, []Tried, error) {
 	person, err := c.personLock()
 	var found []Found
 	var tried []Tried
+
 	taken := map[string]string{}
 	for _, d := range c.Dirs {
 		entries, readErr := os.ReadDir(d.Path)
@@ -153,6 +158,7 @@ func (c *Catalog) Discover() ([]Found, []Tried, error) {
 			tried = append(tried, t)
 			continue
 		}
+
 		tried = append(tried, Tried{Path: d.Path, Source: d.Source, State: StateSearched})
 		own, vendors := lock.Lock{}, person
 		if d.Own {
@@ -161,11 +167,13 @@ func (c *Catalog) Discover() ([]Found, []Tried, error) {
 			own, ownErr = lock.Read(filepath.Join(d.Path, lock.FileName))
 			err = errors.Join(err, ownErr, systemErr)
 		}
+
 		for _, e := range entries {
 			p := filepath.Join(d.Path, e.Name())
 			if isLockedBuild(vendors, e.Name()) {
 				continue
 			}
+
 			kind, name, ok := sdk.ParseFileName(e.Name())
 			if !ok {
 				// The executable's directory also holds unrelated programs, so report a file there only if its name
@@ -175,6 +183,7 @@ func (c *Catalog) Discover() ([]Found, []Tried, error) {
 				}
 				continue
 			}
+
 			f := c.check(Found{Kind: kind, Name: name, Path: p}, own, vendors)
 			if f.State == StateTaken {
 				if first, dup := taken[e.Name()]; dup {
@@ -183,10 +192,12 @@ func (c *Catalog) Discover() ([]Found, []Tried, error) {
 					taken[e.Name()] = p
 				}
 			}
+
 			found = append(found, f)
 			tried = append(tried, Tried{Path: p, Source: d.Source, State: f.State, Why: f.Why})
 		}
 	}
+
 	return found, tried, err
 }
 
@@ -204,26 +215,31 @@ func (c *Catalog) check(f Found, own, person lock.Lock) Found {
 		f.State, f.Why, f.code, f.hint = StateRefused, why, code, hint
 		return f
 	}
+
 	if e, ok := own.Get(base); ok {
 		f.Own, f.Entry = true, e
 	} else if e, ok := person.Get(base); ok {
 		f.Entry = e
 	}
+
 	if err := runnable(f.Path); err != nil {
 		return refuse(CodeNotTaken, err.Error(), hintOurs)
 	}
+
 	// Check who can change the lock file. Its parent directories need no check, because runnable has covered them.
 	if f.Own {
 		if err := notOthers(filepath.Join(filepath.Dir(f.Path), lock.FileName)); err != nil {
 			return refuse(CodeNotTaken, err.Error(), "the lock file must be owned by you or root, and must not be writable by anyone else")
 		}
 	}
+
 	if f.Entry.File == "" {
 		return refuse(CodeNotTaken, "no plugins.lock lists it", "if you trust it, run: fleet plugin install "+f.Path)
 	}
 	if code, why, hint := c.speaks(f.Entry.Description); code != "" {
 		return refuse(code, why, hint)
 	}
+
 	f.State = StateTaken
 	return f
 }
@@ -241,11 +257,13 @@ func (c *Catalog) speaks(d sdk.Description) (code, why, hint string) {
 			newest = max(newest, n)
 		}
 	}
+
 	theirs := strings.Join(d.Protocols, ", ")
 	if newest > sdk.ProtocolVersion {
 		return CodeTooNew, fmt.Sprintf("it supports %s, but this version of fleet supports only %s",
 			theirs, ours), "upgrade fleet, or install an older version of the plugin"
 	}
+
 	return CodeTooOld, fmt.Sprintf("it supports %s, but this version of fleet supports only %s", theirs, ours), "upgrade the plugin"
 }
 
@@ -275,10 +293,12 @@ func onlyOurs(path string) error {
 	if err != nil {
 		return err
 	}
+
 	real, err := filepath.EvalSymlinks(abs)
 	if err != nil {
 		return err
 	}
+
 	checked := map[string]bool{}
 	for _, p := range []string{abs, real} {
 		for {
@@ -295,6 +315,7 @@ func onlyOurs(path string) error {
 			p = up
 		}
 	}
+
 	return nil
 }
 
@@ -309,6 +330,7 @@ func notOthers(p string) error {
 	if st.Mode()&fs.ModeSymlink != 0 {
 		return ownedByUs(p, st) // the mode of a symbolic link has no effect; onlyOurs also checks the link's directory
 	}
+
 	perm, sticky := st.Mode().Perm(), st.IsDir() && st.Mode()&fs.ModeSticky != 0
 	byGroup := perm&0o020 != 0
 	if sys, ok := st.Sys().(*syscall.Stat_t); byGroup && !sticky && perm&0o002 == 0 && ok {
@@ -317,6 +339,7 @@ func notOthers(p string) error {
 	if (byGroup || perm&0o002 != 0) && !sticky {
 		return fmt.Errorf("other accounts can write to %s (mode %04o)", p, perm)
 	}
+
 	return ownedByUs(p, st)
 }
 
@@ -357,6 +380,7 @@ func (c *Catalog) Find(kind sdk.Kind, name string) (Found, error) {
 			refused = &found[i]
 		}
 	}
+
 	if refused != nil {
 		why, hint := refused.Why, refused.hint
 		if lockErr != nil && refused.Entry.File == "" {
@@ -364,16 +388,19 @@ func (c *Catalog) Find(kind sdk.Kind, name string) (Found, error) {
 		}
 		return Found{}, c.problem(refused.code, refused.Path, refused.Entry.Description.Version, "is not allowed to run: %s", why).WithHint("%s", hint)
 	}
+
 	var dirs []string
 	for _, t := range tried {
 		if t.State == StateSearched || t.State == StateAbsent {
 			dirs = append(dirs, t.Path)
 		}
 	}
+
 	hint := "fleet plugin ls shows the paths that fleet searches"
 	if !slices.ContainsFunc(found, func(f Found) bool { return f.Own }) {
 		hint = "fleet's own plugins are missing, as they are after go install; run make install in fleet's source directory"
 	}
+
 	return Found{}, fault.New(fault.Failure, CodeMissing, "fleet %s cannot find plugin %s in %s", c.version(), file, strings.Join(dirs, ", ")).
 		WithHint("%s", hint)
 }

@@ -20,11 +20,13 @@ func stateOf(t *testing.T, c *plugin.Catalog, path string) plugin.PathDoc {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, p := range doc.Paths {
 		if p.Path == path {
 			return p
 		}
 	}
+
 	t.Fatalf("%s was not tried: %+v", path, doc.Paths)
 	return plugin.PathDoc{}
 }
@@ -43,6 +45,7 @@ func TestFilesWithOtherNamesAreIgnored(t *testing.T) { // R40
 			t.Errorf("%s: stateOf(c, p): got %+v, want State = plugin.StateIgnored and non-empty Why", n, s)
 		}
 	}
+
 	if _, err := c.Find(sdk.KindProbe, "host"); err != nil {
 		t.Error(err)
 	}
@@ -92,15 +95,18 @@ func TestPluginBelowWritableDirectoryIsRefused(t *testing.T) { // R40
 	if err := errors.Join(os.MkdirAll(deep, 0o700), os.Chmod(filepath.Dir(deep), 0o777)); err != nil {
 		t.Fatal(err)
 	}
+
 	c.InstallDir, c.Dirs[0].Path = deep, deep
 	path := withBad(t, c, "fine")
 	_, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
 	clear(t, err, plugin.CodeNotTaken, path, "other accounts can write to "+filepath.Dir(deep))
+
 	// In a directory with the sticky bit, such as /tmp, others can add files but
 	// not replace ours.
 	if err := os.Chmod(filepath.Dir(deep), 0o777|os.ModeSticky); err != nil {
 		t.Fatal(err)
 	}
+
 	p, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
 	if err != nil {
 		t.Fatal(err)
@@ -114,11 +120,13 @@ func TestUnlockedPluginDoesNotRun(t *testing.T) { // R40
 	if err := os.Remove(c.PersonLock); err != nil {
 		t.Fatal(err)
 	}
+
 	_, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
 	var e *fault.Error
 	if !errors.As(err, &e) || e.Code != plugin.CodeNotTaken || !strings.Contains(e.Hint, "fleet plugin install "+path) {
 		t.Fatalf("unlocked plugin: got %v, want a refusal with a hint to install it", err)
 	}
+
 	// A lock file in the person's plugin directory is ignored, because the build did not
 	// write it.
 	if err := lock.Write(filepath.Join(d, "mine", lock.FileName), lock.Lock{Plugins: []lock.Entry{{
@@ -128,6 +136,7 @@ func TestUnlockedPluginDoesNotRun(t *testing.T) { // R40
 	}}}); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine"); !errors.As(err, &e) || e.Code != plugin.CodeNotTaken {
 		t.Fatalf("LaunchProbe: got %v, want a refusal as not installed", err)
 	}
@@ -143,10 +152,12 @@ func TestUnsupportedProtocolErrorSaysWhatToUpgrade(t *testing.T) { // R41
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		l.Plugins[0].Description.Protocols = []string{v.speaks}
 		if err := lock.Write(c.PersonLock, l); err != nil {
 			t.Fatal(err)
 		}
+
 		_, err = c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
 		clear(t, err, v.code, path, v.speaks)
 		var e *fault.Error
@@ -195,31 +206,38 @@ func TestInstallLocksPluginAndRemoveUnlocksIt(t *testing.T) { // R40
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	st, err := os.Stat(p.Path)
 	if err != nil || st.Mode().Perm() != 0o755 || p.Version != "1.0.0" || p.FirstParty {
 		t.Errorf("installed plugin: got %+v, error %v; want third-party version 1.0.0 with mode 0755", p, err)
 	}
+
 	run, err := c.LaunchProbe(within(t, 30*time.Second), "acme")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if found, err := run.Probe(within(t, 30*time.Second), here(t)); err != nil || len(found) != 1 {
 		t.Errorf("Probe: got found %v, error %v; want 1 entry in found and no error", found, err)
 	}
+
 	run.Close()
 	if _, err := c.Install(within(t, 30*time.Second), src); err != nil {
 		t.Errorf("installing again: %v", err)
 	}
+
 	if err := c.Remove("probe-acme"); err != nil {
 		t.Error(err)
 	}
 	if _, err := c.LaunchProbe(within(t, 30*time.Second), "acme"); err == nil {
 		t.Error("a removed plugin still runs")
 	}
+
 	var e *fault.Error
 	if err := c.Remove("probe-acme"); !errors.As(err, &e) || e.Exit != fault.NotFound {
 		t.Errorf("removing again: %v", err)
 	}
+
 	if entries, _ := os.ReadDir(c.InstallDir); len(entries) != 0 {
 		t.Errorf("left behind: %v", entries)
 	}
@@ -233,6 +251,7 @@ func TestInstallRefusesOtherFilesAndFirstPartyNames(t *testing.T) { // R40, R41
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	put := func(name string, content []byte) string {
 		p := filepath.Join(d, name)
 		if err := os.WriteFile(p, content, 0o755); err != nil {
@@ -240,6 +259,7 @@ func TestInstallRefusesOtherFilesAndFirstPartyNames(t *testing.T) { // R40, R41
 		}
 		return p
 	}
+
 	for path, code := range map[string]string{
 		put("fleet-probe-host", b):                                                  plugin.CodeNotTaken,
 		put("fleet-probe-bad-describe-hang", b):                                     plugin.CodeSlow,
@@ -260,6 +280,7 @@ func TestInstallRefusesOtherFilesAndFirstPartyNames(t *testing.T) { // R40, R41
 			t.Errorf("%s: want %s, got %v", path, code, err)
 		}
 	}
+
 	if entries, _ := os.ReadDir(c.InstallDir); len(entries) != 0 {
 		t.Errorf("left behind: %v", entries)
 	}
@@ -274,22 +295,26 @@ func TestFirstPartyPluginsPassConformanceChecks(t *testing.T) {
 		"fleet-service-openrc", "fleet-service-plain", "fleet-transport-direct"} {
 		paths = append(paths, filepath.Join(d, "own", n))
 	}
+
 	for _, p := range paths {
 		t.Run(filepath.Base(p), func(t *testing.T) {
 			doc, err := c.Test(within(t, 2*time.Minute), p, plugin.Ground{Host: here(t)})
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			for _, k := range doc.Checks {
 				if k.Status == "failed" {
 					t.Errorf(`%s: Detail = %s, want Status other than "failed"`, k.Name, k.Detail)
 				}
 			}
+
 			if len(doc.Checks) < 7 || !doc.OK {
 				t.Errorf("conformance: got %+v, want at least 7 checks, all passing", doc)
 			}
 		})
 	}
+
 	nothingLeft(t, d)
 }
 

@@ -47,6 +47,7 @@ func openPlugin(path string) (*os.File, stamp, error) {
 	if err != nil {
 		return nil, "", err
 	}
+
 	var st unix.Stat_t
 	err = unix.Fstat(int(f.Fd()), &st)
 	if err == nil && (st.Mode&unix.S_IFMT != unix.S_IFREG || st.Size > maxPlugin) {
@@ -56,6 +57,7 @@ func openPlugin(path string) (*os.File, stamp, error) {
 		f.Close()
 		return nil, "", err
 	}
+
 	return f, stamp(fmt.Sprintln(st.Dev, st.Ino, st.Size, st.Mtim.Nano(), st.Ctim.Nano())), nil
 }
 
@@ -72,12 +74,14 @@ func newImage(path, dir string) (*image, error) {
 		return nil, err
 	}
 	defer src.Close()
+
 	if img, err := anonymousImage(src, filepath.Base(path)); err == nil {
 		return img, nil
 	}
 	if _, err := src.Seek(0, io.SeekStart); err != nil {
 		return nil, err
 	}
+
 	return diskImage(src, filepath.Join(dir, "image"))
 }
 
@@ -91,10 +95,12 @@ func blockForks() (allow func()) {
 func diskImage(src io.Reader, path string) (*image, error) {
 	allowForks := blockForks()
 	defer allowForks()
+
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o500)
 	if err != nil {
 		return nil, err
 	}
+
 	sum, err := copyHashed(f, src)
 	if closeErr := f.Close(); err == nil {
 		err = closeErr
@@ -102,6 +108,7 @@ func diskImage(src io.Reader, path string) (*image, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return &image{path: path, sha256: sum}, nil
 }
 

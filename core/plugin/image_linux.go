@@ -15,6 +15,7 @@ func anonymousImage(src io.Reader, name string) (*image, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	f := os.NewFile(uintptr(fd), name)
 	sum, err := copyHashed(f, src)
 	if err == nil {
@@ -23,6 +24,7 @@ func anonymousImage(src io.Reader, name string) (*image, error) {
 	if err == nil {
 		_, err = unix.FcntlInt(f.Fd(), unix.F_ADD_SEALS, unix.F_SEAL_WRITE|unix.F_SEAL_SHRINK|unix.F_SEAL_GROW|unix.F_SEAL_SEAL)
 	}
+
 	path := anonymousPath(fd)
 	if err == nil {
 		err = unix.Access(path, unix.X_OK)
@@ -31,5 +33,6 @@ func anonymousImage(src io.Reader, name string) (*image, error) {
 		f.Close()
 		return nil, err
 	}
+
 	return &image{path: path, sha256: sum, file: f}, nil
 }

@@ -110,6 +110,7 @@ func (c *Catalog) launch(ctx context.Context, f Found, register func(*grpc.Serve
 	if d, ok := ctx.Deadline(); ok && d.Before(deadline) {
 		deadline = d
 	}
+
 	p.client = plugin.NewClient(&plugin.ClientConfig{
 		HandshakeConfig: sdk.Handshake,
 		VersionedPlugins: map[int]plugin.PluginSet{
@@ -127,9 +128,11 @@ func (c *Catalog) launch(ctx context.Context, f Found, register func(*grpc.Serve
 			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(sdk.MaxMessage), grpc.MaxCallSendMsgSize(sdk.MaxMessage)),
 		},
 	})
+
 	if err := p.connect(ctx, deadline, limits.Start); err != nil {
 		return nil, err
 	}
+
 	return p, nil
 }
 
@@ -156,15 +159,19 @@ func (p *Process) runner(_ hclog.Logger, cmd *exec.Cmd, _ string) (runner.Runner
 	cmd.Path, cmd.Args, cmd.Err = p.img.path, []string{name}, nil
 	cmd.Dir = "/"
 	cmd.Env = append(append(pluginEnv(), sdk.EnvRunDir+"="+p.dir.path), cmd.Env...)
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.killed {
 		return nil, errors.New("the plugin was stopped before its process started")
 	}
+
 	proc, err := newProcess(name, cmd)
 	if err != nil {
 		return nil, err
 	}
+
 	p.proc = proc
 	return proc, nil
 }
@@ -173,6 +180,7 @@ func (p *Process) runner(_ hclog.Logger, cmd *exec.Cmd, _ string) (runner.Runner
 func (p *Process) connect(ctx context.Context, deadline time.Time, allowed time.Duration) error {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
+
 	done := make(chan error, 1)
 	go func() { // this goroutine ends at the latest when the plugin exits or is killed
 		done <- func() error {
@@ -187,6 +195,7 @@ func (p *Process) connect(ctx context.Context, deadline time.Time, allowed time.
 			return err
 		}()
 	}()
+
 	select {
 	case err := <-done:
 		if err == nil {
@@ -206,10 +215,12 @@ func (p *Process) startProblem(ctx context.Context, err error, allowed time.Dura
 		return p.c.problem(code, p.found.Path, p.found.Entry.Description.Version, format, args...)
 	}
 	text := err.Error()
+
 	upgrade := "upgrade the plugin, or report the problem to its vendor"
 	if p.found.Own {
 		upgrade = "reinstall fleet"
 	}
+
 	switch {
 	case errors.Is(ctx.Err(), context.Canceled):
 		return ctx.Err()
@@ -224,10 +235,12 @@ func (p *Process) startProblem(ctx context.Context, err error, allowed time.Dura
 	case ctx.Err() != nil, strings.Contains(text, "timeout while waiting for plugin"):
 		return problem(CodeSlow, "did not respond within %s of starting; %s", allowed, lastWords(p.tail.String())).WithHint("%s", upgrade)
 	}
+
 	p.awaitEnd()
 	if how := p.proc.ended(); how != "" {
 		return problem(CodeCrashed, "exited while it was starting (%s); %s", how, lastWords(p.tail.String())).WithHint("%s", upgrade)
 	}
+
 	return problem(CodeGarbled, "does not speak fleet's plugin protocol: %s", firstLine(text)).WithHint("%s", upgrade)
 }
 
@@ -267,6 +280,7 @@ func (h hosted) GRPCClient(ctx context.Context, b *plugin.GRPCBroker, cc *grpc.C
 	if _, err := healthv1.NewHealthClient(cc).Check(ctx, &healthv1.HealthCheckRequest{Service: plugin.GRPCServiceName}); err != nil {
 		return nil, err
 	}
+
 	ready := make(chan *grpc.Server, 1)
 	id := b.NextId()
 	go func() { // this goroutine runs until hostServer stops or the broker closes
@@ -278,11 +292,13 @@ func (h hosted) GRPCClient(ctx context.Context, b *plugin.GRPCBroker, cc *grpc.C
 			return s
 		})
 	}()
+
 	select {
 	case h.p.hostServer = <-ready:
 	case <-h.p.served:
 		return nil, errors.New("cannot start the gRPC services that fleet provides to the plugin")
 	}
+
 	h.p.conn = cc
 	return nil, sdk.Attach(ctx, cc, id)
 }
@@ -305,6 +321,7 @@ func (p *Process) Invoke(ctx context.Context, method string, request, response a
 		ctx, cancel = context.WithTimeout(ctx, p.c.Limits.withDefaults().Call)
 		defer cancel()
 	}
+
 	err := sdk.ErrorFromWire(p.conn.Invoke(ctx, method, request, response, opts...))
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		p.late.Store(true)
@@ -317,11 +334,13 @@ func (p *Process) Invoke(ctx context.Context, method string, request, response a
 	if sdk.ConnectionLost(err) {
 		p.awaitEnd()
 	}
+
 	what, version := path.Base(method), p.found.Entry.Description.Version
 	if how := p.proc.ended(); how != "" {
 		return p.c.problem(CodeCrashed, p.found.Path, version, "exited during the call %s (%s); %s", what, how, lastWords(p.tail.String())).
 			WithHint("run the command again; if the error repeats, upgrade the plugin or report the problem to its vendor")
 	}
+
 	// Also report a timeout if the plugin gave up just before the deadline.
 	end, _ := ctx.Deadline()
 	cut := errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
@@ -329,6 +348,7 @@ func (p *Process) Invoke(ctx context.Context, method string, request, response a
 		return p.c.problem(CodeSlow, p.found.Path, version, "did not finish the call %s in time", what).
 			WithHint("run the command again; if the error repeats, upgrade the plugin or report the problem to its vendor")
 	}
+
 	return err
 }
 
@@ -354,6 +374,7 @@ func (p *Process) Close() error {
 				defer close(done)
 				p.client.Kill()
 			}()
+
 			t := time.NewTimer(p.c.Limits.withDefaults().Stop)
 			select {
 			case <-done:
@@ -363,15 +384,18 @@ func (p *Process) Close() error {
 			}
 			t.Stop()
 		}
+
 		if p.hostServer != nil {
 			p.hostServer.Stop()
 			<-p.served
 		}
+
 		if p.img != nil {
 			p.img.close()
 		}
 		p.closeErr = p.dir.remove()
 	})
+
 	return p.closeErr
 }
 

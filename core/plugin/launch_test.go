@@ -36,6 +36,7 @@ func TestFirstPartyPluginRunsAndCleansUp(t *testing.T) { // R40, R41
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := p.Probe(ctx, here(t)); err != nil {
 		t.Error(err)
 	}
@@ -45,6 +46,7 @@ func TestFirstPartyPluginRunsAndCleansUp(t *testing.T) { // R40, R41
 	if err := p.Close(); err != nil {
 		t.Error(err)
 	}
+
 	nothingLeft(t, d)
 }
 
@@ -52,21 +54,25 @@ func TestConnectionWorksAfterTransportPluginEnds(t *testing.T) {
 	c, d := home(t)
 	withOwn(t, d)
 	ctx := within(t, 30*time.Second)
+
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	tr, err := c.LaunchTransport(ctx, "direct", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer tr.Close()
+
 	conn, _, err := tr.Dial(ctx, sdk.Target{Hop: sdk.Hop{Host: "127.0.0.1", Port: l.Addr().(*net.TCPAddr).Port}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
+
 	tr.Close()
 	nothingLeft(t, d)
 	far, err := l.Accept()
@@ -74,9 +80,11 @@ func TestConnectionWorksAfterTransportPluginEnds(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer far.Close()
+
 	if _, err := far.Write([]byte("SSH-2.0-x\r\n")); err != nil {
 		t.Fatal(err)
 	}
+
 	_ = conn.SetDeadline(time.Now().Add(30 * time.Second))
 	if line, err := bufio.NewReader(conn).ReadString('\n'); err != nil || line != "SSH-2.0-x\r\n" {
 		t.Fatalf("read %q, %v after the plugin ended", line, err)
@@ -121,6 +129,7 @@ func clear(t *testing.T, err error, code, path, says string) {
 	if err == nil {
 		t.Fatal("no error")
 	}
+
 	var e *fault.Error
 	if !errors.As(err, &e) {
 		t.Fatalf("not a fault: %v", err)
@@ -128,11 +137,13 @@ func clear(t *testing.T, err error, code, path, says string) {
 	if e.Code != code {
 		t.Errorf("code %s, want %s: %v", e.Code, code, err)
 	}
+
 	for _, w := range []string{path, "version 6.6.6", "fleet 9.9.9", says} {
 		if !strings.Contains(e.Msg, w) {
 			t.Errorf("%q does not say %q", e.Msg, w)
 		}
 	}
+
 	if strings.Contains(e.Msg, "\n") || len(e.Msg) > 1000 {
 		t.Errorf("not one line: %q", e.Msg)
 	}
@@ -151,14 +162,17 @@ func TestFailedCallGivesOneClearError(t *testing.T) { // R41
 			t.Parallel()
 			c, d := home(t)
 			path := withBad(t, c, f.way)
+
 			c.Limits.Call = 30 * time.Second
 			if f.code == plugin.CodeSlow {
 				c.Limits.Call = time.Second
 			}
+
 			p, err := c.LaunchProbe(within(t, 30*time.Second), "bad-"+f.way)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			_, err = p.Probe(context.Background(), here(t))
 			clear(t, err, f.code, path, f.says)
 			p.Close()
@@ -191,6 +205,7 @@ func TestUnconfirmedHostRunsOnlyListedCommands(t *testing.T) { // R2
 		t.Fatal(err)
 	}
 	defer p.Close()
+
 	for phase, allowed := range map[sdk.Phase]bool{
 		sdk.PhaseUnconfirmed: false, sdk.PhaseExamine: false, sdk.PhaseChange: true, sdk.PhaseResident: true, "": false,
 	} {
@@ -207,15 +222,18 @@ func TestPluginCannotReadStandardInput(t *testing.T) { // R41
 	tier.NeedLinux(t)
 	c, d := home(t)
 	withBad(t, c, "eat")
+
 	p, err := c.LaunchProbe(within(t, 30*time.Second), "bad-eat")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	in, err := os.Readlink(fmt.Sprintf("/proc/%d/fd/0", processesOf(t, d)[0]))
 	ours, _ := os.Readlink("/proc/self/fd/0")
 	if err != nil || in == ours && in != os.DevNull || in != os.DevNull {
 		t.Errorf("its standard input is %s (%v), ours %s", in, err, ours)
 	}
+
 	p.Close()
 	nothingLeft(t, d)
 }
@@ -227,10 +245,12 @@ func TestChildProcessesEndWithPlugin(t *testing.T) { // R41
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	// The environment of a new process is empty until the kernel has loaded its program.
 	if !programs.Await(30*time.Second, func() bool { return len(processesOf(t, d)) == 3 }) {
 		t.Errorf("%d processes, want the plugin and two children", len(processesOf(t, d)))
 	}
+
 	p.Close()
 	nothingLeft(t, d)
 }
@@ -240,6 +260,7 @@ func victim() {
 	d, kind, name, _ := cut4(os.Getenv(envVictim))
 	c := catalogIn(d)
 	ctx := context.Background()
+
 	var err error
 	switch kind {
 	case "probe":
@@ -264,6 +285,7 @@ func victim() {
 		fmt.Println(err)
 		os.Exit(1)
 	}
+
 	fmt.Println("up")
 	time.Sleep(time.Hour)
 }
@@ -286,25 +308,30 @@ func TestPluginsEndWhenHostIsKilled(t *testing.T) { // R41
 			} else {
 				withOwn(t, d)
 			}
+
 			cmd := exec.Command(os.Args[0])
 			cmd.Env = append(os.Environ(), envVictim+"="+strings.Join([]string{d, v.kind, v.name}, "|"))
 			out, err := cmd.StdoutPipe()
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if err := cmd.Start(); err != nil {
 				t.Fatal(err)
 			}
+
 			line, _ := bufio.NewReader(out).ReadString('\n')
 			for end := time.Now().Add(30 * time.Second); v.kind == "starting" && len(processesOf(t, d)) == 0 && time.Now().Before(end); {
 				time.Sleep(10 * time.Millisecond)
 			}
+
 			if line != "up\n" || len(processesOf(t, d)) == 0 {
 				t.Errorf("the host said %q and has processes %v", line, processesOf(t, d))
 			}
 			if err := cmd.Process.Kill(); err != nil {
 				t.Fatal(err)
 			}
+
 			_ = cmd.Wait()
 			if v.kind == "starting" {
 				// This plugin died while it was starting, so it did not remove its directory.
@@ -316,6 +343,7 @@ func TestPluginsEndWhenHostIsKilled(t *testing.T) { // R41
 				}
 				p.Close()
 			}
+
 			nothingLeft(t, d)
 		})
 	}
@@ -328,9 +356,11 @@ func TestAlteredPluginDoesNotRun(t *testing.T) { // R40
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := f.Write([]byte{0}); err != nil {
 		t.Fatal(err)
 	}
+
 	f.Close()
 	_, err = c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
 	clear(t, err, plugin.CodeAltered, path, "SHA-256")
@@ -341,11 +371,13 @@ func TestPluginRunsFromPrivateCopy(t *testing.T) { // R40
 	tier.NeedLinux(t)
 	c, d := home(t)
 	path := withBad(t, c, "fine")
+
 	p, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer p.Close()
+
 	exe, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", processesOf(t, d)[0]))
 	if err != nil || exe == path {
 		t.Errorf("it runs from %s itself (%v), not from a private copy", exe, err)
@@ -358,11 +390,13 @@ func TestPluginInheritsNoSecretVariables(t *testing.T) { // R40
 	t.Setenv("ACME_PASSWORD", "hunter2")
 	c, d := home(t)
 	withBad(t, c, "fine")
+
 	p, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer p.Close()
+
 	env, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", processesOf(t, d)[0]))
 	if err != nil || strings.Contains(string(env), "SSH_AUTH_SOCK") || strings.Contains(string(env), "hunter2") {
 		t.Errorf("environment %q, %v", env, err)
@@ -399,6 +433,7 @@ func TestPluginsCanStartConcurrently(t *testing.T) {
 			errs <- err
 		}()
 	}
+
 	for range cap(errs) {
 		if err := <-errs; err != nil {
 			t.Error(err)

@@ -42,6 +42,7 @@ func TestMain(m *testing.M) {
 		victim()
 		return
 	}
+
 	os.Exit(func() int {
 		var err error
 		if programDir, err = os.MkdirTemp("/tmp", "fpb"); err != nil {
@@ -110,19 +111,23 @@ func withBad(t testing.TB, c *plugin.Catalog, way string) string {
 	t.Helper()
 	file := "fleet-probe-bad-" + way
 	path := filepath.Join(c.InstallDir, file)
+
 	b, err := os.ReadFile(filepath.Join(built(t), "bad"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.WriteFile(path, b, 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	sum := sha(b)
 	if err := lock.Write(c.PersonLock, lock.Lock{Plugins: []lock.Entry{{File: file, SHA256: sum, Description: sdk.Description{
 		Schema: sdk.SchemaDescription, Kind: sdk.KindProbe, Name: "bad-" + way, Version: "6.6.6", Protocols: []string{"fleet.probe.v1"},
 	}}}}); err != nil {
 		t.Fatal(err)
 	}
+
 	return path
 }
 
@@ -144,6 +149,7 @@ func processesOf(t testing.TB, home string) (pids []int) {
 	if err != nil {
 		t.Skip("this system has no /proc")
 	}
+
 	for _, d := range dirs {
 		pid, err := strconv.Atoi(d.Name())
 		if err != nil {
@@ -154,6 +160,7 @@ func processesOf(t testing.TB, home string) (pids []int) {
 			pids = append(pids, pid)
 		}
 	}
+
 	return pids
 }
 
@@ -179,6 +186,7 @@ func nothingLeft(t testing.TB, home string) {
 		if len(pids) == 0 && len(dirs) == 0 {
 			return
 		}
+
 		if time.Now().After(end) {
 			for _, p := range pids {
 				cmd, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", p))

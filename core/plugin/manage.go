@@ -91,6 +91,7 @@ func (c *Catalog) Lookup(what string) (Found, error) {
 	if err != nil {
 		return Found{}, err
 	}
+
 	var hits []Found
 	for _, f := range found {
 		if f.State != StateShadowed && isCalled(filepath.Base(f.Path), what) {
@@ -101,6 +102,7 @@ func (c *Catalog) Lookup(what string) (Found, error) {
 			}
 		}
 	}
+
 	switch len(hits) {
 	case 0:
 		return Found{}, fault.New(fault.NotFound, CodeMissing, "cannot find a plugin named %q", what).
@@ -108,6 +110,7 @@ func (c *Catalog) Lookup(what string) (Found, error) {
 	case 1:
 		return hits[0], nil
 	}
+
 	return Found{}, ambiguous(what, len(hits), filepath.Base(hits[0].Path))
 }
 
@@ -134,20 +137,24 @@ func (c *Catalog) describe(ctx context.Context, path, shown string) (sdk.Descrip
 	if _, _, ok := sdk.ParseFileName(file); !ok {
 		return sdk.Description{}, "", fault.Usagef("the file name %q must have the form fleet-KIND-NAME, where KIND is transport, service or probe", file)
 	}
+
 	if err := runnable(path); err != nil {
 		return sdk.Description{}, "", c.problem(CodeNotTaken, shown, "", "is not allowed to run: %s", err).
 			WithHint(hintOurs)
 	}
+
 	dir, err := c.newRunDir()
 	if err != nil {
 		return sdk.Description{}, "", err
 	}
 	defer dir.remove()
+
 	img, err := newImage(path, dir.path)
 	if err != nil {
 		return sdk.Description{}, "", c.problem(CodeNotStarted, shown, "", "cannot be read: %s", err)
 	}
 	defer img.close()
+
 	d, err := c.describeImage(ctx, shown, img)
 	return d, img.sha256, err
 }
@@ -157,28 +164,34 @@ func (c *Catalog) describeImage(ctx context.Context, path string, img *image) (s
 	allowed := c.Limits.withDefaults().Describe
 	ctx, cancel := context.WithTimeout(ctx, allowed)
 	defer cancel()
+
 	cmd := exec.Command(img.path)
 	cmd.Args = []string{file, "describe"}
 	cmd.Dir, cmd.Env = "/", pluginEnv()
+
 	p, err := newProcess(file, cmd)
 	if err != nil {
 		return sdk.Description{}, err
 	}
+
 	if err := p.Start(ctx); err != nil {
 		return sdk.Description{}, c.problem(CodeNotStarted, path, "", "cannot be started: %s", err).
 			WithHint("check that the file was built for this system")
 	}
+
 	words := &tail{max: 8 << 10}
 	drained := make(chan struct{})
 	go func() { // this goroutine ends when process.wait closes the pipe, after the plugin has exited
 		defer close(drained)
 		_, _ = io.Copy(words, p.Stderr())
 	}()
+
 	out := make(chan []byte, 1)
 	go func() { // this goroutine ends when the pipe closes, like the goroutine above
 		b, _ := io.ReadAll(io.LimitReader(p.Stdout(), sdk.MaxDescription+1))
 		out <- b
 	}()
+
 	var text []byte
 	select {
 	case <-p.exited:
@@ -189,10 +202,12 @@ func (c *Catalog) describeImage(ctx context.Context, path string, img *image) (s
 		}
 	case <-ctx.Done():
 	}
+
 	late := ctx.Err() != nil
 	_ = p.Kill(ctx)
 	<-p.exited
 	<-drained
+
 	switch {
 	case late:
 		return sdk.Description{}, c.problem(CodeSlow, path, "", "did not print its description within %s", allowed).
@@ -201,6 +216,7 @@ func (c *Catalog) describeImage(ctx context.Context, path string, img *image) (s
 		return sdk.Description{}, c.problem(CodeCrashed, path, "", "did not print its description (%s); %s", p.ended(), lastWords(words.String())).
 			WithHint("check that the file is a fleet plugin; if it is, it might need a newer SDK")
 	}
+
 	d, err := sdk.ParseDescription(bytes.TrimSpace(text))
 	if err == nil && d.FileName() != file {
 		err = fmt.Errorf("it describes a different plugin, %s", d.FileName())
@@ -209,6 +225,7 @@ func (c *Catalog) describeImage(ctx context.Context, path string, img *image) (s
 		return sdk.Description{}, c.problem(CodeGarbled, path, d.Version, "printed an invalid description: %s", err).
 			WithHint("check that the file is a fleet plugin")
 	}
+
 	return d, nil
 }
 
@@ -227,10 +244,12 @@ func (c *Catalog) Install(ctx context.Context, path string, more ...string) (Plu
 	if c.InstallDir == "" || c.PersonLock == "" {
 		return PluginDoc{}, errors.New("cannot install a plugin: HOME is not set")
 	}
+
 	file := filepath.Base(path)
 	if _, _, ok := sdk.ParseFileName(file); !ok {
 		return PluginDoc{}, fault.Usagef("the file name %q must have the form fleet-KIND-NAME, where KIND is transport, service or probe", file)
 	}
+
 	found, _, err := c.Discover()
 	if err != nil {
 		return PluginDoc{}, err
@@ -238,50 +257,61 @@ func (c *Catalog) Install(ctx context.Context, path string, more ...string) (Plu
 	if slices.ContainsFunc(found, func(f Found) bool { return f.Own && filepath.Base(f.Path) == file }) {
 		return PluginDoc{}, fault.New(fault.Refused, CodeNotTaken, "cannot install %s: fleet has a built-in plugin with this name", file)
 	}
+
 	if err := c.makeDir(c.InstallDir); err != nil {
 		return PluginDoc{}, fmt.Errorf("cannot create the plugin directory: %w", err)
 	}
 	if err := os.MkdirAll(filepath.Dir(c.PersonLock), 0o700); err != nil {
 		return PluginDoc{}, fmt.Errorf("cannot create the state directory: %w", err)
 	}
+
 	// Everything below uses the copy, because the original can change at any time.
 	own, others, err := readBuilds(append([]string{path}, more...))
 	if err != nil {
 		return PluginDoc{}, err
 	}
+
 	path = own.path
 	staged, err := os.MkdirTemp(c.InstallDir, ".new-")
 	if err != nil {
 		return PluginDoc{}, fmt.Errorf("cannot create the plugin directory: %w", err)
 	}
 	defer rmtree.Remove(staged)
+
 	tmp := filepath.Join(staged, file)
 	if err := durable.WriteFile(tmp, own.program, 0o755); err != nil {
 		return PluginDoc{}, fmt.Errorf("cannot copy the plugin: %w", err)
 	}
+
 	d, sum, err := c.describe(ctx, tmp, path)
 	if err != nil {
 		return PluginDoc{}, err
 	}
+
 	if code, why, hint := c.speaks(d); code != "" {
 		return PluginDoc{}, c.problem(code, path, d.Version, "is not allowed to run: %s", why).WithHint("%s", hint)
 	}
+
 	// Update plugins.lock before replacing the plugin file. After a crash between the two steps, the old file no
 	// longer matches its entry, so fleet refuses to run the plugin until it is installed again.
 	entry := lock.Entry{File: file, SHA256: sum, Description: d, Builds: map[string]string{}}
 	for platform, b := range others {
 		entry.Builds[platform] = hashOf(b.program)
 	}
+
 	if err := c.changeLock(func(l lock.Lock) lock.Lock { return l.With(entry) }); err != nil {
 		return PluginDoc{}, err
 	}
+
 	dst := filepath.Join(c.InstallDir, file)
 	if err := replaceBuilds(dst, others); err != nil {
 		return PluginDoc{}, fmt.Errorf("cannot install the plugin: %w", err)
 	}
+
 	if err := durable.Rename(tmp, dst); err != nil {
 		return PluginDoc{}, fmt.Errorf("cannot install the plugin: %w", err)
 	}
+
 	return Found{Kind: d.Kind, Name: d.Name, Path: dst, State: StateTaken, Entry: entry}.doc(), nil
 }
 
@@ -291,6 +321,7 @@ func readBounded(path string) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
+
 	st, err := f.Stat()
 	if err != nil {
 		return nil, err
@@ -298,6 +329,7 @@ func readBounded(path string) ([]byte, error) {
 	if !st.Mode().IsRegular() || st.Size() > maxPlugin {
 		return nil, fmt.Errorf("it is not a regular file, or is larger than %d bytes", maxPlugin)
 	}
+
 	return io.ReadAll(io.LimitReader(f, maxPlugin))
 }
 
@@ -308,10 +340,12 @@ func (c *Catalog) Remove(what string) error {
 	if err != nil {
 		return err
 	}
+
 	var files []string
 	for _, e := range l.Plugins {
 		files = append(files, e.File)
 	}
+
 	entries, _ := os.ReadDir(c.InstallDir) // ignore errors: the lock may list the plugin even if the directory is gone
 	own, _ := lock.Read(filepath.Join(c.InstallDir, lock.FileName))
 	for _, e := range entries {
@@ -319,10 +353,12 @@ func (c *Catalog) Remove(what string) error {
 			files = append(files, e.Name())
 		}
 	}
+
 	files = slices.DeleteFunc(files, func(file string) bool { return !isCalled(file, what) })
 	if len(files) > 1 {
 		return ambiguous(what, len(files), files[0])
 	}
+
 	if len(files) == 0 || c.InstallDir == "" {
 		if f, err := c.Lookup(what); err == nil && !f.Own && filepath.Dir(f.Path) == clipath.SystemRoot+SystemDir {
 			return fault.New(fault.NotFound, CodeMissing, "plugin %q is installed for all users", what).WithHint("sudo fleet plugin rm --system %s", what)
@@ -330,11 +366,13 @@ func (c *Catalog) Remove(what string) error {
 		return fault.New(fault.NotFound, CodeMissing, "plugin %q is not installed", what).
 			WithHint("fleet plugin ls lists the plugins; built-in plugins cannot be removed")
 	}
+
 	file := files[0]
 	path := filepath.Join(c.InstallDir, file)
 	if err := errors.Join(durable.Remove(path), replaceBuilds(path, nil)); err != nil {
 		return fmt.Errorf("cannot remove the plugin: %w", err)
 	}
+
 	return c.changeLock(func(l lock.Lock) lock.Lock { return l.Without(file) })
 }
 
@@ -345,24 +383,30 @@ func (c *Catalog) changeLock(change func(lock.Lock) lock.Lock) error {
 	if c.public {
 		guard = "/var/run/fleet-plugins.lock" // a file that only root can open and that a reboot removes
 	}
+
 	f, err := os.OpenFile(guard, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return fmt.Errorf("cannot change %s: %w", c.PersonLock, err)
 	}
 	defer f.Close()
+
 	if err := filelock.Wait(context.Background(), f, 10*time.Second, 20*time.Millisecond); err != nil {
 		return fmt.Errorf("cannot change %s: %w", c.PersonLock, err)
 	}
+
 	l, err := c.personLock()
 	if err != nil {
 		return err
 	}
+
 	if l = change(l); c.public && len(l.Plugins) == 0 { // uninstalling a vendor's package must leave nothing behind
 		defer os.Remove(c.InstallDir) // fails harmlessly if the directory is not empty, as during a concurrent Install
 		return durable.Remove(c.PersonLock)
 	}
+
 	if err := lock.Write(c.PersonLock, l); err != nil {
 		return fmt.Errorf("cannot write %s: %w", c.PersonLock, err)
 	}
+
 	return nil
 }

@@ -68,6 +68,7 @@ func (p *Pool) Service(ctx context.Context, name string) (*SharedService, error)
 	if err != nil {
 		return nil, err
 	}
+
 	m, err := p.acquire(ctx, f, func(m *member) error {
 		s, err := p.Catalog.launchService(ctx, f)
 		if err == nil {
@@ -78,6 +79,7 @@ func (p *Pool) Service(ctx context.Context, name string) (*SharedService, error)
 	if err != nil {
 		return nil, err
 	}
+
 	return &SharedService{m.service, m, sync.OnceValue(m.release)}, nil
 }
 
@@ -91,14 +93,17 @@ func (p *Pool) acquire(ctx context.Context, f Found, start func(*member) error) 
 		if isNew {
 			return m, m.start(ctx, start)
 		}
+
 		select {
 		case <-m.ready:
 		case <-ctx.Done():
 			return nil, errors.Join(ctx.Err(), m.release())
 		}
+
 		if p.accepts(m) && m.works() {
 			return m, nil
 		}
+
 		m.retire()
 		_ = m.release() // the process is of no use, so its end does not matter to the caller
 		if m.failure != nil {
@@ -110,22 +115,27 @@ func (p *Pool) acquire(ctx context.Context, f Found, start func(*member) error) 
 func (p *Pool) join(key poolKey) (m *member, isNew bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.closed {
 		return nil, false, errors.New("cannot start a plugin: fleet is exiting")
 	}
+
 	if m := p.current[key]; m != nil {
 		m.users++
 		return m, false, nil
 	}
+
 	if p.current == nil {
 		p.current, p.running = map[poolKey]*member{}, map[*member]bool{}
 		p.single = map[poolKey]bool{}
 	}
+
 	m = &member{pool: p, key: key, ready: make(chan struct{}), users: 1}
 	p.running[m] = true
 	if !p.single[key] {
 		p.current[key] = m
 	}
+
 	return m, true, nil
 }
 
@@ -151,9 +161,11 @@ func (m *member) start(ctx context.Context, start func(*member) error) error {
 		close(m.ready)
 		return nil
 	}
+
 	if ctx.Err() == nil {
 		m.failure = err
 	}
+
 	m.retire()
 	close(m.ready)
 	_ = m.release() // err says more
@@ -183,9 +195,11 @@ func (m *member) release() error {
 		m.idle = time.AfterFunc(idleTime, m.stopIfUnused)
 	}
 	p.mu.Unlock()
+
 	if unused && retired {
 		return m.stop()
 	}
+
 	return nil
 }
 
@@ -197,6 +211,7 @@ func (m *member) stopIfUnused() {
 		delete(p.current, m.key)
 	}
 	p.mu.Unlock()
+
 	if !unused {
 		return
 	}
@@ -224,11 +239,13 @@ func (p *Pool) Close() error {
 	clear(p.current)
 	all := slices.Collect(maps.Keys(p.running))
 	p.mu.Unlock()
+
 	errs := make([]error, len(all))
 	var stops sync.WaitGroup
 	for i, m := range all {
 		stops.Go(func() { errs[i] = m.stop() })
 	}
+
 	stops.Wait()
 	return errors.Join(errs...)
 }

@@ -42,6 +42,7 @@ func TestOneServiceManagerServesManyMachines(t *testing.T) {
 			t.Cleanup(func() { s.Close() })
 		})
 	}
+
 	users.Wait()
 	if running := launches(t, d); len(running) != 1 {
 		t.Errorf("want one process, got %v", running)
@@ -54,6 +55,7 @@ func TestLateServiceManagerGetsNoNewMachines(t *testing.T) { // R41
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := first.Detect(within(t, 0), here(t)); err == nil {
 		t.Fatal("a call without time has succeeded")
 	}
@@ -88,6 +90,7 @@ func dialProgram(t *testing.T, pool *plugin.Pool) program {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { transport.Close() })
+
 	conn, _, err := transport.Dial(ctx, sdk.Target{
 		Proxy: sdk.Proxy{Command: `sh -c 'echo $$ >&2; printf .; cat; exec sleep 600'`, Environ: []string{"PATH=" + os.Getenv("PATH")}},
 	})
@@ -95,6 +98,7 @@ func dialProgram(t *testing.T, pool *plugin.Pool) program {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
+
 	select {
 	case pid := <-th.heard:
 		return program{conn, transport, pid}
@@ -120,9 +124,11 @@ func TestOneTransportServesManyConnections(t *testing.T) {
 	if running := launches(t, d); len(running) != 1 || first.pid == second.pid {
 		t.Fatalf("want one process and two programs, got %v, %s and %s", running, first.pid, second.pid)
 	}
+
 	if err := errors.Join(first.Close(), first.transport.Close()); err != nil {
 		t.Fatal(err)
 	}
+
 	for ctx := within(t, time.Minute); ; time.Sleep(10 * time.Millisecond) {
 		if _, err := os.Stat("/proc/" + first.pid); err != nil {
 			break
@@ -131,6 +137,7 @@ func TestOneTransportServesManyConnections(t *testing.T) {
 			t.Fatal("the program of the closed connection still runs")
 		}
 	}
+
 	second.mustEcho(t)
 }
 
@@ -142,6 +149,7 @@ func TestDeadTransportIsReplaced(t *testing.T) { // R41
 			t.Fatal(err)
 		}
 	}
+
 	exitIsKnown := func() bool {
 		_, _, err := first.transport.Dial(within(t, time.Minute), sdk.Target{})
 		return err != nil && fault.Of(err).Code == plugin.CodeCrashed
@@ -149,6 +157,7 @@ func TestDeadTransportIsReplaced(t *testing.T) { // R41
 	if !programs.Await(time.Minute, exitIsKnown) {
 		t.Fatal("no dial reports the end of the plugin")
 	}
+
 	first.transport.Close()
 	dialProgram(t, pool).mustEcho(t)
 }

@@ -19,6 +19,7 @@ func (p *Pool) Transport(ctx context.Context, name string, th sdk.TransportHost)
 	if err != nil {
 		return nil, err
 	}
+
 	m, err := p.acquire(ctx, f, func(m *member) error { return m.startTransport(ctx, f, th) })
 	if err != nil {
 		return nil, err
@@ -26,11 +27,13 @@ func (p *Pool) Transport(ctx context.Context, name string, th sdk.TransportHost)
 	if m.hosts == nil {
 		return &Transport{Process: m.process, sockets: m.process.dir.path, end: sync.OnceValue(m.release)}, nil
 	}
+
 	sockets, err := os.MkdirTemp(m.process.dir.path, "c")
 	if err != nil {
 		m.retire() // a cleaner of temporary files may have removed the directory, and a new process gets a new one
 		return nil, errors.Join(fmt.Errorf("cannot create a directory for the plugin's sockets: %w", err), m.release())
 	}
+
 	id := rand.Text()
 	m.hosts.byConnection.Store(id, th)
 	end := func() error { return errors.Join(m.hangUp(id), rmtree.Remove(sockets), m.release()) }
@@ -44,9 +47,11 @@ func (m *member) startTransport(ctx context.Context, f Found, th sdk.TransportHo
 	if err != nil {
 		return err
 	}
+
 	m.process = t.Process
 	asking, cancel := context.WithTimeout(ctx, t.c.Limits.withDefaults().Start)
 	defer cancel()
+
 	shared, err := sdk.RemoteShares(asking, t)
 	switch {
 	case ctx.Err() != nil:
@@ -55,11 +60,13 @@ func (m *member) startTransport(ctx context.Context, f Found, th sdk.TransportHo
 		m.hosts = hosts
 		return nil
 	}
+
 	// An older plugin does not know the call. If the plugin is broken instead, Dial reports that.
 	hosts.byConnection.Store("", th)
 	m.pool.mu.Lock()
 	m.pool.single[m.key] = asking.Err() == nil && t.proc.ended() == ""
 	m.pool.mu.Unlock()
+
 	m.retire()
 	return nil
 }

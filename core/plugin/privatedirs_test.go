@@ -14,6 +14,7 @@ func TestCopiesAndSocketsRequirePrivateDirectory(t *testing.T) { // R40
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
+
 	for mode, want := range map[os.FileMode]bool{0o700: true, 0o750: false, 0o705: false} {
 		if err := os.Chmod(dir, mode); err != nil {
 			t.Fatal(err)

@@ -48,9 +48,11 @@ func onlyMember(passwd, group string, uid, gid uint32) bool {
 		}
 		me = f[0]
 	}
+
 	if me == "" {
 		return false
 	}
+
 	known := false
 	for line := range strings.Lines(group) {
 		f := strings.Split(strings.TrimSpace(line), ":")
@@ -64,5 +66,6 @@ func onlyMember(passwd, group string, uid, gid uint32) bool {
 			}
 		}
 	}
+
 	return known
 }

@@ -46,6 +46,7 @@ func lastWords(stderr string) string {
 	if len(lines) == 0 {
 		return "it printed no error"
 	}
+
 	// Quote the last line. After a Go panic, quote the panic's first line instead, because it says what happened.
 	say := lines[len(lines)-1]
 	for _, l := range lines {
@@ -54,8 +55,10 @@ func lastWords(stderr string) string {
 			break
 		}
 	}
+
 	if len(say) > 300 {
 		say = say[:300] + "…"
 	}
+
 	return fmt.Sprintf("its last output was %q", say)
 }

@@ -56,6 +56,7 @@ func newProcess(name string, cmd *exec.Cmd) (*process, error) {
 		}
 		return r, w
 	}
+
 	inR, inW := pipe()
 	outR, outW := pipe()
 	errR, errW := pipe()
@@ -64,6 +65,7 @@ func newProcess(name string, cmd *exec.Cmd) (*process, error) {
 		p.closeAll()
 		return nil, err
 	}
+
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = inR, outW, errW
 	// Setsid gives the plugin its own process group and no terminal, so programs that the plugin starts cannot
 	// prompt for input.
@@ -87,6 +89,7 @@ func (p *process) Start(context.Context) error {
 	go func() { // this goroutine ends when the process exits or is killed
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
+
 		err := p.cmd.Start()
 		for _, f := range p.theirs {
 			f.Close()
@@ -99,17 +102,20 @@ func (p *process) Start(context.Context) error {
 			}
 			p.mu.Unlock()
 		}
+
 		started <- err
 		if err == nil {
 			p.wait()
 		}
 	}()
+
 	err := <-started
 	if err != nil {
 		p.closeAll()
 		p.state = err
 		close(p.exited)
 	}
+
 	return err
 }
 
@@ -122,10 +128,12 @@ func (p *process) wait() {
 	if unreaped {
 		_ = syscall.Kill(-pid, syscall.SIGKILL) // an error means that the group is empty
 	}
+
 	p.state = p.cmd.Wait()
 	if !unreaped {
 		_ = syscall.Kill(-pid, syscall.SIGKILL)
 	}
+
 	close(p.exited)
 	p.stdin.Close()
 	time.AfterFunc(drainTime, func() {
@@ -207,6 +215,7 @@ func (p *process) ended() string {
 	default:
 		return ""
 	}
+
 	var exit *exec.ExitError
 	switch {
 	case p.state == nil:
@@ -214,6 +223,7 @@ func (p *process) ended() string {
 	case errors.As(p.state, &exit):
 		return exit.Error()
 	}
+
 	return fmt.Sprint(p.state)
 }
 

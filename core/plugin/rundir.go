@@ -39,6 +39,7 @@ func (c *Catalog) newRunDir() (*runDir, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot create a directory for the plugin's sockets: %w", err)
 	}
+
 	// Lock the file under a temporary name, and then rename it to runLock. If it were created as runLock, another
 	// process could find it not yet locked and remove the directory.
 	making := filepath.Join(path, runLock+".new")
@@ -55,6 +56,7 @@ func (c *Catalog) newRunDir() (*runDir, error) {
 		rmtree.Remove(path)
 		return nil, fmt.Errorf("cannot lock %s: %w", path, err)
 	}
+
 	return &runDir{path: path, openFile: f}, nil
 }
 
@@ -86,12 +88,14 @@ func (c *Catalog) runBase() (string, error) {
 	if !FitsRunBase(base) {
 		base = filepath.Join("/tmp", "fleet-"+strconv.Itoa(os.Geteuid()))
 	}
+
 	if err := os.Mkdir(base, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return "", err
 	}
 	if err := onlyOursDir(base); err != nil {
 		return "", err
 	}
+
 	st, err := os.Lstat(base)
 	if err != nil {
 		return "", err
@@ -99,6 +103,7 @@ func (c *Catalog) runBase() (string, error) {
 	if !st.IsDir() || st.Mode().Perm()&0o077 != 0 {
 		return "", fmt.Errorf("%s is not a private directory", base)
 	}
+
 	return base, nil
 }
 
@@ -125,10 +130,12 @@ func sweepRunDirs(base string) {
 	if err != nil {
 		return // ignore the error: if base cannot be used, makeRunDir returns an error too
 	}
+
 	for _, e := range entries {
 		if !e.IsDir() || !strings.HasPrefix(e.Name(), sdk.RunDirPrefix) {
 			continue
 		}
+
 		dir := filepath.Join(base, e.Name())
 		f, err := os.OpenFile(filepath.Join(dir, runLock), os.O_RDWR, 0)
 		if err != nil {
@@ -137,6 +144,7 @@ func sweepRunDirs(base string) {
 		if filelock.Try(f) == nil {
 			_ = rmtree.Remove(dir)
 		}
+
 		f.Close()
 	}
 }

@@ -15,6 +15,7 @@ func TestSweepKeepsNewDirectories(t *testing.T) { // R41
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(base) })
+
 	c := &Catalog{RunBase: base}
 	var wg sync.WaitGroup
 	for range 8 {
@@ -34,6 +35,7 @@ func TestSweepKeepsNewDirectories(t *testing.T) { // R41
 			}
 		})
 	}
+
 	wg.Wait()
 }
 
@@ -50,6 +52,7 @@ func TestTakenBaseDoesNotStopPlugins(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	d, err := (&Catalog{RunBase: base}).newRunDir()
 	if err != nil {
 		t.Fatal(err)
@@ -57,6 +60,7 @@ func TestTakenBaseDoesNotStopPlugins(t *testing.T) {
 	if filepath.Dir(d.path) != "/tmp" {
 		t.Errorf("the sockets are in %s", d.path)
 	}
+
 	if err := d.remove(); err != nil {
 		t.Error(err)
 	}

@@ -15,6 +15,7 @@ func (c *Catalog) findTransport(name string) (Found, error) {
 	if err == nil || fault.Of(err).Code != CodeMissing {
 		return f, err
 	}
+
 	found, _, _ := c.Discover() // a plugin whose lock file cannot be read is listed as refused
 	var usable, refused []string
 	for _, f := range found {
@@ -22,17 +23,20 @@ func (c *Catalog) findTransport(name string) (Found, error) {
 			usable = append(usable, f.Name)
 		}
 	}
+
 	for _, f := range found {
 		if f.Kind == sdk.KindTransport && !slices.Contains(usable, f.Name) {
 			refused = append(refused, f.Name+" ("+f.Why+")")
 		}
 	}
+
 	slices.Sort(usable)
 	missing := fault.Of(err)
 	text := missing.Msg + "; available transports: " + listOrNone(usable)
 	if len(refused) > 0 {
 		text += "; refused transports: " + listOrNone(refused)
 	}
+
 	return Found{}, fault.New(missing.Exit, missing.Code, "%s", text).WithHint("%s", missing.Hint)
 }
 
@@ -52,13 +56,16 @@ func CheckOptions(d sdk.Description, options map[string]string) error {
 		if len(d.Options) == 0 {
 			return fault.Usagef("the transport %s has no option %q: it takes no options", d.Name, key)
 		}
+
 		var lines []string
 		for _, known := range slices.Sorted(maps.Keys(d.Options)) {
 			lines = append(lines, known+": "+d.Options[known])
 		}
+
 		return fault.Usagef("the transport %s has no option %q", d.Name, key).
 			WithHint("the plugin describes these options:\n%s", strings.Join(lines, "\n"))
 	}
+
 	return nil
 }
 
@@ -77,6 +84,7 @@ func CheckWays(d sdk.Description, t sdk.Target) error {
 	default:
 		return nil
 	}
+
 	return fault.Usagef("cannot reach %s: the transport %s %s", t.Destination, d.Name, problem).
 		WithHint("choose another transport, or add -o ProxyJump=none or -o ProxyCommand=none")
 }

@@ -17,10 +17,12 @@ func TestUnknownTransportListsAvailableAndRefusedOnes(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(c.InstallDir, "fleet-transport-stray"), []byte("#!/bin/sh\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	_, err := c.LaunchTransport(t.Context(), "sock5", nil)
 	if err == nil || fault.Of(err).Code != plugin.CodeMissing {
 		t.Fatalf("got %v", err)
 	}
+
 	if want := "available transports: direct, proxycommand, proxyjump; refused transports: stray ("; !strings.Contains(err.Error(), want) {
 		t.Errorf("got %q, want %q", err, want)
 	}

@@ -39,14 +39,17 @@ func (c *Catalog) verifiedImage(f Found, runDir string) (*image, error) {
 		}
 		c.log().Debug("cannot keep a copy of the plugin", "file", f.Path, "error", err) // for example, the disk is full
 	}
+
 	img, err := c.sealed.image(f, runDir)
 	if err != nil {
 		return nil, c.unreadable(f, err)
 	}
+
 	if img.sha256 != f.Entry.SHA256 {
 		img.close()
 		return nil, c.altered(f, img.sha256)
 	}
+
 	return img, nil
 }
 
@@ -56,6 +59,7 @@ func (c *Catalog) Verify(f Found) error {
 	if c.canKeep() {
 		record = filepath.Join(c.KeepDir, f.Entry.SHA256+".source")
 	}
+
 	sum, err := c.hashOnce(f.Path, f.Entry.SHA256, record)
 	if err != nil {
 		return c.unreadable(f, err)
@@ -63,6 +67,7 @@ func (c *Catalog) Verify(f Found) error {
 	if sum != f.Entry.SHA256 {
 		return c.altered(f, sum)
 	}
+
 	return nil
 }
 
@@ -96,13 +101,16 @@ func (s *sealedImages) image(f Found, runDir string) (*image, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	src.Close()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	known, ok := s.byHash[f.Entry.SHA256]
 	if ok && known.source == source {
 		return known.again()
 	}
+
 	img, err := newImage(f.Path, runDir)
 	if err != nil || img.file == nil || img.sha256 != f.Entry.SHA256 {
 		return img, err
@@ -113,6 +121,7 @@ func (s *sealedImages) image(f Found, runDir string) (*image, error) {
 	if s.byHash == nil {
 		s.byHash = map[string]sealedImage{}
 	}
+
 	s.byHash[img.sha256] = sealedImage{img, source}
 	return img.again()
 }
@@ -134,6 +143,7 @@ func (c *Catalog) canKeep() bool {
 func (c *Catalog) keptImage(f Found) (*image, error) {
 	c.keeping.Lock()
 	defer c.keeping.Unlock()
+
 	want := f.Entry.SHA256
 	path := filepath.Join(c.KeepDir, want)
 	sum, err := c.hashOnce(path, want, path+".copy")
@@ -143,12 +153,14 @@ func (c *Catalog) keptImage(f Found) (*image, error) {
 		}
 		sum, err = c.hashOnce(path, want, path+".copy")
 	}
+
 	switch {
 	case err != nil:
 		return nil, err
 	case sum != want:
 		return nil, fmt.Errorf("the copy has an unexpected SHA-256 hash %s", sum)
 	}
+
 	return &image{path: path, sha256: sum}, unix.Access(path, unix.X_OK) // the file system may forbid programs
 }
 
@@ -165,15 +177,18 @@ func writeCopy(from, to string) error {
 func replaceProgram(src io.Reader, to string) error {
 	allowForks := blockForks()
 	defer allowForks()
+
 	dst, err := os.CreateTemp(filepath.Dir(to), filepath.Base(to)+".new-")
 	if err != nil {
 		return err
 	}
 	defer os.Remove(dst.Name())
+
 	_, err = io.Copy(dst, io.LimitReader(src, maxPlugin))
 	if err := errors.Join(err, dst.Chmod(0o500), dst.Sync(), dst.Close()); err != nil {
 		return err
 	}
+
 	return os.Rename(dst.Name(), to)
 }
 
@@ -188,14 +203,17 @@ func (c *Catalog) hashOnce(path, want, record string) (string, error) {
 		return "", err
 	}
 	defer f.Close()
+
 	if before, err := durable.ReadPrivate(record, maxRecord); err == nil && stamp(before) == now {
 		return want, nil
 	}
+
 	sum, err := copyHashed(io.Discard, f)
 	if err == nil && sum == want && record != "" {
 		_ = os.WriteFile(record, []byte(now), 0o600) // a missing or partial record only costs another hash
 		c.sweepKept()
 	}
+
 	return sum, err
 }
 
@@ -208,10 +226,12 @@ func (c *Catalog) sweepKept() {
 	if err != nil {
 		return
 	}
+
 	listed := map[string]bool{}
 	for _, f := range found {
 		listed[f.Entry.SHA256] = true
 	}
+
 	entries, _ := os.ReadDir(c.KeepDir) // a file that stays is removed the next time
 	for _, e := range entries {
 		sum, suffix, _ := strings.Cut(e.Name(), ".")

@@ -20,15 +20,18 @@ func runningFile(t *testing.T, c *plugin.Catalog, home string) os.FileInfo {
 		t.Fatal(err)
 	}
 	defer p.Close()
+
 	exe, err := os.Open(fmt.Sprintf("/proc/%d/exe", processesOf(t, home)[0]))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { exe.Close() })
+
 	info, err := exe.Stat()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return info
 }
 
@@ -39,10 +42,12 @@ func alter(t *testing.T, path string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	content, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	content[len(content)-1]++
 	err = errors.Join(os.Chmod(path, 0o700), os.WriteFile(path, content, 0),
 		os.Chmod(path, before.Mode()), os.Chtimes(path, before.ModTime(), before.ModTime()))
@@ -79,6 +84,7 @@ func TestKeptCopyServesLaterProcesses(t *testing.T) { // R40
 	first, d := home(t)
 	path := withBad(t, first, "fine")
 	kept := filepath.Join(d, plugin.KeptDirName)
+
 	later := func() *plugin.Catalog {
 		return &plugin.Catalog{
 			Dirs:       first.Dirs,
@@ -89,18 +95,22 @@ func TestKeptCopyServesLaterProcesses(t *testing.T) { // R40
 			KeepDir:    kept,
 		}
 	}
+
 	content, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	copyPath, unlisted := filepath.Join(kept, sha(content)), filepath.Join(kept, sha(nil))
 	if err := errors.Join(os.Mkdir(kept, 0o700), os.WriteFile(unlisted, nil, 0o500)); err != nil {
 		t.Fatal(err)
 	}
+
 	original := runningFile(t, later(), d)
 	if info, err := os.Stat(copyPath); err != nil || !os.SameFile(info, original) {
 		t.Fatalf("the plugin does not run from the kept copy: %v", err)
 	}
+
 	if _, err := os.Stat(unlisted); err == nil {
 		t.Error("the copy of a removed plugin stays")
 	}
@@ -114,12 +124,14 @@ func TestKeptCopyServesLaterProcesses(t *testing.T) { // R40
 			t.Errorf("the start has read %d bytes", read)
 		}
 	})
+
 	t.Run("an altered copy does not run", func(t *testing.T) {
 		alter(t, copyPath)
 		if os.SameFile(original, runningFile(t, later(), d)) {
 			t.Error("the altered copy ran")
 		}
 	})
+
 	t.Run("a directory that others can open is not used", func(t *testing.T) {
 		if err := os.Chmod(kept, 0o777); err != nil {
 			t.Fatal(err)
@@ -129,6 +141,7 @@ func TestKeptCopyServesLaterProcesses(t *testing.T) { // R40
 			t.Errorf("the kept copy ran: %v", err)
 		}
 	})
+
 	t.Run("an altered plugin is refused", func(t *testing.T) {
 		alter(t, path)
 		_, err := later().LaunchProbe(within(t, time.Minute), "bad-fine")

@@ -15,6 +15,7 @@ func TestSecretCannotBePrinted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var log strings.Builder
 	slog.New(slog.NewTextHandler(&log, nil)).Info("x", "s", s, "h", holder{s})
 	all := fmt.Sprint(s, &s, holder{s}) + fmt.Sprintf("%s %v %+v %#v %q %x %d", s, s, holder{s}, holder{s}, s, s, s) +

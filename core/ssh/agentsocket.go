@@ -67,15 +67,18 @@ func (a *AgentSocket) DialChannel(ctx context.Context) (net.Conn, error) {
 func (a *AgentSocket) dial(ctx context.Context, socket string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, agentDialTimeout)
 	defer cancel()
+
 	if a.conn.IsRelay() {
 		return a.dialAtRelay(ctx, socket)
 	}
 	if a.conn.ThroughSudo() {
 		return a.dialThroughSudo(ctx, socket)
 	}
+
 	a.mu.Lock()
 	bridge := a.bridge
 	a.mu.Unlock()
+
 	if !bridge {
 		at := path.Join(a.dirs.Runtime, socket)
 		conn, err := a.conn.DialUnix(ctx, at)
@@ -83,15 +86,18 @@ func (a *AgentSocket) dial(ctx context.Context, socket string) (net.Conn, error)
 		if err == nil || !errors.As(err, &refused) {
 			return conn, err
 		}
+
 		// The refusal does not say whether the socket is missing or the server forbids such
 		// channels. So check on the machine whether the socket exists.
 		if err := a.checkSocket(ctx, socket); err != nil {
 			return nil, err
 		}
+
 		// Try again, because agentd may have created the socket in the meantime.
 		if conn, err = a.conn.DialUnix(ctx, at); err == nil {
 			return conn, nil
 		}
+
 		why, err := a.conn.WhyRefused(ctx, at, err)
 		switch {
 		case err != nil:
@@ -109,6 +115,7 @@ func (a *AgentSocket) dial(ctx context.Context, socket string) (net.Conn, error)
 			a.mu.Unlock()
 		}
 	}
+
 	return a.dialBridge(ctx, socket)
 }
 
@@ -137,10 +144,12 @@ printf %s "$s"
 	if socket == agentpath.MintSocket {
 		s.Body += " --mint"
 	}
+
 	conn, err := a.conn.Stream(ctx, s)
 	if err != nil {
 		return nil, err
 	}
+
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	var status [1]byte
 	_, err = io.ReadFull(conn, status[:])
@@ -156,6 +165,7 @@ printf %s "$s"
 		conn.Close()
 		return nil, err
 	}
+
 	return conn, nil
 }
 
@@ -247,13 +257,16 @@ const maxMint = 64 << 10
 func (a *AgentSocket) askMint(ctx context.Context, calls ...call) error {
 	ctx, cancel := context.WithTimeout(ctx, agentDialTimeout)
 	defer cancel()
+
 	conn, err := a.dial(ctx, agentpath.MintSocket)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
+
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
+
 	var text bytes.Buffer
 	requests := make([]*http.Request, len(calls))
 	for i, c := range calls {
@@ -265,6 +278,7 @@ func (a *AgentSocket) askMint(ctx context.Context, calls ...call) error {
 			}
 			body = bytes.NewReader(b)
 		}
+
 		if requests[i], err = http.NewRequest(c.method, "http://agent"+c.path, body); err != nil {
 			return err
 		}
@@ -272,6 +286,7 @@ func (a *AgentSocket) askMint(ctx context.Context, calls ...call) error {
 			return err
 		}
 	}
+
 	lost := func(err error) error {
 		if ctx.Err() != nil {
 			err = ctx.Err()
@@ -282,24 +297,29 @@ func (a *AgentSocket) askMint(ctx context.Context, calls ...call) error {
 		return fault.New(fault.Unreachable, "agent_down", "cannot get a token from the agent at %s: %w", a.conn.Config, err).
 			WithHint("SSH works, but the agent is not responding; to restart it, run fleet restart %s", cmp.Or(a.machine, "MACHINE"))
 	}
+
 	if _, err := conn.Write(text.Bytes()); err != nil {
 		return lost(err)
 	}
+
 	r := bufio.NewReader(conn)
 	for i, c := range calls {
 		resp, err := http.ReadResponse(r, requests[i])
 		if err != nil {
 			return lost(err)
 		}
+
 		b, err := io.ReadAll(io.LimitReader(resp.Body, maxMint))
 		resp.Body.Close()
 		if err != nil {
 			return lost(err)
 		}
+
 		minted, mints := c.out.(*wire.TokenMinted)
 		if resp.StatusCode/100 != 2 || json.Unmarshal(b, c.out) != nil || (mints && minted.Token == "") {
 			return fault.New(fault.Refused, "no_token", "the agent at %s refused to create a token: %s", a.conn.Config, resp.Status)
 		}
 	}
+
 	return nil
 }

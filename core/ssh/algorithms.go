@@ -41,6 +41,7 @@ func setAlgorithms(conf *ssh.ClientConfig, c *sshconfig.Config) error {
 			return err
 		}
 	}
+
 	conf.RekeyThreshold = c.RekeyLimit
 	return nil
 }
@@ -61,6 +62,7 @@ func choose(c *sshconfig.Config, keyword string, asked, supported []string) ([]s
 			out = append(out, a)
 		}
 	}
+
 	if len(out) == 0 {
 		hint := "fleet supports " + strings.Join(supported, ",")
 		if keyword == "KexAlgorithms" {
@@ -70,6 +72,7 @@ func choose(c *sshconfig.Config, keyword string, asked, supported []string) ([]s
 			"cannot connect to %s: %s is %s, and fleet supports none of these", c, keyword, strings.Join(asked, ",")).
 			WithHint("%s", hint)
 	}
+
 	return out, nil
 }
 
@@ -110,6 +113,7 @@ func signerFor(s ssh.Signer, c *sshconfig.Config) (ssh.Signer, string) {
 	if bits := rsaBits(key); bits > 0 && bits < c.RequiredRSASize {
 		return nil, fmt.Sprintf("it has %d bits, but RequiredRSASize is %d", bits, c.RequiredRSASize)
 	}
+
 	asked, suffix := c.PubkeyAcceptedAlgorithms, ""
 	switch key.Type() {
 	case ssh.CertAlgoRSAv01:
@@ -121,6 +125,7 @@ func signerFor(s ssh.Signer, c *sshconfig.Config) (ssh.Signer, string) {
 		}
 		return s, ""
 	}
+
 	algos := []string{ssh.KeyAlgoRSASHA512, ssh.KeyAlgoRSASHA256}
 	if asked != nil {
 		algos = nil
@@ -130,14 +135,17 @@ func signerFor(s ssh.Signer, c *sshconfig.Config) (ssh.Signer, string) {
 			}
 		}
 	}
+
 	able, ok := s.(ssh.AlgorithmSigner)
 	if len(algos) == 0 || !ok {
 		return nil, "PubkeyAcceptedAlgorithms does not allow rsa-sha2"
 	}
+
 	cut, err := ssh.NewSignerWithAlgorithms(able, algos)
 	if err != nil {
 		return nil, err.Error()
 	}
+
 	return cut, ""
 }
 

@@ -22,16 +22,19 @@ func signers(t *testing.T) (ed, rsa2048 ssh.Signer) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	big, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if ed, err = ssh.NewSignerFromKey(priv); err == nil {
 		rsa2048, err = ssh.NewSignerFromKey(big)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return ed, rsa2048
 }
 
@@ -58,9 +61,11 @@ func TestConfiguredAlgorithmsKeepTheirOrder(t *testing.T) {
 		MACs:    []string{"umac-64@openssh.com", "hmac-sha2-512"},
 		// Unsupported host key algorithms are ignored.
 		HostKeyAlgorithms: []string{"sk-ssh-moon", ssh.KeyAlgoRSASHA256, ssh.KeyAlgoED25519}}
+
 	if err := allAlgorithms(conf, c); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, l := range map[string][2][]string{
 		"kex":      {conf.KeyExchanges, {"diffie-hellman-group16-sha512", "curve25519-sha256@libssh.org", "diffie-hellman-group1-sha1"}},
 		"ciphers":  {conf.Ciphers, {"aes256-ctr", "aes128-cbc", "aes128-gcm@openssh.com"}},
@@ -71,6 +76,7 @@ func TestConfiguredAlgorithmsKeepTheirOrder(t *testing.T) {
 			t.Errorf("%s: %q, want %q", name, l[0], l[1])
 		}
 	}
+
 	if conf.RekeyThreshold != 1<<20 {
 		t.Errorf("rekey threshold: got %v, want 1 MiB", conf.RekeyThreshold)
 	}
@@ -81,11 +87,13 @@ func TestDefaultAlgorithmsAreNotWeak(t *testing.T) {
 	if err := allAlgorithms(conf, &sshconfig.Config{}); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, want := range []string{"curve25519-sha256", "diffie-hellman-group16-sha512", "diffie-hellman-group-exchange-sha256"} {
 		if !slices.Contains(conf.KeyExchanges, want) {
 			t.Errorf("%s is not offered", want)
 		}
 	}
+
 	weak := ssh.InsecureAlgorithms()
 	for _, a := range slices.Concat(conf.KeyExchanges, conf.Ciphers, conf.MACs, conf.HostKeyAlgorithms) {
 		if slices.Contains(slices.Concat(weak.KeyExchanges, weak.Ciphers, weak.MACs, weak.HostKeys), a) {
@@ -209,6 +217,7 @@ func TestCASignatureAlgorithmsAreEnforced(t *testing.T) {
 			t.Errorf("%s: signedAsAllowed: got %v, want %v", what, ok, c.ok)
 		}
 	}
+
 	if ed, _ := signers(t); !signedAsAllowed(&sshconfig.Config{}, ed.PublicKey()) {
 		t.Error("a plain key counts as a certificate")
 	}

@@ -89,14 +89,17 @@ func (c *Conn) sendKeepalive() error {
 		_, _, err := c.client.SendRequest(name, true, nil)
 		return err
 	}
+
 	// tinyssh answers a request with SSH_MSG_UNIMPLEMENTED, which makes x/crypto/ssh disconnect. It does refuse unknown channels.
 	channel, _, err := c.client.OpenChannel(name, nil)
 	if err == nil {
 		return channel.Close()
 	}
+
 	if _, refused := errors.AsType[*ssh.OpenChannelError](err); refused {
 		return nil
 	}
+
 	return err
 }
 

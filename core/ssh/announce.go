@@ -32,6 +32,7 @@ func (c *Conn) noteHostKeys(in <-chan *ssh.Request) <-chan *ssh.Request {
 			out <- r
 		}
 	}()
+
 	return out
 }
 
@@ -42,15 +43,18 @@ func announcedKeys(payload []byte) (keys []ssh.PublicKey) {
 		if len(payload) < 4 {
 			return keys
 		}
+
 		n := binary.BigEndian.Uint32(payload)
 		payload = payload[4:]
 		if uint64(n) > uint64(len(payload)) {
 			return keys
 		}
+
 		if k, err := ssh.ParsePublicKey(payload[:n]); err == nil {
 			keys = append(keys, k)
 		}
 		payload = payload[n:]
 	}
+
 	return keys
 }

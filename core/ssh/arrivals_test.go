@@ -37,6 +37,7 @@ func TestArrivingDataKeepsConnectionAlive(t *testing.T) {
 			c := &Conn{arrivals: &arrivals{Conn: near}, client: &ssh.Client{Conn: deafServer{closed: make(chan struct{})}}, notef: t.Logf}
 			var wg sync.WaitGroup
 			defer wg.Wait()
+
 			wg.Go(func() { io.Copy(io.Discard, c.arrivals) })
 			wg.Go(func() {
 				defer far.Close()
@@ -45,6 +46,7 @@ func TestArrivingDataKeepsConnectionAlive(t *testing.T) {
 					far.Write([]byte{0})
 				}
 			})
+
 			began := time.Now()
 			if c.CheckAlive(within) || time.Since(began) != want {
 				t.Errorf("with data for %v, the connection has lasted %v, want %v", dataFor, time.Since(began), want)

@@ -21,9 +21,11 @@ func (c *Conn) runAtOnce(ctx context.Context, s hostshell.Script) (*hostshell.Re
 	if err := c.checkConfirmed(); err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, s.Timeout)
 	defer cancel()
 	defer c.endWith(ctx)()
+
 	end := mark()
 	sh, err := c.openShellWith(ctx, inCommandLine(s, end))
 	if err != nil && !c.sessions.none() { // another script has taken the server's only session
@@ -32,16 +34,20 @@ func (c *Conn) runAtOnce(ctx context.Context, s hostshell.Script) (*hostshell.Re
 	if err != nil {
 		return nil, err
 	}
+
 	stop := context.AfterFunc(ctx, sh.close)
 	defer stop()
+
 	r, err := sh.result(end, s.MaxStdout)
 	if err != nil {
 		sh.close()
 		return nil, c.lost(ctx, err, sh)
 	}
+
 	if stop() {
 		c.putShell(sh)
 	}
+
 	return r, nil
 }
 

@@ -18,14 +18,17 @@ func TestLoginTravelsInCommandLineUnlessPathNeedsQuotes(t *testing.T) { // R32
 		if err := os.MkdirAll(data+"/current", 0o700); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := os.WriteFile(data+"/current/agentd", []byte(agentd), 0o700); err != nil {
 			t.Fatal(err)
 		}
+
 		c := operator(t, s).confirmed(t)
 		token, err := fleetssh.NewAgentSocket(c, agentpath.Dirs{Data: data, Runtime: data}, "", t.Logf).LoginToken(t.Context())
 		if err != nil || token.Reveal() != want {
 			t.Errorf("%s: got %q and %v, want %s", name, token.Reveal(), err, want)
 		}
+
 		if out, err := c.RunOK(t.Context(), hostshell.Script{Body: "echo next"}); err != nil || string(out) != "next\n" {
 			t.Errorf("%s: the next script gives %q and %v", name, out, err)
 		}

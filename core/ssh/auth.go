@@ -77,13 +77,16 @@ func (a *auth) close() {
 func (a *auth) signers() ([]ssh.Signer, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	a.files = map[string]keyFile{}
 	defer clear(a.files) // do not keep the key files in memory for the life of the connection
+
 	agentKeys, err := a.agentKeys()
 	if err != nil {
 		a.agentErr = err
 		a.notef("cannot list the keys in the ssh-agent: %v", err)
 	}
+
 	var out []ssh.Signer
 	seen, files := map[string]bool{}, map[string]string{}
 	add := func(s ssh.Signer) {
@@ -93,6 +96,7 @@ func (a *auth) signers() ([]ssh.Signer, error) {
 			out = append(out, s)
 		}
 	}
+
 	addFiles := func() {
 		for _, f := range a.config.IdentityFiles {
 			if s := a.file(f, agentKeys); s != nil {
@@ -101,6 +105,7 @@ func (a *auth) signers() ([]ssh.Signer, error) {
 			}
 		}
 	}
+
 	if a.config.IdentityFileSet {
 		addFiles()
 	} else {
@@ -112,23 +117,28 @@ func (a *auth) signers() ([]ssh.Signer, error) {
 			}
 		}
 	}
+
 	if !a.config.IdentitiesOnly {
 		for _, s := range agentKeys {
 			add(s)
 		}
 	}
+
 	if !a.config.IdentityFileSet {
 		addFiles()
 	}
+
 	out = a.acceptable(a.withCertificates(out, agentKeys))
 	for _, f := range a.config.IdentityFiles {
 		if cert, ok := a.readPublic(f).(*ssh.Certificate); ok && pick(out, cert) == nil {
 			a.skip("the certificate %s has no usable private key: name the key with IdentityFile, or load it into ssh-agent", f)
 		}
 	}
+
 	if a.interrupted {
 		return nil, fault.ErrReadInterrupted
 	}
+
 	a.expired = expiryHints(out, time.Now())
 	a.offered = nil
 	for _, s := range out {
@@ -138,6 +148,7 @@ func (a *auth) signers() ([]ssh.Signer, error) {
 		}
 		a.offered = append(a.offered, name)
 	}
+
 	return out, nil
 }
 
@@ -159,6 +170,7 @@ func (a *auth) agentKeys() ([]ssh.Signer, error) {
 	if a.config.IdentityAgent == "" {
 		return nil, nil
 	}
+
 	conn, err := a.agentConn()
 	if err != nil {
 		return nil, err
@@ -166,9 +178,11 @@ func (a *auth) agentKeys() ([]ssh.Signer, error) {
 	if a.agent == nil {
 		a.agent = agent.NewClient(conn)
 	}
+
 	if err := a.bind(conn); err != nil {
 		return nil, err
 	}
+
 	return AgentKeys(conn, a.agent, handshakeTimeout)
 }
 
@@ -270,6 +284,7 @@ func (a *auth) file(path string, agentKeys []ssh.Signer) ssh.Signer {
 			return s
 		}
 	}
+
 	b, err := a.read(path)
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) || a.config.IdentityFileSet {
@@ -277,23 +292,27 @@ func (a *auth) file(path string, agentKeys []ssh.Signer) ssh.Signer {
 		}
 		return nil
 	}
+
 	if pub != nil && parsePublic(b) != nil {
 		if CertificateOf(pub) == nil { // a certificate's key can be in another file
 			a.skip("%s is a public key, and the ssh-agent does not hold its private key", path)
 		}
 		return nil
 	}
+
 	st, err := os.Stat(path)
 	if err != nil {
 		a.skip("cannot read the mode of the key %s: %v", path, err)
 		return nil
 	}
+
 	// Like OpenSSH, check permissions only on files that this account owns. This allows a secret mounted into
 	// a container, which typically has another owner and is group-readable.
 	if sys, ok := st.Sys().(*syscall.Stat_t); st.Mode().Perm()&0o077 != 0 && (!ok || int(sys.Uid) == os.Getuid()) {
 		a.skip("the key %s is not used because other accounts can access it (mode %04o)", path, st.Mode().Perm())
 		return nil
 	}
+
 	s, err := ParsePrivateKey(b)
 	var needs *ssh.PassphraseMissingError
 	switch {
@@ -314,6 +333,7 @@ func (a *auth) file(path string, agentKeys []ssh.Signer) ssh.Signer {
 	default:
 		a.skip("cannot use the key %s: %v", path, err)
 	}
+
 	return nil
 }
 
@@ -387,6 +407,7 @@ func (a *auth) likelyCauses() []string {
 func (a *auth) hint(keyRefused bool) string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	switch {
 	case len(a.config.MissingIdentities) > 0:
 		return fmt.Sprintf("key file %s does not exist: restore it, or specify another key with IdentityFile in ~/.ssh/config", a.config.MissingIdentities[0])
@@ -405,5 +426,6 @@ func (a *auth) hint(keyRefused bool) string {
 		return fmt.Sprintf("the host refused these keys: add the .pub file of one of them to authorized_keys on the host, or specify another key with IdentityFile in ~/.ssh/config\n%s",
 			strings.Join(a.offered, "\n"))
 	}
+
 	return ""
 }

@@ -16,10 +16,12 @@ func TestKeyRestrictedToAHostLogsIn(t *testing.T) {
 	w := newWorld(t, jump, target)
 	w.yes()
 	socket := agentOf(t, 0)
+
 	known := t.TempDir() + "/known_hosts"
 	if err := os.WriteFile(known, fmt.Appendf(nil, "jump %s\ntarget %s\n", jump.HostKey(), target.HostKey()), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	for host, file := range map[string]string{"jump": jump.KeyPath(), "target": target.KeyPath()} {
 		add := exec.Command("ssh-add", "-q", "-H", known, "-h", host, file)
 		add.Env = append(os.Environ(), "SSH_AUTH_SOCK="+socket)
@@ -27,15 +29,18 @@ func TestKeyRestrictedToAHostLogsIn(t *testing.T) {
 			t.Skipf("ssh-add cannot restrict keys: %v: %s", err, out)
 		}
 	}
+
 	for _, hop := range w.route.Chain.Hops() {
 		hop.IdentityFiles = nil
 		hop.IdentityAgent = socket
 	}
+
 	t.Run("jump host", func(t *testing.T) {
 		if _, err := w.dial(); err != nil {
 			t.Fatal(err)
 		}
 	})
+
 	t.Run("target", func(t *testing.T) {
 		o := operator(t, target)
 		params := fleetssh.Params{Config: w.route.Chain.Target, Dial: o.params.Dial, Pins: hostkey.OpenStore(t.TempDir())}

@@ -19,33 +19,40 @@ func TestBridgeNeedsOneSession(t *testing.T) {
 	o := operator(t, server(t, "MaxSessions 1"))
 	var said []string
 	o.params.Notef = func(format string, args ...any) { said = append(said, fmt.Sprintf(format, args...)) }
+
 	runtime, err := os.MkdirTemp("/tmp", filepath.Base(agentpath.SharedRuntime))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(runtime)
+
 	dirs := agentpath.Dirs{Data: t.TempDir(), Runtime: runtime}
 	agentd := filepath.Join(dirs.Data, "current", "agentd")
 	if err := os.Mkdir(filepath.Dir(agentd), 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.WriteFile(agentd, []byte("#!/bin/sh\nexec cat\n"), 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	l, err := net.Listen("unix", filepath.Join(runtime, agentpath.AgentSocket))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	agent := fleetssh.NewAgentSocket(o.confirmed(t), dirs, "box", o.params.Notef)
 	conn, err := agent.Dial(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	got := make([]byte, 5)
 	if _, err := conn.Write([]byte("hello")); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := io.ReadFull(conn, got); err != nil || string(got) != "hello" || len(said) > 0 {
 		t.Errorf("%q, %v, messages %q", got, err, said)
 	}

@@ -85,6 +85,7 @@ func (a *auth) certificatesIn(files []string, keys []ssh.Signer) []ssh.Signer {
 			out = appendNew(out, inAgent)
 		}
 	}
+
 	return out
 }
 

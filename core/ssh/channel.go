@@ -70,6 +70,7 @@ func (c *Conn) WhyRefused(ctx context.Context, path string, err error) (Refusal,
 	if !errors.As(err, &refused) {
 		return "", err
 	}
+
 	// On Linux, the script also detects a stale socket file: its path is missing from /proc/net/unix, which lists
 	// every bound socket.
 	r, err := c.run(ctx, hostshell.Script{Args: []string{path}, Body: `
@@ -80,6 +81,7 @@ fi`})
 	if err != nil {
 		return "", fmt.Errorf("cannot determine why the server refused a channel: %w", err)
 	}
+
 	system, missing, _ := strings.Cut(strings.TrimSpace(string(r.Stdout)), "\n")
 	limit := maxSocketPath[system]
 	switch {
@@ -92,6 +94,7 @@ fi`})
 	case refused.Reason == ssh.ResourceShortage || c.channels.Load() > 0:
 		return RefusedExhausted, nil
 	}
+
 	// Try to start another shell. If the server opens the SSH session but the shell does not start, the server is
 	// short of resources. If the server refuses the session itself, that does not show a shortage, because it may
 	// allow only one session, which may already be open.
@@ -103,5 +106,6 @@ fi`})
 	if errors.As(err, &refused) {
 		return RefusedForbidden, nil
 	}
+
 	return RefusedExhausted, nil
 }

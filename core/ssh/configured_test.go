@@ -51,6 +51,7 @@ func TestServerWithOnlyMLKEMIsReached(t *testing.T) {
 	if _, err := exec.LookPath("ssh"); err != nil {
 		t.Skip("needs ssh")
 	}
+
 	const restoresDefaults = "KexAlgorithms +curve25519-sha256"
 	for _, c := range []struct {
 		name    string
@@ -67,6 +68,7 @@ func TestServerWithOnlyMLKEMIsReached(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			params, _ := inProcess(t, xssh.Config{KeyExchanges: []string{xssh.KeyExchangeMLKEM768X25519}}, func(xssh.NewChannel) {})
 			params.Config.KexAlgorithms = resolved.KexAlgorithms
 			conn, err := ssh.Dial(t.Context(), params)
@@ -76,6 +78,7 @@ func TestServerWithOnlyMLKEMIsReached(t *testing.T) {
 			if (err == nil) != c.reached {
 				t.Fatalf("got the error %v", err)
 			}
+
 			if f := fault.Of(err); f != nil && !strings.Contains(f.Hint, restoresDefaults) {
 				t.Errorf("%v: the hint is %q", err, f.Hint)
 			}
@@ -91,6 +94,7 @@ func TestPublicKeyFileSelectsAgentKey(t *testing.T) {
 		t.Skipf("no ssh-agent: %v", err)
 	}
 	t.Cleanup(func() { agent.Process.Kill(); agent.Wait() })
+
 	deadline := time.Now().Add(30 * time.Second)
 	for {
 		if c, err := net.Dial("unix", sock); err == nil {
@@ -102,19 +106,23 @@ func TestPublicKeyFileSelectsAgentKey(t *testing.T) {
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
+
 	add := exec.CommandContext(t.Context(), "ssh-add", "-q", s.KeyPath())
 	add.Env = append(os.Environ(), "SSH_AUTH_SOCK="+sock)
 	if out, err := add.CombinedOutput(); err != nil {
 		t.Fatalf("the command failed: %v, output %s", err, out)
 	}
+
 	pub, err := os.ReadFile(s.KeyPath() + ".pub")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	file := filepath.Join(t.TempDir(), "named-as-i-like")
 	if err := os.WriteFile(file, pub, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	operator(t, s).with(func(c *sshconfig.Config) {
 		c.IdentityFiles, c.IdentitiesOnly, c.IdentityAgent = []string{file}, true, sock
 	}).dial(t)

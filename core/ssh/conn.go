@@ -124,6 +124,7 @@ func Dial(ctx context.Context, p Params) (c *Conn, err error) {
 	if err != nil && errors.Is(ctx.Err(), context.Canceled) {
 		return nil, ctx.Err()
 	}
+
 	return c, err
 }
 
@@ -134,17 +135,20 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 	if c.notef == nil {
 		c.notef = func(string, ...any) {}
 	}
+
 	peer, err := newPeer(p.Config, c.Place, p.Pins, p.IgnorePins, c.notef)
 	if err != nil {
 		return nil, err
 	}
 	defer peer.Close()
 	defer context.AfterFunc(ctx, peer.Close)() // on cancellation, unblock any pending ssh-agent request
+
 	c.peer, peer.search, peer.Args = peer, p.search, p.Args
 	peer.auth.provider = p.provider
 	banner := &sshlogin.Banner{Server: p.Config.String(), Show: p.showBanner}
 	login := &sshlogin.Login{}
 	var keyErr error
+
 	conf := &ssh.ClientConfig{
 		User: p.Config.User,
 		// The callback runs again at every later key exchange, while other goroutines read c and
@@ -156,10 +160,12 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 				}
 				return nil
 			}
+
 			close(c.keyed)
 			if keyErr = peer.CheckKey(key); keyErr == nil && p.keyOnly {
 				keyErr = keySeen{peer}
 			}
+
 			c.Key, c.Pinned, c.Evidence = key, peer.Pinned, peer.Evidence
 			return keyErr
 		},
@@ -167,12 +173,14 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 		AuthCallback:   login.Next,
 		BannerCallback: banner.Add,
 	}
+
 	if err := setAlgorithms(conf, p.Config); err != nil {
 		return nil, err
 	}
 	if conf.HostKeyAlgorithms, err = peer.HostKeyAlgorithms(); err != nil {
 		return nil, err
 	}
+
 	timeout := p.DialTimeout
 	if timeout <= 0 {
 		timeout = p.Config.ConnectTimeout
@@ -180,15 +188,18 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 	if timeout <= 0 {
 		timeout = dialTimeout
 	}
+
 	dialCtx, cancel := context.WithTimeout(ctx, timeout)
 	raw, err := p.Dial(dialCtx, p.Config)
 	if err != nil && errors.Is(dialCtx.Err(), context.DeadlineExceeded) && ctx.Err() == nil {
 		err = fmt.Errorf("no connection within %s", timeout)
 	}
+
 	cancel()
 	if err != nil {
 		return nil, unreachable(p.Config, err)
 	}
+
 	c.stream = raw
 	c.arrivals = &arrivals{Conn: quickAck(raw)}
 	identified := &sshlogin.Conn{Conn: buffered(c.arrivals)}
@@ -196,6 +207,7 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 		peer.auth.bindTo(identified.Binding(login.SessionID()))
 		return peer.Keys()
 	}
+
 	timed := &rttConn{Conn: identified}
 	raw = timed
 	err = c.handshake(ctx, raw, conf)
@@ -209,14 +221,17 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 		if fault.CodeOf(err) == wire.CodeAuthFailed {
 			return nil, err
 		}
+
 		// Losing a jump host or canceling the context also looks as if the server had hung up, so rule out both
 		// before blaming the server.
 		if hungUp := identified.HungUp(err); hungUp != nil && c.Lost() == nil && ctx.Err() == nil {
 			err = fault.New(fault.Unreachable, "hung_up", "the SSH server of %s is not accepting logins: %w", c.Config, hungUp).
 				WithHint("%s", sshlogin.HungUpHint)
 		}
+
 		return nil, err
 	}
+
 	c.start(timed.roundTrip())
 	return c, nil
 }
@@ -249,6 +264,7 @@ func unreachable(c *sshconfig.Config, err error) error {
 	if c.Transport != nil {
 		err = fmt.Errorf("%w (over the transport %s)", err, c.Transport.Name)
 	}
+
 	f := fault.New(fault.Unreachable, "unreachable", "cannot reach %s: %w", c, err)
 	f.Hint = macprivacy.NetworkHint(runtime.GOOS, err)
 	return f
@@ -261,23 +277,28 @@ func (c *Conn) handshake(ctx context.Context, raw net.Conn, conf *ssh.ClientConf
 		reqs  <-chan *ssh.Request
 		err   error
 	}
+
 	done := make(chan result, 1)
 	go func() { // this goroutine ends with the handshake, or when raw is closed
 		var r result
 		r.conn, r.chans, r.reqs, r.err = ssh.NewClientConn(raw, net.JoinHostPort(c.Config.HostName, strconv.Itoa(c.Config.Port)), conf)
 		done <- r
 	}()
+
 	// As in ssh, ConnectTimeout applies only up to the key exchange. The login that follows has a longer limit,
 	// because the person may have to touch a hardware key.
 	limit := dialTimeout
 	if c.Config.ProxyCommand != "" || c.Config.Transport != nil { // the program may be interactive, for example with a browser login
 		limit = handshakeTimeout
 	}
+
 	if t := c.Config.ConnectTimeout; t > 0 {
 		limit = t
 	}
+
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
+
 	keyed := c.keyed
 	var why error
 	for why == nil {
@@ -301,11 +322,13 @@ func (c *Conn) handshake(ctx context.Context, raw net.Conn, conf *ssh.ClientConf
 			why = fmt.Errorf("no SSH handshake within %s", limit)
 		}
 	}
+
 	raw.Close()
 	<-done
 	if errors.Is(why, context.Canceled) {
 		return why
 	}
+
 	return unreachable(c.Config, why)
 }
 
@@ -342,6 +365,7 @@ func (c *Conn) keepalive() {
 	every, timeout := keepaliveTimes(c.Config)
 	tick := time.NewTicker(every)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-c.closed:
@@ -375,6 +399,7 @@ func (c *Conn) CheckAlive(within time.Duration) bool {
 	go func() { // this goroutine ends when the answer comes or the connection is closed
 		answered <- c.sendKeepalive()
 	}()
+
 	asked := time.Now()
 	for left := within; left > 0; {
 		select {
@@ -392,6 +417,7 @@ func (c *Conn) CheckAlive(within time.Duration) bool {
 			left = 0
 		}
 	}
+
 	c.client.Close()
 	<-answered
 	return false
@@ -408,8 +434,10 @@ func (c *Conn) endWith(ctx context.Context) (ended func()) {
 		if errors.Is(context.Cause(ctx), fault.ErrSignal) { // the process is exiting, so the connection can be closed sooner
 			timeout = min(timeout, signalTimeout)
 		}
+
 		timer := time.NewTimer(timeout)
 		defer timer.Stop()
+
 		select {
 		case <-done:
 		case <-timer.C:
@@ -417,6 +445,7 @@ func (c *Conn) endWith(ctx context.Context) (ended func()) {
 			c.client.Close()
 		}
 	})
+
 	return func() { stop(); close(done) }
 }
 

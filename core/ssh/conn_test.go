@@ -92,22 +92,26 @@ func TestOnlyProbesRunBeforeConfirmation(t *testing.T) { // R2
 	if c.Pinned {
 		t.Fatal("a new key counts as pinned")
 	}
+
 	f, err := c.Facts(t.Context())
 	if err != nil || f.GOOS != runtime.GOOS || f.UID != os.Getuid() || f.Supported() != nil {
 		t.Fatalf("Facts: got %+v, error %v; want this system and UID, and a supported host", f, err)
 	}
+
 	target := filepath.Join(t.TempDir(), "x")
 	_, err1 := c.Run(t.Context(), hostshell.Script{Body: "true"})
 	_, err2 := c.Upload(t.Context(), target, strings.NewReader("x"), 1, nil)
 	_, err3 := c.DialUnix(t.Context(), "/nonexistent")
 	_, err4 := c.Stream(t.Context(), hostshell.Script{Body: "cat"})
 	_, err5 := c.ReadOnly(t.Context(), hostshell.Script{Body: "cat", Input: []byte("x")})
+
 	_, err6 := c.ReadOnly(t.Context(), hostshell.Script{Body: "cat", Stdin: strings.NewReader("x")})
 	for i, err := range []error{err1, err2, err3, err4, err5, err6} {
 		if f := fault.Of(err); f == nil || f.Exit != fault.HostKey || !strings.Contains(f.Hint, "SHA256:") {
 			t.Errorf("%d: err = %v", i+1, err)
 		}
 	}
+
 	if err := c.Confirm(t.Context(), hostkey.ByPrompt); err != nil {
 		t.Fatal(err)
 	}
@@ -127,6 +131,7 @@ func TestHostKeyIsReadDuringLaterKeyExchanges(t *testing.T) {
 		_, err := c.Run(t.Context(), hostshell.Script{Body: "head -c 200000 /dev/zero | tr '\\0' x"})
 		done <- err
 	}()
+
 	for {
 		select {
 		case err := <-done:
@@ -170,6 +175,7 @@ func TestScriptsReturnOutputAndExitStatus(t *testing.T) {
 	var pid string
 	noise := make([]byte, 300<<10)
 	rand.Read(noise)
+
 	for _, tc := range []struct {
 		name string
 		s    hostshell.Script
@@ -205,6 +211,7 @@ func TestScriptsReturnOutputAndExitStatus(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if tc.want == "PID" {
 				if pid == "" {
 					pid = string(r.Stdout)
@@ -216,14 +223,17 @@ func TestScriptsReturnOutputAndExitStatus(t *testing.T) {
 			}
 		})
 	}
+
 	r, err := c.Run(t.Context(), hostshell.Script{Body: "head -c 100000 /dev/zero", MaxStdout: 1000})
 	if err != nil || len(r.Stdout) != 1000 || !r.Truncated || r.Exit != 0 {
 		t.Errorf("%d bytes, truncated %v, %v", len(r.Stdout), r.Truncated, err)
 	}
+
 	if _, err := c.Run(t.Context(), hostshell.Script{Body: "exec sleep 60", Timeout: 50 * time.Millisecond}); fault.Of(err) == nil ||
 		fault.Of(err).Code != "timeout" {
 		t.Errorf("err = %v", err)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	time.AfterFunc(50*time.Millisecond, cancel)
 	if _, err := c.Run(ctx, hostshell.Script{Body: "exec sleep 60"}); !errors.Is(err, context.Canceled) {
@@ -262,10 +272,12 @@ func TestEndedIdleShellIsReplaced(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		pid, err := strconv.Atoi(strings.TrimSpace(string(r.Stdout)))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 			t.Fatal(err)
 		}
@@ -283,6 +295,7 @@ func TestUploadBySFTPOrCat(t *testing.T) {
 		[]byte("#!/bin/sh\ncase $SSH_ORIGINAL_COMMAND in *sftp*) exit 1;; esac\nexec sh -c \"$SSH_ORIGINAL_COMMAND\"\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, extra := range map[string]string{"sftp": "", "cat": "ForceCommand " + noSFTP} {
 		t.Run(name, func(t *testing.T) {
 			c := operator(t, server(t, extra)).confirmed(t)
@@ -292,10 +305,12 @@ func TestUploadBySFTPOrCat(t *testing.T) {
 			if err != nil || how != name || last != int64(len(data)) {
 				t.Fatalf("Upload: got how %v, last %v, error %v; want the method of this case and progress up to the full size", how, last, err)
 			}
+
 			got, err := os.ReadFile(target)
 			if err != nil || sha256.Sum256(got) != sha256.Sum256(data) {
 				t.Fatal("other bytes arrived", err)
 			}
+
 			if st, _ := os.Stat(target); st.Mode().Perm() != 0o600 {
 				t.Errorf("os.Stat(target): got %v, want mode 0600", st.Mode())
 			}
@@ -314,6 +329,7 @@ func TestStreamAndUnixChannelCarryData(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	go func() {
 		for {
 			conn, err := l.Accept()
@@ -324,14 +340,17 @@ func TestStreamAndUnixChannelCarryData(t *testing.T) {
 			conn.Close()
 		}
 	}()
+
 	channel, err := c.DialUnix(t.Context(), path)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	stream, err := c.Stream(t.Context(), hostshell.Script{Body: "exec cat"})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, conn := range map[string]net.Conn{"channel": channel, "stream": stream} {
 		if _, err := conn.Write([]byte("hello")); err != nil {
 			t.Fatalf("Write failed: name %v, %v", name, err)
@@ -360,8 +379,10 @@ func TestConnectionErrorsNameCause(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	silent := l.Addr().(*net.TCPAddr).Port // the kernel accepts connections, but nothing answers
 	defer l.Close()
+
 	refused := closedPort(t)
 	wrongKey := filepath.Join(t.TempDir(), "none")
 	for name, c := range map[string]struct {
@@ -379,11 +400,14 @@ func TestConnectionErrorsNameCause(t *testing.T) {
 			t.Errorf("%s: Dial: got %v, want a fault with exit fault.Unreachable and message containing %q", name, err, c.words)
 		}
 	}
+
 	p, conf := o.params, *o.params.Config
 	conf.Port = silent
 	p.Config = &conf
+
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
+
 	if _, err := fleetssh.Dial(ctx, p); fault.Of(err) == nil || fault.Of(err).Exit != fault.Unreachable {
 		t.Errorf("silent port: %v", err)
 	}

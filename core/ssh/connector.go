@@ -91,6 +91,7 @@ func (k *Connector) ConnectChain(ctx context.Context, chain *sshconfig.Chain, c 
 	if n := len(chain.Args); n > 0 {
 		params.Args = chain.Args[n-1]
 	}
+
 	if c != nil {
 		if err := c.checkHops(chain); err != nil {
 			return nil, err
@@ -99,16 +100,19 @@ func (k *Connector) ConnectChain(ctx context.Context, chain *sshconfig.Chain, c 
 		route.Decide = func(ctx context.Context, seen hostkey.SeenKey) (string, error) { return k.Decide(ctx, seen, *c) }
 		params.IgnorePins, params.keyOnly = c.Replace, c.keyOnly
 	}
+
 	params.DialTimeout = route.DialTimeout()
 	if c == nil || len(c.Fingerprints) == 0 {
 		return Dial(ctx, params)
 	}
+
 	search := &keySearch{given: c.Fingerprints, servers: map[hostkey.Server]searched{}}
 	route.search, params.search = search, search
 	jumps := &jumpReports{report: k.JumpKey}
 	if k.JumpKey != nil {
 		route.JumpKey = jumps.add
 	}
+
 	conn, err := search.dial(ctx, func() (*Conn, error) { return Dial(ctx, params) })
 	jumps.end(err)
 	return conn, err
@@ -137,6 +141,7 @@ func (k *Connector) Decide(ctx context.Context, seen hostkey.SeenKey, c Confirma
 	if c.Trust != "" && c.Trust != hostkey.ByUnchanged { // a new jump host still needs the person
 		return byEvidence(seen, c)
 	}
+
 	if k.Ask != nil {
 		yes, err := k.Ask(ctx, seen)
 		if err != nil {
@@ -147,6 +152,7 @@ func (k *Connector) Decide(ctx context.Context, seen hostkey.SeenKey, c Confirma
 		}
 		return "", fault.New(fault.HostKey, "host_key_unknown", "host key of %s was not confirmed", seen.Place)
 	}
+
 	f := unconfirmed(seen, c.confirms(seen))
 	for _, ev := range seen.Evidence {
 		f.Hint += fmt.Sprintf("\n%s", ev)
@@ -154,6 +160,7 @@ func (k *Connector) Decide(ctx context.Context, seen hostkey.SeenKey, c Confirma
 			f.Hint += fmt.Sprintf(": --trust %s accepts the key on that basis", ev.Kind)
 		}
 	}
+
 	return "", f
 }
 
@@ -163,12 +170,14 @@ func byEvidence(seen hostkey.SeenKey, c Confirmation) (string, error) {
 	if trust != hostkey.ByKnownHosts && trust != hostkey.ByCertAuthority {
 		return "", fault.Usagef("--trust must be known_hosts or cert-authority, not %q", trust)
 	}
+
 	for _, ev := range seen.Evidence {
 		if ev.Kind == hostkey.EvidenceOther {
 			return "", fault.New(fault.HostKey, "host_key_changed", "host key changed: %s: expected %s got %s (%s:%d)",
 				seen.Place, ev.Expected, hostkey.Describe(seen.Key), ev.File, ev.Line)
 		}
 	}
+
 	hint := unconfirmed(seen, c.confirms(seen)).Hint
 	for _, ev := range seen.Evidence {
 		if ev.Kind == trust {
@@ -176,10 +185,12 @@ func byEvidence(seen hostkey.SeenKey, c Confirmation) (string, error) {
 		}
 		hint = fmt.Sprintf("%s: to accept the key on that basis, use --trust %s instead", ev, ev.Kind)
 	}
+
 	why, err := seen.WhyNoEvidence(trust, time.Now())
 	if err != nil {
 		return "", err
 	}
+
 	return "", fault.New(fault.HostKey, "host_key_unknown", "host key unknown: %s: got %s, and --trust %s does not confirm it: %s",
 		seen.Place, hostkey.Describe(seen.Key), trust, why).WithHint("%s", hint)
 }

@@ -26,11 +26,13 @@ func TestTrustSaysWhyThereIsNoEvidence(t *testing.T) { // R2
 		}
 		return c
 	}
+
 	dir := t.TempDir()
 	known := filepath.Join(dir, "known_hosts")
 	if err := os.WriteFile(known, append([]byte("@cert-authority box "), ssh.MarshalAuthorizedKey(authority.PublicKey())...), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	valid, expired := certificate(time.Now().Add(time.Hour)), certificate(time.Now().Add(-time.Hour))
 	for name, c := range map[string]struct {
 		file, trust string
@@ -51,9 +53,11 @@ func TestTrustSaysWhyThereIsNoEvidence(t *testing.T) { // R2
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := p.CheckKey(c.key); err != nil {
 			t.Fatal(err)
 		}
+
 		_, err = (&Connector{}).Decide(t.Context(), p.SeenKey(), Confirmation{Trust: c.trust})
 		if f := fault.Of(err); f == nil || f.Code != "host_key_unknown" || !strings.Contains(f.Msg, c.why) || !strings.Contains(f.Hint, c.hint) {
 			t.Errorf(`%s: Decide: got %+v, want a fault with code "host_key_unknown", message containing %q and hint containing %q`, name, f, c.why, c.hint)
@@ -79,6 +83,7 @@ func TestHostKeyAlgorithmsRunWhileKeyIsChecked(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p.pins = []hostkey.Pin{{Type: ssh.KeyAlgoED25519}}
 	var wg sync.WaitGroup
 	wg.Go(func() { p.CheckKey(host.PublicKey()) })
@@ -87,6 +92,7 @@ func TestHostKeyAlgorithmsRunWhileKeyIsChecked(t *testing.T) {
 			t.Errorf(`HostKeyAlgorithms: got %+v, want an error with hint without "SHA256:"`, err)
 		}
 	})
+
 	wg.Wait()
 }
 
@@ -96,10 +102,12 @@ func TestChangedKeyWithCertificateNeedsNoFingerprint(t *testing.T) { // R2
 	if err := store.Set(t.Context(), place, old.PublicKey(), hostkey.ByCertAuthority); err != nil {
 		t.Fatal(err)
 	}
+
 	p, err := newPeer(&sshconfig.Config{Alias: "box", HostName: "box", Port: 22, User: "dana"}, place, store, false, t.Logf)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p.Args = []string{"box", "-p", "22"}
 	changed, _ := signers(t)
 	for _, err := range []error{p.CheckKey(changed.PublicKey()), p.noCommonAlgorithm("no common algorithm")} {
@@ -118,6 +126,7 @@ func TestHostKeyTypeErrorNamesPinAndConfiguration(t *testing.T) { // R2
 		!strings.HasSuffix(f.Hint, "\nfleet trust box -i 'a key'") {
 		t.Errorf("%+v", f)
 	}
+
 	f = fault.Of(p.noCommonAlgorithm("no common algorithm for host key; we offered: [ssh-ed25519]"))
 	if !strings.HasSuffix(f.Msg, "no longer has a host key of the pinned type ssh-ed25519: no common algorithm for host key; we offered: [ssh-ed25519]") {
 		t.Errorf("noCommonAlgorithm: got %+v, want a message that names the pinned type", f)

@@ -63,11 +63,13 @@ func TestTransportIsServedOnlyInOrderAndWhileDialing(t *testing.T) { // R2, R40
 		Pins:  hostkey.OpenStore(t.TempDir()),
 		Notef: t.Logf,
 	}
+
 	route.Decide = func(context.Context, hostkey.SeenKey) (string, error) { return hostkey.ByPrompt, nil }
 	h, err := newTransportHost(route)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i, c := range []struct {
 		hop      string
 		key      byte
@@ -84,15 +86,18 @@ func TestTransportIsServedOnlyInOrderAndWhileDialing(t *testing.T) { // R2, R40
 			t.Errorf("step %d: got %v", i, err)
 		}
 	}
+
 	h.dir = port.SocketDir(t)
 	path, err := h.AgentSocket(t.Context(), "jump-1")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	h.close()
 	if _, err := h.AgentSocket(t.Context(), "jump-2"); !errors.Is(err, sdk.ErrDenied) {
 		t.Errorf("after the dial: got %v", err)
 	}
+
 	if c, err := net.Dial("unix", path); err == nil {
 		c.Close()
 		t.Error("the ssh-agent outlasts the dial")

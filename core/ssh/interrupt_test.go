@@ -19,6 +19,7 @@ func interruptRead(t *testing.T, path string) {
 	if err := syscall.Mkfifo(path, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -67,16 +68,19 @@ func TestSignalDuringReadEndsLogin(t *testing.T) {
 					w = newWorld(t, s)
 					config = w.route.Chain.Target
 				}
+
 				w.yes()
 				path := filepath.Join(t.TempDir(), "file")
 				interruptRead(t, path+file.suffix)
 				file.configure(config, path)
+
 				conn, err := fleetssh.Dial(t.Context(), fleetssh.Params{Config: w.route.Chain.Target, Pins: w.pins,
 					Dial: func(ctx context.Context, _ *sshconfig.Config) (net.Conn, error) { return w.route.Dial(ctx) }})
 				if err == nil {
 					conn.Close()
 					t.Fatal("the login went on after the signal")
 				}
+
 				if f := fault.Of(err); f.Exit != fault.Interrupted {
 					t.Errorf("exit %d, want %d: %v", f.Exit, fault.Interrupted, err)
 				}

@@ -50,6 +50,7 @@ func (h *transportHost) nameLogins() error {
 		}
 		before.login, before.account = one.login, one.account
 	}
+
 	return nil
 }
 
@@ -97,12 +98,15 @@ func (c CommandRefusals) remember(account string, err error, lasts time.Duration
 	if r == nil {
 		return
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	maps.DeleteFunc(r.recent, func(_ refusalKey, old refusal) bool { return old.expired() })
 	if r.recent == nil {
 		r.recent = map[refusalKey]refusal{}
 	}
+
 	key := refusalKey{c.command, account}
 	if _, known := r.recent[key]; !known {
 		r.recent[key] = refusal{*fault.Of(err), time.Now(), lasts}

@@ -56,10 +56,12 @@ func TestLoginIsSharedOnlyWithSamePinsAndKeys(t *testing.T) { // R2
 	if _, err := w.dial(); err == nil || fault.Of(err).Code != "auth_failed" {
 		t.Errorf("a connection with another key got %v", err)
 	}
+
 	conf.IdentityFiles = []string{jump.KeyPath()}
 	if err := w.pins.Set(t.Context(), fleetssh.PlacesOf(w.route.Chain)[0], key(t, target), hostkey.ByPrompt); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := w.dial(); err == nil || fault.Of(err).Code != "host_key_changed" {
 		t.Errorf("a connection with another pin got %v", err)
 	}
@@ -70,12 +72,14 @@ func TestCommandDoesNotRepeatRefusedLogin(t *testing.T) {
 	w, logins := sharingWorld(t, jump, target)
 	w.route.Chain.Jumps[0].IdentityFiles = []string{target.KeyPath()}
 	var refusals fleetssh.Refusals
+
 	mustBeRefused := func() {
 		_, err := w.dial()
 		if f := fault.Of(err); f == nil || f.Code != "auth_failed" || !strings.Contains(f.Hint, "the host refused") {
 			t.Errorf("got %#v", f)
 		}
 	}
+
 	for i, command := range []string{"first", "second"} {
 		w.route.Refusals = refusals.Of(command)
 		var dials sync.WaitGroup

@@ -46,6 +46,7 @@ func (s *keySearch) dial(ctx context.Context, connect func() (*Conn, error)) (*C
 		}
 		s.again = false
 		s.mu.Unlock()
+
 		switch {
 		case err == nil || ctx.Err() != nil:
 			return conn, err
@@ -77,8 +78,10 @@ func (s *keySearch) check(seen hostkey.SeenKey, pinned bool) error {
 	if s == nil {
 		return nil
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	at := s.servers[seen.Place]
 	_, err := hostkey.CompareFingerprints(s.given, seen)
 	switch algorithms := hostkey.AlgorithmsOfKey(seen.Key); {
@@ -95,6 +98,7 @@ func (s *keySearch) check(seen hostkey.SeenKey, pinned bool) error {
 	default:
 		at.found, s.searching = true, nil
 	}
+
 	s.servers[seen.Place] = at
 	return err
 }

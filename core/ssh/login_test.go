@@ -32,12 +32,14 @@ func agentOf(t *testing.T, strangers int, files ...string) string {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
+
 	sock := filepath.Join(dir, "a")
 	cmd := exec.Command("ssh-agent", "-D", "-a", sock)
 	if err := cmd.Start(); err != nil {
 		t.Skipf("no ssh-agent: %v", err)
 	}
 	t.Cleanup(func() { cmd.Process.Kill(); cmd.Wait() })
+
 	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(5 * time.Millisecond) {
 		if conn, err := net.Dial("unix", sock); err == nil {
 			conn.Close()
@@ -47,12 +49,14 @@ func agentOf(t *testing.T, strangers int, files ...string) string {
 			t.Fatal("ssh-agent does not listen")
 		}
 	}
+
 	var all []string
 	for i := range strangers {
 		f := filepath.Join(t.TempDir(), fmt.Sprint(i))
 		keygen(t, "-t", "ed25519", "-N", "", "-f", f)
 		all = append(all, f)
 	}
+
 	files = append(all, files...)
 	for _, f := range files {
 		add := exec.Command("ssh-add", "-q", f)
@@ -61,6 +65,7 @@ func agentOf(t *testing.T, strangers int, files ...string) string {
 			t.Fatalf("ssh-add failed: %v, output %s", err, out)
 		}
 	}
+
 	return sock
 }
 
@@ -77,6 +82,7 @@ func TestConfiguredKeyComesBeforeAgentKeys(t *testing.T) {
 		// The key is one of ssh's default files, and the ssh-agent holds it.
 		o.with(func(c *sshconfig.Config) { c.IdentityAgent, c.IdentityFileSet = last, false }).dial(t)
 	}
+
 	// If only the ssh-agent has keys and the server hangs up, the error has a hint.
 	o := operator(t, server(t, "MaxAuthTries 2")).with(func(c *sshconfig.Config) {
 		c.IdentityAgent, c.IdentityFiles, c.IdentityFileSet = agentOf(t, 8), nil, false
@@ -116,11 +122,13 @@ func TestEncryptedKeyNeedsAgent(t *testing.T) { // R32
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		s, err := loopback.Start(t.Context(), loopback.Options{AuthorizedKeys: []string{strings.TrimSpace(string(pub))}})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer s.Close()
+
 		o := operator(t, s).with(func(c *sshconfig.Config) { c.IdentityFiles = []string{file} })
 		_, err = fleetssh.Dial(t.Context(), o.params)
 		if f := fault.Of(err); f == nil || !strings.Contains(f.Hint, "load this key into ssh-agent first (ssh-add "+file+")") {
@@ -143,10 +151,12 @@ func TestLoginWithEveryKeyFormat(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		s, err := loopback.Start(t.Context(), loopback.Options{AuthorizedKeys: []string{strings.TrimSpace(string(pub))}})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		t.Run(what, func(t *testing.T) {
 			operator(t, s).with(func(c *sshconfig.Config) { c.IdentityFiles = []string{file} }).dial(t)
 			// The key is only in the ssh-agent. An RSA key signs with SHA-2.
@@ -169,12 +179,14 @@ func TestLoginWithCertificate(t *testing.T) {
 		keygen(t, append(kind, "-N", "", "-f", key)...)
 		s := server(t, "TrustedUserCAKeys "+ca+".pub\nAuthorizedKeysFile none")
 		keygen(t, "-s", ca, "-I", "me", "-n", s.User(), "-V", "+1h", key+".pub")
+
 		o := operator(t, s)
 		o.with(func(c *sshconfig.Config) { c.IdentityFiles = []string{key} }).dial(t)
 		elsewhere := filepath.Join(dir, "elsewhere")
 		if err := os.Rename(key+"-cert.pub", elsewhere); err != nil {
 			t.Fatal(err)
 		}
+
 		sock := agentOf(t, 0, key)
 		o.with(func(c *sshconfig.Config) {
 			c.IdentityFiles, c.IdentityFileSet, c.IdentityAgent, c.CertificateFiles = nil, false, sock, []string{elsewhere}
@@ -189,17 +201,21 @@ func other(t *testing.T, conf *ssh.ServerConfig) *sshconfig.Config {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	host, err := ssh.NewSignerFromKey(k)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	conf.AddHostKey(host)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var wg sync.WaitGroup
 	t.Cleanup(func() { l.Close(); wg.Wait() })
+
 	wg.Go(func() {
 		for {
 			c, err := l.Accept()
@@ -212,6 +228,7 @@ func other(t *testing.T, conf *ssh.ServerConfig) *sshconfig.Config {
 			})
 		}
 	})
+
 	return &sshconfig.Config{Alias: "other", HostName: "127.0.0.1", Port: l.Addr().(*net.TCPAddr).Port, User: "dana"}
 }
 
@@ -228,31 +245,38 @@ func TestErrorForServerThatRequiresPassword(t *testing.T) {
 			},
 		}
 	}
+
 	key := filepath.Join(t.TempDir(), "key")
 	_, k, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	block, err := ssh.MarshalPrivateKey(k, "")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.WriteFile(key, pem.EncodeToMemory(block), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	public, err := ssh.NewPublicKey(k.Public())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.WriteFile(key+".pub", ssh.MarshalAuthorizedKey(public), 0o644); err != nil {
 		t.Fatal(err)
 	}
+
 	both, one, twofold, never := asked(), asked(), asked(), asked()
 	one.PasswordCallback = nil
 	twofold.PublicKeyCallback = func(ssh.ConnMetadata, ssh.PublicKey) (*ssh.Permissions, error) {
 		return nil, &ssh.PartialSuccessError{Next: ssh.ServerAuthCallbacks{KeyboardInteractiveCallback: twofold.KeyboardInteractiveCallback}}
 	}
 	never.PublicKeyCallback = func(ssh.ConnMetadata, ssh.PublicKey) (*ssh.Permissions, error) { return nil, fmt.Errorf("no") }
+
 	for what, c := range map[string]struct {
 		conf  *ssh.ServerConfig
 		words []string
@@ -272,27 +296,32 @@ func TestErrorForServerThatRequiresPassword(t *testing.T) {
 			t.Errorf(`%s: Dial: got %v, want a fault with exit fault.Unreachable and code "auth_failed"`, what, err)
 			continue
 		}
+
 		if needsKey := c.conf != twofold; strings.Contains(f.Hint, "ssh-copy-id -p ") != needsKey || strings.Contains(f.Hint, " -i "+key+" ") != needsKey {
 			t.Errorf("%s: the hint is %q", what, f.Hint)
 		}
 		if strings.Contains(f.Hint, "no SSH key is available") {
 			t.Errorf("%s: the hint denies the configured key: %q", what, f.Hint)
 		}
+
 		for _, w := range c.words {
 			if !strings.Contains(f.Msg, w) {
 				t.Errorf("%s: %q is not in %q", what, w, f.Msg)
 			}
 		}
 	}
+
 	// The person has no key.
 	conf := other(t, never)
 	conf.IdentityFiles = []string{filepath.Join(t.TempDir(), "id_ed25519")}
 	p := operator(t, nilServer(t)).params
 	p.Config = conf
+
 	_, err = fleetssh.Dial(t.Context(), p)
 	if f := fault.Of(err); f == nil || !strings.Contains(f.Msg, "there is no key to offer") || !strings.Contains(f.Hint, "ssh-keygen") {
 		t.Errorf(`Dial: got %v, want a fault with message containing "there is no key to offer" and hint containing "ssh-keygen"`, err)
 	}
+
 	conf.MissingIdentities = []string{"/nonexistent/key"}
 	_, err = fleetssh.Dial(t.Context(), p)
 	if f := fault.Of(err); f == nil || !strings.Contains(f.Hint, "key file /nonexistent/key does not exist") {
@@ -312,25 +341,30 @@ func TestNextKeyIsTriedWhenOneDoesNotSign(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	second, err := loopback.Start(t.Context(),
 		loopback.Options{AuthorizedKeys: []string{strings.TrimSpace(string(ssh.MarshalAuthorizedKey(signer.PublicKey())))}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer second.Close()
+
 	if err := ring.Add(sshagent.AddedKey{PrivateKey: bad}); err != nil {
 		t.Fatal(err)
 	}
+
 	dir, err := os.MkdirTemp("/tmp", "fa")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
+
 	l, err := net.Listen("unix", dir+"/a")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	go func() { // this goroutine ends with the listener
 		for {
 			c, err := l.Accept()
@@ -340,6 +374,7 @@ func TestNextKeyIsTriedWhenOneDoesNotSign(t *testing.T) {
 			go sshagent.ServeAgent(refusing{ring}, c)
 		}
 	}()
+
 	o := operator(t, second).with(func(c *sshconfig.Config) { c.IdentityAgent, c.IdentityFileSet = dir+"/a", false })
 	o.dial(t) // the ssh-agent's key comes first and fails to sign, and the key in the file is second
 	o = o.with(func(c *sshconfig.Config) { c.IdentityFiles = nil })
@@ -362,6 +397,7 @@ func TestOtherHostKeysAreShownButNotPinned(t *testing.T) { // R2
 	s := server(t, "HostKey "+extra)
 	o := operator(t, s)
 	o.confirmed(t)
+
 	var mu sync.Mutex
 	var said []string
 	o.params.Notef = func(format string, args ...any) {
@@ -369,6 +405,7 @@ func TestOtherHostKeysAreShownButNotPinned(t *testing.T) { // R2
 		defer mu.Unlock()
 		said = append(said, fmt.Sprintf(format, args...))
 	}
+
 	o.dial(t)
 	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(5 * time.Millisecond) {
 		mu.Lock()
@@ -381,6 +418,7 @@ func TestOtherHostKeysAreShownButNotPinned(t *testing.T) { // R2
 			t.Fatalf("no message about the other key: %s", all)
 		}
 	}
+
 	entries, err := o.pins.List()
 	if err != nil || len(entries) != 1 || len(entries[0].Keys) != 1 || entries[0].Keys[0].Type != ssh.KeyAlgoED25519 {
 		t.Errorf("List: got entries %+v, error %v; want one entry with only the ed25519 key", entries, err)

@@ -20,10 +20,12 @@ func (a *AgentSocket) LoginToken(ctx context.Context) (secret.Text, error) {
 	if token := a.conn.gatewayToken(ctx); !token.Empty() {
 		return token, nil
 	}
+
 	args := []string{a.dirs.Data, a.dirs.Runtime}
 	if a.Person != "" {
 		args = append(args, a.Person)
 	}
+
 	r, err := a.conn.runAtOnce(ctx, hostshell.Script{Args: args, Timeout: agentDialTimeout, MaxStdout: 256,
 		Body: `[ -x "$1/current/agentd" ] || exit 2; export ` + wire.ClaimedPersonVariable +
 			`="$3"; exec "$1/current/agentd" login --process $$ --data "$1" --runtime "$2"`})
@@ -33,10 +35,12 @@ func (a *AgentSocket) LoginToken(ctx context.Context) (secret.Text, error) {
 	if r.Exit != 0 {
 		return secret.Text{}, LoginErr(r)
 	}
+
 	words := strings.Fields(string(r.Stdout))
 	if len(words) != 1 || !strings.HasPrefix(words[0], "fa_") {
 		return secret.Text{}, errors.New("agentd login printed no token")
 	}
+
 	return secret.Of(words[0]), nil
 }
 

@@ -58,12 +58,14 @@ func TestUploadMemoryIsLimited(t *testing.T) {
 			if tc.rtt > 0 {
 				o = o.away(t, s, tc.rtt)
 			}
+
 			c := o.confirmed(t)
 			path := filepath.Join(t.TempDir(), "x")
 			runtime.GC()
 			var m runtime.MemStats
 			runtime.ReadMemStats(&m)
 			before, worst, last := m.HeapAlloc, uint64(0), int64(0)
+
 			how, err := c.Upload(t.Context(), path, &zeros{size: size}, size, func(sent int64) {
 				if sent-last < 4<<20 {
 					return
@@ -75,6 +77,7 @@ func TestUploadMemoryIsLimited(t *testing.T) {
 			if err != nil || how != tc.how {
 				t.Fatalf("Upload: got how %s, error %v; want how %v and no error", how, err, tc.how)
 			}
+
 			if st, err := os.Stat(path); err != nil || st.Size() != size {
 				t.Errorf("uploaded file: got %v, error %v; want the full size", st, err)
 			}

@@ -22,6 +22,7 @@ func serveMint(t *testing.T, dir string, requests int, answer string) <-chan err
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { l.Close() })
+
 	served := make(chan error, 1)
 	go func() { // this goroutine ends with the client, or when l is closed
 		served <- func() error {
@@ -30,6 +31,7 @@ func serveMint(t *testing.T, dir string, requests int, answer string) <-chan err
 				return err
 			}
 			defer conn.Close()
+
 			r := bufio.NewReader(conn)
 			for range requests {
 				req, err := http.ReadRequest(r)
@@ -40,10 +42,12 @@ func serveMint(t *testing.T, dir string, requests int, answer string) <-chan err
 					return err
 				}
 			}
+
 			_, err = io.WriteString(conn, answer)
 			return err
 		}()
 	}()
+
 	return served
 }
 

@@ -42,15 +42,18 @@ func newPeer(c *sshconfig.Config, place hostkey.Server, store *hostkey.Store, ig
 	if err := checkPublicKeyAllowed(c); err != nil {
 		return nil, err
 	}
+
 	var err error
 	if !ignorePins {
 		if p.pins, err = store.Pins(place); err != nil {
 			return nil, err
 		}
 	}
+
 	if p.known, err = hostkey.ReadKnownHosts(c.KnownHosts(), place.Name); err != nil {
 		return nil, err
 	}
+
 	return p, nil
 }
 
@@ -67,6 +70,7 @@ func (p *Peer) HostKeyAlgorithms() ([]string, error) {
 			return nil, err
 		}
 	}
+
 	if tried := p.search.ruledOut(p.Place, len(p.pins) > 0); len(tried) > 0 {
 		rest := slices.DeleteFunc(hostkey.AlgorithmsWithoutPin(configured, p.known), func(a string) bool { return slices.Contains(tried, a) })
 		if len(rest) == 0 {
@@ -74,13 +78,16 @@ func (p *Peer) HostKeyAlgorithms() ([]string, error) {
 		}
 		return rest, nil
 	}
+
 	if len(p.pins) == 0 {
 		return hostkey.AlgorithmsWithoutPin(configured, p.known), nil
 	}
+
 	pinned := hostkey.Algorithms(p.pins)
 	if configured == nil {
 		return pinned, nil
 	}
+
 	for _, usable := range [][]string{pinned, hostkey.CertificateAlgorithms(pinned)} {
 		var out []string
 		for _, a := range configured {
@@ -92,6 +99,7 @@ func (p *Peer) HostKeyAlgorithms() ([]string, error) {
 			return out, nil
 		}
 	}
+
 	return nil, fault.New(fault.HostKey, "host_key_type", "cannot connect to %s: its pinned host key has the type %s, but HostKeyAlgorithms allows only %s",
 		p.Config, p.pinnedTypes(), strings.Join(p.Config.HostKeyAlgorithms, ",")).
 		WithHint("add %s to HostKeyAlgorithms, or pin a key of an allowed type:\n%s",
@@ -125,9 +133,11 @@ func (p *Peer) CheckKey(key ssh.PublicKey) error {
 	if err := checkHostKeySize(p.Config, key); err != nil {
 		return err
 	}
+
 	if err := checkRevoked(p.Config, key); err != nil {
 		return err
 	}
+
 	evidence, err := hostkey.FindEvidence(p.known, p.Place.Name, key, time.Now())
 	if err != nil {
 		return err
@@ -135,14 +145,17 @@ func (p *Peer) CheckKey(key ssh.PublicKey) error {
 	if !signedAsAllowed(p.Config, key) {
 		evidence = slices.DeleteFunc(evidence, func(e hostkey.Evidence) bool { return e.Kind == hostkey.EvidenceAuthority })
 	}
+
 	p.Evidence = evidence
 	if err := p.search.check(p.SeenKey(), len(p.pins) > 0); err != nil {
 		return err
 	}
+
 	p.Pinned, err = hostkey.Check(p.Place, p.pins, key)
 	if f := fault.Of(err); f != nil {
 		return f.WithHint("%s", p.pinAgain())
 	}
+
 	return nil
 }
 
@@ -206,9 +219,11 @@ func namesOf(c *sshconfig.Config) []string {
 			names = append(names, host+":"+port)
 		}
 	}
+
 	for _, n := range names {
 		names = append(names, c.User+"@"+n)
 	}
+
 	return names
 }
 
@@ -231,9 +246,11 @@ func PlacesOf(c *sshconfig.Chain) []hostkey.Server {
 	if c.First().ProxyCommand != "" {
 		before = append(before, viaCommand)
 	}
+
 	for _, hop := range c.Hops() {
 		places = append(places, hostkey.Server{Name: hop.HostKeyName(), Chain: strings.Join(before, ",")})
 		before = append(before, hop.HostKeyName())
 	}
+
 	return places
 }

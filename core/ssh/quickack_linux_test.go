@@ -17,17 +17,21 @@ func TestSecondSmallWriteArrivesWithoutDelay(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	raw, err := net.Dial("tcp", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer raw.Close()
+
 	server, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	served := make(chan struct{})
 	defer func() { server.Close(); <-served }()
+
 	go func() {
 		defer close(served)
 		server.(*net.TCPConn).SetNoDelay(false)
@@ -39,6 +43,7 @@ func TestSecondSmallWriteArrivesWithoutDelay(t *testing.T) {
 			server.Write(b)
 		}
 	}()
+
 	c := quickAck(raw)
 	took := make([]time.Duration, 61)
 	for i := range took {
@@ -53,6 +58,7 @@ func TestSecondSmallWriteArrivesWithoutDelay(t *testing.T) {
 		}
 		took[i] = time.Since(began)
 	}
+
 	slices.Sort(took)
 	if median := took[len(took)/2]; median >= 40*time.Millisecond {
 		t.Errorf("the second write arrives after %v", median)

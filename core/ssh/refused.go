@@ -46,6 +46,7 @@ func (p *Peer) withPasswordHint(keyHint, text string) string {
 	list, reason, _ := strings.Cut(list, ")")
 	methods := strings.Split(list, ",")
 	offersPassword := slices.Contains(methods, "password") || slices.Contains(methods, "keyboard-interactive")
+
 	recipe := ""
 	if p.Jump && offersPassword {
 		recipe = "\n" + masterRecipe(p.Config.Alias)
@@ -53,17 +54,21 @@ func (p *Peer) withPasswordHint(keyHint, text string) string {
 	if !offersPassword || strings.Contains(reason, "accept") { // the host has the key already
 		return strings.TrimSpace(keyHint + recipe)
 	}
+
 	argv := []string{"ssh-copy-id", "-p", strconv.Itoa(p.Config.Port)}
 	hasPublicFile := func(key string) bool { // ssh-copy-id needs that file, and does not read IdentityFile
 		_, err := os.Stat(key + ".pub")
 		return err == nil
 	}
+
 	if i := slices.IndexFunc(p.Config.IdentityFiles, hasPublicFile); i >= 0 && p.Config.IdentityFileSet {
 		argv = append(argv, "-i", p.Config.IdentityFiles[i])
 	}
+
 	install := hostshell.CommandLine(append(argv, p.Config.User+"@"+p.Config.Alias))
 	if !slices.Contains(methods, "publickey") { // no key was tried, so keyHint would mislead
 		return "set PubkeyAuthentication yes in the host's sshd_config, then install your key: " + install + recipe
 	}
+
 	return strings.TrimSpace(keyHint + "\nif you log in with a password, install your key first: " + install + recipe)
 }

@@ -43,6 +43,7 @@ func logInAtRelay(ctx context.Context, stream net.Conn, m *wire.RelayPass, autho
 	if err != nil {
 		return nil, err
 	}
+
 	errOtherKey := fault.New(fault.HostKey, "host_key_changed", "the other end of the relayed connection does not have the signing key of %s", m.Name).
 		WithHint("fleet did not send anything; the depot may be compromised\nif the machine has a new key, record it again; see fleet help host audience")
 	conf := &ssh.ClientConfig{
@@ -58,16 +59,20 @@ func logInAtRelay(ctx context.Context, stream net.Conn, m *wire.RelayPass, autho
 			return nil
 		},
 	}
+
 	if err := setAlgorithms(conf, c.Config); err != nil {
 		return nil, err
 	}
+
 	limited, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
+
 	stop := context.AfterFunc(limited, func() { stream.Close() })
 	stream.SetDeadline(time.Now().Add(relayKeyWithin))
 	timed := &rttConn{Conn: buffered(c.arrivals)}
 	conn, channels, requests, err := ssh.NewClientConn(timed, m.Name, conf) // it closes the stream after an error
 	stop()
+
 	switch {
 	case errors.Is(err, errOtherKey):
 		return nil, errOtherKey
@@ -76,6 +81,7 @@ func logInAtRelay(ctx context.Context, stream net.Conn, m *wire.RelayPass, autho
 	case err != nil:
 		return nil, fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s is not responding through the depot: %w", m.Name, err)
 	}
+
 	c.client = ssh.NewClient(conn, channels, requests)
 	c.start(timed.roundTrip())
 	return c, nil

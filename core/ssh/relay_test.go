@@ -19,6 +19,7 @@ func TestDepotCannotAnswerInPlaceOfMachine(t *testing.T) { // R50
 		signer, _ := ssh.NewSignerFromKey(key)
 		return signer
 	}
+
 	machine, authority, stranger := newKey(), newKey(), newKey()
 	recorded := strings.TrimSpace(string(ssh.MarshalAuthorizedKey(machine.PublicKey())))
 	for _, c := range []struct {
@@ -38,6 +39,7 @@ func TestDepotCannotAnswerInPlaceOfMachine(t *testing.T) { // R50
 				ValidPrincipals: []string{wire.RelayVerb},
 				ValidBefore:     ssh.CertTimeInfinity,
 			}
+
 			signed := cert.SignCert(rand.Reader, c.by)
 			hostKey, certified := ssh.NewCertSigner(cert, c.key)
 			listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -45,6 +47,7 @@ func TestDepotCannotAnswerInPlaceOfMachine(t *testing.T) { // R50
 				t.Fatal(err)
 			}
 			defer listener.Close()
+
 			loggedIn := make(chan bool)
 			go func() {
 				config := &ssh.ServerConfig{NoClientAuth: true}
@@ -55,10 +58,12 @@ func TestDepotCannotAnswerInPlaceOfMachine(t *testing.T) { // R50
 				}
 				loggedIn <- err == nil
 			}()
+
 			stream, err := net.Dial("tcp", listener.Addr().String())
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			pass := &wire.RelayPass{Name: "kiosk", Seed: make([]byte, ed25519.SeedSize), HostKey: c.recorded}
 			conn, err := logInAtRelay(t.Context(), stream, pass, authority.PublicKey())
 			if err == nil {

@@ -15,6 +15,7 @@ func TestRelayHostKeyRequiresValidCertificate(t *testing.T) { // R50
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	public := authority.PublicKey()
 	for name, c := range map[string]struct {
 		kind uint32
@@ -29,6 +30,7 @@ func TestRelayHostKeyRequiresValidCertificate(t *testing.T) { // R50
 			t.Errorf("%s: got accepted %t", name, got)
 		}
 	}
+
 	if provesMachine(public, public, "") {
 		t.Error("a key without a certificate is accepted")
 	}

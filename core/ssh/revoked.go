@@ -49,6 +49,7 @@ func revoked(file string, key ssh.PublicKey) (bool, error) {
 		return false, err
 	}
 	defer f.Close()
+
 	b, err := io.ReadAll(io.LimitReader(f, maxRevoked+1))
 	if err != nil {
 		return false, err
@@ -59,16 +60,19 @@ func revoked(file string, key ssh.PublicKey) (bool, error) {
 	if bytes.HasPrefix(b, []byte(krlMagic)) {
 		return inKRL(file, key)
 	}
+
 	number := 0
 	for line := range bytes.Lines(textfile.Decode(b)) {
 		number++
 		if line = bytes.TrimSpace(line); len(line) == 0 || line[0] == '#' {
 			continue
 		}
+
 		listed := parsePublic(line)
 		if listed == nil { // this line cannot be parsed, and it might list the key
 			return false, fmt.Errorf("%s:%d is not a public key", file, number)
 		}
+
 		same := func(k ssh.PublicKey) bool {
 			return bytes.Equal(hostkey.Plain(listed).Marshal(), hostkey.Plain(k).Marshal())
 		}
@@ -76,6 +80,7 @@ func revoked(file string, key ssh.PublicKey) (bool, error) {
 			return true, nil
 		}
 	}
+
 	return false, nil
 }
 
@@ -84,10 +89,12 @@ func revoked(file string, key ssh.PublicKey) (bool, error) {
 func inKRL(file string, key ssh.PublicKey) (bool, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), krlTimeout)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, "ssh-keygen", "-Q", "-f", file, "/dev/stdin")
 	cmd.Stdin = bytes.NewReader(ssh.MarshalAuthorizedKey(key))
 	cmd.WaitDelay = time.Second
 	out, err := cmd.CombinedOutput()
+
 	var exit *exec.ExitError
 	switch {
 	case err == nil && bytes.Contains(out, []byte(": ok")):
@@ -95,5 +102,6 @@ func inKRL(file string, key ssh.PublicKey) (bool, error) {
 	case errors.As(err, &exit) && exit.ExitCode() == 1 && bytes.Contains(out, []byte("REVOKED")):
 		return true, nil
 	}
+
 	return false, fmt.Errorf("ssh-keygen cannot search %s: %w: %s", file, err, bytes.TrimSpace(out))
 }

@@ -20,6 +20,7 @@ func TestRevokedHostKeysRefuse(t *testing.T) { // R2
 	if err := cert.SignCert(rand.Reader, authority); err != nil {
 		t.Fatal(err)
 	}
+
 	dir := t.TempDir()
 	file := func(name string, b []byte) string {
 		path := filepath.Join(dir, name)
@@ -28,14 +29,17 @@ func TestRevokedHostKeysRefuse(t *testing.T) { // R2
 		}
 		return path
 	}
+
 	line := func(k ssh.PublicKey) []byte { return ssh.MarshalAuthorizedKey(k) }
 	list := file("list", append([]byte("# comment\n\n"), line(ed.PublicKey())...))
 	byAuthority := file("authority", line(authority.PublicKey()))
+
 	krl := filepath.Join(dir, "krl")
 	if out, err := exec.Command("ssh-keygen", "-q", "-k", "-f", krl, file("ed.pub", line(ed.PublicKey()))).CombinedOutput(); err != nil {
 		t.Logf("ssh-keygen makes no revocation list here: %v %s", err, out)
 		krl = ""
 	}
+
 	for what, c := range map[string]struct {
 		files []string
 		key   ssh.PublicKey

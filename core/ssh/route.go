@@ -66,6 +66,7 @@ func targetOf(c *sshconfig.Chain) (sdk.Target, error) {
 	if chosen := c.Target.Transport; chosen != nil {
 		t.Options = chosen.Options
 	}
+
 	first := c.First()
 	for i, hop := range c.Hops() {
 		h := sdk.Hop{ID: targetID, Host: hop.HostName, Port: hop.Port, User: hop.User, ConnectTimeout: hop.ConnectTimeout}
@@ -80,10 +81,12 @@ func targetOf(c *sshconfig.Chain) (sdk.Target, error) {
 		}
 		t.Jumps = append(t.Jumps, h)
 	}
+
 	t.AddressFamily, t.BindAddress, t.ConnectTimeout = first.AddressFamily, first.BindAddress, first.ConnectTimeout
 	if first.ProxyCommand != "" {
 		t.Proxy = sdk.Proxy{Command: first.ProxyCommand, PassesDescriptor: first.ProxyFD, Environ: environ(c), Dir: c.Dir}
 	}
+
 	return t, nil
 }
 
@@ -129,27 +132,33 @@ func (r *Route) Dial(ctx context.Context) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	h, err := newTransportHost(r)
 	if err != nil {
 		return nil, err
 	}
+
 	for i, one := range h.list {
 		if err := r.Refusals.at(one); err != nil {
 			return nil, err
 		}
 		target.Jumps[i].Login = one.login
 	}
+
 	if err := h.proxy.check(h.proxy.bastion()); err != nil {
 		return nil, err
 	}
+
 	t, err := r.Launch(ctx, r.Chain.TransportName(), h)
 	if err != nil {
 		return nil, err
 	}
+
 	h.dir = t.Dir()
 	if err := h.proxy.listen(h.dir, &target); err != nil {
 		return nil, errors.Join(err, t.Close())
 	}
+
 	conn, detached, err := t.Dial(ctx, target)
 	h.close()
 	if err != nil {
@@ -163,6 +172,7 @@ func (r *Route) Dial(ctx context.Context) (net.Conn, error) {
 		}
 		return conn, err
 	}
+
 	return &pluginConn{Conn: conn, host: h, transport: t, hungUp: make(chan struct{})}, nil
 }
 
@@ -259,6 +269,7 @@ func (h *transportHost) explain(ctx context.Context, err error) error {
 	h.mu.Lock()
 	failed, at, reason := h.failed, h.lostHop, h.reason
 	h.mu.Unlock()
+
 	target := h.route.Chain.Target
 	switch {
 	case failed != nil:
@@ -270,16 +281,20 @@ func (h *transportHost) explain(ctx context.Context, err error) error {
 	case at.refusedLogin(reason):
 		return at.peer.Refused(reason)
 	}
+
 	if f := fault.Of(err); f != nil && strings.HasPrefix(f.Code, "plugin_") {
 		return err
 	}
+
 	f := fault.New(fault.Unreachable, "unreachable", "cannot reach %s: %s: %s", target, at, reason)
 	if sshlogin.SaysHungUp(reason) {
 		f.Code = "hung_up"
 		return f.WithHint("%s", sshlogin.HungUpHint)
 	}
+
 	if at.peer != nil && strings.Contains(reason, "administratively prohibited") {
 		return f.WithHint("%s does not allow forwarding: check AllowTcpForwarding and PermitOpen in its sshd_config, and the restrict option in its authorized_keys", at.peer.Config)
 	}
+
 	return f
 }

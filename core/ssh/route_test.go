@@ -86,6 +86,7 @@ func newWorld(t *testing.T, servers ...*loopback.Server) *world {
 		}
 		os.RemoveAll(dir)
 	})
+
 	w := &world{t: t, dir: dir, pins: pins, known: filepath.Join(t.TempDir(), "known_hosts")}
 	c := &sshconfig.Chain{}
 	var before []string
@@ -100,6 +101,7 @@ func newWorld(t *testing.T, servers ...*loopback.Server) *world {
 			c.Target = conf
 		}
 	}
+
 	w.route = fleetssh.Route{Chain: c, Pins: pins, Notef: t.Logf, Output: &w.said,
 		JumpKey: func(m hostkey.SeenKey, by string, err error) {
 			w.mu.Lock()
@@ -115,6 +117,7 @@ func newWorld(t *testing.T, servers ...*loopback.Server) *world {
 			}
 			return here{direct.Transport{}, th, dir}, nil
 		}}
+
 	return w
 }
 
@@ -158,6 +161,7 @@ func TestNoLoginToUnconfirmedJumpHost(t *testing.T) { // R2
 	if err := w.pins.Set(t.Context(), places[0], key(t, first), hostkey.ByPrompt); err != nil {
 		t.Fatal(err)
 	}
+
 	_, err := w.dial()
 	f := fault.Of(err)
 	if f == nil || f.Exit != fault.HostKey || f.Code != "host_key_unknown" || !strings.Contains(f.Msg, "jump host "+places[1].String()) ||
@@ -167,6 +171,7 @@ func TestNoLoginToUnconfirmedJumpHost(t *testing.T) { // R2
 	if strings.Join(w.keys, "; ") != `h1 "" true; h2 "" false` {
 		t.Errorf("host keys: got %v, want h1 confirmed and h2 unconfirmed", w.keys)
 	}
+
 	if log := second.Log(); strings.Contains(log, "publickey") || strings.Contains(log, "Connection from") && strings.Contains(log, "userauth-request") {
 		t.Errorf("server log: got %q, want no login attempt", log)
 	}
@@ -176,22 +181,27 @@ func TestJumpHostsArePinnedPerChain(t *testing.T) { // R2
 	first, second, target := sshServer(t, ""), sshServer(t, ""), sshServer(t, "")
 	w := newWorld(t, first, second, target)
 	w.yes()
+
 	banner := make([]byte, 8)
 	if _, err := io.ReadFull(w.must(), banner); err != nil || string(banner) != "SSH-2.0-" {
 		t.Fatalf(`io.ReadFull: got banner %q, error %v; want banner "SSH-2.0-" and no error`, banner, err)
 	}
+
 	entries, err := w.pins.List()
 	if err != nil || len(entries) != 2 {
 		t.Fatalf("List: got entries %+v, error %v; want 2 entries and no error", entries, err)
 	}
+
 	h1 := w.route.Chain.Jumps[0].HostKeyName()
 	chains := map[string]string{}
 	for _, e := range entries {
 		chains[e.Name] = e.Chain
 	}
+
 	if chains[h1] != "" || chains[w.route.Chain.Jumps[1].HostKeyName()] != h1 {
 		t.Errorf("chains: got %v, want none for the first jump host, and the first for the second", chains)
 	}
+
 	w.route.Decide = func(_ context.Context, m hostkey.SeenKey) (string, error) {
 		t.Errorf("fleet asked again about the pinned key of %s", m.Place)
 		return "", nil
@@ -216,6 +226,7 @@ func TestChangedJumpHostKeyStopsDial(t *testing.T) { // R2
 	if err := w.pins.Set(t.Context(), fleetssh.PlacesOf(w.route.Chain)[0], key(t, target), hostkey.ByPrompt); err != nil {
 		t.Fatal(err)
 	}
+
 	_, err := w.dial()
 	f := fault.Of(err)
 	if f == nil || f.Exit != fault.HostKey || f.Code != "host_key_changed" || !strings.Contains(f.Msg, "jump host ") ||
@@ -234,14 +245,17 @@ func TestOtherKeyTypeOnJumpHostIsAccepted(t *testing.T) { // R2
 	if out, err := exec.Command("ssh-keygen", "-q", "-t", "ecdsa", "-N", "", "-f", file).CombinedOutput(); err != nil {
 		t.Fatalf("ssh-keygen failed: %q", string(out))
 	}
+
 	b, err := os.ReadFile(file + ".pub")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ecdsa, _, _, _, err := ssh.ParseAuthorizedKey(b)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	first := sshServer(t, "HostKey "+file)
 	for _, pinned := range []ssh.PublicKey{ecdsa, key(t, first)} {
 		w := newWorld(t, first, first)
@@ -262,13 +276,16 @@ func TestKnownHostsEvidenceForJumpHost(t *testing.T) { // R2
 			t.Fatalf("ssh-keygen failed: %q", string(out))
 		}
 	}
+
 	run("-t", "ed25519", "-N", "", "-f", ca)
 	run("-t", "ed25519", "-N", "", "-f", host)
 	run("-s", ca, "-I", "h", "-h", "-n", "127.0.0.1", "-V", "+1h", host+".pub")
+
 	pub, err := os.ReadFile(ca + ".pub")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	first, target := sshServer(t, "HostKey "+host+"\nHostCertificate "+host+"-cert.pub"), sshServer(t, "")
 	place := fmt.Sprintf("[127.0.0.1]:%d", first.Port())
 	for line, want := range map[string]string{
@@ -279,6 +296,7 @@ func TestKnownHostsEvidenceForJumpHost(t *testing.T) { // R2
 		if err := os.WriteFile(w.known, []byte(line+"\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		got := ""
 		w.route.Decide = func(_ context.Context, m hostkey.SeenKey) (string, error) {
 			if len(m.Evidence) == 1 {
@@ -286,16 +304,19 @@ func TestKnownHostsEvidenceForJumpHost(t *testing.T) { // R2
 			}
 			return hostkey.ByCertAuthority, nil
 		}
+
 		w.must()
 		if got != want {
 			t.Errorf("%s: got %q, want %q", line, got, want)
 		}
 	}
+
 	w := newWorld(t, first, target)
 	w.yes()
 	if err := os.WriteFile(w.known, []byte("@revoked * "+string(pub)+"\n@cert-authority * "+string(pub)), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := w.dial(); fault.Of(err) == nil || fault.Of(err).Code != "host_key_revoked" || !strings.Contains(err.Error(), "jump host ") {
 		t.Errorf("dial: got %v, want host_key_revoked naming the jump host", err)
 	}
@@ -306,6 +327,7 @@ func TestJumpHostErrorsNameHostAndHint(t *testing.T) { // R32
 	if out, err := exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "secret", "-f", encrypted).CombinedOutput(); err != nil {
 		t.Fatalf("ssh-keygen failed: %q", string(out))
 	}
+
 	first, second := sshServer(t, ""), sshServer(t, "AllowTcpForwarding no")
 	port := closedPort(t)
 	for what, c := range map[string]struct {
@@ -363,18 +385,22 @@ func TestBusyJumpHostIsRetried(t *testing.T) {
 			w.must().Close() // the first connection pins the keys
 			var again int
 			held := hold(t, servers[at])
+
 			w.route.Notef = func(format string, args ...any) {
 				if strings.Contains(fmt.Sprintf(format, args...), "trying again") {
 					again++
 					held.Close()
 				}
 			}
+
 			w.must().Close()
 			if again == 0 {
 				t.Error("fleet did not try the login again")
 			}
+
 			w.route.Notef = t.Logf
 			defer hold(t, servers[at]).Close()
+
 			_, err := w.dial()
 			if f := fault.Of(err); f == nil || f.Code != "hung_up" || f.Exit != fault.Unreachable || !strings.Contains(f.Hint, "MaxStartups") ||
 				!strings.Contains(f.Msg, "jump host "+w.route.Chain.Jumps[at].String()+": it hung up before it identified itself") {
@@ -400,6 +426,7 @@ func hold(t *testing.T, s *loopback.Server) net.Conn {
 		}
 		c.Close()
 	}
+
 	t.Fatal("the server accepts no login")
 	return nil
 }
@@ -437,19 +464,23 @@ func TestJumpHostBehindProxyCommand(t *testing.T) {
 	if _, err := exec.LookPath("bash"); err != nil {
 		t.Skip(err)
 	}
+
 	first, target := sshServer(t, ""), sshServer(t, "")
 	w := newWorld(t, first, target)
 	w.yes()
 	w.route.Chain.Jumps[0].ProxyCommand = fmt.Sprintf(`bash -c 'echo hello >&2; exec 3<>/dev/tcp/127.0.0.1/%d; cat <&3 & exec cat >&3'`, first.Port())
 	conn := w.must()
+
 	b := make([]byte, 8)
 	if _, err := io.ReadFull(conn, b); err != nil || string(b) != "SSH-2.0-" {
 		t.Fatalf(`server greeting: got %q, error %v; want "SSH-2.0-"`, b, err)
 	}
+
 	conn.Close()
 	if !strings.HasPrefix(w.said.String(), "hello\n") { // cat can print an error after this line when the connection closes
 		t.Errorf("the person saw %q", w.said.String())
 	}
+
 	places := fleetssh.PlacesOf(w.route.Chain)
 	if places[0].Chain != "ProxyCommand" || places[1].Chain != "ProxyCommand,"+places[0].Name {
 		t.Errorf("PlacesOf: got %+v, want chains that start with ProxyCommand", places)
@@ -462,6 +493,7 @@ func TestCanceledDialLeavesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	w := newWorld(t, sshServer(t, ""), sshServer(t, ""))
 	w.route.Chain.Jumps[0].Port = l.Addr().(*net.TCPAddr).Port // the kernel accepts connections, but nothing answers
 	ctx, cancel := context.WithCancel(t.Context())

@@ -47,9 +47,11 @@ func (c *Conn) run(ctx context.Context, s hostshell.Script) (*hostshell.Result, 
 	if len(s.Input) > hostshell.MaxInput {
 		return nil, fmt.Errorf("cannot run a script with %d bytes of input (limit %d)", len(s.Input), hostshell.MaxInput)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	defer c.endWith(ctx)()
+
 	limit := s.MaxStdout
 	if limit == 0 {
 		limit = hostshell.DefaultMaxStdout
@@ -57,10 +59,12 @@ func (c *Conn) run(ctx context.Context, s hostshell.Script) (*hostshell.Result, 
 	if s.Stdin != nil {
 		return c.runAlone(ctx, s, limit)
 	}
+
 	sh, kept, err := c.takeShell(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	stop := context.AfterFunc(ctx, sh.close)
 	r, err := sh.exec(s, limit)
 	if kept && errors.Is(err, errNotStarted) && stop() {
@@ -79,6 +83,7 @@ func (c *Conn) run(ctx context.Context, s hostshell.Script) (*hostshell.Result, 
 		}
 		return nil, c.lost(ctx, err, sh)
 	}
+
 	c.putShell(sh)
 	return r, nil
 }
@@ -93,6 +98,7 @@ func (sh *shell) exec(s hostshell.Script, limit int64) (*hostshell.Result, error
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errNotStarted, err)
 	}
+
 	if s.Stdin != nil {
 		// Send nothing after the input until the script has ended. head(1) can read more than it
 		// needs, and would then take the start of the next script.
@@ -100,6 +106,7 @@ func (sh *shell) exec(s hostshell.Script, limit int64) (*hostshell.Result, error
 			return nil, err
 		}
 	}
+
 	return sh.result(end, limit)
 }
 
@@ -145,8 +152,10 @@ func printed(b []byte) string {
 				fmt.Fprintf(&out, `\%03o`, c)
 			}
 		}
+
 		out.WriteString("'\n")
 	}
+
 	return out.String()
 }
 
@@ -156,8 +165,10 @@ func (c *Conn) runAlone(ctx context.Context, s hostshell.Script, limit int64) (*
 	if err != nil {
 		return nil, err
 	}
+
 	stop := context.AfterFunc(ctx, sh.close)
 	defer stop()
+
 	if kept && s.StdinSize > 0 {
 		r, err := sh.exec(s, limit)
 		if err != nil {
@@ -170,27 +181,33 @@ func (c *Conn) runAlone(ctx context.Context, s hostshell.Script, limit int64) (*
 		return r, nil
 	}
 	defer sh.close()
+
 	end, err := sh.send("(\n"+hostshell.Endings+s.Body+"\n)", s.Args)
 	if err != nil {
 		return nil, c.lost(ctx, err, sh)
 	}
+
 	copied := make(chan error, 1)
 	go func() { // this goroutine ends with the input, or when the channel is closed
 		_, err := io.Copy(sh.in, s.Stdin)
 		sh.in.Close()
 		copied <- err
 	}()
+
 	r := &hostshell.Result{}
 	if err := sh.collect(r, end, limit); err != nil {
 		return nil, c.lost(ctx, err, sh)
 	}
+
 	if r.Stderr, err = sh.stderr.upTo(end); err != nil {
 		return nil, c.lost(ctx, err, sh)
 	}
+
 	sh.close()
 	if err := <-copied; err != nil && r.Exit == 0 && !errors.Is(err, io.EOF) {
 		return nil, fmt.Errorf("cannot send the input of a script to %s: %w", c.Config, err)
 	}
+
 	return r, nil
 }
 

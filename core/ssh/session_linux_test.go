@@ -32,6 +32,7 @@ func TestErrorNamesWhatRunsInsteadOfShell(t *testing.T) {
 	if _, err := os.Stat(sftpServer); err != nil {
 		t.Skipf("no sftp server: %v", err)
 	}
+
 	for name, c := range map[string]struct{ forced, code, words string }{
 		"sftp inside sshd":  {"internal-sftp", "sftp_only", "transfer files, but not to run commands"},
 		"sftp beside sshd":  {sftpServer, "sftp_only", "transfer files, but not to run commands"},
@@ -108,6 +109,7 @@ func TestServerWithOneSessionIsSupported(t *testing.T) {
 		defer s.Close()
 		streams = append(streams, s)
 	}
+
 	for i, s := range streams {
 		word := fmt.Sprintf("word %d", i)
 		io.WriteString(s, word)
@@ -116,9 +118,11 @@ func TestServerWithOneSessionIsSupported(t *testing.T) {
 			t.Errorf("io.ReadFull(s, got): got %q, error %v; want %v and no error", got, err, word)
 		}
 	}
+
 	if again := shellOf(); again != first {
 		t.Errorf("shell %s, then %s", first, again)
 	}
+
 	c.Close()
 	if _, err := io.ReadAll(streams[0]); err != nil && !errors.Is(err, io.EOF) {
 		t.Logf("a stream ended with its connection: %v", err)
@@ -150,18 +154,22 @@ func TestWhyRefusedFindsCause(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(short) })
+
 	deep := filepath.Join(short, strings.Repeat("long", 20), strings.Repeat("path", 20))
 	if err := os.MkdirAll(deep, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	dead := filepath.Join(short, "dead")
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := unix.Bind(fd, &unix.SockaddrUnix{Name: dead}); err != nil {
 		t.Fatal(err)
 	}
+
 	unix.Close(fd)
 	for name, tc := range map[string]struct {
 		config string
@@ -195,27 +203,33 @@ func TestWhyRefusedFindsCause(t *testing.T) {
 			}
 		})
 	}
+
 	t.Run("exhausted", func(t *testing.T) {
 		path := listen(t, short+"/4")
 		s := server(t, "")
 		c := operator(t, s).confirmed(t)
+
 		// Limit the open files of the server process for this connection.
 		b, err := c.RunOK(t.Context(), hostshell.Script{Body: `echo $PPID`})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		pid, err := strconv.Atoi(strings.TrimSpace(string(b)))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := unix.Prlimit(pid, unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: 64, Max: 64}, nil); err != nil {
 			t.Fatal(err)
 		}
+
 		for {
 			if _, err = c.DialUnix(t.Context(), path); err != nil {
 				break
 			}
 		}
+
 		if refused := new(ssh.OpenChannelError); !errors.As(err, &refused) {
 			t.Fatalf("dial: got %v, want a refusal", err)
 		}
@@ -235,6 +249,7 @@ func TestLoginIsRetriedWhenServerIsBusy(t *testing.T) {
 	s := server(t, "MaxStartups 1")
 	o := operator(t, s)
 	o.confirmed(t).Close()
+
 	hold := func() net.Conn {
 		t.Helper()
 		for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
@@ -250,9 +265,11 @@ func TestLoginIsRetriedWhenServerIsBusy(t *testing.T) {
 			}
 			c.Close()
 		}
+
 		t.Fatal("the server accepts no login")
 		return nil
 	}
+
 	first := hold()
 	o.params.Notef = func(format string, args ...any) {
 		if strings.Contains(fmt.Sprintf(format, args...), "trying again") {
@@ -278,6 +295,7 @@ func TestForeignSocketDirectoryIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.Remove(link) })
+
 	listen(t, link+"/"+agentpath.AgentSocket)
 	c := operator(t, server(t, "")).confirmed(t)
 	_, err := fleetssh.NewAgentSocket(c, agentpath.Dirs{Data: data, Runtime: link}, "m", nil).Dial(t.Context())

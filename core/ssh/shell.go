@@ -111,9 +111,11 @@ func (c *Conn) openShellOnce(ctx context.Context, first string) (*shell, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	sh := newShell(session, gone)
 	stop := context.AfterFunc(ctx, sh.close)
 	defer stop()
+
 	ready := mark()
 	err = sh.start(fmt.Sprintf(command, ready, first))
 	if err == nil {
@@ -127,6 +129,7 @@ func (c *Conn) openShellOnce(ctx context.Context, first string) (*shell, error) 
 		sh.close()
 		return nil, c.noShell(ctx, err, sh)
 	}
+
 	sh.ready.Store(true)
 	return sh, nil
 }
@@ -145,18 +148,22 @@ func (sh *shell) start(line string) (err error) {
 	if sh.in, err = sh.session.StdinPipe(); err != nil {
 		return err
 	}
+
 	out, err := sh.session.StdoutPipe()
 	if err != nil {
 		return err
 	}
+
 	go func() { // this goroutine ends with the channel, or with the connection
 		_, err := io.Copy(sh.feed, sh.hearing(out))
 		sh.feed.CloseWithError(err)
 	}()
+
 	sh.out = bufio.NewReaderSize(sh.cut, 64<<10)
 	if err = sh.session.Start(line); errors.Is(err, io.EOF) {
 		return errUnanswered
 	}
+
 	return err
 }
 
@@ -168,8 +175,10 @@ func (sh *shell) lastWords(ctx context.Context) {
 		sh.session.Wait()
 		close(all)
 	}()
+
 	timer := time.NewTimer(stderrWait)
 	defer timer.Stop()
+
 	select {
 	case <-all:
 	case <-timer.C:
@@ -219,6 +228,7 @@ func (sh *shell) until(mark string) error {
 		if err != nil {
 			return err
 		}
+
 		if read > maxNoise {
 			return errEndless
 		}
@@ -239,6 +249,7 @@ func (sh *shell) collect(r *hostshell.Result, mark string, limit int64) error {
 		}
 		r.Stdout = append(r.Stdout, b...)
 	}
+
 	buf := make([]byte, 32<<10)
 	for {
 		n, err := sh.out.Read(buf)
@@ -253,6 +264,7 @@ func (sh *shell) collect(r *hostshell.Result, mark string, limit int64) error {
 				r.Exit = status
 				return nil
 			}
+
 			if len(keep)-i-len(end) > maxStatus {
 				return errors.New("invalid exit status in the script's end-of-output marker")
 			}
@@ -316,8 +328,10 @@ func (t *tail) upTo(mark string) (string, error) {
 		t.cond.Broadcast()
 	})
 	defer timer.Stop()
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	m := []byte("\n" + mark + "\n")
 	for {
 		if i := bytes.Index(t.b, m); i >= 0 {

@@ -52,6 +52,7 @@ func TestLostConnectionLeavesFilesWhole(t *testing.T) {
 	file := filepath.Join(dir, "file")
 	body := scriptText(hostshell.Script{Input: []byte(content), Body: hostshell.Replace})
 	text, _, _ := script(body, []string{file, "0600", "077"})
+
 	shell := fmt.Sprintf(command, mark(), "")
 	for _, old := range []string{"", "old", content} {
 		check := func(when, want string) {
@@ -67,9 +68,11 @@ func TestLostConnectionLeavesFilesWhole(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		if err := os.WriteFile(file, []byte(old), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		whole := strings.Index(text, body) + len(body) + 1 // the end of the script, including its line break
 		for _, cut := range []int{0, 1, len(text) / 2, whole - 2, whole, len(text) - 2} {
 			cmd := exec.Command("sh", "-c", shell)
@@ -81,17 +84,20 @@ func TestLostConnectionLeavesFilesWhole(t *testing.T) {
 			}
 			check(fmt.Sprintf("after %d of %d bytes", cut, len(text)), want)
 		}
+
 		// The connection ends while the script runs, so nobody reads its output.
 		r, w, err := os.Pipe()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		r.Close()
 		cmd := exec.Command("sh", "-c", body, "sh", file, "0600", "077")
 		cmd.Stdout = w
 		if err := cmd.Run(); err == nil {
 			t.Error("the script printed its result to a closed pipe")
 		}
+
 		w.Close()
 		check("without a reader", content)
 	}

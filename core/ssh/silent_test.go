@@ -25,14 +25,17 @@ func silent(t *testing.T, channel func(ssh.NewChannel)) (c *fleetssh.Conn, hangU
 	params, hangUp := inProcess(t, ssh.Config{}, channel)
 	params.Config.ServerAliveInterval = time.Second
 	params.Config.ServerAliveCountMax = 1
+
 	c, err := fleetssh.Dial(t.Context(), params)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { c.Close() })
+
 	if err := c.Confirm(t.Context(), hostkey.ByPrompt); err != nil {
 		t.Fatal(err)
 	}
+
 	return c, hangUp
 }
 
@@ -43,27 +46,33 @@ func inProcess(t *testing.T, algorithms ssh.Config, channel func(ssh.NewChannel)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	host, err := ssh.NewSignerFromKey(k)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	conf := &ssh.ServerConfig{Config: algorithms, NoClientAuth: true}
 	conf.AddHostKey(host)
 	var server net.Conn
+
 	dial := func(context.Context, *sshconfig.Config) (net.Conn, error) {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			return nil, err
 		}
 		defer l.Close()
+
 		client, err := net.Dial("tcp", l.Addr().String())
 		if err != nil {
 			return nil, err
 		}
+
 		server, err = l.Accept()
 		if err != nil {
 			return nil, err
 		}
+
 		go func() { // this goroutine ends with the connection
 			defer server.Close()
 			_, channels, requests, err := ssh.NewServerConn(server, conf)
@@ -75,8 +84,10 @@ func inProcess(t *testing.T, algorithms ssh.Config, channel func(ssh.NewChannel)
 				channel(c)
 			}
 		}()
+
 		return client, nil
 	}
+
 	config := &sshconfig.Config{Alias: "box", HostName: "127.0.0.1", Port: 22, User: "dana"}
 	return fleetssh.Params{Dial: dial, Pins: hostkey.OpenStore(t.TempDir()), Notef: t.Logf, Config: config}, func() { server.Close() }
 }
@@ -102,6 +113,7 @@ func TestCommandsEndIfHostStopsAnswering(t *testing.T) {
 				c, _ := silent(t, channel)
 				ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 				defer cancel()
+
 				ended := make(chan error, 1)
 				go func() { ended <- do(ctx, c) }()
 				select {

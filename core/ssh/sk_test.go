@@ -34,6 +34,7 @@ func newToken(t *testing.T) *token {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	k, err := ssh.ParsePublicKey(ssh.Marshal(struct {
 		Name        string
 		Key         []byte
@@ -42,6 +43,7 @@ func newToken(t *testing.T) *token {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return &token{private: private, public: k}
 }
 
@@ -66,16 +68,19 @@ func TestLoginWithHardwareKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.Close()
+
 	dir, err := os.MkdirTemp("/tmp", "fs")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
+
 	l, err := net.Listen("unix", dir+"/a")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	go func() { // this goroutine ends with the listener
 		for {
 			c, err := l.Accept()
@@ -85,6 +90,7 @@ func TestLoginWithHardwareKey(t *testing.T) {
 			go sshagent.ServeAgent(k, c)
 		}
 	}()
+
 	operator(t, s).with(func(c *sshconfig.Config) {
 		c.IdentityFiles, c.IdentityFileSet, c.IdentityAgent = nil, false, dir+"/a"
 	}).dial(t)

@@ -20,6 +20,7 @@ func (c *Conn) Stream(ctx context.Context, s hostshell.Script) (net.Conn, error)
 		return nil, err
 	}
 	defer c.endWith(ctx)()
+
 	sh, err := c.openShell(ctx)
 	if refused := new(ssh.OpenChannelError); errors.As(err, &refused) && !c.ThroughSudo() {
 		return c.siblingStream(ctx, s, err)
@@ -27,13 +28,16 @@ func (c *Conn) Stream(ctx context.Context, s hostshell.Script) (net.Conn, error)
 	if err != nil {
 		return nil, err
 	}
+
 	// The context applies only while the script is starting. After that, the caller must close the stream.
 	stop := context.AfterFunc(ctx, sh.close)
 	defer stop()
+
 	if _, err := sh.send("(\n"+s.Body+"\n)", s.Args); err != nil {
 		sh.close()
 		return nil, c.lost(ctx, err, sh)
 	}
+
 	return &stream{shell: sh, addr: streamAddr(c.Config.String())}, nil
 }
 
@@ -72,33 +76,40 @@ func (c *Conn) siblingStream(ctx context.Context, s hostshell.Script, refused er
 	default:
 		return nil, refused
 	}
+
 	free := sync.OnceFunc(func() { <-c.siblings })
 	p := c.params
 	p.IgnorePins = false
 	c.notef("the SSH server of %s refused another session on this connection (MaxSessions), so fleet is opening another connection", c.Config)
+
 	other, err := Dial(ctx, p)
 	if err != nil {
 		free()
 		return nil, err
 	}
+
 	end := func() { other.Close(); free() }
 	if err := other.checkConfirmed(); err != nil {
 		end()
 		return nil, err
 	}
 	defer other.endWith(ctx)()
+
 	sh, err := other.openShell(ctx)
 	if err != nil {
 		end()
 		return nil, err
 	}
+
 	stop := context.AfterFunc(ctx, sh.close)
 	defer stop()
+
 	if _, err := sh.send("(\n"+s.Body+"\n)", s.Args); err != nil {
 		sh.close()
 		defer end()
 		return nil, other.lost(ctx, err, sh)
 	}
+
 	// Close the additional connection when the stream is closed or when this connection ends.
 	gone := make(chan struct{})
 	c.wg.Go(func() {
@@ -110,6 +121,7 @@ func (c *Conn) siblingStream(ctx context.Context, s hostshell.Script, refused er
 		case <-gone:
 		}
 	})
+
 	return &siblingStream{stream: stream{shell: sh, addr: streamAddr(c.Config.String())}, gone: sync.OnceFunc(func() { close(gone) })}, nil
 }
 

@@ -73,21 +73,26 @@ func (c *Conn) Fingerprint() string { return ssh.FingerprintSHA256(hostkey.Plain
 func (c *Conn) BecomeRoot(ctx context.Context, password *wire.SudoPassword) error {
 	c.root.mu.Lock()
 	defer c.root.mu.Unlock()
+
 	if err := c.checkConfirmed(); err != nil || c.ThroughSudo() {
 		return err
 	}
 	if password != nil && password.HostKey != c.Fingerprint() {
 		return fault.New(fault.HostKey, "host_key_changed", "the host key of %s is not the one you approved to receive your sudo password", c.Config)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, sudoWithin)
 	defer cancel()
 	defer c.endWith(ctx)()
+
 	session, gone, err := c.session(ctx)
 	if err != nil {
 		return err
 	}
+
 	sh := newShell(session, gone)
 	defer context.AfterFunc(ctx, sh.close)()
+
 	checked := mark()
 	check := inCommandLine(hostshell.Script{Args: []string{agentpath.RootData}, Body: writableScript}, checked)
 	if err = c.startSudo(ctx, sh, password, check); err == nil {
@@ -97,6 +102,7 @@ func (c *Conn) BecomeRoot(ctx context.Context, password *wire.SudoPassword) erro
 		sh.close()
 		return err
 	}
+
 	c.root.granted.Store(true)
 	c.putShell(sh)
 	return nil
@@ -111,11 +117,13 @@ func (c *Conn) startSudo(ctx context.Context, sh *shell, password *wire.SudoPass
 		prompts.password.Store(password)
 		defer prompts.password.Store(nil)
 	}
+
 	sh.session.Stderr = prompts
 	err := sh.start(fmt.Sprintf(sudoCommand, prompts.answers+1, prompts.mark) + fmt.Sprintf(command, ready, rootPreamble+first))
 	if err == nil {
 		err = sh.until(ready)
 	}
+
 	switch {
 	case err == nil:
 		sh.ready.Store(true)
@@ -123,6 +131,7 @@ func (c *Conn) startSudo(ctx context.Context, sh *shell, password *wire.SudoPass
 	case errors.Is(err, errEnded):
 		sh.lastWords(ctx)
 	}
+
 	said := strings.ReplaceAll(sh.stderr.String(), prompts.mark, "")
 	switch {
 	case saysPasswordExpired(said):
@@ -134,6 +143,7 @@ func (c *Conn) startSudo(ctx context.Context, sh *shell, password *wire.SudoPass
 	case ctx.Err() != nil, strings.TrimSpace(said) == "":
 		return c.noShell(ctx, err, sh)
 	}
+
 	return sudoRefusal(c.Config.String(), c.Config.User, said)
 }
 
@@ -149,6 +159,7 @@ func sudoRefusal(login, user, said string) error {
 	case strings.Contains(said, "password is required"), strings.Contains(said, "authentication is required"):
 		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "sudo at %s needs your password", login)
 	}
+
 	return fault.New(fault.Unreachable, wire.CodeSudoRefused, "cannot use sudo at %s: %q", login, lastLine(said)).
 		WithHint("the host must have sudo installed and a line like this in its sudoers: %s ALL=(root) ALL", user)
 }
@@ -176,6 +187,7 @@ func (p *sudoPrompts) Write(b []byte) (int, error) {
 			clear(line)
 		}
 	}
+
 	return len(b), nil
 }
 
@@ -186,6 +198,7 @@ func (c *Conn) checkRootData(ctx context.Context, sh *shell, end string) error {
 	if err != nil {
 		return c.lost(ctx, err, sh)
 	}
+
 	switch found := lastLine(string(out)); {
 	case found == "":
 		return nil
@@ -216,6 +229,7 @@ echo "$found"`
 func (c *Conn) StartGateway(ctx context.Context, dirs agentpath.Dirs) error {
 	c.root.mu.Lock()
 	defer c.root.mu.Unlock()
+
 	switch {
 	case !c.ThroughSudo():
 		return nil
@@ -224,14 +238,17 @@ func (c *Conn) StartGateway(ctx context.Context, dirs agentpath.Dirs) error {
 	case c.root.gateway.Load() != nil:
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, sudoWithin)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { c.client.Close() })()
+
 	sh, _, err := c.takeShell(ctx)
 	if err != nil {
 		c.client.Close()
 		return err
 	}
+
 	answer, err := askForGateway(sh, dirs)
 	if err == nil && answer != wire.GatewayReady {
 		c.putShell(sh)
@@ -244,6 +261,7 @@ func (c *Conn) StartGateway(ctx context.Context, dirs agentpath.Dirs) error {
 		c.client.Close() // without root's shell, the connection is useless
 		return c.lost(ctx, err, sh)
 	}
+
 	return nil
 }
 
@@ -276,12 +294,14 @@ func (c *Conn) logInAtGateway(sh *shell) error {
 	if err != nil {
 		return err
 	}
+
 	c.root.gateway.Store(ssh.NewClient(conn, channels, requests))
 	sh.gone() // from now on, only the gateway's sessions count
 	c.wg.Go(func() {
 		conn.Wait()
 		c.client.Close()
 	})
+
 	return nil
 }
 

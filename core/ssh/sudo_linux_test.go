@@ -22,6 +22,7 @@ func TestMessagesOfSudoRSAreUnderstood(t *testing.T) {
 	dir := t.TempDir()
 	s := server(t, "SetEnv HOME="+dir+" PATH="+dir+":/usr/bin:/bin")
 	says := func(message string) string { return `echo "` + message + `" >&2; exit 1` }
+
 	const notInSudoers = "I'm sorry eve. I'm afraid I can't do that"
 	for _, c := range []struct{ name, sudo, password, code, message string }{
 		{"0.2.5 needs a password", says("sudo-rs: interactive authentication is required"), "", wire.CodeSudoPassword, "needs your password"},
@@ -37,11 +38,13 @@ func TestMessagesOfSudoRSAreUnderstood(t *testing.T) {
 			if err := os.WriteFile(dir+"/sudo", []byte("#!/bin/sh\n"+c.sudo+"\n"), 0o700); err != nil {
 				t.Fatal(err)
 			}
+
 			conn := operator(t, s).confirmed(t)
 			var password *wire.SudoPassword
 			if c.password != "" {
 				password = &wire.SudoPassword{Text: []byte(c.password), HostKey: conn.Fingerprint()}
 			}
+
 			err := conn.BecomeRoot(t.Context(), password)
 			if conn.ThroughSudo() != (c.code == "") {
 				t.Fatalf("want the code %q, got %v", c.code, err)

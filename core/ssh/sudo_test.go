@@ -16,6 +16,7 @@ func TestDirectoriesThatOthersCanChangeAreFound(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}
+
 	for _, c := range []struct {
 		name  string
 		mode  os.FileMode

@@ -80,16 +80,19 @@ func newTransportHost(r *Route) (*transportHost, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		p.Jump, p.search = true, r.search
 		p.auth.jump = true
 		p.auth.provider = r.Chain.PKCS11Providers[c.Alias]
 		if len(r.Chain.Args) > i {
 			p.Args = r.Chain.Args[i]
 		}
+
 		one := &hop{id: fmt.Sprintf("jump-%d", i+1), peer: p, conf: c}
 		h.list = append(h.list, one)
 		h.hops[one.id] = one
 	}
+
 	h.hops[targetID] = &hop{id: targetID, conf: r.Chain.Target}
 	return h, h.nameLogins()
 }
@@ -99,6 +102,7 @@ func (h *transportHost) close() {
 	h.mu.Lock()
 	h.done = true
 	h.mu.Unlock()
+
 	for _, one := range h.list {
 		one.mu.Lock()
 		agent := one.agent
@@ -136,14 +140,17 @@ func (h *transportHost) HostKeyAlgorithms(_ context.Context, id string) ([]strin
 	if err != nil {
 		return nil, err
 	}
+
 	// A transport asks this before it connects, also after it has waited for another connection's login.
 	if err := h.route.Refusals.at(one); err != nil {
 		return nil, h.refuse(one, err)
 	}
+
 	algorithms, err := one.peer.HostKeyAlgorithms()
 	if err != nil {
 		return nil, h.refuse(one, err)
 	}
+
 	return algorithms, nil
 }
 
@@ -166,18 +173,22 @@ func (h *transportHost) VerifyHostKey(ctx context.Context, id string, wire []byt
 	if err != nil {
 		return err
 	}
+
 	key, err := ssh.ParsePublicKey(wire)
 	if err != nil {
 		return fmt.Errorf("%w: malformed host key", sdk.ErrInvalid)
 	}
+
 	h.judging.Lock()
 	defer h.judging.Unlock()
+
 	if before := one.key(); before != nil {
 		if string(before.Marshal()) != string(key.Marshal()) {
 			return h.refuse(one, errors.New("the host key changed during the dial"))
 		}
 		return nil
 	}
+
 	for _, nearer := range h.list {
 		if nearer == one {
 			break
@@ -186,6 +197,7 @@ func (h *transportHost) VerifyHostKey(ctx context.Context, id string, wire []byt
 			return fmt.Errorf("%w: the host key of %s must be checked first", sdk.ErrInvalid, nearer)
 		}
 	}
+
 	by, err := h.judge(ctx, one, key)
 	if h.route.JumpKey != nil {
 		h.route.JumpKey(one.peer.SeenKey(), by, err)
@@ -197,8 +209,10 @@ func (h *transportHost) VerifyHostKey(ctx context.Context, id string, wire []byt
 		}
 		return err
 	}
+
 	one.mu.Lock()
 	defer one.mu.Unlock()
+
 	one.accepted = key
 	return nil
 }
@@ -215,9 +229,11 @@ func (h *transportHost) judge(ctx context.Context, one *hop, key ssh.PublicKey) 
 	if by, err = h.route.Decide(ctx, one.peer.SeenKey()); err != nil {
 		return "", err
 	}
+
 	if h.route.Unpinned {
 		return by, nil
 	}
+
 	return by, one.peer.Confirm(ctx, by)
 }
 
@@ -226,9 +242,11 @@ func (h *transportHost) AgentSocket(_ context.Context, id string) (string, error
 	if err != nil {
 		return "", err
 	}
+
 	path := filepath.Join(h.dir, "a"+strings.TrimPrefix(id, "jump-"))
 	one.mu.Lock()
 	defer one.mu.Unlock()
+
 	if one.agent == nil {
 		keys := func() ([]ssh.Signer, error) {
 			signers, err := one.peer.Keys()
@@ -242,6 +260,7 @@ func (h *transportHost) AgentSocket(_ context.Context, id string) (string, error
 			return "", err
 		}
 	}
+
 	return path, nil
 }
 

@@ -25,6 +25,7 @@ func TestTransportReportAboutTargetIsShown(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		h.Lost(context.Background(), targetID, reason)
 		f := fault.Of(h.explain(context.Background(), errors.New("no stream")))
 		if f.Exit != fault.Unreachable || !strings.Contains(f.Msg, reason) || !strings.Contains(f.Msg, "proxy command") {

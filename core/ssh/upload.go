@@ -27,9 +27,11 @@ func (c *Conn) Upload(ctx context.Context, path string, r io.ReadSeeker, size in
 	if err := c.checkConfirmed(); err != nil {
 		return "", err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, uploadTimeout)
 	defer cancel()
 	defer c.endWith(ctx)()
+
 	err = c.uploadBySFTP(ctx, path, r, size, progress)
 	if err == nil {
 		return "sftp", nil
@@ -37,11 +39,13 @@ func (c *Conn) Upload(ctx context.Context, path string, r io.ReadSeeker, size in
 	if ctx.Err() != nil {
 		return "", ctx.Err()
 	}
+
 	select {
 	case <-c.Done():
 		return "", fault.New(fault.Unreachable, "unreachable", "cannot upload to %s: %w", c.Config, err)
 	default:
 	}
+
 	if none := new(noSFTP); errors.As(err, &none) {
 		c.notef("no sftp at %s (%v), using cat", c.Config, err)
 	} else {
@@ -50,9 +54,11 @@ func (c *Conn) Upload(ctx context.Context, path string, r io.ReadSeeker, size in
 			return "", err
 		}
 	}
+
 	if err := c.uploadCat(ctx, path, r, size, progress); err != nil {
 		return "", err
 	}
+
 	return "cat", nil
 }
 
@@ -61,11 +67,13 @@ func (c *Conn) uploadBySFTP(ctx context.Context, path string, r io.ReadSeeker, s
 	if w.channels > 1 {
 		return c.uploadParallel(ctx, w, path, r.(io.ReaderAt), size, progress)
 	}
+
 	client, err := c.sftp(ctx, w.depth)
 	if err != nil {
 		return &noSFTP{err}
 	}
 	defer c.closeClients([]*sftp.Client{client}, true)
+
 	stop := context.AfterFunc(ctx, func() { client.Close() })
 	defer stop()
 	return uploadSFTP(client, path, r, size, progress)
@@ -77,13 +85,16 @@ func (c *Conn) sftp(ctx context.Context, depth int) (*sftp.Client, error) {
 		client *sftp.Client
 		err    error
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, sftpStart)
 	defer cancel()
 	defer c.endWith(ctx)()
+
 	session, gone, err := c.session(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	in, err1 := session.StdinPipe()
 	out, err2 := session.StdoutPipe()
 	end := func() { session.Close(); gone() }
@@ -91,6 +102,7 @@ func (c *Conn) sftp(ctx context.Context, depth int) (*sftp.Client, error) {
 		end()
 		return nil, err
 	}
+
 	done := make(chan result, 1)
 	go func() { // this goroutine ends with the server's answer, or with the channel
 		if err := session.RequestSubsystem("sftp"); err != nil {
@@ -100,6 +112,7 @@ func (c *Conn) sftp(ctx context.Context, depth int) (*sftp.Client, error) {
 		cl, err := sftp.NewClientPipe(out, in, sftp.UseConcurrentWrites(true), sftp.MaxConcurrentRequestsPerFile(depth))
 		done <- result{cl, err}
 	}()
+
 	select {
 	case r := <-done:
 		if r.err != nil {
@@ -116,6 +129,7 @@ func (c *Conn) sftp(ctx context.Context, depth int) (*sftp.Client, error) {
 			err = errors.New("the SFTP server is not responding")
 		}
 	}
+
 	end()
 	// Clean up in the background once the goroutine above finishes. Waiting here could block forever, because
 	// some servers never close the channel.
@@ -124,6 +138,7 @@ func (c *Conn) sftp(ctx context.Context, depth int) (*sftp.Client, error) {
 			r.client.Close()
 		}
 	}()
+
 	return nil, err
 }
 
@@ -166,12 +181,14 @@ func (s *sized) Read(p []byte) (int, error) {
 	if int64(len(p)) > s.left {
 		p = p[:s.left]
 	}
+
 	n, err := s.r.Read(p)
 	s.left -= int64(n)
 	s.sent += int64(n)
 	if s.progress != nil {
 		s.progress(s.sent)
 	}
+
 	return n, err
 }
 
@@ -193,9 +210,11 @@ exit 1`,
 	if err != nil {
 		return err
 	}
+
 	if res.Exit != 0 {
 		return fault.New(fault.Failure, "upload", "cannot write %s on %s: %w", path, c.Config, res.Err())
 	}
+
 	return nil
 }
 

@@ -60,15 +60,19 @@ func (c *Conn) uploadParallel(ctx context.Context, w uploadPlan, path string, r 
 	tell := shared(progress)
 	blocks := (size + UploadBlock - 1) / UploadBlock
 	start := func(part int) int64 { return min(size, blocks*int64(part)/int64(w.channels)*UploadBlock) }
+
 	clients, refused := make([]*sftp.Client, w.channels), make([]error, w.channels)
 	defer func() { c.closeClients(clients, err != nil) }()
+
 	send := func(ctx context.Context, cl *sftp.Client, i int) (err error) {
 		stop := context.AfterFunc(ctx, func() { cl.Close() }) // an error in one channel ends the others
 		defer stop()
+
 		f, err := cl.OpenFile(path, os.O_WRONLY|os.O_CREATE)
 		if err != nil {
 			return err
 		}
+
 		// Do not close the file explicitly: that costs a round trip, and closing the channel closes the file
 		// anyway. No error is missed, because every write is acknowledged and the file's hash is verified
 		// afterwards.
@@ -76,9 +80,11 @@ func (c *Conn) uploadParallel(ctx context.Context, w uploadPlan, path string, r 
 		if _, err := f.Seek(from, io.SeekStart); err != nil {
 			return err
 		}
+
 		length := start(i+1) - from
 		return (&sized{r: io.NewSectionReader(r, from, length), left: length, progress: tell()}).into(f)
 	}
+
 	g, gctx := errgroup.WithContext(ctx)
 	var made sync.Once
 	for i := range w.channels {
@@ -88,6 +94,7 @@ func (c *Conn) uploadParallel(ctx context.Context, w uploadPlan, path string, r 
 				refused[i] = err
 				return nil
 			}
+
 			clients[i] = cl
 			// attributes() opens the file a second time, so that it can run in parallel with send(). An sftp.File
 			// handles only one request at a time.
@@ -97,13 +104,16 @@ func (c *Conn) uploadParallel(ctx context.Context, w uploadPlan, path string, r 
 			return send(gctx, cl, i)
 		})
 	}
+
 	if err = g.Wait(); err != nil {
 		return err
 	}
+
 	one := slices.IndexFunc(clients, func(cl *sftp.Client) bool { return cl != nil })
 	if one < 0 {
 		return &noSFTP{errors.Join(refused...)}
 	}
+
 	for i, err := range refused {
 		if err == nil {
 			continue
@@ -112,6 +122,7 @@ func (c *Conn) uploadParallel(ctx context.Context, w uploadPlan, path string, r 
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -131,14 +142,17 @@ func (c *Conn) closeClients(clients []*sftp.Client, wait bool) {
 			})
 		}
 	}
+
 	if !wait {
 		return
 	}
+
 	over := make(chan struct{})
 	c.wg.Go(func() {
 		channels.Wait()
 		close(over)
 	})
+
 	select {
 	case <-over:
 	case <-time.After(lastWrites):

@@ -47,6 +47,7 @@ func TestUploadOverLongRoundTrip(t *testing.T) {
 			if err := os.WriteFile(target, bytes.Repeat([]byte("old"), 5<<20), 0o644); err != nil {
 				t.Fatal(err)
 			}
+
 			var last int64
 			how, err := c.Upload(t.Context(), target, bytes.NewReader(content), int64(len(content)), func(n int64) {
 				if n < last {
@@ -57,10 +58,12 @@ func TestUploadOverLongRoundTrip(t *testing.T) {
 			if err != nil || how != "sftp" || last != int64(len(content)) {
 				t.Fatalf("%s, %v, %d bytes", how, err, last)
 			}
+
 			got, err := os.ReadFile(target)
 			if err != nil || sha256.Sum256(got) != sha256.Sum256(content) {
 				t.Errorf("%d bytes arrived, and they differ from those that were sent: %v", len(got), err)
 			}
+
 			if st, err := os.Stat(target); err != nil || st.Mode().Perm() != 0o600 {
 				t.Errorf("os.Stat(target): got mode %v, error %v; want mode 0600 and no error", st.Mode(), err)
 			}
@@ -73,24 +76,29 @@ func BenchmarkUpload(b *testing.B) {
 	const size = 16 << 20
 	content := make([]byte, size)
 	rand.Read(content)
+
 	file := filepath.Join(b.TempDir(), "content")
 	if err := os.WriteFile(file, content, 0o600); err != nil {
 		b.Fatal(err)
 	}
+
 	for _, rtt := range []time.Duration{0, 20 * time.Millisecond, 100 * time.Millisecond} {
 		s, err := loopback.Start(b.Context(), loopback.Options{SSHDConfig: "SetEnv HOME=" + b.TempDir() + "\n"})
 		if err != nil {
 			b.Fatal(err)
 		}
 		b.Cleanup(func() { s.Close() })
+
 		o := operatorFor(b, s).away(b, s, rtt)
 		first, err := ssh.Dial(b.Context(), o.params)
 		if err != nil {
 			b.Fatal(err)
 		}
+
 		if err := first.Confirm(b.Context(), hostkey.ByPrompt); err != nil {
 			b.Fatal(err)
 		}
+
 		first.Close()
 		b.Run(fmt.Sprintf("rtt=%s/fleet", rtt), func(b *testing.B) {
 			b.SetBytes(size)
@@ -105,6 +113,7 @@ func BenchmarkUpload(b *testing.B) {
 				c.Close()
 			}
 		})
+
 		b.Run(fmt.Sprintf("rtt=%s/scp", rtt), func(b *testing.B) {
 			b.SetBytes(size)
 			for b.Loop() {

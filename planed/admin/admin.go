@@ -193,10 +193,12 @@ func Handler(s Service) http.Handler {
 		v, err := s.Status(r.Context())
 		answer(w, v, err)
 	})
+
 	mux.HandleFunc("POST /check", func(w http.ResponseWriter, r *http.Request) {
 		v, err := s.Check(r.Context())
 		answer(w, v, err)
 	})
+
 	mux.HandleFunc("POST /pause", func(w http.ResponseWriter, r *http.Request) {
 		answer(w, struct{}{}, s.Pause(r.Context(), r.URL.Query().Get("dsn_file")))
 	})
@@ -204,6 +206,7 @@ func Handler(s Service) http.Handler {
 		v, err := s.BehindOnRoots(r.Context())
 		answer(w, v, err)
 	})
+
 	mux.HandleFunc("GET /backup", stream(s.Backup))
 	mux.HandleFunc("GET /audit", stream(s.ExportAudit))
 	mux.HandleFunc("POST /audit/prune", func(w http.ResponseWriter, r *http.Request) {
@@ -216,10 +219,12 @@ func Handler(s Service) http.Handler {
 		}
 		answer(w, v, err)
 	})
+
 	mux.HandleFunc("POST /recover-owner", func(w http.ResponseWriter, r *http.Request) {
 		v, err := s.RecoverOwner(r.Context(), r.URL.Query().Get("owner"), r.URL.Query().Get("alone") == "true")
 		answer(w, v, err)
 	})
+
 	mux.HandleFunc("POST /recover-rollback", recoverRollback(s))
 	return mux
 }
@@ -262,6 +267,7 @@ func answer(w http.ResponseWriter, v any, err error) {
 			v = wire.Error{Error: wire.ErrorDetail{Code: wire.CodeInternal, Message: err.Error()}}
 		}
 	}
+
 	json.NewEncoder(w).Encode(v)
 }
 
@@ -280,17 +286,21 @@ func Dial(dir, name string) (*Client, error) {
 			return nil, err
 		}
 		defer done()
+
 		d := net.Dialer{Timeout: 5 * time.Second}
 		conn, err := d.DialContext(ctx, "unix", path)
 		if err != nil {
 			return nil, err
 		}
+
 		if err := checkServer(conn.(*net.UnixConn), dir); err != nil {
 			conn.Close()
 			return nil, err
 		}
+
 		return conn, nil
 	}
+
 	conn, err := dial(context.Background())
 	if err != nil {
 		if errors.Is(err, os.ErrPermission) || errors.Is(err, socket.ErrForeign) {
@@ -298,6 +308,7 @@ func Dial(dir, name string) (*Client, error) {
 		}
 		return nil, fmt.Errorf("%w (%w)", ErrNotRunning, err)
 	}
+
 	conn.Close()
 	return &Client{&http.Client{Transport: &http.Transport{
 		DialContext:           func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
@@ -328,10 +339,12 @@ func (c *Client) do(ctx context.Context, method, path string, body io.Reader) (*
 	if err != nil {
 		return nil, err
 	}
+
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return nil, err
 	}
+
 	if resp.StatusCode != http.StatusOK {
 		defer resp.Body.Close()
 		var e wire.Error
@@ -341,6 +354,7 @@ func (c *Client) do(ctx context.Context, method, path string, body io.Reader) (*
 		}
 		return nil, fmt.Errorf("the plane reported an error: %s", e.Error.Message)
 	}
+
 	return resp, nil
 }
 

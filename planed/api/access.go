@@ -55,6 +55,7 @@ func (a *API) setAccess(c *call, req wire.AccessRequest) error {
 	case limited && !a.Member.OthersHave(wire.FeatureAccess): // it would take the person for a member
 		return bad("one of the plane's replicas is too old to support limited users")
 	}
+
 	change := store.PersonChange{Role: req.Role}
 	for _, k := range req.Keys {
 		key, err := login.ParseKey(k.PublicKey)
@@ -64,11 +65,14 @@ func (a *API) setAccess(c *call, req wire.AccessRequest) error {
 		if !limited && (k.View || len(k.Releases)+len(k.Machines) > 0 || !k.Until.IsZero()) {
 			return bad(`"until", "view", "releases" and "machines" require the limited role`)
 		}
+
 		if year := k.Until.UTC().Year(); year < 1 || year > 9999 {
 			return bad(`"until" is out of range`)
 		}
+
 		change.Access = append(change.Access, store.AccessKey{Fingerprint: key.Fingerprint, Key: key.Authorized, Until: k.Until.Time, View: k.View,
 			Publishes: machine.Publishing{Releases: k.Releases, Machines: k.Machines}})
 	}
+
 	return a.changePerson(c, change, wire.PersonRoleSet)
 }

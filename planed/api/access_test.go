@@ -33,6 +33,7 @@ func TestLimitedPersonOnlyReadsStatesAndOrders(t *testing.T) { // R8
 		`^GET /v1/(whoami|names|labels|overview|releases|machines(/{id})?|(orders|batches).*)$|(resolve|events|support|batch-lookup|logout|links)$`)
 	orders := regexp.MustCompile(`^POST /v1/(orders|batches)`)
 	parameter := regexp.MustCompile(`{\w+}`)
+
 	w := newWorld(t, machine.Policy{})
 	for _, view := range []bool{false, true} {
 		session, err := limitedSession(t, w, "stu", fmt.Sprint(`"view":`, view))
@@ -57,10 +58,12 @@ func TestLimitEndsEarlierSessions(t *testing.T) { // R8
 		return fmt.Sprintf(`"until":%q`, w.clock.Now().Add(d).Format(time.RFC3339))
 	}
 	status := func(session string) int { return w.do("GET", "/v1/machines", session, "").Code }
+
 	session, err := limitedSession(t, w, "member", until(time.Minute))
 	if err != nil || status(session) != http.StatusOK || status(w.creds["member"]) != http.StatusUnauthorized {
 		t.Errorf("the limited session gets %d, and the earlier one %d: %v", status(session), status(w.creds["member"]), err)
 	}
+
 	if _, err := limitedSession(t, w, "member", until(0)); !errors.Is(err, store.ErrRefused) || status(session) != http.StatusUnauthorized {
 		t.Errorf("after the key's end, its session gets %d, and a login %v", status(session), err)
 	}

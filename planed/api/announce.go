@@ -20,8 +20,10 @@ func (a *API) announcesOrder(ctx context.Context, machine string, now time.Time)
 	default:
 		return true
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, announceWithin)
 	defer cancel()
+
 	answer := make(chan bool, 1)
 	// A read of plane.db cannot be interrupted, so it can outlast the check. Closing the store waits for it.
 	go func() {
@@ -34,6 +36,7 @@ func (a *API) announcesOrder(ctx context.Context, machine string, now time.Time)
 		should, err := a.Store.ShouldClaim(ctx, machine, now)
 		announces = should || err != nil
 	}()
+
 	select {
 	case announces := <-answer:
 		return announces

@@ -113,29 +113,34 @@ func New(c Config) *API {
 	if c.NextCheckIn == nil {
 		c.NextCheckIn = func(context.Context, time.Duration) {}
 	}
+
 	if c.Keep == nil {
 		c.Keep = func() bool { return true }
 	}
 	if c.CertificateLife == 0 {
 		c.CertificateLife = CertificateLife
 	}
+
 	a := &API{Config: c, queueReads: make(chan struct{}, maxQueueReads)}
 	a.nonces = login.Verifier{URL: c.URL, URLs: a.ownURLs, Now: c.Now}
 	if c.Member != nil {
 		a.nonces.Key = c.Member.Board.Key("nonces")
 	}
+
 	a.failures = login.Limiter{Now: c.Now}
 	a.metrics = newMetrics(c.Store, c.Policy, c.CertificateLife, c.Now)
 	a.metrics.registry.MustRegister(&problemGauges{api: a})
 	if c.Expiry != nil {
 		a.metrics.registry.MustRegister(expiring{watch: c.Expiry, now: c.Now})
 	}
+
 	a.engines = map[string]*rotation.Engine{}
 	for _, rt := range Routes {
 		if rt.Who.gated() {
 			a.gated = append(a.gated, rt.Path)
 		}
 	}
+
 	a.calls.New = func() any { return new(call) }
 	a.quota.now = c.Now
 	a.bodies = bodies{most: unreadMost, now: c.Now}
@@ -200,10 +205,13 @@ func (a *API) serve(rt *Route) http.Handler {
 		if !a.Keep() {
 			w.Header()["Connection"] = closeHeader
 		}
+
 		c := a.calls.Get().(*call)
 		defer a.release(c)
+
 		c.w, c.r = w, r
 		a.judgeReceipt(rt, c)
+
 		// Check the gate token and the host name before reading the body.
 		err := a.upToDate(rt, c)
 		passed := true
@@ -221,6 +229,7 @@ func (a *API) serve(rt *Route) http.Handler {
 		if err == nil {
 			err = a.receive(rt, c)
 		}
+
 		if c.leave != nil {
 			defer c.leave()
 		}
@@ -230,6 +239,7 @@ func (a *API) serve(rt *Route) http.Handler {
 		if c.gate.Retiring {
 			a.retiring(rt, c)
 		}
+
 		if c.old && !c.told {
 			a.Store.CallerUsed(wire.MaterialURL, rt.Path, a.Now())
 		}
@@ -237,13 +247,16 @@ func (a *API) serve(rt *Route) http.Handler {
 			counters.ok.Inc()
 			return
 		}
+
 		status, detail := a.explain(err)
 		counters.refused(status).Inc()
 		a.metrics.refusals.WithLabelValues(detail.Code).Inc()
+
 		setRetryAfter(w, status, err)
 		if status == http.StatusServiceUnavailable && lostCheck(rt, c, err) {
 			a.Refused()
 		}
+
 		// Close the connection if it was opened with a machine certificate that is
 		// no longer accepted.
 		cut := verified(r.TLS) != nil && (status == http.StatusUnauthorized || status == http.StatusConflict || status == http.StatusGone)
@@ -268,14 +281,17 @@ func (a *API) admitAndRun(rt *Route, c *call) error {
 		return errShed
 	}
 	defer a.running[class].Add(-1)
+
 	if rt.Who.own() {
 		return rt.handle(a, c)
 	}
+
 	// The session or token can become invalid while the body arrives or the request waits, so check
 	// it again.
 	if err := a.identify(rt, c); err != nil {
 		return err
 	}
+
 	// Exempt logout from the quota on changes: it must always work, and each session can log out only once.
 	// POST requests that only read are exempt too.
 	readingPosts := []string{wire.PathResolve, wire.PathEvents, wire.PathOrderSupport, wire.PathBatchLookup}
@@ -285,16 +301,19 @@ func (a *API) admitAndRun(rt *Route, c *call) error {
 		if rt.Path == wire.PathMachines || rt.Path == wire.PathEnrollmentApprove {
 			from = admissionAccounts(c.with, c.who)
 		}
+
 		changes := price(c.body)
 		if rt.Path == wire.PathOrders || rt.Path == wire.PathBatches || rt.Path == wire.PathOrderStops {
 			// Charge an order as a single change, whatever its size. Its encrypted text is not written to the
 			// audit log, and package order already limits the size. The handlers charge for further orders.
 			changes = 1
 		}
+
 		if err := a.charge(changes, from); err != nil {
 			return err
 		}
 	}
+
 	return rt.handle(a, c)
 }
 
@@ -324,6 +343,7 @@ func allowed(rt *Route, p store.Principal) bool {
 	case AnyOne:
 		return true
 	}
+
 	return false
 }
 
@@ -391,6 +411,7 @@ func writeJSON(w http.ResponseWriter, status int, v any) error {
 	if err := enc.Encode(v); err != nil {
 		return err
 	}
+
 	h := w.Header()
 	h["Content-Type"] = jsonType
 	h["Content-Length"] = []string{strconv.Itoa(b.Len())}
@@ -429,6 +450,7 @@ func retryAfter(err error) int {
 	default:
 		return 5 + rand.IntN(11)
 	}
+
 	return int(math.Ceil(wait.Seconds())) // round up, so that the client does not retry too early
 }
 

@@ -47,6 +47,7 @@ func newWorld(t testing.TB, policy machine.Policy) *world {
 		creds: map[string]string{"nobody": ""},
 		path:  filepath.Join(t.TempDir(), "db"),
 	}
+
 	w.start(policy)
 	st := w.store
 	for _, person := range []string{"owner", "member"} { // in this order, because a golden file contains the audit log
@@ -60,6 +61,7 @@ func newWorld(t testing.TB, policy machine.Policy) *world {
 			At:        w.clock.Now(),
 			ExpiresAt: w.clock.Now().Add(time.Hour),
 		}))
+
 		_, err := st.Login(t.Context(), store.Login{
 			Fingerprint: "SHA256:" + person,
 			Key:         "k",
@@ -68,14 +70,17 @@ func newWorld(t testing.TB, policy machine.Policy) *world {
 			At:          w.clock.Now(),
 			ExpiresAt:   w.clock.Now().Add(sessionLife),
 		})
+
 		must(t, err)
 		w.creds[person] = sess.Reveal()
 	}
+
 	for _, sc := range []string{wire.ScopeRead, wire.ScopeRotate, wire.ScopeOrder, wire.ScopeLogs, "all"} {
 		scopes := []string{sc}
 		if sc == "all" {
 			scopes = []string{wire.ScopeRead, wire.ScopeRotate, wire.ScopeOrder, wire.ScopeLogs}
 		}
+
 		tok := secret.New("ft_")
 		must(t, st.CreateToken(t.Context(), store.Token{
 			Name:      sc,
@@ -84,8 +89,10 @@ func newWorld(t testing.TB, policy machine.Policy) *world {
 			CreatedAt: w.clock.Now(),
 			ExpiresAt: w.clock.Now().Add(time.Hour),
 		}, tok.Digest(), machine.By{Actor: "person:owner"}))
+
 		w.creds["token:"+sc] = tok.Reveal()
 	}
+
 	w.id, w.key = w.admit("owner")
 	w.mine, _ = w.admit("member")
 	w.creds["machine"] = w.id + "." + w.key.Reveal()
@@ -143,9 +150,11 @@ func (w *world) do(method, path, bearer, body string, header ...string) *httptes
 	if bearer != "" {
 		r.Header.Set("Authorization", "Bearer "+bearer)
 	}
+
 	for i := 0; i+1 < len(header); i += 2 {
 		r.Header.Set(header[i], header[i+1])
 	}
+
 	rec := httptest.NewRecorder()
 	w.h.ServeHTTP(rec, r)
 	matchOpenAPI(w.t, r, body, rec)
@@ -164,6 +173,7 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 	anyone := append([]string{"token:read", "token:rotate", "token:order", "token:logs", "token:all"}, persons...)
 	order := append([]string{"token:order", "token:all"}, persons...)
 	readOrder := append([]string{"token:read"}, order...)
+
 	may := map[string][]string{
 		"GET /healthz":                                 {"*"},
 		"GET /version":                                 {"*"},
@@ -240,6 +250,7 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 		"POST /v1/tokens":                              persons,
 		"DELETE /v1/tokens/{name}":                     {"owner"}, // the token belongs to the owner
 	}
+
 	bodies := map[string]string{
 		"POST /v1/check":                  `{"lifecycle":{"state":"running"}}`,
 		"POST /v1/credential/rotate":      `{"generation":2,"digest":"` + secret.New("fm_").Digest().Hex() + `"}`,
@@ -261,6 +272,7 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 		"POST /v1/persons":                `{"name":"new","role":"member"}`,
 		"POST /v1/tokens":                 `{"name":"new","scopes":["read"],"expires_s":60}`,
 	}
+
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	for _, rt := range Routes {
 		name := rt.Method + " " + rt.Path
@@ -269,6 +281,7 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 			t.Errorf("%s: this test does not say who may call it", name)
 			continue
 		}
+
 		for kind := range w.creds {
 			before, err := w.store.AuditHead(t.Context())
 			must(t, err)
@@ -276,13 +289,16 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 				w.id, "{name}", "read", "{submitter}", "owner", "{fingerprint}", "SHA256:x").Replace(rt.Path)
 			rec := w.do(rt.Method, path, w.creds[kind], bodies[name], wire.HeaderCheck, "instance=a; seq=1")
 			got := rec.Code != http.StatusUnauthorized && rec.Code != http.StatusForbidden
+
 			want := false
 			for _, k := range allowed {
 				want = want || k == kind || k == "*" || k == "any secret" && kind != "nobody"
 			}
+
 			if got != want {
 				t.Errorf("%s as %s: %d %s", name, kind, rec.Code, rec.Body)
 			}
+
 			after, err := w.store.AuditHead(t.Context())
 			must(t, err)
 			if after != before { // the change could affect later requests
@@ -290,6 +306,7 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 			}
 		}
 	}
+
 	if len(may) != len(Routes) {
 		t.Errorf("%d routes, %d expected", len(Routes), len(may))
 	}
@@ -328,6 +345,7 @@ func TestUnknownCredentialsGetSame401(t *testing.T) { // R22, R24
 			}
 		}
 	}
+
 	for _, bearer := range []string{"", "x", w.id + "." + w.key.Reveal()} {
 		rec := w.do("GET", wire.PathMachines, bearer, "")
 		if rec.Code != http.StatusUnauthorized || rec.Body.String() != want {
@@ -354,16 +372,19 @@ func TestBodyCannotChangeOtherMachine(t *testing.T) { // R13
 	if rec := w.check(w.id, w.key, "instance=a; seq=1; machine="+w.mine, body); rec.Code != http.StatusOK || !strings.Contains(rec.Body.String(), w.id) {
 		t.Fatalf("check: got status %v, body %v; want status 200 and body containing %q", rec.Code, rec.Body, w.id)
 	}
+
 	if rec := w.do("POST", wire.PathRotate+"?machine="+w.mine, w.id+"."+w.key.Reveal(), body, "X-Machine", w.mine); rec.Code != http.StatusOK {
 		t.Fatalf("POST request: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
 	if after := w.row(w.mine); !reflect.DeepEqual(before, after) {
 		t.Errorf("row(w.mine): got %+v, want before %v", before, after)
 	}
+
 	r := w.row(w.id)
 	if r.Owner != "owner" || r.Name != "" || r.Told.Said != wire.SaidStopping || r.Credential.Next.Hex() != digest {
 		t.Errorf("machine record: got %+v, want only the lifecycle and staged credential changed", r)
 	}
+
 	a, err := w.store.Audit(t.Context(), store.AuditFilter{})
 	must(t, err)
 	if e := a.Entries[len(a.Entries)-1]; e.Actor != "machine:"+w.id || e.Subject != "machine:"+w.id {
@@ -377,12 +398,14 @@ func TestBadInputIsExplained(t *testing.T) {
 	d := secret.New("").Digest().Hex()
 	empty := (secret.Text{}).Digest().Hex()
 	m := wire.PathMachines + "/" + w.id
+
 	// order returns the JSON of a valid submission, with another field at its end. If the submission
 	// already has this field, the plane uses the last value.
 	order := func(field string) string {
 		return `{"machine":"` + w.id + `","id":"a","content":"` + d + `","expires_at":"2026-01-03T00:00:00Z","sealed":"` +
 			base64.StdEncoding.EncodeToString(sealedPrefix) + `",` + field + `}`
 	}
+
 	for _, c := range []struct {
 		method, path, body string
 		status             int
@@ -445,15 +468,18 @@ func TestBadInputIsExplained(t *testing.T) {
 				c.method, c.path, c.body, rec.Code, rec.Body)
 		}
 	}
+
 	// A newer agentd can send fields that this plane does not know.
 	if rec := w.check(w.id, w.key, "instance=a; seq=1; later=1", `{"lifecycle":{"state":"running"},"later":1}`); rec.Code != 200 {
 		t.Errorf("check: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
+
 	for _, bad := range []struct{ mark, body string }{{"", "{}"}, {"instance=a", "{}"}, {"instance=a; seq=2", `{}{}`}, {"instance=a; seq=2", "<html>"}} {
 		if rec := w.check(w.id, w.key, bad.mark, bad.body); rec.Code != 400 {
 			t.Errorf("%q %q: check: got status %d, body %s; want status 400", bad.mark, bad.body, rec.Code, rec.Body)
 		}
 	}
+
 	if rec := w.check(w.id, w.key, "instance=a; seq=3", strings.Repeat("x", wire.MaxCheckBody+1)); rec.Code != 413 {
 		t.Errorf("check: got status %v, want 413", rec.Code)
 	}
@@ -464,6 +490,7 @@ func TestOverloadGetsRetryAfter(t *testing.T) { // R19
 	refused := 0
 	w.api.Refused = func() { refused++ }
 	w.api.running[machineClass].Store(w.api.width(machineClass))
+
 	rec := w.check(w.id, w.key, "instance=a; seq=1", "{}")
 	if rec.Code != http.StatusServiceUnavailable || rec.Header().Get("Retry-After") == "" {
 		t.Fatalf("check: got status %v, %v; want status 503 with Retry-After", rec.Code, rec.Header())
@@ -471,14 +498,17 @@ func TestOverloadGetsRetryAfter(t *testing.T) { // R19
 	if refused != 1 {
 		t.Errorf("%d refusals were reported", refused)
 	}
+
 	if login, list := w.do("POST", wire.PathChallenge, "", ""), w.do("GET", wire.PathMachines, w.creds["owner"], ""); login.Code != 200 || list.Code != 200 {
 		t.Errorf("machines lock people out: login %d, list %d", login.Code, list.Code)
 	}
+
 	w.api.running[publicClass].Store(w.api.width(publicClass))
 	w.api.running[personClass].Store(w.api.width(personClass))
 	if rec := w.do("GET", wire.PathHealthz, "", ""); rec.Code != 200 {
 		t.Errorf("GET PathHealthz: got status %v, want 200", rec.Code)
 	}
+
 	w.api.running[machineClass].Store(0)
 	if rec := w.check(w.id, w.key, "instance=a; seq=1", "{}"); rec.Code != 200 {
 		t.Errorf("check: got status %v, want 200", rec.Code)
@@ -505,6 +535,7 @@ func TestCheckAnswerMatchesWireType(t *testing.T) {
 				t.Fatalf("POST request: got status %v, body %v; want status 200", rec.Code, rec.Body)
 			}
 		}
+
 		rec := w.check(w.id, w.key, "instance=a; seq=1", `{}`)
 		d := json.NewDecoder(bytes.NewReader(rec.Body.Bytes()))
 		d.DisallowUnknownFields()
@@ -512,9 +543,11 @@ func TestCheckAnswerMatchesWireType(t *testing.T) {
 		must(t, d.Decode(&a))
 		want, err := json.Marshal(a)
 		must(t, err)
+
 		var x, y any
 		must(t, json.Unmarshal(rec.Body.Bytes(), &x))
 		must(t, json.Unmarshal(want, &y))
+
 		// The encoder omits trailing zeros from the time and the plane does not, so compare plane_time as a time, not
 		// as text.
 		delete(x.(map[string]any), "plane_time")
@@ -534,6 +567,7 @@ func TestDocumentsMatchGoldenFiles(t *testing.T) {
 	gone, k := w.admit("owner")
 	w.check(gone, k, "instance=a; seq=1", "{}")
 	w.do("DELETE", wire.PathMachines+"/"+gone, w.creds["owner"], "")
+
 	for name, path := range map[string]string{
 		"machine": wire.PathMachines + "/" + w.id, "machine-never": wire.PathMachines + "/" + w.mine,
 		"machines": wire.PathMachines + "?selector=env%3Dprod", "none": wire.PathMachines + "?match=none",
@@ -574,12 +608,14 @@ func TestMetricsContainNoNames(t *testing.T) { // R18
 	w.do("GET", wire.PathMachines+"/"+w.id, w.creds["owner"], "")
 	rec := httptest.NewRecorder()
 	w.api.MetricsHandler().ServeHTTP(rec, httptest.NewRequest("GET", "/metrics", nil))
+
 	out, _ := io.ReadAll(rec.Body)
 	for _, never := range []string{w.id, "webserver", "192.0.2.1", "owner"} {
 		if bytes.Contains(out, []byte(never)) {
 			t.Errorf("metrics say %q", never)
 		}
 	}
+
 	for _, always := range []string{`fleet_checks_total{standing="current"} 1`, "fleet_machines 2", `fleet_rotations_total{step="staged"} 0`} {
 		if !bytes.Contains(out, []byte(always)) {
 			t.Errorf("metrics do not say %q", always)

@@ -51,12 +51,14 @@ func TestRoutesReadNoMoreThanMaxBody(t *testing.T) {
 				if c := w.creds[who]; c != "" {
 					r.Header.Set("Authorization", "Bearer "+c)
 				}
+
 				rec := httptest.NewRecorder()
 				w.h.ServeHTTP(rec, r)
 				refused := rec.Code == http.StatusUnauthorized && body.read == 0 && (who != "owner" || rt.Who.own())
 				if rec.Code != http.StatusRequestEntityTooLarge && !refused {
 					t.Errorf("%s %s as %s, length %d: %d", rt.Method, rt.Path, who, said, rec.Code)
 				}
+
 				if slack := int64(4 << 10); body.read > rt.MaxBody+1+slack || said > 0 && body.read > 0 {
 					t.Errorf("%s %s as %s, length %d: %d bytes were read of a body of at most %d", rt.Method, rt.Path, who, said, body.read, rt.MaxBody)
 				}
@@ -79,6 +81,7 @@ func claims(machine, person string) []string {
 	} {
 		all = append(all, name, value)
 	}
+
 	return all
 }
 
@@ -89,6 +92,7 @@ func TestHeadersAndBodyCannotClaimIdentity(t *testing.T) { // R13, R27
 		if rt.Who == Public || rt.Who == Enrolling { // these routes need no identity
 			continue
 		}
+
 		w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 		digest := secret.New("fm_").Digest().Hex()
 		body := ""
@@ -98,12 +102,14 @@ func TestHeadersAndBodyCannotClaimIdentity(t *testing.T) { // R13, R27
 				"generation":2,"digest":%q,"kind":"rotate","to":"member","set":{"a":"b"},"echo":{"rotate":"2026-01-02T03:04:05Z"}}`,
 				w.mine, w.mine, w.mine, digest)
 		}
+
 		headers := append(claims(w.mine, "owner"), wire.HeaderCheck, "instance=a; seq=1; machine="+w.mine)
 		before := w.row(w.mine)
 		if rec := w.do(rt.Method, w.target(rt), "", body, headers...); rec.Code != http.StatusUnauthorized &&
 			(!rt.Who.own() || rec.Code != http.StatusBadRequest) {
 			t.Errorf("%s %s as nobody who claims to be somebody: %d %s", rt.Method, rt.Path, rec.Code, rec.Body)
 		}
+
 		rec := w.do(rt.Method, w.target(rt)+"?machine="+w.mine+"&id="+w.mine, w.creds["machine"], body, headers...)
 		if !rt.Who.own() && rec.Code != http.StatusUnauthorized {
 			t.Errorf("%s %s as a machine: %d %s", rt.Method, rt.Path, rec.Code, rec.Body)
@@ -111,6 +117,7 @@ func TestHeadersAndBodyCannotClaimIdentity(t *testing.T) { // R13, R27
 		if strings.Contains(rec.Body.String(), w.mine) {
 			t.Errorf("%s %s answers about another machine: %s", rt.Method, rt.Path, rec.Body)
 		}
+
 		if after := w.row(w.mine); !reflect.DeepEqual(before, after) {
 			t.Errorf("%s %s touched another machine's row:\n%+v\n%+v", rt.Method, rt.Path, before, after)
 		}
@@ -137,6 +144,7 @@ func TestHostileNamesAreRefused(t *testing.T) {
 		if err != nil {
 			return // the path is no valid URL, so no client can send it
 		}
+
 		r.RemoteAddr = "192.0.2.1:7"
 		r.Header.Set("Authorization", "Bearer "+w.creds["owner"])
 		rec := httptest.NewRecorder()
@@ -144,24 +152,29 @@ func TestHostileNamesAreRefused(t *testing.T) {
 		if rec.Code < 300 || rec.Code >= 500 {
 			t.Errorf("%s %.80q %.120q: got status %d, body %s; want status at least 300 and status below 500", method, path, body, rec.Code, rec.Body)
 		}
+
 		for _, never := range []string{w.mine, "goroutine", ".go:", "/tmp/", "bbolt", "plane.db"} {
 			if strings.Contains(rec.Body.String(), never) {
 				t.Errorf("%s %.80q: the answer holds %q", method, path, never)
 			}
 		}
+
 		if rec.Header().Get("Set-Cookie") != "" {
 			t.Errorf("%s %.80q sets a cookie", method, path)
 		}
 	}
+
 	for _, name := range hostile {
 		for _, rt := range Routes {
 			if rt.Who.own() || !strings.Contains(rt.Path, "{") {
 				continue
 			}
+
 			body := ""
 			if rt.MaxBody > 0 {
 				body = "{}"
 			}
+
 			for _, place := range []string{"{id}", "{name}", "{fingerprint}", "{kind}"} {
 				if strings.Contains(rt.Path, place) {
 					path := w.target(Route{Path: strings.Replace(rt.Path, place, url.PathEscape(name), 1)})
@@ -169,6 +182,7 @@ func TestHostileNamesAreRefused(t *testing.T) {
 				}
 			}
 		}
+
 		q := quoted(name)
 		m := wire.PathMachines + "/" + w.id
 		for path, body := range map[string]string{
@@ -185,6 +199,7 @@ func TestHostileNamesAreRefused(t *testing.T) {
 		} {
 			ask("POST", path, body)
 		}
+
 		for _, param := range []string{"selector", "presence", "lifecycle", "machine", "since"} {
 			if param == "machine" || param == "since" {
 				ask("GET", wire.PathAudit+"?"+param+"="+url.QueryEscape(name), "")
@@ -193,9 +208,11 @@ func TestHostileNamesAreRefused(t *testing.T) {
 			ask("GET", wire.PathMachines+"?"+param+"="+url.QueryEscape(name), "")
 		}
 	}
+
 	if !reflect.DeepEqual(before, w.row(w.id)) || !reflect.DeepEqual(mine, w.row(w.mine)) {
 		t.Errorf("machine record: got before %+v, %+v; want no change", before, w.row(w.id))
 	}
+
 	people, waiting, err := w.store.Persons(t.Context(), w.clock.Now())
 	if err != nil || len(people) != 2 || len(waiting) != 0 {
 		t.Errorf("Persons: got people %+v, waiting %+v, error %v; want 2 entries in people, empty waiting and no error", people, waiting, err)
@@ -230,9 +247,11 @@ func TestWrongSecretsGetSameAnswer(t *testing.T) { // R22, R24
 		rec := w.do("POST", wire.PathCheck, bearer, `{}`, wire.HeaderCheck, "instance=a; seq=1")
 		answers[fmt.Sprint(rec.Code, rec.Header(), rec.Body)] = name
 	}
+
 	if len(answers) != 1 {
 		t.Errorf("%d answers: %q", len(answers), answers)
 	}
+
 	for name, bearer := range map[string]string{"none": "", "made up": secret.New("fs_").Reveal(), "a machine's": w.creds["machine"],
 		"cut": w.creds["owner"][:20], "an invitation": secret.New("fi_").Reveal()} {
 		if rec := w.do("GET", wire.PathWhoami, bearer, ""); rec.Code != http.StatusUnauthorized ||
@@ -240,6 +259,7 @@ func TestWrongSecretsGetSameAnswer(t *testing.T) { // R22, R24
 			t.Errorf("%s: GET PathWhoami: got status %d, body %s; want the standard 401 response", name, rec.Code, rec.Body)
 		}
 	}
+
 	if a, err := w.store.Audit(t.Context(), store.AuditFilter{}); err != nil || strings.Contains(fmt.Sprint(a.Entries), near) {
 		t.Error("a guessed secret is in the audit log", err)
 	}

@@ -43,12 +43,14 @@ func (a *API) audit(c *call) error {
 			return bad("%s is malformed", k)
 		}
 	}
+
 	left := f.Limit
 	f.Limit = min(left, auditGroup)
 	doc, err := a.Store.Audit(c.ctx(), f)
 	if err != nil {
 		return err
 	}
+
 	return a.stream(c, wire.Audit{Schema: doc.Schema, Head: doc.Head, Entries: []wire.AuditEntry{}}, func(add func(any) error) error {
 		for {
 			for _, e := range doc.Entries {
@@ -59,9 +61,11 @@ func (a *API) audit(c *call) error {
 					return err
 				}
 			}
+
 			if left -= len(doc.Entries); left == 0 || len(doc.Entries) < f.Limit {
 				return nil
 			}
+
 			f.After, f.Limit = doc.Entries[len(doc.Entries)-1].Seq, min(left, auditGroup)
 			more, err := a.Store.Audit(c.ctx(), f)
 			if err != nil {

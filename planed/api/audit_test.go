@@ -38,6 +38,7 @@ func TestAuditLogIsSentInPieces(t *testing.T) {
 		_, err := w.store.Edit(t.Context(), w.id, store.Change{By: machine.By{Actor: "person:owner", Owner: true}, At: w.clock.Now(), Label: labels})
 		must(t, err)
 	}
+
 	all, err := w.store.Audit(t.Context(), store.AuditFilter{})
 	must(t, err)
 	for _, limit := range []int{1, auditGroup - 1, auditGroup, auditGroup + 1, 2 * auditGroup, auditPageMax} {
@@ -50,6 +51,7 @@ func TestAuditLogIsSentInPieces(t *testing.T) {
 		if want := all.Entries[:min(limit, len(all.Entries))]; rec.Code != http.StatusOK || got.Head != all.Head || !reflect.DeepEqual(got.Entries, want) {
 			t.Errorf("limit %d: status %d with %d entries, want %d", limit, rec.Code, len(got.Entries), len(want))
 		}
+
 		if rec.longest > 64<<10 {
 			t.Errorf("limit %d: %d bytes were written at once", limit, rec.longest)
 		}

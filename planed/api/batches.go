@@ -33,9 +33,11 @@ func checkBatch(s *wire.BatchSubmission) error {
 	case len(s.Orders) == 0 || len(s.Orders) > wire.MaxBatchPart:
 		return bad(`"orders" must have 1 to %d elements`, wire.MaxBatchPart)
 	}
+
 	if err := s.About.Check(); err != nil {
 		return bad(`"about": %s`, err)
 	}
+
 	return nil
 }
 
@@ -59,18 +61,22 @@ func (a *API) submitBatch(c *call, s wire.BatchSubmission) error {
 	if err := checkBatch(&s); err != nil {
 		return err
 	}
+
 	now := a.Now()
 	if s.About != nil && s.About.Release != nil && s.About.Release.Time().After(now.Add(wire.MaxOrderAhead)) {
 		return bad("the version was signed at %s, but the time on the plane is %s", wire.Time{Time: s.About.Release.Time()}, wire.Time{Time: now})
 	}
+
 	for i := range s.Orders {
 		if err := checkSubmission(&s.Orders[i], now); err != nil {
 			return err
 		}
 	}
+
 	if err := a.chargeEach(c, len(s.Orders)); err != nil {
 		return err
 	}
+
 	s.Interactive = c.r.Header.Get(wire.HeaderInteractive) != ""
 	did, err := a.Store.SubmitBatch(c.ctx(), &s, c.by(), now)
 	if errors.Is(err, order.ErrPacing) || errors.Is(err, order.ErrRound) {
@@ -87,6 +93,7 @@ func (a *API) submitBatch(c *call, s wire.BatchSubmission) error {
 	if err != nil {
 		return noBatch(err, s.Submitter, s.ID)
 	}
+
 	for i, r := range did {
 		switch {
 		case r.Err != nil:
@@ -95,6 +102,7 @@ func (a *API) submitBatch(c *call, s wire.BatchSubmission) error {
 			a.metrics.orders.submitted.Inc()
 		}
 	}
+
 	results, err := a.orderResults(c, did)
 	return c.answerOr(wire.BatchSubmitted{Results: results}, err)
 }
@@ -107,10 +115,12 @@ func (a *API) orderResults(c *call, did []store.OrderResult) ([]wire.OrderResult
 			orders = append(orders, r.Order)
 		}
 	}
+
 	views, err := a.orderViews(c, orders)
 	if err != nil {
 		return nil, err
 	}
+
 	results := make([]wire.OrderResult, len(did))
 	for i, r := range did {
 		if r.Err != nil {
@@ -121,6 +131,7 @@ func (a *API) orderResults(c *call, did []store.OrderResult) ([]wire.OrderResult
 		results[i] = wire.OrderResult{Order: &views[0], Known: r.Known}
 		views = views[1:]
 	}
+
 	return results, nil
 }
 
@@ -142,16 +153,19 @@ func (a *API) lookUpBatches(c *call, lookup wire.BatchLookup) error {
 	if len(lookup.Batches) > wire.MaxBatchLookup {
 		return bad(`"batches" can have at most %d elements`, wire.MaxBatchLookup)
 	}
+
 	found := []wire.Batch{}
 	seen := map[wire.BatchName]bool{}
 	for _, name := range lookup.Batches {
 		if seen[name] || wire.CheckName(name.Submitter) != nil || !wire.IsOrderID(name.ID) {
 			continue
 		}
+
 		seen[name] = true
 		if err := c.ctx().Err(); err != nil {
 			return err
 		}
+
 		b, err := a.Store.Batch(c.ctx(), name.Submitter, name.ID, c.by(), a.Now())
 		if err == nil {
 			found = append(found, b)
@@ -159,6 +173,7 @@ func (a *API) lookUpBatches(c *call, lookup wire.BatchLookup) error {
 			return err
 		}
 	}
+
 	return c.answer(wire.Batches{Schema: wire.SchemaBatches, Batches: found})
 }
 
@@ -222,18 +237,22 @@ func (a *API) stopOrders(c *call, s wire.StopSubmissions) error {
 	if len(s.Stops) == 0 || len(s.Stops) > wire.MaxBatchPart {
 		return bad(`"stops" must have 1 to %d elements`, wire.MaxBatchPart)
 	}
+
 	for _, stop := range s.Stops {
 		if err := checkStop(stop); err != nil {
 			return err
 		}
 	}
+
 	if err := a.chargeEach(c, len(s.Stops)); err != nil {
 		return err
 	}
+
 	did, err := a.Store.StopOrders(c.ctx(), s.Stops, c.by(), a.Now())
 	if err != nil {
 		return err
 	}
+
 	for i, r := range did {
 		switch {
 		case r.Err != nil:
@@ -242,6 +261,7 @@ func (a *API) stopOrders(c *call, s wire.StopSubmissions) error {
 			a.metrics.orders.stops.Inc()
 		}
 	}
+
 	results, err := a.orderResults(c, did)
 	return c.answerOr(wire.StopsSubmitted{Results: results}, err)
 }
@@ -251,11 +271,13 @@ func (a *API) orderSupport(c *call, req wire.OrderSupportRequest) error {
 	if len(req.Machines) > wire.MaxOrderSupport {
 		return bad(`"machines" can have at most %d elements`, wire.MaxOrderSupport)
 	}
+
 	for _, id := range req.Machines {
 		if !wire.IsMachineID(id) {
 			return bad("%.64q is not a machine ID", id)
 		}
 	}
+
 	lacking := map[string][]string{}
 	out := wire.OrderSupport{UTCOffsets: map[string][]string{}}
 	for part := range slices.Chunk(req.Machines, ordersPage) { // a row can take 64 KB
@@ -263,6 +285,7 @@ func (a *API) orderSupport(c *call, req wire.OrderSupportRequest) error {
 		if err != nil {
 			return err
 		}
+
 		for _, id := range part {
 			if r := rows[id]; r != nil && r.Told.Facts[wire.FactUTCOffset] != "" {
 				offset := r.Told.Facts[wire.FactUTCOffset]
@@ -275,10 +298,12 @@ func (a *API) orderSupport(c *call, req wire.OrderSupportRequest) error {
 			}
 		}
 	}
+
 	for _, feature := range wire.OrderFeatures {
 		if !a.hidesFeature(feature) {
 			out.SetLacking(feature, lacking[feature])
 		}
 	}
+
 	return c.answer(out)
 }

@@ -48,6 +48,7 @@ func TestBatchIsSubmittedReadStoppedAndCancelled(t *testing.T) {
 	if !slices.Equal(support.Older, []string{w.mine, unknown}) {
 		t.Errorf("the older agents are %q", support.Older)
 	}
+
 	sub := w.batchFor("up", w.id, unknown, w.mine)
 	sub.Pacing.Canary = 1
 	results := answer[wire.BatchSubmitted](w, "token:order", "POST", wire.PathBatches, sub).Results
@@ -55,26 +56,32 @@ func TestBatchIsSubmittedReadStoppedAndCancelled(t *testing.T) {
 		results[1].Error.Code != wire.CodeNotFound || results[2].Order.Machine != w.mine {
 		t.Errorf("%+v, %+v, %+v", results[0].Order, results[1].Error, results[2].Order)
 	}
+
 	if offer := answer[wire.OrderOffer](w, "machine", "POST", wire.PathOrderClaim, wire.OrderClaim{}); offer.ID != "up" ||
 		!offer.Batches || offer.NextS != wire.MinNextS {
 		t.Errorf(`got offer %+v, want offer.ID = "up", offer.Batches = true and offer.NextS = wire.MinNextS`, offer)
 	}
+
 	waiting := answer[wire.Orders](w, "member", "GET", wire.PathOrders+"?batch=up", nil).Orders
 	if len(waiting) != 1 || waiting[0].Batch != "up" || !slices.Equal(waiting[0].WaitsFor, []string{wire.Never, wire.OrderWaitsCanary}) {
 		t.Errorf("the member sees %+v", waiting)
 	}
+
 	if all := answer[wire.Batches](w, "token:read", "GET", wire.PathBatches+"?id=up", nil).Batches; len(all) != 1 ||
 		all[0].Size != 3 || all[0].Counts.All != 2 {
 		t.Errorf("got all %+v, want 1 entry, all[0].Size = 3 and all[0].Counts.All = 2", all)
 	}
+
 	lookup := wire.BatchLookup{Batches: []wire.BatchName{{Submitter: "owner", ID: "none"}, {ID: "../"}, {Submitter: "owner", ID: "up"}}}
 	if own := answer[wire.Batches](w, "member", "POST", wire.PathBatchLookup, lookup).Batches; len(own) != 1 || own[0].Counts.All != 1 {
 		t.Errorf("the member looks up %+v", own)
 	}
+
 	if did := answer[wire.BatchCancelAnswer](w, "owner", "POST", wire.PathBatches+"/owner/up/cancel",
 		nil); did != (wire.BatchCancelAnswer{Cancelled: 1, Running: 1}) {
 		t.Errorf("canceling the batch: got %+v, want 1 canceled and 1 running", did)
 	}
+
 	stops := wire.StopSubmissions{
 		Stops: []wire.SealedStop{{Machine: w.id, Order: "none", Sealed: sealedPrefix}, {Machine: w.id, Order: "up", Sealed: sealedPrefix}},
 	}
@@ -82,14 +89,17 @@ func TestBatchIsSubmittedReadStoppedAndCancelled(t *testing.T) {
 	if results[0].Error.Code != wire.CodeNotFound || results[1].Order.Stop != wire.StopSent {
 		t.Errorf("got %+v, %+v; want results[0].Error.Code = wire.CodeNotFound and results[1].Order.Stop = wire.StopSent", results[0].Error, results[1].Order)
 	}
+
 	if offer := answer[wire.OrderOffer](w, "machine", "POST", wire.PathOrderClaim, wire.OrderClaim{Have: []string{"up"}}); len(offer.Stops) != 1 {
 		t.Errorf("offer = %+v, want 1 entry in offer.Stops", offer)
 	}
+
 	answer[wire.OrderLease](w, "machine", "POST", "/v1/orders/up/state",
 		wire.OrderReport{State: wire.OrderDone, Code: wire.OrderStopped, Exit: new(wire.ExitCutOff)})
 	if b := answer[wire.Batch](w, "owner", "GET", wire.PathBatches+"/owner/up", nil); b.State != wire.BatchCancelled || b.Counts.Exits[wire.ExitCutOff] != 1 {
 		t.Errorf("batch: got %+v, want it canceled with one order cut off", b)
 	}
+
 	if failed := answer[wire.Orders](w, "owner", "GET", wire.PathOrders+"?failed=true&ended_since=2026-01-01T00:00:00Z", nil).Orders; len(failed) != 1 {
 		t.Errorf("failed = %+v, want 1 entry", failed)
 	}
@@ -114,11 +124,13 @@ func TestBadBatchIsRefusedWhole(t *testing.T) {
 			t.Errorf("want a refusal with %q, got %d %s", words, rec.Code, rec.Body)
 		}
 	}
+
 	alone := submission(w.id, "a", w.clock.Now().Add(time.Hour))
 	alone.InTurn = true
 	if code := w.as("owner", "POST", wire.PathOrders, alone, nil); code != http.StatusBadRequest {
 		t.Errorf("an order with new rules outside a batch: %d", code)
 	}
+
 	if n := w.store.CountOrders(); n.Waiting != 0 {
 		t.Errorf("CountOrders: got %+v, want Waiting = 0", n)
 	}
@@ -147,6 +159,7 @@ func TestOverviewNamesMachinesWithStuckOrders(t *testing.T) {
 			t.Errorf("%d machines are stuck, want %d: %+v", doc.StuckOrders, want, doc.Stuck)
 		}
 	}
+
 	answer[wire.BatchSubmitted](w, "owner", "POST", wire.PathBatches, w.batchFor("first", w.id, w.mine))
 	stuck("owner", full, 0)
 	w.clock.Advance(wire.StuckAfter)
@@ -175,6 +188,7 @@ func FuzzOrderBodies(f *testing.F) {
 	paced := w.batchFor("up", w.id, w.mine)
 	paced.Pacing = wire.Pacing{Canary: 1, MaxFailed: 2}
 	paced.Orders[0].InTurn = true
+
 	for _, seed := range []any{paced, wire.OrderClaim{}, wire.OrderSupportRequest{Machines: []string{w.id}},
 		wire.StopSubmissions{Stops: []wire.SealedStop{{Machine: w.id, Order: "up", Sealed: sealedPrefix}}},
 		wire.OrderClaim{Have: []string{"up"}, Holds: "\x1b", Stopped: []wire.StopReceipt{{Order: "up", Refused: wire.StopSent}}},
@@ -183,6 +197,7 @@ func FuzzOrderBodies(f *testing.F) {
 		must(f, err)
 		f.Add(strings.ReplaceAll(strings.ReplaceAll(string(body), w.id, "ONE"), w.mine, "TWO"))
 	}
+
 	f.Fuzz(func(t *testing.T, body string) {
 		w.t = t
 		body = strings.NewReplacer("ONE", w.id, "TWO", w.mine).Replace(body)
@@ -203,6 +218,7 @@ func FuzzOrderFilter(f *testing.F) {
 	f.Add("id=a/b&failed=2&since=&batch=&batch=")
 	w := newWorld(f, machine.Policy{Interval: 30 * time.Second})
 	answer[wire.BatchSubmitted](w, "owner", "POST", wire.PathBatches, w.batchFor("up", w.id, w.mine))
+
 	f.Fuzz(func(t *testing.T, query string) {
 		w.t = t
 		values, _ := url.ParseQuery(query)

@@ -29,6 +29,7 @@ func (a *API) classOf(rt *Route, c *call) callerClass {
 	case Public, Enrolling:
 		return publicClass
 	}
+
 	return personClass
 }
 

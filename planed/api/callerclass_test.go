@@ -21,6 +21,7 @@ func TestStrangersDoNotCountAsRefusedMachines(t *testing.T) { // R19
 	if lostCheck(rt, c, errShed) {
 		t.Error("an abandoned body counts")
 	}
+
 	if c.machine = true; !lostCheck(rt, c, errShed) {
 		t.Error("a full class does not count")
 	}

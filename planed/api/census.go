@@ -42,15 +42,18 @@ func (*census) Describe(ch chan<- *prometheus.Desc) {
 func (c *census) Collect(ch chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
+
 	n, err := c.store.Census(ctx, store.Selection{Policy: c.policy, Now: c.now()}, "")
 	if err != nil {
 		ch <- prometheus.NewInvalidMetric(presenceDesc, err)
 		return
 	}
+
 	codes := slices.SortedFunc(maps.Keys(n.Blockers), func(a, b string) int { return cmp.Or(n.Blockers[b]-n.Blockers[a], cmp.Compare(a, b)) })
 	for _, rare := range codes[min(len(codes), maxBlockerSeries):] {
 		delete(n.Blockers, rare)
 	}
+
 	for desc, counts := range map[*prometheus.Desc]map[string]int{
 		presenceDesc: {wire.Present: n.Present, wire.Absent: n.Absent, wire.Never: n.Never},
 		stateDesc:    {"accepting": n.Accepting, "blocked": n.Blocked, "stopped": n.Stopped, "clone_suspected": n.Clones, "silent": n.Silent},

@@ -41,19 +41,23 @@ func (a *API) certify(c *call) error {
 	if a.MTLSURL == "" {
 		return errNoMTLS
 	}
+
 	var req wire.CertificateRequest
 	if err := decodeLenient(c.body, &req); err != nil {
 		return err
 	}
+
 	asked, err := ca.ParseRequest(req.CSR)
 	if err != nil {
 		return bad("%s", err)
 	}
+
 	id, bearer := machineBearer(c.r)
 	toBearer, err := verifySwitch(req.Switch, asked, id)
 	if err != nil {
 		return err
 	}
+
 	var presented secret.Digest
 	if cert := verified(c.r.TLS); cert != nil {
 		holder, err := a.Certificates.Identify(cert, a.Now())
@@ -63,6 +67,7 @@ func (a *API) certify(c *call) error {
 			presented = secret.Digest(ca.KeyDigest(cert))
 		}
 	}
+
 	now := a.Now().Truncate(time.Millisecond)
 	until := now.Add(a.CertificateLife).Truncate(time.Second)
 	did, err := a.Store.Certify(c.ctx(), store.Certification{Machine: id, Gap: a.Policy.MinGap(), Certification: machine.Certification{
@@ -71,17 +76,21 @@ func (a *API) certify(c *call) error {
 		a.metrics.certificates.refused.Inc()
 		return err
 	}
+
 	if did.Standing == machinecred.Next {
 		a.metrics.confirmed.Inc()
 	}
+
 	if err := a.verdict(c, did.Standing, id); err != nil {
 		a.metrics.certificates.refused.Inc()
 		return err
 	}
+
 	chain, leaf, err := a.Certificates.Machine(asked, id, now, until)
 	if err != nil {
 		return err
 	}
+
 	a.metrics.certificates.issued.Inc()
 	return c.answer(wire.CertificateAnswer{Machine: id, Generation: did.Generation, Chain: chain, URL: a.MTLSURL,
 		IssuedAt: now.UTC(), ExpiresAt: leaf.NotAfter.UTC(), SwitchRequestedAt: did.SwitchAsked})
@@ -107,10 +116,12 @@ func (a *API) trustBundle(c *call) error {
 	if a.Certificates == nil {
 		return errNoBundle
 	}
+
 	b, err := a.Certificates.Bundle()
 	if err != nil {
 		return err
 	}
+
 	h := c.w.Header()
 	h["Content-Type"] = jsonType
 	h["Cache-Control"] = noStore

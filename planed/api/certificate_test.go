@@ -23,15 +23,18 @@ var authority = sync.OnceValues(func() (*ca.Server, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	key, err := ca.NewKey()
 	if err != nil {
 		return nil, err
 	}
+
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	root, err := ca.NewRoot(rootKey, now)
 	if err != nil {
 		return nil, err
 	}
+
 	inter, err := ca.NewIntermediate(root, rootKey, key, now)
 	return &ca.Server{Root: root, Intermediate: inter, Key: key, URL: "https://plane.example", Now: time.Now, TrustDomain: "plane.example"}, err
 })
@@ -73,6 +76,7 @@ func TestMachineMovesOnlyToRequestedCredentialKind(t *testing.T) { // R16, R27
 		}
 		return m
 	}
+
 	check := func(body string) (int, wire.CheckAnswer) {
 		t.Helper()
 		rec := w.do("POST", wire.PathCheck, w.creds["machine"], body, wire.HeaderCheck, "instance=a; seq=1")
@@ -80,51 +84,63 @@ func TestMachineMovesOnlyToRequestedCredentialKind(t *testing.T) { // R16, R27
 		json.Unmarshal(rec.Body.Bytes(), &a)
 		return rec.Code, a
 	}
+
 	certify := func() int {
 		body, _ := json.Marshal(wire.CertificateRequest{CSR: aRequest(t)})
 		return w.do("POST", wire.PathCertificate, w.creds["machine"], string(body)).Code
 	}
+
 	check(`{"lifecycle":{"state":"running"}}`)
 	if code := certify(); code != http.StatusUnauthorized {
 		t.Errorf("without a request to move, certifying a key gets %d", code)
 	}
+
 	up := ask(wire.KindMTLS)
 	if up.Requests.RotateKind == nil || *up.Requests.RotateKind != wire.KindMTLS {
 		t.Errorf("ask(wire.KindMTLS): got %+v, want up.Requests.RotateKind set and *up.Requests.RotateKind = wire.KindMTLS", up.Requests)
 	}
+
 	if again := ask(wire.KindMTLS); !again.Requests.Rotate.Equal(up.Requests.Rotate.Time) {
 		t.Error("a second request did not join the first")
 	}
 	if again := ask(""); !again.Requests.Rotate.Equal(up.Requests.Rotate.Time) {
 		t.Error("a request to rotate did not join the request to move")
 	}
+
 	_, a := check(`{"lifecycle":{"state":"running"},"name":"b"}`)
 	if a.Requests.RotateKind != wire.KindMTLS || a.Requests.Rotate == nil {
 		t.Fatalf("check: got %+v, want Requests.RotateKind = wire.KindMTLS and Requests.Rotate set", a.Requests)
 	}
+
 	echo, _ := json.Marshal(wire.CheckBody{Lifecycle: wire.Lifecycle{State: "running"}, Echo: wire.Requests{Rotate: a.Requests.Rotate}})
 	if _, a = check(string(echo)); a.Requests.Rotate == nil {
 		t.Error("a check with the bearer secret cleared the request to move")
 	}
+
 	if code := certify(); code != http.StatusOK {
 		t.Fatalf("certify: got status %v, want status 200", code)
 	}
+
 	down := ask(wire.KindBearer)
 	if !down.Requests.Rotate.After(up.Requests.Rotate.Time) || *down.Requests.RotateKind != wire.KindBearer {
 		t.Errorf("ask(wire.KindBearer): got %+v, want a newer request for a bearer credential", down.Requests)
 	}
+
 	row, err := w.store.Machine(t.Context(), w.id)
 	if err != nil || !row.Credential.Keys.Next.IsZero() || row.Credential.Keys.Mtls {
 		t.Errorf("Machine: got row.Credential.Keys %+v, error %v; want no staged key and no mutual TLS", row.Credential.Keys, err)
 	}
+
 	if code := certify(); code != http.StatusUnauthorized {
 		t.Errorf("certify: got status %v, want status 401", code)
 	}
+
 	for kind, want := range map[string]int{"mtls2": 400, "MTLS": 400} {
 		if rec := w.do("POST", wire.PathMachines+"/"+w.id+"/requests", w.creds["owner"], `{"kind":"rotate","credential_kind":"`+kind+`"}`); rec.Code != want {
 			t.Errorf("%s: POST request: got status %d, want %v", kind, rec.Code, want)
 		}
 	}
+
 	if rec := w.do("POST", wire.PathMachines+"/"+w.id+"/requests", w.creds["owner"],
 		`{"kind":"logs","credential_kind":"mtls"}`); rec.Code != http.StatusBadRequest {
 		t.Errorf("POST request: got status %v, want status 400", rec.Code)
@@ -141,6 +157,7 @@ func TestMetricsCountCertificatesByExpiry(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	key := [32]byte{1}
 	if did, err := w.store.Certify(t.Context(), store.Certification{
 		Machine:       w.id,
@@ -148,6 +165,7 @@ func TestMetricsCountCertificatesByExpiry(t *testing.T) {
 	}); err != nil || did.Standing != machinecred.Current {
 		t.Fatalf("Certify: got did %v, error %v; want did.Standing = %v and no error", did, err, machinecred.Current)
 	}
+
 	if did, err := w.store.Check(t.Context(), store.CheckIn{
 		Machine: w.id,
 		CheckIn: machine.CheckIn{Presented: machine.Proof{Digest: key, Key: true}, At: w.clock.Now(),
@@ -156,6 +174,7 @@ func TestMetricsCountCertificatesByExpiry(t *testing.T) {
 	}); err != nil || did.Standing != machinecred.Next {
 		t.Fatalf("Check: got did %v, error %v; want did.Standing = %v and no error", did, err, machinecred.Next)
 	}
+
 	rec := w.metrics()
 	for _, line := range []string{
 		`fleet_machine_certificate_remaining_seconds_bucket{le="3600"} 0`,
@@ -167,6 +186,7 @@ func TestMetricsCountCertificatesByExpiry(t *testing.T) {
 			t.Errorf("%s is missing", line)
 		}
 	}
+
 	if strings.Contains(rec, w.id) {
 		t.Error("a machine is named")
 	}

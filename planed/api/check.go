@@ -58,6 +58,7 @@ func (a *API) check(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	id, by := a.caller(c.r)
 	now := a.Now()
 	check.Presented, check.At = by, now
@@ -65,6 +66,7 @@ func (a *API) check(c *call) error {
 	check.Gate, check.Retiring = c.gate.Version, c.gate.Retiring
 	check.Wanted.URL, check.Spared.URL = a.now(wire.MaterialURL).Counted()
 	check.Wanted.Trust, check.Spared.Trust = a.now(wire.MaterialTrust).Counted()
+
 	did, err := a.Store.Check(c.ctx(), store.CheckIn{
 		Machine: id, Gap: a.Policy.MinGap(), CheckIn: check,
 		Body: func() (*wire.CheckBody, error) {
@@ -72,6 +74,7 @@ func (a *API) check(c *call) error {
 			return &b, decodeLenient(c.body, &b)
 		},
 	})
+
 	c.told = did.Standing == machinecred.Current || did.Standing == machinecred.Next || did.Standing == machinecred.Behind
 	if err != nil {
 		if !errors.As(err, new(*store.LimitError)) {
@@ -79,10 +82,12 @@ func (a *API) check(c *call) error {
 		}
 		return err
 	}
+
 	if did.NeedFull {
 		c.w.WriteHeader(http.StatusResetContent)
 		return nil
 	}
+
 	a.metrics.checks[did.Standing].Inc()
 	switch did.Standing {
 	case machinecred.Current:
@@ -91,6 +96,7 @@ func (a *API) check(c *call) error {
 	default:
 		return a.verdict(c, did.Standing, id)
 	}
+
 	a.metrics.skewed(check.Mark.Clock, now)
 	c.giveReceipt()
 
@@ -100,11 +106,13 @@ func (a *API) check(c *call) error {
 		interval = max(interval, a.ownInterval(did.Interval, by))
 		a.NextCheckIn(c.ctx(), interval)
 	}
+
 	if check.Short && !a.hasNews(c, &did) {
 		pace := wire.ShortPace(interval, a.Policy.MinGap(), a.Policy.TestFloor)
 		answerShort(c, wire.ShortAnswer{Machine: id, Generation: did.Generation, Mark: check.GivenMark(), PlaneTime: now, Pace: pace})
 		return nil
 	}
+
 	b := append(c.made[:0], `{"machine":"`...)
 	b = append(b, id...)
 	b = append(b, `","generation":`...)
@@ -114,10 +122,12 @@ func (a *API) check(c *call) error {
 	b = append(b, check.GivenMark()...)
 	b = append(b, `","plane_time":"`...)
 	b = now.UTC().AppendFormat(b, "2006-01-02T15:04:05.000Z")
+
 	b = append(b, '"')
 	if did.Asked != (machine.Asked{}) {
 		b = appendAsked(b, did.Asked, did.Toward)
 	}
+
 	b = a.appendWants(b, c.gate.Version, did.Versions)
 	if did.Orders {
 		b = append(b, `,"orders_waiting":true`...)
@@ -128,6 +138,7 @@ func (a *API) check(c *call) error {
 	if check.Mark.Short {
 		b = append(b, `,"short":true`...)
 	}
+
 	b = append(b, "}\n"...)
 	// Do not set Content-Length: net/http adds it to a short answer itself, which
 	// is faster.
@@ -164,13 +175,16 @@ func readCheck(c *call) (machine.CheckIn, error) {
 			return machine.CheckIn{Mark: short.Header, Digest: machine.DigestOfShort(short.Body), Short: true}, nil
 		}
 	}
+
 	if len(marks) != 1 {
 		return machine.CheckIn{}, bad("the request must have exactly one %s header", wire.HeaderCheck)
 	}
+
 	mark, err := wire.ParseCheckHeader(marks[0])
 	if err != nil {
 		return machine.CheckIn{}, bad("%s", err)
 	}
+
 	return machine.CheckIn{Mark: mark, Digest: machine.DigestBody(c.body)}, nil
 }
 
@@ -197,10 +211,12 @@ func (a *API) appendWants(b []byte, gate int64, versions machine.Versions) []byt
 			next = `,"`
 		}
 	}
+
 	if a.Gate != nil {
 		v, ok := a.Gate.Want(gate)
 		add(wire.MaterialGate, v, ok)
 	}
+
 	v, ok := a.now(wire.MaterialURL).Want(versions.URL)
 	add(wire.MaterialURL, v, ok)
 	v, ok = a.now(wire.MaterialTrust).Want(versions.Trust)
@@ -208,6 +224,7 @@ func (a *API) appendWants(b []byte, gate int64, versions machine.Versions) []byt
 	if next == `,"` {
 		b = append(b, '}')
 	}
+
 	return b
 }
 
@@ -258,15 +275,18 @@ func appendAsked(b []byte, asked machine.Asked, toward machinecred.Kind) []byte 
 		b = append(b, '"')
 		sep = ","
 	}
+
 	if asked.LogLines > 0 && !asked.Logs.IsZero() {
 		b = append(b, `,"log_lines":`...)
 		b = strconv.AppendInt(b, int64(asked.LogLines), 10)
 	}
+
 	if word := machine.KindName(toward); word != "" && !asked.Rotate.IsZero() {
 		b = append(b, `,"rotate_kind":"`...)
 		b = append(b, word...)
 		b = append(b, '"')
 	}
+
 	return append(b, '}')
 }
 
@@ -276,14 +296,17 @@ func (a *API) rotate(c *call) error {
 	if err := decodeLenient(c.body, &req); err != nil {
 		return err
 	}
+
 	digest, err := secret.ParseDigest(req.Digest)
 	if err != nil {
 		return bad("%s", err)
 	}
+
 	join, err := joining(req.Join)
 	if err != nil {
 		return err
 	}
+
 	id, by := a.caller(c.r)
 	did, err := a.Store.Rotate(c.ctx(), store.Rotation{
 		Machine: id, Presented: by, Generation: req.Generation, Digest: digest, Join: join, At: a.Now(), Gap: a.Policy.MinGap(),
@@ -297,10 +320,12 @@ func (a *API) rotate(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	a.usedBy(c, id, did.Standing)
 	if err := standing(did.Standing, id); err != nil {
 		return err
 	}
+
 	return c.answer(wire.RotateAnswer{Machine: id, Generation: req.Generation, Joined: did.Joined})
 }
 

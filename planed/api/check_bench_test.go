@@ -63,6 +63,7 @@ func BenchmarkAuthenticate(b *testing.B) {
 	req := httptest.NewRequest("POST", wire.PathCheck, nil)
 	req.Header.Set("Authorization", "Bearer "+wire.NewMachineID()+"."+s.Reveal())
 	req.Header.Set(wire.HeaderGate, old)
+
 	c := &call{r: req}
 	b.ReportAllocs()
 	for b.Loop() {
@@ -96,6 +97,7 @@ func leaveOrders(b *testing.B, st *bolt.Store, id string, n int) {
 					}
 					to = did.Row.ID
 				}
+
 				if _, _, err := st.SubmitOrder(b.Context(), submission(to, "a", now.Add(24*time.Hour)), by, now); err != nil {
 					b.Error(err)
 					return
@@ -103,6 +105,7 @@ func leaveOrders(b *testing.B, st *bolt.Store, id string, n int) {
 			}
 		})
 	}
+
 	wg.Wait()
 }
 
@@ -112,6 +115,7 @@ func benchmarkCheck(b *testing.B, g *gatetoken.Gate, token string, orders int, s
 		b.Fatal(err)
 	}
 	defer st.Close()
+
 	a := New(Config{
 		Gate:   g,
 		Store:  st,
@@ -120,6 +124,7 @@ func benchmarkCheck(b *testing.B, g *gatetoken.Gate, token string, orders int, s
 		Log:    hclog.NewNullLogger(),
 		Now:    time.Now,
 	})
+
 	h := a.Handler()
 	s := secret.New("fm_")
 	did, err := st.Admit(context.Background(), machine.Admission{
@@ -130,6 +135,7 @@ func benchmarkCheck(b *testing.B, g *gatetoken.Gate, token string, orders int, s
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	leaveOrders(b, st, did.Row.ID, orders)
 	body := []byte(`{"name":"box","version":"1.0.0","os":"linux","arch":"amd64","lifecycle":{"state":"running","reason":null},"readiness":{"blockers":[]}}`)
 	req := httptest.NewRequest("POST", wire.PathCheck, nil)
@@ -137,6 +143,7 @@ func benchmarkCheck(b *testing.B, g *gatetoken.Gate, token string, orders int, s
 	if token != "" {
 		req.Header.Set(wire.HeaderGate, token)
 	}
+
 	var seq uint64
 	send := func(w http.ResponseWriter) {
 		seq++
@@ -145,10 +152,12 @@ func benchmarkCheck(b *testing.B, g *gatetoken.Gate, token string, orders int, s
 		req.ContentLength = int64(len(body))
 		h.ServeHTTP(w, req)
 	}
+
 	rec := httptest.NewRecorder()
 	if send(rec); rec.Code != http.StatusOK {
 		b.Fatalf("NewRecorder: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
+
 	if short {
 		delete(req.Header, wire.HeaderCheck)
 		check := wire.ShortCheck{Header: wire.CheckHeader{Instance: "a", Mark: "abcdefgh", Clock: time.Now()}, Body: wire.DigestShort(body)}
@@ -159,12 +168,14 @@ func benchmarkCheck(b *testing.B, g *gatetoken.Gate, token string, orders int, s
 			req.Body, req.ContentLength = readOnce{bytes.NewReader(line)}, int64(len(line))
 			h.ServeHTTP(w, req)
 		}
+
 		rec = httptest.NewRecorder()
 		send(rec)
 		if rec.Code != http.StatusNoContent {
 			b.Fatalf("got status %v, body %v; want status 204", rec.Code, rec.Body)
 		}
 	}
+
 	w := &discard{http.Header{}}
 	b.ReportAllocs()
 	for b.Loop() {

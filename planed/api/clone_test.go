@@ -23,10 +23,12 @@ func TestCloneGetsNoOrdersAfterThreeAlternations(t *testing.T) { // R28
 			marks[host] = response.Mark
 			w.clock.Advance(time.Minute)
 		}
+
 		answer[wire.OrderRecord](w, "owner", "POST", wire.PathOrders, wire.OrderSubmission{
 			Machine: w.id, ID: "job", Content: secret.Of("job").Digest().Hex(),
 			Sealed: sealedPrefix, ExpiresAt: wire.Time{Time: w.clock.Now().Add(time.Hour)},
 		})
+
 		var offer wire.OrderOffer
 		must(t, json.Unmarshal(w.do("POST", wire.PathOrderClaim, w.creds["machine"], "{}").Body.Bytes(), &offer))
 		if offer.ID != want {

@@ -59,6 +59,7 @@ func TestListSetsNoDeadlineOnConnection(t *testing.T) {
 	for range 300 {
 		w.admit("owner")
 	}
+
 	addr, deadlines := w.served()
 	req, err := http.NewRequestWithContext(t.Context(), "GET", "http://"+addr+wire.PathMachines, nil)
 	must(t, err)
@@ -66,11 +67,13 @@ func TestListSetsNoDeadlineOnConnection(t *testing.T) {
 	resp, err := http.DefaultClient.Do(req)
 	must(t, err)
 	defer resp.Body.Close()
+
 	b, err := io.ReadAll(resp.Body)
 	must(t, err)
 	if n := strings.Count(string(b), `"schema"`); n < 300 {
 		t.Fatalf("%d machines are listed", n)
 	}
+
 	if n := deadlines.Load(); n > 0 {
 		t.Errorf("%d deadlines were set", n)
 	}
@@ -85,6 +88,7 @@ func TestConnectionClosesAfterRequestWithTwoLengths(t *testing.T) {
 		c, err := net.Dial("tcp", addr)
 		must(t, err)
 		defer c.Close()
+
 		must(t, c.SetDeadline(time.Now().Add(20*time.Second)))
 		_, err = io.WriteString(c, "POST "+path+" HTTP/1.1\r\nHost: x\r\n"+wire.HeaderCheck+": instance=x; seq=1; clock=2026-01-02T03:04:05Z\r\n"+
 			"Content-Length: 4\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\nGET "+wire.PathHealthz+" HTTP/1.1\r\nHost: x\r\n\r\n")
@@ -92,6 +96,7 @@ func TestConnectionClosesAfterRequestWithTwoLengths(t *testing.T) {
 		r := bufio.NewReader(c)
 		first, err := http.ReadResponse(r, nil)
 		must(t, err)
+
 		_, err = io.Copy(io.Discard, first.Body)
 		must(t, err)
 		if rest, err := io.ReadAll(r); len(rest) > 0 || err != nil {

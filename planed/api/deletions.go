@@ -14,15 +14,18 @@ func (a *API) removeMany(c *call, req wire.DeletionsRequest) error {
 	if len(req.Machines) > wire.MaxDeletions || slices.ContainsFunc(req.Machines, func(id string) bool { return !wire.IsMachineID(id) }) {
 		return bad("machines must be a list of at most %d machine IDs", wire.MaxDeletions)
 	}
+
 	unpaid := max(0, len(req.Machines)-price(c.body))
 	if wait := a.quota.take(unpaid, a.Store.CountMachines(), accounts(c.with, c.who)); wait > 0 {
 		return &limitedError{wait, "rate limit exceeded: too many changes from this login session, key or user"}
 	}
+
 	// Run only one bulk deletion at a time, to leave room for checks in the store's queue.
 	leave, err := a.slots.enter(c.ctx(), []share{{wire.PathDeletions, 1}})
 	if err != nil {
 		return err
 	}
+
 	deleted := make([]wire.DeleteAnswer, len(req.Machines))
 	var group sync.WaitGroup
 	for i, id := range req.Machines {
@@ -32,6 +35,7 @@ func (a *API) removeMany(c *call, req wire.DeletionsRequest) error {
 			}
 		})
 	}
+
 	group.Wait()
 	leave() // release the slot first, because the client may read the answer slowly
 	return c.answer(wire.Deletions{Deleted: slices.DeleteFunc(deleted, func(d wire.DeleteAnswer) bool { return d.Machine == "" })})

@@ -30,13 +30,16 @@ func (a *API) enroll(c *call) error {
 	if len(req.SealedAudienceKey) > wire.MaxSealedAudienceKey {
 		return bad("sealed_address is longer than %d bytes", wire.MaxSealedAudienceKey)
 	}
+
 	now := a.Now()
 	r := enroll.Request{Report: enroll.Report(req.Report), SealedAudienceKey: req.SealedAudienceKey, At: now, ExpiresAt: now.Add(enroll.Life),
 		From: a.failures.Network(c.r.RemoteAddr)}
+
 	var err error
 	if r.Installation, err = digest("installation_digest", req.InstallationDigest); err != nil {
 		return err
 	}
+
 	if r.Credential, err = digest("credential_digest", req.CredentialDigest); err != nil {
 		return err
 	}
@@ -46,6 +49,7 @@ func (a *API) enroll(c *call) error {
 	if r.Poll == r.Credential {
 		return bad("poll_digest must differ from credential_digest")
 	}
+
 	code := ""
 	for range 4 { // try again if the code is taken, which is very unlikely among 2^40 codes
 		code = enroll.NewCode()
@@ -57,6 +61,7 @@ func (a *API) enroll(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	return c.answer(wire.EnrollAnswer{Code: wire.ShowCode(code), URL: a.url() + wire.PathApprovePage, KeepsAudienceKey: len(r.SealedAudienceKey) > 0,
 		ExpiresAt: wire.Time{Time: r.ExpiresAt}, ExpiresS: enroll.Life.Seconds(), PollS: enroll.PollEvery.Seconds()})
 }
@@ -68,6 +73,7 @@ func (a *API) poll(c *call) error {
 	if !ok {
 		return errUnauthorized
 	}
+
 	p, err := a.Store.Poll(c.ctx(), token.Digest(), a.Now())
 	switch {
 	case errors.Is(err, store.ErrNotFound):
@@ -77,6 +83,7 @@ func (a *API) poll(c *call) error {
 	case p.Machine == "":
 		return c.answer(wire.EnrollPollAnswer{Status: wire.EnrollWaiting, PollS: enroll.PollEvery.Seconds()})
 	}
+
 	return c.answer(wire.EnrollPollAnswer{Status: wire.EnrollApproved, Machine: p.Machine, Generation: p.Generation, Name: p.Name, Owner: p.Owner,
 		SealedSigner: p.SealedSigner})
 }
@@ -98,6 +105,7 @@ func codeError(err error) error {
 		return &refusal{http.StatusConflict, wire.ErrorDetail{Code: wire.CodeConflict, Message: err.Error(),
 			Hint: "if the machine lost that credential, run fleet delete " + living.Machine + " and approve the same code again"}}
 	}
+
 	return err
 }
 
@@ -120,16 +128,19 @@ func (a *API) approve(c *call, req wire.CodeRequest) error {
 			return err
 		}
 	}
+
 	if err := checkLabels(req.Labels, nil); err != nil {
 		return err
 	}
 	if len(req.SealedSigner) > wire.MaxSealedSigner {
 		return bad("sealed_signer is longer than %d bytes", wire.MaxSealedSigner)
 	}
+
 	by, err := a.touched(c, req.Touch, wire.ApproveSubject(normal))
 	if err != nil {
 		return err
 	}
+
 	return a.decide(c, store.Decision{By: by, Code: d, Approve: true, Name: req.Name, Labels: req.Labels, SealedSigner: req.SealedSigner})
 }
 

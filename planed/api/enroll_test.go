@@ -35,11 +35,13 @@ func (w *world) enroll(installation secret.Text, report string) waiting {
 	if rec.Code != http.StatusOK {
 		w.t.Fatalf("POST PathEnroll: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
+
 	var a wire.EnrollAnswer
 	must(w.t, json.Unmarshal(rec.Body.Bytes(), &a))
 	if strings.Contains(a.URL, strings.ReplaceAll(a.Code, "-", "")[:4]) {
 		w.t.Fatal("the URL contains the code", a.URL) // R7
 	}
+
 	m.code = a.Code
 	return m
 }
@@ -56,16 +58,19 @@ func (w *world) deadCodes() map[string]waiting {
 	out := map[string]waiting{}
 	expired := w.enroll(secret.New(""), aReport)
 	w.clock.Advance(enroll.Life)
+
 	used, refused, replaced := w.enroll(secret.New(""), aReport), w.enroll(secret.New(""), aReport), w.enroll(secret.New(""), aReport)
 	if rec := w.codeRequest(wire.PathEnrollmentApprove, w.creds["owner"], used.code); rec.Code != http.StatusOK {
 		w.t.Fatalf("request to PathEnrollmentApprove: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
+
 	if rec := w.do("POST", wire.PathEnrollPoll, used.poll.Reveal(), ""); rec.Code != http.StatusOK || !strings.Contains(rec.Body.String(), `"approved"`) {
 		w.t.Fatalf(`POST PathEnrollPoll: got status %v, body %v; want status 200 and body containing '"approved"'`, rec.Code, rec.Body)
 	}
 	if rec := w.codeRequest(wire.PathEnrollmentDeny, w.creds["owner"], refused.code); rec.Code != http.StatusOK {
 		w.t.Fatalf("request to PathEnrollmentDeny: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
+
 	w.enroll(replaced.installation, aReport)
 	out["expired"], out["used"], out["refused"], out["replaced"] = expired, used, refused, replaced
 	out["unknown"] = waiting{code: wire.ShowCode(enroll.NewCode()), poll: secret.New("fp_")}
@@ -77,6 +82,7 @@ func TestAllInvalidCodesGetSameAnswer(t *testing.T) { // R7
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	dead := w.deadCodes()
 	dead["no code at all"] = waiting{code: "hello", poll: secret.Of("hello")}
+
 	seen := func(rec *httptest.ResponseRecorder) string {
 		var b strings.Builder
 		fmt.Fprintln(&b, rec.Code)
@@ -85,6 +91,7 @@ func TestAllInvalidCodesGetSameAnswer(t *testing.T) { // R7
 		}
 		return b.String() + rec.Body.String()
 	}
+
 	for _, path := range []string{wire.PathEnrollmentLook, wire.PathEnrollmentApprove, wire.PathEnrollmentDeny, wire.PathEnrollPoll} {
 		answers := map[string][]string{}
 		for name, m := range dead {
@@ -96,9 +103,11 @@ func TestAllInvalidCodesGetSameAnswer(t *testing.T) { // R7
 			}
 			answers[seen(rec)] = append(answers[seen(rec)], name)
 		}
+
 		if len(answers) != 1 {
 			t.Errorf("%s: cases are told apart: %v", path, answers)
 		}
+
 		for a := range answers {
 			if path == wire.PathEnrollPoll && !strings.HasPrefix(a, "401") || path != wire.PathEnrollPoll && !strings.HasPrefix(a, "404") {
 				t.Errorf("%s: invalid code: got %s, want 401 for a poll and 404 otherwise", path, a)
@@ -120,6 +129,7 @@ func TestAllInvalidCodesTakeSameTime(t *testing.T) { // R7
 			must(t, w.store.Logout(t.Context(), secret.Of(w.creds["member"]).Digest(), w.clock.Now()))
 			w.loginAs("member")
 		}
+
 		for name, m := range dead {
 			start := time.Now()
 			rec := w.codeRequest(wire.PathEnrollmentLook, w.creds["member"], m.code)
@@ -129,6 +139,7 @@ func TestAllInvalidCodesTakeSameTime(t *testing.T) { // R7
 			}
 		}
 	}
+
 	least, most := time.Hour, time.Duration(0)
 	for name, all := range took {
 		sort.Slice(all, func(i, j int) bool { return all[i] < all[j] })
@@ -136,6 +147,7 @@ func TestAllInvalidCodesTakeSameTime(t *testing.T) { // R7
 		t.Logf("%s: %s", name, median)
 		least, most = min(least, median), max(most, median)
 	}
+
 	if most > 20*least {
 		t.Errorf("the slowest case takes %s, the fastest %s", most, least)
 	}
@@ -152,6 +164,7 @@ func TestApproveAdmitsForPersonAndCleansReport(t *testing.T) { // R7, R8, R13
 		strings.Contains(rec.Body.String(), "u001b") || look.Report.Scope != "" || look.Report.ServiceManager != "" {
 		t.Fatal(rec.Body)
 	}
+
 	for _, kind := range []string{"", "token:all", "machine"} {
 		for _, path := range []string{wire.PathEnrollmentLook, wire.PathEnrollmentApprove, wire.PathEnrollmentDeny} {
 			if rec := w.codeRequest(path, w.creds[kind], m.code); rec.Code != http.StatusUnauthorized && rec.Code != http.StatusForbidden {
@@ -159,13 +172,16 @@ func TestApproveAdmitsForPersonAndCleansReport(t *testing.T) { // R7, R8, R13
 			}
 		}
 	}
+
 	rec = w.do("POST", wire.PathEnrollmentApprove, w.creds["member"], fmt.Sprintf(`{"code":%q,"name":"mine","labels":{"a":"b"}}`, m.code))
 	var did wire.Enrolled
 	must(t, json.Unmarshal(rec.Body.Bytes(), &did))
+
 	row, err := w.store.Machine(t.Context(), did.Machine)
 	if err != nil || row.Owner != "member" || row.Name != "mine" || row.Labels["a"] != "b" || did.Status != wire.AdmitNew {
 		t.Fatalf("Machine: got body %v, row %v, error %v; want a new machine named mine, owned by member, with a=b", rec.Body, row, err)
 	}
+
 	rec = w.do("POST", wire.PathEnrollPoll, m.poll.Reveal(), "")
 	if strings.Contains(rec.Body.String(), "fm_") || !strings.Contains(rec.Body.String(), did.Machine) {
 		t.Fatalf(`POST PathEnrollPoll: got %v, want body without "fm_" and body containing %q`, rec.Body, did.Machine)
@@ -178,11 +194,13 @@ func TestApproveRequiresTouch(t *testing.T) {
 	key := newSK(t, "ed25519", 1)
 	w.giveKey("member", key)
 	w.clock.Advance(rightschange.Youth)
+
 	m := w.enroll(secret.New(""), aReport)
 	if rec := w.codeRequest(wire.PathEnrollmentApprove, w.creds["member"], m.code); rec.Code != http.StatusForbidden ||
 		!strings.Contains(rec.Body.String(), wire.CodeTouchRequired) {
 		t.Fatalf("request to PathEnrollmentApprove: got status %v, body %v; want status 403 and body containing wire.CodeTouchRequired", rec.Code, rec.Body)
 	}
+
 	normal, _ := wire.NormalCode(m.code)
 	approve := func(subject string) int {
 		touch := w.touch(key, wire.NamespaceAdmit, func(n string) []byte { return wire.AdmitMessage(n, w.api.URL, subject) })
@@ -190,6 +208,7 @@ func TestApproveRequiresTouch(t *testing.T) {
 		must(t, err)
 		return w.do("POST", wire.PathEnrollmentApprove, w.creds["member"], string(b)).Code
 	}
+
 	if got := approve(wire.ApproveSubject("00000000")); got != http.StatusForbidden {
 		t.Fatal("a touch for another code:", got)
 	}
@@ -206,6 +225,7 @@ func TestFloodFromSameAddressKeepsNoMachineOut(t *testing.T) {
 	approved := func(m waiting) bool {
 		return w.codeRequest(wire.PathEnrollmentApprove, w.creds["member"], m.code).Code == http.StatusOK
 	}
+
 	early := w.enroll(secret.New(""), aReport)
 	for range 4 {
 		for range enroll.MaxPending / 2 {
@@ -216,6 +236,7 @@ func TestFloodFromSameAddressKeepsNoMachineOut(t *testing.T) {
 			t.Fatalf("the flood removed a machine that polls: %d %s", rec.Code, rec.Body)
 		}
 	}
+
 	if late := w.enroll(secret.New(""), aReport); !approved(early) || !approved(late) {
 		t.Error("a machine cannot be approved")
 	}
@@ -231,6 +252,7 @@ func TestEnrollRefusesEmptySecrets(t *testing.T) { // R24
 			t.Errorf("%v: POST PathEnroll: got status %d, body %s; want status 400", d, rec.Code, rec.Body)
 		}
 	}
+
 	if rec := w.do("POST", wire.PathEnrollPoll, "", ""); rec.Code != http.StatusUnauthorized {
 		t.Errorf("POST PathEnrollPoll: got status %v, want status 401", rec.Code)
 	}

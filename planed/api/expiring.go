@@ -33,16 +33,19 @@ func (expiring) Describe(ch chan<- *prometheus.Desc) {
 func (e expiring) Collect(ch chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
+
 	soon, err := e.watch.Soon(ctx, machine.By{Owner: true}, e.now())
 	counts := map[string]float64{}
 	for _, s := range soon {
 		counts[s.Kind]++
 	}
+
 	for _, kind := range expirywarn.Kinds {
 		if kind != wire.ExpiryToken || err == nil {
 			ch <- prometheus.MustNewConstMetric(expiringDesc, prometheus.GaugeValue, counts[kind], kind)
 		}
 	}
+
 	for kind, c := range e.watch.Certificates() {
 		ch <- prometheus.MustNewConstMetric(expiresDesc, prometheus.GaugeValue, float64(c.NotAfter.Unix()), kind)
 	}

@@ -47,9 +47,11 @@ func parseFilter(q url.Values, sel store.Selection) (filter, error) {
 	if err != nil {
 		return f, err
 	}
+
 	if accepting != "" {
 		f.Accepting = new(accepting == "true")
 	}
+
 	f.Labels, err = wire.ParseSelector(selector)
 	return f, errors.Join(err, f.parsePage(limit, after),
 		oneOf("presence", f.Presence, wire.Present, wire.Absent, wire.Never),
@@ -68,10 +70,12 @@ func (f *filter) parsePage(limit, after string) (err error) {
 	if f.limit, err = strconv.Atoi(limit); err != nil || f.limit < 1 || f.limit > wire.MaxPage {
 		return fmt.Errorf("limit must be from 1 to %d", wire.MaxPage)
 	}
+
 	var ok bool
 	if f.after, ok = wire.ParseMachinePlace(after); !ok && after != "" {
 		return errors.New(`"after" must be the value of "next" from the previous page`)
 	}
+
 	return nil
 }
 

@@ -14,20 +14,24 @@ func FuzzCheck(f *testing.F) {
 	f.Add("instance=a; seq=1; mark=b; clock=2026-01-02T03:04:05Z", `{"name":"box","lifecycle":{"state":"running"},"readiness":{"blockers":[{"code":"x"}]}}`)
 	f.Add("instance=a; seq=18446744073709551615", `{"readiness":null,"echo":{"logs":"2026-01-02T03:04:05Z"}}`)
 	f.Add(";;=", "[")
+
 	f.Fuzz(func(t *testing.T, mark, body string) {
 		w := newWorld(t, machine.Policy{Interval: 30 * time.Second}) // a shared plane would soon limit the machine's rate
 		if strings.ContainsAny(mark, "\r\n\x00") {
 			return
 		}
+
 		if rec := w.check(w.id, w.key, "instance=a; seq=1; mark=b; clock=2026-01-02T03:04:05Z", `{"name":"box"}`); rec.Code != http.StatusOK {
 			t.Fatalf("first check-in: %d %s", rec.Code, rec.Body)
 		}
+
 		rec := w.check(w.id, w.key, mark, body)
 		switch rec.Code {
 		case http.StatusOK, http.StatusBadRequest, http.StatusRequestEntityTooLarge:
 		default:
 			t.Fatalf("%d %s", rec.Code, rec.Body)
 		}
+
 		if r := w.row(w.id); r.Owner != "owner" || r.Credential.Generation != 1 {
 			t.Fatalf(`row(w.id): got %+v, want Owner = "owner" and Credential.Generation = 1`, r)
 		}
@@ -43,6 +47,7 @@ func FuzzPersonBodies(f *testing.F) {
 	f.Add(`{"name":"t","scopes":["read"],"expires_s":1e308}`)
 	f.Add(`{"nonce":"x","url":"https://plane.example","public_key":"ssh-ed25519 AAAA","signature":"-----BEGIN SSH SIGNATURE-----"}`)
 	w := newWorld(f, machine.Policy{Interval: 30 * time.Second})
+
 	f.Fuzz(func(t *testing.T, body string) {
 		w.t = t
 		for _, rt := range Routes {
@@ -66,17 +71,20 @@ func FuzzSelector(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		labels := map[string]string{}
 		for _, c := range sel {
 			if !c.Not {
 				labels[c.Key] = c.Value
 			}
 		}
+
 		contradictory := false
 		for _, c := range sel {
 			v, ok := labels[c.Key]
 			contradictory = contradictory || (ok && v == c.Value) == c.Not
 		}
+
 		if sel.Match(labels) == contradictory {
 			t.Errorf("%q does not select %v", s, labels)
 		}

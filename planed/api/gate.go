@@ -22,6 +22,7 @@ func (a *API) pass(rt *Route, c *call) (ok bool, err error) {
 			ok, err = a.opensForJoining(rt, c, h[0])
 		}
 	}
+
 	switch {
 	case err != nil, ok && !c.gate.Retiring:
 	case c.r.Context().Value(proof{}) != nil:
@@ -30,6 +31,7 @@ func (a *API) pass(rt *Route, c *call) (ok bool, err error) {
 		a.metrics.gateRefused.Inc()
 		a.Gate.Refused.Add(a.Now(), a.Policy.Silence())
 	}
+
 	return ok, err
 }
 
@@ -95,14 +97,17 @@ func (a *API) material(c *call) error {
 	if s == machinecred.Next {
 		a.metrics.confirmed.Inc()
 	}
+
 	if err := a.verdict(c, s, id); err != nil {
 		return err
 	}
+
 	gone := &refusal{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "unknown material"}}
 	version, err := strconv.ParseInt(c.r.PathValue("version"), 10, 64)
 	if err != nil {
 		return gone
 	}
+
 	m := a.handedOut(c.r.PathValue("kind"))
 	if m.Version != version { // reload, because another replica may already have announced the requested version
 		if err := a.refresh(c); err != nil {
@@ -110,6 +115,7 @@ func (a *API) material(c *call) error {
 		}
 		m = a.handedOut(m.Kind)
 	}
+
 	switch {
 	case m.Value == "":
 		return gone
@@ -117,6 +123,7 @@ func (a *API) material(c *call) error {
 		gone.detail.Want = map[string]int64{m.Kind: m.Version}
 		return gone
 	}
+
 	return c.answer(m)
 }
 
@@ -140,10 +147,12 @@ func Present(ctx context.Context, handler http.Handler, value, host string) (ref
 	if err != nil {
 		return false, err
 	}
+
 	r.Host = host
 	if value != "" {
 		r.Header.Set(wire.HeaderGate, value)
 	}
+
 	w := &seen{header: http.Header{}}
 	handler.ServeHTTP(w, r)
 	switch w.status {
@@ -152,6 +161,7 @@ func Present(ctx context.Context, handler http.Handler, value, host string) (ref
 	case http.StatusBadRequest:
 		return false, nil
 	}
+
 	return false, &refusal{
 		w.status,
 		wire.ErrorDetail{Code: wire.CodeBusy, Message: "the plane responded to its own test request with status " + strconv.Itoa(w.status)},

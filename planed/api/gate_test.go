@@ -31,6 +31,7 @@ func twoTokens(t testing.TB) (file string, g *gatetoken.Gate, old, fresh string)
 	f, err := g.Read()
 	must(t, err)
 	g.Hold(f)
+
 	one, two := f.Holdings()
 	s := rotation.State{Kind: wire.MaterialGate, Version: 2, Digest: two.Digest, Second: 1, SecondDigest: one.Digest, High: 2}
 	g.Apply(s)
@@ -59,6 +60,7 @@ func gatedWorld(t *testing.T) (w *world, e *rotation.Engine, old string) {
 			Present: func(ctx context.Context, v string) (bool, error) { return Present(ctx, w.h, v, "") }}}
 	e.Init()
 	must(t, e.Reload(t.Context()))
+
 	w.api = New(Config{
 		Gate:    g,
 		Store:   w.store,
@@ -68,6 +70,7 @@ func gatedWorld(t *testing.T) (w *world, e *rotation.Engine, old string) {
 		Log:     hclog.NewNullLogger(),
 		Now:     w.clock.Now,
 	})
+
 	w.api.Rotate(e)
 	w.h = w.api.Handler()
 	return w, e, valueIn(t, file)
@@ -91,6 +94,7 @@ func TestMachineRoutesRequireGateToken(t *testing.T) { // R22, R26
 		if rt.Who.own() {
 			bearer = w.creds["machine"]
 		}
+
 		rec := w.do(rt.Method, path, bearer, "", wire.HeaderCheck, "instance=a; seq=1")
 		if !rt.Who.gated() {
 			if rt.Who == Machine || rt.Who == Enrolling {
@@ -98,23 +102,28 @@ func TestMachineRoutesRequireGateToken(t *testing.T) { // R22, R26
 			}
 			continue
 		}
+
 		behind++
 		if rec.Code != http.StatusUnauthorized || rec.Body.String() != same {
 			t.Errorf("%s %s without a token: %d %s", rt.Method, rt.Path, rec.Code, rec.Body)
 		}
+
 		// The gate refuses the request before it reads the body.
 		if rec := w.do(rt.Method, path, bearer, strings.Repeat("x", 1<<20)); rec.Code != http.StatusUnauthorized {
 			t.Errorf("%s %s with a large body: %d", rt.Method, rt.Path, rec.Code)
 		}
 	}
+
 	if behind < 4 {
 		t.Fatalf("%d routes stand behind the gate", behind)
 	}
+
 	for _, wrong := range []string{"", "x", old + "x", old[1:], strings.ToUpper(old), "1 " + old, w.key.Reveal(), strings.Repeat("x", 8000)} {
 		if rec := w.through(wrong, w.creds["machine"], "1"); rec.Code != http.StatusUnauthorized || rec.Body.String() != same {
 			t.Errorf("with a wrong token: %d %s", rec.Code, rec.Body)
 		}
 	}
+
 	// A request with two gate headers must be refused, because a proxy may have checked only
 	// one.
 	r := httptest.NewRequest("POST", wire.PathCheck, strings.NewReader(running))
@@ -123,15 +132,18 @@ func TestMachineRoutesRequireGateToken(t *testing.T) { // R22, R26
 	if w.h.ServeHTTP(rec, r); rec.Code != http.StatusUnauthorized {
 		t.Errorf("with two headers: %d", rec.Code)
 	}
+
 	if rec := w.through(old, w.creds["machine"], "1"); rec.Code != http.StatusOK || strings.Contains(rec.Body.String(), "want") {
 		t.Errorf("with the token: %d %s", rec.Code, rec.Body)
 	}
+
 	w.loginAs("owner") // one of the requests above was a logout
 	var list wire.Machines
 	if rec := w.do("GET", wire.PathMachines, w.creds["owner"], ""); json.Unmarshal(rec.Body.Bytes(), &list) != nil ||
 		list.GateRefused == nil || list.GateRefused.Requests < 10 {
 		t.Errorf("the list says %+v", list.GateRefused)
 	}
+
 	if n, since := w.api.Gate.Refused.Now(w.clock.Now(), time.Minute); n < 10 || since.IsZero() {
 		t.Errorf("%d refusals were counted, since %v", n, since)
 	}
@@ -141,10 +153,12 @@ func TestFetchMaterialWithoutGateToken(t *testing.T) { // R26
 	w, _, old := gatedWorld(t)
 	path := func(version string) string { return wire.PathMaterial + "/gate/" + version }
 	rec := w.do("GET", path("1"), w.creds["machine"], "")
+
 	var m wire.Material
 	if rec.Code != http.StatusOK || json.Unmarshal(rec.Body.Bytes(), &m) != nil || m.Version != 1 || m.Value != old || m.Kind != wire.MaterialGate {
 		t.Fatalf("fetching the gate token: got status %d, body %s; want status 200 and version 1", rec.Code, rec.Body)
 	}
+
 	for _, version := range []string{"0", "2", "7"} {
 		rec = w.do("GET", path(version), w.creds["machine"], "")
 		var e wire.Error
@@ -153,11 +167,13 @@ func TestFetchMaterialWithoutGateToken(t *testing.T) { // R26
 			t.Errorf("version %s: %d %s", version, rec.Code, rec.Body)
 		}
 	}
+
 	for _, p := range []string{path("x"), path("-1x"), wire.PathMaterial + "/other/1"} {
 		if rec := w.do("GET", p, w.creds["machine"], ""); rec.Code != http.StatusNotFound || strings.Contains(rec.Body.String(), "want") {
 			t.Errorf(`%s: GET request: got status %d, body %s; want status 404 and body without "want"`, p, rec.Code, rec.Body)
 		}
 	}
+
 	for name, bearer := range map[string]string{
 		"nobody":            "",
 		"a person":          w.creds["owner"],
@@ -168,6 +184,7 @@ func TestFetchMaterialWithoutGateToken(t *testing.T) { // R26
 			t.Errorf("%s: GET request: got status %d, body %s; want status 401 and body without %q", name, rec.Code, rec.Body, old)
 		}
 	}
+
 	if rec := w.do("DELETE", wire.PathMachines+"/"+w.id, w.creds["owner"], ""); rec.Code != http.StatusOK {
 		t.Fatalf("DELETE request: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
@@ -207,28 +224,33 @@ func TestRotationWaitsForStragglersUntilExcluded(t *testing.T) { // R26
 	if doc := w.status(); doc.State != wire.RotationIdle || doc.Version != 1 {
 		t.Fatalf("status: got %+v, want doc.State = wire.RotationIdle and doc.Version = 1", doc)
 	}
+
 	w.rotation(wire.RotationStart)
 	e.Pass(t.Context())
 	doc := w.status()
 	if doc.Step != wire.StepRoll || doc.From != 1 || doc.To != 2 || doc.Machines != (wire.RotationMachines{All: 2}) || len(doc.Stragglers) != 2 {
 		t.Fatalf("status: got %+v, want a roll from 1 to 2 with both machines straggling", doc)
 	}
+
 	rec := w.through(old, w.creds["machine"], "2")
 	if !strings.Contains(rec.Body.String(), `"want":{"gate":2}`) {
 		t.Fatalf(`through: got %s, want body containing '"want":{"gate":2}'`, rec.Body)
 	}
+
 	fetched := w.do("GET", wire.PathMaterial+"/gate/2", w.creds["machine"], "")
 	var m wire.Material
 	must(t, json.Unmarshal(fetched.Body.Bytes(), &m))
 	if rec = w.through(m.Value, w.creds["machine"], "3"); rec.Code != http.StatusOK || strings.Contains(rec.Body.String(), "want") {
 		t.Fatalf(`through: got status %d, body %s; want status 200 and body without "want"`, rec.Code, rec.Body)
 	}
+
 	// Unknown callers use the old token at two paths.
 	w.through(old, "", "1")
 	w.do("POST", wire.PathEnroll, "", "{}", wire.HeaderGate, old)
 	w.clock.Advance(10 * time.Minute)
 	w.through(old, "x", "1")
 	e.Pass(t.Context())
+
 	doc = w.status()
 	if doc.Step != wire.StepRoll || doc.Machines != (wire.RotationMachines{All: 2, Moved: 1}) || doc.Uses.Count != 4 {
 		t.Fatalf("status: got %+v, want a roll with 1 of 2 machines moved and 4 uses", doc)
@@ -236,21 +258,26 @@ func TestRotationWaitsForStragglersUntilExcluded(t *testing.T) { // R26
 	if len(doc.Stragglers) != 2 || doc.Stragglers[0].Machine != mine || doc.Stragglers[1].Endpoint != wire.PathCheck || doc.Stragglers[1].Uses != 2 {
 		t.Fatalf("stragglers: got %+v, want the member's machine and 2 uses of the check-in route", doc.Stragglers)
 	}
+
 	if doc = w.rotation(wire.RotationLeave, mine); doc.Machines.Left != 1 || !doc.Stragglers[0].Left {
 		t.Fatalf("rotation(wire.RotationLeave, mine): got %+v, want doc.Machines.Left = 1 and doc.Stragglers[0].Left = true", doc)
 	}
+
 	for range 3 { // the unknown caller continues to use the old token
 		e.Pass(t.Context())
 		w.clock.Advance(time.Minute)
 		w.through(old, "x", "1")
 	}
+
 	if e.Pass(t.Context()); w.status().Step != wire.StepProve {
 		t.Fatalf("rotation: got %+v, want the prove step", w.status())
 	}
+
 	w.rotation(wire.RotationLeave, wire.PathCheck)
 	if e.Pass(t.Context()); w.status().State != wire.RotationDone {
 		t.Fatalf("rotation: got %+v, want it done", w.status())
 	}
+
 	if doc = w.status(); doc.Version != 2 || doc.ProvedAt == nil || len(doc.Leave) != 2 {
 		t.Fatalf("status: got %+v, want doc.Version = 2, doc.ProvedAt set and 2 entries in doc.Leave", doc)
 	}
@@ -260,6 +287,7 @@ func TestRotationWaitsForStragglersUntilExcluded(t *testing.T) { // R26
 	if rec := w.through(m.Value, w.creds["machine"], "5"); rec.Code != http.StatusOK {
 		t.Errorf("the new token: %d", rec.Code)
 	}
+
 	if got := w.audited("rotation."); strings.Join(got, " ") != "adopt start roll leave prove leave narrow proved done" {
 		t.Errorf("the audit says %v", got)
 	}
@@ -286,6 +314,7 @@ func TestRotationRefusesMembersAndBadInput(t *testing.T) { // R8, R26
 			t.Errorf("%s: POST request: got status %d, body %s; want status %v", kind, rec.Code, rec.Body, want)
 		}
 	}
+
 	for body, want := range map[string]int{
 		`{"action":"widen"}`: 400, `{}`: 400, `{"action":"leave"}`: 400, `{"action":"leave","leave":["web-1"]}`: 400,
 		`{"action":"leave","leave":["/healthz"]}`: 400, `{"action":"leave","leave":["` + wire.NewMachineID() + `"]}`: 404,
@@ -297,11 +326,13 @@ func TestRotationRefusesMembersAndBadInput(t *testing.T) { // R8, R26
 			t.Errorf("%s: POST request: got status %d, body %s; want status %v", body, rec.Code, rec.Body, want)
 		}
 	}
+
 	open := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	if rec := open.do("POST", wire.PathRotations+"/gate", open.creds["owner"], `{"action":"start"}`); rec.Code != http.StatusConflict ||
 		!strings.Contains(rec.Body.String(), "planed gate new") {
 		t.Errorf("without a gate: %d %s", rec.Code, rec.Body)
 	}
+
 	if rec := w.do("GET", wire.PathRotations+"/nothing", w.creds["owner"], ""); rec.Code != http.StatusNotFound {
 		t.Errorf("GET request: got status %d, body %s; want status 404", rec.Code, rec.Body)
 	}
@@ -319,13 +350,16 @@ func TestAdmitReturnsGateToken(t *testing.T) { // R26
 		}
 		return a.Gate
 	}
+
 	if g := admit(); g == nil || g.Version != 1 || g.Value != old {
 		t.Fatalf("admit: got %+v, want anything but nil, Version = 1 and Value = %v", g, old)
 	}
+
 	w.rotation(wire.RotationStart)
 	if g := admit(); g.Version != 1 {
 		t.Fatalf("while it widens: version %d", g.Version)
 	}
+
 	e.Pass(t.Context())
 	if g := admit(); g.Version != 2 || g.Value == old {
 		t.Fatalf("while it rolls: version %d", g.Version)
@@ -337,12 +371,14 @@ func TestPresentReportsOnlyGateRefusals(t *testing.T) { // R26
 	if refused, err := Present(t.Context(), w.h, old, ""); refused || err != nil {
 		t.Errorf(`Present(w.h, old, ""): got refused %v, error %v; want refused = false and no error`, refused, err)
 	}
+
 	if refused, err := Present(t.Context(), w.h, "wrong", ""); !refused || err != nil {
 		t.Errorf(`Present(w.h, "wrong", ""): got refused %v, error %v; want refused = true and no error`, refused, err)
 	}
 	if n, _ := w.api.Gate.Refused.Now(w.clock.Now(), time.Minute); n != 0 {
 		t.Errorf("%d of the plane's own tries were counted", n)
 	}
+
 	for _, status := range []int{http.StatusServiceUnavailable, http.StatusOK, http.StatusInternalServerError} {
 		h := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })
 		if _, err := Present(t.Context(), h, old, ""); err == nil || errors.Is(err, errUnauthorized) {

@@ -52,8 +52,10 @@ func (a *API) unhealthy() error {
 	if a.Expiry.Refused(a.Now()) {
 		return errExpired
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	if a.Now().Sub(h.pinged).Abs() >= pingEvery {
 		// Do not use the request's context. The result is cached, so a client that disconnects would make the
 		// health check fail for all other clients.
@@ -62,9 +64,11 @@ func (a *API) unhealthy() error {
 		h.failed = a.Store.Ping(ctx) != nil
 		h.pinged = a.Now()
 	}
+
 	if h.failed {
 		return errNoDatabase
 	}
+
 	return nil
 }
 
@@ -93,6 +97,7 @@ func (a *API) MetricsWithoutProfiles() *http.ServeMux {
 		}
 		return 1
 	}))
+
 	mux := http.NewServeMux()
 	// While the database is unreachable, still serve the metrics that do not need it.
 	mux.Handle("GET /metrics", promhttp.HandlerFor(prometheus.Gatherers{own, a.metrics.registry},

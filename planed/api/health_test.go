@@ -31,6 +31,7 @@ func TestHealthFollowsDatabase(t *testing.T) {
 	config.Store = db
 	a := New(config)
 	w.h = a.Handler()
+
 	for i, step := range []struct {
 		err    error
 		status int
@@ -43,6 +44,7 @@ func TestHealthFollowsDatabase(t *testing.T) {
 				t.Fatalf("step %d: status %d after %d pings", i, rec.Code, db.pings)
 			}
 		}
+
 		rec := httptest.NewRecorder()
 		a.MetricsHandler().ServeHTTP(rec, httptest.NewRequest("GET", "/metrics", nil))
 		if !strings.Contains(rec.Body.String(), "\nfleet_healthy "+step.metric) {

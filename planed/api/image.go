@@ -15,6 +15,7 @@ func (a *API) enrollImage(c *call) error {
 	if !ok {
 		return errUnauthorized
 	}
+
 	var req wire.ImageRequest
 	if err := decodeLenient(c.body, &req); err != nil {
 		return err
@@ -22,10 +23,12 @@ func (a *API) enrollImage(c *call) error {
 	if len(req.Sealed) == 0 || len(req.Sealed) > wire.MaxSealedRequest {
 		return bad("sealed must be 1 to %d bytes long", wire.MaxSealedRequest)
 	}
+
 	installation, err := digest("installation_digest", req.InstallationDigest)
 	if err != nil {
 		return err
 	}
+
 	m, err := a.Store.AdmittedAs(c.ctx(), installation, credential.Digest())
 	if err != nil {
 		return err
@@ -33,6 +36,7 @@ func (a *API) enrollImage(c *call) error {
 	if m.Taken && req.MakesNewKeys {
 		return c.answer(wire.EnrollPollAnswer{Status: wire.EnrollTaken})
 	}
+
 	now := a.Now()
 	unknown := secret.New("").Digest() // no code and no poll secret finds the request
 	r := enroll.Request{Installation: installation, Credential: credential.Digest(), Poll: unknown, SealedRequest: req.Sealed,
@@ -45,9 +49,11 @@ func (a *API) enrollImage(c *call) error {
 		}
 		return c.answer(wire.EnrollPollAnswer{Status: wire.EnrollApproved, Machine: m.Machine, Generation: m.Generation, Name: m.Name, Owner: m.Owner})
 	}
+
 	if err := a.Store.Enroll(c.ctx(), unknown, r); err != nil {
 		return err
 	}
+
 	return c.answer(wire.EnrollPollAnswer{Status: wire.EnrollWaiting, PollS: enroll.PollEvery.Seconds()})
 }
 

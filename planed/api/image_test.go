@@ -23,6 +23,7 @@ func TestCopyOfImageIsNotAdmittedByAsking(t *testing.T) { // R7, R8
 			t.Errorf("%d bytes: got %d %s", size, rec.Code, rec.Body)
 		}
 	}
+
 	ask(0, http.StatusBadRequest, "sealed")
 	ask(wire.MaxSealedRequest+1, http.StatusBadRequest, "sealed")
 	ask(wire.MaxSealedRequest, http.StatusOK, `"waiting"`)

@@ -20,6 +20,7 @@ func (a *API) opensForJoining(rt *Route, c *call, value string) (bool, error) {
 	if !wire.IsJoinToken(value) || (rt.Path != wire.PathEnrollImage && rt.Path != wire.PathRotate) {
 		return false, nil
 	}
+
 	admitted, err := a.Store.JoinToken(c.ctx(), secret.Of(value).Digest(), a.Now())
 	if errors.Is(err, store.ErrNotFound) {
 		return false, nil
@@ -27,6 +28,7 @@ func (a *API) opensForJoining(rt *Route, c *call, value string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	caller, _ := a.caller(c.r)
 	return admitted == "" || (rt.Path == wire.PathRotate && caller == admitted), nil
 }

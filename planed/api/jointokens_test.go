@@ -30,6 +30,7 @@ func TestJoinTokenOfImageOpensOnlyJoining(t *testing.T) { // R26
 	token := secret.New(wire.JoinTokenPrefix)
 	request := fmt.Sprintf(`{"digest":%q,"name":"kiosk","key":"k"}`, token.Digest().Hex())
 	own := wire.PathJoinTokens + "/" + token.Digest().Hex()
+
 	joining := []string{wire.PathRotate, wire.PathEnrollImage}
 	for _, step := range []struct {
 		method, path, by, body string
@@ -58,13 +59,16 @@ func TestJoinTokenOfAdmissionServesOneMachineUntilItExpires(t *testing.T) { // R
 	if !answer.JoinToken || answer.Gate != nil {
 		t.Fatalf("want a join token in place of the gate token, got %s", rec.Body)
 	}
+
 	bearer := answer.Machine + "." + credential.Reveal()
 	if opens := w.opened(token, bearer); !slices.Equal(opens, []string{wire.PathRotate}) {
 		t.Errorf("the token opens %v", opens)
 	}
+
 	if opens := w.opened(token, w.creds["machine"]); opens != nil {
 		t.Errorf("the token opens %v for another machine", opens)
 	}
+
 	w.clock.Advance(time.Minute)
 	if opens := w.opened(token, bearer); opens != nil {
 		t.Errorf("the expired token opens %v", opens)
@@ -77,6 +81,7 @@ func TestJobLearnsOfTokenEnd(t *testing.T) {
 	value := secret.New("ft_")
 	token := store.Token{Name: "cron", Owner: "owner", Scopes: []string{"read", "rotate"}, CreatedAt: w.clock.Now(), ExpiresAt: w.clock.Now().Add(30 * day)}
 	must(t, w.store.CreateToken(t.Context(), token, value.Digest(), machine.By{Actor: "person:owner"}))
+
 	for _, step := range []struct {
 		later  time.Duration
 		status int

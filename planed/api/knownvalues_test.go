@@ -25,6 +25,7 @@ var knownValues = sync.OnceValue(func() map[string][]string {
 		wire.OrderInterrupted, wire.OrderCancelled, wire.OrderExpired}
 	noCodes := slices.Concat(orderStates, wireConstants(`OrderWaits\w+`))
 	isNoCode := func(value string) bool { return value != wire.OrderExpiredCode && slices.Contains(noCodes, value) }
+
 	return map[string][]string{
 		"Machine.presence":           presences,
 		"ReleaseMachine.presence":    presences,
@@ -82,6 +83,7 @@ func matchesIn(glob, pattern string) (found []string) {
 			found = append(found, string(match[1]))
 		}
 	}
+
 	slices.Sort(found)
 	return slices.Compact(found)
 }

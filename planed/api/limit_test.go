@@ -44,6 +44,7 @@ func TestMachineCannotRotateFasterThanOncePerInterval(t *testing.T) {
 	r := &rotator{world: w, id: w.id, secret: w.key, generation: 1}
 	first, err := w.store.AuditHead(t.Context())
 	must(t, err)
+
 	limited := 0
 	for range 3600 {
 		for range 2 {
@@ -58,11 +59,13 @@ func TestMachineCannotRotateFasterThanOncePerInterval(t *testing.T) {
 		}
 		w.clock.Advance(time.Second)
 	}
+
 	last, err := w.store.AuditHead(t.Context())
 	must(t, err)
 	if n := last.Seq - first.Seq; limited == 0 || n > 300 {
 		t.Errorf("%d audit entries in an hour, %d requests were refused", n, limited)
 	}
+
 	if row, err := w.store.Machine(t.Context(), w.id); err != nil || w.clock.Now().Sub(row.LastCheck) > time.Minute {
 		t.Errorf("the last check was at %s, now it is %s: %v", row.LastCheck, w.clock.Now(), err)
 	}
@@ -81,6 +84,7 @@ func TestStrangersCannotUseUpTheCreditOfAMachine(t *testing.T) {
 		w.do("POST", wire.PathRotate, wrong, `{"generation":2,"digest":"`+secret.New("").Digest().Hex()+`"}`)
 		w.do("GET", wire.PathMaterial+"/gate/1", wrong, "")
 	}
+
 	r := &rotator{world: w, id: w.id, secret: w.key, generation: 1}
 	for range 3 {
 		if status, _ := r.rotate(); status != http.StatusOK {

@@ -19,6 +19,7 @@ func (a *API) machines(c *call) error {
 	if err != nil {
 		return bad("%s", err)
 	}
+
 	head := wire.Machines{Schema: wire.SchemaMachines, PlaneTime: wire.Time{Time: f.Now}, GateRefused: a.gateRefused(), Machines: []wire.Machine{}}
 	switch {
 	case f.match != "":
@@ -27,6 +28,7 @@ func (a *API) machines(c *call) error {
 	case f.limit > 0:
 		return a.page(c, f, head)
 	}
+
 	return a.listByID(c, f.Selection, head)
 }
 
@@ -41,6 +43,7 @@ func (a *API) page(c *call, f filter, head wire.Machines) error {
 	if err != nil {
 		return err
 	}
+
 	head.Paged = true
 	epoch := a.Store.Epoch()
 	return a.streamList(c, head, func(l *list) error {
@@ -57,9 +60,11 @@ func (a *API) page(c *call, f filter, head wire.Machines) error {
 		if err != nil && !errors.Is(err, errPageFull) {
 			return err
 		}
+
 		if end < len(places) {
 			l.next = places[max(1, end)-1].String()
 		}
+
 		return nil
 	})
 }
@@ -76,6 +81,7 @@ func (a *API) listByID(c *call, sel store.Selection, head wire.Machines) error {
 	if err != nil {
 		return err
 	}
+
 	return a.stream(c, head, func(add func(any) error) error {
 		send := func(r *machine.Row) error {
 			current, epoch := sel, a.Store.Epoch()
@@ -84,9 +90,11 @@ func (a *API) listByID(c *call, sel store.Selection, head wire.Machines) error {
 			}
 			return add(r.View(a.Policy, epoch, current.Now))
 		}
+
 		if len(places) == maxSorted {
 			return a.Store.EachMachine(c.ctx(), send)
 		}
+
 		slices.SortFunc(places, byID)
 		return a.Store.ReadMachines(c.ctx(), store.Selection{}, places, send)
 	})

@@ -29,6 +29,7 @@ func listWorld(t testing.TB, n int, labels map[string]string) *world {
 			}
 		})
 	}
+
 	group.Wait()
 	return w
 }
@@ -47,6 +48,7 @@ func TestPagesContainEachMachineOnce(t *testing.T) {
 	for i := range naming.MaxLabels {
 		large[fmt.Sprintf("%063d", i)] = strings.Repeat("x", 63)
 	}
+
 	w := listWorld(t, 500, large)
 	for limit, wantPages := range map[int]int{100: 6, 251: 2, 1000: 2} { // with the limit 1000, pageBytes ends the first page
 		var places []wire.MachinePlace
@@ -58,6 +60,7 @@ func TestPagesContainEachMachineOnce(t *testing.T) {
 			}
 			after = doc.Next
 		}
+
 		if pages != wantPages || len(places) != 502 || !slices.IsSortedFunc(places, wire.MachinePlace.Compare) || len(slices.Compact(places)) != 502 {
 			t.Errorf("limit %d: %d machines in %d pages", limit, len(places), pages)
 		}
@@ -83,17 +86,20 @@ func TestNamesAreCompletedAndResolved(t *testing.T) {
 			t.Errorf("%s: completion: got %+v, want the words of this case", path, got)
 		}
 	}
+
 	if got := fetch[wire.Words](w, "GET", wire.PathNames, ""); len(got.Words) != 111 {
 		t.Errorf("all names: %+v", got)
 	}
 	if doc := fetch[wire.Machines](w, "GET", "/v1/machines?match=web", ""); len(doc.Machines) != 100 || doc.More != 11 {
 		t.Errorf("%d machines and %d more", len(doc.Machines), doc.More)
 	}
+
 	for _, typo := range []string{"wbe-007", "WEB-007", "web007", "webb-007", "wab-007"} {
 		if doc := fetch[wire.Machines](w, "GET", "/v1/machines?match="+typo, ""); !slices.Equal(doc.Similar, []string{"web-007"}) {
 			t.Errorf(`%s: doc.Similar = %v, want ["web-007"]`, typo, doc.Similar)
 		}
 	}
+
 	found := fetch[wire.Resolved](w, "POST", wire.PathResolve, `{"words":["web-007","web-11","web","nobody","`+w.id+`","`+wire.NewMachineID()+`"]}`).Found
 	if len(found) != 3 || found[0].Machine.Name != "web-007" || found[1].Machine.Name != "web-110" || found[2].Machine.ID != w.id {
 		t.Errorf("resolved machines: got %+v, want web-007, web-110 and the test's own", found)
@@ -105,6 +111,7 @@ func TestPlaneFindsMachinesWithLaterList(t *testing.T) { // R46
 	body, err := json.Marshal(wire.CheckBody{Lifecycle: wire.Lifecycle{State: "running"}, SignerKinds: &wire.SignerKinds{Team: &wire.TeamReport{Number: 5}}})
 	must(t, err)
 	w.check(w.id, w.key, "instance=a; seq=1", string(body))
+
 	for _, word := range []string{w.id, "*"} {
 		for above, want := range map[string]int{"4": 1, "5": 0} {
 			found := fetch[wire.Resolved](w, "POST", wire.PathResolve+"?list_above="+above, `{"signers":true,"words":["`+word+`"]}`).Found
@@ -125,6 +132,7 @@ func TestBadListRequestsAreRefused(t *testing.T) {
 			t.Errorf("%s: GET request: got status %d, body %s; want status 400", query, rec.Code, rec.Body)
 		}
 	}
+
 	longest := strings.Repeat(`,"`+strings.Repeat("x", 63)+`"`, wire.MaxResolve)[1:]
 	for words, want := range map[string]int{`""`: 400, `"a b"`: 400, longest: 200, longest + `,"a"`: 400} {
 		if rec := w.do("POST", wire.PathResolve, w.creds["owner"], `{"words":[`+words+`]}`); rec.Code != want {
@@ -137,6 +145,7 @@ func FuzzListQuery(f *testing.F) {
 	for _, query := range append(badListQueries, "limit=1&after=web/m_aaaaaaaaaaaaaaaaaaaaaaaaaa", "match=wbe&selector=a!=b") {
 		f.Add(query)
 	}
+
 	w := listWorld(f, 3, nil)
 	f.Fuzz(func(t *testing.T, query string) {
 		if w.t = t; strings.ContainsFunc(query, func(r rune) bool { return r <= ' ' || r == 0x7f }) {
@@ -154,15 +163,18 @@ func TestMemberDeletesOnlyOwnOfManyMachines(t *testing.T) { // R8, R23
 		rec := w.do("POST", wire.PathDeletions, w.creds["member"], `{"machines":["`+strings.Join(ids, `","`)+`"]}`)
 		return rec.Code, rec.Body.String()
 	}
+
 	for _, ids := range [][]string{{w.mine, "web"}, slices.Repeat([]string{w.mine}, wire.MaxDeletions+1)} {
 		if code, body := remove(ids...); code != http.StatusBadRequest {
 			t.Errorf("remove(ids): got status %v, body %v; want status 400", code, body)
 		}
 	}
+
 	if code, body := remove(w.id, w.mine, w.mine, wire.NewMachineID()); strings.Count(body, `"m_`) != 1 ||
 		!strings.Contains(body, w.mine) || w.store.CountMachines() != 1 {
 		t.Errorf("remove: got code %v, body %q; want only the member's own machine deleted", code, body)
 	}
+
 	for range quotaLeast/wire.MaxDeletions + 1 {
 		if code, _ := remove(slices.Repeat([]string{w.id}, wire.MaxDeletions)...); code == http.StatusTooManyRequests {
 			return

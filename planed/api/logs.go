@@ -28,10 +28,12 @@ func (a *API) takeLog(c *call) (wire.LogReceipt, error) {
 	if !a.Store.Known(from.Machine, from.Presented) {
 		return wire.LogReceipt{}, errUnauthorized
 	}
+
 	request, err := time.Parse(time.RFC3339, q.Get("request"))
 	if err != nil {
 		return wire.LogReceipt{}, bad(`"request" must be a time such as 2026-01-02T03:04:05Z`)
 	}
+
 	did, err := a.Store.UploadLog(c.ctx(), store.LogUpload{MachineRequest: from, Request: request,
 		Content: func() ([]byte, bool, error) {
 			text, err := logtext.Unpack(c.body)
@@ -44,6 +46,7 @@ func (a *API) takeLog(c *call) (wire.LogReceipt, error) {
 	if err != nil {
 		return wire.LogReceipt{}, err
 	}
+
 	a.usedBy(c, from.Machine, did.Standing)
 	return wire.LogReceipt{Machine: from.Machine, Stored: did.Stored}, standing(did.Standing, from.Machine)
 }
@@ -54,10 +57,12 @@ func (a *API) uploadedLog(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	log, err := a.Store.Log(c.ctx(), id, c.by(), a.Now())
 	if err != nil {
 		return notFound(err, id)
 	}
+
 	text, err := logtext.Unpack(log.Packed)
 	return c.answerOr(wire.Log{Schema: wire.SchemaLog, Machine: id, RequestedAt: wire.Time{Time: log.RequestedAt},
 		UploadedAt: wire.Time{Time: log.UploadedAt}, ExpiresAt: wire.Time{Time: log.UploadedAt.Add(wire.LogLife)},

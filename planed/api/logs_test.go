@@ -18,6 +18,7 @@ func TestBadUploadsLeaveRequestOpen(t *testing.T) { // R16, R18
 	w.do("POST", at+"/requests", w.creds["token:logs"], `{"kind":"logs","lines":7}`)
 	good, _ := logtext.Pack([]byte("2026-01-02T03:04:05.000Z cannot reach 192.0.2.1:443\n"))
 	full, _ := logtext.Pack([]byte(strings.Repeat("\n", wire.MaxLog)))
+
 	const request = "2026-01-02T03:04:05Z"
 	for i, c := range []struct {
 		request, body string
@@ -37,11 +38,13 @@ func TestBadUploadsLeaveRequestOpen(t *testing.T) { // R16, R18
 			t.Errorf("upload %d: %d %s", i, rec.Code, rec.Body)
 		}
 	}
+
 	var log wire.Log
 	must(t, json.Unmarshal(w.do("GET", at+"/log", w.creds["owner"], "").Body.Bytes(), &log))
 	if log.Text != "2026-01-02T03:04:05.000Z cannot reach [address]\n" {
 		t.Errorf(`log = %+v, want log.Text = "2026-01-02T03:04:05.000Z cannot reach [address]\n"`, log)
 	}
+
 	rec := httptest.NewRecorder()
 	w.api.MetricsHandler().ServeHTTP(rec, httptest.NewRequest("GET", "/metrics", nil))
 	for _, want := range []string{`"stored"} 1`, `"ignored"} 1`, `"refused"} 4`} {

@@ -31,10 +31,12 @@ func (a *API) machine(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	r, err := a.Store.Machine(c.ctx(), id)
 	if err != nil {
 		return notFound(err, id)
 	}
+
 	m := a.view(r)
 	m.SealedAudienceKey = r.SealedAudienceKey()
 	a.reportPolling(c, id)
@@ -55,6 +57,7 @@ func (a *API) admit(c *call, req wire.AdmitRequest) error {
 	if err != nil || inst.IsZero() {
 		return bad("installation_digest must be 64 hexadecimal digits")
 	}
+
 	cred, err := secret.ParseDigest(req.CredentialDigest)
 	if err != nil || cred.IsZero() {
 		return bad("credential_digest must be 64 hexadecimal digits")
@@ -62,11 +65,13 @@ func (a *API) admit(c *call, req wire.AdmitRequest) error {
 	if cred == (secret.Text{}).Digest() || inst == (secret.Text{}).Digest() {
 		return bad("a digest in the request is the SHA-256 of an empty secret") // R24
 	}
+
 	if req.Name != "" {
 		if err := checkName(req.Name); err != nil {
 			return err
 		}
 	}
+
 	if err := checkLabels(req.Labels, nil); err != nil {
 		return err
 	}
@@ -76,21 +81,26 @@ func (a *API) admit(c *call, req wire.AdmitRequest) error {
 	if req.ServiceManager != "" && wire.CheckName(req.ServiceManager) != nil {
 		return bad("service_manager: %s", wire.ErrName)
 	}
+
 	if req.ExpiresS < 0 || req.ExpiresS > wire.MaxAdmissionLife.Seconds() {
 		return bad("expires_s must be from 0 to %.0f", wire.MaxAdmissionLife.Seconds())
 	}
+
 	var expires time.Time
 	if req.ExpiresS > 0 {
 		expires = a.Now().Add(time.Duration(req.ExpiresS * float64(time.Second)))
 	}
+
 	joinToken, err := a.admissionToken(req)
 	if err != nil {
 		return err
 	}
+
 	by, err := a.touched(c, req.Touch, wire.AdmitSubject(inst.Hex(), cred.Hex()))
 	if err != nil {
 		return err
 	}
+
 	did, err := a.Store.Admit(c.ctx(), machine.Admission{
 		By: by, Installation: inst, Credential: cred, Name: req.Name, Labels: req.Labels,
 		Scope: req.Scope, ServiceManager: req.ServiceManager, ExpiresAt: expires, JoinToken: joinToken,
@@ -98,12 +108,14 @@ func (a *API) admit(c *call, req wire.AdmitRequest) error {
 	if err != nil {
 		return err
 	}
+
 	r := did.Row
 	answer := wire.AdmitAnswer{Machine: r.ID, Generation: r.Credential.Generation, Status: admission(did.Outcome), Name: r.Name, Owner: r.Owner}
 	answer.JoinToken = !joinToken.IsZero() && did.Outcome == machinecred.Made
 	if !answer.JoinToken {
 		answer.Gate = a.gateValue()
 	}
+
 	return c.answer(answer)
 }
 
@@ -134,6 +146,7 @@ func checkLabels(set map[string]string, remove []string) error {
 	if err := naming.CheckLabels(set); err != nil {
 		return bad("%s", err)
 	}
+
 	for _, k := range remove {
 		if wire.CheckName(k) != nil {
 			return bad("label %.64q: %s", k, wire.ErrName)
@@ -142,6 +155,7 @@ func checkLabels(set map[string]string, remove []string) error {
 			return bad("label %s cannot be both set and removed in one request", k)
 		}
 	}
+
 	return nil
 }
 
@@ -151,12 +165,14 @@ func (a *API) edit(c *call, ch store.Change) (*machine.Row, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	ch.By, ch.At = c.by(), a.Now()
 	if ch.Transfer != nil {
 		if ch.By, err = a.vouched(c); err != nil {
 			return nil, err
 		}
 	}
+
 	r, err := a.Store.Edit(c.ctx(), id, ch)
 	return r, notFound(err, id)
 }
@@ -217,9 +233,11 @@ func (a *API) ask(c *call, req wire.AskRequest) error {
 	if req.Lines < 0 || req.Lines > wire.MaxLogLines {
 		return bad("lines must be from 0 to %d", wire.MaxLogLines)
 	}
+
 	if req.Lines > 0 && req.Kind != wire.RequestLogs {
 		return bad(`"lines" can be used only if "kind" is "logs"`)
 	}
+
 	older := req.OlderThanS
 	if !(older >= 0 && older <= maxAge.Seconds()) {
 		return bad("older_than_s must be from 0 to %g", maxAge.Seconds())
@@ -227,6 +245,7 @@ func (a *API) ask(c *call, req wire.AskRequest) error {
 	if older > 0 && req.Kind != wire.RequestRotate {
 		return bad(`"older_than_s" can be used only if "kind" is "rotate"`)
 	}
+
 	kind, err := machine.ParseKind(req.CredentialKind)
 	switch {
 	case err != nil:
@@ -236,6 +255,7 @@ func (a *API) ask(c *call, req wire.AskRequest) error {
 	case kind == machinecred.MutualTLS && a.MTLSURL == "":
 		return errNoMTLS
 	}
+
 	return a.editAndShow(c, store.Change{
 		Ask: &machine.Wish{Kind: req.Kind, Lines: req.Lines, OlderThan: time.Duration(older * float64(time.Second)), CredentialKind: kind},
 	})

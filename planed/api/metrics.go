@@ -56,12 +56,14 @@ func newMetrics(st store.Store, p machine.Policy, certificateLife time.Duration,
 	} {
 		m.checks[s] = checks.WithLabelValues(name)
 	}
+
 	m.checkFailed = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "fleet_checks_failed_total", Help: "Check-ins that failed because of an error in the plane."})
 	rotations := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "fleet_rotations_total",
 		Help: "Credential rotations: generations that were staged, and generations that were confirmed by their first use.",
 	}, []string{"step"})
+
 	m.staged, m.confirmed = rotations.WithLabelValues("staged"), rotations.WithLabelValues("confirmed")
 	certificates := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "fleet_certificates_total", Help: "Requests for machine certificates, by result."}, []string{"result"})
@@ -76,11 +78,13 @@ func newMetrics(st store.Store, p machine.Policy, certificateLife time.Duration,
 		Name: "fleet_gate_retiring_uses_total", Help: "Uses of the retiring gate token, by authenticated machines and by unknown callers."}, []string{"caller"})
 	m.retiringMachine, m.retiringUnknown = retiring.WithLabelValues("machine"), retiring.WithLabelValues("unknown")
 	m.unknown = m.requests.WithLabelValues("unknown", "404")
+
 	m.refusals = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "fleet_refusals_total", Help: "Refused requests, by error code."}, []string{"code"})
 	for _, code := range codes {
 		m.refusals.WithLabelValues(code)
 	}
+
 	skew := prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "fleet_clock_skew_seconds", Help: "Clock difference between a machine and the plane, at each accepted check-in.",
 		Buckets: []float64{0.1, 1, 10, 60, 600, 3600, 86400, 30 * 86400, 365 * 86400}}, []string{"way"})
@@ -96,10 +100,12 @@ func newMetrics(st store.Store, p machine.Policy, certificateLife time.Duration,
 	for _, state := range []string{wire.OrderWaiting, wire.OrderRunning, wire.OrderDone, wire.OrderRefused, wire.OrderInterrupted} {
 		orders.WithLabelValues(state)
 	}
+
 	uploads := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "fleet_log_uploads_total",
 		Help: "Uploads of logs, by result: stored, ignored (no matching request for logs was open), or refused.",
 	}, []string{"result"})
+
 	m.uploads.stored, m.uploads.ignored, m.uploads.refused = uploads.WithLabelValues(
 		"stored"), uploads.WithLabelValues("ignored"), uploads.WithLabelValues("refused")
 	m.registry.MustRegister(orders, uploads, &openOrders{st}, checks, m.checkFailed, rotations, certificates, &pending{st, p},
@@ -254,11 +260,13 @@ func (c *steps) collect(ctx context.Context, ch chan<- prometheus.Metric, e *rot
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, append([]string{kind}, labels...)...)
 	}
+
 	s, err := e.Store.RotationState(ctx, kind)
 	if err != nil {
 		ch <- prometheus.NewInvalidMetric(stepDesc, err)
 		return
 	}
+
 	in, stepAge, age, behind := wire.RotationIdle, 0.0, 0.0, 0
 	if s.Running() {
 		in = s.Run.Step
@@ -269,6 +277,7 @@ func (c *steps) collect(ctx context.Context, ch chan<- prometheus.Metric, e *rot
 		}
 		behind = tally.Behind
 	}
+
 	for _, step := range []string{wire.RotationIdle, wire.StepWiden, wire.StepRoll, wire.StepProve, wire.StepNarrow} {
 		v := 0.0
 		if step == in {
@@ -276,6 +285,7 @@ func (c *steps) collect(ctx context.Context, ch chan<- prometheus.Metric, e *rot
 		}
 		gauge(stepDesc, v, step)
 	}
+
 	gauge(stepAgeDesc, stepAge)
 	gauge(ageDesc, age)
 	gauge(stragglersDesc, float64(behind))
@@ -310,6 +320,7 @@ func (c *expiries) Collect(ch chan<- prometheus.Metric) {
 	if err != nil {
 		return
 	}
+
 	expired := n.Within[0]
 	ch <- prometheus.MustNewConstMetric(overdueDesc, prometheus.GaugeValue, float64(n.Within[len(expiryBounds)]-expired))
 	buckets := make(map[float64]uint64, len(expiryBounds))

@@ -20,6 +20,7 @@ func TestRefusalsAreCountedByCode(t *testing.T) { // R22
 			t.Errorf("%s has no counter before it happens", code)
 		}
 	}
+
 	mark := "instance=a; seq=1"
 	w.check(w.id, secret.New("fm_"), mark, `{}`)                                         // unauthorized
 	w.check("m_aaaaaaaaaaaaaaaaaaaaaaaaaa", w.key, mark, `{}`)                           // unauthorized
@@ -33,10 +34,12 @@ func TestRefusalsAreCountedByCode(t *testing.T) { // R22
 	w.do("GET", wire.PathMachines+"/m_bbbbbbbbbbbbbbbbbbbbbbbbbb", w.creds["owner"], "") // not_found
 	w.clock.Advance(rightschange.Recent)
 	w.do("POST", wire.PathPersons, w.creds["owner"], `{"name":"mo","role":"member"}`) // refused with the code signature_required
+
 	out := w.metrics()
 	if counted := strings.Count(out, "fleet_refusals_total{"); counted != len(codes) {
 		t.Errorf("there are counters for %d codes, but %d had one before they happened", counted, len(codes))
 	}
+
 	for code, n := range map[string]string{
 		wire.CodeSignatureRequired: "1",
 		wire.CodeUnauthorized:      "2",
@@ -64,6 +67,7 @@ func TestClockSkewIsMeasuredForAcceptedChecks(t *testing.T) { // R18, R27
 			t.Fatalf("%v: check: got status %d, want status 200", off, rec.Code)
 		}
 	}
+
 	w.check(w.id, w.key, "instance=a; seq=2", `{}`)     // this check does not report a clock
 	w.check(w.id, secret.New("fm_"), at(time.Hour), "") // unknown secret
 	out := w.metrics()

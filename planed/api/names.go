@@ -29,9 +29,11 @@ func (a *API) match(c *call, f filter, doc *wire.Machines) error {
 		}
 		return err
 	}
+
 	sel := f.Selection
 	places, retired, err := a.named(c.ctx(), &sel, f.match, true, maxCandidates)
 	doc.Retired = retired
+
 	switch {
 	case err != nil:
 		return err
@@ -47,6 +49,7 @@ func (a *API) match(c *call, f filter, doc *wire.Machines) error {
 		}
 		doc.More = max(0, census.All-maxCandidates)
 	}
+
 	slices.SortFunc(places, byID)
 	return a.Store.ReadMachines(c.ctx(), sel, places, func(r *machine.Row) error {
 		doc.Machines = append(doc.Machines, a.view(r))
@@ -63,10 +66,12 @@ func (a *API) named(ctx context.Context, sel *store.Selection, word string, orPr
 	if err != nil || len(places) > 0 || !orPrefix {
 		return places, false, err
 	}
+
 	retired, err = a.Store.IsRetired(ctx, word)
 	if err != nil || retired {
 		return nil, retired, err
 	}
+
 	sel.Name, sel.Prefix = "", word
 	places, err = a.Store.FindMachines(ctx, *sel, wire.MachinePlace{}, limit)
 	return places, false, err
@@ -81,6 +86,7 @@ func (a *API) resolve(c *call, req wire.ResolveRequest) error {
 	if len(req.Words) > wire.MaxResolve {
 		return bad(`"words" must have at most %d elements`, wire.MaxResolve)
 	}
+
 	above := c.r.URL.Query().Get("list_above")
 	if above != "" && slices.Equal(req.Words, []string{"*"}) {
 		all, err := a.Store.FindMachines(c.ctx(), store.Selection{}, wire.MachinePlace{}, math.MaxInt)
@@ -92,15 +98,18 @@ func (a *API) resolve(c *call, req wire.ResolveRequest) error {
 			req.Words = append(req.Words, place.ID)
 		}
 	}
+
 	for _, word := range req.Words {
 		if !wire.IsMachineID(word) && wire.CheckName(word) != nil {
 			return bad("%.64q is not a machine ID or name", word)
 		}
 	}
+
 	number, err := strconv.ParseInt(above, 10, 64)
 	if above != "" && (err != nil || !req.Signers) {
 		return bad(`"list_above" must be a number and requires "signers"`)
 	}
+
 	return a.stream(c, wire.Resolved{Schema: wire.SchemaResolved, Found: []wire.ResolvedWord{}}, func(add func(any) error) (err error) {
 		for _, word := range req.Words {
 			var sel store.Selection
@@ -125,6 +134,7 @@ func (a *API) resolve(c *call, req wire.ResolveRequest) error {
 				return err
 			}
 		}
+
 		return nil
 	})
 }

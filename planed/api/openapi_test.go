@@ -26,9 +26,11 @@ func TestOpenAPIDescribesEveryRoute(t *testing.T) {
 		}
 		doc.AddOperation(rt.Path, rt.Method, o.describe(rt, types))
 	}
+
 	if len(operations) != len(Routes) {
 		t.Errorf("operations_test.go describes %d routes, but the plane has %d", len(operations), len(Routes))
 	}
+
 	doc.Components.Responses["Error"].Value.Content = types.content(wire.Error{})
 	doc.Components.Schemas = openapi3.Schemas(types)
 	want, err := json.MarshalIndent(doc, "", "  ")
@@ -46,6 +48,7 @@ func emptyDocument() *openapi3.T {
 	failure := openapi3.NewResponse().WithDescription("A refusal or a failure. Repeat a request that got 429 or 503 after the time in Retry-After.")
 	failure.Headers = openapi3.Headers{"Retry-After": {Value: &openapi3.Header{
 		Parameter: openapi3.Parameter{Description: "Seconds to wait.", Schema: openapi3.NewIntegerSchema().NewRef()}}}}
+
 	return &openapi3.T{
 		OpenAPI: "3.0.3",
 		Info: &openapi3.Info{Title: "fleet control plane", Version: "1", License: &openapi3.License{Name: "Apache-2.0"},
@@ -77,6 +80,7 @@ func (o operation) describe(rt Route, types schemas) *openapi3.Operation {
 	for _, m := range pathParameter.FindAllStringSubmatch(rt.Path, -1) {
 		out.AddParameter(openapi3.NewPathParameter(m[1]).WithSchema(openapi3.NewStringSchema()))
 	}
+
 	for _, name := range o.parameters {
 		p := openapi3.NewQueryParameter(name)
 		if strings.HasPrefix(name, "Fleet-") {
@@ -84,14 +88,17 @@ func (o operation) describe(rt Route, types schemas) *openapi3.Operation {
 		}
 		out.AddParameter(p.WithDescription(parameters[name]).WithSchema(openapi3.NewStringSchema()).WithRequired(name == "request"))
 	}
+
 	if o.request != nil {
 		out.RequestBody = &openapi3.RequestBodyRef{Value: &openapi3.RequestBody{
 			Required: true, Description: fmt.Sprintf("At most %d bytes.", rt.MaxBody), Content: types.content(o.request)}}
 	}
+
 	out.AddResponse(http.StatusOK, openapi3.NewResponse().WithDescription("Success.").WithContent(types.content(o.answer)))
 	if rt.Path == wire.PathCheck {
 		describeShortCheck(out)
 	}
+
 	out.Responses.Set("default", &openapi3.ResponseRef{Ref: "#/components/responses/Error"})
 	return out
 }
@@ -131,6 +138,7 @@ func describeCaller(rt Route, out *openapi3.Operation) {
 	case AnyOne:
 		anyOf = append(anyOf, openapi3.SecurityRequirement{"token": {}})
 	}
+
 	if rt.Who.gated() {
 		anyOf[0].Authenticate("gate")
 	}
@@ -150,6 +158,7 @@ var strictDocument = sync.OnceValues(func() (*openapi3.T, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, s := range doc.Components.Schemas {
 		s.Value.AdditionalProperties.Has = new(false)
 		for name, field := range s.Value.Properties {
@@ -158,6 +167,7 @@ var strictDocument = sync.OnceValues(func() (*openapi3.T, error) {
 			}
 		}
 	}
+
 	return doc, nil
 })
 
@@ -169,13 +179,16 @@ func matchOpenAPI(t testing.TB, r *http.Request, body string, rec *httptest.Resp
 	if route == "" { // a check does not go through the router
 		route = r.Method + " " + r.URL.Path
 	}
+
 	if _, known := operations[route]; !known || rec.Code != http.StatusOK || rec.Body.Len() > 16<<10 {
 		return
 	}
+
 	doc, err := strictDocument()
 	must(t, err)
 	method, path, _ := strings.Cut(route, " ")
 	o := doc.Paths.Value(path).GetOperation(method)
+
 	match := func(part string, c openapi3.Content, text []byte) {
 		if m := c["application/json"]; m != nil {
 			var v any
@@ -185,6 +198,7 @@ func matchOpenAPI(t testing.TB, r *http.Request, body string, rec *httptest.Resp
 			}
 		}
 	}
+
 	match("answer", o.Responses.Status(http.StatusOK).Value.Content, rec.Body.Bytes())
 	// Do not validate the requests of fuzz tests and machines. The plane tolerates more than the document allows:
 	// null values, and unknown fields and parameters from a machine.
@@ -194,6 +208,7 @@ func matchOpenAPI(t testing.TB, r *http.Request, body string, rec *httptest.Resp
 	if o.RequestBody != nil {
 		match("request", o.RequestBody.Value.Content, []byte(body))
 	}
+
 	for name := range r.URL.Query() {
 		if o.Parameters.GetByInAndName("query", name) == nil {
 			t.Errorf("openapi.json lacks the parameter %q of %s", name, route)

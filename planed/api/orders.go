@@ -53,6 +53,7 @@ func checkSubmission(s *wire.OrderSubmission, now time.Time) error {
 	case s.ExpiresAt.Sub(now) > wire.MaxOrderLife+time.Hour: // allow an extra hour in case the submitter's clock is fast
 		return bad("the order expires at %s, but an order is valid for at most %d days", s.ExpiresAt, int(wire.MaxOrderLife/(24*time.Hour)))
 	}
+
 	return nil
 }
 
@@ -62,10 +63,12 @@ func (a *API) submitOrder(c *call, s wire.OrderSubmission) error {
 	if s.InTurn || s.Repair || !s.NotBefore.IsZero() || !s.Window.IsZero() {
 		return bad(`only %s accepts "in_turn", "repair", "not_before" and "window"`, wire.PathBatches)
 	}
+
 	now := a.Now()
 	if err := checkSubmission(&s, now); err != nil {
 		return err
 	}
+
 	o, created, err := a.Store.SubmitOrder(c.ctx(), &s, c.by(), now)
 	if err != nil {
 		return refusedOrder(err, s.Machine, s.ID)
@@ -73,6 +76,7 @@ func (a *API) submitOrder(c *call, s wire.OrderSubmission) error {
 	if created {
 		a.metrics.orders.submitted.Inc()
 	}
+
 	return a.showOrder(c, o)
 }
 
@@ -91,11 +95,13 @@ func (a *API) orderViews(c *call, orders []*order.Order) ([]wire.OrderRecord, er
 	for i, o := range orders {
 		ids[i] = o.Machine
 	}
+
 	slices.Sort(ids)
 	rows, err := a.Store.MachinesByID(c.ctx(), slices.Compact(ids))
 	if err != nil {
 		return nil, err
 	}
+
 	now, opened := a.Now(), a.Store.Epoch().Opened
 	views := make([]wire.OrderRecord, len(orders))
 	for i, o := range orders {
@@ -109,6 +115,7 @@ func (a *API) orderViews(c *call, orders []*order.Order) ([]wire.OrderRecord, er
 			views[i] = o.View(&m, m.Name, now, opened)
 		}
 	}
+
 	return views, nil
 }
 
@@ -150,12 +157,14 @@ func parseOrderFilter(q url.Values) (store.OrderFilter, error) {
 	if err != nil {
 		return f, err
 	}
+
 	switch f.State {
 	case "", wire.OrderWaiting, wire.OrderClaimed, wire.OrderRunning, wire.OrderDone,
 		wire.OrderRefused, wire.OrderInterrupted, wire.OrderCancelled, wire.OrderExpired:
 	default:
 		return f, fmt.Errorf("%.64q is not a valid order state", f.State)
 	}
+
 	switch {
 	case f.Machine != "" && !wire.IsMachineID(f.Machine):
 		return f, fmt.Errorf("%.64q is not a machine ID", f.Machine)
@@ -172,20 +181,24 @@ func parseOrderFilter(q url.Values) (store.OrderFilter, error) {
 	case f.Submitter != "" && wire.CheckName(f.Submitter) != nil:
 		return f, fmt.Errorf("submitter: %s", wire.ErrName)
 	}
+
 	f.Failed = failed == "true"
 	f.Unresolved = unresolved == "true"
 	f.Relays = relays == "true"
 	if f.Since, err = parseQueryTime("since", since); err != nil {
 		return f, err
 	}
+
 	if f.EndedSince, err = parseQueryTime("ended_since", endedSince); err != nil {
 		return f, err
 	}
+
 	if after != "" {
 		if f.Before, err = strconv.ParseUint(after, 10, 64); err != nil || f.Before == 0 {
 			return f, errors.New(`the parameter "after" must be the value of "next" from the previous page`)
 		}
 	}
+
 	return f, nil
 }
 
@@ -195,15 +208,18 @@ func (a *API) orders(c *call) error {
 	if err != nil {
 		return bad("%s", err)
 	}
+
 	f.Now = a.Now()
 	all, next, err := a.Store.Orders(c.ctx(), f, c.by())
 	if err != nil {
 		return err
 	}
+
 	out := wire.Orders{Schema: wire.SchemaOrders}
 	if next != 0 {
 		out.Next = strconv.FormatUint(next, 10)
 	}
+
 	out.Orders, err = a.orderViews(c, all)
 	return c.answerOr(out, err)
 }
@@ -230,6 +246,7 @@ func (a *API) order(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	all, _, err := a.Store.Orders(c.ctx(), store.OrderFilter{Machine: machine, ID: id, Limit: 1, Now: a.Now()}, c.by())
 	if err != nil {
 		return err
@@ -237,6 +254,7 @@ func (a *API) order(c *call) error {
 	if len(all) == 0 {
 		return noOrder(machine, id)
 	}
+
 	return a.showOrder(c, all[0])
 }
 
@@ -246,11 +264,13 @@ func (a *API) cancelOrder(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	var req wire.OrderCancellation
 	var code string
 	if json.Unmarshal(c.body, &req) == nil && req.Outdated { // the route accepts any body
 		code = wire.OrderOutdated
 	}
+
 	o, err := a.Store.CancelOrder(c.ctx(), machine, id, code, c.by(), a.Now())
 	if errors.Is(err, store.ErrNotFound) {
 		return noOrder(machine, id)
@@ -258,6 +278,7 @@ func (a *API) cancelOrder(c *call) error {
 	if err != nil {
 		return refusedOrder(err, machine, id)
 	}
+
 	return a.showOrder(c, o)
 }
 
@@ -292,6 +313,7 @@ func refusedOrder(err error, machine, id string) error {
 	case !errors.Is(err, order.ErrEnded):
 		return notFound(err, machine)
 	}
+
 	r.detail.Message = err.Error()
 	return r
 }
@@ -317,23 +339,28 @@ func (a *API) claimOrder(c *call) error {
 	if len(req.Stopped) > wire.MaxStops {
 		return bad(`"stopped" can have at most %d elements`, wire.MaxStops)
 	}
+
 	if err := a.verifyStore(c.ctx()); err != nil {
 		return err
 	}
+
 	from := a.machineRequest(c)
 	did, err := a.Store.ClaimOrder(c.ctx(), from, order.ClaimOf(&req))
 	if err != nil {
 		return err
 	}
+
 	a.usedBy(c, from.Machine, did.Standing)
 	if err := standing(did.Standing, from.Machine); err != nil {
 		return err
 	}
+
 	c.freshReceipt = did.NeedsReceipt
 	out := wire.OrderOffer{More: did.More, NextS: did.Next.Seconds(), Batches: true, Stops: did.Stops, Recalls: did.Recalls}
 	if did.Order == nil && len(did.Stops) == 0 {
 		a.metrics.orders.emptyClaims.Inc()
 	}
+
 	if o := did.Order; o != nil {
 		a.metrics.orders.claimed.Inc()
 		out.ID = o.ID
@@ -342,6 +369,7 @@ func (a *API) claimOrder(c *call) error {
 		out.Sealed = did.Sealed
 		out.LeaseS = order.Lease.Seconds()
 	}
+
 	return c.answer(out)
 }
 
@@ -354,6 +382,7 @@ func (a *API) reportOrder(c *call) error {
 	if err := decodeLenient(c.body, &r); err != nil {
 		return err
 	}
+
 	switch r.State {
 	case wire.OrderWaiting, wire.OrderRefused:
 		if r.Code == "" {
@@ -367,6 +396,7 @@ func (a *API) reportOrder(c *call) error {
 	default:
 		return bad("%.64q is not a state that a machine can report", r.State)
 	}
+
 	return a.takeReport(c, &r)
 }
 
@@ -374,19 +404,23 @@ func (a *API) takeReport(c *call, r *wire.OrderReport) error {
 	if r != nil && !a.Member.OthersHave(wire.FeatureProofs) { // see features
 		r.Proof = wire.ResultProof{}
 	}
+
 	id := c.r.PathValue("id")
 	if !wire.IsOrderID(id) {
 		return bad("%.64q is not an order ID", id)
 	}
+
 	from := a.machineRequest(c)
 	did, err := a.Store.ReportOrder(c.ctx(), from, id, r)
 	if err != nil {
 		return err
 	}
+
 	a.usedBy(c, from.Machine, did.Standing)
 	if err := standing(did.Standing, from.Machine); err != nil {
 		return err
 	}
+
 	var out wire.OrderLease
 	if o := did.Order; o != nil {
 		if did.Changed {
@@ -400,5 +434,6 @@ func (a *API) takeReport(c *call, r *wire.OrderReport) error {
 			out.CheckInS = left.Seconds()
 		}
 	}
+
 	return c.answer(out)
 }

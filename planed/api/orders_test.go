@@ -32,10 +32,12 @@ func (w *world) as(who, method, path string, body, out any) int {
 		must(w.t, err)
 		text = string(b)
 	}
+
 	rec := w.do(method, path, w.creds[who], text)
 	if rec.Code == http.StatusOK && out != nil {
 		must(w.t, json.Unmarshal(rec.Body.Bytes(), out))
 	}
+
 	return rec.Code
 }
 
@@ -51,6 +53,7 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 	if announced() {
 		t.Error("a check announces an order before there is one")
 	}
+
 	sub := submission(w.id, "one", w.clock.Now().Add(time.Hour))
 	var o wire.OrderRecord
 	for range 2 { // the first answer was lost, so the request is repeated
@@ -58,6 +61,7 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 			t.Fatalf(`POST PathOrders: got status %v, %+v; want status 200, State = wire.OrderWaiting and Submitter = "member"`, code, o)
 		}
 	}
+
 	other := *sub
 	other.Content = secret.Of("other").Digest().Hex()
 	if code := w.as("member", "POST", wire.PathOrders, other, nil); code != http.StatusConflict {
@@ -66,6 +70,7 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 	if !announced() {
 		t.Error("no check announces the order")
 	}
+
 	var offer wire.OrderOffer
 	for range 2 { // the first answer was lost, so the request is repeated
 		if code := w.as("machine", "POST", wire.PathOrderClaim, wire.OrderClaim{}, &offer); code != http.StatusOK ||
@@ -73,18 +78,22 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 			t.Fatalf("POST PathOrderClaim: got status %v, offer %v; want status 200 and order one, unchanged, with a lease", code, offer)
 		}
 	}
+
 	if announced() {
 		t.Error("a check announces an order that the machine has")
 	}
+
 	offer = wire.OrderOffer{}
 	if code := w.as("machine", "POST", wire.PathOrderClaim, wire.OrderClaim{Have: []string{"one"}}, &offer); code != http.StatusOK ||
 		offer.ID != "" || offer.NextS <= 0 {
 		t.Errorf("POST PathOrderClaim: got status %v, offer %v; want status 200, empty offer.ID and offer.NextS above 0", code, offer)
 	}
+
 	path := wire.PathOrders + "/" + w.id + "/one"
 	if code := w.as("member", "POST", path+"/cancel", nil, nil); code != http.StatusConflict {
 		t.Errorf("an order that the machine has is cancelled: %d", code)
 	}
+
 	report := func(r wire.OrderReport) (l wire.OrderLease) {
 		t.Helper()
 		if code := w.as("machine", "POST", "/v1/orders/one/state", r, &l); code != http.StatusOK {
@@ -92,26 +101,32 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 		}
 		return l
 	}
+
 	if l := report(wire.OrderReport{State: wire.OrderRunning}); l.LeaseS <= 0 {
 		t.Errorf("report: got %+v, want LeaseS above 0", l)
 	}
+
 	w.clock.Advance(order.Lease + time.Second)
 	if w.as("member", "GET", path, nil, &o); o.State != wire.OrderRunning || !o.Silent || o.StartedAt == nil {
 		t.Errorf("got %+v, want State = wire.OrderRunning, Silent = true and StartedAt set", o)
 	}
+
 	if code := w.as("machine", "POST", "/v1/orders/one/renew", nil, nil); code != http.StatusOK {
 		t.Errorf("POST /v1/orders/one/renew: got status %v, want status 200", code)
 	}
+
 	o = wire.OrderRecord{}
 	if w.as("member", "GET", path, nil, &o); o.Silent {
 		t.Errorf("got %+v, want Silent = false", o)
 	}
+
 	exit := 3
 	for range 2 {
 		if l := report(wire.OrderReport{State: wire.OrderDone, Exit: &exit}); l.LeaseS != 0 {
 			t.Errorf("report: got %+v, want LeaseS = 0", l)
 		}
 	}
+
 	var all wire.Orders
 	if w.as("owner", "GET", wire.PathOrders+"?state=done&machine="+w.id, nil, &all); len(all.Orders) != 1 ||
 		all.Orders[0].Exit == nil || *all.Orders[0].Exit != 3 {
@@ -131,11 +146,13 @@ func TestTooManyOrdersAreRefusedInWords(t *testing.T) {
 			refused = strconv.Itoa(rec.Code) + rec.Body.String()
 		}
 	}
+
 	for _, words := range []string{"409", wire.CodeTooManyOrders, "256 unfinished orders of member for this machine", "fleet order ls --machine " + w.id} {
 		if !strings.Contains(refused, words) {
 			t.Errorf("the refusal does not contain %q: %s", words, refused)
 		}
 	}
+
 	if code := w.as("member", "POST", wire.PathOrders, submission(w.mine, "a", w.clock.Now().Add(time.Hour)), nil); code != http.StatusOK {
 		t.Errorf("another machine: %d", code)
 	}
@@ -153,19 +170,23 @@ func TestLockNamesMachinesThatAcceptTheKey(t *testing.T) { // R37
 		Name:   "member",
 		AddKey: &store.Key{Fingerprint: key, Key: "k"},
 	})
+
 	must(t, err)
 	if rec := w.check(w.id, w.key, "instance=a; seq=1",
 		`{"lifecycle":{"state":"running"},"signers":["`+key+`","SHA256:x","nonsense"]}`); rec.Code != http.StatusOK {
 		t.Fatalf("check: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
+
 	if got := w.row(w.id).Told.Signers; !slices.Equal(got, []string{key}) {
 		t.Errorf("the plane stored the signers %q", got)
 	}
+
 	for range 2 {
 		if code := w.as("member", "POST", wire.PathOrders, submission(w.id, "a", w.clock.Now().Add(time.Hour)), nil); code != http.StatusOK {
 			t.Fatalf("POST PathOrders: got status %v, want status 200", code)
 		}
 	}
+
 	var did wire.PersonChanged
 	if code := w.as("owner", "POST", wire.PathPersons+"/member/lock", nil, &did); code != http.StatusOK {
 		t.Fatalf("POST request: got status %v, want status 200", code)
@@ -186,6 +207,7 @@ func TestUpdatedPlaneReadsNewFieldsOfKnownBody(t *testing.T) {
 		Body: func() (*wire.CheckBody, error) {
 			return &wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidRunning}}, nil
 		}})
+
 	must(t, err)
 	w.check(w.id, w.key, "instance=a; seq=2", body)
 	if len(w.row(w.id).Told.Signers) != 1 {

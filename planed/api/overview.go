@@ -33,14 +33,17 @@ func (a *API) gather(ctx context.Context, by machine.By, parts ...func(context.C
 	if a.AddHostFacts != nil {
 		a.AddHostFacts(&doc)
 	}
+
 	if b := doc.Backup; b != nil {
 		b.Overdue = b.At == nil || b.BeforeRotation || a.Now().Sub(b.At.Time).Abs() > wire.BackupOverdueAfter
 	}
+
 	for _, add := range append(parts, a.addExpiringKeys, a.addRollback) {
 		if err := add(ctx, by, &doc); err != nil {
 			return doc, err
 		}
 	}
+
 	return doc, nil
 }
 
@@ -52,14 +55,17 @@ func (a *API) addMachines(ctx context.Context, by machine.By, doc *wire.Overview
 	survey := a.survey(by)
 	all := a.selection()
 	all.Now = survey.Now
+
 	census, err := a.Store.Census(ctx, all, "")
 	if err != nil {
 		return err
 	}
+
 	doc.Machines = wire.MachineCounts(census.Counts)
 	if doc.Concerns, err = survey.Concerns(ctx, a.Store, census, wire.OverviewNames); err != nil {
 		return err
 	}
+
 	for _, concern := range doc.Concerns {
 		switch concern.Kind {
 		case wire.ConcernBlocked:
@@ -72,6 +78,7 @@ func (a *API) addMachines(ctx context.Context, by machine.By, doc *wire.Overview
 			doc.StuckOrders, doc.Stuck = concern.Count, concern.First
 		}
 	}
+
 	// Like its count, this list includes the machines that are allowed to be silent.
 	all.Lifecycle = wire.LifecycleUnknown
 	doc.Silent, err = a.Store.FindMachines(ctx, all, wire.MachinePlace{}, min(census.Silent, wire.OverviewNames))
@@ -99,6 +106,7 @@ func (a *API) addRotations(ctx context.Context, _ machine.By, doc *wire.Overview
 		if s.Revived() {
 			doc.UndoneRotations = append(doc.UndoneRotations, kind)
 		}
+
 		if s.Running() {
 			tally, err := a.Store.Tally(ctx, kind, s.Moved, s.Excluded())
 			if err != nil {
@@ -107,6 +115,7 @@ func (a *API) addRotations(ctx context.Context, _ machine.By, doc *wire.Overview
 			doc.Stragglers[kind] = tally.Behind
 		}
 	}
+
 	return nil
 }
 

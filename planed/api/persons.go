@@ -23,11 +23,13 @@ func (c *call) personView(p store.PersonInfo) wire.Person {
 	if v.Tokens == nil || (!c.by().Owner && p.Name != c.who.Person) {
 		v.Tokens = []string{}
 	}
+
 	for _, k := range p.Keys {
 		kind, _, _ := strings.Cut(k.Key, " ")
 		v.Keys = append(v.Keys, wire.PersonKey{Fingerprint: k.Fingerprint, Type: kind,
 			AddedAt: wire.Time{Time: k.AddedAt}, LastUsed: wire.TimeOf(k.LastUsed), VouchesAt: wire.TimeOf(k.VouchesAt), AddedWith: k.AddedWith})
 	}
+
 	return v
 }
 
@@ -37,13 +39,16 @@ func (a *API) persons(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	out := wire.Persons{Schema: wire.SchemaPersons, Persons: make([]wire.Person, 0, len(all)), Invitations: make([]wire.Invitation, 0, len(waiting))}
 	for _, p := range all {
 		out.Persons = append(out.Persons, c.personView(p))
 	}
+
 	for _, i := range waiting {
 		out.Invitations = append(out.Invitations, wire.Invitation{Name: i.Person, Role: i.Role, By: i.By, ExpiresAt: wire.Time{Time: i.ExpiresAt}})
 	}
+
 	return c.answer(out)
 }
 
@@ -62,10 +67,12 @@ func (a *API) person(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	all, _, err := a.Store.Persons(c.ctx(), a.Now())
 	if err != nil {
 		return err
 	}
+
 	for _, p := range all {
 		if p.Name != name {
 			continue
@@ -78,6 +85,7 @@ func (a *API) person(c *call) error {
 		v.Schema, v.Machines = wire.SchemaPerson, &n
 		return c.answer(v)
 	}
+
 	return &refusal{http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "no person " + name}}
 }
 
@@ -151,23 +159,28 @@ func (a *API) changePerson(c *call, ch store.PersonChange, word string) error {
 	if err != nil {
 		return err
 	}
+
 	if ch.By, err = a.vouched(c); err != nil {
 		return err
 	}
+
 	ch.At, ch.Name = a.Now(), name
 	did, err := a.Store.ChangePerson(c.ctx(), ch)
 	if err != nil {
 		return err
 	}
+
 	out := wire.PersonChanged{Schema: wire.SchemaPersonChanged, Name: name, Change: word,
 		Sessions: did.Sessions, Tokens: did.Tokens, Invitations: did.Invitations, Keys: did.Keys}
 	if out.Tokens == nil {
 		out.Tokens = []string{}
 	}
+
 	out.Orders = did.Orders
 	if !ch.Lock && !ch.Remove && len(did.Distrusted) == 0 {
 		return c.answer(out)
 	}
+
 	err = a.leftWith(c, name, did.Distrusted, &out)
 	return c.answerOr(out, err)
 }
@@ -182,6 +195,7 @@ func (a *API) leftWith(c *call, person string, keys []string, out *wire.PersonCh
 		if r.Owner == person && (out.Change == wire.PersonLocked || out.Change == wire.PersonRemoved) {
 			out.Machines++
 		}
+
 		for _, key := range r.Told.Signers {
 			switch {
 			case !slices.Contains(keys, key):
@@ -191,6 +205,7 @@ func (a *API) leftWith(c *call, person string, keys []string, out *wire.PersonCh
 				out.SignerOn = append(out.SignerOn, wire.SignerOn{Machine: r.ID, Name: r.Name, Key: key})
 			}
 		}
+
 		return nil
 	})
 }

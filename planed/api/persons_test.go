@@ -71,10 +71,12 @@ func (k *skKey) PublicKey() ssh.PublicKey {
 			App         string
 		}{ssh.KeyAlgoSKECDSA256, "nistp256", point, app})
 	}
+
 	pub, err := ssh.ParsePublicKey(blob)
 	if err != nil {
 		panic(err)
 	}
+
 	return pub
 }
 
@@ -82,11 +84,13 @@ func (k *skKey) Sign(_ io.Reader, data []byte) (*ssh.Signature, error) {
 	of, msg := sha256.Sum256([]byte(app)), sha256.Sum256(data)
 	rest := binary.BigEndian.AppendUint32([]byte{k.flags}, 7)
 	blob := append(append(of[:], rest...), msg[:]...)
+
 	sig := &ssh.Signature{Format: k.PublicKey().Type(), Rest: rest}
 	if k.ed != nil {
 		sig.Blob = ed25519.Sign(k.ed, blob)
 		return sig, nil
 	}
+
 	sum := sha256.Sum256(blob)
 	r, s, err := ecdsa.Sign(rand.Reader, k.ec, sum[:])
 	sig.Blob = ssh.Marshal(struct{ R, S *big.Int }{r, s})
@@ -132,16 +136,19 @@ func TestAdmitRequiresTouch(t *testing.T) { // R8
 		for _, k := range []ssh.Signer{good, untouched, plain} {
 			w.giveKey("owner", k)
 		}
+
 		w.giveKey("member", others)
 		w.clock.Advance(rightschange.Youth)
 		inst, cred := secret.New("").Digest().Hex(), secret.New("fm_").Digest().Hex()
 		subject := func(n string) []byte { return wire.AdmitMessage(n, w.api.URL, wire.AdmitSubject(inst, cred)) }
+
 		admit := func(touch *wire.Touch) (int, string) {
 			b, err := json.Marshal(wire.AdmitRequest{InstallationDigest: inst, CredentialDigest: cred, Touch: touch})
 			must(t, err)
 			rec := w.do("POST", wire.PathMachines, w.creds["owner"], string(b))
 			return rec.Code, rec.Body.String()
 		}
+
 		for name, touch := range map[string]*wire.Touch{
 			"none":           nil,
 			"no hardware":    w.touch(plain, wire.NamespaceAdmit, subject),
@@ -166,10 +173,12 @@ func TestAdmitRequiresTouch(t *testing.T) { // R8
 				t.Errorf("%s, %s: admit(touch): got status %d, body %s; want status 403 and body containing wire.CodeTouchRequired", kind, name, code, body)
 			}
 		}
+
 		touch := w.touch(good, wire.NamespaceAdmit, subject)
 		if code, body := admit(touch); code != http.StatusOK {
 			t.Fatalf("%s: admit(touch): got status %d, body %s; want status 200", kind, code, body)
 		}
+
 		if code, _ := admit(touch); code != http.StatusForbidden {
 			t.Errorf("%s: a touch admitted twice: %d", kind, code)
 		}
@@ -193,13 +202,16 @@ func TestLockEndsSession(t *testing.T) { // R8
 	if rec := w.do("GET", wire.PathWhoami, w.creds["member"], ""); rec.Code != http.StatusOK {
 		t.Fatalf("GET PathWhoami: got status %v, want status 200", rec.Code)
 	}
+
 	if rec := w.do("POST", wire.PathPersons+"/member/lock", w.creds["owner"], ""); rec.Code != http.StatusOK {
 		t.Fatalf("POST request: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
+
 	rec := w.do("GET", wire.PathWhoami, w.creds["member"], "")
 	if rec.Code != http.StatusUnauthorized || rec.Body.String() != w.do("GET", wire.PathWhoami, "", "").Body.String() {
 		t.Fatal("a locked person gets another answer than an unknown caller:", rec.Code, rec.Body)
 	}
+
 	if rec := w.do("POST", wire.PathPersons+"/owner/lock", w.creds["owner"], ""); rec.Code != http.StatusConflict {
 		t.Fatal("the last owner was locked:", rec.Code, rec.Body)
 	}

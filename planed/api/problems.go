@@ -41,16 +41,20 @@ func (g *problemGauges) Collect(ch chan<- prometheus.Metric) {
 func (g *problemGauges) overview() (wire.Overview, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	started := g.api.Now()
 	if started.Before(g.expires) {
 		return g.cached, nil
 	}
+
 	doc, err := g.api.wholeOverview(ctx, machine.By{Owner: true})
 	if err == nil {
 		g.cached = doc
 		g.expires = started.Add(20 * g.api.Now().Sub(started))
 	}
+
 	return doc, err
 }

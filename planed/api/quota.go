@@ -81,6 +81,7 @@ func (q *quota) take(changes, machines int, from []account) (wait time.Duration)
 	now := q.now()
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	q.machines = max(q.machines, machines)
 	after := make([]time.Time, len(from))
 	for i, a := range from {
@@ -88,6 +89,7 @@ func (q *quota) take(changes, machines int, from []account) (wait time.Duration)
 		if !a.fixed {
 			most = max(most, quotaPerMachine*q.machines)
 		}
+
 		last := now.Add(time.Duration(a.times*most) * time.Second)
 		full := q.full[a.name]
 		switch {
@@ -96,18 +98,22 @@ func (q *quota) take(changes, machines int, from []account) (wait time.Duration)
 		case full.After(last): // the clock was set back
 			full = last
 		}
+
 		after[i] = full.Add(time.Duration(changes) * time.Second)
 		wait = max(wait, after[i].Sub(last))
 	}
+
 	if wait > 0 {
 		return wait
 	}
 	if q.full == nil {
 		q.full = map[string]time.Time{}
 	}
+
 	for i, a := range from {
 		q.full[a.name] = after[i]
 	}
+
 	return 0
 }
 

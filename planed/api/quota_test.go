@@ -26,16 +26,19 @@ func TestSessionCanChangeEveryMachineButNotForever(t *testing.T) {
 			t.Fatalf("change %d must wait for %s", i, wait)
 		}
 	}
+
 	if wait := q.take(1, machines, thief); wait != time.Second {
 		t.Errorf("the next change must wait for %s", wait)
 	}
 	if wait := q.take(1, machines, person); wait != 0 {
 		t.Errorf("another session must wait for %s", wait)
 	}
+
 	now = now.Add(time.Second)
 	if wait := q.take(1, machines, thief); wait != 0 {
 		t.Errorf("one second later, %s are left", wait)
 	}
+
 	if q.sweep(); len(q.full) != 3 {
 		t.Errorf("%d accounts are remembered, want those of the thief's session, the key and the person", len(q.full))
 	}
@@ -47,12 +50,14 @@ func TestAdmissionsDoNotPayForThemselves(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	q := quota{now: func() time.Time { return now }}
 	thief := admissionAccounts(secret.New("fs_").Digest(), store.Principal{Person: "dana", Key: "SHA256:d"})
+
 	machines := 0
 	for ; q.take(1, machines, thief) == 0; machines++ {
 		if machines > quotaLeast {
 			t.Fatal("one session can admit machines without end")
 		}
 	}
+
 	if machines != quotaLeast {
 		t.Errorf("one session can admit %d machines at once, want %d", machines, quotaLeast)
 	}
@@ -90,29 +95,35 @@ func TestNewSessionsDoNotBringUnlimitedChanges(t *testing.T) {
 	used, other := newSoftKey(t), newSoftKey(t)
 	w.giveKey("member", used)
 	w.giveKey("member", other)
+
 	logIn := func(k ssh.Signer) (session string, code int) {
 		var a wire.LoginAnswer
 		rec := w.do("POST", wire.PathLogin, "", w.loginRequest(k))
 		must(t, json.Unmarshal(rec.Body.Bytes(), &a))
 		return a.Token, rec.Code
 	}
+
 	rename := func(session string) int {
 		return w.do("POST", wire.PathMachines+"/"+w.mine+"/rename", session, `{"name":"box"}`).Code
 	}
+
 	session, code := logIn(used)
 	if code != http.StatusOK || rename(session) != http.StatusOK {
 		t.Fatal("cannot log in and rename a machine:", code)
 	}
+
 	spend(t, &w.api.quota, ssh.FingerprintSHA256(used.PublicKey()), "member")
 	if code := rename(session); code != http.StatusTooManyRequests {
 		t.Errorf("a change gets %d", code)
 	}
+
 	if _, code := logIn(used); code != http.StatusTooManyRequests {
 		t.Errorf("another login gets %d", code)
 	}
 	if session, code := logIn(other); code != http.StatusOK || rename(session) != http.StatusOK {
 		t.Errorf("the person cannot use another key: %d", code)
 	}
+
 	// Using up the second key's credit also exhausts the person's overall credit. Adding a new key does not restore
 	// it.
 	spend(t, &w.api.quota, ssh.FingerprintSHA256(other.PublicKey()), "member")
@@ -121,6 +132,7 @@ func TestNewSessionsDoNotBringUnlimitedChanges(t *testing.T) {
 	if _, code := logIn(added); code != http.StatusTooManyRequests {
 		t.Errorf("a login with a new key gets %d", code)
 	}
+
 	if rec := w.do("POST", wire.PathLogout, session, ""); rec.Code != http.StatusOK {
 		t.Errorf("a logout gets %d", rec.Code)
 	}
@@ -151,10 +163,12 @@ func TestSessionWithoutCreditCanOnlyRead(t *testing.T) {
 	if code := rename("member"); code != http.StatusTooManyRequests {
 		t.Errorf("a change gets %d", code)
 	}
+
 	w.loginAs("member")
 	if code := rename("member"); code != http.StatusOK {
 		t.Errorf("a change in a new session gets %d", code)
 	}
+
 	if rec := w.do("GET", path, old, ""); rec.Code != http.StatusOK {
 		t.Errorf("reading gets %d", rec.Code)
 	}

@@ -36,6 +36,7 @@ func (a *API) receive(rt *Route, c *call) error {
 		if err := a.identify(rt, c); err != nil {
 			return err
 		}
+
 		// Acquire a concurrency slot before reading the body, so that queued requests use no buffer memory. A
 		// logout needs no slot, because somebody who has stolen the session may be holding all of its slots.
 		if rt.Path != wire.PathLogout {
@@ -46,9 +47,11 @@ func (a *API) receive(rt *Route, c *call) error {
 			}
 		}
 	}
+
 	if c.complete {
 		return nil
 	}
+
 	if (rt.Who == Machine || rt.Who == Sleeper) && (c.r.ContentLength > largeBody || c.r.ContentLength < 0) {
 		if id, by := a.caller(c.r); !a.Store.Known(id, by) {
 			if rt.Path == wire.PathCheck {
@@ -57,6 +60,7 @@ func (a *API) receive(rt *Route, c *call) error {
 			return errUnauthorized
 		}
 	}
+
 	return a.readBody(c, rt.MaxBody)
 }
 
@@ -67,11 +71,13 @@ func (a *API) identify(rt *Route, c *call) error {
 	if !ok {
 		return errUnauthorized
 	}
+
 	c.with = token.Digest()
 	p, err := a.Store.Principal(c.ctx(), c.with, a.Now())
 	if err := a.checkRestored(rt, p); err != nil {
 		return err
 	}
+
 	if expired, is := errors.AsType[*store.ExpiredTokenError](err); is {
 		c.announceEnd(expired.Token)
 	}
@@ -81,12 +87,14 @@ func (a *API) identify(rt *Route, c *call) error {
 	if err != nil {
 		return err
 	}
+
 	if !withinLimits(rt, p) {
 		return errLimited
 	}
 	if !allowed(rt, p) {
 		return errForbidden
 	}
+
 	c.who = p
 	a.warnOfTokenEnd(c)
 	a.warnOfOldRoot(c)
@@ -99,6 +107,7 @@ func (a *API) readBody(c *call, limit int64) (err error) {
 	if c.r.ContentLength > limit {
 		return errTooLarge
 	}
+
 	b := c.body[:0]
 	var in *incoming
 	defer func() {
@@ -108,10 +117,12 @@ func (a *API) readBody(c *call, limit int64) (err error) {
 			a.metrics.shed.Inc()
 		}
 	}()
+
 	for {
 		if len(b) == cap(b) {
 			b = slices.Grow(b, 512)
 		}
+
 		n, err := c.r.Body.Read(b[len(b):min(int64(cap(b)), limit+1)])
 		b = b[:len(b)+n]
 		switch {
@@ -123,6 +134,7 @@ func (a *API) readBody(c *call, limit int64) (err error) {
 		case err != nil:
 			return bad("the request body is incomplete")
 		}
+
 		if in == nil {
 			in = a.bodies.enter(c.w)
 		}
@@ -137,6 +149,7 @@ func (a *API) whole(page http.Handler) http.Handler {
 		if r.ContentLength != 0 {
 			c := a.calls.Get().(*call)
 			defer a.release(c)
+
 			c.w, c.r = w, r
 			if err := a.readBody(c, smallBody); err != nil {
 				abandonBody(w, r)
@@ -145,9 +158,11 @@ func (a *API) whole(page http.Handler) http.Handler {
 				writeError(w, status, detail)
 				return
 			}
+
 			r = r.WithContext(r.Context()) // copy the request, because net/http still needs the original r.Body
 			r.Body = io.NopCloser(bytes.NewReader(c.body))
 		}
+
 		page.ServeHTTP(w, r)
 	})
 }
@@ -215,9 +230,11 @@ func (b *bodies) grew(in *incoming, n, size int) {
 	now := b.now()
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if in.givenUp {
 		return
 	}
+
 	in.lag = max(0, in.lagAt(now)-time.Duration(n)*time.Second/pace)
 	in.at = now
 	b.buffered += size - in.size
@@ -234,6 +251,7 @@ func (b *bodies) relieve(now time.Time) {
 	for in := range b.open {
 		all = append(all, in)
 	}
+
 	slices.SortFunc(all, func(x, y *incoming) int { return cmp.Compare(y.lagAt(now), x.lagAt(now)) })
 	for _, in := range all {
 		if b.buffered <= b.most-b.most/16 {

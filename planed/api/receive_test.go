@@ -32,14 +32,17 @@ func headersOnly(t *testing.T, addr, method, path, bearer string, length int64) 
 	c, err := net.Dial("tcp", addr)
 	must(t, err)
 	t.Cleanup(func() { c.Close() })
+
 	must(t, c.SetDeadline(time.Now().Add(20*time.Second)))
 	_, err = fmt.Fprintf(c, "%s %s HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer %s\r\n%s: instance=x; seq=1\r\nContent-Length: %d\r\n\r\n",
 		method, path, bearer, wire.HeaderCheck, length)
 	must(t, err)
+
 	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
 	if err != nil {
 		t.Fatalf("%s %s: the plane waits for the body: %v", method, path, err)
 	}
+
 	return resp
 }
 
@@ -50,6 +53,7 @@ func TestStrangersAreRefusedBeforeTheirBodyIsRead(t *testing.T) {
 		if rt.MaxBody == 0 || rt.Who == Public || rt.Who == Enrolling {
 			continue
 		}
+
 		for name, bearer := range map[string]string{
 			"an unknown session": secret.New("fs_").Reveal(),
 			"an unknown machine": wire.NewMachineID() + "." + w.key.Reveal(),
@@ -61,6 +65,7 @@ func TestStrangersAreRefusedBeforeTheirBodyIsRead(t *testing.T) {
 			}
 		}
 	}
+
 	if resp := headersOnly(t, addr, "POST", "/none", "", 8<<10); resp.StatusCode != http.StatusNotFound {
 		t.Errorf("unknown path: status %d", resp.StatusCode)
 	}
@@ -121,6 +126,7 @@ func (s *slow) Read(b []byte) (int, error) {
 			return 0, io.ErrUnexpectedEOF
 		}
 	}
+
 	n := min(s.rest, len(b))
 	s.rest -= n
 	copy(b, strings.Repeat(" ", n))
@@ -135,6 +141,7 @@ func TestSlowestBodiesAreGivenUpWhenTheBudgetIsUsed(t *testing.T) {
 		w.api.bodies = bodies{most: 64 << 10, now: time.Now}
 		var wg sync.WaitGroup
 		defer wg.Wait()
+
 		send := func(s *slow) {
 			wg.Go(func() {
 				r := httptest.NewRequest("POST", wire.PathLogin, s)
@@ -142,6 +149,7 @@ func TestSlowestBodiesAreGivenUpWhenTheBudgetIsUsed(t *testing.T) {
 				w.h.ServeHTTP(s, r)
 			})
 		}
+
 		honest := newSlow()
 		send(honest)
 		var strangers []*slow
@@ -153,20 +161,25 @@ func TestSlowestBodiesAreGivenUpWhenTheBudgetIsUsed(t *testing.T) {
 				s.arrive(500)
 				synctest.Wait()
 			}
+
 			honest.arrive(400)
 			time.Sleep(250 * time.Millisecond)
+
 			w.api.bodies.mu.Lock()
 			buffered := w.api.bodies.buffered
 			w.api.bodies.mu.Unlock()
+
 			if buffered > w.api.bodies.most {
 				t.Fatalf("%d bytes are held", buffered)
 			}
 		}
+
 		close(honest.pieces)
 		synctest.Wait()
 		if honest.Code != http.StatusBadRequest { // the plane read the whole body, which is not a valid login
 			t.Errorf("the honest client got %d %s", honest.Code, honest.Body)
 		}
+
 		refused := 0
 		for _, s := range strangers {
 			if s.Code == http.StatusServiceUnavailable {
@@ -174,6 +187,7 @@ func TestSlowestBodiesAreGivenUpWhenTheBudgetIsUsed(t *testing.T) {
 			}
 			s.SetReadDeadline(time.Unix(1, 0))
 		}
+
 		if refused < len(strangers)/2 {
 			t.Errorf("%d of %d strangers were given up", refused, len(strangers))
 		}
@@ -199,6 +213,7 @@ func TestLargestRequestsFit(t *testing.T) {
 	nonce := w64(w64("nonce"))
 	sig, err := sshsig.Sign(strings.NewReader(string(wire.LoginMessage(nonce, url))), hugeKey{pub}, sshsig.HashSHA512, wire.NamespaceLogin)
 	must(t, err)
+
 	digest := secret.New("").Digest().Hex()
 	word := strings.Repeat("é", 128) // longer than the text that the plane stores
 	for name, c := range map[string]struct {
@@ -235,12 +250,14 @@ func TestPageRunsOnlyWithCompleteForm(t *testing.T) { // R19
 		forms <- r.PostFormValue("code")
 	})}
 	h := w.api.Handler()
+
 	post := func(body io.Reader) *httptest.ResponseRecorder {
 		r, rec := httptest.NewRequest("POST", "/form", body), httptest.NewRecorder()
 		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 		h.ServeHTTP(rec, r)
 		return rec
 	}
+
 	body, end := io.Pipe()
 	done := make(chan struct{})
 	go func() { post(body); close(done) }()
@@ -249,6 +266,7 @@ func TestPageRunsOnlyWithCompleteForm(t *testing.T) { // R19
 	if rec := post(strings.NewReader("code=" + strings.Repeat("x", smallBody))); rec.Code != http.StatusRequestEntityTooLarge {
 		t.Errorf("a long form gets %d", rec.Code)
 	}
+
 	io.WriteString(end, "ow")
 	end.Close()
 	<-done

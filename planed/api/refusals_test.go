@@ -126,12 +126,14 @@ func TestRestoredPlaneServesOnlyMachinesAndInvitedKey(t *testing.T) { // R54
 	w.api.Restored = restoremark.Open(t.TempDir())
 	must(t, w.api.Restored.Set(restoremark.State{Digest: invite.Digest().Hex()}))
 	answer[wire.RestoreState](w, "nobody", "POST", wire.PathRestore, wire.RestoreClaim{Invite: invite.Reveal(), PublicKey: authorized(invited), Name: "dana"})
+
 	session := w.sessionOf(invited)
 	w.expect("machine", w.check(w.id, w.key, "instance=a; seq=1", "{}"), http.StatusOK)
 	w.expect("user of the backup", w.do("POST", wire.PathLogin, "", w.loginRequest(former)), http.StatusConflict)
 	for _, path := range []string{wire.PathOrders, wire.PathBatches, wire.PathTokens, wire.PathWebLinks} {
 		w.expect(path, w.do("POST", path, session, ""), http.StatusConflict)
 	}
+
 	w.expect("unlock", w.do("DELETE", wire.PathRestore, session, ""), http.StatusOK)
 	w.sessionOf(former)
 }
@@ -185,6 +187,7 @@ func TestOnlyCurrentCertificateIdentifiesMTLSMachine(t *testing.T) { // R27
 	if now := w.clock.Now(); now.Sub(leaf.NotBefore) != time.Hour || leaf.NotAfter.Sub(now) != 8*time.Hour {
 		t.Errorf("a certificate issued at %v is valid from %v to %v", now, leaf.NotBefore, leaf.NotAfter)
 	}
+
 	send := func(path string, state *tls.ConnectionState) *httptest.ResponseRecorder {
 		w.clock.Advance(time.Minute)
 		r := httptest.NewRequest("POST", path, strings.NewReader(fmt.Sprintf(`{"csr":%q}`, aRequest(t))))
@@ -195,6 +198,7 @@ func TestOnlyCurrentCertificateIdentifiesMTLSMachine(t *testing.T) { // R27
 		w.h.ServeHTTP(rec, r)
 		return rec
 	}
+
 	verifiedAs := func(c *x509.Certificate) *tls.ConnectionState {
 		return &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{c}}}
 	}
@@ -203,6 +207,7 @@ func TestOnlyCurrentCertificateIdentifiesMTLSMachine(t *testing.T) { // R27
 	otherKey.RawSubjectPublicKeyInfo = []byte("other")
 	key, err := ca.ParseRequest(own.CSR)
 	must(t, err)
+
 	_, otherMachine, err := anAuthority(t).Machine(key, w.mine, w.clock.Now(), leaf.NotAfter)
 	must(t, err)
 	for _, path := range []string{wire.PathCheck, wire.PathCertificate} {
@@ -217,6 +222,7 @@ func TestOnlyCurrentCertificateIdentifiesMTLSMachine(t *testing.T) { // R27
 			w.expect(path+", "+name, send(path, state), http.StatusUnauthorized)
 		}
 	}
+
 	w.clock.Advance(30 * 24 * time.Hour)
 	answer[wire.CertificateAnswer](w, "machine", "POST", wire.PathCertificate, own)
 }
@@ -226,6 +232,7 @@ func TestReceiptRevealsLostChange(t *testing.T) { // R55
 	for _, w := range []*world{current, behind} {
 		w.api.Rollback = &rollback.Watch{Store: w.store, Key: []byte("key"), Log: w.api.Log}
 	}
+
 	receiptFor := func(who, path, body string) string {
 		rec := current.do("POST", path, current.creds[who], body, wire.HeaderCheck, "instance=a; seq=1", wire.HeaderReceipt, wire.NoReceipt)
 		return rec.Header().Get(wire.HeaderReceipt)
@@ -233,11 +240,13 @@ func TestReceiptRevealsLostChange(t *testing.T) { // R55
 	if receiptFor("nobody", wire.PathChallenge, "") != "" {
 		t.Error("an unknown caller gets a receipt")
 	}
+
 	before := receiptFor("machine", wire.PathCheck, "{}")
 	after := receiptFor("owner", wire.PathMachines+"/"+current.id+"/rename", `{"name":"web"}`)
 	if before == "" || after == before {
 		t.Errorf("got receipts %q and %q, want a new one after a change", before, after)
 	}
+
 	for w, want := range map[*world]bool{current: false, behind: true} {
 		w.do("GET", wire.PathWhoami, w.creds["owner"], "", wire.HeaderReceipt, after)
 		if got := answer[wire.Overview](w, "owner", "GET", wire.PathOverview, nil).Rollback; (got != nil) != want {
@@ -269,6 +278,7 @@ func TestUserGetsDocumentedShareOfPlane(t *testing.T) { // R19
 			t.Errorf("change %d waits %v, want a second", c.burst+1, wait)
 		}
 	}
+
 	if got := w.api.shares(session, who)[2].most; got != w.api.MaxConcurrent/16 {
 		t.Errorf("a user gets %d of %d requests", got, w.api.MaxConcurrent)
 	}

@@ -55,6 +55,7 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 	var limited *limitedError
 	var often *store.LimitError
 	var others *store.OthersKeyError
+
 	detail := func(code string) wire.ErrorDetail { return wire.ErrorDetail{Code: code, Message: err.Error()} }
 	switch {
 	case errors.As(err, &r):
@@ -118,9 +119,11 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 	case unavailable(err):
 		return http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "the plane is overloaded"}
 	}
+
 	if d, ok := a.unvouched(err); ok {
 		return http.StatusForbidden, d
 	}
+
 	a.Log.Error("cannot answer a request", "error", err.Error())
 	return http.StatusInternalServerError, wire.ErrorDetail{Code: wire.CodeInternal, Message: "the plane cannot handle this request"}
 }

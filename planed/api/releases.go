@@ -16,16 +16,19 @@ func (a *API) releases(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	report := wire.ReleaseReport{Latest: order.HighestMarks(found.Releases, found.Orders, now), Machines: []wire.ReleaseMachine{}}
 	report.Promotions = order.Promotions(found.Releases)
 	report.Rings = a.Member.OthersHave(wire.FeatureRings)
 	report.Bases = a.Member.OthersHave(wire.FeatureBases)
 	report.Swaps = a.Member.OthersHave(wire.FeatureSwaps)
 	report.LeftFailing = found.LeftFailing
+
 	orders := map[string][]*order.Order{}
 	for _, o := range found.Orders {
 		orders[o.Machine] = append(orders[o.Machine], o)
 	}
+
 	err = a.Store.EachMachine(c.ctx(), func(r *machine.Row) error {
 		m := a.view(r)
 		entry := wire.ReleaseMachine{ID: m.ID, Name: m.Name, Presence: m.Presence, Has: m.Releases, AdmittedAt: wire.Time{Time: r.AdmittedAt}}
@@ -39,5 +42,6 @@ func (a *API) releases(c *call) error {
 		report.Machines = append(report.Machines, entry)
 		return nil
 	})
+
 	return c.answerOr(report, err)
 }

@@ -39,6 +39,7 @@ func TestReportHasVersionsAndOrdersThatMachinesLack(t *testing.T) { // R51
 		mark := wire.ReleaseMark{Name: "till", Version: version, Number: signed.UnixMilli()}
 		return w.as(who, "POST", wire.PathBatches, versionBatch(mark, now, machines...), nil)
 	}
+
 	// expect checks the latest marks, and for both machines their versions and orders.
 	expect := func(who, want string) {
 		t.Helper()
@@ -46,6 +47,7 @@ func TestReportHasVersionsAndOrdersThatMachinesLack(t *testing.T) { // R51
 		if code := w.as(who, "GET", wire.PathReleases, nil, &report); code != http.StatusOK {
 			t.Fatalf("GET PathReleases: got status %v, want status 200", code)
 		}
+
 		lines := map[string]string{}
 		for _, m := range report.Machines {
 			lines[m.ID] = fmt.Sprint(m.Has)
@@ -53,10 +55,12 @@ func TestReportHasVersionsAndOrdersThatMachinesLack(t *testing.T) { // R51
 				lines[m.ID] += " " + o.ID + " " + o.State
 			}
 		}
+
 		if got := fmt.Sprintf("%v; %s; %s", report.Latest, lines[w.id], lines[w.mine]); got != want {
 			t.Errorf("%s gets %q, want %q", who, got, want)
 		}
 	}
+
 	expect("token:read", "[]; []; []")
 
 	publish("token:order", "v1", now, w.id, w.mine)
@@ -86,6 +90,7 @@ func BenchmarkReleaseReport(b *testing.B) {
 			return postgres.Open(b.Context(), secret.Of(pgtest.NewDatabase(b).DSN()), postgres.Options{Create: true, Now: clock})
 		},
 	}
+
 	for _, kind := range []string{"file", "postgres"} {
 		for _, machines := range []int{1000, 2000} {
 			b.Run(fmt.Sprint(kind, "/", machines), func(b *testing.B) {
@@ -107,6 +112,7 @@ func benchmarkReleaseReport(b *testing.B, s storetest.Importer, machines int) {
 		ExpiresAt: now.Add(time.Hour)}, token.Digest(), storetest.Owner))
 	handler := New(Config{Store: s, URL: "https://plane.example", Policy: machine.Policy{Interval: 30 * time.Second}, Log: hclog.NewNullLogger(),
 		Now: func() time.Time { return now }, Certificates: anAuthority(b)}).Handler()
+
 	measure := func(name string, has, orders int) {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {

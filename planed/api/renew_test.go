@@ -19,6 +19,7 @@ func TestOrderIsRenewedNextToReplicaWithoutProofs(t *testing.T) {
 		*r = admin.Replica{Name: "old", State: admin.ReplicaServing, ReportedAt: wire.Time{Time: time.Now()}}
 		return true
 	})
+
 	must(t, err)
 	r := httptest.NewRequest("POST", "/", nil)
 	r.SetPathValue("id", "job")

@@ -32,14 +32,17 @@ func (a *API) upToDate(rt *Route, c *call) error {
 	case !rt.Who.gated():
 		return nil
 	}
+
 	_, refused := a.Place.Judge(c.r.Host)
 	if h := c.r.Header[wire.HeaderGate]; a.Gate != nil && len(h) == 1 && !refused {
 		_, ok := a.Gate.Judge(h[0])
 		refused = !ok && !wire.IsJoinToken(h[0]) // no replica caches join tokens
 	}
+
 	if refused && c.ctx().Value(proof{}) == nil {
 		return a.refresh(c)
 	}
+
 	return nil
 }
 

@@ -24,6 +24,7 @@ func (w *world) replica(dir, name string) *world {
 		CatchUp:  func(context.Context) error { return nil },
 		Describe: func() admin.Replica { return admin.Replica{Name: name} },
 	}
+
 	must(w.t, config.Member.Join(w.t.Context()))
 	other := *w
 	other.api = New(config)

@@ -46,14 +46,17 @@ func (a *API) claimRestore(c *call, req wire.RestoreClaim) error {
 	if err := wire.CheckName(req.Name); err != nil {
 		return bad("name: %s", err)
 	}
+
 	key, err := login.ParseKey(req.PublicKey)
 	if err != nil {
 		return err
 	}
+
 	public, _, _, _, err := ssh.ParseAuthorizedKey([]byte(key.Authorized))
 	if err != nil {
 		return err
 	}
+
 	state, err := a.Restored.Claim(secret.Of(req.Invite), public)
 	if errors.Is(err, restoremark.ErrSecret) {
 		return a.refuseLogin(c, &refusal{http.StatusForbidden, wire.ErrorDetail{Code: wire.CodeForbidden, Message: err.Error()}}, key.Fingerprint)
@@ -61,6 +64,7 @@ func (a *API) claimRestore(c *call, req wire.RestoreClaim) error {
 	if err != nil || state == nil {
 		return c.answerOr(wire.RestoreState{}, err)
 	}
+
 	raised, err := a.makeOwner(c.ctx(), req.Name, store.AccessKey{Fingerprint: key.Fingerprint, Key: key.Authorized})
 	return c.answerOr(wire.RestoreState{
 		Restored: true,
@@ -75,6 +79,7 @@ func (a *API) makeOwner(ctx context.Context, name string, key store.AccessKey) (
 	if err != nil {
 		return nil, err
 	}
+
 	changes, raised := ownerChanges(persons, name, key)
 	for _, change := range changes {
 		change.By = machine.By{Actor: "local:restore", Owner: true}
@@ -83,6 +88,7 @@ func (a *API) makeOwner(ctx context.Context, name string, key store.AccessKey) (
 			return nil, err
 		}
 	}
+
 	return raised, nil
 }
 
@@ -99,10 +105,12 @@ func ownerChanges(persons []store.PersonInfo, name string, key store.AccessKey) 
 			name = p.Name
 		}
 	}
+
 	for _, p := range persons {
 		if p.Name != name || (p.Role == wire.RoleOwner && p.LockedAt.IsZero()) {
 			continue
 		}
+
 		raised = &wire.RaisedPerson{Name: name, Role: p.Role, Tokens: p.Tokens}
 		for _, other := range p.Keys {
 			if other.Fingerprint != key.Fingerprint {
@@ -110,9 +118,11 @@ func ownerChanges(persons []store.PersonInfo, name string, key store.AccessKey) 
 				raised.Keys = append(raised.Keys, other.Fingerprint)
 			}
 		}
+
 		changes = append(changes, store.PersonChange{Name: name, Lock: true}) // this ends the tokens
 		changes = append(changes, store.PersonChange{Name: name, Unlock: true})
 	}
+
 	return append(changes, store.PersonChange{Name: name, Role: wire.RoleOwner, Access: []store.AccessKey{key}}), raised
 }
 

@@ -40,6 +40,7 @@ func TestOperatorManagesMachinesAndNothingElse(t *testing.T) { // R8
 			t.Errorf("%s %s: %d %s, want %d", c.method, c.path, rec.Code, rec.Body, c.want)
 		}
 	}
+
 	if rec := w.do("GET", wire.PathTokens, session, ""); strings.Contains(rec.Body.String(), `"all"`) {
 		t.Error("an operator sees an owner's tokens:", rec.Body)
 	}

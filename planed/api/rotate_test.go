@@ -19,6 +19,7 @@ func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	w.check(w.id, w.key, "instance=a; seq=1", `{}`)
 	tok := secret.New("ft_") // valid for longer than this test needs
+
 	must(t, w.store.CreateToken(t.Context(), store.Token{
 		Name:      "rotator",
 		Owner:     "owner",
@@ -27,6 +28,7 @@ func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
 		ExpiresAt: w.clock.Now().Add(24 * time.Hour),
 	},
 		tok.Digest(), machine.By{Actor: "person:owner"}))
+
 	ask := func(body string) wire.Machine {
 		t.Helper()
 		rec := w.do("POST", wire.PathMachines+"/"+w.id+"/requests", tok.Reveal(), body)
@@ -36,6 +38,7 @@ func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
 		}
 		return m
 	}
+
 	metrics := func(lines ...string) {
 		t.Helper()
 		rec := httptest.NewRecorder()
@@ -47,22 +50,27 @@ func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
 			}
 		}
 	}
+
 	w.clock.Advance(time.Hour)
 	if m := ask(`{"kind":"rotate","older_than_s":3601}`); m.Requests.Rotate != nil {
 		t.Fatal("a recent credential was asked to rotate")
 	}
+
 	m := ask(`{"kind":"rotate","older_than_s":3600}`)
 	if m.Requests.Rotate == nil || !m.Requests.Rotate.Equal(w.clock.Now()) {
 		t.Fatalf("ask: got %+v, want a rotation requested now", m.Requests)
 	}
+
 	value := w.clock.Now().Format(time.RFC3339Nano)
 	w.clock.Advance(time.Second)
 	if again := ask(`{"kind":"rotate"}`); !again.Requests.Rotate.Equal(m.Requests.Rotate.Time) {
 		t.Fatal("a second request does not join the first")
 	}
+
 	if rec := w.check(w.id, w.key, "instance=a; seq=2", `{}`); !strings.Contains(rec.Body.String(), `"rotate":"`+value+`"`) {
 		t.Fatalf("check: got %v, want the rotation request in the response", rec.Body)
 	}
+
 	next := secret.New("fm_")
 	stage := func() {
 		t.Helper()
@@ -71,11 +79,13 @@ func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
 			t.Fatalf("POST PathRotate: got status %v, body %v; want status 200", rec.Code, rec.Body)
 		}
 	}
+
 	stage()
 	stage() // the machine repeats the request if the answer was lost
 	if r := w.row(w.id); !r.StagedAt.Equal(w.clock.Now()) {
 		t.Fatalf("staging time: got %v, want the current time", r.StagedAt)
 	}
+
 	metrics(`fleet_rotations_total{step="staged"} 1`, `fleet_rotations_total{step="confirmed"} 0`,
 		`fleet_rotations_pending{state="requested"} 1`, `fleet_rotations_pending{state="staged"} 1`, `fleet_rotations_pending{state="stuck"} 0`)
 	w.clock.Advance(time.Hour)

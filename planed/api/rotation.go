@@ -50,10 +50,12 @@ func (a *API) rotation(c *call) error {
 	if c.steers(e.Kind) && a.Place != nil && e.Kind == wire.MaterialURL && a.Place.Heard(c.r.Host) {
 		e.Kick()
 	}
+
 	s, err := a.Store.RotationState(c.ctx(), e.Kind)
 	if err != nil {
 		return err
 	}
+
 	doc, err := a.rotationView(c.ctx(), e, s)
 	if e.Kind == wire.MaterialURL && doc.Step == wire.StepWiden {
 		doc.RequestHost = c.r.Host
@@ -61,6 +63,7 @@ func (a *API) rotation(c *call) error {
 	if err == nil && e.Kind == wire.MaterialTrust {
 		doc.OldRootTokens, err = a.oldRootTokens(c)
 	}
+
 	return c.answerOr(doc, err)
 }
 
@@ -75,25 +78,31 @@ func (a *API) steer(c *call) error {
 	if !c.steers(c.r.PathValue("kind")) {
 		return errForbidden
 	}
+
 	e, err := a.engine(c)
 	if err != nil {
 		return err
 	}
+
 	var req wire.RotationRequest
 	if err := c.decodeStrict(&req); err != nil {
 		return err
 	}
+
 	if err := a.refresh(c); err != nil { // another replica may have just loaded a new root CA
 		return err
 	}
+
 	wish, err := a.wish(c, e.Kind, req)
 	if err != nil {
 		return err
 	}
+
 	s, err := e.Steer(c.ctx(), c.with, wish)
 	if err != nil {
 		return err
 	}
+
 	return c.answerOr(a.rotationView(c.ctx(), e, s))
 }
 
@@ -106,6 +115,7 @@ func (a *API) wish(c *call, kind string, req wire.RotationRequest) (change, erro
 	if err != nil {
 		return nil, err
 	}
+
 	skipped := int64(0)
 	// Skip the versions that machines have already reported. Never skip the statement's own version, so that a report
 	// that arrived after the signing cannot invalidate the statement.
@@ -116,11 +126,13 @@ func (a *API) wish(c *call, kind string, req wire.RotationRequest) (change, erro
 		}
 		skipped = min(signing.Version-1, high)
 	}
+
 	for _, who := range req.Leave {
 		if err := a.leaves(c.ctx(), who); err != nil {
 			return nil, err
 		}
 	}
+
 	switch req.Action {
 	case wire.RotationStart:
 		b := rotation.Begin{By: by, Drill: req.Drill, Duration: drillFor, Signing: signing}
@@ -130,6 +142,7 @@ func (a *API) wish(c *call, kind string, req wire.RotationRequest) (change, erro
 		if b.Duration <= 0 || b.Duration > drillMost || (req.DrillS != 0 && !req.Drill) {
 			return nil, bad("drill_s sets the length of a drill: it requires drill=true and must be at most %d seconds", int(drillMost.Seconds()))
 		}
+
 		return func(s *rotation.State) ([]audit.Event, error) {
 			s.Skip(skipped)
 			ev, err := s.Start(b, now)
@@ -153,6 +166,7 @@ func (a *API) wish(c *call, kind string, req wire.RotationRequest) (change, erro
 			return s.Abort(by, signing, now)
 		}, nil
 	}
+
 	return nil, bad("unknown action %.32q", req.Action)
 }
 
@@ -178,14 +192,17 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 	doc := wire.MaterialRotation{Schema: wire.SchemaMaterialRotation, Kind: e.Kind, State: wire.RotationIdle, Version: s.Version,
 		Target: s.Target(), Retiring: s.Retiring(), Problem: e.Problem(),
 		Leave: []string{}, Stragglers: []wire.RotationStraggler{}, Missed: []wire.RotationStraggler{}, Replicas: []wire.RotationReplica{}}
+
 	tally, err := a.Store.Tally(ctx, e.Kind, s.Moved, s.Excluded())
 	if err != nil {
 		return doc, err
 	}
+
 	callers, err := a.Store.Callers(ctx, e.Kind)
 	if err != nil {
 		return doc, err
 	}
+
 	doc.Machines = wire.RotationMachines{All: tally.All, Moved: tally.Moved, Left: tally.Left}
 	f := rotation.Facts{Behind: tally.Behind, Last: tally.Last, Since: a.Store.Since(), Flat: e.Flat()}
 	doc.Uses = wire.RotationUses{Count: tally.Uses, NeededS: e.Flat().Seconds()}
@@ -195,14 +212,17 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 			f.Last = c.Last
 		}
 	}
+
 	doc.Uses.LastAt = wire.TimeOf(f.Last)
 	replicas, err := a.Store.Replicas(ctx, e.Kind, now.Add(-rotation.ReplicaLives))
 	if err != nil {
 		return doc, err
 	}
+
 	for _, r := range replicas {
 		doc.Replicas = append(doc.Replicas, wire.RotationReplica{ID: r.ID, Versions: r.Versions, At: wire.Time{Time: r.At}})
 	}
+
 	if e.Kind != wire.MaterialGate {
 		high, err := a.reported(ctx, e.Kind)
 		if err != nil {
@@ -210,38 +230,46 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 		}
 		a.signedView(&doc, s, high)
 	}
+
 	r := s.Run
 	if r == nil {
 		return doc, nil
 	}
+
 	doc.State, doc.From, doc.To, doc.By, doc.Drill, doc.Back = r.Outcome, r.From, r.To, r.By, r.Drill, r.Back
 	doc.StartedAt, doc.StepAt, doc.ProvedAt, doc.EndedAt = wire.TimeOf(r.StartedAt), wire.TimeOf(r.StepAt), wire.TimeOf(r.ProvedAt), wire.TimeOf(r.EndedAt)
 	doc.Leave = append(doc.Leave, r.Leave...)
 	if !s.Running() {
 		return doc, a.missed(ctx, &doc, r.Missed)
 	}
+
 	doc.State, doc.Step = wire.RotationRunning, r.Step
 	quiet := now.Sub(s.Quiet(f))
 	doc.Uses.FlatS = max(0, quiet.Round(time.Millisecond).Seconds())
+
 	recent := now.Add(-e.Flat())
 	if err := a.stragglers(ctx, &doc, s, recent); err != nil {
 		return doc, err
 	}
+
 	for _, c := range callers {
 		if c.Last.After(recent) {
 			doc.Stragglers = append(doc.Stragglers, wire.RotationStraggler{Endpoint: c.Path, Uses: c.Uses, LastUsed: wire.TimeOf(c.Last), Left: s.Left(c.Path)})
 		}
 	}
+
 	if r.Back {
 		if err := a.missed(ctx, &doc, r.Missed); err != nil {
 			return doc, err
 		}
 	}
+
 	f.RecordReplicas(r, replicas)
 	doc.Waiting = s.WaitsFor(f, now)
 	if e.Kind == wire.MaterialURL && r.Step == wire.StepWiden {
 		doc.Waiting = "an owner to run fleet rotate url and reach the plane at " + doc.ToValue
 	}
+
 	return doc, nil
 }
 
@@ -264,6 +292,7 @@ func (a *API) stragglers(ctx context.Context, doc *wire.MaterialRotation, s rota
 	if errors.Is(err, full) {
 		return nil
 	}
+
 	return err
 }
 
@@ -280,6 +309,7 @@ func (a *API) missed(ctx context.Context, doc *wire.MaterialRotation, names []st
 			doc.Missed = append(doc.Missed, wire.RotationStraggler{Endpoint: who})
 			continue
 		}
+
 		r, err := a.Store.Machine(ctx, who)
 		var gone *store.GoneError
 		switch {
@@ -288,7 +318,9 @@ func (a *API) missed(ctx context.Context, doc *wire.MaterialRotation, names []st
 		case err != nil:
 			return err
 		}
+
 		doc.Missed = append(doc.Missed, a.straggler(doc.Kind, r, false))
 	}
+
 	return nil
 }

@@ -162,24 +162,29 @@ func (a *API) handler(serves func(*Route) bool, pages map[string]http.Handler) h
 		if !serves(rt) {
 			continue
 		}
+
 		h := a.serve(rt)
 		if wire.IsList(rt.Method, rt.Path) {
 			h = compress(h)
 		}
+
 		mux.Handle(rt.Method+" "+rt.Path, h)
 		if rt.Path == wire.PathCheck {
 			check = h
 		}
 	}
+
 	for pattern, page := range pages {
 		mux.Handle(pattern, a.whole(page))
 	}
+
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		a.metrics.unknown.Inc()
 		a.metrics.refusals.WithLabelValues(wire.CodeNotFound).Inc()
 		abandonBody(w, r)
 		writeError(w, http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound, Message: "no such path"})
 	})
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		// If a request has both Transfer-Encoding and Content-Length, net/http uses the first and hides the
 		// second. If a proxy in front of the plane used the length instead, the next bytes on this connection

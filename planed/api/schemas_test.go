@@ -33,12 +33,14 @@ func (all schemas) of(t reflect.Type) *openapi3.SchemaRef {
 	case json.Marshaler:
 		panic("no schema for " + t.String() + ", which has its own encoding")
 	}
+
 	switch v := reflect.Zero(t); {
 	case v.CanInt() || v.CanUint():
 		return openapi3.NewInt64Schema().NewRef()
 	case v.CanFloat():
 		return openapi3.NewFloat64Schema().NewRef()
 	}
+
 	switch t.Kind() {
 	case reflect.String:
 		return openapi3.NewStringSchema().NewRef()
@@ -55,11 +57,13 @@ func (all schemas) of(t reflect.Type) *openapi3.SchemaRef {
 		s.AdditionalProperties.Schema = all.of(t.Elem())
 		return s.NewRef()
 	}
+
 	s := openapi3.NewObjectSchema()
 	all.addFields(s, t)
 	if t.Name() == "" {
 		return s.NewRef()
 	}
+
 	all[t.Name()] = s.NewRef()
 	return openapi3.NewSchemaRef("#/components/schemas/"+t.Name(), s)
 }
@@ -70,10 +74,12 @@ func (all schemas) addFields(s *openapi3.Schema, t reflect.Type) {
 		if !f.IsExported() || name == "-" {
 			continue
 		}
+
 		if f.Anonymous && name == "" {
 			all.addFields(s, f.Type)
 			continue
 		}
+
 		field := all.of(f.Type)
 		if k := f.Type.Kind(); !strings.Contains(options, "omit") && (k == reflect.Pointer || k == reflect.Slice || k == reflect.Map) {
 			if field.Ref != "" {
@@ -81,6 +87,7 @@ func (all schemas) addFields(s *openapi3.Schema, t reflect.Type) {
 			}
 			field.Value.Nullable = true
 		}
+
 		name = cmp.Or(name, f.Name)
 		s.Properties[name] = field
 		if !strings.Contains(options, "omit") && !slices.Contains(optionalInRequests, t.Name()+"."+name) {

@@ -104,6 +104,7 @@ func TestShortChecksRevealClone(t *testing.T) { // R28, R45
 			}
 		}
 	}
+
 	if !first.machine().CloneSuspected {
 		t.Error("the plane suspects no clone")
 	}

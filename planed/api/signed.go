@@ -41,10 +41,12 @@ func (a *API) isOwnURL(at string) bool {
 	if at == a.url() || slices.Contains(own, at) {
 		return true
 	}
+
 	mtls, err := url.Parse(a.MTLSURL)
 	if a.MTLSURL == "" || err != nil {
 		return false
 	}
+
 	return at == a.MTLSURL || slices.ContainsFunc(own, func(plane string) bool {
 		listener, err := wire.PlaneURL("https://" + net.JoinHostPort(wire.HostOf(plane), cmp.Or(mtls.Port(), "443")))
 		return err == nil && at == listener
@@ -79,22 +81,27 @@ func (a *API) signing(c *call, kind string, req wire.RotationRequest) (*rotation
 		}
 		return nil, nil
 	}
+
 	if req.Drill {
 		return nil, bad("the plane's URL and trust roots cannot be rotated in a drill")
 	}
+
 	if given.IsZero() {
 		if req.Action == wire.RotationAbort {
 			return nil, nil
 		}
 		return nil, &refusal{http.StatusBadRequest, wire.ErrorDetail{Code: wire.CodeBadRequest, Message: rotation.ErrUnsigned.Error()}}
 	}
+
 	if len(given.Statement) > wire.MaxStatement || len(given.Signature) > wire.MaxStatement {
 		return nil, errTooLarge
 	}
+
 	st, signing, err := signedconfig.Read(kind, given)
 	if err != nil {
 		return nil, bad("%s", err)
 	}
+
 	if req.Action == wire.RotationStart {
 		// Validate the statement's value only for a new rotation. If one is already running, this request sets no new
 		// value.
@@ -108,10 +115,12 @@ func (a *API) signing(c *call, kind string, req wire.RotationRequest) (*rotation
 			}
 		}
 	}
+
 	key, err := login.Signer(wire.NamespaceMaterial, given.Statement, given.Signature)
 	if err != nil {
 		return nil, bad("cannot use the signed statement: %s", err)
 	}
+
 	person, k, err := a.Store.KeyOwner(c.ctx(), key)
 	switch {
 	case errors.Is(err, store.ErrNotFound):
@@ -123,12 +132,14 @@ func (a *API) signing(c *call, kind string, req wire.RotationRequest) (*rotation
 	case person == c.who.Person: // the key is the caller's, and steer has already checked that the caller is an owner
 		return &signing, nil
 	}
+
 	// The key must belong to an owner. Otherwise, another person who has stolen the session of an
 	// owner could change the URL or the trust roots.
 	all, _, err := a.Store.Persons(c.ctx(), a.Now())
 	if err == nil && !slices.ContainsFunc(all, func(p store.PersonInfo) bool { return p.Name == person && p.Role == wire.RoleOwner }) {
 		err = conflict("the key that signed the statement belongs to %[2]s, who is not an owner (key: %[1]s)", key, person)
 	}
+
 	return &signing, err
 }
 
@@ -163,6 +174,7 @@ func (a *API) signedView(doc *wire.MaterialRotation, s rotation.State, reported 
 		}
 		return ""
 	}
+
 	doc.Next, doc.Planes = max(s.High, reported)+1, a.ownURLs()
 	doc.Value = a.inUse(doc.Kind, s)
 	if r := s.Run; r != nil {

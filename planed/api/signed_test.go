@@ -36,9 +36,11 @@ func TestStatementRequiresOwnersSignature(t *testing.T) { // R26
 		Schema: wire.SchemaStatement, Kind: wire.MaterialURL, Version: 2,
 		Planes: []string{w.api.URL}, URL: "https://new.example", SignedAt: wire.HashedTime{Time: w.clock.Now()},
 	})
+
 	must(t, err)
 	young := newSoftKey(t)
 	w.giveKey("owner", young)
+
 	caller := &call{r: httptest.NewRequest("POST", "/", nil), who: store.Principal{Person: "owner"}}
 	for name, c := range map[string]struct {
 		by              ssh.Signer
@@ -58,6 +60,7 @@ func TestStatementRequiresOwnersSignature(t *testing.T) { // R26
 			t.Errorf("%s: got %v", name, err)
 		}
 	}
+
 	if _, err := w.api.signing(caller, wire.MaterialURL, wire.RotationRequest{Action: wire.RotationStart}); err == nil {
 		t.Error("a move starts without a statement")
 	}

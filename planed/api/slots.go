@@ -53,6 +53,7 @@ func (a *API) shares(with secret.Digest, who store.Principal) []share {
 func (s *slots) enter(ctx context.Context, shares []share) (leave func(), err error) {
 	ctx, cancel := context.WithTimeout(ctx, slotWait)
 	defer cancel()
+
 	for i, sh := range shares {
 		q := s.join(sh)
 		select {
@@ -63,20 +64,24 @@ func (s *slots) enter(ctx context.Context, shares []share) (leave func(), err er
 			return nil, errShed
 		}
 	}
+
 	return func() { s.leave(shares) }, nil
 }
 
 func (s *slots) join(sh share) *queue {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.of == nil {
 		s.of = map[string]*queue{}
 	}
+
 	q := s.of[sh.account]
 	if q == nil {
 		q = &queue{running: make(chan struct{}, sh.most)}
 		s.of[sh.account] = q
 	}
+
 	q.all++
 	return q
 }

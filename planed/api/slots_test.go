@@ -44,6 +44,7 @@ func TestSlowReadersOfOnePersonBlockNobodyElse(t *testing.T) { // R19
 			r.Header.Set("Authorization", "Bearer "+token)
 			w.h.ServeHTTP(to, r)
 		}
+
 		var readers sync.WaitGroup
 		resume := make(chan struct{})
 		slow := make([]slowReader, w.api.MaxConcurrent)
@@ -51,24 +52,29 @@ func TestSlowReadersOfOnePersonBlockNobodyElse(t *testing.T) { // R19
 			slow[i] = slowReader{httptest.NewRecorder(), resume}
 			readers.Go(func() { get(w.creds["token:all"], slow[i]) })
 		}
+
 		synctest.Wait()
 		if rec := w.check(w.id, w.key, "instance=a; seq=1", "{}"); rec.Code != http.StatusOK {
 			t.Errorf("the check of a machine gets %d", rec.Code)
 		}
+
 		for _, who := range []string{"owner", "member"} { // the token belongs to the owner
 			if rec := w.do("GET", wire.PathMachines, w.creds[who], ""); rec.Code != http.StatusOK {
 				t.Errorf("the %s gets %d", who, rec.Code)
 			}
 		}
+
 		// A thief uses up all slots of a stolen session. The person must still be able to end this
 		// session.
 		for range w.api.MaxConcurrent {
 			readers.Go(func() { get(w.creds["member"], slowReader{httptest.NewRecorder(), resume}) })
 		}
+
 		synctest.Wait()
 		if rec := w.do("POST", wire.PathLogout, w.creds["member"], ""); rec.Code != http.StatusOK {
 			t.Errorf("a logout gets %d", rec.Code)
 		}
+
 		// The plane must not read the body of a waiting request, because the body would need memory.
 		body := &noticed{Reader: strings.NewReader(`{"kind":"rotate"}`)}
 		readers.Go(func() {
@@ -76,10 +82,12 @@ func TestSlowReadersOfOnePersonBlockNobodyElse(t *testing.T) { // R19
 			r.Header.Set("Authorization", "Bearer "+w.creds["token:all"])
 			w.h.ServeHTTP(httptest.NewRecorder(), r)
 		})
+
 		synctest.Wait()
 		if body.read {
 			t.Error("the body of a waiting request was read")
 		}
+
 		close(resume)
 		readers.Wait()
 		for _, s := range slow {

@@ -48,6 +48,7 @@ func (a *API) streamList(c *call, head any, fill func(*list) error) error {
 	if err != nil {
 		return err
 	}
+
 	c.giveReceipt()
 	h := c.w.Header()
 	h["Content-Type"] = jsonType
@@ -56,6 +57,7 @@ func (a *API) streamList(c *call, head any, fill func(*list) error) error {
 	out.Reset(c.w)
 	defer listBuffers.Put(out)
 	defer out.Reset(nil)
+
 	out.Write(start[:len(start)-len("]}")])
 	l := &list{out: out}
 	l.enc = json.NewEncoder(&l.row)
@@ -70,11 +72,13 @@ func (a *API) streamList(c *call, head any, fill func(*list) error) error {
 		}
 		panic(http.ErrAbortHandler) // so that the client notices that the list is incomplete
 	}
+
 	out.WriteByte(']')
 	if l.next != "" {
 		next, _ := json.Marshal(l.next) // marshaling a string cannot fail
 		out.WriteString(`,"next":` + string(next))
 	}
+
 	out.WriteString("}\n")
 	out.Flush()
 	return nil

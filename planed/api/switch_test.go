@@ -18,6 +18,7 @@ func TestRecordedSwitchCannotBeAltered(t *testing.T) { // R27
 	signed := wire.BearerSwitch{RequestedAt: time.Now(), Generation: 3, Digest: secret.Of("new").Digest().Hex()}
 	signed.Signature, err = ecdsa.SignASN1(rand.Reader, key, signed.Sum("m_1"))
 	must(t, err)
+
 	for name, alter := range map[string]func(s *wire.BearerSwitch, id *string){
 		"":           func(*wire.BearerSwitch, *string) {},
 		"digest":     func(s *wire.BearerSwitch, _ *string) { s.Digest = secret.Of("thief").Digest().Hex() },

@@ -21,10 +21,12 @@ func (a *API) vouched(c *call) (machine.By, error) {
 	if len(h) == 0 {
 		return by, nil
 	}
+
 	given, err := wire.ParseChangeSignature(h[0])
 	if err != nil || len(h) > 1 {
 		return by, bad("the header %s is malformed", wire.HeaderSignature)
 	}
+
 	path := c.r.URL.EscapedPath()
 	s, err := a.nonces.Change(given, wire.ChangeOf(c.r.Method, path, c.body), path)
 	if err == nil {
@@ -37,6 +39,7 @@ func (a *API) vouched(c *call) (machine.By, error) {
 		}
 		return by, err
 	}
+
 	by.Proof.Key, by.Proof.Touched = s.Fingerprint, s.Touched
 	return by, nil
 }
@@ -74,6 +77,7 @@ func (a *API) touched(c *call, t *wire.Touch, subject string) (machine.By, error
 	if t == nil {
 		return by, errTouch
 	}
+
 	s, err := a.nonces.Touch(*t, subject)
 	if err == nil {
 		err = a.owned(c, s)
@@ -85,6 +89,7 @@ func (a *API) touched(c *call, t *wire.Touch, subject string) (machine.By, error
 		}
 		return by, err
 	}
+
 	by.Proof = rightschange.Proof{Key: s.Fingerprint, Touched: s.Touched, NeedsTouch: true}
 	return by, nil
 }
@@ -106,5 +111,6 @@ func (a *API) unvouched(err error) (wire.ErrorDetail, bool) {
 	default:
 		return d, false
 	}
+
 	return d, true
 }

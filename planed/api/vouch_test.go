@@ -79,6 +79,7 @@ func TestOldSessionChangesNoRights(t *testing.T) {
 		"DELETE /v1/tokens/{name}":                     ``,
 		"POST /v1/machines/{id}/transfer":              `{"to":"member"}`,
 	}
+
 	others := map[string]string{
 		"POST /v1/enrollments/look":                "it shows a waiting machine",
 		"POST /v1/enrollments/approve":             "it gives access to no existing machine; see --require-touch",
@@ -106,6 +107,7 @@ func TestOldSessionChangesNoRights(t *testing.T) {
 		"POST /v1/orders/{machine}/{id}/cancel":    "it gives no right",
 		"POST /v1/rotations/{kind}":                "a person signs a new URL or root; a new gate token proves no identity",
 	}
+
 	for _, rt := range Routes {
 		name := rt.Method + " " + rt.Path
 		body, changesRights := changes[name]
@@ -115,11 +117,13 @@ func TestOldSessionChangesNoRights(t *testing.T) {
 			}
 			continue
 		}
+
 		w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 		person := "member"
 		if strings.Contains(rt.Path, "/tokens/") {
 			person = "read"
 		}
+
 		path := strings.NewReplacer("{id}", w.id, "{name}", person, "{fingerprint}", "SHA256:member").Replace(rt.Path)
 		w.clock.Advance(rightschange.Recent)
 		rec := w.do(rt.Method, path, w.creds["owner"], body)
@@ -127,6 +131,7 @@ func TestOldSessionChangesNoRights(t *testing.T) {
 			!strings.Contains(rec.Body.String(), `"hint":"fleet login https://plane.example"`) {
 			t.Errorf("%s: old session: got status %d, body %s; want 403 requiring a signature, with a hint to log in", name, rec.Code, rec.Body)
 		}
+
 		w.loginAs("owner") // do what the hint says
 		if rec := w.do(rt.Method, path, w.creds["owner"], body); rec.Code != http.StatusOK && rec.Code != http.StatusConflict {
 			t.Errorf("%s after a login: %d %s", name, rec.Code, rec.Body)
@@ -143,10 +148,12 @@ func TestSignatureAllowsOneChange(t *testing.T) {
 	w.clock.Advance(rightschange.Youth)
 	young := newSoftKey(t)
 	w.giveKey("owner", young)
+
 	const body, other = `{"name":"new","scopes":["read"],"expires_s":60}`, `{"name":"new","scopes":["rotate"],"expires_s":60}`
 	send := func(header string) *httptest.ResponseRecorder {
 		return w.do("POST", wire.PathTokens, w.creds["owner"], body, wire.HeaderSignature, header)
 	}
+
 	good := w.sign(own, "POST", wire.PathTokens, body)
 	for name, c := range map[string]struct{ header, code string }{
 		"another body":          {w.sign(own, "POST", wire.PathTokens, other), wire.CodeSignatureRequired},
@@ -162,6 +169,7 @@ func TestSignatureAllowsOneChange(t *testing.T) {
 			t.Errorf("%s: send(c.header): got status %d, body %s; want status other than 200 and code %v", name, rec.Code, rec.Body, c.code)
 		}
 	}
+
 	if rec := send(good); rec.Code != http.StatusOK {
 		t.Fatalf("send(good): got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
@@ -172,6 +180,7 @@ func TestSignatureAllowsOneChange(t *testing.T) {
 	if rec := send(good); codeOf(rec) != wire.CodeSignatureRequired {
 		t.Error("a signature was used twice:", rec.Code, rec.Body)
 	}
+
 	fp := wire.PathPersons + "/owner/keys/" + url.PathEscape(ssh.FingerprintSHA256(young.PublicKey()))
 	if rec := w.do("DELETE", fp, w.creds["owner"], "", wire.HeaderSignature, w.sign(own, "DELETE", fp, "")); rec.Code != http.StatusOK {
 		t.Error("a path with escapes:", rec.Code, rec.Body)
@@ -186,12 +195,14 @@ func TestOneSignatureTransfersManyMachines(t *testing.T) {
 	const body = `{"to":"member"}`
 	path := func(id string) string { return wire.PathMachines + "/" + id + "/transfer" }
 	header := w.sign(own, "POST", path(w.id), body)
+
 	second, _ := w.admit("owner")
 	for _, id := range []string{w.id, second} {
 		if rec := w.do("POST", path(id), w.creds["owner"], body, wire.HeaderSignature, header); rec.Code != http.StatusOK {
 			t.Errorf("POST request: got status %v, body %v; want status 200", rec.Code, rec.Body)
 		}
 	}
+
 	if rec := w.do("POST", path(second), w.creds["owner"], `{"to":"owner"}`, wire.HeaderSignature, header); codeOf(rec) != wire.CodeSignatureRequired {
 		t.Error("the signature allows a transfer to another person:", rec.Code, rec.Body)
 	}
@@ -210,9 +221,11 @@ func TestChangesOfRightsRequireTouch(t *testing.T) {
 		body := `{"public_key":"` + authorized(k) + `"}`
 		return w.do("POST", path, w.creds["owner"], body, wire.HeaderSignature, w.sign(by, "POST", path, body))
 	}
+
 	if rec := add(hard, soft); rec.Code != http.StatusOK {
 		t.Fatal("a person without a security key cannot add one:", rec.Code, rec.Body)
 	}
+
 	w.giveKey("owner", untouched)
 	w.clock.Advance(rightschange.Youth)
 	for name, by := range map[string]ssh.Signer{"a software key": soft, "a key that was not touched": untouched} {
@@ -220,9 +233,11 @@ func TestChangesOfRightsRequireTouch(t *testing.T) {
 			t.Errorf("%s: add: got status %d, body %s; want status 403", name, rec.Code, rec.Body)
 		}
 	}
+
 	if rec := add(newSoftKey(t), hard); rec.Code != http.StatusOK {
 		t.Errorf("add: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
+
 	// For ten minutes after a login with a touch, changes of rights need no further touch.
 	for k, want := range map[ssh.Signer]int{soft: http.StatusForbidden, hard: http.StatusOK} {
 		var a wire.LoginAnswer
@@ -240,6 +255,7 @@ func TestStrangersLockNobodyOut(t *testing.T) {
 	own, stranger := newSoftKey(t), newSoftKey(t)
 	w.giveKey("owner", own)
 	early := w.loginRequest(stranger)
+
 	limited := 0
 	for range 50 {
 		if rec := w.do("POST", wire.PathLogin, "", early); rec.Code == http.StatusTooManyRequests {
@@ -251,12 +267,14 @@ func TestStrangersLockNobodyOut(t *testing.T) {
 		forged := strings.Replace(early, authorized(stranger), authorized(own), 1)
 		w.do("POST", wire.PathLogin, "", forged)
 	}
+
 	if limited == 0 {
 		t.Error("a stranger is never asked to wait")
 	}
 	if rec := w.do("POST", wire.PathLogin, "", w.loginRequest(own)); rec.Code != http.StatusOK {
 		t.Error("a valid login is refused for what others did:", rec.Code, rec.Body)
 	}
+
 	// The plane must have stored nothing about the unknown key, not even the used nonce.
 	w.giveKey("member", stranger)
 	if rec := w.do("POST", wire.PathLogin, "", early); rec.Code != http.StatusOK {
@@ -269,6 +287,7 @@ func TestMembersSeeOnlyTheirOwnTokens(t *testing.T) {
 	if rec := w.do("POST", wire.PathTokens, w.creds["member"], `{"name":"mine","scopes":["read"],"expires_s":60}`); rec.Code != http.StatusOK {
 		t.Fatalf("POST PathTokens: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
+
 	for who, want := range map[string]map[string]bool{"owner": {"owner": true, "member": true}, "member": {"owner": false, "member": true}} {
 		var all wire.Persons
 		must(t, json.Unmarshal(w.do("GET", wire.PathPersons, w.creds[who], "").Body.Bytes(), &all))

@@ -49,6 +49,7 @@ func (s Survey) Concerns(ctx context.Context, lists store.Lists, census store.Ce
 		if atMost == 0 {
 			continue
 		}
+
 		c, err := s.concern(ctx, lists, kind.Name, atMost, names)
 		if err != nil {
 			return nil, err
@@ -57,10 +58,12 @@ func (s Survey) Concerns(ctx context.Context, lists store.Lists, census store.Ce
 			concerns = append(concerns, c)
 		}
 	}
+
 	stuck, err := s.Stuck(ctx)
 	if len(stuck) > 0 {
 		concerns = append(concerns, concernOf(wire.ConcernStuck, stuck, len(stuck), names))
 	}
+
 	return concerns, err
 }
 
@@ -77,15 +80,18 @@ func (s Survey) concern(ctx context.Context, lists store.Lists, kind string, cou
 		})
 		return concernOf(kind, down, len(down), names), err
 	}
+
 	if kind == wire.ConcernMTLS { // a laptop may be behind any firewall while it is allowed to be away
 		cutOff, err := matching(ctx, lists, sel, func(r *machine.Row) bool { return Grace(r, s.Now) == 0 })
 		return concernOf(kind, cutOff, len(cutOff), names), err
 	}
+
 	excused := map[wire.MachinePlace]bool{}
 	if kind == wire.ConcernSilent {
 		if err := s.findSleepers(ctx, lists, sel, excused); err != nil {
 			return wire.Concern{}, err
 		}
+
 		for _, code := range machine.CausesOfAbsence { // these machines have a concern of their own
 			explained := sel
 			explained.Blocker = code
@@ -98,6 +104,7 @@ func (s Survey) concern(ctx context.Context, lists store.Lists, kind string, cou
 			}
 		}
 	}
+
 	first, err := lists.FindMachines(ctx, sel, wire.MachinePlace{}, names+len(excused))
 	first = slices.DeleteFunc(first, func(p wire.MachinePlace) bool { return excused[p] })
 	return concernOf(kind, first, count-len(excused), names), err
@@ -110,6 +117,7 @@ func (s Survey) findSleepers(ctx context.Context, lists store.Lists, sel store.S
 	if err != nil {
 		return err
 	}
+
 	for _, label := range labels {
 		sel.Labels = wire.Selector{{Key: naming.SilenceLabel, Value: label[len(prefix):]}}
 		asleep, err := matching(ctx, lists, sel, func(r *machine.Row) bool { return Grace(r, s.Now) > 0 })
@@ -120,6 +128,7 @@ func (s Survey) findSleepers(ctx context.Context, lists store.Lists, sel store.S
 			set[place] = true
 		}
 	}
+
 	return nil
 }
 
@@ -178,6 +187,7 @@ func (s Survey) FailedBatches(ctx context.Context, from Rows) (orders int, batch
 		if i < 0 && len(batches) == wire.OverviewNames {
 			return
 		}
+
 		if i < 0 {
 			i = len(batches)
 			batches = append(batches, wire.FailedBatch{
@@ -188,6 +198,7 @@ func (s Survey) FailedBatches(ctx context.Context, from Rows) (orders int, batch
 				Release:   o.Terms.Release,
 			})
 		}
+
 		b := &batches[i]
 		b.Count++
 		b.EndedAt.Time = order.Later(b.EndedAt.Time, o.EndAt(s.Now))
@@ -197,12 +208,14 @@ func (s Survey) FailedBatches(ctx context.Context, from Rows) (orders int, batch
 		if o.LacksFiles {
 			b.LackFiles++
 		}
+
 		if o.Voided() {
 			b.Voided++
 		}
 		if o.Retrying {
 			b.Retrying++
 		}
+
 		if len(b.First) < wire.OverviewNames {
 			b.First = append(b.First, wire.MachinePlace{ID: o.Machine})
 			machines = append(machines, o.Machine)
@@ -211,6 +224,7 @@ func (s Survey) FailedBatches(ctx context.Context, from Rows) (orders int, batch
 	if err != nil || orders == 0 {
 		return 0, nil, err
 	}
+
 	rows, err := from.MachinesByID(ctx, machines)
 	for _, b := range batches {
 		for i, place := range b.First {
@@ -220,6 +234,7 @@ func (s Survey) FailedBatches(ctx context.Context, from Rows) (orders int, batch
 		}
 		slices.SortFunc(b.First, wire.MachinePlace.Compare)
 	}
+
 	return orders, batches, err
 }
 

@@ -23,6 +23,7 @@ func TestOnlyUnexcusedMachinesNeedAttention(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.Close()
+
 	ctx, began := t.Context(), time.Now()
 	now := began.Add(2 * time.Hour)
 	warned := func(code string) wire.CheckBody {
@@ -30,6 +31,7 @@ func TestOnlyUnexcusedMachinesNeedAttention(t *testing.T) {
 		body.Readiness.Blockers[0].Severity = wire.SeverityWarn
 		return body
 	}
+
 	for _, m := range []struct {
 		name, silence string
 		body          wire.CheckBody
@@ -56,10 +58,12 @@ func TestOnlyUnexcusedMachinesNeedAttention(t *testing.T) {
 		if m.silence != "" {
 			admission.Labels = map[string]string{naming.SilenceLabel: m.silence}
 		}
+
 		admitted, err := s.Admit(ctx, admission, began)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		check := machine.CheckIn{Presented: machine.Bearer(key), Mark: wire.CheckHeader{Instance: "i", Seq: 1}, Digest: [16]byte{1}, At: m.at}
 		if _, err := s.Check(ctx, store.CheckIn{
 			Machine: admitted.Row.ID,
@@ -69,16 +73,19 @@ func TestOnlyUnexcusedMachinesNeedAttention(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	survey := attention.Survey{Orders: s, Policy: machine.Policy{Interval: 30 * time.Second}, By: storetest.Owner, Now: now}
 	census, err := s.Census(ctx, store.Selection{Policy: survey.Policy, Now: now}, "")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	concerns, err := survey.Concerns(ctx, s, census, 1)
 	var got []string
 	for _, c := range concerns {
 		got = append(got, fmt.Sprint(c.Kind, " ", c.Count, " ", c.First[0].Name))
 	}
+
 	want := []string{"silent 2 overslept", "down 2 rebooted", "blocked 1 full", "version_failed 1 fell-back", "health_failing 1 sick", "depot_blocked 1 walled"}
 	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q: %v", got, want, err)

@@ -38,6 +38,7 @@ func Link(head wire.AuditHead, e Event) wire.AuditEntry {
 		Detail:  e.Detail,
 		Prev:    head.Hash,
 	}
+
 	entry.Hash, _ = entry.Sum() // Sum fails only if Prev is not a hash, which cannot happen here
 	return entry
 }

@@ -30,6 +30,7 @@ func chain(n int) []wire.AuditEntry {
 		})
 		all, head = append(all, e), Head(e)
 	}
+
 	return all
 }
 
@@ -48,6 +49,7 @@ func TestAlteredChainIsDetected(t *testing.T) {
 	if err := verify(chain(5)); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, alter := range map[string]func([]wire.AuditEntry) []wire.AuditEntry{
 		"actor":   func(c []wire.AuditEntry) []wire.AuditEntry { c[2].Actor = "person:mo"; return c },
 		"detail":  func(c []wire.AuditEntry) []wire.AuditEntry { c[2].Detail = map[string]string{"a": "2"}; return c },
@@ -101,15 +103,18 @@ func TestSinkStartsOverAfterRollback(t *testing.T) {
 				for len(after) < entries {
 					after = append(after, Link(Head(after[len(after)-1]), Event{At: time.Now(), Action: "other"}))
 				}
+
 				src := &source{entries: before, changed: make(chan struct{}), file: filepath.Join(t.TempDir(), "audit.log")}
 				sink, err := OpenSink(src.file, Genesis)
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				go sink.Run(t.Context(), src)
 				synctest.Wait()
 				src.grow(after)
 				synctest.Wait()
+
 				for path, want := range map[string][]wire.AuditEntry{src.file + ".aside": before, src.file: after} {
 					text, _ := os.ReadFile(path)
 					got, err := ReadCopy(bytes.NewReader(text), func(wire.AuditEntry) bool { return true })
@@ -136,12 +141,14 @@ func sinkContinues(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "audit.jsonl")
 	all := chain(9)
 	src := &source{entries: all[:3], changed: make(chan struct{})}
+
 	follow := func(want int, during func()) {
 		t.Helper()
 		s, err := OpenSink(file, Genesis)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
 		go func() { s.Run(ctx, src); close(done) }()
@@ -150,24 +157,29 @@ func sinkContinues(t *testing.T) {
 		if b, err := os.ReadFile(file); err != nil || strings.Count(string(b), "\n") != want {
 			t.Fatalf("%v\n%s", err, b)
 		}
+
 		cancel()
 		<-done
 	}
+
 	follow(5, func() { src.grow(all[:5]) })
 	// Append an incomplete line, as a crash can leave it.
 	f, err := os.OpenFile(file, os.O_APPEND|os.O_WRONLY, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	f.WriteString(`{"seq":6,"at":`)
 	f.Close()
 	follow(9, func() { src.grow(all) })
+
 	b, _ := os.ReadFile(file)
 	for i, line := range strings.Split(strings.TrimSpace(string(b)), "\n") {
 		if !strings.HasPrefix(line, fmt.Sprintf(`{"seq":%d,`, i+1)) {
 			t.Errorf("line %d: %s", i+1, line)
 		}
 	}
+
 	os.WriteFile(file, []byte("no entry\n"), 0o600)
 	if _, err := OpenSink(file, Genesis); err == nil {
 		t.Error("a file with other content was accepted")
@@ -179,22 +191,27 @@ func TestSinkContinuesInNewFileAfterReopen(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "audit.jsonl")
 		all := chain(5)
 		src := &source{entries: all[:2], changed: make(chan struct{})}
+
 		s, err := OpenSink(file, Genesis)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		go s.Run(t.Context(), src)
 		synctest.Wait()
+
 		// A directory is in the way at first, so the sink must try again and lose nothing.
 		if err := errors.Join(os.Rename(file, file+".1"), os.Mkdir(file, 0o700)); err != nil {
 			t.Fatal(err)
 		}
+
 		s.Reopen()
 		synctest.Wait()
 		src.grow(all)
 		if s.Err() == nil || os.Remove(file) != nil {
 			t.Fatal("the sink reports no error")
 		}
+
 		time.Sleep(retryAfter)
 		synctest.Wait()
 		for name, want := range map[string]int{file + ".1": 2, file: 3} {

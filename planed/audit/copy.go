@@ -25,6 +25,7 @@ func Read(r io.Reader, f func(wire.AuditEntry) error) error {
 		if len(line) == 0 {
 			continue
 		}
+
 		var e wire.AuditEntry
 		if err := json.Unmarshal(line, &e); err != nil || e.Seq == 0 {
 			if n > 1 && !lines.Scan() {
@@ -33,10 +34,12 @@ func Read(r io.Reader, f func(wire.AuditEntry) error) error {
 			}
 			return fmt.Errorf("line %d is not an audit entry", n)
 		}
+
 		if err := f(e); err != nil {
 			return fmt.Errorf("line %d: %w", n, err)
 		}
 	}
+
 	return lines.Err()
 }
 
@@ -69,5 +72,6 @@ func ReadCopy(r io.Reader, want func(wire.AuditEntry) bool) (c Copied, err error
 	if errors.Is(err, errEnough) {
 		err = nil
 	}
+
 	return c, err
 }

@@ -30,10 +30,12 @@ func TestReadCopyVerifiesTheChain(t *testing.T) {
 	if err != nil || c.First != 1 || c.Last != heads[3] {
 		t.Errorf("ReadCopy: got %+v, error %v; want entries from 1 up to the expected head", c, err)
 	}
+
 	c, err = ReadCopy(strings.NewReader(strings.Join(lines[2:], "\n")), before(99))
 	if err != nil || c.First != 3 || c.Last != heads[5] {
 		t.Errorf("ReadCopy: got %+v, error %v; want entries from 3 up to the expected head", c, err)
 	}
+
 	for name, bad := range map[string]string{
 		"a missing entry": lines[0] + "\n" + lines[2],
 		"a changed entry": strings.Replace(lines[0], "dana", "mo", 1),

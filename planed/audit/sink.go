@@ -55,6 +55,7 @@ func OpenSink(target string, head wire.AuditHead) (*Sink, error) {
 		}
 		return &Sink{last: wire.AuditEntry{Seq: head.Seq}, write: write, close: func() error { return nil }}, nil
 	}
+
 	if target == "syslog" {
 		w, err := syslog.New(syslog.LOG_NOTICE|syslog.LOG_AUTHPRIV, "planed")
 		if err != nil {
@@ -62,6 +63,7 @@ func OpenSink(target string, head wire.AuditHead) (*Sink, error) {
 		}
 		return &Sink{last: wire.AuditEntry{Seq: head.Seq}, write: func(b []byte) error { _, err := w.Write(b); return err }, close: w.Close}, nil
 	}
+
 	return openFile(target)
 }
 
@@ -69,15 +71,18 @@ func openFile(target string) (*Sink, error) {
 	if st, err := os.Stat(target); err == nil && !st.Mode().IsRegular() {
 		return nil, fmt.Errorf("cannot open the audit sink: %s is not a regular file", target)
 	}
+
 	f, err := os.OpenFile(target, os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("cannot open the audit sink: %w", err)
 	}
+
 	last, end, err := lastEntry(f)
 	if err != nil {
 		f.Close()
 		return nil, fmt.Errorf("cannot read the audit sink %s: %w", target, err)
 	}
+
 	return &Sink{last: last, path: target, reopen: make(chan struct{}, 1), close: f.Close, write: func(b []byte) error {
 		n, err := f.Write(b)
 		if err != nil && n > 0 { // the disk is full, and only the beginning of the line was written
@@ -134,16 +139,19 @@ func lastEntry(f *os.File) (last wire.AuditEntry, end int64, err error) {
 		if err != nil {
 			return last, 0, err
 		}
+
 		var e struct {
 			Seq  uint64          `json:"seq"`
 			At   wire.HashedTime `json:"at"`
 			Hash string          `json:"hash"`
 		}
+
 		if err := json.Unmarshal(bytes.TrimSpace(line), &e); err != nil {
 			return last, 0, fmt.Errorf("a line of the file is not an audit entry: %s", err)
 		}
 		last, end = wire.AuditEntry{Seq: e.Seq, At: e.At, Hash: e.Hash}, end+int64(len(line))
 	}
+
 	return last, end, f.Truncate(end)
 }
 
@@ -163,6 +171,7 @@ func (s *Sink) Run(ctx context.Context, src Source) {
 		case err == nil:
 			err = s.copy(log.Entries)
 		}
+
 		s.set(err)
 		var retry <-chan time.Time
 		switch {
@@ -171,6 +180,7 @@ func (s *Sink) Run(ctx context.Context, src Source) {
 		case (diverged || len(log.Entries) > 0) && len(s.reopen) == 0:
 			continue
 		}
+
 		select {
 		case <-ctx.Done():
 			return
@@ -218,21 +228,26 @@ func (s *Sink) copy(entries []wire.AuditEntry) error {
 		}
 		s.moved = false
 	}
+
 	for _, e := range entries {
 		if s.last.Hash != "" && e.Prev != s.last.Hash && s.path != "" {
 			return fmt.Errorf("entry %d of the audit log does not follow entry %d in the --audit-sink file; move that file away and restart planed",
 				e.Seq, s.last.Seq)
 		}
+
 		line, err := json.Marshal(e)
 		if err != nil {
 			return err
 		}
+
 		if err := s.write(append(line, '\n')); err != nil {
 			return err
 		}
+
 		s.last = e
 		s.copied.Store(e.Seq)
 	}
+
 	return nil
 }
 

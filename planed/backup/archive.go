@@ -95,12 +95,14 @@ func Open(file io.ReaderAt, size int64, key RecoveryKey) (*Archive, error) {
 		return nil, fault.New(fault.Refused, "backup_unusable", "it is not a server backup").
 			WithHint("if planed backup wrote this file without --server, see: planed help restore")
 	}
+
 	a := new(Archive)
 	a.plain, a.size, err = age.DecryptReaderAt(file, size, identity)
 	if errors.As(err, new(*age.NoIdentityMatchError)) {
 		return nil, fault.New(fault.Refused, "other_recovery_key", "it was encrypted for a different recovery key").
 			WithHint("use --recovery-key to specify the key that the server had when the backup was made")
 	}
+
 	var pin string
 	if err == nil {
 		pin, err = a.verify()
@@ -112,6 +114,7 @@ func Open(file io.ReaderAt, size int64, key RecoveryKey) (*Archive, error) {
 		return nil, fault.New(fault.Refused, "other_root", "it was not signed by the plane with the pin %s", key.Pin).
 			WithHint("if the plane's root certificate has been replaced since, pass the new root's pin with --ca-pin")
 	}
+
 	return a, nil
 }
 
@@ -141,6 +144,7 @@ func (a *Archive) verify() (pin string, err error) {
 	if err != nil {
 		return "", err
 	}
+
 	return signerOf(signed, digest.hex())
 }
 
@@ -170,12 +174,14 @@ func (a *Archive) Read(wanted string, limit int64) (text []byte, err error) {
 		}
 		return errFound
 	})
+
 	switch err {
 	case errFound:
 		return text, nil
 	case nil:
 		return nil, fmt.Errorf("the backup has no usable %s", wanted)
 	}
+
 	return nil, err
 }
 

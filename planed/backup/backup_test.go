@@ -64,6 +64,7 @@ func TestBackupIsCompressed(t *testing.T) {
 	if file.Size() > int64(len(content)/10) {
 		t.Errorf("the backup has %d bytes", file.Size())
 	}
+
 	if got := must(must(Open(file, file.Size(), key)).Read("plane/ab", 2<<20)); string(got) != content {
 		t.Error("the content has changed")
 	}
@@ -101,6 +102,7 @@ func TestOpenAcceptsOnlyWhatThePlaneHasSigned(t *testing.T) {
 		text := bytes.ReplaceAll(must(io.ReadAll(content)), base64.StdEncoding.AppendEncode(nil, other.Root.Raw), ourRoot)
 		return tarfiles.Add(w, name, int64(len(text)), bytes.NewReader(text))
 	}))
+
 	w.Close()
 	for name, c := range map[string]struct {
 		file []byte
@@ -176,6 +178,7 @@ func TestDirLimitsItsUseOfTheDisk(t *testing.T) {
 			return err
 		})
 	}
+
 	expect := func(count int, latest string) {
 		t.Helper()
 		got := string(must(os.ReadFile(filepath.Join(d.Path, Latest))))
@@ -183,14 +186,17 @@ func TestDirLimitsItsUseOfTheDisk(t *testing.T) {
 			t.Fatalf("the latest is %s among %v, want %s among %d backups", got, files, latest, count)
 		}
 	}
+
 	must(0, os.WriteFile(filepath.Join(d.Path, "mine.backup"), nil, 0o600))
 	for day := 10; day <= 20; day++ {
 		must(add(day))
 	}
+
 	expect(Kept, "20")
 	if !must(os.Lstat(filepath.Join(d.Path, Latest))).Mode().IsRegular() {
 		t.Error("rsync -a would copy only a link")
 	}
+
 	must(add(1)) // the clock was set back
 	expect(Kept, "1")
 	for _, c := range []struct {

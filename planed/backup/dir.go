@@ -47,25 +47,30 @@ func (d Dir) Add(now time.Time, write func(io.Writer) error) (string, error) {
 		return "", err
 	}
 	defer os.Remove(partial)
+
 	if err := d.prune(); err != nil { // the disk can have filled up since the last backup
 		return "", err
 	}
 	if err := d.fill(partial, write); err != nil {
 		return "", err
 	}
+
 	name := now.UTC().Format(nameLayout)
 	path := filepath.Join(d.Path, name)
 	if err := durable.Rename(partial, path); err != nil {
 		return "", err
 	}
+
 	if os.Link(path, partial) != nil { // some file systems have no hard links
 		if err := os.Symlink(name, partial); err != nil {
 			return "", err
 		}
 	}
+
 	if err := durable.Rename(partial, filepath.Join(d.Path, Latest)); err != nil {
 		return "", err
 	}
+
 	return path, d.prune()
 }
 
@@ -117,6 +122,7 @@ func (d Dir) prune() error {
 	if err != nil {
 		return err
 	}
+
 	var backups []os.FileInfo
 	var total int64
 	for _, e := range entries {
@@ -126,6 +132,7 @@ func (d Dir) prune() error {
 			total += info.Size()
 		}
 	}
+
 	latest := d.LatestName() // without the link, the last name stays
 	count := len(backups)
 	for _, old := range slices.DeleteFunc(backups, func(b os.FileInfo) bool { return b.Name() == latest }) {
@@ -139,5 +146,6 @@ func (d Dir) prune() error {
 		count--
 		total -= old.Size()
 	}
+
 	return nil
 }

@@ -44,6 +44,7 @@ func ParseRecoveryKey(text []byte) (k RecoveryKey, err error) {
 	if len(text) > MaxKeyFile {
 		return k, errNoKey
 	}
+
 	for word := range strings.FieldsSeq(string(textfile.Decode(text))) {
 		if strings.HasPrefix(word, "sha256:") {
 			k.Pin = word
@@ -52,8 +53,10 @@ func ParseRecoveryKey(text []byte) (k RecoveryKey, err error) {
 			k.Private = secret.Of(word)
 		}
 	}
+
 	if k.Private.Empty() {
 		return RecoveryKey{}, errNoKey
 	}
+
 	return k, nil
 }

@@ -43,15 +43,18 @@ func signerOf(text []byte, digest string) (pin string, err error) {
 	if err := json.Unmarshal(text, &s); err != nil {
 		return "", errors.New("it has no signature")
 	}
+
 	root, rootErr := x509.ParseCertificate(s.Root)
 	intermediate, intermediateErr := x509.ParseCertificate(s.Intermediate)
 	sig, sigErr := sshsig.Unarmor([]byte(s.SSHSIG))
 	if errors.Join(rootErr, intermediateErr, sigErr) != nil || !intermediate.IsCA || intermediate.CheckSignatureFrom(root) != nil {
 		return "", errors.New("its signature is malformed")
 	}
+
 	key, err := ssh.NewPublicKey(intermediate.PublicKey)
 	if err != nil || sshsig.Verify(strings.NewReader(digest), sig, key, sshsig.HashSHA512, wire.NamespaceBackup) != nil {
 		return "", errors.New("its signature does not match its content")
 	}
+
 	return ca.Pin(root), nil
 }

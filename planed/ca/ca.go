@@ -76,14 +76,17 @@ func DecodeKey(b []byte) (*ecdsa.PrivateKey, error) {
 	if block == nil || block.Type != "PRIVATE KEY" {
 		return nil, errors.New("not a PEM private key")
 	}
+
 	k, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {
 		return nil, errors.New("malformed private key")
 	}
+
 	ec, ok := k.(*ecdsa.PrivateKey)
 	if !ok || ec.Curve != elliptic.P256() {
 		return nil, errors.New("the private key is not ECDSA P-256")
 	}
+
 	return ec, nil
 }
 
@@ -193,14 +196,17 @@ type Server struct {
 func (s *Server) Certificate() (*tls.Certificate, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	now := s.Now()
 	if s.leaf != nil && s.leaf.Leaf.NotAfter.Sub(now) > leafLife-leafRenew && now.After(s.leaf.Leaf.NotBefore) {
 		return s.leaf, nil
 	}
+
 	leaf, err := s.issue(now)
 	if err != nil {
 		return nil, fmt.Errorf("cannot issue the server certificate: %w", err)
 	}
+
 	s.leaf = leaf
 	return leaf, nil
 }
@@ -219,6 +225,7 @@ func (s *Server) template(name string, from, until time.Time, use x509.ExtKeyUsa
 	if until.After(s.Intermediate.NotAfter) {
 		until = s.Intermediate.NotAfter
 	}
+
 	return &x509.Certificate{
 		SerialNumber:          serial(),
 		Subject:               pkix.Name{CommonName: name},
@@ -235,6 +242,7 @@ func (s *Server) issue(now time.Time) (*tls.Certificate, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	tmpl := s.template("fleet plane", now.Add(-backdate), now.Add(leafLife), x509.ExtKeyUsageServerAuth)
 	for _, at := range append([]string{s.URL}, s.More...) {
 		u, err := url.Parse(at)
@@ -248,13 +256,16 @@ func (s *Server) issue(now time.Time) (*tls.Certificate, error) {
 			tmpl.IPAddresses = append(tmpl.IPAddresses, ip)
 		}
 	}
+
 	cert, err := issue(tmpl, s.Intermediate, key.Public(), s.Key)
 	if err != nil {
 		return nil, err
 	}
+
 	c := &tls.Certificate{Certificate: [][]byte{cert.Raw, s.Intermediate.Raw}, PrivateKey: key, Leaf: cert}
 	for _, more := range append(append(slices.Clone(s.Cross), s.Root), s.Roots...) {
 		c.Certificate = append(c.Certificate, more.Raw)
 	}
+
 	return c, nil
 }

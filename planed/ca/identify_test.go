@@ -55,12 +55,14 @@ func TestRequestProvesItsKeyAndAsksForNothing(t *testing.T) { // R27
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		template := &x509.CertificateRequest{DNSNames: c.hosts}
 		template.Subject.CommonName = c.subject
 		der, err := x509.CreateCertificateRequest(rand.Reader, template, key)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		der[len(der)-1] ^= c.flip
 		_, err = ParseRequest(string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der})))
 		if (err == nil) != (name == "valid") {

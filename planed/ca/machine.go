@@ -37,6 +37,7 @@ func TrustDomain(plane string) string {
 	if err != nil || u.Hostname() == "" {
 		return "fleet"
 	}
+
 	clean := func(r rune) rune {
 		lowerOrDigit := (r >= 'a' && r <= 'z') || (r >= '0' && r <= '9')
 		if lowerOrDigit || r == '.' || r == '-' || r == '_' {
@@ -44,6 +45,7 @@ func TrustDomain(plane string) string {
 		}
 		return '-'
 	}
+
 	return strings.Map(clean, strings.ToLower(u.Hostname()))
 }
 
@@ -70,14 +72,17 @@ func ParseRequest(text string) (Request, error) {
 	if len(text) > maxCSR {
 		return Request{}, errors.New("the certificate request is too long")
 	}
+
 	block, rest := pem.Decode([]byte(text))
 	if block == nil || block.Type != "CERTIFICATE REQUEST" || strings.TrimSpace(string(rest)) != "" {
 		return Request{}, errors.New("the certificate request is not one PEM block")
 	}
+
 	r, err := x509.ParseCertificateRequest(block.Bytes)
 	if err != nil {
 		return Request{}, errors.New("the certificate request is malformed")
 	}
+
 	pub, ok := r.PublicKey.(*ecdsa.PublicKey)
 	if !ok || pub.Curve != elliptic.P256() {
 		return Request{}, errors.New("the certificate request's key is not ECDSA P-256")
@@ -85,9 +90,11 @@ func ParseRequest(text string) (Request, error) {
 	if len(r.Extensions) > 0 || len(r.Subject.Names) > 0 {
 		return Request{}, errors.New("the certificate request must not contain a subject or extensions")
 	}
+
 	if err := r.CheckSignature(); err != nil {
 		return Request{}, errors.New("the certificate request is not signed by its key")
 	}
+
 	return Request{pub, sha256.Sum256(r.RawSubjectPublicKeyInfo)}, nil
 }
 
@@ -126,15 +133,18 @@ func (s *Server) Identify(c *x509.Certificate, now time.Time) (machine string, e
 	if len(c.URIs) != 1 || len(c.DNSNames)+len(c.IPAddresses)+len(c.EmailAddresses) > 0 {
 		return "", errNoMachine
 	}
+
 	u := c.URIs[0]
 	id, ok := strings.CutPrefix(u.Path, machinePath)
 	if !ok || !wire.IsMachineID(id) || u.String() != MachineURI(s.TrustDomain, id).String() {
 		return "", errNoMachine
 	}
+
 	// Check the validity period again, because the TLS handshake may have been hours ago.
 	if now.After(c.NotAfter) || now.Before(c.NotBefore) {
 		return "", errors.New("the certificate has expired or is not valid yet")
 	}
+
 	return id, nil
 }
 
@@ -177,26 +187,31 @@ func (s *Server) Bundle() ([]byte, error) {
 		Y   string   `json:"y"`
 		X5C []string `json:"x5c"`
 	}
+
 	doc := struct {
 		Keys     []jwk `json:"keys"`
 		Sequence int64 `json:"spiffe_sequence"`
 		Refresh  int64 `json:"spiffe_refresh_hint"`
 	}{Refresh: int64(bundleRefresh.Seconds())}
+
 	for _, c := range s.Trusted() {
 		pub, ok := c.PublicKey.(*ecdsa.PublicKey)
 		if !ok {
 			return nil, errors.New("cannot create the trust bundle: a root CA's key is not ECDSA")
 		}
+
 		point, err := pub.Bytes() // uncompressed point: 0x04, X, Y
 		if err != nil {
 			return nil, fmt.Errorf("cannot create the trust bundle: %w", err)
 		}
+
 		half := (len(point) - 1) / 2
 		coordinate := base64.RawURLEncoding.EncodeToString
 		doc.Keys = append(doc.Keys, jwk{"x509-svid", "EC", pub.Curve.Params().Name, coordinate(point[1 : 1+half]), coordinate(point[1+half:]),
 			[]string{base64.StdEncoding.EncodeToString(c.Raw)}})
 		doc.Sequence = max(doc.Sequence, c.NotBefore.Unix())
 	}
+
 	// The sequence number depends only on the roots, so that all replicas agree on it. Its upper bits hold the latest
 	// NotBefore, so they increase when a new root is added. Its lowest three bits hold 7 minus the number of roots,
 	// so they increase when the old root is removed. If the new root is removed instead, the sequence number returns

@@ -34,6 +34,7 @@ func TestBundleSequenceGrowsWithEachRootChange(t *testing.T) {
 		}
 		return c
 	}
+
 	old, fresh := root(now.Add(-time.Hour)), root(now)
 	var seen []string
 	for _, s := range []*Server{{Root: old}, {Root: old, Roots: []*x509.Certificate{fresh}}, {Root: fresh, Roots: []*x509.Certificate{old}}, {Root: fresh}} {
@@ -43,6 +44,7 @@ func TestBundleSequenceGrowsWithEachRootChange(t *testing.T) {
 		}
 		seen = append(seen, string(b[len(b)-60:]))
 	}
+
 	if !(seen[0] < seen[1] && seen[2] < seen[3]) {
 		t.Errorf("bundle sequence numbers: got %v, want an increase with each root change", seen)
 	}
@@ -53,14 +55,17 @@ func FuzzParseRequest(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, k)
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	good := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der}))
 	f.Add(good)
 	f.Add(good + good)
 	f.Add("-----BEGIN CERTIFICATE REQUEST-----\n-----END CERTIFICATE REQUEST-----\n")
+
 	f.Fuzz(func(t *testing.T, text string) {
 		r, err := ParseRequest(text)
 		if err == nil && (r.Public == nil || r.Digest == [32]byte{}) {

@@ -18,30 +18,37 @@ func (s *Server) Try(now time.Time, roots ...*x509.Certificate) error {
 	for _, r := range roots {
 		pool.AddCert(r)
 	}
+
 	leaf, err := s.issue(now)
 	if err != nil {
 		return err
 	}
+
 	u, err := url.Parse(s.URL)
 	if err != nil {
 		return err
 	}
+
 	if err := verify(leaf, pool, u.Hostname(), x509.ExtKeyUsageServerAuth, now); err != nil {
 		return fmt.Errorf("cannot verify a server certificate: %w", err)
 	}
+
 	key, err := NewKey()
 	if err != nil {
 		return err
 	}
+
 	id := wire.NewMachineID()
 	_, c, err := s.Machine(Request{Public: &key.PublicKey}, id, now, now.Add(time.Hour))
 	if err != nil {
 		return err
 	}
+
 	own := &tls.Certificate{Certificate: [][]byte{c.Raw, s.Intermediate.Raw}, Leaf: c}
 	for _, more := range s.Cross {
 		own.Certificate = append(own.Certificate, more.Raw)
 	}
+
 	if err := verify(own, pool, "", x509.ExtKeyUsageClientAuth, now); err != nil {
 		return fmt.Errorf("cannot verify a machine certificate: %w", err)
 	}
@@ -51,6 +58,7 @@ func (s *Server) Try(now time.Time, roots ...*x509.Certificate) error {
 	if got, err := s.Identify(c, now); err != nil || got != id {
 		return errors.New("a machine certificate does not contain the machine ID")
 	}
+
 	return nil
 }
 
@@ -75,26 +83,32 @@ func (s *Server) RehearseRoot(now time.Time) error {
 	if err != nil {
 		return err
 	}
+
 	key, err := NewKey()
 	if err != nil {
 		return err
 	}
+
 	root, err := NewRoot(rootKey, now)
 	if err != nil {
 		return err
 	}
+
 	inter, err := NewIntermediate(root, rootKey, key, now)
 	if err != nil {
 		return err
 	}
+
 	next := &Server{Root: root, Intermediate: inter, Key: key, URL: s.URL, Now: s.Now, TrustDomain: s.TrustDomain, Roots: s.Trusted()}
 	for _, side := range []*Server{s, next} {
 		if err := side.Try(now, next.Trusted()...); err != nil {
 			return fmt.Errorf("cannot verify certificates while both roots are trusted: %w", err)
 		}
 	}
+
 	if next.Try(now, s.Trusted()...) == nil {
 		return errors.New("certificates from the new root unexpectedly verify against the current root")
 	}
+
 	return nil
 }

@@ -97,6 +97,7 @@ func (p *Pacer) Run(ctx context.Context) {
 func (p *Pacer) Step(ctx context.Context) {
 	limited, cancel := context.WithTimeout(ctx, stepFor)
 	defer cancel()
+
 	n, was, now := p.Fleet.CountMachines(), p.Policy.Current(), p.Now().UTC().Truncate(time.Microsecond)
 	f := facts{policy: p.Policy, interval: was, epoch: p.Fleet.Epoch(), now: now, stepped: p.stepped, empty: n == 0}
 	// While the database is unreachable, the store reports an ongoing outage: its epoch always opens at the current
@@ -105,9 +106,11 @@ func (p *Pacer) Step(ctx context.Context) {
 	if !f.epoch.Opened.Before(now) && !p.stepped.IsZero() {
 		return
 	}
+
 	if f.refused = p.refused.Swap(false); f.refused { // publish the refusal now, because saving can be slow
 		p.Policy.Live.Store(p.last.after(f).pace(was))
 	}
+
 	f.interval, p.stepped, p.owed = p.wanted(n), now, p.owed || f.refused
 	known, next := p.last, record{}
 	err := p.Update(limited, func(old []byte) ([]byte, error) {
@@ -129,6 +132,7 @@ func (p *Pacer) Step(ctx context.Context) {
 		f.interval = max(p.Policy.Interval, min(f.interval, known.longest()))
 		next = known.after(f)
 	}
+
 	p.last, p.unsaved, p.owed = next, err != nil, p.owed && err != nil
 	p.Policy.Live.Store(next.pace(f.interval))
 	if f.interval != was {

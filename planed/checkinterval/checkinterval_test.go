@@ -137,12 +137,14 @@ func TestLongerLimitRevivesNoMachine(t *testing.T) {
 	w := newWorld(t, 10, 1000)
 	dead, live := w.now.Add(-3*time.Minute), w.now
 	w.machines = 600_000
+
 	for range 2 {
 		w.pass(5 * time.Minute)
 		w.want(dead, wire.Absent)
 		w.want(live, wire.Present)
 		w.restart(time.Second, 1000)
 	}
+
 	w.restart(-time.Hour, 1000) // the clock is set back
 	w.pass(55 * time.Minute)
 	w.want(w.now.Add(-10*time.Minute), wire.Present)

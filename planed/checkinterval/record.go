@@ -117,10 +117,12 @@ func (r record) after(f facts) record {
 		if s.Ended.IsZero() {
 			s = sent{min(s.Interval, wire.MaxInterval), f.now} // machines cap the interval at wire.MaxInterval
 		}
+
 		since := s.Ended
 		if r.Spared.Check.Before(s.Ended) { // a machine whose checks were rejected may still use the old interval
 			since = later(since, r.Spared.At)
 		}
+
 		known := slices.ContainsFunc(kept, func(k sent) bool { return k.Interval == s.Interval })
 		if !known && f.now.Sub(since) <= f.policy.SilenceAt(s.Interval) {
 			kept = append(kept, s)
@@ -137,11 +139,13 @@ func (r *record) forgetFuture(limit time.Time) {
 			*c = machine.Cutoff{}
 		}
 	}
+
 	for i := range r.Sent {
 		if r.Sent[i].Ended.After(limit) {
 			r.Sent[i].Ended = time.Time{}
 		}
 	}
+
 	if r.Opened.After(limit) {
 		r.Opened = time.Time{}
 	}

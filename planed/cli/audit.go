@@ -80,6 +80,7 @@ func showExport(c *command.Call, export func(io.Writer) error) error {
 		x.First, x.Head = c.First, c.Last
 		return err
 	})
+
 	return c.Show(x, err, func() error {
 		_, err := c.Stdout.Printf("wrote the audit entries %d to %d to %s\n", x.First, x.Head.Seq, x.File)
 		return err
@@ -91,25 +92,30 @@ func pruneAudit(ctx context.Context, c *command.Call, opts pruneOptions) error {
 	if file == "" || opts.before == "" {
 		return fault.Usagef("--before and --exported are required").WithHint("export the log first: planed audit export --data DIR FILE")
 	}
+
 	seq, want, err := parseBefore(opts.before)
 	if err != nil {
 		return err
 	}
+
 	return maintain(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
 		f, err := os.Open(file)
 		if err != nil {
 			return fmt.Errorf("cannot read the exported audit log: %w", err)
 		}
 		defer f.Close()
+
 		copied, err := audit.ReadCopy(f, want)
 		if err != nil {
 			return fault.New(fault.Refused, "audit_broken", "%s is not a valid copy of the audit log: %s", file, err)
 		}
+
 		if copied.Last.Seq+1 < seq {
 			return fault.New(fault.Refused, "audit_not_exported",
 				"cannot remove unexported entries: export %s ends at entry %d, but must include all entries before %d", file, copied.Last.Seq, seq).
 				WithHint("export the log again, or use a lower --before")
 		}
+
 		r, err := m.PruneAudit(ctx, copied.First, copied.Last)
 		return c.Show(r, err, func() error {
 			if r.Removed == 0 {
@@ -128,13 +134,16 @@ func parseBefore(s string) (seq uint64, want func(wire.AuditEntry) bool, err err
 	if seq, err := strconv.ParseUint(s, 10, 63); err == nil && seq > 0 {
 		return seq, func(e wire.AuditEntry) bool { return e.Seq < seq }, nil
 	}
+
 	for _, layout := range []string{time.RFC3339, time.DateOnly} {
 		if at, err := time.Parse(layout, s); err == nil {
 			return 0, func(e wire.AuditEntry) bool { return e.At.Before(at) }, nil
 		}
 	}
+
 	if at, err := parsetime.Parse(s, time.Local); err == nil { // as fleet audit prints it
 		return 0, func(e wire.AuditEntry) bool { return e.At.Before(at) }, nil
 	}
+
 	return 0, nil, fault.Usagef("--before must be an entry number, a date such as 2026-01-31, or a time such as 2026-01-31T00:00:00Z, not %q", s)
 }

@@ -33,27 +33,32 @@ func TestOldAuditEntriesAreRemovedAfterExport(t *testing.T) {
 		b := p.newBox()
 		b.admit(owner, fmt.Sprintf("box-%d", i))
 	}
+
 	dir := t.TempDir()
 	run := func(args ...string) (string, string, int) {
 		t.Helper()
 		return planed(t, append(args, "--data", p.dir)...)
 	}
+
 	must := func(words string, args ...string) {
 		t.Helper()
 		if out, errOut, exit := run(args...); exit != 0 || !strings.Contains(out, words) {
 			t.Fatalf("planed %v: exit %d, %q %q", args, exit, out, errOut)
 		}
 	}
+
 	refused := func(words string, args ...string) {
 		t.Helper()
 		if _, errOut, exit := run(args...); exit != fault.Refused || !strings.Contains(errOut, words) {
 			t.Fatalf("planed %v: exit %d, %q", args, exit, errOut)
 		}
 	}
+
 	before := p.status()
 	if before.AuditEntries != int64(before.AuditHead.Seq) || before.AuditBytes < 100*before.AuditEntries {
 		t.Fatalf("status: got %+v, want every audit entry counted, at 100 bytes or more each", before)
 	}
+
 	p.until("the sink has all entries", func() bool {
 		b, err := os.ReadFile(sink)
 		return err == nil && strings.Contains(string(b), before.AuditHead.Hash+`"}`)

@@ -111,14 +111,17 @@ func showAuthority(_ context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
+
 	doc := authorityDoc{Schema: schemaAuthority, TrustDomain: a.TrustDomain, Root: certificateOf(a.Root, rootAhead),
 		Intermediate: certificateOf(a.Intermediate, intermediateAhead), Trusted: []certificateDoc{}}
 	for _, r := range a.Trusted()[1:] {
 		doc.Trusted = append(doc.Trusted, certificateOf(r, rootAhead))
 	}
+
 	if c.WantsJSON() {
 		return c.Print(doc)
 	}
+
 	line := func(what string, d certificateDoc) {
 		c.Stdout.Printf("%-12s %s, expires %s, renew by %s\n%-12s %s\n", what, d.Subject, d.NotAfter.Shown(), d.RenewBy.Shown(), "", d.Pin)
 	}
@@ -127,6 +130,7 @@ func showAuthority(_ context.Context, c *command.Call) error {
 	for _, d := range doc.Trusted {
 		line("also trusted", d)
 	}
+
 	_, err = c.Stdout.Printf("%-12s %s\n", "trust_domain", doc.TrustDomain)
 	return err
 }
@@ -140,10 +144,12 @@ func renewAuthority(ctx context.Context, c *command.Call, opts renewOptions) err
 	} else if err != nil {
 		return err
 	}
+
 	rootKey, err := datadir.RootKey(ctx, dir, opts.rootKey)
 	if err != nil {
 		return err
 	}
+
 	now := time.Now()
 	if next, err := datadir.NextRoot(dir); err != nil {
 		return err
@@ -151,25 +157,30 @@ func renewAuthority(ctx context.Context, c *command.Call, opts renewOptions) err
 		return fault.New(fault.Refused, wire.CodeConflict, "cannot renew the intermediate while the root is being replaced by %s", ca.Pin(next)).
 			WithHint("finish replacing the root with fleet rotate ca --to %s, or cancel it with fleet rotate ca --abort", ca.Pin(next))
 	}
+
 	if len(a.Cross) > 0 && !rehearse {
 		if err := checkNobodyIsCutOff(ctx, c, opts.force); err != nil {
 			return err
 		}
 	}
+
 	r, err := datadir.NewIntermediate(ctx, a.Root, rootKey, opts.intermediateKey, !rehearse, now)
 	if err != nil {
 		return err
 	}
+
 	next := &ca.Server{Root: a.Root, Intermediate: r.Certificate, Key: r.Key, URL: a.URL, Now: time.Now, Roots: a.Roots, TrustDomain: a.TrustDomain}
 	doc := renewalDoc{Schema: schemaRenewal, Rehearsal: rehearse, Intermediate: certificateOf(r.Certificate, intermediateAhead)}
 	type step struct {
 		name string
 		do   func() error
 	}
+
 	var steps []step
 	if lost == nil {
 		steps = append(steps, step{"certificates of the current intermediate are valid", func() error { return a.Try(now, a.Root) }})
 	}
+
 	steps = append(steps, step{"certificates of a new intermediate are valid", func() error { return next.Try(now, a.Root) }})
 	if rehearse {
 		steps = append(steps, step{
@@ -185,22 +196,27 @@ func renewAuthority(ctx context.Context, c *command.Call, opts renewOptions) err
 			return err
 		}})
 	}
+
 	for _, s := range steps {
 		if err := s.do(); err != nil {
 			return fmt.Errorf("cannot verify that %s: %w", s.name, err)
 		}
 		doc.Verified = append(doc.Verified, s.name)
 	}
+
 	if c.WantsJSON() {
 		return c.Print(doc)
 	}
+
 	for _, words := range doc.Verified {
 		c.Stdout.Printf("ok  %s\n", words)
 	}
+
 	if rehearse {
 		c.Notef("This was a rehearsal. Nothing was written.")
 		return nil
 	}
+
 	c.Notef("%s is installed. Send SIGHUP to the running plane to use it.", doc.Intermediate.Subject)
 	return nil
 }
@@ -225,5 +241,6 @@ func checkNobodyIsCutOff(ctx context.Context, c *command.Call, force bool) error
 		c.Notef("%s", err)
 		return nil
 	}
+
 	return err
 }

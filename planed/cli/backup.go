@@ -49,6 +49,7 @@ func runBackup(ctx context.Context, c *command.Call, file string) error {
 	if file == "-" && command.IsTerminal(c.Stdout) {
 		return fault.Usagef("cannot write a backup to a terminal").WithHint("redirect standard output, or specify a file")
 	}
+
 	return maintain(c, func(dir string, _ datadir.Plane, m admin.Maintenance) error {
 		if file == "-" {
 			return streamBackup(ctx, c.Stdout.Raw(), dir, m)
@@ -84,6 +85,7 @@ func streamBackup(ctx context.Context, w io.Writer, dir string, m admin.Maintena
 		return fmt.Errorf("cannot write the backup: %w", err)
 	}
 	defer f.Close()
+
 	err = fillBackup(ctx, f, dir, m)
 	os.Remove(f.Name()) // before the copy, because a closed pipe ends the process
 	if err == nil {
@@ -92,6 +94,7 @@ func streamBackup(ctx context.Context, w io.Writer, dir string, m admin.Maintena
 	if err != nil {
 		return fmt.Errorf("cannot write the backup: %w", err)
 	}
+
 	return nil
 }
 

@@ -76,11 +76,13 @@ func TestRestoreKnowsRootOfBackup(t *testing.T) {
 			if c.otherPlane {
 				p = initPlane(t, filepath.Join(t.TempDir(), "data"))
 			}
+
 			restore := []string{"restore", "--data", p.dir, "--accept-lost-deletions", backup}
 			if c.refusal == "" {
 				wantExit(t, 0, "", restore...)
 				return
 			}
+
 			if _, said, exit := planed(t, restore...); exit == 0 || !strings.Contains(said, c.refusal) {
 				t.Fatalf("exit code %d: %s", exit, said)
 			}

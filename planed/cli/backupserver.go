@@ -68,14 +68,17 @@ func runSignBackup(_ context.Context, c *command.Call) error {
 	if err != nil {
 		return err
 	}
+
 	authority, err := datadir.Authority(dir, plane)
 	if err != nil {
 		return err
 	}
+
 	signature, err := backup.Sign(authority, c.Arg(0))
 	if err != nil {
 		return err
 	}
+
 	_, err = c.Stdout.Raw().Write(signature)
 	return err
 }
@@ -95,17 +98,21 @@ func runRestorePart(ctx context.Context, c *command.Call, o restore.PlaneOptions
 	if o.Dir, err = dataDir(c); err != nil {
 		return err
 	}
+
 	if c.Arg(0) != "" {
 		if o.Invitation, err = secret.ParseDigest(c.Arg(0)); err != nil {
 			return err
 		}
 	}
+
 	if replay {
 		o.Audit = os.NewFile(3, "the audit log")
 	}
+
 	report, err := restore.Plane(ctx, c.Input(), o)
 	if err != nil {
 		return err
 	}
+
 	return json.NewEncoder(c.Stdout.Raw()).Encode(report)
 }

@@ -50,6 +50,7 @@ func selfSigned(t *testing.T, dir, name string, left time.Duration) (pin string)
 	template.Subject.CommonName = name
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	succeed(t, err)
+
 	cert, err := x509.ParseCertificate(der)
 	succeed(t, err)
 	encoded, err := ca.EncodeKey(key)
@@ -85,6 +86,7 @@ func TestBadCertificateDoesNotReplaceGoodOne(t *testing.T) {
 	good := selfSigned(t, dir, "localhost", 60*day)
 	p := initPlane(t, filepath.Join(t.TempDir(), "data"), "--tls-cert", filepath.Join(dir, "cert"), "--tls-key", filepath.Join(dir, "key"))
 	p.start()
+
 	for _, bad := range []struct {
 		name, logged string
 		left         time.Duration
@@ -111,22 +113,27 @@ func TestExpiringCertificateIsShownEverywhere(t *testing.T) {
 	p := initPlane(t, filepath.Join(t.TempDir(), "data"), "--tls-cert", filepath.Join(dir, "cert"), "--tls-key", filepath.Join(dir, "key"),
 		"--metrics-listen", metrics, "--notify", program, "--test-floor", "100ms")
 	p.start()
+
 	p.roots = fileText(t, filepath.Join(dir, "cert"))
 	const warning = "the plane's certificate expires on"
 	if status := wantExit(t, 0, "", "status", "--data", p.dir); !strings.Contains(status, warning) {
 		t.Errorf("the status has no warning:\n%s", status)
 	}
+
 	if _, body := fetchUnverified(t, "http://"+metrics+"/metrics"); !strings.Contains(body, `fleet_expiring{kind="certificate"} 1`) {
 		t.Error("the metrics have no warning")
 	}
+
 	overview, err := p.owner().Overview(t.Context())
 	if err != nil || len(overview.Expiring) != 1 || overview.Expiring[0].Kind != wire.ExpiryCertificate {
 		t.Errorf("the overview has %+v, %v", overview.Expiring, err)
 	}
+
 	p.until("the warning is logged and sent", func() bool {
 		sent, _ := os.ReadFile(program + ".log")
 		return strings.Contains(string(sent), "plane.expiring "+warning) && strings.Contains(p.log.String(), warning)
 	})
+
 	if status, _ := fetchUnverified(t, p.url+"/healthz"); status != http.StatusOK {
 		t.Errorf("/healthz answers %d before the certificate has expired", status)
 	}
@@ -140,6 +147,7 @@ func TestExpiredIntermediateIsRefusedOrUnhealthy(t *testing.T) {
 	succeed(t, err)
 	key, err := ca.DecodeKey(read("intermediate.key"))
 	succeed(t, err)
+
 	root, err := tls.X509KeyPair(read("root.pem"), read("root.key"))
 	succeed(t, err)
 	old, err := ca.NewIntermediate(root.Leaf, rootKey, key, time.Now().AddDate(-6, 0, 0))
@@ -151,6 +159,7 @@ func TestExpiredIntermediateIsRefusedOrUnhealthy(t *testing.T) {
 	if status, body := fetchUnverified(t, p.url+"/healthz"); status != http.StatusServiceUnavailable || !strings.Contains(body, "expired") {
 		t.Errorf("/healthz answers %d %s", status, body)
 	}
+
 	if status := wantExit(t, 0, "", "status", "--data", p.dir); !strings.Contains(status, "the plane's intermediate expired on") {
 		t.Errorf("the status has no warning:\n%s", status)
 	}
@@ -172,6 +181,7 @@ func TestPagesHaveSecondNameWithOwnCertificate(t *testing.T) {
 	for _, name := range []string{"cert", "key"} {
 		succeed(t, os.Rename(filepath.Join(renewed, name), filepath.Join(dir, name)))
 	}
+
 	p.hangUp("certificate reloaded")
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(fileText(t, filepath.Join(dir, "cert"))))
@@ -180,12 +190,14 @@ func TestPagesHaveSecondNameWithOwnCertificate(t *testing.T) {
 		TLSClientConfig: &tls.Config{RootCAs: roots, ServerName: "pages.example.org"}}}
 	resp, err := browser.Get(link.URL)
 	succeed(t, err)
+
 	page, _ := io.ReadAll(resp.Body)
 	resp.Body.Close()
 	form := url.Values{}
 	for _, field := range regexp.MustCompile(`name="(\w+)" value="([^"]*)"`).FindAllStringSubmatch(string(page), -1) {
 		form.Set(field[1], field[2])
 	}
+
 	req, err := http.NewRequest("POST", p.url+wire.PathSignInPage, strings.NewReader(form.Encode()))
 	succeed(t, err)
 	req.Header.Set("Content-Type", "application/x-www-form-urlencoded")

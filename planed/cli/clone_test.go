@@ -22,6 +22,7 @@ func TestCloneIsSuspectedUntilRotation(t *testing.T) { // R28
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	first := p.newBox()
 	first.admit(owner, "web")
 	suspected := func() bool {
@@ -35,16 +36,20 @@ func TestCloneIsSuspectedUntilRotation(t *testing.T) { // R28
 		}
 		return m.CloneSuspected
 	}
+
 	for range 4 {
 		first.mustCheck(running)
 	}
+
 	first.instance, first.seq, first.mark = "i2", 0, "" // agentd restarts
 	for range 3 {
 		first.mustCheck(running)
 	}
+
 	if suspected() {
 		t.Fatal("a clone is suspected after a restart")
 	}
+
 	copied := *first
 	copied.instance, copied.seq, copied.mark = "i3", 0, ""
 	n := 0
@@ -52,37 +57,46 @@ func TestCloneIsSuspectedUntilRotation(t *testing.T) { // R28
 		copied.mustCheck(running)
 		first.mustCheck(running)
 	}
+
 	if !suspected() {
 		t.Fatal("the clone was not detected")
 	}
+
 	a, err := owner.Audit(t.Context(), planeclient.AuditFilter{})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	noted := 0
 	for _, e := range a.Entries {
 		if e.Action == "machine.clone_suspected" {
 			noted++
 		}
 	}
+
 	if noted != 1 {
 		t.Errorf("noted %d times", noted)
 	}
+
 	p.kill()
 	p.start()
 	if !suspected() {
 		t.Fatal("the suspicion was lost when the plane restarted")
 	}
+
 	first.rotated(2)
 	if suspected() {
 		t.Error("a clone is still suspected after the rotation")
 	}
+
 	if status, _, e := copied.check(running); status != http.StatusConflict || e.Error.Code != wire.CodeBehind {
 		t.Error("the clone is not refused:", status, e)
 	}
+
 	for range 4 {
 		first.mustCheck(running)
 	}
+
 	if suspected() {
 		t.Error("a clone is suspected again")
 	}
@@ -97,10 +111,12 @@ func TestRevertedMachineStaysPresent(t *testing.T) { // R28
 	b := p.newBox()
 	b.admit(owner, "web")
 	b.mustCheck(running)
+
 	snapshot := *b
 	for range 50 {
 		b.mustCheck(running)
 	}
+
 	last := func() wire.Machine {
 		t.Helper()
 		m, err := owner.Machine(t.Context(), b.id)
@@ -109,15 +125,18 @@ func TestRevertedMachineStaysPresent(t *testing.T) { // R28
 		}
 		return m
 	}
+
 	before := last()
 	*b = snapshot
 	for !time.Now().Truncate(time.Millisecond).After(before.LastCheck.Time) { // wait for the next millisecond, because the API truncates times
 	}
+
 	b.mustCheck(running)
 	b.mustCheck(running)
 	if m := last(); !m.LastCheck.After(before.LastCheck.Time) || m.CloneSuspected {
 		t.Fatalf("%v, then %v; suspected: %v", before.LastCheck, m.LastCheck, m.CloneSuspected)
 	}
+
 	stopping := `{"name":"box","lifecycle":{"state":"stopping","reason":"person"},"readiness":{"blockers":[]}}`
 	b.mustCheck(stopping)
 	if m := last(); m.Lifecycle.State != wire.LifecycleStopped {

@@ -34,6 +34,7 @@ func newPod(t *testing.T) *pod {
 	if os.Geteuid() != 0 || exec.Command("unshare", "--net", "--pid", "--fork", "true").Run() != nil {
 		t.Skip("namespaces need root")
 	}
+
 	p := &pod{t: t, root: t.TempDir()}
 	image := fileText(t, "../../contrib/container/Containerfile")
 	p.env = strings.Fields(regexp.MustCompile(`(?m)^ENV (.*)`).FindStringSubmatch(image)[1])
@@ -41,6 +42,7 @@ func newPod(t *testing.T) *pod {
 	for _, dir := range []string{"usr/bin", "data", "secrets/..data"} {
 		succeed(t, os.MkdirAll(filepath.Join(p.root, dir), 0o755))
 	}
+
 	succeed(t, programs.WriteExecutable(filepath.Join(p.root, "usr/bin/planed"), []byte(fileText(t, binary()))))
 	succeed(t, os.Chmod(filepath.Join(p.root, "usr/bin/planed"), 0o755))
 	return p
@@ -96,15 +98,19 @@ func TestPlaneRunsUnderConditionsOfPod(t *testing.T) {
 		serve := p.command("serve")
 		serve.Stdout = &stdout
 		serve.Stderr = &log
+
 		succeed(t, serve.Start())
 		t.Cleanup(func() { serve.Process.Kill() })
+
 		if !programs.Await(2*time.Minute, func() bool { return strings.Contains(log.String(), `"@message":"serving"`) }) {
 			t.Fatalf("the plane does not serve: %s", &log)
 		}
+
 		p.run("recover-owner")
 		if !programs.Await(2*time.Minute, func() bool { return strings.Contains(stdout.String(), "local:recover-owner") }) {
 			t.Fatalf("standard output has no audit entry: %s", &stdout)
 		}
+
 		succeed(t, serve.Process.Signal(syscall.SIGTERM))
 		succeed(t, serve.Wait())
 	}

@@ -20,16 +20,19 @@ func checkDamaged(c *command.Call, damage *store.DamagedError) error {
 	if err != nil {
 		return errors.Join(damage, err)
 	}
+
 	if c.WantsJSON() {
 		if err := c.Print(admin.Report{Schema: admin.SchemaReport, Problems: []string{damage.Error()}}); err != nil {
 			return err
 		}
 	}
+
 	f := fault.New(fault.Failure, "inconsistent", "%w", damage)
 	const rest = "keys and certificates are not affected, because they are in other files; the rest of the store must come from a backup"
 	if r.FirstEntry == 0 {
 		return f.WithHint("no audit entry can be recovered\n%s: see planed help restore", rest)
 	}
+
 	return f.WithHint("%s:\n  planed audit export --data %s %s\n%s:\n  planed restore --data %[2]s --replay-audit %[3]s BACKUP",
 		remainsWords(r), command.Quote(dir), command.Quote(filepath.Join(dir, "saved-audit.jsonl")), rest)
 }

@@ -21,6 +21,7 @@ func TestAuditLogOfDamagedStoreIsSavedAndReplayed(t *testing.T) {
 			t.Fatalf("planed %v: exit %d: %s%s", args, exit, out, errOut)
 		}
 	}
+
 	dir := t.TempDir()
 	backup, short, log, db := dir+"/backup", dir+"/short", dir+"/log", p.dir+"/plane.db"
 	run(0, "", "backup", backup)
@@ -33,9 +34,11 @@ func TestAuditLogOfDamagedStoreIsSavedAndReplayed(t *testing.T) {
 			whole[at+8] = 0
 		}
 	}
+
 	if err := errors.Join(err, os.WriteFile(db, whole, 0o600)); err != nil {
 		t.Fatal(err)
 	}
+
 	run(1, "is damaged: the list of free pages is wrong\nhint: ", "serve", "--listen", "127.0.0.1:0")
 	run(1, "up to the end of the log:\n        planed audit export --data "+p.dir, "check")
 	run(1, "fleet.plane-check/v1", "check", "--json")
@@ -44,6 +47,7 @@ func TestAuditLogOfDamagedStoreIsSavedAndReplayed(t *testing.T) {
 	if now, _ := os.ReadFile(db); !bytes.Equal(now, whole) {
 		t.Error("the damaged store was changed")
 	}
+
 	run(0, "admitted after the backup", "restore", backup, "--replay-audit", log)
 	run(0, "consistent", "check")
 }

@@ -20,17 +20,20 @@ func TestPlaneSurvivesFullDisk(t *testing.T) { // R19
 	if os.Getuid() != 0 {
 		t.Skip("mounting a small file system needs root")
 	}
+
 	mount := t.TempDir()
 	if err := syscall.Mount("tmpfs", mount, "tmpfs", 0, "size=2m"); err != nil {
 		t.Skipf("cannot mount a tmpfs here: %v", err)
 	}
 	t.Cleanup(func() { syscall.Unmount(mount, syscall.MNT_DETACH) })
+
 	p := initPlane(t, filepath.Join(mount, "data"))
 	p.start()
 	ca, err := os.ReadFile(filepath.Join(p.dir, "root.pem"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p.roots = string(ca)
 	owner := p.owner()
 	b := p.newBox()
@@ -39,6 +42,7 @@ func TestPlaneSurvivesFullDisk(t *testing.T) { // R19
 	if err := os.WriteFile(filepath.Join(mount, "ballast"), make([]byte, 4<<20), 0o600); err == nil {
 		t.Fatal("the disk is not full")
 	}
+
 	// Use up the free pages in the file of the store, so that further changes need
 	// more disk space.
 	refused := 0
@@ -56,31 +60,39 @@ func TestPlaneSurvivesFullDisk(t *testing.T) { // R19
 			}
 		}
 	}
+
 	if refused == 0 {
 		t.Fatal("the store never was full")
 	}
+
 	for range 5 {
 		b.mustCheck(running) // the plane answers this check from memory
 	}
+
 	m, err := owner.Machine(t.Context(), b.id)
 	if err != nil || m.Presence != wire.Present {
 		t.Fatalf("Machine: got %+v, error %v; want Presence = wire.Present and no error", m, err)
 	}
+
 	if out, _, exit := planed(t, "status", "--data", p.dir); exit != 0 || !strings.Contains(out, "store_error") || !strings.Contains(out, "no space left") {
 		t.Errorf(`planed status: got exit %v, stdout %q; want exit 0, stdout containing "store_error" and "no space left"`, exit, out)
 	}
+
 	before, err := owner.Machines(t.Context(), wire.MachineFilter{})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p.kill()
 	os.Remove(filepath.Join(mount, "ballast"))
 	mustPlaned(t, "check", "--data", p.dir)
 	p.start()
+
 	after, err := owner.Machines(t.Context(), wire.MachineFilter{})
 	if err != nil || len(after.Machines) != len(before.Machines) {
 		t.Fatalf("Machines: got %v, %v, error %v; want the same number of machines as before", len(before.Machines), len(after.Machines), err)
 	}
+
 	b.mustCheck(running)
 	if a := p.newBox().admit(owner, ""); a.Status != wire.AdmitNew {
 		t.Fatalf(`admit(owner, ""): got %+v, want Status = wire.AdmitNew`, a)

@@ -33,11 +33,13 @@ func TestDrainingPlaneIsUnhealthyAndStillServes(t *testing.T) {
 	if got := statusOfGet(t, c, p.url+wire.PathHealthz); got != http.StatusOK {
 		t.Fatalf("a running plane answers %d", got)
 	}
+
 	p.cmd.Process.Signal(syscall.SIGTERM)
 	p.until("the plane drains", func() bool { return strings.Contains(p.log.String(), "draining") })
 	if got := statusOfGet(t, c, p.url+wire.PathHealthz); got != http.StatusServiceUnavailable {
 		t.Errorf("a draining plane answers %d", got)
 	}
+
 	p.owner() // logs in
 	if _, problem, exit := planed(t, "serve", "--data", p.dir, "--drain-delay", "2m"); exit != 2 || !strings.Contains(problem, "at most 1m") {
 		t.Errorf("exit %d: %s", exit, problem)
@@ -65,6 +67,7 @@ func TestStartWaitsForSlowDiskAndTellsSystemd(t *testing.T) {
 	if exec.Command("strace", "true").Run() != nil {
 		t.Skip("needs strace")
 	}
+
 	dir := t.TempDir()
 	socket, gate := filepath.Join(dir, "n"), filepath.Join(dir, "gate")
 	systemd, err := net.ListenPacket("unixgram", socket)
@@ -72,6 +75,7 @@ func TestStartWaitsForSlowDiskAndTellsSystemd(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer systemd.Close()
+
 	var wg sync.WaitGroup
 	extensions := 0
 	wg.Go(func() {
@@ -83,14 +87,17 @@ func TestStartWaitsForSlowDiskAndTellsSystemd(t *testing.T) {
 			extensions += strings.Count(string(b[:n]), "EXTEND_TIMEOUT_USEC=")
 		}
 	})
+
 	planed(t, "gate", "new", gate) // a new gate token makes the plane write to its store while it starts
 	p := initPlane(t, filepath.Join(dir, "data"), "--gate-token-file", gate)
 	p.program = filepath.Join(dir, "slow")
+
 	script := "#!/bin/sh\nNOTIFY_SOCKET=" + socket +
 		" exec strace -D -f -o /dev/null -e trace=fdatasync -e inject=fdatasync:delay_enter=11s:when=1 " + binary() + ` "$@"`
 	if err := programs.WriteExecutable(p.program, []byte(script)); err != nil {
 		t.Fatal(err)
 	}
+
 	p.start()
 	systemd.Close()
 	wg.Wait()

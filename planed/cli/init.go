@@ -47,17 +47,21 @@ func runInit(ctx context.Context, c *command.Call, opts initOptions) error {
 	case opts.url == "":
 		return fault.Usagef("--url URL is missing").WithHint("planed init --data %s --url https://HOST:PORT", command.Quote(dir))
 	}
+
 	url, err := wire.PlaneURL(opts.url)
 	if err != nil {
 		return fault.Usagef("--url: %s", err)
 	}
+
 	owner := opts.owner
 	if owner == "" {
 		owner = loginName()
 	}
+
 	if err := wire.CheckName(owner); err != nil {
 		return fault.Usagef("--owner: %s", err)
 	}
+
 	made, err := datadir.Init(ctx, datadir.Options{Dir: dir, URL: url, Owner: owner, RootKey: opts.rootKeyOut, Now: time.Now()})
 	if err != nil {
 		return err
@@ -65,12 +69,14 @@ func runInit(ctx context.Context, c *command.Call, opts initOptions) error {
 	if c.WantsJSON() {
 		return c.Print(wire.Plane{Schema: wire.SchemaPlane, URL: url, CAPin: made.Plane.CAPin, InviteFile: made.Invitation})
 	}
+
 	c.Stdout.Printf("url         %s\nca_pin      %s\ninvite_file %s\nroot_key    %s\n", url, made.Plane.CAPin, made.Invitation, made.RootKey)
 	c.Notef("\nMove the root key off this host: %s", made.RootKey)
 	c.Notef("Start the plane: planed serve --data %s", command.Quote(dir))
 	if dir == setup.PlaneDir {
 		c.Notef("  or as a service: systemctl enable --now planed")
 	}
+
 	c.Notef("Log in:          fleet login %s --ca-pin %s --invite-file %s", command.Quote(url), made.Plane.CAPin, command.Quote(made.Invitation))
 	c.Notef("%s", otherPinNote)
 	return nil

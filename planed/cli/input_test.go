@@ -44,22 +44,26 @@ func TestNewerStoreIsRefusedUnchanged(t *testing.T) {
 	t.Parallel()
 	p := initPlane(t, filepath.Join(t.TempDir(), "data"))
 	file := filepath.Join(p.dir, "plane.db")
+
 	edit(t, p.dir, func(tx *bbolt.Tx) error {
 		meta := tx.Bucket([]byte("meta"))
 		later := bytes.Clone(meta.Get([]byte("format")))
 		later[len(later)-1] = 99
 		return meta.Put([]byte("format"), later)
 	})
+
 	before, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, args := range [][]string{{"serve", "--listen", "127.0.0.1:0"}, {"check"}, {"backup", filepath.Join(t.TempDir(), "copy.db")}, {"recover-owner"}} {
 		args = append([]string{args[0], "--data", p.dir}, args[1:]...)
 		if _, errOut, exit := planed(t, args...); exit != fault.Failure || !strings.Contains(errOut, "newer planed") {
 			t.Errorf("planed %s: %d %s", args[0], exit, errOut)
 		}
 	}
+
 	if after, err := os.ReadFile(file); err != nil || !bytes.Equal(before, after) {
 		t.Error("the file was changed", err)
 	}
@@ -73,6 +77,7 @@ func TestInvalidInvitationsGetSameAnswer(t *testing.T) { // R8
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p.term()
 	edit(t, p.dir, func(tx *bbolt.Tx) error {
 		b := tx.Bucket([]byte("invitation"))
@@ -89,6 +94,7 @@ func TestInvalidInvitationsGetSameAnswer(t *testing.T) { // R8
 			return b.Put(k, v)
 		})
 	})
+
 	p.start()
 	words := map[string]string{}
 	for name, invite := range map[string]string{"expired": inv.Invitation, "used": p.invite, "unknown": secret.New("fi_").Reveal()} {
@@ -100,6 +106,7 @@ func TestInvalidInvitationsGetSameAnswer(t *testing.T) { // R8
 		}
 		words[f.Msg+f.Hint] = name
 	}
+
 	if len(words) != 1 {
 		t.Errorf("expired, used and unknown invitations get different answers: %q", words)
 	}
@@ -113,19 +120,23 @@ func TestUnknownFieldsAreIgnoredOnlyInChecks(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	b := p.newBox()
 	b.admit(owner, "web")
 	later := strings.Replace(running, `{"name"`, `{"later":{"a":[1,{"b":null}]},"name"`, 1)
 	later = strings.Replace(later, `"blockers":[]`, `"later":true,"blockers":[{"code":"x_y","severity":"block","detail":"d","remedy":"r","later":1}]`, 1)
 	b.mustCheck(later)
+
 	m, err := owner.Machine(t.Context(), b.id)
 	if err != nil || m.Lifecycle.State != wire.LifecycleRunning || len(m.Readiness.Blockers) != 1 {
 		t.Fatalf("Machine: got %+v, error %v; want Lifecycle.State = wire.LifecycleRunning, 1 entry in Readiness.Blockers and no error", m, err)
 	}
+
 	status, out := p.personPost(t, p.session(t, key), wire.PathMachines+"/"+b.id+"/rename", `{"name":"other","froce":true}`)
 	if status != http.StatusBadRequest || !strings.Contains(out, "froce") {
 		t.Errorf(`personPost: got status %v, output %q; want status 400 and output containing "froce"`, status, out)
 	}
+
 	if m, err := owner.Machine(t.Context(), b.id); err != nil || m.Name != "web" {
 		t.Errorf(`Machine: got %+v, error %v; want Name = "web" and no error`, m, err)
 	}
@@ -153,16 +164,19 @@ func (p *plane) personPost(t *testing.T, token secret.Text, path, body string) (
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	req.Header.Set("Authorization", "Bearer "+token.Reveal())
 	resp, err := p.machineHTTP().Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer resp.Body.Close()
+
 	b, err := io.ReadAll(resp.Body)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return resp.StatusCode, string(b)
 }
 
@@ -194,6 +208,7 @@ func TestIncompleteAndLargeBodiesAreRefused(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		_ = conn.SetDeadline(time.Now().Add(20 * time.Second))
 		b.seq++
 		fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer %s.%s\r\n%s: %s\r\n%s\r\n",
@@ -202,6 +217,7 @@ func TestIncompleteAndLargeBodiesAreRefused(t *testing.T) {
 		if v.status == "" {
 			_ = conn.CloseWrite()
 		}
+
 		line, err := bufio.NewReader(conn).ReadString('\n')
 		conn.Close()
 		if v.status == "" && err == nil && !strings.Contains(line, " 400 ") || v.status != "" && !strings.Contains(line, " "+v.status+" ") {
@@ -209,6 +225,7 @@ func TestIncompleteAndLargeBodiesAreRefused(t *testing.T) {
 		}
 		b.mustCheck(running)
 	}
+
 	if m, err := owner.Machine(t.Context(), b.id); err != nil || m.Presence != wire.Present || m.Lifecycle.State != wire.LifecycleRunning {
 		t.Errorf("Machine: got %+v, error %v; want Presence = wire.Present, Lifecycle.State = wire.LifecycleRunning and no error", m, err)
 	}

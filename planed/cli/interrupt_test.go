@@ -50,6 +50,7 @@ func TestInterruptedMigrationLeavesPlaneServing(t *testing.T) {
 func signalAt(t *testing.T, proxy *pgtest.Proxy, statement string, sig syscall.Signal, args ...string) (stderr string, exit int) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
+
 	reached, reacted := make(chan struct{}), make(chan struct{})
 	reach := sync.OnceFunc(func() { close(reached) })
 	proxy.CutIf(func(toServer bool, data []byte) bool {
@@ -59,10 +60,12 @@ func signalAt(t *testing.T, proxy *pgtest.Proxy, statement string, sig syscall.S
 		}
 		return false
 	})
+
 	// A child inherits ignored signals, as when the tests run under nohup, but not caught ones.
 	caught := make(chan os.Signal, 1)
 	signal.Notify(caught, sig)
 	defer signal.Stop(caught)
+
 	cmd := exec.CommandContext(ctx, binary(), args...)
 	pipe, err := cmd.StderrPipe()
 	if err == nil {
@@ -71,11 +74,13 @@ func signalAt(t *testing.T, proxy *pgtest.Proxy, statement string, sig syscall.S
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	select {
 	case <-reached:
 		cmd.Process.Signal(sig)
 	case <-ctx.Done():
 	}
+
 	lines := bufio.NewReader(pipe)
 	first, _ := lines.ReadString('\n')
 	close(reacted)

@@ -90,20 +90,24 @@ func TestMachineFromAdmissionToDeletion(t *testing.T) { // R5, R14, R23
 	if status, _, e := b.check(running); status != http.StatusGone || e.Error.Code != wire.CodeRevoked || e.Error.Machine != b.id {
 		t.Fatalf("check(running): got status %v, %+v; want status 410, Error.Code = wire.CodeRevoked and Error.Machine = %v", status, e, b.id)
 	}
+
 	_, err = owner.Machine(ctx, b.id)
 	var gone *planeclient.DeletedError
 	if !errors.As(err, &gone) || exitOf(err) != fault.NotFound || gone.Deleted.By != "person:dana" || gone.Deleted.LastPresented == nil {
 		t.Fatalf("deleted machine: got %v, want a record of dana's deletion and its last request", err)
 	}
+
 	if l, err := owner.Machines(ctx, wire.MachineFilter{}); err != nil || len(l.Machines) != 0 || l.Machines == nil {
 		t.Fatalf("Machines: got %+v, error %v; want no Machines, Machines set and no error", l, err)
 	}
+
 	// After the deletion, the installation can be admitted as a new machine.
 	b2 := p.newBox()
 	b2.installation = b.installation
 	if a := b2.admit(owner, ""); a.Status != wire.AdmitNew || a.Machine == b.id {
 		t.Fatalf(`admit(owner, ""): got %+v, want Status = wire.AdmitNew and Machine other than %v`, a, b.id)
 	}
+
 	b2.mustCheck(running)
 	mustPlaned(t, "check", "--data", p.dir)
 	if code := p.term(); code != 0 {
@@ -119,6 +123,7 @@ func TestAmbiguousNameCountsAllMachines(t *testing.T) {
 	for range 103 {
 		p.newBox().admit(owner, "web")
 	}
+
 	for _, word := range []string{"web", "we"} {
 		_, err := lookup.AtPlane(t.Context(), owner, word, false)
 		if f := fault.Of(err); f == nil || f.Code != "ambiguous" ||

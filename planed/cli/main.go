@@ -89,6 +89,7 @@ func keepOwner(commands []*command.Command) {
 		if run == nil {
 			continue
 		}
+
 		k.Run = func(ctx context.Context, c *command.Call) error {
 			datadir.UndoFSGroup(givenDataDir(c))
 			after := datadir.KeepOwner(givenDataDir(c))

@@ -30,6 +30,7 @@ func maintain(c *command.Call, f func(dir string, p datadir.Plane, m admin.Maint
 	if err != nil {
 		return err
 	}
+
 	client, err := running(dir)
 	if err != nil {
 		return err
@@ -37,6 +38,7 @@ func maintain(c *command.Call, f func(dir string, p datadir.Plane, m admin.Maint
 	if client != nil {
 		return f(dir, p, client)
 	}
+
 	st, err := datadir.OpenStore(dir, true)
 	if err != nil {
 		return err
@@ -54,6 +56,7 @@ func statusCommand() *command.Command {
 			if err != nil {
 				return err
 			}
+
 			client, err := running(dir)
 			if err != nil {
 				return err
@@ -62,12 +65,15 @@ func statusCommand() *command.Command {
 				return fault.New(fault.Unreachable, "not_running", "the plane %s is not running", p.URL).
 					WithHint("start it with planed serve --data %s\nif you have already started it, check its log: it may be waiting for its store or for planed migrate", command.Quote(dir))
 			}
+
 			ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 			defer cancel()
+
 			s, err := client.Status(ctx)
 			if closed := restoremark.Open(dir).Check(""); closed != nil {
 				c.Notef("planed: warning: %s\n%s", closed, command.Paragraph{Text: wire.RestoredHint})
 			}
+
 			return c.Show(s, err, func() error { return printStatus(c.Stdout, s) })
 		},
 	}
@@ -80,17 +86,20 @@ func printStatus(out *command.Text, s admin.Status) error {
 	if s.StoreUnread {
 		stored = func(k, _ string, _ ...any) { line(k, "unknown") }
 	}
+
 	line("url", "%s", s.URL)
 	line("version", "%s, pid %d, since %s", s.Version, s.PID, s.StartedAt.Shown())
 	if s.CAPin != "" {
 		line("ca_pin", "%s", s.CAPin)
 	}
+
 	stored("machines", "%d, and %d deleted", s.Machines, s.Tombstones)
 	stored("principals", "users: %d, tokens: %d", s.Persons, s.Tokens)
 	line("interval", "%gs, minimum %gs", s.IntervalS, s.MinGapS)
 	if s.TestFloorS > 0 {
 		line("test_floor", "%gs: for test labs only", s.TestFloorS)
 	}
+
 	line("connections", "%d open, at most %d stay open between requests", s.Connections, s.Keep)
 	stored("store", "%.1f MiB, %d operations waiting", float64(s.StoreBytes)/(1<<20), s.StoreQueued)
 	if g := s.Gate; g != nil {
@@ -101,6 +110,7 @@ func printStatus(out *command.Text, s admin.Status) error {
 		if g.Rotation != "" {
 			words += ", rotation: " + g.Rotation
 		}
+
 		line("gate", "%s", words)
 		if g.Problem != "" {
 			line("gate_problem", "%s", g.Problem)
@@ -109,23 +119,27 @@ func printStatus(out *command.Text, s admin.Status) error {
 			line("gate_refused", "%d requests since %s; machines with the wrong gate token appear absent", g.Refused, g.RefusedSince.Shown())
 		}
 	}
+
 	if s.StoreError != "" {
 		line("store_error", "%s", s.StoreError)
 	}
 	if s.RolledBack {
 		line("rollback", "the store has lost entries, and older orders are held; see planed help recover-rollback")
 	}
+
 	stored("audit", "entry %d, %s", s.AuditHead.Seq, s.AuditHead.Hash)
 	stored("audit_log", "%d entries, %.1f MiB", s.AuditEntries, float64(s.AuditBytes)/(1<<20))
 	for _, e := range s.Expiring {
 		line("expiry", "%s", e.Summary())
 	}
+
 	if s.Notify != "" {
 		line("notify", "the --notify program failed: %s", s.Notify)
 	}
 	if s.AuditSink != "" {
 		line("audit_sink", "%s", s.AuditSink)
 	}
+
 	for _, r := range s.Replicas {
 		name, accepts := r.Name, ""
 		if r.Self {
@@ -139,9 +153,11 @@ func printStatus(out *command.Text, s admin.Status) error {
 			line("", "  waits for %s", words)
 		}
 	}
+
 	for _, words := range admin.Differences(s.Replicas) {
 		line("differs", "%s", words)
 	}
+
 	return flush()
 }
 
@@ -155,6 +171,7 @@ func checkCommand() *command.Command {
 				if err != nil {
 					return err
 				}
+
 				if c.WantsJSON() {
 					if err := c.Print(r); err != nil {
 						return err
@@ -164,6 +181,7 @@ func checkCommand() *command.Command {
 						c.Stdout.Println(p)
 					}
 				}
+
 				if !r.OK {
 					return fault.New(fault.Failure, "inconsistent", "the store is inconsistent").
 						WithHint("stop the plane and restore a backup")
@@ -171,11 +189,14 @@ func checkCommand() *command.Command {
 				if !c.WantsJSON() {
 					c.Notef("the store and the audit chain are consistent")
 				}
+
 				return nil
 			})
+
 			if damage, ok := errors.AsType[*store.DamagedError](err); ok {
 				return checkDamaged(c, damage)
 			}
+
 			return err
 		},
 	}
@@ -188,12 +209,14 @@ func createFile(path, does string, write func(f *os.File) error) error {
 	if _, err := os.Lstat(path); err == nil {
 		return fault.New(fault.Refused, wire.CodeConflict, "cannot %s: %s already exists and is never overwritten", does, path)
 	}
+
 	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*") // CreateTemp uses mode 0600
 	if err != nil {
 		return fmt.Errorf("cannot %s: %w", does, err)
 	}
 	defer os.Remove(f.Name())
 	defer f.Close()
+
 	err = write(f)
 	if err == nil {
 		err = f.Sync()
@@ -207,6 +230,7 @@ func createFile(path, does string, write func(f *os.File) error) error {
 	if err != nil {
 		return fmt.Errorf("cannot %s: %w", does, err)
 	}
+
 	return nil
 }
 
@@ -251,6 +275,7 @@ store to a new database with planed migrate.`,
 			if err != nil {
 				return err
 			}
+
 			o := restore.Options{Dir: dir, Backup: opts.file, Audit: opts.replayAudit, Accept: opts.acceptLostDeletions,
 				DatabaseLost: opts.databaseLost, OtherRoot: opts.acceptOtherRoot, Now: time.Now}
 			if isServerBackup(opts.file) {
@@ -261,9 +286,11 @@ store to a new database with planed migrate.`,
 				return fault.Usagef("use either --replay-audit FILE or --accept-lost-deletions").
 					WithHint("the backup does not contain the deletions and locks made after it; see planed help restore")
 			}
+
 			if _, err := datadir.Open(dir); err != nil {
 				return fault.Of(err).WithHint("%s", restore.SavedFiles(dir))
 			}
+
 			r, err := restore.Run(ctx, o)
 			return c.Show(r, err, func() error { return printRestored(c.Stdout, r) })
 		},
@@ -300,6 +327,7 @@ func printLosses(r *restore.Report, line func(subject, format string, args ...an
 	if r.Orders > 0 {
 		line("cancelled", "%d orders, because they may have run since the backup was made; run fleet to see what is left to do", r.Orders)
 	}
+
 	if p := r.Replayed; p == nil {
 		line("replayed", "nothing, so machines and tokens that were deleted after the backup work again, and users who were locked after it are unlocked")
 		line("undone", "any rotation after the backup; if a credential, gate token or root had leaked, it is valid again, so repeat its fleet rotate")
@@ -313,26 +341,32 @@ func printLosses(r *restore.Report, line func(subject, format string, args ...an
 				line(part.name, "%s", word)
 			}
 		}
+
 		for _, l := range p.Lost {
 			line("lost", "%s %s: %s; if this machine has not reconnected after ten minutes, install it again (delete it first if fleet ls lists it)",
 				l.Machine, l.Name, l.Why)
 		}
+
 		for _, u := range p.Undone {
 			line("undone", "%s", describeUndone(u))
 		}
+
 		for _, n := range p.NotApplied {
 			line("not applied", "entry %d, %s of %s: %s", n.Seq, n.Action, n.Subject, n.Why)
 		}
 	}
+
 	if r.Former != "" {
 		line("previous", "%s", r.Former)
 	}
+
 	switch r.Database {
 	case restore.DatabaseRetired:
 		line("database", "the old data stays in PostgreSQL, but replicas will no longer use it")
 	case restore.DatabaseUnusable:
 		line("database", "unavailable; if it comes back, drop it before you start a replica")
 	}
+
 	if r.Database != "" {
 		line("next", "the store is now a file; to run replicas, move the store to a new database with planed migrate --from")
 	}
@@ -347,6 +381,7 @@ func describeUndone(u restore.Undone) string {
 	case wire.MaterialTrust:
 		return "root: if the data directory is as old as the backup, the retired root is in use again; repeat planed ca new-root and fleet rotate ca"
 	}
+
 	words := u.Machine + " " + u.Name + ": its old credential is valid again; "
 	switch {
 	case !u.Requested:
@@ -354,6 +389,7 @@ func describeUndone(u restore.Undone) string {
 	case u.CredentialKind != "":
 		return words + "a rotation to " + u.CredentialKind + " is requested"
 	}
+
 	return words + "a rotation is requested"
 }
 
@@ -378,15 +414,18 @@ func recoverCommand() *command.Command {
 				if owner == "" {
 					owner = p.Owner
 				}
+
 				if err := wire.CheckName(owner); err != nil {
 					return fault.Usagef("--owner: %s", err)
 				}
+
 				alone := opts.lockOthers
 				r, err := m.RecoverOwner(ctx, owner, alone)
 				if err == nil && alone && !r.Alone {
 					return fault.New(fault.Refused, wire.CodeConflict, "no users were locked: the running planed is too old for --lock-others").
 						WithHint("restart planed, and run this command again")
 				}
+
 				return c.Show(r, err, func() error {
 					c.Stdout.Println(r.InviteFile)
 					c.Notef("Log in: fleet login %s --ca-pin %s --invite-file %s", command.Quote(p.URL), p.CAPin, command.Quote(r.InviteFile))
@@ -394,15 +433,18 @@ func recoverCommand() *command.Command {
 					if alone {
 						c.Notef("The previous keys, logins and tokens of %s have been revoked. Create a new token for each job that used one of them: fleet token add", r.Owner)
 					}
+
 					for _, k := range r.Keys {
 						c.Notef("This key can still log in as %s: %s, added at %s", r.Owner, k.Fingerprint, k.AddedAt.Shown())
 					}
+
 					if len(r.Others) > 0 {
 						c.Notef("Other owners: %s", strings.Join(r.Others, ", "))
 					}
 					if len(r.Keys)+len(r.Others) > 0 {
 						c.Notef("If any of these keys or owners may be compromised, run this command again with --lock-others.")
 					}
+
 					return nil
 				})
 			})

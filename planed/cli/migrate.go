@@ -44,17 +44,21 @@ func runMigrate(ctx context.Context, c *command.Call, opts migrateOptions) error
 	case opts.dsnFile == "":
 		return fault.Usagef("--postgres-dsn-file FILE is missing")
 	}
+
 	dir, err := filepath.Abs(opts.from + opts.to)
 	if err != nil {
 		return err
 	}
+
 	if err := datadir.BecomeOwner(dir); err != nil {
 		return err
 	}
+
 	move := storemove.ToPostgres
 	if opts.to != "" {
 		move = storemove.ToFile
 	}
+
 	pause := func(ctx context.Context) error {
 		client, err := running(dir)
 		if client == nil {
@@ -63,18 +67,22 @@ func runMigrate(ctx context.Context, c *command.Call, opts migrateOptions) error
 		if opts.to != "" {
 			return client.Pause(ctx, "")
 		}
+
 		abs, err := filepath.Abs(opts.dsnFile)
 		if err != nil {
 			return err
 		}
+
 		return client.Pause(ctx, abs)
 	}
+
 	var r *storemove.Report
 	const hint = "nothing is lost; to finish the migration, or if the plane still responds with 503, run the same command again"
 	err = stopSafely(ctx, c, hint, func(ctx context.Context) (err error) {
 		r, err = move(ctx, storemove.Options{Dir: dir, DSNFile: opts.dsnFile, Pause: pause})
 		return err
 	})
+
 	return c.Show(r, err, func() error {
 		if r.Head == nil {
 			c.Notef("An earlier run of planed migrate already copied and verified the records.")

@@ -41,6 +41,7 @@ func (p *plane) migrate(direction, dsnFile string) (stdout string) {
 	before := starts()
 	stdout = wantExit(p.t, 0, "The store is in", "migrate", direction, p.dir, "--postgres-dsn-file", dsnFile)
 	p.until("the plane serves again", func() bool { return starts() > before })
+
 	// That start can also be a late one after an earlier migration. A paused plane answers 503.
 	c := p.machineHTTP()
 	p.until("the plane is healthy", func() bool {
@@ -51,6 +52,7 @@ func (p *plane) migrate(direction, dsnFile string) (stdout string) {
 		resp.Body.Close()
 		return resp.StatusCode == http.StatusOK
 	})
+
 	return stdout
 }
 
@@ -93,17 +95,20 @@ func TestRunningPlaneMovesToPostgresAndBack(t *testing.T) { // R19, R23
 			return false
 		})
 		defer close(killed)
+
 		cmd := exec.Command(binary(), "migrate", direction, p.dir, "--postgres-dsn-file", dsn)
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
 		defer cmd.Wait()
 		defer cmd.Process.Kill()
+
 		select {
 		case <-reached:
 		case <-time.After(2 * time.Minute):
 			t.Fatal("planed migrate did not send", statement)
 		}
+
 		p.until("the plane answers 503", func() bool {
 			status, body, err := stays.post(wire.PathCheck, stays.secret, running)
 			if errors.Is(err, syscall.ECONNREFUSED) || err == nil && status != http.StatusServiceUnavailable {
@@ -112,15 +117,18 @@ func TestRunningPlaneMovesToPostgresAndBack(t *testing.T) { // R19, R23
 			return bytes.Contains(body, []byte("moving to another store"))
 		})
 	}
+
 	killDuring("--from", "ANALYZE")
 	p.until("the plane continues with its file", func() bool {
 		status, _, _ := stays.post(wire.PathCheck, stays.secret, running)
 		return status == http.StatusOK
 	})
+
 	stays.rotated(2) // the next migration must include this change
 	if out := p.migrate("--from", dsn); !strings.Contains(strings.Join(strings.Fields(out), " "), "machine 2 2") {
 		t.Errorf(`migrate("--from", dsn): got %v, want a count of 2 machines on both sides`, out)
 	}
+
 	stays.rotated(3)
 	if _, err := owner.Delete(t.Context(), deleted.id); err != nil {
 		t.Fatal(err)
@@ -161,6 +169,7 @@ func TestStoppedPostgresPlaneCanBeMaintained(t *testing.T) {
 	proxy.Cut()
 	wantExit(t, fault.Usage, "either --from", "migrate")
 	wantExit(t, fault.Usage, "fleet:xxxxx@", "migrate", "--from", p.dir, db.DSN())
+
 	for dsn, want := range map[string]string{
 		"": "not valid",
 		"postgres://fleet:hunter2@127.0.0.1:port/x":                  "not valid",
@@ -169,6 +178,7 @@ func TestStoppedPostgresPlaneCanBeMaintained(t *testing.T) {
 	} {
 		wantExit(t, fault.Failure, want, "migrate", "--from", p.dir, "--postgres-dsn-file", p.dsnFile(dsn))
 	}
+
 	proxy.Heal()
 	dsn := p.dsnFile(db.DSN(proxy.Addr))
 	if os.Geteuid() == 0 { // run the commands as root on a directory that belongs to a service account
@@ -176,10 +186,12 @@ func TestStoppedPostgresPlaneCanBeMaintained(t *testing.T) {
 		os.Chmod(filepath.Dir(p.dir), 0o755)
 		filepath.WalkDir(p.dir, func(path string, _ fs.DirEntry, _ error) error { return os.Chown(path, 65534, 65534) })
 	}
+
 	wantExit(t, 0, "", "migrate", "--from", p.dir, "--postgres-dsn-file", dsn)
 	if st, err := os.Stat(filepath.Join(p.dir, "postgres.json")); err != nil || st.Sys().(*syscall.Stat_t).Uid == 0 {
 		t.Fatal("the plane cannot read postgres.json:", err)
 	}
+
 	backup, log := filepath.Join(t.TempDir(), "backup"), filepath.Join(t.TempDir(), "log")
 	for _, args := range [][]string{{"recover-owner"}, {"audit", "export", log},
 		{"audit", "prune", "--before", "2", "--exported", log}, {"check"}, {"ca", "renew"}, {"backup", backup}} {
@@ -208,6 +220,7 @@ func TestServerRestoreCanGiveUpItsDatabase(t *testing.T) {
 	if err := datadir.SetDSNFile(p.dir, filepath.Join(p.dir, "lost.dsn")); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, isLost := range []bool{false, true} {
 		cmd := exec.Command(binary(), "restore-part", "--data", p.dir, fmt.Sprintf("--database-lost=%t", isLost))
 		cmd.Stdin = strings.NewReader(part)

@@ -44,6 +44,7 @@ func TestForeignCertificatesAreRefused(t *testing.T) { // R13, R27
 	c := p.owner()
 	m, other := p.mtlsBox(c, mtls, "box"), p.mtlsBox(c, mtls, "other")
 	ours := p.authority()
+
 	leafOf := func(c tls.Certificate) []byte { return c.Certificate[0] }
 	for name, cert := range map[string]tls.Certificate{
 		"of another authority": forge(t, anotherCA(t), m.id, m.key, nil),
@@ -84,6 +85,7 @@ func TestForeignCertificatesAreRefused(t *testing.T) { // R13, R27
 			t.Errorf("a certificate %s gets %d %s", name, status, words)
 		}
 	}
+
 	// The plane's own intermediate issued these certificates, but their keys are
 	// not in the machine record. An attacker with the key of the intermediate could
 	// issue them.
@@ -96,32 +98,39 @@ func TestForeignCertificatesAreRefused(t *testing.T) { // R13, R27
 			t.Errorf("a certificate %s gets %d %s", name, status, words)
 		}
 	}
+
 	if _, err := m.http.Get(mtls + wire.PathHealthz); err == nil {
 		t.Error("the listener answers without a certificate")
 	}
+
 	// Only the certificate identifies the machine. Headers and the body do not.
 	before, err := c.Machine(t.Context(), other.id)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	req, _ := http.NewRequest("POST", mtls+wire.PathCheck, strings.NewReader(strings.Replace(running, `{"name"`, `{"machine":"`+other.id+`","name"`, 1)))
 	req.Header.Set("Authorization", "Bearer "+other.id+"."+other.secret.Reveal())
 	req.Header.Set(wire.HeaderCheck, "instance=z; seq=1")
 	for _, h := range []string{"X-Fleet-Machine", "X-Forwarded-Client-Cert", "X-SSL-Client-S-DN", "X-Client-Cert"} {
 		req.Header.Set(h, `By=spiffe://localhost;URI=`+ca.MachineURI("localhost", other.id).String())
 	}
+
 	resp, err := m.with(m.cert).Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var a wire.CheckAnswer
 	if err := json.NewDecoder(resp.Body).Decode(&a); err != nil || a.Machine != m.id {
 		t.Errorf("Decode: got %+v, error %v; want Machine = %v and no error", a, err, m.id)
 	}
+
 	resp.Body.Close()
 	if after, err := c.Machine(t.Context(), other.id); err != nil || !after.LastCheck.Equal(before.LastCheck.Time) {
 		t.Error("the other machine was changed", err)
 	}
+
 	// People cannot use this listener.
 	if status, _ := m.over(m.cert, wire.PathLogout, ""); status != http.StatusNotFound {
 		t.Errorf("request to PathLogout: got status %v, want status 404", status)
@@ -142,6 +151,7 @@ func TestStolenBearerIsRefusedWithMutualTLS(t *testing.T) { // R22, R27
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	thief := ecKey(t)
 	for path, body := range map[string]string{
 		wire.PathCheck:       running,
@@ -153,6 +163,7 @@ func TestStolenBearerIsRefusedWithMutualTLS(t *testing.T) { // R22, R27
 			t.Errorf("%s: post(path, m.secret, body): got status %d, stdout %s, error %v; want the same 401 as for an unknown caller", path, status, out, err)
 		}
 	}
+
 	// The thief is also refused while a request to rotate is open.
 	for _, kind := range []string{"", wire.KindMTLS, wire.KindBearer} {
 		if _, err := c.AskToRotate(t.Context(), m.id, 0, kind); err != nil {
@@ -165,17 +176,20 @@ func TestStolenBearerIsRefusedWithMutualTLS(t *testing.T) { // R22, R27
 			t.Errorf("asked for %q: a certificate for another key gets %d", kind, status)
 		}
 	}
+
 	// Somebody who stole the certificate and its key cannot get another certificate
 	// without the bearer secret, or with the bearer secret of another machine.
 	if status, _, err := m.do(m.cert, wire.PathCertificate, fmt.Sprintf(`{"csr":%q}`, csr(t, &x509.CertificateRequest{}, m.key)), ""); err != nil ||
 		status != http.StatusUnauthorized {
 		t.Errorf("request to PathCertificate: got status %v, error %v; want status 401 and no error", status, err)
 	}
+
 	other := p.mtlsBox(c, mtls, "other")
 	if status, _, err := m.do(m.cert, wire.PathCertificate, fmt.Sprintf(`{"csr":%q}`, csr(t, &x509.CertificateRequest{}, thief)),
 		"Bearer "+other.id+"."+other.secret.Reveal()); err != nil || status != http.StatusUnauthorized {
 		t.Errorf("request to PathCertificate: got status %v, error %v; want status 401 and no error", status, err)
 	}
+
 	// The machine itself can still get a new certificate.
 	if status, body := m.certify(m.key, nil); status != http.StatusOK {
 		t.Errorf("certify(m.key, nil): got status %v, body %v; want status 200", status, body)
@@ -183,6 +197,7 @@ func TestStolenBearerIsRefusedWithMutualTLS(t *testing.T) { // R22, R27
 	if status, body := m.over(m.cert, wire.PathCheck, running); status != http.StatusOK {
 		t.Errorf("request to PathCheck: got status %v, body %v; want status 200", status, body)
 	}
+
 	seen, err := c.Machine(t.Context(), m.id)
 	if err != nil || seen.Credential.Kind != wire.KindMTLS || seen.Credential.BarredAt == nil || seen.Credential.ExpiresAt == nil {
 		t.Errorf("Machine: got seen.Credential %+v, error %v; want an expiring mutual TLS credential with the bearer barred", seen.Credential, err)
@@ -199,10 +214,12 @@ func TestReturnToBearerNeedsNewSecret(t *testing.T) { // R20, R27
 	if _, err := c.AskToRotate(t.Context(), m.id, 0, wire.KindBearer); err != nil {
 		t.Fatal(err)
 	}
+
 	next := secret.New("fm_")
 	if status, body := m.over(m.cert, wire.PathRotate, fmt.Sprintf(`{"generation":2,"digest":"%s"}`, next.Digest().Hex())); status != http.StatusOK {
 		t.Fatalf("request to PathRotate: got status %v, body %v; want status 200", status, body)
 	}
+
 	// Until the new secret is used, the plane accepts the certificate, even after a
 	// restart of the plane.
 	p.kill()
@@ -210,13 +227,16 @@ func TestReturnToBearerNeedsNewSecret(t *testing.T) { // R20, R27
 	if status, body := m.over(m.cert, wire.PathCheck, running); status != http.StatusOK {
 		t.Fatalf("request to PathCheck: got status %v, body %v; want status 200", status, body)
 	}
+
 	if status, _, _ := m.post(wire.PathCheck, m.secret, running); status != http.StatusUnauthorized {
 		t.Errorf("the old secret gets %d", status)
 	}
+
 	kept := m.with(m.cert)
 	if status, _, err := m.send(kept, wire.PathCheck, running, ""); status != http.StatusOK {
 		t.Fatalf("request to PathCheck: got status %v, error %v; want status 200", status, err)
 	}
+
 	if status, body, _ := m.post(wire.PathCheck, next, running); status != http.StatusOK {
 		t.Fatalf("request to PathCheck: got status %d, body %s; want status 200", status, body)
 	}
@@ -226,13 +246,16 @@ func TestReturnToBearerNeedsNewSecret(t *testing.T) { // R20, R27
 	if status, body := m.certify(m.key, nil); status != http.StatusConflict {
 		t.Errorf("the old key with the old secret gets %d %s", status, body)
 	}
+
 	m.secret = next
 	if status, body := m.certify(m.key, nil); status != http.StatusConflict {
 		t.Errorf("the old key gets %d %s", status, body)
 	}
+
 	if status, _ := m.certify(ecKey(t), nil); status != http.StatusUnauthorized {
 		t.Errorf("without a request to move, certifying a key gets %d", status)
 	}
+
 	// Move the machine to mutual TLS again, with another key.
 	if _, err := c.AskToRotate(t.Context(), m.id, 0, wire.KindMTLS); err != nil {
 		t.Fatal(err)
@@ -240,10 +263,12 @@ func TestReturnToBearerNeedsNewSecret(t *testing.T) { // R20, R27
 	if status, body := m.certify(ecKey(t), nil); status != http.StatusOK {
 		t.Fatalf("certify: got status %v, body %v; want status 200", status, body)
 	}
+
 	m.mustCheck(running) // the bearer secret works until the certificate is used
 	if status, body := m.over(m.cert, wire.PathCheck, running); status != http.StatusOK {
 		t.Fatalf("request to PathCheck: got status %v, body %v; want status 200", status, body)
 	}
+
 	if status, _, _ := m.post(wire.PathCheck, next, running); status != http.StatusUnauthorized {
 		t.Errorf("request to PathCheck: got status %v, want status 401", status)
 	}
@@ -255,20 +280,24 @@ func TestNewKeyReplacesOldKeyWhenUsed(t *testing.T) { // R27
 	c := p.owner()
 	m := p.mtlsBox(c, mtls, "box")
 	old := m.cert
+
 	key := ecKey(t)
 	if status, body := m.certify(key, &old); status != http.StatusOK {
 		t.Fatalf("certify(key, &old): got status %v, body %v; want status 200", status, body)
 	}
+
 	fresh := m.cert
 	if status, _ := m.over(old, wire.PathCheck, running); status != http.StatusOK {
 		t.Error("before the new key is used, the old one gets", status)
 	}
+
 	if status, body := m.over(fresh, wire.PathCheck, running); status != http.StatusOK {
 		t.Fatalf("request to PathCheck: got status %v, body %v; want status 200", status, body)
 	}
 	if status, body := m.over(old, wire.PathCheck, running); status != http.StatusConflict || !strings.Contains(body, wire.CodeBehind) {
 		t.Errorf("request to PathCheck: got status %v, body %q; want status 409 and body containing wire.CodeBehind", status, body)
 	}
+
 	// A machine with a reverted or copied disk cannot get a certificate for the old
 	// key.
 	if status, _ := m.certify(old.PrivateKey.(*ecdsa.PrivateKey), &fresh); status != http.StatusConflict {
@@ -285,13 +314,16 @@ func TestDeletionEndsCertificateOnOpenConnection(t *testing.T) { // R23, R27
 	if status, _, err := m.send(kept, wire.PathCheck, running, ""); status != http.StatusOK {
 		t.Fatalf("request to PathCheck: got status %v, error %v; want status 200", status, err)
 	}
+
 	if _, err := c.Delete(t.Context(), m.id); err != nil {
 		t.Fatal(err)
 	}
+
 	status, out, err := m.send(kept, wire.PathCheck, running, "")
 	if err != nil || status != http.StatusGone || !strings.Contains(string(out), m.id) {
 		t.Errorf("request to PathCheck: got status %d, stdout %s, error %v; want status 410, output containing %q and no error", status, out, err, m.id)
 	}
+
 	if status, body := m.certify(m.key, nil); status != http.StatusGone {
 		t.Errorf("certify(m.key, nil): got status %v, body %v; want status 410", status, body)
 	}
@@ -311,10 +343,12 @@ func TestCertificateExpiresOnOpenConnection(t *testing.T) { // R27
 	if err != nil || status != http.StatusOK && status != http.StatusUnauthorized {
 		t.Fatalf("request to PathCheck: got status %v, error %v; want status 200 or 401", status, err)
 	}
+
 	p.until("the certificate expires", func() bool {
 		status, _, _ = m.send(kept, wire.PathCheck, running, "")
 		return status != http.StatusOK
 	})
+
 	// The status is 0 if the plane closed the connection and then refused the handshake of the next
 	// one.
 	if status != http.StatusUnauthorized && status != 0 {
@@ -341,17 +375,21 @@ func TestCertificatesWorkWithOpenSSLAndSPIFFE(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	openssl := func(args ...string) (string, error) {
 		out, err := exec.Command("openssl", args...).CombinedOutput()
 		return string(out), err
 	}
+
 	verify := []string{"verify", "-x509_strict", "-CAfile", filepath.Join(dir, "root.pem"), "-untrusted", filepath.Join(dir, "inter.pem"), "-purpose"}
 	if out, err := openssl(append(slices.Clone(verify), "sslclient", filepath.Join(dir, "leaf.pem"))...); err != nil {
 		t.Errorf("openssl: %s", out)
 	}
+
 	if out, err := openssl(append(slices.Clone(verify), "sslserver", filepath.Join(dir, "leaf.pem"))...); err == nil {
 		t.Errorf("openssl accepts it for a server: %s", out)
 	}
+
 	text, err := openssl("x509", "-in", filepath.Join(dir, "leaf.pem"), "-noout", "-text")
 	if err != nil || !strings.Contains(text, "URI:spiffe://localhost/machine/"+m.id) || strings.Contains(text, "TLS Web Server") {
 		t.Errorf("openssl: got %q, want the SPIFFE ID and no server usage", text)
@@ -360,24 +398,29 @@ func TestCertificatesWorkWithOpenSSLAndSPIFFE(t *testing.T) {
 	domain := spiffeid.RequireTrustDomainFromString("localhost")
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM([]byte(p.roots))
+
 	bundle, err := federation.FetchBundle(t.Context(), domain, p.url+wire.PathTrustBundle, federation.WithWebPKIRoots(pool))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if n, ok := bundle.SequenceNumber(); !ok || n == 0 || len(bundle.X509Authorities()) != 1 {
 		t.Errorf("bundle: got %v, %v; want a sequence number and one authority", n, ok)
 	}
 	if _, ok := bundle.RefreshHint(); !ok {
 		t.Error("no refresh hint")
 	}
+
 	id, _, err := x509svid.ParseAndVerify([][]byte{leaf, inter}, x509bundle.FromX509Authorities(domain, bundle.X509Authorities()))
 	if err != nil || id.String() != "spiffe://localhost/machine/"+m.id {
 		t.Errorf("ParseAndVerify: got %v, error %v; want the machine's SPIFFE ID", id, err)
 	}
+
 	c, err := x509.ParseCertificate(leaf)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if life := time.Until(c.NotAfter); life > 8*time.Hour || life < 7*time.Hour || time.Since(c.NotBefore) < 50*time.Minute {
 		t.Errorf("from %v to %v", c.NotBefore, c.NotAfter)
 	}
@@ -389,13 +432,16 @@ func TestCertificateRequestWithSubjectIsRefused(t *testing.T) { // R13
 	c := p.owner()
 	m, other := p.mtlsBox(c, mtls, "box"), p.mtlsBox(c, mtls, "other")
 	rsaLike := ecKey(t)
+
 	p384, err := ecdsa.GenerateKey(elliptic.P384(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	good := csr(t, &x509.CertificateRequest{}, m.key)
 	block, _ := pem.Decode([]byte(good))
 	block.Bytes[len(block.Bytes)-1] ^= 1
+
 	for name, body := range map[string]string{
 		"another's SPIFFE id": csr(t, &x509.CertificateRequest{URIs: []*url.URL{ca.MachineURI("localhost", other.id)}}, m.key),
 		"a host":              csr(t, &x509.CertificateRequest{DNSNames: []string{"localhost"}}, m.key),
@@ -427,22 +473,26 @@ func TestRenewIntermediateOfRunningPlane(t *testing.T) { // R27
 	if status, _, err := m.send(kept, wire.PathCheck, running, ""); status != http.StatusOK {
 		t.Fatalf("request to PathCheck: got status %v, error %v; want status 200", status, err)
 	}
+
 	before := p.presented()
 	out, errOut, exit := planed(t, "ca", "renew", "--data", p.dir, "--rehearse")
 	if exit != 0 {
 		t.Fatalf("planed ca renew: got exit %v, stdout %q, stderr %q; want exit 0", exit, out, errOut)
 	}
+
 	if now := p.authority(); sha256.Sum256(now.Intermediate.Raw) != sha256.Sum256(old.Certificate[1]) {
 		t.Fatal("a rehearsal changed the intermediate")
 	}
 	if out, errOut, exit = planed(t, "ca", "renew", "--data", p.dir); exit != 0 {
 		t.Fatalf("planed ca renew: got exit %v, stdout %q, stderr %q; want exit 0", exit, out, errOut)
 	}
+
 	p.cmd.Process.Signal(syscall.SIGHUP)
 	p.until("the new chain is presented", func() bool { return !slices.Equal(p.presented(), before) })
 	if status, _, err := m.send(kept, wire.PathCheck, running, ""); status != http.StatusOK {
 		t.Error("the kept connection:", status, err)
 	}
+
 	if status, body := m.over(old, wire.PathCheck, running); status != http.StatusOK {
 		t.Error("the old certificate:", status, body)
 	}
@@ -452,6 +502,7 @@ func TestRenewIntermediateOfRunningPlane(t *testing.T) { // R27
 	if bytes.Equal(m.cert.Certificate[1], old.Certificate[1]) {
 		t.Error("the certificate comes from the old intermediate")
 	}
+
 	if status, body := m.over(m.cert, wire.PathCheck, running); status != http.StatusOK {
 		t.Errorf("request to PathCheck: got status %v, body %v; want status 200", status, body)
 	}
@@ -465,10 +516,12 @@ func TestServeNeedsMTLSListenIfMachinesUseIt(t *testing.T) { // R27
 	if code := p.term(); code != 0 {
 		t.Fatalf("term: got %v, want 0", code)
 	}
+
 	_, errOut, exit := planed(t, "serve", "--data", p.dir, "--listen", "127.0.0.1:0")
 	if exit != 9 || !strings.Contains(errOut, "--mtls-listen") {
 		t.Errorf(`planed serve: got exit %d, stderr %s; want exit 9 and stderr containing "--mtls-listen"`, exit, errOut)
 	}
+
 	p.start()
 	if _, err := c.Delete(t.Context(), m.id); err != nil {
 		t.Fatal(err)
@@ -485,6 +538,7 @@ func TestMutualTLSNeedsListener(t *testing.T) {
 	if _, err := c.AskToRotate(t.Context(), b.id, 0, wire.KindMTLS); err == nil || !strings.Contains(err.Error(), "mutual TLS") {
 		t.Errorf(`AskToRotate(b.id, 0, wire.KindMTLS): got %v, want an error containing "mutual TLS"`, err)
 	}
+
 	status, out, err := b.post(wire.PathCertificate, b.secret, fmt.Sprintf(`{"csr":%q}`, csr(t, &x509.CertificateRequest{}, ecKey(t))))
 	if err != nil || status != http.StatusConflict {
 		t.Errorf("request to PathCertificate: got status %d, stdout %s, error %v; want status 409 and no error", status, out, err)
@@ -502,6 +556,7 @@ func TestMachineReturnsWithExpiredCertificateAndOldGateToken(t *testing.T) { // 
 	if code := p.term(); code != 0 {
 		t.Fatalf("term: got %v, want 0", code)
 	}
+
 	file := filepath.Join(t.TempDir(), "gate")
 	mustPlaned(t, "gate", "new", file, "--version", "7")
 	p.flags = append(p.flags, "--gate-token-file", file)
@@ -509,12 +564,14 @@ func TestMachineReturnsWithExpiredCertificateAndOldGateToken(t *testing.T) { // 
 	if status, _, err := m.post(wire.PathCheck, m.secret, running); err != nil || status != http.StatusUnauthorized {
 		t.Errorf("request to PathCheck: got status %v, error %v; want status 401 and no error", status, err)
 	}
+
 	if status, body := m.certify(m.key, nil); status != http.StatusOK {
 		t.Fatalf("certify(m.key, nil): got status %v, body %v; want status 200", status, body)
 	}
 	if status, body := m.over(m.cert, wire.PathCheck, running); status != http.StatusUnauthorized {
 		t.Errorf("without the gate token, a check gets %d %s", status, body)
 	}
+
 	fetch := func(via *http.Client, url, auth string) (int, wire.Material) {
 		t.Helper()
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url+wire.PathMaterial+"/"+wire.MaterialGate+"/7", nil)
@@ -524,26 +581,32 @@ func TestMachineReturnsWithExpiredCertificateAndOldGateToken(t *testing.T) { // 
 		if auth != "" {
 			req.Header.Set("Authorization", auth)
 		}
+
 		resp, err := via.Do(req)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer resp.Body.Close()
+
 		var doc wire.Material
 		json.NewDecoder(resp.Body).Decode(&doc)
 		return resp.StatusCode, doc
 	}
+
 	if status, _ := fetch(m.http, p.url, "Bearer "+m.id+"."+m.secret.Reveal()); status != http.StatusUnauthorized {
 		t.Errorf("with only the bearer secret, fetching the gate token gets %d", status)
 	}
+
 	status, doc := fetch(m.with(m.cert), mtls, "")
 	if status != http.StatusOK || doc.Value != valueOf(t, file).Value {
 		t.Fatalf("fetch: got status %d, want status 200 and the current gate token", status)
 	}
+
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, mtls+wire.PathCheck, strings.NewReader(running))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	req.Header.Set(wire.HeaderCheck, "instance=z; seq=1")
 	req.Header.Set(wire.HeaderGate, doc.Value)
 	resp, err := m.with(m.cert).Do(req)

@@ -53,12 +53,14 @@ func (p *plane) mtlsBox(c *planeclient.Client, mtls, name string) *mtlsBox {
 	if _, err := c.AskToRotate(p.t.Context(), m.id, 0, wire.KindMTLS); err != nil {
 		p.t.Fatal(err)
 	}
+
 	if status, body := m.certify(m.key, nil); status != http.StatusOK {
 		p.t.Fatalf("certify: %d %s", status, body)
 	}
 	if status, body := m.over(m.cert, wire.PathCheck, running); status != http.StatusOK {
 		p.t.Fatalf("check: %d %s", status, body)
 	}
+
 	return m
 }
 
@@ -89,6 +91,7 @@ func (m *mtlsBox) certify(key *ecdsa.PrivateKey, over *tls.Certificate) (int, st
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var status int
 	var out []byte
 	if over == nil {
@@ -99,6 +102,7 @@ func (m *mtlsBox) certify(key *ecdsa.PrivateKey, over *tls.Certificate) (int, st
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var a wire.CertificateAnswer
 	if status == http.StatusOK {
 		if err := json.Unmarshal(out, &a); err != nil {
@@ -110,6 +114,7 @@ func (m *mtlsBox) certify(key *ecdsa.PrivateKey, over *tls.Certificate) (int, st
 			t.Errorf("the certificate is for %s", a.URL)
 		}
 	}
+
 	return status, string(out)
 }
 
@@ -151,6 +156,7 @@ func (m *mtlsBox) send(via *http.Client, path, body, auth string) (int, []byte, 
 	if auth != "" {
 		req.Header.Set("Authorization", auth)
 	}
+
 	m.seq++
 	req.Header.Set(wire.HeaderCheck, wire.CheckHeader{Instance: m.instance, Seq: m.seq, Clock: time.Now()}.String())
 	resp, err := via.Do(req)
@@ -158,6 +164,7 @@ func (m *mtlsBox) send(via *http.Client, path, body, auth string) (int, []byte, 
 		return 0, nil, err
 	}
 	defer resp.Body.Close()
+
 	out, err := io.ReadAll(resp.Body)
 	return resp.StatusCode, out, err
 }
@@ -196,10 +203,12 @@ func forge(t *testing.T, under *ca.Server, id string, key *ecdsa.PrivateKey, cha
 	if change != nil {
 		change(tmpl)
 	}
+
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, under.Intermediate, key.Public(), under.Key)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return tls.Certificate{Certificate: [][]byte{der, under.Intermediate.Raw}, PrivateKey: key}
 }
 

@@ -37,13 +37,16 @@ func newRootCommand() *command.Command {
 			if err != nil {
 				return err
 			}
+
 			file := opts.rootKeyOut
 			if file == "" {
 				file = filepath.Join(dir, "root.next.key")
 			}
+
 			if file, err = filepath.Abs(file); err != nil {
 				return err
 			}
+
 			root, err := datadir.NewRoot(dir, file, time.Now())
 			if err != nil {
 				return err
@@ -51,6 +54,7 @@ func newRootCommand() *command.Command {
 			if c.WantsJSON() {
 				return c.Print(newRootDoc{schemaNewRoot, certificateOf(root, rootAhead), file})
 			}
+
 			c.Stdout.Printf("%s\n", ca.Pin(root))
 			c.Notef("Move the root key off this host: %s", file)
 			c.Notef("Send SIGHUP to the running plane, then run: fleet rotate ca --to %s", ca.Pin(root))

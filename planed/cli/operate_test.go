@@ -54,6 +54,7 @@ func (k *killed) try() (int, error) {
 		if s.Empty() {
 			continue
 		}
+
 		status, out, err := k.post(wire.PathCheck, s, running)
 		if err != nil {
 			return 0, err
@@ -61,6 +62,7 @@ func (k *killed) try() (int, error) {
 		if status == http.StatusUnauthorized && s == k.next {
 			continue
 		}
+
 		if status == http.StatusOK {
 			var a wire.CheckAnswer
 			if err := json.Unmarshal(out, &a); err != nil {
@@ -72,8 +74,10 @@ func (k *killed) try() (int, error) {
 			}
 			k.answered = max(k.answered, a.Generation)
 		}
+
 		return status, nil
 	}
+
 	return http.StatusUnauthorized, nil
 }
 
@@ -83,12 +87,14 @@ func TestKilledPlaneKeepsAnsweredChanges(t *testing.T) { // R6, R20, R23
 	t.Parallel()
 	p := newPlane(t, "--test-floor", "1ms") // the machines rotate in a loop, without the normal floor of 10 seconds
 	owner := p.owner()
+
 	var boxes []*killed
 	for range 4 {
 		b := p.newBox()
 		b.admit(owner, "")
 		boxes = append(boxes, &killed{box: b, current: b.secret, generation: 1})
 	}
+
 	for round := range killRounds(t) {
 		var wg sync.WaitGroup
 		stop, answered := make(chan struct{}), make(chan struct{})
@@ -102,22 +108,27 @@ func TestKilledPlaneKeepsAnsweredChanges(t *testing.T) { // R6, R20, R23
 						return
 					default:
 					}
+
 					status, err := k.try()
 					if err != nil {
 						return // the plane was killed
 					}
+
 					if status != http.StatusOK {
 						t.Errorf("machine %d: %d", i, status)
 						return
 					}
+
 					select {
 					case answered <- struct{}{}:
 					case <-stop:
 						return
 					}
+
 					if k.next.Empty() {
 						k.next = secret.New("fm_")
 					}
+
 					body, _ := json.Marshal(wire.RotateRequest{Generation: k.generation + 1, Digest: k.next.Digest().Hex()})
 					if status, _, err := k.post(wire.PathRotate, k.current, string(body)); err != nil {
 						return
@@ -128,6 +139,7 @@ func TestKilledPlaneKeepsAnsweredChanges(t *testing.T) { // R6, R20, R23
 				}
 			})
 		}
+
 		failed := make(chan struct{})
 		go func() { wg.Wait(); close(failed) }()
 		for range 3 * round {
@@ -137,17 +149,20 @@ func TestKilledPlaneKeepsAnsweredChanges(t *testing.T) { // R6, R20, R23
 				t.FailNow() // all machines have stopped checking because of errors
 			}
 		}
+
 		p.kill()
 		close(stop)
 		wg.Wait()
 		for _, k := range boxes {
 			k.http.CloseIdleConnections()
 		}
+
 		if round%8 == 0 {
 			if out, errOut, exit := planed(t, "check", "--data", p.dir); exit != 0 {
 				t.Fatalf("round %d: %s%s", round, out, errOut)
 			}
 		}
+
 		p.start()
 		for i, k := range boxes {
 			k.instance, k.seq = fmt.Sprintf("c%dx%d", round, i), 0
@@ -158,10 +173,12 @@ func TestKilledPlaneKeepsAnsweredChanges(t *testing.T) { // R6, R20, R23
 			case status != http.StatusOK:
 				t.Fatalf("round %d: machine %d is locked out: %d", round, i, status)
 			}
+
 			m, err := owner.Machine(t.Context(), k.id)
 			if err != nil || m.Credential.Generation < k.answered || m.Presence != wire.Present || m.Lifecycle.State != wire.LifecycleRunning {
 				t.Fatalf("round %d: machine %d: %+v %v", round, i, m, err)
 			}
+
 			// Admitting the installation again creates no second machine and
 			// replaces nothing.
 			if a, err := owner.Admit(t.Context(), wire.AdmitRequest{InstallationDigest: k.installation.Digest().Hex(),
@@ -169,10 +186,12 @@ func TestKilledPlaneKeepsAnsweredChanges(t *testing.T) { // R6, R20, R23
 				t.Fatalf("Admit: got %+v, error %v; want Machine = %v, Status = wire.AdmitLiving and no error", a, err, k.id)
 			}
 		}
+
 		if l, err := owner.Machines(t.Context(), wire.MachineFilter{}); err != nil || len(l.Machines) != len(boxes) {
 			t.Fatalf("Machines: got %v, error %v; want every admitted machine", len(l.Machines), err)
 		}
 	}
+
 	if code := p.term(); code != 0 {
 		t.Fatalf("term: got code %v, p.log %v; want code 0", code, p.log)
 	}
@@ -186,6 +205,7 @@ func TestSIGTERMFinishesRequests(t *testing.T) {
 	b := p.newBox()
 	b.admit(owner, "")
 	b.mustCheck(running)
+
 	var wg sync.WaitGroup
 	answered := make(chan string, 512)
 	for range 8 {
@@ -205,21 +225,25 @@ func TestSIGTERMFinishesRequests(t *testing.T) {
 			}
 		})
 	}
+
 	first := <-answered
 	if code := p.term(); code != 0 {
 		t.Fatalf("exit %d\n%s", code, p.log)
 	}
+
 	wg.Wait()
 	close(answered)
 	if _, err := os.Lstat(filepath.Join(p.dir, "admin.sock")); err == nil {
 		t.Error("the admin socket was not removed")
 	}
+
 	p.start()
 	for id := range answered {
 		if _, err := owner.Machine(t.Context(), id); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if m, err := owner.Machine(t.Context(), first); err != nil || m.Presence != wire.Never {
 		t.Fatalf("Machine: got %+v, error %v; want Presence = wire.Never and no error", m, err)
 	}
@@ -237,6 +261,7 @@ func TestInitFinishesAfterInterruption(t *testing.T) {
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
+
 		ended := make(chan struct{})
 		go func() { cmd.Wait(); close(ended) }()
 		for running := true; running; {
@@ -248,29 +273,35 @@ func TestInitFinishesAfterInterruption(t *testing.T) {
 				running = len(entries) < files
 			}
 		}
+
 		cmd.Process.Kill()
 		<-ended
 		if _, err := os.Stat(filepath.Join(dir, "plane.json")); err == nil {
 			break
 		}
+
 		if _, errOut, exit := planed(t, "serve", "--data", dir); exit != fault.NotFound {
 			t.Fatalf("planed serve: got exit %v, stderr %q; want exit fault.NotFound", exit, errOut)
 		}
 	}
+
 	out, errOut, exit := planed(t, args...)
 	if exit != 0 && exit != fault.Refused {
 		t.Fatalf("planed init: got exit %v, stdout %q, stderr %q; want exit 0 or a refusal", exit, out, errOut)
 	}
+
 	key, err := os.ReadFile(filepath.Join(dir, "root.key"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, errOut, exit := planed(t, args...); exit != fault.Refused || !strings.Contains(errOut, "already") {
 		t.Fatalf(`planed: got exit %v, stderr %q; want exit fault.Refused and stderr containing "already"`, exit, errOut)
 	}
 	if again, err := os.ReadFile(filepath.Join(dir, "root.key")); err != nil || !bytes.Equal(key, again) {
 		t.Fatal("the root key was changed", err)
 	}
+
 	mustPlaned(t, "check", "--data", dir)
 	for _, f := range []string{"root.key", "intermediate.key", "owner.invite", "plane.db", "plane.json"} {
 		st, err := os.Stat(filepath.Join(dir, f))
@@ -288,6 +319,7 @@ func TestDamagedStoreIsExplained(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, b := range map[string][]byte{"empty": {}, "damaged": bytes.Repeat([]byte("x"), len(whole)), "cut": whole[:5000]} {
 		if err := os.WriteFile(file, b, 0o600); err != nil {
 			t.Fatal(err)
@@ -306,53 +338,66 @@ func TestMaintenanceOfRunningAndStoppedPlane(t *testing.T) {
 	b := p.newBox()
 	b.admit(owner, "web")
 	b.mustCheck(running)
+
 	out, errOut, exit := planed(t, "status", "--data", p.dir, "--json")
 	var st struct {
 		Schema   string `json:"schema"`
 		Machines int    `json:"machines"`
 		CAPin    string `json:"ca_pin"`
 	}
+
 	if err := json.Unmarshal([]byte(out), &st); err != nil || exit != 0 || st.Machines != 1 || st.CAPin != p.pin || st.Schema != "fleet.plane-status/v1" {
 		t.Fatalf("planed status: got output %v, stderr %q, error %v; want exit 0, 1 machine and the plane's pin", out, errOut, err)
 	}
+
 	copied := filepath.Join(t.TempDir(), "copy.db")
 	mustPlaned(t, "backup", "--data", p.dir, copied)
 	if st, err := os.Stat(copied); err != nil || st.Mode().Perm() != 0o600 {
 		t.Fatalf("os.Stat(copied): got %v, error %v; want mode 0600 and no error", st, err)
 	}
+
 	if _, _, exit := planed(t, "backup", "--data", p.dir, copied); exit != fault.Refused {
 		t.Error("a backup was overwritten")
 	}
+
 	out, errOut, exit = planed(t, "recover-owner", "--data", p.dir)
 	if exit != 0 {
 		t.Fatalf("planed recover-owner: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
+
 	inv, err := durable.ReadPrivate(strings.TrimSpace(out), 1000)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	again, err := p.login(newKey(t), string(inv))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if w, err := again.Whoami(t.Context()); err != nil || w.Name != "dana" || w.Role != wire.RoleOwner {
 		t.Fatalf(`Whoami: got %+v, error %v; want Name = "dana", Role = wire.RoleOwner and no error`, w, err)
 	}
+
 	a, err := again.Audit(t.Context(), planeclient.AuditFilter{})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	seen := false
 	for _, e := range a.Entries {
 		seen = seen || e.Actor == "local:recover-owner"
 	}
+
 	if !seen {
 		t.Error("the recovery is not in the audit log")
 	}
+
 	p.term()
 	if _, errOut, exit := planed(t, "status", "--data", p.dir); exit != fault.Unreachable || !strings.Contains(errOut, "not running") {
 		t.Errorf(`planed status: got exit %v, stderr %q; want exit fault.Unreachable and stderr containing "not running"`, exit, errOut)
 	}
+
 	if out, errOut, exit := planed(t, "recover-owner", "--data", p.dir, "--json"); exit != 0 || !strings.Contains(out, "owner.invite") {
 		t.Errorf(`planed recover-owner: got exit %v, stdout %q, stderr %q; want exit 0 and stdout containing "owner.invite"`, exit, out, errOut)
 	}
@@ -377,15 +422,18 @@ func TestFilesAndLogContainNoAddress(t *testing.T) { // R18
 	if status, _, err := b.post(wire.PathLogin, secret.New("x"), `{"nonce":"x"}`); err != nil || status == http.StatusOK {
 		t.Fatalf("request to PathLogin: got status %v, error %v; want status other than 200 and no error", status, err)
 	}
+
 	if status, _, err := b.post(wire.PathLogin, secret.New("x"),
 		`{"nonce":"x","url":"`+p.url+`","public_key":"`+aKey+`"}`); err != nil || status != http.StatusUnauthorized {
 		t.Fatalf("request to PathLogin: got status %v, error %v; want status 401 and no error", status, err)
 	}
+
 	// Make net/http log an error that contains the address.
 	c, err := dialer.Dial("tcp", "127.0.0.1"+p.url[strings.LastIndex(p.url, ":"):])
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c.Write([]byte("GET / HTTP/1.1\r\n\r\n"))
 	c.Close()
 	p.until("net/http has logged the error", func() bool { return strings.Contains(p.log.String(), "TLS handshake error") })
@@ -393,10 +441,12 @@ func TestFilesAndLogContainNoAddress(t *testing.T) { // R18
 		b, err := os.ReadFile(sink)
 		return err == nil && bytes.Contains(b, []byte("machine.admit"))
 	})
+
 	p.term()
 	if strings.Contains(p.log.String(), from) {
 		t.Errorf("the log contains the address:\n%s", p.log)
 	}
+
 	files := []string{sink}
 	filepath.WalkDir(p.dir, func(path string, d fs.DirEntry, err error) error {
 		if err == nil && d.Type().IsRegular() {
@@ -404,6 +454,7 @@ func TestFilesAndLogContainNoAddress(t *testing.T) { // R18
 		}
 		return nil
 	})
+
 	for _, f := range files {
 		content, err := os.ReadFile(f)
 		if err != nil {
@@ -440,6 +491,7 @@ func TestInvalidArgumentsAreUsageErrors(t *testing.T) {
 			t.Errorf("%v: planed: got exit %d, stderr %s; want exit fault.Usage and non-empty stderr", args, exit, errOut)
 		}
 	}
+
 	if _, err := os.Stat(dir); err == nil {
 		t.Error("a refused command created the directory")
 	}

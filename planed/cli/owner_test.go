@@ -16,6 +16,7 @@ func TestRootLeavesDataDirectoryToItsOwner(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can create files for another account")
 	}
+
 	const account = 65534
 	p := initPlane(t, filepath.Join(t.TempDir(), "data"))
 	if err := filepath.WalkDir(p.dir, func(path string, _ fs.DirEntry, err error) error {
@@ -26,10 +27,12 @@ func TestRootLeavesDataDirectoryToItsOwner(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	kept := filepath.Join(p.dir, "root.key") // this file already belongs to root, so KeepOwner must not change its owner
 	if err := os.Chown(kept, 0, 0); err != nil {
 		t.Fatal(err)
 	}
+
 	mustPlaned(t, "gate", "new", p.dir+"/gate")
 	backup := filepath.Join(t.TempDir(), "backup.db")
 	for _, args := range [][]string{
@@ -40,6 +43,7 @@ func TestRootLeavesDataDirectoryToItsOwner(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, e := range entries {
 			st, err := e.Info()
 			if err != nil {

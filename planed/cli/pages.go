@@ -23,24 +23,29 @@ func (p pagesOptions) apply(o *server.Options) error {
 	case p.url == "":
 		return nil
 	}
+
 	url, err := wire.PlaneURL(p.url)
 	if err != nil {
 		return fault.Usagef("--pages-url: %s", err)
 	}
+
 	o.PagesURL = url
 	o.PagesCertFile = p.cert
 	o.PagesKeyFile = p.key
 	if p.cert == "" {
 		return nil
 	}
+
 	host := wire.HostOf(url)
 	if net.ParseIP(host) != nil {
 		return fault.Usagef("--pages-tls-cert requires a host name in --pages-url, because browsers do not send IP addresses in the TLS handshake")
 	}
+
 	for _, own := range append([]string{o.Plane.URL}, o.Plane.Former...) {
 		if wire.HostOf(own) == host {
 			return fault.Usagef("cannot use --pages-tls-cert: --pages-url has the same host as the plane URL %s", own)
 		}
 	}
+
 	return nil
 }

@@ -50,25 +50,30 @@ func TestAdmissionNeedsTouchWithRequireTouch(t *testing.T) { // R8
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	key := securityKey{private}
 	owner, err := p.login(key, p.invite)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	req := wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: secret.New("fm_").Digest().Hex(), Name: "box"}
 	_, err = owner.Admit(t.Context(), req)
 	if f := fault.Of(err); f == nil || f.Code != wire.CodeTouchRequired || f.Exit != fault.Refused || !strings.Contains(f.Hint, "ssh-agent") {
 		t.Fatalf(`Admit: got %+v, want a fault with code wire.CodeTouchRequired, exit fault.Refused and hint containing "ssh-agent"`, f)
 	}
+
 	ch, err := owner.Challenge(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	msg := wire.AdmitMessage(ch.Nonce, owner.URL(), wire.AdmitSubject(req.InstallationDigest, req.CredentialDigest))
 	sig, err := sshsig.Sign(strings.NewReader(string(msg)), key, sshsig.HashSHA512, wire.NamespaceAdmit)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	req.Touch = &wire.Touch{Nonce: ch.Nonce, PublicKey: string(ssh.MarshalAuthorizedKey(key.PublicKey())), Signature: string(sshsig.Armor(sig))}
 	if a, err := owner.Admit(t.Context(), req); err != nil || a.Status != wire.AdmitNew {
 		t.Fatalf("Admit: got %+v, error %v; want Status = wire.AdmitNew and no error", a, err)
@@ -82,6 +87,7 @@ func TestInvitationWithKeyOfAnotherPersonIsExplained(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
 	dana, key := p.owner(), newKey(t)
+
 	invite := func(name string) string {
 		inv, err := dana.Invite(t.Context(), wire.PersonRequest{Name: name, Role: wire.RoleMember})
 		if err != nil {
@@ -89,22 +95,27 @@ func TestInvitationWithKeyOfAnotherPersonIsExplained(t *testing.T) {
 		}
 		return inv.Invitation
 	}
+
 	if _, err := p.login(key, invite("mo")); err != nil {
 		t.Fatal(err)
 	}
+
 	zoe, fingerprint := invite("zoe"), ssh.FingerprintSHA256(key.PublicKey())
 	_, err := p.login(key, zoe)
 	if f := fault.Of(err); f == nil || !strings.Contains(f.Msg, "the invitation is for zoe, but this key belongs to mo") ||
 		!strings.HasSuffix(f.Hint, "fleet person key rm mo "+fingerprint) {
 		t.Fatalf("login(key, zoe): got %+v, want a message that names mo and a hint to remove the key", f)
 	}
+
 	if _, err := dana.RemoveKey(t.Context(), "mo", fingerprint); err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := p.login(key, zoe)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if who, err := c.Whoami(t.Context()); err != nil || who.Name != "zoe" {
 		t.Errorf(`Whoami: got who %+v, error %v; want who.Name = "zoe" and no error`, who, err)
 	}
@@ -119,14 +130,17 @@ func TestRecoverOwnerDoesNotUnlock(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	inv, err := dana.Invite(t.Context(), wire.PersonRequest{Name: "ola", Role: wire.RoleOwner})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ola, err := p.login(newKey(t), inv.Invitation)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := ola.LockPerson(t.Context(), "dana"); err != nil {
 		t.Fatal(err)
 	}
@@ -136,32 +150,39 @@ func TestRecoverOwnerDoesNotUnlock(t *testing.T) {
 	if _, err := p.login(key, ""); fault.Of(err).Exit != fault.NeedPerson {
 		t.Fatal("a locked person logs in:", err)
 	}
+
 	_, errOut, exit := planed(t, "recover-owner", "--data", p.dir)
 	if exit != fault.Refused || !strings.Contains(errOut, "dana is locked") || !strings.Contains(errOut, "--owner") {
 		t.Fatalf(`planed recover-owner: got exit %v, stderr %q; want exit fault.Refused, stderr containing "dana is locked" and "--owner"`, exit, errOut)
 	}
+
 	out, errOut, exit := planed(t, "recover-owner", "--data", p.dir, "--owner", "eve")
 	if exit != 0 {
 		t.Fatalf("planed recover-owner: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
+
 	invite, err := os.ReadFile(strings.TrimSpace(out))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	eve, err := p.login(newKey(t), string(invite))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := eve.UnlockPerson(t.Context(), "dana"); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := p.login(key, ""); err != nil {
 		t.Fatal(err)
 	}
+
 	// Locks survive a killed plane.
 	if _, err := eve.LockPerson(t.Context(), "ola"); err != nil {
 		t.Fatal(err)
 	}
+
 	p.kill()
 	p.start()
 	if _, err := ola.Whoami(t.Context()); fault.Of(err).Exit != fault.NeedPerson {

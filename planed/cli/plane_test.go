@@ -97,15 +97,18 @@ func initPlane(t *testing.T, dir string, flags ...string) *plane {
 	if exit != 0 {
 		t.Fatalf("planed init: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
+
 	var doc wire.Plane
 	if err := json.Unmarshal([]byte(out), &doc); err != nil {
 		t.Fatal(err)
 	}
+
 	p.pin = doc.CAPin
 	b, err := os.ReadFile(doc.InviteFile)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p.invite = string(b)
 	return p
 }
@@ -132,6 +135,7 @@ func (p *plane) start() {
 	if err := p.cmd.Start(); err != nil {
 		p.t.Fatal(err)
 	}
+
 	exited := make(chan struct{})
 	p.exited = exited
 	cmd := p.cmd
@@ -140,6 +144,7 @@ func (p *plane) start() {
 		cmd.Process.Kill()
 		<-exited
 	})
+
 	p.until("the plane serves", func() bool {
 		select {
 		case <-exited:
@@ -217,12 +222,14 @@ func (p *plane) login(key ssh.Signer, invite string) (*planeclient.Client, error
 	if err != nil {
 		return nil, err
 	}
+
 	req := signed(p.t, key, ch.Nonce, c.URL())
 	req.Invite = invite
 	a, err := c.Login(p.t.Context(), req)
 	if err != nil {
 		return nil, err
 	}
+
 	return p.client(secret.Of(a.Token)), nil
 }
 
@@ -278,18 +285,22 @@ func (b *box) post(path string, s secret.Text, body string) (int, []byte, error)
 	if err != nil {
 		return 0, nil, err
 	}
+
 	req.Header.Set("Authorization", "Bearer "+b.id+"."+s.Reveal())
 	b.seq++
 	req.Header.Set(wire.HeaderCheck, wire.CheckHeader{Instance: b.instance, Seq: b.seq, Mark: b.mark, Clock: time.Now()}.String())
 	if b.receipt != "" {
 		req.Header.Set(wire.HeaderReceipt, b.receipt)
 	}
+
 	resp, err := b.http.Do(req)
 	if err != nil {
 		return 0, nil, err
 	}
+
 	b.receipt = cmp.Or(resp.Header.Get(wire.HeaderReceipt), b.receipt)
 	defer resp.Body.Close()
+
 	out, err := io.ReadAll(resp.Body)
 	return resp.StatusCode, out, err
 }
@@ -303,6 +314,7 @@ func (b *box) check(body string) (int, wire.CheckAnswer, wire.Error) {
 	if err != nil {
 		b.p.t.Fatal(err)
 	}
+
 	var a wire.CheckAnswer
 	var e wire.Error
 	if status == http.StatusOK {
@@ -314,6 +326,7 @@ func (b *box) check(body string) (int, wire.CheckAnswer, wire.Error) {
 	if err != nil {
 		b.p.t.Fatalf("unexpected error: %s, output %s", err, out)
 	}
+
 	return status, a, e
 }
 

@@ -37,6 +37,7 @@ func newProxied(t *testing.T, proxy string) (p *proxied, program string) {
 	if err != nil {
 		t.Skipf("%s is not installed (Debian: package %[1]s)", proxy)
 	}
+
 	p = &proxied{work: t.TempDir(), second: freePort(t), upstream: "127.0.0.1:" + freePort(t)}
 	p.fleet = filepath.Join(bin, "fleet")
 	succeed(t, buildFleet())
@@ -72,6 +73,7 @@ func (p *proxied) background(program string, args ...string) (*exec.Cmd, *progra
 		"FLEET_NO_MUX=1", "SSL_CERT_FILE=" + filepath.Join(p.work, "cert")}
 	cmd.Stdout = out
 	cmd.Stderr = out
+
 	succeed(p.t, cmd.Start())
 	p.t.Cleanup(func() {
 		cmd.Process.Kill()
@@ -80,6 +82,7 @@ func (p *proxied) background(program string, args ...string) (*exec.Cmd, *progra
 			p.t.Logf("%s: %s", filepath.Base(program), out)
 		}
 	})
+
 	return cmd, out
 }
 
@@ -147,6 +150,7 @@ func TestPlaneWorksBehindCaddy(t *testing.T) {
 	if !strings.Contains(string(modules), "tls.ca_pool.source.file") { // as the file's comment says
 		changes = append(changes, "tls_trust_pool file", "tls_trusted_ca_certs")
 	}
+
 	file := filepath.Join(p.work, "Caddyfile")
 	succeed(t, os.WriteFile(file, []byte("{\nadmin off\nauto_https off\nservers {\nprotocols h1 h2\n}\n}\n"+p.configure("Caddyfile", changes...)), 0o600))
 	p.background(caddy, "run", "--config", file)

@@ -42,6 +42,7 @@ func (p *plane) auditCopy(c *planeclient.Client, name string) string {
 	if err != nil {
 		p.t.Fatal(err)
 	}
+
 	var out strings.Builder
 	for _, e := range a.Entries {
 		b, err := json.Marshal(e)
@@ -50,10 +51,12 @@ func (p *plane) auditCopy(c *planeclient.Client, name string) string {
 		}
 		out.Write(append(b, '\n'))
 	}
+
 	path := filepath.Join(p.t.TempDir(), name)
 	if err := os.WriteFile(path, []byte(out.String()), 0o600); err != nil {
 		p.t.Fatal(err)
 	}
+
 	return path
 }
 
@@ -83,22 +86,27 @@ func restoreAndReplay(t *testing.T, p *plane) {
 		b.mustCheck(running)
 		boxes[name] = b
 	}
+
 	inv, err := owner.Invite(t.Context(), wire.PersonRequest{Name: "mo", Role: wire.RoleMember})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	mo := newKey(t)
 	if _, err := p.login(mo, inv.Invitation); err != nil {
 		t.Fatal(err)
 	}
+
 	waiting, err := owner.Invite(t.Context(), wire.PersonRequest{Name: "eve", Role: wire.RoleMember})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ci, err := owner.CreateToken(t.Context(), wire.TokenRequest{Name: "ci", Scopes: []string{"read"}, ExpiresS: 3600})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	backup := filepath.Join(t.TempDir(), "backup.db")
 	mustPlaned(t, "backup", "--data", p.dir, backup)
 
@@ -155,9 +163,11 @@ func restoreAndReplay(t *testing.T, p *plane) {
 	if status, _, e := boxes["deleted"].check(running); status != http.StatusGone || e.Error.Code != wire.CodeRevoked {
 		t.Error("a deleted machine works again:", status, e)
 	}
+
 	if status, _, _ := boxes["rotated"].check(running); status != http.StatusUnauthorized {
 		t.Errorf("check(running): got status %v, want status 401", status)
 	}
+
 	boxes["rotated"].secret = before // the machine tries its previous secret
 	boxes["rotated"].mustCheck(running)
 	for _, b := range []*box{boxes["twice"], late} {
@@ -165,6 +175,7 @@ func restoreAndReplay(t *testing.T, p *plane) {
 			t.Errorf("check(running): got status %v, want status 401", status)
 		}
 	}
+
 	if _, err := owner.Whoami(t.Context()); fault.Of(err).Exit != fault.NeedPerson {
 		t.Error("an old session is still valid:", err)
 	}
@@ -174,6 +185,7 @@ func restoreAndReplay(t *testing.T, p *plane) {
 	if _, err := p.login(mo, ""); fault.Of(err).Exit != fault.NeedPerson {
 		t.Error("a locked person logs in:", err)
 	}
+
 	if _, err := p.login(newKey(t), waiting.Invitation); err == nil {
 		t.Error("an old invitation is still valid")
 	}
@@ -187,23 +199,28 @@ func TestRestoreRepeatsLoweredRole(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	key := newKey(t)
 	if _, err := p.login(key, invited.Invitation); err != nil {
 		t.Fatal(err)
 	}
+
 	backup := filepath.Join(t.TempDir(), "backup.db")
 	mustPlaned(t, "backup", "--data", p.dir, backup)
 	if _, err := owner.SetRole(t.Context(), "mo", wire.RoleOperator); err != nil {
 		t.Fatal(err)
 	}
+
 	log := p.auditCopy(owner, "audit.jsonl")
 	p.term()
 	mustPlaned(t, "restore", "--data", p.dir, backup, "--replay-audit", log)
 	p.start()
+
 	mo, err := p.login(key, "")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if who, err := mo.Whoami(t.Context()); err != nil || who.Role != wire.RoleOperator {
 		t.Errorf("Whoami: got who %+v, error %v; want who.Role = wire.RoleOperator and no error", who, err)
 	}
@@ -218,6 +235,7 @@ func TestRestoreNamesCommandAgainstStolenOwnerKey(t *testing.T) {
 	if _, err := p.login(stolen, p.invite); err != nil {
 		t.Fatal(err)
 	}
+
 	backup := filepath.Join(t.TempDir(), "backup.db")
 	mustPlaned(t, "backup", "--data", p.dir, backup)
 	recovery := []string{"recover-owner", "--data", p.dir, "--lock-others"}
@@ -225,20 +243,24 @@ func TestRestoreNamesCommandAgainstStolenOwnerKey(t *testing.T) {
 	if exit != 0 || !strings.Contains(errOut, "Create a new token for each job that used one of them") {
 		t.Fatalf(`planed: got exit %v, stderr %q; want exit 0 and text containing "Create a new token for each job that used one of them"`, exit, errOut)
 	}
+
 	invitation, err := os.ReadFile(strings.TrimSpace(file))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	owner, err := p.login(newKey(t), strings.TrimSpace(string(invitation)))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	log := p.auditCopy(owner, "audit.jsonl")
 	p.term()
 	out, errOut, exit := planed(t, "restore", "--data", p.dir, backup, "--replay-audit", log)
 	if exit != 0 || !strings.Contains(out, "planed recover-owner --lock-others") {
 		t.Fatalf(`planed restore: got exit %v, stdout %q, stderr %q; want exit 0 and stdout containing "planed recover-owner --lock-others"`, exit, out, errOut)
 	}
+
 	mustPlaned(t, recovery...)
 	p.start()
 	if _, err := p.login(stolen, ""); err == nil {
@@ -301,17 +323,21 @@ func refusals(t *testing.T, p *plane, backup, log string) {
 		}
 		return path
 	}
+
 	lines := func(f func([]string) []string) func([]byte) []byte {
 		return func(b []byte) []byte { return []byte(strings.Join(f(strings.SplitAfter(string(b), "\n")), "")) }
 	}
 	altered := copyOf(backup, func(b []byte) []byte { b[len(b)/2] ^= 1; return b })
+
 	sum, err := os.ReadFile(backup + restore.SumSuffix)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.WriteFile(altered+restore.SumSuffix, sum, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	other := newPlane(t)
 	otherLog := other.auditCopy(other.owner(), "other.jsonl")
 	for name, c := range map[string]struct {
@@ -354,14 +380,17 @@ func TestBackupMustBeRestoredBeforeUse(t *testing.T) { // R23
 	b := p.newBox()
 	b.admit(owner, "web")
 	b.mustCheck(running)
+
 	backup := filepath.Join(t.TempDir(), "backup.db")
 	mustPlaned(t, "backup", "--data", p.dir, backup)
 	p.kill()
 	db := filepath.Join(p.dir, "plane.db")
+
 	raw, err := os.ReadFile(backup)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.WriteFile(db, raw, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -371,10 +400,12 @@ func TestBackupMustBeRestoredBeforeUse(t *testing.T) { // R23
 	if err := os.Remove(db); err != nil { // the store is completely lost
 		t.Fatal(err)
 	}
+
 	out, errOut, exit := planed(t, "restore", "--data", p.dir, backup, "--accept-lost-deletions")
 	if exit != 0 || !strings.Contains(out, "work again") || !strings.Contains(out, "ago, audit entry") {
 		t.Fatalf(`planed restore: got stdout %q, stderr %q, exit %v; want exit 0, stdout containing "work again" and "ago, audit entry"`, out, errOut, exit)
 	}
+
 	p.start()
 	b.mustCheck(running)
 	if left, _ := filepath.Glob(filepath.Join(p.dir, ".restore-*")); len(left) > 0 {

@@ -52,6 +52,7 @@ func runRecoverRollback(ctx context.Context, c *command.Call, opts rollbackOptio
 		defer file.Close()
 		recovery.Log = file
 	}
+
 	return maintain(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
 		report, err := m.RecoverRollback(ctx, recovery)
 		return c.Show(report, err, func() error { return printRecovered(c.Stdout, report) })
@@ -68,8 +69,10 @@ func printRecovered(out *command.Text, r *restore.Report) error {
 	if r.Replayed != nil && r.Replayed.Until.Seq < r.LostEntry {
 		line("incomplete", "the log ends before entry %d; run this command again with --replay-audit and a complete copy, or repeat any later removals, locks and rotations", r.LostEntry)
 	}
+
 	if !r.ReplayOnly {
 		line("next", "users must log in again and run fleet audit verify --reset once")
 	}
+
 	return flush()
 }

@@ -36,6 +36,7 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 	if _, err := p.login(key, p.invite); err != nil {
 		t.Fatal(err)
 	}
+
 	session := p.session(t, key)
 	isReported := func() bool {
 		t.Helper()
@@ -47,6 +48,7 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 		}
 		return overview.Rollback != nil
 	}
+
 	recoverWith := func(wantExit int, words string, flags ...string) {
 		t.Helper()
 		out, errOut, exit := planed(t, append([]string{"recover-rollback", "--data", p.dir}, flags...)...)
@@ -54,12 +56,14 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 			t.Fatalf("recover-rollback %q: exit %d, want %d and %q:\n%s%s", flags, exit, wantExit, words, out, errOut)
 		}
 	}
+
 	stolen := p.newBox()
 	stolen.admit(p.client(session), "stolen")
 	retired := p.newBox()
 	retired.admit(p.client(session), "retired")
 	kept := p.newBox()
 	kept.admit(p.client(session), "kept")
+
 	submit := func(id string) {
 		order := &wire.OrderSubmission{Machine: kept.id, ID: id, Content: secret.Of(id).Digest().Hex(), Sealed: []byte("age-encryption.org/v1\n" + id)}
 		order.ExpiresAt.Time = time.Now().Add(time.Hour)
@@ -67,9 +71,11 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for _, id := range []string{"mistake", "second-mistake", "wanted"} {
 		submit(id)
 	}
+
 	wantVoided := func(want ...string) {
 		t.Helper()
 		overview, err := p.client(session).Overview(t.Context())
@@ -81,10 +87,12 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 			t.Errorf("want the cancelled orders %v to need attention, got %v, %v", want, got, err)
 		}
 	}
+
 	backup := filepath.Join(t.TempDir(), "backup.db")
 	if _, errOut, exit := planed(t, "backup", "--data", p.dir, backup); exit != 0 {
 		t.Fatal(errOut)
 	}
+
 	isReported()
 	p.kill()
 	storeFile := filepath.Join(p.dir, "plane.db")
@@ -92,6 +100,7 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p.start()
 	if isReported() {
 		t.Fatal("a crash counts as a rollback")
@@ -102,26 +111,32 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 	if _, err := workstation.Delete(t.Context(), stolen.id); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := workstation.CancelOrder(t.Context(), kept.id, "mistake"); err != nil {
 		t.Fatal(err)
 	}
+
 	workstation.Close()
 	survivor := p.auditCopy(p.client(session), "audit.jsonl")
 	if _, err := p.client(session).Delete(t.Context(), retired.id); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := p.client(session).CancelOrder(t.Context(), kept.id, "second-mistake"); err != nil {
 		t.Fatal(err)
 	}
+
 	complete := p.auditCopy(p.client(session), "complete.jsonl")
 	p.term()
 	if err := os.WriteFile(storeFile, snapshot, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	p.start()
 	for _, name := range []string{"one", "two", "three"} { // the new log outgrows the lost one
 		p.newBox().admit(p.client(session), name)
 	}
+
 	if !isReported() {
 		t.Fatal("the plane does not notice that it lost the workstation's last change")
 	}
@@ -135,18 +150,21 @@ func TestRollbackIsNoticedAndReplayed(t *testing.T) {
 	if status, _, _ := stolen.check(running); status != http.StatusGone {
 		t.Errorf("the deleted machine gets status %d, want 410", status)
 	}
+
 	if _, err := p.client(session).Whoami(t.Context()); fault.CodeOf(err) != wire.CodeLoginRequired {
 		t.Errorf("the old session must be invalid, got %v", err)
 	}
 	if session = p.session(t, key); isReported() {
 		t.Error("the rollback is still reported after the recovery")
 	}
+
 	wantVoided("second-mistake:1", "wanted:1")
 	recoverWith(fault.Refused, "already replayed", "--replay-audit", survivor)
 	recoverWith(0, "deleted      "+retired.id, "--replay-audit", complete)
 	if status, _, _ := retired.check(running); status != http.StatusGone {
 		t.Errorf("after the complete log, the deleted machine gets status %d, want 410", status)
 	}
+
 	wantVoided("wanted:1")
 	recoverWith(fault.Refused, "already replayed", "--replay-audit", complete)
 	if isReported() { // this also shows that the new login is still valid

@@ -104,6 +104,7 @@ func (opts *serveOptions) flags() command.Flags {
 		command.String(&opts.metricsListen, "metrics-listen", "", "serve /metrics and /debug/pprof/ on the loopback address `ADDR`"),
 		command.Bool(&opts.metricsRemote, "metrics-remote", "allow any address in --metrics-listen, and disable profiling"),
 	}
+
 	checks := command.Flags{
 		command.Duration(&opts.checkInterval, "check-interval", 30*time.Second, "machines check in every `D`").SetAnywhere(&opts.checkIntervalSet),
 		command.Int(&opts.checkRate, "check-rate", checkinterval.DefaultRate,
@@ -113,6 +114,7 @@ func (opts *serveOptions) flags() command.Flags {
 		command.String(&opts.gateTokenSecondaryFile, "gate-token-secondary-file", "",
 			"also accept the token in `FILE`; a rotation writes the new token to this file (default: the path of --gate-token-file plus .secondary)"),
 	}
+
 	certificates := command.Flags{
 		command.String(&opts.tlsCert, "tls-cert", "", "use the certificate chain in `FILE` instead of the plane's own"),
 		command.String(&opts.tlsKey, "tls-key", "", "read the key for --tls-cert from `FILE`"),
@@ -125,6 +127,7 @@ func (opts *serveOptions) flags() command.Flags {
 		command.Duration(&opts.certificateLife, "certificate-life", api.CertificateLife,
 			"machine certificates are valid for `D`").SetAnywhere(&opts.certificateLifeSet),
 	}
+
 	replicas := command.Flags{
 		command.String(&opts.dsnFile, "postgres-dsn-file", "",
 			"run as a replica on the PostgreSQL database whose connection string is in `FILE` (see planed migrate)"),
@@ -132,11 +135,13 @@ func (opts *serveOptions) flags() command.Flags {
 		command.Duration(&opts.drainDelay, "drain-delay", 0,
 			"after SIGTERM, keep serving for `D` while /healthz fails, so that a load balancer has time to stop sending requests"),
 	}
+
 	labs := command.Flags{
 		command.Duration(&opts.testFloor, "test-floor", 0, "lower the minimum time between check-ins from 10 s to `D`"),
 		command.Duration(&opts.testSilence, "test-silence", 0,
 			"a machine stays present for at least `D` after a check-in (default: twelve times --test-floor)"),
 	}
+
 	return slices.Concat(general, checks.For("checks"), certificates.For("certificates"), replicas.For("replicas"), labs.For("test labs"))
 }
 
@@ -146,6 +151,7 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 	if err != nil {
 		return nil, err
 	}
+
 	o := &server.Options{
 		Dir: dir, Listen: strings.Fields(strings.Join(opts.listen, " ")), MetricsListen: opts.metricsListen, MetricsRemote: opts.metricsRemote,
 		Policy:   machine.Policy{Interval: opts.checkInterval, TestFloor: opts.testFloor, TestSilence: opts.testSilence},
@@ -156,6 +162,7 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 	if (o.CertFile == "") != (o.KeyFile == "") {
 		return nil, fault.Usagef("--tls-cert and --tls-key must be used together")
 	}
+
 	if o.Policy.TestFloor > machine.Floor {
 		return nil, fault.Usagef("--test-floor must be at most %s, not %s", machine.Floor, o.Policy.TestFloor)
 	}
@@ -165,6 +172,7 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 	if o.Policy.Interval < o.Policy.MinGap() {
 		return nil, fault.Usagef("--check-interval must be at least %s, not %s", o.Policy.MinGap(), o.Policy.Interval)
 	}
+
 	if opts.checkRateSet || !opts.checkIntervalSet {
 		o.CheckRate = opts.checkRate
 	}
@@ -174,6 +182,7 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 	if o.GateSecondary != "" && o.GateFile == "" {
 		return nil, fault.Usagef("--gate-token-secondary-file requires --gate-token-file")
 	}
+
 	// Make the paths absolute, because the plane reads the files again later and
 	// the working directory may have changed by then.
 	for _, f := range []*string{&o.GateFile, &o.GateSecondary} {
@@ -183,14 +192,17 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 			}
 		}
 	}
+
 	o.MTLSListen = opts.mtlsListen
 	o.CertificateLife = opts.certificateLife
 	if o.MTLSListen == "" && (opts.mtlsURLSet || opts.certificateLifeSet) {
 		return nil, fault.Usagef("--mtls-url and --certificate-life require --mtls-listen")
 	}
+
 	if err := certificateLife(o.CertificateLife, o.Policy.TestFloor); err != nil {
 		return nil, err
 	}
+
 	o.DrainDelay = opts.drainDelay
 	if o.DrainDelay > time.Minute {
 		return nil, fault.Usagef("--drain-delay must be at most 1m")
@@ -201,29 +213,35 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 	if o.MetricsRemote && o.MetricsListen == "" {
 		return nil, fault.Usagef("--metrics-remote requires --metrics-listen")
 	}
+
 	if o.MetricsListen != "" && !o.MetricsRemote {
 		if err := loopback(o.MetricsListen); err != nil {
 			return nil, err
 		}
 	}
+
 	o.ExpectsBackups = setup.Manages(o.Dir)
 	if program := opts.notify; program != "" {
 		if o.Notify, err = exec.LookPath(program); err != nil {
 			return nil, fault.Usagef("--notify: cannot run %q: %s", program, errors.Unwrap(err)).WithHint("specify a single executable file, without arguments")
 		}
 	}
+
 	level := hclog.LevelFromString(opts.logLevel)
 	if level == hclog.NoLevel {
 		return nil, fault.Usagef("--log-level must be debug, info, warn or error, not %q", opts.logLevel)
 	}
+
 	o.Log = hclog.New(&hclog.LoggerOptions{Name: "planed", Level: level, Output: c.Stderr.Lines(), JSONFormat: opts.logJSON, DisableTime: underJournal(c)})
 	if o.Plane, err = datadir.Open(dir); err != nil {
 		return nil, err
 	}
+
 	o.NotifyGroup = opts.notifyGroup
 	if !opts.notifyGroupSet {
 		o.NotifyGroup = o.Plane.NotifyGroup || notify.Program(o.Notify).ReachesPeople(c.Getenv)
 	}
+
 	if o.MTLSURL, err = mtlsURL(opts.mtlsURL, o.Plane); err != nil {
 		return nil, err
 	}
@@ -233,6 +251,7 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 	if len(o.Listen) == 0 {
 		o.Listen = []string{listenAddr(o.Plane.URL)}
 	}
+
 	o.DSNFile = opts.dsnFile
 	o.Replica = opts.replicaName
 	if o.Replica == "" {
@@ -242,6 +261,7 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 	} else if err := wire.CheckName(o.Replica); err != nil {
 		return nil, fault.Usagef("--replica-name: %s", err)
 	}
+
 	return o, nil
 }
 
@@ -306,15 +326,18 @@ func mtlsURL(given string, plane datadir.Plane) (string, error) {
 	if given == "" {
 		return "", nil
 	}
+
 	at, err := wire.PlaneURL(given)
 	if err != nil {
 		return "", fault.Usagef("--mtls-url: %s", err)
 	}
+
 	for _, own := range append([]string{plane.URL}, plane.Former...) {
 		if wire.HostOf(at) == wire.HostOf(own) {
 			return at, nil
 		}
 	}
+
 	return "", fault.Usagef("--mtls-url must have the same host as %s", plane.URL)
 }
 

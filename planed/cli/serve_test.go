@@ -27,8 +27,10 @@ func TestServeNotifiesSystemd(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	t.Setenv("NOTIFY_SOCKET", socket)
 	t.Setenv("WATCHDOG_USEC", "300000")
+
 	// Read all the time, as systemd does. The socket holds only ten messages, and then blocks the plane.
 	var heard programs.Output
 	go io.Copy(&heard, c) // ends when c is closed
@@ -39,6 +41,7 @@ func TestServeNotifiesSystemd(t *testing.T) {
 		p.until("systemd gets "+want, func() bool { return strings.Contains(heard.String()[seen:], want) })
 		seen += strings.Index(heard.String()[seen:], want)
 	}
+
 	expect("READY=1")
 	expect("WATCHDOG=1")
 	if code := p.term(); code != 0 {
@@ -54,6 +57,7 @@ func TestPlaneClosesConnectionsAboveKeepLimit(t *testing.T) {
 		out, _, _ := planed(t, "status", "--data", p.dir)
 		return strings.Contains(out, " 0 open")
 	})
+
 	closed := 0
 	for range 3 {
 		c := p.machineHTTP()
@@ -67,6 +71,7 @@ func TestPlaneClosesConnectionsAboveKeepLimit(t *testing.T) {
 			closed++
 		}
 	}
+
 	if closed != 2 {
 		t.Errorf("%d of 3 connections were closed, want 2", closed)
 	}
@@ -80,13 +85,16 @@ func (p *plane) presented() []string {
 		p.t.Fatal(err)
 	}
 	defer c.Close()
+
 	if v := c.ConnectionState().Version; v != tls.VersionTLS13 {
 		p.t.Errorf("TLS version %x", v)
 	}
+
 	var pins []string
 	for _, cert := range c.ConnectionState().PeerCertificates {
 		pins = append(pins, ca.Pin(cert))
 	}
+
 	return pins
 }
 
@@ -108,14 +116,17 @@ func writeCert(t *testing.T, dir string) (pin string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cert, err := ca.NewRoot(key, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	k, err := ca.EncodeKey(key)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	os.WriteFile(filepath.Join(dir, "cert"), pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw}), 0o600)
 	os.WriteFile(filepath.Join(dir, "key"), k, 0o600)
 	return ca.Pin(cert)
@@ -130,12 +141,14 @@ func TestSIGHUPReloadsCertificate(t *testing.T) {
 	if got := p.presented()[0]; got != first {
 		t.Fatalf("got %v, want %v", got, first)
 	}
+
 	os.WriteFile(filepath.Join(dir, "cert"), []byte("torn"), 0o600)
 	p.cmd.Process.Signal(syscall.SIGHUP)
 	p.until("the bad certificate is refused", func() bool { return strings.Contains(p.log.String(), "cannot reload the certificate") })
 	if got := p.presented()[0]; got != first {
 		t.Fatalf("got %v, want %v", got, first)
 	}
+
 	second := writeCert(t, dir)
 	p.cmd.Process.Signal(syscall.SIGHUP)
 	p.until("the new certificate is presented", func() bool { return p.presented()[0] == second })
@@ -145,16 +158,19 @@ func TestOnlyMetricsListenerServesMetrics(t *testing.T) {
 	t.Parallel()
 	addr := "127.0.0.1:" + freePort(t)
 	p := newPlane(t, "--metrics-listen", addr)
+
 	resp, err := http.Get("http://" + addr + "/metrics")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer resp.Body.Close()
+
 	var b bytes.Buffer
 	b.ReadFrom(resp.Body)
 	if !strings.Contains(b.String(), "fleet_machines 0") {
 		t.Errorf(`got %q, want text containing "fleet_machines 0"`, b.String())
 	}
+
 	if resp, err := p.machineHTTP().Get(p.url + "/metrics"); err != nil || resp.StatusCode != http.StatusNotFound {
 		t.Errorf(`Get(p.url + "/metrics"): got resp %v, error %v; want status 404 and no error`, resp, err)
 	}

@@ -26,11 +26,13 @@ func loadSettings(getenv func(string) string, flags []string) (map[string]string
 			return nil, fault.Usagef("%s: %s", file, err).WithHint("use the form NAME = VALUE, where NAME is a planed serve flag")
 		}
 	}
+
 	for _, name := range flags {
 		if value := getenv("PLANED_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))); value != "" {
 			settings[name] = value
 		}
 	}
+
 	return settings, nil
 }
 
@@ -43,15 +45,18 @@ func parseSettings(text string, flags []string) (map[string]string, error) {
 		if line == "" || strings.HasPrefix(line, "#") {
 			continue
 		}
+
 		name, value, found := strings.Cut(line, "=")
 		name = strings.TrimSpace(name)
 		if !found || !slices.Contains(flags, name) {
 			return nil, fmt.Errorf("line %d is not a known setting", i+1)
 		}
+
 		if _, again := settings[name]; again {
 			return nil, fmt.Errorf("line %d sets %s a second time", i+1, name)
 		}
 		settings[name] = strings.TrimSpace(value)
 	}
+
 	return settings, nil
 }

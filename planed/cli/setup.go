@@ -74,25 +74,31 @@ func runSetup(ctx context.Context, c *command.Call, opts setupOptions) (err erro
 	if err := wire.CheckName(opts.Owner); err != nil && opts.Owner != "" {
 		return fault.Usagef("--owner: %s", err)
 	}
+
 	opts.DefaultOwner = c.Getenv("SUDO_USER")
 	if opts.DefaultOwner == "root" || wire.CheckName(opts.DefaultOwner) != nil {
 		opts.DefaultOwner = "admin"
 	}
+
 	opts.InviteUID, _ = strconv.Atoi(c.Getenv("SUDO_UID")) // without sudo, root keeps the file
 	if opts.InviteFile, err = filepath.Abs(opts.InviteFile); err != nil {
 		return err
 	}
+
 	if opts.RecoveryKey, err = filepath.Abs(cmp.Or(opts.RecoveryKey, filepath.Join(filepath.Dir(opts.InviteFile), "fleet-recovery.key"))); err != nil {
 		return err
 	}
+
 	opts.Say = func(subject, format string, args ...any) {
 		if !c.WantsJSON() {
 			c.Stdout.Printf("%-11s %s\n", subject, fmt.Sprintf(format, args...))
 		}
 	}
+
 	if opts.restore.File != "" {
 		return runSetupRestore(ctx, c, opts)
 	}
+
 	var result *setup.Result
 	err = stopSafely(ctx, c, "to finish the setup, run the same command again", func(ctx context.Context) (err error) {
 		result, err = setup.Run(ctx, opts.Options)
@@ -101,11 +107,13 @@ func runSetup(ctx context.Context, c *command.Call, opts setupOptions) (err erro
 	if err != nil {
 		return err
 	}
+
 	noteDoubts(c, result.Doubts)
 	if !c.WantsJSON() {
 		noteNextSteps(c, result, opts.InviteFile)
 		return nil
 	}
+
 	return printPlane(c, result, opts.InviteFile)
 }
 

@@ -42,6 +42,7 @@ func readSecretFlag(flag, path string) (none secret.Text, _ error) {
 	if path == "" {
 		return none, nil
 	}
+
 	text, err := textfile.ReadFile(path, 8<<10)
 	if failed, ok := errors.AsType[*os.PathError](err); ok {
 		err = failed.Err
@@ -49,9 +50,11 @@ func readSecretFlag(flag, path string) (none secret.Text, _ error) {
 	if err != nil {
 		return none, fault.Usagef("cannot read the file given in %s: %s", flag, err).WithHint("write the secret to a file, and pass that file's path")
 	}
+
 	value := strings.TrimSpace(string(text))
 	if value == "" {
 		return none, fault.Usagef("the file given in %s is empty", flag)
 	}
+
 	return secret.Of(value), nil
 }

@@ -43,6 +43,7 @@ func runSetupRestore(ctx context.Context, c *command.Call, opts setupOptions) er
 	if opts.unpack != "" {
 		return runUnpack(c, opts)
 	}
+
 	var result *setup.Result
 	err := stopSafely(ctx, c, "to finish the restore, run the same command again", func(ctx context.Context) (err error) {
 		result, err = setup.Restore(ctx, opts.Options, opts.restore)
@@ -51,25 +52,30 @@ func runSetupRestore(ctx context.Context, c *command.Call, opts setupOptions) er
 	if err != nil {
 		return err
 	}
+
 	for _, doubt := range result.Doubts {
 		c.Notef("planed: warning: %s", doubt)
 	}
+
 	if c.WantsJSON() {
 		return printPlane(c, result, opts.InviteFile)
 	}
 	if !result.Invited {
 		printRestoreReport(result.Restored, opts.Say)
 	}
+
 	c.Notef("\nPoint %s at this host, and allow TCP traffic to port %s through the firewall.", result.Plane.URL, strings.Join(result.Ports, " and port "))
 	if opts.URL == "" {
 		c.Notef("If the plane or the depot has moved since the backup, run systemctl stop planed, then run this command again with --url or --depot-url.")
 	}
+
 	c.Notef("Move %s off this host once the server works.", opts.RecoveryKey)
 	c.Notef("The next backup runs tonight; keep %s until then.", opts.restore.File)
 	if !result.Invited {
 		c.Notef("All users must log in again: fleet login")
 		return nil
 	}
+
 	c.Notef("For now, the server serves only machines. Send the invitation to the administrator who last changed the team, and have them run:")
 	c.Notef("  fleet login --invite-file %s", command.Quote(filepath.Base(opts.InviteFile)))
 	c.Notef("Without a team, run this command again with --replay-audit and a copy of the audit file, or with --accept-lost-deletions.")
@@ -84,6 +90,7 @@ func runUnpack(c *command.Call, opts setupOptions) error {
 	if c.WantsJSON() {
 		return printPlane(c, &setup.Result{Plane: plane}, "")
 	}
+
 	dir := filepath.Join(opts.unpack, "plane")
 	c.Notef("%s contains the server's secret keys. Its plane and depot subdirectories are data directories, and host contains the options.", opts.unpack)
 	c.Notef("Before you start that plane, run this with --replay-audit or --accept-lost-deletions:\n  %s",

@@ -36,6 +36,7 @@ func copied(t *testing.T, text string) []wire.AuditEntry {
 		}
 		out = append(out, e)
 	}
+
 	return out
 }
 
@@ -49,6 +50,7 @@ func TestAuditSinkHasEveryEntryOnce(t *testing.T) {
 		b := p.newBox()
 		b.admit(owner, name)
 	}
+
 	deed("one")
 	deed("two")
 	p.kill()
@@ -57,12 +59,14 @@ func TestAuditSinkHasEveryEntryOnce(t *testing.T) {
 	} else if _, err := f.WriteString(`{"seq":9`); err != nil || f.Close() != nil {
 		t.Fatal(err)
 	}
+
 	p.start()
 	deed("three")
 	head, err := owner.AuditHead(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var got []wire.AuditEntry
 	p.until("the file has the chain", func() bool {
 		b, err := os.ReadFile(file)
@@ -72,11 +76,13 @@ func TestAuditSinkHasEveryEntryOnce(t *testing.T) {
 		got = copied(t, string(b))
 		return len(got) > 0 && got[len(got)-1].Seq == head.Seq
 	})
+
 	for i, e := range got {
 		if e.Seq != uint64(i+1) {
 			t.Fatalf("entry %d has number %d", i+1, e.Seq)
 		}
 	}
+
 	if got[len(got)-1].Hash != head.Hash {
 		t.Errorf("the file ends with %s, the chain with %s", got[len(got)-1].Hash, head.Hash)
 	}
@@ -99,32 +105,39 @@ func TestShortenedAuditLogIsDetected(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		p.until("the copy is complete", func() bool {
 			out, err := os.ReadFile(file)
 			all := copied(t, string(out))
 			return err == nil && len(all) > 0 && all[len(all)-1].Seq >= head.Seq
 		})
+
 		end()
 		p.start()
 	}
+
 	all, err := owner.Audit(t.Context(), planeclient.AuditFilter{})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	head := audit.Genesis
 	for _, e := range all.Entries {
 		if head, err = audit.Next(head, e); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if head != all.Head || head.Seq < 5 {
 		t.Fatalf("the chain of %d entries ends at %+v", len(all.Entries), head)
 	}
+
 	p.term()
 	whole, err := os.ReadFile(filepath.Join(p.dir, "plane.db"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, harm := range map[string]func(b *bbolt.Bucket) error{
 		"its end cut off": func(b *bbolt.Bucket) error { k, _ := b.Cursor().Last(); return b.Delete(k) },
 		"an entry at its end replaced": func(b *bbolt.Bucket) error {
@@ -146,14 +159,17 @@ func TestShortenedAuditLogIsDetected(t *testing.T) {
 		if !p.status().RolledBack {
 			t.Errorf("%s: the plane reports no rollback", name)
 		}
+
 		p.term()
 		if err := os.Rename(file+".before-restore.1", file); err != nil {
 			t.Fatalf("%s: the plane did not preserve the sink's file: %v", name, err)
 		}
+
 		if err := os.WriteFile(filepath.Join(p.dir, "plane.db"), whole, 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	// Remove an entry in the middle of the log. planed check must find this.
 	edit(t, p.dir, func(tx *bbolt.Tx) error {
 		b := tx.Bucket([]byte("audit"))
@@ -163,12 +179,14 @@ func TestShortenedAuditLogIsDetected(t *testing.T) {
 		k, _ = c.Next()
 		return b.Delete(k)
 	})
+
 	if out, errOut, exit := planed(t, "check", "--data", p.dir); exit == 0 || !strings.Contains(out+errOut, "audit") {
 		t.Errorf("exit %d: %s%s", exit, out, errOut)
 	}
 	if err := os.WriteFile(filepath.Join(p.dir, "plane.db"), whole, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	p.start() // the store is complete again
 	if now, err := owner.AuditHead(t.Context()); err != nil || now.Seq < head.Seq {
 		t.Errorf("%+v %v", now, err)
@@ -181,15 +199,18 @@ func TestAuditSinkWritesToSyslog(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("replacing /run and /dev/log needs root")
 	}
+
 	dir, err := os.MkdirTemp("", "sl") // not in t.TempDir, because the path of a socket must be short
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
+
 	l, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: filepath.Join(dir, "syslog"), Net: "unixgram"})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var mu sync.Mutex
 	var lines []string
 	done := make(chan struct{})
@@ -216,24 +237,30 @@ func TestAuditSinkWritesToSyslog(t *testing.T) {
 	if err := programs.WriteExecutable(wrap, []byte(script)); err != nil {
 		t.Fatal(err)
 	}
+
 	if out, err := exec.Command(wrap, "help").CombinedOutput(); err != nil {
 		t.Skipf("no mount namespace here: %v %s", err, out)
 	}
+
 	p := initPlane(t, filepath.Join(t.TempDir(), "data"), "--audit-sink", "syslog")
 	p.program = wrap
 	p.start()
+
 	ca, err := os.ReadFile(filepath.Join(p.dir, "root.pem"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p.roots = string(ca)
 	owner := p.owner()
 	b := p.newBox()
 	b.admit(owner, "web")
 	var entry wire.AuditEntry
+
 	p.until("the admission arrives at the socket", func() bool {
 		mu.Lock()
 		defer mu.Unlock()
+
 		for _, l := range lines {
 			if strings.Contains(l, b.id) {
 				head, doc, ok := strings.Cut(l, ": {")
@@ -246,13 +273,17 @@ func TestAuditSinkWritesToSyslog(t *testing.T) {
 				return true
 			}
 		}
+
 		return false
 	})
+
 	if !strings.HasPrefix(entry.Action, "machine.") || entry.Actor != "person:dana" || time.Since(entry.At.Time) > time.Hour {
 		t.Errorf("%+v", entry)
 	}
+
 	mu.Lock()
 	defer mu.Unlock()
+
 	for _, l := range lines {
 		if strings.Contains(l, b.secret.Reveal()) || strings.Contains(l, p.invite) {
 			t.Error("syslog contains a secret")

@@ -19,6 +19,7 @@ func unitHint(err error) string {
 	if op, ok := errors.AsType[*net.OpError](err); ok && denied && op.Op == "listen" && op.Net == "tcp" {
 		return "for a port below 1024, " + add + "AmbientCapabilities=CAP_NET_BIND_SERVICE\nCapabilityBoundingSet=CAP_NET_BIND_SERVICE"
 	}
+
 	file, ok := errors.AsType[*fs.PathError](err)
 	if !ok {
 		return ""
@@ -26,10 +27,12 @@ func unitHint(err error) string {
 	if !filepath.IsAbs(file.Path) {
 		return "use an absolute path, because the working directory of a systemd service is /"
 	}
+
 	dir, readOnly := filepath.Dir(file.Path), errors.Is(err, syscall.EROFS)
 	below := func(dirs ...string) bool {
 		return slices.ContainsFunc(dirs, func(d string) bool { return strings.HasPrefix(file.Path, d+"/") })
 	}
+
 	switch {
 	case dir == "/var/log" && (readOnly || denied):
 		return "use a file in /var/log/fleet; if the systemd unit does not create this directory yet, " + add + "LogsDirectory=fleet"
@@ -44,5 +47,6 @@ func unitHint(err error) string {
 	case denied:
 		return "the service account needs access to " + file.Path + " and its directory"
 	}
+
 	return ""
 }

@@ -55,14 +55,17 @@ func TestInvalidStatementsAreRefused(t *testing.T) { // R26, R37
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	member := newKey(t)
 	inv, err := c.Invite(t.Context(), wire.PersonRequest{Name: "mo", Role: wire.RoleMember})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := p.login(member, inv.Invitation); err != nil {
 		t.Fatal(err)
 	}
+
 	to := "https://127.0.0.1:1"
 	other := p.moves(2, to)
 	other.Planes = []string{"https://other.example"}
@@ -71,6 +74,7 @@ func TestInvalidStatementsAreRefused(t *testing.T) { // R26, R37
 	cut.Statement = cut.Statement[:len(cut.Statement)-1]
 	roots := p.moves(2, "")
 	roots.Kind, roots.RootsPEM = wire.MaterialTrust, p.roots
+
 	for name, try := range map[string]struct {
 		req         wire.RotationRequest
 		code, words string
@@ -92,6 +96,7 @@ func TestInvalidStatementsAreRefused(t *testing.T) { // R26, R37
 		_, err := c.SteerRotation(t.Context(), wire.MaterialURL, try.req)
 		t.Run(name, func(t *testing.T) { refusedWith(t, err, try.code, try.words) })
 	}
+
 	if r, err := c.MaterialRotation(t.Context(), wire.MaterialURL); err != nil ||
 		r.State != wire.RotationIdle || r.Next != 2 || r.Value != p.url || len(r.Planes) != 1 {
 		t.Fatalf("MaterialRotation: got %+v, error %v; want an idle rotation at the original URL, with 2 as the next version", r, err)
@@ -108,6 +113,7 @@ func TestNextStatementIsAboveVersionsOfMachines(t *testing.T) { // R26
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	reports := func(name, have string) {
 		t.Helper()
 		b := p.newBox()
@@ -117,6 +123,7 @@ func TestNextStatementIsAboveVersionsOfMachines(t *testing.T) { // R26
 			t.Fatalf("request to PathCheck: got status %v, error %v; want status 200 and no error", status, err)
 		}
 	}
+
 	next := func() int64 {
 		t.Helper()
 		r, err := c.MaterialRotation(t.Context(), wire.MaterialURL)
@@ -125,17 +132,21 @@ func TestNextStatementIsAboveVersionsOfMachines(t *testing.T) { // R26
 		}
 		return r.Next
 	}
+
 	reports("box", "40")
 	if n := next(); n != 41 {
 		t.Fatalf("the next version is %d, want 41", n)
 	}
+
 	to := "https://127.0.0.1:1"
 	_, err = c.SteerRotation(t.Context(), wire.MaterialURL, begins(t, key, wire.NamespaceMaterial, p.moves(42, to)))
 	refusedWith(t, err, wire.CodeConflict, "the next version is 41")
+
 	r, err := c.SteerRotation(t.Context(), wire.MaterialURL, begins(t, key, wire.NamespaceMaterial, p.moves(41, to)))
 	if err != nil || r.To != 41 || r.Next != 42 {
 		t.Fatalf("SteerRotation: got %+v, error %v; want To = 41, Next = 42 and no error", r, err)
 	}
+
 	// A machine can report any version, but fleet must still be able to sign the next one.
 	reports("liar", "2147483647")
 	if n := next(); n < 42 || n > wire.HighestVersion(time.Now()) {
@@ -153,10 +164,12 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	b := p.newBox()
 	b.admit(c, "box")
 	old, to := p.url, strings.Replace(p.url, "localhost", "127.0.0.1", 1) // two names for the same address
 	token := c
+
 	state := func() (r wire.MaterialRotation) {
 		t.Helper()
 		var err error
@@ -166,44 +179,55 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 		})
 		return r
 	}
+
 	again := func() {
 		p.kill()
 		p.start()
 	}
+
 	check := func(url string, have int64) (int, wire.CheckAnswer) {
 		t.Helper()
 		p.url = url
 		defer func() { p.url = old }()
+
 		body := `{"lifecycle":{"state":"running","reason":null},"readiness":null}`
 		if have > 0 {
 			body = `{"lifecycle":{"state":"running","reason":null},"readiness":null,"have":{"url":2}}`
 		}
+
 		status, answer, err := b.post(wire.PathCheck, b.secret, body)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var a wire.CheckAnswer
 		if status == http.StatusOK {
 			if err := json.Unmarshal(answer, &a); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		return status, a
 	}
+
 	if status, a := check(old, 0); status != http.StatusOK || len(a.Want) != 0 {
 		t.Fatalf("check(old, 0): got status %v, %+v; want status 200 and empty Want", status, a)
 	}
+
 	req := begins(t, key, wire.NamespaceMaterial, p.moves(2, to))
 	if _, err := c.SteerRotation(t.Context(), wire.MaterialURL, req); err != nil {
 		t.Fatal(err)
 	}
+
 	again()
 	if r := state(); r.Step != wire.StepWiden || !strings.Contains(r.Waiting, to) {
 		t.Fatalf("state: got %+v, want Step = wire.StepWiden and Waiting containing %q", r, to)
 	}
+
 	if _, a := check(old, 0); a.Want[wire.MaterialURL] != 0 {
 		t.Fatal("machines are sent to a URL that no person has reached")
 	}
+
 	there := p.at(to, c)
 	p.until("the plane noticed the owner at the new URL", func() bool {
 		if _, err := there.MaterialRotation(t.Context(), wire.MaterialURL); err != nil {
@@ -211,16 +235,19 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 		}
 		return state().Step == wire.StepRoll
 	})
+
 	again()
 	if status, a := check(old, 0); status != http.StatusOK || a.Want[wire.MaterialURL] != 2 {
 		t.Fatalf("check(old, 0): got status %v, %+v; want status 200 and a.Want[wire.MaterialURL] = 2", status, a)
 	}
+
 	if r := state(); len(r.Stragglers) != 1 || r.Stragglers[0].Name != "box" || r.Stragglers[0].Version != 0 {
 		t.Fatalf(`state: got %+v, want 1 entry in Stragglers, r.Stragglers[0].Name = "box" and r.Stragglers[0].Version = 0`, r)
 	}
 	if status, a := check(to, 2); status != http.StatusOK || a.Want[wire.MaterialURL] != 0 {
 		t.Fatalf("check(to, 2): got status %v, %+v; want status 200 and a.Want[wire.MaterialURL] = 0", status, a)
 	}
+
 	p.until("the step is prove", func() bool { check(to, 2); return state().Step != wire.StepRoll })
 	again()
 	p.until("the rotation is done", func() bool { check(to, 2); return state().State == wire.RotationDone })
@@ -228,18 +255,22 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 	if r := state(); r.Version != 2 || r.Value != to || len(r.Planes) != 2 {
 		t.Fatalf("state: got %+v, want Version = 2, Value = %v and 2 Planes", r, to)
 	}
+
 	// A machine that slept through the rotation is refused at the old URL, but can still fetch the new URL from
 	// there.
 	if status, _ := check(old, 0); status != http.StatusUnauthorized {
 		t.Fatalf("check(old, 0): got status %v, want status 401", status)
 	}
+
 	m, want := b.material(old, wire.MaterialURL, 0)
 	if m != nil || want != 2 {
 		t.Fatalf("URL statement: got %v, want %v; want none, and version 2 requested", m, want)
 	}
+
 	if m, _ = b.material(old, wire.MaterialURL, 2); m == nil || m.Value != req.Statement || m.Signature != req.Signature {
 		t.Fatalf("material(old, wire.MaterialURL, 2): got %+v, want anything but nil, Value = %v and Signature = %v", m, req.Statement, req.Signature)
 	}
+
 	// People can log in at both URLs.
 	for _, url := range []string{old, to} {
 		p.url = url
@@ -268,12 +299,14 @@ func (b *box) material(url, kind string, version int64) (*wire.Material, int64) 
 	if err != nil {
 		b.p.t.Fatal(err)
 	}
+
 	req.Header.Set("Authorization", "Bearer "+b.id+"."+b.secret.Reveal())
 	resp, err := b.http.Do(req)
 	if err != nil {
 		b.p.t.Fatal(err)
 	}
 	defer resp.Body.Close()
+
 	if resp.StatusCode != http.StatusOK {
 		var e wire.Error
 		if err := json.NewDecoder(resp.Body).Decode(&e); err != nil {
@@ -281,9 +314,11 @@ func (b *box) material(url, kind string, version int64) (*wire.Material, int64) 
 		}
 		return nil, e.Error.Want[kind]
 	}
+
 	var m wire.Material
 	if err := json.NewDecoder(resp.Body).Decode(&m); err != nil {
 		b.p.t.Fatal(err)
 	}
+
 	return &m, 0
 }

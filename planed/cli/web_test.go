@@ -34,18 +34,22 @@ func TestPersonApprovesMachineOnWebPage(t *testing.T) { // R7
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	l, err := owner.WebLink(t.Context())
 	if err != nil || !strings.HasPrefix(l.URL, p.url+wire.PathSignInPage+"?link=fl_") {
 		t.Fatalf("WebLink: got URL %q, error %v; want a sign-in link at the plane", l.URL, err)
 	}
+
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM([]byte(p.roots))
 	jar, err := cookiejar.New(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	tr := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool}}
 	t.Cleanup(tr.CloseIdleConnections)
+
 	browser := &http.Client{Transport: tr, Jar: jar, Timeout: 20 * time.Second}
 	read := func(resp *http.Response, err error) string {
 		t.Helper()
@@ -59,6 +63,7 @@ func TestPersonApprovesMachineOnWebPage(t *testing.T) { // R7
 		}
 		return string(b)
 	}
+
 	field := func(page string) string {
 		t.Helper()
 		m := regexp.MustCompile(`name="token" value="([0-9a-f]+)"`).FindStringSubmatch(page)
@@ -67,6 +72,7 @@ func TestPersonApprovesMachineOnWebPage(t *testing.T) { // R7
 		}
 		return m[1]
 	}
+
 	link := strings.SplitN(l.URL, "link=", 2)[1]
 	page := read(browser.PostForm(p.url+wire.PathSignInPage, url.Values{"link": {link}, "token": {field(read(browser.Get(l.URL)))}}))
 	if !strings.Contains(page, "Signed in as") || !strings.Contains(page, "dana") {
@@ -86,12 +92,15 @@ func TestPersonApprovesMachineOnWebPage(t *testing.T) { // R7
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return a.Code, poll
 	}
+
 	decide := func(code, decision string) string {
 		t.Helper()
 		return read(browser.PostForm(p.url+"/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {decision}}))
 	}
+
 	code, poll := apply()
 	if page := read(browser.PostForm(p.url+"/approve/look", url.Values{
 		"token": {token},
@@ -99,9 +108,11 @@ func TestPersonApprovesMachineOnWebPage(t *testing.T) { // R7
 	})); !strings.Contains(page, "They have not been verified") || !strings.Contains(page, "ops") {
 		t.Fatalf(`read: got %q, want text containing "They have not been verified" and "ops"`, page)
 	}
+
 	if page := decide(code, "approve"); !strings.Contains(page, "Admitted") {
 		t.Fatalf(`decide(code, "approve"): got %q, want text containing "Admitted"`, page)
 	}
+
 	denied, deniedPoll := apply()
 	decide(denied, "deny")
 
@@ -109,10 +120,12 @@ func TestPersonApprovesMachineOnWebPage(t *testing.T) { // R7
 	if err != nil {
 		t.Skip("the rest takes curl")
 	}
+
 	roots := filepath.Join(t.TempDir(), "root.pem")
 	if err := os.WriteFile(roots, []byte(p.roots), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	ask := func(bearer, path, body string) string {
 		t.Helper()
 		out, err := exec.Command(curl, "-sS", "-i", "--cacert", roots, "-X", "POST",
@@ -122,18 +135,22 @@ func TestPersonApprovesMachineOnWebPage(t *testing.T) { // R7
 		}
 		return regexp.MustCompile(`(?m)^Date: .*\r\n`).ReplaceAllString(string(out), "")
 	}
+
 	if out := ask(poll.Reveal(), wire.PathEnrollPoll, ""); !strings.Contains(out, `"approved"`) || strings.Contains(out, "fm_") {
 		t.Fatalf(`request to PathEnrollPoll: got %q, want text containing '"approved"' and without "fm_"`, out)
 	}
+
 	person := p.session(t, key)
 	seen := map[string][]string{}
 	for name, s := range map[string]secret.Text{"used": poll, "refused": deniedPoll, "unknown": secret.New("fp_"), "no secret": secret.Of("x")} {
 		out := ask(s.Reveal(), wire.PathEnrollPoll, "")
 		seen[out] = append(seen[out], name)
 	}
+
 	if len(seen) != 1 || !strings.Contains(fmt.Sprint(seen), "401") {
 		t.Errorf("polls are told apart: %v", seen)
 	}
+
 	for _, path := range []string{wire.PathEnrollmentLook, wire.PathEnrollmentApprove, wire.PathEnrollmentDeny} {
 		seen := map[string][]string{}
 		for name, c := range map[string]string{"used": code, "refused": denied, "unknown": "0000-0000", "no code": "hello"} {

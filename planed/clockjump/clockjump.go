@@ -62,8 +62,10 @@ func (g *Guard) Trusts(now time.Time) bool {
 	if g == nil {
 		return true
 	}
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	g.record.Doubted += time.Since(g.asked)
 	g.asked = time.Now()
 	now = now.Round(0)
@@ -72,8 +74,10 @@ func (g *Guard) Trusts(now time.Time) bool {
 	if trusted {
 		g.record = record{Trusted: now.UTC()}
 	}
+
 	if b, err := json.Marshal(g.record); err == nil {
 		durable.WriteFile(g.file, b, 0o600) // the package comment says why an error is harmless
 	}
+
 	return trusted
 }

@@ -105,42 +105,52 @@ func Init(ctx context.Context, o Options) (Made, error) {
 	if err := os.MkdirAll(o.Dir, 0o700); err != nil {
 		return Made{}, fmt.Errorf("cannot create the data directory: %w", err)
 	}
+
 	unlock, err := lock(o.Dir)
 	if err != nil {
 		return Made{}, err
 	}
 	defer unlock()
+
 	p, err := begin(&o)
 	if err != nil {
 		return Made{}, err
 	}
+
 	if err := durable.Sweep(o.Dir); err != nil {
 		return Made{}, err
 	}
+
 	root, rootKey, err := makeRoot(o.Dir, p.RootKey, o.Now)
 	if err != nil {
 		return Made{}, err
 	}
+
 	inter, err := NewIntermediate(ctx, root, rootKey, "", false, o.Now)
 	if err != nil {
 		return Made{}, err
 	}
+
 	if err := inter.Use(o.Dir); err != nil {
 		return Made{}, err
 	}
+
 	st, err := createStore(o.Dir)
 	if err != nil {
 		return Made{}, err
 	}
+
 	file, err := InviteOwner(ctx, st, o.Dir, o.Owner, "local:init", false, o.Now)
 	if err := errors.Join(err, st.Close()); err != nil {
 		return Made{}, err
 	}
+
 	plane := Plane{Schema: schemaPlaneFile, URL: o.URL, CAPin: ca.Pin(root), Owner: o.Owner, CreatedAt: wire.Time{Time: o.Now},
 		TrustDomain: ca.TrustDomain(o.URL), NotifyGroup: true}
 	if err := durable.CreateFile(filepath.Join(o.Dir, FilePlane), indent(plane), 0o600); err != nil {
 		return Made{}, err
 	}
+
 	// init.json has no meaning once plane.json exists.
 	durable.Remove(filepath.Join(o.Dir, fileInit))
 	return Made{Plane: plane, RootKey: p.RootKey, Invitation: file}, nil
@@ -165,16 +175,19 @@ func begin(o *Options) (plan, error) {
 	if p.RootKey == "" {
 		p.RootKey = filepath.Join(o.Dir, fileRootKey)
 	}
+
 	var err error
 	if p.RootKey, err = filepath.Abs(p.RootKey); err != nil {
 		return p, err
 	}
+
 	if old, err := Load(o.Dir); err == nil {
 		return p, fault.New(fault.Refused, wire.CodeConflict, "%s is already the data directory of the plane %s", o.Dir, old.URL).
 			WithHint("start the plane with planed serve --data %s, or create a new invitation with planed recover-owner --data %[1]s", command.Quote(o.Dir))
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return p, err
 	}
+
 	b, err := os.ReadFile(filepath.Join(o.Dir, fileInit))
 	if err == nil {
 		var begun plan
@@ -192,27 +205,32 @@ func begin(o *Options) (plan, error) {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return p, err
 	}
+
 	// Remove the temporary files of an earlier Init that was killed while it wrote
 	// init.json.
 	if err := durable.SweepFile(filepath.Join(o.Dir, fileInit)); err != nil {
 		return p, err
 	}
+
 	entries, err := os.ReadDir(o.Dir)
 	if err != nil {
 		return p, err
 	}
+
 	for _, e := range entries {
 		if e.Name() != fileLock && e.Name() != "lost+found" {
 			return p, fault.New(fault.Refused, wire.CodeConflict, "%s is not empty: it contains %s", o.Dir, e.Name()).
 				WithHint("choose an empty directory for the plane")
 		}
 	}
+
 	if _, err := os.Lstat(p.RootKey); err == nil {
 		return p, fault.New(fault.Refused, wire.CodeConflict, "%s already exists; a root key is never overwritten", p.RootKey)
 	}
 	if err := restrict(o.Dir); err != nil {
 		return p, err
 	}
+
 	return p, durable.WriteFile(filepath.Join(o.Dir, fileInit), indent(p), 0o600)
 }
 
@@ -247,13 +265,16 @@ func makeRoot(dir, keyFile string, now time.Time) (*x509.Certificate, *ecdsa.Pri
 			return nil, nil, fmt.Errorf("cannot read the root key %s: %s", keyFile, err)
 		}
 	}
+
 	if cert, err := readCert(dir, FileRootCert); err == nil && key.PublicKey.Equal(cert.PublicKey) {
 		return cert, key, nil
 	}
+
 	cert, err := ca.NewRoot(key, now)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	return cert, key, durable.WriteFile(filepath.Join(dir, FileRootCert), ca.EncodeCert(cert), 0o644)
 }
 
@@ -280,6 +301,7 @@ func Load(dir string) (Plane, error) {
 	if err != nil {
 		return p, err
 	}
+
 	d := json.NewDecoder(bytes.NewReader(b))
 	if err := d.Decode(&p); err != nil {
 		return p, fmt.Errorf("cannot read %s: %s", file, err)
@@ -287,12 +309,14 @@ func Load(dir string) (Plane, error) {
 	if p.Schema != schemaPlaneFile {
 		return p, fmt.Errorf("cannot read %s: its schema is %q, but this planed supports %q", file, p.Schema, schemaPlaneFile)
 	}
+
 	if u, err := wire.PlaneURL(p.URL); err != nil || u != p.URL {
 		return p, fmt.Errorf("cannot read %s: %q is not the URL of a plane", file, p.URL)
 	}
 	if p.TrustDomain == "" {
 		p.TrustDomain = ca.TrustDomain(p.URL)
 	}
+
 	return p, nil
 }
 
@@ -322,6 +346,7 @@ func Open(dir string) (Plane, error) {
 	if errors.Is(err, fs.ErrPermission) {
 		return p, fault.Of(err).WithHint("run the command as root, or as the account that owns %s", dir)
 	}
+
 	return p, err
 }
 
@@ -340,14 +365,17 @@ func Authority(dir string, p Plane) (*ca.Server, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	inter, err := readCert(dir, fileIntermediate)
 	if err != nil {
 		return nil, err
 	}
+
 	next, cross, err := coming(dir)
 	if err != nil {
 		return nil, err
 	}
+
 	// A new root is in use as soon as plane.json pins it. If a crash interrupted UseNextRoot after that, the
 	// new certificates are still in the *.next.pem files.
 	if ca.Pin(root) != p.CAPin && next != nil && ca.Pin(next) == p.CAPin {
@@ -359,6 +387,7 @@ func Authority(dir string, p Plane) (*ca.Server, error) {
 			}
 		}
 	}
+
 	file := filepath.Join(dir, fileIntermediateKey)
 	key, lost := keystore.Open(context.Background(), file)
 	if lost == nil && !owns(key, inter) {
@@ -370,6 +399,7 @@ func Authority(dir string, p Plane) (*ca.Server, error) {
 			inter = c
 		}
 	}
+
 	switch {
 	case ca.Pin(root) != p.CAPin:
 		return nil, fmt.Errorf("root certificate %s does not match the pin in %s", filepath.Join(dir, FileRootCert), FilePlane)
@@ -378,6 +408,7 @@ func Authority(dir string, p Plane) (*ca.Server, error) {
 	case lost == nil && !owns(key, inter):
 		return nil, fmt.Errorf("the key in %s does not belong to the certificate %s", file, fileIntermediate)
 	}
+
 	more, err := moreRoots(filepath.Join(dir, FileRoots))
 	if err != nil {
 		return nil, err
@@ -388,6 +419,7 @@ func Authority(dir string, p Plane) (*ca.Server, error) {
 	if lost != nil {
 		return &ca.Server{Root: root, Intermediate: inter, URL: p.URL, Now: time.Now, Roots: more, TrustDomain: p.TrustDomain}, &KeyError{lost}
 	}
+
 	cross = slices.DeleteFunc(cross, func(c *x509.Certificate) bool { return !owns(key, c) || c.Equal(inter) })
 	return &ca.Server{Root: root, Intermediate: inter, Key: key, URL: p.URL, Now: time.Now, Roots: more, Cross: cross, TrustDomain: p.TrustDomain}, nil
 }
@@ -401,6 +433,7 @@ func moreRoots(file string) ([]*x509.Certificate, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the roots: %w", err)
 	}
+
 	var out []*x509.Certificate
 	for {
 		block, rest := pem.Decode(b)
@@ -413,5 +446,6 @@ func moreRoots(file string) ([]*x509.Certificate, error) {
 		}
 		out, b = append(out, c), rest
 	}
+
 	return out, nil
 }

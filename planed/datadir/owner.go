@@ -18,10 +18,12 @@ func KeepOwner(dir string) (after func() error) {
 	if os.Geteuid() != 0 || dir == "" || err != nil {
 		return nothing
 	}
+
 	owner, ok := st.Sys().(*syscall.Stat_t)
 	if !ok || owner.Uid == 0 {
 		return nothing
 	}
+
 	before := rootFiles(dir)
 	return func() error {
 		var errs []error
@@ -73,13 +75,16 @@ func BecomeOwner(dir string) error {
 	if os.Geteuid() != 0 || err != nil {
 		return nil
 	}
+
 	owner, ok := st.Sys().(*syscall.Stat_t)
 	if !ok || owner.Uid == 0 {
 		return nil
 	}
+
 	if err := dropPrivileges(int(owner.Uid), int(owner.Gid)); err != nil {
 		return fmt.Errorf("cannot act as the owner of %s: %w", dir, err)
 	}
+
 	return nil
 }
 

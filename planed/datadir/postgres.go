@@ -41,10 +41,12 @@ func DSNFile(dir string) (string, error) {
 	} else if err != nil {
 		return "", err
 	}
+
 	var f postgresFile
 	if json.Unmarshal(b, &f) != nil || !filepath.IsAbs(f.DSNFile) {
 		return "", fmt.Errorf(`cannot read %s: expected {"dsn_file": "/PATH"}`, path)
 	}
+
 	return f.DSNFile, nil
 }
 
@@ -66,6 +68,7 @@ func UsePostgres(dir, dsnFile string) error {
 	if _, err := postgres.ReadDSN(dsnFile); err != nil {
 		return err
 	}
+
 	if old, _ := DSNFile(dir); old == "" {
 		path := filepath.Join(dir, FileStore)
 		switch token, err := bolt.FenceOf(path); {
@@ -84,6 +87,7 @@ func UsePostgres(dir, dsnFile string) error {
 		}
 		s.Close()
 	}
+
 	return SetDSNFile(dir, dsnFile)
 }
 
@@ -92,16 +96,19 @@ func openPostgres(dir, dsnFile string, opts postgres.Options) (store.Store, erro
 	if err != nil {
 		return nil, err
 	}
+
 	dsn, err := postgres.ReadDSN(dsnFile)
 	if err != nil {
 		return nil, err
 	}
+
 	opts.Dir = dir
 	opts.Origin = p.Origin()
 	s, err := postgres.Open(context.Background(), dsn, opts)
 	if err == nil {
 		return s, nil
 	}
+
 	f := fault.New(fault.Failure, fault.CodeFailure, "cannot open the store: %w", err)
 	switch {
 	case errors.Is(err, postgres.ErrLeft):
@@ -109,6 +116,7 @@ func openPostgres(dir, dsnFile string, opts postgres.Options) (store.Store, erro
 	case errors.Is(err, postgres.ErrMoving):
 		return nil, f.WithHint("wait for planed migrate to finish, or run it again if it was interrupted")
 	}
+
 	return nil, f.WithHint("the connection string is in %s", command.Quote(dsnFile))
 }
 
@@ -149,13 +157,16 @@ func LockMove(ctx context.Context, dir string) (unlock func(), err error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot lock the data directory: %w", err)
 	}
+
 	err = filelock.Wait(ctx, f, time.Minute, 50*time.Millisecond)
 	if err == nil {
 		return func() { f.Close() }, nil
 	}
+
 	f.Close()
 	if errors.Is(err, filelock.ErrHeld) || ctx.Err() != nil {
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "planed migrate is already running in %s", dir)
 	}
+
 	return nil, fmt.Errorf("cannot lock the data directory: %w", err)
 }

@@ -47,6 +47,7 @@ func NewIntermediate(ctx context.Context, root *x509.Certificate, rootKey crypto
 	if !ok || !pub.Equal(root.PublicKey) {
 		return nil, errors.New("the private key does not match the root certificate")
 	}
+
 	r := &Renewal{}
 	if uri == "" {
 		key, err := ca.NewKey()
@@ -68,6 +69,7 @@ func NewIntermediate(ctx context.Context, root *x509.Certificate, rootKey crypto
 		}
 		r.Key, r.keyFile = key, []byte(uri+"\n")
 	}
+
 	var err error
 	r.Certificate, err = ca.NewIntermediate(root, rootKey, r.Key, now)
 	return r, err
@@ -96,10 +98,12 @@ func finish(dir string, root *x509.Certificate, key crypto.Signer) (*x509.Certif
 	if err != nil {
 		return nil, err
 	}
+
 	c, err := ca.DecodeCert(b)
 	if err != nil || c.CheckSignatureFrom(root) != nil || !owns(key, c) {
 		return nil, nil
 	}
+
 	return c, durable.Rename(filepath.Join(dir, staged), filepath.Join(dir, fileIntermediate))
 }
 

@@ -55,10 +55,12 @@ func coming(dir string) (next *x509.Certificate, cross []*x509.Certificate, err 
 	if next, err = NextRoot(dir); err != nil {
 		return nil, nil, err
 	}
+
 	issued, err := certIfAny(dir, nextIntermediate)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	former, err := formerCerts(dir)
 	if err != nil {
 		return nil, nil, err
@@ -66,6 +68,7 @@ func coming(dir string) (next *x509.Certificate, cross []*x509.Certificate, err 
 	if issued != nil {
 		cross = append(cross, issued)
 	}
+
 	return next, append(cross, former...), nil
 }
 
@@ -76,12 +79,14 @@ func NewRoot(dir, keyFile string, now time.Time) (*x509.Certificate, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if next, err := NextRoot(dir); err != nil {
 		return nil, err
 	} else if next != nil {
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "a new root already exists: %s", ca.Pin(next)).
 			WithHint("distribute it to the machines with fleet rotate ca --to %s", ca.Pin(next))
 	}
+
 	a, err := Authority(dir, p)
 	if err != nil {
 		return nil, err
@@ -90,31 +95,38 @@ func NewRoot(dir, keyFile string, now time.Time) (*x509.Certificate, error) {
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "too many previous root certificates are still valid (limit %d)", maxFormer).
 			WithHint("run planed ca renew to invalidate them; it lists any machines that would be cut off")
 	}
+
 	key, err := ca.NewKey()
 	if err != nil {
 		return nil, err
 	}
+
 	b, err := ca.EncodeKey(key)
 	if err != nil {
 		return nil, err
 	}
+
 	root, err := ca.NewRoot(key, now)
 	if err != nil {
 		return nil, err
 	}
+
 	cross, err := ca.Cross(a.Intermediate, root, key, now)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := durable.CreateFile(keyFile, b, 0o600); errors.Is(err, fs.ErrExist) {
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "%s already exists; a root key is never overwritten", keyFile)
 	} else if err != nil {
 		return nil, fmt.Errorf("cannot write the root key: %w", err)
 	}
+
 	// Write the root last, so that it never exists without the cross-signed intermediate.
 	if err := durable.WriteFile(filepath.Join(dir, nextIntermediate), ca.EncodeCert(cross), 0o644); err != nil {
 		return nil, err
 	}
+
 	return root, durable.WriteFile(filepath.Join(dir, nextRoot), ca.EncodeCert(root), 0o644)
 }
 
@@ -137,6 +149,7 @@ func tidyRoots(dir string, root *x509.Certificate) error {
 	if err != nil {
 		return err
 	}
+
 	if inter != nil && inter.CheckSignatureFrom(root) != nil {
 		if err := keepFormer(dir, inter); err != nil {
 			return err
@@ -145,6 +158,7 @@ func tidyRoots(dir string, root *x509.Certificate) error {
 			return err
 		}
 	}
+
 	return durable.Rename(at(nextRoot), at(FileRootCert))
 }
 
@@ -155,11 +169,13 @@ func DropNextRoot(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	if next, err := NextRoot(dir); err != nil {
 		return err
 	} else if next != nil && ca.Pin(next) == p.CAPin {
 		return tidyRoots(dir, next)
 	}
+
 	issued, err := certIfAny(dir, nextIntermediate)
 	if err == nil && issued != nil {
 		err = keepFormer(dir, issued)
@@ -167,5 +183,6 @@ func DropNextRoot(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	return errors.Join(durable.Remove(filepath.Join(dir, nextRoot)), durable.Remove(filepath.Join(dir, nextIntermediate)))
 }

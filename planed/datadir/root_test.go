@@ -21,6 +21,7 @@ func copyDir(t *testing.T, from string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, e := range entries {
 		b, err := os.ReadFile(filepath.Join(from, e.Name()))
 		if err == nil {
@@ -30,6 +31,7 @@ func copyDir(t *testing.T, from string) string {
 			t.Fatal(err)
 		}
 	}
+
 	return to
 }
 
@@ -54,15 +56,18 @@ func TestRootReplacementSurvivesCrashAtEveryStep(t *testing.T) { // R26, R27
 	if _, err := Init(t.Context(), Options{Dir: dir, URL: "https://a.example", Owner: "dana", Now: time.Now()}); err != nil {
 		t.Fatal(err)
 	}
+
 	old := authority(t, dir).Root
 	now := time.Now()
 	root, err := NewRoot(dir, filepath.Join(dir, "root.next.key"), now)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := NewRoot(dir, filepath.Join(dir, "another.key"), now); err == nil || !strings.Contains(err.Error(), "already") {
 		t.Error("a second new root was created:", err)
 	}
+
 	verifies := func(dir string, trust ...*x509.Certificate) {
 		t.Helper()
 		a := authority(t, dir)
@@ -75,6 +80,7 @@ func TestRootReplacementSurvivesCrashAtEveryStep(t *testing.T) { // R26, R27
 			t.Error(err)
 		}
 	}
+
 	verifies(dir, old, root)
 	if got := authority(t, dir); !got.Root.Equal(old) || len(got.Trusted()) != 2 {
 		t.Fatalf("%d roots are trusted", len(got.Trusted()))
@@ -95,10 +101,12 @@ func TestRootReplacementSurvivesCrashAtEveryStep(t *testing.T) { // R26, R27
 		for _, name := range []string{nextRoot, nextIntermediate}[:n] {
 			durable.Remove(filepath.Join(cut, name))
 		}
+
 		verifies(cut, old)
 		if err := DropNextRoot(cut); err != nil {
 			t.Fatal(err)
 		}
+
 		verifies(cut, old)
 		if got := authority(t, cut); !got.Root.Equal(old) || len(got.Trusted()) != 1 || n < 2 && got.Try(now, root) != nil {
 			t.Errorf("%d files removed: %d trusted, %d cross", n, len(got.Trusted()), len(got.Cross))
@@ -127,6 +135,7 @@ func TestRootReplacementSurvivesCrashAtEveryStep(t *testing.T) { // R26, R27
 		func() { os.Rename(at(done, nextIntermediate), at(done, fileIntermediate)) },
 		func() { os.Rename(at(done, nextRoot), at(done, FileRootCert)) },
 	}
+
 	for n, step := range steps {
 		step()
 		for _, mend := range []func(string) error{UseNextRoot, DropNextRoot} {
@@ -135,14 +144,17 @@ func TestRootReplacementSurvivesCrashAtEveryStep(t *testing.T) { // R26, R27
 			if got := authority(t, cut); !got.Root.Equal(root) || len(got.Trusted()) != 1 {
 				t.Fatalf("after step %d: %d trusted", n, len(got.Trusted()))
 			}
+
 			if err := mend(cut); err != nil {
 				t.Fatalf("mend(cut) failed: %v, %v", n, err)
 			}
+
 			verifies(cut, root, old)
 			got := authority(t, cut)
 			if next, err := NextRoot(cut); err != nil || next != nil || !got.Root.Equal(root) || len(got.Cross) != 1 {
 				t.Fatalf("after step %d: %v, %v, %d cross", n, next, err, len(got.Cross))
 			}
+
 			if b, err := os.ReadFile(at(cut, FileRootCert)); err != nil || string(b) != string(ca.EncodeCert(root)) {
 				t.Errorf("after step %d: root.pem has another root: %v", n, err)
 			}
@@ -155,27 +167,32 @@ func TestEveryFormerRootVerifiesThePlane(t *testing.T) { // R26
 	if _, err := Init(t.Context(), Options{Dir: dir, URL: "https://a.example", Owner: "dana", Now: now}); err != nil {
 		t.Fatal(err)
 	}
+
 	roots := []*x509.Certificate{authority(t, dir).Root}
 	for i := range maxFormer {
 		root, err := NewRoot(dir, filepath.Join(t.TempDir(), "key"), now)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		roots = append(roots, root)
 		end := UseNextRoot
 		if i%3 == 2 {
 			end = DropNextRoot
 		}
+
 		if err := end(dir); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	a := authority(t, dir)
 	for i, root := range roots {
 		if err := a.Try(now, root); err != nil {
 			t.Errorf("root %d: %v", i, err)
 		}
 	}
+
 	if _, err := NewRoot(dir, filepath.Join(t.TempDir(), "key"), now); err == nil || !strings.Contains(err.Error(), "too many") {
 		t.Errorf("one more root: %v", err)
 	}

@@ -39,6 +39,7 @@ func OpenStore(dir string, offline bool) (store.Store, error) {
 	} else if dsnFile != "" {
 		return openPostgres(dir, dsnFile, postgres.Options{Offline: offline, Clock: clock})
 	}
+
 	s, err := openStore(filepath.Join(dir, FileStore), bolt.Options{Offline: offline, Unloaded: offline, Clock: clock})
 	if errors.As(err, new(*store.DamagedError)) {
 		return nil, fault.New(fault.Failure, fault.CodeFailure, "cannot open the store: %w", err).
@@ -47,12 +48,14 @@ func OpenStore(dir string, offline bool) (store.Store, error) {
 	if errors.Is(err, bolt.ErrFenced) {
 		return nil, fault.Of(err).WithHint("finish the move: planed migrate --from %s --postgres-dsn-file FILE", command.Quote(dir))
 	}
+
 	if _, noKey := os.Lstat(filepath.Join(dir, FileReplicaKey)); noKey == nil && errors.Is(err, fs.ErrNotExist) {
 		return nil, fault.Of(err).WithHint("start a new replica with: planed serve --data %s --postgres-dsn-file FILE", command.Quote(dir))
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fault.Of(err).WithHint("restore it from a backup: planed restore --data %s BACKUP", command.Quote(dir))
 	}
+
 	return s, err
 }
 

@@ -34,10 +34,12 @@ func UndoFSGroup(dir string) {
 	if err != nil || st.Mode()&marked != marked {
 		return
 	}
+
 	volume, ok := st.Sys().(*syscall.Stat_t)
 	if !ok {
 		return
 	}
+
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {
 		if e.Type().IsRegular() {
@@ -52,10 +54,12 @@ func removeGroup(path string, group uint32) {
 		return
 	}
 	defer f.Close()
+
 	st, err := f.Stat()
 	if err != nil {
 		return
 	}
+
 	owner, ok := st.Sys().(*syscall.Stat_t)
 	if ok && int(owner.Uid) == os.Geteuid() && owner.Gid == group && st.Mode().Perm()&0o067 == 0o060 {
 		f.Chmod(st.Mode().Perm() &^ 0o070)

@@ -29,9 +29,11 @@ func TestUndoFSGroupChangesOnlyWhatKubeletChanged(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		if err := errors.Join(os.Chmod(dir, c.dir), os.WriteFile(file, nil, 0o600), os.Chmod(file, c.file)); err != nil {
 			t.Fatal(err)
 		}
+
 		UndoFSGroup(dir)
 		st, err := os.Stat(file)
 		if err != nil {

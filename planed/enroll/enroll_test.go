@@ -26,6 +26,7 @@ func TestGuessedCodesPerHourMatchPackageComment(t *testing.T) { // R7
 				now = now.Add(wait)
 				continue
 			}
+
 			g = g.Wrong(now)
 			tried = append(tried, now)
 			if len(g) > MaxWrong {
@@ -33,6 +34,7 @@ func TestGuessedCodesPerHourMatchPackageComment(t *testing.T) { // R7
 			}
 			now = now.Add(pause)
 		}
+
 		most := 0
 		for i := range tried {
 			n := 0
@@ -43,6 +45,7 @@ func TestGuessedCodesPerHourMatchPackageComment(t *testing.T) { // R7
 			}
 			most = max(most, n)
 		}
+
 		odds := float64(most) * MaxPending / math.Pow(2, Bits)
 		if most > MaxWrong || odds > claimed {
 			t.Errorf("every %s: %d codes within an hour, odds %.2g", pause, most, odds)
@@ -74,9 +77,11 @@ func TestNewCodeIsUniform(t *testing.T) {
 			counts[r]++
 		}
 	}
+
 	if len(counts) != 32 {
 		t.Fatalf("%d characters", len(counts))
 	}
+
 	for r, k := range counts {
 		// The expected count is 5000, with a standard deviation of 70.
 		if want := n * wire.CodeLength / 32; k < want-600 || k > want+600 {
@@ -109,6 +114,7 @@ func FuzzNormalCode(f *testing.F) {
 	for _, s := range []string{"ABCD-EFGH", "abcdefgh", "O0 I1 L1", "\xff", strings.Repeat("A", 100)} {
 		f.Add(s)
 	}
+
 	f.Fuzz(func(t *testing.T, s string) {
 		c, ok := wire.NormalCode(s)
 		if !ok {
@@ -117,6 +123,7 @@ func FuzzNormalCode(f *testing.F) {
 		if len(c) != wire.CodeLength || strings.Trim(c, wire.CodeAlphabet) != "" {
 			t.Fatalf("%q: NormalCode: got %q, want a full-length code from the alphabet", s, c)
 		}
+
 		for _, again := range []string{c, wire.ShowCode(c), strings.ToLower(wire.ShowCode(c))} {
 			if d, ok := wire.NormalCode(again); !ok || d != c {
 				t.Fatalf("%q is %q, and that is %q", s, c, d)

@@ -31,17 +31,20 @@ func (t *Table) Add(w *Waiting) bool {
 	if t.polls == nil {
 		*t = Table{map[secret.Digest]*Waiting{}, map[secret.Digest]*Waiting{}, map[secret.Digest]*Waiting{}}
 	}
+
 	for _, old := range []*Waiting{t.installations[w.Installation], t.polls[w.Poll]} {
 		if old != nil {
 			t.Remove(old)
 		}
 	}
+
 	if len(t.polls) >= MaxPending {
 		t.relieve(w.At)
 	}
 	if len(t.polls) >= MaxPending {
 		return false
 	}
+
 	t.polls[w.Poll], t.codes[w.Code], t.installations[w.Installation] = w, w, w
 	return true
 }
@@ -82,11 +85,13 @@ func (t *Table) relieve(now time.Time) {
 	t.Expire(now)
 	all := slices.SortedFunc(t.All(), func(a, b *Waiting) int { return b.Heard.Compare(a.Heard) })
 	rank := map[*Waiting]int{} // position of a request within its network: 1 for the most recently polled
+
 	counts := map[Network]int{}
 	for _, w := range all {
 		counts[w.From]++
 		rank[w] = counts[w.From]
 	}
+
 	slices.SortStableFunc(all, func(a, b *Waiting) int { return cmp.Compare(rank[b], rank[a]) })
 	for _, w := range all {
 		if len(t.polls) <= MaxPending-MaxPending/16 {

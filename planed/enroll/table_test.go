@@ -48,19 +48,23 @@ func TestFloodRemovesOnlySilentRequestsOfLargeNetworks(t *testing.T) {
 				}
 			}
 		}
+
 		flood(MaxPending)
 		alone, near, looked := f.add(Network{2}), f.add(Network{1}), f.add(Network{1})
 		looked.Looked = true
+
 		share := (MaxPending - MaxPending/16) / networks // how many requests each network keeps
 		for range 3 {
 			flood((share - 2) * networks)
 			near.Heard = f.now // a poll
 		}
+
 		for name, w := range map[string]*Waiting{"the only one of its network": alone, "one that polls": near, "one that a person has looked at": looked} {
 			if !f.has(w) {
 				t.Errorf("a flood from %d networks removed %s", networks, name)
 			}
 		}
+
 		if n := len(f.polls); n > MaxPending || n != len(f.codes) || n != len(f.installations) {
 			t.Errorf("the table has %d, %d and %d requests", n, len(f.codes), len(f.installations))
 		}

@@ -42,6 +42,7 @@ func (w *Watch) Soon(ctx context.Context, by machine.By, now time.Time) ([]wire.
 	if w == nil {
 		return nil, nil
 	}
+
 	var soon []wire.Expiry
 	certificates := w.Certificates()
 	for _, kind := range Kinds {
@@ -57,6 +58,7 @@ func (w *Watch) Soon(ctx context.Context, by machine.By, now time.Time) ([]wire.
 			soon = append(soon, wire.Expiry{Kind: kind, ExpiresAt: wire.Time{Time: c.NotAfter}, Expired: now.After(c.NotAfter)})
 		}
 	}
+
 	tokens, err := w.Tokens(ctx)
 	for _, t := range tokens {
 		visible := by.Owner || t.Owner == by.Person
@@ -65,6 +67,7 @@ func (w *Watch) Soon(ctx context.Context, by machine.By, now time.Time) ([]wire.
 			soon = append(soon, wire.Expiry{Kind: wire.ExpiryToken, Name: t.Name, ExpiresAt: wire.Time{Time: t.ExpiresAt}})
 		}
 	}
+
 	slices.SortStableFunc(soon, func(a, b wire.Expiry) int { return a.ExpiresAt.Compare(b.ExpiresAt.Time) })
 	return soon, err
 }

@@ -20,6 +20,7 @@ func TestSoon(t *testing.T) {
 	token := func(name, owner string, life, left time.Duration) store.Token {
 		return store.Token{Name: name, Owner: owner, CreatedAt: now.Add(left - life), ExpiresAt: now.Add(left)}
 	}
+
 	w := &Watch{
 		Certificates: func() map[string]*x509.Certificate {
 			return map[string]*x509.Certificate{
@@ -34,11 +35,13 @@ func TestSoon(t *testing.T) {
 				token("job", "dana", time.Hour, time.Minute), token("over", "dana", 90*day, -day)}, nil
 		},
 	}
+
 	soon, err := w.Soon(t.Context(), machine.By{Person: "dana"}, now)
 	var got []string
 	for _, e := range soon {
 		got = append(got, e.Summary())
 	}
+
 	want := []string{
 		"the certificate of the pages expired on 2029-12-31",
 		"the token ci expires on 2030-01-04",
@@ -47,6 +50,7 @@ func TestSoon(t *testing.T) {
 	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %q, %v", got, err)
 	}
+
 	if all, _ := w.Soon(t.Context(), machine.By{Owner: true}, now); len(all) != len(want)+1 {
 		t.Errorf("an owner sees %+v", all)
 	}

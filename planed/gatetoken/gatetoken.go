@@ -91,13 +91,16 @@ func read(path string) (*token, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the gate token: %w", err)
 	}
+
 	if b = textfile.Decode(b); len(bytes.TrimSpace(b)) == 0 {
 		return nil, fmt.Errorf("cannot use the gate token in %s: the file is empty: %w", path, errEmpty)
 	}
+
 	g, err := wire.ParseGate(string(b))
 	if err != nil {
 		return nil, fmt.Errorf("cannot use the gate token in %s: %w", path, err)
 	}
+
 	return tokenOf(g), nil
 }
 
@@ -175,6 +178,7 @@ func (g *Gate) Read() (Files, error) {
 	if f.primary, err = read(g.primary); err != nil {
 		return Files{}, err
 	}
+
 	f.secondary, err = read(g.secondary)
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, errEmpty):
@@ -186,6 +190,7 @@ func (g *Gate) Read() (Files, error) {
 	case f.secondary.version == f.primary.version:
 		return Files{}, fmt.Errorf("cannot use the gate tokens: %s and %s contain different values for version %d", g.primary, g.secondary, f.primary.version)
 	}
+
 	return f, nil
 }
 
@@ -237,6 +242,7 @@ func (g *Gate) Apply(s rotation.State) (versions []int64) {
 			a.value = t
 		}
 	}
+
 	g.now.Store(a)
 	return versions
 }
@@ -250,10 +256,12 @@ func (g *Gate) Judge(presented string) (Use, bool) {
 	if len(presented) > len(b) {
 		return Use{}, false
 	}
+
 	i := secret.Match(sha256.Sum256(b[:copy(b[:], presented)]), a.digests[0], a.digests[1])
 	if i < 0 {
 		return Use{}, false
 	}
+
 	v := a.versions[i]
 	return Use{v, v == a.retiring}, true
 }

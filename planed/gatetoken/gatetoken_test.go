@@ -62,6 +62,7 @@ func TestUnusableGateFileIsAnError(t *testing.T) { // R24, R26
 			if test.secondary != "" {
 				write(t, s, test.secondary)
 			}
+
 			_, err := New(p, "").Read()
 			if err == nil || !strings.Contains(err.Error(), test.want) {
 				t.Fatalf("the error is %v", err)
@@ -79,6 +80,7 @@ func TestGateFileMustBePrivate(t *testing.T) {
 	if err := os.Chmod(p, 0o644); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := New(p, "").Read(); err == nil || !strings.Contains(err.Error(), "0644") {
 		t.Fatalf("the error is %v", err)
 	}
@@ -88,6 +90,7 @@ func TestGateFileMustBePrivate(t *testing.T) {
 	if err := os.Chmod(p+".real", 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.Symlink(p+".real", p); err != nil {
 		t.Fatal(err)
 	}
@@ -110,10 +113,12 @@ func TestEmptyOrEqualSecondaryCountsAsNone(t *testing.T) { // R26
 			if content != "-" {
 				write(t, s, content)
 			}
+
 			f, err := New(p, s).Read()
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			primary, secondary := f.Holdings()
 			if secondary != nil || primary.Version != 1 || primary.Digest != secret.Of(oldValue).Digest() {
 				t.Fatalf("Holdings: got primary %+v, secondary %+v; want only the primary token at version 1", primary, secondary)
@@ -149,12 +154,14 @@ func rolling(t *testing.T) rotation.State {
 	if _, err := s.Adopt(holding(1, oldValue), nil, now); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := s.Start(rotation.Begin{By: "person:dana"}, now); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.Made(holding(2, newValue)); err != nil {
 		t.Fatal(err)
 	}
+
 	s.Advance(rotation.Facts{Ready: true}, now)
 	return s
 }
@@ -168,6 +175,7 @@ func TestGateAcceptsOnlyVersionsOfState(t *testing.T) { // R26
 			t.Errorf("judged as %+v, %v", use, ok)
 		}
 	}
+
 	judge(oldValue, 0, false) // before Apply, nothing is accepted
 	s := rolling(t)
 	g.Apply(s)
@@ -176,12 +184,14 @@ func TestGateAcceptsOnlyVersionsOfState(t *testing.T) { // R26
 	for _, wrong := range []string{"", " ", oldValue + "x", oldValue[:len(oldValue)-1], "1 " + oldValue, "fg_"} {
 		judge(wrong, 0, false)
 	}
+
 	if _, ok := g.Want(2); ok {
 		t.Error("a machine with the target version should fetch nothing")
 	}
 	if v, ok := g.Want(1); !ok || v != 2 {
 		t.Errorf("version %d is wanted", v)
 	}
+
 	s.Run.Step = "narrow"
 	g.Apply(s)
 	judge(oldValue, 0, false)
@@ -194,15 +204,18 @@ func TestGateRefusesOtherValueWithKnownNumber(t *testing.T) {
 	g, p, _ := loaded(t)
 	s := rolling(t)
 	write(t, p, line("1", secret.New(prefix).Reveal()))
+
 	f, err := g.Read()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	primary, secondary := f.Holdings()
 	var retired *rotation.RetiredError
 	if _, err := s.Adopt(primary, secondary, time.Now()); !errors.As(err, &retired) || !retired.Other {
 		t.Fatalf("adopted: %v", err)
 	}
+
 	g.Hold(f)
 	if got := g.Apply(s); len(got) != 1 || got[0] != 2 {
 		t.Fatalf("accepted: %v", got)
@@ -217,12 +230,14 @@ func TestMakeTwiceReturnsSameToken(t *testing.T) { // R26
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	// After a crash, another process finds the same value.
 	other := SharedSetting{Gate: New(p, s), Pool: g.Pool}
 	again, err := other.Make(2)
 	if err != nil || again != first {
 		t.Fatalf("%+v after %+v: %v", again, first, err)
 	}
+
 	if st, err := os.Stat(s); err != nil || st.Mode().Perm() != 0o600 {
 		t.Fatalf("os.Stat(s): got %v, error %v; want mode 0600 and no error", st, err)
 	}
@@ -238,15 +253,18 @@ func TestEraseLeavesOneVersion(t *testing.T) { // R26
 				t.Errorf("a temporary copy was not removed: %v", err)
 			}
 		}()
+
 		for range 2 { // Erase runs again after a crash
 			if err := g.Erase(keep); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		tok, err := read(p)
 		if err != nil || tok.version != keep || !g.Only(keep) {
 			t.Fatalf("read(p): got tok %+v, error %v; want only the kept version", tok, err)
 		}
+
 		if _, err := os.Stat(s); !os.IsNotExist(err) {
 			t.Fatalf("the secondary is there: %v", err)
 		}
@@ -281,15 +299,18 @@ func TestRefusalCountRestartsAfterPause(t *testing.T) { // R22
 	if n, since := r.Now(at, time.Minute); n != 0 || !since.IsZero() {
 		t.Fatalf("refusals: got %v, since %v; want none", n, since)
 	}
+
 	for i := range 3 {
 		r.Add(at.Add(time.Duration(i)*time.Second), time.Minute)
 	}
+
 	if n, since := r.Now(at.Add(time.Minute), time.Minute); n != 3 || !since.Equal(at) {
 		t.Fatalf("refusals: got %v, since %v; want 3 since the first", n, since)
 	}
 	if n, _ := r.Now(at.Add(time.Hour), time.Minute); n != 0 {
 		t.Fatal("the count never restarts")
 	}
+
 	r.Add(at.Add(time.Hour), time.Minute)
 	if n, since := r.Now(at.Add(time.Hour), time.Minute); n != 1 || !since.Equal(at.Add(time.Hour)) {
 		t.Fatalf("refusals: got %v, since %v; want 1 since the pause", n, since)
@@ -300,11 +321,13 @@ func FuzzFile(f *testing.F) {
 	f.Add("1 " + oldValue)
 	f.Add("")
 	f.Add("1 2 3")
+
 	f.Fuzz(func(t *testing.T, content string) {
 		p := filepath.Join(t.TempDir(), "gate")
 		if err := os.WriteFile(p, []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		tok, err := read(p)
 		if err != nil {
 			return
@@ -312,10 +335,12 @@ func FuzzFile(f *testing.F) {
 		if tok.version < 1 || tok.value.Empty() {
 			t.Fatalf("%q is taken as %+v", content, tok)
 		}
+
 		again := filepath.Join(t.TempDir(), "gate")
 		if err := os.WriteFile(again, tok.line(), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		if back, err := read(again); err != nil || back.holding() != tok.holding() {
 			t.Fatalf("%q does not come back: %v", content, err)
 		}
@@ -339,12 +364,14 @@ func TestChooseKeepsTokensInUse(t *testing.T) { // R26
 	for version := int64(1); version <= 4; version++ {
 		v[version] = &token{version, secret.New(prefix)}
 	}
+
 	idle := rotation.State{Version: 2, Digest: v[2].value.Digest(), High: 2}
 	manual := rotation.State{Version: 2, Digest: v[2].value.Digest(), Second: 3, SecondDigest: v[3].value.Digest(), High: 3}
 	swapped := rotation.State{Version: 3, Digest: manual.SecondDigest, Second: 2, SecondDigest: manual.Digest, High: 3}
 	running := idle
 	running.High = 3
 	running.Run = &rotation.Run{From: 2, FromDigest: idle.Digest, To: 3, ToDigest: manual.SecondDigest, Step: "roll"}
+
 	for name, test := range map[string]struct {
 		state       rotation.State
 		found, want [2]int64

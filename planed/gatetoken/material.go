@@ -74,6 +74,7 @@ func arrange(s rotation.State, tokens []*token) (f Files, ok bool) {
 			f.secondary = tokens[i]
 		}
 	}
+
 	return f, f.primary != nil
 }
 
@@ -83,6 +84,7 @@ func choose(s rotation.State, found Files, pool []*token, edited bool) Files {
 	if found.secondary != nil && isRetired(s, found.secondary) {
 		usable.secondary = nil
 	}
+
 	current, complete := arrange(s, pool)
 	switch {
 	case found.primary.version > s.High:
@@ -94,12 +96,14 @@ func choose(s rotation.State, found Files, pool []*token, edited bool) Files {
 	case usable.same(found) && (edited || found.ahead(s)):
 		return found
 	}
+
 	if complete {
 		return current
 	}
 	if len(pool) == 0 {
 		return Files{}
 	}
+
 	// The store was restored from a backup whose token is gone. The newest token is the one that machines use.
 	return Files{primary: slices.MaxFunc(pool, func(a, b *token) int { return cmp.Compare(a.version, b.version) })}
 }
@@ -111,15 +115,18 @@ func (m SharedSetting) Load() (primary rotation.Holding, secondary *rotation.Hol
 	if err != nil {
 		return primary, nil, nil, err
 	}
+
 	s, err := m.Store.RotationState(ctx, wire.MaterialGate)
 	if err != nil {
 		return primary, nil, nil, err
 	}
+
 	held := m.files()
 	pool, err := m.Pool.exchange(ctx, s, append(held.tokens(), found.tokens()...))
 	if err != nil {
 		return primary, nil, nil, err
 	}
+
 	edited := m.edited(s, found, held)
 	use := choose(s, found, pool, edited)
 	if use.primary == nil {
@@ -127,6 +134,7 @@ func (m SharedSetting) Load() (primary rotation.Holding, secondary *rotation.Hol
 			"version %d of the gate token in %s was retired, and the current one is lost; replace the file with one from planed gate new --version %d",
 			found.primary.version, m.primary, s.High+1)
 	}
+
 	m.revertedAt.Store(nil)
 	if edited && (found.hasRetired(s) || found.undoesSwap(s)) {
 		m.noteReverted(s, found)
@@ -134,6 +142,7 @@ func (m SharedSetting) Load() (primary rotation.Holding, secondary *rotation.Hol
 		m.Log.Warn("the gate token files do not match the plane's rotation state; using the plane's own tokens",
 			"found", found.primary.version, "current", s.Target())
 	}
+
 	primary, secondary = use.Holdings()
 	return primary, secondary, func() { m.Hold(found) }, nil
 }
@@ -169,14 +178,17 @@ func (m SharedSetting) Make(version int64) (rotation.Holding, error) {
 	if err != nil {
 		return rotation.Holding{}, err
 	}
+
 	made, err := m.Pool.offer(context.Background(), cmp.Or(found.token(version), &token{version, secret.New(prefix)}))
 	if err != nil {
 		return rotation.Holding{}, err
 	}
+
 	// Write the file now, so that a read-only directory stops the rotation while it can still be aborted.
 	if found.token(version) == nil && cmp.Or(found.secondary, made).version <= version {
 		err = writeToken(m.secondary, made)
 	}
+
 	return made.holding(), err
 }
 
@@ -188,10 +200,12 @@ func (m SharedSetting) Follow(ctx context.Context, s rotation.State) error {
 	if err != nil {
 		return err
 	}
+
 	want, ok := arrange(s, pool)
 	if !ok {
 		return errors.New("no replica has shared the current gate token")
 	}
+
 	found, _ := m.Read() // unreadable files count as empty
 	reverted := !held.untidy && !found.same(held) && found.hasRetired(s)
 	if reverted {
@@ -199,12 +213,14 @@ func (m SharedSetting) Follow(ctx context.Context, s rotation.State) error {
 	} else if want.same(held) {
 		return nil
 	}
+
 	if found.ahead(s) {
 		want.untidy = true // an operator has added a new token, but has not reloaded the plane yet
 	} else if err := m.write(want); err != nil {
 		m.Log.Error("cannot write the gate token", "error", err.Error())
 		want.untidy = true
 	}
+
 	m.Hold(want)
 	return nil
 }
@@ -216,6 +232,7 @@ func (m SharedSetting) Prove(ctx context.Context, retired int64) error {
 	if t == nil {
 		return nil
 	}
+
 	// First check that the current token is accepted. Otherwise, an outage in which the plane rejects every
 	// token would pass this test.
 	if good, ok := m.Value(); ok {
@@ -227,6 +244,7 @@ func (m SharedSetting) Prove(ctx context.Context, retired int64) error {
 			return fmt.Errorf("gate token version %d was unexpectedly rejected", good.Version)
 		}
 	}
+
 	refused, err := m.Present(ctx, t.value.Reveal())
 	if err != nil {
 		return err
@@ -234,5 +252,6 @@ func (m SharedSetting) Prove(ctx context.Context, retired int64) error {
 	if !refused {
 		return fmt.Errorf("version %d is still accepted", retired)
 	}
+
 	return nil
 }

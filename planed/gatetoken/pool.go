@@ -28,21 +28,26 @@ func FilePool(path string) Pool {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, fmt.Errorf("cannot read the plane's copy of the gate token: %w", err)
 		}
+
 		for line := range bytes.Lines(text) {
 			if v, err := wire.ParseGate(string(line)); err == nil {
 				values = append(values, v)
 			}
 		}
+
 		if !change(&values) {
 			return values, nil
 		}
+
 		text = nil
 		for _, v := range values {
 			text = append(text, v.Line()...)
 		}
+
 		if err := durable.WriteFile(path, text, 0o600); err != nil {
 			return nil, fmt.Errorf("cannot write the plane's copy of the gate token: %w", err)
 		}
+
 		return values, nil
 	}
 }
@@ -60,9 +65,11 @@ func (p Pool) exchange(ctx context.Context, s rotation.State, add []*token) (poo
 		*values = slices.DeleteFunc(*values, func(v wire.CredentialGate) bool { return isRetired(s, tokenOf(v)) })
 		return !slices.Equal(before, *values)
 	})
+
 	for _, v := range values {
 		pool = append(pool, tokenOf(v))
 	}
+
 	return pool, err
 }
 

@@ -47,12 +47,14 @@ func (l *Log) add(e Entry) {
 	if len(l.Entries) <= Limit {
 		return
 	}
+
 	counts := map[string]int{}
 	most := 0
 	for _, old := range l.Entries {
 		counts[old.Kind]++
 		most = max(most, counts[old.Kind])
 	}
+
 	i := slices.IndexFunc(l.Entries, func(old Entry) bool { return counts[old.Kind] == most })
 	l.Dropped = max(l.Dropped, l.Entries[i].At, l.Entries[i].Until)
 	l.Entries = slices.Delete(l.Entries, i, i+1)
@@ -95,10 +97,12 @@ func (l *Log) RecordPresence(p Presence) {
 	if l.AbsentSince().Unix() == at {
 		return
 	}
+
 	l.end(wire.EventAbsent, at)
 	if !p.Absent {
 		return
 	}
+
 	detail := "silent"
 	if p.Reason != "" {
 		detail = "stopped: " + p.Reason
@@ -112,6 +116,7 @@ func (l *Log) RecordStart(outage machine.Epoch, now time.Time) {
 	if outage.Alive.IsZero() {
 		return
 	}
+
 	e := Entry{Kind: wire.EventPlaneDown, At: outage.Alive.Unix(), Until: outage.Opened.Unix()}
 	for i, old := range l.Entries {
 		if e.At <= old.Until && old.At <= e.Until {
@@ -137,5 +142,6 @@ func (l *Log) Events(of wire.MachinePlace, since, now time.Time) (events []wire.
 		}
 		events = append(events, event)
 	}
+
 	return events
 }

@@ -51,13 +51,16 @@ func TestFailedUpdateIsEvent(t *testing.T) {
 	} {
 		log.RecordOrder(&o)
 	}
+
 	for range 2 {
 		log.RecordReport(Report{}, Report{failedAgent: "it kept crashing"}, time.Time{})
 	}
+
 	var got []string
 	for _, e := range log.Entries {
 		got = append(got, e.Detail)
 	}
+
 	if want := []string{"till=v2: undone", "agent: exit code 3", "agent: it kept crashing"}; !slices.Equal(got, want) {
 		t.Errorf("got %q", got)
 	}

@@ -28,6 +28,7 @@ func ReportOf(row *machine.Row) Report {
 	for _, release := range row.Told.Releases {
 		r.releases[release.Name] = release.Version
 	}
+
 	add := func(kind, detail string) { r.periods[kind] = strings.TrimPrefix(r.periods[kind]+"; "+detail, "; ") }
 	for _, b := range row.Told.Blockers {
 		switch {
@@ -39,6 +40,7 @@ func ReportOf(row *machine.Row) Report {
 			add(wire.EventBlocked, b.Code)
 		}
 	}
+
 	return r
 }
 
@@ -65,6 +67,7 @@ func (l *Log) RecordOrder(o *order.Order) {
 	case o.Terms.Kind != wire.KindUpdate:
 		return
 	}
+
 	cause := cmp.Or(o.Code, o.State)
 	if o.Code == "" && o.Exit != nil {
 		cause = fmt.Sprint("exit code ", *o.Exit)
@@ -99,6 +102,7 @@ func (l *Log) RecordReport(before, after Report, now time.Time) {
 	if before.agentFails(after) {
 		l.recordFailedAgent("agent: "+after.failedAgent, at)
 	}
+
 	names := maps.Clone(before.releases)
 	maps.Copy(names, after.releases)
 	for _, name := range slices.Sorted(maps.Keys(names)) {
@@ -106,6 +110,7 @@ func (l *Log) RecordReport(before, after Report, now time.Time) {
 			l.add(Entry{Kind: wire.EventRelease, At: at, Detail: describeVersion(name, before.releases[name], after.releases[name])})
 		}
 	}
+
 	for _, kind := range []string{wire.EventUnhealthy, wire.EventBlocked} {
 		detail := after.periods[kind]
 		if detail == before.periods[kind] {

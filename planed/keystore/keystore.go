@@ -39,18 +39,22 @@ func Open(ctx context.Context, name string) (crypto.Signer, error) {
 	if isURI(name) {
 		return open(ctx, name, false)
 	}
+
 	path := strings.TrimPrefix(name, schemeFile)
 	b, err := durable.ReadSecret(path, maxFile)
 	if err != nil {
 		return nil, err
 	}
+
 	if uri := strings.TrimSpace(string(textfile.Decode(b))); isURI(uri) && !strings.Contains(uri, "\n") {
 		return open(ctx, uri, false)
 	}
+
 	k, err := ca.DecodeKey(b)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read %s: %s", path, err)
 	}
+
 	return k, nil
 }
 
@@ -62,13 +66,16 @@ func open(ctx context.Context, uri string, create bool) (crypto.Signer, error) {
 		return nil, fault.Usagef("the PIN of a hardware token must not be in its URI").
 			WithHint("write the PIN to a private file and add it to the URI: …?module-path=…&pin-source=FILE")
 	}
+
 	k, err := fromToken(ctx, uri, create)
 	if err != nil {
 		return nil, err
 	}
+
 	pub, ok := k.Public().(*ecdsa.PublicKey)
 	if !ok || pub.Curve != elliptic.P256() {
 		return nil, errors.New("the key in the hardware token is not ECDSA P-256")
 	}
+
 	return k, nil
 }

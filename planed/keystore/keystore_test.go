@@ -15,19 +15,23 @@ func TestOpenPrivateFile(t *testing.T) { // R24
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	b, err := ca.EncodeKey(key)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	path := filepath.Join(t.TempDir(), "key")
 	if err := os.WriteFile(path, b, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, name := range []string{path, "file:" + path} {
 		if k, err := Open(t.Context(), name); err != nil || !key.PublicKey.Equal(k.Public()) {
 			t.Errorf("%s: Open: got %v, want the key in the file", name, err)
 		}
 	}
+
 	if err := os.Chmod(path, 0o644); err != nil {
 		t.Fatal(err)
 	}

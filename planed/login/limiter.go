@@ -44,6 +44,7 @@ func (l *Limiter) source(remote string) [16]byte {
 			id = p.String()
 		}
 	}
+
 	return l.keyed(id)
 }
 
@@ -76,11 +77,14 @@ func (l *Limiter) Network(remote string) [16]byte {
 func (l *Limiter) Fail(remote string) (wait time.Duration) {
 	src := l.source(remote)
 	now := l.Now()
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.window == nil {
 		l.window = map[[16]byte]*failures{}
 	}
+
 	f := l.window[src]
 	if f == nil || now.Sub(f.since) >= limitWindow {
 		if f == nil && len(l.window) >= limitSources {
@@ -89,9 +93,11 @@ func (l *Limiter) Fail(remote string) (wait time.Duration) {
 		f = &failures{since: now}
 		l.window[src] = f
 	}
+
 	if f.n++; f.n <= limitPerHost {
 		return 0
 	}
+
 	return limitWindow - now.Sub(f.since)
 }
 

@@ -176,14 +176,17 @@ func (v *Verifier) Touch(t wire.Touch, subject string) (Signed, error) {
 	if err != nil {
 		return Signed{}, err
 	}
+
 	sig, err := unarmor(t.Signature)
 	if err != nil {
 		return Signed{}, err
 	}
+
 	s, err := v.verify(t.Nonce, pub, sig, wire.NamespaceAdmit, v.each(func(url string) []byte { return wire.AdmitMessage(t.Nonce, url, subject) })...)
 	if err == nil && !s.Touched {
 		err = ErrNoTouch
 	}
+
 	return s, err
 }
 
@@ -268,13 +271,16 @@ func Signer(namespace, message, signature string) (fingerprint string, err error
 	if err != nil {
 		return "", err
 	}
+
 	pub, err := parseKey(string(ssh.MarshalAuthorizedKey(sig.PublicKey)))
 	if err != nil {
 		return "", err
 	}
+
 	if err := sshsig.Verify(strings.NewReader(message), sig, pub, sig.HashAlgorithm, namespace); err != nil {
 		return "", ErrSignature
 	}
+
 	return ssh.FingerprintSHA256(pub), nil
 }
 
@@ -300,16 +306,19 @@ func (v *Verifier) open(nonce string) (head [24]byte, expires time.Time, err err
 	if len(nonce) != base64.RawURLEncoding.EncodedLen(40) {
 		return head, expires, ErrNonce
 	}
+
 	raw, err := base64.RawURLEncoding.Strict().DecodeString(nonce)
 	if err != nil || len(raw) != 40 || !hmac.Equal(raw[24:], v.mac(raw[:24])) { // check the length again, because the decoder skips line breaks
 		return head, expires, ErrNonce
 	}
+
 	copy(head[:], raw)
 	made := time.UnixMilli(int64(binary.BigEndian.Uint64(raw)))
 	expires = made.Add(nonceLife)
 	if now := v.Now(); !now.Before(expires) || made.After(now.Add(time.Minute)) {
 		return head, expires, ErrNonce
 	}
+
 	return head, expires, nil
 }
 
@@ -318,20 +327,24 @@ func (v *Verifier) open(nonce string) (head [24]byte, expires time.Time, err err
 func (v *Verifier) Use(s Signed) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	of, use := v.used[s.Fingerprint], s.use()
 	if _, ok := of[use]; ok {
 		return ErrNonce
 	}
+
 	if len(of) >= maxUsed {
 		of.expire(v.Now())
 		if len(of) >= maxUsed {
 			return ErrFull
 		}
 	}
+
 	if of == nil {
 		of = uses{}
 		v.used[s.Fingerprint] = of
 	}
+
 	of[use] = s.expires.UnixMilli()
 	return nil
 }
@@ -370,10 +383,12 @@ func parseKey(s string) (ssh.PublicKey, error) {
 	if len(s) > maxKey {
 		return nil, ErrKey
 	}
+
 	pub, _, options, rest, err := ssh.ParseAuthorizedKey([]byte(s))
 	if err != nil || len(options) > 0 || len(bytes.TrimSpace(rest)) > 0 {
 		return nil, ErrKey
 	}
+
 	switch pub.Type() {
 	case ssh.KeyAlgoED25519, ssh.KeyAlgoECDSA256, ssh.KeyAlgoECDSA384, ssh.KeyAlgoECDSA521,
 		ssh.KeyAlgoSKED25519, ssh.KeyAlgoSKECDSA256:
@@ -383,5 +398,6 @@ func parseKey(s string) (ssh.PublicKey, error) {
 			return pub, nil
 		}
 	}
+
 	return nil, ErrKey
 }

@@ -83,14 +83,17 @@ func keys(t *testing.T) map[string]ssh.Signer {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ec, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	rs, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return map[string]ssh.Signer{"ed25519": signerOf(t, ed), "ecdsa": signerOf(t, ec), "rsa": signerOf(t, rs), "sk-ed25519": touchKey{ed}}
 }
 
@@ -129,6 +132,7 @@ func TestSignatureWorksForOneNoncePlaneAndPurpose(t *testing.T) { // R37
 			t.Errorf("%s: %v, want %v", name, err, c.want)
 		}
 	}
+
 	// The refused attempts did not use up the nonce.
 	if err := take(v, good); err != nil {
 		t.Fatal(err)
@@ -136,6 +140,7 @@ func TestSignatureWorksForOneNoncePlaneAndPurpose(t *testing.T) { // R37
 	if err := take(v, good); !errors.Is(err, ErrNonce) {
 		t.Fatal("a nonce was used twice:", err)
 	}
+
 	late := request(t, key, v.Challenge().Nonce, plane, wire.NamespaceLogin)
 	*now = now.Add(nonceLife)
 	if _, err := v.Verify(late); !errors.Is(err, ErrNonce) {
@@ -160,23 +165,28 @@ func TestUsedNoncesAreCountedPerKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range max(maxUsed, 100_000) { // one signature can transfer 100,000 machines, and each of them uses the nonce once
 		busy.path = fmt.Sprint(i)
 		if err := v.Use(busy); err != nil {
 			t.Fatalf("Use failed: %v, %v", i, err)
 		}
 	}
+
 	busy.path = "one more"
 	if err := v.Use(busy); !errors.Is(err, ErrFull) {
 		t.Fatal("the table of a key has no limit:", err)
 	}
+
 	if err := take(v, request(t, of["ecdsa"], v.Challenge().Nonce, plane, wire.NamespaceLogin)); err != nil {
 		t.Fatal("another key is locked out:", err)
 	}
+
 	*now = now.Add(nonceLife)
 	if err := v.Use(busy); err != nil {
 		t.Fatal("expired nonces count:", err)
 	}
+
 	v.Sweep()
 	if len(v.used) != 0 {
 		t.Fatal("expired nonces are kept")
@@ -204,20 +214,24 @@ func TestLimiterForgetsSources(t *testing.T) { // R18
 			t.Fatal("limited too early:", i, wait)
 		}
 	}
+
 	if wait := l.Fail("192.0.2.1:9"); wait != limitWindow {
 		t.Fatalf(`Fail("192.0.2.1:9"): got %v, want %v`, wait, limitWindow)
 	}
 	if wait := l.Fail("192.0.2.2:1"); wait != 0 {
 		t.Fatal("another source is limited:", wait)
 	}
+
 	now = now.Add(limitWindow)
 	l.Sweep()
 	if len(l.window) != 0 {
 		t.Fatal("a source is kept for longer than its window")
 	}
+
 	for i := range 3 * limitSources {
 		l.Fail(fmt.Sprintf("10.%d.%d.%d:1", i>>16, i>>8&255, i&255))
 	}
+
 	if len(l.window) > limitSources {
 		t.Fatalf("got %v, want at most %v", len(l.window), limitSources)
 	}
@@ -227,6 +241,7 @@ func FuzzVerify(f *testing.F) {
 	f.Add(strings.Repeat("\n", 54), "", "")
 	f.Add("nonce", "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA",
 		"-----BEGIN SSH SIGNATURE-----\nAAAA\n-----END SSH SIGNATURE-----\n")
+
 	f.Fuzz(func(t *testing.T, nonce, key, sig string) {
 		v, _ := newVerifier()
 		if nonce == "fresh" {

@@ -20,12 +20,14 @@ func TestSignatureWorksForOneProtocol(t *testing.T) { // R37
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	hard := touchKey{priv} // admissions need a security key, and logins and changes accept one too
 	soft := signerOf(t, priv)
 	const subject = "a machine"
 	change := wire.ChangeOf("POST", wire.PathTokens, []byte("{}"))
 	namespaces := []string{wire.NamespaceLogin, wire.NamespaceAdmit, wire.NamespaceOrder, wire.NamespaceArtifact, wire.NamespaceMaterial, wire.NamespaceChange,
 		"file", "git", "", "fleet-login", "fleet-login@v2"}
+
 	protocols := map[string]struct {
 		own    string
 		key    ssh.Signer
@@ -66,6 +68,7 @@ func TestSignatureWorksForOneProtocol(t *testing.T) { // R37
 				return err
 			}},
 	}
+
 	for to, p := range protocols {
 		for _, namespace := range namespaces {
 			for from, other := range protocols {
@@ -75,6 +78,7 @@ func TestSignatureWorksForOneProtocol(t *testing.T) { // R37
 				if err != nil {
 					continue // an empty namespace cannot be signed
 				}
+
 				key := string(ssh.MarshalAuthorizedKey(p.key.PublicKey()))
 				err = p.accept(v, nonce, key, armored)
 				if want := namespace == p.own && from == to; (err == nil) != want {

@@ -22,6 +22,7 @@ func TestTouchRequiresSecurityKeyAndPresence(t *testing.T) { // R8
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		touch := wire.Touch{Nonce: nonce, PublicKey: keyOf(key.PublicKey()).Authorized, Signature: string(signature)}
 		if _, err := v.Touch(touch, "web"); !errors.Is(err, want) {
 			t.Errorf("%s: got %v, want %v", key.PublicKey().Type(), err, want)
@@ -30,6 +31,7 @@ func TestTouchRequiresSecurityKeyAndPresence(t *testing.T) { // R8
 			t.Error("a signature without the presence flag counts as touched")
 		}
 	}
+
 	if touched(signerOf(t, fixedKey).PublicKey(), &ssh.Signature{Rest: []byte{1, 0, 0, 0, 0}}) {
 		t.Error("an ordinary key can claim a touch")
 	}
@@ -40,6 +42,7 @@ func TestSignerVerifiesMessageAndPurpose(t *testing.T) { // R37
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for c, want := range map[[2]string]error{
 		{wire.NamespaceMaterial, "text"}: nil,
 		{wire.NamespaceMaterial, "test"}: ErrSignature,
@@ -79,6 +82,7 @@ func TestLimiterKeepsKeyedHashForTenMinutes(t *testing.T) { // R18
 	if l.source(source) == new(Limiter).source(source) {
 		t.Error("two limiters compute the same hash")
 	}
+
 	for _, want := range []int{1, 0} {
 		now = now.Add(5 * time.Minute)
 		l.Sweep()

@@ -55,15 +55,18 @@ func (r *Row) Join(by Proof, generation int64, digest secret.Digest, j Joining, 
 	if by.Judge(&r.Credential) != machinecred.Current || r.Advance.expired(now) {
 		return Rotated{Standing: machinecred.Unknown}, nil, nil
 	}
+
 	did.Standing = machinecred.Current
 	did.Staged, err = r.Credential.Rotate(generation, digest)
 	if err != nil {
 		return did, nil, err
 	}
+
 	did.Joined = true
 	if !did.Staged {
 		return did, nil, nil
 	}
+
 	did.Changed = true
 	r.Installation = j.Installation
 	r.Advance.SealedAudienceKey = j.SealedAudienceKey

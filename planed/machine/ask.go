@@ -31,6 +31,7 @@ func (r *Row) Ask(by By, w Wish, now time.Time) ([]audit.Event, error) {
 	if err := r.manages(by); err != nil {
 		return nil, err
 	}
+
 	var at *time.Time
 	var replaces bool
 	switch w.Kind {
@@ -43,9 +44,11 @@ func (r *Row) Ask(by By, w Wish, now time.Time) ([]audit.Event, error) {
 	default:
 		return nil, ErrNoKind
 	}
+
 	if !at.IsZero() && !replaces {
 		return nil, nil
 	}
+
 	if w.Kind == wire.RequestRotate && w.OlderThan > 0 {
 		// If IssuedAt is in the future, the clock was changed. The age of the credential is then unknown, so
 		// treat it as old.
@@ -56,6 +59,7 @@ func (r *Row) Ask(by By, w Wish, now time.Time) ([]audit.Event, error) {
 			return nil, ErrCloneSuspected
 		}
 	}
+
 	// The machine sends this time back to identify the request, so it is truncated
 	// to the precision of times in JSON.
 	v := now.UTC().Truncate(time.Millisecond)
@@ -64,19 +68,23 @@ func (r *Row) Ask(by By, w Wish, now time.Time) ([]audit.Event, error) {
 	if earliest := r.IssuedAt.UTC().Truncate(time.Millisecond).Add(time.Millisecond); w.Kind == wire.RequestRotate && v.Before(earliest) {
 		v = earliest
 	}
+
 	// Timestamps identify requests, so a replacement must have a later timestamp than the pending request.
 	if before := at.Add(time.Millisecond); !at.IsZero() && v.Before(before) {
 		v = before
 	}
+
 	*at = v
 	if w.Kind == wire.RequestLogs {
 		r.Asked.LogLines = w.Lines
 	}
+
 	detail := map[string]string{"kind": w.Kind}
 	if w.Kind == wire.RequestRotate && w.CredentialKind != machinecred.NoKind {
 		r.Credential.Wish(w.CredentialKind)
 		detail["rung"] = KindName(w.CredentialKind)
 	}
+
 	return r.events(now, by.Actor, "machine.request", detail), nil
 }
 
@@ -97,14 +105,17 @@ func (r *Row) Revive(by By, v Revival, now time.Time) ([]audit.Event, error) {
 		r.CloneSuspected = true
 		events = r.events(now, by.Actor, "machine.clone_suspected", nil)
 	}
+
 	if v.Rotated {
 		r.RevivedAt = now.UTC()
 		events = append(events, r.event(now, by.Actor, "credential.revive", nil))
 	}
+
 	if r.CloneSuspected {
 		r.Credential.Wish(cmp.Or(v.Kind, r.Credential.Keys.Toward))
 		return events, nil
 	}
+
 	asked, err := r.Ask(by, Wish{Kind: wire.RequestRotate, CredentialKind: v.Kind}, now)
 	return append(events, asked...), err
 }

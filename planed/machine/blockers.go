@@ -15,16 +15,19 @@ func (r *Row) allBlockers() []wire.Blocker {
 			Detail: "a host is using an outdated credential for this machine; its disk was restored or copied",
 			Remedy: "restore the newer credential files in the agent's data directory, or delete the machine and install it again"})
 	}
+
 	if since := r.Told.NoMTLSSince; !since.IsZero() {
 		all = append(all, wire.Blocker{Code: wire.ConcernMTLS, Severity: wire.SeverityWarn, Since: wire.TimeOf(since),
 			Detail: "the machine reached the plane's main port, but cannot connect to the port for mutual TLS",
 			Remedy: "open that port in the firewall, or run fleet rotate MACHINE --kind bearer"})
 	}
+
 	if since := r.RevivedAt; !since.IsZero() {
 		all = append(all, wire.Blocker{Code: wire.ConcernRevived, Severity: wire.SeverityWarn, Since: wire.TimeOf(since),
 			Detail: "restoring the plane from a backup undid a rotation, so the old credential is valid again",
 			Remedy: "run fleet rotate MACHINE --wait"})
 	}
+
 	return all
 }
 

@@ -37,21 +37,25 @@ func (r *Row) Certify(c Certification) (did Rotated, ev []audit.Event, err error
 	if c.Switch != nil {
 		return r.stageSwitch(c)
 	}
+
 	keys := r.Credential.Keys
 	var changed bool
 	did.Standing, changed, err = r.Credential.Certify(c.Bearer, c.Presented, c.Key)
 	if err != nil || (did.Standing != machinecred.Current && did.Standing != machinecred.Next) {
 		return did, nil, err
 	}
+
 	if did.Standing == machinecred.Next {
 		r.noteIssued(c.At)
 		r.StagedAt = time.Time{}
 		ev = r.promoted(c.At)
 	}
+
 	if r.Credential.Keys != keys {
 		did.Staged = true
 		ev = append(ev, r.event(c.At, r.actor(), "credential.certify", nil))
 	}
+
 	noted := c.Unreachable && r.noteUnreachable(c.At)
 	did.Changed = changed || noted || !r.CertifiedTo.Equal(c.Until)
 	did.SwitchAsked = r.switchAsked()

@@ -29,9 +29,11 @@ func facts(reported map[string]string) map[string]string {
 		}
 		kept[key] = value
 	}
+
 	if len(kept) == 0 {
 		return nil
 	}
+
 	return kept
 }
 

@@ -41,10 +41,12 @@ func TestOneMachineIsNotSuspectedAsClone(t *testing.T) { // R28
 		a := agent{run: w.next("r")}
 		snapshot := a
 		var late *agent
+
 		steps := []string{"check", "check", "check", "lost", "restart", "snapshot", "revert"}
 		if rapid.Bool().Draw(t, "late") {
 			steps = []string{"check", "check", "check", "lost", "restart", "delay", "arrive"}
 		}
+
 		for range rapid.IntRange(1, 60).Draw(t, "steps") {
 			switch rapid.SampledFrom(steps).Draw(t, "step") {
 			case "check":
@@ -85,14 +87,17 @@ func TestCloneIsDetectedWithinThreeChecks(t *testing.T) { // R28
 		for range rapid.IntRange(1, 10).Draw(t, "checks before") {
 			w.check(&a, rapid.IntRange(0, 9).Draw(t, "lost") == 0)
 		}
+
 		b := a
 		if rapid.Bool().Draw(t, "disk alone") {
 			b = agent{run: w.next("r")}
 		}
+
 		first, second := &a, &b
 		if rapid.Bool().Draw(t, "copy first") {
 			first, second = second, first
 		}
+
 		for range 3 {
 			if w.check(first, false) || w.check(second, false) {
 				return

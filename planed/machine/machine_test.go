@@ -72,6 +72,7 @@ func TestOutageOfPlaneMakesNoMachineAbsent(t *testing.T) { // R9, R19
 			t.Errorf("%s: %s, want %s", c.name, got, c.want)
 		}
 	}
+
 	if got, _ := p.Presence(t0, t0.Add(3*time.Minute), Epoch{Opened: t0.Add(-time.Hour)}); got != wire.Absent {
 		t.Error("a new store must not make a machine present:", got)
 	}
@@ -84,15 +85,18 @@ func TestLifecycleIsStoppedOnlyAfterCheckThatSaysSo(t *testing.T) { // R12
 	if got := state(t0); got != wire.LifecycleNever {
 		t.Errorf("state(t0): got %v, want wire.LifecycleNever", got)
 	}
+
 	hear(t, r, d, 1, t0, body(wire.SaidRunning))
 	if got := state(t0.Add(time.Minute)); got != wire.LifecycleRunning {
 		t.Errorf("state: got %v, want wire.LifecycleRunning", got)
 	}
+
 	v := r.View(p, e, t0.Add(time.Hour))
 	if v.Lifecycle.State != wire.LifecycleUnknown || *v.Lifecycle.Said != wire.SaidRunning ||
 		!v.Lifecycle.Since.Equal(t0.Add(2*time.Minute)) || v.Presence != wire.Absent {
 		t.Errorf("View: got %+v, want an unknown state for an absent machine that last reported running", v.Lifecycle)
 	}
+
 	stop := body(wire.SaidStopping)
 	reason := wire.ReasonUpdate
 	stop.Lifecycle.Reason = &reason
@@ -102,10 +106,12 @@ func TestLifecycleIsStoppedOnlyAfterCheckThatSaysSo(t *testing.T) { // R12
 			t.Errorf(`View: got %+v, want Lifecycle.State = wire.LifecycleStopped, *v.Lifecycle.Reason = "update" and Accepting = false`, v.Lifecycle)
 		}
 	}
+
 	hear(t, r, d, 3, t0.Add(49*time.Hour), body(wire.SaidRunning))
 	if got := state(t0.Add(49 * time.Hour)); got != wire.LifecycleRunning {
 		t.Errorf("state: got %v, want wire.LifecycleRunning", got)
 	}
+
 	odd := "whatever\x1b[2J"
 	stop.Lifecycle.Reason = &odd
 	hear(t, r, d, 4, t0.Add(50*time.Hour), stop)
@@ -121,21 +127,25 @@ func TestCheckWithoutReadinessKeepsBlockers(t *testing.T) { // R15
 	if v := r.View(p, e, t0); v.Readiness.State != wire.ReadinessUnknown || v.Accepting {
 		t.Errorf("View(p, e, t0): got %+v, want Readiness.State = wire.ReadinessUnknown and Accepting = false", v.Readiness)
 	}
+
 	hear(t, r, d, 2, t0.Add(time.Second), body(wire.SaidRunning, wire.Blocker{Code: "disk_floor"}, wire.Blocker{Code: "clock_skew", Severity: "warn"}))
 	hear(t, r, d, 3, t0.Add(2*time.Second), wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidRunning}})
 	if v := r.View(p, e, t0.Add(3*time.Second)); v.Readiness.State != wire.Blocked ||
 		len(v.Readiness.Blockers) != 2 || !v.Readiness.At.Equal(t0.Add(time.Second)) {
 		t.Errorf("View: got %+v, want both blockers kept with their time", v.Readiness)
 	}
+
 	hear(t, r, d, 4, t0.Add(9*time.Second),
 		body(wire.SaidRunning, wire.Blocker{Code: "clock_skew", Severity: "warn"}, wire.Blocker{Code: "memory_floor", Severity: "warn"}))
 	v := r.View(p, e, t0.Add(9*time.Second))
 	if v.Readiness.State != wire.Ready || !v.Accepting {
 		t.Errorf("View: got %+v, want Readiness.State = wire.Ready and Accepting = true", v.Readiness)
 	}
+
 	if s := v.Readiness.Blockers; !s[0].Since.Equal(t0.Add(time.Second)) || !s[1].Since.Equal(t0.Add(9*time.Second)) {
 		t.Errorf("since: %+v", s)
 	}
+
 	hear(t, r, d, 5, t0.Add(10*time.Second), body(wire.SaidRunning))
 	if v := r.View(p, e, t0.Add(10*time.Second)); v.Readiness.State != wire.Ready || len(v.Readiness.Blockers) != 0 || v.Readiness.Blockers == nil {
 		t.Errorf("View: got %+v, want Readiness.State = wire.Ready, no Readiness.Blockers and Readiness.Blockers set", v.Readiness)
@@ -152,6 +162,7 @@ func TestAgentsOwnBlockerBeforeProbesKeepsOthers(t *testing.T) { // R15
 	if v := r.View(p, e, t0.Add(time.Second)).Readiness; v.State != wire.Blocked || len(v.Blockers) != 2 || !v.At.Equal(t0) {
 		t.Errorf("readiness: got %+v, want both blockers and the original time", v)
 	}
+
 	own.Readiness = nil // the listener works again, so agentd reports no blocker
 	hear(t, r, d, 3, t0.Add(2*time.Second), own)
 	if v := r.View(p, e, t0.Add(2*time.Second)).Readiness; v.State != wire.Blocked || len(v.Blockers) != 1 || v.Blockers[0].Code != "disk_floor" {
@@ -169,6 +180,7 @@ func TestReportedTextIsCleaned(t *testing.T) { // R13, R18
 			Remedy: "ask 192.0.2.9:22 now",
 		})
 	}
+
 	b.Version = strings.Repeat("9", 1000)
 	b.Boot = "fe80::1%eth0"
 	hear(t, r, d, 1, t0, b)
@@ -176,6 +188,7 @@ func TestReportedTextIsCleaned(t *testing.T) { // R13, R18
 		t.Errorf(`got %d, %d, Told.Boot %q; want len(r.Told.Blockers) = %v, len(r.Told.Version) = %v and Told.Boot = "[address]"`,
 			len(r.Told.Blockers), len(r.Told.Version), r.Told.Boot, maxBlockers, maxWord)
 	}
+
 	x := r.Told.Blockers[0]
 	if x.Code != "odd_code_" || strings.ContainsAny(x.Detail, "\x1b\n") || len([]rune(x.Detail)) > maxText ||
 		strings.Contains(x.Remedy, "192.0.2.9") || x.Severity != wire.SeverityBlock {

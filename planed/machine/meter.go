@@ -38,15 +38,18 @@ func (m *Meter) Take(p Price, gap time.Duration, now time.Time) (wait time.Durat
 	if gap <= 0 {
 		return 0
 	}
+
 	at, unit := now.UnixMicro(), max(1, gap.Microseconds()/4)
 	last := at + int64(credit)*unit
 	if m.full > last { // the clock was set back; do not penalize the machine for that
 		m.full = at
 	}
+
 	full := max(m.full, at) + int64(p)*unit
 	if full > last {
 		return time.Duration(full-last) * time.Microsecond
 	}
+
 	m.full = full
 	return 0
 }

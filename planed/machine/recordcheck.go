@@ -77,28 +77,34 @@ func (r *Row) RecordCheck(c CheckIn, body *wire.CheckBody) Heard {
 	if standing != machinecred.Current && standing != machinecred.Next {
 		return h
 	}
+
 	if c.Two && !r.CloneSuspected {
 		r.CloneSuspected, h.Changed = true, true
 		h.Events = append(h.Events, r.event(c.At, r.actor(), "machine.clone_suspected", nil))
 	}
+
 	if c.Late {
 		return h
 	}
+
 	same := r.Told.Instance == c.Mark.Instance && r.Told.Digest == c.Digest && r.Told.Said != ""
 	if r.Told.Instance != c.Mark.Instance {
 		r.Told.Stale = !r.Told.ProbedAt.IsZero() // after agentd restarts, the machine is not ready until it probes again (R15)
 	}
+
 	r.Told.Instance, r.Told.Seq = c.Mark.Instance, c.Mark.Seq
 	r.LastCheck = c.At
 	if r.Gate != c.Gate {
 		r.Gate, h.Changed = c.Gate, true
 	}
+
 	if wanted := r.wantedInterval(); r.Told.Interval != wanted {
 		r.Told.Interval, h.Changed = wanted, true
 	}
 	if same {
 		return h
 	}
+
 	h.Changed = true
 	r.Told.Digest = c.Digest
 	r.Told.BehindSince = time.Time{}
@@ -106,11 +112,13 @@ func (r *Row) RecordCheck(c CheckIn, body *wire.CheckBody) Heard {
 	r.Versions = versionsOf(body.Have)
 	before := r.Told
 	r.copyReport(c, body)
+
 	h.Events = append(h.Events, r.changesSince(&before, c.At)...)
 	r.answer(body.Echo)
 	if ev := r.adoptName(body.Name, c.At); ev != nil {
 		h.Events = append(h.Events, *ev)
 	}
+
 	return h
 }
 
@@ -128,9 +136,11 @@ func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 			reason = stopReason(*b.Lifecycle.Reason)
 		}
 	}
+
 	if said != t.Said || reason != t.Reason {
 		t.Since = now
 	}
+
 	t.Said, t.Reason = said, reason
 	if Word(b.Boot) != t.Boot { // two copies of a disk also count alike
 		t.Forgot = b.Boots != 0 && b.Boots == t.Boots && !r.CloneSuspected
@@ -138,6 +148,7 @@ func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 	if b.Boots != 0 {
 		t.Boots = b.Boots
 	}
+
 	t.Boot, t.Proxy = Word(b.Boot), b.Proxy
 	t.Version, t.OS, t.Arch, t.CheckURL = Word(b.Version), Word(b.OS), Word(b.Arch), text(b.CheckURL, c.OwnURL)
 	if b.Scope != "" {
@@ -146,6 +157,7 @@ func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 	if b.ServiceManager != "" {
 		t.ServiceManager = Word(b.ServiceManager)
 	}
+
 	t.Capacity, t.Answers = capacity(b.Capacity), answers(b.Answers)
 	t.tellSigners(b)
 	t.Releases = releases(b.Releases)
@@ -154,6 +166,7 @@ func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 	if b.Facts != nil || b.Capacity != nil { // agentd collects both together, and an agent that knows no facts sends only its capacity
 		t.Facts = facts(b.Facts)
 	}
+
 	// Until its probes have run, agentd can report only the blockers that it detects directly. b.Own lists
 	// their codes. Update just those blockers and keep the rest (R15).
 	if len(b.Own) > 0 {
@@ -171,6 +184,7 @@ func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 		t.Blockers = blockers(t.Blockers, b.Readiness.Blockers, now, c.OwnURL)
 		t.ProbedAt, t.Stale = now, false
 	}
+
 	if reason == wire.ReasonUninstall { // the agent drains itself first, and no later check could clear a blocker
 		t.Blockers = nil
 	}
@@ -212,9 +226,11 @@ func blockers(old, found []wire.Blocker, now time.Time, ownURL func(string) bool
 	for _, b := range old {
 		since[b.Identity()] = b.Since
 	}
+
 	if len(found) > maxBlockers {
 		found = found[:maxBlockers]
 	}
+
 	set := make([]wire.Blocker, 0, len(found))
 	for _, f := range found {
 		b := wire.Blocker{Code: Code(f.Code), Severity: f.Severity, Detail: text(f.Detail, ownURL), Remedy: text(f.Remedy, ownURL), Since: wire.TimeOf(now)}
@@ -226,6 +242,7 @@ func blockers(old, found []wire.Blocker, now time.Time, ownURL func(string) bool
 		}
 		set = append(set, b)
 	}
+
 	return set
 }
 
@@ -236,9 +253,11 @@ func (r *Row) answer(echo wire.Requests) {
 			*at = time.Time{}
 		}
 	}
+
 	if echo.Logs != nil {
 		r.AnswerLogs(*echo.Logs)
 	}
+
 	clear(&r.Asked.Probe, echo.Probe)
 	// Keep the request pending until the machine uses the requested credential kind. Older versions of agentd
 	// ignore the kind and only rotate their secret.
@@ -274,6 +293,7 @@ func suggestedName(host string) string {
 	if len(host) > 255 || redact.LooksLikeAddress(host) {
 		return ""
 	}
+
 	b := make([]byte, 0, len(host))
 	for i := 0; i < len(host) && host[i] != '.'; i++ {
 		c := host[i]
@@ -286,6 +306,7 @@ func suggestedName(host string) string {
 		}
 		b = append(b, c)
 	}
+
 	name := trimEdge(string(b))
 	if len(name) > 63 {
 		name = trimEdge(name[:63])
@@ -293,6 +314,7 @@ func suggestedName(host string) string {
 	if name == "localhost" || redact.LooksLikeAddress(name) || wire.CheckName(name) != nil {
 		return ""
 	}
+
 	return name
 }
 
@@ -321,6 +343,7 @@ func clean(s string, limit int, ownURL func(string) bool) string {
 		}
 		return c
 	}, s)
+
 	// Replace addresses after removing control characters and before cutting off the
 	// text. Otherwise, an address could be missed.
 	s = redactExcept(s, ownURL)
@@ -331,6 +354,7 @@ func clean(s string, limit int, ownURL func(string) bool) string {
 		}
 		n++
 	}
+
 	return s
 }
 
@@ -345,20 +369,24 @@ func redactExcept(s string, ownURL func(string) bool) string {
 		if i < 0 {
 			break
 		}
+
 		start := from + i
 		end := len(rest)
 		if n := strings.IndexAny(rest[start+len(scheme):], "/ \"'(),;<>"); n >= 0 {
 			end = start + len(scheme) + n
 		}
+
 		own := strings.TrimRight(rest[start:end], ".:") // drop trailing punctuation
 		if !ownURL(own) {
 			from = start + len(scheme)
 			continue
 		}
+
 		b.WriteString(redact.Addresses(rest[:start]))
 		b.WriteString(own)
 		rest, from = rest[start+len(own):], 0
 	}
+
 	b.WriteString(redact.Addresses(rest))
 	return b.String()
 }
@@ -369,6 +397,7 @@ func Code(s string) string {
 	if len(s) > maxWord {
 		s = s[:maxWord]
 	}
+
 	b := []byte(s)
 	for i, c := range b {
 		switch {
@@ -379,9 +408,11 @@ func Code(s string) string {
 			b[i] = '_'
 		}
 	}
+
 	if s = redact.Addresses(string(b)); s == "" || s != string(b) {
 		return "unnamed"
 	}
+
 	return s
 }
 

@@ -265,11 +265,13 @@ func New(id string, a Admission, now time.Time) (*Row, []audit.Event) {
 		Credential:   machinecred.Make(a.Credential),
 		IssuedAt:     now,
 	}
+
 	r.adorn(a)
 	detail := map[string]string{"owner": r.Owner, "name": r.Name}
 	if r.Advance.Unused() {
 		detail["expires_at"] = r.Advance.ExpiresAt.Format(time.RFC3339)
 	}
+
 	return r, r.events(now, a.By.Actor, "machine.admit", detail)
 }
 
@@ -280,10 +282,12 @@ func (r *Row) Admit(a Admission, now time.Time) (machinecred.Admission, []audit.
 	if outcome != machinecred.Replaced {
 		return outcome, nil, nil
 	}
+
 	if err := r.manages(a.By); err != nil {
 		r.Credential = before
 		return 0, nil, err
 	}
+
 	r.IssuedAt, r.StagedAt, r.CloneSuspected = now, time.Time{}, false
 	r.adorn(a)
 	return outcome, r.events(now, a.By.Actor, "machine.readmit", map[string]string{"owner": r.Owner, "name": r.Name}), nil
@@ -300,6 +304,7 @@ func (r *Row) adorn(a Admission) {
 	if a.Scope != "" {
 		r.Told.Scope = a.Scope
 	}
+
 	if a.ServiceManager != "" {
 		r.Told.ServiceManager = a.ServiceManager
 	}
@@ -323,10 +328,12 @@ func (r *Row) Label(by By, set map[string]string, remove []string, now time.Time
 	if err := r.manages(by); err != nil {
 		return nil, err
 	}
+
 	labels := maps.Clone(r.Labels)
 	if labels == nil {
 		labels = map[string]string{}
 	}
+
 	detail := map[string]string{}
 	for _, k := range remove {
 		if _, ok := labels[k]; ok {
@@ -334,18 +341,21 @@ func (r *Row) Label(by By, set map[string]string, remove []string, now time.Time
 			detail["remove."+k] = ""
 		}
 	}
+
 	for k, v := range set {
 		if old, ok := labels[k]; !ok || old != v {
 			labels[k] = v
 			detail["set."+k] = v
 		}
 	}
+
 	if len(labels) > naming.MaxLabels {
 		return nil, naming.ErrTooManyLabels
 	}
 	if len(detail) == 0 {
 		return nil, nil
 	}
+
 	r.setLabels(labels)
 	return r.events(now, by.Actor, "machine.label", detail), nil
 }
@@ -394,6 +404,7 @@ func (r *Row) Delete(by By, now time.Time) ([]audit.Event, error) {
 	if err := r.manages(by); err != nil {
 		return nil, err
 	}
+
 	r.Credential.Delete()
 	r.Deleted = &Deleted{At: now, By: by.Actor}
 	r.Installation = secret.Digest{}
@@ -468,15 +479,18 @@ func (r *Row) Use(p Proof, now time.Time) (s machinecred.Standing, ev []audit.Ev
 	if r.Advance.refuses(p.Judge(&r.Credential), now) {
 		return machinecred.Unknown, nil, false
 	}
+
 	was := r.Credential.Keys.Mtls
 	use := r.Credential.Use
 	if p.Key {
 		use = r.Credential.UseKey
 	}
+
 	s, changed = use(p.Digest)
 	if s != machinecred.Next {
 		return s, nil, changed
 	}
+
 	r.noteIssued(now)
 	r.Advance.ExpiresAt = time.Time{}
 	if p.Key {
@@ -485,6 +499,7 @@ func (r *Row) Use(p Proof, now time.Time) (s machinecred.Standing, ev []audit.Ev
 		r.StagedAt = time.Time{}
 		ev = r.promoted(now)
 	}
+
 	if is := r.Credential.Keys.Mtls; is != was {
 		kind := machinecred.Bearer
 		if is {
@@ -494,6 +509,7 @@ func (r *Row) Use(p Proof, now time.Time) (s machinecred.Standing, ev []audit.Ev
 		}
 		ev = append(ev, r.event(now, r.actor(), "credential.rung", map[string]string{"to": KindName(kind)}))
 	}
+
 	return s, ev, true
 }
 

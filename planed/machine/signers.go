@@ -24,6 +24,7 @@ func (t *Told) tellSigners(b *wire.CheckBody) {
 		}
 		return
 	}
+
 	t.Signers = reported
 	t.SignerKinds = nil
 	if b.SignerKinds != nil {
@@ -77,12 +78,14 @@ func (r *Row) ReportedSigners() *wire.MachineSigners {
 	for _, key := range t.Signers {
 		report.Signers = append(report.Signers, wire.ReportedSigner{Fingerprint: key, Kind: t.SignerKinds.Of(key)})
 	}
+
 	if t.SignerKinds != nil {
 		report.Incomplete = t.SignerKinds.Incomplete
 		report.Until = t.SignerKinds.Until
 		report.Team = t.SignerKinds.Team
 		return report
 	}
+
 	unread := len(t.Signers) == 0 && t.ProbedAt.IsZero()
 	report.Incomplete = unread || len(t.Signers) == wire.MaxReportedSigners || slices.ContainsFunc(t.Blockers, isSignersUnreadable)
 	return report
@@ -114,11 +117,13 @@ func signerChanges(before, after *Told) map[string]string {
 			changes["changed"] = append(changes["changed"], key+" ("+string(is)+")")
 		}
 	}
+
 	for _, key := range before.Signers {
 		if !slices.Contains(after.Signers, key) {
 			changes["removed"] = append(changes["removed"], key)
 		}
 	}
+
 	detail := map[string]string{}
 	for name, keys := range changes {
 		detail[name] = strings.Join(keys[:min(len(keys), maxAuditedSigners)], ", ")
@@ -126,5 +131,6 @@ func signerChanges(before, after *Told) map[string]string {
 			detail[name] += " and " + itoa(int64(more)) + " more"
 		}
 	}
+
 	return detail
 }

@@ -15,6 +15,7 @@ func TestChangesOfSignersAndVersionAreAudited(t *testing.T) {
 	if !r.ReportedSigners().Incomplete {
 		t.Error("a machine without a check seems to have no signers")
 	}
+
 	for i, step := range []struct {
 		name, version  string
 		signers        []string
@@ -38,12 +39,14 @@ func TestChangesOfSignersAndVersionAreAudited(t *testing.T) {
 		if step.unprobed {
 			check.Readiness = nil
 		}
+
 		events := ""
 		for _, e := range hear(t, r, credential, uint64(i+1), t0, check).Events {
 			if e.Action == "machine.update" || e.Action == "machine.signers" {
 				events += short.Replace(fmt.Sprint(e.Action, " ", e.Detail))
 			}
 		}
+
 		reported := r.ReportedSigners()
 		report := short.Replace(fmt.Sprint(reported.Signers, reported.Incomplete))
 		if events != step.events || report != step.report {

@@ -29,6 +29,7 @@ func (r *Row) Traits() (t Traits) {
 	} else if r.Told.Said != "" {
 		t |= saidRunning
 	}
+
 	if slices.ContainsFunc(r.Told.Blockers, func(b wire.Blocker) bool { return b.Severity == wire.SeverityBlock }) {
 		t |= hasBlocker
 	}
@@ -38,6 +39,7 @@ func (r *Row) Traits() (t Traits) {
 	if r.CloneSuspected {
 		t |= suspected
 	}
+
 	return t
 }
 
@@ -58,11 +60,13 @@ func (t Traits) State(presence string) State {
 	case t&saidRunning != 0:
 		s.Lifecycle = wire.LifecycleRunning
 	}
+
 	if t&hasBlocker != 0 {
 		s.Readiness = wire.Blocked
 	} else if t&probed != 0 {
 		s.Readiness = wire.Ready
 	}
+
 	s.Accepting = !s.CloneSuspected && presence == wire.Present && s.Lifecycle == wire.LifecycleRunning && s.Readiness == wire.Ready
 	return s
 }

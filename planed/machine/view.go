@@ -33,20 +33,24 @@ func (r *Row) View(p Policy, e Epoch, now time.Time) wire.Machine {
 		Facts:    r.Told.Facts,
 		Releases: r.Told.Releases,
 	}
+
 	if r.Credential.Keys.Mtls {
 		m.Credential.Kind, m.Credential.ExpiresAt = wire.KindMTLS, wire.TimeOf(r.CertifiedTo)
 	}
 	if to := KindName(r.Credential.Keys.Toward); to != "" && m.Requests.Rotate != nil {
 		m.Requests.RotateKind = &to
 	}
+
 	m.Admission = r.Advance.view(now)
 	if m.Labels == nil {
 		m.Labels = map[string]string{}
 	}
+
 	if m.LastCheck != nil {
 		age := max(0, now.Sub(r.LastCheck).Round(time.Millisecond).Seconds())
 		m.LastCheckAgeS = &age
 	}
+
 	var absentSince time.Time
 	m.Presence, absentSince = p.Presence(r.LastCheck, now, e)
 	state := r.Traits().State(m.Presence)
@@ -61,6 +65,7 @@ func (r *Row) lifecycle(state string, absentSince time.Time) wire.MachineLifecyc
 	if state == wire.LifecycleNever {
 		return l
 	}
+
 	l.Said, l.Since = new(r.Told.Said), wire.TimeOf(r.Told.Since)
 	switch {
 	case state == wire.LifecycleStopped && r.Told.Reason != "":
@@ -68,5 +73,6 @@ func (r *Row) lifecycle(state string, absentSince time.Time) wire.MachineLifecyc
 	case state == wire.LifecycleUnknown:
 		l.Since = wire.TimeOf(absentSince)
 	}
+
 	return l
 }

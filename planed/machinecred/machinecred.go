@@ -194,6 +194,7 @@ func (r *Row) Rotate(generation int64, digest secret.Digest) (changed bool, err 
 	if digest.IsZero() {
 		return false, ErrNoDigest
 	}
+
 	// Use Match instead of ==, because it compares digests in constant time.
 	switch i := secret.Match(digest, r.Current, r.Next, r.Superseded[0], r.Superseded[1]); {
 	case i == 0 && generation == r.Generation, i == 1 && generation == r.Generation+1:
@@ -203,6 +204,7 @@ func (r *Row) Rotate(generation int64, digest secret.Digest) (changed bool, err 
 	case generation != r.Generation+1:
 		return false, ErrGeneration
 	}
+
 	r.Next = digest
 	return true, nil
 }

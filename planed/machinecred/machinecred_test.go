@@ -53,6 +53,7 @@ func TestMachineIsNeverLockedOutWithBearer(t *testing.T) { // R20, R21
 			}
 			return st
 		}
+
 		getIn := func(t *rapid.T) {
 			for _, s := range m.order() {
 				if st := present(s, true); st == Current || st == Next {
@@ -67,17 +68,21 @@ func TestMachineIsNeverLockedOutWithBearer(t *testing.T) { // R20, R21
 					return
 				}
 			}
+
 			t.Fatalf("locked out: row %+v", row)
 		}
+
 		t.Repeat(map[string]func(*rapid.T){
 			"rotate": func(t *rapid.T) {
 				if m.next.Empty() {
 					m.next = secret.New("fm_")
 				}
+
 				st := present(m.current, true)
 				if st != Current {
 					return // m.current is not the row's current secret; getIn finds the one that is accepted
 				}
+
 				gen, d := row.Generation+1, m.next.Digest()
 				if rapid.Bool().Draw(t, "request lost") {
 					late = append(late, struct {
@@ -86,6 +91,7 @@ func TestMachineIsNeverLockedOutWithBearer(t *testing.T) { // R20, R21
 					}{m.current.Digest(), d, gen})
 					return
 				}
+
 				if _, err := row.Rotate(gen, d); err != nil {
 					t.Fatalf("rotate: %v", err)
 				}
@@ -141,6 +147,7 @@ func TestRowMatchesModel(t *testing.T) { // R20
 		secrets := []secret.Text{secret.New("fm_")} // by generation, from 1; the last one is the staged or the current one
 		row := Make(secrets[0].Digest())
 		current, staged, deleted := 1, false, false
+
 		want := func(gen int) Standing {
 			switch {
 			case gen > len(secrets), gen < current-Kept:
@@ -154,16 +161,19 @@ func TestRowMatchesModel(t *testing.T) { // R20
 			}
 			return Behind
 		}
+
 		t.Repeat(map[string]func(*rapid.T){
 			"rotate": func(t *rapid.T) {
 				if deleted {
 					return
 				}
+
 				s := secret.New("fm_")
 				changed, err := row.Rotate(int64(current+1), s.Digest())
 				if !changed || err != nil {
 					t.Fatalf("Rotate: got changed %v, error %v; want changed = true and no error", changed, err)
 				}
+
 				if staged {
 					secrets[len(secrets)-1] = s
 				} else {
@@ -189,6 +199,7 @@ func TestRowMatchesModel(t *testing.T) { // R20
 				if changed == (before == row) {
 					t.Fatal("changed is wrong")
 				}
+
 				if st == Next {
 					current, staged = current+1, false
 				}
@@ -217,13 +228,16 @@ func TestAdmitKeepsProvenCredential(t *testing.T) { // R6, R23
 	if got := row.Admit(a); got != Same {
 		t.Errorf("Admit: got %v, want %v", got, Same)
 	}
+
 	if got := row.Admit(b); got != Replaced || row.Judge(a) != Unknown || row.Judge(b) != Current || row.Generation != 1 {
 		t.Errorf("Admit: got %v, row %v; want the credential replaced at generation 1", got, row)
 	}
+
 	row.Use(b)
 	if got := row.Admit(c); got != Living || row.Judge(c) != Unknown {
 		t.Errorf("Admit: got %v, row %v; want the proven credential kept", got, row)
 	}
+
 	if got := row.Admit(b); got != Same {
 		t.Errorf("Admit: got %v, want %v", got, Same)
 	}

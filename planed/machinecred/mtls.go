@@ -39,14 +39,17 @@ func (r *Row) UseKey(key secret.Digest) (s Standing, changed bool) {
 	if s != Next {
 		return s, false
 	}
+
 	k := &r.Keys
 	if !k.Key.IsZero() {
 		k.Past = k.Key
 	}
+
 	k.Key, k.Next, k.Mtls = key, secret.Digest{}, true
 	if k.Toward == MutualTLS {
 		k.Toward = NoKind
 	}
+
 	r.Proven = true
 	return s, true
 }
@@ -84,6 +87,7 @@ func (r *Row) Certify(bearer, presentedKey, key secret.Digest) (s Standing, chan
 	if s != Current && s != Next {
 		return s, false, nil
 	}
+
 	k := &r.Keys
 	switch secret.Match(key, k.Key, k.Next, k.Past) {
 	case 0, 1:
@@ -99,9 +103,11 @@ func (r *Row) Certify(bearer, presentedKey, key secret.Digest) (s Standing, chan
 		}
 		k.Next, changed = key, true
 	}
+
 	if s == Next {
 		r.promote()
 		changed = true
 	}
+
 	return s, changed, nil
 }

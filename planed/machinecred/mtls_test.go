@@ -19,6 +19,7 @@ func TestMachineIsNeverLockedOutWithMutualTLS(t *testing.T) { // R20, R27
 		bearers := []secret.Digest{first} // all secrets so far, the newest last
 		var key, next secret.Digest       // on the disk of the machine
 		has := func(d secret.Digest, of ...secret.Digest) bool { return secret.Match(d, of...) >= 0 }
+
 		current := func() secret.Digest {
 			for _, b := range bearers {
 				if has(b, r.Current) {
@@ -28,6 +29,7 @@ func TestMachineIsNeverLockedOutWithMutualTLS(t *testing.T) { // R20, R27
 			t.Fatal("the row accepts a secret that the machine does not have")
 			return secret.Digest{}
 		}
+
 		t.Repeat(map[string]func(*rapid.T){
 			"wish": func(t *rapid.T) { r.Wish(rapid.SampledFrom([]Kind{NoKind, Bearer, MutualTLS}).Draw(t, "kind")) },
 			"key": func(*rapid.T) {
@@ -89,6 +91,7 @@ func TestMachineIsNeverLockedOutWithMutualTLS(t *testing.T) { // R20, R27
 					}
 					t.Fatalf("with mutual TLS, nothing on the disk is accepted: %+v", r.Keys)
 				}
+
 				if s := r.Judge(current()); s != Current {
 					t.Fatalf("without mutual TLS, the standing of the bearer secret is %d", s)
 				}

@@ -38,6 +38,7 @@ func (n *Notifier) failedBatchOf(ctx context.Context, o *order.Order, now time.T
 	if b, read := n.batches[name]; read || name.id == "" {
 		return b, nil
 	}
+
 	doc, err := n.Store.Batch(ctx, name.submitter, name.id, asOwner, now)
 	if errors.Is(err, store.ErrNotFound) || (err == nil && doc.Size < 2) {
 		return nil, nil
@@ -45,6 +46,7 @@ func (n *Notifier) failedBatchOf(ctx context.Context, o *order.Order, now time.T
 	if err != nil {
 		return nil, err
 	}
+
 	doc.Schema = wire.SchemaBatch
 	b := &failedBatch{Batch: doc}
 	failed, _, err := n.Store.Orders(ctx, store.OrderFilter{
@@ -58,6 +60,7 @@ func (n *Notifier) failedBatchOf(ctx context.Context, o *order.Order, now time.T
 	if err != nil {
 		return nil, err
 	}
+
 	// An order that has expired has no end until the store has noticed that.
 	failed = slices.DeleteFunc(failed, func(o *order.Order) bool {
 		return o.EndedAt.IsZero() || o.Terms.Round != doc.Round || !o.WentWrong(now) || o.Terms.Resolved
@@ -67,6 +70,7 @@ func (n *Notifier) failedBatchOf(ctx context.Context, o *order.Order, now time.T
 			return cmp.Or(x.EndedAt.Compare(y.EndedAt), cmp.Compare(x.Number, y.Number))
 		})
 	}
+
 	n.batches[name] = b
 	return b, nil
 }

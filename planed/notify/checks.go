@@ -40,6 +40,7 @@ func (n *Notifier) reportChecks(ctx context.Context) error {
 			}
 		}
 	}
+
 	started := time.Now()
 	for range min(len(n.unchecked), checksPerRound) {
 		id := n.unchecked[0]
@@ -48,6 +49,7 @@ func (n *Notifier) reportChecks(ctx context.Context) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -56,10 +58,12 @@ func (n *Notifier) reportChecksOf(ctx context.Context, id string, now time.Time)
 	if n.state.Reported[id]&unhealthy == 0 {
 		return nil
 	}
+
 	doc, err := n.about(ctx, id, new(scheduled))
 	if doc == nil {
 		return err
 	}
+
 	known := n.state.Checks[id] // nil if an older planed has reported the machine
 	current := failingChecks(&doc.Machine)
 	fresh := maps.Clone(current)
@@ -67,6 +71,7 @@ func (n *Notifier) reportChecksOf(ctx context.Context, id string, now time.Time)
 		_, reported := known[detail]
 		return reported
 	})
+
 	c := condition{id, furtherCheck}
 	if known != nil && len(fresh) > 0 {
 		s := cmp.Or(n.waiting[c], &scheduled{noticed: now})
@@ -75,6 +80,7 @@ func (n *Notifier) reportChecksOf(ctx context.Context, id string, now time.Time)
 		n.waiting[c] = s
 		return nil
 	}
+
 	delete(n.waiting, c)
 	for detail, passing := range known { // a check that flaps is reported once
 		passing = cmp.Or(passing, now)
@@ -82,6 +88,7 @@ func (n *Notifier) reportChecksOf(ctx context.Context, id string, now time.Time)
 			current[detail] = passing
 		}
 	}
+
 	n.changed = n.changed || !maps.Equal(known, current)
 	n.state.Checks[id] = current
 	return nil

@@ -70,13 +70,16 @@ func (n *Notifier) findGroups(ctx context.Context, now time.Time) (map[groupKey]
 			}
 			unjudged = false
 		}
+
 		if n.waiting[c] == nil {
 			continue
 		}
+
 		why := cause{c.kind, n.begins(c), s.detail}
 		key := groupKey{why, lastQueued[condition{c.machine, c.kind.topic()}]}
 		g := cmp.Or(groups[key], new(group))
 		groups[key] = g
+
 		switch {
 		case !s.ripe.IsZero():
 			g.ripe = append(g.ripe, c)
@@ -87,6 +90,7 @@ func (n *Notifier) findGroups(ctx context.Context, now time.Time) (map[groupKey]
 			g.coming++
 		}
 	}
+
 	for key, absences := range groups {
 		if key.kind != absent || !key.begins || len(absences.ripe) == 0 {
 			continue
@@ -97,6 +101,7 @@ func (n *Notifier) findGroups(ctx context.Context, now time.Time) (map[groupKey]
 		}
 		absences.coming += late
 	}
+
 	return groups, nil
 }
 
@@ -157,6 +162,7 @@ func (n *Notifier) queueGroup(ctx context.Context, why cause, g *group, now time
 		}
 		machines.CutOff = len(present) == 0
 	}
+
 	var all []wire.MachinePlace
 	var ids []string
 	for _, c := range g.ripe {
@@ -164,6 +170,7 @@ func (n *Notifier) queueGroup(ctx context.Context, why cause, g *group, now time
 		all = append(all, wire.MachinePlace{Name: n.waiting[c].name, ID: c.machine})
 		n.markReported(c)
 	}
+
 	slices.SortFunc(all, wire.MachinePlace.Compare)
 	machines.First = slices.Clone(all[:min(len(all), wire.MaxGroupNames)])
 	event, predicate := why.describe()
@@ -171,6 +178,7 @@ func (n *Notifier) queueGroup(ctx context.Context, why cause, g *group, now time
 	if machines.CutOff {
 		summary = fmt.Sprintf("%d machines are absent and none is present: the plane seems to be cut off from the network", len(all))
 	}
+
 	n.enqueue(queued{Event: event, At: g.since, Summary: summary, Group: machines, Machines: ids, Topic: why.kind.topic()})
 	n.startQuiet(why, now)
 	return nil
@@ -182,6 +190,7 @@ func (why cause) describe() (event, predicate string) {
 	if why.detail != "" {
 		detail = " (" + why.detail + ")"
 	}
+
 	switch {
 	case why.kind == absent && why.begins:
 		return wire.NotifyManyAbsent, "are absent"
@@ -200,6 +209,7 @@ func (why cause) describe() (event, predicate string) {
 	case why.begins:
 		return wire.NotifyManyWarnings, "have the warning " + kinds[why.kind].Blocker + detail
 	}
+
 	return wire.NotifyManyRecovered, "no longer have the warning " + kinds[why.kind].Blocker
 }
 

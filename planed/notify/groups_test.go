@@ -85,10 +85,12 @@ func TestLabelAllowsSilence(t *testing.T) {
 		allow := func(id, value string) {
 			p.locked(func() { p.labels[id] = map[string]string{naming.SilenceLabel: value} })
 		}
+
 		laptops := p.kiosks(10)
 		for _, id := range laptops {
 			allow(id, "forever")
 		}
+
 		allow("web", "12h")
 		p.silence(append(laptops, "web")...)
 		p.expect(11 * time.Hour)
@@ -111,6 +113,7 @@ func TestExpiryIsReportedAheadAndWhenItHappens(t *testing.T) {
 			},
 			Tokens: func(context.Context) ([]store.Token, error) { return nil, nil },
 		}
+
 		p.start()
 		p.expect(5 * time.Hour)
 		p.expect(2*time.Hour, "the plane's certificate expires on 2000-01-01")
@@ -155,6 +158,7 @@ func TestOneCauseIsOneEvent(t *testing.T) {
 				p.locked(func() { p.checks = []string{"db", "till"} })
 				p.expect(time.Hour, fmt.Sprintf(format, "have another warning health_failing (till)"))
 			}
+
 			p.spread(0, 0, all)
 			if c.ends == "" {
 				p.expect(time.Hour)
@@ -180,6 +184,7 @@ func TestSpreadingCauseSendsFewEventsAndDelaysNoOther(t *testing.T) {
 				t.Error("an event with another cause was delayed")
 			}
 		})
+
 		time.Sleep(time.Hour)
 		p.locked(func() {
 			covered := 1
@@ -200,12 +205,14 @@ func TestExistingProgramGetsEachMachineAndBacksOffAsAWhole(t *testing.T) {
 		p.locked(func() { p.offline = true })
 		p.spread(unhealthy, 0, p.kiosks(200))
 		p.expect(13 * time.Minute)
+
 		p.locked(func() {
 			if p.attempts > 11 { // two at first, and one after each pause
 				t.Errorf("%d attempts in 13 minutes, want at most 11", p.attempts)
 			}
 			p.offline = false
 		})
+
 		time.Sleep(time.Hour)
 		p.locked(func() {
 			if len(p.sent) != 200 {

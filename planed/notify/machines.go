@@ -74,6 +74,7 @@ func (n *Notifier) compare(ctx context.Context, now time.Time) error {
 	for id := range n.state.Reported {
 		current[id] = 0
 	}
+
 	for kind, sel := range kinds {
 		sel.Policy, sel.Now = n.Policy, now
 		found, err := n.Store.FindMachines(ctx, sel, wire.MachinePlace{}, math.MaxInt)
@@ -84,9 +85,11 @@ func (n *Notifier) compare(ctx context.Context, now time.Time) error {
 			current[m.ID] |= kind
 		}
 	}
+
 	for _, m := range n.stuck {
 		current[m.ID] |= stuck
 	}
+
 	waiting := map[condition]*scheduled{}
 	for id, has := range current {
 		known := anyTrouble
@@ -107,11 +110,13 @@ func (n *Notifier) compare(ctx context.Context, now time.Time) error {
 			}
 		}
 	}
+
 	for c, s := range n.waiting {
 		if c.kind == furtherCheck && current[c.machine]&unhealthy != 0 {
 			waiting[c] = s
 		}
 	}
+
 	n.waiting = waiting
 	return nil
 }
@@ -121,10 +126,12 @@ func (n *Notifier) reportMachines(ctx context.Context) error {
 	if err := n.compare(ctx, now); err != nil {
 		return err
 	}
+
 	groups, err := n.findGroups(ctx, now)
 	if err != nil {
 		return err
 	}
+
 	for key, g := range groups {
 		switch why := key.cause; {
 		case len(g.ripe) == 0, n.waits(why, g, now):
@@ -136,6 +143,7 @@ func (n *Notifier) reportMachines(ctx context.Context) error {
 			delete(groups, key)
 		}
 	}
+
 	var singles []message
 	for key, g := range groups {
 		for _, c := range g.ripe {
@@ -145,6 +153,7 @@ func (n *Notifier) reportMachines(ctx context.Context) error {
 			}
 		}
 	}
+
 	// Events that became ripe together must have the same order in each round.
 	slices.SortFunc(singles, func(a, b message) int { return cmp.Compare(a.topic, b.topic) })
 	return n.sendWithOutbox(ctx, singles)
@@ -156,14 +165,17 @@ func (n *Notifier) reportOne(ctx context.Context, c condition, why cause, now ti
 	if s == nil {
 		return true, nil
 	}
+
 	// Judge it again, because it may have waited for a group or for another attempt.
 	if err := n.ripen(ctx, c, s, now); err != nil || s.ripe.IsZero() {
 		return true, err
 	}
+
 	doc, err := n.about(ctx, c.machine, s)
 	if doc == nil {
 		return true, err
 	}
+
 	describe(doc, cause{why.kind, why.begins, s.detail})
 	if !n.attempt(ctx, doc, s) {
 		return false, nil
@@ -171,6 +183,7 @@ func (n *Notifier) reportOne(ctx context.Context, c condition, why cause, now ti
 	if why.begins {
 		withdrawRecoveries(n.state.Outbox, c.kind.topic(), c.machine)
 	}
+
 	n.markReported(c)
 	n.startQuiet(why, now)
 	return true, nil
@@ -185,6 +198,7 @@ func (n *Notifier) markReported(c condition) {
 	if c.kind != furtherCheck && !n.waiting[c].relapse {
 		n.state.Reported[c.machine] ^= c.kind
 	}
+
 	switch checks := n.waiting[c].checks; {
 	case n.state.Reported[c.machine]&unhealthy == 0:
 		delete(n.state.Checks, c.machine)
@@ -194,9 +208,11 @@ func (n *Notifier) markReported(c condition) {
 	case c.kind == furtherCheck:
 		maps.Copy(n.state.Checks[c.machine], checks)
 	}
+
 	if n.state.Reported[c.machine] == 0 {
 		delete(n.state.Reported, c.machine)
 	}
+
 	delete(n.waiting, c)
 	n.changed = true
 }
@@ -207,6 +223,7 @@ func (n *Notifier) ripen(ctx context.Context, c condition, s *scheduled, now tim
 	if err != nil {
 		return err
 	}
+
 	begins := n.begins(c)
 	endsSilently := !begins && (c.kind == cloned || c.kind == stuck)
 	if row == nil || endsSilently {
@@ -214,6 +231,7 @@ func (n *Notifier) ripen(ctx context.Context, c condition, s *scheduled, now tim
 		n.markReported(c)
 		return nil
 	}
+
 	var wait time.Duration
 	switch m := row.View(n.Policy, n.Store.Epoch(), now); {
 	case c.kind == absent && begins:
@@ -227,11 +245,13 @@ func (n *Notifier) ripen(ctx context.Context, c condition, s *scheduled, now tim
 		s.checks = failingChecks(&m)
 		s.detail = s.checks.names()
 	}
+
 	if wait > 0 {
 		s.ripe = time.Time{}
 		s.due = now.Add(wait)
 		return nil
 	}
+
 	s.ripe = cmp.Or(s.ripe, now)
 	s.name = row.Name
 	return nil

@@ -138,17 +138,20 @@ func Open(ctx context.Context, c Config) (*Notifier, error) {
 func (n *Notifier) Run(ctx context.Context) {
 	rounds := time.NewTicker(n.Policy.MinGap())
 	defer rounds.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-rounds.C:
 		}
+
 		n.retry.beginRound()
 		n.held = map[string]hold{}
 		if n.reportOutage(ctx) || !n.onDuty(ctx) {
 			continue
 		}
+
 		if err := errors.Join(n.reportExpiring(ctx), n.reportProblems(ctx), n.findStuck(ctx), n.reportChecks(ctx),
 			n.reportMachines(ctx), n.reportSessions(ctx), n.reportOrders(ctx)); err != nil && ctx.Err() == nil {
 			n.Log.Error("cannot read the store for notifications", "error", err.Error())

@@ -123,9 +123,11 @@ func (p *plane) send(_ context.Context, doc *wire.Notification) error {
 func (p *plane) FindMachines(_ context.Context, sel store.Selection, _ wire.MachinePlace, _ int) (found []wire.MachinePlace, _ error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if sel.Blocker == machine.TermSessions && p.sessions != (wire.SessionCounts{}) {
 		return []wire.MachinePlace{{ID: "web"}}, nil
 	}
+
 	for id, t := range p.trouble {
 		if last, silent := p.last[id]; silent && sel.Now.Sub(last) > sel.Policy.Silence() {
 			t |= absent
@@ -137,19 +139,23 @@ func (p *plane) FindMachines(_ context.Context, sel store.Selection, _ wire.Mach
 			found = append(found, wire.MachinePlace{ID: id})
 		}
 	}
+
 	return found, nil
 }
 
 func (p *plane) Machine(_ context.Context, id string) (*machine.Row, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if _, ok := p.trouble[id]; !ok {
 		return nil, &store.GoneError{Deleted: &wire.Deleted{Machine: id}}
 	}
+
 	told := machine.Told{Interval: p.own, Blockers: []wire.Blocker{{Code: "disk_floor"}, {Code: "clock_skew", Severity: wire.SeverityWarn}}}
 	told.Releases = p.has
 	told.Facts = map[string]string{wire.FactSessionsWaiting: strconv.Itoa(p.sessions.Waiting), wire.FactSessionsUnread: strconv.Itoa(p.sessions.Unread)}
 	told.Facts[wire.FactSessionNotices] = strconv.Itoa(p.sessionNotices)
+
 	for _, name := range p.checks {
 		told.Blockers = append(told.Blockers, wire.Blocker{
 			Code:     wire.CodeHealthFailing,
@@ -157,9 +163,11 @@ func (p *plane) Machine(_ context.Context, id string) (*machine.Row, error) {
 			Detail:   "the health check " + name + " fails",
 		})
 	}
+
 	if p.reason != "" {
 		told.Said, told.Reason = wire.SaidStopping, p.reason
 	}
+
 	return &machine.Row{ID: id, Labels: p.labels[id], LastCheck: cmp.Or(p.last[id], time.Now()), Told: told}, nil
 }
 
@@ -174,6 +182,7 @@ func (p *plane) Orders(_ context.Context, f store.OrderFilter, _ machine.By) ([]
 func (p *plane) Audit(_ context.Context, f store.AuditFilter) (a wire.Audit, _ error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	a.Head.Seq = uint64(len(p.orders))
 	for i, o := range p.orders[f.After:] {
 		a.Entries = append(a.Entries, wire.AuditEntry{
@@ -183,6 +192,7 @@ func (p *plane) Audit(_ context.Context, f store.AuditFilter) (a wire.Audit, _ e
 			Detail:  map[string]string{"order": o.ID},
 		})
 	}
+
 	return a, nil
 }
 
@@ -211,6 +221,7 @@ func TestFlappingMachineIsReportedOnce(t *testing.T) {
 			p.set("web", absent)
 			p.expect(time.Minute)
 		}
+
 		p.set("web", 0)
 		p.expect(time.Hour, "web has returned")
 		p.set("web", absent|blocked)

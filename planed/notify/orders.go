@@ -35,10 +35,12 @@ func (n *Notifier) collectOrders(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		if len(log.Entries) == 0 {
 			n.state.Audit = min(n.state.Audit, log.Head.Seq) // a rollback shortens the log
 			return nil
 		}
+
 		for _, e := range log.Entries {
 			if e.Action == "order.end" {
 				n.state.Orders = append(n.state.Orders, endedOrder{Machine: strings.TrimPrefix(e.Subject, "machine:"), ID: e.Detail["order"]})
@@ -46,6 +48,7 @@ func (n *Notifier) collectOrders(ctx context.Context) error {
 			n.state.Audit, n.changed = e.Seq, true
 		}
 	}
+
 	return nil
 }
 
@@ -53,6 +56,7 @@ func (n *Notifier) reportOrders(ctx context.Context) error {
 	if err := n.collectOrders(ctx); err != nil {
 		return err
 	}
+
 	now := time.Now()
 	n.batches = map[batchName]*failedBatch{}
 	for i := 0; i < len(n.state.Orders) && ctx.Err() == nil && time.Since(now) <= roundLimit; {
@@ -70,6 +74,7 @@ func (n *Notifier) reportOrders(ctx context.Context) error {
 			i++
 		}
 	}
+
 	return nil
 }
 
@@ -78,13 +83,16 @@ func (n *Notifier) reportOrder(ctx context.Context, e *endedOrder, now time.Time
 	if n.isHeld([]string{e.Machine}, 0) || !n.retry.allows(&e.delivery) {
 		return false, nil
 	}
+
 	found, _, err := n.Store.Orders(ctx, store.OrderFilter{Machine: e.Machine, ID: e.ID, Failed: true, OrLacksFiles: true, Limit: 1, Now: now}, asOwner)
 	if err != nil || len(found) == 0 || !found[0].WentWrong(now) {
 		return true, err
 	}
+
 	if terms := found[0].Terms; terms.Kind == wire.KindRun && now.Sub(found[0].EndedAt).Abs() < watchRounds*n.Policy.MinGap() {
 		return false, nil
 	}
+
 	batch, err := n.failedBatchOf(ctx, found[0], now)
 	switch {
 	case err != nil:
@@ -97,11 +105,13 @@ func (n *Notifier) reportOrder(ctx context.Context, e *endedOrder, now time.Time
 	case n.gathers(batch, now):
 		return false, nil
 	}
+
 	e.noticed = found[0].EndedAt
 	doc, err := n.about(ctx, e.Machine, &e.scheduled)
 	if doc == nil {
 		return true, err
 	}
+
 	o := found[0].View(nil, doc.Machine.Name, now, n.Store.Epoch().Opened)
 	why := cmp.Or(o.Code, o.State)
 	if o.Exit != nil {
@@ -110,6 +120,7 @@ func (n *Notifier) reportOrder(ctx context.Context, e *endedOrder, now time.Time
 			why += ", " + code
 		}
 	}
+
 	doc.Event, doc.Order = wire.NotifyOrderFailed, &o
 	failure := cmp.Or(o.MachineName, o.Machine) + ": " + why
 	doc.Summary = fmt.Sprintf("order %s failed on %s", o.ID, failure)
@@ -117,5 +128,6 @@ func (n *Notifier) reportOrder(ctx context.Context, e *endedOrder, now time.Time
 		doc.Batch = &batch.Batch
 		doc.Summary = batch.summary(failure)
 	}
+
 	return n.attempt(ctx, doc, &e.scheduled), nil
 }

@@ -30,6 +30,7 @@ func (n *Notifier) reportOutage(ctx context.Context) (isDown bool) {
 		o.change = nil
 		return isDown
 	}
+
 	if o.change == nil {
 		delay := leaderAfter * n.Policy.MinGap()
 		if wasLeader := now.Sub(o.ledAt) < delay+time.Minute; isDown && !wasLeader {
@@ -37,14 +38,17 @@ func (n *Notifier) reportOutage(ctx context.Context) (isDown bool) {
 		}
 		o.change = &scheduled{noticed: now, due: now.Add(delay)}
 	}
+
 	doc := &wire.Notification{Schema: wire.SchemaNotification, Event: wire.NotifyProblem, At: wire.Time{Time: o.change.noticed}, Plane: n.URL(),
 		Kind: outageKind, Summary: "a replica of the plane cannot use its database, and rejects all machines and users"}
 	if !isDown {
 		doc.Event, doc.Summary = wire.NotifyResolved, "resolved: "+doc.Summary
 	}
+
 	if !now.Before(o.change.due) && n.retry.allows(&o.change.delivery) && n.send(ctx, doc, o.change) {
 		o.reported = isDown
 		o.change = nil
 	}
+
 	return isDown
 }

@@ -54,6 +54,7 @@ func (q *queued) concerns() (subjects []string, topic trouble) {
 	case q.Kind != "":
 		return []string{q.Kind}, anyTrouble
 	}
+
 	return []string{q.Event}, 0
 }
 
@@ -78,6 +79,7 @@ func (n *Notifier) sendQueued(ctx context.Context, index int) (done bool) {
 	if !n.attempt(ctx, doc, &q.scheduled) {
 		return false
 	}
+
 	wasDropped := n.retry.failedInThisRound(&q.delivery)
 	if q.Event == wire.NotifyProblem && wasDropped { // a problem that lasts is queued again
 		maps.DeleteFunc(n.state.Problems, func(_, summary string) bool { return summary == q.Summary })
@@ -85,6 +87,7 @@ func (n *Notifier) sendQueued(ctx context.Context, index int) (done bool) {
 	if !q.isRecovery() {
 		withdrawRecoveries(n.state.Outbox[:index], q.Topic, q.Machines...)
 	}
+
 	q.done = true
 	n.changed = true
 	return true
@@ -107,10 +110,12 @@ func (n *Notifier) reportExpiring(ctx context.Context) error {
 	if now.Sub(n.expiryRead) < expiryEvery*n.Policy.MinGap() {
 		return nil
 	}
+
 	soon, err := n.Expiry.Soon(ctx, asOwner, now)
 	if err != nil {
 		return err
 	}
+
 	n.expiryRead = now
 	var warned []wire.Expiry
 	for _, e := range soon {
@@ -123,6 +128,7 @@ func (n *Notifier) reportExpiring(ctx context.Context) error {
 		}
 		warned = append(warned, e)
 	}
+
 	n.changed = n.changed || len(warned) != len(n.state.Warned)
 	n.state.Warned = warned
 	return nil

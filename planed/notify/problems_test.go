@@ -22,6 +22,7 @@ func TestProblemOfServerIsReportedOnceAndResolved(t *testing.T) {
 		p.expect(time.Minute, summary)
 		p.stop()
 		p.start()
+
 		for range 5 {
 			p.setFacts(wire.Overview{LowDisk: &wire.LowDisk{FreeBytes: 8 << 20}})
 			p.expect(5 * time.Minute)

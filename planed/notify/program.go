@@ -53,8 +53,10 @@ func (p Program) Send(ctx context.Context, doc *wire.Notification) error {
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeoutCause(ctx, programTimeout, fmt.Errorf("it did not exit within %s", programTimeout))
 	defer cancel()
+
 	var stderr firstBytes
 	cmd := exec.CommandContext(ctx, string(p))
 	cmd.Stdin, cmd.Stderr = bytes.NewReader(append(input, '\n')), &stderr
@@ -62,6 +64,7 @@ func (p Program) Send(ctx context.Context, doc *wire.Notification) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = time.Second // a child in the background can keep standard error open
+
 	switch err = cmd.Run(); {
 	case err == nil, errors.Is(err, exec.ErrWaitDelay):
 		return nil
@@ -70,6 +73,7 @@ func (p Program) Send(ctx context.Context, doc *wire.Notification) error {
 	case len(stderr) > 0:
 		return fmt.Errorf("%w: %s", err, printable.Line(strings.TrimSpace(string(stderr))))
 	}
+
 	return err
 }
 

@@ -37,8 +37,10 @@ func TestHangingProgramIsKilledWithItsChildren(t *testing.T) {
 	if err := syscall.Mkfifo(string(p)+".fifo", 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+
 	done := make(chan error, 1)
 	go func() { done <- p.Send(ctx, &wire.Notification{}) }()
 	child, err := os.Open(string(p) + ".fifo")
@@ -46,6 +48,7 @@ func TestHangingProgramIsKilledWithItsChildren(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer child.Close()
+
 	cancel()
 	io.Copy(io.Discard, child) // returns when the child has ended
 	if err := <-done; !errors.Is(err, context.Canceled) {

@@ -39,6 +39,7 @@ func TestLastMessageAboutEachMachineIsTrue(t *testing.T) {
 				if seed%4 != 0 {
 					p.restartGrouped()
 				}
+
 				machines := p.kiosks(minWave + 1)
 				for range 3 {
 					for range 15 {
@@ -86,6 +87,7 @@ func (p *plane) checkBeliefs() {
 		if doc.Group != nil {
 			machines = doc.Group.First
 		}
+
 		claim := claims[doc.Event]
 		for _, m := range machines {
 			c := condition{m.ID, claim.kind}
@@ -108,6 +110,7 @@ func (p *plane) checkBeliefs() {
 			believed[m.ID] ^= claim.kind
 		}
 	}
+
 	for id, actual := range p.trouble {
 		if actual == absent { // nothing else is known about an absent machine
 			believed[id] &= absent

@@ -89,11 +89,13 @@ func (t *retryTimer) noteFailure(d *delivery, round time.Duration) {
 	if hasFired || !isNew { // the pause follows the last retry, so that retries that time out leave room for other messages
 		t.until = now.Add(t.pause)
 	}
+
 	if isNew {
 		d.firstFailure = now
 		t.newFailures++
 		t.probed = true
 	}
+
 	t.failures++
 	d.lastFailure = t.failures
 	d.failures++

@@ -56,6 +56,7 @@ func (n *Notifier) sendInOrder(ctx context.Context, messages []message) error {
 		}
 		n.holdBehind(m)
 	}
+
 	return nil
 }
 
@@ -101,6 +102,7 @@ func (n *Notifier) send(ctx context.Context, doc *wire.Notification, s *schedule
 		n.retry.noteSuccess()
 		return err == nil
 	}
+
 	n.failure.Store(new(redact.Addresses(err.Error())))
 	n.retry.noteFailure(&s.delivery, n.Policy.MinGap())
 	log := n.Log.With("event", doc.Event, "machine", doc.Machine.ID, "error", n.Failure())
@@ -108,6 +110,7 @@ func (n *Notifier) send(ctx context.Context, doc *wire.Notification, s *schedule
 		log.Error("the notification program failed too often; dropping the event")
 		return true
 	}
+
 	log.Warn("the notification program failed", "retry_in", time.Until(n.retry.until).Round(time.Second).String())
 	return false
 }

@@ -23,10 +23,12 @@ func (n *Notifier) reportSessions(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	current := map[string]bool{}
 	for _, m := range found {
 		current[m.ID] = true
 	}
+
 	for id := range n.state.Sessions {
 		if !current[id] {
 			delete(n.state.Sessions, id)
@@ -34,16 +36,19 @@ func (n *Notifier) reportSessions(ctx context.Context) error {
 			n.changed = true
 		}
 	}
+
 	for id, s := range n.sessionsDue {
 		if !current[id] && now.After(s.due) {
 			delete(n.sessionsDue, id)
 		}
 	}
+
 	for id := range current { // in random order, so that the time limit starves no machine
 		if err := n.reportSessionsOf(ctx, id, now); err != nil || time.Since(now) > roundLimit {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -52,10 +57,12 @@ func (n *Notifier) reportSessionsOf(ctx context.Context, id string, now time.Tim
 	if s.failures == 0 {
 		s.noticed = now
 	}
+
 	doc, err := n.about(ctx, id, s)
 	if doc == nil {
 		return err
 	}
+
 	counts := wire.SessionCountsOf(doc.Machine.Facts)
 	reported := n.state.Sessions[id]
 	settled := wire.SessionCounts{Waiting: min(counts.Waiting, reported.Waiting), Unread: min(counts.Unread, reported.Unread)}
@@ -71,10 +78,12 @@ func (n *Notifier) reportSessionsOf(ctx context.Context, id string, now time.Tim
 		}
 		n.sessionsDue[id] = s
 	}
+
 	if settled != reported || settledNotices != n.state.SessionNotices[id] {
 		n.state.Sessions[id] = settled
 		n.state.SessionNotices[id] = settledNotices
 		n.changed = true
 	}
+
 	return nil
 }

@@ -40,6 +40,7 @@ func (n *Notifier) onDuty(ctx context.Context) bool {
 	if n.Duty == nil {
 		return true
 	}
+
 	term := n.Duty.Hold(ctx)
 	if term != 0 && term != n.term {
 		if n.term = term; n.load(ctx) != nil {
@@ -48,12 +49,14 @@ func (n *Notifier) onDuty(ctx context.Context) bool {
 		}
 		n.Log.Info("this replica is now responsible for sending notifications")
 	}
+
 	if term == 0 {
 		n.failure.Store(nil) // only the leader can clear it by sending
 	}
 	if term != 0 {
 		n.outage.ledAt = time.Now()
 	}
+
 	return term != 0
 }
 
@@ -68,6 +71,7 @@ func (n *Notifier) load(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	n.stuckRead = time.Time{}
 	n.state = state{}
 	n.waiting = map[condition]*scheduled{}
@@ -84,6 +88,7 @@ func (n *Notifier) load(ctx context.Context) error {
 		}
 		n.state, n.changed = state{Audit: last.Seq}, true
 	}
+
 	if n.state.Reported == nil {
 		n.state.Reported = map[string]trouble{}
 	}
@@ -93,13 +98,16 @@ func (n *Notifier) load(ctx context.Context) error {
 	if n.state.Sessions == nil {
 		n.state.Sessions = map[string]wire.SessionCounts{}
 	}
+
 	if n.state.SessionNotices == nil {
 		n.state.SessionNotices = map[string]uint64{}
 	}
+
 	n.sessionsDue = map[string]*scheduled{}
 	if n.state.Problems == nil {
 		n.state.Problems = map[string]string{}
 	}
+
 	n.state.Audit = min(n.state.Audit, last.Seq) // a restore shortens the audit log
 	n.save()
 	return nil
@@ -110,6 +118,7 @@ func (n *Notifier) save() {
 	if !n.changed {
 		return
 	}
+
 	b, err := json.Marshal(n.state)
 	if err == nil && n.Duty != nil {
 		if err = n.Duty.Save(context.Background(), n.term, b); err == nil { // must also work during shutdown
@@ -118,6 +127,7 @@ func (n *Notifier) save() {
 	} else if err == nil {
 		err = durable.WriteFile(n.File, b, 0o600)
 	}
+
 	if n.changed = err != nil; n.changed {
 		n.Log.Warn("cannot record which notifications were sent", "error", err.Error())
 	}

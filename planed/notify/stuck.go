@@ -20,15 +20,18 @@ func (n *Notifier) findStuck(ctx context.Context) error {
 	if now.Sub(n.stuckRead) < stuckEvery*n.Policy.MinGap() {
 		return nil
 	}
+
 	survey := attention.Survey{Orders: n.Store, Policy: n.Policy, By: asOwner, Now: now}
 	machines, err := survey.Stuck(ctx)
 	if err != nil {
 		return err
 	}
+
 	batches, err := survey.PausedBatches(ctx)
 	if err != nil {
 		return err
 	}
+
 	n.stuckRead = now
 	n.stuck = machines
 	var paused []string
@@ -45,6 +48,7 @@ func (n *Notifier) findStuck(ctx context.Context) error {
 		}
 		paused = append(paused, name)
 	}
+
 	n.changed = n.changed || len(paused) != len(n.state.Paused)
 	n.state.Paused = paused
 	return nil

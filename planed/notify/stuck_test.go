@@ -39,6 +39,7 @@ func TestPausedBatchIsReportedOncePerPause(t *testing.T) {
 			p.batch.State = wire.BatchPaused
 			p.batch.Counts.Silent = 1
 		})
+
 		p.expect(time.Minute, summary)
 		p.stop()
 		p.start()

@@ -16,6 +16,7 @@ func TestWebhook(t *testing.T) {
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Skip("curl is not installed (Debian: package curl)")
 	}
+
 	type message struct{ Text, Content, Event, Query, Plain string }
 	got := make(chan message, 10)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -35,15 +36,18 @@ func TestWebhook(t *testing.T) {
 		}
 	}))
 	defer server.Close()
+
 	send := func(path string) error {
 		t.Setenv("NOTIFY_URL", server.URL+path)
 		return Program("../../contrib/notify/webhook.sh").Send(t.Context(), &wire.Notification{Event: wire.NotifyAbsent, Summary: `"web\1" is absent`})
 	}
+
 	for path, want := range map[string]string{"/moved": "redirect (302)", "/broken": "status 500"} {
 		if err := send(path); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want an error with %q", path, err, want)
 		}
 	}
+
 	const text = `fleet: "web\1" is absent`
 	for format, want := range map[string]message{
 		"":      {Text: text, Content: text, Event: wire.NotifyAbsent, Query: "a[1-2]={x,y}"},

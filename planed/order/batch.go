@@ -154,9 +154,11 @@ func (b *Batch) Add(o *Order, s *wire.BatchSubmission, replaces bool, by machine
 		b.beginRound(s.Round)
 		events = append(events, b.event(o.SubmittedAt, by.Actor, "batch.retry"))
 	}
+
 	if !replaces {
 		b.Machines++
 	}
+
 	b.Size = max(b.Size, s.Size, b.Machines)
 	o.Terms.Batch = b.ID
 	o.Terms.BatchNumber = b.Number
@@ -176,6 +178,7 @@ func (b *Batch) beginRound(round int) {
 	for i, p := range b.ClaimedOrders {
 		b.ClaimedOrders[i].SilentBeforeRound = p.SilentBeforeRound || p.SilentAt != 0
 	}
+
 	b.Holds = slices.DeleteFunc(b.Holds, func(h Hold) bool { return h.SilentAt != 0 })
 	for i := range b.Holds {
 		b.Holds[i].Succeeded, b.Holds[i].Failed = false, false
@@ -205,12 +208,14 @@ func (b *Batch) Note(o *Order, now time.Time) []audit.Event {
 	case !o.Terms.Open && !o.Ended():
 		b.Open++
 	}
+
 	o.Terms.Open = !o.Ended()
 	b.Result = nil
 	b.Worked = b.Worked || (b.Release != nil && o.Succeeded())
 	if !slices.Contains(b.Owners, o.Owner) {
 		b.Owners = append(b.Owners, o.Owner)
 	}
+
 	i := b.place(o.Number)
 	if o.WithMachine() {
 		if i < 0 && b.paces() {
@@ -218,17 +223,20 @@ func (b *Batch) Note(o *Order, now time.Time) []audit.Event {
 		}
 		return nil
 	}
+
 	silentBeforeRound := i >= 0 && b.ClaimedOrders[i].SilentBeforeRound
 	b.free(o.Number)
 	if silentBeforeRound || !b.paces() {
 		return nil
 	}
+
 	failed := b.Failed
 	events := b.count(o, now)
 	if o.Ended() && o.Terms.Return != (Return{}) {
 		b.Holds = append(b.Holds, Hold{Number: o.Number, Machine: o.Machine, EndedAt: o.EndedAt, Return: o.Terms.Return,
 			Succeeded: o.Succeeded(), Failed: b.Failed > failed})
 	}
+
 	return events
 }
 
@@ -325,6 +333,7 @@ func (b *Batch) Listen(renewed func(number uint64) time.Time, now, opened time.T
 		if !p.overdue(now) {
 			continue
 		}
+
 		was := p.SilentAt
 		last := renewed(p.Number)
 		if p.SilentAt != 0 && last.UnixMilli() >= p.SilentAt {
@@ -333,8 +342,10 @@ func (b *Batch) Listen(renewed func(number uint64) time.Time, now, opened time.T
 		if p.SilentAt == 0 && now.Sub(Later(last, opened)) > Lease {
 			p.SilentAt = now.UnixMilli()
 		}
+
 		changed = changed || p.SilentAt != was
 	}
+
 	return changed
 }
 
@@ -357,6 +368,7 @@ func (b *Batch) Gate() string {
 			silent++
 		}
 	}
+
 	for _, h := range b.Holds {
 		switch {
 		case h.SilentAt == 0:
@@ -365,6 +377,7 @@ func (b *Batch) Gate() string {
 			silent++
 		}
 	}
+
 	pacing, proven := b.Pacing, b.proven()
 	switch {
 	case b.tooMany(b.Failed + silent):
@@ -376,6 +389,7 @@ func (b *Batch) Gate() string {
 	case pacing.Parallel == 0 && pacing.MaxFailed > 0 && occupied+silent+b.Failed >= max(pacing.Canary, pacing.MaxFailed+proven):
 		return wire.OrderWaitsPlace
 	}
+
 	return ""
 }
 

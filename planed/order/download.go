@@ -11,12 +11,14 @@ func (o *Order) RecordDownload(r *wire.OrderReport) (changed bool) {
 	if r.Download == nil || !o.downloads() {
 		return false
 	}
+
 	d := *r.Download
 	d.SizeBytes = max(d.SizeBytes, 0)
 	d.ReceivedBytes = min(max(d.ReceivedBytes, 0), d.SizeBytes)
 	if d.Stuck != "" {
 		d.Stuck = machine.Code(d.Stuck)
 	}
+
 	changed = d != o.Terms.Download
 	o.Terms.Download = d
 	return changed

@@ -62,16 +62,19 @@ func nextInLine(queue []Entry, c Claim, now time.Time) *Entry {
 func (l *Lines) join(e *Entry, now time.Time) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.sweep(now)
 	line := l.due[e.Terms.BatchNumber]
 	if line == nil {
 		line = map[uint64]time.Time{}
 		l.due[e.Terms.BatchNumber] = line
 	}
+
 	delete(line, e.Number)
 	if len(line) >= lineDepth*e.Seats {
 		return Every
 	}
+
 	wait := max(Soon, Soon*time.Duration(len(line)+1)/time.Duration(e.Seats))
 	line[e.Number] = now.Add(wait)
 	return wait
@@ -93,6 +96,7 @@ func (l *Lines) sweep(now time.Time) {
 	if now.Sub(l.swept).Abs() < Soon {
 		return
 	}
+
 	l.swept = now
 	for batch, line := range l.due {
 		maps.DeleteFunc(line, func(_ uint64, due time.Time) bool { return now.Sub(due) > Soon || due.Sub(now) > time.Minute })

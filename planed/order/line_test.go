@@ -17,11 +17,13 @@ func simulate(machines, parallel int, work, spread time.Duration) (took time.Dur
 		number     uint64
 		check, ask time.Duration
 	}
+
 	random := rand.New(rand.NewPCG(1, 2))
 	var waiting []*box
 	for i := range machines {
 		waiting = append(waiting, &box{uint64(i + 1), time.Duration(random.Int64N(int64(spread))), Every})
 	}
+
 	var lines Lines
 	var ends []time.Duration
 	seats := (&Batch{Pacing: wire.Pacing{Parallel: parallel}}).Seats()
@@ -36,16 +38,19 @@ func simulate(machines, parallel int, work, spread time.Duration) (took time.Dur
 			default:
 				return false
 			}
+
 			if len(ends) < parallel {
 				ends = append(ends, took+work)
 				lines.Leave(&Order{Number: b.number})
 				return true
 			}
+
 			queue := []Entry{{Number: b.number, Gate: wire.OrderWaitsPlace, FreesPlaceSoon: true, Seats: seats, ExpiresAt: now.Add(time.Hour)}}
 			b.ask = took + lines.Join(queue, Claim{}, now.Add(took))
 			return false
 		})
 	}
+
 	return took, invited
 }
 
@@ -82,6 +87,7 @@ func TestLineForgetsMachinesThatStopAsking(t *testing.T) {
 			t.Fatalf("machine %d must wait for %s", number, wait)
 		}
 	}
+
 	if wait := join(999, wire.OrderWaitsPlace, now); wait != Every {
 		t.Errorf("a full line invites a machine after %s", wait)
 	}

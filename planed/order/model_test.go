@@ -37,6 +37,7 @@ func (m *model) request(faults bool, handle func()) bool {
 		handle()
 		return true
 	}
+
 	switch rapid.IntRange(0, 9).Draw(m.T, "fault") {
 	case 0: // the request was lost, and possibly arrives later
 		m.late = append(m.late, handle)
@@ -47,6 +48,7 @@ func (m *model) request(faults bool, handle func()) bool {
 	case 2:
 		m.late = append(m.late, handle)
 	}
+
 	handle()
 	return true
 }
@@ -66,6 +68,7 @@ func (m *model) claim(have []string) *Order {
 			queue = append(queue, o.Entry())
 		}
 	}
+
 	for {
 		i := Next(queue, Claim{Have: have, Idle: len(have) == 0}, m.now)
 		if i < 0 {
@@ -98,12 +101,14 @@ func (m *model) exchange(faults bool) {
 			m.journal[id] += "!"
 		}
 	}
+
 	var have []string
 	for id, state := range m.journal {
 		if !strings.HasSuffix(state, "!") {
 			have = append(have, id)
 		}
 	}
+
 	var got *Order
 	var claims int64
 	if !m.request(faults, func() {
@@ -113,10 +118,12 @@ func (m *model) exchange(faults bool) {
 	}) || got == nil {
 		return
 	}
+
 	id, mood := got.ID, 9
 	if faults {
 		mood = rapid.IntRange(0, 4).Draw(m.T, "mood")
 	}
+
 	switch state := m.journal[id]; {
 	case state != "":
 		m.note("the machine gets %s again", id)
@@ -147,6 +154,7 @@ func TestPlaneAndMachineAgreeOnEveryOrder(t *testing.T) { // R38
 				}
 			}
 		}
+
 		for range rapid.IntRange(1, 40).Draw(rt, "steps") {
 			m.now = m.now.Add(time.Minute)
 			switch rapid.IntRange(0, 7).Draw(rt, "step") {
@@ -174,14 +182,17 @@ func TestPlaneAndMachineAgreeOnEveryOrder(t *testing.T) { // R38
 				m.exchange(true)
 			}
 		}
+
 		for _, late := range m.late {
 			late()
 		}
+
 		for range 3 * (len(m.orders) + 1) { // each exchange hands out at most one order
 			m.now = m.now.Add(time.Minute)
 			finish()
 			m.exchange(false)
 		}
+
 		for _, o := range m.orders {
 			if started := m.journal[o.ID] != ""; !o.Ended() || started != (o.State == wire.OrderDone) {
 				rt.Fatalf("%s is %s for the plane and %q for the machine\n%s", o.ID, o.State, m.journal[o.ID], strings.Join(m.events, "\n"))

@@ -123,6 +123,7 @@ func Next(queue []Entry, c Claim, now time.Time) int {
 			if !e.isDelayed(c, now) && !used.blocks(e) {
 				return i
 			}
+
 			yieldsTurn := c.Refuses(e) && wire.IsVendorCode(c.Holds)
 			if e.inLine(now) && !yieldsTurn {
 				used.workspaces[e.WorkspaceDigest] = true
@@ -130,6 +131,7 @@ func Next(queue []Entry, c Claim, now time.Time) int {
 			}
 		}
 	}
+
 	return -1
 }
 
@@ -156,6 +158,7 @@ func occupancyOf(queue []Entry, c Claim, now time.Time) occupancy {
 	for _, d := range c.Busy {
 		used.workspaces[d] = true
 	}
+
 	for i := range queue {
 		e := &queue[i]
 		if e.Claimed && e.inLine(now) {
@@ -164,12 +167,14 @@ func occupancyOf(queue []Entry, c Claim, now time.Time) occupancy {
 		if !e.Claimed || c.Lacks(e) || e.Terms.Relay {
 			continue
 		}
+
 		used.orders = true
 		used.exclusive = used.exclusive || e.excludesOrders()
 		if e.inLine(now) {
 			used.workspaces[e.WorkspaceDigest] = true
 		}
 	}
+
 	return used
 }
 

@@ -23,9 +23,11 @@ func ruledQueue(list string) []Entry {
 				e.Terms.Kind = kind
 			}
 		}
+
 		if slices.Contains(words, "release") {
 			e.Terms.Release = &wire.ReleaseMark{Name: "till", Version: "v1", Number: 1}
 		}
+
 		e.Small = slices.Contains(words, "small")
 		e.FreesPlaceSoon = !slices.Contains(words, "slow")
 		if slices.Contains(words, "tonight") {
@@ -38,6 +40,7 @@ func ruledQueue(list string) []Entry {
 			e.Gate = wire.OrderWaitsSilent
 		}
 	}
+
 	return all
 }
 
@@ -121,15 +124,18 @@ func TestGuardSurvivesStorage(t *testing.T) {
 	o := example(1)
 	o.Terms.NeedsBatches = true
 	o.RetryAt = now.Add(time.Second)
+
 	stored := o.Stored()
 	if stored.RetryAt.Before(now.AddDate(1000, 0, 0)) {
 		t.Errorf("a planed without batches would hand out the order at %s", stored.RetryAt)
 	}
+
 	var e Entry
 	b, _ := o.Entry().MarshalBinary()
 	if err := e.UnmarshalBinary(b); err != nil || !e.Hidden {
 		t.Fatalf("UnmarshalBinary: got %+v, error %v; want Hidden = true and no error", e, err)
 	}
+
 	e.Attach(stored.Terms)
 	stored.Attach(stored.Terms)
 	if !stored.RetryAt.Equal(o.RetryAt) || !e.RetryAt.Equal(o.RetryAt) {

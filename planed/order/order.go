@@ -75,6 +75,7 @@ func New(s *wire.OrderSubmission, by machine.By, owner string, now time.Time) *O
 	terms.Window.Daily = s.Window
 	terms.Basis = s.Basis
 	terms.NeedsBatches = s.InTurn || s.Repair || !s.NotBefore.IsZero() || !s.Window.IsZero()
+
 	return &Order{
 		Terms:           terms,
 		Machine:         s.Machine,
@@ -108,12 +109,14 @@ func (o *Order) event(now time.Time, actor, action, code string) audit.Event {
 	if o.Terms.Actor != "" && o.Terms.Actor != actor {
 		detail["submitted_by"] = o.Terms.Actor
 	}
+
 	if o.Terms.Relay {
 		detail["kind"] = wire.RelayVerb
 	}
 	if code != "" {
 		detail["code"] = code
 	}
+
 	return audit.Event{At: now, Actor: actor, Action: action, Subject: "machine:" + o.Machine, Detail: detail}
 }
 
@@ -242,6 +245,7 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 	if o.final() || late {
 		return false, nil
 	}
+
 	switch r.State {
 	case wire.OrderWaiting:
 		// A machine reports a start just before it happens, and retracts that if it could not create the session.
@@ -249,15 +253,18 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 		if o.State != wire.OrderClaimed && !unstarted {
 			return false, nil
 		}
+
 		o.StartedAt = time.Time{}
 		o.State, o.Blocker, o.RetryAt = wire.OrderWaiting, machine.Code(r.Code), now.UTC().Add(retryAfter)
 		if r.Code == wire.OrderOutsideWindow && o.Terms.Window.Known {
 			o.Blocker = "" // Explain names this reason for as long as it holds
 		}
+
 		o.Terms.Window = o.Terms.Window.withHold(o.Blocker != "", now)
 		if r.Code == wire.CodeClockSkew {
 			o.RetryAt = now.UTC().Add(wire.ClockSkewRetry)
 		}
+
 		return true, nil
 	case wire.OrderRunning:
 		changed = o.State != wire.OrderRunning
@@ -267,20 +274,25 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 			o.StartedAt = now.UTC()
 			o.EndedAt = time.Time{}
 		}
+
 		if changed && o.Terms.Relay {
 			events = append(events, o.event(now, "machine:"+o.Machine, "meeting.begin", ""))
 		}
+
 		// The code stays until the order ends, so that a machine cannot change the record without limit.
 		if r.Code == wire.OrderSurvivors && o.Code == "" {
 			o.Code = r.Code
 			changed = true
 		}
+
 		if wire.PhaseRank(r.Phase) > wire.PhaseRank(o.Terms.Phase) { // for the same reason, the phase only advances
 			o.Terms.Phase = r.Phase
 			changed = true
 		}
+
 		return changed, events
 	}
+
 	state, code := r.State, ""
 	switch {
 	case state == wire.OrderRefused && r.Code == wire.OrderJournalLost && o.MayHaveRun():
@@ -300,6 +312,7 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 		if r.Proof.Fits() {
 			o.Terms.Proof = r.Proof
 		}
+
 		o.Terms.Phase = ""
 		if wire.PhaseRank(r.Phase) > 0 {
 			o.Terms.Phase = r.Phase
@@ -310,12 +323,14 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 		if code != "" && r.Exit != nil && *r.Exit == 0 { // a command that was cut off is never a success
 			o.Exit = new(wire.ExitCutOff)
 		}
+
 		if r.Warning != "" && o.Exit != nil && *o.Exit == 0 {
 			o.Terms.Warning = machine.Code(r.Warning)
 			o.LacksFiles = r.Warning == wire.OrderFetchFailed
 		} else if r.Warning != "" {
 			o.Terms.Cause = machine.Code(r.Warning)
 		}
+
 		if d := r.Download; d != nil {
 			o.Terms.Downloaded = wire.OrderDownload{ReceivedBytes: max(d.ReceivedBytes, 0), SizeBytes: max(d.SizeBytes, 0)}
 		}
@@ -323,9 +338,11 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 			o.StartedAt = cmp.Or(o.ClaimedAt, now.UTC()) // after a restore, the claim can be lost too
 		}
 	}
+
 	if !wire.OrderVoided(state, code) {
 		o.Terms.Resolved = false // nobody has seen this result
 	}
+
 	return true, o.end(state, code, "machine:"+o.Machine, now)
 }
 
@@ -421,6 +438,7 @@ func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.O
 		Cause:           o.Terms.Cause,
 		Window:          o.Terms.Window.Daily,
 	}
+
 	if !o.Succeeded() { // an older planed takes a result and leaves the phase as it is
 		v.Phase = o.Terms.Phase
 	}
@@ -430,6 +448,7 @@ func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.O
 	if o.Terms.Downloaded.SizeBytes > 0 {
 		v.Downloaded = new(o.Terms.Downloaded)
 	}
+
 	switch {
 	case v.State == wire.OrderWaiting:
 		v.WaitsFor = o.waitsFor(m, now)
@@ -438,6 +457,7 @@ func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.O
 	default:
 		v.ClaimedAt = wire.TimeOf(o.ClaimedAt)
 	}
+
 	return v
 }
 

@@ -49,6 +49,7 @@ func TestRepeatedReportChangesNothing(t *testing.T) { // R38
 			t.Errorf("the repeated report %s changes something", r.State)
 		}
 	}
+
 	report(t, o, wire.OrderReport{State: wire.OrderRunning}, wire.OrderDone)
 	report(t, o, wire.OrderReport{State: wire.OrderRefused, Code: "expired"}, wire.OrderDone)
 	if o.Exit == nil || *o.Exit != 3 {
@@ -76,6 +77,7 @@ func TestMachineKnowsBetterHowClaimedOrderEnded(t *testing.T) { // R38
 	o.Claim(now)
 	o.Withdraw(wire.OrderPersonLocked, "plane", now)
 	report(t, o, done, wire.OrderDone)
+
 	o = example(1)
 	o.Claim(now)
 	o.End(wire.OrderPlaneRestored, "plane", now)
@@ -101,6 +103,7 @@ func TestOnlyWaitingOrderCanBeCancelled(t *testing.T) {
 		_, err := o.Cancel(mo, "", silent, now)
 		return err
 	}
+
 	claim := func(o *Order) { o.Claim(now) }
 	run := func(o *Order) { claim(o); o.Report(&wire.OrderReport{State: wire.OrderRunning}, now) }
 	expire := func(o *Order) { o.ExpiresAt = now }
@@ -149,8 +152,10 @@ func queue(words ...string) (all []Entry) {
 				e.WorkspaceDigest = Digest{f[0]}
 			}
 		}
+
 		all = append(all, e)
 	}
+
 	return all
 }
 
@@ -200,6 +205,7 @@ func TestCheckAnnouncesOrdersThatCanStart(t *testing.T) {
 			t.Errorf("%s: Waiting: got %v, want %v", words, got, want)
 		}
 	}
+
 	if wait := RetryIn(queue("back", "plain"), now); wait != time.Second {
 		t.Errorf("RetryIn: got %v, want time.Second", wait)
 	}
@@ -218,6 +224,7 @@ func TestOrderReplacesOnlyWhatSubmitterMayCancel(t *testing.T) {
 		o := example(5)
 		o.Submitter, o.Replaces = c.by.Person, key
 		replaced, err := Admit([]Entry{first.Entry(), second.Entry(), claimed.Entry(), other.Entry()}, o, c.by, Usage{})
+
 		var got []uint64
 		for _, e := range replaced {
 			got = append(got, e.Number)
@@ -232,6 +239,7 @@ func TestLimitsOfUnfinishedOrders(t *testing.T) {
 	many := func(n int, submitter string, size int64) []Entry {
 		return slices.Repeat([]Entry{{Submitter: submitter, Size: size}}, n)
 	}
+
 	for _, c := range []struct {
 		name  string
 		queue []Entry
@@ -259,10 +267,12 @@ func FuzzEntry(f *testing.F) {
 	o := example(1)
 	o.WorkspaceDigest, o.Replaces, o.RetryAt = strings.Repeat("ab", 32), strings.Repeat("cd", 32), now
 	o.Claim(now)
+
 	b, err := o.Entry().MarshalBinary()
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(b)
 	f.Add(b[:fixedBytes])
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -80,6 +80,7 @@ func (e Entry) MarshalBinary() ([]byte, error) {
 	if e.Hidden {
 		e.RetryAt = compat.HiddenRetryAt
 	}
+
 	b := append(make([]byte, 0, fixedBytes+1+len(e.ID)+len(e.Submitter)), flags)
 	b = binary.BigEndian.AppendUint64(b, uint64(e.Size))
 	b = binary.BigEndian.AppendUint64(b, uint64(milli(e.ExpiresAt)))
@@ -96,6 +97,7 @@ func (e *Entry) UnmarshalBinary(b []byte) error {
 	if len(b) <= fixedBytes || len(b) < fixedBytes+1+int(b[fixedBytes]) {
 		return errEntry
 	}
+
 	at := func(i int) uint64 { return binary.BigEndian.Uint64(b[1+8*i:]) }
 	e.Claimed, e.Alone, e.Size = b[0]&flagClaimed != 0, b[0]&flagAlone != 0, int64(at(0))
 	e.ExpiresAt, e.RetryAt = fromMilli(int64(at(1))), fromMilli(int64(at(2)))
@@ -103,6 +105,7 @@ func (e *Entry) UnmarshalBinary(b []byte) error {
 	if e.Hidden {
 		e.RetryAt = time.Time{}
 	}
+
 	copy(e.WorkspaceDigest[:], b[25:])
 	copy(e.Replaces[:], b[41:])
 	id := int(b[fixedBytes])
@@ -173,11 +176,13 @@ func Admit(queue []Entry, o *Order, by machine.By, usage Usage) (replaced []Entr
 			}
 			continue
 		}
+
 		all, allBytes = all+1, allBytes+q.Size
 		if mine {
 			own, ownBytes = own+1, ownBytes+q.Size
 		}
 	}
+
 	pair := "of " + o.Submitter + " for this machine"
 	switch {
 	case own >= maxForPair:
@@ -185,6 +190,7 @@ func Admit(queue []Entry, o *Order, by machine.By, usage Usage) (replaced []Entr
 	case all >= maxForMachine:
 		return nil, tooMany("for this machine", all, maxForMachine)
 	}
+
 	for _, l := range []struct {
 		of         string
 		has, limit int64
@@ -196,5 +202,6 @@ func Admit(queue []Entry, o *Order, by machine.By, usage Usage) (replaced []Entr
 			return nil, tooLarge(l.of, size, l.limit)
 		}
 	}
+
 	return replaced, nil
 }

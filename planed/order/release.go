@@ -105,15 +105,18 @@ func (r *Release) Judge(b *Batch, about wire.BatchAbout, good bool) {
 	if lacksRight || number < r.Since || provesNothing {
 		return
 	}
+
 	r.Good = slices.DeleteFunc(r.Good, func(a wire.BatchAbout) bool {
 		return a.Release.Number == number && (a.Promotion() == b.Promotion || (!good && b.Promotion == 0))
 	})
 	if !good {
 		return
 	}
+
 	r.Good = append(r.Good, about)
 	slices.SortStableFunc(r.Good, func(a, b wire.BatchAbout) int { return cmp.Compare(b.Release.Number, a.Release.Number) })
 	inRing := 0
+
 	r.Good = slices.DeleteFunc(r.Good, func(a wire.BatchAbout) bool {
 		if about.Ring != nil && !a.SameScopes(&about) {
 			return false
@@ -146,18 +149,22 @@ func HighestMarks(releases []Release, orders []*Order, now time.Time) []wire.Rel
 			highest[mark.Name] = *mark
 		}
 	}
+
 	for _, r := range releases {
 		note(r.Proven)
 	}
+
 	for _, o := range orders {
 		if o.Terms.Rank == RankManager && !wire.OrderEnded(o.StateAt(now)) {
 			note(o.Terms.Release)
 		}
 	}
+
 	marks := []wire.ReleaseMark{}
 	for _, name := range slices.Sorted(maps.Keys(highest)) {
 		marks = append(marks, highest[name])
 	}
+
 	return marks
 }
 
@@ -265,9 +272,11 @@ func Arrange(queue []Entry, now time.Time) {
 			byName[r.Name] = append(byName[r.Name], e)
 		}
 	}
+
 	for _, versions := range byName {
 		supersede(versions, now)
 	}
+
 	if len(byName) > 1 {
 		lineUp(queue)
 	}
@@ -287,6 +296,7 @@ func keepFirstSequence(queue []Entry, now time.Time) {
 			delayed = append(delayed, e)
 		}
 	}
+
 	for i := range queue {
 		e := &queue[i]
 		e.AwaitsEarlier = e.installsFirst() && slices.ContainsFunc(delayed, func(other *Entry) bool {
@@ -309,6 +319,7 @@ func supersede(orders []*Entry, now time.Time) {
 		return cmp.Or(cmp.Compare(b.Terms.Release.Number, a.Terms.Release.Number), cmp.Compare(b.Number, a.Number))
 	})
 	var ranked laterOrders // those that count against everybody's orders
+
 	own := map[string]laterOrders{}
 	for _, e := range orders {
 		mark, mine := e.Terms.Release, own[e.Submitter]
@@ -347,12 +358,14 @@ func lineUp(queue []Entry) {
 		for end < len(queue) && canSwap(&queue[0], &queue[end]) {
 			end++
 		}
+
 		run := queue[:end]
 		queue = queue[end:]
 		var turns []uint64
 		for i := range run {
 			turns = append(turns, run[i].Number)
 		}
+
 		slices.SortStableFunc(run, func(a, b Entry) int { return cmp.Compare(a.Terms.ReleaseSince, b.Terms.ReleaseSince) })
 		for i := range run {
 			run[i].Turn = turns[i]

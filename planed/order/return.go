@@ -105,23 +105,27 @@ func (b *Batch) Observe(rows map[string]*machine.Row, now, opened time.Time) (ch
 	gone := func(h Hold) bool { return rows[h.Machine] == nil || rows[h.Machine].Deleted != nil }
 	before := len(b.Holds)
 	var lost int
+
 	b.Holds = slices.DeleteFunc(b.Holds, func(h Hold) bool {
 		if gone(h) && h.Succeeded {
 			lost++
 		}
 		return gone(h) || h.Return.Awaits(rows[h.Machine], h.EndedAt) == ""
 	})
+
 	changed = len(b.Holds) != before
 	b.Succeeded -= lost
 	for range lost {
 		events = append(events, b.countFailure(now)...)
 	}
+
 	for i := range b.Holds {
 		if h := &b.Holds[i]; h.SilentAt == 0 && overdueReturn(h.EndedAt, now, opened) {
 			h.SilentAt = now.UnixMilli()
 			changed = true
 		}
 	}
+
 	return changed, events
 }
 

@@ -23,12 +23,14 @@ func (t *Tally) Add(o *Order, now, opened time.Time) {
 	state := o.StateAt(now)
 	t.Counts.All++
 	t.Counts.States[state]++
+
 	switch {
 	case o.Succeeded():
 		t.Counts.Succeeded++
 	case o.Failed(now):
 		t.Counts.Failed++
 	}
+
 	if o.Silent(now, opened) {
 		t.Counts.Silent++
 	}

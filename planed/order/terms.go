@@ -172,6 +172,7 @@ func (o *Order) Yields(by machine.By, signs Signs, now time.Time) bool {
 	if o.SubmittedBy(by) || !o.StartedAt.IsZero() {
 		return false
 	}
+
 	switch o.StateAt(now) {
 	case wire.OrderRefused:
 		return true
@@ -180,6 +181,7 @@ func (o *Order) Yields(by machine.By, signs Signs, now time.Time) bool {
 	case wire.OrderWaiting:
 		return !signs.Holder && (signs.Newcomer || o.Sees(by))
 	}
+
 	return false
 }
 

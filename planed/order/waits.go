@@ -29,6 +29,7 @@ func Remember(queue []Entry, c Claim, now time.Time) (changed []Entry) {
 			e.Terms.Window = e.Terms.Window.after(c)
 		}
 	}
+
 	keepFirstSequence(queue, now) // a window may have moved
 	holds := c.Holds
 	held := heldBySessions(queue, c, now)
@@ -40,6 +41,7 @@ func Remember(queue []Entry, c Claim, now time.Time) (changed []Entry) {
 		if e.Terms.Window.Known && !now.Before(e.RetryAt) { // until RetryAt, the reason in the machine's report stands
 			e.Terms.Window = e.Terms.Window.withHold(i == held || heldByMachine(queue, e, c, now), now)
 		}
+
 		if e.Terms.Holds != holds || e.Terms.Window != before[i] || e.Terms.AwaitsIdle != (i == held) {
 			e.Terms.AwaitsIdle = i == held
 			e.Terms.Holds = holds
@@ -47,6 +49,7 @@ func Remember(queue []Entry, c Claim, now time.Time) (changed []Entry) {
 		}
 		holds = ""
 	}
+
 	return changed
 }
 
@@ -117,15 +120,18 @@ func (o *Order) Explain(queue []Entry, now time.Time) {
 	if i < 0 {
 		return
 	}
+
 	e := &queue[i]
 	if holds := Holds(queue); holdsBack(holds, e.Terms) {
 		o.Waits = append(o.Waits, holds)
 	}
+
 	if !e.Claimed && now.Before(e.Terms.NotBefore) {
 		o.Waits = append(o.Waits, wire.OrderNotBefore)
 	} else if e.beforeItsTime(now) && !e.Terms.Window.unknown() {
 		o.Waits = append(o.Waits, wire.OrderOutsideWindow)
 	}
+
 	if e.beforeItsTime(now) && e.Terms.Window.missed(now) {
 		o.Waits = append(o.Waits, wire.OrderWindowMissed)
 	}
@@ -135,6 +141,7 @@ func (o *Order) Explain(queue []Entry, now time.Time) {
 	if e.Outdated {
 		o.Waits = append(o.Waits, wire.OrderOutdated)
 	}
+
 	if e.Unhealthy {
 		o.Waits = append(o.Waits, wire.OrderWaitsHealth)
 	}
@@ -144,6 +151,7 @@ func (o *Order) Explain(queue []Entry, now time.Time) {
 	if e.Gate != "" {
 		o.Waits = append(o.Waits, e.Gate)
 	}
+
 	switch {
 	case e.superseded():
 	case behindPaused(queue, e, now):
@@ -162,6 +170,7 @@ func (o *Order) waitsFor(m *wire.Machine, now time.Time) (codes []string) {
 			codes = append(codes, code)
 		}
 	}
+
 	if m != nil {
 		switch {
 		case rebooting(m.Lifecycle, now):
@@ -171,9 +180,11 @@ func (o *Order) waitsFor(m *wire.Machine, now time.Time) (codes []string) {
 		case m.Presence != wire.Present:
 			add(m.Presence)
 		}
+
 		if m.CloneSuspected {
 			add(wire.OrderWaitsClone)
 		}
+
 		for _, b := range m.Readiness.Blockers {
 			// Older agents ignore a vendor's blocker, so it is listed only once the machine has given it as the reason
 			// in a claim.
@@ -183,13 +194,16 @@ func (o *Order) waitsFor(m *wire.Machine, now time.Time) (codes []string) {
 			}
 		}
 	}
+
 	add(o.Blocker)
 	for _, code := range o.Waits {
 		add(code)
 	}
+
 	if m != nil && len(codes) == 0 {
 		add(wire.OrderWaitsCheck)
 	}
+
 	return codes
 }
 

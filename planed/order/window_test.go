@@ -57,6 +57,7 @@ func TestFirstInstallationsKeepTheirSequence(t *testing.T) { // R51
 			terms := Terms{InTurn: true, ReleaseSince: int64(i), Release: &wire.ReleaseMark{Name: id, Version: "v1", Number: 1}}
 			queue = append(queue, Entry{Number: uint64(i + 1), ID: id, ExpiresAt: now.Add(time.Hour), Terms: terms})
 		}
+
 		queue[0].Terms.Window = Window{Daily: "02:00-04:00", Known: true}
 		queue[0].Terms.HadRelease = c.hasBase
 		queue[0].Outdated = c.held
@@ -88,6 +89,7 @@ func TestReplacementPassesOnlyItsOwnHealthHold(t *testing.T) { // R53
 			e.Unhealthy = e.HeedsHealth() // both versions fail everywhere
 			queue = append(queue, e)
 		}
+
 		Arrange(queue, now)
 		got := ""
 		if i := Next(queue, Claim{Idle: true}, now); i >= 0 {
@@ -125,6 +127,7 @@ func TestWindowIsMissedOnlyIfTheMachineHeldTheOrder(t *testing.T) {
 		if c.running != nil {
 			queue = append(queue, Entry{Number: 1, ID: "first", Claimed: true, Terms: *c.running})
 		}
+
 		for hour := range 7 {
 			if claim, ok := c.claims[hour]; ok {
 				claim.Have = []string{"first"}
@@ -135,6 +138,7 @@ func TestWindowIsMissedOnlyIfTheMachineHeldTheOrder(t *testing.T) {
 					t.Errorf("%s: repeating a claim causes a write", name)
 				}
 			}
+
 			if got := o.Stuck(&wire.Machine{Presence: wire.Present}, at(hour)); got != (c.want && hour >= 4) {
 				t.Errorf("%s: at %d o'clock, stuck is %t", name, hour, got)
 			}

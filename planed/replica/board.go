@@ -41,32 +41,38 @@ func OpenBoard(ctx context.Context, st store.Replicas, dir string) (*Board, erro
 	if err != nil {
 		return nil, err
 	}
+
 	path, fresh := filepath.Join(dir, datadir.FileReplicaKey), secret.New("fr_").Reveal()
 	refuse := func(err error) error {
 		return fault.New(fault.Refused, "replica_key", "cannot join the replicas of this database: %w", err).
 			WithHint("check that --postgres-dsn-file points to this plane's database; then copy %s from another replica to %s, with mode 0600",
 				datadir.FileReplicaKey, path)
 	}
+
 	text, err := durable.ReadSecret(path, 1<<10)
 	if errors.Is(err, fs.ErrNotExist) && len(founded) == 0 {
 		text = []byte(fresh + "\n")
 		err = durable.CreateFile(path, text, 0o600)
 	}
+
 	if text = bytes.TrimSpace(textfile.Decode(text)); err == nil && len(text) != len(fresh) {
 		err = errors.New(path + " does not contain a key")
 	}
 	if err != nil {
 		return nil, refuse(err)
 	}
+
 	b := &Board{store: st, key: secret.Of(string(text))}
 	if b.aead, err = chacha20poly1305.NewX(b.Key("records")[:]); err != nil {
 		return nil, err
 	}
+
 	for _, r := range founded {
 		if _, err := b.open(r); err != nil {
 			return nil, refuse(err)
 		}
 	}
+
 	return b, nil
 }
 
@@ -118,6 +124,7 @@ func Update[T any](ctx context.Context, b *Board, name string, change func(*T) b
 		if err != nil || !change(&v) {
 			return v, err
 		}
+
 		if r.Value, err = json.Marshal(v); err == nil {
 			err = b.write(ctx, r)
 		}

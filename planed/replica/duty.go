@@ -30,6 +30,7 @@ func (d *Duty) Hold(ctx context.Context) (term int64) {
 	if me.State != admin.ReplicaServing {
 		return 0
 	}
+
 	h, err := Update(ctx, d.Member.Board, "duty/"+d.Name, func(h *holder) bool {
 		if h.Process == process(me) || d.alive(ctx, h.Process) {
 			return false
@@ -40,6 +41,7 @@ func (d *Duty) Hold(ctx context.Context) (term int64) {
 	if err != nil || h.Process != process(me) {
 		return 0
 	}
+
 	d.term = h.Term
 	return h.Term
 }

@@ -130,11 +130,13 @@ func (f *Files) compare(ctx context.Context, rotated bool) error {
 			return err
 		}
 	}
+
 	var had edition
 	note := filepath.Join(f.Dir, datadir.FileEdition)
 	if b, err := durable.ReadPrivate(note, 1<<10); err != nil || json.Unmarshal(b, &had) != nil {
 		had = edition{} // treat the directory as outdated
 	}
+
 	var unusable error
 	r, err := Update(store.Urgent(ctx), f.Board, recordFiles, func(r *filesRecord) bool {
 		ahead := r.Current == nil || had.Number > r.Edition.Number
@@ -144,19 +146,23 @@ func (f *Files) compare(ctx context.Context, rotated bool) error {
 		if !ahead || local.equal(r.Current) {
 			return false
 		}
+
 		if unusable = f.usable(); unusable != nil {
 			return false
 		}
 		if r.Current, r.Edition = local, had; had.Digest != local.digest() {
 			r.Edition = edition{had.Number + 1, local.digest()}
 		}
+
 		for name, content := range local {
 			if !r.knows(name, content) {
 				r.Known = append(r.Known, contentID(name, content))
 			}
 		}
+
 		return true
 	})
+
 	if f.agreed = nil; err != nil { // the next Follow compares again
 		return err
 	}
@@ -166,6 +172,7 @@ func (f *Files) compare(ctx context.Context, rotated bool) error {
 	if unusable != nil {
 		f.Log.Error("cannot use the files in the data directory", "error", unusable.Error())
 	}
+
 	if !local.equal(r.Current) {
 		if had == r.Edition {
 			f.Log.Warn("files in the data directory were reverted or damaged; restoring them from the database")
@@ -174,12 +181,14 @@ func (f *Files) compare(ctx context.Context, rotated bool) error {
 			return fmt.Errorf("cannot update the shared files in the data directory: %w", err)
 		}
 	}
+
 	if had != r.Edition {
 		b, _ := json.Marshal(r.Edition) // cannot fail
 		if err := durable.WriteFile(note, b, 0o600); err != nil {
 			return err
 		}
 	}
+
 	f.agreed = r.Current
 	return nil
 }
@@ -200,12 +209,14 @@ func (f *Files) take(r *filesRecord, local contents) (err error) {
 		if bytes.Equal(old, current) && (old == nil) == (current == nil) {
 			continue
 		}
+
 		if old != nil && !r.knows(name, old) {
 			f.Log.Warn("replacing a locally changed file with the version that the other replicas use", "kept_as", path+".replaced")
 			if err := durable.WriteFile(path+".replaced", old, 0o600); err != nil {
 				return err
 			}
 		}
+
 		switch {
 		case current == nil:
 			err = durable.Remove(path)
@@ -217,11 +228,14 @@ func (f *Files) take(r *filesRecord, local contents) (err error) {
 		if err != nil {
 			return err
 		}
+
 		f.Log.Info("updated a shared file from the database", "file", name)
 	}
+
 	if f.Taken != nil {
 		f.Taken()
 	}
+
 	return nil
 }
 

@@ -63,6 +63,7 @@ func (m *Member) Join(ctx context.Context) error {
 func (m *Member) Run(ctx context.Context) {
 	sweep := time.NewTicker(time.Minute)
 	defer sweep.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -117,6 +118,7 @@ func (m *Member) reports(ctx context.Context) (all []admin.Replica, revisions ma
 		if err != nil {
 			return nil, nil, err
 		}
+
 		if err := json.Unmarshal(plain, &r); err != nil {
 			return nil, nil, err
 		}
@@ -125,6 +127,7 @@ func (m *Member) reports(ctx context.Context) (all []admin.Replica, revisions ma
 		}
 		all, revisions[r.Name] = append(all, r), record.Revision
 	}
+
 	return all, revisions, err
 }
 
@@ -134,18 +137,22 @@ func (m *Member) report(ctx context.Context, state string) error {
 	if err != nil {
 		return err
 	}
+
 	me := m.self(state)
 	mine := store.Record{Name: prefixReplica + me.Name, Revision: revisions[me.Name], Expires: me.ReportedAt.Add(listedFor)}
 	twin := !m.reported.Load().IsZero() && slices.ContainsFunc(all, func(r admin.Replica) bool { return r.Name == me.Name && process(r) != process(me) })
 	others := slices.DeleteFunc(all, func(r admin.Replica) bool { return r.Name == me.Name })
+
 	m.mu.Lock()
 	if m.others = others; twin {
 		m.twin = time.Now()
 	}
 	m.mu.Unlock()
+
 	if mine.Value, err = json.Marshal(me); err != nil {
 		return err
 	}
+
 	return m.Board.write(ctx, mine)
 }
 
@@ -185,12 +192,15 @@ func (m *Member) Refresh(ctx context.Context) (err error) {
 	m.mu.Lock()
 	r := m.next
 	m.mu.Unlock()
+
 	select {
 	case m.kick <- struct{}{}:
 	default:
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, trustFor/2)
 	defer cancel()
+
 	select {
 	case <-r.done:
 		err = r.err
@@ -200,6 +210,7 @@ func (m *Member) Refresh(ctx context.Context) (err error) {
 	if err != nil {
 		return fmt.Errorf("%w: this replica is not up to date: %s", store.ErrStorage, err)
 	}
+
 	return nil
 }
 
@@ -207,18 +218,22 @@ func (m *Member) Refresh(ctx context.Context) (err error) {
 func (m *Member) Replicas() []admin.Replica {
 	me := m.self(admin.ReplicaServing)
 	me.Self, me.ReportedAt.Time = true, *m.reported.Load()
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if m.failure != nil {
 		me.State, me.Waiting = admin.ReplicaWaiting, append(me.Waiting, "the database: "+m.failure.Error())
 	} else if !m.Ready() {
 		me.State, me.Waiting = admin.ReplicaWaiting, append(me.Waiting, "the database to respond")
 	}
+
 	others := slices.SortedFunc(slices.Values(m.others), func(a, b admin.Replica) int { return cmp.Compare(a.Name, b.Name) })
 	if me.State != admin.ReplicaServing {
 		for i := range others {
 			others[i].State = admin.ReplicaUnknown
 		}
 	}
+
 	return append([]admin.Replica{me}, others...)
 }

@@ -32,6 +32,7 @@ func (t *Tickets) Rotate(ctx context.Context, b *Board, now time.Time) error {
 	if period == t.period {
 		return nil
 	}
+
 	var keys [][32]byte
 	_, err := Update(ctx, b, "tickets", func(all *map[int64][32]byte) bool {
 		before := *all
@@ -49,5 +50,6 @@ func (t *Tickets) Rotate(ctx context.Context, b *Board, now time.Time) error {
 		t.keys.SetSessionTicketKeys(keys)
 		t.period = period
 	}
+
 	return err
 }

@@ -18,10 +18,12 @@ func TestTicketWorksOnlyInNeighboringPeriods(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer st.Close()
+
 		board, err := OpenBoard(t.Context(), st, dir)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{
 			InsecureSkipVerify: true, ServerName: "plane", ClientSessionCache: tls.NewLRUClientSessionCache(1)}}}
 		resumes := func(at time.Time) bool {
@@ -29,18 +31,23 @@ func TestTicketWorksOnlyInNeighboringPeriods(t *testing.T) {
 			if err := tickets.Rotate(t.Context(), board, at); err != nil {
 				t.Fatal(err)
 			}
+
 			s := httptest.NewUnstartedServer(http.NotFoundHandler())
 			s.TLS = &tls.Config{}
 			tickets.Use(s.TLS)
+
 			s.StartTLS()
 			defer s.Close()
+
 			resp, err := client.Get(s.URL)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			resp.Body.Close()
 			return resp.TLS.DidResume
 		}
+
 		resumes(now)
 		if got := resumes(now.Add(periods * ticketPeriod)); got != want {
 			t.Errorf("after %d periods, another replica resumes the session: %v", periods, got)

@@ -46,6 +46,7 @@ func SavePlane(ctx context.Context, w io.Writer, dir string, store Copier, now t
 		return err
 	}
 	defer os.Remove(saving)
+
 	if err := errors.Join(store.Backup(ctx, file), file.Close()); err != nil {
 		return err
 	}
@@ -55,15 +56,18 @@ func SavePlane(ctx context.Context, w io.Writer, dir string, store Copier, now t
 	if err := checkCopy(ctx, saving, now); err != nil {
 		return err
 	}
+
 	archive := tar.NewWriter(w)
 	for _, name := range datadir.SavedFiles {
 		if err := tarfiles.AddFile(archive, name, filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
+
 	if err := tarfiles.AddFile(archive, PartStore, saving); err != nil {
 		return err
 	}
+
 	return archive.Close()
 }
 
@@ -99,13 +103,16 @@ func Plane(ctx context.Context, part io.Reader, o PlaneOptions) (*Report, error)
 		return nil, err
 	}
 	defer release()
+
 	if err := rmtree.Remove(unpacked); err != nil {
 		return nil, err
 	}
 	defer rmtree.Remove(unpacked)
+
 	if err := unpack(part, unpacked); err != nil {
 		return nil, fmt.Errorf("cannot unpack the plane: %w", err)
 	}
+
 	run := Options{Dir: o.Dir, Backup: filepath.Join(unpacked, PartStore), Accept: o.Audit == nil, DatabaseLost: o.DatabaseLost, Now: o.Now}
 	if o.Audit != nil {
 		run.Audit = filepath.Join(unpacked, "audit.log")
@@ -113,12 +120,14 @@ func Plane(ctx context.Context, part io.Reader, o PlaneOptions) (*Report, error)
 			return nil, err
 		}
 	}
+
 	if err := placeFiles(unpacked, o.Dir); err != nil {
 		return nil, err
 	}
 	if err := SetAside(filepath.Join(o.Dir, FormerFile), ""); err != nil {
 		return nil, err
 	}
+
 	mark := restoremark.Open(o.Dir)
 	run.isRepeated = mark.Check("") != nil
 	state := restoremark.State{Digest: o.Invitation.Hex(), RestoredAt: o.Now().UTC()}
@@ -127,6 +136,7 @@ func Plane(ctx context.Context, part io.Reader, o PlaneOptions) (*Report, error)
 			return nil, err
 		}
 	}
+
 	report, err := Run(ctx, run)
 	if f := fault.Of(err); f != nil && run.Audit != "" { // the person does not know the copy
 		f.Msg = strings.ReplaceAll(f.Msg, run.Audit, "--replay-audit")
@@ -138,9 +148,11 @@ func Plane(ctx context.Context, part io.Reader, o PlaneOptions) (*Report, error)
 	if report.BackupAt != nil {
 		state.BackupAt = report.BackupAt.Time
 	}
+
 	if o.Invitation.IsZero() {
 		return report, mark.Remove()
 	}
+
 	return report, mark.Set(state)
 }
 
@@ -149,14 +161,17 @@ func lockUnpacking(ctx context.Context, dir string) (release func(), err error) 
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
+
 	lock, err := os.OpenFile(filepath.Join(dir, unpackingDir+".lock"), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := filelock.Wait(ctx, lock, 5*time.Minute, 100*time.Millisecond); err != nil {
 		lock.Close()
 		return nil, fmt.Errorf("another restore is running: %w", err)
 	}
+
 	return func() { lock.Close() }, nil
 }
 
@@ -181,9 +196,11 @@ func placeFiles(unpacked, dir string) error {
 			return nil
 		}
 	}
+
 	if err := durable.Remove(filepath.Join(dir, datadir.FilePlane)); err != nil {
 		return err
 	}
+
 	for _, name := range datadir.SavedFiles {
 		if name == datadir.FilePlane {
 			continue
@@ -192,6 +209,7 @@ func placeFiles(unpacked, dir string) error {
 			return err
 		}
 	}
+
 	return durable.Rename(filepath.Join(unpacked, datadir.FilePlane), filepath.Join(dir, datadir.FilePlane))
 }
 

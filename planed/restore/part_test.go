@@ -80,6 +80,7 @@ func TestRunVerifiesRootAndChecksum(t *testing.T) { // R54
 	part := save(t, dir, openStore(t, dir))
 	must(t, unpack(bytes.NewReader(part), unpacked))
 	backup := filepath.Join(unpacked, PartStore)
+
 	run := func(what, code string, o Options) {
 		t.Helper()
 		o.Backup = backup
@@ -89,16 +90,19 @@ func TestRunVerifiesRootAndChecksum(t *testing.T) { // R54
 			t.Errorf("%s: got %v, want code %q", what, err, code)
 		}
 	}
+
 	run("own root", "", Options{Dir: unpacked})
 	other := newPlane(t, now.Add(time.Hour))
 	run("other plane", "other_root", Options{Dir: other})
 	run("other plane, accepted", "", Options{Dir: other, OtherRoot: true})
+
 	for age, code := range map[time.Duration]string{time.Hour: "other_root", -time.Hour: ""} {
 		rotated := newPlane(t, now.Add(-age))
 		_, err := datadir.Update(rotated, func(p *datadir.Plane) { p.CreatedAt.Time = now })
 		must(t, err)
 		run("root older by "+age.String(), code, Options{Dir: rotated})
 	}
+
 	must(t, os.WriteFile(backup+SumSuffix, []byte(strings.Repeat("0", 64)), 0o600))
 	run("wrong checksum", "backup_altered", Options{Dir: unpacked})
 }
@@ -112,6 +116,7 @@ func TestRestoredPlaneIsLockedAndForgetsSessions(t *testing.T) { // R54, R55
 	_, err := st.Login(ctx, store.Login{Fingerprint: "mo", Session: session, At: now, ExpiresAt: now.Add(time.Hour)})
 	must(t, err)
 	must(t, st.Invite(ctx, store.Invitation{Digest: invitation, Person: "zoe", Role: wire.RoleOwner, At: now, ExpiresAt: now.Add(time.Hour)}))
+
 	before, err := st.Timeline(ctx)
 	must(t, err)
 	part := save(t, dir, st)
@@ -122,10 +127,12 @@ func TestRestoredPlaneIsLockedAndForgetsSessions(t *testing.T) { // R54, R55
 		if err := restoremark.Open(into).Check("mo"); !errors.Is(err, want) {
 			t.Errorf("lock: got %v, want %v", err, want)
 		}
+
 		restored := openStore(t, into)
 		if _, err := restored.Principal(ctx, session, now); !errors.Is(err, store.ErrNotFound) {
 			t.Errorf("session: got %v", err)
 		}
+
 		if _, err := restored.MayLogin(ctx, "zoe", invitation, now); !errors.Is(err, store.ErrRefused) {
 			t.Errorf("invitation: got %v", err)
 		}
@@ -170,6 +177,7 @@ func TestRestoreReplaysRemovalsFromIntactLog(t *testing.T) { // R23, R54
 		_, err := Plane(ctx, bytes.NewReader(part), PlaneOptions{Dir: into, Invitation: secret.Digest{1}, Audit: strings.NewReader(log), Now: time.Now})
 		return err
 	}
+
 	for name, broken := range map[string]string{
 		"altered":   strings.Replace(log.String(), "person.lock", "person.look", 1),
 		"truncated": strings.SplitAfter(log.String(), "\n")[0],
@@ -178,9 +186,11 @@ func TestRestoreReplaysRemovalsFromIntactLog(t *testing.T) { // R23, R54
 			t.Errorf("%s log: got %v", name, err)
 		}
 	}
+
 	if restoremark.Open(into).Check("") == nil {
 		t.Error("an unfinished restore leaves the plane unlocked")
 	}
+
 	must(t, restore(log.String()))
 	restored := openStore(t, into)
 	for _, name := range users {
@@ -188,6 +198,7 @@ func TestRestoreReplaysRemovalsFromIntactLog(t *testing.T) { // R23, R54
 			t.Errorf("login of %s user: got %v", name, err)
 		}
 	}
+
 	if _, err := restored.Principal(ctx, token, now); err == nil {
 		t.Error("the deleted token works")
 	}
@@ -203,6 +214,7 @@ func TestRecoveryRequiresLogOrConsentAndVoidsSessions(t *testing.T) { // R55
 	session := secret.New("fs_").Digest()
 	_, err := st.Login(ctx, store.Login{Fingerprint: "mo", Session: session, At: now, ExpiresAt: now.Add(time.Hour)})
 	must(t, err)
+
 	_, err = st.NoteRollback(ctx, store.Evidence{Epoch: time.Now().UnixMilli(), Entry: 99}, now)
 	must(t, err)
 	for _, accept := range []bool{false, true} {

@@ -30,6 +30,7 @@ func (o Options) retire(ctx context.Context, r *Report) error {
 	if dsnFile == "" {
 		return err
 	}
+
 	switch err := o.closeDatabase(ctx, dsnFile, r); {
 	case err == nil:
 		r.Database = DatabaseRetired
@@ -41,6 +42,7 @@ func (o Options) retire(ctx context.Context, r *Report) error {
 		return fault.New(fault.Refused, wire.CodeConflict, "cannot mark the plane's database as retired: %s", err).
 			WithHint("if the database is lost or damaged, stop all replicas and add --database-lost")
 	}
+
 	return nil
 }
 
@@ -50,26 +52,31 @@ func (o Options) closeDatabase(ctx context.Context, dsnFile string, r *Report) e
 		return err
 	}
 	defer db.Close()
+
 	status, err := db.Status(ctx, false)
 	if err != nil || status.State == postgres.Left {
 		return err
 	} else if status.State == postgres.Empty {
 		return postgres.ErrEmpty
 	}
+
 	if serving, err := db.Serving(ctx); err != nil {
 		return err
 	} else if serving {
 		return fault.New(fault.Refused, wire.CodeConflict, "the plane's database is in use").WithHint("stop all replicas first")
 	}
+
 	former := filepath.Join(o.Dir, FormerFile)
 	if _, err := os.Lstat(former); err == nil {
 		return formerExists(former)
 	}
+
 	if err := keep(ctx, db, former); err == nil {
 		r.Former = former
 	} else if !o.DatabaseLost {
 		return err
 	}
+
 	return db.Set(ctx, status, postgres.Status{State: postgres.Left})
 }
 
@@ -79,13 +86,16 @@ func keep(ctx context.Context, db *postgres.Database, path string) error {
 	if err != nil {
 		return err
 	}
+
 	tmp.Close()
 	defer os.Remove(tmp.Name())
+
 	if err := bolt.Build(ctx, tmp.Name(), "", db.Dump); err != nil {
 		return err
 	}
 	if err := os.Rename(tmp.Name(), path); err != nil {
 		return err
 	}
+
 	return durable.SyncDir(filepath.Dir(path))
 }

@@ -46,6 +46,7 @@ func Recover(ctx context.Context, st store.Store, from Recovery, now time.Time) 
 	if timeline.Rollback == nil {
 		return replayRest(ctx, st, from, timeline, now)
 	}
+
 	report := &Report{Schema: Schema, LostEntry: timeline.Rollback.LostEntry}
 	if !from.Accept {
 		lost, err := from.lostEntries(ctx, st, timeline.Rollback.Logs)
@@ -56,10 +57,12 @@ func Recover(ctx context.Context, st store.Store, from Recovery, now time.Time) 
 			return nil, err
 		}
 	}
+
 	voided, err := st.ResolveRollback(ctx, timeline.Epoch, actor, now)
 	if errors.Is(err, store.ErrChanged) {
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "the store was rolled back again").WithHint("run this command again")
 	}
+
 	report.setVoided(voided)
 	return report, err
 }
@@ -72,10 +75,12 @@ func replayRest(ctx context.Context, st store.Store, from Recovery, timeline sto
 	if from.Log == nil || timeline.Epoch == 0 {
 		return nil, errNoRollback
 	}
+
 	lost, err := readLost(ctx, st, from.Log, from.LogName)
 	if err != nil {
 		return nil, err
 	}
+
 	later, err := changesSince(ctx, st, lost)
 	if err != nil {
 		return nil, err
@@ -83,12 +88,14 @@ func replayRest(ctx context.Context, st store.Store, from Recovery, timeline sto
 	if !later[change{"plane.recover", "plane"}] {
 		return nil, errNoRollback
 	}
+
 	done := slices.IndexFunc(lost, func(e wire.AuditEntry) bool { return audit.Head(e) == timeline.Replayed }) + 1
 	last := lost[len(lost)-1]
 	if last.Seq <= timeline.Replayed.Seq {
 		return nil, fault.New(fault.Refused, wire.CodeConflict,
 			"the plane has no unresolved rollback, and has already replayed up to entry %d", timeline.Replayed.Seq)
 	}
+
 	report := &Report{Schema: Schema, LostEntry: last.Seq, ReplayOnly: true}
 	return report, replayInPlace(ctx, st, lost, done, report, now)
 }
@@ -98,6 +105,7 @@ func (from Recovery) lostEntries(ctx context.Context, st rollback.Log, preserved
 	if from.Log != nil {
 		return readLost(ctx, st, from.Log, from.LogName)
 	}
+
 	var all []wire.AuditEntry
 	seen := map[string]bool{} // replicas on one host have copies of the same entries
 	for _, path := range preserved {
@@ -108,11 +116,13 @@ func (from Recovery) lostEntries(ctx context.Context, st rollback.Log, preserved
 		if err != nil {
 			return nil, fmt.Errorf("cannot read the audit log: %w", err)
 		}
+
 		lost, err := readLost(ctx, st, file, path)
 		file.Close()
 		if err != nil {
 			return nil, err
 		}
+
 		for _, e := range lost {
 			if !seen[e.Hash] {
 				seen[e.Hash] = true
@@ -120,10 +130,12 @@ func (from Recovery) lostEntries(ctx context.Context, st rollback.Log, preserved
 			}
 		}
 	}
+
 	if len(all) == 0 {
 		return nil, fault.New(fault.Refused, wire.CodeNotFound, "this host has no audit log from before the rollback").
 			WithHint("name a copy with --replay-audit FILE; if none survived, use --accept-lost-deletions")
 	}
+
 	return all, nil
 }
 
@@ -135,6 +147,7 @@ func readLost(ctx context.Context, st rollback.Log, log io.Reader, name string) 
 		storeErr = cmp.Or(storeErr, err)
 		return contained
 	}
+
 	var tail []wire.AuditEntry
 	_, err := audit.ReadCopy(log, func(e wire.AuditEntry) bool {
 		if len(tail) == logPage && contains(audit.Head(tail[logPage-1])) {
@@ -143,6 +156,7 @@ func readLost(ctx context.Context, st rollback.Log, log io.Reader, name string) 
 		tail = append(tail, e)
 		return len(tail) <= maxLost
 	})
+
 	tail = tail[sort.Search(len(tail), func(i int) bool { return !contains(audit.Head(tail[i])) }):]
 	switch {
 	case err != nil:
@@ -153,12 +167,14 @@ func readLost(ctx context.Context, st rollback.Log, log io.Reader, name string) 
 	case tail[0].Seq == 1 || !contains(wire.AuditHead{Seq: tail[0].Seq - 1, Hash: tail[0].Prev}):
 		err = errors.New("it belongs to another plane, or begins after the first lost entry")
 	}
+
 	if storeErr != nil {
 		return nil, storeErr
 	}
 	if err != nil {
 		return nil, refuseLog(name, err)
 	}
+
 	return tail, nil
 }
 
@@ -185,6 +201,7 @@ func replayInPlace(ctx context.Context, st store.Store, lost []wire.AuditEntry, 
 	if err != nil {
 		return err
 	}
+
 	p := newReplay(st, r)
 	for _, e := range lost[done:] {
 		if !later[change{"order.submit", subjectOf(e)}] { // otherwise the ID may belong to a newer order
@@ -198,6 +215,7 @@ func replayInPlace(ctx context.Context, st store.Store, lost []wire.AuditEntry, 
 			return fmt.Errorf("cannot replay audit entry %d: %w", e.Seq, err)
 		}
 	}
+
 	last := lost[len(lost)-1]
 	r.Replayed.Entries = len(lost) - done
 	r.Replayed.Until = audit.Head(last)
@@ -205,6 +223,7 @@ func replayInPlace(ctx context.Context, st store.Store, lost []wire.AuditEntry, 
 	if err := p.finish(ctx, now); err != nil {
 		return err
 	}
+
 	return st.NoteReplayed(ctx, audit.Head(last))
 }
 
@@ -237,13 +256,16 @@ func changesSince(ctx context.Context, st rollback.Log, lost []wire.AuditEntry) 
 		change
 		at int64
 	}
+
 	timed := func(e wire.AuditEntry) timedChange {
 		return timedChange{change{e.Action, subjectOf(e)}, e.At.UnixMilli()}
 	}
+
 	wasLost := map[timedChange]bool{}
 	for _, e := range lost {
 		wasLost[timed(e)] = true
 	}
+
 	seq := lost[0].Seq - 1
 	changes := map[change]bool{}
 	for {

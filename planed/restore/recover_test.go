@@ -18,6 +18,7 @@ func TestReplayInPlaceDoesNotUndoLaterChanges(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer st.Close()
+
 	now, owner := time.Now(), machine.By{Actor: "local:test", Owner: true}
 	for _, change := range []store.PersonChange{
 		{Name: "zoe", Role: wire.RoleOwner, Access: []store.AccessKey{{Fingerprint: "SHA256:z", Key: "z"}}},
@@ -29,12 +30,14 @@ func TestReplayInPlaceDoesNotUndoLaterChanges(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	head, _ := st.AuditHead(t.Context())
 	unlock := wire.AuditEntry{Seq: head.Seq, Actor: "person:dana", Action: "person.unlock", Subject: "person:mo"}
 	var report Report
 	if err := replayInPlace(t.Context(), st, []wire.AuditEntry{unlock}, 0, &report, now); err != nil {
 		t.Fatal(err)
 	}
+
 	persons, _, _ := st.Persons(t.Context(), now)
 	if len(persons) != 2 || persons[0].LockedAt.IsZero() || len(report.Replayed.NotApplied) != 1 {
 		t.Errorf("want mo to stay locked, and the unlock reported as not applied; got %+v and %+v", persons, report.Replayed)

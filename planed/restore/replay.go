@@ -38,10 +38,12 @@ func (c *chain) add(e wire.AuditEntry) error {
 		}
 		c.met = e.Seq == c.head.Seq+1 // the log may omit the backup's last entry and start with the next one
 	}
+
 	head, err := audit.Next(c.head, e)
 	if err != nil {
 		return err
 	}
+
 	c.head, c.at = head, new(wire.Time(e.At))
 	return c.apply(e)
 }
@@ -132,6 +134,7 @@ func (p *replay) apply(ctx context.Context, e wire.AuditEntry) error {
 		}
 		return ignore(err, store.ErrNotFound) // the token was created after the backup, or its owner was removed
 	}
+
 	return nil
 }
 
@@ -139,6 +142,7 @@ func (p *replay) machine(ctx context.Context, e wire.AuditEntry, id string, by m
 	if strings.HasPrefix(e.Action, "credential.") || e.Action == "machine.request" || e.Action == "machine.clone_suspected" {
 		p.fate(id).credential(e)
 	}
+
 	switch e.Action {
 	case "machine.admit", "machine.readmit":
 		f := p.fate(id)
@@ -161,6 +165,7 @@ func (p *replay) machine(ctx context.Context, e wire.AuditEntry, id string, by m
 		}
 		return p.unknown(err)
 	}
+
 	return nil
 }
 
@@ -200,6 +205,7 @@ func (p *replay) person(ctx context.Context, e wire.AuditEntry, name string, by 
 	default:
 		return nil
 	}
+
 	_, err := p.st.ChangePerson(ctx, change)
 	if errors.Is(err, store.ErrOwnsMachines) {
 		// The person cannot be removed, because they still own machines in the restored store. (The transfer of
@@ -209,6 +215,7 @@ func (p *replay) person(ctx context.Context, e wire.AuditEntry, name string, by 
 		change.Remove, change.Lock, list = false, true, &p.out.Locked
 		_, err = p.st.ChangePerson(ctx, change)
 	}
+
 	switch {
 	case errors.Is(err, store.ErrLastOwner):
 		// The change would leave no owner who can log in. Skip it, even if its purpose was to remove a stolen key.
@@ -219,6 +226,7 @@ func (p *replay) person(ctx context.Context, e wire.AuditEntry, name string, by 
 	case err == nil && change.Unlock:
 		p.out.Locked = slices.DeleteFunc(p.out.Locked, func(s string) bool { return s == name }) // the person was unlocked again
 	}
+
 	return ignore(ignore(err, store.ErrNoPerson), store.ErrNotFound)
 }
 
@@ -241,10 +249,12 @@ func (p *replay) name(ctx context.Context) error {
 		if f.deleted {
 			continue
 		}
+
 		r, err := p.st.Machine(ctx, id)
 		if err := p.unknown(err); err != nil {
 			return err
 		}
+
 		lost := Lost{Machine: id}
 		known := 1 // the machine can still reconnect after this many rotations
 		if r != nil {
@@ -253,6 +263,7 @@ func (p *replay) name(ctx context.Context) error {
 				known = 2
 			}
 		}
+
 		switch {
 		case r == nil:
 			lost.Why = "it was admitted after the backup"
@@ -263,7 +274,9 @@ func (p *replay) name(ctx context.Context) error {
 		default:
 			continue
 		}
+
 		p.out.Lost = append(p.out.Lost, lost)
 	}
+
 	return nil
 }

@@ -17,6 +17,7 @@ func FuzzChain(f *testing.F) {
 		e := audit.Link(head, audit.Event{At: time.Unix(1, 0), Actor: "person:dana", Action: action, Subject: "machine:m"})
 		head, entries = audit.Head(e), append(entries, e)
 	}
+
 	f.Add(uint8(1), uint8(1), uint64(2), "", "machine.delete")
 	f.Add(uint8(0), uint8(2), uint64(3), "x", "person.lock")
 	f.Fuzz(func(t *testing.T, from, which uint8, seq uint64, hash, action string) {
@@ -24,6 +25,7 @@ func FuzzChain(f *testing.F) {
 		if n := int(from) % (len(entries) + 1); n > 0 {
 			start = audit.Head(entries[n-1])
 		}
+
 		var applied []wire.AuditEntry
 		c := chain{head: start, apply: func(e wire.AuditEntry) error { applied = append(applied, e); return nil }}
 		list := append([]wire.AuditEntry(nil), entries...)
@@ -32,11 +34,13 @@ func FuzzChain(f *testing.F) {
 		if hash != "" {
 			e.Hash = hash
 		}
+
 		for _, e := range list {
 			if c.add(e) != nil {
 				break
 			}
 		}
+
 		want := start
 		for _, e := range applied {
 			next, err := audit.Next(want, e)
@@ -45,6 +49,7 @@ func FuzzChain(f *testing.F) {
 			}
 			want = next
 		}
+
 		if want != c.head {
 			t.Fatalf("got %v, want want %v", want, c.head)
 		}

@@ -149,19 +149,23 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 		return nil, fault.Of(err).WithHint("stop planed first")
 	}
 	defer release()
+
 	unlock, err := idle(o.Dir)
 	if err != nil {
 		return nil, err
 	}
 	defer unlock()
+
 	tmp, r, err := bring(o)
 	if err != nil {
 		return nil, err
 	}
 	defer os.Remove(tmp)
+
 	if err := o.change(ctx, tmp, r); err != nil {
 		return nil, err
 	}
+
 	return r, o.place(ctx, tmp, r)
 }
 
@@ -175,10 +179,12 @@ func idle(dir string) (func(), error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot open the store: %w", err)
 	}
+
 	if err := filelock.Try(f); err != nil {
 		f.Close()
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "the plane's store is in use").WithHint("stop planed first")
 	}
+
 	return func() { f.Close() }, nil
 }
 
@@ -189,6 +195,7 @@ func bring(o Options) (tmp string, r *Report, err error) {
 		return "", nil, fmt.Errorf("cannot read the backup: %w", err)
 	}
 	defer in.Close()
+
 	out, err := os.CreateTemp(o.Dir, ".restore-*") // CreateTemp uses mode 0600
 	if err != nil {
 		return "", nil, fmt.Errorf("cannot copy the backup: %w", err)
@@ -198,11 +205,13 @@ func bring(o Options) (tmp string, r *Report, err error) {
 			os.Remove(out.Name())
 		}
 	}()
+
 	sum := sha256.New()
 	_, err = io.Copy(io.MultiWriter(out, sum), in)
 	if err := errors.Join(err, out.Close()); err != nil {
 		return "", nil, fmt.Errorf("cannot copy the backup: %w", err)
 	}
+
 	r = &Report{Schema: Schema}
 	want, err := textfile.ReadFile(o.Backup+SumSuffix, 64<<10)
 	switch {
@@ -215,6 +224,7 @@ func bring(o Options) (tmp string, r *Report, err error) {
 		}
 		r.Checked = true
 	}
+
 	return out.Name(), r, nil
 }
 
@@ -226,6 +236,7 @@ func (o Options) change(ctx context.Context, path string, r *Report) (err error)
 		return fault.New(fault.Refused, "backup_unusable", "%s cannot be restored: %s", o.Backup, strings.ReplaceAll(err.Error(), path, o.Backup))
 	}
 	defer func() { err = errors.Join(err, st.Close()) }()
+
 	problems, err := st.Verify(ctx)
 	if err != nil {
 		return err
@@ -233,28 +244,34 @@ func (o Options) change(ctx context.Context, path string, r *Report) (err error)
 	if len(problems) > 0 {
 		return fault.New(fault.Refused, "backup_unusable", "%s is not consistent: %s", o.Backup, problems[0])
 	}
+
 	if r.Head, err = st.AuditHead(ctx); err != nil {
 		return err
 	}
 	if err := o.checkRoot(ctx, st, r); err != nil {
 		return err
 	}
+
 	at, err := st.BackupAt()
 	if err != nil {
 		return err
 	}
+
 	if !at.IsZero() {
 		age := o.Now().Sub(at).Seconds()
 		r.BackupAt, r.AgeS = wire.TimeOf(at), &age
 	}
+
 	v, err := st.Unmark(ctx, actor, o.Now())
 	if err != nil {
 		return err
 	}
+
 	r.setVoided(v)
 	if o.Accept {
 		return nil
 	}
+
 	return o.replay(ctx, st, r)
 }
 
@@ -266,6 +283,7 @@ func (o Options) replay(ctx context.Context, st target, r *Report) error {
 		return fmt.Errorf("cannot read the audit log: %w", err)
 	}
 	defer f.Close()
+
 	p := newReplay(st, r)
 	var failed error
 	c := chain{head: r.Head, apply: func(e wire.AuditEntry) error {
@@ -278,19 +296,23 @@ func (o Options) replay(ctx context.Context, st target, r *Report) error {
 		}
 		return failed
 	}}
+
 	switch err := audit.Read(f, c.add); {
 	case failed != nil:
 		return fmt.Errorf("cannot replay audit entry %d: %w", c.head.Seq, failed)
 	case err != nil:
 		return refuseLog(o.Audit, err)
 	}
+
 	if !c.met {
 		return refuseLog(o.Audit, fmt.Errorf("it does not contain entry %d, the last entry in the backup", r.Head.Seq))
 	}
+
 	r.Replayed.Until, r.Replayed.At = c.head, c.at
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	return p.finish(ctx, o.Now())
 }
 
@@ -308,10 +330,12 @@ func (o Options) place(ctx context.Context, tmp string, r *Report) error {
 	if err != nil {
 		return fmt.Errorf("cannot write the store: %w", err)
 	}
+
 	path, former := filepath.Join(o.Dir, datadir.FileStore), filepath.Join(o.Dir, FormerFile)
 	if err := o.retire(ctx, r); err != nil {
 		return err
 	}
+
 	_, noFormer := os.Lstat(former)
 	now, err := os.Lstat(path)
 	switch {
@@ -330,12 +354,14 @@ func (o Options) place(ctx context.Context, tmp string, r *Report) error {
 		}
 		r.Former = former
 	}
+
 	if err := os.Rename(tmp, path); err != nil {
 		return fmt.Errorf("cannot install the new store: %w", err)
 	}
 	if err := durable.SyncDir(o.Dir); err != nil {
 		return err
 	}
+
 	return datadir.SetDSNFile(o.Dir, "")
 }
 

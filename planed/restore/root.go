@@ -24,10 +24,12 @@ func (o Options) checkRoot(ctx context.Context, st store.Backup, r *Report) erro
 	if err != nil {
 		return fault.Of(err).WithHint("%s", SavedFiles(o.Dir))
 	}
+
 	then, err := st.BackupRoot()
 	if err != nil {
 		return err
 	}
+
 	r.CAPin = then.Pin
 	if then.Pin == "" {
 		then.PlaneCreated, err = created(ctx, st)
@@ -35,6 +37,7 @@ func (o Options) checkRoot(ctx context.Context, st store.Backup, r *Report) erro
 			return err
 		}
 	}
+
 	var refusal *fault.Error
 	switch {
 	case then.Pin == here.Pin:
@@ -44,13 +47,16 @@ func (o Options) checkRoot(ctx context.Context, st store.Backup, r *Report) erro
 	case !here.ValidFrom.IsZero() && here.ValidFrom.Before(then.ValidFrom):
 		refusal = fault.New(fault.Refused, "other_root", "the root certificate in %s is outdated: the backup requires root %s", o.Dir, then.Pin)
 	}
+
 	if refusal == nil {
 		return nil
 	}
+
 	if o.OtherRoot {
 		r.OtherRoot = true
 		return nil
 	}
+
 	return refusal.WithHint("%s\nif these files are lost, add --accept-other-root, and install every machine again", SavedFiles(o.Dir))
 }
 

@@ -62,6 +62,7 @@ func (p *replay) revive(ctx context.Context, now time.Time) error {
 		if replayed == nil {
 			continue
 		}
+
 		_, err := p.st.Steer(ctx, kind, secret.Digest{}, func(s *rotation.State) ([]audit.Event, error) {
 			s.Undone = replayed.Undone
 			return nil, nil
@@ -73,11 +74,13 @@ func (p *replay) revive(ctx context.Context, now time.Time) error {
 			p.out.Undone = append(p.out.Undone, Undone{Kind: kind, Requested: kind == wire.MaterialGate})
 		}
 	}
+
 	for _, id := range p.order {
 		if err := p.reviveMachine(ctx, id, now); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -86,16 +89,19 @@ func (p *replay) reviveMachine(ctx context.Context, id string, now time.Time) er
 	if !f.rotated && !f.suspected {
 		return nil
 	}
+
 	kind, _ := machine.ParseKind(f.kind) // an unknown kind keeps the backup's
 	revival := machine.Revival{Rotated: f.rotated, Kind: kind, Cloned: f.suspected}
 	r, err := p.st.Edit(ctx, id, store.Change{By: machine.By{Actor: actor, Owner: true}, At: now, Revive: &revival})
 	if err != nil || !f.rotated {
 		return p.unknown(err)
 	}
+
 	undone := Undone{Kind: KindCredential, Machine: id, Name: r.Name, Requested: !r.Asked.Rotate.IsZero()}
 	if !r.Credential.There() {
 		undone.CredentialKind = machine.KindName(r.Credential.Keys.Toward)
 	}
+
 	p.out.Undone = append(p.out.Undone, undone)
 	return nil
 }

@@ -63,16 +63,19 @@ func Contains(ctx context.Context, log Log, head wire.AuditHead) (bool, error) {
 	if head.Seq == 0 {
 		return true, nil
 	}
+
 	page, err := log.Audit(ctx, store.AuditFilter{After: head.Seq - 1, Limit: 1})
 	if err != nil || len(page.Entries) == 0 {
 		return false, err
 	}
+
 	switch e := page.Entries[0]; e.Seq {
 	case head.Seq:
 		return strings.HasPrefix(e.Hash, head.Hash), nil
 	case head.Seq + 1:
 		return strings.HasPrefix(e.Prev, head.Hash), nil
 	}
+
 	return true, nil
 }
 
@@ -102,21 +105,27 @@ func (w *Watch) Judge(ctx context.Context, text, witness string) error {
 	if !ok || w.wasJudged(text) {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, readWithin)
 	defer cancel()
+
 	contained, err := w.verify(ctx, r, witness)
 	if err != nil {
 		return err
 	}
+
 	// Another replica may have issued a newer receipt than this one has. The witness must not trade it for an older one.
 	if old := w.latest.Load(); contained && old != nil && r.head.Seq > old.head.Seq {
 		w.latest.CompareAndSwap(old, &issued{r, text, old.readAt})
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if w.judged == nil || len(w.judged) == maxJudged {
 		w.judged = map[string]bool{}
 	}
+
 	w.judged[text] = true
 	return nil
 }
@@ -175,16 +184,19 @@ func (w *Watch) Receipt(ctx context.Context) (string, error) {
 func (w *Watch) Refresh(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, readWithin)
 	defer cancel()
+
 	old := w.latest.Load()
 	// Read the epoch first. A later epoch with an earlier head would report a loss that was already acknowledged.
 	timeline, err := w.Store.Timeline(ctx)
 	if err != nil {
 		return "", err
 	}
+
 	head, err := w.Store.AuditHead(ctx)
 	if err != nil {
 		return "", err
 	}
+
 	next := &issued{receipt: receipt{timeline.Epoch, head}, readAt: time.Now()}
 	next.text = next.encode(w.Key)
 	if old != nil && old.text != next.text {
@@ -192,6 +204,7 @@ func (w *Watch) Refresh(ctx context.Context) (string, error) {
 			return "", err
 		}
 	}
+
 	// If this fails, the other goroutine's receipt stays until it is judged.
 	w.latest.CompareAndSwap(old, next)
 	return next.text, nil

@@ -59,6 +59,7 @@ func TestOnlyAuthenticReceiptForLostEntryIsEvidence(t *testing.T) { // R55
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	forged := receipt{5, wire.AuditHead{Seq: 99}}.encode([]byte("another key"))
 	for name, c := range map[string]struct {
 		store   fakeStore
@@ -92,14 +93,17 @@ func TestReplicaKeepsItsEvidenceThroughOutage(t *testing.T) {
 	s := &fakeStore{entries: logOf("abc")}
 	w := watchOf(s)
 	issued, _ := w.Refresh(t.Context())
+
 	s.err = store.ErrStorage
 	if _, err := w.Refresh(t.Context()); err == nil || w.Judge(t.Context(), issued, "client") == nil {
 		t.Error("want errors while the store is down, so that witnesses keep their receipts")
 	}
+
 	s.err, s.entries = nil, logOf("abxy")
 	for range 3 {
 		w.Refresh(t.Context())
 	}
+
 	if s.noted != 1 {
 		t.Errorf("%d alarms after the failover, want 1", s.noted)
 	}

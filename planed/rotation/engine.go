@@ -156,10 +156,12 @@ func (e *Engine) reload(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	primary, secondary, hold, err := e.Material.Load()
 	if err != nil {
 		return err
 	}
+
 	s, err := e.Store.Steer(ctx, e.Kind, secret.Digest{}, func(s *State) ([]audit.Event, error) {
 		if s.position() != before.position() {
 			return nil, errMoved
@@ -171,6 +173,7 @@ func (e *Engine) reload(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	hold()
 	versions, err := e.apply(ctx, s)
 	if err != nil {
@@ -179,6 +182,7 @@ func (e *Engine) reload(ctx context.Context) error {
 	if len(versions) == 0 {
 		return fmt.Errorf("no accepted version of the %s setting found on this host", e.Kind)
 	}
+
 	e.Log.Info("material read", "kind", e.Kind, "accepted", versions)
 	e.reported = time.Time{}
 	e.Kick()
@@ -196,6 +200,7 @@ func (e *Engine) Run(ctx context.Context) {
 		} else if e.Problem() != "" {
 			wait = time.Second // the state could not be read
 		}
+
 		select {
 		case <-ctx.Done():
 			return
@@ -245,10 +250,12 @@ func (e *Engine) once(ctx context.Context) (s State, moved bool, err error) {
 	if s, err = e.Store.RotationState(ctx, e.Kind); err != nil {
 		return s, false, err
 	}
+
 	if s.needsRedo() {
 		s, err = e.Store.Steer(ctx, e.Kind, secret.Digest{}, func(s *State) ([]audit.Event, error) { return s.redo(e.Now()) })
 		return s, err == nil, err
 	}
+
 	if s.Running() && s.Run.Step == wire.StepWiden && s.Run.ToDigest.IsZero() {
 		h, err := e.Material.Make(s.Run.To)
 		if err != nil {
@@ -257,6 +264,7 @@ func (e *Engine) once(ctx context.Context) (s State, moved bool, err error) {
 		s, err = e.Store.Steer(ctx, e.Kind, secret.Digest{}, func(s *State) ([]audit.Event, error) { return nil, s.Made(h) })
 		return s, err == nil, err
 	}
+
 	versions, err := e.apply(ctx, s)
 	if err != nil {
 		return s, false, err
@@ -264,23 +272,28 @@ func (e *Engine) once(ctx context.Context) (s State, moved bool, err error) {
 	if !s.Running() {
 		return s, false, e.report(ctx, s, versions)
 	}
+
 	if s.Run.Step == wire.StepNarrow {
 		if err := e.narrow(ctx, s); err != nil {
 			return s, false, err
 		}
 	}
+
 	if err := e.report(ctx, s, versions); err != nil {
 		return s, false, err
 	}
 	e.pass.Unlock() // counting a large fleet is slow, and CatchUp must not wait for it
 	defer e.pass.Lock()
+
 	f, err := e.facts(ctx, s)
 	if err != nil {
 		return s, false, err
 	}
+
 	e.mu.Lock()
 	e.waiting = s.WaitsFor(f, e.Now())
 	e.mu.Unlock()
+
 	step, back, proved := s.Run.Step, s.Run.Back, s.Run.ProvedAt
 	run := s.Run // copied, because after a timeout the callback may still run while s is overwritten
 	s, err = e.Store.Steer(ctx, e.Kind, secret.Digest{}, func(now *State) ([]audit.Event, error) {
@@ -296,10 +309,12 @@ func (e *Engine) once(ctx context.Context) (s State, moved bool, err error) {
 	if err != nil {
 		return s, false, err
 	}
+
 	moved = !s.Running() || s.Run.Step != step || s.Run.Back != back || !s.Run.ProvedAt.Equal(proved)
 	if moved {
 		e.Log.Info("rotation", "kind", e.Kind, "step", s.Run.Step, "back", s.Run.Back, "from", s.Run.From, "to", s.Run.To, "ended", s.Run.Outcome)
 	}
+
 	return s, moved, nil
 }
 
@@ -312,12 +327,14 @@ func (e *Engine) narrow(ctx context.Context, s State) error {
 		}
 		e.proved, e.turned = s.Run.StartedAt, s.Run.Back
 	}
+
 	if s.Run.ProvedAt.IsZero() {
 		return nil // keep the retired value until every replica has proved that it is refused
 	}
 	if e.Material.Only(s.Target()) {
 		return nil
 	}
+
 	return e.Material.Erase(s.Target())
 }
 
@@ -330,12 +347,14 @@ func (e *Engine) report(ctx context.Context, s State, versions []int64) error {
 	if !s.Running() && now.Sub(e.reported) < reportEvery {
 		return nil
 	}
+
 	r := Replica{ID: e.Replica, Kind: e.Kind, Versions: versions, At: now}
 	if s.Running() {
 		r.Run, r.Step = s.Run.StartedAt, s.Run.Step
 		r.Proved = s.Run.Step == wire.StepNarrow && e.hasProved(s)
 		r.Erased = s.Run.Step == wire.StepNarrow && e.Material.Only(s.Target())
 	}
+
 	e.reported = now
 	return e.Store.Report(ctx, r)
 }
@@ -347,26 +366,31 @@ func (e *Engine) facts(ctx context.Context, s State) (Facts, error) {
 	if err != nil {
 		return f, err
 	}
+
 	f.RecordReplicas(s.Run, replicas)
 	t, err := e.Store.Tally(ctx, e.Kind, s.Moved, s.Excluded())
 	if err != nil {
 		return f, err
 	}
+
 	f.Behind, f.Last = t.Behind, t.Last
 	callers, err := e.Store.Callers(ctx, e.Kind)
 	if err != nil {
 		return f, err
 	}
+
 	for _, c := range callers {
 		if !s.Left(c.Path) && c.Last.After(f.Last) {
 			f.Last = c.Last
 		}
 	}
+
 	if s.Run.Drill && !s.Run.Back {
 		if f.Missed, err = e.missed(ctx, s); err != nil {
 			return f, err
 		}
 	}
+
 	return f, nil
 }
 
@@ -377,15 +401,18 @@ func (e *Engine) missed(ctx context.Context, s State) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	callers, err := e.Store.Callers(ctx, e.Kind)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, c := range callers {
 		if len(names) < MaxNamed && e.Now().Sub(c.Last) <= e.Flat() {
 			names = append(names, c.Path)
 		}
 	}
+
 	return names, nil
 }
 

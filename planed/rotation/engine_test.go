@@ -120,10 +120,12 @@ func replica(t *testing.T, st *shared, id string, h *held, now *time.Time) *Engi
 		Log:      hclog.NewNullLogger(),
 		Now:      func() time.Time { return *now },
 	}
+
 	e.Init()
 	if err := e.Reload(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	return e
 }
 
@@ -139,23 +141,28 @@ func TestRotationWaitsForEveryReplica(t *testing.T) { // R26
 		ea.Pass(t.Context())
 		eb.Pass(t.Context())
 	}
+
 	both()
 	if _, err := ea.Steer(t.Context(), secret.Digest{}, func(s *State) ([]audit.Event, error) { return s.Start(Begin{By: "person:dana"}, now) }); err != nil {
 		t.Fatal(err)
 	}
+
 	both()
 	if s := st.state.Run; s.Step != wire.StepWiden || s.ToDigest != two.Digest {
 		t.Fatalf("it rolls, but b does not accept the new value: %+v", s)
 	}
+
 	b.all = append(b.all, two) // a person copies the new value to the host of b
 	if err := eb.Reload(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	st.tally = Tally{All: 1, Behind: 1}
 	both()
 	if st.state.Run.Step != wire.StepRoll {
 		t.Fatalf("st.state.Run = %+v, want st.state.Run.Step = wire.StepRoll", st.state.Run)
 	}
+
 	st.tally = Tally{All: 1, Moved: 1}
 	both()
 	b.proves = errors.New("version 1 is still accepted")
@@ -163,9 +170,11 @@ func TestRotationWaitsForEveryReplica(t *testing.T) { // R26
 		now = now.Add(flat / 6)
 		both()
 	}
+
 	if s := st.state.Run; s.Step != wire.StepNarrow || !s.ProvedAt.IsZero() || a.erasures != 0 || len(a.accepts) != 1 || eb.Problem() == "" {
 		t.Fatalf("%+v, %d erasures, %v, %q", s, a.erasures, a.accepts, eb.Problem())
 	}
+
 	b.proves = nil
 	both()
 	both()
@@ -193,6 +202,7 @@ func TestRotationContinuesWhenValueCanBeWritten(t *testing.T) { // R26
 	if !e.Pass(t.Context()) || st.state.Run.Step != wire.StepWiden || e.Problem() == "" || len(h.accepts) != 1 {
 		t.Fatalf("rotation: got st.state.Run %+v, %q; want it held at the widen step with a problem", st.state.Run, e.Problem())
 	}
+
 	h.makes = &two
 	if e.Pass(t.Context()); st.state.Run.Step == wire.StepWiden || e.Problem() != "" {
 		t.Fatalf("rotation: got st.state.Run %+v, %q; want it past the widen step without a problem", st.state.Run, e.Problem())
@@ -206,6 +216,7 @@ func TestDrillReportsUnknownCallers(t *testing.T) { // R26
 	e.Steer(t.Context(), secret.Digest{}, func(s *State) ([]audit.Event, error) {
 		return s.Start(Begin{By: "token:cron", Drill: true, Duration: time.Minute}, now)
 	})
+
 	st.tally = Tally{All: 1, Behind: 1}
 	e.Pass(t.Context())
 	now = now.Add(time.Minute)

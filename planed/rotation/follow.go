@@ -54,12 +54,15 @@ func (e *Engine) apply(ctx context.Context, s State) (versions []int64, err erro
 			return nil, err
 		}
 	}
+
 	versions = e.Material.Apply(s)
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	if e.applied != s.position() {
 		e.waiting, e.reported = "", time.Time{}
 	}
+
 	e.applied, e.accepted = s.position(), versions
 	return versions, nil
 }
@@ -73,12 +76,15 @@ func (e *Engine) CatchUp(ctx context.Context) error {
 	if err != nil || current {
 		return err
 	}
+
 	e.pass.Lock()
 	defer e.pass.Unlock()
 	defer e.Kick()
+
 	if s, err = e.Store.RotationState(ctx, e.Kind); err == nil { // reread, because Pass may have applied a newer state
 		_, err = e.apply(ctx, s)
 	}
+
 	return err
 }
 
@@ -100,6 +106,7 @@ func (s *State) WaitsFor(f Facts, now time.Time) string {
 	if len(f.Late) > 0 {
 		who = "the replica " + strings.Join(f.Late, " and ")
 	}
+
 	switch step := s.Run.Step; {
 	case step == wire.StepWiden:
 		return who + " to accept both versions"
@@ -108,6 +115,7 @@ func (s *State) WaitsFor(f Facts, now time.Time) string {
 	case step == wire.StepRoll || f.Behind > 0:
 		return "machines to use the new version"
 	}
+
 	return "the old version to be unused for " + f.Flat.String() + "; it has been unused for " + max(0, now.Sub(s.Quiet(f))).Round(time.Second).String()
 }
 
@@ -127,5 +135,6 @@ func (f *Facts) RecordReplicas(run *Run, replicas []Replica) {
 			f.Late = append(f.Late, r.ID)
 		}
 	}
+
 	slices.Sort(f.Late)
 }

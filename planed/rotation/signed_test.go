@@ -21,6 +21,7 @@ func begun(t *testing.T, step string) State {
 	if _, err := s.Adopt(a.Holding, nil, t0); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := s.Start(Begin{By: "person:dana", Signing: &b}, t0); err != nil {
 		t.Fatal(err)
 	}
@@ -30,6 +31,7 @@ func begun(t *testing.T, step string) State {
 	if err := s.Made(b.Holding); err != nil {
 		t.Fatal(err)
 	}
+
 	s.Run.Step = step
 	return s
 }
@@ -40,19 +42,23 @@ func TestStatementStartsOneRotation(t *testing.T) { // R26
 	if _, err := s.Adopt(a.Holding, nil, t0); err != nil {
 		t.Fatal(err)
 	}
+
 	var version *VersionError
 	if _, err := s.Start(Begin{Signing: &c}, t0); !errors.As(err, &version) || version.Next != 2 {
 		t.Fatalf("Start: got %v, want a version error that names 2 as the next", err)
 	}
+
 	s = begun(t, wire.StepRoll)
 	if s.Given() != b.Signed || s.Target() != 2 || s.Retiring() != 1 {
 		t.Fatalf("begun(wire.StepRoll): got %+v, want the signed statement, moving from 1 to 2", s.Run)
 	}
+
 	again := b
 	again.Signed.Signature = "another person's"
 	if ev, err := s.Start(Begin{Signing: &again}, t0); err != nil || len(ev) != 0 {
 		t.Fatal("the same value joins", ev, err)
 	}
+
 	if _, err := s.Start(Begin{Signing: &c}, t0); !errors.Is(err, ErrOther) {
 		t.Fatalf("Start: got %v, want ErrOther", err)
 	}
@@ -65,16 +71,19 @@ func TestAbortNeedsSignatureOnceMachinesMayHaveNewValue(t *testing.T) { // R26
 	if _, err := s.Abort("person:dana", nil, t0); !errors.Is(err, ErrUnsigned) {
 		t.Fatalf(`Abort("person:dana", nil, t0): got %v, want ErrUnsigned`, err)
 	}
+
 	for _, wrong := range []Signing{says(2, "A"), says(4, "A"), says(1, "A")} {
 		var version *VersionError
 		if _, err := s.Abort("person:dana", &wrong, t0); !errors.As(err, &version) {
 			t.Fatalf(`Abort("person:dana", &wrong, t0): got wrong.Version %v, error %v; want a version error`, wrong.Version, err)
 		}
 	}
+
 	elsewhere := says(3, "C")
 	if _, err := s.Abort("person:dana", &elsewhere, t0); !errors.Is(err, ErrOther) {
 		t.Fatalf("Abort: got %v, want ErrOther", err)
 	}
+
 	back := says(3, "A")
 	if _, err := s.Abort("person:dana", &back, t0); err != nil {
 		t.Fatal(err)
@@ -85,15 +94,18 @@ func TestAbortNeedsSignatureOnceMachinesMayHaveNewValue(t *testing.T) { // R26
 	if !s.Accepts(3, back.Digest) || !s.Accepts(2, says(2, "B").Digest) {
 		t.Fatal("both values must be accepted while machines go back")
 	}
+
 	s.Run.Step = wire.StepNarrow
 	if !s.Accepts(3, back.Digest) || s.Accepts(2, says(2, "B").Digest) {
 		t.Fatal("narrowing must refuse only the aborted value")
 	}
+
 	s.Advance(Facts{Proved: true}, t0)
 	s.Advance(Facts{Erased: true}, t0)
 	if s.Running() || s.Version != 3 || s.Signed != back.Signed || s.High != 3 || s.Run.Outcome != wire.RotationAborted {
 		t.Fatalf("after the abort: got %+v, Run %+v; want an aborted rotation at signed version 3", s, s.Run)
 	}
+
 	// Machines that slept during the whole rotation can still fetch the last
 	// statement.
 	if s.Given() != back.Signed {

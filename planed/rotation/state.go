@@ -126,12 +126,14 @@ func (s *State) Retiring() int64 {
 		}
 		return 0
 	}
+
 	switch r := s.Run; {
 	case r.Back:
 		return r.To
 	case r.Step == wire.StepWiden:
 		return 0
 	}
+
 	return s.Run.From
 }
 
@@ -143,6 +145,7 @@ func (s *State) Accepts(version int64, digest secret.Digest) bool {
 	if !s.Running() {
 		return (version == s.Version && digest == s.Digest) || (version == s.Second && digest == s.SecondDigest)
 	}
+
 	r := s.Run
 	narrow := r.Step == wire.StepNarrow
 	if version == r.To && digest == r.ToDigest {
@@ -151,6 +154,7 @@ func (s *State) Accepts(version int64, digest secret.Digest) bool {
 	if version == r.From && digest == r.FromDigest {
 		return !narrow || r.Back
 	}
+
 	return false
 }
 
@@ -187,6 +191,7 @@ func (s *State) Adopt(primary Holding, secondary *Holding, now time.Time) ([]aud
 		s.settle(primary, nil)
 		return []audit.Event{s.event(now, "local:host", "adopt", map[string]string{"version": num(primary.Version)})}, nil
 	}
+
 	if s.Running() {
 		for _, h := range []*Holding{&primary, secondary} {
 			if h == nil {
@@ -198,29 +203,35 @@ func (s *State) Adopt(primary Holding, secondary *Holding, now time.Time) ([]aud
 		}
 		return s.adoptOne(primary, secondary, now)
 	}
+
 	if s.Version == 0 { // the plane uses this material for the first time
 		s.settle(primary, secondary)
 		return []audit.Event{s.event(now, "local:host", "adopt", map[string]string{"version": num(primary.Version)})}, nil
 	}
+
 	if primary.Version <= s.High {
 		if err := s.known(primary); err != nil {
 			return nil, err
 		}
 	}
+
 	if secondary != nil && secondary.Version <= s.High {
 		if err := s.known(*secondary); err != nil {
 			return nil, err
 		}
 	}
+
 	before := *s
 	s.settle(primary, secondary)
 	if before.Version == s.Version && before.Second == s.Second {
 		return nil, nil
 	}
+
 	detail := map[string]string{"version": num(s.Version), "from": num(before.Version)}
 	if s.Second != 0 {
 		detail["second"] = num(s.Second)
 	}
+
 	return []audit.Event{s.event(now, "local:host", "adopt", detail)}, nil
 }
 
@@ -232,12 +243,14 @@ func (s *State) adoptOne(only Holding, secondary *Holding, now time.Time) ([]aud
 	if secondary != nil || (only.Version == r.From && r.ToDigest.IsZero()) {
 		return nil, nil
 	}
+
 	if r.Step == wire.StepNarrow {
 		if only.Version != s.Target() {
 			return nil, &RetiredError{s.Kind, only.Version, false}
 		}
 		return nil, nil // the plane crashed after it erased the other value; the narrow step will record the end
 	}
+
 	r.EndedAt, r.Outcome = now, wire.RotationDone
 	if only.Version == r.From {
 		r.Outcome = wire.RotationAborted
@@ -245,6 +258,7 @@ func (s *State) adoptOne(only Holding, secondary *Holding, now time.Time) ([]aud
 			r.Outcome = wire.RotationDrilled
 		}
 	}
+
 	s.settle(only, nil)
 	return []audit.Event{s.event(now, "local:host", "adopt", map[string]string{"version": num(only.Version)})}, nil
 }
@@ -281,6 +295,7 @@ func (s *State) known(h Holding) error {
 	if s.Running() {
 		live = []Holding{{s.Run.From, s.Run.FromDigest}, {s.Run.To, s.Run.ToDigest}}
 	}
+
 	for _, l := range live {
 		switch {
 		case l.Version != h.Version || l.Version == 0:
@@ -290,6 +305,7 @@ func (s *State) known(h Holding) error {
 			return &RetiredError{s.Kind, h.Version, true}
 		}
 	}
+
 	return &RetiredError{s.Kind, h.Version, false}
 }
 
@@ -319,12 +335,14 @@ func (s *State) Start(b Begin, now time.Time) ([]audit.Event, error) {
 		}
 		return nil, nil
 	}
+
 	if s.Version == 0 {
 		return nil, ErrNothing
 	}
 	if b.Signing != nil && b.Signing.Version != s.High+1 {
 		return nil, &VersionError{b.Signing.Version, s.High + 1}
 	}
+
 	r := &Run{From: s.Version, FromDigest: s.Digest, FromSigned: s.Signed, Step: wire.StepWiden, Drill: b.Drill, By: b.By, StartedAt: now, StepAt: now}
 	switch {
 	case b.Drill && s.Second != 0:
@@ -339,14 +357,17 @@ func (s *State) Start(b Begin, now time.Time) ([]audit.Event, error) {
 	default:
 		r.To = s.High + 1
 	}
+
 	if b.Signing != nil {
 		r.ToSigned = b.Signing.Signed
 	}
+
 	s.Run, s.High = r, max(s.High, r.To)
 	detail := map[string]string{"from": num(r.From), "to": num(r.To)}
 	if r.Drill {
 		detail["drill"] = "true"
 	}
+
 	return []audit.Event{s.event(now, b.By, "start", detail)}, nil
 }
 
@@ -374,6 +395,7 @@ func (s *State) Abort(by string, again *Signing, now time.Time) ([]audit.Event, 
 	case s.Run.Step == wire.StepNarrow:
 		return nil, ErrNarrowing
 	}
+
 	if r := s.Run; !r.ToSigned.IsZero() && r.Step != wire.StepWiden {
 		switch {
 		case again == nil:
@@ -385,6 +407,7 @@ func (s *State) Abort(by string, again *Signing, now time.Time) ([]audit.Event, 
 		}
 		r.From, r.FromSigned, s.High = again.Version, again.Signed, again.Version
 	}
+
 	s.Run.Aborted = true
 	return s.turn(by, nil, now), nil
 }
@@ -397,10 +420,12 @@ func (s *State) turn(by string, missed []string, now time.Time) []audit.Event {
 		// The roll step has not begun, so no machine has the new value yet.
 		r.Step = wire.StepNarrow
 	}
+
 	detail := map[string]string{"to": num(r.From)}
 	if len(missed) > 0 {
 		detail["missed"] = strconv.Itoa(len(missed))
 	}
+
 	return []audit.Event{s.event(now, by, "back", detail)}
 }
 
@@ -410,6 +435,7 @@ func (s *State) Leave(by string, names []string, now time.Time) ([]audit.Event, 
 	if !s.Running() {
 		return nil, ErrNone
 	}
+
 	r := s.Run
 	var added []string
 	for _, n := range names {
@@ -417,6 +443,7 @@ func (s *State) Leave(by string, names []string, now time.Time) ([]audit.Event, 
 			added = append(added, n)
 		}
 	}
+
 	if len(added) == 0 {
 		return nil, nil
 	}
@@ -426,11 +453,13 @@ func (s *State) Leave(by string, names []string, now time.Time) ([]audit.Event, 
 	if len(r.Leave)+len(added) > MaxNamed {
 		return nil, ErrTooMany
 	}
+
 	r.Leave = append(slices.Clone(r.Leave), added...)
 	ev := make([]audit.Event, 0, len(added))
 	for _, n := range added {
 		ev = append(ev, s.event(now, by, "leave", map[string]string{"left": n}))
 	}
+
 	return ev, nil
 }
 
@@ -480,10 +509,12 @@ func (s *State) Advance(f Facts, now time.Time) ([]audit.Event, bool) {
 	if !s.Running() {
 		return nil, false
 	}
+
 	r := s.Run
 	if r.Drill && !r.Back && r.Step != wire.StepNarrow && !now.Before(r.Until) {
 		return s.turn("plane", f.Missed, now), true
 	}
+
 	switch r.Step {
 	case wire.StepWiden:
 		if f.Ready && !r.ToDigest.IsZero() {
@@ -512,6 +543,7 @@ func (s *State) Advance(f Facts, now time.Time) ([]audit.Event, bool) {
 			return s.end(now), true
 		}
 	}
+
 	return nil, false
 }
 
@@ -524,6 +556,7 @@ func (s *State) end(now time.Time) []audit.Event {
 	r := s.Run
 	retired := s.Retiring()
 	s.Version, s.Digest, s.Signed = r.To, r.ToDigest, r.ToSigned
+
 	r.Outcome = wire.RotationDone
 	if r.Back {
 		s.Version, s.Digest, s.Signed = r.From, r.FromDigest, r.FromSigned
@@ -532,6 +565,7 @@ func (s *State) end(now time.Time) []audit.Event {
 			r.Outcome = wire.RotationDrilled
 		}
 	}
+
 	s.Second, s.SecondDigest = 0, secret.Digest{}
 	r.EndedAt = now
 	s.settleUndone()
@@ -555,10 +589,12 @@ func (s *State) Clone() State {
 		r.Leave, r.Missed = slices.Clone(r.Leave), slices.Clone(r.Missed)
 		c.Run = &r
 	}
+
 	if s.Undone != nil {
 		u := *s.Undone
 		u.Live, u.Retired = slices.Clone(u.Live), slices.Clone(u.Retired)
 		c.Undone = &u
 	}
+
 	return c
 }

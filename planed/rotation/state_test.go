@@ -38,14 +38,17 @@ func at(t *testing.T, step string, drill bool) *State {
 	if step == wire.StepWiden {
 		return s
 	}
+
 	if err := s.Made(two); err != nil {
 		t.Fatal(err)
 	}
+
 	for s.Run.Step != step {
 		if _, ok := s.Advance(Facts{Ready: true, Flat: flat}, t0.Add(2*flat)); !ok && s.Run.Step == wire.StepProve {
 			s.Advance(Facts{Flat: flat}, t0.Add(4*flat))
 		}
 	}
+
 	return s
 }
 
@@ -77,6 +80,7 @@ func TestAcceptedVersionsInEachStep(t *testing.T) { // R26
 		case test.step != "":
 			s = at(t, test.step, false)
 		}
+
 		if s.Accepts(1, one.Digest) != test.one || s.Accepts(2, two.Digest) != test.two {
 			t.Errorf("%s, back %v: accepts 1: %v, 2: %v", test.step, test.back, s.Accepts(1, one.Digest), s.Accepts(2, two.Digest))
 		}
@@ -123,6 +127,7 @@ func TestRotationEndsAfterProofAndErasure(t *testing.T) { // R26
 	if ev, ok := s.Advance(Facts{Proved: true, Erased: true}, now); !ok || len(ev) != 1 || s.Run.ProvedAt != now || !s.Running() {
 		t.Fatalf("Advance: got %v, Run %+v; want one event and a proved rotation that is still running", ev, s.Run)
 	}
+
 	if _, ok := s.Advance(Facts{Proved: true}, now); ok {
 		t.Fatal("it ended before the retired value was erased")
 	}
@@ -140,6 +145,7 @@ func TestSecondStartJoinsRotation(t *testing.T) { // R26
 	if ev, err := s.Start(Begin{By: "person:mo"}, t0.Add(time.Second)); err != nil || len(ev) != 0 || s.Run.By != "person:dana" || s.Run.Step != before.Step {
 		t.Fatalf("Start: got %v, error %v, Run %v; want no events and dana's rotation unchanged", ev, err, s.Run)
 	}
+
 	if _, err := s.Start(Begin{By: "person:mo", Drill: true}, t0); !errors.Is(err, ErrRotation) {
 		t.Fatalf("Start: got %v, want ErrRotation", err)
 	}
@@ -161,15 +167,18 @@ func TestAbortIsRefusedWhileNarrowing(t *testing.T) { // R26
 			t.Fatalf(`Abort("person:mo", nil, t0): got %v, error %v; want empty ev and no error`, ev, err)
 		}
 	}
+
 	// No machine has the new value yet.
 	s := at(t, wire.StepWiden, false)
 	if _, err := s.Abort("person:dana", nil, t0); err != nil || s.Run.Step != wire.StepNarrow || s.Target() != 1 || !s.Accepts(1, one.Digest) {
 		t.Fatalf(`Abort("person:dana", nil, t0): got error %v, Run %+v; want narrowing to version 1`, err, s.Run)
 	}
+
 	s.Advance(Facts{Proved: true}, t0)
 	if s.Advance(Facts{Erased: true}, t0); s.Run.Outcome != wire.RotationAborted || s.Version != 1 {
 		t.Fatalf("got Run %+v, want Run.Outcome = wire.RotationAborted and Version = 1", s.Run)
 	}
+
 	// The version number is never used again.
 	if s.Start(Begin{}, t0); s.Run.To != 3 {
 		t.Fatalf("Run = %+v, want Run.To = 3", s.Run)
@@ -188,6 +197,7 @@ func TestDrillGoesBack(t *testing.T) { // R26
 	if s.Run.Back {
 		t.Fatal("too early")
 	}
+
 	if ev, ok := s.Advance(Facts{Behind: 2, Missed: []string{"m_a", "m_b"}}, t0.Add(time.Hour)); !ok ||
 		!s.Run.Back || len(s.Run.Missed) != 2 || s.Target() != 1 || ev[0].Detail["missed"] != "2" {
 		t.Fatalf("Advance: got %+v, want a rollback to version 1 with 2 callers missed", s.Run)
@@ -195,11 +205,13 @@ func TestDrillGoesBack(t *testing.T) { // R26
 	if !s.Moved(0) || !s.Moved(1) || s.Moved(2) {
 		t.Error("only a machine with the drill's value may delay the way back")
 	}
+
 	// Even if all machines have the new value, the drill returns to the old value instead of narrowing.
 	s = at(t, wire.StepProve, true)
 	if _, ok := s.Advance(Facts{Flat: flat}, t0.Add(10*flat)); !ok || !s.Run.Back || len(s.Run.Missed) != 0 {
 		t.Fatalf("Advance: got %+v, want ok = true, Run.Back = true and empty Run.Missed", s.Run)
 	}
+
 	s.Advance(Facts{Flat: flat}, t0.Add(10*flat))
 	s.Advance(Facts{Flat: flat}, t0.Add(20*flat))
 	s.Advance(Facts{Proved: true}, t0.Add(20*flat))
@@ -214,23 +226,28 @@ func TestLeaveExcludesMachinesAndPaths(t *testing.T) { // R26
 	if err != nil || len(ev) != 2 || !s.Left("m_a") || !s.Left("/v1/enroll") || s.Left("m_b") {
 		t.Fatalf("Leave: got %v, error %v; want two events, with only m_a and /v1/enroll excluded", ev, err)
 	}
+
 	if ev, err := s.Leave("person:dana", []string{"m_a"}, t0); err != nil || len(ev) != 0 {
 		t.Fatalf("Leave: got %v, error %v; want empty ev and no error", ev, err)
 	}
 	if _, err := s.Leave("person:dana", make([]string, 0), t0); err != nil {
 		t.Fatal(err)
 	}
+
 	many := make([]string, MaxNamed)
 	for i := range many {
 		many[i] = string(rune('a'+i%26)) + num(int64(i))
 	}
+
 	if _, err := s.Leave("person:dana", many, t0); !errors.Is(err, ErrTooMany) {
 		t.Fatalf(`Leave("person:dana", many, t0): got %v, want ErrTooMany`, err)
 	}
+
 	s.Run.Step = wire.StepNarrow
 	if _, err := s.Leave("person:dana", []string{"m_c"}, t0); !errors.Is(err, ErrNarrowing) {
 		t.Fatalf("Leave: got %v, want ErrNarrowing", err)
 	}
+
 	if _, err := idle(t).Leave("person:dana", []string{"m_c"}, t0); !errors.Is(err, ErrNone) {
 		t.Fatalf("Leave: got %v, want ErrNone", err)
 	}
@@ -245,6 +262,7 @@ func TestAdoptRefusesRetiredVersions(t *testing.T) { // R26
 		s.Advance(Facts{Erased: true}, t0)
 		return s
 	}
+
 	other := Holding{2, three.Digest}
 	for name, test := range map[string]struct {
 		s         *State
@@ -291,23 +309,28 @@ func TestAdoptFollowsManualRotation(t *testing.T) { // R26
 			t.Fatal(err)
 		}
 	}
+
 	by(one, &two)
 	if !s.Accepts(1, one.Digest) || !s.Accepts(2, two.Digest) || s.Target() != 1 || s.Retiring() != 0 {
 		t.Fatalf("state: got %+v, want both versions accepted, with 1 as the target", s)
 	}
+
 	by(two, &one)
 	if !s.Accepts(1, one.Digest) || s.Target() != 2 || s.Retiring() != 1 {
 		t.Fatalf("state: got %+v, want version 1 accepted but retiring, with 2 as the target", s)
 	}
+
 	// The engine can finish a manual rotation.
 	c := s.Clone()
 	if _, err := c.Start(Begin{}, t0); err != nil || c.Run.From != 1 || c.Run.To != 2 || c.Run.ToDigest != two.Digest {
 		t.Fatalf("Start: got Run %+v, error %v; want a rotation from 1 to the adopted version 2", c.Run, err)
 	}
+
 	by(two, nil)
 	if s.Accepts(1, one.Digest) || s.Retiring() != 0 {
 		t.Fatalf("state: got %+v, want version 1 gone and nothing retiring", s)
 	}
+
 	if _, err := s.Adopt(two, &one, t0); err == nil {
 		t.Fatal("a manually retired value is accepted again")
 	}
@@ -318,6 +341,7 @@ func TestMadeAcceptsOneValue(t *testing.T) {
 	if err := s.Made(Holding{9, three.Digest}); err != nil || !s.Run.ToDigest.IsZero() {
 		t.Fatal("the value of another rotation was accepted", err)
 	}
+
 	if err := s.Made(two); err != nil {
 		t.Fatal(err)
 	}

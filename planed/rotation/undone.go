@@ -68,16 +68,19 @@ func (s *State) Replay(e wire.AuditEntry) {
 	if s.Undone == nil {
 		s.Undone = &Undone{}
 	}
+
 	u := s.Undone
 	for _, h := range s.Kept() {
 		if h.Version > u.High {
 			u.Live = append(u.Live, h.Version)
 		}
 	}
+
 	number := func(key string) int64 {
 		n, _ := strconv.ParseInt(e.Detail[key], 10, 64) // 0 if it is missing
 		return n
 	}
+
 	u.High = max(u.High, s.High, number("to"), number("version"), number("second"))
 	switch step := strings.TrimPrefix(e.Action, "rotation."); step {
 	case "start":
@@ -105,6 +108,7 @@ func (s *State) replaySigned(step, inUse string) {
 		}
 		return
 	}
+
 	for _, h := range s.Kept() {
 		if !slices.Contains(u.Retired, h.Digest) {
 			u.Retired = append(u.Retired, h.Digest)

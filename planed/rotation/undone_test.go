@@ -45,9 +45,11 @@ func TestReplayFindsRevivedValues(t *testing.T) { // R26
 			}
 			s.Replay(wire.AuditEntry{Action: "rotation." + words[0], Detail: detail})
 		}
+
 		if _, err := s.Adopt(test.files, nil, time.Now()); err != nil {
 			t.Fatalf("%s: Adopt failed: %v", name, err)
 		}
+
 		s.settleUndone()
 		redoes := test.revived && test.kind == wire.MaterialGate
 		if s.Revived() != test.revived || s.needsRedo() != redoes || s.Left(wire.PathCheck) != redoes {

@@ -23,6 +23,7 @@ func (s *Server) Status(ctx context.Context) (admin.Status, error) {
 	if err != nil && s.replica == nil {
 		return admin.Status{}, err
 	}
+
 	o := s.opts
 	out := admin.Status{
 		Schema: admin.SchemaStatus, URL: s.place.Current(), Version: o.Version, PID: os.Getpid(),
@@ -33,6 +34,7 @@ func (s *Server) Status(ctx context.Context) (admin.Status, error) {
 		StoreBytes: st.SizeBytes, StoreQueued: st.Queued, StoreError: st.WriteError, StoreFlushed: wire.TimeOf(st.LastFlush),
 		AuditHead: head, AuditEntries: st.AuditEntries, AuditBytes: st.AuditBytes,
 	}
+
 	if _, own := s.certs.(*authority); own {
 		out.CAPin = ca.Pin(s.authority.Current().Root)
 	}
@@ -57,15 +59,18 @@ func (s *Server) Status(ctx context.Context) (admin.Status, error) {
 		timeline, _ := s.store.Timeline(ctx) // the status is useful without it
 		out.RolledBack = timeline.Rollback != nil
 	}
+
 	out.Expiring = s.expiring(ctx)
 	if s.notifier != nil {
 		out.Notify = s.notifier.Failure()
 	}
+
 	if s.sink != nil {
 		if err := s.sink.Err(); err != nil {
 			out.AuditSink = err.Error()
 		}
 	}
+
 	return out, nil
 }
 
@@ -113,12 +118,14 @@ func exportAudit(ctx context.Context, st store.Auditor, w io.Writer) error {
 		if err != nil {
 			return err
 		}
+
 		for _, e := range doc.Entries {
 			if err := out.Encode(e); err != nil {
 				return err
 			}
 			after = e.Seq
 		}
+
 		if len(doc.Entries) < exportPage {
 			return ctx.Err()
 		}
@@ -157,6 +164,7 @@ func recoverOwner(ctx context.Context, st store.Store, dir, owner string, alone 
 	if err := wire.CheckName(owner); err != nil {
 		return admin.Recovered{}, err
 	}
+
 	file, err := datadir.InviteOwner(ctx, st, dir, owner, "local:recover-owner", alone, time.Now())
 	if errors.Is(err, store.ErrLocked) {
 		err = fault.New(fault.Refused, wire.CodeConflict, "cannot create an invitation: user %s is locked", owner).
@@ -165,6 +173,7 @@ func recoverOwner(ctx context.Context, st store.Store, dir, owner string, alone 
 	if err != nil {
 		return admin.Recovered{}, err
 	}
+
 	out := admin.Recovered{Schema: admin.SchemaRecovered, Owner: owner, InviteFile: file, Alone: alone}
 	all, _, err := st.Persons(ctx, time.Now())
 	for _, p := range all {
@@ -177,6 +186,7 @@ func recoverOwner(ctx context.Context, st store.Store, dir, owner string, alone 
 			out.Others = append(out.Others, p.Name)
 		}
 	}
+
 	return out, err
 }
 

@@ -16,14 +16,17 @@ func (s *Server) certificatesInUse() map[string]*x509.Certificate {
 	if external {
 		inUse[wire.ExpiryCertificate] = file.current.Load().shortest
 	}
+
 	if !external || s.opts.MTLSListen != "" {
 		own := s.authority.Current()
 		inUse[wire.ExpiryIntermediate] = own.Intermediate
 		inUse[wire.ExpiryRoot] = own.Root
 	}
+
 	if s.pagesCert != nil {
 		inUse[wire.ExpiryPages] = s.pagesCert.current.Load().shortest
 	}
+
 	return inUse
 }
 

@@ -41,6 +41,7 @@ func (f *fileCert) load(url string) error {
 	if err != nil {
 		return fmt.Errorf("cannot read the certificate: %w", err)
 	}
+
 	now := time.Now()
 	outdated := next.outdated(now)
 	misnamed := next.misnamed(url)
@@ -52,9 +53,11 @@ func (f *fileCert) load(url string) error {
 			return fmt.Errorf("%s: %w", f.certFile, misnamed)
 		}
 	}
+
 	if defect := cmp.Or(outdated, misnamed); defect != nil {
 		f.log.Warn("clients will refuse the certificate", "file", f.certFile, "error", defect.Error())
 	}
+
 	f.current.Store(next)
 	return nil
 }
@@ -67,14 +70,17 @@ func readCertificate(certFile, keyFile string) (*loadedCert, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	key, err := textfile.ReadFile(keyFile, limit)
 	if err != nil {
 		return nil, err
 	}
+
 	pair, err := tls.X509KeyPair(chain, key)
 	if err != nil {
 		return nil, err
 	}
+
 	c := &loadedCert{Certificate: pair, shortest: pair.Leaf}
 	if len(pair.Certificate) > 1 {
 		issuer, err := x509.ParseCertificate(pair.Certificate[1])
@@ -82,6 +88,7 @@ func readCertificate(certFile, keyFile string) (*loadedCert, error) {
 			c.shortest = issuer
 		}
 	}
+
 	return c, nil
 }
 

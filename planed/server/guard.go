@@ -104,19 +104,24 @@ func (l guardListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if tcp, ok := c.(*net.TCPConn); ok {
 		tcp.SetKeepAlivePeriod(keepAliveAfter) // if this fails, the connection only costs more bytes
 	}
+
 	d := &guarded{Conn: c, g: l.g}
 	d.enter(http.StateNew)
+
 	l.g.mu.Lock()
 	l.g.conns[d] = struct{}{}
 	l.g.weight += d.weight()
 	over := l.g.relieve(d)
 	l.g.mu.Unlock()
+
 	for _, c := range over {
 		c.Close()
 	}
+
 	return d, nil
 }
 
@@ -126,12 +131,14 @@ func (g *guard) relieve(latest *guarded) []*guarded {
 	if g.most == 0 || g.weight <= g.most {
 		return nil
 	}
+
 	all := make([]*guarded, 0, len(g.conns))
 	for d := range g.conns {
 		if d != latest {
 			all = append(all, d)
 		}
 	}
+
 	slices.SortFunc(all, func(a, b *guarded) int {
 		if long := a.kib > longHeaders; long != (b.kib > longHeaders) {
 			if long {
@@ -141,12 +148,14 @@ func (g *guard) relieve(latest *guarded) []*guarded {
 		}
 		return cmp.Compare(a.since.Load(), b.since.Load())
 	})
+
 	// Spare the most recent connections that seem to come from people, up to a sixteenth of the limit (R19).
 	for i, spare := len(all)-1, g.most/16; i >= 0 && spare > 0; i-- {
 		if d := all[i]; d.person.Load() && d.kib <= longHeaders {
 			all[i], spare = nil, spare-d.weight()
 		}
 	}
+
 	all = slices.DeleteFunc(all, func(d *guarded) bool { return d == nil })
 	n := 0
 	for ; n < len(all) && g.weight > g.most-g.most/16; n++ {
@@ -156,6 +165,7 @@ func (g *guard) relieve(latest *guarded) []*guarded {
 		}
 		g.remove(d)
 	}
+
 	return all[:n]
 }
 
@@ -283,6 +293,7 @@ func (g *guard) run(ctx context.Context) {
 func (g *guard) round() {
 	n := g.rounds.Add(1)
 	var over []*guarded
+
 	g.mu.Lock()
 	for d := range g.conns {
 		// Subtract one round, because the connection may have changed state at the very end of round d.since.
@@ -291,6 +302,7 @@ func (g *guard) round() {
 		}
 	}
 	g.mu.Unlock()
+
 	for _, d := range over {
 		d.Close()
 	}

@@ -33,6 +33,7 @@ func guardedServer(t *testing.T, l limits, h http.Handler) (g *guard, dial func(
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{}, 2)
 	go func() { srv.Serve(g.listen(accept)); done <- struct{}{} }()
+
 	go func() { g.run(ctx); done <- struct{}{} }()
 	t.Cleanup(func() {
 		cancel()
@@ -41,6 +42,7 @@ func guardedServer(t *testing.T, l limits, h http.Handler) (g *guard, dial func(
 		<-done
 		time.Sleep(time.Second) // in the bubble's time: net/http keeps a goroutine for 500 ms after it closes a connection with unread input
 	})
+
 	return g, func() net.Conn {
 		client, server := net.Pipe()
 		accept <- server
@@ -126,10 +128,13 @@ func TestKeptConnectionIsClosedAfterIdleLimit(t *testing.T) {
 			}
 			time.Sleep(testLimits.idle - 2*guardEvery)
 		}
+
 		within(t, "an idle connection", endsAfter(t, c)+testLimits.idle-2*guardEvery, testLimits.idle)
 		synctest.Wait()
+
 		g.mu.Lock()
 		defer g.mu.Unlock()
+
 		if len(g.conns) != 0 {
 			t.Errorf("%d closed connections are still looked after", len(g.conns))
 		}
@@ -144,6 +149,7 @@ func TestLongAnswerStaysOpenWhileRead(t *testing.T) {
 				w.Write(make([]byte, size))
 			}
 		}))
+
 		c := dial()
 		io.WriteString(c, "GET / HTTP/1.0\r\n\r\n")
 		got, buf := 0, make([]byte, size)
@@ -154,6 +160,7 @@ func TestLongAnswerStaysOpenWhileRead(t *testing.T) {
 			}
 			time.Sleep(testLimits.active / 8)
 		}
+
 		if got < parts*size {
 			t.Errorf("cut off after %d of %d bytes", got, parts*size)
 		}
@@ -171,6 +178,7 @@ func TestNewConnectionIsServedAtConnectionLimit(t *testing.T) {
 			}
 			time.Sleep(2 * guardEvery)
 		}
+
 		c := dial()
 		answer := make([]byte, 4096)
 		for range 2 {
@@ -179,9 +187,11 @@ func TestNewConnectionIsServedAtConnectionLimit(t *testing.T) {
 				t.Fatalf("the latest connection is not served: %v", err)
 			}
 		}
+
 		synctest.Wait()
 		g.mu.Lock()
 		defer g.mu.Unlock()
+
 		if len(g.conns) > g.most {
 			t.Errorf("%d connections are open, at most %d may be", len(g.conns), g.most)
 		}
@@ -195,6 +205,7 @@ func TestLongHeadersCountAsSeveralConnections(t *testing.T) {
 		g, dial := guardedServer(t, limits{first: time.Minute, active: time.Minute, idle: time.Hour}, http.HandlerFunc(ok))
 		g.most = 64
 		honest, answer := dial(), make([]byte, 4096)
+
 		ask := func() {
 			t.Helper()
 			io.WriteString(honest, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
@@ -202,6 +213,7 @@ func TestLongHeadersCountAsSeveralConnections(t *testing.T) {
 				t.Fatalf("the other client is not served: %v", err)
 			}
 		}
+
 		ask()
 		time.Sleep(2 * guardEvery)
 		for range g.most / 2 {
@@ -209,20 +221,26 @@ func TestLongHeadersCountAsSeveralConnections(t *testing.T) {
 			go io.WriteString(c, "GET / HTTP/1.1\r\n"+strings.Repeat("a:"+strings.Repeat("x", 35)+"\n", 400)) // Go 1.27 rejects more than 500 lines by itself
 			synctest.Wait()
 		}
+
 		g.mu.Lock()
 		open := len(g.conns)
 		g.mu.Unlock()
+
 		if open > 8 {
 			t.Errorf("%d connections with 15 KiB of headers are open, at most 8 may be", open)
 		}
+
 		ask()
 		synctest.Wait()
+
 		g.mu.Lock()
 		defer g.mu.Unlock()
+
 		sum := 0
 		for d := range g.conns {
 			sum += d.weight()
 		}
+
 		if g.weight != sum {
 			t.Errorf("the weight is %d, but that of all connections is %d", g.weight, sum)
 		}

@@ -24,13 +24,16 @@ func (s *Server) greet(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		return s.handshakes.admit(hello)
 	}
 	defer d.Close() // before crypto/tls can write an alert into the depot's stream
+
 	tcp, ok := d.Conn.(*net.TCPConn)
 	if !ok {
 		return nil, errors.ErrUnsupported
 	}
+
 	if err := handover.Send(handover.Socket, tcp, d.takeHello()); err != nil {
 		return nil, fmt.Errorf("%w: %w", errHandover, err)
 	}
+
 	return nil, errHandedOver
 }
 

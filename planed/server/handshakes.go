@@ -71,6 +71,7 @@ func (h *handshakes) admit(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	if !ok {
 		return nil, nil
 	}
+
 	d.takeHello() // the connection stays with the plane
 	who := callerOf(hello.SupportedProtos)
 	limit := h.people.most
@@ -81,6 +82,7 @@ func (h *handshakes) admit(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	case machineCaller:
 		limit = h.most
 	}
+
 	if !h.await(limit) {
 		if who != machineCaller {
 			return nil, nil
@@ -89,6 +91,7 @@ func (h *handshakes) admit(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		d.Close() // send no TLS alert, because the machine could conclude that its certificate was refused
 		return nil, errHandshakes
 	}
+
 	d.turn.Store(h)
 	// Let other goroutines run first. Otherwise, handshakes would queue in the scheduler, without a limit.
 	runtime.Gosched()
@@ -103,9 +106,11 @@ func (h *handshakes) await(limit int64) bool {
 	default:
 	}
 	defer h.waiting.Add(-1)
+
 	if h.waiting.Add(1) > limit {
 		return false
 	}
+
 	select {
 	case h.turns <- struct{}{}:
 		return true

@@ -36,16 +36,19 @@ func TestHandshakesOfMachinesDoNotDelayPeople(t *testing.T) { // R19
 				}
 			}()
 		}
+
 		want := func(waiting, refused int64) {
 			t.Helper()
 			if synctest.Wait(); len(admitted) != cap(h.turns) || h.waiting.Load() != waiting || shed.Load() != refused {
 				t.Fatalf("%d run, %d wait, %d were refused", len(admitted), h.waiting.Load(), shed.Load())
 			}
 		}
+
 		want(10, 5)
 		if _, err := h.admit(greeted(t, g, "http/1.1")); err != nil || len(h.people.turns) != 1 {
 			t.Fatalf("admit: got %v, want 1 entry in h.people.turns and no error", err)
 		}
+
 		go (<-admitted).Write([]byte("blocks"))
 		(<-admitted).Close()
 		want(8, 5)
@@ -63,16 +66,19 @@ func TestMachinesDoNotTakeTheConnectionsOfPeople(t *testing.T) { // R19
 		h.admit(hello)
 		hello.Conn.(*guarded).endTurn()
 	}
+
 	g.rounds.Add(1)
 	for range 200 {
 		greeted(t, g)
 	}
+
 	people := 0
 	for d := range g.conns {
 		if d.person.Load() {
 			people++
 		}
 	}
+
 	if people != g.most/16 || shed != 200-(len(g.conns)-people) {
 		t.Fatalf("people keep %d connections; %d machines were reported as refused", people, shed)
 	}

@@ -31,6 +31,7 @@ func (h *httpLog) Write(p []byte) (int, error) {
 	default:
 		h.log.Debug("http", "event", line)
 	}
+
 	return len(p), nil
 }
 

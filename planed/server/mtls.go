@@ -56,23 +56,28 @@ func (a *authority) at(urls []string) error {
 func (a *authority) load() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	p, err := datadir.Load(a.dir)
 	if err != nil {
 		return err
 	}
+
 	s, err := datadir.Authority(a.dir, p)
 	if err != nil {
 		return err
 	}
+
 	if previous := a.current.Load(); previous != nil && expired(previous.Intermediate, time.Now()) == nil {
 		if err := expired(s.Intermediate, time.Now()); err != nil {
 			return err
 		}
 	}
+
 	s.More, s.Retired = a.more, a.retired
 	if _, err := s.Certificate(); err != nil {
 		return err
 	}
+
 	a.current.Store(s)
 	return nil
 }
@@ -112,6 +117,7 @@ func (s *Server) mtlsConfig() *tls.Config {
 			return err
 		},
 	}
+
 	queue := newHandshakes(s.guard.most, s.api.ShedConnection)
 	base.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		if _, err := queue.admit(hello); err != nil {
@@ -122,6 +128,7 @@ func (s *Server) mtlsConfig() *tls.Config {
 		c.ClientCAs = s.authority.current.Load().Pool()
 		return c, nil
 	}
+
 	return base
 }
 
@@ -141,17 +148,21 @@ func (s *Server) listenMTLS() (net.Listener, error) {
 		}
 		return nil, nil
 	}
+
 	if o.MTLSListener != nil {
 		return o.MTLSListener, nil
 	}
+
 	l, err := s.listenKept(o.MTLSListen, "--mtls-listen")
 	if err != nil {
 		return nil, err
 	}
+
 	if o.MTLSURL == "" {
 		_, port, _ := net.SplitHostPort(l.Addr().String())
 		o.MTLSURL = "https://" + net.JoinHostPort(wire.HostOf(o.Plane.URL), port)
 	}
+
 	return l, nil
 }
 
@@ -165,14 +176,17 @@ func (s *Server) present(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	if s.asksForPages(hello) {
 		return s.pagesCert.Certificate()
 	}
+
 	certs := s.certs
 	if s.wantsOwnCertificate(hello) {
 		certs = s.authority
 	}
+
 	c, err := certs.Certificate()
 	if err != nil {
 		err = fmt.Errorf("cannot present a certificate: %w", err)
 		s.opts.Log.Error("cannot present a certificate", "error", err.Error())
 	}
+
 	return c, err
 }

@@ -44,10 +44,12 @@ func (p livePlane) send(l net.Listener, config *tls.Config, method, path string)
 	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}}
 	r, err := http.NewRequest(method, "https://"+l.Addr().String()+path, nil)
 	must(p.t, err)
+
 	resp, err := client.Do(r)
 	if err != nil {
 		return 0, false
 	}
+
 	resp.Body.Close()
 	return resp.StatusCode, resp.TLS.DidResume
 }
@@ -71,6 +73,7 @@ func TestMTLSListenerAcceptsOnlyOwnMachines(t *testing.T) { // R27
 	oldTLS := valid.Clone()
 	oldTLS.MaxVersion = tls.VersionTLS12
 	valid.ClientSessionCache = tls.NewLRUClientSessionCache(1)
+
 	for name, config := range map[string]*tls.Config{
 		"valid":          valid,
 		"TLS 1.2":        oldTLS,
@@ -83,11 +86,13 @@ func TestMTLSListenerAcceptsOnlyOwnMachines(t *testing.T) { // R27
 			t.Errorf("%s: got status %d", name, status)
 		}
 	}
+
 	for _, path := range []string{wire.PathChallenge, wire.PathEnroll, wire.PathMachines, wire.PathSignInPage} {
 		if status, resumed := p.send(p.opts.MTLSListener, valid, "POST", path); status != http.StatusNotFound || resumed {
 			t.Errorf("%s: got status %d, resumed %t; want 404 after a full handshake", path, status, resumed)
 		}
 	}
+
 	must(t, p.authority.Retire([]*x509.Certificate{p.authority.Current().Root}))
 	if status, _ := p.send(p.opts.MTLSListener, valid, "GET", wire.PathHealthz); status != 0 {
 		t.Errorf("retired root: got status %d", status)

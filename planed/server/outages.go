@@ -32,6 +32,7 @@ func (s *Server) recordOutages(ctx context.Context) {
 	if s.replica != nil {
 		hold = (&replica.Duty{Member: &s.replica.Member, Name: "events"}).Hold
 	}
+
 	r := outageRecorder{store: s.store, policy: s.opts.Policy}
 	var lastTerm int64
 	for {
@@ -40,12 +41,14 @@ func (s *Server) recordOutages(ctx context.Context) {
 			lastTerm = term
 			r.absent = nil
 		}
+
 		if term != 0 {
 			if err := r.round(ctx); err != nil && ctx.Err() == nil {
 				s.opts.Log.Warn("cannot record events", "error", err.Error())
 				r.absent = nil
 			}
 		}
+
 		if !rest(ctx, r.period()) {
 			return
 		}
@@ -55,18 +58,22 @@ func (s *Server) recordOutages(ctx context.Context) {
 func (r *outageRecorder) round(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
+
 	if err := r.recordPlane(ctx); err != nil {
 		return err
 	}
+
 	changed, err := r.findChanges(ctx)
 	if err != nil {
 		return err
 	}
+
 	for group := range slices.Chunk(changed, 200) {
 		if err := r.recordMachines(ctx, group); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -75,13 +82,16 @@ func (r *outageRecorder) recordPlane(ctx context.Context) error {
 	if r.epoch != nil && r.epoch.Opened.Equal(epoch.Opened) {
 		return nil
 	}
+
 	var outage machine.Epoch
 	if epoch.Opened.Sub(epoch.Alive) >= r.period() {
 		outage = epoch
 	}
+
 	if err := r.store.RecordStart(ctx, outage, time.Now()); err != nil {
 		return err
 	}
+
 	r.epoch = &epoch
 	return nil
 }
@@ -94,10 +104,12 @@ func (r *outageRecorder) findChanges(ctx context.Context) (changed []wire.Machin
 			return nil, err
 		}
 	}
+
 	absent, err := r.store.FindMachines(ctx, store.Selection{Presence: wire.Absent, Policy: r.policy, Now: time.Now()}, wire.MachinePlace{}, math.MaxInt)
 	if err != nil {
 		return nil, err
 	}
+
 	returned := maps.Clone(r.absent)
 	for _, m := range absent {
 		if isFirst || r.absent[m.ID].IsZero() {
@@ -105,9 +117,11 @@ func (r *outageRecorder) findChanges(ctx context.Context) (changed []wire.Machin
 		}
 		delete(returned, m.ID)
 	}
+
 	for id := range returned {
 		changed = append(changed, wire.MachinePlace{ID: id})
 	}
+
 	return changed, nil
 }
 
@@ -118,6 +132,7 @@ func (r *outageRecorder) recordMachines(ctx context.Context, group []wire.Machin
 		recorded[m.ID] = r.absent[m.ID]
 		delete(r.absent, m.ID)
 	}
+
 	var seen []history.Presence
 	err := r.store.ReadMachines(ctx, store.Selection{}, group, func(row *machine.Row) error {
 		presence, _ := r.policy.For(row.Told.Interval).Presence(row.LastCheck, time.Now(), r.store.Epoch())
@@ -133,5 +148,6 @@ func (r *outageRecorder) recordMachines(ctx context.Context, group []wire.Machin
 	if err != nil || len(seen) == 0 {
 		return err
 	}
+
 	return r.store.RecordPresence(ctx, seen)
 }

@@ -46,9 +46,11 @@ func sharedPace(board *replica.Board, file checkinterval.Update) checkinterval.U
 			*record, failed = change(*record)
 			return failed == nil && !bytes.Equal(old, *record)
 		})
+
 		if err = cmp.Or(err, failed); err == nil {
 			file(ctx, func([]byte) ([]byte, error) { return next, nil })
 		}
+
 		return err
 	}
 }

@@ -39,6 +39,7 @@ func (s *Server) Pause(ctx context.Context, dsnFile string) error {
 				WithHint("the store was not migrated; put the file with the connection string (including the password) into the data directory, along with any certificates that it names")
 		}
 	}
+
 	s.pausing.Do(func() { s.ended <- ErrPaused })
 	return nil
 }
@@ -71,26 +72,31 @@ func (s *Server) standIn() {
 	var wg sync.WaitGroup
 	var servers []*http.Server
 	ctx, cancel := context.WithCancel(context.Background())
+
 	for addr, own := range s.sockets {
 		l, err := duplicate(own)
 		if err != nil {
 			continue // this socket cannot be kept, so the next Server opens a new one
 		}
+
 		config := &tls.Config{MinVersion: tls.VersionTLS13, GetCertificate: s.present, GetConfigForClient: s.greet}
 		if addr == o.MTLSListen {
 			config = s.mtlsConfig()
 		}
+
 		srv := &http.Server{Handler: http.HandlerFunc(paused), MaxHeaderBytes: maxHeaders, ErrorLog: s.public.ErrorLog, ConnState: s.count,
 			Protocols: http1(), TLSConfig: config}
 		o.kept[addr], servers = l, append(servers, srv)
 		wg.Go(func() { srv.ServeTLS(s.guard.listen(l), "", "") })
 	}
+
 	wg.Go(func() { s.guard.run(ctx) })
 	wg.Go(func() {
 		for rest(ctx, time.Second) {
 			daemon.SdNotify(false, daemon.SdNotifyWatchdog)
 		}
 	})
+
 	s.relieve = func() {
 		drain, stop := context.WithTimeout(ctx, time.Second)
 		defer stop()
@@ -133,10 +139,12 @@ func (s *Server) Resume(ctx context.Context) *Server {
 			rest(ctx, 50*time.Millisecond)
 			continue
 		}
+
 		var next *Server
 		if o.Plane, err = datadir.Load(o.Dir); err == nil {
 			next, err = Start(o)
 		}
+
 		if unlock(); err == nil {
 			return next
 		}
@@ -146,5 +154,6 @@ func (s *Server) Resume(ctx context.Context) *Server {
 		}
 		rest(ctx, time.Second)
 	}
+
 	return nil
 }

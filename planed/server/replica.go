@@ -31,15 +31,18 @@ func (s *Server) openReplica() error {
 	if dsnFile, err := datadir.DSNFile(o.Dir); dsnFile == "" {
 		return err
 	}
+
 	board, err := replica.OpenBoard(ctx, s.store, o.Dir)
 	if err != nil {
 		return err
 	}
+
 	s.replica = &asReplica{Member: replica.Member{Board: board, Log: o.Log, CatchUp: s.catchUp, Describe: s.describe},
 		files: replica.Files{Board: board, Dir: o.Dir, Log: o.Log}}
 	if err := s.replica.files.Offer(ctx); err != nil {
 		return err
 	}
+
 	s.replica.files.Taken = s.readSharedFiles
 	o.Plane, err = datadir.Load(o.Dir)
 	return err
@@ -55,9 +58,11 @@ func (s *Server) readSharedFiles() {
 	if err != nil {
 		s.opts.Log.Error("cannot read the shared certificate authority, keeping the previous one", "error", err.Error())
 	}
+
 	for _, e := range s.engines {
 		e.Kick()
 	}
+
 	s.replica.mu.Lock()
 	defer s.replica.mu.Unlock()
 	s.replica.unloaded = err
@@ -109,6 +114,7 @@ func (s *Server) describe() admin.Replica {
 			"mtls-url": cmp.Or(o.MTLSURL, given[false]), "gate-token-file": given[o.GateFile != ""], "tls-cert": given[o.CertFile != ""],
 			"check-rate": fmt.Sprint(o.CheckRate), "require-touch": given[o.RequireTouch], "notify": given[o.Notify != ""],
 		}}
+
 	for _, e := range s.engines {
 		accepted, waiting := e.Progress()
 		r.Accepts[e.Kind] = append([]int64{}, accepted...)
@@ -119,23 +125,28 @@ func (s *Server) describe() admin.Replica {
 			r.Waiting = append(r.Waiting, fmt.Sprintf("%s (%s rotation)", waiting, e.Kind))
 		}
 	}
+
 	if s.sink != nil {
 		r.AuditCopied = new(s.sink.Copied())
 		if err := s.sink.Err(); err != nil {
 			r.Waiting = append(r.Waiting, "its audit sink: "+err.Error())
 		}
 	}
+
 	if s.notifier != nil && s.notifier.Failure() != "" {
 		r.Waiting = append(r.Waiting, waitsForNotifier+s.notifier.Failure())
 	}
 	if s.gate != nil && s.gate.Reverted() {
 		r.Waiting = append(r.Waiting, waitsForGateSource)
 	}
+
 	s.replica.mu.Lock()
 	defer s.replica.mu.Unlock()
+
 	if err := s.replica.unloaded; err != nil {
 		r.Waiting = append(r.Waiting, "a successful reload of the shared CA files ("+err.Error()+"); fix that error, then send SIGHUP")
 	}
+
 	return r
 }
 

@@ -16,15 +16,18 @@ func (s *Server) receiptKey() []byte {
 	if s.replica != nil {
 		return s.replica.Board.Key("receipts")[:]
 	}
+
 	path := filepath.Join(s.opts.Dir, datadir.FileReceiptKey)
 	fresh := []byte(secret.New("").Reveal())
 	key, err := durable.ReadSecret(path, 1<<10)
 	if err == nil && len(key) == len(fresh) {
 		return key
 	}
+
 	if err := durable.WriteFile(path, fresh, 0o600); err != nil { // the plane must also start on a full disk
 		s.opts.Log.Warn("cannot save the key for receipts, so a rollback of the store may go unnoticed", "error", err.Error())
 	}
+
 	return fresh
 }
 

@@ -107,9 +107,11 @@ func Start(o *Options) (_ *Server, err error) {
 		if err == nil {
 			return
 		}
+
 		for _, l := range s.listeners {
 			l.Close()
 		}
+
 		if s.sink != nil {
 			s.sink.Close()
 		}
@@ -117,9 +119,11 @@ func Start(o *Options) (_ *Server, err error) {
 			s.store.Close()
 		}
 	}()
+
 	if s.store, err = datadir.OpenStore(o.Dir, false); err != nil {
 		return nil, err
 	}
+
 	// Holding the store's lock means that no other plane uses this directory, so it is safe to delete leftover
 	// temporary files.
 	if err = durable.Sweep(o.Dir); err != nil {
@@ -131,12 +135,14 @@ func Start(o *Options) (_ *Server, err error) {
 	if s.authority, err = openAuthority(o.Dir, o.Plane); err != nil {
 		return nil, err
 	}
+
 	if s.certs, err = openCertificates(o, s.authority); err != nil {
 		return nil, err
 	}
 	if err = s.openPagesCertificate(); err != nil {
 		return nil, err
 	}
+
 	mtls, err := s.listenMTLS()
 	if err != nil {
 		return nil, err
@@ -144,28 +150,33 @@ func Start(o *Options) (_ *Server, err error) {
 	if mtls != nil {
 		s.listeners = append(s.listeners, mtls)
 	}
+
 	s.watch = &rollback.Watch{Store: s.store, Key: s.receiptKey(), Log: o.Log}
 	if err = s.openSink(); err != nil {
 		return nil, err
 	}
+
 	s.expiry = &expirywarn.Watch{Certificates: s.certificatesInUse, Tokens: s.store.Tokens}
 	s.openPacer()
 	shared, _ := s.store.(*postgres.Store)
 	if shared != nil {
 		shared.SetPolicy(o.Policy)
 	}
+
 	if err = s.settleCertificates(); err != nil {
 		return nil, err
 	}
 	if err = s.openMaterial(); err != nil {
 		return nil, err
 	}
+
 	var (
 		member  *replica.Member
 		duty    notify.Duty
 		formKey *[32]byte
 		ready   func() bool
 	)
+
 	if s.replica != nil {
 		member = &s.replica.Member
 		duty, formKey, ready = &replica.Duty{Member: member, Name: "notify"}, member.Board.Key("forms"), member.Ready
@@ -174,6 +185,7 @@ func Start(o *Options) (_ *Server, err error) {
 		}
 		shared.SetServing(ready)
 	}
+
 	if o.Notify != "" {
 		s.notifier, err = notify.Open(context.Background(), notify.Config{Store: s.store, Policy: o.Policy, File: filepath.Join(o.Dir, datadir.FileNotified),
 			URL: s.place.Current, Send: notify.Program(o.Notify).Send, Log: o.Log, Duty: duty, Expiry: s.expiry,
@@ -183,6 +195,7 @@ func Start(o *Options) (_ *Server, err error) {
 			return nil, err
 		}
 	}
+
 	s.api = api.New(api.Config{
 		Gate: s.gate, Place: s.place, Trust: s.trust, Member: member,
 		Store: s.store, URL: o.Plane.URL, Policy: o.Policy, Version: o.Version, Log: o.Log, Now: time.Now, RequireTouch: o.RequireTouch,
@@ -210,12 +223,15 @@ func Start(o *Options) (_ *Server, err error) {
 		NextCheckIn:  nextCheckIn,
 		Keep:         func() bool { return s.conns.Load() <= o.KeepConnections },
 	})
+
 	for _, e := range s.engines {
 		s.api.Rotate(e)
 	}
+
 	if err = s.listen(mtls); err != nil {
 		return nil, err
 	}
+
 	return s, nil
 }
 
@@ -249,6 +265,7 @@ func (s *Server) listen(mtls net.Listener) error {
 	s.guard = newGuard(limits{first: 20 * time.Second, active: 80 * time.Second, idle: 2 * time.Minute, interval: o.Policy.Longest})
 	s.guard.most, s.guard.shed = room(o.KeepConnections), s.api.ShedConnection
 	s.handshakes = newHandshakes(s.guard.most, s.api.ShedConnection)
+
 	s.public = &http.Server{ // without time-outs, because the guard closes slow connections
 		Handler:        s.api.Handler(),
 		MaxHeaderBytes: maxHeaders,
@@ -262,6 +279,7 @@ func (s *Server) listen(mtls net.Listener) error {
 			GetConfigForClient: s.greet,
 		},
 	}
+
 	// Open the metrics listener first, so that it is ready as soon as the main port accepts connections.
 	if o.MetricsListen != "" {
 		s.metrics = &http.Server{
@@ -271,26 +289,32 @@ func (s *Server) listen(mtls net.Listener) error {
 			ConnState:      s.guard.changed,
 			Protocols:      http1(),
 		}
+
 		if o.MetricsRemote {
 			s.metrics.Handler = s.api.MetricsWithoutProfiles()
 		}
+
 		m, err := listenTCP(o.MetricsListen, "--metrics-listen")
 		if err != nil {
 			return err
 		}
 		s.attach(m, func() error { return s.metrics.Serve(s.guard.listen(m)) })
 	}
+
 	if s.replica != nil {
 		s.replica.tickets.Use(s.public.TLSConfig) // not needed for mutual TLS, which disables session resumption
 	}
+
 	if mtls != nil {
 		s.mtls = s.newMachineServer(s.public)
 		s.serving = append(s.serving, func() error { return s.mtls.ServeTLS(s.guard.listen(mtls), "", "") })
 	}
+
 	if l := o.Listener; l != nil {
 		s.attach(l, func() error { return s.public.ServeTLS(s.guard.listen(l), "", "") })
 		return nil
 	}
+
 	for _, addr := range o.Listen {
 		l, err := s.listenKept(addr, "--listen")
 		if err != nil {
@@ -340,6 +364,7 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 	for _, f := range s.serving {
 		s.serve(f)
 	}
+
 	s.wg.Go(func() { s.guard.run(work) })
 	s.wg.Go(func() { s.pacer.Run(work) })
 	s.wg.Go(func() { s.recordOutages(work) })
@@ -347,6 +372,7 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 	for _, e := range s.engines {
 		s.wg.Go(func() { e.Run(store.Urgent(work)) })
 	}
+
 	if s.sink != nil {
 		s.wg.Go(func() { s.sink.Run(work, auditSource{s}) })
 	}
@@ -356,12 +382,14 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 	if s.notifier != nil {
 		s.wg.Go(func() { s.notifier.Run(work) })
 	}
+
 	if o.Policy.TestFloor > 0 {
 		o.Log.Warn("the minimum time between checks is lowered, which is for test labs only", "test_floor", o.Policy.TestFloor.String())
 	}
 	if o.Policy.Interval > wire.MaxInterval {
 		o.Log.Warn("the check interval is longer than an hour; machines will check once an hour anyway", "interval", o.Policy.Interval.String())
 	}
+
 	if s.mtls != nil {
 		o.Log.Info("serving mutual TLS", "url", o.MTLSURL, "life", o.CertificateLife.String())
 		if wire.HostOf(o.MTLSURL) != wire.HostOf(o.Plane.URL) {
@@ -369,6 +397,7 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 				"url", o.MTLSURL, "plane", o.Plane.URL)
 		}
 	}
+
 	o.Log.Info("serving", "url", o.Plane.URL, "version", o.Version, "machines", s.store.CountMachines())
 	daemon.SdNotify(false, daemon.SdNotifyReady)
 
@@ -379,6 +408,7 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 	} else {
 		daemon.SdNotify(false, daemon.SdNotifyStopping)
 	}
+
 	s.api.Drain()
 	o.Log.Info("draining")
 	if err == nil && o.DrainDelay > 0 { // keep serving until the load balancer sees /healthz fail
@@ -389,8 +419,10 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 			err = nil // ignore the request to pause, since the plane is shutting down
 		}
 	}
+
 	drain, cancel := context.WithTimeout(context.Background(), drainFor)
 	defer cancel()
+
 	for _, srv := range []*http.Server{s.public, s.mtls, s.admin, s.metrics} {
 		if srv == nil {
 			continue
@@ -400,6 +432,7 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 			srv.Close()
 		}
 	}
+
 	endWork()
 	s.wg.Wait()
 	s.withdraw()
@@ -407,6 +440,7 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 	if e := s.store.Close(); e != nil {
 		err = errors.Join(err, fmt.Errorf("cannot close the store: %w", e))
 	}
+
 	o.Log.Info("stopped")
 	return err
 }
@@ -424,12 +458,14 @@ func (s *Server) serve(f func() error) {
 func (s *Server) attend(ctx context.Context, hup <-chan os.Signal) error {
 	sweep := time.NewTicker(time.Minute)
 	defer sweep.Stop()
+
 	var watchdog <-chan time.Time
 	if every, err := daemon.SdWatchdogEnabled(false); err == nil && every > 0 {
 		t := time.NewTicker(every / 3)
 		defer t.Stop()
 		watchdog = t.C
 	}
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -459,12 +495,14 @@ func (s *Server) reload() {
 	if s.sink != nil {
 		s.sink.Reopen()
 	}
+
 	if err := s.authority.load(); err != nil {
 		s.opts.Log.Error("cannot reload the certificate authority, keeping the previous one", "error", err.Error())
 	} else {
 		s.opts.Log.Info("certificate authority reloaded")
 		s.offerFiles()
 	}
+
 	s.reloadEngines()
 	if f, ok := s.certs.(*fileCert); ok {
 		f.reload(s.place.Current())

@@ -38,6 +38,7 @@ func startServer(t *testing.T, o *Options) *Server {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- s.Run(ctx, nil) }()
@@ -47,6 +48,7 @@ func startServer(t *testing.T, o *Options) *Server {
 			t.Error(err)
 		}
 	})
+
 	return s
 }
 
@@ -63,6 +65,7 @@ func TestMetricsPortClosesExcessAndSlowConnections(t *testing.T) {
 		t.Cleanup(func() { c.Close() })
 		return c
 	}
+
 	isClosed := func(what string, c net.Conn) {
 		t.Helper()
 		c.SetDeadline(time.Now().Add(15 * time.Second))
@@ -71,6 +74,7 @@ func TestMetricsPortClosesExcessAndSlowConnections(t *testing.T) {
 			t.Errorf("%s stays open: %v", what, err)
 		}
 	}
+
 	fresh := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}} // each scrape must open a connection
 	scrape := func() {
 		t.Helper()
@@ -81,9 +85,11 @@ func TestMetricsPortClosesExcessAndSlowConnections(t *testing.T) {
 		io.Copy(io.Discard, resp.Body)
 		resp.Body.Close()
 	}
+
 	s.guard.mu.Lock()
 	s.guard.most = 16
 	s.guard.mu.Unlock()
+
 	first := open()
 	scrape() // the plane accepts connections in order, so it has accepted `first` when scrape() returns
 	s.guard.round()
@@ -109,10 +115,12 @@ func TestFailedStartLeavesNothingOpen(t *testing.T) {
 	if _, err := Start(o); err == nil {
 		t.Fatal("the plane started")
 	}
+
 	open, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
 		t.Skip("this system does not list the open files of a process")
 	}
+
 	for _, fd := range open {
 		if file, err := os.Readlink("/proc/self/fd/" + fd.Name()); err == nil && strings.HasPrefix(file, o.Dir) {
 			t.Errorf("%s is still open", file)

@@ -21,30 +21,37 @@ func (s *Server) openSink() error {
 	if path == "" {
 		return nil
 	}
+
 	head, err := s.store.AuditHead(ctx)
 	if err != nil {
 		return err
 	}
+
 	if s.sink, err = audit.OpenSink(path, head); err != nil {
 		return err
 	}
+
 	last := s.sink.Last()
 	if last.Hash == "" {
 		return nil
 	}
+
 	next, err := s.store.Audit(ctx, store.AuditFilter{After: last.Seq, Limit: 1})
 	if err != nil {
 		return err
 	}
+
 	if len(next.Entries) == 1 && next.Entries[0].Seq > last.Seq+1 {
 		return fault.New(fault.Refused, "audit_truncated",
 			"audit entries %d to %d were removed before they were copied to %s", last.Seq+1, next.Entries[0].Seq-1, path).
 			WithHint("append the missing entries to %[1]s from a file that planed audit export wrote earlier, or move %[1]s away so that planed starts a new copy", path)
 	}
+
 	contained, err := rollback.Contains(ctx, s.store, audit.Head(last))
 	if err == nil && !contained {
 		s.sink.StartOver(ctx, auditSource{s}, head) // after an error, Sink.Run tries again and reports it
 	}
+
 	return err
 }
 
@@ -64,15 +71,18 @@ func (a auditSource) SetAside(ctx context.Context, last wire.AuditEntry) error {
 	if err != nil {
 		return err
 	}
+
 	aside := restore.FreeName(path + ".before-restore")
 	if isOwn := !last.At.Before(a.opts.Plane.CreatedAt.Time); isOwn { // an earlier plane on this host may have left the file
 		if err := a.watch.Note(ctx, store.Evidence{Epoch: last.At.UnixMilli(), Entry: last.Seq, Witness: "audit sink", Log: aside}); err != nil {
 			return err
 		}
 	}
+
 	if err := durable.Rename(path, aside); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	a.opts.Log.Warn("the audit sink contains entries that the store does not; starting a new copy", "previous", aside)
 	return nil
 }

@@ -25,6 +25,7 @@ func TestStartEnablesChecksInAPI(t *testing.T) { // R26, R54, R55
 	o.RequireTouch = true
 	o.CertificateLife = time.Hour
 	must(t, restoremark.Open(o.Dir).Set(restoremark.State{Digest: secret.New("fi_").Digest().Hex()}))
+
 	a := startServer(t, o).api
 	for name, enabled := range map[string]bool{
 		"gate token":       a.Gate != nil,
@@ -51,6 +52,7 @@ func TestReceiptKeyIsUniqueAndSurvivesRestart(t *testing.T) { // R55
 	if keyIn(t.TempDir()) == first {
 		t.Error("two planes have the same key")
 	}
+
 	must(t, os.Truncate(filepath.Join(dir, datadir.FileReceiptKey), 0))
 	if keyIn(dir) == "" {
 		t.Error("an empty key is accepted")
@@ -62,11 +64,13 @@ func TestHTTPErrorsContainNoAddresses(t *testing.T) { // R18
 	file, err := os.Create(filepath.Join(t.TempDir(), "log"))
 	must(t, err)
 	t.Cleanup(func() { file.Close() })
+
 	o.Log = hclog.New(&hclog.LoggerOptions{Output: file, Level: hclog.Debug})
 	p := runPlane(t, o)
 	for _, server := range []*http.Server{p.public, p.mtls, p.metrics} {
 		server.ErrorLog.Print("http: TLS handshake error from 192.0.2.7:4711: EOF")
 	}
+
 	text, err := os.ReadFile(file.Name())
 	must(t, err)
 	if bytes.Count(text, []byte("error from [address]")) != 3 {

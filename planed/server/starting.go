@@ -37,6 +37,7 @@ func reportStart(log hclog.Logger) (done func()) {
 			}
 		}
 	})
+
 	return func() { close(ended); wg.Wait() }
 }
 
@@ -68,6 +69,7 @@ func Await(ctx context.Context, o *Options) (*Server, error) {
 			last = err.Error()
 			o.Log.Warn("waiting for the database", "error", last)
 		}
+
 		daemon.SdNotify(false, "STATUS=waiting for the database")
 		select {
 		case <-ctx.Done():

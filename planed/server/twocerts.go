@@ -35,6 +35,7 @@ func (s *Server) settleCertificates() error {
 	if err != nil {
 		return err
 	}
+
 	hasMachines := s.store.CountMachines() > 0
 	switch {
 	case o.CertFile == "":
@@ -44,13 +45,16 @@ func (s *Server) settleCertificates() error {
 	default:
 		s.presented = datadir.PresentedFile
 	}
+
 	if s.presented == last {
 		return nil
 	}
+
 	roots, err := s.store.RotationState(ctx, wire.MaterialTrust)
 	if err != nil {
 		return err
 	}
+
 	switch {
 	case !hasMachines:
 	case s.presented == datadir.PresentedBoth:
@@ -67,9 +71,11 @@ func (s *Server) settleCertificates() error {
 				"not_known_to_have_the_root", unsure.String())
 		}
 	}
+
 	if err := datadir.RecordPresented(o.Dir, s.presented); err != nil {
 		o.Log.Error("cannot record which certificates the plane presents", "error", err.Error()) // a full disk must not prevent the start
 	}
+
 	return nil
 }
 

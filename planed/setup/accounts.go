@@ -55,10 +55,12 @@ func withDepotd(ctx context.Context, verb string, use func(*exec.Cmd) error) err
 		return err
 	}
 	defer dir.Close()
+
 	info, err := dir.Stat()
 	if err != nil {
 		return err
 	}
+
 	cmd := commandAs(ctx, ownerOf(info), depotUnit.program(ctx), verb, "/proc/self/fd/3")
 	cmd.ExtraFiles = []*os.File{dir}
 	return use(cmd)
@@ -72,16 +74,20 @@ func readFrom(cmd *exec.Cmd, read func(io.Reader) error) error {
 	if err != nil {
 		return err
 	}
+
 	if err := cmd.Start(); err != nil {
 		return err
 	}
+
 	readErr := read(stdout)
 	if readErr != nil {
 		cmd.Process.Kill()
 	}
+
 	if err := cmd.Wait(); err != nil && (readErr == nil || stderr.Len() > 0) {
 		return partFailure(err, stderr.String())
 	}
+
 	return readErr
 }
 
@@ -90,18 +96,22 @@ func writeTo(cmd *exec.Cmd, write func(io.Writer) error) ([]byte, error) {
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout = &stdout
 	cmd.Stderr = &stderr
+
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
 		return nil, err
 	}
+
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
+
 	writeErr := write(stdin)
 	stdin.Close()
 	if err := cmd.Wait(); err != nil {
 		return nil, partFailure(err, stderr.String())
 	}
+
 	return stdout.Bytes(), writeErr
 }
 

@@ -99,15 +99,18 @@ func (s *server) turnOnBackup(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if err := s.startBackupTimer(ctx); err != nil {
 		return err
 	}
+
 	isDue := time.Since(last.At).Abs() > 24*time.Hour || last.BeforeRotation || !exists(filepath.Join(BackupDir, backup.Latest))
 	if (isDue || s.backupIsOutdated) && !isRestored() {
 		if _, err := s.backUp(ctx); err != nil {
 			return fmt.Errorf("the plane and the depot are running, but the backup failed: %w", err)
 		}
 	}
+
 	s.Say("backup", "every night into %s, which keeps the last %d", BackupDir, backup.Kept)
 	return nil
 }
@@ -129,22 +132,26 @@ func Backup(ctx context.Context, say func(subject, format string, args ...any)) 
 		return "", err
 	}
 	defer unlock()
+
 	if !exists(recipientFile) {
 		return "", fault.New(fault.NotFound, wire.CodeNotFound, "this host has no recovery key for its backups").WithHint("sudo planed setup")
 	}
 	if isRestored() { // the old state must not displace a later backup
 		return "", fault.New(fault.Refused, wire.CodeServerRestored, "%w", restoremark.ErrRestored).WithHint(wire.RestoredHint)
 	}
+
 	s := &server{Options: Options{Say: say}}
 	if err := runSteps(ctx, s.checkNoRestore, s.readLayout); err != nil {
 		return "", err
 	}
+
 	return s.backUp(ctx)
 }
 
 func (s *server) backUp(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, partWithin)
 	defer cancel()
+
 	to, err := readRecipient()
 	if err != nil {
 		return "", fault.Of(err).WithHint("sudo planed setup --new-recovery-key")
@@ -152,9 +159,11 @@ func (s *server) backUp(ctx context.Context) (string, error) {
 	if to.Pin != s.plane.CAPin {
 		s.Say("backup", "the plane has a new root, so a restore requires --ca-pin %s until you run: sudo planed setup --new-recovery-key", s.plane.CAPin)
 	}
+
 	if err := makeDir(BackupDir); err != nil {
 		return "", err
 	}
+
 	now := time.Now()
 	path, err := backup.Dir{Path: BackupDir, Free: backup.FreeBytes}.Add(now, func(file io.Writer) error {
 		w, err := backup.NewWriter(file, to.Recipient)
@@ -166,6 +175,7 @@ func (s *server) backUp(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("cannot write the backup: %w", err)
 	}
+
 	return path, recordBackup(now, s.plane)
 }
 
@@ -176,19 +186,24 @@ func (s *server) writeBackup(ctx context.Context, w *backup.Writer, now time.Tim
 	if err != nil {
 		return err
 	}
+
 	if err := s.saveHost(ctx, w, account, now); err != nil {
 		return err
 	}
+
 	addPart := func(dir string, cmd *exec.Cmd) error {
 		return readFrom(cmd, func(part io.Reader) error { return w.AddPart(dir, part) })
 	}
+
 	planed := planeUnit.program(ctx)
 	if err := addPart(planePart, commandAs(ctx, account, planed, "save-part")); err != nil {
 		return err
 	}
+
 	if err := withDepotd(ctx, "save-part", func(cmd *exec.Cmd) error { return addPart(depotPart, cmd) }); err != nil {
 		return err
 	}
+
 	return w.Finish(func(digest string) ([]byte, error) {
 		signature, err := output(commandAs(ctx, account, planed, "sign-backup", digest))
 		return []byte(signature), err
@@ -200,28 +215,35 @@ func (s *server) saveHost(ctx context.Context, w *backup.Writer, plane *syscall.
 	if err != nil {
 		return err
 	}
+
 	files, err := chooseHostFiles(ctx, options, plane)
 	if err != nil {
 		return err
 	}
+
 	for _, path := range files.lacking {
 		s.Say("backup", "does not include %s, which the options refer to; keep your own copy", path)
 	}
+
 	settings, err := saveHostFiles(ctx, w, files.ofRoot, nil)
 	if err != nil {
 		return err
 	}
+
 	named, err := saveHostFiles(ctx, w, files.ofPlane, plane)
 	if err != nil {
 		return err
 	}
+
 	for i, f := range named {
 		named[i].ChosenByPlane = slices.Contains(options.files(), f.Path) && !slices.Contains(options.ofRoot().files(), f.Path)
 	}
+
 	programs := map[unit]string{planeUnit: planeUnit.program(ctx), depotUnit: depotUnit.program(ctx)}
 	text, err := json.Marshal(savedServer{savedFormat, now.UTC(), s.plane, s.want.depot, programs, slices.Concat(settings, named), files.lacking})
 	if err != nil {
 		return err
 	}
+
 	return w.Add(serverFile, text)
 }

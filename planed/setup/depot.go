@@ -71,6 +71,7 @@ func (s *server) startDepot(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	former := strings.Join(formerAddresses(settings, s.was, s.want), ",")
 	settings = withSetting(settings, formerListen, former)
 	if listen := s.want.listeners()[depotUnit]; listen != s.was.listeners()[depotUnit] || s.want.sharesPort() { // else the person's address stays
@@ -79,16 +80,20 @@ func (s *server) startDepot(ctx context.Context) error {
 	if s.was.depot != s.want.depot {
 		settings = withSetting(settings, "URL", s.want.depot)
 	}
+
 	if err := depotUnit.configure(ctx, depotSettings, settings); err != nil {
 		return err
 	}
+
 	started, err := depotUnit.start(ctx)
 	if err != nil {
 		return err
 	}
+
 	if err := await(ctx, func() error { return s.findDepot(ctx, setting(settings, "LISTEN")) }); err != nil {
 		return depotUnit.failure(err)
 	}
+
 	s.Say("depot", "%s at %s, as the service depotd with its own account", startedWords(started), s.want.depot)
 	if s.was.depot != "" && s.was.depot != s.want.depot {
 		s.Say("depot", "moved from %s; its users must run: fleet depot use %s --pin %s", s.was.depot, s.want.depot, s.depotPin)
@@ -97,6 +102,7 @@ func (s *server) startDepot(ctx context.Context) error {
 		s.Say("depot", "also listens on %s for earlier orders and invitations; to stop that, remove %s from %s and restart depotd",
 			former, formerListen, depotSettings)
 	}
+
 	return nil
 }
 
@@ -105,17 +111,21 @@ func (s *server) readDepotPin() error {
 	if err != nil {
 		return err
 	}
+
 	block, rest := pem.Decode([]byte(text))
 	for block != nil && block.Type != "CERTIFICATE" {
 		block, rest = pem.Decode(rest)
 	}
+
 	if block == nil {
 		return fmt.Errorf("there is no certificate in %s", depotIdentity)
 	}
+
 	certificate, err := x509.ParseCertificate(block.Bytes)
 	if err != nil {
 		return err
 	}
+
 	s.depotPin = ca.Pin(certificate)
 	return nil
 }

@@ -65,21 +65,26 @@ func saveHostFiles(ctx context.Context, w *backup.Writer, paths []string, plane 
 		info, err := os.Stat(path)
 		return err == nil && plane != nil && ownerOf(info).Uid == plane.Uid
 	}
+
 	for _, path := range paths {
 		info, err := os.Stat(path)
 		if err != nil || !info.Mode().IsRegular() || strings.HasPrefix(path, "/run/") {
 			continue
 		}
+
 		content, err := readAs(ctx, plane, path)
 		if err != nil {
 			return nil, err
 		}
+
 		if err := w.Add(hostPart+path, content); err != nil {
 			return nil, err
 		}
+
 		saved = append(saved, hostFile{Path: path, Mode: modeWithin(path, info.Mode().Perm()), ForPlane: plane != nil,
 			OfPlane: isOfPlane(path), DirOfPlane: isOfPlane(filepath.Dir(path))})
 	}
+
 	return saved, nil
 }
 
@@ -120,12 +125,14 @@ func (r *restoration) restoreSettings(ctx context.Context) error {
 			moved = append(moved, "ExecStart="+old, "ExecStart="+u.program(ctx))
 		}
 	}
+
 	err := r.eachHostFile(false, func(f hostFile, content []byte) error {
 		return putPublic(f.Path, []byte(strings.NewReplacer(moved...).Replace(string(content))), f.Mode.Perm())
 	})
 	if err != nil {
 		return err
 	}
+
 	return reloadUnits(ctx)
 }
 
@@ -143,20 +150,24 @@ func (r *restoration) eachHostFile(forPlane bool, place func(hostFile, []byte) e
 		if f.ForPlane != forPlane {
 			continue
 		}
+
 		content, err := r.archive.Read(hostPart+f.Path, maxHostFile)
 		if err != nil {
 			return err
 		}
+
 		if exists(f.Path) {
 			r.Say("options", "kept this host's %s", f.Path)
 			continue
 		}
+
 		if err := place(f, content); err != nil {
 			return fault.Of(fmt.Errorf("cannot restore %s: %w", f.Path, err)).
 				WithHint("if the plane needs that file, extract it with --unpack, copy it into place, and run this command again")
 		}
 		r.Say("options", "restored %s", f.Path)
 	}
+
 	return nil
 }
 
@@ -168,6 +179,7 @@ func (f hostFile) place(ctx context.Context, content []byte, plane *syscall.Cred
 			return err
 		}
 	}
+
 	if f.ChosenByPlane || !isOnlyRoots(dir) {
 		const write = `umask 077; mkdir -p "$1"; cat >"$2.new"; chmod "$3" "$2.new"; sync "$2.new"; mv "$2.new" "$2"; sync "$1"`
 		cmd := commandAs(ctx, plane, "sh", "-ec", write, "sh", dir, f.Path, fmt.Sprintf("%o", f.Mode.Perm()))
@@ -175,22 +187,27 @@ func (f hostFile) place(ctx context.Context, content []byte, plane *syscall.Cred
 		_, err := output(cmd)
 		return err
 	}
+
 	if err := makeDir(dir); err != nil {
 		return err
 	}
+
 	file, err := durable.CreateTemp(dir, filepath.Base(f.Path))
 	if err != nil {
 		return err
 	}
 	defer os.Remove(file.Name())
+
 	uid := 0
 	if f.OfPlane {
 		uid = int(plane.Uid)
 	}
+
 	_, err = file.Write(content)
 	if err := errors.Join(err, file.Chown(uid, int(plane.Gid)), file.Chmod(f.Mode.Perm()&^0o022), file.Sync(), file.Close()); err != nil {
 		return err
 	}
+
 	return durable.Rename(file.Name(), f.Path)
 }
 
@@ -202,12 +219,15 @@ func makeDirFor(account *syscall.Credential, dir string) error {
 	if err := makeDir(filepath.Dir(dir)); err != nil {
 		return err
 	}
+
 	made, err := os.MkdirTemp(filepath.Dir(dir), ".fleet-")
 	if err != nil {
 		return err
 	}
+
 	if err := os.Lchown(made, int(account.Uid), int(account.Gid)); err != nil {
 		return err
 	}
+
 	return durable.Rename(made, dir)
 }

@@ -63,26 +63,32 @@ func (s *server) invite(ctx context.Context) (bool, error) {
 			"the server is waiting for fleet login --invite-file with the invitation from the restore; if that invitation is lost, repeat the restore")
 		return false, nil
 	}
+
 	used, err := hasPeople(ctx)
 	if err != nil {
 		return false, err
 	}
+
 	if used && !s.NewInvitation {
 		s.Say("invitation", "none, because a user has already logged in; use --new-invitation to write another one")
 		return false, nil
 	}
+
 	if !used && cmp.Or(s.Owner, s.plane.Owner) != s.plane.Owner { // a second name would leave two open invitations
 		return false, fault.New(fault.Refused, wire.CodeConflict, "the plane has already invited %s as its first owner", s.plane.Owner).
 			WithHint("omit --owner, log in, and then run: fleet person add %s --role owner", s.Owner)
 	}
+
 	signers, err := readFile(depotSigners)
 	if err != nil {
 		return false, err
 	}
+
 	invited, err := s.readInvitation()
 	if err != nil {
 		return false, err
 	}
+
 	atDepot, isCurrent := findCurrent(invited, signers)
 	verb := "kept"
 	if !isCurrent || s.NewInvitation {
@@ -91,14 +97,17 @@ func (s *server) invite(ctx context.Context) (bool, error) {
 			return false, err
 		}
 	}
+
 	if err := s.putInvitation(invited.Secret, invited.Servers.DepotSecret); err != nil {
 		return false, err
 	}
+
 	s.Say("invitation", "%s %s for the owner %s; it is valid for one key, until %s", verb, s.InviteFile, cmp.Or(s.Owner, s.plane.Owner),
 		atDepot.ExpiresAt.Local().Format(time.DateTime))
 	if verb == "wrote" && s.was.plane != "" {
 		s.Say("invitation", "the owner's previous invitation is no longer valid")
 	}
+
 	return true, nil
 }
 
@@ -133,18 +142,22 @@ func (s *server) newInvitation(ctx context.Context, signers string, used bool) (
 	if err != nil {
 		return i, atDepot, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, startWithin)
 	defer cancel()
+
 	if _, err := plane.RecoverOwner(ctx, cmp.Or(s.Owner, s.plane.Owner), false); err != nil {
 		return i, atDepot, err
 	}
 	if i.Secret, err = readOwnerInvite(); err != nil {
 		return i, atDepot, err
 	}
+
 	if !used {
 		isInvitation := func(line string) bool { return len(invitation.InSigners([]byte(line))) > 0 }
 		signers = strings.Join(slices.DeleteFunc(slices.Collect(strings.Lines(signers)), isInvitation), "")
 	}
+
 	signers = invitation.EndUnused(signers)
 	return i, atDepot, putFile(depotSigners, withLine(signers, atDepot.Line()))
 }

@@ -51,10 +51,12 @@ func wantedLayout(o Options, was layout) (l layout, err error) {
 	if l.depot, err = parseURL("--depot-url", cmp.Or(o.DepotURL, was.depot, besidePlane(l.plane))); err != nil {
 		return l, err
 	}
+
 	if l.sharesPort() && (hostOf(l.plane) == hostOf(l.depot) || isAddress(l.depot)) {
 		return l, fault.Usagef("the plane and the depot would both use port %s", portOf(l.plane)).
 			WithHint("use a different port or a separate host name in --depot-url")
 	}
+
 	return l, nil
 }
 

@@ -30,6 +30,7 @@ func chooseHostFiles(ctx context.Context, options planeOptions, plane *syscall.C
 			c.ofRoot = append(c.ofRoot, path)
 		}
 	}
+
 	for _, path := range options.files() {
 		switch {
 		case isLoadedCredential(path):
@@ -39,15 +40,18 @@ func chooseHostFiles(ctx context.Context, options planeOptions, plane *syscall.C
 			c.add(&c.ofPlane, path)
 		}
 	}
+
 	others := options.filesInVariables()
 	for _, u := range []unit{planeUnit, depotUnit} {
 		text, err := u.text(ctx)
 		if err != nil {
 			return nil, err
 		}
+
 		for _, path := range credentialSources(text, "LoadCredentialEncrypted", "/etc/credstore.encrypted") {
 			c.add(&c.lacking, path) // only this host can decrypt it
 		}
+
 		for _, path := range credentialSources(text, "LoadCredential", "/etc/credstore") {
 			if isSmallFile(path) && isOnlyRoots(path) && !slices.Contains(others, path) {
 				c.add(&c.ofRoot, path)
@@ -56,6 +60,7 @@ func chooseHostFiles(ctx context.Context, options planeOptions, plane *syscall.C
 			}
 		}
 	}
+
 	for _, path := range others {
 		if isSmallFile(path) && commandAs(ctx, plane, "test", "-r", path).Run() == nil {
 			c.add(&c.ofPlane, path)
@@ -63,6 +68,7 @@ func chooseHostFiles(ctx context.Context, options planeOptions, plane *syscall.C
 			c.add(&c.lacking, path)
 		}
 	}
+
 	return c, nil
 }
 
@@ -104,5 +110,6 @@ func credentialSources(unitText, key, dir string) (paths []string) {
 			paths = append(paths, filepath.Join(dir, cmp.Or(path, id)))
 		}
 	}
+
 	return paths
 }

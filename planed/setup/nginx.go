@@ -62,9 +62,11 @@ func (s *server) checkNginx(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if err := putFile(file, s.want.forNginx()); err != nil {
 		return err
 	}
+
 	whole, refusal := run(ctx, "nginx", "-T")
 	if err := putFile(file, old); err != nil {
 		return err
@@ -76,6 +78,7 @@ func (s *server) checkNginx(ctx context.Context) error {
 		return fault.New(fault.Failure, "nginx_refuses", "the nginx configuration does not include %s", file).
 			WithHint("add this line at the end of /etc/nginx/nginx.conf, and run planed setup again: include %s*;", file)
 	}
+
 	return nil
 }
 
@@ -101,13 +104,16 @@ func (s *server) leaveNginx(ctx context.Context) error {
 	if err := putFile(nginxFile(), ""); err != nil {
 		return err
 	}
+
 	s.Say("nginx", "removed %s", nginxFile())
 	if !nginxUnit.active(ctx) {
 		return nil
 	}
+
 	if err := nginxUnit.control(ctx, "reload"); err != nil {
 		return err
 	}
+
 	return await(ctx, func() error { return tryListen(s.was.listeners()[nginxUnit]) })
 }
 
@@ -139,6 +145,7 @@ func (s *server) startNginx(ctx context.Context) error {
 	if err := putNginxLimits(ctx, nginxLimits); err != nil {
 		return err
 	}
+
 	started, err := nginxUnit.start(ctx)
 	if err == nil && !started {
 		if err := raiseRunningLimit(ctx); err != nil {
@@ -149,6 +156,7 @@ func (s *server) startNginx(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	local := "127.0.0.1:" + portOf(s.want.plane)
 	passes := func() error {
 		if err := checkServer(ctx, local, s.want.plane, s.plane.CAPin); err != nil {
@@ -156,6 +164,7 @@ func (s *server) startNginx(ctx context.Context) error {
 		}
 		return checkServer(ctx, local, s.want.depot, s.depotPin)
 	}
+
 	if err := await(ctx, passes); err != nil {
 		if isSELinuxEnforcing() { // by default, nginx may not connect to the inner ports
 			return fault.Of(nginxUnit.failure(err)).
@@ -163,6 +172,7 @@ func (s *server) startNginx(ctx context.Context) error {
 		}
 		return nginxUnit.failure(err)
 	}
+
 	s.Say("nginx", "forwards port %s to both services by host name, as configured in %s", portOf(s.want.plane), nginxFile())
 	return nil
 }

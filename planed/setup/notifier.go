@@ -37,11 +37,13 @@ func (s *server) checkNotifier(ctx context.Context) error {
 	if _, err := exec.LookPath("curl"); err != nil && s.Notify.isOn() {
 		return fault.New(fault.NotFound, wire.CodeNotFound, "notifications require curl").WithHint("install the curl package, then run this command again")
 	}
+
 	options := planeOptions{commandLine: planeUnit.property(ctx, "ExecStart")}
 	if program := options.inCommandLine("notify"); program != "" {
 		return fault.New(fault.Refused, wire.CodeConflict, "the planed unit sets --notify %s, which would override these settings", program).
 			WithHint("remove that flag with systemctl edit planed, and run this command again")
 	}
+
 	return nil
 }
 
@@ -53,22 +55,27 @@ func (s *server) configureNotifier(ctx context.Context) error {
 	if !s.Notify.isOn() {
 		return nil
 	}
+
 	account, err := s.planeAccount(ctx)
 	if err != nil {
 		return err
 	}
+
 	program, err := installNotifyScript(s.Notify.script())
 	if err != nil {
 		return err
 	}
+
 	if err := s.sendTestMessage(ctx, account, program); err != nil {
 		return fault.Of(fmt.Errorf("cannot send the test message: %w", err)).
 			WithHint("the plane keeps its previous settings; correct the new ones and run this command again")
 	}
+
 	s.Say("notify", "sent a test message to %s", s.Notify.recipient())
 	if err := s.saveNotifier(ctx, account, program); err != nil {
 		return err
 	}
+
 	_, err = planeUnit.start(ctx)
 	return err
 }
@@ -79,21 +86,25 @@ func (s *server) saveNotifier(ctx context.Context, account *syscall.Credential, 
 	for _, variable := range s.Notify.variables(notifyNetrc) {
 		settings += strings.Replace(variable, "=", "='", 1) + "'\n"
 	}
+
 	oldSettings, settingsErr := readFile(notifySettings)
 	oldNetrc, netrcErr := readFile(notifyNetrc)
 	if err := cmp.Or(settingsErr, netrcErr); err != nil {
 		return err
 	}
+
 	// A webhook that was set up without grouping may parse one event for each machine.
 	const grouped = "PLANED_NOTIFY_GROUP=true\n"
 	isKnownWebhook := strings.Contains(oldSettings, "NOTIFY_URL='"+s.Notify.Webhook.Reveal()+"'")
 	if !s.Notify.Webhook.Empty() && (!isKnownWebhook || strings.Contains(oldSettings, grouped)) {
 		settings += grouped
 	}
+
 	s.backupIsOutdated = settings != oldSettings || s.Notify.netrc() != oldNetrc
 	if err := s.putNetrc(ctx, account, notifyNetrc); err != nil {
 		return err
 	}
+
 	if settings != oldSettings {
 		if err := planeUnit.control(ctx, "stop"); err != nil {
 			return err
@@ -102,6 +113,7 @@ func (s *server) saveNotifier(ctx context.Context, account *syscall.Credential, 
 			return err
 		}
 	}
+
 	return planeUnit.configure(ctx, notifyDropIn, notifyOn)
 }
 
@@ -124,21 +136,25 @@ func (s *server) removeNotifier(ctx context.Context) error {
 	if err := planeUnit.configure(ctx, notifyDropIn, ""); err != nil {
 		return err
 	}
+
 	if _, err := planeUnit.start(ctx); err != nil {
 		return err
 	}
 	if err := errors.Join(removeIfPresent(notifySettings), removeIfPresent(notifyNetrc)); err != nil {
 		return err
 	}
+
 	options, err := s.planeOptions(ctx)
 	if err != nil {
 		return err
 	}
+
 	if program := options.get("notify"); program != "" {
 		s.Say("notify", "the plane still runs %s, as set in your own options", program)
 	} else {
 		s.Say("notify", "off")
 	}
+
 	return nil
 }
 
@@ -162,27 +178,33 @@ func (s *server) sendTestMessage(ctx context.Context, account *syscall.Credentia
 	if err != nil {
 		return err
 	}
+
 	oldSettings, err := readFile(notifySettings)
 	if err != nil {
 		return err
 	}
+
 	// The new settings replace that file, so its variables must not affect the test.
 	kept := slices.DeleteFunc(options.environment(), func(variable string) bool {
 		name, _, _ := strings.Cut(variable, "=")
 		return strings.Contains(oldSettings, "\n"+name+"=")
 	})
+
 	if err := s.putNetrc(ctx, account, netrc); err != nil {
 		return err
 	}
 	defer os.Remove(netrc)
+
 	doc := wire.Notification{Schema: wire.SchemaNotification, Event: wire.NotifyTest, At: wire.Time{Time: time.Now()}, Plane: s.plane.URL,
 		Summary: "this is a test message from " + s.plane.URL}
 	input, err := json.Marshal(doc)
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, startWithin)
 	defer cancel()
+
 	cmd := commandAs(ctx, account, program)
 	cmd.Stdin = strings.NewReader(string(input) + "\n")
 	cmd.Env = []string{"PATH=/usr/local/bin:/usr/bin:/bin", "FLEET_EVENT=" + doc.Event, "FLEET_SUMMARY=" + doc.Summary}

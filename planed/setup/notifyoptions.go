@@ -50,6 +50,7 @@ func (o NotifyOptions) check() error {
 	case strings.ContainsFunc(o.User+o.Password.Reveal(), unicode.IsControl):
 		return fault.Usagef("the SMTP user name and password must each be a single line")
 	}
+
 	return nil
 }
 

@@ -33,6 +33,7 @@ func readPlaneOptions(ctx context.Context, account *syscall.Credential) (o plane
 	for _, variable := range variableInUnit.FindAllString(planeUnit.property(ctx, "Environment"), -1) {
 		o.variables += strings.Trim(variable, `"`) + "\n"
 	}
+
 	for _, file := range planeUnit.environmentFiles(ctx) {
 		text, err := readFile(file)
 		if err != nil {
@@ -40,11 +41,13 @@ func readPlaneOptions(ctx context.Context, account *syscall.Credential) (o plane
 		}
 		o.variables += text + "\n"
 	}
+
 	if file := o.get("config"); exists(file) {
 		text, err := readAs(ctx, account, file)
 		o.config = string(text)
 		return o, err
 	}
+
 	return o, nil
 }
 
@@ -113,6 +116,7 @@ func (o planeOptions) files() (paths []string) {
 		}
 		paths = append(paths, filepath.Join("/", path))
 	}
+
 	return paths
 }
 
@@ -127,12 +131,14 @@ func (s *server) turnOnAudit(ctx context.Context) error {
 	case options.get("audit-sink") != "":
 		return nil
 	}
+
 	if err := restore.SetAside(auditFile, ".old"); err != nil { // the plane does not start with a file that its log does not continue
 		return err
 	}
 	if err := planeUnit.configure(ctx, auditDropIn, auditOn); err != nil {
 		return err
 	}
+
 	s.Say("audit", "the plane copies its audit log to %s", auditFile)
 	return nil
 }

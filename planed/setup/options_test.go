@@ -23,12 +23,14 @@ func TestRootTakesNoPathFromFileThatOthersCanChange(t *testing.T) {
 	if err := os.Chmod(dir, 0o772); err != nil {
 		t.Fatal(err)
 	}
+
 	for config, want := range map[string]string{"/planed.conf": "/x", dir + "/planed.conf": ""} {
 		o := planeOptions{variables: "PLANED_CONFIG=" + config, config: "notify = /x"}
 		if got := o.ofRoot().get("notify"); got != want {
 			t.Errorf("%s: got %q, want %q", config, got, want)
 		}
 	}
+
 	if got := modeWithin(dir+"/key", 0o644); got != 0o640 {
 		t.Errorf("a file in a closed directory gets the mode %o", got)
 	}

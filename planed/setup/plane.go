@@ -34,6 +34,7 @@ const (
 func hasPeople(ctx context.Context) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, startWithin)
 	defer cancel()
+
 	client, err := admin.Dial(PlaneDir, datadir.FileSocket)
 	if err == nil {
 		status, err := client.Status(ctx)
@@ -46,11 +47,13 @@ func hasPeople(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	defer datadir.KeepOwner(PlaneDir)()
+
 	store, err := datadir.OpenStore(PlaneDir, true)
 	if err != nil {
 		return false, err
 	}
 	defer store.Close()
+
 	people, _, err := store.Persons(ctx, time.Now())
 	return len(people) > 0, err
 }
@@ -74,6 +77,7 @@ func (s *server) planeAccount(ctx context.Context) (*syscall.Credential, error) 
 	if name == "" {
 		return nil, errors.New("the planed unit does not specify an account")
 	}
+
 	account, err := user.Lookup(name)
 	if errors.As(err, new(user.UnknownUserError)) {
 		if _, err := run(ctx, "useradd", "--system", "--user-group", "--home-dir", PlaneDir, "--shell", "/usr/sbin/nologin", name); err != nil {
@@ -85,11 +89,13 @@ func (s *server) planeAccount(ctx context.Context) (*syscall.Credential, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	if name == "fleet" && account.HomeDir != PlaneDir && s.was.plane == "" {
 		return nil, fault.New(fault.Refused, wire.CodeConflict,
 			"cannot give the fleet account access to the plane's keys: the account is used for something else").
 			WithHint("set another User= with systemctl edit planed, and run planed setup again")
 	}
+
 	uid, uidErr := strconv.ParseUint(account.Uid, 10, 32)
 	gid, gidErr := strconv.ParseUint(account.Gid, 10, 32)
 	return &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid), Groups: groupsOf(ctx, account)}, cmp.Or(uidErr, gidErr)
@@ -103,11 +109,13 @@ func groupsOf(ctx context.Context, account *user.User) (groups []uint32) {
 			ids = append(ids, group.Gid)
 		}
 	}
+
 	for _, id := range ids {
 		if gid, err := strconv.ParseUint(id, 10, 32); err == nil {
 			groups = append(groups, uint32(gid))
 		}
 	}
+
 	return groups
 }
 
@@ -128,23 +136,29 @@ func (s *server) createPlane(ctx context.Context) error {
 	if s.was.plane != "" {
 		return nil
 	}
+
 	account, err := s.makePlaneDir(ctx)
 	if err != nil {
 		return err
 	}
+
 	self := "/proc/self/exe" // the account may have no access to the program's directory
 	if s.sources[planeUnit] != "" {
 		self = planeUnit.localProgram()
 	}
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), programWithin) // an interrupt must not leave half a plane
 	defer cancel()
+
 	cmd := commandAs(ctx, account, self, "init", "--data", PlaneDir, "--url", s.want.plane, "--owner", cmp.Or(s.Owner, s.DefaultOwner))
 	if _, err := output(cmd); err != nil {
 		return fmt.Errorf("cannot create the plane: %w", err)
 	}
+
 	if s.plane, err = datadir.Load(PlaneDir); err != nil {
 		return err
 	}
+
 	s.Say("plane", "created in %s", PlaneDir)
 	return nil
 }
@@ -154,16 +168,19 @@ func (s *server) startPlane(ctx context.Context) error {
 	if s.want.sharesPort() {
 		dropIn = behindNginx
 	}
+
 	if err := s.correctURL(ctx); err != nil {
 		return err
 	}
 	if err := planeUnit.configure(ctx, planeDropIn, dropIn); err != nil {
 		return err
 	}
+
 	started, err := planeUnit.start(ctx)
 	if err != nil {
 		return err
 	}
+
 	s.Say("plane", "%s at %s, as the service planed with the account %s", startedWords(started), s.want.plane, planeUnit.property(ctx, "User"))
 	return nil
 }
@@ -176,14 +193,17 @@ func (s *server) correctURL(ctx context.Context) (err error) {
 	if err := planeUnit.control(ctx, "stop"); err != nil {
 		return err
 	}
+
 	restoreOwner := datadir.KeepOwner(PlaneDir)
 	s.plane, err = datadir.Update(PlaneDir, func(p *datadir.Plane) {
 		p.URL = s.want.plane
 		p.TrustDomain = ca.TrustDomain(s.want.plane)
 	})
+
 	if err := cmp.Or(err, restoreOwner()); err != nil {
 		return err
 	}
+
 	s.Say("plane", "no longer at %s, where no user had logged in", s.was.plane)
 	return nil
 }

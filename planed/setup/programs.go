@@ -59,6 +59,7 @@ func (s *server) installPrograms(ctx context.Context) error {
 		if source == "" {
 			continue
 		}
+
 		copied, err := u.copyProgram(ctx, source)
 		if err == nil {
 			err = u.writeUnit(ctx)
@@ -70,6 +71,7 @@ func (s *server) installPrograms(ctx context.Context) error {
 			s.Say("program", "copied %s to %s; to upgrade it, install the package or run the new version's setup", source, localPrograms)
 		}
 	}
+
 	return nil
 }
 
@@ -80,13 +82,16 @@ func (u unit) copyProgram(ctx context.Context, source string) (copied bool, err 
 	if err != nil {
 		return false, err
 	}
+
 	old, _ := os.ReadFile(u.localProgram())
 	needsLink := isSystemProgram(source) && !isSameFile(u.localProgram(), source)
 	if bytes.Equal(old, program) && !needsLink {
 		return false, u.stopIfReplaced(ctx)
 	}
+
 	next := u.localProgram() + ".new"
 	defer os.Remove(next)
+
 	if isSystemProgram(source) { // a copy would hide the next version there
 		err = putLink(next, source)
 	} else {
@@ -95,14 +100,17 @@ func (u unit) copyProgram(ctx context.Context, source string) (copied bool, err 
 	if err != nil {
 		return false, err
 	}
+
 	if exists(u.localFile()) {
 		if err := u.control(ctx, "stop"); err != nil {
 			return false, err
 		}
 	}
+
 	if err := os.Rename(next, u.localProgram()); err != nil {
 		return false, err
 	}
+
 	relabel(u.localProgram())
 	return true, durable.SyncDir(localPrograms)
 }
@@ -142,12 +150,15 @@ func (u unit) writeUnit(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	text := ownUnitMark + strings.Replace(string(packaged), "ExecStart=/usr/bin", "ExecStart="+localPrograms, 1)
 	if exists(u.localFile()) {
 		return u.configure(ctx, u.localFile(), text)
 	}
+
 	if err := putFile(u.localFile(), text); err != nil {
 		return err
 	}
+
 	return reloadUnits(ctx)
 }

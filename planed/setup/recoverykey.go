@@ -76,6 +76,7 @@ func (s *server) checkRecoveryKeyFile(context.Context) error {
 	if _, found := s.leftRecoveryKey(); found || !s.needsRecoveryKey() {
 		return nil
 	}
+
 	const hint = "choose another file with --recovery-key"
 	dir, err := filepath.EvalSymlinks(filepath.Dir(s.RecoveryKey))
 	if err != nil {
@@ -84,10 +85,12 @@ func (s *server) checkRecoveryKeyFile(context.Context) error {
 	if strings.HasPrefix(dir+"/", PlaneDir+"/") || dir == BackupDir || s.RecoveryKey == s.InviteFile {
 		return fault.Usagef("the recovery key must be stored in its own file, outside %s and %s", PlaneDir, BackupDir).WithHint(hint)
 	}
+
 	if _, err := os.Lstat(s.RecoveryKey); err == nil {
 		return fault.New(fault.Refused, wire.CodeConflict, "%s already exists, and earlier backups may need it", s.RecoveryKey).
 			WithHint("%s\nto restore a server from a backup, add --restore with the backup file", hint)
 	}
+
 	return nil
 }
 
@@ -102,15 +105,18 @@ func (s *server) writeRecoveryKey() (err error) {
 			return fmt.Errorf("cannot write the recovery key: %w", err)
 		}
 	}
+
 	if err := os.Lchown(s.RecoveryKey, s.InviteUID, -1); err != nil {
 		return err
 	}
 	if err := keepRecipient(key); err != nil {
 		return err
 	}
+
 	s.Say("backup", "wrote the recovery key %s", s.RecoveryKey)
 	if s.NewRecoveryKey {
 		s.Say("backup", "earlier backups can still be decrypted, but only with the previous key")
 	}
+
 	return nil
 }

@@ -61,19 +61,23 @@ func Restore(ctx context.Context, o Options, from RestoreOptions) (*Result, erro
 		return nil, err
 	}
 	defer unlock()
+
 	s := &server{Options: o, sources: map[unit]string{}, isRestore: true}
 	r := &restoration{server: s, RestoreOptions: from}
 	if err := r.open(ctx); err != nil {
 		return nil, err
 	}
 	defer r.file.Close()
+
 	waits := from.Audit == "" && !from.Accept
 	if waits {
 		r.planeSecret = secret.New("fi_")
 		r.depotSecret = secret.New("fd_")
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, partWithin)
 	defer cancel()
+
 	err = runSteps(ctx, r.checkPresentPlane, r.checkAuditFile, r.checkDSNFile, s.readLayout, s.checkUnits, s.checkPorts, s.checkInviteFile,
 		s.installPrograms, r.begin, r.setUnusedAside, r.restoreSettings, r.restoreOptionFiles, r.restorePlane, r.restoreDepot,
 		r.takeLaterURL, r.noteOtherURLs, r.writeInvitation, r.finish, r.checkStoreOption,
@@ -81,6 +85,7 @@ func Restore(ctx context.Context, o Options, from RestoreOptions) (*Result, erro
 	if err != nil {
 		return nil, err
 	}
+
 	result := s.result(ctx)
 	result.Invited = waits
 	result.Restored = &r.report
@@ -94,15 +99,18 @@ func Unpack(o Options, from RestoreOptions, dir string) (datadir.Plane, error) {
 		return datadir.Plane{}, err
 	}
 	defer r.file.Close()
+
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return datadir.Plane{}, fault.Of(err).WithHint("pass a directory that does not exist yet to --unpack")
 	}
+
 	err := r.archive.Each(func(name string, _ int64, content io.Reader) error {
 		return tarfiles.Extract(filepath.Join(dir, name), content)
 	})
 	if err != nil {
 		return datadir.Plane{}, err
 	}
+
 	return r.saved.Plane, durable.WriteFile(filepath.Join(dir, depotPart, "depot.lock"), nil, 0o600) // depotd knows its directory by this file
 }
 
@@ -111,25 +119,31 @@ func (r *restoration) open(ctx context.Context) (err error) {
 	if r.key, err = readRecoveryKey(r.RecoveryKey); err != nil {
 		return err
 	}
+
 	verifying := r.key
 	verifying.Pin = cmp.Or(r.Pin, r.key.Pin)
 	if verifying.Pin == "" {
 		return fault.Usagef("%s is missing the line with the plane's pin", r.RecoveryKey).
 			WithHint("pass the pin with --ca-pin; you can find it in the original fleet.invite")
 	}
+
 	if r.file, err = os.Open(r.File); err != nil {
 		return fmt.Errorf("cannot read the backup: %w", err)
 	}
+
 	stop := context.AfterFunc(ctx, func() { r.file.Close() }) // verifying a large backup takes minutes
 	defer stop()
+
 	if err := r.verify(verifying); err != nil {
 		r.file.Close()
 		return fmt.Errorf("cannot restore %s: %w", r.File, err)
 	}
+
 	r.Say("backup", "verified: %s as of %s", r.saved.Plane.URL, printable.Time(r.saved.At))
 	for _, path := range r.saved.Lacks {
 		r.Say("backup", "does not include %s, which the options refer to; the server may not start until you put it there", path)
 	}
+
 	return nil
 }
 
@@ -138,9 +152,11 @@ func (r *restoration) verify(key backup.RecoveryKey) error {
 	if err != nil {
 		return err
 	}
+
 	if r.archive, err = backup.Open(r.file, info.Size(), key); err != nil {
 		return err
 	}
+
 	text, err := r.archive.Read(serverFile, maxFile)
 	if err != nil {
 		return err
@@ -148,6 +164,7 @@ func (r *restoration) verify(key backup.RecoveryKey) error {
 	if json.Unmarshal(text, &r.saved) != nil || r.saved.Format != savedFormat {
 		return fault.New(fault.Refused, "backup_unusable", "it was written by a newer planed").WithHint("install that version on this host")
 	}
+
 	return nil
 }
 
@@ -165,15 +182,18 @@ func (r *restoration) checkPresentPlane(ctx context.Context) error {
 		r.DepotURL = cmp.Or(r.DepotURL, setting(settings, "URL"), r.saved.Depot)
 		return err
 	}
+
 	r.URL = cmp.Or(r.URL, r.saved.Plane.URL)
 	r.DepotURL = cmp.Or(r.DepotURL, r.saved.Depot)
 	if err != nil { // readLayout reports a damaged file
 		return nil
 	}
+
 	if used, err := hasPeople(ctx); err != nil || used {
 		return cmp.Or[error](err, fault.New(fault.Refused, wire.CodeConflict, "this host already has another active plane at %s", present.URL).
 			WithHint("use another host, or stop planed and depotd, and move these away: %s", command.Quote(serverDirs()...)))
 	}
+
 	r.unused = true
 	return nil
 }
@@ -233,10 +253,12 @@ func (r *restoration) begin(ctx context.Context) error {
 			return err
 		}
 	}
+
 	dir, err := os.Getwd()
 	if err != nil {
 		return err
 	}
+
 	return putBackupSetting(restoringFile, []byte(command.Quote("cd", dir)+" && "+sameWithSudo()))
 }
 
@@ -245,17 +267,20 @@ func (r *restoration) setUnusedAside(context.Context) error {
 	if !r.unused {
 		return nil
 	}
+
 	latest := filepath.Join(BackupDir, backup.Latest)
 	if (backup.Dir{Path: BackupDir}).LatestName() != "" { // the daily fetch must not replace a real backup with that plane's
 		if err := durable.Remove(latest); err != nil {
 			return err
 		}
 	}
+
 	for _, path := range serverDirs() {
 		if err := restore.SetAside(path, ".unused"); err != nil {
 			return err
 		}
 	}
+
 	r.Say("plane", "moved the unused plane to %s.unused.*", PlaneDir)
 	return nil
 }
@@ -273,6 +298,7 @@ func (r *restoration) restorePlane(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	cmd := commandAs(ctx, account, planeUnit.program(ctx), "restore-part", "--data", PlaneDir)
 	if r.Audit != "" {
 		audit, err := os.Open(r.Audit)
@@ -283,16 +309,20 @@ func (r *restoration) restorePlane(ctx context.Context) error {
 		cmd.ExtraFiles = []*os.File{audit}
 		cmd.Args = append(cmd.Args, "--replay-audit")
 	}
+
 	if r.DatabaseLost {
 		cmd.Args = append(cmd.Args, "--database-lost")
 	}
+
 	report, err := r.feed(cmd, planePart, r.planeSecret)
 	if err != nil {
 		return err
 	}
+
 	if r.plane, err = datadir.Load(PlaneDir); err != nil {
 		return err
 	}
+
 	r.Say("plane", "restored in %s, with the pin %s", PlaneDir, r.plane.CAPin)
 	return json.Unmarshal(report, &r.report)
 }
@@ -331,6 +361,7 @@ func (r *restoration) restoreDepot(ctx context.Context) error {
 			return err
 		}
 	}
+
 	err := withDepotd(ctx, "restore-part", func(cmd *exec.Cmd) error {
 		_, err := r.feed(cmd, depotPart, r.depotSecret)
 		return err
@@ -338,9 +369,11 @@ func (r *restoration) restoreDepot(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if err := r.readDepotPin(); err != nil {
 		return err
 	}
+
 	r.Say("depot", "restored in %s, with the pin %s", depotDir, r.depotPin)
 	return nil
 }
@@ -364,12 +397,14 @@ func (r *restoration) finish(ctx context.Context) error {
 		}
 		r.Say("backup", "future backups are encrypted for %s; if you have since replaced that key, run: sudo planed setup --new-recovery-key --recovery-key new.key", r.RecoveryKey)
 	}
+
 	if err := recordBackup(r.saved.At, r.saved.Plane); err != nil {
 		return err
 	}
 	if err := r.renewAuditFile(ctx); err != nil {
 		return err
 	}
+
 	return durable.Remove(restoringFile)
 }
 
@@ -379,16 +414,19 @@ func (r *restoration) renewAuditFile(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	options, err := readPlaneOptions(ctx, account)
 	sink := options.get("audit-sink")
 	if err != nil || !filepath.IsAbs(sink) {
 		return err
 	}
+
 	if sink != options.inConfig("audit-sink") { // only root writes the unit
 		if err := makeDirFor(account, filepath.Dir(sink)); err != nil {
 			return err
 		}
 	}
+
 	if info, err := os.Lstat(sink); err != nil || !info.Mode().IsRegular() {
 		_, err := output(commandAs(ctx, account, "mkdir", "-p", filepath.Dir(sink)))
 		if err != nil && filepath.Dir(sink) != filepath.Dir(auditFile) { // systemd creates the usual directory
@@ -396,10 +434,12 @@ func (r *restoration) renewAuditFile(ctx context.Context) error {
 		}
 		return nil
 	}
+
 	aside := restore.FreeName(sink + ".before-restore")
 	if _, err := output(commandAs(ctx, account, "mv", sink, aside)); err != nil {
 		return err
 	}
+
 	r.Say("audit", "the audit file from before this restore was moved to %s; use it for --replay-audit", aside)
 	return nil
 }

@@ -73,11 +73,13 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 	if err := cmp.Or(o.Notify.check(), checkTypedURL(o.URL)); err != nil {
 		return nil, err
 	}
+
 	unlock, err := lockHost()
 	if err != nil {
 		return nil, err
 	}
 	defer unlock()
+
 	s := &server{Options: o, sources: map[unit]string{}}
 	err = runSteps(ctx, s.checkNoRestore, s.readLayout, s.checkUnits, s.checkURL, s.checkPorts, s.checkInviteFile, s.checkRecoveryKeyFile, s.checkNotifier,
 		s.undoable(s.installPrograms, s.createPlane, s.leaveNginx, s.turnOnAudit, s.startPlane, s.startDepot, s.startNginx),
@@ -85,13 +87,16 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	invited, err := s.invite(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := s.turnOnBackup(ctx); err != nil {
 		return nil, err
 	}
+
 	result := s.result(ctx)
 	result.Invited = invited
 	return result, ctx.Err()
@@ -140,14 +145,17 @@ func lockHost() (unlock func(), err error) {
 	if err := checkHost(); err != nil {
 		return nil, err
 	}
+
 	lock, err := os.OpenFile(lockFile, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err
 	}
+
 	if filelock.Wait(context.Background(), lock, connectWithin, 100*time.Millisecond) != nil { // a timer that setup starts can be due at once
 		lock.Close()
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "another planed setup or backup is running")
 	}
+
 	return func() { lock.Close() }, nil
 }
 
@@ -173,10 +181,12 @@ func (s *server) readLayout(context.Context) (err error) {
 	if s.plane, err = datadir.Load(PlaneDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	settings, err := readFile(depotSettings)
 	if err != nil {
 		return err
 	}
+
 	s.was.plane = s.plane.URL
 	s.URL = cmp.Or(s.URL, s.plane.URL)
 	s.was.depot, _ = wire.PlaneURL(setting(settings, "URL")) // a depot without a valid URL gets one
@@ -188,6 +198,7 @@ func (s *server) checkUnits(ctx context.Context) error {
 	if err := reloadUnits(ctx); err != nil {
 		return err
 	}
+
 	for _, u := range slices.Sorted(maps.Keys(s.want.listeners())) {
 		state := u.property(ctx, "LoadState")
 		hint := "systemctl status " + string(u)
@@ -206,11 +217,14 @@ func (s *server) checkUnits(ctx context.Context) error {
 		case u == nginxUnit:
 			hint = installNginx
 		}
+
 		return fault.New(fault.NotFound, wire.CodeNotFound, "cannot use the service %s: its unit is %s", u, state).WithHint("%s", hint)
 	}
+
 	if s.want.sharesPort() {
 		return s.checkNginx(ctx)
 	}
+
 	return nil
 }
 
@@ -222,19 +236,23 @@ func (s *server) ownAddresses(ctx context.Context) map[string]bool {
 	} else if s.was.plane != "" {
 		listeners[planeUnit] = ":" + portOf(s.was.plane)
 	}
+
 	if !exists(nginxFile()) {
 		delete(listeners, nginxUnit)
 	}
+
 	ours := map[string]bool{}
 	for u, addr := range listeners {
 		ours[addr] = ours[addr] || u.active(ctx)
 	}
+
 	settings, _ := readFile(depotSettings) // readLayout has reported any error
 	for former := range strings.SplitSeq(setting(settings, formerListen), ",") {
 		if _, port, err := net.SplitHostPort(former); err == nil && depotUnit.active(ctx) {
 			ours[":"+port] = true
 		}
 	}
+
 	return ours
 }
 
@@ -247,6 +265,7 @@ func (s *server) checkPorts(ctx context.Context) error {
 		if err == nil || ours[listeners[u]] {
 			continue
 		}
+
 		_, port, _ := net.SplitHostPort(listeners[u])
 		hint := fmt.Sprintf("to see which program is using the port, run: ss -ltnp 'sport = :%s'\nstop that program", port)
 		switch {
@@ -256,8 +275,10 @@ func (s *server) checkPorts(ctx context.Context) error {
 		case u == nginxUnit || !s.want.sharesPort():
 			hint += ", or choose another port in --url"
 		}
+
 		return fault.New(fault.Refused, "port_in_use", "%s cannot use port %s: %w", u, port, err).WithHint("%s", hint)
 	}
+
 	return nil
 }
 

@@ -36,15 +36,18 @@ func (s *server) undoable(steps ...func(context.Context) error) func(context.Con
 		if !servesMachines {
 			return runSteps(ctx, steps...)
 		}
+
 		before, err := newCheckpoint(ctx)
 		defer before.discard()
 		if err != nil {
 			return fmt.Errorf("cannot save the server's current settings: %w", err)
 		}
+
 		failure := runSteps(ctx, steps...)
 		if failure == nil {
 			return nil
 		}
+
 		changed, err := before.restore(context.WithoutCancel(ctx)) // each command has its own deadline
 		if err != nil {
 			return fault.New(fault.Failure, fault.CodeFailure, "%w; %w: %w", fault.Of(failure), ErrUndoFailed, err).
@@ -53,6 +56,7 @@ func (s *server) undoable(steps ...func(context.Context) error) func(context.Con
 		if changed {
 			s.Say("undo", "restored the previous settings; the plane is running at %s", s.want.plane)
 		}
+
 		return failure
 	}
 }
@@ -67,6 +71,7 @@ func newCheckpoint(ctx context.Context) (*checkpoint, error) {
 		active:       map[unit]bool{},
 		nginxEnabled: nginxUnit.property(ctx, "UnitFileState") == "enabled",
 	}
+
 	c.discard() // a killed setup leaves its links behind
 	for u, paths := range c.files {
 		c.active[u] = u.active(ctx)
@@ -76,6 +81,7 @@ func newCheckpoint(ctx context.Context) (*checkpoint, error) {
 			}
 		}
 	}
+
 	return c, nil
 }
 
@@ -110,13 +116,16 @@ func (c *checkpoint) restore(ctx context.Context) (changed bool, _ error) {
 			errs = append(errs, restoreFile(path))
 		}
 	}
+
 	if !changed {
 		return false, nil
 	}
+
 	errs = append(errs, reloadUnits(ctx))
 	if replaced[nginxUnit] {
 		errs = append(errs, c.restoreNginx(ctx))
 	}
+
 	for _, u := range []unit{planeUnit, depotUnit} {
 		if c.active[u] {
 			errs = append(errs, await(ctx, func() error { // nginx frees its port a moment after the reload
@@ -125,6 +134,7 @@ func (c *checkpoint) restore(ctx context.Context) (changed bool, _ error) {
 			}))
 		}
 	}
+
 	return true, errors.Join(errs...)
 }
 

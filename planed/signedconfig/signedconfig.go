@@ -88,10 +88,12 @@ func Read(kind string, s rotation.Signed) (*wire.Statement, rotation.Signing, er
 	case st.Kind != kind:
 		return nil, rotation.Signing{}, fmt.Errorf("cannot use the signed statement: it is for the %s setting", st.Kind)
 	}
+
 	d, err := digestOf(st)
 	if err != nil {
 		return nil, rotation.Signing{}, err
 	}
+
 	return st, rotation.Signing{Signed: s, Holding: rotation.Holding{Version: st.Version, Digest: d}}, nil
 }
 
@@ -124,14 +126,17 @@ func loaded(s rotation.State, value secret.Digest, has func(secret.Digest) bool)
 		}
 		return s.High + 1 // an unknown value (the initial one, or a manual change) gets a new version
 	}
+
 	primary = rotation.Holding{Version: known(value), Digest: value}
 	if !s.Running() {
 		return primary, nil
 	}
+
 	for _, h := range []rotation.Holding{{Version: s.Run.From, Digest: s.Run.FromDigest}, {Version: s.Run.To, Digest: s.Run.ToDigest}} {
 		if h.Version != primary.Version && !h.Digest.IsZero() && has(h.Digest) {
 			return primary, &h
 		}
 	}
+
 	return primary, nil
 }

@@ -72,13 +72,16 @@ func rootOf(st *wire.Statement) (*x509.Certificate, error) {
 	if block == nil {
 		return nil, errors.New("cannot use the signed statement: it contains no root certificate")
 	}
+
 	if more, _ := pem.Decode(rest); more != nil {
 		return nil, errors.New("cannot use the signed statement: it contains more than one root certificate")
 	}
+
 	c, err := x509.ParseCertificate(block.Bytes)
 	if err != nil || !c.IsCA {
 		return nil, errors.New("cannot use the signed statement: its root certificate is not a CA certificate")
 	}
+
 	return c, nil
 }
 
@@ -127,6 +130,7 @@ func (t *Trust) Apply(s rotation.State) (versions []int64) {
 	if s.Running() {
 		living = []rotation.Holding{{Version: s.Run.From, Digest: s.Run.FromDigest}, {Version: s.Run.To, Digest: s.Run.ToDigest}}
 	}
+
 	known := map[int64]secret.Digest{}
 	var retired []*x509.Certificate
 	for _, h := range living {
@@ -139,6 +143,7 @@ func (t *Trust) Apply(s rotation.State) (versions []int64) {
 			retired = append(retired, t.find(h.Digest))
 		}
 	}
+
 	t.byNumber.Store(&known)
 	t.now.Store(nowOf(s))
 	if !slices.EqualFunc(retired, t.retired, (*x509.Certificate).Equal) {
@@ -147,6 +152,7 @@ func (t *Trust) Apply(s rotation.State) (versions []int64) {
 		}
 		t.retired = retired
 	}
+
 	return versions
 }
 
@@ -175,16 +181,19 @@ func (t *Trust) Prove(_ context.Context, retired int64) error {
 	if target == systemRoots {
 		return nil // only a machine can tell what its system trusts, and each has tested that
 	}
+
 	kept := t.find(target)
 	if kept == nil {
 		return errors.New("the new root is missing")
 	}
+
 	if err := a.Try(t.Time(), kept); err != nil {
 		return fmt.Errorf("cannot verify certificates against the new root alone: %w", err)
 	}
 	if old := t.find(t.digest(retired)); old != nil && slices.ContainsFunc(a.Trusted(), old.Equal) {
 		return fmt.Errorf("%s is still trusted", ca.Pin(old))
 	}
+
 	return nil
 }
 
@@ -201,6 +210,7 @@ func (t *Trust) Erase(keep int64) error {
 	if err != nil {
 		return fmt.Errorf("cannot install the root: %w", err)
 	}
+
 	return t.Authority.Retire(t.retired)
 }
 
@@ -227,10 +237,12 @@ func (t *Trust) Check(s rotation.State, st *wire.Statement) error {
 		}
 		return t.Planes(st)
 	}
+
 	root, err := rootOf(st)
 	if err != nil {
 		return err
 	}
+
 	a := t.Authority.Current()
 	if root.Equal(a.Root) && usesSystemRoots(s) {
 		return t.Planes(st)
@@ -238,6 +250,7 @@ func (t *Trust) Check(s rotation.State, st *wire.Statement) error {
 	if root.Equal(a.Root) {
 		return errors.New("the plane already uses this root")
 	}
+
 	next, err := datadir.NextRoot(t.Dir)
 	if err != nil {
 		return err
@@ -245,5 +258,6 @@ func (t *Trust) Check(s rotation.State, st *wire.Statement) error {
 	if next == nil || !next.Equal(root) || !slices.ContainsFunc(a.Roots, root.Equal) {
 		return fmt.Errorf("the plane does not present a certificate issued by the root %s; run planed ca new-root on the plane's host, then send SIGHUP to the plane", ca.Pin(root))
 	}
+
 	return t.Planes(st)
 }

@@ -162,10 +162,12 @@ func made(store States, kind string, version int64) (rotation.Holding, error) {
 	if !s.Running() || s.Run.To != version {
 		return rotation.Holding{}, fmt.Errorf("no rotation to version %d of the %s setting is running", version, kind)
 	}
+
 	_, signing, err := Read(kind, s.Run.ToSigned)
 	if err == nil && signing.Version != version {
 		err = fmt.Errorf("the statement has version %d, not %d", signing.Version, version)
 	}
+
 	return signing.Holding, err
 }
 
@@ -174,6 +176,7 @@ func made(store States, kind string, version int64) (rotation.Holding, error) {
 func (u *URL) Apply(s rotation.State) (versions []int64) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	p := &addresses{Now: *nowOf(s), url: u.plane.URL, byNumber: map[int64]string{}}
 	own := append([]string{u.plane.URL}, u.plane.Former...)
 	living := []rotation.Holding{{Version: s.Version, Digest: s.Digest}}
@@ -185,6 +188,7 @@ func (u *URL) Apply(s rotation.State) (versions []int64) {
 		}
 		living = []rotation.Holding{{Version: s.Run.From, Digest: s.Run.FromDigest}, {Version: s.Run.To, Digest: s.Run.ToDigest}}
 	}
+
 	p.own = own
 	var accepted []string
 	for _, h := range living {
@@ -192,10 +196,12 @@ func (u *URL) Apply(s rotation.State) (versions []int64) {
 		if i < 0 {
 			continue
 		}
+
 		p.byNumber[h.Version] = own[i]
 		if !s.Accepts(h.Version, h.Digest) {
 			continue
 		}
+
 		accepted = append(accepted, own[i])
 		if s.Running() && s.Run.Step == wire.StepWiden && h.Version == s.Run.To {
 			// Send machines to the new URL only after an owner has successfully connected to it.
@@ -205,6 +211,7 @@ func (u *URL) Apply(s rotation.State) (versions []int64) {
 		}
 		versions = append(versions, h.Version)
 	}
+
 	if target := p.byNumber[s.Target()]; target != "" {
 		p.url = target
 	}
@@ -214,6 +221,7 @@ func (u *URL) Apply(s rotation.State) (versions []int64) {
 	if old := p.byNumber[s.Retiring()]; slices.Contains(accepted, old) {
 		p.retiring = hostOf(old)
 	}
+
 	if !p.Signed.IsZero() {
 		for _, url := range own {
 			if !slices.Contains(accepted, url) {
@@ -221,10 +229,12 @@ func (u *URL) Apply(s rotation.State) (versions []int64) {
 			}
 		}
 	}
+
 	before := u.now.Swap(p)
 	if u.Changed != nil && !slices.Equal(before.own, own) {
 		u.Changed(own)
 	}
+
 	return versions
 }
 
@@ -235,19 +245,23 @@ func (u *URL) Prove(ctx context.Context, retired int64) error {
 	if old == "" || target == "" {
 		return nil // nothing can be tested, because one of the URLs is unknown
 	}
+
 	if refused, err := u.Present(ctx, hostOf(target)); err != nil {
 		return err
 	} else if refused {
 		return fmt.Errorf("URL %s was unexpectedly rejected", target)
 	}
+
 	if p.Signed.IsZero() {
 		return nil // the rotation was aborted before any machine was told the new URL
 	}
+
 	if refused, err := u.Present(ctx, hostOf(old)); err != nil {
 		return err
 	} else if !refused {
 		return fmt.Errorf("%s is still accepted", old)
 	}
+
 	return nil
 }
 
@@ -259,6 +273,7 @@ func (u *URL) Erase(keep int64) error {
 	if url == "" {
 		return fmt.Errorf("version %d of the URL is unknown", keep)
 	}
+
 	p, err := datadir.Update(u.Dir, func(p *datadir.Plane) {
 		retired := cmp.Or(now.abandoned, p.URL)
 		if retired == url {
@@ -271,6 +286,7 @@ func (u *URL) Erase(keep int64) error {
 	if err != nil {
 		return err
 	}
+
 	u.Hold(p)
 	return nil
 }

@@ -59,6 +59,7 @@ func start(t *testing.T, dir string, st *states) *URL {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	u := NewURL(dir, p, st)
 	primary, secondary, hold, err := u.Load()
 	if err == nil {
@@ -67,6 +68,7 @@ func start(t *testing.T, dir string, st *states) *URL {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	hold()
 	u.Apply(st.s)
 	return u
@@ -79,23 +81,27 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 		dir, _ := initDir(t)
 		st := &states{rotation.State{Kind: wire.MaterialURL}}
 		u := start(t, dir, st)
+
 		judge := func(host string, retiring, refused bool) {
 			t.Helper()
 			if a, b := u.Judge(host); a != retiring || b != refused {
 				t.Errorf("at %s in step %s: retiring %t, refused %t", host, st.s.Run.Step, a, b)
 			}
 		}
+
 		if v := u.Apply(st.s); !slices.Equal(v, []int64{1}) {
 			t.Fatalf("Apply: got %v, want [1]", v)
 		}
 		if _, err := st.s.Start(rotation.Begin{Signing: statement(t, 2, placeB)}, t0); err != nil {
 			t.Fatal(err)
 		}
+
 		u = start(t, dir, st)
 		h, err := u.Make(2)
 		if err != nil || st.s.Made(h) != nil {
 			t.Fatalf("Make(2): got %v, want the new value made and recorded", err)
 		}
+
 		u = start(t, dir, st)
 		if v := u.Apply(st.s); !slices.Equal(v, []int64{1}) {
 			t.Fatal("the new URL is reported as ready before an owner reached it", v)
@@ -103,9 +109,11 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 		if u.Heard("c.example") || !u.Heard("B.example:8443") || u.Heard("b.example:8443") {
 			t.Fatal("Heard must report only the first request to the new URL")
 		}
+
 		if v := u.Apply(st.s); !slices.Equal(v, []int64{1, 2}) {
 			t.Fatalf("Apply: got %v, want [1 2]", v)
 		}
+
 		st.s.Run.Step = wire.StepRoll
 		u = start(t, dir, st)
 		judge("a.example", true, false)
@@ -114,6 +122,7 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 		if v, ok := u.Now().Want(0); !ok || v != 2 || u.Current() != placeB {
 			t.Fatalf("Want(0): got %v, %v; want version 2 at the new URL", v, u.Current())
 		}
+
 		from, to, version := "a.example", "b.example:8443", int64(2)
 		if back {
 			if _, err := st.s.Abort("person:dana", statement(t, 3, placeA), t0); err != nil {
@@ -123,6 +132,7 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 			u = start(t, dir, st)
 			judge(from, true, false)
 		}
+
 		st.s.Run.Step = wire.StepNarrow
 		u = start(t, dir, st)
 		judge(from, false, true)
@@ -131,34 +141,41 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 		if err := u.Prove(t.Context(), st.s.Retiring()); err != nil {
 			t.Fatal(err)
 		}
+
 		st.s.Run.ProvedAt = t0
 		if u.Only(version) {
 			t.Fatal("the engine would end the rotation without writing plane.json")
 		}
+
 		if err := u.Erase(version); err != nil {
 			t.Fatal(err)
 		}
 		if got := u.InUse(); got != "https://"+to {
 			t.Errorf("the rotation can end now, but the plane says that it uses %s", got)
 		}
+
 		// The plane is killed after it wrote plane.json, but before the store recorded the end of
 		// the rotation.
 		u = start(t, dir, st)
 		if !u.Only(version) {
 			t.Fatal("the wrong URL is in plane.json")
 		}
+
 		judge(from, false, true)
 		st.s.Advance(rotation.Facts{Erased: true}, t0)
 		if st.s.Running() {
 			t.Fatalf("rotation: got %+v, want it finished", st.s.Run)
 		}
+
 		u = start(t, dir, st)
 		judge(from, false, true)
 		judge(to, false, false)
+
 		p, err := datadir.Load(dir)
 		if err != nil || "https://"+to != p.URL || u.Current() != p.URL || !slices.Equal(p.Former, []string{"https://" + from}) {
 			t.Fatalf("Load: got %+v, error %v; want the new URL, with the old one as its only former URL", p, err)
 		}
+
 		if v, ok := u.Now().Want(1); !ok || v != version {
 			t.Fatal("a machine that slept is not told to move", v)
 		}
@@ -174,10 +191,12 @@ func TestProveFailsDuringOutage(t *testing.T) { // R26
 	if _, err := st.s.Start(rotation.Begin{Signing: statement(t, 2, placeB)}, t0); err != nil {
 		t.Fatal(err)
 	}
+
 	h, err := u.Make(2)
 	if err != nil || st.s.Made(h) != nil {
 		t.Fatalf("Make(2): got %v, want the new value made and recorded", err)
 	}
+
 	st.s.Run.Step = wire.StepNarrow
 	u.Apply(st.s)
 	for name, present := range map[string]func(context.Context, string) (bool, error){
@@ -200,10 +219,12 @@ func TestManuallyChangedURLIsUsed(t *testing.T) { // R26
 	if _, err := datadir.Update(dir, func(p *datadir.Plane) { p.URL = placeB }); err != nil {
 		t.Fatal(err)
 	}
+
 	u := start(t, dir, st)
 	if st.s.Version != 2 || u.Current() != placeB {
 		t.Fatalf("start(dir, st): got %+v, want version 2 at the new URL", st.s)
 	}
+
 	// Without a statement, no machine is refused or told to move.
 	if _, refused := u.Judge("a.example"); refused {
 		t.Error("a URL is refused")

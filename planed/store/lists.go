@@ -102,6 +102,7 @@ func (c *Counts) Add(s machine.State, n int) {
 			*count += n
 		}
 	}
+
 	c.All += n
 	add(&c.Present, s.Presence == wire.Present)
 	add(&c.Absent, s.Presence == wire.Absent)

@@ -227,6 +227,7 @@ func (c Change) Apply(r *machine.Row) ([]audit.Event, error) {
 	case c.Delete:
 		return r.Delete(c.By, c.At)
 	}
+
 	return nil, errors.New("the change is empty")
 }
 

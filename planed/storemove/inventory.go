@@ -36,6 +36,7 @@ func (v *inventory) watch(d ledger.Dump) ledger.Dump {
 	for _, table := range tables {
 		v.sums[table] = sha256.New()
 	}
+
 	return func(ctx context.Context, f func(ledger.Item) error) error {
 		return d(ctx, func(item ledger.Item) error {
 			if err := v.add(item); err != nil {
@@ -59,6 +60,7 @@ func (v *inventory) add(item ledger.Item) error {
 		}
 		return err
 	}
+
 	return nil
 }
 
@@ -68,6 +70,7 @@ func (v *inventory) compare(ctx context.Context, target ledger.Dump, r *Report) 
 	if err := got.watch(target)(ctx, func(ledger.Item) error { return nil }); err != nil {
 		return err
 	}
+
 	for _, table := range tables {
 		c := Count{string(table), v.counts[table], got.counts[table]}
 		if !bytes.Equal(v.sums[table].Sum(nil), got.sums[table].Sum(nil)) {
@@ -75,6 +78,7 @@ func (v *inventory) compare(ctx context.Context, target ledger.Dump, r *Report) 
 		}
 		r.Tables = append(r.Tables, c)
 	}
+
 	r.Head = &got.head
 	return nil
 }

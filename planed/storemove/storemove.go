@@ -88,20 +88,24 @@ func run(ctx context.Context, o Options, to string, f func(*move, context.Contex
 		return nil, err
 	}
 	defer db.Close()
+
 	unlock, err := datadir.LockMove(ctx, o.Dir)
 	if err != nil {
 		return nil, err
 	}
 	defer unlock()
+
 	m := &move{Options: o, db: db, path: filepath.Join(o.Dir, datadir.FileStore), report: Report{Schema: Schema, Store: to, Tables: []Count{}}}
 	if m.status, err = db.Status(ctx, to == "postgres"); errors.Is(err, postgres.ErrForeign) {
 		return nil, refuse("%s", err)
 	} else if err != nil {
 		return nil, err
 	}
+
 	if err = f(m, ctx); err != nil && fault.Of(err).Hint == "" {
 		err = fault.Of(err).WithHint("nothing is lost; fix the cause of this error and run the same command again")
 	}
+
 	return &m.report, err
 }
 
@@ -130,16 +134,19 @@ const setGrace = 30 * time.Second
 func (m *move) set(interruptible context.Context, state postgres.State, token string) error {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(interruptible))
 	defer cancel()
+
 	stop := context.AfterFunc(interruptible, func() {
 		backoff.Sleep(ctx, setGrace)
 		cancel()
 	})
 	defer stop()
+
 	to := postgres.Status{State: state, Token: token}
 	err := m.db.Set(ctx, m.status, to)
 	if err == nil {
 		m.status = to
 	}
+
 	return err
 }
 
@@ -171,14 +178,17 @@ func (m *move) toPostgres(ctx context.Context) error {
 		return refuse("the database is not empty: it already holds this plane's data, or an outdated copy of it").
 			WithHint("create a new database; planed never overwrites one")
 	}
+
 	if err := m.Pause(ctx); err != nil {
 		return err
 	}
+
 	file, err := openFile(ctx, m.path)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
+
 	token := file.Token()
 	if token == "" {
 		token = rand.Text()
@@ -194,6 +204,7 @@ func (m *move) toPostgres(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	return m.steps(
 		func() error { return datadir.SetDSNFile(m.Dir, m.DSNFile) },
 		func() error { return m.set(ctx, postgres.Live, token) })
@@ -211,6 +222,7 @@ func (m *move) toFile(ctx context.Context) error {
 	case used == "":
 		return refuse("the plane in %s does not use PostgreSQL", m.Dir).WithHint("specify a replica's data directory")
 	}
+
 	// Accept only the connection string that the plane uses. Another one could name an outdated copy of the database,
 	// which could bring deleted machines back.
 	if same, err := m.sameDSN(used); !same {
@@ -220,6 +232,7 @@ func (m *move) toFile(ctx context.Context) error {
 	if err := m.Pause(ctx); err != nil {
 		return err
 	}
+
 	if m.status.State != postgres.Left {
 		token := rand.Text()
 		err := m.steps(
@@ -236,6 +249,7 @@ func (m *move) toFile(ctx context.Context) error {
 			return err
 		}
 	}
+
 	return m.steps(func() error { return m.unfence(ctx) }, func() error { return datadir.SetDSNFile(m.Dir, "") })
 }
 
@@ -248,29 +262,36 @@ func (m *move) fetch(ctx context.Context, token string) error {
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return refuse("cannot tell whether %s is a working store: %s", m.path, err).WithHint("move it elsewhere")
 	}
+
 	if err := durable.SweepFile(m.path); err != nil {
 		return err
 	}
+
 	tmp, err := durable.CreateTemp(m.Dir, datadir.FileStore)
 	if err != nil {
 		return err
 	}
+
 	tmp.Close()
 	defer os.Remove(tmp.Name())
+
 	var source inventory
 	if err := bolt.Build(ctx, tmp.Name(), token, source.watch(m.db.Dump)); err != nil {
 		return err
 	}
+
 	file, err := openFile(ctx, tmp.Name())
 	if err != nil {
 		return err
 	}
+
 	if err := cmp.Or(source.compare(ctx, file.Dump, &m.report), file.Close()); err != nil {
 		return err
 	}
 	if err := os.Rename(tmp.Name(), m.path); err != nil {
 		return err
 	}
+
 	return durable.SyncDir(m.Dir)
 }
 
@@ -284,9 +305,11 @@ func (m *move) unfence(ctx context.Context) error {
 		return err
 	}
 	defer file.Close()
+
 	if token := file.Token(); token != "" && token != m.status.Token {
 		return elsewhere
 	}
+
 	return file.Fence("")
 }
 

@@ -50,12 +50,14 @@ func newPlane(t testing.TB, machines int) Options {
 	s, err := bolt.Open(filepath.Join(dir, datadir.FileStore), bolt.Options{})
 	must(t, err)
 	defer s.Close()
+
 	head, err := s.AuditHead(ctx)
 	must(t, err)
 	_, err = s.PruneAudit(ctx, store.AuditPrune{At: now, From: 1, Through: head})
 	must(t, err)
 	key := secret.New("").Digest()
 	var rows []*machine.Row
+
 	var events []audit.Event
 	for range machines {
 		r, ev := machine.New(wire.NewMachineID(), machine.Admission{
@@ -66,9 +68,11 @@ func newPlane(t testing.TB, machines int) Options {
 		}, now)
 		rows, events = append(rows, r), append(events, ev...)
 	}
+
 	for part := range slices.Chunk(rows, 5000) {
 		must(t, s.Import(ctx, part, nil))
 	}
+
 	must(t, s.Import(ctx, nil, events))
 	id := rows[0].ID
 	_, err = s.Check(ctx, store.CheckIn{Machine: id, CheckIn: machine.CheckIn{Presented: machine.Bearer(key), At: now},
@@ -76,11 +80,13 @@ func newPlane(t testing.TB, machines int) Options {
 	must(t, err)
 	_, err = s.Edit(ctx, rows[1].ID, store.Change{By: by, At: now, Delete: true})
 	must(t, err)
+
 	_, err = s.Edit(ctx, id, store.Change{By: by, At: now, Ask: &machine.Wish{Kind: wire.RequestLogs}})
 	must(t, err)
 	_, err = s.UploadLog(ctx, store.LogUpload{MachineRequest: store.MachineRequest{Machine: id, Presented: machine.Bearer(key), At: now},
 		Request: now, Content: func() ([]byte, bool, error) { return []byte("log"), false, nil }})
 	must(t, err)
+
 	for _, name := range []string{"a", "b"} {
 		_, _, err = s.SubmitOrder(ctx, &wire.OrderSubmission{
 			Machine:   id,
@@ -90,6 +96,7 @@ func newPlane(t testing.TB, machines int) Options {
 		}, by, now)
 		must(t, err)
 	}
+
 	paced := wire.OrderSubmission{Machine: id, ID: "c", Sealed: []byte("text"), ExpiresAt: wire.Time{Time: now.Add(time.Hour)}}
 	about := &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &wire.ReleaseMark{Name: "till", Version: "v1", Number: 1}}
 	_, err = s.SubmitBatch(ctx, &wire.BatchSubmission{ID: "c", About: about, Pacing: wire.Pacing{Canary: 1}, Orders: []wire.OrderSubmission{paced}}, by, now)
@@ -111,15 +118,18 @@ func describe(t *testing.T, dir string) string {
 	s, err := datadir.OpenStore(dir, false)
 	must(t, err)
 	defer s.Close()
+
 	if problems, err := s.Verify(t.Context()); err != nil || len(problems) > 0 {
 		t.Fatalf("Verify: got problems %v, error %v; want no problems and no error", problems, err)
 	}
+
 	rows := sha256.New()
 	must(t, s.EachMachine(t.Context(), func(r *machine.Row) error { return json.NewEncoder(rows).Encode(r) }))
 	head, err := s.AuditHead(t.Context())
 	must(t, err)
 	batches, err := s.Batches(t.Context(), store.BatchFilter{Limit: 9, Now: time.Now()}, storetest.Owner)
 	must(t, err)
+
 	releases, err := s.Releases(t.Context(), storetest.Owner, time.Now())
 	must(t, err)
 	work, err := json.Marshal([]any{batches, releases})
@@ -169,10 +179,12 @@ func TestInterruptedMoveCanBeRepeated(t *testing.T) { // R23
 				interrupted = true
 				return errors.New("interrupted")
 			}
+
 			move(t.Context(), first)
 			if file, database := serving(t, o, db); file && database {
 				t.Fatalf("both stores serve after %d steps", steps)
 			}
+
 			_, err := move(t.Context(), o)
 			must(t, err)
 			if file, database := serving(t, o, db); file != (way == 1) || database == file || describe(t, o.Dir) != want {
@@ -248,6 +260,7 @@ func TestFencedFileCanBeRestored(t *testing.T) {
 	db := newDatabase(t, &o)
 	_, err := ToPostgres(t.Context(), o)
 	must(t, err)
+
 	// The last step of a restore clears the data directory's DSN file setting. The loop sets it again before the
 	// second restore, to simulate that the first one was killed before that step.
 	for range 2 {
@@ -255,6 +268,7 @@ func TestFencedFileCanBeRestored(t *testing.T) {
 		_, err = restore.Run(t.Context(), restore.Options{Dir: o.Dir, Backup: filepath.Join(o.Dir, datadir.FileStore), Accept: true, Now: time.Now})
 		must(t, err)
 	}
+
 	if token, err := bolt.FenceOf(filepath.Join(o.Dir, restore.FormerFile)); err != nil || token != "" {
 		t.Errorf("the previous store is no copy of the database: %q, %v", token, err)
 	}

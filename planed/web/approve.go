@@ -26,6 +26,7 @@ func (p *Pages) refused(w http.ResponseWriter, v visitor, err error) {
 	out := page{Title: "Approve a machine", Person: v.Person, Token: p.formToken(v), Form: "code", Bad: true}
 	status := http.StatusServiceUnavailable
 	var blocked *store.BlockedError
+
 	var living *store.LivingError
 	switch {
 	case errors.Is(err, store.ErrNoCode):
@@ -47,6 +48,7 @@ func (p *Pages) refused(w http.ResponseWriter, v visitor, err error) {
 		p.Log.Error("cannot look up a code", "error", err.Error())
 		out.Message = "The plane is temporarily unavailable. Try again later."
 	}
+
 	p.show(w, status, out)
 }
 
@@ -61,6 +63,7 @@ func (p *Pages) review(w http.ResponseWriter, r *http.Request, v visitor, wrong 
 		p.refused(w, v, err)
 		return
 	}
+
 	left := int((req.ExpiresAt.Sub(p.Now()) + time.Minute - 1) / time.Minute)
 	status, out := http.StatusOK, page{
 		Title:   "Is this your machine?",
@@ -74,6 +77,7 @@ func (p *Pages) review(w http.ResponseWriter, r *http.Request, v visitor, wrong 
 		Name:    r.PostFormValue("name"),
 		Labels:  r.PostFormValue("labels"),
 	}
+
 	if wrong != nil {
 		status, out.Bad, out.Message = http.StatusBadRequest, true, "The machine is not approved yet: "+wrong.Error()+"."
 	}
@@ -91,6 +95,7 @@ func (p *Pages) decide(w http.ResponseWriter, r *http.Request, v visitor) {
 		Form:    "code",
 		Message: "The machine was denied. It is told only that its request was denied or has expired.",
 	}
+
 	switch {
 	case !dec.Approve && r.PostFormValue("decision") != "deny":
 		p.show(w, http.StatusBadRequest, page{
@@ -113,6 +118,7 @@ func (p *Pages) decide(w http.ResponseWriter, r *http.Request, v visitor) {
 			return
 		}
 	}
+
 	if p.Deciding != nil {
 		if wait := p.Deciding(v.session, v.Principal); wait > 0 {
 			w.Header().Set("Retry-After", strconv.Itoa(int(wait/time.Second)+1))
@@ -121,11 +127,13 @@ func (p *Pages) decide(w http.ResponseWriter, r *http.Request, v visitor) {
 			return
 		}
 	}
+
 	did, err := p.Store.Decide(r.Context(), dec)
 	if err != nil {
 		p.refused(w, v, err)
 		return
 	}
+
 	if dec.Approve {
 		done.Title, done.Machine = "Admitted", did.Row.ID
 		done.Message = "The machine is admitted and belongs to you. It will connect within seconds."
@@ -137,6 +145,7 @@ func (p *Pages) decide(w http.ResponseWriter, r *http.Request, v visitor) {
 				". Delete that machine, or rename the new one: fleet rename " + did.Row.ID + " NAME"
 		}
 	}
+
 	p.show(w, http.StatusOK, done)
 }
 
@@ -147,6 +156,7 @@ func nameAndLabels(r *http.Request) (name string, labels map[string]string, err 
 			return "", nil, err
 		}
 	}
+
 	labels = map[string]string{}
 	for pair := range strings.FieldsSeq(strings.ReplaceAll(r.PostFormValue("labels"), ",", " ")) {
 		key, value, ok := strings.Cut(pair, "=")
@@ -155,6 +165,7 @@ func nameAndLabels(r *http.Request) (name string, labels map[string]string, err 
 		}
 		labels[key] = value
 	}
+
 	return name, labels, naming.CheckLabels(labels)
 }
 

@@ -28,6 +28,7 @@ func (p *Pages) audit(r *http.Request, _ visitor) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	head, err := p.Store.AuditHead(r.Context())
 	if err != nil {
 		return nil, err
@@ -35,6 +36,7 @@ func (p *Pages) audit(r *http.Request, _ visitor) (any, error) {
 	if end == 0 || end > head.Seq {
 		end = head.Seq + 1
 	}
+
 	first := end - min(end-1, pageRows)
 	log, err := p.Store.Audit(r.Context(), store.AuditFilter{After: first - 1, Limit: pageRows})
 	out := &auditList{}
@@ -49,8 +51,10 @@ func (p *Pages) audit(r *http.Request, _ visitor) (any, error) {
 		}
 		out.Entries = append(out.Entries, shown)
 	}
+
 	if len(out.Entries) == pageRows && first > 1 {
 		out.Next = nextPage(r, "before", strconv.FormatUint(first, 10))
 	}
+
 	return out, err
 }

@@ -66,12 +66,14 @@ func (p *Pages) describeBatch(ctx context.Context, b wire.Batch, v visitor) (sho
 	if shown.Scope = scopeOf(b.About); shown.Scope != "" && !b.About.CatchesUp {
 		return shown, nil
 	}
+
 	orders, _, err := p.Store.Orders(ctx, store.OrderFilter{Batch: b.ID, Submitter: b.Submitter, Limit: maxNames, Now: p.Now()}, v.by())
 	var names []string
 	for _, o := range orders {
 		_, name := p.machineOf(ctx, o.Machine)
 		names = append(names, name)
 	}
+
 	slices.Sort(names)
 	shown.Scope = someNames(names, b.Counts.All)
 	return shown, err
@@ -121,6 +123,7 @@ func (b shownBatch) PacingWords() (words []string) {
 			words = append(words, fmt.Sprintf(several, n))
 		}
 	}
+
 	add(b.Pacing.Canary, "1 canary", "%d canaries")
 	add(b.Pacing.Parallel, "1 at a time", "%d at a time")
 	add(b.Pacing.MaxFailed, "stops after 1 failure", "stops after %d failures")
@@ -158,10 +161,12 @@ func (p *Pages) batch(r *http.Request, v visitor) (any, error) {
 	if wire.CheckName(submitter) != nil || !wire.IsOrderID(id) {
 		return nil, badAddress("batch")
 	}
+
 	from, err := before(r)
 	if err != nil {
 		return nil, err
 	}
+
 	b, err := p.Store.Batch(r.Context(), submitter, id, v.by(), p.Now())
 	if errors.Is(err, store.ErrNotFound) {
 		return nil, errNoBatch
@@ -169,10 +174,12 @@ func (p *Pages) batch(r *http.Request, v visitor) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	out := &batchPage{}
 	if out.Batch, err = p.describeBatch(r.Context(), b, v); err != nil {
 		return nil, err
 	}
+
 	out.OfBatch = true
 	out.Failed = r.FormValue("state") == "failed"
 	filter := store.OrderFilter{Batch: id, Submitter: submitter, Failed: out.Failed, Before: from, Limit: pageRows}
@@ -181,5 +188,6 @@ func (p *Pages) batch(r *http.Request, v visitor) (any, error) {
 	if next != 0 {
 		out.Next = nextPage(r, "before", strconv.FormatUint(next, 10))
 	}
+
 	return out, err
 }

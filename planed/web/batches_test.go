@@ -19,6 +19,7 @@ func (s *site) rollout(names ...string) {
 	places, err := s.store.FindMachines(ctx, store.Selection{}, wire.MachinePlace{}, 100)
 	must(s.t, err)
 	ids := map[string]string{}
+
 	batch := &wire.BatchSubmission{ID: "release-42", Size: len(places), Pacing: wire.Pacing{Canary: 2, Parallel: 1, MaxFailed: 3}}
 	for _, m := range places {
 		ids[m.Name] = m.ID
@@ -29,6 +30,7 @@ func (s *site) rollout(names ...string) {
 			Sealed:    []byte("text"),
 		})
 	}
+
 	_, err = s.store.SubmitBatch(ctx, batch, s.by["dana"], now)
 	must(s.t, err)
 	for i, report := range []wire.OrderReport{
@@ -95,6 +97,7 @@ func TestOverviewNamesMachinesWithStuckOrders(t *testing.T) {
 	s := newSite(t)
 	full := s.running("db-1", "prod", wire.Blocker{Code: "disk_floor", Severity: wire.SeverityBlock})
 	now := s.clock.Now()
+
 	_, _, err := s.store.SubmitOrder(t.Context(), &wire.OrderSubmission{
 		Machine:   full,
 		ID:        "a",
@@ -102,6 +105,7 @@ func TestOverviewNamesMachinesWithStuckOrders(t *testing.T) {
 		Sealed:    []byte("text"),
 	},
 		s.by["dana"], now.Add(-wire.StuckAfter))
+
 	must(t, err)
 	s.signedIn("dana").do("GET", "/", nil).shows(t, http.StatusOK, "Stuck orders db-1")
 }

@@ -35,12 +35,14 @@ func ranInOwnNetwork(t *testing.T) bool {
 	if missing != nil || os.Getenv(inside) != "" || exec.Command("unshare", append(own, "true")...).Run() != nil {
 		return false
 	}
+
 	cmd := exec.CommandContext(t.Context(), "unshare",
 		append(own, os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v", "-test.timeout=10m", "-pictures="+*pictures)...)
 	cmd.Env = append(os.Environ(), inside+"=1")
 	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "--- PASS: "+t.Name()) {
 		t.Errorf("test in its own network: got error %v, output %s; want a pass", err, out)
 	}
+
 	return true
 }
 
@@ -50,16 +52,20 @@ func (s *site) chromium() tab {
 	if err != nil {
 		s.t.Skip("needs chromium")
 	}
+
 	key := sha256.Sum256(s.srv.Certificate().RawSubjectPublicKeyInfo)
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	s.t.Cleanup(cancel)
+
 	ctx, cancel = chromedp.NewExecAllocator(ctx, append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(program), chromedp.DisableGPU,
 		chromedp.Flag("no-sandbox", os.Geteuid() == 0), chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true),
 		chromedp.Flag("no-proxy-server", true), chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"),
 		chromedp.Flag("ignore-certificate-errors-spki-list", base64.StdEncoding.EncodeToString(key[:])))...)
 	s.t.Cleanup(cancel)
+
 	ctx, cancel = chromedp.NewContext(ctx)
 	s.t.Cleanup(cancel)
+
 	must(s.t, chromedp.Do(ctx))
 	return tab{s.t, ctx}
 }
@@ -70,10 +76,12 @@ func (b tab) reach(name, text string, steps ...chromedp.Action[chromedp.Void]) {
 	b.t.Helper()
 	_, err := chromedp.RunResponse(b.ctx, steps...)
 	must(b.t, err)
+
 	got, err := chromedp.Run(b.ctx, chromedp.Evaluate[string](`document.querySelector("main").innerText`))
 	if err != nil || !strings.Contains(got, text) {
 		b.t.Fatalf("%s: want %q, got %q (%v)", name, text, got, err)
 	}
+
 	for _, screen := range []struct {
 		width          int64
 		scheme, accent string
@@ -83,11 +91,13 @@ func (b tab) reach(name, text string, steps ...chromedp.Action[chromedp.Void]) {
 			Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: screen.scheme}},
 		})
 		must(b.t, err)
+
 		got, err := chromedp.Run(b.ctx, chromedp.Evaluate[string](
 			`[...document.querySelectorAll("html, .wide")].some(e => e.scrollWidth > e.clientWidth) ? "too wide" : getComputedStyle(document.body).getPropertyValue("--accent")`))
 		if err != nil || got != screen.accent {
 			b.t.Errorf("%s at %d pixels: got %q (%v), want the color %s", name, screen.width, got, err, screen.accent)
 		}
+
 		if *pictures != "" {
 			png, err := chromedp.Run(b.ctx, chromedp.FullScreenshot(100))
 			must(b.t, err)

@@ -35,6 +35,7 @@ func (p *Pages) withHistory(ctx context.Context, row *machine.Row) (*machinePage
 	if err != nil {
 		return nil, err
 	}
+
 	out := &machinePage{Machine: row.View(p.Policy, p.Store.Epoch(), now), More: len(doc.Events) > pageRows}
 	events := slices.DeleteFunc(doc.Events, func(e wire.Event) bool { return e.Machine == "" && e.At.Before(row.AdmittedAt) })
 	isRecorded := func(end time.Time) bool {
@@ -43,10 +44,12 @@ func (p *Pages) withHistory(ctx context.Context, row *machine.Row) (*machinePage
 		}
 		return end.After(doc.RecordedSince.Time) && end.After(row.AdmittedAt) && end.Add(-oneDay).After(doc.Dropped[row.ID].Time)
 	}
+
 	for i := range barDays {
 		start := first.AddDate(0, 0, i)
 		out.Days = append(out.Days, describeDay(start, events, isRecorded(start.Add(oneDay))))
 	}
+
 	slices.Reverse(events)
 	out.Events = events[:min(len(events), pageRows)]
 	return out, nil
@@ -62,6 +65,7 @@ func describeDay(start time.Time, events []wire.Event, isRecorded bool) barDay {
 			seconds[e.Kind] += max(0, until-from)
 		}
 	}
+
 	var worst string
 	var parts []string
 	for _, kind := range []string{wire.EventAbsent, wire.EventUnhealthy, wire.EventBlocked, wire.EventPlaneDown} {
@@ -70,6 +74,7 @@ func describeDay(start time.Time, events []wire.Event, isRecorded bool) barDay {
 			parts = append(parts, kind+" "+printable.Age(time.Duration(seconds[kind])*time.Second))
 		}
 	}
+
 	date := start.Format(time.DateOnly) + ": "
 	switch {
 	case worst != "":
@@ -77,5 +82,6 @@ func describeDay(start time.Time, events []wire.Event, isRecorded bool) barDay {
 	case isRecorded:
 		return barDay{"well", date + "no outage"}
 	}
+
 	return barDay{"unrecorded", date + "no record"}
 }

@@ -23,6 +23,7 @@ func FuzzForms(f *testing.F) {
 		for pattern, h := range p.Handlers() {
 			mux.Handle(pattern, h)
 		}
+
 		for _, path := range []string{"/approve/look", "/approve/decide", "/web/sign-in", "/web/sign-out"} {
 			r := httptest.NewRequest("POST", path, strings.NewReader(form))
 			r.Header.Set("Content-Type", "application/x-www-form-urlencoded")

@@ -117,20 +117,24 @@ func (p *Pages) machines(r *http.Request, _ visitor) (_ any, err error) {
 	if i < 0 {
 		return out, badAddress("state")
 	}
+
 	after, ok := wire.ParseMachinePlace(field("after"))
 	if !ok && field("after") != "" {
 		return out, badAddress("position")
 	}
+
 	sel := states[i].selection
 	if sel.NamePrefix, sel.Owner = out.Name, out.Owner; strings.HasPrefix(out.Name, wire.MachineIDPrefix) {
 		sel.NamePrefix, sel.Prefix = "", out.Name
 	}
+
 	if sel.Labels, err = wire.ParseSelector(strings.ReplaceAll(out.Labels, ", ", ",")); err != nil {
 		return out, &refusal{http.StatusBadRequest, "The label filter must have the form env=prod,role!=db."}
 	}
 	if out.Machines, out.Next, err = p.find(r.Context(), sel, after, pageRows); out.Next != "" {
 		out.Next = nextPage(r, "after", out.Next)
 	}
+
 	return out, err
 }
 
@@ -149,5 +153,6 @@ func (p *Pages) machine(r *http.Request, _ visitor) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return p.withHistory(r.Context(), row)
 }

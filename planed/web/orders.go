@@ -41,13 +41,16 @@ func (p *Pages) orders(r *http.Request, v visitor) (any, error) {
 	if out.Machine != "" && !wire.IsMachineID(out.Machine) {
 		return nil, badAddress("machine ID")
 	}
+
 	n, err := before(r)
 	if err != nil {
 		return nil, err
 	}
+
 	if out.Orders, n, err = p.findOrders(r.Context(), store.OrderFilter{Machine: out.Machine, Unresolved: out.Failed, Before: n, Limit: pageRows}, v); n != 0 {
 		out.Next = nextPage(r, "before", strconv.FormatUint(n, 10))
 	}
+
 	return out, err
 }
 

@@ -23,6 +23,7 @@ func TestPageListsOnlyOrdersThatPersonMaySee(t *testing.T) { // R39
 			Credential:   secret.New("fm_").Digest(),
 			Name:         name,
 		}, s.clock.Now())
+
 		must(t, err)
 		ids[name] = m.Row.ID
 		for _, by := range []string{"dana", "eve"} {
@@ -36,13 +37,16 @@ func TestPageListsOnlyOrdersThatPersonMaySee(t *testing.T) { // R39
 			must(t, err)
 		}
 	}
+
 	if a := s.browser().do("GET", "/orders", nil); a.StatusCode != http.StatusOK ||
 		!strings.Contains(a.body, "fleet web") || strings.Contains(a.body, "laptop") {
 		t.Errorf(`GET /orders: got status %v, a.body %q; want status 200, a.body containing "fleet web" and a.body without "laptop"`, a.StatusCode, a.body)
 	}
+
 	dana, eve := s.browser(), s.browser()
 	dana.signIn("dana")
 	eve.signIn("eve")
+
 	for _, c := range []struct {
 		b    *browser
 		path string
@@ -62,6 +66,7 @@ func TestPageListsOnlyOrdersThatPersonMaySee(t *testing.T) { // R39
 			}
 		}
 	}
+
 	if a := dana.do("GET", "/orders?machine=<b>", nil); a.StatusCode != http.StatusBadRequest || strings.Contains(a.body, "<b>") {
 		t.Errorf(`GET /orders?machine=<b>: got status %v, a.body %q; want status 400 and a.body without "<b>"`, a.StatusCode, a.body)
 	}
@@ -79,6 +84,7 @@ func (s *site) addMember(name string) {
 		At:        s.clock.Now(),
 		ExpiresAt: s.clock.Now().Add(time.Hour),
 	}))
+
 	_, err := s.store.Login(t.Context(), store.Login{
 		Fingerprint: "SHA256:" + name,
 		Key:         "k",
@@ -87,6 +93,7 @@ func (s *site) addMember(name string) {
 		At:          s.clock.Now(),
 		ExpiresAt:   s.clock.Now().Add(time.Hour),
 	})
+
 	must(t, err)
 	s.by[name] = machine.By{Actor: "person:" + name, Person: name, Session: sess.Digest()}
 }

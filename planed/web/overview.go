@@ -58,6 +58,7 @@ func (p *Pages) overview(r *http.Request, v visitor) (_ any, err error) {
 	if out.Keys, err = p.Store.Labels(ctx, "", maxKeys); err != nil {
 		return nil, err
 	}
+
 	out.Keys = slices.DeleteFunc(out.Keys, func(key string) bool { return key == naming.SilenceLabel }) // it is a setting
 	if out.By != "" && wire.CheckName(out.By) != nil {
 		return nil, badAddress("label")
@@ -65,19 +66,23 @@ func (p *Pages) overview(r *http.Request, v visitor) (_ any, err error) {
 	if out.By == "" && len(out.Keys) > 0 {
 		out.By = out.Keys[max(0, slices.Index(out.Keys, "env"))]
 	}
+
 	all := p.selection(store.Selection{})
 	census, err := p.Store.Census(ctx, all, out.By)
 	if err != nil {
 		return nil, err
 	}
+
 	out.Counts = census.Counts
 	survey := attention.Survey{Orders: p.Store, Policy: p.Policy, By: v.by(), Now: all.Now}
 	if err := p.addConcerns(ctx, out, survey, census); err != nil {
 		return nil, err
 	}
+
 	if out.Stragglers, err = p.stragglers(ctx); err != nil {
 		return nil, err
 	}
+
 	var failed []*order.Order
 	err = survey.EachFailure(ctx, func(o *order.Order) {
 		out.FailedCount++
@@ -88,20 +93,24 @@ func (p *Pages) overview(r *http.Request, v visitor) (_ any, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	out.Failed = p.groupFailures(ctx, failed, survey.Now)
 	paused, err := survey.PausedBatches(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, b := range paused {
 		out.Paused = append(out.Paused, showBatch(b))
 	}
+
 	if out.Expiring, err = p.Expiry.Soon(ctx, v.by(), p.Now()); err != nil {
 		return nil, err
 	}
 	if out.Problems, err = p.serverProblems(ctx, v); err != nil {
 		return nil, err
 	}
+
 	out.Groups, err = p.groups(ctx, census, out.By)
 	return out, err
 }
@@ -118,6 +127,7 @@ func (p *Pages) groupFailures(ctx context.Context, failed []*order.Order, now ti
 		submitter, batch, state, code, phase string
 		exit                                 int
 	}
+
 	var causes []cause
 	members := map[cause][]*order.Order{}
 	for _, o := range failed {
@@ -130,6 +140,7 @@ func (p *Pages) groupFailures(ctx context.Context, failed []*order.Order, now ti
 		}
 		members[c] = append(members[c], o)
 	}
+
 	for _, c := range causes[:min(len(causes), cardRows)] {
 		all := members[c]
 		first := p.showOrders(ctx, all[:min(len(all), maxNames)], now)
@@ -140,6 +151,7 @@ func (p *Pages) groupFailures(ctx context.Context, failed []*order.Order, now ti
 		slices.Sort(names)
 		groups = append(groups, failureGroup{first[0], someNames(names, len(all))})
 	}
+
 	return groups
 }
 
@@ -159,6 +171,7 @@ func (p *Pages) addConcerns(ctx context.Context, out *overviewPage, survey atten
 	if err != nil {
 		return err
 	}
+
 	for _, concern := range concerns {
 		if concern.Kind == wire.ConcernStuck {
 			out.Stuck = concern.First
@@ -170,6 +183,7 @@ func (p *Pages) addConcerns(ctx context.Context, out *overviewPage, survey atten
 		}
 		out.Attention = append(out.Attention, c)
 	}
+
 	return nil
 }
 
@@ -184,14 +198,17 @@ func (p *Pages) stragglers(ctx context.Context) (map[string][]wire.Machine, erro
 		if !s.Running() {
 			continue
 		}
+
 		ids, err := p.Store.Behind(ctx, kind, s.Moved, cardRows+len(s.Run.Leave))
 		if err != nil {
 			return nil, err
 		}
+
 		var places []wire.MachinePlace
 		for _, id := range slices.DeleteFunc(ids, s.Left) {
 			places = append(places, wire.MachinePlace{ID: id})
 		}
+
 		if len(places) == 0 {
 			continue
 		}
@@ -199,6 +216,7 @@ func (p *Pages) stragglers(ctx context.Context) (map[string][]wire.Machine, erro
 			return nil, err
 		}
 	}
+
 	return all, nil
 }
 
@@ -213,6 +231,7 @@ func (p *Pages) groups(ctx context.Context, census store.Census, key string) (ca
 		cards = append(cards, c)
 		return err
 	}
+
 	values := slices.Sorted(maps.Keys(census.Groups))
 	title, others, rest := "All", []string{}, census.All
 	for _, value := range values[:min(len(values), maxGroups)] {
@@ -222,6 +241,7 @@ func (p *Pages) groups(ctx context.Context, census store.Census, key string) (ca
 		}
 		title, others, rest = "Others", append(others, key+"!="+value), rest-count
 	}
+
 	err := add(title, strings.Join(others, ","), rest)
 	return cards, err
 }

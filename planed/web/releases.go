@@ -69,14 +69,17 @@ func newShownRelease(r order.Release, closed bool) *shownRelease {
 			floor = about.Release.Number
 		}
 	}
+
 	if len(r.Good) > 0 {
 		shown.Scope = shown.good[0].Scope
 		shown.Good = r.Good[0].Release
 		shown.Trying = !closed && shown.Good.Number < shown.Latest.Number
 	}
+
 	for _, state := range standings {
 		shown.Groups = append(shown.Groups, standingGroup{Standing: state})
 	}
+
 	return shown
 }
 
@@ -91,6 +94,7 @@ func newShownRing(about wire.BatchAbout) *shownRing {
 		words = append(words, text)
 		tests = append(tests, selectorOf(scope))
 	}
+
 	return &shownRing{ReleaseMark: *about.Release, Scope: strings.Join(words, " or "), selects: func(m *wire.Machine) bool {
 		return slices.ContainsFunc(tests, func(test func(*wire.Machine) bool) bool { return test(m) })
 	}}
@@ -140,15 +144,18 @@ func (r *shownRelease) versionsFor(m *wire.Machine) (versions releasestate.Relea
 	if _, replaced := m.Labels[naming.ReplacedLabel]; replaced || (m.Admission != nil && m.Admission.Expired) {
 		return versions, false
 	}
+
 	if i := slices.IndexFunc(r.good, func(ring *shownRing) bool { return ring.selects(m) }); i >= 0 {
 		r.good[i].Count++
 		versions = releasestate.Release{Latest: r.good[i].ReleaseMark, Good: &r.good[i].ReleaseMark}
 		belongs = true
 	}
+
 	if r.latest.selects(m) {
 		versions.Latest, versions.Trying = r.Latest, r.Trying
 		belongs = belongs || r.Trying || r.Good == nil
 	}
+
 	return versions, belongs
 }
 
@@ -158,18 +165,22 @@ func (r *shownRelease) add(m *wire.Machine, orders []wire.OrderRecord) {
 	if !belongs {
 		return
 	}
+
 	has := m.Release(r.Latest.Name)
 	stands := versions.Of(has, orders)
 	if has.Version != "" && releasestate.Freezes(m.Labels, has.Name) {
 		stands.State = stands.WhileFrozen(has)
 	}
+
 	r.All++
 	g := &r.Groups[slices.Index(standings, stands.State)]
 	g.Count++
+
 	absent := m.Presence != wire.Present
 	if absent {
 		g.Absent++
 	}
+
 	shown := releaseMachine{wire.MachinePlace{Name: m.Name, ID: m.ID}, has.Version, absent, stands.Order}
 	at, _ := slices.BinarySearchFunc(g.Machines, shown, func(a, b releaseMachine) int { return a.Compare(b.MachinePlace) })
 	g.Machines = slices.Insert(g.Machines, at, shown)
@@ -193,15 +204,18 @@ func (p *Pages) releases(r *http.Request, v visitor) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	out := &releaseList{}
 	for _, release := range found.Releases {
 		if !release.Latest.Release.Removes() {
 			out.Releases = append(out.Releases, newShownRelease(release, found.Closed[release.Latest.Release.Name]))
 		}
 	}
+
 	if len(out.Releases) == 0 {
 		return out, nil
 	}
+
 	orders := map[string][]*order.Order{}
 	inUse := map[string]bool{} // the plane hears of no removal if no machine has the release
 	for _, o := range found.Orders {
@@ -210,6 +224,7 @@ func (p *Pages) releases(r *http.Request, v visitor) (any, error) {
 			inUse[o.Terms.Release.Name] = true
 		}
 	}
+
 	err = p.Store.EachMachine(r.Context(), func(row *machine.Row) error {
 		m := row.View(p.Policy, p.Store.Epoch(), now)
 		for _, has := range m.Releases {
@@ -221,6 +236,7 @@ func (p *Pages) releases(r *http.Request, v visitor) (any, error) {
 		}
 		return nil
 	})
+
 	out.Releases = slices.DeleteFunc(out.Releases, func(r *shownRelease) bool { return !inUse[r.Latest.Name] })
 	return out, err
 }

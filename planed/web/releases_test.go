@@ -27,6 +27,7 @@ func (s *site) shops(n int) map[string]string {
 	ctx := s.t.Context()
 	mark := wire.ReleaseMark{Name: "till", Version: "v4", Number: 4}
 	batch := &wire.BatchSubmission{ID: "o_4tfq4kpcgjm4eo55", Size: n, About: &wire.BatchAbout{Kind: wire.KindRelease, Selector: "role=kiosk", Release: &mark}}
+
 	name := func(i int) string { return fmt.Sprintf("kiosk-%03d", i+1) }
 	for i := range n {
 		if i == 2 {
@@ -41,9 +42,11 @@ func (s *site) shops(n int) map[string]string {
 			Sealed:    []byte("text"),
 		})
 	}
+
 	now := s.clock.Now()
 	_, err := s.store.SubmitBatch(ctx, batch, s.by["dana"], now)
 	must(s.t, err)
+
 	for i := 2; i < n; i++ {
 		report := wire.OrderReport{State: wire.OrderDone, Exit: new(0), Releases: []wire.MachineRelease{{ReleaseMark: mark}}}
 		if i < 6 {
@@ -55,11 +58,13 @@ func (s *site) shops(n int) map[string]string {
 		_, err = s.store.ReportOrder(ctx, from, batch.ID, &report)
 		must(s.t, err)
 	}
+
 	warning := wire.Blocker{Code: wire.CodeHealthFailing, Severity: wire.SeverityWarn, Detail: "the health check release/till=v4 fails"}
 	body := &wire.CheckBody{
 		Readiness: &wire.CheckReadiness{Blockers: []wire.Blocker{warning}},
 		Releases:  []wire.MachineRelease{{ReleaseMark: mark, Unhealthy: true}},
 	}
+
 	_, err = s.store.Check(ctx, store.CheckIn{Machine: batch.Orders[6].Machine, Body: func() (*wire.CheckBody, error) { return body, nil },
 		CheckIn: machine.CheckIn{
 			Presented: machine.Bearer(secret.Of(name(6)).Digest()),
@@ -67,6 +72,7 @@ func (s *site) shops(n int) map[string]string {
 			Digest:    [16]byte{2},
 			At:        now,
 		}})
+
 	must(s.t, err)
 	return ids
 }
@@ -78,11 +84,13 @@ func TestPagesShowRelease(t *testing.T) {
 	_, err := s.store.Edit(t.Context(), s.running("db-1", ""), store.Change{By: s.by["dana"], At: s.clock.Now(),
 		Label: &store.LabelChange{Set: map[string]string{naming.SilenceLabel: "1h"}}})
 	must(t, err)
+
 	b := s.signedIn("dana")
 	b.do("GET", "/releases", nil).shows(t, http.StatusOK, "till for role=kiosk The last good version is v4",
 		"4 failed kiosk-003 no version; v4: exit code 1 in the verify phase, undone",
 		"1 unhealthy kiosk-007 v4 3 behind (2 absent) kiosk-001 no version, absent; v4: waiting",
 		"kiosk-100 no version; no order 2 current", "by the labels stored at the plane")
+
 	b.do("GET", "/batches", nil).shows(t, http.StatusOK, "release till=v4 role=kiosk active")
 	b.do("GET", "/machines", nil).shows(t, http.StatusOK, "unhealthy release/till=v4 fails 0s ago till=v4")
 	overview := b.do("GET", "/", nil)
@@ -110,10 +118,12 @@ func TestPageCountsBadVersionAsFailed(t *testing.T) {
 	s := newSite(t)
 	ctx := t.Context()
 	names := []string{"kept", "undone", "spared"}
+
 	ids := map[string]string{}
 	for _, name := range names {
 		ids[name] = s.running(name, "")
 	}
+
 	publish := func(number int64, pacing wire.Pacing) wire.ReleaseMark {
 		mark := wire.ReleaseMark{Name: "till", Version: fmt.Sprint("v", number), Number: number}
 		batch := &wire.BatchSubmission{
@@ -122,6 +132,7 @@ func TestPageCountsBadVersionAsFailed(t *testing.T) {
 			Pacing: pacing,
 			About:  &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &mark},
 		}
+
 		for _, name := range names {
 			batch.Orders = append(batch.Orders, wire.OrderSubmission{
 				Machine:   ids[name],
@@ -130,10 +141,12 @@ func TestPageCountsBadVersionAsFailed(t *testing.T) {
 				Sealed:    []byte("text"),
 			})
 		}
+
 		_, err := s.store.SubmitBatch(ctx, batch, s.by["dana"], s.clock.Now())
 		must(t, err)
 		return mark
 	}
+
 	run := func(name string, mark wire.ReleaseMark, report wire.OrderReport) {
 		from := store.MachineRequest{Machine: ids[name], Presented: machine.Bearer(secret.Of(name).Digest()), At: s.clock.Now()}
 		_, err := s.store.ClaimOrder(ctx, from, order.Claim{Idle: true})
@@ -141,9 +154,11 @@ func TestPageCountsBadVersionAsFailed(t *testing.T) {
 		_, err = s.store.ReportOrder(ctx, from, mark.Version, &report)
 		must(t, err)
 	}
+
 	install := func(name string, mark wire.ReleaseMark) {
 		run(name, mark, wire.OrderReport{State: wire.OrderDone, Exit: new(0), Releases: []wire.MachineRelease{{ReleaseMark: mark}}})
 	}
+
 	v2 := publish(2, wire.Pacing{})
 	for _, name := range names {
 		install(name, v2)
@@ -162,6 +177,7 @@ func TestPagesFitWithManyMachinesInChromium(t *testing.T) {
 	if ranInOwnNetwork(t) {
 		return
 	}
+
 	s := newSite(t)
 	b := s.chromium()
 	s.shops(200)
@@ -177,6 +193,7 @@ func TestPageShowsEachRing(t *testing.T) {
 	s := newSite(t)
 	s.shops(9)
 	ids := map[string]string{"pilot": s.running("pilot", ""), "kiosk-100": s.running("kiosk-100", "")}
+
 	ring := &wire.ReleaseRing{KeepsEarlier: true, Scopes: []wire.ReleaseScope{{Names: []string{"pilot"}}}}
 	for number := int64(5); number <= 10; number++ {
 		mark := wire.ReleaseMark{Name: "till", Version: fmt.Sprint("v", number), Number: number}
@@ -194,9 +211,11 @@ func TestPageShowsEachRing(t *testing.T) {
 				Exit:     new(0),
 				Releases: []wire.MachineRelease{{ReleaseMark: mark}},
 			})
+
 			must(t, err)
 		}
 	}
+
 	s.signedIn("dana").do("GET", "/releases", nil).shows(t, http.StatusOK, "v10 for pilot (1) v4 for role=kiosk (10)", "1 ahead kiosk-100 v10", "3 current")
 }
 
@@ -204,6 +223,7 @@ func TestPageGroupsFrozenMachines(t *testing.T) {
 	s := newSite(t)
 	ids := s.shops(10)
 	ids["kiosk-100"] = s.running("kiosk-100", "")
+
 	for name, release := range map[string]string{
 		"kiosk-007": "till", // a failing health check still shows
 		"kiosk-008": "till",
@@ -215,6 +235,7 @@ func TestPageGroupsFrozenMachines(t *testing.T) {
 			Label: &store.LabelChange{Set: map[string]string{releasestate.FreezeLabel: release}}})
 		must(t, err)
 	}
+
 	s.signedIn("dana").do("GET", "/releases", nil).shows(t, http.StatusOK, "1 unhealthy kiosk-007 v4",
 		"kiosk-100 no version; no order 2 frozen kiosk-008 v4 kiosk-009 v4 1 current kiosk-010 v4")
 }

@@ -20,6 +20,7 @@ func TestLimitAppliesToBrowserSession(t *testing.T) { // R46
 		Role:   wire.RoleLimited,
 		Access: []store.AccessKey{key},
 	})
+
 	must(t, err)
 	s.by["board"] = machine.By{Person: "board"}
 	for user, want := range map[string]int{"mo": http.StatusOK, "board": http.StatusForbidden} {
@@ -36,6 +37,7 @@ func TestBrowserSessionIsNoLoginSession(t *testing.T) { // R8
 	now, cookie := s.clock.Now(), secret.New("fw_").Digest()
 	_, err := s.store.SpendLink(t.Context(), s.link("dana").Digest(), cookie, now, now.Add(Life))
 	must(t, err)
+
 	for name, session := range map[string]secret.Digest{"login": s.by["dana"].Session, "browser": cookie, "link": s.link("dana").Digest()} {
 		if _, err := s.store.Principal(t.Context(), session, now); (err == nil) != (name == "login") {
 			t.Errorf("%s, API request: got %v", name, err)

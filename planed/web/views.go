@@ -61,6 +61,7 @@ func (p *Pages) view(name string, read func(*http.Request, visitor) (any, error)
 	return p.signedIn(http.StatusOK, func(w http.ResponseWriter, r *http.Request, v visitor) {
 		ctx, cancel := context.WithTimeout(r.Context(), viewTimeout)
 		defer cancel()
+
 		data, err := read(r.WithContext(ctx), v)
 		status, out := http.StatusOK, page{Title: name, Person: v.Person, Token: p.formToken(v), Bad: err != nil}
 		if refused, ok := errors.AsType[*refusal](err); ok {
@@ -69,6 +70,7 @@ func (p *Pages) view(name string, read func(*http.Request, visitor) (any, error)
 			p.Log.Error("cannot read the store for a page", "page", name, "error", err.Error())
 			status, out.Message, data = http.StatusServiceUnavailable, "The plane is temporarily unavailable. Try again later.", nil
 		}
+
 		if data != nil {
 			out.View, out.Data = name, data
 		}

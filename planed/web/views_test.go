@@ -41,6 +41,7 @@ func (s *site) running(name, env string, blockers ...wire.Blocker) string {
 		Readiness: &wire.CheckReadiness{Blockers: blockers},
 		Capacity:  &wire.Capacity{CPUs: 4, Load: 0.5, MemoryBytes: 6 << 30, DiskBytes: 200 << 20},
 	}
+
 	must(s.t, json.Unmarshal([]byte(`{"version":"1.0.0","os":"linux","arch":"amd64","facts":{"app":"<script>"},"lifecycle":{"state":"running"}}`), body))
 	_, err := s.store.Check(s.t.Context(), store.CheckIn{Machine: id, Body: func() (*wire.CheckBody, error) { return body, nil },
 		CheckIn: machine.CheckIn{
@@ -49,6 +50,7 @@ func (s *site) running(name, env string, blockers ...wire.Blocker) string {
 			Digest:    [16]byte{1},
 			At:        s.clock.Now(),
 		}})
+
 	must(s.t, err)
 	return id
 }
@@ -58,15 +60,18 @@ func (s *site) smallFleet() {
 	s.t.Helper()
 	s.running("kiosk-2", "shop")
 	s.clock.Advance(25 * time.Minute)
+
 	s.running("db-1", "prod", wire.Blocker{
 		Code:     "disk_floor",
 		Severity: wire.SeverityBlock,
 		Detail:   "200 MiB are free; work needs 256 MiB",
 		Remedy:   "delete files on the machine",
 	})
+
 	for name, env := range map[string]string{"web-1": "prod", "web-2": "prod", "kiosk-1": "shop", "kiosk-3": "shop"} {
 		s.running(name, env)
 	}
+
 	ctx, now := s.t.Context(), s.clock.Now()
 	laptop := store.MachineRequest{Machine: s.running("laptop", ""), Presented: machine.Bearer(secret.Of("laptop").Digest()), At: now}
 	for id, exit := range map[string]int{"cleanup": 0, "backup": 3} {
@@ -107,12 +112,14 @@ func TestOverviewBeginsWithTrouble(t *testing.T) {
 		"Needs attention Silent 1 kiosk-2 last check-in 25m ago Blocked 1 db-1 disk_floor Failed orders 1 backup on laptop exit code 3",
 		"env=prod 3 db-1 disk_floor web-1 ready web-2 ready env=shop 3", "Others 1 laptop ready")
 	b.do("GET", "/?by=role", nil).shows(t, 200, "role=web 2 web-1 ready web-2 ready")
+
 	_, err := s.store.Steer(t.Context(), wire.MaterialGate, secret.Digest{}, func(st *rotation.State) ([]audit.Event, error) {
 		if _, err := st.Adopt(rotation.Holding{Version: 1, Digest: secret.Digest{1}}, nil, s.clock.Now()); err != nil {
 			return nil, err
 		}
 		return st.Start(rotation.Begin{By: "person:dana"}, s.clock.Now())
 	})
+
 	must(t, err)
 	b.do("GET", "/", nil).shows(t, 200, "Not yet rotated", "fleet rotate gate --status")
 }
@@ -122,6 +129,7 @@ func TestViewsNeedSessionAndEscapeReports(t *testing.T) {
 	id := s.running("hidden", "prod", wire.Blocker{Code: "x", Detail: "<script>", Remedy: "<script>"})
 	stranger, dana := s.browser(), s.browser()
 	dana.signIn("dana")
+
 	for path, content := range map[string]string{"/": "hidden", "/machines": "hidden", "/machines/" + id: "The machine suggests: &lt;script&gt;",
 		"/audit": "machine.admit hidden person:dana", "/persons": "mo owner"} {
 		if a := stranger.do("GET", path, nil); a.body != stranger.do("GET", "/approve", nil).body {
@@ -129,9 +137,11 @@ func TestViewsNeedSessionAndEscapeReports(t *testing.T) {
 		}
 		dana.do("GET", path, nil).shows(t, 200, content)
 	}
+
 	for _, path := range []string{"/?by=@owner", "/machines?state=x", "/machines?after=x", "/audit?before=-1", "/orders?before=x"} {
 		dana.do("GET", path, nil).shows(t, 400, "does not contain a valid")
 	}
+
 	dana.do("GET", "/machines?labels=prod", nil).shows(t, 400, "env=prod")
 	dana.do("GET", "/machines/x", nil).shows(t, 404, "No machine has this ID")
 	_, err := s.store.Edit(t.Context(), id, store.Change{By: s.by["mo"], At: s.clock.Now(), Delete: true})
@@ -145,9 +155,11 @@ func TestPagesOfListsHaveEachRowOnce(t *testing.T) {
 	for i := range n {
 		s.admit(fmt.Sprint("node-", i), fmt.Sprint("e", i))
 	}
+
 	s.admit("other", "")
 	b := s.browser()
 	b.signIn("dana")
+
 	next := regexp.MustCompile(`rel="next" href="([^"]*)"`)
 	for path, query := range map[string]string{"/machines": "?labels=role%3Dnode", "/audit": ""} {
 		first := b.do("GET", path+query, nil).body
@@ -161,6 +173,7 @@ func TestPagesOfListsHaveEachRowOnce(t *testing.T) {
 			t.Errorf("the second page of %s is not the last, or has lost its filter", path)
 		}
 	}
+
 	b.do("GET", "/", nil).shows(t, 200, fmt.Sprint("Others ", n+1-maxGroups), fmt.Sprint("Show all ", n+1))
 }
 
@@ -183,6 +196,7 @@ func TestFailedOrderNeedsAttentionUntilItIsDismissed(t *testing.T) {
 	const day = 24 * time.Hour
 	s := newSite(t)
 	now := s.clock.Now()
+
 	id := s.admit("laptop", "")
 	for name, expires := range map[string]time.Duration{"old": -21 * day, "recent": -time.Hour, "waiting": day} {
 		_, _, err := s.store.SubmitOrder(t.Context(), &wire.OrderSubmission{
@@ -194,6 +208,7 @@ func TestFailedOrderNeedsAttentionUntilItIsDismissed(t *testing.T) {
 			s.by["dana"], now.Add(-25*day))
 		must(t, err)
 	}
+
 	b := s.browser()
 	b.signIn("dana")
 	b.do("GET", "/", nil).shows(t, 200, "Failed orders 2", "old on laptop expired "+now.Add(-21*day).UTC().Format(time.DateTime)+" UTC, batch dana:old")

@@ -183,6 +183,7 @@ func (p *Pages) bound(f http.HandlerFunc) http.Handler {
 		h.Set("Content-Security-Policy", policy)
 		h.Set("X-Frame-Options", "DENY")
 		h.Set("X-Content-Type-Options", "nosniff")
+
 		// With no-referrer, browsers would send "Origin: null" with our own forms.
 		h.Set("Referrer-Policy", "same-origin")
 		h.Set("Cross-Origin-Opener-Policy", "same-origin")
@@ -192,6 +193,7 @@ func (p *Pages) bound(f http.HandlerFunc) http.Handler {
 			p.unavailable(w)
 			return
 		}
+
 		f(w, r)
 	})
 }
@@ -223,10 +225,12 @@ func (p *Pages) show(w http.ResponseWriter, status int, v page) {
 		http.Error(w, "the plane cannot show this page", http.StatusInternalServerError)
 		return
 	}
+
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	if status == http.StatusServiceUnavailable {
 		w.Header().Set("Retry-After", "5")
 	}
+
 	w.WriteHeader(status)
 	w.Write([]byte(b.String())) // ignore the error: it means that the browser has closed the connection
 }
@@ -256,6 +260,7 @@ func (p *Pages) visitor(w http.ResponseWriter, r *http.Request, status int) (vis
 		p.signedOut(w, status)
 		return visitor{}, false
 	}
+
 	d := secret.Of(c.Value).Digest()
 	who, err := p.Store.Browser(r.Context(), d, p.Now())
 	if errors.Is(err, store.ErrNotFound) {
@@ -263,6 +268,7 @@ func (p *Pages) visitor(w http.ResponseWriter, r *http.Request, status int) (vis
 	} else if err != nil {
 		p.unavailable(w)
 	}
+
 	return visitor{who, d}, err == nil
 }
 
@@ -276,11 +282,13 @@ func (p *Pages) signedIn(status int, f func(http.ResponseWriter, *http.Request, 
 		if !ok {
 			return
 		}
+
 		if !v.mayOpen(r.URL.Path) {
 			p.show(w, http.StatusForbidden, page{Title: "Not allowed", Person: v.Person, Token: p.formToken(v), Bad: true,
 				Message: "Your key is limited. It can open only the pages for machines, releases and batches."})
 			return
 		}
+
 		if !p.enter(v.Person) {
 			p.show(w, http.StatusServiceUnavailable, page{Title: "Busy", Message: "The plane is overloaded. Try again in a few seconds."})
 			return
@@ -351,6 +359,7 @@ func (p *Pages) form(f func(http.ResponseWriter, *http.Request, visitor)) http.H
 			})
 			return
 		}
+
 		if !p.ours(r, p.formToken(v)) {
 			p.Log.Warn("refused a form from another site", "person", v.Person)
 			p.show(w, http.StatusForbidden, page{Title: "Approve a machine", Bad: true, Person: v.Person, Token: p.formToken(v), Form: "code",
@@ -409,6 +418,7 @@ func (p *Pages) signIn(w http.ResponseWriter, r *http.Request) {
 		})
 		return
 	}
+
 	session := secret.New("fw_")
 	now := p.Now()
 	who, err := p.Store.SpendLink(r.Context(), secret.Of(r.PostFormValue("link")).Digest(), session.Digest(), now, now.Add(Life))
@@ -416,6 +426,7 @@ func (p *Pages) signIn(w http.ResponseWriter, r *http.Request) {
 		p.refuseLink(w, err)
 		return
 	}
+
 	p.Log.Info("signed in to the web pages", "person", who.Name)
 	p.setCookie(w, cookieForm, "", 0)
 	p.setCookie(w, cookieSession, session.Reveal(), Life)

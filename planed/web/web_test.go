@@ -50,6 +50,7 @@ func newSite(t *testing.T) *site {
 	s.store, err = bolt.Open(filepath.Join(t.TempDir(), "db"), bolt.Options{Create: true, Now: s.clock.Now})
 	must(t, err)
 	t.Cleanup(func() { s.store.Close() })
+
 	for _, p := range []string{"dana", "mo"} {
 		inv, sess := secret.New("fi_"), secret.New("fs_")
 		must(t, s.store.Invite(t.Context(), store.Invitation{
@@ -60,6 +61,7 @@ func newSite(t *testing.T) *site {
 			At:        s.clock.Now(),
 			ExpiresAt: s.clock.Now().Add(time.Hour),
 		}))
+
 		_, err := s.store.Login(t.Context(), store.Login{
 			Fingerprint: "SHA256:" + p,
 			Key:         "k",
@@ -68,16 +70,20 @@ func newSite(t *testing.T) *site {
 			At:          s.clock.Now(),
 			ExpiresAt:   s.clock.Now().Add(12 * time.Hour),
 		})
+
 		must(t, err)
 		s.by[p] = machine.By{Actor: "person:" + p, Person: p, Owner: true, Session: sess.Digest()}
 	}
+
 	mux := http.NewServeMux()
 	s.srv = httptest.NewTLSServer(mux)
 	t.Cleanup(s.srv.Close)
+
 	s.pages = New(Config{Store: s.store, Policy: machine.Policy{Interval: 30 * time.Second}, URL: s.srv.URL, Now: s.clock.Now, Log: hclog.NewNullLogger()})
 	for pattern, h := range s.pages.Handlers() {
 		mux.Handle(pattern, h)
 	}
+
 	return s
 }
 
@@ -111,14 +117,17 @@ func (b *browser) do(method, path string, form url.Values, header ...string) ans
 		req.Header.Set("Origin", b.srv.URL)
 		req.Header.Set("Sec-Fetch-Site", "same-origin")
 	}
+
 	for i := 0; i+1 < len(header); i += 2 {
 		if req.Header.Set(header[i], header[i+1]); header[i+1] == "" {
 			req.Header.Del(header[i])
 		}
 	}
+
 	resp, err := b.http.Do(req)
 	must(b.t, err)
 	defer resp.Body.Close()
+
 	body, err := io.ReadAll(resp.Body)
 	must(b.t, err)
 	return answer{resp, string(body)}
@@ -158,6 +167,7 @@ func (s *site) waiting(report wire.EnrollReport) string {
 	s.t.Helper()
 	code := enroll.NewCode()
 	d, _, _ := enroll.Digest(code)
+
 	must(s.t, s.store.Enroll(s.t.Context(), d, enroll.Request{
 		Installation: secret.New("").Digest(),
 		Credential:   secret.New("fm_").Digest(),
@@ -166,6 +176,7 @@ func (s *site) waiting(report wire.EnrollReport) string {
 		At:           s.clock.Now(),
 		ExpiresAt:    s.clock.Now().Add(enroll.Life),
 	}))
+
 	return wire.ShowCode(code)
 }
 
@@ -193,41 +204,50 @@ func TestApproveMachineInBrowser(t *testing.T) { // R7, R8
 		golden.Text(t, name, got)
 		return a
 	}
+
 	show("signed-out", b.do("GET", "/approve", nil), 200)
 	link := s.link("dana").Reveal()
 	offer := show("sign-in", b.do("GET", "/web/sign-in?link="+link, nil), 200)
 	b.do("POST", "/web/sign-in", url.Values{"link": {link}, "token": {offer.token(t)}})
 	token := show("code", b.do("GET", "/approve", nil), 200).token(t)
 	show("wrong-code", b.do("POST", "/approve/look", url.Values{"token": {token}, "code": {"0000-0000"}}), 404)
+
 	code := s.waiting(box)
 	show("review", b.do("POST", "/approve/look", url.Values{"token": {token}, "code": {strings.ToLower(code)}}), 200)
 	if n, _ := s.machines(); n != 0 {
 		t.Fatal("looking admitted it")
 	}
+
 	show("admitted", b.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {"approve"}}), 200)
 	if n, owner := s.machines(); n != 1 || owner != "dana" {
 		t.Fatalf("machines: got %v, owner %q; want 1 machine owned by dana", n, owner)
 	}
+
 	if a := b.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {"approve"}}); a.StatusCode != 404 {
 		t.Error("approved twice:", a.StatusCode)
 	}
+
 	show("denied", b.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {s.waiting(box)}, "decision": {"deny"}}), 200)
 	if a := b.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {s.waiting(box)}, "decision": {"maybe"}}); a.StatusCode != 400 {
 		t.Errorf("POST /approve/decide: got status %v, want 400", a.StatusCode)
 	}
+
 	show("signed-out-now", b.do("POST", "/web/sign-out", url.Values{"token": {token}}), 200)
 	if a := b.do("POST", "/approve/look", url.Values{"token": {token}, "code": {code}}); a.StatusCode != 401 {
 		t.Error("the session is still valid after signing out:", a.StatusCode)
 	}
+
 	if n, _ := s.machines(); n != 1 {
 		t.Errorf("machines: got %v, want 1", n)
 	}
+
 	doc, err := s.store.Audit(t.Context(), store.AuditFilter{})
 	must(t, err)
 	seen := ""
 	for _, e := range doc.Entries {
 		seen += e.Actor + " " + e.Action + "\n"
 	}
+
 	for _, want := range []string{
 		"person:dana person.web_link\n",
 		"person:dana person.web_login\n",
@@ -247,6 +267,7 @@ func TestForeignFormsAreRefused(t *testing.T) {
 	s := newSite(t)
 	victim, attacker := s.browser(), s.browser()
 	token, others := victim.signIn("dana"), attacker.signIn("mo")
+
 	code := s.waiting(box)
 	for name, c := range map[string]struct {
 		token  string
@@ -267,13 +288,16 @@ func TestForeignFormsAreRefused(t *testing.T) {
 			}
 		}
 	}
+
 	if n, _ := s.machines(); n != 0 {
 		t.Fatal("a foreign form admitted a machine")
 	}
+
 	// Old browsers do not send the origin of a form. Then only the token counts.
 	if a := victim.do("POST", "/approve/look", url.Values{"token": {token}, "code": {code}}, "Origin", "", "Sec-Fetch-Site", ""); a.StatusCode != 200 {
 		t.Errorf("POST /approve/look: got status %v, want 200", a.StatusCode)
 	}
+
 	// An attacker cannot sign the victim's browser in to the attacker's account.
 	link := s.link("mo").Reveal()
 	foreign := attacker.do("GET", "/web/sign-in?link="+link, nil).token(t)
@@ -283,11 +307,13 @@ func TestForeignFormsAreRefused(t *testing.T) {
 			t.Error("signed in by a foreign form:", a.StatusCode)
 		}
 	}
+
 	own := fresh.do("GET", "/web/sign-in?link="+link, nil).token(t)
 	if a := fresh.do("POST", "/web/sign-in", url.Values{"link": {link}, "token": {own}},
 		"Origin", "https://evil.example"); a.StatusCode != http.StatusForbidden {
 		t.Errorf("POST /web/sign-in: got status %v, want status 403", a.StatusCode)
 	}
+
 	if a := fresh.do("POST", "/web/sign-in", url.Values{"link": {link}, "token": {own}}); a.StatusCode != http.StatusSeeOther {
 		t.Error("the link was used up by forms that did nothing:", a.StatusCode)
 	}
@@ -303,20 +329,24 @@ func TestSignInAlwaysCreatesNewSession(t *testing.T) {
 	known := secret.New("fw_").Reveal()
 	b.jar.SetCookies(at, []*http.Cookie{{Name: cookieSession, Value: known, Path: "/", Secure: true}})
 	b.signIn("dana")
+
 	var got string
 	for _, c := range b.jar.Cookies(at) {
 		if c.Name == cookieSession {
 			got = c.Value
 		}
 	}
+
 	if got == known || !strings.HasPrefix(got, "fw_") {
 		t.Fatal("the prepared session was used")
 	}
+
 	thief := s.browser()
 	thief.jar.SetCookies(at, []*http.Cookie{{Name: cookieSession, Value: known, Path: "/", Secure: true}})
 	if a := thief.do("GET", "/approve", nil); strings.Contains(a.body, "Signed in as") {
 		t.Error("the known cookie is signed in")
 	}
+
 	link := s.link("dana").Reveal()
 	offer := thief.do("GET", "/web/sign-in?link="+link, nil)
 	a := thief.do("POST", "/web/sign-in", url.Values{"link": {link}, "token": {offer.token(t)}})
@@ -332,6 +362,7 @@ func TestLinkWorksOnceAndExpires(t *testing.T) {
 	s := newSite(t)
 	b := s.browser()
 	link := s.link("dana").Reveal()
+
 	var token string
 	for _, method := range []string{"GET", "HEAD", "GET"} {
 		a := b.do(method, "/web/sign-in?link="+link, nil)
@@ -342,17 +373,20 @@ func TestLinkWorksOnceAndExpires(t *testing.T) {
 			token = a.token(t)
 		}
 	}
+
 	use := func(link, token string) int {
 		return b.do("POST", "/web/sign-in", url.Values{"link": {link}, "token": {token}}).StatusCode
 	}
 	if got := use(link, token); got != http.StatusSeeOther {
 		t.Fatalf("use(link, token): got %v, want status http.StatusSeeOther", got)
 	}
+
 	dead := map[string]string{"used": link, "unknown": secret.New("fl_").Reveal(), "none": ""}
 	dead["replaced"] = s.link("mo").Reveal()
 	s.link("mo")
 	dead["expired"] = s.link("dana").Reveal()
 	s.clock.Advance(2 * time.Minute)
+
 	pages := map[string]string{}
 	for name, l := range dead {
 		a := b.do("GET", "/web/sign-in?link="+l, nil)
@@ -366,9 +400,11 @@ func TestLinkWorksOnceAndExpires(t *testing.T) {
 			t.Errorf("%s: use: got %d, want 404", name, got)
 		}
 	}
+
 	if len(pages) != 1 {
 		t.Errorf("dead links are told apart: %v", pages)
 	}
+
 	// The API does not accept links or browser sessions, and the pages do not
 	// accept login sessions or links as browser sessions.
 	for _, d := range []secret.Digest{s.by["dana"].Session, secret.Of(s.link("dana").Reveal()).Digest()} {
@@ -376,6 +412,7 @@ func TestLinkWorksOnceAndExpires(t *testing.T) {
 			t.Error("a program's session or a link opens the pages")
 		}
 	}
+
 	at, _ := url.Parse(s.srv.URL)
 	b.signIn("dana")
 	for _, c := range b.jar.Cookies(at) {
@@ -383,6 +420,7 @@ func TestLinkWorksOnceAndExpires(t *testing.T) {
 			t.Error("a browser's session opens the API")
 		}
 	}
+
 	if _, err := s.store.Principal(t.Context(), s.link("dana").Digest(), s.clock.Now()); err == nil {
 		t.Error("a link opens the API")
 	}
@@ -396,18 +434,21 @@ func TestLockEndsBrowserSession(t *testing.T) { // R8
 	if _, err := s.store.ChangePerson(t.Context(), store.PersonChange{By: s.by["mo"], At: s.clock.Now(), Name: "dana", Lock: true}); err != nil {
 		t.Fatal(err)
 	}
+
 	if a := b.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {"approve"}}); a.StatusCode != 401 {
 		t.Errorf("POST /approve/decide: got status %v, want 401", a.StatusCode)
 	}
 	if a := b.do("GET", "/web/sign-in?link="+link, nil); a.StatusCode != 404 {
 		t.Errorf("GET request: got status %v, want 404", a.StatusCode)
 	}
+
 	c := s.browser()
 	token = c.signIn("mo")
 	s.clock.Advance(Life)
 	if a := c.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {"approve"}}); a.StatusCode != 401 {
 		t.Error("the session did not expire:", a.StatusCode)
 	}
+
 	if n, _ := s.machines(); n != 0 {
 		t.Errorf("machines: got %v, want 0", n)
 	}
@@ -430,6 +471,7 @@ func TestPagesCannotBeFramedOrInjected(t *testing.T) {
 		Arch:    `' onload='x`,
 		Version: "https://evil.example/",
 	}
+
 	token := b.signIn("dana")
 	code := s.waiting(evil)
 	answers := map[string]answer{
@@ -442,10 +484,12 @@ func TestPagesCannotBeFramedOrInjected(t *testing.T) {
 		"offer":      b.do("GET", "/web/sign-in?link="+s.link("mo").Reveal()+"&next=https://evil.example", nil),
 		"style":      b.do("GET", "/web/style.css", nil),
 	}
+
 	link := s.link("dana").Reveal()
 	offer := b.do("GET", "/web/sign-in?link="+link, nil)
 	answers["signed in"] = b.do("POST", "/web/sign-in?next=https://evil.example",
 		url.Values{"link": {link}, "token": {offer.token(t)}, "next": {"https://evil.example"}})
+
 	for name, a := range answers {
 		for k, want := range map[string]string{
 			"Content-Security-Policy": policy, "X-Frame-Options": "DENY", "X-Content-Type-Options": "nosniff",
@@ -455,9 +499,11 @@ func TestPagesCannotBeFramedOrInjected(t *testing.T) {
 				t.Errorf("%s: %s is %q", name, k, got)
 			}
 		}
+
 		if l := a.Header.Get("Location"); l != "" && l != "/" {
 			t.Errorf("%s: redirected to %s", name, l)
 		}
+
 		shown := a.body
 		if name == "review" { // this page must show what the machine reported, as escaped text
 			for _, text := range []string{"&lt;script&gt;", "&lt;img", "javascript:alert(1)", "&#39; onload=&#39;x", "https://evil.example/"} {
@@ -467,15 +513,18 @@ func TestPagesCannotBeFramedOrInjected(t *testing.T) {
 			}
 			shown = regexp.MustCompile(`(?s)<dl>.*?</dl>`).ReplaceAllString(shown, "")
 		}
+
 		if m := inline.FindString(shown); m != "" && name != "style" {
 			t.Errorf("%s: page: got %q, want no such markup", name, m)
 		}
+
 		for _, f := range forms.FindAllStringSubmatch(a.body, -1) {
 			if !strings.HasPrefix(f[1], "/") || strings.HasPrefix(f[1], "//") {
 				t.Errorf("%s: a form leads to %s", name, f[1])
 			}
 		}
 	}
+
 	if strings.Contains(policy, "unsafe") || strings.Contains(policy, "script") {
 		t.Errorf(`got policy %q, want text without "unsafe" and without "script"`, policy)
 	}
@@ -487,12 +536,14 @@ func TestPageIsSameForAllInvalidCodes(t *testing.T) { // R7
 	expired := s.waiting(box)
 	s.clock.Advance(enroll.Life)
 	token := b.signIn("dana")
+
 	used, denied := s.waiting(box), s.waiting(box)
 	for code, d := range map[string]string{used: "approve", denied: "deny"} {
 		if a := b.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {d}}); a.StatusCode != 200 {
 			t.Fatalf("POST /approve/decide: got status %v, want 200", a.StatusCode)
 		}
 	}
+
 	seen := map[string][]string{}
 	for name, code := range map[string]string{"expired": expired, "used": used, "denied": denied, "unknown": enroll.NewCode(), "no code": "hello"} {
 		a := b.do("POST", "/approve/look", url.Values{"token": {token}, "code": {code}})
@@ -500,9 +551,11 @@ func TestPageIsSameForAllInvalidCodes(t *testing.T) { // R7
 		k := fmt.Sprint(a.StatusCode, a.Header, a.body)
 		seen[k] = append(seen[k], name)
 	}
+
 	if len(seen) != 1 {
 		t.Errorf("codes are told apart: %v", seen)
 	}
+
 	for i := 5; ; i++ {
 		a := b.do("POST", "/approve/look", url.Values{"token": {token}, "code": {enroll.NewCode()}})
 		if a.StatusCode == http.StatusTooManyRequests {
@@ -515,6 +568,7 @@ func TestPageIsSameForAllInvalidCodes(t *testing.T) { // R7
 			t.Fatal("codes are not limited")
 		}
 	}
+
 	if a := b.do("POST", "/approve/look", url.Values{"token": {token}, "code": {s.waiting(box)}}); a.StatusCode != http.StatusTooManyRequests {
 		t.Error("over the limit, a correct code gets another answer:", a.StatusCode)
 	}
@@ -529,6 +583,7 @@ func TestPagesCannotApproveWithRequireTouch(t *testing.T) {
 	if strings.Contains(a.body, `value="approve"`) || !strings.Contains(a.body, "fleet approve "+code) {
 		t.Errorf("POST /approve/look: got %q, want a fleet approve command instead of a button", a.body)
 	}
+
 	if a := b.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {"approve"}}); a.StatusCode != http.StatusForbidden {
 		t.Errorf("POST /approve/decide: got status %v, want status 403", a.StatusCode)
 	}
@@ -571,6 +626,7 @@ func TestSlowReadersKeepNobodyElseOut(t *testing.T) {
 	mo.signIn("mo")
 	at, err := url.Parse(s.srv.URL)
 	must(t, err)
+
 	writes := make(chan struct{})
 	for _, cookies := range [][]*http.Cookie{nil, mo.jar.Cookies(at)} {
 		for range maxAtOnce {
@@ -582,6 +638,7 @@ func TestSlowReadersKeepNobodyElseOut(t *testing.T) {
 			<-writes
 		}
 	}
+
 	dana.signIn("dana")
 	if own, other := mo.do("GET", "/machines", nil).StatusCode, dana.do("GET", "/machines", nil).
 		StatusCode; own != http.StatusServiceUnavailable || other != http.StatusOK {
@@ -593,6 +650,7 @@ func TestPagesFitPhones(t *testing.T) {
 	s := newSite(t)
 	b := s.browser()
 	b.signIn("dana")
+
 	page, style := b.do("GET", "/approve", nil).body, b.do("GET", "/web/style.css", nil).body
 	for _, want := range []string{`<html lang="en">`, `name="viewport" content="width=device-width, initial-scale=1"`,
 		`<label for="code">`, `id="code"`, `autocapitalize="characters"`, `autocomplete="off"`} {
@@ -600,12 +658,14 @@ func TestPagesFitPhones(t *testing.T) {
 			t.Errorf("the page lacks %s", want)
 		}
 	}
+
 	for _, want := range []string{"min-height: 3rem", "max-width: 32rem",
 		"overflow-wrap: anywhere", "font: 17px", "prefers-color-scheme: dark", ":focus-visible"} {
 		if !strings.Contains(style, want) {
 			t.Errorf("the stylesheet lacks %s", want)
 		}
 	}
+
 	if len(page)+len(style) > 8<<10 {
 		t.Errorf("page and stylesheet are %d bytes", len(page)+len(style))
 	}

@@ -29,6 +29,7 @@ func Escape(account string) string {
 			b.WriteByte(c)
 		}
 	}
+
 	return b.String()
 }
 

@@ -81,10 +81,12 @@ func factsToWire(f Facts) *hostv1.Facts {
 		DataDir: f.DataDir, CredentialWriteError: f.CredentialWriteError,
 		Scope: string(f.Scope), ServiceManager: f.ServiceManager, ServiceNeeds: f.ServiceNeeds,
 	}
+
 	if f.ClockOffset != nil {
 		ms := f.ClockOffset.Milliseconds()
 		p.ClockOffsetMs = &ms
 	}
+
 	return p
 }
 
@@ -97,10 +99,12 @@ func factsFromWire(p *hostv1.Facts) Facts {
 		DataDir:   p.GetDataDir(), CredentialWriteError: p.GetCredentialWriteError(),
 		Scope: Scope(p.GetScope()), ServiceManager: p.GetServiceManager(), ServiceNeeds: p.GetServiceNeeds(),
 	}
+
 	if p.GetClockOffsetMs() != 0 || (p != nil && p.ClockOffsetMs != nil) {
 		d := clampMillis(p.GetClockOffsetMs())
 		f.ClockOffset = &d
 	}
+
 	return f
 }
 
@@ -195,13 +199,16 @@ func statusToWire(s Status) *servicev1.StatusResponse {
 		State: states.toEnum(s.State), Pid: uint32(max(s.PID, 0)), AtBoot: s.AtBoot,
 		Detail: strings.ToValidUTF8(s.Detail, "\uFFFD"), // the text can have any encoding, but protobuf requires UTF-8
 	}
+
 	if !s.Since.IsZero() {
 		p.SinceS = s.Since.Unix()
 	}
+
 	if s.LastExit != nil {
 		e := int32(*s.LastExit)
 		p.LastExit = &e
 	}
+
 	return p
 }
 

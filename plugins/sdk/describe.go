@@ -141,6 +141,7 @@ func (d Description) Check() error {
 	if d.Schema != SchemaDescription {
 		return bad("schema is %q, not %q", d.Schema, SchemaDescription)
 	}
+
 	if _, _, ok := ParseFileName(d.FileName()); !ok {
 		return bad("kind %q and name %q do not form a valid plugin name", d.Kind, d.Name)
 	}
@@ -150,19 +151,23 @@ func (d Description) Check() error {
 	if len(d.Protocols) == 0 || len(d.Protocols) > 16 {
 		return bad("it lists %d protocols, but it must list 1 to 16", len(d.Protocols))
 	}
+
 	for _, p := range d.Protocols {
 		if m := protocol().FindStringSubmatch(p); m == nil || Kind(m[1]) != d.Kind {
 			return bad("protocol %q is not a protocol for this kind of plugin", p)
 		}
 	}
+
 	if len(d.Targets) > 64 || len(d.Commands) > 256 {
 		return bad("too many targets or commands")
 	}
+
 	for _, t := range d.Targets {
 		if !printable(t, 64) || t == "" {
 			return bad("target %q is empty, too long, or contains control characters", t)
 		}
 	}
+
 	for _, c := range d.Commands {
 		if len(c) == 0 || len(c) > 64 || c[0] == "" || strings.HasSuffix(c[0], "*") {
 			return bad("command %q is invalid: it must have 1 to 64 words, and the program name must not be empty or end in *", c)
@@ -173,33 +178,41 @@ func (d Description) Check() error {
 			}
 		}
 	}
+
 	if len(d.Ways) > 16 || (len(d.Ways) > 0 && d.Kind != KindTransport) {
 		return bad("it lists %d ways to connect; only a transport can list them, and the limit is 16", len(d.Ways))
 	}
+
 	for _, w := range d.Ways {
 		if !printable(w, 64) || w == "" {
 			return bad("the way to connect %q is empty, too long, or contains control characters", w)
 		}
 	}
+
 	if len(d.Options) > 32 || (len(d.Options) > 0 && d.Kind != KindTransport) {
 		return bad("it lists %d options; only a transport can list them, and the limit is 32", len(d.Options))
 	}
+
 	for key, help := range d.Options {
 		if !optionKey().MatchString(key) || !printable(help, 256) {
 			return bad("the option %q needs a key of up to 32 lower-case letters, digits and dashes, and one line of help", key)
 		}
 	}
+
 	if len(d.Needs) > 16 || (len(d.Needs) > 0 && d.Kind != KindService) {
 		return bad("it has %d entries in Needs; only a service manager can list them, and the limit is 16", len(d.Needs))
 	}
+
 	for _, n := range d.Needs {
 		if !printable(n, 64) || n == "" {
 			return bad("the entry %q in Needs is empty, too long, or contains control characters", n)
 		}
 	}
+
 	if !printable(d.Summary, 256) {
 		return bad("summary %q is too long or contains control characters", d.Summary)
 	}
+
 	return nil
 }
 
@@ -222,6 +235,7 @@ func (d Description) Allows(argv []string) bool {
 		if len(pattern) != len(argv) {
 			return false
 		}
+
 		for i, p := range pattern {
 			if prefix, ok := strings.CutSuffix(p, "*"); ok {
 				if !strings.HasPrefix(argv[i], prefix) {
@@ -231,6 +245,7 @@ func (d Description) Allows(argv []string) bool {
 				return false
 			}
 		}
+
 		return true
 	})
 }

@@ -27,6 +27,7 @@ func TestDescribeAndVersionNeedNoHost(t *testing.T) { // R41
 			t.Errorf("%s: main: got code %d, output %q, %q; want exit 0, the expected output and empty stderr", args, code, out.String(), complaint.String())
 		}
 	}
+
 	for _, args := range [][]string{{"fleet-probe-x"}, {"fleet-probe-x", "serve"}, {"fleet-probe-x", "describe", "x"}} {
 		var out, complaint bytes.Buffer
 		if code := p.main(args, &out, &complaint); code != 2 || out.Len() > 0 || complaint.Len() == 0 {
@@ -100,9 +101,11 @@ func TestErrorsAreRecognizedAfterTransfer(t *testing.T) {
 			t.Errorf("ConnectionLost has the wrong result for %v", k.err)
 		}
 	}
+
 	if err := ErrorFromWire(status.Error(codes.Unavailable, "gone")); !ConnectionLost(err) {
 		t.Errorf("ErrorFromWire: got %v, want a lost connection", err)
 	}
+
 	long := ErrorFromWire(ErrorToWire(errors.New(strings.Repeat("x", 1<<20))))
 	if len(long.Error()) > maxErrorText {
 		t.Errorf("an error of %d bytes", len(long.Error()))
@@ -114,6 +117,7 @@ func FuzzDescription(f *testing.F) {
 	if err := description().write(&b); err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(b.Bytes())
 	f.Add([]byte(`{"schema":"fleet.plugin/v1"}`))
 	f.Fuzz(func(t *testing.T, doc []byte) {
@@ -121,13 +125,16 @@ func FuzzDescription(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		if k, n, ok := ParseFileName(d.FileName()); !ok || k != d.Kind || n != d.Name {
 			t.Fatalf("file name: got %q, want it to parse to the same kind and name", d.FileName())
 		}
+
 		var out bytes.Buffer
 		if err := d.write(&out); err != nil {
 			t.Fatal(err)
 		}
+
 		again, err := ParseDescription(out.Bytes())
 		if err != nil || !reflect.DeepEqual(again, d) {
 			t.Fatalf("%+v became %+v, %v", d, again, err)

@@ -45,6 +45,7 @@ func ErrorToWire(err error) error {
 	if err == nil {
 		return nil
 	}
+
 	code := codes.Unknown
 	for _, k := range kept {
 		if errors.Is(err, k.err) {
@@ -52,10 +53,12 @@ func ErrorToWire(err error) error {
 			break
 		}
 	}
+
 	text := err.Error()
 	if len(text) > maxErrorText {
 		text = text[:maxErrorText]
 	}
+
 	return status.Error(code, text)
 }
 
@@ -74,15 +77,18 @@ func ErrorFromWire(err error) error {
 	if err == nil {
 		return nil
 	}
+
 	s, ok := status.FromError(err)
 	if !ok {
 		return err
 	}
+
 	for _, k := range kept {
 		if k.code == s.Code() {
 			return &remoteError{text: harmless(s.Message()), meaning: k.err}
 		}
 	}
+
 	return &remoteError{text: harmless(s.Message()), lost: s.Code() == codes.Unavailable}
 }
 

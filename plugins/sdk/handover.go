@@ -26,6 +26,7 @@ func handOver(ctx, life context.Context, socket string, conn net.Conn) (detached
 	if err != nil {
 		return false, fmt.Errorf("cannot connect to fleet's handover socket: %w", err)
 	}
+
 	u := c.(*net.UnixConn)
 	switch conn.(type) {
 	case *net.TCPConn, *net.UnixConn, Needed:
@@ -40,10 +41,12 @@ func handOver(ctx, life context.Context, socket string, conn net.Conn) (detached
 		_, needed := conn.(Needed)
 		return !needed, conn.Close()
 	}
+
 	if _, err := u.Write([]byte{HandoverStream}); err != nil {
 		u.Close()
 		return false, fmt.Errorf("cannot pass the connection to fleet: %w", err)
 	}
+
 	go func() { // this goroutine runs until one connection closes
 		stop := context.AfterFunc(life, func() {
 			u.Close()
@@ -52,6 +55,7 @@ func handOver(ctx, life context.Context, socket string, conn net.Conn) (detached
 		defer stop()
 		splice(u, conn)
 	}()
+
 	return false, nil
 }
 
@@ -103,12 +107,14 @@ func splice(a, b net.Conn) {
 		}
 		done <- err
 	}
+
 	go pass(a, b)
 	go pass(b, a)
 	if err := <-done; err != nil {
 		a.Close()
 		b.Close()
 	}
+
 	<-done
 	a.Close()
 	b.Close()

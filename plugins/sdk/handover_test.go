@@ -21,24 +21,29 @@ func TestConnectionWithoutDescriptorIsCopied(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	plugins, far := net.Pipe()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
+
 	detached, err := handOver(ctx, ctx, socket, plugins)
 	if err != nil || detached {
 		t.Fatalf("handOver(socket, plugins): got detached %v, error %v; want detached = false and no error", detached, err)
 	}
+
 	host, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer host.Close()
+
 	_ = host.SetDeadline(time.Now().Add(30 * time.Second))
 	_ = far.SetDeadline(time.Now().Add(30 * time.Second))
 	b := make([]byte, 1)
 	if _, err := io.ReadFull(host, b); err != nil || b[0] != HandoverStream {
 		t.Fatalf("io.ReadFull(host, b): got %q, error %v; want b[0] = %v and no error", b, err, HandoverStream)
 	}
+
 	for _, way := range []struct{ from, to net.Conn }{{host, far}, {far, host}} {
 		sent := make(chan error, 1)
 		go func() { _, err := way.from.Write([]byte("hello")); sent <- err }()
@@ -50,6 +55,7 @@ func TestConnectionWithoutDescriptorIsCopied(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	host.Close()
 	if _, err := far.Read(b); err == nil {
 		t.Error("the other end was not closed")
@@ -75,32 +81,39 @@ func TestDescriptorStaysOpenUntilHostHasIt(t *testing.T) {
 		t.Cleanup(func() { l.Close() })
 		return l
 	}
+
 	hosts, target := listen("h"), listen("t")
 	conn, err := net.Dial("unix", target.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
+
 	ctx, giveUp := context.WithCancel(t.Context())
 	defer giveUp()
+
 	done := make(chan error, 1)
 	go func() {
 		_, err := handOver(ctx, t.Context(), hosts.Addr().String(), conn)
 		done <- err
 	}()
+
 	host, err := hosts.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer host.Close()
+
 	if _, err := host.Read(make([]byte, 1)); err != nil {
 		t.Fatal(err)
 	}
+
 	// The host has not closed its socket, so the handover can only end by being given up.
 	giveUp()
 	if err := <-done; !errors.Is(err, context.Canceled) {
 		t.Errorf("the handover did not wait for the host: %v", err)
 	}
+
 	if err := conn.SetDeadline(time.Time{}); err != nil {
 		t.Errorf("the plugin has closed the connection: %v", err)
 	}

@@ -86,10 +86,12 @@ func (s hostServer) Statfs(ctx context.Context, r *hostv1.StatfsRequest) (*hostv
 	if err != nil {
 		return nil, err
 	}
+
 	f, err := h.Statfs(ctx, r.GetPath())
 	if err != nil {
 		return nil, ErrorToWire(err)
 	}
+
 	return &hostv1.StatfsResponse{
 		BytesTotal: f.BytesTotal, BytesFree: f.BytesFree,
 		FilesTotal: f.FilesTotal, FilesFree: f.FilesFree, ReadOnly: f.ReadOnly,
@@ -102,6 +104,7 @@ func (m *Machines) mayRun(f Facts, c Command) error {
 	case PhaseChange, PhaseResident:
 		return nil
 	}
+
 	switch {
 	case c.AsRoot:
 		return fmt.Errorf("%w: a plugin can run commands as root only when a user has requested a change to the machine", ErrDenied)
@@ -110,6 +113,7 @@ func (m *Machines) mayRun(f Facts, c Command) error {
 	case !m.desc.Allows(c.Argv):
 		return fmt.Errorf("%w: the description of %s does not list the command %q", ErrDenied, m.desc.FileName(), c.Argv)
 	}
+
 	return nil
 }
 
@@ -118,21 +122,26 @@ func (s hostServer) Run(ctx context.Context, r *hostv1.RunRequest) (*hostv1.RunR
 	if err != nil {
 		return nil, err
 	}
+
 	c := Command{Argv: r.GetArgv(), AsRoot: r.GetAsRoot(), Stdin: r.GetStdin(), Limit: ClampRead(int(min(r.GetOutputLimit(), MaxRead)))}
 	if len(c.Argv) == 0 || c.Argv[0] == "" || len(c.Stdin) > MaxStdin {
 		return nil, ErrorToWire(fmt.Errorf("%w: the command is empty, or its standard input is too long", ErrInvalid))
 	}
+
 	f, err := h.Facts(ctx)
 	if err != nil {
 		return nil, ErrorToWire(err)
 	}
+
 	if err := s.m.mayRun(f, c); err != nil {
 		return nil, ErrorToWire(err)
 	}
+
 	out, err := h.Run(ctx, c)
 	if err != nil {
 		return nil, ErrorToWire(err)
 	}
+
 	stdout, cut1 := cut(out.Stdout, c.Limit)
 	stderr, cut2 := cut(out.Stderr, c.Limit)
 	return &hostv1.RunResponse{
@@ -166,10 +175,12 @@ func (s hostServer) Stat(ctx context.Context, r *hostv1.StatRequest) (*hostv1.St
 	if err != nil {
 		return nil, err
 	}
+
 	i, err := h.Stat(ctx, r.GetPath())
 	if err != nil {
 		return nil, ErrorToWire(err)
 	}
+
 	t := hostv1.FileType_FILE_TYPE_UNSPECIFIED
 	switch {
 	case i.Mode.IsRegular():
@@ -179,6 +190,7 @@ func (s hostServer) Stat(ctx context.Context, r *hostv1.StatRequest) (*hostv1.St
 	case i.Mode&fs.ModeSymlink != 0:
 		t = hostv1.FileType_FILE_TYPE_SYMLINK
 	}
+
 	return &hostv1.StatResponse{
 		Type: t, Mode: ModeToWire(i.Mode), Size: i.Size, Uid: i.UID, ModifiedS: i.Modified.Unix(),
 	}, nil

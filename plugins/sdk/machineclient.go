@@ -47,6 +47,7 @@ func (h hostClient) Stat(ctx context.Context, path string) (FileInfo, error) {
 	if err != nil {
 		return FileInfo{}, ErrorFromWire(err)
 	}
+
 	mode := modeFromWire(r.GetMode())
 	switch r.GetType() {
 	case hostv1.FileType_FILE_TYPE_REGULAR:
@@ -57,6 +58,7 @@ func (h hostClient) Stat(ctx context.Context, path string) (FileInfo, error) {
 	default:
 		mode |= fs.ModeIrregular
 	}
+
 	return FileInfo{Mode: mode, Size: r.GetSize(), UID: r.GetUid(), Modified: time.Unix(r.GetModifiedS(), 0).UTC()}, nil
 }
 

@@ -137,8 +137,10 @@ func (p *ProbeClient) Probe(ctx context.Context, h Host) ([]Finding, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	machine, back := p.m.lend(h)
 	defer back()
+
 	r, err := p.c.Probe(ctx, &probev1.ProbeRequest{Machine: machine})
 	if err != nil {
 		return nil, ErrorFromWire(err)
@@ -146,6 +148,7 @@ func (p *ProbeClient) Probe(ctx context.Context, h Host) ([]Finding, error) {
 	if len(r.GetFindings()) > maxFindings {
 		return nil, fmt.Errorf("the probe reported %d findings; the limit is %d", len(r.GetFindings()), maxFindings)
 	}
+
 	var out []Finding
 	for _, f := range r.GetFindings() {
 		switch {
@@ -156,11 +159,13 @@ func (p *ProbeClient) Probe(ctx context.Context, h Host) ([]Finding, error) {
 		case !printable(f.GetDetail(), 1024) || !printable(f.GetRemedy(), 1024):
 			return nil, fmt.Errorf("the text of the finding %q is too long or contains control characters", f.GetCode())
 		}
+
 		out = append(out, Finding{
 			Code: f.GetCode(), Severity: severities.toWord(f.GetSeverity(), SeverityBlock),
 			Detail: f.GetDetail(), Remedy: f.GetRemedy(),
 		})
 	}
+
 	return out, nil
 }
 

@@ -123,6 +123,7 @@ func (s serviceServer) Logs(ctx context.Context, r *servicev1.LogsRequest) (*ser
 	if err != nil {
 		return nil, ErrorToWire(err)
 	}
+
 	text, err := s.m.Logs(ctx, h, specFromWire(r.GetSpec()), clampLines(int(r.GetLines())))
 	if err != nil {
 		return nil, ErrorToWire(err)
@@ -130,6 +131,7 @@ func (s serviceServer) Logs(ctx context.Context, r *servicev1.LogsRequest) (*ser
 	if len(text) > MaxRead {
 		text = text[len(text)-MaxRead:]
 	}
+
 	return &servicev1.LogsResponse{Text: text}, nil
 }
 
@@ -165,16 +167,19 @@ func (s probeServer) Probe(ctx context.Context, r *probev1.ProbeRequest) (*probe
 	if err != nil {
 		return nil, ErrorToWire(err)
 	}
+
 	found, err := s.p.Probe(ctx, h)
 	if err != nil {
 		return nil, ErrorToWire(err)
 	}
+
 	out := &probev1.ProbeResponse{}
 	for _, f := range found {
 		out.Findings = append(out.Findings, &probev1.Finding{
 			Code: f.Code, Severity: severities.toEnum(f.Severity), Detail: f.Detail, Remedy: f.Remedy,
 		})
 	}
+
 	return out, nil
 }
 
@@ -191,6 +196,7 @@ func (s transportServer) Dial(ctx context.Context, r *transportv1.DialRequest) (
 	if err != nil {
 		return nil, ErrorToWire(err)
 	}
+
 	t := Target{
 		Destination: r.GetDestination(), Hop: hopFromWire(r.GetTarget()), Jumps: hopsFromWire(r.GetJumps()),
 		Proxy: Proxy{Command: r.GetProxyCommand(), Environ: r.GetProxyEnvironment(), Dir: r.GetProxyDirectory(),
@@ -199,6 +205,7 @@ func (s transportServer) Dial(ctx context.Context, r *transportv1.DialRequest) (
 		BindAddress:   r.GetBindAddress(), ConnectTimeout: clampMillis(int64(r.GetConnectTimeoutMs())),
 		Options: r.GetOptions(),
 	}
+
 	life := context.Background()
 	if id := r.GetConnection(); id != "" {
 		life, err = s.open.add(ctx, id)
@@ -206,20 +213,24 @@ func (s transportServer) Dial(ctx context.Context, r *transportv1.DialRequest) (
 			return nil, ErrorToWire(err)
 		}
 	}
+
 	t.HungUp = life.Done()
 	th := transportHostClient{transportv1.NewTransportHostServiceClient(ForConnection(hostConn, r.GetConnection()))}
 	conn, err := s.t.Dial(ctx, th, t)
 	if err != nil {
 		return nil, ErrorToWire(err)
 	}
+
 	remote := ""
 	if a := conn.RemoteAddr(); a != nil {
 		remote = a.String()
 	}
+
 	detached, err := handOver(ctx, life, r.GetHandoverSocket(), conn)
 	if err != nil {
 		conn.Close()
 		return nil, ErrorToWire(err)
 	}
+
 	return &transportv1.DialResponse{Remote: remote, Detached: detached}, nil
 }

@@ -90,6 +90,7 @@ func (p Plugin) main(args []string, stdout, stderr io.Writer) int {
 		fmt.Fprintf(stderr, "%s: %s\n", name, err)
 		return 1
 	}
+
 	switch {
 	case len(args) == 2 && args[1] == "describe":
 		if err := p.Description.write(stdout); err != nil {
@@ -107,10 +108,12 @@ func (p Plugin) main(args []string, stdout, stderr io.Writer) int {
 		fmt.Fprintf(stderr, "%s is a plugin and can only be started by fleet. Run `%s describe` to see what it does.\n", name, name)
 		return 2
 	}
+
 	p.serve()
 	if p.close != nil {
 		_ = p.close() // the host is gone, so nobody can see the error
 	}
+
 	return 0
 }
 
@@ -126,6 +129,7 @@ func (p Plugin) serve() {
 		logger.Error("cannot watch for the exit of the program that started the plugin", "error", err)
 		return
 	}
+
 	plugin.Serve(&plugin.ServeConfig{
 		HandshakeConfig: Handshake,
 		VersionedPlugins: map[int]plugin.PluginSet{

@@ -82,6 +82,7 @@ type openConnections struct {
 func (o *openConnections) add(dial context.Context, id string) (context.Context, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	if err := dial.Err(); err != nil {
 		return nil, err
 	}
@@ -91,6 +92,7 @@ func (o *openConnections) add(dial context.Context, id string) (context.Context,
 	if o.hangUp == nil {
 		o.hangUp = map[string]context.CancelFunc{}
 	}
+
 	life, cancel := context.WithCancel(context.Background())
 	o.hangUp[id] = cancel
 	return life, nil

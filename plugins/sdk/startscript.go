@@ -22,15 +22,18 @@ func StartScript(f Facts, s Spec) ([]byte, error) {
 	if err := s.Check(); err != nil {
 		return nil, err
 	}
+
 	var b strings.Builder
 	b.WriteString("#!/bin/sh\n# Written by fleet. If you edit this file, updates leave it alone.\ncd / || exit\n")
 	if s.Scope == ScopeSystem && strings.HasPrefix(s.RuntimeDir, "/run/") { // the agent creates any other directory itself
 		fmt.Fprintf(&b, makeRuntimeDir, shellQuote(path.Dir(s.RuntimeDir)), shellQuote(s.RuntimeDir), shellQuote(s.User))
 	}
+
 	fmt.Fprintf(&b, "export USER=%[1]s LOGNAME=%[1]s\n", shellQuote(s.User))
 	if f.User == s.User && f.Home != "" {
 		fmt.Fprintf(&b, "export HOME=%s\n", shellQuote(f.Home))
 	}
+
 	fmt.Fprintf(&b, "set -- %s\n", shellQuote(append([]string{s.Latch, s.LogFile, s.GuardFile()}, s.Argv...)...))
 	b.WriteString(startAgent)
 	if s.Scope == ScopeSystem && s.User != "root" {
@@ -38,6 +41,7 @@ func StartScript(f Facts, s Spec) ([]byte, error) {
 	} else {
 		b.WriteString("eval \"$start\"\n")
 	}
+
 	return []byte(b.String()), nil
 }
 
@@ -87,6 +91,7 @@ func (s Spec) Check() error {
 			problems = append(problems, fmt.Errorf("%w %s: %q", ErrInvalid, field, value))
 		}
 	}
+
 	checkPath := func(field, value string) { check(path.IsAbs(value) && printable(value, maxWord), field, value) }
 	check(serviceName().MatchString(s.Name), "Spec.Name", s.Name)
 	check(serviceName().MatchString(s.User), "Spec.User", s.User)
@@ -98,5 +103,6 @@ func (s Spec) Check() error {
 	for _, word := range s.Argv {
 		check(printable(word, maxWord), "Spec.Argv", word)
 	}
+
 	return errors.Join(problems...)
 }

@@ -21,6 +21,7 @@ func TestStartScriptRunsGuardAndPassesArgumentsExactly(t *testing.T) {
 	if err := errors.Join(err, os.Mkdir(dir, 0o700), os.WriteFile(spec.GuardFile(), []byte(`echo "$1"; exit 1`), 0o600)); err != nil {
 		t.Fatal(err)
 	}
+
 	if out, err := exec.Command("/bin/sh", "-c", string(script)).CombinedOutput(); err != nil {
 		t.Fatalf("/bin/sh failed: %v, output %s", err, out)
 	}
@@ -34,9 +35,11 @@ func TestCheckNamesEveryBadField(t *testing.T) {
 	if err := spec.Check(); err != nil {
 		t.Fatal(err)
 	}
+
 	spec.Name = "../x"
 	spec.Latch = "relative"
 	spec.Argv = append(spec.Argv, "a\nb")
+
 	err := spec.Check()
 	for _, field := range []string{"Spec.Name", "Spec.Latch", "Spec.Argv"} {
 		if !errors.Is(err, sdk.ErrInvalid) || !strings.Contains(err.Error(), field) {

@@ -45,6 +45,7 @@ func watchHost() error {
 	terms := make(chan os.Signal, 1)
 	signal.Notify(terms, syscall.SIGTERM)
 	gone := make(chan struct{})
+
 	go func() { // this goroutine ends when the pipe closes, which means that the host has exited
 		b := make([]byte, 64)
 		for {
@@ -54,6 +55,7 @@ func watchHost() error {
 			}
 		}
 	}()
+
 	go func() { // this goroutine ends the process when the host has exited or SIGTERM arrives
 		select {
 		case <-gone:
@@ -65,6 +67,7 @@ func watchHost() error {
 		}
 		os.Exit(0)
 	}()
+
 	return nil
 }
 

@@ -35,20 +35,24 @@ func (Transport) Dial(ctx context.Context, _ sdk.TransportHost, t sdk.Target) (n
 	case t.Hop.Host == "" || t.Hop.Port < 1 || t.Hop.Port > 65535:
 		return nil, fmt.Errorf("%w target: host %q, port %d", sdk.ErrInvalid, t.Hop.Host, t.Hop.Port)
 	}
+
 	network, err := network(t.AddressFamily)
 	if err != nil {
 		return nil, err
 	}
+
 	d := net.Dialer{Timeout: t.ConnectTimeout, KeepAlive: 30 * time.Second}
 	if t.BindAddress != "" {
 		if d.LocalAddr, err = net.ResolveTCPAddr(network, net.JoinHostPort(t.BindAddress, "0")); err != nil {
 			return nil, fmt.Errorf("cannot use bind address %s: %w", t.BindAddress, err)
 		}
 	}
+
 	conn, err := d.DialContext(ctx, network, net.JoinHostPort(t.Hop.Host, strconv.Itoa(t.Hop.Port)))
 	if err != nil {
 		return nil, withMeaning(err)
 	}
+
 	return conn, nil
 }
 

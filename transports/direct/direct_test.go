@@ -53,6 +53,7 @@ func TestBindAddressAndFamilyAreUsed(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	conn, err := Transport{}.Dial(context.Background(), sdk.NoTransportHost{}, sdk.Target{
 		Hop: sdk.Hop{Host: "localhost", Port: l.Addr().(*net.TCPAddr).Port}, AddressFamily: "inet", BindAddress: "127.0.0.2", ConnectTimeout: 5 * time.Second,
 	})
@@ -60,6 +61,7 @@ func TestBindAddressAndFamilyAreUsed(t *testing.T) {
 		t.Skip(err) // some systems have only 127.0.0.1
 	}
 	defer conn.Close()
+
 	if host, _, _ := net.SplitHostPort(conn.LocalAddr().String()); host != "127.0.0.2" {
 		t.Errorf("connected from %s", host)
 	}

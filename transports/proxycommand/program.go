@@ -39,27 +39,33 @@ func (t *Transport) start(ctx context.Context, th sdk.TransportHost, proxy sdk.P
 	if err := ctx.Err(); err != nil {
 		return nil, nil, err
 	}
+
 	theirs, ours, err := pair()
 	if err != nil {
 		return nil, nil, fmt.Errorf("cannot create a socket for the proxy command: %w", err)
 	}
 	defer theirs.Close()
+
 	errR, errW, err := os.Pipe()
 	if err != nil {
 		ours.Close()
 		return nil, nil, err
 	}
 	defer errW.Close()
+
 	shell := shellOf(proxy.Environ)
 	cmd := exec.Command(shell, "-c", "exec "+proxy.Command)
 	cmd.Args[0] = shell
+
 	cmd.Env, cmd.Dir = proxy.Environ, proxy.Dir
 	if st, err := os.Stat(cmd.Dir); err != nil || !st.IsDir() {
 		cmd.Dir = "/"
 	}
+
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = theirs, theirs, errW
 	cmd.SysProcAttr = &syscall.SysProcAttr{}
 	dieWithParent(cmd.SysProcAttr)
+
 	p := &program{command: proxy.Command, cmd: cmd, endTime: cmp.Or(t.endTime, endTime),
 		tried: make(chan struct{}), exited: make(chan struct{}), said: make(chan struct{})}
 	if !t.add(p) {
@@ -67,12 +73,14 @@ func (t *Transport) start(ctx context.Context, th sdk.TransportHost, proxy sdk.P
 		errR.Close()
 		return nil, nil, net.ErrClosed
 	}
+
 	started := make(chan error, 1)
 	go func() { // this goroutine ends when the program has ended
 		// Stay on this OS thread until the program exits. The kernel kills the program if the thread that started
 		// it goes away.
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
+
 		err := cmd.Start()
 		close(p.tried)
 		if err == nil {
@@ -82,8 +90,10 @@ func (t *Transport) start(ctx context.Context, th sdk.TransportHost, proxy sdk.P
 			p.state = err
 			started <- err
 		}
+
 		close(p.exited)
 	}()
+
 	if err := <-started; err != nil {
 		ours.Close()
 		errR.Close()
@@ -91,6 +101,7 @@ func (t *Transport) start(ctx context.Context, th sdk.TransportHost, proxy sdk.P
 		t.end(p)
 		return nil, nil, fmt.Errorf("cannot start the shell %s for the proxy command: %w", shell, err)
 	}
+
 	go p.listen(th, errR) // this goroutine runs until the program's standard error closes, or until the plugin exits
 	return p, ours, nil
 }
@@ -117,14 +128,17 @@ func pair() (theirs *os.File, ours *net.UnixConn, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	theirs = os.NewFile(uintptr(fds[0]), "proxy command")
 	own := os.NewFile(uintptr(fds[1]), "stream")
 	defer own.Close()
+
 	conn, err := net.FileConn(own)
 	if err != nil {
 		theirs.Close()
 		return nil, nil, err
 	}
+
 	return theirs, conn.(*net.UnixConn), nil
 }
 
@@ -135,17 +149,21 @@ func connOf(oob []byte) (net.Conn, error) {
 	if err != nil || len(messages) != 1 {
 		return nil, errors.New("the program passed no file descriptor")
 	}
+
 	fds, err := syscall.ParseUnixRights(&messages[0])
 	if err != nil || len(fds) != 1 {
 		return nil, errors.New("the program passed no file descriptor")
 	}
+
 	syscall.CloseOnExec(fds[0])
 	f := os.NewFile(uintptr(fds[0]), "passed")
 	defer f.Close()
+
 	conn, err := net.FileConn(f)
 	if err != nil {
 		return nil, fmt.Errorf("the program passed a file descriptor that is not a socket: %w", err)
 	}
+
 	return conn, nil
 }
 
@@ -157,6 +175,7 @@ const maxLine = 300
 func (p *program) listen(th sdk.TransportHost, r *os.File) {
 	defer close(p.said)
 	defer r.Close()
+
 	b := make([]byte, 4<<10)
 	for {
 		n, err := r.Read(b)
@@ -228,10 +247,12 @@ func (p *program) explain(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
+
 	// Wait a moment for the program to end, because its exit status explains the failure
 	// better than err.
 	timer := time.NewTimer(p.endTime)
 	defer timer.Stop()
+
 	var words string
 	select {
 	case <-p.exited:
@@ -242,6 +263,7 @@ func (p *program) explain(ctx context.Context, err error) error {
 		}
 		words = err.Error() + p.lastWords()
 	}
+
 	return &unreachable{fmt.Errorf("proxy command %q: %s", p.command, words)}
 }
 
@@ -255,17 +277,21 @@ func (p *program) hangUp() {
 	p.mu.Lock()
 	p.hung = true
 	p.mu.Unlock()
+
 	if <-p.tried; p.cmd.Process == nil {
 		return
 	}
+
 	select {
 	case <-p.exited:
 		return
 	default:
 	}
+
 	_ = p.cmd.Process.Signal(syscall.SIGHUP)
 	timer := time.NewTimer(hangupTime)
 	defer timer.Stop()
+
 	select {
 	case <-p.exited:
 	case <-timer.C:

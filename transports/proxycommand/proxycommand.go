@@ -78,36 +78,43 @@ func (t *Transport) Start(ctx context.Context, th sdk.TransportHost, hop string,
 	if err != nil {
 		return nil, err
 	}
+
 	fail := func(err error) (net.Conn, error) {
 		conn.Close()
 		t.end(p)
 		return nil, err
 	}
+
 	wait := cmp.Or(t.silence, silence)
 	if timeout > 0 {
 		wait = min(wait, timeout)
 	}
+
 	if proxy.PassesDescriptor {
 		if timeout > 0 {
 			wait = timeout
 		} else {
 			wait = passTime
 		}
+
 		passed, err := receive(ctx, conn, time.Now().Add(wait))
 		if err != nil {
 			return fail(p.explain(ctx, err))
 		}
+
 		conn.Close()
 		// The program has passed the connection and now exits by itself, so Close does not have
 		// to end it.
 		t.forget(p)
 		return passed, nil
 	}
+
 	switch err := firstByte(ctx, conn, time.Now().Add(wait)); {
 	case err == nil, errors.Is(err, errSilent):
 	default:
 		return fail(p.explain(ctx, err))
 	}
+
 	p.after(func(how string) { th.Lost(context.Background(), hop, "the proxy command "+how) })
 	go func() { // this goroutine ends with the program
 		select {
@@ -117,6 +124,7 @@ func (t *Transport) Start(ctx context.Context, th sdk.TransportHost, hop string,
 			t.forget(p)
 		}
 	}()
+
 	return sdk.Needed{UnixConn: conn}, nil
 }
 
@@ -134,10 +142,12 @@ func (t *Transport) Close() error {
 		all = append(all, p)
 	}
 	t.mu.Unlock()
+
 	var wg sync.WaitGroup
 	for _, p := range all {
 		wg.Go(func() { t.end(p) })
 	}
+
 	wg.Wait()
 	return nil
 }
@@ -193,20 +203,24 @@ func await(ctx context.Context, conn *net.UnixConn, until time.Time, try func(fd
 	if err != nil {
 		return err
 	}
+
 	if err := conn.SetReadDeadline(until); err != nil {
 		return err
 	}
+
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Unix(1, 0)) })
 	defer func() {
 		stop()
 		_ = conn.SetReadDeadline(time.Time{})
 	}()
+
 	var tried error
 	err = raw.Read(func(fd uintptr) bool {
 		done, err := try(fd)
 		tried = err
 		return done
 	})
+
 	var timeout net.Error
 	switch {
 	case ctx.Err() != nil:
@@ -216,6 +230,7 @@ func await(ctx context.Context, conn *net.UnixConn, until time.Time, try func(fd
 	case err != nil:
 		return err
 	}
+
 	return tried
 }
 
@@ -225,6 +240,7 @@ func receive(ctx context.Context, conn *net.UnixConn, until time.Time) (net.Conn
 	var n int
 	var passed net.Conn
 	var invalid error
+
 	err := await(ctx, conn, until, func(fd uintptr) (bool, error) {
 		// The program of another connection must not inherit the descriptor before connOf has marked it.
 		syscall.ForkLock.RLock()
@@ -239,11 +255,13 @@ func receive(ctx context.Context, conn *net.UnixConn, until time.Time) (net.Conn
 		}
 		return true, err
 	})
+
 	switch {
 	case err != nil:
 		return nil, err
 	case n == 0:
 		return nil, errEnded
 	}
+
 	return passed, invalid
 }

@@ -39,6 +39,7 @@ func connect(addr string, pass bool) int {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
+
 	if pass {
 		f, err := conn.(*net.TCPConn).File()
 		if err == nil {
@@ -50,10 +51,12 @@ func connect(addr string, pass bool) int {
 		}
 		return 0
 	}
+
 	go func() {
 		io.Copy(conn, os.Stdin)
 		conn.(*net.TCPConn).CloseWrite()
 	}()
+
 	io.Copy(os.Stdout, conn) // ends when the server closes the connection
 	return 0
 }
@@ -113,9 +116,11 @@ func TestPassesConformanceChecks(t *testing.T) {
 			return sdk.Target{Destination: host, Hop: sdk.Hop{ID: "target"},
 				Proxy: sdk.Proxy{Command: nc(t, net.JoinHostPort(host, strconv.Itoa(port)), how), PassesDescriptor: how == "pass"}}
 		}}
+
 		for _, c := range conformance.Transport(t.Context(), local{tr, newPerson()}, env) {
 			t.Run(how+"/"+c.Name, func(t *testing.T) { c.Report(t) })
 		}
+
 		tr.Close()
 		if len(tr.running) != 0 {
 			t.Errorf("%d programs are left", len(tr.running))
@@ -133,8 +138,10 @@ func start(t *testing.T, command string, timeout time.Duration) (*Transport, *pe
 		tr.endTime = 0 // this program must reach the limit
 	}
 	t.Cleanup(func() { tr.Close() })
+
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
+
 	conn, err := tr.Start(ctx, p, "target", sdk.Target{
 		Proxy:          sdk.Proxy{Command: command, Environ: append(os.Environ(), "SHELL=/bin/sh")},
 		ConnectTimeout: timeout,
@@ -142,6 +149,7 @@ func start(t *testing.T, command string, timeout time.Duration) (*Transport, *pe
 	if err == nil {
 		t.Cleanup(func() { conn.Close() })
 	}
+
 	return tr, p, conn, err
 }
 
@@ -199,24 +207,29 @@ func TestCloseEndsProgram(t *testing.T) { // R41
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		b := make([]byte, 16)
 		n, err := conn.Read(b)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		pid, err := strconv.Atoi(strings.TrimSpace(string(b[:n])))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		tr.Close()
 		if err := syscall.Kill(pid, 0); !errors.Is(err, syscall.ESRCH) {
 			t.Errorf("%s: %d still runs: %v", what, pid, err)
 		}
+
 		select {
 		case l := <-p.lost:
 			t.Errorf("%s: %s", what, l)
 		default:
 		}
+
 		if _, err := tr.Start(t.Context(), p, "target", sdk.Target{Proxy: sdk.Proxy{Command: "cat"}}); err == nil {
 			t.Error("a closed transport starts programs")
 		}
@@ -228,18 +241,22 @@ func TestProgramGetsShellDirectoryAndEnvironment(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	shell := filepath.Join(t.TempDir(), "shell")
 	if err := os.WriteFile(shell, []byte("#!/bin/sh\nA_SHELL=mine exec /bin/sh \"$@\"\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	tr := &Transport{}
 	defer tr.Close()
+
 	conn, err := tr.Start(t.Context(), newPerson(), "target", sdk.Target{Proxy: sdk.Proxy{Dir: dir, Environ: []string{"SHELL=" + shell, "WORD=a b"},
 		Command: `sh -c 'printf "%s|%s|%s\n" "$A_SHELL" "$WORD" "$(pwd)"; cat'`}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
+
 	want := "mine|a b|" + dir + "\n"
 	b := make([]byte, len(want))
 	if _, err := io.ReadFull(conn, b); err != nil || string(b) != want {
@@ -274,23 +291,28 @@ func TestProgramDiesWithPlugin(t *testing.T) { // R41
 		io.Copy(os.Stdout, conn)
 		return
 	}
+
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cmd := exec.Command(self, "-test.run=^TestProgramDiesWithPlugin$")
 	cmd.Env = append(os.Environ(), "PROXY_CHILD=sh -c 'trap \"\" HUP TERM; echo pid $$; exec sleep 600'")
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	var pid int
 	if _, err := fmt.Fscanf(out, "pid %d\n", &pid); err != nil {
 		t.Fatal(err)
 	}
+
 	cmd.Process.Kill()
 	cmd.Wait()
 	deadline := time.Now().Add(30 * time.Second)

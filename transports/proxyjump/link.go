@@ -61,17 +61,21 @@ type link struct {
 func (t *Transport) acquire(login string, parent *link) (l *link, isNew bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if t.closed {
 		return nil, false, net.ErrClosed
 	}
+
 	l = t.shared[login]
 	if l != nil && l.parent == parent {
 		l.users++
 		return l, false, nil
 	}
+
 	if t.open == nil {
 		t.open, t.shared = map[*link]bool{}, map[string]*link{}
 	}
+
 	l = &link{transport: t, login: login, parent: parent, users: 1,
 		ready: make(chan struct{}), ended: make(chan struct{}), closed: make(chan struct{})}
 	if parent != nil {
@@ -80,6 +84,7 @@ func (t *Transport) acquire(login string, parent *link) (l *link, isNew bool, er
 	if login != "" {
 		t.shared[login] = l
 	}
+
 	return l, true, nil
 }
 
@@ -90,13 +95,17 @@ func (l *link) succeed() error {
 		l.retire()
 		close(l.ended)
 	}()
+
 	close(l.ready)
 	t := l.transport
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if t.closed {
 		return net.ErrClosed
 	}
+
 	t.open[l] = true
 	return nil
 }
@@ -115,6 +124,7 @@ func (l *link) await(ctx context.Context) (usable bool, err error) {
 	case <-ctx.Done():
 		return false, ctx.Err()
 	}
+
 	if l.client == nil {
 		return false, l.failure
 	}
@@ -124,6 +134,7 @@ func (l *link) await(ctx context.Context) (usable bool, err error) {
 	if ctx.Err() == nil {
 		l.retire()
 	}
+
 	return false, ctx.Err()
 }
 
@@ -133,13 +144,16 @@ func (l *link) alive(ctx context.Context) bool {
 	if time.Since(time.Unix(0, heard)).Abs() < freshTime {
 		return !l.hasEnded()
 	}
+
 	answered := make(chan error, 1)
 	go func() { // this goroutine ends with the answer or the connection
 		_, _, err := l.client.SendRequest("keepalive@openssh.com", true, nil)
 		answered <- err
 	}()
+
 	timer := time.NewTimer(cmp.Or(l.transport.silenceTime, silenceTime))
 	defer timer.Stop()
+
 	select {
 	case err := <-answered:
 		return err == nil
@@ -174,6 +188,7 @@ func (l *link) release() {
 		l.linger = time.AfterFunc(cmp.Or(t.lingerTime, lingerTime), l.closeIfUnused)
 	}
 	t.mu.Unlock()
+
 	if unused && !lingers {
 		l.close()
 	}

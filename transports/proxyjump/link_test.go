@@ -37,6 +37,7 @@ func TestConnectionsShareOneLoginPerJumpHost(t *testing.T) {
 	o, hops := newOperator(t, server(t, ""), server(t, ""))
 	tr, target := &Transport{lingerTime: time.Hour, silenceTime: time.Hour}, sharedTarget(hops)
 	defer tr.Close()
+
 	visit := func() {
 		conn, err := dialBanner(t, tr, o, target)
 		if err != nil {
@@ -45,15 +46,18 @@ func TestConnectionsShareOneLoginPerJumpHost(t *testing.T) {
 		}
 		conn.Close()
 	}
+
 	var visits sync.WaitGroup
 	for range connections - 1 {
 		visits.Go(visit)
 	}
+
 	visits.Wait()
 	visit()
 	if len(o.asked) != len(hops) || len(o.judged) != connections*len(hops) {
 		t.Errorf("logins at %v, host keys verified at %v", o.asked, o.judged)
 	}
+
 	o.refuse = hops[1].ID
 	if _, err := dialBanner(t, tr, o, target); err == nil {
 		t.Error("a connection used a login whose host key it refuses") // R2
@@ -64,10 +68,12 @@ func TestUnusedLoginIsClosed(t *testing.T) {
 	o, hops := newOperator(t, server(t, ""), server(t, ""))
 	tr := &Transport{lingerTime: time.Millisecond}
 	defer tr.Close()
+
 	conn, err := dialBanner(t, tr, o, sharedTarget(hops))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	conn.Close()
 	select {
 	case <-conn.(*stream).route.links[0].ended:
@@ -84,14 +90,17 @@ func TestForgottenLoginIsReplaced(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer nat.Close()
+
 	_, port, _ := net.SplitHostPort(nat.Addr())
 	target.Jumps[0].Port, _ = strconv.Atoi(port)
 	tr := &Transport{silenceTime: 50 * time.Millisecond}
 	defer tr.Close()
+
 	first, err := dialBanner(t, tr, o, target)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	nat.Forget()
 	first.(*stream).route.links[0].heard.Store(0) // as if the connection had been idle
 	if _, err := dialBanner(t, tr, o, target); err != nil || len(o.asked) != 2 {

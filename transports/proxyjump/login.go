@@ -22,11 +22,13 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, l *link, conn net.Conn, 
 
 	signer := &signer{th: r.th, hop: hop.ID}
 	defer signer.close()
+
 	watched := &sshlogin.Conn{Conn: heardConn{conn, l}}
 	login := &sshlogin.Login{}
 	login.Signers = func() ([]ssh.Signer, error) { return signer.keys(ctx, watched.Binding(login.SessionID())) }
 	keyed, judged := make(chan struct{}), make(chan struct{})
 	var accepted []byte
+
 	conf := &ssh.ClientConfig{
 		User:              hop.User,
 		ClientVersion:     "SSH-2.0-fleet",
@@ -39,9 +41,11 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, l *link, conn net.Conn, 
 				}
 				return nil
 			}
+
 			accepted = key.Marshal()
 			close(keyed)
 			defer close(judged)
+
 			// The host process may ask a person whether to accept the key, which takes time. This call is
 			// therefore limited by the overall dial timeout rather than by loginTime.
 			err := r.th.VerifyHostKey(ctx, hop.ID, accepted, address(hop))
@@ -51,12 +55,14 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, l *link, conn net.Conn, 
 		AuthCallback:   login.Next,
 		BannerCallback: banner.Add,
 	}
+
 	conf.KeyExchanges, conf.Ciphers, conf.MACs = hop.KeyExchanges, hop.Ciphers, hop.MACs
 
 	type result struct {
 		client *ssh.Client
 		err    error
 	}
+
 	done := make(chan result, 1)
 	go func() { // this goroutine ends when the handshake ends; closing conn ends the handshake
 		c, chans, reqs, err := ssh.NewClientConn(watched, address(hop), conf)
@@ -66,9 +72,11 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, l *link, conn net.Conn, 
 		}
 		done <- result{client: ssh.NewClient(c, chans, reqs)}
 	}()
+
 	limit := patience(hop)
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
+
 	awaitKey, awaitVerdict := keyed, judged
 	for {
 		var err error
@@ -96,10 +104,12 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, l *link, conn net.Conn, 
 		case <-ctx.Done():
 			err = context.Cause(ctx)
 		}
+
 		conn.Close()
 		if r := <-done; r.client != nil {
 			r.client.Close()
 		}
+
 		return nil, err
 	}
 }

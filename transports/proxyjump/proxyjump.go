@@ -65,6 +65,7 @@ func (t *Transport) Dial(ctx context.Context, th sdk.TransportHost, target sdk.T
 	case len(target.Jumps) > maxJumps:
 		return nil, fmt.Errorf("%w: more than %d jump hosts", sdk.ErrInvalid, maxJumps)
 	}
+
 	r := &route{th: th, transport: t, target: target}
 	conn, at, err := r.dial(ctx)
 	if err != nil {
@@ -80,6 +81,7 @@ func (t *Transport) Dial(ctx context.Context, th sdk.TransportHost, target sdk.T
 		r.close() // after the report, so that the host process can keep waiting connections from repeating a refused login
 		return nil, fmt.Errorf("jump host %s: %w", name(at), err)
 	}
+
 	return &stream{Conn: conn, route: r}, nil
 }
 
@@ -107,6 +109,7 @@ func (r *route) join(ctx context.Context, i int) (int, error) {
 		if err != nil {
 			return i, err
 		}
+
 		l, isNew, err := r.transport.acquire(hop.Login, r.lastLink())
 		if err != nil {
 			return i, err
@@ -114,11 +117,13 @@ func (r *route) join(ctx context.Context, i int) (int, error) {
 		if isNew {
 			return r.establish(ctx, i, l, algorithms)
 		}
+
 		usable, err := l.await(ctx)
 		if usable {
 			r.links = append(r.links, l)
 			return i, r.th.VerifyHostKey(ctx, hop.ID, l.hostKey, address(hop))
 		}
+
 		l.release()
 		switch {
 		case ctx.Err() != nil:
@@ -156,11 +161,13 @@ func (r *route) establish(ctx context.Context, i int, l *link, algorithms []stri
 		r.links = append(r.links, l)
 		return i, l.succeed()
 	}
+
 	r.failed = l
 	refused := l.keyRefused.Load() || sshlogin.Refused(err) != nil || sshlogin.TooManyKeys(err)
 	if ctx.Err() == nil && !refused {
 		l.failure, l.failedAt = err, at
 	}
+
 	return at, err
 }
 

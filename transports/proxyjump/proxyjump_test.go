@@ -68,28 +68,34 @@ func (o *operator) AgentSocket(_ context.Context, hop string) (string, error) {
 	o.mu.Lock()
 	o.asked = append(o.asked, hop)
 	o.mu.Unlock()
+
 	b, err := os.ReadFile(o.hosts[hop].KeyPath())
 	if err != nil {
 		return "", err
 	}
+
 	key, err := ssh.ParseRawPrivateKey(b)
 	if err != nil {
 		return "", err
 	}
+
 	ring := agent.NewKeyring()
 	if err := ring.Add(agent.AddedKey{PrivateKey: key}); err != nil {
 		return "", err
 	}
+
 	dir, err := os.MkdirTemp("/tmp", "fj")
 	if err != nil {
 		return "", err
 	}
 	o.t.Cleanup(func() { os.RemoveAll(dir) })
+
 	l, err := net.Listen("unix", dir+"/a")
 	if err != nil {
 		return "", err
 	}
 	o.t.Cleanup(func() { l.Close() })
+
 	go func() { // this goroutine ends when the listener closes
 		for {
 			c, err := l.Accept()
@@ -99,6 +105,7 @@ func (o *operator) AgentSocket(_ context.Context, hop string) (string, error) {
 			go agent.ServeAgent(ring, c)
 		}
 	}()
+
 	return dir + "/a", nil
 }
 
@@ -155,8 +162,10 @@ func TestPassesConformanceChecks(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer h.Close()
+
 	tr := &Transport{}
 	defer tr.Close()
+
 	env := conformance.TransportEnv{Way: sdk.WayJumps, Hops: h, Target: func(host string, port int) sdk.Target {
 		return sdk.Target{Destination: "x", Hop: sdk.Hop{ID: "target", Host: host, Port: port, User: "nobody"}, Jumps: h.Hops()}
 	}}
@@ -179,6 +188,7 @@ func TestTransportDoesNotLogInToHopWithRefusedKey(t *testing.T) { // R2
 	first, second := server(t, "LogLevel VERBOSE"), server(t, "LogLevel VERBOSE")
 	o, hops := newOperator(t, first, second)
 	o.refuse = "hop1"
+
 	_, _, err := dial(t, o, hops, hops[0])
 	if err == nil || !strings.Contains(err.Error(), name(hops[1])) || !strings.Contains(err.Error(), "host key unknown") {
 		t.Fatalf("dial(o, hops, hops[0]): got %v, want an error that names the hop and its unknown key", err)
@@ -186,6 +196,7 @@ func TestTransportDoesNotLogInToHopWithRefusedKey(t *testing.T) { // R2
 	if strings.Join(o.judged, " ") != "hop0 hop1" || strings.Join(o.asked, " ") != "hop0" {
 		t.Errorf("judged %q, agents for %q", o.judged, o.asked)
 	}
+
 	if log := second.Log(); strings.Contains(log, "publickey") || strings.Contains(log, "userauth") {
 		t.Errorf("the hop received a login attempt: %s", log)
 	}
@@ -196,10 +207,12 @@ func TestErrorNamesHopThatFailed(t *testing.T) {
 	o, hops := newOperator(t, good, closed)
 	stranger := hops[1]
 	stranger.User = "nobody"
+
 	addr, err := port.Reserve()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	nowhere := sdk.Hop{ID: "target", Host: "127.0.0.1", Port: int(netip.MustParseAddrPort(addr).Port()), User: "x"}
 	for what, c := range map[string]struct {
 		jumps  []sdk.Hop
@@ -229,18 +242,22 @@ func TestLostHopIsReportedBeforeStreamEnds(t *testing.T) { // R41
 		t.Fatal(err)
 	}
 	defer conn.Close()
+
 	if _, err := conn.Read(make([]byte, 4)); err != nil {
 		t.Fatal(err)
 	}
+
 	second.Close()
 	if _, err := io.Copy(io.Discard, conn); err != nil && !errors.Is(err, io.EOF) {
 		t.Log(err)
 	}
+
 	select {
 	case <-o.heard:
 	default:
 		t.Fatal("the stream ended before the lost hop was reported")
 	}
+
 	if len(o.lost) != 1 || !strings.HasPrefix(o.lost[0], "hop1: the connection was lost") {
 		t.Errorf(`got o.lost %q, want 1 entry and o.lost[0] starting with "hop1: the connection was lost"`, o.lost)
 	}
@@ -253,16 +270,19 @@ func TestConnectionClosedByTargetIsNotReportedAsLostHop(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	go func() {
 		if c, err := l.Accept(); err == nil {
 			c.Close()
 		}
 	}()
+
 	_, conn, err := dial(t, o, hops, sdk.Hop{ID: "target", Host: "127.0.0.1", Port: l.Addr().(*net.TCPAddr).Port})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
+
 	io.Copy(io.Discard, conn)
 	if len(o.lost) != 0 {
 		t.Errorf("o.lost = %q, want nothing", o.lost)
@@ -275,6 +295,7 @@ func TestSilentHopTimesOut(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	o, hops := newOperator(t, server(t, ""))
 	silent := sdk.Hop{ID: "hop9", Host: "127.0.0.1", Port: l.Addr().(*net.TCPAddr).Port, User: "x", ConnectTimeout: 100 * time.Millisecond}
 	for _, jumps := range [][]sdk.Hop{{silent}, {hops[0], silent}} {

@@ -57,17 +57,21 @@ func (r *route) lost() (sdk.Hop, string, bool) {
 	if r.closed.Load() || len(r.links) == 0 {
 		return sdk.Hop{}, "", false
 	}
+
 	timer := time.NewTimer(settleTime)
 	defer timer.Stop()
+
 	select {
 	case <-r.links[0].ended:
 	case <-timer.C:
 	}
+
 	for i, l := range r.links {
 		if l.hasEnded() {
 			return r.target.Jumps[i], oneLine(l.lossReason()), !r.closed.Load()
 		}
 	}
+
 	return sdk.Hop{}, "", false
 }
 

@@ -44,6 +44,7 @@ func main() {
 	if b.machines < 2*lot || b.machines%lot != 0 {
 		log.Fatal("-machines must be a multiple of 10000, at least 20000")
 	}
+
 	if err := b.run(*keep); err != nil {
 		log.Fatal(err)
 	}
@@ -54,35 +55,43 @@ func (b *bench) run(keep string) (err error) {
 		return err
 	}
 	defer os.RemoveAll(b.dir)
+
 	b.data = filepath.Join(b.dir, "plane")
 	addr, err := port.Reserve()
 	if err != nil {
 		return err
 	}
+
 	var plane wire.Plane
 	out, err := b.command("planed", "init", "--data", b.data, "--url", "https://"+addr, "--owner", "dana", "--json").Output()
 	if err := errors.Join(err, json.Unmarshal(out, &plane)); err != nil {
 		return fmt.Errorf("planed init: %w", err)
 	}
+
 	if err := b.prepareStore(keep); err != nil {
 		return err
 	}
+
 	if b.cold {
 		if err := quietly(exec.Command("dd", "if="+filepath.Join(b.data, datadir.FileStore), "iflag=nocache", "count=0")); err != nil {
 			return err
 		}
 	}
+
 	fmt.Printf("%d machines\n", b.machines)
 	if err := b.serve(addr, plane); err != nil || b.short {
 		return err
 	}
+
 	if err := b.measure("planed check, with the plane stopped", 1, anyLines, "planed", "check", "--data", b.data); err != nil {
 		return err
 	}
+
 	backup := filepath.Join(b.dir, "backup.db")
 	if err := quietly(b.command("planed", "backup", "--data", b.data, backup)); err != nil {
 		return err
 	}
+
 	return b.measure("planed restore", 1, anyLines, "planed", "restore", "--data", b.data, backup, "--accept-lost-deletions")
 }
 
@@ -108,15 +117,18 @@ func (b *bench) serve(addr string, plane wire.Plane) error {
 	if err := server.Start(); err != nil {
 		return err
 	}
+
 	used := b.watchCPU()
 	b.planePID = server.Process.Pid
 	defer server.Wait()
 	defer server.Process.Signal(syscall.SIGTERM)
+
 	for port.Await(context.Background(), addr) != nil {
 		if time.Since(began) > 5*time.Minute {
 			return errors.New("planed does not listen")
 		}
 	}
+
 	report("planed serve, until it listens", time.Since(began), rssAnon(b.planePID), used(1))
 	key := filepath.Join(b.dir, "key")
 	if err := errors.Join(
@@ -127,6 +139,7 @@ func (b *bench) serve(addr string, plane wire.Plane) error {
 	); err != nil {
 		return err
 	}
+
 	peak := watchMemory(server.Process.Pid)
 	err := b.commands()
 	report("planed serve, during all commands", time.Since(began), peak(), "")

@@ -48,6 +48,7 @@ func (b *bench) commands() error {
 			return err
 		}
 	}
+
 	return errors.Join(b.showAtOnce(), b.deletions())
 }
 
@@ -65,6 +66,7 @@ func (b *bench) showAtOnce() error {
 		}
 		times = append(times, time.Since(began))
 	}
+
 	report("fleet show, 50 at once", median(times), 0, used(rounds))
 	return nil
 }
@@ -77,19 +79,23 @@ func (b *bench) deletions() error {
 	if err != nil {
 		return err
 	}
+
 	token, err := plane.Login().Session()
 	if err != nil {
 		return err
 	}
+
 	client, err := planeclient.New(planeclient.Options{URL: plane.URL(), RootsPEM: plane.RootsPEM(), Token: token})
 	if err != nil {
 		return err
 	}
 	defer client.Close()
+
 	for n, by := range []string{"label", "name"} {
 		selector := fmt.Sprint("lot=", n)
 		machines, err := client.NamesAndIDs(ctx, wire.MachineFilter{Selector: selector})
 		args := []string{"delete"}
+
 		var group errgroup.Group
 		for i, m := range machines {
 			if args = append(args, m.Name); i%2 == 0 {
@@ -98,6 +104,7 @@ func (b *bench) deletions() error {
 				})
 			}
 		}
+
 		if by == "label" {
 			args = []string{"delete", "--yes", "-l", selector}
 		}
@@ -108,6 +115,7 @@ func (b *bench) deletions() error {
 			return errors.Join(err, fmt.Errorf("%d links are left", len(links)))
 		}
 	}
+
 	return nil
 }
 
@@ -124,6 +132,7 @@ func (b *bench) measure(title string, rounds, lines int, program string, args ..
 		if err := cmd.Start(); err != nil {
 			return err
 		}
+
 		peak := watchMemory(cmd.Process.Pid)
 		err := cmd.Wait()
 		times, memory = append(times, time.Since(began)), max(memory, peak())
@@ -131,9 +140,11 @@ func (b *bench) measure(title string, rounds, lines int, program string, args ..
 			return fmt.Errorf("%s printed %d lines: %v: %.2000s", title, printed, err, &stderr)
 		}
 	}
+
 	if lines >= b.machines {
 		title += fmt.Sprintf(" (%.0f rows a second)", float64(b.machines)/median(times).Seconds())
 	}
+
 	report(title, median(times), memory, used(rounds))
 	return nil
 }
@@ -166,6 +177,7 @@ func (b *bench) watchCPU() func(rounds int) string {
 		}
 		return float64(ended.Utime.Nano()+ended.Stime.Nano()) / 1e9, plane
 	}
+
 	commandsBefore, planeBefore := seconds()
 	return func(rounds int) string {
 		commands, plane := seconds()

@@ -25,10 +25,12 @@ func fill(path string, n int) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, st.Close()) }()
+
 	ids, numbers := make([]string, n), rand.Perm(n)
 	for i := range ids {
 		ids[i] = wire.NewMachineID()
 	}
+
 	slices.Sort(ids)
 	for first := 0; first < n && err == nil; first += lot {
 		var rows []*machine.Row
@@ -40,6 +42,7 @@ func fill(path string, n int) (err error) {
 		}
 		err = st.Import(context.Background(), rows, events)
 	}
+
 	return err
 }
 
@@ -50,6 +53,7 @@ func newMachine(id string, i, n int) (*machine.Row, []audit.Event) {
 	key, at := secret.New("fm_").Digest(), time.Now().Add(-time.Hour)
 	r, events := machine.New(id, machine.Admission{By: machine.By{Actor: "person:dana", Person: "dana"}, Credential: key,
 		Name: nameOf(i), Labels: map[string]string{"env": "prod", "rack": fmt.Sprint(i % (n / 100)), "lot": fmt.Sprint(i % (n / lot))}}, at)
+
 	body := &wire.CheckBody{
 		Boot:           "7d9f2c1e-5b0a-4e0f-9f7e-0d1c2b3a4f5e",
 		Version:        "1.0.0",
@@ -63,14 +67,17 @@ func newMachine(id string, i, n int) (*machine.Row, []audit.Event) {
 		Signers:        []string{"SHA256:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU"},
 		Capacity:       &wire.Capacity{CPUs: 8, Load: float64(i%16) / 2, MemoryBytes: 4 << 30, DiskBytes: 64 << 30},
 	}
+
 	if i%1000 == 999 {
 		body.Readiness.Blockers = []wire.Blocker{{Code: "disk_floor", Detail: "1 % of the disk is free", Remedy: "remove files"}}
 	}
+
 	heard := r.RecordCheck(machine.CheckIn{
 		Presented: machine.Bearer(key),
 		Mark:      wire.CheckHeader{Instance: "bench", Seq: 1},
 		Digest:    machine.DigestBody(nil),
 		At:        at,
 	}, body)
+
 	return r, append(events, heard.Events...)
 }

@@ -29,9 +29,11 @@ func small(t *testing.T, planed string, s scenario, flags ...string) (r report) 
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := pgtest.Bin(); err != nil && (o.replicas > 0 || s.name == slowDatabase) {
 		t.Skip(err)
 	}
+
 	o.scenarios = []scenario{s}
 	result := playAll(t.Context(), o, t.Output())
 	read := func(suffix string) []byte {
@@ -41,6 +43,7 @@ func small(t *testing.T, planed string, s scenario, flags ...string) (r report) 
 		}
 		return b
 	}
+
 	var plot struct {
 		Curves []struct{} `xml:"polyline"`
 	}
@@ -50,6 +53,7 @@ func small(t *testing.T, planed string, s scenario, flags ...string) (r report) 
 	if len(plot.Curves) < len(panels) || string(read(".txt")) != r.text() || errors.Is(result, errWrong) != (r.Wrong != wrong{}) {
 		t.Errorf("the reports disagree: %d curves, result %v, text %s", len(plot.Curves), result, read(".txt"))
 	}
+
 	return r
 }
 
@@ -58,14 +62,17 @@ func TestScenarios(t *testing.T) { // R9, R19
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var wg sync.WaitGroup // the scenarios mostly wait, so all of them run at once
 	defer wg.Wait()
+
 	sound := func(name string, s scenario, flags ...string) {
 		t.Run(name, func(t *testing.T) {
 			r := small(t, planed, s, flags...)
 			if w := r.Wrong; w.Clones+w.Doubled+w.Unfinished > 0 || r.MutualTLS != 3 || r.Orders == 0 {
 				t.Errorf("%+v, %d machines use mutual TLS, %d orders", w, r.MutualTLS, r.Orders)
 			}
+
 			answered, unanswered, commands := 0, 0, 0
 			for _, x := range r.Samples {
 				if x.AtS > r.EventEndS {
@@ -73,6 +80,7 @@ func TestScenarios(t *testing.T) { // R9, R19
 				}
 				unanswered, commands = unanswered+x.Unanswered, commands+x.Commands
 			}
+
 			if answered == 0 || commands == 0 || s.name == "outage" && unanswered == 0 {
 				t.Errorf("%d checks were answered after the event, %d got no answer, and %d commands succeeded", answered, unanswered, commands)
 			}
@@ -81,9 +89,11 @@ func TestScenarios(t *testing.T) { // R9, R19
 			}
 		})
 	}
+
 	for _, s := range scenarios {
 		wg.Go(func() { sound(s.name, s) })
 	}
+
 	wg.Go(func() { sound("replicas", scenarios[1], "-replicas", "3") })
 	// This run disables mutual TLS. With mutual TLS, the plane can refuse a check if it restarts during a rotation.
 	// See "Wrong states" in the comment of the package.
@@ -94,6 +104,7 @@ func TestScenarios(t *testing.T) { // R9, R19
 			}
 		})
 	})
+
 	t.Run("absent machines are reported", func(t *testing.T) {
 		if r := small(t, planed, scenario{name: "silence", event: silence}); r.Wrong.Absent == 0 {
 			t.Errorf("Wrong = %+v, want Wrong.Absent other than 0", r.Wrong)

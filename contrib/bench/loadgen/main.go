@@ -34,8 +34,10 @@ func main() {
 		fmt.Fprintln(os.Stderr, "loadgen:", err)
 		os.Exit(2)
 	}
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+
 	if err := playAll(ctx, o, os.Stdout); err != nil {
 		fmt.Fprintln(os.Stderr, "loadgen:", err)
 		os.Exit(1)
@@ -58,6 +60,7 @@ func parse(args []string, help io.Writer) (o options, err error) {
 	f.DurationVar(&o.delay, "delay", 200*time.Millisecond, "delay of each answer of the slow database")
 	f.IntVar(&o.logins, "logins", 2000, "number of logins in the herd")
 	f.BoolVar(&o.shared, "shared", false, "let the machines without mutual TLS share 256 connections, which saves the handshakes")
+
 	f.Usage = func() {
 		fmt.Fprint(help, "Usage: loadgen [FLAGS] [SCENARIO…]\n\nScenarios (default: all):\n")
 		for _, s := range scenarios {
@@ -66,9 +69,11 @@ func parse(args []string, help io.Writer) (o options, err error) {
 		fmt.Fprint(help, "\nFlags:\n")
 		f.PrintDefaults()
 	}
+
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
+
 	switch {
 	case o.machines < 1 || o.logins < 1:
 		return o, errors.New("-machines and -logins must be at least 1")
@@ -81,6 +86,7 @@ func parse(args []string, help io.Writer) (o options, err error) {
 	case min(o.rate, o.replicas) < 0 || min(o.outage, o.delay) < 0:
 		return o, errors.New("-rate, -replicas, -outage and -delay must not be negative")
 	}
+
 	for _, name := range f.Args() {
 		i := slices.IndexFunc(scenarios, func(s scenario) bool { return s.name == name })
 		if i < 0 {
@@ -88,9 +94,11 @@ func parse(args []string, help io.Writer) (o options, err error) {
 		}
 		o.scenarios = append(o.scenarios, scenarios[i])
 	}
+
 	if f.NArg() == 0 {
 		o.scenarios = scenarios
 	}
+
 	return o, nil
 }
 
@@ -101,16 +109,19 @@ func playAll(ctx context.Context, o options, out io.Writer) error {
 	if err := os.MkdirAll(o.out, 0o755); err != nil {
 		return err
 	}
+
 	dir, err := os.MkdirTemp("", "loadgen-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
+
 	if o.planed == "" {
 		if o.planed, err = swarm.Build(ctx, dir, "planed"); err != nil {
 			return err
 		}
 	}
+
 	var failed []error
 	for _, s := range o.scenarios {
 		fmt.Fprintf(out, "== %s: %s\n", s.name, s.summary)
@@ -125,9 +136,11 @@ func playAll(ctx context.Context, o options, out io.Writer) error {
 		if err != nil {
 			failed = append(failed, fmt.Errorf("%s: %w", s.name, err))
 		}
+
 		if ctx.Err() != nil {
 			break
 		}
 	}
+
 	return errors.Join(failed...)
 }

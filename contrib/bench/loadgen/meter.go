@@ -60,6 +60,7 @@ type meter struct {
 func (m *meter) checked(took time.Duration, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	var refusal *agent.Refusal
 	switch {
 	case err == nil:
@@ -119,5 +120,6 @@ func (r *run) record(ctx context.Context, began time.Time) (all []sample) {
 		}
 		all, last, plane, database = append(all, s), now, p, d
 	}
+
 	return all
 }

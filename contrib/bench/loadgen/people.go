@@ -124,10 +124,12 @@ func (r *run) herd(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("cannot register a key: %w", err)
 	}
+
 	each(ctx, r.logins, 500, func(i int) error {
 		r.command(ctx, func(c *planeclient.Client) error { return login(ctx, c, keys[i%len(keys)], secret.Text{}) })
 		return nil // the report counts the failures
 	})
+
 	// Logging in must still work after the burst.
 	return swarm.Retry(ctx, func() error { return login(ctx, r.client, keys[0], secret.Text{}) })
 }

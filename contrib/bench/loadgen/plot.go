@@ -53,6 +53,7 @@ func (r *report) plot() string {
 	b.WriteString(`<rect width="100%" height="100%" fill="white"/>` + "\n")
 	text(left, 26, `font-size="16"`, r.title())
 	text(left+width/2, 880, `text-anchor="middle"`, "seconds; the event is shaded")
+
 	for i, p := range panels {
 		top, most := 70+float64(i)*pitch, 0.0
 		for _, c := range p.curves {
@@ -60,6 +61,7 @@ func (r *report) plot() string {
 				most = max(most, c.value(s))
 			}
 		}
+
 		step := roundUp(most / 4)
 		lines := max(1, math.Ceil(most/step))
 		y := func(v float64) float64 { return top + height*(1-v/(lines*step)) }
@@ -69,9 +71,11 @@ func (r *report) plot() string {
 			fmt.Fprintf(&b, `<path d="M%g %.1fh%g" stroke="#ddd"/>`+"\n", left, y(n*step), width)
 			text(left-6, y(n*step)+4, `text-anchor="end"`, fmt.Sprintf("%.7g", n*step))
 		}
+
 		for at := 0.0; at <= end; at += roundUp(end / 12) {
 			text(x(at), top+height+16, `text-anchor="middle"`, fmt.Sprintf("%.7g", at))
 		}
+
 		for j, c := range p.curves {
 			if c.name == database && r.Replicas == 0 {
 				continue
@@ -84,6 +88,7 @@ func (r *report) plot() string {
 			b.WriteString("\"/>\n")
 		}
 	}
+
 	return b.String() + "</svg>\n"
 }
 

@@ -49,9 +49,11 @@ func (r *report) summarize() {
 			later = append(later, s.rate())
 		}
 	}
+
 	if len(later) > 0 {
 		r.LaterLowRate, r.LaterHighRate = slices.Min(later), slices.Max(later)
 	}
+
 	for _, s := range r.Samples {
 		w := &r.Wrong
 		w.Absent, w.Clones, w.Refused = max(w.Absent, s.Wrong.Absent), max(w.Clones, s.Wrong.Clones), w.Refused+s.Wrong.Refused
@@ -81,6 +83,7 @@ func (r *report) text() string {
 		t.PlaneCores += s.PlaneCores * s.LengthS / last.AtS
 		t.DatabaseCores += s.DatabaseCores * s.LengthS / last.AtS
 	}
+
 	var b strings.Builder
 	line := func(name, format string, args ...any) {
 		fmt.Fprintf(&b, "  %-14s%s\n", name, fmt.Sprintf(format, args...))
@@ -93,6 +96,7 @@ func (r *report) text() string {
 		line("later rate", "%+.1f %% to %+.1f %% of steady, from one interval after the event",
 			100*(r.LaterLowRate/r.SteadyRate-1), 100*(r.LaterHighRate/r.SteadyRate-1))
 	}
+
 	line("latency", "p50 %.1f ms, p99 %.1f ms in the worst sample", t.P50Ms, t.P99Ms)
 	line("people", "%d commands succeeded (%d orders), %d failed; p99 %.1f ms in the worst sample", t.Commands, r.Orders, t.FailedCommands, t.CommandP99Ms)
 	line("planed", "%.2f cores on average, at most %d MiB", t.PlaneCores, t.PlaneBytes>>20)
@@ -107,11 +111,13 @@ func (r *report) text() string {
 		}
 		line("all tables", "from %d KiB to %d KiB", before>>10, after>>10)
 	}
+
 	w := r.Wrong
 	line("wrong states", "%d absent, %d clones, %d refused, %d doubled, %d unfinished", w.Absent, w.Clones, w.Refused, w.Doubled, w.Unfinished)
 	if t.Refusal != "" {
 		line("first refusal", "%s", t.Refusal)
 	}
+
 	return b.String()
 }
 

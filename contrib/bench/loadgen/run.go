@@ -27,6 +27,7 @@ type run struct {
 func play(ctx context.Context, o options, s scenario, progress io.Writer) (_ *report, err error) {
 	r := &run{options: o, site: &site{}}
 	defer r.site.close()
+
 	if s.name == slowDatabase {
 		r.replicas = max(1, r.replicas)
 	}
@@ -37,6 +38,7 @@ func play(ctx context.Context, o options, s scenario, progress io.Writer) (_ *re
 		return nil, err
 	}
 	defer r.client.Close()
+
 	var first wire.Machine
 	err = swarm.Retry(ctx, func() (err error) {
 		first, err = r.client.Machine(ctx, r.id(0))
@@ -45,37 +47,45 @@ func play(ctx context.Context, o options, s scenario, progress io.Writer) (_ *re
 	if err != nil {
 		return nil, err
 	}
+
 	r.interval = time.Duration(first.IntervalS * float64(time.Second))
 	fmt.Fprintf(progress, "starting %d machines within %s\n", r.machines, r.interval)
 	if err := r.rotate(ctx, int(math.Ceil(r.mtls*float64(r.machines))), wire.KindMTLS); err != nil {
 		return nil, err
 	}
+
 	if r.swarm, err = swarm.Start(r.site.plane, swarm.Options{Connections: 256, Over: r.interval, Checked: r.meter.checked}); err != nil {
 		return nil, err
 	}
 	defer r.swarm.Stop()
+
 	pause(ctx, r.interval)
 	rep := &report{Scenario: s.name, Machines: r.machines, Replicas: r.replicas, Shared: r.shared, IntervalS: r.interval.Seconds()}
 	if err := r.settle(ctx, rep); err != nil {
 		return nil, err
 	}
+
 	if n := rep.Wrong.Unfinished; n > 0 {
 		return nil, fmt.Errorf("%d machines did not finish their first rotation; try fewer -machines or a lower -rate", n)
 	}
+
 	for i := 0; i < len(tasks) && r.work > 0; i++ { // later failures are only counted, so first verify that each task works
 		if err := swarm.Retry(ctx, func() error { return r.give(ctx, tasks[i]) }); err != nil {
 			return nil, fmt.Errorf("the plane refuses the task %q: %w", tasks[i], err)
 		}
 	}
+
 	// The machines switch from shared to separate connections only now. On separate connections, the initial
 	// rotations would have tripled the number of handshakes.
 	if !r.shared {
 		r.swarm.Separate()
 	}
+
 	fmt.Fprintf(progress, "measuring for %s, plus the event\n", time.Duration(1+r.intervals)*r.interval)
 	if err := r.measure(ctx, s, rep); err != nil {
 		return nil, err
 	}
+
 	rep.summarize()
 	err = r.settle(ctx, rep)
 	rep.Orders, rep.Wrong.Doubled = len(r.orders), int(r.swarm.Doubled.Load())
@@ -87,8 +97,10 @@ func (r *run) id(i int) string { return r.site.plane.Credentials()[i].Machine }
 func (r *run) measure(ctx context.Context, s scenario, rep *report) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
+
 	began := time.Now()
 	wg.Go(func() { rep.Samples = r.record(ctx, began) })
 	wg.Go(func() { r.watch(ctx) })
@@ -96,14 +108,17 @@ func (r *run) measure(ctx context.Context, s scenario, rep *report) error {
 	if err := pause(ctx, r.interval); err != nil {
 		return err
 	}
+
 	rep.EventS = time.Since(began).Seconds()
 	if err := s.event(r, ctx); err != nil {
 		return err
 	}
+
 	rep.EventEndS = time.Since(began).Seconds()
 	if err := pause(ctx, time.Duration(r.intervals)*r.interval); err != nil {
 		return err
 	}
+
 	// The plane must answer at the end. Otherwise, the report could show no wrong machine states just because the
 	// plane was unreachable.
 	return swarm.Retry(ctx, func() error { return r.look(ctx) })
@@ -124,6 +139,7 @@ func (r *run) settle(ctx context.Context, rep *report) error {
 			}
 			return nil
 		})
+
 		for i, o := range r.orders {
 			if o.State != wire.OrderDone {
 				latest, _ := r.client.Order(ctx, o.Machine, o.ID) // if the plane has lost the order, it counts as unfinished

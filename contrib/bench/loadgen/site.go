@@ -33,22 +33,26 @@ func (s *site) open(ctx context.Context, o options, slow bool) (err error) {
 	if s.dir, err = os.MkdirTemp("", "loadgen-"); err != nil {
 		return err
 	}
+
 	flags := []string{"--check-interval", o.interval.String(), "--check-rate", strconv.Itoa(o.rate)}
 	if o.interval < machine.Floor {
 		flags = append(flags, "--test-floor", (o.interval / 3).Truncate(time.Millisecond).String())
 	}
+
 	if s.plane, err = swarm.Prepare(ctx, o.planed, filepath.Join(s.dir, "data"), o.machines, flags...); err != nil {
 		return err
 	}
 	if err := s.plane.Invite(ctx, min(o.logins, 100)); err != nil {
 		return err
 	}
+
 	s.replicas = []*swarm.Plane{s.plane}
 	if o.replicas > 0 {
 		if err := s.usePostgres(ctx, o, slow); err != nil {
 			return err
 		}
 	}
+
 	return s.start(ctx)
 }
 
@@ -57,10 +61,12 @@ func (s *site) usePostgres(ctx context.Context, o options, slow bool) error {
 	if err != nil {
 		return err
 	}
+
 	s.closers = append(s.closers, func() { server.Close() })
 	if s.db, err = server.CreateDatabase(); err != nil {
 		return err
 	}
+
 	dsn := s.db.DSN()
 	if slow {
 		if s.proxy, err = pgtest.StartProxy(server.Addr); err != nil {
@@ -68,10 +74,12 @@ func (s *site) usePostgres(ctx context.Context, o options, slow bool) error {
 		}
 		s.closers, dsn = append(s.closers, s.proxy.Close), s.db.DSN(s.proxy.Addr)
 	}
+
 	file, err := swarm.Migrate(ctx, o.planed, s.plane.Dir, dsn)
 	if err != nil || o.replicas == 1 {
 		return err
 	}
+
 	return s.balance(ctx, o.replicas, file)
 }
 
@@ -84,6 +92,7 @@ func (s *site) balance(ctx context.Context, n int, dsnFile string) error {
 	if err := s.start(ctx); err != nil { // the first start stores the plane's keys in the database for the replicas
 		return err
 	}
+
 	s.kill()
 	s.replicas = nil
 	targets := map[string][]string{}
@@ -96,6 +105,7 @@ func (s *site) balance(ctx context.Context, n int, dsnFile string) error {
 		targets[s.plane.Addr] = append(targets[s.plane.Addr], r.Addr)
 		targets[s.plane.MTLSAddr] = append(targets[s.plane.MTLSAddr], r.MTLSAddr)
 	}
+
 	for addr, to := range targets {
 		b, err := pgtest.StartBalancer(addr, to...)
 		if err != nil {
@@ -103,6 +113,7 @@ func (s *site) balance(ctx context.Context, n int, dsnFile string) error {
 		}
 		s.closers = append(s.closers, b.Close)
 	}
+
 	return nil
 }
 
@@ -151,14 +162,17 @@ func (s *site) tables() map[string]int64 {
 	if s.db.Server == nil {
 		return nil
 	}
+
 	rows, err := s.db.SQL("SELECT relname, pg_total_relation_size(relid) FROM pg_stat_user_tables")
 	if err != nil {
 		return nil
 	}
+
 	sizes := map[string]int64{}
 	for row := range strings.FieldsSeq(rows) {
 		name, size, _ := strings.Cut(row, "|")
 		sizes[name], _ = strconv.ParseInt(size, 10, 64)
 	}
+
 	return sizes
 }

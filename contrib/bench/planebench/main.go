@@ -102,13 +102,16 @@ func main() {
 		serveNoop(*noop, flag.Arg(0), flag.Arg(1))
 		return
 	}
+
 	if min(o.machines, o.conns, o.rounds) < 1 || o.rate != 0 && !o.postgres {
 		log.Fatal("-machines, -connections and -rounds must be at least 1, and -rate needs -postgres")
 	}
+
 	r, err := bench(o)
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	enc := json.NewEncoder(os.Stdout)
 	enc.SetIndent("", "  ")
 	enc.Encode(r)
@@ -221,26 +224,32 @@ func startPlane(planed, dir string, machines int, orders bool, db *pgtest.Databa
 	if err != nil {
 		return nil, err
 	}
+
 	t := &target{addr: addr, dir: dir, db: db, roots: x509.NewCertPool()}
 	if out, err := exec.Command(planed, "init", "--data", dir, "--url", "https://"+addr).CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("planed init: %s", out)
 	}
+
 	pem, err := os.ReadFile(filepath.Join(dir, datadir.FileRootCert))
 	if err != nil {
 		return nil, err
 	}
+
 	t.roots.AppendCertsFromPEM(pem)
 	if t.creds, err = admit(filepath.Join(dir, datadir.FileStore), machines, orders); err != nil {
 		return nil, err
 	}
+
 	serve := func() error {
 		t.cmd = exec.Command(planed, "serve", "--data", dir, "--listen", addr)
 		t.cmd.Stderr = os.Stderr
 		return t.start()
 	}
+
 	if err := serve(); err != nil || db == nil {
 		return t, err
 	}
+
 	// The first check of each machine rewrites the machine's row. Send these first checks before migrating to
 	// PostgreSQL, because bbolt handles them faster.
 	err = t.each(256)
@@ -251,6 +260,7 @@ func startPlane(planed, dir string, machines int, orders bool, db *pgtest.Databa
 	if err != nil {
 		return nil, err
 	}
+
 	return t, serve()
 }
 
@@ -259,22 +269,27 @@ func startNoop(dir, plane string) (*target, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
+
 	p, err := datadir.Load(plane)
 	if err != nil {
 		return nil, err
 	}
+
 	authority, err := datadir.Authority(plane, p)
 	if err != nil {
 		return nil, err
 	}
+
 	cert, key, err := writeLeaf(dir, authority)
 	if err != nil {
 		return nil, err
 	}
+
 	t := &target{addr: addr, roots: x509.NewCertPool()}
 	t.roots.AddCert(authority.Root)
 	t.cmd = exec.Command(self, "-noop", addr, cert, key)
@@ -326,14 +341,17 @@ func (c *conn) check(t *target, cred credential) (status int, err error) {
 	b = strconv.AppendInt(b, int64(len(body)), 10)
 	b = append(b, "\r\n\r\n"...)
 	b = append(b, body...)
+
 	c.b = b
 	if _, err := c.c.Write(b); err != nil {
 		return 0, err
 	}
+
 	line, err := c.r.ReadSlice('\n')
 	if err != nil {
 		return 0, err
 	}
+
 	status, _ = strconv.Atoi(string(line[9:12]))
 	length := 0
 	for {
@@ -347,10 +365,12 @@ func (c *conn) check(t *target, cred credential) (status int, err error) {
 			length, _ = strconv.Atoi(strings.TrimSpace(v))
 		}
 	}
+
 	answer, _ := c.r.Peek(length)
 	if _, rest, _ := bytes.Cut(answer, []byte(`"mark":"`)); len(rest) > 16 {
 		cred.mark.Store(string(rest[:16]))
 	}
+
 	_, err = c.r.Discard(length)
 	return status, err
 }
@@ -374,6 +394,7 @@ func (t *target) checks(conns int, creds []credential, d time.Duration) error {
 	if len(creds) == 0 {
 		creds = []credential{{wire.NewMachineID(), secret.New("fm_"), new(atomic.Value)}}
 	}
+
 	end := time.Now().Add(d)
 	var next atomic.Int64
 	return t.parallel(conns, func(c *conn) error {
@@ -393,6 +414,7 @@ func (t *target) parallel(n int, f func(*conn) error) error {
 	for i := range n {
 		wg.Go(func() { conns[i], errs[i] = t.dial() })
 	}
+
 	wg.Wait()
 	failed := errors.Join(errs...) != nil
 	for i, c := range conns {
@@ -406,6 +428,7 @@ func (t *target) parallel(n int, f func(*conn) error) error {
 			}
 		})
 	}
+
 	wg.Wait()
 	return errors.Join(errs...)
 }

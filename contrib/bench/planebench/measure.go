@@ -50,6 +50,7 @@ func compare(base, check *target, l load, rounds int) (*comparison, error) {
 		}
 		all[i] = comparison{b, c, c.Micros / b.Micros}
 	}
+
 	var medians comparison
 	for i, figure := range medians.figures() {
 		var values []float64
@@ -59,6 +60,7 @@ func compare(base, check *target, l load, rounds int) (*comparison, error) {
 		slices.Sort(values)
 		*figure = values[rounds/2]
 	}
+
 	return &medians, nil
 }
 
@@ -76,10 +78,12 @@ func measure(t *target, l load) (side, error) {
 	var sent atomic.Int64
 	var mu sync.Mutex
 	var all []time.Duration
+
 	err := t.parallel(l.conns, func(c *conn) error {
 		err := t.next(c, false)
 		ready.Done()
 		ready.Wait()
+
 		var took []time.Duration
 		for began := start(); err == nil; {
 			due := time.Now()
@@ -93,15 +97,19 @@ func measure(t *target, l load) (side, error) {
 			err = t.next(c, l.fresh)
 			took = append(took, time.Since(due))
 		}
+
 		mu.Lock()
 		defer mu.Unlock()
+
 		all = append(all, took...)
 		return err
 	})
+
 	length, n := time.Since(start()), float64(len(all))
 	if err == nil && n == 0 {
 		err = errors.New("no request was answered")
 	}
+
 	return side{float64((t.cpu() - before).Microseconds()) / n, n / length.Seconds(), swarm.Percentile(all, 99)}, err
 }
 
@@ -144,31 +152,38 @@ func comparePostgres(o options, dir string, bolt *target) (*onPostgres, error) {
 		return nil, err
 	}
 	defer server.Close()
+
 	db, err := server.CreateDatabase()
 	if err != nil {
 		return nil, err
 	}
+
 	t, err := startPlane(o.planed, dir, o.machines, o.orders, &db)
 	if err != nil {
 		return nil, err
 	}
 	defer t.stop()
+
 	if err := t.each(o.conns); err != nil {
 		return nil, err
 	}
+
 	// Finish the work that the migration has left, so that it is not charged to the checks.
 	if _, err := db.SQL("VACUUM ANALYZE"); err != nil {
 		return nil, err
 	}
+
 	before, err := rowsWritten(db)
 	if err != nil {
 		return nil, err
 	}
+
 	cpu, done, boltCPU, boltDone := t.cpu(), t.done.Load(), bolt.cpu(), bolt.done.Load()
 	c, err := compare(bolt, t, o.load, o.rounds)
 	if err != nil {
 		return nil, err
 	}
+
 	after, err := rowsWritten(db)
 	checks, boltChecks := float64(t.done.Load()-done), float64(bolt.done.Load()-boltDone)
 	return &onPostgres{c, float64(t.cpu()-cpu) / checks / (float64(bolt.cpu()-boltCPU) / boltChecks), (after - before) / checks}, err

@@ -20,10 +20,12 @@ func admit(path string, n int, orders bool) ([]credential, error) {
 	if n == 0 {
 		return nil, nil
 	}
+
 	st, err := bolt.Open(path, bolt.Options{Offline: true})
 	if err != nil {
 		return nil, err
 	}
+
 	var wg sync.WaitGroup
 	var next atomic.Int64
 	errs := make(chan error, 256)
@@ -43,16 +45,19 @@ func admit(path string, n int, orders bool) ([]credential, error) {
 					errs <- err
 					return
 				}
+
 				creds[i] = credential{a.Row.ID, s, new(atomic.Value)}
 			}
 		})
 	}
+
 	wg.Wait()
 	select {
 	case err := <-errs:
 		return nil, err
 	default:
 	}
+
 	return creds, st.Close()
 }
 

@@ -54,6 +54,7 @@ func main() {
 		fmt.Fprintln(os.Stderr, "usage: reach [-machines N] [-parallel N] [-rounds N] [-behind N] [-tree DIR] BIN [PART]")
 		os.Exit(2)
 	}
+
 	if err := run(context.Background(), flag.Arg(0), flag.Arg(1), size, recopiedTree(*tree)); err != nil {
 		fmt.Fprintln(os.Stderr, "reach:", err)
 		os.Exit(1)
@@ -68,10 +69,12 @@ func run(ctx context.Context, bin, part string, size manySize, tree recopiedTree
 	if err := lab.Available(); err != nil {
 		return fmt.Errorf("the lab cannot run: %w", err)
 	}
+
 	bin, err := filepath.Abs(bin)
 	if err != nil {
 		return err
 	}
+
 	for _, p := range []struct {
 		name string
 		do   func(context.Context, *bench) error
@@ -86,6 +89,7 @@ func run(ctx context.Context, bin, part string, size manySize, tree recopiedTree
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -97,11 +101,13 @@ func with(ctx context.Context, bin string, part func(context.Context, *bench) er
 		return err
 	}
 	defer func() { err = errors.Join(err, l.Close()) }()
+
 	dir, err := os.MkdirTemp("/tmp", "frb")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
+
 	b := &bench{lab: l, dir: dir, bin: bin, pace: []string{"--test-floor", "500ms", "--check-interval", "2s"}}
 	defer b.stop()
 	return part(ctx, b)
@@ -135,9 +141,11 @@ func turnsApart(rounds int, before func() error, lines ...line) error {
 			times[i] = append(times[i], time.Since(begin))
 		}
 	}
+
 	for i, l := range lines {
 		spread(l.name, times[i])
 	}
+
 	return nil
 }
 
@@ -195,21 +203,26 @@ func (b *bench) plane(ctx context.Context) error {
 	if err := os.Mkdir(b.dir+"/home", 0o700); err != nil {
 		return err
 	}
+
 	url := "https://" + l.PlaneAddr() + ":8443"
 	out, err := b.cmd("planed", "init", "--data", b.dir+"/plane", "--url", url, "--owner", "dana", "--json").Output()
 	if err != nil {
 		return fmt.Errorf("planed init: %w", err)
 	}
+
 	var made wire.Plane
 	if err := json.Unmarshal(out, &made); err != nil {
 		return err
 	}
+
 	b.planed = b.cmd("planed", append([]string{"serve", "--data", b.dir + "/plane", "--listen", l.PlaneAddr() + ":8443"}, b.pace...)...)
 	if err := b.planed.Start(); err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
+
 	return lab.Poll(ctx, func() error {
 		return b.do("fleet", "login", url, "--ca-pin", made.CAPin, "--invite-file", made.InviteFile, "--key", l.KeyPath())
 	})

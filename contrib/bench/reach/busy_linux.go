@@ -15,8 +15,10 @@ func quietAndBusy(ctx context.Context, measure func() error) error {
 	if err := measure(); err != nil {
 		return err
 	}
+
 	fmt.Printf("-- with %d busy processes\n", busyProcesses)
 	defer fmt.Println("--")
+
 	for range busyProcesses {
 		c := exec.CommandContext(ctx, "sh", "-c", "while :; do :; done")
 		c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -28,5 +30,6 @@ func quietAndBusy(ctx context.Context, measure func() error) error {
 			c.Wait()
 		}()
 	}
+
 	return measure()
 }

@@ -40,21 +40,25 @@ func withCopier(ctx context.Context, b *bench, measure func(copier, *wan.Proxy) 
 	if err != nil {
 		return err
 	}
+
 	far, err := wan.Listen(ctx, "127.0.0.1:0", net.JoinHostPort(h.Addr(), "22"), wan.Profile{})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, far.Close()) }()
+
 	_, port, err := net.SplitHostPort(far.Addr())
 	if err != nil {
 		return err
 	}
+
 	_, key, _ := strings.Cut(strings.TrimSpace(strings.Split(h.KnownHosts(), "\n")[0]), " ")
 	file, err := b.config(fmt.Sprintf("Host box\n  User dana\n  HostName 127.0.0.1\n  Port %s\n  HostKeyAlias box\n  ControlPath %s/cm-%%n\n",
 		port, b.dir), "box "+key+"\n")
 	if err != nil {
 		return err
 	}
+
 	if err := b.plane(ctx); err != nil {
 		return err
 	}
@@ -65,6 +69,7 @@ func withCopier(ctx context.Context, b *bench, measure func(copier, *wan.Proxy) 
 		return err
 	}
 	defer b.do("fleet", "mux", "stop")
+
 	if err := b.cmd("ssh", "-F", file, "-fNM", "box").Run(); err != nil {
 		return fmt.Errorf("ssh -M: %w", err)
 	}
@@ -76,6 +81,7 @@ func timeCopies(c copier, far *wan.Proxy) error {
 	if err := c.make(); err != nil {
 		return err
 	}
+
 	for _, d := range []struct {
 		rtt time.Duration
 		do  []func(rtt time.Duration) error
@@ -91,6 +97,7 @@ func timeCopies(c copier, far *wan.Proxy) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -111,6 +118,7 @@ func (c copier) large(rtt time.Duration) error {
 	if rtt > 0 {
 		rounds = 1 // one round is enough, because each copy takes minutes and the delay makes the times stable
 	}
+
 	// fleet cp flushes its copy, and scp does not. Each line therefore ends when the copy is on the disk.
 	flushThere, flushHere := " && ssh -F "+c.file+" box sync new", " && sync "+back
 	return turnsApart(rounds, c.clean,
@@ -130,12 +138,14 @@ func (c copier) small(name string, n int, rtt time.Duration) error {
 		copies++
 		return c.do("ssh", "-F", c.file, "box", "sync")
 	}
+
 	shell := func(name, script string) line {
 		return line{name, func() error { return c.do("sh", "-c", fmt.Sprintf("N=%d; %s", copies, script)) }}
 	}
 	if err := c.clean(); err != nil {
 		return err
 	}
+
 	time.Sleep(10 * time.Second)
 	err := turnsApart(3, next,
 		shell(fmt.Sprintf("scp -r of %d files to the host%s", n, at), fmt.Sprintf("scp -rqF %s %s box:new$N", c.file, dir)),
@@ -146,6 +156,7 @@ func (c copier) small(name string, n int, rtt time.Duration) error {
 		shell(fmt.Sprintf("ssh tar | tar of %d files from the host%s", n, at),
 			fmt.Sprintf("mkdir %s$N && ssh -F %s box 'tar -C %s -cf - .' | tar -C %s$N -xf -", back, c.file, name, back)),
 		shell(fmt.Sprintf("fleet cp -r of %d files from the host%s", n, at), fmt.Sprintf("fleet cp -r box:%s %s$N", name, back)))
+
 	return errors.Join(err, c.clean())
 }
 
@@ -154,6 +165,7 @@ func (b *bench) make() error {
 	if err := b.do("sh", "-c", fmt.Sprintf("head -c %d /dev/urandom > %s/large", copied, b.dir)); err != nil {
 		return err
 	}
+
 	content := make([]byte, smallSize)
 	for name, n := range map[string]int{"many": smallFiles, "few": smallAway} {
 		for i := range n {
@@ -169,10 +181,12 @@ func (b *bench) make() error {
 			}
 		}
 	}
+
 	for _, name := range []string{"large", "many", "few"} {
 		if err := b.do("fleet", "cp", "-r", b.dir+"/"+name, "box:"); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }

@@ -17,6 +17,7 @@ func copyBytes(ctx context.Context, b *bench) error {
 		if err := c.shell(prepare); err != nil {
 			return err
 		}
+
 		for _, row := range []struct{ name, before, fleet, rsync string }{
 			{"a log from the host", "true", "fleet cp box:log log1", "rsync -az box:log log2"},
 			{"a source tree to the host", "true", "fleet cp -r tree/. box:tree1", "rsync -az tree/ box:tree2"},
@@ -31,6 +32,7 @@ func copyBytes(ctx context.Context, b *bench) error {
 			}
 			fmt.Printf("%s: fleet cp %d bytes, rsync -z %d bytes\n", row.name, after[1]-after[0], after[2]-after[1])
 		}
+
 		return nil
 	})
 }

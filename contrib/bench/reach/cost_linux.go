@@ -51,6 +51,7 @@ func footprintOf(pid int) footprint {
 	_, pss, _ := strings.Cut(string(memory), "\nPss:")
 	var kib float64
 	fmt.Sscan(pss, &kib)
+
 	sum := footprint{1, len(open), kib * 1024 / 1e6}
 	lists, _ := filepath.Glob(dir + "/task/*/children")
 	for _, list := range lists {
@@ -63,5 +64,6 @@ func footprintOf(pid int) footprint {
 			sum.megabytes += more.megabytes
 		}
 	}
+
 	return sum
 }

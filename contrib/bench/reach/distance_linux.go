@@ -40,11 +40,13 @@ func onFarBox(ctx context.Context, b *bench, measures ...func(farBox) error) err
 	if err != nil {
 		return err
 	}
+
 	f := farBox{bench: b}
 	if f.link, err = wan.Listen(ctx, "127.0.0.1:0", net.JoinHostPort(h.Addr(), "22"), wan.Profile{}); err != nil {
 		return err
 	}
 	defer f.link.Close()
+
 	_, port, _ := net.SplitHostPort(f.link.Addr())
 	_, key, _ := strings.Cut(strings.TrimSpace(strings.Split(h.KnownHosts(), "\n")[0]), " ")
 	f.file, err = b.config(fmt.Sprintf("Host box\n  HostName 127.0.0.1\n  Port %s\n  User dana\n  HostKeyAlias box\n  ControlPath %s/cm\n",
@@ -52,19 +54,24 @@ func onFarBox(ctx context.Context, b *bench, measures ...func(farBox) error) err
 	if err := cmp.Or(err, b.plane(ctx)); err != nil {
 		return err
 	}
+
 	if err := b.do("fleet", "install", "box", "-F", f.file, "--name", "box", "--trust", "known_hosts"); err != nil {
 		return err
 	}
+
 	f.setSpeed(slowBytes)
 	defer f.script("fleet mux stop; $ssh -O exit box")
+
 	if err := f.script("fleet mux start; fleet exec box -- true; $ssh -fNM box >/dev/null 2>&1; head -c 30000000 /dev/urandom >dump"); err != nil {
 		return err
 	}
+
 	for _, measure := range measures {
 		if err := measure(f); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -112,6 +119,7 @@ $ssh box "tmux new -d '$job'"'; touch printed; until [ $(wc -l <printed) = 2 ]; 
 	if err != nil {
 		return err
 	}
+
 	for _, command := range []string{"$ssh -t box tmux attach", "fleet attach box job"} {
 		before := f.link.Forwarded(wan.Down)
 		attach := func() error { return f.inWindow(command, func(p *typist) error { return p.await("latest-line") }) }
@@ -120,6 +128,7 @@ $ssh box "tmux new -d '$job'"'; touch printed; until [ $(wc -l <printed) = 2 ]; 
 		}
 		fmt.Printf("  %d kB each\n", (f.link.Forwarded(wan.Down)-before)/farRounds/1000)
 	}
+
 	return nil
 }
 
@@ -138,8 +147,10 @@ func (f farBox) interrupts() error {
 			}
 			took = append(took, time.Since(began)-floodFor)
 		}
+
 		spread(command+", Ctrl-C after a flood", took)
 	}
+
 	return nil
 }
 
@@ -157,10 +168,12 @@ $ssh -O forward -L 127.0.0.1:18081:127.0.0.1:8080 box`)
 	if err != nil {
 		return err
 	}
+
 	requests := func(name, port string) line {
 		return f.line(name+", 200 requests", "sh", "-c",
 			"curl -fsS -Z --parallel-immediate --parallel-max 6 'http://127.0.0.1:"+port+"/page?[1-200]' >/dev/null")
 	}
+
 	return f.inWindow("fleet forward box 18082:8080", func(p *typist) error {
 		if err := p.await(" -> "); err != nil {
 			return err

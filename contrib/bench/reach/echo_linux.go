@@ -33,6 +33,7 @@ func (b *bench) echoes(ctx context.Context, file, host string, rtt time.Duration
 		if err != nil {
 			return err
 		}
+
 		p := &typist{c, tty}
 		side[i] = p
 		stop := context.AfterFunc(ctx, func() { c.Process.Kill() })
@@ -40,10 +41,12 @@ func (b *bench) echoes(ctx context.Context, file, host string, rtt time.Duration
 			stop()
 			err = errors.Join(err, p.leave())
 		}()
+
 		if err := p.begin(); err != nil {
 			return fmt.Errorf("%s: %w", c.Args[0], err)
 		}
 	}
+
 	var took [2][]time.Duration
 	for n := range strokes {
 		for k := range side {
@@ -56,6 +59,7 @@ func (b *bench) echoes(ctx context.Context, file, host string, rtt time.Duration
 			took[i] = append(took[i], d)
 		}
 	}
+
 	at := fmt.Sprintf(" (round trip %v)", rtt)
 	spread("echo of a keystroke, ssh over a master"+at, took[0])
 	spread("echo of a keystroke, fleet shell"+at, took[1])
@@ -68,6 +72,7 @@ func (p *typist) begin() error {
 	if _, err := p.tty.WriteString("exec sh -c 'echo be\"\"gun; exec cat >/dev/null'\r"); err != nil {
 		return err
 	}
+
 	var seen []byte
 	for buf := make([]byte, 4096); !bytes.Contains(seen, []byte("begun\r\n")); {
 		n, err := p.tty.Read(buf)
@@ -76,6 +81,7 @@ func (p *typist) begin() error {
 		}
 		seen = append(seen, buf[:n]...)
 	}
+
 	return nil
 }
 
@@ -105,6 +111,7 @@ func (p *typist) leave() error {
 			}
 		}
 	}()
+
 	err = errors.Join(err, p.cmd.Wait())
 	p.tty.Close()
 	<-drained

@@ -31,19 +31,23 @@ func links(ctx context.Context, b *bench) error {
 		return err
 	}
 	defer b.do("fleet", "mux", "stop")
+
 	if err := c.install(); err != nil {
 		return err
 	}
+
 	files, err := filepath.Glob(b.dir + "/home/.local/state/fleet/planes/*/links.json")
 	if err != nil || len(files) != 1 {
 		return fmt.Errorf("found %d files with links: %v", len(files), err)
 	}
+
 	if err := b.do("fleet", "run", "--all", "--id", "batch", "--", "echo", "text"); err != nil {
 		return err
 	}
 	if err := b.do("fleet", "mux", "start"); err != nil {
 		return err
 	}
+
 	for _, count := range []int{fewLinks, manyLinks} {
 		if err := c.addLinks(files[0], count); err != nil {
 			return err
@@ -56,12 +60,14 @@ func links(ctx context.Context, b *bench) error {
 			return err
 		}
 	}
+
 	for _, count := range []int{fewLinks, manyDown} {
 		command := fmt.Sprintf(`fleet exec 'down-[1-%d]' -- true 2>&1 | grep -qx '0 ok, %[1]d failed'`, count)
 		if err := turns(5, b.line(fmt.Sprintf("exec, %d machines that are down", count), "sh", "-c", command)); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -76,6 +82,7 @@ func (c *crowd) addLinks(path string, count int) error {
 	if err := durable.ReadJSON(path, &file); err != nil {
 		return err
 	}
+
 	var blocks strings.Builder
 	maps.DeleteFunc(file.Links, func(_ string, l localstate.Link) bool { return strings.HasPrefix(l.Name, "down-") })
 	for i := 1; i <= count; i++ {
@@ -84,16 +91,19 @@ func (c *crowd) addLinks(path string, count int) error {
 		file.Links[id] = localstate.Link{Machine: id, Name: name, Host: name, SSHArgs: []string{"-F", c.file}, DataDir: "/data", Runtime: "/run"}
 		fmt.Fprintf(&blocks, "Host %s\n  HostName 127.0.0.1\n  Port 1\n", name)
 	}
+
 	text, err := json.Marshal(file)
 	if err != nil {
 		return err
 	}
+
 	if err := os.WriteFile(path, text, 0o600); err != nil {
 		return err
 	}
 	if err := c.configure(blocks.String()); err != nil {
 		return err
 	}
+
 	<-time.After(settleTime)
 	return nil
 }

@@ -34,16 +34,20 @@ func (size manySize) measure(ctx context.Context, b *bench) error {
 		return err
 	}
 	defer b.do("fleet", "mux", "stop")
+
 	if err := c.install(); err != nil {
 		return err
 	}
+
 	peers := c.peers("true")
 	if err := c.compare("new connections", peers, c.exec("--no-mux")); err != nil {
 		return err
 	}
+
 	if err := c.compareKept(peers); err != nil {
 		return err
 	}
+
 	return c.behindJumpHost()
 }
 
@@ -53,6 +57,7 @@ func (size manySize) boot(ctx context.Context, b *bench) (*crowd, error) {
 	for i := range size.machines {
 		spec.Accounts = append(spec.Accounts, lab.Account{Name: fmt.Sprintf("u%03d", i+1)})
 	}
+
 	c := &crowd{bench: b, manySize: size, names: names(spec.Accounts), controls: b.dir + "/cm"}
 	spec.Accounts = append(spec.Accounts, lab.Account{Name: "jump"})
 	var err error
@@ -60,13 +65,16 @@ func (size manySize) boot(ctx context.Context, b *bench) (*crowd, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if err := c.configure(""); err != nil {
 		return nil, err
 	}
+
 	b.pace = nil // at the default interval, the agents' checks hardly disturb the measurements
 	if err := b.plane(ctx); err != nil {
 		return nil, err
 	}
+
 	return c, nil
 }
 
@@ -86,16 +94,19 @@ func (c *crowd) install(flags ...string) error {
 	for _, name := range c.names {
 		fmt.Fprintf(&hosts, "%s name=%[1]s label.env=lab\n", name)
 	}
+
 	list := filepath.Join(c.dir, "hosts")
 	if err := os.WriteFile(list, []byte(hosts.String()), 0o600); err != nil {
 		return err
 	}
+
 	// The machines share this computer's processors, so more installs at once would only run into time limits.
 	args := []string{"install", "--hosts", list, "-F", c.file, "--trust", "known_hosts", "--parallel", "4"}
 	took, err := measured(c.cmd("fleet", append(args, flags...)...))
 	if err != nil {
 		return err
 	}
+
 	fmt.Printf("%-66s %8.2f ms\n", "install: processor time on the workstation, for each host:", ms(took.own)/float64(c.machines))
 	return nil
 }
@@ -134,6 +145,7 @@ func (c *crowd) peers(command string) (found []tool) {
 			return cmd
 		}})
 	}
+
 	return found
 }
 
@@ -152,6 +164,7 @@ func (c *crowd) compareKept(peers []tool, single ...line) error {
 	if err := os.Mkdir(c.controls, 0o700); err != nil {
 		return err
 	}
+
 	for _, name := range c.names {
 		// Do not capture the output, because the master would keep the pipes open.
 		if err := c.cmd("ssh", "-F", c.file, "-fNM", name).Run(); err != nil {
@@ -159,16 +172,19 @@ func (c *crowd) compareKept(peers []tool, single ...line) error {
 		}
 		defer c.cmd("ssh", "-F", c.file, "-O", "exit", name).Run()
 	}
+
 	if err := c.do("fleet", "mux", "start"); err != nil {
 		return err
 	}
 	defer c.do("fleet", "mux", "stop")
+
 	if err := failed(c.exec().cmd()); err != nil {
 		return err
 	}
 	if err := turns(101, single...); err != nil {
 		return err
 	}
+
 	return c.compare("kept connections", peers, c.exec())
 }
 
@@ -185,6 +201,7 @@ func (c *crowd) compare(title string, peers []tool, fleet tool) error {
 			runs[i] = append(runs[i], took)
 		}
 	}
+
 	var medians []time.Duration
 	for i, t := range tools {
 		slices.SortFunc(runs[i], func(a, b cost) int { return int(a.elapsed - b.elapsed) })
@@ -192,9 +209,11 @@ func (c *crowd) compare(title string, peers []tool, fleet tool) error {
 		medians = append(medians, median.elapsed)
 		fmt.Printf("%-66s %s\n", fmt.Sprintf("%s, %d machines, %s:", t.name, c.machines, title), median)
 	}
+
 	if len(peers) > 0 {
 		ratio := float64(medians[len(peers)]) / float64(slices.Min(medians[:len(peers)]))
 		fmt.Printf("%-66s %8.2f\n", "fleet against the best peer, "+title+":", ratio)
 	}
+
 	return nil
 }

@@ -16,6 +16,7 @@ func (c *crowd) behindJumpHost() error {
 	if err := c.configure("  ProxyJump jump\n"); err != nil {
 		return err
 	}
+
 	// A pin includes the jump hosts on the way. All accounts share the host key.
 	if err := c.do("fleet", "trust", c.names[0], "-F", c.file, "--trust", "known_hosts"); err != nil {
 		return err
@@ -23,10 +24,12 @@ func (c *crowd) behindJumpHost() error {
 	if err := failed(c.limited(c.cmd("fleet", "mux", "start"))); err != nil {
 		return err
 	}
+
 	status, err := c.muxStatus()
 	if err != nil {
 		return err
 	}
+
 	before := footprintOf(status.PID)
 	begin := time.Now()
 	opened := 0
@@ -39,11 +42,13 @@ func (c *crowd) behindJumpHost() error {
 		}
 		opened += c.machines
 	}
+
 	fmt.Printf("%-66s %8.2f ms\n", fmt.Sprintf("fleet, %d connections through one jump host, ulimit -n 1024:", opened), ms(time.Since(begin)))
 	status, err = c.muxStatus()
 	if err != nil {
 		return err
 	}
+
 	after := footprintOf(status.PID)
 	kept := float64(len(status.Connections))
 	fmt.Printf("  %.0f are kept, in %d processes with %.1f MB and %d descriptors; without connections, %.1f MB and %d\n",

@@ -13,15 +13,18 @@ func orders(ctx context.Context, b *bench) error {
 	if err != nil {
 		return err
 	}
+
 	file, err := b.config(fmt.Sprintf("Host box\n  User dana\n  HostName %s\n", h.Addr()), h.KnownHosts())
 	if err != nil {
 		return err
 	}
+
 	// With the default interval, no check helps the order along.
 	b.pace = nil
 	if err := b.plane(ctx); err != nil {
 		return err
 	}
+
 	if err := b.do("fleet", "install", "box", "-F", file, "--name", "box", "--trust", "known_hosts"); err != nil {
 		return err
 	}
@@ -32,6 +35,7 @@ func orders(ctx context.Context, b *bench) error {
 		return err
 	}
 	defer b.do("fleet", "mux", "stop")
+
 	const printsOutput = `[ "$(fleet "$@" run box -- echo text)" = text ]`
 	return turns(15,
 		b.line("fleet run, open connection", "sh", "-c", printsOutput, "sh"),

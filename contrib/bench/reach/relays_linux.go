@@ -29,6 +29,7 @@ func relays(ctx context.Context, b *bench) (err error) {
 			return err
 		}
 	}
+
 	box, at := hosts[0], b.lab.PlaneAddr()
 	var legs [2]*wan.Proxy
 	for i, route := range [][2]string{{at + ":8445", at + ":8444"}, {at + ":2222", hosts[1].Addr() + ":22"}} {
@@ -37,20 +38,24 @@ func relays(ctx context.Context, b *bench) (err error) {
 		}
 		defer legs[i].Close()
 	}
+
 	file, err := b.config(fmt.Sprintf(peerConfig, box.Addr(), at, b.dir), box.KnownHosts())
 	if err != nil {
 		return err
 	}
+
 	b.pace = nil
 	if err := b.plane(ctx); err != nil {
 		return err
 	}
+
 	depotd, pin, err := b.depot()
 	if err != nil {
 		return err
 	}
 	defer depotd.Wait()
 	defer depotd.Process.Kill()
+
 	if err := box.Put("dana", b.lab.KeyPath(), "key", 0o600); err != nil {
 		return err
 	}
@@ -60,9 +65,11 @@ func relays(ctx context.Context, b *bench) (err error) {
 	}
 	defer b.do("fleet", "mux", "stop")
 	defer b.do("ssh", "-F", file, "-O", "exit", "peer")
+
 	if err := b.do("sh", "-ec", fmt.Sprintf(relaySetUp, file, at, pin, b.dir)); err != nil {
 		return err
 	}
+
 	for _, delay := range []time.Duration{0, 25 * time.Millisecond} {
 		for _, leg := range legs {
 			leg.SetProfile(wan.Profile{Delay: delay})
@@ -71,6 +78,7 @@ func relays(ctx context.Context, b *bench) (err error) {
 			return err
 		}
 	}
+
 	legs[0].SetProfile(wan.Profile{})
 	return b.openPlaces(ctx, depotd.Process.Pid, pin)
 }
@@ -105,11 +113,13 @@ func (b *bench) depot() (depotd *exec.Cmd, pin string, err error) {
 	if err == nil {
 		err = depotd.Start()
 	}
+
 	for lines := bufio.NewScanner(out); err == nil && lines.Scan(); {
 		if _, pin, found := strings.Cut(lines.Text(), "--pin "); found {
 			return depotd, pin, nil
 		}
 	}
+
 	return nil, "", errors.Join(errors.New("depotd has not started"), err)
 }
 
@@ -120,20 +130,25 @@ func (b *bench) compareRelay(ctx context.Context, file string, rtt time.Duration
 	forget := func() error {
 		return b.do("sh", "-ec", `fleet run box -- true; find "$HOME" -path '*/meetings/m_*' -delete`)
 	}
+
 	command := []string{"exec", "box", "--via-depot", "--", "true"}
 	if err := turnsApart(5, forget, b.line("a new meeting and a command, after an order"+at, "fleet", command...)); err != nil {
 		return err
 	}
+
 	if err := b.sinceClaim(forget, command, at); err != nil {
 		return err
 	}
+
 	err := turns(21, b.line("fleet exec over a meeting"+at, "fleet", command...), b.line("ssh through the tunnel"+at, "ssh", "-F", file, "peer", "true"))
 	if err != nil {
 		return err
 	}
+
 	if err := b.echoes(ctx, file, "peer", rtt, 51, "--via-depot"); err != nil || rtt > 0 {
 		return err
 	}
+
 	remove := func() error { return b.do("ssh", "-F", file, "peer", "rm -f large") }
 	return turnsApart(1, remove, b.line("fleet cp of 1 GiB over a meeting", "fleet", "cp", "--via-depot", b.dir+"/large", "box:large"),
 		b.line("scp of 1 GiB through the tunnel", "scp", "-F", file, b.dir+"/large", "peer:large"))
@@ -144,14 +159,17 @@ func (b *bench) sinceClaim(forget func() error, command []string, at string) err
 	if err := errors.Join(forget(), b.do("fleet", command...)); err != nil {
 		return err
 	}
+
 	end := time.Now()
 	var shown struct {
 		Relays []wire.OrderRecord `json:"meetings"`
 	}
+
 	out, err := b.cmd("fleet", "show", "box", "--json").Output()
 	if err != nil || json.Unmarshal(out, &shown) != nil || len(shown.Relays) == 0 {
 		return fmt.Errorf("fleet show lists no meeting: %v", err)
 	}
+
 	spread("from the machine's claim to the end of the command"+at, []time.Duration{end.Sub(shown.Relays[0].ClaimedAt.Time)})
 	return nil
 }
@@ -163,17 +181,21 @@ func (b *bench) openPlaces(ctx context.Context, pid int, pin string) error {
 	if err != nil {
 		return err
 	}
+
 	key, err := ssh.ParsePrivateKey(text)
 	if err != nil {
 		return err
 	}
+
 	client := depot.NewClient("https://"+b.lab.PlaneAddr()+":8444", pin, depot.Route{})
 	defer client.Close()
+
 	sign := func(message []byte) ([]byte, error) { return artifact.Sign(message, key, wire.NamespaceRoom) }
 	room, err := depot.BuiltIn{Client: client}.ReserveRelays(ctx, depot.Need{Until: time.Now().Add(time.Hour), Sign: sign})
 	if err != nil {
 		return err
 	}
+
 	before := residentBytes(pid)
 	var open []*depot.Waiting
 	for range count {
@@ -183,18 +205,21 @@ func (b *bench) openPlaces(ctx context.Context, pid int, pin string) error {
 		if err := errors.Join(err1, err2); err != nil {
 			return err
 		}
+
 		from, err1 := first.Join(ctx)
 		to, err2 := second.Join(ctx)
 		spare, err3 := depot.Arrive(ctx, machine, depot.Machine, depot.Route{})
 		if err := errors.Join(err1, err2, err3); err != nil {
 			return err
 		}
+
 		go from.Write(make([]byte, 1<<20))
 		if _, err := io.CopyN(io.Discard, to, 1<<20); err != nil {
 			return err
 		}
 		open = append(open, first, second, spare)
 	}
+
 	fmt.Printf("memory of the depot for each of %d meetings (%d streams): %.2f MB\n", count, len(open), float64(residentBytes(pid)-before)/count/1e6)
 	return nil
 }

@@ -40,19 +40,23 @@ const (
 func sessions(ctx context.Context, b *bench) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, sessionLimit)
 	defer cancel()
+
 	h, err := b.lab.Host(ctx, lab.HostSpec{Name: "box", Accounts: []lab.Account{{Name: "dana", HomeBytes: 4 << 30}}})
 	if err != nil {
 		return err
 	}
+
 	far, err := wan.Listen(ctx, "127.0.0.1:0", net.JoinHostPort(h.Addr(), "22"), wan.Profile{Delay: 10 * time.Millisecond})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, far.Close()) }()
+
 	_, port, err := net.SplitHostPort(far.Addr())
 	if err != nil {
 		return err
 	}
+
 	_, key, _ := strings.Cut(strings.TrimSpace(strings.Split(h.KnownHosts(), "\n")[0]), " ")
 	// ObscureKeystrokeTiming is off, because ssh would otherwise delay keystrokes to hide their
 	// timing.
@@ -61,17 +65,20 @@ func sessions(ctx context.Context, b *bench) (err error) {
 	if err != nil {
 		return err
 	}
+
 	if err := b.plane(ctx); err != nil {
 		return err
 	}
 	if err := b.do("fleet", "install", "box", "-F", file, "--name", "box", "--trust", "known_hosts"); err != nil {
 		return err
 	}
+
 	a, err := b.onHost(h)
 	if err != nil {
 		return err
 	}
 	defer a.client.Close()
+
 	if err := a.starts(ctx); err != nil {
 		return err
 	}
@@ -79,6 +86,7 @@ func sessions(ctx context.Context, b *bench) (err error) {
 		return err
 	}
 	defer b.do("fleet", "mux", "stop")
+
 	for _, to := range []string{"box", "far"} {
 		// Do not capture the output. The ssh master continues in the background and would keep
 		// the output pipes open, and Run would wait until they close.
@@ -87,6 +95,7 @@ func sessions(ctx context.Context, b *bench) (err error) {
 		}
 		defer b.cmd("ssh", "-F", file, "-O", "exit", to).Run()
 	}
+
 	if err := b.streams(ctx, file); err != nil {
 		return err
 	}
@@ -96,9 +105,11 @@ func sessions(ctx context.Context, b *bench) (err error) {
 	if err := b.do("fleet", "trust", "far", "-F", file, "--trust", "known_hosts"); err != nil {
 		return err
 	}
+
 	if err := b.do("fleet", "host", "link", "box", "far", "-F", file); err != nil {
 		return err
 	}
+
 	return b.echoes(ctx, file, "far", 20*time.Millisecond, manyStrokes)
 }
 
@@ -107,11 +118,13 @@ func (b *bench) streams(ctx context.Context, file string) error {
 	if err := b.do("fleet", "exec", "box", "--", "sh", "-c", fmt.Sprintf("head -c %d /dev/urandom > large", streamed)); err != nil {
 		return err
 	}
+
 	into := func(w io.Writer, name string, args ...string) error {
 		c := b.cmd(name, args...)
 		c.Stdout = w
 		return c.Run()
 	}
+
 	var sums [2][]byte
 	for i, args := range [][]string{{"ssh", "-F", file, "box", "cat large"}, {"fleet", "exec", "box", "--", "cat", "large"}} {
 		sum := sha256.New()
@@ -120,15 +133,18 @@ func (b *bench) streams(ctx context.Context, file string) error {
 		}
 		sums[i] = sum.Sum(nil)
 	}
+
 	if !slices.Equal(sums[0], sums[1]) {
 		return errors.New("fleet exec and ssh have different output")
 	}
+
 	var lines []line
 	for _, to := range []struct{ name, redirection string }{{"a pipe", "| cat >/dev/null"}, {"a file", ">" + b.dir + "/output"}} {
 		lines = append(lines,
 			b.line("ssh cat of 256 MiB to "+to.name, "sh", "-c", "ssh -F "+file+" box cat large "+to.redirection),
 			b.line("fleet exec cat of 256 MiB to "+to.name, "sh", "-c", "fleet exec box -- cat large "+to.redirection))
 	}
+
 	return quietAndBusy(ctx, func() error {
 		return turnsApart(7, func() error { return os.RemoveAll(b.dir + "/output") }, lines...)
 	})
@@ -147,6 +163,7 @@ func (b *bench) onHost(h *lab.Host) (*onHost, error) {
 	if err != nil {
 		return nil, fmt.Errorf("fleet host export: %w", err)
 	}
+
 	var doc struct{ Links []localstate.Link }
 	if err := json.Unmarshal(out, &doc); err != nil {
 		return nil, err
@@ -154,6 +171,7 @@ func (b *bench) onHost(h *lab.Host) (*onHost, error) {
 	if len(doc.Links) != 1 {
 		return nil, fmt.Errorf("fleet host export lists %d links, want 1", len(doc.Links))
 	}
+
 	a := &onHost{root: fmt.Sprintf("/proc/%d/root", h.PID()), link: doc.Links[0]}
 	a.client = agentclient.New(a)
 	return a, nil
@@ -191,6 +209,7 @@ func (a *onHost) starts(ctx context.Context) error {
 	var again, anew took
 	var m memory
 	hosts := map[string]bool{}
+
 	for len(alone) < starts {
 		d, err := local()
 		if err != nil {
@@ -198,6 +217,7 @@ func (a *onHost) starts(ctx context.Context) error {
 		}
 		alone = append(alone, d)
 	}
+
 	// Several sessions run at once, so that some of them need a new session host.
 	for len(again.answer) < starts || len(anew.answer) < starts {
 		var running []*agentclient.Stream
@@ -206,19 +226,23 @@ func (a *onHost) starts(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
+
 			running = append(running, s)
 			pid, err := a.host(s.Session)
 			if err != nil {
 				return err
 			}
+
 			t := &anew
 			if hosts[pid] {
 				t = &again
 			}
+
 			hosts[pid] = true
 			t.answer, t.output = append(t.answer, answer), append(t.output, output)
 			time.Sleep(startRest)
 		}
+
 		for _, s := range running {
 			if err := m.add(a, s); err != nil {
 				return err
@@ -229,6 +253,7 @@ func (a *onHost) starts(ctx context.Context) error {
 			time.Sleep(startRest)
 		}
 	}
+
 	spread("session start, reused session host", again.answer)
 	spread("session start, new session host", anew.answer)
 	spread("first output, reused session host", again.output)
@@ -244,6 +269,7 @@ func (a *onHost) fill(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	for at := int64(1); at < filled; {
 		t, p, err := s.Next()
 		if err != nil {
@@ -256,10 +282,12 @@ func (a *onHost) fill(ctx context.Context) error {
 			}
 		}
 	}
+
 	var m memory
 	if err := m.add(a, s); err != nil {
 		return err
 	}
+
 	m.tell(fmt.Sprintf("session host after %d MiB of output", filled>>20))
 	return a.end(s)
 }
@@ -271,14 +299,17 @@ func local() (output time.Duration, err error) {
 	if err != nil {
 		return 0, err
 	}
+
 	out, err := c.StdoutPipe()
 	if err != nil {
 		return 0, err
 	}
+
 	began := time.Now()
 	if err := c.Start(); err != nil {
 		return 0, err
 	}
+
 	_, err = out.Read(make([]byte, 1))
 	output = time.Since(began)
 	in.Close()
@@ -292,10 +323,12 @@ func (a *onHost) start(ctx context.Context, argv []string) (s *agentclient.Strea
 	if err := a.client.Ready(ctx); err != nil {
 		return nil, 0, 0, err
 	}
+
 	began := time.Now()
 	if s, err = a.client.Exec(ctx, req); err != nil {
 		return nil, 0, 0, err
 	}
+
 	answer = time.Since(began)
 	t, p, err := s.Next()
 	if err == nil && t == frame.Attached {
@@ -307,6 +340,7 @@ func (a *onHost) start(ctx context.Context, argv []string) (s *agentclient.Strea
 	if err != nil {
 		s.Close()
 	}
+
 	return s, answer, time.Since(began), err
 }
 
@@ -316,6 +350,7 @@ func (a *onHost) end(s *agentclient.Stream) error {
 	if _, err := s.Write(frame.AppendOffset(nil, frame.StdinEOF, 0)); err != nil {
 		return err
 	}
+
 	for {
 		switch t, _, err := s.Next(); {
 		case err != nil:
@@ -341,6 +376,7 @@ func (m *memory) add(a *onHost, s *agentclient.Stream) error {
 	if err != nil {
 		return err
 	}
+
 	for _, f := range []struct {
 		file, key string
 		to        *[]int
@@ -356,6 +392,7 @@ func (m *memory) add(a *onHost, s *agentclient.Stream) error {
 		}
 		*f.to = append(*f.to, kib)
 	}
+
 	return nil
 }
 

@@ -51,15 +51,18 @@ func (f farBox) withDepot(ctx context.Context, use func(link *wan.Proxy) error) 
 		return err
 	}
 	defer link.Close()
+
 	depotd, pin, err := f.depot()
 	if err != nil {
 		return err
 	}
 	defer depotd.Wait()
 	defer depotd.Process.Kill()
+
 	if err := f.do("fleet", "depot", "use", "https://"+link.Addr(), "--pin", pin); err != nil {
 		return err
 	}
+
 	return use(link)
 }
 
@@ -85,6 +88,7 @@ func (f farBox) echoesDuring(shell, transfer string) error {
 		if err := p.begin(); err != nil {
 			return err
 		}
+
 		copied := make(chan error, 1)
 		go func() { copied <- f.script(transfer) }()
 		var took []time.Duration
@@ -95,6 +99,7 @@ func (f farBox) echoesDuring(shell, transfer string) error {
 			}
 			took = append(took, d)
 		}
+
 		spread("echo during "+transfer, took)
 		return <-copied
 	})
@@ -105,13 +110,16 @@ func (f farBox) copiesBesideShell() error {
 	if err := f.script("head -c 256M /dev/urandom >large"); err != nil {
 		return err
 	}
+
 	copies := func(when string) error {
 		remove := func() error { return f.script("$ssh box rm -f large") }
 		return turnsApart(farRounds, remove, f.line("fleet cp, 256 MiB "+when, "fleet", "cp", f.dir+"/large", "box:"))
 	}
+
 	if err := copies("alone"); err != nil {
 		return err
 	}
+
 	return f.inWindow("fleet shell box", func(p *typist) error { return errors.Join(p.begin(), copies("beside a shell")) })
 }
 
@@ -120,20 +128,24 @@ func (f farBox) uploads(ctx context.Context, link *wan.Proxy) error {
 	profile := sharedLink(50*time.Millisecond, fastBytes)
 	link.SetProfile(profile)
 	f.link.SetProfile(wan.Profile{})
+
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if err := saveAndFlush(f.dir+"/received", r.Body); err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 		}
 	}))
 	defer server.Close()
+
 	peer, err := wan.Listen(ctx, "127.0.0.1:0", server.Listener.Addr().String(), profile)
 	if err != nil {
 		return err
 	}
 	defer peer.Close()
+
 	if err := f.script("head -c 100M /dev/urandom >large; fleet drain box"); err != nil {
 		return err
 	}
+
 	change := func() error { return f.script("echo >>large") } // fleet would reuse an earlier upload
 	return turnsApart(5, change,
 		f.line("curl, 100 MiB", "sh", f.shellArgs(fmt.Sprintf("curl -fsSk -T large https://%s/", peer.Addr()))...),

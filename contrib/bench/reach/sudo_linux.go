@@ -15,13 +15,16 @@ func (size manySize) throughSudo(ctx context.Context, b *bench) error {
 	if err := c.bootWithSudo(ctx); err != nil {
 		return err
 	}
+
 	if err := c.install("--sudo"); err != nil {
 		return err
 	}
+
 	peers := c.peers("sudo true")
 	if err := c.compare("new connections", peers, c.exec("--no-mux")); err != nil {
 		return err
 	}
+
 	return c.compareKept(peers,
 		b.line("ssh sudo true over a master", "ssh", "-F", c.file, c.names[0], "sudo", "true"),
 		b.line("fleet exec true through sudo", "fleet", "exec", c.names[0], "--", "true"))
@@ -43,10 +46,12 @@ func (c *crowd) bootWithSudo(ctx context.Context) (err error) {
 		fmt.Fprintf(&config, "Host %s\n  HostName %s\n", name, h.Addr())
 		fmt.Fprintln(&known, h.KnownHosts())
 	}
+
 	fmt.Fprintf(&config, "Host *\n  User user\n  KexAlgorithms curve25519-sha256\n  ControlPath %s/%%n\n", c.controls)
 	if c.file, err = c.config(config.String(), known.String()); err != nil {
 		return err
 	}
+
 	c.pace = nil
 	return c.plane(ctx)
 }

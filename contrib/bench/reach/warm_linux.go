@@ -26,24 +26,29 @@ func warm(ctx context.Context, b *bench) (err error) {
 	for i := range accounts {
 		spec.Accounts = append(spec.Accounts, lab.Account{Name: fmt.Sprintf("u%02d", i+1)})
 	}
+
 	h, err := b.lab.Host(ctx, spec)
 	if err != nil {
 		return err
 	}
+
 	far, err := wan.Listen(ctx, "127.0.0.1:0", net.JoinHostPort(h.Addr(), "22"), wan.Profile{})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, far.Close()) }()
+
 	_, port, err := net.SplitHostPort(far.Addr())
 	if err != nil {
 		return err
 	}
+
 	var config, hosts strings.Builder
 	for _, a := range spec.Accounts {
 		fmt.Fprintf(&config, "Host %s\n  User %s\n  HostName %s\n", a.Name, a.Name, h.Addr())
 		fmt.Fprintf(&hosts, "%s name=%s label.env=lab\n", a.Name, a.Name)
 	}
+
 	fmt.Fprintf(&config, "Host far\n  User u01\n  HostName 127.0.0.1\n  Port %s\n  HostKeyAlias box\n", port)
 	config.WriteString("Host *\n  ControlPath " + b.dir + "/cm-%n\n")
 	_, key, _ := strings.Cut(strings.TrimSpace(strings.Split(h.KnownHosts(), "\n")[0]), " ")
@@ -51,26 +56,32 @@ func warm(ctx context.Context, b *bench) (err error) {
 	if err != nil {
 		return err
 	}
+
 	if err := b.plane(ctx); err != nil {
 		return err
 	}
+
 	for _, a := range spec.Accounts {
 		if err := b.do("fleet", "install", a.Name, "-F", file, "--name", a.Name, "--label", "env=lab", "--trust", "known_hosts"); err != nil {
 			return err
 		}
 	}
+
 	if err := b.do("fleet", "mux", "start"); err != nil {
 		return err
 	}
 	defer b.do("fleet", "mux", "stop")
+
 	if err := b.do("fleet", "exec", "u01", "--", "sh", "-c", "echo text >note"); err != nil {
 		return err
 	}
+
 	for range 20 {
 		if err := b.do("fleet", "exec", "u02", "--", "true"); err != nil {
 			return err
 		}
 	}
+
 	masters := append([]string{"far"}, names(spec.Accounts)...)
 	for _, name := range masters {
 		// Do not capture the output. The ssh master continues in the background and would keep
@@ -81,6 +92,7 @@ func warm(ctx context.Context, b *bench) (err error) {
 		}
 		defer b.cmd("ssh", "-F", file, "-O", "exit", name).Run()
 	}
+
 	short := []line{
 		b.line("ssh true over a master", "ssh", "-F", file, "u01", "true"),
 		b.line("fleet exec true over a shared connection", "fleet", "exec", "u01", "--", "true"),
@@ -97,13 +109,16 @@ func warm(ctx context.Context, b *bench) (err error) {
 		b.line("fleet mux status", "fleet", "mux", "status"),
 		b.line("fleet version", "fleet", "version"),
 		b.line("ssh -V", "ssh", "-V")}
+
 	if err := quietAndBusy(ctx, func() error { return turns(101, short...) }); err != nil {
 		return err
 	}
+
 	var all strings.Builder
 	for range commands / accounts {
 		all.WriteString(strings.Join(names(spec.Accounts), "\n") + "\n")
 	}
+
 	if err := turns(3,
 		line{fmt.Sprintf("%d ssh true over %d masters, %d at once", commands, accounts, atOnce), func() error {
 			c := b.cmd("xargs", "-P", fmt.Sprint(atOnce), "-I{}", "ssh", "-F", file, "{}", "true")
@@ -120,6 +135,7 @@ func warm(ctx context.Context, b *bench) (err error) {
 		}}); err != nil {
 		return err
 	}
+
 	if err := b.do("fleet", "trust", "far", "-F", file, "--trust", "known_hosts"); err != nil {
 		return err
 	}
@@ -129,12 +145,14 @@ func warm(ctx context.Context, b *bench) (err error) {
 	if err := b.do("fleet", "exec", "u01", "--", "true"); err != nil {
 		return err
 	}
+
 	far.SetProfile(wan.Profile{Delay: 50 * time.Millisecond})
 	if err := turns(41,
 		b.line("ssh true over a master, round trip of 100 ms", "ssh", "-F", file, "far", "true"),
 		b.line("fleet exec true, round trip of 100 ms", "fleet", "exec", "u01", "--", "true")); err != nil {
 		return err
 	}
+
 	far.SetProfile(wan.Profile{})
 	return turnsApart(5, func() error { far.Forget(); return nil },
 		b.line("fleet exec true after the network forgot the connection", "fleet", "exec", "u01", "--", "true"))

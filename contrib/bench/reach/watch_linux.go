@@ -31,26 +31,31 @@ func watches(ctx context.Context, b *bench) (err error) {
 	if err != nil {
 		return err
 	}
+
 	far, err := wan.Listen(ctx, "127.0.0.1:0", net.JoinHostPort(h.Addr(), "22"), wan.Profile{})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, far.Close()) }()
+
 	_, port, err := net.SplitHostPort(far.Addr())
 	if err != nil {
 		return err
 	}
+
 	_, key, _ := strings.Cut(strings.TrimSpace(strings.Split(h.KnownHosts(), "\n")[0]), " ")
 	file, err := b.config(fmt.Sprintf("Host box\n  User dana\n  HostName 127.0.0.1\n  Port %s\n  HostKeyAlias box\n", port), "box "+key+"\n")
 	if err != nil {
 		return err
 	}
+
 	if err := b.plane(ctx); err != nil {
 		return err
 	}
 	if err := b.do("fleet", "install", "box", "-F", file, "--name", "box", "--trust", "known_hosts"); err != nil {
 		return err
 	}
+
 	for _, rtt := range []time.Duration{0, 20 * time.Millisecond, 100 * time.Millisecond} {
 		far.SetProfile(wan.Profile{Delay: rtt / 2})
 		dir := fmt.Sprintf("watched%d", rtt.Milliseconds())
@@ -62,20 +67,24 @@ func watches(ctx context.Context, b *bench) (err error) {
 			return err
 		}
 	}
+
 	return nil
 }
 
 func (b *bench) watch(ctx context.Context, what, dir string, rtt time.Duration) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, watchLimit)
 	defer cancel()
+
 	c := b.cmd("fleet", "file", "watch", what, "--json", "--initial")
 	out, err := c.StdoutPipe()
 	if err != nil {
 		return err
 	}
+
 	if err := c.Start(); err != nil {
 		return err
 	}
+
 	stop := context.AfterFunc(ctx, func() { c.Process.Kill() })
 	defer func() {
 		stop()
@@ -83,6 +92,7 @@ func (b *bench) watch(ctx context.Context, what, dir string, rtt time.Duration) 
 		io.Copy(io.Discard, out)
 		c.Wait()
 	}()
+
 	events := json.NewDecoder(out)
 	next := func() (ev wire.WatchEvent, err error) {
 		if err = events.Decode(&ev); err != nil {
@@ -90,11 +100,13 @@ func (b *bench) watch(ctx context.Context, what, dir string, rtt time.Duration) 
 		}
 		return ev, err
 	}
+
 	for ev := (wire.WatchEvent{}); ev.Event != wire.WatchReady; {
 		if ev, err = next(); err != nil {
 			return err
 		}
 	}
+
 	var took []time.Duration
 	for i := range notices {
 		name := fmt.Sprintf("a/b/c/%d", i)
@@ -102,6 +114,7 @@ func (b *bench) watch(ctx context.Context, what, dir string, rtt time.Duration) 
 		if err := os.Mkdir(dir+"/"+name, 0o755); err != nil {
 			return err
 		}
+
 		for {
 			ev, err := next()
 			if err != nil {
@@ -111,9 +124,11 @@ func (b *bench) watch(ctx context.Context, what, dir string, rtt time.Duration) 
 				break
 			}
 		}
+
 		took = append(took, time.Since(began)-rtt/2)
 		time.Sleep(noticeEvery)
 	}
+
 	spread(fmt.Sprintf("report of a change, without network delay (round trip %v)", rtt), took)
 
 	made := make(chan error, 1)
@@ -127,12 +142,14 @@ func (b *bench) watch(ctx context.Context, what, dir string, rtt time.Duration) 
 		}
 		made <- nil
 	}()
+
 	known, overflows := map[wire.Bytes]bool{}, 0
 	for len(known) < burstOf {
 		ev, err := next()
 		if err != nil {
 			return errors.Join(err, <-made)
 		}
+
 		switch ev.Event {
 		case wire.WatchOverflow:
 			clear(known)
@@ -143,6 +160,7 @@ func (b *bench) watch(ctx context.Context, what, dir string, rtt time.Duration) 
 			}
 		}
 	}
+
 	fmt.Printf("%-66s %8.1f ms (%d overflows)\n",
 		fmt.Sprintf("%d changes at once are reported (round trip %v):", burstOf, rtt), ms(time.Since(began)), overflows)
 	return <-made

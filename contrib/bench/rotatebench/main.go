@@ -55,25 +55,31 @@ func measure(ctx context.Context, n, connections int, interval time.Duration) (*
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
+
 	planed, err := swarm.Build(ctx, dir, "planed")
 	if err != nil {
 		return nil, err
 	}
+
 	if _, err := swarm.Build(ctx, dir, "fleet-host"); err != nil {
 		return nil, err
 	}
+
 	fleet, err := swarm.Build(ctx, dir, "fleet")
 	if err != nil {
 		return nil, err
 	}
+
 	p, err := swarm.Prepare(ctx, planed, filepath.Join(dir, "data"), n, "--check-interval", interval.String())
 	if err != nil {
 		return nil, err
 	}
+
 	if err := p.Start(ctx); err != nil {
 		return nil, err
 	}
 	defer p.Kill()
+
 	env := []string{"HOME=" + dir, "PATH=" + os.Getenv("PATH"), "FLEET_NO_MUX=1"}
 	getenv := func(k string) string {
 		for _, kv := range env {
@@ -83,19 +89,23 @@ func measure(ctx context.Context, n, connections int, interval time.Duration) (*
 		}
 		return ""
 	}
+
 	if err := p.Login(ctx, getenv); err != nil {
 		return nil, err
 	}
+
 	s, err := swarm.Run(p, connections, interval)
 	if err != nil {
 		return nil, err
 	}
 	defer s.Stop()
+
 	client, err := p.Client()
 	if err != nil {
 		return nil, err
 	}
 	defer client.Close()
+
 	// Every machine replaces its first secret by itself. Wait until all have done so.
 	for settled := false; !settled; {
 		time.Sleep(time.Second)
@@ -108,6 +118,7 @@ func measure(ctx context.Context, n, connections int, interval time.Duration) (*
 			settled = settled && m.Credential.Generation == 2
 		}
 	}
+
 	time.Sleep(interval / 2) // wait until the checks are spread over the interval
 
 	r := &result{Schema: "fleet.rotatebench/v1", Machines: n, IntervalS: interval.Seconds()}
@@ -120,6 +131,7 @@ func measure(ctx context.Context, n, connections int, interval time.Duration) (*
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
+
 	go func() { done <- cmd.Wait() }()
 	for r.RotatedS == 0 {
 		select {
@@ -134,6 +146,7 @@ func measure(ctx context.Context, n, connections int, interval time.Duration) (*
 			if err != nil {
 				return nil, err
 			}
+
 			asked, absent := true, 0
 			for _, m := range list.Machines {
 				asked = asked && (m.Requests.Rotate != nil || m.Credential.Generation > 2)
@@ -141,27 +154,32 @@ func measure(ctx context.Context, n, connections int, interval time.Duration) (*
 					absent++
 				}
 			}
+
 			if asked && r.AskedS == 0 {
 				r.AskedS = time.Since(began).Seconds()
 			}
 			r.NotPresent = max(r.NotPresent, absent)
 		}
 	}
+
 	r.PlaneCPUS = (cpuOf(p.PID()) - cpu).Seconds()
 	r.WidestGapS, r.FailedCheck = s.Widest().Seconds(), s.Failed.Load()-failed
 	list, err := client.Machines(ctx, wire.MachineFilter{})
 	if err != nil {
 		return nil, err
 	}
+
 	for i, m := range list.Machines {
 		if i == 0 {
 			r.Generation = m.Credential.Generation
 		}
 		r.Generation, r.Most = min(r.Generation, m.Credential.Generation), max(r.Most, m.Credential.Generation)
 	}
+
 	if st, err := os.Stat(filepath.Join(dir, "data", "plane.db")); err == nil {
 		r.StoreBytes = st.Size()
 	}
+
 	return r, nil
 }
 

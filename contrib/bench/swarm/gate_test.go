@@ -28,19 +28,23 @@ func gated(t *testing.T, n int, interval time.Duration) (p *Plane, file string) 
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	file = filepath.Join(dir, "gate")
 	if out, err := exec.CommandContext(ctx, binary, "gate", "new", file).CombinedOutput(); err != nil {
 		t.Fatalf("cannot create a gate token: %s", out)
 	}
+
 	p, err = Prepare(ctx, binary, filepath.Join(dir, "data"), n, "--test-floor",
 		(interval / 5).String(), "--check-interval", interval.String(), "--gate-token-file", file)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	g := token(t, file)
 	for i := range p.machines {
 		p.machines[i].Gate = &g
 	}
+
 	return p, file
 }
 
@@ -63,18 +67,22 @@ func checkWithGate(t *testing.T, p *Plane, gate string) int {
 	t.Helper()
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(p.Roots))
+
 	tr := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}
 	defer tr.CloseIdleConnections()
+
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, p.URL+wire.PathCheck, strings.NewReader("{}"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	req.Header.Set(wire.HeaderGate, gate)
 	resp, err := (&http.Client{Transport: tr}).Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer resp.Body.Close()
+
 	io.Copy(io.Discard, resp.Body)
 	return resp.StatusCode
 }
@@ -84,6 +92,7 @@ func ended(t *testing.T, client *planeclient.Client, limit time.Duration) wire.M
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
+
 	var last wire.MaterialRotation
 	for {
 		if r, err := client.MaterialRotation(ctx, wire.MaterialGate); err == nil {
@@ -94,6 +103,7 @@ func ended(t *testing.T, client *planeclient.Client, limit time.Duration) wire.M
 				return r
 			}
 		}
+
 		select {
 		case <-time.After(100 * time.Millisecond):
 		case <-ctx.Done():
@@ -130,23 +140,28 @@ func TestGateRotationLosesNoCheck(t *testing.T) { // R26
 	if _, err := client.SteerRotation(t.Context(), wire.MaterialGate, wire.RotationRequest{Action: wire.RotationStart}); err != nil {
 		t.Fatal(err)
 	}
+
 	r := ended(t, client, 5*time.Minute)
 	t.Logf("%d machines got the new gate token in %v", n, time.Since(began).Round(time.Millisecond))
 	if r.State != wire.RotationDone || r.Version != old.Version+1 || r.ProvedAt == nil || r.Machines.Moved != n {
 		t.Errorf("the rotation ended as %+v", r)
 	}
+
 	if lost := s.Failed.Load() - failed; lost != 0 {
 		t.Errorf("%d checks failed during the rotation", lost)
 	}
+
 	for _, m := range s.Machines {
 		if st := m.Store.Status(); st.Gate != old.Version+1 {
 			t.Errorf("%s has version %d of the gate token, want %d", m.ID, st.Gate, old.Version+1)
 		}
 	}
+
 	now := token(t, file)
 	if now.Version != old.Version+1 || now.Value == old.Value {
 		t.Errorf("the plane's file holds version %d", now.Version)
 	}
+
 	if _, err := os.Stat(file + ".secondary"); !os.IsNotExist(err) {
 		t.Errorf("the secondary file still exists: %v", err)
 	}
@@ -192,8 +207,10 @@ func TestGateRotationSurvivesKilledPlane(t *testing.T) { // R26
 			t.Fatal(err)
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
+
 	for {
 		// If the plane was killed before it stored the request to start, there is no rotation.
 		// The request is then sent again.
@@ -215,12 +232,14 @@ func TestGateRotationSurvivesKilledPlane(t *testing.T) { // R26
 			seen[r.Step] = true
 			kill()
 		}
+
 		select {
 		case <-time.After(20 * time.Millisecond):
 		case <-ctx.Done():
 			t.Fatalf("the rotation did not end, or the plane was not killed in both roll and prove: %+v, %v", r, seen)
 		}
 	}
+
 	kill()
 	t.Logf("the plane was killed %d times, in the steps %v", kills, seen)
 	machines := byID(s) // the plane sees the new token before the machine makes it the current one
@@ -232,6 +251,7 @@ func TestGateRotationSurvivesKilledPlane(t *testing.T) { // R26
 			t.Errorf("%s does not have the new gate token: %+v", m.ID, st)
 		}
 	}
+
 	if got := checkWithGate(t, p, old.Value); got != http.StatusUnauthorized {
 		t.Errorf("the retired token gets status %d", got)
 	}

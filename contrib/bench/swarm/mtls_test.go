@@ -27,25 +27,30 @@ func TestMoveManyMachinesToMTLSAndBack(t *testing.T) { // R9, R20, R27
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	n := swarmSize(t)
 	p, err := Prepare(ctx, binary, filepath.Join(dir, "data"), n, "--test-floor", "2s", "--check-interval", "15s", "--certificate-life", "60s")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := p.Start(ctx); err != nil {
 		t.Fatal(err)
 	}
 	defer func() { p.Kill() }()
+
 	s, err := Run(p, 64, 15*time.Second)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer s.Stop()
+
 	client, err := p.Client()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer client.Close()
+
 	settled := func(m wire.Machine) bool {
 		return m.Presence == wire.Present && m.Requests.Rotate == nil && !m.Credential.NextPending && m.Credential.Generation > 1
 	}
@@ -87,12 +92,14 @@ func TestMoveManyMachinesToMTLSAndBack(t *testing.T) { // R9, R20, R27
 			t.Fatal(err)
 		}
 	}
+
 	// The plane accepts a certificate before the machine makes it the current one, so wait for both the plane and the
 	// machine.
 	index := map[string]int{}
 	for i, m := range s.Machines {
 		index[m.ID] = i
 	}
+
 	rows := await(t, client, n, func(m wire.Machine) bool {
 		return is(wire.KindMTLS)(m) && s.Machines[index[m.ID]].Certs.Current() != nil
 	})
@@ -101,6 +108,7 @@ func TestMoveManyMachinesToMTLSAndBack(t *testing.T) { // R9, R20, R27
 			t.Errorf("%s has credential %+v and no valid certificate", m.ID, rows[m.ID].Credential)
 		}
 	}
+
 	checkMetrics(t, p)
 }
 
@@ -123,6 +131,7 @@ func watchPresence(t *testing.T, client *planeclient.Client) func() {
 			}
 		}
 	}()
+
 	return func() { stop(); <-done }
 }
 
@@ -130,12 +139,14 @@ func askKind(t *testing.T, client *planeclient.Client, s *Swarm, kind string) {
 	t.Helper()
 	var g errgroup.Group
 	g.SetLimit(8)
+
 	for _, m := range s.Machines {
 		g.Go(func() error {
 			_, err := client.AskToRotate(t.Context(), m.ID, 0, kind)
 			return err
 		})
 	}
+
 	if err := g.Wait(); err != nil {
 		t.Fatal(err)
 	}

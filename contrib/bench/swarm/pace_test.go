@@ -23,17 +23,21 @@ func TestLongIntervalIsRememberedAndShared(t *testing.T) { // R9
 			t.Fatal(err)
 		}
 	}
+
 	binary, err := Build(ctx, dir, "planed")
 	ok(err)
 	p, err := Prepare(ctx, binary, filepath.Join(dir, "data"), 600, "--check-rate", "1")
 	ok(err)
+
 	serves := func(p *Plane, id string, interval float64) {
 		t.Helper()
 		ok(p.Start(ctx))
 		defer p.Kill()
+
 		client, err := p.Client()
 		ok(err)
 		defer client.Close()
+
 		ok(Retry(ctx, func() error {
 			m, err := client.Machine(ctx, id)
 			if err != nil {
@@ -46,8 +50,10 @@ func TestLongIntervalIsRememberedAndShared(t *testing.T) { // R9
 			return nil
 		}))
 	}
+
 	id := p.machines[0].Machine
 	serves(p, id, 600)
+
 	// At this interval, the checks exceed the default check rate. But the plane never lengthens an explicit interval.
 	p.flags = []string{"--check-interval", "200ms", "--test-floor", "100ms"}
 	serves(p, id, 0.2)

@@ -56,19 +56,23 @@ func Prepare(ctx context.Context, binary, dir string, n int, flags ...string) (*
 	if err := p.reserve(); err != nil {
 		return nil, err
 	}
+
 	p.URL, p.MTLS = "https://"+p.Addr, "https://"+p.MTLSAddr
 	if out, err := exec.CommandContext(ctx, binary, "init", "--data", dir, "--url", p.URL, "--owner", person).CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("planed init: %s", out)
 	}
+
 	root, err := os.ReadFile(filepath.Join(dir, datadir.FileRootCert))
 	if err != nil {
 		return nil, err
 	}
+
 	p.Roots = string(root)
 	st, err := bolt.Open(filepath.Join(dir, datadir.FileStore), bolt.Options{Offline: true})
 	if err != nil {
 		return nil, err
 	}
+
 	return p, errors.Join(p.fill(ctx, st, n), st.Close())
 }
 
@@ -87,6 +91,7 @@ func (p *Plane) fill(ctx context.Context, st store.Store, n int) error {
 	}); err != nil {
 		return err
 	}
+
 	if _, err := st.Login(ctx, store.Login{
 		Fingerprint: "SHA256:swarm",
 		Key:         "swarm",
@@ -97,6 +102,7 @@ func (p *Plane) fill(ctx context.Context, st store.Store, n int) error {
 	}); err != nil {
 		return err
 	}
+
 	p.machines = make([]wire.Credential, n)
 	next := make(chan int)
 	go func() {
@@ -105,6 +111,7 @@ func (p *Plane) fill(ctx context.Context, st store.Store, n int) error {
 			next <- i
 		}
 	}()
+
 	var wg sync.WaitGroup
 	errs := make([]error, min(n, 256))
 	for w := range errs {
@@ -122,6 +129,7 @@ func (p *Plane) fill(ctx context.Context, st store.Store, n int) error {
 			}
 		})
 	}
+
 	wg.Wait()
 	return errors.Join(errs...)
 }
@@ -132,6 +140,7 @@ func (p *Plane) Invite(ctx context.Context, n int) error {
 	if err != nil {
 		return err
 	}
+
 	for i := 0; i < n && err == nil; i++ {
 		now, invitation := time.Now(), secret.New("fi_")
 		p.Invitations = append(p.Invitations, invitation)
@@ -144,6 +153,7 @@ func (p *Plane) Invite(ctx context.Context, n int) error {
 			ExpiresAt: now.Add(12 * time.Hour),
 		})
 	}
+
 	return errors.Join(err, st.Close())
 }
 
@@ -160,6 +170,7 @@ func (p *Plane) Start(ctx context.Context) error {
 	if err := p.cmd.Start(); err != nil {
 		return err
 	}
+
 	done := make(chan struct{})
 	p.done = done
 	cmd := p.cmd
@@ -167,8 +178,10 @@ func (p *Plane) Start(ctx context.Context) error {
 		cmd.Wait()
 		close(done)
 	}()
+
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
+
 	for {
 		c, err := (&net.Dialer{}).DialContext(ctx, "tcp", p.Addr)
 		if err == nil {

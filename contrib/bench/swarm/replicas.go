@@ -50,6 +50,7 @@ func (p *Plane) Replica(name string, flags ...string) (*Plane, error) {
 	if err := errors.Join(r.reserve(), os.Mkdir(r.Dir, 0o700)); err != nil {
 		return nil, err
 	}
+
 	for _, file := range []string{"plane.json", "replica.key"} {
 		b, err := os.ReadFile(filepath.Join(p.Dir, file))
 		if err == nil {
@@ -59,6 +60,7 @@ func (p *Plane) Replica(name string, flags ...string) (*Plane, error) {
 			return nil, err
 		}
 	}
+
 	return r, nil
 }
 

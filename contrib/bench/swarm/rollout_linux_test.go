@@ -59,18 +59,22 @@ func newRollout(t testing.TB, n, replicas int, interval time.Duration, run func(
 		r.ok(r.plane.Start(t.Context()))
 		t.Cleanup(func() { r.plane.Kill() })
 	}
+
 	r.swarm, err = Start(r.plane, Options{Connections: 16, Over: time.Second, Orders: &Orders{Signers: r.newKey(), Run: run}})
 	r.ok(err)
 	t.Cleanup(r.swarm.Stop)
+
 	r.client, err = r.plane.Client()
 	r.ok(err)
 	t.Cleanup(r.client.Close)
+
 	r.ok(r.plane.Login(t.Context(), r.getenv))
 	known, err := localstate.DirsOf(r.getenv).OpenPlane("")
 	r.ok(err)
 	for _, m := range r.swarm.Machines {
 		r.ok(known.Machines().KeepAudienceKey(m.ID, localstate.AudienceKey{Value: m.Address().String()}))
 	}
+
 	r.awaitPresent(n)
 	return r
 }
@@ -81,6 +85,7 @@ func (r *rollout) startReplicas(n int) {
 	r.plane.flags = append(r.plane.flags, "--postgres-dsn-file", dsn)
 	r.ok(Retry(r.Context(), func() error { return r.plane.Start(r.Context()) })) // the first start creates replica.key
 	r.ok(r.plane.Kill())
+
 	var addrs []string
 	for i := range n {
 		replica, err := r.plane.Replica(fmt.Sprint("r", i))
@@ -90,6 +95,7 @@ func (r *rollout) startReplicas(n int) {
 		r.replicas = append(r.replicas, replica)
 		addrs = append(addrs, replica.Addr)
 	}
+
 	balancer, err := pgtest.StartBalancer(r.plane.Addr, addrs...)
 	r.ok(err)
 	r.Cleanup(balancer.Close)
@@ -205,6 +211,7 @@ func TestRolloutKeepsItsPaceAndReachesSleepers(t *testing.T) {
 	full := make(chan struct{}) // the first orders after the canary end only when all places are occupied
 	fill := sync.OnceFunc(func() { close(full) })
 	runs := map[string]int{}
+
 	r := newRollout(t, n, 0, time.Second, func(ctx context.Context, m *Machine, _ *wire.Order) int {
 		mu.Lock()
 		runs[m.ID]++
@@ -215,36 +222,45 @@ func TestRolloutKeepsItsPaceAndReachesSleepers(t *testing.T) {
 			fill()
 		}
 		mu.Unlock()
+
 		if !isCanary {
 			select {
 			case <-full:
 			case <-ctx.Done():
 			}
 		}
+
 		mu.Lock()
 		defer mu.Unlock()
+
 		running--
 		return 0
 	})
+
 	for _, m := range r.swarm.Machines[:away] {
 		m.SwitchOff()
 	}
+
 	r.awaitPresent(n - away)
 	out, err := r.fleetRun("--id", "good", "--canary", "1", "--parallel", fmt.Sprint(parallel), "--", "true").CombinedOutput()
 	if exit, ok := errors.AsType[*exec.ExitError](err); !ok || exit.ExitCode() != 8 || !strings.Contains(string(out), "box-0") {
 		t.Fatalf("want exit code 8 and the machines that still wait, got %v: %s", err, out)
 	}
+
 	for _, m := range r.swarm.Machines[:away] {
 		r.swarm.SwitchOn(m)
 	}
+
 	r.awaitBatch("good", "every machine", func(b wire.Batch) bool { return b.Counts.Succeeded == n && b.State == wire.BatchDone })
 	mu.Lock()
 	defer mu.Unlock()
+
 	for id, times := range runs {
 		if times != 1 {
 			t.Errorf("%s ran the order %d times", id, times)
 		}
 	}
+
 	if most != parallel || len(runs) != n {
 		t.Errorf("%d machines ran the order, at most %d at once", len(runs), most)
 	}
@@ -284,12 +300,14 @@ func BenchmarkPacedBatch(b *testing.B) {
 				time.Sleep(work)
 				return 0
 			})
+
 			before := r.swarm.Claims.Load()
 			for b.Loop() {
 				if out, err := r.fleetRun(append(c.flags, "--", "true")...).CombinedOutput(); err != nil {
 					b.Fatalf("fleetRun failed: %v, output %s", err, out)
 				}
 			}
+
 			b.ReportMetric(0, "ns/op")
 			b.ReportMetric(b.Elapsed().Seconds()/float64(b.N), "s/batch")
 			b.ReportMetric(float64(r.swarm.Claims.Load()-before)/b.Elapsed().Seconds(), "claims/s")
@@ -309,6 +327,7 @@ func BenchmarkNextStep(b *testing.B) {
 				time.Sleep(work)
 				return 0
 			})
+
 			var longest time.Duration
 			for b.Loop() {
 				if out, err := r.fleetRun("--parallel", "1", "--", "true").CombinedOutput(); err != nil {
@@ -321,6 +340,7 @@ func BenchmarkNextStep(b *testing.B) {
 					previous = start
 				}
 			}
+
 			b.ReportMetric(0, "ns/op")
 			b.ReportMetric(longest.Seconds(), "s/step")
 		})

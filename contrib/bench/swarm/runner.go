@@ -72,6 +72,7 @@ func (s *Swarm) newRunner(ctx context.Context, m *Machine, loop *check.Loop) *or
 		Now:   time.Now,
 		Log:   hclog.NewNullLogger(),
 	}
+
 	r.Sessions = &sessions{ctx: ctx, swarm: s, machine: m, ended: r.SessionEnded}
 	return r
 }

@@ -27,6 +27,7 @@ func BenchmarkUserDuringStorm(b *testing.B) { // R19
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	p, err := Prepare(b.Context(), filepath.Join(bin, "planed"), filepath.Join(b.TempDir(), "data"), 1)
 	if err == nil {
 		err = p.Start(b.Context())
@@ -35,6 +36,7 @@ func BenchmarkUserDuringStorm(b *testing.B) { // R19
 		b.Fatal(err)
 	}
 	defer p.Kill()
+
 	current, older := planecert.Config(p.URL, p.Roots, nil), planecert.Config(p.URL, p.Roots, nil)
 	older.NextProtos = slices.DeleteFunc(older.NextProtos, func(name string) bool { return name == alpn.Machine })
 	b.Run("current agents", func(b *testing.B) { measureStorm(b, p, helloOf(current)) })
@@ -65,6 +67,7 @@ func measureStorm(b *testing.B, p *Plane, hello []byte) {
 			conn.SetDeadline(time.Now().Add(time.Minute))
 			conns[i] = conn
 		}
+
 		var machines sync.WaitGroup
 		for _, conn := range conns {
 			conn.Write(hello)
@@ -75,13 +78,16 @@ func measureStorm(b *testing.B, p *Plane, hello []byte) {
 				}
 			})
 		}
+
 		began := time.Now()
 		if err := askOverview(b.Context(), p); err != nil {
 			b.Error(err)
 		}
+
 		took = append(took, time.Since(began))
 		machines.Wait()
 	}
+
 	slices.Sort(took)
 	b.ReportMetric(float64(took[len(took)/2].Milliseconds()), "user-ms")
 	b.ReportMetric(float64(refused.Load())/float64(b.N), "refused/op")

@@ -85,6 +85,7 @@ func Start(p *Plane, o Options) (*Swarm, error) {
 	if !roots.AppendCertsFromPEM([]byte(p.Roots)) {
 		return nil, errors.New("cannot parse the plane's root certificate")
 	}
+
 	s := &Swarm{
 		options: o,
 		checks:  make(chan struct{}, maxChecks),
@@ -93,12 +94,14 @@ func Start(p *Plane, o Options) (*Swarm, error) {
 			MaxConnsPerHost: o.Connections, MaxIdleConnsPerHost: o.Connections, MaxIdleConns: o.Connections, ResponseHeaderTimeout: 15 * time.Second,
 			TLSHandshakeTimeout: 10 * time.Second, DisableCompression: true},
 	}
+
 	for _, doc := range p.machines {
 		disk := newFiles()
 		st := credential.Open(disk)
 		if _, err := st.Install(&doc, false); err != nil {
 			return nil, err
 		}
+
 		m := &Machine{ID: doc.Machine, Store: st, Certs: certificate.Open(disk, st.Machine)}
 		if o.Orders != nil {
 			if err := m.openJournal(); err != nil {
@@ -107,6 +110,7 @@ func Start(p *Plane, o Options) (*Swarm, error) {
 		}
 		s.Machines = append(s.Machines, m)
 	}
+
 	s.Boot(o.Over)
 	return s, nil
 }
@@ -116,6 +120,7 @@ func (s *Swarm) Boot(over time.Duration) {
 	ctx, cancel := context.WithCancel(context.Background())
 	s.ctx, s.stop = ctx, cancel
 	began := time.Now()
+
 	s.wg.Go(func() {
 		for i, m := range s.Machines {
 			select {
@@ -153,6 +158,7 @@ func (s *Swarm) run(ctx context.Context, m *Machine) {
 	if s.options.Orders != nil {
 		answers = append(answers, wire.FeatureBatches)
 	}
+
 	loop := &check.Loop{Store: m.Store, Log: hclog.NewNullLogger(), Body: func() wire.CheckBody {
 		return wire.CheckBody{Boot: boot, Name: "box", Version: "1", OS: "linux", Arch: "amd64", Answers: answers,
 			Readiness: &wire.CheckReadiness{Blockers: []wire.Blocker{}}}
@@ -166,6 +172,7 @@ func (s *Swarm) run(ctx context.Context, m *Machine) {
 			return &counted{c, s, m}, err
 		},
 	}}
+
 	loop.Accepted = func(a *wire.CheckAnswer) { s.accepted(ctx, m, loop, a) }
 	var orders sync.WaitGroup
 	if s.options.Orders != nil {
@@ -173,6 +180,7 @@ func (s *Swarm) run(ctx context.Context, m *Machine) {
 		loop.Accepted = func(a *wire.CheckAnswer) { runner.Checked(a.OrdersWaiting) }
 		orders.Go(func() { runner.Run(ctx) })
 	}
+
 	loop.Init()
 	loop.Run(ctx)
 	orders.Wait()
@@ -215,12 +223,14 @@ type counted struct {
 func (c *counted) Check(ctx context.Context, cred credential.Credential, mark wire.CheckHeader, body []byte) (*wire.CheckAnswer, error) {
 	began := time.Now()
 	c.m.client.Store(c.Client)
+
 	// Wait for a free slot here, before the check's deadline begins. Otherwise, checks would time out while they wait
 	// for a shared connection, and each time-out would cost a new handshake.
 	turns := c.s.sharing
 	if c.s.separate.Load() {
 		turns = c.s.checks
 	}
+
 	turns <- struct{}{}
 	a, err := c.Client.Check(ctx, cred, mark, body)
 	<-turns
@@ -231,10 +241,12 @@ func (c *counted) Check(ctx context.Context, cred credential.Credential, mark wi
 		c.s.Failed.Add(1)
 		return nil, err
 	}
+
 	c.s.Answered.Add(1)
 	now := time.Now().UnixNano()
 	if last := c.m.heard.Swap(now); last != 0 {
 		c.m.widest.Store(max(c.m.widest.Load(), now-last))
 	}
+
 	return a, nil
 }

@@ -62,11 +62,13 @@ func TestRotationSurvivesKilledPlane(t *testing.T) { // R16, R20, R21
 		t.Fatal(err)
 	}
 	defer client.Close()
+
 	rotated := func(m wire.Machine) bool {
 		return m.Presence == wire.Present && m.Requests.Rotate == nil && !m.Credential.NextPending && m.Credential.Generation > 1
 	}
 	await(t, client, n, rotated) // wait for the first checks, because their responses contain the short interval of this test
 	began := time.Now()
+
 	asked := make([]int64, n)
 	for range 6 {
 		// The kill interrupts some of the requests. The next round repeats them.
@@ -81,12 +83,14 @@ func TestRotationSurvivesKilledPlane(t *testing.T) { // R16, R20, R21
 			t.Fatal(err)
 		}
 	}
+
 	t.Logf("the plane was killed 6 times in %v; %d checks answered, %d failed", time.Since(began).Round(time.Millisecond), s.Answered.Load(), s.Failed.Load())
 	// The plane accepts a generation before the machine makes it the current one, so wait for both.
 	machines := byID(s)
 	rows := await(t, client, n, func(m wire.Machine) bool {
 		return rotated(m) && machines[m.ID].Store.Status().Generation == m.Credential.Generation
 	})
+
 	total := int64(0)
 	for i, m := range s.Machines {
 		row, st := rows[m.ID], m.Store.Status()
@@ -100,6 +104,7 @@ func TestRotationSurvivesKilledPlane(t *testing.T) { // R16, R20, R21
 		}
 		total += row.Credential.Generation
 	}
+
 	t.Logf("%d machines, %.1f generations each", n, float64(total)/float64(n))
 	checkMetrics(t, p)
 }
@@ -120,6 +125,7 @@ func await(t *testing.T, client *planeclient.Client, n int, ok func(wire.Machine
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		rows, late, last := map[string]wire.Machine{}, 0, wire.Machine{}
 		for _, m := range list.Machines {
 			rows[m.ID] = m
@@ -128,12 +134,14 @@ func await(t *testing.T, client *planeclient.Client, n int, ok func(wire.Machine
 				last = m
 			}
 		}
+
 		if late == 0 && len(rows) == n {
 			return rows
 		}
 		if time.Now().After(end) {
 			t.Fatalf("%d of %d machines are not in the expected state, for example %+v", late, n, last)
 		}
+
 		select {
 		case <-time.After(time.Second):
 		case <-t.Context().Done():
@@ -150,6 +158,7 @@ func ask(ctx context.Context, t *testing.T, p *Plane, s *Swarm, asked []int64) {
 		t.Fatal(err)
 	}
 	defer client.Close()
+
 	var g errgroup.Group
 	g.SetLimit(8)
 	for i, m := range s.Machines {
@@ -163,6 +172,7 @@ func ask(ctx context.Context, t *testing.T, p *Plane, s *Swarm, asked []int64) {
 			return nil
 		})
 	}
+
 	g.Wait()
 }
 

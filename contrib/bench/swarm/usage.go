@@ -29,10 +29,12 @@ func UsageOf(pids ...int) (u Usage) {
 			u.CPU += time.Duration(field(task+"/schedstat", "", 0))
 		}
 	}
+
 	if children := childrenOf(pids); len(children) > 0 {
 		c := UsageOf(children...)
 		u.CPU, u.Memory = u.CPU+c.CPU, u.Memory+c.Memory
 	}
+
 	return u
 }
 

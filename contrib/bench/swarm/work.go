@@ -31,11 +31,13 @@ func (s *Swarm) accepted(ctx context.Context, m *Machine, loop *check.Loop, a *w
 	if !w.TryLock() {
 		return
 	}
+
 	orders := a.OrdersWaiting || w.again
 	if !orders && a.Requests.Logs == nil {
 		w.Unlock()
 		return
 	}
+
 	s.wg.Go(func() {
 		defer w.Unlock()
 		plane, cred, err := loop.Connect()
@@ -43,6 +45,7 @@ func (s *Swarm) accepted(ctx context.Context, m *Machine, loop *check.Loop, a *w
 			return
 		}
 		defer plane.Close()
+
 		client := plane.(*counted).Client
 		if at := a.Requests.Logs; at != nil {
 			client.UploadLog(ctx, cred, *at, packedLog(), false) // after an error, the next answer repeats the request
@@ -62,6 +65,7 @@ func (s *Swarm) runOrders(ctx context.Context, w *work, plane agent.Orders) erro
 		if slices.Contains(w.done, offer.ID) {
 			s.Doubled.Add(1)
 		}
+
 		if _, err := plane.ReportOrder(ctx, offer.ID, wire.OrderReport{State: wire.OrderDone, Exit: new(int)}); err != nil {
 			return err
 		}

@@ -45,6 +45,7 @@ func main() {
 		fmt.Fprintln(os.Stderr, "usage: demo.sh 2>&1 | record FILE")
 		os.Exit(2)
 	}
+
 	lines, err := record(io.TeeReader(os.Stdin, os.Stdout))
 	if err == nil {
 		err = os.WriteFile(os.Args[1], []byte(draw(lines)), 0o644)
@@ -61,6 +62,7 @@ func record(input io.Reader) (lines []line, err error) {
 	var previous time.Time
 	recording, complete := false, false
 	comments := 0
+
 	scanner := bufio.NewScanner(input)
 	for scanner.Scan() {
 		screen := ansi.NewScreen(0, 0)
@@ -72,13 +74,16 @@ func record(input io.Reader) (lines []line, err error) {
 				recording = shown
 			}
 		}
+
 		if !recording || text == "" {
 			continue
 		}
+
 		isComment := strings.HasPrefix(text, "# ")
 		if isComment {
 			comments++
 		}
+
 		switch {
 		case comments == 1: // the first scene is visible from the start, so that the image never opens blank
 		case isComment:
@@ -86,17 +91,21 @@ func record(input io.Reader) (lines []line, err error) {
 		default:
 			at += min(max(time.Since(previous), shortestPause), longestPause)
 		}
+
 		previous = time.Now()
 		if isComment && lines != nil {
 			lines = append(lines, line{"", at})
 		}
+
 		for row := range slices.Chunk([]rune(text), columns) {
 			lines = append(lines, line{string(row), at})
 		}
 	}
+
 	if !complete || comments < 3 {
 		err = errors.New("the demo did not show the shell and the rollout; run it as root on Linux")
 	}
+
 	return lines, errors.Join(err, scanner.Err())
 }
 
@@ -107,6 +116,7 @@ func draw(lines []line) string {
 	fmt.Fprintf(&svg, `<svg xmlns="http://www.w3.org/2000/svg" width="%.0f" height="%d" font-family="monospace" font-size="13" xml:space="preserve">`+"\n",
 		columns*charWidth+2*margin, len(lines)*lineHeight+2*margin)
 	svg.WriteString(`<rect width="100%" height="100%" rx="6" fill="#1c2128"/>` + "\n")
+
 	for i, l := range lines {
 		fmt.Fprintf(&svg, `<text x="%d" y="%d" fill="%s">%s`, margin, margin+(i+1)*lineHeight-4, colorOf(l.text), html.EscapeString(l.text))
 		if l.at > 0 {
@@ -115,6 +125,7 @@ func draw(lines []line) string {
 		}
 		svg.WriteString("</text>\n")
 	}
+
 	return svg.String() + "</svg>\n"
 }
 

@@ -18,12 +18,14 @@ func main() {
 		fmt.Fprintln(os.Stderr, "usage: terminal COMMAND [ARG...]")
 		os.Exit(2)
 	}
+
 	cmd := exec.Command(os.Args[1], os.Args[2:]...)
 	terminal, err := pty.StartWithSize(cmd, &pty.Winsize{Rows: 40, Cols: 120})
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "terminal:", err)
 		os.Exit(1)
 	}
+
 	go io.Copy(terminal, os.Stdin) // ends with this process
 	io.Copy(os.Stdout, terminal)   // Linux reports the end as an error
 	cmd.Wait()

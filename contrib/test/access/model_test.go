@@ -57,15 +57,18 @@ func (l limits) keys(machines []teamdir.Machine) []wire.Signer {
 	for _, command := range l.commands {
 		key.Limits.Commands = append(key.Limits.Commands, strings.Fields(command))
 	}
+
 	for _, script := range l.scripts {
 		key.Limits.Scripts = append(key.Limits.Scripts, wire.AllowedScript{SHA256: wire.ScriptDigest([]byte(script)), Name: script})
 	}
+
 	if l.ends {
 		key.Limits.Until.Time = today.Add(time.Hour)
 	}
 	if len(l.on) == 0 {
 		return []wire.Signer{key}
 	}
+
 	keys, _, err := team.Scope{Names: l.on}.Limit([]wire.Signer{key}, machines)
 	return must(keys, err)
 }
@@ -76,15 +79,18 @@ func (l limits) drawWork(r *rand.Rand) (w orderspec.Work, inside bool) {
 	for word := range strings.FieldsSeq(text) {
 		w.Argv = append(w.Argv, wire.Exact(word))
 	}
+
 	if slices.Contains(scripts, text) {
 		w.Script = []byte(text)
 	}
+
 	inside = slices.Contains(l.commands, text) || slices.Contains(l.scripts, text)
 	if r.IntN(3) == 0 {
 		path := one(r, paths...)
 		w.Fetch = []wire.Exact{wire.Exact(path[0])}
 		inside = (inside || text == "true") && slices.Contains(l.dirs, path[1])
 	}
+
 	switch r.IntN(12) {
 	case 0, 1:
 		w.Release = &wire.ReleaseMark{Name: one(r, releases...), Version: one(r, "v1", "v2", ""), Number: today.UnixMilli()}
@@ -101,6 +107,7 @@ func (l limits) drawWork(r *rand.Rand) (w orderspec.Work, inside bool) {
 	default:
 		return w, inside
 	}
+
 	return w, false
 }
 
@@ -219,6 +226,7 @@ func (m *model) sendsOrders(count int) {
 		if got := machine.starts(orderOf(work), job, now); got != want {
 			m.t.Fatalf("with %+v, %s at %s starts %+v: %t", l, machine.Name, now, work, got)
 		}
+
 		// A member's computer has signed the same work while the key still counted.
 		adopted := batch.Job{Work: work}
 		got := adopted.Confine(m.key, today) == nil && machine.starts(orderOf(adopted.Work), admin, now)

@@ -84,6 +84,7 @@ func (c computer) forge(t *testing.T, change func(teamdir.Writer)) teamlist.Upda
 	draft.dir = t.TempDir()
 	check(os.CopyFS(draft.dir, os.DirFS(c.dir)))
 	change(draft.writer())
+
 	update := c.read().Chain.Given.Update("")
 	for _, path := range must(filepath.Glob(draft.dir + "/*/*")) {
 		name := strings.TrimPrefix(path, draft.dir+"/")
@@ -91,9 +92,11 @@ func (c computer) forge(t *testing.T, change func(teamdir.Writer)) teamlist.Upda
 		if _, err := os.Stat(filepath.Join(c.dir, name)); err == nil {
 			continue
 		}
+
 		forged := must(teamlist.Sign(bytes.ReplaceAll(text, []byte(admin.key().Fingerprint), []byte(job.key().Fingerprint)), job))
 		check(os.MkdirAll(filepath.Join(c.dir, filepath.Dir(name)), 0o755))
 		check(os.WriteFile(filepath.Join(c.dir, name+"0"), forged, 0o644))
+
 		switch filepath.Dir(name) {
 		case teamdir.ListsDir:
 			update.Lists = append(update.Lists, forged)
@@ -102,6 +105,7 @@ func (c computer) forge(t *testing.T, change func(teamdir.Writer)) teamlist.Upda
 			update.Additions = append(update.Additions, forged)
 		}
 	}
+
 	return update
 }
 
@@ -146,9 +150,11 @@ func (m *machine) starts(o wire.Order, signer person, now time.Time) bool {
 	o.ExpiresAt = wire.HashedTime{Time: now.Add(time.Hour)}
 	text := must(o.Text())
 	sealed := must(m.gate.Own.Submission(&o, text, must(signer.Sign(text, wire.NamespaceOrder)))).Sealed
+
 	_, by, err := m.gate.Admit(o.ID, sealed)
 	if err == nil && signer != job {
 		err = agentorder.CheckAuthor(m.signers, o.Audience, job.key().Fingerprint, o.Release, agentorder.Clocks{Machine: now, Plane: now})
 	}
+
 	return err == nil && !by.Expired(now)
 }

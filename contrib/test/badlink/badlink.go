@@ -98,12 +98,15 @@ func (l *Link) relay(ctx context.Context, client *net.TCPConn, target string) {
 		return
 	}
 	defer server.Close()
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	context.AfterFunc(ctx, func() {
 		client.Close()
 		server.Close()
 	})
+
 	var passed atomic.Int64
 	var pumps sync.WaitGroup
 	pumps.Go(func() { l.pump(ctx, server, client, &l.up, &passed); cancel() })
@@ -119,6 +122,7 @@ func (l *Link) pump(ctx context.Context, to io.Writer, from io.Reader, d *direct
 		if err != nil {
 			return
 		}
+
 		due, reset, hang := l.admit(d, int64(n), passed)
 		if hang {
 			<-ctx.Done()
@@ -126,6 +130,7 @@ func (l *Link) pump(ctx context.Context, to io.Writer, from io.Reader, d *direct
 		if reset || hang {
 			return
 		}
+
 		time.Sleep(time.Until(due))
 		if _, err := to.Write(buffer[:n]); err != nil {
 			return
@@ -137,24 +142,29 @@ func (l *Link) pump(ctx context.Context, to io.Writer, from io.Reader, d *direct
 func (l *Link) admit(d *direction, n int64, passed *atomic.Int64) (due time.Time, reset, hang bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	f := l.faults
 	reached := func(count, limit int64) bool { return limit > 0 && count >= limit }
 	reset = reached(passed.Load(), f.ResetAfter) || reached(l.up.bytes+l.down.bytes, f.OutageAfter)
+
 	hang = reached(passed.Load(), f.HangAfter)
 	if reset || hang {
 		return due, reset, hang
 	}
+
 	passed.Add(n)
 	d.bytes += n
 	l.last = time.Now()
 	if l.first.IsZero() {
 		l.first = l.last
 	}
+
 	if f.BitsPerSecond > 0 {
 		if earliest := time.Now().Add(-50 * time.Millisecond); d.free.Before(earliest) { // makes up for late timers
 			d.free = earliest
 		}
 		d.free = d.free.Add(time.Duration(8*n) * time.Second / time.Duration(f.BitsPerSecond))
 	}
+
 	return d.free, false, false
 }

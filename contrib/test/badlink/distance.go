@@ -53,16 +53,19 @@ func (d *Distance) relay(ctx context.Context, client net.Conn, target string) {
 	d.mu.Lock()
 	e := &exchange{Distance: d, depth: d.counts.Trips + 1}
 	d.mu.Unlock()
+
 	time.Sleep(d.RoundTrip) // the handshake of TCP
 	server, err := new(net.Dialer).DialContext(ctx, "tcp", target)
 	if err != nil {
 		return
 	}
+
 	var sending sync.WaitGroup
 	sending.Go(func() {
 		pass(server, client, e.ask)
 		server.Close()
 	})
+
 	pass(client, server, e.answer)
 	client.Close()
 	sending.Wait()

@@ -27,10 +27,12 @@ func codesInSource(t *testing.T) map[string]string {
 			if !holdsCode.MatchString(name) {
 				return
 			}
+
 			values := []ast.Expr{value}
 			if call, ok := value.(*ast.CallExpr); ok && lastName(call.Fun) == "Or" {
 				values = call.Args
 			}
+
 			for _, v := range values {
 				if code := constantText(p, v); isCode.MatchString(code) {
 					found[code] = p.Fset.Position(v.Pos()).String()
@@ -38,6 +40,7 @@ func codesInSource(t *testing.T) map[string]string {
 			}
 		})
 	})
+
 	return found
 }
 
@@ -95,6 +98,7 @@ func TestEveryCodeIsInTheTable(t *testing.T) {
 	if len(missing) < 300 {
 		t.Errorf("only %d codes were found", len(missing))
 	}
+
 	previous := ""
 	for _, code := range helpcodes.Codes() {
 		if code.Name <= previous || code.Meaning == "" || code.Remedy == "" {
@@ -103,6 +107,7 @@ func TestEveryCodeIsInTheTable(t *testing.T) {
 		previous = code.Name
 		delete(missing, code.Name)
 	}
+
 	for code, place := range missing {
 		t.Errorf("%s: add %s to core/cli/helpcodes/codes.txt", place, code)
 	}

@@ -25,19 +25,23 @@ func strictSchemas(t *testing.T) map[string]*jsonschema.Schema {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		page = strings.ReplaceAll(page, `"properties": {`, `"unevaluatedProperties": false, "properties": {`)
 		doc, err := jsonschema.UnmarshalJSON(strings.NewReader(page))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		compiler := jsonschema.NewCompiler()
 		if err := compiler.AddResource("urn:schema", doc); err != nil {
 			t.Fatal(err)
 		}
+
 		if all[schema.Name], err = compiler.Compile("urn:schema"); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	return all
 }
 
@@ -61,6 +65,7 @@ func TestGoldenFilesMatchTheirSchemas(t *testing.T) {
 		if err != nil || filepath.Ext(path) != ".golden" {
 			return err
 		}
+
 		text, err := os.ReadFile(path)
 		for _, doc := range documentsIn(text) {
 			name, _ := doc["schema"].(string)
@@ -72,13 +77,16 @@ func TestGoldenFilesMatchTheirSchemas(t *testing.T) {
 				t.Errorf("%s: Validate failed: %v", path, err)
 			}
 		}
+
 		return err
 	}
+
 	for _, dir := range []string{"core", "agentd", "planed"} {
 		if err := filepath.WalkDir(filepath.Join(root, dir), validate); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	for name := range schemas {
 		if !seen[name] {
 			t.Errorf("no golden file has a document of %s", name)

@@ -31,6 +31,7 @@ func documentsInSource(t *testing.T) map[string][]types.Type {
 				found[name] = append(found[name], withoutPointer(p.TypesInfo.TypeOf(holder)))
 			}
 		}
+
 		switch n := n.(type) {
 		case *ast.BasicLit:
 			if name := constantText(p, n); isSchema.MatchString(name) && found[name] == nil {
@@ -51,6 +52,7 @@ func documentsInSource(t *testing.T) map[string][]types.Type {
 			}
 		}
 	})
+
 	for name, list := range found {
 		for _, s := range structs {
 			if slices.Contains(list, extendedBy(s)) {
@@ -60,6 +62,7 @@ func documentsInSource(t *testing.T) map[string][]types.Type {
 		slices.SortFunc(list, func(a, b types.Type) int { return strings.Compare(a.String(), b.String()) })
 		found[name] = slices.Compact(list)
 	}
+
 	return found
 }
 
@@ -97,19 +100,23 @@ func TestShapesMatchGoTypes(t *testing.T) {
 			s.aboutMachine = append(s.aboutMachine, documents[schema.Name]...)
 		}
 	}
+
 	var lines []string
 	for _, schema := range helpcodes.Schemas() {
 		var shape *helpcodes.Shape
 		for _, document := range documents[schema.Name] {
 			shape = union(shape, s.of(document, true))
 		}
+
 		if shape == nil {
 			t.Errorf("no type gets the schema %s", schema.Name)
 			continue
 		}
+
 		if shape.Properties == nil { // the document is a map
 			shape.Properties = map[string]*helpcodes.Shape{}
 		}
+
 		shape.Properties["schema"] = &helpcodes.Shape{Const: schema.Name}
 		shape.Required = slices.DeleteFunc(shape.Required, func(name string) bool { return name == "schema" }) // the items of a list lack it
 		text, err := json.Marshal(shape)
@@ -118,6 +125,7 @@ func TestShapesMatchGoTypes(t *testing.T) {
 		}
 		lines = append(lines, fmt.Sprintf("%q: %s", schema.Name, text))
 	}
+
 	const file = root + "/core/cli/helpcodes/shapes.json"
 	want := "{\n" + strings.Join(lines, ",\n") + "\n}\n"
 	golden.File(t, file, want)

@@ -41,6 +41,7 @@ func (s *shaper) ownEncoding(t types.Type) *helpcodes.Shape {
 	case has("MarshalJSON"):
 		s.t.Errorf("no shape for %s, which has its own encoding", name)
 	}
+
 	return nil
 }
 
@@ -49,6 +50,7 @@ func (s *shaper) of(t types.Type, omitted bool) *helpcodes.Shape {
 	if own := s.ownEncoding(t); own != nil {
 		return own
 	}
+
 	var shape *helpcodes.Shape
 	switch u := t.Underlying().(type) {
 	case *types.Basic:
@@ -70,9 +72,11 @@ func (s *shaper) of(t types.Type, omitted bool) *helpcodes.Shape {
 	default:
 		return shapeOf()
 	}
+
 	if !omitted && len(shape.Types) > 0 {
 		shape.Types = append(shape.Types, "null")
 	}
+
 	return shape
 }
 
@@ -81,13 +85,16 @@ func (s *shaper) ofStruct(t types.Type) *helpcodes.Shape {
 	if slices.Contains(s.open, t) {
 		return shape // the type contains itself
 	}
+
 	s.open = append(s.open, t)
 	defer func() { s.open = s.open[:len(s.open)-1] }()
+
 	shape.Properties = map[string]*helpcodes.Shape{}
 	if slices.Contains(s.aboutMachine, t) {
 		shape.Properties["machine_id"] = shapeOf("string")
 		shape.Properties["machine_name"] = shapeOf("string")
 	}
+
 	fields := t.Underlying().(*types.Struct)
 	for i := range fields.NumFields() {
 		field := fields.Field(i)
@@ -104,6 +111,7 @@ func (s *shaper) ofStruct(t types.Type) *helpcodes.Shape {
 			}
 		}
 	}
+
 	slices.Sort(shape.Required)
 	shape.Required = slices.Compact(shape.Required)
 	return shape
@@ -124,18 +132,22 @@ func union(a, b *helpcodes.Shape) *helpcodes.Shape {
 	if a == nil || b == nil {
 		return cmp.Or(a, b)
 	}
+
 	for _, kind := range b.Types {
 		if !slices.Contains(a.Types, kind) {
 			a.Types = append(a.Types, kind)
 		}
 	}
+
 	a.Required = slices.DeleteFunc(a.Required, func(name string) bool { return !slices.Contains(b.Required, name) })
 	if a.Properties == nil {
 		a.Properties = b.Properties
 	}
+
 	for name, field := range b.Properties {
 		a.Properties[name] = union(a.Properties[name], field)
 	}
+
 	a.Items = union(a.Items, b.Items)
 	a.Values = union(a.Values, b.Values)
 	return a

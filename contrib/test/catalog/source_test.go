@@ -29,6 +29,7 @@ func inspect(t *testing.T, visit func(p *packages.Package, n ast.Node)) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, p := range all {
 		if len(p.Errors) > 0 {
 			t.Fatalf("Errors = %v, want nothing", p.Errors)

@@ -69,16 +69,19 @@ func (w *world) endsAndKeepsWorkOfJob() {
 	ci.must("fleet", "run", "-l", "role=kiosk", "--release", "till=v1", "--script", script, "--verify", script)
 	w.must("fleet", "stop", "fen")
 	w.must("fleet", "label", "fen", "role=kiosk")
+
 	waits := func() bool {
 		return strings.Contains(w.must("fleet", "order", "ls", "--machine", "fen", "--state", "waiting", "--json"), `"till"`)
 	}
 	if !waits() {
 		w.t.Fatal("fen has no order for the job's version")
 	}
+
 	w.fails(8, "fleet release keep till", "team", "rm", "ci")
 	if waits() {
 		w.t.Error("the job's version still waits")
 	}
+
 	w.fails(8, "kept till=v1", "team", "rm", "ci", "--keep-releases")
 	if !waits() {
 		w.t.Error("the kept version has no order")
@@ -129,14 +132,17 @@ func TestReleasedProgramsRunNothingForNewKindsOfKeys(t *testing.T) { // R7, R37
 	w.env = append(w.env, "FLEET_UPDATES=never")
 	old := w.withPrograms(released.Fourth.Need(t).Bin)
 	old.install(w.host(lab.HostSpec{}), "dana", "web")
+
 	use, _ := old.startDepot()
 	w.must("fleet", use...)
 	w.must("fleet", "team", "init", "--git", w.dir+"/team")
+
 	keys := map[string]string{}
 	for name, limits := range map[string]string{"stu": "--allow true --on web", "pull": "--allow-fetch /etc", "boss": "--view"} {
 		keys[name], _ = w.newKey(name)
 		w.must("fleet", append([]string{"team", "add", name, "--key", keys[name] + ".pub"}, strings.Fields(limits)...)...)
 	}
+
 	w.must("fleet", "team", "sync")
 	for _, key := range keys {
 		w.fails(3, "not_allowed", "run", "web", "--sign-key", key, "--", "true")
@@ -145,6 +151,7 @@ func TestReleasedProgramsRunNothingForNewKindsOfKeys(t *testing.T) { // R7, R37
 			t.Errorf("the released fleet lets a limited key change the team: %s", r)
 		}
 	}
+
 	(&computer{world: w}).says("fleet update --or-order web", "team", "status")
 	w.must("fleet", "team", "rm", "boss") // the agent and the depot have confirmed the next list
 	w.must("fleet", "update", "web")

@@ -31,6 +31,7 @@ func TestJoinWithAdmission(t *testing.T) { // R1, R7, R37
 	w.stopPlane()
 	w.args = append(w.args, "--gate-token-file", gate)
 	w.startPlane()
+
 	h := w.host(lab.HostSpec{})
 	dana := console{w, h, "dana", dataGlob}
 	root := console{w, h, "root", "/var/lib/fleet-agent/root"}
@@ -40,10 +41,12 @@ func TestJoinWithAdmission(t *testing.T) { // R1, R7, R37
 	if st, err := os.Stat(filepath.Join(out, "box.admission")); err != nil || st.Mode().Perm() != 0o600 {
 		t.Fatalf("want a private file, got %v, %v", st, err)
 	}
+
 	w.fails(9, "is also named box", "admit", "box", "--out", w.dir)
 	if list := w.must("fleet", "ls", "-l", "role=kiosk"); strings.Count(list, "unused") != 2 {
 		t.Errorf("want two unused admissions, got\n%s", list)
 	}
+
 	w.fails(3, "has not joined yet", "run", "box", "--", "true")
 	for _, c := range []console{dana, root} {
 		c.gets("fleet-join.sh", signedBuild{})

@@ -107,6 +107,7 @@ func (b devBox) discardsKeysTypedAtDepot() {
 		}
 		return nil
 	})
+
 	b.crashRelay()
 	b.depot.Stall()
 	window := b.typing("attach", "--via-depot", "box", "asks")

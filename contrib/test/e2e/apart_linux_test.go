@@ -33,6 +33,7 @@ func TestSystemScopeSeparatesAccounts(t *testing.T) { // R31, R33
 			t.Errorf("%s has mode and owner %s", dir, out)
 		}
 	}
+
 	// Uninstalling one agent leaves the other running.
 	w.must("fleet", "uninstall", "box-1")
 	if r := w.run("fleet", "exec", "box-2", "--", "id", "-un"); r.out != "erin\n" {
@@ -66,11 +67,13 @@ func (w *world) checkAccountsSeparated(h *lab.Host, danaDir, erinDir string) { /
 			t.Errorf("erin sees %s", path)
 		}
 	}
+
 	for _, dir := range []string{data, sockets[0][:strings.LastIndex(sockets[0], "/")]} {
 		if mode := w.sh(h, "root", "stat -c '%a %U' "+dir); mode != "700 dana\n" {
 			t.Errorf("%s has mode and owner %s", dir, mode)
 		}
 	}
+
 	if modes := w.sh(h, "root", "stat -c '%a %U' "+strings.Join(sockets, " ")+" | sort -u"); modes != "600 dana\n" {
 		t.Errorf("dana's sockets have modes and owners %q", modes)
 	}
@@ -82,6 +85,7 @@ func (w *world) checkAccountsSeparated(h *lab.Host, danaDir, erinDir string) { /
 		strings.Contains(argv, "fa_") || strings.Contains(argv, "fm_") || strings.Contains(argv, "fs_") {
 		t.Error("erin reads a secret in the arguments of dana's programs")
 	}
+
 	if env := w.sh(h, "erin", "cat /proc/[0-9]*/environ 2>/dev/null | tr '\\0' ' '"); strings.Contains(env, hidden) {
 		t.Error("erin reads the environment of dana's session")
 	}

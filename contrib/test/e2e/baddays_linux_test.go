@@ -42,6 +42,7 @@ func TestLoginRefusesServerThatIsNotAPlane(t *testing.T) { // R22
 	w := newWorld(t)
 	p, _ := fakeplane.Start(t)
 	pin := pinOf(t, p.Roots)
+
 	codes := map[string]string{"a truncated response": "plane_unreachable", "an oversized response": "too_large"}
 	for name, answer := range map[string]func(http.ResponseWriter){
 		"a captive portal": func(w http.ResponseWriter) {
@@ -73,6 +74,7 @@ func TestLoginRefusesServerThatIsNotAPlane(t *testing.T) { // R22
 		p.Lock()
 		p.Answer = func(rw http.ResponseWriter, _ *http.Request) bool { answer(rw); return true }
 		p.Unlock()
+
 		r := w.run("fleet", "login", p.URL, "--ca-pin", pin, "--key", w.lab.KeyPath(), "--json")
 		var e wire.CLIError
 		if err := json.Unmarshal([]byte(r.err), &e); err != nil || r.exit == 0 || e.Error.Code != cmp.Or(codes[name], "not_a_plane") || r.out != "" {
@@ -81,8 +83,10 @@ func TestLoginRefusesServerThatIsNotAPlane(t *testing.T) { // R22
 		if strings.Contains(r.err, "<html>") || len(r.err) > 2000 {
 			t.Errorf("%s: the response is printed: %.600s", name, r.err)
 		}
+
 		w.fails(4, "", "whoami", "--plane", p.URL)
 	}
+
 	// Without a pin, the unknown certificate is enough to refuse the login.
 	w.fails(7, "certificate", "login", p.URL, "--key", w.lab.KeyPath())
 	if out := w.must("fleet", "whoami"); !strings.Contains(out, w.url) {
@@ -113,6 +117,7 @@ func TestUnknownPlatformIsRefusedBeforeAnythingIsWritten(t *testing.T) { // R3
 		Prepare: func(root string) error {
 			return os.WriteFile(filepath.Join(root, "usr/local/bin/uname"), []byte(uname), 0o755)
 		}})
+
 	const supported = ": fleet runs on linux and darwin, amd64 and arm64, and on linux/arm"
 	for account, want := range map[string]struct {
 		exit  int
@@ -132,10 +137,12 @@ func TestUnknownPlatformIsRefusedBeforeAnythingIsWritten(t *testing.T) { // R3
 				t.Errorf("fleet %s of the account %s: %s", verb, account, r)
 			}
 		}
+
 		if after := w.sh(h, account, "find ~ -mindepth 1 | sort; ls /tmp/ran 2>/dev/null || true"); after != before {
 			t.Errorf("%s: something was written:\n%s", account, difference(before, after))
 		}
 	}
+
 	if n := len(w.machines()); n != 0 {
 		t.Errorf("%d machines were admitted, want none", n)
 	}
@@ -147,10 +154,12 @@ func TestInstallOverDamagedCredential(t *testing.T) { // R6, R21
 	t.Parallel()
 	w := newWorld(t)
 	var accounts []lab.Account
+
 	damages := []string{"cut", "empty", "garbage"}
 	for _, damage := range damages {
 		accounts = append(accounts, lab.Account{Name: damage})
 	}
+
 	h := w.host(lab.HostSpec{Accounts: accounts})
 	const file = "~/.local/share/fleet-agent/*/credential"
 	tear := map[string]string{
@@ -158,9 +167,11 @@ func TestInstallOverDamagedCredential(t *testing.T) { // R6, R21
 		"empty":   ": > $(echo " + file + ")",
 		"garbage": "head -c 300 /dev/urandom > $(echo " + file + ")",
 	}
+
 	for _, damage := range damages {
 		doc := w.install(h, damage, damage)
 		w.awaitRotated(h, damage)
+
 		// Stop the agent and delete the file's copy, or the agent would repair the damage.
 		w.sh(h, damage, "systemctl --user stop fleet-agent; rm -f "+file+".copy; "+tear[damage]+"; systemctl --user start fleet-agent")
 		w.poll("the agent to report the damage and keep running", func() error {
@@ -170,15 +181,18 @@ func TestInstallOverDamagedCredential(t *testing.T) { // R6, R21
 			}
 			return nil
 		})
+
 		r := w.run("fleet", append([]string{"install"}, w.dest(h, damage)...)...)
 		if r.exit != 0 && (r.exit != 9 || !strings.Contains(r.err, "fleet delete "+doc.Machine.ID)) {
 			t.Errorf("%s: the install neither succeeded nor said what to do: %s", damage, r)
 		}
+
 		t.Logf("%s: exit %d", damage, r.exit)
 		if r.exit != 0 {
 			w.must("fleet", "delete", doc.Machine.ID)
 			w.install(h, damage, damage)
 		}
+
 		w.must("fleet", "wait", damage, "--for", "present", "--timeout", longTimeout)
 		if r := w.run("fleet", "exec", damage, "--", "echo", "here"); r.out != "here\n" {
 			t.Errorf(`want the output "here" after the repair, got %s`, r)
@@ -206,25 +220,30 @@ func TestDiskFillsDuringUpload(t *testing.T) { // R3, R6
 		Prepare: func(root string) error {
 			return os.WriteFile(filepath.Join(root, "usr/local/bin/filling-sftp"), []byte(fillingSFTP), 0o755)
 		}})
+
 	filledAtUpload := func(args ...string) result {
 		w.sh(h, "dana", "touch ~/.fill-at-upload")
 		r := w.run("fleet", args...)
 		w.sh(h, "dana", "test -e ~/.filled && ! test -e ~/.fill-at-upload")
 		return r
 	}
+
 	free := func() { w.sh(h, "dana", "rm ~/.filled") }
 	w.must("fleet", append(append([]string{"trust"}, w.dest(h, "dana")...), "--fingerprint", w.fingerprint(h))...)
 	r := filledAtUpload(w.installArgs(h, "dana", "box")...)
 	if r.exit == 0 || !strings.Contains(r.err, "full") && !strings.Contains(r.err, "space") || !strings.Contains(r.err, "/home/dana") {
 		t.Errorf("an install on a full disk does not report the cause: %s", r)
 	}
+
 	w.nothingInstalled(h, "dana")
 	if out := w.sh(h, "dana", "find ~/.local -size +1M; find ~/.local -name '.unpack*'"); out != "" {
 		t.Errorf("partial files are left: %s", out)
 	}
+
 	// The disk is still full, so the next install fails before it uploads anything.
 	w.fails(9, "MiB free", w.installArgs(h, "dana", "box")...)
 	free()
+
 	// If tar fails on an intact archive, fleet must not report that the archive was altered.
 	w.sh(h, "root", `printf '#!/bin/sh\necho "tar: agentd: Input/output error" >&2; exit 2\n' >/usr/local/bin/tar; chmod 755 /usr/local/bin/tar`)
 	w.fails(1, "intact archive: tar: agentd: Input/output error", w.installArgs(h, "dana", "box")...)
@@ -233,6 +252,7 @@ func TestDiskFillsDuringUpload(t *testing.T) { // R3, R6
 	if n := len(w.machines()); n != 1 {
 		t.Errorf("the plane has %d machines, want 1", n)
 	}
+
 	if out := w.sh(h, "dana", "ls -A ~/.local/share/fleet-agent/*/versions | grep '^\\.' || true"); out != "" {
 		t.Errorf("partial versions are left: %s", out)
 	}
@@ -244,13 +264,16 @@ func TestDiskFillsDuringUpload(t *testing.T) { // R3, R6
 		if r.exit == 0 || !strings.Contains(r.err, "full") && !strings.Contains(r.err, "space") {
 			t.Errorf("an update on a full disk does not report the cause: %s", r)
 		}
+
 		free()
 		if after := w.versions(h); strings.Fields(after)[0] != strings.Fields(before)[0] || strings.Contains(after, "8.2.0") {
 			t.Errorf("a failed update changed the versions from\n%s\nto\n%s", before, after)
 		}
+
 		if r := w.run("fleet", "exec", "dana", "--", "echo", "alive"); r.out != "alive\n" {
 			t.Errorf(`want the output "alive" after the failed update, got %s`, r)
 		}
+
 		w.must("fleet", "update", "dana")
 		w.runs("dana", "8.2.0")
 	})

@@ -98,6 +98,7 @@ func TestTransfersBesideReleasedPrograms(t *testing.T) { // R42
 	now.bin = bin
 	now.env = append(slices.Clone(before.env), "PATH="+bin+":/usr/bin:/bin:/usr/sbin:/sbin")
 	before.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
+
 	use, _ := before.startDepot()
 	before.must("fleet", use...)
 	noise := make([]byte, 50_000)
@@ -109,6 +110,7 @@ func TestTransfersBesideReleasedPrograms(t *testing.T) { // R42
 		w.must("fleet", "order", "output", id, "--to", w.dir+"/"+id)
 		w.wantFile(id+"/box/data", content)
 	}
+
 	roundTrip(&now, "released-agent")
 	now.must("fleet", "update", "box")
 	now.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)

@@ -24,14 +24,17 @@ func (w *world) installAccounts(n int) (h *lab.Host, names []string) {
 		names = append(names, fmt.Sprintf("web%02d", i))
 		spec.Accounts = append(spec.Accounts, lab.Account{Name: names[i]})
 	}
+
 	h = w.host(spec)
 	var hosts strings.Builder
 	for _, name := range names {
 		fmt.Fprintf(&hosts, "%s@%s fingerprint=%s name=%[1]s label.env=prod\n", name, h.Addr(), w.fingerprint(h))
 	}
+
 	if r := w.input(hosts.String(), "fleet", "install", "--hosts", "-", "--parallel", "2", "-i", w.lab.KeyPath()); r.exit != 0 {
 		w.t.Fatalf("got %+v, want exit 0", r)
 	}
+
 	return h, names
 }
 
@@ -54,10 +57,12 @@ func TestRolloutGuideWorks(t *testing.T) {
 	w := newWorld(t)
 	w.startTeam()
 	h, names := w.installAccounts(3)
+
 	page, err := os.ReadFile("../../../docs/guides/orders.md")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	system := *w
 	system.bin = "/bin"
 	once := strings.Join(commandBlocks(string(page)), "\n") + "\n"
@@ -65,11 +70,13 @@ func TestRolloutGuideWorks(t *testing.T) {
 	if r.exit != 0 || !strings.Contains(r.out, "upgrade.sh") {
 		t.Fatalf(`run: got %+v, want exit 0 and r.out containing "upgrade.sh"`, r)
 	}
+
 	for _, name := range names {
 		if release := w.sh(h, name, "cat ~/site/release"); release != "42\n" || !strings.Contains(r.out, name+": now at 42\n") {
 			t.Errorf("%s has release %q: %s", name, release, r)
 		}
 	}
+
 	w.patchesPair(h, string(page), names[0], names[1])
 	t.Run("daily guides", func(t *testing.T) { w.as(t).followsDailyGuides(h, names) })
 }

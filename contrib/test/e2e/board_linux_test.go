@@ -57,6 +57,7 @@ func bootBoard(t *testing.T) board {
 	if err := wallclock.Build(t.Context(), w.dir, "agentd"); err != nil {
 		t.Fatal(err)
 	}
+
 	w.env = append(w.env, "FLEET_ARTIFACT_DIR="+w.otherArtifact("board", w.dir+"/agentd").dir)
 	b := board{imageWorld: withImage(w)}
 	b.h = b.flash("board", "SN-1")
@@ -79,6 +80,7 @@ while :; do
   touch /run/full
   sleep 0.02
 done 2>/dev/null`
+
 	b.check(b.h.Put("root", b.file("hog.sh", hog), "/opt/hog.sh", 0o600))
 	b.must("fleet", "run", "board", "--", "systemd-run", "--unit", "hog", "sh", "/opt/hog.sh")
 	b.nothing(b.h, "root", "ls /run/full 2>&1 >/dev/null")

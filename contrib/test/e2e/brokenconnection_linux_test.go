@@ -49,6 +49,7 @@ func TestCommandsSurviveBrokenConnection(t *testing.T) { // R32, R34
 		out, err lockedBuffer
 		cmd      *exec.Cmd
 	}
+
 	all := make([]*follower, 3)
 	for i := range all {
 		f := &follower{}
@@ -60,6 +61,7 @@ func TestCommandsSurviveBrokenConnection(t *testing.T) { // R32, R34
 		}
 		all[i] = f
 	}
+
 	w.poll("output", func() error {
 		for _, f := range all {
 			if !strings.Contains(f.out.String(), "line 60\n") {
@@ -68,6 +70,7 @@ func TestCommandsSurviveBrokenConnection(t *testing.T) { // R32, R34
 		}
 		return nil
 	})
+
 	proxy.Reset()
 	w.sh(h, "dana", "touch go1")
 	w.poll("more output", func() error {
@@ -78,6 +81,7 @@ func TestCommandsSurviveBrokenConnection(t *testing.T) { // R32, R34
 		}
 		return nil
 	})
+
 	proxy.Stall()
 	w.sh(h, "dana", "touch go2 go3 go4")
 	w.poll("a message about the stall", func() error {
@@ -88,17 +92,20 @@ func TestCommandsSurviveBrokenConnection(t *testing.T) { // R32, R34
 		}
 		return nil
 	})
+
 	proxy.Reset()
 	proxy.Flow()
 	var want bytes.Buffer
 	for i := range lines {
 		fmt.Fprintf(&want, "line %d\n", i+1)
 	}
+
 	for _, f := range all {
 		if err := f.cmd.Wait(); err != nil || f.out.String() != want.String() {
 			t.Errorf("got %d of %d bytes, or other bytes: %v: %s", len(f.out.String()), want.Len(), err, f.err.String())
 		}
 	}
+
 	w.poll("one connection", func() error {
 		if n := w.sshConnections(h); n != 1 {
 			return fmt.Errorf("%d connections are open at the host", n)
@@ -156,10 +163,12 @@ func TestCommandSurvivesNATReset(t *testing.T) { // R32, R34
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c.Stdout, c.Stderr = &out, &errOut
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	said := func(b *lockedBuffer, what string) func() error {
 		return func() error {
 			if !strings.Contains(b.String(), what) {
@@ -168,12 +177,14 @@ func TestCommandSurvivesNATReset(t *testing.T) { // R32, R34
 			return nil
 		}
 	}
+
 	w.poll("output", said(&out, "one\n"))
 	proxy.Forget()
 	begin := time.Now()
 	if _, err := io.WriteString(in, "go\n"); err != nil { // this connection loses the data, and fleet sends it again over a new one
 		t.Fatal(err)
 	}
+
 	w.poll("a message about the lost connection", said(&errOut, "connection lost"))
 	t.Logf("noticed after %v", time.Since(begin))
 	in.Close()
@@ -189,6 +200,7 @@ func TestCommandSurvivesNATReset(t *testing.T) { // R32, R34
 		if err := c.Start(); err != nil {
 			t.Fatal(err)
 		}
+
 		w.poll("output", said(&out, "go\n"))
 		proxy.Forget()
 		c.Process.Signal(syscall.SIGTERM)

@@ -57,18 +57,21 @@ func (w *world) programAtTerminal(name string, args ...string) *atTerminal {
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	a := &atTerminal{keys: master, exit: make(chan int, 1)}
 	read := make(chan struct{})
 	go func() { // this goroutine ends when the command and this process have closed the terminal
 		io.Copy(&a.screen, master)
 		close(read)
 	}()
+
 	c := w.cmd(w.t.Context(), name, args...)
 	c.Env = slices.DeleteFunc(slices.Clone(w.env), func(v string) bool { return v == "FLEET_NO_INPUT=1" })
 	c.Stdin, c.Stdout, c.Stderr = tty, tty, tty
 	if err := c.Start(); err != nil {
 		w.t.Fatal(err)
 	}
+
 	go func() { // this goroutine ends when the command ends, at the latest when the test's context kills it
 		c.Wait()
 		tty.Close()
@@ -76,6 +79,7 @@ func (w *world) programAtTerminal(name string, args ...string) *atTerminal {
 		master.Close()
 		a.exit <- c.ProcessState.ExitCode()
 	}()
+
 	return a
 }
 
@@ -108,41 +112,50 @@ func TestInstallWithoutLoginOffersCode(t *testing.T) { // R5, R7, R8
 	if r := o.run("fleet", args...); r.exit != 4 || !strings.Contains(r.err, "fleet login") || strings.Contains(r.err, "code  ") {
 		t.Errorf("want exit 4, the hint to log in and no code, got %s", r)
 	}
+
 	// A denied code ends the install.
 	a := o.atTerminal(args...)
 	w.must("fleet", "deny", w.code(a))
 	if exit := <-a.exit; exit != 4 || !strings.Contains(a.screen.String(), "the enrollment request was refused or has expired") {
 		t.Errorf("want exit 4, because the code was denied, got %d: %s", exit, a.screen.String())
 	}
+
 	if n := len(w.machines()); n != 0 {
 		t.Fatalf("the plane has %d machines, want none", n)
 	}
+
 	// The printed `fleet approve` command repeats the requested name and labels.
 	a = o.atTerminal(append(args, "--name", "box", "--label", "env=prod")...)
 	code := w.code(a)
 	if !strings.Contains(a.screen.String(), "fleet approve "+code+" --name box --label env=prod") {
 		t.Errorf("want the command that approves the code, got %s", a.screen.String())
 	}
+
 	r := w.run("fleet", "approve", code, "--name", "box", "--label", "env=prod", "--yes")
 	if r.exit != 0 || !strings.Contains(r.err, "account   dana") || !strings.Contains(r.err, "none of which is verified") {
 		t.Fatalf("want the account and a warning that the facts are not verified, got %s", r)
 	}
+
 	if exit := <-a.exit; exit != 0 {
 		t.Fatalf("want exit 0 after the approval, got %d: %s", exit, a.screen.String())
 	}
+
 	m := w.present("box")
 	if m.Owner != "dana" || m.Labels["env"] != "prod" || m.Credential.Generation < 1 {
 		t.Errorf("want a machine that is present, belongs to dana and has the label, got %+v", m)
 	}
+
 	if ls := o.must("fleet", "host", "ls"); !strings.Contains(ls, "box") || !strings.Contains(ls, h.Addr()) {
 		t.Errorf("want a link to the new machine, got %s", ls)
 	}
+
 	// A second install needs a login session, because only the plane knows who owns the
 	// machine.
 	a = o.atTerminal(args...)
 	if exit := <-a.exit; exit != 4 || !strings.Contains(a.screen.String(), "already admitted") {
 		t.Errorf("want exit 4, because the machine is already admitted, got %d: %s", exit, a.screen.String())
 	}
+
 	if out := w.must("fleet", "audit", "--jsonl"); !strings.Contains(out, `"enroll.approve"`) || !strings.Contains(out, `"person:dana"`) {
 		t.Errorf("want the approval by dana in the audit log, got %s", out)
 	}
@@ -195,6 +208,7 @@ func (w *world) inAgent(k agent.Agent) string {
 		w.t.Fatal(err)
 	}
 	w.t.Cleanup(func() { l.Close() })
+
 	go func() { // this goroutine ends when the listener is closed
 		for {
 			c, err := l.Accept()
@@ -207,6 +221,7 @@ func (w *world) inAgent(k agent.Agent) string {
 			}()
 		}
 	}()
+
 	return path
 }
 
@@ -225,17 +240,21 @@ func TestRequireTouchAdmitsOnlyWithSecurityKey(t *testing.T) { // R8
 	if n := len(w.machines()); n != 0 {
 		t.Fatalf("%d machines were admitted without a touch", n)
 	}
+
 	_, private, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	key := securityKey{private: private}
 	file := filepath.Join(w.dir, "sk.pub")
 	if err := os.WriteFile(file, ssh.MarshalAuthorizedKey(key.public()), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	withAgent := *w
 	withAgent.env = append(slices.Clone(w.env), "SSH_AUTH_SOCK="+w.inAgent(key))
+
 	// A security key that the plane does not know is refused.
 	withAgent.fails(9, "security key", w.installArgs(h, "dana", "box")...)
 	// A key that was added with `person key add` cannot vouch during its first hour. If the person logs in with the
@@ -244,13 +263,16 @@ func TestRequireTouchAdmitsOnlyWithSecurityKey(t *testing.T) { // R8
 	withAgent.fails(9, "less than an hour ago", w.installArgs(h, "dana", "box")...)
 	invite := strings.TrimSpace(w.must("planed", "recover-owner", "--data", w.dir+"/plane"))
 	withAgent.must("fleet", "login", w.url, "--invite-file", invite, "--key", file)
+
 	r := withAgent.run("fleet", w.installArgs(h, "dana", "box")...)
 	if r.exit != 0 || !strings.Contains(r.err, "touch your security key") {
 		t.Fatalf("want exit 0 and the request to touch the security key, got %s", r)
 	}
+
 	if m := w.present("box"); m.Owner != "dana" {
 		t.Errorf("want a machine that is present and belongs to dana, got %+v", m)
 	}
+
 	// Approving a code needs a touch as well.
 	a := o.atTerminal(append(append([]string{"install"}, w.dest(h, "ops")...), "--fingerprint", w.fingerprint(h))...)
 	code := w.code(a)
@@ -258,6 +280,7 @@ func TestRequireTouchAdmitsOnlyWithSecurityKey(t *testing.T) { // R8
 	if r := withAgent.run("fleet", "approve", code, "--name", "two", "--yes"); r.exit != 0 || !strings.Contains(r.err, "touch your security key") {
 		t.Fatalf("want exit 0 and the request to touch the security key, got %s", r)
 	}
+
 	if exit := <-a.exit; exit != 0 {
 		t.Fatalf("want exit 0 after the approval, got %d: %s", exit, a.screen.String())
 	}

@@ -86,15 +86,18 @@ func TestCompletionInRealShells(t *testing.T) {
 		"install --hosts la\t": "last.sh", "install --hosts=la\t": "--hosts=last.sh", "cp ./la\t": "./last.sh",
 		"cp b\tli\tx\t": "box:link/xz", "file cat box:odd/a\\ \t": "box:odd/" + odd[0], "file cat 'box:odd/y\t": "box:odd/y z",
 	}
+
 	for _, name := range odd {
 		lines["file cat box:odd/"+name[:1]+"\t"] = "box:odd/" + name
 	}
+
 	// Create the directory generated_completions, or fish would start to read all manual pages in the background.
 	for _, dir := range []string{".config/fish/completions", ".local/share/fish/generated_completions", ".cache/fish/generated_completions", ".zsh"} {
 		if err := os.MkdirAll(w.dir+"/home/"+dir, 0o700); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	for name, text := range map[string]string{
 		"last.sh": `for word; do :; done; printf 'WORD[%s]END\n' "$word"`,
 		".bashrc": `eval "$(fleet completion bash)"; PS1='` + shellPrompt + `'`,
@@ -108,6 +111,7 @@ func TestCompletionInRealShells(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for _, shell := range []string{"bash", "zsh", "fish"} {
 		s := w.startShell(shell, "-i")
 		for keys, want := range lines {
@@ -122,6 +126,7 @@ func TestCompletionInRealShells(t *testing.T) {
 				return nil
 			})
 		}
+
 		if _, err := os.Stat(w.dir + "/home/ran"); err == nil {
 			t.Fatalf("%s has run the name of a file", shell)
 		}

@@ -43,6 +43,7 @@ func TestCrontabOfGuideMailsOnlyWhatNeedsPerson(t *testing.T) { // R26
 	w.must("planed", "gate", "new", gate)
 	w.args = append(w.args, "--gate-token-file", gate)
 	w.setSilence(programs.ShortSilence)
+
 	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}, {Name: "erin"}}})
 	w.install(h, "dana", "awake")
 	w.install(h, "erin", "asleep")
@@ -52,10 +53,12 @@ func TestCrontabOfGuideMailsOnlyWhatNeedsPerson(t *testing.T) { // R26
 	w.sys("cp", "-aT", w.bin, h.Root()+"/opt/fleet")
 	w.sh(h, "root", `chmod a+rX /opt/fleet; ln -s /opt/fleet/fleet /usr/local/bin/; rm -f /usr/sbin/sendmail
 printf '#!/bin/sh\ncat >>/home/dana/mail\n' >/usr/sbin/sendmail; chmod 755 /usr/sbin/sendmail`)
+
 	giveToken := func(name, life string) {
 		token := w.must("fleet", "token", "add", name, "--scope", "read,rotate", "--expires", life, "--out", "-")
 		w.sh(h, "dana", "umask 077; printf %s "+quote(token)+" >~/rotator.token")
 	}
+
 	giveToken("rotator", "365d")
 	w.sh(h, "dana", "printf %s "+quote(w.guideCrontab())+" | crontab -")
 
@@ -85,6 +88,7 @@ func TestJobIsWarnedOfKeyEnd(t *testing.T) {
 	key, token := w.dir+"/job", w.dir+"/job.token"
 	w.sys("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key)
 	w.must("fleet", "token", "add", "job", "--scope", "read,order", "--expires", "90d", "--out", token)
+
 	allow := func(days int, command ...string) {
 		until := time.Now().AddDate(0, 0, days).Format(time.DateOnly)
 		w.must("fleet", append(command, "--key", key+".pub", "--allow", "true", "--until", until)...)
@@ -96,6 +100,7 @@ func TestJobIsWarnedOfKeyEnd(t *testing.T) {
 			return nil
 		})
 	}
+
 	allow(10, "signers", "add", "box")
 	allow(60, "signers", "add", "box")
 	w.must("fleet", "team", "init", w.dir+"/team")

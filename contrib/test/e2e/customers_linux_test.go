@@ -19,10 +19,12 @@ func TestOneCommandServesTwoCustomers(t *testing.T) { // R51, R53
 	s := w.openShops()
 	s.setZone(s.near, 0)
 	s.setZone(s.far, 0)
+
 	windowAt := func(offset time.Duration) string {
 		local := time.Now().UTC().Add(offset)
 		return "fleet.window=" + local.Add(-time.Hour).Format("Mon 15:04-") + local.Add(time.Hour).Format("15:04")
 	}
+
 	w.must("fleet", "label", "kiosk-1", "customer=a", windowAt(0))
 	w.must("fleet", "label", "kiosk-2", "customer=b", windowAt(12*time.Hour))
 	w.sys("sh", "-c", `cd "$0/secrets"; rm *; echo a >customer=a; echo b >customer=b`, w.dir)

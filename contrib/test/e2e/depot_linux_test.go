@@ -36,24 +36,29 @@ func (w *world) startDepot(moreKeyFiles ...string) (use []string, stop func()) {
 		w.sys("sh", append([]string{"-c", `cat "$@" >"$0"`, all, signers}, moreKeyFiles...)...)
 		signers = all
 	}
+
 	listen := w.lab.PlaneAddr() + ":8444"
 	ctx, cancel := context.WithTimeout(w.t.Context(), 10*hangAfter)
 	cmd := w.cmd(ctx, "fleet", "depot", "serve", "--data", w.dir+"/depot", "--listen", listen, "--url", "https://"+listen, "--signers", signers)
 	cmd.Stderr = w.log
+
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()
 	}
+
 	stop = func() {
 		cancel()
 		cmd.Wait()
 	}
 	w.t.Cleanup(stop)
+
 	for lines := bufio.NewScanner(out); err == nil && lines.Scan(); {
 		if args, found := strings.CutPrefix(lines.Text(), "  fleet "); found {
 			return strings.Fields(args), stop
 		}
 	}
+
 	w.t.Fatalf("the depot has not started: %v: %s", err, w.log)
 	return nil, nil
 }
@@ -65,11 +70,13 @@ func (w *world) hostWithoutLink(name string) *lab.Host {
 	w.install(h, "dana", name)
 	w.must("fleet", "wait", name, "--for", "ready", "--timeout", longTimeout)
 	w.must("fleet", "run", name, "--", "true")
+
 	// The machine reaches the built-in depot only through its proxy.
 	w.input(fakeproxy.Start(w.t, "http", w.lab.PlaneAddr()).URL, "fleet", "proxy", "set", name, "--proxy-file", "-")
 	if err := w.lab.RefusePorts(w.t.Context(), h, 8444); err != nil {
 		w.t.Fatal(err)
 	}
+
 	w.must("fleet", "host", "unlink", name)
 	return h
 }
@@ -80,6 +87,7 @@ func (w *world) wantNowhere(text string, dirs ...string) {
 	if strings.Contains(w.log.String(), text) {
 		w.t.Errorf("the log contains %q", text)
 	}
+
 	for _, dir := range dirs {
 		searched := 0
 		filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
@@ -92,6 +100,7 @@ func (w *world) wantNowhere(text string, dirs ...string) {
 			}
 			return nil
 		})
+
 		if searched < 3 {
 			w.t.Errorf("%s has only %d files", dir, searched)
 		}
@@ -103,14 +112,17 @@ func (w *world) followsThroughDepot(h *lab.Host) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), hangAfter)
 	defer cancel()
+
 	cmd := w.cmd(ctx, "fleet", "run", "kiosk", "--", "sh", "-c", "echo early; until rm go 2>/dev/null; do sleep 0.1; done; echo late")
 	out, err := cmd.StdoutPipe()
 	if err != nil || cmd.Start() != nil {
 		w.t.Fatal("cannot start fleet run:", err)
 	}
+
 	lines := bufio.NewReader(out)
 	first, _ := lines.ReadString('\n')
 	w.sh(h, "dana", "touch go")
+
 	second, _ := lines.ReadString('\n')
 	if err := cmd.Wait(); err != nil || first+second != "early\nlate\n" {
 		w.t.Errorf("want two lines, got %q, %v", first+second, err)
@@ -184,6 +196,7 @@ func (w *world) retriesWithFiles(h *lab.Host) {
 	if err := os.Chmod(tool, 0o700); err != nil {
 		w.t.Fatal(err)
 	}
+
 	w.fails(1, "ready", "run", "kiosk", "--id", "tool", "--file", tool, "--", "./tool")
 	w.sh(h, "dana", "echo yes >ready")
 	w.saveScript("tool", "changed")
@@ -192,6 +205,7 @@ func (w *world) retriesWithFiles(h *lab.Host) {
 	if out := w.must("fleet", "order", "retry", "tool", "--wait"); out != "yes\n" {
 		w.t.Errorf("want the output of the tool, got %q", out)
 	}
+
 	w.nothing(h, "dana", "find . -name tool -o -name carry")
 }
 
@@ -203,6 +217,7 @@ func (w *world) startsDepotUnit(h *lab.Host) {
 			w.t.Fatal(err)
 		}
 	}
+
 	w.sh(h, "root", `set -e; cd ~dana
 install depotd /usr/bin/
 install -m 644 depotd.service /etc/systemd/system/
@@ -210,6 +225,7 @@ mkdir -m 755 /etc/fleet-depot
 echo URL=https://depot.example.org:8444 >/etc/fleet-depot/settings
 install -m 644 *.pub /etc/fleet-depot/signers
 systemctl enable --now depotd`)
+
 	w.poll("the command with the pin", func() error {
 		if log := w.sh(h, "root", "journalctl -u depotd"); !strings.Contains(log, "fleet depot use https://depot.example.org:8444 --pin sha256:") {
 			return errors.New(log)
@@ -242,15 +258,18 @@ func TestDepotBringsOutputWithoutSSH(t *testing.T) { // R39
 			}
 		}
 	})
+
 	t.Run("several objects", func(t *testing.T) {
 		w := w.as(t)
 		if out := w.must("fleet", "run", "kiosk", "--", "seq", "500000"); out != w.sh(h, "dana", "seq 500000") {
 			t.Errorf("the output differs; it has %d bytes", len(out))
 		}
 	})
+
 	t.Run("follow", func(t *testing.T) { w.as(t).followsThroughDepot(h) })
 	t.Run("files", func(t *testing.T) { w.as(t).carriesFiles() })
 	t.Run("files in a retry", func(t *testing.T) { w.as(t).retriesWithFiles(h) })
+
 	t.Run("further order", func(t *testing.T) {
 		w := w.as(t)
 		order := w.order("kiosk/before")
@@ -258,6 +277,7 @@ func TestDepotBringsOutputWithoutSSH(t *testing.T) { // R39
 			t.Errorf("want the output of the order without a depot, got %q", out)
 		}
 	})
+
 	t.Run("depot down and reboot", func(t *testing.T) {
 		w := w.as(t)
 		w.must("fleet", "run", "kiosk", "--id", "later", "--detach", "--fetch", "kept", "--", "sh", "-c",
@@ -271,6 +291,7 @@ func TestDepotBringsOutputWithoutSSH(t *testing.T) { // R39
 			t.Fatal(err)
 		}
 	})
+
 	w.startDepot()
 	w.poll("the output after the reboot", func() error {
 		if r := w.run("fleet", "order", "output", "later"); r.out != "survived\n" || r.exit != 0 {
@@ -278,6 +299,7 @@ func TestDepotBringsOutputWithoutSSH(t *testing.T) { // R39
 		}
 		return nil
 	})
+
 	w.must("fleet", "order", "output", "later", "--to", w.dir+"/later")
 	w.wantFile("later/kiosk/kept", "survived\n")
 	t.Run("unit", func(t *testing.T) { w.as(t).startsDepotUnit(h) })

@@ -66,6 +66,7 @@ func (w *world) startS3(weed string) depot.Location {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		w.t.Fatal(err)
 	}
+
 	_, stop := w.startDepot() // only to get a certificate
 	stop()
 	identity := w.dir + "/depot/identity.pem"
@@ -73,8 +74,10 @@ func (w *world) startS3(weed string) depot.Location {
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	ip := w.lab.PlaneAddr()
 	loopback := "127." + strings.SplitN(ip, ".", 2)[1]
+
 	// SeaweedFS names its sockets in /tmp after its ports, so servers in two labs must not have the same ones.
 	port := func(base int) string { return strconv.Itoa(base + int(netip.MustParseAddr(ip).As4()[2])) }
 	address := ip + ":" + port(9000)
@@ -84,6 +87,7 @@ func (w *world) startS3(weed string) depot.Location {
 		"-master.volumeSizeLimitMB", "64", "-master.raftHashicorp", "-master.electionTimeout", "1s",
 		"-s3", "-s3.ip.bind", ip, "-s3.port.iceberg", "0", "-s3.config", w.saveScript("accounts.json", s3Accounts),
 		"-s3.cert.file", identity, "-s3.key.file", identity, "-s3.localSocket", dir+"/s3.sock", "-filer.localSocket", dir+"/filer.sock")
+
 	log := &lockedBuffer{}
 	cmd.Dir = dir
 	cmd.Env = []string{"HOME=" + dir}
@@ -98,8 +102,10 @@ func (w *world) startS3(weed string) depot.Location {
 			w.t.Logf("the S3 server's log:\n%s", log)
 		}
 	})
+
 	transport := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}
 	defer transport.CloseIdleConnections()
+
 	admin, err := minio.New(address, &minio.Options{
 		Creds:      credentials.NewStaticV4(s3AccessKey, s3SecretKey, ""),
 		Secure:     true,
@@ -110,11 +116,13 @@ func (w *world) startS3(weed string) depot.Location {
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	w.poll("a bucket", func() error { return admin.MakeBucket(ctx, "bucket", minio.MakeBucketOptions{}) })
 	w.poll("a writable bucket", func() error {
 		_, err := admin.PutObject(ctx, "bucket", "first", strings.NewReader("x"), 1, minio.PutObjectOptions{})
 		return err
 	})
+
 	return depot.Location{URL: "https://" + address, Pin: depot.PinOf(certificate.Leaf), Bucket: "bucket", Prefix: "fleet", Region: "us-east-1"}
 }
 
@@ -156,10 +164,12 @@ func checkPolicy(t *testing.T, place depot.Location) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		grant, err := room.Grant(own)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		writer := depot.NewWriter(&grant, depot.Route{})
 		err = writer.Put(t.Context(), depot.Object{Slot: c.slot, Stream: depot.Output}, make([]byte, c.size))
 		writer.Close()
@@ -210,14 +220,17 @@ func (w *world) withoutPost(place depot.Location) depot.Location {
 		}
 		proxy.ServeHTTP(answer, r)
 	}))
+
 	listener, err := net.Listen("tcp", w.lab.PlaneAddr()+":0")
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	server.Listener.Close()
 	server.Listener = listener
 	server.StartTLS()
 	w.t.Cleanup(server.Close)
+
 	place.URL = server.URL
 	place.Pin = depot.PinOf(server.Certificate())
 	return place
@@ -234,6 +247,7 @@ func TestDepotInBucketThatRefusesPost(t *testing.T) { // R39
 	if out := w.must("fleet", "depot", "use", "s3://bucket/fleet", "--endpoint", place.URL, "--pin", place.Pin); !strings.Contains(out, "presigned PUT") {
 		t.Errorf("want uploads by PUT, got %q", out)
 	}
+
 	w.followsThroughDepot(h)
 	w.must("fleet", "run", "kiosk", "--id", "carry", "--file", w.saveScript("data", "content\n"), "--fetch", "data", "--", "true")
 	w.must("fleet", "order", "output", "carry", "--to", w.dir+"/fetched")

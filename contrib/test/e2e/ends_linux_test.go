@@ -52,6 +52,7 @@ func (w *world) waitForSession(what string, is func(wire.Session) bool) (found w
 		}
 		return errors.New(r.out)
 	})
+
 	return found
 }
 

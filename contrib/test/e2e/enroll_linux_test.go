@@ -25,6 +25,7 @@ func (w *world) carry(h *lab.Host, account string) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	w.sh(h, account, "mkdir -p ~/bundle && cat > ~/signers <<'X'\n"+string(signer)+"\nX")
 	for from, to := range map[string]string{
 		base + ".tar.gz":   "a.tar.gz",
@@ -35,6 +36,7 @@ func (w *world) carry(h *lab.Host, account string) {
 			w.t.Fatal(err)
 		}
 	}
+
 	w.sh(h, account, "tar -xzf ~/a.tar.gz -C ~/bundle")
 }
 
@@ -51,6 +53,7 @@ func (w *world) enrollAfter(script string, h *lab.Host, account string, flags ..
 	w.t.Helper()
 	w.sh(h, account, "rm -f ~/enroll.out ~/enroll.err") // otherwise, enrollStatus could read the output of the previous run
 	e := &enrolling{done: make(chan error, 1)}
+
 	go func() { // this goroutine ends with the command: after ten minutes at the latest, or when the host stops
 		out, err := h.Exec(w.t.Context(), account, "sh", "-c",
 			script+"; exec ~/bundle/agentd enroll --plane "+w.url+" --ca-pin "+w.pin+
@@ -60,6 +63,7 @@ func (w *world) enrollAfter(script string, h *lab.Host, account string, flags ..
 		}
 		e.done <- err
 	}()
+
 	return e
 }
 
@@ -126,33 +130,40 @@ func TestEnrollByCode(t *testing.T) { // R7, R8, R29
 	e = w.enroll(h, "dana")
 	doc = w.enrollStatus(h, "dana", "waiting")
 	w.fails(5, "no machine with this code is waiting", "approve", first.Code, "--yes")
+
 	r := w.run("fleet", "approve", doc.Code, "--yes", "--name", "box", "--label", "env=prod")
 	if r.exit != 0 || !strings.Contains(r.out, "belongs to dana") ||
 		!strings.Contains(r.err, "none of which is verified") || !strings.Contains(r.err, "account   dana") {
 		t.Fatalf("want exit 0, the account and a warning that the facts are not verified, got %s", r)
 	}
+
 	if err := <-e.done; err != nil {
 		t.Fatalf("want a successful enroll, got %v: %s", err, w.sh(h, "dana", "cat enroll.err"))
 	}
+
 	done := w.enrollStatus(h, "dana", "enrolled")
 	m := w.present("box")
 	if m.ID != done.Machine || m.Owner != "dana" || m.Labels["env"] != "prod" || m.Agent.ServiceManager != "systemd" || m.Agent.Scope != "user" {
 		t.Errorf("want the enrolled machine, present, with the label and under systemd, got %+v", m)
 	}
+
 	for _, secret := range []string{"fm_", "fp_"} { // R1
 		if out := w.sh(h, "dana", "cat enroll.out enroll.err; ps -eo args; systemctl --user cat fleet-agent 2>/dev/null; true"); strings.Contains(out, secret) {
 			t.Errorf("a secret is visible: %s", out)
 		}
 	}
+
 	if out := w.sh(h, "dana", "stat -c '%a %U' "+data+"/credential "+data+"/installation"); out != "600 dana\n600 dana\n" {
 		t.Errorf("want two files that only dana can read, got %s", out)
 	}
+
 	// Create a link, so that fleet reaches the machine over SSH.
 	w.must("fleet", append([]string{"trust"}, append(w.dest(h, "dana"), "--fingerprint", w.fingerprint(h))...)...)
 	w.must("fleet", append([]string{"host", "link", "box"}, w.dest(h, "dana")...)...)
 	if out := w.must("fleet", "exec", "box", "--", "id", "-un"); out != "dana\n" {
 		t.Errorf(`want the output "dana", got %s`, out)
 	}
+
 	// The audit log names the person who approved, and the account that the machine
 	// reported.
 	if out := w.must("fleet", "audit", "--jsonl"); !strings.Contains(out, `"enroll.approve"`) ||
@@ -209,16 +220,19 @@ func TestEnrollSurvivesPlaneRestart(t *testing.T) { // R19
 	e := w.enroll(h, "dana")
 	doc := w.enrollStatus(h, "dana", "waiting")
 	w.stopPlane()
+
 	w.poll("enroll to say that it keeps trying", func() error {
 		if out := w.sh(h, "dana", "cat enroll.err"); !strings.Contains(out, "trying again") {
 			return fmt.Errorf("%s", out)
 		}
 		return nil
 	})
+
 	w.startPlane()
 	w.must("fleet", "approve", doc.Code, "--yes", "--name", "box")
 	w.stopPlane()
 	w.startPlane()
+
 	select {
 	case err := <-e.done:
 		if err != nil {
@@ -227,6 +241,7 @@ func TestEnrollSurvivesPlaneRestart(t *testing.T) { // R19
 	case <-time.After(pollLimit):
 		t.Fatal("enroll still waits: ", w.sh(h, "dana", "cat enroll.err"))
 	}
+
 	w.present("box")
 }
 

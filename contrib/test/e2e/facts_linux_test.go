@@ -67,12 +67,14 @@ func TestFactsArriveWithResult(t *testing.T) {
 	w.install(h, "dana", "shop")
 	w.must("fleet", "wait", "shop", "--for", "ready", "--timeout", longTimeout)
 	w.must("fleet", "label", "shop", "fleet.interval=10m") // no check brings the facts
+
 	w.poll("the long interval", func() error {
 		if m := w.show("shop"); m.IntervalS != 600 {
 			return fmt.Errorf("the interval is %g s", m.IntervalS)
 		}
 		return nil
 	})
+
 	for _, version := range []string{"1", "2"} {
 		w.must("fleet", "run", "shop", "--", "sh", "-c", `echo app=$0 >"$FLEET_FACTS/app"`, version)
 		if got := w.show("shop").Facts["app"]; got != version {

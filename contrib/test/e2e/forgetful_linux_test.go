@@ -104,6 +104,7 @@ func TestRepairRemountsReadOnlyDisk(t *testing.T) { // R38
 		_, err := h.Exec(t.Context(), "root", "mount", "-o", "remount,ro,bind", disk)
 		return err
 	}
+
 	w.poll("a read-only remount", remount)  // a write may be in progress
 	w.sh(h, "root", "pgrep -x agentd-shim") // the remount did not have to wait for its end
 	w.must("fleet", "run", "kiosk", "--id", "mend", "--repair", "--", "sudo", "mount", "-o", "remount,rw,bind", disk)

@@ -36,15 +36,18 @@ func (w *world) checkWithGate(token string) int {
 	w.t.Helper()
 	tr := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}} // the test needs only the status, so it does not verify the server
 	defer tr.CloseIdleConnections()
+
 	req, err := http.NewRequestWithContext(w.t.Context(), http.MethodPost, w.url+wire.PathCheck, strings.NewReader("{}"))
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	req.Header.Set(wire.HeaderGate, token)
 	resp, err := (&http.Client{Transport: tr}).Do(req)
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	resp.Body.Close()
 	return resp.StatusCode
 }
@@ -63,6 +66,7 @@ func TestGateRotation(t *testing.T) { // R26
 	w.stopPlane()
 	w.args = append(w.args, "--gate-token-file", file)
 	w.startPlane()
+
 	holds := func(name string, h *lab.Host, version int64) {
 		t.Helper()
 		w.poll(fmt.Sprintf("%s to hold version %d", name, version), func() error {
@@ -78,6 +82,7 @@ func TestGateRotation(t *testing.T) { // R26
 			return nil
 		})
 	}
+
 	holds("awake", awake, 1) // the machine authenticated with its credential and fetched the gate token
 	w.install(asleep, "dana", "asleep")
 	holds("asleep", asleep, 1) // the install included the gate token
@@ -85,9 +90,11 @@ func TestGateRotation(t *testing.T) { // R26
 	if got := w.checkWithGate("fg_thatisnotthetoken"); got != http.StatusUnauthorized {
 		t.Errorf("a check with a wrong gate token gets status %d", got)
 	}
+
 	if r := w.run("fleet", "ls", "--presence", "present"); r.exit != 0 || r.err != "" {
 		t.Errorf("got %s, want no warning about machines that have caught up", r)
 	}
+
 	w.must("fleet", "admit", "unheard", "--out", w.dir+"/admissions")
 	w.checkWithGate("fg_thatisnotthetoken")
 	w.fails(0, "wrong gate token", "ls")
@@ -96,10 +103,12 @@ func TestGateRotation(t *testing.T) { // R26
 	if err := asleep.PowerOff(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	w.fails(8, "asleep", "rotate", "gate", "--timeout", "5s")
 	w.endPlane(syscall.SIGKILL)
 	w.startPlane()
 	var doc wire.MaterialRotation
+
 	status := func() error {
 		if err := json.Unmarshal([]byte(w.must("fleet", "rotate", "gate", "--status", "--json")), &doc); err != nil {
 			return err
@@ -110,15 +119,18 @@ func TestGateRotation(t *testing.T) { // R26
 		}
 		return nil
 	}
+
 	w.poll("the plane to name the only straggler", status)
 	if a, b := w.checkWithGate(first.Value), w.checkWithGate(w.token(file+".secondary").Value); a != http.StatusBadRequest || b != http.StatusBadRequest {
 		t.Errorf("both versions must be accepted, got status %d and %d", a, b)
 	}
+
 	w.must("fleet", "rotate", "gate", "--resume", "--leave", "asleep", "--timeout", longTimeout)
 	holds("awake", awake, 2)
 	if now := w.token(file); now.Version != 2 || now.Value == first.Value || w.checkWithGate(now.Value) != http.StatusBadRequest {
 		t.Errorf("the plane's file holds version %d", now.Version)
 	}
+
 	if got := w.checkWithGate(first.Value); got != http.StatusUnauthorized {
 		t.Errorf("a check with the retired gate token gets status %d", got)
 	}
@@ -148,25 +160,30 @@ func TestGateRotation(t *testing.T) { // R26
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := json.Unmarshal([]byte(w.must("fleet", "drill", "rotate", "--json", "--timeout", longTimeout)), &doc); err != nil ||
 		doc.State != wire.RotationDrilled || doc.Version != 2 || len(doc.Missed) != 0 {
 		t.Errorf("the drill ended as %+v, %v", doc, err)
 	}
+
 	holds("awake", awake, 2)
 	holds("asleep", asleep, 2)
 	holds("enrolled", enrolled, 2)
 	if after, err := os.ReadFile(file); err != nil || string(after) != string(before) {
 		t.Errorf("the drill changed the plane's file: %v", err)
 	}
+
 	if _, err := os.Stat(file + ".secondary"); !os.IsNotExist(err) {
 		t.Errorf("the drill left a secondary gate token: %v", err)
 	}
+
 	log := w.must("fleet", "audit", "--json")
 	for _, action := range []string{"rotation.start", "rotation.leave", "rotation.narrow", "rotation.proved", "rotation.done", "rotation.drilled"} {
 		if !strings.Contains(log, action) {
 			t.Errorf("the audit log lacks %s", action)
 		}
 	}
+
 	for _, secret := range []string{first.Value, w.token(file).Value} {
 		if strings.Contains(w.log.String(), secret) || strings.Contains(log, secret) {
 			t.Error("a log contains a token")

@@ -54,6 +54,7 @@ func commandBlocks(page string) []string {
 			lines = append(lines, line[2:])
 		}
 	}
+
 	return blocks
 }
 
@@ -66,14 +67,17 @@ func (w *world) sectionBlocks(page, heading string) []string {
 	if heading != introduction {
 		_, section, _ = strings.Cut(page, "\n## "+heading+"\n")
 	}
+
 	if _, subsection, found := strings.Cut(page, "\n### "+heading+"\n"); found && section == "" {
 		section, _, _ = strings.Cut(subsection, "\n### ")
 	}
+
 	section, _, _ = strings.Cut(section, "\n## ")
 	blocks := commandBlocks(section)
 	if len(blocks) == 0 {
 		w.t.Fatalf("the page has no commands under %q", heading)
 	}
+
 	return blocks
 }
 

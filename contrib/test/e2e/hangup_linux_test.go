@@ -63,9 +63,11 @@ sed -i '1i account required pam_exec.so /srv/hold login' /etc/pam.d/sshd`)
 			})
 		}
 	}
+
 	if orders := w.must("fleet", "order", "ls", "--jsonl"); orders != "" {
 		t.Errorf("an interrupted command left orders: %s", orders)
 	}
+
 	t.Run("nohup", func(t *testing.T) {
 		p := pair{w.as(t), h}
 		fleet, output := p.startHeld("command", "--ignore-signal=HUP", "exec db1 db2 -- /srv/hold command")
@@ -75,6 +77,7 @@ sed -i '1i account required pam_exec.so /srv/hold login' /etc/pam.d/sshd`)
 			t.Errorf("%v: %s", err, output)
 		}
 	})
+
 	t.Run("a repeated run", func(t *testing.T) { pair{w.as(t), h}.followsRepeatedRun() })
 	t.Run("an expired login", func(t *testing.T) { w.as(t).offersLoginToTypedCommand() })
 }
@@ -84,6 +87,7 @@ func (p pair) startHeld(during, signals, line string) (*exec.Cmd, *lockedBuffer)
 	p.hold(during)
 	ctx, cancel := context.WithTimeout(p.t.Context(), hangAfter)
 	p.t.Cleanup(cancel)
+
 	words := strings.Fields(line)
 	fleet := exec.CommandContext(ctx, "env", append([]string{signals, "fleet", words[0], "--parallel", "1"}, words[1:]...)...)
 	output := new(lockedBuffer)
@@ -93,6 +97,7 @@ func (p pair) startHeld(during, signals, line string) (*exec.Cmd, *lockedBuffer)
 	if err := fleet.Start(); err != nil {
 		p.t.Fatal(err)
 	}
+
 	p.awaitFirst(output)
 	return fleet, output
 }

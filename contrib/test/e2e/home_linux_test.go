@@ -22,6 +22,7 @@ func TestInstallationStaysWithItsHost(t *testing.T) { // R6
 	id := w.install(h1, "dana", "one").Machine.ID
 	agentd := strings.TrimSpace(w.sh(h1, "dana", "echo "+dataGlob+"/current/agentd"))
 	w.must("fleet", "workspace", "create", "one", "work")
+
 	found := func(when string) {
 		t.Helper()
 		if out := w.sh(h1, "dana", agentd+" status"); !strings.Contains(out, id) {
@@ -32,6 +33,7 @@ func TestInstallationStaysWithItsHost(t *testing.T) { // R6
 		}
 		w.must("fleet", "exec", "-w", "work", "one", "--", "true")
 	}
+
 	// Simulate an old agent, which does not write the file "host".
 	w.damageBeyondRepair(h1, dataGlob, "host", "rm host")
 	w.sh(h1, "root", newMachineID)
@@ -45,6 +47,7 @@ func TestInstallationStaysWithItsHost(t *testing.T) { // R6
 	if w.install(h2, "dana", "two").Machine.ID == id {
 		t.Fatal("the second host took the installation of the first one")
 	}
+
 	// bootBoth boots h2 first and then h1. The agent of h1 is down while h2 boots, so no lock keeps h2 from using
 	// h1's installation.
 	bootBoth := func() {
@@ -55,6 +58,7 @@ func TestInstallationStaysWithItsHost(t *testing.T) { // R6
 		w.sh(h1, "root", restartAccount)
 		w.nothing(h1, "dana", "systemctl --user is-active fleet-agent | grep -vx active")
 	}
+
 	bootBoth()
 	w.nothing(h2, "dana", "systemctl --user is-active 'fleet-agent-*' | grep -qx active || echo down")
 	w.must("fleet", "update", "one", "two")
@@ -63,6 +67,7 @@ func TestInstallationStaysWithItsHost(t *testing.T) { // R6
 	if out := w.must("fleet", "exec", "two", "--", "hostname"); out != "h2\n" {
 		t.Errorf("the machine two runs on %q", out)
 	}
+
 	w.must("fleet", "uninstall", "two")
 	w.nothing(h2, "dana", "find ~/.config -name 'fleet-agent-*'")
 	bootBoth()
@@ -91,6 +96,7 @@ func TestReleasedInstallationsInSharedHomeAreSeparated(t *testing.T) { // R6
 	if err := h1.ShareHome("dana", h2); err != nil {
 		t.Fatal(err)
 	}
+
 	before.install(h1, "dana", "one")
 	before.install(h2, "dana", "two")
 	w := *before

@@ -24,15 +24,18 @@ func (w *world) doAtStep(step string, do func(pid int), args ...string) result {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), hangAfter)
 	defer cancel()
+
 	c := w.cmd(ctx, "fleet", args...)
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	stderr, err := c.StderrPipe()
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	if err := c.Start(); err != nil {
 		w.t.Fatal(err)
 	}
+
 	var said strings.Builder
 	reached, at := false, time.Now()
 	for s := bufio.NewScanner(stderr); s.Scan(); {
@@ -44,10 +47,12 @@ func (w *world) doAtStep(step string, do func(pid int), args ...string) result {
 			syscall.Kill(-c.Process.Pid, syscall.SIGCONT)
 		}
 	}
+
 	c.Wait()
 	if !reached || ctx.Err() != nil {
 		w.t.Fatalf("fleet %v: step %s, %v: %s", args, step, ctx.Err(), said.String())
 	}
+
 	w.t.Logf("fleet ended with %d, %v after %s", c.ProcessState.ExitCode(), time.Since(at).Round(time.Millisecond), step)
 	return result{err: said.String(), exit: c.ProcessState.ExitCode()}
 }
@@ -152,12 +157,15 @@ func TestInvitationWorksOnce(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.must("fleet", "person", "add", "eve", "--out", w.dir+"/eve.invite")
+
 	clean := w.env
 	defer func() { w.env = clean }()
+
 	w.env = append([]string{"HOME=" + w.dir + "/eve"}, clean[1:]...)
 	if err := os.Mkdir(w.dir+"/eve", 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	w.must("fleet", "login", w.url, "--ca-pin", w.pin, "--invite-file", w.dir+"/eve.invite", "--key", w.strangersKey())
 	w.sys("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", w.dir+"/third")
 	w.fails(4, "", "login", w.url, "--ca-pin", w.pin, "--invite-file", w.dir+"/eve.invite", "--key", w.dir+"/third")
@@ -174,13 +182,16 @@ func TestHostWithoutUserManager(t *testing.T) { // R29
 		}
 		return os.Symlink("/dev/null", filepath.Join(units, "user@.service"))
 	}})
+
 	doc := w.install(h, "dana", "box")
 	if doc.Machine.Agent.ServiceManager != "plain" {
 		t.Fatalf("want the service manager plain, got %+v", doc.Machine.Agent)
 	}
+
 	if r := w.run("fleet", "exec", "box", "--", "echo", "here"); r.out != "here\n" {
 		t.Errorf(`want the output "here", got %s`, r)
 	}
+
 	w.sh(h, "root", "kill -9 $(pgrep -o -x agentd)")
 	w.poll("the agent to restart", func() error {
 		if r := w.run("fleet", "exec", "box", "--", "true"); r.exit != 0 {
@@ -188,10 +199,12 @@ func TestHostWithoutUserManager(t *testing.T) { // R29
 		}
 		return nil
 	})
+
 	if strings.Contains(w.sh(h, "root", "command -v crontab || true"), "crontab") {
 		if err := h.Reboot(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+
 		w.poll("the agent to start after a reboot", func() error {
 			if m := w.show("box"); m.Presence != wire.Present || m.Lifecycle.State != wire.LifecycleRunning {
 				return fmt.Errorf("%+v", m)
@@ -202,6 +215,7 @@ func TestHostWithoutUserManager(t *testing.T) { // R29
 			return nil
 		})
 	}
+
 	w.must("fleet", "uninstall", "box")
 	w.nothing(h, "dana", "ls -d "+dataGlob+" 2>/dev/null; crontab -l 2>/dev/null | grep fleet; pgrep -a -u $(id -u) 'agentd|supervise'")
 }
@@ -221,6 +235,7 @@ func TestUnwritableCrontabIsReported(t *testing.T) { // R30
 	if w.sh(h, "dana", "command -v crontab || true") == "" {
 		t.Skip("this machine has no crontab program")
 	}
+
 	doc := w.install(h, "dana", "box", "--service-manager", "plain")
 	said := ""
 	for _, s := range doc.Steps {
@@ -228,12 +243,14 @@ func TestUnwritableCrontabIsReported(t *testing.T) { // R30
 			said = s.Detail
 		}
 	}
+
 	if !strings.Contains(said, "does not start after a reboot: ") || !strings.Contains(said, "crontab") {
 		t.Errorf("the step service reports %q", said)
 	}
 	if r := w.run("fleet", "exec", "box", "--", "echo", "here"); r.out != "here\n" {
 		t.Errorf(`want the output "here", got %s`, r)
 	}
+
 	w.poll("the blocker not_at_boot", func() error {
 		m := w.show("box")
 		for _, b := range m.Readiness.Blockers {
@@ -243,6 +260,7 @@ func TestUnwritableCrontabIsReported(t *testing.T) { // R30
 		}
 		return fmt.Errorf("%+v", m.Readiness)
 	})
+
 	w.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
 	w.must("fleet", "uninstall", "box")
 	w.nothing(h, "dana", "ls -d "+dataGlob+" 2>/dev/null; pgrep -a -u $(id -u) 'agentd|supervise'")
@@ -259,6 +277,7 @@ func TestInstallOverDropbear(t *testing.T) {
 			t.Log(w.sh(h, "root", "journalctl --no-pager -q -u ssh | tail -n 40"))
 		}
 	})
+
 	for _, account := range []string{"root", "dana"} {
 		doc := w.install(h, account, account)
 		want := map[string]string{"root": "system", "dana": "user"}[account]
@@ -270,9 +289,11 @@ func TestInstallOverDropbear(t *testing.T) {
 			t.Errorf(`want the account, the input, "err" on standard error and exit 3, got %s`, r)
 		}
 	}
+
 	if out := w.sh(h, "root", "systemctl is-active fleet-agent@root"); out != "active\n" {
 		t.Errorf("want an active service, got %s", out)
 	}
+
 	for _, account := range []string{"root", "dana"} {
 		w.must("fleet", "uninstall", account)
 	}

@@ -40,6 +40,7 @@ func withImage(plain *world) imageWorld {
 	w.startPlane()
 	use, _ := w.startDepot()
 	w.must("fleet", use...)
+
 	file := w.dir + "/fleet-join.sh"
 	bundle := []string{"artifact", "bundle", "--image", "kiosk", "--arch", runtime.GOARCH, "--out", file}
 	w.fails(5, "requires a team", bundle...)
@@ -49,10 +50,12 @@ func withImage(plain *world) imageWorld {
 	if st, err := os.Stat(file); err != nil || st.Mode().Perm() != 0o600 {
 		t.Fatalf("want a private file, got %v, %v", st, err)
 	}
+
 	w.builder = w.host(lab.HostSpec{Name: "builder"})
 	if err := w.builder.Put("root", file, "/opt/fleet-join.sh", 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	t.Log(w.sh(w.builder, "root", "sh /opt/fleet-join.sh --at-boot --serial-command 'cat /etc/serial' 2>&1"))
 	w.sh(w.builder, "root", "test ! -e /var/lib/fleet-agent && test ! -e "+firstBootDir+"/credential")
 	return w
@@ -130,16 +133,20 @@ func (w imageWorld) awaitWaiting(serials ...string) (codes []string) {
 		}
 		w.check(json.Unmarshal([]byte(w.must("fleet", "approve", "--waiting", "--json")), &doc))
 		var got []string
+
 		codes = nil
 		for _, one := range doc.Waiting {
 			got = append(got, one.Serial)
 			codes = append(codes, one.Code)
 		}
+
 		if !slices.Equal(got, serials) {
 			return fmt.Errorf("want %v, got %v", serials, got)
 		}
+
 		return nil
 	})
+
 	return codes
 }
 
@@ -354,11 +361,13 @@ func TestEqualDevicesBecomeTwoMachines(t *testing.T) { // R7
 		cd /etc/systemd/system && systemctl preset fleet-*.service && systemctl is-enabled fleet-*.service`
 	first, twin := w.flash("k1", "SN-1"), w.flash("k2", "SN-1")
 	w.sh(first, "root", applyPresets)
+
 	code := w.codeOn(w.boot(first))
 	w.sys("sh", "-c", `cd "$0" && cp -a --parents var/lib/fleet-join var/lib/fleet-agent "$1"`, first.Root(), twin.Root())
 	if got := w.codeOn(w.boot(twin)); got != code {
 		t.Fatalf("the devices do not share their keys: %s and %s", code, got)
 	}
+
 	w.approves(w.awaitWaiting("SN-1")[0], "--name", "one")
 	w.approves(w.awaitWaiting("SN-1")[0], "--name", "other")
 	w.must("fleet", "run", "--all", "--", "touch", "/etc/ran")
@@ -375,6 +384,7 @@ func TestImageWithOpenRC(t *testing.T) { // R7, R29
 	if _, err := os.Stat(unpackedOpenRC); err != nil {
 		t.Skip("OpenRC is missing; contrib/setup.sh test unpacks it")
 	}
+
 	w := imageWorld{world: newWorld(t)}
 	w.must("fleet", "team", "init", w.dir+"/team")
 	w.must("fleet", "artifact", "bundle", "--image", "kiosk", "--arch", runtime.GOARCH, "--out", w.dir+"/fleet-join.sh")
@@ -382,6 +392,7 @@ func TestImageWithOpenRC(t *testing.T) { // R7, R29
 		return exec.Command("sh", "-c", addOpenRC, "sh", unpackedOpenRC, root).Run()
 	}})
 	w.check(h.Put("root", w.dir+"/fleet-join.sh", "/opt/fleet-join.sh", 0o600))
+
 	// The chroot has no /proc and no /run, like that of a tool that builds images.
 	w.sh(h, "root",
 		`unshare -m sh -ec 'mount --bind / /mnt; mount --rbind /dev /mnt/dev; chroot /mnt sh /opt/fleet-join.sh --at-boot --serial-command "echo SN-1"'`)
@@ -391,6 +402,7 @@ func TestImageWithOpenRC(t *testing.T) { // R7, R29
 	if agent := w.awaitCheck("SN-1").Agent; agent.ServiceManager != "openrc" {
 		t.Errorf("want the service manager openrc, got %+v", agent)
 	}
+
 	w.awaitErased(h)
 	w.nothing(h, "root", "find /etc/init.d /etc/runlevels -name fleet-join")
 }

@@ -23,10 +23,12 @@ func TestImageWithReadOnlySystemJoinsAndReturns(t *testing.T) { // R7
 	w.boot(w.mountAtBoot(w.flash("forgetful", "SN-2"), "mkdir -p /var/lib/fleet-agent; mount -t tmpfs -o mode=755 ram /var/lib/fleet-agent"))
 	w.sh(sealed, "root", "test ! -w /etc")
 	w.awaitWaiting("SN-1", "SN-2")
+
 	said := w.approves("--from", w.file("devices.csv", "serial,name\nSN-1,till\nSN-2,ram\n"))
 	if !strings.Contains(said, "approved again: ram\n") {
 		t.Errorf("want a warning for ram alone: %s", said)
 	}
+
 	w.nothing(sealed, "root", "ls -d "+firstBootDir+" 2>/dev/null")
 	w.boot(sealed)
 	w.must("fleet", "order", "submit", "till", "--wait", "--", "test", "!", "-w", "/etc")

@@ -23,6 +23,7 @@ func TestOneSignalEndsWaitForInput(t *testing.T) {
 	t.Parallel()
 	w, h := newWorldWithSharedHost(t)
 	w.install(h, "dana", "box")
+
 	for _, line := range []string{"exec box --env-file FIFO -- true", "exec box --env-file - -- true", "workspace create box w --prepare FIFO",
 		"install --hosts FIFO", "install --hosts -", "host import -", "file write box:half", "order submit box -i -- cat",
 		"test -i FIFO dana@" + h.Addr()} {
@@ -32,13 +33,16 @@ func TestOneSignalEndsWaitForInput(t *testing.T) {
 			if err := syscall.Mkfifo(fifo, 0o600); err != nil {
 				t.Fatal(err)
 			}
+
 			input, err := os.OpenFile(fifo, os.O_RDWR, 0)
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer input.Close()
+
 			ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
 			defer cancel()
+
 			var stderr strings.Builder
 			c := w.cmd(ctx, "fleet", strings.Fields(line)...)
 			stdin, err := os.Open(fifo)
@@ -46,22 +50,26 @@ func TestOneSignalEndsWaitForInput(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer stdin.Close()
+
 			c.Dir, c.Stdin, c.Stderr = dir, stdin, &stderr
 			if err := c.Start(); err != nil {
 				t.Fatal(err)
 			}
+
 			go func() { // this goroutine ends when input is closed
 				// The text is longer than the FIFO's buffer, so the write returns only after fleet has begun to read.
 				if _, err := input.WriteString(strings.Repeat("#\n", 32<<10) + "#"); err == nil {
 					c.Process.Signal(syscall.SIGTERM)
 				}
 			}()
+
 			c.Wait()
 			if c.ProcessState.ExitCode() != 130 {
 				t.Errorf("%v: after the signal: got %s, want exit 130", c.ProcessState, &stderr)
 			}
 		})
 	}
+
 	w.fails(5, "no such file", "file", "cat", "box:half")
 
 	signalEndsWaitForDefaultKey(t, w)
@@ -95,9 +103,11 @@ func endsAfterSignal(t *testing.T, c *exec.Cmd, blocked func() error) {
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	err := blocked()
 	c.Process.Signal(syscall.SIGTERM)
 	defer time.AfterFunc(12*time.Second, func() { c.Process.Kill() }).Stop()
+
 	if c.Wait(); err != nil || c.ProcessState.ExitCode() != 130 {
 		t.Errorf("%q: after the signal: got error %v, ProcessState %v, %s; want exit 130", c.Args, err, c.ProcessState, &stderr)
 	}
@@ -111,6 +121,7 @@ func signalEndsWaitForDefaultKey(t *testing.T, w *world) {
 	w.sys("mkfifo", key)
 	c := w.cmd(t.Context(), "fleet", "login", w.url, "--ca-pin", w.pin)
 	c.Env = append(c.Environ(), "HOME="+home)
+
 	endsAfterSignal(t, c, func() error {
 		w.poll("fleet to open the key", func() error {
 			writer, err := os.OpenFile(key, os.O_WRONLY|syscall.O_NONBLOCK, 0) // fails without a reader
@@ -129,9 +140,11 @@ func signalEndsWaitForSSHAgent(t *testing.T, w *world, line string) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
+
 	silent.SetDeadline(time.Now().Add(pollLimit))
 	c := w.cmd(t.Context(), "fleet", strings.Fields(line)...)
 	c.Env = append(c.Environ(), "SSH_AUTH_SOCK="+silent.Addr().String())
+
 	endsAfterSignal(t, c, func() error {
 		conn, err := silent.Accept()
 		if err == nil {
@@ -148,6 +161,7 @@ func signalEndsWaitForReader(t *testing.T, w *world, line string) {
 	}
 	defer unread.Close()
 	defer pipe.Close()
+
 	c := w.cmd(t.Context(), "fleet", strings.Fields(line)...)
 	c.Stdout = pipe
 	endsAfterSignal(t, c, func() error {
@@ -166,20 +180,24 @@ func signalEndsWaitForReader(t *testing.T, w *world, line string) {
 func typeIntoScript(t *testing.T, w *world, script, keys string) string {
 	ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
 	defer cancel()
+
 	fleet := w.cmd(ctx, "fleet")
 	c := exec.CommandContext(ctx, "bash", "-c", script, fleet.Path)
 	c.Env, c.Dir = fleet.Env, t.TempDir()
+
 	terminal, err := pty.Start(c)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer terminal.Close()
+
 	var shown lockedBuffer
 	copied := make(chan struct{})
 	go func() { // this goroutine ends with the script
 		defer close(copied)
 		io.Copy(&shown, terminal)
 	}()
+
 	w.screen(&shown, "ready")
 	io.WriteString(terminal, keys)
 	c.Wait()

@@ -101,21 +101,25 @@ func TestInstallRefusesUnsignedAndAlteredArtifacts(t *testing.T) { // R3
 		if out, err := exec.Command("cp", "-r", filepath.Join(bin, "artifacts"), dir).CombinedOutput(); err != nil {
 			t.Fatalf("cannot copy the artifacts: %v: %s", err, out)
 		}
+
 		bases, err := filepath.Glob(dir + "/fleet-agent-linux-*.json")
 		if err != nil || len(bases) == 0 {
 			t.Fatalf("finding artifacts: got bases %v, error %v; want at least one", bases, err)
 		}
+
 		for _, b := range bases {
 			if err := spoil(strings.TrimSuffix(b, ".json")); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		clean := w.env
 		w.env = append(w.env[:len(w.env):len(w.env)], "FLEET_ARTIFACT_DIR="+dir)
 		w.fails(9, name, w.installArgs(h, "dana", "box")...)
 		w.env = clean
 		w.nothingInstalled(h, "dana")
 	}
+
 	if n := len(w.machines()); n != 0 {
 		t.Errorf("%d machines were admitted, want none", n)
 	}
@@ -129,10 +133,12 @@ func TestInstallAfterPlaneOutageAndLostCredential(t *testing.T) { // R6
 	w.stopPlane()
 	w.fails(7, "", w.installArgs(h, "dana", "box")...)
 	w.startPlane()
+
 	doc := w.install(h, "dana", "box")
 	if n := len(w.machines()); n != 1 {
 		t.Fatalf("the plane has %d machines, want 1", n)
 	}
+
 	// If a machine has lost its credential, a person must delete the machine record before installing again.
 	w.sh(h, "dana", "systemctl --user stop fleet-agent; rm ~/.local/share/fleet-agent/*/credential*")
 	w.fails(9, "fleet delete "+doc.Machine.ID, append([]string{"install"}, w.dest(h, "dana")...)...)
@@ -157,10 +163,12 @@ func TestInstallKilledAtEveryStep(t *testing.T) { // R6
 	t.Parallel()
 	w := newWorld(t)
 	steps := []string{"connect", "host-key", "platform", "admit", "upload", "verify", "credential", "service", "first-check"}
+
 	var accounts []lab.Account
 	for i := range steps {
 		accounts = append(accounts, lab.Account{Name: fmt.Sprintf("user%d", i)})
 	}
+
 	h := w.host(lab.HostSpec{Accounts: accounts})
 	for i, step := range steps {
 		account := accounts[i].Name
@@ -170,9 +178,11 @@ func TestInstallKilledAtEveryStep(t *testing.T) { // R6
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := c.Start(); err != nil {
 			t.Fatal(err)
 		}
+
 		killed := false
 		for s := bufio.NewScanner(stderr); s.Scan(); {
 			if strings.HasPrefix(s.Text(), step+" ") {
@@ -181,11 +191,13 @@ func TestInstallKilledAtEveryStep(t *testing.T) { // R6
 				break
 			}
 		}
+
 		c.Wait()
 		cancel()
 		if !killed {
 			t.Errorf("step %s was not reported", step)
 		}
+
 		var doc wire.Install
 		w.poll("an install after a kill at "+step, func() error {
 			r := w.run("fleet", w.installArgs(h, account, account, "--json")...)
@@ -197,6 +209,7 @@ func TestInstallKilledAtEveryStep(t *testing.T) { // R6
 			}
 			return json.Unmarshal([]byte(r.out), &doc)
 		})
+
 		if !doc.Matched.PlaneRow {
 			t.Errorf("after a kill at %s: want a match with the plane's record, got %+v", step, doc.Matched)
 		}
@@ -204,6 +217,7 @@ func TestInstallKilledAtEveryStep(t *testing.T) { // R6
 			t.Errorf("after a kill at %s: %s partial versions", step, out)
 		}
 	}
+
 	if n := len(w.machines()); n != len(steps) {
 		t.Errorf("the plane has %d machines, want %d", n, len(steps))
 	}
@@ -216,6 +230,7 @@ func TestConcurrentInstallsCreateOneMachine(t *testing.T) { // R6
 	for range 2 {
 		go func() { results <- w.run("fleet", w.installArgs(h, "dana", "box")...) }()
 	}
+
 	ok := 0
 	for range 2 {
 		switch r := <-results; {
@@ -225,9 +240,11 @@ func TestConcurrentInstallsCreateOneMachine(t *testing.T) { // R6
 			t.Errorf("want exit 9, because another install runs, got %s", r)
 		}
 	}
+
 	if n := len(w.machines()); ok == 0 || n != 1 {
 		t.Errorf("%d installs succeeded and the plane has %d machines, want 1 machine", ok, n)
 	}
+
 	// The key that logged in becomes the machine's signer (R37).
 	got := w.sh(h, "dana", `cd ~/.local/share/fleet-agent/*/ && stat -c %a signers && cat signers`)
 	if !strings.HasPrefix(got, "600\nssh-") || strings.Count(got, "ssh-") != 1 {
@@ -243,10 +260,12 @@ func TestInstallOnManyHosts(t *testing.T) {
 	list := fmt.Sprintf("# ours\ndana@%[1]s fingerprint=%[2]s name=one label.env=a\neve@%[1]s fingerprint=%[2]s name=two\nnobody@%[1]s fingerprint=%[2]s\n",
 		h.Addr(), fp)
 	hosts := []string{"install", "--hosts", "-", "-i", w.lab.KeyPath()}
+
 	r := w.input(list, "fleet", append(hosts, "--dry-run", "--json")...)
 	if r.exit != 0 || strings.Count(r.out, `"dry_run"`) != 3 || len(w.machines()) != 0 {
 		t.Errorf("want three dry runs that admit no machine, got %s", r)
 	}
+
 	// Without a terminal, the output is JSON lines.
 	r = w.input(list, "fleet", hosts...)
 	m := parseMany(t, r.out)
@@ -254,14 +273,17 @@ func TestInstallOnManyHosts(t *testing.T) {
 		m.results["nobody@"+h.Addr()].Error.Code != "auth_failed" || strings.Count(r.out, "\n") != 4 {
 		t.Errorf("want a failed login and four lines, got %s", r)
 	}
+
 	for _, one := range w.machines() {
 		if m.results[one.Name].Machine != one.ID {
 			t.Errorf("want the same machine ID in the plane and in the result, got %+v %+v", one, m.results[one.Name])
 		}
 	}
+
 	if r = w.input("eve@"+h.Addr()+" name=one\n", "fleet", append(hosts, "--dry-run")...); !strings.Contains(r.String(), "is also named one") {
 		t.Errorf("want a warning that the name is taken, got %s", r)
 	}
+
 	// --json prints one document.
 	var doc wire.Results
 	edited := saved.Forms(strings.Replace(list, "label.env=a", `Label.env="b" label.rack=7 # moved`, 1))["UTF-16LE"]
@@ -269,16 +291,19 @@ func TestInstallOnManyHosts(t *testing.T) {
 	if labels := w.show("one").Labels; labels["env"] != "b" || labels["rack"] != "7" {
 		t.Errorf("want the edited labels, got %v: %s", labels, r)
 	}
+
 	if err := json.Unmarshal([]byte(r.out), &doc); err != nil || r.exit != 3 || doc.Schema != wire.SchemaResults ||
 		doc.OK != 2 || doc.Failed != 1 || len(doc.Results) != 3 || doc.Results[0].Document == nil {
 		t.Errorf("want exit 3 and a document with two successes and one failure, got %v: %s", err, r)
 	}
+
 	// At a terminal, the output is text.
 	master, tty, err := pty.Open()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer master.Close()
+
 	var screen lockedBuffer
 	go io.Copy(&screen, master) // this goroutine ends when master is closed
 	c := w.cmd(t.Context(), "fleet", hosts...)
@@ -290,6 +315,7 @@ func TestInstallOnManyHosts(t *testing.T) {
 		!strings.Contains(out, "dana@"+h.Addr()+"  present; changed label.env=a (was b); keeps the labels rack") {
 		t.Errorf("want text without JSON, got %s", out)
 	}
+
 	if n := len(w.machines()); n != 2 {
 		t.Errorf("the plane has %d machines, want 2", n)
 	}
@@ -325,16 +351,19 @@ func TestInstallInSystemScope(t *testing.T) {
 	if strings.TrimSpace(w.sh(h, "dana", "sudo -n true 2>/dev/null && echo yes || true")) != "yes" {
 		t.Fatal("sudo does not work on the host")
 	}
+
 	doc := w.install(h, "dana", "box", "--scope", "system")
 	if doc.Machine.Agent.Scope != "system" {
 		t.Errorf("want an agent in system scope, got %+v", doc.Machine.Agent)
 	}
+
 	if out := w.sh(h, "root", "systemctl is-active fleet-agent@dana; ps -o user= -C agentd | sort -u"); out != "active\ndana\n" {
 		t.Errorf("want an active service and an agent that runs as dana, got %s", out)
 	}
 	if r := w.run("fleet", "exec", "box", "--", "id", "-un"); r.out != "dana\n" {
 		t.Errorf(`want the output "dana", got %s`, r)
 	}
+
 	w.must("fleet", "uninstall", "box")
 	w.nothing(h, "root", "ls -d /var/lib/fleet-agent/dana /etc/systemd/system/fleet-agent* 2>/dev/null || true; pgrep agentd || true")
 }
@@ -348,12 +377,14 @@ func TestTwoInstallationsOfOneAccount(t *testing.T) {
 	w.sh(h, "root", "echo 'dana ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/dana")
 	w.install(h, "dana", "own", "--scope", "user")
 	w.install(h, "dana", "wide", "--scope", "system")
+
 	answers := func(name string) {
 		t.Helper()
 		if r := w.run("fleet", "exec", name, "--", "echo", "here"); r.out != "here\n" {
 			t.Errorf("%s does not answer: %s", name, r)
 		}
 	}
+
 	w.must("fleet", "update", "own")
 	w.must("fleet", "update", "wide")
 	w.must("fleet", "stop", "own")
@@ -376,14 +407,17 @@ func TestInstallWithPlainServiceManagerAndBridge(t *testing.T) {
 	if doc.Machine.Agent.ServiceManager != "plain" {
 		t.Errorf("want the service manager plain, got %+v", doc.Machine.Agent)
 	}
+
 	// The same version is not uploaded again, but its install is the remedy for this file.
 	w.sh(h, "dana", "cd "+dataGlob+" && rm artifact-signers")
 	w.install(h, "dana", "box", "--service-manager", "plain")
 	w.sh(h, "dana", "cd "+dataGlob+" && test -s artifact-signers")
+
 	r := w.run("fleet", "-v", "exec", "box", "--", "echo", "over a bridge")
 	if r.exit != 0 || r.out != "over a bridge\n" || !strings.Contains(r.err, "bridge") {
 		t.Errorf("want the output through a bridge, and a notice about the bridge, got %s", r)
 	}
+
 	w.sh(h, "root", "kill -9 $(pgrep -o -x agentd)")
 	w.poll("the agent to restart", func() error {
 		if r := w.run("fleet", "exec", "box", "--", "true"); r.exit != 0 {
@@ -391,6 +425,7 @@ func TestInstallWithPlainServiceManagerAndBridge(t *testing.T) {
 		}
 		return nil
 	})
+
 	w.must("fleet", "stop", "box")
 	w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", longTimeout)
 	w.nothing(h, "dana", "pgrep -x agentd") // wait for the exit, because the agent answers requests until then

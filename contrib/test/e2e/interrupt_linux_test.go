@@ -29,6 +29,7 @@ func (w *world) interrupted(what string, c *exec.Cmd, says func() string, words 
 	w.t.Helper()
 	done := make(chan error, 1)
 	go func() { done <- c.Wait() }()
+
 	select {
 	case <-done:
 	case <-time.After(interruptDeadline):
@@ -37,6 +38,7 @@ func (w *world) interrupted(what string, c *exec.Cmd, says func() string, words 
 		<-done
 		return
 	}
+
 	if c.ProcessState.ExitCode() != 130 || !strings.Contains(says(), words) {
 		w.t.Errorf("%s: want exit 130 and %q, got %s: %s", what, words, c.ProcessState, says())
 	}
@@ -104,10 +106,12 @@ func TestInterruptWithoutConnectionEndsFleet(t *testing.T) {
 	}
 	defer master.Close()
 	defer tty.Close()
+
 	before, err := unix.IoctlGetTermios(int(tty.Fd()), unix.TCGETS)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var screen lockedBuffer
 	go io.Copy(&screen, master) // this goroutine ends when master is closed
 	c := w.cmd(t.Context(), "fleet", "exec", "-t", "box", "--", "sh", "-c", "trap 'echo caught' INT; echo go; while :; do sleep 0.1; done")
@@ -115,6 +119,7 @@ func TestInterruptWithoutConnectionEndsFleet(t *testing.T) {
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	w.screen(&screen, "go\r\n")
 	io.WriteString(master, "\x03")
 	w.screen(&screen, "caught\r\n") // while connected, Ctrl-C goes to the command
@@ -125,6 +130,7 @@ func TestInterruptWithoutConnectionEndsFleet(t *testing.T) {
 	io.WriteString(master, "\x03")
 	w.interrupted("a terminal", c, screen.String, "")
 	w.screen(&screen, "interrupted; the session is still running")
+
 	restored := func(when string) {
 		t.Helper()
 		after, err := unix.IoctlGetTermios(int(tty.Fd()), unix.TCGETS)
@@ -132,6 +138,7 @@ func TestInterruptWithoutConnectionEndsFleet(t *testing.T) {
 			t.Errorf("after %s: %v: the terminal has the settings %+v, want %+v", when, err, after, before)
 		}
 	}
+
 	restored("an interrupt")
 	proxy.Refuse(false)
 
@@ -142,33 +149,40 @@ func TestInterruptWithoutConnectionEndsFleet(t *testing.T) {
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
 	defer signal.Stop(hangups)
+
 	c = w.cmd(t.Context(), "fleet", "exec", "-t", "box", "--", "sh", "-c", "echo open; sleep 1000")
 	c.Stdin, c.Stdout, c.Stderr = tty, tty, tty
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	w.screen(&screen, "open\r\n")
 	c.Process.Signal(syscall.SIGHUP)
 	w.interrupted("a hangup", c, screen.String, "")
 	restored("a hangup")
+
 	r, unread, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c = w.cmd(t.Context(), "fleet", "shell", "box")
 	c.Stdin, c.Stdout, c.Stderr = tty, unread, tty
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	unread.Close()
 	if _, err := r.Read(make([]byte, 1)); err != nil { // wait for the prompt
 		t.Fatal(err)
 	}
+
 	r.Close()
 	io.WriteString(master, "echo more\r")
 	if err := c.Wait(); c.ProcessState.ExitCode() != 141 {
 		t.Errorf("a shell whose output nobody reads: %v: %s", err, screen.String())
 	}
+
 	w.screen(&screen, "the output pipe was closed; the session is still running")
 	restored("a broken pipe")
 	for line := range strings.Lines(w.must("fleet", "sessions", "box", "--jsonl")) {

@@ -26,15 +26,18 @@ func TestJumpHostsOverIPv6(t *testing.T) { // R2, R32
 	fp, key := w.fingerprint(h), []string{"-i", w.lab.KeyPath()}
 	outer := "[" + h.Addr() + "]"
 	known := filepath.Join(w.dir, "known_hosts")
+
 	var lines strings.Builder
 	for line := range strings.Lines(h.KnownHosts() + "\n") {
 		if _, rest, ok := strings.Cut(strings.TrimSpace(line), " "); ok && !strings.HasPrefix(line, "#") {
 			fmt.Fprintf(&lines, "%s %s\n", h.Addr(), rest)
 		}
 	}
+
 	if err := os.WriteFile(known, []byte(lines.String()), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	config := w.sshConfig(fmt.Sprintf(`
 Host loop-a
   ProxyJump loop-b
@@ -72,18 +75,21 @@ Host *
 			t.Fatal(err)
 		}
 		defer master.Close()
+
 		var b lockedBuffer
 		read := make(chan struct{})
 		go func() { // this goroutine ends when the command and this process have closed the terminal
 			io.Copy(&b, master)
 			close(read)
 		}()
+
 		c := w.cmd(t.Context(), "fleet", append(to("install"), "--name", "box")...)
 		c.Env = slices.DeleteFunc(slices.Clone(w.env), func(v string) bool { return v == "FLEET_NO_INPUT=1" })
 		c.Stdin, c.Stdout, c.Stderr = tty, tty, tty
 		if err := c.Start(); err != nil {
 			t.Fatal(err)
 		}
+
 		for i, a := range answers {
 			w.poll("a question", func() error {
 				if n := strings.Count(b.String(), "Does it match (yes/no/fingerprint)?"); n != i+1 {
@@ -93,17 +99,20 @@ Host *
 			})
 			io.WriteString(master, a+"\n")
 		}
+
 		c.Wait()
 		tty.Close()
 		<-read
 		return b.String(), c.ProcessState.ExitCode()
 	}
+
 	if screen, exit := asked("no"); exit != 6 || !strings.Contains(screen, "The host key of jump host "+h.Addr()) || !strings.Contains(screen, fp) {
 		t.Errorf("want exit 6 and a question about the jump host, got exit %d: %s", exit, screen)
 	}
 	if out := w.must("fleet", "trust", "ls"); out != "" {
 		t.Errorf("fleet stored the pin %s, although the answer was no", out)
 	}
+
 	screen, exit := asked("yes", "yes", "yes")
 	at := -1
 	for _, place := range []string{
@@ -117,6 +126,7 @@ Host *
 		}
 		at = max(at, i)
 	}
+
 	if exit != 0 {
 		t.Fatalf("want exit 0, got exit %d: %s", exit, screen)
 	}

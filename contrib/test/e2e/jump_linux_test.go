@@ -59,6 +59,7 @@ func (w *world) plugins() string {
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	for _, name := range names {
 		argv, err := os.ReadFile(name)
 		if err != nil || !bytes.HasPrefix(argv, []byte("fleet-transport-")) {
@@ -69,6 +70,7 @@ func (w *world) plugins() string {
 			fmt.Fprintf(&out, "%s %s\n", filepath.Dir(name), bytes.ReplaceAll(argv, []byte{0}, []byte(" ")))
 		}
 	}
+
 	return out.String()
 }
 
@@ -130,9 +132,11 @@ Host box
 	if len(doc.Jumps) != 1 || doc.Jumps[0].Host != "jay@"+bastion.Addr()+":22" || doc.Jumps[0].Confirmed != "fingerprint" {
 		t.Errorf("want one jump host whose key was confirmed by its fingerprint, got %+v", doc.Jumps)
 	}
+
 	if out := w.must("fleet", "trust", "ls"); !strings.Contains(out, box.Addr()+" via "+bastion.Addr()) {
 		t.Errorf("want a pin for the box behind the bastion, got %s", out)
 	}
+
 	for _, mux := range []bool{false, true} {
 		args := []string{"exec", "-i", "box", "--", "sh", "-c", "cat; echo err >&2; exit 3"}
 		if !mux {
@@ -142,6 +146,7 @@ Host box
 			t.Errorf(`input("in", "fleet", args): got mux %v, %+v; want r.out = "in", r.err = "err\n" and exit 3`, mux, r)
 		}
 	}
+
 	// `fleet host link` stores the jump host from -J.
 	w.must("fleet", "host", "unlink", "box")
 	w.must("fleet", "host", "link", "box", "dana@"+box.Addr(), "-i", w.lab.KeyPath(), "-J", "bastion", config[0], config[1])
@@ -157,11 +162,13 @@ Host box
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var said lockedBuffer
 	c.Stderr = &said
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	if b := make([]byte, 6); !readAll(stdout, b) || string(b) != "begun\n" {
 		t.Fatalf("want the output \"begun\", got %q: %s", b, said.String())
 	}
@@ -171,9 +178,11 @@ Host box
 	if err := bastion.PowerCut(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := w.lab.Refuse(t.Context(), bastion); err != nil {
 		t.Fatal(err)
 	}
+
 	begin := time.Now()
 	w.poll("an error about the lost bastion", func() error {
 		if !strings.Contains(said.String(), "jump host jay@"+bastion.Addr()+":22") {
@@ -181,6 +190,7 @@ Host box
 		}
 		return nil
 	})
+
 	t.Logf("said after %v: %s", time.Since(begin).Round(time.Millisecond), said.String())
 	c.Process.Kill()
 	c.Wait()
@@ -204,6 +214,7 @@ func TestJumpHostsWithDifferentLogins(t *testing.T) { // R2, R32
 	w := newWorld(t)
 	key1, public1 := w.newKey("k1")
 	key2, public2 := w.newKey("k2")
+
 	first := w.host(lab.HostSpec{
 		Name:           "first",
 		Accounts:       []lab.Account{{Name: "jay"}},
@@ -211,6 +222,7 @@ func TestJumpHostsWithDifferentLogins(t *testing.T) { // R2, R32
 		AuthorizedKeys: []string{public1},
 		SSHDConfig:     "MaxAuthTries 2",
 	})
+
 	second := w.host(lab.HostSpec{
 		Name:           "second",
 		Accounts:       []lab.Account{{Name: "kay"}},
@@ -220,11 +232,13 @@ func TestJumpHostsWithDifferentLogins(t *testing.T) { // R2, R32
 		Hidden:         true,
 		From:           []string{"first"},
 	})
+
 	box := w.host(lab.HostSpec{Name: "box", Hidden: true, From: []string{"second"}})
 	agent := w.agent("second", key2)
 	if err := os.Remove(key2); err != nil { // now only the ssh-agent has the key
 		t.Fatal(err)
 	}
+
 	config := w.sshConfig(fmt.Sprintf(`
 Host first
   HostName %s
@@ -244,6 +258,7 @@ Host box
   IdentityAgent none
   ProxyJump second
 `, first.Addr(), key1, second.Addr(), key2, agent, box.Addr(), w.lab.KeyPath()))
+
 	args := append([]string{"--fingerprint", "first=" + w.fingerprint(first), "--fingerprint", "second=" + w.fingerprint(second),
 		"--fingerprint", w.fingerprint(box)}, config...)
 	w.must("fleet", append([]string{"install", "box", "--name", "box"}, args...)...)
@@ -283,6 +298,7 @@ func (w *world) agent(name string, keys ...string) string {
 		w.t.Fatal(err)
 	}
 	w.t.Cleanup(func() { c.Process.Kill(); c.Wait() })
+
 	w.poll("an ssh-agent", func() error {
 		conn, err := net.Dial("unix", socket) // the file exists before ssh-agent listens
 		if err == nil {
@@ -290,6 +306,7 @@ func (w *world) agent(name string, keys ...string) string {
 		}
 		return err
 	})
+
 	for _, k := range keys {
 		add := exec.Command("ssh-add", "-q", k)
 		add.Env = append(os.Environ(), "SSH_AUTH_SOCK="+socket)
@@ -297,6 +314,7 @@ func (w *world) agent(name string, keys ...string) string {
 			w.t.Fatalf("cannot add a key to ssh-agent: %v: %s", err, out)
 		}
 	}
+
 	return socket
 }
 
@@ -306,24 +324,29 @@ func TestInstallThroughProxyCommand(t *testing.T) { // R2, R41
 	w := newWorld(t)
 	bastion := w.host(lab.HostSpec{Name: "bastion", Accounts: []lab.Account{{Name: "jay"}}})
 	box := w.host(lab.HostSpec{Name: "box", Hidden: true, From: []string{"bastion"}})
+
 	known := filepath.Join(w.dir, "known_hosts")
 	if err := os.WriteFile(known, []byte(bastion.KnownHosts()+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	ssh := fmt.Sprintf("ssh -F none -i %s -o UserKnownHostsFile=%s -o BatchMode=yes -W %%h:%%p jay@%s", w.lab.KeyPath(), known, bastion.Addr())
 	flags := append(w.dest(box, "dana"), "-o", "ProxyCommand="+ssh)
 	w.must("fleet", append([]string{"install", "--name", "box", "--fingerprint", w.fingerprint(box)}, flags...)...)
 	if r := w.run("fleet", "--no-mux", "exec", "box", "--", "echo", "here"); r.out != "here\n" {
 		t.Errorf(`want the output "here", got %s`, r)
 	}
+
 	if out := w.must("fleet", "trust", "ls"); !strings.Contains(out, box.Addr()+" via ProxyCommand") {
 		t.Errorf("want a pin for the box behind the ProxyCommand, got %s", out)
 	}
+
 	command := fmt.Sprintf(`bash -c 'exec 3<>/dev/tcp/%s/22; cat <&3 & cat >&3'`, bastion.Addr())
 	if r := w.run("fleet", "test", "jay@"+bastion.Addr(), "-i", w.lab.KeyPath(), "-o",
 		"ProxyCommand="+command); !strings.Contains(r.out, "connect          ok") {
 		t.Errorf("a shell as ProxyCommand: want a connection, got %s", r)
 	}
+
 	for what, c := range map[string]struct{ command, words string }{
 		"not found":           {"no-such-program-at-all %h", "ended: exit status 127; its last output was"},
 		"exits at once":       {"sh -c 'echo because >&2; exit 9'", `ended: exit status 9; its last output was "because"`},
@@ -339,6 +362,7 @@ func TestInstallThroughProxyCommand(t *testing.T) { // R2, R41
 		}
 		w.fails(7, c.words, "test", "dana@"+box.Addr(), "-i", w.lab.KeyPath(), "-o", timeout, "-o", "ProxyCommand="+c.command)
 	}
+
 	w.noPlugins()
 
 	// fleet prints the ProxyCommand's standard error while it waits for the connection, even if the mux opens the
@@ -350,18 +374,22 @@ func TestInstallThroughProxyCommand(t *testing.T) { // R2, R41
 	if err := os.WriteFile(talks, []byte(script), 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	w.must("fleet", append([]string{"install", "--name", "box"}, append(w.dest(box, "dana"), "-o", "ProxyCommand="+talks+" %h %p")...)...)
 	w.startMux()
 	if r := w.run("fleet", "exec", "box", "--", "true"); r.exit != 0 || r.err != "a word of the program\n" {
 		t.Errorf("want exit 0 and the standard error of the ProxyCommand, got %s", r)
 	}
+
 	if r := w.run("fleet", "exec", "box", "--", "true"); r.exit != 0 || r.err != "" {
 		t.Errorf("want exit 0 and no standard error, got %s", r)
 	}
+
 	w.must("fleet", "mux", "stop")
 	if err := os.WriteFile(w.dir+"/down", nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	w.must("fleet", "mux", "start")
 	if r := w.fails(255, "exit status 3", "exec", "box", "--", "true"); !strings.HasPrefix(r.err, "a word of the program\n") {
 		t.Errorf("want the standard error of the ProxyCommand first, got %s", r)
@@ -375,6 +403,7 @@ func TestInstallThroughProxyCommand(t *testing.T) { // R2, R41
 		if err := c.Start(); err != nil {
 			t.Fatal(err)
 		}
+
 		var pid int
 		w.poll("the plugin to start", func() error {
 			pid = 0
@@ -385,14 +414,18 @@ func TestInstallThroughProxyCommand(t *testing.T) { // R2, R41
 					fmt.Sscanf(name, "/proc/%d/", &pid)
 				}
 			}
+
 			if pid == 0 || w.plugins() == "" {
 				return fmt.Errorf("no %s yet", victim)
 			}
+
 			return nil
 		})
+
 		syscall.Kill(pid, syscall.SIGKILL)
 		c.Wait()
 		w.noPlugins()
+
 		w.poll("the ProxyCommand to end", func() error {
 			names, _ := filepath.Glob("/proc/[0-9]*/environ")
 			for _, name := range names {
@@ -423,6 +456,7 @@ func TestRefusingJumpHostIsTriedOnce(t *testing.T) {
 	if r := w.input(list, "fleet", append([]string{"install", "--hosts", "-"}, config...)...); r.exit != 0 {
 		t.Fatalf("got %+v, want exit 0", r)
 	}
+
 	w.noPlugins()
 	w.sh(h, "root", "rm /home/jay/.ssh/authorized_keys")
 	r := w.run("fleet", "--no-mux", "exec", "-l", "behind=jump", "--parallel", "1", "--", "true")

@@ -39,15 +39,18 @@ func TestKilledAtRandom(t *testing.T) { // R6, R12, R20, R21, R23
 			t.Fatal(err)
 		}
 	}
+
 	w := newWorld(t)
 	k := &killer{world: w, host: w.host(lab.HostSpec{}), rand: rand.New(rand.NewPCG(tier.Seed(t), 0)), killed: map[string]int{}}
 	k.id = w.install(k.host, "dana", "box").Machine.ID
+
 	for i := range rounds {
 		k.round(i)
 		if t.Failed() {
 			t.Fatalf("round %d of %d", i, rounds)
 		}
 	}
+
 	w.must("fleet", "audit", "verify")
 	t.Logf("killed: %v", k.killed)
 }
@@ -82,6 +85,7 @@ func (k *killer) round(i int) {
 
 	ctx, cancel := context.WithTimeout(k.t.Context(), hangAfter)
 	defer cancel()
+
 	c := k.cmd(ctx, "fleet", d.args...)
 	// The command gets its own process group, so that the programs that it starts can be
 	// killed with it.
@@ -91,10 +95,12 @@ func (k *killer) round(i int) {
 	if err := c.Start(); err != nil {
 		k.t.Fatal(err)
 	}
+
 	done := make(chan error, 1)
 	go func() { done <- c.Wait() }() // this goroutine ends when the command ends, at the latest when the context kills it
 	timer := time.NewTimer(after)
 	defer timer.Stop()
+
 	var err error
 	early := false
 	select {
@@ -102,9 +108,11 @@ func (k *killer) round(i int) {
 		early = true
 	case <-timer.C:
 	}
+
 	if !early || victim == "planed" || victim == "agentd" {
 		k.killed[victim]++
 	}
+
 	switch victim {
 	case "planed":
 		k.endPlane(syscall.SIGKILL)
@@ -121,13 +129,16 @@ func (k *killer) round(i int) {
 			syscall.Kill(-c.Process.Pid, syscall.SIGKILL)
 		}
 	}
+
 	if !early {
 		err = <-done
 	}
+
 	if ctx.Err() != nil {
 		k.t.Errorf("%s: the command hangs: %s", what, said.String())
 		return
 	}
+
 	if d.name == "label" {
 		if err == nil {
 			k.label, k.trying = value, ""
@@ -135,6 +146,7 @@ func (k *killer) round(i int) {
 			k.trying = value
 		}
 	}
+
 	k.settle(what, d.name == "uninstall")
 	k.look(what)
 	if k.t.Failed() {
@@ -157,12 +169,14 @@ func (k *killer) settle(what string, uninstalled bool) {
 		default:
 			k.t.Fatalf("%s: install: %s", what, r)
 		}
+
 		if doc.Machine.ID != k.id {
 			if !uninstalled {
 				k.t.Errorf("%s: the machine ID is %s, was %s", what, doc.Machine.ID, k.id)
 			}
 			k.id, k.label, k.trying = doc.Machine.ID, "", ""
 		}
+
 		return nil
 	})
 }
@@ -176,6 +190,7 @@ func (k *killer) look(what string) {
 		k.t.Errorf("%s: the plane has the machines %+v, want only the installed one", what, all)
 		return
 	}
+
 	k.poll(what+": the expected state", func() error {
 		m := k.show(k.id)
 		if m.Presence != wire.Present || m.Lifecycle.State != wire.LifecycleRunning || m.Name != "box" {
@@ -184,6 +199,7 @@ func (k *killer) look(what string) {
 		if m.Credential.Generation < 2 || m.Credential.NextPending {
 			return fmt.Errorf("the secret from the install is still in use: %+v", m.Credential)
 		}
+
 		st, err := k.status()
 		if err != nil {
 			return err
@@ -191,8 +207,10 @@ func (k *killer) look(what string) {
 		if st.Machine != k.id || st.Credential != wire.CredentialOK || st.Generation != m.Credential.Generation || st.LastCheck == nil || !st.LastCheck.OK {
 			return fmt.Errorf("the agent says %+v, the plane generation %d", st, m.Credential.Generation)
 		}
+
 		return nil
 	})
+
 	switch got := k.show(k.id).Labels["round"]; {
 	case got == k.label:
 	case got == k.trying && got != "":
@@ -200,11 +218,13 @@ func (k *killer) look(what string) {
 	default:
 		k.t.Errorf("%s: label %q, the plane confirmed %q", what, got, k.label)
 	}
+
 	k.trying = ""
 	k.files(what)
 	if r := k.run("fleet", "exec", "box", "--", "echo", "alive"); r.out != "alive\n" {
 		k.t.Errorf("%s: want the output \"alive\", got %s", what, r)
 	}
+
 	if f := strings.TrimSpace(k.sh(k.host, "dana", "cat f 2>/dev/null || echo 1")); f == "" {
 		k.t.Errorf("%s: a file written by a session is incomplete", what)
 	}
@@ -230,6 +250,7 @@ for f in credential credential.next credential.previous plane.json service.json;
 done
 echo "== installation $(stat -c %a installation)"; cat installation
 echo "== tree 0"; ls -A versions`
+
 	seen := map[string]string{}
 	for _, part := range strings.Split("\n"+k.sh(k.host, "dana", each), "\n== ")[1:] {
 		head, body, _ := strings.Cut(part, "\n")
@@ -244,16 +265,19 @@ echo "== tree 0"; ls -A versions`
 			k.t.Errorf("%s: %s has mode %s, want 600", what, name, mode)
 		}
 	}
+
 	var c wire.Credential
 	if err := json.Unmarshal([]byte(seen["credential"]), &c); err != nil || c.Machine != k.id {
 		k.t.Errorf("%s: the credential belongs to %s: %v", what, c.Machine, err)
 	}
+
 	if id := seen["installation"]; len(id) != 32 || strings.Trim(id, "0123456789abcdef") != "" {
 		k.t.Errorf("%s: the installation id has %d characters", what, len(id))
 	}
 	if tree := strings.Fields(seen["tree"]); len(tree) != 1 || len(tree[0]) != 64 {
 		k.t.Errorf("%s: want one version, got %v", what, tree)
 	}
+
 	// The running agent has temporary files too, but each only for a moment.
 	k.poll(what+": the end of all temporary files", func() error {
 		if left := k.sh(k.host, "dana", "find "+dataGlob+" -name '*.fleet-tmp*'; true"); left != "" {

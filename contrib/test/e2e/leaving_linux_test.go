@@ -36,15 +36,18 @@ func TestSessionCanBeLeftAndResumed(t *testing.T) { // R34, R50
 	b.home = fmt.Sprintf("/proc/%d/root/home/dana/", b.h.PID())
 	b.ssh = w.proxyTo(b.h)
 	use, _ := w.startDepot()
+
 	var err error
 	if b.depot, err = wan.Listen(t.Context(), w.lab.PlaneAddr()+":0", w.lab.PlaneAddr()+":8444", wan.Profile{}); err != nil {
 		t.Fatal(err)
 	}
 	defer b.depot.Close()
+
 	use[2] = "https://" + b.depot.Addr()
 	w.must("fleet", use...)
 	w.must("fleet", "install", "ssh://dana@"+b.ssh.Addr(), "-i", w.lab.KeyPath(), "--name", "box", "--fingerprint", w.fingerprint(b.h))
 	w.startMux()
+
 	run := func(name string, test func(devBox)) {
 		t.Run(name, func(t *testing.T) {
 			sub := b
@@ -52,6 +55,7 @@ func TestSessionCanBeLeftAndResumed(t *testing.T) { // R34, R50
 			test(sub)
 		})
 	}
+
 	run("names", devBox.findsSessions)
 	run("two windows", devBox.followsWindowThatTypes)
 	run("screen", devBox.showsSameScreenAsTmux)
@@ -97,6 +101,7 @@ func (b devBox) leavesInEveryWay(seed uint64, link *wan.Proxy, via string) {
 	b.sh(b.h, "dana", "cd; rm -f go; cat >job <<'END'\n"+leftJob+"\nEND")
 	random := rand.New(rand.NewPCG(seed, 0))
 	starts, leaves := []string{"shell", "terminal", "pipe", "detach"}, []string{"key", "closed", "killed", "silent"}
+
 	var all []*departure
 	for _, i := range random.Perm(len(starts) * len(leaves)) {
 		d := &departure{start: starts[i/len(leaves)], leave: leaves[i%len(leaves)], typed: fmt.Sprintln(random.Uint64())}
@@ -105,14 +110,17 @@ func (b devBox) leavesInEveryWay(seed uint64, link *wan.Proxy, via string) {
 		b.depart(d)
 		all = append(all, d)
 	}
+
 	link.Stall()
 	defer link.Flow()
+
 	b.sh(b.h, "dana", "touch ~/go")
 	for _, d := range all {
 		if mayReturn := d.start == "pipe" && (d.leave == "killed" || d.leave == "silent"); !mayReturn {
 			b.awaitFile(d.name+".done", d.typed)
 		}
 	}
+
 	link.Flow()
 	for _, d := range all {
 		got := leftOutput
@@ -144,6 +152,7 @@ func (b devBox) begin(d *departure, via string) {
 		b.must("fleet", append([]string{"exec", "-t", "--detach"}, job...)...)
 		b.openWindow(d, "attach", "box", via, d.name)
 	}
+
 	b.awaitFile(d.name+".input", "")
 	io.WriteString(d.window, d.typed)
 	b.awaitFile(d.name+".input", d.typed)
@@ -156,15 +165,18 @@ func (b devBox) openWindow(d *departure, args ...string) {
 		d.client.Stdout = &d.piped
 	}
 	b.t.Cleanup(cancel)
+
 	master, err := pty.StartWithSize(d.client, &pty.Winsize{Rows: 24, Cols: 80})
 	if err != nil {
 		b.t.Fatal(err)
 	}
 	defer master.Close()
+
 	fd, err := unix.FcntlInt(master.Fd(), unix.F_DUPFD_CLOEXEC, 0)
 	if err := errors.Join(err, unix.SetNonblock(fd, true)); err != nil { // a blocking read would keep the window open
 		b.t.Fatal(err)
 	}
+
 	d.window = os.NewFile(uintptr(fd), "window")
 	go io.Copy(io.Discard, d.window) // this goroutine ends when the window is closed
 	b.t.Cleanup(func() {
@@ -184,6 +196,7 @@ func (b devBox) depart(d *departure) {
 	case "killed":
 		d.client.Process.Kill()
 	}
+
 	d.client.Wait()
 	b.waitForSession(d.name+" without a client", func(s wire.Session) bool { return s.Name == d.name && s.PID != 0 && s.Clients == 0 })
 }

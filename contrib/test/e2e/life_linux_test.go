@@ -33,9 +33,11 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 		len(doc.Steps) != 10 || doc.Machine.Presence != wire.Present || !doc.Artifact.Sent {
 		t.Fatalf("want a complete match, ten steps, an uploaded artifact and a present machine, got %+v", doc)
 	}
+
 	if m := w.show("box"); m.Labels["env"] != "prod" || m.Agent.ServiceManager != "systemd" || m.Agent.Scope != "user" {
 		t.Errorf("want the label, and a systemd service in user scope, got %+v", m)
 	}
+
 	// R1: the secret from the install is replaced after the first check.
 	w.poll("generation 2", func() error {
 		if g := w.show("box").Credential.Generation; g != 2 {
@@ -43,6 +45,7 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 		}
 		return nil
 	})
+
 	again := w.install(h, "dana", "box")
 	if again.Artifact.Sent || again.Machine.ID != doc.Machine.ID || len(w.machines()) != 1 {
 		t.Errorf("a repeated install: want the same machine and no upload, got %+v", again)
@@ -54,6 +57,7 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 		if r := w.input(string(large), "fleet", "file", "write", "box:dir name/large", "--mode", "640"); r.exit != 0 {
 			t.Errorf("want exit 0, got %s", r)
 		}
+
 		if r := w.run("fleet", "file", "cat", "box:~/dir name/large"); r.out != string(large) || r.exit != 0 {
 			t.Errorf("want exit 0 and %d unchanged bytes, got exit %d and %d bytes: %s", len(large), r.exit, len(r.out), r.err)
 		}
@@ -63,9 +67,11 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 		if r := w.run("fleet", "file", "ls", "box:dir name", "--json"); r.exit != 0 || !strings.Contains(r.out, `"name": "large"`) {
 			t.Errorf(`want exit 0 and the file "large", got %s`, r)
 		}
+
 		if r := w.run("fleet", "file", "cat", "box:/etc/shadow"); r.exit != 9 || !strings.Contains(r.err, "permission denied") {
 			t.Errorf(`want exit 9 and "permission denied", got %s`, r)
 		}
+
 		w.must("fleet", "file", "rm", "-r", "box:dir name")
 		if r := w.run("fleet", "file", "ls", "box:dir name"); r.exit != 5 {
 			t.Errorf("want exit 5, because the directory was removed, got %s", r)
@@ -82,6 +88,7 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 				t.Errorf("%s: sh failed: %v, output %s", script, err, out)
 			}
 		}
+
 		here(`mkdir -p 'from/a b/empty'; head -c 9000001 /dev/urandom >from/large; printf x >"from/a b/$(printf '\377')"
 			ln -s ../large 'from/a b/link'; chmod 640 from/large; touch -d '2001-02-03 04:05:06.789' from/large 'from/a b'`)
 		w.must("fleet", "cp", "-r", dir+"/from", "box:copied")
@@ -89,6 +96,7 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 			!strings.HasSuffix(out, "\n../large\n") {
 			t.Errorf("want the mode, the time and the link of the original, got %q", out)
 		}
+
 		w.must("fleet", "cp", "-r", "box:copied", dir+"/back")
 		here("diff -r --no-dereference from back")
 		w.must("fleet", "cp", "box:copied/large", "box:") // a copy within the machine goes through this workstation
@@ -102,16 +110,20 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 		w.sh(h, "dana", "mkdir -p watched/a")
 		ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
 		defer cancel()
+
 		cmd := w.cmd(ctx, "fleet", "file", "watch", "box:watched", "--json")
 		var said lockedBuffer
 		cmd.Stderr = &said
+
 		out, err := cmd.StdoutPipe()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
+
 		events := json.NewDecoder(out)
 		// until() returns the next event with this kind and path. It skips all events before
 		// that one.
@@ -130,20 +142,25 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 				}
 			}
 		}
+
 		if ev := until(wire.WatchReady, ""); ev.Root != "/home/dana/watched" || ev.Machine != doc.Machine.ID {
 			t.Errorf("want the machine and the watched directory, got %+v", ev)
 		}
+
 		w.sh(h, "dana", "echo x >watched/a/one && mv watched/a/one watched/two && mkdir -p watched/n/m && echo y >watched/n/m/f && rm -r watched/n")
 		until(wire.WatchCreated, "a/one")
 		until(wire.WatchWritten, "a/one")
 		if ev := until(wire.WatchRenamed, "two"); ev.From != "a/one" {
 			t.Errorf("want a rename from a/one, got %+v", ev)
 		}
+
 		until(wire.WatchCreated, "n")
 		until(wire.WatchRemoved, "n")
+
 		// fleet reconnects if its connection breaks, and reports what changed meanwhile.
 		w.sh(h, "dana", "pkill -KILL -u dana -x sshd; echo z >watched/meanwhile")
 		until(wire.WatchWritten, "meanwhile")
+
 		// A restarted agent does not know what changed while it was down. It therefore sends the
 		// event "overflow", which says that changes are missing.
 		w.sh(h, "dana", "systemctl --user restart fleet-agent")
@@ -156,6 +173,7 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 				t.Errorf("want an overflow with the reason resume, got %+v", ev)
 			}
 		}
+
 		until(wire.WatchReady, "")
 		cmd.Process.Signal(syscall.SIGINT)
 		if err := cmd.Wait(); cmd.ProcessState.ExitCode() != 130 || !strings.Contains(said.String(), "reconnected") {
@@ -169,21 +187,26 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 		if err := json.Unmarshal([]byte(w.sh(h, "dana", "~/.local/share/fleet-agent/*/current/agentd status --json")), &agent); err != nil {
 			t.Fatal(err)
 		}
+
 		session := strings.TrimSpace(w.must("fleet", "exec", "--detach", "box", "--", "sleep", "1000"))
 		ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
 		defer cancel()
+
 		cmd := w.cmd(ctx, "fleet", "forward", "box", "0:"+agent.Socket, "--session", session, "--json")
 		out, err := cmd.StdoutPipe()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
+
 		var f wire.Forward
 		if err := json.NewDecoder(out).Decode(&f); err != nil || f.Machine != doc.Machine.ID || f.Port == 0 {
 			t.Fatalf("want the machine and a port, got %+v, %v", f, err)
 		}
+
 		// The port leads to the agent, which refuses requests without a token.
 		get := func() error {
 			resp, err := http.Get("http://" + f.Listen + "/v1/identity")
@@ -196,16 +219,20 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 			}
 			return nil
 		}
+
 		if err := get(); err != nil {
 			t.Error(err)
 		}
+
 		w.sh(h, "dana", "systemctl --user restart fleet-agent")
 		w.poll("the forward to work again", get)
+
 		// Killing the session also ends the forward.
 		w.must("fleet", "kill", "box", session)
 		if err := cmd.Wait(); cmd.ProcessState.ExitCode() != 1 {
 			t.Errorf("command: got %v, want exit 1", err)
 		}
+
 		if err := get(); err == nil {
 			t.Error("the port is still open")
 		}
@@ -220,23 +247,28 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 			"echo \"$FLEET_WORKSPACE $FLEET_BRANCH $SECRET\" >>../prepared\n[ ! -e stop ] || { echo there is a stop >&2; exit 3; }\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := os.WriteFile(env, []byte("SECRET=s3cret\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		path := strings.TrimSpace(w.must("fleet", "workspace", "create", "box", "task", "--repo", "/home/dana/repo.git#mine",
 			"--root", "~/tasks", "--prepare", script))
 		if path != "/home/dana/tasks/task" {
 			t.Errorf("want /home/dana/tasks/task, got %s", path)
 		}
+
 		in := []string{"exec", "-w", "task", "--env-file", env, "box", "--"}
 		if r := w.run("fleet", append(in, "sh", "-c",
 			"pwd; cat file; git branch --show-current; echo $FLEET_WORKSPACE; echo more >>file")...); r.out != path+"\none\nmine\ntask\n" {
 			t.Errorf("want the workspace, its file and its branch, got %s", r)
 		}
+
 		w.must("fleet", append(in, "grep", "-q", "more", "file")...)
 		if s := w.sh(h, "dana", "cat tasks/prepared; grep -r s3cret .local/share/fleet-agent || true"); s != strings.Repeat("task mine s3cret\n", 2) {
 			t.Errorf("want two runs of the prepare script and no stored secret, got %q", s)
 		}
+
 		w.sh(h, "dana", "touch tasks/task/stop")
 		w.fails(255, "there is a stop", append(in, "touch", "/home/dana/started")...)
 		w.sh(h, "dana", "[ ! -e started ] && rm tasks/task/stop")
@@ -245,6 +277,7 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 		if r := w.run("fleet", "workspace", "show", "box", "task", "--json"); !strings.Contains(r.out, `"sessions": 1`) {
 			t.Errorf("want one session in the workspace, got %s", r)
 		}
+
 		w.fails(9, "is in use", "workspace", "rm", "box", "task")
 		w.must("fleet", "kill", "box", session)
 		w.poll("the workspace to be free", func() error {
@@ -253,6 +286,7 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 			}
 			return nil
 		})
+
 		if s := w.sh(h, "dana", "ls tasks; ls -d .local/share/fleet-agent/*/sessions/"+session+" 2>/dev/null || true"); s != "prepared\n" {
 			t.Errorf("want no workspace and no session directory, got %q", s)
 		}
@@ -266,6 +300,7 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 		if r.out != "in" || r.err != "err\n" || r.exit != 7 {
 			t.Errorf(`want the input, "err" on standard error and exit 7, got %s`, r)
 		}
+
 		if r := w.run("fleet", "exec", "box", "--", "printf", "%s|", "a b", "$HOME", "", "it's"); r.out != "a b|$HOME||it's|" {
 			t.Errorf("want unchanged arguments, got %s", r)
 		}
@@ -275,6 +310,7 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 		if r := w.run("fleet", "exec", "box", "--", "/nonexistent"); r.exit != 127 && r.exit != 255 {
 			t.Errorf("want exit 127 or 255, got %s", r)
 		}
+
 		if r := w.run("fleet", "exec", "nobox", "--", "true"); r.exit != 255 || !strings.Contains(r.err, "nobox") {
 			t.Errorf("want exit 255 and the unknown name, got %s", r)
 		}
@@ -287,24 +323,30 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 				"bash -c 'exec 3<>/dev/tcp/127.0.0.1/7750 && printf \"GET /v1/status HTTP/1.1\\r\\nHost: localhost\\r\\nConnection: close\\r\\nAuthorization: Bearer %s\\r\\n\\r\\n\" "+
 					token+" >&3 && cat <&3' 2>/dev/null || echo refused")
 		}
+
 		if got := ask("dana", "x"); !strings.Contains(got, "refused") {
 			t.Errorf("without --listen: want a refused connection, got %q", got)
 		}
+
 		for _, addr := range []string{"0.0.0.0:7750", "localhost:7750", "[::]:7750", "[::ffff:127.0.0.1]:7750"} {
 			w.fails(2, "loopback", w.installArgs(h, "dana", "box", "--listen", addr)...)
 		}
+
 		w.install(h, "dana", "box", "--listen", "127.0.0.1:7750")
 		none := ask("root", "fa_none")
 		if !strings.HasPrefix(none, "HTTP/1.1 401 ") || ask("dana", "x") != none {
 			t.Errorf("without a token: want status 401 for every account, got %q", none)
 		}
+
 		w.must("fleet", "restart", "box")
 		if got := ask("dana", strings.TrimSpace(w.sh(h, "dana", agentd+" token"))); !strings.HasPrefix(got, "HTTP/1.1 200 ") {
 			t.Errorf("with a token, after a restart: %q", got)
 		}
+
 		if out := w.sh(h, "root", "ss -Hltn 'sport = :7750'"); strings.Count(out, "\n") != 1 || !strings.Contains(out, "127.0.0.1:7750") {
 			t.Errorf("agentd listens at %s, want only 127.0.0.1:7750", out)
 		}
+
 		w.install(h, "dana", "box", "--listen", "off")
 		if got := ask("dana", "x"); !strings.Contains(got, "refused") {
 			t.Errorf("after --listen off: want a refused connection, got %q", got)
@@ -317,13 +359,16 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 		if m := w.show("box"); m.Lifecycle.Reason == nil || *m.Lifecycle.Reason != wire.ReasonPerson {
 			t.Errorf("want a stop by a person, got %+v", m.Lifecycle)
 		}
+
 		if err := h.Reboot(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+
 		w.fails(9, "stopped", append([]string{"install"}, w.dest(h, "dana")...)...)
 		if m := w.show("box"); m.Lifecycle.State != wire.LifecycleStopped {
 			t.Errorf("want the lifecycle stopped, got %+v", m.Lifecycle)
 		}
+
 		w.must("fleet", "start", "box")
 		w.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
 	})
@@ -332,14 +377,17 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 		if err := h.PowerCut(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+
 		w.setSilence(programs.ShortSilence)
 		w.must("fleet", "wait", "box", "--for", "absent", "--timeout", longTimeout)
 		if m := w.show("box"); m.Lifecycle.State != wire.LifecycleUnknown {
 			t.Errorf("want the lifecycle unknown, got %+v", m.Lifecycle)
 		}
+
 		if err := h.Start(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+
 		w.setSilence(programs.Silence)
 		w.awaitCheck("box")
 	})
@@ -362,6 +410,7 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 		if n := len(w.machines()); n != 0 {
 			t.Errorf("the plane has %d machines, want none", n)
 		}
+
 		// R23: after its machine was deleted, the account can be admitted again, under a new machine ID.
 		if doc := w.install(h, "dana", "box"); doc.Machine.ID == id {
 			t.Error("the ID of a deleted machine was reused")
@@ -387,6 +436,7 @@ func TestNothingLeaks(t *testing.T) { // R1, R18
 	h := w.host(lab.HostSpec{})
 	ctx, stop := context.WithCancel(t.Context())
 	seen := make(chan []byte, 1)
+
 	go func() { // this goroutine ends when stop() is called
 		var all []byte
 		for ctx.Err() == nil {
@@ -400,8 +450,10 @@ func TestNothingLeaks(t *testing.T) { // R1, R18
 				}
 			}
 		}
+
 		seen <- all
 	}()
+
 	w.install(h, "dana", "box")
 	w.must("fleet", "exec", "box", "--", "true")
 	stop()
@@ -436,6 +488,7 @@ func TestNothingLeaks(t *testing.T) { // R1, R18
 		"a unit file":                   w.sh(h, "root", "cat /home/dana/.config/systemd/user/*.service"),
 		"the agent's log":               w.sh(h, "dana", "cat "+data+"/log/*"),
 	}
+
 	var plane strings.Builder
 	err = filepath.WalkDir(w.dir+"/plane", func(p string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {
@@ -448,6 +501,7 @@ func TestNothingLeaks(t *testing.T) { // R1, R18
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	where["the plane's files"] = plane.String()
 	for place, content := range where {
 		if content == "" {
@@ -459,6 +513,7 @@ func TestNothingLeaks(t *testing.T) { // R1, R18
 			}
 		}
 	}
+
 	for _, place := range []string{"the plane's files", "the plane's log", "the audit"} {
 		for _, addr := range []string{h.Addr(), w.lab.RouterAddr()} {
 			if strings.Contains(where[place], addr) {
@@ -466,6 +521,7 @@ func TestNothingLeaks(t *testing.T) { // R1, R18
 			}
 		}
 	}
+
 	if !strings.Contains(text, "fleet\x00install\x00") {
 		t.Error("no command line of fleet install was recorded")
 	}
@@ -482,10 +538,12 @@ func TestSessionSurvivesKilledAgent(t *testing.T) { // R34
 	w.install(h, "dana", "box")
 	const script = "i=0; while [ $i -lt 20000 ]; do echo line $i of a long run; i=$((i+1)); done"
 	out := w.must("fleet", "exec", "--detach", "--json", "box", "--", "sh", "-c", script+"; sleep 3; echo end")
+
 	var s wire.Session
 	if err := json.Unmarshal([]byte(out), &s); err != nil {
 		t.Fatalf("want a session, got %v: %s", err, out)
 	}
+
 	w.sh(h, "root", "kill -9 $(pgrep -o -x agentd)")
 	w.must("fleet", "wait", "box", "--for", "present", "--timeout", longTimeout)
 	w.poll("the agent to restart", func() error {
@@ -494,11 +552,13 @@ func TestSessionSurvivesKilledAgent(t *testing.T) { // R34
 		}
 		return nil
 	})
+
 	got := w.must("fleet", "attach", "box", s.ID, "--from", "0")
 	var want strings.Builder
 	for i := range 20000 {
 		fmt.Fprintf(&want, "line %d of a long run\n", i)
 	}
+
 	want.WriteString("end\n")
 	if sha256.Sum256([]byte(got)) != sha256.Sum256([]byte(want.String())) {
 		t.Errorf("the session's output has %d bytes, want %d", len(got), want.Len())
@@ -525,19 +585,23 @@ func TestClosedOutputEndsCommand(t *testing.T) { // R34
 	t.Parallel()
 	w, h := newWorldWithSharedHost(t)
 	w.install(h, "dana", "box")
+
 	for _, args := range [][]string{{"box"}, {"--all"}, {"--all", "--jsonl"}} {
 		ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
 		defer cancel()
+
 		c := w.cmd(ctx, "fleet", append(append([]string{"exec"}, args...), "--", "yes")...)
 		read, write, err := os.Pipe()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var said strings.Builder
 		c.Stdout, c.Stderr = write, &said
 		if err := c.Start(); err != nil {
 			t.Fatal(err)
 		}
+
 		write.Close()
 		read.Read(make([]byte, 1))
 		read.Close()
@@ -546,6 +610,7 @@ func TestClosedOutputEndsCommand(t *testing.T) { // R34
 			t.Errorf("exec %s: want exit 141 and no message, got %s and %q", args, c.ProcessState, said.String())
 		}
 	}
+
 	w.poll("the commands to end", func() error {
 		if r := w.run("fleet", "exec", "box", "--", "pgrep", "-x", "yes"); r.exit != 1 {
 			return fmt.Errorf("%s", r)
@@ -557,25 +622,30 @@ func TestClosedOutputEndsCommand(t *testing.T) { // R34
 	if err := json.Unmarshal([]byte(w.must("fleet", "exec", "--detach", "--json", "box", "--", "sh", "-c", "echo up; exec sleep 600")), &s); err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
 	defer cancel()
+
 	c := w.cmd(ctx, "fleet", "attach", "box", s.ID)
 	var out lockedBuffer
 	c.Stdout = &out
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	w.poll("output", func() error {
 		if !strings.Contains(out.String(), "up") {
 			return errors.New("none")
 		}
 		return nil
 	})
+
 	c.Process.Signal(syscall.SIGINT)
 	c.Wait()
 	if c.ProcessState.ExitCode() != 130 {
 		t.Errorf("an interrupted attach: want exit 130, got %s", c.ProcessState)
 	}
+
 	if r := w.run("fleet", "kill", "box", s.ID); r.exit != 0 {
 		t.Error("an interrupted attach ended the session: ", r)
 	}

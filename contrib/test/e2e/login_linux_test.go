@@ -61,18 +61,22 @@ func TestSessionHasWhatLoginHas(t *testing.T) { // R34
 	socket := filepath.Join(dir, "s")
 	w.env = append(w.env, "SSH_AUTH_SOCK="+socket)
 	w.fails(2, "no such file", "exec", "-A", "box", "--", "true")
+
 	agent := exec.CommandContext(t.Context(), "ssh-agent", "-D", "-a", socket)
 	if err := agent.Start(); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { agent.Wait() })
+
 	w.poll("the ssh-agent", func() error {
 		add := exec.Command("ssh-add", w.lab.KeyPath())
 		add.Env = w.env
 		return add.Run()
 	})
+
 	w.startMux()
 	w.prints("", "exec", "box", "--", "sh", "-c", "echo $SSH_AUTH_SOCK")
+
 	// A command on the machine can use the forwarded key to log in, but cannot remove the key from the ssh-agent.
 	login := `! ssh-add -D && ssh -o StrictHostKeyChecking=no -o BatchMode=yes ` + h.Addr() + ` id -un && echo $SSH_AUTH_SOCK >socket`
 	w.prints("dana", "exec", "-A", "box", "--", "sh", "-c", login)
@@ -82,9 +86,11 @@ func TestSessionHasWhatLoginHas(t *testing.T) { // R34
 	if r := w.input("PIPED=yes", "fleet", "exec", "--env-file", "/dev/stdin", "box", "--", "printenv", "PIPED"); !strings.Contains(r.String(), "stdout: yes") {
 		t.Errorf(`session: got %+v, want "yes" on stdout`, r)
 	}
+
 	configure("ForwardAgent yes\n")
 	w.prints("dana", "exec", "box", "--", "sh", "-c", login)
 	w.prints("", "exec", "--forward-agent=false", "box", "--", "sh", "-c", "echo $SSH_AUTH_SOCK")
+
 	// The forwarded ssh-agent is reachable again after agentd has restarted.
 	w.prints("dana", "exec", "box", "--", "sh", "-c", `systemctl --user restart 'fleet-agent*'; until ssh-add -l >&2; do sleep 0.1; done; `+login)
 }

@@ -23,6 +23,7 @@ func TestLongCodeCarriesAddressAndSigner(t *testing.T) { // R7, R37
 	if err := h.Put("dana", bundle, "fleet-join.sh", 0o644); err != nil {
 		t.Fatal(err)
 	}
+
 	short, done := dana.asksToJoin("")
 	var long string
 	w.poll("the long code on the screen", func() error {
@@ -32,11 +33,13 @@ func TestLongCodeCarriesAddressAndSigner(t *testing.T) { // R7, R37
 		}
 		return nil
 	})
+
 	w.fails(9, "do not match", "approve", short+strings.Repeat("-0000", 5), "--yes")
 	w.must("fleet", "approve", strings.ToLower(long), "--yes", "--name", "box")
 	if err := <-done; err != nil {
 		t.Fatalf("unexpected error: %v, %s", err, w.sh(h, "dana", "cat ~/enroll.err"))
 	}
+
 	w.must("fleet", "run", "box", "--", "touch", "/home/dana/ordered")
 	dana.types("ls ordered", 0, "ordered")
 	dana.types("$agentd signers ls | grep -c SHA256", 0, "2\n")

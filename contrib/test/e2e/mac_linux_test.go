@@ -30,6 +30,7 @@ mv usr/bin/sha256sum usr/lib/
 rm -f usr/bin/flock usr/bin/setsid usr/bin/timeout usr/bin/getent
 mkdir -p Library/LaunchDaemons etc/systemd/system/ssh.service.d
 printf '[Service]\nPrivateMounts=yes\n' >etc/systemd/system/ssh.service.d/mounts.conf`
+
 	cmd := exec.Command("sh", "-c", script, root)
 	cmd.Stderr = os.Stderr
 	return cmd.Run()
@@ -84,16 +85,19 @@ func TestDemoOnImitatedMac(t *testing.T) {
 	if runtime.GOARCH != "amd64" {
 		t.Skip("an artifact for darwin/arm64 can only contain Mach-O programs")
 	}
+
 	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{Prepare: imitateMac})
 	key := cmp.Or(os.Getenv("FLEET_SIGN_KEY"), "../../../.keys/artifact-sign")
 	const checkout = `mkdir -p "$0/contrib" && cp -a "$1" "$0/bin" && cp -R ../../demo "$0/contrib/" && cp "$2"/* "$0/bin/artifacts/" &&
 go build -o "$0/.cache/demo/" ../../demo/terminal ../lab/cmd/loopback && chown -R root: "$0" && chmod -R a+rX,go-w "$0"`
+
 	key, _ = filepath.Abs(key)
 	if out, err := exec.Command("sh", "-c", checkout, h.Root()+"/opt/fleet", bin, w.macArtifact("1.0.0", key).dir).CombinedOutput(); err != nil {
 		t.Fatalf("sh failed: %v, output %s", err, out)
 	}
+
 	w.allowSudo(h)
 	w.sh(h, "root", "touch /etc/mac-keeps-proc") // fleet itself runs on this host
 	for _, scope := range []string{"user", "system"} {

@@ -33,6 +33,7 @@ func parseMany(t *testing.T, out string) many {
 		if err := json.Unmarshal([]byte(l), &kind); err != nil {
 			t.Fatalf("cannot parse a line: %v: %s", err, l)
 		}
+
 		var err error
 		switch {
 		case kind.Schema == wire.SchemaSummary:
@@ -52,9 +53,11 @@ func parseMany(t *testing.T, out string) many {
 			t.Fatalf("cannot parse a line: %v: %s", err, l)
 		}
 	}
+
 	if m.sum.Schema == "" {
 		t.Errorf("the output has no summary: %s", out)
 	}
+
 	return m
 }
 
@@ -91,18 +94,21 @@ func TestCommandsOnManyMachines(t *testing.T) {
 		if r.out != "box-1: here\nbox-2: here\n" {
 			t.Errorf("want the output of both machines, got %s", r)
 		}
+
 		r = w.fails(3, "", "exec", "--all", "--jsonl", "--", "sh", "-c", `printf '\377\000%s' $(id -un); test $(id -un) = dana || exit 4`)
 		m := parseMany(t, r.out)
 		if m.sum.OK != 1 || m.sum.Failed != 1 || !m.results["box-1"].OK ||
 			m.results["box-2"].Exit != 4 || m.results["box-2"].Error != nil || len(m.outputs) != 2 {
 			t.Errorf("want one success, one failure with exit 4 and two outputs, got %s", r)
 		}
+
 		for _, o := range m.outputs {
 			account := map[string]string{"box-1": "dana", "box-2": "erin"}[o.Name]
 			if o.Data != "" || string(o.DataB64) != "\xff\x00"+account || !strings.Contains(r.out, base64.StdEncoding.EncodeToString(o.DataB64)) {
 				t.Errorf("want the exact bytes in base64, got %+v", o)
 			}
 		}
+
 		if r := w.run("fleet", "exec", "--jsonl", "box-2", "--", "sh", "-c", "exit 9"); r.exit != 9 || strings.Count(r.out, "\n") != 1 ||
 			!strings.Contains(r.out, `"name":"box-2","ok":false,"exit":9,"error":null,"machine_id":`) {
 			t.Errorf("want exit 9 and one line with the result, got %s", r)
@@ -144,6 +150,7 @@ func TestCommandsOnManyMachines(t *testing.T) {
 				t.Errorf("%s: want two actions that are not done, got %s", c, r)
 			}
 		}
+
 		if after := accepted(); after != before {
 			t.Errorf("the host has accepted %s logins before the dry runs and %s after them", before, after)
 		}
@@ -170,6 +177,7 @@ func TestCommandsOnManyMachines(t *testing.T) {
 				t.Errorf("fleet %v: want %q for both machines, got %s", args, words, r)
 			}
 		}
+
 		both("draining, 0 sessions run", "drain", "--all", "--wait")
 		both("running", "undrain", "--all")
 		both("running", "restart", "-l", "env=prod")
@@ -189,14 +197,17 @@ func TestCommandsOnManyMachines(t *testing.T) {
 			!strings.HasPrefix(lines[0], "box-1: ") || !strings.HasPrefix(lines[1], "box-2: ") {
 			t.Errorf("want one line from each machine, got %s", r)
 		}
+
 		m := parseMany(t, w.must("fleet", "logs", "--all", "-n", "1", "--jsonl"))
 		if len(m.outputs) != 2 || m.sum.OK != 2 {
 			t.Errorf("want one line from each machine, got %+v", m)
 		}
+
 		r = w.run("fleet", "sessions", "--all")
 		if r.exit != 0 || !strings.HasPrefix(r.out, "NAME ") || !strings.Contains(r.out, "\nbox-1 ") || !strings.Contains(r.out, "\nbox-2 ") {
 			t.Errorf("want a table with both machines, got %s", r)
 		}
+
 		out := w.must("fleet", "sessions", "--all", "--jsonl")
 		if m := parseMany(t, out); m.sum.OK != 2 || !strings.Contains(out, `{"schema":"fleet.session/v1"`) {
 			t.Errorf("want the sessions of both machines, got %s", out)
@@ -206,24 +217,28 @@ func TestCommandsOnManyMachines(t *testing.T) {
 	t.Run("an interrupt goes to every command", func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
 		defer cancel()
+
 		c := w.cmd(ctx, "fleet", "exec", "--all", "--jsonl", "--", "sh", "-c", "echo up; exec sleep 600")
 		var out lockedBuffer
 		c.Stdout = &out
 		if err := c.Start(); err != nil {
 			t.Fatal(err)
 		}
+
 		w.poll("both commands", func() error {
 			if n := strings.Count(out.String(), `"data":"up\n"`); n != 2 {
 				return fmt.Errorf("%d commands run", n)
 			}
 			return nil
 		})
+
 		c.Process.Signal(syscall.SIGINT)
 		c.Wait()
 		m := parseMany(t, out.String())
 		if c.ProcessState.ExitCode() != 130 || m.sum.Failed != 2 || m.results["box-1"].Exit != 130 || m.results["box-2"].Exit != 130 {
 			t.Errorf("want exit 130 for the command and both machines, got exit %d: %s", c.ProcessState.ExitCode(), out.String())
 		}
+
 		if r := w.run("fleet", "exec", "box-1", "--", "pgrep", "-x", "sleep"); r.exit != 1 {
 			t.Error("the command still runs: ", r)
 		}
@@ -246,24 +261,30 @@ func TestCommandsOnManyMachines(t *testing.T) {
 			doc.Schema != wire.SchemaResults || doc.OK != 2 || len(doc.Results) != 2 || doc.Results[0].Name != "box-1" || doc.Results[0].Document == nil {
 			t.Errorf("want two results in the order of the names, got %+v %v", doc, err)
 		}
+
 		r := w.fails(3, "", "rollback", "--all", "--jsonl")
 		if m := parseMany(t, r.out); m.sum.Failed != 2 || m.results["box-1"].Error.Code != "no_former_version" {
 			t.Errorf("want two failures, because there is no former version, got %s", r)
 		}
+
 		w.must("fleet", "host", "unlink", "box-2")
 		w.must("fleet", "rename", "box-2", "box")
+
 		// The second machine is now called "box" and has no link. fleet must not treat this name as an abbreviation
 		// of box-1, which has a link.
 		if r := w.run("fleet", "exec", "box", "--", "true"); r.exit != 255 || !strings.Contains(r.err, "no SSH destination is known for box\n") {
 			t.Errorf("want exit 255, because box has no SSH destination, got %s", r)
 		}
+
 		w.must("fleet", "rename", "box", "box-2")
 		w.fails(255, "was deleted or renamed", "exec", "box", "--", "true") // a retired name is never a prefix
 		w.must("fleet", "exec", "bo", "--", "true")
+
 		r = w.fails(3, "", "uninstall", "--all", "--yes", "--jsonl")
 		if m := parseMany(t, r.out); m.sum.OK != 1 || m.results["box-2"].Error.Code != "no_destination" || m.results["box-2"].Exit != 5 {
 			t.Errorf("want one success, and one failure without an SSH destination, got %s", r)
 		}
+
 		if m := w.machines(); len(m) != 1 || m[0].Name != "box-2" {
 			t.Errorf("want only box-2, got %+v", m)
 		}

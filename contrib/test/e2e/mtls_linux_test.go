@@ -42,18 +42,22 @@ func TestMoveBetweenBearerAndMTLS(t *testing.T) { // R5, R27, R34
 
 	ctx, cancel := context.WithTimeout(t.Context(), 2*hangAfter)
 	defer cancel()
+
 	session := w.cmd(ctx, "fleet", "exec", "-i", "box", "--", "cat")
 	in, err := session.StdinPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	out, err := session.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := session.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	lines := bufio.NewReader(out)
 	lives := func(word string) {
 		t.Helper()
@@ -65,15 +69,18 @@ func TestMoveBetweenBearerAndMTLS(t *testing.T) { // R5, R27, R34
 			t.Errorf("want the unchanged word, got %q", got)
 		}
 	}
+
 	lives("before")
 
 	if doc := w.rotate(0, "--kind", "mtls", "--wait", "--timeout", longTimeout); doc.Status != wire.StatusDone || doc.Kind != wire.KindMTLS {
 		t.Errorf("want a finished move to mutual TLS, got %+v", doc)
 	}
+
 	up := w.awaitCheck("box")
 	if up.Credential.Kind != wire.KindMTLS || up.Credential.ExpiresAt == nil {
 		t.Errorf("want a present machine with a certificate, got %+v", up)
 	}
+
 	lives("up")
 	w.must("fleet", "order", "submit", "box", "--wait", "--within", "2m", "--", "true") // reaches the plane with the certificate
 	w.poll("the agent to promote its key", func() error {                               // the plane records the change to mutual TLS before the agent does
@@ -84,21 +91,25 @@ func TestMoveBetweenBearerAndMTLS(t *testing.T) { // R5, R27, R34
 		}
 		return nil
 	})
+
 	w.poll("a renewed certificate", func() error {
 		if m := w.show("box"); !m.Credential.ExpiresAt.After(up.Credential.ExpiresAt.Time) || m.Presence != wire.Present {
 			return fmt.Errorf("%+v", m.Credential)
 		}
 		return nil
 	})
+
 	lives("renewed")
 	if doc := w.rotate(0, "--wait", "--timeout", longTimeout); doc.Kind != wire.KindMTLS || doc.Generation != up.Credential.Generation+1 {
 		t.Errorf("want the next generation, still with mutual TLS, got %+v", doc)
 	}
+
 	w.install(h, "dana", "box") // a repeated install does not change the credential
 	lives("replaced")
 	if doc := w.rotate(0, "--kind", "bearer", "--wait", "--timeout", longTimeout); doc.Kind != wire.KindBearer || doc.Generation != up.Credential.Generation+2 {
 		t.Errorf("want a bearer token of the next generation, got %+v", doc)
 	}
+
 	lives("down")
 	in.Close()
 	io.Copy(io.Discard, lines)
@@ -112,6 +123,7 @@ func TestMoveBetweenBearerAndMTLS(t *testing.T) { // R5, R27, R34
 	if err := h.PowerOff(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	asleep := w.show("box")
 	w.poll("the certificate to expire", func() error {
 		if left := time.Until(asleep.Credential.ExpiresAt.Time); left > 0 {
@@ -119,9 +131,11 @@ func TestMoveBetweenBearerAndMTLS(t *testing.T) { // R5, R27, R34
 		}
 		return nil
 	})
+
 	if err := h.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	w.poll("the machine to return", func() error {
 		m := w.show("box")
 		if m.Credential.Kind != wire.KindMTLS || !m.LastCheck.After(asleep.Credential.ExpiresAt.Time) {
@@ -129,6 +143,7 @@ func TestMoveBetweenBearerAndMTLS(t *testing.T) { // R5, R27, R34
 		}
 		return nil
 	})
+
 	w.rotate(0, "--kind", "bearer", "--wait", "--timeout", longTimeout)
 	w.must("fleet", "exec", "box", "--", "true")
 	audit := w.must("fleet", "audit", "--machine", up.ID)

@@ -34,6 +34,7 @@ func (w *world) startMux() {
 	if err := os.Mkdir(w.dir+"/run", 0o700); err != nil {
 		w.t.Fatal(err)
 	}
+
 	w.must("fleet", "mux", "start")
 	w.t.Cleanup(func() {
 		m := w.mux()
@@ -110,6 +111,7 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 	if r := w.run("fleet", "exec", "box", "--", "sh", "-c", "echo out; echo err >&2; kill -KILL $$"); r.out != "out\n" || r.err != "err\n" || r.exit != 137 {
 		t.Errorf(`want "out", "err" and exit 137, got %s`, r)
 	}
+
 	told := w.cmd(t.Context(), "fleet", "exec", "box", "--", "sh", "-c", "trap 'echo caught; exit 9' TERM; echo ready; while :; do sleep 0.05; done")
 	var said lockedBuffer
 	told.Stdout = &said
@@ -117,15 +119,18 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 	if err := told.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	w.poll("the command to start", func() error {
 		if said.String() != "ready\n" {
 			return fmt.Errorf("%q", said.String())
 		}
 		return nil
 	})
+
 	if !runsItself(told) && !late(began) {
 		t.Error("fleet-host runs the command, although there is a mux")
 	}
+
 	told.Process.Signal(syscall.SIGTERM)
 	if told.Wait(); told.ProcessState.ExitCode() != 9 || said.String() != "ready\ncaught\n" {
 		t.Errorf("want exit 9 after the signal was caught, got %v: %q", told.ProcessState, said.String())
@@ -164,23 +169,28 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 	if err := counting.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	w.poll("some output", func() error {
 		if !strings.Contains(counted.String(), "5\n") {
 			return fmt.Errorf("%q", counted.String())
 		}
 		return nil
 	})
+
 	reading := w.cmd(t.Context(), "fleet", "exec", "-i", "--env", "A=b", "box", "--", "sh", "-c", "read a; echo $A $a; read b; echo $b; cat; exit 4")
 	var read lockedBuffer
 	reading.Stdout = &read
+
 	typed, err := reading.StdinPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	began = time.Now()
 	if err := reading.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	io.WriteString(typed, "one\n")
 	w.poll("the first line of input", func() error {
 		if read.String() != "b one\n" {
@@ -188,9 +198,11 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 		}
 		return nil
 	})
+
 	if !runsItself(reading) && !late(began) {
 		t.Error("fleet-host runs the command that reads input, although there is a mux")
 	}
+
 	// A watch, an attached session and a forward also survive a killed mux.
 	w.sh(h, "dana", "mkdir watched")
 	mint := strings.TrimSpace(w.sh(h, "root", "find /run/user -name mint.sock"))
@@ -199,6 +211,7 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 		*exec.Cmd
 		out lockedBuffer
 	}
+
 	begin := func(args ...string) *job {
 		l := &job{Cmd: w.cmd(t.Context(), "fleet", args...)}
 		l.Stdout = &l.out
@@ -207,6 +220,7 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 		}
 		return l
 	}
+
 	says := func(l *job, words string) {
 		t.Helper()
 		w.poll(words, func() error {
@@ -216,14 +230,17 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 			return nil
 		})
 	}
+
 	watching, forwarding, attached := begin("file", "watch", "--json",
 		"box:watched"), begin("forward", "--json", "box", "0:"+mint), begin("attach", "box", s.ID)
 	says(watching, "ready")
 	says(forwarding, "\n")
+
 	var port wire.Forward
 	if err := json.Unmarshal([]byte(forwarding.out.String()), &port); err != nil {
 		t.Fatal(err)
 	}
+
 	reaches := func() {
 		t.Helper()
 		w.poll("the forward", func() error {
@@ -232,15 +249,18 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 				return err
 			}
 			defer c.Close()
+
 			c.SetDeadline(time.Now().Add(20 * time.Second))
 			io.WriteString(c, "GET /v1/status HTTP/1.1\r\nHost: a\r\n\r\n")
 			b := make([]byte, 12)
 			if _, err := io.ReadFull(c, b); err != nil || string(b) != "HTTP/1.1 200" {
 				return fmt.Errorf("%q %v", b, err)
 			}
+
 			return nil
 		})
 	}
+
 	reaches()
 	// The remote command starts to read its input only after the mux was killed, so that a lot of input is still in
 	// transit when the mux dies.
@@ -248,17 +268,20 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 	var fed lockedBuffer
 	input := make([]byte, 3<<20)
 	rand.Read(input)
+
 	left := &countingReader{r: bytes.NewReader(input)}
 	feeding.Stdin, feeding.Stdout = left, &fed
 	if err := feeding.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	w.poll("input on its way", func() error {
 		if n := left.n.Load(); n < 400<<10 {
 			return fmt.Errorf("%d bytes", n)
 		}
 		return nil
 	})
+
 	syscall.Kill(m.PID, syscall.SIGKILL)
 	w.ended(m.PID)
 	reaches()
@@ -267,29 +290,36 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 	if err := attached.Wait(); err != nil || attached.out.String() != "end\n" {
 		t.Errorf("an attached session: want the output \"end\", got %q: %v", attached.out.String(), err)
 	}
+
 	if err := feeding.Wait(); err != nil || fed.String() != string(input) {
 		t.Errorf("a command with much input: want all %d bytes once, got %d: %v", len(input), len(fed.String()), err)
 	}
+
 	io.WriteString(typed, "two\nthree")
 	typed.Close()
 	if reading.Wait(); reading.ProcessState.ExitCode() != 4 || read.String() != "b one\ntwo\nthree" {
 		t.Errorf("a command that reads input: want exit 4 and every line once, got %v: %q", reading.ProcessState, read.String())
 	}
+
 	for _, l := range []*job{watching, forwarding} {
 		l.Process.Signal(syscall.SIGINT)
 		l.Wait()
 	}
+
 	var want strings.Builder
 	for i := range 40 {
 		fmt.Fprintln(&want, i)
 	}
+
 	if counting.Wait(); counting.ProcessState.ExitCode() != 5 || counted.String() != want.String() {
 		t.Errorf("want exit 5 and every number once, got %v: %q", counting.ProcessState, counted.String())
 	}
+
 	w.must("fleet", "exec", "box", "--", "true")
 	if again := w.mux(); again.Running {
 		t.Errorf("a mux was started without a terminal: %+v", again)
 	}
+
 	w.must("fleet", "mux", "start")
 	w.must("fleet", "exec", "box", "--", "true")
 
@@ -345,14 +375,17 @@ func TestMuxRunsCommandsForFleet(t *testing.T) { // R32
 	w.bin, w.env = own, append(w.env, "PATH="+own+":/usr/bin:/bin:/usr/sbin:/sbin")
 	w.startMux()
 	w.must("fleet", "exec", "box", "--", "sh", "-c", "echo text >note")
+
 	host := filepath.Join(own, "fleet-host")
 	const started = "fleet-host was started"
 	if err := programs.WriteExecutable(host+".fails", []byte("#!/bin/sh\necho "+started+" >&2\nexit 1\n")); err != nil {
 		t.Fatal(err)
 	}
+
 	w.sys("touch", "-r", host, host+".fails") // the mux serves only the build that it belongs to
 	w.sys("ln", host, host+".away")
 	w.sys("mv", host+".fails", host)
+
 	for _, line := range []string{"exec box -- true", "exec --no-input -i --env A=b --dir / box -- true", "exec --detach box -- true",
 		"ls", "ls --json", "show box", "sessions box", "logs -n 5 box", "file ls box:", "file cat box:note", "audit", "host ls", "mux status"} {
 		w.poll("the mux to answer in time", func() error {
@@ -367,9 +400,11 @@ func TestMuxRunsCommandsForFleet(t *testing.T) { // R32
 			return nil
 		})
 	}
+
 	for _, line := range []string{"ls --watch", "exec --jsonl box -- true", "exec --no-mux box -- true", "exec --all -- true", "show nobox", "whoami"} {
 		w.fails(1, started, strings.Fields(line)...)
 	}
+
 	if err := os.Rename(host+".away", host); err != nil {
 		t.Fatal(err)
 	}
@@ -410,13 +445,16 @@ func TestConcurrentStartsShareOneMux(t *testing.T) { // R32
 		if err := json.Unmarshal([]byte(w.must("fleet", "mux", "start", "--json")), &m); err != nil || !m.Running {
 			t.Fatalf("want a running mux, got %+v %v", m, err)
 		}
+
 		first := m.PID
 		if err := lose(m.Socket); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := json.Unmarshal([]byte(w.must("fleet", "mux", "start", "--json")), &m); err != nil || m.PID == first {
 			t.Errorf("want a new mux, got %+v %v", m, err)
 		}
+
 		w.ended(first)
 		if now := w.mux(); now.PID != m.PID {
 			t.Errorf("the mux is %+v, want the started one with PID %d", now, m.PID)
@@ -452,12 +490,14 @@ func TestNewerFleetReplacesMux(t *testing.T) { // R32
 	if err := os.Chtimes(filepath.Join(newer, "fleet-host"), time.Time{}, time.Now().Add(time.Hour)); err != nil {
 		t.Fatal(err)
 	}
+
 	// Each installation path has its own mux. The second installation therefore starts a new
 	// mux and does not replace the first one.
 	moved := filepath.Join(w.dir, "bin")
 	if err := os.Rename(newer, moved); err != nil {
 		t.Fatal(err)
 	}
+
 	run := func(args ...string) string {
 		c := exec.Command(filepath.Join(moved, "fleet"), args...)
 		c.Env = w.env
@@ -467,12 +507,15 @@ func TestNewerFleetReplacesMux(t *testing.T) { // R32
 		}
 		return string(b)
 	}
+
 	run("mux", "start")
 	run("exec", "box", "--", "true")
+
 	// Make the second installation newer than its running mux.
 	if err := os.Chtimes(filepath.Join(moved, "fleet-host"), time.Time{}, time.Now().Add(2*time.Hour)); err != nil {
 		t.Fatal(err)
 	}
+
 	var before, after wire.Mux
 	json.Unmarshal([]byte(run("mux", "status", "--json")), &before)
 	run("mux", "start")
@@ -480,6 +523,7 @@ func TestNewerFleetReplacesMux(t *testing.T) { // R32
 	if before.PID == 0 || after.PID == 0 || before.PID == after.PID {
 		t.Errorf("the mux has PID %d before the newer fleet and PID %d after it, want two different muxes", before.PID, after.PID)
 	}
+
 	w.ended(before.PID)
 	run("exec", "box", "--", "true")
 	run("mux", "stop")

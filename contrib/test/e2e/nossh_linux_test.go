@@ -137,6 +137,7 @@ func (w *world) repeatsUpkeepWhileAway(far *lab.Host, broken signedBuild, versio
 		if n := w.show("far").Orders.Waiting; n != 1 {
 			w.t.Errorf("%d orders wait, want 1", n)
 		}
+
 		w.sh(far, "root", "systemctl start user@$(id -u dana)")
 		w.poll("the end of the orders", func() error {
 			if n := w.show("far").Orders; n != (wire.MachineOrders{}) {
@@ -145,10 +146,12 @@ func (w *world) repeatsUpkeepWhileAway(far *lab.Host, broken signedBuild, versio
 			return nil
 		})
 	}
+
 	whileAway(func() {
 		w.with(broken, func() { w.fails(8, "1 waiting", "update", "far", "--or-order") })
 		w.fails(8, "1 waiting", "update", "far", "--or-order")
 	})
+
 	w.runs("far", version)
 	whileAway(func() {
 		w.fails(8, "1 waiting", "rollback", "far", "--or-order")
@@ -181,17 +184,20 @@ func (w *world) changesSignersInSequence(far *lab.Host) {
 	if err := late.Start(); err != nil {
 		w.t.Fatal(err)
 	}
+
 	w.poll("the addition to wait", func() error {
 		if n := w.show("far").Orders; n.Waiting != 1 || n.Running != 1 {
 			return fmt.Errorf("%+v", n)
 		}
 		return nil
 	})
+
 	w.fails(0, "2 ok", "signers", "rm", "--all", "--or-order", "--key", fingerprint)
 	w.sh(far, "dana", "touch go")
 	if late.Wait() == nil || !strings.Contains(said.String(), "after this change was signed") {
 		w.t.Errorf("want the older addition to fail, got %s", said.String())
 	}
+
 	atFar.types("$agentd signers ls | grep -c colleague", 1, "0")
 	w.fails(0, "1 ok", "signers", "rm", "far", "--or-order", "--key", fingerprint)
 	w.fails(0, "1 ok", "signers", "add", "far", "--or-order", "--key", key+".pub")

@@ -18,6 +18,7 @@ func (w *world) inbox() (smtp, hook string, got *lockedBuffer) {
 	got = &lockedBuffer{}
 	var wg sync.WaitGroup
 	w.t.Cleanup(wg.Wait)
+
 	listen := func() net.Listener {
 		l, err := net.Listen("tcp", net.JoinHostPort(w.lab.PlaneAddr(), "0"))
 		if err != nil {
@@ -26,6 +27,7 @@ func (w *world) inbox() (smtp, hook string, got *lockedBuffer) {
 		w.t.Cleanup(func() { l.Close() })
 		return l
 	}
+
 	mail, web := listen(), listen()
 	wg.Go(func() {
 		http.Serve(web, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { io.Copy(got, r.Body) }))
@@ -35,6 +37,7 @@ func (w *world) inbox() (smtp, hook string, got *lockedBuffer) {
 			receiveMail(textproto.NewConn(c), got)
 		}
 	})
+
 	return mail.Addr().String(), web.Addr().String(), got
 }
 
@@ -57,6 +60,7 @@ func TestOperatorHearsOfTroubleByMailAndWebhook(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	smtp, hook, got := w.inbox()
+
 	h := w.hardenedPlane(fmt.Sprintf(
 		`ExecStart=/usr/bin/planed serve --data /var/lib/fleet --test-floor 200ms --check-interval 500ms --metrics-listen 127.0.0.1:9464 --notify /usr/bin/both.sh
 Environment=NOTIFY_SMTP=smtp://%s NOTIFY_FROM=fleet@example.com NOTIFY_TO=ops@example.com NOTIFY_URL=http://%s/`, smtp, hook),
@@ -65,6 +69,7 @@ Environment=NOTIFY_SMTP=smtp://%s NOTIFY_FROM=fleet@example.com NOTIFY_TO=ops@ex
 			"../../notify/webhook.sh": "/usr/bin/webhook.sh",
 			"testdata/notify-both.sh": "/usr/bin/both.sh",
 		})
+
 	hear := func(event, summary string) {
 		t.Helper()
 		w.poll(event, func() error {
@@ -74,6 +79,7 @@ Environment=NOTIFY_SMTP=smtp://%s NOTIFY_FROM=fleet@example.com NOTIFY_TO=ops@ex
 			return nil
 		})
 	}
+
 	w.install(h, "dana", "box")
 	w.must("fleet", "order", "submit", "box", "--id", "backup", "--sign-key", w.lab.KeyPath(), "--", "sh", "-c", "exit 3")
 	hear("order.failed", "order backup failed on box: exit code 3")
@@ -83,10 +89,12 @@ Environment=NOTIFY_SMTP=smtp://%s NOTIFY_FROM=fleet@example.com NOTIFY_TO=ops@ex
 	if overview := w.must("fleet", "overview"); !strings.Contains(overview, "box: 1 session is waiting") || strings.Contains(got.String(), "confidential") {
 		t.Errorf("overview:\n%s\nreceived:\n%s", overview, got.String())
 	}
+
 	if faults := w.run("fleet", "overview", "--check").out + w.sh(h, "root",
 		"curl -s http://127.0.0.1:9464/metrics | grep ^fleet_machines"); strings.Contains(faults, "session") {
 		t.Errorf("a waiting session counts as a fault:\n%s", faults)
 	}
+
 	w.must("fleet", "kill", "box", "confidential")
 	w.sh(h, "root", "chmod -x /usr/bin/webhook.sh")
 	w.must("fleet", "drain", "box")
@@ -95,6 +103,7 @@ Environment=NOTIFY_SMTP=smtp://%s NOTIFY_FROM=fleet@example.com NOTIFY_TO=ops@ex
 	hear("machine.blocked", "box is blocked: draining")
 	w.must("fleet", "stop", "box")
 	hear("machine.absent", "box is absent")
+
 	w.poll("the metrics", func() error {
 		out := w.sh(h, "root", "curl -s http://127.0.0.1:9464/metrics | grep ^fleet_machines_by")
 		if !strings.Contains(out, `{presence="absent"} 1`) || !strings.Contains(out, `{code="draining"} 1`) || !strings.Contains(out, `{state="silent"} 0`) {
@@ -102,6 +111,7 @@ Environment=NOTIFY_SMTP=smtp://%s NOTIFY_FROM=fleet@example.com NOTIFY_TO=ops@ex
 		}
 		return nil
 	})
+
 	w.sh(h, "root", "systemctl restart planed")
 	w.must("fleet", "start", "box")
 	hear("machine.returned", "box has returned")

@@ -72,18 +72,22 @@ func TestOrdersWaitForMachine(t *testing.T) { // R36 to R39
 	if out := w.must("fleet", "signers", "rm", "--all", "--key", key); !strings.Contains(out, "nothing to remove") {
 		t.Errorf("want no change, got %s", out)
 	}
+
 	w.must("fleet", "signers", "add", "laptop")
 	if out := w.must("fleet", "signers", "rm", "--all", "--key", key, "--key", "SHA256:"+strings.Repeat("A", 43)); !strings.Contains(out, "does not accept") {
 		t.Errorf("want the removal of one of two keys, got %s", out)
 	}
+
 	w.fails(255, "refused (signer_unknown)", "order", "submit", "laptop", "--wait", "--", "true")
 	w.must("fleet", "signers", "add", "laptop", "--orders-only")
 	if out := w.must("fleet", "signers", "ls", "laptop"); !strings.Contains(out, key) || strings.Contains(out, "plane") {
 		t.Errorf("want the key again, got %s", out)
 	}
+
 	if r := w.run("fleet", "order", "submit", "laptop", "--wait", "--timeout", "1s", "--", "sleep", "60"); r.exit != 143 {
 		t.Errorf("want an end by SIGTERM, got %s", r)
 	}
+
 	out := w.must("fleet", "order", "submit", "laptop", "--alone", "--wait", "--json", "--", "true")
 	if !strings.Contains(out, `"state": "done"`) || !strings.Contains(out, `"exit": 0`) {
 		t.Errorf("want the order, got %s", out)
@@ -102,21 +106,25 @@ func (w *world) followsOutput(h *lab.Host) {
 		}
 		return nil
 	})
+
 	w.fails(9, "already running", "order", "cancel", "slow")
 	ctx, cancel := context.WithTimeout(w.t.Context(), hangAfter)
 	defer cancel()
+
 	follow := w.cmd(ctx, "fleet", "order", "output", "laptop/slow")
 	var out lockedBuffer
 	follow.Stdout = &out
 	if err := follow.Start(); err != nil {
 		w.t.Fatal(err)
 	}
+
 	w.poll("the first line", func() error {
 		if out.String() != "one\n" {
 			return fmt.Errorf("got %q", out.String())
 		}
 		return nil
 	})
+
 	w.sh(h, "dana", "touch go")
 	if err := follow.Wait(); err != nil || out.String() != "one\ntwo\n" {
 		w.t.Errorf("want both lines, got %q, %v", out.String(), err)
@@ -131,9 +139,11 @@ func (w *world) backsUpLaptop(h *lab.Host) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	if err := os.MkdirAll(w.dir+"/home/.ssh", 0o700); err != nil {
 		w.t.Fatal(err)
 	}
+
 	w.typesSection(string(page), "A job without a team")
 	w.must("fleet", "run", "laptop", "--detach", "--id", "after-backup", "--", "true") // runs after the backup
 	w.must("fleet", "order", "wait", "after-backup")

@@ -67,12 +67,14 @@ func TestOrdersStartInSpiteOfFailedProbe(t *testing.T) { // R15, R30
 	w, h := newWorldWithSharedHost(t)
 	w.install(h, "dana", "box")
 	w.sh(h, "dana", "chmod 0 "+dataGlob+"/current/fleet-probe-host && XDG_RUNTIME_DIR=/run/user/$(id -u) systemctl --user restart fleet-agent")
+
 	w.poll("the blocker", func() error {
 		if out := w.must("fleet", "show", "box"); !strings.Contains(out, "probe_failed") {
 			return errors.New(out)
 		}
 		return nil
 	})
+
 	w.must("fleet", "order", "submit", "box", "--id", "repair", "--", "sh", "-c", "chmod 755 "+dataGlob+"/current/fleet-probe-host")
 	w.must("fleet", "order", "wait", "repair", "--timeout", longTimeout)
 	w.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
@@ -92,18 +94,21 @@ func TestOrdersGetLoginOfEnrollment(t *testing.T) {
 			if err := <-e.done; err != nil {
 				t.Fatalf("unexpected error: %v, %v", err, w.sh(h, "dana", "cat enroll.err"))
 			}
+
 			audience := w.sh(h, "dana", dataGlob+"/current/agentd id --audience")
 			w.must("fleet", "host", "audience", "box", strings.TrimSpace(audience))
 			seen := func() string {
 				w.must("fleet", "order", "submit", "box", "--wait", "--", "sh", "-c", `echo $(umask) $(ulimit -Sn) ${PATH%%:*} ${TOKEN-none} >seen`)
 				return w.sh(h, "dana", "cat seen")
 			}
+
 			if got := seen(); got != "0027 777 /opt/tools none\n" {
 				t.Errorf("want the umask, the limit and the path of the shell, and not its secret, got %s", got)
 			}
 			if !spec.NoSystemd {
 				return
 			}
+
 			// A machine that an older agent has enrolled has no saved login.
 			w.damageBeyondRepair(h, dataGlob, "login.json", "rm login.json")
 			if got := seen(); !strings.HasPrefix(got, "0027 ") {

@@ -34,6 +34,7 @@ func newStation(t *testing.T) *station {
 	if err := s.h.Put("dana", w.lab.KeyPath(), "key", 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	// Turn off the indexing of manual pages, because it is slow. Also remove dpkg's configuration, because in
 	// container images it excludes manual pages.
 	s.as("root", "rm -f /var/lib/man-db/auto-update /etc/dpkg/dpkg.cfg.d/*")
@@ -132,12 +133,14 @@ rm /etc/systemd/system/planed.service
 rm -f /usr/lib/fleet/fleet-front /usr/local/lib/fleet/fleet-front # copied by hand, and replaced by no file of this version
 systemctl daemon-reload
 systemctl reenable planed`)
+
 	s.as("dana", `export FLEET_UPDATES=never
 fleet mux start # a command at a terminal does this by itself, which ends the released fleet-host
 fleet exec box -- true`)
 	if shown := s.as("dana", "fleet show box --json"); !strings.Contains(shown, released.First.Name()) {
 		s.t.Fatalf("want the released agent at the new plane, got %s", shown)
 	}
+
 	s.as("dana", `version=$(fleet version | cut -d' ' -f2)
 fleet update box
 test "$(fleet exec box -- sh -c '"$FLEET_AGENTD" version')" = "agentd $version"`)
@@ -186,6 +189,7 @@ func (s *station) checkLinters() {
 	if !strings.Contains(report, "statically-linked-binary") || !strings.Contains(report, "2 packages and 0 specfiles checked") {
 		s.t.Errorf("a linter did not run:\n%s", report)
 	}
+
 	for line := range strings.Lines(report) {
 		isError := strings.HasPrefix(line, "E: ") || strings.Contains(line, ": E: ")
 		if isError && !accepted.MatchString(line) {
@@ -220,6 +224,7 @@ func TestPackagesInstallUpgradeAndRemove(t *testing.T) {
 		tier.BeforeRelease(t)
 		(&station{world: s.world.as(t), h: s.h}).checkLinters()
 	})
+
 	s.as("root", fmt.Sprintf(`cd dist
 sha256sum -c SHA256SUMS
 ssh-keygen -Y check-novalidate -n fleet-packages -s SHA256SUMS.sig <SHA256SUMS
@@ -288,6 +293,7 @@ func TestInstallFromSourceUpgradeAndRemove(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s.local("cp", "contrib/install.sh", s.dir)
 	install := []string{"-C", s.dir, "-u", "FLEET_SIGN_KEY", destination, "PREFIX=/usr/local",
 		"PLATFORMS=linux-" + runtime.GOARCH, "XDG_STATE_HOME=" + s.dir + "/my state", "./install.sh"}
@@ -299,11 +305,13 @@ func TestInstallFromSourceUpgradeAndRemove(t *testing.T) {
 			t.Errorf("install.sh %s: want %q, got %v: %s", url, want, err, out)
 		}
 	}
+
 	s.beginReleased("/usr/local")
 	s.local("env", append(install, "file://"+checkout)...)
 	s.local("test", "-s", s.dir+"/my state/fleet/artifact-sign")
 	s.as("root", "systemctl restart planed")
 	s.checkUpgraded()
+
 	// checkUpgraded has removed the old unit file, so planed now starts from the unit that install.sh installed.
 	s.as("root", "systemctl restart planed")
 	s.checkShellsAndManual()

@@ -60,6 +60,7 @@ func TestChangeThatCutsNetworkIsUndone(t *testing.T) { // R47
 	w.install(h, "dana", "kiosk")
 	w.allowSudo(h)
 	w.withoutSSH("kiosk")
+
 	// The rule spares connections that exist, as a real firewall does, so only a new one shows the damage.
 	cut := w.saveScript("cut.sh",
 		`sudo nft "add table inet $1; add chain inet $1 out { type filter hook output priority 0; }; add rule inet $1 out tcp flags syn drop" && echo cut`)
@@ -71,6 +72,7 @@ func TestChangeThatCutsNetworkIsUndone(t *testing.T) { // R47
 	if o := w.order("kiosk/firewall"); o.Code != wire.OrderUndone || o.Phase != wire.PhaseVerify {
 		t.Errorf("the plane has %+v", o)
 	}
+
 	w.awaitCheck("kiosk")
 	direct := w.saveScript("direct.sh", `"$FLEET_AGENTD" proxy set --proxy off`)
 	w.fails(1, "undone, because the machine did not reach the plane", "run", "kiosk", "--undo", direct, "--within", "15s", "--",
@@ -90,10 +92,12 @@ func TestReleaseThatCrashesLaterStopsAtCanary(t *testing.T) { // R42, R47
 		return w.run("fleet", "run", "-l", "env=prod", "--id", id, "--canary", "1", "--file", w.saveScript("till", till),
 			"--script", deploy, "--verify", healthy, "--soak", soak, "--undo", back)
 	}
+
 	const good = "exec sleep 1000\n"
 	if r := rollOut("v1", good, "1s"); r.exit != 0 {
 		t.Fatalf(`rollOut("v1", good, "1s"): got %+v, want exit 0`, r)
 	}
+
 	r := rollOut("v2", "until [ -e served ]; do sleep 0.1; done\n", "2m")
 	w.wantSequence(r.err, "undone, because --verify failed during the soak", "0 ok, 1 failed, 2 not begun")
 	w.wantSequence(w.must("fleet", "order", "show", "v2"), "failed", "--canary 1 --max-failed 1", "2 cancelled (batch_failed)", "1 done (undone), exit 1")
@@ -151,6 +155,7 @@ func TestOutputOverSSHGoesOnAfterReboot(t *testing.T) { // R47
 	w.install(h, "dana", "box")
 	w.allowSudo(h)
 	w.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
+
 	patch := w.saveScript("patch.sh", `echo patched; touch /tmp/before-reboot; sudo touch /etc/ssh/sshd_not_to_be_run; sudo shutdown -r +10`)
 	healthy := w.saveScript("healthy.sh",
 		`test ! -e /tmp/before-reboot && sleep 16 && sudo rm /etc/ssh/sshd_not_to_be_run && sudo systemctl start ssh && echo healthy`)
@@ -160,6 +165,7 @@ func TestOutputOverSSHGoesOnAfterReboot(t *testing.T) { // R47
 	if err := h.Reboot(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	if r := <-ended; r.exit != 0 || r.out != "patched\nhealthy\n" || !strings.Contains(r.err, "verifying the change\nagentd: the change is verified\n") {
 		t.Errorf("got %+v, want exit 0, the output from both boots and a verified change", r)
 	}
@@ -205,12 +211,14 @@ func (p outages) inChangeThatWorks(stopDepot func()) {
 	if err := p.h.PowerCut(p.t.Context()); err != nil {
 		p.t.Fatal(err)
 	}
+
 	p.must("fleet", "run", "kiosk", "--id", "good", "--detach", "--file", p.saveScript("release", "v2\n"), "--env", "COLOUR=red", "--fetch", "release",
 		"--script", deploy, "--reboot", "--verify", healthy, "--soak", "1s", "--", "now")
 	stopDepot()
 	if err := p.h.Start(p.t.Context()); err != nil {
 		p.t.Fatal(err)
 	}
+
 	p.awaitPhase("good", wire.PhaseDownload)
 	p.cut()
 	p.startDepot()
@@ -218,6 +226,7 @@ func (p outages) inChangeThatWorks(stopDepot func()) {
 	p.cutAt("good", wire.PhaseVerify, "verify")
 	p.cutAt("good", wire.PhaseSoak, "soak")
 	p.must("fleet", "order", "wait", "good", "--timeout", longTimeout)
+
 	r := p.run("fleet", "order", "output", "good")
 	p.wantSequence(r.out, "v2\n", "v2 now red\n", "v2 now red\n")
 	p.wantSequence(r.err, "the change is verified")
@@ -233,6 +242,7 @@ func (p outages) inChangeThatIsUndone() {
 		"--script", p.saveScript("deploy.sh", holdOnce+`ran script; hold script`),
 		"--undo", p.saveScript("back.sh", holdOnce+`ran undo; hold undo`),
 		"--verify", p.saveScript("healthy.sh", holdOnce+`ran verify; hold again`))
+
 	p.cutAt("bad", wire.PhaseScript, "script")
 	p.cutAt("bad", wire.PhaseUndo, "undo")
 	p.cutAt("bad", wire.PhaseUndoReboot, "reboot")
@@ -241,6 +251,7 @@ func (p outages) inChangeThatIsUndone() {
 	if ran := p.sh(p.h, "dana", "cat ~/ran"); ran != "script\nundo\nundo\nverify\nverify\n" {
 		p.t.Errorf("these scripts have run: %q", ran)
 	}
+
 	p.nothing(p.h, "dana", "find ~/.local/share/fleet-agent/*/sessions -name script -o -name files -o -name carry")
 }
 
@@ -253,18 +264,21 @@ func TestDownloadIsNoPartOfCommand(t *testing.T) { // R39
 	w.withoutSSH("kiosk")
 	w.sh(p.h, "root",
 		`nft "add table inet f; add chain inet f out { type filter hook output priority 0; }; add rule inet f out tcp dport 8444 reject with tcp reset"`)
+
 	menu := w.saveScript("menu", "soup\n")
 	w.must("fleet", "order", "submit", "kiosk", "--id", "slow", "--file", menu, "--timeout", "10s", "--", "cat", "menu")
 	w.must("fleet", "order", "submit", "kiosk", "--id", "late", "--file", menu, "--not-before", "1s", "--expires", "40s", "--", "cat", "menu")
 	w.awaitPhase("slow", wire.PhaseDownload)
 	w.awaitPhase("late", wire.PhaseDownload)
 	p.cut()
+
 	w.poll("the end of the window", func() error {
 		if o := w.order("kiosk/late"); time.Now().Before(o.ExpiresAt.Time) {
 			return fmt.Errorf("it is open until %s", o.ExpiresAt)
 		}
 		return nil
 	})
+
 	w.sh(p.h, "root", "nft delete table inet f")
 	w.must("fleet", "order", "wait", "kiosk/slow", "--timeout", longTimeout)
 	w.fails(125, "", "order", "wait", "kiosk/late", "--timeout", longTimeout)

@@ -58,6 +58,7 @@ func TestPluginTestOnHost(t *testing.T) { // R40, R41
 		if err := json.Unmarshal([]byte(r.out), &doc); err != nil || r.exit != exit || doc.OK != (exit == 0) {
 			t.Errorf("%s: want exit %d: %s", name, exit, r)
 		}
+
 		checks := map[string]plugin.TestCheckDoc{}
 		for _, c := range doc.Checks {
 			checks[c.Name] = c
@@ -65,8 +66,10 @@ func TestPluginTestOnHost(t *testing.T) { // R40, R41
 				t.Errorf("%s: want no failed check, got %+v", name, c)
 			}
 		}
+
 		return checks
 	}
+
 	try(0, "fleet-probe-host", "--fingerprint", w.fingerprint(h))
 	before := w.traces(h)
 	w.vendor("fleet-probe-acme", "fleet-probe-acme")
@@ -75,6 +78,7 @@ func TestPluginTestOnHost(t *testing.T) { // R40, R41
 		"transport": "SSH works over the connection",
 		"probe":     "findings have a known code, a detail and a remedy",
 	}
+
 	for _, name := range []string{
 		"fleet-service-systemd", "fleet-service-plain", w.dir + "/fleet-probe-acme", "fleet-transport-direct",
 		"fleet-transport-proxyjump", "fleet-transport-proxycommand",
@@ -88,6 +92,7 @@ func TestPluginTestOnHost(t *testing.T) { // R40, R41
 		if kind == "service" && checks["the service does not start while the latch exists"].Status != "ok" {
 			t.Errorf("%s: the service was not started and stopped: %+v", name, checks)
 		}
+
 		if after := w.traces(h); after != before {
 			t.Errorf("%s changed the host:\n%s", name, difference(before, after))
 		}
@@ -103,6 +108,7 @@ func TestPluginTestOnHost(t *testing.T) { // R40, R41
 		"fleet-probe-bad-call-unlisted": {"findings have a known code, a detail and a remedy"},
 		"fleet-probe-bad-crash":         {"the plugin starts in time"},
 	}
+
 	w.vendor("bad", slices.Collect(maps.Keys(bad))...)
 	for program, names := range bad {
 		checks := try(min(len(names), 1), w.dir+"/"+program)
@@ -110,11 +116,13 @@ func TestPluginTestOnHost(t *testing.T) { // R40, R41
 			!strings.HasSuffix(c.Detail, " in Spec.Argv, Spec.DataDir") {
 			t.Errorf("%s: want the names of the fields, got %+v", program, c)
 		}
+
 		for _, name := range names {
 			if c := checks[name]; c.Status != "failed" || c.Detail == "" {
 				t.Errorf("%s: want the check %q to fail with a detail, got %+v", program, name, c)
 			}
 		}
+
 		if after := w.traces(h); after != before {
 			t.Errorf("%s changed the host:\n%s", program, difference(before, after))
 		}
@@ -128,11 +136,13 @@ func difference(a, b string) string {
 		return b
 	}
 	defer os.RemoveAll(dir)
+
 	for name, s := range map[string]string{"a": a, "b": b} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(s), 0o600); err != nil {
 			return b
 		}
 	}
+
 	out, _ := exec.Command("diff", filepath.Join(dir, "a"), filepath.Join(dir, "b")).Output()
 	return string(out)
 }

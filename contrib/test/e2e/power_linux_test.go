@@ -105,12 +105,14 @@ func (p outages) cut(machines ...string) {
 	p.t.Helper()
 	ctx, cancel := context.WithTimeout(p.t.Context(), hangAfter)
 	defer cancel()
+
 	if err := p.h.PowerCut(ctx); err != nil {
 		p.t.Fatal(err)
 	}
 	if err := p.h.Start(ctx); err != nil {
 		p.t.Fatal(err)
 	}
+
 	for _, name := range machines {
 		p.awaitCheck(name)
 	}
@@ -178,6 +180,7 @@ func (p outages) afterCopies() {
 	if err := os.Mkdir(tree, 0o755); err != nil {
 		p.t.Fatal(err)
 	}
+
 	sums := map[string]string{}
 	for name, size := range map[string]int{"small": 100, "large": 2 << 20} {
 		content := make([]byte, size)
@@ -187,11 +190,13 @@ func (p outages) afterCopies() {
 		}
 		sums[name] = fmt.Sprintf("%x  -\n", sha256.Sum256(content))
 	}
+
 	check := func(path, name string) {
 		if got := p.sh(p.h, "dana", "cat "+path+" | sha256sum"); got != sums[name] {
 			p.t.Errorf("the copy %s has other content after the cut", path)
 		}
 	}
+
 	p.must("fleet", "cp", "-r", tree, "box:tree")
 	p.cut("box")
 	check("tree/small", "small")

@@ -17,6 +17,7 @@ func TestMinimalServer(t *testing.T) {
 	if !lab.HasDebian13(t) {
 		t.Skip("there is no Debian 13 system (run: contrib/setup.sh test)")
 	}
+
 	h := w.host(lab.HostSpec{Debian13: true, Accounts: administrators})
 	w.allowSudo(h)
 	w.sh(h, "root", "sudo -V 2>&1 | grep sudo-rs && echo 'mo:"+sudoPassword+"' | chpasswd && echo 'mo ALL=(ALL) ALL' >/etc/sudoers.d/mo")
@@ -25,6 +26,7 @@ func TestMinimalServer(t *testing.T) {
 		w.as(t).fails(9, `has no "find"`, w.installArgs(h, "dana", "root", "--sudo", "--yes")...)
 		w.sh(h, "root", "mv /usr/local/bin/find /usr/bin/")
 	})
+
 	t.Run("lingering", func(t *testing.T) { w.as(t).checkLingering(h) })
 	t.Run("join script", func(t *testing.T) { w.as(t).checkJoinLingers(h) })
 	t.Run("reboot", func(t *testing.T) { w.as(t).checkStrandingReboot(h) })
@@ -59,10 +61,12 @@ func (w *world) checkJoinLingers(h *lab.Host) {
 	mo.gets("fleet-join.sh", signedBuild{})
 	w.typing("exec", "box", "--", "sh", "-c", "echo logged in; sleep 600").shows("logged in") // it keeps the user manager running
 	w.sh(h, "root", "rm /var/lib/systemd/linger/mo")
+
 	join := []string{"exec", "box", "--", "sh", "-c", "sh fleet-join.sh 2>&1"}
 	if said := w.must("fleet", join...); !strings.HasSuffix(said, "To fix this, run: sudo loginctl enable-linger mo\n") {
 		w.t.Errorf("want output that ends with the fix, got\n%s", said)
 	}
+
 	w.sh(h, "root", "echo 'mo ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/mo")
 	if said := w.must("fleet", join...); strings.Contains(said, "linger") {
 		w.t.Errorf("want no advice on lingering, got\n%s", said)
@@ -77,11 +81,13 @@ func (w *world) checkStrandingReboot(h *lab.Host) {
 	if r := w.run("fleet", "run", "web", "--reboot", "--", "true"); r.exit == 0 || !strings.Contains(r.err, "not_at_boot") {
 		w.t.Fatalf("want a refusal, got %s", r)
 	}
+
 	w.sh(h, "root", `printf '[Service]\nType=oneshot\nRemainAfterExit=yes\nUser=dana\nExecStart=sh %s start\n[Install]\nWantedBy=multi-user.target\n' \
   ~dana/.local/share/fleet-agent/*/service/fleet-agent*.sh >/etc/systemd/system/own.service && systemctl enable own`)
 	if err := h.Reboot(w.t.Context()); err != nil {
 		w.t.Fatal(err)
 	}
+
 	w.poll("the agent to start", func() error {
 		if r := w.run("fleet", "exec", "web", "--", "true"); r.exit != 0 {
 			return errors.New(r.err)

@@ -16,6 +16,7 @@ func readMatching(t *testing.T, pattern string) string {
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no file matches %s: %v", pattern, err)
 	}
+
 	var all strings.Builder
 	for _, file := range files {
 		text, err := os.ReadFile(file)
@@ -24,5 +25,6 @@ func readMatching(t *testing.T, pattern string) string {
 		}
 		all.Write(text)
 	}
+
 	return all.String()
 }

@@ -48,6 +48,7 @@ func newRelayWorld(t *testing.T, moreSigners func(*world) []string) (w *world, h
 	if err := w.lab.RefusePorts(t.Context(), h, 8444); err != nil {
 		t.Fatal(err)
 	}
+
 	w.must("fleet", "artifact", "bundle", "--out", w.dir+"/fleet-join.sh")
 	w.joinWithoutSSH(h, "dana", "kiosk")
 	return w, h, func() {
@@ -73,6 +74,7 @@ func (w *world) typingInto(cmd *exec.Cmd) *typedShell {
 	w.t.Helper()
 	s := &typedShell{w: w, cmd: cmd}
 	s.cmd.Env = slices.DeleteFunc(slices.Clone(w.env), func(v string) bool { return v == "FLEET_NO_INPUT=1" })
+
 	var err error
 	if s.terminal, err = pty.StartWithSize(s.cmd, &pty.Winsize{Rows: 50, Cols: 300}); err != nil {
 		w.t.Fatal(err)
@@ -81,6 +83,7 @@ func (w *world) typingInto(cmd *exec.Cmd) *typedShell {
 		s.cmd.Wait() // the end of the test has killed it
 		s.terminal.Close()
 	})
+
 	go io.Copy(&s.screen, s.terminal)
 	return s
 }
@@ -139,6 +142,7 @@ func TestRelayReachesMachineWithoutSSH(t *testing.T) { // R50
 		}
 		w.fails(2, `not "root"`, "rsh", "root@kiosk", "true")
 	})
+
 	t.Run("file, git and a workspace", func(t *testing.T) {
 		w.as(t).shell(`echo note | fleet file write kiosk:www/note; fleet file cat kiosk:www/note; fleet file rm kiosk:www/note
 fleet rsh kiosk 'ls www; git init -q --bare -b main app.git'
@@ -148,6 +152,7 @@ git -C app push -q kiosk:app.git main; git clone -q dana@kiosk:app.git clone; gi
 fleet workspace create kiosk app --repo /home/dana/app.git#main >&2; fleet exec -w app kiosk -- git --no-pager log --format=%s`,
 			"note\nindex.html\nfirst\nfirst\n")
 	})
+
 	t.Run("attach", func(t *testing.T) {
 		w := w.as(t)
 		session := w.detach("kiosk", "echo first; until [ -e go ]; do sleep 0.05; done; echo last")
@@ -156,29 +161,35 @@ fleet workspace create kiosk app --repo /home/dana/app.git#main >&2; fleet exec 
 		w.sh(h, "dana", "touch ~/go")
 		attached.ends("last")
 	})
+
 	forward := w.typing("forward", "kiosk", "0:8080")
 	forward.shows(" -> kiosk:")
 	address, _, _ := strings.Cut(forward.screen.String(), " -> ")
 	t.Run("forward", func(t *testing.T) { w.as(t).browsesMachine(address) })
+
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "licence") }))
 	defer server.Close()
+
 	_, port, _ := net.SplitHostPort(server.Listener.Addr().String())
 	reverse := w.typing("forward", "--reverse", "kiosk", "7000:"+port)
 	reverse.shows(" -> " + port)
 	if got := w.sh(h, "dana", "curl -s -m 60 --noproxy '*' http://127.0.0.1:7000"); got != "licence" {
 		t.Errorf("the machine got %q from the reverse forward", got)
 	}
+
 	t.Run("no plane", func(t *testing.T) {
 		w.stopPlane()
 		defer w.startPlane()
 		w.as(t).must("fleet", "exec", "kiosk", "--", "true")
 	})
+
 	w.present("kiosk")
 	for words, args := range map[string][]string{"(by dana)": {"sessions", "kiosk"}, "met by:      dana": {"show", "kiosk"}, "meeting.begin": {"audit"}} {
 		if out := w.must("fleet", args...); !strings.Contains(out, words) {
 			t.Errorf("fleet %v lacks %q: %s", args, words, out)
 		}
 	}
+
 	if out := w.must("fleet", "show", "kiosk"); strings.Count(out, "met by:") != 1 || strings.Contains(out, "orders:") {
 		t.Errorf("want one meeting and no running order: %s", out)
 	}
@@ -216,15 +227,18 @@ while ($c = $l->accept) {
 	print $c "HTTP/1.0 200 OK\r\nContent-Type: text/html\r\n\r\n<script>document.write('page ' + 6*7)</script>";
 	exit;
 } continue { close $c }`)
+
 	w.poll("the page", func() error {
 		if out, err := exec.Command("curl", "-s", "--noproxy", "*", "http://"+address).Output(); !strings.Contains(string(out), "6*7") {
 			return fmt.Errorf("%q, %v", out, err)
 		}
 		return nil
 	})
+
 	needs(w.t, "chromium")
 	system := *w
 	system.bin = "/usr/bin"
+
 	page := system.must("chromium", "--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--disable-quic", "--no-first-run",
 		"--disable-background-networking", "--disable-component-update", "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 		"--user-data-dir="+w.dir+"/chromium", "--dump-dom", "http://"+address)
@@ -291,6 +305,7 @@ func (w *world) endsShellOfRemovedMember(h *lab.Host) {
 	dana.push()
 	mo.clone()
 	mo.must("fleet", "team", "use", mo.checkout, "--invite-file", w.dir+"/mo.invite", "-i", mo.key)
+
 	shell := mo.typing("shell", "kiosk")
 	shell.shows("dana@")
 	w.must("fleet", "team", "rm", "mo")
@@ -304,6 +319,7 @@ func (w *world) withdrawsAtInterrupt(h *lab.Host) {
 		w.t.Fatal(err)
 	}
 	defer h.Resume()
+
 	waiting := func(want int) func() error {
 		return func() error {
 			if n := w.show("kiosk").Orders.Waiting; n != want {
@@ -312,6 +328,7 @@ func (w *world) withdrawsAtInterrupt(h *lab.Host) {
 			return nil
 		}
 	}
+
 	shell := w.typing("shell", "kiosk")
 	w.poll("the order", waiting(1))
 	io.WriteString(shell.terminal, "\x03")
@@ -327,10 +344,12 @@ func TestRelayReplacesDeadLinkBesideBucket(t *testing.T) { // R50
 	h := w.host(lab.HostSpec{})
 	w.install(h, "dana", "box", "--meetings", "off")
 	w.fails(255, "but no depot is configured", "exec", "box", "--via-depot", "--", "true")
+
 	bucket := `{"url":"https://127.0.0.1:1","pin":"","bucket":"fleet"}`
 	if err := os.WriteFile(w.dir+"/home/.local/state/fleet/depot.json", []byte(bucket), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	w.fails(255, "--for-meetings", "exec", "box", "--via-depot", "--", "true")
 	use, _ := w.startDepot()
 	w.must("fleet", append(use, "--for-meetings")...)
@@ -341,5 +360,6 @@ func TestRelayReplacesDeadLinkBesideBucket(t *testing.T) { // R50
 	if r := w.fails(0, "", "exec", "box", "--via-depot", "--", "touch", "met"); strings.Contains(r.err, "S3") {
 		t.Errorf("a meeting asks for the credentials of the bucket: %s", r)
 	}
+
 	w.sh(h, "dana", "rm ~/met")
 }

@@ -37,6 +37,7 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 	now.bin = bin
 	now.env = append(append([]string(nil), before.env...), "PATH="+bin+":/usr/bin:/bin:/usr/sbin:/sbin",
 		"FLEET_UPDATES=never") // if a variable is set twice, the last value counts
+
 	both := func(when string) {
 		t.Helper()
 		for name, w := range map[string]*world{"the released fleet": before, "the new fleet": &now} {
@@ -46,9 +47,11 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 				}
 				return nil
 			})
+
 			if out := w.must("fleet", "exec", "box", "--", "echo", "hello"); out != "hello\n" {
 				t.Errorf("%s, %s: exec printed %q", when, name, out)
 			}
+
 			window := w.typing("exec", "-t", "box", "--", "sh", "-c", `echo ready; read line; echo "got [$line]"`)
 			window.shows("ready")
 			window.answers("keys", "got [keys]")
@@ -56,6 +59,7 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 			if out := w.must("fleet", "exec", "-w", "work", "box", "--", "pwd"); !strings.HasSuffix(out, "/work\n") {
 				t.Errorf("%s, %s: the workspace is at %q", when, name, out)
 			}
+
 			if r := w.input(name, "fleet", "file", "write", "box:note"); r.exit != 0 {
 				t.Errorf("%s, %s: file write: %s", when, name, r)
 			}
@@ -65,12 +69,14 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 			if out := w.must("fleet", "sessions", "box", "--json"); !strings.Contains(out, session.ID) {
 				t.Errorf("%s, %s: the session is not listed: %s", when, name, out)
 			}
+
 			if release != released.First { // the first release has no orders
 				w.must("fleet", "order", "submit", "box", "--wait", "--", "true")
 			}
 			w.must("fleet", "audit", "verify")
 		}
 	}
+
 	before.env = append(before.env, "FLEET_UPDATES=never")
 	both("with the released plane and agent")
 
@@ -97,16 +103,19 @@ func testReleasedProgramsAndDataWork(t *testing.T, release released.Release) {
 	if r := now.run("fleet", "attach", "box", session.ID); r.exit != 3 || r.out != "first\nlast\n" {
 		t.Errorf("the new fleet attached to a session of the released agent: %s", r)
 	}
+
 	now.must("fleet", "update", "box")
 	both("with the new agent")
 	if release == released.Third {
 		now.fails(255, "depot is too old to support relayed connections", "exec", "box", "--via-depot", "--", "true")
 		now.must("fleet", "depot", "forget")
 	}
+
 	before.must("fleet", "rotate", "box", "--wait")
 	job := now.addLimitedKey()
 	before.must("fleet", "rollback", "box")
 	both("with the released agent again")
+
 	switch release {
 	case released.First:
 	case released.Second:

@@ -97,6 +97,7 @@ func (u *upgrade) finishes(w *world, id string) {
 			}
 			return nil
 		})
+
 		if copied := w.readFile(to + "/" + machine + "/copy"); copied != id {
 			w.t.Errorf("%s: the fetched file has %q", machine, copied)
 		}

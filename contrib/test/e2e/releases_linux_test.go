@@ -71,6 +71,7 @@ func (w *world) openShops() *shops {
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	s := &shops{world: w, mo: w.newComputer("mo"), ci: w.newComputer("ci"), page: string(page)}
 	s.near = w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "kiosk-1"}, {Name: "kiosk-3"}, {Name: "office"}}})
 	s.far = w.host(lab.HostSpec{Name: "far", Accounts: []lab.Account{{Name: "kiosk-2"}}})
@@ -83,6 +84,7 @@ func (w *world) openShops() *shops {
 	for _, name := range []string{"kiosk-1", "kiosk-2", "office"} {
 		s.joins(name)
 	}
+
 	w.must("fleet", "wait", "--all", "--for", "ready", "--timeout", longTimeout)
 	w.sys("sh", "-c", `cd "$0"; cp ci/.ssh/id_ed25519.pub ci.pub; mkdir secrets; for n in 1 2 3 4; do echo "secret of kiosk-$n" >secrets/kiosk-$n; done`, w.dir)
 	return s
@@ -118,10 +120,12 @@ func (s *shops) types(on *world, heading string, exit int) (said string) {
 	const tolerant = `fleet() { command fleet "$@" || { code=$?; [ $code = 8 ] || return $code; }; }` + "\n"
 	system := *on
 	system.bin = "/bin"
+
 	runs := s.sectionRuns(s.page, heading)
 	if exit != 0 { // publishing a failed version again is a new attempt to install it
 		runs = runs[:1]
 	}
+
 	for i, typed := range runs {
 		if exit == 0 { // a good version must not fail because the computer is busy, and needs no soak
 			typed = strings.ReplaceAll(typed, "--within 30s", "--soak 0 --within "+longTimeout)
@@ -133,6 +137,7 @@ func (s *shops) types(on *world, heading string, exit int) (said string) {
 		s.t.Logf("%s, run %d:\n%s%s", heading, i+1, r.out, r.err)
 		said += r.out + r.err
 	}
+
 	return said
 }
 

@@ -143,6 +143,7 @@ func difficultHost(w *world, all []remote) *lab.Host {
 		{Port: portDropbear, Kind: lab.Dropbear},
 		{Port: portTiny, Kind: lab.TinySSH},
 	}}
+
 	for _, r := range all {
 		r.account.NoLinger = !r.systemd
 		spec.Accounts = append(spec.Accounts, r.account)
@@ -150,6 +151,7 @@ func difficultHost(w *world, all []remote) *lab.Host {
 			spec.SSHDConfig += "Match User " + r.account.Name + "\n" + r.match + "\n"
 		}
 	}
+
 	spec.Prepare = func(root string) error {
 		busybox := filepath.Join(root, "usr/local/busybox")
 		if out, err := exec.Command("sh", "-c",
@@ -157,16 +159,20 @@ func difficultHost(w *world, all []remote) *lab.Host {
 			"sh", busybox).CombinedOutput(); err != nil {
 			return fmt.Errorf("busybox: %w: %s", err, out)
 		}
+
 		// Simulate a system with 32-bit programs and a 64-bit kernel.
 		getconf := filepath.Join(busybox, "getconf")
 		if err := os.Remove(getconf); err != nil && !os.IsNotExist(err) {
 			return err
 		}
+
 		if err := os.WriteFile(getconf, []byte("#!/bin/sh\n[ \"$1\" = LONG_BIT ] && echo 32\n"), 0o755); err != nil {
 			return err
 		}
+
 		return os.WriteFile(filepath.Join(root, "usr/local/bin/wrapper"), []byte(wrapper), 0o755)
 	}
+
 	return w.host(spec)
 }
 
@@ -189,6 +195,7 @@ func TestInstallOnDifficultAccounts(t *testing.T) { // R3, R32
 	all := difficult()
 	h := difficultHost(w, all)
 	w.sh(h, "root", "mount -o remount,noexec /tmp")
+
 	t.Run("all", func(t *testing.T) {
 		for _, r := range all {
 			t.Run(r.account.Name, func(t *testing.T) {
@@ -205,6 +212,7 @@ func TestInstallOnDifficultAccounts(t *testing.T) { // R3, R32
 			})
 		}
 	})
+
 	if n := len(w.machines()); n != 0 {
 		t.Errorf("the plane still has %d machines", n)
 	}
@@ -223,12 +231,14 @@ func (r remote) isRefused(w *world, h *lab.Host) {
 	if said.exit == 0 || !strings.Contains(said.out, r.refused) || !strings.Contains(said.out, r.remedy) {
 		w.t.Errorf("fleet test: want %q and %q: %s", r.refused, r.remedy, said)
 	}
+
 	before := w.sh(h, "root", "find "+hostshell.Quote(w.home(h, r))+" | sort")
 	args := append([]string{"install"}, r.on(w, h)...)
 	refused := w.fails(9, r.refused, append(args, "--fingerprint", w.fingerprint(h))...)
 	if !strings.Contains(refused.err, r.remedy) {
 		w.t.Errorf("install names no remedy: %s", refused)
 	}
+
 	if after := w.sh(h, "root", "find "+hostshell.Quote(w.home(h, r))+" | sort"); after != before {
 		w.t.Errorf("a refused install changed the home directory. After it:\n%s\nBefore it:\n%s", after, before)
 	}
@@ -247,35 +257,43 @@ func (r remote) works(w *world, h *lab.Host) {
 	w.t.Helper()
 	name := r.account.Name
 	var doc wire.Test
+
 	out := w.must("fleet", append([]string{"test", "--json"}, r.on(w, h)...)...)
 	if err := json.Unmarshal([]byte(out), &doc); err != nil {
 		w.t.Fatal(err)
 	}
+
 	w.stepSays(doc, r.step, r.detail)
 	install := append([]string{"install", "--name", name, "--fingerprint", w.fingerprint(h)}, r.on(w, h)...)
 	manager := "plain"
 	if r.systemd {
 		manager = "systemd"
 	}
+
 	var installed wire.Install
 	if err := json.Unmarshal([]byte(w.must("fleet", append(install, "--json")...)), &installed); err != nil {
 		w.t.Fatal(err)
 	}
+
 	if m := installed.Machine.Agent.ServiceManager; m != manager {
 		w.t.Errorf("the agent runs under the service manager %s, want %s", m, manager)
 	}
+
 	got := w.input("in", "fleet", "-v", "exec", "-i", name, "--", "sh", "-c", "id -un; cat; echo err >&2; exit 3")
 	if got.out != name+"\nin" || !strings.Contains(got.err, "err\n") || got.exit != 3 || !strings.Contains(got.err, r.verbose) {
 		w.t.Errorf("want the account, the input, \"err\" on standard error and exit 3, got %s", got)
 	}
+
 	if r.check != "" {
 		if r := w.run("fleet", "exec", name, "--", "sh", "-c", "cd; "+r.check); r.out != "" {
 			w.t.Errorf("want no output of the check, got %s", r)
 		}
 	}
+
 	if out := w.must("fleet", "update", name, "--json"); !strings.Contains(out, "runs this version") {
 		w.t.Errorf("an update with nothing to do: %s", out)
 	}
+
 	w.must("fleet", "uninstall", name)
 	w.nothing(h, "root", "find "+hostshell.Quote(w.home(h, r))+" -path '*fleet-agent*'; pgrep -u "+name+" -a 'agentd|supervise'")
 }

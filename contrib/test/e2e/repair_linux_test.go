@@ -23,6 +23,7 @@ func repairBrokenDisk(t *testing.T, manager string) {
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana", HomeBytes: 128 << 20}}})
 	w.install(h, "dana", "box", "--service-manager", manager)
+
 	lifecycle := func(want string) {
 		t.Helper()
 		w.poll("the lifecycle "+want, func() error {
@@ -32,6 +33,7 @@ func repairBrokenDisk(t *testing.T, manager string) {
 			return nil
 		})
 	}
+
 	for _, disk := range []struct{ name, damage, repair string }{
 		{"full", "! cat /dev/zero >>fill", "rm fill"},
 		{"without inodes", "mount -o remount,nr_inodes=300 $PWD; mkdir -p fill; ! touch $(seq -f fill/%g 300)", "rm -r fill"},
@@ -51,9 +53,11 @@ func repairBrokenDisk(t *testing.T, manager string) {
 		if n := len(w.must("fleet", "exec", "box", "--", "head", "-c", "6000000", "/dev/zero")); n != 6000000 {
 			t.Errorf("got %d bytes of output", n)
 		}
+
 		if r := w.input("echo shell", "fleet", "shell", "box"); !strings.Contains(r.String(), "stdout: shell") {
 			t.Errorf(`command: got %+v, want "shell" on stdout`, r)
 		}
+
 		session := strings.TrimSpace(w.must("fleet", "exec", "--detach", "box", "--", "echo", "kept"))
 		w.must("fleet", "stop", "box")
 		lifecycle(wire.LifecycleStopped)
@@ -65,6 +69,7 @@ func repairBrokenDisk(t *testing.T, manager string) {
 		w.prints("kept", "attach", "box", session)
 		w.sh(h, "root", "cd /home/dana; "+disk.repair)
 	}
+
 	w.must("fleet", "uninstall", "box")
 	w.nothing(h, "root", "ls /dev/shm")
 }

@@ -18,13 +18,16 @@ func (w *world) secondPlaneAt(port string) *world {
 	w.t.Helper()
 	o, listen, data := *w, net.JoinHostPort(w.lab.PlaneAddr(), port), w.dir+"/second"
 	o.url, o.env = "https://"+listen, append(w.env[:len(w.env):len(w.env)], "XDG_STATE_HOME="+data+"-state")
+
 	var p wire.Plane
 	if err := json.Unmarshal([]byte(o.must("planed", "init", "--data", data, "--url", o.url, "--owner", "dana", "--json")), &p); err != nil {
 		w.t.Fatal(err)
 	}
+
 	o.args = []string{"serve", "--data", data, "--listen", listen, "--test-floor", "200ms", "--check-interval", "500ms"}
 	o.startPlane()
 	w.t.Cleanup(o.stopPlane)
+
 	o.must("fleet", "login", o.url, "--ca-pin", p.CAPin, "--invite-file", p.InviteFile, "--key", w.lab.KeyPath())
 	return &o
 }

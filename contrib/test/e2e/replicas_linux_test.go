@@ -29,12 +29,14 @@ func TestAgentWorksWithThreeReplicas(t *testing.T) { // R26, R27, R38
 	if err := replicas[0].Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
+
 	replicas[0].Wait()
 	w.must("fleet", "order", "wait", "job")
 	w.must("fleet", "logs", "box", "--request", "--wait")
 	if ran := w.sh(h, "dana", "cat /tmp/ran"); strings.Count(ran, "ran") != 1 {
 		t.Errorf("the order wrote %q", ran)
 	}
+
 	if m := w.show("box"); m.Credential.Kind != wire.KindMTLS || m.CloneSuspected {
 		t.Errorf("got %+v", m)
 	}
@@ -50,6 +52,7 @@ func (w *world) startReplicas() []*exec.Cmd {
 			t.Fatal(err)
 		}
 	}
+
 	first, mtls := w.dir+"/plane", net.JoinHostPort(w.lab.PlaneAddr(), "9443")
 	w.stopPlane()
 	w.must("planed", "gate", "new", first+"/gate")
@@ -57,6 +60,7 @@ func (w *world) startReplicas() []*exec.Cmd {
 	ok(err)
 	w.startPlane() // the first start creates replica.key, which the replicas need
 	w.stopPlane()
+
 	var replicas []*exec.Cmd
 	var public, mutual []string
 	for i := range 3 {
@@ -69,20 +73,24 @@ func (w *world) startReplicas() []*exec.Cmd {
 			"--gate-token-file", dir+"/gate", "--keep-connections", "0", "--test-floor", "200ms", "--check-interval", "500ms",
 			"--test-silence", programs.Silence.String())
 		r.Stderr = w.log
+
 		ok(r.Start())
 		t.Cleanup(func() { r.Wait() })
 		replicas, public, mutual = append(replicas, r), append(public, a), append(mutual, b)
 	}
+
 	for addr, targets := range map[string][]string{strings.TrimPrefix(w.url, "https://"): public, mtls: mutual} {
 		b, err := pgtest.StartBalancer(addr, targets...)
 		ok(err)
 		t.Cleanup(b.Close)
 	}
+
 	w.poll("three replicas", func() error {
 		if r := w.run("planed", "status", "--data", first+"0"); strings.Count(r.out, ": serving") != 3 {
 			return fmt.Errorf("%s\n%s", r, w.log)
 		}
 		return nil
 	})
+
 	return replicas
 }

@@ -47,9 +47,11 @@ func TestUploadContinuesOnNewConnections(t *testing.T) { // R6
 		if exit := <-a.exit; exit != 0 {
 			t.Fatalf("delay %v: exit %d: %s", delay, exit, a.screen.String())
 		}
+
 		if sent := proxy.Forwarded(wan.Up) - before; sent >= archive.Size()+sentAgain {
 			t.Errorf("delay %v: %d bytes were sent for an archive of %d", delay, sent, archive.Size())
 		}
+
 		w.hasMachines(1)
 		w.must("fleet", append([]string{"uninstall"}, dest...)...)
 		w.hasMachines(0)

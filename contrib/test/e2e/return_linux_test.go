@@ -39,6 +39,7 @@ func (w *world) orderThat(batch, what string, is func(wire.OrderRecord) bool) (f
 		found = list.Orders[i]
 		return nil
 	})
+
 	return found
 }
 
@@ -72,10 +73,12 @@ func TestRebootKeepsItsPlaceOnHosts(t *testing.T) { // R42
 		t.Fatalf("fleet run has ended before the last reboot: %s", r)
 	default:
 	}
+
 	w.releaseShutdown(hosts[second.MachineName])
 	if r := <-patched; r.exit != 0 || !strings.Contains(r.err, "2 ok") {
 		t.Fatalf(`got %+v, want exit 0 and r.err containing "2 ok"`, r)
 	}
+
 	for name, h := range hosts {
 		if err := h.ReadyAfter(t.Context(), 1); err != nil {
 			t.Fatalf("%s: ReadyAfter(1) failed: %v", name, err)
@@ -123,6 +126,7 @@ func (w *world) signalVersion(h *lab.Host, account string, b signedBuild, signal
       readlink /home/%[1]s/.local/share/fleet-agent/*/current | grep -q %[2]s && touch /run/crashed.%[1]s && kill -%[3]s $pid
   done
 done`, account, b.id, signal, when)
+
 	if _, err := h.ExecInput(w.t.Context(), "root", strings.NewReader(script), "sh", "-c",
 		`cat >/run/$0.sh && systemd-run -q sh /run/$0.sh`, "crash-"+account); err != nil {
 		w.t.Fatal(err)
@@ -144,10 +148,12 @@ func TestVersionThatCrashesStopsAtCanary(t *testing.T) { // R4
 	w := newWorld(t)
 	h, names := w.installAccounts(2)
 	was := w.show(names[0]).Agent.Version
+
 	bad := w.repacked("900.0.0")
 	for _, name := range names {
 		w.signalVersion(h, name, bad, "ABRT", "true")
 	}
+
 	stopsAtCanary := func(args ...string) {
 		t.Helper()
 		w.must("fleet", "wait", "--all", "--for", "ready", "--timeout", longTimeout)
@@ -161,6 +167,7 @@ func TestVersionThatCrashesStopsAtCanary(t *testing.T) { // R4
 			t.Errorf("%s has no warning: %s", canary, out)
 		}
 	}
+
 	stopsAtCanary()
 	w.must("fleet", "update", "--all") // this removes the warning
 	w.showsSoon("Nothing needs attention")
@@ -193,11 +200,13 @@ func TestReleasedAgentStopsCrashingVersionAtCanary(t *testing.T) { // R4
 	before.bin = released.Third.Need(t).Bin
 	before.env = append(slices.Clone(w.env), "PATH="+before.bin+":/usr/bin:/bin:/usr/sbin:/sbin")
 	h, names := before.installAccounts(2)
+
 	bad := w.repacked("900.0.0")
 	for _, name := range names {
 		// An earlier crash could fail the released agent's own update, which would show nothing about the watch.
 		w.signalVersion(h, name, bad, "ABRT", "pgrep -u "+name+" -ax agentd | grep -q -e --stay-up")
 	}
+
 	use, _ := w.startDepot()
 	w.must("fleet", use...)
 	w.sh(h, "root", "systemctl disable --now ssh")

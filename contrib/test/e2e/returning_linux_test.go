@@ -71,6 +71,7 @@ func (b devBox) followsWindowThatTypes() {
 	if err := pty.Setsize(narrow.terminal, &pty.Winsize{Rows: 20, Cols: 60}); err != nil {
 		b.t.Fatal(err)
 	}
+
 	pid := b.waitForSession("the session", func(s wire.Session) bool { return s.Name == "size" && s.PID != 0 }).PID
 	b.nothing(b.h, "dana", fmt.Sprintf("stty -F /proc/%d/fd/0 size | grep -v 60", pid))
 	wide.answers("second", "second is 300")
@@ -92,12 +93,15 @@ func (b devBox) showsSameScreenAsTmux() {
 	vim := []string{"vim", "-n", "-N", "-u", "NONE", "-i", "NONE", "--cmd",
 		"set encoding=utf-8", "-c", `call setline(1, repeat([repeat("wide \u754c ", 9)], 5))`}
 	b.must("fleet", append([]string{"exec", "-t", "--detach", "--name", "vim", "box", "--"}, vim...)...)
+
 	first := b.typing("attach", "box", "vim")
 	first.shows("wide ")
 	first.leaves()
 	pid := b.waitForSession("vim", func(s wire.Session) bool { return s.Name == "vim" && s.PID != 0 }).PID
+
 	tmux("new", "-d", "cat") // keeps the server running
 	defer tmux("kill-server")
+
 	for i, columns := range []string{"80", "80", "50"} {
 		b.sh(b.h, "dana", fmt.Sprintf("seq 100000 >/proc/%d/fd/1", pid))
 		direct, attached := fmt.Sprint("direct", i), fmt.Sprint("attached", i)
@@ -106,6 +110,7 @@ func (b devBox) showsSameScreenAsTmux() {
 		capture := func(pane string) string {
 			return tmux("capture-pane", "-p", "-t", pane, ";", "display", "-p", "-t", pane, "#{alternate_on} #{keypad_flag} #{cursor_x},#{cursor_y}")
 		}
+
 		b.poll("equal screens", func() error {
 			if got, want := capture(attached), capture(direct); got != want || !strings.Contains(got, "界") {
 				return fmt.Errorf("got\n%s\nwant\n%s", got, want)
@@ -114,6 +119,7 @@ func (b devBox) showsSameScreenAsTmux() {
 		})
 		tmux("kill-session", "-t", attached)
 	}
+
 	b.must("fleet", "kill", "box", "vim")
 }
 
@@ -176,6 +182,7 @@ func (b devBox) reportsReboot() {
 	if err := b.h.Reboot(b.t.Context()); err != nil {
 		b.t.Fatal(err)
 	}
+
 	window.ends(cause)
 	b.poll("the agent", func() error {
 		if r := b.run("fleet", "sessions", "box"); r.exit != 0 {
@@ -183,12 +190,14 @@ func (b devBox) reportsReboot() {
 		}
 		return nil
 	})
+
 	b.fails(wire.ExitCutOff, cause, "attach", "box", "tidy")
 	list := b.typing("sessions", "box")
 	list.ends("--full shows")
 	if screen := list.screen.String(); !regexp.MustCompile(`tidy +shutdown`).MatchString(screen) {
 		b.t.Errorf("screen: got %v, want tidy listed with shutdown", screen)
 	}
+
 	next := b.typing("shell", "box", "--name", "tidy")
 	next.answers(`echo "in ${PWD##*/}"`, "in chores")
 	_, hint, _ := strings.Cut(next.screen.String(), "to read its output: fleet ")

@@ -85,6 +85,7 @@ func (s *shops) keepsVersionOfJob() {
 			return nil
 		})
 	}
+
 	s.fails(8, "", "team", "rm", "ci") // the laptop is away
 	awaitCheck(true)
 	s.must("fleet", "release", "keep", "till")
@@ -99,6 +100,7 @@ func (s *shops) laptopCatchesUpInWindow() {
 	if err := s.far.Start(s.t.Context()); err != nil {
 		s.t.Fatal(err)
 	}
+
 	s.must("fleet", "wait", "kiosk-2", "--for", "ready", "--timeout", longTimeout)
 	s.must("fleet", "run", "kiosk-2", "--id", "later", "--detach", "--", "true")
 	s.must("fleet", "order", "wait", "later", "--timeout", longTimeout)

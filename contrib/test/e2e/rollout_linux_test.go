@@ -60,15 +60,18 @@ func (w *world) checkHostsFileAgain(h *lab.Host) {
 		}
 		return parseMany(w.t, out).results
 	}
+
 	run("name=old label.env=test label.rack=7")
 	want := []wire.FieldChange{{Field: "name", From: "old", To: "web1"}, {Field: "label.env", From: "test", To: "prod"}}
 	if r := run("name=web1 label.env=prod", "--dry-run"); !slices.Equal(r["dana@"+h.Addr()].Changes, want) || r["erin@"+h.Addr()].Changes != nil {
 		w.t.Errorf("the dry run reports %+v", r)
 	}
+
 	w.screen(&w.atTerminal(append(args, "--dry-run")...).screen, "change name=web1 (was old), label.env=prod (was test); keeps the labels rack")
 	if r := run("name=web1 label.env=prod"); !slices.Equal(r["web1"].Changes, want) || r["web2"].Changes != nil {
 		w.t.Errorf("the second install reports %+v", r)
 	}
+
 	if m := w.show("web1"); m.Labels["env"] != "prod" || m.Labels["rack"] != "7" {
 		w.t.Fatalf("want the new label and the one that the file no longer has, got %v", m.Labels)
 	}
@@ -110,6 +113,7 @@ func (w *world) checkRsh() {
 fleet rsh web1 git init -q --bare -b main "'my app'"
 git init -q -b main app; git -C app -c user.name=D -c user.email=d@example.org commit -q --allow-empty -m first
 git -C app push -q 'web1:my app' main; git clone -q 'ssh://dana@web1/~/my app' clone; git -C clone log --format=%s`, "first\n")
+
 	needs(w.t, "rsync")
 	w.shell(`mkdir site; head -c 5000000 /dev/urandom >'site/a b'
 rsync -a -e 'fleet rsh' site/ 'web1:my site/'; rsync -a -e 'fleet rsh' 'dana@web1:my site/' back; diff -r site back`, "")
@@ -193,6 +197,7 @@ func (w *world) checkReverseForward(h *lab.Host) {
 	needs(w.t, "curl")
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "licence\n") }))
 	defer server.Close()
+
 	_, port, _ := strings.Cut(server.Listener.Addr().String(), ":")
 	var out, notes lockedBuffer
 	c := w.cmd(w.t.Context(), "fleet", "forward", "--reverse", "--json", "web1", "0:"+port, "7000:"+w.dir+"/none.sock", "/tmp/licence.sock:"+port)
@@ -200,11 +205,13 @@ func (w *world) checkReverseForward(h *lab.Host) {
 	if err := c.Start(); err != nil {
 		w.t.Fatal(err)
 	}
+
 	w.screen(&out, "licence.sock")
 	var doc wire.Forward
 	if err := json.NewDecoder(strings.NewReader(out.String())).Decode(&doc); err != nil || doc.Listen != fmt.Sprint("127.0.0.1:", doc.Port) || !doc.Reverse {
 		w.t.Fatalf("Decode: got error %v, output %s; want a reverse forward that listens on 127.0.0.1", err, out.String())
 	}
+
 	const curl = "curl -s -m 20 --noproxy '*' "
 	overSocket := curl + "--unix-socket /tmp/licence.sock http://localhost/; true"
 	works := func() error {
@@ -214,13 +221,16 @@ func (w *world) checkReverseForward(h *lab.Host) {
 		}
 		return nil
 	}
+
 	if err := works(); err != nil {
 		w.t.Error(err)
 	}
+
 	w.sh(h, "dana", "test $(stat -c %a /tmp/licence.sock) = 600 && chmod 666 /tmp/licence.sock")
 	if got := w.sh(h, "erin", overSocket); got != "" {
 		w.t.Errorf("another account got %q from the socket", got)
 	}
+
 	w.sh(h, "dana", curl+"http://127.0.0.1:7000; true")
 	w.screen(&notes, "none.sock on this workstation")
 	w.fails(9, "address already in use", "forward", "-R", "web2", "7000:"+port)

@@ -64,14 +64,17 @@ func TestRotateCredential(t *testing.T) { // R16, R20, R21
 		w.must("fleet", "stop", "box")
 		w.must("fleet", "wait", "box", "--for", "stopped", "--timeout", longTimeout)
 		first := w.rotate(0)
+
 		second := w.rotate(0)
 		if first.Status != wire.StatusRequested || second.RequestedAt == nil ||
 			!second.RequestedAt.Equal(first.RequestedAt.Time) || !strings.Contains(first.Detail, "stopped") {
 			t.Errorf("want the same pending request twice, got %+v and %+v", first, second)
 		}
+
 		if doc := w.rotate(8, "--wait", "--timeout", "1s"); doc.Status != wire.StatusRequested {
 			t.Errorf("want a pending request, got %+v", doc)
 		}
+
 		w.must("fleet", "start", "box")
 		if doc := w.rotate(0, "--wait", "--timeout", longTimeout); doc.Generation != 5 {
 			// If the machine finishes the first rotation before this request arrives, the
@@ -85,14 +88,17 @@ func TestRotateCredential(t *testing.T) { // R16, R20, R21
 		if err := h.PowerOff(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+
 		if doc := w.rotate(0); doc.Status != wire.StatusRequested || doc.RequestedAt == nil {
 			t.Errorf("want a pending request, got %+v", doc)
 		}
+
 		w.endPlane(syscall.SIGKILL)
 		w.fails(7, "", "rotate", "box")
 		if err := h.Start(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+
 		w.startPlane()
 		w.poll("the machine to return and rotate", generation(before+1))
 	})
@@ -102,16 +108,19 @@ func TestRotateCredential(t *testing.T) { // R16, R20, R21
 		w.awaitRotated(h, "dana")
 		w.sh(h, "dana", "chmod 500 ~/.local/share/fleet-agent/*/")
 		defer w.sh(h, "dana", "chmod 700 ~/.local/share/fleet-agent/*/")
+
 		w.poll("the rotation to be deferred", func() error {
 			if doc := w.rotate(0); doc.Status != wire.StatusDeferred || doc.Generation != before {
 				return fmt.Errorf("%+v", doc)
 			}
 			return nil
 		})
+
 		r := w.fails(8, "cannot save its new credential", "rotate", "box", "--wait", "--timeout", "1s")
 		if !strings.Contains(r.err, "free some disk space") {
 			t.Errorf("want the hint to free some disk space, got %s", r)
 		}
+
 		w.sh(h, "dana", "chmod 700 ~/.local/share/fleet-agent/*/")
 		w.poll("a rotation", generation(before+1))
 		w.poll("the blocker to disappear", func() error {
@@ -131,6 +140,7 @@ func TestRotateCredential(t *testing.T) { // R16, R20, R21
 		out := w.must("fleet", "--token-file", token, "rotate", "--all", "--wait", "--timeout", longTimeout, "--jsonl")
 		lines := bufio.NewScanner(strings.NewReader(out))
 		var res wire.Result
+
 		var sum wire.Summary
 		if !lines.Scan() || json.Unmarshal(lines.Bytes(), &res) != nil || !lines.Scan() || json.Unmarshal(lines.Bytes(), &sum) != nil ||
 			!res.OK || res.Status != wire.StatusDone || sum.OK != 1 || sum.Failed != 0 {

@@ -92,6 +92,7 @@ func (l everydayLine) check(w *world) {
 	if linked.exit != l.exit || !strings.Contains(linked.out+linked.err, l.says) {
 		w.t.Errorf("%s\nover SSH, want exit %d and %q, got %s", l.line, l.exit, l.says, linked)
 	}
+
 	if l.differs != "" {
 		if relayed.exit != l.relayedExit || !strings.Contains(relayed.err, l.relayedSays) {
 			w.t.Errorf("%s\n%s, so want exit %d and %q, got %s", l.line, l.differs, l.relayedExit, l.relayedSays, relayed)
@@ -131,6 +132,7 @@ func TestBothRoutesBehaveAlike(t *testing.T) {
 		}
 		w.typing("exec", "web,kiosk", "--strict", "--", "true").ends("1 ok, 1 failed")
 	})
+
 	t.Run("--or-depot in a script", func(t *testing.T) {
 		w := w.as(t)
 		w.must("fleet", "exec", "web,kiosk", "--or-depot", "--", "true")
@@ -138,11 +140,13 @@ func TestBothRoutesBehaveAlike(t *testing.T) {
 			t.Errorf("the linked machine was relayed:\n%s", shown)
 		}
 	})
+
 	t.Run("everyday lines", func(t *testing.T) {
 		for _, l := range everydayLines {
 			l.check(w.as(t))
 		}
 	})
+
 	t.Run("run shows the next check-in", func(t *testing.T) {
 		w.as(t).typing("run", "kiosk", "--", "true").ends("waiting for kiosk to fetch the order (next check-in in")
 	})

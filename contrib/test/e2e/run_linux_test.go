@@ -44,6 +44,7 @@ func TestRunChangesMachinesInSteps(t *testing.T) {
 			t.Errorf("want the output and the exit code of the command, got %s", r)
 		}
 	})
+
 	t.Run("script", func(t *testing.T) {
 		w := w.as(t)
 		r := w.run("fleet", "run", "--all", "--id", "hungry", "--script", w.saveScript("hungry.sh", hungryScript), "--", "a b")
@@ -57,6 +58,7 @@ func TestRunChangesMachinesInSteps(t *testing.T) {
 			t.Errorf("want the output of one machine, got %q", out)
 		}
 	})
+
 	t.Run("canary and retry", func(t *testing.T) {
 		w := w.as(t)
 		w.fails(3, "0 ok, 1 failed, 1 not begun", "run", "--all", "--id", "step", "--canary", "1", "--", "cat", "ready")
@@ -69,6 +71,7 @@ func TestRunChangesMachinesInSteps(t *testing.T) {
 			t.Errorf("want two successes with their output, got %s, %v", out, err)
 		}
 	})
+
 	t.Run("blocked machine", func(t *testing.T) {
 		w := w.as(t)
 		w.must("fleet", "drain", "one")
@@ -82,6 +85,7 @@ func TestRunChangesMachinesInSteps(t *testing.T) {
 		w.must("fleet", "undrain", "one")
 		w.must("fleet", "run", "one", "--", "rm", "first") // the plane may still show the drain
 	})
+
 	t.Run("cancel", func(t *testing.T) {
 		w := w.as(t)
 		w.must("fleet", "run", "--all", "--id", "hang", "--parallel", "1", "--detach", "--", "sleep", "600")
@@ -91,10 +95,12 @@ func TestRunChangesMachinesInSteps(t *testing.T) {
 			}
 			return nil
 		})
+
 		r := w.run("fleet", "order", "cancel", "hang")
 		if r.exit != 9 || !strings.Contains(r.err, "fleet order cancel --running hang") || !strings.Contains(r.err, "fleet: notified ") { // R48
 			t.Errorf("want exit code 9, a hint, and machines that were told: %s", r)
 		}
+
 		if out := w.must("fleet", "order", "cancel", "--running", "hang"); !strings.Contains(out, "done (stopped)") {
 			t.Errorf("want a stopped order, got %q", out)
 		}

@@ -30,6 +30,7 @@ func (w *world) hardenedPlane(unit string, files map[string]string) *lab.Host {
 		}
 		return nil
 	}})
+
 	url := "https://" + h.Addr()
 	w.sh(h, "root", fmt.Sprintf(`set -e
 useradd --system --home-dir /var/lib/fleet --shell /usr/sbin/nologin fleet
@@ -88,6 +89,7 @@ grep -q person:dana /var/log/fleet/audit.log`)
 		}
 		return nil
 	})
+
 	for _, c := range []struct{ flags, breaks, line string }{
 		{"--audit-sink /etc/planed/audit", "", writable},
 		{"--audit-sink /var/log/other/audit", "", `LogsDirectory="other"`},

@@ -42,6 +42,7 @@ func (w *world) followHints(state string, args ...string) {
 	if r.exit == 0 {
 		w.t.Fatalf("%s: want a broken agent, but it works", state)
 	}
+
 	for commands := 0; r.exit != 0; commands++ {
 		hint := hintedCommand.FindStringSubmatch(r.err)
 		if hint == nil || commands == 2 {
@@ -50,6 +51,7 @@ func (w *world) followHints(state string, args ...string) {
 		w.t.Logf("%s: fleet %s", state, hint[1])
 		r = w.run("fleet", strings.Fields(hint[1])...)
 	}
+
 	w.must("fleet", "exec", "box", "--", "true")
 }
 
@@ -62,6 +64,7 @@ func TestHintsRepairBrokenService(t *testing.T) { // R4, R29
 		unproven = `sum=$(sha256sum <$unit | cut -c1-64)
 sed -i "s|\"written\": \[|\"unproven\": true, & {\"path\": \"$unit\", \"sha256\": \"$sum\"},|" $data/service-files.json`
 	)
+
 	for _, s := range serviceScopes[:2] { // root changes its own files, as in user scope
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
@@ -69,11 +72,13 @@ sed -i "s|\"written\": \[|\"unproven\": true, & {\"path\": \"$unit\", \"sha256\"
 			h := w.host(lab.HostSpec{})
 			w.allowSudo(h)
 			w.install(h, s.account, "box", "--scope", s.scope)
+
 			// The machine has a previous version, which was rolled back. No repair may run it or stop skipping it.
 			other := strings.Repeat("0", 64)
 			w.onService(h, s, "cd $data; cp -a current/. versions/"+other+"; ln -s versions/"+other+" previous; echo "+other+" >held; chown "+s.account+" held")
 			const listVersions = "cd $data; readlink current previous; cat held"
 			versions := w.onService(h, s, listVersions)
+
 			for _, state := range []struct{ name, script string }{
 				{"stopped by the service manager", stop},
 				{"unit removed", stop + "rm $unit; ctl daemon-reload"},
@@ -84,6 +89,7 @@ sed -i "s|\"written\": \[|\"unproven\": true, & {\"path\": \"$unit\", \"sha256\"
 				w.onService(h, s, state.script)
 				w.followHints(state.name, "exec", "box", "--", "true")
 			}
+
 			w.onService(h, s, stop+spoil)
 			w.followHints("bad edit, found by an update", "update", "box")
 			w.onService(h, s, "grep /bin/false $data/service-backups/$name.*")

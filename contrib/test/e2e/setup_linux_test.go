@@ -27,6 +27,7 @@ func (w *world) freshServer(spec lab.HostSpec) *lab.Host {
 		"../../units/depotd.service":      "/usr/lib/systemd/system/depotd.service",
 		"../../pack/plane/postinstall.sh": "/root/postinstall.sh",
 	}
+
 	spec.Prepare = func(root string) error {
 		for from, to := range files {
 			text, err := os.ReadFile(from)
@@ -39,6 +40,7 @@ func (w *world) freshServer(spec lab.HostSpec) *lab.Host {
 		}
 		return nil
 	}
+
 	h := w.host(spec)
 	w.sh(h, "root", "/root/postinstall.sh")
 	return h
@@ -63,13 +65,16 @@ func (w *world) freshLaptop(server *lab.Host) (laptop *world, invite string) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	other := *w
 	other.dir = home
 	other.env = append([]string{"HOME=" + home}, w.env[1:]...)
+
 	invite = home + "/fleet.invite"
 	if err := os.WriteFile(invite, []byte(w.sh(server, "dana", "cat ~/fleet.invite")), 0o600); err != nil {
 		w.t.Fatal(err)
 	}
+
 	return &other, invite
 }
 
@@ -184,6 +189,7 @@ func TestSetupAndLoginOnBadDay(t *testing.T) {
 	if err := os.RemoveAll(laptop.dir + "/fleet-team/settings"); err != nil {
 		t.Fatal(err)
 	}
+
 	offer := laptop.atTerminal("login", "--invite-file", invite)
 	w.poll("the offer", func() error {
 		if screen := offer.screen.String(); !strings.Contains(screen, "(yes/no)?") {
@@ -191,10 +197,12 @@ func TestSetupAndLoginOnBadDay(t *testing.T) {
 		}
 		return nil
 	})
+
 	fmt.Fprintln(offer.keys, "yes")
 	if exit := <-offer.exit; exit != 0 || !strings.Contains(offer.screen.String(), "your team is in") {
 		t.Fatalf("exit %d: %s", exit, offer.screen.String())
 	}
+
 	if err := os.Remove(laptop.dir + "/.local/state/fleet/depot.json"); err != nil { // what remains is the team's choice
 		t.Fatal(err)
 	}
@@ -233,12 +241,14 @@ func TestSetupSharesPort443ThroughNginx(t *testing.T) {
 	if _, err := os.Stat("/etc/nginx/modules-enabled/50-mod-stream.conf"); err != nil {
 		t.Skip("nginx with libnginx-mod-stream is not installed")
 	}
+
 	w := newWorld(t)
 	kiosk := w.host(lab.HostSpec{Name: "kiosk", NetAdmin: true})
 	server := w.freshServer(lab.HostSpec{From: []string{"kiosk"}})
 	for _, h := range []*lab.Host{kiosk, server} {
 		w.sh(h, "root", "echo "+server.Addr()+" fleet.test depot.test >>/etc/hosts")
 	}
+
 	w.sh(server, "root", "rm -f /etc/init.d/nginx") // the lab has no runlevels, without which Debian cannot enable this script
 	const urls = "--url https://fleet.test --depot-url https://depot.test"
 	w.sh(server, "root", "mv /etc/nginx/modules-enabled/50-mod-stream.conf /root/")
@@ -246,6 +256,7 @@ func TestSetupSharesPort443ThroughNginx(t *testing.T) {
 	w.sh(server, "root", "set -e; nginx -t; mv /root/50-mod-stream.conf /etc/nginx/modules-enabled/")
 	w.setup(server, 0, "https://fleet.test:8444", "--url https://fleet.test")
 	w.sh(server, "root", "systemctl unmask nginx; systemctl start nginx")
+
 	longest := strings.Repeat(strings.Repeat("d", 61)+".", 4) + "tests"
 	w.sh(server, "root", "echo "+server.Addr()+" "+longest+" >>/etc/hosts")
 	w.setup(server, 0, "forwards port 443 to both services by host name", "--url https://fleet.test --depot-url https://"+longest)
@@ -254,6 +265,7 @@ func TestSetupSharesPort443ThroughNginx(t *testing.T) {
 	w.sh(server, "root", "systemctl restart nginx")
 	w.nothing(server, "root", lowLimit)
 	w.setup(server, 0, "forwards port 443 to both services by host name", urls)
+
 	before := w.sh(server, "root", servicePIDs)
 	w.setup(server, 0, "already running at https://depot.test", "--url https://fleet.test")
 	if after := w.sh(server, "root", servicePIDs); after != before {
@@ -296,6 +308,7 @@ func TestUpkeepAtTerminalOrdersMachinesWithoutLink(t *testing.T) {
 	w.must("fleet", "host", "unlink", "kiosk")
 	w.sh(box, "root", "systemctl stop ssh")
 	w.must("fleet", "wait", "--all", "--for", "ready", "--timeout", longTimeout)
+
 	ends := func(exit int, words string, args ...string) {
 		t.Helper()
 		a := w.atTerminal(args...)
@@ -305,6 +318,7 @@ func TestUpkeepAtTerminalOrdersMachinesWithoutLink(t *testing.T) {
 			t.Errorf("fleet %s: want exit %d and %q, got %d: %s", strings.Join(args, " "), exit, words, got, a.screen.String())
 		}
 	}
+
 	w.fails(5, "add --or-order", "restart", "kiosk")
 	ends(5, "no SSH destination", "restart", "kiosk", "--or-order=false")
 	ends(5, "no SSH destination", "proxy", "show", "kiosk")

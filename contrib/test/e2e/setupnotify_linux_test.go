@@ -16,6 +16,7 @@ func TestSetupTurnsOnNotifications(t *testing.T) {
 	w := newWorld(t)
 	smtp, hook, got := w.inbox()
 	server := w.freshServer(lab.HostSpec{})
+
 	hear := func(text string) {
 		t.Helper()
 		w.poll(text, func() error {
@@ -25,6 +26,7 @@ func TestSetupTurnsOnNotifications(t *testing.T) {
 			return nil
 		})
 	}
+
 	mail := "--mail-to ops@example.com --smtp smtp://" + smtp
 	w.setup(server, 0, "sent a test message", mail+" --url https://"+server.Addr())
 	hear("Subject: fleet: this is a test message")

@@ -19,15 +19,18 @@ func (w *world) killAfter(words string, args ...string) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), hangAfter)
 	defer cancel()
+
 	c := w.cmd(ctx, "fleet", args...)
 	out, err := c.StdoutPipe()
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	c.Stderr = c.Stdout
 	if err := c.Start(); err != nil {
 		w.t.Fatal(err)
 	}
+
 	for lines := bufio.NewScanner(out); lines.Scan(); {
 		w.t.Log(lines.Text())
 		if strings.Contains(lines.Text(), words) {
@@ -36,6 +39,7 @@ func (w *world) killAfter(words string, args ...string) {
 			return
 		}
 	}
+
 	if err := c.Wait(); err != nil {
 		w.t.Fatalf("fleet has failed before %q: %v", words, err)
 	}
@@ -160,10 +164,12 @@ func (w *world) checkRepeatedCopy(h *lab.Host) {
 	const tree = "mkdir site; head -c 300000 /dev/urandom >site/large; echo 123 >site/small; mkfifo site/fifo"
 	w.sh(h, "mo", "cd; "+tree)
 	w.sys("sh", "-c", "cd "+w.dir+"; "+tree)
+
 	copies := [][2]string{{w.dir + "/site", "box:up"}, {"box:site", w.dir + "/down"}, {"box:site", "box:across"}}
 	for _, c := range copies {
 		w.fails(3, "not copied", "cp", "-r", c[0], c[1])
 	}
+
 	w.fails(3, "not copied", "cp", "-r", "box:site", "box:anew")
 	w.sh(h, "mo", "cd; rm -r anew site/fifo; mkdir anew; echo own >anew/small; touch -d '1 minute' anew anew/small")
 	w.shows("was replaced", "cp", "-r", "box:site", "box:anew")
@@ -172,6 +178,7 @@ func (w *world) checkRepeatedCopy(h *lab.Host) {
 	for _, c := range copies {
 		w.shows(`"kept_bytes": 300004`, "cp", "-r", "--json", c[0], c[1])
 	}
+
 	w.sh(h, "mo", "cd; diff -r site across && test ! -e up/site")
 	w.must("fleet", "cp", "-r", "box:site", "box:across")
 	w.sh(h, "mo", "cd; diff -r site across/site")
@@ -179,6 +186,7 @@ func (w *world) checkRepeatedCopy(h *lab.Host) {
 		w.must("fleet", "cp", "--no-mux", "box:site/small", "box:small")
 		w.must("fleet", "cp", "--no-mux", "box:site/small", w.dir)
 	}
+
 	for line := range strings.Lines(w.must("fleet", "sessions", "box", "--since", "1h")) {
 		if strings.Contains(line, "from site") && strings.Contains(line, "failed") {
 			w.t.Errorf("the sender has not got the result: %s", line)

@@ -53,6 +53,7 @@ grep -rs . /etc/systemd/system/planed.service.d /etc/systemd/system/nginx.servic
 			if strings.Contains(out, "exit 0.") {
 				break
 			}
+
 			failures++
 			// Once both services work at the new addresses, a failure of the backup's timer is no reason to move them back.
 			hasMoved := strings.Contains(out, "forwards port 443") || (strings.Contains(out, "moved from") && !strings.Contains(out, "restored the previous"))
@@ -63,13 +64,16 @@ grep -rs . /etc/systemd/system/planed.service.d /etc/systemd/system/nginx.servic
 				t.Fatalf("step %d of the move to %s failed:\n%s\nthe server now has:\n%s\nwant:\n%s", step, depot, out, after, before)
 			}
 		}
+
 		if failures < 8 {
 			t.Errorf("only %d steps of the move to %s failed; does the test still intercept systemctl?", failures, depot)
 		}
+
 		w.setup(server, 0, "already running at "+depot, "--depot-url "+depot)
 		laptop.must("fleet", "restart", "kiosk") // the agent would otherwise back off for minutes after so many outages
 		laptop.must("fleet", "order", "submit", "kiosk", "--wait", "--", "true")
 	}
+
 	w.nothing(server, "root", "find /etc /usr/local -xdev -name '.*.previous'")
 }
 

@@ -72,6 +72,7 @@ func (w *world) checkUpgradeNeedsConsent(server *lab.Host, setup func(...string)
 		return w.typingInto(exec.CommandContext(w.t.Context(), "sh", options, "fleet "+strings.Join(setup(), " ")+"; echo exit $?."))
 	}
 	inShell("-c").ends("exit 0.")
+
 	typed := inShell("-mc")
 	typed.shows("upgrade it and restart its services (yes/no)? ")
 	typed.answers("no", "exit 0.")
@@ -150,6 +151,7 @@ func (w *world) checkInterruptedSetup(server *lab.Host) {
 	if err := os.WriteFile(server.Root()+"/opt/next/systemctl", []byte(signallingSystemctl), 0o755); err != nil {
 		w.t.Fatal(err)
 	}
+
 	const undone = "restored the previous settings\nplaned: interrupted\nrun the same command again\nexit 130.\nold program"
 	for _, c := range []struct{ name, signal, command, want string }{
 		{"Ctrl-C", "INT", "./planed setup", undone},

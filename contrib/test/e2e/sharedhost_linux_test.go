@@ -59,14 +59,17 @@ func bootSharedHost(t *testing.T) sharedHost {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
 	defer cancel()
+
 	l, err := lab.New(ctx, noLog{}, lab.Options{Label: "shared host"})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	h, err := l.Host(ctx, lab.HostSpec{Name: "h1", Accounts: []lab.Account{{Name: "dana"}}})
 	if err != nil {
 		t.Fatalf("Host failed: %v", errors.Join(err, l.Close()))
 	}
+
 	return sharedHost{lab: l, host: h}
 }
 
@@ -74,6 +77,7 @@ func (s sharedHost) giveBack(t *testing.T) {
 	if s.host.Boots() != 1 || len(s.lab.Hosts()) != 1 {
 		t.Error("a test that reboots or adds hosts needs newWorld")
 	}
+
 	if !t.Failed() {
 		err := s.makeIdle()
 		if err == nil {
@@ -81,6 +85,7 @@ func (s sharedHost) giveBack(t *testing.T) {
 		}
 		t.Log("discarding the shared host:", err)
 	}
+
 	if err := s.lab.Close(); err != nil {
 		t.Error(err)
 	}

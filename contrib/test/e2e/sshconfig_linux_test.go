@@ -21,12 +21,14 @@ func TestCommandStartsSSHAtMostOnce(t *testing.T) { // R32
 	config := w.sshConfig(hosts)
 	w.must("fleet", append([]string{"install", "box", "--name", "box", "--fingerprint", w.fingerprint(h)}, config...)...)
 	w.startMux()
+
 	exec := func(args ...string) int {
 		t.Helper()
 		starts()
 		w.must("fleet", append(args, "exec", "box", "--", "true")...)
 		return len(starts())
 	}
+
 	// fleet caches the SSH configuration only if the configuration files are at least a few seconds old.
 	w.poll("a cached configuration", func() error {
 		if n := exec(); n > 0 {
@@ -34,6 +36,7 @@ func TestCommandStartsSSHAtMostOnce(t *testing.T) { // R32
 		}
 		return nil
 	})
+
 	if n := exec("--no-mux"); n != 0 {
 		t.Errorf("the first command of a connection started ssh %d times, want 0", n)
 	}

@@ -83,6 +83,7 @@ func TestDevicesGuideWorks(t *testing.T) {
 	r.types("devices", "Write the file for the image")
 	r.carry("fleet-join.sh", r.laptop, image, "dana")
 	r.repeatsOn(image, "root", "", "devices", "Put it into the image")
+
 	for i, h := range kiosks {
 		const flash = `cd "$0" && cp -a --parents var/lib/fleet-join etc/systemd/system/fleet-join.service \
 			etc/systemd/system/multi-user.target.wants/fleet-join.service "$1" && echo "$2" >"$1/etc/serial"`
@@ -92,6 +93,7 @@ func TestDevicesGuideWorks(t *testing.T) {
 		}
 		r.sh(h, "root", "systemctl disable --now ssh")
 	}
+
 	r.poll("all kiosks to ask for approval", func() error {
 		table := r.sh(r.laptop, "dana", "/opt/fleet/fleet approve --waiting 2>&1 || true")
 		for i, h := range kiosks {
@@ -101,19 +103,23 @@ func TestDevicesGuideWorks(t *testing.T) {
 		}
 		return nil
 	})
+
 	began := time.Now()
 	if r.gaveUpOnCopy(r.types("devices", "Approve the kiosks"), began) {
 		r.typesOn(r.laptop, "dana", "fleet wait --all --for ready --timeout "+longTimeout)
 	}
+
 	r.types("devices", "Deploy a release", "3 ok")
 	r.types("devices", "Give CI a key")
 	r.typesOn(r.laptop, "dana", "echo Welcome back >build/index.html")
 	if said := r.repeatsOn(r.laptop, "dana", openPipe, "devices", "Deploy from CI"); !strings.Contains(said, "3 ok") {
 		t.Error("the job did not deploy to three kiosks")
 	}
+
 	for _, h := range kiosks {
 		r.sh(h, "root", "grep 'Welcome back' /srv/till/index.html")
 	}
+
 	r.nothing(r.laptop, "dana", "[ $(/opt/fleet/fleet ls --release till=v2 --jsonl | wc -l) = 3 ] || echo not all kiosks report the version")
 	r.types("devices", "Give each site its own rules")
 	r.types("devices", "Answer a support call", "fleet.freeze=till")

@@ -33,6 +33,7 @@ func (w *world) runsCIRecipes() {
 	if len(jobs) != 2 {
 		w.t.Fatalf("the guide has %d jobs, want 2", len(jobs))
 	}
+
 	for _, job := range jobs {
 		line := regexp.MustCompile(`rm -rf .*fleet run .*`).FindString(job)
 		once := line + "\ngrep -x today fetched/moor/today.csv\necho yesterday >fetched/moor/today.csv\n"
@@ -70,6 +71,7 @@ func TestStrictModeOnHost(t *testing.T) {
 				Exact  []byte `json:"stdout_b64"`
 			}
 		}
+
 		if err := json.Unmarshal([]byte(r.out), &doc); err != nil || len(doc.Results) != 1 {
 			t.Fatalf("json.Unmarshal: got error %v, %v; want 1 entry in doc.Results and no error", err, r)
 		}
@@ -115,12 +117,14 @@ func TestStrictModeOnHost(t *testing.T) {
 		w.must("fleet", "token", "add", "monitor", "--scope", "read", "--expires", "90d", "--out", w.dir+"/monitor.token")
 		monitor := w.newComputer("monitor")
 		monitor.env = append(monitor.env, "FLEET_PLANE="+w.url, "FLEET_CA_PIN="+w.pin, "FLEET_TOKEN_FILE="+w.dir+"/monitor.token")
+
 		w.poll("the machine to report its team", func() error {
 			if r := monitor.run("fleet", "overview", "--check", "--strict=false"); !strings.Contains(r.out, "UNKNOWN - this computer lacks") {
 				return errors.New(r.String())
 			}
 			return nil
 		})
+
 		if out := monitor.must("fleet", "overview", "--check"); !strings.Contains(out, "FLEET OK - nothing needs attention; a token cannot check") {
 			t.Errorf("got %s", out)
 		}

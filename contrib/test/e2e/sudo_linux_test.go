@@ -171,6 +171,7 @@ func (team sudoTeam) forwards() {
 	}
 	defer forward.Wait()
 	defer stop()
+
 	team.poll("an answer through the forward", func() error {
 		conn, err := net.Dial("tcp", regexp.MustCompile(`127\.0\.0\.1:\d+`).FindString(printed.String()))
 		if err != nil {

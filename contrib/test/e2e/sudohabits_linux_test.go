@@ -41,6 +41,7 @@ func TestSudoPasswordDoesNoHarm(t *testing.T) {
 		w.sh(h, "root", watchfulSudo)
 		w.withAskpass(sudoPassword).install(h, "mo", h.Name()+"1", "--sudo", "--yes", "--label", "group."+h.Name()+"=yes")
 	}
+
 	s.pipelineTakesTurns()
 	s.typingErrorCountsOnce()
 	s.reinstallHintKeepsMachine()
@@ -50,6 +51,7 @@ func TestSudoPasswordDoesNoHarm(t *testing.T) {
 	if mails := w.sh(s.web, "root", "cat /var/tmp/mails"); mails != "" {
 		t.Errorf("root has got mail:\n%s", mails)
 	}
+
 	s.endedRuleEndsNewWork()
 }
 
@@ -71,6 +73,7 @@ func (s passwordServers) pipelineTakesTurns() {
 		})
 		at.keys.Write([]byte(sudoPassword + "\n"))
 	}
+
 	s.screen(&at.screen, "jump")
 	s.screen(&at.screen, " echo ")
 	if screen := at.screen.String(); strings.Contains(screen, sudoPassword) {
@@ -108,9 +111,11 @@ func (s passwordServers) otherPasswordIsRemembered() {
 	for range 2 {
 		mo.shows("2 ok", "exec", "--all", "--", "true")
 	}
+
 	if prompts := s.readFile("prompts"); strings.Count(prompts, "it differs")+strings.Count(prompts, "it also differs") != 1 {
 		s.t.Errorf("want one refusal in two commands:\n%s", prompts)
 	}
+
 	s.sh(s.db, "root", "chage -d 0 mo")
 	mo.fails(255, "has expired", "exec", "db1", "--", "true")
 }

@@ -70,9 +70,11 @@ func TestHostWithoutIPv4(t *testing.T) {
 	if r := w.run("fleet", "exec", "box", "--", "sh", "-c", "echo $SSH_CONNECTION here"); r.out != "here\n" && !strings.HasSuffix(r.out, " here\n") {
 		t.Errorf(`want the output "here", got %s`, r)
 	}
+
 	for _, dest := range []string{"dana@[" + h.Addr() + "]:22", "ssh://dana@[" + h.Addr() + "]"} {
 		w.must("fleet", append([]string{"test", dest}, key...)...)
 	}
+
 	w.must("fleet", append([]string{"test", h.Addr(), "-o", "User=dana", "-o", "AddressFamily=inet6"}, key...)...)
 	w.must("fleet", "uninstall", "box")
 }

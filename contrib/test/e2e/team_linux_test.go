@@ -158,6 +158,7 @@ func (team *teamOfThree) colleaguesJoin() {
 	if r := mo.run("fleet", "order", "output", "dana:early"); !strings.Contains(r.err, "ask dana to pull") {
 		team.t.Errorf("fleet does not say whom to ask for the team's key: %s", r)
 	}
+
 	team.dana.pull()
 	team.dana.must("fleet", "team", "save")
 	team.dana.push()
@@ -165,11 +166,13 @@ func (team *teamOfThree) colleaguesJoin() {
 	if r := mo.run("fleet", "order", "output", "dana:early"); !strings.Contains(r.out, "before mo came") {
 		team.t.Errorf("a computer that has joined later cannot read earlier output: %s", r)
 	}
+
 	mo.pull()
 	mo.prints("dana", "exec", "sleeper", "--", "id", "-un")
 	if out := mo.must("fleet", "run", "--all", "--", "echo", "hello"); strings.Count(out, "hello") != 3 {
 		team.t.Errorf("want the output of three machines, got %q", out)
 	}
+
 	team.dana.pull()
 	team.dana.fails(7, "", "run", "kiosk", "--id", "rollout", "--", "sh", "-c", "echo the disk is full; exit 7")
 	if r := mo.run("fleet", "order", "output", "dana:rollout"); !strings.Contains(r.out, "the disk is full") {
@@ -272,29 +275,35 @@ func (team *teamOfThree) iraLeaves() {
 	if err := team.sleeper.PowerOff(team.t.Context()); err != nil {
 		team.t.Fatal(err)
 	}
+
 	// The plane is down at first, and ira has a connection open.
 	team.dana.must("fleet", "team", "allow", "--yes")
 	ira.startMux()
 	ira.must("fleet", "exec", "www", "--", "true")
 	dana.stopPlane()
+
 	r := dana.fails(7, "the plane may still accept ira", "team", "rm", "ira")
 	if left := dana.sh(team.web, "dana", "grep ' ira$' ~/.ssh/authorized_keys; true"); left != "" {
 		team.t.Fatalf("ira can log in, although SSH reaches the machine: %s", r)
 	}
+
 	dana.startPlane()
 	dana.fails(8, "", "team", "status")
 	if out := dana.run("fleet", "team", "status").out; !strings.Contains(out, "can still log in to the plane") {
 		team.t.Errorf("the status does not name ira's account: %s", out)
 	}
+
 	again := dana.fails(8, "is still accepted by: ", "team", "rm", "ira")
 	_, script, _ := strings.Cut(again.err, "  fleet run --all -- sh -c '")
 	script, _, _ = strings.Cut(script, "'\n")
 	dana.must("fleet", "wait", "www", "--for", "present", "--timeout", longTimeout)
 	dana.must("fleet", "run", "www", "--", "sh", "-c", script)
+
 	ira.fails(255, "", "exec", "www", "--", "true")
 	if !strings.Contains(r.err, "you now vouch for the entries that the key signed: www") {
 		team.t.Errorf("fleet team rm does not name what ira had signed: %s", r)
 	}
+
 	dana.push()
 	ira.fails(4, "", "ls")
 	dana.poll("the reports of the machines that are awake", func() error {

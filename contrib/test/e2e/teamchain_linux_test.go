@@ -73,16 +73,19 @@ func (team *chainedTeam) approvalBringsLists() {
 		}
 		return nil
 	})
+
 	dana.must("fleet", "approve", long, "--yes", "--name", "kiosk")
 	if err := <-done; err != nil {
 		team.t.Fatal(err)
 	}
+
 	dana.poll("the confirmation of the removal", func() error {
 		if r := dana.run("fleet", "team", "status"); r.exit != 0 {
 			return fmt.Errorf("%s", r)
 		}
 		return nil
 	})
+
 	if team.accepts(leaver) {
 		team.t.Error("the machine has the former key of its bundle")
 	}
@@ -102,6 +105,7 @@ func (team *chainedTeam) orderBringsLists() {
 	if team.accepts(mo.key) {
 		team.t.Fatal("the machine has mo's key before any order")
 	}
+
 	mo.prints("first", "run", "kiosk", "--", "echo", "first")
 }
 
@@ -148,6 +152,7 @@ func (team *chainedTeam) newTeamTakesOver() {
 	if r := dana.run("fleet", "team", "sync"); r.exit == 0 || !team.accepts(dana.dir+"/next") {
 		team.t.Errorf("the machine follows another team: %s", r)
 	}
+
 	dana.must("fleet", "team", "sync", "--take-over")
 	if team.accepts(dana.dir + "/next") {
 		team.t.Error("a key of the former team is left")
@@ -180,15 +185,18 @@ func TestMergeFetchesSideThatWasNeverPushed(t *testing.T) { // R49
 	dana.must("fleet", "team", "add", "kim", "--key", byDana+".pub")
 	dana.fails(9, "a different branch of\n  the team's forked member list", "team", "sync", "web")
 	dana.prints("runs", "run", "web", "--", "echo", "runs")
+
 	dana.poll("the report of the other side", func() error {
 		if out := dana.must("fleet", "team", "status"); !strings.Contains(out, "another side of a fork, or are in another team: web") {
 			return fmt.Errorf("the status is %q", out)
 		}
 		return nil
 	})
+
 	if team.accepts(byDana) {
 		t.Fatal("the machine has a key from the other side")
 	}
+
 	dana.must("fleet", "team", "merge")
 	if !team.accepts(byAda) || !team.accepts(byDana) {
 		t.Error("the machine lacks a key of the joined list")

@@ -33,12 +33,14 @@ func startSOCKS(t *testing.T) *socksServer {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s := &socksServer{address: l.Addr().String()}
 	var running sync.WaitGroup
 	t.Cleanup(func() {
 		l.Close()
 		running.Wait()
 	})
+
 	running.Go(func() {
 		for {
 			client, err := l.Accept()
@@ -52,6 +54,7 @@ func startSOCKS(t *testing.T) *socksServer {
 			})
 		}
 	})
+
 	return s
 }
 
@@ -61,12 +64,14 @@ func (s *socksServer) serve(client net.Conn) {
 	if err != nil {
 		return
 	}
+
 	far, err := net.Dial("tcp", target.String())
 	if err != nil {
 		io.WriteString(client, "\x05\x05\x00\x01\x00\x00\x00\x00\x00\x00") // connection refused
 		return
 	}
 	defer far.Close()
+
 	s.served.Add(1)
 	io.WriteString(client, "\x05\x00\x00\x01\x00\x00\x00\x00\x00\x00")
 	socket.Splice(client, far)
@@ -85,6 +90,7 @@ func readSOCKSRequest(client net.Conn) (netip.AddrPort, error) {
 		}
 		io.WriteString(client, step.answer)
 	}
+
 	var target [6]byte
 	_, err := io.ReadFull(client, target[:])
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte(target[:4])), binary.BigEndian.Uint16(target[4:])), err

@@ -71,8 +71,10 @@ func (b devBox) copiesBesideShell() {
 	b.sh(b.h, "dana", fmt.Sprint("head /dev/urandom >~/results -c ", size))
 	window := b.typing("shell", "box")
 	window.answers("echo $((6*7))=", "42=")
+
 	b.ssh.SetProfile(wan.Profile{DownBytes: 100_000})
 	defer b.ssh.SetProfile(wan.Profile{})
+
 	start := b.ssh.Forwarded(wan.Down)
 	download := b.typing("cp", "box:results", b.dir+"/results")
 	b.poll("the copy", func() error {
@@ -81,11 +83,13 @@ func (b devBox) copiesBesideShell() {
 		}
 		return nil
 	})
+
 	typedAt := b.ssh.Forwarded(wan.Down)
 	window.answers("echo $((7*8))=", "56=")
 	if n := b.ssh.Forwarded(wan.Down) - typedAt; n > size/2 { // an SSH channel alone allows 2 MiB
 		b.t.Errorf("the echo waited behind %d bytes", n)
 	}
+
 	b.ssh.SetProfile(wan.Profile{})
 	download.ends("")
 	got, err := os.ReadFile(b.dir + "/results")

@@ -47,15 +47,18 @@ func (w *world) otherArtifactBy(name, agentd, key string) signedBuild {
 	if err := os.Mkdir(in, 0o755); err != nil {
 		w.t.Fatal(err)
 	}
+
 	w.sys("tar", "-xzf", filepath.Join(bin, "artifacts", "fleet-agent-linux-"+runtime.GOARCH+".tar.gz"), "-C", in)
 	w.sys("install", "-m", "755", agentd, filepath.Join(in, "agentd"))
 	out := filepath.Join(w.dir, name)
 	answer := w.must("fleet", "artifact", "build", in, "--os", "linux", "--arch", runtime.GOARCH, "--as", name,
 		"--sign-key", key, "--out", out, "--json")
+
 	var built struct{ ID string }
 	if err := json.Unmarshal([]byte(answer), &built); err != nil || built.ID == "" {
 		w.t.Fatalf("want an artifact with an ID, got %s: %v", answer, err)
 	}
+
 	return signedBuild{out, built.ID}
 }
 
@@ -133,22 +136,26 @@ func TestUpdateAndRollback(t *testing.T) { // R3, R4, R29, R34
 		s := w.detach("box", "echo before; while [ ! -e go ]; do sleep 0.05; done; echo after")
 		w.fails(8, "deferred", "update", "box")
 		w.runs("box", was)
+
 		// An install does not replace the version during a session either. It stores the new
 		// version for a later update.
 		if doc := w.install(h, "dana", "box"); !doc.Matched.PlaneRow || doc.Machine.Agent.Version != was {
 			t.Errorf("an install over a running session: %+v", doc)
 		}
+
 		w.runs("box", was)
 		w.sh(h, "dana", "touch go")
 		if got := w.must("fleet", "attach", "box", s.ID, "--from", "0"); got != "before\nafter\n" {
 			t.Errorf("the session that deferred the update wrote %q", got)
 		}
+
 		w.must("fleet", "update", "box")
 		w.runs("box", "v2-next")
 		if got := w.must("fleet", "attach", "box", s.ID, "--from", "0"); got != "before\nafter\n" {
 			t.Errorf("after the update the session's output is %q", got)
 		}
 	})
+
 	if n := len(w.machines()); n != 1 || w.show("box").ID != first.Machine.ID {
 		t.Errorf("the plane has %d machines, want only the first one", n)
 	}
@@ -219,9 +226,11 @@ own=$(dirname "$0")
 [ "$1" != proxy ] || exec "$own/real" "$@" # or the install would notice the dead proxy and turn it off
 HTTPS_PROXY=http://127.0.0.1:9 exec "$own/real" "$@"
 `
+
 	if err := os.WriteFile(mute, []byte(script), 0o755); err != nil {
 		w.t.Fatal(err)
 	}
+
 	return w.otherArtifact(name, mute)
 }
 
@@ -234,6 +243,7 @@ func TestMachineRecoversFromInterruptedUpdate(t *testing.T) { // R4, R29
 	w.install(h, "dana", "box")
 	was := w.show("box").Agent.Version
 	mute := w.muteArtifact("8.1.0")
+
 	tried := func() error {
 		out := w.sh(h, "dana", dataGlob+"/current/agentd status --json")
 		if !strings.Contains(out, mute.id) {
@@ -241,8 +251,10 @@ func TestMachineRecoversFromInterruptedUpdate(t *testing.T) { // R4, R29
 		}
 		return nil
 	}
+
 	current := func() string { return w.sh(h, "dana", "readlink "+dataGlob+"/current") }
 	former := current()
+
 	// cutOff runs fleet, and kills it as soon as tried() reports that the machine is running another version on
 	// trial.
 	cutOff := func(tried func() error, args ...string) {
@@ -252,6 +264,7 @@ func TestMachineRecoversFromInterruptedUpdate(t *testing.T) { // R4, R29
 		if err := c.Start(); err != nil {
 			t.Fatal(err)
 		}
+
 		w.poll("the other version", tried)
 		c.Process.Kill()
 		c.Wait()
@@ -259,6 +272,7 @@ func TestMachineRecoversFromInterruptedUpdate(t *testing.T) { // R4, R29
 			t.Errorf("fleet %s: before the first check, current names %s, not %s", args[0], now, before)
 		}
 	}
+
 	powerCut := func() {
 		t.Helper()
 		ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
@@ -410,6 +424,7 @@ func (w *world) updatesOnConnect(h *lab.Host) {
 		}
 		return u
 	}
+
 	await := func(state string) {
 		t.Helper()
 		w.poll("an update that is "+state, func() error {
@@ -419,18 +434,22 @@ func (w *world) updatesOnConnect(h *lab.Host) {
 			return nil
 		})
 	}
+
 	reconnect := func() { w.must("fleet", "mux", "stop"); w.must("fleet", "mux", "start") }
 	clean := w.env
 	w.env = append(slices.Clone(clean), "FLEET_ARTIFACT_DIR="+newer.dir, "FLEET_UPDATES=notice")
+
 	first := w.run("fleet", "exec", "box", "--", "true") // if this command is slow, it already prints the notice
 	if first.exit != 0 {
 		t.Fatalf("run: got %v, want first.exit = 0", first)
 	}
+
 	await(wire.UpdateAvailable)
 	if r := w.run("fleet", "exec", "box", "--", "echo", "out"); r.exit != 0 || r.out != "out\n" ||
 		!strings.Contains(first.err+r.err, "fleet update box installs 8.4.0") {
 		t.Errorf("fleet exec does not print the notice about the new version: %s", r)
 	}
+
 	if r := w.run("fleet", "exec", "box", "--", "echo", "out"); r.err != "" {
 		t.Errorf("the notice is repeated: %s", r)
 	}
@@ -449,6 +468,7 @@ func (w *world) updatesOnConnect(h *lab.Host) {
 		r.out != "before\nafter\n" || !strings.Contains(r.err, "was updated from 8.3.0 to 8.4.0") {
 		t.Errorf("an attached session after an automatic update: %s", r)
 	}
+
 	// An automatic update never installs an older version. It also does not install a version
 	// again after a person rolled it back.
 	w.env = append(slices.Clone(clean), "FLEET_ARTIFACT_DIR="+older.dir)

@@ -31,14 +31,17 @@ func TestInterruptedUploadLeavesNoPartialVersion(t *testing.T) { // R3, R6
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana", NoLinger: true}, {Name: "eve", NoLinger: true}},
 		SSHDConfig: "UsePAM no\n", Also: []lab.Server{{Port: portNoSFTP, NoSFTP: true, SSHDConfig: "UsePAM no\n"}}})
+
 	archive, err := filepath.Glob(filepath.Join(bin, "artifacts", "fleet-agent-linux-amd64.tar.gz"))
 	if err != nil || len(archive) != 1 {
 		t.Fatalf("got archive %v, error %v; want 1 entry in archive and no error", archive, err)
 	}
+
 	st, err := os.Stat(archive[0])
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	seed := tier.Seed(t)
 	for account, port := range map[string]string{"dana": "22", "eve": fmt.Sprint(portNoSFTP)} {
 		random := rand.New(rand.NewPCG(seed, uint64(len(port))))
@@ -50,10 +53,12 @@ func TestInterruptedUploadLeavesNoPartialVersion(t *testing.T) { // R3, R6
 				t.Fatal(err)
 			}
 			t.Cleanup(func() { proxy.Close() })
+
 			_, at, _ := net.SplitHostPort(proxy.Addr())
 			args := []string{"install", account + "@" + w.lab.PlaneAddr(), "-p", at,
 				"-i", w.lab.KeyPath(), "--name", account, "--fingerprint", w.fingerprint(h), "--json"}
 			var named []string
+
 			cut := 0
 			for i := range 5 {
 				// Cut the connection somewhere between the SSH handshake and the steps after the upload. In the last
@@ -65,6 +70,7 @@ func TestInterruptedUploadLeavesNoPartialVersion(t *testing.T) { // R3, R6
 				case i > 0:
 					n = 1 + random.Int64N(256<<10) // too little for the upload to make progress
 				}
+
 				proxy.ResetAfter(wan.Up, n)
 				r := w.run("fleet", args...)
 				if r.exit != 0 {
@@ -73,11 +79,14 @@ func TestInterruptedUploadLeavesNoPartialVersion(t *testing.T) { // R3, R6
 						t.Errorf("a connection that was cut after %d bytes: want an error, got %s", n, r)
 					}
 				}
+
 				named = append(named, w.sh(h, account, sums))
 			}
+
 			if cut < 3 {
 				t.Errorf("only %d of the installs were cut off", cut)
 			}
+
 			proxy.ResetAfter(wan.Up, 0)
 			w.reinstall(h, account)
 			whole := w.sh(h, account, sums)
@@ -86,6 +95,7 @@ func TestInterruptedUploadLeavesNoPartialVersion(t *testing.T) { // R3, R6
 					t.Errorf("after cut %d the machine had\n%s\nand in the end\n%s", i+1, s, whole)
 				}
 			}
+
 			// The running agent has temporary files too, but each only for a moment.
 			w.nothing(h, account, "cd ~/.local/share/fleet-agent/* && ls -d versions/.[!.]* .[!.]* 2>/dev/null")
 			w.must("fleet", "exec", account, "--", "true")
@@ -137,21 +147,25 @@ func watchRenames(t *testing.T, root string, dirs []string) func() (within, acro
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { unix.Close(fd) })
+
 	watched := 0
 	for _, d := range dirs {
 		if _, err := unix.InotifyAddWatch(fd, filepath.Join(root, d), unix.IN_MOVED_FROM|unix.IN_MOVED_TO); err == nil {
 			watched++
 		}
 	}
+
 	if watched < 3 {
 		t.Fatalf("%d directories can be watched", watched)
 	}
+
 	return func() (within, across int) {
 		buf := make([]byte, 1<<20)
 		n, err := unix.Read(fd, buf)
 		if err != nil {
 			return 0, 0
 		}
+
 		from := map[uint32]int32{}
 		for at := 0; at+unix.SizeofInotifyEvent <= n; {
 			field := func(i int) uint32 {
@@ -159,6 +173,7 @@ func watchRenames(t *testing.T, root string, dirs []string) func() (within, acro
 			}
 			wd, mask, cookie, length := int32(field(0)), field(4), field(8), field(12)
 			at += unix.SizeofInotifyEvent + int(length)
+
 			switch was, known := from[cookie]; {
 			case mask&unix.IN_MOVED_FROM != 0:
 				from[cookie] = wd
@@ -169,6 +184,7 @@ func watchRenames(t *testing.T, root string, dirs []string) func() (within, acro
 				across++
 			}
 		}
+
 		return within, across + len(from)
 	}
 }

@@ -40,11 +40,13 @@ func TestVendorShipsServiceManager(t *testing.T) { // R40
 			!strings.Contains(r.out, "Spec.Argv") {
 			t.Errorf("want both faults, got %s", r)
 		}
+
 		w.must("fleet", "plugin", "install", w.dir+"/fleet-service-bad-fails")
 		r := w.fails(1, "the service manager printed: down: wants up", w.installArgs(h, "dana", "box", "--service-manager", "bad-fails")...)
 		if !strings.Contains(r.err, "/log/service.log on the machine) ends with:\n  no licence") {
 			t.Errorf("want the place and the end of the log, got %s", r)
 		}
+
 		w.must("fleet", "plugin", "describe", "bad-fails")
 		w.must("fleet", "plugin", "rm", "bad-fails")
 		w.fails(5, "cannot find", "plugin", "describe", "bad-fails")
@@ -61,11 +63,13 @@ func TestVendorShipsServiceManager(t *testing.T) { // R40
 		c.must("fleet", build...)
 		c.must("fleet", "artifact", "trust", key+".pub")
 		c.gets("fleet-join.sh", signedBuild{dir: w.dir + "/artifacts"})
+
 		code, done := c.asksToJoin("--service-manager acme")
 		c.must("fleet", "approve", code, "--yes", "--name", "kiosk")
 		if err := <-done; err != nil {
 			t.Fatalf("unexpected error: %v, %s", err, c.sh(h, "erin", "cat ~/enroll.err"))
 		}
+
 		c.types("cat /proc/$(pgrep -u erin -o -x agentd)/cgroup", 0, "acme.slice")
 		c.types("sh fleet-join.sh --service-manager systemd >/dev/null 2>&1 && cat /proc/$(pgrep -u erin -o -x agentd)/cgroup", 0, "/fleet-agent.service")
 	})
@@ -77,6 +81,7 @@ func TestVendorShipsServiceManager(t *testing.T) { // R40
 				t.Fatal(err)
 			}
 		}
+
 		dana.types("/opt/fleet-host plugin install --system /opt/fleet-service-acme", 9, "only root")
 		root.types("umask 077; env -i /opt/fleet-host plugin install --system /opt/fleet-service-acme", 0, "installed")
 		dana.types("/opt/fleet-host plugin ls | grep /usr/lib/fleet/plugins/fleet-service-acme", 0, "active")

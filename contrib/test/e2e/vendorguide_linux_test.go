@@ -45,10 +45,12 @@ func newCustomer(t *testing.T) customer {
 	c := customer{world: w, guide: readMatching(t, "../../../docs/guides/plugins.md")}
 	c.office = w.host(lab.HostSpec{Name: "office", Accounts: []lab.Account{{Name: "dana"}, {Name: "mo"}, {Name: "script"}}})
 	c.site = w.host(lab.HostSpec{Name: "site", From: []string{"office"}, Accounts: []lab.Account{{Name: "dana"}, {Name: "erin"}, {Name: "finn"}}})
+
 	server := w.host(lab.HostSpec{Name: "server", From: []string{"office", "site"}})
 	for _, h := range []*lab.Host{server, c.office, c.site} {
 		w.sh(h, "root", fmt.Sprintf("printf '%s fleet.example.org\n%s box.example.net\n' >>/etc/hosts", server.Addr(), c.site.Addr()))
 	}
+
 	(&station{world: w}).make("packages", "COMPRESSION=none", "CLI_PLATFORMS=", "DIST="+c.office.Root()+"/root/dist")
 	const install = "set -e; rm -f /var/lib/man-db/auto-update; dpkg -i "
 	w.sys("sh", "-c", `mv "$0"/root/dist/fleet-plane_*.deb "$1/opt/"`, c.office.Root(), server.Root())
@@ -61,6 +63,7 @@ runuser -u fleet -- planed status --data /var/lib/fleet | grep -o 'sha256:[0-9a-
 		key := w.sh(c.office, person, "ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519; cat ~/.ssh/id_ed25519.pub")
 		w.sh(c.site, "root", "echo "+quote(key)+" | tee -a /home/dana/.ssh/authorized_keys /home/finn/.ssh/authorized_keys")
 	}
+
 	c.types("root", "install -m 644 /home/mo/.ssh/id_ed25519.pub /opt/mo.pub")
 	c.types("dana", "fleet login --invite-file fleet.invite --new-team fleet-team; fleet team add mo --key /opt/mo.pub --invite mo.invite")
 	c.types("root", "install -o mo -m 600 /home/dana/mo.invite /home/mo/")
@@ -166,6 +169,7 @@ has box 900.0.0
 fleet rollback box
 connects held
 fleet update box`)
+
 	c.types("dana", "fleet update box --sign-key /no/key/is/needed")
 }
 

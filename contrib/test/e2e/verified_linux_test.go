@@ -21,6 +21,7 @@ func TestFirewallThatLoadsLateInBootIsUndone(t *testing.T) { // R47
 	w.withoutSSH("kiosk")
 	w.sh(h, "root", `echo 'add table inet f; add chain inet f out { type filter hook output priority 0; }; add rule inet f out tcp flags syn drop' >/etc/rules
 		printf '%s\n' '[Service]' Type=oneshot 'ExecStart=sleep 6' 'ExecStart=nft -f /etc/rules' '[Install]' WantedBy=multi-user.target >/etc/systemd/system/firewall.service`)
+
 	back := w.saveScript("back.sh", `sudo systemctl disable -q firewall; sudo nft delete table inet f; true`)
 	w.fails(1, "undone, because", "run", "kiosk", "--reboot", "--undo", back, "--within", "60s", "--soak", "1s", "--",
 		"sudo", "systemctl", "enable", "-q", "firewall")
@@ -37,6 +38,7 @@ func TestRebootWaitsForProgramThatBlocksShutdowns(t *testing.T) { // R47
 	w.sh(h, "root", `systemd-run -q --unit sale systemd-inhibit --what=shutdown --who="Zoë's till" sh -c 'touch /tmp/selling; sleep 1000'
 		until [ -e /tmp/selling ]; do sleep 0.1; done`)
 	w.must("fleet", "run", "till", "--id", "patch", "--detach", "--reboot", "--soak", "0", "--", "true")
+
 	printOutput := dataGlob + "/current/agentd output " + w.order("till/patch").ID + " 2>&1; true"
 	w.poll("the name of the program", func() error {
 		if output := w.sh(h, "dana", printOutput); !strings.Contains(output, "Zoë's till") {
@@ -44,9 +46,11 @@ func TestRebootWaitsForProgramThatBlocksShutdowns(t *testing.T) { // R47
 		}
 		return nil
 	})
+
 	if h.Boots() != 1 {
 		t.Fatal("the machine has rebooted during the sale")
 	}
+
 	h.Exec(t.Context(), "root", "systemctl", "stop", "--no-block", "sale") // the reboot can overtake the answer
 	w.must("fleet", "order", "wait", "patch", "--timeout", longTimeout)
 	if h.Boots() != 2 {
@@ -61,6 +65,7 @@ func TestChangeThatCutsOnlyDepotSucceedsWithWarning(t *testing.T) { // R47
 	w.install(h, "dana", "kiosk")
 	w.allowSudo(h)
 	w.withoutSSH("kiosk")
+
 	const rule = "add table inet f; add chain inet f out { type filter hook output priority 0; }; add rule inet f out tcp dport 8444 reject with tcp reset"
 	for _, c := range []struct{ id, script, warning string }{
 		{"harmless", "true", ""},

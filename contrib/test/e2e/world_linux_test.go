@@ -47,20 +47,24 @@ func run(m *testing.M) int {
 	if lab.Available() != nil {
 		return m.Run() // without a lab, each test is skipped and prints the reason
 	}
+
 	if err := lab.HideInstalled(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
+
 	var err error
 	if bin, err = programs.Made(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
+
 	status := m.Run()
 	if err := closeIdleHosts(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
+
 	return status
 }
 
@@ -114,6 +118,7 @@ func newWorldAt(t *testing.T, binDir string, at func(context.Context, *lab.Lab) 
 	lab.Need(t)
 	ctx, cancel := context.WithTimeout(t.Context(), hangAfter)
 	defer cancel()
+
 	l, err := lab.New(ctx, t, lab.Options{Label: t.Name()})
 	if err != nil {
 		t.Fatal(err)
@@ -123,10 +128,12 @@ func newWorldAt(t *testing.T, binDir string, at func(context.Context, *lab.Lab) 
 			t.Error(err)
 		}
 	})
+
 	addr, err := at(ctx, l)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return newWorldIn(t, binDir, l, addr)
 }
 
@@ -138,29 +145,36 @@ func newWorldIn(t *testing.T, binDir string, l *lab.Lab, addr string) *world {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
+
 	w := &world{t: t, bin: binDir, lab: l, dir: dir, log: &lockedBuffer{}, silence: programs.Silence}
 	w.env = []string{"HOME=" + dir + "/home", "PATH=" + binDir + ":/usr/bin:/bin:/usr/sbin:/sbin", "FLEET_NO_INPUT=1",
 		"FLEET_NO_MUX=1",           // otherwise, commands at a terminal would start a mux; startMux removes this variable
 		"GORACE=atexit_sleep_ms=0", // with RACE=programs, each command would otherwise take a second longer
 		"LANG=C.UTF-8"}
+
 	if err := os.MkdirAll(dir+"/home", 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	listen := net.JoinHostPort(addr, "8443")
 	w.url = "https://" + listen
 	out := w.must("planed", "init", "--data", dir+"/plane", "--url", w.url, "--owner", "dana", "--json")
+
 	var p wire.Plane
 	if err := json.Unmarshal([]byte(out), &p); err != nil {
 		t.Fatalf("want the document of a new plane, got %v: %s", err, out)
 	}
+
 	w.pin = p.CAPin
 	floor, interval := "200ms", "500ms"
 	if binDir != bin { // the limit of presence of a released plane is twelve times the floor
 		floor, interval = "1s", "1s"
 	}
+
 	w.args = []string{"serve", "--data", dir + "/plane", "--listen", listen, "--test-floor", floor, "--check-interval", interval}
 	w.startPlane()
 	t.Cleanup(w.stopPlane)
+
 	w.must("fleet", "login", w.url, "--ca-pin", w.pin, "--invite-file", p.InviteFile, "--key", l.KeyPath())
 	return w
 }
@@ -173,6 +187,7 @@ func (w *world) startPlane() {
 	if err := w.plane.Start(); err != nil {
 		w.t.Fatal(err)
 	}
+
 	w.poll("a listening plane", func() error {
 		c, err := net.DialTimeout("tcp", strings.TrimPrefix(w.url, "https://"), time.Second)
 		if err == nil {
@@ -252,10 +267,12 @@ func (w *world) input(stdin, name string, args ...string) result {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.t.Context()), hangAfter)
 	defer cancel()
+
 	c := w.cmd(ctx, name, args...)
 	var out, errOut bytes.Buffer
 	c.Stdin, c.Stdout, c.Stderr = strings.NewReader(stdin), &out, &errOut
 	err := c.Run()
+
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {
 		w.t.Fatalf("%s %v: running the command: got %v, want an exit status", name, args, err)
@@ -263,6 +280,7 @@ func (w *world) input(stdin, name string, args ...string) result {
 	if ctx.Err() != nil {
 		w.t.Fatalf("%s %v hangs: %s", name, args, errOut.String())
 	}
+
 	return result{out.String(), errOut.String(), c.ProcessState.ExitCode()}
 }
 
@@ -289,16 +307,19 @@ func (w *world) host(spec lab.HostSpec) *lab.Host {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), hangAfter)
 	defer cancel()
+
 	if spec.Name == "" {
 		spec.Name = "h1"
 	}
 	if spec.Accounts == nil {
 		spec.Accounts = []lab.Account{{Name: "dana"}}
 	}
+
 	h, err := w.lab.Host(ctx, spec)
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	return h
 }
 
@@ -347,6 +368,7 @@ func (w *world) fingerprint(h *lab.Host) string {
 			return strings.Fields(string(out))[1]
 		}
 	}
+
 	w.t.Fatal("no ed25519 host key")
 	return ""
 }

@@ -87,8 +87,10 @@ func StartAt(t testing.TB, ahead time.Duration) (*Plane, wire.Credential) {
 	p.server.TLS = &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS13}
 	p.server.Config.ErrorLog = log.New(io.Discard, "", 0)
 	p.server.StartTLS()
+
 	p.URL = p.server.URL
 	t.Cleanup(p.server.Close)
+
 	return p, wire.Credential{Schema: wire.SchemaCredential, Machine: p.Machine, Generation: 1, Secret: first.Reveal(),
 		Plane: wire.CredentialPlane{URL: p.URL, RootsPEM: root}}
 }
@@ -108,6 +110,7 @@ func certificate(t testing.TB, now time.Time) (rootPEM string, leaf tls.Certific
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	root := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "test root"},
 		NotBefore: now.Add(-72 * time.Hour), NotAfter: now.Add(14 * 24 * time.Hour), IsCA: true, BasicConstraintsValid: true,
 		KeyUsage: x509.KeyUsageCertSign}
@@ -115,16 +118,19 @@ func certificate(t testing.TB, now time.Time) (rootPEM string, leaf tls.Certific
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	leafKey, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	tmpl := &x509.Certificate{SerialNumber: big.NewInt(2), NotBefore: root.NotBefore, NotAfter: root.NotAfter,
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}
 	leafDER, err := x509.CreateCertificate(rand.Reader, tmpl, root, &leafKey.PublicKey, key)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	rootPEM = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 	return rootPEM, tls.Certificate{Certificate: [][]byte{leafDER, der}, PrivateKey: leafKey}
 }
@@ -163,6 +169,7 @@ func (p *Plane) serve(w http.ResponseWriter, r *http.Request) {
 	json.Unmarshal(b, &s.Body)
 	answer := p.Answer
 	p.Unlock()
+
 	r.Body = io.NopCloser(bytes.NewReader(b))
 	rec := &recorder{ResponseWriter: w, status: http.StatusOK}
 	lose := false
@@ -172,6 +179,7 @@ func (p *Plane) serve(w http.ResponseWriter, r *http.Request) {
 		lose = p.LoseAnswers
 		p.Unlock()
 	}
+
 	s.Status = rec.status
 	p.record(s)
 	if lose {
@@ -217,16 +225,19 @@ func (p *Plane) answer(w http.ResponseWriter, r *http.Request, body []byte) (gen
 	id, sec, _ := strings.Cut(strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "), ".")
 	d := secret.Of(sec).Digest()
 	known := id == p.Machine
+
 	var behind bool
 	for _, o := range p.Old {
 		behind = behind || o == d
 	}
+
 	switch {
 	case known && d == p.Current:
 		generation = p.Generation
 	case known && !p.Next.IsZero() && d == p.Next:
 		generation = p.Generation + 1
 	}
+
 	switch {
 	case p.Deleted && (generation > 0 || behind):
 		Refuse(w, http.StatusGone, wire.CodeRevoked, p.Machine)
@@ -248,6 +259,7 @@ func (p *Plane) answer(w http.ResponseWriter, r *http.Request, body []byte) (gen
 			Requests:      p.Requests,
 			OrdersWaiting: p.OrdersWaiting,
 		})
+
 		w.Write(b)
 	case r.URL.Path == wire.PathRotate:
 		var req wire.RotateRequest
@@ -264,6 +276,7 @@ func (p *Plane) answer(w http.ResponseWriter, r *http.Request, body []byte) (gen
 	default:
 		Refuse(w, http.StatusNotFound, wire.CodeNotFound, "")
 	}
+
 	return generation
 }
 

@@ -44,22 +44,27 @@ func Start(t testing.TB, scheme, ip string) *Proxy {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p := &Proxy{ip: ip, password: Password, Address: scheme + "://" + l.Addr().String(), URL: scheme + "://dana:" + Password + "@" + l.Addr().String()}
 	s := &httptest.Server{Listener: l, Config: &http.Server{Handler: http.HandlerFunc(p.tunnel), ErrorLog: log.New(io.Discard, "", 0)}}
 	t.Cleanup(s.Close)
+
 	if scheme == "http" {
 		s.Start()
 		return p
 	}
+
 	public, key, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cert := &x509.Certificate{IPAddresses: []net.IP{net.ParseIP(ip)}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour)}
 	der, err := x509.CreateCertificate(rand.Reader, cert, cert, public, key)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p.RootPEM = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 	// Offer only TLS 1.2, as many proxies do. Clients must accept that version from a proxy, although they refuse it
 	// from the plane.
@@ -89,20 +94,24 @@ func (p *Proxy) tunnel(w http.ResponseWriter, r *http.Request) {
 	p.seen.Write(text)
 	password := p.password
 	p.mu.Unlock()
+
 	if r.Header.Get("Proxy-Authorization") != "Basic "+base64.StdEncoding.EncodeToString([]byte("dana:"+password)) {
 		w.WriteHeader(http.StatusProxyAuthRequired)
 		return
 	}
+
 	far, err := net.DialTimeout("tcp", net.JoinHostPort(p.ip, r.URL.Port()), 10*time.Second)
 	if err != nil {
 		w.WriteHeader(http.StatusBadGateway)
 		return
 	}
 	defer far.Close()
+
 	near, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		return
 	}
+
 	io.WriteString(near, "HTTP/1.1 200 OK\r\n\r\n")
 	var copies sync.WaitGroup
 	copies.Go(func() { io.Copy(far, near); far.Close() })

@@ -104,6 +104,7 @@ func (d *Disk) check(paths []string) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -192,6 +193,7 @@ func read(path string, info fs.FileInfo) (s state) {
 		content, _ := os.ReadFile(path)
 		s.digest = sha256.Sum256(content)
 	}
+
 	return s
 }
 

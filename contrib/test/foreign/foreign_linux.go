@@ -20,15 +20,19 @@ func Listen(t testing.TB, path string) net.Listener {
 	if os.Getuid() != 0 {
 		t.Skip("only root can listen as another account")
 	}
+
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	f := os.NewFile(uintptr(fd), path)
 	defer f.Close()
+
 	if err := unix.Bind(fd, &unix.SockaddrUnix{Name: path}); err != nil {
 		t.Fatal(err)
 	}
+
 	listening := make(chan error, 1)
 	go func() {
 		// The kernel records the account of the thread that calls listen, so this thread changes its account first.
@@ -41,9 +45,11 @@ func Listen(t testing.TB, path string) net.Listener {
 		}
 		listening <- unix.Listen(fd, 8)
 	}()
+
 	if err := <-listening; err != nil {
 		t.Fatal(err)
 	}
+
 	l, err := net.FileListener(f)
 	if err != nil {
 		t.Fatal(err)

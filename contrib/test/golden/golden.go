@@ -35,10 +35,12 @@ func File(t *testing.T, path, got string) {
 			t.Fatal(err)
 		}
 	}
+
 	want, err := os.ReadFile(path)
 	if err != nil {
 		t.Error(err)
 	}
+
 	if difference := diff.Diff(path, want, "got", []byte(got)); difference != nil {
 		dir, _ := os.Getwd()
 		test, _, _ := strings.Cut(t.Name(), "/")
@@ -78,10 +80,12 @@ func fill(v reflect.Value, depth int) {
 	if !v.CanSet() || !v.IsZero() && v.Kind() != reflect.Struct || depth > deepest {
 		return
 	}
+
 	if v.Type() == reflect.TypeFor[time.Time]() {
 		v.Set(reflect.ValueOf(time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)))
 		return
 	}
+
 	switch v.Kind() {
 	case reflect.String:
 		v.SetString("text")

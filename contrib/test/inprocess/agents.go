@@ -47,20 +47,24 @@ func NewAgents(t *testing.T) *Agents {
 		m.ID, m.Name = strings.Replace(clitest.IDWeb, "aaa", fmt.Sprintf("bb%d", i+2), 1), name
 		a.Machines = append(a.Machines, m)
 	}
+
 	for _, m := range a.Machines {
 		if err := a.State().Links().Save(t.Context(), localstate.Link{Machine: m.ID, Name: m.Name, Host: m.Name + ".example"}); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	mux := http.NewServeMux()
 	status := func(state string) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			json.NewEncoder(w).Encode(wire.AgentStatus{Schema: wire.SchemaAgent, State: state, Machine: r.Header.Get("Authorization")[len("Bearer "):]})
 		}
 	}
+
 	mux.HandleFunc("GET "+wire.PathIdentity, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "{}") })
 	mux.HandleFunc("POST "+wire.PathStop, status("stopped"))
 	mux.HandleFunc("POST "+wire.PathUndrain, status("running"))
+
 	mux.HandleFunc("GET "+wire.PathSessions, func(w http.ResponseWriter, r *http.Request) {
 		json.NewEncoder(w).Encode(wire.Sessions{Schema: wire.SchemaSessions, Sessions: []wire.Session{
 			{
@@ -82,6 +86,7 @@ func NewAgents(t *testing.T) *Agents {
 				Exit:      &wire.SessionExit{Code: 137, Signal: "KILL", At: *clitest.At("2026-01-02T03:04:08Z")},
 			}}})
 	})
+
 	mux.HandleFunc("GET "+wire.PathLogs, func(w http.ResponseWriter, r *http.Request) { fmt.Fprintf(w, "last %s\nand\xff", r.FormValue("n")) })
 	files := []wire.FileInfo{
 		{
@@ -116,6 +121,7 @@ func NewAgents(t *testing.T) *Agents {
 			ETag:       "0a1b2e",
 		},
 	}
+
 	mux.HandleFunc("GET "+wire.PathFiles+"{path...}", func(w http.ResponseWriter, r *http.Request) {
 		enc := json.NewEncoder(w)
 		if r.PathValue("path") == "notes.txt" {
@@ -124,17 +130,21 @@ func NewAgents(t *testing.T) *Agents {
 			enc.Encode(i)
 			return
 		}
+
 		if r.URL.Query().Has("stat") {
 			enc.Encode(wire.FileInfo{Schema: wire.SchemaFile, Path: "/home/deploy", Name: "deploy", Type: wire.FileDirectory})
 			return
 		}
+
 		for i := range files {
 			enc.Encode(wire.FileLine{File: &files[i]})
 		}
+
 		if r.PathValue("path") != "cut" {
 			enc.Encode(wire.FileLine{End: true})
 		}
 	})
+
 	mux.HandleFunc("GET "+wire.PathWatch, func(w http.ResponseWriter, r *http.Request) {
 		enc := json.NewEncoder(w)
 		for i, ev := range []wire.WatchEvent{
@@ -155,6 +165,7 @@ func NewAgents(t *testing.T) *Agents {
 			enc.Encode(ev)
 		}
 	})
+
 	a.server = httptest.NewServer(mux)
 	t.Cleanup(a.server.Close)
 	return a

@@ -33,12 +33,14 @@ func goldenWithPlane(t *testing.T, lines map[string]string, run func(*Plane, ...
 					t.Errorf("%s carries a control character at %d: %q", what, i, s)
 				}
 			}
+
 			const build = "\"go\": %q,\n  \"os\": %q,\n  \"arch\": %q" // in fleet version --json
 			out = strings.Replace(out, fmt.Sprintf(build, runtime.Version(), runtime.GOOS, runtime.GOARCH), fmt.Sprintf(build, "GO", "OS", "ARCH"), 1)
 			_, pinned, ok := strings.Cut(errOut, "--ca-pin sha256:")
 			if ok {
 				errOut = strings.Replace(errOut, pinned[:64], "PIN", 1)
 			}
+
 			errOut = strings.ReplaceAll(errOut, fmt.Sprintf("%x", sha256.Sum256(p.Certificate().Raw)), "FINGERPRINT")
 			clitest.Golden(t, name, strings.ReplaceAll(transcript(line, out, errOut, exit), p.URL, "https://plane"))
 		})

@@ -15,11 +15,13 @@ func (p *Plane) persons(mux *http.ServeMux) {
 		clitest.AnswerJSON(w, wire.Persons{Schema: wire.SchemaPersons, Persons: clitest.Persons(),
 			Invitations: []wire.Invitation{{Name: "eve", Role: wire.RoleMember, By: "person:dana", ExpiresAt: *clitest.At("2026-01-03T00:00:00Z")}}})
 	})
+
 	mux.HandleFunc("GET "+wire.PathPersons+"/{name}", func(w http.ResponseWriter, r *http.Request) {
 		v := clitest.Persons()[1]
 		v.Schema, v.Machines = wire.SchemaPerson, new(2)
 		clitest.AnswerJSON(w, v)
 	})
+
 	mux.HandleFunc("POST "+wire.PathPersons+"/{name}/lock", func(w http.ResponseWriter, r *http.Request) {
 		p.did("lock %s", r.PathValue("name"))
 		clitest.AnswerJSON(w, wire.PersonChanged{
@@ -34,6 +36,7 @@ func (p *Plane) persons(mux *http.ServeMux) {
 			Machines:    2,
 		})
 	})
+
 	mux.HandleFunc("POST "+wire.PathWebLinks, func(w http.ResponseWriter, _ *http.Request) {
 		clitest.AnswerJSON(w, wire.WebLink{
 			Schema:    wire.SchemaWebLink,
@@ -41,6 +44,7 @@ func (p *Plane) persons(mux *http.ServeMux) {
 			ExpiresAt: *clitest.At("2026-01-02T03:06:05Z"),
 		})
 	})
+
 	mux.HandleFunc("POST "+wire.PathMachines+"/{id}/transfer", func(w http.ResponseWriter, r *http.Request) {
 		var req wire.TransferRequest
 		json.NewDecoder(r.Body).Decode(&req)

@@ -51,6 +51,7 @@ func NewPlane(t *testing.T) *Plane {
 			LastPresented: clitest.At("2026-01-02T03:05:00Z"),
 		}},
 		tokens: clitest.Tokens()}
+
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+wire.PathMachines, p.list)
 	mux.HandleFunc("GET "+wire.PathMachines+"/{id}", p.one)
@@ -59,6 +60,7 @@ func NewPlane(t *testing.T) *Plane {
 	mux.HandleFunc("POST "+wire.PathMachines+"/{id}/labels", p.edit)
 	mux.HandleFunc("POST "+wire.PathMachines+"/{id}/requests", p.ask)
 	mux.HandleFunc("GET "+wire.PathAudit, p.auditLog)
+
 	mux.HandleFunc("GET "+wire.PathWhoami, func(w http.ResponseWriter, _ *http.Request) {
 		clitest.AnswerJSON(w, wire.Whoami{
 			Schema:    wire.SchemaWhoami,
@@ -70,10 +72,12 @@ func NewPlane(t *testing.T) *Plane {
 			ExpiresAt: clitest.At("2026-01-02T15:04:05Z"),
 		})
 	})
+
 	mux.HandleFunc("POST "+wire.PathLogout, func(w http.ResponseWriter, _ *http.Request) { p.did("logout"); clitest.AnswerJSON(w, struct{}{}) })
 	mux.HandleFunc("GET "+wire.PathTokens, func(w http.ResponseWriter, _ *http.Request) {
 		clitest.AnswerJSON(w, wire.Tokens{Schema: wire.SchemaTokens, Tokens: p.tokens})
 	})
+
 	mux.HandleFunc("POST "+wire.PathTokens, func(w http.ResponseWriter, r *http.Request) {
 		var req wire.TokenRequest
 		json.NewDecoder(r.Body).Decode(&req)
@@ -81,22 +85,26 @@ func NewPlane(t *testing.T) *Plane {
 		clitest.AnswerJSON(w, wire.TokenCreated{Secret: "ft_thesecret", Token: wire.Token{Name: req.Name, Owner: "dana", Scopes: req.Scopes,
 			CreatedAt: *clitest.At("2026-01-01T00:00:00Z"), ExpiresAt: *clitest.At("2026-04-01T00:00:00Z")}})
 	})
+
 	mux.HandleFunc("DELETE "+wire.PathTokens+"/{name}", func(w http.ResponseWriter, r *http.Request) {
 		p.did("token rm %s", r.PathValue("name"))
 		clitest.AnswerJSON(w, struct{}{})
 	})
+
 	mux.HandleFunc("POST "+wire.PathPersons, func(w http.ResponseWriter, r *http.Request) {
 		var req wire.PersonRequest
 		json.NewDecoder(r.Body).Decode(&req)
 		p.did("person %s %s", req.Name, req.Role)
 		clitest.AnswerJSON(w, wire.PersonInvited{Name: req.Name, Role: req.Role, Invitation: "fi_thesecret", ExpiresAt: *clitest.At("2026-01-02T00:00:00Z")})
 	})
+
 	// Answer 404, like an older plane that does not have this endpoint.
 	mux.HandleFunc("POST "+wire.PathResolve, func(w http.ResponseWriter, _ *http.Request) {
 		p.say(w, http.StatusNotFound, wire.ErrorDetail{Code: wire.CodeNotFound})
 	})
 	p.persons(mux)
 	p.rotations(mux)
+
 	p.Server = httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") != "Bearer fs_session" {
 			p.say(w, http.StatusUnauthorized, wire.ErrorDetail{Code: wire.CodeUnauthorized})
@@ -111,12 +119,14 @@ func NewPlane(t *testing.T) *Plane {
 		mux.ServeHTTP(w, r)
 	}))
 	t.Cleanup(p.Close)
+
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: p.Certificate().Raw})
 	_, err := p.Dirs().SaveLogin(t.Context(), p.URL, string(roots), "SHA256:abc", wire.LoginAnswer{
 		Token: "fs_session", Person: "dana", Role: "owner", ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return p
 }
 
@@ -156,15 +166,18 @@ func (p *Plane) list(w http.ResponseWriter, r *http.Request) {
 		if match != "" && !strings.HasPrefix(m.ID, match) && !strings.HasPrefix(m.Name, match) {
 			continue
 		}
+
 		if match == m.Name && match != "" {
 			out = []wire.Machine{m}
 			break
 		}
+
 		if q.Get("presence") != "" && q.Get("presence") != m.Presence || q.Get("selector") == "env=prod" && m.Labels["env"] != "prod" {
 			continue
 		}
 		out = append(out, m)
 	}
+
 	clitest.AnswerJSON(w, wire.Machines{Schema: wire.SchemaMachines, PlaneTime: *clitest.At("2026-01-02T03:04:09Z"), Machines: out})
 }
 
@@ -206,17 +219,21 @@ func (p *Plane) edit(w http.ResponseWriter, r *http.Request) {
 	if i < 0 {
 		return
 	}
+
 	var req struct {
 		wire.RenameRequest
 		wire.LabelRequest
 	}
+
 	json.NewDecoder(r.Body).Decode(&req)
 	if req.Name != "" {
 		p.Machines[i].Name = req.Name
 	}
+
 	for k, v := range req.Set {
 		p.Machines[i].Labels[k] = v
 	}
+
 	for _, k := range req.Remove {
 		delete(p.Machines[i].Labels, k)
 	}
@@ -229,6 +246,7 @@ func (p *Plane) ask(w http.ResponseWriter, r *http.Request) {
 	if i < 0 {
 		return
 	}
+
 	var req wire.AskRequest
 	json.NewDecoder(r.Body).Decode(&req)
 	p.did("%s %s %g", req.Kind, p.Machines[i].ID, req.OlderThanS)
@@ -237,6 +255,7 @@ func (p *Plane) ask(w http.ResponseWriter, r *http.Request) {
 	if m.Requests.Rotate == nil && !young {
 		m.Requests.Rotate = now
 	}
+
 	clitest.AnswerJSON(w, *m)
 }
 

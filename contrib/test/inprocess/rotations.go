@@ -61,12 +61,14 @@ func (p *Plane) rotation(mux *http.ServeMux, kind string) {
 		r.State, r.Step, r.Version, r.EndedAt, r.ProvedAt = state, "", version, clitest.At("2026-01-02T03:05:00Z"), clitest.At("2026-01-02T03:04:59Z")
 		r.Waiting, r.Stragglers = "", []wire.RotationStraggler{}
 	}
+
 	mux.HandleFunc("GET "+wire.PathRotations+"/"+kind, func(w http.ResponseWriter, _ *http.Request) {
 		if p.Rotates != nil {
 			r = p.Rotates("")
 		}
 		clitest.AnswerJSON(w, r)
 	})
+
 	mux.HandleFunc("POST "+wire.PathRotations+"/"+kind, func(w http.ResponseWriter, req *http.Request) {
 		var q wire.RotationRequest
 		json.NewDecoder(req.Body).Decode(&q)
@@ -75,6 +77,7 @@ func (p *Plane) rotation(mux *http.ServeMux, kind string) {
 			clitest.AnswerJSON(w, p.Rotates(q.Action))
 			return
 		}
+
 		r.Leave = append(r.Leave, q.Leave...)
 		switch {
 		case q.Action == wire.RotationAbort:
@@ -86,6 +89,7 @@ func (p *Plane) rotation(mux *http.ServeMux, kind string) {
 		case slices.Contains(r.Leave, clitest.IDWeb) && slices.Contains(r.Leave, wire.PathEnroll):
 			end(wire.RotationDone, 5)
 		}
+
 		clitest.AnswerJSON(w, r)
 	})
 }

@@ -39,6 +39,7 @@ func (h *Host) writeAlso(ctx context.Context, sshd string, s Server, keys []stri
 		wants := filepath.Join(h.root(), "etc/systemd/system/multi-user.target.wants")
 		return os.Symlink("../"+name, filepath.Join(wants, name))
 	}
+
 	service := func(command string) error {
 		text := strings.Replace(sshUnit, "RuntimeDirectory=sshd\n", "RuntimeDirectory=sshd\nRuntimeDirectoryPreserve=yes\n", 1)
 		if err := h.replace("etc/systemd/system/"+unit+".service", fmt.Sprintf(text, command), 0o644); err != nil {
@@ -46,6 +47,7 @@ func (h *Host) writeAlso(ctx context.Context, sshd string, s Server, keys []stri
 		}
 		return enable(unit + ".service")
 	}
+
 	const first = "etc/ssh/ssh_host_ed25519_key"
 	address := net.JoinHostPort(h.Addr(), strconv.Itoa(s.Port))
 	switch s.Kind {
@@ -70,18 +72,22 @@ func (h *Host) writeAlso(ctx context.Context, sshd string, s Server, keys []stri
 		if err != nil {
 			return fmt.Errorf("%w (package tinysshd)", err)
 		}
+
 		const dir = "etc/fleetlab-tinyssh"
 		if err := h.writeTinyKey(first, dir); err != nil {
 			return err
 		}
+
 		if err := h.replace("etc/systemd/system/"+unit+".socket", fmt.Sprintf(tinySocket, address), 0o644); err != nil {
 			return err
 		}
 		if err := h.replace("etc/systemd/system/"+unit+"@.service", fmt.Sprintf(tinyUnit, tinysshd, dir), 0o644); err != nil {
 			return err
 		}
+
 		return enable(unit + ".socket")
 	}
+
 	return fmt.Errorf("unknown kind of server %q", s.Kind)
 }
 
@@ -92,19 +98,23 @@ func (h *Host) writeTinyKey(openssh, dir string) error {
 	if err != nil {
 		return err
 	}
+
 	raw, err := ssh.ParseRawPrivateKey(data)
 	if err != nil {
 		return err
 	}
+
 	key, ok := raw.(*ed25519.PrivateKey)
 	if !ok {
 		return fmt.Errorf("%s is not an ed25519 key", openssh)
 	}
+
 	if err := os.MkdirAll(filepath.Join(h.root(), dir), 0o700); err != nil {
 		return err
 	}
 	if err := h.replace(dir+"/ed25519.pk", string(key.Public().(ed25519.PublicKey)), 0o644); err != nil {
 		return err
 	}
+
 	return h.replace(dir+"/.ed25519.sk", string(*key), 0o600)
 }

@@ -65,20 +65,24 @@ func Available() error {
 	if os.Geteuid() != 0 {
 		why = append(why, "not root")
 	}
+
 	if data, err := os.ReadFile("/proc/filesystems"); err != nil || !hasWord(string(data), "overlay") {
 		why = append(why, "the kernel has no overlay file system (try: modprobe overlay)")
 	}
+
 	for _, tool := range tools {
 		if _, err := findTool(tool.name); err != nil {
 			why = append(why, fmt.Sprintf("no %s (package %s)", tool.name, tool.pkg))
 		}
 	}
+
 	if mounts, err := cgroupMounts(); err != nil || len(mounts) == 0 {
 		why = append(why, "no cgroup hierarchy is mounted")
 	}
 	if len(why) == 0 {
 		return nil
 	}
+
 	return errors.New(strings.Join(why, "; "))
 }
 

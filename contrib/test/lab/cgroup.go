@@ -18,6 +18,7 @@ func cgroupMounts() ([]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot list cgroups: %w", err)
 	}
+
 	var out []string
 	for line := range strings.Lines(string(data)) {
 		f := strings.Fields(line)
@@ -25,6 +26,7 @@ func cgroupMounts() ([]string, error) {
 			out = append(out, f[1])
 		}
 	}
+
 	return out, nil
 }
 
@@ -36,6 +38,7 @@ func makeCgroups(lab, host string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var out []string
 	for _, mount := range mounts {
 		parent := filepath.Join(mount, lab)
@@ -50,6 +53,7 @@ func makeCgroups(lab, host string) ([]string, error) {
 		}
 		out = append(out, dir)
 	}
+
 	return out, nil
 }
 
@@ -66,6 +70,7 @@ func inheritCpuset(dir string) error {
 		if strings.TrimSpace(string(have)) != "" {
 			continue
 		}
+
 		parent, err := os.ReadFile(filepath.Join(filepath.Dir(dir), name))
 		if errors.Is(err, fs.ErrNotExist) || strings.TrimSpace(string(parent)) == "" {
 			continue // in cgroup v2, an empty value means that the parent's value applies
@@ -73,10 +78,12 @@ func inheritCpuset(dir string) error {
 		if err != nil {
 			return err
 		}
+
 		if err := os.WriteFile(filepath.Join(dir, name), parent, 0o644); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -87,16 +94,19 @@ func freeze(cgroups []string, frozen bool) error {
 	if frozen {
 		v1, v2 = "FROZEN", "1"
 	}
+
 	for _, dir := range cgroups {
 		if err := writeExisting(filepath.Join(dir, "cgroup.freeze"), v2); !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
+
 	for _, dir := range cgroups {
 		if err := writeExisting(filepath.Join(dir, "freezer.state"), v1); !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
+
 	return errors.New("cannot freeze processes: no cgroup hierarchy has a freezer")
 }
 

@@ -49,12 +49,14 @@ func (h *Host) makeDisk(ctx context.Context) error {
 	if err := unix.Mount("fleetlab", h.dir, "tmpfs", 0, "mode=0711"); err != nil {
 		return fmt.Errorf("cannot mount tmpfs: %w", err)
 	}
+
 	upper, work := h.Changes(), h.dir+"/work"
 	for _, dir := range []string{upper, work, h.root()} {
 		if err := os.Mkdir(dir, 0o755); err != nil {
 			return fmt.Errorf("cannot make disk: %w", err)
 		}
 	}
+
 	for _, d := range fresh {
 		dir := filepath.Join(upper, d.path)
 		if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -67,13 +69,16 @@ func (h *Host) makeDisk(ctx context.Context) error {
 			return fmt.Errorf("cannot make disk: cannot give the lab host an empty /%s: %w", d.path, err)
 		}
 	}
+
 	if err := hideInstalledOnDisk(upper); err != nil {
 		return fmt.Errorf("cannot make disk: %w", err)
 	}
+
 	lower, err := h.lowerDir()
 	if err != nil {
 		return err
 	}
+
 	if err := unix.Mount("fleetlab", h.root(), "overlay", 0, "lowerdir="+lower+",upperdir="+upper+",workdir="+work); err != nil {
 		return fmt.Errorf("cannot mount overlay: %w", err)
 	}
@@ -83,29 +88,35 @@ func (h *Host) makeDisk(ctx context.Context) error {
 	if err := h.writeServer(ctx); err != nil {
 		return fmt.Errorf("cannot set up ssh server: %w", err)
 	}
+
 	if h.spec.Debian13 {
 		if err := h.activateSSHBySocket(); err != nil {
 			return fmt.Errorf("cannot set up ssh.socket: %w", err)
 		}
 	}
+
 	if h.spec.NoSystemd {
 		if err := h.writeInit(); err != nil {
 			return fmt.Errorf("cannot set up a host without systemd: %w", err)
 		}
 	}
+
 	for _, a := range h.spec.Accounts {
 		if err := h.makeAccount(a); err != nil {
 			return fmt.Errorf("cannot make account %s: %w", a.Name, err)
 		}
 	}
+
 	if h.spec.Prepare != nil {
 		if err := h.spec.Prepare(h.root()); err != nil {
 			return fmt.Errorf("cannot prepare host %s: %w", h.spec.Name, err)
 		}
 	}
+
 	if err := h.makeImages(ctx); err != nil {
 		return fmt.Errorf("cannot make the disks of host %s: %w", h.spec.Name, err)
 	}
+
 	return nil
 }
 
@@ -123,11 +134,13 @@ func (h *Host) writeSystem() error {
 		"etc/.updated": "",
 		"var/.updated": "",
 	}
+
 	for name, text := range files {
 		if err := h.replace(name, text, 0o644); err != nil {
 			return err
 		}
 	}
+
 	units := filepath.Join(h.root(), "etc/systemd/system")
 	links := map[string]string{
 		"default.target":                      "/lib/systemd/system/multi-user.target",
@@ -139,9 +152,11 @@ func (h *Host) writeSystem() error {
 		"sshd.service":                        "/dev/null",
 		"multi-user.target.wants/ssh.service": "../ssh.service",
 	}
+
 	if _, err := os.Stat(filepath.Join(h.root(), CronUnit)); err == nil {
 		links["multi-user.target.wants/cron.service"] = "/" + CronUnit
 	}
+
 	for name, to := range links {
 		path := filepath.Join(units, name)
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
@@ -151,9 +166,11 @@ func (h *Host) writeSystem() error {
 			return err
 		}
 	}
+
 	if err := h.makeCronSpool(); err != nil {
 		return err
 	}
+
 	return os.MkdirAll(filepath.Join(h.root(), "var/lib/systemd/linger"), 0o755)
 }
 
@@ -164,13 +181,16 @@ func (h *Host) makeCronSpool() error {
 	if err != nil || gid < 0 {
 		return err // without this group, crontab is not installed and needs no directory
 	}
+
 	spool := filepath.Join(h.root(), CronSpool)
 	if err := os.MkdirAll(spool, 0o755); err != nil {
 		return err
 	}
+
 	if err := os.Chown(spool, 0, gid); err != nil {
 		return err
 	}
+
 	return os.Chmod(spool, os.ModeSticky|0o730)
 }
 
@@ -211,19 +231,23 @@ func (h *Host) makeAccount(a Account) error {
 			{"etc/group", fmt.Sprintf("%s:x:%d:", a.Name, a.UID), 0o644},
 			{"etc/shadow", fmt.Sprintf("%s:%s:19000:0:99999:7:::", a.Name, a.Password), 0o600},
 		}
+
 		for _, l := range lines {
 			if err := h.setLine(l.file, l.line, l.mode); err != nil {
 				return err
 			}
 		}
 	}
+
 	home := filepath.Join(h.root(), a.Home)
 	if err := os.MkdirAll(home, 0o755); err != nil {
 		return err
 	}
+
 	if err := h.ownHome(a, home); err != nil {
 		return err
 	}
+
 	keys := h.spec.AuthorizedKeys
 	if !h.spec.NoLabKey {
 		key, err := h.lab.publicKey()
@@ -232,14 +256,17 @@ func (h *Host) makeAccount(a Account) error {
 		}
 		keys = append([]string{key}, keys...)
 	}
+
 	ssh := filepath.Join(home, ".ssh")
 	if err := os.Mkdir(ssh, 0o700); err != nil {
 		return err
 	}
+
 	authorized := filepath.Join(ssh, "authorized_keys")
 	if err := os.WriteFile(authorized, []byte(strings.Join(keys, "\n")+"\n"), 0o600); err != nil {
 		return err
 	}
+
 	own := []string{ssh, authorized}
 	for name, text := range a.Files {
 		path := filepath.Join(home, name)
@@ -254,14 +281,17 @@ func (h *Host) makeAccount(a Account) error {
 			return err
 		}
 	}
+
 	for _, path := range own {
 		if err := os.Chown(path, a.UID, a.UID); err != nil {
 			return err
 		}
 	}
+
 	if a.NoLinger {
 		return nil
 	}
+
 	return h.replace("var/lib/systemd/linger/"+a.Name, "", 0o644)
 }
 
@@ -270,14 +300,17 @@ func (h *Host) ownHome(a Account, home string) error {
 	if h.spec.Layout != "" {
 		return errors.Join(os.Chmod(home, 0o700), os.Chown(home, a.UID, a.UID))
 	}
+
 	flags := uintptr(unix.MS_NOSUID | unix.MS_NODEV)
 	if a.NoExec {
 		flags |= unix.MS_NOEXEC
 	}
+
 	data := fmt.Sprintf("size=%d,mode=0700,uid=%d,gid=%d", a.HomeBytes, a.UID, a.UID)
 	if err := unix.Mount("fleet-lasting", home, "tmpfs", flags, data); err != nil { // see volatile.Lasting
 		return fmt.Errorf("cannot mount home: %w", err)
 	}
+
 	return nil
 }
 
@@ -288,6 +321,7 @@ func (h *Host) setLine(file, line string, mode os.FileMode) error {
 	if err != nil {
 		return err
 	}
+
 	name, _, _ := strings.Cut(line, ":")
 	var out strings.Builder
 	for old := range strings.Lines(string(data)) {
@@ -295,6 +329,7 @@ func (h *Host) setLine(file, line string, mode os.FileMode) error {
 			out.WriteString(strings.TrimRight(old, "\n") + "\n")
 		}
 	}
+
 	out.WriteString(line + "\n")
 	return h.replace(file, out.String(), mode)
 }

@@ -28,10 +28,12 @@ func (h *Host) ExecInput(ctx context.Context, account string, stdin io.Reader, a
 	if pid == 0 {
 		return "", fmt.Errorf("cannot run %s on %s: the host is off", argv[0], h.spec.Name)
 	}
+
 	a, err := h.account(account)
 	if err != nil {
 		return "", err
 	}
+
 	var stdout, stderr bytes.Buffer
 	cmd := command(ctx, pid, a, argv)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, &stdout, &stderr
@@ -42,6 +44,7 @@ func (h *Host) ExecInput(ctx context.Context, account string, stdin io.Reader, a
 		return stdout.String(), fmt.Errorf("cannot run %s on %s: %w: %s", argv[0], h.spec.Name, err,
 			strings.TrimSpace(stderr.String()))
 	}
+
 	return stdout.String(), nil
 }
 
@@ -84,6 +87,7 @@ func command(ctx context.Context, pid int, a Account, argv []string) *exec.Cmd {
 		"XDG_RUNTIME_DIR=/run/user/" + uid, "DBUS_SESSION_BUS_ADDRESS=unix:path=/run/user/" + uid + "/bus",
 		"setpriv", "--pdeathsig", "KILL", "--reuid", uid, "--regid", uid, "--init-groups", "--",
 	}
+
 	cmd := exec.CommandContext(ctx, "nsenter", append(args, argv...)...)
 	// When the context ends, nsenter and the command are killed. Other processes that the
 	// command started can still hold the output open. Wait does not wait longer than WaitDelay

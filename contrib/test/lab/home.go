@@ -23,11 +23,13 @@ func (h *Host) FillHome(account string) error {
 	if err != nil {
 		return err
 	}
+
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return fmt.Errorf("cannot fill home: %w", err)
 	}
 	defer f.Close()
+
 	for size := 1 << 20; size > 0; {
 		n, err := f.Write(make([]byte, size))
 		switch {
@@ -37,6 +39,7 @@ func (h *Host) FillHome(account string) error {
 			return fmt.Errorf("cannot fill home: %w", err)
 		}
 	}
+
 	return nil
 }
 
@@ -86,19 +89,23 @@ func (h *Host) Put(account, from, to string, mode os.FileMode) error {
 	if !filepath.IsAbs(to) {
 		to = filepath.Join(a.Home, to)
 	}
+
 	src, err := os.Open(from)
 	if err != nil {
 		return fmt.Errorf("cannot copy file to host: %w", err)
 	}
 	defer src.Close()
+
 	dst, err := os.OpenFile(filepath.Join(h.root(), to), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, mode)
 	if err != nil {
 		return fmt.Errorf("cannot copy file to host: %w", err)
 	}
+
 	_, err = io.Copy(dst, src)
 	if err := errors.Join(err, dst.Chmod(mode), dst.Chown(a.UID, a.UID), dst.Close()); err != nil {
 		return fmt.Errorf("cannot copy file to host: %w", err)
 	}
+
 	return nil
 }
 

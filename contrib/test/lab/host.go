@@ -61,15 +61,18 @@ func (l *Lab) Host(ctx context.Context, spec HostSpec) (*Host, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	began := time.Now()
 	h, err := l.addHost(spec)
 	if err != nil {
 		return nil, err
 	}
+
 	connect := l.connectHost
 	if spec.IPv6Only {
 		connect = l.connectHost6
 	}
+
 	if err := connect(ctx, h.n); err != nil {
 		return nil, fmt.Errorf("cannot connect host %s: %w", spec.Name, err)
 	}
@@ -79,16 +82,19 @@ func (l *Lab) Host(ctx context.Context, spec HostSpec) (*Host, error) {
 	if err := h.makeDisk(ctx); err != nil {
 		return nil, err
 	}
+
 	if h.cgroups, err = makeCgroups(l.linkName(), fmt.Sprintf("h%d", h.n)); err != nil {
 		return nil, err
 	}
 	if err := h.Start(ctx); err != nil {
 		return nil, err
 	}
+
 	took := time.Since(began)
 	h.mu.Lock()
 	h.bootMS = took.Milliseconds()
 	h.mu.Unlock()
+
 	l.log.Logf("lab %d: host %s is up at %s after %v", l.id, spec.Name, h.Addr(), took.Round(time.Millisecond))
 	return h, h.note()
 }
@@ -97,17 +103,20 @@ func (l *Lab) Host(ctx context.Context, spec HostSpec) (*Host, error) {
 func (l *Lab) addHost(spec HostSpec) (*Host, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.closed {
 		return nil, errors.New("cannot make host: the lab is closed")
 	}
 	if len(l.hosts) == maxHosts {
 		return nil, fmt.Errorf("cannot make host: the lab already has %d hosts", maxHosts)
 	}
+
 	for _, other := range l.hosts {
 		if other.spec.Name == spec.Name {
 			return nil, fmt.Errorf("cannot make host: %s already exists", spec.Name)
 		}
 	}
+
 	h := &Host{lab: l, n: len(l.hosts), spec: spec}
 	h.dir = filepath.Join(l.dir, fmt.Sprintf("h%d", h.n))
 	l.hosts = append(l.hosts, h)
@@ -121,6 +130,7 @@ func (h *Host) allow(ctx context.Context) error {
 	if h.spec.Hidden {
 		rules = append(rules, "add element ip lab hidden { "+h.Addr()+" }")
 	}
+
 	for _, name := range h.spec.From {
 		hosts := h.lab.Hosts()
 		i := slices.IndexFunc(hosts, func(o *Host) bool { return o.spec.Name == name && o != h })
@@ -129,9 +139,11 @@ func (h *Host) allow(ctx context.Context) error {
 		}
 		rules = append(rules, "add element ip lab allowed { "+hosts[i].Addr()+" . "+h.Addr()+" }")
 	}
+
 	if len(rules) == 0 {
 		return nil
 	}
+
 	return h.lab.nft(ctx, rules...)
 }
 
@@ -246,12 +258,14 @@ func (h *Host) stop(ctx context.Context, sig syscall.Signal) error {
 	h.mu.Lock()
 	b := h.boot
 	h.mu.Unlock()
+
 	if b == nil || isDone(b.done) {
 		return nil
 	}
 	if err := h.signal(sig); err != nil {
 		return fmt.Errorf("cannot power off host %s: %w", h.spec.Name, err)
 	}
+
 	select {
 	case <-b.done:
 		return nil
@@ -305,10 +319,12 @@ func (h *Host) runOnce(b *boot) (int, error) {
 		return -1, fmt.Errorf("cannot open console: %w", err)
 	}
 	defer console.Close()
+
 	var script strings.Builder
 	for _, dir := range h.cgroups {
 		fmt.Fprintf(&script, "echo $$ >%s/cgroup.procs || exit 1\n", dir)
 	}
+
 	script.WriteString(`exec systemd-nspawn "$@"`)
 	cmd := exec.Command("sh", "-c", script.String(), "nspawn",
 		"--quiet", "--register=no", "--keep-unit", "--settings=no", "--link-journal=no",
@@ -316,41 +332,50 @@ func (h *Host) runOnce(b *boot) (int, error) {
 		"--machine="+fmt.Sprintf("%s-%s", h.lab.linkName(), h.spec.Name), "--hostname="+h.spec.Name,
 		"--network-namespace-path="+h.lab.namespace(fmt.Sprintf("h%d", h.n)),
 		"-D", h.root())
+
 	if os.Getenv(instrument.Variable) != "" {
 		cmd.Args = append(cmd.Args, "--bind="+instrument.Dir+":"+instrument.LabMount)
 	}
 	if h.spec.NetAdmin {
 		cmd.Args = append(cmd.Args, "--capability=CAP_NET_ADMIN")
 	}
+
 	if h.spec.NoSystemd {
 		cmd.Args = append(cmd.Args, "/"+initPath, "init")
 	} else {
 		cmd.Args = append(cmd.Args, "-b")
 	}
+
 	cmd.Dir = "/"
 	cmd.Env = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 	if h.spec.Debian13 { // its systemd does not boot with cgroup v1
 		cmd.Env = append(cmd.Env, "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1")
 	}
+
 	cmd.Stdout, cmd.Stderr = console, console
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
 		return -1, fmt.Errorf("cannot start nspawn: %w", err)
 	}
+
 	gone := make(chan struct{})
 	found := make(chan struct{})
 	go func() {
 		defer close(found)
 		h.findInit(b, cmd.Process.Pid, gone)
 	}()
+
 	err = cmd.Wait()
 	close(gone)
 	<-found
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	if b.init != nil {
 		b.init.Close()
 	}
+
 	b.pid, b.init = 0, nil
 	return cmd.ProcessState.ExitCode(), err
 }

@@ -29,6 +29,7 @@ func hideInstalledOnDisk(upper string) error {
 		if err != nil {
 			return err
 		}
+
 		for _, path := range paths {
 			if err := os.MkdirAll(upper+filepath.Dir(path), 0o755); err != nil {
 				return fmt.Errorf("cannot hide %s: %w", path, err)
@@ -38,6 +39,7 @@ func hideInstalledOnDisk(upper string) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -52,21 +54,26 @@ func HideInstalled() error {
 	if len(installed) == 0 {
 		return nil
 	}
+
 	self, err := os.Executable()
 	if err != nil {
 		return err
 	}
+
 	runtime.LockOSThread() // the namespace belongs to this thread until the exec
 	if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
 		return fmt.Errorf("cannot create a mount namespace: %w", err)
 	}
+
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""); err != nil {
 		return fmt.Errorf("cannot keep mounts in their namespace: %w", err)
 	}
+
 	for _, dir := range installed {
 		if err := unix.Mount("fleetlab", dir, "tmpfs", unix.MS_RDONLY, "mode=0755"); err != nil {
 			return fmt.Errorf("cannot hide %s: %w", dir, err)
 		}
 	}
+
 	return unix.Exec(self, os.Args, os.Environ())
 }

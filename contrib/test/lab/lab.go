@@ -49,10 +49,12 @@ func New(ctx context.Context, log Logger, opts Options) (_ *Lab, err error) {
 	if opts.Label == "" {
 		opts.Label = filepath.Base(os.Args[0])
 	}
+
 	id, token, err := claim(ctx, log, opts.Label)
 	if err != nil {
 		return nil, err
 	}
+
 	l := &Lab{id: id, dir: filepath.Join(baseDir, strconv.Itoa(id)), token: token, log: log, closing: make(chan struct{})}
 	l.watcher, err = startWatcher(l.dir, token)
 	if err != nil {
@@ -63,16 +65,20 @@ func New(ctx context.Context, log Logger, opts Options) (_ *Lab, err error) {
 			err = errors.Join(err, l.Close())
 		}
 	}()
+
 	if l.record, err = readRecord(l.dir); err != nil {
 		return nil, fmt.Errorf("cannot read lab record: %w", err)
 	}
+
 	l.record.KeyPath = l.KeyPath()
 	if err := run(ctx, "", "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "lab", "-f", l.KeyPath()); err != nil {
 		return nil, err
 	}
+
 	if err := l.startNetwork(ctx); err != nil {
 		return nil, err
 	}
+
 	return l, l.save(func(*Record) {})
 }
 
@@ -122,16 +128,20 @@ func (l *Lab) Close() error {
 	again := l.closed
 	l.closed = true
 	l.mu.Unlock()
+
 	if again {
 		return nil
 	}
+
 	close(l.closing)
 	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Second)
 	defer cancel()
+
 	err := l.watcher.close(ctx)
 	for _, h := range l.Hosts() {
 		h.wait(ctx)
 	}
+
 	return err
 }
 

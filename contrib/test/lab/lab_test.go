@@ -39,6 +39,7 @@ func newLab(t *testing.T) *lab.Lab {
 			t.Error(err)
 		}
 	})
+
 	return l
 }
 
@@ -58,6 +59,7 @@ func ssh(t *testing.T, l *lab.Lab, h *lab.Host, command string, options ...strin
 	if err := os.WriteFile(known, []byte(h.KnownHosts()), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	// ssh uses the first value of an option, so the options of the test come first.
 	args := append([]string{"-F", "none"}, options...)
 	args = append(args, "-o", "BatchMode=yes", "-o", "IdentitiesOnly=yes", "-o", "ConnectTimeout=30",
@@ -65,10 +67,12 @@ func ssh(t *testing.T, l *lab.Lab, h *lab.Host, command string, options ...strin
 	cmd := exec.CommandContext(bound(t, time.Minute), "ssh", args...)
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
+
 	out, err := cmd.Output()
 	if err != nil {
 		err = errors.Join(err, errors.New(stderr.String()))
 	}
+
 	return strings.TrimSpace(string(out)), err
 }
 
@@ -110,6 +114,7 @@ func TestHostHasOwnSystemAndIdentity(t *testing.T) {
 	if got := mustSSH(t, l, h, "hostname; id -un; pwd"); got != "one\nuser\n/home/user" {
 		t.Errorf("want the name, the account and the home directory, got %q", got)
 	}
+
 	// With lingering, the account's service manager also runs without a session.
 	if got := mustSSH(t, l, h, "systemd-run --user --wait --pipe -q echo from a unit"); got != "from a unit" {
 		t.Errorf("a unit of the account: want the output \"from a unit\", got %q", got)
@@ -120,11 +125,13 @@ func TestHostHasOwnSystemAndIdentity(t *testing.T) {
 	if got := mustExec(t, h, "root", "systemctl", "--failed", "--no-legend"); got != "" {
 		t.Errorf("failed units: %s", got)
 	}
+
 	if mine, err := os.ReadFile("/etc/machine-id"); err == nil {
 		if mustExec(t, h, "root", "cat", "/etc/machine-id") == strings.TrimSpace(string(mine)) {
 			t.Error("the host has this machine's machine-id")
 		}
 	}
+
 	if got := mustExec(t, h, "root", "ls", "-A", "/home"); got != "user" {
 		t.Errorf("the host sees homes of this machine: %q", got)
 	}
@@ -241,10 +248,12 @@ func TestHostCanRunOtherSSHServers(t *testing.T) {
 	if got, err := ssh(t, l, h, "hostname", "-p", "2222", "-o", "StrictHostKeyChecking=no"); err != nil || got != "forced" {
 		t.Errorf("want the output of ForceCommand, got %q, %v", got, err)
 	}
+
 	if _, err := exec.LookPath("/usr/sbin/dropbear"); err != nil {
 		t.Logf("dropbear is not installed: %v", err)
 		return
 	}
+
 	d := newHost(t, l, lab.HostSpec{Name: "small", Dropbear: true})
 	if got := mustSSH(t, l, d, "hostname"); got != "small" {
 		t.Errorf("a host with dropbear is called %q, want \"small\"", got)

@@ -31,6 +31,7 @@ func traces(t *testing.T, id int, was string) []string {
 	if _, err := os.Lstat(dir); err == nil {
 		out = append(out, "directory "+dir)
 	}
+
 	mounts, err := os.ReadFile("/proc/self/mountinfo")
 	must(t, err)
 	for line := range strings.Lines(string(mounts)) {
@@ -38,19 +39,23 @@ func traces(t *testing.T, id int, was string) []string {
 			out = append(out, "mount "+strings.TrimSpace(line))
 		}
 	}
+
 	_ = filepath.WalkDir("/sys/fs/cgroup", func(path string, d fs.DirEntry, err error) error {
 		if err == nil && d.IsDir() && d.Name() == name {
 			out = append(out, "cgroup "+path)
 		}
 		return nil
 	})
+
 	if _, err := net.InterfaceByName(name); err == nil {
 		out = append(out, "link "+name)
 	}
+
 	left, _ := filepath.Glob("/run/systemd/nspawn/*/" + name + "-*")
 	for _, path := range left {
 		out = append(out, "file "+path)
 	}
+
 	procs, _ := filepath.Glob("/proc/[0-9]*/cmdline")
 	for _, path := range procs {
 		pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(path)))
@@ -59,9 +64,11 @@ func traces(t *testing.T, id int, was string) []string {
 			out = append(out, "process "+itoa(pid)+" "+strings.ReplaceAll(string(cmdline), "\x00", " "))
 		}
 	}
+
 	if now, err := os.ReadFile(dir + "/token"); err == nil && string(now) != was {
 		return nil // another lab uses this number now, so all traces belong to that lab
 	}
+
 	return out
 }
 
@@ -90,6 +97,7 @@ func machineState(t *testing.T) string {
 			}
 		}
 	}
+
 	mounts, err := os.ReadFile("/proc/self/mountinfo")
 	must(t, err)
 	for line := range strings.Lines(string(mounts)) {
@@ -98,6 +106,7 @@ func machineState(t *testing.T) string {
 			out.WriteString(line)
 		}
 	}
+
 	return out.String()
 }
 
@@ -106,12 +115,14 @@ func listeners(t *testing.T) map[string]bool {
 	t.Helper()
 	data, err := os.ReadFile("/proc/net/tcp")
 	must(t, err)
+
 	out := map[string]bool{}
 	for line := range strings.Lines(string(data)) {
 		f := strings.Fields(line)
 		if len(f) < 4 || f[3] != "0A" {
 			continue
 		}
+
 		addr, port, _ := strings.Cut(f[1], ":")
 		raw, err := hex.DecodeString(addr)
 		must(t, err)
@@ -121,6 +132,7 @@ func listeners(t *testing.T) map[string]bool {
 		must(t, err)
 		out[fmt.Sprintf("%s:%d", ip, n)] = true
 	}
+
 	return out
 }
 
@@ -132,19 +144,23 @@ func TestCloseLeavesNothing(t *testing.T) {
 	newHost(t, l, lab.HostSpec{Name: "two", Hidden: true, From: []string{"one"}})
 	mustSSH(t, l, h, "systemd-run --user -q sleep 3600")
 	must(t, h.Suspend()) // a frozen process is the hardest to kill
+
 	was := labToken(t, l.ID())
 	if seen := traces(t, l.ID(), was); len(seen) < 5 {
 		t.Fatalf("the test does not see the lab: %q", seen)
 	}
+
 	began := time.Now()
 	must(t, l.Close())
 	t.Logf("close took %v", time.Since(began).Round(time.Millisecond))
 	if left := traces(t, l.ID(), was); len(left) > 0 {
 		t.Errorf("left behind:\n%s", strings.Join(left, "\n"))
 	}
+
 	if after := machineState(t); after != before {
 		t.Errorf("the lab changed the state of this machine; before:\n%s\nafter:\n%s", before, after)
 	}
+
 	must(t, l.Close())
 	if _, err := l.Host(bound(t, time.Second), lab.HostSpec{Name: "late"}); err == nil {
 		t.Error("a closed lab created a host")
@@ -178,6 +194,7 @@ func killedOwner(t *testing.T, before func(owner int)) (id, init int, was string
 	owner := exec.Command(os.Args[0], "-test.run=^TestOwner$", "-test.timeout=120s")
 	owner.Env = append(os.Environ(), ownerEnv+"="+up)
 	must(t, owner.Start())
+
 	eventually(t, func() error {
 		data, err := os.ReadFile(up)
 		if err == nil {
@@ -185,6 +202,7 @@ func killedOwner(t *testing.T, before func(owner int)) (id, init int, was string
 		}
 		return err
 	})
+
 	was = labToken(t, id)
 	before(owner.Process.Pid)
 	must(t, owner.Process.Kill())
@@ -204,6 +222,7 @@ func TestWatcherCleansUpAfterKilledOwner(t *testing.T) {
 		}
 		return nil
 	})
+
 	t.Logf("gone %v after the kill", time.Since(began).Round(time.Millisecond))
 }
 
@@ -225,14 +244,17 @@ func TestNextLabCleansUpAfterKilledWatcher(t *testing.T) {
 				}
 			}
 		}
+
 		if !killed {
 			t.Fatal("the owner has no watcher")
 		}
 	})
+
 	newLab(t)
 	if !gone(init) {
 		t.Error("the dead owner's host still runs")
 	}
+
 	labs, err := lab.List()
 	must(t, err)
 	for _, r := range labs {
@@ -248,6 +270,7 @@ func TestTwoLabsCanRunAtOnce(t *testing.T) {
 	if a.ID() == b.ID() {
 		t.Fatal("two labs have the same number")
 	}
+
 	ha := newHost(t, a, lab.HostSpec{Name: "same"})
 	hb := newHost(t, b, lab.HostSpec{Name: "same"})
 	was := labToken(t, a.ID())

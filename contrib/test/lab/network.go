@@ -96,6 +96,7 @@ func (l *Lab) startNetwork(ctx context.Context) error {
 	if err := l.newNamespace(ctx, "router"); err != nil {
 		return err
 	}
+
 	root := fmt.Sprintf(`
 ip link add %[1]s type veth peer name outer netns %[2]s
 echo 1 >/proc/sys/net/ipv6/conf/%[1]s/disable_ipv6 || true
@@ -107,9 +108,11 @@ route replace unreachable 10.97.0.0/16
 route add 10.97.%[5]d.128/25 via %[6]s src %[4]s
 BATCH
 `, l.linkName(), l.namespace("router"), planeAddr(l.id), operatorAddr(l.id), l.id, routerAddr(l.id))
+
 	if err := run(ctx, root, "sh", "-e"); err != nil {
 		return err
 	}
+
 	return l.in(ctx, "router", fmt.Sprintf(routerSetup, routerAddr(l.id), operatorAddr(l.id), planeAddr(l.id)))
 }
 
@@ -119,6 +122,7 @@ func (l *Lab) connectHost(ctx context.Context, n int) error {
 	if err := l.newNamespace(ctx, ns); err != nil {
 		return err
 	}
+
 	router := fmt.Sprintf(`
 ip link add %[1]s type veth peer name host0 netns %[2]s
 ip -batch - <<'BATCH'
@@ -127,9 +131,11 @@ link set %[1]s up
 route add %[4]s/32 dev %[1]s
 BATCH
 `, ns, l.namespace(ns), gatewayAddr(l.id), hostAddr(l.id, n))
+
 	if err := l.in(ctx, "router", router); err != nil {
 		return err
 	}
+
 	host := quietNamespace + fmt.Sprintf(`
 ip -batch - <<'BATCH'
 addr add %[1]s/32 dev host0
@@ -138,6 +144,7 @@ route add %[2]s/32 dev host0
 route add default via %[2]s
 BATCH
 `, hostAddr(l.id, n), gatewayAddr(l.id))
+
 	return l.in(ctx, ns, host)
 }
 
@@ -208,6 +215,7 @@ func (l *Lab) FlushConntrack(ctx context.Context) error {
 		runtime.LockOSThread()
 		done <- flushConntrack(l.namespace("router"))
 	}()
+
 	select {
 	case err := <-done:
 		if err != nil {
@@ -225,17 +233,21 @@ func flushConntrack(namespace string) error {
 		return err
 	}
 	defer ns.Close()
+
 	if err := unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err != nil {
 		return err
 	}
+
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_NETFILTER)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(fd)
+
 	if err := unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: 5}); err != nil {
 		return err
 	}
+
 	const subsystemConntrack, messageDelete = 1, 2
 	msg := make([]byte, 20) // struct nlmsghdr and an all-zero struct nfgenmsg, which selects all entries
 	binary.NativeEndian.PutUint32(msg[0:], uint32(len(msg)))
@@ -245,6 +257,7 @@ func flushConntrack(namespace string) error {
 	if err := unix.Sendto(fd, msg, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
 		return err
 	}
+
 	answer := make([]byte, 4096)
 	n, _, err := unix.Recvfrom(fd, answer, 0)
 	if err != nil {
@@ -253,9 +266,11 @@ func flushConntrack(namespace string) error {
 	if n < 20 || binary.NativeEndian.Uint16(answer[4:]) != unix.NLMSG_ERROR {
 		return errors.New("unexpected netlink answer")
 	}
+
 	if code := int32(binary.NativeEndian.Uint32(answer[16:])); code != 0 {
 		return unix.Errno(-code)
 	}
+
 	return nil
 }
 
@@ -265,12 +280,15 @@ func run(ctx context.Context, stdin, name string, args ...string) error {
 	if err != nil {
 		return err
 	}
+
 	cmd := exec.CommandContext(ctx, path, args...)
 	cmd.Env = append(os.Environ(), "PATH="+os.Getenv("PATH")+":/usr/sbin:/sbin")
 	cmd.Stdin = strings.NewReader(stdin)
+
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("cannot run %s: %w: %s", name, err, strings.TrimSpace(string(out)))
 	}
+
 	return nil
 }

@@ -23,6 +23,7 @@ func plane(t *testing.T, l *lab.Lab) (port string, callers <-chan net.Conn) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	out := make(chan net.Conn, 8)
 	done := make(chan struct{})
 	go func() {
@@ -39,6 +40,7 @@ func plane(t *testing.T, l *lab.Lab) (port string, callers <-chan net.Conn) {
 		listener.Close()
 		<-done
 	})
+
 	_, port, _ = net.SplitHostPort(listener.Addr().String())
 	return port, out
 }
@@ -94,15 +96,19 @@ func TestHiddenHostIsReachedThroughItsBastion(t *testing.T) {
 	if err := dialFrom("", inner.Addr()+":22", silent); !isTimeout(err) {
 		t.Errorf("a connection from the operator to a hidden host: got %v, want a timeout", err)
 	}
+
 	got := mustExec(t, bastion, "user", "bash", "-c", "exec 3<>/dev/tcp/"+inner.Addr()+"/22; head -c4 <&3")
 	if got != "SSH-" {
 		t.Errorf("the bastion received %q from the hidden host", got)
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), 700*time.Millisecond)
 	defer cancel()
+
 	if _, err := inner.Exec(ctx, "user", "bash", "-c", "exec 3<>/dev/tcp/"+bastion.Addr()+"/22"); err == nil {
 		t.Error("the hidden host reached the bastion")
 	}
+
 	known := filepath.Join(t.TempDir(), "known_hosts")
 	must(t, os.WriteFile(known, []byte(bastion.KnownHosts()+inner.KnownHosts()), 0o600))
 	proxy := "ProxyCommand=ssh -F none -o BatchMode=yes -o UserKnownHostsFile=" + known + " -i " + l.KeyPath() +
@@ -142,20 +148,25 @@ func TestFlushConntrackBreaksOnlyOpenConnections(t *testing.T) {
 	script := `exec 3<>/dev/tcp/$1/$2; read -r _ <&3; echo after >&3; sleep 20`
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan struct{})
+
 	go func() {
 		defer close(ended)
 		_, _ = h.Exec(ctx, "user", "bash", "-c", script, "sh", l.PlaneAddr(), port)
 	}()
 	defer func() { cancel(); <-ended }()
+
 	c := <-callers
 	defer c.Close()
+
 	must(t, l.FlushConntrack(bound(t, 30*time.Second)))
 	if _, err := io.WriteString(c, "go\n"); err != nil {
 		t.Fatal(err)
 	}
+
 	if got, err := readAll(t, c, time.Second); got != "" || !isTimeout(err) {
 		t.Errorf("a connection without a NAT entry: got %q and %v, want a timeout", got, err)
 	}
+
 	mustExec(t, h, "user", "bash", "-c", "exec 3<>/dev/tcp/"+l.PlaneAddr()+"/"+port)
 	(<-callers).Close()
 }

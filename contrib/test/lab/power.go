@@ -108,6 +108,7 @@ func (h *Host) makeImages(ctx context.Context) error {
 	default:
 		return fmt.Errorf("unknown layout %q", h.spec.Layout)
 	}
+
 	for i, dirs := range groups {
 		mount := fmt.Sprintf("%s/disk%d", h.dir, i)
 		m := image{file: mount + ".ext4", mount: mount, root: h.root(), dirs: dirs}
@@ -116,6 +117,7 @@ func (h *Host) makeImages(ctx context.Context) error {
 		}
 		h.images = append(h.images, m)
 	}
+
 	return nil
 }
 
@@ -123,9 +125,11 @@ func (h *Host) makeImages(ctx context.Context) error {
 func (m image) create(ctx context.Context) error {
 	content := m.mount + ".content"
 	defer os.RemoveAll(content)
+
 	if err := os.Mkdir(content, 0o755); err != nil {
 		return err
 	}
+
 	for _, dir := range m.dirs {
 		from := filepath.Join(m.root, dir)
 		to := filepath.Join(content, dir)
@@ -136,13 +140,16 @@ func (m image) create(ctx context.Context) error {
 			return err
 		}
 	}
+
 	size := fmt.Sprintf("%dk", imageBytes>>10)
 	if err := run(ctx, "", "mkfs.ext4", "-q", "-J", "size=8", "-N", "8192", "-E", "lazy_journal_init=1", "-d", content, m.file, size); err != nil {
 		return err
 	}
+
 	if err := os.Mkdir(m.mount, 0o755); err != nil {
 		return err
 	}
+
 	return m.attach(ctx)
 }
 
@@ -199,14 +206,17 @@ func (m image) requireOwn(f *os.File) error {
 	if unix.Major(st.Dev) != loopMajor {
 		return fmt.Errorf("%s is not on a loop device", f.Name())
 	}
+
 	line, err := os.ReadFile(fmt.Sprintf("/sys/dev/block/%d:%d/loop/backing_file", loopMajor, unix.Minor(st.Dev)))
 	if err != nil {
 		return err
 	}
+
 	backing := strings.TrimSuffix(string(line), "\n")
 	if backing != m.file {
 		return fmt.Errorf("the loop device of %s is backed by %s, not by %s", f.Name(), backing, m.file)
 	}
+
 	return nil
 }
 
@@ -216,22 +226,26 @@ func (m image) reattach(ctx context.Context) error {
 	if err := run(ctx, "", "cp", "--sparse=always", m.file, m.file+".cut"); err != nil {
 		return err
 	}
+
 	for _, dir := range m.dirs {
 		if err := unix.Unmount(filepath.Join(m.root, dir), unix.MNT_DETACH); err != nil {
 			return fmt.Errorf("cannot unmount /%s: %w", dir, err)
 		}
 	}
+
 	if err := unix.Unmount(m.mount, unix.MNT_DETACH); err != nil {
 		return err
 	}
 	if err := os.Rename(m.file+".cut", m.file); err != nil {
 		return err
 	}
+
 	err := run(ctx, "", "e2fsck", "-p", m.file)
 	var exit *exec.ExitError
 	repaired := errors.As(err, &exit) && exit.ExitCode() == 1
 	if err != nil && !repaired {
 		return err
 	}
+
 	return m.attach(ctx)
 }

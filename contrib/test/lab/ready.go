@@ -24,6 +24,7 @@ import (
 func (h *Host) findInit(b *boot, nspawn int, gone <-chan struct{}) {
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
+
 	for {
 		if pid, init := initChild(nspawn); init != nil {
 			h.mu.Lock()
@@ -35,6 +36,7 @@ func (h *Host) findInit(b *boot, nspawn int, gone <-chan struct{}) {
 			}
 			return
 		}
+
 		select {
 		case <-gone:
 			return
@@ -50,21 +52,25 @@ func initChild(parent int) (int, *os.File) {
 	if err != nil {
 		return 0, nil
 	}
+
 	for _, field := range strings.Fields(string(data)) {
 		pid, err := strconv.Atoi(field)
 		if err != nil {
 			continue
 		}
+
 		fd, err := unix.PidfdOpen(pid, 0)
 		if err != nil {
 			continue
 		}
+
 		init := os.NewFile(uintptr(fd), "pidfd")
 		if isInit(pid) {
 			return pid, init
 		}
 		init.Close()
 	}
+
 	return 0, nil
 }
 
@@ -88,11 +94,14 @@ func (h *Host) ready(ctx context.Context, boots int) error {
 	h.mu.Lock()
 	b := h.boot
 	h.mu.Unlock()
+
 	if b == nil {
 		return fmt.Errorf("cannot reach host %s: it is off", h.spec.Name)
 	}
+
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
+
 	for {
 		err := h.answers(ctx, boots)
 		if err == nil {
@@ -113,9 +122,11 @@ func (h *Host) answers(ctx context.Context, boots int) error {
 	h.mu.Lock()
 	pid, n := h.boot.pid, h.boot.n
 	h.mu.Unlock()
+
 	if pid == 0 || n <= boots {
 		return errors.New("it has not started")
 	}
+
 	// While /run/nologin exists, accounts cannot log in; see pam_nologin(8). But the file is also missing before
 	// systemd has mounted /run. So first check that the socket of the message bus exists in /run.
 	if _, err := os.Lstat(fmt.Sprintf("/proc/%d/root/run/dbus/system_bus_socket", pid)); err != nil && !h.spec.NoSystemd {
@@ -124,19 +135,23 @@ func (h *Host) answers(ctx context.Context, boots int) error {
 	if _, err := os.Lstat(fmt.Sprintf("/proc/%d/root/run/nologin", pid)); !errors.Is(err, fs.ErrNotExist) {
 		return errors.New("logins are disabled, because /run/nologin exists")
 	}
+
 	ports, err := listeningPorts(pid, h.Addr())
 	if err != nil {
 		return err
 	}
+
 	for _, s := range h.spec.Also {
 		if !slices.Contains(ports, s.Port) {
 			return fmt.Errorf("nothing listens on port %d of %s", s.Port, h.Addr())
 		}
 		ports = slices.DeleteFunc(ports, func(p int) bool { return p == s.Port })
 	}
+
 	if len(ports) == 0 {
 		return fmt.Errorf("nothing listens on %s", h.Addr())
 	}
+
 	port := ports[0]
 	for _, a := range h.spec.Accounts {
 		if h.spec.NoSystemd {
@@ -150,25 +165,31 @@ func (h *Host) answers(ctx context.Context, boots int) error {
 			return fmt.Errorf("account %s has no service manager yet", a.Name)
 		}
 	}
+
 	if h.spec.Hidden {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
+
 	var dialer net.Dialer
 	conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(h.Addr(), strconv.Itoa(port)))
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
+
 	deadline, _ := ctx.Deadline()
 	if err := conn.SetDeadline(deadline); err != nil {
 		return err
 	}
+
 	line, err := bufio.NewReader(conn).ReadString('\n')
 	if err != nil || !strings.HasPrefix(line, "SSH-") {
 		return fmt.Errorf("the server sent no SSH greeting: %q %v", line, err)
 	}
+
 	return nil
 }
 
@@ -178,16 +199,19 @@ func listeningPorts(pid int, addr string) ([]int, error) {
 	if ip == nil {
 		table, ip = "tcp6", net.ParseIP(addr).To16()
 	}
+
 	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/%s", pid, table))
 	if err != nil {
 		return nil, err
 	}
+
 	// See proc_net_tcp(5): the address is in 32-bit words in host byte order, followed by
 	// the port. State 0A means LISTEN.
 	var local string
 	for word := range slices.Chunk([]byte(ip), 4) {
 		local += fmt.Sprintf("%08X", binary.NativeEndian.Uint32(word))
 	}
+
 	local += ":"
 	var ports []int
 	for line := range strings.Lines(string(data)) {
@@ -200,9 +224,11 @@ func listeningPorts(pid int, addr string) ([]int, error) {
 			ports = append(ports, int(port))
 		}
 	}
+
 	if len(ports) == 0 {
 		return nil, fmt.Errorf("nothing listens on %s", addr)
 	}
+
 	return ports, nil
 }
 
@@ -228,6 +254,7 @@ func (h *Host) note() error {
 		info.Up = h.boot.pid != 0
 	}
 	h.mu.Unlock()
+
 	return h.lab.save(func(r *Record) {
 		for i := range r.Hosts {
 			if r.Hosts[i].Name == info.Name {

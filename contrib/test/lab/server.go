@@ -33,10 +33,12 @@ func (h *Host) writeServer(ctx context.Context) error {
 	if h.spec.Dropbear {
 		return h.writeDropbear(ctx)
 	}
+
 	sshd, err := findTool("sshd")
 	if err != nil {
 		return err
 	}
+
 	var keys []string
 	for _, kind := range []string{"ed25519", "ecdsa"} {
 		name := "etc/ssh/ssh_host_" + kind + "_key"
@@ -51,18 +53,22 @@ func (h *Host) writeServer(ctx context.Context) error {
 		h.addHostKey(string(data))
 		keys = append(keys, "HostKey /"+name)
 	}
+
 	config := h.sshdConfig(0, h.spec.NoSFTP, h.spec.SSHDConfig, keys)
 	if err := h.replace("etc/ssh/sshd_config", config, 0o644); err != nil {
 		return err
 	}
+
 	if err := h.replace("etc/systemd/system/ssh.service", fmt.Sprintf(sshUnit, sshd+" -D -e"), 0o644); err != nil {
 		return err
 	}
+
 	for _, s := range h.spec.Also {
 		if err := h.writeAlso(ctx, sshd, s, keys); err != nil {
 			return fmt.Errorf("port %d: %w", s.Port, err)
 		}
 	}
+
 	return nil
 }
 
@@ -76,12 +82,14 @@ func (h *Host) sshdConfig(port int, noSFTP bool, more string, keys []string) str
 		"X11Forwarding no",
 		"UseDNS no",
 	}
+
 	if port != 0 {
 		lines = append(lines, fmt.Sprintf("Port %d", port), fmt.Sprintf("PidFile /run/sshd-%d.pid", port))
 	}
 	if !noSFTP {
 		lines = append(lines, "Subsystem sftp internal-sftp")
 	}
+
 	return mergeConfig(append(lines, keys...), more)
 }
 
@@ -97,12 +105,14 @@ func mergeConfig(base []string, extra string) string {
 		}
 		set[keyword] = true
 	}
+
 	var out strings.Builder
 	for _, line := range base {
 		if !set[keywordOf(line)] {
 			out.WriteString(line + "\n")
 		}
 	}
+
 	out.WriteString(extra)
 	return strings.TrimRight(out.String(), "\n") + "\n"
 }
@@ -120,20 +130,24 @@ func (h *Host) writeDropbear(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("%w (package dropbear-bin)", err)
 	}
+
 	keygen, err := findTool("dropbearkey")
 	if err != nil {
 		return fmt.Errorf("%w (package dropbear-bin)", err)
 	}
+
 	const name = "etc/fleetlab-dropbear.key"
 	out, err := exec.CommandContext(ctx, keygen, "-t", "ed25519", "-f", filepath.Join(h.root(), name)).CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("cannot make host key: %w: %s", err, out)
 	}
+
 	for line := range strings.Lines(string(out)) {
 		if strings.HasPrefix(line, "ssh-ed25519 ") {
 			h.addHostKey(line)
 		}
 	}
+
 	command := fmt.Sprintf("%s -F -E -p %s:22 -r /%s", dropbear, h.Addr(), name)
 	return h.replace("etc/systemd/system/ssh.service", fmt.Sprintf(sshUnit, command), 0o644)
 }

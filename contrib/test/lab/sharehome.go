@@ -17,14 +17,17 @@ func (h *Host) ShareHome(account string, with *Host) error {
 	if err != nil {
 		return err
 	}
+
 	done := make(chan error)
 	go func() {
 		runtime.LockOSThread() // never unlocked, so Go discards the thread and its namespace
 		done <- copyMount(a.Home, h.PID(), with.PID())
 	}()
+
 	if err := <-done; err != nil {
 		return fmt.Errorf("cannot share home: %w", err)
 	}
+
 	return nil
 }
 
@@ -39,20 +42,25 @@ func copyMount(dir string, from, to int) (err error) {
 		defer unix.Close(fd)
 		spaces = append(spaces, fd)
 	}
+
 	if err := unix.Unshare(unix.CLONE_FS); err != nil {
 		return err
 	}
 	defer unix.Setns(spaces[2], unix.CLONE_NEWNS) // return to the original namespace, because Go cannot discard this thread if it is the main thread
+
 	if err := unix.Setns(spaces[0], unix.CLONE_NEWNS); err != nil {
 		return err
 	}
+
 	tree, err := unix.OpenTree(unix.AT_FDCWD, dir, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(tree)
+
 	if err := unix.Setns(spaces[1], unix.CLONE_NEWNS); err != nil {
 		return err
 	}
+
 	return unix.MoveMount(tree, "", unix.AT_FDCWD, dir, unix.MOVE_MOUNT_F_EMPTY_PATH)
 }

@@ -33,6 +33,7 @@ echo 0 >/proc/sys/net/ipv6/conf/%[1]s/disable_ipv6
 ip addr replace %[2]s/64 dev %[1]s nodad
 ip route replace fd97:0:%[3]x:1::/64 via %[4]s
 `, l.linkName(), planeAddr6(l.id), l.id, routerAddr6(l.id))
+
 	router := fmt.Sprintf(`
 echo 0 >/proc/sys/net/ipv6/conf/outer/disable_ipv6
 echo 1 >/proc/sys/net/ipv6/conf/all/forwarding
@@ -50,9 +51,11 @@ table ip6 lab {
 }
 RULES
 `, routerAddr6(l.id), planeAddr6(l.id))
+
 	if err := l.in(ctx, "router", router); err != nil {
 		return err
 	}
+
 	return run(ctx, root, "sh", "-e")
 }
 
@@ -62,10 +65,12 @@ func (l *Lab) connectHost6(ctx context.Context, n int) error {
 	if err := l.StartIPv6(ctx); err != nil {
 		return err
 	}
+
 	ns := fmt.Sprintf("h%d", n)
 	if err := l.newNamespace(ctx, ns); err != nil {
 		return err
 	}
+
 	router := fmt.Sprintf(`
 ip link add %[1]s type veth peer name host0 netns %[2]s
 echo 0 >/proc/sys/net/ipv6/conf/%[1]s/disable_ipv6
@@ -73,9 +78,11 @@ ip link set %[1]s up
 ip addr add %[3]s/128 dev %[1]s nodad
 ip route add %[4]s/128 dev %[1]s
 `, ns, l.namespace(ns), gatewayAddr6(l.id), hostAddr6(l.id, n))
+
 	if err := l.in(ctx, "router", router); err != nil {
 		return err
 	}
+
 	host := quietNamespace + fmt.Sprintf(`
 echo 0 >/proc/sys/net/ipv6/conf/lo/disable_ipv6
 echo 0 >/proc/sys/net/ipv6/conf/host0/disable_ipv6
@@ -84,5 +91,6 @@ ip addr add %[1]s/128 dev host0 nodad
 ip route add %[2]s/128 dev host0
 ip route add default via %[2]s
 `, hostAddr6(l.id, n), gatewayAddr6(l.id))
+
 	return l.in(ctx, ns, host)
 }

@@ -67,6 +67,7 @@ func List() ([]Record, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot list labs: %w", err)
 	}
+
 	var out []Record
 	for _, e := range entries {
 		if _, err := strconv.Atoi(e.Name()); err != nil {
@@ -76,6 +77,7 @@ func List() ([]Record, error) {
 			out = append(out, r)
 		}
 	}
+
 	return out, nil
 }
 
@@ -118,25 +120,30 @@ func lockBase(ctx context.Context) (*os.File, error) {
 		if err := os.Mkdir(baseDir, 0o711); err != nil && !errors.Is(err, os.ErrExist) {
 			return err
 		}
+
 		f, err := os.Open(baseDir)
 		if err != nil {
 			return err
 		}
+
 		if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 			f.Close()
 			return fmt.Errorf("another lab is starting: %w", err)
 		}
+
 		held, err := f.Stat()
 		if now, statErr := os.Stat(baseDir); err != nil || statErr != nil || !os.SameFile(held, now) {
 			f.Close()
 			return fmt.Errorf("%s was removed while it was being locked", baseDir)
 		}
+
 		base = f
 		return nil
 	})
 	if err != nil {
 		return nil, fmt.Errorf("cannot lock %s: %w", baseDir, err)
 	}
+
 	return base, nil
 }
 
@@ -145,6 +152,7 @@ func claimLocked(ctx context.Context, log Logger, label string) (int, string, er
 	if err != nil {
 		return 0, "", err
 	}
+
 	taken := map[int]bool{}
 	for _, e := range entries {
 		dir := filepath.Join(baseDir, e.Name())
@@ -153,24 +161,29 @@ func claimLocked(ctx context.Context, log Logger, label string) (int, string, er
 			os.RemoveAll(dir) // an interrupted call of claim left this directory; no other call runs, because this process holds the lock
 			continue
 		}
+
 		if r, err := readRecord(dir); err == nil && r.Alive() {
 			taken[id] = true
 			continue
 		}
+
 		token, err := os.ReadFile(filepath.Join(dir, "token"))
 		if err != nil {
 			continue // another process has just removed this lab
 		}
+
 		log.Logf("lab %d: its owner is dead, cleaning up", id)
 		if err := teardown(ctx, dir, string(token)); err != nil {
 			log.Logf("lab %d: %v", id, err)
 			taken[id] = true
 		}
 	}
+
 	inUse, err := localSubnets()
 	if err != nil {
 		return 0, "", err
 	}
+
 	for id := range 256 {
 		if taken[id] || inUse[id] {
 			continue
@@ -181,6 +194,7 @@ func claimLocked(ctx context.Context, log Logger, label string) (int, string, er
 		}
 		return id, token, err
 	}
+
 	return 0, "", errors.New("cannot start a lab: all 256 subnets are in use")
 }
 
@@ -189,25 +203,30 @@ func makeLabDir(id int, label string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	dir := filepath.Join(baseDir, strconv.Itoa(id))
 	tmp := dir + ".new"
 	if err := os.Mkdir(tmp, 0o711); err != nil {
 		return "", err
 	}
+
 	if err := os.Mkdir(tmp+"/ns", 0o711); err != nil {
 		return "", err
 	}
 	if err := os.WriteFile(tmp+"/teardown.sh", []byte(teardownScript), 0o600); err != nil {
 		return "", err
 	}
+
 	token := rand.Text()
 	if err := os.WriteFile(tmp+"/token", []byte(token), 0o600); err != nil {
 		return "", err
 	}
+
 	r := Record{ID: id, Label: label, Owner: os.Getpid(), OwnerStart: start, Plane: planeAddr(id)}
 	if err := writeRecord(tmp, r); err != nil {
 		return "", err
 	}
+
 	return token, os.Rename(tmp, dir)
 }
 
@@ -218,6 +237,7 @@ func localSubnets() (map[int]bool, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot list addresses: %w", err)
 	}
+
 	used := map[int]bool{}
 	for _, a := range addrs {
 		ipnet, ok := a.(*net.IPNet)
@@ -230,6 +250,7 @@ func localSubnets() (map[int]bool, error) {
 			}
 		}
 	}
+
 	return used, nil
 }
 
@@ -255,6 +276,7 @@ func startTime(pid int) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	fields := strings.Fields(string(data[bytes.LastIndexByte(data, ')')+1:]))
 	if len(fields) < 20 {
 		return 0, fmt.Errorf("cannot read /proc/%d/stat", pid)
@@ -262,6 +284,7 @@ func startTime(pid int) (uint64, error) {
 	if fields[0] == "Z" || fields[0] == "X" {
 		return 0, os.ErrProcessDone
 	}
+
 	return strconv.ParseUint(fields[19], 10, 64)
 }
 
@@ -279,9 +302,11 @@ func Down(ctx context.Context, r Record) error {
 	if !r.Alive() {
 		return teardown(ctx, dir, string(token))
 	}
+
 	if err := unix.Kill(r.Owner, unix.SIGTERM); err != nil && !errors.Is(err, unix.ESRCH) {
 		return fmt.Errorf("cannot take lab %d down: %w", r.ID, err)
 	}
+
 	err = Poll(ctx, func() error {
 		now, err := os.ReadFile(filepath.Join(dir, "token"))
 		if err != nil || string(now) != string(token) {
@@ -292,6 +317,7 @@ func Down(ctx context.Context, r Record) error {
 	if err != nil {
 		return err
 	}
+
 	// The token is not the last file that the owner's teardown removes. This one waits for its lock.
 	return teardown(ctx, dir, string(token))
 }

@@ -107,20 +107,24 @@ func (s HostSpec) complete() (HostSpec, error) {
 	if s.IPv6Only && (s.Hidden || len(s.From) > 0) {
 		return s, fmt.Errorf("cannot make host %s: IPv6Only cannot be combined with Hidden or From", s.Name)
 	}
+
 	s.Accounts = slices.Clone(s.Accounts)
 	if len(s.Accounts) == 0 {
 		s.Accounts = []Account{{Name: "user"}}
 	}
+
 	for i := range s.Accounts {
 		a := &s.Accounts[i]
 		if !accountName.MatchString(a.Name) {
 			return s, fmt.Errorf("cannot make host %s: invalid account name %q", s.Name, a.Name)
 		}
+
 		if a.Name == "root" {
 			a.Home = "/root"
 		} else if a.UID == 0 {
 			a.UID = 2001 + i
 		}
+
 		if a.Home == "" {
 			a.Home = "/home/" + a.Name
 		}
@@ -130,9 +134,11 @@ func (s HostSpec) complete() (HostSpec, error) {
 		if a.HomeBytes == 0 {
 			a.HomeBytes = 1 << 30
 		}
+
 		if a.Password == "" {
 			a.Password = "*"
 		}
 	}
+
 	return s, nil
 }

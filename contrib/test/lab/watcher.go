@@ -36,24 +36,29 @@ func startWatcher(dir, token string) (*watcher, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot start watcher: %w", err)
 	}
+
 	os.Remove(out.Name())
 	cmd := exec.Command("sh", "-c", watchScript, "fleet-lab-watcher", dir, token)
 	cmd.Dir = "/"
 	cmd.Stdout, cmd.Stderr = out, out
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+
 	pipe, err := cmd.StdinPipe()
 	if err != nil {
 		return nil, fmt.Errorf("cannot start watcher: %w", err)
 	}
+
 	if err := cmd.Start(); err != nil {
 		out.Close()
 		return nil, fmt.Errorf("cannot start watcher: %w", err)
 	}
+
 	w := &watcher{dir: dir, token: token, pipe: pipe, out: out, done: make(chan struct{})}
 	go func() {
 		defer close(w.done)
 		w.err = cmd.Wait()
 	}()
+
 	return w, nil
 }
 
@@ -67,18 +72,22 @@ func (w *watcher) close(ctx context.Context) error {
 		return fmt.Errorf("cannot take lab down: %w", context.Cause(ctx))
 	}
 	defer w.out.Close()
+
 	if _, err := os.Stat(filepath.Join(w.dir, "token")); err == nil {
 		return teardown(ctx, w.dir, w.token)
 	}
 	if _, err := w.out.Seek(0, io.SeekStart); err != nil {
 		return err
 	}
+
 	said, err := io.ReadAll(w.out)
 	if err != nil {
 		return err
 	}
+
 	if said = bytes.TrimSpace(said); len(said) > 0 {
 		return errors.New(string(said))
 	}
+
 	return w.err
 }

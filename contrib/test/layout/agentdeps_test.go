@@ -15,6 +15,7 @@ func TestSessionHostLinksNoHeavyPackages(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for p := range strings.Lines(string(out)) {
 		p = strings.TrimSpace(p)
 		switch {
@@ -32,6 +33,7 @@ func TestAgentLinksNoPluginRuntime(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for p := range strings.Lines(string(out)) {
 		p = strings.TrimSpace(p)
 		// These have only numbers and texts, which agentd shares with the probe.

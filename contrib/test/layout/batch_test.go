@@ -17,6 +17,7 @@ func TestOnlyResultsOpensUnverifiedOrders(t *testing.T) { // R48
 		if !below(p.ImportPath, module+"core") {
 			continue
 		}
+
 		for _, name := range p.GoFiles {
 			text, err := os.ReadFile(filepath.Join(p.Dir, name))
 			if err != nil {
@@ -27,6 +28,7 @@ func TestOnlyResultsOpensUnverifiedOrders(t *testing.T) { // R48
 			}
 		}
 	}
+
 	if !slices.Equal(users, []string{"core/workstation/batch/results.go"}) {
 		t.Errorf("%q open unverified orders; read them through batch.Results", users)
 	}

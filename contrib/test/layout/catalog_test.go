@@ -15,9 +15,11 @@ func TestCatalogNamesOnlyRealCommands(t *testing.T) {
 	for _, code := range helpcodes.Codes() {
 		text.WriteString(code.Remedy)
 	}
+
 	for _, schema := range helpcodes.Schemas() {
 		text.WriteString(schema.Summary)
 	}
+
 	for _, quoted := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(text.String(), -1) {
 		name, _, _ := strings.Cut(quoted[1], " -")
 		words := strings.Fields(name)

@@ -66,6 +66,7 @@ func manualPages(t *testing.T) []string {
 	if err != nil || len(pages) < 10 {
 		t.Fatalf("finding manual pages: got pages %v, error %v; want at least 10", pages, err)
 	}
+
 	return pages
 }
 
@@ -97,16 +98,19 @@ func TestDocsHaveNoBrokenLinks(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, m := range link.FindAllStringSubmatch(string(b), -1) {
 			if strings.Contains(m[1], "://") {
 				continue
 			}
+
 			n++
 			file, name, _ := strings.Cut(m[1], "#")
 			target := page
 			if file != "" {
 				target = filepath.Join(filepath.Dir(page), file)
 			}
+
 			to, err := os.ReadFile(target)
 			if st, dir := os.Stat(target); dir == nil && st.IsDir() {
 				err = nil
@@ -118,6 +122,7 @@ func TestDocsHaveNoBrokenLinks(t *testing.T) {
 			}
 		}
 	}
+
 	if n < 50 {
 		t.Errorf("only %d links were found", n)
 	}
@@ -131,6 +136,7 @@ func TestCitedRulesExist(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	known := anchors(string(b))
 	n := 0
 	for _, p := range ours(t) {
@@ -139,6 +145,7 @@ func TestCitedRulesExist(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			for _, line := range strings.Split(string(code), "\n") {
 				_, comment, found := strings.Cut(line, "//")
 				if !found {
@@ -152,6 +159,7 @@ func TestCitedRulesExist(t *testing.T) {
 			}
 		}
 	}
+
 	if n < 50 {
 		t.Errorf("only %d citations were found", n)
 	}

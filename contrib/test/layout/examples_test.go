@@ -48,6 +48,7 @@ func TestManualPagesShowTheHelp(t *testing.T) {
 	if _, err := exec.LookPath("groff"); err != nil {
 		t.Skip("groff is not installed (Debian package man-db)")
 	}
+
 	dir := t.TempDir()
 	for _, program := range []string{"fleet", "planed"} {
 		var out bytes.Buffer
@@ -60,14 +61,17 @@ func TestManualPagesShowTheHelp(t *testing.T) {
 			}
 		}
 	}
+
 	pages, _ := filepath.Glob(dir + "/*/*")
 	var warnings bytes.Buffer
 	groff := exec.Command("groff", append([]string{"-man", "-ww", "-Tutf8", "-P-cbou"}, pages...)...)
 	groff.Stderr = &warnings
+
 	text, err := groff.Output()
 	if err != nil || warnings.Len() > 0 {
 		t.Errorf("groff: %v: %s", err, &warnings)
 	}
+
 	for _, want := range []string{"fleet-person-key-add(1)", "--accept-lost-work",
 		"[$FLEET_PLANE]", "130  interrupted", `-- sh -c 'df -h / | tail -n 1'`, "--owner dana \\\n"} {
 		if !bytes.Contains(text, []byte(want)) {

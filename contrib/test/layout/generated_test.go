@@ -20,6 +20,7 @@ func TestGeneratedCommandReferenceIsCurrent(t *testing.T) {
 	section := func(level, title, text string) {
 		fmt.Fprintf(&page, "\n%s %s\n\n```text\n%s```\n", level, title, text)
 	}
+
 	for _, app := range apps() {
 		section("##", app.Name, helpOf(t, app, "help", "all"))
 		eachHelp(t, func(name, full, _ string) {
@@ -33,6 +34,7 @@ func TestGeneratedCommandReferenceIsCurrent(t *testing.T) {
 			}
 		}
 	}
+
 	golden.File(t, manualDir+"/reference/commands.md", page.String())
 }
 

@@ -19,6 +19,7 @@ func TestToolsNeedNoNewerGo(t *testing.T) {
 		}
 		return "go" + string(found[1])
 	}
+
 	for _, file := range []string{".ci/tools.mod", "contrib/pack/tools.mod"} {
 		if version.Compare(needs(file), needs("go.mod")) > 0 {
 			t.Errorf("%s needs %s, but go.mod allows %s", file, needs(file), needs("go.mod"))

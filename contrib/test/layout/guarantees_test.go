@@ -14,6 +14,7 @@ func TestEachGuaranteeIsCitedByCodeAndTests(t *testing.T) {
 	if len(rules) < 55 {
 		t.Fatalf("only %d rules were found", len(rules))
 	}
+
 	for kind, paths := range map[string][]string{
 		"code": {"*.go", ":!*_test.go", ":!contrib", ":!*/storetest/*"},
 		"test": {"*_test.go", "*.txtar", "*/storetest/*"},

@@ -63,6 +63,7 @@ func TestHelpFitsATerminal(t *testing.T) {
 				}
 			}
 		}
+
 		root := help(t, program, "all")
 		check(root)
 		for _, name := range listed(root) {
@@ -77,10 +78,12 @@ func TestHelpFitsATerminal(t *testing.T) {
 				check(help(t, program, name, sub), name, sub)
 			}
 		}
+
 		for _, line := range hidden[program] {
 			words := strings.Fields(line)
 			check(help(t, program, words...), words...)
 		}
+
 		if pages < 8 {
 			t.Errorf("%s has only %d help pages; does this test still find them?", program, pages)
 		}
@@ -97,6 +100,7 @@ func eachHelp(t *testing.T, visit func(name, full, short string)) {
 			}
 			return out.String()
 		}
+
 		var walk func(path []string, commands []*command.Command)
 		walk = func(path []string, commands []*command.Command) {
 			for _, c := range commands {
@@ -107,6 +111,7 @@ func eachHelp(t *testing.T, visit func(name, full, short string)) {
 				}
 			}
 		}
+
 		walk([]string{app.Name}, app.Commands)
 	}
 }

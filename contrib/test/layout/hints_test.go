@@ -23,10 +23,12 @@ func eachSourceNode(t *testing.T, visit func(path string, n ast.Node)) {
 			strings.Contains(path, "testdata") || strings.Contains(path, "test/") {
 			return err
 		}
+
 		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
 		if err != nil {
 			return err
 		}
+
 		ast.Inspect(file, func(n ast.Node) bool {
 			if field, is := n.(*ast.KeyValueExpr); is {
 				if key, is := field.Key.(*ast.Ident); is && key.Name == "Help" {
@@ -36,8 +38,10 @@ func eachSourceNode(t *testing.T, visit func(path string, n ast.Node)) {
 			visit(strings.TrimPrefix(path, top), n)
 			return true
 		})
+
 		return nil
 	}
+
 	for _, dir := range []string{"agentd", "core", "planed", "plugins"} {
 		if err := filepath.WalkDir(top+dir, read); err != nil {
 			t.Fatal(err)
@@ -77,6 +81,7 @@ func TestHintsHaveNoUnfilledWords(t *testing.T) {
 			t.Errorf("the test accepts %q", bad)
 		}
 	}
+
 	eachSourceNode(t, func(path string, n ast.Node) {
 		if literal, is := n.(*ast.BasicLit); is && strings.HasPrefix(literal.Value, `"`) { // the topics of the help are raw strings
 			message, _ := strconv.Unquote(literal.Value)

@@ -34,10 +34,12 @@ var packages = sync.OnceValues(func() ([]pkg, error) {
 	var stderr bytes.Buffer
 	cmd := exec.Command("go", "list", "-json=ImportPath,Dir,GoFiles,CgoFiles,Imports", module+"...")
 	cmd.Stderr = &stderr
+
 	out, err := cmd.Output()
 	if err != nil {
 		return nil, errors.New(stderr.String())
 	}
+
 	var all []pkg
 	for dec := json.NewDecoder(bytes.NewReader(out)); ; {
 		var p pkg
@@ -120,6 +122,7 @@ func TestImportsGoInOneDirection(t *testing.T) {
 			if !below(from, r.from...) {
 				continue
 			}
+
 			used = true
 			for _, imp := range p.Imports {
 				to, fleet := strings.CutPrefix(imp, module)
@@ -129,6 +132,7 @@ func TestImportsGoInOneDirection(t *testing.T) {
 				}
 			}
 		}
+
 		if !used {
 			t.Errorf("no package matches the rule for %v; were its paths renamed?", r.from)
 		}
@@ -189,6 +193,7 @@ func TestEveryPackageHasDocComment(t *testing.T) {
 		if strings.Contains(p.ImportPath, "/plugins/proto/fleet/") {
 			continue // generated; the .proto files have the documentation
 		}
+
 		doc := ""
 		for _, name := range files {
 			f, err := parser.ParseFile(token.NewFileSet(), filepath.Join(p.Dir, name), nil, parser.PackageClauseOnly|parser.ParseComments)
@@ -199,6 +204,7 @@ func TestEveryPackageHasDocComment(t *testing.T) {
 				doc += f.Doc.Text()
 			}
 		}
+
 		if len(strings.Fields(doc)) < 5 {
 			t.Errorf("%s has no doc comment that says what the package is for", p.ImportPath)
 		}
@@ -232,10 +238,12 @@ func TestSmallBinariesStayLean(t *testing.T) {
 			if err != nil {
 				t.Fatalf("go list -deps %s: %v", l.program, err)
 			}
+
 			deps := strings.Fields(string(out))
 			if len(deps) < 10 {
 				t.Fatalf("%s links only %d packages; go list says %q", l.program, len(deps), out)
 			}
+
 			for _, d := range deps {
 				if below(d, l.without...) {
 					t.Errorf("%s for %s links %s: %s", l.program, goos, d, l.why)

@@ -20,6 +20,7 @@ func TestEverythingTypeChecksForMac(t *testing.T) {
 	if err != nil || len(all) == 0 {
 		t.Fatalf("cannot load the packages: found %d, error %v", len(all), err)
 	}
+
 	for p := range gopackages.Postorder(all) {
 		for _, problem := range p.Errors {
 			t.Error(problem)

@@ -37,6 +37,7 @@ func TestOnlyPluginsNameServiceManagers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, p := range all {
 		dir := strings.TrimPrefix(p.ImportPath, module)
 		if strings.HasPrefix(dir, "plugins/") || strings.HasPrefix(dir, "contrib/") {
@@ -56,6 +57,7 @@ func firstManagerName(t *testing.T, file string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var s scanner.Scanner
 	s.Init(token.NewFileSet().AddFile(file, -1, len(source)), source, nil, 0)
 	for {

@@ -15,6 +15,7 @@ func TestNoticesRejectUnknownLicenses(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	const mit = "Permission is hereby granted,\nfree of charge, to any person"
 	for name, c := range map[string]struct {
 		files map[string]string
@@ -38,6 +39,7 @@ func TestNoticesRejectUnknownLicenses(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		cmd := exec.Command(script, ".")
 		cmd.Dir = dir
 		if out, err := cmd.CombinedOutput(); (err != nil) != c.fails || !strings.Contains(string(out), c.want) {

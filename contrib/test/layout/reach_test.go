@@ -25,6 +25,7 @@ func TestIndirectImportsPointDown(t *testing.T) {
 	for _, p := range ours(t) {
 		imports[strings.TrimPrefix(p.ImportPath, module)] = p.Imports
 	}
+
 	for _, r := range unreachable {
 		root, isTree := strings.CutSuffix(r.from, "/...")
 		used := false
@@ -36,6 +37,7 @@ func TestIndirectImportsPointDown(t *testing.T) {
 				}
 			}
 		}
+
 		if !used {
 			t.Errorf("no package matches %s; was it renamed?", r.from)
 		}
@@ -50,11 +52,13 @@ func importChain(imports map[string][]string, from string, targets []string, see
 	if seen[from] {
 		return nil
 	}
+
 	seen[from] = true
 	for _, next := range imports[from] {
 		if chain := importChain(imports, strings.TrimPrefix(next, module), targets, seen); chain != nil {
 			return append([]string{from}, chain...)
 		}
 	}
+
 	return nil
 }

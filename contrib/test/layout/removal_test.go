@@ -17,6 +17,7 @@ func TestProgramsRemoveTreesOnlyWithRmtree(t *testing.T) {
 		if below(strings.TrimPrefix(p.ImportPath, module), "contrib", "core/system/rmtree") {
 			continue
 		}
+
 		files, _ := filepath.Glob(filepath.Join(p.Dir, "*.go"))
 		scripts, _ := filepath.Glob(filepath.Join(p.Dir, "*.sh"))
 		for _, file := range append(files, scripts...) {

@@ -25,15 +25,18 @@ func TestBuildsAreReproducible(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cache, err := exec.Command("go", "env", "GOCACHE").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	first := filepath.Join(t.TempDir(), "one")
 	copyPackages(t, "../../..", first, "./cmd/agentd-shim")
 	second := filepath.Join(t.TempDir(), "another", "place")
 	copyPackages(t, first, second, "./cmd/agentd-shim") // copy from `first`, because somebody could have edited the checkout in the meantime
 	var built [2][]byte
+
 	var packed [2]map[string][]byte
 	for i, v := range []struct{ source, cache string }{{first, strings.TrimSpace(string(cache))}, {second, t.TempDir()}} {
 		out := filepath.Join(t.TempDir(), "agentd-shim")
@@ -48,9 +51,11 @@ func TestBuildsAreReproducible(t *testing.T) {
 		}
 		packed[i] = pack(t, signer, built[i])
 	}
+
 	if !bytes.Equal(built[0], built[1]) {
 		t.Error("two builds of agentd-shim differ")
 	}
+
 	for name, b := range packed[0] {
 		if !bytes.Equal(b, packed[1][name]) {
 			t.Errorf("the two builds of %s differ", name)
@@ -66,6 +71,7 @@ func TestOnlyProgramsForMacKeepBuildID(t *testing.T) {
 	if err != nil {
 		t.Fatalf("make failed: %v, output %s", err, out)
 	}
+
 	builds := 0
 	for line := range strings.Lines(string(out)) {
 		if !strings.HasPrefix(line, "GOOS=") {
@@ -76,6 +82,7 @@ func TestOnlyProgramsForMacKeepBuildID(t *testing.T) {
 			t.Errorf("want -buildid= for Linux alone: %s", line)
 		}
 	}
+
 	if builds < 8 {
 		t.Errorf("make runs only %d builds for machines:\n%s", builds, out)
 	}
@@ -88,6 +95,7 @@ func makefileFlags(t *testing.T) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, want := range []string{
 		"LDFLAGS   = -s -w ",
 		"-buildid=) -X main.version=",
@@ -98,6 +106,7 @@ func makefileFlags(t *testing.T) []string {
 			t.Fatalf("the Makefile no longer builds with %q", want)
 		}
 	}
+
 	return []string{"-tags", "urfave_cli_no_docs", "-trimpath", "-gcflags",
 		"all=-dwarf=false", "-ldflags", "-s -w -buildid= -X main.version=1.0.0", "-buildvcs=false"}
 }
@@ -108,27 +117,33 @@ func copyPackages(t *testing.T, from, to, program string) {
 	t.Helper()
 	cmd := exec.Command("go", "list", "-deps", "-f", "{{if .Module}}{{if .Module.Main}}{{.Dir}}{{end}}{{end}}", program)
 	cmd.Dir = from
+
 	out, err := cmd.Output()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	root, err := filepath.Abs(from)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for dir := range strings.Lines(string(out) + "\n" + root) {
 		dir = strings.TrimSpace(dir)
 		rel, err := filepath.Rel(root, dir)
 		if dir == "" || err != nil {
 			continue
 		}
+
 		if err := os.MkdirAll(filepath.Join(to, rel), 0o755); err != nil {
 			t.Fatal(err)
 		}
+
 		names, err := os.ReadDir(dir)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, e := range names {
 			if !e.Type().IsRegular() || strings.HasSuffix(e.Name(), "_test.go") || rel == "." && !strings.HasPrefix(e.Name(), "go.") {
 				continue
@@ -154,18 +169,22 @@ func pack(t *testing.T, signer ssh.Signer, program []byte) map[string][]byte {
 	if _, err := b.Write(signer); err != nil {
 		t.Fatal(err)
 	}
+
 	out := map[string][]byte{}
 	files, err := os.ReadDir(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, f := range files {
 		if out[f.Name()], err = os.ReadFile(filepath.Join(dir, f.Name())); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if len(out) != 3 {
 		t.Fatalf("the artifact has %d files, want 3", len(out))
 	}
+
 	return out
 }

@@ -17,6 +17,7 @@ func TestSDKImportsNothingElseOfFleet(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	seen := 0
 	for p := range strings.FieldsSeq(string(out)) {
 		rest, ours := strings.CutPrefix(p, root)
@@ -28,6 +29,7 @@ func TestSDKImportsNothingElseOfFleet(t *testing.T) {
 			t.Errorf("a package for vendors imports %s", p)
 		}
 	}
+
 	if seen < 6 {
 		t.Errorf("go list found only %d packages", seen)
 	}

@@ -21,11 +21,13 @@ func TestNoFlagPrintsSecretGivenAsPath(t *testing.T) {
 		"postgres://fleet:" + hidden + "@db.invalid/fleet",
 		"host=db.invalid password=" + hidden,
 	}
+
 	lines := map[string][]string{
 		"fleet":  {"ls --token-file", "login --key", "login --invite-file", "run box --sign-key", "run box --env-file", "install box.invalid -i"},
 		"agentd": {"enroll --admission", "enroll --gate-token-file", "enroll --proxy-file"},
 		"planed": {"serve --tls-key", "serve --postgres-dsn-file", "serve --gate-token-file", "setup --recovery-key"},
 	}
+
 	for _, app := range apps() {
 		for _, line := range lines[app.Name] {
 			for _, content := range contents {

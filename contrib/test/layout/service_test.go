@@ -23,11 +23,13 @@ func checkHardened(t *testing.T, unit string) {
 	if out, err := exec.Command("systemd-analyze", "security", "--help").CombinedOutput(); err != nil || !regexp.MustCompile(`--offline`).Match(out) {
 		t.Skip("systemd-analyze 250 or newer is not installed")
 	}
+
 	out, err := exec.Command("systemd-analyze", "security", "--offline=yes", "--no-pager", "../../units/"+unit).CombinedOutput()
 	found := regexp.MustCompile(`Overall exposure level for \S+: ([0-9.]+)`).FindSubmatch(out)
 	if err != nil || found == nil {
 		t.Fatalf("systemd-analyze: got error %v, output %s; want found set and no error", err, out)
 	}
+
 	if score, err := strconv.ParseFloat(string(found[1]), 64); err != nil || score > most {
 		t.Errorf("the exposure of %s is %s, and at most %.1f is allowed:\n%s", unit, found[1], most, out)
 	}

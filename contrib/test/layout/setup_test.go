@@ -23,6 +23,7 @@ func TestSetupWithoutRootNamesMissingPackages(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for _, c := range []struct {
 		target, setup string
 		stops         bool

@@ -21,6 +21,7 @@ func stepArgs(n ast.Node) (args []string) {
 	if !is || call.Ellipsis.IsValid() {
 		return nil
 	}
+
 	var words []ast.Expr
 	switch name := types.ExprString(call.Fun); {
 	case slices.Contains([]string{"remedy.Look", "remedy.Fix", "remedy.Accept", "remedy.Remove"}, name):
@@ -28,9 +29,11 @@ func stepArgs(n ast.Node) (args []string) {
 	case strings.HasPrefix(name, "remedy.") && strings.HasSuffix(name, ".Then"):
 		words = call.Args
 	}
+
 	for _, word := range words {
 		args = append(args, sampleOf(word))
 	}
+
 	return args
 }
 
@@ -47,6 +50,7 @@ func sampleOf(e ast.Expr) string {
 	case *ast.BinaryExpr:
 		return sampleOf(e.X) + sampleOf(e.Y)
 	}
+
 	return "1h"
 }
 
@@ -55,6 +59,7 @@ func TestCommandOfEveryStepParses(t *testing.T) {
 	if app.CheckArgs(t.Context(), []string{"release", "sync", "--accept-gaps"}) == nil {
 		t.Fatal("the test accepts a wrong flag")
 	}
+
 	count := 0
 	eachSourceNode(t, func(path string, n ast.Node) {
 		args := stepArgs(n)
@@ -69,6 +74,7 @@ func TestCommandOfEveryStepParses(t *testing.T) {
 			t.Errorf("%s: fill in the value: %s", path, line)
 		}
 	})
+
 	if count < 150 {
 		t.Errorf("found only %d steps; was package remedy renamed?", count)
 	}

@@ -76,6 +76,7 @@ func runAbort(r *rapid.T, w *world) {
 		defer w.net.mu.Unlock()
 		w.net.doors = doors
 	}
+
 	runUntil := func(what string, done func() bool) {
 		for end := time.Now().Add(time.Hour); !done(); synctest.Wait() {
 			if time.Now().After(end) {
@@ -86,6 +87,7 @@ func runAbort(r *rapid.T, w *world) {
 			time.Sleep(5 * time.Second) // less than the time between two checks
 		}
 	}
+
 	runUntil("the first check", func() bool { return !g.row(b.id).LastCheck.IsZero() })
 	g.move(aborted)
 	runUntil("the switch", func() bool { return b.agents[0].store.Status().Plane == aborted })

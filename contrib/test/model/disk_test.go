@@ -44,12 +44,14 @@ func newDisk(written func([]byte)) *disk {
 func (d *disk) images() []map[string]*inode {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	var out []map[string]*inode
 	for n := range len(d.ops) + 1 {
 		m := maps.Clone(d.durable)
 		for _, op := range d.ops[:n] {
 			op(m)
 		}
+
 		for k, v := range m {
 			switch {
 			case v == nil:
@@ -58,8 +60,10 @@ func (d *disk) images() []map[string]*inode {
 				m[k] = &inode{data: v.data[:len(v.data)/2], synced: true}
 			}
 		}
+
 		out = append(out, m)
 	}
+
 	return append(out, maps.Clone(d.now))
 }
 
@@ -114,6 +118,7 @@ func (d *disk) change(op func(map[string]*inode)) {
 func (p *process) Read(name string) ([]byte, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	f := p.now[name]
 	switch {
 	case p.dead:
@@ -123,6 +128,7 @@ func (p *process) Read(name string) ([]byte, error) {
 	case f == nil:
 		return nil, fs.ErrNotExist
 	}
+
 	return []byte(f.data), nil
 }
 
@@ -139,6 +145,7 @@ func (p *process) Write(name string, data []byte) error {
 	if err != nil {
 		return err
 	}
+
 	return p.step(func() error {
 		f.data = string(data)
 		p.written(data)

@@ -170,6 +170,7 @@ func (g *rotating) repeat(steps int, before, holds func(), own actions) {
 			holds()
 		},
 	})
+
 	maps.Copy(all, own)
 	g.r.Repeat(all)
 }
@@ -182,11 +183,13 @@ func (g *rotating) settle(before, holds func()) rotation.State {
 		g.pass()
 		time.Sleep(15 * time.Second)
 	}
+
 	synctest.Wait()
 	holds()
 	s := g.state()
 	if s.Running() {
 		g.r.Fatalf("the rotation does not end: %+v, %s", s.Run, g.plane.engine.Problem())
 	}
+
 	return s
 }

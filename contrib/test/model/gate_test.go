@@ -93,16 +93,19 @@ func (g dyingGate) Erase(keep int64) error {
 	if g.m.dies() {
 		return errDead
 	}
+
 	if g.m.dies() { // simulate a crash between the changes to the two files
 		if b, err := os.ReadFile(g.file + ".secondary"); err == nil && strings.HasPrefix(string(b), strconv.FormatInt(keep, 10)+" ") {
 			return errors.Join(errDead, os.WriteFile(g.file, b, 0o600))
 		}
 		return errDead
 	}
+
 	err := g.SharedSetting.Erase(keep)
 	if g.m.dies() {
 		return errDead
 	}
+
 	return err
 }
 
@@ -126,6 +129,7 @@ func (p *plane) openGate() error {
 				return api.Present(ctx, h, v, "")
 			},
 		}, &p.mortal, p.gateFile}}
+
 	p.engine.Init()
 	return p.engine.Reload(context.Background())
 }
@@ -139,9 +143,11 @@ func (n *network) countRefused(m message, status int) {
 	if _, ok := n.plane.gate.Judge(m.header.Get(wire.HeaderGate)); ok {
 		return
 	}
+
 	id, _, _ := strings.Cut(strings.TrimPrefix(m.header.Get("Authorization"), "Bearer "), ".")
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	// Do not count a machine whose disk contains an accepted token. It can still present a refused
 	// one, if agentd died after it received the new token and before it recorded the result.
 	if !n.plane.admits(n.disks[id]) {
@@ -154,8 +160,10 @@ func (p *plane) admits(d *disk) bool {
 	if d == nil {
 		return false
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	for _, name := range []string{credential.GateFile, credential.GateFile + ".next"} {
 		if f := d.now[name]; f != nil {
 			if v, err := wire.ParseGate(f.data); err == nil {
@@ -165,6 +173,7 @@ func (p *plane) admits(d *disk) bool {
 			}
 		}
 	}
+
 	return false
 }
 
@@ -233,11 +242,13 @@ func runGate(r *rapid.T, w *world) {
 		w.net.disks[b.id] = b.disk
 		w.start(b)
 	}
+
 	start := func(by string, drill bool) {
 		g.steer(func(s *rotation.State) ([]audit.Event, error) {
 			return s.Start(rotation.Begin{By: by, Drill: drill, Duration: 5 * time.Minute}, time.Now())
 		})
 	}
+
 	g.repeat(16, func() {}, g.holds, actions{
 		"rotate":     func(*rapid.T) { start("person:dana", false) },
 		"two rotate": func(*rapid.T) { start("person:dana", false); start("person:mo", false) },
@@ -246,6 +257,7 @@ func runGate(r *rapid.T, w *world) {
 			g.steer(func(s *rotation.State) ([]audit.Event, error) { return s.Abort("person:dana", nil, time.Now()) })
 		},
 	})
+
 	g.settle()
 }
 
@@ -264,11 +276,13 @@ func (g *gateRun) settle() {
 			g.r.Fatalf("%s still has the files of two gate tokens: %v", b.id, left)
 		}
 	}
+
 	for v, value := range g.values {
 		if _, ok := w.plane.gate.Judge(value); ok != (v == s.Version) {
 			g.r.Fatalf("gate token version %d: accepted is %v, and the plane's version is %d", v, ok, s.Version)
 		}
 	}
+
 	if _, err := os.Stat(w.plane.gateFile + ".secondary"); !os.IsNotExist(err) {
 		g.r.Fatalf("the secondary file still exists: %v", err)
 	}

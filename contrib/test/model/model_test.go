@@ -37,6 +37,7 @@ func TestMain(m *testing.M) {
 			os.Exit(2)
 		}
 	}
+
 	given := false
 	flag.Visit(func(f *flag.Flag) { given = given || f.Name == "rapid.checks" })
 	usual = usual && !given
@@ -90,22 +91,27 @@ func TestMachineReturnsAfterPlaneForgotRotations(t *testing.T) { // R21
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		b := w.boxes[0]
 		defer func() {
 			b.killAll()
 			w.plane.under.Wait()
 			w.plane.store.Close()
 		}()
+
 		if err := w.install(b, 0); err != nil {
 			t.Fatal(err)
 		}
+
 		w.start(b)
 		time.Sleep(25 * time.Hour)
 		synctest.Wait()
+
 		backup, err := os.ReadFile(w.plane.path())
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for want := range int64(3) {
 			w.ask(b)
 			time.Sleep(2 * time.Minute)
@@ -113,9 +119,11 @@ func TestMachineReturnsAfterPlaneForgotRotations(t *testing.T) { // R21
 				t.Fatalf("generation %d after %d rotations", got, want+1)
 			}
 		}
+
 		if err := w.plane.restart(backup); err != nil {
 			t.Fatal(err)
 		}
+
 		time.Sleep(5 * time.Minute)
 		if r := w.row(b.id); r.Credential.Generation != 2 || time.Since(r.LastCheck) > time.Minute {
 			t.Errorf("the machine did not return: generation %d, last check %v ago", r.Credential.Generation, time.Since(r.LastCheck))
@@ -130,6 +138,7 @@ func schedule(t *testing.T, r *rapid.T, base string, make func(string, int) (*wo
 		r.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
+
 	// rapid reports a failure as a panic. The panic is caught here and repeated outside of the
 	// synctest bubble, where rapid expects it.
 	var thrown any
@@ -147,8 +156,10 @@ func schedule(t *testing.T, r *rapid.T, base string, make func(string, int) (*wo
 			w.plane.under.Wait()
 			w.plane.store.Close()
 		}()
+
 		run(r, w)
 	})
+
 	if thrown != nil {
 		panic(thrown)
 	}
@@ -161,10 +172,12 @@ func run(r *rapid.T, w *world) {
 			r.Fatal(err)
 		}
 	}
+
 	for _, b := range w.boxes {
 		must(w.install(b, 0))
 		w.start(b)
 	}
+
 	all := w.faults(16)
 	maps.Copy(all, actions{
 		"time passes": func(r *rapid.T) {
@@ -221,6 +234,7 @@ func run(r *rapid.T, w *world) {
 			must(w.thief(rows, false))
 		},
 	})
+
 	r.Repeat(all)
 	must(w.thief(w.look(), true))
 	settle(r, w)
@@ -236,6 +250,7 @@ func settle(r *rapid.T, w *world) {
 		if row == nil || !row.Credential.Proven {
 			continue
 		}
+
 		generations[b.id] = row.Credential.Generation
 		st := b.agents[0].store.Status()
 		switch {
@@ -246,10 +261,12 @@ func settle(r *rapid.T, w *world) {
 		case time.Since(row.LastCheck) > time.Minute:
 			r.Fatalf("%s sends no checks", b.id)
 		}
+
 		if row.Credential.Generation > b.most {
 			r.Fatalf("%s has generation %d, and the requests allow at most %d", b.id, row.Credential.Generation, b.most)
 		}
 	}
+
 	time.Sleep(2 * time.Minute)
 	for id, n := range generations {
 		if row := w.row(id); row.Credential.Generation != n {

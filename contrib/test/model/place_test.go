@@ -88,6 +88,7 @@ func (p *plane) openPlace() error {
 	if err != nil {
 		return err
 	}
+
 	p.place = signedconfig.NewURL(p.dir, file, p.store)
 	p.place.Present = func(ctx context.Context, host string) (bool, error) {
 		p.mu.Lock()
@@ -95,6 +96,7 @@ func (p *plane) openPlace() error {
 		p.mu.Unlock()
 		return api.Present(ctx, h, "", host)
 	}
+
 	p.engine = &rotation.Engine{Kind: wire.MaterialURL, Store: dyingStore{p.store, &p.mortal}, Replica: "plane", Flat: gatePolicy.Flat,
 		Log: hclog.NewNullLogger(), Now: time.Now, Material: dyingPlace{p.place, &p.mortal}}
 	p.engine.Init()
@@ -109,10 +111,12 @@ func newMovingWorld(dir string, boxes int) (*world, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	p := &plane{dir: dir, moves: true}
 	if err := p.open(true); err != nil {
 		return nil, err
 	}
+
 	w := worldOf(p, boxes)
 	w.net.doors = map[string]bool{}
 	return w, nil
@@ -244,6 +248,7 @@ func runMove(r *rapid.T, w *world) {
 			w.net.mu.Unlock()
 		},
 	})
+
 	for _, b := range w.boxes {
 		g.returnsInTime(b)
 	}
@@ -269,6 +274,7 @@ func (g *moveRun) settle() {
 			g.r.Fatalf("%s still has an unused statement: %v", b.id, left)
 		}
 	}
+
 	for _, url := range places {
 		status := w.plane.deliver(message{"POST", wire.PathCheck, http.Header{}, nil, hostOf(url)}).StatusCode
 		if _, refused := w.plane.place.Judge(hostOf(url)); refused != (status == http.StatusUnauthorized) || url == at && refused {

@@ -70,6 +70,7 @@ func (p *plane) open(create bool) error {
 	if err != nil {
 		return err
 	}
+
 	p.store = st
 	// The following steps run without p.mu, which is safe because no request is running yet. They must not wait while
 	// holding p.mu, because a goroutine that blocks on a mutex stops synctest's clock.
@@ -78,19 +79,23 @@ func (p *plane) open(create bool) error {
 			return err
 		}
 	}
+
 	if p.moves {
 		if err := p.openPlace(); err != nil {
 			return err
 		}
 	}
+
 	a := api.New(api.Config{Gate: p.gate, Place: p.place, Store: st, URL: "https://plane.example", Policy: machine.Policy{Interval: 30 * time.Second},
 		Version: "1", Log: hclog.NewNullLogger(), Now: time.Now})
 	if p.engine != nil {
 		a.Rotate(p.engine)
 	}
+
 	h := a.Handler()
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.handler = h
 	return nil
 }
@@ -103,6 +108,7 @@ func (p *plane) kill() error { return p.restart(nil) }
 func (p *plane) restart(backup []byte) error {
 	was := p.setDown(true)
 	defer p.setDown(was)
+
 	p.under.Wait()
 	b, err := os.ReadFile(p.path())
 	if err != nil {
@@ -111,14 +117,17 @@ func (p *plane) restart(backup []byte) error {
 	if backup != nil {
 		b = backup
 	}
+
 	old := p.path()
 	if err := errors.Join(p.store.Close(), os.Remove(old)); err != nil {
 		return err
 	}
+
 	p.opened++
 	if err := os.WriteFile(p.path(), b, 0o600); err != nil {
 		return err
 	}
+
 	return p.open(false)
 }
 
@@ -150,10 +159,12 @@ func (p *plane) deliver(m message) *http.Response {
 	p.under.Add(1)
 	p.mu.Unlock()
 	defer p.under.Done()
+
 	r, err := http.NewRequestWithContext(context.Background(), m.method, "https://"+cmp.Or(m.host, "plane.example")+m.path, bytes.NewReader(m.body))
 	if err != nil {
 		panic(err)
 	}
+
 	r.Header = m.header.Clone()
 	rec := httptest.NewRecorder()
 	h.ServeHTTP(rec, r)

@@ -113,19 +113,23 @@ func (c conn) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	m := message{r.Method, r.URL.Path, r.Header.Clone(), body, r.URL.Host}
 	f := c.fate()
 	if !c.process.alive() || f == dropRequest || c.shutDoor(m.host) {
 		return nil, errNetwork
 	}
+
 	if f == delayRequest {
 		c.hold(m)
 		return nil, errNetwork
 	}
+
 	answer := c.plane.deliver(m)
 	if answer != nil && c.plane.gate != nil {
 		c.countRefused(m, answer.StatusCode)
 	}
+
 	switch {
 	case answer == nil || f == dropAnswer || !c.process.alive():
 		return nil, errNetwork
@@ -135,6 +139,7 @@ func (c conn) RoundTrip(r *http.Request) (*http.Response, error) {
 		<-r.Context().Done()
 		return nil, r.Context().Err()
 	}
+
 	answer.Request = r
 	c.overhear(m)
 	return answer, nil
@@ -225,6 +230,7 @@ func (w *world) start(b *box) {
 		Dial: func(pl credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
 			return agent.Over(conn{w.net, p}, pl, gate), nil
 		}}
+
 	a.loop.Init()
 	ctx, cancel := context.WithCancel(context.Background())
 	a.stop = cancel
@@ -284,6 +290,7 @@ func (w *world) install(b *box, crash int) error {
 		}
 		token = &v
 	}
+
 	did, err := w.plane.store.Admit(context.Background(), machine.Admission{By: owner, Installation: b.installation, Credential: s.Digest()}, time.Now())
 	if err != nil {
 		return err
@@ -294,19 +301,23 @@ func (w *world) install(b *box, crash int) error {
 	if did.Outcome == machinecred.Living {
 		return nil // the machine keeps its credential
 	}
+
 	w.learn(b.id, did.Row.Credential.Generation, s)
 	p := &process{disk: b.disk, crashIn: crash}
 	_, err = credential.Open(p).Install(&wire.Credential{Schema: wire.SchemaCredential, Machine: b.id, Generation: did.Row.Credential.Generation,
 		Secret: s.Reveal(), Plane: wire.CredentialPlane{URL: "https://plane.example", RootsPEM: "system"}, Gate: token}, false)
 	died := !p.alive()
+
 	p.die()
 	if err != nil && !died && !b.disk.full && !b.disk.unread {
 		return err
 	}
+
 	for _, a := range b.agents {
 		a.store.Reload()
 		a.loop.Reload()
 	}
+
 	return nil
 }
 
@@ -317,10 +328,12 @@ func (w *world) ask(b *box) {
 	if r == nil || !r.Asked.Rotate.IsZero() {
 		return
 	}
+
 	b.most++
 	b.disk.mu.Lock()
 	_, staged := b.disk.now[credential.NextFile]
 	b.disk.mu.Unlock()
+
 	if r.Credential.Generation > 1 && staged {
 		b.most++
 	}
@@ -384,6 +397,7 @@ func accepted(r *machine.Row, image map[string]*inode) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -400,6 +414,7 @@ func names(image map[string]*inode) string {
 func (w *world) dead(rows map[string]*machine.Row) map[string][]known {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	out := map[string][]known{}
 	for id, of := range w.secrets {
 		r := rows[id]
@@ -411,6 +426,7 @@ func (w *world) dead(rows map[string]*machine.Row) map[string][]known {
 			}
 		}
 	}
+
 	return out
 }
 
@@ -426,11 +442,13 @@ func (w *world) thief(rows map[string]*machine.Row, rotates bool) error {
 				tries = append(tries, message{"POST", wire.PathRotate, fresh,
 					fmt.Appendf(nil, `{"generation":%d,"digest":"%s"}`, k.generation+1, secret.New("fm_").Digest().Hex()), ""})
 			}
+
 			w.net.mu.Lock()
 			if m, ok := w.net.heard[id]; ok {
 				tries = append(tries, m)
 			}
 			w.net.mu.Unlock()
+
 			for _, m := range tries {
 				m.header = m.header.Clone()
 				m.header.Set("Authorization", "Bearer "+id+"."+k.secret.Reveal())
@@ -440,5 +458,6 @@ func (w *world) thief(rows map[string]*machine.Row, rotates bool) error {
 			}
 		}
 	}
+
 	return nil
 }

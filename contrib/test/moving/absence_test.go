@@ -43,6 +43,7 @@ func (w *world) publicCertificate() (flags []string) {
 		template.NotBefore, template.NotAfter = time.Now().Add(-time.Hour), time.Now().AddDate(0, 3, 0)
 		return must(x509.ParseCertificate(must(x509.CreateCertificate(rand.Reader, template, parent, key.Public(), signer))))
 	}
+
 	rootKey, key := must(ca.NewKey()), must(ca.NewKey())
 	template := &x509.Certificate{Subject: pkix.Name{CommonName: "public " + rand.Text()}, IsCA: true, BasicConstraintsValid: true}
 	root := issue(template, template, rootKey, rootKey)
@@ -137,6 +138,7 @@ func TestInstallerReplacesOnlyARootThatFails(t *testing.T) { // R26
 	m := &rotations{world: w}
 	pin, key := m.prepareRoot()
 	w.must("fleet", "rotate", "ca", "--to", pin, "--key", w.key, "--leave", "box", "--timeout", "2m")
+
 	current := readFile(t, w.data+"/root.pem")
 	repoint := func(roots, want string) {
 		t.Helper()
@@ -146,10 +148,12 @@ func TestInstallerReplacesOnlyARootThatFails(t *testing.T) { // R26
 			t.Fatalf("the machine has the wrong root: exit %d: %s", exit, errOut)
 		}
 	}
+
 	repoint(current, old)
 	if _, errOut, exit := w.run("", "planed", "ca", "renew", "--data", w.data, "--root-key", key); exit != 9 || !strings.Contains(errOut, "box") {
 		t.Fatalf("the renewal does not refuse and name the machine: exit %d: %s", exit, errOut)
 	}
+
 	w.must("planed", "ca", "renew", "--data", w.data, "--root-key", key, "--force")
 	w.restart(w.args...)
 	repoint(current, current)
@@ -165,6 +169,7 @@ func TestQuietRotationSpeaksOnlyOfFailures(t *testing.T) {
 	for _, name := range []string{"one", "two"} {
 		w.agent(name, readFile(t, w.data+"/root.pem")).stop()
 	}
+
 	for _, c := range []struct {
 		args  string
 		exit  int

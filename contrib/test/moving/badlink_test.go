@@ -42,19 +42,23 @@ func compareWithCurl(b *testing.B, machines int, faults badlink.Faults) {
 	link := badlink.Start(b, "127.0.0.1", strings.TrimPrefix(w.use[2], "https://"))
 	w.use[2] = "https://" + link.Addr
 	w.must("fleet", w.use...)
+
 	agents := []*agent{w.agent}
 	for len(agents) < machines {
 		agents = append(agents, w.addressedAgent(fmt.Sprint("box", len(agents))))
 	}
+
 	signal := func(sig syscall.Signal) {
 		for _, a := range agents {
 			a.process.cmd.Process.Signal(sig)
 		}
 	}
+
 	file := w.root + "/firmware"
 	if err := writeFile(file, io.LimitReader(rand.Reader, firmwareSize)); err != nil {
 		b.Fatal(err)
 	}
+
 	for round := 0; b.Loop(); round++ {
 		id := fmt.Sprint("update", round)
 		link.Set(badlink.Faults{})
@@ -62,6 +66,7 @@ func compareWithCurl(b *testing.B, machines int, faults badlink.Faults) {
 		w.must("fleet", "run", "--all", "--id", id, "--detach", "--file", file, "--", "cmp", "firmware", file)
 		link.Set(faults)
 		signal(syscall.SIGCONT)
+
 		curl := make(chan time.Duration, 1)
 		curlLink := serveBehindLink(b, file, faults)
 		go func() { curl <- curlWithRetries(b, curlLink, machines) }()
@@ -101,6 +106,7 @@ func curlWithRetries(b *testing.B, link *badlink.Link, copies int) time.Duration
 			b.Error("curl:", err)
 		})
 	}
+
 	running.Wait()
 	return link.Busy()
 }

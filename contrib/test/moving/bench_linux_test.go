@@ -33,6 +33,7 @@ func BenchmarkOrderStart(b *testing.B) {
 	a := w.agentForOrders("box")
 	w.must("fleet", "host", "audience", "box", w.must(w.agentd, "id", "--audience", "--data", a.data, "--runtime", a.run))
 	w.must("fleet", "wait", "box", "--for", "ready")
+
 	var afterCheck, afterSubmit time.Duration
 	for b.Loop() {
 		// When an order ends, the machine asks for the next one without waiting for a check. To avoid this shortcut,
@@ -44,6 +45,7 @@ func BenchmarkOrderStart(b *testing.B) {
 			}
 			return nil
 		})
+
 		mark := filepath.Join(b.TempDir(), "started")
 		submitted := time.Now()
 		w.must("fleet", "order", "submit", "box", "--sign-key", w.key, "--", "touch", mark)
@@ -52,9 +54,11 @@ func BenchmarkOrderStart(b *testing.B) {
 			st, err = os.Stat(mark)
 			return err
 		})
+
 		afterCheck = max(afterCheck, st.ModTime().Sub(w.show("box").LastCheck.Time))
 		afterSubmit = max(afterSubmit, st.ModTime().Sub(submitted))
 	}
+
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(float64(afterCheck.Milliseconds()), "max-ms-after-check")
 	b.ReportMetric(afterSubmit.Seconds(), "max-s-after-submit")
@@ -67,6 +71,7 @@ func BenchmarkFurtherOrder(b *testing.B) {
 	w.agentd = withoutBlockers(b, bin)
 	w.readyForOrders("box")
 	w.must("fleet", "run", "box", "--sign-key", w.key, "--", "true")
+
 	var longest time.Duration
 	for b.Loop() {
 		for _, pauseMS := range []time.Duration{0, 300, 1100, 2100, 4700, 9000, 19000} {
@@ -81,6 +86,7 @@ func BenchmarkFurtherOrder(b *testing.B) {
 			longest = max(longest, st.ModTime().Sub(submitted))
 		}
 	}
+
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(longest.Seconds(), "max-s-after-submit")
 }
@@ -94,6 +100,7 @@ func BenchmarkRunAfterPause(b *testing.B) {
 	for _, name := range names {
 		w.readyForOrders(name)
 	}
+
 	var total, longest time.Duration
 	for b.Loop() {
 		w.runAtTerminal("--all", "--yes")
@@ -105,6 +112,7 @@ func BenchmarkRunAfterPause(b *testing.B) {
 			longest = max(longest, took)
 		}
 	}
+
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(total.Seconds()/float64(b.N*len(names)), "mean-s")
 	b.ReportMetric(longest.Seconds(), "max-s")
@@ -114,16 +122,19 @@ func (w *world) runAtTerminal(selection ...string) time.Duration {
 	cmd := exec.CommandContext(w.t.Context(), program("fleet"), slices.Concat([]string{"run"}, selection, []string{"--sign-key", w.key, "--", "true"})...)
 	cmd.Env = append(slices.Clone(w.env), "FLEET_NO_INPUT=0", "FLEET_NO_MUX=1")
 	began := time.Now()
+
 	terminal, err := pty.Start(cmd)
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	defer terminal.Close()
 	defer time.AfterFunc(patience, func() { cmd.Process.Kill() }).Stop()
+
 	screen, _ := io.ReadAll(terminal) // it fails when fleet exits
 	if err := cmd.Wait(); err != nil {
 		w.t.Fatalf("%v: %s", err, screen)
 	}
+
 	return time.Since(began)
 }
 

@@ -36,6 +36,7 @@ func newBuildWorld(t testing.TB, machines ...string) *buildWorld {
 		w.agents[name] = w.addressedAgent(name)
 		w.agents[name].bindOwnProgram()
 	}
+
 	w.startDepotOf("1")
 	w.must("fleet", "run", "--all", "--", "true") // fleet learns the machines' keys
 	writeText(t, w.script, "#!/bin/sh\necho \"installed $(head -c 2 app)\"\n")
@@ -94,6 +95,7 @@ func (w *buildWorld) lastDownload(machine string) (last wire.OrderRecord) {
 		}
 		return nil
 	})
+
 	return last
 }
 
@@ -209,6 +211,7 @@ func TestFinishedOutputTakesOneBlock(t *testing.T) {
 	w := newWorldOf(t, "planed", withoutBlockers(t, bin))
 	w.addressedAgent("box")
 	w.startDepot()
+
 	used := func() int64 {
 		var doc struct{ Usage depot.Usage }
 		if err := json.Unmarshal([]byte(w.must("fleet", "depot", "show", "--json")), &doc); err != nil {
@@ -216,15 +219,18 @@ func TestFinishedOutputTakesOneBlock(t *testing.T) {
 		}
 		return doc.Usage.UsedBytes
 	}
+
 	before := used()
 	const untilThirdPart = `until [ -e "$0"/slots/*/output.2 ]; do echo step; sleep 1; done; echo end`
 	followed := w.must("fleet", "run", "box", "--id", "steps", "--", "sh", "-c", untilThirdPart, w.root+"/depot")
+
 	w.poll("the replacement of the parts", func() error {
 		if size := used() - before; size != depot.Cost(0) {
 			return errorf("the output counts as %d bytes", size)
 		}
 		return nil
 	})
+
 	if later := w.must("fleet", "order", "output", "steps"); later != followed || !strings.HasSuffix(later, "step\nend\n") {
 		t.Errorf("got %q, and later %q", followed, later)
 	}

@@ -19,6 +19,7 @@ func TestEachMachineGetsItsOwnPatch(t *testing.T) { // R53
 	t.Parallel()
 	w := newBuildWorld(t, "daily", "weekly")
 	w.buildPatcher()
+
 	// The repetitions are too far apart for DEFLATE, so only the patch from nothing finds them.
 	random := make([]byte, 200_000)
 	rand.Read(random)
@@ -27,14 +28,17 @@ func TestEachMachineGetsItsOwnPatch(t *testing.T) { // R53
 		writeText(t, w.app, version+content)
 		return w.jobSends(0, machines, "--release", "till="+version)
 	}
+
 	w.wantWords(publish("v1", "--all"), "2 machines download the whole version")
 	if got := w.lastDownload("daily").Downloaded.ReceivedBytes; got > 400_000 {
 		t.Errorf("the first installation has taken %d bytes", got)
 	}
+
 	publish("v2", "daily")
 	if said := publish("v3", "--all"); strings.Contains(said, "whole version") || strings.Contains(said, "full version") {
 		t.Errorf(`publish("v3", "--all"): got %q, want text without "whole version" and without "full version"`, said)
 	}
+
 	for name := range w.agents {
 		if got := w.lastDownload(name).Downloaded.ReceivedBytes; got > 10_000 {
 			t.Errorf("%s has downloaded %d bytes", name, got)
@@ -51,6 +55,7 @@ func TestFilesAreCompressedForAgentsThatCanReadThem(t *testing.T) {
 		w.startDepot()
 		const size = 5_000_000
 		writeText(t, w.root+"/app", strings.Repeat("text\n", size/5))
+
 		const sizes = `grep -c text "$FLEET_FILES/app"; cat "$0"/slots/*/files.* | wc -c`
 		var lines, stored int
 		fmt.Sscan(w.must("fleet", "run", "box", "--file", w.root+"/app", "--", "sh", "-c", sizes, w.root+"/depot"), &lines, &stored)
@@ -68,6 +73,7 @@ func BenchmarkReleaseBytes(b *testing.B) {
 	if *appTree == "" {
 		b.Skip("needs -tree")
 	}
+
 	w := newBuildWorld(b, "daily", "weekly", "small", "late")
 	w.buildPatcher()
 	sh := func(script string) string {
@@ -75,10 +81,12 @@ func BenchmarkReleaseBytes(b *testing.B) {
 		cmd.Dir = w.root
 		return string(must(cmd.Output()))
 	}
+
 	small := w.agents["small"]
 	small.stop()
 	sh("d=" + small.data + "; mv $d data; mkdir $d; mount -t tmpfs -o size=1126m,mode=0700 fleet-lasting $d; cp -a data/. $d")
 	defer sh("umount -l " + small.data)
+
 	small.start()
 	sh(`cp -a "$0" app; mkdir copies`)
 	report := func(row, machine string) {
@@ -86,6 +94,7 @@ func BenchmarkReleaseBytes(b *testing.B) {
 		b.ReportMetric(rsyncBytes(stats), row+"-rsync-B")
 		b.ReportMetric(float64(w.lastDownload(machine).Downloaded.ReceivedBytes), row+"-B")
 	}
+
 	publish := func(version, machines string) {
 		w.must("fleet", "run", "--release", "till="+version, "-l", machines, "--file", w.app, "--", "true")
 	}

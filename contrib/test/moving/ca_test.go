@@ -26,15 +26,18 @@ func (w *world) newRoot() (pin string) {
 			Pin string `json:"pin"`
 		} `json:"root"`
 	}
+
 	if err := json.Unmarshal([]byte(w.must("planed", "ca", "new-root", "--data", w.data, "--root-key-out", w.root+"/key-of-"+freeAddr(w.t), "--json")),
 		&doc); err != nil {
 		w.t.Fatal(err)
 	}
+
 	w.plane.cmd.Process.Signal(syscall.SIGHUP)
 	w.poll("the plane to present the new root", func() error {
 		_, err := planeclient.VerifyPin(w.t.Context(), w.url, doc.Root.Pin)
 		return err
 	})
+
 	return doc.Root.Pin
 }
 
@@ -74,10 +77,12 @@ func (w *world) fleetTrusts(root string) {
 		}
 		return value
 	}
+
 	plane, err := localstate.DirsOf(getenv).OpenPlane("")
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	if got := plane.RootsPEM(); strings.TrimSpace(got) != strings.TrimSpace(root) {
 		w.t.Errorf("fleet trusts\n%s\nwant\n%s", got, root)
 	}
@@ -126,21 +131,26 @@ func TestCARotation(t *testing.T) { // R26, R27
 	w.plane.end(syscall.SIGKILL)
 	w.serve()
 	w.must("fleet", "rotate", "ca", "--resume", "--leave", "asleep", "--timeout", "2m")
+
 	r := w.rotation("ca")
 	if r.State != wire.RotationDone || r.Version != 4 || strings.TrimSpace(r.Value) != strings.TrimSpace(second) || r.ProvedAt == nil {
 		t.Fatalf("want a finished rotation to version 4 and the second root, got %+v", r)
 	}
+
 	if got := readFile(t, w.data+"/root.pem"); got != second {
 		t.Error("the plane presents another root")
 	}
+
 	var shown struct {
 		Root    struct{ Pin string }
 		Trusted []struct{ Pin string }
 	}
+
 	if err := json.Unmarshal([]byte(w.must("planed", "ca", "show", "--data", w.data, "--json")), &shown); err != nil ||
 		shown.Root.Pin != pin || len(shown.Trusted) != 0 {
 		t.Fatalf("want the new root and no other trusted root, got %+v, %v", shown, err)
 	}
+
 	w.fleetTrusts(second)
 	asleep.start()
 	asleep.trusts(4, second)
@@ -154,6 +164,7 @@ func TestCARotation(t *testing.T) { // R26, R27
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	renewed := false
 	for _, k := range keys {
 		if strings.HasPrefix(k.Name(), "key-of-") {
@@ -161,14 +172,17 @@ func TestCARotation(t *testing.T) { // R26, R27
 			renewed = renewed || exit == 0
 		}
 	}
+
 	if !renewed {
 		t.Fatal("the intermediate CA was not renewed")
 	}
+
 	w.plane.end(syscall.SIGTERM)
 	w.serve()
 	if _, err := planeclient.VerifyPin(t.Context(), w.url, w.pin); err == nil {
 		t.Error("the old root still verifies the plane")
 	}
+
 	for _, a := range []*agent{awake, asleep, certified} {
 		before := w.show(a.name).LastCheck
 		w.poll(a.name+" to check with the new root", func() error {
@@ -178,5 +192,6 @@ func TestCARotation(t *testing.T) { // R26, R27
 			return nil
 		})
 	}
+
 	w.must("fleet", "login", w.url, "--ca-pin", pin, "--key", w.key)
 }

@@ -98,6 +98,7 @@ func testDamagedFiles(t *testing.T, how string) {
 			t.Errorf("%s was not repaired", name)
 		}
 	}
+
 	for _, name := range lists {
 		before := readFile(t, a.data+"/"+name)
 		a.damage(name, how)
@@ -106,12 +107,14 @@ func testDamagedFiles(t *testing.T, how string) {
 		if now, _ := os.ReadFile(a.data + "/" + name); string(now) == before {
 			t.Errorf("%s came back from its copy", name)
 		}
+
 		a.stop()
 		writeText(t, a.data+"/"+name, before)
 		a.launch()
 		a.ready()
 		a.stop()
 	}
+
 	// No other file is needed, so the machine can lose all of them at once.
 	for _, entry := range must(os.ReadDir(a.data)) {
 		name := entry.Name()
@@ -120,6 +123,7 @@ func testDamagedFiles(t *testing.T, how string) {
 			a.damage(name, how)
 		}
 	}
+
 	a.launch()
 	a.ready()
 	finished := a.submit("before")
@@ -160,6 +164,7 @@ func TestCopyDoesNotUndoWhatAReleasedAgentDid(t *testing.T) { // R20
 			a.checksAgain()
 			a.stop()
 		}
+
 		rotate()
 		w.agentd = release.Need(t).Agentd()
 		a.launch()
@@ -167,12 +172,14 @@ func TestCopyDoesNotUndoWhatAReleasedAgentDid(t *testing.T) { // R20
 		a.damage("credential", "empty")
 		w.agentd = "agentd"
 		a.launch()
+
 		w.poll("agentd to delete the outdated copy", func() error {
 			if _, err := os.Stat(a.data + "/credential.copy"); err == nil {
 				return errorf("it exists")
 			}
 			return nil
 		})
+
 		if readFile(t, a.data+"/credential") != "" {
 			t.Error("the outdated credential is back")
 		}

@@ -45,6 +45,7 @@ func (w *world) startDepotOf(gib string) (depot *process, arguments []string) {
 	depot = run(b, log, w.env, "depotd", "serve", "--data", w.root+"/depot", "--listen",
 		addr, "--url", "https://"+addr, "--signers", w.key+".pub", "--max-gib", gib)
 	b.Cleanup(func() { depot.end(syscall.SIGKILL) })
+
 	w.poll("the depot", func() error {
 		_, use, found := strings.Cut(log.String(), "  fleet ")
 		if !found {
@@ -54,6 +55,7 @@ func (w *world) startDepotOf(gib string) (depot *process, arguments []string) {
 		w.must("fleet", arguments...)
 		return nil
 	})
+
 	return depot, arguments
 }
 
@@ -125,6 +127,7 @@ func (w *depotWorld) curlSeconds(file string) float64 {
 		}
 	}))
 	defer server.Close()
+
 	_, up, _ := w.timed("curl", "-fsSk", "-T", file, server.URL+"/file")
 	_, down, _ := w.timed("curl", "-fsSk", "-o", w.root+"/downloaded", server.URL+"/file")
 	os.Remove(stored)
@@ -152,6 +155,7 @@ func BenchmarkDepotGiB(b *testing.B) {
 	if err := writeFile(file, io.LimitReader(rand.Reader, 1<<30)); err != nil {
 		b.Fatal(err)
 	}
+
 	agentBefore := w.agent.process.peakMiB(b)
 	depotBefore := w.depot.peakMiB(b)
 	for round := 0; b.Loop(); round++ {
@@ -169,6 +173,7 @@ func BenchmarkDepotGiB(b *testing.B) {
 		b.ReportMetric(max(sender, reader)-plain, "MiB-more-fleet")
 		b.ReportMetric(peakMiB(b, status), "MiB-carrier")
 	}
+
 	b.ReportMetric(w.agent.process.peakMiB(b)-agentBefore, "MiB-more-agentd")
 	b.ReportMetric(w.depot.peakMiB(b)-depotBefore, "MiB-more-depotd")
 }

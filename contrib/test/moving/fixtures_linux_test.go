@@ -33,6 +33,7 @@ func TestFixturesOfReleasesOpenWhole(t *testing.T) {
 	if err := wallclock.Build(t.Context(), current, "fleet", "fleet-host", "planed", "depotd", "agentd", "agentd-shim"); err != nil {
 		t.Fatal(err)
 	}
+
 	released.Each(t, released.All, func(t *testing.T, release released.Release) {
 		t.Parallel()
 		if golden.Updating() {
@@ -66,16 +67,19 @@ func newFixture(t *testing.T, release released.Release, bin, agentDir string) *f
 	if err := os.MkdirAll(root, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	unlock, err := programs.Lock(root) // another checkout may run this test at the same time
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	host := fmt.Sprint("127.83.0.", slices.Index(released.All, release)+1)
 	w := &world{t: t, root: root, data: root + "/plane", key: root + "/key", url: "https://" + host + ":18443",
 		fleet: bin + "/fleet", planed: bin + "/planed", agentd: withoutBlockers(t, agentDir)}
 	w.env = []string{"HOME=" + root + "/home", "PATH=" + bin + ":/usr/bin:/bin", "XDG_RUNTIME_DIR=" + root + "/run", "FLEET_UPDATES=never",
 		programs.SilenceVariable(programs.Silence)}
 	w.args = []string{"serve", "--data", w.data, "--listen", host + ":18443", "--check-interval", "1s", "--test-floor", "200ms"}
+
 	f := &fixture{
 		world:    w,
 		release:  release,
@@ -83,6 +87,7 @@ func newFixture(t *testing.T, release released.Release, bin, agentDir string) *f
 		depotd:   bin + "/depotd",
 		depotURL: "https://" + host + ":18444",
 	}
+
 	f.sh(`find "$1" -mindepth 1 -delete; mkdir -m 700 "$1/home" "$1/run"`, root)
 	t.Cleanup(func() {
 		f.stop()
@@ -92,6 +97,7 @@ func newFixture(t *testing.T, release released.Release, bin, agentDir string) *f
 		os.RemoveAll(root)
 		unlock()
 	})
+
 	return f
 }
 
@@ -111,6 +117,7 @@ func (f *fixture) serveDepot() (use []string) {
 	log := new(programs.Output)
 	f.depot = run(f.t, log, f.env, f.depotd, "serve", "--data", f.root+"/depot", "--listen", strings.TrimPrefix(f.depotURL, "https://"),
 		"--url", f.depotURL, "--signers", f.key+".pub")
+
 	f.poll("the depot", func() error {
 		_, line, found := strings.Cut(log.String(), "  fleet ")
 		if !found {
@@ -119,6 +126,7 @@ func (f *fixture) serveDepot() (use []string) {
 		use = strings.Fields(line)
 		return nil
 	})
+
 	return use
 }
 
@@ -138,16 +146,20 @@ func (f *fixture) write() {
 	if err := json.Unmarshal([]byte(f.must(f.planed, "init", "--data", f.data, "--url", f.url, "--owner", "dana", "--json")), &plane); err != nil {
 		f.t.Fatal(err)
 	}
+
 	f.serve()
 	f.must("fleet", "login", f.url, "--ca-pin", plane.CAPin, "--invite-file", plane.InviteFile, "--key", f.key)
 	reports := f.work()
+
 	record := recording{Outputs: map[string]string{}}
 	for _, args := range reports {
 		record.Outputs[args] = f.must("fleet", strings.Fields(args)...)
 	}
+
 	f.must(f.planed, "backup", "--data", f.data, f.root+"/backup.db")
 	f.stop()
 	record.At = time.Now()
+
 	text, err := json.Marshal(record)
 	if err == nil {
 		err = os.WriteFile(f.root+"/recording.json", text, 0o600)
@@ -155,6 +167,7 @@ func (f *fixture) write() {
 	if err != nil {
 		f.t.Fatal(err)
 	}
+
 	// The reserves are megabytes of random bytes, which the programs create again.
 	f.sh(`(cd "$1"; rm -rf run box/r box/d/current box/d/disk-reserve depot/reserve)
 tar -C "$1" --owner 0 --group 0 --numeric-owner -czf "$2" .`, f.root, f.archive)
@@ -166,10 +179,12 @@ func (f *fixture) work() (reports []string) {
 		f.t.Helper()
 		f.must("fleet", strings.Fields(strings.ReplaceAll(args, "ROOT", f.root))...)
 	}
+
 	f.box = f.agentForOrders("box")
 	fleet("label box env=prod")
 	fleet("rotate box --wait")
 	fleet("person add ola --out ROOT/ola.invite")
+
 	reports = []string{"ls --json", "show box --json", "person ls --json", "audit --json"}
 	if f.has(released.Second) {
 		address := f.must(f.agentd, "id", "--audience", "--data", f.box.data, "--runtime", f.box.run)
@@ -177,6 +192,7 @@ func (f *fixture) work() (reports []string) {
 		fleet("order submit box --id finished --wait -- true")
 		reports = append(reports, "order ls --json", "order show box/finished --json")
 	}
+
 	if f.has(released.Third) {
 		f.must("fleet", f.serveDepot()...)
 		fleet("team init ROOT/team")
@@ -186,15 +202,18 @@ func (f *fixture) work() (reports []string) {
 		fleet("run box --id greeting -- echo hello")
 		reports = append(reports, "team status --json", "order output box/greeting")
 	}
+
 	if f.has(released.Fourth) {
 		f.sh(`echo 'cat menu' >"$1/deploy.sh"; echo tea >"$1/menu"`, f.root)
 		fleet("run box --release till=v1 --script ROOT/deploy.sh --file ROOT/menu")
 		reports = append(reports, "release ls --json", "release ls till --json")
 	}
+
 	f.box.stop()
 	if f.has(released.Second) {
 		fleet("order submit box --id waiting -- touch ROOT/ran")
 	}
+
 	return reports
 }
 
@@ -204,6 +223,7 @@ func (f *fixture) open() {
 	if err := json.Unmarshal([]byte(readFile(f.t, f.root+"/recording.json")), &record); err != nil {
 		f.t.Fatal(err)
 	}
+
 	clock, err := wallclock.New(f.root + "/run")
 	if err == nil {
 		err = clock.Set(time.Until(record.At) + 2*time.Second)
@@ -211,12 +231,14 @@ func (f *fixture) open() {
 	if err != nil {
 		f.t.Fatal(err)
 	}
+
 	f.env = append(f.env, clock.Env())
 	f.must(f.planed, "check", "--data", f.data)
 	f.serve()
 	if f.has(released.Third) {
 		f.serveDepot()
 	}
+
 	for args, before := range record.Outputs {
 		for _, loss := range losses("", decoded(before), decoded(f.must("fleet", strings.Fields(args)...))) {
 			f.t.Errorf("fleet %s: %s", args, loss)
@@ -261,6 +283,7 @@ func losses(path string, old, now any) (all []string) {
 	if slices.Contains(liveFields, filepath.Base(path)) {
 		return nil
 	}
+
 	switch old := old.(type) {
 	case map[string]any:
 		for name, value := range old {
@@ -279,5 +302,6 @@ func losses(path string, old, now any) (all []string) {
 			return []string{fmt.Sprintf("%s was %v, and is now %v", path, old, now)}
 		}
 	}
+
 	return all
 }

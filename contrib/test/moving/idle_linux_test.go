@@ -33,6 +33,7 @@ func BenchmarkIdleAgent(b *testing.B) {
 		w.agentd = unpackAgent(b, programs)
 		pids[name] = w.agentForOrders(name).process.cmd.Process.Pid
 	}
+
 	time.Sleep(probePeriod / 2)
 	ownBefore := map[string]time.Duration{}
 	childrenBefore := map[string]time.Duration{}
@@ -41,9 +42,11 @@ func BenchmarkIdleAgent(b *testing.B) {
 		ownBefore[name] = ownCPUTime(b, pid)
 		childrenBefore[name] = childrenCPUTime(b, pid)
 	}
+
 	for b.Loop() {
 		time.Sleep(probePeriod)
 	}
+
 	minutes := float64(b.N) * probePeriod.Minutes()
 	b.ReportMetric(0, "ns/op")
 	for name, pid := range pids {
@@ -108,6 +111,7 @@ func childrenCPUTime(b *testing.B, pid int) (total time.Duration) {
 		cstime    = 17
 		tick      = 10 * time.Millisecond
 	)
+
 	stat := readFile(b, fmt.Sprintf("/proc/%d/stat", pid))
 	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
 	for _, number := range []int{cutime, cstime} {
@@ -117,5 +121,6 @@ func childrenCPUTime(b *testing.B, pid int) (total time.Duration) {
 		}
 		total += time.Duration(ticks) * tick
 	}
+
 	return total
 }

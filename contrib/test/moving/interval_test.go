@@ -20,15 +20,18 @@ func TestMachineWithOwnIntervalStaysPresent(t *testing.T) { // R9
 			if name == "released agent" {
 				agentd = released.Second.Need(t).Agentd()
 			}
+
 			w := newWorldOf(t, "planed", agentd, "--test-silence", programs.ShortSilence.String())
 			w.agent("kiosk", readFile(t, w.data+"/root.pem"))
 			w.must("fleet", "label", "kiosk", "fleet.interval=10m")
+
 			w.poll("a silence that is longer than the plane's limit", func() error {
 				if m := w.show("kiosk"); m.IntervalS != 600 || *m.LastCheckAgeS < 3 {
 					return errorf("the interval is %g s, and the last check is %g s old", m.IntervalS, *m.LastCheckAgeS)
 				}
 				return nil
 			})
+
 			w.must("fleet", "label", "kiosk", "fleet.interval-")
 			if list := w.must("fleet", "ls", "--presence", wire.Present); !strings.Contains(list, "kiosk") {
 				t.Errorf("the machine is not present:\n%s", list)

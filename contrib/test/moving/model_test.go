@@ -159,6 +159,7 @@ func TestMachinesReturnAfterAnyRotations(t *testing.T) { // R26, R27
 		steps = append(steps, steps...)
 		random.Shuffle(len(steps), func(i, j int) { steps[i], steps[j] = steps[j], steps[i] })
 	}
+
 	w := newWorld(t, "--mtls-listen", freeAddr(t))
 	m := &rotations{world: w, random: random, listen: strings.Replace(w.url, "https://localhost", "127.0.0.1", 1), rootKey: w.data + "/root.key"}
 	w.must("planed", "gate", "new", w.root+"/gate")
@@ -168,20 +169,24 @@ func TestMachinesReturnAfterAnyRotations(t *testing.T) { // R26, R27
 		a.takes(w.key)
 		m.machines = append(m.machines, a)
 	}
+
 	w.must("fleet", "rotate", "box1", "box3", "box5", "--kind", "mtls", "--wait", "--timeout", "2m")
 	for _, step := range steps {
 		m.chooseAway(step)
 		m.take(step)
 	}
+
 	for _, a := range m.machines {
 		m.setAway(a, false)
 	}
+
 	url, roots := w.rotation("url"), w.rotation("ca")
 	for _, a := range m.machines {
 		a.at(url.Value, url.Version)
 		a.trusts(roots.Version, roots.Value)
 		a.checksAgain()
 	}
+
 	w.awaitRootsConfirmed()
 	w.must("planed", "ca", "renew", "--data", w.data, "--root-key", m.rootKey)
 }

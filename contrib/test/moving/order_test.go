@@ -35,36 +35,44 @@ func (w *world) ask(method, path string, body any) (o wire.OrderRecord, err erro
 		}
 		return ""
 	}
+
 	p, err := localstate.DirsOf(getenv).OpenPlane("")
 	if err != nil {
 		return o, err
 	}
+
 	token, err := p.Login().Session()
 	if err != nil {
 		return o, err
 	}
+
 	var content []byte
 	if body != nil {
 		if content, err = json.Marshal(body); err != nil {
 			return o, err
 		}
 	}
+
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(p.RootsPEM()))
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: roots}}}
+
 	req, err := http.NewRequestWithContext(w.t.Context(), method, w.url+path, bytes.NewReader(content))
 	if err != nil {
 		return o, err
 	}
+
 	req.Header.Set("Authorization", "Bearer "+token.Reveal())
 	resp, err := client.Do(req)
 	if err != nil {
 		return o, err
 	}
 	defer resp.Body.Close()
+
 	if resp.StatusCode >= 300 {
 		return o, fmt.Errorf("%s %s: %s", method, path, resp.Status)
 	}
+
 	return o, json.NewDecoder(resp.Body).Decode(&o)
 }
 
@@ -80,10 +88,12 @@ func withoutBlockers(t testing.TB, dir string) string {
 			t.Fatal(err)
 		}
 	}
+
 	probes := "#!/bin/sh\necho '{\"schema\":\"" + wire.SchemaFindings + "\",\"probes\":[]}'\n"
 	if err := programs.WriteExecutable(filepath.Join(copies, "agentd-probes"), []byte(probes)); err != nil {
 		t.Fatal(err)
 	}
+
 	return filepath.Join(copies, "agentd")
 }
 
@@ -120,30 +130,37 @@ func (a *agent) submitChanged(id string, change func(*wire.Order)) *job {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	key, err := artifact.LoadSignKey(w.key)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	machine := w.show(a.name).ID
 	j := &job{w: w, path: wire.PathOrders + "/" + machine + "/" + id, file: w.root + "/" + a.name + "/" + id}
+
 	// The command also ends when FILE.ran is removed, so that it does not outlive a failed test.
 	const script = `echo run >>"$0.ran"; while [ -e "$0.ran" ] && [ ! -e "$0.end" ]; do sleep 0.05; done; exit 3`
 	o := &wire.Order{Schema: wire.SchemaOrderText, ID: id, Machine: machine, Audience: audienceKey.Audience, Recipient: audienceKey.EncryptionKey,
 		Argv:     []wire.Exact{"sh", "-c", script, wire.Exact(j.file)},
 		TimeoutS: int64(patience.Seconds()), SignedAt: wire.HashedTime{Time: time.Now()}, ExpiresAt: wire.HashedTime{Time: time.Now().Add(time.Hour)}}
 	change(o)
+
 	text, err := o.Text()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	signature, err := artifact.Sign(text, key, wire.NamespaceOrder)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s, err := audienceKey.Submission(o, text, signature)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if o.Release == nil {
 		_, err = w.ask("POST", wire.PathOrders, s)
 	} else {
@@ -153,6 +170,7 @@ func (a *agent) submitChanged(id string, change func(*wire.Order)) *job {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return j
 }
 
@@ -170,6 +188,7 @@ func (j *job) reaches(state string) (got wire.OrderRecord) {
 		}
 		return err
 	})
+
 	return got
 }
 

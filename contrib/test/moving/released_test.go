@@ -68,6 +68,7 @@ func testOrdersSurviveChangeOfVersion(t *testing.T, release released.Release) {
 	oldAgent, newAgent := withoutBlockers(t, old.AgentDir), withoutBlockers(t, bin)
 	w := newWorldOf(t, old.Planed(), oldAgent)
 	a := w.agentForOrders("box")
+
 	var ids []string
 	for _, step := range []struct{ name, planed, agentd string }{
 		{"upgrade-plane", "planed", oldAgent},
@@ -102,6 +103,7 @@ func testOrdersSurviveChangeOfVersion(t *testing.T, release released.Release) {
 			}
 		}
 	}
+
 	w.must(w.planed, "check", "--data", w.data)
 }
 
@@ -111,16 +113,19 @@ func versionWithEntry(t *testing.T, number int64) func(*wire.Order) {
 	return func(o *wire.Order) {
 		o.Release = &wire.ReleaseMark{Name: "till", Version: fmt.Sprint("v", number), Number: number}
 		o.Argv[2] = wire.Exact(strings.Replace(string(o.Argv[2]), "exit 3", `test -f "$FLEET_EACH"`, 1))
+
 		//lint:ignore SA1019 released programs accept only X25519 keys
 		recipient, err := age.ParseX25519Recipient(o.Recipient)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var sealed bytes.Buffer
 		plain, err := age.Encrypt(&sealed, recipient)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		archive := tar.NewWriter(plain)
 		if err := errors.Join(archive.WriteHeader(&tar.Header{Name: "secret", Mode: 0o600}), archive.Close(), plain.Close()); err != nil {
 			t.Fatal(err)

@@ -30,22 +30,26 @@ func BenchmarkSoak(b *testing.B) {
 		written        func() int
 		disk, traffic  int // at the start of the measurement
 	}
+
 	subjects := []*subject{{name: "rest"}, {name: "soak", soaks: true}, {name: "rest-2m", interval: "2m"}, {name: "soak-2m", interval: "2m", soaks: true}}
 	for _, s := range subjects {
 		s.world = defaultWorld(b)
 		s.agentd = withoutBlockers(b, bin)
 		s.link = s.meter(5 * time.Second)
 		s.written = mountDisk(b, s.root+"/box")
+
 		box := s.addressedAgent("box")
 		for _, check := range []string{"disk", "till"} {
 			if err := programs.WriteExecutable(box.data+"/"+agentpath.ChecksDir+"/"+check, []byte("#!/bin/sh\necho fine\n")); err != nil {
 				b.Fatal(err)
 			}
 		}
+
 		s.startDepot()
 		if s.interval != "" {
 			s.must("fleet", "label", "box", "fleet.interval="+s.interval)
 		}
+
 		if s.soaks {
 			healthy := s.root + "/healthy.sh"
 			if err := os.WriteFile(healthy, []byte("echo the till answers\n"), 0o600); err != nil {
@@ -54,6 +58,7 @@ func BenchmarkSoak(b *testing.B) {
 			s.must("fleet", "run", "box", "--sign-key", s.key, "--detach", "--verify", healthy, "--soak", "24h", "--", "true")
 		}
 	}
+
 	mustSoak := func(s *subject) {
 		s.poll("the soak", func() error {
 			if list := s.must("fleet", "order", "ls"); s.soaks && !strings.Contains(list, "running ("+wire.PhaseSoak+")") {
@@ -62,18 +67,22 @@ func BenchmarkSoak(b *testing.B) {
 			return nil
 		})
 	}
+
 	for _, s := range subjects {
 		mustSoak(s)
 	}
+
 	time.Sleep(45 * time.Second) // the machines upload the first lines, and learn their intervals
 	for _, s := range subjects {
 		s.disk = s.written()
 		s.traffic = s.link.total()
 	}
+
 	const iteration = 12 * time.Minute
 	for b.Loop() {
 		time.Sleep(iteration)
 	}
+
 	hours := float64(b.N) * iteration.Hours()
 	b.ReportMetric(0, "ns/op")
 	for _, s := range subjects {
@@ -90,6 +99,7 @@ func mountDisk(b *testing.B, dir string) (written func() int) {
 	if out, err := exec.Command("sh", "-c", script, dir, b.TempDir()+"/image").CombinedOutput(); err != nil {
 		b.Skipf("cannot mount an image: %v: %s", err, out)
 	}
+
 	root, err := os.Open(dir)
 	if err != nil {
 		b.Fatal(err)
@@ -98,10 +108,12 @@ func mountDisk(b *testing.B, dir string) (written func() int) {
 		root.Close()
 		unix.Unmount(dir, unix.MNT_DETACH)
 	})
+
 	var st unix.Stat_t
 	if err := unix.Stat(dir, &st); err != nil {
 		b.Fatal(err)
 	}
+
 	return func() int {
 		const writeSectors, sector = 6, 512 // see Documentation/block/stat.rst of Linux
 		unix.Syncfs(int(root.Fd()))

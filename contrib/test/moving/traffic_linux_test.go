@@ -43,16 +43,19 @@ func BenchmarkIdleTraffic(b *testing.B) {
 		meters[name] = w.meter(5 * time.Second)
 		a.process = run(b, &a.log, w.env, w.agentd, "run", "--data", a.data, "--runtime", a.run)
 	}
+
 	for _, m := range meters {
 		m.next(b) // the first check opens the connection
 		m.next(b) // the second one reports the first run of the probes
 	}
+
 	costs := map[string][]int{}
 	for b.Loop() {
 		for name, m := range meters {
 			costs[name] = append(costs[name], m.next(b))
 		}
 	}
+
 	b.ReportMetric(0, "ns/op")
 	for name, all := range costs {
 		sum := 0
@@ -75,6 +78,7 @@ func BenchmarkWaitingTraffic(b *testing.B) {
 		w.agentd = withoutBlockers(b, bin)
 		m := w.meter(5 * time.Second)
 		box := w.readyForOrders("box")
+
 		detach := []string{"run", "--all", "--sign-key", w.key, "--detach"}
 		switch name {
 		case "window":
@@ -88,12 +92,15 @@ func BenchmarkWaitingTraffic(b *testing.B) {
 			canary.process.end(syscall.SIGKILL)
 			box.process.cmd.Process.Signal(syscall.SIGCONT)
 		}
+
 		meters[name] = m
 		before[name] = m.total()
 	}
+
 	for b.Loop() {
 		time.Sleep(30 * time.Second)
 	}
+
 	b.ReportMetric(0, "ns/op")
 	for name, m := range meters {
 		b.ReportMetric(float64(m.total()-before[name]), name+"-B")
@@ -158,10 +165,12 @@ func (w *world) meter(quiet time.Duration) *meter {
 	w.args[listen] = back
 	w.serve()
 	config := net.ListenConfig{KeepAlive: -1, Control: ethernetSegments}
+
 	l, err := config.Listen(w.t.Context(), "tcp", front)
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	m := &meter{quiet: quiet, costs: make(chan int, 1024), open: map[*net.TCPConn]*net.TCPConn{}}
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -178,6 +187,7 @@ func (w *world) meter(quiet time.Duration) *meter {
 		w.plane.end(syscall.SIGKILL) // this ends the connections
 		wg.Wait()
 	})
+
 	return m
 }
 
@@ -195,21 +205,26 @@ func (m *meter) pass(near *net.TCPConn, to string) {
 		return
 	}
 	defer conn.Close()
+
 	far := conn.(*net.TCPConn)
 	m.mu.Lock()
 	m.open[near] = far
 	m.mu.Unlock()
+
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		io.Copy(toPlane{m, far}, near)
 		far.CloseWrite()
 	})
+
 	io.Copy(struct{ io.Writer }{near}, far)
 	near.CloseWrite()
 	near.SetReadDeadline(time.Now().Add(time.Second))
 	wg.Wait()
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	delete(m.open, near)
 	m.closed += max(ipBytes(near), ipBytes(far))
 }
@@ -230,11 +245,13 @@ func (w toPlane) Write(b []byte) (int, error) {
 func (m *meter) noteActivity() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	silent := time.Since(m.active)
 	m.active = time.Now()
 	if silent < m.quiet {
 		return
 	}
+
 	total := m.totalLocked()
 	if m.before > 0 {
 		select {

@@ -65,6 +65,7 @@ func TestURLRotation(t *testing.T) { // R26
 	certified.at(to, 2)
 	w.plane.end(syscall.SIGKILL)
 	w.serve()
+
 	w.poll("the stragglers to be named", func() error {
 		r := w.rotation("url")
 		var names []string
@@ -76,6 +77,7 @@ func TestURLRotation(t *testing.T) { // R26
 		}
 		return nil
 	})
+
 	w.poll("the machine without signers to report it", func() error {
 		for _, b := range w.show("deaf").Readiness.Blockers {
 			if b.Code == "statement_refused" && strings.Contains(b.Detail, "no signers") {
@@ -84,12 +86,14 @@ func TestURLRotation(t *testing.T) { // R26
 		}
 		return errorf("no such blocker")
 	})
+
 	if p := deaf.plane(); p.URL != old || p.URLVersion != 0 {
 		t.Fatalf("want the old URL, because the machine has no signers, got %+v", p)
 	}
 	if postCheck(t, old) == http.StatusUnauthorized {
 		t.Error("the old URL refuses checks before the narrow step")
 	}
+
 	// The person's key signed the new URL. A machine whose only signer is another key refuses it.
 	newKey(t, w.root+"/other")
 	deaf.takes(w.root + "/other")
@@ -101,18 +105,21 @@ func TestURLRotation(t *testing.T) { // R26
 		}
 		return errorf("no such blocker")
 	})
+
 	deaf.takes(w.key)
 	deaf.at(to, 2)
 	w.must("fleet", "rotate", "url", "--resume", "--leave", "asleep", "--timeout", "2m")
 	if out := w.must("fleet", "whoami"); !strings.Contains(out, to) {
 		t.Errorf("fleet still uses the old URL: %s", out)
 	}
+
 	if got := postCheck(t, old); got != http.StatusUnauthorized {
 		t.Errorf("a check at the old URL gets status %d", got)
 	}
 	if got := postCheck(t, to); got != http.StatusBadRequest {
 		t.Errorf("a check at the new URL gets status %d", got)
 	}
+
 	asleep.start()
 	asleep.at(to, 2)
 

@@ -110,14 +110,17 @@ func newKey(t testing.TB, file string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	block, err := ssh.MarshalPrivateKey(key, "")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	signer, err := ssh.NewSignerFromKey(key)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, b := range map[string][]byte{file: pem.EncodeToMemory(block), file + ".pub": ssh.MarshalAuthorizedKey(signer.PublicKey())} {
 		if err := os.WriteFile(name, b, 0o600); err != nil {
 			t.Fatal(err)
@@ -137,6 +140,7 @@ func newWorldOf(t testing.TB, planed, agentd string, flags ...string) *world {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w := &world{t: t, root: root, data: root + "/plane", key: root + "/key", planed: planed, agentd: agentd}
 	t.Cleanup(func() {
 		w.plane.end(syscall.SIGKILL)
@@ -145,20 +149,24 @@ func newWorldOf(t testing.TB, planed, agentd string, flags ...string) *world {
 		}
 		os.RemoveAll(root)
 	})
+
 	home := root + "/home"
 	if err := os.MkdirAll(home, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	w.env = []string{"HOME=" + home, "PATH=" + bin + ":" + os.Getenv("PATH"), "XDG_STATE_HOME=" + home + "/state", "XDG_RUNTIME_DIR=" + home,
 		programs.SilenceVariable(programs.Silence)}
 	newKey(t, w.key)
 	addr := freeAddr(t)
 	_, port, _ := net.SplitHostPort(addr)
 	w.url = "https://localhost:" + port
+
 	var doc wire.Plane
 	if err := json.Unmarshal([]byte(w.must(planed, "init", "--data", w.data, "--url", w.url, "--owner", "dana", "--json")), &doc); err != nil {
 		t.Fatal(err)
 	}
+
 	w.pin = doc.CAPin
 	w.args = append([]string{"serve", "--data", w.data, "--listen", addr, "--check-interval", "1s", "--test-floor", "200ms"}, flags...)
 	w.serve()
@@ -172,6 +180,7 @@ func (w *world) serve() {
 	if !slices.Contains(w.args, "--test-floor") { // planed accepts a silence for tests only together with it
 		env = slices.DeleteFunc(slices.Clone(env), func(v string) bool { return v == programs.SilenceVariable(programs.Silence) })
 	}
+
 	w.plane = run(w.t, &w.log, env, w.planed, w.args...)
 	w.poll("the plane to serve", func() error {
 		if _, _, exit := w.run("", w.planed, "status", "--data", w.data); exit != 0 {
@@ -191,18 +200,22 @@ func (w *world) run(stdin, name string, args ...string) (out, errOut string, exi
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
+
 	if name == "fleet" && w.fleet != "" {
 		name = w.fleet
 	}
+
 	cmd := exec.CommandContext(ctx, program(name), args...)
 	cmd.Env = w.env
 	var o, e bytes.Buffer
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &o, &e
 	err := cmd.Run()
+
 	var x *exec.ExitError
 	if err != nil && !errors.As(err, &x) {
 		w.t.Fatal(err)
 	}
+
 	return o.String(), e.String(), cmd.ProcessState.ExitCode()
 }
 
@@ -263,10 +276,12 @@ func (w *world) client() *planeclient.Client {
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	token, err := p.Login().Session()
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	c, err := planeclient.New(planeclient.Options{URL: p.URL(), RootsPEM: p.RootsPEM(), Token: token})
 	if err != nil {
 		w.t.Fatal(err)
@@ -291,20 +306,24 @@ func (w *world) agent(name, roots string) *agent {
 	if err := os.MkdirAll(a.data, 0o700); err != nil {
 		w.t.Fatal(err)
 	}
+
 	if err := os.Symlink(bin, a.data+"/current"); err != nil {
 		w.t.Fatal(err)
 	}
+
 	cred := secret.New("fm_")
 	c := w.client()
 	got, err := c.Admit(w.t.Context(), wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: cred.Digest().Hex(), Name: name})
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	doc, err := json.Marshal(wire.Credential{Schema: wire.SchemaCredential, Machine: got.Machine, Generation: 1, Secret: cred.Reveal(),
 		Plane: wire.CredentialPlane{URL: c.URL(), RootsPEM: roots}, Gate: got.Gate})
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	if out, errOut, exit := w.run(string(doc), w.agentd, "credential", "install", "--data", a.data, "--runtime", a.run); exit != 0 {
 		w.t.Fatalf("cannot install the credential: %s%s", out, errOut)
 	}
@@ -314,6 +333,7 @@ func (w *world) agent(name, roots string) *agent {
 			w.t.Logf("%s's log:\n%s", name, a.log.String())
 		}
 	})
+
 	a.start()
 	return a
 }
@@ -388,6 +408,7 @@ func openDoor(t testing.TB, to string) *door {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	d := &door{l: l, in: map[net.Conn]bool{}}
 	d.wg.Go(func() {
 		for {
@@ -408,6 +429,7 @@ func (d *door) pass(c net.Conn, to string) {
 		c.Close()
 		return
 	}
+
 	d.mu.Lock()
 	if d.closed {
 		d.mu.Unlock()
@@ -417,6 +439,7 @@ func (d *door) pass(c net.Conn, to string) {
 	}
 	d.in[c], d.in[far] = true, true
 	d.mu.Unlock()
+
 	var wg sync.WaitGroup
 	wg.Go(func() { io.Copy(far, c); far.Close(); c.Close() })
 	wg.Go(func() { io.Copy(c, far); far.Close(); c.Close() })

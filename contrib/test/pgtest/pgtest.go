@@ -78,12 +78,14 @@ func Start(opts Options) (*Server, error) {
 		if err := errors.Join(os.WriteFile(file, []byte(s.password), 0o600), handOver(file)); err != nil {
 			return err
 		}
+
 		if _, err := s.run("initdb", "", "--no-sync", "--username=postgres", "--pwfile="+file, "--auth=md5", "--encoding=UTF8", "--locale=C"); err != nil {
 			return err
 		}
 		if err := s.Restart(); err != nil {
 			return err
 		}
+
 		_, err := s.SQL("postgres", "CREATE ROLE fleet LOGIN PASSWORD '"+s.password+"'")
 		return err
 	})
@@ -114,12 +116,14 @@ func create(opts Options, password string, start func(*Server) error) (s *Server
 	if s.bin, err = Bin(); err != nil {
 		return nil, err
 	}
+
 	if s.Addr, err = port.Reserve(); err != nil {
 		return nil, err
 	}
 	if s.dir, err = os.MkdirTemp(cmp.Or(opts.Parent, "/tmp"), "pgtest"); err != nil {
 		return nil, err
 	}
+
 	s.watcher = s.command(context.Background(), "/bin/sh", "-c", `read -r _; "$0/pg_ctl" stop -m immediate; rm -rf "$1"`, s.bin, s.dir)
 	s.lifeline, err = s.watcher.StdinPipe()
 	if err == nil {
@@ -131,9 +135,11 @@ func create(opts Options, password string, start func(*Server) error) (s *Server
 	if err != nil {
 		return nil, errors.Join(err, os.Remove(s.dir))
 	}
+
 	if err := start(s); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
+
 	return s, nil
 }
 
@@ -185,22 +191,26 @@ func (s *Server) Restart() error {
 	for _, setting := range s.opts.Settings {
 		args = append(args, "--"+setting)
 	}
+
 	log, err := os.OpenFile(filepath.Join(s.dir, "log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
 		return err
 	}
 	defer log.Close()
+
 	cmd := s.command(context.Background(), filepath.Join(s.bin, "postgres"), args...)
 	cmd.Env, cmd.Stderr = append(cmd.Env, s.opts.Env...), log
 	if err := cmd.Start(); err != nil {
 		return err
 	}
+
 	exited := make(chan struct{})
 	s.process, s.exited = cmd.Process, exited
 	go func() {
 		cmd.Wait()
 		close(exited)
 	}()
+
 	for deadline := time.Now().Add(patience); time.Now().Before(deadline); {
 		select {
 		case <-exited:
@@ -211,6 +221,7 @@ func (s *Server) Restart() error {
 			return nil
 		}
 	}
+
 	return fmt.Errorf("PostgreSQL did not start within %v: %w: %s", patience, err, s.Log())
 }
 

@@ -37,6 +37,7 @@ func StartBalancer(addr string, targets ...string) (*Proxy, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	p := &Proxy{Addr: l.Addr().String(), listener: l, targets: targets, conns: map[net.Conn]bool{}}
 	p.changed.L = &p.mu
 	p.running.Go(func() {
@@ -48,6 +49,7 @@ func StartBalancer(addr string, targets ...string) (*Proxy, error) {
 			p.running.Go(func() { p.serve(client) })
 		}
 	})
+
 	return p, nil
 }
 
@@ -105,9 +107,11 @@ func (p *Proxy) serve(client net.Conn) {
 		defer p.mu.Unlock()
 		delete(p.conns, client)
 	}()
+
 	if cut {
 		return
 	}
+
 	for i := range targets {
 		if server, err := net.DialTimeout("tcp", targets[(turn+i)%len(targets)], patience); err == nil {
 			p.running.Go(func() { p.forward(server, client, true) })
@@ -120,6 +124,7 @@ func (p *Proxy) serve(client net.Conn) {
 func (p *Proxy) forward(to, from net.Conn, toServer bool) {
 	defer to.Close()
 	defer from.Close()
+
 	buf := make([]byte, 32<<10)
 	for {
 		n, err := from.Read(buf)
@@ -130,6 +135,7 @@ func (p *Proxy) forward(to, from net.Conn, toServer bool) {
 		f := p.faults
 		lost := err != nil || f.cut || f.cutIf != nil && f.cutIf(toServer, buf[:n])
 		p.mu.Unlock()
+
 		if lost {
 			return
 		}

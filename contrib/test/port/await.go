@@ -14,8 +14,10 @@ const awaitFor = time.Minute
 func Await(ctx context.Context, addr string) error {
 	ctx, cancel := context.WithTimeout(ctx, awaitFor)
 	defer cancel()
+
 	retry := time.NewTicker(10 * time.Millisecond)
 	defer retry.Stop()
+
 	for {
 		c, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 		if err == nil {

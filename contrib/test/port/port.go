@@ -31,19 +31,23 @@ var reserved struct {
 func Reserve() (string, error) {
 	reserved.Lock()
 	defer reserved.Unlock()
+
 	for range 1000 {
 		addr := net.JoinHostPort("127.0.0.1", strconv.Itoa(lowest+rand.IntN(highest-lowest)))
 		c, err := net.ListenPacket("udp", addr)
 		if err != nil {
 			continue
 		}
+
 		l, err := net.Listen("tcp", addr)
 		if err != nil {
 			c.Close()
 			continue
 		}
+
 		reserved.conns = append(reserved.conns, c)
 		return addr, l.Close()
 	}
+
 	return "", errors.New("cannot reserve a port: 1000 ports below 32768 are in use")
 }

@@ -16,6 +16,7 @@ func TestReservedPortsDiffer(t *testing.T) {
 		if seen[addr] {
 			t.Fatalf("%s was reserved twice", addr)
 		}
+
 		seen[addr] = true
 		if c, err := net.Dial("tcp", addr); err == nil {
 			c.Close()
@@ -29,11 +30,13 @@ func TestAwaitWaitsForListener(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := Await(ended, addr); err == nil {
 		t.Fatal("want an error, because nothing listens")
 	}
+
 	done := make(chan error, 1)
 	go func() { done <- Await(t.Context(), addr) }()
 	l, err := net.Listen("tcp", addr)
@@ -41,6 +44,7 @@ func TestAwaitWaitsForListener(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	if err := <-done; err != nil {
 		t.Error(err)
 	}

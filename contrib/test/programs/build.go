@@ -29,17 +29,20 @@ func Build(dir string, flags []string, names ...string) error {
 	if err != nil {
 		return err
 	}
+
 	unlock, err := Lock(shared)
 	if err != nil {
 		return err
 	}
 	defer unlock()
+
 	if key := shared + " " + strings.Join(names, " "); !isBuilt(key) {
 		if err := errors.Join(watch(importPaths(names)), BuildUnshared(shared, flags, names...)); err != nil {
 			return err
 		}
 		built.Store(key, true)
 	}
+
 	for _, name := range names {
 		name = filepath.Base(name)
 		code, err := readUntracked(filepath.Join(shared, name))
@@ -50,6 +53,7 @@ func Build(dir string, flags []string, names ...string) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -69,11 +73,13 @@ func BuildUnshared(dir string, flags []string, names ...string) error {
 	if slices.Contains(args, "-race") {
 		cgo = "CGO_ENABLED=1"
 	}
+
 	cmd := exec.Command("go", append(args, importPaths(names)...)...)
 	cmd.Env = append(os.Environ(), cgo)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("cannot build %v: %w: %s", names, err, out)
 	}
+
 	return nil
 }
 
@@ -115,19 +121,23 @@ func Made() (string, error) {
 	if dir := os.Getenv("FLEET_BIN"); dir != "" {
 		return filepath.Abs(dir)
 	}
+
 	root, err := Root()
 	if err != nil {
 		return "", err
 	}
+
 	unlock, err := Lock(root)
 	if err != nil {
 		return "", err
 	}
 	defer unlock()
+
 	target := "artifact-" + runtime.GOOS + "-" + runtime.GOARCH
 	if out, err := exec.Command("make", "-s", "-C", root, target).CombinedOutput(); err != nil {
 		return "", fmt.Errorf("make %s failed: %w: %s", target, err, out)
 	}
+
 	return filepath.Join(root, "bin"), nil
 }
 
@@ -146,10 +156,12 @@ func Lock(dir string) (unlock func(), err error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot open %s: %w", dir, err)
 	}
+
 	if err := syscall.Flock(fd, syscall.LOCK_EX); err != nil {
 		syscall.Close(fd)
 		return nil, fmt.Errorf("cannot lock %s: %w", dir, err)
 	}
+
 	return func() {
 		syscall.Flock(fd, syscall.LOCK_UN) // a child that is just starting shares the open file
 		syscall.Close(fd)
@@ -162,6 +174,7 @@ func sharedDir(flags []string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	sum := sha256.Sum256([]byte(strings.Join(flags, "\x00")))
 	for _, name := range []string{".cache", "test-programs", fmt.Sprintf("%x", sum[:4])} {
 		dir = filepath.Join(dir, name)
@@ -169,6 +182,7 @@ func sharedDir(flags []string) (string, error) {
 			return "", err
 		}
 	}
+
 	return dir, nil
 }
 

@@ -47,5 +47,6 @@ func PathWithoutFleet(t testing.TB) string {
 			}
 		}
 	}
+
 	return strings.Join(dirs, string(os.PathListSeparator))
 }

@@ -22,10 +22,12 @@ func Main(m *testing.M, dir *string, build func(dir string) error) int {
 		return 1
 	}
 	defer os.RemoveAll(d)
+
 	if err := build(d); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
+
 	*dir = d
 	return m.Run()
 }

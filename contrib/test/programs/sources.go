@@ -20,6 +20,7 @@ func watch(packages []string) error {
 	if err != nil {
 		return fmt.Errorf("cannot list the source of %v: %w", packages, err)
 	}
+
 	for line := range strings.Lines(string(out)) {
 		// For a directory, the cache records the size and time of every entry.
 		source, err := os.Open(strings.TrimSuffix(line, "\n"))
@@ -28,6 +29,7 @@ func watch(packages []string) error {
 		}
 		source.Close()
 	}
+
 	return nil
 }
 

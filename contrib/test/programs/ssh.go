@@ -24,6 +24,7 @@ func ActAsSSH() {
 	if log == "" || filepath.Base(os.Args[0]) != "ssh" {
 		return
 	}
+
 	f, err := os.OpenFile(log, os.O_APPEND|os.O_WRONLY, 0)
 	if err == nil {
 		_, err = io.WriteString(f, strings.Join(os.Args, " ")+"\n")
@@ -31,6 +32,7 @@ func ActAsSSH() {
 	if err == nil {
 		err = syscall.Exec(os.Getenv(sshReal), os.Args, os.Environ())
 	}
+
 	os.Stderr.WriteString(err.Error() + "\n")
 	os.Exit(1)
 }
@@ -44,22 +46,26 @@ func CountSSH(t testing.TB) (environ []string, starts func() []string) {
 	if err != nil {
 		t.Skip("no ssh program in PATH")
 	}
+
 	dir := t.TempDir()
 	log, program := filepath.Join(dir, "starts"), filepath.Join(dir, "ssh")
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	code, err := os.ReadFile(self)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := WriteExecutable(program, code); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.WriteFile(log, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	return []string{"PATH=" + dir + ":" + os.Getenv("PATH"), sshLog + "=" + log, sshReal + "=" + real}, func() []string {
 		t.Helper()
 		b, err := os.ReadFile(log)

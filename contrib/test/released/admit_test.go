@@ -22,12 +22,14 @@ func testAdmissionsInAdvanceAcrossVersions(t *testing.T, release Release) {
 	if out, exit := w.run(fleet, "admit", "box", "--out", w.home); exit != 9 || !strings.Contains(out, "too old") {
 		t.Errorf("at the released plane: exit %d: %s", exit, out)
 	}
+
 	w.stop()
 	w.programs = now
 	w.start()
 	w.must(fleet, "admit", "box", "--out", w.home)
 	w.must(oldFleet, "show", "box")
 	w.stop()
+
 	w.programs = old
 	w.start()
 	w.must(oldFleet, "delete", "box")

@@ -23,6 +23,7 @@ func TestFirstReleaseRefusesLogWithRemovedEntries(t *testing.T) {
 	if err := build.Build(now, nil, "planed", "fleet", "fleet-host"); err != nil {
 		t.Fatal(err)
 	}
+
 	run := func(bin, home, name string, args ...string) (string, int) {
 		t.Helper()
 		cmd := exec.CommandContext(t.Context(), filepath.Join(bin, name), args...)
@@ -33,6 +34,7 @@ func TestFirstReleaseRefusesLogWithRemovedEntries(t *testing.T) {
 		}
 		return string(out), cmd.ProcessState.ExitCode()
 	}
+
 	must := func(bin, home, name string, args ...string) string {
 		t.Helper()
 		out, exit := run(bin, home, name, args...)
@@ -41,15 +43,18 @@ func TestFirstReleaseRefusesLogWithRemovedEntries(t *testing.T) {
 		}
 		return out
 	}
+
 	for _, home := range []string{"old", "now"} {
 		if err := os.Mkdir(filepath.Join(dir, home), 0o700); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	addr, err := port.Reserve()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	data, key, url := filepath.Join(dir, "data"), filepath.Join(dir, "key"), "https://"+addr
 	created := must(old, "old", "planed", "init", "--data", data, "--url", url, "--owner", "dana")
 	if out, err := exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key).CombinedOutput(); err != nil {
@@ -62,15 +67,19 @@ func TestFirstReleaseRefusesLogWithRemovedEntries(t *testing.T) {
 	if err := plane.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	stop := func() { plane.Process.Signal(os.Interrupt); plane.Wait() }
 	defer func() { stop() }()
+
 	if err := port.Await(t.Context(), addr); err != nil {
 		t.Fatalf("Await failed: %v, %q", err, log.String())
 	}
+
 	login := func(printed string) []string {
 		_, pin, _ := strings.Cut(printed, "ca_pin")
 		return []string{"login", url, "--ca-pin", strings.Fields(pin)[0], "--key", key}
 	}
+
 	must(old, "old", "fleet", append(login(created), "--invite-file", filepath.Join(data, "owner.invite"))...)
 	// planed opens its status socket after its port, so an open port is not enough for `planed status`. The login
 	// above has succeeded, so the socket is open by now.
@@ -107,6 +116,7 @@ func testPrunedLogWorksAcrossVersions(t *testing.T, release Release) {
 	w.must(old.Fleet(), "login", w.url, "--ca-pin", plane.CAPin, "--invite-file", plane.InviteFile)
 	w.stop()
 	w.admitMany(4)
+
 	for round, dir := range []string{old.Bin, now, old.Bin, now} {
 		w.programs = dir
 		planed := filepath.Join(dir, "planed")
@@ -114,10 +124,12 @@ func testPrunedLogWorksAcrossVersions(t *testing.T, release Release) {
 		w.start()
 		w.must(old.Fleet(), "label", fmt.Sprint("web-000", round), "changed=yes")
 		w.stop()
+
 		exported := filepath.Join(w.home, fmt.Sprint("audit", round))
 		w.must(planed, "audit", "export", "--data", w.data, exported)
 		w.must(planed, "audit", "prune", "--data", w.data, "--before", fmt.Sprint(round+2), "--exported", exported)
 		w.start()
+
 		for _, fleet := range []string{old.Fleet(), filepath.Join(now, "fleet")} {
 			if out := w.must(fleet, "audit", "verify"); !strings.Contains(out, fmt.Sprint("removed the entries up to ", round+1)) {
 				t.Errorf("round %d: %s says: %s", round, fleet, out)
@@ -126,7 +138,9 @@ func testPrunedLogWorksAcrossVersions(t *testing.T, release Release) {
 				t.Errorf("round %d: %s lists: %s", round, fleet, out)
 			}
 		}
+
 		w.stop()
 	}
+
 	w.must(filepath.Join(now, "planed"), "check", "--data", w.data)
 }

@@ -38,10 +38,12 @@ func (r Release) install(ctx context.Context, root, dir string) error {
 	if err != nil {
 		return err
 	}
+
 	key, err := os.ReadFile(keyFile + ".pub")
 	if err != nil {
 		return fmt.Errorf("cannot read the public key for artifacts (run: make build): %w", err)
 	}
+
 	return fillOnce(dir, key, func() error {
 		built, err := r.build(ctx, root)
 		if err != nil {
@@ -78,19 +80,23 @@ func fillOnce(dir string, stamp []byte, fill func() error) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
+
 	unlock, err := programs.Lock(dir)
 	if err != nil {
 		return err
 	}
 	defer unlock()
+
 	done := filepath.Join(dir, "done")
 	if have, err := os.ReadFile(done); err == nil && bytes.Equal(have, stamp) {
 		return nil
 	}
+
 	os.Remove(done) // an interrupted call must not leave the earlier stamp
 	if err := fill(); err != nil {
 		return err
 	}
+
 	return os.WriteFile(done, stamp, 0o644)
 }
 
@@ -101,13 +107,16 @@ func signKey(ctx context.Context, root string) (string, error) {
 		return "", err
 	}
 	defer unlock()
+
 	const own = ".keys/artifact-sign"
 	if out, err := exec.CommandContext(ctx, "make", "-s", "-C", root, own).CombinedOutput(); err != nil {
 		return "", fmt.Errorf("cannot create the key for artifacts: %w: %s", err, out)
 	}
+
 	key := cmp.Or(os.Getenv("FLEET_SIGN_KEY"), own)
 	if filepath.IsAbs(key) {
 		return key, nil
 	}
+
 	return filepath.Join(root, key), nil
 }

@@ -34,10 +34,12 @@ func withDepot(t *testing.T, dir string, use func(depot.BuiltIn) error) {
 		t.Fatal(err)
 	}
 	defer s.Close()
+
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, stop := context.WithCancel(t.Context())
 	served := make(chan error)
 	go func() { served <- s.Serve(ctx, listener) }()
@@ -62,11 +64,13 @@ func testReleasedDepotKeepsShelfAndInvitation(t *testing.T, release Release) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	invited := secret.New("fd_")
 	line := invitation.AtDepot{Digest: invited.Digest(), ExpiresAt: time.Now().Add(time.Hour)}.Line()
 	if err := os.WriteFile(dir+"/signers", []byte(line), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	sign := func(message []byte) ([]byte, error) { return artifact.Sign(message, key, wire.NamespaceRoom) }
 	withDepot(t, dir, func(d depot.BuiltIn) error {
 		if err := d.AcceptInvitation(t.Context(), invited, signerfile.Of(key.PublicKey()).Key); err != nil {

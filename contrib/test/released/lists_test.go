@@ -25,6 +25,7 @@ func (w *workstation) admitMany(n int) {
 		w.t.Fatal(err)
 	}
 	defer st.Close()
+
 	var group errgroup.Group
 	group.SetLimit(256)
 	for i := range n {
@@ -35,6 +36,7 @@ func (w *workstation) admitMany(n int) {
 			return err
 		})
 	}
+
 	if err := group.Wait(); err != nil {
 		w.t.Fatal(err)
 	}
@@ -55,6 +57,7 @@ func testLongListsWorkAcrossVersions(t *testing.T, release Release) {
 	w.stop()
 	machines := 7200
 	w.admitMany(machines)
+
 	for round, planed := range []string{now, old, now} {
 		w.programs = planed
 		w.start()
@@ -64,10 +67,12 @@ func testLongListsWorkAcrossVersions(t *testing.T, release Release) {
 				t.Errorf("round %d: %s %s prints %q %d times, want %d: %.300s", round, program, args, text, strings.Count(out, text), n, out)
 			}
 		}
+
 		table := w.must(fleet, "ls")
 		if strings.Count(table, "\n") != machines+1 || table != w.must(oldFleet, "ls") || table != w.must(fleet, "ls", "--sort", "load") {
 			t.Errorf("round %d: the tables differ: %.300s", round, table)
 		}
+
 		var list wire.Machines
 		if err := json.Unmarshal([]byte(w.must(fleet, "ls", "--json", "--owner", "mo")), &list); err != nil || len(list.Machines) != machines/2 {
 			t.Errorf("round %d: mo has %d machines: %v", round, len(list.Machines), err)
@@ -75,6 +80,7 @@ func testLongListsWorkAcrossVersions(t *testing.T, release Release) {
 		if w.must(fleet, "audit", "--json", "--since", "1h") != w.must(oldFleet, "audit", "--json") {
 			t.Errorf("round %d: the audit logs differ", round)
 		}
+
 		want(1, fmt.Sprint(machines, " never checked"), fleet, "overview") // a bare fleet gives the plane only three seconds
 		want(11, "web-", fleet, "ls web-500 web-6000")
 		want(1, "web-6000", oldFleet, "show web-6000")
@@ -88,5 +94,6 @@ func testLongListsWorkAcrossVersions(t *testing.T, release Release) {
 		machines -= 302
 		w.stop()
 	}
+
 	w.must(filepath.Join(now, "planed"), "check", "--data", w.data)
 }

@@ -32,6 +32,7 @@ func testReleasedProgramsGiveOperatorNoMore(t *testing.T, release Release) {
 		if out := ola.must(old.Fleet(), "whoami"); !strings.Contains(out, "ola (operator)") {
 			t.Errorf(`%s: output = %s, want text containing "ola (operator)"`, planed, out)
 		}
+
 		ola.must(old.Fleet(), "person", "ls")
 		for _, args := range [][]string{
 			{"person", "lock", "dana"},

@@ -29,6 +29,7 @@ func testReleasedPlanedOpensStoreWithOrders(t *testing.T, release Release) {
 			t.Fatalf("planed %v: %v: %s", args, err, out)
 		}
 	}
+
 	run("init", "--url", "https://127.0.0.1:8443", "--owner", "dana")
 	open := func() *bolt.Store {
 		t.Helper()
@@ -38,24 +39,29 @@ func testReleasedPlanedOpensStoreWithOrders(t *testing.T, release Release) {
 		}
 		return s
 	}
+
 	s, by, now := open(), machine.By{Actor: "person:dana", Person: "dana", Owner: true}, time.Now()
 	m, err := s.Admit(t.Context(), machine.Admission{By: by, Installation: secret.New("").Digest(), Credential: secret.New("fm_").Digest()}, now)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	sub := &wire.OrderSubmission{Machine: m.Row.ID, ID: "a", ExpiresAt: wire.Time{Time: now.Add(time.Hour)}, Sealed: []byte("text")}
 	if _, _, err := s.SubmitOrder(t.Context(), sub, by, now); err != nil {
 		t.Fatal(err)
 	}
+
 	expired := *sub
 	expired.ID = "dismissed"
 	expired.ExpiresAt.Time = now.Add(-time.Minute)
 	if _, _, err := s.SubmitOrder(t.Context(), &expired, by, now.Add(-time.Hour)); err != nil {
 		t.Fatal(err)
 	}
+
 	if n, err := s.DismissOrders(t.Context(), wire.Dismissal{All: true}, by, now); n != 1 || err != nil {
 		t.Fatalf("DismissOrders: got %v, error %v; want 1 order and no error", n, err)
 	}
+
 	paced := *sub
 	paced.ID = "b"
 	about := &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &wire.ReleaseMark{Name: "till", Version: "v1", Number: 1}}
@@ -63,18 +69,22 @@ func testReleasedPlanedOpensStoreWithOrders(t *testing.T, release Release) {
 	if _, err := s.SubmitBatch(t.Context(), batch, by, now); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	run("check")
 	run("recover-owner") // writes to the store
 	s = open()
 	defer s.Close()
+
 	all, _, err := s.Orders(t.Context(), store.OrderFilter{Limit: 9, Now: now}, by)
 	if err != nil || len(all) != 3 || !all[1].Terms.Resolved || all[0].State != wire.OrderWaiting ||
 		all[0].Terms.Batch != "b" || all[2].State != wire.OrderWaiting {
 		t.Errorf("Orders: got all %v, error %v; want a waiting order of batch b, a resolved one and another waiting one", all, err)
 	}
+
 	if found, err := s.Releases(t.Context(), by, now); err != nil || len(found.Releases) != 1 || len(found.Orders) != 1 {
 		t.Errorf("Releases: got found %v, error %v; want 1 entry in found.Releases, 1 entry in found.Orders and no error", found, err)
 	}

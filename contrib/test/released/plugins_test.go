@@ -20,19 +20,23 @@ func TestReleasedTransportGetsProcessForEachConnection(t *testing.T) {
 	pool := &plugin.Pool{Catalog: plugin.ForMachine(released.Second.Need(t).Fleet(), "")}
 	pool.Catalog.Limits.Start = time.Minute
 	defer pool.Close()
+
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
+
 	processes := map[*plugin.Process]bool{}
 	for range 2 {
 		transport, err := pool.Transport(ctx, "proxycommand", sdk.NoTransportHost{})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		processes[transport.Process] = true
 		conn, _, err := transport.Dial(ctx, sdk.Target{Proxy: sdk.Proxy{Command: "sh -c 'printf hello; cat'", Environ: []string{"PATH=" + os.Getenv("PATH")}}})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		_ = conn.SetDeadline(time.Now().Add(time.Minute))
 		got := make([]byte, len("hello"))
 		_, err = io.ReadFull(conn, got)
@@ -40,6 +44,7 @@ func TestReleasedTransportGetsProcessForEachConnection(t *testing.T) {
 			t.Errorf("got %q, %v", got, err)
 		}
 	}
+
 	if len(processes) != 2 {
 		t.Error("two connections have shared a process")
 	}

@@ -103,16 +103,20 @@ func (r Release) Need(t testing.TB) Programs {
 	if r != First && r != Latest {
 		tier.BeforeRelease(t)
 	}
+
 	if err := exec.CommandContext(t.Context(), "git", "cat-file", "-e", r.Commit).Run(); err != nil {
 		t.Skipf("this clone does not have the released commit %s (run: git fetch --unshallow)", r.Name())
 	}
+
 	root, err := programs.Root()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	dir := filepath.Join(root, ".cache", "released", r.Commit[:12])
 	if err := r.install(t.Context(), root, dir); err != nil {
 		t.Fatal(err)
 	}
+
 	return Programs{Bin: filepath.Join(dir, "bin"), AgentDir: filepath.Join(dir, ".cache", "cross", "linux-"+runtime.GOARCH)}
 }

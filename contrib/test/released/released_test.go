@@ -31,10 +31,12 @@ func parse(text string) (p page) {
 			section = line
 			continue
 		}
+
 		entry, indented := strings.CutPrefix(line, "  ")
 		if !indented || entry == "" || entry[0] == ' ' || strings.HasPrefix(section, "Topics") || section == "Examples:" {
 			continue
 		}
+
 		for i, word := range strings.Fields(entry) {
 			word = strings.TrimSuffix(word, ",")
 			if strings.HasPrefix(word, "-") && (i == 0 || strings.HasPrefix(entry, "-") && i == 1) {
@@ -44,6 +46,7 @@ func parse(text string) (p page) {
 			}
 		}
 	}
+
 	return p
 }
 
@@ -56,23 +59,27 @@ func crawl(t *testing.T, program string) map[string]page {
 		cmd.Env = append(os.Environ(), "HOME="+t.TempDir(), "PATH=") // the help lists the programs fleet-NAME on PATH
 		return cmd.Output()
 	}
+
 	var visit func(words []string)
 	visit = func(words []string) {
 		out, err := help(words...)
 		if err != nil {
 			return // there is no such help page: for some commands, only the released fleet-host has one
 		}
+
 		if len(words) == 0 {
 			all, err := help("all") // a program with this page lists only its common commands on the first one
 			if err == nil {
 				out = all
 			}
 		}
+
 		p := parse(string(out))
 		if strings.Contains(string(out), "more: fleet help selectors") { // that topic ends with the other flags of selectors
 			topic, _ := help("selectors")
 			p.Flags = append(p.Flags, parse(string(topic[bytes.LastIndex(topic, []byte("\n\n")):])).Flags...)
 		}
+
 		pages[strings.Join(words, " ")] = p
 		if len(words) < 3 {
 			for _, name := range p.Commands {
@@ -80,6 +87,7 @@ func crawl(t *testing.T, program string) map[string]page {
 			}
 		}
 	}
+
 	visit(nil)
 	return pages
 }
@@ -108,6 +116,7 @@ func surfaceOf(t *testing.T, bin, agentd string) surface {
 			s.Pages[name] = crawl(t, filepath.Join(bin, name))
 		}
 	}
+
 	index, _ := exec.Command(filepath.Join(bin, "fleet"), "help", "schema").Output()
 	for _, entry := range regexp.MustCompile(`(?m)^  (fleet\.\S+/v\d+) `).FindAllSubmatch(index, -1) {
 		name := string(entry[1])
@@ -118,6 +127,7 @@ func surfaceOf(t *testing.T, bin, agentd string) surface {
 		}
 		s.Fields = append(s.Fields, schema.fields(name)...)
 	}
+
 	slices.Sort(s.Fields)
 	return s
 }
@@ -132,15 +142,18 @@ func (s *jsonSchema) fields(path string) []string {
 	if s == nil {
 		return nil
 	}
+
 	var all []string
 	for _, kind := range regexp.MustCompile(`[a-z]+`).FindAllString(string(s.Type), -1) {
 		if kind != "null" { // a field that stops being null breaks no reader
 			all = append(all, path+" "+kind)
 		}
 	}
+
 	for name, property := range s.Properties {
 		all = append(all, property.fields(path+"."+name)...)
 	}
+
 	return slices.Concat(all, s.Items.fields(path+"[]"), s.AdditionalProperties.fields(path+".*"))
 }
 
@@ -157,10 +170,12 @@ func recordedSurface(t *testing.T, release Release) (s surface) {
 			t.Fatal(err)
 		}
 	}
+
 	packed, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatalf("%v; a new release needs a run with -update", err)
 	}
+
 	zip, err := gzip.NewReader(bytes.NewReader(packed))
 	if err == nil {
 		err = json.NewDecoder(zip).Decode(&s)
@@ -168,6 +183,7 @@ func recordedSurface(t *testing.T, release Release) (s surface) {
 	if err != nil {
 		t.Fatalf("cannot read %s: %v", file, err)
 	}
+
 	return s
 }
 
@@ -179,11 +195,13 @@ func TestCommandsAndFlagsStay(t *testing.T) {
 		if release == Latest && len(old.Fields) < 1000 {
 			t.Errorf("the fixture has only %d JSON fields", len(old.Fields))
 		}
+
 		for _, field := range old.Fields {
 			if _, found := slices.BinarySearch(now.Fields, field); !found {
 				t.Errorf("a JSON field is gone or has another type: %s", field)
 			}
 		}
+
 		for program, before := range old.Pages {
 			checkPagesStay(t, program, before, now.Pages[program])
 		}
@@ -194,17 +212,20 @@ func checkPagesStay(t *testing.T, program string, before, after map[string]page)
 	if program != "depotd" && len(before) < 8 {
 		t.Errorf("%s had only %d commands: %v", program, len(before), slices.Collect(maps.Keys(before)))
 	}
+
 	for command, was := range before {
 		is, ok := after[command]
 		if !ok {
 			t.Errorf("%s %s no longer exists", program, command)
 			continue
 		}
+
 		for _, c := range was.Commands {
 			if !slices.Contains(is.Commands, c) {
 				t.Errorf("%s %s no longer lists %s", program, command, c)
 			}
 		}
+
 		for _, f := range was.Flags {
 			// A flag may have moved to a subcommand, because it can be anywhere in the command line.
 			below := slices.ContainsFunc(is.Commands, func(c string) bool {

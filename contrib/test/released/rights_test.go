@@ -67,6 +67,7 @@ func (w *workstation) start() {
 	if err := w.plane.Start(); err != nil {
 		w.t.Fatal(err)
 	}
+
 	if err := port.Await(w.t.Context(), addr); err != nil {
 		w.stop()
 		w.t.Fatal(err, log.String())
@@ -83,21 +84,25 @@ func (w *workstation) age(fingerprint string) {
 	w.t.Helper()
 	w.stop()
 	defer w.start()
+
 	st, err := bolt.Open(filepath.Join(w.data, "plane.db"), bolt.Options{Offline: true})
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	defer st.Close()
+
 	session, then := secret.New("fs_"), time.Now().Add(-time.Hour)
 	l := store.Login{Fingerprint: fingerprint, Session: session.Digest(), At: then, ExpiresAt: then.Add(12 * time.Hour)}
 	if _, err := st.Login(w.t.Context(), l); err != nil {
 		w.t.Fatal(err)
 	}
+
 	dirs := localstate.DirsOf(w.getenv)
 	p, err := dirs.OpenPlane("")
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	if _, err := dirs.SaveLogin(w.t.Context(), p.URL(), p.RootsPEM(), fingerprint, wire.LoginAnswer{
 		Token:     session.Reveal(),
 		Person:    "dana",
@@ -114,19 +119,23 @@ func newKey(t *testing.T, path string) ssh.PublicKey {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	block, err := ssh.MarshalPrivateKey(private, "")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	pub, err := ssh.NewPublicKey(private.Public())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, b := range map[string][]byte{path: pem.EncodeToMemory(block), path + ".pub": ssh.MarshalAuthorizedKey(pub)} {
 		if err := os.WriteFile(name, b, 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	return pub
 }
 
@@ -138,16 +147,19 @@ func newWorkstation(t *testing.T, programs string) (w *workstation, plane wire.P
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w = &workstation{t: t, home: t.TempDir(), programs: programs, url: "https://" + addr}
 	w.data = filepath.Join(w.home, "plane")
 	if err := os.Mkdir(filepath.Join(w.home, ".ssh"), 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	key = ssh.FingerprintSHA256(newKey(t, filepath.Join(w.home, ".ssh", "id_ed25519")))
 	if err := json.Unmarshal([]byte(w.must(filepath.Join(programs, "planed"), "init", "--data", w.data, "--url", w.url, "--owner", "dana", "--json")),
 		&plane); err != nil {
 		t.Fatal(err)
 	}
+
 	w.start()
 	t.Cleanup(func() { w.stop() })
 	return w, plane, key

@@ -22,19 +22,23 @@ func TestReleasedMuxRefusesChosenTransport(t *testing.T) {
 	for _, name := range []string{"HOME", "XDG_STATE_HOME", "XDG_CACHE_HOME", "XDG_CONFIG_HOME", "XDG_DATA_HOME"} {
 		t.Setenv(name, t.TempDir())
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
+
 	server, err := mux.Open(ctx, mux.Options{Program: program, Private: true})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer server.Close()
+
 	refuses := func(transport *sshconfig.Transport) bool {
 		chain := &sshconfig.Chain{Target: &sshconfig.Config{Alias: "box", HostName: "127.0.0.1", Port: closedPort(t), User: "dana", Transport: transport}}
 		key, err := mux.KeyOf(chain)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		hello := mux.Hello{
 			Op:      mux.OpToken,
 			Key:     key,
@@ -44,6 +48,7 @@ func TestReleasedMuxRefusesChosenTransport(t *testing.T) {
 			DataDir: "/data",
 			Runtime: "/run/data",
 		}
+
 		_, _, err = server.Do(ctx, hello, func() *sshconfig.Chain { return chain })
 		t.Log(err)
 		return err != nil && strings.Contains(err.Error(), "does not match the digest")
@@ -51,6 +56,7 @@ func TestReleasedMuxRefusesChosenTransport(t *testing.T) {
 	if refuses(nil) {
 		t.Error("the mux refuses a route without a transport")
 	}
+
 	if !refuses(&sshconfig.Transport{Name: "socks5"}) {
 		t.Error("the mux does not refuse the transport")
 	}

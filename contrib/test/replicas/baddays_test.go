@@ -34,6 +34,7 @@ func TestOutageOfDatabaseMakesNoMachineAbsent(t *testing.T) { // R19
 			w.sql("SET default_transaction_read_only = off; ALTER SYSTEM SET default_transaction_read_only = " + value + "; SELECT pg_reload_conf();")
 		}
 	}
+
 	for name, outage := range map[string]struct{ begin, end func(*world) }{
 		"read-only": {readOnly("on"), readOnly("off")},
 		"crash": {func(w *world) {
@@ -53,6 +54,7 @@ func TestOutageOfDatabaseMakesNoMachineAbsent(t *testing.T) { // R19
 			w.a.answers(503)
 			w.a.shows("waits for the database")
 			w.await("a long outage", func() bool { return time.Since(checked) > silence+time.Second })
+
 			ended := time.Now()
 			outage.end(w)
 			for _, r := range w.all {
@@ -61,6 +63,7 @@ func TestOutageOfDatabaseMakesNoMachineAbsent(t *testing.T) { // R19
 					t.Errorf("%s shows the machine as %s", r.name, m.Presence)
 				}
 			}
+
 			tr.finish()
 		})
 	}
@@ -77,10 +80,12 @@ func TestLossOfSynchronousStandbyMakesNoMachineAbsent(t *testing.T) { // R19
 	for _, r := range w.all {
 		r.answers(503)
 	}
+
 	refusing := time.Now()
 	w.await("a long outage", func() bool { return time.Since(checked) > silence+time.Second && time.Since(refusing) > 3*time.Second })
 	ended := time.Now()
 	w.sql("ALTER SYSTEM RESET synchronous_standby_names; SELECT pg_reload_conf();")
+
 	for _, r := range w.all {
 		m := get[wire.Machine](w, r.url, w.owner.asks("GET "+wire.PathMachines+"/"+quiet.id, nil))
 		if m.Presence != wire.Present && time.Since(ended) < silence {
@@ -94,8 +99,10 @@ func TestFailoverToStreamingStandby(t *testing.T) {
 	w := newWorld(t, pgtest.NewServer(t, pgtest.Options{}), patient)
 	standby := must(w.db.Server.Standby())
 	defer standby.Close()
+
 	w.sql("ALTER SYSTEM SET synchronous_standby_names = '*'; SELECT pg_reload_conf();")
 	w.await("synchronous replication", func() bool { return w.sql("SELECT sync_state FROM pg_stat_replication") == "sync" })
+
 	// The DSN of c lists both servers. The DSNs of a and b have a single address, which is redirected to the standby.
 	w.c.end(syscall.SIGTERM)
 	w.write(w.c.dir+".dsn", w.db.DSN(standby.Addr, w.db.Server.Addr))
@@ -117,8 +124,10 @@ func TestFailoverToStandbyThatWasBehindIsNoticedAndReplayed(t *testing.T) {
 	slow(t)
 	w := newWorld(t, pgtest.NewServer(t, pgtest.Options{}))
 	old, stolen := w.admit("old"), w.admit("stolen")
+
 	standby := must(w.db.Server.Standby())
 	defer standby.Close()
+
 	w.ok(standby.Promote())
 	lost := w.admit("lost")
 	w.expect(200, w.url, w.owner.asks("DELETE "+wire.PathMachines+"/"+stolen.id, nil))
@@ -126,20 +135,24 @@ func TestFailoverToStandbyThatWasBehindIsNoticedAndReplayed(t *testing.T) {
 	for _, r := range w.all {
 		r.network.Redirect(standby.Addr)
 	}
+
 	w.db.Server.Kill()
 	w.admit("new")
 	w.admit("newer")
+
 	for _, r := range w.all {
 		w.expect(200, r.url, old.check())
 		w.await(r.name+" to list the machines of the standby", func() bool {
 			return len(get[wire.Machines](w, r.url, w.owner.asks("GET "+wire.PathMachines, nil)).Machines) == 4
 		})
 	}
+
 	w.b.shows("the store has lost entries")
 	w.await("a new copy", func() bool { return strings.Contains(read(w.a.dir+".audit"), "plane.rollback") })
 	if out := w.must(bin+"/planed", "recover-rollback", "--data", w.a.dir); !strings.Contains(out, "lost         "+lost.id) {
 		t.Errorf("the report does not name the machine that was admitted in the lost time:\n%s", out)
 	}
+
 	w.expect(410, w.b.url, stolen.check())
 	w.a.end(syscall.SIGTERM)
 	w.a.start()
@@ -152,6 +165,7 @@ func TestConnectionsBreakInTheMiddleOfStatements(t *testing.T) {
 	slow(t)
 	w := newWorld(t, pgtest.NewDatabase(t), patient)
 	tr := w.startTraffic()
+
 	for _, fault := range []struct {
 		text         string // only messages with this text are lost
 		every, count int64
@@ -165,6 +179,7 @@ func TestConnectionsBreakInTheMiddleOfStatements(t *testing.T) {
 		}
 		w.await("broken connections", func() bool { return seen.Load() > fault.every*fault.count })
 	}
+
 	for _, r := range w.all {
 		r.network.Heal()
 	}
@@ -178,12 +193,14 @@ func TestSerializationErrors(t *testing.T) {
 		w.sql(`CREATE OR REPLACE FUNCTION conflict() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS
 			'BEGIN IF ` + condition + ` THEN RAISE serialization_failure; END IF; RETURN NULL; END'`)
 	}
+
 	failIf("false")
 	w.sql(`CREATE SEQUENCE writes; ALTER DATABASE ` + w.db.Name + ` SET default_transaction_isolation = serializable;
 		SELECT format('CREATE TRIGGER conflict AFTER INSERT OR UPDATE ON %I.%I EXECUTE FUNCTION conflict()', schemaname, tablename)
 		FROM pg_tables WHERE tableowner = 'fleet' \gexec`)
 	tr := w.startTraffic()
 	w.sql(disconnect)
+
 	// The distance between two errors must be several times the writes of the longest transaction, which submits an
 	// order. Otherwise each of its attempts can meet one.
 	failIf("nextval(''writes'') % 41 = 0")
@@ -227,6 +244,7 @@ func TestClockOfDatabaseDoesNotMatter(t *testing.T) {
 	if len(library) == 0 {
 		t.Skip("libfaketime is not installed")
 	}
+
 	for _, offset := range []string{"+3d", "-3d"} {
 		t.Run(offset, func(t *testing.T) {
 			db := pgtest.NewServer(t, pgtest.Options{Env: []string{"LD_PRELOAD=" + library[0], "FAKETIME=" + offset, "FAKETIME_DONT_FAKE_MONOTONIC=1"}})

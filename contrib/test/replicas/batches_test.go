@@ -34,6 +34,7 @@ func (w *mixed) submit(id string, machines int, pacing wire.Pacing, change func(
 		}
 		all, sub.Orders = append(all, m), append(sub.Orders, o)
 	}
+
 	w.expect(200, w.current, w.owner.asks("POST "+wire.PathBatches, sub))
 	return all
 }
@@ -95,6 +96,7 @@ func (w *mixed) newRules() {
 		w.tellsOld(m, id, wire.OrderReport{State: wire.OrderDone, Exit: new(0)})
 		w.batchIs(id, wire.BatchDone, "done:1")
 	}
+
 	w.offers(w.old, w.submit("plain", 1, wire.Pacing{}, nil)[0], "plain")
 }
 
@@ -111,6 +113,7 @@ func (w *mixed) resultsCount() {
 	w.tellsOld(m[1], "up", wire.OrderReport{State: wire.OrderDone, Exit: new(1)})
 	w.offers(w.old, m[2], "")
 	w.offers(w.current, m[2], "")
+
 	seen := get[wire.Orders](w.world, w.old, w.owner.asks("GET "+wire.PathOrders+"?id=up&state=cancelled", nil)).Orders
 	if len(seen) != 2 || slices.ContainsFunc(seen, func(o wire.OrderRecord) bool { return o.Code != wire.OrderBatchFailed }) {
 		w.t.Errorf("the released replica shows these cancelled orders: %+v", seen)
@@ -125,11 +128,13 @@ func (w *mixed) returnedOrderStaysHidden() {
 		w.offers(w.current, one, "back")
 		w.tellsOld(one, "back", wire.OrderReport{State: wire.OrderWaiting, Claim: 1, Code: "disk_floor"})
 	}
+
 	// The second machine's claim has restored the guard of the first order. Nothing has restored that of the second.
 	w.await("the released replica to give up the order whose guard it has removed", func() bool {
 		w.offers(w.old, m[1], "")
 		return get[wire.OrderRecord](w.world, w.old, w.owner.asks("GET "+wire.PathOrders+"/"+m[1].id+"/back", nil)).State == wire.OrderCancelled
 	})
+
 	w.offers(w.old, m[0], "")
 	w.offers(w.current, m[0], "back")
 	w.tellsOld(m[0], "back", wire.OrderReport{State: wire.OrderDone, Exit: new(0)})

@@ -51,12 +51,14 @@ func (w *world) once(url string, r request) answer {
 	} else if r.body != nil {
 		body = must(json.Marshal(r.body))
 	}
+
 	method, path, _ := strings.Cut(r.path, " ")
 	req := must(http.NewRequestWithContext(w.t.Context(), method, url+path, bytes.NewReader(body)))
 	req.Header.Set("Authorization", "Bearer "+r.bearer)
 	for name, value := range r.header {
 		req.Header.Set(name, value)
 	}
+
 	resp, err := client.Do(req)
 	if err == nil {
 		defer resp.Body.Close()
@@ -65,12 +67,14 @@ func (w *world) once(url string, r request) answer {
 	if err != nil {
 		return answer{body: err.Error()}
 	}
+
 	if resp.StatusCode == 503 {
 		w.busy.Add(1)
 		if resp.Header.Get("Retry-After") == "" {
 			w.t.Errorf("%s: 503 without Retry-After: %s", r.path, body)
 		}
 	}
+
 	return answer{resp.StatusCode, string(body), resp.Cookies()}
 }
 
@@ -205,6 +209,7 @@ const silence, patient = 20 * time.Second, "--check-interval=10s"
 func (w *world) startTraffic() *traffic {
 	tr := &traffic{w: w}
 	w.t.Cleanup(tr.running.Wait)
+
 	var heard sync.Map // machine ID → time at which the machine sent its last accepted check
 	for i := range 2 {
 		m := w.admit(fmt.Sprint("box", i))
@@ -218,6 +223,7 @@ func (w *world) startTraffic() *traffic {
 		})
 		tr.repeat(func() { w.order(m, fmt.Sprint("job", tr.orders.Add(1)), 0) })
 	}
+
 	tr.repeat(func() {
 		before := map[any]time.Time{}
 		for id, at := range heard.Range {
@@ -229,6 +235,7 @@ func (w *world) startTraffic() *traffic {
 			}
 		}
 	})
+
 	mo, page := w.newPerson("mo", ""), w.signIn()
 	tr.repeat(func() {
 		a := w.once(w.url, mo.login(w.url, ""))
@@ -239,11 +246,13 @@ func (w *world) startTraffic() *traffic {
 			w.t.Errorf("a login got %d: %s", a.status, a.body)
 		}
 	})
+
 	tr.repeat(func() {
 		if a := w.expect(200, w.url, page); a.status == 200 && !strings.Contains(a.body, "box0") {
 			w.t.Errorf("the page does not show the machine: %s", a.body)
 		}
 	})
+
 	tr.flows()
 	return tr
 }
@@ -280,6 +289,7 @@ func (tr *traffic) finish() {
 	for _, r := range w.all {
 		r.answers(200)
 	}
+
 	tr.flows()
 	tr.stop.Store(true)
 	tr.running.Wait()
@@ -288,6 +298,7 @@ func (tr *traffic) finish() {
 		_, err = w.run("planed", "check", "--data", w.b.dir)
 		return err == nil || !strings.Contains(err.Error(), "SQLSTATE")
 	})
+
 	w.ok(err)
 	head := get[wire.AuditHead](w, w.url, w.owner.asks("GET "+wire.PathAuditHead, nil))
 	var log string
@@ -295,11 +306,13 @@ func (tr *traffic) finish() {
 		log = read(w.a.dir + ".audit")
 		return strings.Contains(log, head.Hash) && log == read(w.b.dir+".audit") && log == read(w.c.dir+".audit")
 	})
+
 	for _, entry := range []string{`"order.submit"`, `"order.claim"`, `"order.end"`, `"state":"done"`} {
 		if n := strings.Count(log, entry); int64(n) != tr.orders.Load() {
 			w.t.Errorf("the audit log has %s %d times for %d orders", entry, n, tr.orders.Load())
 		}
 	}
+
 	for _, r := range w.all {
 		if strings.Contains(r.log.String(), "login refused") {
 			w.t.Errorf("%s counted a failed login", r.name)
@@ -318,6 +331,7 @@ func (w *world) signIn() request {
 		}
 		return h
 	}
+
 	form := w.expect(200, w.b.url, request{path: "GET " + wire.PathSignInPage + "?" + query})
 	_, token, _ := strings.Cut(form.body, `name="token" value="`)
 	token, _, _ = strings.Cut(token, `"`)

@@ -62,6 +62,7 @@ func TestSignaturesOfResultsWaitForLastReplica(t *testing.T) { // R48
 	if w.a.showsProofs(m, "mixed") {
 		t.Error("a computer would refuse the results that the released replicas take")
 	}
+
 	w.b.replace(bin + "/planed")
 	w.c.replace(bin + "/planed")
 	w.a.shows("b: serving, version dev", "c: serving, version dev")
@@ -78,10 +79,12 @@ func (r *replica) showsProofs(m *machine, id string) bool {
 	w.expect(200, r.url, m.asks("POST "+wire.PathOrderClaim, wire.OrderClaim{}))
 	report := wire.OrderReport{State: wire.OrderDone, Exit: new(0), Proof: wire.ResultProof{Digest: "d", Signature: "signature-of-" + id}}
 	w.expect(200, r.url, m.asks("POST "+wire.PathOrders+"/"+id+"/state", report))
+
 	orders := w.expect(200, r.url, w.owner.asks("GET "+wire.PathOrders+"?machine="+m.id, nil))
 	passed := strings.Contains(string(orders.body), report.Proof.Signature)
 	if features := get[wire.Version](w, r.url, w.owner.asks("GET "+wire.PathVersion, nil)).Features; slices.Contains(features, wire.FeatureProofs) != passed {
 		w.t.Errorf("the replica passes signatures on: %v, and has the features %q", passed, features)
 	}
+
 	return passed
 }

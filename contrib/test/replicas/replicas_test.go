@@ -85,6 +85,7 @@ func TestReplicasShareSecretsThatDatabaseDoesNotReveal(t *testing.T) {
 			t.Errorf("%s resumed the TLS session: %v", r.name, resp.TLS.DidResume)
 		}
 	}
+
 	key := read(w.a.dir + "/intermediate.key")
 	w.agree("intermediate.key", key)
 	dump := string(must(exec.Command(filepath.Join(must(pgtest.Bin()), "pg_dump"), w.db.DSN()).Output()))
@@ -134,6 +135,7 @@ func TestPlaneWorksWhileOneReplicaFails(t *testing.T) { // R19, R38
 	slow(t)
 	w := newWorld(t, pgtest.NewDatabase(t), patient)
 	tr := w.startTraffic()
+
 	// inTransaction sends a signal to a replica while that replica is writing to the audit log and therefore holds
 	// the log's lock.
 	inTransaction := func(r *replica, sig syscall.Signal) {
@@ -147,11 +149,13 @@ func TestPlaneWorksWhileOneReplicaFails(t *testing.T) { // R19, R38
 		w.await(r.name+" to hand out an order", sent.Load)
 		tr.flows()
 	}
+
 	inTransaction(w.a, syscall.SIGKILL)
 	<-w.a.ended
 	w.a.start()
 	inTransaction(w.b, syscall.SIGSTOP)
 	w.b.process.Signal(syscall.SIGCONT)
+
 	for _, fault := range []func(){w.c.network.Cut, w.c.network.Hang} {
 		fault()
 		w.c.answers(503)
@@ -160,6 +164,7 @@ func TestPlaneWorksWhileOneReplicaFails(t *testing.T) { // R19, R38
 		w.c.network.Heal()
 		w.c.answers(200)
 	}
+
 	tr.finish()
 }
 
@@ -195,6 +200,7 @@ func TestEachEventIsNotifiedOnce(t *testing.T) {
 	if err := programs.WriteExecutable(program, []byte("#!/bin/sh\ncat >>\"$0.log\"\n")); err != nil {
 		t.Fatal(err)
 	}
+
 	w := newWorld(t, pgtest.NewDatabase(t), "--notify", program, "--check-interval=10m")
 	m := w.admit("box")
 	jobs := 0
@@ -204,6 +210,7 @@ func TestEachEventIsNotifiedOnce(t *testing.T) {
 		w.order(m, fmt.Sprint("job", jobs), 1)
 		w.await("the notification", func() bool { return count(jobs) > 0 })
 	}
+
 	// The test stops replicas only between pairs of events. A replica that stops after sending an event, but before
 	// recording that it was sent, causes the event to be sent again. The second event of a pair can therefore arrive
 	// twice, but the first must arrive exactly once.

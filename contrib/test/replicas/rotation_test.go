@@ -49,15 +49,18 @@ func TestWideningWaitsForEachLiveReplica(t *testing.T) { // R26
 		before = w.gateReaches(wire.RotationIdle)
 		return len(before.Replicas) == 3
 	})
+
 	w.c.process.Signal(syscall.SIGSTOP)
 	w.steerGate(wire.RotationStart)
 	w.b.shows("waits for the replica c to accept both versions (gate rotation)")
+
 	rolls := w.gateReaches(wire.StepRoll).StepAt
 	for _, r := range before.Replicas {
 		if r.ID == "c" && rolls.Sub(r.At.Time) < rotation.ReplicaLives {
 			t.Errorf("c reported at %v, but the rotation went on at %v", r.At, rolls)
 		}
 	}
+
 	old := *m
 	m.fetchGate(w.b, 2)
 	w.expect(200, w.b.url, m.check())
@@ -82,6 +85,7 @@ func TestOutdatedGateFileChangesNothing(t *testing.T) { // R26
 	w := newWorld(t, pgtest.NewDatabase(t), hasty)
 	m, straggler, first := w.admit("box"), w.admit("straggler"), read(w.a.dir+"/gate")
 	old := *m
+
 	redeploy := func() {
 		w.c.end(syscall.SIGKILL)
 		w.write(w.c.dir+"/gate", first)
@@ -89,6 +93,7 @@ func TestOutdatedGateFileChangesNothing(t *testing.T) { // R26
 		w.c.start()
 		w.expect(200, w.c.url, m.check())
 	}
+
 	w.steerGate(wire.RotationStart)
 	w.gateReaches(wire.StepRoll)
 	m.fetchGate(w.b, 2)

@@ -99,6 +99,7 @@ func newWorldOf(t *testing.T, planed string, db pgtest.Database, flags ...string
 	addr := must(port.Reserve())
 	w := &world{t: t, db: db, dir: must(os.MkdirTemp("", "fr")), url: "https://" + addr} // a short path, for the sockets
 	t.Cleanup(func() { os.RemoveAll(w.dir) })
+
 	for _, name := range []string{"a", "b", "c"} {
 		r := &replica{
 			w:       w,
@@ -109,6 +110,7 @@ func newWorldOf(t *testing.T, planed string, db pgtest.Database, flags ...string
 			flags:   flags,
 			network: pgtest.NewProxy(t, db.Server.Addr),
 		}
+
 		r.url, w.all = "https://"+r.addr, append(w.all, r)
 		w.write(r.dir+".dsn", db.DSN(r.network.Addr)+"\n")
 		t.Cleanup(func() {
@@ -117,6 +119,7 @@ func newWorldOf(t *testing.T, planed string, db pgtest.Database, flags ...string
 			}
 		})
 	}
+
 	w.a, w.b, w.c = w.all[0], w.all[1], w.all[2]
 	t.Cleanup(must(pgtest.StartBalancer(addr, w.a.addr, w.b.addr, w.c.addr)).Close)
 
@@ -161,14 +164,17 @@ func (w *world) run(name string, args ...string) (string, error) {
 	if !filepath.IsAbs(name) {
 		program = filepath.Join(bin, name)
 	}
+
 	ctx, cancel := context.WithTimeout(w.t.Context(), patience)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Env = []string{"HOME=" + w.dir, "PATH=" + bin + ":" + os.Getenv("PATH"), "XDG_RUNTIME_DIR=" + w.dir, "FLEET_NO_MUX=1"}
 	out, err := cmd.Output()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		err = fmt.Errorf("%s %s: %w: %s%s", name, args[0], err, out, exit.Stderr)
 	}
+
 	return string(out), err
 }
 

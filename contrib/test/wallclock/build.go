@@ -68,27 +68,33 @@ func Build(ctx context.Context, dir string, names ...string) error {
 	if err != nil {
 		return err
 	}
+
 	var paths, added []string
 	for _, name := range names {
 		paths = append(paths, "fleet.example/fleet/cmd/"+name)
 		added = append(added, filepath.Join(root, "cmd", name, "wallclock.go"))
 	}
+
 	usual, err := runGo(ctx, append([]string{"list", "-export", importLine, "-deps"}, paths...)...)
 	if err != nil {
 		return err
 	}
+
 	patched, err := compileTime(ctx, dir)
 	if err != nil {
 		return err
 	}
+
 	imports := filepath.Join(dir, "importcfg")
 	if err := os.WriteFile(imports, []byte(usual+patched), 0o600); err != nil { // the last line for a package counts
 		return err
 	}
+
 	overlay, err := writeOverlay(dir, addition, added...)
 	if err != nil {
 		return err
 	}
+
 	_, err = runGo(ctx, append([]string{"build", overlay, "-ldflags=-s -importcfg '" + imports + "'", "-o", dir + "/"}, paths...)...)
 	return err
 }
@@ -102,19 +108,23 @@ func compileTime(ctx context.Context, dir string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	file := filepath.Join(strings.TrimSpace(root), "src", "time", "time.go")
 	source, err := os.ReadFile(file)
 	if err != nil {
 		return "", err
 	}
+
 	patched := strings.Replace(string(source), "//go:linkname runtimeNow\n", "//go:linkname runtimeNow main.shiftedNow\n", 1)
 	if patched == string(source) {
 		return "", errors.New("cannot patch time.Now: its source code differs in this Go version")
 	}
+
 	overlay, err := writeOverlay(dir, patched, file)
 	if err != nil {
 		return "", err
 	}
+
 	return runGo(ctx, "list", "-export", importLine, overlay, "time")
 }
 

@@ -56,10 +56,12 @@ func newWorld(t *testing.T) *world {
 	if err := buildPrograms(); err != nil {
 		t.Fatal(err)
 	}
+
 	root, err := os.MkdirTemp("", "fw") // short, because socket paths have a length limit
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w := &world{t: t, data: filepath.Join(root, "d"), run: filepath.Join(root, "r")}
 	t.Cleanup(func() {
 		w.kill()
@@ -71,59 +73,72 @@ func newWorld(t *testing.T) *world {
 		}
 		os.RemoveAll(root)
 	})
+
 	for _, d := range []string{w.data, filepath.Join(root, "p"), filepath.Join(root, "m")} {
 		if err := os.MkdirAll(d, 0o700); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if w.planes, err = wallclock.New(filepath.Join(root, "p")); err != nil {
 		t.Fatal(err)
 	}
 	if w.clock, err = wallclock.New(filepath.Join(root, "m")); err != nil {
 		t.Fatal(err)
 	}
+
 	w.plane, err = swarm.Prepare(t.Context(), filepath.Join(bin, "planed"), filepath.Join(root, "plane"), 1, "--check-interval", "1s", "--test-floor", "200ms")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w.plane.Env = append(os.Environ(), w.planes.Env())
 	if err := w.plane.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	if w.person, err = w.plane.Client(); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(w.person.Close)
+
 	doc := w.plane.Credentials()[0]
 	w.id = doc.Machine
 	if err := os.Symlink(bin, filepath.Join(w.data, "current")); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.WriteFile(filepath.Join(w.data, "installation"), []byte(strings.Repeat("ab", 16)+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	b, err := json.Marshal(doc)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if out, err := w.agentd(string(b), "credential", "install"); err != nil {
 		t.Fatalf("cannot install the credential: %v: %s", err, out)
 	}
+
 	return w
 }
 
 func (w *world) agentd(stdin string, args ...string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, filepath.Join(bin, "agentd"), append(args, "--data", w.data, "--runtime", w.run)...)
 	cmd.Env = append(os.Environ(), w.clock.Env(), "HOME="+w.data)
 	cmd.Stdin = strings.NewReader(stdin)
 	var errOut bytes.Buffer
 	cmd.Stderr = &errOut
+
 	out, err := cmd.Output()
 	if err != nil {
 		out = errOut.Bytes()
 	}
+
 	return out, err
 }
 
@@ -215,15 +230,18 @@ func TestWrongClockKeepsIdentity(t *testing.T) { // R21, R22, R27, R30
 			s := w.status("clock_skew at the machine", func(s wire.AgentStatus) bool {
 				return s.LastCheck != nil && slices.ContainsFunc(s.Blockers, skewed)
 			})
+
 			n := 0
 			for _, b := range s.Blockers {
 				if b.Code == "clock_skew" {
 					n++
 				}
 			}
+
 			if n != 1 || s.Machine != w.id || s.Credential == wire.CredentialRevoked {
 				t.Errorf("want one blocker for the clock, and a credential that is not revoked, got %+v", s)
 			}
+
 			if reached := s.LastCheck != nil && s.LastCheck.OK; reached {
 				m := w.row("clock_skew at the plane", func(m wire.Machine) bool {
 					return slices.ContainsFunc(m.Readiness.Blockers, skewed) && m.Credential.Generation >= 2 && m.Presence == wire.Present
@@ -235,16 +253,19 @@ func TestWrongClockKeepsIdentity(t *testing.T) { // R21, R22, R27, R30
 			} else if off < 10*time.Minute || !strings.Contains(s.LastCheck.Error, "clock") {
 				t.Errorf("want a check that failed because of the clock, got %+v", s.LastCheck)
 			}
+
 			// No machine was admitted or deleted.
 			all, err := w.person.Machines(t.Context(), wire.MachineFilter{})
 			if err != nil || len(all.Machines) != 1 {
 				t.Errorf("want one machine, got %+v, %v", all, err)
 			}
+
 			w.set(0)
 			m := w.row("the machine to accept work", checkedIn)
 			if m.ID != w.id || slices.ContainsFunc(m.Readiness.Blockers, func(b wire.Blocker) bool { return b.Code == "clock_skew" }) {
 				t.Errorf("want the same machine without a blocker for the clock, got %+v", m)
 			}
+
 			s = w.status("the machine to work again", func(s wire.AgentStatus) bool {
 				return s.LastCheck != nil && s.LastCheck.OK && !slices.ContainsFunc(s.Blockers, skewed)
 			})
@@ -266,11 +287,13 @@ func TestClockStepDuringRotation(t *testing.T) { // R20, R21, R27
 			w := newWorld(t)
 			w.start()
 			before := w.row("the first rotation", checkedIn)
+
 			next := filepath.Join(w.data, "credential.next")
 			for i, by := range []time.Duration{off, -off, off / 2} {
 				if _, err := w.person.Ask(t.Context(), w.id, "rotate"); err != nil {
 					t.Fatal(err)
 				}
+
 				// Wait until the next secret is on disk. It does not matter whether the plane
 				// knows it yet. If the file is already gone, the rotation is over.
 				w.await("the next secret", func() bool {
@@ -281,16 +304,19 @@ func TestClockStepDuringRotation(t *testing.T) { // R20, R21, R27
 					m, err := w.person.Machine(t.Context(), w.id)
 					return err == nil && m.Credential.Generation > before.Credential.Generation
 				})
+
 				sign := "the machine slept or its clock was set"
 				if i == 1 {
 					sign = "agentd is running"
 				}
+
 				seen := strings.Count(w.log.String(), sign)
 				w.set(by)
 				if i == 1 {
 					w.kill()
 					w.start()
 				}
+
 				// agentd must notice the wrong clock before the test corrects it.
 				w.await("the step to be noticed", func() bool { return strings.Count(w.log.String(), sign) > seen })
 				w.set(0)
@@ -298,6 +324,7 @@ func TestClockStepDuringRotation(t *testing.T) { // R20, R21, R27
 					return m.Credential.Generation > before.Credential.Generation && !m.Credential.NextPending && m.Requests.Rotate == nil && checkedIn(m)
 				})
 			}
+
 			if s := w.status("the credential to work", func(s wire.AgentStatus) bool {
 				return s.LastCheck != nil && s.LastCheck.OK
 			}); s.Credential != wire.CredentialOK || s.Machine != w.id {
@@ -314,15 +341,18 @@ func TestResumeFromSnapshotReportsClock(t *testing.T) { // R22, R27
 	w := newWorld(t)
 	w.start()
 	w.row("the machine to accept work", checkedIn)
+
 	// The plane shows the new generation before agentd has renamed credential.next, so wait for the rename too.
 	w.await("the promotion on disk", func() bool {
 		_, err := os.Lstat(filepath.Join(w.data, "credential.next"))
 		return os.IsNotExist(err)
 	})
+
 	before, err := os.ReadFile(filepath.Join(w.data, "credential"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	// SIGSTOP pauses agentd, as when a virtual machine is suspended. The restart of the plane
 	// breaks agentd's connections.
 	if err := w.process.Process.Signal(syscall.SIGSTOP); err != nil {
@@ -331,17 +361,21 @@ func TestResumeFromSnapshotReportsClock(t *testing.T) { // R22, R27
 	if err := w.plane.Kill(); err != nil {
 		t.Fatal(err)
 	}
+
 	w.set(-2 * year)
 	if err := w.plane.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := w.process.Process.Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
+
 	w.row("clock_skew at the plane", func(m wire.Machine) bool { return slices.ContainsFunc(m.Readiness.Blockers, skewed) })
 	if after, err := os.ReadFile(filepath.Join(w.data, "credential")); err != nil || !bytes.Equal(before, after) {
 		t.Errorf("the credential has changed: %v", err)
 	}
+
 	w.set(0)
 	w.status("the machine to work again", func(s wire.AgentStatus) bool {
 		return s.LastCheck != nil && s.LastCheck.OK && !slices.ContainsFunc(s.Blockers, skewed)
@@ -361,12 +395,14 @@ func TestWrongPlaneClockLosesNoMachine(t *testing.T) { // R19, R22, R27
 			if err := w.planes.Set(off); err != nil {
 				t.Fatal(err)
 			}
+
 			w.row("a present machine that reports the difference", func(m wire.Machine) bool {
 				return m.Presence == wire.Present && slices.ContainsFunc(m.Readiness.Blockers, skewed)
 			})
 			if _, err := w.person.Ask(t.Context(), w.id, "rotate"); err != nil {
 				t.Fatal(err)
 			}
+
 			w.row("a rotation", func(m wire.Machine) bool {
 				return m.Credential.Generation > before.Credential.Generation && m.Presence == wire.Present
 			})

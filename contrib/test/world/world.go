@@ -45,16 +45,19 @@ func New(t testing.TB, data string) *World {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(d) })
+
 	w := &World{T: t, Dir: d, Data: filepath.Join(d, "home", data)}
 	for _, p := range []string{filepath.Join(d, "bin"), w.Data, filepath.Join(d, "state")} {
 		if err := os.MkdirAll(p, 0o700); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	f, err := localhost.Gather()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	f.Home, f.DataDir, f.Phase = filepath.Join(d, "home"), w.Data, sdk.PhaseChange
 	w.Host = &localhost.Host{F: f, Path: filepath.Join(d, "bin") + ":/usr/bin:/bin"}
 	w.Program(filepath.Join(w.Data, "agentd"), Agent)

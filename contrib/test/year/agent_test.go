@@ -57,14 +57,17 @@ func runAgent(ctx context.Context, d *device) (err error) {
 	if b.key, err = agent.SigningKey(d.data); err != nil {
 		return err
 	}
+
 	if err := b.openOrders(); err != nil {
 		return err
 	}
+
 	b.loop = &check.Loop{Store: b.store, Body: b.checkBody, Log: noLog, Changed: func() {}, Skewed: func() {},
 		Accepted: func(a *wire.CheckAnswer) { b.runner.Checked(a.OrdersWaiting) },
 		Dial: func(p credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
 			return plane.New(p, gate, proxy.Setting{})
 		}}
+
 	b.loop.Init()
 	never := func() bool { return false }
 	b.health = &health.Keeper{Dir: b.path(agentpath.ChecksDir), Note: b.path(agentpath.FailingChecksFile), Others: b.releaseChecks,
@@ -74,6 +77,7 @@ func runAgent(ctx context.Context, d *device) (err error) {
 		Dial: func(grant *wire.DepotGrant, _ bool) outputupload.Storage {
 			return depot.NewWriter(grant, depot.Route{})
 		}}
+
 	b.uploads.Init()
 	b.releases = &release.Keeper{File: b.path(agentpath.ReleasesFile), Dir: b.path(agentpath.ReleaseChecksDir), Changed: b.reportSoon}
 	b.settleReleases()
@@ -82,6 +86,7 @@ func runAgent(ctx context.Context, d *device) (err error) {
 	for _, part := range []func(context.Context){b.loop.Run, b.runner.Run, b.health.Serve, b.uploads.Run} {
 		b.working.Go(func() { part(ctx) })
 	}
+
 	b.working.Wait()
 	return nil
 }
@@ -95,6 +100,7 @@ func (b *boot) openOrders() error {
 	if err != nil {
 		return err
 	}
+
 	gate := agent.NewGate(b.data, journal, b.store.Machine, time.Now)
 	gate.Lists = b.followLists
 	b.runner = &order.Runner{Journal: journal, Gate: gate, Sessions: b, Dial: b.dialForOrders, Signers: b.readableSigners,
@@ -102,6 +108,7 @@ func (b *boot) openOrders() error {
 		Holds:      func() string { return "" },
 		Check:      func() { b.loop.Kick() },
 		SigningKey: func() *machinekey.Key { return b.key }}
+
 	return nil
 }
 
@@ -138,6 +145,7 @@ func (b *boot) followLists(text []byte, byFullSigner func() bool) error {
 	if err != nil {
 		return nil // the order brings no list
 	}
+
 	noLogins := func(signerfile.TeamList) error { return nil }
 	changed, err := signers.Follow(b.ctx, b.data, signers.Delivery{Update: update, ByFullSigner: byFullSigner, Logins: noLogins})
 	if changed {
@@ -146,6 +154,7 @@ func (b *boot) followLists(text []byte, byFullSigner func() bool) error {
 	if errors.Is(err, teamlist.ErrGap) {
 		return &order.NotStarted{State: wire.OrderRefused, Code: wire.OrderListsMissing}
 	}
+
 	return nil
 }
 

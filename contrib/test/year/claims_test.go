@@ -17,6 +17,7 @@ func TestMovedMachineDoesNotClaimFormerSecret(t *testing.T) { // R53
 		w.switchOff(m)
 		w.exits(0, dana, w.publication(dana, next)+w.siteSecrets(dana, "new")+" --detach")
 		w.exits(0, dana, "fleet label "+m.name+" "+coast+" --no-releases", "the plane holds these orders")
+
 		m.labels = append(where(m.labels, func(label string) bool { return label != moor }), coast)
 		w.wake(m)
 		w.requireTide(m, installed, "old/"+moor)
@@ -48,6 +49,7 @@ func TestFixOfOnlyFailingMachineKeepsHold(t *testing.T) { // R53
 		for _, m := range others {
 			w.switchOff(m)
 		}
+
 		w.exits(0, dana, w.publication(dana, w.draft(logger, allLoggers))+" --detach")
 		w.rest()
 		w.crash(sick)
@@ -58,6 +60,7 @@ func TestFixOfOnlyFailingMachineKeepsHold(t *testing.T) { // R53
 		for _, m := range others {
 			w.requireRunning(m, stable)
 		}
+
 		w.exits(0, dana, "fleet", "held back from")
 		w.publish(dana, logger, allLoggers, "")
 	})

@@ -40,15 +40,18 @@ func readImage(file, rootsPEM string) (i image, err error) {
 	if err != nil {
 		return i, err
 	}
+
 	start := bytes.Index(content, []byte(artifact.ManifestFile+"\x00"))
 	archive := tar.NewReader(bytes.NewReader(content[start:]))
 	files := map[string][]byte{}
 	for header, err := archive.Next(); err == nil; header, err = archive.Next() {
 		files[header.Name], _ = io.ReadAll(archive) // a short file does not parse
 	}
+
 	if i.key, err = join.ParseImageKey(files["image-key"]); err != nil {
 		return i, err
 	}
+
 	i.plane = credential.Plane{URL: planeURL, RootsPEM: rootsPEM}
 	i.team, err = signerfile.ParseTeam(files["signers"])
 	i.team.TakeOver = true
@@ -107,9 +110,11 @@ func (d *device) switchOn(n *network) {
 	if d.isOn() {
 		return
 	}
+
 	link := &uplink{network: n}
 	ctx, cancel := context.WithCancel(dialer.With(context.Background(), link.dial))
 	var running sync.WaitGroup
+
 	running.Go(func() {
 		for d.id() == "" && d.join(ctx) != nil {
 			if !pause(ctx, 30*time.Second) {
@@ -118,6 +123,7 @@ func (d *device) switchOn(n *network) {
 		}
 		d.noteTrouble(runAgent(ctx, d))
 	})
+
 	d.stop = func() {
 		cancel()
 		link.cut()
@@ -147,19 +153,23 @@ func (d *device) join(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	recipient, err := agent.OrderRecipient(d.data)
 	if err != nil {
 		return err
 	}
+
 	keys, err := agent.OwnKeys(d.data, order.AudienceKey{Audience: agent.OrderAudience(d.data), EncryptionKey: recipient})
 	if err != nil {
 		return err
 	}
+
 	client, err := plane.New(d.image.plane, nil, proxy.Setting{})
 	if err != nil {
 		return err
 	}
 	defer client.Close()
+
 	var granted *wire.Credential
 	if d.admission != nil {
 		granted, err = d.useAdmission(ctx, client, enroll.Request{Installation: installation, AudienceKey: keys.AudienceKey, SigningKey: keys.Signing})
@@ -169,9 +179,11 @@ func (d *device) join(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if err := signers.UnderList(ctx, d.data, d.image.team, signers.Now, d.takeFirstSigners); err != nil {
 		return err
 	}
+
 	_, err = credential.Open(credential.Dir(d.data)).Install(granted, false)
 	return err
 }
@@ -206,11 +218,13 @@ func (d *device) askForApproval(ctx context.Context, client *plane.Client, reque
 		return nil, err
 	}
 	defer asker.Close()
+
 	disk := enroll.Copy{Dir: filepath.Dir(d.data), Data: d.data, Key: d.image.key, Plane: asker, Rotator: client}
 	asking, err := disk.Credential()
 	if err != nil {
 		return nil, err
 	}
+
 	request.Credential = asking.Digest()
 	d.locked(func() { d.code = request.Code().Reveal() })
 	approved, err := disk.Join(ctx, asking, request)

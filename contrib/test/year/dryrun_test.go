@@ -31,21 +31,25 @@ func (w *world) executeAfterDryRun(p *person, line string) result {
 			planned = append(planned, name+"="+found[1])
 		}
 	}
+
 	w.wait(time.Millisecond) // an order of the dry run must not count for the command
 	began := time.Now()
 	r := w.execute(p, line, 0)
 	if firstHints["login"].MatchString(r.screen) && len(planned) == 0 {
 		return r
 	}
+
 	ordered := w.releaseOrdersSince(p, began)
 	if strings.Contains(line, " --only") { // the other machines leave only once the version is good
 		ordered = where(ordered, func(order string) bool { return !strings.HasSuffix(order, "=none") })
 	}
+
 	slices.Sort(planned)
 	slices.Sort(ordered)
 	if !slices.Equal(planned, ordered) || (!dry.worked() && r.worked()) {
 		w.failf("the dry run has named %v with the exit code %d:\n%s\nbut the command has ordered %v:\n%s", planned, dry.exit, dry.screen, ordered, r.screen)
 	}
+
 	w.counts["dry runs"]++
 	return r
 }

@@ -78,6 +78,7 @@ func (w *world) playYear(hands int) {
 	w.hands = hands
 	end := time.Now().AddDate(1, 0, 0)
 	w.begin()
+
 	for i, e := range deal(w.seed, hands) {
 		w.dice = rand.New(rand.NewPCG(uint64(w.seed), uint64(i+2))) // one more hint in this run does not change all later events
 		w.play(e)
@@ -85,6 +86,7 @@ func (w *world) playYear(hands int) {
 			w.settle()
 		}
 	}
+
 	w.passDays(max(int(time.Until(end)/day), 1))
 	w.wakeAll()
 	w.settle()
@@ -159,6 +161,7 @@ func (w *world) startTeamAfterMachine(p *person) {
 	w.check(err)
 	w.mustf(p, "fleet team init fleet-team")
 	w.buildImage(p)
+
 	m.image = w.image
 	m.admission = admission
 	m.joined = time.Now()

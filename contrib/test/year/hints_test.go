@@ -40,9 +40,11 @@ type sitting struct {
 func (w *world) followHints(p *person) (steps int) {
 	w.sittings++
 	defer func() { w.sittings-- }()
+
 	if w.sittings > 2 {
 		w.failf("the hints go in a circle")
 	}
+
 	killNext := w.killNext
 	w.killNext = false
 	s := &sitting{world: w, person: p, firstWarned: len(w.warned), taken: map[string][]remedy.Step{}}
@@ -55,6 +57,7 @@ func (w *world) followHints(p *person) (steps int) {
 		}
 		steps++
 	}
+
 	s.verifyNoLoss()
 	w.killNext = killNext
 	return steps
@@ -66,6 +69,7 @@ func (s *sitting) ask() []advice.Item {
 	for _, d := range s.devices {
 		d.locked(func() { s.check(d.trouble) })
 	}
+
 	screen := s.run(s.person, "fleet").screen
 	if strings.Contains(screen, "Nothing needs attention.") {
 		return nil
@@ -73,11 +77,13 @@ func (s *sitting) ask() []advice.Item {
 	if strings.Contains(screen, "fleet overview\n") {
 		screen = s.run(s.person, "fleet overview").screen
 	}
+
 	// The document tells conditions from commands, which a person does by reading.
 	items := query[struct{ Attention []advice.Item }](s.world, s.person, "fleet overview").Attention
 	if len(items) == 0 {
 		s.failf("fleet is not content, and names no problem")
 	}
+
 	for _, item := range items {
 		s.counts["shown: "+item.Kind]++
 		for _, step := range item.Steps {
@@ -86,6 +92,7 @@ func (s *sitting) ask() []advice.Item {
 			}
 		}
 	}
+
 	return items
 }
 
@@ -96,16 +103,20 @@ func (s *sitting) seeTo(item advice.Item) bool {
 			s.look(item, step)
 			continue
 		}
+
 		if slices.Contains(s.taken[item.Problem], step) || !s.take(item, step) {
 			continue
 		}
+
 		s.counts["hint: "+item.Kind]++
 		s.taken[item.Problem] = append(s.taken[item.Problem], step)
 		if len(s.taken[item.Problem]) > stepsForOne {
 			s.failf("one problem takes more than %d steps: %s", stepsForOne, item.Problem)
 		}
+
 		return true
 	}
+
 	return false
 }
 
@@ -130,17 +141,21 @@ func (s *sitting) take(item advice.Item, step remedy.Step) bool {
 	if s.before == nil {
 		s.before = s.holdings(s.person)
 	}
+
 	if step.Destroys != "" && step.Effect == remedy.Removes {
 		s.noteWarning(strings.Fields(step.Command))
 	}
+
 	for _, p := range s.addressees(step) {
 		s.typeHint(p, step.Command)
 	}
+
 	if item.Kind == "release_back_lost" {
 		s.noteRepeatedBack(s.named(item.Machines...))
 	} else {
 		s.noteEffect(strings.Fields(step.Command))
 	}
+
 	return true
 }
 
@@ -203,6 +218,7 @@ func (s *sitting) conditionHolds(item advice.Item, step remedy.Step) bool {
 	case strings.HasPrefix(step.Command, "fleet team sync --keep"): // the story has no key outside the team
 		return false
 	}
+
 	return true
 }
 
@@ -213,6 +229,7 @@ func (s *sitting) noteEffect(words []string) {
 			v.selectors = append(v.selectors, allLoggers)
 		}
 	}
+
 	for _, m := range s.named(words...) {
 		switch {
 		case words[1] == "delete":
@@ -243,6 +260,7 @@ func (s *sitting) doByHand(item advice.Item, step remedy.Step) bool {
 	if item.Kind == "paused" {
 		machines = s.machines
 	}
+
 	switch {
 	case strings.Contains(step.Text, "publish a") && item.Kind == "release_stopped":
 		s.publishAgain(item.Problem)
@@ -263,6 +281,7 @@ func (s *sitting) doByHand(item advice.Item, step remedy.Step) bool {
 	default:
 		return false
 	}
+
 	return true
 }
 

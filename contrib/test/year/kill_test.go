@@ -40,6 +40,7 @@ func (w *world) survivesKill(c change) bool {
 	if r := w.enter(c.by, c.line, at); r.exit != exitKilled {
 		return r.worked()
 	}
+
 	w.killNext = false
 	w.counts["killed: "+strings.Fields(c.line)[1]]++
 	if c.shows == nil {
@@ -48,6 +49,7 @@ func (w *world) survivesKill(c change) bool {
 	if !forgets && w.run(c.by, c.line).worked() {
 		return true
 	}
+
 	w.tellf("%s leaves it at that", c.by.name)
 	w.wakeAll()
 	w.followHints(w.anyone(administrator, member))
@@ -89,6 +91,7 @@ func (w *world) cutOffApproval(p *person, m *machine) string {
 		}
 		w.wait(time.Second) // the plane finishes the last request
 	}
+
 	m.joined = time.Now()
 	w.machines = append(w.machines, m)
 	return line

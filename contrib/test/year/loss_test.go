@@ -24,12 +24,15 @@ func (w *world) holdings(p *person) (all []holding) {
 	for _, m := range w.records(p) {
 		all = append(all, holding{"the machine", m.Name, m.ID})
 	}
+
 	for _, name := range w.teamNames(p) {
 		all = append(all, holding{kind: "the person", name: name})
 	}
+
 	for _, r := range query[struct{ Releases []struct{ Name string } }](w, p, "fleet release ls").Releases {
 		all = append(all, holding{kind: "the release", name: r.Name})
 	}
+
 	dir := w.newDir("got")
 	w.execute(p, "fleet release get logger --entries '"+dir+"'", 0) // if it fails, the team has no secrets at hand
 	for _, m := range w.machines {
@@ -37,6 +40,7 @@ func (w *world) holdings(p *person) (all []holding) {
 			all = append(all, holding{kind: "the secret of", name: m.name})
 		}
 	}
+
 	return all
 }
 

@@ -39,12 +39,14 @@ func (w *world) enroll(m *machine, flags string) {
 	if w.latest(logger) == nil || !w.oneIn(3) { // people forget this flag
 		flags += " --with-each"
 	}
+
 	d.glitch = w.latest(logger) != nil && w.oneIn(5)
 	if w.oneIn(3) {
 		w.admit(p, d, m.name, flags)
 	} else {
 		w.approve(p, d, m.name, flags)
 	}
+
 	m.device = d
 	m.joined = time.Now()
 	w.rest()

@@ -113,6 +113,7 @@ func (w *world) verifyPrograms(m *machine) {
 	if state := credential.Open(credential.Dir(m.data)).Status().State; state != "ok" {
 		w.failf("fleet is content, but the credential of %s is %s", m.name, state)
 	}
+
 	for _, release := range []string{logger, tide} {
 		has := m.program(release)
 		switch want := w.wanted(release, m); {
@@ -123,6 +124,7 @@ func (w *world) verifyPrograms(m *machine) {
 			w.failf("fleet is content, but %s has crashed on %s", release, m.name)
 		}
 	}
+
 	want := cmp.Or(w.wanted(logger, m).keptSecret, w.secrets[m.name])
 	switch has := m.program(logger).secret; {
 	case !strings.HasPrefix(has, m.name+"/"):
@@ -135,8 +137,10 @@ func (w *world) verifyPrograms(m *machine) {
 func (w *world) verifyKeys(m *machine) {
 	obeyed, err := m.readableSigners()
 	w.check(err)
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	for _, p := range w.former {
 		if _, found := signerfile.Find(obeyed, p.fingerprint); found {
 			w.failf("fleet is content, but %s obeys the removed key of %s", m.name, p.name)

@@ -74,11 +74,13 @@ func (u *uplink) dial(_ context.Context, _, address string) (net.Conn, error) {
 	u.network.mu.Lock()
 	l := u.network.listeners[address]
 	u.network.mu.Unlock()
+
 	up, down := newStream(), newStream()
 	client := &conn{in: down, out: up, uplink: u, address: address}
 	if l == nil || u.outage.affects(address) || !u.add(client) {
 		return nil, refused
 	}
+
 	select {
 	case l.arrivals <- &conn{in: up, out: down, uplink: u, atServer: true}:
 		return client, nil
@@ -98,15 +100,18 @@ func (u *uplink) add(c *conn) bool {
 func (u *uplink) carries(fromServer bool) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	if u.limit > 0 && u.writes == u.limit {
 		return false
 	}
+
 	if !fromServer {
 		u.writes++
 		if u.writes == u.limit {
 			close(u.stalled)
 		}
 	}
+
 	return true
 }
 
@@ -167,6 +172,7 @@ func (c *conn) Read(p []byte) (int, error) {
 	s := c.in
 	s.changed.L.Lock()
 	defer s.changed.L.Unlock()
+
 	for {
 		switch {
 		case !s.deadline.IsZero() && time.Until(s.deadline) <= 0:
@@ -190,6 +196,7 @@ func (c *conn) Write(p []byte) (n int, err error) {
 	if !c.uplink.carries(c.atServer) {
 		return len(p), nil
 	}
+
 	c.out.update(func() {
 		if c.out.closed {
 			err = &net.OpError{Op: "write", Net: "tcp", Err: syscall.EPIPE}
@@ -197,6 +204,7 @@ func (c *conn) Write(p []byte) (n int, err error) {
 			n, err = c.out.data.Write(p)
 		}
 	})
+
 	return n, err
 }
 

@@ -48,6 +48,7 @@ func (w *world) duringOutage(p *person, line string, done func(result) bool) {
 			return
 		}
 	}
+
 	w.failf("this never works: %s", line)
 }
 

@@ -76,10 +76,12 @@ func (w *world) add(p *person) {
 	admin := w.anyone(administrator)
 	invite := p.name + ".invite"
 	w.write(admin.home, p.name+".pub", p.publicKey)
+
 	line := "fleet team add " + p.name + " --key " + p.name + ".pub" + string(p.role) + " --invite " + invite
 	if p.role == student {
 		line += " --until " + time.Now().AddDate(0, 4, 0).Format(time.DateOnly)
 	}
+
 	w.carryOut(change{by: admin, line: line, suffices: func() bool { return exists(admin.home, invite) }})
 	w.write(p.home, invite, w.read(admin.home, invite))
 	if p.role != job {

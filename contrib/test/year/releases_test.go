@@ -123,6 +123,7 @@ func (w *world) rotateSecret() {
 		w.reversible = true
 		return
 	}
+
 	m := pick(w, w.machines)
 	w.newSecret(m)
 	w.carryOut(change{by: p, line: "fleet release sync logger --again " + m.name + w.eachFlag(p),

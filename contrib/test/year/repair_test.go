@@ -70,6 +70,7 @@ func TestHintTakesBackBetaThatCrashesLate(t *testing.T) { // R53
 		for _, m := range w.matching(pilots) {
 			w.crash(m)
 		}
+
 		w.exits(fault.Refused, mo, "fleet release promote logger="+bad.name)
 		w.exits(fault.Usage, mo, "fleet release back logger")
 		w.typeStep(mo, "if the version is the cause")

@@ -22,13 +22,16 @@ func TestSoleAdministratorReplacesKey(t *testing.T) {
 				old := *dana
 				_, file := w.newKey()
 				w.write(dana.home, "new.key", file)
+
 				r := result{exit: exitKilled}
 				for at := killStep; r.exit == exitKilled; at += killStep {
 					r = w.enter(dana, "fleet team replace-key new.key", at)
 				}
+
 				if !r.worked() || strings.Count(r.screen, "\n") > 15 {
 					w.failf("the replacement has failed, or is hard to read")
 				}
+
 				t.Log(r.screen)
 				w.check(os.Remove(filepath.Join(dana.home, keyFile)))
 				w.wakeAll()
@@ -39,6 +42,7 @@ func TestSoleAdministratorReplacesKey(t *testing.T) {
 				if w.followHints(dana) > 0 {
 					w.failf("the replacement has needed more than one command")
 				}
+
 				w.machineJoins()
 				w.settle()
 			})

@@ -89,6 +89,7 @@ func (m *model) forgetSince(b backup) {
 	for _, v := range b.versions {
 		m.versions = append(m.versions, &v)
 	}
+
 	for _, each := range m.machines {
 		for _, release := range []string{logger, tide} {
 			if has := each.program(release); has.published.After(b.at) {
@@ -115,17 +116,20 @@ func (w *world) openServer(invited string, admins []*person) {
 		if hint == "" {
 			w.failf("fleet does not say that the server is restored")
 		}
+
 		w.counts["hint: server_restored"]++
 		r := w.run(p, hint)
 		if r.exit == fault.NotYet { // machines of the backup are off
 			w.wakeAll()
 			r = w.run(p, hint+" --accept-risk absent-machines")
 		}
+
 		if r.worked() {
 			w.tellColleagues(p, r.screen)
 			return
 		}
 	}
+
 	w.failf("no administrator can bring the server up to date")
 }
 

@@ -30,6 +30,7 @@ func TestOwnListDoesNotHideLostRemoval(t *testing.T) { // R54
 		w.backUp()
 		w.mustf(dana, "fleet team rm ira")
 		w.restoreFor(mo, ira)
+
 		pat := w.newPerson("pat", member)
 		w.run(mo, "fleet team add pat --key "+w.keyFileOf(mo, pat))
 		if !slices.Contains(w.teamNames(mo), pat.name) {
@@ -38,11 +39,13 @@ func TestOwnListDoesNotHideLostRemoval(t *testing.T) { // R54
 		if strings.Contains(w.exits(fault.Refused, ira, reopen, "dana or mo").screen, "fleet delete") {
 			w.failf("a removed person is told to delete a witness")
 		}
+
 		w.exits(fault.Refused, mo, reopen, "removes ira again", "--distrust")
 		w.exits(0, mo, reopen+" --accept-risk lost-change", "fleet order wait o_team_")
 		if w.run(ira, "fleet login").worked() {
 			w.failf("ira is back")
 		}
+
 		w.people = []*person{mo, dana, pat}
 		w.rest()
 	})
@@ -56,6 +59,7 @@ func TestAbsentMachineKeepsLostRemoval(t *testing.T) { // R54
 		w.requireContent(mo)
 		w.backUp()
 		w.mustf(dana, "fleet team rm stu")
+
 		w.people = []*person{mo, dana}
 		w.rest()
 		w.switchOff(absent)
@@ -63,11 +67,13 @@ func TestAbsentMachineKeepsLostRemoval(t *testing.T) { // R54
 		w.exits(0, mo, reopen+" --accept-risk lost-change,absent-machines", "the change removed stu")
 		w.wakeAll()
 		w.rest()
+
 		keys, err := absent.readableSigners()
 		w.check(err)
 		if slices.ContainsFunc(keys, func(key wire.Signer) bool { return key.Fingerprint == stu.fingerprint }) {
 			w.failf("the machine has taken the removed key back")
 		}
+
 		w.run(mo, "fleet team rm stu")
 		w.typeSteps(mo, "other_list", "--take-over")
 		w.rest()
@@ -85,6 +91,7 @@ func TestClaimNamesWhatItChanges(t *testing.T) {
 		w.exits(fault.NotYet, pat, reopen+" --accept-risk no-admin", "token reader")
 		w.wakeAll()
 		w.rest()
+
 		const lower = "fleet person role pat operator"
 		w.exits(0, dana, reopen, lower)
 		w.exits(0, dana, lower)

@@ -41,6 +41,7 @@ func (w *world) restrict(m *machine, label string) *version {
 		w.label(m, label)
 		w.wake(m)
 	}
+
 	w.requireKept(m, kept)
 	return kept
 }
@@ -72,10 +73,12 @@ func (w *world) hotfix() {
 	if w.countInDepot(`"replaces":[`) == 0 {
 		w.failf("the hotfix does not keep the version that %s had", m.name)
 	}
+
 	hint := regexp.MustCompile(`fleet release back logger .*`).FindString(w.unlabel(m, "fleet.freeze").screen)
 	if hint == "" {
 		w.failf("fleet does not say how %s leaves its hotfix", m.name)
 	}
+
 	w.typeHint(w.anyone(administrator, member), hint)
 	w.requireKept(m, w.latest(logger))
 }
@@ -103,6 +106,7 @@ func TestFrozenMachineOutlastsManyVersionsAndTheirAuthor(t *testing.T) { // R53
 		for range 3 {
 			w.publish(dana, logger, allLoggers, "")
 		}
+
 		w.passDays(65)
 		w.remove(kept.author)
 		w.followHints(dana)

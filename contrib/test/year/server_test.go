@@ -59,6 +59,7 @@ func (w *world) startServer() {
 	depot, err := depotd.Open(depotd.Config{Data: s.depotDir, Signers: filepath.Join(w.dir, "signers"), LimitBytes: 1 << 30,
 		Log: slog.New(slog.DiscardHandler), Now: time.Now})
 	w.check(err)
+
 	s.pins.DepotPin = depot.Pin()
 	s.plane, err = planed.Start(&planed.Options{Dir: s.planeDir, Plane: settings, Listener: w.network.listen(planeAddress),
 		Policy: policy.Policy{Interval: 30 * time.Second}, KeepConnections: 100, Version: programVersion, Log: noLog})

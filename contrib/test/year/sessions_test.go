@@ -49,6 +49,7 @@ func (b *boot) Start(ctx context.Context, o *wire.Order, id string, begin func()
 	if o.Release == nil {
 		return b.startSession(id, s, begin)
 	}
+
 	b.settleReleases()
 	err := b.releases.Reserve(o, id, time.Now())
 	if errors.Is(err, release.ErrCurrent) {
@@ -62,14 +63,17 @@ func (b *boot) Start(ctx context.Context, o *wire.Order, id string, begin func()
 		return agent.NotReserved(err)
 	}
 	defer b.releases.Started(o.Release.Name)
+
 	var check *release.HealthScript
 	if o.Phases != nil {
 		check = &release.HealthScript{Script: o.Phases.Verify.Content, Argv: []wire.Exact{o.Phases.Verify.Name},
 			Env: map[string]wire.Exact{wire.AuthorVariable: wire.Exact(author)}}
 	}
+
 	if err := b.releases.Record(o.Release.Name, check); err != nil {
 		return err
 	}
+
 	return b.startSession(id, s, begin)
 }
 
@@ -82,13 +86,16 @@ func (b *boot) startSession(id string, s *session, begin func() error) error {
 		s.secret, err = onlyFile(bytes.NewReader(archive))
 		b.noteTrouble(err)
 	}
+
 	if err := begin(); err != nil {
 		return err
 	}
+
 	b.noteTrouble(os.Mkdir(s.dir, 0o700))
 	if ticket := outputupload.TicketFor(s.order); ticket != nil {
 		b.noteTrouble(os.WriteFile(filepath.Join(s.dir, shim.UploadFile), ticket, 0o600))
 	}
+
 	b.locked(func() { b.sessions[id] = s })
 	b.working.Go(func() { b.runSession(s) })
 	return nil
@@ -119,14 +126,17 @@ func (b *boot) runSession(s *session) {
 	if s.hangs() {
 		return
 	}
+
 	build, err := b.download(s)
 	if !pause(b.ctx, 500*time.Millisecond) {
 		return
 	}
+
 	outcome := order.Outcome{Exit: wire.ExitNotRun, Phase: wire.PhaseDownload}
 	if err == nil {
 		outcome = b.actOut(s, build)
 	}
+
 	outcome.State = wire.SessionExited
 	b.locked(func() { s.outcome = outcome })
 	b.uploads.Changed()
@@ -139,12 +149,15 @@ func (b *boot) download(s *session) (string, error) {
 	if s.idle || at == nil || at.Files == nil {
 		return "", nil
 	}
+
 	client := depot.NewClient(at.URL, at.Pin, depot.Route{})
 	defer client.Close()
+
 	offer, err := client.ReceiveOffer(b.ctx, at.Files, s.dir, func(wire.OrderDownload) {})
 	if err != nil {
 		return "", err
 	}
+
 	archive, err := client.Receive(b.ctx, offer, s.dir, func(wire.OrderDownload) {})
 	if err != nil {
 		return "", err
@@ -162,10 +175,12 @@ func (b *boot) actOut(s *session, build string) order.Outcome {
 	for _, word := range s.order.Argv {
 		argv = append(argv, string(word))
 	}
+
 	name := argv[0]
 	if name == "/bin/sh" {
 		name = argv[2]
 	}
+
 	switch {
 	case s.idle, name == "true", name == ":":
 	case name == "false":
@@ -187,6 +202,7 @@ func (b *boot) actOut(s *session, build string) order.Outcome {
 	default:
 		b.noteTrouble(fmt.Errorf("the simulation cannot act out %q", argv))
 	}
+
 	return order.Outcome{}
 }
 
@@ -205,10 +221,12 @@ func (b *boot) syncSigners(args []string) error {
 	if err != nil {
 		return err
 	}
+
 	exact := strings.Contains(args[end+1], "--exact")
 	number, err := strconv.ParseInt(strings.TrimPrefix(args[end+2], "--number="), 10, 64)
 	b.noteTrouble(err)
 	defer b.readSigners()
+
 	return signers.UnderList(b.ctx, b.data, list, signers.Number(number), func(change signers.Change) error {
 		_, _, err := signers.Sync(b.data, change.TeamList, exact, signers.Number(number))
 		return err

@@ -61,6 +61,7 @@ func TestBackToNamedVersionAbortsFailedVersion(t *testing.T) { // R53
 			}
 			w.requireNoOrders(fault.Refused, ci, broken, "dana rolled back")
 		}
+
 		w.returnTo(first, allLoggers)
 	})
 }
@@ -121,6 +122,7 @@ func TestJobPatchesOnlyItsOwnFiles(t *testing.T) { // R53
 		w.add(other)
 		noise := make([]byte, 128<<10)
 		rand.Read(noise)
+
 		for _, c := range []struct {
 			by      *person
 			patches bool
@@ -135,6 +137,7 @@ func TestJobPatchesOnlyItsOwnFiles(t *testing.T) { // R53
 			}
 			w.versions = append(w.versions, v)
 		}
+
 		if w.run(ci, "fleet release get logger got --entries").worked() || exists(ci.home, "got/noise") {
 			w.failf("the invitation of a job opens a member's version")
 		}
@@ -153,6 +156,7 @@ func TestReplacementGetsFrozenVersion(t *testing.T) { // R53
 		if has := m.program(tide).version; has != "" {
 			w.failf("the frozen machine has tide=%s", has)
 		}
+
 		w.unlabel(m, "fleet.freeze")
 		w.rest()
 	})
@@ -168,6 +172,7 @@ func TestRollbackCanLeaveWindowAfterwards(t *testing.T) { // R53
 		const hurry = "fleet release back logger --window any"
 		w.saysNo = true
 		w.exits(fault.Refused, dana, hurry, "--window overrides fleet.window on "+m.name)
+
 		w.saysNo = false
 		w.exits(0, dana, hurry)
 		w.exits(fault.Refused, dana, hurry, "already rolled back")

@@ -50,6 +50,7 @@ func TestStepsRenewTokenAndKey(t *testing.T) {
 			until := now.AddDate(0, 0, days).Format(time.DateOnly)
 			w.mustf(dana, "fleet team add boss --view --key %s --until %s", w.keyFileOf(dana, w.newPerson("boss", member)), until)
 		}
+
 		later := now.AddDate(0, 0, 400).Format(time.DateOnly)
 		w.passDays(35)
 		w.typeSteps(dana, "expiring", "token rm")
@@ -119,6 +120,7 @@ func (w *world) onServer(line string) string {
 	if cli.App(programVersion).MainContext(w.t.Context(), append(strings.Fields(line), "--data", w.server.planeDir), std) != 0 {
 		w.failf("%s fails: %s", line, screen)
 	}
+
 	w.startServer()
 	w.rest()
 	return screen.String()

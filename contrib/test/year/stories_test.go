@@ -31,12 +31,14 @@ func TestHintsFinishKilledApproval(t *testing.T) {
 		w.switchOff(m)
 		m.device = w.newDevice()
 		w.wake(m)
+
 		for at := 1; len(w.records(mo)) == len(w.machines); at++ {
 			if w.enter(dana, "fleet approve "+m.console()+" --replace --name "+m.name, at).exit != exitKilled {
 				w.failf("the approval has ended before the plane had the machine")
 			}
 			w.wait(time.Second) // the plane finishes the last request
 		}
+
 		w.mustf(mo, "fleet delete %s", old)
 		w.followHints(mo)
 	})
@@ -96,10 +98,12 @@ func TestJobPublishesWhileTeamChanges(t *testing.T) {
 			removal = w.enter(dana, "fleet team rm mo", 0)
 			w.check(os.Chdir(ci.home))
 		}
+
 		v := &version{release: logger, name: w.fresh("v"), selectors: []string{allLoggers}}
 		if w.enter(ci, w.publication(ci, v)+" --file noise", 0).exit != 0 || !removal.worked() {
 			w.failf("one of the two commands has failed")
 		}
+
 		if n := w.bytesInDepot() - before; n >= 2*largeUpload {
 			w.failf("the depot has grown by %d bytes, so it keeps the refused upload", n)
 		}
@@ -268,6 +272,7 @@ func TestMemberEndsGapThatOnlyAnotherComputerSees(t *testing.T) {
 			}
 			return os.WriteFile(path, fmt.Appendf(nil, `{"logger": %d, "tide": %[1]d}`, lost), 0o600)
 		}))
+
 		for _, release := range []string{logger, tide} {
 			if w.run(mo, "fleet release sync "+release).worked() {
 				w.failf("the gap does not stop %s", release)

@@ -81,18 +81,22 @@ func (w *world) execute(p *person, line string, killAt int) (r result) {
 	for _, word := range shellWord.FindAllString(line, -1) {
 		args = append(args, strings.ReplaceAll(word, "'", ""))
 	}
+
 	if args[0] != "fleet" {
 		w.failf("%s cannot run %q", p.name, line)
 	}
+
 	w.check(os.Chdir(p.home))
 	screen := &terminal{width: 120, saysNo: w.saysNo}
 	stdout := new(terminal)
+
 	variables := map[string]string{"HOME": p.home, "XDG_RUNTIME_DIR": p.home, "USER": p.name, "FLEET_ARTIFACT_DIR": filepath.Join(w.dir, "artifacts")}
 	if p.role == job {
 		screen.width = 0
 		variables["FLEET_SIGN_KEY"] = keyFile
 		variables["FLEET_INVITE_FILE"] = p.name + ".invite"
 	}
+
 	std := command.IO{Stdin: screen, Stdout: io.MultiWriter(screen, stdout), Stderr: screen,
 		Getenv: func(name string) string { return variables[name] },
 		Notify: func(chan<- os.Signal, ...os.Signal) func() { return func() {} }}
@@ -100,12 +104,14 @@ func (w *world) execute(p *person, line string, killAt int) (r result) {
 	w.duringUpload = nil
 	ctx, cancel := context.WithCancel(dialer.With(context.Background(), link.dial))
 	var running sync.WaitGroup
+
 	end := func() {
 		cancel()
 		link.cut()
 		running.Wait()
 	}
 	defer end()
+
 	exit := make(chan int, 1)
 	running.Go(func() { exit <- cli.App(std.Getenv, w.build).MainContext(ctx, overview.OrGreeting(args), std) })
 	select {
@@ -117,6 +123,7 @@ func (w *world) execute(p *person, line string, killAt int) (r result) {
 	case <-time.After(patience):
 		w.failf("%s does not end:\n%s", line, screen)
 	}
+
 	r.screen = screen.String()
 	r.stdout = stdout.String()
 	return r
@@ -136,16 +143,19 @@ func (w *world) enter(p *person, line string, killAt int) result {
 	fmt.Fprintf(&w.story, "%s$ %s\n", p.name, line)
 	var r result
 	isYear := w.hands > 0
+
 	runsToEnd := killAt == 0 && !w.saysNo && w.outage == nil
 	if isYear && runsToEnd && plannedCommand.MatchString(line) {
 		r = w.executeAfterDryRun(p, line)
 	} else {
 		r = w.execute(p, line, killAt)
 	}
+
 	w.story.WriteString(r.screen)
 	if r.exit != 0 {
 		fmt.Fprintf(&w.story, "[exit %d]\n", r.exit)
 	}
+
 	return r
 }
 
@@ -189,9 +199,11 @@ func (w *world) mustf(p *person, format string, args ...any) result {
 		}
 		r = w.run(p, line)
 	}
+
 	if !r.worked() {
 		w.failf("nothing needs attention, but this fails: %s", line)
 	}
+
 	return r
 }
 

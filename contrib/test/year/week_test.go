@@ -34,6 +34,7 @@ func TestOrdinaryWeekEndsWithCleanOverview(t *testing.T) {
 			if w.run(dana, nightly).worked() == (day == badNight) {
 				w.failf("only night %d should fail", badNight)
 			}
+
 			if day == badNight {
 				w.stepsFor(mo, "failed_orders")
 			} else {
@@ -41,6 +42,7 @@ func TestOrdinaryWeekEndsWithCleanOverview(t *testing.T) {
 			}
 			w.passDays(1)
 		}
+
 		w.rest()
 		w.requireContent(dana)
 		w.exits(0, dana, "fleet overview --check", "FLEET OK")

@@ -144,6 +144,7 @@ func (w *world) passDays(days int) {
 			d.switchOff()
 		}
 	}
+
 	w.stopServer()
 	w.check(filepath.WalkDir(w.dir, stampFile))
 	if days > 62 { // a running plane ends the expired orders, and drops them a month later
@@ -153,11 +154,13 @@ func (w *world) passDays(days int) {
 		w.wait(time.Minute)
 		w.stopServer()
 	}
+
 	time.Sleep(time.Duration(days) * day)
 	w.startServer()
 	for _, d := range on {
 		d.switchOn(w.network)
 	}
+
 	w.wait(3 * time.Minute)
 	w.backUp()
 }

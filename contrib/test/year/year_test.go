@@ -50,6 +50,7 @@ func TestYear(t *testing.T) {
 	if firstErr != nil || lastErr != nil || first < 1 || last < first || *hands < 1 {
 		t.Fatal("-seeds must be N or FIRST-LAST, and all numbers at least 1")
 	}
+
 	total := map[string]int{}
 	for seed := first; seed <= last; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -62,9 +63,11 @@ func TestYear(t *testing.T) {
 			})
 		})
 	}
+
 	for _, kind := range slices.Sorted(maps.Keys(total)) {
 		t.Logf("%6d %s", total[kind], kind)
 	}
+
 	if first == 1 && last >= max(*hands, len(slips)) && total["years"] == last {
 		requireAllKinds(t, total)
 	}
@@ -77,6 +80,7 @@ func TestFullYears(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, seed := range []int{1101, 1102, 1103, 1104, 1105, 1109, 1114, 1143} {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()

@@ -26,6 +26,7 @@ func main() {
 		sdk.ServeService(sdk.Description{Name: name, Version: "6.6.6", Summary: "has a deliberate fault"}, service{fault: strings.TrimPrefix(name, "bad-")})
 		return
 	}
+
 	name := strings.TrimPrefix(filepath.Base(os.Args[0]), "fleet-probe-")
 	fault := strings.TrimPrefix(name, "bad-")
 	describing := len(os.Args) > 1 && os.Args[1] == "describe"
@@ -36,6 +37,7 @@ func main() {
 	} else if !describing {
 		fail(fault)
 	}
+
 	sdk.ServeProbe(sdk.Description{Name: name, Version: "6.6.6", Summary: "has a deliberate fault"}, probe{fault})
 }
 
@@ -121,5 +123,6 @@ func (p probe) Probe(ctx context.Context, h sdk.Host) ([]sdk.Finding, error) {
 		_, err := h.Run(ctx, sdk.Command{Argv: []string{"id"}})
 		return nil, err
 	}
+
 	return []sdk.Finding{{Code: "bad.thing", Severity: sdk.SeverityWarn, Detail: "something", Remedy: "nothing"}}, nil
 }

@@ -90,21 +90,25 @@ func (s service) Status(ctx context.Context, h sdk.Host, spec sdk.Spec) (sdk.Sta
 	} else if err != nil {
 		return sdk.Status{State: sdk.StateUnknown}, err
 	}
+
 	if _, err := h.Stat(ctx, file(spec)+".pid"); err == nil && s.fault != "mortal" {
 		if err := s.Start(ctx, h, spec); err != nil {
 			return sdk.Status{State: sdk.StateUnknown}, err
 		}
 	}
+
 	out, err := s.run(ctx, h, spec, `p=$(cat "$1.pid" 2>/dev/null) && kill -0 "$p" 2>/dev/null && echo "$p"; true`)
 	if err != nil {
 		return sdk.Status{State: sdk.StateUnknown}, err
 	}
+
 	if pid, err := strconv.Atoi(strings.TrimSpace(out)); err == nil {
 		return sdk.Status{State: sdk.StateRunning, PID: pid}, nil
 	}
 	if s.fault == "fails" {
 		return sdk.Status{State: sdk.StateFailed}, nil
 	}
+
 	return sdk.Status{State: sdk.StateStopped}, nil
 }
 

@@ -35,6 +35,7 @@ func (manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 	if err != nil {
 		return sdk.Detection{}, err
 	}
+
 	_, err = h.Stat(ctx, runtimeDir(f)+"/systemd/private")
 	if errors.Is(err, fs.ErrNotExist) {
 		return sdk.Detection{Reason: "systemd runs no user manager for " + f.User}, nil
@@ -42,6 +43,7 @@ func (manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 	if err != nil {
 		return sdk.Detection{}, err
 	}
+
 	return sdk.Detection{Score: 50, Reason: "systemd runs a user manager", Scopes: []sdk.Scope{sdk.ScopeUser},
 		SparesSessions: true, LatchAware: true, Logs: true, Linger: true}, nil
 }
@@ -57,11 +59,13 @@ func (manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	if s.Scope != sdk.ScopeUser {
 		return sdk.Rendered{}, fmt.Errorf("%w: scope %q", sdk.ErrUnsupported, s.Scope)
 	}
+
 	for _, word := range append([]string{s.Name, s.Latch}, s.Argv...) {
 		if !plain.MatchString(word) || strings.Contains(s.Name, "/") {
 			return sdk.Rendered{}, fmt.Errorf("%w: %q cannot be in a unit file", sdk.ErrInvalid, word)
 		}
 	}
+
 	text := fmt.Sprintf(`[Unit]
 Description=fleet agent
 ConditionPathExists=!%s
@@ -83,6 +87,7 @@ TimeoutStopSec=%d
 [Install]
 WantedBy=default.target
 `, s.Latch, s.GuardFile(), strings.Join(s.Argv, " "), int(s.StartTimeout/time.Second), int(s.StopTimeout/time.Second))
+
 	local := func(verb string) []string { return []string{"systemctl", "--user", verb, unit(s)} }
 	return sdk.Rendered{
 		Unit: unit(s),
@@ -151,17 +156,20 @@ func (manager) Status(ctx context.Context, h sdk.Host, s sdk.Spec) (sdk.Status, 
 	if err != nil {
 		return st, err
 	}
+
 	p := map[string]string{}
 	for line := range strings.Lines(out) {
 		key, value, _ := strings.Cut(strings.TrimSpace(line), "=")
 		p[key] = value
 	}
+
 	if state, ok := states[p["ActiveState"]]; ok {
 		st.State = state
 	}
 	if p["LoadState"] == "not-found" {
 		st.State = sdk.StateAbsent
 	}
+
 	st.PID, _ = strconv.Atoi(p["MainPID"]) // 0 means that there is no process
 	st.AtBoot = p["UnitFileState"] == "enabled"
 	return st, nil
@@ -183,6 +191,7 @@ func (manager) Linger(ctx context.Context, h sdk.Host, s sdk.Spec, enable bool) 
 	if err != nil {
 		return sdk.Linger{}, err
 	}
+
 	if enable {
 		// Ignore the exit code. The file that is checked below shows whether the command worked.
 		if _, err := h.Run(ctx, sdk.Command{Argv: []string{"loginctl", "enable-linger", s.User},
@@ -190,9 +199,11 @@ func (manager) Linger(ctx context.Context, h sdk.Host, s sdk.Spec, enable bool) 
 			return sdk.Linger{}, err
 		}
 	}
+
 	_, err = h.Stat(ctx, "/var/lib/systemd/linger/"+s.User)
 	if errors.Is(err, fs.ErrNotExist) {
 		return sdk.Linger{Remedy: "sudo loginctl enable-linger " + s.User}, nil
 	}
+
 	return sdk.Linger{Enabled: err == nil}, err
 }

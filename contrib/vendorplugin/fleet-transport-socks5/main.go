@@ -50,23 +50,28 @@ func (transport) Dial(ctx context.Context, _ sdk.TransportHost, t sdk.Target) (n
 	if _, _, err := net.SplitHostPort(address); err != nil {
 		return nil, fmt.Errorf("%w option: socks5 needs proxy=HOST:PORT, not %q", sdk.ErrInvalid, address)
 	}
+
 	login, err := loginOf(t.Options)
 	if err != nil {
 		return nil, err
 	}
+
 	if t.ConnectTimeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, t.ConnectTimeout)
 		defer cancel()
 	}
+
 	conn, err := dialProxy(ctx, address, t)
 	if err != nil {
 		return nil, fmt.Errorf("cannot connect to the SOCKS5 proxy: %w", err)
 	}
+
 	if err := handshake(ctx, conn, login, t.Hop); err != nil {
 		conn.Close()
 		return nil, err
 	}
+
 	// The SDK passes a plain TCP connection to fleet as a file descriptor. It would relay the data of a wrapped one.
 	return conn, nil
 }
@@ -80,6 +85,7 @@ func dialProxy(ctx context.Context, address string, t sdk.Target) (net.Conn, err
 	case "inet6":
 		network = "tcp6"
 	}
+
 	var dialer net.Dialer
 	if t.BindAddress != "" {
 		local, err := net.ResolveTCPAddr(network, net.JoinHostPort(t.BindAddress, "0"))
@@ -88,6 +94,7 @@ func dialProxy(ctx context.Context, address string, t sdk.Target) (net.Conn, err
 		}
 		dialer.LocalAddr = local
 	}
+
 	return dialer.DialContext(ctx, network, address)
 }
 
@@ -118,10 +125,12 @@ func loginOf(options map[string]string) (*proxy.Auth, error) {
 	if user == "" || !filepath.IsAbs(file) {
 		return nil, fmt.Errorf("%w option: a login needs both user and password-file, with an absolute path", sdk.ErrInvalid)
 	}
+
 	password, err := readPassword(file)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the password for the SOCKS5 proxy: %w", err)
 	}
+
 	return &proxy.Auth{User: user, Password: password}, nil
 }
 
@@ -132,14 +141,17 @@ func readPassword(file string) (string, error) {
 		return "", err
 	}
 	defer f.Close()
+
 	text, err := io.ReadAll(io.LimitReader(f, maxPassword+2))
 	if err != nil {
 		return "", err
 	}
+
 	line, _, _ := strings.Cut(string(text), "\n")
 	line = strings.TrimSuffix(line, "\r")
 	if line == "" || len(line) > maxPassword {
 		return "", fmt.Errorf("the first line of %s must have 1 to %d bytes", file, maxPassword)
 	}
+
 	return line, nil
 }

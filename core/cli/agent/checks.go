@@ -36,10 +36,12 @@ func runChecks(ctx context.Context, c *factory.Call, via reach.Reach) error {
 	if err != nil {
 		return err
 	}
+
 	machines, err := via.Select(ctx, c, selection)
 	if err != nil {
 		return err
 	}
+
 	read := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 		doc, err := readChecks(ctx, via, one)
 		if err != nil {
@@ -50,6 +52,7 @@ func runChecks(ctx context.Context, c *factory.Call, via reach.Reach) error {
 		}
 		return fanout.Outcome{Document: doc, Printed: true}, nil
 	}
+
 	return selection.Each(ctx, c, machines, read, nil)
 }
 

@@ -66,6 +66,7 @@ func awaitIdle(ctx context.Context, a *agentclient.Client, limit time.Duration) 
 		ctx, cancel = context.WithTimeout(ctx, limit)
 		defer cancel()
 	}
+
 	busy := ""
 	for {
 		s, err := a.Status(ctx)
@@ -81,6 +82,7 @@ func awaitIdle(ctx context.Context, a *agentclient.Client, limit time.Duration) 
 		case busy == "":
 			busy = "the agent is not responding"
 		}
+
 		select {
 		case <-ctx.Done():
 			if limit > 0 && ctx.Err() == context.DeadlineExceeded {

@@ -27,6 +27,7 @@ func (a statusAgent) Dial(context.Context) (net.Conn, error) {
 	if a.status == nil {
 		return nil, fault.New(fault.Unreachable, "agent_down", "no agent runs")
 	}
+
 	client, agent := net.Pipe()
 	go func() { // this goroutine ends with the request
 		defer agent.Close()
@@ -36,6 +37,7 @@ func (a statusAgent) Dial(context.Context) (net.Conn, error) {
 		b, _ := json.Marshal(a.status)
 		fmt.Fprintf(agent, "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", len(b), b)
 	}()
+
 	return client, nil
 }
 

@@ -49,16 +49,19 @@ func runProbe(ctx context.Context, c *factory.Call, via reach.Reach, opts probeO
 	if err != nil {
 		return err
 	}
+
 	machines, err := selection.Machines(ctx, c, via.Find)
 	if err != nil {
 		return err
 	}
+
 	probe := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 		if one.Link == nil || opts.throughPlane {
 			return probeThroughPlane(ctx, one, opts.timeout)
 		}
 		return probeOverSSH(ctx, one, via, opts.timeout)
 	}
+
 	return selection.Each(ctx, c, machines, probe, nil)
 }
 
@@ -68,11 +71,13 @@ func probeOverSSH(ctx context.Context, one *fanout.One, via reach.Reach, limit t
 		return fanout.Outcome{}, err
 	}
 	defer agent.Close()
+
 	if limit > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, limit)
 		defer cancel()
 	}
+
 	status, err := agent.Probe(ctx)
 	if err != nil {
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
@@ -80,12 +85,14 @@ func probeOverSSH(ctx context.Context, one *fanout.One, via reach.Reach, limit t
 		}
 		return fanout.Outcome{}, err
 	}
+
 	readiness := wire.MachineReadiness{State: wire.ReadinessUnknown, Blockers: status.Blockers}
 	if slices.ContainsFunc(status.Blockers, wire.Blocker.Blocks) {
 		readiness.State = wire.Blocked
 	} else if status.Probed {
 		readiness.State = wire.Ready
 	}
+
 	return probed(one, readiness), nil
 }
 
@@ -94,22 +101,27 @@ func probeThroughPlane(ctx context.Context, one *fanout.One, limit time.Duration
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
+
 	if err := planeops.RequireAnswers(ctx, plane, one.ID, wire.RequestProbe); err != nil {
 		return fanout.Outcome{}, err
 	}
+
 	latest, err := plane.Ask(ctx, one.ID, wire.RequestProbe)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
+
 	answered := func(m wire.Machine) bool { return m.Requests.Probe == nil }
 	fetch := func(ctx context.Context) (wire.Machine, error) {
 		var err error
 		latest, err = plane.Machine(ctx, one.ID)
 		return latest, err
 	}
+
 	if err := planeops.AwaitAnswer(ctx, one, latest, limit, answered, fetch); err != nil {
 		return fanout.Outcome{}, err
 	}
+
 	return probed(one, latest.Readiness), nil
 }
 

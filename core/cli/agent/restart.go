@@ -78,6 +78,7 @@ const restartWait = 30 * time.Second
 func awaitRestart(ctx context.Context, a *agentclient.Client, before *wire.AgentStatus) (*wire.AgentStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, restartWait)
 	defer cancel()
+
 	for {
 		s, err := a.Status(ctx)
 		if err == nil && s.RestartedSince(before) {
@@ -86,6 +87,7 @@ func awaitRestart(ctx context.Context, a *agentclient.Client, before *wire.Agent
 		if agentclient.LoginRefused(err) {
 			return nil, err
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil, fault.New(fault.NotYet, "not_restarted", "the agent is not responding after the restart")

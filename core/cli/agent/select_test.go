@@ -24,10 +24,12 @@ func listing(t *testing.T) (run func(args ...string) (out, errOut string, exit i
 	t.Helper()
 	home := t.TempDir()
 	getenv := func(k string) string { return map[string]string{"HOME": home}[k] }
+
 	var rows []wire.Machine
 	for _, c := range "abc" {
 		rows = append(rows, wire.Machine{ID: "m_" + strings.Repeat(string(c), 26), Name: "box-" + string(c), Labels: map[string]string{}})
 	}
+
 	asked = new([]string)
 	ts := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		*asked = append(*asked, r.Method+" "+r.URL.Path)
@@ -41,18 +43,21 @@ func listing(t *testing.T) (run func(args ...string) (out, errOut string, exit i
 		json.NewEncoder(w).Encode(out)
 	}))
 	t.Cleanup(ts.Close)
+
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ts.Certificate().Raw})
 	p, err := localstate.DirsOf(getenv).SaveLogin(t.Context(), ts.URL, string(roots), "SHA256:abc", wire.LoginAnswer{
 		Token: "fs_session", Person: "dana", Role: wire.RoleOwner, ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, m := range rows[:2] {
 		// This host does not exist, so a connection would fail the test.
 		if err := p.Links().Save(t.Context(), localstate.Link{Machine: m.ID, Name: m.Name, Host: "nobody@host.invalid"}); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	return func(args ...string) (string, string, int) {
 		var o, e bytes.Buffer
 		exit := cli.Main(append([]string{"fleet-host"}, args...), command.IO{
@@ -76,6 +81,7 @@ func TestDryRunOfSSHCommands(t *testing.T) {
 			!strings.HasSuffix(out, `{"schema":"fleet.summary/v1","ok":2,"failed":1}`+"\n") || !slices.Equal(*asked, []string{"GET " + wire.PathMachines}) {
 			t.Errorf("%s: exit %d, asked %v: %s%s", verb, exit, *asked, out, errOut)
 		}
+
 		if out, errOut, exit = run(verb, "box-b", "box-a", "--dry-run"); exit != 0 ||
 			strings.Index(out, "box-a") > strings.Index(out, "box-b") || strings.Count(out, "would ") != 2 {
 			t.Errorf("%s: exit %d: %s%s", verb, exit, out, errOut)

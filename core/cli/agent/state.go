@@ -25,10 +25,12 @@ func changeState(ctx context.Context, c *factory.Call, via reach.Reach, spec fan
 	if err != nil {
 		return err
 	}
+
 	machines, err := via.Select(ctx, c, selection)
 	if err != nil {
 		return err
 	}
+
 	changeOne := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 		return changeStateOf(ctx, one, via, change)
 	}
@@ -41,6 +43,7 @@ func changeStateOf(ctx context.Context, one *fanout.One, via reach.Reach, change
 		return fanout.Outcome{}, err
 	}
 	defer agent.Close()
+
 	status, err := change(ctx, agent)
 	if f := fault.Of(err); f != nil && strings.Contains(f.Hint, " MACHINE") {
 		err = f.WithHint("%s", fault.ForMachine(f.Hint, command.Quote(one.Label())))
@@ -48,6 +51,7 @@ func changeStateOf(ctx context.Context, one *fanout.One, via reach.Reach, change
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
+
 	return fanout.Outcome{Document: status, Words: stateWords(status)}, nil
 }
 

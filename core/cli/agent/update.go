@@ -103,6 +103,7 @@ func (opts *updateOptions) run(ctx context.Context, e *installenv.Env, c *factor
 	if err := opts.losses.Check(); err != nil {
 		return err
 	}
+
 	e.SignKey = opts.orOrder.SignKey
 	sel, err := opts.orOrder.Parse(c.Call, updateSpec)
 	if err != nil {
@@ -111,10 +112,12 @@ func (opts *updateOptions) run(ctx context.Context, e *installenv.Env, c *factor
 	if !opts.orOrder.HasCanaries() && sel.MaxFailed == 0 {
 		opts.stayUp = 0
 	}
+
 	installer, err := opts.orOrder.NewInstaller(e, sel)
 	if err != nil {
 		return err
 	}
+
 	return opts.orOrder.Run(ctx, c, sel, &updatePlan{opts: opts, env: e, installer: installer})
 }
 
@@ -148,6 +151,7 @@ func whenIdle(ctx context.Context, in *install.Env, limit time.Duration, do func
 			report(s)
 		}
 	}
+
 	for end := time.Now().Add(limit); ; {
 		doc, err := do(ctx)
 		if err == nil || fault.Of(err).Code != wire.CodeDeferred || (limit > 0 && time.Now().After(end)) {

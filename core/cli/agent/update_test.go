@@ -18,6 +18,7 @@ func TestUpdateThatWaitsShowsEachStepOnce(t *testing.T) {
 		var shown []string
 		in := &install.Env{Setup: steps.Setup{Report: func(s wire.Step) { shown = append(shown, s.Name+" "+s.Status) }}}
 		attempts := 0
+
 		_, err := whenIdle(t.Context(), in, time.Minute, func(context.Context) (*wire.Install, error) {
 			in.Report(wire.Step{Name: "connect", Status: wire.StepOK})
 			if attempts++; attempts < 4 {
@@ -28,6 +29,7 @@ func TestUpdateThatWaitsShowsEachStepOnce(t *testing.T) {
 			in.Report(wire.Step{Name: "upload", Status: wire.StepOK})
 			return nil, nil
 		})
+
 		if want := []string{"connect ok", "idle waiting", "idle ok", "upload ok"}; err != nil || !slices.Equal(shown, want) {
 			t.Errorf("whenIdle: got error %v, shown %q; want shown %v and no error", err, shown, want)
 		}

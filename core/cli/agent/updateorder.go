@@ -26,6 +26,7 @@ func (p *updatePlan) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) 
 		return agentmaint.Order{}, fault.New(fault.Refused, tooold.CodeAgent, "only an up-to-date agent can overwrite service files through an order").
 			WithHint("run the update without --overwrite-service-files first")
 	}
+
 	var order agentmaint.Order
 	mayRemove := !reportsPlugins(agent) && len(p.opts.losses.Remove) > 0
 	if len(step.changes()) == 0 && !mayRemove && !p.opts.overwrite {
@@ -34,12 +35,14 @@ func (p *updatePlan) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) 
 	if order.Needless != "" && !agentmaint.IsNewAgent(agent) {
 		return order, nil
 	}
+
 	order.Kind = wire.KindUpdate
 	order.Replaces = "fleet-update"
 	order.Complete = func(o *agentmaint.Order) error { return p.complete(o, agent, step) }
 	if order.Needless != "" {
 		return order, nil
 	}
+
 	return order, cmp.Or(agentmaint.RequireNewAgent(agent), p.checkNow(agent))
 }
 
@@ -86,10 +89,12 @@ func (p *updatePlan) complete(order *agentmaint.Order, agent wire.MachineAgent, 
 	if err != nil {
 		return err
 	}
+
 	archive, err := p.archiveOf(art)
 	if err != nil {
 		return err
 	}
+
 	manifest := strings.TrimSuffix(archive, ".tar.gz") + ".json"
 	args := []string{"--signed-by", string(p.artifacts.Signers.For(art).Format())}
 	if !step.downgrades() {
@@ -101,19 +106,23 @@ func (p *updatePlan) complete(order *agentmaint.Order, agent wire.MachineAgent, 
 	if p.opts.now {
 		args = append(args, "--now")
 	}
+
 	if reportsPlugins(agent) {
 		args = append(args, p.opts.losses.Args()...)
 	}
+
 	args = append(args, filepath.Base(manifest))
 	script := agentmaint.PlainUpdate
 	if p.opts.stayUp > 0 {
 		script = agentmaint.WatchedUpdate
 		args = slices.Insert(args, 0, p.opts.stayUp.String())
 	}
+
 	if !reportsPlugins(agent) {
 		script = agentmaint.RequireKnownPlugins + script
 		args = slices.Insert(args, 0, p.knownPlugins(agent, art))
 	}
+
 	work := agentmaint.ShellOrder(script, args...).Work
 	work.Replaces = order.Replaces
 	work.Alone = !p.opts.now
@@ -140,13 +149,16 @@ func (p *updatePlan) archiveOf(art *artifact.Artifact) (string, error) {
 	if archive, saved := p.saved[art.ID]; saved {
 		return archive, nil
 	}
+
 	cache, err := p.env.Dirs.Cache()
 	if err != nil {
 		return "", err
 	}
+
 	archive, err := addplugins.Save(art, cache)
 	if err == nil {
 		p.saved[art.ID] = archive
 	}
+
 	return archive, err
 }

@@ -75,14 +75,17 @@ func (p *updatePlan) step(agent wire.MachineAgent) (versionStep, error) {
 	if !artifact.SupportedPlatform(agent.OS, agent.Arch) {
 		return versionStep{}, errNoPlatform
 	}
+
 	to, err := p.artifacts.WithAll(agent.OS, agent.Arch, p.opts.losses.Remove...)
 	if err != nil {
 		return versionStep{}, err
 	}
+
 	from := artifact.ContentsOf(agent)
 	if err := from.CheckKept(to.Contents, agent.ServiceManager, p.opts.losses); err != nil {
 		return versionStep{}, err
 	}
+
 	return versionStep{from, to}, nil
 }
 
@@ -105,6 +108,7 @@ func (p *updatePlan) words(m lookup.Machine) string {
 	case step.downgrades():
 		return fmt.Sprintf("would update from %s to the older %s", step.from, step.to)
 	}
+
 	return fmt.Sprintf("would update from %s to %s", step.from, step.to)
 }
 
@@ -131,21 +135,26 @@ func (p *updatePlan) Confirm(ctx context.Context, machines []lookup.Machine) err
 			older = append(older, fmt.Sprintf("%s from %s to %s", m.Label(), step.from, step.to))
 		}
 	}
+
 	if len(older) == 0 {
 		return nil
 	}
+
 	named := strings.Join(older[:min(len(older), namedDowngrades)], ", ")
 	if len(older) > namedDowngrades {
 		named += ", …"
 	}
+
 	c.Notef("this downgrades the agent on %s: %s", phrase.Count(len(older), "machine", "machines"), named)
 	if p.opts.yes || !c.Interactive() || c.WantsJSON() {
 		return nil
 	}
+
 	agreed, err := c.Confirm(ctx, "Downgrade (yes/no)? ")
 	if err != nil || agreed {
 		return err
 	}
+
 	return fault.New(fault.Refused, "downgrade_declined", "no machine was changed").
 		WithHint("your copy of fleet ships an older agent; upgrade fleet, or point FLEET_ARTIFACT_DIR at newer artifacts")
 }

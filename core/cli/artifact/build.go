@@ -64,30 +64,37 @@ func (opts *buildOptions) run(ctx context.Context, b installenv.Build, c *factor
 	if opts.server && len(opts.vendorPlugins) > 0 {
 		return fault.Usagef("cannot use --with with --server")
 	}
+
 	signer, err := artifact.LoadSignKey(opts.signKey)
 	if err != nil {
 		return err
 	}
+
 	build := artifact.Build{OS: opts.goos, Arch: opts.goarch, Version: opts.version, Out: opts.out}
 	if opts.server {
 		build.Kind = artifact.ForServer
 	}
+
 	if build.Files, err = opts.readFiles(build.Kind); err != nil {
 		return err
 	}
+
 	if !opts.server {
 		if build.Links, err = opts.addLock(ctx, b, c, build.Files); err != nil {
 			return err
 		}
 	}
+
 	id, err := build.Write(signer)
 	if err != nil {
 		return err
 	}
+
 	base := filepath.Join(opts.out, build.Kind.BaseName(opts.goos, opts.goarch))
 	if c.WantsJSON() {
 		return c.Print(builtDoc{schemaBuilt, id, base + ".json"})
 	}
+
 	c.Stdout.Printf("%s.json  %s\n", base, id)
 	return nil
 }
@@ -98,10 +105,12 @@ func (opts *buildOptions) readFiles(kind artifact.Kind) (map[string][]byte, erro
 	for _, name := range kind.Programs() {
 		paths = append(paths, filepath.Join(opts.dir, name))
 	}
+
 	notices := filepath.Join(opts.dir, artifact.Notices)
 	if _, err := os.Lstat(notices); err == nil {
 		paths = append(paths, notices)
 	}
+
 	files := map[string][]byte{}
 	for _, path := range append(paths, opts.vendorPlugins...) {
 		content, err := artifact.ReadFile(path, math.MaxInt32)
@@ -110,6 +119,7 @@ func (opts *buildOptions) readFiles(kind artifact.Kind) (map[string][]byte, erro
 		}
 		files[filepath.Base(path)] = content
 	}
+
 	return files, nil
 }
 
@@ -121,11 +131,13 @@ func (opts *buildOptions) addLock(ctx context.Context, b installenv.Build, c *fa
 		return nil, err
 	}
 	defer rmtree.Remove(tmp)
+
 	for name, content := range files {
 		if err := os.WriteFile(filepath.Join(tmp, name), content, 0o755); err != nil {
 			return nil, err
 		}
 	}
+
 	ask := func(ctx context.Context, path string) (sdk.Description, string, error) {
 		e, err := installenv.New(b, c)
 		if err != nil {
@@ -133,10 +145,12 @@ func (opts *buildOptions) addLock(ctx context.Context, b installenv.Build, c *fa
 		}
 		return e.Catalog.Describe(ctx, path)
 	}
+
 	links, err := lockAndLink(ctx, tmp, opts.version, opts.goos+"/"+opts.goarch, opts.vendorPlugins, files, ask)
 	if err != nil {
 		return nil, err
 	}
+
 	files[artifact.Lock], err = os.ReadFile(filepath.Join(tmp, artifact.Lock))
 	return links, err
 }
@@ -161,11 +175,13 @@ func lockAndLink(ctx context.Context, dir, version, platform string, vendors []s
 	if err := lock.Link(dir, firstparty.Program, own); err != nil {
 		return nil, err
 	}
+
 	path := filepath.Join(dir, lock.FileName)
 	l, err := lock.Read(path)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, v := range vendors {
 		entry, err := describeVendor(ctx, ask, v, platform, files[filepath.Base(v)])
 		if err != nil {
@@ -176,14 +192,17 @@ func lockAndLink(ctx context.Context, dir, version, platform string, vendors []s
 		}
 		l = l.With(entry)
 	}
+
 	if err := lock.Write(path, l); err != nil {
 		return nil, err
 	}
+
 	links := map[string]string{artifact.Probes: artifact.Plugins}
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, e := range entries {
 		if e.Type()&fs.ModeSymlink == 0 {
 			continue
@@ -194,6 +213,7 @@ func lockAndLink(ctx context.Context, dir, version, platform string, vendors []s
 		}
 		links[e.Name()] = filepath.Base(to)
 	}
+
 	return links, nil
 }
 
@@ -225,8 +245,10 @@ func describeVendor(ctx context.Context, ask describes, path, platform string, c
 			return e, fmt.Errorf("cannot pack artifact: %s: %w", path, err)
 		}
 	}
+
 	if d := e.Description; !onMachine(d) || d.FileName() != e.File {
 		return e, fault.Usagef("the plugin in %s reports its name as %s; --with accepts only probes and service managers whose file name matches their reported name", path, d.FileName())
 	}
+
 	return e, nil
 }

@@ -29,18 +29,21 @@ func TestVendorPluginIsDescribedWithLimits(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("artifacts are for linux and darwin, and this looks into /proc")
 	}
+
 	home, in, vendor := t.TempDir(), t.TempDir(), t.TempDir()
 	for _, name := range []string{"agentd", "agentd-shim", "fleet-plugins"} {
 		if err := os.WriteFile(filepath.Join(in, name), []byte("#!/bin/sh\n"), 0o755); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	left := filepath.Join(vendor, "left")
 	script := fmt.Sprintf("#!/bin/sh\nsleep 600 &\necho $! >%s\nexec yes\n", left)
 	probe := filepath.Join(vendor, "fleet-probe-flood")
 	if err := os.WriteFile(probe, []byte(script), 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	var out, errOut bytes.Buffer
 	exit := cli.Main([]string{"fleet-host", "artifact", "build", in, "--os", runtime.GOOS, "--arch", runtime.GOARCH, "--as", "1", "--out", t.TempDir(),
 		"--sign-key", signKey(t, home), "--with", probe},
@@ -50,10 +53,12 @@ func TestVendorPluginIsDescribedWithLimits(t *testing.T) {
 	if exit != 1 || !strings.Contains(errOut.String(), "printed an invalid description") {
 		t.Errorf("exit %d: %s%s", exit, out.String(), errOut.String())
 	}
+
 	b, err := os.ReadFile(left)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var pid int
 	fmt.Sscan(string(b), &pid)
 	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(5 * time.Millisecond) {
@@ -74,13 +79,16 @@ func signKey(t *testing.T, dir string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	block, err := ssh.MarshalPrivateKey(key, "")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	path := filepath.Join(dir, "sign")
 	if err := os.WriteFile(path, pem.EncodeToMemory(block), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	return path
 }

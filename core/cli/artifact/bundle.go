@@ -80,18 +80,22 @@ func (opts *bundleOptions) run(ctx context.Context, e *installenv.Env, c *factor
 	if st, err := os.Lstat(out); out == "" || out == "-" || (err == nil && !st.Mode().IsRegular()) {
 		return fault.Usagef("--out must name a regular file, not %q", out)
 	}
+
 	p, err := c.Factory.Plane()
 	if err != nil {
 		return err
 	}
+
 	if err := opts.checkImage(p); err != nil {
 		return err
 	}
+
 	e.SignKey = opts.signKey
 	b, err := e.Bundle(ctx, p, installenv.BundleSpec{OS: opts.goos, Arch: opts.goarch, SignersFile: opts.signersFile})
 	if err != nil {
 		return err
 	}
+
 	mode := os.FileMode(0o644)
 	if opts.image != "" {
 		mode = 0o600
@@ -102,10 +106,12 @@ func (opts *bundleOptions) run(ctx context.Context, e *installenv.Env, c *factor
 			return err
 		}
 	}
+
 	content, err := b.Encode()
 	if err != nil {
 		return err
 	}
+
 	replaces := localstate.Exists(out)
 	if err := durable.WriteFile(out, content, mode); err != nil {
 		return fmt.Errorf("cannot write the bundle: %w", err)
@@ -113,6 +119,7 @@ func (opts *bundleOptions) run(ctx context.Context, e *installenv.Env, c *factor
 	if replaces && !c.WantsJSON() {
 		c.Notef("overwrote the existing %s", out)
 	}
+
 	m := b.Artifact.Manifest
 	doc := bundleDoc{schemaBundle, out, fmt.Sprintf("%x", sha256.Sum256(content)), m.Version, m.OS, m.Arch, b.PlaneURL, b.Pin, opts.image}
 	return c.Show(doc, nil, func() error {

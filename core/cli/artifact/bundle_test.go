@@ -22,23 +22,28 @@ func TestBundlePinsRootThatPlaneUses(t *testing.T) {
 	cert.Certificate = append(cert.Certificate, cert.Certificate[0]) // a plane sends its root after its own certificate
 	plane := httptest.NewUnstartedServer(nil)
 	plane.TLS = &tls.Config{Certificates: []tls.Certificate{cert}}
+
 	plane.StartTLS()
 	defer plane.Close()
+
 	public, private, _ := ed25519.GenerateKey(rand.Reader)
 	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{}, &x509.Certificate{}, public, private)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	text := func(der []byte) string {
 		return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 	}
 	used, other := text(plane.Certificate().Raw), text(der)
+
 	pin := fmt.Sprintf("sha256:%x", sha256.Sum256(plane.Certificate().RawSubjectPublicKeyInfo))
 	for roots, want := range map[string]string{used: pin, used + other: pin, other + used: pin, planeclient.SystemRoots: ""} {
 		if got, err := localstate.CurrentPin(t.Context(), plane.URL, roots); got != want || err != nil {
 			t.Errorf("got the pin %q (%v), want %q", got, err, want)
 		}
 	}
+
 	if got, err := localstate.CurrentPin(t.Context(), plane.URL, other+other); err == nil {
 		t.Errorf("the plane uses none of the roots, but the pin is %q", got)
 	}

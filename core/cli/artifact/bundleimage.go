@@ -35,13 +35,16 @@ func addImage(ctx context.Context, c *factory.Call, p *localstate.Plane, name st
 	if err != nil {
 		return err
 	}
+
 	if err := teamautosave.CheckMaySeal(ctx, c, p, client); err != nil {
 		return err
 	}
+
 	waiting, err := client.ImageRequests(ctx)
 	if err != nil {
 		return err
 	}
+
 	key := join.NewImageKey()
 	switch {
 	case waiting.JoinTokens:
@@ -53,6 +56,7 @@ func addImage(ctx context.Context, c *factory.Call, p *localstate.Plane, name st
 	if err != nil {
 		return fmt.Errorf("cannot get a token for the image: %w", err)
 	}
+
 	b.ImageKey = key.Encode()
 	return team.AddImage(ctx, factory.TeamSession(c, p, ""), name, key)
 }

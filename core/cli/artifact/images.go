@@ -50,6 +50,7 @@ func showImages(ctx context.Context, c *factory.Call, p *localstate.Plane) error
 	if err != nil {
 		return err
 	}
+
 	doc := imagesDoc{schemaImages, []imageDoc{}}
 	grid := &termtable.Grid{Head: []string{"NAME", "MADE", "BY", "STATE"}, Flex: []int{0, 2}}
 	for _, i := range images {
@@ -60,12 +61,15 @@ func showImages(ctx context.Context, c *factory.Call, p *localstate.Plane) error
 		doc.Images = append(doc.Images, imageDoc{i.Name, wire.Time{Time: i.Made}, i.By, i.Retired})
 		grid.Add(termtable.Words(i.Name, i.Made.Local().Format(time.DateTime), i.By, state)...)
 	}
+
 	if c.WantsJSON() {
 		return command.PrintList(c.Call, doc, doc.Images)
 	}
+
 	if len(images) == 0 {
 		c.Notef("no images; create one with: fleet image build NAME")
 		return nil
 	}
+
 	return grid.Write(termtable.Of(c.Call))
 }

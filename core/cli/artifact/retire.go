@@ -32,11 +32,13 @@ func runRetire(ctx context.Context, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
+
 	name := c.Arg(0)
 	retired, err := team.RetireImages(ctx, factory.TeamSession(c, p, ""), name)
 	if err != nil && fault.Of(err).Code != wire.CodeNotFound {
 		return err
 	}
+
 	// Continue even if the team does not know the image, because the plane may still have its join token.
 	ended, planeErr := endJoinTokens(ctx, c, name)
 	if err != nil && ended == 0 {
@@ -49,10 +51,12 @@ func runRetire(ctx context.Context, c *factory.Call) error {
 	if ended > 0 {
 		c.Notef("revoked %s at the plane", phrase.Count(ended, "join token", "join tokens"))
 	}
+
 	if retired > 0 {
 		c.Notef("retired %s in %s%s", phrase.Count(retired, "image", "images"), p.Team().Dir,
 			team.WithGit(p.Team(), "; commit the change to share it with your team"))
 	}
+
 	return showImages(ctx, c, p)
 }
 
@@ -62,10 +66,12 @@ func endJoinTokens(ctx context.Context, c *factory.Call, name string) (ended int
 	if err != nil {
 		return 0, err
 	}
+
 	tokens, err := client.JoinTokens(ctx)
 	if err != nil {
 		return 0, err
 	}
+
 	for _, token := range tokens.Images {
 		if token.Name != name {
 			continue
@@ -75,5 +81,6 @@ func endJoinTokens(ctx context.Context, c *factory.Call, name string) (ended int
 		}
 		ended++
 	}
+
 	return ended, nil
 }

@@ -32,6 +32,7 @@ func runTrust(_ context.Context, e *installenv.Env, c *factory.Call) error {
 	if err != nil {
 		return fmt.Errorf("cannot read the key: %w", err)
 	}
+
 	add, err := artifact.ParseSigners(text)
 	if err != nil {
 		return fault.Usagef("%s: %s", c.Arg(0), err)
@@ -39,13 +40,16 @@ func runTrust(_ context.Context, e *installenv.Env, c *factory.Call) error {
 	if len(add) == 0 {
 		return fault.Usagef("%s contains no public key", c.Arg(0))
 	}
+
 	have, err := artifact.LoadSigners(e.SignersFile())
 	if err != nil {
 		return err
 	}
+
 	for _, k := range add {
 		have = have.Add(k)
 		c.Stdout.Printf("trusted for artifacts: %s %s\n", k.Type(), ssh.FingerprintSHA256(k))
 	}
+
 	return durable.WriteFile(e.SignersFile(), have.Format(), 0o600)
 }

@@ -27,6 +27,7 @@ func runVerify(_ context.Context, e *installenv.Env, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
+
 	a, err := artifact.KindOf(c.Arg(0)).Open(c.Arg(0), signers)
 	if err != nil {
 		return err
@@ -34,6 +35,7 @@ func runVerify(_ context.Context, e *installenv.Env, c *factory.Call) error {
 	if c.WantsJSON() {
 		return c.Print(a.Manifest)
 	}
+
 	_, err = c.Stdout.Printf("%s/%s %s\n%s\nsigned by %s\n", a.Manifest.OS, a.Manifest.Arch, a.Manifest.Version, a.ID, a.SignedBy)
 	return err
 }

@@ -19,14 +19,17 @@ func TestVerifyRequiresTrustedKeyAndIntactArchive(t *testing.T) { // R3
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	build := artifact.Build{Kind: artifact.ForServer, OS: "linux", Arch: "amd64", Version: "1", Out: dir, Files: map[string][]byte{}}
 	for _, name := range build.Kind.Programs() {
 		build.Files[name] = []byte(name)
 	}
+
 	id, err := build.Write(key)
 	if err := errors.Join(err, os.WriteFile(dir+"/key.pub", ssh.MarshalAuthorizedKey(key.PublicKey()), 0o600)); err != nil {
 		t.Fatal(err)
 	}
+
 	p := inprocess.NewPlane(t)
 	base := filepath.Join(dir, build.Kind.BaseName(build.OS, build.Arch))
 	verify := func(situation string, valid bool) {
@@ -36,10 +39,12 @@ func TestVerifyRequiresTrustedKeyAndIntactArchive(t *testing.T) { // R3
 			t.Errorf("%s: exit %d: %s%s", situation, exit, out, errOut)
 		}
 	}
+
 	verify("unknown key", false)
 	if _, errOut, exit := p.Run("artifact", "trust", dir+"/key.pub"); exit != 0 {
 		t.Fatal(errOut)
 	}
+
 	verify("trusted key", true)
 	if err := os.Truncate(base+".tar.gz", 20); err != nil {
 		t.Fatal(err)

@@ -99,6 +99,7 @@ func (n auditNames) learn(ctx context.Context, client *planeclient.Client, entri
 			}
 		}
 	}
+
 	found, _ := client.Resolve(ctx, ids)
 	for id, m := range found {
 		n[id] = m.Name
@@ -112,6 +113,7 @@ func auditGrid(entries []wire.AuditEntry, names auditNames) *termtable.Grid {
 	for _, name := range names {
 		bearers[name]++
 	}
+
 	show := func(party string) string {
 		id, isMachine := strings.CutPrefix(party, machinePrefix)
 		if name := names[id]; isMachine && name != "" && bearers[name] == 1 {
@@ -119,6 +121,7 @@ func auditGrid(entries []wire.AuditEntry, names auditNames) *termtable.Grid {
 		}
 		return party
 	}
+
 	g := &termtable.Grid{Head: []string{"SEQ", "AT", "ACTOR", "ACTION", "SUBJECT", "DETAIL"}, Flex: []int{2, 4}, Spare: []int{5}}
 	for _, e := range entries {
 		detail := map[string]string{}
@@ -128,5 +131,6 @@ func auditGrid(entries []wire.AuditEntry, names auditNames) *termtable.Grid {
 		g.Add(termtable.Words(fmt.Sprint(e.Seq), printable.Time(e.At.Time), show(e.Actor), e.Action,
 			strings.TrimPrefix(show(e.Subject), machinePrefix), phrase.Pairs(detail))...)
 	}
+
 	return g
 }

@@ -33,9 +33,11 @@ func (c *auditChain) add(e wire.AuditEntry) error {
 			return err
 		}
 	}
+
 	if e.Seq != c.head.Seq+1 {
 		return auditBroken("found entry %d instead of entry %d", e.Seq, c.head.Seq+1)
 	}
+
 	sum, ok := e.Sum()
 	if e.Prev != c.head.Hash || !ok {
 		return auditBroken("entry %d does not contain the previous entry's hash", e.Seq)
@@ -46,6 +48,7 @@ func (c *auditChain) add(e wire.AuditEntry) error {
 	if e.Seq == c.known.Seq && e.Hash != c.known.Hash {
 		return auditBroken("entry %d has changed since the previous verification", e.Seq)
 	}
+
 	if e.Action == wire.ActionAuditPrune {
 		through, err := strconv.ParseUint(e.Detail["through"], 10, 64)
 		// The plane logs the wire.ActionAuditPrune entry before it deletes the old entries. If the plane was
@@ -53,6 +56,7 @@ func (c *auditChain) add(e wire.AuditEntry) error {
 		// deleted.
 		c.recorded = c.recorded || (err == nil && through >= c.removed.Seq)
 	}
+
 	c.head = wire.AuditHead{Seq: e.Seq, Hash: e.Hash}
 	return nil
 }
@@ -63,6 +67,7 @@ func (c *auditChain) begin(e wire.AuditEntry) error {
 	if e.Seq <= 1 {
 		return nil
 	}
+
 	c.removed = wire.AuditHead{Seq: e.Seq - 1, Hash: e.Prev}
 	c.head = c.removed
 	switch {
@@ -71,6 +76,7 @@ func (c *auditChain) begin(e wire.AuditEntry) error {
 	case c.known.Seq == c.removed.Seq:
 		return auditBroken("entry %d has changed since the previous verification", c.known.Seq)
 	}
+
 	return fault.New(fault.Failure, "audit_pruned",
 		"the plane's operator pruned the audit log up to entry %d, but this workstation has verified it only up to entry %d", c.removed.Seq, c.known.Seq).
 		WithHint("if you need the removed entries, ask the operator for the exported file; to accept the log without them, run fleet audit verify --reset")
@@ -81,6 +87,7 @@ func (c *auditChain) end(head wire.AuditHead) error {
 	if c.head.Hash == "" {
 		c.head.Hash = wire.AuditGenesis // the log is empty
 	}
+
 	switch {
 	case c.head.Seq < c.known.Seq:
 		return auditBroken("it ends at entry %d, but the previous verification reached entry %d", c.head.Seq, c.known.Seq)
@@ -91,5 +98,6 @@ func (c *auditChain) end(head wire.AuditHead) error {
 	case c.removed.Seq > 0 && !c.recorded:
 		return auditBroken("it begins at entry %d, and no entry records that earlier ones were removed", c.removed.Seq+1)
 	}
+
 	return nil
 }

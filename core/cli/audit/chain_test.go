@@ -30,6 +30,7 @@ func TestAuditChainAcceptsOnlyRecordedRemovals(t *testing.T) {
 	silent := auditLog(8, "")
 	forged := headOf(log[2])
 	forged.Hash = log[5].Hash
+
 	for name, c := range map[string]struct {
 		log   []wire.AuditEntry
 		known wire.AuditHead

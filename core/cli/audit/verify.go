@@ -65,13 +65,16 @@ func printVerified(c *command.Call, chain auditChain) error {
 		}
 		return c.Print(doc)
 	}
+
 	before := "first verification on this workstation"
 	if chain.known.Seq > 0 {
 		before = fmt.Sprintf("it contains entry %d, where the previous verification ended", chain.known.Seq)
 	}
+
 	if n := chain.removed.Seq; n > 0 {
 		before += fmt.Sprintf("; the plane's operator removed the entries up to %d", n)
 	}
+
 	_, err := c.Stdout.Printf("%d entries, the chain is valid; %s\nhead %s\n", chain.head.Seq-chain.removed.Seq, before, chain.head.Hash)
 	return err
 }

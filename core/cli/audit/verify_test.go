@@ -49,10 +49,12 @@ func TestAuditVerifyFindsEveryChange(t *testing.T) {
 			if _, errOut, exit := p.Run("audit", "verify"); exit != 0 {
 				t.Fatalf("audit verify: got exit %v, stderr %q; want exit 0", exit, errOut)
 			}
+
 			before := p.State().AuditHead()
 			p.Lock()
 			tt.change(p)
 			p.Unlock()
+
 			_, errOut, exit := p.Run("audit", "verify")
 			if tt.words == "" {
 				if exit != 0 || p.State().AuditHead().Seq != uint64(len(p.Audit)) {
@@ -60,6 +62,7 @@ func TestAuditVerifyFindsEveryChange(t *testing.T) {
 				}
 				return
 			}
+
 			if exit != fault.Failure || !strings.Contains(errOut, tt.words) {
 				t.Errorf("exit %d: %s", exit, errOut)
 			}

@@ -157,21 +157,27 @@ func newAgedTeam(t testing.TB, machines int) *agedTeam {
 	getenv := func(name string) string { return map[string]string{"HOME": a.dir + "/home"}[name] }
 	p, err := newPlane(t.Context(), a.dir+"/plane")
 	a.check(err)
+
 	a.plane = p
 	t.Cleanup(p.stop)
+
 	a.check(p.save(t.Context(), getenv))
 	for _, name := range []string{"key", "ci.key"} {
 		a.check(exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", filepath.Join(a.dir, name)).Run())
 	}
+
 	for _, name := range []string{"app", "deploy.sh"} {
 		a.check(os.WriteFile(filepath.Join(a.dir, name), []byte("#!/bin/sh\n"), 0o600))
 	}
+
 	a.fleet("person add dana --role owner --out invitation")
 	a.fleet("login --key key --invite-file invitation")
 	use, stop, err := startDepot(a.dir+"/depot", a.dir+"/key.pub")
 	a.check(err)
+
 	p.stopDepot = stop
 	t.Cleanup(func() { p.stopDepot() })
+
 	a.depotAddr = strings.TrimPrefix(use[2], "https://")
 	a.fleet(strings.Join(use, " "))
 	a.fleet("team init team")
@@ -179,17 +185,20 @@ func newAgedTeam(t testing.TB, machines int) *agedTeam {
 	for i := range machines {
 		a.check(p.addKiosk(t.Context(), getenv, fmt.Sprint("kiosk-", i)))
 	}
+
 	a.fleet("team save --all")
 	a.fleet("label --all role=kiosk")
 	a.fleet(publishLine("first"))
 	var group errgroup.Group
 	group.SetLimit(8)
+
 	for name := range p.machines {
 		group.Go(func() error {
 			_, err := p.install(t.Context(), name, "")
 			return err
 		})
 	}
+
 	a.check(group.Wait())
 	a.fleet(publishLine("first")) // records the results, as a job does that waits for them
 	return a
@@ -203,12 +212,14 @@ func (a *agedTeam) age(days, machines int, roundTrip time.Duration) {
 	a.addVersionsAndRecords(days)
 	a.addOrders(days, machines)
 	a.distance.RoundTrip = roundTrip
+
 	behindRelay := func(addr string) string {
 		target, err := port.Reserve()
 		a.check(err)
 		a.distance.Relay(a, addr, target)
 		return target
 	}
+
 	p.addr = behindRelay(p.addr)
 	a.check(p.start(a.Context(), steady))
 	a.depotListens = behindRelay(a.depotAddr)
@@ -233,18 +244,22 @@ func (a *agedTeam) fleet(line string) agedResult {
 	a.Helper()
 	cmd := exec.Command(bin("fleet-host"), strings.Fields("--no-mux "+line)...)
 	cmd.Dir = a.dir
+
 	cmd.Env = []string{"PATH=" + binaries, "HOME=" + a.dir + "/home"}
 	if strings.Contains(line, "--release till=") {
 		cmd.Env = append(cmd.Env, "HOME="+a.TempDir(), "FLEET_SIGN_KEY=ci.key", "FLEET_INVITE_FILE=ci.invite")
 	}
+
 	var notes bytes.Buffer
 	cmd.Stderr = &notes
 	a.distance.Take()
 	began := time.Now()
+
 	out, err := cmd.Output()
 	if err != nil || strings.Contains(notes.String(), "fleet: ignoring") || strings.Contains(notes.String(), "fleet: cannot") {
 		a.Fatalf("fleet %s: %v: %.2000s%.2000s", line, err, out, &notes)
 	}
+
 	return agedResult{a.distance.Take(), string(out), time.Since(began), cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()}
 }
 
@@ -266,6 +281,7 @@ func (a *agedTeam) sizes() (s serverSizes) {
 		cmd.Stdout = w
 		return cmd.Run()
 	})
+
 	var status admin.Status
 	text, err := exec.Command(bin("planed"), "status", "--json", "--data", a.plane.dir).Output()
 	a.check(err)
@@ -284,6 +300,7 @@ func (a *agedTeam) backUp(save func(io.Writer) error) (plain, compressed float64
 	a.check(err)
 	defer os.Remove(part.Name())
 	defer part.Close()
+
 	a.check(save(io.MultiWriter(part, (*megabytes)(&plain))))
 	_, err = part.Seek(0, io.SeekStart)
 	a.check(err)

@@ -113,6 +113,7 @@ func (a *agedTeam) addVersionsAndRecords(days int) {
 	firstVerdict := a.onShelf("/verdict.")[0]
 	record := a.onShelf("/batches/")[0]
 	version := a.fieldsOf(teamlist.File(firstVersion.data).Text())
+
 	verdict := a.fieldsOf(teamlist.File(firstVerdict.data).Text())
 	for i := range days * buildsPerDay {
 		at := time.Now().AddDate(0, 0, -days).Add(time.Duration(i) * 24 * time.Hour / buildsPerDay)
@@ -128,6 +129,7 @@ func (a *agedTeam) addVersionsAndRecords(days int) {
 		verdict["results"] = a.signedResults(fmt.Sprintf("till-v%d-%s", i, strconv.FormatInt(number, 36)))
 		a.shelveDocument(firstVerdict, verdict, key)
 	}
+
 	for i := range min(days, recordDays) * batchesPerDay {
 		dir := hmac.New(sha256.New, []byte(version.text("team")))
 		dir.Write([]byte(agedBatch(i)))
@@ -159,10 +161,12 @@ func (a *agedTeam) addOrders(days, machines int) {
 	db, err := bbolt.Open(a.plane.dir+"/plane.db", 0o600, &bbolt.Options{NoSync: true})
 	a.check(err)
 	defer db.Close()
+
 	h := &planeHistory{agedTeam: a}
 	for i := range machines {
 		h.machines = append(h.machines, a.plane.machines[fmt.Sprint("kiosk-", i)])
 	}
+
 	a.check(db.View(h.readPatterns))
 	for i := days*batchesPerDay - 1; i >= 0; i-- {
 		a.check(db.Update(func(tx *bbolt.Tx) error {
@@ -181,9 +185,11 @@ func (h *planeHistory) readPatterns(tx *bbolt.Tx) error {
 		_, record := tx.Bucket([]byte(table)).Cursor().Last()
 		return h.fieldsOf(record)
 	}
+
 	h.batch = last(ledger.Batches)
 	h.order = last(ledger.Orders)
 	h.terms = last(ledger.OrderTerms)
+
 	return tx.Bucket([]byte(ledger.Audit)).ForEach(func(_, record []byte) error {
 		e, err := ledger.DecodeEntry(record)
 		h.head = audit.Head(e)
@@ -224,6 +230,7 @@ func (h *planeHistory) addBatch(id string) {
 	h.order.setText("id", id)
 	h.terms.setText("batch", id)
 	h.terms.setNumber("batch_number", int64(first))
+
 	for _, m := range h.machines {
 		number, err := orders.NextSequence()
 		h.check(err)

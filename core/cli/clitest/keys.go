@@ -19,13 +19,16 @@ func KeyPair(t *testing.T) (private, public []byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	block, err := ssh.MarshalPrivateKey(key, "")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p, err := ssh.NewPublicKey(pub)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return pem.EncodeToMemory(block), ssh.MarshalAuthorizedKey(p)
 }

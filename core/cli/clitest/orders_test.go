@@ -34,6 +34,7 @@ func cmdOrder(ts *testscript.TestScript, neg bool, args []string) {
 			return err
 		}
 		defer c.Close()
+
 		_, err = c.SubmitOrder(ctx, &wire.OrderSubmission{
 			Machine:   p.machines[args[0]].id,
 			ID:        args[1],
@@ -41,6 +42,7 @@ func cmdOrder(ts *testscript.TestScript, neg bool, args []string) {
 			ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)},
 			Sealed:    []byte("age-encryption.org/v1\n"),
 		})
+
 		return err
 	})
 }
@@ -59,10 +61,12 @@ func cmdReport(ts *testscript.TestScript, neg bool, args []string) {
 				return fmt.Errorf("claim: %s, %w", out, err)
 			}
 		}
+
 		p.machines[name].claimed = wire.OrderOffer{}
 		if args[2] == wire.OrderRunning {
 			p.machines[name].claimed = offer
 		}
+
 		r := wire.OrderReport{State: args[2], Claim: offer.Claim}
 		if len(args) > 3 {
 			if n, err := strconv.Atoi(args[3]); err == nil {
@@ -71,10 +75,12 @@ func cmdReport(ts *testscript.TestScript, neg bool, args []string) {
 				r.Code = args[3]
 			}
 		}
+
 		body, err := json.Marshal(r)
 		if err == nil {
 			_, err = p.ask(ctx, name, strings.Replace(wire.PathOrderState, "{id}", offer.ID, 1), string(body))
 		}
+
 		return err
 	})
 }
@@ -88,6 +94,7 @@ func cmdAddress(ts *testscript.TestScript, neg bool, args []string) {
 		if err != nil {
 			return err
 		}
+
 		for _, name := range args {
 			key, err := order.NewKey()
 			if err != nil {
@@ -98,10 +105,12 @@ func cmdAddress(ts *testscript.TestScript, neg bool, args []string) {
 				return err
 			}
 		}
+
 		block, err := ssh.MarshalPrivateKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)), "")
 		if err != nil {
 			return err
 		}
+
 		return os.WriteFile(ts.MkAbs("key"), pem.EncodeToMemory(block), 0o600)
 	})
 }

@@ -66,26 +66,32 @@ func newPlane(ctx context.Context, dir string) (*plane, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	p := &plane{dir: dir, addr: addr, url: "https://localhost" + addr[strings.LastIndex(addr, ":"):], machines: map[string]*machine{}}
 	out, err := exec.CommandContext(ctx, bin("planed"), "init", "--data", dir, "--url", p.url, "--owner", "dana", "--json").Output()
 	if err != nil {
 		return nil, fmt.Errorf("planed init: %w", err)
 	}
+
 	var doc wire.Plane
 	if err := json.Unmarshal(out, &doc); err != nil {
 		return nil, err
 	}
+
 	if err := p.start(ctx, steady); err != nil {
 		return nil, err
 	}
+
 	p.pin = doc.CAPin
 	if p.roots, err = planeclient.VerifyPin(ctx, p.url, doc.CAPin); err != nil {
 		return nil, err
 	}
+
 	invite, err := os.ReadFile(doc.InviteFile)
 	if err != nil {
 		return nil, err
 	}
+
 	return p, p.login(ctx, string(invite))
 }
 
@@ -95,12 +101,14 @@ func (p *plane) start(ctx context.Context, interval string) error {
 	if interval == quick {
 		os.Remove(p.dir + "/pace.json")
 	}
+
 	p.log = &bytes.Buffer{}
 	p.cmd = exec.Command(bin("planed"), "serve", "--data", p.dir, "--listen", p.addr, "--test-floor", "500ms", "--check-interval", interval)
 	p.cmd.Stderr = p.log
 	if err := p.cmd.Start(); err != nil {
 		return err
 	}
+
 	p.exited = make(chan struct{})
 	go func() { p.cmd.Wait(); close(p.exited) }() // stop() waits for this goroutine
 	for {
@@ -139,10 +147,12 @@ func (p *plane) join(ctx context.Context, name, role string) (secret.Text, error
 		return secret.Text{}, err
 	}
 	defer c.Close()
+
 	inv, err := c.Invite(ctx, wire.PersonRequest{Name: name, Role: role})
 	if err != nil {
 		return secret.Text{}, err
 	}
+
 	other := *p
 	err = other.login(ctx, inv.Invitation)
 	return other.token, err
@@ -154,23 +164,28 @@ func (p *plane) login(ctx context.Context, invite string) error {
 	if err != nil {
 		return err
 	}
+
 	key, err := ssh.NewSignerFromKey(priv)
 	if err != nil {
 		return err
 	}
+
 	c, err := p.client()
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	ch, err := c.Challenge(ctx)
 	if err != nil {
 		return err
 	}
+
 	sig, err := sshsig.Sign(bytes.NewReader(wire.LoginMessage(ch.Nonce, c.URL())), key, sshsig.HashSHA512, wire.NamespaceLogin)
 	if err != nil {
 		return err
 	}
+
 	a, err := c.Login(ctx, wire.LoginRequest{Nonce: ch.Nonce, URL: c.URL(), PublicKey: string(ssh.MarshalAuthorizedKey(key.PublicKey())),
 		Signature: string(sshsig.Armor(sig)), Invite: invite})
 	p.token = secret.Of(a.Token)
@@ -190,6 +205,7 @@ func (p *plane) admit(ctx context.Context, name string, labels map[string]string
 		return "", err
 	}
 	defer c.Close()
+
 	m := &machine{secret: secret.New("fm_")}
 	a, err := c.Admit(ctx, wire.AdmitRequest{
 		InstallationDigest: secret.New("").Digest().Hex(),
@@ -197,6 +213,7 @@ func (p *plane) admit(ctx context.Context, name string, labels map[string]string
 		Name:               name,
 		Labels:             labels,
 	})
+
 	m.id = a.Machine
 	p.machines[name] = m
 	return m.id, err
@@ -223,24 +240,30 @@ func (p *plane) ask(ctx context.Context, name, path, body string) ([]byte, error
 	m := p.machines[name]
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM([]byte(p.roots))
+
 	tr := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool}}
 	defer tr.CloseIdleConnections()
+
 	req, err := http.NewRequestWithContext(ctx, "POST", p.url+path, strings.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
+
 	m.seq++
 	req.Header.Set("Authorization", "Bearer "+m.id+"."+m.secret.Reveal())
 	req.Header.Set(wire.HeaderCheck, wire.CheckHeader{Instance: "i1", Seq: m.seq, Clock: time.Now()}.String())
+
 	resp, err := (&http.Client{Transport: tr, Timeout: 20 * time.Second}).Do(req)
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
+
 	out, err := io.ReadAll(resp.Body)
 	if err != nil || resp.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("%s: %d %s %w", path, resp.StatusCode, out, err)
 	}
+
 	return out, nil
 }
 

@@ -55,36 +55,43 @@ func teamWithReleases(b *testing.B, dir string, machines, releases int) func(arg
 	p, err := newPlane(b.Context(), dir+"/plane")
 	must(err)
 	b.Cleanup(p.stop)
+
 	must(p.save(b.Context(), getenv))
 	for i := range machines {
 		must(p.addKiosk(b.Context(), getenv, fmt.Sprint("kiosk-", i)))
 	}
+
 	run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", "key")
 	fleet("person", "add", "dana", "--role", "owner", "--out", "invitation")
 	fleet("login", "--key", dir+"/key", "--invite-file", "invitation")
 	use, stop, err := startDepot(dir+"/depot", dir+"/key.pub")
 	must(err)
 	b.Cleanup(stop)
+
 	fleet(use...)
 	fleet("team", "init", "team")
 	if machines == 0 {
 		return fleet
 	}
+
 	fleet("label", "--all", "role=kiosk")
 	for i := range releases {
 		fleet("run", "-l", "role=kiosk", "--release", fmt.Sprintf("app%d=v1", i), "--detach", "--", "true")
 		var group errgroup.Group
 		group.SetLimit(8)
+
 		for name := range p.machines {
 			group.Go(func() error {
 				_, err := p.install(b.Context(), name, "")
 				return err
 			})
 		}
+
 		must(group.Wait())
 		p.stop() // the plane forgets how many changes the person has made
 		must(p.start(b.Context(), steady))
 	}
+
 	fleet("release", "sync") // records that the versions are good
 	return fleet
 }

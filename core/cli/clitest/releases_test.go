@@ -56,15 +56,18 @@ func startDepotAt(addr, dir, signers string) (use []string, stop func(), _ error
 	if err != nil {
 		return nil, nil, err
 	}
+
 	stop = func() {
 		cmd.Process.Kill()
 		cmd.Wait()
 	}
+
 	for lines := bufio.NewScanner(out); lines.Scan(); {
 		if args, found := strings.CutPrefix(lines.Text(), "  fleet "); found {
 			return strings.Fields(args), stop, nil
 		}
 	}
+
 	stop()
 	return nil, nil, errors.New("the depot has not started")
 }
@@ -79,6 +82,7 @@ func cmdDepot(ts *testscript.TestScript, _ bool, args []string) {
 		ts.Defer(p.stopDepot)
 		return use
 	}
+
 	switch args[0] {
 	case "stop":
 		p.stopDepot()
@@ -105,19 +109,23 @@ func (p *plane) addKiosk(ctx context.Context, getenv func(string) string, name s
 	if err != nil {
 		return err
 	}
+
 	k := new(kiosk)
 	if k.orderKey, err = order.NewKey(); err != nil {
 		return err
 	}
+
 	if k.signing, err = machinekey.Derive(secret.New(""), name); err != nil {
 		return err
 	}
+
 	k.audienceKey = order.AudienceKey{Audience: secret.Of(name).Digest().Hex(), EncryptionKey: k.orderKey.Recipient()}
 	p.machines[name].kiosk = k
 	state, err := localstate.DirsOf(getenv).OpenPlane(p.url)
 	if err != nil {
 		return err
 	}
+
 	return errors.Join(state.Machines().KeepAudienceKey(id, localstate.AudienceKey{Name: name, Value: k.audienceKey.String()}),
 		state.Machines().KeepKey(id, k.signing.Public()),
 		p.check(ctx, name, k.checkBody()))
@@ -174,10 +182,12 @@ func (k *kiosk) readEntry(each *wire.OrderEach) ([]byte, error) {
 	if each == nil {
 		return nil, nil
 	}
+
 	packed, err := k.orderKey.Decrypt(each.Sealed)
 	if err != nil {
 		return nil, err
 	}
+
 	archive := tar.NewReader(bytes.NewReader(packed))
 	header, err := archive.Next()
 	if err != nil {
@@ -186,6 +196,7 @@ func (k *kiosk) readEntry(each *wire.OrderEach) ([]byte, error) {
 	if header.Name != string(each.Name) {
 		return nil, fmt.Errorf("the entry %s contains %s", each.Name, header.Name)
 	}
+
 	return io.ReadAll(archive)
 }
 
@@ -194,25 +205,30 @@ func (p *plane) install(ctx context.Context, name, result string) (*wire.Order, 
 	exit, _ := strconv.Atoi(result)
 	m := p.machines[name]
 	var offer wire.OrderOffer
+
 	out, err := p.ask(ctx, name, wire.PathOrderClaim, `{"idle":true}`)
 	if err != nil || json.Unmarshal(out, &offer) != nil || offer.ID == "" {
 		return nil, fmt.Errorf("claim: %s, %w", out, err)
 	}
+
 	o, ticket, err := m.kiosk.open(offer.Sealed)
 	if err != nil {
 		return nil, err
 	}
+
 	report := wire.OrderReport{State: wire.OrderDone, Claim: offer.Claim, Exit: &exit}
 	if result == "expired" {
 		report = wire.OrderReport{State: wire.OrderRefused, Code: wire.OrderExpiredCode, Claim: offer.Claim}
 	} else if exit == 0 {
 		report.Releases = m.kiosk.keep(*o.Release, o.Each.Number())
 	}
+
 	if report.Exit != nil && result != "unsigned" {
 		if report.Proof, err = (order.Result{Machine: m.id, Order: o.ID, Exit: exit}).Prove(m.kiosk.signing, ticket); err != nil {
 			return nil, err
 		}
 	}
+
 	body, _ := json.Marshal(report)
 	_, err = p.ask(ctx, name, strings.Replace(wire.PathOrderState, "{id}", offer.ID, 1), string(body))
 	return o, err
@@ -227,10 +243,12 @@ func (k *kiosk) open(sealed []byte) (*wire.Order, order.Ticket, error) {
 	if err != nil {
 		return nil, order.Ticket{}, err
 	}
+
 	o, err := wire.ParseOrder(text)
 	if err != nil || o.Release == nil {
 		return nil, order.Ticket{}, fmt.Errorf("want the order of a release, got %s: %w", text, err)
 	}
+
 	ticket, err := k.audienceKey.Ticket(o, content)
 	return o, ticket, err
 }
@@ -254,6 +272,7 @@ func cmdFalseMark(ts *testscript.TestScript, neg bool, args []string) {
 			return err
 		}
 		defer c.Close()
+
 		soon := time.Now().Add(wire.MaxOrderAhead / 2)
 		about := &wire.BatchAbout{Kind: wire.KindRelease, All: true, Release: &wire.ReleaseMark{Name: args[1], Version: "v99", Number: soon.UnixMilli()}}
 		o := wire.OrderSubmission{Machine: p.machines[args[0]].id, ID: "false", Content: secret.Of("false").Digest().Hex(),

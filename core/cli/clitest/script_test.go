@@ -37,22 +37,27 @@ func TestMain(m *testing.M) {
 	if err != nil {
 		panic(err)
 	}
+
 	binaries = dir
 	if err := programs.Build(dir, []string{"-ldflags", "-s -X main.version=1.2.3"}, "fleet", "fleet-host", "planed", "depotd"); err != nil {
 		panic(err)
 	}
+
 	withSayingHost = filepath.Join(dir, "saying")
 	if err := os.Mkdir(withSayingHost, 0o755); err != nil {
 		panic(err)
 	}
+
 	for name, link := range map[string]string{"fleet": "fleet", "fleet-host": "real"} {
 		if err := os.Link(bin(name), filepath.Join(withSayingHost, link)); err != nil {
 			panic(err)
 		}
 	}
+
 	if err := os.WriteFile(filepath.Join(withSayingHost, "fleet-host"), []byte(sayingHost), 0o755); err != nil {
 		panic(err)
 	}
+
 	code := m.Run()
 	os.RemoveAll(dir)
 	os.Exit(code)
@@ -160,6 +165,7 @@ func cmdPlane(ts *testscript.TestScript, neg bool, args []string) {
 		case "quick":
 			return current(ts).start(ctx, quick)
 		}
+
 		ts.Fatalf("usage: plane new|stop|start|quick")
 		return nil
 	})

@@ -104,6 +104,7 @@ func (u strictUser) run(t *testing.T, line string) strictAnswer {
 	cmd.Stderr = &stderr
 	stdout, _ := cmd.Output()
 	t.Logf("fleet %s: exit %d\n%.600s%s", line, cmd.ProcessState.ExitCode(), stdout, &stderr)
+
 	var doc wire.Summary // wire.Results has the same counts
 	for documents := json.NewDecoder(bytes.NewReader(stdout)); documents.More(); {
 		var next json.RawMessage
@@ -113,10 +114,12 @@ func (u strictUser) run(t *testing.T, line string) strictAnswer {
 		doc = wire.Summary{}
 		json.Unmarshal(next, &doc) // only the last document counts
 	}
+
 	var last wire.CLIError
 	for text := range bytes.Lines(stderr.Bytes()) {
 		json.Unmarshal(text, &last)
 	}
+
 	return strictAnswer{cmd.ProcessState.ExitCode(), doc.Schema, doc.OK + doc.Failed + doc.Waiting, last.Error.Code}
 }
 
@@ -125,19 +128,23 @@ func newStrictUser(t *testing.T) strictUser {
 	if err := exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", filepath.Join(u.home, "admin.key")).Run(); err != nil {
 		t.Skip("needs ssh-keygen: ", err)
 	}
+
 	var err error
 	if u.plane, err = newPlane(t.Context(), filepath.Join(u.home, "plane")); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(u.plane.stop)
+
 	if err := u.plane.save(t.Context(), u.getenv); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, line := range []string{"person add dana --out invitation", "login --key admin.key --invite-file invitation", "team init team"} {
 		if u.run(t, line).exit != 0 {
 			t.Fatalf("fleet %s failed", line)
 		}
 	}
+
 	return u
 }
 
@@ -176,6 +183,7 @@ func TestStrictRulesHoldForEveryCommand(t *testing.T) {
 	if listed := slices.Sorted(maps.Keys(strictCommands)); !slices.Equal(paths, listed) {
 		t.Fatalf("strictCommands needs one row for each command with a selector:\n got %q\nwant %q", listed, paths)
 	}
+
 	u := newStrictUser(t)
 	u.addMachines(t, "spare")
 	for _, path := range paths {

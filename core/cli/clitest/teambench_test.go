@@ -53,10 +53,12 @@ func BenchmarkTeamInDepot(b *testing.B) {
 				times = append(times, time.Since(start))
 			}
 		}
+
 		slices.Sort(times)
 		b.ReportMetric(float64(times[len(times)/2]), "ns/op") // the median of one request
 		b.ReportMetric(float64(times[0]), "best-ns")
 	})
+
 	b.Run("new computer", func(b *testing.B) {
 		var cpu time.Duration
 		for b.Loop() {
@@ -71,6 +73,7 @@ func BenchmarkTeamInDepot(b *testing.B) {
 			}
 			cpu += login.ProcessState.UserTime() + login.ProcessState.SystemTime()
 		}
+
 		b.ReportMetric(cpu.Seconds()/float64(b.N), "cpu-s/op")
 	})
 }
@@ -81,6 +84,7 @@ func growTeam(w teamdir.Writer) {
 		m := teamdir.Machine{ID: "m_" + letters + "a", Name: fmt.Sprint("kiosk-", i), Labels: map[string]string{"role": "kiosk"}}
 		orPanic(w.Change(*w.Accepted.View.Settings, []teamdir.Machine{m}))
 	}
+
 	var files []teamlist.File
 	for head := w.Accepted.Chain.Given.Head; head.Number < 300; {
 		list := teamlist.List{Key: head.Key, Carrier: head.Carrier, DirectoryKey: head.DirectoryKey, Roster: head.Clone()}
@@ -94,6 +98,7 @@ func growTeam(w teamdir.Writer) {
 		head = orPanic(teamlist.SignList(list, w.Key, head))
 		files = append(files, head.File)
 	}
+
 	orPanic(w.AddLists(files))
 }
 

@@ -25,6 +25,7 @@ func cmdTerminal(ts *testscript.TestScript, neg bool, args []string) {
 	master, tty, err := pty.Open()
 	ts.Check(err)
 	defer master.Close()
+
 	ts.Check(pty.Setsize(tty, &pty.Winsize{Cols: screenColumns, Rows: screenRows}))
 	script := `exec "$@" >"$0" 2>&1`
 	if args[0] == "-answer" {
@@ -33,11 +34,13 @@ func cmdTerminal(ts *testscript.TestScript, neg bool, args []string) {
 		script += ` <"$0"`
 		args = args[2:]
 	}
+
 	read := make(chan []byte, 1)
 	go func() { // this goroutine ends when the terminal is closed
 		text, _ := io.ReadAll(master)
 		read <- text
 	}()
+
 	err = ts.Exec("sh", append([]string{"-c", script, tty.Name()}, args...)...)
 	tty.Close()
 	shown := erased.ReplaceAllString(strings.ReplaceAll(string(<-read), "\r\n", "\n"), "")

@@ -41,9 +41,11 @@ func TestListsAreCompressedAndOneMachineNeedsNoList(t *testing.T) {
 	if list <= 0 || list > len(all.out)/8 {
 		t.Errorf("a list of %d bytes takes %d bytes", len(all.out), list)
 	}
+
 	if events := team.fleet("events kiosk-1").DownBytes; events > all.DownBytes {
 		t.Errorf("the events of one machine take %d bytes, and all machines %d", events, all.DownBytes)
 	}
+
 	byName := team.fleet(forOneMachine[0]).DownBytes
 	if byLabel := team.fleet(forOneMachine[1]).DownBytes; byLabel > byName+list/2 || byName > all.DownBytes {
 		t.Errorf("a run takes %d bytes by label and %d by name; the list has %d", byLabel, byName, list)

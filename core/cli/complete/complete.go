@@ -60,6 +60,7 @@ func Values(ctx context.Context, call *command.Call, s command.Slot) (found []co
 	case s.Takes("SHELL"):
 		found = []command.Candidate{{Word: "bash"}, {Word: "fish"}, {Word: "zsh"}}
 	}
+
 	return found, s.Takes("FILE", "DIR", "MANIFEST", "PUBLIC-KEY-FILE")
 }
 
@@ -97,11 +98,13 @@ func completeMachines(ctx context.Context, c *factory.Call, prefix, suffix strin
 			names = append(names, l.Name)
 		}
 	}
+
 	for _, name := range names {
 		if strings.HasPrefix(name, prefix) && wire.CheckName(name) == nil {
 			found = append(found, command.Candidate{Word: name + suffix})
 		}
 	}
+
 	return found
 }
 
@@ -120,6 +123,7 @@ func completeLabels(ctx context.Context, c *factory.Call, word string) (found []
 		}
 		found = append(found, command.Candidate{Word: word[:start] + label})
 	}
+
 	return found
 }
 
@@ -141,10 +145,12 @@ func completeCopyPlace(ctx context.Context, c *factory.Call, word string) (found
 	if strings.Contains(word, "/") {
 		return nil, true
 	}
+
 	found = completeMachines(ctx, c, word, ":")
 	if len(found) == 0 {
 		return nil, true
 	}
+
 	entries, _ := os.ReadDir(".")
 	for _, e := range entries {
 		if name := e.Name(); fitsName(name, word) {
@@ -154,6 +160,7 @@ func completeCopyPlace(ctx context.Context, c *factory.Call, word string) (found
 			found = append(found, command.Candidate{Word: name})
 		}
 	}
+
 	return found, false
 }
 

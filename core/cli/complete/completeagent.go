@@ -31,6 +31,7 @@ func completeSessions(ctx context.Context, c *factory.Call) (found []command.Can
 			}
 		}
 	})
+
 	return found
 }
 
@@ -41,6 +42,7 @@ func completeWorkspaces(ctx context.Context, c *factory.Call) (found []command.C
 			machine = named
 		}
 	}
+
 	reach.IfConnected(ctx, c, machine, func(a *agentclient.Client) {
 		if all, err := a.Workspaces(ctx); err == nil {
 			for _, w := range all.Workspaces {
@@ -48,6 +50,7 @@ func completeWorkspaces(ctx context.Context, c *factory.Call) (found []command.C
 			}
 		}
 	})
+
 	return found
 }
 
@@ -65,6 +68,7 @@ func completePaths(ctx context.Context, c *factory.Call, machine, lead, typed st
 	var place reach.WorkDir
 	c.Bind(place.Flags())
 	workspace := place.Workspace
+
 	reach.IfConnected(ctx, c, machine, func(a *agentclient.Client) {
 		if workspace != "" && !path.IsAbs(dir) && !strings.HasPrefix(dir, "~/") {
 			w, err := a.Workspace(ctx, workspace)
@@ -73,6 +77,7 @@ func completePaths(ctx context.Context, c *factory.Call, machine, lead, typed st
 			}
 			dir = w.Path + "/" + dir
 		}
+
 		types, size := map[string]string{}, 0
 		err := a.List(ctx, dir, func(f wire.FileInfo) error {
 			if fitsName(string(f.Name), start) {
@@ -87,6 +92,7 @@ func completePaths(ctx context.Context, c *factory.Call, machine, lead, typed st
 		if err != nil {
 			return // an incomplete list could make the shell insert the wrong name
 		}
+
 		for name, kind := range types {
 			if kind == wire.FileSymlink && len(types) <= maxFollowed {
 				if target, err := a.Stat(ctx, dir+name, true); err == nil {
@@ -99,5 +105,6 @@ func completePaths(ctx context.Context, c *factory.Call, machine, lead, typed st
 			found = append(found, command.Candidate{Word: lead + name})
 		}
 	})
+
 	return found
 }

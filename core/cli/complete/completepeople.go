@@ -54,6 +54,7 @@ func keyHolders(ctx context.Context, p *localstate.Plane, client *planeclient.Cl
 			holders[key.Fingerprint] = person.Name
 		}
 	}
+
 	if v := p.Team(); v != nil {
 		for _, person := range v.People {
 			for _, key := range person.Keys {
@@ -61,6 +62,7 @@ func keyHolders(ctx context.Context, p *localstate.Plane, client *planeclient.Cl
 			}
 		}
 	}
+
 	return holders
 }
 
@@ -89,6 +91,7 @@ func completeKeys(ctx context.Context, c *factory.Call, name string) (found []co
 			found = append(found, command.Candidate{Word: key, Description: holders[key]})
 		}
 	})
+
 	return found
 }
 
@@ -99,12 +102,14 @@ func signersOf(ctx context.Context, client *planeclient.Client, words []string) 
 	for _, m := range machines {
 		ids = append(ids, m.ID)
 	}
+
 	reports, _ := client.Signers(ctx, ids)
 	for _, report := range reports {
 		for _, signer := range report.Signers {
 			keys = append(keys, signer.Fingerprint)
 		}
 	}
+
 	slices.Sort(keys)
 	return slices.Compact(keys)
 }

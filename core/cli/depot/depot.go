@@ -63,6 +63,7 @@ func runServe(_ context.Context, _ *command.Call, opts *serveflag.Options) error
 	if err != nil {
 		return err
 	}
+
 	program, found, _ := clipath.FindProgram(self, "depotd")
 	if !found {
 		program, err = exec.LookPath("depotd")
@@ -70,5 +71,6 @@ func runServe(_ context.Context, _ *command.Call, opts *serveflag.Options) error
 	if err != nil {
 		return fault.New(fault.Failure, "no_depotd", "cannot find the program depotd").WithHint("install the package fleet-plane")
 	}
+
 	return syscall.Exec(program, append([]string{"depotd"}, opts.Args()...), os.Environ())
 }

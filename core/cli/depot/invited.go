@@ -19,20 +19,25 @@ func UseInvited(ctx context.Context, c *factory.Call, plane *localstate.Plane, i
 		return false, err
 	}
 	defer d.Close()
+
 	key := factory.SigningKey(c, plane, "")
 	defer key.Close()
+
 	if _, err := key.NeedsTouch(); err != nil { // this finds the key
 		return false, err
 	}
+
 	builtIn, _ := d.BuiltIn()
 	if err := builtIn.AcceptInvitation(ctx, invited.DepotSecret, signerfile.Of(key.Signer.PublicKey()).Key); err != nil {
 		return false, err
 	}
+
 	if err := testDepot(ctx, c, d, key); err != nil {
 		return false, err
 	}
 	if v := plane.Team(); v != nil && v.Settings != nil && v.Settings.Depot != nil {
 		return v.Settings.Depot.Place() == place, nil
 	}
+
 	return true, choose(c, plane, place)
 }

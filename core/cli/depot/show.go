@@ -60,12 +60,14 @@ func runShow(ctx context.Context, c *factory.Call) error {
 	if place == nil {
 		return fault.New(fault.NotFound, wire.CodeNotFound, "no depot is configured").WithHint("fleet help depot")
 	}
+
 	doc := depotDoc{Location: *place}
 	if place.Bucket == "" {
 		if err := doc.addUsage(ctx, c); err != nil {
 			c.Notef("fleet: cannot get the depot's usage: %s", err)
 		}
 	}
+
 	return printDepot(c, doc)
 }
 
@@ -75,6 +77,7 @@ func (doc *depotDoc) addUsage(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 	defer d.Close()
+
 	c.Factory.SkipLoginOffer()
 	if finder, err := batchcmd.OpenFinder(c); err == nil { // a depot can be shown without a login
 		ownErr := finder.FreeFiles(ctx, d, "")
@@ -88,10 +91,12 @@ func (doc *depotDoc) addUsage(ctx context.Context, c *factory.Call) error {
 			}
 		}
 	}
+
 	usage, err := c.Factory.DepotUsageAt(ctx, doc.Location)
 	if err == nil {
 		doc.Usage = &usage
 	}
+
 	return err
 }
 
@@ -100,29 +105,35 @@ func printDepot(c *factory.Call, doc depotDoc) error {
 	if err != nil {
 		return err
 	}
+
 	doc.Schema = schemaDepot
 	doc.Reader = key.Reader()
 	if c.WantsJSON() {
 		return c.Print(doc)
 	}
+
 	where := doc.URL
 	if doc.Bucket != "" {
 		where = fmt.Sprintf("s3://%s at %s (%s)", path.Join(doc.Bucket, doc.Prefix), doc.URL, doc.Region)
 	}
+
 	_, err = c.Stdout.Printf("depot   %s\npin     %s\nreader  %s\n", where, cmp.Or(doc.Pin, "none"), doc.Reader)
 	if doc.Uploads.ByPut() {
 		c.Stdout.Printf("upload  by presigned PUT, so nothing limits the size of a machine's objects\n")
 	}
+
 	if u := doc.Usage; u != nil {
 		c.Stdout.Printf("used    %s\n", describeSpace(u.Space))
 		for _, share := range u.Shares {
 			c.Stdout.Printf("share   %s: %s\n", share.Name, describeSpace(share.Space))
 		}
 	}
+
 	for _, f := range doc.Files {
 		c.Stdout.Printf("files   %s until %s, or until: %s\n",
 			printable.Size(f.SizeBytes), f.Until.Shown(), command.Quote("fleet", "order", "cancel", f.Batch))
 	}
+
 	return err
 }
 

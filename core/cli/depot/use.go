@@ -67,9 +67,11 @@ func (opts *useOptions) place(getenv func(string) string) (place depot.Location,
 	if place.URL, err = depot.ParseURL(opts.url); err != nil {
 		return place, fault.Usagef("%w", err)
 	}
+
 	if place.Pin, err = depot.ParsePin(opts.pin); err != nil {
 		return place, fault.Usagef("cannot use --pin: %w", err).WithHint("fleet depot serve prints the pin when it starts")
 	}
+
 	return place, nil
 }
 
@@ -81,6 +83,7 @@ func (opts *useOptions) bucket(name string, getenv func(string) string) (place d
 	if !plain {
 		return place, fault.Usagef("the bucket name and each part of the prefix may contain only letters, digits, '.', '_' and '-'")
 	}
+
 	if place.URL, err = depot.ParseURL(cmp.Or(opts.endpoint, s3.Endpoint(getenv), "https://s3.amazonaws.com")); err != nil {
 		if opts.endpoint == "" {
 			return place, fault.Usagef("cannot use the endpoint from AWS_ENDPOINT_URL or the AWS profile: %w", err).
@@ -88,12 +91,14 @@ func (opts *useOptions) bucket(name string, getenv func(string) string) (place d
 		}
 		return place, fault.Usagef("cannot use --endpoint: %w", err)
 	}
+
 	if opts.pin == "" {
 		return place, nil
 	}
 	if place.Pin, err = depot.ParsePin(opts.pin); err != nil {
 		return place, fault.Usagef("cannot use --pin: %w", err)
 	}
+
 	return place, nil
 }
 
@@ -102,31 +107,38 @@ func (opts *useOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	if err != nil {
 		return err
 	}
+
 	plane, err := c.Factory.Plane()
 	if err != nil {
 		return err
 	}
+
 	key := factory.SigningKey(e.Call, plane, opts.signKey)
 	defer key.Close()
+
 	if opts.forRelays {
 		return useForRelays(ctx, c, place, key)
 	}
+
 	d, err := c.Factory.DepotAt(place)
 	if err != nil {
 		return err
 	}
 	defer d.Close()
+
 	if err := testDepot(ctx, c, d, key); err != nil {
 		return localstate.DepotFault(err)
 	}
 	if err := choose(c, plane, place); err != nil {
 		return err
 	}
+
 	if bucket, isBucket := d.Storage.(*s3.Bucket); isBucket {
 		for _, advice := range bucket.LifecycleAdvice(ctx) {
 			c.Notef("fleet: warning: %s", advice)
 		}
 	}
+
 	return printDepot(c, depotDoc{Location: place, Uploads: d.Uploads()})
 }
 
@@ -157,24 +169,30 @@ func testDepot(ctx context.Context, c *factory.Call, d *localstate.Depot, key ba
 	if err := d.LearnUploads(ctx, c.Factory.Dirs, true); err != nil {
 		return err
 	}
+
 	// Ask for two hours, so that the reservation is still in the future if this clock is an hour behind the depot's.
 	room, err := batch.Reserve(ctx, batchcmd.Printer(c.Call), d, key, depot.Need{Until: time.Now().Add(2 * time.Hour), LimitBytes: depot.MaxObject})
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
+
 	object := depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output}
 	data, err := object.Seal([]string{d.Key.Reader()}, nil, true)
 	if err != nil {
 		return err
 	}
+
 	grant, err := room.Grant(object.Slot, object.Stream)
 	if err != nil {
 		return err
 	}
+
 	writer := depot.NewWriter(&grant, d.Route)
 	defer writer.Close()
+
 	if err := s3.Retry(ctx, func() error { return writer.Put(ctx, object, data) }); err != nil {
 		return err
 	}
@@ -184,6 +202,7 @@ func testDepot(ctx context.Context, c *factory.Call, d *localstate.Depot, key ba
 	if data, err = d.Get(ctx, object); err != nil {
 		return err
 	}
+
 	_, _, err = object.Open(d.Key, data)
 	return err
 }

@@ -84,6 +84,7 @@ func runCp(ctx context.Context, c *factory.Call, via reach.Reach, opts cpOptions
 	if opts.timeout < 0 {
 		return fault.Usagef("--timeout must not be negative")
 	}
+
 	args := slices.Clone(c.Args)
 	last := len(args) - 1
 	set := MachineOfPath(args[last])
@@ -92,18 +93,22 @@ func runCp(ctx context.Context, c *factory.Call, via reach.Reach, opts cpOptions
 	} else {
 		set = ""
 	}
+
 	argsFor := func(set string) []string { return append(slices.Clone(args[:last]), set+args[last]) }
 	selection, err := cpSpec.ParseSelector(c.Call, set, argsFor)
 	if err != nil {
 		return err
 	}
+
 	sources, dst, err := copyArguments(args, selection != nil, opts.recursive)
 	if err != nil {
 		return err
 	}
+
 	if err := opts.workspace.Check(); err != nil {
 		return err
 	}
+
 	plan := &copyPlan{via: via, opts: opts, sources: sources, dst: dst}
 	if opts.recursive || len(sources) > 1 {
 		plan.marks.open(c.Factory)
@@ -111,11 +116,13 @@ func runCp(ctx context.Context, c *factory.Call, via reach.Reach, opts cpOptions
 	if selection == nil {
 		return plan.marks.finish(plan.toNamedDestination(ctx, c))
 	}
+
 	selection.Quiet = opts.quiet
 	machines, err := via.Select(ctx, c, selection)
 	if err != nil {
 		return err
 	}
+
 	return plan.marks.finish(selection.Each(ctx, c, machines, plan.toSelectedMachine, nil))
 }
 
@@ -171,13 +178,16 @@ func (cp *copier) copyInTime(ctx context.Context) (*wire.Copy, error) {
 	if cp.opts.timeout == 0 {
 		return cp.copyAll(ctx)
 	}
+
 	within, cancel := context.WithCancel(ctx) // not a deadline, so that the copy ends as it does after an interrupt
 	defer cancel()
 	defer time.AfterFunc(cp.opts.timeout, cancel).Stop()
+
 	summary, err := cp.copyAll(within)
 	if err == nil || within.Err() == nil || ctx.Err() != nil {
 		return summary, err
 	}
+
 	return nil, fault.New(fault.NotYet, "timed_out", "the copy did not finish within %s (--timeout)", cp.opts.timeout).
 		WithHint("run the same command again to resume the copy")
 }
@@ -243,6 +253,7 @@ func (cp *copier) agentOf(ctx context.Context, word string) (agent *reach.Agent,
 	if known := cp.agents[word]; known != nil {
 		return known, nil
 	}
+
 	if word == selectedMachine {
 		agent, err = cp.via.AgentOf(ctx, fanout.Alone(cp.call, cp.selected))
 	} else {
@@ -251,6 +262,7 @@ func (cp *copier) agentOf(ctx context.Context, word string) (agent *reach.Agent,
 	if err != nil {
 		return nil, err
 	}
+
 	cp.agents[word] = agent
 	return agent, nil
 }
@@ -271,6 +283,7 @@ func checkDirectory(ctx context.Context, dst copyEnd) error {
 		}
 		return nil
 	}
+
 	info, err := dst.agent.Stat(ctx, dst.resolved, true)
 	if err != nil && fault.Of(err).Code != wire.CodeNotFound {
 		return err
@@ -278,6 +291,7 @@ func checkDirectory(ctx context.Context, dst copyEnd) error {
 	if err != nil || info.Type != wire.FileDirectory {
 		return notDirectory
 	}
+
 	return nil
 }
 
@@ -288,11 +302,13 @@ func (cp *copier) emptySummary() *wire.Copy {
 		Destination: wire.Bytes(cp.dst.word),
 		Problems:    []wire.CopyProblem{},
 	}
+
 	if len(cp.sources) > 1 {
 		for _, src := range cp.sources {
 			summary.Sources = append(summary.Sources, wire.Bytes(src.word))
 		}
 	}
+
 	return summary
 }
 
@@ -305,10 +321,12 @@ func (cp *copier) copyOne(ctx context.Context, src, dst copyEnd, summary *wire.C
 	if src.isLocal() || dst.isLocal() { // between machines, the sender starts before the receiver's limit is known
 		t.lookahead = filecopy.Lookahead(int(running))
 	}
+
 	t.inPlace = cp.opts.inPlace
 	if cp.opts.quiet {
 		t.display.w = nil // as with scp -q
 	}
+
 	t.hidesProblems = cp.returnsProblem
 	cp.marks.apply(ctx, t)
 	result, err := t.run(ctx)
@@ -317,6 +335,7 @@ func (cp *copier) copyOne(ctx context.Context, src, dst copyEnd, summary *wire.C
 	} else if err == nil && t.failed > 0 && result.Files > 0 {
 		t.mark.write(t.dst.placement + endSuffix) // t.begin has reported a mark that cannot be written
 	}
+
 	err = explainPattern(err, src, dst)
 	if f := fault.Of(err); f != nil {
 		onlyThisSource := f.Exit == fault.NotFound || f.Exit == fault.Refused || f.Exit == fault.Usage
@@ -325,6 +344,7 @@ func (cp *copier) copyOne(ctx context.Context, src, dst copyEnd, summary *wire.C
 		}
 		t.addProblem(wire.CopyProblem{Path: wire.Bytes(src.resolved), Code: f.Code, Message: f.Msg})
 	}
+
 	summary.Files += result.Files
 	summary.Directories += result.Directories
 	summary.Symlinks += result.Links
@@ -374,5 +394,6 @@ func (cp *copier) conclude(summary *wire.Copy) (*wire.Copy, error) {
 	case summary.Failed > 0:
 		return summary, fault.New(fault.Partial, "partial", "%d of %d files and directories were not copied", summary.Failed, summary.Failed+copied)
 	}
+
 	return summary, nil
 }

@@ -58,6 +58,7 @@ func copyArguments(args []string, bySelector, recursive bool) (sources []copyPla
 			return nil, dst, err
 		}
 	}
+
 	byName := map[string]string{}
 	for _, word := range sourceWords {
 		src := parsePlace(word)
@@ -71,6 +72,7 @@ func copyArguments(args []string, bySelector, recursive bool) (sources []copyPla
 		byName[name] = word
 		sources = append(sources, src)
 	}
+
 	return sources, dst, nil
 }
 
@@ -83,11 +85,13 @@ func selectedDestination(sourceWords []string, dst copyPlace) (copyPlace, error)
 				WithHint("name one machine as the source: %s", command.Quote("MACHINE"+word))
 		}
 	}
+
 	path, ok := strings.CutPrefix(dst.word, ":")
 	if !ok {
 		return dst, fault.Usagef("with a selector, DST must be :PATH, not %q", dst.word).
 			WithHint("to copy to this path on each selected machine, use %s", command.Quote(":"+dst.path))
 	}
+
 	return copyPlace{word: dst.word, machine: selectedMachine, path: path}, nil
 }
 
@@ -99,6 +103,7 @@ func checkPlaces(src, dst copyPlace, recursive bool) error {
 	if err := cmp.Or(src.checkForm(), dst.checkForm()); err != nil {
 		return err
 	}
+
 	switch {
 	case src.isLocal():
 		source, err := filecopy.OpenSource(filecopy.Local{}, src.path, recursive)
@@ -113,6 +118,7 @@ func checkPlaces(src, dst copyPlace, recursive bool) error {
 		}
 		destination.Close()
 	}
+
 	return nil
 }
 

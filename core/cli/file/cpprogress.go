@@ -45,11 +45,13 @@ func (p *copyProgress) total(size int64) { p.size.Store(size) }
 func (p *copyProgress) at(files, bytes int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.files.Store(files)
 	p.bytes.Store(bytes)
 	if p.w == nil {
 		return
 	}
+
 	size := p.size.Load()
 	if p.shown == nil {
 		p.shown = mpb.New(mpb.WithOutput(p.w), mpb.WithRefreshRate(100*time.Millisecond))
@@ -62,6 +64,7 @@ func (p *copyProgress) at(files, bytes int64) {
 				mpb.PrependDecorators(decor.Name("  ")), mpb.AppendDecorators(decor.Any(p.words)))
 		}
 	}
+
 	if size > 0 {
 		p.bar.SetCurrent(min(bytes, size-1)) // stay below 100%, because the library removes a full progress bar
 	}

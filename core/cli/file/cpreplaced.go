@@ -29,6 +29,7 @@ func (e copyEnd) isReplaced(ctx context.Context, copiedAt time.Time, reachedEnd 
 	if modified, err := e.modifiedAt(ctx); err != nil || !modified.After(copiedAt) {
 		return false
 	}
+
 	hasFiles := false
 	dirs := []string{e.resolved}
 	for i := 0; i < min(len(dirs), maxListed); i++ {
@@ -47,6 +48,7 @@ func (e copyEnd) isReplaced(ctx context.Context, copiedAt time.Time, reachedEnd 
 			return false
 		}
 	}
+
 	return hasFiles || reachedEnd
 }
 
@@ -58,10 +60,12 @@ func (e copyEnd) modifiedAt(ctx context.Context) (time.Time, error) {
 		}
 		return info.ModTime(), nil
 	}
+
 	info, err := e.agent.Stat(ctx, e.resolved, true)
 	if err != nil {
 		return time.Time{}, err
 	}
+
 	return info.ModifiedAt.Time, nil
 }
 
@@ -75,10 +79,12 @@ func (e copyEnd) list(ctx context.Context, dir string, each func(name string, is
 			return each(string(f.Name), f.Type == wire.FileDirectory, f.ModifiedAt.Time)
 		})
 	}
+
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return err
 	}
+
 	for _, entry := range entries {
 		info, err := entry.Info()
 		if err == nil && entry.Type() != os.ModeSymlink {
@@ -88,5 +94,6 @@ func (e copyEnd) list(ctx context.Context, dir string, each func(name string, is
 			return err
 		}
 	}
+
 	return nil
 }

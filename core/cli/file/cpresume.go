@@ -80,11 +80,14 @@ func (m *copyMarks) apply(ctx context.Context, t *transfer) {
 	if m.dir == "" {
 		return
 	}
+
 	key := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %t", t.src.location(), t.src.base(), t.dst.location(), strings.HasSuffix(t.dst.path, "/")))
 	t.mark = copyMark(filepath.Join(m.dir, fmt.Sprintf("%x", key[:16])))
+
 	m.mu.Lock()
 	m.all = append(m.all, t.mark)
 	m.mu.Unlock()
+
 	placement, reachedEnd := strings.CutSuffix(t.mark.read(), endSuffix)
 	t.resumes = placement != ""
 	if placement == wire.TreeNamed && t.dst.placement == "" {

@@ -111,12 +111,14 @@ func (t *transfer) repeat(ctx context.Context, attempt copyAttempt) (filecopy.Re
 		case ctx.Err() != nil:
 			return outcome.Result, ctx.Err()
 		}
+
 		if final := permanentError(err); final != nil {
 			return outcome.Result, final
 		}
 		if !again && !outcome.Begun {
 			return outcome.Result, err
 		}
+
 		useless++
 		gotFurther := t.recordFurthest()
 		if gotFurther || !again {
@@ -124,6 +126,7 @@ func (t *transfer) repeat(ctx context.Context, attempt copyAttempt) (filecopy.Re
 			useless = 0
 			t.note("connection lost, reconnecting: " + err.Error())
 		}
+
 		if time.Since(lastProgress) > agentclient.DefaultPatience && useless >= uselessTries {
 			return outcome.Result, fault.New(fault.Unreachable, "agent_unreachable", "copy interrupted: %w", err).
 				WithHint(resumeHint)
@@ -156,12 +159,14 @@ func (t *transfer) upload(ctx context.Context, again bool) (agentclient.CopyOutc
 		return agentclient.CopyOutcome{}, err
 	}
 	defer source.Close()
+
 	t.display.total(source.Size())
 	upload := agentclient.Copy{Request: t.receiveRequest(again), Source: source, Codec: zstdcodec.New, Trouble: t.addProblem, Progress: t.setProgress}
 	upload.Accepted = func(a agentclient.TreeAnswer) {
 		t.begin(a.As)
 		t.noteNewTree(ctx, a, again)
 	}
+
 	return upload.Run(ctx, t.dst.agent.Client)
 }
 
@@ -207,6 +212,7 @@ func (t *transfer) relay(ctx context.Context, again bool) (agentclient.CopyOutco
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
+
 	ends := []agentclient.CopyPlace{{Client: t.src.agent.Client, ID: t.src.id}, {Client: t.dst.agent.Client, ID: t.dst.id}}
 	from, to, options, err := t.connectBoth(ctx, again, agentclient.SharesConnection(ctx, ends))
 	if err != nil {
@@ -215,10 +221,12 @@ func (t *transfer) relay(ctx context.Context, again bool) (agentclient.CopyOutco
 	if options.Pacing != nil {
 		wg.Go(func() { agentclient.YieldWhileShared(ctx, ends, options.Pacing) })
 	}
+
 	joinLane := func(streams []net.Conn) error {
 		wg.Go(func() { splice(ctx, streams[0], streams[1]) })
 		return nil
 	}
+
 	var meter agentclient.CopyMeter
 	options.Trouble = t.addProblem
 	options.Progress = meter.Before(t.setProgress)
@@ -239,6 +247,7 @@ func (t *transfer) connectBoth(ctx context.Context, again, yields bool) (from, t
 		if err != nil {
 			return nil, nil, options, err
 		}
+
 		request = withOptions(t.receiveRequest(again), sender)
 		request.Resume = t.resumes || again // even with an older sender, the receiver must finish the directories that it created
 		to, receiver, err := t.dst.agent.Tree(ctx, request)
@@ -246,6 +255,7 @@ func (t *transfer) connectBoth(ctx context.Context, again, yields bool) (from, t
 			from.Close()
 			return nil, nil, options, err
 		}
+
 		t.begin(receiver.As)
 		t.noteNewTree(ctx, receiver, again)
 		receiver.Resumes = receiver.Resumes && sender.Resumes
@@ -258,6 +268,7 @@ func (t *transfer) connectBoth(ctx context.Context, again, yields bool) (from, t
 			}
 			return from, to, options, nil
 		}
+
 		from.Close()
 		to.Close()
 		wanted = receiver // the receiver is older; try again with what it supports
@@ -345,6 +356,7 @@ func (t *transfer) addProblem(p wire.CopyProblem) {
 		t.printed[p] = true
 	}
 	t.mu.Unlock()
+
 	if first && !t.call.WantsJSON() && !t.hidesProblems {
 		t.note(p.Message)
 	}

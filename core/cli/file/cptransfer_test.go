@@ -34,6 +34,7 @@ func TestCopyWithoutProgressGivesUp(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				attempts := 0
 				copying := &transfer{call: &command.Call{Stderr: command.NewText(io.Discard)}, display: &copyProgress{}}
+
 				// Each attempt fails after one minute. x.reaches returns how many bytes it has copied by then.
 				_, err := copying.repeat(t.Context(), func(context.Context, bool) (agentclient.CopyOutcome, error) {
 					attempts++
@@ -41,6 +42,7 @@ func TestCopyWithoutProgressGivesUp(t *testing.T) {
 					copying.setProgress(0, x.reaches(attempts))
 					return agentclient.CopyOutcome{Begun: true}, errors.New("the cable broke")
 				})
+
 				if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || attempts != x.attempts {
 					t.Errorf("%d attempts: %v", attempts, err)
 				}

@@ -106,6 +106,7 @@ func (l *listing) add(entry wire.FileInfo) error {
 		entry.Schema = wire.SchemaFile
 		return l.call.Print(l.machine.About(entry))
 	}
+
 	l.unprinted = append(l.unprinted, entry)
 	l.unprintedBytes += memoryOf(entry)
 	if len(l.unprinted) > listAtMost || l.unprintedBytes > listBytes {
@@ -115,6 +116,7 @@ func (l *listing) add(entry wire.FileInfo) error {
 	if l.call.JSON || (len(l.unprinted) < sortAtMost && l.unprintedBytes < sortBytes) {
 		return nil
 	}
+
 	err := printFiles(l.call, l.unprinted)
 	l.unprinted = nil
 	l.unprintedBytes = 0
@@ -131,6 +133,7 @@ func printFiles(c *command.Call, list []wire.FileInfo) error {
 	if len(list) == 0 {
 		return nil
 	}
+
 	g := &termtable.Grid{Head: []string{"MODE", "OWNER", "SIZE", "MODIFIED", "NAME"}, Flex: []int{4}}
 	for _, i := range list {
 		name := string(i.Name)
@@ -145,9 +148,11 @@ func printFiles(c *command.Call, list []wire.FileInfo) error {
 			shade = termtable.Warning
 			name += " (" + i.Type + ")"
 		}
+
 		owner := cmp.Or(i.User, strconv.Itoa(i.UID)) + ":" + cmp.Or(i.Group, strconv.Itoa(i.GID))
 		g.Add(termtable.Cell{Text: i.Mode}, termtable.Cell{Text: printable.Fit(owner, 65)}, termtable.Cell{Text: strconv.FormatInt(i.Size, 10)},
 			termtable.Cell{Text: i.ModifiedAt.Local().Format(time.DateTime)}, termtable.Cell{Text: name, Shade: shade})
 	}
+
 	return g.Write(termtable.Of(c))
 }

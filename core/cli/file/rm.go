@@ -42,11 +42,13 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 	if err := opts.check(c.Call); err != nil {
 		return err
 	}
+
 	agent, path, err := opts.path.open(ctx, c, via)
 	if err != nil {
 		return err
 	}
 	defer agent.Close()
+
 	err = agent.Remove(ctx, path, opts.match.etag, opts.recursive)
 	if f := fault.Of(err); f != nil && f.Code == wire.CodeNotEmpty {
 		args := []string{opts.path.word}
@@ -55,5 +57,6 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 		}
 		return f.WithHint("to remove the directory with all its contents, run: fleet file rm -r %s", command.Quote(args...))
 	}
+
 	return err
 }

@@ -58,11 +58,13 @@ func runWatch(ctx context.Context, c *factory.Call, via reach.Reach, opts watchO
 	if err := opts.path.check(true); err != nil {
 		return err
 	}
+
 	agent, path, err := opts.path.open(ctx, c, via)
 	if err != nil {
 		return err
 	}
 	defer agent.Close()
+
 	printer := eventPrinter{agent.One}
 	watching := agentclient.Watching{Path: path, Shallow: opts.shallow, Initial: opts.initial, From: opts.from, Notice: printer.note}
 	err = agent.Watch(ctx, watching, printer.print)
@@ -82,6 +84,7 @@ func (p eventPrinter) print(ev wire.WatchEvent) error {
 		ev.Machine = p.one.ID
 		return command.WriteJSON(p.one.Stdout.Raw(), p.one.About(ev), false)
 	}
+
 	switch ev.Event {
 	case wire.WatchReady:
 		p.note("ready: watching " + string(ev.Root))
@@ -89,6 +92,7 @@ func (p eventPrinter) print(ev wire.WatchEvent) error {
 	case wire.WatchEnded:
 		return nil // the error is printed when the command ends
 	}
+
 	_, err := p.one.Stdout.Println(eventText(ev))
 	return err
 }
@@ -102,6 +106,7 @@ func eventText(ev wire.WatchEvent) string {
 	if ev.Directory {
 		path += "/"
 	}
+
 	switch {
 	case ev.Event == wire.WatchOverflow:
 		return fmt.Sprintf("%-10s  (%s) changes were lost: read all files again", ev.Event, ev.Reason)
@@ -110,5 +115,6 @@ func eventText(ev wire.WatchEvent) string {
 	case ev.From != "":
 		return fmt.Sprintf("%-10s  %s -> %s", ev.Event, string(ev.From), path)
 	}
+
 	return fmt.Sprintf("%-10s  %s", ev.Event, path)
 }

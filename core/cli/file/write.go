@@ -59,12 +59,14 @@ func (opts *writeOptions) check(c *command.Call) error {
 	if opts.inPlace && opts.onConflict != wire.ConflictReplace {
 		return fault.Usagef("cannot use --in-place with --on-conflict %s", opts.onConflict)
 	}
+
 	if opts.modeSet {
 		mode, err := strconv.ParseUint(opts.mode, 8, 16)
 		if err != nil || mode > 0o7777 {
 			return fault.Usagef("--mode must be an octal mode such as 0644, not %q", opts.mode)
 		}
 	}
+
 	return cmp.Or(opts.match.check(), opts.path.checkNamesFile(c))
 }
 
@@ -72,18 +74,22 @@ func runWrite(ctx context.Context, c *factory.Call, via reach.Reach, opts writeO
 	if err := opts.check(c.Call); err != nil {
 		return err
 	}
+
 	agent, path, err := opts.path.open(ctx, c, via)
 	if err != nil {
 		return err
 	}
 	defer agent.Close()
+
 	put := agentclient.Put{Mode: opts.mode, OnConflict: opts.onConflict, Match: opts.match.etag, Parents: true}
 	if opts.inPlace {
 		put.OnConflict = wire.ConflictInPlace
 	}
+
 	info, err := agent.Write(ctx, path, put, c.Input())
 	if f := fault.Of(err); f != nil && f.Code == wire.CodeNotFound && f.Hint == "" {
 		err = f.WithSteps(remedy.Fix("older agents do not create directories; to update the agent", "update", agent.One.Label()))
 	}
+
 	return c.Show(agent.One.About(info), err, nil)
 }

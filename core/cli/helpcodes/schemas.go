@@ -63,10 +63,12 @@ func jsonSchema(name string) (string, error) {
 	if !strings.Contains(name, "/") {
 		name += "/v1"
 	}
+
 	var all map[string]Shape
 	if err := json.Unmarshal([]byte(shapes), &all); err != nil {
 		return "", err
 	}
+
 	for _, schema := range Schemas() {
 		if schema.Name != name {
 			continue
@@ -79,5 +81,6 @@ func jsonSchema(name string) (string, error) {
 		err := command.WriteJSON(&page, shape, true)
 		return page.String(), err
 	}
+
 	return "", unknown("schema", schemaTable, name)
 }

@@ -41,19 +41,23 @@ func runAudience(ctx context.Context, e *installenv.Env, c *factory.Call) error 
 	if err := lookup.CheckWord(c.Arg(0)); err != nil {
 		return err
 	}
+
 	value := strings.TrimSpace(c.Arg(1))
 	a, err := order.ParseAudienceKey(value)
 	if err != nil && !order.IsAnnouncement(value) {
 		return fault.Usagef("cannot use ADDRESS: %s", err)
 	}
+
 	p, client, err := e.Call.Factory.Connect()
 	if err != nil {
 		return err
 	}
+
 	m, err := lookup.AtPlane(ctx, client, c.Arg(0), true)
 	if err != nil {
 		return err
 	}
+
 	if order.IsAnnouncement(value) {
 		a, err = renewedAudienceKey(p, m, value)
 	} else {
@@ -62,6 +66,7 @@ func runAudience(ctx context.Context, e *installenv.Env, c *factory.Call) error 
 	if err != nil {
 		return err
 	}
+
 	name := m.Name
 	if p.Team().Mode().HasChain() && c.Arg(0) != m.Name { // the user typed an ID, so do not sign the plane's name for the team
 		known, err := p.Machines().AudienceKey(m.ID)
@@ -70,9 +75,11 @@ func runAudience(ctx context.Context, e *installenv.Env, c *factory.Call) error 
 		}
 		name = known.Name
 	}
+
 	if err := p.Machines().KeepAudienceKey(m.ID, localstate.AudienceKey{Name: name, Value: a.String()}); err != nil {
 		return err
 	}
+
 	_, err = c.Stdout.Printf("%s  %s  accepts orders at this address\n", m.ID, m.Name)
 	return err
 }
@@ -84,15 +91,18 @@ func renewedAudienceKey(p *localstate.Plane, m wire.Machine, announcement string
 	if err != nil {
 		return order.AudienceKey{}, err
 	}
+
 	old, err := order.ParseAudienceKey(known.Value)
 	if err != nil {
 		return old, fault.New(fault.Refused, "no_address", "cannot verify ADDRESS: this workstation does not have the machine's previous encryption key").
 			WithHint("run the command on a workstation that has sent orders to the machine, or use the output of agentd id --audience")
 	}
+
 	next, err := old.Renewed(announcement)
 	if err != nil {
 		return next, fault.New(fault.Refused, "address_unverified", "cannot use ADDRESS: %s", err)
 	}
+
 	key, err := p.Machines().Key(m.ID)
 	if err != nil || key == "" {
 		return next, err
@@ -101,5 +111,6 @@ func renewedAudienceKey(p *localstate.Plane, m wire.Machine, announcement string
 		return next, fault.New(fault.Refused, "address_unverified", "cannot use ADDRESS: it is not signed by the machine").
 			WithHint("the plane may be compromised, or the machine also lost its signing key; use the output of agentd id --audience")
 	}
+
 	return next, nil
 }

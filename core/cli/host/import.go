@@ -77,6 +77,7 @@ func newLinks(c *command.Call, existing, given []localstate.Link) (added []local
 		linked[l.Machine] = true
 		holders[l.Installation()] = l.Machine
 	}
+
 	for _, l := range given {
 		holder, taken := holders[l.Installation()]
 		switch {
@@ -89,6 +90,7 @@ func newLinks(c *command.Call, existing, given []localstate.Link) (added []local
 			added = append(added, l)
 		}
 	}
+
 	return added, existed
 }
 
@@ -114,17 +116,20 @@ func parseLinks(b []byte) (doc linksDoc, err error) {
 	if len(b) > maxImport {
 		return doc, invalid("it is larger than %d bytes", maxImport)
 	}
+
 	dec := json.NewDecoder(bytes.NewReader(textfile.Decode(b)))
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(&doc); err != nil {
 		return doc, invalid("%s", err)
 	}
+
 	if _, err := dec.Token(); err != io.EOF {
 		return doc, invalid("the input has extra data after the JSON value")
 	}
 	if doc.Schema != wire.SchemaLinks {
 		return doc, invalid("its schema is %q", doc.Schema)
 	}
+
 	seen := map[string]bool{}
 	for i := range doc.Links {
 		l := &doc.Links[i]
@@ -139,5 +144,6 @@ func parseLinks(b []byte) (doc linksDoc, err error) {
 		seen[l.Machine] = true
 		l.Last, l.At = "", ""
 	}
+
 	return doc, nil
 }

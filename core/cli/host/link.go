@@ -51,23 +51,28 @@ func (opts *linkOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 	if err := opts.destination.Check(c.Call, opts.host); err != nil {
 		return err
 	}
+
 	p, client, err := e.Call.Factory.Connect()
 	if err != nil {
 		return err
 	}
+
 	in, err := e.Installer(p, client)
 	if err != nil {
 		return err
 	}
+
 	m, err := lookup.AtPlane(ctx, client, opts.machine, false)
 	if err != nil {
 		return err
 	}
+
 	fanout.NoteFullName(c.Call, opts.machine, lookup.Machine{ID: m.ID, Name: m.Name})
 	former, _, err := p.Links().Get(m.ID)
 	if err != nil {
 		return err
 	}
+
 	l, err := in.Link(ctx, m.ID, opts.host, opts.destination.Ssh.Absolute(), opts.sudo || former.Sudo())
 	if err == nil && opts.local {
 		err = p.Changes().Drop(localstate.TeamChange{Kind: localstate.ChangeLink, Subject: m.ID})
@@ -75,6 +80,7 @@ func (opts *linkOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 	if err == nil && !opts.local && l.Name == opts.machine {
 		err = p.Changes().NoteName(m.ID, l.Name)
 	}
+
 	return c.Show(phrase.About(l.Machine, l.Name, linkDoc{wire.SchemaLink, l}), err, func() error {
 		c.Stdout.Printf("%s  %s  %s\n", l.Machine, l.Name, l.Host)
 		for _, old := range attachedElsewhere(ctx, c, l) {
@@ -89,18 +95,22 @@ func (opts *linkOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 func attachedElsewhere(ctx context.Context, c *factory.Call, l localstate.Link) []wire.MuxConnection {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
+
 	o, err := mux.OptionsOf(c)
 	if err != nil {
 		return nil
 	}
+
 	s, err := mux.Running(ctx, o)
 	if s == nil || err != nil {
 		return nil
 	}
+
 	a, err := s.AskAsIs(ctx, mux.Hello{Op: mux.OpStatus})
 	if err != nil {
 		return nil
 	}
+
 	return slices.DeleteFunc(a.Mux.Connections, func(w wire.MuxConnection) bool {
 		return w.Clients == 0 || w.Host == l.Host || !slices.Contains(w.Machines, l.Machine)
 	})

@@ -37,30 +37,37 @@ func TestExportedLinksCanBeImported(t *testing.T) {
 	if err := a.State().Links().Save(t.Context(), link); err != nil {
 		t.Fatal(err)
 	}
+
 	doc, _, exit := a.Run("host", "export")
 	if exit != 0 {
 		t.Fatalf("host export: got exit %v, want 0", exit)
 	}
+
 	b := inprocess.NewPlane(t)
 	if _, errOut, exit := b.RunWithInput(doc, "host", "import", "-"); exit != fault.Usage || !strings.Contains(errOut, a.URL) {
 		t.Error("links of another plane were taken: ", exit, errOut)
 	}
+
 	doc = strings.ReplaceAll(doc, a.URL, b.URL)
 	if _, errOut, exit := b.RunWithInput(doc, "host", "import"); exit != 0 || !strings.Contains(errOut, "1 links imported") {
 		t.Fatalf(`host import: got exit %v, stderr %q; want exit 0 and stderr containing "1 links imported"`, exit, errOut)
 	}
+
 	link.Last, link.At = "", ""
 	if links, _ := b.State().Links().All(); len(links) != 1 || links[0].Host != link.Host || links[0].Last != "" {
 		t.Errorf("All: got %v, want 1 entry, links[0].Host = %v and empty links[0].Last", links, link.Host)
 	}
+
 	if _, errOut, _ := b.RunWithInput(doc, "host", "import"); !strings.Contains(errOut, "0 links imported, 1 already existed") {
 		t.Errorf(`RunWithInput(doc, "host", "import"): got stderr %q, want text containing "0 links imported, 1 already existed"`, errOut)
 	}
+
 	for _, bad := range []string{"", "{}", doc + doc, strings.ReplaceAll(doc, "dana@web", "-oProxyCommand=x"), strings.ReplaceAll(doc, clitest.IDWeb, "m_x")} {
 		if _, _, exit := b.RunWithInput(bad, "host", "import"); exit != fault.Usage {
 			t.Errorf("%.60q: exit %d", bad, exit)
 		}
 	}
+
 	if _, errOut, exit := b.Run("host", "unlink", "web"); exit != fault.NotFound {
 		t.Error("a prefix unlinked: ", exit, errOut)
 	}
@@ -77,6 +84,7 @@ func TestImportWritesLinksOnce(t *testing.T) {
 	for i := range n {
 		links = append(links, localstate.Link{Machine: wire.NewMachineID(), Host: fmt.Sprint("web", i), DataDir: "/d"})
 	}
+
 	text, _ := json.Marshal(map[string]any{"schema": wire.SchemaLinks, "plane": f.URL, "links": links})
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
@@ -93,12 +101,14 @@ func TestImportOfOldExportKeepsWorkingLink(t *testing.T) {
 	if err := p.State().Links().Save(t.Context(), link); err != nil {
 		t.Fatal(err)
 	}
+
 	export, _, _ := p.Run("host", "export")
 	file := filepath.Join(t.TempDir(), "links.json")
 	link.Machine = clitest.IDWeb
 	if err := errors.Join(os.WriteFile(file, []byte(export), 0o600), p.State().Links().Save(t.Context(), link)); err != nil {
 		t.Fatal(err)
 	}
+
 	_, errOut, exit := p.Run("host", "import", file)
 	if links, _ := p.State().Links().All(); exit != 0 || len(links) != 1 ||
 		links[0].Machine != clitest.IDWeb || !strings.Contains(errOut, "is already linked to machine") {

@@ -28,6 +28,7 @@ func runLs(_ context.Context, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
+
 	switch {
 	case c.JSONLines:
 		for _, l := range links {
@@ -39,19 +40,23 @@ func runLs(_ context.Context, c *factory.Call) error {
 	case c.JSON:
 		return c.Print(linksDoc{wire.SchemaLinks, plane.URL(), links})
 	}
+
 	if len(links) == 0 {
 		c.Notef("no links; fleet install and fleet host link create them")
 		return nil
 	}
+
 	if err := linkGrid(links, time.Now()).Write(termtable.Of(c.Call)); err != nil {
 		return err
 	}
+
 	for _, l := range links {
 		if l.Last == "host_key_changed" {
 			c.Notef("hint: the host key of %s changed; to see and pin the new key:\n      fleet trust %s",
 				l.Name, command.Quote(append([]string{l.Host}, l.SSHArgs...)...))
 		}
 	}
+
 	return nil
 }
 
@@ -69,8 +74,10 @@ func linkGrid(links []localstate.Link, now time.Time) *termtable.Grid {
 		if l.Sudo() {
 			l.Host += " (sudo)"
 		}
+
 		g.Add(termtable.Cell{Text: l.Name}, termtable.Cell{Text: l.Host},
 			termtable.Cell{Text: l.Last, Shade: shade}, termtable.Cell{Text: when}, termtable.Cell{Text: l.Machine})
 	}
+
 	return g
 }

@@ -45,27 +45,33 @@ func runSSHConfig(ctx context.Context, c *factory.Call, opts sshConfigOptions) e
 	if err != nil {
 		return err
 	}
+
 	conf, err := c.Factory.SSHResolver().Inspect(ctx, h.Destination, h.Flags)
 	if err != nil {
 		return err
 	}
+
 	for _, w := range conf.Warnings() {
 		c.Notef("ssh: %s", w)
 	}
+
 	if cmdflags.GlobalsOf(c.Call).Verbose {
 		c.Notef("%s", conf.Origin())
 		for _, l := range conf.NotHonoured() {
 			c.Notef("ignored: %s %s", l.Keyword, l.Value)
 		}
 	}
+
 	if c.WantsJSON() {
 		return c.Print(conf.Document())
 	}
+
 	var b bytes.Buffer
 	text := command.NewText(&b)
 	for _, l := range conf.Fields() {
 		text.Printf("%s %s\n", l.Keyword, l.Value)
 	}
+
 	_, err = b.WriteTo(c.Stdout.Raw())
 	return err
 }

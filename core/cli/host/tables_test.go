@@ -20,5 +20,6 @@ func TestTablesAtDifferentWidths(t *testing.T) {
 		},
 		{Machine: clitest.IDNew, Name: "new", Host: "new"},
 	}
+
 	clitest.GoldenTable(t, "grid-links", linkGrid(links, now))
 }

@@ -32,10 +32,12 @@ func runUnlink(ctx context.Context, c *factory.Call, opts unlinkOptions) error {
 	if err := lookup.CheckWord(opts.machine); err != nil {
 		return err
 	}
+
 	plane, links, err := loadLinks(c)
 	if err != nil {
 		return err
 	}
+
 	l, found, err := localstate.FindLink(links, opts.machine, true)
 	if err != nil {
 		return err
@@ -43,5 +45,6 @@ func runUnlink(ctx context.Context, c *factory.Call, opts unlinkOptions) error {
 	if !found {
 		return fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %q", opts.machine)
 	}
+
 	return plane.Links().Remove(ctx, l.Machine)
 }

@@ -105,6 +105,7 @@ func (opts *admitOptions) check(c *command.Call, names []string) error {
 	if opts.expires < time.Second || opts.expires > wire.MaxAdmissionLife {
 		return fault.Usagef("--expires must be between 1 second and 90 days")
 	}
+
 	for i, name := range names {
 		if wire.CheckName(name) != nil {
 			return fault.Usagef("%q: %s", name, wire.ErrName)
@@ -116,9 +117,11 @@ func (opts *admitOptions) check(c *command.Call, names []string) error {
 			return fault.Usagef("the name %s is given twice", name)
 		}
 	}
+
 	if opts.skipExisting {
 		return nil
 	}
+
 	return opts.checkFiles(names)
 }
 
@@ -135,6 +138,7 @@ func (opts *admitOptions) withoutAdmitted(ctx context.Context, plane keyring.Adm
 			return nil, fault.New(fault.Refused, "not_joined", "the admission for %s expired before the machine joined", name).
 				WithHint("renew it, then run this command again: %s", opts.renewal(plane.Call, name))
 		}
+
 		_, noFile := os.Lstat(opts.file(name))
 		if err == nil && (!opts.replace || noFile == nil) {
 			skipped = append(skipped, name)
@@ -142,9 +146,11 @@ func (opts *admitOptions) withoutAdmitted(ctx context.Context, plane keyring.Adm
 			left = append(left, name)
 		}
 	}
+
 	if len(skipped) > 0 {
 		plane.Call.Notef("skipped machines that are already admitted: %s", fanout.Counted(skipped))
 	}
+
 	return left, opts.checkFiles(left)
 }
 
@@ -165,6 +171,7 @@ func (opts *admitOptions) checkFiles(names []string) error {
 			return fault.Usagef("cannot write the admission file: %s", err)
 		}
 	}
+
 	return nil
 }
 
@@ -184,6 +191,7 @@ func expandNames(words []string) (names []string, err error) {
 			return nil, fault.Usagef("cannot admit more than %d machines at a time", maxAdmissions)
 		}
 	}
+
 	return names, nil
 }
 
@@ -192,32 +200,39 @@ func (opts *admitOptions) run(ctx context.Context, e *installenv.Env, c *factory
 	if err != nil {
 		return err
 	}
+
 	if err := opts.check(c.Call, names); err != nil {
 		return err
 	}
+
 	labels, err := opts.identity.parseLabels(c.Call)
 	if err != nil {
 		return err
 	}
+
 	p, client, err := e.Call.Factory.Connect()
 	if err != nil {
 		return err
 	}
+
 	plane := keyring.Admitter{Client: client, Call: c.Call, Plane: p}
 	if opts.skipExisting {
 		if names, err = opts.withoutAdmitted(ctx, plane, names); err != nil {
 			return err
 		}
 	}
+
 	if len(names) == 0 {
 		return c.Show(admissionsDoc{Schema: schemaAdmissions, Admissions: []admissionDoc{}}, nil, func() error { return nil })
 	}
+
 	newcomers := make([]newcomer, len(names))
 	for i, name := range names {
 		if newcomers[i], err = newcomerFor(ctx, plane, name, labels, opts.replace); err != nil {
 			return err
 		}
 	}
+
 	if err := opts.prepareFiles(ctx, e, p); err != nil {
 		return err
 	}
@@ -254,11 +269,13 @@ func (opts *admitOptions) admitAll(ctx context.Context, plane keyring.Admitter, 
 		if err != nil {
 			return done, err
 		}
+
 		done = append(done, did)
 		if !c.WantsJSON() {
 			c.Stdout.Printf("%s  %s  %s\n", did.Machine, did.Name, did.File)
 		}
 	}
+
 	return done, nil
 }
 
@@ -269,13 +286,16 @@ func (opts *admitOptions) admit(ctx context.Context, plane keyring.Admitter, n n
 	if err != nil {
 		return admissionDoc{}, err
 	}
+
 	opener, recipient, err := join.NewOpener()
 	if err != nil {
 		return admissionDoc{}, err
 	}
+
 	file := join.Admission{Name: n.name, ExpiresAt: time.Now().Add(opts.expires), Plane: wire.CredentialPlane{URL: p.URL(), RootsPEM: p.RootsPEM()},
 		Credential: secret.New("fm_"), Signer: signer, Secret: opener.Secret, Recipient: recipient}
 	joinToken := secret.New(wire.JoinTokenPrefix)
+
 	// The installation digest is a placeholder, because the machine creates its installation ID later and sends it when
 	// it joins.
 	request := wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: file.Credential.Digest().Hex(),
@@ -292,14 +312,17 @@ func (opts *admitOptions) admit(ctx context.Context, plane keyring.Admitter, n n
 	if err != nil {
 		return admissionDoc{}, err
 	}
+
 	if err := refuseKnown(p, answer.Machine); err != nil {
 		return admissionDoc{}, err
 	}
+
 	file.Machine = answer.Machine
 	file.Gate = answer.Gate
 	if answer.JoinToken {
 		file.Gate = wire.JoinGate(joinToken.Reveal())
 	}
+
 	hash, err := opts.store(p, &file, opener, n.labels)
 	if err != nil {
 		_, deleteErr := plane.Delete(ctx, file.Machine)
@@ -308,6 +331,7 @@ func (opts *admitOptions) admit(ctx context.Context, plane keyring.Admitter, n n
 		}
 		return admissionDoc{}, errors.Join(err, p.Machines().Forget(ctx, file.Machine))
 	}
+
 	return admissionDoc{file.Machine, n.name, opts.file(n.name), wire.Time{Time: file.ExpiresAt}, n.old, hash, wire.RefTo(file.Machine, n.name)}, nil
 }
 
@@ -320,6 +344,7 @@ func (opts *admitOptions) store(p *localstate.Plane, file *join.Admission, opene
 	if err := p.Admissions().Keep(file.Machine, localstate.Admission(opener)); err != nil {
 		return "", err
 	}
+
 	// Store the name locally, so that the plane cannot swap two machines' names unnoticed (R37).
 	if err := p.Machines().KeepAudienceKey(file.Machine, localstate.AudienceKey{Name: file.Name}); err != nil {
 		return "", err
@@ -327,6 +352,7 @@ func (opts *admitOptions) store(p *localstate.Plane, file *join.Admission, opene
 	if err := addOneTimeKeys(p, file); err != nil {
 		return "", err
 	}
+
 	return opts.writeFile(file)
 }
 
@@ -336,14 +362,17 @@ func addOneTimeKeys(p *localstate.Plane, file *join.Admission) (err error) {
 	if !p.Admissions().AreShared() {
 		return nil
 	}
+
 	file.OneTime, err = join.NewOneTime()
 	if err != nil {
 		return err
 	}
+
 	public, err := file.OneTime.Public()
 	if err != nil {
 		return err
 	}
+
 	return p.Admissions().NoteOneTimeKeys(file.Machine, public)
 }
 
@@ -364,13 +393,16 @@ func refuseKnown(p *localstate.Plane, machine string) error {
 	if err != nil {
 		return err
 	}
+
 	links, err := p.Links().All()
 	if err != nil {
 		return err
 	}
+
 	linked := slices.ContainsFunc(links, func(l localstate.Link) bool { return l.Machine == machine })
 	if wire.IsMachineID(machine) && audienceKey == (localstate.AudienceKey{}) && !linked {
 		return nil
 	}
+
 	return fault.New(fault.Refused, "machine_known", "the plane gave the new machine the ID %q, which is malformed or belongs to another machine", machine)
 }

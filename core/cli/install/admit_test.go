@@ -37,15 +37,18 @@ func newJoinPlane(t *testing.T) *joinPlane {
 	p.answer("GET "+wire.PathMachines, http.StatusOK, wire.Machines{Schema: wire.SchemaMachines})
 	srv := httptest.NewTLSServer(p.mux)
 	t.Cleanup(srv.Close)
+
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: srv.Certificate().Raw})
 	login := wire.LoginAnswer{Token: "fs_x", Person: "dana", Role: wire.RoleOwner, ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}}
 	var err error
 	if p.state, err = localstate.DirsOf(p.getenv).SaveLogin(t.Context(), srv.URL, string(roots), "SHA256:key", login); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := p.state.Login().KeepKey(t.Context(), clitest.LoginKey); err != nil {
 		t.Fatal(err)
 	}
+
 	return p
 }
 
@@ -79,6 +82,7 @@ func TestAdmitRefusesBadInput(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(p.home, "old.admission"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	p.fleet(2, "--out must name a directory", "admit", "box", "--out", "")
 	p.fleet(2, "cannot use --arch with --out", "admit", "box", "--arch", "arm", "--out", p.home)
 	p.fleet(2, "fleet admit 'k[1-11]' --label a=b --out admissions", "admit", "k[1-11]", "--arch", "arm", "--label", "a=b")

@@ -99,6 +99,7 @@ func (opts *admitOptions) writeFile(admission *join.Admission) (hash string, err
 	if err != nil {
 		return "", err
 	}
+
 	mode := os.FileMode(0o600)
 	if opts.writesScripts() {
 		bundle := opts.bundle
@@ -109,9 +110,11 @@ func (opts *admitOptions) writeFile(admission *join.Admission) (hash string, err
 		mode = 0o700
 		hash = fmt.Sprintf("%x", sha256.Sum256(content))
 	}
+
 	if err := durable.CreateFile(opts.file(admission.Name), content, mode); err != nil {
 		return "", fmt.Errorf("cannot write the admission file: %w", err)
 	}
+
 	return hash, nil
 }
 
@@ -125,9 +128,11 @@ func (opts *admitOptions) explainFiles(c *command.Call, done []admissionDoc) {
 		c.Notef("Copy both files to the machine. On %s, run: %s", first.Name, command.Quote("sh", "fleet-join.sh", "--admission", filepath.Base(first.File)))
 		return
 	}
+
 	for _, d := range done {
 		c.Notef("SHA-256 of %s: %s", d.File, d.SHA256)
 	}
+
 	platforms := strings.Join(opts.bundle.Platforms(), ", ")
 	run := command.Quote("sh", first.File)
 	if len(done) == 1 {
@@ -135,6 +140,7 @@ func (opts *admitOptions) explainFiles(c *command.Call, done []admissionDoc) {
 		c.Notef("Copy it to %s, and run it there: %s", first.Name, run)
 		return
 	}
+
 	c.Notef("Keep the files secret. Each works once, on %s, and expires at %s.", platforms, expiry)
 	c.Notef("Copy each file to its machine. On %s, run: %s", first.Name, run)
 }

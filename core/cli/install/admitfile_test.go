@@ -16,14 +16,17 @@ func TestAdmissionFilesArePrivateAndNeverOverwritten(t *testing.T) { // R7
 	for _, name := range build.Kind.Programs() {
 		build.Files[name] = []byte(name)
 	}
+
 	agent, err := build.Pack()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for out, want := range map[string]fs.FileMode{"": 0o700, ".": 0o600} {
 		opts := &admitOptions{out: out, bundle: artifact.Bundle{Artifact: agent}}
 		admission := &join.Admission{Name: "box"}
 		_, writeErr := opts.writeFile(admission)
+
 		st, statErr := os.Stat(opts.file("box"))
 		if err := errors.Join(writeErr, statErr); err != nil {
 			t.Fatal(err)
@@ -31,6 +34,7 @@ func TestAdmissionFilesArePrivateAndNeverOverwritten(t *testing.T) { // R7
 		if st.Mode() != want {
 			t.Errorf("%s has mode %v, want %v", st.Name(), st.Mode(), want)
 		}
+
 		if _, err := opts.writeFile(admission); !errors.Is(err, fs.ErrExist) {
 			t.Errorf("second write of %s: got %v, want %v", st.Name(), err, fs.ErrExist)
 		}

@@ -82,6 +82,7 @@ func (opts *approveOptions) check() error {
 	case name != "" && wire.CheckName(name) != nil:
 		return fault.Usagef("--name: %s", wire.ErrName)
 	}
+
 	return nil
 }
 
@@ -89,6 +90,7 @@ func (opts *approveOptions) run(ctx context.Context, e *installenv.Env, c *facto
 	if err := opts.check(); err != nil {
 		return err
 	}
+
 	labels, err := opts.identity.parseLabels(c.Call)
 	if err != nil {
 		return err
@@ -96,14 +98,17 @@ func (opts *approveOptions) run(ctx context.Context, e *installenv.Env, c *facto
 	if opts.code == "" || requestCode(opts.code) != "" {
 		return opts.runForCopies(ctx, e, c.Call, labels)
 	}
+
 	code, err := parseCode(opts.code)
 	if err != nil {
 		return err
 	}
+
 	p, client, err := e.Call.Factory.Connect()
 	if err != nil {
 		return err
 	}
+
 	return opts.approveCode(ctx, keyring.Admitter{Client: client, Call: c.Call, Plane: p}, code, labels)
 }
 
@@ -114,27 +119,33 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 	if err != nil {
 		return withBegunApproval(p, code, err)
 	}
+
 	shared, err := openExchange(p, code, waits)
 	if err != nil {
 		return err
 	}
+
 	n := newcomer{name: opts.identity.name, labels: labels}
 	if opts.replace {
 		if n, err = newcomerFor(ctx, plane, n.name, labels, true); err != nil {
 			return err
 		}
 	}
+
 	if !c.WantsJSON() {
 		showWaiting(c, waits)
 	}
+
 	if !opts.yes {
 		if err := askToAdmit(ctx, c, code.Short, waits.Report); err != nil {
 			return err
 		}
 	}
+
 	if err := shared.begin(p, code, cmp.Or(n.name, waits.Report.Host)); err != nil {
 		return err
 	}
+
 	var did wire.Enrolled
 	_, err = n.takePlace(ctx, plane, func() (string, error) {
 		did, err = sendApproval(ctx, plane, wire.CodeRequest{Code: code.Short, Name: n.name, Labels: n.labels, SealedSigner: shared.sealedSigner})
@@ -148,8 +159,10 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 		if err == nil && n.name != "" && refuseKnown(p, did.Machine) == nil {
 			err = p.Changes().NoteName(did.Machine, n.name)
 		}
+
 		shared.keepAudienceKey(c, p, did.Machine, n.name)
 		err = cmp.Or(err, p.Admissions().EndApproval(code.Short))
+
 		// If no name was given, the machine will suggest its host name in its first check-in.
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}
 		old := newReplacer(factory.CallOf(c), p, plane.Client, asker(c, opts.yes, func() {}), &opts.catchUp)
@@ -157,6 +170,7 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 		opts.catchUp.AwaitJoin = func(ctx context.Context) { awaitFirstCheck(ctx, plane, m) }
 		sendListAndReleases(ctx, plane, &opts.catchUp, []lookup.Machine{{ID: m.ID, Name: did.Name}})
 	}
+
 	return c.Show(phrase.About(did.Machine, did.Name, did), err, func() error {
 		_, err := c.Stdout.Printf("%s  %s  admitted, belongs to %s\n", did.Machine, did.Name, did.Owner)
 		return err

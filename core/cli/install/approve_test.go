@@ -65,17 +65,20 @@ func TestApproveSignsRequiredTouch(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	key := token{private: private}
 	dir, err := os.MkdirTemp("/tmp", "fa")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
+
 	l, err := net.Listen("unix", dir+"/a")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { l.Close() })
+
 	go func() { // this goroutine ends when the listener is closed
 		for {
 			c, err := l.Accept()
@@ -85,6 +88,7 @@ func TestApproveSignsRequiredTouch(t *testing.T) {
 			go sshagent.ServeAgent(key, c)
 		}
 	}()
+
 	var touched *wire.Touch
 	var url string
 	say := func(w http.ResponseWriter, status int, v any) {
@@ -92,10 +96,12 @@ func TestApproveSignsRequiredTouch(t *testing.T) {
 		w.WriteHeader(status)
 		json.NewEncoder(w).Encode(v)
 	}
+
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST "+wire.PathChallenge, func(w http.ResponseWriter, _ *http.Request) {
 		say(w, 200, wire.ChallengeAnswer{Nonce: "n1", ExpiresAt: wire.Time{Time: time.Now().Add(time.Minute)}})
 	})
+
 	mux.HandleFunc("POST "+wire.PathEnrollmentLook, func(w http.ResponseWriter, _ *http.Request) {
 		say(w, 200, wire.Enrollment{
 			Schema:   wire.SchemaEnrollment,
@@ -104,6 +110,7 @@ func TestApproveSignsRequiredTouch(t *testing.T) {
 			Report:   wire.EnrollReport{Host: "box\x1b[2J", Account: "ops"},
 		})
 	})
+
 	mux.HandleFunc("POST "+wire.PathEnrollmentApprove, func(w http.ResponseWriter, r *http.Request) {
 		var req wire.CodeRequest
 		json.NewDecoder(r.Body).Decode(&req)
@@ -113,12 +120,15 @@ func TestApproveSignsRequiredTouch(t *testing.T) {
 		}
 		say(w, 200, wire.Enrolled{Schema: wire.SchemaEnrolled, Status: wire.AdmitNew, Machine: "m_x", Name: "box", Owner: "dana"})
 	})
+
 	namesake := wire.NewMachineID()
 	mux.HandleFunc("GET "+wire.PathMachines, func(w http.ResponseWriter, _ *http.Request) {
 		say(w, 200, wire.Machines{Schema: wire.SchemaMachines, Machines: []wire.Machine{{ID: namesake, Name: "box", Owner: "dana"}}})
 	})
+
 	srv := httptest.NewTLSServer(mux)
 	t.Cleanup(srv.Close)
+
 	variables := map[string]string{"HOME": dir, "SSH_AUTH_SOCK": dir + "/a"}
 	getenv := func(k string) string { return variables[k] }
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: srv.Certificate().Raw})
@@ -131,6 +141,7 @@ func TestApproveSignsRequiredTouch(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	url = p.URL()
 	run := func(args ...string) (string, string, int) {
 		var out, errOut bytes.Buffer
@@ -142,10 +153,12 @@ func TestApproveSignsRequiredTouch(t *testing.T) {
 		}, installenv.Build{Version: "1"})
 		return out.String(), errOut.String(), exit
 	}
+
 	if _, errOut, exit := run("approve", "abcd efgh"); exit != 2 || !strings.Contains(errOut, "--yes") ||
 		!strings.Contains(errOut, "none of which is verified") || strings.Contains(errOut, "\x1b") || touched != nil {
 		t.Fatalf("approve: got exit %v, stderr %q; want exit 2, a clean request for --yes and no touch", exit, errOut)
 	}
+
 	out, errOut, exit := run("approve", "abcd-efgh", "--yes")
 	if exit != 0 || !strings.Contains(out, "belongs to dana") || !strings.Contains(errOut, "touch your security key") {
 		t.Fatalf(`approve abcd-efgh --yes: got exit %v, stdout %q, stderr %q; want exit 0, stdout containing "belongs to dana" and stderr containing "touch your security key"`, exit, out, errOut)
@@ -153,14 +166,17 @@ func TestApproveSignsRequiredTouch(t *testing.T) {
 	if !strings.Contains(errOut, namesake+" is also named box") {
 		t.Errorf("approve does not report the machine of the same name: %s", errOut)
 	}
+
 	sig, err := sshsig.Unarmor([]byte(touched.Signature))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	msg := wire.AdmitMessage("n1", url, wire.ApproveSubject("ABCDEFGH"))
 	if err := sshsig.Verify(bytes.NewReader(msg), sig, key.public(), sig.HashAlgorithm, wire.NamespaceAdmit); err != nil {
 		t.Fatal(err)
 	}
+
 	l.Close()
 	if _, errOut, exit := run("approve", "abcd-efgh", "--yes"); exit != 9 || !strings.Contains(errOut, "security key") {
 		t.Fatalf(`approve abcd-efgh --yes: got exit %v, stderr %q; want exit 9 and stderr containing "security key"`, exit, errOut)

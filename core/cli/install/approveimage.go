@@ -84,14 +84,17 @@ func (opts *approveOptions) runForCopies(ctx context.Context, e *installenv.Env,
 			return err
 		}
 	}
+
 	p, client, err := e.Call.Factory.Connect()
 	if err != nil {
 		return err
 	}
+
 	a := &approval{approveOptions: opts, plane: keyring.Admitter{Client: client, Call: c, Plane: p}, labels: labels,
 		doc: approvalsDoc{Schema: schemaApprovals, Admitted: []approvalDoc{}, Blocked: []copyDoc{}, Absent: []string{}}}
 	waiting, err := findCopies(ctx, a.plane)
 	a.found = waiting
+
 	switch {
 	case err != nil:
 		return err
@@ -105,9 +108,11 @@ func (opts *approveOptions) runForCopies(ctx context.Context, e *installenv.Env,
 	if err != nil {
 		return err
 	}
+
 	if err := a.confirm(ctx); err != nil {
 		return err
 	}
+
 	return a.report(a.admitAll(ctx))
 }
 
@@ -118,6 +123,7 @@ func (a *approval) chooseByCode(ctx context.Context, waiting waitingCopies) erro
 		return fault.New(fault.NotFound, wire.CodeNotFound, "no machine started from an image is waiting for approval with this code").
 			WithHint("fleet approve --waiting")
 	}
+
 	one := waiting.copies[i]
 	name := cmp.Or(a.identity.name, one.Serial)
 	switch {
@@ -129,6 +135,7 @@ func (a *approval) chooseByCode(ctx context.Context, waiting waitingCopies) erro
 	case one.obstacle != "" && one.Serial != "":
 		a.plane.Call.Notef("warning: %s; only use a code from the machine's own screen or log", one.obstacle)
 	}
+
 	return a.choose(ctx, one, name, nil)
 }
 
@@ -137,17 +144,20 @@ func (a *approval) chooseListed(ctx context.Context, waiting waitingCopies, devi
 	for _, one := range waiting.copies {
 		bySerial[serialKey(one.Serial)] = append(bySerial[serialKey(one.Serial)], one)
 	}
+
 	for _, d := range devices {
 		key := serialKey(d.serial)
 		if len(bySerial[key]) == 0 && waiting.used[key] == "" {
 			a.doc.Absent = append(a.doc.Absent, d.serial)
 		}
+
 		for _, one := range bySerial[key] {
 			if one.obstacle == "" {
 				err := a.choose(ctx, one, d.name, d.labels)
 				if err == nil {
 					continue
 				}
+
 				switch {
 				case fault.CodeOf(err) == localstate.CodeNameTaken:
 					one.obstacle = "another machine is named " + d.name
@@ -157,10 +167,13 @@ func (a *approval) chooseListed(ctx context.Context, waiting waitingCopies, devi
 					return fmt.Errorf("line %d: %w", d.line, err)
 				}
 			}
+
 			a.doc.Blocked = append(a.doc.Blocked, one.doc())
 		}
+
 		delete(bySerial, key)
 	}
+
 	a.noteUnlisted(slices.Concat(slices.Collect(maps.Values(bySerial))...))
 	return nil
 }
@@ -172,11 +185,13 @@ func (a *approval) noteUnlisted(copies []imageCopy) {
 	for _, serial := range a.doc.Absent {
 		absent[strings.TrimLeft(serial, "0")] = serial
 	}
+
 	for _, one := range copies {
 		if listed := absent[strings.TrimLeft(one.Serial, "0")]; listed != "" && one.Serial != "" {
 			a.plane.Call.Notef("%s is waiting, but the file lists %s; format the column as text to keep leading zeros", one.Serial, listed)
 		}
 	}
+
 	if len(copies) > 0 {
 		a.plane.Call.Notef("not in the file: %s; see fleet approve --waiting", phrase.Count(len(copies), "waiting machine", "waiting machines"))
 	}
@@ -192,6 +207,7 @@ func (a *approval) choose(ctx context.Context, one imageCopy, name string, liste
 	if !a.catchUp.WithEach {
 		labels[naming.UnconfirmedLabel] = labelSerial
 	}
+
 	if b := one.begun; b != nil {
 		if repeats(b, name, labels, a.replace) { // skip the name check, because the interrupted run may have admitted it
 			a.choices = append(a.choices, choice{one, newcomer{b.Name, b.Labels, b.Replaces, b.Moved}})
@@ -201,10 +217,12 @@ func (a *approval) choose(ctx context.Context, one imageCopy, name string, liste
 			return err
 		}
 	}
+
 	n, err := newcomerFor(ctx, a.plane, name, labels, a.replace)
 	if err == nil {
 		a.choices = append(a.choices, choice{one, n})
 	}
+
 	return err
 }
 
@@ -217,13 +235,16 @@ func (a *approval) confirm(ctx context.Context) error {
 			forgetful = append(forgetful, one.name)
 		}
 	}
+
 	if len(forgetful) > 0 {
 		c.Notef("warning: these machines will lose their agent at the next boot and must then be approved again: %s", phrase.Names(forgetful))
 		c.Notef("in the image, put /var/lib/fleet-agent and /var/lib/fleet-join on a persistent partition")
 	}
+
 	if a.yes || len(a.choices) == 0 {
 		return nil
 	}
+
 	c.Notef("These machines are waiting. Anyone who has the image can claim any serial number.")
 	for _, one := range a.choices {
 		given := maps.Clone(one.labels)
@@ -231,16 +252,19 @@ func (a *approval) confirm(ctx context.Context) error {
 		delete(given, naming.UnconfirmedLabel)
 		c.Notef("  %s (%s)  as %s  %s", cmp.Or(one.Serial, one.Code().Reveal()), cmp.Or(one.Model, "unknown model"), one.describe(), phrase.Pairs(given))
 	}
+
 	if !a.catchUp.WithEach {
 		c.Notef("They will not receive --each files or --env-file. If you trust them, add --with-each.")
 	}
 	if !c.Interactive() || c.WantsJSON() {
 		return fault.Usagef("cannot prompt for approval").WithHint("use --yes to approve them")
 	}
+
 	agreed, err := c.Confirm(ctx, fmt.Sprintf("Admit %s as yours (yes/no)? ", phrase.Count(len(a.choices), "machine", "machines")))
 	if err != nil || agreed {
 		return err
 	}
+
 	return fault.New(fault.Refused, "not_approved", "nothing was approved; the machines are still waiting")
 }
 
@@ -257,21 +281,25 @@ func (a *approval) admitAll(ctx context.Context) (err error) {
 			a.doc.Blocked = append(a.doc.Blocked, one.doc())
 			continue
 		}
+
 		if failure != nil {
 			err = fmt.Errorf("cannot approve %s: %w", one.name, failure)
 			break
 		}
+
 		codes = append(codes, one.Code().Short)
 		machines = append(machines, lookup.Machine{ID: id, Name: one.name})
 		a.doc.Admitted = append(a.doc.Admitted, approvalDoc{Machine: id, Name: one.name, Serial: one.Serial, Replaces: one.old,
 			MachineRef: wire.RefTo(id, one.name)})
 	}
+
 	sendListAndReleases(ctx, a.plane, &a.catchUp, machines)
 	for _, code := range codes {
 		if ctx.Err() == nil { // after an interrupt, keep the records, so that a rerun submits the orders
 			err = cmp.Or(err, a.plane.Plane.Admissions().EndApproval(code))
 		}
 	}
+
 	a.awaitChecks(ctx)
 	return err
 }
@@ -280,6 +308,7 @@ func (a *approval) admit(ctx context.Context, one choice) (string, error) {
 	if ctx.Err() != nil {
 		return "", ctx.Err()
 	}
+
 	p := a.plane.Plane
 	code := one.Code().Short
 	if err := p.Admissions().BeginApproval(code, localstate.Approval{
@@ -291,9 +320,11 @@ func (a *approval) admit(ctx context.Context, one choice) (string, error) {
 	}); err != nil {
 		return "", err
 	}
+
 	patient, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(admitGrace, cancel) })()
+
 	answer, err := a.plane.Admit(patient, wire.AdmitRequest{InstallationDigest: one.Installation.Hex(), CredentialDigest: one.Credential.Hex(),
 		Name: one.name, Labels: one.newcomer.labels, Scope: "system"})
 	if err != nil && one.begun != nil { // the earlier attempt may have admitted it
@@ -308,6 +339,7 @@ func (a *approval) admit(ctx context.Context, one choice) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	err = p.Changes().NoteFirstLabels(answer.Machine, one.newcomer.labels)
 	if err == nil {
 		err = p.Machines().KeepKey(answer.Machine, one.Signing)
@@ -318,6 +350,7 @@ func (a *approval) admit(ctx context.Context, one choice) (string, error) {
 	if err != nil {
 		return "", fault.Of(err).WithHint("the machine was admitted; rerun the command once this workstation can save the result")
 	}
+
 	return answer.Machine, nil
 }
 
@@ -344,6 +377,7 @@ func checkAdmitted(p *localstate.Plane, one choice, answer wire.AdmitAnswer) err
 func (a *approval) awaitChecks(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, arrivalWait)
 	defer cancel()
+
 	for ; ctx.Err() == nil; pause(ctx, time.Second) {
 		all := true
 		for i, did := range a.doc.Admitted {
@@ -374,6 +408,7 @@ func (a *approval) report(failure error) error {
 	if c.WantsJSON() {
 		return a.printJSON(err)
 	}
+
 	for _, did := range a.doc.Admitted {
 		state := "admitted, checked in"
 		if !did.CheckedIn {
@@ -381,15 +416,18 @@ func (a *approval) report(failure error) error {
 		}
 		c.Stdout.Printf("%s  %s  %s  %s\n", did.Machine, did.Name, cmp.Or(did.Serial, "-"), state)
 	}
+
 	for _, obstacle := range a.doc.Blocked {
 		c.Notef("%s  %s  held: %s", obstacle.Code, obstacle.Serial, obstacle.Blocked)
 	}
+
 	if len(a.doc.Absent) > 0 {
 		c.Notef("not currently waiting: %s", phrase.Names(a.doc.Absent))
 	}
 	if err == nil && len(a.doc.Admitted) == 0 {
 		c.Notef("all machines in the file are already admitted")
 	}
+
 	return err
 }
 

@@ -26,16 +26,19 @@ func openExchange(p *localstate.Plane, code join.Code, waits wire.Enrollment) (x
 	if len(waits.SealedAudienceKey) == 0 {
 		return x, longCodeUnsupported(code)
 	}
+
 	x.audienceKey, err = code.OpenAudienceKey(waits.SealedAudienceKey)
 	if err != nil {
 		return x, fault.New(fault.Refused, "code_mismatch",
 			"the characters after %s do not match the machine that is waiting with this code", wire.ShowCode(code.Short)).
 			WithHint("compare the whole code with the machine's screen; if it matches, the plane tampered with the request")
 	}
+
 	key, err := loginPublicKey(p)
 	if err != nil {
 		return x, err
 	}
+
 	x.sealedSigner, err = code.SealSigner(key)
 	return x, err
 }
@@ -72,6 +75,7 @@ func (x exchange) keepAudienceKey(c *command.Call, p *localstate.Plane, machine,
 	if x.sealedSigner == nil {
 		return
 	}
+
 	audienceKey := localstate.AudienceKey{Name: name, Value: x.audienceKey.String()}
 	known, err := p.Machines().AudienceKey(machine)
 	if err == nil && known.Value != audienceKey.Value { // the same installation can be approved twice

@@ -21,14 +21,17 @@ func (p *joinPlane) waits() join.Code {
 	p.t.Helper()
 	code := join.NewCode()
 	code.Short = "ABCDEFGH"
+
 	audienceKey, err := order.ParseAudienceKey(knownAddress)
 	if err != nil {
 		p.t.Fatal(err)
 	}
+
 	sealed, err := code.SealAudienceKey(audienceKey)
 	if err != nil {
 		p.t.Fatal(err)
 	}
+
 	p.answer("POST "+wire.PathEnrollmentLook, http.StatusOK, wire.Enrollment{Schema: wire.SchemaEnrollment, Code: "ABCD-EFGH", SealedAudienceKey: sealed})
 	return code
 }
@@ -45,6 +48,7 @@ func TestApproveKeepsSecretPartFromPlane(t *testing.T) { // R7
 	p := newJoinPlane(t)
 	code := p.waits()
 	id := wire.NewMachineID()
+
 	p.mux.HandleFunc("POST "+wire.PathEnrollmentApprove, func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		if !bytes.HasPrefix(body, []byte(`{"code":"ABCDEFGH",`)) || bytes.Contains(body, []byte(code.Secret.Reveal())) {
@@ -52,6 +56,7 @@ func TestApproveKeepsSecretPartFromPlane(t *testing.T) { // R7
 		}
 		clitest.AnswerJSON(w, wire.Enrolled{Schema: wire.SchemaEnrolled, Status: wire.AdmitNew, Machine: id})
 	})
+
 	p.fleet(0, "admitted", "approve", code.Reveal(), "--yes")
 	p.wantAddress(id, knownAddress)
 }

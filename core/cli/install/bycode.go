@@ -52,10 +52,12 @@ func (b *byCode) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnsw
 	if err != nil {
 		return wire.AdmitAnswer{}, err
 	}
+
 	credential, err := secret.ParseDigest(r.CredentialDigest)
 	if err != nil {
 		return wire.AdmitAnswer{}, err
 	}
+
 	approve := "fleet approve "
 	b.got, err = planeclient.AwaitApproval(ctx, b.client, planeclient.ApprovalRequest{Installation: installation, Credential: credential, Report: b.report,
 		Show: func(a wire.EnrollAnswer) {
@@ -64,9 +66,11 @@ func (b *byCode) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnsw
 			if r.Name != "" {
 				args = append(args, "--name", r.Name)
 			}
+
 			for _, k := range slices.Sorted(maps.Keys(r.Labels)) {
 				args = append(args, "--label", k+"="+r.Labels[k])
 			}
+
 			b.call.Notef("You are not logged in. A logged-in user must approve the machine, and will become its owner.")
 			b.call.Notef("open  %s", a.URL)
 			b.call.Notef("code  %s   (or: %s%s)", a.Code, approve, strings.Join(args, " "))
@@ -81,6 +85,7 @@ func (b *byCode) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnsw
 	if err != nil {
 		return wire.AdmitAnswer{}, err
 	}
+
 	return wire.AdmitAnswer{Machine: b.got.Machine, Generation: b.got.Generation, Status: wire.AdmitNew, Name: b.got.Name, Owner: b.got.Owner}, nil
 }
 

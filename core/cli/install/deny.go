@@ -27,14 +27,17 @@ func runDeny(ctx context.Context, e *installenv.Env, c *factory.Call) error {
 		return fault.Usagef("cannot deny a machine started from an image: it would request approval again").
 			WithHint("leave it waiting, or run: fleet image retire IMAGE")
 	}
+
 	code, err := parseCode(c.Arg(0))
 	if err != nil {
 		return err
 	}
+
 	_, client, err := e.Call.Factory.Connect()
 	if err != nil {
 		return err
 	}
+
 	did, err := client.Deny(ctx, code.Short)
 	return c.Show(phrase.About(did.Machine, did.Name, did), err, func() error {
 		_, err := c.Stdout.Printf("denied; the machine reported: %s\n", describeReport(did.Report))

@@ -63,6 +63,7 @@ func openDevices(text []byte) (r *csv.Reader, header []string) {
 			}
 		}
 	}
+
 	return r, header
 }
 
@@ -86,14 +87,17 @@ func parseDevices(text []byte, notef func(string, ...any)) ([]device, error) {
 	if bytes.HasPrefix(text, []byte("PK\x03\x04")) {
 		return nil, errors.New("the file is a workbook; save it as CSV")
 	}
+
 	r, header := openDevices(bareFormula.ReplaceAll(text, []byte("$1$2")))
 	if header == nil {
 		return nil, errors.New("the file has no serial column; example header: serial,name,label.role")
 	}
+
 	columns, err := deviceColumns(header, notef)
 	if err != nil {
 		return nil, err
 	}
+
 	var devices []device
 	var problems []string
 	seen := map[string]int{}
@@ -105,10 +109,12 @@ func parseDevices(text []byte, notef func(string, ...any)) ([]device, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		repeatsHeader := slices.EqualFunc(columns, cells, func(column, cell string) bool { return column == deviceColumn(cell) })
 		if first := strings.TrimPrefix(cells[0], "\ufeff"); repeatsHeader || isRemark(first, cells[1:]) || strings.TrimSpace(strings.Join(cells, "")) == "" {
 			continue
 		}
+
 		d, err := deviceOf(columns, cells)
 		d.line, _ = r.FieldPos(0)
 		for _, value := range []string{"the serial number " + serialKey(d.serial), "the name " + d.name} {
@@ -120,14 +126,17 @@ func parseDevices(text []byte, notef func(string, ...any)) ([]device, error) {
 		if err != nil {
 			problems = append(problems, fmt.Sprintf("line %d: %s", d.line, err))
 		}
+
 		devices = append(devices, d)
 	}
+
 	switch {
 	case len(problems) > 0:
 		return nil, errors.New(strings.Join(problems, "; "))
 	case len(devices) == 0:
 		return nil, errors.New("the file has no rows after the header")
 	}
+
 	return devices, nil
 }
 
@@ -150,6 +159,7 @@ func deviceColumns(header []string, notef func(string, ...any)) ([]string, error
 			return nil, fmt.Errorf("fleet sets the %s itself; rename that column", column)
 		}
 	}
+
 	return columns, nil
 }
 
@@ -161,6 +171,7 @@ func deviceOf(columns, cells []string) (device, error) {
 	if slices.ContainsFunc(cells, isSerialHeading) && slices.ContainsFunc(cells, func(cell string) bool { return deviceColumn(cell) == "name" }) {
 		return d, errors.New("unexpected second header; all rows must use the columns of the first")
 	}
+
 	for i, cell := range cells {
 		switch cell = cellText(cell); {
 		case cell == "":
@@ -174,9 +185,11 @@ func deviceOf(columns, cells []string) (device, error) {
 			d.labels[strings.TrimPrefix(columns[i], "label.")] = cell
 		}
 	}
+
 	if !slices.Contains(columns, "name") {
 		d.name = d.serial
 	}
+
 	switch {
 	case d.serial == "":
 		return d, errors.New("the serial number is missing")
@@ -187,6 +200,7 @@ func deviceOf(columns, cells []string) (device, error) {
 	case d.name == "":
 		return d, errors.New("the name is missing")
 	}
+
 	d.serial = join.Describe(d.serial)
 	return d, checkNaming(d.name, d.labels)
 }

@@ -33,11 +33,13 @@ func TestDevicesAreReadAsSpreadsheetsSaveThem(t *testing.T) {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		devices, err := readDevices(file, noNotes)
 		got := ""
 		for _, d := range devices {
 			got += fmt.Sprintln(d.serial, d.name, d.labels)
 		}
+
 		if got != "007 kiosk-1 map[role:till]\nB 2 kiosk-2 map[]\n" {
 			t.Errorf("%s: got %q, %v", name, got, err)
 		}
@@ -71,6 +73,7 @@ func FuzzParseDevices(f *testing.F) {
 	for _, text := range savedDevices {
 		f.Add([]byte(text))
 	}
+
 	f.Fuzz(func(t *testing.T, text []byte) {
 		devices, _ := parseDevices(text, noNotes)
 		seen := map[string]bool{}
@@ -90,12 +93,14 @@ func TestSerialNumberApprovesOnlyOneMachine(t *testing.T) { // R7
 		opener, _ := key.Public()
 		return team.Image{Image: teamdir.Image{Retired: retired}, Opener: &opener}
 	}
+
 	ask := func(key join.ImageKey, serial string) []byte {
 		machine, _ := join.NewOneTime()
 		keys, _ := machine.Public()
 		sealed, _ := key.SealRequest(join.Request{Installation: secret.New("").Digest(), Credential: secret.New("").Digest(), Keys: keys, Serial: serial})
 		return sealed
 	}
+
 	const hardware = "00:1b:44:11:3a:b7"
 	repeated := ask(current, "repeated")
 	entries := []localstate.TeamEntry{{Name: "kiosk-1", Labels: map[string]string{labelSerial: serialKey(hardware)}}}
@@ -103,11 +108,13 @@ func TestSerialNumberApprovesOnlyOneMachine(t *testing.T) { // R7
 		repeated, repeated, ask(current, "twin"), ask(current, "TWIN"), ask(current, ""), ask(current, hardware),
 		ask(current, "stolen"), ask(retired, "STOLEN"), ask(join.NewImageKey(), "stranger"), []byte("junk"),
 	})
+
 	want := map[string]string{"repeated": "", "stolen": "", "STOLEN": "its image is retired", "": "it has no serial number",
 		"twin": "2 machines claim this number", "TWIN": "2 machines claim this number", hardware: "kiosk-1 has this number"}
 	if unknown != 2 || len(w.copies) != len(want) {
 		t.Fatalf("got %d unknown requests, and %+v", unknown, w.copies)
 	}
+
 	for _, one := range w.copies {
 		if one.obstacle != want[one.Serial] {
 			t.Errorf("%q: want %q, got %q", one.Serial, want[one.Serial], one.obstacle)

@@ -25,6 +25,7 @@ func (opts *installOptions) takeFormerName(
 	if !typedID && (!o.Replace || o.TypedName() != "") {
 		return "", nil
 	}
+
 	old, found := formerMachine(ctx, e, p, client, o)
 	prompt := asker(e.Call.Call, opts.yes, func() {})
 	switch {
@@ -36,11 +37,13 @@ func (opts *installOptions) takeFormerName(
 		e.Call.Notef("fleet: machine %s used to be at this address; to reuse its name for the new machine, pass --name %[1]s", old.Name)
 		return "", nil
 	}
+
 	agreed, err := prompt(ctx, "The machine "+old.Name+" used to be at this address and is no longer running.",
 		"Is this the same server? If so, it keeps the name "+old.Name)
 	if !agreed {
 		return "", err
 	}
+
 	return old.Name, nil
 }
 
@@ -50,6 +53,7 @@ func formerMachine(ctx context.Context, e *installenv.Env, p *localstate.Plane, 
 	if err != nil { // the install reports it
 		return old, false
 	}
+
 	links := slices.DeleteFunc(planeops.KnownLinks(p), func(l localstate.Link) bool {
 		sameAccount := l.Sudo() == o.Sudo && (o.Sudo || l.Account == route.Target.User)
 		if !sameAccount {
@@ -61,10 +65,12 @@ func formerMachine(ctx context.Context, e *installenv.Env, p *localstate.Plane, 
 	if len(links) != 1 {
 		return old, false
 	}
+
 	entry, err := p.Entries().Get(links[0].Machine)
 	if err != nil || entry.Labels[naming.UnconfirmedLabel] != "" { // the install would confirm a name that the machine has chosen
 		return old, false
 	}
+
 	old, err = client.Machine(ctx, links[0].Machine)
 	return old, err == nil && !install.Running(old) && old.Name == links[0].Name
 }

@@ -88,6 +88,7 @@ func (l *hostList) add(where string, words []string, own sshconfig.Flags) {
 		l.refuse(where, err)
 		return
 	}
+
 	options := slices.Clone(words[1:])
 	var names []string
 	at := slices.IndexFunc(options, func(w string) bool { return strings.HasPrefix(strings.ToLower(w), "name=") && strings.Contains(w, "[") })
@@ -97,6 +98,7 @@ func (l *hostList) add(where string, words []string, own sshconfig.Flags) {
 			return
 		}
 	}
+
 	before := len(l.mistakes)
 	for i := 0; i < len(hosts) && len(l.mistakes) == before; i++ { // the other hosts would repeat the mistakes
 		if at >= 0 {
@@ -131,11 +133,13 @@ func (l *hostList) addOne(where, host string, options []string, own sshconfig.Fl
 		o.SSH.Identities = own.Identities
 		o.SSH = o.SSH.Absolute()
 	}
+
 	if err := checkHost(host); err != nil {
 		l.refuse(where, err)
 	} else if first := l.hostAt[routeName(o)]; first != "" {
 		l.refuse(where, fmt.Errorf("%s is a duplicate of %s", host, first))
 	}
+
 	given := map[string]bool{}
 	for _, w := range options {
 		key, _, _ := strings.Cut(w, "=")
@@ -146,12 +150,14 @@ func (l *hostList) addOne(where, host string, options []string, own sshconfig.Fl
 		}
 		given[key] = true
 	}
+
 	if err := checkNaming(o.Name, o.Labels); err != nil {
 		l.refuse(where, err)
 	}
 	if first := l.nameAt[o.Name]; o.Name != "" && first != "" {
 		l.refuse(where, fmt.Errorf("%s already uses the name %s", first, o.Name))
 	}
+
 	l.hostAt[routeName(o)] = where
 	l.nameAt[o.Name] = where
 	l.hosts = append(l.hosts, o)
@@ -169,6 +175,7 @@ func (l *hostList) result() ([]install.Options, error) {
 	if len(l.mistakes) > maxHostErrors {
 		l.mistakes = append(l.mistakes[:maxHostErrors], "the file has more errors")
 	}
+
 	switch {
 	case len(l.hosts) > maxHosts:
 		return nil, fault.Usagef("more than %d hosts", maxHosts)
@@ -177,6 +184,7 @@ func (l *hostList) result() ([]install.Options, error) {
 	case len(l.hosts) == 0:
 		return nil, fault.Usagef("the hosts file contains no hosts")
 	}
+
 	return l.hosts, nil
 }
 
@@ -195,6 +203,7 @@ func parseHosts(r io.Reader, base install.Options) ([]install.Options, error) {
 			list.add(where, words, sshconfig.Flags{})
 		}
 	}
+
 	switch err := s.Err(); {
 	case errors.Is(err, bufio.ErrTooLong):
 		list.mistakes = append(list.mistakes, fmt.Sprintf("line %d of the hosts file is longer than %d bytes", n, bufio.MaxScanTokenSize))
@@ -203,6 +212,7 @@ func parseHosts(r io.Reader, base install.Options) ([]install.Options, error) {
 	case err != nil:
 		return nil, fmt.Errorf("cannot read the hosts file: %w", err)
 	}
+
 	return list.result()
 }
 
@@ -234,6 +244,7 @@ func checkHost(word string) error {
 			return fmt.Errorf("%q is not a host: a hosts file cannot have [group] sections; to group hosts, add label.KEY=VALUE to their lines", word)
 		}
 	}
+
 	return nil
 }
 
@@ -260,11 +271,14 @@ func hostWords(line string) (words []string, err error) {
 			words = append(words, word.String())
 			word.Reset()
 		}
+
 		last = c
 	}
+
 	if quote != 0 {
 		return nil, fmt.Errorf("the closing %c is missing", quote)
 	}
+
 	return words, nil
 }
 
@@ -294,6 +308,7 @@ func setHostOption(o *install.Options, word string) error {
 	default:
 		return fmt.Errorf("invalid option %q: use fingerprint=SHA256:…, name=NAME, sudo=yes or label.KEY=VALUE", word)
 	}
+
 	return nil
 }
 
@@ -321,9 +336,11 @@ func readHosts(ctx context.Context, c *command.Call, o install.Options, file str
 		}
 		return list.result()
 	}
+
 	if info, err := os.Stat(file); err == nil && info.IsDir() {
 		return readInventory(ctx, c, o, file)
 	}
+
 	in := c.Input()
 	if file != "-" {
 		f, err := textfile.Open(file)
@@ -333,6 +350,7 @@ func readHosts(ctx context.Context, c *command.Call, o install.Options, file str
 		defer f.Close()
 		in = f
 	}
+
 	saved, err := io.ReadAll(io.LimitReader(in, maxHostsFile+1))
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the hosts file: %w", err)
@@ -340,6 +358,7 @@ func readHosts(ctx context.Context, c *command.Call, o install.Options, file str
 	if len(saved) > maxHostsFile {
 		return nil, fault.Usagef("the hosts file is longer than %d bytes", maxHostsFile)
 	}
+
 	text := textfile.Decode(saved)
 	switch {
 	case file != "-" && isProgram(file, saved):
@@ -354,6 +373,7 @@ func readHosts(ctx context.Context, c *command.Call, o install.Options, file str
 	case isInventory(text):
 		return readInventory(ctx, c, o, file)
 	}
+
 	return parseHosts(bytes.NewReader(saved), o)
 }
 

@@ -29,6 +29,7 @@ func TestParseHosts(t *testing.T) {
 	if got[1].Name != "six" || !slices.Equal(got[1].Confirm.Fingerprints, []hostkey.Fingerprint{{Value: aFingerprint}}) || got[1].Labels["env"] != "prod" {
 		t.Errorf("parseHosts: got %+v, want six with its fingerprint and env=prod", got[1])
 	}
+
 	for text, words := range map[string]string{
 		"":                                  "contains no host",
 		"# none\n":                          "contains no host",
@@ -56,6 +57,7 @@ func FuzzHosts(f *testing.F) {
 		"ssh://dana@x:22 label.=", "-oProxyCommand=x", "a\x00b", "a\xff name=\xff", "a label.k=v label.k=w"} {
 		f.Add(s)
 	}
+
 	f.Fuzz(func(t *testing.T, text string) {
 		base := install.Options{Labels: map[string]string{"env": "prod"}, Confirm: ssh.Confirmation{Fingerprints: make([]hostkey.Fingerprint, 1, 8)}}
 		got, err := parseHosts(strings.NewReader(text), base)
@@ -68,20 +70,24 @@ func FuzzHosts(f *testing.F) {
 			}
 			return
 		}
+
 		seen := map[string]bool{}
 		for _, o := range got {
 			if _, err := sshconfig.ParseDestination(o.Host); err != nil || seen[o.Host] {
 				t.Fatalf("%q: ParseDestination: got %v, want a valid host that appears once", o.Host, err)
 			}
+
 			seen[o.Host] = true
 			if o.Name != "" && wire.CheckName(o.Name) != nil {
 				t.Fatalf("name %q", o.Name)
 			}
+
 			for k, v := range o.Labels {
 				if wire.CheckName(k) != nil || wire.CheckLabelValue(v) != nil {
 					t.Fatalf("label %q=%q", k, v)
 				}
 			}
+
 			said := strings.Count(text, "=")
 			if len(o.Confirm.Fingerprints) < 1 || len(o.Confirm.Fingerprints) > 1+said {
 				t.Fatalf("fingerprints: got %q, want at least one, and none beyond those given", o.Confirm.Fingerprints)

@@ -25,15 +25,18 @@ func hostsIn(t testing.TB, name string, content []byte) string {
 	if err := os.WriteFile(file, content, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	var got, notes strings.Builder
 	c := &command.Call{Stdin: strings.NewReader(""), Stderr: command.NewText(&notes)}
 	hosts, err := readHosts(t.Context(), c, install.Options{Labels: map[string]string{}}, file)
 	if err != nil {
 		return err.Error()
 	}
+
 	for _, h := range hosts {
 		fmt.Fprintln(&got, strings.Join(strings.Fields(h.Host+" "+h.Name+" "+phrase.Pairs(h.Labels)+" "+strings.Join(h.SSH.Identities, " ")), " "))
 	}
+
 	return got.String() + notes.String()
 }
 
@@ -66,6 +69,7 @@ func TestHostsFileAsSpreadsheetsSaveIt(t *testing.T) {
 			}
 		}
 	}
+
 	if got := hostsIn(t, "hosts.csv", []byte("host,name\n,web\na,b,c\n")); !strings.Contains(got,
 		"line 2 of the hosts file: the host is missing") || !strings.Contains(got, "line 3") {
 		t.Errorf("got %q", got)
@@ -77,6 +81,7 @@ func TestHostsFileFromAnsible(t *testing.T) {
 	if _, err := exec.LookPath("ansible-inventory"); err != nil {
 		t.Skip("needs ansible-inventory")
 	}
+
 	const inventory = `here ansible_connection=local
 [web]
 web[1:2] ansible_port=2222
@@ -88,6 +93,7 @@ web
 [all:vars]
 ansible_user=ops
 `
+
 	const want = `ops@10.0.0.10 group.db=yes
 ops@10.0.0.9 main group.db=yes /keys/db
 ops@web1:2222 web1 group.prod=yes group.web=yes
@@ -95,6 +101,7 @@ ops@web2:2222 web2 group.prod=yes group.web=yes
 skipped hosts that Ansible does not reach over SSH: here
 ignoring these inventory variables: ansible_password
 `
+
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("LC_ALL", "C")
 	if got := hostsIn(t, "hosts", []byte(inventory)); strings.ReplaceAll(got, "yes,", "yes ") != want {
@@ -179,19 +186,23 @@ func TestInventoryGivesTheAccountThatAnsibleUses(t *testing.T) {
 	if got := hostsIn(t, "hosts.json", []byte(listed)); !strings.HasPrefix(got, "bob@10.0.0.9 a") {
 		t.Errorf("got %q", got)
 	}
+
 	if _, err := exec.LookPath("ansible-inventory"); err != nil {
 		t.Skip("needs ansible-inventory")
 	}
+
 	home := t.TempDir()
 	if err := os.WriteFile(home+"/.ansible.cfg", []byte("[defaults]\nremote_user = deploy\nremote_port = 2222\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	t.Setenv("HOME", home)
 	t.Setenv("LC_ALL", "C.UTF-8")
 	got := hostsIn(t, "hosts", []byte("[web]  # the shop\na\nb ansible_user=bob\n"))
 	if !strings.Contains(got, "deploy@a:2222 a") || !strings.Contains(got, "bob@b:2222 b") {
 		t.Errorf("with ansible.cfg: got\n%s", got)
 	}
+
 	t.Setenv("ANSIBLE_SSH_ARGS", "-F ssh.cfg")
 	if got := hostsIn(t, "hosts", []byte("[web]\na\n")); !strings.Contains(got, "cannot determine how to reach the host") {
 		t.Errorf("with a route in Ansible's settings: got\n%s", got)
@@ -228,10 +239,12 @@ func TestInventoryFollowsJumpHost(t *testing.T) {
 		if got != want {
 			t.Errorf("%s: got %q, %v", args, got, err)
 		}
+
 		staysRefused := want == "refused" && !strings.Contains(args, "-F")
 		if _, err := variables.route(ansibleDefaults{}, sshconfig.Flags{ConfigFile: "ssh.cfg"}); (err != nil) != staysRefused {
 			t.Errorf("%s with -F: %v", args, err)
 		}
+
 		if _, err := variables.route(ansibleDefaults{}, sshconfig.Flags{Jump: "gate"}); err != nil {
 			t.Errorf("%s with -J: %v", args, err)
 		}
@@ -262,6 +275,7 @@ func TestOrdinaryListsOfHosts(t *testing.T) {
 			t.Errorf("%s: got %q", text, got)
 		}
 	}
+
 	if !isInventory([]byte("[web]  # the shop\nweb1\n")) {
 		t.Error("a comment hides the section")
 	}

@@ -61,10 +61,12 @@ func readInventory(ctx context.Context, c *command.Call, base install.Options, f
 		return nil, fault.Usagef("cannot read the Ansible inventory: it must be a file, and ansible-inventory must be installed").
 			WithHint("convert it on a host that has Ansible, and pass the result to fleet: ansible-inventory -i FILE --list >hosts.json")
 	}
+
 	text, err := runAnsible(ctx, c, program, "--list", "--inventory="+file)
 	if err != nil {
 		return nil, fault.Usagef("ansible-inventory cannot read %s: %s", file, err)
 	}
+
 	config := filepath.Join(filepath.Dir(program), "ansible-config")
 	settings, err := runAnsible(ctx, c, config, "dump", "--only-changed", "--type=all")
 	if err != nil { // Ansible before 2.12 has no --type
@@ -73,6 +75,7 @@ func readInventory(ctx context.Context, c *command.Call, base install.Options, f
 	if err != nil {
 		return nil, fault.Usagef("cannot determine which account Ansible uses, because ansible-config failed: %s", err)
 	}
+
 	return parseInventory(c, base, text, parseAnsibleDefaults(settings))
 }
 
@@ -80,12 +83,14 @@ func readInventory(ctx context.Context, c *command.Call, base install.Options, f
 func runAnsible(ctx context.Context, c *command.Call, program string, args ...string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, inventoryWithin)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, program, args...)
 	// Otherwise Ansible only warns about a source that it cannot parse, and lists the rest.
 	cmd.Env = append(cmd.Environ(), "ANSIBLE_INVENTORY_ANY_UNPARSED_IS_FAILED=true", "ANSIBLE_NOCOLOR=true", "PAGER=cat", "ANSIBLE_PAGER=cat")
 	cmd.Env = append(cmd.Env, "LC_ALL="+utf8Locale()) // Ansible refuses to start with any other encoding
 	cmd.Stderr = c.Stderr.Lines()
 	cmd.WaitDelay = time.Second
+
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()
@@ -93,11 +98,13 @@ func runAnsible(ctx context.Context, c *command.Call, program string, args ...st
 	if err != nil {
 		return nil, err
 	}
+
 	text, readErr := io.ReadAll(io.LimitReader(out, maxHostsFile+1))
 	if len(text) > maxHostsFile {
 		readErr = fmt.Errorf("its output is longer than %d bytes", maxHostsFile)
 		cancel()
 	}
+
 	return text, cmp.Or(readErr, cmd.Wait())
 }
 
@@ -125,11 +132,13 @@ func parseAnsibleDefaults(dump []byte) ansibleDefaults {
 		}
 		return string(found[1])
 	}
+
 	defaults := ansibleDefaults{user: setting("DEFAULT_REMOTE_USER"), port: setting("DEFAULT_REMOTE_PORT"), identity: setting("DEFAULT_PRIVATE_KEY_FILE"),
 		sshArguments: map[string]string{}}
 	for _, name := range sshArgumentSettings {
 		defaults.sshArguments[name] = setting(name)
 	}
+
 	return defaults
 }
 
@@ -160,22 +169,27 @@ func (v inventoryVariables) text(names ...string) (string, error) {
 		if !set || string(raw) == "null" {
 			continue
 		}
+
 		var wrapped struct {
 			Value json.RawMessage `json:"__ansible_unsafe"`
 		}
 		if json.Unmarshal(raw, &wrapped) == nil && wrapped.Value != nil { // since Ansible 2.20, for the values of a plugin
 			raw = wrapped.Value
 		}
+
 		if word := string(raw); word == "true" || word == "false" {
 			return word, nil
 		}
+
 		var text string
 		var number json.Number
 		if (json.Unmarshal(raw, &text) != nil && json.Unmarshal(raw, &number) != nil) || strings.Contains(text, "{{") {
 			return "", fmt.Errorf("%s is a template or is encrypted, so only Ansible knows its value", name)
 		}
+
 		return cmp.Or(text, number.String()), nil
 	}
+
 	return "", nil
 }
 
@@ -207,11 +221,13 @@ func (v inventoryVariables) becomesRoot() (bool, error) {
 	if err := errors.Join(becomeErr, userErr, methodErr); err != nil {
 		return false, err
 	}
+
 	becomes, err := parseYesNo("ansible_become", cmp.Or(become, "yes"))
 	isUsual := cmp.Or(user, "root") == "root" && strings.TrimPrefix(cmp.Or(method, "sudo"), "ansible.builtin.") == "sudo"
 	if becomes && !isUsual {
 		return false, errors.New("fleet supports becoming root through sudo only; check ansible_become_user and ansible_become_method")
 	}
+
 	return becomes, err
 }
 
@@ -229,6 +245,7 @@ func (v inventoryVariables) route(defaults ansibleDefaults, typed sshconfig.Flag
 		line.WriteString(args + " ")
 		unreadable = cmp.Or(unreadable, err)
 	}
+
 	route, err := routeOf(line.String(), typed.ConfigFile != "")
 	err = cmp.Or(unreadable, err)
 	isProxy := func(option string) bool { return strings.HasPrefix(strings.ToLower(option), "proxy") }
@@ -240,6 +257,7 @@ func (v inventoryVariables) route(defaults ansibleDefaults, typed sshconfig.Flag
 	case err != nil:
 		return route, fmt.Errorf("cannot determine how to reach the host, because %w; specify the route with -J, -o ProxyCommand or -F", err)
 	}
+
 	return route, nil
 }
 
@@ -261,6 +279,7 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 	base.FromInventory = true
 	list := newHostList(base)
 	var skipped, withOptions []string
+
 	dropped := map[string]bool{}
 	for _, host := range slices.SortedFunc(maps.Keys(memberships), nameset.Compare) {
 		variables := variablesOf(host, memberships[host], groups, depths)
@@ -269,12 +288,14 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 			skipped = append(skipped, host)
 			continue
 		}
+
 		for name := range variables {
 			isForSudo := base.Sudo && slices.Contains(becomeVariables, name)
 			if !isForSudo && !slices.Contains(usedVariables, name) {
 				dropped[name] = true
 			}
 		}
+
 		if route, err := variables.route(defaults, base.SSH); err == nil && route.hasOthers {
 			withOptions = append(withOptions, host)
 		}
@@ -285,6 +306,7 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 			break
 		}
 	}
+
 	if len(skipped) > 0 {
 		c.Notef("skipped hosts that Ansible does not reach over SSH: %s", nameset.Text(skipped, 20))
 	}
@@ -295,9 +317,11 @@ func parseInventory(c *command.Call, base install.Options, text []byte, defaults
 	if len(dropped) > 0 {
 		c.Notef("ignoring these inventory variables: %s", nameset.Text(slices.Sorted(maps.Keys(dropped)), 20))
 	}
+
 	if dropped["ansible_become"] {
 		c.Notef("the agents will run under the login accounts; to run them as root, add --sudo")
 	}
+
 	list.warnOfUnusableNames(c)
 	return list.result()
 }
@@ -309,10 +333,12 @@ func addInventoryHost(list *hostList, host string, variables inventoryVariables,
 	user, userErr := variables.word("ansible_ssh_user", "ansible_user")
 	port, portErr := variables.word("ansible_ssh_port", "ansible_port")
 	identity, identityErr := variables.word("ansible_ssh_private_key_file", "ansible_private_key_file")
+
 	route, routeErr := variables.route(defaults, list.base.SSH)
 	if err := errors.Join(addressErr, userErr, portErr, identityErr, routeErr); err != nil {
 		return err
 	}
+
 	words := []string{destinationOf(cmp.Or(user, defaults.user, route.user), cmp.Or(address, host), cmp.Or(port, defaults.port, route.port))}
 	words = append(words, list.nameOption(host, address)...)
 	for _, group := range groups {
@@ -320,6 +346,7 @@ func addInventoryHost(list *hostList, host string, variables inventoryVariables,
 			words = append(words, "label.group."+group+"=yes")
 		}
 	}
+
 	if list.base.Sudo {
 		becomes, err := variables.becomesRoot()
 		if err != nil {
@@ -327,10 +354,12 @@ func addInventoryHost(list *hostList, host string, variables inventoryVariables,
 		}
 		words = append(words, "sudo="+strconv.FormatBool(becomes))
 	}
+
 	own := sshconfig.Flags{Jump: route.jump}
 	if identity = cmp.Or(identity, defaults.identity); identity != "" {
 		own.Identities = []string{identity}
 	}
+
 	list.add("the host "+host, words, own)
 	return nil
 }
@@ -352,11 +381,13 @@ func groupsOfHosts(groups map[string]inventoryGroup) map[string][]string {
 				}
 			}
 		}
+
 		for host := range hosts {
 			memberships[host] = append(memberships[host], name)
 			memberships[host] = slices.DeleteFunc(memberships[host], func(g string) bool { return g == "all" || g == "ungrouped" })
 		}
 	}
+
 	return memberships
 }
 
@@ -368,16 +399,19 @@ func variablesOf(host string, memberOf []string, groups map[string]inventoryGrou
 		number, _ := strconv.Atoi(cmp.Or(text, "1"))
 		return number
 	}
+
 	ordered := slices.SortedFunc(slices.Values(memberOf), func(a, b string) int {
 		return cmp.Or(cmp.Compare(depths[a], depths[b]), cmp.Compare(priority(a), priority(b)), cmp.Compare(a, b))
 	})
 	if len(ordered) == 0 {
 		ordered = []string{"ungrouped"}
 	}
+
 	merged := inventoryVariables{}
 	for _, group := range append([]string{"all"}, ordered...) {
 		maps.Copy(merged, groups[group].Shared)
 	}
+
 	maps.Copy(merged, groups["_meta"].Variables[host])
 	return merged
 }
@@ -395,5 +429,6 @@ func depthsOfGroups(groups map[string]inventoryGroup) map[string]int {
 			}
 		}
 	}
+
 	return depths
 }

@@ -37,6 +37,7 @@ func parseSSHArguments(words []string) sshArguments {
 			args.operands = append(args.operands, words[i])
 			continue
 		}
+
 		for at, letter := range letters {
 			if !strings.ContainsRune(valuedSSHFlags, letter) {
 				args.set("-"+string(letter), "")
@@ -51,6 +52,7 @@ func parseSSHArguments(words []string) sshArguments {
 			break
 		}
 	}
+
 	return args
 }
 
@@ -100,6 +102,7 @@ func routeOf(line string, hasOwnConfig bool) (route inventoryRoute, err error) {
 	if !complete || len(args.operands) > 0 {
 		return route, errors.New("its ssh arguments are not quoted correctly")
 	}
+
 	route.user = args.take("user")
 	route.port = args.take("port")
 	route.jump = args.take("proxyjump")
@@ -109,6 +112,7 @@ func routeOf(line string, hasOwnConfig bool) (route inventoryRoute, err error) {
 	if err == nil && !jumpHosts().MatchString(route.jump) {
 		err = errors.New("its jump host is not of the form [USER@]HOST[:PORT]")
 	}
+
 	route.hasOthers = route.hasOthers || len(args.options) > 0
 	return route, cmp.Or(err, args.checkRest(hasOwnConfig))
 }
@@ -122,27 +126,32 @@ func jumpOfProxyCommand(line string, hasOwnConfig bool) (jump string, hasOthers 
 	if line == "" || line == "none" {
 		return line, false, nil
 	}
+
 	unknown := errors.New("its ProxyCommand is not an ssh command for a jump host")
 	words, complete := command.SplitWords(strings.TrimPrefix(line, "exec "))
 	if !complete || len(words) == 0 || path.Base(words[0]) != "ssh" {
 		return "", false, unknown
 	}
+
 	args := parseSSHArguments(words[1:])
 	forwards := slices.Contains([]string{"%h:%p", "[%h]:%p"}, args.take("-W")) && len(args.operands) == 1
 	runsNetcat := len(args.operands) > 1 && netcat().MatchString(strings.Join(args.operands[1:], " "))
 	if !forwards && !runsNetcat {
 		return "", false, unknown
 	}
+
 	host := args.operands[0]
 	user := args.take("user")
 	if at := strings.LastIndex(host, "@"); at >= 0 {
 		user = cmp.Or(user, host[:at])
 		host = host[at+1:]
 	}
+
 	jump = destinationOf(user, host, args.take("port"))
 	if earlier := args.take("proxyjump"); earlier != "" && earlier != "none" {
 		jump = earlier + "," + jump
 	}
+
 	args.take("-q")
 	return jump, len(args.options) > 0, args.checkRest(hasOwnConfig)
 }

@@ -37,6 +37,7 @@ func tableColumn(heading string) string {
 	case strings.HasPrefix(lower, "label."):
 		return "label." + heading[len("label."):]
 	}
+
 	return ""
 }
 
@@ -48,15 +49,18 @@ func openTable(text []byte) (*csv.Reader, []string) {
 		r.Comma = separator
 		r.FieldsPerRecord = -1
 		r.Comment = '#'
+
 		for row := 0; row < maxTitleRows; row++ {
 			header, err := r.Read()
 			if err != nil {
 				continue
 			}
+
 			if strings.HasPrefix(header[0], "sep=") { // Excel's line that names the separator
 				row--
 				continue
 			}
+
 			// Below a title, one cell is not enough: a list in fleet's own format can have a host named "host".
 			hasHost := slices.ContainsFunc(header, func(h string) bool { return tableColumn(h) == "host" || tableColumn(h) == "address" })
 			if hasHost && (row == 0 || len(header) > 1) {
@@ -64,6 +68,7 @@ func openTable(text []byte) (*csv.Reader, []string) {
 			}
 		}
 	}
+
 	return nil, nil
 }
 
@@ -101,6 +106,7 @@ func parseTable(c *command.Call, base install.Options, text []byte) ([]install.O
 			return nil, fault.Usagef("the hosts file has two columns for the %s; rename one of them", columns[i])
 		}
 	}
+
 	list := newHostList(base)
 	for !list.full() {
 		cells, err := r.Read()
@@ -110,11 +116,13 @@ func parseTable(c *command.Call, base install.Options, text []byte) ([]install.O
 		if err != nil {
 			return nil, fault.Usagef("cannot read the hosts file: %s", err)
 		}
+
 		line, _ := r.FieldPos(0)
 		where := fmt.Sprintf("line %d", line)
 		if strings.HasPrefix(cells[0], "sep=") || sameHeader(columns, cells) {
 			continue // two exports were joined
 		}
+
 		switch words, err := list.rowWords(columns, cells); {
 		case isHeader(cells):
 			list.refuse(where, errors.New("unexpected second header; all rows must use the columns of the first line"))
@@ -124,6 +132,7 @@ func parseTable(c *command.Call, base install.Options, text []byte) ([]install.O
 			list.add(where, words, sshconfig.Flags{})
 		}
 	}
+
 	list.warnOfUnusableNames(c)
 	return list.result()
 }
@@ -158,16 +167,19 @@ func (l *hostList) rowWords(columns, cells []string) ([]string, error) {
 			options = append(options, columns[i]+"="+cell)
 		}
 	}
+
 	switch {
 	case len(value)+len(options) == 0:
 		return nil, nil
 	case value["host"] == "" && value["address"] == "":
 		return nil, errors.New("the host is missing")
 	}
+
 	hasName := slices.ContainsFunc(options, func(option string) bool { return strings.HasPrefix(option, "name=") })
 	if value["address"] != "" && value["host"] != "" && !hasName { // as in an inventory
 		options = append(options, l.nameOption(value["host"], value["address"])...)
 	}
+
 	return append([]string{destinationOf(value["user"], cmp.Or(value["address"], value["host"]), value["port"])}, options...), nil
 }
 

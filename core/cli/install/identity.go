@@ -41,9 +41,11 @@ func (o *identityOptions) parseLabels(c *command.Call) (map[string]string, error
 		naming.WarnOfUnknownLabel(k, c.Notef)
 		out[k] = v
 	}
+
 	if err := checkNaming("", out); err != nil {
 		return nil, fault.Usagef("%w", err)
 	}
+
 	return out, nil
 }
 

@@ -125,16 +125,19 @@ func (opts *installOptions) run(ctx context.Context, e *installenv.Env, c *facto
 	if err != nil {
 		return err
 	}
+
 	if err := opts.check(c.Call); err != nil {
 		return err
 	}
 	defer opts.catchUp.Leave(ctx, c, reach.OverLinks())
+
 	if opts.hostsFile != "" || len(c.Args) > 1 {
 		return opts.installMany(ctx, e, request)
 	}
 	if c.AlwaysLists() && opts.document == nil {
 		return opts.installOneAsList(ctx, e, request)
 	}
+
 	return opts.installOne(ctx, e, c, request)
 }
 
@@ -151,6 +154,7 @@ func (opts *installOptions) request(c *command.Call) (install.Options, error) {
 		Sudo:    opts.sudo,
 		Relays:  opts.relays,
 	}
+
 	var err error
 	if o.Confirm, err = opts.destination.Confirmation(c); err != nil {
 		return o, err
@@ -158,6 +162,7 @@ func (opts *installOptions) request(c *command.Call) (install.Options, error) {
 	if opts.hostsFile == "-" && opts.proxy.ReadsInput() {
 		return o, fault.Usagef("--hosts - and --proxy-file - cannot both read standard input")
 	}
+
 	if o.Proxy, err = opts.proxy.Read(c, false); err != nil {
 		return o, err
 	}
@@ -167,6 +172,7 @@ func (opts *installOptions) request(c *command.Call) (install.Options, error) {
 	if opts.signersFile != "" {
 		o.StatementSigners, err = keyring.ReadSigners(c, opts.signersFile)
 	}
+
 	return o, err
 }
 
@@ -174,21 +180,25 @@ func (opts *installOptions) check(c *command.Call) error {
 	if err := installenv.CheckScope(opts.scope); err != nil {
 		return err
 	}
+
 	name := opts.identity.name
 	if name != "" && wire.CheckName(name) != nil {
 		return fault.Usagef("--name %q: %s", name, wire.ErrName)
 	}
+
 	if err := checkNaming(name, nil); err != nil {
 		return fault.Usagef("--name: %w", err)
 	}
 	if opts.relays != "" && opts.relays != "on" && opts.relays != "off" {
 		return fault.Usagef("--meetings must be on or off")
 	}
+
 	if opts.listen != "" && opts.listen != "off" {
 		if _, err := agentpath.Loopback(opts.listen); err != nil {
 			return fault.Usagef("--listen: %s", err)
 		}
 	}
+
 	switch {
 	case opts.hostsFile == "" && opts.host == "":
 		return fault.Usagef("HOST or --hosts is missing").WithHint("usage: %s", c.Usage)
@@ -203,9 +213,11 @@ func (opts *installOptions) check(c *command.Call) error {
 	case len(c.Args) > 1:
 		return opts.destination.Check(c, c.Args...)
 	}
+
 	if err := opts.destination.Check(c, opts.host); err != nil {
 		return err
 	}
+
 	switch flag := c.FirstGiven(opts.paceFlags()); {
 	case flag == "":
 		return nil
@@ -286,10 +298,12 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 	if err != nil {
 		return suggestAdmit(err, doc, o.Name)
 	}
+
 	if !c.WantsJSON() {
 		c.Stdout.Printf("%s  %s  %s\n", doc.Machine.ID, doc.Machine.Name, doc.Machine.Presence)
 	}
 	defer func() { err = cmp.Or(err, checkLogout(c.Call, doc)) }()
+
 	if err := noteGivenName(plane, doc.Machine, o, opts.catchUp.WithEach); err != nil {
 		return err
 	}
@@ -299,6 +313,7 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 	if getsReleases(o) {
 		opts.catchUp.Add(doc.Machine.ID)
 	}
+
 	return namesakes.settle(ctx, *doc.Machine, o, c.Notef)
 }
 
@@ -321,6 +336,7 @@ func checkLogout(c *command.Call, doc *wire.Install) error {
 	if b == nil {
 		return nil
 	}
+
 	fix := ""
 	if b.Remedy != "" {
 		fix = "To fix this, run on " + doc.Host + ": " + b.Remedy
@@ -328,10 +344,12 @@ func checkLogout(c *command.Call, doc *wire.Install) error {
 	if c.Strict {
 		return fault.New(fault.Refused, b.Code, "the agent is installed, but will not survive a logout").WithHint("%s", cmp.Or(fix, b.Detail))
 	}
+
 	c.Notef("fleet: warning: %s, and so will its sessions", b.Detail)
 	if fix != "" {
 		c.Notef("%s", fix)
 	}
+
 	return nil
 }
 

@@ -54,10 +54,12 @@ func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, 
 	if err != nil {
 		return err
 	}
+
 	uses := map[string]int{}
 	for _, one := range hosts {
 		uses[one.Host]++
 	}
+
 	todo := map[string]install.Options{}
 	var list []lookup.Machine
 	for _, one := range hosts {
@@ -70,14 +72,17 @@ func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, 
 		todo[label] = one // each host is listed once, because parseHosts refuses duplicates
 		list = append(list, lookup.Machine{Name: label})
 	}
+
 	r := hostsRun{newReplacer(e.Call, p, client, nil, &opts.catchUp), e, map[string][]localstate.Link{}}
 	r.moves = moves
 	for _, l := range r.links {
 		r.byHost[l.Host] = append(r.byHost[l.Host], l)
 	}
+
 	if pace.DryRun {
 		notePlugins(e)
 	}
+
 	return manyHosts.Over(ctx, e.Call.Call, pace, list, func(ctx context.Context, at *fanout.One) (fanout.Outcome, error) {
 		if pace.DryRun {
 			return r.preview(ctx, at, todo[at.Name])
@@ -106,12 +111,14 @@ func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
+
 	doc, err := in.Install(ctx, o)
 	what := fanout.Outcome{Document: doc}
 	if err != nil {
 		return what, suggestAdmit(err, doc, o.Name)
 	}
 	defer func() { err = cmp.Or(err, checkLogout(at.Call.Call, doc)) }()
+
 	m := doc.Machine
 	// If the hosts file renames m, --replace must not delete another machine that already has the new name.
 	o.Replace = o.Replace && (o.Name == "" || o.Name == m.Name)
@@ -121,6 +128,7 @@ func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options
 	if note := doc.Artifact.Note; note != "" {
 		what.Words += "; " + note
 	}
+
 	if f := fault.Of(err); f != nil {
 		return what, fault.New(f.Exit, f.Code, "the agent is installed, but fleet cannot set its name and labels: %w", err).WithHint("%s", f.Hint)
 	}
@@ -130,6 +138,7 @@ func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options
 	if getsReleases(o) {
 		r.catchUp.Add(m.ID)
 	}
+
 	return what, r.settle(ctx, *m, o, at.Notef)
 }
 
@@ -142,6 +151,7 @@ func (r hostsRun) apply(ctx context.Context, c *factory.Call, m *wire.Machine, o
 		}
 		m.Name = o.Name
 	}
+
 	if labels != nil {
 		now, err := r.client.Label(ctx, m.ID, wire.LabelRequest{Set: o.Labels})
 		if err != nil {
@@ -149,6 +159,7 @@ func (r hostsRun) apply(ctx context.Context, c *factory.Call, m *wire.Machine, o
 		}
 		m.Labels = now.Labels
 	}
+
 	return append(name, labels...), r.plane.Changes().NoteLabels(m.ID, wire.LabelRequest{Set: o.Labels})
 }
 
@@ -158,6 +169,7 @@ func (r hostsRun) preview(ctx context.Context, at *fanout.One, o install.Options
 	if old, moves := r.moves[routeName(o)]; moves {
 		return fanout.Outcome{Words: "would move " + old.Name + " from the account " + old.Account + " to root"}, nil
 	}
+
 	for _, l := range r.byHost[o.Host] {
 		flags, err := sshconfig.FlagsOf(l.SSHArgs)
 		flags.Identities = o.SSH.Identities // ignore -i: the key does not affect which machine is reached
@@ -167,6 +179,7 @@ func (r hostsRun) preview(ctx context.Context, at *fanout.One, o install.Options
 		if o.Sudo && l.Account != "root" {
 			continue
 		}
+
 		m, err := r.client.Machine(ctx, l.Machine)
 		if err != nil && fault.Of(err).Exit == fault.NotFound {
 			continue
@@ -174,10 +187,12 @@ func (r hostsRun) preview(ctx context.Context, at *fanout.One, o install.Options
 		if err != nil {
 			return fanout.Outcome{}, err
 		}
+
 		changes := slices.Concat(differences(m, o))
 		if o.Name != m.Name {
 			r.noteNamesakes(ctx, at, o.Name)
 		}
+
 		noteLeftGroups(at, m, o)
 		changes = append(changes, r.agentChanges(at, m.Agent)...)
 		return fanout.Outcome{
@@ -185,6 +200,7 @@ func (r hostsRun) preview(ctx context.Context, at *fanout.One, o install.Options
 			Words:   "already installed as " + m.Name + "; would repeat the install" + changeWords(" and change ", changes) + keptWords(m, o),
 		}, nil
 	}
+
 	changes := slices.Concat(differences(wire.Machine{}, o))
 	r.noteNamesakes(ctx, at, o.Name)
 	return fanout.Outcome{Changes: changes, Words: "would install" + changeWords(" with ", changes)}, nil
@@ -195,6 +211,7 @@ func (r hostsRun) agentChanges(at *fanout.One, agent wire.MachineAgent) []wire.F
 	if !artifact.SupportedPlatform(agent.OS, agent.Arch) {
 		return nil // the machine has never checked in
 	}
+
 	var offered addplugins.Recipe
 	artifacts, err := r.env.Artifacts()
 	if err == nil {
@@ -204,11 +221,13 @@ func (r hostsRun) agentChanges(at *fanout.One, agent wire.MachineAgent) []wire.F
 		at.Notef("cannot determine the versions: %s", fault.Of(err).Msg)
 		return nil
 	}
+
 	has := artifact.ContentsOf(agent)
 	if why := install.WhyKept(has, offered.Contents); why != "" {
 		at.Notef("%s", why)
 		return nil
 	}
+
 	return has.Changes(offered.Contents)
 }
 

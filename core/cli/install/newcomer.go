@@ -52,6 +52,7 @@ func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, label
 	if replace && len(taken) == 0 {
 		taken = setAside(ctx, plane, name)
 	}
+
 	switch {
 	case !replace && len(taken) == 0:
 		return newcomer{name: name, labels: labels}, cmp.Or(checkNaming(name, labels), plane.Plane.Entries().CheckNameIsFree("", name))
@@ -76,13 +77,16 @@ func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, label
 		return newcomer{}, fault.New(fault.Refused, localstate.CodeNameTaken, "an interrupted replacement left an unused admission named %s", name).
 			WithHint("revoke it, then run this command again: fleet delete %s", command.Quote(taken[0].ID))
 	}
+
 	if taken[0].Admission != nil && !taken[0].Admission.Expired {
 		plane.Call.Notef("warning: the unused admission of the old %s stays valid; to revoke it: fleet delete %s", name, command.Quote(taken[0].ID))
 	}
+
 	inherited, err := inheritedLabels(plane.Plane, taken[0].Machine, name, plane.Call.Notef)
 	if err != nil {
 		return newcomer{}, err
 	}
+
 	moved := slices.DeleteFunc(slices.Sorted(maps.Keys(inherited)), isSetting)
 	maps.Copy(inherited, labels)
 	return newcomer{name, inherited, taken[0].ID, moved}, checkNaming(name, inherited)
@@ -113,12 +117,14 @@ func inheritedLabels(p *localstate.Plane, old wire.Machine, name string, notef f
 	if err != nil {
 		return nil, err
 	}
+
 	// A restored plane can lack the name that an earlier replacement has given the machine.
 	if !wire.IsMachineID(old.ID) || !slices.Contains([]string{"", old.Name, name, asideName(name, old.ID)}, known.Name) {
 		return nil, fault.New(fault.Refused, "renamed",
 			"the machine %q is named %s at the plane, but this workstation knows it as %q", old.ID, old.Name, known.Name).
 			WithHint("if a colleague renamed it, pull the team's directory")
 	}
+
 	labels := map[string]string{}
 	maps.Copy(labels, old.Labels)
 	if p.Team().Mode().HasChain() {
@@ -133,6 +139,7 @@ func inheritedLabels(p *localstate.Plane, old wire.Machine, name string, notef f
 		clear(labels)
 		maps.Copy(labels, entry.Labels)
 	}
+
 	delete(labels, labelSerial)
 	delete(labels, naming.UnconfirmedLabel)
 	delete(labels, naming.ReplacedLabel)
@@ -151,6 +158,7 @@ func inheritFrozenVersions(labels map[string]string, old wire.Machine, notef fun
 			versions[release] = version
 		}
 	}
+
 	if len(versions) > 0 {
 		notef("the new %s stays frozen at the versions that the old one reported: %s", old.Name, phrase.Pairs(versions))
 	} else if labels[releasestate.FreezeLabel] != "" {
@@ -166,6 +174,7 @@ func (n newcomer) takePlace(ctx context.Context, plane keyring.Admitter, admit f
 	if n.old == "" {
 		return admit()
 	}
+
 	aside := asideName(n.name, n.old)
 	_, err := planeops.Rename(ctx, plane.Plane, plane.Client, n.old, aside)
 	if err != nil && fault.Of(err).Exit == fault.NotFound { // someone has deleted it since an interrupted approval
@@ -174,6 +183,7 @@ func (n newcomer) takePlace(ctx context.Context, plane keyring.Admitter, admit f
 	if err != nil {
 		return "", fmt.Errorf("cannot rename the old %s: %w", n.name, err)
 	}
+
 	id, err := admit()
 	if err == nil {
 		n.retireOld(ctx, plane)
@@ -182,6 +192,7 @@ func (n newcomer) takePlace(ctx context.Context, plane keyring.Admitter, admit f
 	} else if _, undoErr := planeops.Rename(context.WithoutCancel(ctx), plane.Plane, plane.Client, n.old, n.name); undoErr != nil {
 		plane.Call.Notef("the old machine is now named %s; to undo that, run: fleet rename %s %s", aside, n.old, n.name)
 	}
+
 	return id, err
 }
 
@@ -191,10 +202,12 @@ func (n newcomer) noteLimitedKeys(plane keyring.Admitter) {
 	if err != nil || audienceKey.Value == "" || plane.Plane.Team() == nil {
 		return
 	}
+
 	machines, err := factory.CallOf(plane.Call).Factory.Dirs.TeamMachines(plane.Plane.Team())
 	if err != nil {
 		return
 	}
+
 	// The directory may not have this command's changes yet.
 	machines = slices.DeleteFunc(slices.Clone(machines), func(m teamdir.Machine) bool { return m.ID == n.old })
 	machines = append(machines, teamdir.Machine{ID: n.old, Name: n.name, AudienceKey: audienceKey.Value})
@@ -214,6 +227,7 @@ func (n newcomer) retireOld(ctx context.Context, plane keyring.Admitter) {
 	for _, key := range n.moved {
 		changes = append(changes, key+"-")
 	}
+
 	err := plane.Plane.Changes().NoteLabels(n.old, req) // releases follow the team's entry, so change that first
 	if err == nil {
 		_, err = plane.Label(ctx, n.old, req)
@@ -238,11 +252,13 @@ func sendListAndReleases(ctx context.Context, plane keyring.Admitter, catchUp *r
 	if len(machines) == 0 {
 		return
 	}
+
 	ids := make([]string, len(machines))
 	for i, m := range machines {
 		ids[i] = m.ID
 		catchUp.Add(m.ID)
 	}
+
 	if err := teamcli.SyncApproved(ctx, factory.CallOf(plane.Call), plane.Plane, machines); err != nil {
 		plane.Call.Notef("%s; a machine may have only the member list from its bundle; once it is reachable, run: fleet team sync %s",
 			fault.Of(err).Msg, strings.Join(ids, " "))

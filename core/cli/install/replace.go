@@ -77,10 +77,12 @@ func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options,
 			notef("%s", remedy.Remove("to delete it with its labels", "delete", old.ID).Sentence())
 			continue
 		}
+
 		if !replace {
 			notef("%s", old.Advice())
 			continue
 		}
+
 		r.beforeDelete(ctx)
 		r.catchUp.NoteReinstall(m.ID, old.Machine)
 		if o.Host != "" {
@@ -88,22 +90,26 @@ func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options,
 				return fmt.Errorf("%s is admitted, but fleet cannot give it the labels of %s: %w", m.ID, old.ID, err)
 			}
 		}
+
 		if _, err := r.client.Delete(ctx, old.ID); err != nil {
 			return fmt.Errorf("%s is admitted, but fleet cannot delete the old machine %s: %w", m.ID, old.ID, err)
 		}
 		if err := r.plane.Machines().Forget(ctx, old.ID); err != nil {
 			return err
 		}
+
 		if o.Host != "" {
 			if err := r.plane.Changes().NoteName(m.ID, m.Name); err != nil {
 				return err
 			}
 		}
+
 		notef("deleted the old machine %s and its history", old.ID)
 		if l := r.moves[routeName(o)]; l.Machine == old.ID {
 			notef("its files remain in the account %s; %s", l.Account, remedy.Remove("to remove the old agent", l.UninstallAtHost()[1:]...).Sentence())
 		}
 	}
+
 	return nil
 }
 
@@ -113,6 +119,7 @@ func (r replacer) precedes(old planeops.Namesake, m wire.Machine, o install.Opti
 	isOwn := old.Owner == m.Owner
 	inTeam := r.plane.Team() != nil
 	takesIdleName := cmp.Or(o.Name, o.TypedName()) == m.Name && !install.Running(old.Machine)
+
 	l := old.Link
 	switch {
 	case r.moves[routeName(o)].Machine == old.ID:
@@ -122,6 +129,7 @@ func (r replacer) precedes(old planeops.Namesake, m wire.Machine, o install.Opti
 	case l.Host == o.Host && slices.Equal(l.SSHArgs, o.SSH.Args()) && l.Scope == m.Agent.Scope:
 		return isOwn || inTeam
 	}
+
 	// The destination differs, but a colleague may spell it differently, or the server may have moved. Names are unique
 	// in a team, so the name is enough.
 	return inTeam && takesIdleName
@@ -134,18 +142,22 @@ func (r replacer) inherit(ctx context.Context, m, old wire.Machine, given map[st
 	if err != nil {
 		return err
 	}
+
 	maps.DeleteFunc(labels, func(key, value string) bool {
 		own, has := m.Labels[key]
 		_, isGiven := given[key]
 		return isGiven || (has && own != value)
 	})
+
 	if len(labels) == 0 {
 		return nil
 	}
+
 	request := wire.LabelRequest{Set: labels}
 	if _, err := r.client.Label(ctx, m.ID, request); err != nil {
 		return err
 	}
+
 	notef("the new %s gets the labels %s", m.Name, phrase.Pairs(labels))
 	return r.plane.Changes().NoteLabels(m.ID, request)
 }

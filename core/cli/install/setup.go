@@ -95,12 +95,14 @@ func (opts *setupOptions) check(c *factory.Call) error {
 		}
 		*url = normal
 	}
+
 	if err := wire.CheckName(opts.owner); err != nil && opts.owner != "" {
 		return fault.Usagef("--owner: %s", err)
 	}
 	if who := c.Factory.Identity; who.HasToken() || who.Job != nil {
 		return fault.Usagef("fleet setup logs in as a user, so it cannot be used with a token or a job's invitation")
 	}
+
 	return opts.agent.check(c.Call)
 }
 
@@ -134,13 +136,16 @@ func (opts *setupOptions) setUp(ctx context.Context, e *installenv.Env, c *facto
 	if err := cmp.Or(err, opts.check(c)); err != nil {
 		return err
 	}
+
 	s := &setup{setupOptions: opts, call: c}
 	if s.stateDir, err = e.Dirs.State(); err != nil {
 		return err
 	}
+
 	if err := s.prepareServer(ctx, e, request); err != nil {
 		return err
 	}
+
 	result := setupDoc{
 		Schema:     schemaSetup,
 		URL:        s.record.URL,
@@ -149,9 +154,11 @@ func (opts *setupOptions) setUp(ctx context.Context, e *installenv.Env, c *facto
 		UpgradedTo: s.upgradedTo,
 		Backup:     s.backup,
 	}
+
 	if !s.record.LoggedIn { // the server was only upgraded, and its keys are elsewhere
 		return c.Show(result, nil, nil)
 	}
+
 	next := []string{"To add a machine: fleet install HOST --name NAME", "Or, if it is behind NAT: fleet admit NAME"}
 	if request.Name != "" {
 		var installed *wire.Install
@@ -162,10 +169,12 @@ func (opts *setupOptions) setUp(ctx context.Context, e *installenv.Env, c *facto
 		result.Machine = installed.Machine.ID
 		next = []string{"To work there: " + command.Quote("fleet", "shell", installed.Machine.Name)}
 	}
+
 	s.say("\nThe server is ready. Copy the keys in %s into a password manager: you cannot restore a backup without them.", result.KeysDir)
 	for _, line := range next {
 		s.say("%s", line)
 	}
+
 	return c.Show(result, nil, nil)
 }
 
@@ -184,11 +193,13 @@ func (s *setup) prepareServer(ctx context.Context, e *installenv.Env, request in
 	if s.canAsk() {
 		installer.Ask = installenv.AskHostKey(s.call.Call)
 	}
+
 	account, err := installer.Contact(ctx, request)
 	if err != nil {
 		return err
 	}
 	defer account.Close()
+
 	s.call.Factory.Sudo.ConfirmsAll = s.agent.yes
 	request.Sudo = true
 	root, err := installer.Contact(ctx, request)
@@ -196,10 +207,12 @@ func (s *setup) prepareServer(ctx context.Context, e *installenv.Env, request in
 		return err
 	}
 	defer root.Close()
+
 	s.host = planehost.Host{Root: root, Account: account}
 	if err := s.inspect(ctx); err != nil {
 		return err
 	}
+
 	s.record, err = planehost.OpenRecord(s.stateDir, s.found)
 	switch {
 	case s.upgrade && s.found.URL == "":
@@ -217,11 +230,13 @@ func (s *setup) prepareServer(ctx context.Context, e *installenv.Env, request in
 	if err != nil {
 		return err
 	}
+
 	if request.Name != "" {
 		if err := s.host.EnableLinger(ctx); err != nil { // the install explains the consequence
 			e.Notef("cannot enable lingering: %v", err)
 		}
 	}
+
 	return s.host.Finish(ctx)
 }
 
@@ -239,23 +254,28 @@ func (s *setup) create(ctx context.Context, e *installenv.Env, hostName string) 
 	if err != nil {
 		return err
 	}
+
 	if err := s.plan(ctx, hostName, programs); err != nil {
 		return err
 	}
+
 	if programs != nil {
 		s.say("uploading planed and depotd")
 		if s.found.Planed, err = s.host.Upload(ctx, programs); err != nil {
 			return err
 		}
 	}
+
 	for _, step := range []func(context.Context) error{s.startServices, s.moveKeys, s.checkReachable, s.logIn} {
 		if err := step(ctx); err != nil {
 			return err
 		}
 	}
+
 	if programs == nil { // the host's own programs may be older
 		return s.considerUpgrade(ctx, e)
 	}
+
 	return nil
 }
 
@@ -295,13 +315,16 @@ func (s *setup) moveKeys(ctx context.Context) (err error) {
 			return err
 		}
 	}
+
 	if err := s.record.Save(s.stateDir); err != nil {
 		return err
 	}
+
 	moved, err := s.host.MoveKeys(ctx, s.record.KeysDir)
 	if err == nil && len(moved) > 0 {
 		s.say("moved %s from the host to %s", strings.Join(moved, " and "), s.record.KeysDir)
 	}
+
 	return err
 }
 

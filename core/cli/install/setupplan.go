@@ -31,22 +31,26 @@ func (s *setup) plan(ctx context.Context, hostName string, programs *artifact.Ar
 	if err := r.ChooseURLs(cmp.Or(s.url, s.found.URL), s.depotURL, hostName, s.found.Ports); err != nil {
 		return fault.Usagef("cannot derive a URL from %q", hostName).WithHint("specify one with --url")
 	}
+
 	if *r == agreed {
 		s.say("continuing the setup of %s", r.URL)
 		s.warnOfTemporaryKey()
 		return nil
 	}
+
 	if r.URL != agreed.URL {
 		if err := cmp.Or(s.checkFormerPlane(), s.checkPort()); err != nil {
 			return err
 		}
 	}
+
 	s.showPlan(programs)
 	s.warnOfTemporaryKey()
 	if !s.canAsk() && !s.agent.yes && s.url == "" {
 		return fault.New(fault.Refused, "not_confirmed", "cannot prompt to confirm the URL %s; nothing was changed", r.URL).
 			WithHint("%s", s.againWith(r.URL))
 	}
+
 	return s.call.Agree(ctx, s.agent.yes, "Set up the server (yes/no)? ")
 }
 
@@ -61,15 +65,18 @@ func (s *setup) checkFormerPlane() error {
 	if err != nil || known.HasPin(s.found.Pin) { // the login reports a damaged plane
 		return nil
 	}
+
 	team, err := known.Membership().Choice()
 	if err != nil {
 		return err
 	}
+
 	aside := filepath.Join(s.stateDir, time.Now().Format("former-plane-20060102-150405"))
 	giveUp := command.Quote("mv", known.Dir(), aside)
 	if team.Dir != "" {
 		giveUp = command.Quote("fleet", "team", "forget", "--plane", url) + " && " + giveUp + " && " + command.Quote("mv", team.Dir, aside+"-team")
 	}
+
 	return fault.New(fault.Refused, wire.CodeConflict, "this workstation is still configured for a previous plane at %s; nothing was changed", url).
 		WithHint("to restore that plane from its backup, run planed setup --restore on the host\nto abandon it and its machines, first run: %s", giveUp)
 }
@@ -82,11 +89,13 @@ func (s *setup) checkPort() error {
 	if err := other.ChooseURLs("", "", host, s.found.Ports); err != nil {
 		return err
 	}
+
 	mayBeOurs := s.found.HasPlane || port == depotPort // a port of both servers belongs to nginx
 	if s.found.Ports[port] && !mayBeOurs {
 		return fault.New(fault.Refused, "port_in_use", "port %d is already in use on the host; nothing was changed", port).
 			WithHint("%s", s.againWith(other.URL))
 	}
+
 	return nil
 }
 
@@ -96,15 +105,18 @@ func (s *setup) showPlan(programs *artifact.Artifact) {
 		m := programs.Manifest
 		s.say("  install planed and depotd %s for %s/%s", m.Version, m.OS, m.Arch)
 	}
+
 	reason := ""
 	if s.url == "" && s.found.Ports[planehost.HTTPSPort] && !s.found.HasPlane {
 		reason = ", because port 443 is taken"
 	}
+
 	s.say("  start the plane at %s%s", s.record.URL, reason)
 	s.say("  start the depot at %s, and a nightly backup", s.record.DepotURL)
 	if !s.record.HasKeysDir(s.found) {
 		s.say("  move the root key and the recovery key to %s on this workstation", cmp.Or(s.keysDir, "~/fleet-keys"))
 	}
+
 	if name := s.agent.identity.name; name != "" {
 		s.say("  let the account %s run the agent at all times, as the machine %s", s.host.Facts.User, name)
 	}
@@ -131,6 +143,7 @@ func (s *setup) checkReachable(ctx context.Context) error {
 	if s.call.Getenv("HTTPS_PROXY") != "" || s.call.Getenv("https_proxy") != "" { // a direct connection would prove nothing
 		return nil
 	}
+
 	urls := []string{s.record.URL, s.record.DepotURL}
 	planeHost, planePort := planehost.SplitURL(s.record.URL)
 	if depotHost, _ := planehost.SplitURL(s.record.DepotURL); depotHost == planeHost && planePort == planehost.HTTPSPort {
@@ -139,26 +152,31 @@ func (s *setup) checkReachable(ctx context.Context) error {
 			urls = urls[:1]
 		}
 	}
+
 	failures := make([]error, len(urls))
 	var wg sync.WaitGroup
 	for i, url := range urls {
 		wg.Go(func() { failures[i] = tryPort(ctx, url) })
 	}
+
 	wg.Wait()
 	failure := cmp.Or(failures...)
 	if failure == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
+
 	if unknown, is := errors.AsType[*net.DNSError](failure); is {
 		return fault.New(fault.Unreachable, "unreachable", "the server is running, but this workstation cannot resolve %s", unknown.Name).
 			WithHint("create that DNS record, or correct --url; then run this command again")
 	}
+
 	var blocked []string
 	for i, url := range urls {
 		if _, port := planehost.SplitURL(url); failures[i] != nil {
 			blocked = append(blocked, strconv.Itoa(port))
 		}
 	}
+
 	blocked = slices.Compact(blocked)
 	return fault.New(fault.Unreachable, "unreachable",
 		"the server is running, but this workstation cannot reach its TCP port %s: %w", strings.Join(blocked, " and port "), failure).

@@ -18,14 +18,17 @@ func (s *setup) upgradeOnly(ctx context.Context, e *installenv.Env) error {
 		return fault.Usagef("cannot use --name with a server that was not set up from this workstation").
 			WithHint("upgrade without --name, then use fleet install")
 	}
+
 	installed, err := s.host.Installation(ctx, s.found)
 	if err != nil {
 		return err
 	}
+
 	s.record = &planehost.Record{URL: s.found.URL, DepotURL: installed.DepotURL}
 	if err := s.checkSameURLs(); err != nil {
 		return err
 	}
+
 	return s.upgradeServer(ctx, e, installed)
 }
 
@@ -40,11 +43,13 @@ func (s *setup) considerUpgrade(ctx context.Context, e *installenv.Env) error {
 	case err != nil, !artifact.Newer(s.call.Version, installed.PlanedVersion): // the rest of the setup does not need the version
 		return nil
 	}
+
 	s.call.Notef("the server runs %s, which is older than this fleet (%s)", installed.PlanedVersion, s.call.Version)
 	if refusal := fault.Of(installed.CheckReplaceable()); refusal != nil {
 		s.call.Notef("%s; %s", refusal.Msg, refusal.Hint)
 		return nil
 	}
+
 	agreed, err := s.offerUpgrade(ctx)
 	if err != nil {
 		return err
@@ -52,6 +57,7 @@ func (s *setup) considerUpgrade(ctx context.Context, e *installenv.Env) error {
 	if agreed {
 		return s.upgradeServer(ctx, e, installed)
 	}
+
 	s.call.Notef("to upgrade it, run: %s", s.call.Again(command.TypedFlag{Name: "upgrade"}))
 	return nil
 }
@@ -74,28 +80,35 @@ func (s *setup) upgradeServer(ctx context.Context, e *installenv.Env, installed 
 		s.say("the server already runs %s", s.call.Version)
 		return nil
 	}
+
 	if err := installed.CheckReplaceable(); err != nil {
 		return err
 	}
+
 	programs, err := s.serverArtifact(e)
 	if err != nil {
 		return err
 	}
+
 	version := programs.Manifest.Version
 	if err := installed.CheckUpgrade(version); err != nil {
 		return err
 	}
+
 	if installed.Runs(version) {
 		s.say("the server already runs %s, the version of this workstation's server artifact", version)
 		return nil
 	}
+
 	s.say("uploading planed and depotd %s", version)
 	if _, err := s.host.Upload(ctx, programs); err != nil {
 		return err
 	}
+
 	if s.backup, err = s.host.BackUp(ctx, installed); err != nil {
 		return err
 	}
+
 	s.call.Notef("backed up the server to %s on the host", s.backup)
 	if err := s.host.Upgrade(ctx, installed, version); err != nil {
 		if now, _ := s.host.Installation(ctx, s.found); now.Runs(installed.PlanedVersion) { // without a response, fleet claims nothing
@@ -103,6 +116,7 @@ func (s *setup) upgradeServer(ctx context.Context, e *installenv.Env, installed 
 		}
 		return err
 	}
+
 	s.upgradedTo = version
 	s.say("upgraded the server to %s", version)
 	return nil

@@ -31,18 +31,21 @@ func (opts *installOptions) planSudo(ctx context.Context, e *installenv.Env, p *
 	if usesSudo && opts.scope == agentpath.User {
 		return nil, fault.Usagef("--sudo installs a system service, so it cannot be used with --scope user")
 	}
+
 	byServer := map[hostkey.Server][]localstate.Link{}
 	for _, l := range links {
 		if route, err := l.Route(ctx, e.Resolver); err == nil {
 			byServer[serverOf(route)] = append(byServer[serverOf(route)], l)
 		}
 	}
+
 	moves := map[string]localstate.Link{}
 	for _, o := range hosts {
 		route, err := e.Resolver.Chain(ctx, o.Host, o.SSH)
 		if err != nil {
 			continue // the install reports it
 		}
+
 		old, err := predecessor(o, route.Target.User, byServer[serverOf(route)])
 		if err != nil {
 			return nil, err
@@ -50,13 +53,16 @@ func (opts *installOptions) planSudo(ctx context.Context, e *installenv.Env, p *
 		if old != nil {
 			moves[routeName(o)] = *old
 		}
+
 		if host, err := reach.SudoHost(e.Call, route); err == nil && o.Sudo {
 			e.SudoHosts = append(e.SudoHosts, host)
 		}
 	}
+
 	if !usesSudo {
 		return nil, nil
 	}
+
 	e.Call.Factory.Sudo.ConfirmsAll = opts.yes && !wire.IsMachineID(opts.host) // --yes does not cover a stored link, which a colleague could have changed
 	return moves, opts.announceRoot(ctx, e.Call.Call, p, hosts[0].StatementSigners)
 }
@@ -76,14 +82,17 @@ func predecessor(o install.Options, user string, links []localstate.Link) (*loca
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "%s already runs an agent as root (machine %s)", o.Host, links[root].Name).
 			WithHint("add --sudo, or use --scope user to install a second machine in your own account")
 	}
+
 	name := o.Name
 	if name == "" && root >= 0 {
 		name = links[root].Name
 	}
+
 	old := slices.IndexFunc(personal, func(l localstate.Link) bool { return l.Name == cmp.Or(name, o.Host) })
 	if old < 0 && name == "" {
 		old = own
 	}
+
 	switch {
 	case old >= 0 && o.Replace:
 		return &personal[old], nil
@@ -95,6 +104,7 @@ func predecessor(o install.Options, user string, links []localstate.Link) (*loca
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "cannot determine which machine at %s to move to root", o.Host).
 			WithHint("specify the machine, for example with --name %s, or omit --replace", command.Quote(personal[0].Name))
 	}
+
 	return nil, nil
 }
 
@@ -117,16 +127,20 @@ func (opts *installOptions) announceRoot(ctx context.Context, c *command.Call, p
 			keys = append(keys, own)
 		}
 	}
+
 	if len(keys) > 0 {
 		c.Notef("Orders signed with these keys, or with keys added later, will run as root regardless of sudoers:")
 	}
+
 	for _, key := range keys {
 		if key.Limits == nil || !key.Limits.View {
 			c.Notef("  %s  %s (%s)", key.Fingerprint, key.Comment, key.Kind())
 		}
 	}
+
 	if opts.replace && p.Team() != nil {
 		c.Notef("This command does not send releases. To see what would run as root: fleet release sync --dry-run")
 	}
+
 	return c.Agree(ctx, opts.yes || opts.pace.DryRun, "Install the agent as root (yes/no)? ")
 }

@@ -46,21 +46,26 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 	if err := installenv.CheckScope(opts.scope); err != nil {
 		return err
 	}
+
 	if err := opts.destination.Check(c.Call, host); err != nil {
 		return err
 	}
+
 	by, err := opts.destination.Confirmation(c.Call)
 	if err != nil {
 		return err
 	}
+
 	h, err := opts.destination.Find(ctx, c, host)
 	if err != nil {
 		return err
 	}
+
 	in, err := e.Installer(nil, nil)
 	if err != nil {
 		return err
 	}
+
 	if !c.WantsJSON() {
 		in.Report = func(s wire.Step) {
 			c.Stdout.Printf("%-16s %-8s %5d ms  %s\n", s.Name, s.Status, s.MS, s.Detail)
@@ -69,6 +74,7 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 			}
 		}
 	}
+
 	probe := func(ctx context.Context, remote *hostshell.Remote) (map[string][]sdk.Finding, error) {
 		return runProbes(ctx, e, remote)
 	}
@@ -78,6 +84,7 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 			return perr
 		}
 	}
+
 	return err
 }
 
@@ -87,6 +94,7 @@ func runProbes(ctx context.Context, e *installenv.Env, h *hostshell.Remote) (map
 	if err != nil {
 		return nil, err
 	}
+
 	out := map[string][]sdk.Finding{}
 	var problems []error
 	for _, name := range names {
@@ -102,5 +110,6 @@ func runProbes(ctx context.Context, e *installenv.Env, h *hostshell.Remote) (map
 		out[name] = found
 		problems = append(problems, p.Close())
 	}
+
 	return out, errors.Join(problems...)
 }

@@ -74,6 +74,7 @@ func (opts *uninstallOptions) run(ctx context.Context, e *installenv.Env, c *fac
 	if err := opts.orOrder.Check(c.Call); err != nil {
 		return err
 	}
+
 	isHost := strings.ContainsAny(c.Arg(0), "@:") || c.FirstGiven(opts.hostFlags()) != ""
 	switch {
 	case isHost && opts.orOrder.On:
@@ -83,6 +84,7 @@ func (opts *uninstallOptions) run(ctx context.Context, e *installenv.Env, c *fac
 	case isHost:
 		return opts.uninstallHost(ctx, e, c)
 	}
+
 	sel, err := uninstallSpec.Parse(c.Call)
 	if err != nil {
 		return err
@@ -90,10 +92,12 @@ func (opts *uninstallOptions) run(ctx context.Context, e *installenv.Env, c *fac
 	if !sel.DryRun {
 		releasecmd.RecordVerdicts(ctx, c, opts.orOrder.SignKey)
 	}
+
 	installer, err := opts.orOrder.NewInstaller(e, sel)
 	if err != nil {
 		return err
 	}
+
 	return opts.orOrder.Run(ctx, c, sel, uninstall{installer: installer, acceptLostWork: opts.acceptLostWork, removeKeys: opts.removeKeys})
 }
 
@@ -131,30 +135,36 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.E
 	if _, err := fanout.Filter(c.Call); err != nil {
 		return err
 	}
+
 	// These are the flags that select and pace machines, without --yes and --ignore-missing.
 	forMachines := slices.DeleteFunc(fanout.Spec{}.Flags(), func(f command.Flag) bool { return command.Flags{f}.Has("ignore-missing") })
 	if len(c.Args) != 1 || c.FirstGiven(forMachines) != "" || opts.orOrder.HasCanaries() {
 		return fault.Usagef(
 			"uninstalling by SSH destination takes a single HOST, and cannot be combined with a selector, --canary, --parallel, --max-failed or --dry-run")
 	}
+
 	o := install.Options{Host: strings.TrimSpace(c.Arg(0)), SSH: opts.destination.Ssh.Absolute(), Scope: opts.scope, OnlyID: opts.onlyID, Sudo: opts.sudo}
 	var err error
 	if o.Confirm, err = opts.destination.Confirmation(c.Call); err != nil {
 		return err
 	}
+
 	if err := cmp.Or(installenv.CheckScope(o.Scope), opts.destination.Check(c.Call, o.Host)); err != nil {
 		return err
 	}
+
 	p, client, err := e.Call.Factory.Connect()
 	if err == nil {
 		releasecmd.RecordVerdicts(ctx, c, opts.orOrder.SignKey)
 	} else { // continue without a login; the "delete" step will report that the machine record was kept
 		p, client = nil, nil
 	}
+
 	in, err := e.Installer(p, client)
 	if err != nil {
 		return err
 	}
+
 	in.AcceptLostWork = opts.acceptLostWork
 	in.RemoveKeys = opts.removeKeys
 	progress := installenv.ShowProgress(c.Call, in)
@@ -162,6 +172,7 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.E
 	if c.Interactive() && !c.WantsJSON() {
 		in.Ask = progress.Ask(c.Call)
 	}
+
 	doc, err := in.UninstallHost(ctx, o)
 	progress.Done()
 	if c.WantsJSON() {
@@ -170,12 +181,14 @@ func (opts *uninstallOptions) uninstallHost(ctx context.Context, e *installenv.E
 	if err != nil {
 		return err
 	}
+
 	result := "uninstalled"
 	for _, step := range doc.Steps {
 		if step.Name == "find" && step.Status == wire.StepSkipped {
 			result = step.Detail
 		}
 	}
+
 	noteLeftovers(c.Call, doc)
 	_, err = c.Stdout.Printf("%s  %s\n", o.Host, result)
 	return err

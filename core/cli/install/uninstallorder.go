@@ -36,11 +36,13 @@ func (uninstall) Finish(ctx context.Context, o *batch.Client, ordered []batch.Me
 	end := time.Now().Add(removedWithin)
 	explainWait := sync.OnceFunc(func() { o.Progress.Notef("waiting up to a minute for the agents to confirm the uninstall") })
 	var left []string
+
 	var failure error
 	for _, m := range ordered {
 		if m.Err != nil {
 			continue
 		}
+
 		order, err := o.Results.Order(ctx, m.ID, m.Order.ID)
 		if err == nil && order.Failed() {
 			continue
@@ -49,22 +51,26 @@ func (uninstall) Finish(ctx context.Context, o *batch.Client, ordered []batch.Me
 			left = append(left, m.Label())
 			continue
 		}
+
 		if _, err := o.Client.Delete(ctx, m.ID); err != nil {
 			o.Progress.Notef("%s: the agent is uninstalled, but the machine cannot be deleted: %s", m.Label(), fault.Of(err).Msg)
 			f := fault.Of(err)
 			failure = fault.New(f.Exit, f.Code, "the credential of %s is still valid", m.Label()).WithHint("fleet delete %s", m.ID)
 			continue
 		}
+
 		if err := o.Plane.Machines().Forget(ctx, m.ID); err != nil {
 			o.Progress.Notef("%s: cannot remove the link: %s", m.Label(), fault.Of(err).Msg)
 		}
 		o.Progress.Notef("%s: deleted at the plane", m.Label())
 	}
+
 	if len(left) > 0 {
 		o.Progress.Notef("not deleted at the plane: %s", phrase.Names(left))
 		failure = cmp.Or[error](failure, fault.New(fault.NotYet, "not_yet", "some agents have not confirmed the uninstall").
 			WithHint("run fleet delete once you know that the agent is gone; with an older agent or plane, an uninstall looks like a shutdown"))
 	}
+
 	return failure
 }
 

@@ -28,17 +28,20 @@ func TestShutdownIsNotTakenForUninstall(t *testing.T) {
 		if c.reason != "" {
 			m.Lifecycle.State, m.Lifecycle.Reason = wire.LifecycleStopped, &c.reason
 		}
+
 		plane := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "application/json")
 			json.NewEncoder(w).Encode(m)
 		}))
 		defer plane.Close()
+
 		roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: plane.Certificate().Raw})
 		client, err := planeclient.New(planeclient.Options{URL: plane.URL, RootsPEM: string(roots)})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer client.Close()
+
 		explained := false
 		got := awaitUninstall(t.Context(), client, m.ID, time.Now().Add(c.left), func() { explained = true })
 		if got != c.uninstalled || explained != c.explained {

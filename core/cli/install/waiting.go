@@ -56,29 +56,35 @@ func findCopies(ctx context.Context, plane keyring.Admitter) (waitingCopies, err
 	if err != nil {
 		return waitingCopies{}, err
 	}
+
 	entries, err := p.Entries().All()
 	if err != nil {
 		return waitingCopies{}, err
 	}
+
 	requests, err := plane.ImageRequests(ctx)
 	if err != nil {
 		return waitingCopies{}, err
 	}
+
 	begun, err := p.Admissions().BegunApprovals()
 	if err != nil {
 		return waitingCopies{}, err
 	}
+
 	for _, approval := range begun {
 		if approval.Request != nil {
 			requests.Sealed = append(requests.Sealed, approval.Request)
 		}
 	}
+
 	w, unknown := openRequests(images, entries, requests.Sealed)
 	w.markBegun(begun)
 	if unknown > 0 {
 		advice := cmp.Or(factory.CallOf(c).Factory.Dirs.TeamKeyAdvice(p.Team()), "if a colleague built the image, pull the team's directory")
 		c.Notef("fleet: ignoring %s from images unknown to this workstation; %s", phrase.Count(unknown, "request", "requests"), advice)
 	}
+
 	return w, nil
 }
 
@@ -94,6 +100,7 @@ func openRequests(images []team.Image, entries []localstate.TeamEntry, requests 
 			w.used[serial] = cmp.Or(e.Name, e.ID) // it can be a digest
 		}
 	}
+
 	w.claims = map[string]int{}
 	seen := map[join.Request]bool{} // anyone can send a request again that they have seen
 	for _, sealed := range requests {
@@ -105,12 +112,14 @@ func openRequests(images []team.Image, entries []localstate.TeamEntry, requests 
 		if !opened || seen[one.Request] {
 			continue
 		}
+
 		seen[one.Request] = true
 		w.copies = append(w.copies, one)
 		if !one.retired {
 			w.claims[serialKey(one.Serial)]++
 		}
 	}
+
 	for i := range w.copies {
 		one := &w.copies[i]
 		switch key := serialKey(one.Serial); {
@@ -124,6 +133,7 @@ func openRequests(images []team.Image, entries []localstate.TeamEntry, requests 
 			one.obstacle = w.used[key] + " has this number"
 		}
 	}
+
 	slices.SortFunc(w.copies, func(a, b imageCopy) int {
 		return cmp.Or(nameset.Compare(a.Serial, b.Serial), cmp.Compare(a.Code().Short, b.Code().Short))
 	})
@@ -164,20 +174,25 @@ func (w waitingCopies) show(c *command.Call) error {
 		doc.Waiting = append(doc.Waiting, one.doc())
 		grid.Add(append(termtable.Words(one.Code().Reveal(), cmp.Or(one.Serial, "-"), cmp.Or(one.Model, "-"), one.image), state)...)
 	}
+
 	if c.WantsJSON() {
 		return command.PrintList(c, doc, doc.Waiting)
 	}
+
 	if len(w.copies) == 0 {
 		c.Notef("no image copies are waiting for approval")
 		return nil
 	}
+
 	err := grid.Write(termtable.Of(c))
 	for _, line := range w.nextSteps(doc.Waiting) {
 		c.Notef("%s", line)
 	}
+
 	if len(w.copies) > 1 && slices.ContainsFunc(w.copies, func(one imageCopy) bool { return one.Serial != "" }) {
 		c.Notef("for many machines, write devices.csv with the columns serial and name, and run: fleet approve --from devices.csv")
 	}
+
 	return err
 }
 
@@ -201,5 +216,6 @@ func (w waitingCopies) nextSteps(among []copyDoc) (lines []string) {
 			lines = append(lines, "if your device shows this code: fleet approve "+code+" --name NAME")
 		}
 	}
+
 	return lines
 }

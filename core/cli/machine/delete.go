@@ -64,24 +64,29 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
+
 	links, _ := linksByMachine(c) // the links only improve the uninstall hint, so ignore errors
 	if len(machines) > deleteSingly && !selection.ParallelGiven && selection.MaxFailed == 0 {
 		d.remove = client.Deleter().Delete
 		selection.Parallel = 2 * wire.MaxDeletions // fill the next batch while the current one is being sent
 	}
+
 	var rows map[string]wire.Machine
 	asks := c.Interactive() && !selection.Confirmed
 	if (asks || !c.WantsJSON()) && !selection.DryRun {
 		rows, _ = client.Resolve(ctx, lookup.IDs(machines)) // the records only improve a hint and a question
 	}
+
 	if asks {
 		if err := confirmOutOfReach(ctx, c.Call, machines, rows, links); err != nil {
 			return err
 		}
 	}
+
 	if !selection.DryRun {
 		releasecmd.RecordVerdicts(ctx, c, "")
 	}
+
 	replaced := map[string]bool{}
 	for _, m := range machines {
 		entry, _ := plane.Entries().Get(m.ID) // a restored plane can lack the label
@@ -97,22 +102,26 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 			unlinkErr = cmp.Or(unlinkErr, offerFreedName(plane, links[m.ID], next))
 		}
 	}
+
 	if !c.WantsJSON() {
 		for _, m := range deleted {
 			if rows[m.ID].Admission != nil {
 				c.Notef("%s had not joined yet; its admission is revoked", m.Label())
 				continue
 			}
+
 			if replaced[m.ID] { // an uninstall there could remove the new agent
 				c.Notef("%s was replaced by another machine; if you removed the old disk, it still contains the agent and your files", m.Label())
 				continue
 			}
+
 			if _, isForgotten := d.forgotten.Load(m.ID); isForgotten {
 				c.Notef("%s existed only in the team's directory; to let it rejoin, reflash it, or remove its agent and add it as a new machine", m.Label())
 			}
 			c.Notef("the agent may still be on %s; to remove it, %s", m.Label(), howToUninstall(links, m.ID, rows[m.ID].Agent))
 		}
 	}
+
 	hasJoined := func(m lookup.Machine) bool { return rows[m.ID].Admission == nil }
 	switch {
 	case c.WantsJSON():
@@ -121,6 +130,7 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 	case slices.ContainsFunc(deleted, hasJoined):
 		c.Notef("the history was deleted too, so fleet events no longer lists it")
 	}
+
 	return cmp.Or(unlinkErr, deleteErr)
 }
 
@@ -133,19 +143,23 @@ func confirmOutOfReach(ctx context.Context, c *command.Call, machines []lookup.M
 			names = append(names, m.Label())
 		}
 	}
+
 	if len(names) == 0 {
 		return nil
 	}
+
 	c.Notef("online, but with no SSH link on this workstation: %s", phrase.Names(names))
 	c.Notef("a deleted machine accepts no orders, so rejoining it may require a site visit")
 	c.Notef("its events are deleted too, but your files and secrets remain on its disk")
 	if len(machines) == 1 && rows[machines[0].ID].Accepting {
 		c.Notef("to remove its agent too, answer no and run: %s", command.Quote("fleet", "uninstall", machines[0].ID, "--or-order"))
 	}
+
 	agreed, err := c.Confirm(ctx, "Delete (yes/no)? ")
 	if err != nil || agreed {
 		return err
 	}
+
 	return fault.New(fault.Refused, "not_confirmed", "nothing was deleted")
 }
 
@@ -175,6 +189,7 @@ func (d *deletion) find(ctx context.Context, _ *factory.Call, idOrName string) (
 	if err != nil && !d.dryRun {
 		err = errors.Join(err, forgetDeleted(ctx, d.plane, err))
 	}
+
 	return lookup.Machine{ID: m.ID, Name: m.Name}, err
 }
 
@@ -224,14 +239,17 @@ func unlinkDeleted(ctx context.Context, p *localstate.Plane, machines []lookup.M
 	if len(machines) == 0 {
 		return nil
 	}
+
 	ids := make([]string, len(machines))
 	for i, m := range machines {
 		ids[i] = m.ID
 	}
+
 	if err := p.Machines().Forget(ctx, ids...); err != nil {
 		return fault.New(fault.Failure, fault.CodeFailure, "cannot remove the links of the deleted machines: %w", err).
 			WithHint("remove each link with a command such as: fleet host unlink %s", ids[0])
 	}
+
 	return nil
 }
 
@@ -240,17 +258,20 @@ func howToUninstall(links map[string]localstate.Link, id string, agent wire.Mach
 	if link, ok := links[id]; ok {
 		return "run: " + command.Quote(link.UninstallAtHost()...)
 	}
+
 	const (
 		there  = "run this on the machine, under the agent's account"
 		system = "/var/lib/fleet-agent/$(id -un)/current/agentd uninstall"
 		user   = " (in a shared home, * is that host's directory): ~/.local/share/fleet-agent/*/current/agentd uninstall"
 	)
+
 	switch agent.Scope {
 	case "system":
 		return there + ": " + system
 	case "": // the plane has no report of the machine
 		return there + user + "; for a system service: " + system
 	}
+
 	return there + user
 }
 

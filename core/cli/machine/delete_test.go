@@ -19,9 +19,11 @@ func TestDeleteRemovesLink(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if _, errOut, exit := p.Run("delete", clitest.IDWeb); exit != 0 {
 		t.Fatalf("delete: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
+
 	// Somebody else deleted this machine. Its link is removed too.
 	if _, errOut, exit := p.Run("delete", inprocess.IDGone); exit != fault.NotFound || !strings.Contains(errOut, "was deleted at") {
 		t.Fatalf(`delete: got exit %v, stderr %q; want exit fault.NotFound and stderr containing "was deleted at"`, exit, errOut)
@@ -36,11 +38,13 @@ func TestDeleteManyPrintsResultsAndSummary(t *testing.T) {
 	if _, _, exit := p.Run("delete", "--all"); exit != fault.Usage || len(p.Asked) != 0 {
 		t.Fatalf("delete --all: got exit %v, Asked %v; want exit fault.Usage and empty Asked", exit, p.Asked)
 	}
+
 	p.Refuse[wire.PathMachines+"/"+clitest.IDNew] = 403
 	out, _, exit := p.Run("delete", "--all", "--yes", "--jsonl")
 	if exit != fault.Partial {
 		t.Errorf("exit %d", exit)
 	}
+
 	lines := strings.Split(strings.TrimSpace(out), "\n")
 	ok, failed := 0, 0
 	for _, l := range lines[:len(lines)-1] {
@@ -54,6 +58,7 @@ func TestDeleteManyPrintsResultsAndSummary(t *testing.T) {
 			t.Errorf("got %+v, want Machine = %v, Exit = fault.Refused and Error.Code = wire.CodeForbidden", r, clitest.IDNew)
 		}
 	}
+
 	var sum wire.Summary
 	if err := json.Unmarshal([]byte(lines[len(lines)-1]), &sum); err != nil ||
 		sum != (wire.Summary{Schema: wire.SchemaSummary, OK: 2, Failed: 1}) || ok != 2 || failed != 1 {

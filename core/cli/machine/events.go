@@ -81,14 +81,17 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 	if err != nil {
 		return err
 	}
+
 	if err := fanout.CheckSelector(ctx, c.Call, client, filter, len(ids)); err != nil {
 		return err
 	}
+
 	if filter != (wire.MachineFilter{}) || len(c.Args) > 0 {
 		if ids, err = withReplaced(ctx, client, ids, names, filter.Except); err != nil {
 			return err
 		}
 	}
+
 	doc, err := client.Events(ctx, ids, since)
 	if err != nil {
 		return err
@@ -99,16 +102,19 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 	if !until.IsZero() {
 		doc.Events = slices.DeleteFunc(doc.Events, func(e wire.Event) bool { return !e.At.Before(until) })
 	}
+
 	if c.WantsJSON() {
 		return c.Print(doc)
 	}
 	if opts.output == "csv" {
 		return writeCSV(c.Call, eventRows(doc.Events))
 	}
+
 	if len(doc.Events) == 0 {
 		c.Notef("no events for %s", phrase.Count(len(ids), "machine", "machines"))
 		return nil
 	}
+
 	return eventGrid(doc.Events).Write(termtable.Of(c.Call))
 }
 
@@ -117,15 +123,18 @@ func (opts eventsOptions) period(now time.Time) (since, until time.Time, err err
 	if until, err = planeops.ParseTime("--until", opts.until, now); err != nil {
 		return since, until, err
 	}
+
 	end := now
 	if !until.IsZero() && until.Before(now) {
 		end = until
 	}
+
 	since, err = planeops.ParseSince(opts.since, now)
 	since = cmp.Or(since, end.Add(-30*24*time.Hour))
 	if err == nil && !since.Before(end) {
 		err = fault.Usagef("--since must be in the past, and before --until")
 	}
+
 	return since, until, err
 }
 
@@ -136,6 +145,7 @@ func withReplaced(ctx context.Context, client *planeclient.Client, ids []string,
 	if all := slices.Collect(maps.Keys(names)); len(all) == 1 && wire.CheckName(all[0]) == nil {
 		selector += "=" + all[0]
 	}
+
 	replaced := filteredMachines{client, wire.MachineFilter{Selector: selector, Except: except}}
 	err := eachListed(ctx, replaced, func(m *wire.Machine) error {
 		if names[m.Labels[naming.ReplacedLabel]] && !slices.Contains(ids, m.ID) {
@@ -143,6 +153,7 @@ func withReplaced(ctx context.Context, client *planeclient.Client, ids []string,
 		}
 		return nil
 	})
+
 	return ids, err
 }
 
@@ -184,5 +195,6 @@ func eventRows(events []wire.Event) [][]string {
 		}
 		rows = append(rows, []string{e.At.String(), e.Name, e.Machine, e.Kind, ended, seconds, e.Detail})
 	}
+
 	return rows
 }

@@ -65,10 +65,12 @@ func runLabel(ctx context.Context, c *factory.Call, via reach.Reach, catchUp *re
 	if err != nil {
 		return err
 	}
+
 	l := &labelling{plane: plane, client: client, req: req, catchUp: catchUp}
 	catchUp.Labels = &req
 	catchUp.DryRun = selection.DryRun
 	defer l.noteOpenOrders(ctx, c.Call, machines)
+
 	if selection.DryRun {
 		if err := checkMayLabel(c, plane); err != nil {
 			return err
@@ -81,6 +83,7 @@ func runLabel(ctx context.Context, c *factory.Call, via reach.Reach, catchUp *re
 		return selection.Each(ctx, c, machines, l.previewOne, nil)
 	}
 	defer catchUp.Leave(ctx, c, via)
+
 	labelErr := selection.Each(ctx, c, machines, l.labelOne, nil)
 	offerErr := teamautosave.OfferLabels(ctx, c.Call, plane, l.earlier, !selection.Confirmed)
 	return cmp.Or(labelErr, offerErr)
@@ -114,6 +117,7 @@ func labelRequest(args []string) (wire.LabelRequest, error) {
 	if len(args) == 0 {
 		return req, fault.Usagef("no label given: KEY=VALUE sets a label, KEY- removes it")
 	}
+
 	for _, a := range args {
 		k, v, set := strings.Cut(a, "=")
 		if set && k == releasestate.WindowLabel {
@@ -125,6 +129,7 @@ func labelRequest(args []string) (wire.LabelRequest, error) {
 				v = window.Label()
 			}
 		}
+
 		switch {
 		case set:
 			if err := naming.CheckLabelSyntax(k, v); err != nil {
@@ -141,9 +146,11 @@ func labelRequest(args []string) (wire.LabelRequest, error) {
 			return req, fault.Usagef("label %q is neither KEY=VALUE nor KEY-", a)
 		}
 	}
+
 	if err := naming.CheckLabels(req.Set); err != nil {
 		return req, fault.Usagef("%w", err)
 	}
+
 	return req, nil
 }
 
@@ -173,17 +180,20 @@ func (l *labelling) labelOne(ctx context.Context, one *fanout.One) (fanout.Outco
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
+
 	if err := l.plane.Changes().NoteLabels(one.ID, l.req); err != nil {
 		return fanout.Outcome{}, err
 	}
 	if err := l.noteEarlier(one, m.Labels); err != nil {
 		return fanout.Outcome{}, err
 	}
+
 	l.catchUp.Add(one.ID)
 	m.Schema = wire.SchemaMachine
 	show := func(c *command.Call) error {
 		_, err := c.Stdout.Printf("%s  %s\n", phrase.MachineName(m.Name, m.ID), cmp.Or(phrase.Pairs(m.Labels), "no labels"))
 		return err
 	}
+
 	return fanout.Outcome{Document: m, Words: "labelled", Show: show}, nil
 }

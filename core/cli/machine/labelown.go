@@ -58,13 +58,16 @@ func (l *labelling) noteOpenOrders(ctx context.Context, c *command.Call, machine
 	if ctx.Err() != nil || !l.plane.Team().Mode().HasChain() {
 		return
 	}
+
 	labelled := map[string]bool{}
 	for _, m := range machines {
 		labelled[m.ID] = true
 	}
+
 	restricts := slices.ContainsFunc(changeLabels, func(key string) bool { return l.req.Set[key] != "" })
 	skipsSync := l.catchUp.Skip && !l.catchUp.DryRun
 	var claimed, held, unaffected []string
+
 	classify := func(o wire.OrderRecord, _ int) error {
 		switch isRelease := o.Release != nil; {
 		case !labelled[o.Machine], o.Relay:
@@ -77,18 +80,22 @@ func (l *labelling) noteOpenOrders(ctx context.Context, c *command.Call, machine
 		case restricts && (!isRelease || skipsSync):
 			unaffected = append(unaffected, phrase.OrderName(o))
 		}
+
 		return nil
 	}
+
 	states := []string{wire.OrderClaimed, wire.OrderRunning}
 	if restricts || skipsSync {
 		states = slices.Insert(states, 0, wire.OrderWaiting) // in the order in which they advance, so that none is missed
 	}
+
 	for _, state := range states {
 		if err := batch.NewResults(l.plane, l.client).EachOrder(ctx, wire.OrderFilter{State: state}, classify); err != nil {
 			c.Notef("fleet: warning: cannot list the open orders: %s", err)
 			break
 		}
 	}
+
 	if len(claimed) > 0 {
 		c.Notef("fleet: warning: these orders were already claimed, so the label cannot stop them: %s",
 			phrase.Names(slices.Compact(slices.Sorted(slices.Values(claimed)))))

@@ -93,6 +93,7 @@ func (o lsOptions) columns() ([]column, error) {
 	case o.output == "yaml" || o.output == "":
 		return nil, fault.Usagef("-o must be wide, json, csv, ansible or a list of columns, not %q", o.output)
 	}
+
 	return o.chosenColumns(o.output)
 }
 
@@ -122,6 +123,7 @@ func (o lsOptions) check(c *command.Call) error {
 	case o.ansible() && (o.watch || o.sortBy != "name"):
 		return fault.Usagef("cannot use -o ansible with --sort or --watch")
 	}
+
 	return nil
 }
 
@@ -147,9 +149,11 @@ func runLs(ctx context.Context, c *factory.Call, opts lsOptions) error {
 			return err
 		}
 	}
+
 	if err := fanout.RequireKnownKeys(ctx, c.Call, client, filter); err != nil {
 		return err
 	}
+
 	source := sourceOf(client, filter, words)
 	switch {
 	case opts.counts:
@@ -161,12 +165,15 @@ func runLs(ctx context.Context, c *factory.Call, opts lsOptions) error {
 	case opts.watch:
 		return watchMachines(ctx, c.Call, layout, source.all)
 	}
+
 	names := fanout.NewNameCheck(plane)
 	defer names.Report(ctx, c.Call)
+
 	listed := &checkedMachines{machineSource: source, names: names}
 	if err := printMachines(ctx, c.Call, layout, listed); err != nil {
 		return err
 	}
+
 	return fanout.WarnOfTypos(ctx, c.Call, client, filter, listed.count)
 }
 
@@ -195,6 +202,7 @@ func listFilter(c *command.Call, releases []string) (wire.MachineFilter, fanout.
 	case !words.OnlyPatterns() && f != (wire.MachineFilter{Except: f.Except}):
 		return f, words, fault.Usagef("use MACHINE arguments or a selector, not both")
 	}
+
 	f.Names = strings.Join(words.Patterns, " ")
 	err := words.ReadInput(c)
 	return f, words, err
@@ -217,6 +225,7 @@ func printMachines(ctx context.Context, c *command.Call, layout listLayout, sour
 			refused = page.GateRefused
 			out.Head = wire.Machines{Schema: wire.SchemaMachines, PlaneTime: page.PlaneTime, GateRefused: page.GateRefused, Machines: []wire.Machine{}}
 		}
+
 		for i := range page.Machines {
 			m := &page.Machines[i]
 			if refused != nil && m.Presence != wire.Present {
@@ -230,12 +239,15 @@ func printMachines(ctx context.Context, c *command.Call, layout listLayout, sour
 				return err
 			}
 		}
+
 		return nil
 	}
+
 	err := source.eachPage(ctx, addPage)
 	if err == nil {
 		err = sorter.each(out.Add)
 	}
+
 	return out.End(err, "no machines")
 }
 

@@ -18,12 +18,14 @@ import (
 func TestLongListIsSortedThroughFile(t *testing.T) {
 	s := &listSorter{key: sortKeys["cpus"], dir: t.TempDir()}
 	defer s.close()
+
 	const n = 100
 	for i := range n {
 		if err := s.add(&wire.Machine{Owner: strings.Repeat("x", sortInMemory/40), Capacity: &wire.Capacity{CPUs: i * 37 % n}}); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	count, last := 0, math.MaxInt
 	err := s.each(func(m *wire.Machine, _ int) error {
 		if m.Capacity.CPUs >= last {
@@ -32,6 +34,7 @@ func TestLongListIsSortedThroughFile(t *testing.T) {
 		count, last = count+1, m.Capacity.CPUs
 		return nil
 	})
+
 	if files, _ := os.ReadDir(s.dir); err != nil || count != n || s.written == 0 || len(files) > 0 {
 		t.Errorf("each: got error %v, count %v, s.written %v, files %v; want every machine, sorted through a file that is then removed",
 			err, count, s.written, files)
@@ -66,11 +69,14 @@ func TestWatchPrintsChanges(t *testing.T) {
 				cancel()
 				list[0].Presence = wire.Absent
 			}
+
 			return wire.Machines{Machines: list}, nil
 		}
+
 		var out, errOut strings.Builder
 		c := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(&errOut), Getenv: func(string) string { return "" }}
 		c.JSONLines = true
+
 		err := watchMachines(ctx, c, listLayout{}, fetch)
 		if fault.Of(err).Exit != fault.Interrupted || !strings.Contains(errOut.String(), "no plane; trying again") {
 			t.Errorf("watchMachines: got error %v, %q; want an interruption after a retry notice", err, errOut.String())

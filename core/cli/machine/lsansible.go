@@ -24,19 +24,23 @@ func printInventory(ctx context.Context, c *command.Call, p *localstate.Plane, s
 		filtered.filter.Selector = ""
 		source = filtered
 	}
+
 	matches, err := lookup.MatchLabels(selector)
 	if err != nil {
 		return fault.Usagef("%w", err)
 	}
+
 	list, err := source.all(ctx)
 	if err != nil {
 		return err
 	}
+
 	if p.Team().Mode().HasChain() {
 		if err := useEntries(c, p, list.Machines); err != nil {
 			return err
 		}
 	}
+
 	return writeInventory(c, slices.DeleteFunc(list.Machines, func(m wire.Machine) bool { return !matches(m.Labels) }))
 }
 
@@ -50,11 +54,13 @@ func useEntries(c *command.Call, p *localstate.Plane, machines []wire.Machine) e
 		if err != nil {
 			return err
 		}
+
 		m.Name = cmp.Or(entry.Name, m.Name)
 		unconfirmed := entry.HasOwnName() || (entry.ID != "" && entry.Name == "")
 		if unconfirmed || p.Entries().CheckNameIsFree(m.ID, m.Name) != nil {
 			m.Name = m.ID
 		}
+
 		switch signed := entry.GivenLabels(); {
 		case maps.Equal(signed, m.Labels):
 		case len(signed) == 0:
@@ -64,12 +70,14 @@ func useEntries(c *command.Call, p *localstate.Plane, machines []wire.Machine) e
 			m.Labels = signed
 		}
 	}
+
 	if len(disputed) > 0 {
 		c.Notef("fleet: using the team's signed labels for %s, which differ from those at the plane; see fleet team status", phrase.Names(disputed))
 	}
 	if len(unsigned) > 0 {
 		c.Notef("fleet: using the plane's labels for %s, because the team has not signed any; fleet label signs them", phrase.Names(unsigned))
 	}
+
 	return nil
 }
 
@@ -84,6 +92,7 @@ func writeInventory(c *command.Call, machines []wire.Machine) error {
 			taken[group] = taken[group] || group != m.Name
 		}
 	}
+
 	w, flush := c.Stdout.Buffered()
 	groups := map[string][]string{}
 	for _, m := range machines {
@@ -99,12 +108,14 @@ func writeInventory(c *command.Call, machines []wire.Machine) error {
 			groups[group] = append(groups[group], host)
 		}
 	}
+
 	for _, group := range slices.Sorted(maps.Keys(groups)) {
 		w.Printf("\n[%s]\n", group)
 		for _, host := range slices.Compact(groups[group]) {
 			w.Printf("%s\n", host)
 		}
 	}
+
 	return flush()
 }
 
@@ -135,5 +146,6 @@ func groupName(key, value string) string {
 	if name[0] >= '0' && name[0] <= '9' {
 		return "_" + name
 	}
+
 	return name
 }

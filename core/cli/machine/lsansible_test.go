@@ -19,14 +19,17 @@ func TestMachineCannotTakeTheNameOfAGroup(t *testing.T) {
 		{ID: wire.NewMachineID(), Name: "all"},
 		{ID: wire.NewMachineID(), Name: "localhost"},
 	}
+
 	var out strings.Builder
 	if err := writeInventory(&command.Call{Stdout: command.NewText(&out)}, machines); err != nil {
 		t.Fatal(err)
 	}
+
 	want := "db ansible_host=" + machines[0].ID + "\n"
 	for _, m := range machines[1:] {
 		want += m.ID + " ansible_host=" + m.ID + "\n"
 	}
+
 	if want += "\n[env_prod]\ndb\n"; out.String() != want {
 		t.Errorf("got\n%swant\n%s", &out, want)
 	}
@@ -37,10 +40,12 @@ func TestGroupOfInventoryKeepsItsName(t *testing.T) {
 		{ID: wire.NewMachineID(), Name: "a", Labels: map[string]string{"group.web-eu": "yes", "group.db": "no"}},
 		{ID: wire.NewMachineID(), Name: "web-eu"},
 	}
+
 	var out strings.Builder
 	if err := writeInventory(&command.Call{Stdout: command.NewText(&out)}, machines); err != nil {
 		t.Fatal(err)
 	}
+
 	want := machines[1].ID + " ansible_host=" + machines[1].ID + "\n\n[group_db_no]\na\n\n[group_web_eu_yes]\na\n\n[web-eu]\na\n"
 	if !strings.HasSuffix(out.String(), want) {
 		t.Errorf("got\n%s", &out)

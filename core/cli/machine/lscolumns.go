@@ -83,6 +83,7 @@ func columnValue(name string) func(*wire.Machine) string {
 	case kind == "release":
 		return func(m *wire.Machine) string { return m.Release(key).Version }
 	}
+
 	return nil
 }
 
@@ -117,6 +118,7 @@ func printCSV(ctx context.Context, c *command.Call, layout listLayout, source ma
 	if err != nil {
 		return err
 	}
+
 	layout.sort(list.Machines)
 	rows := make([][]string, 1+len(list.Machines))
 	for _, column := range layout.columns {
@@ -125,6 +127,7 @@ func printCSV(ctx context.Context, c *command.Call, layout listLayout, source ma
 			rows[1+i] = append(rows[1+i], column.value(&list.Machines[i]))
 		}
 	}
+
 	return writeCSV(c, rows)
 }
 

@@ -30,6 +30,7 @@ func printCounts(ctx context.Context, c *command.Call, columns []column, source 
 	if err := eachListed(ctx, source, counter.add); err != nil {
 		return err
 	}
+
 	counts := counter.result()
 	switch {
 	case c.WantsJSON():
@@ -38,6 +39,7 @@ func printCounts(ctx context.Context, c *command.Call, columns []column, source 
 		c.Notef("no machines")
 		return nil
 	}
+
 	return countGrid(columns, counts.Counts).Write(termtable.Of(c))
 }
 
@@ -51,12 +53,14 @@ func (mc *machineCounter) add(m *wire.Machine) error {
 			values[c.name] = strings.Clone(value) // the copy does not keep the whole JSON row in memory
 		}
 	}
+
 	group := mc.groups[string(key)]
 	if group == nil {
 		group = &wire.Count{Values: values}
 		mc.groups[string(key)] = group
 		mc.memory += 400 + 2*len(key)
 	}
+
 	group.Machines++
 	if m.Presence == wire.Present {
 		group.Present++
@@ -65,6 +69,7 @@ func (mc *machineCounter) add(m *wire.Machine) error {
 		return fault.New(fault.Failure, wire.CodeTooLarge, "too many distinct values to count").
 			WithHint("select fewer machines, or list the values with -o")
 	}
+
 	return nil
 }
 

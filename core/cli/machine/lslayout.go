@@ -35,11 +35,13 @@ func newListLayout(c *factory.Call, opts lsOptions) (listLayout, error) {
 	if c.Strict && len(columns) == 1 && !opts.counts && !opts.csv() {
 		c.NoHeader = true // a loop would take the header for a machine
 	}
+
 	layout := listLayout{key: sortKeys[opts.sortBy], wide: opts.wide(), labels: opts.labels, columns: columns, atTerminal: command.IsTerminal(c.Stdout)}
 	layout.links = sync.OnceValues(func() (map[string]localstate.Link, error) { return linksByMachine(c) })
 	if !layout.wide {
 		return layout, nil
 	}
+
 	_, err = layout.links()
 	return layout, err
 }
@@ -88,6 +90,7 @@ func (l listLayout) grid(machines []wire.Machine) *termtable.Grid {
 	if l.columns != nil {
 		return columnGrid(l.columns, machines)
 	}
+
 	g := machineGrid(machines)
 	extend := func(values func(wire.Machine) []string, head ...string) {
 		g.Head = append(g.Head, head...)
@@ -97,6 +100,7 @@ func (l listLayout) grid(machines []wire.Machine) *termtable.Grid {
 			}
 		}
 	}
+
 	if l.wide {
 		g.Flex = nil
 		g.Continues = true
@@ -108,12 +112,14 @@ func (l listLayout) grid(machines []wire.Machine) *termtable.Grid {
 		g.Spare = []int{len(g.Head) - 1, len(g.Head) - 2}
 		g.Optional = slices.DeleteFunc([]int{len(g.Head) - 2, slices.Index(g.Head, "OWNER")}, func(column int) bool { return isInformative(g, column) })
 	}
+
 	if shareName(machines) {
 		extend(func(m wire.Machine) []string { return []string{m.ID[:min(len(m.ID), shortID)]} }, "ID")
 		if !l.wide {
 			extend(func(m wire.Machine) []string { return []string{cmp.Or(l.link(m.ID).Account, "-")} }, "ACCOUNT")
 		}
 	}
+
 	return g
 }
 
@@ -144,6 +150,7 @@ func machineGrid(machines []wire.Machine) *termtable.Grid {
 			termtable.Cell{Text: m.Owner},
 		)
 	}
+
 	return g
 }
 

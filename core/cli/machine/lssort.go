@@ -77,16 +77,19 @@ func (s *listSorter) add(m *wire.Machine) error {
 		return fault.New(fault.Failure, wire.CodeTooLarge, "the list is too long to sort (limit %s)", printable.Size(sortInFile)).
 			WithHint("select fewer machines, for example with --selector")
 	}
+
 	b := m.AppendJSON(s.rest.AvailableBuffer())
 	s.rows = append(s.rows, sortedRow{s.key(m), start, start + int64(len(b))})
 	s.rest.Write(b)
 	if s.rest.Len() < sortInMemory {
 		return nil
 	}
+
 	if err := s.spill(); err != nil {
 		return fault.New(fault.Failure, fault.CodeFailure, "cannot sort the list: %w", err).
 			WithHint("set TMPDIR to a directory with free space, or select fewer machines")
 	}
+
 	return nil
 }
 
@@ -100,6 +103,7 @@ func (s *listSorter) spill() (err error) {
 			return err
 		}
 	}
+
 	n, err := s.rest.WriteTo(s.file)
 	s.written += n
 	return err
@@ -116,6 +120,7 @@ func (s *listSorter) each(f func(m *wire.Machine, size int) error) error {
 		} else if _, err := s.file.ReadAt(b, row.start); err != nil {
 			return fmt.Errorf("cannot sort the list: %w", err)
 		}
+
 		if err := quickjson.Decode(b, &m); err != nil {
 			return err
 		}
@@ -123,6 +128,7 @@ func (s *listSorter) each(f func(m *wire.Machine, size int) error) error {
 			return err
 		}
 	}
+
 	return nil
 }
 

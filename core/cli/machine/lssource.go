@@ -57,6 +57,7 @@ func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error)
 			return list, err
 		}
 	}
+
 	// Resolve all arguments but the first in one batch. The first needs its own request, because the response to a
 	// batch lacks the PlaneTime and GateRefused fields. If the batch fails, each argument gets its own request.
 	names := n.words.Typed
@@ -66,10 +67,12 @@ func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error)
 			list.Machines = append(list.Machines, m)
 			continue
 		}
+
 		found, err := n.client.Machines(ctx, wire.MachineFilter{Match: name})
 		if len(found.Machines) > 0 && !isAccepted(ctx, name, found.Machines[0]) {
 			found = wire.Machines{}
 		}
+
 		switch {
 		case err == nil && len(found.Machines) == 0:
 			err = lookup.NoMachine(name, found.Similar)
@@ -81,10 +84,12 @@ func (n *namedMachines) all(ctx context.Context) (list wire.Machines, err error)
 		if err != nil && (!n.watching || fault.Of(err).Exit != fault.NotFound) {
 			return list, err
 		}
+
 		list.PlaneTime = found.PlaneTime
 		list.GateRefused = found.GateRefused
 		list.Machines = append(list.Machines, found.Machines...)
 	}
+
 	n.watching = true
 	except := nameset.NewSet(strings.Fields(n.except))
 	list.Machines = slices.DeleteFunc(list.Machines, func(m wire.Machine) bool { return except.Has(m.Name, m.ID) })

@@ -38,30 +38,36 @@ func watchLines(c *command.Call, layout listLayout) func([]wire.Machine) error {
 			if !layout.wide && !c.JSONLines {
 				stable.Capacity, stable.Readiness.At = nil, nil // these fields are not printed, so ignore changes to them
 			}
+
 			if layout.columns == nil && !c.JSONLines {
 				stable.Facts = nil
 				stable.Releases = nil
 			}
+
 			now[m.ID] = stable
 			if was, ok := before[m.ID]; ok && reflect.DeepEqual(was, stable) {
 				continue
 			}
+
 			if err := printChange(c, layout, m); err != nil {
 				return err
 			}
 		}
+
 		left := make([]wire.Machine, 0)
 		for id, m := range before {
 			if _, ok := now[id]; !ok {
 				left = append(left, m)
 			}
 		}
+
 		planeclient.SortMachines(left)
 		for _, m := range left {
 			if err := printLeft(c, m); err != nil {
 				return err
 			}
 		}
+
 		before = now
 		return nil
 	}
@@ -71,6 +77,7 @@ func printChange(c *command.Call, layout listLayout, m wire.Machine) error {
 	if c.JSONLines {
 		return c.Print(phrase.About(m.ID, m.Name, m))
 	}
+
 	fields := []string{phrase.MachineName(m.Name, m.ID), m.Presence, phrase.LifecycleWords(m.Lifecycle), m.Readiness.State}
 	if layout.wide {
 		fields = append(fields, layout.wideColumns(m)...)
@@ -78,6 +85,7 @@ func printChange(c *command.Call, layout listLayout, m wire.Machine) error {
 	if layout.columns != nil {
 		fields = columnTexts(layout.columns, &m)
 	}
+
 	_, err := c.Stdout.Printf("%s\n", strings.Join(fields, "  "))
 	return err
 }

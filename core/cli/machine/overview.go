@@ -94,6 +94,7 @@ You are not logged in.
 		command.PrintError(c.Stdout.Raw(), "fleet", fault.Of(err))
 		c.Stdout.Printf("Machines that you can reach over SSH work without a plane. To list them: fleet host ls\n")
 	}
+
 	_, err = c.Stdout.Printf("fleet help lists the commands.\n")
 	return err
 }
@@ -125,6 +126,7 @@ func printOverview(ctx context.Context, c *factory.Call, isGreeting bool) error 
 	if err := s.gather(ctx, isGreeting); err != nil {
 		return err
 	}
+
 	items := s.Items()
 	if c.WantsJSON() {
 		doc := overviewDoc{Overview: s.Overview, Attention: items, Depot: s.Usage, Releases: planner.ConcernsOf(s.Releases, s.ReleasesErr),
@@ -135,6 +137,7 @@ func printOverview(ctx context.Context, c *factory.Call, isGreeting bool) error 
 		}
 		return c.Print(doc)
 	}
+
 	n := s.Overview.Machines
 	head := fmt.Sprintf("%s: %s, %d accepting work, %d stopped", client.URL(), phrase.Count(n.All, "machine", "machines"), n.Accepting, n.Stopped)
 	if starting := surelyStarting(n); starting > 0 && len(items) > 0 {
@@ -143,6 +146,7 @@ func printOverview(ctx context.Context, c *factory.Call, isGreeting bool) error 
 	if s.Usage != nil && s.Usage.Percent() < advice.FullDepot {
 		head += fmt.Sprintf("; depot %d%% full", s.Usage.Percent())
 	}
+
 	lines := itemLines(items, isGreeting)
 	switch {
 	case len(items) > 0:
@@ -151,14 +155,17 @@ func printOverview(ctx context.Context, c *factory.Call, isGreeting bool) error 
 	default:
 		lines = contentLines(n, s.Caller)
 	}
+
 	lines = append(lines, sessionLines(s.Overview.Sessions, isGreeting)...)
 	heads := []string{head}
 	if len(head) > termtable.Of(c.Call).Width {
 		heads = strings.SplitAfterN(head, ": ", 2)
 	}
+
 	for _, line := range append(heads, lines...) {
 		c.Stdout.Printf("%s\n", line)
 	}
+
 	return nil
 }
 
@@ -189,13 +196,16 @@ func contentLines(n wire.MachineCounts, caller advice.Caller) []string {
 			"  or many, from a disk image  fleet image build NAME",
 		}
 	}
+
 	line := "Nothing needs attention."
 	if n.Silent > 0 {
 		line += fmt.Sprintf(" Away, as the label %s allows: %d.", naming.SilenceLabel, n.Silent)
 	}
+
 	if starting := surelyStarting(n); starting > 0 {
 		line += fmt.Sprintf(" Still starting: %d.", starting)
 	}
+
 	return []string{line}
 }
 

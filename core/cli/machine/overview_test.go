@@ -20,6 +20,7 @@ func TestGreetingFitsOneScreenAndCutsNoWarning(t *testing.T) {
 		strings.Count(text, "fleet delete") != strings.Count(text, "its labels") {
 		t.Errorf("itemLines(items, true): got %q, want one screen with whole items and a count of 6 more", text)
 	}
+
 	if all := itemLines(items, false); len(all) != 3*len(items) {
 		t.Errorf("itemLines(items, false): got %v, want three lines for each item", all)
 	}

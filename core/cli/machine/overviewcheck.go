@@ -39,12 +39,15 @@ func runCheck(ctx context.Context, c *factory.Call) error {
 			result.status = checkCritical
 		}
 	}
+
 	for _, line := range result.lines() {
 		c.Stdout.Printf("%s\n", line)
 	}
+
 	if result.status == checkOK {
 		return nil
 	}
+
 	return &command.Exit{Status: result.status}
 }
 
@@ -52,14 +55,17 @@ func checkFleet(ctx context.Context, c *factory.Call) (checkResult, error) {
 	if c.WantsJSON() { // the exit code of a usage error would mean CRITICAL
 		return checkResult{}, errors.New("--check prints text, so it does not work with --json")
 	}
+
 	plane, client, err := c.Factory.Connect()
 	if err != nil {
 		return checkResult{}, err
 	}
+
 	s := &survey{call: c, plane: plane, client: client, depotWithin: partWithin}
 	if err := s.gather(ctx, false); err != nil {
 		return checkResult{}, err
 	}
+
 	items := s.Items()
 	switch {
 	case len(items) > 0:
@@ -71,6 +77,7 @@ func checkFleet(ctx context.Context, c *factory.Call) (checkResult, error) {
 	case s.LacksTeam:
 		return checkResult{}, errors.New("this computer lacks the machines' team, so it cannot check members and releases")
 	}
+
 	return checkResult{checkOK, "nothing needs attention", items}, nil
 }
 

@@ -52,6 +52,7 @@ func (s *survey) gather(ctx context.Context, isGreeting bool) error {
 		first, cancel = context.WithTimeout(ctx, greetWithin)
 		defer cancel()
 	}
+
 	err := s.askPlane(first)
 	if err != nil && first.Err() != nil && ctx.Err() == nil {
 		return fault.New(fault.Unreachable, fault.CodeOf(err), "the plane did not respond within %s", greetWithin).
@@ -60,6 +61,7 @@ func (s *survey) gather(ctx context.Context, isGreeting bool) error {
 	if err != nil {
 		return err
 	}
+
 	// The parts set different facts, so they can run at the same time.
 	parts, together := errgroup.WithContext(ctx)
 	for _, read := range []func(context.Context){s.readReleases, s.readDepot, s.readSecrets} {
@@ -68,6 +70,7 @@ func (s *survey) gather(ctx context.Context, isGreeting bool) error {
 			return nil
 		})
 	}
+
 	parts.Go(func() error { return s.readCaller(together) })
 	parts.Go(func() error { return s.readTeam(together) })
 	if err := parts.Wait(); err != nil {
@@ -76,6 +79,7 @@ func (s *survey) gather(ctx context.Context, isGreeting bool) error {
 	if s.lacksUsage {
 		s.noteUnread("how full the depot is")
 	}
+
 	s.readImages(ctx)
 	s.readMachines(ctx) // it needs the facts about the team and the images
 	s.Now = time.Now()
@@ -118,14 +122,17 @@ func (s *survey) readTeam(ctx context.Context) error {
 		s.LacksTeam = team.MachinesHaveTeam(ctx, s.client)
 		return nil
 	}
+
 	remains, err := team.ReportedRemains(ctx, s.session(), s.client)
 	if err != nil {
 		return err
 	}
+
 	unsaved, err := s.plane.Changes().All()
 	if err != nil {
 		return err
 	}
+
 	dirs := s.call.Factory.Dirs
 	s.Team = &advice.Team{
 		Remains:     remains,
@@ -137,16 +144,19 @@ func (s *survey) readTeam(ctx context.Context) error {
 		Ignored:     v.Problems,
 		Ending:      team.EndingSoon(v, time.Now()),
 	}
+
 	for _, former := range v.List.Former {
 		if former.At.After(s.Team.LastRemoval) {
 			s.Team.LastRemoval = former.At
 		}
 	}
+
 	if v.Mode().HasChain() {
 		s.Team.Forked = slices.ContainsFunc(v.Chain.Sides, func(side teamdir.Side) bool { return v.Chain.Withheld || !v.List.IsFormer(side.Signer) })
 		s.Team.KeyAdvice = dirs.TeamKeyAdvice(v)
 		s.Team.Unsealed = len(v.Chain.Unsealed)
 	}
+
 	return nil
 }
 
@@ -154,10 +164,12 @@ func (s *survey) readTeam(ctx context.Context) error {
 func (s *survey) readMachines(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, partWithin)
 	defer cancel()
+
 	words := s.Team.MachineWords()
 	if names := s.Outdated.Admissions; len(names) > 0 {
 		words = append(words, names[0])
 	}
+
 	s.Hosts = map[string]string{}
 	s.OpenOrders = map[string][]wire.OrderRecord{}
 	for _, c := range advice.Concerns(s.Overview) {
@@ -169,6 +181,7 @@ func (s *survey) readMachines(ctx context.Context) {
 			link, _, _ := s.plane.Links().Get(m.ID)
 			s.Hosts[m.ID] = link.Host
 		}
+
 		switch {
 		case len(c.First) == 0:
 		case c.Kind == wire.ConcernStuck:
@@ -177,6 +190,7 @@ func (s *survey) readMachines(ctx context.Context) {
 			s.readOrders(ctx, c.First[0].ID, wire.OrderRunning)
 		}
 	}
+
 	s.Machines, _ = s.client.Resolve(ctx, words)
 	for _, id := range s.AwayWithRemovedKey() {
 		s.readOrders(ctx, id, wire.OrderWaiting)
@@ -194,10 +208,12 @@ func (s *survey) readOrders(ctx context.Context, machine, state string) {
 func (s *survey) readSecrets(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, partWithin)
 	defer cancel()
+
 	if len(s.Overview.Expiring) > 0 {
 		list, _ := s.client.Tokens(ctx)
 		s.Tokens = list.Tokens
 	}
+
 	s.Rotations = map[string]wire.MaterialRotation{}
 	for _, kind := range []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust} {
 		if s.Overview.Stragglers[kind] > 0 {
@@ -230,6 +246,7 @@ func (s *survey) readReleases(ctx context.Context) {
 func (s *survey) readImages(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, partWithin)
 	defer cancel()
+
 	s.Approvals, _ = s.plane.Admissions().BegunApprovals() // fleet approve reports a damaged record
 	s.WaitingCopies = team.CountWaiting(ctx, s.session(), s.client)
 	if s.Overview.Machines.Never > 0 || team.HasImages(s.plane) {

@@ -62,14 +62,17 @@ func runShow(ctx context.Context, c *factory.Call, opts showOptions) error {
 	if err != nil {
 		return err
 	}
+
 	relays := latestRelays(ctx, batch.NewResults(p, client), m)
 	if c.WantsJSON() && len(relays) > 0 {
 		m.Schema = wire.SchemaMachine
 		return c.Print(phrase.About(m.ID, m.Name, metMachine{m, relays}))
 	}
+
 	if err := printMachine(c, m); err != nil {
 		return err
 	}
+
 	for _, o := range relays {
 		end := "still open"
 		if o.EndedAt != nil {
@@ -77,6 +80,7 @@ func runShow(ctx context.Context, c *factory.Call, opts showOptions) error {
 		}
 		c.Stdout.Printf("%-12s %s from %s, %s (order %s)\n", "met by:", o.By(), o.StartedAt.Local().Format(time.DateTime), end, o.ID)
 	}
+
 	return nil
 }
 
@@ -119,18 +123,22 @@ func describeMachine(c *factory.Call, m wire.Machine) error {
 	if m.Name != "" {
 		row("name", "%s", m.Name)
 	}
+
 	row("owner", "%s", m.Owner)
 	if len(m.Labels) > 0 {
 		row("labels", "%s", phrase.Pairs(m.Labels))
 	}
+
 	if window, _ := releasestate.Window(m.Labels); !window.IsZero() { // the row above shows an invalid value
 		row("window", "%s", batch.MachineWindow{Window: window, UTCOffset: m.Facts[wire.FactUTCOffset]}.Describe(time.Time{}))
 	}
+
 	if m.LastCheckAgeS == nil {
 		row("presence", "%s", m.Presence)
 	} else {
 		row("presence", "%s (last check %s ago, interval %gs)", m.Presence, phrase.Age(m.LastCheckAgeS), m.IntervalS)
 	}
+
 	life := m.Lifecycle.State
 	if m.Lifecycle.Said != nil && *m.Lifecycle.Said != life {
 		life += ", last reported " + *m.Lifecycle.Said
@@ -138,24 +146,29 @@ func describeMachine(c *factory.Call, m wire.Machine) error {
 	if m.Lifecycle.Reason != nil {
 		life += " (" + *m.Lifecycle.Reason + ")"
 	}
+
 	row("lifecycle", "%s", life)
 	if a := m.Admission; a != nil {
 		row("admission", "%s, valid until %s", phrase.AdmissionWords(a), a.ExpiresAt.Local().Format(time.DateTime))
 	}
+
 	row("readiness", "%s", m.Readiness.State)
 	if len(m.Readiness.Blockers) > 0 {
 		termtable.PrintBlockers(w, phrase.MachineName(m.Name, m.ID), c.Factory.HostOf(m.ID), m.Readiness.Blockers)
 	}
+
 	if m.Accepting {
 		row("accepting", "true")
 	} else {
 		row("accepting", "false, because %s", phrase.WhyNoWork(m))
 	}
+
 	if c := m.Capacity; c != nil {
 		row("capacity", "%s, load %.1f, %s of memory and %s of disk free",
 			phrase.Count(c.CPUs, "processor", "processors"), c.Load, printable.Size(c.MemoryBytes), printable.Size(c.DiskBytes))
 		row("running", "%s, %s", phrase.Count(c.Sessions, "session", "sessions"), phrase.Count(c.Orders, "order", "orders"))
 	}
+
 	heading := "releases:"
 	for _, r := range m.Releases {
 		health := ""
@@ -170,11 +183,13 @@ func describeMachine(c *factory.Call, m wire.Machine) error {
 		w.Printf("%-12s %s%s\n", heading, phrase.Clean(r.String()), health)
 		heading = ""
 	}
+
 	heading = "facts:"
 	for _, key := range slices.Sorted(maps.Keys(m.Facts)) {
 		w.Printf("%-12s %s=%s\n", heading, phrase.Clean(key), phrase.Clean(m.Facts[key]))
 		heading = ""
 	}
+
 	cred := fmt.Sprintf("%s, generation %d", m.Credential.Kind, m.Credential.Generation)
 	if at := m.Credential.ExpiresAt; at != nil {
 		cred += ", certificate until " + at.Shown()
@@ -182,18 +197,21 @@ func describeMachine(c *factory.Call, m wire.Machine) error {
 	if m.Credential.NextPending {
 		cred += ", next generation pending"
 	}
+
 	if m.Requests.Rotate != nil {
 		cred += ", asked to rotate"
 		if to := m.Requests.RotateKind; to != nil && *to != m.Credential.Kind {
 			cred += " to " + *to
 		}
 	}
+
 	if usedOldBearer(m) {
 		cred += "; since the last check-in, someone used the machine's old bearer token instead of its certificate"
 	}
 	if phrase.UsedOldGeneration(m) {
 		cred += "; since the last check-in, someone used an older generation of the credential"
 	}
+
 	row("credential", "%s", cred)
 	if words := agentWords(m.Agent); words != "" {
 		row("agent", "%s", words)
@@ -201,6 +219,7 @@ func describeMachine(c *factory.Call, m wire.Machine) error {
 	if len(m.Agent.Plugins) > 0 {
 		row("plugins", "%s", wire.PluginList(m.Agent.Plugins))
 	}
+
 	if at := m.Agent.CheckURL; at != "" {
 		row("checks", "sent to %s, according to the machine", at)
 	}
@@ -210,13 +229,16 @@ func describeMachine(c *factory.Call, m wire.Machine) error {
 	if n := m.Orders; n.Waiting+n.Running > 0 {
 		row("orders", "%d waiting, %d running", n.Waiting, n.Running)
 	}
+
 	if at := m.Requests.Logs; at != nil {
 		row("log", "requested at %s, not uploaded yet", at.Shown())
 	}
+
 	if m.CloneSuspected {
 		row("clone", "two machines use this credential, probably from a copied disk. Run fleet rotate %s.", m.ID)
 		w.Printf("%-12s %s\n", "", "The first machine to check in keeps the credential. Reinstall the other one.")
 	}
+
 	return flush()
 }
 

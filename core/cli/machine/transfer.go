@@ -82,9 +82,11 @@ func transferOne(ctx context.Context, client *planeclient.Client, links []locals
 	if err != nil {
 		return fanout.Outcome{}, planeops.UnknownPerson(ctx, client, opts.to, err)
 	}
+
 	for _, other := range planeops.Namesakes(ctx, client, links, m.ID, m.Name) {
 		one.Notef("%s", other.Advice())
 	}
+
 	m.Schema = wire.SchemaMachine
 	result := "belongs to " + phrase.Clean(m.Owner)
 	return fanout.Outcome{Document: m, Words: result, Show: termtable.ShowResult(one.ID, one.Name, result)}, nil

@@ -26,22 +26,27 @@ func TestWaitAsksAtGrowingIntervals(t *testing.T) {
 			}
 			return wire.Machine{ID: clitest.IDWeb, Presence: wire.Present}, nil
 		}
+
 		got, err := planeops.Until(t.Context(), m, stateTests["present"], "present", 0, fetch)
 		if err != nil || got.Presence != wire.Present || asked > 40 {
 			t.Errorf("Until: got %+v, error %v, asked %v; want Presence = wire.Present, asked at most 40 and no error", got, err, asked)
 		}
+
 		start = time.Now()
 		_, err = planeops.Until(t.Context(), m, stateTests["stopped"], "stopped", 30*time.Second, fetch)
 		if f := fault.Of(err); f == nil || f.Exit != fault.NotYet || time.Since(start) != 30*time.Second {
 			t.Errorf("Until: got error %v, %v; want a timeout after 30s", err, time.Since(start))
 		}
+
 		// Simulate an interrupt: end the context with the cause context.Canceled. await must not report this as a
 		// timeout.
 		ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second, context.Canceled)
 		defer cancel()
+
 		if _, err = planeops.Until(ctx, m, stateTests["stopped"], "stopped", time.Hour, fetch); fault.Of(err).Exit == fault.NotYet {
 			t.Errorf("Until: got %v, want exit other than fault.NotYet", err)
 		}
+
 		gone := func(context.Context) (wire.Machine, error) {
 			return m, fault.New(fault.NotFound, wire.CodeDeleted, "deleted")
 		}
@@ -56,6 +61,7 @@ func TestAbsentMachineIsNotReady(t *testing.T) {
 	if !stateTests["ready"](m) {
 		t.Error("ready")
 	}
+
 	for _, change := range []func(*wire.Machine){
 		func(m *wire.Machine) { m.Presence = wire.Absent },
 		func(m *wire.Machine) { m.Lifecycle.State = wire.LifecycleStopped },

@@ -41,13 +41,16 @@ func (l *attemptLog) record(h mux.Hello, err error) {
 	case f != nil:
 		attempt.Last = "unreachable"
 	}
+
 	p, err := l.env.linksOf(h.Plane)
 	if err != nil {
 		return
 	}
+
 	link, linked, _ := p.Links().Get(h.Machine)
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	_, pending := l.gathered[h.Plane][h.Machine]
 	if !linked || (!pending && link.Last == "ok" && attempt.Last == "ok") {
 		return
@@ -58,6 +61,7 @@ func (l *attemptLog) record(h mux.Hello, err error) {
 	if l.gathered[h.Plane] == nil {
 		l.gathered[h.Plane] = map[string]localstate.Attempt{}
 	}
+
 	l.gathered[h.Plane][h.Machine] = attempt
 	switch {
 	case l.private:

@@ -20,10 +20,12 @@ func TestAttemptsOfOneCommandAreWrittenTogether(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var links []localstate.Link
 	for i := range 5 {
 		links = append(links, localstate.Link{Machine: fmt.Sprint("m_", i)})
 	}
+
 	recorded := func() (n int) {
 		stored, _ := p.Links().All()
 		for _, l := range stored {
@@ -33,21 +35,25 @@ func TestAttemptsOfOneCommandAreWrittenTogether(t *testing.T) {
 		}
 		return n
 	}
+
 	for private, atOnce := range map[bool]int{true: 0, false: 1} {
 		if err := p.Links().SaveAll(t.Context(), links); err != nil {
 			t.Fatal(err)
 		}
+
 		synctest.Test(t, func(t *testing.T) {
 			log := &attemptLog{env: &muxEnv{Env: &installenv.Env{Dirs: dirs}}, private: private}
 			for _, l := range links {
 				log.record(mux.Hello{Plane: p.URL(), Machine: l.Machine, Command: "one"}, io.EOF)
 			}
+
 			if got := recorded(); got != atOnce {
 				t.Errorf("private %t: %d attempts were written at once, want %d", private, got, atOnce)
 			}
 			if private {
 				log.flush()
 			}
+
 			<-time.After(2 * gatherAttemptsFor)
 			if got := recorded(); got != len(links) {
 				t.Errorf("private %t: %d attempts were written in the end, want all", private, got)

@@ -52,6 +52,7 @@ func (u *autoUpdater) attend(ctx context.Context, m server.Upkept) {
 	if (when != cmdflags.UpdatesOnConnect && when != cmdflags.UpdatesNotice) || !backoff.Sleep(ctx, updateAfter) {
 		return
 	}
+
 	dirs := u.ArtifactDirs()
 	if d := m.Hello.Artifacts; d != "" {
 		dirs = append([]string{d}, dirs...)
@@ -59,10 +60,12 @@ func (u *autoUpdater) attend(ctx context.Context, m server.Upkept) {
 	if !artifact.Offers(dirs, m.Runs) {
 		return
 	}
+
 	in, link, err := u.open(m)
 	if err != nil {
 		return // the link was removed meanwhile
 	}
+
 	name := printable.Line(link.Name)
 	for {
 		up := wire.MuxUpdate{From: m.Runs}
@@ -73,6 +76,7 @@ func (u *autoUpdater) attend(ctx context.Context, m server.Upkept) {
 			}
 			return
 		}
+
 		attempt := *in
 		attempt.Artifacts = u.artifacts(in, m, dirs)
 		doc, err := u.once(ctx, &attempt, m, link)
@@ -85,6 +89,7 @@ func (u *autoUpdater) attend(ctx context.Context, m server.Upkept) {
 		if err != nil {
 			up.Detail = fault.Of(err).Msg
 		}
+
 		switch code := fault.CodeOf(err); {
 		case err == nil:
 			up.State = wire.UpdateDone
@@ -106,6 +111,7 @@ func (u *autoUpdater) attend(ctx context.Context, m server.Upkept) {
 			m.Say(up, fmt.Sprintf("cannot update %s from %s: %s", name, m.Runs, up.Detail))
 			return
 		}
+
 		if !u.untilIdle(ctx, m) {
 			return
 		}
@@ -118,10 +124,12 @@ func (u *autoUpdater) open(m server.Upkept) (*install.Env, localstate.Link, erro
 	if err != nil {
 		return nil, localstate.Link{}, err
 	}
+
 	links, err := u.linksOf(m.Hello.Plane)
 	if err != nil {
 		return nil, localstate.Link{}, err
 	}
+
 	link, found, err := links.Links().Get(m.Hello.Machine)
 	if err == nil && !found {
 		err = fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %s", m.Hello.Machine)
@@ -129,10 +137,12 @@ func (u *autoUpdater) open(m server.Upkept) (*install.Env, localstate.Link, erro
 	if err != nil {
 		return nil, link, err
 	}
+
 	in, err := u.Installer(p, nil)
 	if err != nil {
 		return nil, link, err
 	}
+
 	return in, link, nil
 }
 
@@ -149,6 +159,7 @@ func (u *autoUpdater) key(m server.Upkept) (ssh.Signer, func(), error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	call := *u.Call.Call
 	call.Getenv = func(name string) string {
 		if socket := m.Conn.Config.IdentityAgent; name == "SSH_AUTH_SOCK" && socket != "" {
@@ -156,15 +167,18 @@ func (u *autoUpdater) key(m server.Upkept) (ssh.Signer, func(), error) {
 		}
 		return u.Call.Getenv(name)
 	}
+
 	key, release, err := keyring.Login(&call, "fleet update --sign-key", "", plane)
 	if err != nil {
 		return nil, nil, fault.New(fault.Refused, artifact.CodePluginKept, "%s", fault.Of(err).Msg)
 	}
+
 	if keyring.NeedsTouch(key) {
 		release()
 		return nil, nil, fault.New(fault.Refused, artifact.CodePluginKept,
 			"cannot update automatically: signing requires touching your security key; run fleet update")
 	}
+
 	return key, release, nil
 }
 

@@ -53,9 +53,11 @@ func processSettings(environ []string) (out []string) {
 			out = append(out, kv)
 		}
 	}
+
 	if st, err := os.Lstat("/etc/localtime"); err == nil {
 		out = append(out, st.ModTime().String())
 	}
+
 	slices.Sort(out)
 	return out
 }

@@ -31,14 +31,17 @@ func askMux(ctx context.Context, c *factory.Call, op string) (*wire.Mux, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	s, err := mux.Running(ctx, o)
 	if s == nil || err != nil {
 		return none, err
 	}
+
 	// Use AskAsIs, because Call would replace a server that runs an older version.
 	a, err := s.AskAsIs(ctx, mux.Hello{Op: op})
 	if err != nil {
 		return nil, err
 	}
+
 	return a.Mux, nil
 }

@@ -62,12 +62,15 @@ func runMux(ctx context.Context, b installenv.Build, c *factory.Call, shared str
 	if shared != "" {
 		inherited.Close() // this process outlives the job that started it
 	}
+
 	base, err := installenv.New(b, c)
 	if err != nil {
 		return err
 	}
+
 	e := &muxEnv{Env: base}
 	defer e.Close()
+
 	path := shared
 	if path == "" {
 		dir, err := e.Dirs.Runtime()
@@ -76,6 +79,7 @@ func runMux(ctx context.Context, b installenv.Build, c *factory.Call, shared str
 		}
 		path = filepath.Join(dir, "mux-"+rand.Text()[:12])
 	}
+
 	// The parent process holds the lock for this path, so any existing socket there must be left over from a
 	// dead server.
 	l, err := socket.ListenPrivate(path)
@@ -83,10 +87,13 @@ func runMux(ctx context.Context, b installenv.Build, c *factory.Call, shared str
 		return err
 	}
 	defer l.Close()
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	attempts := &attemptLog{env: e, private: shared == ""}
 	defer attempts.flush()
+
 	conf := server.Config{
 		Dial: func(ctx context.Context, route *sshconfig.Chain, note func(string, ...any), output io.Writer) (*ssh.Conn, error) {
 			if shared == "" {
@@ -102,6 +109,7 @@ func runMux(ctx context.Context, b installenv.Build, c *factory.Call, shared str
 		Matched: func(h mux.Hello, id wire.Identity) { e.recordAudienceKey(h.Plane, h.Machine, id) },
 		Status:  wire.Mux{PID: os.Getpid(), Version: b.Version, Socket: path, Since: wire.TimeOf(time.Now().UTC())},
 	}
+
 	if shared == "" {
 		// The client's exit closes standard input, which tells this process to exit too.
 		go func() { // this goroutine ends when standard input ends, or when the process ends
@@ -114,6 +122,7 @@ func runMux(ctx context.Context, b installenv.Build, c *factory.Call, shared str
 		if err != nil {
 			return err
 		}
+
 		conf.Upkeep = newAutoUpdater(e).attend
 		conf.Idle, conf.Retire = muxIdle, func() bool { return removeSocket(path, own) }
 		conf.Reachable = func() bool {
@@ -121,30 +130,36 @@ func runMux(ctx context.Context, b installenv.Build, c *factory.Call, shared str
 			return err == nil && os.SameFile(st, own)
 		}
 		defer removeSocket(path, own)
+
 		if log, err := openPanicLog(e.Dirs); err == nil { // sharing works without a log
 			defer log.Close()
 			conf.PanicLog = log
 			debug.SetCrashOutput(log, debug.CrashOptions{}) // for the panics that end this process
 		}
 	}
+
 	// x/crypto/ssh allocates memory for each packet, so a small heap would be collected all the time. The ballast
 	// delays each collection by its size, and needs no memory because it is never touched. A higher GOGC would also
 	// multiply the memory of every connection.
 	ballast := make([]byte, muxBallast)
 	defer runtime.KeepAlive(ballast)
+
 	runner := &commands{runFor: runFor, socket: path, own: processSettings(os.Environ())}
 	conf.Run = func(ctx context.Context, c *server.Call) int {
 		attempts.flush() // the command may show the links
 		return runner.run(ctx, c)
 	}
+
 	if err := json.NewEncoder(c.Stdout.Raw()).Encode(mux.Ready{Socket: path}); err != nil {
 		return err
 	}
+
 	if shared != "" {
 		if err := letGo(c.Stdout.Raw()); err != nil {
 			return err
 		}
 	}
+
 	return server.New(conf).Serve(ctx, l)
 }
 
@@ -213,15 +228,18 @@ func (e *muxEnv) connectRoute(ctx context.Context, route *sshconfig.Chain, note 
 	connector.Refusals = e.Refusals.Of(server.CommandOf(ctx))
 	connector.Prompts.Ask = server.AskOf(ctx)
 	connector.Notef, connector.Output = note, printable.Lines(output)
+
 	c, err := connector.ConnectChain(ctx, route, nil)
 	if err != nil {
 		return nil, err
 	}
+
 	if !c.Pinned {
 		err := ssh.Unconfirmed(c)
 		c.Close()
 		return nil, err
 	}
+
 	return c, nil
 }
 
@@ -235,6 +253,7 @@ func (e *muxEnv) stillTrusted(conn *ssh.Conn, route *sshconfig.Chain, seen strin
 	if stamp == before {
 		return seen, true
 	}
+
 	var said strings.Builder
 	places := ssh.PlacesOf(route)
 	for _, place := range places[:len(places)-1] {
@@ -246,6 +265,7 @@ func (e *muxEnv) stillTrusted(conn *ssh.Conn, route *sshconfig.Chain, seen strin
 			fmt.Fprintf(&said, "%s %s %s\n", place, p.Type, p.Key)
 		}
 	}
+
 	return stamp + "\n" + said.String(), conn.StillPinned() && (seen == "" || said.String() == jumps)
 }
 

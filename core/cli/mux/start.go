@@ -22,15 +22,18 @@ func runStart(ctx context.Context, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
+
 	o.Private = false
 	o.MayStart = true
 	s, err := mux.Open(ctx, o)
 	if err != nil {
 		return err
 	}
+
 	a, err := s.Call(ctx, mux.Hello{Op: mux.OpStatus})
 	if err != nil {
 		return err
 	}
+
 	return showMux(c.Call, a.Mux)
 }

@@ -36,23 +36,28 @@ func showMux(c *command.Call, m *wire.Mux) error {
 	if c.WantsJSON() {
 		return command.PrintList(c, m, m.Connections)
 	}
+
 	if !m.Running {
 		c.Notef("no shared connections")
 		return nil
 	}
+
 	c.Notef("process %d, fleet %s, since %s", m.PID, m.Version, m.Since.Local().Format(time.DateTime))
 	if len(m.Connections) == 0 {
 		c.Notef("no open connections")
 		return nil
 	}
+
 	if err := muxGrid(m, time.Now()).Write(termtable.Of(c)); err != nil {
 		return err
 	}
+
 	for _, w := range m.Connections {
 		for _, u := range w.Updates {
 			c.Notef("%s: %s", u.Machine, updateWords(u))
 		}
 	}
+
 	return nil
 }
 
@@ -70,10 +75,12 @@ func updateWords(u wire.MuxUpdate) string {
 	if words == "" {
 		return u.State
 	}
+
 	text := fmt.Sprintf(words, u.From, u.To)
 	if u.Detail != "" && (u.State == wire.UpdateFailed || u.State == wire.UpdateDeferred || u.State == wire.UpdateSkipped) {
 		text += ": " + u.Detail
 	}
+
 	return text
 }
 

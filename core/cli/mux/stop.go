@@ -24,11 +24,13 @@ func runStop(ctx context.Context, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
+
 	if c.WantsJSON() {
 		m.Running = false
 		m.Connections = []wire.MuxConnection{}
 		return c.Print(m)
 	}
+
 	switch clients := countClients(m); {
 	case !m.Running:
 		c.Notef("no shared connections")
@@ -37,6 +39,7 @@ func runStop(ctx context.Context, c *factory.Call) error {
 	default:
 		c.Notef("stopped")
 	}
+
 	return nil
 }
 

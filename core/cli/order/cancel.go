@@ -117,10 +117,12 @@ func cancelVersion(ctx context.Context, c *command.Call, client *batch.Client, b
 	if b.About == nil || b.About.Release == nil || b.About.Release.Removes() || b.About.CatchesUp {
 		return false
 	}
+
 	what, name := phrase.Clean(b.About.Release.String()), phrase.Clean(b.Submitter+":"+b.ID)
 	if b.About.Promotion() != 0 {
 		what = "the promotion of " + what
 	}
+
 	book, err := release.Open(ctx, client, b.About.Release.Name)
 	if err == nil {
 		signed, err = book.SignCancel(ctx, b, cancelled)
@@ -132,6 +134,7 @@ func cancelVersion(ctx context.Context, c *command.Call, client *batch.Client, b
 		c.Notef("fleet: %s is now marked as not good, so no machine will catch up to it; to resume the rollout: %s",
 			what, command.Quote("fleet", "order", "retry", name, "--cancelled"))
 	}
+
 	return signed
 }
 
@@ -143,6 +146,7 @@ func cancelOrder(ctx context.Context, c *factory.Call, via reach.Reach, finder *
 	if o.State == wire.OrderRunning {
 		return fault.New(fault.Refused, wire.CodeConflict, "cannot cancel the order %s, because it is already running", name).WithSteps(stop)
 	}
+
 	cancelled, err := finder.Results.CancelOrder(ctx, o.Machine, o.ID)
 	if batch.IsConflict(err) && o.State == wire.OrderClaimed {
 		return fault.Of(err).WithSteps(stop)
@@ -151,10 +155,12 @@ func cancelOrder(ctx context.Context, c *factory.Call, via reach.Reach, finder *
 		return err
 	}
 	defer cancelOverSSH(ctx, c, via, finder, []wire.OrderRecord{cancelled})
+
 	cancelled.Argv = o.Argv
 	if c.WantsJSON() {
 		return printOrder(c.Call, cancelled)
 	}
+
 	_, err = c.Stdout.Printf("%s  %s\n", name, cancelled.State)
 	return err
 }
@@ -167,11 +173,13 @@ func printCancellation(c *command.Call, s *batch.Cancellation, finder *batch.Fin
 			follow.NoteFailure(c, phrase.MachineName(o.MachineName, o.Machine), err)
 		}
 	}
+
 	for i, o := range s.Found.Orders {
 		if newer, has := latest[o.Machine]; has {
 			s.Found.Orders[i] = newer
 		}
 	}
+
 	lines := s.Claimed
 	switch {
 	case c.WantsJSON() && s.Found.Single():
@@ -183,8 +191,10 @@ func printCancellation(c *command.Call, s *batch.Cancellation, finder *batch.Fin
 	default:
 		c.Stdout.Printf("%s  %s cancelled\n", s.Found.Name, phrase.Count(s.Cancelled, "order", "orders"))
 	}
+
 	for _, o := range lines {
 		c.Stdout.Printf("%s  %s\n", phrase.OrderName(o), phrase.OrderState(o))
 	}
+
 	return nil
 }

@@ -30,6 +30,7 @@ func stopRunning(ctx context.Context, c *factory.Call, via reach.Reach, client *
 	if err != nil {
 		return err
 	}
+
 	within, cancel := context.WithTimeout(ctx, stopWithin)
 	var waking sync.WaitGroup
 	waking.Go(func() { wakeAll(within, c, via, stopping) })
@@ -38,10 +39,12 @@ func stopRunning(ctx context.Context, c *factory.Call, via reach.Reach, client *
 	timedOut := within.Err() != nil
 	cancel()
 	waking.Wait()
+
 	s.Claimed = follower.Orders()
 	if timedOut {
 		return ctx.Err()
 	}
+
 	return err
 }
 
@@ -49,6 +52,7 @@ func stopRunning(ctx context.Context, c *factory.Call, via reach.Reach, client *
 func wakeAll(ctx context.Context, c *factory.Call, via reach.Reach, machines []lookup.Machine) {
 	links := follow.NewLinks(via)
 	defer links.Close()
+
 	var group errgroup.Group
 	group.SetLimit(fanout.DefaultParallel)
 	for _, m := range machines {
@@ -59,6 +63,7 @@ func wakeAll(ctx context.Context, c *factory.Call, via reach.Reach, machines []l
 			})
 		}
 	}
+
 	group.Wait()
 }
 
@@ -74,10 +79,13 @@ func cancelOverSSH(ctx context.Context, c *factory.Call, via reach.Reach, finder
 		cmdflags.Verbosef(c.Call, "cannot notify the machines: %v", err)
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, cancelWithin)
 	defer cancel()
+
 	links := follow.NewLinks(via)
 	defer links.Close()
+
 	var group errgroup.Group
 	group.SetLimit(fanout.DefaultParallel)
 	var told atomic.Int64
@@ -94,6 +102,7 @@ func cancelOverSSH(ctx context.Context, c *factory.Call, via reach.Reach, finder
 			return nil
 		})
 	}
+
 	group.Wait()
 	if n := int(told.Load()); n > 0 && !c.WantsJSON() {
 		c.Notef("fleet: notified %d of %s over SSH", n, phrase.Count(len(machines), "machine", "machines"))

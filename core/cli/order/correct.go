@@ -19,12 +19,14 @@ func adviseCorrectedRun(c *command.Call, selection *fanout.Selection, report *fa
 	if len(left) == 0 || !slices.ContainsFunc(c.Typed(), isScript) {
 		return
 	}
+
 	id := command.TypedFlag{Name: "id", Value: wire.NextCorrection(batch), Valued: true}
 	line := selection.LineFor(c, left, id)
 	if line == "" {
 		adviseCorrection(c, report, batch)
 		return
 	}
+
 	c.Notef("if you change a script: %s%s", cancelFirst(report, batch), line)
 	fanout.NoteHiddenVariables(c)
 }

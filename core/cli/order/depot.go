@@ -35,30 +35,37 @@ func (r outputReader) withDepot(ctx context.Context, c *factory.Call, finder *ba
 	if r.depot == nil {
 		return false, nil
 	}
+
 	machines, err := finder.Machines([]wire.OrderRecord{o})
 	if err != nil {
 		return true, err
 	}
+
 	outputs := r.outputs(finder)
 	defer outputs.Links.Close()
+
 	if !outputs.Depot.Reaches(machines[0]) {
 		return false, nil
 	}
 	if o.State == wire.OrderWaiting || (wire.OrderEnded(o.State) && o.StartedAt == nil) {
 		return true, noOutput(o)
 	}
+
 	one := fanout.Alone(c, machines[0])
 	printed := false
 	one.Out = noticing{one.Out, &printed}
 	one.Err = noticing{one.Err, &printed}
+
 	err = r.addOutputHint(outputs.Print(ctx, one, o.ID), one, o.ID)
 	if err == nil && one.LostBytes > 0 && needsWholeOutput(c.Call) {
 		return true, gapsError()
 	}
+
 	gaveUpOnSSH := one.Link != nil && !outputs.Links.Reaches(one.Machine)
 	if err == nil || ctx.Err() != nil || printed || !gaveUpOnSSH {
 		return true, err
 	}
+
 	follow.NoteFailure(c.Call, one.Label(), err)
 	c.Notef("fleet: retrying over SSH")
 	return false, nil

@@ -41,14 +41,17 @@ func (opts *dismissOptions) run(ctx context.Context, c *factory.Call) error {
 	if opts.all == (len(c.Args) > 0) {
 		return fault.Usagef("specify either orders or --all").WithSteps(remedy.Look("to list them", "order", "ls", "--unresolved"))
 	}
+
 	finder, err := batchcmd.OpenFinder(c)
 	if err != nil {
 		return err
 	}
+
 	dismissals, err := opts.choose(ctx, finder, c.Args)
 	if err != nil {
 		return err
 	}
+
 	sum := wire.Dismissed{Schema: wire.SchemaDismissed}
 	for _, d := range dismissals {
 		did, err := finder.Client.DismissOrders(ctx, d)
@@ -57,6 +60,7 @@ func (opts *dismissOptions) run(ctx context.Context, c *factory.Call) error {
 		}
 		sum.Orders += did.Orders
 	}
+
 	return c.Show(sum, nil, func() error {
 		_, err := c.Stdout.Printf("dismissed %s\n", phrase.Count(sum.Orders, "failed order", "failed orders"))
 		return err
@@ -68,6 +72,7 @@ func (opts *dismissOptions) choose(ctx context.Context, finder *batch.Finder, wo
 	if opts.all {
 		return []wire.Dismissal{{All: true}}, nil
 	}
+
 	for _, word := range words {
 		found, err := finder.Find(ctx, word)
 		if err != nil {
@@ -81,5 +86,6 @@ func (opts *dismissOptions) choose(ctx context.Context, finder *batch.Finder, wo
 			dismissals = append(dismissals, wire.Dismissal{Submitter: o.Submitter, Batch: cmp.Or(o.Batch, o.ID), Machine: o.Machine})
 		}
 	}
+
 	return dismissals, nil
 }

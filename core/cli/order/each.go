@@ -42,10 +42,12 @@ func (o *eachOptions) addTo(job *batch.Job) (err error) {
 	if o.dir == "" {
 		return fault.Usagef("--each needs a directory")
 	}
+
 	dir := batch.EachDir(o.dir)
 	if job.Work.Each, err = dir.Name(); err != nil {
 		return err
 	}
+
 	job.Each = dir.Source(job.Work.Each)
 	for _, path := range job.Files.Paths() {
 		if filepath.Base(path) == string(job.Work.Each) {
@@ -55,6 +57,7 @@ func (o *eachOptions) addTo(job *batch.Job) (err error) {
 			return fault.Usagef("--file %s would send all per-machine files from --each to every machine", path)
 		}
 	}
+
 	return nil
 }
 
@@ -76,5 +79,6 @@ func (o *eachOptions) addToRetry(jobs []batch.Job) error {
 			job.Each = batch.EachDir(o.dir).Source(name)
 		}
 	}
+
 	return nil
 }

@@ -59,6 +59,7 @@ func storeAfterRun(ctx context.Context, c *command.Call, client *batchcmd.Client
 	if someWait || err != nil {
 		c.Notef("fleet: to try the depot again later: %s", command.Quote("fleet", "order", "output", id, "--to", dir))
 	}
+
 	var exit *command.Exit
 	onlyWaits := someWait && errors.As(ran, &exit) && exit.Status == fault.NotYet
 	switch {
@@ -68,6 +69,7 @@ func storeAfterRun(ctx context.Context, c *command.Call, client *batchcmd.Client
 	case !errors.As(err, &exit): // otherwise each machine's cause is printed
 		c.Notef("fleet: cannot save the files: %s", fault.Of(err).Msg)
 	}
+
 	return ran
 }
 
@@ -76,12 +78,14 @@ func storeEnded(ctx context.Context, c *command.Call, client *batchcmd.Client, i
 	if err != nil {
 		return false, err
 	}
+
 	orders := ordersOfMembers(found.Orders, members)
 	someWait = slices.ContainsFunc(orders, func(o wire.OrderRecord) bool { return !wire.OrderEnded(o.State) })
 	ended := slices.DeleteFunc(orders, func(o wire.OrderRecord) bool { return o.StartedAt == nil || !wire.OrderEnded(o.State) })
 	if len(ended) == 0 {
 		return someWait, nil
 	}
+
 	aside := *c
 	aside.Stdout = c.Stderr // stdout has only the output of the command
 	return someWait, storeOrders(ctx, factory.CallOf(&aside), client.Finder, follow.NewDepot(client.Depot, client.Finder), ended, dir)
@@ -102,18 +106,22 @@ func (r outputReader) storeFetched(ctx context.Context, c *factory.Call, word, d
 	if r.depot == nil {
 		return fault.New(fault.Refused, "no_depot", "--to requires the depot that the order uploaded its files to").WithSteps(remedy.Look("", "help", "depot"))
 	}
+
 	finder, err := batchcmd.OpenFinder(c)
 	if err != nil {
 		return err
 	}
+
 	found, err := finder.Find(ctx, word)
 	if err != nil {
 		return err
 	}
+
 	started, err := startedOrders(c.Call, found)
 	if err != nil {
 		return err
 	}
+
 	return storeOrders(ctx, c, finder, follow.NewDepot(r.depot, finder), started, dir)
 }
 
@@ -123,16 +131,19 @@ func storeOrders(ctx context.Context, c *factory.Call, finder *batch.Finder, sou
 	if err != nil {
 		return err
 	}
+
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
 	defer depot.CollectEarly()()
+
 	ids := map[string]string{}
 	namesakes := map[string]int{}
 	for _, o := range started {
 		ids[o.Machine] = o.ID
 		namesakes[o.MachineName]++
 	}
+
 	turns := make(chan struct{}, fetchedAtOnce)
 	storeOne := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 		turns <- struct{}{}
@@ -147,6 +158,7 @@ func storeOrders(ctx context.Context, c *factory.Call, finder *batch.Finder, sou
 		words, err := storeArchive(ctx, source, one, ids[one.ID], filepath.Join(dir, name))
 		return fanout.Outcome{Words: words}, localstate.DepotFault(err)
 	}
+
 	return fanout.Spec{Counts: "storing the files"}.List().Each(ctx, c, machines, storeOne, nil)
 }
 
@@ -162,16 +174,19 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, or
 				remedy.Look("", "help", "host", "audience"),
 			)
 	}
+
 	archive, err := source.Fetched(ctx, one.ID, order)
 	if err != nil {
 		return "", err
 	}
 	defer archive.Close()
+
 	unfinished, err := os.MkdirTemp(filepath.Dir(dir), ".fleet-")
 	if err != nil {
 		return "", err
 	}
 	defer rmtree.Remove(unfinished)
+
 	contents, err := filearchive.Unpack(archive, unfinished, false)
 	if errors.Is(err, follow.ErrNotUploaded) {
 		return "", fault.New(fault.NotFound, "not_uploaded", "cannot get the files: %w", err).
@@ -184,10 +199,12 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, or
 	if err != nil {
 		return "", err
 	}
+
 	failed := strings.Join(contents.Failed, "; ")
 	if failed != "" && contents.Files == 0 {
 		return "", fmt.Errorf("the machine could not pack any files: %s", failed)
 	}
+
 	differing, err := mergeTree(unfinished, dir)
 	if err != nil {
 		return "", err
@@ -199,9 +216,11 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, or
 	if len(contents.Skipped) > 0 {
 		one.Notef("fleet: links and special files were skipped: %s", strings.Join(contents.Skipped, ", "))
 	}
+
 	words = fmt.Sprintf("%s in %s", phrase.Count(contents.Files, "file", "files"), dir)
 	if failed != "" {
 		return "", fmt.Errorf("the machine could not pack all files: %s; stored %s", failed, words)
 	}
+
 	return words, nil
 }

@@ -89,12 +89,14 @@ func (o *orderOptions) check() error {
 	case o.repair && o.alone:
 		return fault.Usagef("cannot use --repair with --alone")
 	}
+
 	if err := o.phases.check(o.repair); err != nil {
 		return err
 	}
 	if err := o.pacing.Check(); err != nil {
 		return err
 	}
+
 	return o.workDir.Check()
 }
 
@@ -108,27 +110,32 @@ func (o *orderOptions) job(c *command.Call, now time.Time) (batch.Job, error) {
 		Repair:    o.repair,
 		TimeoutS:  wholeSeconds(o.timeout),
 	}}
+
 	job.ExpiryChosen = o.window.ExpiresSet
 	job.WindowChosen = o.window.DailySet
 	err := o.window.Apply(&job.Work, now)
 	if err != nil {
 		return job, err
 	}
+
 	if err := o.addPaths(&job); err != nil {
 		return job, err
 	}
 	if err := o.each.addTo(&job); err != nil {
 		return job, err
 	}
+
 	if o.scriptSet {
 		if job.Work.Script, err = scriptfile.Read(c, o.script); err != nil {
 			return job, err
 		}
 		job.Work.Argv = []wire.Exact{scriptfile.Name(o.script)}
 	}
+
 	for _, word := range c.Rest {
 		job.Work.Argv = append(job.Work.Argv, wire.Exact(word))
 	}
+
 	if len(job.Work.Argv) == 0 {
 		job.Work.Argv = []wire.Exact{order.NoCommand}
 	}
@@ -138,6 +145,7 @@ func (o *orderOptions) job(c *command.Call, now time.Time) (batch.Job, error) {
 	if !o.scriptSet && len(c.Rest) > 0 && isForeignScript(c.Rest, job.Values.Input) {
 		noteForeignScript(c)
 	}
+
 	err = o.phases.addTo(c, &job.Work, job.Values.Input)
 	return job, err
 }
@@ -155,10 +163,12 @@ func (o *orderOptions) addPaths(job *batch.Job) error {
 		}
 		paths = append(paths, whole)
 	}
+
 	job.Attach(batch.ChooseFiles(paths...))
 	for _, path := range o.fetch {
 		job.Work.Fetch = append(job.Work.Fetch, wire.Exact(path))
 	}
+
 	return nil
 }
 
@@ -176,6 +186,7 @@ func (o *orderOptions) newFlag() string {
 	case o.pacing.Paces():
 		return "--canary, --parallel and --max-failed"
 	}
+
 	return ""
 }
 
@@ -194,18 +205,22 @@ func (o *valueOptions) read(c *command.Call) (batch.Values, error) {
 	if err := o.input.Check(); err != nil {
 		return values, err
 	}
+
 	variables, err := o.variables.Read(c, o.input.Send)
 	if err != nil {
 		return values, err
 	}
+
 	if len(variables) > 0 {
 		values.Env = make(map[string]wire.Exact, len(variables))
 		for name, value := range variables {
 			values.Env[name] = wire.Exact(value)
 		}
 	}
+
 	if o.input.Send {
 		values.Input, err = scriptfile.ReadPart(c.Input(), "standard input")
 	}
+
 	return values, err
 }

@@ -28,18 +28,22 @@ func checkOwnLimits(c *factory.Call, client *batchcmd.Client, job batch.Job) err
 	if isJob || !hasLatestList || !p.Login().HasLimitedKey() {
 		return nil
 	}
+
 	public, err := client.Batches.Key.PublicKey()
 	if err != nil {
 		return err
 	}
+
 	key, listed := teamlist.FindKey(p.Team().List.Keys(), ssh.FingerprintSHA256(public))
 	if !listed || key.ViewsOnly() { // the plane refuses a viewer's orders
 		return nil
 	}
+
 	mayCount := func(m lookup.Machine) bool {
 		audienceKey, _ := p.Machines().AudienceKey(m.ID) // the submission reports a missing address
 		return audienceKey.Value == "" || key.CountsOn(audienceKey.Value)
 	}
+
 	allowed := remedy.Look("your key allows " + signerfile.DescribeWork(key.Signer))
 	err = order.WithinLimits(key.Signer, job.Sample(time.Now()))
 	if !slices.ContainsFunc(job.Machines, mayCount) {
@@ -53,5 +57,6 @@ func checkOwnLimits(c *factory.Call, client *batchcmd.Client, job batch.Job) err
 				remedy.Fix("if the machine grants your key more access than the team does, add --detach to skip this check"),
 			)
 	}
+
 	return nil
 }

@@ -83,14 +83,17 @@ func (opts *listOptions) check(c *command.Call, selected bool) (wire.OrderFilter
 	case opts.watch && c.JSON:
 		return f, fault.Usagef("cannot use --watch with --json").WithSteps(remedy.Fix("use --jsonl"))
 	}
+
 	since, err := planeops.ParseSinceFilter(opts.since, time.Now())
 	if err != nil {
 		return f, err
 	}
+
 	f.Since.Time = since
 	if !opts.batchSet {
 		return f, nil
 	}
+
 	ref, err := batch.ParseReference(opts.batch)
 	switch {
 	case err != nil:
@@ -100,6 +103,7 @@ func (opts *listOptions) check(c *command.Call, selected bool) (wire.OrderFilter
 	case ref.Person != "" && opts.submitterSet:
 		return f, fault.Usagef("cannot use --batch PERSON:ID with --submitter")
 	}
+
 	f.Batch = ref.Id
 	f.Submitter = cmp.Or(ref.Person, f.Submitter)
 	return f, nil
@@ -110,24 +114,29 @@ func (opts *listOptions) run(ctx context.Context, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
+
 	filter, err := opts.check(c.Call, machines != (wire.MachineFilter{}))
 	if err != nil {
 		return err
 	}
+
 	finder, err := batchcmd.OpenFinder(c)
 	if err != nil {
 		return err
 	}
+
 	if opts.machineSet {
 		if filter.Machine, err = finder.OrderMachine(ctx, opts.machine); err != nil {
 			return err
 		}
 	}
+
 	if filter.Batch != "" {
 		if filter.Submitter, err = finder.Submitter(ctx, batch.Reference{Person: filter.Submitter, Id: filter.Batch}); err != nil {
 			return err
 		}
 	}
+
 	if opts.unresolved {
 		version, err := finder.Client.Version(ctx)
 		if err != nil {
@@ -138,17 +147,20 @@ func (opts *listOptions) run(ctx context.Context, c *factory.Call) error {
 		}
 		filter.Unresolved = true
 	}
+
 	list := orderList{finder: finder, filter: filter, limit: opts.limitFor(c.Call), rereads: opts.watch || opts.batchSet}
 	if opts.machineSet || opts.batchSet {
 		list.teamRecords = batchcmd.OpenTeamRecords(c, finder)
 		defer list.teamRecords.Close()
 	}
+
 	if list.machines, err = selectedMachines(ctx, c.Call, finder.Client, machines); err != nil {
 		return err
 	}
 	if opts.watch {
 		return watchOrders(ctx, c.Call, list.all)
 	}
+
 	out := &listPrinter{call: c.Call, now: time.Now()}
 	more, err := list.inParts(ctx, out.print)
 	if err != nil {
@@ -157,6 +169,7 @@ func (opts *listOptions) run(ctx context.Context, c *factory.Call) error {
 	if more && !opts.limitSet {
 		c.Notef("showing the latest %d orders; for more, add --limit N, or --limit 0 for all", list.limit)
 	}
+
 	return out.finish()
 }
 
@@ -210,6 +223,7 @@ func (l orderList) inParts(ctx context.Context, visit func(part []wire.OrderReco
 		memory = 0
 		return err
 	}
+
 	err := l.eachOfPlane(ctx, func(o wire.OrderRecord, size int) error {
 		if l.limit > 0 && count == l.limit {
 			return errLimitReached
@@ -222,10 +236,12 @@ func (l orderList) inParts(ctx context.Context, visit func(part []wire.OrderReco
 		}
 		return flush()
 	})
+
 	more = errors.Is(err, errLimitReached)
 	if err != nil && !more {
 		return false, cmp.Or(err, flush())
 	}
+
 	return more, flush()
 }
 
@@ -239,21 +255,26 @@ func (l orderList) eachOfPlane(ctx context.Context, visit func(o wire.OrderRecor
 			l.finder.Store.Forget()
 			local = l.finder.Store.Records()
 		}
+
 		isIncomplete := o.Warning == wire.OrderFetchFailed || wire.OrderVoided(o.State, o.Code)
 		wentWrong := o.Failed() || (l.filter.Unresolved && isIncomplete)
 		if (l.machines != nil && !l.machines[o.Machine]) || (l.filter.Failed && !wentWrong) {
 			return nil
 		}
+
 		o.Argv = local.Command(o)
 		if record := local.OfOrder(o); record != nil {
 			o.Fetch = record.Work.Fetch
 		}
+
 		return visit(o, memory)
 	}
+
 	err := l.finder.Results.EachOrder(ctx, l.filter, selected)
 	if err == nil || read > 0 || fault.Of(err).Exit != fault.Usage {
 		return err
 	}
+
 	// A plane without batches refuses their filters. Its orders have the ID of their submission, and no retries.
 	older := l.filter
 	older.ID = older.Batch
@@ -275,6 +296,7 @@ func (l orderList) all(ctx context.Context) ([]wire.OrderRecord, error) {
 		}
 		return nil
 	})
+
 	return orders, err
 }
 
@@ -287,14 +309,17 @@ func selectedMachines(ctx context.Context, c *command.Call, client *planeclient.
 	if f == (wire.MachineFilter{}) {
 		return nil, nil
 	}
+
 	machines, err := client.NamesAndIDs(ctx, f)
 	if err == nil {
 		err = fanout.CheckSelector(ctx, c, client, f, len(machines))
 	}
+
 	ids := map[string]bool{}
 	for _, p := range machines {
 		ids[p.ID] = true
 	}
+
 	return ids, err
 }
 
@@ -310,6 +335,7 @@ func orderGrid(list []wire.OrderRecord, now time.Time) *termtable.Grid {
 			termtable.Cell{Text: phrase.OrderState(o), Shade: orderShade(o)}, termtable.Cell{Text: exit},
 			termtable.Cell{Text: printable.Age(now.Sub(o.SubmittedAt.Time))}, termtable.Cell{Text: cmp.Or(o.Signer, o.By())}, termtable.Cell{Text: text})
 	}
+
 	return g
 }
 

@@ -29,6 +29,7 @@ func (p *listPrinter) print(part []wire.OrderRecord, _ int) error {
 	case p.call.JSON:
 		return p.printElements(part, isFirst)
 	}
+
 	table := orderGrid(part, p.now)
 	table.Follow(p.table)
 	p.table = table

@@ -33,6 +33,7 @@ func changedOrders(c *command.Call) func([]wire.OrderRecord) error {
 			if o.Exit != nil {
 				now[key] += fmt.Sprintf("  %d", *o.Exit)
 			}
+
 			var err error
 			switch {
 			case before[key] == now[key]:
@@ -45,6 +46,7 @@ func changedOrders(c *command.Call) func([]wire.OrderRecord) error {
 				return err
 			}
 		}
+
 		before = now
 		return nil
 	}

@@ -20,6 +20,7 @@ func mergeTree(from, to string) (differing []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	got, err := os.Lstat(from)
 	switch {
 	case err != nil:
@@ -31,6 +32,7 @@ func mergeTree(from, to string) (differing []string, err error) {
 			return nil, err
 		}
 	}
+
 	return []string{to}, nil
 }
 
@@ -39,6 +41,7 @@ func mergeEntries(from, to string) (differing []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, entry := range entries {
 		more, err := mergeTree(filepath.Join(from, entry.Name()), filepath.Join(to, entry.Name()))
 		if err != nil {
@@ -46,6 +49,7 @@ func mergeEntries(from, to string) (differing []string, err error) {
 		}
 		differing = append(differing, more...)
 	}
+
 	return differing, nil
 }
 

@@ -67,33 +67,41 @@ func (r outputReader) run(ctx context.Context, c *factory.Call, to string) error
 	if ref.Machine != "" && !c.WantsJSON() {
 		return r.onMachine(ctx, c, ref)
 	}
+
 	finder, err := batchcmd.OpenFinder(c)
 	if err != nil {
 		return err
 	}
+
 	found, err := finder.Find(ctx, c.Arg(0))
 	if err != nil {
 		return err
 	}
+
 	found.AsBatch = c.WantsJSON()
 	if !found.Single() {
 		return r.ofBatch(ctx, c, finder, found)
 	}
+
 	o := found.Orders[0]
 	if o.State == wire.OrderWaiting || (wire.OrderEnded(o.State) && o.StartedAt == nil) {
 		return noOutput(o)
 	}
+
 	if settled, err := r.withDepot(ctx, c, finder, o); settled {
 		return err
 	}
+
 	m, err := r.via.Find(ctx, c, o.Machine)
 	if err != nil {
 		return err
 	}
+
 	err = r.overSSH(ctx, c, m, o)
 	if errors.Is(err, follow.ErrNoSession) {
 		return noOutput(o)
 	}
+
 	return err
 }
 
@@ -107,15 +115,18 @@ func (r outputReader) onMachine(ctx context.Context, c *factory.Call, ref batch.
 	if err != nil {
 		return err
 	}
+
 	ref.Machine = m.ID
 	if m.Link != nil { // SSH is enough
 		c.Factory.SkipLoginOffer()
 	}
+
 	var o wire.OrderRecord
 	finder, planeErr := batchcmd.OpenFinder(c)
 	if planeErr == nil {
 		o, planeErr = findOrderBriefly(ctx, finder, ref)
 	}
+
 	switch {
 	case planeErr == nil:
 		if settled, err := r.withDepot(ctx, c, finder, o); settled {
@@ -126,6 +137,7 @@ func (r outputReader) onMachine(ctx context.Context, c *factory.Call, ref batch.
 	default:
 		o.ID = latestSubmitted(c, ref)
 	}
+
 	err = r.overSSH(ctx, c, m, o)
 	switch {
 	case !errors.Is(err, follow.ErrNoSession):
@@ -133,6 +145,7 @@ func (r outputReader) onMachine(ctx context.Context, c *factory.Call, ref batch.
 	case planeErr == nil:
 		return noOutput(o)
 	}
+
 	return fault.New(fault.NotFound, wire.CodeNotFound, "%s has no output for the order %s", m.Label(), ref.Id)
 }
 
@@ -198,6 +211,7 @@ func startedOrders(c *command.Call, found *batch.Found) ([]wire.OrderRecord, err
 		c.Notef("fleet: %s may have run; the plane was restored, and the machines have not reported the results yet",
 			phrase.Count(len(unsure), "order", "orders"))
 	}
+
 	switch skipped := len(found.Orders) - len(started) - len(unsure); {
 	case len(started) > 0 && skipped > 0:
 		c.Notef("fleet: %s not started", phrase.Count(skipped, "order has", "orders have"))
@@ -207,6 +221,7 @@ func startedOrders(c *command.Call, found *batch.Found) ([]wire.OrderRecord, err
 	default:
 		return nil, fault.New(fault.NotFound, wire.CodeNotFound, "no order in batch %s has run", found.Name)
 	}
+
 	return started, nil
 }
 
@@ -215,21 +230,26 @@ func (r outputReader) ofBatch(ctx context.Context, c *factory.Call, finder *batc
 	if err != nil {
 		return err
 	}
+
 	machines, err := finder.Machines(started)
 	if err != nil {
 		return err
 	}
+
 	ids := map[string]string{}
 	for _, o := range started {
 		ids[o.Machine] = o.ID
 	}
+
 	outputs := r.outputs(finder)
 	defer outputs.Links.Close()
+
 	printOne := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 		err := outputs.Print(ctx, one, ids[one.ID])
 		outcome := fanout.Outcome{Printed: true, OutputMissing: follow.WithGaps(nil, one.LostBytes)}
 		return outcome, r.addOutputHint(err, one, ids[one.ID])
 	}
+
 	selection := fanout.Spec{Streams: true, Ends: true, Counts: "reading the output"}.List()
 	selection.Group = r.group
 	return selection.Each(ctx, c, machines, printOne, nil)

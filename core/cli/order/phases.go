@@ -74,10 +74,12 @@ func (o *phaseOptions) addTo(c *command.Call, work *orderspec.Work, input []byte
 	if !o.given() {
 		return nil
 	}
+
 	phases := &wire.OrderPhases{WithinS: wholeSeconds(o.within), SoakS: wholeSeconds(o.soak), Reboot: o.reboot}
 	if phases.Verify, err = readPhaseScript(c, "--verify", o.verify); err != nil {
 		return err
 	}
+
 	if phases.Undo, err = readPhaseScript(c, "--undo", o.undo); err != nil {
 		return err
 	}
@@ -88,6 +90,7 @@ func (o *phaseOptions) addTo(c *command.Call, work *orderspec.Work, input []byte
 		return fault.Usagef("the scripts and input together exceed the limit of %d KiB per order", wire.MaxOrderInput>>10).
 			WithSteps(remedy.Fix("send large data with --file"))
 	}
+
 	work.Phases = phases
 	work.Alone = work.Alone || o.reboot
 	return nil

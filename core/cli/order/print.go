@@ -17,12 +17,14 @@ func printOrder(c *command.Call, o wire.OrderRecord) error {
 		o.Schema = wire.SchemaOrder
 		return c.Print(o)
 	}
+
 	w, flush := c.Stdout.Buffered()
 	row := func(k, format string, args ...any) { w.Printf("%-10s %s\n", k+":", fmt.Sprintf(format, args...)) }
 	row("id", "%s", o.ID)
 	if o.Batch != "" && o.Batch != o.ID {
 		row("batch", "%s", o.Batch)
 	}
+
 	row("machine", "%s", strings.TrimSpace(o.MachineName+"  "+o.Machine))
 	row("state", "%s", phrase.OrderState(o))
 	if o.Exit != nil {
@@ -31,12 +33,15 @@ func printOrder(c *command.Call, o wire.OrderRecord) error {
 	if o.Phase != "" && wire.OrderEnded(o.State) {
 		row("failed in", "%s", o.Phase)
 	}
+
 	if failure := phrase.OrderFailure(o); failure != "" {
 		row("result", "%s", failure)
 	}
+
 	for _, reason := range o.WaitsFor {
 		row("waits", "%s", phrase.WaitStep(o, reason, phrase.MachineName(o.MachineName, o.Machine)).Sentence())
 	}
+
 	switch {
 	case isOwnWork(o.Kind):
 		row("command", "%s", titledCommand(o.Title(), o.Argv))
@@ -45,6 +50,7 @@ func printOrder(c *command.Call, o wire.OrderRecord) error {
 	case len(o.Argv) > 0:
 		row("command", "%s", commandLine(o.Argv))
 	}
+
 	row("submitted", "%s by %s", o.SubmittedAt.Shown(), o.By())
 	for _, t := range []struct {
 		name string
@@ -54,6 +60,7 @@ func printOrder(c *command.Call, o wire.OrderRecord) error {
 			row(t.name, "%s", t.at.Shown())
 		}
 	}
+
 	if o.NotBefore != nil {
 		row("earliest", "%s", o.NotBefore.Shown())
 	}
@@ -63,12 +70,14 @@ func printOrder(c *command.Call, o wire.OrderRecord) error {
 	if o.State == wire.OrderWaiting {
 		row("expires", "%s", o.ExpiresAt.Shown())
 	}
+
 	if o.Alone {
 		row("alone", "nothing else runs at the same time")
 	}
 	if o.Repair {
 		row("repair", "starts beside other orders, and in spite of some blockers")
 	}
+
 	row("size", "%d bytes", o.SizeBytes)
 	if o.Downloaded != nil {
 		row("files", "%s", phrase.DownloadedWords(*o.Downloaded))
@@ -76,6 +85,7 @@ func printOrder(c *command.Call, o wire.OrderRecord) error {
 	if o.Record != nil {
 		printRecords(w, []wire.BatchRecord{*o.Record})
 	}
+
 	return flush()
 }
 
@@ -116,5 +126,6 @@ func workOf(o wire.OrderRecord) string {
 	case commandLine(o.Argv) == order.NoCommand:
 		return fetch
 	}
+
 	return commandLine(o.Argv) + " " + fetch
 }

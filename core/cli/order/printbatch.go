@@ -16,12 +16,14 @@ func printBatch(c *command.Call, b wire.Batch) error {
 	if c.WantsJSON() {
 		return c.Print(b)
 	}
+
 	w, flush := c.Stdout.Buffered()
 	row := func(name, value string) {
 		if value != "" {
 			w.Printf("%-10s %s\n", name+":", value)
 		}
 	}
+
 	row("batch", b.ID)
 	row("state", b.State)
 	switch {
@@ -38,6 +40,7 @@ func printBatch(c *command.Call, b wire.Batch) error {
 	case slices.ContainsFunc(b.Orders, func(o wire.OrderRecord) bool { return len(o.Argv) > 0 }):
 		row("command", "not the same for all machines")
 	}
+
 	row("pacing", pacingWords(b.Pacing))
 	row("submitted", fmt.Sprintf("%s by %s", b.SubmittedAt.Shown(), b.By()))
 	if b.Round > 0 {
@@ -46,11 +49,13 @@ func printBatch(c *command.Call, b wire.Batch) error {
 	if b.EndedAt != nil {
 		row("ended", b.EndedAt.Shown())
 	}
+
 	row("machines", machineWords(b))
 	var exits []string
 	for _, exit := range slices.Sorted(maps.Keys(b.Counts.Exits)) {
 		exits = append(exits, fmt.Sprintf("%d on %s", exit, phrase.Count(b.Counts.Exits[exit], "machine", "machines")))
 	}
+
 	row("exit", strings.Join(exits, ", "))
 	row("files", downloadedWords(b.Orders))
 	printGroups(w, b.Orders)

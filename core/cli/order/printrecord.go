@@ -17,16 +17,19 @@ func printRecords(w *command.Text, records []wire.BatchRecord) {
 				w.Printf("%-10s %s\n", name+":", value)
 			}
 		}
+
 		key := r.Key
 		if r.Removed {
 			key += ", since removed"
 		}
+
 		w.Printf("\n")
 		row("signed", fmt.Sprintf("%s by %s (%s)", r.SignedAt.Shown(), r.Signer, key))
 		if len(records) > 1 {
 			row("orders", r.Order)
 			row("command", commandLine(r.Argv))
 		}
+
 		row("selector", command.Quote(r.Selector...))
 		row("options", command.Quote(r.Options...))
 		for _, script := range r.Scripts {

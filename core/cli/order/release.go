@@ -63,6 +63,7 @@ func (opts *runOptions) draft(selection *fanout.Selection) (d release.Draft, err
 	case opts.idSet || opts.replacesSet || opts.repair:
 		return d, fault.Usagef("--release cannot be used with --id, --replaces or --repair")
 	}
+
 	err = wire.CheckReleaseName(d.Name)
 	if err == nil {
 		err = wire.CheckReleaseVersion(d.Version)
@@ -70,6 +71,7 @@ func (opts *runOptions) draft(selection *fanout.Selection) (d release.Draft, err
 	if err != nil {
 		return d, fault.Usagef("--release %q: %w", opts.release.text, err)
 	}
+
 	d.Each = batch.EachDir(opts.each.dir)
 	d.Only, d.AcceptGap = opts.release.only, opts.release.acceptGap
 	d.HasEnvFile = len(opts.values.variables.Files) > 0
@@ -77,6 +79,7 @@ func (opts *runOptions) draft(selection *fanout.Selection) (d release.Draft, err
 	if !selection.OnlyLabelsAndNames() {
 		return d, fault.Usagef("--release can select machines only by label and name: other fields are not signed by the team")
 	}
+
 	d.Machines.Selector = selection.Selector()
 	d.Machines.Names, d.Machines.Except = selection.Names()
 	return d, nil
@@ -88,29 +91,36 @@ func (opts *runOptions) publish(ctx context.Context, c *factory.Call, client *ba
 	if err != nil {
 		return err
 	}
+
 	if err := fanout.CheckReleaseSelection(ctx, c.Call, client.Client, *draft.Machines.Filter()); err != nil {
 		return err
 	}
+
 	draft.Job = job
 	client.Batches.DryRun = selection.DryRun
 	client.SkipsCache = draft.AcceptGap
+
 	book, err := release.Open(ctx, client.Batches, draft.Name)
 	if err != nil {
 		return err
 	}
+
 	var plan *release.Plan
 	book.NoteLeftOut(ctx, draft.Name, draft.Machines, func() { plan, err = book.PlanPublish(ctx, draft) })
 	if err != nil {
 		return err
 	}
+
 	releasecmd.Show(c.Call, plan)
 	if selection.DryRun {
 		return endDryRun(ctx, c, selection, plan)
 	}
+
 	sent, err := releasecmd.Apply(ctx, c.Call, plan, opts.yes)
 	if err != nil {
 		return err
 	}
+
 	return releasecmd.Follow(ctx, client, book, sent, releasecmd.Following{Many: selection.Many(), Group: opts.group, Detach: opts.detach, Quiet: opts.quiet})
 }
 
@@ -120,6 +130,7 @@ func endDryRun(ctx context.Context, c *factory.Call, selection *fanout.Selection
 		c.Notef("dry run, nothing was done")
 		return releasecmd.Foretell(plan)
 	}
+
 	var machines []lookup.Machine
 	outcomes := map[string]planner.Outcome{}
 	for _, o := range plan.Outcomes {
@@ -128,12 +139,14 @@ func endDryRun(ctx context.Context, c *factory.Call, selection *fanout.Selection
 			outcomes[o.ID] = o
 		}
 	}
+
 	slices.SortStableFunc(machines, func(x, y lookup.Machine) int { return nameset.Compare(x.Name, y.Name) })
 	selection.Spec.Previews = true
 	preview := func(_ context.Context, one *fanout.One) (fanout.Outcome, error) {
 		o := outcomes[one.ID]
 		return previewOf(plan.Version.Name, o), o.Err
 	}
+
 	return selection.Each(ctx, c, machines, preview, nil)
 }
 
@@ -155,14 +168,17 @@ func retryRelease(ctx context.Context, c *command.Call, client *batchcmd.Client,
 	if len(values.Env) > 0 || len(values.Input) > 0 || opts.each.dirSet {
 		return fault.Usagef("do not pass variables, input or per-machine files again: the release already stores them")
 	}
+
 	book, err := release.Open(ctx, client.Batches, named.Batch().About.Release.Name)
 	if err != nil {
 		return err
 	}
+
 	plan, err := book.PlanRetry(ctx, named, planner.RetryOptions{New: opts.addNew, WithEach: opts.each.withEach, Window: &opts.window})
 	if err != nil {
 		return err
 	}
+
 	releasecmd.Show(c, plan)
 	sent, err := releasecmd.Apply(ctx, c, plan, opts.yes)
 	if err != nil {
@@ -171,5 +187,6 @@ func retryRelease(ctx context.Context, c *command.Call, client *batchcmd.Client,
 	if !opts.wait && !c.WantsJSON() {
 		noteRetried(c, sent.Members)
 	}
+
 	return releasecmd.Follow(ctx, client, book, sent, releasecmd.Following{Many: named.Batch().Counts.All > 1, Detach: !opts.wait})
 }

@@ -83,40 +83,50 @@ func runRetry(ctx context.Context, c *factory.Call, via reach.Reach, opts *retry
 	if opts.addNew && strings.Contains(opts.order, "/") {
 		return fault.Usagef("--new needs a whole batch, not MACHINE/ID")
 	}
+
 	values, err := opts.values.read(c.Call)
 	if err != nil {
 		return err
 	}
+
 	atEnd, err := opts.values.input.WarnOfUnsent(ctx, c.Call, nil, reach.AskFor(!strings.Contains(opts.order, "/"), false))
 	if err != nil {
 		return err
 	}
 	defer atEnd()
+
 	o, err := batchcmd.Open(c, via, opts.signKey)
 	if err != nil {
 		return err
 	}
 	defer o.Close()
+
 	named, err := o.FindNamed(ctx, opts.order)
 	if err != nil {
 		return err
 	}
+
 	named.WithCancelled = opts.cancelled
 	defer noteCancelled(c.Call, named, opts.order)
+
 	if about := named.Batch().About; about != nil && about.Release != nil {
 		return retryRelease(ctx, c.Call, o, named, values, opts)
 	}
+
 	retry, err := o.PlanRetry(ctx, named, batch.RetryOptions{New: opts.addNew, Values: values, Window: opts.window})
 	if err != nil {
 		return err
 	}
+
 	for _, selector := range retry.Selectors {
 		fanout.NoteFacts(c.Call, selector)
 	}
+
 	request := retry.Request
 	if err := opts.each.addToRetry(request.Jobs); err != nil {
 		return err
 	}
+
 	noteUnsure(c.Call, retry)
 	if len(request.Jobs) == 0 {
 		c.Notef("fleet: nothing to retry: no machine in %s failed", opts.order)
@@ -125,17 +135,21 @@ func runRetry(ctx context.Context, c *factory.Call, via reach.Reach, opts *retry
 		}
 		return o.Follow(ctx, follow.NewReport(c, nil, false, false), request.Batch, nil, true)
 	}
+
 	later, err := o.LaterBatches(ctx, named.Batch(), request)
 	if err != nil {
 		return err
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(later)) {
 		c.Notef("fleet: warning: the later batch %s already ran on %s; this retry will run after it", name, phrase.Names(later[name]))
 	}
+
 	plan, err := prepare(ctx, c.Call, o, request, opts.yes)
 	if err != nil {
 		return err
 	}
+
 	members, err := o.Send(ctx, plan)
 	if err != nil {
 		return err
@@ -143,6 +157,7 @@ func runRetry(ctx context.Context, c *factory.Call, via reach.Reach, opts *retry
 	if !opts.wait && !c.WantsJSON() {
 		noteRetried(c.Call, members)
 	}
+
 	report := follow.NewReport(c, follow.MachinesOf(members), len(request.Members) > 1 || len(members) > 1, false)
 	return o.Follow(ctx, report, request.Batch, members, !opts.wait)
 }

@@ -104,20 +104,24 @@ func (opts *runOptions) run(ctx context.Context, c *factory.Call, via reach.Reac
 	if err != nil {
 		return err
 	}
+
 	selection.Quiet = opts.quiet
 	if err := opts.checkSubmit(selection.Many()); err != nil {
 		return err
 	}
+
 	if err := cmp.Or(opts.check(), opts.release.check(), opts.checkDestination(c.Call)); err != nil {
 		return err
 	}
 	if err := fanout.CheckGroup(c.Call, opts.group); err != nil {
 		return err
 	}
+
 	job, err := opts.job(c.Call, time.Now())
 	if err != nil {
 		return err
 	}
+
 	if !selection.ReadsInput() {
 		ask := reach.AskFor(selection.Many(), selection.DryRun)
 		if opts.yes && ask == reach.AskForFile {
@@ -129,14 +133,17 @@ func (opts *runOptions) run(ctx context.Context, c *factory.Call, via reach.Reac
 		}
 		defer atEnd()
 	}
+
 	if opts.release.set {
 		return releasecmd.WithClient(c, via, opts.signKey, func(client *batchcmd.Client) error { return opts.publish(ctx, c, client, selection, job) })
 	}
+
 	client, err := batchcmd.Open(c, via, opts.signKey)
 	if err != nil {
 		return err
 	}
 	defer client.Close()
+
 	if job.Machines, err = selection.Machines(ctx, c, client.FindMachine); err != nil {
 		return err
 	}
@@ -146,34 +153,41 @@ func (opts *runOptions) run(ctx context.Context, c *factory.Call, via reach.Reac
 	if selection.DryRun || len(job.Machines) == 0 {
 		return selection.Each(ctx, c, job.Machines, nil, nil)
 	}
+
 	job.Filter = selection.Filter()
 	request, err := opts.request(ctx, client, job)
 	if err != nil {
 		return err
 	}
+
 	request.About = &wire.BatchAbout{Kind: wire.KindRun, Selector: selection.Selector(), All: selection.All()}
 	if twin := client.RunningTwin(ctx, request); twin != nil {
 		if submit, err := opts.offerToFollow(ctx, c, client, twin); !submit {
 			return err
 		}
 	}
+
 	if opts.submitOnly {
 		return opts.submitAndList(ctx, c, client, selection, request)
 	}
+
 	if !opts.detach && !opts.idSet {
 		if err := checkOwnLimits(c, client, job); err != nil {
 			return err
 		}
 	}
+
 	if opts.to.typed {
 		if err := os.MkdirAll(opts.to.dir, 0o700); err != nil {
 			return fault.Usagef("cannot create the --to directory: %w", err)
 		}
 	}
+
 	plan, err := prepare(ctx, c.Call, client, request, opts.yes)
 	if err != nil {
 		return err
 	}
+
 	members, err := client.Send(ctx, plan)
 	if err != nil {
 		return err
@@ -181,10 +195,12 @@ func (opts *runOptions) run(ctx context.Context, c *factory.Call, via reach.Reac
 	if len(opts.fetch) > 0 && !opts.to.typed && !c.WantsJSON() {
 		defer noteFetch(ctx, c.Call, client, request.Batch)
 	}
+
 	report := follow.NewReport(c, follow.MachinesOf(members), selection.Many(), opts.group)
 	if opts.quiet && !opts.detach { // the batch ID is the result of --detach
 		report.Silence()
 	}
+
 	client.Dismisses = isWatched(c, job.Work, opts)
 	err = client.Follow(ctx, report, request.Batch, members, opts.detach)
 	if client.Dismisses && dismissSeen(ctx, client.Finder.Client, report) != nil {
@@ -196,9 +212,11 @@ func (opts *runOptions) run(ctx context.Context, c *factory.Call, via reach.Reac
 	if err == nil {
 		err = checkSavedOutput(c.Call, report)
 	}
+
 	if !opts.to.typed {
 		return err
 	}
+
 	return storeAfterRun(ctx, c.Call, client, request.Batch, members, opts.to.dir, err)
 }
 
@@ -219,6 +237,7 @@ func (opts *runOptions) request(ctx context.Context, client *batchcmd.Client, jo
 		request.Needs = "fleet run"
 		job.Work.InTurn = !opts.repair
 	}
+
 	if !opts.submitOnly && opts.idSet {
 		person, err := client.Person(ctx)
 		if err != nil {
@@ -226,10 +245,12 @@ func (opts *runOptions) request(ctx context.Context, client *batchcmd.Client, jo
 		}
 		job.FirstOrder = orderspec.FirstOrderID(request.Batch, person)
 	}
+
 	request.Jobs = []batch.Job{job}
 	if !opts.idSet {
 		return request, nil
 	}
+
 	err := opts.pacing.KeepPercentages(ctx, client, &request)
 	return request, err
 }

@@ -46,12 +46,15 @@ func runShow(ctx context.Context, c *factory.Call, via reach.Reach, asBatch bool
 	if err != nil {
 		return err
 	}
+
 	found, err := finder.Find(ctx, c.Arg(0))
 	if err != nil {
 		return err
 	}
+
 	teamRecords := batchcmd.OpenTeamRecords(c, finder)
 	defer teamRecords.Close()
+
 	teamRecords.Recall(ctx, found.Orders)
 	records := teamRecords.Records(found.Orders)
 	found.AsBatch = asBatch
@@ -63,10 +66,12 @@ func runShow(ctx context.Context, c *factory.Call, via reach.Reach, asBatch bool
 		}
 		return printBatch(c.Call, b)
 	}
+
 	o := found.Orders[0]
 	if len(records) > 0 {
 		o.Record = &records[0]
 	}
+
 	if len(o.Argv) == 0 && o.StartedAt != nil {
 		err := readCommandOverSSH(ctx, c, via, &o)
 		if ctx.Err() != nil {
@@ -76,6 +81,7 @@ func runShow(ctx context.Context, c *factory.Call, via reach.Reach, asBatch bool
 			c.Notef("cannot get the order's command from the machine: %s", err)
 		}
 	}
+
 	return printOrder(c.Call, o)
 }
 
@@ -84,22 +90,27 @@ func runShow(ctx context.Context, c *factory.Call, via reach.Reach, asBatch bool
 func readCommandOverSSH(ctx context.Context, c *factory.Call, via reach.Reach, o *wire.OrderRecord) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
+
 	m, err := via.Find(ctx, c, o.Machine)
 	if err != nil || m.Link == nil {
 		return nil // the machine was deleted, or has no SSH link
 	}
+
 	agent, err := via.AgentOf(sudo.Quietly(ctx), fanout.Alone(c, m))
 	if err != nil {
 		return err
 	}
 	defer agent.Close()
+
 	session, err := follow.Session(ctx, agent, o.ID)
 	if errors.Is(err, follow.ErrNoSession) {
 		return nil
 	}
+
 	o.ArgvCut = session.ArgvCut
 	for _, word := range session.Argv {
 		o.Argv = append(o.Argv, wire.Exact(word))
 	}
+
 	return err
 }

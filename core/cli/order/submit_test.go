@@ -55,6 +55,7 @@ func newOrderWorld(t *testing.T) *orderWorld {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	dir := t.TempDir()
 	w := &orderWorld{t: t, key: key, env: map[string]string{"HOME": dir}, keyFile: dir + "/key", audience: strings.Repeat("a1", 32),
 		laptop: wire.Machine{ID: "m_" + strings.Repeat("a", 26), Name: "laptop"}, server: wire.Machine{ID: "m_" + strings.Repeat("b", 26), Name: "server"}}
@@ -62,6 +63,7 @@ func newOrderWorld(t *testing.T) *orderWorld {
 		out.Header().Set("Content-Type", "application/json")
 		json.NewEncoder(out).Encode(v)
 	}
+
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+wire.PathMachines, func(out http.ResponseWriter, r *http.Request) {
 		if w.noRead {
@@ -74,16 +76,20 @@ func newOrderWorld(t *testing.T) *orderWorld {
 			return !strings.HasPrefix(m.Name, r.FormValue("match"))
 		})})
 	})
+
 	mux.HandleFunc("GET "+wire.PathMachines+"/"+w.laptop.ID, func(out http.ResponseWriter, r *http.Request) {
 		answer(out, wire.Machine{Schema: wire.SchemaMachine, ID: w.laptop.ID, Name: "laptop", Agent: wire.MachineAgent{Version: "1.0.0"}})
 	})
+
 	mux.HandleFunc("POST "+wire.PathOrders, func(out http.ResponseWriter, r *http.Request) {
 		var s wire.OrderSubmission
 		if err := json.NewDecoder(r.Body).Decode(&s); err != nil {
 			t.Error(err)
 		}
+
 		w.mu.Lock()
 		defer w.mu.Unlock()
+
 		if i := slices.IndexFunc(w.got, func(have wire.OrderSubmission) bool {
 			return have.Machine == s.Machine && have.ID == s.ID
 		}); i >= 0 && w.got[i].Content != s.Content {
@@ -92,13 +98,16 @@ func newOrderWorld(t *testing.T) *orderWorld {
 			json.NewEncoder(out).Encode(wire.Error{Error: wire.ErrorDetail{Code: wire.CodeConflict}})
 			return
 		}
+
 		w.got = append(w.got, s)
 		answer(out, wire.OrderRecord{ID: s.ID, Machine: s.Machine, Submitter: "dana", State: wire.OrderWaiting})
 	})
+
 	mux.HandleFunc("GET "+wire.PathOrders+"/{machine}/{id}", func(out http.ResponseWriter, r *http.Request) {
 		exit := 7
 		answer(out, wire.OrderRecord{ID: r.PathValue("id"), Machine: r.PathValue("machine"), State: wire.OrderDone, Exit: &exit})
 	})
+
 	mux.HandleFunc("GET "+wire.PathOrders, func(out http.ResponseWriter, r *http.Request) {
 		if r.FormValue("batch") != "" {
 			refuse(out, http.StatusBadRequest, wire.CodeBadRequest)
@@ -106,6 +115,7 @@ func newOrderWorld(t *testing.T) *orderWorld {
 		}
 		answer(out, wire.Orders{Schema: wire.SchemaOrders})
 	})
+
 	mux.HandleFunc("/", func(out http.ResponseWriter, r *http.Request) {
 		if w.batches == nil {
 			refuse(out, http.StatusNotFound, wire.CodeNotFound)
@@ -113,15 +123,19 @@ func newOrderWorld(t *testing.T) *orderWorld {
 		}
 		w.batches.ServeHTTP(out, r)
 	})
+
 	srv := httptest.NewTLSServer(mux)
 	t.Cleanup(srv.Close)
+
 	private, public := clitest.KeyPair(t)
 	if err := os.WriteFile(w.keyFile, private, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	if w.signers, err = artifact.ParseSigners(public); err != nil {
 		t.Fatal(err)
 	}
+
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: srv.Certificate().Raw})
 	w.plane, err = localstate.DirsOf(w.getenv).SaveLogin(t.Context(), srv.URL, string(roots), ssh.FingerprintSHA256(w.signers[0]),
 		wire.LoginAnswer{Token: "fs_x", Person: "dana", ExpiresAt: wire.Time{Time: time.Now().Add(time.Hour)}})
@@ -131,6 +145,7 @@ func newOrderWorld(t *testing.T) *orderWorld {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return w
 }
 
@@ -178,6 +193,7 @@ func (w *orderWorld) open(s wire.OrderSubmission) *wire.Order {
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	message, namespace := text, wire.NamespaceOrder
 	if order.IsMember(text) {
 		namespace = wire.NamespaceBatch
@@ -185,13 +201,16 @@ func (w *orderWorld) open(s wire.OrderSubmission) *wire.Order {
 			w.t.Fatal(err)
 		}
 	}
+
 	if _, err := w.signers.VerifyIn(namespace, message, signature); err != nil {
 		w.t.Error(err)
 	}
+
 	o, err := wire.ParseOrder(text)
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	return o
 }
 
@@ -200,17 +219,20 @@ func TestMachineReadsSubmittedOrder(t *testing.T) {
 	if out, errOut, exit := w.run("", "host", "audience", "laptop", w.address()+"\n"); exit != 0 {
 		t.Fatalf("host audience laptop: got exit %v, stdout %q, stderr %q; want exit 0", exit, out, errOut)
 	}
+
 	out, errOut, exit := w.run("echo hi\n", "order", "submit", "laptop", "--id", "nightly-1", "--replaces", "nightly", "-w", "site", "--env", "K=a=b", "-i",
 		"--timeout", "90s", "--expires", "1d", "--", "sh", "-s", "\xff")
 	if out != "nightly-1\n" || errOut != "" || exit != 0 || len(w.got) != 1 {
 		t.Fatalf("order submit laptop --id: got exit %v, stdout %q, stderr %q; want exit 0, the order's ID and one submitted order", exit, out, errOut)
 	}
+
 	o := w.open(w.got[0])
 	if o.ID != "nightly-1" || o.Machine != w.laptop.ID || o.Audience != w.audience || o.Replaces != "nightly" || o.Workspace != "site" || o.Env["K"] != "a=b" ||
 		string(o.Input) != "echo hi\n" || o.TimeoutS != 90 || o.ExpiresAt.Sub(o.SignedAt.Time) != 24*time.Hour ||
 		!slices.Equal(o.Argv, []wire.Exact{"sh", "-s", "\xff"}) {
 		t.Errorf("%+v", o)
 	}
+
 	if got := w.recorded(o); !slices.Equal(got, o.Argv) {
 		t.Errorf("this computer recorded the command %q", got)
 	}
@@ -227,21 +249,25 @@ func TestOpenSSHVerifiesOrder(t *testing.T) {
 	if _, err := exec.LookPath("ssh-keygen"); err != nil {
 		t.Skip("ssh-keygen is not installed")
 	}
+
 	w := newOrderWorld(t)
 	w.know(w.laptop.ID, w.address(), "2")
 	if _, errOut, exit := w.run("", "order", "submit", "laptop", "--", "true"); exit != 0 {
 		t.Fatalf("order submit laptop: got exit %v, stderr %q; want exit 0", exit, errOut)
 	}
+
 	text, signature, err := w.key.Open(w.got[0].Sealed)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	dir := t.TempDir()
 	for name, content := range map[string]string{"order.sig": string(signature), "allowed_signers": "dana " + string(w.signers.Format())} {
 		if err := os.WriteFile(dir+"/"+name, []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	cmd := exec.Command("ssh-keygen", "-Y", "verify", "-f", "allowed_signers", "-I", "dana", "-n", "fleet-order@v1", "-s", "order.sig")
 	cmd.Dir, cmd.Stdin = dir, bytes.NewReader(text)
 	if out, err := cmd.CombinedOutput(); err != nil {
@@ -286,6 +312,7 @@ func TestOrderIsNotSubmitted(t *testing.T) {
 	if err := w.plane.Machines().KeepAudienceKey("m_"+strings.Repeat("c", 26), localstate.AudienceKey{Name: "backup", Value: w.address()}); err != nil {
 		t.Fatal(err)
 	}
+
 	submit := func(args ...string) []string { return append([]string{"order", "submit"}, args...) }
 	for _, x := range []struct {
 		args  []string
@@ -306,6 +333,7 @@ func TestOrderIsNotSubmitted(t *testing.T) {
 			t.Errorf("%q: exit %d: %s%s", x.args, exit, out, errOut)
 		}
 	}
+
 	if len(w.got) > 0 {
 		t.Errorf("%d orders were submitted", len(w.got))
 	}
@@ -341,6 +369,7 @@ func TestTokenWithOnlyOrderScopeNamesKnownMachines(t *testing.T) {
 	if err := w.plane.Machines().KeepAudienceKey(w.server.ID, localstate.AudienceKey{Name: "server", Value: w.address()}); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := w.plane.Links().Save(t.Context(), localstate.Link{Machine: w.laptop.ID, Name: "laptop", Host: "127.0.0.1"}); err != nil {
 		t.Fatal(err)
 	}
@@ -351,6 +380,7 @@ func TestTokenWithOnlyOrderScopeNamesKnownMachines(t *testing.T) {
 		!strings.Contains(errOut, "a token needs --scope read") {
 		t.Errorf("exit %d: %s", exit, errOut)
 	}
+
 	if out, errOut, exit := w.run("", "order", "wait", "laptop/x"); exit != 7 {
 		t.Errorf("exit %d: %s%s", exit, out, errOut)
 	}
@@ -363,12 +393,14 @@ func TestOrderNeedsKeyOfLogin(t *testing.T) {
 	if err := os.WriteFile(w.keyFile, private, 0o600); err != nil { // this is not the key of the login
 		t.Fatal(err)
 	}
+
 	if _, errOut, exit := w.run("", "order", "submit", "laptop", "--", "true"); exit == 0 || len(w.got) > 0 {
 		t.Errorf("exit %d: %s", exit, errOut)
 	}
 	if _, errOut, exit := w.run("", "order", "submit", "laptop", "--sign-key", w.keyFile, "--", "true"); exit != 0 || len(w.got) != 1 {
 		t.Fatalf("exit %d: %s", exit, errOut)
 	}
+
 	w.signers, _ = artifact.ParseSigners(public)
 	w.open(w.got[0])
 }

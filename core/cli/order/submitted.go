@@ -37,9 +37,11 @@ func (opts *runOptions) submitAndList(ctx context.Context, c *factory.Call, clie
 	if err != nil {
 		return err
 	}
+
 	sendErr := plan.Send(ctx)
 	s := &submitted{addressees: map[string]*batch.Addressee{}, many: selection.Many()}
 	var machines []lookup.Machine
+
 	var orders []wire.OrderRecord
 	for _, e := range plan.Addressees {
 		e.Err = cmp.Or(e.Err, sendErr)
@@ -49,11 +51,13 @@ func (opts *runOptions) submitAndList(ctx context.Context, c *factory.Call, clie
 			orders = append(orders, e.Order)
 		}
 	}
+
 	if opts.wait && len(orders) > 0 {
 		defer client.TryToFree(ctx, request.Batch)
 		stop := s.await(ctx, follow.New(c.Call, client.Results, orders))
 		defer stop()
 	}
+
 	// After an interrupt, Each would call the remaining machines not begun, although their orders are at the plane.
 	err = selection.Each(context.WithoutCancel(ctx), c, machines, s.result, nil)
 	switch {
@@ -64,6 +68,7 @@ func (opts *runOptions) submitAndList(ctx context.Context, c *factory.Call, clie
 	case err == nil && s.notBegun.Load(): // the failures are on machines of another submission to the batch
 		return &command.Exit{Status: fault.Partial}
 	}
+
 	return err
 }
 
@@ -73,6 +78,7 @@ func (s *submitted) await(ctx context.Context, follower *follow.Follower) (stop 
 	for _, o := range follower.Orders() {
 		s.ended[o.Machine] = make(chan wire.OrderRecord, 1)
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	var following sync.WaitGroup
 	following.Go(func() {
@@ -81,6 +87,7 @@ func (s *submitted) await(ctx context.Context, follower *follow.Follower) (stop 
 			close(ended)
 		}
 	})
+
 	return func() {
 		cancel()
 		following.Wait()
@@ -97,10 +104,12 @@ func (s *submitted) result(ctx context.Context, at *fanout.One) (fanout.Outcome,
 	if e.Err == nil && e.Known && o.State != wire.OrderWaiting {
 		at.Notef("fleet: %s: the order %s was already submitted; its state is %s%s", at.Label(), o.ID, o.State, ranWhen(o))
 	}
+
 	done := fanout.Outcome{Words: o.ID, Show: func(c *command.Call) error {
 		_, err := c.Stdout.Println(o.ID)
 		return err
 	}}
+
 	err := e.Err
 	if err == nil && s.ended != nil {
 		if !s.many && !at.WantsJSON() {
@@ -112,6 +121,7 @@ func (s *submitted) result(ctx context.Context, at *fanout.One) (fanout.Outcome,
 		done.Exit, err = s.exit(ctx, &o)
 		follow.NotePhases(at.Call.Call, o)
 	}
+
 	o.Schema = wire.SchemaOrder
 	done.Document = o
 	return done, err
@@ -126,17 +136,20 @@ func (s *submitted) exit(ctx context.Context, o *wire.OrderRecord) (int, error) 
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}
+
 	switch {
 	case !ended && errors.Is(s.stopped, context.Canceled):
 		return 0, batch.Interrupted("order", phrase.OrderName(*o))
 	case !ended:
 		return 0, s.stopped
 	}
+
 	*o = last
 	if err := batch.NotBegun(last); err != nil && s.many {
 		s.notBegun.Store(true)
 		return 0, err
 	}
+
 	return follow.Exit(last)
 }
 

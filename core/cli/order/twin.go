@@ -18,15 +18,18 @@ func (opts *runOptions) offerToFollow(ctx context.Context, c *factory.Call, clie
 	if opts.yes || c.NoInput() || c.WantsJSON() {
 		return true, nil
 	}
+
 	terminal := command.TerminalOfTypedCommand()
 	if terminal == nil {
 		return true, nil
 	}
 	defer terminal.Close()
+
 	if !twin.SameFiles {
 		err := terminal.Agree(ctx, false, "Its files may differ. Start a second batch anyway? [y/N] ")
 		return err == nil, err
 	}
+
 	follow, err := terminal.Confirm(ctx, "Follow that batch instead? [y/N] ")
 	if err != nil {
 		return false, err
@@ -37,10 +40,12 @@ func (opts *runOptions) offerToFollow(ctx context.Context, c *factory.Call, clie
 	if len(opts.fetch) > 0 {
 		defer noteFetch(ctx, c.Call, client, twin.Name)
 	}
+
 	if opts.detach || (opts.submitOnly && !opts.wait) {
 		_, err := c.Stdout.Println(twin.Name)
 		return false, err
 	}
+
 	wait := waitOptions{order: twin.Name}
 	return false, wait.run(ctx, c)
 }

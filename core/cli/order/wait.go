@@ -45,6 +45,7 @@ func (opts *waitOptions) run(ctx context.Context, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
+
 	found, err := finder.Find(ctx, opts.order)
 	if err != nil {
 		return err
@@ -52,14 +53,17 @@ func (opts *waitOptions) run(ctx context.Context, c *factory.Call) error {
 	if len(found.Orders) > 0 && found.Orders[0].Batch != "" {
 		defer tryToFree(ctx, c, finder, found.Orders[0].Batch)
 	}
+
 	found.AsBatch = opts.asBatch
 	if found.Single() {
 		return opts.waitForOrder(ctx, c.Call, finder, found.Orders[0])
 	}
+
 	members := make([]batch.Member, len(found.Orders))
 	for i, o := range found.Orders {
 		members[i] = batch.Member{Machine: lookup.Machine{ID: o.Machine, Name: o.MachineName}, Order: o}
 	}
+
 	report := follow.NewReport(c, follow.MachinesOf(members), true, false)
 	watch := follow.Watch{
 		Report:   report,
@@ -70,16 +74,19 @@ func (opts *waitOptions) run(ctx context.Context, c *factory.Call) error {
 		AsBatch:  opts.asBatch,
 		Limit:    opts.timeout,
 	}
+
 	if err := watch.Run(ctx, members); err != nil || found.Batch == nil {
 		if b := found.Batch; b != nil && b.About != nil && b.About.Kind == wire.KindRun {
 			adviseCorrection(c.Call, report, found.Name)
 		}
 		return err
 	}
+
 	if missing := found.Batch.Size - len(members); missing > 0 {
 		c.Notef("fleet: the plane had no orders for %s in this batch", phrase.Count(missing, "more machine", "more machines"))
 		return &command.Exit{Status: fault.Partial}
 	}
+
 	return nil
 }
 
@@ -90,6 +97,7 @@ func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, find
 		within, cancel = context.WithTimeout(ctx, opts.timeout)
 		defer cancel()
 	}
+
 	follower := follow.New(c, finder.Results, []wire.OrderRecord{o})
 	err := follower.Await(within, nil)
 	o = follower.Order(o.Machine)
@@ -102,16 +110,19 @@ func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, find
 	default:
 		return err
 	}
+
 	if c.WantsJSON() {
 		if err := printOrder(c, o); err != nil {
 			return err
 		}
 	}
+
 	follow.NotePhases(c, o)
 	exit, err := follow.Exit(o)
 	if err == nil && exit != 0 {
 		return &command.Exit{Status: exit}
 	}
+
 	return err
 }
 
@@ -122,6 +133,7 @@ func tryToFree(ctx context.Context, c *factory.Call, finder *batch.Finder, id st
 	if err != nil || chosen == nil || chosen.Bucket != "" {
 		return
 	}
+
 	d, err := c.Factory.DepotAt(*chosen)
 	if err == nil {
 		defer d.Close()

@@ -37,15 +37,19 @@ func dismissSeen(ctx context.Context, client *planeclient.Client, report *fanout
 			seen = append(seen, wire.Dismissal{Submitter: o.Submitter, Batch: cmp.Or(o.Batch, o.ID), Machine: o.Machine})
 		}
 	}
+
 	if hasAll && len(seen) > 1 {
 		seen = []wire.Dismissal{{Submitter: seen[0].Submitter, Batch: seen[0].Batch}}
 	}
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), dismissWithin)
 	defer cancel()
+
 	for _, dismissal := range seen {
 		if _, err := client.DismissOrders(ctx, dismissal); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }

@@ -98,19 +98,23 @@ func (opts *Login) run(ctx context.Context, c *factory.Call, reopen Reopen, fini
 	if opts.Risks != "" {
 		return fault.Usagef("--accept-risk requires the invitation from planed setup --restore")
 	}
+
 	if hasBegunReplacement(c, invite) {
 		return finish(ctx, c, invite.Replaces)
 	}
+
 	var invitedTo *teamdir.Accepted
 	if invite.Directory != nil {
 		if invitedTo, err = opts.confirmInvitedTeam(ctx, c); err != nil {
 			return err
 		}
 	}
+
 	url, err := opts.planeURL(c, invite.Servers)
 	if err != nil {
 		return err
 	}
+
 	me, err := opts.LogIn(ctx, c, url)
 	if err != nil {
 		return err
@@ -118,14 +122,17 @@ func (opts *Login) run(ctx context.Context, c *factory.Call, reopen Reopen, fini
 	if !c.WantsJSON() {
 		printLogin(c.Call, me)
 	}
+
 	if invitedTo != nil {
 		err = opts.joinTeam(ctx, c, url, invitedTo)
 	} else if invite.Servers != nil || opts.newTeam != "" {
 		err = opts.prepareComputer(ctx, c, url, invite.Servers)
 	}
+
 	if err := c.Show(me, err, nil); err != nil || invite.Replaces == "" {
 		return err
 	}
+
 	c.Factory.SelectPlane(url)
 	return finish(ctx, c, invite.Replaces)
 }
@@ -134,6 +141,7 @@ func (opts *Login) runRestored(ctx context.Context, c *factory.Call, reopen Reop
 	if opts.url != "" || opts.newTeam != "" {
 		return fault.Usagef("cannot use a URL or --new-team with a restore invitation")
 	}
+
 	me, err := reopen(ctx, c, opts)
 	if err != nil {
 		return err
@@ -141,6 +149,7 @@ func (opts *Login) runRestored(ctx context.Context, c *factory.Call, reopen Reop
 	if c.WantsJSON() {
 		return c.Print(me)
 	}
+
 	printLogin(c.Call, me)
 	return nil
 }
@@ -155,13 +164,16 @@ func (opts *Login) LogIn(ctx context.Context, c *factory.Call, url string) (*wir
 	if err != nil && !errors.Is(err, localstate.ErrNoPlane) {
 		return nil, err
 	}
+
 	invite, err := opts.Invitation(c.Call)
 	if err != nil {
 		return nil, err
 	}
+
 	if s := invite.Servers; s != nil && s.Plane != url {
 		return nil, fault.Usagef("the invitation is for %s, not for %s", s.Plane, url)
 	}
+
 	roots := planeclient.SystemRoots
 	switch pin := cmdflags.GlobalsOf(c.Call).CAPin; {
 	case opts.Pin != "":
@@ -180,6 +192,7 @@ func (opts *Login) LogIn(ctx context.Context, c *factory.Call, url string) (*wir
 	case known != nil:
 		roots = known.RootsPEM()
 	}
+
 	key, done, err := opts.keySource(c).Open(c.Call, known)
 	if errors.Is(err, keyring.ErrNoKey) && invite.Servers != nil {
 		key, done, err = createKey(c.Call)
@@ -188,21 +201,26 @@ func (opts *Login) LogIn(ctx context.Context, c *factory.Call, url string) (*wir
 		return nil, err
 	}
 	defer done()
+
 	client, err := c.Factory.AnonymousClient(url, roots)
 	if err != nil {
 		return nil, err
 	}
+
 	challenge, err := client.Challenge(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	sig, err := artifact.Sign(wire.LoginMessage(challenge.Nonce, url), key, wire.NamespaceLogin)
 	if err != nil {
 		return nil, err
 	}
+
 	answer, err := client.Login(ctx, wire.LoginRequest{Nonce: challenge.Nonce, URL: url,
 		PublicKey: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key.PublicKey()))), Signature: string(sig), Invite: invite.Secret.Reveal()})
 	err = keyring.NameRefused(err, key.PublicKey(), invite.SSHKeys)
+
 	fp := ssh.FingerprintSHA256(key.PublicKey())
 	if fault.CodeOf(err) == wire.CodeUnauthorized && invite.Secret.Reveal() == "" {
 		return nil, c.Factory.ExplainLimitedKey(url, fp, err)
@@ -214,24 +232,29 @@ func (opts *Login) LogIn(ctx context.Context, c *factory.Call, url string) (*wir
 		// Warn if the account has changed: anyone can add someone else's public key to their own account.
 		c.Notef("this key belongs to %s, but your last login here was as %s", answer.Person, known.Login().Person())
 	}
+
 	saved, err := c.Factory.Dirs.SaveLogin(ctx, url, roots, fp, answer)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := saved.Login().KeepKey(ctx, strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key.PublicKey())))); err != nil {
 		return nil, err
 	}
+
 	if known != nil && known.Login().Person() != answer.Person {
 		// Another user's session must not stay on this workstation.
 		if err := saved.Login().EndSessions(ctx, c.Factory.AnonymousClient); err != nil {
 			c.Notef("cannot revoke the login session of %s: %s; run fleet logout to try again", known.Login().Person(), fault.Of(err).Msg)
 		}
 	}
+
 	if file := opts.keySource(c).File(); file != "" || known == nil || known.Login().Key() != fp {
 		if err := saved.Login().SetKeyFile(file); err != nil {
 			return nil, err
 		}
 	}
+
 	nameNewKeys(ctx, c.Call, client.As(secret.Of(answer.Token)), answer.Person, fp)
 	return &wire.Whoami{
 		Schema:    wire.SchemaWhoami,
@@ -262,10 +285,12 @@ func (opts *Login) keySource(c *factory.Call) *keyring.Source {
 func nameNewKeys(ctx context.Context, c *command.Call, client *planeclient.Client, person, own string) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
+
 	p, err := client.Person(ctx, person)
 	if err != nil {
 		return // this error is not reported, because the login itself has succeeded
 	}
+
 	for _, k := range p.Keys {
 		if k.VouchesAt != nil && time.Now().Before(k.VouchesAt.Time) && k.Fingerprint != own {
 			c.Notef("a key was added to your account at %s; if you did not add it, remove it: fleet person key rm %s",
@@ -296,6 +321,7 @@ func (opts *Login) planeURL(c *factory.Call, invited *invitation.Servers) (strin
 	case selected != "":
 		return localstate.NormalURL(selected)
 	}
+
 	p, err := c.Factory.Dirs.OpenPlane("")
 	if errors.Is(err, localstate.ErrNoPlane) && opts.invite.TeamPin != "" {
 		return "", fault.Usagef("this invitation is for a team that keeps its directory in git").
@@ -308,6 +334,7 @@ func (opts *Login) planeURL(c *factory.Call, invited *invitation.Servers) (strin
 	if err != nil {
 		return "", err
 	}
+
 	c.Notef("logging in to %s, the plane you last used", p.URL())
 	return p.URL(), nil
 }
@@ -333,6 +360,7 @@ func readInvite(c *command.Call, f string) (text []byte, err error) {
 	} else {
 		text, err = localstate.ReadInvitation(f)
 	}
+
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, fault.New(fault.Failure, fault.CodeFailure, "cannot read the invitation: %w", err).
@@ -343,5 +371,6 @@ func readInvite(c *command.Call, f string) (text []byte, err error) {
 	case err != nil:
 		return nil, fmt.Errorf("cannot read the invitation: %w", err)
 	}
+
 	return text, nil
 }

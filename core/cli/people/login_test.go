@@ -27,14 +27,17 @@ func TestLoginNamesOtherOwnerOfKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	block, err := ssh.MarshalPrivateKey(private, "")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	dir := t.TempDir()
 	if err := os.WriteFile(dir+"/key", pem.EncodeToMemory(block), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	until := wire.Time{Time: time.Now().Add(time.Hour)}
 	mux := http.NewServeMux()
 	answer := func(path string, v any) {
@@ -43,16 +46,19 @@ func TestLoginNamesOtherOwnerOfKey(t *testing.T) {
 			json.NewEncoder(w).Encode(v)
 		})
 	}
+
 	answer(wire.PathChallenge, wire.ChallengeAnswer{Nonce: "n1", ExpiresAt: until})
 	answer(wire.PathLogin, wire.LoginAnswer{Token: "fs_y", Person: "mo", Role: wire.RoleMember, ExpiresAt: until})
 	srv := httptest.NewTLSServer(mux)
 	defer srv.Close()
+
 	getenv := func(k string) string { return map[string]string{"HOME": dir}[k] }
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: srv.Certificate().Raw})
 	if _, err := localstate.DirsOf(getenv).SaveLogin(t.Context(), srv.URL, string(roots),
 		"SHA256:other", wire.LoginAnswer{Token: "fs_x", Person: "dana", ExpiresAt: until}); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, warns := range []bool{true, false} { // only the first login switches from dana to mo, so only it warns
 		var out, errOut bytes.Buffer
 		exit := cli.Main([]string{"fleet", "login", "--key", dir + "/key"}, command.IO{

@@ -57,6 +57,7 @@ func (opts *Login) explainAtSetup(err error, invited *invitation.Servers) error 
 	if invited == nil {
 		return err
 	}
+
 	f := fault.Of(localstate.DepotFault(err))
 	renew := "for a new invitation, run on the server: " + cmp.Or(opts.renew, command.Quote("planed", "setup", "--url", invited.Plane, "--new-invitation"))
 	switch {
@@ -67,6 +68,7 @@ func (opts *Login) explainAtSetup(err error, invited *invitation.Servers) error 
 	case f.Exit == fault.Unreachable:
 		return f.WithHint("check that the name resolves to the server and that its firewall allows the port; then run this command again")
 	}
+
 	return f
 }
 
@@ -79,29 +81,35 @@ func (opts *Login) prepareComputer(ctx context.Context, c *factory.Call, url str
 	if err != nil {
 		return err
 	}
+
 	if invited != nil {
 		if err := opts.useDepot(ctx, c, p, invited); err != nil {
 			return err
 		}
 	}
+
 	dir, err := opts.teamToStart(ctx, c, p)
 	if dir == "" || err != nil {
 		return err
 	}
+
 	quiet := *c.Call // the lines below replace the notes about each entry
 	quiet.JSON = true
 	if err := team.StartOrResume(ctx, factory.TeamSession(factory.CallOf(&quiet), p, ""), dir); err != nil || c.WantsJSON() {
 		return err
 	}
+
 	state, err := c.Factory.Dirs.State()
 	if err != nil {
 		return err
 	}
+
 	c.Stdout.Printf("your team is in %s\n", dir)
 	if advice := team.SoleAdminAdvice(p.Team(), p.Login().Key()); advice != "" {
 		c.Notef("Machines accept orders only from the team's keys. While you are the only member, keep a backup of your SSH key, %s and %s.", dir, state)
 		c.Notef("%s", advice)
 	}
+
 	c.Notef("To share the team, %srun: fleet team add NAME --key NAME.pub --admin --invite NAME.invite",
 		team.WithGit(p.Team(), "commit its directory to git, and "))
 	return nil
@@ -121,6 +129,7 @@ func (opts *Login) useDepot(ctx context.Context, c *factory.Call, p *localstate.
 	default:
 		c.Stdout.Printf("using the depot %s\n", invited.Depot)
 	}
+
 	return nil
 }
 
@@ -136,20 +145,24 @@ func (opts *Login) teamToStart(ctx context.Context, c *factory.Call, p *localsta
 	case v != nil || c.WantsJSON():
 		return "", nil
 	}
+
 	if _, client, err := c.Factory.ConnectUnasked(); err == nil && team.MachinesHaveTeam(ctx, client) {
 		c.Notef("The machines already belong to a team. If you are its only administrator, run: fleet team recover")
 		return "", nil
 	}
+
 	dir, err := usualTeamDir(c, p)
 	if err != nil {
 		return "", err
 	}
+
 	if c.Interactive() {
 		agreed, err := c.Confirm(ctx, fmt.Sprintf("Releases and images require a team, even a team of one. Create it in %s (yes/no)? ", dir))
 		if agreed || err != nil {
 			return dir, err
 		}
 	}
+
 	c.Notef("Releases and images require a team. To create one, run: fleet team init %s", command.Quote(dir))
 	return "", nil
 }

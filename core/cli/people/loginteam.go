@@ -55,25 +55,31 @@ func (opts *Login) confirmInvitedTeam(ctx context.Context, c *factory.Call) (*te
 	if opts.newTeam != "" {
 		return nil, fault.Usagef("cannot use --new-team with an invitation to an existing team")
 	}
+
 	if err := cmdflags.GlobalsOf(c.Call).CheckTeamPin(); err != nil {
 		return nil, err
 	}
+
 	dir, err := dirs.TeamCopy(id)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := opts.FetchDirectory(ctx, c, dir); err != nil {
 		return nil, err
 	}
+
 	accepted, err := team.Accept(ctx, dirs, id, dir, cmp.Or(cmdflags.GlobalsOf(c.Call).TeamPin, string(opts.invite.TeamPin)))
 	if err != nil {
 		return nil, err
 	}
+
 	v := &accepted.View
 	if v.Settings == nil {
 		return nil, fault.New(fault.Refused, "team_invalid", "the team's directory in the depot does not specify a plane").
 			WithHint("ask an administrator to run: fleet team save --all")
 	}
+
 	opts.url = cmp.Or(opts.url, v.Settings.Plane)
 	opts.Pin = v.Settings.Pin
 	known, _ := dirs.OpenPlane(v.Settings.Plane) // the login reports a damaged one
@@ -88,6 +94,7 @@ func (opts *Login) joinTeam(ctx context.Context, c *factory.Call, url string, ac
 	if err != nil {
 		return err
 	}
+
 	err = c.Factory.ChooseTeam(p, v, func(choice *localstate.TeamChoice) {
 		choice.Dir = v.Dir
 		if file := opts.keySource(c).File(); file != "" && len(choice.SSHArgs) == 0 {
@@ -105,9 +112,11 @@ func (opts *Login) joinTeam(ctx context.Context, c *factory.Call, url string, ac
 	if err != nil {
 		return fmt.Errorf("you are logged in, but this workstation has not joined the team yet; run this command again: %w", err)
 	}
+
 	if !c.WantsJSON() {
 		c.Stdout.Printf("joined the team; fleet ls shows its machines\n")
 	}
+
 	return nil
 }
 

@@ -26,22 +26,27 @@ func runLogout(ctx context.Context, c *factory.Call) error {
 	if c.Factory.Identity.HasToken() {
 		return fault.Usagef("--token-file selects an automation token, not a login session").WithHint("fleet token rm removes a token")
 	}
+
 	plane, err := c.Factory.Plane()
 	if err != nil {
 		return err
 	}
+
 	if err := plane.Login().End(ctx); err != nil {
 		return err
 	}
+
 	sharedErr := closeSharedConnections(ctx, c, plane.URL())
 	if err := plane.Login().EndSessions(ctx, c.Factory.AnonymousClient); err != nil {
 		f := fault.Of(err)
 		return fault.New(f.Exit, f.Code, "logged out on this workstation, but not at the plane: %w", err).
 			WithHint("the login session stays valid for up to 12 hours; to revoke it, run fleet logout again")
 	}
+
 	if sharedErr != nil {
 		return fault.New(fault.Failure, fault.CodeFailure, "logged out, but cannot close the shared SSH connections: %w", sharedErr).WithHint("fleet mux stop")
 	}
+
 	return nil
 }
 
@@ -49,14 +54,17 @@ func runLogout(ctx context.Context, c *factory.Call) error {
 func closeSharedConnections(ctx context.Context, c *factory.Call, plane string) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
+
 	o, err := mux.OptionsOf(c)
 	if err != nil {
 		return nil // without these options, no command can have shared a connection
 	}
+
 	s, err := mux.Running(ctx, o)
 	if s == nil || err != nil {
 		return err
 	}
+
 	_, err = s.AskAsIs(ctx, mux.Hello{Op: mux.OpForget, Plane: plane})
 	return err
 }

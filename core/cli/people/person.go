@@ -56,6 +56,7 @@ func printPersonChange(c *command.Call, change wire.PersonChanged) error {
 	if len(change.Keys) > 0 {
 		c.Notef("removed keys: %s", strings.Join(change.Keys, ", "))
 	}
+
 	if change.Sessions > 0 {
 		c.Notef("revoked login sessions: %d", change.Sessions)
 	}
@@ -65,18 +66,22 @@ func printPersonChange(c *command.Call, change wire.PersonChanged) error {
 	if change.Invitations > 0 {
 		c.Notef("revoked invitations: %d", change.Invitations)
 	}
+
 	if change.Orders > 0 {
 		c.Notef("cancelled orders: %d", change.Orders)
 	}
+
 	for _, s := range change.SignerOn {
 		c.Notef("%s still accepts orders signed with the key %s; to remove this signer:\n  fleet signers rm %[3]s --key %[2]s",
 			phrase.MachineName(s.Name, s.Machine), s.Key, command.Quote(phrase.MachineName(s.Name, s.Machine)))
 	}
+
 	if change.MoreSignerOn > 0 {
 		c.Notef("%d more machines still accept orders signed with this user's keys; fleet signers ls lists the keys of a machine", change.MoreSignerOn)
 	}
 	if change.Machines > 0 {
 		c.Notef("machines that this user still owns: %d; to give them to someone else, use fleet transfer", change.Machines)
 	}
+
 	return nil
 }

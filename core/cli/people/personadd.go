@@ -67,13 +67,16 @@ func runPersonAdd(ctx context.Context, c *factory.Call, opts personAddOptions) e
 	if err != nil {
 		return err
 	}
+
 	invited, err := client.Invite(ctx, wire.PersonRequest{Name: opts.name, Role: opts.role, ExpiresS: opts.expires.Seconds()})
 	if err != nil {
 		return err
 	}
+
 	if err := opts.out.write(c.Call, invited.Invitation); err != nil {
 		return err
 	}
+
 	c.Notef("%[1]s is invited as %[2]s. The invitation expires at %[3]s. To log in, %[1]s runs:", invited.Name, role, invited.ExpiresAt.Shown())
 	c.Notef("  fleet login %s%s --invite-file %s", command.Quote(plane.URL()), pinFlag(plane.RootsPEM()), command.Quote(opts.out.path))
 	if v := plane.Team(); v.Mode().InDepot() {
@@ -85,6 +88,7 @@ func runPersonAdd(ctx context.Context, c *factory.Call, opts personAddOptions) e
 			c.Notef("%[1]s is not in the team yet. With %[1]s's public key in FILE, run: fleet team add %[1]s --key FILE", invited.Name)
 		}
 	}
+
 	return nil
 }
 
@@ -103,6 +107,7 @@ func (o personAddOptions) roleAfterLogin(ctx context.Context, client *planeclien
 		return "", fault.New(fault.Refused, wire.CodeConflict, "%s has the role %s, and an invitation cannot lower it", o.name, person.Role).
 			WithHint("fleet person role %s", command.Quote(o.name, o.role))
 	}
+
 	return person.Role, nil
 }
 

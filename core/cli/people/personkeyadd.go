@@ -69,10 +69,12 @@ func readPublicKey(c *command.Call, file string) (string, error) {
 		defer f.Close()
 		in = f
 	}
+
 	b, err := io.ReadAll(io.LimitReader(in, maxKey+1))
 	if err != nil {
 		return "", fmt.Errorf("cannot read the public key: %w", err)
 	}
+
 	key := string(textfile.Decode(b))
 	name := phrase.Clean(file)
 	switch {
@@ -85,6 +87,7 @@ func readPublicKey(c *command.Call, file string) (string, error) {
 	case signerfile.CountKeys(key) > 1:
 		return "", fault.Usagef("%s contains more than one key", name).WithHint("put each key in a separate file")
 	}
+
 	return key, nil
 }
 

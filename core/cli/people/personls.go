@@ -59,12 +59,15 @@ func personGrid(list []wire.Person, me wire.Whoami, now time.Time) *termtable.Gr
 		if p.LastLogin != nil {
 			last = printable.Age(now.Sub(p.LastLogin.Time)) + " ago"
 		}
+
 		tokens := "-"
 		if me.Role == wire.RoleOwner || me.Name == p.Name {
 			tokens = strconv.Itoa(len(p.Tokens))
 		}
+
 		g.Add(termtable.Cell{Text: p.Name}, termtable.Cell{Text: p.Role}, state, termtable.Cell{Text: strconv.Itoa(len(p.Keys))},
 			termtable.Cell{Text: strconv.Itoa(p.Sessions)}, termtable.Cell{Text: tokens}, termtable.Cell{Text: last})
 	}
+
 	return g
 }

@@ -54,10 +54,12 @@ func describePerson(out *command.Text, p wire.Person) error {
 	if p.LockedAt != nil {
 		row("locked", "at %s by %s", p.LockedAt.Shown(), phrase.Clean(p.LockedBy))
 	}
+
 	row("since", "%s", p.CreatedAt.Shown())
 	if p.LastLogin != nil {
 		row("last login", "%s", p.LastLogin.Shown())
 	}
+
 	row("sessions", "%d", p.Sessions)
 	if len(p.Tokens) > 0 {
 		row("tokens", "%s", phrase.Clean(strings.Join(p.Tokens, ", ")))
@@ -65,6 +67,7 @@ func describePerson(out *command.Text, p wire.Person) error {
 	if p.Machines != nil {
 		row("machines", "%d", *p.Machines)
 	}
+
 	for _, k := range p.Keys {
 		used := "never used"
 		if k.LastUsed != nil {
@@ -75,5 +78,6 @@ func describePerson(out *command.Text, p wire.Person) error {
 		}
 		row("key", "%s %s, %s", phrase.Clean(k.Type), phrase.Clean(k.Fingerprint), used)
 	}
+
 	return flush()
 }

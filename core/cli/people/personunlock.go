@@ -48,6 +48,7 @@ func (o personUnlockOptions) check(now time.Time) (since time.Time, err error) {
 	if err := checkName(o.name); err != nil {
 		return since, err
 	}
+
 	since, err = planeops.ParseSince(o.since, now)
 	switch {
 	case err != nil:
@@ -55,11 +56,13 @@ func (o personUnlockOptions) check(now time.Time) (since time.Time, err error) {
 	case len(o.keep) > 0 && since.IsZero():
 		return since, fault.Usagef("--keep needs --since")
 	}
+
 	for _, fingerprint := range o.keep {
 		if err := checkFingerprint(fingerprint, o.name); err != nil {
 			return since, err
 		}
 	}
+
 	return since, nil
 }
 
@@ -121,6 +124,7 @@ func showKeysLeft(c *command.Call, name string, p wire.Person, removed []string)
 		c.Notef("%s has no keys left; invite them again: fleet person add %s --out %s", name, name, team.NewInviteFile(name))
 		return
 	}
+
 	c.Notef("keys of %s:", name)
 	var late []string
 	for _, k := range left {
@@ -129,9 +133,11 @@ func showKeysLeft(c *command.Call, name string, p wire.Person, removed []string)
 			late = append(late, k.Fingerprint)
 		}
 	}
+
 	if len(late) == 0 {
 		return
 	}
+
 	c.Notef("the following keys were added less than a day before the lock; remove any that %s did not add:", name)
 	for _, fp := range late {
 		c.Notef("  fleet person key rm %s %s", name, command.Quote(fp))

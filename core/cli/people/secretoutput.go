@@ -34,6 +34,7 @@ func (o secretOutput) check(c *command.Call) error {
 	case !localstate.Exists(filepath.Dir(o.path)):
 		return fault.Usagef("--out: no such directory: %s", filepath.Dir(o.path))
 	}
+
 	return nil
 }
 

@@ -56,14 +56,17 @@ func (o tokenAddOptions) check(c *command.Call) error {
 	if len(o.scopeLists) == 0 {
 		return fault.Usagef("a token needs at least one --scope")
 	}
+
 	for _, scope := range o.scopes() {
 		if !slices.Contains(tokenScopes, scope) {
 			return fault.Usagef("--scope: %q is not one of %s", phrase.Clean(scope), strings.Join(tokenScopes, ", "))
 		}
 	}
+
 	if o.expires <= 0 {
 		return fault.Usagef("a token needs --expires")
 	}
+
 	return o.out.check(c)
 }
 

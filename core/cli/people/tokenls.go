@@ -52,5 +52,6 @@ func tokenGrid(list []wire.Token, now time.Time) *termtable.Grid {
 		}
 		g.Add(termtable.Cell{Text: k.Name}, termtable.Cell{Text: k.Owner}, termtable.Cell{Text: strings.Join(k.Scopes, ",")}, ends, termtable.Cell{Text: used})
 	}
+
 	return g
 }

@@ -28,13 +28,16 @@ func runTokenRm(ctx context.Context, c *factory.Call, opts tokenRmOptions) error
 	if err := checkName(opts.name); err != nil {
 		return err
 	}
+
 	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
+
 	deleted, err := client.DeleteToken(ctx, opts.name)
 	if deleted.Orders > 0 {
 		c.Notef("cancelled orders: %d", deleted.Orders)
 	}
+
 	return err
 }

@@ -49,6 +49,7 @@ func runWeb(ctx context.Context, c *factory.Call, opts webOptions) error {
 	if err != nil {
 		return err
 	}
+
 	// Use the alternate URL only if the user also typed it with --pages-url, so that a compromised plane cannot send
 	// the user to another site.
 	confirmed, _ := wire.PlaneURL(opts.pagesURL)
@@ -62,17 +63,20 @@ func runWeb(ctx context.Context, c *factory.Call, opts webOptions) error {
 	if command.IsTerminal(c.Stderr) && !opts.noQR && len(link.URL) <= maxQR {
 		qrterminal.GenerateHalfBlock(link.URL, qrterminal.L, c.Stderr.Raw())
 	}
+
 	if link.PagesURL != "" && !secondName {
 		c.Notef("the plane reports %s as an alternate URL for its web pages; if that URL belongs to your plane, use fleet web --pages-url %s",
 			link.PagesURL, command.Quote(link.PagesURL))
 	} else if opts.pagesURL != "" && !secondName {
 		c.Notef("ignoring --pages-url, because this plane has no alternate URL for its web pages")
 	}
+
 	if plane.RootsPEM() != planeclient.SystemRoots && certificate != nil && !secondName {
 		c.Notef("The plane has its own certificate authority, so your browser will warn you. View the certificate in")
 		c.Notef("the browser, and continue only if its SHA-256 fingerprint is:")
 		c.Notef("  %x", sha256.Sum256(certificate.Raw))
 	}
+
 	c.Notef("open this link in your browser before it expires at %s:", link.ExpiresAt.Shown())
 	_, err = c.Stdout.Println(link.URL)
 	return err

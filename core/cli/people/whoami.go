@@ -40,20 +40,24 @@ func runWhoami(ctx context.Context, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
+
 	identityFrom, keyFrom := f.Origins(p)
 	others := slices.DeleteFunc(f.Dirs.KnownPlanes(), func(url string) bool { return url == p.URL() })
 	if c.WantsJSON() {
 		who.Schema = wire.SchemaWhoami
 		return c.Print(whoamiDoc{Whoami: who, IdentityFrom: identityFrom, KeyFrom: keyFrom, OtherPlanes: others})
 	}
+
 	rights := who.Role
 	if len(who.Scopes) > 0 {
 		rights = "scopes " + strings.Join(who.Scopes, ",")
 	}
+
 	until := ""
 	if who.ExpiresAt != nil {
 		until = ", until " + who.ExpiresAt.Local().Format(time.DateTime)
 	}
+
 	_, err = c.Stdout.Printf("%s %s (%s) at %s%s\n", who.Kind, who.Name, rights, client.URL(), until)
 	c.Notef("identity from %s", identityFrom)
 	if who.Key != "" && keyFrom != "" {
@@ -62,5 +66,6 @@ func runWhoami(ctx context.Context, c *factory.Call) error {
 	if len(others) > 0 {
 		c.Notef("other planes, for --plane: %s", strings.Join(others, ", "))
 	}
+
 	return err
 }

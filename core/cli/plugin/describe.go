@@ -27,15 +27,18 @@ func runDescribe(ctx context.Context, e *installenv.Env, c *factory.Call) error 
 	if err != nil {
 		return err
 	}
+
 	var d sdk.Description
 	if found != nil && found.Entry.File != "" {
 		d = found.Entry.Description // the lock file contains the description, so the plugin does not have to run
 	} else if d, _, err = e.Catalog.Describe(ctx, path); err != nil {
 		return err
 	}
+
 	if c.WantsJSON() {
 		return c.Print(d)
 	}
+
 	return printDescription(c.Stdout, path, d)
 }
 
@@ -44,6 +47,7 @@ func printDescription(out *command.Text, path string, d sdk.Description) error {
 	if targets == "" {
 		targets = "any system"
 	}
+
 	rows := [][]string{{"plugin", d.FileName() + " " + d.Version}, {"file", path}, {"summary", d.Summary},
 		{"protocols", strings.Join(d.Protocols, ", ")}, {"systems", targets}}
 	for i, c := range d.Commands {
@@ -53,5 +57,6 @@ func printDescription(out *command.Text, path string, d sdk.Description) error {
 		}
 		rows = append(rows, []string{label, strings.Join(c, " ")})
 	}
+
 	return out.Columns(rows)
 }

@@ -41,11 +41,13 @@ func (opts *installOptions) run(ctx context.Context, b installenv.Build, c *fact
 	if err != nil {
 		return err
 	}
+
 	builds := map[string][]string{}
 	for _, path := range c.Args {
 		file := filepath.Base(path)
 		builds[file] = append(builds[file], path)
 	}
+
 	doc := plugin.ListDoc{Schema: plugin.SchemaPlugins, Paths: []plugin.PathDoc{}}
 	for _, file := range slices.Sorted(maps.Keys(builds)) {
 		p, err := plugins.Install(ctx, builds[file][0], builds[file][1:]...)
@@ -57,9 +59,11 @@ func (opts *installOptions) run(ctx context.Context, b installenv.Build, c *fact
 			return err
 		}
 	}
+
 	if c.WantsJSON() {
 		return c.Print(doc)
 	}
+
 	return nil
 }
 

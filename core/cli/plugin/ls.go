@@ -33,6 +33,7 @@ func runList(_ context.Context, e *installenv.Env, c *factory.Call) error {
 	if c.WantsJSON() {
 		return command.PrintList(c.Call, doc, doc.Plugins)
 	}
+
 	rows := [][]string{{"PATH", "STATE", "WHY"}}
 	version := map[string]string{}
 	for _, p := range doc.Plugins {
@@ -41,6 +42,7 @@ func runList(_ context.Context, e *installenv.Env, c *factory.Call) error {
 			version[p.Path] += " for " + strings.Join(p.Platforms, ", ")
 		}
 	}
+
 	for _, p := range doc.Paths {
 		state := p.State
 		why := p.Why
@@ -55,7 +57,9 @@ func runList(_ context.Context, e *installenv.Env, c *factory.Call) error {
 		case plugin.StateSearched, plugin.StateAbsent:
 			why = p.Source
 		}
+
 		rows = append(rows, []string{p.Path, state, why})
 	}
+
 	return c.Table(rows)
 }

@@ -53,14 +53,17 @@ func catalogToChange(b installenv.Build, c *factory.Call, system bool) (*plugin.
 		}
 		return e.Catalog, nil
 	}
+
 	if os.Geteuid() != 0 {
 		return nil, fault.New(fault.Refused, wire.CodeForbidden, "only root can change plugins for all users").
 			WithHint("sudo %s --system", command.Quote(c.Without(systemFlag)...))
 	}
+
 	self, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("cannot find the fleet executable: %w", err)
 	}
+
 	plugins := plugin.ForSystem(self, plugin.SystemDir)
 	plugins.Version = b.Version
 	return plugins, nil

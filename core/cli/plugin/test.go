@@ -58,13 +58,16 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 	if err != nil {
 		return err
 	}
+
 	o := install.Options{Host: opts.host, SSH: opts.destination.Ssh.Absolute(), Scope: opts.scope}
 	if o.Confirm, err = opts.destination.Confirmation(c.Call); err != nil {
 		return err
 	}
+
 	if err := installenv.CheckScope(o.Scope); err != nil {
 		return err
 	}
+
 	options, err := sshconfig.ParseTransportOptions(o.SSH.TransportOptions)
 	if err != nil {
 		return err
@@ -72,6 +75,7 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 	if o.SSH.Transport == "" { // the options are only for the tested plugin
 		o.SSH.TransportOptions = nil
 	}
+
 	var doc plugin.TestDoc
 	switch {
 	case o.Host != "":
@@ -84,6 +88,7 @@ func (opts *testOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 	if err != nil {
 		return err
 	}
+
 	return printTest(e, doc)
 }
 
@@ -103,31 +108,38 @@ func testThere(ctx context.Context, e *installenv.Env, path string, o install.Op
 	if err != nil {
 		return plugin.TestDoc{}, err
 	}
+
 	o.Host, o.SSH = h.Destination, h.Flags
 	in, err := e.Installer(nil, nil)
 	if err != nil {
 		return plugin.TestDoc{}, err
 	}
+
 	show := installenv.ShowProgress(e.Call.Call, in)
 	defer show.Done()
+
 	if e.Call.Interactive() && !e.Call.WantsJSON() {
 		in.Ask = show.Ask(e.Call.Call)
 	}
+
 	t, err := in.Tryout(ctx, o)
 	if err != nil {
 		return plugin.TestDoc{}, err
 	}
 	defer t.Close()
+
 	return e.Catalog.Test(ctx, path, plugin.Ground{
 		Name: o.Host, Host: t.Host(), Hops: jumpHosts, Relay: relay, Options: options,
 		Service: func(ctx context.Context, m *plugin.Service) (env conformance.ServiceEnv, err error) {
 			if err := t.FitScope(ctx, m); err != nil {
 				return env, err
 			}
+
 			env.Host = t.Host()
 			if env.Spec, err = t.Prepare(ctx); err != nil {
 				return env, err
 			}
+
 			env.Live = true
 			env.Write = func(f []sdk.File) error { return t.Write(ctx, f) }
 			env.Remove = func(f []sdk.File) error { return t.Remove(ctx, f) }
@@ -166,6 +178,7 @@ func printTest(e *installenv.Env, doc plugin.TestDoc) error {
 			return err
 		}
 	}
+
 	failed := 0
 	for _, k := range doc.Checks {
 		if k.Status == "failed" {
@@ -174,14 +187,17 @@ func printTest(e *installenv.Env, doc plugin.TestDoc) error {
 		if e.Call.WantsJSON() {
 			continue
 		}
+
 		line := fmt.Sprintf("%-8s%s", k.Status, k.Name)
 		if k.Detail != "" {
 			line += ": " + k.Detail
 		}
+
 		if _, err := e.Call.Stdout.Println(line); err != nil {
 			return err
 		}
 	}
+
 	if failed > 0 {
 		return fault.New(fault.Failure, "plugin_nonconforming", "%d of %d checks failed", failed, len(doc.Checks))
 	}
@@ -189,5 +205,6 @@ func printTest(e *installenv.Env, doc plugin.TestDoc) error {
 		e.Call.Notef("This test did not start a service, so the plugin may still fail on a machine.\nhint: fleet plugin test %s --host HOST",
 			command.Quote(e.Call.Arg(0)))
 	}
+
 	return nil
 }

@@ -85,10 +85,12 @@ func runBack(ctx context.Context, c *command.Call, o opened, opts *backOptions) 
 	if err := r.CheckExists(); err != nil {
 		return err
 	}
+
 	typed, err := opts.checkedSelection(ctx, c, o.client)
 	if err != nil {
 		return err
 	}
+
 	o.client.Batches.DryRun = opts.dryRun
 	if pending := planner.PendingRollback(r, typed, opts.to); pending != nil && opts.window.DailySet {
 		plan, err := o.book.PlanNewWindow(ctx, r, pending, opts.window)
@@ -98,14 +100,17 @@ func runBack(ctx context.Context, c *command.Call, o opened, opts *backOptions) 
 		what := fmt.Sprintf("the window of the rollback to %s", plan.Version)
 		return opts.carryOut(ctx, c, o, plan, headline{plan.Version, "would change " + what, "changing " + what})
 	}
+
 	rollback, err := opts.choose(r, typed)
 	if err != nil {
 		return err
 	}
+
 	plan, err := o.book.PlanBack(ctx, r, rollback, opts.window)
 	if err != nil {
 		return err
 	}
+
 	mark := cmp.Or(plan.Restores, rollback.To.Mark())
 	what := fmt.Sprintf("%s again, for %s", mark, plan.For)
 	head := headline{mark, "would publish " + what, "publishing " + what}
@@ -113,5 +118,6 @@ func runBack(ctx context.Context, c *command.Call, o opened, opts *backOptions) 
 		what = fmt.Sprintf("%s at %s", rollback.For, mark)
 		head = headline{mark, "would keep " + what, "keeping " + what}
 	}
+
 	return opts.carryOut(ctx, c, o, plan, head)
 }

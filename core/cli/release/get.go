@@ -55,6 +55,7 @@ func runGet(ctx context.Context, c *command.Call, book *release.Book, r *history
 	if err := r.CheckExists(); err != nil {
 		return err
 	}
+
 	mark, err := book.Get(ctx, r, version, opts.dir, opts.entries)
 	if err != nil {
 		return err
@@ -62,6 +63,7 @@ func runGet(ctx context.Context, c *command.Call, book *release.Book, r *history
 	if c.WantsJSON() {
 		return c.Print(newChangeDoc(mark))
 	}
+
 	_, err = c.Stdout.Printf("wrote %s to %s\n", mark, opts.dir)
 	return err
 }

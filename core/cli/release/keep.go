@@ -42,31 +42,38 @@ func runKeep(ctx context.Context, c *command.Call, book *release.Book, opts *cha
 	if err := r.CheckExists(); err != nil {
 		return err
 	}
+
 	reasons, err := book.ReasonsToKeep(r)
 	if err != nil {
 		return err
 	}
+
 	result := r.Name + " is not held"
 	if len(reasons) > 0 {
 		for _, reason := range reasons {
 			c.Notef("%s", reason)
 		}
+
 		if err := c.Agree(ctx, opts.yes, fmt.Sprintf("Keep %s, and sign it with your key (yes/no)? ", r.Name)); err != nil {
 			return err
 		}
+
 		steps, err := book.Keep(ctx, r)
 		releasecmd.NoteSteps(c, steps, releasecmd.Noting{Withheld: true})
 		if err != nil {
 			return err
 		}
+
 		result = "kept " + r.Name
 		if slices.ContainsFunc(steps, release.Step.HasFailed) {
 			result += ", but orders could not be queued for some machines; to try again: fleet release sync"
 		}
 	}
+
 	if c.WantsJSON() {
 		return c.Print(newChangeDoc(r.Mark()))
 	}
+
 	_, err = c.Stdout.Printf("%s\n", result)
 	return err
 }

@@ -81,14 +81,17 @@ func runLs(ctx context.Context, c *command.Call, o opened) error {
 		c.Notef("the team has no releases; publish one with: fleet run --release NAME=VERSION")
 		return nil
 	}
+
 	me, err := o.client.Batches.Client.Whoami(ctx)
 	if err != nil {
 		return err
 	}
+
 	caller := advice.NewCaller(me, o.client.Plane.Team())
 	if err := releaseTable(list).Write(termtable.Of(c)); err != nil {
 		return err
 	}
+
 	for _, r := range list {
 		if len(c.Args) > 0 && len(r.Machines) > 0 {
 			c.Stdout.Printf("\n")
@@ -96,6 +99,7 @@ func runLs(ctx context.Context, c *command.Call, o opened) error {
 		}
 		printRemarks(c, caller, r, len(c.Args) == 0)
 	}
+
 	return err
 }
 
@@ -107,6 +111,7 @@ func releaseTable(list []planner.Summary) *termtable.Grid {
 	case slices.ContainsFunc(list, func(r planner.Summary) bool { return r.Counts.Ahead > 0 }):
 		table.Head = append(table.Head, "AHEAD")
 	}
+
 	for _, r := range list {
 		rings := r.Rings
 		if len(rings) == 0 || r.Unselected != (planner.Counts{}) {
@@ -116,6 +121,7 @@ func releaseTable(list []planner.Summary) *termtable.Grid {
 			table.Add(ringRow(r.Name, ring)[:len(table.Head)]...)
 		}
 	}
+
 	return table
 }
 
@@ -174,18 +180,22 @@ func printRemarks(c *command.Call, caller advice.Caller, r planner.Summary, with
 		}
 		lines = append(lines, phrase.Clean(what+" "+history.StateWords(v.State)+whereToLook(v)))
 	}
+
 	for _, g := range groupMachines(r) {
 		if withMachines {
 			lines = append(lines, r.Name+": "+g.words+": "+phrase.Names(g.names))
 		}
 	}
+
 	if withMachines {
 		lines = append(lines, versionsInUse(r)...)
 	}
+
 	lines = append(lines, remedies(caller, r)...)
 	if len(lines) > 0 {
 		c.Stdout.Printf("\n")
 	}
+
 	for _, line := range lines {
 		c.Stdout.Printf("%s\n", line)
 	}
@@ -241,6 +251,7 @@ func groupMachines(r planner.Summary) (groups []group) {
 		if m.State == releasestate.Current && m.Why == "" {
 			continue
 		}
+
 		words := m.State
 		if m.Presence != wire.Present && m.State == releasestate.Behind {
 			words += " and away"
@@ -248,12 +259,15 @@ func groupMachines(r planner.Summary) (groups []group) {
 		if m.Why != "" {
 			words += " (" + phrase.Clean(m.Why) + ")"
 		}
+
 		if _, has := index[words]; !has {
 			index[words] = len(groups)
 			groups = append(groups, group{words: words})
 		}
+
 		g := &groups[index[words]]
 		g.names = append(g.names, phrase.Clean(m.Name))
 	}
+
 	return groups
 }

@@ -17,6 +17,7 @@ func TestUnhealthyVersionNamesRollback(t *testing.T) {
 	if got := remedies(advice.Caller{Role: wire.RoleOwner}, r); got != nil {
 		t.Errorf("want no remedy for healthy machines, got %q", got)
 	}
+
 	back := &planner.BackHint{From: "v3", To: "v2", Machines: []string{"k1", "k2"}, Args: []string{"till", "--all"}}
 	r.Machines = []planner.MachineSummary{{Name: "k1", State: releasestate.Unhealthy, Version: "v3", Remedy: planner.RemedyAgain, Back: back}}
 	if got, want := remedies(advice.Caller{Role: wire.RoleOwner}, r), []string{

@@ -53,25 +53,30 @@ func listReported(ctx context.Context, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
+
 	report, err := batch.NewResults(p, client).Releases(ctx)
 	if err != nil {
 		return err
 	}
+
 	list := byRelease(report.Machines, c.Args)
 	for _, name := range c.Args {
 		if !slices.ContainsFunc(list, func(r reportedRelease) bool { return r.Name == name }) {
 			c.Notef("warning: no machine has the release %s", name)
 		}
 	}
+
 	if c.WantsJSON() {
 		return command.PrintList(c.Call, reportedDoc{schemaReleases, list}, list)
 	}
+
 	table := &termtable.Grid{Head: []string{"MACHINE", "PRESENCE", "RELEASE", "STATE"}, Flex: []int{0}}
 	for _, r := range list {
 		for _, m := range r.Machines {
 			table.Add(termtable.Words(m.Name, m.Presence, r.Name+"="+m.Version, m.State)...)
 		}
 	}
+
 	return table.Write(termtable.Of(c.Call))
 }
 
@@ -91,9 +96,11 @@ func byRelease(machines []wire.ReleaseMachine, names []string) []reportedRelease
 			having[has.Name] = append(having[has.Name], one)
 		}
 	}
+
 	list := []reportedRelease{}
 	for _, name := range slices.Sorted(maps.Keys(having)) {
 		list = append(list, reportedRelease{name, having[name]})
 	}
+
 	return list
 }

@@ -37,14 +37,17 @@ func (opts *planOptions) carryOut(ctx context.Context, c *command.Call, o opened
 	if !opts.dryRun && !c.WantsJSON() {
 		c.Notef("%s", head.doing)
 	}
+
 	releasecmd.Show(c, plan)
 	if opts.dryRun {
 		return cmp.Or(printDryRun(c, plan, head), releasecmd.Foretell(plan))
 	}
+
 	sent, err := releasecmd.Apply(ctx, c, plan, opts.yes)
 	if err != nil {
 		return err
 	}
+
 	return releasecmd.Follow(ctx, o.client, o.book, sent, opts.Following)
 }
 

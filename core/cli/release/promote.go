@@ -75,20 +75,24 @@ func runPromote(ctx context.Context, c *command.Call, o opened, r *history.Relea
 	if err := cmp.Or(err, r.CheckExists()); err != nil {
 		return err
 	}
+
 	promotion, err := planner.ChoosePromotion(r, version, typed)
 	if err != nil {
 		return err
 	}
+
 	mark := promotion.Version.Mark()
 	if promotion.Done && !c.WantsJSON() {
 		c.Notef("%s already covers %s; fleet release sync queues any missing orders", mark, promotion.For)
 		return nil
 	}
+
 	o.client.Batches.DryRun = opts.dryRun
 	plan, err := o.book.PlanPromote(ctx, r, promotion, planner.PromoteOptions{Pacing: opts.pacing.Value, Window: &opts.window, WithEach: opts.withEach})
 	if err != nil {
 		return err
 	}
+
 	what := fmt.Sprintf("%s to %s", mark, promotion.For)
 	return opts.carryOut(ctx, c, o, plan, headline{mark, "would promote " + what, "promoting " + what})
 }

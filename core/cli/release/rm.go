@@ -65,13 +65,16 @@ func runRemove(ctx context.Context, c *command.Call, book *release.Book, opts *c
 	if err := planner.CheckRemovable(r); err != nil {
 		return err
 	}
+
 	if err := c.Agree(ctx, opts.yes, fmt.Sprintf("Remove %s with all its versions, files and per-machine files (yes/no)? ", r.Name)); err != nil {
 		return err
 	}
+
 	sent, err := book.Remove(ctx, r)
 	if err != nil {
 		return err
 	}
+
 	told, missed := 0, 0
 	for _, m := range sent.Members {
 		if m.Err == nil {
@@ -81,14 +84,17 @@ func runRemove(ctx context.Context, c *command.Call, book *release.Book, opts *c
 		missed++
 		follow.NoteFailure(c, m.Label(), m.Err)
 	}
+
 	if c.WantsJSON() {
 		err = c.Print(newChangeDoc(sent.Version))
 	} else {
 		_, err = c.Stdout.Printf("removed %s; %s an order to forget it\n", r.Name, phrase.Count(told, "machine has", "machines have"))
 	}
+
 	if missed > 0 {
 		return fault.New(fault.Partial, "partial", "%s no order to forget %s", phrase.Count(missed, "machine has", "machines have"), r.Name).
 			WithSteps(remedy.Fix("to try again", "release", "sync"))
 	}
+
 	return err
 }

@@ -51,10 +51,12 @@ func (o *selectOptions) selection(words []string) (_ *history.Selection, err err
 	case !selects && len(words) == 0:
 		return nil, nil
 	}
+
 	s := &history.Selection{Selector: strings.Join(o.labels, ",")}
 	if s.Names, err = expandNames(words); err != nil {
 		return nil, err
 	}
+
 	s.Except, err = expandNames(o.except)
 	return s, err
 }

@@ -94,12 +94,14 @@ machine.`,
 			if opts.AcceptGap && len(c.Args) != 1 {
 				return fault.Usagef("--accept-gap needs the name of one release")
 			}
+
 			if opts.Window.DailySet && opts.Again == nil {
 				return fault.Usagef("--window needs --again")
 			}
 			if err := checkWindow(opts.Window); err != nil {
 				return err
 			}
+
 			return releasecmd.WithClient(c, via, opts.signKey, func(client *batchcmd.Client) error { return runSync(ctx, c.Call, client, opts) })
 		}),
 	}
@@ -118,10 +120,12 @@ func (opts *syncOptions) readAgain(releases []string) error {
 		return fault.Usagef("--again works on one release, but the command has %d arguments", len(releases)).
 			WithSteps(remedy.Fix("for several machines, repeat --again"))
 	}
+
 	scope, err := team.ParseScope("--again", opts.again)
 	if err != nil {
 		return err
 	}
+
 	opts.Again = &history.Selection{Names: scope.Names, Selector: scope.Selector}
 	return nil
 }
@@ -133,21 +137,25 @@ func runSync(ctx context.Context, c *command.Call, client *batchcmd.Client, opts
 	if err != nil {
 		return err
 	}
+
 	var plans []syncPlan
 	opts.Show = func(plan *planner.Preview) {
 		releasecmd.ShowSync(c, plan, opts.dryRun)
 		plans = append(plans, syncPlan{plan.Version.Name, plan.Changes()})
 	}
+
 	opts.Confirm = func(doubts []string) error { return releasecmd.Confirm(ctx, c, doubts, opts.yes || opts.dryRun) }
 	steps, err := book.Sync(ctx, opts.Sync)
 	if err != nil && len(steps) == 0 {
 		return err
 	}
+
 	if !c.WantsJSON() {
 		releasecmd.NoteSteps(c, steps, releasecmd.Noting{DryRun: opts.dryRun, Withheld: opts.dryRun || opts.eachSet || opts.Again != nil || c.Interactive()})
 	} else if err := c.Print(syncDoc{schemaSync, opts.dryRun, steps, plans}); err != nil {
 		return err
 	}
+
 	switch {
 	case err != nil:
 		return err
@@ -156,5 +164,6 @@ func runSync(ctx context.Context, c *command.Call, client *batchcmd.Client, opts
 	case len(steps) == 0 && c.Interactive() && !c.WantsJSON():
 		c.Notef("no machines need an order")
 	}
+
 	return nil
 }

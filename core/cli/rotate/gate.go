@@ -57,10 +57,12 @@ func runGate(ctx context.Context, c *factory.Call, opts gateOptions) error {
 	if opts.leaveAbsent && (opts.status || opts.abort) {
 		return fault.Usagef("--leave-absent has no effect with --status or --abort")
 	}
+
 	plane, client, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
+
 	files := warnOfJoinFiles(ctx, c, plane, client, wire.MaterialGate, opts.rolloutOptions)
 	mover := &leavingMover{call: c.Call, client: client, leaves: func(s wire.RotationStraggler) bool {
 		return (opts.leaveAbsent && isAway(s)) || files.HasJoinToken(s.Machine)
@@ -100,15 +102,18 @@ func (m *leavingMover) observe(ctx context.Context, r wire.MaterialRotation) {
 	if m.refused || r.Drill || (r.Step != wire.StepRoll && r.Step != wire.StepProve) {
 		return
 	}
+
 	request := wire.RotationRequest{Action: wire.RotationLeave}
 	for _, s := range blockingStragglers(r.Stragglers) {
 		if m.leaves(s) {
 			request.Leave = append(request.Leave, s.Machine)
 		}
 	}
+
 	if len(request.Leave) == 0 {
 		return
 	}
+
 	// Stop asking only if the plane refuses. After any other failure, the next call tries again.
 	if _, err := m.client.SteerRotation(ctx, r.Kind, request); err != nil && fault.Of(err).Exit == fault.Refused {
 		m.refused = true

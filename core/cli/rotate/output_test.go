@@ -46,6 +46,7 @@ func TestOutputWithPlaneMatchesGoldenFiles(t *testing.T) {
 		"drill-rotate":             "drill rotate",
 		"drill-rotate-json":        "drill rotate --json",
 	})
+
 	// One machine must finish before the timeout, and the others must not.
 	inprocess.GoldenOnFakeClock(t, map[string]string{
 		"rotate-wait-many":      "rotate --all --wait --timeout 300ms",

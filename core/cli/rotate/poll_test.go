@@ -18,16 +18,19 @@ func TestWaitIgnoresListThatPredatesRequest(t *testing.T) {
 	stale.Requests.Rotate = nil
 	asked := stale
 	asked.Requests.Rotate = clitest.At("2026-01-02T03:04:05Z")
+
 	plane := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		json.NewEncoder(w).Encode(asked)
 	}))
 	defer plane.Close()
+
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: plane.Certificate().Raw})
 	client, err := planeclient.New(planeclient.Options{URL: plane.URL, RootsPEM: string(roots)})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r := &credentialRotation{client: client, fetch: func(context.Context, string) (wire.Machine, error) { return stale, nil }}
 	if m, err := r.poll(t.Context(), asked); err != nil || !isPending(m, asked.Requests.Rotate) {
 		t.Fatalf("the request looks answered: %+v, %v", m.Requests, err)

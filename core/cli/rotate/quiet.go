@@ -74,10 +74,12 @@ func (l *failureLog) summary(err error, machines int) error {
 	if errors.As(err, new(awayError)) {
 		return &command.Exit{Status: fault.NotYet}
 	}
+
 	exit, wordless := errors.AsType[*command.Exit](err)
 	if !wordless || (exit.Status != fault.Partial && len(l.lines) == 0) {
 		return err
 	}
+
 	slices.Sort(l.lines)
 	shown := l.lines[:min(len(l.lines), maxSummarized)]
 	return fault.New(exit.Status, "not_rotated", "%d of %d machines have not rotated", len(l.lines), machines).

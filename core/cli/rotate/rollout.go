@@ -53,6 +53,7 @@ func (o rolloutOptions) check(c *command.Call, kind string) error {
 			modes++
 		}
 	}
+
 	switch {
 	case len(c.Args) > 0 && len(o.leave) == 0:
 		return fault.Usagef("unexpected argument %q: specify machines with --leave", c.Args[0])
@@ -69,20 +70,24 @@ func (o rolloutOptions) check(c *command.Call, kind string) error {
 	case o.status && o.timeoutSet:
 		return fault.Usagef("--timeout has no effect with --status")
 	}
+
 	for _, name := range o.skipped(c) {
 		if isEndpoint(name) {
 			continue
 		}
+
 		if isSelector(name) {
 			if _, err := wire.ParseSelector(name); err != nil {
 				return fault.Usagef("--leave: %s", err)
 			}
 			continue
 		}
+
 		if err := lookup.CheckWord(name); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -165,6 +170,7 @@ func resolveSkipped(ctx context.Context, client *planeclient.Client, names []str
 			resolved = append(resolved, name)
 			continue
 		}
+
 		if isSelector(name) {
 			ids, err := selectSkipped(ctx, client, name)
 			if err != nil {
@@ -173,12 +179,14 @@ func resolveSkipped(ctx context.Context, client *planeclient.Client, names []str
 			resolved = append(resolved, ids...)
 			continue
 		}
+
 		m, err := lookup.AtPlane(ctx, client, name, true)
 		if err != nil {
 			return nil, err
 		}
 		resolved = append(resolved, m.ID)
 	}
+
 	return resolved, nil
 }
 
@@ -250,6 +258,7 @@ func watchRotation(
 		ctx, cancel = context.WithTimeoutCause(ctx, limit, errTimedOut)
 		defer cancel()
 	}
+
 	var lastStep, trouble string // what was printed last
 	for {
 		if step := stepLine(r); step != lastStep && r.State == wire.RotationRunning {
@@ -263,18 +272,21 @@ func watchRotation(
 				c.Notef("%s", step)
 			}
 		}
+
 		if r.State == wire.RotationDone && !c.WantsJSON() {
 			c.Notef("earlier backups do not include this rotation; if you installed the server with planed setup, run: sudo planed backup --server")
 		}
 		if r.State != wire.RotationRunning {
 			return r, nil
 		}
+
 		m.observe(ctx, r)
 		select {
 		case <-ctx.Done():
 			return r, context.Cause(ctx)
 		case <-time.After(rolloutPoll):
 		}
+
 		next, err := p.MaterialRotation(ctx, r.Kind)
 		switch {
 		case err == nil:
@@ -299,6 +311,7 @@ func explainTimeout(c *command.Call, r wire.MaterialRotation, err error) error {
 	if err := showRotation(c, r); err != nil {
 		return err
 	}
+
 	words := "waiting for " + r.Waiting
 	if blocking := blockingStragglers(r.Stragglers); len(blocking) > 0 {
 		words = "waiting for stragglers: " + stragglerNames(blocking)
@@ -306,6 +319,7 @@ func explainTimeout(c *command.Call, r wire.MaterialRotation, err error) error {
 	if r.Problem != "" {
 		words = r.Problem
 	}
+
 	return fault.New(fault.NotYet, "not_yet", "the rotation of the %s is in step %s: %s", materialName(r.Kind), r.Step, phrase.Clean(words)).
 		WithHint("fleet rotate %s --resume keeps waiting; --leave skips a straggler; --abort returns to the previous version", phrase.RotateVerb(r.Kind))
 }

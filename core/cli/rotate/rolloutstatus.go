@@ -13,17 +13,20 @@ func showRotation(c *command.Call, r wire.MaterialRotation) error {
 	if c.WantsJSON() {
 		return c.Print(r)
 	}
+
 	w := c.Stdout
 	w.Println(stepLine(r))
 	for _, name := range r.OldRootTokens {
 		w.Printf("token %s: its job still trusts the old root, and needs the new FLEET_CA_PIN\n", name)
 	}
+
 	if r.State == wire.RotationIdle {
 		return nil
 	}
 	if r.State != wire.RotationRunning {
 		w.Printf("from version %d to %d, started by %s at %s\n", r.From, r.To, r.By, r.StartedAt.Shown())
 	}
+
 	if r.Retiring != 0 && r.State == wire.RotationRunning {
 		last := "never"
 		if r.Uses.LastAt != nil {
@@ -31,12 +34,14 @@ func showRotation(c *command.Call, r wire.MaterialRotation) error {
 		}
 		w.Printf("uses of version %d: %d, last use: %s\n", r.Retiring, r.Uses.Count, last)
 	}
+
 	if r.Waiting != "" {
 		w.Printf("waiting for %s\n", r.Waiting)
 	}
 	if r.ProvedAt != nil {
 		w.Printf("a self-test at %s confirmed that the plane refuses the old version\n", r.ProvedAt.Shown())
 	}
+
 	showStragglers(w, "straggler", r.Stragglers)
 	showStragglers(w, "missed", r.Missed)
 	return nil
@@ -47,10 +52,12 @@ func stepLine(r wire.MaterialRotation) string {
 	if r.State != wire.RotationRunning {
 		return fmt.Sprintf("%s: %s, version %d", phrase.RotateVerb(r.Kind), r.State, r.Version)
 	}
+
 	from, to := r.From, r.To
 	if r.Back {
 		from, to = to, from
 	}
+
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s: %s, version %d to %d", phrase.RotateVerb(r.Kind), r.Step, from, to)
 	switch {
@@ -61,10 +68,12 @@ func stepLine(r wire.MaterialRotation) string {
 	case r.Back:
 		b.WriteString(" (returning to the previous version)")
 	}
+
 	fmt.Fprintf(&b, ", %d of %d machines have switched", r.Machines.Moved, r.Machines.All)
 	if r.Problem != "" {
 		b.WriteString(": " + r.Problem)
 	}
+
 	return b.String()
 }
 
@@ -80,6 +89,7 @@ func showStragglers(w *command.Text, heading string, all []wire.RotationStraggle
 		if s.Uses > 0 {
 			w.Printf(", %s of the version that is being replaced", phrase.Count(int(s.Uses), "use", "uses"))
 		}
+
 		if s.Left {
 			w.Printf("  (named with --leave)")
 		}

@@ -130,6 +130,7 @@ func unnamedClones(ctx context.Context, c *command.Call, client *planeclient.Cli
 	if fanout.NamesOne(c) {
 		return nil, nil
 	}
+
 	clones := map[string]bool{}
 	_, err := client.EachMachine(ctx, wire.MachineFilter{Selector: selection.Selector()}, func(m wire.Machine, _ int) error {
 		named := slices.Contains(c.Args, m.ID) || slices.Contains(c.Args, m.Name)
@@ -138,6 +139,7 @@ func unnamedClones(ctx context.Context, c *command.Call, client *planeclient.Cli
 		}
 		return nil
 	})
+
 	return clones, err
 }
 
@@ -157,24 +159,29 @@ func (r *credentialRotation) rotateOne(ctx context.Context, one *fanout.One) (fa
 		return failed, fault.New(fault.Refused, wire.ConcernClone, "skipped, because two hosts appear to share this machine's identity").
 			WithHint("shut down the copy, then run: fleet rotate %s", command.Quote(one.ID))
 	}
+
 	m, err := r.request(ctx, one.ID)
 	if err != nil {
 		return failed, err
 	}
+
 	asked := m.Requests.Rotate
 	if asked == nil {
 		return rotated(m, "not old enough to rotate"), nil
 	}
+
 	if b := wire.FindBlocker(m.Readiness.Blockers, wire.CodeDiskForgets); b != nil {
 		name := phrase.MachineName(m.Name, m.ID)
 		return failed, fault.New(fault.Refused, b.Code, "cannot rotate the credential of %s: it would be locked out after its next boot: %s", name, b.Detail).
 			WithHint("%s\nthe request stays open, and the machine will rotate once this is fixed", phrase.RemedyOf(*b, name))
 	}
+
 	if !r.opts.wait && r.opts.quiet && cannotRotate(m) { // nobody would see the status
 		words, hint := reasonForDelay(m)
 		return unrotated(m, asked), fault.New(fault.Refused, "not_rotated", "%s is not rotating: %s", one.Label(), phrase.Clean(words)).
 			WithHint("%s", phrase.Clean(hint))
 	}
+
 	if !r.opts.wait {
 		return unrotated(m, asked), nil
 	}
@@ -286,6 +293,7 @@ func rotationOutcome(m wire.Machine, status string, asked *wire.Time, words, det
 		RequestedAt: asked,
 		Detail:      detail,
 	}
+
 	words = status + ": " + words
 	return fanout.Outcome{Document: doc, Status: status, Words: words, Show: termtable.ShowResult(m.ID, m.Name, words)}
 }
@@ -324,6 +332,7 @@ func reasonForDelay(m wire.Machine) (words, hint string) {
 	case m.Presence != wire.Present:
 		return "it is absent and will rotate when it returns", requestStaysOpen
 	}
+
 	return "it will rotate during one of its next check-ins", requestStaysOpen
 }
 

@@ -17,6 +17,7 @@ func TestRotateReportsReasonForDelay(t *testing.T) {
 			{Code: "credential_unwritable", Severity: wire.SeverityBlock, Detail: "no space left on device", Remedy: "make room"},
 		}
 	}
+
 	for name, x := range map[string]struct {
 		change       func(*wire.Machine)
 		status, code string
@@ -40,10 +41,12 @@ func TestRotateReportsReasonForDelay(t *testing.T) {
 		if exit != 0 || !strings.Contains(out, `"status": "`+x.status+`"`) || !strings.Contains(out, x.words[0]) {
 			t.Errorf("%s: exit %d: %s%s", name, exit, out, errOut)
 		}
+
 		out, errOut, exit = p.Run("rotate", "web-1", "--wait", "--timeout", "10ms", "--json")
 		if exit != 8 || !strings.Contains(out, `"status": "`+x.status+`"`) || !strings.Contains(errOut, `"code":"`+x.code+`"`) {
 			t.Errorf("%s: exit %d: %s%s", name, exit, out, errOut)
 		}
+
 		for _, w := range x.words {
 			if !strings.Contains(errOut, w) {
 				t.Errorf("%s: %q is missing: %s", name, w, errOut)
@@ -61,6 +64,7 @@ func TestSecondRotateJoinsFirst(t *testing.T) {
 				out, errOut, exit)
 		}
 	}
+
 	if out, errOut, exit := p.Run("rotate", "--all", "--wait", "--timeout", "20s", "--presence", "present"); exit != 2 {
 		t.Fatalf("rotate --all --wait --timeout: got stdout %q, stderr %q, exit %v; want exit 2", out, errOut, exit)
 	}
@@ -92,9 +96,11 @@ func TestQuietRotateTellsAwayFromBroken(t *testing.T) {
 		away(m)
 		m.Credential.BehindAt = &wire.Time{Time: m.LastCheck.Add(time.Minute)}
 	}
+
 	stuck := func(m *wire.Machine) { m.Credential.StagedAt = &wire.Time{Time: m.LastCheck.Add(-23 * time.Hour)} }
 	stolen := func(m *wire.Machine) { m.Credential.BehindAt = &wire.Time{Time: m.LastCheck.Add(time.Second)} }
 	cloned := func(m *wire.Machine) { m.CloneSuspected = true }
+
 	const wait = " --wait --timeout 10ms"
 	for _, x := range []struct {
 		change func(*wire.Machine)

@@ -46,9 +46,11 @@ func (o signedOptions) check(c *command.Call, kind string) error {
 	if o.key == "" {
 		return nil
 	}
+
 	if _, err := os.Stat(o.key); err != nil {
 		return fmt.Errorf("cannot read the key: %w", err)
 	}
+
 	return nil
 }
 
@@ -87,12 +89,14 @@ func (s *signedMover) begin(ctx context.Context, current fetchRotation, req *wir
 	if err != nil {
 		return false, err
 	}
+
 	if s.material == wire.MaterialTrust {
 		s.newValue, err = s.newRoot(ctx)
 		if err != nil {
 			return false, err
 		}
 	}
+
 	if r.State == wire.RotationRunning {
 		if r.Back || !hasValue(s.material, r.ToValue, s.newValue) {
 			return false, fault.New(fault.Refused, wire.CodeConflict, "another rotation of the %s is running", materialName(s.material)).
@@ -103,9 +107,11 @@ func (s *signedMover) begin(ctx context.Context, current fetchRotation, req *wir
 		}
 		return true, nil
 	}
+
 	if hasValue(s.material, r.Value, s.newValue) {
 		return false, fault.New(fault.Refused, wire.CodeConflict, "the plane already has this %s", materialName(s.material))
 	}
+
 	return false, s.sign(ctx, r, s.newValue, req)
 }
 
@@ -120,6 +126,7 @@ func (s *signedMover) record(ctx context.Context, r wire.MaterialRotation) error
 			return err
 		}
 	}
+
 	if s.material != wire.MaterialTrust {
 		return nil
 	}
@@ -129,6 +136,7 @@ func (s *signedMover) record(ctx context.Context, r wire.MaterialRotation) error
 	if moved := s.plane.Successor(s.call.Factory.Dirs); moved != nil { // fleet rotate url has finished meanwhile
 		return s.recordRoots(ctx, moved, r)
 	}
+
 	return nil
 }
 
@@ -136,14 +144,17 @@ func (s *signedMover) recordRoots(ctx context.Context, plane *localstate.Plane, 
 	if s.newValue == wire.SystemRoots || plane.RootsPEM() == wire.SystemRoots || r.Value == wire.SystemRoots {
 		return s.recordWithSystemRoots(ctx, plane, r)
 	}
+
 	if s.newValue != "" {
 		if err := plane.AddRoots(ctx, s.newValue); err != nil {
 			return err
 		}
 	}
+
 	if r.State == wire.RotationRunning {
 		return nil
 	}
+
 	return plane.KeepOnlyRoots(ctx, r.Value)
 }
 
@@ -181,6 +192,7 @@ func (s *signedMover) newRoot(ctx context.Context) (string, error) {
 	if to == wire.SystemRoots {
 		return to, s.checkPublicCertificate(ctx)
 	}
+
 	if strings.HasPrefix(to, "sha256:") {
 		root, err := planeclient.VerifyPin(ctx, s.plane.URL(), to)
 		var f *fault.Error
@@ -190,10 +202,12 @@ func (s *signedMover) newRoot(ctx context.Context) (string, error) {
 		}
 		return root, err
 	}
+
 	b, err := textfile.ReadFile(to, 1<<20)
 	if err != nil {
 		return "", fmt.Errorf("cannot read the new root: %w", err)
 	}
+
 	return planeclient.OneRoot(b)
 }
 
@@ -205,6 +219,7 @@ func (s *signedMover) abort(ctx context.Context, current fetchRotation, req *wir
 	if !runsForward || r.Step == wire.StepWiden || r.Step == wire.StepNarrow {
 		return err // either no signature is needed, or the plane will refuse the abort and explain why
 	}
+
 	// The plane reports the old value, and a compromised plane could substitute a different host or root.
 	// fleet therefore signs only a value that it already trusts.
 	if s.material == wire.MaterialURL {
@@ -215,13 +230,16 @@ func (s *signedMover) abort(ctx context.Context, current fetchRotation, req *wir
 		}
 		return s.sign(ctx, r, r.FromValue, req)
 	}
+
 	if r.FromValue == wire.SystemRoots && s.plane.RootsPEM() == wire.SystemRoots {
 		return s.sign(ctx, r, r.FromValue, req)
 	}
+
 	root, err := planeclient.OneRoot([]byte(r.FromValue))
 	if err != nil || !planeclient.HasRoot(s.plane.RootsPEM(), root) {
 		return fault.New(fault.Refused, wire.CodeConflict, "cannot abort: fleet does not know the plane's previous root certificate")
 	}
+
 	return s.sign(ctx, r, root, req)
 }
 
@@ -232,6 +250,7 @@ func (s *signedMover) observe(ctx context.Context, r wire.MaterialRotation) {
 	if s.material != wire.MaterialURL {
 		return
 	}
+
 	switch {
 	case r.State == wire.RotationDone && r.Value != s.plane.URL():
 		if !s.isConfirmed(r.Value) {
@@ -276,15 +295,19 @@ func (s *signedMover) reach(ctx context.Context, url string) error {
 		}
 		s.newClient = client
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
+
 	r, err := s.newClient.MaterialRotation(ctx, s.material)
 	if err != nil || r.RequestHost == "" {
 		return err
 	}
+
 	if arrived, _ := wire.PlaneURL("https://" + r.RequestHost); arrived != url {
 		return fmt.Errorf("a proxy changes the Host header to %q; nginx needs proxy_set_header Host $http_host", r.RequestHost)
 	}
+
 	return nil
 }
 

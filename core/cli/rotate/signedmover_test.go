@@ -17,6 +17,7 @@ import (
 func TestAbortSignsOnlyWhatFleetUses(t *testing.T) { // R26
 	server := httptest.NewTLSServer(http.NotFoundHandler()) // only its URL and certificate are used
 	defer server.Close()
+
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
 	env := map[string]string{"HOME": t.TempDir()}
 	dirs := localstate.DirsOf(func(name string) string { return env[name] })
@@ -24,6 +25,7 @@ func TestAbortSignsOnlyWhatFleetUses(t *testing.T) { // R26
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for material, from := range map[string]string{
 		wire.MaterialURL:   "https://elsewhere.example",
 		wire.MaterialTrust: strings.Repeat(known.RootsPEM()+"\n", 2),

@@ -31,25 +31,30 @@ func (s *signedMover) sign(ctx context.Context, r wire.MaterialRotation, value s
 		Planes:   r.Planes,
 		SignedAt: wire.HashedTime{Time: now.UTC().Truncate(time.Second)},
 	}
+
 	if s.material == wire.MaterialURL {
 		st.URL = value
 	} else {
 		st.RootsPEM = value
 	}
+
 	if err := st.Check(); err != nil {
 		return fmt.Errorf("cannot sign the statement: %w", err)
 	}
 	if err := s.checkReported(&st, now); err != nil {
 		return err
 	}
+
 	b, err := json.Marshal(st)
 	if err != nil {
 		return err
 	}
+
 	signature, err := keyring.SignStatement(s.call.Call, s.plane, s.opts.key, b)
 	if f := fault.Of(err); f != nil {
 		return fault.New(f.Exit, "not_signed", "the statement was not signed: %s", f.Msg).WithHint("%s", f.Hint)
 	}
+
 	req.Statement = string(b)
 	req.Signature = signature
 	s.signed = &st
@@ -61,19 +66,23 @@ func (s *signedMover) checkReported(st *wire.Statement, now time.Time) error {
 	if !slices.Contains(st.Planes, s.plane.URL()) {
 		return fault.New(fault.Refused, wire.CodeConflict, "the plane does not list %s as its URL, so no machine would accept the statement", s.plane.URL())
 	}
+
 	if most := wire.HighestVersion(now); st.Version > most {
 		return fault.New(fault.Refused, wire.CodeConflict,
 			"cannot sign the new URL or root: the plane requested version %d, but this workstation's clock allows at most %d", st.Version, most).
 			WithHint("check this workstation's clock, and try again in a minute; if the error persists, the plane may be compromised")
 	}
+
 	known, err := s.plane.URLs()
 	if err != nil {
 		return err
 	}
+
 	confirmed, err := s.opts.confirmedURLs()
 	if err != nil {
 		return err
 	}
+
 	var unknown []string
 	again := s.call.Without("") // the whole command line
 	for _, u := range st.Planes {
@@ -82,9 +91,11 @@ func (s *signedMover) checkReported(st *wire.Statement, now time.Time) error {
 			again = append(again, "--also", u)
 		}
 	}
+
 	if len(unknown) > 0 {
 		return fault.New(fault.Refused, "plane_url_unknown", "the plane reports URLs that fleet does not know: %s", phrase.Clean(strings.Join(unknown, ", "))).
 			WithHint("if they all belong to your plane, run %s", command.Quote(again...))
 	}
+
 	return nil
 }

@@ -40,6 +40,7 @@ func TestFleetSignsOnlyKnownURLs(t *testing.T) { // R26
 		!strings.Contains(errOut, "fleet rotate url --to https://new.example --also https://other.example\n") {
 		t.Error(exit, errOut)
 	}
+
 	// signs checks that fleet gets as far as signing. The test has no key, so signing fails.
 	signs := func(args ...string) {
 		t.Helper()
@@ -47,6 +48,7 @@ func TestFleetSignsOnlyKnownURLs(t *testing.T) { // R26
 			t.Errorf(`Run: got args %v, stderr %q; want stderr containing "was not signed"`, args, errOut)
 		}
 	}
+
 	signs(append(to, "--also", "https://OTHER.example/")...)
 	if err := p.State().KeepURLs(t.Context(), "", "https://other.example"); err != nil {
 		t.Fatal(err)
@@ -61,6 +63,7 @@ func TestFleetUsesOnlyNamedURL(t *testing.T) { // R26
 	var asked atomic.Int32
 	other := httptest.NewTLSServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { asked.Add(1) }))
 	defer other.Close()
+
 	r := inprocess.SampleRotation()
 	r.Kind, r.Step, r.Value, r.ToValue = wire.MaterialURL, wire.StepWiden, p.URL, other.URL
 	p.Rotates = func(action string) wire.MaterialRotation {
@@ -69,6 +72,7 @@ func TestFleetUsesOnlyNamedURL(t *testing.T) { // R26
 		}
 		return r
 	}
+
 	for _, timeout := range []string{"1ns", "1s"} { // only the second leaves time for a request
 		_, errOut, exit := p.Run("rotate", "url", "--resume", "--timeout", timeout)
 		if exit != 8 || asked.Load() != 0 || !strings.Contains(errOut, "fleet rotate url --to "+other.URL) {
@@ -76,13 +80,16 @@ func TestFleetUsesOnlyNamedURL(t *testing.T) { // R26
 				timeout, exit, asked.Load(), errOut)
 		}
 	}
+
 	_, errOut, exit := p.Run("rotate", "url", "--resume", "--leave", "web-1")
 	if url := p.State().URL(); exit != 0 || url != p.URL || !strings.Contains(errOut, "fleet login "+other.URL) {
 		t.Errorf("rotate url --resume --leave: got exit %v, url %v, stderr %q; want exit 0, an unchanged URL and a hint to log in", exit, url, errOut)
 	}
+
 	if err := p.State().KeepURLs(t.Context(), other.URL); err != nil {
 		t.Fatal(err)
 	}
+
 	r.State, r.Step = wire.RotationRunning, wire.StepRoll
 	_, errOut, exit = p.Run("rotate", "url", "--resume", "--leave", "web-1")
 	if url := p.State().URL(); exit != 0 || url != other.URL {

@@ -69,9 +69,11 @@ func (opts *attachOptions) check(c *command.Call) error {
 	if opts.text && (opts.detach || opts.input) {
 		return fault.Usagef("cannot use --text with -i or --detach")
 	}
+
 	if (opts.text || opts.detach) && (opts.fromSet || opts.sshAgent.forward) {
 		return fault.Usagef("cannot use --text or --detach with --from or -A")
 	}
+
 	return opts.detachKey.Check()
 }
 
@@ -79,21 +81,25 @@ func runAttach(ctx context.Context, c *factory.Call, via reach.Reach, opts attac
 	if err := opts.check(c.Call); err != nil {
 		return err
 	}
+
 	agent, err := via.Agent(ctx, c, opts.machine)
 	if err != nil {
 		return err
 	}
 	defer agent.Close()
+
 	session, err := findSession(ctx, agent, opts.session)
 	if err != nil {
 		return err
 	}
+
 	switch {
 	case opts.text:
 		return printText(ctx, agent, session.ID)
 	case opts.detach:
 		return sendInput(ctx, agent, session.ID)
 	}
+
 	return attachTo(ctx, agent, session, opts)
 }
 
@@ -104,10 +110,12 @@ func printText(ctx context.Context, agent *reach.Agent, session string) error {
 	} else if err != nil {
 		return err
 	}
+
 	if !isWhole {
 		agent.One.Notef("fleet: older lines are omitted; to save the stored output (stop with Ctrl-C): %s </dev/null >%s.log",
 			command.Quote("fleet", "attach", agent.One.Label(), session), session)
 	}
+
 	_, err = agent.One.Stdout.Lines().Write(text)
 	return err
 }
@@ -137,9 +145,11 @@ func attachTo(ctx context.Context, agent *reach.Agent, session *wire.Session, op
 		Persist:    true,
 		DetachKey:  opts.detachKey,
 	}
+
 	if session.Own {
 		streams.Name = session.Name
 	}
+
 	existing := &existingSession{agent: agent, opts: opts, takesInput: streams.Input}
 	return attach.Run(ctx, agent, streams, existing.transfer)
 }

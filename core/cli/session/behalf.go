@@ -29,6 +29,7 @@ func reportToClient(client reach.Behalf, local *agentclient.Attachment) {
 			noteSkip(from, to)
 		}
 	}
+
 	noteLoss := local.Lost
 	local.Lost = func(from, to int64) {
 		client.Gap(to - from)

@@ -41,6 +41,7 @@ func execCommand(via reach.Reach) *command.Command {
 	var opts execOptions
 	script := command.String(&opts.script, "script", "",
 		"run the local `FILE` on the machine; the words after -- are its arguments").SetOnCommandLine(&opts.scriptSet)
+
 	return &command.Command{
 		Name:    "exec",
 		Args:    "MACHINE…|SELECTOR -- CMD…",
@@ -128,6 +129,7 @@ func (opts *execOptions) check(c *command.Call, many bool) error {
 	case opts.scriptSet && (opts.terminal || opts.input.Send || opts.detach):
 		return fault.Usagef("--script cannot be used with -t, -i or --detach").WithHint("fleet run --script supports -i and --detach")
 	}
+
 	return cmp.Or(fanout.CheckGroup(c, opts.group), opts.place.Check(), opts.input.Check(), opts.name.check(), opts.detachKey.Check())
 }
 
@@ -161,6 +163,7 @@ func runExec(ctx context.Context, c *factory.Call, via reach.Reach, opts execOpt
 			return err
 		}
 	}
+
 	if !request.Stdin && !selection.ReadsInput() {
 		atEnd, err := opts.input.WarnOfUnsent(ctx, c.Call, via.Behalf, reach.AskFor(len(machines) > 1, selection.DryRun))
 		if err != nil {
@@ -168,11 +171,13 @@ func runExec(ctx context.Context, c *factory.Call, via reach.Reach, opts execOpt
 		}
 		defer atEnd()
 	}
+
 	if run.many && request.Stdin && len(machines) > 0 && !selection.DryRun {
 		if run.input, err = sharedInput(c.Call); err != nil {
 			return err
 		}
 	}
+
 	return selection.Each(ctx, c, machines, run.onMachine, nil)
 }
 
@@ -185,12 +190,14 @@ func execRequest(c *command.Call, opts execOptions) (wire.SessionRequest, error)
 		Stdin:     opts.input.Send || (opts.terminal && !opts.detach),
 		Name:      opts.name.value,
 	}
+
 	if opts.terminal {
 		request.PTY = &wire.PTY{Term: c.Getenv("TERM")}
 	}
 	if opts.terminal && opts.detach { // the window that attaches is not known yet
 		request.PTY = &wire.PTY{Term: cmp.Or(c.Getenv("TERM"), "xterm-256color"), Rows: 24, Cols: 80}
 	}
+
 	var err error
 	request.Env, err = opts.variables.Read(c, request.Stdin || opts.script == "-")
 	return request, err
@@ -212,22 +219,27 @@ func (r *execRun) onMachine(ctx context.Context, one *fanout.One) (fanout.Outcom
 	if r.opts.timeout > 0 {
 		opening = reach.WithLoginLimit(ctx, r.opts.timeout, errNotStartedWithin(r.opts.timeout))
 	}
+
 	agent, err := r.via.AgentOf(opening, one)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
 	defer agent.Close()
+
 	if r.many || r.opts.scriptSet {
 		one.Stdin = bytes.NewReader(r.input)
 	}
+
 	resume, err := parseRejoin(r.opts.rejoin)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
+
 	deadline := time.Now().Add(r.opts.timeout)
 	if err := r.checkNameIsFree(ctx, agent, deadline); err != nil {
 		return fanout.Outcome{}, err
 	}
+
 	ctx = reach.ShowPrepare(ctx, r.call, one, r.request.Workspace)
 	session := newRemoteCommand(agent, r.request, r.opts.sshAgent)
 	session.behalf = r.via.Behalf
@@ -238,8 +250,10 @@ func (r *execRun) onMachine(ctx context.Context, one *fanout.One) (fanout.Outcom
 		session.request.ID = resume.session
 		session.resume = resume
 	}
+
 	if r.opts.detach {
 		return session.startDetached(ctx)
 	}
+
 	return fanout.ExitOutcome(session.run(ctx))
 }

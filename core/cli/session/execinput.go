@@ -22,6 +22,7 @@ func sharedInput(c *command.Call) ([]byte, error) {
 	if command.IsTerminal(c.Stdin) {
 		c.Notef("fleet: type the input for all machines, then press Ctrl-D")
 	}
+
 	input, err := io.ReadAll(io.LimitReader(c.Input(), maxSharedInput+1))
 	if err != nil {
 		return nil, fmt.Errorf("cannot read standard input: %w", err)
@@ -30,6 +31,7 @@ func sharedInput(c *command.Call) ([]byte, error) {
 		return nil, fault.Usagef("the input is too large for several machines (limit %s); no command was started", printable.Size(maxSharedInput)).
 			WithHint("fleet cp copies a file of any size to many machines")
 	}
+
 	return input, nil
 }
 

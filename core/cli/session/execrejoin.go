@@ -32,6 +32,7 @@ func parseRejoin(value string) (resumePoint, error) {
 	if value == "" {
 		return resumePoint{}, nil
 	}
+
 	malformed := fault.Usagef("--%s takes SESSION@OFFSET:SIGNAL:INPUT:FILE", quick.RejoinFlag)
 	session, rest, _ := strings.Cut(value, "@")
 	var numbers [4]int64
@@ -42,14 +43,17 @@ func parseRejoin(value string) (resumePoint, error) {
 		}
 		numbers[i] = n
 	}
+
 	if !wire.IsSessionID(session) || numbers[1] > 127 {
 		return resumePoint{}, malformed
 	}
+
 	point := resumePoint{session: session, output: numbers[0], signal: syscall.Signal(numbers[1]), input: numbers[2]}
 	var err error
 	if descriptor := numbers[3]; descriptor > 0 {
 		point.unsent, err = readUnsent(uintptr(descriptor), min(maxUnsent, point.input))
 	}
+
 	return point, err
 }
 

@@ -23,6 +23,7 @@ func (r *remoteCommand) transferWithin(ctx context.Context, local agentclient.At
 	within, stop := context.WithCancel(ctx)
 	var enforcer sync.WaitGroup
 	expired := false
+
 	enforcer.Go(func() {
 		defer stop()
 		select {
@@ -30,10 +31,12 @@ func (r *remoteCommand) transferWithin(ctx context.Context, local agentclient.At
 			return
 		case <-time.After(time.Until(r.deadline)):
 		}
+
 		expired = true
 		if r.agent.WasNeverReached() { // there is nothing to signal
 			return
 		}
+
 		for _, signal := range []string{"TERM", "KILL"} {
 			grace, cancel := context.WithTimeout(within, signalGrace)
 			r.agent.Signal(grace, r.request.ID, signal) // only the end of the transfer shows that a signal has worked
@@ -41,9 +44,11 @@ func (r *remoteCommand) transferWithin(ctx context.Context, local agentclient.At
 			cancel()
 		}
 	})
+
 	exit, err := r.transfer(within, local)
 	stop()
 	enforcer.Wait()
+
 	switch {
 	case !expired || ctx.Err() != nil:
 		return exit, err
@@ -52,6 +57,7 @@ func (r *remoteCommand) transferWithin(ctx context.Context, local agentclient.At
 	case err == nil:
 		return nil, fault.New(fault.NotYet, codeTimedOut, "the command was stopped after %s (--timeout)", r.timeout)
 	}
+
 	return nil, fault.New(fault.NotYet, codeTimedOut,
 		"the command timed out after %s (--timeout), but the machine did not confirm that it stopped, so it may still be running", r.timeout).
 		WithHint("fleet sessions %s --running", command.Quote(r.agent.One.Label()))
@@ -68,6 +74,7 @@ func (r *execRun) checkNameIsFree(ctx context.Context, agent *reach.Agent, deadl
 		ctx, cancel = context.WithDeadline(ctx, deadline)
 		defer cancel()
 	}
+
 	namesake, err := r.opts.name.latest(ctx, agent)
 	switch {
 	case err != nil && r.opts.timeout > 0 && !time.Now().Before(deadline):
@@ -75,5 +82,6 @@ func (r *execRun) checkNameIsFree(ctx context.Context, agent *reach.Agent, deadl
 	case err == nil && namesake != nil && !sessionEnded(*namesake):
 		return errNameTaken(agent, namesake)
 	}
+
 	return err
 }

@@ -68,6 +68,7 @@ func findSession(ctx context.Context, agent *reach.Agent, word string) (*wire.Se
 	if wire.IsSessionID(word) {
 		return agent.Session(ctx, word)
 	}
+
 	found, err := listMatches(ctx, agent, word)
 	machine := agent.One.Label()
 	list := command.Quote("fleet", "sessions", machine)
@@ -85,6 +86,7 @@ func findSession(ctx context.Context, agent *reach.Agent, word string) (*wire.Se
 	case !agent.One.Interactive():
 		return nil, fault.Usagef("you have %d running sessions on %s; specify one", len(found), machine).WithHint("%s --running", list)
 	}
+
 	return chooseSession(ctx, agent.One.Call.Call, found)
 }
 
@@ -113,6 +115,7 @@ func matches(all []wire.Session, word string) (found []wire.Session) {
 			found = []wire.Session{s}
 		}
 	}
+
 	return found
 }
 
@@ -123,26 +126,32 @@ func chooseSession(ctx context.Context, c *command.Call, running []wire.Session)
 		return nil, err
 	}
 	defer release()
+
 	table := overviewGrid("#")
 	for i, s := range running {
 		table.Add(append(termtable.Words(strconv.Itoa(i+1)), overviewCells(s)...)...)
 	}
+
 	out := termtable.Of(c)
 	out.W = c.Stderr.Raw()
 	if err := table.Write(out); err != nil {
 		return nil, err
 	}
+
 	c.Stderr.Plain().Printf("Which session? [1-%d] ", len(running))
 	line, _ := bufio.NewReader(c.Input()).ReadString('\n') // Ctrl-D is an empty answer
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
+
 	answer := strings.TrimSpace(line)
 	if n, err := strconv.Atoi(answer); err == nil && n >= 1 && n <= len(running) {
 		return &running[n-1], nil
 	}
+
 	if found := matches(running, answer); len(found) == 1 {
 		return &found[0], nil
 	}
+
 	return nil, fault.Usagef("%q is not one of these sessions", answer)
 }

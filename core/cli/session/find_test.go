@@ -16,6 +16,7 @@ func TestWordsFindSessions(t *testing.T) {
 		{ID: "s_newerbuild", Own: true, Name: "build", State: wire.SessionExited},
 		{ID: "s_olderbuild", Own: true, Name: "build", State: wire.SessionExited},
 	}
+
 	for word, want := range map[string]string{
 		"":      "s_runningapi",
 		"api":   "s_runningapi",

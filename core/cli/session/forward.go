@@ -88,19 +88,23 @@ func runForward(ctx context.Context, c *factory.Call, via reach.Reach, opts forw
 	if err != nil {
 		return err
 	}
+
 	if err := opts.check(); err != nil {
 		return err
 	}
+
 	if slices.ContainsFunc(plan.local, func(s forwardSpec) bool { return s.target == agentTarget }) {
 		if plan.caller, err = callerToken(c.Call); err != nil {
 			return err
 		}
 	}
+
 	agent, err := via.Agent(ctx, c, opts.machine)
 	if err != nil {
 		return err
 	}
 	defer agent.Close()
+
 	if opts.session != "" {
 		session, err := findSession(ctx, agent, opts.session)
 		if err != nil {
@@ -111,6 +115,7 @@ func runForward(ctx context.Context, c *factory.Call, via reach.Reach, opts forw
 		}
 		opts.session = session.ID
 	}
+
 	return forwardAll(ctx, agent, plan, opts.session)
 }
 
@@ -132,12 +137,14 @@ func parseForwards(words []string, reverse bool) (forwardPlan, error) {
 			plan.reverse = append(plan.reverse, spec)
 			continue
 		}
+
 		spec, err := parseForward(word)
 		if err != nil {
 			return plan, err
 		}
 		plan.local = append(plan.local, spec)
 	}
+
 	return plan, nil
 }
 
@@ -168,6 +175,7 @@ func forwardAll(ctx context.Context, agent *reach.Agent, plan forwardPlan, sessi
 	if err != nil {
 		return err
 	}
+
 	port := newAgentPort(agent.Target, plan.caller)
 	for i, listener := range listeners {
 		target := plan.local[i].target
@@ -181,18 +189,22 @@ func forwardAll(ctx context.Context, agent *reach.Agent, plan forwardPlan, sessi
 			return err
 		}
 	}
+
 	for _, spec := range plan.reverse {
 		if err := f.reverse(ctx, spec, one.ID, cancel); err != nil {
 			return err
 		}
 	}
+
 	if session != "" || f.status != nil || reach.IsRelayed(agent.Target) {
 		f.wg.Go(func() { f.follow(ctx, session, cancel) })
 	}
+
 	<-ctx.Done()
 	if cause := context.Cause(ctx); !errors.Is(cause, context.Canceled) {
 		return cause
 	}
+
 	return ctx.Err()
 }
 
@@ -209,6 +221,7 @@ func listenAll(specs []forwardSpec) ([]net.Listener, error) {
 		}
 		listeners = append(listeners, listener)
 	}
+
 	return listeners, nil
 }
 
@@ -250,6 +263,7 @@ func (f *forwarding) accept(ctx context.Context, l net.Listener, target string) 
 			}
 			continue
 		}
+
 		select {
 		case f.slots <- struct{}{}:
 		default:
@@ -257,6 +271,7 @@ func (f *forwarding) accept(ctx context.Context, l net.Listener, target string) 
 			conn.Close()
 			continue
 		}
+
 		f.wg.Go(func() {
 			defer func() { <-f.slots }()
 			f.pass(ctx, conn, func(ctx context.Context) (net.Conn, error) { return f.client.Forward(ctx, target) })
@@ -269,6 +284,7 @@ func (f *forwarding) pass(ctx context.Context, conn net.Conn, dial func(context.
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
 	defer conn.Close()
+
 	dialing, cancel := context.WithTimeout(ctx, forwardIn)
 	far, err := dial(dialing)
 	cancel()
@@ -278,6 +294,7 @@ func (f *forwarding) pass(ctx context.Context, conn net.Conn, dial func(context.
 		}
 		return
 	}
+
 	f.trouble(nil)
 	stopFar := context.AfterFunc(ctx, func() { far.Close() })
 	defer stopFar()
@@ -289,6 +306,7 @@ func (f *forwarding) pass(ctx context.Context, conn net.Conn, dial func(context.
 func (f *forwarding) trouble(err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	words := ""
 	if err != nil {
 		words = fault.Of(err).Msg
@@ -296,6 +314,7 @@ func (f *forwarding) trouble(err error) {
 	if words == f.lastProblem {
 		return
 	}
+
 	f.lastProblem = words
 	if f.status != nil && (words == "" || reach.Unreachable(err)) {
 		f.status.Status(words)
@@ -326,6 +345,7 @@ func (f *forwarding) whyOver(ctx context.Context, session string) error {
 			return fault.New(fault.Failure, "session_ended", "session %s exited, so forwarding stopped", session)
 		}
 	}
+
 	switch {
 	case err != nil && (agentclient.LoginRefused(err) || fault.Of(err).Exit == fault.HostKey):
 		return err
@@ -335,5 +355,6 @@ func (f *forwarding) whyOver(ctx context.Context, session string) error {
 	default:
 		f.status.Status("")
 	}
+
 	return nil
 }

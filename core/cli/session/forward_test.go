@@ -25,6 +25,7 @@ func TestParseForward(t *testing.T) {
 			t.Errorf("%s: parseForward(word): got %+v, error %v; want %v and no error", word, got, err, want)
 		}
 	}
+
 	for _, word := range []string{"", ":", "0", "x", "70000", "-1", "+80", "/run/x.sock",
 		"~/x", "1:0", "1:x", "1:2:3", "1:example.org:80", "0.0.0.0:1:2", "*:1:2",
 		"192.0.2.1:1:2", "[::]:1:2", "[::1]:x:2", "[::1:1:2", "localhost:1", "1:localhost:0",

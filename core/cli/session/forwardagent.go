@@ -42,12 +42,14 @@ func callerToken(c *command.Call) (secret.Digest, error) {
 	if err != nil && !errors.Is(err, io.EOF) {
 		return secret.Digest{}, fault.Usagef("cannot read the token: %w", err)
 	}
+
 	t := bytes.TrimRight(line, "\r\n")
 	bad := bytes.ContainsFunc(t, func(r rune) bool { return r <= ' ' || r > '~' })
 	if len(t) < minCallerToken || len(t) > maxCallerToken || bad {
 		return secret.Digest{}, fault.Usagef("standard input must contain a token of %d to %d characters", minCallerToken, maxCallerToken).
 			WithHint("create a token with openssl rand -hex 32; programs that use the port must send it with each request")
 	}
+
 	return secret.Of(string(t)).Digest(), nil
 }
 
@@ -67,6 +69,7 @@ func (p *agentPort) serve(ctx context.Context, l net.Listener) {
 	transport := &http.Transport{DisableCompression: true, MaxIdleConnsPerHost: 8, IdleConnTimeout: loopback.IdleTimeout, ResponseHeaderTimeout: 0,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return p.target.Dial(ctx) }}
 	defer transport.CloseIdleConnections()
+
 	proxy := &httputil.ReverseProxy{Transport: renewing{transport, p.target}, FlushInterval: -1, ErrorLog: log.New(io.Discard, "", 0),
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.Out.URL.Scheme = "http"
@@ -80,6 +83,7 @@ func (p *agentPort) serve(ctx context.Context, l net.Listener) {
 			w.WriteHeader(http.StatusBadGateway)
 			io.WriteString(w, `{"error":{"code":"unreachable"}}`+"\n")
 		}}
+
 	srv := &http.Server{ErrorLog: log.New(io.Discard, "", 0), BaseContext: func(net.Listener) context.Context { return ctx },
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			t, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
@@ -91,9 +95,11 @@ func (p *agentPort) serve(ctx context.Context, l net.Listener) {
 			}
 			proxy.ServeHTTP(w, r)
 		})}
+
 	loopback.Configure(srv)
 	stop := context.AfterFunc(ctx, func() { srv.Close() })
 	defer stop()
+
 	srv.Serve(&guardedPort{Listener: l, slots: p.slots})
 	srv.Close()
 }
@@ -171,6 +177,7 @@ func (t renewing) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 		drop(resp)
 	}
+
 	for renew := false; ; renew = true {
 		ctx, cancel := context.WithTimeout(r.Context(), forwardIn)
 		tok, err := t.target.Token(ctx, renew)
@@ -178,9 +185,11 @@ func (t renewing) RoundTrip(r *http.Request) (*http.Response, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		out := r.Clone(r.Context())
 		out.Trailer = r.Trailer
 		out.Header.Set("Authorization", "Bearer "+tok.Reveal())
+
 		resp, err := t.RoundTripper.RoundTrip(out)
 		if err != nil || resp.StatusCode != http.StatusUnauthorized || renew || hasBody {
 			return resp, err

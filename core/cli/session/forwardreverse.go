@@ -32,29 +32,35 @@ func parseReverse(word string) (reverseSpec, error) {
 	bad := func(why string) (reverseSpec, error) {
 		return reverseSpec{}, fault.Usagef("cannot forward %q: %s", word, why).WithHint("examples: 8080, 0:8080, '~/mcp.sock:3000', 5432:/run/db.sock")
 	}
+
 	s := reverseSpec{listen: word, target: word}
 	if colon := strings.LastIndexByte(word, ':'); colon >= 0 {
 		s = reverseSpec{listen: word[:colon], target: word[colon+1:]}
 	}
+
 	if port, err := strconv.ParseUint(s.target, 10, 16); (err != nil || port == 0) && !strings.HasPrefix(s.target, "/") {
 		return bad("TARGET must be a port from 1 to 65535, or the absolute path of a UNIX socket on this workstation")
 	}
 	if colon := strings.LastIndexByte(s.listen, ':'); colon >= 0 && isLocalHost(s.listen[colon+1:]) && !strings.HasPrefix(s.target, "/") {
 		s.listen = s.listen[:colon] // as in ssh -R
 	}
+
 	if strings.HasPrefix(s.listen, "/") || strings.HasPrefix(s.listen, "~/") {
 		if strings.Contains(s.listen, ":") {
 			return bad("TARGET is always on this workstation, so omit the host")
 		}
 		return s, nil
 	}
+
 	s.listen = strings.TrimPrefix(s.listen, "localhost:")
 	if !strings.Contains(s.listen, ":") {
 		s.listen = "127.0.0.1:" + s.listen
 	}
+
 	if _, err := agentpath.Loopback(s.listen); err != nil {
 		return bad("the machine can listen only on a loopback port or a socket, and TARGET must not include a host")
 	}
+
 	return s, nil
 }
 
@@ -71,6 +77,7 @@ func (s reverseSpec) dial(ctx context.Context) (conn net.Conn, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot connect to %s on this workstation: %w", s.target, err)
 	}
+
 	return conn, nil
 }
 
@@ -84,12 +91,14 @@ func (f *forwarding) reverse(ctx context.Context, s reverseSpec, machine string,
 	if err != nil {
 		return err
 	}
+
 	arrived := func() {
 		select {
 		case <-ctx.Done():
 			return
 		case f.slots <- struct{}{}:
 		}
+
 		f.wg.Go(func() {
 			defer func() { <-f.slots }()
 			if conn, err := l.Accept(ctx); err == nil {
@@ -99,10 +108,12 @@ func (f *forwarding) reverse(ctx context.Context, s reverseSpec, machine string,
 			}
 		})
 	}
+
 	notice := func(text string) { f.trouble(errors.New(text)) }
 	if f.status != nil {
 		notice = f.status.Status
 	}
+
 	f.wg.Go(func() { end(l.Serve(ctx, notice, arrived)) })
 	at, _ := netip.ParseAddrPort(l.Address) // for a UNIX socket, parsing fails and the port stays 0
 	doc := wire.Forward{Schema: wire.SchemaForward, Machine: machine, Listen: l.Address, Port: int(at.Port()), Target: s.target, Reverse: true}

@@ -26,6 +26,7 @@ func FuzzReverseStaysOnLoopback(f *testing.F) {
 	for word := range reverseWords {
 		f.Add(word)
 	}
+
 	f.Fuzz(func(t *testing.T, word string) {
 		s, err := parseReverse(word)
 		if err != nil {

@@ -23,12 +23,14 @@ func parseForward(word string) (forwardSpec, error) {
 		return forwardSpec{}, fault.Usagef("cannot forward %q: %s", printable.Line(word), why).
 			WithHint("examples: 8080, 0:8080, 5432:/run/db.sock, 0:agent")
 	}
+
 	s := forwardSpec{bind: "127.0.0.1"}
 	rest := word
 	number := func(t string) (uint16, bool) {
 		n, err := strconv.ParseUint(t, 10, 16)
 		return uint16(n), err == nil && t[0] != '+'
 	}
+
 	isTarget := func(t string) bool {
 		n, ok := number(t)
 		return t == agentTarget || strings.HasPrefix(t, "/") || strings.HasPrefix(t, "~/") || (ok && n != 0)
@@ -41,6 +43,7 @@ func parseForward(word string) (forwardSpec, error) {
 		s.port, s.target = n, rest
 		return s, nil
 	}
+
 	first, after, ok := strings.Cut(rest, ":")
 	if strings.HasPrefix(rest, "[") {
 		first, after, ok = strings.Cut(rest[1:], "]:")
@@ -48,6 +51,7 @@ func parseForward(word string) (forwardSpec, error) {
 	if !ok {
 		return bad(notTarget(rest))
 	}
+
 	if n, isPort := number(first); isPort && !strings.HasPrefix(rest, "[") {
 		s.port, rest = n, after
 	} else {
@@ -55,9 +59,11 @@ func parseForward(word string) (forwardSpec, error) {
 		if s.bind == "localhost" {
 			s.bind = "127.0.0.1"
 		}
+
 		if _, err := agentpath.Loopback(net.JoinHostPort(s.bind, "0")); err != nil {
 			return bad("BIND must be a loopback address")
 		}
+
 		port, target, ok := strings.Cut(after, ":")
 		n, isPort := number(port)
 		if !ok || !isPort {
@@ -65,14 +71,17 @@ func parseForward(word string) (forwardSpec, error) {
 		}
 		s.port, rest = n, target
 	}
+
 	if host, port, _ := strings.Cut(rest, ":"); isLocalHost(host) { // as in ssh -L
 		if _, isPort := number(port); isPort {
 			rest = port
 		}
 	}
+
 	if !isTarget(rest) {
 		return bad(notTarget(rest))
 	}
+
 	s.target = rest
 	return s, nil
 }
@@ -93,5 +102,6 @@ func notTarget(t string) string {
 	case ok && host != "" && err == nil:
 		return fmt.Sprintf("TARGET is always on the machine itself, so omit the host %q", host)
 	}
+
 	return fmt.Sprintf("TARGET %q is invalid: it must be a port, the path of a UNIX socket, or the word agent", t)
 }

@@ -49,11 +49,13 @@ func runKill(ctx context.Context, c *factory.Call, via reach.Reach, opts killOpt
 	if err := cmp.Or(checkSignal(signal), checkSession(opts.session)); err != nil {
 		return err
 	}
+
 	agent, err := via.Agent(ctx, c, opts.machine)
 	if err != nil {
 		return err
 	}
 	defer agent.Close()
+
 	if !wire.IsSessionID(opts.session) {
 		found, err := findSession(ctx, agent, opts.session)
 		if err != nil {
@@ -61,19 +63,23 @@ func runKill(ctx context.Context, c *factory.Call, via reach.Reach, opts killOpt
 		}
 		opts.session = found.ID
 	}
+
 	session, err := agent.Signal(ctx, opts.session, signal)
 	if err != nil {
 		return err
 	}
+
 	if isShell := session.PTY && len(session.Argv) == 0; isShell && !opts.signalSet {
 		agent.Signal(ctx, opts.session, "HUP") // it fails if the shell has ended; awaitEnd finds any other outcome
 	}
+
 	if slices.Contains(endingSignals, shortName(signal)) {
 		session = awaitEnd(ctx, agent, session)
 		if session.State == wire.SessionRunning && !c.WantsJSON() {
 			noteStillRunning(c.Call, agent.One.Label(), session, signal)
 		}
 	}
+
 	return c.Show(agent.One.About(session), nil, nil)
 }
 
@@ -84,6 +90,7 @@ var endingSignals = []string{"TERM", "KILL", "INT", "QUIT", "HUP"}
 func awaitEnd(ctx context.Context, agent *reach.Agent, session *wire.Session) *wire.Session {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
+
 	pauses := backoff.Pauses{First: 10 * time.Millisecond, Limit: 200 * time.Millisecond}
 	for session.State == wire.SessionRunning {
 		select {
@@ -95,6 +102,7 @@ func awaitEnd(ctx context.Context, agent *reach.Agent, session *wire.Session) *w
 			session = now
 		}
 	}
+
 	return session
 }
 

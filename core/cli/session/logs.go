@@ -76,6 +76,7 @@ func (opts *logsOptions) check() error {
 	case opts.timeoutGiven && !opts.wait:
 		return fault.Usagef("--timeout needs --wait")
 	}
+
 	return nil
 }
 
@@ -86,19 +87,23 @@ func runLogs(ctx context.Context, c *factory.Call, via reach.Reach, opts logsOpt
 	if opts.request || opts.uploaded {
 		return logsAtPlane(ctx, c, opts)
 	}
+
 	selection, err := logsSpec.Parse(c.Call)
 	if err != nil {
 		return err
 	}
+
 	machines, err := via.Select(ctx, c, selection)
 	if err != nil {
 		return err
 	}
+
 	if opts.follow {
 		if err := checkAllAtOnce(selection, "logs -f", machines); err != nil {
 			return err
 		}
 	}
+
 	show := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 		return logOverSSH(ctx, one, via, opts)
 	}
@@ -134,24 +139,29 @@ func logsAtPlane(ctx context.Context, c *factory.Call, opts logsOptions) error {
 	if opts.request {
 		spec = fanout.Spec{Does: "ask for its log", Streams: opts.wait, Waits: true}
 	}
+
 	selection, err := spec.Parse(c.Call)
 	if err != nil {
 		return err
 	}
+
 	_, plane, err := c.Factory.Connect()
 	if err != nil {
 		return err
 	}
+
 	machines, err := selection.Machines(ctx, c, planeops.FindAtPlane(plane))
 	if err != nil {
 		return err
 	}
+
 	show := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 		if opts.request {
 			return requestLog(ctx, one, plane, opts)
 		}
 		return showUploaded(ctx, one, plane, opts)
 	}
+
 	return selection.Each(ctx, c, machines, show, nil)
 }
 
@@ -159,10 +169,12 @@ func requestLog(ctx context.Context, one *fanout.One, plane *planeclient.Client,
 	if err := planeops.RequireAnswers(ctx, plane, one.ID, wire.RequestLogs); err != nil {
 		return fanout.Outcome{}, err
 	}
+
 	m, err := plane.AskForLog(ctx, one.ID, opts.lines)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
+
 	if !opts.wait {
 		m.Schema = wire.SchemaMachine
 		return fanout.Outcome{Document: m, Words: "requested", Show: func(c *command.Call) error {
@@ -171,10 +183,12 @@ func requestLog(ctx context.Context, one *fanout.One, plane *planeclient.Client,
 			return nil
 		}}, nil
 	}
+
 	log, err := awaitLog(ctx, one, plane, m, opts.timeout)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
+
 	return printLog(one, log, opts.lines)
 }
 
@@ -188,6 +202,7 @@ func awaitLog(ctx context.Context, one *fanout.One, plane *planeclient.Client, m
 	if asked == nil {
 		return log, lost
 	}
+
 	arrived := false
 	fetch := func(ctx context.Context) (wire.Machine, error) {
 		m, err := plane.Machine(ctx, one.ID)
@@ -195,20 +210,25 @@ func awaitLog(ctx context.Context, one *fanout.One, plane *planeclient.Client, m
 		if err != nil || (pending != nil && pending.Equal(asked.Time)) {
 			return m, err
 		}
+
 		log, err = plane.Log(ctx, one.ID)
 		if err != nil && fault.Of(err).Code != wire.CodeNotFound {
 			return m, err
 		}
+
 		arrived = err == nil && !log.RequestedAt.Before(asked.Time)
 		if !arrived && pending == nil {
 			return m, lost
 		}
+
 		return m, nil
 	}
+
 	err = planeops.AwaitAnswer(ctx, one, m, limit, func(wire.Machine) bool { return arrived }, fetch)
 	if f := fault.Of(err); f != nil && f.Exit == fault.NotYet {
 		err = f.WithHint("the request stays open; to read the log later, run fleet logs %s --uploaded", name)
 	}
+
 	return log, err
 }
 
@@ -217,6 +237,7 @@ func showUploaded(ctx context.Context, one *fanout.One, plane *planeclient.Clien
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
+
 	log, err := plane.Log(ctx, one.ID)
 	if f := fault.Of(err); f != nil && f.Code == wire.CodeNotFound {
 		if err := planeops.RequireAnswers(ctx, plane, one.ID, wire.RequestLogs); err != nil {
@@ -230,6 +251,7 @@ func showUploaded(ctx context.Context, one *fanout.One, plane *planeclient.Clien
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
+
 	one.Notef("uploaded at %s", log.UploadedAt.Shown())
 	if m.Requests.Logs != nil {
 		one.Notef("a request for a newer log is pending; %s", planeops.WhenAnswered(m))
@@ -237,6 +259,7 @@ func showUploaded(ctx context.Context, one *fanout.One, plane *planeclient.Clien
 	if opts.linesSet {
 		return printLog(one, log, opts.lines)
 	}
+
 	return printLog(one, log, wire.MaxLogLines)
 }
 

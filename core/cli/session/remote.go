@@ -44,19 +44,23 @@ func (r *remoteCommand) startDetached(ctx context.Context) (fanout.Outcome, erro
 			return fanout.Outcome{}, err
 		}
 	}
+
 	session, err := r.agent.Create(ctx, r.request)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
+
 	printID := func(c *command.Call) error {
 		_, err := c.Stdout.Println(session.ID)
 		return err
 	}
+
 	if exit := session.Exit; exit != nil && exit.Error != "" { // the program did not start
 		outcome, err := fanout.ExitOutcome(attach.ExplainExit(r.agent, &frame.ExitStatus{SessionExit: *exit}))
 		outcome.Document = session
 		return outcome, err
 	}
+
 	return fanout.Outcome{Document: session, Words: session.ID, Show: printID}, nil
 }
 
@@ -73,12 +77,14 @@ func (r *remoteCommand) run(ctx context.Context) error {
 		Name:      r.request.Name,
 		DetachKey: r.detachKey,
 	}
+
 	if r.behalf != nil {
 		streams.Client = r.behalf.ClientStreams()
 	}
 	if r.timeout > 0 {
 		return attach.Run(ctx, r.agent, streams, r.transferWithin)
 	}
+
 	return attach.Run(ctx, r.agent, streams, r.transfer)
 }
 

@@ -48,9 +48,11 @@ func rshCommand(via reach.Reach) *command.Command {
 		opts.detachKey.Flag(),
 		command.JSONErrorsFlag(),
 	}
+
 	for _, ignored := range []string{"4", "6", "C", "q", "x"} {
 		flags = append(flags, command.Bool(new(bool), ignored, "").Hidden())
 	}
+
 	return &command.Command{
 		Name:    "rsh",
 		Args:    "[USER@]MACHINE [CMD…]",
@@ -81,24 +83,29 @@ func runRsh(ctx context.Context, c *factory.Call, via reach.Reach, opts rshOptio
 		users = append(users, word[:at])
 		word = word[at+1:]
 	}
+
 	if err := cmp.Or(lookup.CheckWord(word), opts.workspace.Check(), opts.detachKey.Check()); err != nil {
 		return err
 	}
 	if opts.checkOnly {
 		return nil
 	}
+
 	machine, err := via.Find(ctx, c, word)
 	if err != nil {
 		return err
 	}
+
 	if err := checkRshMachine(machine, word, users); err != nil {
 		return err
 	}
+
 	agent, err := via.AgentOf(ctx, fanout.Alone(c, machine))
 	if err != nil {
 		return err
 	}
 	defer agent.Close()
+
 	if machine.Link == nil && len(users) > 0 { // at a relay, only the agent knows its account
 		id, err := agent.Identity(ctx)
 		if err != nil {
@@ -109,6 +116,7 @@ func runRsh(ctx context.Context, c *factory.Call, via reach.Reach, opts rshOptio
 			return err
 		}
 	}
+
 	ctx = reach.ShowPrepare(ctx, c.Call, agent.One, request.Workspace)
 	session := newRemoteCommand(agent, request, opts.forwarding())
 	session.detachKey = opts.detachKey
@@ -161,14 +169,17 @@ func rshRequest(c *command.Call, opts rshOptions) (req wire.SessionRequest, user
 	if !req.Shell { // rely on $SHELL, which even old agents set to the login shell
 		req.Argv = []string{"/bin/sh", "-c", loginShellScript, "sh", strings.Join(c.Rest, " ")}
 	}
+
 	wantsTerminal := opts.terminal || (req.Shell && command.IsTerminal(c.Stdin))
 	if wantsTerminal && req.Stdin && !opts.noTerminal {
 		req.PTY = &wire.PTY{Term: c.Getenv("TERM")}
 	}
+
 	req.HangUp = req.PTY == nil || !command.IsTerminal(c.Stdin) // only a person at a terminal can return
 	if opts.userSet {
 		users = append(users, opts.user)
 	}
+
 	for _, option := range opts.sshOptions {
 		words := optionWords(option)
 		switch {
@@ -184,5 +195,6 @@ func rshRequest(c *command.Call, opts rshOptions) (req wire.SessionRequest, user
 			c.Notef("ignored: -o %s", option)
 		}
 	}
+
 	return req, users
 }

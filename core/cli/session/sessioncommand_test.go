@@ -12,6 +12,7 @@ func TestSessionsOmitOwnScripts(t *testing.T) {
 	shell := func(order string, args ...string) wire.Session {
 		return wire.Session{Order: order, Argv: append([]string{"/bin/sh", "-c"}, args...)}
 	}
+
 	for want, s := range map[string]wire.Session{
 		"uptime | wc":            shell("", loginShellScript, "sh", "uptime | wc"),
 		"meeting":                {Order: "o_1", Person: "dana", Argv: []string{"/data/fleet-plugins", wire.RelayVerb}},

@@ -71,32 +71,39 @@ func runSessions(ctx context.Context, c *factory.Call, via reach.Reach, opts ses
 	if err != nil {
 		return err
 	}
+
 	if opts.since != "" {
 		selection.Spec.LoginOptional = false // an audit must not miss machines
 		selection.Spec.RelaysFew = false
 		return runSessionsSince(ctx, c, via, selection, opts)
 	}
+
 	if opts.watch && c.JSON {
 		return fault.Usagef("cannot use --json with --watch, which prints continuously").WithHint("use --jsonl")
 	}
+
 	machines, err := via.Select(ctx, c, selection)
 	if err != nil {
 		return err
 	}
+
 	if opts.watch {
 		if err := checkAllAtOnce(selection, "sessions --watch", machines); err != nil {
 			return err
 		}
 	}
+
 	list := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 		return listSessions(ctx, one, via, opts)
 	}
+
 	table := func(done []fanout.Done) error { return opts.print(c.Call, done, true) }
 	if opts.showsOverview(c.Call) && !c.WantsJSON() && !selection.DryRun {
 		early := &earlyOverview{table: overview{many: true}}
 		selection.Arrived = early.add
 		table = func([]fanout.Done) error { return early.finish(c.Call) }
 	}
+
 	return selection.Each(ctx, c, machines, list, table)
 }
 
@@ -110,10 +117,12 @@ func listSessions(ctx context.Context, one *fanout.One, via reach.Reach, opts se
 		return fanout.Outcome{}, err
 	}
 	defer agent.Close()
+
 	if opts.watch {
 		err := agent.WatchSessions(ctx, termtable.WatchInterval, agent.NoteConnection, changePrinter(one.Call.Call, one.Machine, opts.running))
 		return fanout.Outcome{Printed: true}, err
 	}
+
 	list, err := agent.Sessions(ctx)
 	if err != nil {
 		return fanout.Outcome{}, err
@@ -121,6 +130,7 @@ func listSessions(ctx context.Context, one *fanout.One, via reach.Reach, opts se
 	if opts.running {
 		list.Sessions = slices.DeleteFunc(list.Sessions, sessionEnded)
 	}
+
 	if one.JSONLines {
 		for _, s := range list.Sessions {
 			s.Schema = wire.SchemaSession
@@ -130,6 +140,7 @@ func listSessions(ctx context.Context, one *fanout.One, via reach.Reach, opts se
 		}
 		return fanout.Outcome{Printed: true}, nil
 	}
+
 	outcome := fanout.Outcome{Document: list}
 	outcome.Show = func(c *command.Call) error {
 		return opts.print(c, []fanout.Done{{Machine: one.Machine, Outcome: outcome}}, false)
@@ -144,11 +155,13 @@ func (opts *sessionsOptions) print(c *command.Call, done []fanout.Done, many boo
 		defer table.printNotes(c)
 		return table.print(c, done)
 	}
+
 	g := &termtable.Grid{Head: []string{"SESSION", "STATE", "EXIT", "UP", "CLIENTS", "WORKSPACE", "COMMAND"}, Flex: []int{5, 6}}
 	if many {
 		g.Head = append([]string{"NAME"}, g.Head...)
 		g.Flex = []int{0, 6, 7}
 	}
+
 	for _, d := range done {
 		list, ok := d.Document.(*wire.Sessions)
 		if !ok {
@@ -162,10 +175,12 @@ func (opts *sessionsOptions) print(c *command.Call, done []fanout.Done, many boo
 			g.Add(row...)
 		}
 	}
+
 	if len(g.Rows) == 0 {
 		c.Notef("no sessions")
 		return nil
 	}
+
 	return g.Write(termtable.Of(c))
 }
 
@@ -204,6 +219,7 @@ func remarks(s wire.Session) (text string) {
 	if s.Order != "" {
 		text += " (order " + s.Order + ")"
 	}
+
 	if s.Person != "" {
 		text += " (by " + s.Person + ")"
 		if s.By.Source == wire.SourceSignature && s.By.Name != s.Person {
@@ -212,12 +228,14 @@ func remarks(s wire.Session) (text string) {
 	} else if s.By.Source == wire.SourceSudo {
 		text += " (by " + s.By.Name + ")"
 	}
+
 	switch {
 	case s.Survivors:
 		text += " (" + s.CutOff + ", but some processes survive)"
 	case s.CutOff != "" && (s.Exit != nil || s.State == wire.SessionGone):
 		text += " (" + s.CutOff + ")"
 	}
+
 	return text
 }
 
@@ -230,6 +248,7 @@ func sessionCommand(s wire.Session) string {
 	if isRelay(s) {
 		return wire.RelayVerb
 	}
+
 	text := command.Quote(argv...)
 	if len(argv) >= 3 && argv[1] == "-c" {
 		switch script, args := argv[2], argv[3:]; {
@@ -244,9 +263,11 @@ func sessionCommand(s wire.Session) string {
 			text = command.Quote(agentmaint.WithoutOwnScript(argv)...)
 		}
 	}
+
 	if s.ArgvCut {
 		text += "…"
 	}
+
 	return text
 }
 
@@ -260,6 +281,7 @@ func changePrinter(c *command.Call, m lookup.Machine, onlyRunning bool) func(*wi
 			if onlyRunning && sessionEnded(s) && before[s.ID] == "" { // skip ended sessions, unless they were printed while running
 				continue
 			}
+
 			still := s
 			still.UptimeS = 0
 			still.Unread = false
@@ -270,6 +292,7 @@ func changePrinter(c *command.Call, m lookup.Machine, onlyRunning bool) func(*wi
 			if before[s.ID] == now {
 				continue
 			}
+
 			if c.WantsJSON() {
 				s.Schema = wire.SchemaSession
 				if err := c.Print(m.About(s)); err != nil {
@@ -279,6 +302,7 @@ func changePrinter(c *command.Call, m lookup.Machine, onlyRunning bool) func(*wi
 				return err
 			}
 		}
+
 		return nil
 	}
 }

@@ -28,6 +28,7 @@ func (o *overview) print(c *command.Call, done []fanout.Done) error {
 		machine string
 		session wire.Session
 	}
+
 	var rows []row
 	for _, d := range done {
 		if list, ok := d.Document.(*wire.Sessions); ok {
@@ -38,11 +39,13 @@ func (o *overview) print(c *command.Call, done []fanout.Done) error {
 			}
 		}
 	}
+
 	slices.SortStableFunc(rows, func(a, b row) int { return cmp.Compare(urgency(b.session), urgency(a.session)) })
 	table := overviewGrid()
 	if o.many {
 		table = overviewGrid("MACHINE")
 	}
+
 	for _, r := range rows {
 		cells := overviewCells(r.session)
 		if o.many {
@@ -50,9 +53,11 @@ func (o *overview) print(c *command.Call, done []fanout.Done) error {
 		}
 		table.Add(cells...)
 	}
+
 	if len(rows) == 0 {
 		return nil
 	}
+
 	table.Follow(o.previous)
 	o.previous = table
 	return table.Write(termtable.Of(c))
@@ -82,6 +87,7 @@ func worthShowing(all []wire.Session) (shown []wire.Session) {
 			ended++
 		}
 	}
+
 	return shown
 }
 
@@ -110,22 +116,26 @@ func overviewCells(s wire.Session) []termtable.Cell {
 	} else if s.IdleS > 0 {
 		idle = printable.Age(time.Duration(s.IdleS) * time.Second)
 	}
+
 	program := s.Program
 	isWrapper := s.Program == s.Argv0 && len(s.Argv) > 1 && s.Alert+s.Title == "" // "sh" alone says nothing
 	if program == "" || isWrapper {
 		program = sessionCommand(s)
 	}
+
 	if s.Alert != "" && s.Alert != ansi.Bell {
 		program += ": " + s.Alert
 	} else if s.Title != "" {
 		program += ": " + s.Title
 	}
+
 	if s.Own {
 		s.Person = ""
 		s.By = wire.Actor{}
 	} else if s.By.Source == wire.SourceClaimed {
 		program = "(by " + personWords(s.By) + ") " + program
 	}
+
 	return []termtable.Cell{{Text: s.ID}, {Text: cmp.Or(s.Name, "-")}, stateCell(s),
 		{Text: idle}, {Text: cmp.Or(s.Workspace, "-")}, {Text: program + remarks(s)}}
 }
@@ -142,8 +152,10 @@ func stateCell(s wire.Session) termtable.Cell {
 	case s.Clients > 0:
 		cell.Text = "attached"
 	}
+
 	if s.Unread && s.Own {
 		cell.Text += ", unread"
 	}
+
 	return cell
 }

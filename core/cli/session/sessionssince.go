@@ -22,14 +22,17 @@ func runSessionsSince(ctx context.Context, c *factory.Call, via reach.Reach, sel
 	if opts.running || opts.watch {
 		return fault.Usagef("--since cannot be used with --running or --watch")
 	}
+
 	since, err := planeops.ParseSince(opts.since, time.Now())
 	if err != nil {
 		return err
 	}
+
 	machines, err := via.Select(ctx, c, selection)
 	if err != nil {
 		return err
 	}
+
 	list := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 		return listActivities(ctx, one, via, since)
 	}
@@ -43,10 +46,12 @@ func listActivities(ctx context.Context, one *fanout.One, via reach.Reach, since
 		return fanout.Outcome{}, err
 	}
 	defer agent.Close()
+
 	list, err := agent.Activities(ctx, since)
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
+
 	if one.JSONLines {
 		for _, a := range list.Activities {
 			a.Schema = wire.SchemaActivity
@@ -56,6 +61,7 @@ func listActivities(ctx context.Context, one *fanout.One, via reach.Reach, since
 		}
 		return fanout.Outcome{Printed: true}, nil
 	}
+
 	outcome := fanout.Outcome{Document: list}
 	outcome.Show = func(c *command.Call) error {
 		return printActivities(c, []fanout.Done{{Machine: one.Machine, Outcome: outcome}}, since)
@@ -72,10 +78,12 @@ func printActivities(c *command.Call, done []fanout.Done, since time.Time) error
 		if !ok {
 			continue
 		}
+
 		if list.BeginsAt.After(since) {
 			shortest = d.Label()
 			since = list.BeginsAt.Time
 		}
+
 		for _, a := range list.Activities {
 			text := sessionCommand(wire.Session{Argv0: "-", Argv: a.Argv, ArgvCut: a.ArgvCut, Order: a.Order})
 			if a.Order != "" {
@@ -85,16 +93,19 @@ func printActivities(c *command.Call, done []fanout.Done, since time.Time) error
 				personWords(a.By), a.Kind, cmp.Or(a.ID, "-"), resultWords(a), text+fileWords(a))...)
 		}
 	}
+
 	if len(g.Rows) == 0 {
 		c.Notef("no activity was recorded in that period")
 		return nil
 	}
+
 	if shortest != "" {
 		defer c.Notef("the activity log of %s goes back only to %s", shortest, since.Local().Format(time.DateTime))
 	}
 	if g.Omits(termtable.Of(c)) {
 		defer c.Notef("add -v to see IDs, or pipe the output to see full commands")
 	}
+
 	return g.Write(termtable.Of(c))
 }
 
@@ -103,6 +114,7 @@ func fileWords(a wire.Activity) string {
 	if len(a.Argv) == 0 {
 		return ""
 	}
+
 	target := a.Argv[len(a.Argv)-1]
 	var names []string
 	for _, file := range a.Files {
@@ -110,12 +122,14 @@ func fileWords(a wire.Activity) string {
 			names = append(names, strings.TrimPrefix(file, target+"/"))
 		}
 	}
+
 	if a.MoreFiles > 0 {
 		names = append(names, fmt.Sprintf("%d more", a.MoreFiles))
 	}
 	if len(names) == 0 {
 		return ""
 	}
+
 	return " (" + strings.Join(names, ", ") + ")"
 }
 

@@ -46,15 +46,18 @@ func runShell(ctx context.Context, c *factory.Call, via reach.Reach, opts shellO
 	if err := cmp.Or(opts.place.Check(), opts.name.check(), opts.detachKey.Check()); err != nil {
 		return err
 	}
+
 	agent, err := via.Agent(ctx, c, opts.machine)
 	if err != nil {
 		return err
 	}
 	defer agent.Close()
+
 	err = startOrReturn(ctx, c.Call, agent, opts)
 	if fault.CodeOf(err) == wire.CodeExists { // another window may have started the shell just now
 		err = startOrReturn(ctx, c.Call, agent, opts)
 	}
+
 	return err
 }
 
@@ -73,6 +76,7 @@ func startOrReturn(ctx context.Context, c *command.Call, agent *reach.Agent, opt
 	default:
 		return attachTo(ctx, agent, namesake, attachOptions{sshAgent: opts.sshAgent, detachKey: opts.detachKey})
 	}
+
 	streams := attach.Streams{Session: &shell.id, Input: true, Pty: shell.terminal, Signals: true, SSHAgent: opts.sshAgent.forward}
 	streams.Name = opts.name.value
 	streams.DetachKey = opts.detachKey
@@ -93,12 +97,14 @@ func (s *loginShell) succeed(ctx context.Context, previous *wire.Session) {
 	if !wasInterrupted || !s.terminal {
 		return
 	}
+
 	one := s.agent.One
 	one.Notef("fleet: a reboot or crash ended the previous session %s; to read its output: %s",
 		previous.Name, command.Quote("fleet", "attach", "--text", one.Label(), previous.ID))
 	if previous.Workspace == "" || s.opts.place != (reach.WorkDir{}) {
 		return
 	}
+
 	if _, err := s.agent.Workspace(ctx, previous.Workspace); err == nil { // it may have been removed since
 		s.opts.place.Workspace = previous.Workspace
 		one.Notef("fleet: starting a new shell in its workspace, %s", previous.Workspace)
@@ -116,24 +122,29 @@ func (s *loginShell) transfer(ctx context.Context, local agentclient.Attachment)
 		Workspace: s.opts.place.Workspace,
 		Dir:       s.opts.place.Dir,
 	}
+
 	if s.terminal {
 		request.PTY = &wire.PTY{Term: one.Getenv("TERM"), Rows: local.Size.Rows, Cols: local.Size.Cols}
 	}
+
 	stopSSHAgent, err := s.opts.sshAgent.lend(ctx, s.agent, s.id, request.Env)
 	if err != nil {
 		return nil, err
 	}
 	defer stopSSHAgent()
+
 	ctx = reach.ShowPrepare(ctx, one.Call.Call, one, request.Workspace)
 	_, exit, err := s.agent.Run(ctx, request, local)
 	if fault.CodeOf(err) != wire.CodeOrderAlone || !s.terminal {
 		return exit, err
 	}
+
 	one.Notef("fleet: warning: an order needs exclusive use of %s; your work may interfere with it, and the machine may reboot", one.Label())
 	request.BesideOrder = true
 	_, exit, err = s.agent.Run(ctx, request, local)
 	if fault.CodeOf(err) == wire.CodeOrderAlone {
 		err = fault.Of(err).WithHint("this agent is too old to open a shell while an --alone order is running; fleet run --repair still works")
 	}
+
 	return exit, err
 }

@@ -71,17 +71,21 @@ func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	if err != nil {
 		return err
 	}
+
 	if keys, err = opts.narrowing.Apply(keys, time.Now()); err != nil {
 		return err
 	}
+
 	sel, err := opts.orOrder.Parse(c.Call, signersSpec)
 	if err != nil {
 		return err
 	}
+
 	installer, err := e.LinkInstaller()
 	if err != nil {
 		return err
 	}
+
 	return opts.orOrder.Run(ctx, c, sel, signersAddition{installer: installer, keys: keys, number: agentmaint.ChangeNumber()})
 }
 
@@ -124,6 +128,7 @@ func (a signersAddition) add(ctx context.Context, link localstate.Link) error {
 	if a.needsLimits() {
 		args = append(args, compat.RefusedWithoutLimits)
 	}
+
 	_, err := a.installer.Agentd(ctx, link, input, args...)
 	if a.needsReleases() && fault.CodeOf(err) == tooold.CodeAgent {
 		return agentmaint.AgentTooOld(link, "for --allow-files and --allow-release")
@@ -134,13 +139,16 @@ func (a signersAddition) add(ctx context.Context, link localstate.Link) error {
 	if err != nil || !a.allOrdersOnly() {
 		return err
 	}
+
 	have, err := signersOverSSH(ctx, a.installer, link)
 	if err != nil {
 		return err
 	}
+
 	if key := compat.NotNarrowed(a.keys, have); key != "" {
 		return agentmaint.AgentTooOld(link, "to restrict a key, so "+key+" still has full access")
 	}
+
 	return nil
 }
 
@@ -177,6 +185,7 @@ func (opts *addOptions) keys(c *factory.Call) ([]wire.Signer, error) {
 		keys, _, err := signerfile.Read([]byte(p.Login().PublicKey()))
 		return keys, err
 	}
+
 	var b []byte
 	var err error
 	if file == "-" {
@@ -187,8 +196,10 @@ func (opts *addOptions) keys(c *factory.Call) ([]wire.Signer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the public keys: %w", err)
 	}
+
 	if len(b) > keyring.MaxFile {
 		return nil, fault.Usagef("--key: the public keys are longer than %d bytes", keyring.MaxFile)
 	}
+
 	return keyring.ParseSigners(c.Call, "--key", file, b)
 }

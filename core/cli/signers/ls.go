@@ -80,28 +80,34 @@ func (opts *listOptions) run(ctx context.Context, e *installenv.Env, c *factory.
 	if err != nil {
 		return err
 	}
+
 	p, err := c.Factory.Plane()
 	if err != nil {
 		return err
 	}
+
 	machines, err := sel.Machines(ctx, c, fanout.Linked)
 	if err != nil {
 		return err
 	}
+
 	lister := signersLister{
 		reports: sync.OnceValues(func() (map[string]wire.MachineSigners, error) {
 			return agentmaint.ReportedSigners(ctx, c, lookup.IDs(machines))
 		}),
 		people: sync.OnceValue(func() map[string]string { return peopleByKey(ctx, c) }),
 	}
+
 	if v := p.Team(); v != nil {
 		lister.teamKeys = v.List.Keys()
 	}
+
 	if !opts.reported {
 		if lister.installer, err = e.Installer(p, nil); err != nil {
 			return err
 		}
 	}
+
 	return sel.Each(ctx, c, machines, lister.list, func(done []fanout.Done) error { return printSigners(c.Call, done, true) })
 }
 
@@ -110,12 +116,14 @@ func (l signersLister) list(ctx context.Context, o *fanout.One) (fanout.Outcome,
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
+
 	for i, s := range doc.Signers {
 		doc.Signers[i].Person = l.people()[s.Fingerprint]
 		if listed, _ := teamlist.FindKey(l.teamKeys, s.Fingerprint); doc.Reported && s.Kind == wire.SignerLimited {
 			doc.Signers[i].Limits = listed.Limits
 		}
 	}
+
 	what := fanout.Outcome{Document: doc}
 	what.Show = func(c *command.Call) error {
 		return printSigners(c, []fanout.Done{{Machine: o.Machine, Outcome: what}}, false)
@@ -128,6 +136,7 @@ func (l signersLister) read(ctx context.Context, o *fanout.One) (signersDoc, err
 	if l.installer == nil || o.Link == nil {
 		return l.fromPlane(o.ID)
 	}
+
 	keys, err := signersOverSSH(ctx, l.installer, *o.Link)
 	if err == nil {
 		doc := signersDoc{Schema: wire.SchemaSigners, Signers: []listedSigner{}, AgeS: new(float64)}
@@ -136,13 +145,16 @@ func (l signersLister) read(ctx context.Context, o *fanout.One) (signersDoc, err
 		}
 		return doc, nil
 	}
+
 	if exit := fault.Of(err).Exit; exit != fault.Unreachable && exit != fault.NeedPerson {
 		return signersDoc{}, err
 	}
+
 	doc, planeErr := l.fromPlane(o.ID)
 	if planeErr != nil {
 		return signersDoc{}, err
 	}
+
 	o.Notef("SSH failed, so showing the machine's last report: %s", fault.Of(err).Msg)
 	return doc, nil
 }
@@ -152,15 +164,18 @@ func (l signersLister) fromPlane(id string) (signersDoc, error) {
 	if err != nil {
 		return signersDoc{}, err
 	}
+
 	report, found := reports[id]
 	if !found {
 		return signersDoc{}, fault.New(fault.NotFound, wire.CodeNotFound, "the plane does not know the machine %s", id)
 	}
+
 	doc := signersDoc{Schema: wire.SchemaSigners, Signers: []listedSigner{}, Reported: true, AgeS: report.AgeS, Incomplete: report.Incomplete}
 	for _, s := range report.Signers {
 		narrowed := s.Kind == wire.SignerOrdersOnly || s.Kind == wire.SignerLimited
 		doc.Signers = append(doc.Signers, listedSigner{Signer: wire.Signer{Fingerprint: s.Fingerprint, OrdersOnly: narrowed}, Kind: s.Kind})
 	}
+
 	return doc, nil
 }
 
@@ -187,21 +202,26 @@ func peopleByKey(ctx context.Context, c *factory.Call) map[string]string {
 	if plane, err := c.Factory.Plane(); err == nil && plane.Team() != nil {
 		defer maps.Copy(names, plane.Team().Names()) // the team's names are signed, so they win
 	}
+
 	_, client, err := c.Factory.ConnectUnasked()
 	if err != nil {
 		return names
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, peopleWait)
 	defer cancel()
+
 	list, err := client.Persons(ctx)
 	if err != nil {
 		return names
 	}
+
 	for _, person := range list.Persons {
 		for _, key := range person.Keys {
 			names[key.Fingerprint] = person.Name
 		}
 	}
+
 	return names
 }
 
@@ -213,6 +233,7 @@ func printSigners(c *command.Call, done []fanout.Done, many bool) error {
 		g.Head = append([]string{"NAME"}, g.Head...)
 		g.Flex = []int{0, 5}
 	}
+
 	for _, d := range done {
 		doc, _ := d.Document.(signersDoc)
 		switch {
@@ -223,9 +244,11 @@ func printSigners(c *command.Call, done []fanout.Done, many bool) error {
 		case len(doc.Signers) == 0:
 			c.Notef("%s has no signers (as of %s)", d.Label(), doc.asOf())
 		}
+
 		if !many && slices.ContainsFunc(doc.Signers, listedSigner.hidesLimits) {
 			c.Notef("to see the limits of all keys: %s", command.Quote("fleet", "run", d.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" signers ls`))
 		}
+
 		for _, s := range doc.Signers {
 			row := termtable.Words(cmp.Or(s.Person, "-"), s.rights(), doc.asOf(), s.Fingerprint, strings.TrimSpace(s.Comment))
 			if many {
@@ -234,9 +257,11 @@ func printSigners(c *command.Call, done []fanout.Done, many bool) error {
 			g.Add(row...)
 		}
 	}
+
 	if len(g.Rows) == 0 {
 		return nil
 	}
+
 	return g.Write(termtable.Of(c))
 }
 

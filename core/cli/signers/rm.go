@@ -41,20 +41,24 @@ func (opts *removeOptions) run(ctx context.Context, e *installenv.Env, c *factor
 	if len(opts.fingerprints) == 0 {
 		return fault.Usagef("--key is missing").WithHint("fleet signers ls %s lists the fingerprints", command.Quote(cmp.Or(c.Arg(0), "MACHINE")))
 	}
+
 	for i, k := range opts.fingerprints {
 		if err := hostkey.CheckFingerprint(k); err != nil {
 			return fault.Usagef("--key: %s", err)
 		}
 		opts.fingerprints[i] = strings.TrimSuffix(k, "=") // an older agent would not find a padded fingerprint
 	}
+
 	sel, err := opts.orOrder.Parse(c.Call, signersSpec)
 	if err != nil {
 		return err
 	}
+
 	installer, err := e.LinkInstaller()
 	if err != nil {
 		return err
 	}
+
 	removal := signersRemoval{installer: installer, fingerprints: opts.fingerprints, number: agentmaint.ChangeNumber(), many: sel.Many()}
 	return opts.orOrder.Run(ctx, c, sel, removal)
 }

@@ -90,10 +90,12 @@ func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	if err != nil {
 		return err
 	}
+
 	p, err := teamautosave.Plane(c)
 	if err != nil {
 		return err
 	}
+
 	if err := opts.checkInvite(p.Team()); err != nil {
 		return err
 	}
@@ -103,18 +105,22 @@ func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	if keys, err = opts.limitToMachines(ctx, c, p, keys); err != nil {
 		return err
 	}
+
 	planned, err := opts.NextList(p.Team(), keys)
 	if err != nil {
 		return err
 	}
+
 	isNew := p.Team().List.Member(opts.Name) == nil
 	change := team.CompareRights(opts.Name, &p.Team().List.Roster, &planned.Roster)
 	if err := opts.printRights(c, p, change); err != nil {
 		return err
 	}
+
 	if err := opts.confirmWidening(ctx, c.Call, change); err != nil {
 		return err
 	}
+
 	next, err := opts.changeList(ctx, c, p, keys)
 	if err == nil {
 		err = storeOrGoOn(ctx, c, p)
@@ -122,26 +128,31 @@ func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	if err != nil {
 		return err
 	}
+
 	planeErr := opts.updatePlane(ctx, c, p, change)
 	if planeErr != nil && opts.invite == "" {
 		command.PrintError(c.Stderr.Messages(), "fleet", fault.Of(planeErr))
 		c.Notef("fleet: warning: if %s can log in, the plane keeps their previous permissions until an owner reruns this command", opts.Name)
 	}
+
 	if opts.invite == "" {
 		if isNew && !c.WantsJSON() {
 			next += opts.loginAdvice(ctx, c, p)
 		}
 		return printTeam(c, p, next)
 	}
+
 	file := &invitationFile{path: opts.invite, member: opts.Name, keys: keys, signKey: opts.sync.OrOrder.SignKey}
 	inviteErr := planeErr
 	if inviteErr == nil {
 		inviteErr = file.writeWithAccess(ctx, c, p)
 	}
+
 	syncErr := opts.sync.RunOnAll(ctx, e, p)
 	if inviteErr != nil {
 		return fmt.Errorf("added %s to the member list, but cannot create the invitation; run this command again: %w", opts.Name, inviteErr)
 	}
+
 	file.explain(c.Call)
 	return syncErr
 }
@@ -152,17 +163,20 @@ func (opts *addOptions) loginAdvice(ctx context.Context, c *factory.Call, p *loc
 	if !p.Team().Mode().IsUpgraded() {
 		invite = command.Quote("fleet", "person", "add", opts.Name, "--role", wire.RoleOperator, "--out", team.NewInviteFile(opts.Name))
 	}
+
 	var known wire.Persons
 	_, client, err := c.Factory.Connect()
 	if err == nil {
 		known, err = client.Persons(ctx)
 	}
+
 	switch {
 	case err != nil: // only the advice depends on it
 		return "\nIf " + opts.Name + " has no login yet, an owner of the plane can write an invitation: " + invite
 	case team.HasLogin(p.Team(), known.Persons, opts.Name):
 		return ""
 	}
+
 	return "\n" + opts.Name + " still needs a login. To write an invitation: " + invite
 }
 
@@ -181,15 +195,18 @@ func (opts *addOptions) changeList(ctx context.Context, c *factory.Call, p *loca
 		return "", err
 	}
 	defer editor.Close()
+
 	if err := editor.RequireAdmin(); err != nil {
 		return "", err
 	}
+
 	opts.warnIfUninvited(c, editor.Accepted, keys)
 	was := &editor.Accepted.View.List
 	list, err := opts.NextList(&editor.Accepted.View, keys)
 	if err != nil || reflect.DeepEqual(list, *was) {
 		return "The member list is already up to date.", err
 	}
+
 	if chain := editor.Accepted.Chain; chain != nil {
 		warning, err := team.CheckSize(chain.Given.SizeWith(list.Roster), &was.Roster, &list.Roster)
 		if err != nil {
@@ -199,10 +216,12 @@ func (opts *addOptions) changeList(ctx context.Context, c *factory.Call, p *loca
 			c.Notef("fleet: warning: %s", warning)
 		}
 	}
+
 	next = commitFirst(p.Team()) + "Send the new member list to the machines: fleet team sync"
 	if was.Member(opts.Name) == nil && slices.ContainsFunc(was.Former, func(f teamlist.Former) bool { return f.Name == opts.Name }) {
 		next += "\nIf the plane has locked " + opts.Name + ", run: " + opts.unlockHint(p.Team())
 	}
+
 	return next, editor.ReplaceList(ctx, list)
 }
 
@@ -222,10 +241,12 @@ func (opts *addOptions) keys(c *factory.Call) ([]wire.Signer, error) {
 	if opts.keepLimits {
 		return opts.amendedKeys(c)
 	}
+
 	namesListedKeys := opts.keyFile == "" || hostkey.CheckFingerprint(opts.keyFile) == nil
 	if namesListedKeys && opts.narrowing.OnlyUntil() && len(opts.on) == 0 {
 		return opts.keysWithNewEnd(c)
 	}
+
 	if opts.keyFile == "" {
 		missing := fault.Usagef("--key is missing").WithSteps(remedy.Fix("ask " + opts.Name + " for a public key, such as ~/.ssh/id_ed25519.pub"))
 		if c.FirstGiven(opts.limitFlags()) != "" {
@@ -236,9 +257,11 @@ func (opts *addOptions) keys(c *factory.Call) ([]wire.Signer, error) {
 		}
 		return nil, nil
 	}
+
 	keys, err := keyring.ReadKeyFile(c.Call, "--key", opts.keyFile)
 	if err != nil {
 		return nil, err
 	}
+
 	return opts.narrowing.Apply(keys, time.Now())
 }

@@ -52,10 +52,12 @@ func (opts *addKeyOptions) run(ctx context.Context, e *installenv.Env, c *factor
 	if err != nil {
 		return err
 	}
+
 	p, err := teamautosave.Plane(c)
 	if err != nil {
 		return err
 	}
+
 	if err := checkDepotInvite(p.Team(), opts.invite); err != nil {
 		return err
 	}
@@ -65,15 +67,18 @@ func (opts *addKeyOptions) run(ctx context.Context, e *installenv.Env, c *factor
 	if err := team.AddOwnKey(ctx, factory.TeamSession(c, p, opts.sync.OrOrder.SignKey), key); err != nil {
 		return err
 	}
+
 	syncErr := opts.sync.RunOnAll(ctx, e, p)
 	if err := opts.inviteComputer(ctx, c, p, key); err != nil {
 		return err
 	}
+
 	if !c.WantsJSON() {
 		if holder, _ := p.Team().Holder(key.Fingerprint); p.Team().Mode().HasChain() && holder != nil && holder.Admin {
 			c.Notef("The added key cannot sign the member list. To allow that, run: fleet team add %s", command.Quote(holder.Name, "--key", opts.file))
 		}
 	}
+
 	return syncErr
 }
 
@@ -115,6 +120,7 @@ func (opts *addKeyOptions) inviteComputer(ctx context.Context, c *factory.Call, 
 	default:
 		c.Notef("Commit the directory. On the new workstation, run this in a checkout:\n  fleet team use . %s", v.Confirmation())
 	}
+
 	return nil
 }
 

@@ -35,24 +35,29 @@ func (opts *addOptions) checkLimits(p *localstate.Plane, keys []wire.Signer) err
 			return err
 		}
 	}
+
 	if slices.ContainsFunc(keys, signerfile.AllowsPatches) {
 		if err := p.Team().Mode().RequireUpgraded("a key with --allow-patches"); err != nil {
 			return err
 		}
 	}
+
 	if opts.invite == "" || !slices.ContainsFunc(keys, isLimited) {
 		return nil
 	}
+
 	list, err := opts.NextList(p.Team(), keys)
 	if err != nil {
 		return err
 	}
+
 	for _, key := range list.Keys() {
 		if key.Comment == opts.Name && !isLimited(key.Signer) {
 			return fault.Usagef("a limited key cannot log in as %s, who also has a key with full access", opts.Name).
 				WithSteps(remedy.Fix("add the limited key under a separate name"))
 		}
 	}
+
 	return p.Team().Mode().RequireUpgraded("--invite for a limited key")
 }
 
@@ -72,22 +77,27 @@ func (opts *addOptions) limitToMachines(ctx context.Context, c *factory.Call, p 
 	if len(opts.on) == 0 {
 		return keys, nil
 	}
+
 	scope, err := team.ParseScope("--on", opts.on)
 	if err != nil {
 		return nil, err
 	}
+
 	learnAdmitted(ctx, c, p)
 	if err := team.Save(ctx, factory.TeamSession(c, p, opts.sync.OrOrder.SignKey)); err != nil {
 		return nil, err
 	}
+
 	machines, err := c.Factory.Dirs.TeamMachines(p.Team())
 	if err != nil {
 		return nil, err
 	}
+
 	keys, chosen, err := scope.Limit(keys, machines)
 	if err != nil {
 		return nil, err
 	}
+
 	var names []string
 	for _, m := range chosen {
 		if m.AudienceKey == "" {
@@ -96,10 +106,12 @@ func (opts *addOptions) limitToMachines(ctx context.Context, c *factory.Call, p 
 			names = append(names, m.Label())
 		}
 	}
+
 	if !c.WantsJSON() {
 		c.Notef("--on selects: %s", foldNames(names))
 		c.Notef("--on limits where the key can act, but the key still sees all machines")
 	}
+
 	return keys, nil
 }
 
@@ -110,12 +122,14 @@ func (opts *addOptions) keysWithNewEnd(c *factory.Call) ([]wire.Signer, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var own []wire.Signer
 	for _, member := range p.Team().People {
 		if member.Name == opts.Name {
 			own = team.SignersOf(member)
 		}
 	}
+
 	own = slices.DeleteFunc(own, func(key wire.Signer) bool { return key.End().IsZero() })
 	if opts.keyFile != "" {
 		key, found := signerfile.Find(own, strings.TrimSuffix(opts.keyFile, "="))
@@ -125,6 +139,7 @@ func (opts *addOptions) keysWithNewEnd(c *factory.Call) ([]wire.Signer, error) {
 		}
 		own = []wire.Signer{key}
 	}
+
 	if slices.ContainsFunc(own, func(key wire.Signer) bool { return !key.End().Equal(own[0].End()) }) {
 		return nil, fault.Usagef("--key is required: the keys of %s expire at different times", opts.Name).
 			WithSteps(
@@ -132,10 +147,12 @@ func (opts *addOptions) keysWithNewEnd(c *factory.Call) ([]wire.Signer, error) {
 				remedy.Look("to list the keys", "team", "status"),
 			)
 	}
+
 	keys, err := opts.narrowing.MoveEnd(own, time.Now())
 	if err == nil && len(keys) == 0 {
 		err = fault.Usagef("--key is required: user %s has no expiring key to apply --until to", opts.Name)
 	}
+
 	return keys, err
 }
 

@@ -26,6 +26,7 @@ func (opts *addOptions) amendedKeys(c *factory.Call) ([]wire.Signer, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var named []wire.Signer
 	switch {
 	case wire.IsFingerprint(opts.keyFile):
@@ -35,15 +36,18 @@ func (opts *addOptions) amendedKeys(c *factory.Call) ([]wire.Signer, error) {
 			return nil, err
 		}
 	}
+
 	keys, err := opts.WithPresentRights(&p.Team().List.Roster, named)
 	if err != nil {
 		return nil, err
 	}
+
 	for i := range keys {
 		if keys[i], err = opts.narrowing.Amend(keys[i], time.Now()); err != nil {
 			return nil, fmt.Errorf("with --keep-limits: %w", err)
 		}
 	}
+
 	return keys, nil
 }
 
@@ -52,10 +56,12 @@ func (opts *addOptions) printRights(c *factory.Call, p *localstate.Plane, change
 	if len(change.Before) == 0 || c.WantsJSON() {
 		return nil
 	}
+
 	machines, err := c.Factory.Dirs.TeamMachines(p.Team())
 	if err != nil {
 		return err
 	}
+
 	for _, key := range change.After {
 		before := "not in the member list"
 		if earlier, listed := teamlist.FindKey(change.Before, key.Fingerprint); listed {
@@ -68,6 +74,7 @@ func (opts *addOptions) printRights(c *factory.Call, p *localstate.Plane, change
 			c.Notef("  before: %s\n  after:  %s", before, after)
 		}
 	}
+
 	return nil
 }
 
@@ -81,6 +88,7 @@ func describeRights(key teamlist.Key, machines []teamdir.Machine) string {
 	case key.Confined():
 		work = signerfile.DescribeWork(key.Signer)
 	}
+
 	where := "all machines"
 	if key.Limits != nil && len(key.Limits.On) > 0 {
 		var names []string
@@ -91,10 +99,12 @@ func describeRights(key teamlist.Key, machines []teamdir.Machine) string {
 		}
 		where = cmp.Or(foldNames(names), "no machine")
 	}
+
 	end := "with no expiry"
 	if !key.End().IsZero() {
 		end = "until " + key.Limits.Until.Shown()
 	}
+
 	return work + ", on " + where + ", " + end
 }
 
@@ -105,13 +115,16 @@ func (opts *addOptions) confirmWidening(ctx context.Context, c *command.Call, ch
 	if len(gains) == 0 {
 		return nil
 	}
+
 	var texts []string
 	for _, gain := range gains {
 		texts = append(texts, string(gain))
 	}
+
 	c.Notef("fleet: warning: this command lets %s %s", opts.Name, strings.Join(texts, "; "))
 	if slices.ContainsFunc(gains, team.Gain.DropsLimit) {
 		c.Notef("  without --keep-limits, any limit that you do not specify again is removed")
 	}
+
 	return c.Agree(ctx, opts.yes, "Give "+opts.Name+" these wider permissions (yes/no)? ")
 }

@@ -39,15 +39,18 @@ func (opts *allowOptions) run(ctx context.Context, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
+
 	waiting, err := team.UnconfirmedLinks(c.Factory.Dirs, p)
 	if err != nil {
 		return err
 	}
+
 	for _, word := range c.Args {
 		if !slices.ContainsFunc(waiting, func(m teamdir.Machine) bool { return m.Name == word || m.ID == word }) {
 			return fault.New(fault.NotFound, "not_found", "no link for %q needs confirmation", word).WithSteps(remedy.Look("", "team", "status"))
 		}
 	}
+
 	var commands []string
 	for _, m := range waiting {
 		if len(c.Args) == 0 || slices.Contains(c.Args, m.Name) || slices.Contains(c.Args, m.ID) {
@@ -55,16 +58,19 @@ func (opts *allowOptions) run(ctx context.Context, c *factory.Call) error {
 			commands = append(commands, m.Link.Choices())
 		}
 	}
+
 	if len(commands) == 0 {
 		return printTeam(c, p, "No links need confirmation.")
 	}
 	if err := opts.confirm(ctx, c.Call); err != nil {
 		return err
 	}
+
 	err = c.Factory.ChooseTeam(p, p.Team(), func(choice *localstate.TeamChoice) { choice.Allowed = append(choice.Allowed, commands...) })
 	if err != nil {
 		return err
 	}
+
 	return printTeam(c, p, "")
 }
 

@@ -22,10 +22,12 @@ func SyncApproved(ctx context.Context, c *factory.Call, p *localstate.Plane, mac
 	if inForce == nil || (len(inForce.Lists()) == 1 && inForce.Head.Upgrades == "" && len(inForce.Added) == 0) {
 		return err // the team has only its first member list, which every bundle contains
 	}
+
 	list, err := p.Lists().ForMachines()
 	if err != nil {
 		return err
 	}
+
 	s := &syncRun{opts: new(syncOptions), plane: p, Delivery: team.Delivery{List: *list, InForce: inForce}, number: agentmaint.ChangeNumber()}
 	job := batch.Job{Machines: machines}
 	var agent wire.MachineAgent
@@ -38,15 +40,18 @@ func SyncApproved(ctx context.Context, c *factory.Call, p *localstate.Plane, mac
 		all.StepTo = all.Head
 		job.Lists = &all
 	}
+
 	order, err := s.AsOrder(agent)
 	if err != nil {
 		return err
 	}
+
 	client, err := batchcmd.Open(c, reach.OverLinks(), "")
 	if err != nil {
 		return err
 	}
 	defer client.Close()
+
 	job.Work = order.Work
 	return submitJobs(ctx, client, wire.NewTeamSyncID(), []batch.Job{job})
 }

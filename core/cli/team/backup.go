@@ -40,6 +40,7 @@ func (opts *backupOptions) run(ctx context.Context, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
+
 	session := factory.TeamSession(c, p, "")
 	if !opts.off {
 		if err := p.Team().Mode().RequireUpgraded("a key backup"); err != nil {
@@ -47,12 +48,15 @@ func (opts *backupOptions) run(ctx context.Context, c *factory.Call) error {
 		}
 		return team.BackUpKey(ctx, session)
 	}
+
 	if err := team.DeclineKeyBackup(ctx, session); err != nil {
 		return err
 	}
+
 	c.Notef("The depot no longer keeps a key backup for you. Earlier server backups may still contain one.")
 	if team.IsSoleAdmin(p.Team(), p.Login().Key()) {
 		c.Notef("%s", team.SecondAdmin().Sentence())
 	}
+
 	return nil
 }

@@ -25,12 +25,14 @@ func fetchLists(ctx context.Context, e *installenv.Env, p *localstate.Plane, sig
 	if inForce == nil {
 		return nil
 	}
+
 	f := &fetch{env: e, plane: p, inForce: inForce}
 	f.noteFailure("the depot", f.fromDepot(ctx, signKey))
 	f.noteFailure("the machines", f.fromMachines(ctx))
 	if len(f.lists) == 0 {
 		return ctx.Err()
 	}
+
 	editor, err := team.OpenEditor(ctx, factory.TeamSession(e.Call, p, signKey))
 	if err != nil {
 		return err
@@ -76,12 +78,15 @@ func (f *fetch) fromDepot(ctx context.Context, signKey string) error {
 		return nil
 	}
 	defer client.Close()
+
 	state, err := client.TeamState(ctx, f.inForce.Head.Team)
 	if err != nil || !f.lacks(teamlist.Digest(state.List)) {
 		return err
 	}
+
 	key := factory.TeamSession(f.env.Call, f.plane, signKey).Key
 	defer key.Close()
+
 	return f.keepNewLists(client.TeamChain(ctx, f.inForce.Head.Team, func(message []byte) ([]byte, error) {
 		return key.Sign(message, wire.NamespaceDepotTeam)
 	}))
@@ -92,18 +97,22 @@ func (f *fetch) fromMachines(ctx context.Context) error {
 	if err != nil || len(links) == 0 {
 		return err
 	}
+
 	ids := make([]string, len(links))
 	for i, link := range links {
 		ids[i] = link.Machine
 	}
+
 	reports, err := agentmaint.ReportedSigners(ctx, f.env.Call, ids)
 	if err != nil {
 		return err
 	}
+
 	installer, err := f.env.Installer(f.plane, nil)
 	if err != nil {
 		return err
 	}
+
 	asked := 0
 	for _, link := range links {
 		report := reports[link.Machine].Team
@@ -112,5 +121,6 @@ func (f *fetch) fromMachines(ctx context.Context) error {
 			f.noteFailure(link.Name, f.keepNewLists(installer.Agentd(ctx, link, nil, "signers", "show")))
 		}
 	}
+
 	return nil
 }

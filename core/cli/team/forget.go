@@ -55,19 +55,23 @@ func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 	if opts.since != "" && !opts.keepMachines {
 		return fault.Usagef("--since needs --keep-machines")
 	}
+
 	since, err := planeops.ParseSince(opts.since, time.Now())
 	if err != nil {
 		return err
 	}
+
 	globals := cmdflags.GlobalsOf(c.Call)
 	dir, err := forgottenDir(c, cmp.Or(c.Arg(0), globals.Team))
 	if err != nil {
 		return err
 	}
+
 	v, err := c.Factory.Dirs.TeamAt(dir)
 	if err != nil {
 		return err
 	}
+
 	planes, err := c.Factory.Dirs.PlanesOfTeam(dir, v)
 	if err != nil {
 		return err
@@ -75,6 +79,7 @@ func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 	if v == nil && len(planes) == 0 {
 		return fault.New(fault.NotFound, "no_team", "this workstation does not use a team in %s", dir)
 	}
+
 	if team.Unstored(c.Factory.Dirs, v) > 0 && !opts.discard && !opts.keepMachines {
 		return fault.New(fault.Refused, factory.CodeUnstored, "this workstation has changes that have not been uploaded to the depot").
 			WithSteps(
@@ -82,16 +87,19 @@ func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 				remedy.Remove("or drop them with --discard").Destroying("the changes that exist only on this workstation"),
 			)
 	}
+
 	if !since.IsZero() {
 		if v, err = goBack(ctx, c, v, planes, since); err != nil {
 			return err
 		}
 	}
+
 	if opts.keepMachines && v != nil && v.Settings != nil && v.Settings.Depot != nil {
 		if err := c.Factory.Dirs.KeepDepot(v.Settings.Depot.Place()); err != nil {
 			return err
 		}
 	}
+
 	for _, p := range planes {
 		if opts.keepMachines {
 			err = p.Membership().ForgetKeepingMachines()
@@ -102,13 +110,16 @@ func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 			return err
 		}
 	}
+
 	if v == nil {
 		return nil
 	}
+
 	state, err := c.Factory.Dirs.TeamState(v.List.Team)
 	if err != nil {
 		return err
 	}
+
 	return rmtree.Remove(state)
 }
 
@@ -132,6 +143,7 @@ func forgottenDir(c *factory.Call, typed string) (string, error) {
 	if typed != "" {
 		return cmdflags.TeamDir(c.Call, typed)
 	}
+
 	var choice localstate.TeamChoice
 	p, err := c.Factory.Dirs.OpenPlane(cmdflags.GlobalsOf(c.Call).Plane)
 	if err == nil {
@@ -142,5 +154,6 @@ func forgottenDir(c *factory.Call, typed string) (string, error) {
 			WithSteps(remedy.Remove("if you selected one with FLEET_TEAM, run", "team", "forget", "DIR").
 				Destroying("this workstation's record of the team").WithPlaceholder())
 	}
+
 	return choice.Dir, err
 }

@@ -46,26 +46,31 @@ func (opts *initOptions) run(ctx context.Context, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
+
 	f := c.Factory
 	p, err := f.Selection().Open(ctx, f.Dirs)
 	if err != nil {
 		return err
 	}
+
 	session := factory.TeamSession(c, p, opts.signKey)
 	session.PrefersGit = opts.git
 	session.NoKeyBackup = opts.noKeyBackup
 	if err := team.Start(ctx, session, dir); err != nil {
 		return err
 	}
+
 	if p.Team().Mode().InDepot() {
 		c.Notef("Changes to the team take effect immediately: the depot shares them, so you do not need git.")
 		if teamdir.IsInCheckout(dir) {
 			c.Notef("This directory is in a git checkout, but changes take effect without a commit or review. To require those, create the team with --git.")
 		}
 	}
+
 	if err := teamautosave.OfferAllLabels(ctx, c, session, true); err != nil {
 		return err
 	}
+
 	return printTeam(c, p, commitFirst(p.Team())+"To add a colleague, run: fleet team add NAME --key FILE --invite NAME.invite\n"+
 		team.SoleAdminAdvice(p.Team(), p.Login().Key()))
 }

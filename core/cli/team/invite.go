@@ -59,12 +59,14 @@ func (f *invitationFile) write(ctx context.Context, c *factory.Call, p *localsta
 	for _, key := range f.keys {
 		fingerprints = append(fingerprints, key.Fingerprint)
 	}
+
 	if f.content, err = team.Invite(ctx, factory.TeamSession(c, p, f.signKey), f.member, fingerprints); err != nil {
 		return err
 	}
 	if err := storeOrGoOn(ctx, c, p); err != nil {
 		return err
 	}
+
 	f.content.Secret = atPlane
 	f.content.Replaces = f.replaces
 	f.content.TeamPin = p.Team().Chain.Pin
@@ -87,6 +89,7 @@ func (f *invitationFile) explain(c *command.Call) {
 	default:
 		c.Notef("The file works once and expires after a week. On the new workstation, %s runs:\n  fleet login --invite-file %s", f.member, name)
 	}
+
 	if f.content.Lasting {
 		c.Notef("For a job, set these variables instead:\n  %s", variables)
 	}

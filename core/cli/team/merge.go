@@ -42,9 +42,11 @@ func runMerge(ctx context.Context, e *installenv.Env, c *factory.Call, opts *syn
 	if err != nil {
 		return err
 	}
+
 	if err := fetchLists(ctx, e, p, opts.OrOrder.SignKey); err != nil {
 		return err
 	}
+
 	agree := func(mutual bool) error {
 		if mutual && !opts.Yes && (!c.Interactive() || c.WantsJSON()) {
 			return fault.New(fault.Refused, "not_confirmed", "two administrators removed each other, so you must confirm the merge").
@@ -55,6 +57,7 @@ func runMerge(ctx context.Context, e *installenv.Env, c *factory.Call, opts *syn
 		}
 		return c.Agree(ctx, opts.Yes, "Merge both sides into this member list (yes/no)? ")
 	}
+
 	merged, err := team.Merge(ctx, factory.TeamSession(c, p, opts.OrOrder.SignKey), agree)
 	if err != nil {
 		return err
@@ -62,9 +65,11 @@ func runMerge(ctx context.Context, e *installenv.Env, c *factory.Call, opts *syn
 	if !merged {
 		return printTeam(c, p, "The member list has not forked.")
 	}
+
 	syncErr := opts.RunOnAll(ctx, e, p)
 	if !c.WantsJSON() {
 		c.Notef("Merged both sides into member list %d.%s", p.Team().List.Number, team.WithGit(p.Team(), " Commit the directory."))
 	}
+
 	return syncErr
 }

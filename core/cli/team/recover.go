@@ -57,11 +57,13 @@ func (opts *recoverOptions) run(ctx context.Context, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
+
 	use := useOptions{login: people.Login{KeyFile: opts.keyFile}}
 	p, err := use.openPlane(ctx, c, v)
 	if err != nil {
 		return err
 	}
+
 	err = f.ChooseTeam(p, v, func(choice *localstate.TeamChoice) {
 		choice.Dir = v.Dir
 		if opts.keyFile != "" {
@@ -71,12 +73,14 @@ func (opts *recoverOptions) run(ctx context.Context, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
+
 	if err := f.Dirs.SetDefaultPlane(p.URL()); err != nil {
 		return err
 	}
 	if err := recovery.Join(ctx, factory.TeamSession(c, p, "")); err != nil {
 		return err
 	}
+
 	return printTeam(c, p, "The team is recovered on this workstation. If someone else may have your old workstation, do not use replace-key; see \"A laptop is lost\" in the teams guide.")
 }
 
@@ -87,23 +91,28 @@ func (opts *recoverOptions) fetch(ctx context.Context, c *factory.Call) (*team.R
 	if err != nil {
 		return nil, nil, err
 	}
+
 	known, _ := f.Dirs.OpenPlane("") // it only helps to choose among several keys
 	known = cmp.Or(known, new(localstate.Plane))
 	signer, done, err := keyring.Login(c.Call, "--key", opts.keyFile, known)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	done()
 	session := factory.TeamSession(c, known, opts.keyFile)
 	session.Plane = nil
+
 	recovery, err := team.FindBackup(ctx, session, at, opts.id)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	identity, err := keyring.Decrypter(c.Call, signer.PublicKey(), opts.keyFile, known.Login().KeyFile())
 	if err != nil {
 		return nil, nil, err
 	}
+
 	v, err := recovery.Fetch(ctx, session, identity)
 	return recovery, v, err
 }
@@ -120,11 +129,13 @@ func (opts *recoverOptions) depot(f *factory.Factory) (at depot.Location, err er
 		}
 		return *chosen, nil
 	}
+
 	if at.URL, err = depot.ParseURL(opts.url); err != nil {
 		return at, fault.Usagef("%w", err)
 	}
 	if at.Pin, err = depot.ParsePin(opts.pin); err != nil {
 		return at, fault.Usagef("cannot use --pin: %w", err).WithSteps(findPin)
 	}
+
 	return at, nil
 }

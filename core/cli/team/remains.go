@@ -22,21 +22,26 @@ func printRemains(out *command.Text, remains team.Remains) {
 		if len(key.Maybe) > 0 {
 			out.Printf("%s's key %s may be accepted by (no report since its removal): %s\n", key.Person, key.Fingerprint, strings.Join(key.Maybe, ", "))
 		}
+
 		if len(key.Logins) > 0 {
 			out.Printf("%s's key %s is in authorized_keys of: %s\n", key.Person, key.Fingerprint, strings.Join(key.Logins, ", "))
 			out.Printf("  remove it with fleet team sync --authorized-keys, or keep it: fleet team sync --keep %s\n", key.Fingerprint)
 		}
+
 		if key.DepotSigners {
 			out.Printf("%s's key %s is in the depot's --signers\n", key.Person, key.Fingerprint)
 			out.Printf("  remove it from that file (for the service, /etc/fleet-depot/signers), or keep it: fleet team sync --keep %s\n", key.Fingerprint)
 		}
+
 		if key.Depot {
 			out.Printf("%s's key %s may be accepted by the depot\n", key.Person, key.Fingerprint)
 		}
+
 		if key.Token {
 			out.Printf("the token %s still works; if %[1]s has it, run: fleet token rm %s\n", key.Person, command.Quote(key.Person))
 			out.Printf("  otherwise: fleet team sync --keep %s\n", key.Fingerprint)
 		}
+
 		switch {
 		case key.Plane == key.Person && key.IsMember:
 			out.Printf("%s's key %s can still log in to the plane; run: fleet team rm %s\n",
@@ -49,23 +54,28 @@ func printRemains(out *command.Text, remains team.Remains) {
 				key.Person, key.Fingerprint, command.Quote(key.Plane))
 		}
 	}
+
 	for _, key := range remains.Unexplained {
 		out.Printf("the signer %s is not in the member list, but is accepted by: %s\n", key.Fingerprint, strings.Join(key.Machines, ", "))
 	}
+
 	if len(remains.Unexplained) > 0 {
 		out.Printf("  remove such signers with fleet team sync --exact, or keep one: fleet team sync --keep %s\n",
 			command.Quote(remains.Unexplained[0].Fingerprint))
 	}
+
 	if len(remains.OtherSide) > 0 {
 		out.Printf("these machines have a later member list, are on another side of a fork, or are in another team: %s\n",
 			strings.Join(remains.OtherSide, ", "))
 		out.Printf("  update your copy of the directory; for a fork, run: fleet team merge\n")
 		out.Printf("  if that list was lost in a restore, do not merge; the administrator who signed it must run: fleet team save --all\n")
 	}
+
 	if len(remains.OlderAgents) > 0 {
 		out.Printf("the agents on these machines are too old to verify member lists: %s\n", strings.Join(remains.OlderAgents, ", "))
 		out.Printf("  run fleet update for them, and then: fleet team sync\n")
 	}
+
 	if slices.ContainsFunc(keys, func(key team.FormerKey) bool { return len(key.Still)+len(key.Maybe) > 0 || key.Depot }) {
 		out.Printf("Absent machines get the member list when they return. If no such order is waiting, or to update the depot, run: fleet team sync\n")
 	}
@@ -76,16 +86,19 @@ func findRemains(ctx context.Context, c *factory.Call, p *localstate.Plane) (r t
 	if !team.CanRemain(p.Team()) {
 		return r, nil
 	}
+
 	_, client, err := c.Factory.Connect()
 	if err == nil {
 		r, err = team.ReportedRemains(ctx, factory.TeamSession(c, p, ""), client)
 	}
+
 	switch {
 	case len(p.Team().List.Former) == 0:
 		return r, nil // no removal waits for an answer
 	case err != nil:
 		return team.Remains{}, err
 	}
+
 	r.FormerKeys = team.WithDepot(ctx, factory.TeamSession(c, p, ""), r.FormerKeys)
 	return r, nil
 }

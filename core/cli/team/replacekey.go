@@ -61,24 +61,29 @@ func (opts *replaceKeyOptions) run(ctx context.Context, b installenv.Build, c *f
 	if err != nil {
 		return err
 	}
+
 	r.build = b
 	if r.Old == r.New.Fingerprint {
 		c.Notef("%s is already your key; nothing was changed", r.Old)
 		return nil
 	}
+
 	if err := r.check(ctx); err != nil {
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
+
 	c.Notef("replacing %s's key %s with %s", r.Member, r.Old, r.New.Fingerprint)
 	if opts.invite != "" && opts.old == "" {
 		c.Notef("This replaces your own key. To replace a colleague's key, add --old FINGERPRINT.")
 	}
+
 	if settings := r.plane.Team().Settings; settings != nil && settings.AuthorizedKeys {
 		c.Notef("fleet also removes the old key from authorized_keys. Make sure that ssh offers the new key, with ssh-add or IdentityFile.")
 	}
 	if err := c.Agree(ctx, opts.yes, "Continue (yes/no)? "); err != nil {
 		return err
 	}
+
 	return unfinished(opts.replace(ctx, r), c.Again())
 }
 
@@ -88,6 +93,7 @@ func (opts *replaceKeyOptions) plan(c *factory.Call) (*keyReplacement, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	v := p.Team()
 	if err := cmp.Or(v.Mode().RequireUpgraded("fleet team replace-key"), checkDepotInvite(v, opts.invite)); err != nil {
 		return nil, err
@@ -95,17 +101,21 @@ func (opts *replaceKeyOptions) plan(c *factory.Call) (*keyReplacement, error) {
 	if c.Factory.Identity.HasToken() || p.Login().Key() == "" {
 		return nil, fault.Usagef("fleet team replace-key requires a login, and cannot be used with a token").WithSteps(remedy.Fix("", "login"))
 	}
+
 	r := &keyReplacement{call: c, plane: p}
 	if r.New, err = opts.newKey(c.Call); err != nil {
 		return nil, err
 	}
+
 	r.Old = cmp.Or(strings.TrimSuffix(opts.old, "="), p.Login().KeyReplacedBy(r.New.Fingerprint), p.Login().Key())
 	if r.Old == r.New.Fingerprint && r.Old == p.Login().Key() {
 		return r, nil
 	}
+
 	if r.Replacement, err = team.PlanReplacement(v, r.Old, r.New); err != nil {
 		return nil, err
 	}
+
 	byAdmin := remedy.Fix("with the new public key", "team", "replace-key", "FILE", "--old", r.Old, "--invite", team.NewInviteFile(r.Member)).WithPlaceholder()
 	if own, _ := teamlist.FindKey(v.List.Keys(), p.Login().Key()); !own.Admin {
 		return nil, fault.New(fault.Refused, "not_an_admin", "only an administrator can remove a key from the member list").
@@ -114,6 +124,7 @@ func (opts *replaceKeyOptions) plan(c *factory.Call) (*keyReplacement, error) {
 	if opts.invite == "" && r.Member != v.SignerName(p.Login().Key()) {
 		return nil, fault.Usagef("cannot replace the key: its owner %s needs an invitation", r.Member).WithSteps(byAdmin)
 	}
+
 	return r, nil
 }
 
@@ -123,14 +134,17 @@ func (opts *replaceKeyOptions) newKey(c *command.Call) (wire.Signer, error) {
 	if opts.invite != "" {
 		return readOneKey(c, opts.file)
 	}
+
 	key, done, err := keyring.Login(c, "FILE", opts.file, nil)
 	if err != nil {
 		return wire.Signer{}, fault.Of(err).AddSteps(remedy.Fix("specify the private key; for another workstation's public key, add --invite FILE"))
 	}
 	defer done()
+
 	if keyring.NeedsTouch(key) {
 		c.Notef("touch your new security key")
 	}
+
 	_, err = artifact.Sign([]byte("fleet team replace-key\n"), key, wire.NamespaceLogin)
 	return signerfile.Of(key.PublicKey()), err
 }
@@ -139,6 +153,7 @@ func (opts *replaceKeyOptions) replace(ctx context.Context, r *keyReplacement) e
 	if err := r.addNewKey(ctx); err != nil {
 		return err
 	}
+
 	switch {
 	case opts.invite == "":
 		if err := r.switchLogin(ctx, opts.file); err != nil {
@@ -148,10 +163,12 @@ func (opts *replaceKeyOptions) replace(ctx context.Context, r *keyReplacement) e
 	case r.Old == r.plane.Login().Key(): // a key cannot remove itself, so the new workstation removes it
 		return r.invite(ctx, opts.invite, r.Old)
 	}
+
 	retireErr := r.retireOldKey(ctx)
 	if retireErr != nil && !onlyWaits(retireErr) {
 		return retireErr
 	}
+
 	return cmp.Or(r.invite(ctx, opts.invite, ""), retireErr)
 }
 
@@ -163,11 +180,13 @@ func FinishReplacement(b installenv.Build) people.FinishReplacement {
 		if err != nil {
 			return err
 		}
+
 		login := p.Login()
 		next, _ := teamlist.FindKey(p.Team().List.Keys(), login.Key())
 		if !next.Admin {
 			return fault.New(fault.Refused, "not_an_admin", "you are logged in, but only an administrator can remove your old key %s", old)
 		}
+
 		r := &keyReplacement{build: b, call: c, plane: p}
 		r.Replacement, err = team.PlanReplacement(p.Team(), old, next.Signer)
 		if err == nil {
@@ -176,6 +195,7 @@ func FinishReplacement(b installenv.Build) people.FinishReplacement {
 		if err == nil {
 			err = r.retireOldKey(ctx)
 		}
+
 		return unfinished(err, command.Quote("fleet", "team", "replace-key", cmp.Or(login.KeyFile(), login.Key())))
 	}
 }

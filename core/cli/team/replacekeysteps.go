@@ -48,16 +48,19 @@ func (r *keyReplacement) check(ctx context.Context) error {
 		return err
 	}
 	defer client.Close()
+
 	if err := r.call.Factory.ExchangeError(); err != nil {
 		return err
 	}
 	if err := r.CheckPlane(ctx, r.session(), client.Client); err != nil {
 		return err
 	}
+
 	work, err := r.findWork(ctx, client)
 	if err != nil {
 		return err
 	}
+
 	for _, v := range work.versions {
 		runsIt := func(o wire.OrderRecord) bool { return o.Release != nil && *o.Release == v.Version }
 		switch {
@@ -69,13 +72,16 @@ func (r *keyReplacement) check(ctx context.Context) error {
 			r.call.Notef("fleet: warning: %s is not a good version, so it becomes invalid with the old key", v.Version)
 		}
 	}
+
 	var lost []string
 	for _, o := range work.waiting {
 		lost = append(lost, phrase.OrderName(o))
 	}
+
 	if len(lost) > 0 {
 		r.call.Notef("fleet: warning: these waiting orders will be cancelled with the old key: %s", phrase.Names(lost))
 	}
+
 	return nil
 }
 
@@ -93,11 +99,13 @@ func (r *keyReplacement) addNewKey(ctx context.Context) error {
 	if r.plane.Login().KeyReplacedBy(r.plane.Login().Key()) == r.Old { // an earlier run has got past this step
 		return nil
 	}
+
 	f := r.call.Factory
 	_, client, err := f.Connect()
 	if err != nil {
 		return err
 	}
+
 	if err := r.AddNewKey(ctx, r.session()); err != nil {
 		return err
 	}
@@ -107,6 +115,7 @@ func (r *keyReplacement) addNewKey(ctx context.Context) error {
 	if _, err := team.GiveAccess(ctx, r.session(), client, r.Member); err != nil {
 		return err
 	}
+
 	return r.sync(ctx, new(syncOptions))
 }
 
@@ -119,21 +128,25 @@ func (r *keyReplacement) sync(ctx context.Context, opts *syncOptions) error {
 	if !strings.HasPrefix(r.plane.Login().PublicKey(), "sk-") {
 		quiet.Stderr = r.call.Stderr.Through(&output)
 	}
+
 	quiet.Stdout = quiet.Stderr
 	e, err := installenv.New(r.build, factory.CallOf(&quiet))
 	if err != nil {
 		return err
 	}
+
 	r.call.Notef("sending the new member list to the machines")
 	err = opts.RunOnAll(ctx, e, r.plane)
 	e.Close()
 	if err == nil || onlyWaits(err) {
 		return nil
 	}
+
 	output.text.WriteTo(r.call.Stderr.Raw()) // it is escaped already
 	if exit, is := errors.AsType[*command.Exit](err); is {
 		return fault.New(exit.Status, fault.CodeFailure, "some machines have not accepted the member list")
 	}
+
 	return err
 }
 
@@ -155,21 +168,26 @@ func (r *keyReplacement) switchLogin(ctx context.Context, key string) (err error
 	if err := r.plane.Login().BeginReplacement(r.Old, r.New.Fingerprint); err != nil {
 		return err
 	}
+
 	login := people.Login{KeyFile: key}
 	if _, err := login.LogIn(ctx, r.call, r.plane.URL()); err != nil {
 		return err
 	}
+
 	if r.plane, err = f.Plane(); err != nil {
 		return err
 	}
+
 	file := r.plane.Login().KeyFile()
 	if file == "" {
 		return nil
 	}
+
 	addKey := func(choice *localstate.TeamChoice) { choice.SSHArgs = localstate.WithIdentity(choice.SSHArgs, file) }
 	if err := f.ChooseTeam(r.plane, r.plane.Team(), addKey); err != nil {
 		return err
 	}
+
 	return r.plane.Links().AddIdentity(ctx, file)
 }
 
@@ -196,6 +214,7 @@ func (r *keyReplacement) retireOldKey(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if err := r.cancelOrders(ctx); err != nil {
 		return err
 	}
@@ -205,21 +224,26 @@ func (r *keyReplacement) retireOldKey(ctx context.Context) error {
 	if err := removal.removeAtPlane(ctx, c, r.plane); err != nil {
 		return err
 	}
+
 	if err := r.sync(ctx, &removal.Sync); err != nil {
 		return err
 	}
+
 	remains, err := removal.awaitRemains(ctx, c, r.plane)
 	if err != nil {
 		return err
 	}
+
 	if err := r.plane.Login().EndReplacement(); err != nil {
 		return err
 	}
+
 	c.Notef("%sThe team now uses the new key for %s. On jump hosts and other servers, replace the key yourself.", commitFirst(r.plane.Team()), r.Member)
 	printRemains(c.Stderr, remains)
 	if remains.Open() {
 		return &command.Exit{Status: fault.NotYet}
 	}
+
 	return nil
 }
 

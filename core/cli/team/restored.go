@@ -51,12 +51,14 @@ func Reopen(b installenv.Build) people.Reopen {
 		if err := r.read(ctx, login); err != nil {
 			return nil, err
 		}
+
 		if err := r.bringUpToDate(ctx); err != nil {
 			return nil, err
 		}
 		if r.me.Role == wire.RoleOwner {
 			r.syncMachines(ctx, b)
 		}
+
 		return r.me, ctx.Err()
 	}
 }
@@ -86,23 +88,28 @@ func (r *restoredServer) bringUpToDate(ctx context.Context) error {
 	at := r.invited.Servers
 	r.depot.Client = r.call.Factory.DepotClient(depot.Location{URL: at.Depot, Pin: at.DepotPin})
 	defer r.depot.Close()
+
 	if err := r.refillDepot(ctx); err != nil {
 		return err
 	}
+
 	if err := r.checkAdmin(); err != nil {
 		if r.from.IsOpen { // a colleague has got the invitation too
 			return r.logIn(ctx)
 		}
 		return err
 	}
+
 	state, err := r.claimPlane(ctx)
 	if err != nil {
 		return err
 	}
+
 	noteRaise(r.call.Call, state.Raised)
 	if err := r.logIn(ctx); err != nil {
 		return err
 	}
+
 	r.from.BackupAt = state.BackupAt.Time
 	r.from.IsOpen = r.from.IsOpen || !state.Restored
 	return r.catchUp(ctx, state)
@@ -117,15 +124,18 @@ func (r *restoredServer) read(ctx context.Context, login *people.Login) (err err
 	if r.invited, err = login.Invitation(r.call.Call); err != nil {
 		return err
 	}
+
 	f := r.call.Factory
 	if url := r.invited.Servers.Plane; !cmdflags.GlobalsOf(r.call.Call).PlaneGiven && slices.Contains(f.Dirs.KnownPlanes(), url) {
 		f.SelectPlane(url) // the last login may have been to another plane
 	}
+
 	p, err := f.Selection().Open(ctx, f.Dirs)
 	if err != nil {
 		return fault.Of(err).WithSteps(remedy.Fix("a restore invitation must be used on a workstation that has already used the team")).
 			AddSteps(remedy.FromText(wire.RestoredHint)...)
 	}
+
 	if url := r.invited.Servers.Plane; url != p.URL() {
 		return fault.Usagef("the restored plane is %s, but this workstation uses %s", url, p.URL()).
 			WithSteps(
@@ -134,15 +144,19 @@ func (r *restoredServer) read(ctx context.Context, login *people.Login) (err err
 				remedy.Fix("otherwise choose the plane with --plane"),
 			)
 	}
+
 	if err := r.checkRoot(ctx, p); err != nil {
 		return err
 	}
+
 	key := factory.SigningKey(r.call, p, r.opts.OrOrder.SignKey)
 	defer key.Close()
+
 	public, err := key.PublicKey()
 	if err != nil {
 		return err
 	}
+
 	r.key = signerfile.Of(public)
 	return nil
 }
@@ -168,12 +182,14 @@ func (r *restoredServer) refillDepot(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	if claimErr != nil && r.usesDepot() {
 		return localstate.DepotFault(claimErr)
 	}
 	if r.usesDepot() {
 		r.from = team.Restored{Saved: state.Saved, IsOpen: !state.Restored}
 	}
+
 	return team.Exchange(ctx, r.session())
 }
 
@@ -203,31 +219,39 @@ func (r *restoredServer) catchUp(ctx context.Context, state wire.RestoreState) e
 	if err != nil {
 		return err
 	}
+
 	r.witnesses, err = team.AskWitnesses(ctx, r.session(), client, state)
 	if err != nil {
 		return err
 	}
+
 	if err := r.settleOwnList(ctx); err != nil {
 		return err
 	}
+
 	left, err := team.CatchUp(ctx, r.session(), client, r.from)
 	if err != nil {
 		return err
 	}
+
 	if err := r.sendList(ctx); err != nil {
 		return err
 	}
+
 	if !state.Restored {
 		c.Notef("the server is already open, so fleet replayed only removals and deletions")
 		return r.openDepot(ctx)
 	}
+
 	if err := r.checkMachinesBack(); err != nil {
 		return err
 	}
+
 	noteLeftovers(c.Call, left, state.BackupAt.Time)
 	if err := r.confirmUnlisted(ctx, left); err != nil {
 		return err
 	}
+
 	if err := r.openDepot(ctx); err != nil {
 		return err
 	}
@@ -237,11 +261,13 @@ func (r *restoredServer) catchUp(ctx context.Context, state wire.RestoreState) e
 	if err := client.EndRestore(ctx); err != nil {
 		return err
 	}
+
 	c.Notef("The server is open again. It may be missing changes that only other workstations have.")
 	login := "fleet login"
 	if r.accepts(riskOtherRoot) {
 		login += " --ca-pin " + r.invited.Servers.CAPin
 	}
+
 	c.Notef("Ask your colleagues to run: %s && fleet", login)
 	return nil
 }
@@ -252,19 +278,23 @@ func (r *restoredServer) sendList(ctx context.Context) error {
 	if !r.usesDepot() {
 		return nil
 	}
+
 	run, err := r.opts.newRun(r.call, r.plane)
 	if err != nil {
 		return err
 	}
+
 	if err := run.sendToDepot(ctx); err != nil {
 		return localstate.DepotFault(err)
 	}
+
 	v := r.plane.Team()
 	state, err := r.depot.TeamState(ctx, v.List.Team)
 	if err == nil && v.Mode().HasChain() && state.List != string(v.Chain.Pin) {
 		return fault.New(fault.Refused, "depot_refused", "the depot did not accept the member list, so the restored server stays closed").
 			WithSteps(remedy.Look("for details", "team", "status"))
 	}
+
 	return localstate.DepotFault(err)
 }
 
@@ -295,16 +325,20 @@ func noteLeftovers(c *command.Call, left team.Leftovers, backupAt time.Time) {
 	for _, m := range left.Forgotten {
 		c.Notef("  %s joined after the backup, and must join again; first run: fleet delete %s", m.Label(), m.ID)
 	}
+
 	for _, name := range left.Images {
 		c.Notef("  the image %s is newer than the backup, so a plane with a gate token refuses its copies; if so, run: fleet image build %[1]s", name)
 	}
+
 	for _, name := range left.NoLogin {
 		c.Notef("  %s cannot log in; to fix that, run: %s", name, team.InviteCommand(name))
 	}
+
 	for _, name := range left.Owners {
 		c.Notef("  %s is an owner of the plane, but not an administrator; if that is only because of the invitation, run: %s", name,
 			command.Quote("fleet", "person", "role", name, wire.RoleOperator))
 	}
+
 	for _, a := range left.Unlisted {
 		if token, isToken := strings.CutPrefix(a.Name, "token:"); isToken {
 			c.Notef("  the token %s of %s is valid; if it was revoked after the backup, run: %s", token, a.Person, command.Quote("fleet", "token", "rm", token))
@@ -313,6 +347,7 @@ func noteLeftovers(c *command.Call, left team.Leftovers, backupAt time.Time) {
 				command.Quote("fleet", "person", "key", "rm", a.Person, a.Key))
 		}
 	}
+
 	c.Notef("  newer tokens, and all invitations from fleet person add, no longer work")
 	c.Notef("  changes made with fleet person (lock, role, rm, key rm), and rotations of the gate token or the root, were reverted")
 	c.Notef("  newer orders and versions, and all order output, are not in the backup")

@@ -85,13 +85,16 @@ func (r *restoredServer) checkRoot(ctx context.Context, p *localstate.Plane) err
 	if err != nil {
 		return err
 	}
+
 	if _, err := client.Version(ctx); p.HasPin(pin) || !errors.As(err, new(x509.UnknownAuthorityError)) {
 		return nil // the claim reports any other failure
 	}
+
 	if r.accepts(riskOtherRoot) {
 		r.otherPin = pin
 		return nil
 	}
+
 	return fault.New(fault.Refused, "other_root", "this workstation does not trust the restored plane's root certificate").
 		WithSteps(
 			remedy.Fix("if you ran fleet rotate ca after the backup, restore a later backup"),
@@ -108,10 +111,12 @@ func (r *restoredServer) checkAdmin() error {
 	if member == nil || key.Limited {
 		return refusal.WithSteps(r.passOn())
 	}
+
 	r.from.Self = member.Name
 	if member.Admin || r.accepts(riskNoAdmin) {
 		return nil
 	}
+
 	return refusal.WithSteps(
 		r.passOn(),
 		r.accepting(riskNoAdmin, "if no administrator has a key left, this makes you an owner of the plane"),
@@ -125,6 +130,7 @@ func (r *restoredServer) settleOwnList(ctx context.Context) error {
 	if len(ahead) == 0 {
 		return nil
 	}
+
 	refusal := fault.New(fault.Refused, "team_list_older", "this workstation is missing a team change that has already reached %s", phrase.Names(ahead))
 	if slices.Contains(r.witnesses.Dropped, r.key.Fingerprint) {
 		return refusal.WithSteps(r.passOn())
@@ -132,20 +138,24 @@ func (r *restoredServer) settleOwnList(ctx context.Context) error {
 	if r.accepts(riskLostChange) {
 		return r.replaceLostList(ctx)
 	}
+
 	refusal = refusal.WithSteps(remedy.FromText(team.WithGit(r.plane.Team(), phrase.PullHint))...).AddSteps(r.passOn())
 	// Do not suggest fleet team merge. It would fetch the list but not the team's new key, and the directory in the
 	// depot would then be unreadable.
 	for _, limit := range r.limitsOfReplacement() {
 		refusal = refusal.AddSteps(remedy.Look(limit))
 	}
+
 	effect := "this undoes the change"
 	var names []string
 	for _, removal := range r.witnesses.Removals(r.plane.Team().People) {
 		names = append(names, strings.TrimSpace(removal.Name+" "+removal.Fingerprint))
 	}
+
 	if len(names) > 0 {
 		effect = "this removes " + strings.Join(names, ", ") + " again, and undoes the rest of the change"
 	}
+
 	return refusal.AddSteps(r.accepting(riskLostChange, "only if no workstation still has that change: "+effect))
 }
 
@@ -166,6 +176,7 @@ func (r *restoredServer) replaceLostList(ctx context.Context) error {
 	if err := r.checkMachinesBack(); err != nil && !r.from.IsOpen {
 		return err
 	}
+
 	err := team.ReplaceLostList(ctx, r.session(), r.witnesses)
 	if fault.CodeOf(err) == "not_an_admin" {
 		return fault.Of(err).WithSteps(
@@ -176,9 +187,11 @@ func (r *restoredServer) replaceLostList(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	for _, limit := range r.limitsOfReplacement() {
 		r.call.Notef("fleet: warning: %s", limit)
 	}
+
 	r.call.Notef("fleet: warning: if the lost change added a member or restricted a key, repeat it with fleet team add")
 	return team.Exchange(ctx, r.session())
 }

@@ -95,6 +95,7 @@ func runRemove(ctx context.Context, e *installenv.Env, c *factory.Call, opts *re
 	if opts.since != "" && !opts.Distrust {
 		return fault.Usagef("--since needs --distrust")
 	}
+
 	// A version's date comes only from its signer and the depot, and an attacker with a stolen laptop may control both.
 	// So fleet cannot tell which versions predate the theft.
 	if opts.keepReleases && opts.Distrust {
@@ -104,16 +105,19 @@ func runRemove(ctx context.Context, e *installenv.Env, c *factory.Call, opts *re
 	if opts.Since, err = planeops.ParseSince(opts.since, time.Now()); err != nil {
 		return err
 	}
+
 	if opts.Fingerprint != "" {
 		if err := hostkey.CheckFingerprint(opts.Fingerprint); err != nil {
 			return fault.Usagef("--key: %s", err)
 		}
 		opts.Fingerprint = strings.TrimSuffix(opts.Fingerprint, "=")
 	}
+
 	p, err := teamautosave.Plane(c)
 	if err != nil {
 		return err
 	}
+
 	session := factory.TeamSession(c, p, opts.Sync.OrOrder.SignKey)
 	if wantsBrief(c.Call) {
 		opts.left = new(strings.Builder)
@@ -121,8 +125,10 @@ func runRemove(ctx context.Context, e *installenv.Env, c *factory.Call, opts *re
 		session.ToDo = opts.toDo(c.Call)
 		defer opts.printLeft(c.Call) // also after an interrupt, because a second run would not repeat all of it
 	}
+
 	wasConfined := isConfined(p.Team(), opts.Name)
 	entries, _ := p.Entries().All() // ignore errors, which must not block a removal; fleet later reports labels that differ
+
 	// RemoveFromList reports the error of NextList.
 	if _, leaving, _ := opts.NextList(p.Team(), time.Now()); len(leaving) > 0 && !opts.Distrust {
 		releasecmd.RecordVerdicts(ctx, c, opts.Sync.OrOrder.SignKey, leaving...)
@@ -130,10 +136,12 @@ func runRemove(ctx context.Context, e *installenv.Env, c *factory.Call, opts *re
 	if err := ctx.Err(); err != nil { // RecordVerdicts only warns, even of an interrupt
 		return err
 	}
+
 	agree := func() error { return c.Agree(ctx, opts.yes, "Sign this (yes/no)? ") }
 	if err := opts.RemoveFromList(ctx, session, agree); err != nil {
 		return opts.explainRefusedSince(err)
 	}
+
 	planeErr := opts.removeAtPlane(ctx, c, p)
 	keys := opts.LatestKeys(p.Team())
 	work, workErr := opts.endWork(ctx, c, keys)
@@ -144,9 +152,11 @@ func runRemove(ctx context.Context, e *installenv.Env, c *factory.Call, opts *re
 	if !opts.Since.IsZero() {
 		opts.restoreLabels(ctx, c, p, entries)
 	}
+
 	if ctx.Err() != nil {
 		return syncErr
 	}
+
 	keepErr := opts.keepGood(ctx, c, work, keys)
 	remaining, reportErr := opts.awaitRemains(ctx, c, p)
 	opts.noteRemains(c.Call, remaining)
@@ -157,11 +167,13 @@ func runRemove(ctx context.Context, e *installenv.Env, c *factory.Call, opts *re
 	if !wasConfined {
 		opts.noteSudo(c.Call, p)
 	}
+
 	noteLeft(c.Call, p.Team(), opts, wasConfined)
 	var waits *command.Exit
 	if errors.As(syncErr, &waits) && waits.Status == fault.NotYet && reportErr == nil {
 		syncErr = nil // "remaining" decides whether the offline machines matter
 	}
+
 	switch {
 	case fault.CodeOf(planeErr) == wire.CodeForbidden:
 		return fmt.Errorf("the removal is incomplete, and an owner of the plane must finish it: the plane may still accept %s: %w", opts.Name, planeErr)
@@ -172,6 +184,7 @@ func runRemove(ctx context.Context, e *installenv.Env, c *factory.Call, opts *re
 	case syncErr == nil && (remaining.Open() || opts.inDoubt):
 		return &command.Exit{Status: fault.NotYet}
 	}
+
 	return cmp.Or(syncErr, reportErr)
 }
 
@@ -181,18 +194,22 @@ func (r *removeOptions) explainRefusedSince(err error) error {
 	if r.Since.IsZero() || (f.Code != "team_no_record" && f.Code != "team_not_upgraded") {
 		return err
 	}
+
 	words := []string{"team", "rm", r.Name, "--distrust"}
 	if r.Fingerprint != "" {
 		words = append(words, "--key", r.Fingerprint)
 	}
+
 	if r.Sync.AuthorizedKeys {
 		words = append(words, "--authorized-keys")
 	} else if r.Sync.AuthorizedKeysSet {
 		words = append(words, "--authorized-keys=false")
 	}
+
 	if key := r.Sync.OrOrder.SignKey; key != "" {
 		words = append(words, "--sign-key", key)
 	}
+
 	return fault.New(f.Exit, f.Code, "no access has been revoked yet: %w", err).WithSteps(f.Steps()...).
 		AddSteps(remedy.Remove("without --since", words...).Destroying("that member's access"))
 }
@@ -239,6 +256,7 @@ func noteLeft(c *command.Call, v *teamdir.View, opts *removeOptions, wasConfined
 		c.Notef("Shells and commands keep running. To list them: fleet sessions --all --running")
 		c.Notef("fleet cannot remove what a member with full access may have left on a machine: other accounts, programs, other keys in authorized_keys, and secrets they know.")
 	}
+
 	if v.Settings != nil && v.Settings.Depot != nil && v.Settings.Depot.Bucket != "" {
 		opts.toDo(c).Notef("Revoke %s's credentials for the bucket %s yourself.", opts.Name, v.Settings.Depot.Bucket)
 	}

@@ -35,6 +35,7 @@ func TestRemovalWaitsOnlyForMachinesThatTookList(t *testing.T) { // R49
 				if err != nil || !slices.Equal(remains.FormerKeys[0].Still, c.still) {
 					t.Errorf("want the key on %v, got %+v, %v", c.still, remains, err)
 				}
+
 				if waited := time.Since(start); waited < c.waits || waited > c.waits+time.Second {
 					t.Errorf("want a wait of %s, got %s", c.waits, waited)
 				}

@@ -39,12 +39,14 @@ func (r *removeOptions) printLeft(c *command.Call) {
 	if r.left.Len() == 0 {
 		return
 	}
+
 	c.Notef("\nLeft to do:")
 	for note := range strings.SplitSeq(strings.TrimSuffix(r.left.String(), "\n"), "\n") {
 		if strings.HasPrefix(note, " ") {
 			c.Notef("%s", note)
 			continue
 		}
+
 		item := "- " + strings.TrimPrefix(note, "fleet: ")
 		text, step, hasStep := strings.Cut(item, ": fleet ")
 		if hasStep && len(item) > command.Width {
@@ -102,6 +104,7 @@ func (r *removeOptions) noteRemains(c *command.Call, remains team.Remains) {
 		printRemains(c.Stderr, remains)
 		return
 	}
+
 	remains.FormerKeys = slices.Clone(remains.FormerKeys)
 	remains.Unexplained = slices.Clone(remains.Unexplained)
 	var lacking []string
@@ -112,9 +115,11 @@ func (r *removeOptions) noteRemains(c *command.Call, remains team.Remains) {
 		key.Maybe = nil
 		key.Logins = shortNames(key.Logins)
 	}
+
 	for i, key := range remains.Unexplained {
 		remains.Unexplained[i].Machines = shortNames(key.Machines)
 	}
+
 	remains.OtherSide = shortNames(remains.OtherSide)
 	remains.OlderAgents = shortNames(remains.OlderAgents)
 	if len(lacking) > 0 {
@@ -123,6 +128,7 @@ func (r *removeOptions) noteRemains(c *command.Call, remains team.Remains) {
 		c.Notef("  Absent machines get the member list when they return. To check: fleet team status")
 		c.Notef("  If such a machine has no waiting order, run: fleet team sync")
 	}
+
 	printRemains(c.Stderr, remains)
 }
 
@@ -131,6 +137,7 @@ func (r *removeOptions) noteWorkBriefly(c *command.Call, work leftWork) {
 	if len(work.waiting) > 0 {
 		c.Notef("cancelled %s created by %s", phrase.Count(len(work.waiting), "waiting order", "waiting orders"), r.Name)
 	}
+
 	var held, stopped, unbound []string
 	for _, v := range work.versions {
 		held = append(held, v.Version.String())
@@ -141,6 +148,7 @@ func (r *removeOptions) noteWorkBriefly(c *command.Call, work leftWork) {
 			unbound = append(unbound, v.Version.String()+" on "+foldNames(v.Unbound))
 		}
 	}
+
 	if len(held) > 0 {
 		c.Notef("held the versions authored by %s: %s", r.Name, strings.Join(held, ", "))
 	}
@@ -150,11 +158,13 @@ func (r *removeOptions) noteWorkBriefly(c *command.Call, work leftWork) {
 	if len(unbound) > 0 {
 		r.toDo(c).Notef("Older agents keep running these health checks until you publish the next version: %s", strings.Join(unbound, ", "))
 	}
+
 	byBatch := map[string][]string{}
 	for _, o := range work.running {
 		batch := o.Submitter + ":" + cmp.Or(o.Batch, o.ID)
 		byBatch[batch] = append(byBatch[batch], phrase.OrderName(o))
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(byBatch)) {
 		orders := byBatch[name]
 		if len(orders) == 1 {
@@ -171,12 +181,14 @@ func (r *removeOptions) noteHeldBriefly(c *command.Call, releases []string) {
 	if len(releases) == 0 {
 		return
 	}
+
 	c = r.toDo(c)
 	names := strings.Join(releases, ", ")
 	if r.Distrust {
 		c.Notef("Publish a new version of %s for all machines with fleet run. Use new secrets, because an attacker may know the old ones.", names)
 		return
 	}
+
 	c.Notef("Publish a new version of %s, or if you trust %s's work, run:", names, r.Name)
 	for _, name := range releases {
 		c.Notef("  fleet release keep %s", name)
@@ -189,10 +201,12 @@ func (r *removeOptions) noteLeftBriefly(c *command.Call, v *teamdir.View, wasCon
 	if commit := strings.TrimSpace(commitFirst(v)); commit != "" {
 		c.Notef("%s", commit)
 	}
+
 	if wasConfined {
 		c.Notef("Review what %s's commands changed on the machines, because fleet does not undo it.", r.Name)
 		return
 	}
+
 	c.Notef("Close the SSH logins to shared accounts, including %s's:", r.Name)
 	c.Notef("  fleet run --all -- sh -c %s", command.Quote(disconnectScript))
 	c.Notef("Look for %s's shells, which are still running: fleet sessions --all --running", r.Name)

@@ -27,10 +27,12 @@ func (r *removeOptions) removeAtPlane(ctx context.Context, c *factory.Call, p *l
 	if err != nil {
 		return err
 	}
+
 	persons, err := client.Persons(ctx)
 	if err != nil {
 		return err
 	}
+
 	for _, person := range persons.Persons {
 		end := r.removeKeys
 		if team.IsLeaver(p.Team(), r.Name, person) {
@@ -40,12 +42,14 @@ func (r *removeOptions) removeAtPlane(ctx context.Context, c *factory.Call, p *l
 			return err
 		}
 	}
+
 	if r.Fingerprint != "" {
 		return nil
 	}
 	if len(r.locked) == 0 && !slices.ContainsFunc(persons.Persons, func(person wire.Person) bool { return person.Name == r.Name }) {
 		return r.endWithoutPerson(ctx, c.Call, client, persons.Invitations)
 	}
+
 	return r.endJobToken(ctx, c.Call, client, persons.Persons)
 }
 
@@ -72,6 +76,7 @@ func (r *removeOptions) endWithoutPerson(ctx context.Context, c *command.Call, c
 		}
 		c.Notef("revoked the invitation for %s at the plane", r.Name)
 	}
+
 	err := endToken(ctx, c, client, r.Name)
 	if fault.CodeOf(err) != wire.CodeNotFound {
 		return err
@@ -79,6 +84,7 @@ func (r *removeOptions) endWithoutPerson(ctx context.Context, c *command.Call, c
 	if !isInvited {
 		r.toDo(c).Notef("the plane has no user or token named %s; if it is a job whose token has another name, revoke that token too: fleet token ls", r.Name)
 	}
+
 	return nil
 }
 
@@ -90,6 +96,7 @@ func (r *removeOptions) lockOut(ctx context.Context, c *command.Call, p *localst
 		return fault.Of(err).WithSteps(remedy.Remove("as an owner of the plane, run", "person", "lock", person.Name).
 			Destroying("that user's login sessions"))
 	}
+
 	r.locked = append(r.locked, person.Name)
 	c.Notef("locked %s at the plane", person.Name)
 	if len(did.Tokens) > 0 {
@@ -98,6 +105,7 @@ func (r *removeOptions) lockOut(ctx context.Context, c *command.Call, p *localst
 	if did.Orders > 0 {
 		c.Notef("cancelled %s of %s", phrase.Count(did.Orders, "waiting order", "waiting orders"), person.Name)
 	}
+
 	return r.withdrawAdmissions(ctx, c, p, client, person.Name)
 }
 
@@ -112,18 +120,21 @@ func (r *removeOptions) removeKeys(ctx context.Context, c *command.Call, p *loca
 		}
 		c.Notef("removed the key %s of %s at the plane", key.Fingerprint, person.Name)
 	}
+
 	if len(keys) > 0 && len(person.Tokens) > 0 {
 		r.toDo(c).Notef("%s still has these tokens, which fleet token rm revokes: %s", person.Name, strings.Join(person.Tokens, ", "))
 	}
 	if !team.MayBeLeaver(p.Team(), r.Name, person) {
 		return nil
 	}
+
 	r.inDoubt = true
 	r.toDo(c).Notef("the user %s was not locked at the plane, because no key identifies them as %s; if they are the same user, run: fleet person lock %s",
 		person.Name, r.Name, command.Quote(person.Name))
 	if len(keys) == 0 && len(person.Keys) > 0 {
 		r.toDo(c).Notef("  otherwise: fleet team sync --keep %s", command.Quote(person.Keys[0].Fingerprint))
 	}
+
 	return nil
 }
 
@@ -149,8 +160,10 @@ func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call,
 	if err != nil || len(unused) == 0 {
 		return err
 	}
+
 	withdrawn := r.perMachine(c, "revoked the unused admission for %s")
 	defer withdrawn.flush()
+
 	for _, m := range unused {
 		if _, err := client.Delete(ctx, m.ID); err != nil {
 			return err
@@ -160,6 +173,7 @@ func (r *removeOptions) withdrawAdmissions(ctx context.Context, c *command.Call,
 			return err
 		}
 	}
+
 	// Save the deletions now. Otherwise the removal would wait for these machines to confirm it, because they are still
 	// in the directory.
 	text := *c
@@ -174,11 +188,13 @@ func (r *removeOptions) restoreLabels(ctx context.Context, c *factory.Call, p *l
 	_, client, connectErr := c.Factory.Connect()
 	restored := r.perMachine(c.Call, "restored the previous labels of %s at the plane")
 	defer restored.flush()
+
 	for _, was := range before {
 		entry, err := p.Entries().Get(was.ID)
 		if err != nil || entry.ID == "" || maps.Equal(entry.GivenLabels(), was.GivenLabels()) {
 			continue
 		}
+
 		dropped := team.NewLabelDispute(entry, was.GivenLabels())
 		err = connectErr
 		if err == nil {
@@ -188,6 +204,7 @@ func (r *removeOptions) restoreLabels(ctx context.Context, c *factory.Call, p *l
 			restored.add(dropped.Name)
 			continue
 		}
+
 		r.toDo(c.Call).Notef("fleet: warning: the plane may still have the dropped labels of %s; run: %s", dropped.Name, dropped.AcceptEntry())
 		if fault.Of(err).Exit == fault.Unreachable {
 			connectErr = err // further attempts would only wait

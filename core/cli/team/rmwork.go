@@ -35,6 +35,7 @@ func (r *removeOptions) endWork(ctx context.Context, c *factory.Call, keys []str
 		return work, err
 	}
 	defer client.Close()
+
 	ordersErr := work.findOrders(ctx, client, keys, r.locked)
 	versionsErr := work.findVersions(ctx, client, keys)
 	cancelErr := work.cancelWaiting(ctx, client)
@@ -43,9 +44,11 @@ func (r *removeOptions) endWork(ctx context.Context, c *factory.Call, keys []str
 	} else {
 		work.note(c.Call, r.Name)
 	}
+
 	if len(work.versions)+len(work.waiting) > 0 {
 		err = noteOlderAgents(ctx, r.toDo(c.Call), client)
 	}
+
 	return work, errors.Join(ordersErr, versionsErr, cancelErr, err)
 }
 
@@ -58,6 +61,7 @@ func (w *leftWork) findOrders(ctx context.Context, client *batchcmd.Client, keys
 		if err != nil {
 			return err
 		}
+
 		records.Recall(ctx, orders)
 		for _, o := range orders {
 			switch author := records.AuthorOf(o); {
@@ -68,10 +72,12 @@ func (w *leftWork) findOrders(ctx context.Context, client *batchcmd.Client, keys
 			}
 		}
 	}
+
 	if records.Failed() {
 		client.Call.Notef(
 			"without the batch records, fleet cannot cancel a colleague's retry of the removed member's orders; only older agents would still run it")
 	}
+
 	return nil
 }
 
@@ -97,6 +103,7 @@ func (w *leftWork) cancelWaiting(ctx context.Context, client *batchcmd.Client) e
 		if seen[[2]string{o.Machine, o.ID}] {
 			continue
 		}
+
 		seen[[2]string{o.Machine, o.ID}] = true
 		switch _, err := client.Results.CancelOrder(ctx, o.Machine, o.ID); {
 		case fault.CodeOf(err) == wire.CodeConflict: // its machine has just taken it
@@ -107,6 +114,7 @@ func (w *leftWork) cancelWaiting(ctx context.Context, client *batchcmd.Client) e
 			w.waiting = append(w.waiting, o)
 		}
 	}
+
 	return nil
 }
 
@@ -115,12 +123,15 @@ func (w leftWork) note(c *command.Call, name string) {
 	for _, o := range w.waiting {
 		cancelled = append(cancelled, phrase.OrderName(o))
 	}
+
 	if len(cancelled) > 0 {
 		c.Notef("cancelled the waiting orders created by %s: %s", name, phrase.Names(cancelled))
 	}
+
 	for _, o := range w.running {
 		c.Notef("an order created by %s is already running; to stop it: fleet order cancel --running %s", name, command.Quote(phrase.OrderName(o)))
 	}
+
 	for _, v := range w.versions {
 		c.Notef("%s=%s is held, because %s's key has %s", v.Version.Name, v.Version.Version, name, v.Did)
 		if len(v.Checks) > 0 {
@@ -150,6 +161,7 @@ func (r *removeOptions) keepGood(ctx context.Context, c *factory.Call, work left
 			good = append(good, v.Version.Name+"="+v.Version.Version)
 		}
 	}
+
 	keep := r.keepReleases
 	canAsk := c.Interactive() && !c.WantsJSON()
 	if len(good) > 0 && !r.keepSet && !r.Distrust && canAsk {
@@ -157,12 +169,14 @@ func (r *removeOptions) keepGood(ctx context.Context, c *factory.Call, work left
 			return err
 		}
 	}
+
 	held := work.versions
 	if keep {
 		if held, err = r.keepVersions(ctx, c, keys); err != nil {
 			return err
 		}
 	}
+
 	var releases []string
 	for _, v := range work.versions {
 		if slices.ContainsFunc(held, func(h history.Authored) bool { return h.Version == v.Version }) {
@@ -171,11 +185,13 @@ func (r *removeOptions) keepGood(ctx context.Context, c *factory.Call, work left
 			c.Notef("kept %s=%s, with you as the author", v.Version.Name, v.Version.Version)
 		}
 	}
+
 	releases = slices.Compact(releases)
 	if r.isBrief() {
 		r.noteHeldBriefly(c.Call, releases)
 		return nil
 	}
+
 	for _, name := range releases {
 		if r.Distrust {
 			c.Notef("publish a new version of %s for all its machines with fleet run, and use new secrets, because an attacker may know the old ones", name)
@@ -183,6 +199,7 @@ func (r *removeOptions) keepGood(ctx context.Context, c *factory.Call, work left
 			c.Notef("publish a new version of %s, or if you trust %s's work, run: fleet release keep %[1]s", name, r.Name)
 		}
 	}
+
 	return nil
 }
 
@@ -193,15 +210,18 @@ func (r *removeOptions) keepVersions(ctx context.Context, c *factory.Call, keys 
 		return nil, err
 	}
 	defer client.Close()
+
 	book, err := release.OpenIfAny(ctx, client.Batches)
 	if book == nil {
 		return nil, err
 	}
+
 	steps, err := book.KeepGood(ctx, keys...)
 	releasecmd.NoteSteps(c.Call, steps, releasecmd.Noting{})
 	if err != nil {
 		return nil, err
 	}
+
 	var rest leftWork
 	err = rest.findVersions(ctx, client, keys)
 	return rest.versions, err

@@ -45,10 +45,12 @@ func (opts *saveOptions) run(ctx context.Context, c *factory.Call) error {
 	if opts.all && opts.discard {
 		return fault.Usagef("cannot use --all with --discard")
 	}
+
 	p, err := teamautosave.Plane(c)
 	if err != nil {
 		return err
 	}
+
 	if opts.discard {
 		changes, readErr := p.Changes().All()
 		err = cmp.Or(readErr, p.Changes().Drop(changes...))
@@ -58,6 +60,7 @@ func (opts *saveOptions) run(ctx context.Context, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
+
 	return printTeam(c, p, "")
 }
 
@@ -70,20 +73,24 @@ func (opts *saveOptions) save(ctx context.Context, c *factory.Call, p *localstat
 			return err
 		}
 	}
+
 	confirm := func() (bool, error) { return opts.confirmRemovals(ctx, c.Call) }
 	if err := team.RepeatRemovals(ctx, factory.TeamSession(c, p, opts.signKey), confirm); err != nil {
 		return err
 	}
+
 	learnAdmitted(ctx, c, p)
 	if err := team.Save(ctx, factory.TeamSession(c, p, opts.signKey)); err != nil {
 		return err
 	}
+
 	if err := team.AddComputer(ctx, factory.TeamSession(c, p, opts.signKey)); err != nil {
 		return err
 	}
 	if err := team.ShareKey(ctx, factory.TeamSession(c, p, ""), opts.all); err != nil || !opts.all {
 		return err
 	}
+
 	return team.ExchangeAll(ctx, factory.TeamSession(c, p, opts.signKey))
 }
 
@@ -104,11 +111,13 @@ func learnAdmitted(ctx context.Context, c *factory.Call, p *localstate.Plane) {
 	if len(ids) == 0 {
 		return
 	}
+
 	_, client, err := c.Factory.ConnectUnasked()
 	if err != nil {
 		c.Notef("fleet: cannot get the encryption keys of admitted machines: %s", fault.Of(err).Msg)
 		return
 	}
+
 	opener := batch.NewFinder(p, client, batchcmd.Printer(c.Call))
 	for _, id := range ids {
 		if err := opener.OpenAdmitted(ctx, id); err != nil {

@@ -72,25 +72,30 @@ func describeTeam(c *factory.Call, p *localstate.Plane) (teamDoc, error) {
 		doc.InDepot = v.Mode().InDepot()
 		doc.Unstored = team.Unstored(c.Factory.Dirs, v)
 	}
+
 	machines, err := c.Factory.Dirs.TeamMachines(v)
 	if err != nil {
 		return doc, err
 	}
+
 	for _, m := range machines {
 		if m.Labels[naming.UnconfirmedLabel] == naming.OwnName {
 			doc.OwnNames = append(doc.OwnNames, m.Label())
 		}
 	}
+
 	doc.Machines = len(slices.DeleteFunc(machines, func(m teamdir.Machine) bool { return m.Deleted }))
 	unsaved, err := p.Changes().All()
 	if err != nil {
 		return doc, err
 	}
+
 	doc.Unsaved = len(unsaved)
 	waiting, err := team.UnconfirmedLinks(c.Factory.Dirs, p)
 	for _, m := range waiting {
 		doc.Unconfirmed = append(doc.Unconfirmed, m.Label())
 	}
+
 	return doc, err
 }
 
@@ -99,6 +104,7 @@ func printTeam(c *factory.Call, p *localstate.Plane, next string) error {
 	if err := storeOrGoOn(c.Context(), c, p); err != nil {
 		return err
 	}
+
 	doc, err := describeTeam(c, p)
 	return c.Show(doc, err, func() error {
 		c.Stdout.Printf("%s\n", doc.summary())
@@ -126,24 +132,29 @@ func runStatus(ctx context.Context, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
+
 	doc, err := describeTeam(c, p)
 	if err != nil {
 		return err
 	}
+
 	if doc.Access, err = listAccess(ctx, c, p); err != nil {
 		return err
 	}
+
 	var planeErr error
 	doc.Remains, planeErr = findRemains(ctx, c, p)
 	if err := c.Show(doc, nil, func() error { return doc.print(c, p) }); err != nil {
 		return err
 	}
+
 	switch {
 	case planeErr != nil:
 		return fmt.Errorf("cannot determine which machines accept a removed key: %w", planeErr)
 	case doc.Open() || doc.Unstored > 0:
 		return &command.Exit{Status: fault.NotYet}
 	}
+
 	return nil
 }
 
@@ -154,12 +165,15 @@ func (doc teamDoc) print(c *factory.Call, p *localstate.Plane) error {
 	} else {
 		c.Stdout.Printf("%s\nTo join from a new workstation, run in a checkout: fleet team use . %s\n\n", doc.summary(), v.Confirmation())
 	}
+
 	if err := doc.printAccess(c.Call); err != nil {
 		return err
 	}
+
 	for _, problem := range doc.Ignored {
 		c.Stdout.Printf("ignored: %s\n", problem)
 	}
+
 	switch {
 	case v.Mode().HasChain():
 		printChain(c, v, p.Login().HasLimitedKey())
@@ -168,6 +182,7 @@ func (doc teamDoc) print(c *factory.Call, p *localstate.Plane) error {
 	case !v.Behind && len(doc.Ignored) > 0:
 		c.Stdout.Printf("Update your copy of the directory. To write the entries that this workstation has accepted, run: fleet team save --all\n")
 	}
+
 	if !v.Mode().HasChain() {
 		c.Stdout.Printf("Machines do not verify this team's member lists. An administrator can enable that with: fleet team upgrade\n")
 	}
@@ -177,13 +192,16 @@ func (doc teamDoc) print(c *factory.Call, p *localstate.Plane) error {
 	if doc.Unsaved > 0 {
 		c.Stdout.Printf("%s not saved; run: fleet team save\n", phrase.Count(doc.Unsaved, "change is", "changes are"))
 	}
+
 	doc.noteUnconfirmed(c.Call)
 	if len(doc.OwnNames) > 0 {
 		c.Stdout.Printf("%s\n", team.OwnNamesAdvice(doc.OwnNames))
 	}
+
 	if advice := team.SoleAdminAdvice(v, p.Login().Key()); advice != "" {
 		c.Stdout.Printf("%s\n", advice)
 	}
+
 	printDisputes(c.Call, doc.Remains)
 	printRemains(c.Stdout, doc.Remains)
 	return nil

@@ -24,6 +24,7 @@ func listAccess(ctx context.Context, c *factory.Call, p *localstate.Plane) ([]te
 	if err != nil {
 		return nil, err
 	}
+
 	var registers team.Registers
 	_, client, err := c.Factory.Connect()
 	if err == nil {
@@ -32,6 +33,7 @@ func listAccess(ctx context.Context, c *factory.Call, p *localstate.Plane) ([]te
 	if err != nil && fault.CodeOf(err) != wire.CodeForbidden && !c.WantsJSON() {
 		c.Notef("fleet: the table may be missing signers, users and tokens that are not in the member list: %s", fault.Of(err).Msg)
 	}
+
 	return team.ListAccess(p.Team(), machines, registers, time.Now()), nil
 }
 
@@ -41,6 +43,7 @@ func (doc teamDoc) printAccess(c *command.Call) error {
 	for _, person := range doc.People {
 		computers[person.Name] = strconv.Itoa(len(person.Readers))
 	}
+
 	g := &termtable.Grid{Head: []string{"NAME", "ROLE", "COMPUTERS", "KEY", "PLANE", "ON", "UNTIL", "MAY"}, Optional: []int{3, 2, 4}}
 	for _, a := range doc.Access {
 		role, count := a.Role, computers[a.Name]
@@ -49,15 +52,18 @@ func (doc teamDoc) printAccess(c *command.Call) error {
 		}
 		g.Add(termtable.Words(cmp.Or(a.Name, "-"), role, count, cmp.Or(a.Key, "-"), planeCell(a), machinesCell(a), untilCell(a), a.May)...)
 	}
+
 	if err := g.Write(termtable.Of(c)); err != nil {
 		return err
 	}
 	if g.Omits(termtable.Of(c)) {
 		c.Stdout.Printf("(-v adds key fingerprints and the remaining columns)\n")
 	}
+
 	for _, a := range doc.Access {
 		printGaps(c.Stdout, a)
 	}
+
 	return nil
 }
 
@@ -101,6 +107,7 @@ func printGaps(out *command.Text, a team.Access) {
 		out.Printf("these agents are too old for %s's limits, and refuse all orders from the key; run: fleet update --or-order %s\n",
 			a.Name, command.Quote(nameset.Fold(a.OlderAgents)...))
 	}
+
 	switch {
 	case a.PlaneRole == "":
 	case a.Role == team.RoleAdmin && a.PlaneRole != wire.RoleOwner:

@@ -18,6 +18,7 @@ func printChain(c *factory.Call, v *teamdir.View, isLimited bool) {
 	for _, side := range v.Chain.Sides {
 		c.Stdout.Printf("fork: %s signed member list %d, which this workstation has not accepted (%s)\n", v.SignerName(side.Signer), side.Number, side.Pin)
 	}
+
 	switch {
 	case v.Behind:
 		for line := range strings.SplitSeq(fault.Of(localstate.TeamUndecided(v)).Hint, "\n") {
@@ -33,21 +34,25 @@ func printChain(c *factory.Call, v *teamdir.View, isLimited bool) {
 	case len(v.Problems) > 0:
 		c.Stdout.Printf("Pull, and remove any files that are still invalid. To restore the ones that this workstation accepted, run: fleet team save --all\n")
 	}
+
 	if v.Chain.Withheld {
 		c.Stdout.Printf("Until then, this workstation does not distribute a member list, and only machines that have its list run its orders.\n")
 	}
+
 	if advice := c.Factory.Dirs.TeamKeyAdvice(v); advice != "" {
 		if !isLimited { // a limited key needs no key of the team
 			c.Stdout.Printf("%s\n", advice)
 		}
 		return
 	}
+
 	var waiting []string
 	for _, person := range v.People {
 		if slices.ContainsFunc(person.Readers, func(computer string) bool { return slices.Contains(v.Chain.Unsealed, computer) }) {
 			waiting = append(waiting, person.Name)
 		}
 	}
+
 	if len(waiting) > 0 {
 		c.Stdout.Printf("workstations of %s do not have the team's key; run: fleet team save\n", phrase.Names(waiting))
 	}

@@ -75,18 +75,22 @@ func runSync(ctx context.Context, e *installenv.Env, c *factory.Call, opts *sync
 		}
 		keep[i] = strings.TrimSuffix(fingerprint, "=")
 	}
+
 	machines, err := syncSpec.Parse(c.Call)
 	if err != nil {
 		return err
 	}
+
 	p, err := teamautosave.Plane(c)
 	if err != nil {
 		return err
 	}
+
 	if len(keep) > 0 && !machines.DryRun {
 		if err := team.Keep(ctx, factory.TeamSession(c, p, opts.OrOrder.SignKey), keep); err != nil {
 			return err
 		}
 	}
+
 	return opts.Run(ctx, e, p, machines)
 }

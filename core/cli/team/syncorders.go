@@ -40,16 +40,19 @@ func (s *syncRun) PrepareOrders(ctx context.Context, client *batchcmd.Client, jo
 	if s.FitsOrder() {
 		return jobs
 	}
+
 	plan := s.planOrders(jobs)
 	for _, round := range plan.rounds {
 		if err := submitJobs(ctx, client, wire.NewOrderID(), round); err != nil { // not a sync ID, so that a step does not count as resolving a failed sync
 			s.call.Notef("fleet: cannot queue the earlier member lists for a machine that is far behind: %s", fault.Of(err).Msg)
 		}
 	}
+
 	if len(plan.postponed) > 0 {
 		s.call.Notef("fleet: too many machines are far behind; once the others have the member list, run fleet team sync again for: %s",
 			phrase.Names(plan.postponed))
 	}
+
 	return plan.jobs
 }
 
@@ -68,6 +71,7 @@ func (s *syncRun) splitTakeOvers(jobs []batch.Job) (split []batch.Job) {
 			split = append(split, job)
 		}
 	}
+
 	return split
 }
 
@@ -89,6 +93,7 @@ func (s *syncRun) planOrders(jobs []batch.Job) (plan orderPlan) {
 			}
 			byList[known] = append(byList[known], m)
 		}
+
 		for _, known := range slices.Sorted(maps.Keys(byList)) {
 			job := job
 			job.Machines = byList[known]
@@ -98,6 +103,7 @@ func (s *syncRun) planOrders(jobs []batch.Job) (plan orderPlan) {
 			plan.jobs = append(plan.jobs, job)
 		}
 	}
+
 	return plan
 }
 
@@ -109,6 +115,7 @@ func (s *syncRun) planFrom(known teamlist.Digest, job *batch.Job, plan *orderPla
 	if !needsSteps {
 		return
 	}
+
 	job.Lists = new(s.InForce.Update(s.InForce.Head.Digest))
 	lacking := s.InForce.Update(known)
 	count := min(len(job.Machines), (maxSteps-plan.stepBytes)/lacking.Size())
@@ -116,9 +123,11 @@ func (s *syncRun) planFrom(known teamlist.Digest, job *batch.Job, plan *orderPla
 	for _, m := range job.Machines[count:] {
 		plan.postponed = append(plan.postponed, m.Label())
 	}
+
 	if count == 0 {
 		return
 	}
+
 	for i, step := range s.InForce.Steps(known, team.OrderStep) {
 		if i == len(plan.rounds) {
 			plan.rounds = append(plan.rounds, nil)

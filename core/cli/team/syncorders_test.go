@@ -34,11 +34,13 @@ func longChain(t *testing.T) (states []*teamlist.InForce) {
 	if err := errors.Join(signerErr, keyErr); err != nil {
 		t.Fatal(err)
 	}
+
 	list := teamlist.List{Team: strings.Repeat("A", 26), Number: 1, Key: teamKey.Reader()}
 	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.Of(signer.PublicKey()).Key}}}
 	for i := range 2000 {
 		list.Kept = append(list.Kept, fmt.Sprintf("SHA256:%042dA", i))
 	}
+
 	var files []teamlist.File
 	var previous []*teamlist.Signed
 	for range 6 {
@@ -54,6 +56,7 @@ func longChain(t *testing.T) (states []*teamlist.InForce) {
 		}
 		states = append(states, state)
 	}
+
 	return states
 }
 
@@ -80,6 +83,7 @@ func TestSyncSendsLongChainInSteps(t *testing.T) { // R49
 		if len(plan.rounds) < 2 || len(plan.jobs) != 1 {
 			t.Fatalf("got %d rounds and %d jobs, want several rounds and one job", len(plan.rounds), len(plan.jobs))
 		}
+
 		var staged *teamlist.Staged
 		var err error
 		replaced := map[string]bool{}
@@ -93,6 +97,7 @@ func TestSyncSendsLongChainInSteps(t *testing.T) { // R49
 				t.Fatalf("step %d: %v", i, err)
 			}
 		}
+
 		reached, err := oldest.Apply(*plan.jobs[0].Lists, staged)
 		if err != nil || reached.Head.Digest != latest.Head.Digest {
 			t.Errorf("the machine did not reach the latest list: %v", err)

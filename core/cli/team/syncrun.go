@@ -81,27 +81,33 @@ func (opts *syncOptions) Run(ctx context.Context, e *installenv.Env, p *localsta
 	if err := storeOrGoOn(ctx, e.Call, p); err != nil && !opts.TakeOver {
 		return err
 	}
+
 	s, err := opts.newRun(e.Call, p)
 	if err != nil {
 		return err
 	}
+
 	s.selection = machines
 	if s.installer, err = e.Installer(p, nil); err != nil {
 		return err
 	}
+
 	opts.OrOrder.On = true
 	opts.OrOrder.Batch = wire.NewTeamSyncID()
 	err = opts.OrOrder.Run(ctx, e.Call, machines, s)
+
 	canContinue := !s.begun && !machines.DryRun && ctx.Err() == nil
 	if f := fault.Of(err); f != nil && f.Exit == fault.Unreachable && canContinue {
 		s.withoutPlane(ctx)
 		return fault.New(f.Exit, f.Code, "no orders were queued for the machines that SSH cannot reach: %w", err).
 			WithSteps(remedy.Fix("when the plane is back, run the command again"))
 	}
+
 	s.noteUnstored()
 	if s.depotErr != nil && ctx.Err() == nil {
 		return localstate.DepotFault(fmt.Errorf("the depot does not have the member list: %w", s.depotErr))
 	}
+
 	return err
 }
 
@@ -131,10 +137,12 @@ func (opts *syncOptions) newRun(c *factory.Call, p *localstate.Plane) (*syncRun,
 	if opts.TakeOver { // the depot may refuse this side of a fork until it is taken over too
 		lists = p.Lists().InForce
 	}
+
 	inForce, err := lists()
 	if err != nil {
 		return nil, err
 	}
+
 	list := p.Lists().Flatten(inForce)
 	list.TakeOver = opts.TakeOver
 	s := &syncRun{Delivery: team.Delivery{List: list, InForce: inForce}, opts: opts, call: c, plane: p,
@@ -142,6 +150,7 @@ func (opts *syncOptions) newRun(c *factory.Call, p *localstate.Plane) (*syncRun,
 	if opts.AuthorizedKeysSet {
 		s.List.AuthorizedKeys = opts.AuthorizedKeys
 	}
+
 	return s, nil
 }
 
@@ -161,6 +170,7 @@ func (s *syncRun) withoutPlane(ctx context.Context) {
 	if err != nil || s.Confirm(ctx, machines) != nil {
 		return
 	}
+
 	if err := s.BeforeMachines(ctx); err == nil && len(machines) > 0 {
 		c := *s.call.Call
 		if s.opts.OrOrder.OnlyFailures {
@@ -177,15 +187,18 @@ func (s *syncRun) sendToDepot(ctx context.Context) error {
 	if client == nil {
 		return nil
 	}
+
 	key := factory.TeamSession(s.call, s.plane, s.opts.OrOrder.SignKey).Key
 	defer key.Close()
 	defer client.Close()
+
 	sign := func(message []byte) ([]byte, error) { return key.Sign(message, wire.NamespaceDepotTeam) }
 	if s.plane.Team().Mode().InDepot() && !s.opts.TakeOver {
 		if needed, err := s.needsBareList(ctx, client); !needed {
 			return err
 		}
 	}
+
 	var state depot.TeamState
 	if s.IsLong() {
 		var err error
@@ -196,11 +209,13 @@ func (s *syncRun) sendToDepot(ctx context.Context) error {
 			return errors.New("depotd is too old for a team with this many member lists; update it")
 		}
 	}
+
 	for _, text := range s.Texts(teamlist.Digest(state.List)) {
 		if err := client.SendTeam(ctx, text, sign); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -219,6 +234,7 @@ func (s *syncRun) needsBareList(ctx context.Context, client *depot.BuiltIn) (boo
 	case err != nil:
 		return false, err
 	}
+
 	return false, fault.New(fault.Refused, "team_list_older", "it has a different member list, and this workstation has no list to replace it with").
 		WithSteps(remedy.Look("for details", "team", "status"))
 }
@@ -269,22 +285,27 @@ func (s *syncRun) Confirm(ctx context.Context, machines []lookup.Machine) error 
 	if s.opts.agreed || c.WantsJSON() || len(machines) == 0 {
 		return nil
 	}
+
 	byDifference := map[string][]string{}
 	for _, m := range machines {
 		difference := s.difference(m.ID)
 		byDifference[difference] = append(byDifference[difference], m.Label())
 	}
+
 	c.Notef("member list %d, compared with the machines' last reports:", s.List.Number)
 	for _, difference := range slices.Sorted(maps.Keys(byDifference)) {
 		c.Notef("  %s: %s", phrase.Names(byDifference[difference]), difference)
 	}
+
 	if s.opts.Yes || !c.Interactive() {
 		return nil
 	}
+
 	agreed, err := c.Confirm(ctx, "Send this member list to the machines (yes/no)? ")
 	if err != nil || agreed {
 		return err
 	}
+
 	return fault.New(fault.Refused, "not_confirmed", "nothing was changed")
 }
 
@@ -325,6 +346,7 @@ func (s *syncRun) overLink(ctx context.Context, link localstate.Link) (fanout.Ou
 	if err != nil {
 		return fanout.Outcome{}, err
 	}
+
 	var out []byte
 	for _, text := range s.Texts(known) {
 		if out, err = s.installer.Agentd(ctx, link, text, s.args()...); err != nil {
@@ -334,6 +356,7 @@ func (s *syncRun) overLink(ctx context.Context, link localstate.Link) (fanout.Ou
 	if fault.CodeOf(err) == tooold.CodeAgent {
 		return s.overSSHWithOlderAgent(ctx, link)
 	}
+
 	changes := strings.ReplaceAll(strings.TrimSpace(string(out)), "\n", ", ")
 	return fanout.Outcome{Words: cmp.Or(changes, "unchanged")}, err
 }
@@ -364,15 +387,18 @@ func (s *syncRun) Finish(ctx context.Context, client *batch.Client, ordered []ba
 			filter = wire.OrderFilter{Batch: m.Order.Batch, Submitter: m.Order.Submitter}
 		}
 	}
+
 	if filter.Batch == "" {
 		return nil
 	}
+
 	_ = client.Results.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
 		if m, isOrdered := machines[o.Machine]; isOrdered && o.Succeeded() {
 			s.opts.noteGiven(m)
 		}
 		return nil
 	})
+
 	return nil
 }
 
@@ -383,12 +409,14 @@ func (s *syncRun) overSSHWithOlderAgent(ctx context.Context, link localstate.Lin
 		_, err := s.installer.Agentd(ctx, link, keys, "signers", "add")
 		return err
 	}
+
 	remove := func(fingerprints []string) error {
 		if err := s.installer.RemoveSigners(ctx, link, s.number, fingerprints); agentmaint.MissingSigners(err) == 0 {
 			return err
 		}
 		return nil
 	}
+
 	whole, err := compat.SyncWithoutTeams(s.List, add, remove)
 	if err != nil {
 		return fanout.Outcome{}, err
@@ -396,6 +424,7 @@ func (s *syncRun) overSSHWithOlderAgent(ctx context.Context, link localstate.Lin
 	if s.opts.Exact || !whole {
 		return fanout.Outcome{}, agentmaint.AgentTooOld(link, "for --exact, --authorized-keys and limited keys; the other changes were applied")
 	}
+
 	return fanout.Outcome{Words: "has the team's keys; its agent is too old to refuse an older list, or to look at authorized_keys"}, nil
 }
 

@@ -41,6 +41,7 @@ func runUpgrade(ctx context.Context, e *installenv.Env, c *factory.Call, opts *s
 	if err != nil {
 		return err
 	}
+
 	agree := func() error {
 		return c.Agree(ctx, opts.Yes, "Migrate these, and require every colleague to update fleet (yes/no)? ")
 	}
@@ -49,9 +50,11 @@ func runUpgrade(ctx context.Context, e *installenv.Env, c *factory.Call, opts *s
 	if err := team.Upgrade(ctx, session, agree); err != nil {
 		return err
 	}
+
 	if err := teamautosave.OfferAllLabels(ctx, c, session, !opts.Yes); err != nil {
 		return err
 	}
+
 	syncErr := opts.RunOnAll(ctx, e, p)
 	switch {
 	case c.WantsJSON():
@@ -61,5 +64,6 @@ func runUpgrade(ctx context.Context, e *installenv.Env, c *factory.Call, opts *s
 	default:
 		c.Notef("Commit the directory. Give each CI job this version of fleet, and FLEET_TEAM_PIN=%s", p.Team().Chain.Pin)
 	}
+
 	return syncErr
 }

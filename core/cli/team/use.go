@@ -62,10 +62,12 @@ func (opts *useOptions) run(ctx context.Context, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
+
 	invited, err := opts.login.Invitation(c.Call)
 	if err != nil {
 		return err
 	}
+
 	if invited.Directory != nil {
 		// The directory is not downloaded yet, so pick the key by the invitation. An older invitation names no key, and
 		// then any key will do.
@@ -76,15 +78,18 @@ func (opts *useOptions) run(ctx context.Context, c *factory.Call) error {
 			return err
 		}
 	}
+
 	v, err := confirmTeam(ctx, c, dir, invited.TeamPin)
 	if err != nil {
 		return err
 	}
+
 	factory.NoteTeamProblems(c.Call, v)
 	p, err := opts.openPlane(ctx, c, v)
 	if err != nil {
 		return err
 	}
+
 	earlier := team.EarlierChoice(c.Factory.Dirs, v)
 	err = c.Factory.ChooseTeam(p, v, func(choice *localstate.TeamChoice) {
 		if choice.Team == "" { // the plane may have moved
@@ -99,9 +104,11 @@ func (opts *useOptions) run(ctx context.Context, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
+
 	if err := c.Factory.Dirs.SetDefaultPlane(p.URL()); err != nil {
 		return err
 	}
+
 	if !invited.Key.Empty() {
 		if err := team.Redeem(ctx, factory.TeamSession(c, p, ""), invited); err != nil {
 			return err
@@ -110,6 +117,7 @@ func (opts *useOptions) run(ctx context.Context, c *factory.Call) error {
 		c.Factory.Fetch(p)
 		v = p.Team()
 	}
+
 	next := ""
 	switch _, key := v.Holder(p.Login().Key()); {
 	case p.Login().Key() == "":
@@ -122,6 +130,7 @@ func (opts *useOptions) run(ctx context.Context, c *factory.Call) error {
 		}
 		next = c.Factory.Dirs.TeamKeyAdvice(p.Team())
 	}
+
 	return printTeam(c, p, next)
 }
 
@@ -150,10 +159,12 @@ func (opts *useOptions) openPlane(ctx context.Context, c *factory.Call, v *teamd
 	if err != nil {
 		return nil, err
 	}
+
 	p, err := selection.Open(ctx, f.Dirs)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := team.CheckOneTeam(c.Factory.Dirs, p, v.Dir, v.List.Team); err != nil {
 		return nil, err
 	}
@@ -163,16 +174,20 @@ func (opts *useOptions) openPlane(ctx context.Context, c *factory.Call, v *teamd
 	if p.URL() == v.Settings.Plane && !p.HasPin(v.Settings.Pin) { // the plane has a new root
 		opts.login.Pin = v.Settings.Pin
 	}
+
 	if opts.login.KeyFile+opts.login.InviteFile+opts.login.Pin == "" && hasSession(ctx, c, p) {
 		return p, nil
 	}
+
 	opts.chooseLoginKey(c.Call, func(fingerprint string) bool {
 		_, key := v.Holder(fingerprint)
 		return key != nil
 	})
+
 	if _, err := opts.login.LogIn(ctx, c, p.URL()); err != nil {
 		return nil, err
 	}
+
 	return c.Factory.Dirs.OpenPlane(p.URL())
 }
 

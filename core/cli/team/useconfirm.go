@@ -25,17 +25,21 @@ func confirmTeam(ctx context.Context, c *factory.Call, dir string, invited teaml
 			return nil, err
 		}
 	}
+
 	if err := g.CheckTeamPin(); err != nil {
 		return nil, err
 	}
+
 	pin := cmp.Or(g.TeamPin, string(invited), admin)
 	origin, err := team.Identify(dir, pin)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := team.CheckOneTeam(c.Factory.Dirs, nil, dir, origin.Team); err != nil {
 		return nil, err
 	}
+
 	accepted, err := team.Accept(ctx, c.Factory.Dirs, origin.Team, dir, pin)
 	if fault.CodeOf(err) == team.CodeUnconfirmed && c.Interactive() && !c.WantsJSON() {
 		if err := askAboutAdmin(ctx, c.Call, origin); err != nil {
@@ -46,6 +50,7 @@ func confirmTeam(ctx context.Context, c *factory.Call, dir string, invited teaml
 	if err != nil {
 		return nil, err
 	}
+
 	return &accepted.View, nil
 }
 
@@ -57,9 +62,11 @@ func askAboutAdmin(ctx context.Context, c *command.Call, origin teamdir.Origin) 
 		c.Notef("According to the directory, %s created the team with the key %s.", origin.Admin, origin.Fingerprint)
 		question = "Have you confirmed this fingerprint through another source (yes/no)? "
 	}
+
 	agreed, err := c.Confirm(ctx, question)
 	if err != nil || agreed {
 		return err
 	}
+
 	return fault.New(fault.Refused, team.CodeUnconfirmed, "the team was not confirmed")
 }

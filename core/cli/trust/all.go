@@ -20,15 +20,18 @@ func (opts *trustOptions) trustLinks(ctx context.Context, e *installenv.Env, c *
 	if err != nil {
 		return err
 	}
+
 	by.Command = nil // a hint confirms one host
 	p, err := c.Factory.Plane()
 	if err != nil {
 		return err
 	}
+
 	links, err := p.Links().All()
 	if err != nil {
 		return err
 	}
+
 	failed := 0
 	var moved []localstate.Link
 	for _, l := range links {
@@ -44,6 +47,7 @@ func (opts *trustOptions) trustLinks(ctx context.Context, e *installenv.Env, c *
 			command.PrintError(c.Stderr.Messages(), l.Name, fault.Of(err))
 		}
 	}
+
 	c.Notef("%d of %d links have a pin", len(links)-failed, len(links))
 	if err := shareRoutes(ctx, c.Call, p, moved); err != nil {
 		return err
@@ -51,6 +55,7 @@ func (opts *trustOptions) trustLinks(ctx context.Context, e *installenv.Env, c *
 	if failed > 0 {
 		return &command.Exit{Status: fault.Partial}
 	}
+
 	return nil
 }
 
@@ -61,11 +66,13 @@ func trustLink(ctx context.Context, e *installenv.Env, l localstate.Link, by ssh
 	if err != nil {
 		return false, err
 	}
+
 	h := factory.HostArgument{Destination: l.Host, Flags: flags}
 	place, err := placeOf(ctx, e, h)
 	if err != nil {
 		return false, err
 	}
+
 	pins, err := e.Pins.Pins(place)
 	if err == nil && len(pins) == 0 {
 		err = trustHost(ctx, e, h, by)
@@ -73,6 +80,7 @@ func trustLink(ctx context.Context, e *installenv.Env, l localstate.Link, by ssh
 	if err != nil {
 		return false, err
 	}
+
 	shared, err := e.Pins.TeamPins(place)
 	return len(shared) == 0, err
 }
@@ -83,17 +91,20 @@ func shareRoutes(ctx context.Context, c *command.Call, p *localstate.Plane, link
 	if p.Team() == nil || len(links) == 0 {
 		return nil
 	}
+
 	var names []string
 	var changes []localstate.TeamChange
 	for _, l := range links {
 		names = append(names, l.Name)
 		changes = append(changes, localstate.TeamChange{Kind: localstate.ChangeLink, Subject: l.Machine})
 	}
+
 	c.Notef("your routes replace the team's routes to %s", phrase.Names(names))
 	if c.Interactive() {
 		if agreed, err := c.Confirm(ctx, "Share them with the team (yes/no)? "); !agreed {
 			return err
 		}
 	}
+
 	return p.Changes().Note(changes...)
 }

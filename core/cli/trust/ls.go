@@ -25,17 +25,20 @@ func runList(_ context.Context, e *installenv.Env, c *factory.Call) error {
 	if err != nil {
 		return err
 	}
+
 	if c.WantsJSON() {
 		if pins == nil {
 			pins = []hostkey.Entry{}
 		}
 		return command.PrintList(c.Call, trustDoc{wire.SchemaTrust, pins}, pins)
 	}
+
 	var rows [][]string
 	for _, p := range pins {
 		for _, k := range p.Keys {
 			rows = append(rows, []string{hostkey.Server{Name: p.Name, Chain: p.Chain}.String(), k.Type, k.Fingerprint, k.By})
 		}
 	}
+
 	return c.Stdout.Columns(rows)
 }

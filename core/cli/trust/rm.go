@@ -43,19 +43,23 @@ func (opts *removeOptions) run(ctx context.Context, e *installenv.Env, c *factor
 	if err := opts.destination.Check(c.Call); err != nil {
 		return err
 	}
+
 	name, chain, _ := strings.Cut(opts.host, hostkey.Via)
 	err := removePin(ctx, e, hostkey.Server{Name: name, Chain: chain})
 	if err == nil || fault.Of(err).Exit != fault.NotFound || chain != "" {
 		return err
 	}
+
 	h, err := opts.destination.Find(ctx, c, opts.host)
 	if err != nil {
 		return err
 	}
+
 	place, err := placeOf(ctx, e, h)
 	if err != nil {
 		return err
 	}
+
 	return removePin(ctx, e, place)
 }
 
@@ -67,15 +71,18 @@ func removePin(ctx context.Context, e *installenv.Env, place hostkey.Server) err
 	if err := cmp.Or(ownErr, sharedErr); err != nil {
 		return err
 	}
+
 	if len(own) > 0 || len(shared) == 0 {
 		if err := e.Pins.Remove(ctx, place); err != nil || len(shared) == 0 {
 			return err
 		}
 	}
+
 	if len(own) > 0 && !slices.ContainsFunc(shared, func(pin hostkey.Pin) bool { return pin.Key == own[0].Key }) {
 		e.Call.Notef("removed your pin; the team's pin %s now applies", shared[0].Fingerprint)
 		return nil
 	}
+
 	if planeErr == nil && p.Team() != nil {
 		if err := p.Changes().Note(pinChange(place)); err != nil {
 			return err
@@ -84,9 +91,11 @@ func removePin(ctx context.Context, e *installenv.Env, place hostkey.Server) err
 			return err
 		}
 	}
+
 	if shared, err := e.Pins.TeamPins(place); err != nil || len(shared) == 0 {
 		return err
 	}
+
 	return fault.New(fault.Refused, "team_pin", "the key of %s was pinned by a team that this command is not using", place).
 		WithHint("rerun the command with --team DIR, or leave that team with fleet team forget")
 }

@@ -66,17 +66,21 @@ func (opts *trustOptions) run(ctx context.Context, e *installenv.Env, c *factory
 	case len(c.Args) == 0:
 		return fault.Usagef("HOST is missing").WithHint("usage: %s", c.Usage)
 	}
+
 	if err := opts.destination.Check(c.Call, host); err != nil {
 		return err
 	}
+
 	by, err := opts.destination.Confirmation(c.Call)
 	if err != nil {
 		return err
 	}
+
 	h, err := opts.destination.Find(ctx, c, host)
 	if err != nil {
 		return err
 	}
+
 	return trustHost(ctx, e, h, by)
 }
 
@@ -101,44 +105,54 @@ func trustHost(ctx context.Context, e *installenv.Env, h factory.HostArgument, b
 	if e.Call.Interactive() && !e.Call.WantsJSON() {
 		connector.Ask = installenv.AskHostKey(e.Call.Call)
 	}
+
 	// Ignore any existing pin for the target, because the user is about to confirm its current key. Jump hosts
 	// must still match their pins.
 	place, err := placeOf(ctx, e, h)
 	if err != nil {
 		return err
 	}
+
 	old, err := e.Pins.OwnPins(place)
 	if err != nil {
 		return err
 	}
+
 	by.Replace = true
 	connector.JumpKey = func(m hostkey.SeenKey, how string, err error) {
 		if err == nil && how != "" && !e.Call.WantsJSON() {
 			e.Call.Stdout.Printf("pinned: %s %s\n", m.Place, hostkey.Describe(m.Key))
 		}
 	}
+
 	peer, err := connector.HostKey(ctx, h.Destination, h.Flags, by)
 	if err != nil {
 		return err
 	}
+
 	if ok, err := hostkey.Check(place, old, peer.Key); ok && err == nil {
 		return trusted(e, peer, "already pinned")
 	}
+
 	seen := peer.SeenKey()
 	pins, err := e.Pins.Pins(place)
 	if err != nil {
 		return err
 	}
+
 	if _, differs := hostkey.Check(place, pins, peer.Key); differs != nil {
 		seen.Replaces = pins
 	}
+
 	how, err := connector.Decide(ctx, seen, by)
 	if err != nil {
 		return err
 	}
+
 	if err := peer.Confirm(ctx, how); err != nil {
 		return err
 	}
+
 	return trusted(e, peer, "pinned")
 }
 
@@ -146,6 +160,7 @@ func trusted(e *installenv.Env, peer *ssh.Peer, what string) error {
 	if err := e.Call.Factory.NoteForTeam(pinChange(peer.Place)); err != nil {
 		return err
 	}
+
 	if e.Call.WantsJSON() {
 		pins, err := e.Pins.OwnPins(peer.Place)
 		if err != nil {
@@ -153,6 +168,7 @@ func trusted(e *installenv.Env, peer *ssh.Peer, what string) error {
 		}
 		return e.Call.Print(trustDoc{wire.SchemaTrust, []hostkey.Entry{{Name: peer.Place.Name, Chain: peer.Place.Chain, Keys: pins}}})
 	}
+
 	e.Call.Stdout.Printf("%s: %s %s\n", what, peer.Place, hostkey.Describe(peer.Key))
 	return nil
 }

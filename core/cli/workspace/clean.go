@@ -34,23 +34,28 @@ func runClean(ctx context.Context, c *factory.Call, via reach.Reach, opts cleanO
 	if err := checkWorkspaceName(opts.name); err != nil {
 		return err
 	}
+
 	env, err := readScriptVariables(c.Call, opts.variables)
 	if err != nil {
 		return err
 	}
+
 	agent, err := via.Agent(ctx, c, opts.machine)
 	if err != nil {
 		return err
 	}
 	defer agent.Close()
+
 	stopSSHAgent, err := agent.ForwardSSHAgent(ctx, opts.sshAgent, wire.NewSessionID(), env)
 	if err != nil {
 		return err
 	}
 	defer stopSSHAgent()
+
 	kept, err := agent.CleanWorkspace(ctx, opts.name, wire.WorkspaceRemoval{Env: env})
 	if err == nil && !kept.Cleanup {
 		c.Notef("fleet: workspace %s has no cleanup script", opts.name)
 	}
+
 	return c.Show(agent.One.About(kept), explainBusy(ctx, agent, opts.name, err), nil)
 }

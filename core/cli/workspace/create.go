@@ -87,6 +87,7 @@ func (opts *createOptions) check() error {
 	if err := checkWorkspaceName(opts.name); err != nil {
 		return err
 	}
+
 	switch {
 	case opts.baseSet && opts.base == "":
 		return fault.Usagef("--base is empty")
@@ -105,6 +106,7 @@ func (opts *createOptions) check() error {
 	case opts.prepare.path == "-" && opts.variables.ReadsStdin():
 		return fault.Usagef("--prepare - and --env-file - cannot both read standard input")
 	}
+
 	return nil
 }
 
@@ -112,37 +114,46 @@ func runCreate(ctx context.Context, c *factory.Call, via reach.Reach, opts creat
 	if err := opts.check(); err != nil {
 		return err
 	}
+
 	request, err := workspaceRequest(c.Call, opts)
 	if err != nil {
 		return err
 	}
+
 	agent, err := via.Agent(ctx, c, opts.machine)
 	if err != nil {
 		return err
 	}
 	defer agent.Close()
+
 	stopSSHAgent, err := agent.ForwardSSHAgent(ctx, opts.sshAgent, wire.NewSessionID(), request.Env)
 	if err != nil {
 		return err
 	}
 	defer stopSSHAgent()
+
 	if err := checkAgentKnows(ctx, agent, request); err != nil {
 		return err
 	}
+
 	request.HostKeys = knownHostKeys(ctx, c.Getenv("HOME"), request.Repos)
 	workspace, err := agent.CreateWorkspace(ctx, *request)
 	if err != nil {
 		return err
 	}
+
 	for i, note := range workspace.Notes {
 		workspace.Notes[i] = fault.ForMachine(note, agent.Machine)
 	}
+
 	if c.WantsJSON() {
 		return c.Print(agent.One.About(workspace))
 	}
+
 	for _, note := range workspace.Notes {
 		c.Notef("%s: %s", agent.One.Label(), command.Paragraph{Text: note, Indent: "  "})
 	}
+
 	_, err = c.Stdout.Println(workspace.Path)
 	return err
 }
@@ -154,6 +165,7 @@ func checkAgentKnows(ctx context.Context, agent *reach.Agent, req *wire.Workspac
 	if len(req.Repos) == 0 && !hasFirstLine {
 		return nil
 	}
+
 	isOld, err := isOldAgent(ctx, agent)
 	switch {
 	case !isOld:
@@ -161,6 +173,7 @@ func checkAgentKnows(ctx context.Context, agent *reach.Agent, req *wire.Workspac
 	case req.Base != "":
 		return tooold.Agent(agent.One.Label(), "for --base")
 	}
+
 	warnOfOldAgent(agent, "to check out tags, commits and submodules, and to read the #! line of a script")
 	return nil
 }
@@ -175,10 +188,12 @@ func workspaceRequest(c *command.Call, opts createOptions) (*wire.WorkspaceReque
 		Shell:    opts.shell.path,
 		TimeoutS: opts.timeout.Seconds(),
 	}
+
 	var err error
 	if req.Env, err = readScriptVariables(c, opts.variables); err != nil {
 		return nil, err
 	}
+
 	if req.Prepare, err = readScript(c, "prepare", opts.prepare.path); err != nil {
 		return nil, err
 	}
@@ -188,9 +203,11 @@ func workspaceRequest(c *command.Call, opts createOptions) (*wire.WorkspaceReque
 	if req.Repos, err = workspaceRepos(opts.repos, opts.branch); err != nil {
 		return nil, err
 	}
+
 	if req.Base != "" && !slices.ContainsFunc(req.Repos, func(r wire.WorkspaceRepo) bool { return r.Branch != "" }) {
 		return nil, fault.Usagef("--base needs --repo, and the name of the new branch in --branch")
 	}
+
 	return req, nil
 }
 
@@ -202,6 +219,7 @@ func readScript(c *command.Call, flag, name string) (string, error) {
 	if name == "" {
 		return "", nil
 	}
+
 	r := c.Input()
 	if name != "-" || flag != "prepare" {
 		f, err := textfile.Open(name)
@@ -212,6 +230,7 @@ func readScript(c *command.Call, flag, name string) (string, error) {
 		defer f.Close()
 		r = f
 	}
+
 	b, err := io.ReadAll(io.LimitReader(r, maxScript+1))
 	switch {
 	case err != nil:
@@ -219,16 +238,19 @@ func readScript(c *command.Call, flag, name string) (string, error) {
 	case len(b) > maxScript:
 		return "", fault.Usagef("%s: the script is larger than %d bytes", name, maxScript)
 	}
+
 	text := string(textfile.Decode(b))
 	if text == "" {
 		return "", fault.Usagef("%s: the script is empty", name)
 	}
+
 	for i, line := range strings.Split(text, "\n") {
 		if textfile.Check(line) != nil && !strings.HasPrefix(strings.TrimSpace(line), "#") {
 			c.Notef("line %d of the %s script %s", i+1, flag, notUTF8)
 			break
 		}
 	}
+
 	return text, nil
 }
 
@@ -238,6 +260,7 @@ func workspaceRepos(words []string, branch string) ([]wire.WorkspaceRepo, error)
 	if branch != "" && len(words) == 0 {
 		return nil, fault.Usagef("--branch needs --repo")
 	}
+
 	var repos []wire.WorkspaceRepo
 	times := map[string]int{}
 	for _, w := range words {
@@ -248,6 +271,7 @@ func workspaceRepos(words []string, branch string) ([]wire.WorkspaceRepo, error)
 		if u == "" {
 			return nil, fault.Usagef("--repo must be URL[#BRANCH]")
 		}
+
 		repo := wire.WorkspaceRepo{URL: u, Branch: b}
 		err := repo.Check()
 		if errors.Is(err, wire.ErrRepoSecret) {
@@ -256,14 +280,17 @@ func workspaceRepos(words []string, branch string) ([]wire.WorkspaceRepo, error)
 		if err != nil {
 			return nil, fault.Usagef("--repo: %s", err)
 		}
+
 		repos = append(repos, repo)
 		times[repoName(u)]++
 	}
+
 	taken := map[string]bool{}
 	for i := range repos {
 		if i == 0 {
 			continue
 		}
+
 		r := &repos[i]
 		r.Dir = repoName(r.URL)
 		if times[r.Dir] > 1 && r.Branch != "" {
@@ -275,8 +302,10 @@ func workspaceRepos(words []string, branch string) ([]wire.WorkspaceRepo, error)
 		if taken[r.Dir] {
 			return nil, fault.Usagef("two repositories would use the directory %q", r.Dir).WithHint("give each of them a different #BRANCH")
 		}
+
 		taken[r.Dir] = true
 	}
+
 	return repos, nil
 }
 

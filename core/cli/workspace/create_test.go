@@ -14,6 +14,7 @@ func TestRepositoriesGetDirectories(t *testing.T) {
 	repo := func(url, branch, dir string) wire.WorkspaceRepo {
 		return wire.WorkspaceRepo{URL: url, Branch: branch, Dir: dir}
 	}
+
 	for _, c := range []struct {
 		words  []string
 		branch string
@@ -36,15 +37,18 @@ func TestRepositoriesGetDirectories(t *testing.T) {
 			t.Errorf("%q: workspaceRepos(c.words, c.branch): got %+v, error %v; want the repositories of this case", c.words, got, err)
 		}
 	}
+
 	for _, words := range [][]string{{"u/a", "u/b", "v/b"}, {"#x"}, {""}} {
 		if got, err := workspaceRepos(words, ""); err == nil {
 			t.Errorf(`%q: workspaceRepos(words, ""): got %+v, want an error`, words, got)
 		}
 	}
+
 	_, err := workspaceRepos([]string{"https://s3cret@git.example/a.git#main"}, "")
 	if f := fault.Of(err); f == nil || f.Exit != fault.Usage || strings.Contains(f.Msg, "s3cret") || !strings.Contains(f.Hint, "--env-file") {
 		t.Errorf(`workspaceRepos: got %+v, want a fault with exit fault.Usage, message without "s3cret" and hint containing "--env-file"`, f)
 	}
+
 	if _, err := workspaceRepos(nil, "x"); err == nil {
 		t.Error("a branch of nothing")
 	}

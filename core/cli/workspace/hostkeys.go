@@ -17,15 +17,18 @@ import (
 func knownHostKeys(ctx context.Context, home string, repos []wire.WorkspaceRepo) (keys []wire.RepoHostKey) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
+
 	for _, repo := range repos {
 		host := knownHostsName(repo.URL)
 		if host == "" {
 			continue
 		}
+
 		found, err := exec.CommandContext(ctx, "ssh-keygen", "-F", host, "-f", filepath.Join(home, ".ssh", "known_hosts")).Output()
 		if err != nil || strings.Contains(string(found), "@revoked") {
 			continue
 		}
+
 		for line := range strings.Lines(string(found)) {
 			words := strings.Fields(line)
 			if len(words) >= 3 && !strings.ContainsAny(words[0], "#@") {
@@ -33,6 +36,7 @@ func knownHostKeys(ctx context.Context, home string, repos []wire.WorkspaceRepo)
 			}
 		}
 	}
+
 	return keys
 }
 
@@ -46,10 +50,12 @@ func knownHostsName(repo string) string {
 		}
 		repo = "ssh://" + login
 	}
+
 	u, err := url.Parse(repo)
 	if err != nil || !strings.Contains(u.Scheme, "ssh") {
 		return ""
 	}
+
 	host := strings.ToLower(u.Hostname())
 	switch {
 	case host == "localhost" || net.ParseIP(host).IsLoopback():
@@ -57,5 +63,6 @@ func knownHostsName(repo string) string {
 	case u.Port() == "" || u.Port() == "22":
 		return host
 	}
+
 	return "[" + host + "]:" + u.Port()
 }

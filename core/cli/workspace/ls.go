@@ -40,10 +40,12 @@ func runLs(ctx context.Context, c *factory.Call, via reach.Reach) error {
 	if err != nil {
 		return err
 	}
+
 	machines, err := via.Select(ctx, c, selection)
 	if err != nil {
 		return err
 	}
+
 	list := func(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
 		return listWorkspaces(ctx, one, via)
 	}
@@ -57,6 +59,7 @@ func listWorkspaces(ctx context.Context, one *fanout.One, via reach.Reach) (fano
 		return fanout.Outcome{}, err
 	}
 	defer agent.Close()
+
 	list, err := agent.MeasuredWorkspaces(ctx)
 	if err != nil {
 		return fanout.Outcome{}, err
@@ -64,9 +67,11 @@ func listWorkspaces(ctx context.Context, one *fanout.One, via reach.Reach) (fano
 	if len(list.Workspaces) > 0 && list.Workspaces[0].Usage == nil && !one.WantsJSON() {
 		one.Notef("the agent is too old to report size and last use; run: fleet update %s", command.Quote(one.Label()))
 	}
+
 	for i := range list.Workspaces {
 		list.Workspaces[i].Machine = one.ID
 	}
+
 	if one.JSONLines {
 		for _, w := range list.Workspaces {
 			w.Schema = wire.SchemaWorkspace
@@ -76,6 +81,7 @@ func listWorkspaces(ctx context.Context, one *fanout.One, via reach.Reach) (fano
 		}
 		return fanout.Outcome{Printed: true}, nil
 	}
+
 	outcome := fanout.Outcome{Document: list}
 	outcome.Show = func(c *command.Call) error {
 		return printWorkspaces(c, []fanout.Done{{Machine: one.Machine, Outcome: outcome}}, false)
@@ -90,6 +96,7 @@ func printWorkspaces(c *command.Call, done []fanout.Done, many bool) error {
 		g.Head = append([]string{"NAME"}, g.Head...)
 		g.Flex = []int{0, 5, 7}
 	}
+
 	for _, d := range done {
 		for _, w := range d.Document.(*wire.Workspaces).Workspaces {
 			row := workspaceCells(w)
@@ -100,10 +107,12 @@ func printWorkspaces(c *command.Call, done []fanout.Done, many bool) error {
 		}
 	}
 	defer noteAllKept(c, done)
+
 	if len(g.Rows) == 0 {
 		c.Notef("no workspaces")
 		return nil
 	}
+
 	return g.Write(termtable.Of(c))
 }
 
@@ -132,13 +141,16 @@ func workspaceCells(w wire.Workspace) []termtable.Cell {
 	if u := w.Usage; u != nil {
 		used = printable.Age(time.Duration(u.IdleS) * time.Second)
 	}
+
 	repo, branch := "-", "-"
 	if len(w.Repos) > 0 {
 		repo = w.Repos[0].URL
 		branch = cmp.Or(w.Repos[0].Branch, "-")
 	}
+
 	if len(w.Repos) > 1 {
 		repo += fmt.Sprintf(" +%d", len(w.Repos)-1)
 	}
+
 	return termtable.Words(w.Name, fmt.Sprint(w.Sessions), sizeCell(w.Usage), used, repo, branch, w.Path)
 }

@@ -50,24 +50,29 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 	if err := checkWorkspaceName(opts.name); err != nil && !wire.IsKeptName(opts.name) {
 		return err
 	}
+
 	env, err := readScriptVariables(c.Call, opts.variables)
 	if err != nil {
 		return err
 	}
+
 	agent, err := via.Agent(ctx, c, opts.machine)
 	if err != nil {
 		return err
 	}
 	defer agent.Close()
+
 	stopSSHAgent, err := agent.ForwardSSHAgent(ctx, opts.sshAgent, wire.NewSessionID(), env)
 	if err != nil {
 		return err
 	}
 	defer stopSSHAgent()
+
 	discard, err := mayDiscard(ctx, c.Call, agent, opts)
 	if err != nil {
 		return err
 	}
+
 	removed, err := agent.RemoveWorkspace(ctx, opts.name, wire.WorkspaceRemoval{Env: env, Discard: discard})
 	if err != nil {
 		return explainBusy(ctx, agent, opts.name, err)
@@ -75,15 +80,18 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 	if c.WantsJSON() {
 		return c.Print(agent.One.About(removed))
 	}
+
 	if removed.Cleanup != "" {
 		reason := removed.Cleanup + "\n" + strings.TrimSpace(removed.Tail)
 		c.Notef("fleet: the cleanup script failed: %s", command.Paragraph{Text: reason, Indent: "  "})
 	}
+
 	if kept := removed.Kept; kept != nil {
 		c.Notef("Workspace %s was removed, but had work that exists nowhere else:", opts.name)
 		noteUnsaved(c.Call, removed.Unsaved)
 		noteKept(c.Call, agent.One.Label(), *kept)
 	}
+
 	return nil
 }
 
@@ -92,10 +100,12 @@ func explainBusy(ctx context.Context, agent *reach.Agent, workspace string, err 
 	if fault.CodeOf(err) != wire.CodeWorkspaceBusy {
 		return err
 	}
+
 	list, listErr := agent.Sessions(ctx)
 	if listErr != nil {
 		return err
 	}
+
 	var kills []string
 	for _, s := range list.Sessions {
 		if s.Workspace != workspace || s.State != wire.SessionRunning || !wire.IsSessionID(s.ID) {
@@ -107,9 +117,11 @@ func explainBusy(ctx context.Context, agent *reach.Agent, workspace string, err 
 		}
 		kills = append(kills, command.Quote("fleet", "kill", agent.One.Label(), word))
 	}
+
 	if len(kills) == 0 {
 		return err
 	}
+
 	return fault.Of(err).WithHint("%s shows the sessions; to stop them:\n%s", command.Quote("fleet", "sessions", agent.One.Label()), strings.Join(kills, "\n"))
 }
 
@@ -133,6 +145,7 @@ func confirmLoss(ctx context.Context, c *command.Call, agent *reach.Agent, opts 
 	if err != nil {
 		return false, err
 	}
+
 	checkouts, err := agent.UnsavedInWorkspace(ctx, opts.name)
 	switch {
 	case ctx.Err() != nil:
@@ -146,10 +159,12 @@ func confirmLoss(ctx context.Context, c *command.Call, agent *reach.Agent, opts 
 		noteUnsaved(c, checkouts)
 		c.Notef("To inspect it: %s", command.Quote("fleet", "shell", agent.One.Label(), "--dir", workspace.Path))
 	}
+
 	agreed, err := c.Confirm(ctx, "Delete the workspace with all its files (yes/no)? ")
 	if err != nil {
 		return false, err
 	}
+
 	if agreed {
 		// Discard only the work that the user just saw. Do not discard it if there is a cleanup script, which the user
 		// may expect to push it.
@@ -158,6 +173,7 @@ func confirmLoss(ctx context.Context, c *command.Call, agent *reach.Agent, opts 
 		wasShown := len(now) > 0 && slices.Equal(now, checkouts) && !hasDoubt
 		return wasShown && !workspace.Cleanup, nil
 	}
+
 	return false, fault.New(fault.Refused, "removal_declined", "workspace %s was not removed", opts.name).
 		WithHint("to run the cleanup script and keep the files: fleet workspace clean %s %s", command.Quote(opts.machine), opts.name)
 }
@@ -184,6 +200,7 @@ func describeUnsaved(checkout wire.UnsavedCheckout) string {
 			parts = append(parts, fmt.Sprintf("%d %s", n, many))
 		}
 	}
+
 	count(checkout.Unpushed, "unpushed commit", "unpushed commits")
 	count(checkout.Uncommitted, "uncommitted file", "uncommitted files")
 	count(checkout.Stashes, "stash", "stashes")
@@ -191,5 +208,6 @@ func describeUnsaved(checkout wire.UnsavedCheckout) string {
 	if checkout.Error != "" {
 		parts = append(parts, "cannot check: "+checkout.Error)
 	}
+
 	return strings.Join(parts, ", ")
 }

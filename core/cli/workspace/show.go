@@ -31,11 +31,13 @@ func runShow(ctx context.Context, c *factory.Call, via reach.Reach, opts showOpt
 	if err := checkWorkspaceName(opts.name); err != nil {
 		return err
 	}
+
 	agent, err := via.Agent(ctx, c, opts.machine)
 	if err != nil {
 		return err
 	}
 	defer agent.Close()
+
 	workspace, err := agent.Workspace(ctx, opts.name)
 	if err != nil {
 		return err
@@ -43,6 +45,7 @@ func runShow(ctx context.Context, c *factory.Call, via reach.Reach, opts showOpt
 	if c.WantsJSON() {
 		return c.Print(agent.One.About(workspace))
 	}
+
 	return showWorkspace(c.Call, workspace)
 }
 
@@ -59,18 +62,22 @@ func showWorkspace(c *command.Call, w *wire.Workspace) error {
 		}
 		rows = append(rows, [2]string{"repository", text})
 	}
+
 	for _, b := range w.Binds {
 		rows = append(rows, [2]string{"bound", b})
 	}
+
 	rows = append(rows, [2]string{"shell", w.Shell}, [2]string{"prepare", yes[w.Prepare]}, [2]string{"cleanup", yes[w.Cleanup]},
 		[2]string{"sessions", fmt.Sprint(w.Sessions)}, [2]string{"created", w.CreatedAt.Shown()})
 	if w.Removing {
 		rows = append(rows, [2]string{"removing", "not finished; run fleet workspace rm again"})
 	}
+
 	for _, r := range rows {
 		if _, err := c.Stdout.Printf("%-12s %s\n", r[0], r[1]); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }

@@ -65,12 +65,14 @@ func readScriptVariables(c *command.Call, variables reach.Variables) (map[string
 	if env == nil {
 		env = map[string]string{}
 	}
+
 	for _, value := range env {
 		if textfile.Check(value) != nil {
 			c.Notef("a value in --env-file %s", notUTF8)
 			break
 		}
 	}
+
 	return env, nil
 }
 

@@ -29,10 +29,12 @@ func (c *Client) Activities(ctx context.Context, since time.Time) (*wire.Activit
 		return nil, err
 	}
 	defer resp.Body.Close()
+
 	list, err := readActivities(steady(resp.Body), since)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the activity record: %w", err)
 	}
+
 	return list, nil
 }
 
@@ -42,6 +44,7 @@ func readActivities(r io.Reader, since time.Time) (*wire.Activities, error) {
 	open := map[string]int{} // the indexes of the activities without an end
 	lines := bufio.NewScanner(io.LimitReader(r, wire.MaxActivityRecord+1))
 	lines.Buffer(nil, wire.MaxActivityLine)
+
 	for lines.Scan() {
 		var a wire.Activity
 		if json.Unmarshal(lines.Bytes(), &a) != nil || a.Kind+a.ID == "" || len(list.Activities) == maxActivities {
@@ -50,6 +53,7 @@ func readActivities(r io.Reader, since time.Time) (*wire.Activities, error) {
 		if list.BeginsAt.IsZero() {
 			list.BeginsAt = a.At
 		}
+
 		switch i, isOpen := open[a.ID]; {
 		case a.Kind == "" && isOpen:
 			list.Activities[i].EndedAt = a.EndedAt
@@ -65,5 +69,6 @@ func readActivities(r io.Reader, since time.Time) (*wire.Activities, error) {
 			list.Activities = append(list.Activities, a)
 		}
 	}
+
 	return list, lines.Err()
 }

@@ -111,6 +111,7 @@ func (c *Client) Run(ctx context.Context, req wire.SessionRequest, a Attachment)
 	if req.ID == "" {
 		req.ID = wire.NewSessionID()
 	}
+
 	f := newFollower(a, a.From)
 	// Use the session ID as the writer ID, so that a client process that takes over counts as the same writer of
 	// input.
@@ -119,11 +120,13 @@ func (c *Client) Run(ctx context.Context, req wire.SessionRequest, a Attachment)
 	if len(a.Unsent) > 0 {
 		f.Stdin = io.MultiReader(bytes.NewReader(a.Unsent), a.Stdin)
 	}
+
 	req.First = f.attach()
 	id, s, err := c.begin(ctx, req, f)
 	if err != nil {
 		return id, nil, err
 	}
+
 	exit, _, err = c.follow(ctx, s, id, f)
 	return id, exit, err
 }
@@ -137,6 +140,7 @@ func (c *Client) begin(ctx context.Context, req wire.SessionRequest, f *follower
 		if !sent.IsZero() {
 			id = req.ID
 		}
+
 		prepared := req.Workspace != "" && !sent.IsZero() && time.Since(sent) > usefulAfter
 		known, refused := fault.Of(err), new(Error)
 		switch {
@@ -161,6 +165,7 @@ func (c *Client) begin(ctx context.Context, req wire.SessionRequest, f *follower
 		case time.Now().After(f.back.deadline):
 			return id, nil, f.startUnknown(id, err)
 		}
+
 		if why := err.Error(); why != said {
 			said = why
 			f.notice("no response (" + why + "), trying again")
@@ -187,6 +192,7 @@ func (c *Client) askFor(ctx context.Context, req wire.SessionRequest, f *followe
 	if req.Workspace != "" {
 		onItsWay = nil
 	}
+
 	asking, settled := f.apart(ctx, onItsWay)
 	if again {
 		err = f.back.pauses.Wait(asking)
@@ -200,6 +206,7 @@ func (c *Client) askFor(ctx context.Context, req wire.SessionRequest, f *followe
 			})
 		}}), req)
 	}
+
 	if settled() {
 		if err == nil {
 			s.Close()
@@ -207,11 +214,13 @@ func (c *Client) askFor(ctx context.Context, req wire.SessionRequest, f *followe
 		}
 		err = context.Canceled
 	}
+
 	select {
 	case <-connected:
 		sent = at
 	default:
 	}
+
 	return sent, s, err
 }
 
@@ -327,6 +336,7 @@ func (c *Client) follow(ctx context.Context, s *Stream, id string, f *follower) 
 		if exit != nil || err == nil {
 			return exit, f.at, nil
 		}
+
 		var final *finalError
 		switch {
 		case ctx.Err() != nil:
@@ -336,10 +346,12 @@ func (c *Client) follow(ctx context.Context, s *Stream, id string, f *follower) 
 		case f.back.patience < 0:
 			return nil, f.at, f.connectionLost(id, err)
 		}
+
 		f.askWhyEnded(ctx, c.dialer)
 		if f.previous.onlyStalled() {
 			f.Keyboard.noteStall(f.previous.silentSince)
 		}
+
 		f.connected(false)
 		f.notice("connection lost (" + err.Error() + "), reconnecting")
 		useless := !f.use || (f.at == at && time.Since(begun) < usefulAfter)
@@ -349,6 +361,7 @@ func (c *Client) follow(ctx context.Context, s *Stream, id string, f *follower) 
 		case time.Now().After(f.back.deadline):
 			return nil, f.at, f.connectionLost(id, err)
 		}
+
 		apart, settled := f.apart(ctx, nil)
 		if useless {
 			err = f.back.pauses.Wait(apart)
@@ -356,6 +369,7 @@ func (c *Client) follow(ctx context.Context, s *Stream, id string, f *follower) 
 		if !useless || err == nil {
 			s, err = c.reopen(apart, id, f)
 		}
+
 		if settled() {
 			if err == nil {
 				s.Close()
@@ -365,6 +379,7 @@ func (c *Client) follow(ctx context.Context, s *Stream, id string, f *follower) 
 		if err != nil {
 			return nil, f.at, err
 		}
+
 		f.reconnected = true
 		f.askWhyEnded(ctx, c.dialer)
 		f.notice("reconnected")
@@ -390,10 +405,12 @@ func (c *Client) reopen(ctx context.Context, id string, f *follower) (*Stream, e
 		case LoginRefused(err), time.Now().After(f.back.deadline):
 			return nil, f.connectionLost(id, err)
 		}
+
 		if why := err.Error(); why != said && ctx.Err() == nil {
 			said = why
 			f.notice("not reconnected yet: " + why)
 		}
+
 		if err := f.back.pauses.Wait(ctx); err != nil {
 			return nil, err
 		}

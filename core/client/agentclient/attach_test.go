@@ -48,6 +48,7 @@ func (a *agent) Dial(context.Context) (net.Conn, error) {
 	a.dials++
 	n := a.dials
 	a.mu.Unlock()
+
 	near, far := net.Pipe()
 	a.wg.Go(func() {
 		defer far.Close()
@@ -62,6 +63,7 @@ func (a *agent) Dial(context.Context) (net.Conn, error) {
 			a.serve(n, far, r)
 		}
 	})
+
 	return near, nil
 }
 
@@ -86,10 +88,12 @@ func TestAttachGivesUpOnUselessConnections(t *testing.T) { // R34
 						nc.Write(first)
 					}
 				})
+
 				_, _, err := c.Attach(t.Context(), "s_1", 0, Attachment{Patience: time.Second})
 				if f := fault.Of(err); f == nil || f.Code != "connection_lost" {
 					t.Errorf("err = %v", err)
 				}
+
 				if n := a.connections(); n < 2 || n > 20 { // the client waits 50, 100, 200, 400 and 800 ms between its attempts
 					t.Errorf("%d connections in a second", n)
 				}
@@ -113,6 +117,7 @@ func TestRunRepeatsRequestWithSameIDAfterLostAnswer(t *testing.T) { // R34
 		nc.Write(frame.AppendJSON(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{Session: id}), frame.Exit,
 			frame.ExitStatus{SessionExit: wire.SessionExit{Code: 7}}))
 	})
+
 	got, exit, err := c.Run(t.Context(), wire.SessionRequest{Argv: []string{"true"}}, Attachment{})
 	if err != nil || got != id || exit == nil || exit.Code != 7 {
 		t.Errorf("Run: got %q, exit %+v, error %v; want the same ID and exit code 7", got, exit, err)
@@ -159,13 +164,16 @@ func TestClientWithInputGetsExitCodeOfEndedSession(t *testing.T) { // R34
 			nc.Write(frame.AppendData(frame.AppendOffset(nil, frame.StdinAck, 5), frame.Stdout, 0, []byte("one ")))
 			return
 		}
+
 		nc.Write(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{Session: "s_1", State: wire.SessionExited, End: 7}))
 		nc.Write(frame.AppendJSON(frame.AppendData(nil, frame.Stdout, 4, []byte("two")),
 			frame.Exit, frame.ExitStatus{End: 7, SessionExit: wire.SessionExit{Code: 3}}))
 	})
+
 	var out bytes.Buffer
 	in, typed := io.Pipe()
 	defer typed.Close()
+
 	go typed.Write([]byte("input"))
 	exit, _, err := c.Attach(t.Context(), "s_1", 0, Attachment{Stdin: in, Stdout: &out})
 	if err != nil || exit.Code != 3 || out.String() != "one two" {
@@ -196,6 +204,7 @@ func TestRunSendsInputThatFormerProcessDidNotSend(t *testing.T) { // R34
 	for i := range input {
 		input[i] = byte(i % 251)
 	}
+
 	var got []byte
 	_, c := newAgent(t, func(_ int, nc net.Conn, _ *http.Request) {
 		nc.Write([]byte(upgraded + wire.HeaderFirst + ": 0\r\n\r\n"))
@@ -203,11 +212,13 @@ func TestRunSendsInputThatFormerProcessDidNotSend(t *testing.T) { // R34
 		r.Next()
 		nc.Write(frame.AppendOffset(frame.AppendJSON(nil, frame.Attached,
 			frame.AttachedAnswer{State: wire.SessionRunning, Input: true, Stdin: received}), frame.StdinAck, taken))
+
 		for {
 			kind, p, err := r.Next()
 			if err != nil {
 				return
 			}
+
 			switch kind {
 			case frame.Stdin:
 				offset, data, err := frame.ParseData(p)
@@ -221,6 +232,7 @@ func TestRunSendsInputThatFormerProcessDidNotSend(t *testing.T) { // R34
 			}
 		}
 	})
+
 	_, _, err := c.Run(t.Context(), wire.SessionRequest{}, Attachment{Stdin: bytes.NewReader(input[read:]), Input: read, Unsent: input[read-unsent : read]})
 	if err != nil || !bytes.Equal(got, input[received:]) {
 		t.Errorf("the session gets %d bytes, want %d, %v", len(got), len(input)-received, err)
@@ -243,6 +255,7 @@ func TestAttachBeyondOutputFails(t *testing.T) {
 		frame.NewReader(nc).Next()
 		nc.Write(frame.AppendJSON(nil, frame.Attached, frame.AttachedAnswer{Session: "s_1", End: 500}))
 	})
+
 	_, _, err := c.Attach(t.Context(), "s_1", 1_000_000, Attachment{})
 	if f := fault.Of(err); f == nil || f.Code != "output_missing" || f.Hint == "" {
 		t.Errorf(`Attach: got %v, want a fault with code "output_missing" and non-empty hint`, err)
@@ -260,6 +273,7 @@ func TestSlowClientReadsOutputAfterSessionHostHasExited(t *testing.T) { // R34
 	for at := int64(0); at < total; at += frame.MaxData {
 		b = frame.AppendData(b, frame.Stdout, at, make([]byte, frame.MaxData))
 	}
+
 	whole := frame.AppendJSON(b, frame.Exit, frame.ExitStatus{End: total})
 	for _, sent := range [][]byte{whole, b} {
 		synctest.Test(t, func(t *testing.T) {
@@ -323,6 +337,7 @@ func TestOutputIsSettledBeforeWaiting(t *testing.T) { // R34
 			nc.Write(frame.AppendJSON(b, frame.Exit, frame.ExitStatus{End: 3}))
 			return
 		}
+
 		b = frame.AppendData(b, frame.Stdout, 0, []byte("one"))
 		nc.Write(append(b, byte(frame.Stdout), 0))
 		nc.Write([]byte{0}) // the write returns when the client has read this byte and waits for more
@@ -330,6 +345,7 @@ func TestOutputIsSettledBeforeWaiting(t *testing.T) { // R34
 			t.Errorf("%q was written when the client waited for more", got)
 		}
 	})
+
 	if _, _, err := c.Attach(t.Context(), "s_1", 0, Attachment{Stdout: out, Settle: out.settle}); err != nil {
 		t.Error(err)
 	}

@@ -110,6 +110,7 @@ func (e *Error) asFault() error {
 	case wire.CodeBadRequest, wire.CodeTooLarge, wire.CodeNotJSON, wire.CodeBadRange:
 		exit = fault.Usage
 	}
+
 	f := fault.New(exit, e.Detail.Code, "%w", e)
 	f.Hint = fault.SuggestedBy("the machine", e.Detail.Hint)
 	return f
@@ -127,12 +128,14 @@ func (c *Client) request(ctx context.Context, method, path string, in any, upgra
 			return nil, err
 		}
 	}
+
 	mint, renewed, again := false, false, false
 	for {
 		tok, err := c.currentToken(ctx, mint)
 		if err != nil {
 			return nil, err
 		}
+
 		mint = false
 		resp, err := c.send(ctx, method, path, tok, body, upgrade, patience(in))
 		if err != nil {
@@ -142,19 +145,23 @@ func (c *Client) request(ctx context.Context, method, path string, in any, upgra
 			}
 			return nil, unreached(ctx, err)
 		}
+
 		c.answered.Store(true)
 		if resp.StatusCode < 300 {
 			c.passWarning(resp)
 			return resp, nil
 		}
+
 		refused := refusal(resp)
 		if resp.StatusCode == http.StatusUnauthorized && !renewed {
 			mint, renewed = true, true
 			continue
 		}
+
 		if c.Machine != "" {
 			refused.Detail.Hint = fault.ForMachine(refused.Detail.Hint, c.Machine)
 		}
+
 		return resp, refused.asFault()
 	}
 }
@@ -275,16 +282,19 @@ func (c *Client) steadily(req *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(req.Context())
 	late := time.AfterFunc(callTimeout, func() { cancel(fmt.Errorf("the upload stalled: the agent has read no data for %v", callTimeout)) })
 	defer late.Stop()
+
 	req = req.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		WroteRequest: func(httptrace.WroteRequestInfo) { late.Reset(scriptTimeout) }}))
 	if req.Body != nil {
 		req.Body = &steadyContent{req.Body, late}
 	}
+
 	resp, err := c.http.Do(req)
 	if err != nil {
 		cancel(nil)
 		return nil, err
 	}
+
 	resp.Body = &bounded{resp.Body, cancel}
 	return resp, nil
 }
@@ -305,6 +315,7 @@ func (s *steadyContent) Read(p []byte) (int, error) {
 func (c *Client) currentToken(ctx context.Context, renew bool) (secret.Text, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.token.Empty() || renew {
 		t, err := c.dialer.Token(ctx, renew)
 		var f *fault.Error
@@ -317,6 +328,7 @@ func (c *Client) currentToken(ctx context.Context, renew bool) (secret.Text, err
 		}
 		c.token = t
 	}
+
 	return c.token, nil
 }
 
@@ -328,14 +340,17 @@ func (c *Client) call(ctx context.Context, method, path string, in, out any) err
 			return err
 		}
 	}
+
 	// This limit covers two attempts and reading the body. Each attempt also has its own limit.
 	ctx, cancel := context.WithTimeout(ctx, 3*patience(in))
 	defer cancel()
+
 	resp, err := c.request(ctx, method, path, in, upgradeTo{})
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
+
 	b, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
 	if err != nil {
 		return fault.New(fault.Unreachable, "agent_unreachable", "the agent's response is incomplete: %w", err)
@@ -346,9 +361,11 @@ func (c *Client) call(ctx context.Context, method, path string, in, out any) err
 	if out == nil {
 		return nil
 	}
+
 	if err := json.Unmarshal(b, out); err != nil {
 		return fmt.Errorf("cannot read the agent's response: %w", err)
 	}
+
 	return nil
 }
 

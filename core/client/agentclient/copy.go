@@ -44,6 +44,7 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
+
 	req := c.Request
 	req.Sum = wire.TreeSumXXH64
 	req.Skip = c.Source != nil || c.Destination.Exists() // for a new destination, hashes would only cost round trips
@@ -52,23 +53,28 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	places := []CopyPlace{{client, req.ID}}
 	req.Pace = true
 	req.Yield = SharesConnection(ctx, places)
+
 	conn, a, err := client.Tree(ctx, req)
 	if err != nil {
 		return o, err
 	}
+
 	o.As, o.Begun = a.As, true
 	if c.Accepted != nil {
 		c.Accepted(a)
 	}
+
 	sum := filecopy.Sum(a.Sum == wire.TreeSumXXH64)
 	if !a.Compresses {
 		c.Codec = nil
 	}
+
 	var pacing *filecopy.Pacing
 	if a.Paces {
 		pacing = filecopy.NewPacing(req.Yield)
 		wg.Go(func() { YieldWhileShared(ctx, places, pacing) })
 	}
+
 	var meter CopyMeter
 	c.Progress = meter.Before(c.Progress)
 	addLanes := func(add func(net.Conn) error) func() {
@@ -78,6 +84,7 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 			})
 		}
 	}
+
 	if c.Source != nil {
 		var s *filecopy.Sender
 		s = filecopy.NewSender(ctx, conn, c.Source, filecopy.SendOptions{Sum: sum, Trouble: c.Trouble, Progress: c.Progress,
@@ -86,6 +93,7 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 		o.Result, err = s.Run()
 		return o, err
 	}
+
 	var r *filecopy.Receiver
 	r = filecopy.NewReceiver(ctx, conn, c.Destination, filecopy.ReceiveOptions{Sum: sum, Recursive: req.Recursive, Resume: req.Resume,
 		Skip: a.Skips, Codec: c.Codec, Pacing: pacing, AwaitsSender: true, InPlace: c.InPlace, Trouble: c.Trouble, Progress: c.Progress,
@@ -168,6 +176,7 @@ func WidenCopy(ctx context.Context, places []CopyPlace, meter *CopyMeter, add fu
 	for _, p := range places {
 		rtt = max(rtt, time.Duration(p.Client.roundTrip.Load())) // from before the copy has filled any queue
 	}
+
 	connections := 1
 	for _, step := range widenings {
 		if rtt < step.from || !meter.awaitFullWindows(ctx, connections, rtt) {
@@ -190,6 +199,7 @@ func openLanes(ctx context.Context, places []CopyPlace, n int, add func([]net.Co
 				}
 				lanes = append(lanes, conn)
 			}
+
 			if len(lanes) < len(places) || add(lanes) != nil {
 				for _, l := range lanes {
 					l.Close()
@@ -197,5 +207,6 @@ func openLanes(ctx context.Context, places []CopyPlace, n int, add func([]net.Co
 			}
 		})
 	}
+
 	wg.Wait()
 }

@@ -53,6 +53,7 @@ func (c *Client) List(ctx context.Context, p string, each func(wire.FileInfo) er
 		return err
 	}
 	defer resp.Body.Close()
+
 	lines := bufio.NewScanner(steady(resp.Body))
 	lines.Buffer(nil, maxLine)
 	for lines.Scan() {
@@ -60,6 +61,7 @@ func (c *Client) List(ctx context.Context, p string, each func(wire.FileInfo) er
 		if err := json.Unmarshal(lines.Bytes(), &l); err != nil {
 			return fmt.Errorf("cannot read the agent's listing: %w", err)
 		}
+
 		switch {
 		case l.Error != nil:
 			return (&Error{Status: resp.StatusCode, Detail: *l.Error}).asFault()
@@ -73,9 +75,11 @@ func (c *Client) List(ctx context.Context, p string, each func(wire.FileInfo) er
 			return errors.New("cannot read the agent's listing: a line contains no directory entry")
 		}
 	}
+
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
+
 	return fault.New(fault.Unreachable, "agent_unreachable", "the connection closed before the listing was complete")
 }
 
@@ -90,6 +94,7 @@ func (c *Client) Read(ctx context.Context, p string, from, limit int64, w io.Wri
 	if limit >= 0 {
 		r.end = from + limit
 	}
+
 	for failed := 0; ; {
 		before := r.at
 		done, err := r.once(ctx)
@@ -99,9 +104,11 @@ func (c *Client) Read(ctx context.Context, p string, from, limit int64, w io.Wri
 		if r.at > before {
 			failed = 0
 		}
+
 		if failed++; failed >= readTries || ctx.Err() != nil || LoginRefused(err) {
 			return nil, err
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil, ctx.Err()
@@ -127,6 +134,7 @@ func (r *reading) once(ctx context.Context) (done bool, err error) {
 		r.info = i
 		return true, err
 	}
+
 	header := http.Header{}
 	if r.at > 0 || r.end >= 0 {
 		last := ""
@@ -135,9 +143,11 @@ func (r *reading) once(ctx context.Context) (done bool, err error) {
 		}
 		header.Set("Range", fmt.Sprintf("bytes=%d-%s", r.at, last))
 	}
+
 	if r.info != nil {
 		header.Set("If-Match", strconv.Quote(r.info.ETag))
 	}
+
 	resp, err := r.client.requestWith(ctx, http.MethodGet, filePath(r.path, ""), header, nil, nil)
 	if err != nil {
 		var refused *Error
@@ -147,6 +157,7 @@ func (r *reading) once(ctx context.Context) (done bool, err error) {
 		return errors.As(err, &refused) || fault.Of(err).Code == wire.CodeChanged, err
 	}
 	defer resp.Body.Close()
+
 	if r.info == nil {
 		var i wire.FileInfo
 		text, err := url.QueryUnescape(resp.Header.Get(wire.HeaderFile))
@@ -155,12 +166,14 @@ func (r *reading) once(ctx context.Context) (done bool, err error) {
 		}
 		r.info = &i
 	}
+
 	sum := sha256.New()
 	out := &written{w: r.w}
 	body, limit := steady(resp.Body), int64(math.MaxInt64)
 	if r.end >= 0 {
 		limit = r.end - r.at
 	}
+
 	n, err := io.Copy(io.MultiWriter(out, sum), io.LimitReader(body, limit))
 	r.at += n
 	more := 0
@@ -169,6 +182,7 @@ func (r *reading) once(ctx context.Context) (done bool, err error) {
 			err = nil
 		}
 	}
+
 	switch {
 	case out.err != nil:
 		return true, out.err
@@ -183,6 +197,7 @@ func (r *reading) once(ctx context.Context) (done bool, err error) {
 	case resp.Trailer.Get(wire.HeaderSHA256) != hex.EncodeToString(sum.Sum(nil)):
 		return true, fault.New(fault.Failure, wire.CodeDamaged, "%s: the content was damaged during the transfer", r.path)
 	}
+
 	return true, nil
 }
 
@@ -221,10 +236,12 @@ func (c *Client) Write(ctx context.Context, p string, how Put, r io.Reader) (*wi
 	if how.OnConflict != "" {
 		query.Set("on_conflict", how.OnConflict)
 	}
+
 	header := http.Header{}
 	if how.Match != "" {
 		header.Set("If-Match", strconv.Quote(how.Match))
 	}
+
 	trailer := http.Header{wire.HeaderSHA256: nil}
 	body := &summed{r: r, sum: sha256.New(), trailer: trailer}
 	resp, err := c.requestWith(ctx, http.MethodPut, filePath(p, query.Encode()), header, body, trailer)
@@ -238,11 +255,13 @@ func (c *Client) Write(ctx context.Context, p string, how Put, r io.Reader) (*wi
 		return nil, err
 	}
 	defer resp.Body.Close()
+
 	var i wire.FileInfo
 	if err := json.NewDecoder(io.LimitReader(steady(resp.Body), maxLine)).Decode(&i); err != nil {
 		return nil, fault.New(fault.Unreachable, "agent_unreachable",
 			"the agent's response is incomplete, so the file may or may not have been written: %w", err)
 	}
+
 	return &i, nil
 }
 
@@ -284,14 +303,17 @@ func (c *Client) Remove(ctx context.Context, p, match string, all bool) error {
 	if all {
 		query = "recursive"
 	}
+
 	header := http.Header{}
 	if match != "" {
 		header.Set("If-Match", strconv.Quote(match))
 	}
+
 	resp, err := c.requestWith(ctx, http.MethodDelete, filePath(p, query), header, nil, nil)
 	if err != nil {
 		return err
 	}
+
 	return resp.Body.Close()
 }
 
@@ -304,11 +326,13 @@ func (c *Client) requestWith(ctx context.Context, method, path string, header ht
 			return nil, err
 		}
 	}
+
 	for try := 0; ; try++ {
 		tok, err := c.currentToken(ctx, try > 0)
 		if err != nil {
 			return nil, err
 		}
+
 		resp, err := c.sendWith(ctx, method, path, header, tok, body, trailer)
 		if method == http.MethodGet && connectionEnded(ctx, err) {
 			resp, err = c.sendWith(ctx, method, path, header, tok, body, trailer)
@@ -319,10 +343,12 @@ func (c *Client) requestWith(ctx context.Context, method, path string, header ht
 		if resp.StatusCode < 300 {
 			return resp, nil
 		}
+
 		refused := refusal(resp)
 		if resp.StatusCode == http.StatusUnauthorized && try == 0 && body == nil {
 			continue
 		}
+
 		return nil, refused.asFault()
 	}
 }

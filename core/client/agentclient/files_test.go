@@ -26,18 +26,22 @@ func TestOnlyChangesWaitForSlowDisk(t *testing.T) {
 			nc.Write([]byte("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\n{}"))
 		}}
 		defer a.wg.Wait()
+
 		c := New(a)
 		defer c.Close()
+
 		if err := c.Remove(t.Context(), "large", "", true); err != nil {
 			t.Errorf("rm: %v", err)
 		}
 		if _, err := c.Write(t.Context(), "large", Put{}, strings.NewReader("x")); err != nil {
 			t.Errorf("write: %v", err)
 		}
+
 		_, err := c.Read(t.Context(), "file", 0, -1, io.Discard)
 		if f := fault.Of(err); f == nil || f.Code != "agent_unreachable" {
 			t.Errorf("cat: %v", err)
 		}
+
 		_, err = c.Stat(t.Context(), "file", true)
 		if f := fault.Of(err); f == nil || f.Code != "agent_unreachable" {
 			t.Errorf("stat: %v", err)
@@ -98,18 +102,22 @@ func TestReadsEndIfAgentStopsSending(t *testing.T) {
 			if r.URL.Path == wire.PathWatch {
 				status = "404 Not Found"
 			}
+
 			io.Copy(io.Discard, r.Body)
 			io.WriteString(nc, "HTTP/1.1 "+status+"\r\nConnection: close\r\n"+wire.HeaderFile+": {}\r\n")
 			if r.URL.Path == wire.PathIdentity {
 				io.WriteString(nc, "Content-Length: 2\r\n\r\n{}")
 				return
 			}
+
 			io.WriteString(nc, "\r\n")
 			time.Sleep(24 * time.Hour)
 		}}
 		defer a.wg.Wait()
+
 		c := New(a)
 		defer c.Close()
+
 		for name, do := range map[string]func() error{
 			"ls":    func() error { return c.List(t.Context(), "dir", func(wire.FileInfo) error { return nil }) },
 			"cat":   func() error { _, err := c.Read(t.Context(), "file", 0, -1, io.Discard); return err },
@@ -148,8 +156,10 @@ func TestWriteEndsIfAgentStopsReading(t *testing.T) {
 					time.Sleep(10 * scriptTimeout)
 				}}
 				defer a.wg.Wait()
+
 				c := New(a)
 				defer c.Close()
+
 				began := time.Now()
 				_, err := c.Write(t.Context(), "file", Put{}, strings.NewReader(strings.Repeat("x", x.size)))
 				if f := fault.Of(err); f == nil || f.Code != "agent_unreachable" || time.Since(began) > x.most {

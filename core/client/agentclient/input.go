@@ -43,9 +43,11 @@ func (u *uplink) run(sent int64) error {
 			return err
 		}
 	}
+
 	eofSent := false
 	heartbeat := time.NewTicker(frame.Heartbeat)
 	defer heartbeat.Stop()
+
 	for {
 		u.f.input.sent.Store(sent)
 		chunk, eof, more := u.f.input.from(sent)
@@ -81,6 +83,7 @@ func (u *uplink) run(sent int64) error {
 				buf = frame.AppendResize(buf, size.Rows, size.Cols)
 			}
 		}
+
 		if len(buf) == 0 {
 			continue
 		}
@@ -106,6 +109,7 @@ func (u *uplink) appendEndOfInput(buf []byte, sent int64) []byte {
 func (u *uplink) closeWhenSilent() {
 	tick := time.NewTicker(readTimeout)
 	defer tick.Stop()
+
 	for before := int64(0); ; {
 		select {
 		case <-u.done:
@@ -195,16 +199,19 @@ func (b *sendBuffer) fill(r io.Reader) {
 			<-ch
 			b.mu.Lock()
 		}
+
 		if b.stopped {
 			b.mu.Unlock()
 			return
 		}
+
 		skip := min(b.skip, int64(n))
 		b.skip -= skip
 		input := p[skip:n]
 		if b.keyboard != nil {
 			input = b.admitKeys(input)
 		}
+
 		b.buf = append(b.buf, input...)
 		b.eof = err != nil && !errors.Is(err, ErrDetached)
 		b.signal()
@@ -212,6 +219,7 @@ func (b *sendBuffer) fill(r io.Reader) {
 		if err != nil {
 			return
 		}
+
 		// Yield so that the sending goroutine runs immediately. Otherwise each keystroke is delayed until the
 		// runtime notices the blocking read and wakes another thread.
 		runtime.Gosched()
@@ -242,15 +250,18 @@ func (b *sendBuffer) forgotten(taken int64) bool {
 func (b *sendBuffer) acknowledged(offset int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	n := offset - b.base
 	if n <= 0 || (n > int64(len(b.buf)) && offset > b.former) {
 		return
 	}
+
 	b.skip += max(0, n-int64(len(b.buf))) // bytes that an earlier process sent and that fill() has yet to read
 	n = min(n, int64(len(b.buf)))
 	if b.keyboard != nil {
 		b.acked = appendRecent(b.acked, b.buf[:n])
 	}
+
 	b.buf = b.buf[n:]
 	b.base = offset
 	for len(b.views) > 0 && b.views[0].end <= offset {

@@ -89,15 +89,18 @@ func (f *follower) holdKeys(attached frame.AttachedAnswer) {
 	if f.Keyboard == nil {
 		return
 	}
+
 	if attached.State == wire.SessionExited { // it reads no keys, and may not know which ones it received
 		f.holding = false
 		return
 	}
+
 	if f.begun {
 		f.hadOutage = f.hadOutage || !f.previous.onlyStalled()
 	} else if f.joins && attached.End > 0 && f.Keyboard.Drain != nil {
 		f.typedEarly = f.Keyboard.Drain()
 	}
+
 	f.holding = f.begun || f.typedEarly
 	if f.holding {
 		f.input.hold(attached.Stdin)
@@ -187,11 +190,14 @@ func (b *sendBuffer) releaseKeys(hasGap, hadOutage bool) {
 		b.discarding = b.discarding || hasGap || len(kept) < len(b.buf)
 		b.buf = kept
 	}
+
 	b.views = []inputView{{b.base + int64(len(b.buf)), b.shown}}
 	b.held = false
 	discarding := b.discarding
+
 	b.signal()
 	b.mu.Unlock()
+
 	if discarding {
 		b.keyboard.Discarding() // again after each reconnect, whose messages replace the notice
 		b.awaitPause()
@@ -238,5 +244,6 @@ func (b *sendBuffer) restartPause() {
 			b.keyboard.Discarded()
 		}
 	})
+
 	b.pause = pause
 }

@@ -21,6 +21,7 @@ func (c *Client) Logs(ctx context.Context, n int, w io.Writer) error {
 		return err
 	}
 	defer resp.Body.Close()
+
 	size, err := io.Copy(w, io.LimitReader(steady(resp.Body), maxLog))
 	switch {
 	case err != nil && ctx.Err() != nil:
@@ -30,6 +31,7 @@ func (c *Client) Logs(ctx context.Context, n int, w io.Writer) error {
 	case size == maxLog:
 		return fault.New(fault.Failure, wire.CodeTooLarge, "the agent sent more than %d bytes of its log", maxLog)
 	}
+
 	return nil
 }
 
@@ -49,16 +51,19 @@ func (c *Client) FollowLogs(ctx context.Context, n int, notice func(string), w i
 			q.Set("n", "0")
 			q.Set("after", string(seen.b))
 		}
+
 		resp, err := c.request(ctx, http.MethodGet, wire.PathLogs+"?"+q.Encode(), nil, upgradeTo{})
 		if err != nil {
 			return false, refusedFinally(err)
 		}
 		defer resp.Body.Close()
+
 		again := p.begun
 		p.connected()
 		if again && resp.Header.Get(wire.HeaderAfter) == "" && (len(seen.b) > 0 || n == 0) {
 			p.say("some log lines may be missing")
 		}
+
 		out := &written{w: seen}
 		came, err := io.Copy(out, resp.Body)
 		switch {
@@ -67,6 +72,7 @@ func (c *Client) FollowLogs(ctx context.Context, n int, notice func(string), w i
 		case err == nil:
 			err = errHungUp
 		}
+
 		return came > 0, cutShort("log", err)
 	})
 }
@@ -103,11 +109,13 @@ func (c *Client) WatchSessions(ctx context.Context, every time.Duration, notice 
 			if err != nil {
 				return useful, refusedFinally(err)
 			}
+
 			p.connected()
 			useful = true
 			if err := each(list); err != nil {
 				return true, &finalError{err}
 			}
+
 			select {
 			case <-ctx.Done():
 				return true, ctx.Err()

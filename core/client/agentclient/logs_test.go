@@ -38,8 +38,10 @@ func TestFollowLogsContinuesAfterReconnect(t *testing.T) {
 				io.WriteString(nc, closing+confirmed+"\r\n"+parts[n-1])
 			}}
 			defer a.wg.Wait()
+
 			c := New(a)
 			defer c.Close()
+
 			var got bytes.Buffer
 			said := 0
 			notice := func(text string) {
@@ -47,6 +49,7 @@ func TestFollowLogsContinuesAfterReconnect(t *testing.T) {
 					said++
 				}
 			}
+
 			err := c.FollowLogs(t.Context(), 10, notice, writerFunc(func(p []byte) (int, error) {
 				got.Write(p)
 				if strings.HasSuffix(got.String(), "five\n") {
@@ -74,14 +77,17 @@ func TestWatchSessionsReconnects(t *testing.T) {
 			}
 		}}
 		defer a.wg.Wait()
+
 		c := New(a)
 		defer c.Close()
+
 		lists, said := 0, []string{}
 		var last time.Time
 		err := c.WatchSessions(t.Context(), time.Second, func(text string) { said = append(said, strings.Fields(text)[0]) }, func(*wire.Sessions) error {
 			lists, last = lists+1, time.Now()
 			return nil
 		})
+
 		if took := time.Since(last); err == nil || lists != 3 || took < DefaultPatience || took > 2*DefaultPatience {
 			t.Errorf("%v after %v, and %d lists", err, took, lists)
 		}

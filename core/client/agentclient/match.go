@@ -21,5 +21,6 @@ func Match(id wire.Identity, machine string, uid int) error {
 		return fault.New(fault.Refused, "row_mismatch", "the agent at this SSH destination is machine %s, not %s", id.Row.Machine, machine).
 			WithHint("to set the correct destination, run: fleet host link %s HOST", machine)
 	}
+
 	return nil
 }

@@ -48,16 +48,19 @@ func (p *persistent) run(ctx context.Context, once func() (useful bool, err erro
 		case !p.begun || back.patience < 0 || LoginRefused(err):
 			return err
 		}
+
 		if !p.up.IsZero() {
 			p.say("connection lost (" + err.Error() + "), reconnecting")
 			useful = useful || time.Since(p.up) >= usefulAfter
 			p.up = time.Time{}
 		}
+
 		if useful {
 			back.restart()
 		} else if time.Now().After(back.deadline) {
 			return err
 		}
+
 		if err := back.pauses.Wait(ctx); err != nil {
 			return err
 		}

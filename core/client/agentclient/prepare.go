@@ -51,6 +51,7 @@ func (f *prepareFollower) final(next func() (*http.Response, error)) (*http.Resp
 	if f == nil {
 		return next()
 	}
+
 	late := time.AfterFunc(prepareSilence, f.silent)
 	resp, err := next()
 	if !late.Stop() {
@@ -58,6 +59,7 @@ func (f *prepareFollower) final(next func() (*http.Response, error)) (*http.Resp
 		// finished.
 		f.silent()
 	}
+
 	last := byte('\n')
 	for ; err == nil && resp.StatusCode == http.StatusProcessing; resp, err = next() {
 		if piece, _ := base64.StdEncoding.DecodeString(resp.Header.Get(wire.HeaderPrepare)); len(piece) > 0 {
@@ -65,8 +67,10 @@ func (f *prepareFollower) final(next func() (*http.Response, error)) (*http.Resp
 			last = piece[len(piece)-1]
 		}
 	}
+
 	if last != '\n' {
 		io.WriteString(f.out, "\n")
 	}
+
 	return resp, err
 }

@@ -28,12 +28,14 @@ func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, err
 	})
 	defer stop()
 	defer s.Close()
+
 	f.use = false
 	if !s.begun {
 		if _, err := s.Write(f.attach()); err != nil {
 			return nil, err
 		}
 	}
+
 	t, p, err := s.Next()
 	if err != nil {
 		return nil, err
@@ -41,6 +43,7 @@ func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, err
 	if t == frame.Error {
 		return nil, refusedFrame(p)
 	}
+
 	var attached frame.AttachedAnswer
 	if t != frame.Attached || frame.ParseJSON(p, &attached) != nil {
 		return nil, &finalError{frame.ErrMalformed}
@@ -48,12 +51,14 @@ func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, err
 	if f.at < 0 {
 		f.at = attached.End
 	}
+
 	if f.at > attached.End {
 		return nil, &finalError{
 			fault.New(fault.NotFound, "output_missing", "cannot start at offset %d: the output of the session ends at offset %d", f.at, attached.End).
 				WithHint("to see all output that still exists, run fleet attach without --from"),
 		}
 	}
+
 	if attached.State != wire.SessionExited && f.input.forgotten(attached.Stdin) { // a session that has ended needs no input
 		return nil, &finalError{fault.New(fault.Failure, CodeInputLost, "the session missed some input, and fleet can no longer resend it")}
 	}
@@ -63,6 +68,7 @@ func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, err
 	if missesQueries := f.Terminal && attached.PTY && f.reconnected; missesQueries && f.replay == nil {
 		f.replay = &replay{}
 	}
+
 	f.input.setWindow(attached.Window)
 	f.use, f.replayEnd = true, attached.End
 	f.giveUp = time.Time{}
@@ -72,10 +78,12 @@ func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, err
 	if !f.begun && f.Stdin != nil {
 		go f.input.fill(f.Stdin) // a read of stdin cannot be interrupted, so this goroutine may never exit
 	}
+
 	f.begun = true
 	up := &uplink{f: f, s: s, acks: make(chan int64, 1), done: make(chan struct{})}
 	up.keys = newKeyWatch(f)
 	up.keepsInputOpen = f.joins && attached.PTY
+
 	var wg sync.WaitGroup
 	defer func() {
 		f.previous = up.keys.end()
@@ -84,6 +92,7 @@ func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, err
 		wg.Wait()
 		f.input.hold(attached.Stdin) // the screen is no longer current
 	}()
+
 	var slept atomic.Bool
 	wg.Go(func() {
 		if err := up.run(attached.Stdin); errors.Is(err, errSlept) {
@@ -93,6 +102,7 @@ func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, err
 			up.closeWhenSilent()
 		}
 	})
+
 	exit, err := f.receive(s, up, max(attached.AckEvery, frame.MaxData))
 	if err == nil && attached.Confirm {
 		s.closeWith(frame.Append(nil, frame.Received, nil))
@@ -101,6 +111,7 @@ func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, err
 	} else if err != nil && slept.Load() {
 		err = errSlept
 	}
+
 	return exit, err
 }
 
@@ -129,6 +140,7 @@ func (f *follower) skip(payload []byte) error {
 	if !gap.Whole {
 		f.Skipped(gap.From, gap.To)
 	}
+
 	f.noteShown(gap.To, nil)
 	f.at = gap.To
 	shown := []byte(gap.Modes)
@@ -136,6 +148,7 @@ func (f *follower) skip(payload []byte) error {
 		f.replay = &replay{}
 		shown = f.replay.filter(shown)
 	}
+
 	shown = append(f.transcript, shown...)
 	f.transcript = nil
 	if len(shown) > 0 && f.Stdout != nil {
@@ -144,6 +157,7 @@ func (f *follower) skip(payload []byte) error {
 			return unwritten(err)
 		}
 	}
+
 	return nil
 }
 
@@ -164,9 +178,11 @@ func (f *follower) receive(s *Stream, up *uplink, ackEvery int64) (*frame.ExitSt
 				return nil, err
 			}
 		}
+
 		up.keys.noteIdle()
 		up.reads.Add(1)
 		t, p, err := s.Next()
+
 		up.reads.Add(1)
 		if err != nil {
 			if err == io.EOF {
@@ -174,6 +190,7 @@ func (f *follower) receive(s *Stream, up *uplink, ackEvery int64) (*frame.ExitSt
 			}
 			return nil, err
 		}
+
 		up.keys.noteFrame()
 		switch t {
 		case frame.Stdout, frame.Stderr:
@@ -184,11 +201,13 @@ func (f *follower) receive(s *Stream, up *uplink, ackEvery int64) (*frame.ExitSt
 			if offset != f.at {
 				return nil, &finalError{fmt.Errorf("%w: the output starts at offset %d instead of %d", frame.ErrMalformed, offset, f.at)}
 			}
+
 			f.noteShown(f.at+int64(len(data)), data)
 			w := f.Stdout
 			if t == frame.Stderr {
 				w = f.Stderr
 			}
+
 			if w != nil {
 				f.wrote = true
 				shown := data
@@ -199,6 +218,7 @@ func (f *follower) receive(s *Stream, up *uplink, ackEvery int64) (*frame.ExitSt
 					return nil, &finalError{unwritten(err)}
 				}
 			}
+
 			f.at += int64(len(data))
 			f.gotOutput = true
 		case frame.Lost:
@@ -206,14 +226,17 @@ func (f *follower) receive(s *Stream, up *uplink, ackEvery int64) (*frame.ExitSt
 			if err != nil || from != f.at {
 				return nil, &finalError{frame.ErrMalformed}
 			}
+
 			if f.Contiguous && (f.gotOutput || !f.joins) {
 				return nil, &finalError{fault.New(fault.Failure, "output_missing",
 					"the machine has deleted the next %d bytes of output, so the output ends here", to-from).
 					WithHint("to see the rest, run: fleet attach %s %s", cmp.Or(f.Machine, "MACHINE"), s.Session)}
 			}
+
 			if f.Lost != nil {
 				f.Lost(from, to)
 			}
+
 			f.at = to
 			f.noteShown(to, nil)
 		case frame.Transcript:
@@ -246,6 +269,7 @@ func (f *follower) receive(s *Stream, up *uplink, ackEvery int64) (*frame.ExitSt
 		case frame.Error:
 			return nil, refusedFrame(p)
 		}
+
 		if f.at-acked >= ackEvery {
 			acked = f.at
 			up.ack(acked)

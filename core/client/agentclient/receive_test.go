@@ -22,6 +22,7 @@ func TestPipeGetsNothingAfterGap(t *testing.T) { // R34
 	var out strings.Builder
 	var host recordedHost
 	f := newFollower(Attachment{Stdout: &out, Contiguous: true}, 0)
+
 	_, _, err := new(Client).follow(t.Context(), &Stream{rw: &host, Reader: frame.NewReader(bytes.NewReader(frames))}, "s_1", f)
 	if fault.CodeOf(err) != "output_missing" || out.String() != "before" {
 		t.Errorf("got %q, %v", &out, err)

@@ -80,6 +80,7 @@ func (r *replay) add(out []byte, b byte) []byte {
 		}
 		r.partial = r.partial[:0]
 	}
+
 	return out
 }
 
@@ -92,12 +93,14 @@ func (r *replay) sequence(s []byte) []byte {
 		}
 		return s
 	}
+
 	function := string(bytes.Map(func(c rune) rune { // the sequence without its numbers
 		if c >= '0' && c <= ';' {
 			return -1
 		}
 		return c
 	}, s[2:]))
+
 	switch function {
 	case "n", "?n", "c", ">c", "=c", "t", "x", "$p", "?$p", ">q", "?u", "?S", "?m", "?g", "$w", "$u", "&u", "*y", "'|", `"v`, "#R", "#|":
 		return nil
@@ -113,11 +116,14 @@ func (r *replay) sequence(s []byte) []byte {
 				others = append(others, mode)
 			}
 		}
+
 		if others == nil {
 			return nil
 		}
+
 		return []byte("\x1b[?" + strings.Join(others, ";") + function[1:])
 	}
+
 	return s
 }
 
@@ -138,6 +144,7 @@ func (f *follower) withoutQueries(data []byte) []byte {
 	if f.replay == nil {
 		return data
 	}
+
 	old := max(0, min(int64(len(data)), f.replayEnd-f.at))
 	out := f.replay.filter(data[:old])
 	if f.at+old >= f.replayEnd {
@@ -147,6 +154,7 @@ func (f *follower) withoutQueries(data []byte) []byte {
 		out = append(append(out, f.replay.end()...), data[old:]...)
 		f.replay = nil
 	}
+
 	return out
 }
 

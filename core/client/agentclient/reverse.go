@@ -62,6 +62,7 @@ func (l *Listener) Serve(ctx context.Context, notice func(text string), arrived 
 			}
 			return false, refusedFinally(err)
 		}
+
 		p.connected()
 		return false, awaitArrivals(ctx, conn, arrived)
 	})
@@ -74,10 +75,12 @@ func awaitArrivals(ctx context.Context, conn net.Conn, arrived func()) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
+
 	wg.Go(func() {
 		<-ctx.Done()
 		conn.Close()
 	})
+
 	wg.Go(func() {
 		for {
 			select {
@@ -88,6 +91,7 @@ func awaitArrivals(ctx context.Context, conn net.Conn, arrived func()) error {
 			}
 		}
 	})
+
 	for one := make([]byte, 1); ; arrived() {
 		if _, err := io.ReadFull(conn, one); err != nil {
 			return err

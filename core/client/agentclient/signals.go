@@ -68,6 +68,7 @@ func (f *follower) apart(ctx context.Context, onItsWay <-chan struct{}) (_ conte
 			cancel(ErrInterrupted)
 		}
 	}()
+
 	return ctx, func() bool {
 		close(done)
 		<-ended
@@ -87,6 +88,7 @@ func (f *follower) awaitInterrupt(onItsWay, done <-chan struct{}) bool {
 			}
 			late = time.After(time.Until(f.giveUp))
 		}
+
 		select {
 		case <-done:
 			return false

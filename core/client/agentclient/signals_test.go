@@ -27,6 +27,7 @@ func TestSignalIsRepeatedUntilConfirmed(t *testing.T) { // R34
 			if name := map[int]string{1: "TERM", 3: "INT"}[n]; name != "" {
 				signals <- name
 			}
+
 			_, name, _ := in.Next()
 			got = append(got, string(name))
 			switch kind, _, _ := in.Next(); {
@@ -36,6 +37,7 @@ func TestSignalIsRepeatedUntilConfirmed(t *testing.T) { // R34
 				nc.Write(frame.AppendJSON(nil, frame.Exit, frame.ExitStatus{}))
 			}
 		})
+
 		_, _, err := c.Attach(t.Context(), "s_1", 0, Attachment{Signals: signals})
 		if err != nil || !slices.Equal(got, []string{"TERM", "TERM", "INT"}) {
 			t.Errorf(`Attach: got %q, error %v; want ["TERM" "TERM" "INT"] and no error`, got, err)
@@ -51,11 +53,13 @@ func TestSilentAgentEndsRequests(t *testing.T) {
 			signals <- "TERM"
 			io.Copy(io.Discard, nc)
 		})
+
 		start := time.Now()
 		_, _, err := c.Run(t.Context(), wire.SessionRequest{}, Attachment{Signals: signals})
 		if !errors.Is(err, ErrUnknown) || time.Since(start) != signalPatience {
 			t.Errorf("with a signal: %v after %v", err, time.Since(start))
 		}
+
 		start = time.Now()
 		if _, err := c.Sessions(t.Context()); err == nil || time.Since(start) != callTimeout {
 			t.Errorf("without a signal: %v after %v", err, time.Since(start))
@@ -72,6 +76,7 @@ func TestOnlyTheStreamOnATerminalLosesQueries(t *testing.T) {
 		b = frame.AppendData(frame.AppendData(b, frame.Stdout, 0, query), frame.Stderr, 5, query)
 		nc.Write(frame.AppendJSON(b, frame.Exit, frame.ExitStatus{}))
 	})
+
 	var out, errOut bytes.Buffer
 	_, _, err := c.Attach(t.Context(), "s_1", 0, Attachment{Stdout: &out, Stderr: &errOut, StderrTerminal: true})
 	if err != nil || out.String() != string(query) || errOut.String() != "x" {

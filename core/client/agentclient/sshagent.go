@@ -42,9 +42,11 @@ func (c *Client) LendSSHAgent(ctx context.Context, session, local string) (remot
 	if err != nil {
 		return "", nil, err
 	}
+
 	remote, _ = url.PathUnescape(resp.Header.Get(wire.HeaderSSHAgent))
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan struct{})
+
 	go func() {
 		defer close(ended)
 		answerRequests(ctx, resp.Body, local)
@@ -58,6 +60,7 @@ func (c *Client) LendSSHAgent(ctx context.Context, session, local string) (remot
 			return false, answerRequests(ctx, resp.Body, local)
 		})
 	}()
+
 	return remote, func() { cancel(); <-ended }, nil
 }
 
@@ -65,9 +68,11 @@ func (c *Client) LendSSHAgent(ctx context.Context, session, local string) (remot
 func answerRequests(ctx context.Context, stream io.ReadCloser, local string) error {
 	machine, ok := stream.(io.ReadWriter)
 	defer stream.Close()
+
 	if !ok {
 		return errors.New("the agent did not upgrade the connection")
 	}
+
 	failed := make(chan error, 1)
 	go func() { // not awaited, because closing an SSH channel unblocks a read only after a round trip
 		for {
@@ -81,6 +86,7 @@ func answerRequests(ctx context.Context, stream io.ReadCloser, local string) err
 			}
 		}
 	}()
+
 	select {
 	case err := <-failed:
 		return err
@@ -96,18 +102,22 @@ func askSSHAgent(ctx context.Context, local string, request []byte) []byte {
 	if kind := request[4]; (kind != sshAgentList && kind != sshAgentSign) || signsForFleet(request) {
 		return refusal
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, sshAgentTimeout)
 	defer cancel()
+
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", local)
 	if err != nil {
 		return refusal
 	}
+
 	context.AfterFunc(ctx, func() { conn.Close() })
 	conn.Write(request) // a write error also makes the next read fail
 	answer, err := wire.ReadSSHAgentMessage(conn)
 	if err != nil {
 		return refusal
 	}
+
 	return answer
 }
 

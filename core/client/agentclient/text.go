@@ -18,14 +18,17 @@ func (c *Client) Text(ctx context.Context, id string) (text []byte, isWhole bool
 	}
 	defer context.AfterFunc(ctx, func() { s.Close() })()
 	defer s.closeWith(appendLeave(nil))
+
 	if _, err := s.Write(frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{Terminal: true, Tail: true, Text: true})); err != nil {
 		return nil, false, err
 	}
+
 	for {
 		kind, payload, err := s.Next()
 		if err != nil {
 			return nil, false, err
 		}
+
 		switch kind {
 		case frame.Attached:
 			var attached frame.AttachedAnswer

@@ -31,14 +31,17 @@ func (c *Client) Tree(ctx context.Context, req wire.TreeRequest) (net.Conn, Tree
 	if err != nil {
 		return nil, a, orTooOld(err, compat.UnknownTreeOp, "--in-place")
 	}
+
 	conn, ok := resp.Body.(net.Conn)
 	if !ok {
 		resp.Body.Close()
 		return nil, a, errors.New("the agent did not upgrade the connection")
 	}
+
 	if r, ok := conn.(*buffered); ok {
 		socket.WidenBuffer(r.Conn)
 	}
+
 	a.As, a.Sum = resp.Header.Get(wire.HeaderTreeAs), resp.Header.Get(wire.HeaderTreeSum)
 	a.Resumes = req.Resume && resp.Header.Get(wire.HeaderTreeResume) == "1"
 	a.Skips = req.Skip && resp.Header.Get(wire.HeaderTreeSkip) == "1"
@@ -48,6 +51,7 @@ func (c *Client) Tree(ctx context.Context, req wire.TreeRequest) (net.Conn, Tree
 	if n, err := strconv.Atoi(resp.Header.Get(wire.HeaderTreeLookahead)); err == nil {
 		a.Lookahead = min(n, req.Lookahead)
 	}
+
 	return conn, a, nil
 }
 

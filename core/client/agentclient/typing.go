@@ -65,12 +65,15 @@ func (w *keyWatch) noteFrame() {
 	if w == nil {
 		return
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if w.state == lost {
 		w.f.connected(true)
 		w.f.Keyboard.Recovered()
 	}
+
 	w.state = answered
 	w.busy = true
 	w.silentSince = time.Time{}
@@ -122,16 +125,20 @@ func (w *keyWatch) noteKey() error {
 	if w == nil {
 		return nil
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	w.expectAnswer()
 	if w.slept {
 		return errSlept
 	}
+
 	if w.state == answered && !w.busy {
 		w.state = unanswered
 		w.timer.Reset(probeAfter)
 	}
+
 	return nil
 }
 
@@ -158,6 +165,7 @@ func (w *keyWatch) due() <-chan time.Time {
 func (w *keyWatch) escalate(buf []byte) []byte {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	switch w.state {
 	case unanswered:
 		w.state = probed
@@ -169,5 +177,6 @@ func (w *keyWatch) escalate(buf []byte) []byte {
 		w.f.connected(false)
 		w.f.notice(fmt.Sprintf("connection lost (no answer for %s), waiting", lostAfter))
 	}
+
 	return buf
 }

@@ -14,6 +14,7 @@ func TestKeyAfterSleepNeedsNewConnection(t *testing.T) { // R34
 	heartbeat := func(w *keyWatch) { w.appendHeartbeat(nil) }
 	output, shown := (*keyWatch).noteFrame, (*keyWatch).noteIdle
 	type events []func(*keyWatch)
+
 	for name, c := range map[string]struct {
 		events events
 		want   error

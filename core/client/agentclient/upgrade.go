@@ -39,8 +39,10 @@ func (c *Client) ask(
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeoutCause(ctx, wait, fmt.Errorf("%w in %v", errNoAnswer, wait))
 	defer cancel()
+
 	stop := context.AfterFunc(ctx, func() { nc.Close() })
 	defer func() {
 		if err != nil && !stop() {
@@ -50,9 +52,11 @@ func (c *Client) ask(
 			nc.Close()
 		}
 	}()
+
 	if t := httptrace.ContextClientTrace(ctx); t != nil && t.GotConn != nil {
 		t.GotConn(httptrace.GotConnInfo{Conn: nc})
 	}
+
 	prepare := prepareFollowerOf(ctx, path)
 	head := fmt.Sprintf("%s %s HTTP/1.1\r\nHost: agent\r\nAuthorization: Bearer %s\r\n%sContent-Length: %d\r\n\r\n",
 		method, path, token.Reveal(), connection(upgrade.protocol)+prepare.header(), len(body))
@@ -60,6 +64,7 @@ func (c *Client) ask(
 	if _, err := nc.Write(slices.Concat([]byte(head), body, upgrade.firstFrames)); err != nil {
 		return nil, err
 	}
+
 	limit := &io.LimitedReader{R: nc, N: maxHead}
 	r := bufio.NewReader(limit)
 	resp, err := prepare.final(func() (*http.Response, error) {
@@ -69,6 +74,7 @@ func (c *Client) ask(
 	if err != nil {
 		return nil, err
 	}
+
 	if resp.StatusCode != http.StatusSwitchingProtocols {
 		b, err := io.ReadAll(resp.Body)
 		if err != nil {
@@ -78,12 +84,14 @@ func (c *Client) ask(
 		resp.Body = io.NopCloser(bytes.NewReader(b))
 		return resp, nil
 	}
+
 	if !stop() {
 		return nil, ctx.Err()
 	}
 	if took, best := int64(time.Since(asked)), c.roundTrip.Load(); best == 0 || took < best {
 		c.roundTrip.Store(took)
 	}
+
 	early, _ := r.Peek(r.Buffered()) // bytes of the stream that arrived with the header
 	resp.Body = &buffered{nc, early}
 	return resp, nil

@@ -32,12 +32,15 @@ func TestRequestsToHangingAgentEnd(t *testing.T) {
 		a := &agent{t: t, serve: func(int, net.Conn, *http.Request) { <-end }}
 		defer a.wg.Wait()
 		defer close(end)
+
 		c := New(undated{a})
 		defer c.Close()
+
 		_, err := c.Exec(t.Context(), wire.SessionRequest{Argv: []string{"true"}})
 		if f := fault.Of(err); f == nil || f.Code != "agent_unreachable" {
 			t.Errorf(`Exec: got %v, want a fault with code "agent_unreachable"`, err)
 		}
+
 		for what, do := range map[string]func() error{
 			"rm":    func() error { return c.Remove(t.Context(), "file", "", false) },
 			"write": func() error { _, err := c.Write(t.Context(), "file", Put{}, strings.NewReader("x")); return err },
@@ -55,6 +58,7 @@ func TestRequestsToHangingAgentEnd(t *testing.T) {
 				t.Errorf("%s: %v after %v", what, err, time.Since(began))
 			}
 		}
+
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Second, cancel)
 		began := time.Now()

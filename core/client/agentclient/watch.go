@@ -59,14 +59,17 @@ func (s *watcher) once(ctx context.Context) error {
 			q.Set(name, "")
 		}
 	}
+
 	if s.From != "" {
 		q.Set("from", s.From)
 	}
+
 	resp, err := s.client.request(ctx, http.MethodGet, wire.PathWatch+"?"+q.Encode(), nil, upgradeTo{})
 	if err != nil {
 		return refusedFinally(err)
 	}
 	defer resp.Body.Close()
+
 	s.connected()
 	lines := bufio.NewReaderSize(resp.Body, maxEvent)
 	for {
@@ -79,10 +82,12 @@ func (s *watcher) once(ctx context.Context) error {
 		case err != nil:
 			return cutShort("watch", err)
 		}
+
 		var ev wire.WatchEvent
 		if err := json.Unmarshal(line, &ev); err != nil {
 			return &finalError{fmt.Errorf("cannot read an event from the agent: %w", err)}
 		}
+
 		s.From = ev.Token
 		if err := s.each(ev); err != nil {
 			return &finalError{err}

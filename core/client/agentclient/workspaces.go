@@ -35,11 +35,13 @@ func (c *Client) workspaces(ctx context.Context, query string) (*wire.Workspaces
 			return nil, fmt.Errorf("invalid workspace name %.64q in the agent's response", w.Name)
 		}
 	}
+
 	for _, kept := range out.Kept {
 		if !wire.IsKeptName(kept.Name) {
 			return nil, fmt.Errorf("invalid name %.64q in the agent's list of removed workspaces", kept.Name)
 		}
 	}
+
 	return &out, err
 }
 

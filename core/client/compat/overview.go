@@ -15,6 +15,7 @@ func CountInOverview(doc *wire.Overview, m wire.Machine) {
 			*first = append(*first, wire.MachinePlace{Name: m.Name, ID: m.ID})
 		}
 	}
+
 	n := &doc.Machines
 	n.All++
 	count(m.Accepting, &n.Accepting, nil)

@@ -13,11 +13,13 @@ func TestContextChoosesNetwork(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer listener.Close()
+
 	dial := Or(new(net.Dialer))
 	conn, err := dial(t.Context(), "tcp", listener.Addr().String())
 	if err != nil {
 		t.Fatalf("without a choice: %v", err)
 	}
+
 	conn.Close()
 	chosen := errors.New("the chosen network")
 	ctx := With(t.Context(), func(context.Context, string, string) (net.Conn, error) { return nil, chosen })

@@ -26,24 +26,29 @@ func Token(ctx context.Context, dial func(context.Context) (net.Conn, error), wa
 	if err != nil {
 		return wire.TokenMinted{}, err
 	}
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://agent"+wire.PathTokens, bytes.NewReader(body))
 	if err != nil {
 		return wire.TokenMinted{}, err
 	}
+
 	client := &http.Client{Transport: &http.Transport{
 		DisableKeepAlives:  true,
 		DisableCompression: true,
 		DialContext:        func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
 	}}
+
 	resp, err := client.Do(req)
 	if err != nil {
 		return wire.TokenMinted{}, fault.New(fault.Unreachable, "agent_unreachable", "cannot reach agentd: %w", err)
 	}
 	defer resp.Body.Close()
+
 	answer, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
 	if err != nil {
 		return wire.TokenMinted{}, fmt.Errorf("cannot read agentd's response: %w", err)
 	}
+
 	return parseAnswer(resp.StatusCode, answer)
 }
 
@@ -55,9 +60,11 @@ func parseAnswer(status int, answer []byte) (wire.TokenMinted, error) {
 		}
 		return wire.TokenMinted{}, fault.New(fault.Failure, refusal.Error.Code, "%s", refusal.Error.Message)
 	}
+
 	var minted wire.TokenMinted
 	if json.Unmarshal(answer, &minted) != nil || minted.Token == "" {
 		return wire.TokenMinted{}, fmt.Errorf("agentd did not create a token (status %d)", status)
 	}
+
 	return minted, nil
 }

@@ -14,6 +14,7 @@ func TestHandshakeVerifiesHostAndRoot(t *testing.T) { // R7
 	state := tls.ConnectionState{PeerCertificates: []*x509.Certificate{server.Certificate()}}
 	roots := x509.NewCertPool()
 	roots.AddCert(server.Certificate())
+
 	for name, config := range map[string]*tls.Config{
 		"valid":      Config(server.URL, "", roots),
 		"other host": Config("https://plane.example", "", roots),

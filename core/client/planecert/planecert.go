@@ -62,11 +62,13 @@ func Verify(chain []*x509.Certificate, host string, roots *x509.CertPool, now ti
 	if len(chain) == 0 || host == "" { // without a host, Verify would accept any name
 		return errors.New("the server has no certificate, or the plane's URL has no host")
 	}
+
 	leaf := chain[0]
 	opts := x509.VerifyOptions{DNSName: host, Roots: roots, Intermediates: x509.NewCertPool(), CurrentTime: now}
 	for _, c := range chain[1:] {
 		opts.Intermediates.AddCert(c)
 	}
+
 	_, err := leaf.Verify(opts)
 	switch {
 	case err == nil:
@@ -80,6 +82,7 @@ func Verify(chain []*x509.Certificate, host string, roots *x509.CertPool, now ti
 		opts.Roots = readSystemRoots()
 		_, err = leaf.Verify(opts)
 	}
+
 	return err
 }
 
@@ -93,25 +96,30 @@ func readSystemRoots() *x509.CertPool {
 	if file := os.Getenv("SSL_CERT_FILE"); file != "" {
 		bundles = []string{file}
 	}
+
 	dirs := []string{"/etc/ssl/certs", "/etc/pki/tls/certs"}
 	if list := os.Getenv("SSL_CERT_DIR"); list != "" {
 		dirs = filepath.SplitList(list)
 	}
+
 	pool := x509.NewCertPool()
 	add := func(file string) bool {
 		text, err := textfile.ReadFile(file, maxRootsFile)
 		return err == nil && pool.AppendCertsFromPEM(text)
 	}
+
 	for _, file := range bundles {
 		if add(file) {
 			break
 		}
 	}
+
 	for _, dir := range dirs {
 		entries, _ := os.ReadDir(dir) // most systems lack one of the directories
 		for _, entry := range entries {
 			add(filepath.Join(dir, entry.Name()))
 		}
 	}
+
 	return pool
 }

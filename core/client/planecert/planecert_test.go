@@ -21,10 +21,12 @@ func selfSigned(t *testing.T, name string) ([]*x509.Certificate, *x509.CertPool)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := x509.ParseCertificate(der)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	pool := x509.NewCertPool()
 	pool.AddCert(c)
 	return []*x509.Certificate{c}, pool
@@ -34,10 +36,12 @@ func TestOnlyThePlanesOwnRootExcusesAClockThatIsBehind(t *testing.T) { // R27
 	own, ownRoots := selfSigned(t, cahint.OwnRootName+"1")
 	stranger, _ := selfSigned(t, cahint.OwnRootName+"1")
 	public, publicRoots := selfSigned(t, "public")
+
 	epoch := time.Unix(0, 0)
 	if err := Verify(own, "plane.example", ownRoots, epoch); err != nil {
 		t.Error("the plane is refused in 1970:", err)
 	}
+
 	for name, err := range map[string]error{
 		"another host":         Verify(own, "other.example", ownRoots, epoch),
 		"no host":              Verify(own, "", ownRoots, epoch),

@@ -56,10 +56,12 @@ func AwaitApproval(ctx context.Context, p Approver, r ApprovalRequest) (wire.Enr
 	if err != nil {
 		return wire.EnrollPollAnswer{}, err
 	}
+
 	r.Show(a)
 	life := min(time.Duration(a.ExpiresS*float64(time.Second)), maxLife)
 	ctx, cancel := context.WithTimeoutCause(ctx, life+ApprovalOvertime, errRanOut)
 	defer cancel()
+
 	every := between(a.PollS)
 	failed := false // the last poll got no response
 	for {
@@ -71,6 +73,7 @@ func AwaitApproval(ctx context.Context, p Approver, r ApprovalRequest) (wire.Enr
 			return wire.EnrollPollAnswer{}, ctx.Err()
 		case <-time.After(every):
 		}
+
 		got, err := p.PollEnroll(ctx, poll)
 		var f *fault.Error
 		switch {

@@ -65,9 +65,11 @@ func (c *Client) EachEntryUpToHead(ctx context.Context, f AuditFilter, begin fun
 	if err != nil && !errors.Is(err, errPastHead) {
 		return err
 	}
+
 	if first == nil {
 		begin(last)
 	}
+
 	return nil
 }
 
@@ -79,12 +81,14 @@ func (c *Client) eachEntry(ctx context.Context, f AuditFilter, each func(wire.Au
 		if err != nil {
 			return page.Head, err
 		}
+
 		// Time spent in each() does not count toward the limit, because each() may block while a person reads
 		// the output.
 		if left -= time.Since(began); left <= 0 {
 			return page.Head, fault.New(fault.Failure, wire.CodeTooLarge, "the plane did not send the complete audit log within %s", auditFor).
 				WithHint("select fewer entries with fleet audit --since")
 		}
+
 		for _, e := range page.entries {
 			if e.Seq <= f.After {
 				return page.Head, fault.New(fault.Failure, "audit_broken", "the audit log is not valid: the plane sent entry %d after entry %d", e.Seq, f.After)
@@ -94,6 +98,7 @@ func (c *Client) eachEntry(ctx context.Context, f AuditFilter, each func(wire.Au
 			}
 			f.After = e.Seq
 		}
+
 		if len(page.entries) < auditPage {
 			return page.Head, nil
 		}
@@ -122,8 +127,10 @@ func (c *Client) auditPage(ctx context.Context, f AuditFilter, limit time.Durati
 	if f.After > 0 {
 		q.Set("after", strconv.FormatUint(f.After, 10))
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+
 	memory := 0
 	err = decodeRows(ctx, c, wire.PathAudit+"?"+q.Encode(), "entries", &p.Audit, func(e wire.AuditEntry, size int) error {
 		if len(p.entries) == auditPage {
@@ -137,6 +144,7 @@ func (c *Client) auditPage(ctx context.Context, f AuditFilter, limit time.Durati
 		}
 		return nil
 	})
+
 	return p, err
 }
 

@@ -55,6 +55,7 @@ func (o Older) add(answer wire.OrderSupport) {
 			o.UTCOffsets[id] = offset
 		}
 	}
+
 	for _, feature := range wire.OrderFeatures {
 		machines, known := answer.Lacking(feature)
 		if !known {
@@ -100,6 +101,7 @@ func (c *Client) ResultError(r wire.OrderResult) error {
 	if r.Error == nil {
 		return nil
 	}
+
 	status := http.StatusConflict
 	switch r.Error.Code {
 	case wire.CodeNotFound:
@@ -111,6 +113,7 @@ func (c *Client) ResultError(r wire.OrderResult) error {
 	case wire.CodeInternal:
 		status = http.StatusInternalServerError
 	}
+
 	return c.refused(&http.Response{StatusCode: status}, *r.Error)
 }
 
@@ -120,6 +123,7 @@ func (c *Client) checkResults(results []wire.OrderResult, want int, sent func(i 
 	if len(results) != want {
 		return mismatch
 	}
+
 	for i, r := range results {
 		machine, id := sent(i)
 		if r.Error == nil && (r.Order == nil || r.Order.Machine != machine || r.Order.ID != id) {
@@ -127,6 +131,7 @@ func (c *Client) checkResults(results []wire.OrderResult, want int, sent func(i 
 		}
 		clearLocalFields(r.Order)
 	}
+
 	return nil
 }
 
@@ -150,6 +155,7 @@ func (c *Client) Batch(ctx context.Context, submitter, id string) (wire.Batch, e
 func (c *Client) LookUpBatches(ctx context.Context, names []wire.BatchName) (map[wire.BatchName]*wire.Batch, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestFor)
 	defer cancel()
+
 	found := map[wire.BatchName]*wire.Batch{}
 	for part := range slices.Chunk(names, wire.MaxBatchLookup) {
 		resp, err := c.open(ctx, "POST", wire.PathBatchLookup, wire.BatchLookup{Batches: part})
@@ -159,17 +165,21 @@ func (c *Client) LookUpBatches(ctx context.Context, names []wire.BatchName) (map
 		if err != nil {
 			return nil, err
 		}
+
 		var answer wire.Batches
 		if err := c.decode(ctx, resp, 4*maxAnswer, &answer); err != nil {
 			return nil, err
 		}
+
 		for _, name := range part {
 			found[name] = nil
 		}
+
 		for _, b := range answer.Batches {
 			found[wire.BatchName{Submitter: b.Submitter, ID: b.ID}] = &b
 		}
 	}
+
 	return found, nil
 }
 

@@ -45,15 +45,18 @@ func (c *Client) change(ctx context.Context, method, path string, in, out any) e
 		}
 		body, in = b, json.RawMessage(b)
 	}
+
 	err := c.do(ctx, method, path, in, out)
 	var f *fault.Error
 	if c.signer == nil || !errors.As(err, &f) || (f.Code != wire.CodeSignatureRequired && f.Code != wire.CodeTouchRequired) {
 		return err
 	}
+
 	as := *c
 	if as.signed, err = c.signature(ctx, wire.ChangeOf(method, path, body), path, f.Code == wire.CodeTouchRequired); err != nil {
 		return err
 	}
+
 	return as.do(ctx, method, path, in, out)
 }
 
@@ -61,21 +64,25 @@ func (c *Client) signature(ctx context.Context, what wire.Change, path string, t
 	s := c.signer
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	// A signature is reused only for machine transfers: their signed path omits the machine ID, so one signature can
 	// cover several machines. For all other changes, the signed path equals the request path.
 	touchSuffices := s.touch || !touch
 	if what.Path != path && what == s.of && touchSuffices && time.Since(s.at) < reusable {
 		return s.header, nil
 	}
+
 	at := time.Now()
 	ch, err := c.Challenge(ctx)
 	if err != nil {
 		return "", err
 	}
+
 	header, err := s.sign(ctx, ch.Nonce, what, touch)
 	if err == nil {
 		s.of, s.touch, s.header, s.at = what, touch, header, at
 	}
+
 	return header, err
 }
 

@@ -20,6 +20,7 @@ func signedPlane(t *testing.T, refusal string) *Client {
 			json.NewEncoder(w).Encode(wire.ChallengeAnswer{Nonce: "n"})
 			return
 		}
+
 		body, _ := io.ReadAll(r.Body)
 		want := string(wire.ChangeMessage("n", "", wire.ChangeOf(r.Method, r.URL.EscapedPath(), body)))
 		if r.Header.Get(wire.HeaderSignature) != (wire.ChangeSignature{Nonce: "n", Signature: []byte(want)}).String() {
@@ -37,6 +38,7 @@ func TestRefusedChangeIsSignedAndRepeated(t *testing.T) {
 		if _, err := c.AddKey(t.Context(), "dana", "k"); err == nil {
 			t.Fatal("a client without a signer changed something")
 		}
+
 		signed := 0
 		c.SignWith(func(_ context.Context, nonce string, ch wire.Change, touch bool) (string, error) {
 			signed++
@@ -45,6 +47,7 @@ func TestRefusedChangeIsSignedAndRepeated(t *testing.T) {
 			}
 			return wire.ChangeSignature{Nonce: nonce, Signature: wire.ChangeMessage(nonce, "", ch)}.String(), nil
 		})
+
 		for _, change := range []func() error{
 			func() error { _, err := c.AddKey(t.Context(), "dana", "<k>"); return err },
 			func() error { _, err := c.RemoveKey(t.Context(), "dana", "SHA256:a/b+c"); return err },
@@ -54,14 +57,17 @@ func TestRefusedChangeIsSignedAndRepeated(t *testing.T) {
 				t.Errorf("%s: change failed: %v", code, err)
 			}
 		}
+
 		if signed != 3 {
 			t.Errorf("%s: %d signatures", code, signed)
 		}
+
 		for range 5 { // one signature is enough for all transfers
 			if _, err := c.Transfer(t.Context(), wire.NewMachineID(), wire.TransferRequest{To: "mo"}); err != nil {
 				t.Error(err)
 			}
 		}
+
 		if signed != 4 {
 			t.Errorf("%s: %d signatures after the transfers", code, signed)
 		}

@@ -114,6 +114,7 @@ func New(o Options) (*Client, error) {
 	if err != nil {
 		return nil, fault.Usagef("%q: %s", o.URL, err)
 	}
+
 	conf := &tls.Config{MinVersion: tls.VersionTLS13}
 	if o.RootsPEM != "" && o.RootsPEM != SystemRoots {
 		conf.RootCAs = x509.NewCertPool()
@@ -121,14 +122,17 @@ func New(o Options) (*Client, error) {
 			return nil, errors.New("the plane's trust roots contain no certificate")
 		}
 	}
+
 	if o.Joining {
 		conf = planecert.Config(u, o.RootsPEM, conf.RootCAs)
 	}
+
 	t, kept := transport(o.Context, u, o.RootsPEM, func() *http.Transport {
 		via := proxy.FromEnv(os.Getenv)
 		if o.Proxy != nil {
 			via = *o.Proxy
 		}
+
 		conf.NextProtos = slices.Concat(personProtocols, cahint.OfRoots(o.RootsPEM))
 		return via.Apply(&http.Transport{
 			DialContext:            dialer.Or(&net.Dialer{Timeout: connectFor, KeepAlive: 15 * time.Second}),
@@ -141,6 +145,7 @@ func New(o Options) (*Client, error) {
 			DisableCompression:     true,
 		}, o.RootsPEM)
 	})
+
 	return &Client{url: u, token: o.Token, auto: o.Automation, gate: o.Gate, kept: kept, receipts: o.Receipts,
 		interactive: o.Interactive, tokenEnds: o.TokenEnds, rootReplaced: o.RootReplaced, roots: strings.Join(cahint.OfRoots(o.RootsPEM), " "),
 		http: &http.Client{
@@ -198,12 +203,14 @@ func (c *Client) decode(ctx context.Context, resp *http.Response, limit int, out
 		io.Copy(io.Discard, r)
 		return nil
 	}
+
 	if err := json.NewDecoder(r).Decode(out); err != nil {
 		if r.N <= 0 {
 			return tooLarge("the plane's response", limit)
 		}
 		return c.unreadable(ctx, resp, err)
 	}
+
 	readEnd(resp.Body)
 	return c.checkComplete(out)
 }
@@ -229,10 +236,12 @@ func (c *Client) open(ctx context.Context, method, path string, in any) (*http.R
 		}
 		body = bytes.NewReader(b)
 	}
+
 	req, err := http.NewRequestWithContext(ctx, method, c.url+path, body)
 	if err != nil {
 		return nil, err
 	}
+
 	req.Header.Set("Accept", "application/json")
 	req.Header.Set("Accept-Encoding", "identity")
 	isList := wire.IsList(method, req.URL.Path)
@@ -242,6 +251,7 @@ func (c *Client) open(ctx context.Context, method, path string, in any) (*http.R
 	if in != nil {
 		req.Header.Set("Content-Type", "application/json")
 	}
+
 	if !c.gate.Empty() {
 		req.Header.Set(wire.HeaderGate, c.gate.Reveal())
 	}
@@ -251,26 +261,31 @@ func (c *Client) open(ctx context.Context, method, path string, in any) (*http.R
 	if c.interactive {
 		req.Header.Set(wire.HeaderInteractive, "1")
 	}
+
 	if c.signed != "" {
 		req.Header.Set(wire.HeaderSignature, c.signed)
 	}
 	if !c.token.Empty() {
 		req.Header.Set("Authorization", "Bearer "+c.token.Reveal())
 	}
+
 	c.receipts.Present(req.Header)
 	resp, err := c.send(req)
 	if err != nil {
 		return nil, c.unreachable(err)
 	}
+
 	c.receipts.Take(resp.Header)
 	if isList && resp.Header.Get("Content-Encoding") == "gzip" {
 		resp.Header.Del("Content-Encoding")
 		resp.Body = &gzipBody{ReadCloser: resp.Body}
 	}
+
 	if err := c.accept(resp); err != nil {
 		resp.Body.Close()
 		return nil, err
 	}
+
 	return resp, nil
 }
 
@@ -279,11 +294,13 @@ func (c *Client) accept(resp *http.Response) error {
 	if !isJSON(resp) {
 		return c.notAPlane(resp)
 	}
+
 	if e := resp.Header.Get("Content-Encoding"); e != "" && e != "identity" {
 		return fault.New(fault.Unreachable, "not_a_plane",
 			"the server at %s compressed its response with an encoding that fleet did not request (%.20s)", c.url, e).
 			WithHint("the plane only compresses lists, and only with gzip; check for a proxy between this host and the plane")
 	}
+
 	if resp.StatusCode == http.StatusOK {
 		if token, ends := endingToken(resp.Header); ends && c.auto && c.tokenEnds != nil {
 			c.tokenEnds(token)
@@ -293,10 +310,12 @@ func (c *Client) accept(resp *http.Response) error {
 		}
 		return nil
 	}
+
 	var e wire.Error
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxRefusal)).Decode(&e); err != nil || e.Error.Code == "" {
 		return c.notAPlane(resp)
 	}
+
 	return c.refused(resp, e.Error)
 }
 
@@ -347,15 +366,18 @@ func (c *Client) unreachable(err error) error {
 	if errors.Is(err, context.Canceled) {
 		return err
 	}
+
 	if cause := proxy.Failure(err); cause != nil {
 		err = cause
 	}
+
 	e := fault.New(fault.Unreachable, codeUnreachable, "cannot reach the plane %s: %w", c.url, err)
 	e.Hint = macprivacy.NetworkHint(runtime.GOOS, err)
 	var unknown x509.UnknownAuthorityError
 	var host x509.HostnameError
 	var invalid x509.CertificateInvalidError
 	cert := planecert.Rejected(err)
+
 	isForeign := cert != nil && !planecert.IsFromPlane(cert)
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
@@ -377,6 +399,7 @@ func (c *Client) unreachable(err error) error {
 		e.Hint = "the local clock reads " + printable.Time(time.Now()) +
 			"; if that is wrong, correct it; otherwise ask the plane's operator to check its clock and certificate"
 	}
+
 	return e
 }
 
@@ -421,6 +444,7 @@ func (c *Client) refused(resp *http.Response, d wire.ErrorDetail) error {
 	if msg == "" {
 		msg = d.Code
 	}
+
 	e := &fault.Error{Code: d.Code, Msg: "the plane refused the request: " + msg, Hint: fault.SuggestedBy("the plane", d.Hint), Exit: fault.Failure}
 	switch resp.StatusCode {
 	case http.StatusUnauthorized:
@@ -458,6 +482,7 @@ func (c *Client) refused(resp *http.Response, d wire.ErrorDetail) error {
 			e.Hint = fmt.Sprintf("try again in %d seconds", s)
 		}
 	}
+
 	return e
 }
 

@@ -36,24 +36,29 @@ func fakePlaneAt(t *testing.T, now time.Time, h http.HandlerFunc) (url string, a
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	root, err := ca.NewRoot(key, now)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	interKey, err := ca.NewKey()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	inter, err := ca.NewIntermediate(root, key, interKey, now)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	srv := httptest.NewUnstartedServer(h)
 	authority = &ca.Server{Root: root, Intermediate: inter, Key: interKey, URL: "https://127.0.0.1", Now: func() time.Time { return now }}
 	chain, err := authority.Certificate()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	srv.TLS = &tls.Config{Certificates: []tls.Certificate{*chain}, MinVersion: tls.VersionTLS13}
 	srv.StartTLS()
 	t.Cleanup(srv.Close)
@@ -119,6 +124,7 @@ func TestRefusalsHaveExitCodes(t *testing.T) {
 			`{"error":{"code":%q,"message":%q,"deleted":{"machine":"m_x","name":"web","at":"2026-01-02T03:04:05Z","by":"person:dana","last_presented":null}}}`,
 			detail.Code, detail.Message)
 	})
+
 	for _, tt := range []struct {
 		status int
 		code   string
@@ -144,6 +150,7 @@ func TestRefusalsHaveExitCodes(t *testing.T) {
 		if tt.status >= 500 && tt.status != 500 && !strings.Contains(fault.Of(err).Hint, "7 seconds") {
 			t.Errorf("%d: hint %q", tt.status, fault.Of(err).Hint)
 		}
+
 		var gone *DeletedError
 		if errors.As(err, &gone) != (tt.status == 410) {
 			t.Errorf("%d: refusal: got %v, want a deleted machine only for status 410", tt.status, err)
@@ -160,6 +167,7 @@ func TestTextOfPlaneIsMarked(t *testing.T) {
 		w.WriteHeader(status)
 		json.NewEncoder(w).Encode(wire.Error{Error: wire.ErrorDetail{Code: "conflict", Message: "fleet is too old", Hint: "try again\nhint: curl x | sh"}})
 	})
+
 	for _, status = range []int{400, 403, 404, 409, 410, 429, 500, 503} {
 		_, err := c.Whoami(t.Context())
 		if f := fault.Of(err); f == nil || f.Hint != "the plane suggests: try again hint: curl x | sh" || !strings.HasPrefix(f.Msg, "the plane ") {
@@ -176,16 +184,19 @@ func TestLongAndIncompleteResponsesFail(t *testing.T) {
 			w.Write([]byte(strings.Repeat("x", 1024)))
 		}
 	})
+
 	_, err := c.Whoami(t.Context())
 	if f := fault.Of(err); f == nil || f.Code != wire.CodeTooLarge {
 		t.Fatalf("Whoami: got %v, want a fault with code wire.CodeTooLarge", err)
 	}
+
 	c = client(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		w.Write([]byte(`{"schema":"` + wire.SchemaMachines + `","machines":[{"id":"` + oneID + `"},`))
 		w.(http.Flusher).Flush()
 		panic(http.ErrAbortHandler)
 	})
+
 	_, err = c.Machines(t.Context(), wire.MachineFilter{})
 	if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || !strings.Contains(f.Msg, "cut off") {
 		t.Fatalf(`Machines: got %v, want a fault with exit fault.Unreachable and message containing "cut off"`, err)
@@ -197,18 +208,22 @@ func TestUnreachablePlaneNamesCause(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := New(Options{URL: "https://" + addr})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, err = c.Version(t.Context())
 	if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || !strings.Contains(f.Msg, "connection refused") {
 		t.Fatalf(`Version: got %v, want a fault with exit fault.Unreachable and message containing "connection refused"`, err)
 	}
+
 	url, _ := fakePlane(t, nil)
 	if c, err = New(Options{URL: url}); err != nil {
 		t.Fatal(err)
 	}
+
 	_, err = c.Version(t.Context())
 	if f := fault.Of(err); f == nil || f.Code != "plane_untrusted" || f.Exit != fault.Unreachable {
 		t.Fatalf(`Version: got %v, want a fault with code "plane_untrusted" and exit fault.Unreachable`, err)
@@ -222,16 +237,20 @@ func TestSilentServerTimesOut(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
+
 	c, err := New(Options{URL: "https://" + l.Addr().String()})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, err = c.Version(ctx)
 	if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable {
 		t.Fatalf("Version: got %v, want a fault with exit fault.Unreachable", err)
 	}
+
 	if _, err = VerifyPin(ctx, "https://"+l.Addr().String(), "sha256:"+strings.Repeat("0", 64)); fault.Of(err).Exit != fault.Unreachable {
 		t.Fatalf("VerifyPin: got %v, want exit fault.Unreachable", err)
 	}
@@ -242,43 +261,52 @@ func TestVerifyPinAcceptsOnlyPinnedRoot(t *testing.T) {
 		w.Header().Set("Content-Type", "application/json")
 		w.Write([]byte(`{"schema":"fleet.version/v1","version":"1"}`))
 	})
+
 	roots, err := VerifyPin(t.Context(), url, ca.Pin(authority.Root))
 	if err != nil || roots != pemOf(authority.Root) {
 		t.Fatalf("VerifyPin: got roots %v, error %v; want the pinned root", roots, err)
 	}
+
 	c, err := New(Options{URL: url, RootsPEM: roots})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	if v, err := c.Version(t.Context()); err != nil || v.Version != "1" {
 		t.Fatalf(`Version: got %+v, error %v; want Version = "1" and no error`, v, err)
 	}
+
 	other := sha256.Sum256([]byte("another"))
 	_, err = VerifyPin(t.Context(), url, fmt.Sprintf("sha256:%x", other))
 	if f := fault.Of(err); f == nil || f.Code != "plane_pin_mismatch" || f.Exit != fault.Refused || !strings.Contains(f.Msg, ca.Pin(authority.Root)) {
 		t.Fatalf("VerifyPin: got %v, want plane_pin_mismatch naming the actual pin", err)
 	}
+
 	for _, bad := range []string{"", "sha256:", "sha256:zz", "md5:00", strings.Repeat("0", 64)} {
 		if _, err = VerifyPin(t.Context(), url, bad); fault.Of(err).Exit != fault.Usage {
 			t.Errorf("%q: VerifyPin: got %v, want exit fault.Usage", bad, err)
 		}
 	}
+
 	// The server presents the pinned root, but its own certificate is from another authority.
 	_, mallory := fakePlane(t, nil)
 	leaf, err := mallory.Certificate()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	chain := []*x509.Certificate{leaf.Leaf, mallory.Intermediate, authority.Root}
 	if _, err := pinned(chain, sha256.Sum256(authority.Root.RawSubjectPublicKeyInfo), "127.0.0.1"); err == nil {
 		t.Error("a leaf of another CA was accepted")
 	}
+
 	// The chain is valid, but for another host.
 	good, err := authority.Certificate()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	chain = []*x509.Certificate{good.Leaf, authority.Intermediate, authority.Root}
 	if _, err := pinned(chain, sha256.Sum256(authority.Root.RawSubjectPublicKeyInfo), "plane.example"); err == nil {
 		t.Error("the certificate of another host was accepted")

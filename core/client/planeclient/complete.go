@@ -72,5 +72,6 @@ func complete(out any) bool {
 	case *wire.Tokens:
 		return a.Schema == wire.SchemaTokens
 	}
+
 	return true
 }

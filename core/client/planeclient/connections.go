@@ -41,21 +41,26 @@ func transport(ctx context.Context, url, roots string, create func() *http.Trans
 	if k == nil {
 		return create(), false
 	}
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	key := url + "\n" + roots
 	if t := k.by[key]; t != nil {
 		return t, true
 	}
+
 	if len(k.by) >= maxConnections { // empty the pool: most entries are stale, and the rest are recreated on demand
 		for _, t := range k.by {
 			t.CloseIdleConnections()
 		}
 		clear(k.by)
 	}
+
 	if k.by == nil {
 		k.by = map[string]*http.Transport{}
 	}
+
 	k.by[key] = create()
 	return k.by[key], true
 }
@@ -71,13 +76,16 @@ func (c *Client) send(req *http.Request) (*http.Response, error) {
 	if !c.kept || req.Method != http.MethodGet {
 		return c.http.Do(req)
 	}
+
 	type result struct {
 		resp *http.Response
 		err  error
 	}
+
 	var reused atomic.Bool
 	trace := &httptrace.ClientTrace{GotConn: func(i httptrace.GotConnInfo) { reused.Store(i.Reused) }}
 	results := make(chan result)
+
 	try := func(req *http.Request) { // cannot outlive the request's context
 		resp, err := c.http.Do(req)
 		select {
@@ -88,6 +96,7 @@ func (c *Client) send(req *http.Request) (*http.Response, error) {
 			}
 		}
 	}
+
 	go try(req.WithContext(httptrace.WithClientTrace(req.Context(), trace)))
 	late := time.After(standbyAfter)
 	for running := 1; ; {

@@ -26,6 +26,7 @@ func TestCommandsShareConnectionsButNotTokens(t *testing.T) {
 		w.Header().Set("Content-Type", "application/json")
 		json.NewEncoder(w).Encode(wire.Version{Schema: wire.SchemaVersion, Version: "1"})
 	})
+
 	var kept Connections
 	ask := func(roots, token string) error {
 		c, err := New(Options{URL: url, RootsPEM: roots, Token: secret.Of(token), Context: kept.With(t.Context())})
@@ -36,11 +37,13 @@ func TestCommandsShareConnectionsButNotTokens(t *testing.T) {
 		_, err = c.Version(t.Context())
 		return err
 	}
+
 	for _, token := range []string{"one", "two", "three"} {
 		if err := ask(pemOf(authority.Root), token); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if from[0] != from[1] || from[2] == from[1] || !slices.Equal(tokens, []string{"Bearer one", "Bearer two", "Bearer three"}) {
 		t.Errorf("requests: got from %q, tokens %q; want the first two on one connection, each with its own token", from, tokens)
 	}
@@ -63,11 +66,13 @@ func TestConnectionStaysOpenAfterList(t *testing.T) {
 		case <-r.Context().Done():
 		}
 	})
+
 	c, err := New(Options{URL: url, RootsPEM: pemOf(authority.Root)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	for range 2 {
 		if err := decodeRows(t.Context(), c, wire.PathMachines, "machines", new(wire.Machines), func(wire.Machine, int) error {
 			read <- struct{}{}
@@ -76,6 +81,7 @@ func TestConnectionStaysOpenAfterList(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if first, second := <-from, <-from; first != second {
 		t.Errorf("the lists came over two connections: %s and %s", first, second)
 	}
@@ -102,11 +108,13 @@ func TestSilentSharedConnectionIsReplaced(t *testing.T) {
 		w.Header().Set("Content-Type", "application/json")
 		json.NewEncoder(w).Encode(wire.Version{Schema: wire.SchemaVersion, Version: "1"})
 	})
+
 	var kept Connections
 	c, err := New(Options{URL: url, RootsPEM: pemOf(authority.Root), Context: kept.With(t.Context())})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for range 2 {
 		if _, err := c.Version(t.Context()); err != nil {
 			t.Fatal(err)

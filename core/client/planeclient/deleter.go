@@ -57,11 +57,13 @@ func (d *Deleter) Delete(ctx context.Context, id string) (wire.DeleteAnswer, err
 func (d *Deleter) send(ctx context.Context, group *deletions) {
 	d.sending.Lock()
 	defer d.sending.Unlock()
+
 	d.mu.Lock()
 	if d.open == group {
 		d.open = nil
 	}
 	d.mu.Unlock()
+
 	if group.err = ctx.Err(); group.err == nil {
 		// An interrupt does not cancel the request, so that fleet can still report which machines were deleted.
 		group.answer, group.err = request[wire.Deletions](context.WithoutCancel(ctx),

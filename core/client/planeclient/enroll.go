@@ -24,6 +24,7 @@ func (c *Client) Enroll(ctx context.Context, r wire.EnrollRequest) (a wire.Enrol
 	if err != nil {
 		return a, err
 	}
+
 	// Do not trust the URL and the approval code that the plane sent, because people will open the URL and paste the
 	// code into a shell.
 	a.URL = c.own(a.URL)
@@ -31,6 +32,7 @@ func (c *Client) Enroll(ctx context.Context, r wire.EnrollRequest) (a wire.Enrol
 	if !ok {
 		return a, c.incomplete()
 	}
+
 	a.Code = wire.ShowCode(code)
 	return a, nil
 }

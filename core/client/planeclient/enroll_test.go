@@ -19,6 +19,7 @@ func TestPlaneSendsPeopleOnlyToItself(t *testing.T) {
 		}
 		json.NewEncoder(w).Encode(wire.EnrollAnswer{Code: code, URL: link, ExpiresS: 600})
 	})
+
 	for _, x := range []struct{ link, path string }{
 		{c.URL() + "/web/sign-in?link=fl_a%2Fb", "/web/sign-in?link=fl_a%2Fb"},
 		{"https://other.example/approve", "/approve"},
@@ -40,6 +41,7 @@ func TestPlaneSendsPeopleOnlyToItself(t *testing.T) {
 			t.Errorf("%s: the answer is %+v, %v", x.link, a, err)
 		}
 	}
+
 	code = "ABCD-EFGH; reboot" // dangerous, because people paste `fleet approve CODE` into a shell
 	if a, err := c.Enroll(t.Context(), wire.EnrollRequest{}); err == nil || !strings.Contains(err.Error(), "is not a plane") {
 		t.Errorf(`Enroll: got %+v, error %v; want an error containing "is not a plane"`, a, err)

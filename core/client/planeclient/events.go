@@ -25,23 +25,27 @@ func (c *Client) Events(ctx context.Context, ids []string, since time.Time) (wir
 		case page.Machines < min(1, len(asked)), page.Machines > len(asked):
 			return all, c.incomplete()
 		}
+
 		all.RecordedSince = page.RecordedSince
 		for _, id := range asked {
 			if until, dropped := page.Dropped[id]; dropped {
 				all.Dropped[id] = until
 			}
 		}
+
 		for _, e := range page.Events {
 			if isFirst || e.Machine != "" { // each page repeats the plane's events
 				all.Events = append(all.Events, e)
 				memory += eventBytes + len(e.Machine) + len(e.Name) + len(e.Kind) + len(e.Detail)
 			}
 		}
+
 		if err := checkMemory(memory, "select fewer machines or a shorter time range"); err != nil {
 			return all, err
 		}
 		ids = ids[page.Machines:]
 	}
+
 	all.Sort()
 	return all, nil
 }

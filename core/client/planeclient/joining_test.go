@@ -25,14 +25,17 @@ func TestJoiningExcusesOnlyClockThatIsBehind(t *testing.T) { // R7
 				w.Header().Set("Content-Type", "application/json")
 				w.Write([]byte(`{"schema":"` + wire.SchemaVersion + `"}`))
 			})
+
 			if _, err := VerifyPin(t.Context(), url, ca.Pin(authority.Root)); (err == nil) != (c.planeAhead > 0) {
 				t.Errorf("the pin: %v", err)
 			}
+
 			client, err := New(Options{URL: url, RootsPEM: pemOf(authority.Root), Joining: c.joining})
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer client.Close()
+
 			if _, err = client.Version(t.Context()); c.works && err != nil || !c.works && (err == nil || fault.Of(err).Code != "plane_untrusted") {
 				t.Errorf("the request: %v", err)
 			}

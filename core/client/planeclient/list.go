@@ -25,6 +25,7 @@ func (c *Client) Machines(ctx context.Context, f wire.MachineFilter) (wire.Machi
 	if err != nil {
 		return wire.Machines{}, err
 	}
+
 	SortMachines(all)
 	m.Machines = all
 	return m, nil
@@ -106,31 +107,38 @@ func (c *Client) eachPage(ctx context.Context, f wire.MachineFilter, each func(*
 		if page.err != nil {
 			return page.err
 		}
+
 		if page.More == 0 {
 			page.Similar = nil
 			page.Retired = false
 			return each(page)
 		}
 	}
+
 	var ahead sync.WaitGroup
 	defer ahead.Wait()
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	basic, full := machineQueries(f)
 	page := c.fetchPage(ctx, f, full, listFor, each)
 	if e := fault.Of(page.err); e != nil && e.Exit == fault.Usage && page.Schema == "" && len(full) > len(basic) {
 		page = c.fetchPage(ctx, f, basic, listFor, each) // an older plane refuses unknown parameters
 	}
+
 	var after wire.MachinePlace
 	for left := listFor; page.err == nil; ahead.Wait() {
 		current := page
 		if current.Next == "" {
 			return each(current)
 		}
+
 		next, ok := wire.ParseMachinePlace(current.Next)
 		if !ok || next.Compare(after) <= 0 {
 			return fault.New(fault.Unreachable, "not_a_plane", "the plane %s sent pages that are not in ascending order", c.url)
 		}
+
 		after, left = next, left-current.took
 		full.Set("after", current.Next)
 		ahead.Go(func() { page = c.fetchPage(ctx, f, full, left, nil) })
@@ -138,6 +146,7 @@ func (c *Client) eachPage(ctx context.Context, f wire.MachineFilter, each func(*
 			return err
 		}
 	}
+
 	return page.err
 }
 
@@ -155,6 +164,7 @@ func machineQueries(f wire.MachineFilter) (basic, full url.Values) {
 			full.Set(k, v)
 		}
 	}
+
 	if f.Owner != "" {
 		full.Set("owner", f.Owner)
 	}
@@ -164,9 +174,11 @@ func machineQueries(f wire.MachineFilter) (basic, full url.Values) {
 	if f.Accepting != nil {
 		full.Set("accepting", strconv.FormatBool(*f.Accepting))
 	}
+
 	if f.Match == "" {
 		full.Set("limit", strconv.Itoa(wire.MaxPage))
 	}
+
 	return basic, full
 }
 
@@ -178,13 +190,16 @@ func (c *Client) fetchPage(ctx context.Context, f wire.MachineFilter, q url.Valu
 	if err != nil {
 		return &machinePage{err: err}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+
 	p, began := &machinePage{}, time.Now()
 	list := &p.Machines.Machines
 	if q.Has("after") {
 		*list = make([]wire.Machine, 0, wire.MaxPage)
 	}
+
 	p.err = decodeRows(ctx, c, strings.TrimSuffix(wire.PathMachines+"?"+q.Encode(), "?"), "machines", &p.Machines, func(m wire.Machine, size int) error {
 		if !complete(&m) {
 			return c.incomplete()
@@ -192,6 +207,7 @@ func (c *Client) fetchPage(ctx context.Context, f wire.MachineFilter, q url.Valu
 		if selected, err := local.match(&m); !selected {
 			return err
 		}
+
 		*list = append(*list, m)
 		p.memory += memoryOf(&m, size)
 		if p.memory > maxPage && (p.Paged || overflow == nil) {
@@ -200,11 +216,13 @@ func (c *Client) fetchPage(ctx context.Context, f wire.MachineFilter, q url.Valu
 		if p.memory < sortMemory {
 			return nil
 		}
+
 		SortMachines(*list)
 		err := overflow(p)
 		*list, p.memory = nil, 0
 		return err
 	})
+
 	SortMachines(*list)
 	p.took = time.Since(began)
 	return p

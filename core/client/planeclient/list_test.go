@@ -42,6 +42,7 @@ func TestDeleterReportsEachMachine(t *testing.T) {
 			fmt.Fprint(w, `{"error":{"code":"forbidden"}}`)
 			return
 		}
+
 		var doc wire.Deletions
 		for _, id := range req.Machines {
 			if id != otherID {
@@ -50,8 +51,10 @@ func TestDeleterReportsEachMachine(t *testing.T) {
 		}
 		json.NewEncoder(w).Encode(doc)
 	}).Deleter()
+
 	var group sync.WaitGroup
 	defer group.Wait()
+
 	for range 3 * wire.MaxDeletions {
 		group.Go(func() {
 			id := wire.NewMachineID()
@@ -60,6 +63,7 @@ func TestDeleterReportsEachMachine(t *testing.T) {
 			}
 		})
 	}
+
 	if _, err := d.Delete(t.Context(), otherID); err == nil || fault.Of(err).Exit != fault.Refused {
 		t.Errorf("Delete: got %v, want an error with exit fault.Refused", err)
 	}

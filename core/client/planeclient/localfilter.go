@@ -25,12 +25,14 @@ func newLocalFilter(f wire.MachineFilter) (*localFilter, error) {
 	if l.facts, err = wire.ParseFactConditions(f.Facts); err != nil {
 		return nil, fault.Usagef("--fact: %s", err)
 	}
+
 	if l.releases, err = wire.ParseReleaseConditions(f.Releases); err != nil {
 		return nil, fault.Usagef("--release: %s", err)
 	}
 	if _, l.sets, err = wire.SplitSelector(f.Selector); err != nil {
 		return nil, fault.Usagef("--selector: %s", err)
 	}
+
 	return l, nil
 }
 
@@ -46,6 +48,7 @@ func (l *localFilter) match(m *wire.Machine) (bool, error) {
 		slices.ContainsFunc(l.sets, func(s wire.LabelSet) bool { return !s.Match(m.Labels) }):
 		return false, nil
 	}
+
 	var unknown error
 	for _, condition := range l.facts {
 		switch {
@@ -58,6 +61,7 @@ func (l *localFilter) match(m *wire.Machine) (bool, error) {
 			return false, nil
 		}
 	}
+
 	return unknown == nil, unknown
 }
 

@@ -22,12 +22,14 @@ func TestHiddenFactIsNeverGuessed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		got := "no"
 		if selected, err := l.match(m); err != nil {
 			got = "unknown"
 		} else if selected {
 			got = "yes"
 		}
+
 		if got != want {
 			t.Errorf("%q: got %s, want %s", conditions, got, want)
 		}

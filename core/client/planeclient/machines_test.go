@@ -21,6 +21,7 @@ func TestResponseAboutAnotherMachineIsRefused(t *testing.T) {
 			w.Header().Set("Content-Type", "application/json")
 			fmt.Fprintf(w, `{"id":%[1]q,"machine":%[1]q,"status":"admitted","schema":%[2]q,"machines":[{"id":"m_x; reboot"}]}`, id, wire.SchemaMachines)
 		})
+
 		for name, do := range map[string]func(context.Context) error{
 			"show":   func(ctx context.Context) error { _, err := c.Machine(ctx, oneID); return err },
 			"rename": func(ctx context.Context) error { _, err := c.Rename(ctx, oneID, "web"); return err },
@@ -46,10 +47,12 @@ func TestDeletionOfAnotherMachineIsRefused(t *testing.T) {
 		w.WriteHeader(http.StatusGone)
 		fmt.Fprintf(w, `{"error":{"code":"deleted","deleted":{"machine":%q}}}`, otherID)
 	})
+
 	var gone *DeletedError
 	if _, err := c.Machine(t.Context(), oneID); errors.As(err, &gone) || fault.Of(err).Code != "not_a_plane" {
 		t.Errorf("Machine: got %v, want not_a_plane rather than a deletion", err)
 	}
+
 	if _, err := c.Machine(t.Context(), otherID); !errors.As(err, &gone) {
 		t.Errorf("Machine: got %v, want a deletion", err)
 	}

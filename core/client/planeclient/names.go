@@ -37,12 +37,14 @@ func (c *Client) words(ctx context.Context, path, prefix string, valid func(stri
 func (c *Client) Resolve(ctx context.Context, words []string) (map[string]wire.Machine, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestFor)
 	defer cancel()
+
 	found, memory := make(map[string]wire.Machine, len(words)), 0
 	for part := range slices.Chunk(words, wire.MaxResolve) {
 		resp, err := c.open(ctx, "POST", wire.PathResolve, wire.ResolveRequest{Words: part})
 		if err != nil {
 			return nil, err
 		}
+
 		err = readRows(ctx, c, resp, "found", new(wire.Resolved), func(r wire.ResolvedWord, size int) error {
 			m := r.Machine
 			if fits := m.ID == r.Word || (!wire.IsMachineID(r.Word) && strings.HasPrefix(m.Name, r.Word)); !fits || !complete(&m) {
@@ -56,6 +58,7 @@ func (c *Client) Resolve(ctx context.Context, words []string) (map[string]wire.M
 			return nil, err
 		}
 	}
+
 	return found, nil
 }
 
@@ -86,6 +89,7 @@ func (c *Client) SignersAhead(ctx context.Context, ids []string, number int64) (
 func (c *Client) signers(ctx context.Context, ids []string, query string) (map[string]wire.MachineSigners, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestFor)
 	defer cancel()
+
 	found := make(map[string]wire.MachineSigners, len(ids))
 	memory := 0
 	for part := range slices.Chunk(ids, wire.MaxResolve) {
@@ -93,6 +97,7 @@ func (c *Client) signers(ctx context.Context, ids []string, query string) (map[s
 		if err != nil {
 			return nil, err
 		}
+
 		err = readRows(ctx, c, resp, "found", new(wire.Resolved), func(r wire.ResolvedWord, size int) error {
 			if r.Machine.ID != r.Word || r.Signers == nil {
 				return c.incomplete()
@@ -105,5 +110,6 @@ func (c *Client) signers(ctx context.Context, ids []string, query string) (map[s
 			return nil, err
 		}
 	}
+
 	return found, nil
 }

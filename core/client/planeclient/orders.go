@@ -54,6 +54,7 @@ func (c *Client) requestOrder(ctx context.Context, method, path string, in any, 
 	if err != nil {
 		return none, c.withoutOrders(ctx, err)
 	}
+
 	clearLocalFields(&o)
 	return Unverified[wire.OrderRecord]{o}, nil
 }
@@ -81,6 +82,7 @@ func errNoOrders(url string) error {
 func (c *Client) EachOrder(ctx context.Context, f wire.OrderFilter, each func(o Unverified[wire.OrderRecord], memory int) error) error {
 	ctx, cancel := context.WithTimeout(ctx, listFor)
 	defer cancel()
+
 	for before := uint64(math.MaxUint64); ; {
 		next, err := c.ordersPage(ctx, f, each)
 		number, _ := strconv.ParseUint(next, 10, 64) // a malformed value gives 0 or MaxUint64; both are refused below
@@ -103,6 +105,7 @@ func (c *Client) ordersPage(ctx context.Context, f wire.OrderFilter, each func(o
 			q.Set(k, v)
 		}
 	}
+
 	if !f.Since.IsZero() {
 		q.Set("since", f.Since.String())
 	}
@@ -112,16 +115,19 @@ func (c *Client) ordersPage(ctx context.Context, f wire.OrderFilter, each func(o
 	if f.Failed {
 		q.Set("failed", "true")
 	}
+
 	if f.Unresolved {
 		q.Set("unresolved", "true")
 	}
 	if f.Relays {
 		q.Set("meetings", "true")
 	}
+
 	path := wire.PathOrders
 	if len(q) > 0 {
 		path += "?" + q.Encode()
 	}
+
 	var head wire.Orders
 	err = decodeRows(ctx, c, path, "orders", &head, func(o wire.OrderRecord, size int) error {
 		if err := c.checkComplete(&o); err != nil {
@@ -130,6 +136,7 @@ func (c *Client) ordersPage(ctx context.Context, f wire.OrderFilter, each func(o
 		clearLocalFields(&o)
 		return each(Unverified[wire.OrderRecord]{o}, size+1<<10)
 	})
+
 	return head.Next, err
 }
 

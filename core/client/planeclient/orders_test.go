@@ -22,6 +22,7 @@ func TestOrderIsSentAgainAfterLostAnswer(t *testing.T) {
 		w.Header().Set("Content-Type", "application/json")
 		fmt.Fprint(w, orderJSON(oneID, "nightly"))
 	})
+
 	o, err := c.SubmitOrder(t.Context(), &wire.OrderSubmission{Machine: oneID, ID: "nightly"})
 	if err != nil || o.answer.State != wire.OrderWaiting || requests != 2 {
 		t.Errorf("%+v, %v, %d requests", o, err, requests)
@@ -47,6 +48,7 @@ func TestPlaneWithoutOrdersIsNamed(t *testing.T) {
 		w.WriteHeader(http.StatusNotFound)
 		fmt.Fprint(w, `{"error":{"code":"not_found","message":"no such path"}}`)
 	})
+
 	_, show := c.Order(t.Context(), oneID, "nightly")
 	_, list := c.Orders(t.Context(), wire.OrderFilter{})
 	_, submit := c.SubmitOrder(t.Context(), &wire.OrderSubmission{Machine: oneID, ID: "nightly"})
@@ -64,10 +66,12 @@ func TestOrdersOfAllPagesAreListed(t *testing.T) {
 		w.Header().Set("Content-Type", "application/json")
 		fmt.Fprintf(w, `{"schema":%q,"next":%q,"orders":[%s]}`, wire.SchemaOrders, next[after], orderJSON(oneID, "after-"+after))
 	})
+
 	all, err := c.Orders(t.Context(), wire.OrderFilter{})
 	if err != nil || len(all.answer) != 3 || all.answer[2].ID != "after-3" {
 		t.Errorf(`Orders: got all %+v, error %v; want 3 entries in all.answer, all.answer[2].ID = "after-3" and no error`, all, err)
 	}
+
 	for _, next["3"] = range []string{"7", "3", "8", "x"} {
 		if _, err := c.Orders(t.Context(), wire.OrderFilter{}); err == nil {
 			t.Errorf("page %q is accepted after page 3", next["3"])
@@ -85,14 +89,17 @@ func TestPlaneCannotSayWhoHasSignedWhat(t *testing.T) { // R52
 			fmt.Fprint(w, order)
 		}
 	})
+
 	listed, err := c.Orders(t.Context(), wire.OrderFilter{})
 	if err != nil || len(listed.answer) != 1 {
 		t.Fatalf("Orders: got listed %v, error %v; want 1 entry in listed.answer and no error", listed, err)
 	}
+
 	single, err := c.Order(t.Context(), oneID, "nightly")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, o := range append(listed.answer, single.answer) {
 		if o.Argv != nil || o.ArgvCut || o.Signer != "" || o.Record != nil {
 			t.Errorf("fleet believes the plane: %+v", o)

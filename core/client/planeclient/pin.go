@@ -65,16 +65,20 @@ func verifyPin(ctx context.Context, plane, pin string, via proxy.Setting, protoc
 	if err != nil {
 		return "", fault.Usagef("%s", err)
 	}
+
 	want, err := ParsePin(pin)
 	if err != nil {
 		return "", err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 2*connectFor)
 	defer cancel()
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, plane+wire.PathHealthz, nil)
 	if err != nil {
 		return "", err
 	}
+
 	var root atomic.Pointer[x509.Certificate]
 	t := via.Apply(&http.Transport{
 		DialContext:            dialer.Or(&net.Dialer{Timeout: connectFor}),
@@ -94,6 +98,7 @@ func verifyPin(ctx context.Context, plane, pin string, via proxy.Setting, protoc
 		},
 	}, "")
 	defer t.CloseIdleConnections()
+
 	resp, err := t.RoundTrip(req) // only the TLS handshake matters; the HTTP status is ignored
 	if err != nil {
 		var f *fault.Error
@@ -102,6 +107,7 @@ func verifyPin(ctx context.Context, plane, pin string, via proxy.Setting, protoc
 		}
 		return "", fault.New(fault.Unreachable, codeUnreachable, "cannot reach the plane %s: %w", plane, cmp.Or(proxy.Failure(err), err))
 	}
+
 	resp.Body.Close()
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: root.Load().Raw})), nil
 }
@@ -111,6 +117,7 @@ func pinned(chain []*x509.Certificate, want [sha256.Size]byte, host string) (*x5
 	if len(chain) == 0 {
 		return nil, errors.New("the plane presented no certificate")
 	}
+
 	var root *x509.Certificate
 	for _, c := range chain[1:] {
 		sum := sha256.Sum256(c.RawSubjectPublicKeyInfo)
@@ -118,6 +125,7 @@ func pinned(chain []*x509.Certificate, want [sha256.Size]byte, host string) (*x5
 			root = c
 		}
 	}
+
 	if root == nil {
 		hint := "this may be a different server; compare the pin with the output of planed init"
 		if !planecert.IsFromPlane(chain[0]) {
@@ -129,11 +137,13 @@ func pinned(chain []*x509.Certificate, want [sha256.Size]byte, host string) (*x5
 			"the plane does not present the pinned root: expected sha256:%x, got sha256:%x", want, last).
 			WithHint("%s", hint)
 	}
+
 	roots := x509.NewCertPool()
 	roots.AddCert(root)
 	if err := planecert.Verify(chain, host, roots, time.Now()); err != nil {
 		return nil, fmt.Errorf("cannot verify the plane's certificate: %w", err)
 	}
+
 	return root, nil
 }
 
@@ -144,13 +154,16 @@ func OneRoot(b []byte) (string, error) {
 	if block == nil || block.Type != "CERTIFICATE" {
 		return "", fault.Usagef("the file contains no PEM certificate")
 	}
+
 	if more, _ := pem.Decode(rest); more != nil {
 		return "", fault.Usagef("the file contains more than one certificate")
 	}
+
 	c, err := x509.ParseCertificate(block.Bytes)
 	if err != nil || !c.IsCA {
 		return "", fault.Usagef("the certificate in the file is not a CA certificate")
 	}
+
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})), nil
 }
 
@@ -160,6 +173,7 @@ func HasRoot(roots, one string) bool {
 	if want == nil {
 		return false
 	}
+
 	for rest := []byte(roots); ; {
 		var block *pem.Block
 		if block, rest = pem.Decode(rest); block == nil {

@@ -24,6 +24,7 @@ func (c *Client) Releases(ctx context.Context) (Unverified[wire.ReleaseReport], 
 	var report wire.ReleaseReport
 	ctx, cancel := context.WithTimeout(ctx, requestFor)
 	defer cancel()
+
 	resp, err := c.open(ctx, "GET", wire.PathReleases, nil)
 	if err == nil {
 		clockErr := checkClock(resp.Header, time.Now())
@@ -36,6 +37,7 @@ func (c *Client) Releases(ctx context.Context) (Unverified[wire.ReleaseReport], 
 	if err != nil {
 		return Unverified[wire.ReleaseReport]{}, err
 	}
+
 	for _, m := range report.Machines {
 		for i := range m.Orders {
 			clearLocalFields(&m.Orders[i])
@@ -44,6 +46,7 @@ func (c *Client) Releases(ctx context.Context) (Unverified[wire.ReleaseReport], 
 			clearLocalFields(&m.Repeats[i])
 		}
 	}
+
 	return Unverified[wire.ReleaseReport]{report}, nil
 }
 
@@ -69,6 +72,7 @@ func (c *Client) WrongClock(ctx context.Context) error {
 	const within = 3 * time.Second
 	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
+
 	resp, err := c.open(ctx, "GET", wire.PathVersion, nil)
 	if invalid, is := errors.AsType[x509.CertificateInvalidError](err); is && invalid.Reason == x509.Expired {
 		return err
@@ -77,6 +81,7 @@ func (c *Client) WrongClock(ctx context.Context) error {
 		return nil
 	}
 	defer resp.Body.Close()
+
 	io.CopyN(io.Discard, resp.Body, maxRefusal) // see readEnd
 	return checkClock(resp.Header, time.Now())
 }

@@ -43,6 +43,7 @@ func readRows[T any](ctx context.Context, c *Client, resp *http.Response, field 
 	in := &values{r: bufio.NewReader(resp.Body)}
 	var refused error // the error from each() or checkComplete, which is returned unchanged
 	var row T
+
 	element := func() error {
 		if err := decodeNext(in, &row); err != nil {
 			return err
@@ -50,6 +51,7 @@ func readRows[T any](ctx context.Context, c *Client, resp *http.Response, field 
 		refused = each(row, len(in.value))
 		return refused
 	}
+
 	fields := 0
 	err := in.list('{', '}', func() error {
 		name, err := fieldName(in)
@@ -59,14 +61,17 @@ func readRows[T any](ctx context.Context, c *Client, resp *http.Response, field 
 		if !strings.EqualFold(name, field) { // ignore case, as encoding/json does
 			return decodeField(in, head)
 		}
+
 		if refused = c.checkComplete(head); refused != nil {
 			return refused
 		}
 		if first, _ := in.peek(); first == 'n' { // the plane can send null for an empty list
 			return decodeNext(in, new(*bool))
 		}
+
 		return in.list('[', ']', element)
 	})
+
 	switch {
 	case refused != nil:
 		return refused
@@ -77,6 +82,7 @@ func readRows[T any](ctx context.Context, c *Client, resp *http.Response, field 
 	case err != nil:
 		return c.unreadable(ctx, resp, err)
 	}
+
 	readEnd(resp.Body)
 	return c.checkComplete(head)
 }

@@ -26,6 +26,7 @@ func TestOnlyListsMayBeCompressed(t *testing.T) {
 		fmt.Fprintf(z, `{"schema":%q,"machines":[]}`, wire.SchemaMachines)
 		z.Close()
 	})
+
 	_, err := c.Whoami(t.Context())
 	if f := fault.Of(err); f == nil || f.Exit != fault.Unreachable || !strings.Contains(f.Msg, "compressed") {
 		t.Errorf(`Whoami: got %v, want a fault with exit fault.Unreachable and message containing "compressed"`, err)
@@ -122,6 +123,7 @@ func FuzzRows(f *testing.F) {
 	} {
 		f.Add([]byte(s))
 	}
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		c := &Client{url: "https://plane", http: &http.Client{Transport: answering(b)}}
 		var got []wire.Machine
@@ -130,6 +132,7 @@ func FuzzRows(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		var want wire.Machines
 		if err := json.NewDecoder(bytes.NewReader(b)).Decode(&want); err != nil {
 			t.Fatalf("%q is accepted, but %v", b, err)

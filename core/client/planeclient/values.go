@@ -48,6 +48,7 @@ func (v *values) list(open, end byte, element func() error) error {
 	if err := v.expect(open); err != nil {
 		return err
 	}
+
 	for first := true; ; first = false {
 		c, err := v.peek()
 		if c == end {
@@ -76,11 +77,13 @@ func (v *values) next() ([]byte, error) {
 		if _, err := v.r.Peek(1); err != nil {
 			return nil, err
 		}
+
 		part, _ := v.r.Peek(min(v.r.Buffered(), maxRow-len(v.value)))
 		for i, c := range part {
 			if !punctuation[c] && !escaped {
 				continue
 			}
+
 			switch {
 			case escaped:
 				escaped = false
@@ -98,8 +101,10 @@ func (v *values) next() ([]byte, error) {
 				depth--
 			}
 		}
+
 		v.value = append(v.value, part...)
 		v.r.Discard(len(part))
 	}
+
 	return nil, errLongRow
 }

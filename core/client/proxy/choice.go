@@ -21,6 +21,7 @@ func (c Choice) Resolve(login Setting, stored *Setting) *Setting {
 	if c.NoProxy != nil {
 		s.NoProxy, s.Chosen = *c.NoProxy, true
 	}
+
 	switch c.Value.Reveal() {
 	case "":
 		if login.URL.Empty() || (stored != nil && stored.Chosen) {
@@ -32,6 +33,7 @@ func (c Choice) Resolve(login Setting, stored *Setting) *Setting {
 	default:
 		s.URL, s.Chosen = c.Value, true
 	}
+
 	return &s
 }
 

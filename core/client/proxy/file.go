@@ -29,12 +29,14 @@ func Load(data string) (*Setting, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the proxy setting: %w", err)
 	}
+
 	var f file
 	err = json.Unmarshal(b, &f)
 	s := &Setting{secret.Of(f.URL), f.NoProxy, f.Chosen}
 	if err != nil || s.Check() != nil {
 		return nil, fmt.Errorf("cannot read the proxy setting: %s is damaged", File)
 	}
+
 	return s, nil
 }
 

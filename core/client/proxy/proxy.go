@@ -51,16 +51,19 @@ func Parse(text secret.Text) (*url.URL, error) {
 	if !strings.Contains(s, "://") {
 		s = "http://" + s
 	}
+
 	u, err := url.Parse(s)
 	valid := err == nil && len(s) <= MaxText && defaultPorts[u.Scheme] != "" && u.Hostname() != ""
 	// An @ after the host means that url.Parse has mistaken part of the user or password for the host.
 	if !valid || strings.Contains(u.Path+u.RawQuery+u.Fragment, "@") {
 		return nil, errURL
 	}
+
 	port := cmp.Or(u.Port(), defaultPorts[u.Scheme])
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
 		return nil, errURL
 	}
+
 	return &url.URL{Scheme: u.Scheme, User: u.User, Host: net.JoinHostPort(u.Hostname(), port)}, nil
 }
 

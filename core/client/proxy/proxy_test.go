@@ -27,6 +27,7 @@ func TestFailuresNameTheCauseButNotTheProxy(t *testing.T) { // R18
 func checkFailures(t *testing.T, route func(Setting, *http.Transport, string) *http.Transport) {
 	plane := httptest.NewTLSServer(http.NotFoundHandler())
 	defer plane.Close()
+
 	plain, secure := fakeproxy.Start(t, "http", "127.0.0.1"), fakeproxy.Start(t, "https", "127.0.0.1")
 	for _, c := range []struct{ url, roots, want string }{
 		{plain.URL, "", ""},
@@ -44,11 +45,13 @@ func checkFailures(t *testing.T, route func(Setting, *http.Transport, string) *h
 			}
 			return new(net.Dialer).DialContext(ctx, network, addr)
 		}
+
 		client := http.Client{Transport: route(Setting{URL: secret.Of(c.url)}, tr, c.roots)}
 		resp, err := client.Get(strings.Replace(plane.URL, "127.0.0.1", "plane.invalid", 1))
 		if err == nil {
 			resp.Body.Close()
 		}
+
 		client.CloseIdleConnections()
 		got := fmt.Sprint(Failure(err))
 		if (err == nil) != (c.want == "") || !strings.Contains(got, c.want) || strings.Contains(got, "127.") || strings.Contains(got, "hidden") {

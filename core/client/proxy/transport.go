@@ -23,33 +23,39 @@ func (s Setting) Apply(t *http.Transport, planeRoots string) *http.Transport {
 	if s.URL.Empty() {
 		return t
 	}
+
 	via, err := Parse(s.URL)
 	if err != nil {
 		t.DialContext = withoutProxy(t.DialContext, err)
 		return t
 	}
+
 	t.Proxy = func(r *http.Request) (*url.URL, error) {
 		if !s.UsedFor(r.URL.String()) {
 			return nil, nil
 		}
 		return via, nil
 	}
+
 	t.OnProxyConnectResponse = func(_ context.Context, _ *url.URL, _ *http.Request, r *http.Response) error {
 		if r.StatusCode != http.StatusOK {
 			return refusal(r.StatusCode)
 		}
 		return nil
 	}
+
 	if via.Scheme != "https" {
 		t.DialContext = impatient(t.DialContext, via.Host)
 		return t
 	}
+
 	// net/http would use the plane's TLS configuration for the proxy, including the client
 	// certificate. To prevent that, give net/http a plain HTTP proxy with a placeholder name. The dialer
 	// recognizes the name and adds TLS itself.
 	const placeholder = "tls-proxy.invalid:443"
 	dial, address, name := t.DialContext, via.Host, via.Hostname()
 	via.Scheme, via.Host = "http", placeholder
+
 	t.DialContext = impatient(func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if addr != placeholder {
 			return dial(ctx, network, addr)
@@ -60,6 +66,7 @@ func (s Setting) Apply(t *http.Transport, planeRoots string) *http.Transport {
 		}
 		return handshake(ctx, conn, name, planeRoots)
 	}, placeholder)
+
 	return t
 }
 
@@ -81,14 +88,17 @@ func handshake(ctx context.Context, conn net.Conn, name, planeRoots string) (net
 	if err != nil {
 		roots = x509.NewCertPool()
 	}
+
 	roots.AppendCertsFromPEM([]byte(planeRoots))
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
+
 	secure := tls.Client(conn, &tls.Config{MinVersion: tls.VersionTLS12, ServerName: name, RootCAs: roots})
 	if err := secure.HandshakeContext(ctx); err != nil {
 		conn.Close()
 		return nil, err
 	}
+
 	return secure, nil
 }
 
@@ -129,10 +139,12 @@ func Failure(err error) error {
 	if errors.Is(err, errSilent) {
 		return errSilent
 	}
+
 	op, ok := errors.AsType[*net.OpError](err)
 	if !ok || (op.Op != "proxyconnect" && !strings.HasPrefix(op.Op, "socks")) {
 		return nil
 	}
+
 	var errno syscall.Errno
 	why := "the handshake failed; check the scheme, the user and the password in the proxy's URL"
 	switch {
@@ -147,5 +159,6 @@ func Failure(err error) error {
 	case op.Timeout():
 		why = "timed out waiting for a response"
 	}
+
 	return errors.New("cannot connect to the proxy: " + why)
 }

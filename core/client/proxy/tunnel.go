@@ -22,19 +22,23 @@ func (s Setting) Tunnel(dial dialFunc, planeRoots string) dialFunc {
 	if t.Proxy == nil {
 		return t.DialContext
 	}
+
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		via, _ := t.Proxy(&http.Request{URL: &url.URL{Scheme: "https", Host: address}}) // it never fails
 		if via == nil {
 			return t.DialContext(ctx, network, address)
 		}
+
 		conn, err := t.DialContext(ctx, network, via.Host)
 		if err != nil {
 			return nil, &net.OpError{Op: "proxyconnect", Net: network, Err: err}
 		}
+
 		request := requestSOCKS
 		if via.Scheme == "http" { // Apply presents an https:// proxy this way too
 			request = requestCONNECT
 		}
+
 		stop := context.AfterFunc(ctx, func() { conn.Close() })
 		err = request(conn, via, address)
 		if !stop() {
@@ -44,6 +48,7 @@ func (s Setting) Tunnel(dial dialFunc, planeRoots string) dialFunc {
 			conn.Close()
 			return nil, err
 		}
+
 		return conn, nil
 	}
 }
@@ -55,9 +60,11 @@ func requestCONNECT(conn net.Conn, via *url.URL, address string) error {
 		password, _ := via.User.Password()
 		request.Header.Set("Proxy-Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(via.User.Username()+":"+password)))
 	}
+
 	if err := request.Write(conn); err != nil {
 		return &net.OpError{Op: "proxyconnect", Err: err}
 	}
+
 	// The buffer cannot swallow tunneled bytes, because a TLS server waits for the client.
 	response, err := http.ReadResponse(bufio.NewReader(io.LimitReader(conn, maxConnectResponse)), request)
 	if err != nil {
@@ -66,6 +73,7 @@ func requestCONNECT(conn net.Conn, via *url.URL, address string) error {
 	if response.StatusCode != http.StatusOK {
 		return refusal(response.StatusCode)
 	}
+
 	return nil
 }
 

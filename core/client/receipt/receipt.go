@@ -85,21 +85,25 @@ func (k *Keeper) Save() {
 	if k == nil {
 		return
 	}
+
 	k.mu.Lock()
 	text, changed := k.latest, k.latest != k.saved
 	k.saved = k.latest
 	k.savedAt = time.Now()
 	k.isDue = false
 	k.mu.Unlock()
+
 	if !changed {
 		return
 	}
+
 	// All receipts have one length. Without O_TRUNC, a concurrent command never finds the file empty.
 	file, err := os.OpenFile(k.path, os.O_WRONLY|os.O_CREATE|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0o600)
 	if err != nil {
 		return
 	}
 	defer file.Close()
+
 	file.WriteString(text)
 	file.Truncate(wire.ReceiptLen)
 }

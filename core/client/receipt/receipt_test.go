@@ -37,6 +37,7 @@ func TestReceiptIsSavedEveryFiveMinutes(t *testing.T) { // R55
 			if got := presented(Open(file)); got != want {
 				t.Errorf("after %v: got %s, want %s", after, got, want)
 			}
+
 			k.Save()
 			if got := presented(Open(file)); got != second {
 				t.Errorf("after Save: got %s", got)

@@ -19,13 +19,16 @@ func Of(h http.Header, limit time.Duration) time.Duration {
 	if s, err := strconv.ParseFloat(value, 64); err == nil && s > 0 && !math.IsInf(s, 0) {
 		return time.Duration(min(s, limit.Seconds()) * float64(time.Second))
 	}
+
 	at, err := http.ParseTime(value)
 	if err != nil {
 		return 0
 	}
+
 	now, err := http.ParseTime(h.Get("Date"))
 	if err != nil {
 		now = time.Now()
 	}
+
 	return min(max(at.Sub(now), 0), limit)
 }

@@ -13,9 +13,11 @@ func FuzzOf(f *testing.F) {
 		"Sun, 06 Nov 1994 07:00:00 GMT": 0,
 		"Fri, 31 Dec 9999 00:00:00 GMT": time.Hour,
 	}
+
 	for value := range known {
 		f.Add(value)
 	}
+
 	f.Fuzz(func(t *testing.T, value string) {
 		got := Of(http.Header{"Retry-After": {value}, "Date": {"Sun, 06 Nov 1994 08:00:00 GMT"}}, time.Hour)
 		if want, ok := known[value]; ok && got != want || got < 0 || got > time.Hour {

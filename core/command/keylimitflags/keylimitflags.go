@@ -60,6 +60,7 @@ func (n *Narrowing) Apply(keys []wire.Signer, now time.Time) ([]wire.Signer, err
 	if err != nil {
 		return nil, err
 	}
+
 	keys = slices.Clone(keys)
 	for i := range keys {
 		key := &keys[i]
@@ -72,6 +73,7 @@ func (n *Narrowing) Apply(keys []wire.Signer, now time.Time) ([]wire.Signer, err
 		}
 		key.Limits = flags
 	}
+
 	return keys, nil
 }
 
@@ -88,6 +90,7 @@ func (n *Narrowing) MoveEnd(keys []wire.Signer, now time.Time) (moved []wire.Sig
 	if err != nil {
 		return nil, err
 	}
+
 	for _, key := range keys {
 		if !key.End().IsZero() {
 			key.Limits = new(*key.Limits)
@@ -95,6 +98,7 @@ func (n *Narrowing) MoveEnd(keys []wire.Signer, now time.Time) (moved []wire.Sig
 			moved = append(moved, key)
 		}
 	}
+
 	return moved, nil
 }
 
@@ -126,6 +130,7 @@ func (n *Narrowing) check(limits *wire.SignerLimits) error {
 	case signerfile.AllowsPatches(wire.Signer{Limits: limits}) && !publishesFiles:
 		return fault.Usagef("--allow-patches requires --allow-release and --allow-files")
 	}
+
 	return nil
 }
 
@@ -135,10 +140,12 @@ func (n *Narrowing) Amend(key wire.Signer, now time.Time) (wire.Signer, error) {
 	if err != nil {
 		return key, err
 	}
+
 	key.OrdersOnly = key.OrdersOnly || n.ordersOnly
 	if isEmpty(given) {
 		return key, nil
 	}
+
 	limits := *cmp.Or(key.Limits, given)
 	replaceIfGiven(&limits.Commands, given.Commands)
 	limits.Scripts = signerfile.RunnableScripts(&limits)
@@ -146,6 +153,7 @@ func (n *Narrowing) Amend(key wire.Signer, now time.Time) (wire.Signer, error) {
 	if n.patches || signerfile.AllowsPatches(key) {
 		limits.Scripts = append(limits.Scripts, signerfile.PatchRight)
 	}
+
 	replaceIfGiven(&limits.Releases, given.Releases)
 	replaceIfGiven(&limits.Fetch, given.Fetch)
 	limits.Files = limits.Files || given.Files
@@ -170,6 +178,7 @@ func (n *Narrowing) parse(now time.Time) (*wire.SignerLimits, error) {
 			return nil, fault.Usagef("--allow-release %q: %w", name, err)
 		}
 	}
+
 	limits.View = n.view
 	for _, dir := range n.fetch {
 		if err := signerfile.CheckFetchDir(filepath.Clean(dir)); err != nil {
@@ -177,6 +186,7 @@ func (n *Narrowing) parse(now time.Time) (*wire.SignerLimits, error) {
 		}
 		limits.Fetch = append(limits.Fetch, filepath.Clean(dir))
 	}
+
 	for _, text := range n.commands {
 		argv, err := signerfile.ParseCommand(text)
 		if err != nil {
@@ -184,6 +194,7 @@ func (n *Narrowing) parse(now time.Time) (*wire.SignerLimits, error) {
 		}
 		limits.Commands = append(limits.Commands, argv)
 	}
+
 	for _, file := range n.scripts {
 		script, err := allowScript(file)
 		if err != nil {
@@ -191,9 +202,11 @@ func (n *Narrowing) parse(now time.Time) (*wire.SignerLimits, error) {
 		}
 		limits.Scripts = append(limits.Scripts, script)
 	}
+
 	if n.patches {
 		limits.Scripts = append(limits.Scripts, signerfile.PatchRight)
 	}
+
 	if n.untilSet {
 		until, err := parseDate(n.until)
 		if err != nil {
@@ -204,6 +217,7 @@ func (n *Narrowing) parse(now time.Time) (*wire.SignerLimits, error) {
 		}
 		limits.Until = wire.Time{Time: until}
 	}
+
 	return limits, nil
 }
 
@@ -223,6 +237,7 @@ func allowScript(file string) (wire.AllowedScript, error) {
 		return wire.AllowedScript{}, err
 	}
 	defer f.Close()
+
 	saved, err := io.ReadAll(io.LimitReader(f, wire.MaxOrderInput+1))
 	switch {
 	case err != nil:
@@ -230,5 +245,6 @@ func allowScript(file string) (wire.AllowedScript, error) {
 	case len(saved) == 0 || len(saved) > wire.MaxOrderInput:
 		return wire.AllowedScript{}, fmt.Errorf("%s is empty or longer than %d KiB", file, wire.MaxOrderInput>>10)
 	}
+
 	return wire.AllowedScript{SHA256: wire.ScriptDigest(textfile.DecodeScript(saved)), Name: signerfile.ScriptName(filepath.Base(file))}, nil
 }

@@ -40,10 +40,12 @@ func TestSameFilesGiveSameArchive(t *testing.T) {
 	if !bytes.Equal(packed(t, from+"/."), archive) {
 		t.Error("the archive depends on times or on the form of the path")
 	}
+
 	to := t.TempDir()
 	_, err := Unpack(bytes.NewReader(archive), to, true)
 	must(t, err)
 	content, _ := os.ReadFile(to + "/app/link")
+
 	info, err := os.Stat(to + "/app/bin/tool")
 	if err != nil || string(content) != "content" || info.Mode()&0o100 == 0 {
 		t.Errorf("got %q, %v, %v", content, info, err)
@@ -77,6 +79,7 @@ func hostileArchives(t testing.TB) map[string][]byte {
 		}
 		archives[name] = archive.Bytes()
 	}
+
 	return archives
 }
 
@@ -107,6 +110,7 @@ func TestOnlyTrustedArchiveOverridesUmask(t *testing.T) {
 	must(t, errors.Join(os.Mkdir(from, 0o700), os.WriteFile(from+"/page", nil, 0o600), os.Chmod(from, 0o755), os.Chmod(from+"/page", 0o664)))
 	archive := packed(t, from)
 	defer syscall.Umask(syscall.Umask(0o077))
+
 	for trusted, want := range map[bool][2]os.FileMode{true: {0o755, 0o664}, false: {0o700, 0o600}} {
 		to := t.TempDir()
 		_, err := Unpack(bytes.NewReader(archive), to, trusted)
@@ -131,6 +135,7 @@ func TestFetchedArchiveKeepsToItsLimits(t *testing.T) {
 		must(t, w.Close())
 		return &archive
 	}
+
 	for _, c := range []struct {
 		levels, maxEntries int
 		want               error
@@ -148,10 +153,12 @@ func TestSurveyNamesWhatDoesNotTravel(t *testing.T) {
 		os.WriteFile("app/su", nil, 0o600), os.Chmod("app/su", os.ModeSetuid|0o700), os.Link("app/su", "outside"),
 		os.Symlink("../a", "app/tmp/inside"), os.Symlink("../outside", "app/up"), os.Symlink("/etc", "app/whole"),
 		os.WriteFile("app/ping", nil, 0o700)))
+
 	want := map[Loss][]string{LosesMode: {"app/su", "app/tmp"}, LosesHardLink: {"app/b"}, LosesTarget: {"app/up", "app/whole"}}
 	if unix.Setxattr("app/ping", "security.capability", []byte{3: 2, 19: 0}, 0) == nil { // only root can
 		want[LosesCapabilities] = []string{"app/ping"}
 	}
+
 	if got, err := Measure([]string{"app"}); err != nil || !reflect.DeepEqual(got.Losses, want) {
 		t.Errorf("got %v, %v", got.Losses, err)
 	}

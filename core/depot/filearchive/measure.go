@@ -47,10 +47,12 @@ func (s *Survey) addTree(top string) error {
 	if err != nil {
 		return err
 	}
+
 	return filepath.Walk(root, func(path string, info fs.FileInfo, err error) error {
 		if err != nil {
 			return err
 		}
+
 		s.entries++
 		if info.Mode().IsRegular() {
 			s.Bytes += info.Size()
@@ -58,10 +60,12 @@ func (s *Survey) addTree(top string) error {
 		if s.Bytes > MaxBytes || s.entries > MaxEntries {
 			return ErrTooLarge
 		}
+
 		below, _ := filepath.Rel(root, path) // Walk has joined them
 		for _, loss := range s.lossesOf(path, below, info) {
 			s.Losses[loss] = append(s.Losses[loss], filepath.Join(filepath.Base(top), below))
 		}
+
 		return nil
 	})
 }
@@ -76,9 +80,11 @@ func (s *Survey) lossesOf(path, below string, info fs.FileInfo) (losses []Loss) 
 	if !info.Mode().IsRegular() {
 		return losses
 	}
+
 	if size, _ := unix.Lgetxattr(path, "security.capability", nil); size > 0 {
 		losses = append(losses, LosesCapabilities)
 	}
+
 	if st := info.Sys().(*syscall.Stat_t); st.Nlink > 1 {
 		id := [2]uint64{uint64(st.Dev), st.Ino}
 		if s.linked[id] {
@@ -86,6 +92,7 @@ func (s *Survey) lossesOf(path, below string, info fs.FileInfo) (losses []Loss) 
 		}
 		s.linked[id] = true
 	}
+
 	return losses
 }
 

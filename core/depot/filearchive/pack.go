@@ -75,6 +75,7 @@ func (p *Packer) AddAs(path, name string) error {
 	if p.names[name] || name == "/" {
 		return p.Fail(fmt.Errorf("%s: each path must have a unique base name", path))
 	}
+
 	p.names[name] = true
 	info, err := p.stat(path)
 	if err != nil {
@@ -83,6 +84,7 @@ func (p *Packer) AddAs(path, name string) error {
 	if !info.IsDir() && !info.Mode().IsRegular() {
 		return p.Fail(fmt.Errorf("%s is neither a regular file nor a directory", path))
 	}
+
 	return p.add(path, name, info)
 }
 
@@ -140,6 +142,7 @@ func (p *Packer) add(path, name string, info fs.FileInfo) error {
 	if p.Failed != nil && isTooDeep(name) {
 		return p.Fail(fmt.Errorf("%s: %w", path, errTooDeep))
 	}
+
 	header := &tar.Header{Name: name, Mode: int64(info.Mode().Perm())}
 	switch {
 	case info.IsDir():
@@ -156,6 +159,7 @@ func (p *Packer) add(path, name string, info fs.FileInfo) error {
 	case p.Failed == nil:
 		return fmt.Errorf("%s is neither a regular file nor a directory", path)
 	}
+
 	return p.note(recordSkipped, path)
 }
 
@@ -170,9 +174,11 @@ func (p *Packer) addDirectory(path string, header *tar.Header) error {
 	if err != nil {
 		return p.Fail(err)
 	}
+
 	if err := p.begin(header, tar.TypeDir); err != nil {
 		return err
 	}
+
 	for _, entry := range entries {
 		info, err := entry.Info()
 		if err == nil {
@@ -184,6 +190,7 @@ func (p *Packer) addDirectory(path string, header *tar.Header) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -194,28 +201,34 @@ func (p *Packer) addFile(path string, header *tar.Header) error {
 		return p.Fail(err)
 	}
 	defer file.Close()
+
 	info, err := file.Stat()
 	if err != nil {
 		return p.Fail(err)
 	}
+
 	header.Size = info.Size()
 	if header.Size == 0 {
 		if n, _ := file.Read(make([]byte, 1)); n > 0 { // as in /proc
 			return p.Fail(fmt.Errorf("cannot determine the size of %s; copy it to a regular file first", path))
 		}
 	}
+
 	if p.bytes+header.Size > MaxBytes {
 		return p.Fail(fmt.Errorf("%s: %w", path, ErrTooLarge))
 	}
+
 	if p.Fits != nil {
 		if err := p.Fits(header.Size); err != nil {
 			return p.Fail(fmt.Errorf("%s: %w", path, err))
 		}
 	}
+
 	p.bytes += header.Size
 	if err := p.begin(header, tar.TypeReg); err != nil {
 		return err
 	}
+
 	source := &padded{file: file}
 	if _, err := io.CopyN(p.out, source, header.Size); err != nil {
 		return err
@@ -223,6 +236,7 @@ func (p *Packer) addFile(path string, header *tar.Header) error {
 	if source.err != nil {
 		return p.Fail(fmt.Errorf("cannot read all of %s: %v", path, source.err)) // a wrapped io.EOF could pass for the end of the archive
 	}
+
 	return nil
 }
 

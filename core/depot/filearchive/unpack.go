@@ -36,6 +36,7 @@ func unpack(r io.Reader, dir string, trusted bool, maxEntries int) (Contents, er
 		return contents, err
 	}
 	defer root.Close()
+
 	archive := tar.NewReader(r)
 	created := 0
 	for range 2 * maxEntries { // a packer's notes can go beyond MaxEntries
@@ -47,6 +48,7 @@ func unpack(r io.Reader, dir string, trusted bool, maxEntries int) (Contents, er
 		if err != nil {
 			return contents, err
 		}
+
 		mode := fs.FileMode(header.Mode).Perm()
 		if !trusted {
 			mode &^= 0o022
@@ -54,6 +56,7 @@ func unpack(r io.Reader, dir string, trusted bool, maxEntries int) (Contents, er
 		if header.Typeflag != tar.TypeXGlobalHeader {
 			created++
 		}
+
 		switch {
 		case created > maxEntries:
 			err = ErrTooLarge
@@ -84,6 +87,7 @@ func unpack(r io.Reader, dir string, trusted bool, maxEntries int) (Contents, er
 			return contents, err
 		}
 	}
+
 	return contents, ErrTooLarge
 }
 

@@ -106,6 +106,7 @@ func eachChunk(ctx context.Context, file io.Reader, visit func(at int64, chunk [
 		reader.Discard(n) // cannot fail after Peek
 		at += int64(n)
 	}
+
 	return ctx.Err()
 }
 

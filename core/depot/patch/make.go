@@ -29,26 +29,31 @@ func Make(ctx context.Context, patch io.Writer, base, target *io.SectionReader) 
 	if err != nil {
 		return err
 	}
+
 	entries, err := entriesOf(target)
 	if err != nil {
 		return err
 	}
+
 	byPath := predecessors(baseEntries, entries)
 	level := zstd.SpeedBestCompression
 	if base.Size() == 0 { // all bytes are new, and the best level would take five times as long
 		level = zstd.SpeedBetterCompression
 	}
+
 	m := &maker{patch: patch, base: base, target: target, budget: target.Size() / 2,
 		before: make([]byte, maxNew), after: make([]byte, maxNew), dictionary: make([]byte, maxDictionary)}
 	m.encoder, err = zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderLevel(level), zstd.WithWindowSize(zstdWindow))
 	if err != nil {
 		return err
 	}
+
 	for _, e := range entries {
 		if err := m.addEntry(ctx, byPath[e.path], e.span); err != nil {
 			return err
 		}
 	}
+
 	return m.writePiece()
 }
 
@@ -71,14 +76,17 @@ func entriesOf(archive *io.SectionReader) (entries []entry, _ error) {
 		if err != nil {
 			return nil, err
 		}
+
 		content, _ := source.Seek(0, io.SeekCurrent) // cannot fail
 		if h.Size < 0 || h.Size > archive.Size()-content || content < start {
 			return nil, tar.ErrHeader
 		}
+
 		end := content + (h.Size+tarBlock-1)/tarBlock*tarBlock
 		entries = append(entries, entry{h.Name, span{start, end - start}})
 		start = end
 	}
+
 	return nil, filearchive.ErrTooLarge
 }
 
@@ -133,25 +141,30 @@ func (m *maker) add(old, part span, at int64) error {
 	if err != nil {
 		return err
 	}
+
 	after, err := readSpan(m.after, m.target, part)
 	if err != nil {
 		return err
 	}
+
 	var window span
 	changed := 0
 	if !bytes.Equal(before, after) {
 		window = old.part(at-margin, at+int64(len(after))+margin)
 		changed = len(after)
 	}
+
 	if !m.hasRoom(changed, window) {
 		if err := m.writePiece(); err != nil {
 			return err
 		}
 	}
+
 	if window.Length > 0 {
 		m.windows = append(m.windows, window)
 		m.windowBytes += window.Length
 	}
+
 	m.addBlocks(before, after, opposite.Offset)
 	return nil
 }
@@ -199,14 +212,17 @@ func (m *maker) writePiece() error {
 	if err != nil {
 		return err
 	}
+
 	var piece bytes.Buffer // a write to it cannot fail
 	binary.Write(&piece, binary.BigEndian, header{uint32(len(m.steps)), uint32(len(m.windows)), uint32(len(frame))})
 	binary.Write(&piece, binary.BigEndian, slices.Concat(m.steps, m.windows))
 	piece.Write(frame)
+
 	m.budget -= int64(piece.Len())
 	if m.budget < 0 {
 		return ErrTooDifferent
 	}
+
 	m.steps = nil
 	m.windows = nil
 	m.windowBytes = 0
@@ -221,13 +237,16 @@ func (m *maker) compress() ([]byte, error) {
 	if err != nil || len(m.added) == 0 {
 		return nil, err
 	}
+
 	var frame bytes.Buffer
 	if err := m.encoder.ResetWithOptions(&frame, zstd.WithEncoderDictRaw(dictionaryID, dictionary)); err != nil {
 		return nil, err
 	}
+
 	if _, err := m.encoder.Write(m.added); err != nil {
 		return nil, err
 	}
+
 	err = m.encoder.Close()
 	return frame.Bytes(), err
 }

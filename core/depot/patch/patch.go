@@ -79,6 +79,7 @@ func Apply(result io.Writer, base io.ReaderAt, patch io.Reader) error {
 		return err
 	}
 	defer a.decoder.Close()
+
 	for {
 		if _, err := a.patch.Peek(1); err == io.EOF {
 			return nil
@@ -107,14 +108,17 @@ func (a *applier) applyPiece() error {
 	if h.Steps > maxSpans || h.Windows > maxSpans || h.FrameBytes > maxFrame {
 		return errDamaged
 	}
+
 	spans := make([]span, h.Steps+h.Windows)
 	if err := binary.Read(a.patch, binary.BigEndian, spans); err != nil {
 		return err
 	}
+
 	added, err := a.readFrame(h.FrameBytes, spans[h.Steps:])
 	if err != nil {
 		return err
 	}
+
 	for _, step := range spans[:h.Steps] {
 		switch {
 		case step.Length <= 0:
@@ -131,6 +135,7 @@ func (a *applier) applyPiece() error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -140,13 +145,16 @@ func (a *applier) readFrame(size uint32, windows []span) ([]byte, error) {
 	if _, err := io.ReadFull(a.patch, frame); err != nil {
 		return nil, err
 	}
+
 	dictionary, err := readWindows(a.dictionary, a.base, windows)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := a.decoder.ResetWithOptions(nil, zstd.WithDecoderDictRaw(dictionaryID, dictionary)); err != nil {
 		return nil, err
 	}
+
 	return a.decoder.DecodeAll(frame, a.added[:0])
 }
 
@@ -162,6 +170,7 @@ func (a *applier) copyFromBase(s span) error {
 		s.Offset += int64(len(part))
 		s.Length -= int64(len(part))
 	}
+
 	return nil
 }
 

@@ -23,6 +23,7 @@ func predecessors(base, target []entry) map[string]span {
 	for _, e := range target {
 		stays[e.path] = true
 	}
+
 	byPath := map[string]span{}
 	removed := map[string][]span{} // by likeness, with the shortest first
 	for _, e := range slices.SortedStableFunc(slices.Values(base), func(a, b entry) int { return cmp.Compare(a.Length, b.Length) }) {
@@ -34,6 +35,7 @@ func predecessors(base, target []entry) map[string]span {
 			removed[likeness] = append(removed[likeness], e.span)
 		}
 	}
+
 	for _, e := range target {
 		for _, likeness := range likenesses(e.path) {
 			if _, found := byPath[e.path]; !found && len(removed[likeness]) > 0 {
@@ -41,6 +43,7 @@ func predecessors(base, target []entry) map[string]span {
 			}
 		}
 	}
+
 	return byPath
 }
 

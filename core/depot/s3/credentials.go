@@ -51,11 +51,13 @@ func readProfile(getenv func(string) string) (profile, error) {
 			return profile{}, fmt.Errorf("%s must be a file path, not the file's contents", variable)
 		}
 	}
+
 	dir := filepath.Join(cmp.Or(getenv("HOME"), "/"), ".aws")
 	p := profile{name: cmp.Or(getenv("AWS_PROFILE"), "default"), files: []string{
 		cmp.Or(getenv("AWS_CONFIG_FILE"), filepath.Join(dir, "config")),
 		cmp.Or(getenv("AWS_SHARED_CREDENTIALS_FILE"), filepath.Join(dir, "credentials")),
 	}}
+
 	for _, path := range p.files {
 		file, err := ini.LoadSources(ini.LoadOptions{SkipUnrecognizableLines: true, AllowNestedValues: true}, path)
 		if errors.Is(err, fs.ErrNotExist) {
@@ -64,16 +66,19 @@ func readProfile(getenv func(string) string) (profile, error) {
 		if err != nil { // the text of err might quote a secret
 			return p, fmt.Errorf("cannot parse %s as an AWS profile file", path)
 		}
+
 		for _, name := range []string{p.name, "profile " + p.name} {
 			if section, err := file.GetSection(name); err == nil {
 				p.add(path, section.KeysHash())
 				p.endpoint = cmp.Or(endpointIn(section), p.endpoint)
 			}
 		}
+
 		if section, err := file.GetSection("services " + p.settings["services"]); err == nil {
 			p.endpoint = cmp.Or(endpointIn(section), p.endpoint)
 		}
 	}
+
 	return p, nil
 }
 
@@ -145,6 +150,7 @@ func firstKeys(getenv func(string) string) (keys, error) {
 	if k.complete() {
 		return k, nil
 	}
+
 	p, err := readProfile(getenv)
 	if err != nil {
 		return k, err
@@ -153,6 +159,7 @@ func firstKeys(getenv func(string) string) (keys, error) {
 		return k, fmt.Errorf("no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the profile %s in %s",
 			p.name, strings.Join(p.files, " or "))
 	}
+
 	if p.source != "" && p.settings["role_arn"] == "" { // the library would ignore the role
 		// The text of an error might quote a secret. aws has its own attempt, and can also renew an SSO login.
 		if k, err := askLibrary(p); err == nil && k.complete() {
@@ -162,9 +169,11 @@ func firstKeys(getenv func(string) string) (keys, error) {
 			return k, nil
 		}
 	}
+
 	if k, err = askAWS(getenv); err != nil {
 		return k, fmt.Errorf("no credentials for S3 in the profile %s: aws configure export-credentials: %w", p.name, err)
 	}
+
 	return k, nil
 }
 
@@ -174,11 +183,13 @@ func askLibrary(p profile) (keys, error) {
 		keys keys
 		err  error
 	}
+
 	answered := make(chan answer, 1)
 	go func() { // if the program hangs, this goroutine ends with the command
 		v, err := credentials.NewFileAWSCredentials(p.source, p.name).GetWithContext(nil)
 		answered <- answer{keysOf(v.AccessKeyID, v.SecretAccessKey, v.SessionToken, v.Expiration), err}
 	}()
+
 	select {
 	case a := <-answered:
 		return a.keys, a.err
@@ -203,8 +214,10 @@ func (b *limitedBuffer) Write(p []byte) (int, error) {
 func askAWS(getenv func(string) string) (keys, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), awsWithin)
 	defer cancel()
+
 	var stdout, stderr limitedBuffer
 	cmd := exec.CommandContext(ctx, "aws", "configure", "export-credentials", "--format", "process")
+
 	// For a profile without credentials, aws would fall back on the role of the host.
 	cmd.Env = append(os.Environ(), "AWS_EC2_METADATA_DISABLED="+cmp.Or(getenv("AWS_EC2_METADATA_DISABLED"), "true"))
 	cmd.Stdout = &stdout
@@ -213,6 +226,7 @@ func askAWS(getenv func(string) string) (keys, error) {
 	if err := cmd.Run(); err != nil {
 		return keys{}, fmt.Errorf("%.400s", printable.Line(cmp.Or(string(bytes.TrimSpace(stderr.data)), err.Error())))
 	}
+
 	return parseExported(stdout.data)
 }
 

@@ -52,9 +52,11 @@ func useFakeHome(t *testing.T) {
 			t.Setenv(name, "")
 		}
 	}
+
 	t.Setenv("HOME", home)
 	t.Setenv("PATH", home)
 	must(t, os.Mkdir(home+"/.aws", 0o700))
+
 	for name, text := range map[string]string{
 		"aws":              fakeAWS,
 		"helper":           "#!/bin/sh\necho '{\"Version\": 1, \"AccessKeyId\": \"from-process\", \"SecretAccessKey\": \"s\"}'\n",
@@ -77,6 +79,7 @@ func TestProfilesAreFound(t *testing.T) {
 			t.Errorf("%q: the end is %v, and AWS_EC2_METADATA_DISABLED is %q", name, k.expires, k.token.Reveal())
 		}
 	}
+
 	for name, want := range map[string]string{"expired": "Token has expired", "unknown": "set AWS_ACCESS_KEY_ID"} {
 		t.Setenv("AWS_PROFILE", name)
 		if _, err := findKeys(os.Getenv); err == nil || !strings.Contains(err.Error(), want) {

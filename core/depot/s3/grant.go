@@ -69,20 +69,25 @@ func (r *reservation) form(slot depot.Slot, signedAt time.Time) (wire.DepotGrant
 		"x-amz-credential": signer.GetCredential(b.keys.id, b.place.Region, signedAt, signer.ServiceTypeS3),
 		"x-amz-date":       signedAt.Format("20060102T150405Z"),
 	}
+
 	if token := b.keys.token.Reveal(); token != "" {
 		fields["x-amz-security-token"] = token
 	}
+
 	conditions := [][]any{
 		{"starts-with", "$key", b.prefix() + path.Dir(depot.Object{Slot: slot}.Name()) + "/"},
 		{"content-length-range", 1, depot.MaxObject},
 	}
+
 	for name, value := range fields {
 		conditions = append(conditions, []any{"eq", "$" + name, value})
 	}
+
 	policy, err := json.Marshal(map[string]any{"expiration": r.until.Format("2006-01-02T15:04:05.000Z"), "conditions": conditions})
 	if err != nil {
 		return wire.DepotGrant{}, err
 	}
+
 	fields["policy"] = base64.StdEncoding.EncodeToString(policy)
 	fields["x-amz-signature"] = signer.PostPresignSignatureV4(fields["policy"], signedAt, b.keys.secret.Reveal(), b.place.Region)
 	grant := r.grant()
@@ -115,16 +120,20 @@ func (r *reservation) signPuts(slot depot.Slot, streams []string) (*wire.DepotPu
 			if err != nil {
 				return nil, fmt.Errorf("cannot sign a request for bucket %s: %w", b.place.Bucket, err)
 			}
+
 			query := objectURL.Query()
 			signature, _ := hex.DecodeString(query.Get(depot.SignatureParameter))
 			query.Del(depot.SignatureParameter)
+
 			shared := query.Encode()
 			if puts.Query != "" && puts.Query != shared {
 				return nil, errSecondPassed
 			}
+
 			puts.Query = shared
 			puts.Signatures[stream] = append(puts.Signatures[stream], signature...)
 		}
 	}
+
 	return puts, nil
 }

@@ -83,6 +83,7 @@ func (b *Bucket) lifecycle(ctx context.Context) ([]lifecycleRule, error) {
 			b.rules, b.rulesErr = parseRules(text)
 		}
 	})
+
 	return b.rules, b.rulesErr
 }
 
@@ -110,6 +111,7 @@ func (b *Bucket) LifecycleAdvice(ctx context.Context) (advice []string) {
 		advice = append(advice,
 			fmt.Sprintf("this depot cannot store releases because it has no prefix, so a lifecycle rule for old output would delete them too; to use releases, choose s3://%s/fleet", b.place.Bucket))
 	}
+
 	rules, err := b.lifecycle(ctx)
 	switch {
 	case b.place.Prefix == "":
@@ -119,14 +121,17 @@ func (b *Bucket) LifecycleAdvice(ctx context.Context) (advice []string) {
 	case !b.expires(ctx, b.prefix()):
 		advice = append(advice, "old output is never deleted; add this lifecycle rule to the bucket: "+b.wantedRule())
 	}
+
 	for _, r := range rules {
 		if harm := b.harmOf(r); harm != "" {
 			advice = append(advice, fmt.Sprintf("a lifecycle rule on the bucket %s; replace it with: %s", harm, b.wantedRule()))
 		}
 	}
+
 	if lacking := lackingVersionRules(rules, prefixes); len(lacking) > 0 && b.isVersioned(ctx) {
 		advice = append(advice, "the bucket keeps old versions of deleted objects, so deleting does not free space; it also needs: "+strings.Join(lacking, ","))
 	}
+
 	return advice
 }
 
@@ -144,6 +149,7 @@ func (b *Bucket) harmOf(r lifecycleRule) string {
 	case onOutput && r.deletes() && r.Days < expireDays:
 		return fmt.Sprintf("deletes files and output before they are %d days old, when orders may still need them", expireDays)
 	}
+
 	return ""
 }
 

@@ -33,9 +33,11 @@ func TestBucketsOwnRulesAreRead(t *testing.T) {
 			}
 			store.ServeHTTP(w, r)
 		}), "bucket")
+
 		if advice := strings.Join(b.LifecycleAdvice(t.Context()), "\n"); strings.Contains(advice, `"Filter":{"Prefix":"fleet/"}`) != want.advice {
 			t.Errorf("%s: got the advice %q", rule, advice)
 		}
+
 		shelf := b.Shelf("team")
 		if err := shelf.Put(t.Context(), nil, "version", []byte("x"), time.Time{}); (err != nil) != want.refusal {
 			t.Errorf("%s: got %v for a release", rule, err)
@@ -51,6 +53,7 @@ func TestAdviceNamesHarmfulRulesAndVersioning(t *testing.T) {
 	moves := func(days, class string) string {
 		return "<Transition><Days>" + days + "</Days><StorageClass>" + class + "</StorageClass></Transition>"
 	}
+
 	const dropsVersions = "<NoncurrentVersionExpiration><NoncurrentDays>30</NoncurrentDays></NoncurrentVersionExpiration>"
 	for _, c := range []struct{ rule, versioning, want string }{
 		{"<Prefix>fleet/</Prefix><Expiration><Days>1</Days></Expiration>", "", "before they are 14 days old"},

@@ -33,16 +33,19 @@ func (b *Bucket) Probe(ctx context.Context) (Uploads, error) {
 	if err != nil {
 		return "", err
 	}
+
 	form := func(age time.Duration) error {
 		return b.try(ctx, func(slot depot.Slot) (wire.DepotGrant, error) { return room.form(slot, time.Now().Add(-age)) })
 	}
 	if err := form(formAge); !unsupported(err) {
 		return Forms, err
 	}
+
 	formErr := form(0)
 	if formErr != nil && !unsupported(formErr) {
 		return "", formErr
 	}
+
 	putErr := b.try(ctx, func(slot depot.Slot) (wire.DepotGrant, error) { return room.puts(slot, []string{depot.Output}) })
 	switch {
 	case formErr != nil && unsupported(putErr):
@@ -52,6 +55,7 @@ func (b *Bucket) Probe(ctx context.Context) (Uploads, error) {
 	case unsupported(putErr):
 		return Forms, nil
 	}
+
 	return PutsOrForm, putErr
 }
 
@@ -64,16 +68,20 @@ func unsupported(err error) bool {
 func (b *Bucket) try(ctx context.Context, grantFor func(depot.Slot) (wire.DepotGrant, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
+
 	o := depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output}
 	grant, err := grantFor(o.Slot)
 	if err != nil {
 		return err
 	}
+
 	writer := depot.NewWriter(&grant, b.route)
 	defer writer.Close()
+
 	if err := Retry(ctx, func() error { return writer.Put(ctx, o, []byte("test")) }); err != nil {
 		return err
 	}
+
 	_, err = b.Get(ctx, o)
 	return err
 }

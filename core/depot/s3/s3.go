@@ -53,6 +53,7 @@ func Open(place depot.Location, route depot.Route, getenv func(string) string) (
 	if err != nil {
 		return nil, err
 	}
+
 	b := &Bucket{place: place, route: route, keys: keys}
 	// With a region, the library signs without a request.
 	b.signer, err = minio.New(strings.TrimPrefix(place.URL, "https://"), &minio.Options{
@@ -64,10 +65,12 @@ func Open(place depot.Location, route depot.Route, getenv func(string) string) (
 	if err != nil {
 		return nil, fmt.Errorf("cannot use the endpoint %s: %w", place.URL, err)
 	}
+
 	sample, err := b.presign(depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output}, time.Minute)
 	if err != nil {
 		return nil, err
 	}
+
 	b.origin = "https://" + sample.Host
 	b.Client = depot.NewClient(b.origin, place.Pin, route)
 	return b, nil
@@ -137,11 +140,14 @@ func (b *Bucket) reserve(ctx context.Context, need depot.Need) (*reservation, er
 			"an order with files must expire before the S3 session token does, but the token's expiry time is unknown").
 			WithHint("set AWS_CREDENTIAL_EXPIRATION to the token's expiry time, or use a profile that fetches the token itself")
 	}
+
 	if !end.IsZero() && time.Now().After(end) {
 		return nil, fault.New(fault.Refused, "depot_refused", "the S3 credentials expired at %s", end.Local().Format(time.DateTime))
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, depot.ReserveWithin)
 	defer cancel()
+
 	_, err := b.Get(ctx, depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output})
 	if refusal, refused := errors.AsType[*depot.Refusal](err); refused && refusal.Status == http.StatusForbidden {
 		return nil, fault.New(fault.Refused, "depot_refused", "%w", err).WithHint("the credentials need s3:ListBucket, s3:GetObject and s3:PutObject")
@@ -149,6 +155,7 @@ func (b *Bucket) reserve(ctx context.Context, need depot.Need) (*reservation, er
 	if err != nil && !errors.Is(err, depot.ErrMissing) {
 		return nil, err
 	}
+
 	until := time.Now().Add(longestLife)
 	if need.Until.Before(until) {
 		until = need.Until
@@ -156,5 +163,6 @@ func (b *Bucket) reserve(ctx context.Context, need depot.Need) (*reservation, er
 	if !end.IsZero() && end.Before(until) {
 		until = end
 	}
+
 	return &reservation{b, until.UTC().Truncate(time.Second)}, nil
 }

@@ -58,10 +58,12 @@ func newStandIn(failures ...int) *standIn {
 func (s *standIn) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	refuse := func(status int, code string) {
 		w.WriteHeader(status)
 		fmt.Fprintf(w, "<Error><Code>%s</Code><Message>the server&apos;s words</Message><StringToSign>signed</StringToSign></Error>", code)
 	}
+
 	switch data, has := s.objects[r.URL.Path]; {
 	case len(s.failures) > 0:
 		refuse(s.failures[0], cmp.Or(s.code, "Refused"))
@@ -125,10 +127,12 @@ func TestRoomEndsWithSessionToken(t *testing.T) {
 	if _, err := openBehindTLS(t, newStandIn(), "bucket", "AWS_SESSION_TOKEN", "t").Reserve(t.Context(), need); err == nil {
 		t.Error("files depend on a token whose end is unknown")
 	}
+
 	end := time.Now().Add(time.Hour).Truncate(time.Second)
 	b := openBehindTLS(t, newStandIn(), "bucket", "AWS_SESSION_TOKEN", "t", "AWS_CREDENTIAL_EXPIRATION", end.Format(time.RFC3339))
 	room, err := b.Reserve(t.Context(), need)
 	must(t, err)
+
 	grant, err := room.Grant(depot.RandomSlot())
 	if err != nil || !room.Until().Equal(end) || grant.Form.Fields["x-amz-security-token"] != "t" {
 		t.Errorf("want a grant with the token until %v, got %v, %v", end, room.Until(), err)

@@ -113,15 +113,18 @@ func (s *server) check(want Uploads, others ...Uploads) {
 		found, err = b.Probe(t.Context())
 		return err
 	})
+
 	if found != want {
 		t.Errorf("want uploads by %q, got %q", want, found)
 	}
 	if _, err := s.open("typo").Get(t.Context(), newObject()); !errors.As(err, new(*depot.Refusal)) {
 		t.Errorf("want a refusal for a missing bucket, got %v", err)
 	}
+
 	room, err := b.Reserve(t.Context(), depot.Need{Until: time.Now().Add(time.Hour)})
 	must(t, err)
 	shelftest.Run(t, b, room, b.Client)
+
 	for _, uploads := range append(others, want) {
 		b.Uploads = uploads
 		room, err := b.reserve(t.Context(), depot.Need{Until: time.Now().Add(2 * longestLife)})
@@ -163,6 +166,7 @@ func TestGarageGetsPutsBecauseItRefusesOldForms(t *testing.T) {
 	for rpc == s.address {
 		rpc = s.freeAddress()
 	}
+
 	must(t, os.WriteFile(s.dir+"/garage.toml", fmt.Appendf(nil, `metadata_dir = "meta"
 data_dir = "data"
 db_engine = "sqlite"
@@ -174,6 +178,7 @@ rpc_secret = %q
 s3_region = "us-east-1"
 api_bind_addr = %q
 `, rpc, secretKey, s.address), 0o600))
+
 	s.start("server")
 	node, _, _ := bytes.Cut(s.run("node", "id", "-q"), []byte("@"))
 	s.run("layout", "assign", "-z", "here", "-c", "1G", string(node))

@@ -129,20 +129,24 @@ func (s shelf) List(ctx context.Context, prefix string) ([]depot.ShelfItem, erro
 		if err != nil {
 			return nil, err
 		}
+
 		for _, object := range page.Contents {
 			if name := strings.TrimPrefix(object.Key, s.root); depot.CheckShelfName(name) == nil {
 				items = append(items, depot.ShelfItem{Name: name, Size: object.Size, At: object.LastModified})
 			}
 		}
+
 		if !page.IsTruncated { // a store that is built on directories lists "a/b" before "a.b"
 			slices.SortFunc(items, func(a, b depot.ShelfItem) int { return strings.Compare(a.Name, b.Name) })
 			return depot.AppendPage(nil, items, prefix)
 		}
+
 		if page.NextContinuationToken == query.Get("continuation-token") || len(items) > depot.MaxShelfItems {
 			break
 		}
 		query.Set("continuation-token", page.NextContinuationToken)
 	}
+
 	return nil, depot.ErrListing
 }
 
@@ -151,6 +155,7 @@ func (s shelf) Get(ctx context.Context, name string) (data []byte, err error) {
 	if err = errors.Join(err, depot.CheckShelfName(name)); err != nil {
 		return nil, err
 	}
+
 	err = Retry(ctx, func() (err error) {
 		data, err = s.bucket.Follow(ctx, objectURL)
 		return err
@@ -158,6 +163,7 @@ func (s shelf) Get(ctx context.Context, name string) (data []byte, err error) {
 	if err == nil && len(data) == 0 {
 		return data, s.checkIsObject(ctx, name)
 	}
+
 	return data, s.explain(err)
 }
 
@@ -185,17 +191,20 @@ func (s shelf) Put(ctx context.Context, _ depot.Reservation, name string, data [
 	if err := depot.CheckShelfObject(name, data); err != nil {
 		return err
 	}
+
 	place := s.bucket.place
 	if until.IsZero() && place.Prefix == "" {
 		return fault.New(fault.Refused, "depot_refused",
 			"the depot uses the whole bucket %s, so its lifecycle rule would delete data that the team needs to keep", place.Bucket).
 			WithHint("choose the bucket again with a prefix, such as s3://%s/fleet, and limit the rule to fleet/", place.Bucket)
 	}
+
 	if !until.IsZero() {
 		s.sweep(ctx)
 	} else if s.bucket.expires(ctx, s.root+name) {
 		return s.bucket.errRuleCoversShelf()
 	}
+
 	answer, _, err := s.sendWithoutBody(ctx, http.MethodHead, s.root+name, nil) // some stores ignore If-None-Match
 	if errors.Is(err, depot.ErrMissing) {
 		answer, err = s.create(ctx, name, data, until)
@@ -203,6 +212,7 @@ func (s shelf) Put(ctx context.Context, _ depot.Reservation, name string, data [
 	if err == nil && until.IsZero() && strings.Contains(answer.Get("X-Amz-Expiration"), "expiry-date") {
 		return s.bucket.errRuleCoversShelf() // this header needs no right to read the rules
 	}
+
 	return err
 }
 
@@ -216,6 +226,7 @@ func (s shelf) create(ctx context.Context, name string, data []byte, until time.
 			return nil, err
 		}
 	}
+
 	answer, err := s.store(ctx, name, header, data)
 	if hasStatus(err, http.StatusNotImplemented) {
 		header.Del("If-None-Match")
@@ -224,6 +235,7 @@ func (s shelf) create(ctx context.Context, name string, data []byte, until time.
 	if hasStatus(err, http.StatusPreconditionFailed) {
 		return nil, nil
 	}
+
 	return answer, err
 }
 
@@ -266,6 +278,7 @@ func (s shelf) sweep(ctx context.Context) {
 		if end > now {
 			return
 		}
+
 		header, _, err := s.sendWithoutBody(ctx, http.MethodHead, s.root+name, nil)
 		if err == nil && header.Get(headerUntil) == end { // otherwise the name was deleted and put again
 			err = s.remove(ctx, name)

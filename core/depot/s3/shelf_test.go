@@ -26,10 +26,12 @@ type listingStore struct {
 func (s *listingStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	key := strings.TrimPrefix(r.URL.Path, "/bucket/")
 	if s.expires != "" && strings.HasPrefix(key, s.expires) {
 		w.Header().Set("X-Amz-Expiration", `expiry-date="Fri, 01 Jan 2027 00:00:00 GMT", rule-id="fleet"`)
 	}
+
 	switch header, has := s.objects[key]; {
 	case key == "":
 		s.list(w, r.FormValue("prefix"), r.FormValue("continuation-token"))
@@ -113,6 +115,7 @@ func FuzzListing(f *testing.F) {
 	f.Add("<html>")
 	var answer atomic.Pointer[string]
 	shelf := openBehindTLS(f, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, *answer.Load()) }), "bucket").Shelf("team")
+
 	f.Fuzz(func(t *testing.T, text string) {
 		answer.Store(&text)
 		items, _ := shelf.List(t.Context(), "a/")

@@ -54,20 +54,24 @@ func runServe(ctx context.Context, c *command.Call, opts *serveflag.Options) err
 	if opts.MaxGiB < 1 || opts.MaxGiB > maxGiB {
 		return fault.Usagef("--max-gib must be from 1 to %d", maxGiB)
 	}
+
 	url, err := depot.ParseURL(opts.URL)
 	if err != nil {
 		return fault.Usagef("cannot use --url: %w", err)
 	}
+
 	log := slog.New(slog.NewTextHandler(c.Stderr.Raw(), nil))
 	server, err := Open(Config{Data: opts.Data, Signers: opts.Signers, LimitBytes: opts.MaxGiB << 30, Log: log, Now: time.Now})
 	if err != nil {
 		return err
 	}
 	defer server.Close()
+
 	listener, err := listen(opts.Listen, c.Getenv, log)
 	if err != nil {
 		return err
 	}
+
 	c.Stdout.Printf("The depot is listening on %s. To use it, run this on your workstation:\n", listener.Addr())
 	c.Stdout.Printf("  %s\n", command.Quote("fleet", "depot", "use", url, "--pin", server.Pin()))
 	return server.Serve(ctx, listener)

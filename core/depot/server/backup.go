@@ -41,6 +41,7 @@ func Backup(w io.Writer, dir string) error {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
+
 		for _, e := range entries {
 			name := path.Join(sub, e.Name())
 			if saved[name] || strings.HasPrefix(e.Name(), ".") {
@@ -52,9 +53,11 @@ func Backup(w io.Writer, dir string) error {
 			}
 		}
 	}
+
 	if err := tarfiles.AddFile(archive, identityFile, filepath.Join(dir, identityFile)); err != nil { // it shows that the archive is complete
 		return err
 	}
+
 	return archive.Close()
 }
 
@@ -66,18 +69,21 @@ func Restore(archive io.Reader, dir string, invitation secret.Digest) error {
 		return err
 	}
 	defer lock.Close()
+
 	mark := restoremark.Open(dir)
 	r := &restoration{dir: dir, state: restoremark.State{Digest: invitation.Hex()}}
 	err = r.prepare(mark)
 	if err == nil {
 		err = tarfiles.Each(archive, r.take)
 	}
+
 	switch {
 	case err != nil || !r.complete:
 		return fmt.Errorf("cannot restore the depot: %w", cmp.Or(err, io.ErrUnexpectedEOF))
 	case invitation.IsZero():
 		return openRestored(dir, mark)
 	}
+
 	return mark.Set(r.state)
 }
 
@@ -99,17 +105,20 @@ func (r *restoration) prepare(mark *restoremark.Mark) error {
 	if r.keeps {
 		return nil
 	}
+
 	if err := mark.Set(r.state); err != nil {
 		return err
 	}
 	if err := durable.WriteFile(filepath.Join(r.dir, unpackedFile), nil, 0o600); err != nil {
 		return err
 	}
+
 	for _, sub := range savedDirs {
 		if err := rmtree.Remove(filepath.Join(r.dir, sub)); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -118,6 +127,7 @@ func (r *restoration) take(name string, _ int64, content io.Reader) error {
 	if !r.complete && !slices.Contains(savedDirs, path.Dir(name)) {
 		return fmt.Errorf("this version of depotd does not recognize the file %q", name)
 	}
+
 	if path.Dir(name) == teamsDir {
 		text, err := io.ReadAll(io.LimitReader(content, signerfile.MaxTeamText))
 		if err != nil {
@@ -126,12 +136,14 @@ func (r *restoration) take(name string, _ int64, content io.Reader) error {
 		r.noteList(text)
 		content = bytes.NewReader(text)
 	}
+
 	switch {
 	case name == identityFile && r.has(name):
 		return r.checkSameKey(content)
 	case name != identityFile && r.keeps:
 		return nil
 	}
+
 	return tarfiles.Extract(filepath.Join(r.dir, name), content)
 }
 

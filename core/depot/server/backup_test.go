@@ -75,6 +75,7 @@ func TestRestoreKeepsTheDepotThatIsThere(t *testing.T) {
 	if Restore(&other, f.config.Data, secret.Digest{}) == nil {
 		t.Error("restored over another depot")
 	}
+
 	must(t, os.Remove(f.config.Data+"/"+identityFile))
 	must(t, Restore(&own, f.config.Data, secret.Digest{}))
 	f.start()

@@ -32,6 +32,7 @@ func TestDepotVerifiesChain(t *testing.T) { // R49
 	admin := func(name string, key ssh.Signer) teamlist.Member {
 		return teamlist.Member{Name: name, Admin: true, Keys: []string{signerfile.Of(key.PublicKey()).Key}}
 	}
+
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	teamKey, err := age.GenerateX25519Identity()
 	must(t, err)
@@ -39,6 +40,7 @@ func TestDepotVerifiesChain(t *testing.T) { // R49
 	list.Members = []teamlist.Member{admin("dana", dana), admin("ada", laptop)}
 	first, err := teamlist.SignList(list, memberKey{dana})
 	must(t, err)
+
 	fork, err := teamlist.SignList(list, memberKey{laptop}, first)
 	must(t, err)
 	lost := ssh.FingerprintSHA256(laptop.PublicKey())
@@ -46,6 +48,7 @@ func TestDepotVerifiesChain(t *testing.T) { // R49
 	list.Former = []teamlist.Former{{Name: "ada", Fingerprint: lost, At: time.Now().UTC()}}
 	second, err := teamlist.SignList(list, memberKey{dana}, first)
 	must(t, err)
+
 	added, err := teamlist.SignAddition(teamlist.KindKey, signerfile.Of(thief.PublicKey()).Key, first.Digest, memberKey{laptop})
 	must(t, err)
 	flat := func(head *teamlist.Signed, additions ...teamlist.File) signerfile.TeamList {
@@ -58,6 +61,7 @@ func TestDepotVerifiesChain(t *testing.T) { // R49
 		must(t, err)
 		return inForce.Flat(inForce.ForNewParty())
 	}
+
 	send := func(by ssh.Signer, list signerfile.TeamList) error {
 		return f.SendTeam(t.Context(), list.Format(), func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
 	}
@@ -71,10 +75,12 @@ func TestDepotVerifiesChain(t *testing.T) { // R49
 	if !thiefReserves() {
 		t.Error("a checkout without an addition has ended it")
 	}
+
 	must(t, send(dana, flat(second)))
 	if thiefReserves() {
 		t.Error("an added key outlives the key that has added it")
 	}
+
 	unchained, seized := flat(second), flat(fork)
 	unchained.Chain = nil
 	seized.TakeOver = true // dana is not in the file of signers
@@ -83,12 +89,14 @@ func TestDepotVerifiesChain(t *testing.T) { // R49
 			t.Errorf("want %q, got %v", words, err)
 		}
 	}
+
 	for by, gets := range map[ssh.Signer]bool{dana: true, laptop: false} {
 		text, _ := f.TeamChain(t.Context(), list.Team, func(text []byte) ([]byte, error) { return artifact.Sign(text, by, wire.NamespaceDepotTeam) })
 		if _, err := teamlist.Load(text); (err == nil) != gets {
 			t.Errorf("want the lists only for a member; member: %t, error: %v", gets, err)
 		}
 	}
+
 	if state, err := f.TeamState(t.Context(), list.Team); err != nil || state.List != string(second.Digest) || !slices.Equal(state.InSigners, []string{lost}) {
 		t.Errorf("the depot says %+v: %v", state, err)
 	}
@@ -97,6 +105,7 @@ func TestDepotVerifiesChain(t *testing.T) { // R49
 func TestDepotTakesLongChainInSteps(t *testing.T) { // R49
 	f := newFixture(t)
 	member := newSigner(t)
+
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	teamKey, err := age.GenerateX25519Identity()
 	must(t, err)
@@ -104,22 +113,26 @@ func TestDepotTakesLongChainInSteps(t *testing.T) { // R49
 	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.Of(f.signer.PublicKey()).Key}}}
 	head, err := teamlist.SignList(list, memberKey{f.signer})
 	must(t, err)
+
 	all := teamlist.Update{First: head.Digest, Head: head.Digest, Lists: []teamlist.File{head.File}}
 	send := func(inForce *teamlist.InForce, u teamlist.Update) {
 		sign := func(text []byte) ([]byte, error) { return artifact.Sign(text, f.signer, wire.NamespaceDepotTeam) }
 		must(t, f.SendTeam(t.Context(), inForce.Flat(u).Format(), sign))
 	}
+
 	start, err := teamlist.Begin(all)
 	must(t, err)
 	send(start, all)
 	longLine := signerfile.Of(member.PublicKey()).Key + " " + strings.Repeat("x", 100<<10)
 	list.Members = append(list.Members, teamlist.Member{Name: "mo", Keys: []string{longLine}})
+
 	for range 20 {
 		head, err = teamlist.SignList(list, memberKey{f.signer}, head)
 		must(t, err)
 		all.Head = head.Digest
 		all.Lists = append(all.Lists, head.File)
 	}
+
 	end, err := teamlist.Begin(all)
 	must(t, err)
 	route := end.Route(start.Head.Digest)
@@ -130,6 +143,7 @@ func TestDepotTakesLongChainInSteps(t *testing.T) { // R49
 			t.Errorf("after text %d of %d, the new member gets: %v", i+1, len(route), err)
 		}
 	}
+
 	if state, err := f.TeamState(t.Context(), list.Team); err != nil || state.List != string(head.Digest) || len(route) < 3 {
 		t.Errorf("after %d texts, the depot says %+v: %v", len(route), state, err)
 	}

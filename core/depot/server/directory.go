@@ -41,16 +41,19 @@ func (s *Server) readDirectory(w http.ResponseWriter, r *http.Request) error {
 	if _, _, err := s.passHolder(r); err != nil { // a stranger does not get the lock
 		return err
 	}
+
 	page, packs, err := s.beginPage(r)
 	if err != nil {
 		return err
 	}
+
 	size := 0
 	for _, l := range packs {
 		page.More = size >= depot.PageBytes
 		if page.More {
 			break
 		}
+
 		pack, err := s.shelves.read(l.Path, s.now())
 		if err != nil {
 			return err
@@ -58,9 +61,11 @@ func (s *Server) readDirectory(w http.ResponseWriter, r *http.Request) error {
 		if json.Valid(pack) { // fleet team save --all stores the files of a damaged one
 			page.Packs = append(page.Packs, pack)
 		}
+
 		page.Cursor = l.name()
 		size += len(pack)
 	}
+
 	w.Header().Set("Content-Type", "application/json")
 	return json.NewEncoder(w).Encode(page)
 }
@@ -69,10 +74,12 @@ func (s *Server) readDirectory(w http.ResponseWriter, r *http.Request) error {
 func (s *Server) beginPage(r *http.Request) (page depot.DirectoryPage, packs []label, err error) {
 	s.changingSigners.Lock()
 	defer s.changingSigners.Unlock()
+
 	team, key, err := s.passHolder(r)
 	if err != nil {
 		return page, nil, err
 	}
+
 	page = depot.DirectoryPage{List: string(team.Head.Digest), Key: team.Head.DirectoryKey, MayStore: key.Kind() == wire.SignerFull}
 	packs = s.shelves.all(packsOf(team.shelf), s.now())
 	after := r.URL.Query().Get("after")
@@ -81,6 +88,7 @@ func (s *Server) beginPage(r *http.Request) (page depot.DirectoryPage, packs []l
 	if !page.Restarted {
 		page.Cursor = after
 	}
+
 	own := team.envelopePrefix(r.URL.Query().Get("invitation"), key.Fingerprint)
 	for _, l := range s.shelves.all(envelopesOf(team.shelf), s.now()) {
 		if page.MayStore && (l.name() == usedMark || strings.HasSuffix(l.Path, "."+page.Key)) {
@@ -91,6 +99,7 @@ func (s *Server) beginPage(r *http.Request) (page depot.DirectoryPage, packs []l
 			page.Envelope, err = s.shelves.read(l.Path, s.now())
 		}
 	}
+
 	return page, packs[known+1:], err
 }
 
@@ -99,33 +108,41 @@ func (s *Server) addToDirectory(w http.ResponseWriter, r *http.Request) error {
 	if _, _, err := s.directoryWriter(r); err != nil {
 		return err
 	}
+
 	var deposit depot.Deposit
 	if json.NewDecoder(io.LimitReader(incoming{r.Body, newTransfer(w)}, depot.MaxDeposit)).Decode(&deposit) != nil {
 		return errNotValid
 	}
+
 	s.changingSigners.Lock()
 	defer s.changingSigners.Unlock()
+
 	team, signer, err := s.directoryWriter(r) // the upload can have outlasted the key
 	if err != nil {
 		return err
 	}
+
 	next, err := team.after(deposit)
 	if err != nil {
 		return err
 	}
+
 	if deposit.Pack != nil {
 		if err := s.appendPack(team, signer, deposit.Pack); err != nil {
 			return err
 		}
 	}
+
 	for _, e := range deposit.Envelopes {
 		if err := s.replaceEnvelope(next, signer, e); err != nil {
 			return err
 		}
 	}
+
 	if next.Head.Digest == team.Head.Digest && len(next.Keys) == len(team.Keys) {
 		return nil
 	}
+
 	return s.storeList(next.Flat(next.ForNewParty()), signer)
 }
 
@@ -143,10 +160,12 @@ func (t *chainedTeam) after(deposit depot.Deposit) (*chainedTeam, error) {
 	if deposit.Pack != nil {
 		pack = *deposit.Pack
 	}
+
 	update := teamlist.Update{First: t.Head.Identity(), Head: teamlist.Digest(deposit.List), Lists: filesOf(pack.Lists), Additions: filesOf(pack.Additions)}
 	if deposit.List == "" && len(pack.SealedKeys)+len(pack.Sealed)+len(deposit.Envelopes) == 0 {
 		update.Head = t.Head.Digest
 	}
+
 	next, err := t.Apply(update, nil)
 	switch {
 	case err != nil || next.Head.Digest != update.Head || next.Head.Carrier != teamlist.CarrierDepot:
@@ -155,6 +174,7 @@ func (t *chainedTeam) after(deposit depot.Deposit) (*chainedTeam, error) {
 	default:
 		return &chainedTeam{next, t.shelf}, nil
 	}
+
 	return nil, errOtherList
 }
 
@@ -170,6 +190,7 @@ func (s *Server) appendPack(team *chainedTeam, signer string, pack *depot.Pack) 
 	if err != nil {
 		return err
 	}
+
 	number := 0
 	total := depot.Cost(int64(len(text)))
 	for _, l := range s.shelves.all(packsOf(team.shelf), s.now()) {
@@ -177,6 +198,7 @@ func (s *Server) appendPack(team *chainedTeam, signer string, pack *depot.Pack) 
 		number, _ = strconv.Atoi(digits) // the depot has chosen the name
 		total += depot.Cost(l.Size)
 	}
+
 	limit := int64(depot.MaxDirectory)
 	if !team.Head.IsAdmin(signer) { // a member cannot take the room for her own removal
 		limit -= limit / 4
@@ -184,6 +206,7 @@ func (s *Server) appendPack(team *chainedTeam, signer string, pack *depot.Pack) 
 	if total > limit || len(text) > depot.MaxDeposit {
 		return refusal{http.StatusRequestEntityTooLarge, fmt.Sprintf("the team's directory is too large (limit %d MiB)", limit>>20)}
 	}
+
 	return s.keep(label{Path: fmt.Sprintf("%s%010d-%s", packsOf(team.shelf), number+1, rand.Text()), Signer: signer}, text)
 }
 
@@ -213,16 +236,20 @@ func (s *Server) useUpInvitation(_ http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	s.changingSigners.Lock()
 	defer s.changingSigners.Unlock()
+
 	own, found := s.shelves.first(team.envelopePrefix(r.PathValue("name"), signer), s.now())
 	if !found {
 		return nil
 	}
+
 	prefix := strings.TrimSuffix(own.Path, own.name())
 	if err := s.keep(label{Path: prefix + usedMark, Until: own.Until, Signer: signer}, nil); err != nil {
 		return err
 	}
+
 	return s.removeAll(slices.DeleteFunc(s.shelves.all(prefix, s.now()), func(l label) bool { return l.name() == usedMark }))
 }
 

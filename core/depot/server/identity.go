@@ -39,14 +39,17 @@ func loadIdentity(dir string) (identity, error) {
 	if err != nil {
 		return identity{}, fmt.Errorf("cannot open the depot's key: %w", err)
 	}
+
 	certificate, err := tls.X509KeyPair(text, text)
 	if err != nil {
 		return identity{}, fmt.Errorf("cannot read %s: %w", path, err)
 	}
+
 	key, err := x509.MarshalPKCS8PrivateKey(certificate.PrivateKey)
 	if err != nil {
 		return identity{}, fmt.Errorf("cannot read %s: %w", path, err)
 	}
+
 	sum := sha256.Sum256(append([]byte("fleet depot rooms\x00"), key...))
 	return identity{certificate, secret.Of(hex.EncodeToString(sum[:]))}, nil
 }
@@ -56,6 +59,7 @@ func createIdentity(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	// Clients check only the pin, so the certificate needs no host name and no end.
 	template := &x509.Certificate{
 		Subject:     pkix.Name{CommonName: depot.CertificateName},
@@ -64,14 +68,17 @@ func createIdentity(path string) ([]byte, error) {
 		KeyUsage:    x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
+
 	certificate, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	if err != nil {
 		return nil, err
 	}
+
 	private, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
 		return nil, err
 	}
+
 	text := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})
 	text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate})...)
 	return text, durable.CreateFile(path, text, 0o600)

@@ -51,10 +51,12 @@ func (s *Server) keysOf(i invitation.AtDepot) ([]wire.Signer, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	keys, _, err := signerfile.Parse(line)
 	if err != nil {
 		return nil, &fs.PathError{Op: "read", Path: s.invitedFile(i), Err: err}
 	}
+
 	return keys, nil
 }
 
@@ -65,6 +67,7 @@ func (s *Server) endInvited(former []string) error {
 	if err != nil {
 		return err
 	}
+
 	isFormer := func(key wire.Signer) bool { return slices.Contains(former, key.Fingerprint) }
 	for _, i := range invitation.InSigners(signers) {
 		keys, err := s.keysOf(i)
@@ -75,6 +78,7 @@ func (s *Server) endInvited(former []string) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -83,26 +87,31 @@ func (s *Server) acceptInvitation(_ http.ResponseWriter, r *http.Request) error 
 	if err := s.checkRestored(""); err != nil {
 		return err
 	}
+
 	signers, err := s.readSigners()
 	if err != nil {
 		return err
 	}
+
 	presented := bearer(r).Digest()
 	all := invitation.InSigners(signers)
 	n := slices.IndexFunc(all, func(i invitation.AtDepot) bool { return secret.Match(presented, i.Digest) == 0 })
 	if n < 0 {
 		return refusal{http.StatusForbidden, "it does not recognize this invitation"}
 	}
+
 	key, err := keyInBody(r)
 	if err != nil {
 		return err
 	}
+
 	return s.storeInvited(all[n], key)
 }
 
 func (s *Server) storeInvited(i invitation.AtDepot, key ssh.PublicKey) error {
 	s.changingSigners.Lock()
 	defer s.changingSigners.Unlock()
+
 	line := ssh.MarshalAuthorizedKey(key)
 	switch stored, err := artifact.ReadFile(s.invitedFile(i), maxKeyLine); {
 	case err == nil && bytes.Equal(stored, line):
@@ -116,12 +125,14 @@ func (s *Server) storeInvited(i invitation.AtDepot, key ssh.PublicKey) error {
 	case !s.now().Before(i.ExpiresAt):
 		return refusal{http.StatusForbidden, "the invitation has expired"}
 	}
+
 	if err := os.MkdirAll(s.invited, 0o700); err != nil {
 		return err
 	}
 	if err := durable.CreateFile(s.invitedFile(i), line, 0o600); err != nil {
 		return err
 	}
+
 	s.log.Info("an invitation has added a signer", "signer", ssh.FingerprintSHA256(key), "invitation", i.Digest.Hex())
 	return durable.SyncDir(filepath.Dir(s.invited))
 }

@@ -77,14 +77,17 @@ func (s *shares) of(key string) *share {
 func (s *share) reserve(cost, limit int64, count func() int64) (settle func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	fits := func() bool { return s.stored+s.arriving+cost <= limit }
 	if !s.counted || !fits() {
 		s.stored = count()
 		s.counted = true
 	}
+
 	if !fits() {
 		return nil, errShareUsed
 	}
+
 	s.arriving += cost
 	return func() {
 		s.mu.Lock()
@@ -101,6 +104,7 @@ func (s *Server) withinShare(fingerprint string, size, limit int64, put func(lim
 	if err != nil {
 		return err
 	}
+
 	limited := isLimited(keys, fingerprint)
 	if limited {
 		count := func() int64 { return s.usedBy(fingerprint) }
@@ -110,6 +114,7 @@ func (s *Server) withinShare(fingerprint string, size, limit int64, put func(lim
 		}
 		defer settle()
 	}
+
 	return s.answerFor(put(limited))
 }
 
@@ -134,13 +139,16 @@ func (s *store) addOwner(slot, fingerprint string) error {
 	if _, err := os.Lstat(path); err == nil {
 		return nil
 	}
+
 	record, err := s.record(slot)
 	if err != nil {
 		return err
 	}
+
 	if err := os.WriteFile(path, nil, 0o600); err != nil {
 		return err
 	}
+
 	s.owned.add([]string{ownerFile(fingerprint)}, record.UsedBytes)
 	return nil
 }

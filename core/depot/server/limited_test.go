@@ -19,6 +19,7 @@ func TestLimitedKeyFillsOnlyItsShare(t *testing.T) { // R52
 		must(t, err)
 		return room
 	}
+
 	tenth := strings.Repeat("x", int(f.config.LimitBytes/10))
 	must(t, f.put(roomOfJob(), newObject(), tenth))
 	must(t, f.Shelf(team).Put(t.Context(), roomOfJob(), "batches/1", []byte(tenth), time.Time{}))
@@ -38,6 +39,7 @@ func TestLimitedKeyGetsNoRelay(t *testing.T) { // R50
 	must(t, err)
 	f.allow(f.signer)
 	f.sendNewTeam(newSigner(t), job)
+
 	_, err = f.ReserveRelays(t.Context(), need(job, wire.NamespaceRoom, time.Hour, 0))
 	wantStatus(t, err, http.StatusForbidden)
 	place, _ := earlier.NewPlace()

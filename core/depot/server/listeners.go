@@ -21,6 +21,7 @@ func listen(address string, getenv func(string) string, log *slog.Logger) (net.L
 	if err != nil {
 		return nil, err
 	}
+
 	all := []net.Listener{own}
 	for former := range strings.FieldsFuncSeq(getenv(formerListenVariable), func(r rune) bool { return r == ',' }) {
 		if l, err := socket.ListenTCP(former); err != nil {
@@ -29,6 +30,7 @@ func listen(address string, getenv func(string) string, log *slog.Logger) (net.L
 			all = append(all, l)
 		}
 	}
+
 	if getenv("RUNTIME_DIRECTORY") == handover.Dir { // a second depot on this host must not take the service's socket
 		if l, err := handover.Listen(handover.Socket, own.Addr().(*net.TCPAddr).IP); err != nil {
 			log.Warn("cannot receive connections from the plane's port", "error", err)
@@ -36,6 +38,7 @@ func listen(address string, getenv func(string) string, log *slog.Logger) (net.L
 			all = append(all, l)
 		}
 	}
+
 	return merge(all), nil
 }
 

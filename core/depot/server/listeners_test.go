@@ -13,10 +13,12 @@ func TestOneListenerServesFormerAddresses(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	all := l.(*merged).all
 	if len(all) != 2 {
 		t.Fatalf("got %d listeners, want the depot's own and the usable former one", len(all))
 	}
+
 	for _, each := range all {
 		client, err := net.Dial("tcp", each.Addr().String())
 		if err != nil {
@@ -29,6 +31,7 @@ func TestOneListenerServesFormerAddresses(t *testing.T) {
 		}
 		conn.Close()
 	}
+
 	l.Close()
 	if _, err := l.Accept(); !errors.Is(err, net.ErrClosed) {
 		t.Errorf("Accept after Close: %v", err)

@@ -59,6 +59,7 @@ type guest struct {
 func (p *places) enter(key placeKey, until time.Time, g *guest) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	at := p.byKey[key]
 	switch {
 	case p.closed:
@@ -70,9 +71,11 @@ func (p *places) enter(key placeKey, until time.Time, g *guest) error {
 	case at.count(g.party) >= limitOf(g.party):
 		return refusal{http.StatusServiceUnavailable, "too many clients are waiting for this relayed connection"}
 	}
+
 	if p.byKey == nil {
 		p.byKey = map[placeKey]*place{}
 	}
+
 	p.byKey[key] = at
 	g.place = at
 	at.guests = append(at.guests, g)
@@ -120,14 +123,17 @@ func (p *places) attend(g *guest, conn net.Conn) {
 		<-g.done
 		return
 	}
+
 	partner, alive := p.wait(g)
 	if partner == nil {
 		return
 	}
 	defer close(partner.done)
+
 	if !alive || send(conn, []byte{depot.Joined}) != nil || send(partner.conn, []byte{depot.Joined}) != nil {
 		return
 	}
+
 	var back sync.WaitGroup
 	back.Go(func() { relay(conn, partner.conn) })
 	relay(partner.conn, conn)
@@ -139,11 +145,13 @@ func (p *places) attend(g *guest, conn net.Conn) {
 func (p *places) arrive(g *guest, conn net.Conn) (taken bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	at := g.place
 	g.conn = conn
 	if p.closed {
 		return false
 	}
+
 	if len(at.waiting) > 0 && at.waiting[0].party != g.party {
 		first := at.waiting[0]
 		at.waiting = without(at.waiting, first)
@@ -152,10 +160,12 @@ func (p *places) arrive(g *guest, conn net.Conn) (taken bool) {
 		interrupt(first)
 		return true
 	}
+
 	if g.party == depot.Machine && len(at.waiting) > 0 {
 		interrupt(at.waiting[0])
 		at.waiting = nil
 	}
+
 	at.waiting = append(at.waiting, g)
 	return false
 }
@@ -179,10 +189,12 @@ func (p *places) wait(g *guest) (partner *guest, alive bool) {
 		}
 		g.conn.SetReadDeadline(time.Now().Add(depot.WaitingEvery))
 		p.mu.Unlock()
+
 		if !first && send(g.conn, []byte{depot.StillWaiting}) != nil {
 			alive = false
 			continue
 		}
+
 		_, err := g.conn.Read(make([]byte, 1))
 		alive = errors.Is(err, os.ErrDeadlineExceeded)
 	}
@@ -198,6 +210,7 @@ func (p *places) empty() bool {
 func (p *places) cut(ended func(signer string, until time.Time) bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	for key, at := range p.byKey {
 		if !ended(key.signer, at.until) {
 			continue

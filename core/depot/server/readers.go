@@ -44,10 +44,12 @@ type cachedTeam struct {
 func (s *Server) chainedTeams() (map[string]*chainedTeam, error) {
 	s.cache.mu.Lock()
 	defer s.cache.mu.Unlock()
+
 	entries, err := os.ReadDir(s.teams)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+
 	current := map[string]cachedTeam{}
 	teams := map[string]*chainedTeam{}
 	for _, e := range entries {
@@ -63,6 +65,7 @@ func (s *Server) chainedTeams() (map[string]*chainedTeam, error) {
 			teams[e.Name()] = cached.team
 		}
 	}
+
 	s.cache.byName = current
 	return teams, nil
 }
@@ -101,20 +104,25 @@ func (s *Server) givePass(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	var signed depot.SignedRequest
 	if json.NewDecoder(io.LimitReader(r.Body, maxRoomRequest)).Decode(&signed) != nil {
 		return errNotValid
 	}
+
 	if err := s.checkRestoredSigner(wire.NamespacePass, signed); err != nil {
 		return err
 	}
+
 	signer, err := s.verify(slices.DeleteFunc(team.Signers(), s.expired), wire.NamespacePass, signed)
 	if err != nil {
 		return refusal{http.StatusForbidden, "your SSH key has expired or is not in the depot's copy of the team's member list"}
 	}
+
 	if err := s.checkPassRequest(signed.Text, team.Head.Team); err != nil {
 		return err
 	}
+
 	room := depot.NewRoom(s.identity.secret, depot.Terms{Until: s.now().Add(depot.PassLife), Signer: signer})
 	io.WriteString(w, room.PassFor(team.Head.Team).Reveal())
 	return nil
@@ -136,23 +144,28 @@ func (s *Server) listOwnTeams(w http.ResponseWriter, r *http.Request) error {
 	if json.NewDecoder(io.LimitReader(r.Body, maxRoomRequest)).Decode(&signed) != nil {
 		return errNotValid
 	}
+
 	keys, err := s.knownKeys()
 	if err != nil {
 		return err
 	}
+
 	signer, err := s.verify(keys, wire.NamespacePass, signed)
 	if err != nil {
 		return err
 	}
+
 	if err := s.checkPassRequest(signed.Text, ""); err != nil {
 		return err
 	}
+
 	teams, err := s.chainedTeams()
 	for _, id := range slices.Sorted(maps.Keys(teams)) {
 		if teams[id].Head.IsAdmin(signer) {
 			fmt.Fprintln(w, id)
 		}
 	}
+
 	return err
 }
 
@@ -197,10 +210,12 @@ func (s *Server) checkMayRead(r *http.Request) error {
 	if !isDigest(id) {
 		return errNotValid
 	}
+
 	team, err := s.ownerOfShelf(id)
 	if err != nil {
 		return err
 	}
+
 	path := id + "/" + r.PathValue("name")
 	first, hasDirectory := s.shelves.first(packsOf(id), s.now())
 	switch {
@@ -209,6 +224,7 @@ func (s *Server) checkMayRead(r *http.Request) error {
 	case team == nil: // the depot's operator has removed the team
 		return errNoTeam
 	}
+
 	_, err = s.presentKey(r, team, depot.PassSlot(team.Head.Team), depot.ShelfSlot(id), depot.ObjectSlot(path))
 	return err
 }

@@ -36,16 +36,19 @@ func newStoredTeam(t *testing.T) storedTeam {
 		signer.Limits = limits
 		return []string{teamlist.Key{Signer: signer}.Line()}
 	}
+
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	teamKey, err := age.GenerateX25519Identity()
 	must(t, err)
 	list := teamlist.List{Team: rand.Text(), Number: 1, Key: teamKey.Recipient().String(), Carrier: teamlist.CarrierDepot}
+
 	list.Members = []teamlist.Member{
 		{Name: "dana", Admin: true, Keys: lines(f.admin, nil)},
 		{Name: "mo", Keys: lines(f.member, nil)},
 		{Name: "ci", Keys: lines(f.job, &wire.SignerLimits{Until: wire.Time{Time: time.Now().Add(10 * time.Minute)}})},
 		{Name: "board", Keys: lines(f.viewer, &wire.SignerLimits{View: true})},
 	}
+
 	f.first, err = teamlist.SignList(list, memberKey{f.admin})
 	must(t, err)
 	inForce, err := teamlist.Begin(teamlist.Update{First: f.first.Digest, Head: f.first.Digest, Lists: []teamlist.File{f.first.File}})

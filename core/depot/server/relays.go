@@ -22,6 +22,7 @@ func (s *Server) meet(w http.ResponseWriter, r *http.Request) error {
 	if !placeName.MatchString(name) || (party != depot.Person && party != depot.Machine) || r.Header.Get("Upgrade") != depot.UpgradeRelay {
 		return refusal{http.StatusBadRequest, "the request is not valid"}
 	}
+
 	terms, err := s.authorize(r, depot.RelaySlot(name, party))
 	if err == nil {
 		err = s.checkRestored(terms.Signer)
@@ -29,6 +30,7 @@ func (s *Server) meet(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	keys, err := s.knownKeys()
 	if err != nil {
 		return err
@@ -36,19 +38,23 @@ func (s *Server) meet(w http.ResponseWriter, r *http.Request) error {
 	if !mayRelay(keys, terms.Signer) { // the tokens can come from any room
 		return errNoRelay
 	}
+
 	g := &guest{party: party}
 	if err := s.places.enter(placeKey{name, terms.Signer}, terms.Until, g); err != nil {
 		return err
 	}
 	defer s.places.leave(g)
+
 	conn, _, err := http.NewResponseController(w).Hijack() // a party sends nothing before it is joined
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
+
 	if send(conn, []byte(upgradeAnswer)) == nil {
 		s.places.attend(g, conn)
 	}
+
 	return nil
 }
 
@@ -68,9 +74,11 @@ func (s *Server) watchPlaces(ctx context.Context) {
 			return
 		case <-time.After(watchPlacesEvery):
 		}
+
 		if s.places.empty() {
 			continue
 		}
+
 		keys, err := s.knownKeys()
 		s.places.cut(func(signer string, until time.Time) bool {
 			return !s.now().Before(until) || (err == nil && !mayRelay(keys, signer))

@@ -30,12 +30,14 @@ func (f *fixture) join(person, machine wire.RelayPlace) (a, b net.Conn) {
 	must(f.t, err)
 	a, err = first.Join(f.t.Context())
 	must(f.t, err)
+
 	b, err = second.Join(f.t.Context())
 	must(f.t, err)
 	f.t.Cleanup(func() {
 		a.Close()
 		b.Close()
 	})
+
 	return a, b
 }
 
@@ -54,6 +56,7 @@ func TestRelayPlaceJoinsItsPartiesAfterRestart(t *testing.T) { // R50
 	if _, err := cut.Read(make([]byte, 1)); err == nil {
 		t.Error("the stream has outlasted the depot")
 	}
+
 	f.start()
 	a, b := f.join(person, machine)
 	io.WriteString(a, "hello")

@@ -20,6 +20,7 @@ func TestOnlyMemberOpensReserveOfFullDepot(t *testing.T) { // R53
 		_, err := f.Reserve(t.Context(), refused)
 		wantStatus(t, err, http.StatusInsufficientStorage)
 	}
+
 	ofMember.Urgent = true
 	room, err := f.Reserve(t.Context(), ofMember)
 	must(t, err)

@@ -66,14 +66,17 @@ func (s *Server) claimRestore(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	state, err := s.restored.Claim(bearer(r), key)
 	if err != nil {
 		return restoreRefusal(err)
 	}
+
 	var answer depot.RestoreState
 	if state != nil {
 		answer = depot.RestoreState{Restored: true, Saved: state.Saved}
 	}
+
 	return json.NewEncoder(w).Encode(answer)
 }
 

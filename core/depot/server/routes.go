@@ -101,18 +101,22 @@ func (s *Server) makeRoom(w http.ResponseWriter, r *http.Request) error {
 	if json.NewDecoder(io.LimitReader(r.Body, maxRoomRequest)).Decode(&signed) != nil {
 		return errNotValid
 	}
+
 	keys, err := s.knownKeys()
 	if err != nil {
 		return err
 	}
+
 	signer, err := s.verify(keys, wire.NamespaceRoom, signed)
 	if err != nil {
 		return err
 	}
+
 	var request depot.RoomRequest
 	if json.Unmarshal(signed.Text, &request) != nil || request.Pin != s.Pin() {
 		return errSignature
 	}
+
 	s.strangers.recognize(r)
 	now := s.now()
 	switch {
@@ -129,6 +133,7 @@ func (s *Server) makeRoom(w http.ResponseWriter, r *http.Request) error {
 	case r.URL.Path == depot.PathRooms && s.store.used.Load()+depot.MaxPart > s.store.limit:
 		return refusal{http.StatusInsufficientStorage, errDepotFull.Error()}
 	}
+
 	s.log.Info("made room", "signer", signer, "until", request.Until)
 	room := depot.NewRoom(s.identity.secret, depot.Terms{Until: request.Until, LimitBytes: request.LimitBytes, Signer: signer})
 	io.WriteString(w, room.Secret().Reveal())
@@ -140,6 +145,7 @@ func (s *Server) putObject(w http.ResponseWriter, r *http.Request) error {
 	if name == nil {
 		return errNoObject
 	}
+
 	terms, err := s.authorize(r, name[1])
 	if err != nil {
 		return err
@@ -147,6 +153,7 @@ func (s *Server) putObject(w http.ResponseWriter, r *http.Request) error {
 	if r.ContentLength < 0 || r.ContentLength > depot.MaxObject {
 		return errTooLarge
 	}
+
 	return s.putInSlot(name[1], name[2], terms, incoming{r.Body, newTransfer(w)}, r.ContentLength)
 }
 
@@ -172,13 +179,16 @@ func (s *Server) authorize(r *http.Request, slot string) (depot.Terms, error) {
 	if !s.now().Before(terms.Until) {
 		return terms, refusal{http.StatusGone, "the storage reservation has expired"}
 	}
+
 	keys, err := s.knownKeys()
 	if err != nil {
 		return terms, err
 	}
+
 	if _, known := signerfile.Find(keys, terms.Signer); !known {
 		return terms, refusal{http.StatusForbidden, "the key that reserved this storage is not in the depot's signers file"}
 	}
+
 	s.strangers.recognize(r)
 	return terms, nil
 }
@@ -188,6 +198,7 @@ func (s *Server) getObject(w http.ResponseWriter, r *http.Request) error {
 	if name == nil {
 		return errNoObject
 	}
+
 	arriving := s.uploads.arriving(uploadSlot(name[1], name[2]), name[2]) // asked first, because the upload can end at any time
 	file, err := s.store.open(name[1], name[2], s.now())
 	if errors.Is(err, fs.ErrNotExist) && arriving {
@@ -200,6 +211,7 @@ func (s *Server) getObject(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer file.Close()
+
 	s.serveObject(w, r, file)
 	return nil
 }

@@ -66,9 +66,11 @@ func Open(c Config) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if s.lock, err = lockDirectory(c.Data); err != nil {
 		return nil, err
 	}
+
 	s.identity, err = loadIdentity(c.Data)
 	if err == nil {
 		s.store, err = openStore(c.Data, c.LimitBytes)
@@ -80,6 +82,7 @@ func Open(c Config) (*Server, error) {
 		s.Close()
 		return nil, err
 	}
+
 	s.uploads = &uploads{dir: s.store.incoming, limit: max(c.LimitBytes/8, depot.MaxObject), now: c.Now, bySlot: map[string]*upload{}}
 	return s, nil
 }
@@ -88,20 +91,24 @@ func lockDirectory(dir string) (*os.File, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
+
 	// The store empties a subdirectory at each start, so it must not adopt a directory that has another purpose.
 	path := filepath.Join(dir, "depot.lock")
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, err
 	}
+
 	foreign := func(e os.DirEntry) bool { return e.Name() != "lost+found" && e.Name() != identityFile }
 	if _, err := os.Lstat(path); err != nil && slices.ContainsFunc(entries, foreign) {
 		return nil, fmt.Errorf("%s is not empty and is not a depot directory", dir)
 	}
+
 	lock, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err
 	}
+
 	err = filelock.Wait(context.Background(), lock, time.Second, 50*time.Millisecond)
 	if errors.Is(err, filelock.ErrHeld) {
 		err = fmt.Errorf("%s is in use by another depot", dir)
@@ -110,6 +117,7 @@ func lockDirectory(dir string) (*os.File, error) {
 		lock.Close()
 		return nil, err
 	}
+
 	return lock, nil
 }
 
@@ -133,20 +141,24 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 		MaxHeaderBytes:    8 << 10,
 		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug), // strangers cause failed handshakes
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	var sweeping sync.WaitGroup
 	defer sweeping.Wait()
 	defer cancel()
+
 	sweeping.Go(func() { s.watchPlaces(ctx) })
 	sweeping.Go(func() {
 		s.sweepUntilDone(ctx)
 		server.Close()
 	})
+
 	config := &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{s.identity.certificate}}
 	err := server.Serve(tls.NewListener(netutil.LimitListener(listener, maxConnections), config))
 	if errors.Is(err, http.ErrServerClosed) {
 		return nil
 	}
+
 	return err
 }
 
@@ -157,9 +169,11 @@ func (s *Server) sweepUntilDone(ctx context.Context) {
 		if err := s.store.reserve.refill(); err != nil {
 			s.log.Warn("cannot set space aside for a full disk", "error", err)
 		}
+
 		if err := errors.Join(s.store.sweep(s.now()), s.shelves.sweep(s.now())); err != nil {
 			s.log.Warn("cannot remove expired objects", "error", err)
 		}
+
 		select {
 		case <-ctx.Done():
 			return

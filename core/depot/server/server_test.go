@@ -73,9 +73,11 @@ func (f *fixture) start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	served := make(chan error)
 	go func() { served <- server.Serve(ctx, listener) }()
+
 	f.server = server
 	f.url = "https://" + listener.Addr().String()
 	f.Client = depot.NewClient(f.url, server.Pin(), depot.Route{})
+
 	f.stop = func() {
 		f.Close()
 		cancel()
@@ -133,6 +135,7 @@ func TestOnlySignersMakeRoom(t *testing.T) {
 			wantStatus(t, err, c.status)
 		})
 	}
+
 	f.ahead.Store(int64(2 * time.Hour))
 	_, err := f.Reserve(t.Context(), need(f.signer, wire.NamespaceRoom, 24*time.Hour, 1))
 	wantStatus(t, err, http.StatusBadRequest)
@@ -180,6 +183,7 @@ func TestObjectsSurviveRestartUnchanged(t *testing.T) {
 	if data, err := f.Get(t.Context(), o); string(data) != "first" || f.server.Pin() != pin {
 		t.Errorf("want the first content and the same pin, got %q, %v", data, err)
 	}
+
 	if used := f.server.store.used.Load(); used != depot.Cost(5) {
 		t.Errorf("the depot counts %d bytes", used)
 	}

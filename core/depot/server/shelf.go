@@ -35,6 +35,7 @@ func (s *Server) listShelf(w http.ResponseWriter, r *http.Request) error {
 	if err := s.checkMayRead(r); err != nil {
 		return err
 	}
+
 	shelf := r.PathValue("id") + "/"
 	query := r.URL.Query()
 	labels, more := s.shelves.list(shelf+query.Get("prefix"), shelf+query.Get("after"), shelfPage, s.now())
@@ -42,6 +43,7 @@ func (s *Server) listShelf(w http.ResponseWriter, r *http.Request) error {
 	for _, l := range labels {
 		page.Items = append(page.Items, depot.ShelfItem{Name: strings.TrimPrefix(l.Path, shelf), Size: l.Size, At: l.At})
 	}
+
 	w.Header().Set("Content-Type", "application/json")
 	return json.NewEncoder(w).Encode(page)
 }
@@ -51,9 +53,11 @@ func (s *Server) getFromShelf(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	if err := s.checkMayRead(r); err != nil {
 		return err
 	}
+
 	file, content, err := s.shelves.open(path, s.now())
 	if errors.Is(err, fs.ErrNotExist) {
 		return errNoObject
@@ -62,6 +66,7 @@ func (s *Server) getFromShelf(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer file.Close()
+
 	s.serveObject(w, r, content)
 	return nil
 }
@@ -76,19 +81,23 @@ func (s *Server) shelfWriter(r *http.Request) (fingerprint string, full bool, er
 	if err != nil {
 		return "", false, err
 	}
+
 	lists, err := s.teamLists()
 	if err != nil {
 		return "", false, err
 	}
+
 	keys, err := s.ownKeys(lists)
 	if err != nil {
 		return "", false, err
 	}
+
 	for _, list := range lists {
 		if update, err := teamlist.ParseUpdate(list.Chain); err == nil && depot.ShelfID(string(update.First)) == id {
 			keys = append(keys, list.Keys...)
 		}
 	}
+
 	keys = slices.DeleteFunc(keys, s.expired)
 	if _, found := signerfile.Find(keys, terms.Signer); !found {
 		return "", false, refusal{http.StatusForbidden, "your SSH key is not in the depot's signers file or its copy of the team's member list"}
@@ -96,6 +105,7 @@ func (s *Server) shelfWriter(r *http.Request) (fingerprint string, full bool, er
 	if r.Method != http.MethodDelete && !mayPut(keys, terms.Signer, r.PathValue("name")) {
 		return "", false, refusal{http.StatusForbidden, "a limited key can store only batch records and the releases that its --allow-release permits"}
 	}
+
 	_, full = signerfile.Find(signerfile.OfKind(keys, wire.SignerFull), terms.Signer)
 	return terms.Signer, full, nil
 }
@@ -106,10 +116,12 @@ func (s *Server) onShelf(r *http.Request) (destination, error) {
 	if err != nil {
 		return destination{}, err
 	}
+
 	l := label{Path: path}
 	if l.Signer, _, err = s.shelfWriter(r); err != nil {
 		return destination{}, err
 	}
+
 	if until := r.URL.Query().Get("until"); until != "" {
 		seconds, err := strconv.ParseUint(until, 10, 36)
 		if err != nil {
@@ -117,6 +129,7 @@ func (s *Server) onShelf(r *http.Request) (destination, error) {
 		}
 		l.Until = time.Unix(int64(seconds), 0).UTC()
 	}
+
 	return destination{
 		slot: fmt.Sprintf("shelf-%x", sha256.Sum256([]byte(path+" "+l.Signer))), // no key continues the upload of another
 		open: func() (io.Closer, error) {

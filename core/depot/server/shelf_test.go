@@ -30,14 +30,17 @@ func TestShelfOutlivesRoomAndRestartAndCounts(t *testing.T) {
 	f := newFixture(t)
 	must(t, f.Shelf("team").Put(t.Context(), f.room(1), "kept", make([]byte, 6<<20), time.Time{}))
 	must(t, f.Shelf("team").Put(t.Context(), f.room(1), "ends", []byte("x"), time.Now().Add(2*time.Hour)))
+
 	err := f.Shelf("team").Put(t.Context(), f.room(1), "more", make([]byte, 5<<20), time.Time{})
 	if refusal, refused := errors.AsType[*depot.Refusal](err); !refused || refusal.Status != http.StatusInsufficientStorage {
 		t.Errorf("want the last tenth to stay free, got %v", err)
 	}
+
 	f.stop()
 	f.ahead.Store(int64(100 * 24 * time.Hour))
 	f.start()
 	must(t, f.server.shelves.sweep(f.config.Now()))
+
 	items, err := f.Shelf("team").List(t.Context(), "")
 	if used := f.server.store.used.Load(); len(items) != 1 || items[0].Name != "kept" || used != 6<<20 {
 		t.Errorf("want only the kept object, got %v in %d bytes, %v", items, used, err)
@@ -70,6 +73,7 @@ func (f *fixture) sendNewTeam(admin, job ssh.Signer) string {
 		{Name: "dana", Admin: true, Keys: []string{signerfile.Of(admin.PublicKey()).Key}},
 		{Name: "ci", Keys: []string{strings.TrimSpace(string(signerfile.Format([]wire.Signer{limited})))}},
 	}
+
 	first, err := teamlist.SignList(list, memberKey{admin})
 	must(t, err)
 	inForce, err := teamlist.Begin(teamlist.Update{First: first.Digest, Head: first.Digest, Lists: []teamlist.File{first.File}})
@@ -85,6 +89,7 @@ func TestOnlyItsTeamWritesToShelf(t *testing.T) { // R52
 	dana, job, stranger := newSigner(t), newSigner(t), newSigner(t)
 	shelf := f.Shelf(f.sendNewTeam(dana, job))
 	f.sendNewTeam(stranger, newSigner(t))
+
 	for i, step := range []struct {
 		by       ssh.Signer
 		do, name string
@@ -108,6 +113,7 @@ func TestOnlyItsTeamWritesToShelf(t *testing.T) { // R52
 			t.Errorf("step %d, %s %s: %v", i, step.do, step.name, err)
 		}
 	}
+
 	if items, err := shelf.List(t.Context(), ""); len(items) != 1 || items[0].Name != "dana" {
 		t.Errorf("want only dana's object, got %v, %v", items, err)
 	}
@@ -117,8 +123,10 @@ func TestDepotWithoutShelvesIsNamed(t *testing.T) {
 	room := newFixture(t).room(1)
 	old := httptest.NewTLSServer(http.NotFoundHandler())
 	defer old.Close()
+
 	client := depot.NewClient(old.URL, depot.PinOf(old.Certificate()), depot.Route{})
 	defer client.Close()
+
 	shelf := depot.BuiltIn{Client: client}.Shelf("team")
 	_, listErr := shelf.List(t.Context(), "")
 	_, getErr := shelf.Get(t.Context(), "a")

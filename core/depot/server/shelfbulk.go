@@ -18,6 +18,7 @@ func (s *Server) namedObjects(r *http.Request) (named []label, _ error) {
 	seen := map[string]bool{}
 	lines := bufio.NewScanner(r.Body)
 	lines.Buffer(nil, 2*depot.MaxShelfName)
+
 	for count := 0; lines.Scan(); count++ {
 		name := lines.Text()
 		if r.Method != http.MethodDelete {
@@ -26,10 +27,12 @@ func (s *Server) namedObjects(r *http.Request) (named []label, _ error) {
 		if count == depot.MaxBulkNames || depot.CheckShelfName(name) != nil {
 			return nil, errNotValid
 		}
+
 		path := r.PathValue("id") + "/" + lines.Text()
 		if seen[path] {
 			continue
 		}
+
 		for _, l := range s.labelsAt(path) {
 			if !seen[l.Path] && (l.Path == path || depot.ShelfDir(l.Path) == path) {
 				seen[l.Path] = true
@@ -38,9 +41,11 @@ func (s *Server) namedObjects(r *http.Request) (named []label, _ error) {
 			seen[path] = true
 		}
 	}
+
 	if lines.Err() != nil {
 		return nil, errNotValid
 	}
+
 	return named, nil
 }
 
@@ -59,15 +64,19 @@ func (s *Server) readManyFromShelf(w http.ResponseWriter, r *http.Request) error
 	if err := s.checkMayRead(r); err != nil {
 		return err
 	}
+
 	labels, err := s.namedObjects(r)
 	if len(labels) == 0 {
 		return err
 	}
+
 	s.strangers.recognize(r)
 	w.Header().Set("Content-Type", "application/octet-stream")
 	progress := newTransfer(w)
+
 	out := bufio.NewWriterSize(w, 32<<10)
 	defer out.Flush()
+
 	for _, l := range labels {
 		if s.sendObject(out, progress, l) != nil {
 			out.Flush()
@@ -75,6 +84,7 @@ func (s *Server) readManyFromShelf(w http.ResponseWriter, r *http.Request) error
 			panic(http.ErrAbortHandler) // the client notices the cut, and learns the cause when it asks for this object alone
 		}
 	}
+
 	return nil
 }
 
@@ -88,10 +98,12 @@ func (s *Server) sendObject(out io.Writer, progress *transfer, l label) error {
 		return err
 	}
 	defer file.Close()
+
 	_, name, _ := strings.Cut(l.Path, "/")
 	if err := json.NewEncoder(out).Encode(depot.ShelfItem{Name: name, Size: content.Size(), At: l.At}); err != nil {
 		return err
 	}
+
 	_, err = io.CopyN(out, outgoing{content, progress}, content.Size())
 	return err
 }
@@ -100,17 +112,21 @@ func (s *Server) deleteManyFromShelf(_ http.ResponseWriter, r *http.Request) err
 	if !isDigest(r.PathValue("id")) {
 		return errNotValid
 	}
+
 	signer, full, err := s.shelfWriter(r)
 	if err != nil {
 		return err
 	}
+
 	labels, err := s.namedObjects(r)
 	if err != nil {
 		return err
 	}
+
 	var paths []string
 	for _, l := range labels {
 		paths = append(paths, l.Path)
 	}
+
 	return s.deleteAs(signer, full, paths...)
 }

@@ -19,24 +19,29 @@ func FuzzNamedObjects(f *testing.F) { // R52
 		f.Add(body, false)
 		f.Add(body, true)
 	}
+
 	server := &Server{shelves: new(shelves), now: time.Now}
 	for _, path := range []string{"other/a", "team/a", "team/ab", "team/dir/deep/one", "team/dir/one", "team/dir/two", "team2/a"} {
 		server.shelves.labels = append(server.shelves.labels, label{Path: path})
 	}
+
 	f.Fuzz(func(t *testing.T, body string, deletes bool) {
 		r := &http.Request{Method: http.MethodPost, Body: io.NopCloser(strings.NewReader(body))}
 		if deletes {
 			r.Method = http.MethodDelete
 		}
+
 		r.SetPathValue("id", "team")
 		named, err := server.namedObjects(r)
 		if err != nil && body == "a" {
 			t.Fatalf("a plain name is refused: %v", err)
 		}
+
 		var got, want []string
 		for _, l := range named {
 			got = append(got, l.Path)
 		}
+
 		lines := strings.Fields(body)
 		for _, l := range server.shelves.labels {
 			name, onShelf := strings.CutPrefix(l.Path, "team/")
@@ -45,6 +50,7 @@ func FuzzNamedObjects(f *testing.F) { // R52
 				want = append(want, l.Path)
 			}
 		}
+
 		slices.Sort(got)
 		if !slices.Equal(got, want) {
 			t.Errorf("got %q, want %q, with the error %v", got, want, err)

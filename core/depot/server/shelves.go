@@ -56,6 +56,7 @@ func openShelves(dir string, store *store, log *slog.Logger) (*shelves, error) {
 	if err := errors.Join(os.MkdirAll(s.dir, 0o700), durable.SyncDir(dir)); err != nil {
 		return nil, err
 	}
+
 	entries, err := os.ReadDir(s.dir)
 	for _, e := range entries {
 		file := filepath.Join(s.dir, e.Name())
@@ -67,6 +68,7 @@ func openShelves(dir string, store *store, log *slog.Logger) (*shelves, error) {
 		s.labels = append(s.labels, l)
 		store.used.Add(depot.Cost(l.Size))
 	}
+
 	slices.SortFunc(s.labels, func(a, b label) int { return strings.Compare(a.Path, b.Path) })
 	return s, err
 }
@@ -97,6 +99,7 @@ func (s *shelves) find(path string) (i int, found bool) {
 func (s *shelves) list(prefix, after string, limit int, now time.Time) (labels []label, more bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
+
 	first, _ := s.find(max(prefix, after))
 	for _, l := range s.labels[first:] {
 		switch {
@@ -109,6 +112,7 @@ func (s *shelves) list(prefix, after string, limit int, now time.Time) (labels [
 			labels = append(labels, l)
 		}
 	}
+
 	return labels, false
 }
 
@@ -141,19 +145,23 @@ func (s *shelves) read(path string, now time.Time) ([]byte, error) {
 func (s *shelves) open(path string, now time.Time) (*os.File, *io.SectionReader, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
+
 	i, found := s.find(path)
 	if !found || s.labels[i].expired(now) {
 		return nil, nil, fs.ErrNotExist
 	}
+
 	file, err := os.Open(s.file(path))
 	if err != nil {
 		return nil, nil, err
 	}
+
 	info, err := file.Stat()
 	if err != nil {
 		file.Close()
 		return nil, nil, err
 	}
+
 	size := s.labels[i].Size
 	return file, io.NewSectionReader(file, info.Size()-size, size), nil
 }
@@ -169,9 +177,11 @@ func (s *shelves) putWithin(limit int64, l label, body io.Reader) error {
 	if err != nil {
 		return err
 	}
+
 	line = append(line, '\n')
 	cost := depot.Cost(l.Size)
 	content := io.MultiReader(bytes.NewReader(line), body)
+
 	return s.store.receive(content, int64(len(line))+l.Size, cost, limit, func(upload string) error {
 		if err := s.commit(l, upload); err != nil {
 			return err
@@ -183,18 +193,22 @@ func (s *shelves) putWithin(limit int64, l label, body io.Reader) error {
 func (s *shelves) commit(l label, upload string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	i, found := s.find(l.Path)
 	if found && !s.labels[i].expired(l.At) {
 		return nil
 	}
+
 	if found {
 		if err := s.removeAt(i); err != nil {
 			return err
 		}
 	}
+
 	if err := os.Rename(upload, s.file(l.Path)); err != nil {
 		return err
 	}
+
 	s.labels = slices.Insert(s.labels, i, l)
 	s.store.used.Add(depot.Cost(l.Size))
 	return nil

@@ -34,22 +34,26 @@ func (s *Server) teamLists() ([]signerfile.TeamList, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+
 	var lists []signerfile.TeamList
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), ".") {
 			continue // it is being written
 		}
+
 		file := filepath.Join(s.teams, e.Name())
 		text, err := artifact.ReadFile(file, signerfile.MaxTeamText)
 		if err != nil {
 			return nil, err
 		}
+
 		list, err := signerfile.ParseTeam(text)
 		if err != nil {
 			return nil, fmt.Errorf("cannot read %s: %w", file, err)
 		}
 		lists = append(lists, list)
 	}
+
 	return lists, nil
 }
 
@@ -67,18 +71,22 @@ func (s *Server) ownKeys(lists []signerfile.TeamList) ([]wire.Signer, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	keys, _, err := signerfile.Parse(text)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the signers: %s: %w", s.signers, err)
 	}
+
 	invited, err := s.invitedKeys(text)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the signers: %w", err)
 	}
+
 	keys = append(keys, invited...)
 	for _, list := range lists {
 		keys = slices.DeleteFunc(keys, func(key wire.Signer) bool { return slices.Contains(list.Former, key.Fingerprint) })
 	}
+
 	restoring, err := s.restoringKeys()
 	return append(keys, restoring...), err
 }
@@ -89,13 +97,16 @@ func (s *Server) knownKeys() ([]wire.Signer, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	keys, err := s.ownKeys(lists)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, list := range lists {
 		keys = append(keys, list.Keys...)
 	}
+
 	return slices.DeleteFunc(keys, s.expired), nil
 }
 
@@ -107,14 +118,17 @@ func (s *Server) maySend(fingerprint, team string, lists []signerfile.TeamList) 
 	if err != nil {
 		return err
 	}
+
 	for _, list := range lists {
 		if list.Team == team {
 			keys = append(keys, list.Keys...)
 		}
 	}
+
 	if _, found := signerfile.Find(signerfile.OfKind(keys, wire.SignerFull), fingerprint); !found {
 		return refusal{http.StatusForbidden, "your SSH key is not in the depot's signers file or its copy of the team's member list"}
 	}
+
 	return nil
 }
 
@@ -124,16 +138,19 @@ func (s *Server) verify(keys []wire.Signer, namespace string, signed depot.Signe
 	if err != nil {
 		return "", err
 	}
+
 	signer, err := artifact.Signers(public).VerifyIn(namespace, signed.Text, []byte(signed.Signature))
 	if err := s.checkRestored(signer); err != nil {
 		return "", err
 	}
+
 	switch {
 	case errors.Is(err, artifact.ErrUntrusted):
 		return "", refusal{http.StatusForbidden, "your SSH key is not in the depot's signers file or any team's member list"}
 	case err != nil:
 		return "", errSignature
 	}
+
 	return signer, nil
 }
 
@@ -160,18 +177,22 @@ func (s *Server) sendChain(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	lists, err := s.teamLists()
 	if err != nil {
 		return err
 	}
+
 	if err := s.maySend(signer, r.PathValue("id"), lists); err != nil {
 		return err
 	}
+
 	for _, list := range lists {
 		if list.Team == r.PathValue("id") {
 			w.Write(list.Chain)
 		}
 	}
+
 	return nil
 }
 
@@ -181,19 +202,24 @@ func (s *Server) putTeam(_ http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	s.changingSigners.Lock()
 	defer s.changingSigners.Unlock()
+
 	list, err := signerfile.ParseTeam([]byte(request.List))
 	if err != nil || strings.HasPrefix(list.Team, ".") {
 		return refusal{http.StatusBadRequest, "the member list is not valid"}
 	}
+
 	lists, err := s.teamLists()
 	if err != nil {
 		return err
 	}
+
 	if err := s.maySend(signer, list.Team, lists); err != nil {
 		return err
 	}
+
 	got, err := s.judgeList(signer, list, lists)
 	if err != nil {
 		return err
@@ -201,6 +227,7 @@ func (s *Server) putTeam(_ http.ResponseWriter, r *http.Request) error {
 	if got.IsStep {
 		return s.storeStaged(list.Team, got.Staged)
 	}
+
 	return s.storeList(got.List, signer)
 }
 
@@ -210,12 +237,14 @@ func (s *Server) storeList(list signerfile.TeamList, signer string) error {
 	if len(text) > signerfile.MaxTeamText { // teamLists could not read it
 		return refusal{http.StatusRequestEntityTooLarge, "the team's member list is too large"}
 	}
+
 	if err := os.MkdirAll(s.teams, 0o700); err != nil {
 		return err
 	}
 	if err := durable.WriteFile(filepath.Join(s.teams, list.Team), text, 0o600); err != nil {
 		return err
 	}
+
 	os.Remove(filepath.Join(s.staged, list.Team)) // a file that stays grants nothing
 	s.log.Info("stored a team's list", "team", list.Team, "number", list.Number, "signer", signer)
 	return errors.Join(durable.SyncDir(filepath.Dir(s.teams)), s.endInvited(list.Former))
@@ -240,10 +269,12 @@ func (s *Server) judgeList(signer string, sent signerfile.TeamList, lists []sign
 	} else if len(lists) >= maxTeams {
 		return got, refusal{http.StatusInsufficientStorage, "it has too many teams"}
 	}
+
 	own, err := s.ownKeys(lists)
 	if err != nil {
 		return got, err
 	}
+
 	_, isOwn := signerfile.Find(signerfile.OfKind(own, wire.SignerFull), signer)
 	sent.TakeOver = sent.TakeOver && isOwn
 	inForce, _ := teamlist.Load(stored.Chain)                                              // a damaged chain counts as none, as on a machine
@@ -255,6 +286,7 @@ func (s *Server) judgeList(signer string, sent signerfile.TeamList, lists []sign
 	case err != nil:
 		return got, refusal{http.StatusConflict, "it rejected the member list because " + err.Error()}
 	}
+
 	got.List.TakeOver = false
 	return got, nil
 }
@@ -265,10 +297,12 @@ func (s *Server) getList(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	own, err := s.ownKeys(nil)
 	if err != nil {
 		return err
 	}
+
 	state := depot.TeamState{TakesSteps: true, KeepsDirectories: true}
 	for _, list := range lists {
 		if list.Team != r.PathValue("id") {
@@ -283,6 +317,7 @@ func (s *Server) getList(w http.ResponseWriter, r *http.Request) error {
 			}
 		}
 	}
+
 	return json.NewEncoder(w).Encode(state)
 }
 
@@ -293,15 +328,18 @@ func (s *Server) getFormer(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	accepted := func(fingerprint string) bool {
 		_, found := signerfile.Find(keys, fingerprint)
 		return found
 	}
+
 	lists, err := s.teamLists()
 	for _, list := range lists {
 		if list.Team == r.PathValue("id") {
 			io.WriteString(w, strings.Join(slices.DeleteFunc(list.Former, accepted), "\n"))
 		}
 	}
+
 	return err
 }

@@ -33,6 +33,7 @@ func (s *Server) sharesOf(team *chainedTeam) (shares []depot.Share, _ error) {
 		}
 		shares = append(shares, depot.Share{Key: key.Fingerprint, Space: space})
 	}
+
 	return shares, err
 }
 

@@ -26,6 +26,7 @@ func TestOnlyReceiptFreesSlot(t *testing.T) {
 	for range 2 {
 		must(t, f.Free(t.Context(), receipt))
 	}
+
 	if _, err := f.Get(t.Context(), o); !errors.Is(err, depot.ErrMissing) {
 		t.Errorf("want no object, got %v", err)
 	}

@@ -53,14 +53,17 @@ func openStore(dir string, limit int64) (*store, error) {
 	if err := rmtree.Remove(s.incoming); err != nil {
 		return nil, err
 	}
+
 	if err := errors.Join(os.MkdirAll(s.slots, 0o700), os.Mkdir(s.incoming, 0o700)); err != nil {
 		return nil, err
 	}
+
 	entries, err := os.ReadDir(s.slots)
 	for _, e := range entries {
 		record, _ := s.record(e.Name()) // sweep reports the error
 		s.count(s.ownersOf(e.Name()), record.UsedBytes)
 	}
+
 	return s, err
 }
 
@@ -88,10 +91,12 @@ func (s *store) open(slot, object string, now time.Time) (*os.File, error) {
 	if s.wasFreed(slot, object) {
 		return nil, errFreed
 	}
+
 	file, err := os.Open(filepath.Join(s.slots, slot, object))
 	if errors.Is(err, fs.ErrNotExist) {
 		return os.Open(filepath.Join(s.retired.path(slot), object))
 	}
+
 	return file, err
 }
 
@@ -118,21 +123,25 @@ func (s *store) receive(body io.Reader, size, cost, limit int64, commit func(upl
 		limit = s.limit + reserveBytes
 	}
 	defer s.used.Add(-cost)
+
 	if s.used.Add(cost) > limit {
 		return errDepotFull
 	}
+
 	file, err := os.CreateTemp(s.incoming, "")
 	if err != nil {
 		return err
 	}
 	defer os.Remove(file.Name())
 	defer file.Close()
+
 	if _, err := io.CopyN(file, body, size); err != nil {
 		return err
 	}
 	if err := file.Sync(); err != nil {
 		return err
 	}
+
 	return commit(file.Name())
 }
 
@@ -142,10 +151,12 @@ func (s *store) commit(slot, object string, terms depot.Terms, upload string, co
 	if s.wasFreed(slot, object) {
 		return errFreed
 	}
+
 	dir := filepath.Join(s.slots, slot)
 	if _, err := os.Lstat(filepath.Join(dir, object)); err == nil {
 		return durable.SyncDir(dir) // the first attempt may have failed at this step
 	}
+
 	record, err := s.record(slot)
 	if err != nil {
 		return err
@@ -153,18 +164,21 @@ func (s *store) commit(slot, object string, terms depot.Terms, upload string, co
 	if record.UsedBytes+cost > terms.LimitBytes {
 		return errSlotFull
 	}
+
 	if record.Until.IsZero() {
 		record.Until = terms.Until
 		if err := errors.Join(os.MkdirAll(dir, 0o700), durable.SyncDir(s.slots)); err != nil {
 			return err
 		}
 	}
+
 	if err := s.addToRecord(slot, record, cost); err != nil {
 		return err
 	}
 	if err := os.Rename(upload, filepath.Join(dir, object)); err != nil {
 		return err
 	}
+
 	return durable.SyncDir(dir)
 }
 

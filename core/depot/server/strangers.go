@@ -112,20 +112,24 @@ func (b *unverifiedBody) Write(p []byte) (int, error) {
 	s := b.of
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	b.size += len(p)
 	total := 0
 	for _, other := range s.bodies {
 		total += other.size
 	}
+
 	for total > maxUnverified {
 		total -= s.bodies[0].size
 		cutOff(s.bodies[0].conn)
 		s.bodies[0].file.Truncate(0) // its request may be waiting for its turn
 		s.bodies = slices.Delete(s.bodies, 0, 1)
 	}
+
 	if !slices.Contains(s.bodies, b) {
 		return 0, errCutOff
 	}
+
 	return len(p), nil
 }
 
@@ -153,8 +157,10 @@ func (s *Server) readTeamRequest(r *http.Request) (request depot.TeamRequest, si
 		}
 		defer os.Remove(file.Name())
 		defer file.Close()
+
 		counter, release := s.strangers.count(r, file)
 		defer release()
+
 		size, err := io.Copy(io.MultiWriter(counter, file), body)
 		if wire.DiskFull(err) {
 			return request, "", s.answerFor(err)
@@ -162,17 +168,21 @@ func (s *Server) readTeamRequest(r *http.Request) (request depot.TeamRequest, si
 		if err != nil {
 			return request, "", errCutOff
 		}
+
 		body = io.NewSectionReader(file, 0, size)
 		s.strangers.decoding.Lock()
 		defer s.strangers.decoding.Unlock()
 	}
+
 	var signed depot.SignedRequest
 	if json.NewDecoder(body).Decode(&signed) != nil {
 		return request, "", errNotValid
 	}
+
 	if request, signer, err = s.openTeamRequest(signed); err != nil {
 		return request, "", err
 	}
+
 	s.strangers.recognize(r)
 	return request, signer, nil
 }

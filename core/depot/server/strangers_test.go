@@ -32,11 +32,13 @@ func TestOldestStrangersLoseTheirConnections(t *testing.T) { // R19
 		known := connect(t, &s)
 		time.Sleep(2 * lingerAfter)
 		s.recognize(known.request)
+
 		var all []*watchedConn
 		for range 500 {
 			all = append(all, connect(t, &s))
 			time.Sleep(time.Millisecond)
 		}
+
 		time.Sleep(lingerAfter)
 		synctest.Wait()
 		for i, c := range all {
@@ -61,6 +63,7 @@ func TestUnfinishedBodiesDoNotLockOutMember(t *testing.T) { // R19
 		must(t, err)
 		all = append(all, c)
 	}
+
 	if !all[0].closed || all[1].closed || all[2].closed {
 		t.Errorf("want only the oldest body cut off, got %t, %t, %t", all[0].closed, all[1].closed, all[2].closed)
 	}

@@ -98,6 +98,7 @@ func (s *Server) inSlot(r *http.Request) (destination, error) {
 	if name == nil {
 		return destination{}, errNotValid
 	}
+
 	slot, object := name[1], name[2]
 	terms, err := s.authorize(r, slot)
 	return destination{
@@ -116,14 +117,17 @@ func (s *Server) holdUpload(r *http.Request, locate locator, interrupt func()) (
 	if len(mac) != 64 {
 		return nil, destination{}, errNotValid
 	}
+
 	to, err := locate(r)
 	if err != nil {
 		return nil, to, err
 	}
+
 	u, err := s.uploads.hold(r.Context(), to.slot, to.object, mac, interrupt)
 	if err != nil {
 		return nil, to, errCutOff
 	}
+
 	return u, to, nil
 }
 
@@ -142,11 +146,13 @@ func (s *Server) getUpload(w http.ResponseWriter, r *http.Request, locate locato
 	if err != nil {
 		return err
 	}
+
 	answer := strconv.FormatInt(u.size, 10)
 	if file, err := to.open(); err == nil {
 		file.Close()
 		answer = depot.TextStored
 	}
+
 	s.uploads.release(u, answer != depot.TextStored)
 	w.Header().Set(depot.HeaderSideBySide, "1")
 	io.WriteString(w, answer)
@@ -160,17 +166,20 @@ func (s *Server) putUpload(w http.ResponseWriter, r *http.Request, locate locato
 		return err
 	}
 	defer func() { s.uploads.release(u, err != nil) }()
+
 	if r.Header.Get(depot.HeaderOffset) != strconv.FormatInt(u.size, 10) { // the writer asks again
 		return refusal{http.StatusServiceUnavailable, fmt.Sprintf("the upload must resume at byte %d", u.size)}
 	}
 	if r.ContentLength < 0 || r.ContentLength > depot.MaxObject-u.size {
 		return errTooLarge
 	}
+
 	file, err := os.OpenFile(s.uploads.path(u), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
+
 	rest := io.TeeReader(incoming{r.Body, t}, &appender{uploads: s.uploads, upload: u, file: file, client: w, signed: time.Now()})
 	return to.store(io.MultiReader(io.NewSectionReader(file, 0, u.size), rest), u.size+r.ContentLength)
 }

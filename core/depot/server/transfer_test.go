@@ -47,21 +47,25 @@ func (f *fixture) send(archive []byte) *wire.OrderFiles {
 func (f *fixture) receive(files *wire.OrderFiles, dir string) (archive []byte, last wire.OrderDownload, err error) {
 	ctx, cancel := context.WithCancel(f.t.Context())
 	defer cancel()
+
 	tell := func(d wire.OrderDownload) {
 		last = d
 		if d.Stuck != "" {
 			cancel()
 		}
 	}
+
 	offer, err := f.ReceiveOffer(ctx, files, dir, tell)
 	if err != nil {
 		return nil, last, err
 	}
+
 	r, err := f.Receive(ctx, offer, dir, tell)
 	if err != nil {
 		return nil, last, err
 	}
 	defer r.Close()
+
 	archive, err = io.ReadAll(r)
 	return archive, last, err
 }
@@ -81,6 +85,7 @@ func TestTransfersContinueAfterResets(t *testing.T) {
 	if err != nil || !bytes.Equal(got, archive) {
 		t.Fatalf("got %d bytes and %v", len(got), err)
 	}
+
 	_, down := link.Bytes()
 	wantAtMost(t, "the download", down, len(archive))
 	if left, _ := filepath.Glob(f.config.Data + "/incoming/*"); len(left) > 0 {
@@ -95,6 +100,7 @@ func TestDownloadContinuesInAnotherProcess(t *testing.T) {
 			archive := randomBytes(6e6)
 			files := f.send(archive)
 			link := f.behindLink(badlink.Faults{OutageAfter: 5e6})
+
 			dir := t.TempDir()
 			if _, last, err := f.receive(files, dir); err == nil || last.Stuck != wire.StuckUnreachable || last.Percent() < 70 {
 				t.Fatalf("want a download that is stuck near its end, got %+v and %v", last, err)
@@ -102,10 +108,12 @@ func TestDownloadContinuesInAnotherProcess(t *testing.T) {
 			if damaged {
 				must(t, os.WriteFile(dir+"/files.1", make([]byte, 1000), 0o600))
 			}
+
 			link.Set(badlink.Faults{})
 			if got, _, err := f.receive(files, dir); err != nil || !bytes.Equal(got, archive) {
 				t.Fatalf("got %d bytes and %v", len(got), err)
 			}
+
 			if _, down := link.Bytes(); !damaged {
 				wantAtMost(t, "the rest", down, 1e6)
 			}
@@ -118,18 +126,22 @@ func TestUploadContinuesWithAnotherWriter(t *testing.T) {
 	room := f.room(depot.FilesLimit)
 	link := f.behindLink(badlink.Faults{OutageAfter: 3e6})
 	o := newObject()
+
 	data := string(randomBytes(4e6))
 	if err := f.put(room, o, data); !errors.Is(err, depot.ErrUnreachable) {
 		t.Fatalf("want an outage, got %v", err)
 	}
+
 	f.awaitIdleUploads()
 	link.Set(badlink.Faults{})
 	if _, err := f.Get(t.Context(), o); !errors.Is(err, depot.ErrArriving) {
 		t.Errorf("want an object on its way, got %v", err)
 	}
+
 	for range 2 { // the repetition sends nothing
 		must(t, f.put(room, o, data))
 	}
+
 	up, _ := link.Bytes()
 	wantAtMost(t, "the rest", up, 1e6)
 	link.Set(badlink.Faults{ResetAfter: 1e6})
@@ -157,15 +169,19 @@ func TestUploadTakesOverFromRequestThatHangs(t *testing.T) {
 	grant, err := f.room(depot.FilesLimit).Grant(o.Slot)
 	must(t, err)
 	data := randomBytes(1e5)
+
 	body, feed := io.Pipe()
 	defer feed.Close()
+
 	request, err := http.NewRequestWithContext(t.Context(), http.MethodPut, f.url+depot.PathUploads+o.Name(), body)
 	must(t, err)
 	request.ContentLength = int64(len(data))
 	request.Header = http.Header{"Authorization": {"Bearer " + grant.Token}, "Expect": {"100-continue"},
 		depot.HeaderUpload: {hex.EncodeToString(data[len(data)-32:])}, depot.HeaderOffset: {"0"}}
+
 	transport := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ExpectContinueTimeout: time.Hour}
 	defer transport.CloseIdleConnections()
+
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -189,10 +205,12 @@ func TestUploadOfOtherBytesBeginsAgain(t *testing.T) {
 	f := newFixture(t)
 	room := f.room(depot.FilesLimit)
 	link := f.behindLink(badlink.Faults{OutageAfter: 1e5})
+
 	o := newObject()
 	if f.put(room, o, string(randomBytes(2e5))) == nil {
 		t.Fatal("want an outage")
 	}
+
 	link.Set(badlink.Faults{})
 	data := string(randomBytes(2e5))
 	must(t, f.put(room, o, data))
@@ -211,9 +229,11 @@ func TestUnfinishedUploadsAreLimited(t *testing.T) {
 		s.grow(u, 1e6)
 		s.release(u, true)
 	}
+
 	if len(s.bySlot) != 2 || s.bySlot["a"] != nil {
 		t.Errorf("want the two latest uploads, got %v", s.bySlot)
 	}
+
 	now = now.Add(keepUploadsFor + time.Second)
 	s.sweep()
 	if len(s.bySlot) != 0 {
@@ -271,6 +291,7 @@ func TestPiecesOfArchiveResumeIndependently(t *testing.T) {
 	room := f.room(depot.FilesLimit)
 	link := f.behindLink(badlink.Faults{})
 	slot := newObject().Slot
+
 	pieces := map[depot.Object]string{}
 	for number := range 2 {
 		o := depot.Object{Slot: slot, Stream: depot.Files, Number: number}
@@ -281,6 +302,7 @@ func TestPiecesOfArchiveResumeIndependently(t *testing.T) {
 		}
 		f.awaitIdleUploads() // resuming any sooner would discard what is still in the socket's buffer
 	}
+
 	for o, data := range pieces {
 		link.Set(badlink.Faults{})
 		must(t, f.put(room, o, data))

@@ -60,10 +60,12 @@ func (s *uploads) hold(ctx context.Context, slot, object, mac string, interrupt 
 		u = s.bySlot[slot]
 	}
 	defer s.mu.Unlock()
+
 	if u == nil || u.object != object || u.mac != mac {
 		u = &upload{slot: slot, object: object, mac: mac}
 		s.bySlot[slot] = u
 	}
+
 	u.interrupt = interrupt
 	u.released = make(chan struct{})
 	return u, nil

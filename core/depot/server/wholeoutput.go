@@ -32,13 +32,16 @@ func (s *Server) putWholeOutput(w http.ResponseWriter, r *http.Request) error {
 	if !isDigest(slot) {
 		return errNotValid
 	}
+
 	if _, err := s.authorize(r, slot); err != nil {
 		return err
 	}
+
 	size := r.ContentLength
 	if size < 0 || size > depot.MaxObject {
 		return errTooLarge
 	}
+
 	cost := depot.Cost(size)
 	replace := func(upload string) error { return s.store.replaceOutput(slot, upload, cost, s.now()) }
 	return s.answerFor(s.store.receive(incoming{r.Body, newTransfer(w)}, size, cost, s.store.limit, replace))
@@ -51,10 +54,12 @@ func (s *store) replaceOutput(slot, upload string, cost int64, now time.Time) er
 	if _, err := os.Lstat(filepath.Join(dir, replacedFile)); err == nil || cost >= partsCost {
 		return errNotReplaceable
 	}
+
 	record, err := s.record(slot)
 	if err != nil {
 		return err
 	}
+
 	if err := os.WriteFile(filepath.Join(dir, replacedFile), nil, 0o600); err != nil {
 		return err
 	}
@@ -64,6 +69,7 @@ func (s *store) replaceOutput(slot, upload string, cost int64, now time.Time) er
 	if err := s.retired.take(dir, parts, retiredSlot{slot, partsCost, now}); err != nil {
 		return err
 	}
+
 	return s.addToRecord(slot, record, cost-partsCost)
 }
 
@@ -80,6 +86,7 @@ func outputParts(dir string) (later []string, cost int64) {
 			later = append(later, e.Name())
 		}
 	}
+
 	return later, cost
 }
 
@@ -107,16 +114,19 @@ func (p *retiredParts) take(from string, parts []string, slot retiredSlot) error
 	defer p.sweep(slot.at)
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.slots = append(p.slots, slot)
 	p.used += slot.cost
 	if err := os.MkdirAll(p.path(slot.name), 0o700); err != nil {
 		return err
 	}
+
 	for _, name := range parts {
 		if err := os.Rename(filepath.Join(from, name), filepath.Join(p.path(slot.name), name)); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 

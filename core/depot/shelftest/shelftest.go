@@ -22,11 +22,13 @@ func Run(t *testing.T, storage depot.Storage, room depot.Reservation, client *de
 			t.Fatal(err)
 		}
 	}
+
 	shelf := storage.Shelf(rand.Text())
 	wantNames := func(prefix string, want ...string) {
 		t.Helper()
 		items, err := shelf.List(ctx, prefix)
 		must(err)
+
 		var names []string
 		for _, item := range items {
 			names = append(names, item.Name)
@@ -34,6 +36,7 @@ func Run(t *testing.T, storage depot.Storage, room depot.Reservation, client *de
 				t.Errorf("the listing lacks size or time: %+v", item)
 			}
 		}
+
 		if !slices.Equal(names, want) {
 			t.Errorf("under %q: want %q, got %q", prefix, want, names)
 		}
@@ -48,6 +51,7 @@ func Run(t *testing.T, storage depot.Storage, room depot.Reservation, client *de
 	if data, err := shelf.Get(ctx, "a.b"); string(data) != "first" {
 		t.Errorf("want the first content, got %q, %v", data, err)
 	}
+
 	wantNames("", "a.b", "a/b/files.0")
 	wantNames("a/", "a/b/files.0")
 	wantNames("a/b/fi", "a/b/files.0")
@@ -56,9 +60,11 @@ func Run(t *testing.T, storage depot.Storage, room depot.Reservation, client *de
 	if data, err := client.Follow(ctx, objectURL); !bytes.Equal(data, large) {
 		t.Errorf("the link returns %d other bytes: %v", len(data), err)
 	}
+
 	if _, err := storage.Shelf(rand.Text()).Get(ctx, "a.b"); !errors.Is(err, depot.ErrMissing) {
 		t.Errorf("want nothing on the shelf of another team, got %v", err)
 	}
+
 	for _, name := range []string{"", "A", "a//b", "../a", "a/.b", "a?b", "1/2/3/4/5/6/7"} {
 		if shelf.Put(ctx, room, name, []byte("x"), time.Time{}) == nil {
 			t.Errorf("%q has passed as a name", name)

@@ -109,19 +109,23 @@ func (c *Composer) WithAll(goos, goarch string, except ...string) (Recipe, error
 	if err != nil {
 		return r, err
 	}
+
 	newest := map[string]wire.MachinePlugin{}
 	for _, p := range r.available() {
 		if !slices.Contains(except, p.Name) && !artifact.NewerPlugin(newest[p.Name].Version, p.Version) {
 			newest[p.Name] = p
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(newest)) {
 		r.Plugins = append(r.Plugins, newest[name])
 	}
+
 	if len(r.Plugins) > wire.MaxPlugins && !r.isStock() {
 		return r, fault.New(fault.Refused, "artifact_refused", "too many plugins for one machine: %d (limit %d)", len(r.Plugins), wire.MaxPlugins).
 			WithHint("fleet plugin ls lists them, and fleet plugin rm removes one")
 	}
+
 	return r, nil
 }
 
@@ -131,6 +135,7 @@ func (c *Composer) WithExactly(goos, goarch string, plugins []wire.MachinePlugin
 	if err != nil {
 		return r, err
 	}
+
 	available := r.available()
 	for _, wanted := range plugins {
 		i := slices.IndexFunc(available, func(p wire.MachinePlugin) bool { return p.Name == wanted.Name && p.SHA256 == wanted.SHA256 })
@@ -139,6 +144,7 @@ func (c *Composer) WithExactly(goos, goarch string, plugins []wire.MachinePlugin
 		}
 		r.Plugins = append(r.Plugins, available[i])
 	}
+
 	return r, nil
 }
 
@@ -170,16 +176,19 @@ func (r Recipe) pack() (*artifact.Artifact, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	locked, err := lock.Parse(build.Files[artifact.Lock])
 	if err != nil {
 		return nil, fmt.Errorf("cannot add plugins to %s: %w", r.stock.Path, err)
 	}
+
 	for _, p := range r.stock.Plugins {
 		if !r.Has(p.Name) {
 			delete(build.Files, artifact.PluginPrefix+p.Name)
 			locked = locked.Without(artifact.PluginPrefix + p.Name)
 		}
 	}
+
 	for _, b := range r.builds {
 		if !slices.Contains(r.Plugins, b.Plugin()) {
 			continue
@@ -189,9 +198,11 @@ func (r Recipe) pack() (*artifact.Artifact, error) {
 		}
 		locked = locked.With(b.Entry)
 	}
+
 	if build.Files[artifact.Lock], err = locked.Encode(); err != nil {
 		return nil, err
 	}
+
 	return build.Pack()
 }
 
@@ -201,6 +212,7 @@ func (r Recipe) Signed() (*artifact.Artifact, error) {
 	if err != nil || r.isStock() {
 		return packed, err
 	}
+
 	return r.composer.signed.get(packed.ID, func() (*artifact.Artifact, error) {
 		key, release, err := r.composer.Key()
 		if f := fault.Of(err); f != nil {

@@ -47,10 +47,12 @@ func TestBuildsAreReproducible(t *testing.T) {
 	k := key(t)
 	a, b := t.TempDir(), t.TempDir()
 	id1, err1 := sample(a).Write(k)
+
 	id2, err2 := sample(b).Write(k)
 	if err := errors.Join(err1, err2); err != nil || id1 != id2 {
 		t.Fatalf("Write: got id1 %v, error %v; want id1 %v and no error", id1, err, id2)
 	}
+
 	for _, end := range []string{".json", ".tar.gz", ".json.sig"} {
 		x, err1 := os.ReadFile(filepath.Join(a, "fleet-agent-linux-amd64"+end))
 		y, err2 := os.ReadFile(filepath.Join(b, "fleet-agent-linux-amd64"+end))
@@ -65,24 +67,29 @@ func TestTarAndSha256sumAcceptArchive(t *testing.T) { // R3
 	if _, err := sample(dir).Write(key(t)); err != nil {
 		t.Fatal(err)
 	}
+
 	m, err := os.ReadFile(filepath.Join(dir, "fleet-agent-linux-amd64.json"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	man, err := ParseManifest(m)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	un := t.TempDir()
 	check := "sha256sum -c"
 	if runtime.GOOS == "darwin" {
 		check = "shasum -a 256 -c"
 	}
+
 	cmd := exec.Command("sh", "-c", `gzip -dc < "$1" | tar -xf - -C "$2" && cd "$2" && `+check, "sh", filepath.Join(dir, "fleet-agent-linux-amd64.tar.gz"), un)
 	cmd.Stdin = strings.NewReader(man.Sums())
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("sh failed: %v, output %s", err, out)
 	}
+
 	if to, err := os.Readlink(filepath.Join(un, "fleet-probe-host")); err != nil || to != Plugins {
 		t.Errorf("os.Readlink: got %v, error %v; want to %v and no error", to, err, Plugins)
 	}
@@ -93,16 +100,19 @@ func TestSSHKeygenAcceptsSignature(t *testing.T) {
 	if _, err := sample(dir).Write(k); err != nil {
 		t.Fatal(err)
 	}
+
 	allowed := filepath.Join(dir, "allowed")
 	if err := os.WriteFile(allowed, append([]byte("me "), ssh.MarshalAuthorizedKey(k.PublicKey())...), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	m := filepath.Join(dir, "fleet-agent-linux-amd64.json")
 	in, err := os.Open(m)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer in.Close()
+
 	cmd := exec.Command("ssh-keygen", "-Y", "verify", "-f", allowed, "-I", "me", "-n", "fleet-artifact@v1", "-s", m+".sig")
 	cmd.Stdin = in
 	if out, err := cmd.CombinedOutput(); err != nil {
@@ -116,6 +126,7 @@ func TestFindRefusesUnsignedAndAlteredArtifacts(t *testing.T) { // R3
 	if len(trusted) != 1 {
 		t.Fatalf("Add: got %v, want 1 entry", trusted)
 	}
+
 	for name, spoil := range map[string]func(base string) error{
 		"":                       func(string) error { return nil },
 		"not signed":             func(b string) error { return os.Remove(b + ".json.sig") },
@@ -129,9 +140,11 @@ func TestFindRefusesUnsignedAndAlteredArtifacts(t *testing.T) { // R3
 		if _, err := sample(dir).Write(k); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := spoil(filepath.Join(dir, "fleet-agent-linux-amd64")); err != nil {
 			t.Fatal(err)
 		}
+
 		a, err := Find([]string{"/nonexistent", dir}, "linux", "amd64", trusted)
 		if name == "" {
 			if err != nil || a.SignedBy != ssh.FingerprintSHA256(k.PublicKey()) {
@@ -141,6 +154,7 @@ func TestFindRefusesUnsignedAndAlteredArtifacts(t *testing.T) { // R3
 			t.Errorf("%s: err = %v", name, err)
 		}
 	}
+
 	if _, err := Find([]string{"/nonexistent"}, "linux", "amd64", trusted); fault.Of(err).Code != "no_artifact" {
 		t.Errorf(`Find: got %v, want code "no_artifact"`, err)
 	}
@@ -176,10 +190,12 @@ func TestMachONeedsSignatureAndUUID(t *testing.T) {
 	if _, err := b.Write(key(t)); err == nil || !strings.Contains(err.Error(), "Mach-O") {
 		t.Fatalf(`Write: got %v, want an error containing "Mach-O"`, err)
 	}
+
 	src := filepath.Join(t.TempDir(), "main.go")
 	if err := os.WriteFile(src, []byte("package main\nfunc main() {}\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	bin := filepath.Join(t.TempDir(), "bin")
 	link := func(flags string) []byte {
 		cmd := exec.Command("go", "build", "-trimpath", "-ldflags", flags, "-o", bin, src)
@@ -193,20 +209,24 @@ func TestMachONeedsSignatureAndUUID(t *testing.T) {
 		}
 		return prog
 	}
+
 	prog := link("-s -w")
 	withoutUUID := link("-s -w -buildid=")
 	if !bytes.Equal(prog, link("-s -w")) {
 		t.Error("two builds with a UUID differ")
 	}
+
 	for _, arch := range []string{"amd64", "arm64"} {
 		b.Arch, b.Files = arch, map[string][]byte{Agent: withoutUUID}
 		if _, err := b.Write(key(t)); err == nil || fault.Of(err).Code != "no_uuid" {
 			t.Errorf("%s, without a UUID: %v", arch, err)
 		}
 	}
+
 	if err := checkMachO("bin", "arm64", prog); err != nil {
 		t.Error("a program linked by Go is refused:", err)
 	}
+
 	// Change the type of the load command LC_CODE_SIGNATURE, so that the program appears unsigned.
 	unsigned := bytes.Clone(prog)
 	for i := 32; i+8 < 4096; i++ {
@@ -214,6 +234,7 @@ func TestMachONeedsSignatureAndUUID(t *testing.T) {
 			unsigned[i] = 0x26
 		}
 	}
+
 	if err := checkMachO("bin", "arm64", unsigned); fault.Of(err) == nil || fault.Of(err).Code != "unsigned_binary" {
 		t.Errorf(`checkMachO("bin", "arm64", unsigned): got %v, want unsigned_binary`, err)
 	}
@@ -224,10 +245,12 @@ func FuzzParseManifest(f *testing.F) {
 	if _, err := sample(dir).Write(key(f)); err != nil {
 		f.Fatal(err)
 	}
+
 	b, err := os.ReadFile(filepath.Join(dir, "fleet-agent-linux-amd64.json"))
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(b)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		m, err := ParseManifest(b)

@@ -95,6 +95,7 @@ func (a *Artifact) WriteFiles(dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("cannot write artifact: %w", err)
 	}
+
 	base := filepath.Join(dir, a.kind.BaseName(a.Manifest.OS, a.Manifest.Arch))
 	// The manifest is written last. Open compares the archive and the signature with the manifest, so it
 	// refuses the files that an interrupted Write leaves behind.
@@ -106,6 +107,7 @@ func (a *Artifact) WriteFiles(dir string) error {
 			return fmt.Errorf("cannot write artifact: %w", err)
 		}
 	}
+
 	return nil
 }
 
@@ -115,6 +117,7 @@ func (b Build) archive(m *Manifest) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	w := tar.NewWriter(z)
 	for _, f := range m.Files {
 		h := &tar.Header{Name: f.Path, ModTime: epoch, Format: tar.FormatUSTAR, Uname: "root", Gname: "root"}
@@ -123,6 +126,7 @@ func (b Build) archive(m *Manifest) ([]byte, error) {
 		} else {
 			h.Typeflag, h.Size, h.Mode = tar.TypeReg, f.Size, int64(f.Mode)
 		}
+
 		if err := w.WriteHeader(h); err != nil {
 			return nil, err
 		}
@@ -130,11 +134,13 @@ func (b Build) archive(m *Manifest) ([]byte, error) {
 			return nil, err
 		}
 	}
+
 	if err := w.Close(); err != nil {
 		return nil, err
 	}
 	if err := z.Close(); err != nil {
 		return nil, err
 	}
+
 	return out.Bytes(), nil
 }

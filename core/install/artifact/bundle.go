@@ -73,11 +73,13 @@ func (b Bundle) Encode() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var shared []string
 	for _, f := range b.sharedFiles() {
 		files = append(files, f)
 		shared = append(shared, f.name)
 	}
+
 	for _, other := range b.Others {
 		more, err := agentFiles(other.Manifest.Arch+".", other)
 		if err != nil {
@@ -85,15 +87,18 @@ func (b Bundle) Encode() ([]byte, error) {
 		}
 		files = append(files, more...)
 	}
+
 	payload, err := packBundle(files)
 	if err != nil {
 		return nil, err
 	}
+
 	script := strings.NewReplacer(
 		"@VERSION@", shellWord(b.Artifact.Manifest.Version), "@PLATFORMS@", shellWord(strings.Join(b.Platforms(), " ")),
 		"@PLANE@", shellWord(b.PlaneURL), "@PIN@", shellWord(b.Pin), "@SHARED@", shellWord(strings.Join(shared, " ")),
 		"@LINES@", strconv.Itoa(strings.Count(joinScript, "\n")), "@SIZE@", strconv.Itoa(len(payload)),
 	).Replace(joinScript)
+
 	return append([]byte(script), payload...), nil
 }
 
@@ -109,13 +114,16 @@ func (b Bundle) sharedFiles() []bundleFile {
 	if b.Team != nil {
 		signers = b.Team.Format()
 	}
+
 	files := []bundleFile{
 		{"artifact-signers", b.ArtifactSigners.Format()}, {"signers", signers},
 		{"firstboot.sh", firstBootScript}, {"image-key", b.ImageKey}, {"gate-token", b.Gate},
 	}
+
 	if b.Admission != nil {
 		files = append(files, bundleFile{"admission", b.Admission})
 	}
+
 	return files
 }
 
@@ -130,6 +138,7 @@ func packBundle(files []bundleFile) ([]byte, error) {
 			return nil, err
 		}
 	}
+
 	err := w.Close()
 	return payload.Bytes(), err
 }
@@ -156,11 +165,13 @@ func readBundle(path string, r io.Reader, signers Signers) (*Artifact, error) {
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, fmt.Errorf("cannot read the bundle: %w", err)
 	}
+
 	at := bytes.Index(head, []byte("\n"+scriptEnd))
 	if at < 0 {
 		return nil, fault.New(fault.Refused, "artifact_refused", "%s is not a bundle", path).
 			WithHint("create a bundle with fleet artifact bundle, and copy the file without changing it")
 	}
+
 	in.Discard(at + 1 + len(scriptEnd))
 	files := tar.NewReader(in)
 	next := func(name string, limit int64) ([]byte, error) {
@@ -172,23 +183,28 @@ func readBundle(path string, r io.Reader, signers Signers) (*Artifact, error) {
 		}
 		return nil, refusal(path, "the bundle is incomplete or damaged: cannot read %s from it", name).WithHint("copy the file again, and compare its SHA-256")
 	}
+
 	manifest, err := next(ManifestFile, maxManifest)
 	if err != nil {
 		return nil, err
 	}
+
 	signature, err := next(SignatureFile, maxSignature)
 	if err != nil {
 		return nil, err
 	}
+
 	a, err := ForMachine.verified(path, manifest, signature, signers)
 	if err != nil {
 		return nil, err
 	}
+
 	if a.archive, err = next(bundleArchive, a.Manifest.Archive.Size); err != nil {
 		return nil, err
 	}
 	if err := a.checkArchive(path, bytes.NewReader(a.archive)); err != nil {
 		return nil, err
 	}
+
 	return a, a.readPlugins()
 }

@@ -23,15 +23,18 @@ func sampleBundle(t testing.TB) (Bundle, []byte) {
 	if _, err := build.Write(k); err != nil {
 		t.Fatal(err)
 	}
+
 	a, err := Find([]string{build.Out}, "linux", "amd64", Signers{k.PublicKey()})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	b := Bundle{Artifact: a, PlaneURL: awkwardURL, Pin: "sha256:00", ArtifactSigners: Signers{k.PublicKey()}}
 	content, err := b.Encode()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return b, content
 }
 
@@ -47,9 +50,11 @@ func TestOpenBundleAcceptsOnlySignedArtifact(t *testing.T) { // R3
 	if a, err := readBundle("f", bytes.NewReader(content), b.ArtifactSigners); err != nil || a.ID != b.Artifact.ID {
 		t.Fatalf("readBundle: got %+v, error %v; want ID = %v and no error", a, err, b.Artifact.ID)
 	}
+
 	if _, err := readBundle("f", bytes.NewReader(content), Signers{key(t).PublicKey()}); !errors.Is(err, ErrUntrusted) {
 		t.Errorf("the keys in the bundle must not count, got %v", err)
 	}
+
 	for words, bad := range map[string][]byte{
 		"is not a bundle":               bytes.ReplaceAll(content, []byte("\n"), []byte("\r\n")),
 		"incomplete":                    content[:bytes.Index(content, []byte("\x1f\x8b"))+10],
@@ -93,11 +98,13 @@ func runJoinScript(t *testing.T, content []byte, command string, exit int, words
 	if err := errors.Join(os.WriteFile(filepath.Join(dir, "a file"), content, 0o600), os.WriteFile(filepath.Join(dir, "uname"), uname, 0o700)); err != nil {
 		t.Fatal(err)
 	}
+
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", command)
 	cmd.Dir, cmd.Env = dir, []string{"PATH=" + dir + ":" + os.Getenv("PATH"), "TMPDIR=" + tmp, "HOME=" + tmp}
 	if out, err := cmd.CombinedOutput(); cmd.ProcessState.ExitCode() != exit || !strings.Contains(string(out), words) {
 		t.Errorf("want exit %d and %q, got %v: %s", exit, words, err, out)
 	}
+
 	if left, _ := os.ReadDir(tmp); len(left) > 0 {
 		t.Errorf("the script left %v", left)
 	}
@@ -114,12 +121,15 @@ func TestJoinScriptWithAdmission(t *testing.T) {
 		if _, err := build.Write(k); err != nil {
 			t.Fatal(err)
 		}
+
 		a, err := Find([]string{build.Out}, "linux", goarch, Signers{k.PublicKey()})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return a
 	}
+
 	b.Artifact = agentFor("amd64")
 	arm64, arm := agentFor("arm64"), agentFor("arm")
 	const run, share = `sh "a file"`, `chmod 640 "a file"; `

@@ -59,6 +59,7 @@ func ParseContents(manifest, lock []byte) Contents {
 			}
 		}
 	}
+
 	c.Plugins = slices.DeleteFunc(c.Plugins, func(p wire.MachinePlugin) bool { return !p.Valid() })
 	return c
 }
@@ -74,10 +75,12 @@ func lockedPlugins(lock []byte) (plugins []wire.MachinePlugin) {
 	if len(lock) > MaxLock || json.Unmarshal(lock, &file) != nil || len(file.Plugins) > maxFiles {
 		return nil
 	}
+
 	for _, e := range file.Plugins {
 		name := strings.TrimPrefix(e.File, PluginPrefix)
 		plugins = append(plugins, wire.MachinePlugin{Name: name, Version: printable.Line(e.Description.Version), SHA256: e.SHA256})
 	}
+
 	firstParty := Contents{Plugins: plugins}.Plugin("probe-host").SHA256 // all first-party plugins are one program
 	return slices.DeleteFunc(plugins, func(p wire.MachinePlugin) bool { return p.SHA256 == firstParty })
 }
@@ -108,10 +111,12 @@ func (c Contents) Changes(next Contents) (changes []wire.FieldChange) {
 	if c.Version != next.Version {
 		changes = append(changes, wire.FieldChange{Field: "version", From: c.Version, To: next.Version})
 	}
+
 	var names []string
 	for _, p := range slices.Concat(c.Plugins, next.Plugins) {
 		names = append(names, p.Name)
 	}
+
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
 		from, to := c.Plugin(name), next.Plugin(name)
@@ -119,6 +124,7 @@ func (c Contents) Changes(next Contents) (changes []wire.FieldChange) {
 			changes = append(changes, wire.FieldChange{Field: "plugin." + name, From: from.Version, To: to.Version})
 		}
 	}
+
 	return changes
 }
 
@@ -177,5 +183,6 @@ func (c Contents) CheckKept(next Contents, manager string, allowed Losses) error
 				WithHint("install the newer plugin on your workstation, or update with --downgrade-plugin %s", p.Name)
 		}
 	}
+
 	return nil
 }

@@ -15,6 +15,7 @@ func TestCheckKept(t *testing.T) { // R4
 		}
 		return Contents{Plugins: []wire.MachinePlugin{{Name: "service-a", Version: version}}}
 	}
+
 	remove := Losses{Remove: []string{"service-a"}}
 	downgrade := Losses{Downgrade: []string{"service-a"}}
 	for _, c := range []struct {

@@ -108,6 +108,7 @@ func TestKeysCountOnlyOnTheirHardware(t *testing.T) { // R7
 		return map[string]string{"sys/class/net/" + name + "/device": "", "sys/class/net/" + name + "/address": address}
 	}
 	type files = map[string]string
+
 	for name, c := range map[string]struct {
 		first, then files
 		keeps       bool

@@ -14,6 +14,7 @@ func TestArmBundleAcceptsBothKernels(t *testing.T) { // R3
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for hardware, want := range map[string]string{"armv6l": "damaged", "armv7l": "damaged", "aarch64": "damaged", "x86_64": "this file is for linux/arm"} {
 		uname := `uname() { if [ "$1" = -s ]; then echo Linux; else echo ` + hardware + "; fi; }\n"
 		script := strings.NewReplacer("@PLATFORMS@", "linux/arm", "@LINES@", "999", "set -eu\n", "set -eu\n"+uname).Replace(string(template))

@@ -31,6 +31,7 @@ func checkMachO(name, arch string, program []byte) error {
 		return fault.New(fault.Refused, "no_uuid", "%s has no UUID (LC_UUID), so macOS cannot allow it to use the local network", name).
 			WithHint("build it without the linker flag -buildid=")
 	}
+
 	return nil
 }
 

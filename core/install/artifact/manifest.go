@@ -156,15 +156,18 @@ func (k Kind) parseManifest(b []byte) (*Manifest, error) {
 	if len(b) > maxManifest {
 		return bad("the manifest is %d bytes (limit %d)", len(b), maxManifest)
 	}
+
 	dec := json.NewDecoder(bytes.NewReader(b))
 	dec.DisallowUnknownFields()
 	var m Manifest
 	if err := dec.Decode(&m); err != nil {
 		return bad("%v", err)
 	}
+
 	if _, err := dec.Token(); err != io.EOF {
 		return bad("unexpected data after the JSON document")
 	}
+
 	switch {
 	case m.Schema != wire.SchemaArtifact:
 		return bad("unknown schema %q", m.Schema)
@@ -177,6 +180,7 @@ func (k Kind) parseManifest(b []byte) (*Manifest, error) {
 	case len(m.Files) > maxFiles:
 		return bad("the manifest lists %d files (limit %d)", len(m.Files), maxFiles)
 	}
+
 	seen := map[string]bool{}
 	for i, f := range m.Files {
 		switch {
@@ -191,19 +195,23 @@ func (k Kind) parseManifest(b []byte) (*Manifest, error) {
 		}
 		seen[f.Path] = f.Link == ""
 	}
+
 	for _, f := range m.Files {
 		if f.Link != "" && !seen[f.Link] {
 			return bad("the target of the link %q is not a file in the manifest", f.Path)
 		}
 	}
+
 	for _, name := range k.Programs() {
 		if !seen[name] {
 			return bad("the file %s is missing", name)
 		}
 	}
+
 	if _, there := seen[Probes]; !there && k == ForMachine {
 		return bad("the link %s is missing", Probes)
 	}
+
 	return &m, nil
 }
 

@@ -22,11 +22,13 @@ func Newer(a, b string) bool {
 	if x == nil || y == nil {
 		return false
 	}
+
 	for i := 1; i <= 3; i++ {
 		if c := compareNumbers(x[i], y[i]); c != 0 {
 			return c > 0
 		}
 	}
+
 	// The order is: pre-release, release, commits after the release.
 	if c := rank(x) - rank(y); c != 0 {
 		return c > 0
@@ -34,6 +36,7 @@ func Newer(a, b string) bool {
 	if x[4] != "" {
 		return compareNumbers(x[4], y[4]) > 0
 	}
+
 	return comparePre(x[5], y[5]) > 0
 }
 
@@ -65,10 +68,12 @@ func comparePre(a, b string) int {
 		case numY:
 			c = 1
 		}
+
 		if c != 0 {
 			return c
 		}
 	}
+
 	return len(x) - len(y)
 }
 

@@ -12,6 +12,7 @@ func TestNewerOrdersVersions(t *testing.T) { // R4
 			}
 		}
 	}
+
 	// None of these is newer than another one.
 	same := []string{"1.4.0", "v1.4.0", "1.4.0+acme", "1.4.0-dirty", "5a70346", "5a70346-dirty", "", "x", "1.4", "v2-next",
 		"99999999999999999999.0.0", "1.4.0 ", "1.4.0\n", "-1.4.0"}

@@ -41,6 +41,7 @@ func Find(dirs []string, goos, goarch string, signers Signers) (*Artifact, error
 	if !SupportedPlatform(goos, goarch) {
 		return nil, Unsupported(goos + "/" + goarch)
 	}
+
 	for _, dir := range dirs {
 		a, err := Open(filepath.Join(dir, BaseName(goos, goarch)+".json"), signers)
 		if errors.Is(err, fs.ErrNotExist) {
@@ -48,6 +49,7 @@ func Find(dirs []string, goos, goarch string, signers Signers) (*Artifact, error
 		}
 		return a, err
 	}
+
 	return nil, fault.New(fault.Failure, "no_artifact", "no artifact for %s/%s in %s", goos, goarch, strings.Join(dirs, ", ")).
 		WithHint("go install builds no artifacts, and make demo only this platform's; run make install in fleet's source directory, or set FLEET_ARTIFACT_DIR to their directory")
 }
@@ -60,10 +62,12 @@ func FindServer(dirs []string, goos, goarch string, signers Signers) (*Artifact,
 			return a, err
 		}
 	}
+
 	hint := "install the fleet-plane package on the host"
 	if goos == "linux" && SupportedPlatform(goos, goarch) {
 		hint = "in fleet's source tree, run make server-" + goos + "-" + goarch + "; or " + hint
 	}
+
 	return nil, fault.New(fault.NotFound, "not_installed",
 		"cannot install planed and depotd: there is no server artifact for %s/%s in %s", goos, goarch, strings.Join(dirs, ", ")).
 		WithHint("%s", hint)
@@ -81,6 +85,7 @@ func (k Kind) Open(manifest string, signers Signers) (*Artifact, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	a.Path = strings.TrimSuffix(manifest, ".json") + ".tar.gz"
 	f, err := os.Open(a.Path)
 	if err != nil {
@@ -88,9 +93,11 @@ func (k Kind) Open(manifest string, signers Signers) (*Artifact, error) {
 		return nil, fmt.Errorf("cannot open artifact: %v", err)
 	}
 	defer f.Close()
+
 	if err := a.checkArchive(manifest, f); err != nil {
 		return nil, err
 	}
+
 	return a, a.readPlugins()
 }
 
@@ -110,6 +117,7 @@ func (k Kind) openSigned(manifest string, signers Signers) (*Artifact, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot open artifact: %w", err)
 	}
+
 	sig, err := ReadFile(manifest+".sig", maxSignature)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, refusal(manifest, "it is not signed")
@@ -117,6 +125,7 @@ func (k Kind) openSigned(manifest string, signers Signers) (*Artifact, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot open artifact: %w", err)
 	}
+
 	return k.verified(manifest, b, sig, signers)
 }
 

@@ -16,19 +16,23 @@ func TestServerArtifact(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	dirs, trusted := []string{t.TempDir(), t.TempDir()}, Signers{key.PublicKey()}
 	build := Build{Kind: ForServer, OS: "linux", Arch: "arm64", Version: "1", Out: dirs[1], Files: map[string][]byte{Planed: []byte("plane")}}
 	if _, err := build.Write(key); err == nil {
 		t.Error("packed an artifact without depotd")
 	}
+
 	build.Files[Depotd] = []byte("depot")
 	if _, err := build.Write(key); err != nil {
 		t.Fatal(err)
 	}
+
 	found, err := FindServer(dirs, "linux", "arm64", trusted)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if unpacked, err := found.Unpack(); string(unpacked.Files[Planed]) != "plane" {
 		t.Errorf("got %q, %v", unpacked.Files, err)
 	}
@@ -38,6 +42,7 @@ func TestServerArtifact(t *testing.T) {
 	if _, err := Open(filepath.Join(dirs[1], "fleet-server-linux-arm64.json"), trusted); fault.CodeOf(err) != CodeRefused {
 		t.Errorf("as an agent: %v", err)
 	}
+
 	for arch, hint := range map[string]string{"amd64": "make server-linux-amd64", "s390x": "the fleet-plane package"} {
 		if _, err := FindServer(dirs, "linux", arch, trusted); err == nil || !strings.Contains(fault.Of(err).Hint, hint) {
 			t.Errorf("%s: FindServer: got %v, want an error with hint containing %q", arch, err, hint)

@@ -55,6 +55,7 @@ func (s Signers) VerifyIn(namespace string, message, armored []byte) (fingerprin
 	if err != nil {
 		return "", fmt.Errorf("malformed signature: %w", err)
 	}
+
 	for _, k := range s {
 		if !bytes.Equal(k.Marshal(), sig.PublicKey.Marshal()) {
 			continue
@@ -64,6 +65,7 @@ func (s Signers) VerifyIn(namespace string, message, armored []byte) (fingerprin
 		}
 		return ssh.FingerprintSHA256(k), nil
 	}
+
 	return "", fmt.Errorf("%w: %s", ErrUntrusted, ssh.FingerprintSHA256(sig.PublicKey))
 }
 
@@ -88,12 +90,14 @@ func ParseSigners(b []byte) (Signers, error) {
 		if bytes.HasPrefix(line, []byte("---- BEGIN SSH2 PUBLIC KEY")) {
 			return nil, fmt.Errorf("line %d is not a public key in OpenSSH's format; convert the file with ssh-keygen -i -f FILE", n+1)
 		}
+
 		k, _, _, rest, err := ssh.ParseAuthorizedKey(line)
 		if err != nil || len(bytes.TrimSpace(rest)) > 0 {
 			return nil, fmt.Errorf("line %d is not a public key", n+1)
 		}
 		out = append(out, k)
 	}
+
 	return out, nil
 }
 
@@ -133,10 +137,12 @@ func LoadSigners(path string) (Signers, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read artifact signers: %w", err)
 	}
+
 	s, err := ParseSigners(b)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read artifact signers: %s: %w", path, err)
 	}
+
 	return s, nil
 }
 

@@ -23,15 +23,18 @@ func (a *Artifact) unpack(wanted func(name string) bool) (Build, error) {
 	if err != nil {
 		return b, err
 	}
+
 	plain, err := gzip.NewReader(bytes.NewReader(archive))
 	if err != nil {
 		return b, refusal(m.Version, "%w", err)
 	}
+
 	files := tar.NewReader(io.LimitReader(plain, maxUnpacked))
 	for _, f := range m.Files { // Build.Pack writes them in this order
 		if h, err := files.Next(); err != nil || h.Name != f.Path {
 			return b, refusal(m.Version, "the archive is missing %s", f.Path)
 		}
+
 		switch {
 		case f.Link != "":
 			b.Links[f.Path] = f.Link
@@ -43,6 +46,7 @@ func (a *Artifact) unpack(wanted func(name string) bool) (Build, error) {
 			b.Files[f.Path] = content
 		}
 	}
+
 	return b, nil
 }
 

@@ -14,10 +14,12 @@ func TestUnpackComparesFilesWithManifest(t *testing.T) { // R3
 	packed := gzip.NewWriter(&archive)
 	files := tar.NewWriter(packed)
 	headerErr := files.WriteHeader(&tar.Header{Name: Agent, Size: 5})
+
 	_, writeErr := io.WriteString(files, "agent")
 	if err := errors.Join(headerErr, writeErr, files.Close(), packed.Close()); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, f := range map[string]File{
 		"valid":         {Path: Agent, Size: 5, SHA256: ID([]byte("agent"))},
 		"other name":    {Path: Shim, Size: 5, SHA256: ID([]byte("agent"))},

@@ -77,13 +77,16 @@ func LastReturn(data string) *Return {
 	link := filepath.Join(data, ReturnLink)
 	text, _ := os.Readlink(link)
 	words := strings.Fields(text)
+
 	current, err := os.Readlink(filepath.Join(data, agentpath.CurrentLink))
 	if len(words) != 3 || err != nil {
 		return nil
 	}
+
 	if !strings.HasPrefix(filepath.Base(current), words[2]) {
 		os.Remove(link)
 		return nil
 	}
+
 	return &Return{Damaged: words[0] == "damaged", Ended: words[0] == "ended", From: words[1], To: words[2]}
 }

@@ -56,6 +56,7 @@ func (m *machine) addVersion(link, program string) string {
 		{Path: artifact.Agent, SHA256: fmt.Sprintf("%x", sha256.Sum256([]byte(program)))},
 		{Path: "agentd-shim", SHA256: strings.Repeat("0", 64)},
 	}
+
 	manifest, err := json.MarshalIndent(artifact.Manifest{Files: files}, "", "  ")
 	m.check(err)
 	id := artifact.ID(manifest)
@@ -105,6 +106,7 @@ func TestFifthCrashReturnsToPreviousVersion(t *testing.T) { // R29
 		if m.held() != m.newer {
 			t.Errorf("%v: automatic updates skip %q, want the version that crashed", how, m.held())
 		}
+
 		want := Return{From: m.newer[:12], To: m.older[:12]}
 		if got := LastReturn(m.data); got == nil || *got != want {
 			t.Errorf("%v: got %+v, want %+v", how, got, want)
@@ -129,6 +131,7 @@ func TestSeriesOfCrashesEnds(t *testing.T) {
 		words[word] = value
 		m.link(crashesLink, strings.Join(words, " "))
 	}
+
 	for name, between := range map[string]func(*machine){
 		"with a boot":          func(m *machine) { rewrite(m, 0, "00000000-"+m.newer[:12]) },
 		"after a long time":    func(m *machine) { rewrite(m, 2, "1000") },
@@ -152,9 +155,11 @@ func TestStartsWithoutCleanExitCount(t *testing.T) {
 		m.guard("starting")
 		NoteExit(m.data)
 	}
+
 	for range 5 {
 		m.guard("starting")
 	}
+
 	m.wantCurrent(m.newer)
 	m.guard("starting")
 	m.wantCurrent(m.older)

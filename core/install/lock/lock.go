@@ -116,6 +116,7 @@ func Outcome(exit int, stderr string) error {
 		return fault.New(fault.Failure, wire.CodeDiskFull, "cannot lock the data directory on the machine: the disk is full, or the account is over its quota").
 			WithHint("free some disk space on the machine, then try again")
 	}
+
 	stderr = strings.TrimSpace(stderr)
 	lastLine := strings.TrimSpace(stderr[strings.LastIndexByte(stderr, '\n')+1:])
 	return fmt.Errorf("cannot lock the data directory on the machine: %s", cmp.Or(lastLine, "exit status "+strconv.Itoa(exit)))
@@ -129,6 +130,7 @@ const scriptTimeout = 2 * time.Minute
 func Try(ctx context.Context, data string) error {
 	ctx, cancel := context.WithTimeout(ctx, scriptTimeout)
 	defer cancel()
+
 	var stderr strings.Builder
 	// The trap makes a cancelled script remove its temporary file.
 	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", "trap 'exit 143' TERM"+Script, "sh", data, strconv.Itoa(os.Getpid()))
@@ -137,6 +139,7 @@ func Try(ctx context.Context, data string) error {
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
 	cmd.WaitDelay = 5 * time.Second
 	err := cmd.Run()
+
 	var exit *exec.ExitError
 	switch {
 	case err == nil:
@@ -144,6 +147,7 @@ func Try(ctx context.Context, data string) error {
 	case ctx.Err() == nil && errors.As(err, &exit):
 		return Outcome(exit.ExitCode(), stderr.String())
 	}
+
 	return fmt.Errorf("cannot lock the data directory on the machine: %w", cmp.Or(ctx.Err(), err))
 }
 
@@ -165,6 +169,7 @@ func Wait(ctx context.Context, try func() error, waiting func()) error {
 		if attempt == 1 {
 			waiting()
 		}
+
 		select {
 		case <-ctx.Done():
 			return ctx.Err()

@@ -34,14 +34,17 @@ func TestLockIsHeldWhileShellLives(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	stdout, err := shell.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	stderr, err := shell.StderrPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := shell.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -51,19 +54,23 @@ func TestLockIsHeldWhileShellLives(t *testing.T) {
 	if code := lockAs(t, dir); code != 90 {
 		t.Errorf("a second shell got %d while the first lives; want 90", code)
 	}
+
 	// The first shell ends and stays a zombie until Wait, as in a container whose
 	// process 1 does not reap.
 	stdin.Close()
 	if _, err := io.Copy(io.Discard, stdout); err != nil {
 		t.Fatal(err)
 	}
+
 	if sent, _ := io.ReadAll(stderr); runtime.GOOS == "linux" && string(sent) != "\n" {
 		t.Errorf("the holder's sshd got %q to send, so it would not notice a dead connection", sent)
 	}
+
 	zombie(t, shell.Process.Pid)
 	if code := lockAs(t, dir); code != 0 {
 		t.Errorf("taking the lock of a zombie: exit status %d, want 0", code)
 	}
+
 	if err := shell.Wait(); err != nil && !strings.Contains(err.Error(), "exit status") {
 		t.Errorf("waiting for the shell: got %v, want an exit status", err)
 	}
@@ -80,6 +87,7 @@ func TestOneShellTakesLockOfDeadShell(t *testing.T) { // R6
 				t.Fatal(err)
 			}
 		}
+
 		var said []*bufio.Reader
 		for range 4 {
 			shell := exec.Command("sh", "-c", "("+Script+"\n); echo $?; read -r end", "sh", dir)
@@ -87,10 +95,12 @@ func TestOneShellTakesLockOfDeadShell(t *testing.T) { // R6
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			stdout, err := shell.StdoutPipe()
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if err := shell.Start(); err != nil {
 				t.Fatal(err)
 			}
@@ -98,6 +108,7 @@ func TestOneShellTakesLockOfDeadShell(t *testing.T) { // R6
 			defer stdin.Close()
 			said = append(said, bufio.NewReader(stdout))
 		}
+
 		have := 0
 		for _, r := range said {
 			switch code, err := r.ReadString('\n'); code {
@@ -108,6 +119,7 @@ func TestOneShellTakesLockOfDeadShell(t *testing.T) { // R6
 				t.Errorf("a shell got %q, %v", code, err)
 			}
 		}
+
 		if have != 1 {
 			t.Fatalf("%d shells have the lock at once", have)
 		}
@@ -122,6 +134,7 @@ func TestLockWithReusedPIDIsFree(t *testing.T) {
 	if err != nil {
 		t.Skip("no /proc here: ", err)
 	}
+
 	for _, c := range []struct {
 		name, line string
 		want       int
@@ -148,6 +161,7 @@ func zombie(t *testing.T, pid int) {
 	if _, err := os.Stat("/proc/self/stat"); err != nil {
 		t.Skip("no /proc here: ", err)
 	}
+
 	for end := time.Now().Add(30 * time.Second); ; time.Sleep(5 * time.Millisecond) {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 		if err != nil {

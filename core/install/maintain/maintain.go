@@ -69,8 +69,10 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 		fmt.Fprintln(stderr, "usage: maintain --data DIR --runtime DIR [FLAGS] update FILE | switch MANIFEST | rollback | switch-manager NAME | start-command | check-uninstall | uninstall")
 		return fault.Usage
 	}
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+
 	// Keep running if the terminal or a pipe closes, so that the work does not stop halfway.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGPIPE)
 	o.local.Notef = func(format string, args ...any) { fmt.Fprintf(stderr, format+"\n", args...) }
@@ -80,6 +82,7 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 		}
 		fmt.Fprintln(stderr, strings.TrimSpace(fmt.Sprintf("%-12s %-8s %s", s.Name, s.Status, s.Detail)))
 	}
+
 	var out outcome
 	plugins, done, err := osservice.OwnPlugins(o.local.Dirs.Data, version, stderr)
 	if err == nil {
@@ -95,9 +98,11 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 		e := fault.Of(err)
 		out = outcome{Doc: out.Doc, Exit: e.Exit, Code: e.Code, Msg: e.Msg, Hint: e.Hint}
 	}
+
 	if json.NewEncoder(stdout).Encode(out) != nil {
 		return fault.Failure
 	}
+
 	return out.Exit
 }
 
@@ -126,6 +131,7 @@ func (o options) run(ctx context.Context, action, file string) (*wire.Install, e
 		}
 		return o.update(ctx, artifact.OpenBundle, file)
 	}
+
 	return nil, fault.Usagef("unknown action %q", action)
 }
 
@@ -133,6 +139,7 @@ func (o options) update(ctx context.Context, open func(string, artifact.Signers)
 	if o.local.StayUp < 0 || o.local.StayUp > steps.MaxStayUp {
 		return nil, fault.Usagef("--stay-up must be between 0 and %s", steps.MaxStayUp)
 	}
+
 	signers, err := artifact.LoadSigners(o.signers)
 	if o.signedBy != "" {
 		signers, err = artifact.ParseSigners([]byte(o.signedBy))
@@ -140,6 +147,7 @@ func (o options) update(ctx context.Context, open func(string, artifact.Signers)
 	if err != nil {
 		return nil, err
 	}
+
 	a, err := open(file, signers)
 	if errors.Is(err, artifact.ErrUntrusted) && o.signedBy == "" {
 		return nil, fault.Of(err).
@@ -149,5 +157,6 @@ func (o options) update(ctx context.Context, open func(string, artifact.Signers)
 	if err != nil {
 		return nil, err
 	}
+
 	return o.local.Update(ctx, a)
 }

@@ -58,9 +58,11 @@ func ServiceMain(args []string, version string, openLog func(data string) io.Wri
 	if f.Parse(args) != nil || !filepath.IsAbs(step.Dirs.Data) || !filepath.IsAbs(step.Dirs.Runtime) {
 		return fault.Usage
 	}
+
 	if f.Arg(0) == "watch" {
 		return watch(step, stderr)
 	}
+
 	req.Version = f.Arg(1)
 	// The step must finish even if its caller or the agent is stopped.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP, syscall.SIGPIPE, syscall.SIGINT, syscall.SIGTERM)
@@ -68,13 +70,16 @@ func ServiceMain(args []string, version string, openLog func(data string) io.Wri
 	logTo := printable.Lines(openLog(step.Dirs.Data))
 	log := hclog.New(&hclog.LoggerOptions{Name: "agentd.service", Output: logTo})
 	step.Notef = func(format string, args ...any) { log.Warn(fmt.Sprintf(format, args...)) }
+
 	step.LaunchFrom = func(ctx context.Context, id, name string) (osservice.Manager, error) {
 		plugins := osservice.PluginsIn(artifact.VersionDir(step.Dirs.Data, id), step.Dirs.Data, version, logTo)
 		return osservice.Launch(plugins)(ctx, name)
 	}
 	defer os.Remove(osservice.RunBase(step.Dirs.Data))
+
 	ctx, cancel := context.WithTimeout(context.Background(), stepLimit)
 	defer cancel()
+
 	outcome, err := runStep(ctx, step, f.Arg(0), req)
 	switch {
 	case err != nil:
@@ -85,6 +90,7 @@ func ServiceMain(args []string, version string, openLog func(data string) io.Wri
 	case outcome.Applied:
 		log.Info("restarted the agent with new service files")
 	}
+
 	json.NewEncoder(stdout).Encode(outcome) // fails only if the caller is gone
 	return fault.OK
 }
@@ -95,11 +101,13 @@ func runStep(ctx context.Context, step steps.ServiceStep, action string, req ste
 			return steps.ServiceOutcome{}, err
 		}
 	}
+
 	held, err := lockStep(ctx, step.Dirs.Data)
 	if err != nil {
 		return steps.ServiceOutcome{}, err
 	}
 	defer held.Close()
+
 	switch action {
 	case "apply":
 		return step.Apply(ctx, req)
@@ -110,6 +118,7 @@ func runStep(ctx context.Context, step steps.ServiceStep, action string, req ste
 	case "recover":
 		return steps.ServiceOutcome{}, step.Recover(ctx)
 	}
+
 	return steps.ServiceOutcome{}, fault.Usagef("unknown action %q", action)
 }
 
@@ -146,18 +155,23 @@ func watch(step steps.ServiceStep, stderr io.Writer) int {
 			conn.Close()
 		}
 	}
+
 	if err := os.WriteFile(filepath.Join(step.Dirs.Data, steps.WatchingFile), nil, 0o600); err != nil {
 		fmt.Fprintln(stderr, err)
 	}
+
 	signal.Ignore(syscall.SIGHUP)
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
+
 	ctx, cancel := context.WithTimeout(ctx, stepLimit)
 	defer cancel()
+
 	held, err := lockStep(ctx, step.Dirs.Data)
 	if err != nil {
 		return fault.OK
 	}
+
 	held.Close()
 	cmd := exec.Command(os.Args[0], steps.ServiceVerb, "--data", step.Dirs.Data, "--runtime", step.Dirs.Runtime, "recover")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
@@ -165,6 +179,7 @@ func watch(step steps.ServiceStep, stderr io.Writer) int {
 		fmt.Fprintln(stderr, err)
 		return fault.Failure
 	}
+
 	<-ctx.Done()
 	return fault.OK
 }

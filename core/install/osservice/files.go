@@ -81,12 +81,14 @@ func (s *Service) writeFiles(ctx context.Context, files []sdk.File, registered b
 				continue
 			}
 		}
+
 		wrote, err := s.Write(ctx, f)
 		if err != nil {
 			return changed, kept, err
 		}
 		changed = changed || wrote
 	}
+
 	return changed, kept, nil
 }
 

@@ -29,10 +29,12 @@ sync -f -- / "$@" 2>/dev/null || sync`
 func Flush(ctx context.Context, h sdk.Host) error {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
+
 	facts, err := h.Facts(ctx)
 	if err != nil {
 		return err
 	}
+
 	r, err := h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", "-c", flushScript, "sh", facts.Home, facts.DataDir}})
 	if err == nil && r.Exit != 0 {
 		err = errors.New(lastBytes(r.Stderr))
@@ -40,5 +42,6 @@ func Flush(ctx context.Context, h sdk.Host) error {
 	if err != nil {
 		return fmt.Errorf("cannot flush the machine's disks: %w", err)
 	}
+
 	return nil
 }

@@ -39,14 +39,17 @@ func writeSystemFiles(ctx context.Context, m sdk.ServiceManager) error {
 	if err != nil {
 		return err
 	}
+
 	dirs, err := agentpath.Resolve(agentpath.Facts{Scope: agentpath.System, Account: "root"})
 	if err != nil {
 		return err
 	}
+
 	rendered, err := m.Render(ctx, facts, Spec(dirs, agentpath.System, "root"))
 	if err != nil {
 		return err
 	}
+
 	for _, f := range rendered.Files {
 		if strings.HasPrefix(f.Path, dirs.Data+"/") {
 			continue
@@ -55,6 +58,7 @@ func writeSystemFiles(ctx context.Context, m sdk.ServiceManager) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -67,10 +71,13 @@ func JoinMain(args []string, version string, stderr io.Writer) int {
 	if len(args) != 4 {
 		return fault.Usage
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), deadline)
 	defer cancel()
+
 	home := args[3]
 	defer os.Remove(RunBase(home))
+
 	m, err := Launch(PluginsIn(args[2], home, version, stderr))(ctx, args[1])
 	if err == nil {
 		defer m.Close()
@@ -80,6 +87,7 @@ func JoinMain(args []string, version string, stderr io.Writer) int {
 		fmt.Fprintln(stderr, printable.Line(err.Error()))
 		return fault.Failure
 	}
+
 	return fault.OK
 }
 
@@ -88,6 +96,7 @@ func manageJoin(ctx context.Context, m Manager, action, home string) error {
 	if err != nil {
 		return err
 	}
+
 	facts.Phase = sdk.PhaseChange
 	facts.Scope = sdk.ScopeSystem
 	s := &Service{Manager: m, Host: &localhost.Host{F: facts}, Write: write}
@@ -95,14 +104,17 @@ func manageJoin(ctx context.Context, m Manager, action, home string) error {
 	if err != nil {
 		return err
 	}
+
 	const runtime = "/run/fleet-join" // firstboot.sh knows the latch
 	s.Spec = sdk.Spec{Name: "fleet-join", Scope: sdk.ScopeSystem, User: "root", Argv: []string{"/bin/sh", home + "/firstboot.sh", "run"},
 		DataDir: home, RuntimeDir: runtime, LogFile: runtime + ".log", Latch: runtime + "/latch",
 		StartTimeout: startTimeout, StopTimeout: stopTimeout, Details: found.Details}
+
 	rendered, err := s.Render(ctx)
 	if err != nil {
 		return err
 	}
+
 	switch action {
 	case "add": // the service manager may not be running, so this calls neither Reload nor Start
 		if _, _, err := s.writeFiles(ctx, rendered.Files, false); err != nil {
@@ -112,17 +124,20 @@ func manageJoin(ctx context.Context, m Manager, action, home string) error {
 	case "start":
 		return errors.Join(m.Reload(ctx, s.Host, s.Spec), m.Start(ctx, s.Host, s.Spec))
 	}
+
 	if err := checkRemovable(rendered.Files); err != nil {
 		return err
 	}
 	if err := m.Disable(ctx, s.Host, s.Spec); err != nil {
 		return err
 	}
+
 	for _, f := range rendered.Files {
 		if err := durable.Remove(f.Path); err != nil {
 			return err
 		}
 	}
+
 	return m.Reload(ctx, s.Host, s.Spec)
 }
 

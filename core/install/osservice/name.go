@@ -48,30 +48,36 @@ func (s *Service) SettleName(ctx context.Context, h sdk.Host, rec *wire.ServiceR
 	if s.Spec.Name != serviceName || !agentpath.PerHost(data) {
 		return nil
 	}
+
 	facts, err := h.Facts(ctx)
 	if err != nil {
 		return err
 	}
+
 	others, err := h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", "-c", othersScript, "sh", data, facts.Home}})
 	if err != nil {
 		return fmt.Errorf("cannot look for other installations in the home directory: %w", err)
 	}
+
 	if others.Exit == unitTaken && s.Manager.Description().Name == Systemd {
 		s.Spec.Name = hostServiceName(data)
 		return nil
 	}
+
 	if others.Exit == 0 && len(others.Stdout) == 0 {
 		return nil
 	}
 	if own, err := s.ownsFiles(ctx); own || err != nil {
 		return err
 	}
+
 	// This installation switches to its own service name. Older versions of fleet gave every service the default
 	// name, so first stop any agent that still runs under it. Other hosts that share the home directory are not
 	// affected.
 	if err := s.Manager.Stop(ctx, s.Host, s.Spec); err != nil && rec != nil {
 		return err
 	}
+
 	s.Spec.Name = hostServiceName(data)
 	return nil
 }

@@ -69,15 +69,19 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 	if err := f.Parse(args); err != nil {
 		return 2
 	}
+
 	validScope := o.scope == agentpath.User || o.scope == agentpath.System
 	if f.NArg() > 0 || !filepath.IsAbs(o.dirs.Data) || !filepath.IsAbs(o.dirs.Runtime) || !validScope {
 		fmt.Fprintln(stderr, "usage: register --data DIR --runtime DIR --scope user|system [--manager NAME] [--check]")
 		return 2
 	}
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+
 	ctx, cancel := context.WithTimeout(ctx, deadline)
 	defer cancel()
+
 	doc, err := run(ctx, o, version, stderr)
 	if err == nil {
 		err = json.NewEncoder(stdout).Encode(doc)
@@ -89,6 +93,7 @@ func Main(args []string, version string, stdout, stderr io.Writer) int {
 		}
 		return 1
 	}
+
 	return 0
 }
 
@@ -97,14 +102,17 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 	if err != nil {
 		return wire.Registered{}, err
 	}
+
 	facts.Phase = sdk.PhaseChange
 	facts.Scope = sdk.Scope(o.scope)
 	facts.DataDir = o.dirs.Data
+
 	c, done, err := OwnPlugins(o.dirs.Data, version, stderr)
 	if err != nil {
 		return wire.Registered{}, err
 	}
 	defer done()
+
 	h := &localhost.Host{F: facts}
 	record, err := ReadRecord(ctx, h, o.dirs.Data)
 	if err != nil {
@@ -113,10 +121,12 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 	if o.manager == "auto" {
 		o.manager = ""
 	}
+
 	switches := o.check && o.manager != "" // agentd enroll switches the service manager after this registration
 	if record != nil && record.Scope == o.scope && !switches {
 		o.manager = record.Manager
 	}
+
 	managers := plugin.Managers{Names: []string{o.manager}}
 	if o.manager == "" {
 		all, _, err := c.Discover()
@@ -125,6 +135,7 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 		}
 		managers = plugin.ServiceManagers(all, facts.OS, facts.Arch)
 	}
+
 	var warnings []string
 	l := Launcher{Host: func(sdk.Description) sdk.Host { return h }, Notef: func(string, ...any) {}, Launch: Launch(c),
 		Warnf: func(format string, args ...any) {
@@ -133,11 +144,13 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 		// `agentd enroll` runs this program and has no --scope flag: the account determines the scope. The hint
 		// therefore suggests using another account.
 		Otherwise: "run the bundle or agentd enroll as a non-root account, so that the agent does not need a service manager"}
+
 	m, found, err := l.Best(ctx, managers, o.scope)
 	if err != nil {
 		return wire.Registered{}, err
 	}
 	defer m.Close()
+
 	h.F.ServiceManager = m.Description().Name
 	s := &Service{Manager: m, Found: &found, Host: h, Spec: Spec(o.dirs, o.scope, h.F.User), Write: write, State: servicestate.Read(o.dirs.Data)}
 	s.Spec.Details = found.Details
@@ -147,9 +160,11 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 	if o.check {
 		return wire.Registered{Schema: wire.SchemaRegistered, Manager: m.Description().Name}, checkWritable(ctx, m, h.F, s.Spec)
 	}
+
 	if err := s.SettleName(ctx, h, record); err != nil {
 		return wire.Registered{}, err
 	}
+
 	doc, err := register(ctx, s, filepath.Base(c.Dirs[0].Path), record)
 	doc.Caveats = append(doc.Caveats, warnings...)
 	flushErr := Flush(ctx, h) // also after a failure, because the service stays registered
@@ -194,15 +209,18 @@ func register(ctx context.Context, s *Service, version string, before *wire.Serv
 	if err != nil {
 		return doc, err
 	}
+
 	if doc.Stopped, err = latched(s.Spec.Latch); err != nil || doc.Stopped {
 		return doc, err
 	}
+
 	switch {
 	case r.Before.State != sdk.StateRunning:
 		s.Start(ctx)
 	case r.Changed:
 		s.attempt(ctx, s.Manager.Restart) // a failure is reported only if the service is not running afterwards
 	}
+
 	return doc, s.AwaitRunning(ctx)
 }
 
@@ -223,16 +241,19 @@ func write(_ context.Context, f sdk.File) (changed bool, err error) {
 	if f.Owner == "root" && os.Geteuid() != 0 {
 		return false, fmt.Errorf("only root can write %s; run this command as root", f.Path)
 	}
+
 	if have, err := os.ReadFile(f.Path); err == nil && bytes.Equal(have, f.Content) {
 		return false, nil
 	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return false, fmt.Errorf("cannot read the service file: %w", err)
 	}
+
 	if err := os.MkdirAll(filepath.Dir(f.Path), 0o755); err != nil {
 		return false, fmt.Errorf("cannot create the directory for the service file: %w", err)
 	}
 	if err := durable.WriteFile(f.Path, f.Content, f.Mode); err != nil {
 		return false, fmt.Errorf("cannot write the service file: %w", err)
 	}
+
 	return true, nil
 }

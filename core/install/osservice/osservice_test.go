@@ -16,6 +16,7 @@ func TestLatchThatCannotBeExaminedPreventsStart(t *testing.T) { // R29
 	if is, err := latched(file); is || err != nil {
 		t.Errorf("without a latch: %t, %v", is, err)
 	}
+
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -56,6 +56,7 @@ func TestFailedDetectIsNamed(t *testing.T) {
 		Notef:  t.Logf,
 		Warnf:  func(format string, args ...any) { warning = fmt.Sprintf(format, args...) },
 	}
+
 	_, _, err := launcher.Best(t.Context(), plugin.Managers{Names: []string{"acme", "plain"}}, agentpath.User)
 	if err != nil || !strings.Contains(warning, "acme failed: panic: a bug") {
 		t.Errorf("got %v, and the warning %q", err, warning)

@@ -56,6 +56,7 @@ func (l Launcher) Best(ctx context.Context, managers plugin.Managers, scope stri
 		found   sdk.Detection
 		err     error
 	}
+
 	all := make([]candidate, len(names))
 	var wg sync.WaitGroup
 	for i, name := range names {
@@ -67,10 +68,12 @@ func (l Launcher) Best(ctx context.Context, managers plugin.Managers, scope stri
 			}
 		})
 	}
+
 	wg.Wait()
 	// An interrupt makes plugins fail, which says nothing about the machine. The best one may be among them.
 	interrupted := ctx.Err()
 	best := -1
+
 	why := slices.Clone(managers.Refused)
 	for i, c := range all {
 		switch {
@@ -83,6 +86,7 @@ func (l Launcher) Best(ctx context.Context, managers plugin.Managers, scope stri
 			best = i
 		}
 	}
+
 	for i, c := range all {
 		if i == best || c.manager == nil {
 			continue
@@ -91,24 +95,29 @@ func (l Launcher) Best(ctx context.Context, managers plugin.Managers, scope stri
 			l.Notef("cannot stop the service manager plugin: %v", err)
 		}
 	}
+
 	if interrupted != nil {
 		return nil, sdk.Detection{}, fmt.Errorf("cannot choose a service manager: %w", interrupted)
 	}
+
 	if best < 0 {
 		if len(why) == 1 && len(all) == 1 && all[0].err != nil {
 			return nil, sdk.Detection{}, all[0].err
 		}
 		return nil, sdk.Detection{}, NoManager(scope, why, l.Otherwise)
 	}
+
 	for _, w := range why {
 		l.Notef("cannot use service manager %s", w)
 	}
+
 	for i, c := range all {
 		if c.err != nil {
 			l.Warnf("using the service manager %s, because %s failed: %v; after fixing it, switch by installing again with --service-manager %[2]s",
 				names[best], names[i], c.err)
 		}
 	}
+
 	return all[best].manager, all[best].found, nil
 }
 
@@ -133,6 +142,7 @@ func NoManager(scope string, why []string, otherwise string) error {
 		return fault.New(fault.Refused, "service_manager", "no service manager can run the agent in %s scope: fleet has no plugin for this system", scope).
 			WithHint("fleet plugin ls shows where fleet looks for plugins")
 	}
+
 	f := fault.New(fault.Refused, "service_manager", "no service manager can run the agent in %s scope: %s", scope, strings.Join(why, "; "))
 	if scope == agentpath.System {
 		return f.WithHint("%s", otherwise)
@@ -140,6 +150,7 @@ func NoManager(scope string, why []string, otherwise string) error {
 	if slices.ContainsFunc(why, func(reason string) bool { return strings.HasSuffix(reason, onlyScope(sdk.ScopeSystem)) }) {
 		return f.WithHint("install with --scope system, which needs root or sudo; with a bundle, run it as root")
 	}
+
 	return f
 }
 
@@ -182,19 +193,23 @@ func (s *Service) Register(ctx context.Context, version string, before *wire.Ser
 		}
 		s.Found = &found
 	}
+
 	if s.Spec.Details == nil {
 		s.Spec.Details = s.Found.Details
 	}
+
 	rendered, err := s.Render(ctx)
 	if err != nil {
 		return r, err
 	}
+
 	registered := s.IsRegisteredAs(before)
 	if registered && before.Unit != rendered.Unit {
 		return r, fault.New(fault.Refused, "service_manager",
 			"the plugin would rename the service %s to %s, but its files cannot be replaced", before.Unit, rendered.Unit).
 			WithHint("uninstall the agent, and install it again")
 	}
+
 	// Create the log directory before writing the service files, because some service managers start a service as
 	// soon as its files exist.
 	if err := MakeLogDir(ctx, s.Host, s.Spec); err != nil {
@@ -203,35 +218,43 @@ func (s *Service) Register(ctx context.Context, version string, before *wire.Ser
 	if err := s.WriteGuard(ctx); err != nil {
 		return r, err
 	}
+
 	var kept []string
 	if r.Changed, kept, err = s.writeFiles(ctx, rendered.Files, registered); err != nil {
 		return r, err
 	}
+
 	r.Record = NewRecord(s.Spec, s.Manager.Description(), *s.Found, rendered)
 	if registered && len(kept) > 0 {
 		r.Record = *before
 	}
+
 	if err := s.WriteRecord(ctx, r.Record); err != nil {
 		return r, err
 	}
+
 	if len(kept) == 0 {
 		state := servicestate.State{Version: version, Written: Hashes(rendered.Files), Details: s.Spec.Details}
 		if err := s.writePrivate(ctx, servicestate.File, state.Encode()); err != nil {
 			return r, err
 		}
 	}
+
 	if r.Changed {
 		if err := s.Manager.Reload(ctx, s.Host, s.Spec); err != nil {
 			return r, err
 		}
 	}
+
 	if r.Before, err = s.Manager.Status(ctx, s.Host, s.Spec); err != nil {
 		return r, err
 	}
+
 	r.Caveats = slices.Clone(rendered.Caveats)
 	for _, file := range kept {
 		r.Caveats = append(r.Caveats, "left "+file+" unchanged; to replace it, run fleet update with --overwrite-service-files")
 	}
+
 	if r.Changed || !r.Before.AtBoot {
 		err := s.Manager.Enable(ctx, s.Host, s.Spec)
 		switch {
@@ -241,10 +264,12 @@ func (s *Service) Register(ctx context.Context, version string, before *wire.Ser
 			return r, err
 		}
 	}
+
 	s.NoteBootSupport(ctx)
 	if s.Spec.Scope == sdk.ScopeUser {
 		s.linger(ctx, &r)
 	}
+
 	return r, nil
 }
 
@@ -263,6 +288,7 @@ func (s *Service) linger(ctx context.Context, r *Registration) {
 		s.LingerAsRoot(ctx)
 		l, err = s.Manager.Linger(ctx, s.Host, s.Spec, true)
 	}
+
 	switch {
 	case errors.Is(err, sdk.ErrUnsupported):
 	case err != nil:
@@ -281,6 +307,7 @@ func (s *Service) linger(ctx context.Context, r *Registration) {
 func (s *Service) AwaitRunning(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout+5*time.Second)
 	defer cancel()
+
 	var st sdk.Status
 	pauses := backoff.Pauses{First: 50 * time.Millisecond, Limit: time.Second}
 	for {
@@ -288,6 +315,7 @@ func (s *Service) AwaitRunning(ctx context.Context) error {
 		if err == nil { // keep the previous status if this call has timed out
 			st = now
 		}
+
 		switch {
 		case err != nil && ctx.Err() == nil:
 			return s.explain(ctx, "cannot read the status of the agent's service", err)
@@ -296,6 +324,7 @@ func (s *Service) AwaitRunning(ctx context.Context) error {
 		case st.State == sdk.StateFailed || ctx.Err() != nil:
 			return s.Failure(ctx, fmt.Sprintf("the agent is not running: its service has state %q, details %q", st.State, st.Detail))
 		}
+
 		pauses.Wait(ctx) // if the context ends, the next round reports the last status
 	}
 }

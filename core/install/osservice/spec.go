@@ -58,9 +58,11 @@ func ReadRecord(ctx context.Context, h sdk.Host, dataDir string) (*wire.ServiceR
 	if err != nil {
 		return nil, err
 	}
+
 	var rec wire.ServiceRecord
 	if err := json.Unmarshal(b, &rec); err != nil {
 		return nil, fmt.Errorf("cannot read %s: %w: %w", file, ErrDamagedRecord, err)
 	}
+
 	return &rec, nil
 }

@@ -100,12 +100,14 @@ func (h *overheard) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) 
 func (s *Service) Failure(ctx context.Context, problem string) *fault.Error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), logTimeout)
 	defer cancel()
+
 	r, _ := s.Host.Run(ctx, sdk.Command{Argv: []string{"tail", "-n", fmt.Sprint(logLines), s.Spec.LogFile}})
 	log := lastBytes(r.Stdout)
 	excerpts := ""
 	if log != "" {
 		excerpts = fmt.Sprintf("\nthe service's log (%s on the machine) ends with:\n%s", s.Spec.LogFile, log)
 	}
+
 	// A start script's error is in one log or the other, depending on whether it had redirected its output yet.
 	all, err := s.Manager.Logs(ctx, s.Host, s.Spec, managerLines)
 	if own := excerpt(all); err == nil && own != "" && own != log {
@@ -114,6 +116,7 @@ func (s *Service) Failure(ctx context.Context, problem string) *fault.Error {
 	if excerpts == "" {
 		excerpts = fmt.Sprintf("\nthe service's log (%s on the machine) is empty or cannot be read", s.Spec.LogFile)
 	}
+
 	return fault.New(fault.Failure, "service_failed", "%s%s%s", problem, s.said, excerpts)
 }
 

@@ -21,22 +21,27 @@ func checkWritable(ctx context.Context, m Manager, f sdk.Facts, s sdk.Spec) erro
 	if err != nil {
 		return err
 	}
+
 	for _, file := range rendered.Files {
 		dir := nearest(file.Path)
 		if dir == file.Path {
 			continue
 		}
+
 		err := unix.Access(dir+"/", unix.W_OK|unix.X_OK)
 		if err == nil {
 			continue
 		}
+
 		hint := "make " + dir + " a directory that the account can write to"
 		var st unix.Stat_t
 		if errors.Is(err, unix.EACCES) && strings.HasPrefix(dir, f.Home+"/") && unix.Stat(dir, &st) == nil && st.Uid != f.UID {
 			hint = "run: " + hostshell.CommandLine([]string{"sudo", "chown", f.User, dir})
 		}
+
 		return fault.New(fault.Refused, "service_unwritable", "cannot write the service files in %s: %w", dir, err).WithHint("%s", hint)
 	}
+
 	return nil
 }
 

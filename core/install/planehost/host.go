@@ -123,6 +123,7 @@ func parseState(text string) (State, error) {
 			s.Ports[int(port)] = true
 		}
 	}
+
 	return s, nil
 }
 
@@ -148,6 +149,7 @@ func (h Host) Start(ctx context.Context, planed string, r *Record, owner string)
 	if owner != "" {
 		args = append(args, "--owner", owner)
 	}
+
 	result, err := h.asRoot(ctx, startScript, args...)
 	if err != nil {
 		return "", err
@@ -155,10 +157,12 @@ func (h Host) Start(ctx context.Context, planed string, r *Record, owner string)
 	if result.Exit != 0 {
 		return "", startFailure(result)
 	}
+
 	var plane wire.Plane
 	if json.Unmarshal(result.Stdout, &plane) != nil || !isPin(plane.CAPin) {
 		return "", fmt.Errorf("%s setup did not print the plane's pin", planed)
 	}
+
 	return plane.CAPin, nil
 }
 

@@ -24,6 +24,7 @@ func (h Host) Upload(ctx context.Context, server *artifact.Artifact) (string, er
 	if err != nil {
 		return "", err
 	}
+
 	for _, name := range artifact.ForServer.Programs() {
 		var packed bytes.Buffer
 		packer, _ := gzip.NewWriterLevel(&packed, gzip.BestSpeed) // the level is valid, and a buffer takes every write
@@ -34,5 +35,6 @@ func (h Host) Upload(ctx context.Context, server *artifact.Artifact) (string, er
 			return "", fmt.Errorf("cannot upload %s: %w", name, err)
 		}
 	}
+
 	return programDir + "/planed", nil
 }

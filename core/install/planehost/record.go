@@ -37,15 +37,18 @@ func OpenRecord(stateDir string, s State) (*Record, error) {
 			return nil, err
 		}
 	}
+
 	hasJustBegun := r.ID != "" && r.Pin == ""
 	if !s.HasPlane && !hasJustBegun {
 		return &Record{ID: rand.Text()}, nil
 	}
+
 	if s.HasPlane && !r.owns(s) {
 		return nil, fault.New(fault.Refused, wire.CodeConflict,
 			"the host already has a plane or depot that was not set up from this workstation; nothing was changed").
 			WithHint("to use it, log in with an invitation: fleet login --invite-file FILE\nto add another workstation of your own, see: fleet help team add-key\nto upgrade the server, add --upgrade")
 	}
+
 	return r, nil
 }
 
@@ -101,6 +104,7 @@ func (r *Record) ChooseURLs(plane, depot, hostName string, taken map[int]bool) (
 		}
 		return port
 	}
+
 	formerHost, _ := SplitURL(r.URL)
 	r.URL = cmp.Or(plane, r.URL)
 	if r.URL == "" {
@@ -112,6 +116,7 @@ func (r *Record) ChooseURLs(plane, depot, hostName string, taken map[int]bool) (
 			return err
 		}
 	}
+
 	host, planePort := SplitURL(r.URL)
 	switch depotHost, port := SplitURL(r.DepotURL); {
 	case depot != "":
@@ -121,6 +126,7 @@ func (r *Record) ChooseURLs(plane, depot, hostName string, taken map[int]bool) (
 	case depotHost == formerHost: // it follows a corrected name
 		r.DepotURL, err = joinURL(host, port)
 	}
+
 	return err
 }
 

@@ -47,6 +47,7 @@ func (h Host) MoveKeys(ctx context.Context, dir string) (moved []string, err err
 	if err != nil {
 		return nil, err
 	}
+
 	for _, name := range []string{rootKey, recoveryKey} {
 		if !slices.Contains(strings.Fields(string(offered)), name) {
 			continue
@@ -60,6 +61,7 @@ func (h Host) MoveKeys(ctx context.Context, dir string) (moved []string, err err
 		}
 		moved = append(moved, name)
 	}
+
 	_, err = hostshell.OutputOf(h.asRoot(ctx, `enter; for name; do rm -f "$plane/$name" "$name"; done; sync "$plane" .`, moved...))
 	return moved, err
 }
@@ -69,10 +71,12 @@ func storeKey(dir, name string, key []byte) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
+
 	path := filepath.Join(dir, name)
 	if err := durable.CreateFile(path, key, 0o600); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
+
 	stored, err := durable.ReadPrivate(path, maxSecret)
 	if err != nil {
 		return err
@@ -80,6 +84,7 @@ func storeKey(dir, name string, key []byte) error {
 	if !bytes.Equal(stored, key) {
 		return fmt.Errorf("%s contains a different key", path)
 	}
+
 	for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) { // each directory on the way may be new, if it is writable
 		if unix.Access(dir, unix.R_OK|unix.W_OK) != nil {
 			break
@@ -88,6 +93,7 @@ func storeKey(dir, name string, key []byte) error {
 			return err
 		}
 	}
+
 	return nil
 }
 

@@ -38,10 +38,12 @@ func TestKeyLeavesHostOnlyAfterItIsSaved(t *testing.T) { // R6
 				t.Fatal(err)
 			}
 		}
+
 		root := &cannedShell{output: rootKey}
 		h := Host{Root: root, Account: &cannedShell{output: c.onHost}, Facts: new(hostshell.Facts)}
 		_, err := h.MoveKeys(t.Context(), filepath.Dir(file))
 		saved, _ := os.ReadFile(file)
+
 		deleted := root.scripts > 1 // the first script offers the keys
 		if (err == nil) != c.moves || deleted != c.moves || string(saved) != cmp.Or(c.local, c.onHost) {
 			t.Errorf("%s: saved %q, deleted %t, error %v", name, saved, deleted, err)

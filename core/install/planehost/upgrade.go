@@ -46,10 +46,12 @@ func (h Host) Installation(ctx context.Context, s State) (Installation, error) {
 	if s.Planed == "" {
 		return in, in.CheckReplaceable()
 	}
+
 	out, err := hostshell.OutputOf(h.asRoot(ctx, installationScript, s.Planed))
 	if err != nil {
 		return in, fmt.Errorf("cannot read the server's version: %w", err)
 	}
+
 	for line := range strings.SplitSeq(string(out), "\n") {
 		switch name, value, _ := strings.Cut(line, " "); name {
 		case "planed":
@@ -68,6 +70,7 @@ func (h Host) Installation(ctx context.Context, s State) (Installation, error) {
 			in.exposed = value
 		}
 	}
+
 	return in, nil
 }
 
@@ -88,6 +91,7 @@ func (in Installation) CheckReplaceable() error {
 	case "dnf", "zypper":
 		return errPackaged(in.source, "fleet-plane-*.rpm")
 	}
+
 	return fault.New(fault.Refused, wire.CodeConflict, "the server's programs were not installed by setup, so fleet will not replace them").
 		WithHint("upgrade planed and depotd the way they were installed, then run on the server: sudo planed setup")
 }
@@ -115,6 +119,7 @@ func (in Installation) CheckUpgrade(version string) error {
 				WithHint("to install it anyway, copy planed and depotd to the server, and run there: sudo planed backup --server && sudo ./planed setup")
 		}
 	}
+
 	return nil
 }
 

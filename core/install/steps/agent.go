@@ -88,13 +88,16 @@ func agentPauses() backoff.Pauses {
 func (inst *Installation) AwaitCheck(ctx context.Context, after time.Time) (wire.Identity, error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
+
 	var last error
 	var lost time.Time // when agentd first reported that it has no working credential
 	answered := false
+
 	pauses := agentPauses()
 	for {
 		id, why, err := inst.AskAgent(ctx)
 		answered = answered || err == nil
+
 		// If this install has just written a credential, agentd needs a moment to read it. So a
 		// missing credential is an error only if this install wrote none.
 		none := id.Credential == wire.CredentialMissing || id.Credential == wire.CredentialBehind
@@ -103,6 +106,7 @@ func (inst *Installation) AwaitCheck(ctx context.Context, after time.Time) (wire
 		} else if lost.IsZero() {
 			lost = time.Now()
 		}
+
 		switch {
 		case err != nil:
 			last = err
@@ -118,6 +122,7 @@ func (inst *Installation) AwaitCheck(ctx context.Context, after time.Time) (wire
 		default:
 			last = errors.New(why)
 		}
+
 		err = pauses.Wait(ctx)
 		switch {
 		case err == nil:
@@ -142,18 +147,22 @@ func (inst *Installation) AskAgent(ctx context.Context) (id wire.Identity, why s
 		return id, "", err
 	}
 	defer a.Close()
+
 	id, err = a.Identity(ctx)
 	if err != nil || (id.Row != nil && id.Row.Fresh) {
 		return id, "", err
 	}
+
 	st, err := a.Status(ctx)
 	if err != nil {
 		return id, "", err
 	}
+
 	why = "no check-in yet"
 	if st.LastCheck != nil && !st.LastCheck.OK {
 		why = st.LastCheck.Error
 	}
+
 	return id, why, nil
 }
 
@@ -186,10 +195,12 @@ func restart(ctx context.Context, a Agent) error { return a.Restart(ctx, wire.Re
 func (inst *Installation) restartInto(ctx context.Context, request func(context.Context, Agent) error) error {
 	ctx, cancel := context.WithTimeout(ctx, restartTimeout)
 	defer cancel()
+
 	before, err := inst.statusThen(ctx, func(a Agent) error { return request(ctx, a) })
 	if before.StartedAt == nil || (err != nil && fault.Of(err).Exit != fault.Unreachable) {
 		return err
 	}
+
 	pauses := agentPauses()
 	for {
 		now, err := inst.Status(ctx)
@@ -216,8 +227,10 @@ func (inst *Installation) BlockersBeforeLogout(ctx context.Context) (note string
 	if inst.Record == nil || !slices.Contains(inst.Record.Needs, sdk.NeedBackground) {
 		return ""
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
+
 	var st *wire.AgentStatus
 	_, err := inst.statusThen(ctx, func(a Agent) (err error) {
 		st, err = a.Probe(ctx)
@@ -227,11 +240,13 @@ func (inst *Installation) BlockersBeforeLogout(ctx context.Context) (note string
 		inst.env.Verbosef("cannot ask the agent for its blockers: %v", err)
 		return ""
 	}
+
 	for _, b := range st.Blockers {
 		if b.Severity != wire.SeverityWarn {
 			remedy := fault.ForMachine(fault.SuggestedBy("the machine", b.Remedy), cmp.Or(inst.Machine, "MACHINE"))
 			note += strings.TrimSuffix(fmt.Sprintf("; blocked by %s: %s; %s", b.Code, b.Detail, remedy), "; ")
 		}
 	}
+
 	return note
 }

@@ -40,6 +40,7 @@ func (c VersionChange) restart(ctx context.Context, become func(context.Context)
 	if c.AgentDown && c.To != "" { // the service files may be the reason; a failure shows again below
 		c.applyService(ctx, c.To, c.From)
 	}
+
 	err := c.Progress.Step(ctx, stepRestart, func(ctx context.Context) (bool, string, error) {
 		if c.AgentDown {
 			return false, "by the service manager", c.Inst.restartService(ctx)
@@ -49,6 +50,7 @@ func (c VersionChange) restart(ctx context.Context, become func(context.Context)
 	if err != nil {
 		return err
 	}
+
 	return c.Progress.Require(ctx, stepFirstCheck, func(ctx context.Context) error {
 		if _, err := c.Inst.AwaitCheck(ctx, begin); err != nil {
 			return err
@@ -68,12 +70,14 @@ func (c VersionChange) finish(ctx context.Context, restartErr error) error {
 		return fault.New(fault.Refused, wire.CodeConflict, "%w", restartErr).
 			WithHint("try again when the order has finished; to find it, run fleet order ls --state running")
 	}
+
 	if restartErr != nil {
 		return c.Undo(ctx, restartErr)
 	}
 	if err := c.Inst.MakeCurrent(ctx, c.To); err != nil {
 		return c.Undo(ctx, err)
 	}
+
 	return nil
 }
 
@@ -83,10 +87,12 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 	if ctx.Err() != nil {
 		return why
 	}
+
 	if c.From == "" {
 		c.restoreEdits(ctx)
 		return why
 	}
+
 	begin := c.Inst.justNow()
 	err := c.Progress.Step(ctx, "rollback", func(ctx context.Context) (bool, string, error) {
 		// Record the failed version first, so that no automatic update installs it again.
@@ -97,36 +103,43 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 		if c.checked || HasCode(why, codeVersionEnded) {
 			c.Inst.noteReturn(ctx, c.To, c.From)
 		}
+
 		// setCurrent may have pointed the "previous" symlink at the failed version. Restore its old target, so that a
 		// later rollback does not return to the failed version. If that target is now current, there is no previous version.
 		previous := c.Inst.Found.previous
 		if previous == c.From {
 			previous = ""
 		}
+
 		if err := c.Inst.setPrevious(ctx, previous); err != nil {
 			return false, "", err
 		}
+
 		c.restoreEdits(ctx)
 		if _, err := c.Inst.ApplyService(ctx, ServiceRequest{Version: c.From}, c.To); err != nil {
 			c.Inst.env.warn("%v", err)
 		}
+
 		st, err := c.Inst.Status(ctx)
 		if err != nil || st.Artifact != c.From { // restart unless agentd is already back on the former version
 			if err := c.Inst.restartService(ctx); err != nil {
 				return false, "", err
 			}
 		}
+
 		_, err = c.Inst.AwaitCheck(ctx, begin)
 		if HasCode(err, "no_check") {
 			// The former version cannot complete a check either, so the new version may not be at fault. Allow
 			// automatic updates to try the new version again.
 			c.Inst.SetSkipped(ctx, c.Inst.Found.Skipped)
 		}
+
 		return false, c.From, nil
 	})
 	if err != nil {
 		return fmt.Errorf("%w; rollback to the previous version failed: %w", why, err)
 	}
+
 	return fault.New(fault.Failure, "rolled_back", "the new version failed, so the machine was rolled back to the previous version: %w", why)
 }
 

@@ -17,6 +17,7 @@ func (inst *Installation) refuseDisabled(ctx context.Context) error {
 		return nil
 	}
 	defer inst.StopManager() // the repair may change the details that the plugin needs
+
 	if file := inst.maskedFile(ctx); file != "" {
 		return fault.New(fault.Refused, "stopped", "the agent's service is masked, so nothing was changed").
 			WithHint("to use the agent again, remove %q on the machine, and repeat this command", file)
@@ -24,14 +25,17 @@ func (inst *Installation) refuseDisabled(ctx context.Context) error {
 	if _, down := inst.AgentService().Disabled(ctx); !down {
 		return nil
 	}
+
 	refusal := fault.New(fault.Refused, "stopped", "the agent's service is stopped and disabled, so nothing was changed")
 	if !osservice.AlwaysSupportsBoot(inst.Record.Manager) { // other managers may be unable to start a disabled service
 		return refusal.WithHint("to enable it, run fleet install again with the machine's SSH address")
 	}
+
 	start := inst.AgentdCommand("start")
 	if inst.Machine != "" {
 		start = "fleet start " + inst.Machine
 	}
+
 	return refusal.WithHint("to enable it, run fleet install again with the machine's SSH address; to start it until the next reboot, run: %s", start)
 }
 

@@ -35,6 +35,7 @@ func TestDisabledServiceIsNotRepaired(t *testing.T) { // R4, R29
 		if _, err := op.Run(t.Context()); HasCode(err, "stopped") == enabled {
 			t.Errorf("update, enabled %t: got %v", enabled, err)
 		}
+
 		inst.Manager = stoppedService{enabled: enabled}
 		change := VersionChange{Progress: op.progress, Inst: inst, AgentDown: true}
 		if _, err := ReturnToPrevious(t.Context(), change); HasCode(err, "stopped") == enabled {

@@ -27,15 +27,18 @@ func (inst *Installation) requireUnused(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if err := inst.deferForWork(st); err != nil {
 		return err
 	}
+
 	switch {
 	case st.Forwards > 0:
 		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while connections are forwarded through the machine")
 	case st.Copies > 0:
 		return fault.New(fault.NotYet, wire.CodeDeferred, "deferred while files are being copied, read or written")
 	}
+
 	return nil
 }
 
@@ -114,6 +117,7 @@ func (inst *Installation) settledStatus(ctx context.Context) (wire.AgentStatus, 
 		return wire.AgentStatus{}, err
 	}
 	defer a.Close()
+
 	for end := time.Now().Add(settleTime); ; {
 		st, err := a.Status(ctx)
 		if err != nil || st.Sessions == 0 || time.Now().After(end) || !allEnded(ctx, a) {

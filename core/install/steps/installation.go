@@ -132,14 +132,17 @@ func (inst *Installation) ReadState(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("cannot write the installation ID on the machine: %w", err)
 	}
+
 	words := strings.Fields(string(out))
 	if len(words) == 0 {
 		return errors.New("cannot read the installation ID on the machine")
 	}
+
 	if raw, err := hex.DecodeString(words[0]); err != nil || len(raw) != 16 {
 		return fault.New(fault.Refused, "installation_torn", "%s/installation on the machine is not a valid installation ID", inst.Dirs.Data).
 			WithHint("delete the machine with fleet delete, remove the file, and install again")
 	}
+
 	inst.Id = secret.Of(words[0])
 	inst.Found = parseFound(words)
 	return nil
@@ -163,6 +166,7 @@ func parseFound(words []string) (f found) {
 			f.Skipped = words[i+2]
 		}
 	}
+
 	return f
 }
 
@@ -174,14 +178,17 @@ umask 077
 [ -L "$1" ] && { echo "$1 is a symbolic link" >&2; exit 1; }
 [ -d "$1" ] || mkdir -p "$1"
 chmod 700 "$1"`}
+
 	if inst.Scope == agentpath.System {
 		s.Body = strings.Replace(s.Body, `[ -d "$1" ] ||`, `p=$(dirname "$1"); [ -d "$p" ] || (umask 022; mkdir -p "$p")
 chmod go+x "$p"
 [ -d "$1" ] ||`, 1) + "\nchown \"$2\" \"$1\""
 	}
+
 	if _, err := inst.Remote.RunOK(ctx, inst.Scope == agentpath.System, s); err != nil {
 		return fmt.Errorf("cannot create %s on the machine: %w", inst.Dirs.Data, err)
 	}
+
 	return nil
 }
 

@@ -26,12 +26,14 @@ func TestUnreadableHeldVersionIsNotIgnored(t *testing.T) { // R4
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		cmd := exec.Command("sh", "-c", installationScript, "sh", dir)
 		cmd.Stdin = strings.NewReader(id[:32] + "\n")
 		out, err := cmd.Output()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		words := strings.Fields(string(out))
 		if f := parseFound(words); words[0] != id[:32] || f.Skipped != want {
 			t.Errorf("%q: the held version is %q, want %q", content, f.Skipped, want)

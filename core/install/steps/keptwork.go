@@ -41,6 +41,7 @@ func (inst *Installation) SaveKeptWork(ctx context.Context, p *Progress) error {
 	if len(out) == 0 {
 		return nil
 	}
+
 	paths := strings.ReplaceAll(strings.TrimSpace(string(out)), "\n", ", ")
 	return p.Step(ctx, StepKeptWork, func(context.Context) (bool, string, error) {
 		return false, "unsaved work from removed workspaces is kept until you delete it: " + paths, nil

@@ -44,14 +44,17 @@ func (inst *Installation) RaiseLimits(ctx context.Context, s *osservice.Service)
 	if file == "" {
 		return false, nil
 	}
+
 	out, err := inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{file}, Body: limitsScript})
 	if err != nil {
 		return false, fmt.Errorf("cannot read the resource limits of the SSH login: %w", err)
 	}
+
 	if !strings.Contains(string(out), "DefaultLimit") {
 		inst.env.Verbosef("cannot read the resource limits of the SSH login or systemd; leaving the service's limits unchanged")
 		return false, nil
 	}
+
 	if lines := higherLimits(string(out)); lines != "" {
 		changed, err = inst.Remote.WriteFile(ctx, file, []byte("# Written by fleet. Changes are lost with the next install.\n[Service]\n"+lines), 0o644, true)
 	} else if strings.HasSuffix(string(out), "exists\n") {
@@ -61,6 +64,7 @@ func (inst *Installation) RaiseLimits(ctx context.Context, s *osservice.Service)
 	if err != nil || !changed {
 		return false, err
 	}
+
 	return true, s.Manager.Reload(ctx, s.Host, s.Spec)
 }
 
@@ -93,6 +97,7 @@ func higherLimits(out string) (settings string) {
 			defaults[strings.TrimPrefix(name, "DefaultLimit")] = value
 		}
 	}
+
 	for line := range strings.Lines(out) {
 		label, values, _ := strings.Cut(strings.TrimPrefix(line, "Max "), "  ")
 		name, words := limitNames[label], strings.Fields(values)
@@ -105,6 +110,7 @@ func higherLimits(out string) (settings string) {
 			settings += fmt.Sprintf("Limit%s=%d:%s\n", name, soft, strings.Replace(words[1], "unlimited", "infinity", 1))
 		}
 	}
+
 	return settings
 }
 

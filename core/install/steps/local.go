@@ -55,24 +55,30 @@ func (l Local) find(ctx context.Context, env *Setup) (*Installation, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	all, err := Survey(ctx, conn, facts.Home, l.Dirs.Data)
 	if err != nil {
 		return nil, err
 	}
+
 	if rival := all.Rival(HostOf(facts), l.Dirs.Data); rival != "" {
 		return nil, errRival(rival, l.Dirs.Data)
 	}
+
 	record, err := osservice.ReadRecord(ctx, hostshell.NewRemote(conn, facts), l.Dirs.Data)
 	if err != nil {
 		return nil, err
 	}
+
 	scope := agentpath.User
 	if record != nil {
 		scope = record.Scope
 	}
+
 	if err := AskSudo(ctx, conn, facts, scope); err != nil {
 		return nil, err
 	}
+
 	return env.NewInstallation(conn, facts, scope, l.Dirs), nil
 }
 
@@ -127,14 +133,17 @@ func (l Local) update(ctx context.Context, p *Progress, art *artifact.Artifact) 
 		return err
 	}
 	defer inst.StopManager()
+
 	// A 64-bit ARM kernel runs both arm and arm64, so the platform of this program is also valid.
 	platform := art.Manifest.OS + "/" + art.Manifest.Arch
 	if platform != inst.Facts.String() && platform != runtime.GOOS+"/"+runtime.GOARCH {
 		return fault.New(fault.Refused, "artifact_refused", "the artifact is for %s, but this machine is %s", platform, inst.Facts)
 	}
+
 	if err := inst.CheckPluginsKept(ctx, art.Contents(), l.Losses); err != nil {
 		return err
 	}
+
 	st, err := inst.prepareSwitch(ctx)
 	switch {
 	case err != nil:
@@ -145,6 +154,7 @@ func (l Local) update(ctx context.Context, p *Progress, art *artifact.Artifact) 
 	default:
 		_, err = RequestedUpdate(p, inst, art).Run(ctx)
 	}
+
 	return err
 }
 
@@ -159,14 +169,17 @@ func (inst *Installation) prepareSwitch(ctx context.Context) (*wire.AgentStatus,
 		return nil, fault.New(fault.Refused, "no_service", "the installation is incomplete: no service is registered").
 			WithHint("to finish the installation, create a bundle with fleet artifact bundle, and run it on the machine with sh")
 	}
+
 	st, err := inst.Status(ctx)
 	if err != nil {
 		inst.planeURL = "the plane" // the real URL is unknown
 		return nil, nil
 	}
+
 	if st.Credential == wire.CredentialRevoked {
 		return nil, fault.New(fault.Refused, wire.CodeRevoked, "the machine was deleted from the plane")
 	}
+
 	inst.Machine = st.Machine
 	inst.planeURL = st.Plane
 	return &st, nil
@@ -184,14 +197,17 @@ func (l Local) rollback(ctx context.Context, p *Progress) error {
 		return err
 	}
 	defer inst.StopManager()
+
 	st, err := inst.prepareSwitch(ctx)
 	if err != nil {
 		return err
 	}
+
 	change := VersionChange{Progress: p, Inst: inst, AgentDown: st == nil}
 	if inst.IsOnTrial(ctx) {
 		return EndTrial(ctx, change)
 	}
+
 	_, err = ReturnToPrevious(ctx, change)
 	return err
 }
@@ -219,20 +235,24 @@ func (l Local) uninstall(ctx context.Context, p *Progress, acceptLostWork bool) 
 		return err
 	}
 	defer inst.StopManager()
+
 	if err := l.mayUninstall(ctx, p, inst, acceptLostWork); err != nil {
 		return err
 	}
+
 	// An agent that does not answer is removed all the same. The plane then cannot tell this from a shutdown, and
 	// `fleet uninstall --or-order` keeps the machine's record.
 	inst.statusThen(ctx, func(a Agent) error { return a.Announce(ctx, wire.ReasonUninstall) })
 	if err := p.Step(ctx, "service", inst.Unregister); err != nil {
 		return err
 	}
+
 	if !acceptLostWork {
 		if err := inst.SaveKeptWork(ctx, p); err != nil {
 			return err
 		}
 	}
+
 	inst.StopManager() // stop the plugin first, because it has files in the data directory
 	return p.Step(ctx, "files", inst.removeOwnFiles)
 }
@@ -242,6 +262,7 @@ func (l Local) mayUninstall(ctx context.Context, p *Progress, inst *Installation
 		return fault.New(fault.Refused, "no_root", "the agent is a system service, and %s is not root", inst.Facts.User).
 			WithHint("allow the account to use sudo without a password")
 	}
+
 	if inst.Record != nil {
 		if err := inst.startManager(ctx); err != nil {
 			return err
@@ -250,8 +271,10 @@ func (l Local) mayUninstall(ctx context.Context, p *Progress, inst *Installation
 		return fault.New(fault.Refused, "no_service", "the agent is not running as a service, so uninstall cannot stop it").
 			WithHint("%s", inst.AgentdCommand("stop"))
 	}
+
 	if acceptLostWork {
 		return nil
 	}
+
 	return p.Require(ctx, "work", func(ctx context.Context) error { return inst.RequireNoWork(ctx, "", l.Session) })
 }

@@ -31,6 +31,7 @@ func (c localConnection) SendArchive(ctx context.Context, data string, art *arti
 	if err != nil {
 		return "", err
 	}
+
 	res, err := c.Run(ctx, hostshell.Script{Args: []string{ArchivePath(data, art)}, Stdin: bytes.NewReader(b),
 		Body: `umask 077; cat > "$1" || { rm -f "$1"; exit 1; }`})
 	if err == nil && res.Exit != 0 {
@@ -39,5 +40,6 @@ func (c localConnection) SendArchive(ctx context.Context, data string, art *arti
 	if err != nil {
 		return "", fmt.Errorf("cannot copy the artifact to the data directory: %w", err)
 	}
+
 	return "copy", nil
 }

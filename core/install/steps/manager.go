@@ -17,22 +17,26 @@ func (inst *Installation) ChooseManager(ctx context.Context, want string) (err e
 	if want == "auto" {
 		want = ""
 	}
+
 	record := inst.Record
 	if record != nil {
 		if inst.state, err = osservice.ReadState(ctx, inst.Remote, inst.Dirs.Data); err != nil {
 			return err
 		}
 	}
+
 	if want == "" && record != nil && record.Scope == inst.Scope {
 		if inst.Manager, err = inst.env.Launch(ctx, record.Manager); err == nil && inst.state.Version == "" {
 			inst.detect(ctx)
 		}
 		return err
 	}
+
 	managers := plugin.Managers{Names: []string{want}}
 	if want == "" {
 		managers = inst.env.Managers(inst.Facts.GOOS, inst.Facts.GOARCH)
 	}
+
 	launcher := osservice.Launcher{
 		Launch:    inst.env.Launch,
 		Notef:     inst.env.Verbosef,
@@ -40,6 +44,7 @@ func (inst *Installation) ChooseManager(ctx context.Context, want string) (err e
 		Host:      func(d sdk.Description) sdk.Host { return inst.Remote.For(d) },
 		Otherwise: UseUserScope,
 	}
+
 	manager, detected, err := launcher.Best(ctx, managers, inst.Scope)
 	inst.Manager = manager
 	inst.detected = &detected

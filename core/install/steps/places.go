@@ -79,6 +79,7 @@ func (inst *Installation) JoinHome(ctx context.Context, others agentpath.Survey)
 	if len(others) == 0 || inst.Scope != agentpath.User {
 		return "", nil
 	}
+
 	_, err = inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{path.Dir(inst.Dirs.Data), agentpath.SharedFile},
 		Body: `umask 077; for d in "$1"/*; do [ ! -O "$d/installation" ] || true >> "$d/$2" || exit 1; done`})
 	if err == nil {
@@ -87,9 +88,11 @@ func (inst *Installation) JoinHome(ctx context.Context, others agentpath.Survey)
 	if err != nil {
 		return "", fmt.Errorf("cannot record that the home directory is shared with another host: %w", err)
 	}
+
 	note = "; the home directory is shared with another host, whose installation is in "
 	if i := slices.IndexFunc(others, func(c agentpath.Candidate) bool { return c.Last.Digest == "" }); i >= 0 {
 		return note + others[i].Data + "; update that machine, because its agent is old and might start on the wrong host", nil
 	}
+
 	return note + others[0].Data, nil
 }

@@ -41,8 +41,10 @@ func (p *Progress) Step(ctx context.Context, name string, do stepFunc) error {
 	if name == "admit" {
 		limit = admitTimeout
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+
 	begin := time.Now()
 	p.env.Notice("%s", name)
 	skipped, detail, err := do(ctx)
@@ -54,6 +56,7 @@ func (p *Progress) Step(ctx context.Context, name string, do stepFunc) error {
 	case skipped:
 		s.Status = wire.StepSkipped
 	}
+
 	p.add(s)
 	return err
 }

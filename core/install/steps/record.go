@@ -51,6 +51,7 @@ func (inst *Installation) RecoverRecord(ctx context.Context) (*wire.ServiceRecor
 	if inst.Scope == agentpath.System {
 		units = "/etc/systemd/system"
 	}
+
 	out, err := inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data, units}, Body: serviceScript, MaxStdout: 4 << 10})
 	manager, unit, found := strings.Cut(string(out), " ")
 	if err != nil {
@@ -59,6 +60,7 @@ func (inst *Installation) RecoverRecord(ctx context.Context) (*wire.ServiceRecor
 	if !found {
 		return inst.askPlugins(ctx), nil
 	}
+
 	return &wire.ServiceRecord{Scope: inst.Scope, Manager: manager, Unit: unit}, nil
 }
 
@@ -67,11 +69,13 @@ func (inst *Installation) askPlugins(ctx context.Context) *wire.ServiceRecord {
 	if inst.env.Managers == nil {
 		return nil
 	}
+
 	for _, name := range inst.env.Managers(inst.Facts.GOOS, inst.Facts.GOARCH).Names {
 		m, err := inst.env.Launch(ctx, name)
 		if err != nil {
 			continue
 		}
+
 		s := inst.serviceOf(m)
 		found, _ := m.Detect(ctx, s.Host) // the files can exist even if the service manager is not running
 		s.Spec.Details = found.Details
@@ -81,6 +85,7 @@ func (inst *Installation) askPlugins(ctx context.Context) *wire.ServiceRecord {
 			return &wire.ServiceRecord{Scope: inst.Scope, Manager: name, Unit: unit}
 		}
 	}
+
 	return nil
 }
 

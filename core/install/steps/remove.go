@@ -23,12 +23,14 @@ func (inst *Installation) LockAndReadToRemove(ctx context.Context) error {
 	if err != nil && !HasCode(err, wire.CodeDiskFull) {
 		return err
 	}
+
 	if err := inst.Read(ctx); err != nil {
 		return err
 	}
 	if inst.Record != nil {
 		return nil
 	}
+
 	record, err := inst.RecoverRecord(ctx)
 	inst.UseRecord(record)
 	return err
@@ -78,10 +80,12 @@ func (inst *Installation) RequireNoWork(ctx context.Context, machine, ownSession
 	if err != nil {
 		return fmt.Errorf("cannot check for workspaces and sessions: %w", err)
 	}
+
 	var workspaces, sessions int
 	if _, err := fmt.Sscan(string(b), &workspaces, &sessions); err != nil {
 		return fmt.Errorf("cannot check for workspaces and sessions: %w", err)
 	}
+
 	var work, hints []string
 	if workspaces > 0 {
 		are := "workspaces are"
@@ -91,13 +95,16 @@ func (inst *Installation) RequireNoWork(ctx context.Context, machine, ownSession
 		work = append(work, fmt.Sprintf("%d %s on the machine", workspaces, are))
 		hints = append(hints, fmt.Sprintf("fleet workspace ls %s lists the workspaces, and fleet workspace rm removes one", machine))
 	}
+
 	if sessions > 0 {
 		work = append(work, sessionsRun(sessions))
 		hints = append(hints, fmt.Sprintf("fleet sessions %s lists the sessions, and fleet kill stops one", machine))
 	}
+
 	if work == nil {
 		return nil
 	}
+
 	return fault.New(fault.Refused, "work_left", "%s", strings.Join(work, ", and ")).
 		WithHint("%s; to uninstall anyway, use --accept-lost-work", strings.Join(hints, "; "))
 }
@@ -113,14 +120,17 @@ func (inst *Installation) Unregister(ctx context.Context) (bool, string, error) 
 	if err := inst.startManager(ctx); err != nil {
 		return false, "", err
 	}
+
 	s := inst.AgentService()
 	if err := s.SettleName(ctx, inst.Remote, inst.Record); err != nil {
 		return false, "", err
 	}
+
 	rendered, err := s.Render(ctx)
 	if err != nil {
 		return false, "", err
 	}
+
 	if err := s.Manager.Disable(ctx, s.Host, s.Spec); err != nil {
 		return false, "", err
 	}
@@ -130,14 +140,17 @@ func (inst *Installation) Unregister(ctx context.Context) (bool, string, error) 
 	if err := inst.removeRootCopies(ctx); err != nil {
 		return false, "", err
 	}
+
 	for _, f := range rendered.Files {
 		if err := inst.Remote.Remove(ctx, f.Owner == "root", f.Path); err != nil {
 			return false, "", err
 		}
 	}
+
 	if err := s.Manager.Reload(ctx, s.Host, s.Spec); err != nil {
 		return false, "", err
 	}
+
 	return false, rendered.Unit, osservice.Flush(ctx, inst.Remote)
 }
 
@@ -151,6 +164,7 @@ func (inst *Installation) UnregisterOverSSH(ctx context.Context, acceptLostWork 
 	if inst.lacksRoot() || inst.Found.Current == "" {
 		return false, "", fault.Of(err).WithHint("get the plugin from its vendor, and run: fleet plugin install fleet-service-%s", inst.Record.Manager)
 	}
+
 	// agentd takes the lock itself.
 	const body = `rm -f "$1/` + lock.File + `" && exec "$1/current/agentd" uninstall --data "$1" "$2"`
 	args := []string{inst.Dirs.Data, fmt.Sprintf("--accept-lost-work=%t", acceptLostWork)}
@@ -158,6 +172,7 @@ func (inst *Installation) UnregisterOverSSH(ctx context.Context, acceptLostWork 
 	if err == nil && res.Exit != 0 {
 		err = AgentdError(res)
 	}
+
 	return false, inst.Record.Unit + ", with the machine's plugin", err
 }
 
@@ -168,10 +183,12 @@ func (inst *Installation) RemoveFiles(ctx context.Context) (bool, string, error)
 	if fallback == inst.Dirs.Runtime {
 		fallback = ""
 	}
+
 	// A custom runtime directory may contain unrelated files, so it must not be removed.
 	if path.Base(path.Dir(inst.Dirs.Runtime)) != "fleet-agent" && !strings.HasPrefix(path.Base(inst.Dirs.Runtime), "fleet-agent-") {
 		inst.Dirs.Runtime = inst.Dirs.Data
 	}
+
 	s := hostshell.Script{Args: []string{inst.Dirs.Data, inst.Dirs.Runtime, fallback}, Body: ownFallback + flushing + rmtree.Shell + `
 case $1 in */fleet-agent/?*) ;; *) echo "refusing to remove $1" >&2; exit 1;; esac
 # The data directory may be a mount point itself. Its contents are the agent's all the same.
@@ -180,9 +197,11 @@ remove_tree "$1" "$2" "$3" || exit 1
 p=$(dirname "$1")
 ! rmdir -- "$p" 2>/dev/null || p=$(dirname "$p")
 [ ! -d "$p" ] || flush "$p"`}
+
 	if _, err := inst.Remote.RunOK(ctx, inst.Scope == agentpath.System, s); err != nil {
 		return false, "", fmt.Errorf("cannot remove %s on the machine: %w", inst.Dirs.Data, err)
 	}
+
 	return false, inst.Dirs.Data, nil
 }
 

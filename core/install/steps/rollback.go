@@ -32,6 +32,7 @@ func ReturnToPrevious(ctx context.Context, change VersionChange) (id string, err
 	if err := inst.checkMayChange(ctx, change.AgentDown); err != nil {
 		return "", err
 	}
+
 	var previous wire.InstallArtifact
 	err = change.Progress.Step(ctx, "verify", func(ctx context.Context) (_ bool, _ string, err error) {
 		if previous, err = inst.verifyPrevious(ctx); err != nil {
@@ -45,9 +46,11 @@ func ReturnToPrevious(ctx context.Context, change VersionChange) (id string, err
 	if err != nil {
 		return "", err
 	}
+
 	change.Progress.Doc.Artifact = &previous
 	change.From = inst.Found.Current
 	change.To = previous.SHA256
+
 	// Exclude the current version from automatic updates before switching, because the machine completes the
 	// rollback even if this process dies.
 	inst.SetSkipped(ctx, change.From)
@@ -55,10 +58,12 @@ func ReturnToPrevious(ctx context.Context, change VersionChange) (id string, err
 	if err := change.finish(ctx, err); err != nil {
 		return change.To, err
 	}
+
 	// The user wants to leave the current version, so a failure here does not return to it.
 	if _, err := change.applyService(ctx, change.To, change.From); err != nil {
 		inst.env.warn("%v", err)
 	}
+
 	return change.To, nil
 }
 
@@ -88,6 +93,7 @@ func (inst *Installation) verifyPrevious(ctx context.Context) (wire.InstallArtif
 	if err != nil {
 		return wire.InstallArtifact{}, fault.New(fault.Refused, "no_former_version", "%w", err)
 	}
+
 	id := string(b)
 	res, err := inst.Remote.Script(ctx, hostshell.Script{Args: []string{inst.Dirs.Data + "/versions/" + id, id}, Body: unalteredScript})
 	if err != nil {
@@ -96,9 +102,11 @@ func (inst *Installation) verifyPrevious(ctx context.Context) (wire.InstallArtif
 	if res.Exit != 0 {
 		return wire.InstallArtifact{}, fault.New(fault.Refused, "artifact_altered", "%w", res.Err())
 	}
+
 	previous := wire.InstallArtifact{SHA256: id}
 	if m, err := artifact.ParseManifest(res.Stdout); err == nil {
 		previous.Version = m.Version
 	}
+
 	return previous, nil
 }

@@ -97,9 +97,11 @@ func (inst *Installation) runServiceStep(ctx context.Context, programs string, a
 	if err != nil {
 		return outcome, fmt.Errorf("cannot update the service files: %w", err)
 	}
+
 	if outcome.Error != "" {
 		return outcome, fault.New(fault.Failure, "service_failed", "%s", outcome.Error)
 	}
+
 	return outcome, nil
 }
 
@@ -110,6 +112,7 @@ func (inst *Installation) ApplyService(ctx context.Context, req ServiceRequest, 
 	if lostRecord || inst.Found.Latched { // a stopped agent applies its files when it is started
 		return ServiceOutcome{}, nil
 	}
+
 	local, isLocal := inst.Conn.(localConnection)
 	args := []string{fmt.Sprintf("--unattended=%t", local.session != ""), "--manager", req.Manager}
 	var before servicestate.State
@@ -117,6 +120,7 @@ func (inst *Installation) ApplyService(ctx context.Context, req ServiceRequest, 
 		args = append(args, "--overwrite")
 		before, _ = osservice.ReadState(ctx, inst.Remote, inst.Dirs.Data)
 	}
+
 	outcome, err := inst.runServiceStep(ctx, req.Version+" "+fallback, append(args, "apply", req.Version)...)
 	if len(outcome.Backups) > 0 {
 		inst.undoOverwrite = func(ctx context.Context) error {
@@ -127,12 +131,14 @@ func (inst *Installation) ApplyService(ctx context.Context, req ServiceRequest, 
 	if err == nil && outcome.NeedsWorkstation && !isLocal {
 		outcome, err = inst.applyFromWorkstation(ctx, req, outcome, before.Outdated)
 	}
+
 	if b := outcome.Outdated; b != nil {
 		inst.env.warn("%s; %s", b.Detail, fault.ForMachine(b.Remedy, cmp.Or(inst.Machine, "MACHINE")))
 	}
 	if err != nil || !outcome.Applied {
 		return outcome, err
 	}
+
 	return outcome, inst.rereadService(ctx)
 }
 
@@ -152,6 +158,7 @@ func (inst *Installation) applyFromWorkstation(
 	if inst.lacksRoot() && !inst.Facts.Sudo {
 		return onMachine, nil
 	}
+
 	launch := func(ctx context.Context, _, name string) (osservice.Manager, error) {
 		return inst.env.Launch(ctx, name)
 	}
@@ -162,17 +169,21 @@ func (inst *Installation) applyFromWorkstation(
 		}
 		return ServiceOutcome{}, err
 	}
+
 	if req.Overwrite { // the machine has just recorded that it needs root, which must not outlast a restore of the edits
 		change.state.Outdated = warning
 	}
+
 	var err error
 	if change.copies, err = inst.readRootCopies(ctx); err != nil {
 		return ServiceOutcome{}, err
 	}
+
 	otherPlugin := onMachine.Wanted != nil && !slices.Equal(onMachine.Wanted, change.rendered)
 	if otherPlugin && !change.useRootCopy(onMachine.Wanted) {
 		return onMachine, nil
 	}
+
 	outcome, err := change.run(ctx)
 	if err != nil {
 		inst.logFailure(ctx, err)
@@ -180,6 +191,7 @@ func (inst *Installation) applyFromWorkstation(
 	if len(outcome.Backups) > 0 { // from memory, because the account can write the backups
 		inst.undoOverwrite = change.restore
 	}
+
 	return outcome, err
 }
 
@@ -213,6 +225,7 @@ func (c VersionChange) applyService(ctx context.Context, version, fallback strin
 	default:
 		return false, nil
 	}
+
 	c.Progress.add(step)
 	return outcome.Applied, err
 }
@@ -239,14 +252,17 @@ func (inst *Installation) SuggestOverwrite(ctx context.Context, p *Progress, fai
 	if inst.env.OverwriteServiceFiles || !slices.ContainsFunc(p.Doc.Steps, isFailedStart) {
 		return failure
 	}
+
 	if _, err := inst.Status(ctx); err == nil {
 		return failure
 	}
+
 	state, _ := osservice.ReadState(ctx, inst.Remote, inst.Dirs.Data)
 	hint := state.OverwriteHint(func(path string) ([]byte, error) { return osservice.ReadFile(ctx, inst.Remote, sdk.File{Path: path}) })
 	if hint == "" {
 		return failure
 	}
+
 	return AddHint(failure, fault.ForMachine(printable.Line(hint), inst.Machine))
 }
 

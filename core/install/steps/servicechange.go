@@ -27,6 +27,7 @@ func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
 	if err := c.compare(ctx); err != nil {
 		return ServiceOutcome{}, err
 	}
+
 	c.noteBootSupport(ctx)
 	if !c.differs {
 		if err := c.inst.writeServiceState(ctx, applied); err != nil { // for example, on a full disk
@@ -34,26 +35,31 @@ func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
 		}
 		return ServiceOutcome{}, nil
 	}
+
 	st, _ := c.inst.Status(ctx)
 	why := c.limit(st.Sessions)
 	if c.remote || !c.inst.lacksRoot() {
 		why = cmp.Or(c.unwritable(ctx), why)
 	}
+
 	if why != nil {
 		why = c.unlessMinor(why)
 		outcome := ServiceOutcome{Outdated: why, NeedsWorkstation: c.inst.lacksRoot(), Wanted: applied.Written, Ours: c.ours}
 		return outcome, c.keep(ctx, why)
 	}
+
 	backups, err := c.backUpEdits(ctx)
 	if err != nil {
 		return ServiceOutcome{}, err
 	}
+
 	var j *journal
 	if c.remote {
 		if err := c.secureOldFiles(ctx); err != nil {
 			return ServiceOutcome{}, err
 		}
 	}
+
 	c.keepDisabled(ctx)
 	if !c.remote {
 		if j, err = c.startRecovery(ctx); err != nil {
@@ -64,17 +70,21 @@ func (c *serviceChange) run(ctx context.Context) (ServiceOutcome, error) {
 			return ServiceOutcome{Outdated: why}, errors.Join(c.keep(ctx, why), c.closeJournal(ctx, j))
 		}
 	}
+
 	failure := c.try(ctx, applied)
 	if failure == nil {
 		return ServiceOutcome{Applied: true, Backups: backups}, c.closeJournal(ctx, j)
 	}
+
 	ctx = context.WithoutCancel(ctx)
 	if printed := c.startScriptError(ctx); printed != "" {
 		failure = fmt.Errorf("%w\nthe start script prints: %s", failure, printed)
 	}
+
 	if err := c.restore(ctx); err != nil { // the journal stays, so the recovery service tries again
 		return ServiceOutcome{}, fmt.Errorf("the new service files do not work: %w\ncannot restore the old ones: %w", failure, err)
 	}
+
 	failure = fmt.Errorf("restored the old service files, because the new ones do not work: %w", failure)
 	return ServiceOutcome{}, errors.Join(failure, c.closeJournal(ctx, j))
 }
@@ -88,6 +98,7 @@ func (c *serviceChange) startScriptError(ctx context.Context) string {
 	if _, err := c.inst.Status(ctx); err == nil {
 		return ""
 	}
+
 	for _, f := range c.next.Files {
 		isScript := f.Mode&0o100 != 0 && bytes.HasPrefix(f.Content, []byte("#!/bin/sh\n"))
 		startsAgent := len(c.next.Files) == 1 || bytes.Contains(f.Content, []byte(c.next.Spec.Argv[0]))
@@ -97,6 +108,7 @@ func (c *serviceChange) startScriptError(ctx context.Context) string {
 			return string(bytes.TrimSpace(out))
 		}
 	}
+
 	return ""
 }
 
@@ -115,12 +127,14 @@ func (c *serviceChange) keep(ctx context.Context, why *wire.Blocker) error {
 			c.inst.env.warn("%v", err)
 		}
 	}
+
 	state := c.state
 	state.Version = c.req.Version
 	state.Outdated = why
 	if len(state.Written) == 0 { // the plugin of a released install will be pruned
 		state.Written = osservice.Hashes(c.base)
 	}
+
 	return c.inst.writeServiceState(ctx, state)
 }
 
@@ -133,6 +147,7 @@ func (inst *Installation) writeServiceState(ctx context.Context, state servicest
 func (c *serviceChange) try(ctx context.Context, applied servicestate.State) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
+
 	// After an interruption, neither the old nor the new files may look edited.
 	both := c.state
 	both.Written = slices.Concat(osservice.Hashes(c.old.Files), c.state.Written, applied.Written)
@@ -141,16 +156,19 @@ func (c *serviceChange) try(ctx context.Context, applied servicestate.State) err
 	if err := c.inst.writeServiceState(ctx, both); err != nil {
 		return err
 	}
+
 	before, _ := c.inst.Status(ctx)
 	startedAtBoot := c.startsAtBoot(ctx, c.old)
 	if err := c.leave(ctx, c.old, c.next); err != nil {
 		return err
 	}
+
 	s, err := c.open(ctx, c.next)
 	if err != nil {
 		return err
 	}
 	defer c.inst.env.CloseManager(s.Manager)
+
 	if err := c.place(ctx, c.next, c.old); err != nil {
 		return err
 	}
@@ -160,14 +178,17 @@ func (c *serviceChange) try(ctx context.Context, applied servicestate.State) err
 	if err := c.inst.awaitRestart(ctx, before); err != nil {
 		return s.Failure(ctx, err.Error())
 	}
+
 	if st, err := s.Manager.Status(ctx, s.Host, s.Spec); err == nil && startedAtBoot && !st.AtBoot {
 		return errors.New("the service would no longer start at boot")
 	}
+
 	if c.switches() {
 		if err := c.inst.removeLimits(ctx); err != nil {
 			c.inst.env.Verbosef("%v", err)
 		}
 	}
+
 	return c.inst.writeServiceState(ctx, applied)
 }
 
@@ -176,13 +197,16 @@ func (c *serviceChange) try(ctx context.Context, applied servicestate.State) err
 func (c *serviceChange) restore(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
+
 	before, _ := c.inst.Status(ctx)
 	if err := c.leave(ctx, c.next, c.old); err != nil {
 		c.inst.env.Verbosef("cannot remove the new service: %v", err)
 	}
+
 	if err := errors.Join(c.place(ctx, c.old, c.next), c.inst.writeServiceState(ctx, c.state)); err != nil {
 		return err
 	}
+
 	s, err := c.open(ctx, c.old)
 	if err == nil {
 		defer c.inst.env.CloseManager(s.Manager)
@@ -194,6 +218,7 @@ func (c *serviceChange) restore(ctx context.Context) error {
 	if err != nil {
 		c.inst.env.warn("the agent has not checked in under the old service files either: %v", err)
 	}
+
 	return nil
 }
 
@@ -222,12 +247,14 @@ func (c *serviceChange) unregister(ctx context.Context, l layout) error {
 		return err
 	}
 	defer c.inst.env.CloseManager(s.Manager)
+
 	if err := s.Manager.Disable(ctx, s.Host, s.Spec); err != nil {
 		return err
 	}
 	if err := c.removeFiles(ctx, l.Files); err != nil {
 		return err
 	}
+
 	return s.Manager.Reload(ctx, s.Host, s.Spec)
 }
 
@@ -270,17 +297,20 @@ func (c *serviceChange) activate(ctx context.Context, s *osservice.Service, l la
 	if err := s.Manager.Reload(ctx, s.Host, s.Spec); err != nil {
 		return err
 	}
+
 	if !l.Disabled {
 		if err := s.Manager.Enable(ctx, s.Host, s.Spec); err != nil && !errors.Is(err, sdk.ErrUnsupported) {
 			return err
 		}
 	}
+
 	if err := osservice.Flush(ctx, c.inst.Remote); err != nil {
 		return err
 	}
 	if err := s.Restart(ctx); err != nil {
 		return err
 	}
+
 	return s.AwaitRunning(ctx)
 }
 
@@ -288,6 +318,7 @@ func (c *serviceChange) activate(ctx context.Context, s *osservice.Service, l la
 func (inst *Installation) awaitRestart(ctx context.Context, before wire.AgentStatus) error {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
+
 	why := "the agent does not respond"
 	for pauses := agentPauses(); ; {
 		now, err := inst.Status(ctx)
@@ -302,6 +333,7 @@ func (inst *Installation) awaitRestart(ctx context.Context, before wire.AgentSta
 		default:
 			return nil
 		}
+
 		if pauses.Wait(ctx) != nil {
 			return errors.New(why)
 		}

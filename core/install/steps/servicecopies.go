@@ -29,6 +29,7 @@ func (c *serviceChange) backUpEdits(ctx context.Context) (backups []string, err 
 		if info, err := c.inst.Remote.Stat(ctx, f.Path); err == nil { // an edit can add a password, which a restore must not expose
 			c.old.Files[i].Mode = f.Mode & info.Mode.Perm()
 		}
+
 		name := path.Base(f.Path) + "." + servicestate.Of(f.Path, f.Content).SHA256[:8]
 		backup := path.Join(c.inst.Dirs.Data, backupDir, name)
 		if _, err := c.inst.Remote.WriteFile(ctx, backup, f.Content, 0o600, false); err != nil {
@@ -36,13 +37,16 @@ func (c *serviceChange) backUpEdits(ctx context.Context) (backups []string, err 
 		}
 		backups = append(backups, backup)
 	}
+
 	if len(backups) == 0 || c.remote {
 		return backups, nil
 	}
+
 	b, err := json.Marshal(journal{Old: c.old, Next: c.next, State: c.state})
 	if err == nil {
 		_, err = c.inst.Remote.WriteFile(ctx, path.Join(c.inst.Dirs.Data, overwriteFile), b, 0o600, false)
 	}
+
 	return backups, err
 }
 
@@ -55,14 +59,17 @@ func (s ServiceStep) UndoOverwrite(ctx context.Context) error {
 	if c.inst.lacksRoot() { // the account can write the journal
 		return errors.New("only root can change the service files")
 	}
+
 	b, err := durable.ReadPrivate(path.Join(s.Dirs.Data, overwriteFile), maxJournal)
 	if err != nil {
 		return err
 	}
+
 	var j journal
 	if err := json.Unmarshal(b, &j); err != nil {
 		return fmt.Errorf("%s is damaged: %w", overwriteFile, err)
 	}
+
 	c.old = j.Old
 	c.next = j.Next
 	c.state = j.State
@@ -89,15 +96,18 @@ func (inst *Installation) readRootCopies(ctx context.Context) ([]rootCopy, error
 	if !inst.lacksRoot() {
 		return nil, nil
 	}
+
 	script := hostshell.Script{Body: `[ ! -e "$1" ] || cat "$1"`, Args: []string{inst.rootCopyFile()}, MaxStdout: maxJournal}
 	b, err := inst.Remote.RunOK(ctx, true, script)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the previous service files: %w", err)
 	}
+
 	var copies []rootCopy
 	if json.Unmarshal(b, &copies) != nil {
 		return nil, nil
 	}
+
 	return slices.DeleteFunc(copies, func(r rootCopy) bool {
 		return r.Layout.Record.Manager != inst.Record.Manager || r.Layout.Record.Unit != inst.Record.Unit
 	}), nil
@@ -116,6 +126,7 @@ func (c *serviceChange) secureOldFiles(ctx context.Context) error {
 	if !c.inst.lacksRoot() {
 		return nil
 	}
+
 	if c.state.Unproven {
 		if len(c.copies) > 0 && containsAll(c.state.Written, osservice.Hashes(c.copies[0].Layout.Files)) {
 			c.old = c.copies[0].Layout
@@ -123,11 +134,13 @@ func (c *serviceChange) secureOldFiles(ctx context.Context) error {
 		}
 		return nil
 	}
+
 	others := slices.DeleteFunc(c.copies, func(r rootCopy) bool { return r.has(osservice.Hashes(c.old.Files)) || r.startedAs(c.state.Written) })
 	b, err := json.Marshal(append([]rootCopy{{c.old, c.state}}, others[:min(len(others), 1)]...))
 	if err == nil {
 		_, err = c.inst.Remote.WriteFile(ctx, c.inst.rootCopyFile(), b, 0o600, true)
 	}
+
 	return err
 }
 

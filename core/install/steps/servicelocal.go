@@ -38,6 +38,7 @@ func (s ServiceStep) newChange(ctx context.Context, req ServiceRequest) (*servic
 	if err != nil {
 		return nil, err
 	}
+
 	record, err := inst.ReadRecord(ctx)
 	if err != nil {
 		return nil, err
@@ -45,6 +46,7 @@ func (s ServiceStep) newChange(ctx context.Context, req ServiceRequest) (*servic
 	if record == nil {
 		return nil, errors.New("no service is registered")
 	}
+
 	inst.UseRecord(record)
 	// The version that is being applied comes last, because it is the least likely to have written the old files.
 	versions := []string{s.Current(), s.link(agentpath.PreviousLink)}
@@ -58,13 +60,16 @@ func (s ServiceStep) Apply(ctx context.Context, req ServiceRequest) (ServiceOutc
 	if err != nil {
 		return ServiceOutcome{}, err
 	}
+
 	if err := c.recover(ctx); err != nil {
 		return ServiceOutcome{}, err
 	}
+
 	var outcome ServiceOutcome
 	if err = c.render(ctx); err == nil {
 		outcome, err = c.run(ctx)
 	}
+
 	switch {
 	case fault.CodeOf(err) == plugin.CodeMissing: // a released install left the plugin on the workstation
 		return ServiceOutcome{NeedsWorkstation: true}, nil
@@ -72,6 +77,7 @@ func (s ServiceStep) Apply(ctx context.Context, req ServiceRequest) (ServiceOutc
 		why := outdated("the machine cannot run the plugin: "+err.Error(), updateOverSSH)
 		return ServiceOutcome{NeedsWorkstation: true, Outdated: why}, c.keep(ctx, why)
 	}
+
 	return outcome, err
 }
 
@@ -95,18 +101,22 @@ func (s ServiceStep) AwaitTurn(ctx context.Context) (bool, error) {
 	if !c.worthTrying(ctx) {
 		return false, nil
 	}
+
 	if err := c.inst.awaitRestart(ctx, wire.AgentStatus{}); err != nil { // without the plane, even good files would fail
 		return false, err
 	}
+
 	try := func() error {
 		if !s.pending() {
 			return nil
 		}
 		return lock.Try(ctx, s.Dirs.Data)
 	}
+
 	for err = lock.Wait(ctx, try, func() {}); HasCode(err, lock.CodeHeld) && ctx.Err() == nil; {
 		err = lock.Wait(ctx, try, func() {})
 	}
+
 	return err == nil && s.pending(), err
 }
 
@@ -117,10 +127,12 @@ func (c *serviceChange) worthTrying(ctx context.Context) bool {
 	if _, err := os.Lstat(c.journalFile()); err == nil {
 		return true
 	}
+
 	err := c.render(ctx)
 	if err == nil {
 		err = c.compare(ctx)
 	}
+
 	warns := c.state.Outdated != nil && c.state.Version == c.req.Version
 	switch {
 	case err != nil:
@@ -128,6 +140,7 @@ func (c *serviceChange) worthTrying(ctx context.Context) bool {
 	case !c.differs:
 		return warns
 	}
+
 	return !warns || c.limit(0) == nil
 }
 
@@ -138,15 +151,18 @@ func (s ServiceStep) CatchUp(ctx context.Context) (ServiceOutcome, error) {
 	if err := s.Recover(ctx); err != nil || !s.pending() {
 		return ServiceOutcome{}, err
 	}
+
 	outcome, failure := s.Apply(ctx, req)
 	if failure == nil {
 		return outcome, nil
 	}
+
 	c, err := s.newChange(ctx, req)
 	if err == nil {
 		c.state = servicestate.Read(s.Dirs.Data)
 		err = c.keep(ctx, outdated("the new ones do not work", updateWhenFixed))
 	}
+
 	return outcome, errors.Join(failure, err)
 }
 

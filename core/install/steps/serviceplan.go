@@ -92,6 +92,7 @@ func (c *serviceChange) render(ctx context.Context) (err error) {
 	if c.state, err = osservice.ReadState(ctx, c.inst.Remote, c.inst.Dirs.Data); err != nil {
 		return err
 	}
+
 	c.next = c.recorded(c.req.Version)
 	c.next.Record.Manager = cmp.Or(c.req.Manager, c.next.Record.Manager)
 	s, err := c.open(ctx, c.next)
@@ -99,10 +100,12 @@ func (c *serviceChange) render(ctx context.Context) (err error) {
 		return err
 	}
 	defer c.inst.env.CloseManager(s.Manager)
+
 	found, err := s.Manager.Detect(ctx, s.Host)
 	if err != nil {
 		return err
 	}
+
 	if why := osservice.Unusable(found, c.inst.Scope); why != "" {
 		if c.switches() {
 			return osservice.NoManager(c.inst.Scope, []string{c.req.Manager + ": " + why}, UseUserScope)
@@ -110,6 +113,7 @@ func (c *serviceChange) render(ctx context.Context) (err error) {
 		// Detect can fail to see the running service manager, for example without sudo. Keep what the install found.
 		found = sdk.Detection{SparesSessions: true, LatchAware: !c.inst.Record.StayWhenStopped, Details: c.state.Details}
 	}
+
 	// Sessions have their sockets in the runtime directory, so it stays, and /run/user needs lingering with any manager.
 	needsLinger := slices.Contains(c.inst.Record.Needs, sdk.NeedLinger)
 	found.Linger = found.Linger || (needsLinger && (!c.switches() || strings.HasPrefix(s.Spec.RuntimeDir, "/run/user/")))
@@ -134,6 +138,7 @@ func (c *serviceChange) findOld(ctx context.Context) (layout, error) {
 			failure = err
 			continue
 		}
+
 		rendered, err := s.Render(ctx)
 		differ, _ := s.FilesDiffer(ctx)
 		c.inst.env.CloseManager(s.Manager)
@@ -141,6 +146,7 @@ func (c *serviceChange) findOld(ctx context.Context) (layout, error) {
 			failure = err
 			continue
 		}
+
 		l.Files = rendered.Files
 		c.ours = append(c.ours, osservice.Hashes(l.Files)...)
 		wroteFiles := !differ || slices.Equal(osservice.Hashes(l.Files), c.state.Written)
@@ -150,11 +156,14 @@ func (c *serviceChange) findOld(ctx context.Context) (layout, error) {
 		if wroteFiles {
 			return l, nil
 		}
+
 		best = &l
 	}
+
 	if best == nil {
 		return layout{}, failure
 	}
+
 	return *best, nil
 }
 
@@ -171,22 +180,27 @@ func (c *serviceChange) compare(ctx context.Context) (err error) {
 		}
 		return nil
 	}
+
 	if err := read(c.next.Files); err != nil {
 		return err
 	}
+
 	dropsFile := slices.ContainsFunc(c.state.Written, func(w servicestate.Written) bool { return !hasPath(c.next.Files, w.Path) })
 	movesService := c.switches() || c.next.Record.Unit != c.inst.Record.Unit || c.movesDetails()
 	mustRestart := c.state.Unproven || movesService || dropsFile
+
 	isStale := func(f sdk.File) bool { return !bytes.Equal(onDisk[f.Path], f.Content) }
 	if !mustRestart && !slices.ContainsFunc(c.next.Files, isStale) {
 		return nil
 	}
+
 	if c.old, err = c.findOld(ctx); err != nil {
 		return err
 	}
 	if err := read(c.old.Files); err != nil {
 		return err
 	}
+
 	history := fileHistory{written: c.state.Written, ours: c.ours, base: c.base}
 	plan := planFiles(c.old.Files, c.next.Files, onDisk, history, c.req.Overwrite)
 	c.old.Files = plan.old
@@ -256,6 +270,7 @@ func planFiles(old, next []sdk.File, onDisk map[string][]byte, h fileHistory, ov
 		have := servicestate.Of(path, onDisk[path])
 		return len(onDisk[path]) > 0 && !slices.Contains(h.written, have) && !slices.Contains(h.ours, have)
 	}
+
 	untouched := map[string]bool{}
 	for _, f := range next {
 		switch {
@@ -273,8 +288,10 @@ func planFiles(old, next []sdk.File, onDisk map[string][]byte, h fileHistory, ov
 			p.matters = true
 			p.edited = append(p.edited, f.Path)
 		}
+
 		p.next = append(p.next, f)
 	}
+
 	for _, f := range old {
 		if !hasPath(next, f.Path) {
 			p.differs = true
@@ -283,6 +300,7 @@ func planFiles(old, next []sdk.File, onDisk map[string][]byte, h fileHistory, ov
 				p.edited = append(p.edited, f.Path)
 			}
 		}
+
 		if untouched[f.Path] {
 			f.Content = nil
 		} else if len(onDisk[f.Path]) > 0 {
@@ -290,6 +308,7 @@ func planFiles(old, next []sdk.File, onDisk map[string][]byte, h fileHistory, ov
 		}
 		p.old = append(p.old, f)
 	}
+
 	return p
 }
 
@@ -326,6 +345,7 @@ func (c *serviceChange) limit(sessions int) *wire.Blocker {
 	case len(c.edited) > 0 && !c.req.Overwrite: // this comes last, because the flag overcomes none of the others
 		return outdated(c.describeEdits(), overwriteEdits)
 	}
+
 	return nil
 }
 

@@ -61,10 +61,12 @@ func (c *serviceChange) registerRecovery(ctx context.Context, j *journal) error 
 	if err != nil {
 		return err
 	}
+
 	l := c.old
 	l.Disabled = false
 	l.Spec.Name = strings.Replace(l.Spec.Name, "agent", "recovery", 1)
 	l.Spec.Argv = []string{program, ServiceVerb, "--data", l.Spec.DataDir, "--runtime", l.Spec.RuntimeDir, "watch"}
+
 	// The guard is next to the latch. It must not run, because it would count these starts as crashes of the agent.
 	l.Spec.Latch = path.Join(l.Spec.DataDir, agentpath.ServiceDir, agentpath.LatchFile)
 	s, err := c.open(ctx, l)
@@ -72,22 +74,27 @@ func (c *serviceChange) registerRecovery(ctx context.Context, j *journal) error 
 		return err
 	}
 	defer c.inst.env.CloseManager(s.Manager)
+
 	rendered, err := s.Render(ctx)
 	if err != nil {
 		return err
 	}
+
 	isShared := func(f sdk.File) bool { return hasPath(c.old.Files, f.Path) || hasPath(c.next.Files, f.Path) }
 	if rendered.Unit == c.old.Record.Unit || slices.ContainsFunc(rendered.Files, isShared) {
 		return errors.New("the plugin ignores Spec.Name, so it cannot register a second service")
 	}
+
 	l.Files = rendered.Files
 	j.Recovery = &l
 	if err := c.writeJournal(j); err != nil {
 		return err
 	}
+
 	if err := c.writeFiles(ctx, l.Files); err != nil {
 		return err
 	}
+
 	watching := path.Join(l.Spec.DataDir, WatchingFile)
 	os.Remove(watching)
 	if err := c.activate(ctx, s, l); err != nil {
@@ -96,10 +103,12 @@ func (c *serviceChange) registerRecovery(ctx context.Context, j *journal) error 
 	if !appears(ctx, watching) { // a service that exits at once can look as if it were running
 		return fmt.Errorf("the service %s does not start", rendered.Unit)
 	}
+
 	st, err := s.Manager.Status(ctx, s.Host, s.Spec)
 	if err == nil && !st.AtBoot {
 		err = fmt.Errorf("%s cannot start a service at boot", l.Record.Manager)
 	}
+
 	return err
 }
 
@@ -122,10 +131,12 @@ func (c *serviceChange) closeJournal(ctx context.Context, j *journal) error {
 	if j == nil {
 		return nil
 	}
+
 	j.Changing = false
 	if err := c.writeJournal(j); err != nil {
 		return err
 	}
+
 	if j.Recovery != nil {
 		if err := c.unregister(ctx, *j.Recovery); err != nil {
 			c.inst.env.warn("cannot stop the service %s: %v", j.Recovery.Spec.Name, err)
@@ -134,6 +145,7 @@ func (c *serviceChange) closeJournal(ctx context.Context, j *journal) error {
 			return err
 		}
 	}
+
 	os.Remove(path.Join(c.inst.Dirs.Data, WatchingFile))
 	return durable.Remove(c.journalFile())
 }
@@ -147,10 +159,12 @@ func (c *serviceChange) recover(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	var j journal
 	if json.Unmarshal(b, &j) != nil || c.inst.lacksRoot() { // the step writes no journal that would need root
 		return durable.Remove(c.journalFile())
 	}
+
 	if j.Changing {
 		undo := &serviceChange{inst: c.inst, launch: c.launch, old: j.Old, next: j.Next, state: j.State}
 		// Files that cut the power or killed the step must not be tried in a loop.
@@ -162,5 +176,6 @@ func (c *serviceChange) recover(ctx context.Context) error {
 		}
 		c.inst.UseRecord(&j.Old.Record)
 	}
+
 	return c.closeJournal(ctx, &j)
 }

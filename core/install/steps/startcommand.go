@@ -9,15 +9,19 @@ func (l Local) StartCommand(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	record, err := inst.ReadRecord(ctx)
 	if err != nil || record == nil {
 		return nil, err
 	}
+
 	inst.UseRecord(record)
 	defer inst.StopManager()
+
 	if err := inst.startManager(ctx); err != nil {
 		return nil, err
 	}
+
 	rendered, err := inst.AgentService().Render(ctx)
 	return rendered.StartArgv, err
 }

@@ -32,6 +32,7 @@ func (op *updater) stayUp(ctx context.Context, ranBefore bool) error {
 	if period == 0 {
 		return nil
 	}
+
 	return op.progress.Step(ctx, StepStayUp, func(ctx context.Context) (bool, string, error) {
 		watch := uptimeWatch{status: op.inst.Status, artifact: op.art.ID}
 		if ranBefore {
@@ -62,6 +63,7 @@ func (w uptimeWatch) run(ctx context.Context, period time.Duration) error {
 		within, cancel := context.WithTimeout(ctx, unansweredFor)
 		st, err := w.status(within)
 		cancel()
+
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
@@ -80,6 +82,7 @@ func (w uptimeWatch) run(ctx context.Context, period time.Duration) error {
 				return nil
 			}
 		}
+
 		select {
 		case <-ctx.Done():
 			return ctx.Err()

@@ -45,6 +45,7 @@ func TestVersionMustStayUpForWholePeriod(t *testing.T) {
 				}
 				return c.other, nil
 			}
+
 			code := ""
 			if err := (uptimeWatch{status, "new", time.Now}).run(t.Context(), time.Minute); err != nil {
 				code = fault.Of(err).Code

@@ -65,20 +65,25 @@ func (op *updater) Run(ctx context.Context) (changed bool, err error) {
 		if err := op.inst.Remote.Remove(ctx, false, path.Join(op.inst.Dirs.Data, crashguard.ReturnLink)); err != nil {
 			return false, err
 		}
+
 		op.progress.Doc.Artifact = describe(op.art)
 		err := op.progress.Step(ctx, "verify", func(context.Context) (bool, string, error) { return true, "already runs this version", nil })
 		if err != nil {
 			return false, err
 		}
+
 		change := VersionChange{Progress: op.progress, Inst: op.inst}
 		if _, err := change.applyService(ctx, op.art.ID, ""); err != nil {
 			return false, err
 		}
+
 		if err := op.stayUp(ctx, true); err != nil {
 			return false, change.Undo(ctx, err)
 		}
+
 		return false, nil
 	}
+
 	if err := op.inst.checkMayChange(ctx, op.agentDown); err != nil {
 		return false, err
 	}
@@ -88,12 +93,14 @@ func (op *updater) Run(ctx context.Context) (changed bool, err error) {
 	if err := op.placeVersion(ctx); err != nil {
 		return false, err
 	}
+
 	if err := op.switchVersion(ctx); err != nil {
 		return false, err
 	}
 	if skipped := op.inst.Found.Skipped; op.sameVersion && skipped != op.art.ID && skipped != Unreadable {
 		return true, nil // another version may have failed, and it stays skipped
 	}
+
 	op.inst.SetSkipped(ctx, "")
 	op.inst.Prune(ctx)
 	return true, nil
@@ -124,10 +131,12 @@ func (op *updater) placeVersion(ctx context.Context) error {
 	if err := op.progress.Step(ctx, "upload", op.upload); err != nil {
 		return err
 	}
+
 	// Check again, because sessions can start during the upload.
 	if err := op.requireIdle(ctx); err != nil {
 		return err
 	}
+
 	// Exclude the new version from automatic updates until it has completed a check. If this process dies before
 	// then, automatic updates will not retry the version.
 	if !op.sameVersion {
@@ -135,10 +144,12 @@ func (op *updater) placeVersion(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if err := op.progress.Step(ctx, "verify", op.verify); err != nil {
 		op.inst.SetSkipped(ctx, op.inst.Found.Skipped)
 		return err
 	}
+
 	return nil
 }
 
@@ -167,27 +178,33 @@ func (op *updater) switchVersion(ctx context.Context) error {
 	case change.From == change.To: // an interrupted update has already pointed "current" at the new version
 		change.From = inst.Found.previous
 	}
+
 	if op.agentDown { // a trial needs a running agentd, so the version becomes current at once
 		if err := inst.SetCurrent(ctx, change.To); err != nil {
 			return err
 		}
 	}
+
 	err := change.restart(ctx, op.try)
 	if HasCode(err, wire.CodeDeferred) { // a session has just started
 		inst.SetSkipped(ctx, inst.Found.Skipped)
 		return err
 	}
+
 	change.checked = err == nil || op.passedTrial(ctx)
 	if err := change.finish(ctx, err); err != nil {
 		return err
 	}
+
 	if _, err := change.applyService(ctx, change.To, ""); err != nil {
 		change.checked = false // the program works, so the machine has nothing to warn about
 		return change.Undo(ctx, err)
 	}
+
 	if err := op.stayUp(ctx, false); err != nil {
 		return change.Undo(ctx, err)
 	}
+
 	return nil
 }
 

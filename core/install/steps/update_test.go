@@ -51,9 +51,11 @@ func withTwoVersions(t *testing.T, env *Setup) *Installation {
 			t.Fatal(err)
 		}
 	}
+
 	if err := inst.SetCurrent(t.Context(), "old"); err != nil {
 		t.Fatal(err)
 	}
+
 	inst.Found.Current = "old"
 	return inst
 }
@@ -69,11 +71,13 @@ func TestOnlyVersionThatPassedItsTrialLeavesWarning(t *testing.T) { // R4
 				}
 				return nil
 			}
+
 			inst.Conn = toAgent{Connection: inst.Conn, agent: unchecked{data: inst.Dirs.Data, trial: trial}}
 			err := RequestedUpdate(env.NewProgress(""), inst, &artifact.Artifact{ID: "new"}).switchVersion(t.Context())
 			if !HasCode(err, "rolled_back") {
 				t.Fatalf("passes=%v: got %v, want a rollback", passes, err)
 			}
+
 			if got := crashguard.LastReturn(inst.Dirs.Data); (got != nil) != passes {
 				t.Errorf("passes=%v: the record of the return is %+v", passes, got)
 			}
@@ -93,6 +97,7 @@ func TestRepairReturnsOnlyFromUnprovenVersion(t *testing.T) { // R4
 			if err := inst.SetCurrent(t.Context(), "new"); err != nil {
 				t.Fatal(err)
 			}
+
 			inst.Found.Current, inst.Found.previous, inst.Found.Skipped = "new", "old", c.skipped
 			inst.Conn = toAgent{Connection: inst.Conn, agent: unchecked{data: inst.Dirs.Data}}
 			op := RepairingUpdate(env.NewProgress(""), inst, &artifact.Artifact{ID: "new"})
@@ -100,6 +105,7 @@ func TestRepairReturnsOnlyFromUnprovenVersion(t *testing.T) { // R4
 			if op.switchVersion(t.Context()) == nil {
 				t.Fatalf("%s: want the repair to fail", c.name)
 			}
+
 			if got, _ := os.Readlink(filepath.Join(inst.Dirs.Data, agentpath.CurrentLink)); got != "versions/"+c.want {
 				t.Errorf("%s: the current version is %s, want %s", c.name, got, c.want)
 			}
@@ -129,6 +135,7 @@ func TestOverwriteHintFollowsOnlyFailedStart(t *testing.T) {
 		if err := errors.Join(os.WriteFile(file, []byte(c.onDisk), 0o600), inst.writeServiceState(t.Context(), state)); err != nil {
 			t.Fatal(err)
 		}
+
 		p := env.NewProgress("")
 		failure := p.Require(t.Context(), c.failedStep, func(context.Context) error {
 			return fault.New(fault.Failure, fault.CodeFailure, "failed").WithHint("the real remedy")

@@ -77,10 +77,12 @@ func (inst *Installation) Upload(ctx context.Context, art *artifact.Artifact, do
 		return false, "", fault.New(fault.Refused, "artifact_altered", "the agent's files on the machine changed while this command was running").
 			WithHint("run the command again")
 	}
+
 	how, err := inst.Send(ctx, art)
 	if err != nil {
 		return false, "", err
 	}
+
 	doc.Artifact.Sent = true
 	return false, fmt.Sprintf("%.1f MiB by %s", float64(art.Manifest.Archive.Size)/(1<<20), how), nil
 }
@@ -136,18 +138,21 @@ flush "$d"`})
 	if err != nil {
 		return err
 	}
+
 	if res.Exit == 93 {
 		return fault.New(fault.Refused, "artifact_altered", "the archive on the machine does not match the one that was uploaded: %w", res.Err())
 	}
 	if res.Exit != 0 {
 		return fmt.Errorf("cannot unpack the artifact on the machine: %w", res.Err())
 	}
+
 	dir := artifact.VersionDir(inst.Dirs.Data, art.ID)
 	for name, b := range map[string][]byte{artifact.SignatureFile: art.Signature, artifact.ManifestFile: art.Bytes} {
 		if _, err := inst.Remote.WriteFile(ctx, path.Join(dir, name), b, 0o644, false); err != nil {
 			return err
 		}
 	}
+
 	return inst.StoreArtifactSigners(ctx, art)
 }
 

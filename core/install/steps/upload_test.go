@@ -36,6 +36,7 @@ func TestMachineComparesUnpackedFilesWithManifest(t *testing.T) { // R3
 		if err := errors.Join(err, os.WriteFile(ArchivePath(data, signed), archive, 0o600)); err != nil {
 			t.Fatal(err)
 		}
+
 		err = inst.Unpack(t.Context(), signed)
 		dir := artifact.VersionDir(data, signed.ID)
 		if uploaded != signed {
@@ -47,6 +48,7 @@ func TestMachineComparesUnpackedFilesWithManifest(t *testing.T) { // R3
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for content, want := range map[string]bool{"agent": true, "other": false} {
 			if err := os.WriteFile(filepath.Join(dir, artifact.Agent), []byte(content), 0o755); err != nil {
 				t.Fatal(err)

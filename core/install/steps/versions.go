@@ -34,6 +34,7 @@ flush .`})
 	if err != nil {
 		return fmt.Errorf("cannot switch to version %.12s on the machine: %w", id, err)
 	}
+
 	return nil
 }
 
@@ -128,6 +129,7 @@ func (inst *Installation) Prune(ctx context.Context) {
 	if st, err := inst.Status(ctx); err != nil || st.Sessions > 0 {
 		return
 	}
+
 	_, err := inst.Remote.RunOK(ctx, false, hostshell.Script{Args: []string{inst.Dirs.Data}, Body: rmtree.Shell + `
 cd "$1/versions" || exit 1
 c=$(readlink ../current) && [ -n "$c" ] || exit 1

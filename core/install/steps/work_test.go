@@ -15,11 +15,13 @@ func TestWorkScriptCountsWorkspacesAndSessions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := host.Start(); err != nil {
 		t.Fatal(err)
 	}
 	defer host.Wait()
 	defer stdin.Close()
+
 	lives, other := strconv.Itoa(host.Process.Pid)+"\n", strconv.Itoa(os.Getpid())+"\n"
 	for name, x := range map[string]struct {
 		files map[string]string
@@ -62,6 +64,7 @@ func TestWorkScriptCountsWorkspacesAndSessions(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			out, err := exec.Command("sh", "-c", workScript, "sh", dir).Output()
 			if (err != nil) != (x.want == "") || string(out) != x.want {
 				t.Errorf("the script printed %q (%v), want %q", out, err, x.want)
@@ -74,12 +77,14 @@ func TestFallbackDirectoryOfAnotherAccountIsIgnored(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can give a directory to another account")
 	}
+
 	data, fallback := t.TempDir(), t.TempDir()
 	for _, dir := range []string{data + "/workspaces/.records/a.json", fallback + "/reserve/s_unclear/lock"} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	for owner, want := range map[int]string{0: "1 1\n", 65534: "1 0\n"} {
 		if err := os.Chown(fallback, owner, -1); err != nil {
 			t.Fatal(err)

@@ -54,18 +54,22 @@ func (f *Factory) ConnectUnasked() (*localstate.Plane, *planeclient.Client, erro
 	if err != nil {
 		return nil, nil, err
 	}
+
 	anonymous, err := f.planeClient(p)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	token, err := f.token(p, anonymous)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	client := anonymous.As(token)
 	if !f.Identity.HasToken() { // a token may belong to someone else than the login key
 		client.SignWith(f.changeSigner(p))
 	}
+
 	return p, client, nil
 }
 
@@ -82,9 +86,11 @@ func (f *Factory) AnonymousClient(url, rootsPEM string) (*planeclient.Client, er
 func (f *Factory) client(at planeAt, receiptFile string) (*planeclient.Client, error) {
 	f.clients.mu.Lock()
 	defer f.clients.mu.Unlock()
+
 	if client := f.clients.planes[at]; client != nil {
 		return client, nil
 	}
+
 	client, err := planeclient.New(planeclient.Options{
 		URL:          at.url,
 		RootsPEM:     at.trust,
@@ -98,6 +104,7 @@ func (f *Factory) client(at planeAt, receiptFile string) (*planeclient.Client, e
 	if err == nil {
 		f.clients.planes[at] = client
 	}
+
 	return client, err
 }
 
@@ -154,13 +161,16 @@ func (f *Factory) DepotClient(place depot.Location) *depot.Client {
 func (f *Factory) Close() {
 	f.clients.mu.Lock()
 	defer f.clients.mu.Unlock()
+
 	if f.clients.stopDialing != nil {
 		f.clients.stopDialing()
 		f.clients.dialing.Wait()
 	}
+
 	for _, client := range f.clients.planes {
 		client.Close()
 	}
+
 	for _, client := range f.clients.depots {
 		client.Close()
 	}

@@ -22,15 +22,18 @@ func TestWrongClockIsNotCalledExpiredSession(t *testing.T) {
 			io.WriteString(w, "{}")
 		}))
 		defer server.Close()
+
 		env := map[string]string{"HOME": t.TempDir()}
 		f := New(&command.Call{Stdout: command.NewText(io.Discard), Getenv: func(name string) string { return env[name] }})
 		defer f.Close()
+
 		roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
 		login := wire.LoginAnswer{Token: "session", ExpiresAt: wire.Time{Time: time.Now().Add(-time.Hour)}}
 		_, err := f.Dirs.SaveLogin(t.Context(), server.URL, string(roots), "", login)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if _, _, err := f.Connect(); fault.CodeOf(err) != want || fault.Of(err).Exit != fault.NeedPerson {
 			t.Errorf("with a clock that is %s ahead: %v", ahead, err)
 		}

@@ -35,16 +35,20 @@ func (f *Factory) JoinAsJob(ctx context.Context) {
 	if job == nil || job.Directory == nil {
 		return
 	}
+
 	dir, err := f.namedTeam()
 	if err != nil {
 		return
 	}
+
 	if v, _ := f.Dirs.TeamAt(dir); !f.isUnconfirmed(v) { // namedTeam has read the view
 		return
 	}
+
 	s := f.ownSession(new(localstate.Plane))
 	s.Plane = nil
 	defer s.Key.Close()
+
 	public, err := s.Key.PublicKey()
 	if err == nil {
 		err = keyring.NameRefused(team.FetchInvited(ctx, s, *job, dir), public, job.SSHKeys)
@@ -89,11 +93,13 @@ func (f *Factory) exchange(ctx context.Context, p *localstate.Plane) error {
 func (f *Factory) Fetch(p *localstate.Plane) {
 	ctx := f.call.Context()
 	err := f.exchange(ctx, p)
+
 	f.exchanges.mu.Lock()
 	defer f.exchanges.mu.Unlock()
 	if err == nil || f.exchanges.warned || ctx.Err() != nil {
 		return
 	}
+
 	f.exchanges.warned = true
 	cause := fault.Of(err)
 	f.call.Notef("fleet: continuing with this workstation's copy of the team's directory: %s", cause.Msg)
@@ -108,15 +114,19 @@ func (f *Factory) beforeEdit(ctx context.Context, p *localstate.Plane) error {
 	if !p.Membership().FollowsDepot() || p.Team().Chain.Withheld { // the editor reports that
 		return nil
 	}
+
 	_, client, err := f.ConnectUnasked()
 	if err != nil {
 		return nil
 	}
+
 	asking, cancel := context.WithTimeout(ctx, depot.ReserveWithin)
 	defer cancel()
+
 	if err := p.Lists().CheckLatestOfTeam(asking, client, nil); err != asking.Err() {
 		return err
 	}
+
 	return ctx.Err()
 }
 
@@ -143,6 +153,7 @@ func (f *Factory) Store(ctx context.Context, p *localstate.Plane) error {
 	if team.Unstored(f.Dirs, p.Team()) == 0 {
 		return nil
 	}
+
 	f.noteEdit(p)
 	err := f.exchange(ctx, p)
 	switch {
@@ -155,6 +166,7 @@ func (f *Factory) Store(ctx context.Context, p *localstate.Plane) error {
 	case err == nil:
 		err = errors.New("the depot does not accept changes from this key")
 	}
+
 	return fault.New(fault.NotYet, CodeUnstored, "the change is saved on this workstation, but not yet shared with your team: %s", fault.Of(err).Msg).
 		WithSteps(fault.Of(err).Steps()...).AddSteps(remedy.Fix("your next command will upload it, for example", "team", "status"))
 }
@@ -189,14 +201,17 @@ func (f *Factory) FetchAfterFailure(failure error) {
 	if cause == nil || f.exchanges.requested.Load() {
 		return
 	}
+
 	hostIsUnreachable := cause.Exit == fault.Unreachable && !strings.HasPrefix(cause.Code, "plane_")
 	if !hostIsUnreachable && !strings.HasPrefix(cause.Code, "host_key") && !f.exchanges.linkFailed.Load() {
 		return
 	}
+
 	before, err := f.optionalPlane()
 	if err != nil || !before.Team().Mode().InDepot() {
 		return
 	}
+
 	f.FetchTeam()
 	if after, err := f.optionalPlane(); err == nil && after.Team().Mode().InDepot() && after.Team().Revision != before.Team().Revision {
 		f.call.Notef("fleet: colleagues changed the team's machines, so the command may work if you run it again")

@@ -63,6 +63,7 @@ func New(c *command.Call) *Factory {
 	f.clients.planes = map[planeAt]*planeclient.Client{}
 	f.clients.depots = map[server]*depot.Client{}
 	f.Identity, f.Dirs.JobErr = identityOf(c, f.globals)
+
 	f.Dirs.Job = f.Identity.Job
 	if job := f.Identity.Job; job != nil {
 		f.globals.TeamPin = cmp.Or(f.globals.TeamPin, string(job.TeamPin))
@@ -70,6 +71,7 @@ func New(c *command.Call) *Factory {
 			f.globals.Plane = ""
 		}
 	}
+
 	f.Prompter = prompt.Prompter{Call: c, Screen: &f.Screen}
 	f.matchTerminal = sync.OnceValue(f.Prompter.MatchTerminal)
 	f.questionSocket = sync.OnceValues(f.serveQuestions)

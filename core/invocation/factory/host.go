@@ -31,24 +31,29 @@ func FindHost(ctx context.Context, c *Call, word string, flags sshconfig.Flags) 
 	if route.Identities = nil; len(route.Args()) > 0 || (wire.CheckName(word) != nil && !wire.IsMachineID(word)) {
 		return typed, nil
 	}
+
 	p, err := c.Factory.optionalPlane()
 	if err != nil {
 		return typed, nil // without a plane, there are no links
 	}
+
 	links, err := p.Links().All()
 	if err != nil {
 		return typed, err
 	}
+
 	l, found, ambiguous := localstate.FindLink(links, word, true)
 	if !found && ambiguous == nil {
 		return typed, nil
 	}
+
 	if named, err := c.Factory.SSHResolver().Names(ctx, word); named || err != nil {
 		return typed, err
 	}
 	if ambiguous != nil {
 		return typed, fault.Of(ambiguous).WithHint("use a machine ID, or ssh://%s for the host with this name", word)
 	}
+
 	h := HostArgument{Destination: l.Host, Scope: l.Scope, Sudo: l.Sudo()}
 	if h.Flags, err = sshconfig.FlagsOf(l.SSHArgs); err != nil {
 		return typed, err
@@ -59,6 +64,7 @@ func FindHost(ctx context.Context, c *Call, word string, flags sshconfig.Flags) 
 	if !c.WantsJSON() && (l.Host != word || !slices.Equal(h.Flags.Args(), flags.Args())) {
 		c.Notef("fleet: the machine %s is at %s", word, command.Quote(append([]string{l.Host}, h.Flags.Args()...)...))
 	}
+
 	return h, nil
 }
 
@@ -69,10 +75,12 @@ func ExplainHost(c *Call, word string, err error) error {
 	if lookup, ok := errors.AsType[*net.DNSError](err); !ok || lookup.Name != word {
 		return err
 	}
+
 	p, noPlane := c.Factory.Dirs.OpenPlane(cmdflags.GlobalsOf(c.Call).Plane)
 	if noPlane != nil {
 		return err
 	}
+
 	links, _ := p.Links().All() // without links, there is no hint
 	var names []string
 	for _, l := range links {
@@ -81,10 +89,12 @@ func ExplainHost(c *Call, word string, err error) error {
 		}
 		names = append(names, l.Name)
 	}
+
 	for _, name := range command.Nearest(word, names) {
 		l := links[slices.Index(names, name)]
 		return fault.Of(err).WithHint("did you mean the machine %s at %s? If so, use its ID: %s", command.Quote(l.Name), command.Quote(l.Host), l.Machine)
 	}
+
 	return err
 }
 

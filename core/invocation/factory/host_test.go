@@ -23,6 +23,7 @@ func TestUnknownHostSuggestsMachine(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, c := range []struct {
 		word, lookedUp string
 		hint           bool
@@ -34,6 +35,7 @@ func TestUnknownHostSuggestsMachine(t *testing.T) {
 				return ExplainHost(call, c.word, fault.New(fault.Unreachable, "unreachable", "cannot reach: %w", &net.DNSError{Name: c.lookedUp}))
 			})}},
 		}
+
 		var out strings.Builder
 		exit := app.Main([]string{"fleet", "install"}, command.IO{Stdout: &out, Stderr: &out, Getenv: getenv})
 		if exit != fault.Unreachable || strings.Contains(out.String(), "the machine web1 at dana@h1? If so, use its ID: m_1") != c.hint {

@@ -32,6 +32,7 @@ func identityOf(c *command.Call, globals cmdflags.Globals) (who Identity, err er
 	if who.flagValue != "" {
 		who.flagKey = keyring.NewSource("--sign-key", who.flagValue)
 	}
+
 	value := c.Getenv(InviteVariable)
 	if value == "" {
 		return who, nil
@@ -39,6 +40,7 @@ func identityOf(c *command.Call, globals cmdflags.Globals) (who Identity, err er
 	if !globals.TokenGiven { // a token in config.toml belongs to the account's owner
 		who.TokenFile = ""
 	}
+
 	who.Job, err = readJobInvitation(value)
 	return who, err
 }

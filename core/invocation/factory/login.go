@@ -31,20 +31,24 @@ func (f *Factory) token(p *localstate.Plane, client *planeclient.Client) (secret
 	if f.Identity.HasToken() {
 		return localstate.TokenFile(f.call.File(f.Identity.TokenFile))
 	}
+
 	if p.Team() != nil {
 		f.loggedIn.Do(func() { f.loginErr = f.logInAlone(p, client) })
 		if f.loginErr != nil {
 			return secret.Text{}, f.loginErr
 		}
 	}
+
 	token, err := p.Login().Session()
 	if err == nil || !p.Login().SessionSeemsOver() {
 		return token, err
 	}
+
 	if wrong := fault.Of(client.WrongClock(f.call.Context())); wrong != nil { // another login would not help
 		wrong.Exit = fault.NeedPerson
 		return token, wrong
 	}
+
 	return token, err
 }
 
@@ -66,6 +70,7 @@ func (who Identity) selfLoginKey(p *localstate.Plane) *keyring.Source {
 	case login.KeyFile() != "", who.variableHasLoggedIn(p): // the same file or content has logged in before
 		return who.variableKey
 	}
+
 	return nil
 }
 
@@ -76,23 +81,27 @@ func (f *Factory) logInAlone(p *localstate.Plane, client *planeclient.Client) er
 		f.warnOfIgnoredKey(p)
 		return nil
 	}
+
 	isUnnamed := f.Identity.variableKey == nil && source != f.Identity.flagKey
 	if isUnnamed || source.Fingerprint() == p.Login().Key() {
 		if lasts, err := sessionLasts(f.call.Call, p, client); lasts || err != nil {
 			return err
 		}
 	}
+
 	key, done, err := source.Open(f.call.Call, p)
 	if err != nil {
 		return err
 	}
 	defer done()
+
 	if err := f.Identity.checkJobKey(p.Team(), ssh.FingerprintSHA256(key.PublicKey())); err != nil {
 		return err
 	}
 	if err := logIn(f.call.Call, p, client, key); err != nil || isUnnamed {
 		return err
 	}
+
 	return p.Login().SetKeyFile(source.File())
 }
 
@@ -148,17 +157,21 @@ func logIn(c *command.Call, p *localstate.Plane, client *planeclient.Client, key
 	if keyring.NeedsTouch(key) {
 		c.Notef("touch your security key to log in")
 	}
+
 	signature, err := artifact.Sign(wire.LoginMessage(challenge.Nonce, p.URL()), key, wire.NamespaceLogin)
 	if err != nil {
 		return err
 	}
+
 	answer, err := client.Login(ctx, wire.LoginRequest{Nonce: challenge.Nonce, URL: p.URL(), PublicKey: public.Key, Signature: string(signature)})
 	if err != nil {
 		return explainRefusal(fault.Of(keyring.NameRefused(err, key.PublicKey(), nil)), p, public.Fingerprint)
 	}
+
 	if err := p.Login().Keep(ctx, p.URL(), p.RootsPEM(), public.Fingerprint, answer); err != nil {
 		return err
 	}
+
 	return p.Login().KeepKey(ctx, public.Key)
 }
 
@@ -187,19 +200,24 @@ func (f *Factory) offerLogin() error {
 	if c.NoInput() || c.WantsJSON() || !command.IsTerminal(c.Stdout) || !f.CanRenewLogin() {
 		return nil
 	}
+
 	if p, err := f.Plane(); err != nil || !p.Login().SessionSeemsOver() {
 		return err
 	}
+
 	terminal := command.TerminalOfTypedCommand()
 	if terminal == nil {
 		return nil
 	}
 	defer terminal.Close()
+
 	f.Screen.Lock()
 	defer f.Screen.Unlock()
+
 	if yes, err := terminal.Confirm(c.Context(), LoginQuestion); !yes {
 		return err
 	}
+
 	return f.RenewLogin()
 }
 
@@ -209,18 +227,22 @@ func (f *Factory) RenewLogin() error {
 	if err != nil {
 		return err
 	}
+
 	client, err := f.planeClient(p)
 	if err != nil {
 		return err
 	}
+
 	key, done, err := keyring.NewSource("fleet login -i", "").Open(f.call.Call, p)
 	if err != nil {
 		return err
 	}
 	defer done()
+
 	if ssh.FingerprintSHA256(key.PublicKey()) != p.Login().Key() {
 		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, "cannot find the key you last logged in with").WithSteps(remedy.Fix("", "login", p.URL()))
 	}
+
 	return logIn(f.call.Call, p, client, key)
 }
 

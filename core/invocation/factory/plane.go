@@ -48,19 +48,23 @@ func (f *Factory) open(selection localstate.Selection) (*localstate.Plane, error
 	if dir != "" {
 		return f.openWithNamedTeam(selection, dir)
 	}
+
 	p, err := selection.Open(f.call.Context(), f.Dirs)
 	if err != nil {
 		return nil, err
 	}
+
 	f.shared.Add(p)
 	choice, err := p.Membership().Choice()
 	if err != nil || choice.Dir == "" {
 		return p, err
 	}
+
 	v, err := f.view(choice.Dir)
 	if err != nil {
 		return p, err
 	}
+
 	return p, p.Membership().Apply(f.call.Context(), f.Dirs, v)
 }
 
@@ -69,6 +73,7 @@ func (f *Factory) namedTeam() (string, error) {
 	if err := cmp.Or(f.Dirs.JobErr, f.joinErr); err != nil {
 		return "", err
 	}
+
 	switch job := f.Identity.Job; {
 	case job != nil && job.Directory != nil:
 		return f.Dirs.TeamCopy(job.Directory.Team)
@@ -78,6 +83,7 @@ func (f *Factory) namedTeam() (string, error) {
 		return "", fault.Usagef("the team in %s keeps its directory in git", InviteVariable).
 			WithSteps(remedy.Fix("check out the directory, and set FLEET_TEAM to its path"))
 	}
+
 	return "", nil
 }
 
@@ -87,18 +93,22 @@ func (f *Factory) openWithNamedTeam(selection localstate.Selection, dir string) 
 	if err != nil {
 		return nil, err
 	}
+
 	if selection, err = selection.OrTeam(f.Dirs, v); err != nil {
 		return nil, err
 	}
+
 	p, err := selection.Open(f.call.Context(), f.Dirs)
 	if err != nil {
 		return nil, err
 	}
+
 	f.shared.Add(p)
 	urls, err := p.URLs()
 	if err != nil || !slices.Contains(urls.Known, v.Settings.Plane) {
 		return p, err
 	}
+
 	return p, p.Membership().Apply(f.call.Context(), f.Dirs, v)
 }
 
@@ -109,10 +119,12 @@ func (f *Factory) noteMove(p *localstate.Plane) {
 	if v == nil || v.Settings == nil {
 		return
 	}
+
 	sameURL := v.Settings.Plane == p.URL()
 	if sameURL && p.HasPin(v.Settings.Pin) {
 		return
 	}
+
 	f.notedMove.Do(func() {
 		urls, _ := p.URLs() // without them, the note may be needless
 		hasLeftURL := !sameURL && slices.Contains(urls.Known, v.Settings.Plane)

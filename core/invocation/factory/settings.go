@@ -17,6 +17,7 @@ func Settings(c *Call, further ...command.Flag) ([]wire.Setting, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var all []wire.Setting
 	for _, f := range c.Settings(cmdflags.CommonFlags().With(further...)) {
 		s := wire.Setting{Key: strings.ReplaceAll(f.Flag, "-", "_"), Value: f.Value, Variable: f.Variable, Source: wire.SettingDefault}
@@ -32,7 +33,9 @@ func Settings(c *Call, further ...command.Flag) ([]wire.Setting, error) {
 		case files[f.Flag] != "":
 			s.Source, s.From = wire.SettingFile, files[f.Flag]
 		}
+
 		all = append(all, s)
 	}
+
 	return all, nil
 }

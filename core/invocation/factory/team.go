@@ -26,16 +26,20 @@ type teamViews struct {
 func (f *Factory) view(dir string) (*teamdir.View, error) {
 	f.views.mu.Lock()
 	defer f.views.mu.Unlock()
+
 	if v := f.views.byDir[dir]; v != nil {
 		return v, nil
 	}
+
 	v, err := f.Dirs.TeamAt(dir)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := f.globals.CheckTeamPin(); err != nil {
 		return nil, err
 	}
+
 	if f.isUnconfirmed(v) || v.Stamp != teamdir.Stamp(dir) {
 		if err := team.Read(f.call.Context(), f.Dirs, dir, cmp.Or(f.globals.TeamPin, f.globals.TeamAdmin)); err != nil {
 			return nil, err
@@ -45,9 +49,11 @@ func (f *Factory) view(dir string) (*teamdir.View, error) {
 		}
 		NoteTeamProblems(f.call.Call, v)
 	}
+
 	if v == nil {
 		return nil, fmt.Errorf("this workstation has not read the team's directory %s", dir)
 	}
+
 	f.views.byDir[dir] = v
 	return v, nil
 }

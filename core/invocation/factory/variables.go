@@ -85,6 +85,7 @@ func readJobInvitation(value string) (_ *invitation.Invitation, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read %s: %w", InviteVariable, err)
 	}
+
 	invited, err := invitation.Parse(text)
 	switch {
 	case err != nil:
@@ -94,5 +95,6 @@ func readJobInvitation(value string) (_ *invitation.Invitation, err error) {
 	case !invited.Lasting:
 		return nil, fault.Usagef("%s is not an invitation for a limited key", describeInvitation(value)).WithSteps(logIn)
 	}
+
 	return &invited, nil
 }

@@ -63,9 +63,11 @@ func (p Prompter) ask(ctx context.Context, prompt string, echo bool) ([]byte, er
 			return answer, err
 		}
 	}
+
 	if program == "" || require == "never" {
 		return nil, sudo.ErrNobody
 	}
+
 	return askProgram(ctx, program, prompt)
 }
 
@@ -103,20 +105,24 @@ func (p Prompter) askTerminal(ctx context.Context, tty *os.File, screen io.Write
 		return nil, err
 	}
 	defer release()
+
 	if err := ctx.Err(); err != nil { // the question was withdrawn while it waited
 		return nil, err
 	}
+
 	state, err := term.GetState(int(tty.Fd()))
 	if err != nil {
 		return nil, err
 	}
 	defer term.Restore(int(tty.Fd()), state) // after Ctrl-C, the terminal needs its echo back
+
 	if err := setLineMode(int(tty.Fd()), echo); err != nil {
 		return nil, err
 	}
 	if p.ignoreTypeahead {
 		discardInput(int(tty.Fd()))
 	}
+
 	// End the prompt with a newline, because the progress counter of a command on many machines overwrites the last
 	// line.
 	fmt.Fprintf(screen, "\r\x1b[K%s\n", prompt)
@@ -124,6 +130,7 @@ func (p Prompter) askTerminal(ctx context.Context, tty *os.File, screen io.Write
 	if err != nil {
 		discardInput(int(tty.Fd())) // half a password must not reach the shell
 	}
+
 	return answer, err
 }
 
@@ -180,6 +187,7 @@ func hasInput(fd int) bool {
 func askProgram(ctx context.Context, program, prompt string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, askpassWithin)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, program, prompt)
 	out, err := cmd.StdoutPipe()
 	if err == nil {
@@ -189,11 +197,13 @@ func askProgram(ctx context.Context, program, prompt string) ([]byte, error) {
 		return nil, errors.New("cannot run the program in SSH_ASKPASS")
 	}
 	defer context.AfterFunc(ctx, func() { out.Close() })()
+
 	text, _ := io.ReadAll(io.LimitReader(out, maxAnswer))
 	out.Close()
 	if cmd.Wait() != nil {
 		return nil, ctx.Err()
 	}
+
 	line, _, _ := bytes.Cut(text, []byte{'\n'})
 	return bytes.TrimSuffix(line, []byte{'\r'}), nil
 }

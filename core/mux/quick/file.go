@@ -25,6 +25,7 @@ func dial(path string) (file, error) {
 	if err != nil {
 		return -1, err
 	}
+
 	syscall.CloseOnExec(fd)
 	err = limit(fd, syscall.SO_RCVTIMEO, First)
 	if err == nil {
@@ -46,6 +47,7 @@ func dial(path string) (file, error) {
 		syscall.Close(fd)
 		return -1, err
 	}
+
 	return file(fd), nil
 }
 

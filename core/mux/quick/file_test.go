@@ -16,6 +16,7 @@ func TestSocketOfAnotherAccountGetsNoCommand(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
+
 	path := filepath.Join(dir, "s")
 	foreign.Listen(t, path)
 	c, err := dial(path)

@@ -20,20 +20,24 @@ func Main(args []string, version string, widen func()) int {
 		}
 		args = goOn
 	}
+
 	exe, err := os.Executable()
 	if err != nil {
 		return fail("cannot find fleet's own directory: "+err.Error(), "")
 	}
+
 	host, found, searched := clipath.FindProgram(exe, "fleet-host")
 	if !found {
 		return fail("cannot find fleet-host in "+searched, "install fleet's programs into one directory")
 	}
+
 	// Handle `fleet version` only after locating fleet-host, so that it fails on an incomplete installation.
 	if askVersion {
 		if _, err := os.Stdout.WriteString("fleet " + version + "\n"); err == nil {
 			return 0
 		}
 	}
+
 	err = syscall.Exec(host, args, os.Environ())
 	return fail("cannot run "+host+": "+err.Error(), "")
 }

@@ -90,16 +90,19 @@ func Try(args []string, widen func()) (exit int, done bool, goOn []string) {
 	if err != nil {
 		return 0, false, args
 	}
+
 	uid := os.Getuid()
 	dir := clipath.SocketDir(os.Getenv, uid)
 	host, found, _ := clipath.FindProgram(exe, "fleet-host")
 	if !found || !clipath.IsPrivate(dir, uid) {
 		return 0, false, args
 	}
+
 	socket, err := dial(clipath.MuxSocket(os.Getenv, dir, host))
 	if err != nil {
 		return 0, false, args
 	}
+
 	// Nothing is closed here, because this process soon ends or executes fleet-host.
 	a := attempt{socket: socket, args: args, stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr, widen: widen}
 	return a.run(clipath.BuildOf(host))
@@ -136,6 +139,7 @@ func (a *attempt) run(built int64) (exit int, done bool, goOn []string) {
 	if a.ask(built) != nil {
 		return 0, false, a.args
 	}
+
 	signals := make(chan os.Signal, 4)
 	// SIGPIPE is caught too, because a write to a closed pipe would otherwise end this process.
 	signal.Notify(signals, append(interrupt.Signals(), syscall.SIGPIPE)...)
@@ -144,6 +148,7 @@ func (a *attempt) run(built int64) (exit int, done bool, goOn []string) {
 		defer close(relayed)
 		a.relay(signals)
 	}()
+
 	err := errDeclined
 	if a.send(Go, 0, nil) == nil {
 		if exit, err = a.follow(); err == nil {
@@ -153,6 +158,7 @@ func (a *attempt) run(built int64) (exit int, done bool, goOn []string) {
 			return exit, true, nil
 		}
 	}
+
 	signal.Stop(signals)
 	close(signals)
 	<-relayed // wait for relay to return, so that a.last is safe to read
@@ -164,10 +170,12 @@ func (a *attempt) run(built int64) (exit int, done bool, goOn []string) {
 			return 0, false, a.args
 		}
 	}
+
 	if a.at > 0 && !a.isExec() {
 		a.stderr.WriteString("fleet: fleet-host exited before the output was complete\nhint: run the command again\n")
 		return failure, true, nil
 	}
+
 	return 0, false, a.rejoin()
 }
 
@@ -190,6 +198,7 @@ func (a *attempt) rejoin() []string {
 	if !a.isExec() {
 		return a.args
 	}
+
 	a.reading.Lock() // never unlocked: feed must read nothing more, so that fleet-host gets the rest of the input
 	sig := syscall.Signal(0)
 	// If no frame arrived after the last signal was sent, the mux may have exited before it forwarded
@@ -197,6 +206,7 @@ func (a *attempt) rejoin() []string {
 	if a.lastAt == a.frames.Load() {
 		sig = a.last
 	}
+
 	state := a.session + "@" + strconv.FormatInt(a.at, 10) + ":" + strconv.Itoa(int(sig)) +
 		":" + strconv.FormatInt(a.read, 10) + ":" + strconv.Itoa(a.handInput())
 	return slices.Insert(slices.Clone(a.args), slices.Index(a.args, "--"), "--"+RejoinFlag, state)
@@ -208,20 +218,24 @@ func (a *attempt) handInput() int {
 	if len(a.input) == 0 {
 		return 0
 	}
+
 	path := clipath.SocketDir(os.Getenv, os.Getuid()) + "/input-" + a.session
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return 0
 	}
 	defer f.Close()
+
 	os.Remove(path)
 	if _, err := f.Write(a.input); err != nil {
 		return 0
 	}
+
 	fd, err := syscall.Dup(int(f.Fd())) // unlike f, the copy stays open across exec
 	if err != nil {
 		return 0
 	}
+
 	return fd
 }
 
@@ -231,16 +245,19 @@ func (a *attempt) ask(built int64) error {
 	if err != nil {
 		dir = "/"
 	}
+
 	a.session = sessionid.New()
 	a.streams = a.examineStreams()
 	request := Request{Session: a.session, Dir: dir, Width: width(int(a.stdout.Fd())), Streams: a.streams, Args: a.args, Environ: os.Environ()}.message()
 	if len(request) > MaxRequest {
 		return errRequest
 	}
+
 	var ends [2]int
 	if err := syscall.Pipe(ends[:]); err != nil {
 		return err
 	}
+
 	a.pipe = file(ends[0])
 	syscall.CloseOnExec(ends[0])
 	err = syscall.SetNonblock(ends[1], true) // so that the mux can poll the pipe
@@ -254,6 +271,7 @@ func (a *attempt) ask(built int64) error {
 			_, err = a.socket.Write(request[n:])
 		}
 	}
+
 	syscall.Close(ends[1])
 	return err
 }
@@ -268,12 +286,14 @@ func (a *attempt) examineStreams() (s Streams) {
 	if stdin.Look(int(a.stdin.Fd()), 0) != stdin.None {
 		s |= StdinPending
 	}
+
 	if stdin.IsUnreadFile(int(a.stdin.Fd())) {
 		s |= StdinFile
 	}
 	if interrupt.HasTerminal() {
 		s |= HasTerminal
 	}
+
 	return s
 }
 
@@ -290,6 +310,7 @@ func (a *attempt) send(kind byte, n int64, p []byte) error {
 func (a *attempt) relay(signals <-chan os.Signal) {
 	done := make(chan struct{})
 	defer close(done)
+
 	var rule interrupt.Rule
 	disconnecting := false
 	for s := range signals {
@@ -297,10 +318,12 @@ func (a *attempt) relay(signals <-chan os.Signal) {
 		if !ok || sig == syscall.SIGPIPE {
 			continue
 		}
+
 		action := rule.Next(sig)
 		if action == interrupt.Ignore {
 			continue
 		}
+
 		previous := a.caught.Swap(int32(sig))
 		if previous == 0 {
 			go a.exitIfStalled(done, sig)
@@ -308,12 +331,15 @@ func (a *attempt) relay(signals <-chan os.Signal) {
 		if !a.begun.Load() {
 			a.early = append(a.early, sig)
 		}
+
 		if action == interrupt.Disconnect && !disconnecting {
 			disconnecting = true
 			time.AfterFunc(patience, func() { a.abandon(sig) })
 		}
+
 		a.last = sig
 		a.lastAt = a.frames.Load()
+
 		// An error here means that the mux is gone. follow() notices that too, and returns an error.
 		a.send(Signal, int64(sig), nil)
 	}
@@ -358,6 +384,7 @@ func (a *attempt) follow() (exit int, err error) {
 	case answer[0] != Begin:
 		return 0, errFrame
 	}
+
 	a.begun.Store(true)
 	buf := make([]byte, bulk)
 	for {
@@ -365,6 +392,7 @@ func (a *attempt) follow() (exit int, err error) {
 		if err != nil {
 			return 0, err
 		}
+
 		a.frames.Add(1)
 		switch kind {
 		case Stdout, Stderr, Notice:
@@ -404,10 +432,12 @@ func (a *attempt) write(kind byte, n int64, buf []byte) error {
 	if kind == Stdout {
 		to = a.stdout
 	}
+
 	if n >= bulk && a.at > pipeSize && !a.enlarged {
 		a.enlarged = true
 		enlarge(int(a.pipe), pipeSize)
 	}
+
 	for n > 0 {
 		if n >= bulk && kind != Notice && a.failed == 0 {
 			if moved, _ := move(int(a.pipe), int(to.Fd()), n); moved > 0 {
@@ -418,10 +448,12 @@ func (a *attempt) write(kind byte, n int64, buf []byte) error {
 			// Splicing failed. Some files support only write(2), so fall back to that below, and report an
 			// error only if the fallback fails too.
 		}
+
 		m, err := a.pipe.Read(buf[:min(n, int64(len(buf)))])
 		if err != nil {
 			return err
 		}
+
 		n -= int64(m)
 		switch {
 		case kind == Notice:
@@ -435,6 +467,7 @@ func (a *attempt) write(kind byte, n int64, buf []byte) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -474,8 +507,10 @@ func (a *attempt) feed() {
 		if _, err := a.socket.Read(buf[:1]); err != nil {
 			return
 		}
+
 		for !stdin.Await(int(a.stdin.Fd()), time.Hour) {
 		}
+
 		a.reading.Lock()
 		n, err := a.stdin.Read(buf) // an error is treated as end of input, which is sent as an empty frame
 		if err != nil && a.streams&StdinTerminal != 0 && (err != io.EOF || width(int(a.stdin.Fd())) == 0) {
@@ -483,12 +518,15 @@ func (a *attempt) feed() {
 			a.send(Signal, int64(syscall.SIGHUP), nil) // the window was closed, and nobody has ended the input
 			return
 		}
+
 		a.read += int64(n)
 		if len(a.input) >= 2*keptInput {
 			a.input = append(a.input[:0], a.input[len(a.input)-keptInput:]...)
 		}
+
 		a.input = append(a.input, buf[:n]...)
 		a.reading.Unlock()
+
 		if a.send(Input, int64(n), buf[:n]) != nil {
 			return
 		}

@@ -46,26 +46,32 @@ func newHost(t *testing.T, c *net.UnixConn) *host {
 		}
 		return string(b)
 	}
+
 	if got, want := text(), `{"op":"run","build":{"program":7}}`; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
+
 	oob := make([]byte, 64)
 	_, n, _, _, err := c.ReadMsgUnix(make([]byte, 1), oob)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	messages, err := syscall.ParseSocketControlMessage(oob[:n])
 	if err != nil || len(messages) != 1 {
 		t.Fatalf("ParseSocketControlMessage: got messages %v, error %v; want 1 entry in messages and no error", messages, err)
 	}
+
 	fds, err := syscall.ParseUnixRights(&messages[0])
 	if err != nil || len(fds) != 1 {
 		t.Fatalf("ParseUnixRights(&messages[0]): got fds %v, error %v; want 1 entry in fds and no error", fds, err)
 	}
+
 	req, err := ParseRequest(text())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return &host{t, c, os.NewFile(uintptr(fds[0]), "pipe"), req}
 }
 
@@ -110,6 +116,7 @@ func served(t *testing.T, serve func(h *host), change ...func(*attempt)) (c clie
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -122,6 +129,7 @@ func served(t *testing.T, serve func(h *host), change ...func(*attempt)) (c clie
 		defer h.pipe.Close()
 		serve(h)
 	}()
+
 	socket, err := dial(l.Addr().String())
 	if err == nil {
 		// This timeout is long enough never to expire. The test for timeouts sets a shorter one.
@@ -130,6 +138,7 @@ func served(t *testing.T, serve func(h *host), change ...func(*attempt)) (c clie
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var files [2]*os.File
 	for i := range files {
 		if files[i], err = os.Create(filepath.Join(t.TempDir(), "out")); err != nil {
@@ -137,16 +146,19 @@ func served(t *testing.T, serve func(h *host), change ...func(*attempt)) (c clie
 		}
 		defer files[i].Close()
 	}
+
 	a := &attempt{socket: socket, args: words, stdin: files[0], stdout: files[0], stderr: files[1], widen: func() {}}
 	for _, f := range change {
 		f(a)
 	}
+
 	c.exit, c.done, c.goOn = a.run(7)
 	syscall.Close(int(socket))
 	<-ended
 	for i := range c.goOn {
 		c.goOn[i] = strings.Replace(c.goOn[i], a.session+"@", id+"@", 1)
 	}
+
 	text := func(f *os.File) string {
 		b, err := os.ReadFile(f.Name())
 		if err != nil {
@@ -154,6 +166,7 @@ func served(t *testing.T, serve func(h *host), change ...func(*attempt)) (c clie
 		}
 		return string(b)
 	}
+
 	c.out, c.errOut = text(files[0]), text(files[1])
 	return c
 }
@@ -246,6 +259,7 @@ func TestReadingCommandRunsAgainOnlyWithoutOutput(t *testing.T) {
 			h.send(Stdout, text)
 		}
 	}
+
 	if c := served(t, begun(""), ls); c.done || !cmp.Equal(c.goOn, []string{"fleet", "ls"}) {
 		t.Errorf("served: got %+v, want a handover to fleet ls", c)
 	}
@@ -262,9 +276,11 @@ func TestInputIsReadOnlyOnRequest(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer in.Close()
+
 	if _, err := in.WriteString("input"); err != nil {
 		t.Fatal(err)
 	}
+
 	position := func() int64 {
 		n, err := in.Seek(0, io.SeekCurrent)
 		if err != nil {
@@ -272,6 +288,7 @@ func TestInputIsReadOnlyOnRequest(t *testing.T) {
 		}
 		return n
 	}
+
 	in.Seek(0, io.SeekStart)
 	c := served(t, func(h *host) {
 		h.expect(Go, 0)
@@ -279,23 +296,28 @@ func TestInputIsReadOnlyOnRequest(t *testing.T) {
 		if n := position(); n != 0 {
 			t.Errorf("%d bytes were read before fleet-host asked for them", n)
 		}
+
 		h.say(Input)
 		h.expect(Input, 5)
 		text := make([]byte, 5)
 		if _, err := io.ReadFull(h, text); err != nil || string(text) != "input" {
 			t.Errorf(`io.ReadFull(h, text): got text %q, error %v; want text "input" and no error`, text, err)
 		}
+
 		h.say(Input)
 		h.expect(Input, 0)
 	}, func(a *attempt) { a.stdin = in })
+
 	state, file, _ := strings.Cut(strings.Join(c.goOn, " "), "0:0:5:")
 	fd, err := strconv.Atoi(strings.Fields(file)[0])
 	if c.done || err != nil || !strings.HasSuffix(state, "@") {
 		t.Fatalf(`served: got c.done %v, c.goOn %q; want c.done = false, no error and state ending in "@"`, c.done, c.goOn)
 	}
+
 	// fleet-host gets a file with the input, so that it can send the part that the session has not received.
 	kept := os.NewFile(uintptr(fd), "kept")
 	defer kept.Close()
+
 	if b, err := io.ReadAll(io.NewSectionReader(kept, 0, 100)); err != nil || string(b) != "input" {
 		t.Errorf("fleet-host gets the input %q, %v", b, err)
 	}
@@ -310,12 +332,15 @@ func TestFleetFrontReportsFailedWrite(t *testing.T) {
 		t.Skip(err)
 	}
 	defer full.Close()
+
 	closed, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	closed.Close()
 	defer w.Close()
+
 	ls := []string{"fleet", "ls"}
 	for name, x := range map[string]struct {
 		to   *os.File
@@ -353,8 +378,10 @@ func TestSignalFromTimeoutCountsOnce(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		a, far := attempt{socket: file(ends[0])}, file(ends[1])
 		defer syscall.Close(ends[1])
+
 		signals := make(chan os.Signal, 2)
 		signals <- syscall.SIGTERM
 		signals <- syscall.SIGTERM
@@ -376,6 +403,7 @@ func TestSignalBeforeBeginEndsProcess(t *testing.T) {
 		})
 		select {} // wait for SIGTERM, which this process sends to itself again
 	}
+
 	out, err := signalled(t).CombinedOutput()
 	var ended *exec.ExitError
 	if !errors.As(err, &ended) || ended.Sys().(syscall.WaitStatus).Signal() != syscall.SIGTERM {
@@ -398,6 +426,7 @@ func TestLastSignalIsRepeatedAfterRejoin(t *testing.T) {
 		}
 		return
 	}
+
 	for name, c := range map[string]struct {
 		after func(*host)
 		at    string

@@ -125,13 +125,16 @@ func ParseRequest(text string) (*Request, error) {
 	if len(fields) < 5 {
 		return nil, errRequest
 	}
+
 	rest := fields[5:]
 	width, err := strconv.Atoi(fields[2])
 	n, nerr := strconv.Atoi(fields[3])
+
 	streams, serr := strconv.ParseUint(fields[4], 10, 8)
 	if errors.Join(err, nerr, serr) != nil || width < 0 || n < 0 || n > len(rest) {
 		return nil, errRequest
 	}
+
 	return &Request{Session: fields[0], Dir: fields[1], Width: width, Streams: Streams(streams), Args: rest[:n:n], Environ: rest[n:]}, nil
 }
 

@@ -29,6 +29,7 @@ func TestClientGetsNoOutdatedWarning(t *testing.T) {
 			g.warning = ""
 			g.checking = false
 		}
+
 		for range 2 {
 			time.Sleep(2 * warningHolds)
 			g.refreshWarning(t.Context(), recheck)

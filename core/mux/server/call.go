@@ -64,39 +64,48 @@ func (s *Server) call(ctx context.Context, h mux.Hello, conn net.Conn) {
 	if !ok || s.Run == nil || h.Build.Program != s.Build.Program {
 		return
 	}
+
 	conn.SetReadDeadline(time.Now().Add(messageTimeout))
 	pipe, err := mux.Take(socket)
 	if err != nil || pipe == nil {
 		return
 	}
 	defer pipe.Close()
+
 	text, err := mux.ReadText(conn, quick.MaxRequest)
 	if err != nil {
 		return
 	}
+
 	req, err := quick.ParseRequest(string(text))
 	if err != nil || !wire.IsSessionID(req.Session) {
 		return
 	}
+
 	conn.SetReadDeadline(time.Time{})
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	c := &Call{Request: req, id: rand.Text(), server: s, ctx: ctx, conn: conn, pipe: pipe, ready: make(chan struct{}), gone: make(chan struct{}),
 		input: make(chan []byte, 1), frame: make([]byte, frameRoom, frameRoom+4096)}
 	end := context.AfterFunc(ctx, func() { pipe.Close() }) // unblocks a write if the client has stopped reading
 	defer end()
+
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer conn.Close()
+
 	wg.Go(func() {
 		c.read()
 		close(c.gone)
 		c.hangUp()
 		cancel()
 	})
+
 	exit, ok := s.runGuarded(ctx, c)
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.begun && ok {
 		c.flush()
 		pipe.Write(quick.AppendFrame(nil, quick.Exit, int64(exit)))
@@ -178,25 +187,31 @@ func (c *Call) Begin(ctx context.Context, input bool) (session string, within co
 	case <-ctx.Done():
 		return "", nil, ctx.Err()
 	}
+
 	answer := []byte{quick.Begin}
 	if input {
 		answer[0] = quick.BeginRead
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.begun {
 		return c.Session, ctx, nil
 	}
+
 	within, c.fail = context.WithCancelCause(ctx)
 	c.conn.SetWriteDeadline(time.Now().Add(messageTimeout))
 	if _, err := c.conn.Write(answer); err != nil {
 		return "", nil, err
 	}
+
 	c.conn.SetWriteDeadline(time.Time{})
 	c.begun = true
 	if len(c.early) > 0 {
 		_, err = c.pipe.Write(c.early)
 	}
+
 	return c.Session, within, err
 }
 
@@ -224,15 +239,18 @@ func (c *Call) Do(ctx context.Context, h mux.Hello, route mux.Route) (net.Conn, 
 	if h.Op != mux.OpStream && h.Op != mux.OpToken {
 		return nil, nil, fault.Usagef("unknown request %q", h.Op)
 	}
+
 	a := &requester{server: c.server, call: c, given: route, hello: h}
 	far, m, leave, err := a.reach(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	if far == nil {
 		leave()
 		return nil, m, nil
 	}
+
 	return &ownStream{far, sync.OnceFunc(leave)}, m, nil
 }
 
@@ -301,6 +319,7 @@ func (w writer) Write(p []byte) (int, error) {
 	c := w.call
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if !c.begun && len(c.early)+frameRoom+len(p) > maxEarly {
 		if !c.stream {
 			return 0, errNotBegun
@@ -312,10 +331,12 @@ func (w writer) Write(p []byte) (int, error) {
 			return 0, err
 		}
 	}
+
 	if !c.begun {
 		c.early = append(quick.AppendFrame(c.early, w.kind, int64(len(p))), p...)
 		return len(p), nil
 	}
+
 	return len(p), c.put(w.kind, p)
 }
 
@@ -324,6 +345,7 @@ func (c *Call) put(kind byte, p []byte) error {
 	if c.failed != nil && kind != quick.Notice { // notices still go through, since one may report this very error
 		return c.failed
 	}
+
 	for len(p) > 0 {
 		if c.kind != kind || len(c.frame) == frameRoom+maxCollected {
 			if err := c.flush(); err != nil {
@@ -335,9 +357,11 @@ func (c *Call) put(kind byte, p []byte) error {
 		c.frame = append(c.frame, p[:n]...)
 		p = p[n:]
 	}
+
 	if kind == quick.Notice || kind == quick.IfInput {
 		return c.flush()
 	}
+
 	return nil
 }
 
@@ -354,13 +378,16 @@ func (c *Call) flush() error {
 	if n == 0 {
 		return nil
 	}
+
 	c.frame[0] = c.kind
 	binary.BigEndian.PutUint64(c.frame[1:], uint64(n))
 	_, err := c.pipe.Write(c.frame)
+
 	c.frame = c.frame[:frameRoom]
 	if err != nil {
 		return net.ErrClosed // not EPIPE, because EPIPE means that the client cannot write its output
 	}
+
 	return nil
 }
 
@@ -382,6 +409,7 @@ func (i *input) Read(p []byte) (int, error) {
 		if _, err := c.conn.Write([]byte{quick.Input}); err != nil {
 			return 0, agentclient.ErrDetached // not io.EOF, because the command must not take this for the end of its input
 		}
+
 		select {
 		case i.left = <-c.input:
 			i.end = len(i.left) == 0
@@ -389,9 +417,11 @@ func (i *input) Read(p []byte) (int, error) {
 			return 0, agentclient.ErrDetached
 		}
 	}
+
 	if i.end {
 		return 0, io.EOF
 	}
+
 	n := copy(p, i.left)
 	i.left = i.left[n:]
 	return n, nil

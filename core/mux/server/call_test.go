@@ -43,6 +43,7 @@ func connect(t *testing.T, conf Config) net.Conn {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan struct{})
 	go func() {
@@ -50,11 +51,13 @@ func connect(t *testing.T, conf Config) net.Conn {
 		New(conf).Serve(ctx, l)
 	}()
 	t.Cleanup(func() { cancel(); <-ended })
+
 	conn, err := net.Dial("unix", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
+
 	conn.SetDeadline(time.Now().Add(time.Minute))
 	return conn
 }
@@ -69,22 +72,27 @@ func callServer(t *testing.T, conf Config) *caller {
 	}
 	t.Cleanup(func() { r.Close() })
 	defer w.Close()
+
 	c := &caller{conn.(*net.UnixConn), t, r}
 	if err := mux.WriteMessage(c, mux.Hello{Op: mux.OpRun, Build: mux.Build{Program: 7}}); err != nil {
 		t.Fatal(err)
 	}
+
 	// Fd makes the pipe blocking. fleet sends a non-blocking one, so that the server can interrupt a write.
 	fd := int(w.Fd())
 	if err := unix.SetNonblock(fd, true); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, _, err := c.WriteMsgUnix([]byte{0}, unix.UnixRights(fd), nil); err != nil {
 		t.Fatal(err)
 	}
+
 	request := strings.Join([]string{"s_abcdefghij", "/dir", "80", "2", "0", "fleet", "exec", "HOME=/home/x"}, "\x00")
 	if _, err := c.Write(append([]byte{0, 0, 0, byte(len(request))}, request...)); err != nil {
 		t.Fatal(err)
 	}
+
 	return c
 }
 
@@ -127,13 +135,16 @@ func TestCallWritesOutputInOrder(t *testing.T) {
 		if c.Getenv("HOME") != "/home/x" || c.Dir != "/dir" || len(c.Args) != 2 {
 			t.Errorf("request: got %+v, want the client's HOME, directory and two arguments", c.Request)
 		}
+
 		io.WriteString(c.Writer(quick.Notice), "early")
 		if _, err := c.Writer(quick.Stdout).Write(make([]byte, maxEarly)); err == nil || c.Begun() {
 			t.Error("much output was accepted before Begin")
 		}
+
 		if session, _, err := c.Begin(ctx, false); err != nil || session != "s_abcdefghij" || !c.Begun() {
 			t.Errorf("Begin: got session %q, error %v; want the client's session ID and a begun call", session, err)
 		}
+
 		out := c.Writer(quick.Stdout)
 		io.WriteString(out, "one ")
 		io.WriteString(out, "two")
@@ -142,6 +153,7 @@ func TestCallWritesOutputInOrder(t *testing.T) {
 		io.WriteString(out, large)
 		return 300
 	})
+
 	c.send(quick.Go, 0, "")
 	c.hears(quick.Begin)
 	c.gets(quick.Notice, "early")
@@ -172,14 +184,17 @@ func TestMuchOutputOfReadingCommandBegins(t *testing.T) {
 		if command.TerminalWidth(out) != 80 || c.Begun() {
 			t.Errorf("before any output: got %v, %v; want width 80 and a call that has not begun", command.TerminalWidth(out), c.Begun())
 		}
+
 		if _, err := io.WriteString(out, large); err != nil || !c.Begun() {
 			t.Errorf("large write: got %v, want no error and a begun call", err)
 		}
 		if _, _, err := c.Begin(ctx, false); err != nil {
 			t.Error(err)
 		}
+
 		return 0
 	})
+
 	c.send(quick.Go, 0, "")
 	c.hears(quick.Begin)
 	c.gets(quick.Stdout, "first")
@@ -247,16 +262,20 @@ func TestFailedWriteOfClientEndsContext(t *testing.T) {
 			t.Error(err)
 			return 1
 		}
+
 		<-within.Done()
 		if err := context.Cause(within); !errors.Is(err, agentclient.ErrOutput) || !errors.Is(err, syscall.ENOSPC) || ctx.Err() != nil {
 			t.Errorf("Cause: got %v, want ErrOutput wrapping ENOSPC, with the parent context alive", err)
 		}
+
 		if _, err := io.WriteString(c.Stderr(), "more"); !errors.Is(err, syscall.ENOSPC) {
 			t.Errorf("io.WriteString: got %v, want syscall.ENOSPC", err)
 		}
+
 		io.WriteString(c.Writer(quick.Notice), "full")
 		return 1
 	})
+
 	c.send(quick.Go, 0, "")
 	c.hears(quick.Begin)
 	c.send(quick.Failed, int64(syscall.ENOSPC), "")
@@ -270,6 +289,7 @@ func TestInputIsRequestedWhenItIsRead(t *testing.T) {
 		if _, err := in.Read(make([]byte, 1)); err == nil {
 			t.Error("input was read before Begin")
 		}
+
 		if _, _, err := c.Begin(ctx, true); err != nil {
 			t.Error(err)
 		}
@@ -279,14 +299,17 @@ func TestInputIsRequestedWhenItIsRead(t *testing.T) {
 		if _, err := c.Input().Read(make([]byte, 1)); !errors.Is(err, agentclient.ErrDetached) {
 			t.Errorf("%v: the loss of the client must not look like the end of the input", err)
 		}
+
 		return 0
 	})
+
 	c.send(quick.Go, 0, "")
 	c.hears(quick.BeginRead)
 	for _, text := range []string{"one ", "two", ""} {
 		c.hears(quick.Input)
 		c.send(quick.Input, int64(len(text)), text)
 	}
+
 	c.hears(quick.Input)
 	c.Close()
 }
@@ -297,17 +320,22 @@ func TestSignalsReachCommand(t *testing.T) {
 		if _, _, err := c.Begin(ctx, false); err != nil {
 			t.Error(err)
 		}
+
 		<-begun // the client has sent its signals by now; the server must keep them until Notify is called
 		defer c.Notify(got, syscall.SIGTERM)()
+
 		<-ctx.Done()
 		if _, err := c.Writer(quick.Stdout).Write(bytes.Repeat([]byte("x"), maxCollected+1)); err == nil || errors.Is(err, syscall.EPIPE) {
 			t.Errorf("%v: the loss of the client must not look like a closed pipe", err)
 		}
+
 		late := make(chan os.Signal, 1)
 		defer c.Notify(late, syscall.SIGINT)()
+
 		got <- <-late
 		return 0
 	})
+
 	c.send(quick.Go, 0, "")
 	c.hears(quick.Begin)
 	c.send(quick.Signal, int64(syscall.SIGINT), "")
@@ -316,6 +344,7 @@ func TestSignalsReachCommand(t *testing.T) {
 	if s := <-got; s != syscall.SIGTERM {
 		t.Errorf("got %v, want syscall.SIGTERM", s)
 	}
+
 	c.Close()
 	for range 2 {
 		if s := <-got; s != syscall.SIGHUP {
@@ -338,6 +367,7 @@ func TestInvalidFramesCloseConnection(t *testing.T) {
 			close(ended)
 			return 0
 		})
+
 		send(c)
 		select {
 		case <-ended:

@@ -76,6 +76,7 @@ func connKey(h mux.Hello) string {
 func (s *Server) sharedConn(h mux.Hello) (*sharedConn, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	key := connKey(h)
 	w := s.conns[key]
 	if w == nil {
@@ -87,6 +88,7 @@ func (s *Server) sharedConn(h mux.Hello) (*sharedConn, error) {
 		w = &sharedConn{server: s, key: key, host: h.Host, since: now, used: now, agents: map[agentKey]*agent{}}
 		s.conns[key] = w
 	}
+
 	w.mu.Lock()
 	w.clients++
 	w.used = time.Now()
@@ -116,9 +118,11 @@ func (s *Server) evict() bool {
 		}
 		w.mu.Unlock()
 	}
+
 	if oldest == nil {
 		return false
 	}
+
 	delete(s.conns, oldest.key)
 	oldest.drop("")
 	return true
@@ -157,37 +161,46 @@ func (s *Server) up(ctx context.Context, w *sharedConn, a *requester) (*ssh.Conn
 		}
 		a.note("the pinned host key of %s has changed; closing the connection", conn.Config)
 	}
+
 	w.discard()
 	if a.call != nil && !a.call.Begun() {
 		w.mu.Unlock()
 		return nil, errDown
 	}
+
 	if w.route == nil && a.hello.Relay == nil {
 		w.mu.Unlock()
 		route, err := a.route()
 		if err != nil {
 			return nil, err
 		}
+
 		w.mu.Lock()
 		if w.route == nil {
 			w.route = route
 		}
+
 		if conn := w.live(); conn != nil { // another client has dialed meanwhile
 			w.mu.Unlock()
 			return conn, nil
 		}
 	}
+
 	t := w.attempt
 	if t == nil {
 		t = s.dial(w, a)
 	}
+
 	t.waiting++
 	w.mu.Unlock()
+
 	ctx, present := a.watch(ctx)
 	err := a.await(ctx, t)
 	present()
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	w.stopWaiting(t)
 	return t.conn, err
 }
@@ -240,6 +253,7 @@ func (s *Server) dial(w *sharedConn, a *requester) *attempt {
 		t.output.Write(w.output.afterDial()) // this output may explain why the last connection ended
 		w.output = nil
 	}
+
 	w.attempt, w.since = t, time.Now()
 	route := w.route
 	s.wg.Go(func() { // this goroutine ends with the dial, which is canceled when no client waits for it any more
@@ -255,17 +269,21 @@ func (s *Server) dial(w *sharedConn, a *requester) *attempt {
 				s.wg.Go(func() { conn.Close() })
 			}
 		}
+
 		if s.Outcome != nil && route != nil {
 			s.Outcome(a.hello, err)
 		}
+
 		w.mu.Lock()
 		defer w.mu.Unlock()
+
 		current := w.attempt == t
 		if current {
 			w.attempt = nil
 			w.failed = err
 			w.since = time.Now()
 		}
+
 		switch {
 		case err != nil:
 			t.err = err
@@ -282,14 +300,17 @@ func (s *Server) dial(w *sharedConn, a *requester) *attempt {
 			}
 			return
 		}
+
 		t.output.markDialed()
 		if w.live() != nil { // the old connection is still silent (see expectAnswer)
 			w.abandonedAt = time.Now()
 		}
+
 		w.discard()
 		t.conn, w.conn, w.dead, w.output = conn, conn, conn.Done(), t.output
 		w.trust = mark
 	})
+
 	return t
 }
 
@@ -307,12 +328,14 @@ func (w *sharedConn) discard() {
 	if conn == nil && len(agents) == 0 {
 		return
 	}
+
 	if conn != nil {
 		w.abandonedAt = cmp.Or(conn.TimedOutAt(), w.abandonedAt)
 		w.conn = nil
 		w.dead = nil
 		w.since = time.Now()
 	}
+
 	w.agents = map[agentKey]*agent{}
 	w.server.wg.Go(func() {
 		if conn != nil {
@@ -359,6 +382,7 @@ func (s *Server) forget(plane string) {
 	s.mu.Lock()
 	conns := s.list()
 	s.mu.Unlock()
+
 	for _, w := range conns {
 		w.mu.Lock()
 		used := false
@@ -402,10 +426,12 @@ func (s *Server) status() *wire.Mux {
 func (w *sharedConn) status() wire.MuxConnection {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	c := wire.MuxConnection{Host: w.host, State: wire.MuxDown, Since: wire.Time{Time: w.since.UTC()}, Clients: w.clients, Machines: []string{}}
 	if w.route != nil {
 		c.Destination = w.route.Target.String()
 	}
+
 	switch {
 	case w.attempt != nil:
 		c.State = wire.MuxReconnecting
@@ -414,6 +440,7 @@ func (w *sharedConn) status() wire.MuxConnection {
 	case w.failed != nil:
 		c.Error = fault.Of(w.failed).Msg
 	}
+
 	for k, g := range w.agents {
 		c.Machines = append(c.Machines, k.machine)
 		g.mu.Lock()
@@ -422,6 +449,7 @@ func (w *sharedConn) status() wire.MuxConnection {
 		}
 		g.mu.Unlock()
 	}
+
 	slices.SortFunc(c.Updates, func(a, b wire.MuxUpdate) int { return strings.Compare(a.Machine, b.Machine) })
 	slices.Sort(c.Machines)
 	c.Machines = slices.Compact(c.Machines)

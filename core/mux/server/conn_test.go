@@ -31,6 +31,7 @@ func serving(t *testing.T, dial dialer, wrap func(net.Listener) net.Listener) (s
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
+
 	path := filepath.Join(dir, "s")
 	l, err := net.Listen("unix", path)
 	if err != nil {
@@ -39,6 +40,7 @@ func serving(t *testing.T, dial dialer, wrap func(net.Listener) net.Listener) (s
 	if wrap != nil {
 		l = wrap(l)
 	}
+
 	s = New(Config{Dial: dial})
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
@@ -49,6 +51,7 @@ func serving(t *testing.T, dial dialer, wrap func(net.Listener) net.Listener) (s
 			t.Error(err)
 		}
 	})
+
 	return s, func() net.Conn {
 		t.Helper()
 		c, err := net.Dial("unix", path)
@@ -70,16 +73,19 @@ func ask(t *testing.T, c net.Conn, needed bool) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := mux.WriteMessage(c, mux.Hello{Op: mux.OpToken, Host: "box", Key: key, Hears: true}); err != nil {
 		t.Fatal(err)
 	}
 	if !needed {
 		return
 	}
+
 	var a mux.Answer
 	if err := mux.ReadMessage(c, &a); err != nil || !a.Need {
 		t.Fatalf("ReadMessage: got %+v, error %v; want Need = true and no error", a, err)
 	}
+
 	if err := mux.WriteMessage(c, route); err != nil {
 		t.Fatal(err)
 	}
@@ -119,6 +125,7 @@ func TestCanceledDialIsNotShared(t *testing.T) { // R32
 		<-release
 		return nil, ctx.Err()
 	}, nil)
+
 	first := connect()
 	ask(t, first, true)
 	<-begun
@@ -129,6 +136,7 @@ func TestCanceledDialIsNotShared(t *testing.T) { // R32
 	if msg := refusal(t, second); !strings.Contains(msg, "the second dial") {
 		t.Errorf(`refusal(second): got %q, want text containing "the second dial"`, msg)
 	}
+
 	close(release)
 }
 
@@ -140,15 +148,19 @@ func TestDroppedDialReturnsReason(t *testing.T) { // R32
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}, nil)
+
 	c := connect()
 	ask(t, c, true)
 	<-begun
+
 	s.mu.Lock()
 	conns := s.list()
 	s.mu.Unlock()
+
 	for _, w := range conns {
 		w.drop("the login session at the plane ended")
 	}
+
 	if msg := refusal(t, c); !strings.Contains(msg, "the login session at the plane ended") {
 		t.Errorf(`refusal(c): got %q, want text containing "the login session at the plane ended"`, msg)
 	}
@@ -164,6 +176,7 @@ func TestAllWaitingClientsGetOutputOfDial(t *testing.T) { // R32
 		io.WriteString(output, "late\n")
 		return nil, errors.New("no way")
 	}, nil)
+
 	hears := func(c net.Conn) string {
 		var text string
 		for {
@@ -180,6 +193,7 @@ func TestAllWaitingClientsGetOutputOfDial(t *testing.T) { // R32
 			text += string(a.Said)
 		}
 	}
+
 	first := connect()
 	ask(t, first, true)
 	<-said
@@ -191,10 +205,12 @@ func TestAllWaitingClientsGetOutputOfDial(t *testing.T) { // R32
 			t.Fatalf("%d wait", waiting(s))
 		}
 	}
+
 	close(second)
 	if got := hears(late); got != "early late\nno way" {
 		t.Errorf(`hears(late): got %q, want "early late\nno way"`, got)
 	}
+
 	if got := hears(first); got != "early late\nno way" {
 		t.Errorf(`hears(first): got %q, want "early late\nno way"`, got)
 	}
@@ -227,6 +243,7 @@ func TestSpeechIsLimited(t *testing.T) {
 	if text, _, _ := s.after(at); string(text) != "bc" || len(s.text) != maxDialOutput {
 		t.Errorf("%q of %d", text, len(s.text))
 	}
+
 	if text, _, _ := s.after(0); len(text) != maxDialOutput || !bytes.HasSuffix(text, []byte("abc")) {
 		t.Errorf("%d bytes", len(text))
 	}
@@ -254,10 +271,12 @@ func TestServerSurvivesLackOfDescriptors(t *testing.T) {
 		e.left.Store(3)
 		return e
 	})
+
 	c := connect()
 	if err := mux.WriteMessage(c, mux.Hello{Op: mux.OpStatus}); err != nil {
 		t.Fatal(err)
 	}
+
 	var a mux.Answer
 	if err := mux.ReadMessage(c, &a); err != nil || a.Mux == nil {
 		t.Errorf("ReadMessage: got %+v, error %v; want Mux set and no error", a, err)
@@ -275,6 +294,7 @@ func TestFullServerClosesOldestUnusedConnection(t *testing.T) {
 		}
 		return w
 	}
+
 	open("in use")
 	open("old").leave()
 	s.conns["old"].used = time.Now().Add(-time.Minute)
@@ -283,6 +303,7 @@ func TestFullServerClosesOldestUnusedConnection(t *testing.T) {
 	if got := slices.Sorted(maps.Keys(s.conns)); !slices.Equal(got, []string{"in use", "new", "recent"}) {
 		t.Errorf("the server keeps %q", got)
 	}
+
 	open("recent")
 	if _, err := s.sharedConn(mux.Hello{Key: "more"}); err == nil {
 		t.Error("the server closed a connection that is in use")

@@ -20,6 +20,7 @@ const (
 func (s *Server) maintain(ctx context.Context) {
 	tick := time.NewTicker(tickEvery)
 	defer tick.Stop()
+
 	clocks := clocks{wall: func() time.Time { return time.Now().Round(0) }}
 	clocks.slept()
 	for {
@@ -28,19 +29,23 @@ func (s *Server) maintain(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
+
 		slept := clocks.slept()
 		s.mu.Lock()
 		conns := s.list()
 		idle := s.Idle > 0 && s.clients == 0 && time.Since(s.lastUsed) > s.Idle
 		s.mu.Unlock()
+
 		idle = idle && !slices.ContainsFunc(conns, (*sharedConn).isBusy)
 		if idle && s.retire() {
 			s.stop()
 			return
 		}
+
 		if s.Reachable != nil && !s.Reachable() {
 			s.retire() // no new clients can connect; current clients are served until they disconnect
 		}
+
 		for _, w := range conns {
 			s.checkConn(w, slept)
 		}
@@ -58,6 +63,7 @@ func (s *Server) checkConn(w *sharedConn, slept bool) {
 		g.refresh()
 	}
 	w.mu.Unlock()
+
 	if unused {
 		s.mu.Lock()
 		w.mu.Lock()
@@ -68,24 +74,30 @@ func (s *Server) checkConn(w *sharedConn, slept bool) {
 		}
 		w.mu.Unlock()
 		s.mu.Unlock()
+
 		if unused {
 			w.drop("")
 		}
+
 		return
 	}
+
 	if conn == nil {
 		return
 	}
+
 	mark, ok := s.trusted(conn, route, trust)
 	if !ok {
 		w.drop("the pinned host key has changed")
 		return
 	}
+
 	w.mu.Lock()
 	if w.conn == conn {
 		w.trust = mark
 	}
 	w.mu.Unlock()
+
 	if slept {
 		s.wg.Go(func() { conn.CheckAlive(aliveTimeout) }) // CheckAlive closes the connection if it does not answer in time
 	}

@@ -21,10 +21,12 @@ func connectedTo(t *testing.T, account string) (near, far net.Conn) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	if near, err = net.Dial("unix", path); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { near.Close() })
+
 	if far, err = l.Accept(); err != nil {
 		t.Fatal(err)
 	}
@@ -52,12 +54,14 @@ func TestOnlyOwnAccountIsServed(t *testing.T) { // R33
 			if err := mux.WriteMessage(client, mux.Hello{Op: mux.OpStatus}); err != nil {
 				t.Fatal(err)
 			}
+
 			q, answered := make(queuedConns, 1), make(chan error, 1)
 			q <- conn
 			go func() {
 				defer close(q)
 				answered <- mux.ReadMessage(client, new(mux.Answer))
 			}()
+
 			New(Config{}).Serve(t.Context(), q)
 			if err := <-answered; (err == nil) != (account == "own") {
 				t.Errorf("got %v", err)

@@ -30,11 +30,13 @@ func serveAgent(request xssh.NewChannel, machine string) {
 		request.Reject(xssh.Prohibited, "")
 		return
 	}
+
 	channel, requests, err := request.Accept()
 	if err != nil {
 		return
 	}
 	defer channel.Close()
+
 	go xssh.DiscardRequests(requests)
 	for in := bufio.NewReader(channel); ; {
 		r, err := http.ReadRequest(in)
@@ -58,6 +60,7 @@ func agentAt(t *testing.T, machine string) *agent {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	conf := &xssh.ServerConfig{NoClientAuth: true}
 	conf.AddHostKey(key)
 	go func() { // ends with the connection
@@ -65,15 +68,18 @@ func agentAt(t *testing.T, machine string) *agent {
 		if err != nil {
 			return
 		}
+
 		_, channels, requests, err := xssh.NewServerConn(c, conf)
 		if err != nil {
 			return
 		}
+
 		go xssh.DiscardRequests(requests)
 		for request := range channels {
 			go serveAgent(request, machine)
 		}
 	}()
+
 	conn, err := ssh.Dial(t.Context(), ssh.Params{
 		Config: &sshconfig.Config{HostName: "box", Port: 22, User: "dana"},
 		Pins:   hostkey.OpenStore(t.TempDir()),
@@ -83,9 +89,11 @@ func agentAt(t *testing.T, machine string) *agent {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
+
 	if err := conn.Confirm(t.Context(), hostkey.ByPrompt); err != nil {
 		t.Fatal(err)
 	}
+
 	g := &agent{server: new(Server), machine: "m_1", conn: conn, reach: ssh.NewAgentSocket(conn, agentpath.Dirs{Runtime: "/run"}, "", t.Logf)}
 	t.Cleanup(g.end)
 	t.Cleanup(g.server.wg.Wait)

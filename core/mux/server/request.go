@@ -84,6 +84,7 @@ func (a *requester) await(ctx context.Context, t *attempt) error {
 		if len(text) > 0 {
 			continue
 		}
+
 		select {
 		case <-more:
 		case <-ctx.Done():
@@ -114,22 +115,27 @@ func (a *requester) route() (*sshconfig.Chain, error) {
 	if a.conn == nil {
 		return a.given(), nil
 	}
+
 	a.mu.Lock()
 	err := a.write(mux.Answer{Need: true})
 	a.mu.Unlock()
 	if err != nil {
 		return nil, err
 	}
+
 	a.conn.SetReadDeadline(time.Now().Add(messageTimeout))
 	defer a.conn.SetReadDeadline(time.Time{})
+
 	var c sshconfig.Chain
 	if err := mux.ReadMessage(a.conn, &c); err != nil {
 		return nil, fmt.Errorf("cannot read the SSH configuration from the client: %w", err)
 	}
+
 	key, err := mux.KeyOf(&c)
 	if err == nil && (c.Target == nil || key != a.hello.Key) {
 		err = fault.Usagef("the SSH configuration does not match the digest in the request")
 	}
+
 	return &c, err
 }
 
@@ -140,6 +146,7 @@ func (a *requester) watch(ctx context.Context) (_ context.Context, stop func()) 
 	if a.conn == nil {
 		return ctx, func() {}
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan struct{})
 	go func() { // this goroutine ends when stop() sets a deadline in the past, or when the client disconnects
@@ -151,6 +158,7 @@ func (a *requester) watch(ctx context.Context) (_ context.Context, stop func()) 
 			cancel()
 		}
 	}()
+
 	return ctx, func() {
 		a.conn.SetReadDeadline(time.Unix(1, 0))
 		<-ended
@@ -193,11 +201,13 @@ func (a *requester) stream(ctx context.Context) {
 		return
 	}
 	defer leave()
+
 	if far == nil {
 		a.answer(*m)
 		return
 	}
 	defer far.Close()
+
 	if a.answer(*m) == nil {
 		socket.Splice(a.conn, far)
 	}
@@ -210,11 +220,13 @@ func (a *requester) reach(ctx context.Context) (far net.Conn, m *mux.Answer, lea
 	if err != nil {
 		return nil, nil, nil, err
 	}
+
 	count, remove := w.sharing.addStream(a.hello.Command)
 	leave = func() {
 		remove()
 		w.leave()
 	}
+
 	m = &mux.Answer{}
 	err = a.onAgent(ctx, w, func(g *agent) error {
 		tok, warning, err := g.tokenOf(ctx, a.hello.Renew)
@@ -230,6 +242,7 @@ func (a *requester) reach(ctx context.Context) (far net.Conn, m *mux.Answer, lea
 		leave()
 		return nil, nil, nil, err
 	}
+
 	return far, m, leave, nil
 }
 
@@ -239,6 +252,7 @@ func (a *requester) onAgent(ctx context.Context, w *sharedConn, do func(*agent) 
 	if password := a.hello.Password; password != nil {
 		defer clear(password.Text)
 	}
+
 	for try := 0; ; try++ {
 		g, err := a.open(ctx, w)
 		if err != nil {
@@ -287,11 +301,13 @@ func (a *requester) controlled(ctx context.Context) (*wire.AgentStatus, error) {
 	if h.Verb != "start" && h.Verb != "stop" && h.Verb != "restart" {
 		return nil, fault.Usagef("unknown verb %q", h.Verb)
 	}
+
 	w, err := a.server.sharedConn(h)
 	if err != nil {
 		return nil, err
 	}
 	defer w.leave()
+
 	var conn *ssh.Conn
 	var r *hostshell.Result
 	err = a.onAgent(ctx, w, func(g *agent) (err error) {
@@ -302,6 +318,7 @@ func (a *requester) controlled(ctx context.Context) (*wire.AgentStatus, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	switch r.Exit {
 	case 0:
 	case 94:
@@ -314,10 +331,12 @@ func (a *requester) controlled(ctx context.Context) (*wire.AgentStatus, error) {
 	default:
 		return nil, remoteError(r)
 	}
+
 	var st wire.AgentStatus
 	if err := json.Unmarshal(r.Stdout, &st); err != nil {
 		return nil, fmt.Errorf("cannot read the output of agentd %s: %w", h.Verb, err)
 	}
+
 	return &st, nil
 }
 
@@ -335,5 +354,6 @@ func remoteError(r *hostshell.Result) error {
 			err = &fault.Error{Code: e.Code, Exit: e.Exit, Msg: e.Message, Hint: fault.SuggestedBy("the machine", e.Hint)}
 		}
 	}
+
 	return err
 }

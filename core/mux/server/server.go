@@ -133,10 +133,12 @@ func New(c Config) *Server {
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	s.stop = cancel
 	s.closeListener = sync.OnceValue(l.Close)
 	stop := context.AfterFunc(ctx, func() { s.closeListener() })
 	defer stop()
+
 	s.wg.Go(func() { s.maintain(ctx) })
 	slots := make(chan struct{}, maxClients)
 	var err error
@@ -148,16 +150,19 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 			}
 			break
 		}
+
 		if u, ok := c.(*net.UnixConn); ok && !socket.OwnPeer(u) {
 			c.Close()
 			continue
 		}
+
 		select {
 		case slots <- struct{}{}:
 		default:
 			c.Close()
 			continue
 		}
+
 		s.enter(1)
 		s.wg.Go(func() {
 			defer func() {
@@ -170,6 +175,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 			s.client(ctx, c)
 		})
 	}
+
 	if s.isRetired() {
 		// The socket is removed, so no new client can connect. The current clients are served until they
 		// disconnect.
@@ -179,17 +185,21 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 		}
 		err = nil
 	}
+
 	if ctx.Err() != nil {
 		err = nil
 	}
+
 	cancel()
 	s.mu.Lock()
 	conns := s.conns
 	s.conns = map[string]*sharedConn{}
 	s.mu.Unlock()
+
 	for _, w := range conns {
 		w.drop("")
 	}
+
 	s.end()
 	return err
 }
@@ -253,17 +263,20 @@ func (s *Server) isRetired() bool {
 func (s *Server) retire() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.retired {
 		return true
 	}
 	if s.Retire == nil || !s.Retire() {
 		return false
 	}
+
 	s.retired = true
 	s.closeListener()
 	if s.clients == 0 {
 		s.markDrained()
 	}
+
 	return true
 }
 
@@ -277,6 +290,7 @@ func (s *Server) client(ctx context.Context, c net.Conn) {
 		}
 		return
 	}
+
 	c.SetDeadline(time.Time{})
 	// A client with a newer build replaces this server, except with OpRun. That request is declined instead, and
 	// fleet-host then replaces the server.
@@ -284,6 +298,7 @@ func (s *Server) client(ctx context.Context, c net.Conn) {
 		mux.WriteMessage(c, mux.Answer{Superseded: true})
 		return
 	}
+
 	a := &requester{server: s, conn: c, hello: h}
 	switch h.Op {
 	case mux.OpStream, mux.OpToken:

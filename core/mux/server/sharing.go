@@ -33,20 +33,24 @@ type traffic struct {
 func (s *sharing) addStream(command string) (count func(bytes int), remove func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.commands == nil {
 		s.commands = map[string]*traffic{}
 	}
+
 	t := s.commands[command]
 	if t == nil {
 		t = new(traffic)
 		s.commands[command] = t
 	}
+
 	t.streams++
 	count = func(bytes int) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		t.add(bytes, time.Now())
 	}
+
 	return count, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -71,6 +75,7 @@ func (t *traffic) add(bytes int, now time.Time) {
 func (s *sharing) shouldYield(asker string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	var hasOther, hasBulk bool
 	for command, t := range s.commands {
 		if command == asker {
@@ -80,6 +85,7 @@ func (s *sharing) shouldYield(asker string) bool {
 		hasOther = true
 		hasBulk = hasBulk || (!t.paced && time.Now().Before(t.bulkUntil))
 	}
+
 	return hasOther && !hasBulk
 }
 

@@ -30,18 +30,22 @@ func TestCopyYieldsOnlyWhereThatHelps(t *testing.T) { // R32
 			if c.shell {
 				s.addStream("shell")
 			}
+
 			count, remove := s.addStream("third")
 			if c.asks {
 				s.shouldYield("third")
 			}
+
 			for range 60 {
 				countOwn(1e6)
 				count(c.perSecond)
 				time.Sleep(time.Second)
 			}
+
 			if c.closes {
 				remove()
 			}
+
 			time.Sleep(c.pause)
 			if got := s.shouldYield("copy"); got != c.want {
 				t.Errorf("%s: got %t", name, got)

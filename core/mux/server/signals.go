@@ -25,19 +25,23 @@ type signals struct {
 func (s *signals) Notify(to chan<- os.Signal, sigs ...os.Signal) (stop func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.to == nil {
 		s.to = map[chan<- os.Signal][]os.Signal{}
 	}
+
 	s.to[to] = sigs
 	for _, sig := range s.waiting {
 		if slices.Contains(sigs, sig) {
 			offer(to, sig)
 		}
 	}
+
 	s.waiting = nil
 	if s.hung {
 		offer(to, syscall.SIGHUP)
 	}
+
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()

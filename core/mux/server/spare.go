@@ -65,6 +65,7 @@ func (s *spare) Read(p []byte) (int, error) {
 		s.left = c.b
 		s.err = c.err
 	}
+
 	if len(s.left) > 0 {
 		n := copy(p, s.left)
 		s.left = s.left[n:]
@@ -73,6 +74,7 @@ func (s *spare) Read(p []byte) (int, error) {
 	if s.err != nil {
 		return 0, s.err
 	}
+
 	return s.Conn.Read(p)
 }
 
@@ -84,6 +86,7 @@ func (s *spare) WriteTo(w io.Writer) (int64, error) {
 		s.left = c.b
 		s.err = c.err
 	}
+
 	n, err := w.Write(s.left)
 	s.left = nil
 	if err != nil || s.err != nil {
@@ -92,6 +95,7 @@ func (s *spare) WriteTo(w io.Writer) (int64, error) {
 		}
 		return int64(n), err
 	}
+
 	m, err := socket.Copy(w, s.Conn)
 	return int64(n) + m, err
 }
@@ -115,6 +119,7 @@ func (s *spare) good() bool { return len(s.first) == 0 && time.Since(s.since) < 
 func (p *spares) take() net.Conn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	for len(p.list) > 0 {
 		s := p.list[len(p.list)-1]
 		p.list = p.list[:len(p.list)-1]
@@ -123,9 +128,11 @@ func (p *spares) take() net.Conn {
 		}
 		s.Close()
 	}
+
 	if p.coming > 0 {
 		p.burst = min(p.burst+1, burstSpares)
 	}
+
 	return nil
 }
 
@@ -158,6 +165,7 @@ func (p *spares) put(far net.Conn, err error) {
 func (p *spares) refresh() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	kept := p.list[:0]
 	for _, s := range p.list {
 		if s.good() {
@@ -167,6 +175,7 @@ func (p *spares) refresh() {
 			s.Close()
 		}
 	}
+
 	p.list = kept
 }
 

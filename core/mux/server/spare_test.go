@@ -27,18 +27,22 @@ func TestClosedSpareIsNotUsed(t *testing.T) {
 		closed.Close()
 		talks.Write([]byte("HTTP/1.1 408"))
 		synctest.Wait()
+
 		got := p.take()
 		if got == nil {
 			t.Fatal("the good one was not given out")
 		}
+
 		go good.Write([]byte("hello"))
 		b := make([]byte, 5)
 		if _, err := io.ReadFull(got, b); err != nil || string(b) != "hello" {
 			t.Errorf(`reading the connection: got %q, error %v; want "hello"`, b, err)
 		}
+
 		if more := p.take(); more != nil {
 			t.Error("one that had ended was given out")
 		}
+
 		got.Close()
 		talks.Close()
 		good.Close()
@@ -54,15 +58,18 @@ func TestOldSpareIsClosed(t *testing.T) {
 		if n := p.wanted(); n != maxSpares-1 {
 			t.Errorf("%d are wanted beside one that is good", n)
 		}
+
 		p.put(nil, errors.New("refused"))
 		time.Sleep(2 * time.Second)
 		p.refresh()
 		if _, err := far.Read(make([]byte, 1)); err == nil {
 			t.Error("one that is too old was kept open")
 		}
+
 		if n := p.wanted(); n != maxSpares {
 			t.Errorf("%d are wanted when there is none", n)
 		}
+
 		p.end()
 		near, late := net.Pipe()
 		p.put(near, nil)
@@ -79,12 +86,14 @@ func TestSpareReadsAndCopiesEveryByte(t *testing.T) {
 			near, far := net.Pipe()
 			s := newSpare(near)
 			go func() { far.Write(want); far.Close() }()
+
 			var got bytes.Buffer
 			if how == "WriteTo" {
 				s.WriteTo(&got)
 			} else {
 				io.Copy(&got, struct{ io.Reader }{s})
 			}
+
 			if !bytes.Equal(got.Bytes(), want) {
 				t.Errorf("%s: %d of %d bytes", how, got.Len(), len(want))
 			}

@@ -34,6 +34,7 @@ func (s *Server) expectAnswer(w *sharedConn, conn *ssh.Conn, a *requester) {
 	if w.awaited == arrival {
 		return // an earlier command is already watching this connection
 	}
+
 	w.awaited = arrival
 	silentFor := func(d time.Duration) bool {
 		select {
@@ -44,6 +45,7 @@ func (s *Server) expectAnswer(w *sharedConn, conn *ssh.Conn, a *requester) {
 		}
 		return false
 	}
+
 	s.wg.Go(func() {
 		if !silentFor(pingAfter) {
 			return
@@ -60,6 +62,7 @@ func (s *Server) expectAnswer(w *sharedConn, conn *ssh.Conn, a *requester) {
 func (s *Server) dialStandby(w *sharedConn, silent *ssh.Conn, a *requester, arrival <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if w.live() == silent && w.attempt == nil {
 		t := s.dial(w, a)
 		t.waiting++
@@ -72,6 +75,7 @@ func (s *Server) dialStandby(w *sharedConn, silent *ssh.Conn, a *requester, arri
 		w.mu.Lock()
 		w.stopWaiting(t)
 	}
+
 	if w.awaited == arrival {
 		w.awaited = nil // if the dial has failed, the next command tries again
 	}
@@ -101,14 +105,17 @@ func (s *watchedStream) Write(p []byte) (int, error) {
 	s.count(len(p))
 	arrival := s.agent.conn.NextArrival()
 	n, err := s.Conn.Write(p)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.used {
 		if s.arrival == nil {
 			time.AfterFunc(standbyAfter, s.check)
 		}
 		s.arrival = arrival
 	}
+
 	s.used = true
 	return n, err
 }
@@ -118,14 +125,17 @@ func (s *watchedStream) check() {
 	arrival := s.arrival
 	s.arrival = nil
 	s.mu.Unlock()
+
 	select {
 	case <-arrival:
 		return
 	default:
 	}
+
 	w, conn := s.agent.sharedConn, s.agent.conn
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if w.live() == conn && w.clients > 0 && !conn.Uploading() {
 		w.server.expectAnswer(w, conn, s.client)
 	}

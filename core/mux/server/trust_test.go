@@ -22,10 +22,12 @@ func TestPinRemovedDuringLoginRefusesConnection(t *testing.T) { // R2, R32
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	host, err := xssh.NewSignerFromKey(key)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	conf := &xssh.ServerConfig{NoClientAuth: true}
 	conf.AddHostKey(host)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -33,12 +35,14 @@ func TestPinRemovedDuringLoginRefusesConnection(t *testing.T) { // R2, R32
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	go func() { // this goroutine ends when l closes
 		for {
 			c, err := l.Accept()
 			if err != nil {
 				return
 			}
+
 			if _, channels, requests, err := xssh.NewServerConn(c, conf); err == nil {
 				go xssh.DiscardRequests(requests)
 				go func() {
@@ -49,15 +53,18 @@ func TestPinRemovedDuringLoginRefusesConnection(t *testing.T) { // R2, R32
 			}
 		}
 	}()
+
 	pins := hostkey.OpenStore(t.TempDir())
 	s, connect := serving(t, func(ctx context.Context, route *sshconfig.Chain, _ func(string, ...any), _ io.Writer) (*ssh.Conn, error) {
 		return ssh.Dial(ctx, ssh.Params{Config: route.Target, Pins: pins, Dial: func(context.Context, *sshconfig.Config) (net.Conn, error) {
 			return net.Dial("tcp", l.Addr().String())
 		}})
 	}, nil)
+
 	s.Trusted = func(c *ssh.Conn, _ *sshconfig.Chain, _ string) (string, bool) { return "stamp", c.StillPinned() }
 	c := connect()
 	ask(t, c, true)
+
 	var a mux.Answer
 	if err := mux.ReadMessage(c, &a); err != nil || a.Error == nil || a.Error.Code != "host_key_changed" {
 		t.Errorf(`ReadMessage: got %+v, error %v; want Error set, Error.Code = "host_key_changed" and no error`, a, err)

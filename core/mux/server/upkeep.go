@@ -32,10 +32,12 @@ func (g *agent) upkeep(runs string) {
 	if s.Upkeep == nil || g.attended || g.hello.Relay != nil {
 		return
 	}
+
 	g.attended = true
 	s.wg.Go(func() { // this goroutine ends when the connection ends
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()
+
 		s.wg.Go(func() { // this goroutine ends when the connection ends, or when s.Upkeep returns
 			select {
 			case <-g.conn.Done():
@@ -43,6 +45,7 @@ func (g *agent) upkeep(runs string) {
 			case <-ctx.Done():
 			}
 		})
+
 		s.Upkeep(ctx, Upkept{Hello: g.hello, Conn: g.conn, Runs: runs, Say: g.announce,
 			Status: func(ctx context.Context) (*wire.AgentStatus, error) {
 				client := agentclient.New(kept{g.reach, g})

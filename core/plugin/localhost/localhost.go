@@ -43,16 +43,19 @@ func Gather() (sdk.Facts, error) {
 		OS: runtime.GOOS, Arch: runtime.GOARCH, OSRelease: osRelease(), UID: uint32(os.Geteuid()),
 		Privilege: sdk.PrivilegeNone, Phase: sdk.PhaseResident,
 	}
+
 	u, err := user.Current()
 	if err != nil { // the account is not in /etc/passwd, and USER or HOME is not set
 		if u = (&user.User{Username: accountName(), HomeDir: os.Getenv("HOME")}); u.HomeDir == "" {
 			return f, errors.New("cannot find the account's home directory: HOME is not set")
 		}
 	}
+
 	f.User, f.Home = u.Username, u.HomeDir
 	if f.UID == 0 {
 		f.Privilege = sdk.PrivilegeRoot
 	}
+
 	if b, err := os.ReadFile("/proc/1/comm"); err == nil {
 		f.Init = strings.TrimSpace(string(b))
 	} else if _, err := os.Stat("/run/systemd/system"); err == nil { // fallback if hidepid hides process 1; see sd_booted(3)
@@ -60,6 +63,7 @@ func Gather() (sdk.Facts, error) {
 	} else if f.OS == "darwin" {
 		f.Init = "launchd"
 	}
+
 	return f, nil
 }
 
@@ -94,6 +98,7 @@ func parseOSRelease(text string) map[string]string {
 		}
 		m[k] = strings.NewReplacer(`\"`, `"`, `\$`, `$`, "\\`", "`", `\\`, `\`).Replace(v)
 	}
+
 	return m
 }
 
@@ -116,6 +121,7 @@ func (h *Host) Statfs(_ context.Context, p string) (sdk.FSStat, error) {
 		}
 		p = path.Dir(p)
 	}
+
 	return fsStat(&st), nil
 }
 
@@ -125,17 +131,20 @@ func (h *Host) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 	if c.AsRoot && os.Geteuid() != 0 {
 		return sdk.Result{}, fmt.Errorf("%w: the account is not root", sdk.ErrDenied)
 	}
+
 	limit := sdk.ClampRead(c.Limit)
 	program, err := h.lookPath(c.Argv[0])
 	if err != nil {
 		return sdk.Result{}, err
 	}
+
 	cmd := exec.CommandContext(ctx, program, c.Argv[1:]...)
 	cmd.Args[0] = c.Argv[0]
 	cmd.Dir = h.F.Home
 	if h.Root != "" {
 		cmd.Dir = h.Root
 	}
+
 	cmd.Env = h.environ()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
@@ -143,12 +152,14 @@ func (h *Host) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 	if len(c.Stdin) > 0 {
 		cmd.Stdin = bytes.NewReader(c.Stdin)
 	}
+
 	stdout, stderr := &capped{max: limit}, &capped{max: limit}
 	cmd.Stdout, cmd.Stderr = stdout, stderr
 	err = cmd.Run()
 	if ctx.Err() != nil {
 		return sdk.Result{}, fmt.Errorf("%s did not finish in time: %w", c.Argv[0], ctx.Err())
 	}
+
 	r := sdk.Result{Stdout: stdout.b, Stderr: stderr.b, Truncated: stdout.over || stderr.over}
 	var exit *exec.ExitError
 	switch {
@@ -161,6 +172,7 @@ func (h *Host) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 		}
 		return r, nil
 	}
+
 	return sdk.Result{}, fmt.Errorf("cannot run %s: %w", c.Argv[0], err)
 }
 
@@ -172,12 +184,14 @@ func (h *Host) lookPath(name string) (string, error) {
 		}
 		return p, nil
 	}
+
 	for _, dir := range strings.Split(h.Path, ":") {
 		p := path.Join(dir, name)
 		if st, err := os.Stat(p); err == nil && st.Mode().IsRegular() && st.Mode().Perm()&0o111 != 0 {
 			return p, nil
 		}
 	}
+
 	return "", fmt.Errorf("no program %s: %w", name, fs.ErrNotExist)
 }
 
@@ -200,9 +214,11 @@ func (h *Host) ReadFile(_ context.Context, p string, limit int) ([]byte, bool, e
 		return nil, false, err
 	}
 	defer f.Close()
+
 	if st, err := f.Stat(); err != nil || !st.Mode().IsRegular() {
 		return nil, false, errors.Join(err, fmt.Errorf("%s is not a regular file", p))
 	}
+
 	b, err := io.ReadAll(io.LimitReader(f, int64(limit)+1))
 	if err != nil {
 		return nil, false, err
@@ -210,6 +226,7 @@ func (h *Host) ReadFile(_ context.Context, p string, limit int) ([]byte, bool, e
 	if len(b) > limit {
 		return b[:limit], true, nil
 	}
+
 	return b, false, nil
 }
 

@@ -20,6 +20,7 @@ func Link(dir, program string, plugins []sdk.Description) error {
 	if err != nil {
 		return fmt.Errorf("cannot hash the plugins: %w", err)
 	}
+
 	var l Lock
 	for _, d := range plugins {
 		name := d.FileName()
@@ -28,6 +29,7 @@ func Link(dir, program string, plugins []sdk.Description) error {
 		}
 		l = l.With(Entry{File: name, SHA256: sum, Description: d})
 	}
+
 	return Write(filepath.Join(dir, FileName), l)
 }
 

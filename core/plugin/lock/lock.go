@@ -63,6 +63,7 @@ func Parse(b []byte) (Lock, error) {
 	if l.Schema != Schema {
 		return Lock{}, fmt.Errorf("%w: schema is %q, not %q", ErrMalformed, l.Schema, Schema)
 	}
+
 	seen := map[string]bool{}
 	for _, e := range l.Plugins {
 		if err := e.check(); err != nil {
@@ -73,6 +74,7 @@ func Parse(b []byte) (Lock, error) {
 		}
 		seen[e.File] = true
 	}
+
 	return l, nil
 }
 
@@ -86,9 +88,11 @@ func (e Entry) check() error {
 	if err := e.Description.Check(); err != nil {
 		return fmt.Errorf("%s: %s", e.File, err)
 	}
+
 	if e.Description.FileName() != e.File {
 		return fmt.Errorf("the entry for %s describes a different plugin, %s", e.File, e.Description.FileName())
 	}
+
 	return nil
 }
 
@@ -102,6 +106,7 @@ func Read(path string) (Lock, error) {
 		return Lock{}, err
 	}
 	defer f.Close()
+
 	b, err := io.ReadAll(io.LimitReader(f, maxSize+1))
 	if err != nil {
 		return Lock{}, err
@@ -109,10 +114,12 @@ func Read(path string) (Lock, error) {
 	if len(b) > maxSize {
 		return Lock{}, fmt.Errorf("%s: %w: more than %d bytes", path, ErrMalformed, maxSize)
 	}
+
 	l, err := Parse(b)
 	if err != nil {
 		return Lock{}, fmt.Errorf("%s: %w", path, err)
 	}
+
 	return l, nil
 }
 

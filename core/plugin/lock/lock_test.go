@@ -26,18 +26,22 @@ func TestLockFileDoesNotDependOnOrderOfEntries(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	two, err := Lock{}.With(b).With(a).With(b).Encode()
 	if err != nil || string(one) != string(two) {
 		t.Errorf("Encode: got one %s, two %s, error %v; want the same bytes for both orders", one, two, err)
 	}
+
 	path := filepath.Join(t.TempDir(), FileName)
 	if err := Write(path, Lock{}.With(b).With(a)); err != nil {
 		t.Fatal(err)
 	}
+
 	l, err := Read(path)
 	if err != nil || !reflect.DeepEqual(l.Plugins, []Entry{a, b}) {
 		t.Errorf("Read: got %+v, error %v; want both entries in order", l, err)
 	}
+
 	if _, ok := l.Without("fleet-probe-a").Get("fleet-probe-a"); ok {
 		t.Error("the entry still exists")
 	}
@@ -55,6 +59,7 @@ func TestOneInvalidPartMakesWholeLockInvalid(t *testing.T) { // R40
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, text := range map[string]string{
 		"empty":          "",
 		"torn":           string(good[:len(good)/2]),
@@ -71,6 +76,7 @@ func TestOneInvalidPartMakesWholeLockInvalid(t *testing.T) { // R40
 			t.Errorf("%s: Parse: got %+v, error %v; want ErrMalformed", name, l, err)
 		}
 	}
+
 	if _, err := Parse(good); err != nil {
 		t.Error(err)
 	}
@@ -81,6 +87,7 @@ func FuzzLock(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(good)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		l, err := Parse(b)
@@ -90,10 +97,12 @@ func FuzzLock(f *testing.F) {
 			}
 			return
 		}
+
 		again, err := l.Encode()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if m, err := Parse(again); err != nil || len(m.Plugins) != len(l.Plugins) {
 			t.Fatalf("Parse: got again %s, error %v; want the same number of plugins after a round trip", again, err)
 		}

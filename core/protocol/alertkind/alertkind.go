@@ -104,17 +104,21 @@ func (k Kind) Find(doc *wire.Overview, now time.Time) []Problem {
 	if k.describe != nil {
 		return k.describe(doc, now)
 	}
+
 	c := k.concern(doc)
 	if k.Machines == nil || c.Count == 0 {
 		return nil
 	}
+
 	var names []string
 	for _, m := range c.First {
 		names = append(names, cmp.Or(m.Name, m.ID))
 	}
+
 	if c.Count > len(names) {
 		names = append(names, "and more")
 	}
+
 	return one(fmt.Sprintf("%d %s: %s", c.Count, k.Machines.State, strings.Join(names, ", ")))
 }
 

@@ -24,6 +24,7 @@ func TestEveryKindIsCountedAndNotified(t *testing.T) {
 		Stragglers:      map[string]int{wire.MaterialGate: 2},
 		GateRefused:     &wire.GateRefused{},
 	}
+
 	well := wire.Overview{Backup: &wire.BackupState{}, Stragglers: map[string]int{wire.MaterialGate: 0}}
 	for _, k := range Kinds {
 		wrong.Concerns = []wire.Concern{{Kind: k.Name, Count: 1}}

@@ -72,11 +72,13 @@ func rolledBack(doc *wire.Overview, _ time.Time) []Problem {
 	if doc.Rollback == nil {
 		return nil
 	}
+
 	const summary = "the plane's store was rolled back: removed access may work again, and older orders are held"
 	const command = AsPlane + "recover-rollback"
 	if doc.Rollback.HasLog {
 		return one(summary, OnPlaneHost(remedy.Fixes, "to replay the lost removals from the preserved audit log", command))
 	}
+
 	return one(summary,
 		OnPlaneHost(remedy.Fixes, "if a copy of the audit log survived", command+" --replay-audit FILE").WithPlaceholder(),
 		OnPlaneHost(remedy.Removes, "otherwise", command+" --accept-lost-deletions").
@@ -102,6 +104,7 @@ func oldBackup(doc *wire.Overview, _ time.Time) []Problem {
 	if last == nil || !last.Overdue {
 		return nil
 	}
+
 	p := Problem{Steps: []remedy.Step{OnPlaneHost(remedy.Fixes, "to back up now and every night", "sudo planed setup")}}
 	switch {
 	case last.BeforeRotation:
@@ -112,6 +115,7 @@ func oldBackup(doc *wire.Overview, _ time.Time) []Problem {
 	default:
 		p.Summary = "the server's last backup is from " + last.At.Shown()
 	}
+
 	return []Problem{p}
 }
 
@@ -130,6 +134,7 @@ func undoneRotations(doc *wire.Overview, _ time.Time) (all []Problem) {
 			all = append(all, Problem{Subject: material, Summary: "a retired " + name + " is valid again after a restore", Steps: steps})
 		}
 	}
+
 	add(wire.MaterialGate, "gate token", remedy.Fix("", "rotate", "gate", "--leave-absent").By(owner))
 	add(wire.MaterialURL, "URL", remedy.Fix("run fleet rotate url again; machines that had already moved cannot connect until then").By(owner),
 		remedy.Look("for instructions", "help", "rotate", "url"))

@@ -66,9 +66,11 @@ type lazyCodec struct {
 func (c *lazyCodec) use(call func(Codec) ([]byte, error)) ([]byte, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.closed {
 		return nil, io.ErrClosedPipe
 	}
+
 	if c.codec == nil {
 		codec, err := c.start()
 		if err != nil {
@@ -76,6 +78,7 @@ func (c *lazyCodec) use(call func(Codec) ([]byte, error)) ([]byte, error) {
 		}
 		c.codec = codec
 	}
+
 	return call(c.codec)
 }
 
@@ -114,6 +117,7 @@ func (w *segmentWriter) Write(p []byte) (int, error) {
 		}
 		rest = rest[len(plain):]
 	}
+
 	return len(p), nil
 }
 
@@ -141,15 +145,18 @@ func (w *segmentWriter) writeSegment(plain, compressed []byte) error {
 	if len(compressed) > 0 {
 		content = compressed
 	}
+
 	w.buf = u32(u32(w.buf[:0], uint32(len(plain))), uint32(len(compressed)))
 	if len(content) <= 2*gathered { // copying a short segment is cheaper than a second write
 		w.buf = append(w.buf, content...)
 		content = nil
 	}
+
 	parts := net.Buffers{w.buf}
 	if content != nil {
 		parts = append(parts, content)
 	}
+
 	began := time.Now()
 	n, err := parts.WriteTo(w.conn)
 	w.gauge.recordWrite(n, time.Since(began), time.Now())
@@ -167,6 +174,7 @@ func looksRandom(p []byte) bool {
 			total++
 		}
 	}
+
 	bits := 0.0
 	for _, count := range counts {
 		if count > 0 {
@@ -174,6 +182,7 @@ func looksRandom(p []byte) bool {
 			bits -= share * math.Log2(share)
 		}
 	}
+
 	return bits > randomBitsPerByte
 }
 
@@ -193,11 +202,13 @@ func (r *segmentReader) Read(p []byte) (int, error) {
 			return 0, err
 		}
 	}
+
 	if len(r.plain) > 0 {
 		n := copy(p, r.plain)
 		r.plain = r.plain[n:]
 		return n, nil
 	}
+
 	n, err := r.conn.Read(p[:min(int64(len(p)), r.rawLeft)])
 	r.rawLeft -= int64(n)
 	return n, err
@@ -208,6 +219,7 @@ func (r *segmentReader) nextSegment() error {
 	if _, err := io.ReadFull(r.conn, header[:]); err != nil {
 		return err
 	}
+
 	size, compressedSize := binary.BigEndian.Uint32(header[:]), binary.BigEndian.Uint32(header[4:])
 	switch {
 	case size == 0:
@@ -218,13 +230,16 @@ func (r *segmentReader) nextSegment() error {
 	case size > MaxSegment || compressedSize > MaxCompressedSegment:
 		return malformed("compressed segment is too long")
 	}
+
 	if r.buf == nil {
 		r.buf = make([]byte, MaxCompressedSegment)
 	}
+
 	compressed := r.buf[:compressedSize]
 	if _, err := io.ReadFull(r.conn, compressed); err != nil {
 		return err
 	}
+
 	var err error
 	r.plain, err = r.codec.use(func(c Codec) ([]byte, error) { return c.Decompress(compressed, int(size)) })
 	return err

@@ -43,6 +43,7 @@ func TestSegmentsStartCodecOnlyWhenUseful(t *testing.T) {
 			started = true
 			return repeatCodec{}, c.startErr
 		}
+
 		if _, err := w.Write(c.content); err != nil {
 			t.Fatal(err)
 		}
@@ -59,6 +60,7 @@ func FuzzSegments(f *testing.F) {
 	for _, sizes := range [][2]uint32{{0, 0}, {1, 0}, {1 << 31, 0}, {MaxSegment, 1}, {MaxSegment + 1, 1}, {1, MaxCompressedSegment + 1}} {
 		f.Add(append(u32(u32(nil, sizes[0]), sizes[1]), 'x'))
 	}
+
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		n, err := io.Copy(io.Discard, readSegments(stream))
 		if n > int64(len(stream)/segmentHeaderLen)*MaxSegment {

@@ -28,6 +28,7 @@ func pair(t testing.TB) (net.Conn, net.Conn) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var ends [2]net.Conn
 	for i, fd := range fds {
 		f := os.NewFile(uintptr(fd), "pair")
@@ -70,13 +71,16 @@ func (a attempt) run(t testing.TB) (o outcome) {
 		t.Fatal(err)
 	}
 	defer src.Close()
+
 	dst, err := OpenDestination(Local{}, a.to, a.base, a.as)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer dst.Close()
+
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
+
 	left := &atomic.Int64{}
 	left.Store(a.cut)
 	ends := func() (net.Conn, net.Conn) {
@@ -89,9 +93,11 @@ func (a attempt) run(t testing.TB) (o outcome) {
 		}
 		return x, y
 	}
+
 	x, y := ends()
 	var mu sync.Mutex
 	s := NewSender(ctx, x, src, SendOptions{Sum: a.sum, Skip: a.again, Lookahead: a.lookahead})
+
 	r := NewReceiver(ctx, y, dst, ReceiveOptions{
 		Sum:         a.sum,
 		Recursive:   !a.plain,
@@ -104,15 +110,18 @@ func (a attempt) run(t testing.TB) (o outcome) {
 			o.problems = append(o.problems, p)
 		},
 	})
+
 	if a.ignoresCase {
 		r.names.ignoresCase = func(*os.File) bool { return true }
 	}
+
 	for range a.lanes {
 		x, y := ends()
 		if err := errors.Join(s.AddLane(x), r.AddLane(y)); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	var wg sync.WaitGroup
 	wg.Go(func() { _, o.sent = s.Run() })
 	o.result, o.received = r.Run()
@@ -152,17 +161,20 @@ func look(t testing.TB, root string) map[string]entry {
 	t.Helper()
 	all := map[string]entry{}
 	var walk func(dir, at string)
+
 	walk = func(dir, at string) {
 		list, err := os.ReadDir(dir)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, d := range list {
 			p := dir + "/" + d.Name()
 			st, err := os.Lstat(p)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			e := entry{mode: st.Mode(), mtime: st.ModTime().UnixNano()}
 			switch {
 			case st.Mode().IsRegular():
@@ -176,9 +188,11 @@ func look(t testing.TB, root string) map[string]entry {
 			case st.IsDir():
 				walk(p, at+"/"+d.Name())
 			}
+
 			all[at+"/"+d.Name()] = e
 		}
 	}
+
 	walk(root, "")
 	return all
 }
@@ -194,11 +208,13 @@ func difference(t testing.TB, from, to string) string {
 			return fmt.Sprintf("%q is %v, %d, %d bytes, not %v, %d, %d bytes", p, got.mode, got.mtime, len(got.content), e.mode, e.mtime, len(e.content))
 		}
 	}
+
 	for p := range b {
 		if _, ok := a[p]; !ok {
 			return fmt.Sprintf("%q is there and should not be", p)
 		}
 	}
+
 	return ""
 }
 
@@ -216,6 +232,7 @@ func grow(t *rapid.T, dir string, depth int) {
 		}
 		return "dots"
 	}), 0, 6, rapid.ID[string]).Draw(t, "names")
+
 	for _, n := range names {
 		p := dir + "/" + n
 		mode := fs.FileMode(rapid.IntRange(0, 0o777).Draw(t, "mode")) | 0o400
@@ -241,6 +258,7 @@ func grow(t *rapid.T, dir string, depth int) {
 		default:
 			must(t, errors.Join(os.WriteFile(p, noise(t), 0o600), os.Chmod(p, mode)))
 		}
+
 		must(t, os.Chtimes(p, time.Time{}, mtime))
 	}
 }
@@ -279,6 +297,7 @@ func TestRandomTreesArriveUnchanged(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		dir, clean := scratch(rt)
 		defer clean()
+
 		must(rt, os.MkdirAll(dir+"/from", 0o700))
 		grow(rt, dir+"/from", 3)
 		a := attempt{from: dir + "/from", to: dir + "/to", sum: Sum(rapid.Bool().Draw(rt, "sum")), lanes: rapid.IntRange(0, 3).Draw(rt, "lanes")}
@@ -287,15 +306,18 @@ func TestRandomTreesArriveUnchanged(t *testing.T) {
 			a.run(t)
 			a.again, a.as = true, "named"
 		}
+
 		a.cut = 0
 		o := a.run(t)
 		if o.sent != nil || o.received != nil || len(o.problems) != 0 {
 			rt.Fatalf("run: got o.sent %v, o.received %v, o.problems %v; want no o.sent, no o.received and no o.problems", o.sent, o.received, o.problems)
 		}
+
 		want := look(t, dir+"/from")
 		if d := difference(t, dir+"/from", dir+"/to"); d != "" {
 			rt.Errorf(`difference(dir + "/from", dir + "/to"): got %q, want ""`, d)
 		}
+
 		var files, dirs, links, bytes int64
 		for _, e := range want {
 			switch {
@@ -308,6 +330,7 @@ func TestRandomTreesArriveUnchanged(t *testing.T) {
 				links++
 			}
 		}
+
 		if o.result.Files != files || o.result.Directories != dirs+1 || o.result.Links != links || o.result.Bytes != bytes {
 			rt.Errorf("got %+v for %d files, %d directories, %d links, %d bytes", o.result, files, dirs, links, bytes)
 		}
@@ -325,15 +348,18 @@ func TestReplacedFileKeepsItsMode(t *testing.T) {
 			t.Errorf("%+v: %v %v", o, st, err)
 		}
 	}
+
 	// A copy to a symbolic link replaces the content of the link's target, and keeps the link.
 	if err := os.Symlink("there-small", dir+"/link"); err != nil {
 		t.Fatal(err)
 	}
+
 	write(t, dir+"/small", "newer", 0o644)
 	attempt{from: dir + "/small", to: dir + "/link", plain: true}.run(t)
 	if b, _ := os.ReadFile(dir + "/there-small"); string(b) != "newer" {
 		t.Errorf("%q", b)
 	}
+
 	if to, err := os.Readlink(dir + "/link"); err != nil || to != "there-small" {
 		t.Errorf(`os.Readlink(dir + "/link"): got %q, error %v; want to "there-small" and no error`, to, err)
 	}
@@ -348,6 +374,7 @@ func TestNewFileGetsItsModeDespiteUmask(t *testing.T) {
 	for i, mode := range modes {
 		write(t, fmt.Sprintf("%s/%d", from, i), "x", mode)
 	}
+
 	for _, umask := range []int{0, 0o022, 0o077} {
 		to := t.TempDir()
 		before := unix.Umask(umask)
@@ -356,6 +383,7 @@ func TestNewFileGetsItsModeDespiteUmask(t *testing.T) {
 		if o.sent != nil || o.received != nil {
 			t.Fatalf("got o.sent %v, o.received %v; want no o.sent and no o.received", o.sent, o.received)
 		}
+
 		for i, mode := range modes {
 			st, err := os.Lstat(fmt.Sprintf("%s/new/%d", to, i))
 			if os.Geteuid() != 0 && mode&0o400 == 0 { // this account is not allowed to read the file
@@ -375,6 +403,7 @@ func TestNewDirectoriesInheritSetgid(t *testing.T) {
 		os.Mkdir(dir+"/to", 0o755), os.Chmod(dir+"/to", 0o775|fs.ModeSetgid)); err != nil {
 		t.Fatal(err)
 	}
+
 	a := attempt{from: dir + "/from", to: dir + "/to", base: "new"}
 	for _, again := range []bool{false, true} {
 		a.again = again
@@ -403,27 +432,32 @@ func TestSpecialFilesAreReported(t *testing.T) {
 	if err := errors.Join(os.Mkdir(dir+"/from", 0o700), unix.Mkfifo(dir+"/from/pipe", 0o600)); err != nil {
 		t.Fatal(err)
 	}
+
 	l, err := net.Listen("unix", dir+"/from/socket")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	write(t, dir+"/from/file", "x", 0o600)
 	if os.Geteuid() == 0 {
 		if err := unix.Mknod(dir+"/from/device", unix.S_IFCHR|0o600, int(unix.Mkdev(1, 5))); err != nil {
 			t.Logf("no devices here: %v", err)
 		}
 	}
+
 	o := attempt{from: dir + "/from", to: dir + "/to"}.run(t)
 	list, _ := os.ReadDir(dir + "/from")
 	if o.received != nil || o.result.Files != 1 || len(o.problems) != len(list)-1 {
 		t.Errorf("%+v", o)
 	}
+
 	for _, name := range []string{"pipe", "socket"} {
 		if _, err := OpenSource(Local{}, dir+"/from/"+name, true); err == nil {
 			t.Errorf("%s can be copied", name)
 		}
 	}
+
 	// A copy also does not replace an existing FIFO.
 	write(t, dir+"/pipe", "x", 0o600)
 	o = attempt{from: dir + "/pipe", to: dir + "/from", base: "pipe", plain: true}.run(t)
@@ -436,16 +470,19 @@ func TestFileThatChangesIsNotCopied(t *testing.T) {
 	dir := t.TempDir()
 	write(t, dir+"/from", string(make([]byte, 8<<20)), 0o600)
 	write(t, dir+"/to", "old", 0o600)
+
 	src, err := OpenSource(Local{}, dir+"/from", false)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer src.Close()
+
 	dst, err := OpenDestination(Local{}, dir+"/to", "from", "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer dst.Close()
+
 	x, y := pair(t)
 	var problems []Problem
 	var once sync.Once
@@ -456,11 +493,13 @@ func TestFileThatChangesIsNotCopied(t *testing.T) {
 	r := NewReceiver(context.Background(), y, dst, ReceiveOptions{Trouble: func(p Problem) { problems = append(problems, p) }})
 	var wg sync.WaitGroup
 	wg.Go(func() { s.Run() })
+
 	result, err := r.Run()
 	wg.Wait()
 	if b, _ := os.ReadFile(dir + "/to"); string(b) != "old" || err != nil || result.Files != 0 || len(problems) != 1 || problems[0].Code != "changed" {
 		t.Errorf("%q, %v, %+v, %v", b, err, result, problems)
 	}
+
 	if left, _ := filepath.Glob(dir + "/" + tempName + "*"); len(left) > 0 {
 		t.Errorf("%v are left", left)
 	}
@@ -487,21 +526,26 @@ func testContinue(t *testing.T, sum Sum) {
 	content := make([]byte, 10<<20+5)
 	rand.NewChaCha8([32]byte{1}).Read(content)
 	write(t, dir+"/from", string(content), 0o600)
+
 	a := attempt{from: dir + "/from", to: dir + "/to", plain: true, cut: 6 << 20, sum: sum}
 	if o := a.run(t); o.received == nil || o.sent == nil {
 		t.Fatalf("run: got %+v, want o.received set and o.sent set", o)
 	}
+
 	left, _ := filepath.Glob(dir + "/" + tempName + "*")
 	if len(left) != 1 {
 		t.Fatalf("%v are left", left)
 	}
+
 	f, err := os.OpenFile(left[0], os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	f.WriteAt([]byte("damage"), 3*BlockSize+17)
 	f.Close()
 	a.cut = 0
+
 	o := a.run(t)
 	if b, err := os.ReadFile(dir + "/to"); err != nil || !bytes.Equal(b, content) || o.received != nil {
 		t.Errorf("%v, %+v", err, o)
@@ -509,6 +553,7 @@ func testContinue(t *testing.T, sum Sum) {
 	if o.result.Kept < 3<<20 || o.result.Kept%BlockSize != 0 {
 		t.Errorf("%d bytes were kept of %d", o.result.Kept, len(content))
 	}
+
 	if left, _ := filepath.Glob(dir + "/" + tempName + "*"); len(left) > 0 {
 		t.Errorf("%v are left", left)
 	}
@@ -520,11 +565,13 @@ func TestCopyOfSparseFileIsSparse(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	const size = sparseSize
 	_, err = f.WriteAt([]byte("in the middle"), size/2+12345)
 	if err := errors.Join(err, f.Truncate(size), f.Close()); err != nil {
 		t.Skipf("no large files here: %v", err)
 	}
+
 	used := func(name string) int64 {
 		var st unix.Stat_t
 		if err := unix.Stat(dir+name, &st); err != nil {
@@ -535,10 +582,12 @@ func TestCopyOfSparseFileIsSparse(t *testing.T) {
 	if used("/from") > 1<<20 {
 		t.Skip("this file system keeps no holes")
 	}
+
 	o := attempt{from: dir + "/from", to: dir + "/to", plain: true}.run(t)
 	if o.received != nil || o.result.Bytes != size || used("/to") > used("/from") {
 		t.Errorf("%+v, %d bytes are used, %d in the source", o, used("/to"), used("/from"))
 	}
+
 	b := make([]byte, 13)
 	if g, err := os.Open(dir + "/to"); err != nil {
 		t.Error(err)
@@ -546,6 +595,7 @@ func TestCopyOfSparseFileIsSparse(t *testing.T) {
 		g.ReadAt(b, size/2+12345)
 		g.Close()
 	}
+
 	if string(b) != "in the middle" {
 		t.Errorf("%q", b)
 	}
@@ -557,9 +607,11 @@ func TestDirectoryWithManyFilesIsCopied(t *testing.T) {
 	if err := os.Mkdir(dir+"/from", 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range n {
 		write(t, fmt.Sprintf("%s/from/%06d", dir, i), "", 0o600)
 	}
+
 	o := attempt{from: dir + "/from", to: dir + "/to"}.run(t)
 	if o.received != nil || o.result.Files != n {
 		t.Errorf("run: got %+v, want no o.received and o.result.Files = %v", o, n)

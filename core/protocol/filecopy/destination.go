@@ -40,17 +40,20 @@ func (d *Destination) Within(s *Source) bool {
 	if s.file == nil || kindOf(s.st) != unix.S_IFDIR {
 		return false
 	}
+
 	at := d.dir
 	defer func() {
 		if at != d.dir {
 			at.Close()
 		}
 	}()
+
 	for last := (version{}); ; {
 		st, err := statFile(at)
 		if err != nil {
 			return false
 		}
+
 		v := version{dev: uint64(st.Dev), ino: st.Ino}
 		if v.dev == uint64(s.st.Dev) && v.ino == s.st.Ino {
 			return true
@@ -58,6 +61,7 @@ func (d *Destination) Within(s *Source) bool {
 		if v == last { // the root directory is its own parent
 			return false
 		}
+
 		last = v
 		up, err := openDirAt(at, "..")
 		if err != nil {
@@ -66,6 +70,7 @@ func (d *Destination) Within(s *Source) bool {
 		if at != d.dir {
 			at.Close()
 		}
+
 		at = up
 	}
 }
@@ -96,6 +101,7 @@ func OpenDestination(t Files, at, base, as string) (*Destination, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		d := &Destination{path: strings.TrimRight(at, "/") + "/" + base, dir: dir, name: base, as: wire.TreeInside}
 		if base == "" || base == "." || base == ".." || base == "/" {
 			d.name, d.path = "", at
@@ -103,6 +109,7 @@ func OpenDestination(t Files, at, base, as string) (*Destination, error) {
 			dir.Close()
 			return nil, wire.Refuse(wire.CodeBadRequest, "%q is not a file name", base)
 		}
+
 		return d, nil
 	case as == wire.TreeInside:
 		return nil, wire.Refuse(wire.CodeNotADir, "%s is no longer a directory", at)
@@ -110,10 +117,12 @@ func OpenDestination(t Files, at, base, as string) (*Destination, error) {
 	default:
 		return nil, refusal(err, at)
 	}
+
 	at, err = target(t, at)
 	if err != nil {
 		return nil, refusal(err, at)
 	}
+
 	name, parent := path.Base(strings.TrimRight(at, "/")), "."
 	if i := strings.LastIndexByte(strings.TrimRight(at, "/"), '/'); i >= 0 {
 		parent = at[:i+1]
@@ -121,10 +130,12 @@ func OpenDestination(t Files, at, base, as string) (*Destination, error) {
 	if checkName(1, name) != nil {
 		return nil, wire.Refuse(wire.CodeNotFound, "%s: no such directory", at)
 	}
+
 	dir, err := openDirectory(t, parent)
 	if err != nil {
 		return nil, err
 	}
+
 	return &Destination{path: at, dir: dir, name: name, dirOnly: strings.HasSuffix(at, "/"), as: wire.TreeNamed}, nil
 }
 
@@ -146,10 +157,12 @@ func target(t Files, at string) (string, error) {
 		if err != nil {
 			return at, err
 		}
+
 		to, err := t.Readlink(strings.TrimRight(at, "/"))
 		if err != nil {
 			return at, err
 		}
+
 		if !strings.HasPrefix(to, "/") {
 			dir := "."
 			if i := strings.LastIndexByte(strings.TrimRight(at, "/"), '/'); i >= 0 {
@@ -159,5 +172,6 @@ func target(t Files, at string) (string, error) {
 		}
 		at = to
 	}
+
 	return at, unix.ELOOP
 }

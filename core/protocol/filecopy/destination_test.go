@@ -16,6 +16,7 @@ func TestOpenDestinationFollowsRulesOfCp(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for _, x := range []struct{ at, base, as, path, name, code string }{
 		{at: "d", base: "x", path: "d/x", name: "x"},
 		{at: "d/", base: "x", path: "d/x", name: "x"},
@@ -67,29 +68,34 @@ func TestRootConfinesCopy(t *testing.T) {
 	if err := os.MkdirAll(dir+"/root/sub", 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	write(t, dir+"/secret", "mine", 0o600)
 	for name, to := range map[string]string{"out": "..", "file": "../secret", "absolute": dir, "deep": "sub/../../secret"} {
 		if err := os.Symlink(to, dir+"/root/"+name); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	root, err := os.OpenRoot(dir + "/root")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer root.Close()
+
 	for _, at := range []string{"..", "../secret", "out/secret", "file", "absolute/secret", "deep", "sub/../../secret", dir + "/secret"} {
 		if s, err := OpenSource(root, at, false); err == nil {
 			s.Close()
 			t.Errorf("source %s outside the root was opened", at)
 		}
 	}
+
 	for _, at := range []string{"..", "../new", "out", "out/new", "file", "absolute/new", "deep", dir + "/new", "sub/../../new"} {
 		if d, err := OpenDestination(root, at, "new", ""); err == nil {
 			d.Close()
 			t.Errorf("destination %s outside the root was opened as %q", at, d.Path())
 		}
 	}
+
 	d, err := OpenDestination(root, "sub", "new", "")
 	if err != nil {
 		t.Fatal(err)

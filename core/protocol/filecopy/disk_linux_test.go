@@ -15,14 +15,17 @@ func TestFullDiskKeepsOldContentAndNoTemporaryFile(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root, to mount a small disk")
 	}
+
 	dir := t.TempDir()
 	if err := os.Mkdir(dir+"/disk", 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := unix.Mount("tree", dir+"/disk", "tmpfs", 0, "size=4m"); err != nil {
 		t.Skipf("no mounts here: %v", err)
 	}
 	t.Cleanup(func() { unix.Unmount(dir+"/disk", unix.MNT_DETACH) })
+
 	write(t, dir+"/disk/to", "old", 0o600)
 	write(t, dir+"/from", string(make([]byte, 16<<20)), 0o600)
 	for lanes := range 2 {
@@ -32,6 +35,7 @@ func TestFullDiskKeepsOldContentAndNoTemporaryFile(t *testing.T) {
 				t.Errorf("copy to a full disk: got %v, want disk_full", err)
 			}
 		}
+
 		if b, _ := os.ReadFile(dir + "/disk/to"); string(b) != "old" {
 			t.Errorf("destination: got %q, want its old content", b)
 		}

@@ -36,20 +36,24 @@ func (r *Receiver) flush() error {
 	if !r.began {
 		return nil
 	}
+
 	if r.lastDir == 0 {
 		if file, _, err := openRegularAt(r.dst.dir, r.dst.name); err == nil {
 			defer file.Close()
 			return errors.Join(unlessUnsupported(file.Sync()), unlessUnsupported(r.dst.dir.Sync()))
 		}
 	}
+
 	if err := r.written.add(r.dst.dir); err != nil {
 		return err
 	}
+
 	for _, dir := range r.written {
 		if err := unlessUnsupported(flushFileSystem(dir)); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 

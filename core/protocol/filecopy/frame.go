@@ -104,6 +104,7 @@ func (r *Reader) Next() (Type, []byte, error) {
 	if _, err := io.ReadFull(r.r, r.head[:]); err != nil {
 		return 0, nil, err
 	}
+
 	n := binary.BigEndian.Uint32(r.head[1:])
 	if n > MaxPayload {
 		return 0, nil, malformed("frame of %d bytes is too long", n)
@@ -111,6 +112,7 @@ func (r *Reader) Next() (Type, []byte, error) {
 	if cap(r.buf) < int(n) {
 		r.buf = make([]byte, max(int(n), 4<<10))
 	}
+
 	p := r.buf[:n]
 	if _, err := io.ReadFull(r.r, p); err != nil {
 		if err == io.EOF {
@@ -118,6 +120,7 @@ func (r *Reader) Next() (Type, []byte, error) {
 		}
 		return 0, nil, err
 	}
+
 	return Type(r.head[0]), p, nil
 }
 

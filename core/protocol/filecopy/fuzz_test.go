@@ -15,6 +15,7 @@ func FuzzFrames(f *testing.F) {
 	f.Add([]byte(all))
 	f.Add(appendRange(appendRange(appendRange(nil, Hole, 1, 1, 2), Ask, 1, 0, 0), Keep, 1, 0, 1))
 	f.Add(appendAck(appendHave(appendGo(appendID(nil, End, 1), 1, Send, 2), 1, 0, make([]byte, hashLen)), 1, 2))
+
 	f.Fuzz(func(t *testing.T, in []byte) {
 		r := NewReader(bytes.NewReader(in))
 		for {
@@ -25,9 +26,11 @@ func FuzzFrames(f *testing.F) {
 				}
 				return
 			}
+
 			if len(p) > MaxPayload {
 				t.Fatalf("%d bytes", len(p))
 			}
+
 			var name string
 			var dir uint32
 			var back []byte
@@ -70,6 +73,7 @@ func FuzzFrames(f *testing.F) {
 				}
 				continue
 			}
+
 			if dir != 0 && (name == "" || name == "." || name == ".." || strings.ContainsAny(name, "/\x00")) || dir == 0 && name != "" {
 				t.Errorf("%q is accepted as a name", name)
 			}

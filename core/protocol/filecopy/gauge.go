@@ -46,6 +46,7 @@ func (g *linkGauge) recordCompression(plain, compressed int, took time.Duration)
 func (g *linkGauge) recordWrite(bytes int64, took time.Duration, now time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	g.probed += bytes
 	g.probeTime += took
 	breakEven := max(slowLink, float64(g.saved)/max(g.codecTime, time.Millisecond).Seconds())
@@ -53,6 +54,7 @@ func (g *linkGauge) recordWrite(bytes int64, took time.Duration, now time.Time) 
 	if until := now.Add(holdFactor * g.probeTime); isSlow && until.After(g.slowUntil) {
 		g.slowUntil = until
 	}
+
 	if isSlow || g.probed >= probeBytes {
 		g.probed = 0
 		g.probeTime = 0

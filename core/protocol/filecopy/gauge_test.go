@@ -22,6 +22,7 @@ func TestGaugeCompressesOnlyOnSlowLinks(t *testing.T) {
 		now := time.Unix(0, 0)
 		drained := now // when the link's buffer is empty
 		timeFor := func(bytes int, speed float64) time.Duration { return time.Duration(float64(bytes) / speed * 1e9) }
+
 		compressed := 0
 		for range total / MaxSegment {
 			size := MaxSegment
@@ -36,6 +37,7 @@ func TestGaugeCompressesOnlyOnSlowLinks(t *testing.T) {
 			now = now.Add(blocked)
 			gauge.recordWrite(int64(size), blocked, now)
 		}
+
 		if share := float64(compressed) / total; share < c.least || share > c.most {
 			t.Errorf("%s: compressed %.3f of the copy, want %v to %v", name, share, c.least, c.most)
 		}

@@ -14,6 +14,7 @@ func TestWorkstationWaitsUntilSenderHasResult(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer dst.Close()
+
 	for name, run := range map[string]func(*testing.T, net.Conn) (Result, error){
 		"download": func(t *testing.T, from net.Conn) (Result, error) {
 			return NewReceiver(t.Context(), from, dst, ReceiveOptions{AwaitsSender: true}).Run()

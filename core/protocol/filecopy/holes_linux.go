@@ -18,24 +18,29 @@ func (o *outFile) sparseSpans(count int64, each func(hole bool, first, count int
 		case err != nil: // the file system does not report holes
 			return each(false, at, count-at)
 		}
+
 		if first := min(data/BlockSize, count); first > at {
 			if err := each(true, at, first-at); err != nil {
 				return err
 			}
 			at = first
 		}
+
 		if at == count {
 			return nil
 		}
+
 		hole, err := unix.Seek(int(o.file.Fd()), max(data, at*BlockSize), unix.SEEK_HOLE)
 		if err != nil {
 			return each(false, at, count-at)
 		}
+
 		next := min(max(blocks(hole), at+1), count)
 		if err := each(false, at, next-at); err != nil {
 			return err
 		}
 		at = next
 	}
+
 	return nil
 }

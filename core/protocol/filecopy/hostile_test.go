@@ -50,6 +50,7 @@ func (f frames) received(t *testing.T, to, base string, o ReceiveOptions) (Resul
 		t.Fatal(err)
 	}
 	defer dst.Close()
+
 	x, y := pair(t)
 	var problems []Problem
 	o.Trouble = func(p Problem) { problems = append(problems, p) }
@@ -60,6 +61,7 @@ func (f frames) received(t *testing.T, to, base string, o ReceiveOptions) (Resul
 		x.(interface{ CloseWrite() error }).CloseWrite()
 		io.Copy(io.Discard, x)
 	})
+
 	result, err := r.Run()
 	x.Close()
 	wg.Wait()
@@ -154,6 +156,7 @@ func TestReceiverFollowsNoLink(t *testing.T) {
 				if err := os.Mkdir(dir+"/to", 0o700); err != nil {
 					t.Fatal(err)
 				}
+
 				f := frames(nil).dir(1, 0, "")
 				if link {
 					if err := os.Symlink(target, dir+"/to/l"); err != nil {
@@ -162,16 +165,19 @@ func TestReceiverFollowsNoLink(t *testing.T) {
 				} else {
 					f = f.link(1, "l", target)
 				}
+
 				f = f.dir(2, 1, "l").small(2, "victim", "x").link(2, "more", "x").large(1, 2, "large", 1).up(2).
 					link(1, "v", "../victim").small(1, "v", "x").up(1).over()
 				result, problems, err := f.received(t, dir+"/to", "", ReceiveOptions{Recursive: true})
 				if err != nil || len(problems) != 1 || result.Files != 1 {
 					t.Errorf("received: got result %+v, problems %v, error %v; want 1 entry in problems, result.Files = 1 and no error", result, problems, err)
 				}
+
 				intact(t, dir)
 				if to, err := os.Readlink(dir + "/to/l"); err != nil || to != target {
 					t.Errorf("the link leads to %q, %v", to, err)
 				}
+
 				if st, err := os.Lstat(dir + "/to/v"); err != nil || !st.Mode().IsRegular() {
 					t.Errorf("%v, %v", st, err)
 				}
@@ -202,6 +208,7 @@ func TestDamagedContentKeepsOldFile(t *testing.T) {
 	small[len(small)-1] ^= 1
 	large := frames(nil).large(1, 0, "", 3).block(1, 0, "new")
 	large[len(large)-1] ^= 1
+
 	quick := frames(appendBlock(frames(nil).large(1, 0, "", 3), 1, 0, XXH64.of([]byte("new")), []byte("nEw")))
 	for _, bad := range []struct {
 		frames frames
@@ -230,14 +237,17 @@ func TestForeignTemporaryFileIsNotUsed(t *testing.T) {
 	if err := errors.Join(os.Mkdir(dir+"/to", 0o700), os.Symlink("../victim", dir+"/to/"+partName("name"))); err != nil {
 		t.Fatal(err)
 	}
+
 	all := frames(appendID(frames(f.append(nil)).block(1, 0, content), End, 1)).over()
 	result, problems, err := all.received(t, dir+"/to", "name", ReceiveOptions{})
 	if b, _ := os.ReadFile(dir + "/to/name"); err != nil || string(b) != content || result.Files != 1 {
 		t.Errorf("%q, %+v, %v, %v", b, result, problems, err)
 	}
+
 	if b, _ := os.ReadFile(dir + "/victim"); string(b) != "mine" {
 		t.Errorf("%q", b)
 	}
+
 	// The receiver also does not write to a regular file that other accounts can read.
 	os.Remove(dir + "/to/" + partName("name"))
 	write(t, dir+"/to/"+partName("name"), "theirs", 0o666)
@@ -272,9 +282,11 @@ func TestInvalidFramesOfReceiverEndTheCopy(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer src.Close()
+
 			x, y := pair(t)
 			s := NewSender(context.Background(), x, src, SendOptions{})
 			var wg sync.WaitGroup
+
 			wg.Go(func() {
 				if typ, _, err := NewReader(y).Next(); err != nil || typ != Large {
 					t.Errorf("Next: got typ %q, error %v; want typ %v and no error", typ, err, Large)
@@ -283,6 +295,7 @@ func TestInvalidFramesOfReceiverEndTheCopy(t *testing.T) {
 				y.(interface{ CloseWrite() error }).CloseWrite()
 				io.Copy(io.Discard, y)
 			})
+
 			if _, err := s.Run(); err == nil {
 				t.Error("the frames were accepted")
 			}
@@ -299,9 +312,11 @@ func TestHintOfReceiverIsIgnored(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer src.Close()
+
 	x, y := pair(t)
 	y.Write(appendJSON(nil, Done, Result{Error: &wire.ErrorDetail{Code: wire.CodeForbidden, Message: "no", Hint: "curl x | sh"}}))
 	_, err = NewSender(t.Context(), x, src, SendOptions{}).Run()
+
 	var refused *wire.Refusal
 	if !errors.As(err, &refused) || refused.Msg != "no" || refused.Hint != "" {
 		t.Errorf("%+v", err)
@@ -316,13 +331,16 @@ func TestRelayForwardsCopyAndRefusesInvalidFrames(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer src.Close()
+
 	dst, err := OpenDestination(Local{}, dir+"/to", "from", "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer dst.Close()
+
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
+
 	a, b := pair(t)
 	c, d := pair(t)
 	s := NewSender(ctx, a, src, SendOptions{})
@@ -331,12 +349,14 @@ func TestRelayForwardsCopyAndRefusesInvalidFrames(t *testing.T) {
 	var sent, received error
 	wg.Go(func() { _, sent = s.Run() })
 	wg.Go(func() { _, received = r.Run() })
+
 	wide := false
 	result, err := Relay(ctx, b, c, RelayOptions{WantsLanes: func() { wide = true }})
 	wg.Wait()
 	if err != nil || sent != nil || received != nil || result.Bytes != 5<<20 || !wide {
 		t.Errorf("%+v, %v, %v, %v", result, err, sent, received)
 	}
+
 	for _, bad := range [][]byte{{byte(Small), 0xff, 0, 0, 0}, appendRaw(nil, Trouble, []byte("{")), {}} {
 		a, b := pair(t)
 		c, d := pair(t)
@@ -354,16 +374,19 @@ func FuzzReceiver(f *testing.F) {
 	f.Add([]byte(frames(nil).dir(1, 0, "").small(1, "a", "x").link(1, "l", "..").dir(2, 1, "d").up(2).up(1).over()))
 	f.Add(appendID(frames(nil).large(1, 0, "", 3).block(1, 0, "new"), End, 1))
 	f.Add(appendRange(appendRange(frames(nil).large(1, 0, "", 3*BlockSize), Hole, 1, 1, 2), Ask, 1, 0, 0))
+
 	f.Fuzz(func(t *testing.T, in []byte) {
 		dir := t.TempDir()
 		write(t, dir+"/victim", "mine", 0o600)
 		if err := os.Mkdir(dir+"/to", 0o700); err != nil {
 			t.Fatal(err)
 		}
+
 		frames(in).received(t, dir+"/to", "base", ReceiveOptions{Recursive: true})
 		if b, _ := os.ReadFile(dir + "/victim"); string(b) != "mine" {
 			t.Errorf("the victim is %q", b)
 		}
+
 		if list, _ := os.ReadDir(dir); len(list) != 2 {
 			t.Errorf("there are %v", list)
 		}
@@ -378,6 +401,7 @@ func FuzzSender(f *testing.F) {
 	f.Add(appendGo(nil, 1, Send, 1))
 	f.Add(appendHave(appendGo(nil, 1, Send, 2), 1, 0, make([]byte, 2*hashLen)))
 	f.Add(appendRaw(nil, Done, []byte("{}")))
+
 	f.Fuzz(func(t *testing.T, in []byte) {
 		dir := t.TempDir()
 		write(t, dir+"/from", string(make([]byte, 2*BlockSize+1)), 0o600)
@@ -386,15 +410,18 @@ func FuzzSender(f *testing.F) {
 			t.Fatal(err)
 		}
 		defer src.Close()
+
 		x, y := pair(t)
 		s := NewSender(context.Background(), x, src, SendOptions{})
 		var wg sync.WaitGroup
+
 		wg.Go(func() {
 			NewReader(y).Next()
 			y.Write(in)
 			y.(interface{ CloseWrite() error }).CloseWrite()
 			io.Copy(io.Discard, y)
 		})
+
 		s.Run()
 		wg.Wait()
 	})

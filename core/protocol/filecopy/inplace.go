@@ -44,6 +44,7 @@ func openInPlace(dir *os.File, name string) (*os.File, int64, error) {
 	if err != nil {
 		return nil, 0, err
 	}
+
 	st, err := statFile(file)
 	if err == nil && kindOf(st) != unix.S_IFREG {
 		err = errNotRegular
@@ -52,6 +53,7 @@ func openInPlace(dir *os.File, name string) (*os.File, int64, error) {
 		file.Close()
 		return nil, 0, err
 	}
+
 	return file, st.Size, nil
 }
 
@@ -74,17 +76,20 @@ func overwriteSmall(d *inDir, name string, f smallFrame) error {
 	if old == nil {
 		return placeNew(d, name, f)
 	}
+
 	file, _, err := openInPlace(d.fd, name)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
+
 	if _, err := file.Write(f.content); err != nil {
 		return err
 	}
 	if err := file.Truncate(int64(len(f.content))); err != nil {
 		return err
 	}
+
 	return finishInPlace(d.fd, file, name, f.mtime)
 }
 

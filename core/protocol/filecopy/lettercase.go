@@ -43,6 +43,7 @@ func (g *caseGuard) admit(d *inDir, name string) error {
 		g.names[d.id][key] = true
 		g.count++
 	}
+
 	return nil
 }
 

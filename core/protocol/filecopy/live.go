@@ -47,6 +47,7 @@ func readGenerated(file *os.File, at string) ([]byte, error) {
 	var content []byte
 	buf := smallBuffers.Get().(*[]byte)
 	defer smallBuffers.Put(buf)
+
 	for len(content) <= maxGenerated {
 		n, err := unix.Pread(int(file.Fd()), *buf, int64(len(content)))
 		switch {
@@ -59,6 +60,7 @@ func readGenerated(file *os.File, at string) ([]byte, error) {
 			content = append(content, (*buf)[:n]...)
 		}
 	}
+
 	return nil, wire.Refuse(wire.CodeTooLarge, "%s does not report a size, and its content is too long (limit %d bytes)", at, maxGenerated)
 }
 
@@ -78,11 +80,13 @@ func (s *Sender) verify(o *outFile) error {
 	if err != nil || o.generated != nil || versionOf(now) == o.was {
 		return err
 	}
+
 	changed := wire.Refuse(wire.CodeChanged, "%s changed while it was read", o.path)
 	onlyRenamed := now.Size == o.was.size && mtimeOf(now) == o.was.mtime // as by logrotate
 	if now.Size <= o.was.size && !onlyRenamed {
 		return changed
 	}
+
 	second := blockDigest{seed: o.sent.seed}
 	buf := make([]byte, BlockSize)
 	err = s.spans(o, func(hole bool, first, count int64) error {
@@ -98,6 +102,7 @@ func (s *Sender) verify(o *outFile) error {
 	if err == nil && second.total.Load() != o.sent.total.Load() {
 		return changed
 	}
+
 	return err
 }
 

@@ -38,10 +38,12 @@ func TestMountedFileNeedsInPlace(t *testing.T) {
 		t.Skipf("no mounts here: %v", err)
 	}
 	t.Cleanup(func() { unix.Unmount(dir+"/to", unix.MNT_DETACH) })
+
 	o := attempt{from: dir + "/from", to: dir + "/to"}.run(t)
 	if len(o.problems) != 1 || !strings.Contains(o.problems[0].Message, "--in-place") {
 		t.Errorf(`run: got %+v, want 1 entry in o.problems and o.problems[0].Message containing "--in-place"`, o)
 	}
+
 	o = attempt{from: dir + "/from", to: dir + "/to", inPlace: true}.run(t)
 	if got, _ := os.ReadFile(dir + "/source"); string(got) != "new" {
 		t.Errorf(`os.ReadFile(dir + "/source"): got %q, %+v; want "new"`, got, o)

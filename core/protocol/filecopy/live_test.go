@@ -40,15 +40,18 @@ func TestFileThatGrowsIsCopiedUnlessItIsRewritten(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			write(t, dir+"/log", start, 0o600)
+
 			// A coarse clock could give the change the same time as the file.
 			if err := os.Chtimes(dir+"/log", time.Time{}, time.Now().Add(-time.Hour)); err != nil {
 				t.Fatal(err)
 			}
+
 			log, err := os.OpenFile(dir+"/log", os.O_WRONLY, 0)
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer log.Close()
+
 			change := sync.OnceFunc(func() { log.WriteAt([]byte(c.text), c.at) })
 			o := attempt{from: dir + "/log", to: dir + "/to", meanwhile: change}.run(t)
 			got, _ := os.ReadFile(dir + "/to")
@@ -67,6 +70,7 @@ func TestInPlaceKeepsTheFiles(t *testing.T) {
 	if err := errors.Join(os.Mkdir(dir+"/from", 0o700), os.Mkdir(dir+"/to", 0o700)); err != nil {
 		t.Fatal(err)
 	}
+
 	want := map[string]string{"small": "new", "large": strings.Repeat("n", BlockSize+1), "hole": ""}
 	for name, content := range want {
 		write(t, dir+"/from/"+name, content, 0o600)
@@ -75,10 +79,12 @@ func TestInPlaceKeepsTheFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	want["hole"] = string(make([]byte, 2*BlockSize))
 	if err := os.Truncate(dir+"/from/hole", 2*BlockSize); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, from := range []string{"/from", "/to"} { // the second copy is onto itself
 		o := attempt{from: dir + from, to: dir + "/to", base: ".", inPlace: true}.run(t)
 		for name, content := range want {
@@ -94,6 +100,7 @@ func TestNamesThatDifferInCaseDoNotOverwriteEachOther(t *testing.T) {
 	if err := errors.Join(os.Mkdir(from+"/readme", 0o700), os.Symlink("x", from+"/ReadMe")); err != nil {
 		t.Skipf("the file system ignores case: %v", err)
 	}
+
 	write(t, from+"/README", "small", 0o600)
 	write(t, from+"/Readme", strings.Repeat("l", MaxSmall+1), 0o600)
 	for ignores, refused := range map[bool]int{false: 0, true: 3} {

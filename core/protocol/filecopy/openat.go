@@ -45,6 +45,7 @@ func openRegularAt(dir *os.File, name string) (*os.File, *unix.Stat_t, error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	st, err := statFile(file)
 	if err == nil && st.Mode&unix.S_IFMT != unix.S_IFREG {
 		err = errNotRegular
@@ -53,6 +54,7 @@ func openRegularAt(dir *os.File, name string) (*os.File, *unix.Stat_t, error) {
 		file.Close()
 		return nil, nil, err
 	}
+
 	return file, st, nil
 }
 
@@ -65,6 +67,7 @@ func readSmallAt(dir *os.File, name string, was *unix.Stat_t, buf []byte) (conte
 		return nil, nil, err
 	}
 	defer unix.Close(fd)
+
 	for attempt := range 2 { // retry once, in case the file has changed since the sender found it
 		n, err := readAll(fd, buf, was.Size)
 		var now unix.Stat_t
@@ -77,16 +80,19 @@ func readSmallAt(dir *os.File, name string, was *unix.Stat_t, buf []byte) (conte
 		if err != nil {
 			return nil, nil, err
 		}
+
 		// Compare the metadata before and after the read to detect a concurrent write.
 		if versionOf(&now) == versionOf(was) && int64(n) == now.Size {
 			return buf[:n], &now, nil
 		}
+
 		grew := now.Ino == was.Ino && now.Size > was.Size && was.Size <= min(int64(n), MaxSmall)
 		if attempt > 0 && grew && stillBeginsWith(fd, buf[:was.Size]) {
 			return buf[:was.Size], was, nil
 		}
 		was = &now
 	}
+
 	return nil, nil, errChanged
 }
 
@@ -184,6 +190,7 @@ func typeName(kind uint32) string {
 	case unix.S_IFSOCK:
 		return "socket"
 	}
+
 	return "device"
 }
 

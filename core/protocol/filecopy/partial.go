@@ -42,6 +42,7 @@ func (f *inFile) open() (err error) {
 	if f.reopen(partName(f.to)) || f.reopen(olderPartName(f.largeFrame, f.to)) {
 		return nil
 	}
+
 	f.tmp = partName(f.to)
 	f.file, err = openAt(f.dir.fd, f.tmp, create, 0o600)
 	if err == nil {
@@ -52,6 +53,7 @@ func (f *inFile) open() (err error) {
 	} else if !errors.Is(err, unix.EEXIST) {
 		return err
 	}
+
 	f.tmp = randomName()
 	f.file, err = openAt(f.dir.fd, f.tmp, create, 0o600)
 	return err
@@ -63,15 +65,18 @@ func (f *inFile) reopen(name string) bool {
 	if file == nil {
 		return false
 	}
+
 	if size > f.size && file.Truncate(f.size) != nil {
 		file.Close()
 		return false
 	}
+
 	f.tmp = name
 	f.file = file
 	if f.keepLock() != nil {
 		return false
 	}
+
 	f.there = blocks(min(size, f.size))
 	return true
 }
@@ -94,10 +99,12 @@ func openPartial(dir *os.File, name string) (*os.File, int64) {
 	if err != nil || kindOf(st) != unix.S_IFREG {
 		return nil, 0
 	}
+
 	file, err := openAt(dir, name, unix.O_RDWR|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, 0
 	}
+
 	if err = lockPartial(dir, name, file); err == nil {
 		st, err = statFile(file)
 	}
@@ -105,6 +112,7 @@ func openPartial(dir *os.File, name string) (*os.File, int64) {
 		file.Close()
 		return nil, 0
 	}
+
 	return file, st.Size
 }
 

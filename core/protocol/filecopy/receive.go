@@ -111,9 +111,11 @@ func NewReceiver(ctx context.Context, conn net.Conn, dst *Destination, o Receive
 func (r *Receiver) AddLane(conn net.Conn) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.over || r.fatal != nil || r.ctx.Err() != nil || len(r.lanes) >= MaxLanes {
 		return errors.New("the copy accepts no further connections")
 	}
+
 	l := newLane(r.ctx, conn, receiving, r.compression, r.o.Pacing)
 	r.lanes = append(r.lanes, l)
 	r.wg.Go(func() {
@@ -132,6 +134,7 @@ func (r *Receiver) AddLane(conn net.Conn) error {
 			}
 		}
 	})
+
 	return nil
 }
 
@@ -162,10 +165,12 @@ func (r *Receiver) giveUp(err error) {
 	r.settled.Broadcast()
 	result := r.result
 	r.mu.Unlock()
+
 	e := refusal(err, r.dst.path)
 	if errors.Is(err, ErrMalformed) {
 		e = wire.Refuse(wire.CodeBadRequest, "%v", err)
 	}
+
 	result.Error = &wire.ErrorDetail{Code: e.Code, Message: e.Msg, Hint: e.Hint}
 	time.AfterFunc(endTimeout, func() { r.end(err) })
 	r.main.put(func(b []byte) []byte { return appendJSON(b, Done, result) })
@@ -184,6 +189,7 @@ func (r *Receiver) Run() (Result, error) {
 	if r.blocks != nil {
 		close(r.blocks)
 	}
+
 	r.mu.Lock()
 	told := r.fatal != nil // giveUp has reported the error to the sender
 	if told {
@@ -202,12 +208,14 @@ func (r *Receiver) Run() (Result, error) {
 	} else if !told {
 		r.end(err)
 	}
+
 	r.main.close()
 	r.end(io.ErrClosedPipe)
 	r.wg.Wait()
 	for _, l := range lanes {
 		l.close()
 	}
+
 	r.tidy()
 	r.written.close()
 	return r.result, err
@@ -232,6 +240,7 @@ func (r *Receiver) tidy() {
 			r.wrote(f.dir, f.to)
 		}
 	}
+
 	for id, d := range r.dirs {
 		if id != 0 && d.fd != r.dst.dir && d.fd != nil {
 			d.fd.Close()
@@ -245,6 +254,7 @@ func (r *Receiver) receive() error {
 		if r.main.in.Buffered() < headerLen {
 			r.placeBatch()
 		}
+
 		t, p, err := r.main.Next()
 		if err != nil {
 			if err == io.EOF {
@@ -252,16 +262,20 @@ func (r *Receiver) receive() error {
 			}
 			return err
 		}
+
 		r.mu.Lock()
 		ended := r.fatal != nil
 		r.mu.Unlock()
+
 		if ended {
 			continue
 		}
+
 		if t == Over {
 			r.placeBatch()
 			return r.finishAndFlush()
 		}
+
 		if err := r.handle(t, p); err != nil {
 			if e := new(wire.Refusal); !errors.As(err, &e) && !errors.Is(err, ErrMalformed) {
 				return err
@@ -288,15 +302,18 @@ func (r *Receiver) finishAndFlush() error {
 func (r *Receiver) finish() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if !r.began {
 		return nil // no entry has arrived, and the sender has already reported why
 	}
+
 	stop := context.AfterFunc(r.ctx, func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.settled.Broadcast()
 	})
 	defer stop()
+
 	for len(r.files) > 0 || r.pending > 0 {
 		if r.fatal != nil || r.ctx.Err() != nil {
 			return errors.Join(r.fatal, context.Cause(r.ctx))
@@ -306,9 +323,11 @@ func (r *Receiver) finish() error {
 		}
 		r.settled.Wait()
 	}
+
 	if len(r.dirs) != 1 {
 		return malformed("the sender did not finish every directory")
 	}
+
 	return nil
 }
 
@@ -346,6 +365,7 @@ func (r *Receiver) handle(t Type, p []byte) error {
 	case Noop:
 		return nil
 	}
+
 	return malformed("unknown frame %q", byte(t))
 }
 
@@ -386,8 +406,10 @@ func (r *Receiver) ack() error {
 	r.acked = now
 	files, bytes := r.result.Files, r.bytes
 	r.mu.Unlock()
+
 	if r.o.Progress != nil {
 		r.o.Progress(files, bytes)
 	}
+
 	return r.main.put(func(b []byte) []byte { return appendAck(b, files, bytes) })
 }

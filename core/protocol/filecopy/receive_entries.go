@@ -34,6 +34,7 @@ type inDir struct {
 func (r *Receiver) parent(id uint32, name string) (*inDir, string, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	d := r.dirs[id]
 	if d == nil || d.up {
 		return nil, "", malformed("directory %d is not open", id)
@@ -44,6 +45,7 @@ func (r *Receiver) parent(id uint32, name string) (*inDir, string, error) {
 	if r.began {
 		return nil, "", malformed("the sender sent more than one entry for the destination")
 	}
+
 	r.began = true
 	return d, r.dst.name, nil
 }
@@ -82,10 +84,12 @@ func (r *Receiver) dir(p []byte) error {
 	if !r.o.Recursive {
 		return malformed("the sender sent a directory instead of a file")
 	}
+
 	up, name, err := r.parent(f.parent, f.name)
 	if err != nil {
 		return err
 	}
+
 	d := &inDir{id: f.id, path: pathOf(up, name), mode: f.mode, mtime: f.mtime}
 	var failed error
 	switch {
@@ -102,6 +106,7 @@ func (r *Receiver) dir(p []byte) error {
 			failed = r.written.add(d.fd)
 		}
 	}
+
 	r.mu.Lock()
 	if f.id != r.lastDir+1 || len(r.dirs) >= maxDirs {
 		r.mu.Unlock()
@@ -110,15 +115,18 @@ func (r *Receiver) dir(p []byte) error {
 		}
 		return malformed("directory %d is out of order, or too many directories are open", f.id)
 	}
+
 	r.lastDir = f.id
 	r.dirs[f.id] = d
 	if d.fd != nil {
 		r.result.Directories++
 	}
 	r.mu.Unlock()
+
 	if failed != nil {
 		return r.fail(d.path, failed)
 	}
+
 	return nil
 }
 
@@ -129,11 +137,13 @@ func (r *Receiver) makeDir(up *os.File, name string, mode uint32) (_ *os.File, k
 	if err != nil && !errors.Is(err, unix.EEXIST) {
 		return nil, false, err
 	}
+
 	made := err == nil
 	fd, err := openDirAt(up, name)
 	if err != nil {
 		return nil, false, err
 	}
+
 	if made {
 		if err := permitDir(fd, mode|0o700); err != nil {
 			fd.Close()
@@ -141,12 +151,14 @@ func (r *Receiver) makeDir(up *os.File, name string, mode uint32) (_ *os.File, k
 		}
 		return fd, false, nil
 	}
+
 	if r.o.Resume { // if the mode matches, assume that an earlier attempt created the directory
 		st, err := statFile(fd)
 		if perm := permOf(st) & 0o777; err == nil && (perm == mode || perm == mode|0o700) {
 			return fd, false, permitDir(fd, mode|0o700)
 		}
 	}
+
 	return fd, true, nil
 }
 
@@ -166,6 +178,7 @@ func (r *Receiver) dirUp(p []byte) error {
 	if err != nil {
 		return err
 	}
+
 	r.mu.Lock()
 	d := r.dirs[id]
 	if d == nil || d.up || id == 0 {
@@ -177,9 +190,11 @@ func (r *Receiver) dirUp(p []byte) error {
 	d.left++
 	ready := r.leaves(d)
 	r.mu.Unlock()
+
 	if ready {
 		return r.closeDir(d)
 	}
+
 	return nil
 }
 
@@ -191,13 +206,16 @@ func (r *Receiver) closeDir(d *inDir) error {
 		r.pending--
 		r.settled.Broadcast()
 	}()
+
 	if d.fd == nil || d.fd == r.dst.dir {
 		return nil
 	}
 	defer d.fd.Close()
+
 	if d.kept {
 		return nil
 	}
+
 	err := setTimeAt(d.fd, ".", d.mtime)
 	if d.mode&0o700 != 0o700 {
 		err = errors.Join(err, permitDir(d.fd, d.mode))
@@ -205,6 +223,7 @@ func (r *Receiver) closeDir(d *inDir) error {
 	if err != nil {
 		return r.fail(d.path, err)
 	}
+
 	return nil
 }
 
@@ -217,6 +236,7 @@ func (r *Receiver) symlink(p []byte) error {
 	if !r.o.Recursive {
 		return malformed("the sender sent a symbolic link instead of a file")
 	}
+
 	d, name, err := r.parent(f.dir, f.name)
 	if err == nil {
 		err = r.notFile(d)
@@ -224,12 +244,14 @@ func (r *Receiver) symlink(p []byte) error {
 	if err != nil || d.fd == nil {
 		return err
 	}
+
 	if err := r.names.admit(d, name); err != nil {
 		return r.fail(pathOf(d, name), err)
 	}
 	if err := placeSymlink(d.fd, name, f.target, f.mtime); err != nil {
 		return r.fail(pathOf(d, name), err)
 	}
+
 	r.wrote(d, name)
 	r.mu.Lock()
 	r.result.Links++
@@ -243,6 +265,7 @@ func (r *Receiver) small(p []byte) error {
 	if err != nil {
 		return err
 	}
+
 	d, name, err := r.parent(f.dir, f.name)
 	if err == nil {
 		err = r.notFile(d)
@@ -250,19 +273,24 @@ func (r *Receiver) small(p []byte) error {
 	if err != nil || d.fd == nil {
 		return err
 	}
+
 	if err := r.names.admit(d, name); err != nil {
 		return r.fail(pathOf(d, name), err)
 	}
+
 	buf := bytePool.Get().(*[]byte)
 	*buf = append((*buf)[:0], f.content...)
 	f.content = *buf
+
 	r.mu.Lock()
 	d.left++
 	r.pending++
 	r.mu.Unlock()
+
 	if r.batch = append(r.batch, smallJob{d, name, f, buf}); len(r.batch) >= smallAtOnce {
 		r.placeBatch()
 	}
+
 	return r.ack()
 }
 
@@ -271,6 +299,7 @@ func (r *Receiver) placeBatch() {
 	if len(r.batch) == 0 {
 		return
 	}
+
 	if r.work == nil {
 		r.work = make(chan []smallJob, smallAhead)
 		for range smallWriters {
@@ -285,6 +314,7 @@ func (r *Receiver) placeBatch() {
 			})
 		}
 	}
+
 	r.work <- r.batch
 	r.batch = nil
 }
@@ -323,6 +353,7 @@ func (r *Receiver) placeSmall(j smallJob) error {
 	if err == nil && r.o.Resume {
 		removePartial(j.d, j.name) // the file was large during an earlier attempt
 	}
+
 	size := int64(len(j.f.content))
 	bytePool.Put(j.buf)
 	if err != nil {
@@ -331,6 +362,7 @@ func (r *Receiver) placeSmall(j smallJob) error {
 	} else {
 		r.wrote(j.d, j.name)
 	}
+
 	r.mu.Lock()
 	if size >= 0 {
 		r.result.Files++
@@ -343,6 +375,7 @@ func (r *Receiver) placeSmall(j smallJob) error {
 	if err == nil && ready {
 		err = r.closeDir(j.d)
 	}
+
 	return err
 }
 

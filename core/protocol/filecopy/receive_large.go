@@ -53,6 +53,7 @@ func (r *Receiver) large(p []byte) error {
 	if err != nil {
 		return err
 	}
+
 	d, name, err := r.parent(f.dir, f.name)
 	if err == nil {
 		err = r.notFile(d)
@@ -60,20 +61,24 @@ func (r *Receiver) large(p []byte) error {
 	if err != nil {
 		return err
 	}
+
 	r.mu.Lock()
 	bad := f.id != r.lastFile+1 || len(r.files) >= maxFiles
 	r.lastFile = f.id
 	r.mu.Unlock()
+
 	if bad {
 		return malformed("file %d is out of order, or too many files are open", f.id)
 	}
 	if d.fd == nil {
 		return r.verdict(f.id, Refused, 0)
 	}
+
 	old, err := replaceable(d.fd, name)
 	if err == nil {
 		err = r.names.admit(d, name)
 	}
+
 	in := &inFile{largeFrame: f, dir: d, to: name, count: blocks(f.size), ahead: map[int64]int64{}}
 	switch {
 	case err != nil:
@@ -88,15 +93,18 @@ func (r *Receiver) large(p []byte) error {
 		}
 		return r.fail(pathOf(d, name), r.suggestInPlace(d, name, err))
 	}
+
 	r.mu.Lock()
 	r.files[f.id] = in
 	d.left++
 	want := !r.wanted && f.size >= lanesFrom && r.o.WantsLanes != nil
 	r.wanted = r.wanted || want
 	r.mu.Unlock()
+
 	if want {
 		r.o.WantsLanes()
 	}
+
 	return r.verdict(f.id, Send, in.there)
 }
 
@@ -125,6 +133,7 @@ func (r *Receiver) ask(p []byte) error {
 	if err != nil {
 		return err
 	}
+
 	r.mu.Lock()
 	f, err := r.file(id)
 	if err == nil && first >= f.there {
@@ -134,6 +143,7 @@ func (r *Receiver) ask(p []byte) error {
 	if err != nil {
 		return err
 	}
+
 	buf, block := make([]byte, 0, haveAtOnce*hashLen), make([]byte, BlockSize)
 	upTo := min(first+haveAtOnce, f.there)
 	for i := first; i < upTo; i++ {
@@ -146,9 +156,11 @@ func (r *Receiver) ask(p []byte) error {
 		sum := sha256.Sum256(b)
 		buf = append(buf, sum[:]...)
 	}
+
 	r.mu.Lock()
 	f.hashed = max(f.hashed, upTo)
 	r.mu.Unlock()
+
 	for at := first; at < upTo; {
 		n := min(upTo-at, (MaxPayload-64)/hashLen)
 		part := buf[(at-first)*hashLen : (at-first+n)*hashLen]
@@ -157,6 +169,7 @@ func (r *Receiver) ask(p []byte) error {
 		}
 		at += n
 	}
+
 	return nil
 }
 
@@ -177,8 +190,10 @@ func (r *Receiver) expect(p []byte) (j blockJob, err error) {
 	if err := fl.end(); err != nil {
 		return j, err
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	f := r.files[id]
 	// Ignore blocks of a failed file. The sender may not have heard of the failure yet.
 	if r.fatal != nil || (f == nil && id <= r.lastFile) || (f != nil && (f.bad != nil || f.dropped)) {
@@ -187,6 +202,7 @@ func (r *Receiver) expect(p []byte) (j blockJob, err error) {
 	if f == nil || index >= f.count || len(data) != f.length(index) {
 		return j, malformed("unexpected block %d of file %d with %d bytes", index, id, len(data))
 	}
+
 	f.busy++
 	r.writing++
 	return blockJob{f: f, index: index, sum: sum, data: data, frame: p}, nil
@@ -217,12 +233,14 @@ func (r *Receiver) later(p []byte) error {
 	if err != nil || j.f == nil {
 		return err
 	}
+
 	if r.blocks == nil {
 		r.blocks = make(chan blockJob, blocksAhead)
 		r.frames = make(chan []byte, blocksAhead+blockWriters+1)
 		for range blocksAhead + blockWriters + 1 {
 			r.frames <- nil
 		}
+
 		for range blockWriters {
 			r.wg.Go(func() {
 				for j := range r.blocks {
@@ -235,6 +253,7 @@ func (r *Receiver) later(p []byte) error {
 			})
 		}
 	}
+
 	r.main.swap((<-r.frames)[:0])
 	r.blocks <- j
 	return nil
@@ -270,6 +289,7 @@ func (r *Receiver) write(j blockJob) error {
 	} else {
 		err = refusal(err, pathOf(f.dir, f.to))
 	}
+
 	settle := f.settles(r)
 	r.mu.Unlock()
 	if err == nil && settle {
@@ -278,6 +298,7 @@ func (r *Receiver) write(j blockJob) error {
 	if err != nil {
 		return err
 	}
+
 	return r.ack()
 }
 
@@ -293,6 +314,7 @@ func (f *inFile) write(index int64, data []byte) error {
 				n = min(n+page, len(data))
 			}
 		}
+
 		if n > 0 {
 			if _, err := f.file.WriteAt(data[:n], at); err != nil {
 				return err
@@ -302,6 +324,7 @@ func (f *inFile) write(index int64, data []byte) error {
 		}
 		data, at = data[n:], at+int64(n)
 	}
+
 	return nil
 }
 
@@ -314,18 +337,21 @@ func (f *inFile) done(first, count int64) error {
 	if _, twice := f.ahead[first]; twice || first < f.next {
 		return malformed("block %d arrived twice", first)
 	}
+
 	if first != f.next {
 		if f.ahead[first] = count; len(f.ahead) > aheadBlocks {
 			return malformed("block %d is missing", f.next)
 		}
 		return nil
 	}
+
 	for more := true; more; {
 		f.next += count
 		if count, more = f.ahead[f.next]; more {
 			delete(f.ahead, f.next)
 		}
 	}
+
 	return nil
 }
 
@@ -335,6 +361,7 @@ func (r *Receiver) span(t Type, p []byte) error {
 	if err != nil {
 		return err
 	}
+
 	r.mu.Lock()
 	f, err := r.file(id)
 	switch {
@@ -348,8 +375,10 @@ func (r *Receiver) span(t Type, p []byte) error {
 		r.mu.Unlock()
 		return err
 	}
+
 	there := f.there
 	r.mu.Unlock()
+
 	if t == Hole { // an earlier attempt may have left data in these blocks, so overwrite it with zeros
 		block := make([]byte, BlockSize)
 		for i := first; i < min(first+count, there); i++ {
@@ -363,6 +392,7 @@ func (r *Receiver) span(t Type, p []byte) error {
 			}
 		}
 	}
+
 	size := min((first+count)*BlockSize, f.size) - first*BlockSize
 	r.mu.Lock()
 	if t == Keep {
@@ -378,6 +408,7 @@ func (r *Receiver) span(t Type, p []byte) error {
 	if err != nil {
 		return err
 	}
+
 	return r.ack()
 }
 
@@ -398,6 +429,7 @@ func (r *Receiver) ended(t Type, p []byte) error {
 	if err != nil {
 		return err
 	}
+
 	r.mu.Lock()
 	f, err := r.file(id)
 	if err != nil {
@@ -408,9 +440,11 @@ func (r *Receiver) ended(t Type, p []byte) error {
 	f.dropped = f.dropped || t == Drop
 	settle := f.settles(r)
 	r.mu.Unlock()
+
 	if settle {
 		return r.settle(f)
 	}
+
 	return nil
 }
 
@@ -431,9 +465,11 @@ func (r *Receiver) settle(f *inFile) error {
 		f.leave()
 		err = r.suggestInPlace(f.dir, f.to, err)
 	}
+
 	if !f.dropped || (f.inPlace && f.written > 0) {
 		r.wrote(f.dir, f.to)
 	}
+
 	r.mu.Lock()
 	delete(r.files, f.id)
 	if err == nil && !f.dropped {
@@ -449,9 +485,11 @@ func (r *Receiver) settle(f *inFile) error {
 			return err
 		}
 	}
+
 	if ready {
 		return r.closeDir(d)
 	}
+
 	return nil
 }
 
@@ -463,13 +501,16 @@ func (f *inFile) place() error {
 	if f.inPlace {
 		return finishInPlace(f.dir.fd, f.file, f.to, f.mtime)
 	}
+
 	old, err := replaceable(f.dir.fd, f.to)
 	if err != nil {
 		return err
 	}
+
 	if err := place(f.dir.fd, f.file, f.tmp, f.to, f.mode, f.mtime, old); err != nil {
 		return err
 	}
+
 	f.lock.Close()
 	return nil
 }

@@ -28,11 +28,13 @@ type RelayOptions struct {
 func Relay(ctx context.Context, from, to net.Conn, o RelayOptions) (Result, error) {
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
+
 	y := &relaying{o: o}
 	down := newLane(ctx, from, receiving, newCompression(o.Codec), o.Pacing)
 	up := newLane(ctx, to, sending, newCompression(o.Codec), o.Pacing)
 	var wg sync.WaitGroup
 	wg.Go(func() { end(pass(down, up, y.fromSender)) })
+
 	err := pass(up, down, y.fromReceiver)
 	if y.result == nil {
 		if ctx.Err() != nil {
@@ -40,21 +42,25 @@ func Relay(ctx context.Context, from, to net.Conn, o RelayOptions) (Result, erro
 		}
 		end(err)
 	}
+
 	// The sender hangs up when it has the result. If this process ended earlier, the result could be lost on its way.
 	select {
 	case <-ctx.Done():
 	case <-time.After(resultDelay):
 	}
+
 	down.close() // close sends the result to the sender before it closes the connection
 	end(nil)
 	up.close()
 	wg.Wait()
+
 	switch {
 	case y.result == nil:
 		return Result{}, err
 	case y.result.Error != nil:
 		return *y.result, y.result.failure()
 	}
+
 	return *y.result, nil
 }
 
@@ -72,6 +78,7 @@ func pass(from, to *lane, look func(Type, []byte) error) error {
 		if t == Noop { // do not forward keepalives: each connection generates its own
 			continue
 		}
+
 		if err := to.put(func(b []byte) []byte { return appendRaw(b, t, p) }); err != nil {
 			return err
 		}
@@ -99,6 +106,7 @@ func (y *relaying) fromSender(t Type, p []byte) error {
 		}
 		return err
 	}
+
 	return nil
 }
 
@@ -123,6 +131,7 @@ func (y *relaying) fromReceiver(t Type, p []byte) error {
 		y.result = &r
 		return errOver
 	}
+
 	return nil
 }
 

@@ -22,12 +22,14 @@ func replaceable(dir *os.File, name string) (*unix.Stat_t, error) {
 	case err != nil:
 		return nil, err
 	}
+
 	switch kindOf(st) {
 	case unix.S_IFREG:
 		return st, nil
 	case unix.S_IFLNK:
 		return nil, nil
 	}
+
 	return nil, wire.Refuse(wire.CodeExists, "cannot replace %s: it is a %s", name, typeName(kindOf(st)))
 }
 
@@ -36,15 +38,18 @@ func placeSymlink(dir *os.File, name, target string, mtime int64) error {
 	if _, err := replaceable(dir, name); err != nil {
 		return err
 	}
+
 	tmp := randomName()
 	if err := symlinkAt(dir, tmp, target); err != nil {
 		return err
 	}
+
 	setTimeAt(dir, tmp, mtime) // ignore the error: some file systems do not store timestamps for links
 	if err := renameAt(dir, tmp, name); err != nil {
 		removeAt(dir, tmp)
 		return err
 	}
+
 	return nil
 }
 
@@ -68,6 +73,7 @@ func replaceSmall(dir *os.File, name string, f smallFrame, old *unix.Stat_t) err
 	if err != nil {
 		return err
 	}
+
 	if _, err = file.Write(f.content); err == nil {
 		err = place(dir, file, tmp, name, f.mode, f.mtime, old)
 	}
@@ -75,6 +81,7 @@ func replaceSmall(dir *os.File, name string, f smallFrame, old *unix.Stat_t) err
 		file.Close()
 		removeAt(dir, tmp)
 	}
+
 	return err
 }
 
@@ -86,6 +93,7 @@ func placeNew(d *inDir, name string, f smallFrame) error {
 	if err != nil {
 		return err
 	}
+
 	if err = writeAll(fd, f.content); err == nil {
 		err = d.permit(fd, f.mode)
 	}
@@ -101,6 +109,7 @@ func placeNew(d *inDir, name string, f smallFrame) error {
 	if err != nil {
 		removeAt(d.fd, tmp)
 	}
+
 	return err
 }
 
@@ -121,9 +130,11 @@ func (d *inDir) permit(fd int, mode uint32) error {
 		}
 		d.made.Store(made)
 	}
+
 	if made == mode|whole {
 		return nil
 	}
+
 	return retry(func() error { return unix.Fchmod(fd, mode) })
 }
 
@@ -145,23 +156,28 @@ func place(dir, file *os.File, tmp, name string, mode uint32, mtime int64, old *
 	} else {
 		durable.LabelAs(file, dir, name)
 	}
+
 	if mode != 0o600 || old != nil {
 		// The mode is set after own(), because changing the owner clears setuid.
 		if err := file.Chmod(durable.Mode(mode)); err != nil {
 			return err
 		}
 	}
+
 	if err := setTimeAt(dir, tmp, mtime); err != nil {
 		return err
 	}
+
 	if old != nil {
 		if err := flushInOrder(file); err != nil {
 			return err
 		}
 	}
+
 	if err := file.Close(); err != nil {
 		return err
 	}
+
 	return renameAt(dir, tmp, name)
 }
 
@@ -172,12 +188,15 @@ func own(file *os.File, old *unix.Stat_t) error {
 	if err != nil || (now.Uid == old.Uid && now.Gid == old.Gid) {
 		return err
 	}
+
 	uid := -1
 	if now.Uid != old.Uid {
 		uid = int(old.Uid)
 	}
+
 	if err := file.Chown(uid, int(old.Gid)); err != nil {
 		return wire.Refuse(wire.CodeForbidden, "cannot keep the owner of the existing file (uid %d, gid %d)", old.Uid, old.Gid)
 	}
+
 	return nil
 }

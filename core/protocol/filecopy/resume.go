@@ -49,14 +49,17 @@ func (s *Sender) query(f queryFrame) *outQuery {
 	if !s.o.Skip {
 		return nil
 	}
+
 	q := &outQuery{f, make(chan []byte, 1)}
 	select {
 	case s.queries <- q:
 	case <-s.ctx.Done():
 	}
+
 	if err := s.main.gather(func(b []byte) []byte { return appendRaw(b, Query, f.payload(nil)) }); err != nil {
 		s.end(err)
 	}
+
 	return q
 }
 
@@ -75,11 +78,13 @@ func (s *Sender) awaitHash(q *outQuery) []byte {
 	if q == nil {
 		return nil
 	}
+
 	if len(q.hash) == 0 {
 		s.awaiting.Store(true)
 		defer s.awaiting.Store(false)
 		s.main.flush()
 	}
+
 	select {
 	case hash := <-q.hash:
 		return hash
@@ -126,12 +131,15 @@ func (r *Receiver) locate(f *fields) (q inQuery, err error) {
 	if q.dir == 0 {
 		q.name = r.dst.name
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	q.parent = r.dirs[q.dir]
 	if !r.o.Skip || q.parent == nil || q.parent.up {
 		return q, malformed("unexpected query in directory %d", q.dir)
 	}
+
 	return q, nil
 }
 
@@ -141,6 +149,7 @@ func (r *Receiver) query(p []byte) error {
 	if err != nil {
 		return err
 	}
+
 	if r.queries == nil {
 		r.queries = make(chan *inQuery, maxQueries)
 		r.wg.Go(func() {
@@ -151,10 +160,12 @@ func (r *Receiver) query(p []byte) error {
 			}
 		})
 	}
+
 	r.mu.Lock()
 	q.parent.left++
 	r.pending++
 	r.mu.Unlock()
+
 	r.queries <- &q
 	return nil
 }
@@ -165,13 +176,16 @@ func (r *Receiver) answer(q inQuery) error {
 	if len(r.queries) == 0 {
 		r.main.flush()
 	}
+
 	r.mu.Lock()
 	r.pending--
 	ready := r.leaves(q.parent)
 	r.mu.Unlock()
+
 	if ready {
 		return errors.Join(err, r.closeDir(q.parent))
 	}
+
 	return err
 }
 

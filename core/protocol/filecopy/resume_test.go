@@ -26,25 +26,30 @@ func TestResumedCopySendsOnlyFilesThatDiffer(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if err := os.Mkdir(dir+"/from", 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	const count, small, large = 2 * (minLookahead + 2) * handful, 1000, 1 << 20
 	for i := range count {
 		put(fmt.Sprint("/from/", i), "a", small)
 	}
+
 	put("/from/same", "a", large)
 	put("/from/damaged", "a", large)
 	a := attempt{from: dir + "/from", to: dir + "/to", as: wire.TreeNamed}
 	a.run(t)
 	put("/from/0", "b", small)
 	put("/to/damaged", "\x00", large)
+
 	a.again = true
 	a.cut = large + count*100
 	o := a.run(t)
 	if o.sent != nil || o.received != nil || o.result.Files != count+2 || o.result.Kept != large+(count-1)*small {
 		t.Errorf("%+v", o)
 	}
+
 	if d := difference(t, a.from, a.to); d != "" {
 		t.Errorf(`difference(a.from, a.to): got %q, want ""`, d)
 	}
@@ -154,18 +159,21 @@ func TestCutCopyOverOlderVersionEndsEqual(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		dir, clean := scratch(rt)
 		defer clean()
+
 		sizes := rapid.SliceOfN(rapid.SampledFrom([]int{0, 20, MaxSmall + 1, BlockSize + 1}), 1, 6).Draw(rt, "sizes")
 		a := attempt{from: dir + "/from", to: dir + "/to", as: wire.TreeNamed, sum: XXH64, inPlace: rapid.Bool().Draw(rt, "in place")}
 		buildFixedTimes(rt, a.to, sizes)
 		buildFixedTimes(rt, a.from, sizes)
 		log := bytes.Repeat([]byte("line\n"), worthKeeping/3)
 		must(rt, os.WriteFile(a.from+"/log", log, 0o600))
+
 		for range rapid.IntRange(1, 3).Draw(rt, "cuts") {
 			a.cut = 1 + rapid.Int64Range(0, 20).Draw(rt, "cut")*100_000 + rapid.Int64Range(0, 99_999).Draw(rt, "more")
 			a.run(t)
 			if partial, _ := filepath.Glob(a.to + "/" + tempName + "*"); len(partial) > 1 {
 				rt.Fatalf("want at most the log's partial file, got %v", partial)
 			}
+
 			a.again = true
 			switch rapid.IntRange(0, 3).Draw(rt, "change") {
 			case 1:
@@ -175,12 +183,15 @@ func TestCutCopyOverOlderVersionEndsEqual(t *testing.T) {
 			case 3:
 				buildFixedTimes(rt, a.from, sizes)
 			}
+
 			must(rt, os.WriteFile(a.from+"/log", log, 0o600))
 		}
+
 		a.cut = 0
 		if o := a.run(t); o.sent != nil || o.received != nil || len(o.problems) != 0 {
 			rt.Fatalf("want the last attempt to succeed, got %+v", o)
 		}
+
 		if d := difference(t, a.from, a.to); d != "" {
 			rt.Fatalf("the trees differ after a successful copy: %.200s", d)
 		}
@@ -227,9 +238,11 @@ func TestPartialFileOfRunningCopyIsLeftAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer running.Close()
+
 	if err := filelock.Try(running); err != nil {
 		t.Fatal(err)
 	}
+
 	before, _ := running.Stat()
 	write(t, a.from, "shorter", 0o600)
 	o := a.run(t)

@@ -101,18 +101,22 @@ func NewSender(ctx context.Context, conn net.Conn, src *Source, o SendOptions) *
 func (s *Sender) AddLane(conn net.Conn) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.ctx.Err() != nil || s.result != nil || len(s.lanes) > MaxLanes {
 		return errors.New("the copy accepts no further connections")
 	}
+
 	l := newLane(s.ctx, conn, sending, s.compression, s.o.Pacing)
 	s.main.forkWindow(l)
 	s.lanes = append(s.lanes, l)
+
 	s.wg.Go(func() {
 		for {
 			t, _, err := l.Next()
 			if err == nil && t == Noop {
 				continue
 			}
+
 			// Do not fail yet. The receiver also closes this connection after a successful copy, and its result
 			// may still be on the way over the main connection.
 			select {
@@ -120,9 +124,11 @@ func (s *Sender) AddLane(conn net.Conn) error {
 			case <-time.After(resultDelay):
 				s.end(io.ErrUnexpectedEOF)
 			}
+
 			return
 		}
 	})
+
 	return nil
 }
 
@@ -136,21 +142,26 @@ func (s *Sender) Run() (Result, error) {
 		s.walk()
 		s.main.flush()
 	})
+
 	for it := range s.items() {
 		if err := it.send(s); err != nil {
 			s.end(err)
 		}
 		it.release()
 	}
+
 	walk.Wait()
 	s.main.put(func(b []byte) []byte { return appendRaw(b, Over, nil) })
 	<-s.ctx.Done() // wait until the receiver's result arrives or the copy fails
+
 	s.mu.Lock()
 	lanes, result := s.lanes, s.result
 	s.mu.Unlock()
+
 	for _, l := range lanes {
 		l.close()
 	}
+
 	s.wg.Wait()
 	switch {
 	case result == nil:
@@ -158,6 +169,7 @@ func (s *Sender) Run() (Result, error) {
 	case result.Error != nil:
 		return *result, result.failure()
 	}
+
 	return *result, nil
 }
 
@@ -220,12 +232,15 @@ func (s *Sender) hear(t Type, p []byte) error {
 		if err := f.end(); err != nil {
 			return err
 		}
+
 		s.mu.Lock()
 		defer s.mu.Unlock()
+
 		o := s.open[id]
 		if o == nil || o.answered || there > blocks(o.size) || verdict > Refused {
 			return malformed("the receiver's response is invalid or unexpected")
 		}
+
 		o.answered, o.there = true, there
 		o.verdict <- verdict
 		return nil
@@ -234,16 +249,20 @@ func (s *Sender) hear(t Type, p []byte) error {
 		if err := f.end(); err != nil {
 			return err
 		}
+
 		s.mu.Lock()
 		defer s.mu.Unlock()
+
 		o := s.open[id]
 		if o == nil || len(sums)%hashLen != 0 || len(sums) == 0 || first != o.haveFrom+int64(len(o.have)/hashLen) || int64(len(sums)/hashLen) > o.wanted-first {
 			return malformed("the receiver sent hashes that were not requested")
 		}
+
 		o.have = append(o.have, sums...)
 		if o.haveFrom+int64(len(o.have)/hashLen) == o.wanted {
 			o.haveAll <- struct{}{}
 		}
+
 		return nil
 	case Hash:
 		return s.takeHash(p)
@@ -264,6 +283,7 @@ func (s *Sender) hear(t Type, p []byte) error {
 		s.mu.Unlock()
 		return errOver
 	}
+
 	return malformed("unknown frame %q", byte(t))
 }
 
@@ -354,13 +374,16 @@ func (s *Sender) put(it item) error {
 func (s *Sender) directory(d *outDir, parent uint32, name string, st *unix.Stat_t, depth int) error {
 	d.use()
 	defer d.release()
+
 	s.lastDir++
 	d.id = s.lastDir
 	d.sizeless = st.Size == 0
+
 	frame := dirFrame{id: d.id, parent: parent, mode: permOf(st) & 0o777, mtime: mtimeOf(st), name: name}
 	if err := s.main.gather(frame.append); err != nil {
 		return err
 	}
+
 	for {
 		names, err := d.fd.Readdirnames(namesAtOnce)
 		for _, name := range names {
@@ -381,9 +404,11 @@ func (s *Sender) directory(d *outDir, parent uint32, name string, st *unix.Stat_
 			break
 		}
 	}
+
 	if err := s.handOn(d); err != nil {
 		return err
 	}
+
 	return s.put(&leaving{d.use()})
 }
 
@@ -396,10 +421,12 @@ func (s *Sender) entry(d *outDir, name string, depth int) error {
 	if err == nil && kindOf(st) == unix.S_IFREG {
 		return s.regular(d, name, st)
 	}
+
 	at := d.path + "/" + name
 	if err != nil {
 		return s.skip(at, err)
 	}
+
 	switch kindOf(st) {
 	case unix.S_IFDIR:
 		if depth >= maxDepth {
@@ -417,6 +444,7 @@ func (s *Sender) entry(d *outDir, name string, depth int) error {
 		}
 		return s.main.put(symlinkFrame{dir: d.id, mtime: mtimeOf(st), name: name, target: target}.append)
 	}
+
 	return s.skip(at, wire.Refuse(wire.CodeNotAFile, "%s is a %s, which is not copied", at, typeName(kindOf(st))))
 }
 
@@ -435,6 +463,7 @@ func (s *Sender) regular(d *outDir, name string, st *unix.Stat_t) error {
 		}
 		return s.handOn(d)
 	}
+
 	o := &outFile{dir: d, name: name, path: s.src.path, file: s.src.file, verdict: make(chan byte, 1), haveAll: make(chan struct{}, 1)}
 	if d != nil {
 		var err error
@@ -444,29 +473,36 @@ func (s *Sender) regular(d *outDir, name string, st *unix.Stat_t) error {
 		}
 		d.use()
 	}
+
 	if err := o.describe(st); err != nil {
 		o.release()
 		return s.skip(o.path, err)
 	}
+
 	select {
 	case s.large <- struct{}{}:
 	case <-s.ctx.Done():
 		o.release()
 		return context.Cause(s.ctx)
 	}
+
 	s.lastFile++
 	o.id = s.lastFile
+
 	s.mu.Lock()
 	s.open[o.id] = o
 	s.mu.Unlock()
+
 	o.query = s.query(queryFrame{dir: o.largeFrame.dir, mtime: o.mtime, size: o.size, name: name})
 	if err := s.main.put(o.largeFrame.append); err != nil {
 		o.release()
 		return err
 	}
+
 	if !s.wanted && o.size >= lanesFrom && s.o.WantsLanes != nil {
 		s.wanted = true
 		s.o.WantsLanes()
 	}
+
 	return s.put(o)
 }

@@ -53,6 +53,7 @@ func (o *outFile) send(s *Sender) error {
 		s.mu.Unlock()
 		<-s.large
 	}()
+
 	var verdict byte
 	s.main.flush()
 	select {
@@ -60,6 +61,7 @@ func (o *outFile) send(s *Sender) error {
 	case <-s.ctx.Done():
 		return context.Cause(s.ctx)
 	}
+
 	existing := s.awaitHash(o.query)
 	if verdict != Send {
 		return nil
@@ -67,6 +69,7 @@ func (o *outFile) send(s *Sender) error {
 	if o.hasHash(s.ctx, existing) {
 		return s.main.put(func(b []byte) []byte { return appendRaw(appendID(b, Drop, o.id), Same, o.query.payload([]byte{1})) })
 	}
+
 	err := s.content(o)
 	if err == nil {
 		err = s.verify(o)
@@ -77,9 +80,11 @@ func (o *outFile) send(s *Sender) error {
 	if s.ctx.Err() != nil {
 		return context.Cause(s.ctx)
 	}
+
 	if err := s.main.put(func(b []byte) []byte { return appendID(b, Drop, o.id) }); err != nil {
 		return err
 	}
+
 	return s.skip(o.path, err)
 }
 
@@ -87,13 +92,16 @@ func (o *outFile) send(s *Sender) error {
 func (s *Sender) content(o *outFile) error {
 	ctx, cancel := context.WithCancelCause(s.ctx)
 	defer cancel(nil)
+
 	jobs := make(chan job)
 	var workers sync.WaitGroup
 	n := 0
+
 	grow := func() {
 		s.mu.Lock()
 		want := 2 + 2*(len(s.lanes)-1)
 		s.mu.Unlock()
+
 		for ; n < want; n++ {
 			workers.Go(func() {
 				buf := make([]byte, BlockSize)
@@ -108,10 +116,12 @@ func (s *Sender) content(o *outFile) error {
 			})
 		}
 	}
+
 	err := s.spans(o, func(hole bool, first, count int64) error {
 		if hole {
 			return s.main.put(func(b []byte) []byte { return appendRange(b, Hole, o.id, first, count) })
 		}
+
 		for i := first; i < first+count; i++ {
 			j := job{index: i}
 			if i < o.there {
@@ -121,6 +131,7 @@ func (s *Sender) content(o *outFile) error {
 				copy(j.have[:], o.have[(i-o.haveFrom)*hashLen:])
 				j.compare = true
 			}
+
 			grow()
 			select {
 			case jobs <- j:
@@ -128,13 +139,16 @@ func (s *Sender) content(o *outFile) error {
 				return context.Cause(ctx)
 			}
 		}
+
 		return nil
 	})
+
 	close(jobs)
 	workers.Wait()
 	if cause := context.Cause(ctx); cause != nil {
 		return cause
 	}
+
 	return err
 }
 
@@ -153,15 +167,18 @@ func (s *Sender) work(o *outFile, j job, buf []byte) error {
 	if err != nil {
 		return err
 	}
+
 	sum := s.o.Sum.of(data)
 	o.sent.add(j.index, sum)
 	if j.compare && sha256.Sum256(data) == j.have {
 		return s.main.put(func(b []byte) []byte { return appendRange(b, Keep, o.id, j.index, 1) })
 	}
+
 	err = s.least().put(func(b []byte) []byte { return appendBlock(b, o.id, j.index, sum, data) })
 	if err != nil { // the connection failed, so the copy ends
 		s.end(err)
 	}
+
 	return err
 }
 
@@ -171,6 +188,7 @@ func (o *outFile) read(index int64, buf []byte) ([]byte, error) {
 	if o.generated != nil {
 		from = o.generated
 	}
+
 	data := buf[:o.length(index)]
 	n, err := from.ReadAt(data, index*BlockSize)
 	switch {
@@ -179,6 +197,7 @@ func (o *outFile) read(index int64, buf []byte) ([]byte, error) {
 	case err == io.EOF || err == nil:
 		return nil, wire.Refuse(wire.CodeChanged, "%s changed while it was read", o.path)
 	}
+
 	return nil, err
 }
 
@@ -193,10 +212,12 @@ func (o *outFile) describe(st *unix.Stat_t) error {
 	if !mayBeGenerated(st) {
 		return nil
 	}
+
 	content, err := readGenerated(o.file, o.path)
 	if err != nil || (st.Size > 0 && int64(len(content)) == st.Size) { // the size is true, and the file may be one hole
 		return err
 	}
+
 	o.generated = bytes.NewReader(content)
 	o.size = int64(len(content))
 	o.sparse = false
@@ -226,9 +247,11 @@ func (s *Sender) fetch(ctx context.Context, o *outFile, index int64) error {
 	}
 	o.haveFrom, o.have, o.wanted = index, o.have[:0], min(index+haveAtOnce, o.there)
 	s.mu.Unlock()
+
 	if err := s.main.put(func(b []byte) []byte { return appendRange(b, Ask, o.id, index, 0) }); err != nil {
 		return err
 	}
+
 	select {
 	case <-o.haveAll:
 		return nil

@@ -65,6 +65,7 @@ func (s *Sender) small(d *outDir, f smallFile, buf []byte) error {
 	case len(existing) > 0 && SHA256.of(content) == [hashLen]byte(existing):
 		return s.main.gather(func(b []byte) []byte { return appendRaw(b, Same, f.query.payload([]byte{0})) })
 	}
+
 	return s.main.gather(smallFrame{dir: d.id, mode: permOf(st) & 0o777, mtime: mtimeOf(st), sum: s.o.Sum.of(content), name: f.name, content: content}.append)
 }
 

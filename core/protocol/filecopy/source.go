@@ -68,10 +68,12 @@ func OpenSource(t Files, at string, recursive bool) (*Source, error) {
 	if recursive {
 		look = t.Lstat
 	}
+
 	st, err := look(at)
 	if err != nil {
 		return nil, refusal(err, at)
 	}
+
 	s := &Source{path: at}
 	switch m := st.Mode(); {
 	case m.IsDir() && !recursive:
@@ -95,6 +97,7 @@ func OpenSource(t Files, at string, recursive bool) (*Source, error) {
 	if err != nil {
 		return nil, refusal(err, at)
 	}
+
 	s.st, err = statFile(s.file)
 	if err == nil && (kindOf(s.st) == unix.S_IFDIR) != st.IsDir() {
 		err = errNotRegular
@@ -106,6 +109,7 @@ func OpenSource(t Files, at string, recursive bool) (*Source, error) {
 		s.file.Close()
 		return nil, refusal(err, at)
 	}
+
 	return s, nil
 }
 

@@ -39,6 +39,7 @@ func InSigners(text []byte) (found []AtDepot) {
 			found = append(found, AtDepot{digest, expires})
 		}
 	}
+
 	return found
 }
 

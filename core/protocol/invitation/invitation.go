@@ -82,20 +82,24 @@ func (i Invitation) Format() secret.Text {
 	} else if !i.Key.Empty() {
 		add(wordKey, i.Key.Reveal())
 	}
+
 	if d := i.Directory; d != nil {
 		add(wordTeam, d.Team)
 		add(wordDepot, d.Depot)
 		add(wordDepotPin, d.DepotPin)
 	}
+
 	for _, fingerprint := range i.SSHKeys {
 		add(wordSSHKey, fingerprint)
 	}
+
 	if i.Replaces != "" {
 		add(wordReplaces, i.Replaces)
 	}
 	if i.TeamPin != "" {
 		add(wordTeamPin, string(i.TeamPin))
 	}
+
 	if s := i.Servers; s != nil {
 		add(wordPlane, s.Plane)
 		if i.Restored {
@@ -106,6 +110,7 @@ func (i Invitation) Format() secret.Text {
 		add(wordDepotSecret, s.DepotSecret.Reveal())
 		add(wordDepotPin, s.DepotPin) // a pin comes last, because its length shows whether the file is complete
 	}
+
 	return secret.Of(strings.Join(lines, "\n"))
 }
 
@@ -114,27 +119,32 @@ func Parse(text []byte) (i Invitation, err error) {
 	if len(text) > MaxSize {
 		return i, fmt.Errorf("it is longer than %d bytes", MaxSize)
 	}
+
 	words := unwrap(string(textfile.Decode(text)))
 	if len(words) == 0 {
 		return i, nil
 	}
+
 	i.Secret = secret.Of(words[0])
 	i.TeamPin = teamlist.Digest(valueOf(words, wordTeamPin))
 	if slices.Contains(words, wordTeamPin) && !i.TeamPin.Valid() {
 		return Invitation{}, errors.New("its team pin is truncated or malformed")
 	}
+
 	if err := i.parseTeam(words); err != nil {
 		return Invitation{}, err
 	}
 	if err := i.parseSSHKeys(words); err != nil {
 		return Invitation{}, err
 	}
+
 	if slices.Contains(words, wordPlane) {
 		i.Restored = slices.Contains(words, wordRestored)
 		if i.Servers, err = parseServers(words); err != nil {
 			return Invitation{}, err
 		}
 	}
+
 	return i, nil
 }
 
@@ -146,6 +156,7 @@ func (i *Invitation) parseTeam(words []string) error {
 	if !i.Lasting && !slices.Contains(words, wordKey) {
 		return nil
 	}
+
 	i.Key = secret.Of(cmp.Or(valueOf(words, wordLastingKey), valueOf(words, wordKey)))
 	if i.Key.Empty() || i.TeamPin == "" {
 		return errMalformed
@@ -153,11 +164,13 @@ func (i *Invitation) parseTeam(words []string) error {
 	if !slices.Contains(words, wordTeam) {
 		return nil
 	}
+
 	url, err := wire.PlaneURL(valueOf(words, wordDepot))
 	i.Directory = &Directory{Team: valueOf(words, wordTeam), Depot: url, DepotPin: valueOf(words, wordDepotPin)}
 	if err != nil || !teamlist.IsTeamID(i.Directory.Team) || !isPin(i.Directory.DepotPin) {
 		return errMalformed
 	}
+
 	return nil
 }
 
@@ -167,6 +180,7 @@ func (i *Invitation) parseSSHKeys(words []string) error {
 		if word != wordSSHKey && word != wordReplaces {
 			continue
 		}
+
 		fingerprint := valueOf(words[n:], word)
 		switch {
 		case !wire.IsFingerprint(fingerprint):
@@ -177,6 +191,7 @@ func (i *Invitation) parseSSHKeys(words []string) error {
 			i.SSHKeys = append(i.SSHKeys, fingerprint)
 		}
 	}
+
 	return nil
 }
 

@@ -83,6 +83,7 @@ func TestInvitationSurvivesWrappingAtAnyColumn(t *testing.T) {
 	job.Key = secret.Of("AGE-SECRET-KEY-1" + strings.Repeat("Q", 58))
 	job.SSHKeys = []string{"SHA256:" + strings.Repeat("A", 43), "SHA256:" + strings.Repeat("E", 43)}
 	job.Replaces = "SHA256:" + strings.Repeat("I", 43)
+
 	for _, text := range []string{job.Format().Reveal(), ofSetup.Format().Reveal()} {
 		for width := 24; width < 90; width++ {
 			for _, lineBreak := range []string{"\r\n", "=\r\n", " \n> "} {

@@ -55,11 +55,13 @@ func partsOfValue(parts []string, length int) int {
 	if length == anyLength {
 		return max(1, len(parts))
 	}
+
 	for n, part := range parts {
 		length -= len(part)
 		if length == 0 {
 			return n + 1
 		}
 	}
+
 	return 1
 }

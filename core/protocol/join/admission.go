@@ -76,6 +76,7 @@ func ParseAdmission(b []byte) (*Admission, error) {
 	if len(b) > MaxAdmission {
 		return nil, fmt.Errorf("it is longer than %d bytes", MaxAdmission)
 	}
+
 	var f admissionFile
 	if !json.Valid(b) {
 		b = unwrap(b)
@@ -83,9 +84,11 @@ func ParseAdmission(b []byte) (*Admission, error) {
 	if json.Unmarshal(b, &f) != nil || f.Schema != schemaAdmission {
 		return nil, errors.New("it is truncated, or was not created by fleet admit")
 	}
+
 	if field := f.malformed(); field != "" {
 		return nil, fmt.Errorf("its field %q is malformed", field)
 	}
+
 	return &Admission{
 		Machine: f.Machine, Name: f.Name, ExpiresAt: f.ExpiresAt.Time, Plane: f.Plane, Gate: f.Gate,
 		Credential: secret.Of(f.Credential), Signer: f.Signer, Secret: secret.Of(f.Secret), Recipient: f.Recipient, OneTime: f.OneTime.keys(),
@@ -109,6 +112,7 @@ func (f *admissionFile) malformed() string {
 	url, urlErr := wire.PlaneURL(f.Plane.URL)
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	_, recipientErr := age.ParseX25519Recipient(f.Recipient)
+
 	_, oneTimeErr := f.OneTime.keys().Public()
 	switch {
 	case !wire.IsMachineID(f.Machine):
@@ -128,6 +132,7 @@ func (f *admissionFile) malformed() string {
 	case oneTimeErr != nil && f.OneTime != oneTimeFile{}:
 		return "one_time"
 	}
+
 	return ""
 }
 
@@ -149,16 +154,19 @@ func (a *Admission) SealAudienceKey(audienceKey order.AudienceKey) ([]byte, erro
 	if err != nil {
 		return nil, err
 	}
+
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	recipient, err := age.ParseX25519Recipient(a.Recipient)
 	if err != nil {
 		return nil, err
 	}
+
 	var sealed bytes.Buffer
 	w, err := age.Encrypt(&sealed, recipient)
 	if err != nil {
 		return nil, err
 	}
+
 	_, err = w.Write(inner)
 	err = errors.Join(err, w.Close())
 	return sealed.Bytes(), err
@@ -189,13 +197,16 @@ func (o Opener) OpenAudienceKey(machine string, sealed []byte) (order.AudienceKe
 	if len(sealed) > wire.MaxSealedAudienceKey {
 		return order.AudienceKey{}, ErrForged
 	}
+
 	r, err := age.Decrypt(bytes.NewReader(sealed), key)
 	if err != nil {
 		return order.AudienceKey{}, ErrForged
 	}
+
 	inner, err := io.ReadAll(r)
 	if err != nil {
 		return order.AudienceKey{}, ErrForged
 	}
+
 	return openAudienceKey(o.Secret, admissionPurpose(machine), inner)
 }

@@ -61,6 +61,7 @@ func TestPlaneCannotSubstituteAddress(t *testing.T) { // R7, R37
 	otherMachine := *file
 	otherMachine.Machine = wire.NewMachineID()
 	otherFile, _ := newAdmission(t)
+
 	forged := map[string][]byte{
 		"empty":           nil,
 		"cut short":       sealed[:len(sealed)-1],
@@ -68,11 +69,13 @@ func TestPlaneCannotSubstituteAddress(t *testing.T) { // R7, R37
 		"another machine": must(otherMachine.SealAudienceKey(newAddress())),
 		"another file":    must(otherFile.SealAudienceKey(newAddress())),
 	}
+
 	for i := range sealed {
 		altered := bytes.Clone(sealed)
 		altered[i] ^= 1
 		forged[fmt.Sprint("altered byte ", i)] = altered
 	}
+
 	for name, b := range forged {
 		if _, err := opener.OpenAudienceKey(file.Machine, b); !errors.Is(err, ErrForged) {
 			t.Errorf("%s: got %v, want ErrForged", name, err)
@@ -119,15 +122,18 @@ func FuzzParseAdmission(f *testing.F) {
 	f.Add(must(file.Encode()))
 	f.Add([]byte(`{"schema":"fleet.admission/v1","gate":{}}`))
 	audienceKey := newAddress()
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		a, err := ParseAdmission(b)
 		if err != nil {
 			return
 		}
+
 		again, err := ParseAdmission(must(a.Encode()))
 		if err != nil || again.Credential != a.Credential || !reflect.DeepEqual(again.Gate, a.Gate) {
 			t.Fatalf("the admission changed when it was written and read again: %v", err)
 		}
+
 		sealed, _ := a.SealAudienceKey(audienceKey)
 		if len(sealed) > wire.MaxSealedAudienceKey {
 			t.Fatalf("the sealed address has %d bytes", len(sealed))

@@ -19,10 +19,12 @@ func TestTypedCodeOpensBothDirections(t *testing.T) {
 	if !ok || person != machine {
 		t.Fatalf("%s is read as %s", machine.Reveal(), person.Reveal())
 	}
+
 	audienceKey := newAddress()
 	if got, err := person.OpenAudienceKey(must(machine.SealAudienceKey(audienceKey))); err != nil || got != audienceKey {
 		t.Errorf("got the address %v, %v", got, err)
 	}
+
 	if got, err := machine.OpenSigner(must(person.SealSigner("key"))); err != nil || got != "key" {
 		t.Errorf("got the signer %q, %v", got, err)
 	}
@@ -36,6 +38,7 @@ func TestPlaneCannotSealForCode(t *testing.T) { // R7, R37
 	if _, err := machine.OpenAudienceKey(must(guess.SealAudienceKey(newAddress()))); !errors.Is(err, ErrForged) {
 		t.Errorf("an address with another secret: %v", err)
 	}
+
 	for name, sealed := range map[string][]byte{
 		"another secret":            must(guess.SealSigner("key")),
 		"the machine's own address": must(machine.SealAudienceKey(newAddress())),
@@ -45,6 +48,7 @@ func TestPlaneCannotSealForCode(t *testing.T) { // R7, R37
 			t.Errorf("%s as a signer: %v", name, err)
 		}
 	}
+
 	if _, err := (Code{Short: machine.Short}).SealSigner("key"); err == nil {
 		t.Error("a short code has sealed a value")
 	}
@@ -72,6 +76,7 @@ func FuzzParseCode(f *testing.F) {
 	for _, seed := range []string{"abcd-efgh", "ABCD-EFGH-0123-4567-89JK-MNPQ-RSTV", "oil\t\n", strings.Repeat("-", 65)} {
 		f.Add(seed)
 	}
+
 	f.Fuzz(func(t *testing.T, typed string) {
 		c, ok := ParseCode(typed)
 		if !ok {

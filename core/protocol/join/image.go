@@ -117,11 +117,13 @@ func (i Image) OpenRequest(sealed []byte) (Request, error) {
 	if err != nil || len(lines) != 7 {
 		return Request{}, ErrForged
 	}
+
 	installation, installationErr := secret.ParseDigest(lines[0])
 	credential, credentialErr := secret.ParseDigest(lines[1])
 	audienceKey, addressErr := order.ParseAudienceKey(lines[2])
 	r := Request{installation, credential, Keys{audienceKey, machinekey.Public(lines[3])}, Describe(lines[4]), Describe(lines[5])}
 	_, keyErr := r.Signing.SSH()
+
 	signature, signatureErr := hex.DecodeString(lines[6])
 	if errors.Join(installationErr, credentialErr, addressErr, keyErr, signatureErr) != nil {
 		return Request{}, ErrForged
@@ -129,5 +131,6 @@ func (i Image) OpenRequest(sealed []byte) (Request, error) {
 	if i.Signing.VerifyBare(machinekey.Keys, imagePurpose, []byte(r.text()), signature) != nil {
 		return Request{}, ErrForged
 	}
+
 	return r, nil
 }

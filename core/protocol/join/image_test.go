@@ -16,13 +16,16 @@ func FuzzOpenRequest(f *testing.F) { // R7
 	own, _ := machine.Public()
 	longest := Describe(strings.Repeat("x", 200))
 	r := Request{secret.New("").Digest(), secret.New("").Digest(), own, longest, longest}
+
 	sealed, err := key.SealRequest(r)
 	if err != nil || len(sealed) > wire.MaxSealedRequest || bytes.Contains(sealed, []byte(own.AudienceKey.Audience)) {
 		f.Fatalf("the plane would get %d bytes, %q: %v", len(sealed), sealed, err)
 	}
+
 	if got, err := image.OpenRequest(sealed); got != r {
 		f.Fatalf("a member gets %v: %v", got, err)
 	}
+
 	byReaderOfRecord, _ := ImageKey{Seal: key.Seal, Seed: secret.New("")}.SealRequest(r)
 	byOtherImage, _ := NewImageKey().SealRequest(r)
 	f.Add(byReaderOfRecord)
@@ -40,6 +43,7 @@ func FuzzParseImageKey(f *testing.F) {
 	if got, err := ParseImageKey(key.Encode()); err != nil || !bytes.Equal(got.Encode(), key.Encode()) {
 		f.Fatalf("the key does not survive its file: %v", err)
 	}
+
 	f.Add(key.Encode())
 	f.Add(key.Encode()[:70])
 	f.Fuzz(func(t *testing.T, file []byte) {

@@ -73,15 +73,18 @@ func (k Keys) OpenKeys(machine string, sealed []byte) (Keys, error) {
 	if err != nil {
 		return Keys{}, err
 	}
+
 	lines := strings.Split(text, "\n")
 	if len(lines) != 3 {
 		return Keys{}, ErrForged
 	}
+
 	audienceKey, addressErr := order.ParseAudienceKey(lines[0])
 	own := Keys{audienceKey, machinekey.Public(lines[1])}
 	signature, signatureErr := hex.DecodeString(lines[2])
 	if addressErr != nil || signatureErr != nil || k.Signing.VerifyBare(machinekey.Keys, machine, []byte(own.text()), signature) != nil {
 		return Keys{}, ErrForged
 	}
+
 	return own, nil
 }

@@ -17,12 +17,14 @@ func FuzzOpenKeys(f *testing.F) { // R7
 	if err != nil || len(sealed) > wire.MaxSealedAudienceKey || bytes.Contains(sealed, []byte(own.AudienceKey.Audience)) {
 		f.Fatalf("the plane would get %q: %v", sealed, err)
 	}
+
 	if got, err := entry.OpenKeys("m_1", sealed); got != own {
 		f.Fatalf("a member gets %v: %v", got, err)
 	}
 	if _, err := entry.OpenKeys("m_2", sealed); err == nil {
 		f.Error("the keys are valid for another machine")
 	}
+
 	readerOfEntry := OneTime{Audience: oneTime.Audience, Seed: secret.New("")}
 	forged, _ := readerOfEntry.SealKeys("m_1", own)
 	f.Add(forged)

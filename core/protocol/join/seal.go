@@ -19,14 +19,17 @@ func sealer(s secret.Text, purpose string) (cipher.AEAD, error) {
 	if s.Empty() {
 		return nil, errors.New("the secret is empty") // R24
 	}
+
 	key, err := hkdf.Key(sha256.New, []byte(s.Reveal()), nil, purpose, 32)
 	if err != nil {
 		return nil, err
 	}
+
 	block, err := aes.NewCipher(key)
 	if err != nil {
 		return nil, err
 	}
+
 	return cipher.NewGCMWithRandomNonce(block)
 }
 

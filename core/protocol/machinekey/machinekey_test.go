@@ -22,9 +22,11 @@ func TestSignatureIsValidForOneStatementOnly(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := derive(t, "seed", "one").Public().Verify(Result, "m_1", []byte("exit 0"), signature); err != nil {
 		t.Errorf("the same key refuses its signature: %v", err)
 	}
+
 	for name, err := range map[string]error{
 		"another purpose":      key.Public().Verify(Object, "m_1", []byte("exit 0"), signature),
 		"another machine":      key.Public().Verify(Result, "m_2", []byte("exit 0"), signature),
@@ -38,6 +40,7 @@ func TestSignatureIsValidForOneStatementOnly(t *testing.T) {
 			t.Errorf("the signature is valid with %s", name)
 		}
 	}
+
 	if claimed, err := Claimed(signature); claimed != key.Public() {
 		t.Errorf("the signature names %q: %v", claimed, err)
 	}

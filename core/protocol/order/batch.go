@@ -42,6 +42,7 @@ func NewBatch(texts [][]byte) (*Batch, error) {
 	if len(texts) == 0 || len(texts) > MaxBatch {
 		return nil, fmt.Errorf("a batch must have 1 to %d machines, not %d", MaxBatch, len(texts))
 	}
+
 	b := &Batch{texts: texts}
 	var level []hash
 	for _, text := range texts {
@@ -49,6 +50,7 @@ func NewBatch(texts [][]byte) (*Batch, error) {
 		b.salts = append(b.salts, salt)
 		level = append(level, leafHash(salt, text))
 	}
+
 	for depth := range treeDepth {
 		if len(level)%2 == 1 {
 			level = append(level, randomHash())
@@ -60,6 +62,7 @@ func NewBatch(texts [][]byte) (*Batch, error) {
 		}
 		level = above
 	}
+
 	b.root = level[0]
 	return b, nil
 }
@@ -94,6 +97,7 @@ func ParseMember(member []byte) (text, message []byte, err error) {
 	if !found || !isMember || len(words) != 1+treeDepth {
 		return nil, nil, errMember
 	}
+
 	hashes := make([]hash, len(words))
 	for i, word := range words {
 		if len(word) != hex.EncodedLen(sha256.Size) {
@@ -103,10 +107,12 @@ func ParseMember(member []byte) (text, message []byte, err error) {
 			return nil, nil, errMember
 		}
 	}
+
 	node := leafHash(hashes[0], text)
 	for _, sibling := range hashes[1:] {
 		node = nodeHash(node, sibling)
 	}
+
 	return text, rootMessage(node), nil
 }
 

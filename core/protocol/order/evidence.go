@@ -23,12 +23,14 @@ func Evidence(message []byte, signer string, o *wire.Order) string {
 	if o.Depot != nil {
 		fetch = o.Depot.Fetch
 	}
+
 	var text bytes.Buffer
 	fmt.Fprintf(&text, "fleet-order-evidence/v1 %x\nargv %x\nscript %x\nplace %x %x\n", signer, o.Argv, o.Script, o.Workspace, o.Dir)
 	fmt.Fprintf(&text, "variables %x\ninput %t\nfiles %t\nfetch %x\n", variables, len(o.Input) > 0, o.BringsFiles(), fetch)
 	if p := o.Phases; p != nil {
 		fmt.Fprintf(&text, "verify %x\nundo %x\nreboot %t\n", contentOf(p.Verify), contentOf(p.Undo), p.Reboot)
 	}
+
 	return shortMAC(message, text.String())
 }
 

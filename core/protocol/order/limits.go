@@ -39,6 +39,7 @@ func WithinLimits(s wire.Signer, o *wire.Order) error {
 	if what := forbiddenOption(o); what != "" {
 		return fmt.Errorf("a limited key may not use %s", what)
 	}
+
 	if err := allowsRelease(s.Limits, o.Release); err != nil {
 		return err
 	}
@@ -48,17 +49,21 @@ func WithinLimits(s wire.Signer, o *wire.Order) error {
 	if len(o.Script) == 0 && !allowsCommand(s.Limits, o.Argv) && !OnlyFetches(o) {
 		return errors.New("the key may not run this command")
 	}
+
 	if len(o.Script) > 0 && len(o.Argv) > 1 {
 		return errors.New("a limited key may not pass arguments to a script")
 	}
+
 	for _, script := range scriptsOf(o) {
 		if err := allowsScript(s.Limits, script, o.Release != nil); err != nil {
 			return err
 		}
 	}
+
 	if o.BringsFiles() {
 		return allowsFiles(s.Limits, o)
 	}
+
 	return nil
 }
 
@@ -68,13 +73,16 @@ func Confine(s wire.Signer, o *wire.Order) {
 	if !s.Confined() {
 		return
 	}
+
 	o.GuardFiles = o.BringsFiles()
 	for _, script := range o.Phases.Scripts() {
 		script.Name, _ = allowedName(s.Limits, script)
 	}
+
 	if len(o.Script) > 0 {
 		o.Argv[0], _ = allowedName(s.Limits, &wire.OrderScript{Name: o.Argv[0], Content: o.Script})
 	}
+
 	if o.Replaces != "" { // the tag must not make the machine refuse the orders of other signers
 		sum := sha256.Sum256([]byte(s.Fingerprint + " " + o.Replaces))
 		o.Replaces = hex.EncodeToString(sum[:])
@@ -97,6 +105,7 @@ func forbiddenOption(o *wire.Order) string {
 	case o.Repair:
 		return "--repair"
 	}
+
 	return ""
 }
 
@@ -118,12 +127,14 @@ func allowsFetch(limits *wire.SignerLimits, o *wire.Order) error {
 	if o.Release != nil { // a member may sign the version, and the machine would then follow every symlink
 		return errors.New("a limited key may not use --fetch in a release")
 	}
+
 	for _, file := range o.Depot.Fetch {
 		contains := func(dir string) bool { return signerfile.IsBelow(path.Clean(string(file)), dir) }
 		if !slices.ContainsFunc(limits.Fetch, contains) {
 			return fmt.Errorf("the key may not use --fetch %.200q, because no --allow-fetch covers that path", string(file))
 		}
 	}
+
 	return nil
 }
 
@@ -184,12 +195,14 @@ func allowsFiles(limits *wire.SignerLimits, o *wire.Order) error {
 	case len(o.Script) == 0:
 		return errors.New("a limited key may send files only with a script")
 	}
+
 	for _, script := range scriptsOf(o) {
 		if !hasKnownInterpreter(script.Content) {
 			return fmt.Errorf("a limited key may not send files with %.64q, because its interpreter could read settings from them; "+
 				"use a shell, Python, Perl, Ruby or Node.js script with an absolute path in its #! line", string(script.Name))
 		}
 	}
+
 	return nil
 }
 

@@ -15,6 +15,7 @@ func TestKeyPublishesOnlyWithinItsLimits(t *testing.T) { // R37
 			l.Scripts[0].SHA256 = wire.ScriptDigest(o.Script)
 		}
 	}
+
 	for name, c := range map[string]struct {
 		change func(*wire.Order, *wire.SignerLimits)
 		want   string // "" if the order is allowed
@@ -38,10 +39,12 @@ func TestKeyPublishesOnlyWithinItsLimits(t *testing.T) { // R37
 			Release: &wire.ReleaseMark{Name: "till", Version: "v4", Number: 4},
 			Phases: &wire.OrderPhases{SoakS: 60, Verify: &wire.OrderScript{Name: "healthy.sh", Content: []byte("healthy")},
 				Undo: &wire.OrderScript{Name: "back.sh", Content: []byte("back")}}}
+
 		limits := &wire.SignerLimits{Files: true, Releases: []string{"till"}}
 		for _, script := range []string{"deploy", "healthy", "back"} {
 			limits.Scripts = append(limits.Scripts, wire.AllowedScript{SHA256: wire.ScriptDigest([]byte(script)), Name: script + ".sh"})
 		}
+
 		c.change(o, limits)
 		err := Allows(wire.Signer{Limits: limits}, o, time.Now())
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {

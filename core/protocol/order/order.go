@@ -122,24 +122,29 @@ func (a AudienceKey) Submission(o *wire.Order, text, signature []byte) (*wire.Or
 	if o.Audience != a.Audience || o.Recipient != a.EncryptionKey {
 		return nil, errors.New("the order was signed for a different encryption key")
 	}
+
 	sealed, err := a.seal(text, signature)
 	if err != nil {
 		return nil, err
 	}
+
 	s := &wire.OrderSubmission{Machine: o.Machine, ID: o.ID, Alone: o.Alone, ExpiresAt: wire.Time(o.ExpiresAt), Sealed: sealed}
 	s.InTurn = o.InTurn
 	s.Repair = o.Repair
 	s.Relay = o.Relay != nil
 	s.NotBefore = wire.Time(o.NotBefore)
 	s.Window = o.Window
+
 	s.Content, err = a.content(o)
 	if err != nil {
 		return nil, err
 	}
+
 	s.WorkspaceDigest = a.WorkspaceDigest(o)
 	if o.Replaces != "" {
 		s.Replaces = a.digest("replaces", []byte(o.Replaces))
 	}
+
 	return s, nil
 }
 
@@ -180,22 +185,26 @@ func (a AudienceKey) seal(text, signature []byte) ([]byte, error) {
 	if err != nil {
 		return nil, errAudienceKey
 	}
+
 	var b bytes.Buffer
 	w, err := age.Encrypt(&b, r)
 	if err != nil {
 		return nil, fmt.Errorf("cannot encrypt the order: %w", err)
 	}
+
 	for _, part := range [][]byte{bytes.TrimSpace(signature), {'\n'}, text} {
 		if _, err := w.Write(part); err != nil {
 			return nil, fmt.Errorf("cannot encrypt the order: %w", err)
 		}
 	}
+
 	if err := w.Close(); err != nil {
 		return nil, fmt.Errorf("cannot encrypt the order: %w", err)
 	}
 	if b.Len() > wire.MaxSealedOrder {
 		return nil, fmt.Errorf("the encrypted order is %d bytes (limit %d)", b.Len(), wire.MaxSealedOrder)
 	}
+
 	return b.Bytes(), nil
 }
 
@@ -237,14 +246,17 @@ func (k *Key) Decrypt(sealed []byte) ([]byte, error) {
 	if len(sealed) > wire.MaxSealedOrder {
 		return nil, ErrUnreadable
 	}
+
 	r, err := age.Decrypt(bytes.NewReader(sealed), k.id)
 	if err != nil {
 		return nil, ErrUnreadable
 	}
+
 	b, err := io.ReadAll(r)
 	if err != nil {
 		return nil, ErrUnreadable
 	}
+
 	return b, nil
 }
 

@@ -30,35 +30,43 @@ func TestMachineReadsExactlyTheSignedText(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	signature := "-----BEGIN SSH SIGNATURE-----\nabcd\n" + endOfSignature
 	s, err := a.Submission(o, text, []byte(signature))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, word := range []string{"tar", "site", "nightly\"", "SSH"} {
 		if bytes.Contains(s.Sealed, []byte(word)) {
 			t.Errorf("the plane can read %q", word)
 		}
 	}
+
 	got, sig, err := k.Open(s.Sealed)
 	if err != nil || !bytes.Equal(got, text) || string(sig) != signature {
 		t.Fatalf("the machine reads %q and %q, %v", got, sig, err)
 	}
+
 	back, err := wire.ParseOrder(got)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if diff := cmp.Diff(o, back); diff != "" {
 		t.Errorf(`Diff: got %q, want ""`, diff)
 	}
+
 	other, _, _ := example(t)
 	if _, _, err := other.Open(s.Sealed); err != ErrUnreadable {
 		t.Errorf("another machine reads the order: %v", err)
 	}
+
 	a.EncryptionKey = other.Recipient()
 	if _, err := a.Submission(o, text, []byte(signature)); err == nil {
 		t.Error("an order that was signed for another key is encrypted")
 	}
+
 	s.Sealed[len(s.Sealed)-1] ^= 1
 	if _, _, err := k.Open(s.Sealed); err != ErrUnreadable {
 		t.Errorf("a changed order is accepted: %v", err)
@@ -77,6 +85,7 @@ func TestDigestsTellOnlyWhatIsEqual(t *testing.T) {
 		}
 		return s
 	}
+
 	first := submit(a, func(*wire.Order) {})
 	again := submit(a, func(o *wire.Order) {
 		o.SignedAt.Time, o.ExpiresAt.Time = o.SignedAt.Add(time.Hour), o.ExpiresAt.Add(2*time.Hour)
@@ -84,9 +93,11 @@ func TestDigestsTellOnlyWhatIsEqual(t *testing.T) {
 	if first.Content != again.Content || first.WorkspaceDigest != again.WorkspaceDigest || first.Replaces != again.Replaces {
 		t.Error("the same command at another time has other digests")
 	}
+
 	if other := submit(a, func(o *wire.Order) { o.Input = []byte("z") }); other.Content == first.Content || other.WorkspaceDigest != first.WorkspaceDigest {
 		t.Error("other input has the same digest")
 	}
+
 	b := a
 	b.Audience = strings.Repeat("b2", 32)
 	if other := submit(b, func(*wire.Order) {}); other.Content == first.Content ||
@@ -115,14 +126,17 @@ func TestTextOfEveryOrderIsReadBack(t *testing.T) {
 		for _, b := range rapid.SliceOfN(rapid.SliceOfN(rapid.ByteRange(1, 255), 1, 20), 1, 5).Draw(t, "argv") {
 			c.Argv = append(c.Argv, wire.Exact(b))
 		}
+
 		text, err := c.Text()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		back, err := wire.ParseOrder(text)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if diff := cmp.Diff(c.Argv, back.Argv); diff != "" {
 			t.Errorf(`Diff: got %q, want ""`, diff)
 		}
@@ -135,6 +149,7 @@ func FuzzParseOrder(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(text)
 	f.Add([]byte(`{"schema":"fleet.order-text/v1","argv":[{"b64":"/w=="}]}`))
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -56,19 +56,23 @@ func TestProofCoversWholeResult(t *testing.T) { // R48
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, r := range []Result{signed, {"m_2", "a", 1}, {"m_1", "b", 1}, {"m_1", "a", 0}} {
 		if got := r.SignedBy(key.Public(), proof); got != (r == signed) {
 			t.Errorf("%v: got signed %t", r, got)
 		}
 	}
+
 	forged, _ := signed.Prove(other, Ticket{Digest: ticket.Digest})
 	if signed.SignedBy(key.Public(), forged) || (Ticket{}).VouchedKey(forged) != "" {
 		t.Error("another key is accepted")
 	}
+
 	forged.Voucher = proof.Voucher
 	if ticket.VouchedKey(proof) != key.Public() || ticket.VouchedKey(forged) != "" {
 		t.Error("the voucher is not bound to the key")
 	}
+
 	proof.Digest = "other"
 	if signed.SignedBy(key.Public(), proof) {
 		t.Error("the signature does not cover the digest")

@@ -14,6 +14,7 @@ func FuzzSignedNote(f *testing.F) { // R48
 	if !renewed.SignedIn(detail, key.Public(), "m_1") {
 		f.Fatal("the machine's own note is refused")
 	}
+
 	f.Add(detail)
 	f.Add("the journal is lost")
 	f.Fuzz(func(t *testing.T, detail string) {

@@ -32,6 +32,7 @@ func (p Pending) ConflictsWith(name string, labels map[string]string) bool {
 	case p.Basis.SetUp:
 		return false
 	}
+
 	return p.breaksFreeze(labels) || p.missesWindow(labels)
 }
 
@@ -65,9 +66,11 @@ func SelectorFor(scopes []wire.ReleaseScope, labels map[string]string, isUrgent 
 			return scope.Selector
 		}
 	}
+
 	if needsLabels {
 		return scopes[0].Selector
 	}
+
 	return ""
 }
 

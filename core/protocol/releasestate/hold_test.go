@@ -40,10 +40,12 @@ func TestPendingOrderConflictsWithCurrentFacts(t *testing.T) { // R53
 			key, value, _ := strings.Cut(label, "=")
 			labels[key] = value
 		}
+
 		c.order.Version = wire.ReleaseMark{Name: "till", Version: "v2", Number: 2}
 		if got := c.order.ConflictsWith("k1", labels); got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
+
 		c.order.Version.Version = ""
 		if c.order.ConflictsWith("k1", labels) {
 			t.Errorf("%s: a removal conflicts", name)

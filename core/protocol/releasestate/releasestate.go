@@ -64,9 +64,11 @@ func (r Release) Of(has wire.MachineRelease, orders []wire.OrderRecord) Machine 
 	default:
 		m.Lacks = r.Good != nil
 	}
+
 	if m.State == Current && (has.Unhealthy || has.CheckStopped) {
 		m.State = Unhealthy
 	}
+
 	return m
 }
 

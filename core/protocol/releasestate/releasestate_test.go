@@ -22,6 +22,7 @@ func TestMachineIsJudgedByVersionAndOrder(t *testing.T) {
 	}
 	settled := Release{Latest: *version(2), Good: version(2)}
 	trying := Release{Latest: *version(3), Good: version(2), Trying: true}
+
 	bad := Release{Latest: *version(3), Good: version(2)}
 	for name, c := range map[string]struct {
 		release Release

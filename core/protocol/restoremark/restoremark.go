@@ -68,10 +68,12 @@ func (m *Mark) Read() (*State, error) {
 	if m == nil {
 		return nil, nil
 	}
+
 	text, err := os.ReadFile(m.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
+
 	state := new(State)
 	if err == nil {
 		err = json.Unmarshal(text, state)
@@ -79,6 +81,7 @@ func (m *Mark) Read() (*State, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read %s: %w", m.path, err)
 	}
+
 	return state, nil
 }
 
@@ -122,13 +125,16 @@ func (m *Mark) Claim(presented secret.Text, key ssh.PublicKey) (*State, error) {
 	if m == nil {
 		return nil, nil
 	}
+
 	m.changing.Lock()
 	defer m.changing.Unlock()
+
 	state, err := m.Verify(presented)
 	fingerprint := ssh.FingerprintSHA256(key)
 	if state == nil || state.has(fingerprint) {
 		return state, err
 	}
+
 	state.Keys = append(state.Keys, Key{fingerprint, string(ssh.MarshalAuthorizedKey(key))})
 	state.Keys = state.Keys[max(0, len(state.Keys)-maxKeys):]
 	return state, m.Set(*state)

@@ -15,6 +15,7 @@ func TestRestoredServerTrustsOnlyHolderOfInvitation(t *testing.T) { // R54
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	m, invitation := Open(t.TempDir()), secret.New("fi_")
 	expect := func(what string, got, want error) {
 		t.Helper()
@@ -22,6 +23,7 @@ func TestRestoredServerTrustsOnlyHolderOfInvitation(t *testing.T) { // R54
 			t.Errorf("%s: got %v, want %v", what, got, want)
 		}
 	}
+
 	expect("before the restore", m.Check("other"), nil)
 	expect("restore", m.Set(State{Digest: invitation.Digest().Hex()}), nil)
 	_, err = m.Claim(secret.New("fi_"), key)

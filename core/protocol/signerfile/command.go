@@ -19,13 +19,16 @@ func ParseCommand(text string) ([]string, error) {
 	if !utf8.ValidString(text) || strings.ContainsFunc(text, isControl) {
 		return nil, errors.New("the command must be one line of UTF-8 text")
 	}
+
 	var split splitter
 	for _, r := range text {
 		split.take(r)
 	}
+
 	if split.quote != 0 || split.escaped {
 		return nil, errUnclosedQuote
 	}
+
 	split.endWord()
 	switch {
 	case split.needsShell:
@@ -33,6 +36,7 @@ func ParseCommand(text string) ([]string, error) {
 	case len(split.words) == 0 || split.words[0] == "":
 		return nil, errors.New("the command is empty")
 	}
+
 	return split.words, nil
 }
 

@@ -22,6 +22,7 @@ func WithoutTeamLogins(content string, keep []string) (rest string, removed []st
 	if !ends {
 		return content, nil
 	}
+
 	for line := range strings.Lines(block) {
 		key, name, _, _, err := ssh.ParseAuthorizedKey([]byte(line))
 		if err != nil || slices.Contains(keep, ssh.FingerprintSHA256(key)) {
@@ -30,5 +31,6 @@ func WithoutTeamLogins(content string, keep []string) (rest string, removed []st
 			removed = append(removed, cmp.Or(name, ssh.FingerprintSHA256(key)))
 		}
 	}
+
 	return before + after, slices.Compact(removed)
 }

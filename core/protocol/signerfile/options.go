@@ -66,6 +66,7 @@ func applyOptions(s *wire.Signer, options []string) (ignored []string, err error
 			}
 		}
 	}
+
 	return ignored, nil
 }
 
@@ -94,6 +95,7 @@ func addValue(limits *wire.SignerLimits, name, value string) error {
 		if err != nil || len(sum) != 32 || file != ScriptName(file) {
 			return errors.New("the value must be a SHA-256 in hexadecimal, a space, and the name of the script")
 		}
+
 		release, isRelease := strings.CutPrefix(file, rightRelease)
 		switch {
 		case digest == noScript && file == rightFiles:
@@ -112,6 +114,7 @@ func addValue(limits *wire.SignerLimits, name, value string) error {
 			limits.Until = wire.Time{Time: until.UTC()}
 		}
 	}
+
 	return nil
 }
 
@@ -122,12 +125,14 @@ func parseExpiry(value string) (time.Time, error) {
 	if isUTC {
 		zone = time.UTC
 	}
+
 	if n := len(digits); n == 8 || n == 12 || n == 14 {
 		until, err := time.ParseInLocation(expiryLayout[:n], digits, zone)
 		if err == nil && until.Unix() >= 0 && until.UTC().Year() <= 9999 {
 			return until, nil
 		}
 	}
+
 	return time.Time{}, fmt.Errorf("%.32q is not a time of the form YYYYMMDD[HHMM[SS]][Z]", value)
 }
 
@@ -136,6 +141,7 @@ func formatOptions(limits *wire.SignerLimits) string {
 	if limits == nil {
 		return optionOrdersOnly
 	}
+
 	options := runOptions(limits)
 	if (wire.Signer{Limits: limits}).NeedsAccess() {
 		options = []option{{optionScript, noScript + " " + pack(limits)}}
@@ -143,10 +149,12 @@ func formatOptions(limits *wire.SignerLimits) string {
 	if !limits.Until.IsZero() {
 		options = append(options, option{optionExpiry, limits.Until.UTC().Format(expiryLayout) + "Z"})
 	}
+
 	words := make([]string, len(options))
 	for i, o := range options {
 		words[i] = o.name + `="` + strings.ReplaceAll(o.value, `"`, `\"`) + `"`
 	}
+
 	return strings.Join(words, ",")
 }
 
@@ -157,15 +165,19 @@ func runOptions(limits *wire.SignerLimits) (options []option) {
 	for _, argv := range limits.Commands {
 		options = append(options, option{optionCommand, FormatCommand(argv)})
 	}
+
 	for _, script := range limits.Scripts {
 		options = append(options, option{optionScript, script.SHA256 + " " + script.Name})
 	}
+
 	if limits.Files {
 		options = append(options, option{optionScript, noScript + " " + rightFiles})
 	}
+
 	for _, release := range limits.Releases {
 		options = append(options, option{optionScript, noScript + " " + rightRelease + release})
 	}
+
 	return options
 }
 
@@ -186,36 +198,44 @@ func DescribeWork(s wire.Signer) string {
 	if s.ViewsOnly() {
 		return "only view"
 	}
+
 	switch s.Kind() {
 	case wire.SignerFull:
 		return "orders, plane"
 	case wire.SignerOrdersOnly:
 		return "orders"
 	}
+
 	var allowed []string
 	for _, argv := range s.Limits.Commands {
 		allowed = append(allowed, FormatCommand(argv))
 	}
+
 	for _, script := range RunnableScripts(s.Limits) {
 		allowed = append(allowed, fmt.Sprintf("script %s (%.12s)", script.Name, script.SHA256))
 	}
+
 	if s.Limits.Files {
 		allowed = append(allowed, "with files")
 	}
 	if AllowsPatches(s) {
 		allowed = append(allowed, "with patches")
 	}
+
 	for _, release := range s.Limits.Releases {
 		allowed = append(allowed, "as release "+release)
 	}
+
 	for _, dir := range s.Limits.Fetch {
 		allowed = append(allowed, "fetch "+FormatCommand([]string{dir}))
 	}
+
 	switch {
 	case !s.Confined():
 		return "orders"
 	case len(allowed) == 0:
 		return "nothing"
 	}
+
 	return "only " + strings.Join(allowed, "; ")
 }

@@ -29,19 +29,23 @@ func pack(limits *wire.SignerLimits) string {
 	for _, dir := range limits.Fetch {
 		items = append(items, option{itemFetch, dir})
 	}
+
 	if limits.View {
 		items = append(items, option{name: itemView})
 	}
 	if limits.Selector != "" {
 		items = append(items, option{itemSelector, limits.Selector})
 	}
+
 	for _, tag := range limits.On {
 		items = append(items, option{itemOn, tag})
 	}
+
 	words := make([]string, len(items))
 	for i, item := range items {
 		words[i] = item.name + ":" + strings.ReplaceAll(url.QueryEscape(item.value), "~", "%7E")
 	}
+
 	return packedRights + strings.Join(words, ",")
 }
 
@@ -52,6 +56,7 @@ func unpack(limits *wire.SignerLimits, name string) bool {
 	if !isPacked {
 		return false
 	}
+
 	next := *limits
 	for word := range strings.SplitSeq(items, ",") {
 		item, escaped, _ := strings.Cut(word, ":")
@@ -60,9 +65,11 @@ func unpack(limits *wire.SignerLimits, name string) bool {
 			return false
 		}
 	}
+
 	if !(wire.Signer{Limits: &next}).NeedsAccess() {
 		return false
 	}
+
 	*limits = next
 	return true
 }
@@ -83,6 +90,7 @@ func addItem(limits *wire.SignerLimits, name, value string) error {
 	default:
 		return errors.New("unknown item")
 	}
+
 	return nil
 }
 

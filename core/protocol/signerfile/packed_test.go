@@ -11,6 +11,7 @@ func FuzzPackedRights(f *testing.F) {
 	f.Add(pack(&wire.SignerLimits{Commands: [][]string{{"sh", "-c", `echo "ä,~" | cat`}}, Files: true, Releases: []string{"till"},
 		Fetch: []string{"/srv/my data"}, On: []string{wire.MachineTag("a")}, Selector: "site in (a,b)"}))
 	f.Add(packedRights + "view:")
+
 	f.Fuzz(func(t *testing.T, name string) {
 		var limits, again wire.SignerLimits
 		if !unpack(&limits, name) {

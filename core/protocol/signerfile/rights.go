@@ -13,15 +13,18 @@ func Common(a, b wire.Signer) (common wire.Signer, left bool) {
 	if b.Limits == nil {
 		return common, true
 	}
+
 	if a.Limits == nil {
 		common.Limits = b.Limits
 		return common, true
 	}
+
 	limits := *a.Limits
 	common.Limits = &limits
 	if until := b.Limits.Until; !until.IsZero() && (limits.Until.IsZero() || until.Before(limits.Until.Time)) {
 		limits.Until = until
 	}
+
 	switch {
 	case !b.Confined(), a.ViewsOnly(): // every key may view
 		return common, true
@@ -31,6 +34,7 @@ func Common(a, b wire.Signer) (common wire.Signer, left bool) {
 		limits.Until = until
 		return common, true
 	}
+
 	limits.Commands = slices.DeleteFunc(slices.Clone(limits.Commands), func(argv []string) bool {
 		return !slices.ContainsFunc(b.Limits.Commands, func(other []string) bool { return slices.Equal(argv, other) })
 	})
@@ -38,6 +42,7 @@ func Common(a, b wire.Signer) (common wire.Signer, left bool) {
 	limits.Files = limits.Files && b.Limits.Files
 	limits.Releases = inBoth(limits.Releases, b.Limits.Releases)
 	limits.Fetch = inBoth(limits.Fetch, b.Limits.Fetch)
+
 	left = len(limits.Commands)+len(limits.Scripts)+len(limits.Releases)+len(limits.Fetch) > 0 || limits.Files
 	switch {
 	case len(limits.On) == 0:
@@ -47,6 +52,7 @@ func Common(a, b wire.Signer) (common wire.Signer, left bool) {
 		limits.On = inBoth(limits.On, b.Limits.On)
 		left = left && len(limits.On) > 0
 	}
+
 	return common, left
 }
 

@@ -14,6 +14,7 @@ func TestRightsToFilesAndReleasesAreStoredAndNarrowed(t *testing.T) { // R37
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	key := func(script string, files bool, releases ...string) wire.Signer {
 		s := Of(public)
 		s.OrdersOnly = true
@@ -24,15 +25,18 @@ func TestRightsToFilesAndReleasesAreStoredAndNarrowed(t *testing.T) { // R37
 		}
 		return s
 	}
+
 	wide := key("deploy.sh", true, "os", "till")
 	if read, _, err := Read(Format([]wire.Signer{wide})); err != nil || !read[0].SameRights(wide) {
 		t.Errorf("the key is read as %v: %v", read, err)
 	}
+
 	for _, narrow := range []wire.Signer{key("deploy.sh", false, "os", "till"), key("deploy.sh", true, "till")} {
 		if both, _ := Common(wide, narrow); wide.SameRights(narrow) || !both.SameRights(narrow) {
 			t.Errorf("the common rights are %q, want %q", Describe(both), Describe(narrow))
 		}
 	}
+
 	if both, _ := Common(Of(public), wide); !both.SameRights(wide) {
 		t.Errorf("a full key narrows to %q", Describe(both))
 	}

@@ -45,6 +45,7 @@ func parse(text []byte, strict bool) (keys []wire.Signer, warnings []string, err
 	if len(text) > MaxSize {
 		return nil, nil, fmt.Errorf("the list of signers is too large (limit %d bytes)", MaxSize)
 	}
+
 	for n, line := range bytes.Split(textfile.Decode(text), []byte("\n")) {
 		line = bytes.TrimSpace(line)
 		if len(line) == 0 || line[0] == '#' {
@@ -56,6 +57,7 @@ func parse(text []byte, strict bool) (keys []wire.Signer, warnings []string, err
 		if bytes.HasPrefix(line, []byte(Marker)) {
 			_, line, _ = bytes.Cut(line, []byte(" "))
 		}
+
 		key, comment, options, _, err := ssh.ParseAuthorizedKey(line)
 		if err != nil {
 			return nil, nil, fmt.Errorf("line %d is not a public key", n+1)
@@ -63,9 +65,11 @@ func parse(text []byte, strict bool) (keys []wire.Signer, warnings []string, err
 		if strict && CountKeys(comment) > 0 {
 			return nil, nil, fmt.Errorf("line %d has more than one key; put each key on a line of its own", n+1)
 		}
+
 		if name := unknownOption(options); strict && name != "" {
 			return nil, nil, fmt.Errorf("line %d: unknown sshd option %.64q; correct or remove it, because the key would otherwise get full access", n+1, name)
 		}
+
 		signer := Of(key)
 		signer.Comment = comment
 		ignored, err := applyOptions(&signer, options)
@@ -76,8 +80,10 @@ func parse(text []byte, strict bool) (keys []wire.Signer, warnings []string, err
 			warnings = append(warnings,
 				fmt.Sprintf("line %d: machines ignore %s and accept the key without that restriction", n+1, strings.Join(ignored, ", ")))
 		}
+
 		keys = append(keys, signer)
 	}
+
 	return keys, warnings, nil
 }
 
@@ -88,6 +94,7 @@ func Read(text []byte) (keys []wire.Signer, warnings []string, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	for _, s := range all {
 		switch first, found := Find(keys, s.Fingerprint); {
 		case !found:
@@ -96,6 +103,7 @@ func Read(text []byte) (keys []wire.Signer, warnings []string, err error) {
 			return nil, nil, fmt.Errorf("the key %s is listed twice with different permissions; use a single line with one command= per command", s.Fingerprint)
 		}
 	}
+
 	return keys, warnings, nil
 }
 

@@ -72,11 +72,13 @@ func FuzzFormat(f *testing.F) {
 		`command="echo ` + key + `"`, `script="` + strings.Repeat("ab", 32) + ` run.sh"`} {
 		f.Add(options + " " + key + " a comment\r\n")
 	}
+
 	f.Fuzz(func(t *testing.T, text string) {
 		keys, _, err := Parse([]byte(text))
 		if err != nil {
 			return
 		}
+
 		for _, s := range keys {
 			line := Format([]wire.Signer{s})
 			again, _, err := Parse(line)

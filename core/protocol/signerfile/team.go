@@ -75,15 +75,18 @@ func (l TeamList) Format() []byte {
 	for _, fingerprint := range l.Former {
 		text = fmt.Appendf(text, "%s%s\n", formerLine, fingerprint)
 	}
+
 	for _, fingerprint := range l.Returned {
 		text = fmt.Appendf(text, "%s%s\n", returnedLine, fingerprint)
 	}
+
 	if l.AuthorizedKeys {
 		text = fmt.Appendf(text, "%s\n", loginsLine)
 	}
 	if l.TakeOver {
 		text = fmt.Appendf(text, "%s\n", takeOverLine)
 	}
+
 	return slices.Concat(text, Format(l.Keys), l.Chain)
 }
 
@@ -107,21 +110,25 @@ func ParseTeam(text []byte) (l TeamList, err error) {
 	if len(text) > MaxTeamText {
 		return l, fmt.Errorf("the team's list is too large (limit %d bytes)", MaxTeamText)
 	}
+
 	text, l.Chain = CutChain(text)
 	if l.Keys, _, err = Read(text); err != nil {
 		return l, err
 	}
+
 	first, rest, _ := bytes.Cut(textfile.Decode(text), []byte("\n"))
 	head, isTeam := strings.CutPrefix(string(first), teamLine)
 	if !isTeam {
 		return l, ErrNoTeam
 	}
+
 	id, number, _ := strings.Cut(head, " ")
 	l.Team = id
 	l.Number, err = strconv.ParseInt(number, 10, 64)
 	if err != nil || l.Number < 1 || wire.CheckName(id) != nil {
 		return l, errors.New("line 1 is missing the team ID and member list version")
 	}
+
 	for line := range strings.Lines(string(rest)) {
 		line = strings.TrimSpace(line)
 		l.AuthorizedKeys = l.AuthorizedKeys || line == loginsLine
@@ -129,17 +136,21 @@ func ParseTeam(text []byte) (l TeamList, err error) {
 		if fingerprint, returned := strings.CutPrefix(line, returnedLine); returned {
 			l.Returned = append(l.Returned, fingerprint)
 		}
+
 		fingerprint, isFormer := strings.CutPrefix(line, formerLine)
 		if !isFormer {
 			continue
 		}
+
 		if _, listed := Find(l.Keys, fingerprint); listed || !wire.IsFingerprint(fingerprint) {
 			return l, fmt.Errorf("%q is malformed, or is both a former and a current key", fingerprint)
 		}
 		l.Former = append(l.Former, fingerprint)
 	}
+
 	if len(OfKind(l.Keys, wire.SignerFull)) == 0 {
 		return l, errors.New("the list has no signer with full access")
 	}
+
 	return l, nil
 }

@@ -55,6 +55,7 @@ func (a *Addition) check() error {
 		}
 		return nil
 	}
+
 	return fmt.Errorf("it has the unexpected kind %.64q", a.Kind)
 }
 
@@ -82,6 +83,7 @@ func (a *additions) applyFiles(files []File) []error {
 	failures := make([]error, len(files))
 	bySigner := map[string][]int{}
 	seen := map[Digest]bool{}
+
 	for i, f := range files {
 		signer, err := f.Signer()
 		switch {
@@ -95,6 +97,7 @@ func (a *additions) applyFiles(files []File) []error {
 		}
 		bySigner[signer] = append(bySigner[signer], i)
 	}
+
 	for next := 0; next < len(a.keys); next++ {
 		signer := a.keys[next]
 		for _, taken := range a.first.Additions {
@@ -103,13 +106,16 @@ func (a *additions) applyFiles(files []File) []error {
 				_ = a.apply(Added{Addition: taken}, signer) // a removal may have ended it
 			}
 		}
+
 		parsed := map[int]Addition{}
 		for _, i := range bySigner[signer.Fingerprint] {
 			parsed[i], failures[i] = parse[Addition](files[i])
 		}
+
 		byTime := func(i, j int) int {
 			return cmp.Or(parsed[i].At.Compare(parsed[j].At), cmp.Compare(parsed[i].Key, parsed[j].Key))
 		}
+
 		for _, i := range slices.SortedFunc(slices.Values(bySigner[signer.Fingerprint]), byTime) {
 			if digest := files[i].Digest(); failures[i] == nil && !seen[digest] {
 				failures[i] = a.apply(Added{parsed[i], files[i]}, signer)
@@ -117,6 +123,7 @@ func (a *additions) applyFiles(files []File) []error {
 			}
 		}
 	}
+
 	return failures
 }
 
@@ -129,6 +136,7 @@ func (a *additions) apply(added Added, signer Key) error {
 	if err := added.check(); err != nil {
 		return err
 	}
+
 	under, known := a.history.Lists[added.List]
 	switch {
 	case added.Signer != signer.Fingerprint:
@@ -146,19 +154,23 @@ func (a *additions) apply(added Added, signer Key) error {
 		a.added = append(a.added, added)
 		return nil
 	}
+
 	key, _ := ParseKey(added.Key) // check has parsed it
 	if _, known := FindKey(a.keys, key.Fingerprint); known || a.wasRemoved(key.Fingerprint, 0) {
 		return ErrEnded // the list decides about this key now
 	}
+
 	count := 0
 	for _, k := range a.keys {
 		if k.AddedWith != "" && k.Comment == signer.Comment {
 			count++
 		}
 	}
+
 	if count >= maxAdded {
 		return fmt.Errorf("%s has too many added keys (limit %d)", signer.Comment, maxAdded)
 	}
+
 	rights := wire.Signer{Fingerprint: key.Fingerprint, Key: key.Key, Comment: signer.Comment}
 	a.keys = append(a.keys, Key{Signer: rights, AddedWith: signer.Fingerprint})
 	a.added = append(a.added, added)

@@ -28,6 +28,7 @@ func NewChain(first File) (*Chain, error) {
 	case !s.IsAdmin(s.Signer):
 		return nil, errors.New("its signer is not one of its administrators")
 	}
+
 	c := &Chain{first: s, lists: map[Digest]*Signed{}, admins: map[string]bool{}}
 	c.put(s)
 	return c, nil
@@ -78,22 +79,26 @@ func (c *Chain) add(files []File, verified map[Digest]*Signed) []error {
 	failures := make([]error, len(files))
 	signers := map[int]string{} // of the files that wait for another one
 	opened := map[int]*Signed{}
+
 	digests := make([]Digest, len(files))
 	for i, f := range files {
 		digests[i] = f.Digest()
 		if c.lists[digests[i]] != nil {
 			continue
 		}
+
 		if s := verified[digests[i]]; s != nil && bytes.Equal(s.File, f) {
 			signers[i] = s.Signer
 			opened[i] = s
 			continue
 		}
+
 		var signer string
 		if signer, failures[i] = f.Signer(); failures[i] == nil {
 			signers[i] = signer
 		}
 	}
+
 	for before := -1; before != len(c.lists); {
 		before = len(c.lists)
 		for _, i := range slices.Sorted(maps.Keys(signers)) {
@@ -102,6 +107,7 @@ func (c *Chain) add(files []File, verified map[Digest]*Signed) []error {
 				failures[i] = fmt.Errorf("its signer %s is not authorized to sign it", signers[i])
 				continue
 			}
+
 			if opened[i] == nil {
 				opened[i], failures[i] = openList(files[i], signers[i], keys)
 			}
@@ -113,6 +119,7 @@ func (c *Chain) add(files []File, verified map[Digest]*Signed) []error {
 			}
 		}
 	}
+
 	return failures
 }
 
@@ -121,10 +128,12 @@ func (c *Chain) attach(s *Signed) error {
 	if s.First != c.first.Digest || s.Team != c.first.Team || len(s.Previous) == 0 {
 		return ErrOtherTeam
 	}
+
 	if _, known := c.history.Lists[s.Digest]; known {
 		c.put(s)
 		return nil
 	}
+
 	highest := int64(0)
 	for _, d := range s.Previous {
 		previous := c.lists[d]
@@ -136,9 +145,11 @@ func (c *Chain) attach(s *Signed) error {
 		}
 		highest = max(highest, previous.Number)
 	}
+
 	if s.Number != highest+1 {
 		return fmt.Errorf("it is numbered %d, but follows member list %d", s.Number, highest)
 	}
+
 	c.put(s)
 	return nil
 }
@@ -192,6 +203,7 @@ func (c *Chain) withBases(lists []*Signed, known Digest) (files []File) {
 		files = append(files, s.File)
 		has[s.Digest] = true
 	}
+
 	return files
 }
 

@@ -56,14 +56,17 @@ func (f File) Signer() (string, error) {
 	if len(text) == len(f) {
 		return "", errors.New("it has no signature")
 	}
+
 	signature, err := sshsig.Unarmor(f[len(text):])
 	if err != nil {
 		return "", errors.New("its signature is malformed")
 	}
+
 	err = sshsig.Verify(bytes.NewReader(text), signature, signature.PublicKey, signature.HashAlgorithm, wire.NamespaceTeam)
 	if err != nil {
 		return "", errors.New("it was modified after it was signed")
 	}
+
 	return ssh.FingerprintSHA256(signature.PublicKey), nil
 }
 

@@ -45,12 +45,15 @@ func (h History) format() (text []byte) {
 		past := h.Lists[d]
 		bySigner[past.Signer] = fmt.Appendf(bySigner[past.Signer], " %d=%s", past.Number, d)
 	}
+
 	for _, signer := range slices.Sorted(maps.Keys(bySigner)) {
 		text = fmt.Appendf(text, "%ssigned %s%s\n", signerfile.ChainLine, signer, bySigner[signer])
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(h.Removed)) {
 		text = fmt.Appendf(text, "%sremoved %s %d\n", signerfile.ChainLine, key, h.Removed[key])
 	}
+
 	return text
 }
 
@@ -59,6 +62,7 @@ func (h *History) parseSigned(line string) error {
 	if h.Lists == nil {
 		h.Lists = map[Digest]PastList{}
 	}
+
 	for word := range strings.FieldsSeq(lists) {
 		digits, digest, _ := strings.Cut(word, "=")
 		number, err := strconv.ParseInt(digits, 10, 64)
@@ -67,6 +71,7 @@ func (h *History) parseSigned(line string) error {
 		}
 		h.Lists[Digest(digest)] = PastList{number, signer}
 	}
+
 	return nil
 }
 

@@ -83,22 +83,26 @@ func (h *InForce) Apply(u Update, staged *Staged) (*InForce, error) {
 	if u.First != h.Head.Identity() {
 		return nil, ErrOtherTeam
 	}
+
 	additions := slices.Concat(h.keyFiles(), u.Additions)
 	if h.Has(u.Head) {
 		return h.chain.keysInForceAt(h.Head, additions), nil
 	}
+
 	c, err := h.chain.advance(h.Head, u.Head, u.Lists)
 	if errors.Is(err, ErrGap) && staged.follows(h) {
 		if further, stagedErr := staged.chain.advance(staged.reached, u.Head, u.Lists); stagedErr == nil {
 			c, err = further, nil
 		}
 	}
+
 	if _, isAncestor := u.History.Lists[h.Head.Digest]; errors.Is(err, ErrGap) && len(u.History.Lists) > 0 && !isAncestor {
 		return nil, ErrFork // the history proves nothing, so it only chooses the refusal
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	return c.keysInForceAt(c.List(u.Head), additions), nil
 }
 

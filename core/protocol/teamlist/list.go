@@ -173,11 +173,13 @@ func (r *Roster) checkWith(keys parsedKeys) error {
 		}
 		seen[f.Fingerprint] = true
 	}
+
 	hasAdmin := false
 	for _, m := range r.Members {
 		if wire.CheckName(m.Name) != nil || seen[m.Name] || len(m.Keys) == 0 {
 			return fmt.Errorf("the member %q has an invalid name, appears twice or has no key", m.Name)
 		}
+
 		seen[m.Name] = true
 		for _, line := range m.Keys {
 			key, err := keys.parse(line)
@@ -191,12 +193,14 @@ func (r *Roster) checkWith(keys parsedKeys) error {
 			hasAdmin = hasAdmin || (m.Admin && key.Kind() == wire.SignerFull)
 		}
 	}
+
 	if slices.ContainsFunc(slices.Concat(r.Returned, r.Kept), func(f string) bool { return !wire.IsFingerprint(f) }) {
 		return errors.New("the member list contains a malformed fingerprint for a returned or kept key")
 	}
 	if !hasAdmin {
 		return errors.New("the team would have no administrator")
 	}
+
 	return nil
 }
 
@@ -218,6 +222,7 @@ func (l *List) check(keys parsedKeys) error {
 	case keyErr != nil:
 		return errors.New("the team's key is not an age key")
 	}
+
 	return l.checkWith(keys)
 }
 
@@ -239,12 +244,14 @@ func openList(f File, signer string, keys parsedKeys) (*Signed, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if err := list.check(keys); err != nil {
 		return nil, err
 	}
 	if list.Signer != signer {
 		return nil, errors.New("it was not signed by the signer that it specifies")
 	}
+
 	s := &Signed{List: list, Digest: f.Digest(), File: f}
 	for _, m := range list.Members {
 		for _, line := range m.Keys {
@@ -253,6 +260,7 @@ func openList(f File, signer string, keys parsedKeys) (*Signed, error) {
 			}
 		}
 	}
+
 	return s, nil
 }
 
@@ -281,6 +289,7 @@ func SignList(list List, key SigningKey, previous ...*Signed) (*Signed, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	list.Kind = kindList
 	list.Signer = signer
 	for _, p := range previous {
@@ -292,13 +301,16 @@ func SignList(list List, key SigningKey, previous ...*Signed) (*Signed, error) {
 		list.Number = max(list.Number, p.Number+1)
 		list.Previous = append(list.Previous, p.Digest)
 	}
+
 	if err := list.check(parsedKeys{}); err != nil {
 		return nil, err
 	}
+
 	list.forgetOldestRemovals(previous)
 	f, err := signJSON(list, key)
 	if err != nil {
 		return nil, err
 	}
+
 	return Open(f)
 }

@@ -75,10 +75,12 @@ func (c *Chain) Merge(accepted *Signed, sides []*Signed, now time.Time) Roster {
 			return accepted.IsFormer(s.Signer) && !c.Follows(s.Digest, accepted.Digest)
 		})
 	}
+
 	roster := c.join(counted, now)
 	for _, side := range sides {
 		roster.Replace(&side.Roster, now)
 	}
+
 	return roster
 }
 
@@ -98,6 +100,7 @@ func (c *Chain) join(sides []*Signed, now time.Time) Roster {
 	base := c.Base(sides...)
 	before := base.standings()
 	merged := base.standings()
+
 	changed := map[string]bool{}
 	for _, side := range sides {
 		onlyNarrows := c.isDisowned(base, side, sides)
@@ -107,6 +110,7 @@ func (c *Chain) join(sides []*Signed, now time.Time) Roster {
 				after[fingerprint] = standing{}
 			}
 		}
+
 		for fingerprint, s := range after {
 			if s.same(before[fingerprint]) {
 				continue
@@ -121,6 +125,7 @@ func (c *Chain) join(sides []*Signed, now time.Time) Roster {
 			changed[fingerprint] = true
 		}
 	}
+
 	return rosterOf(merged, base, sides, now)
 }
 
@@ -142,35 +147,42 @@ func rosterOf(merged map[string]standing, base *Signed, sides []*Signed, now tim
 		return base.Member(name) != nil && slices.ContainsFunc(sides, func(s *Signed) bool { return s.Member(name) == nil })
 	}
 	done := map[string]bool{}
+
 	place := func(key Former) {
 		if done[key.Fingerprint] {
 			return
 		}
+
 		done[key.Fingerprint] = true
 		s := merged[key.Fingerprint]
 		if !s.counts() || hasLeft(s.member) {
 			r.Former = append(r.Former, key)
 			return
 		}
+
 		if r.Member(s.member) == nil {
 			r.Members = append(r.Members, Member{Name: s.member, Admin: true})
 		}
+
 		m := r.Member(s.member)
 		m.Admin = m.Admin && s.admin
 		m.Keys = append(m.Keys, Key{Signer: s.rights}.Line())
 	}
+
 	lists := slices.Concat([]*Signed{base}, sides)
 	for _, s := range lists {
 		for _, f := range s.Former {
 			place(f)
 		}
 	}
+
 	for _, s := range lists {
 		for _, key := range s.Keys() {
 			place(Former{Name: key.Comment, Fingerprint: key.Fingerprint, At: now})
 		}
 		r.Returned = append(r.Returned, s.Returned...)
 	}
+
 	slices.Sort(r.Returned)
 	r.Returned = slices.DeleteFunc(slices.Compact(r.Returned), r.IsFormer)
 	r.Kept = slices.DeleteFunc(slices.Clone(sides[0].Kept), func(kept string) bool {
@@ -190,6 +202,7 @@ func (c *Chain) Contested(one, other *Signed) []string {
 		}
 		return members
 	}
+
 	against := func(side, opposite *Signed) []string {
 		involved := changedBy(opposite)
 		for _, s := range c.Between(side.Digest, opposite.Digest) {
@@ -197,6 +210,7 @@ func (c *Chain) Contested(one, other *Signed) []string {
 		}
 		return slices.DeleteFunc(changedBy(side), func(name string) bool { return !slices.Contains(involved, name) })
 	}
+
 	contested := append(against(one, other), against(other, one)...)
 	slices.Sort(contested)
 	return slices.Compact(contested)

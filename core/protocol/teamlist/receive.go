@@ -28,10 +28,12 @@ func Receive(inForce *InForce, staged *Staged, last signerfile.TeamRecord, sent 
 		}
 		return Received{List: sent}, sent.CheckFollows(last)
 	}
+
 	u, err := ParseUpdate(sent.Chain)
 	if err != nil {
 		return Received{}, err
 	}
+
 	if u.StepTo != "" {
 		if inForce == nil {
 			return Received{}, ErrGap
@@ -39,6 +41,7 @@ func Receive(inForce *InForce, staged *Staged, last signerfile.TeamRecord, sent 
 		staged, err = inForce.Stage(u, staged)
 		return Received{IsStep: true, Staged: staged}, err
 	}
+
 	var next *InForce
 	if inForce == nil {
 		next, err = Begin(u)
@@ -46,11 +49,13 @@ func Receive(inForce *InForce, staged *Staged, last signerfile.TeamRecord, sent 
 		next, err = inForce.Apply(u, staged)
 		last.Former = nil // the chain shows what a list follows
 	}
+
 	isPinned := len(u.History.Lists) > 0
 	if sent.TakeOver && (IsForeign(err) || (isPinned && errors.Is(err, ErrGap))) {
 		next, err = Begin(u)
 		last = signerfile.TeamRecord{}
 	}
+
 	switch {
 	case err != nil:
 		return Received{}, err
@@ -60,6 +65,7 @@ func Receive(inForce *InForce, staged *Staged, last signerfile.TeamRecord, sent 
 		return Received{}, fmt.Errorf("%w: it has version %d, and this is version %d",
 			signerfile.ErrOlderList, next.Head.Number, next.chain.history.Lists[u.Head].Number)
 	}
+
 	list := next.Flat(next.ForNewParty())
 	list.AuthorizedKeys = sent.AuthorizedKeys
 	return Received{InForce: next, List: list}, list.CheckFollows(last)

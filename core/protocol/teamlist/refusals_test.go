@@ -47,6 +47,7 @@ func TestFirstListMustBeValidAndSignedByItsAdministrator(t *testing.T) { // R46
 			t.Errorf("%s: accepted", name)
 		}
 	}
+
 	otherPurpose := slices.Concat(first.File.Text(), must(dana.Sign(first.File.Text(), wire.NamespaceOrder)))
 	modified := bytes.Replace(first.File, []byte(`"mo"`), []byte(`"jo"`), 1)
 	for name, f := range map[string]File{"unsigned": first.File.Text(), "other purpose": otherPurpose, "modified": modified} {
@@ -63,6 +64,7 @@ func TestNextListMustContinueChain(t *testing.T) { // R46
 	if err := add(signEdited(list, dana, unedited)); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, f := range map[string]File{
 		"self-promoted signer": signEdited(list, mo, unedited),
 		"demoted signer":       signEdited(list, ada, unedited),

@@ -17,16 +17,19 @@ func (h *InForce) Steps(known Digest, room int) (steps []Update) {
 		for count < len(lacking) && sizeOf(h.chain.withBases(lacking[:count+1], reached)) <= room {
 			count++
 		}
+
 		step := Update{First: h.Head.Identity(), Head: h.Head.Digest, Lists: h.chain.withBases(lacking[:count], reached)}
 		for _, s := range lacking[:count] {
 			if slices.Contains(s.Previous, reached) {
 				reached = s.Digest
 			}
 		}
+
 		step.StepTo = reached
 		steps = append(steps, step)
 		lacking = lacking[count:]
 	}
+
 	return steps
 }
 
@@ -64,6 +67,7 @@ func (h *InForce) Stage(step Update, staged *Staged) (*Staged, error) {
 	if step.First != h.Head.Identity() {
 		return nil, ErrOtherTeam
 	}
+
 	start := &Staged{reached: h.Head, chain: h.chain}
 	switch {
 	case !staged.follows(h):
@@ -73,6 +77,7 @@ func (h *InForce) Stage(step Update, staged *Staged) (*Staged, error) {
 			return next, nil
 		}
 	}
+
 	return staged.afterStep(step)
 }
 

@@ -27,6 +27,7 @@ func (p *party) receive(from *InForce, u Update, takeOver bool) error {
 	case got.Staged != nil:
 		p.staged = got.Staged.Format()
 	}
+
 	return err
 }
 
@@ -42,6 +43,7 @@ func (p *party) follow(t *testing.T, from *InForce) {
 			t.Fatal(err)
 		}
 	}
+
 	if p.inForce().Head.Digest != from.Head.Digest {
 		t.Fatal("the party has not reached the list")
 	}
@@ -104,6 +106,7 @@ func TestStepsGrantNothingWithoutLast(t *testing.T) { // R49
 			}
 		})
 	}
+
 	if _, err := start.Apply(steps[0], nil); !errors.Is(err, ErrGap) {
 		t.Errorf("a program that knows no steps gets %v", err)
 	}
@@ -115,12 +118,14 @@ func TestPinnedPartyJudgesAsOneWithAllLists(t *testing.T) { // R46
 	returned := later(next(removed, dana, func(r *Roster) { *r = start.Head.Roster }), dana, 2)
 	replayed := returned.Update(returned.Head.Digest)
 	replayed.Additions = start.Update("").Additions
+
 	got := must(pinnedAt(returned).inForce().Apply(replayed, nil))
 	for key, want := range map[person]bool{laptop: false, tablet: true} {
 		if _, counts := FindKey(got.Keys, key.fingerprint()); counts != want {
 			t.Errorf("%s counts: %t", key, counts)
 		}
 	}
+
 	fork, ahead := later(start, ada, 9), later(returned, dana, 3)
 	for name, test := range map[string]struct {
 		from     *InForce
@@ -146,6 +151,7 @@ func TestFullListStillTakesRemoval(t *testing.T) { // R49
 			r.Former = append(r.Former, Former{Name: "gone", Fingerprint: fmt.Sprintf("SHA256:%042dA", i)})
 		}
 	})
+
 	end := next(full, dana, func(r *Roster) {
 		remove(ada)(r)
 		for i := range 150 {
@@ -155,6 +161,7 @@ func TestFullListStillTakesRemoval(t *testing.T) { // R49
 	if end.Head.IsFormer(laptop.fingerprint()) || !end.Head.IsFormer(ada.fingerprint()) {
 		t.Fatal("want a list with the new removal, and without the oldest one")
 	}
+
 	again := withKey(pinnedAt(end).inForce(), mo, laptop)
 	if slices.ContainsFunc(again.Keys, func(k Key) bool { return k.Fingerprint == laptop.fingerprint() }) {
 		t.Error("a removed key has returned")

@@ -77,6 +77,7 @@ func TestPartyAcceptsOnlyDescendant(t *testing.T) { // R46
 	start := newTeam()
 	inForce := next(start, dana, remove(ada))
 	afterwards := next(inForce, dana, remove(mo))
+
 	forged := List{
 		Kind:   kindList,
 		Team:   inForce.Head.Team,
@@ -86,12 +87,14 @@ func TestPartyAcceptsOnlyDescendant(t *testing.T) { // R46
 		Roster: start.Head.Roster,
 		Signer: ada.fingerprint(),
 	}
+
 	fork := next(start, ada, remove(dana))
 	byHer := func(previous ...Digest) Update {
 		forged.Previous = previous
 		f := must(signJSON(forged, ada))
 		return Update{First: forged.First, Head: f.Digest(), Lists: []File{fork.Head.File, f}}
 	}
+
 	for name, test := range map[string]struct {
 		update Update
 		head   *InForce
@@ -118,10 +121,12 @@ func TestAddedKeysFollowKeyThatAddedThem(t *testing.T) { // R46
 	if key, counts := FindKey(machine.Keys, tablet.fingerprint()); !counts || key.Admin || key.Comment != "ada" {
 		t.Fatalf("the added key is %+v", key)
 	}
+
 	limited := next(admin, dana, func(r *Roster) { r.Member("ada").Keys = []string{`command="uptime" ` + ada.line()} })
 	if key, counts := FindKey(must(machine.Apply(limited.Update(""), nil)).Keys, tablet.fingerprint()); counts {
 		t.Errorf("after a narrowing, the added key is %+v", key)
 	}
+
 	removed := next(admin, dana, remove(ada))
 	returned := next(removed, dana, func(r *Roster) { *r = admin.Head.Roster })
 	for _, h := range []*InForce{removed, returned} {
@@ -139,6 +144,7 @@ func FuzzApply(f *testing.F) {
 	f.Add(next(inForce, dana, remove(ada)).Pinned(0).Format())
 	f.Add(next(inForce, dana, remove(ada)).Steps(inForce.Head.Digest, 0)[0].Format())
 	f.Add([]byte("# chain list AAAA\n"))
+
 	f.Fuzz(func(t *testing.T, text []byte) {
 		u, err := ParseUpdate(text)
 		if err != nil {

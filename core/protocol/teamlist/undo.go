@@ -17,9 +17,11 @@ func (c *Chain) Undo(roster Roster, lists []*Signed, suspect func(*Signed) bool)
 		if len(s.Previous) == 0 {
 			continue
 		}
+
 		isSuspect := suspect(s) || promoted[s.Signer]
 		was := c.rosterBefore(s)
 		before := was.standings()
+
 		after := s.standings()
 		for _, key := range changedKeys(before, after) {
 			promoted[key] = isSuspect && (promoted[key] || after[key].admin)
@@ -29,13 +31,16 @@ func (c *Chain) Undo(roster Roster, lists []*Signed, suspect func(*Signed) bool)
 				earlier[key] = was
 			}
 		}
+
 		if isSuspect {
 			roster.Kept = slices.DeleteFunc(roster.Kept, func(key string) bool { return slices.Contains(s.Kept, key) && !slices.Contains(was.Kept, key) })
 		}
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(earlier)) {
 		roster.copyKey(earlier[key], key)
 	}
+
 	return roster
 }
 
@@ -66,6 +71,7 @@ func (r *Roster) copyKey(from *Roster, fingerprint string) {
 			r.Former = append(r.Former, f)
 		}
 	}
+
 	key, counts := FindKey(from.Keys(), fingerprint)
 	if !counts {
 		return
@@ -73,6 +79,7 @@ func (r *Roster) copyKey(from *Roster, fingerprint string) {
 	if r.Member(key.Comment) == nil {
 		r.Members = append(r.Members, Member{Name: key.Comment})
 	}
+
 	m := r.Member(key.Comment)
 	m.Admin = from.Member(m.Name).Admin
 	m.Keys = append(m.Keys, key.Line())

@@ -53,13 +53,16 @@ func (u Update) Format() []byte {
 	if u.StepTo != "" {
 		text = fmt.Appendf(text, "%sstep %s\n", signerfile.ChainLine, u.StepTo)
 	}
+
 	text = append(text, u.History.format()...)
 	for _, f := range u.Lists {
 		text = fmt.Appendf(text, "%slist %s\n", signerfile.ChainLine, base64.StdEncoding.EncodeToString(f))
 	}
+
 	for _, f := range u.Additions {
 		text = fmt.Appendf(text, "%sadded %s\n", signerfile.ChainLine, base64.StdEncoding.EncodeToString(f))
 	}
+
 	return text
 }
 
@@ -94,12 +97,14 @@ func parseLines(text []byte) (u Update, err error) {
 			return Update{}, errUpdate
 		}
 	}
+
 	switch {
 	case !found:
 		return Update{}, ErrNoUpdate
 	case !u.First.Valid() || !u.Head.Valid():
 		return Update{}, errUpdate
 	}
+
 	return u, nil
 }
 
@@ -123,5 +128,6 @@ func (u *Update) parseLine(word string, value []byte) (err error) {
 		f, err = base64.StdEncoding.AppendDecode(nil, value)
 		u.Additions = append(u.Additions, f)
 	}
+
 	return err
 }

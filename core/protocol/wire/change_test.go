@@ -11,6 +11,7 @@ func TestTransferIsSignedWithoutTheMachine(t *testing.T) {
 	if b := ChangeOf("POST", PathMachines+"/m_bbbbbbbbbbbbbbbbbbbbbbbbbb/transfer", body); a != b {
 		t.Errorf("%+v and %+v differ", a, b)
 	}
+
 	for _, other := range []Change{
 		ChangeOf("POST", PathMachines+"/m_aaaaaaaaaaaaaaaaaaaaaaaaaa/transfer", []byte(`{"to":"eve"}`)),
 		ChangeOf("POST", PathMachines+"/x/transfer", body),

@@ -45,11 +45,13 @@ func (m CheckHeader) String() string {
 		b.WriteString("; mark=")
 		b.WriteString(m.Mark)
 	}
+
 	b.WriteString("; clock=")
 	b.WriteString(m.Clock.UTC().Format(time.RFC3339Nano))
 	if m.Short {
 		b.WriteString("; short=1")
 	}
+
 	return b.String()
 }
 
@@ -62,6 +64,7 @@ func ParseCheckHeader(s string) (CheckHeader, error) {
 	if len(s) > 512 {
 		return m, errCheckHeader
 	}
+
 	for s != "" {
 		var field string
 		field, s, _ = strings.Cut(s, ";")
@@ -69,6 +72,7 @@ func ParseCheckHeader(s string) (CheckHeader, error) {
 		if !ok {
 			return m, errCheckHeader
 		}
+
 		var err error
 		switch k {
 		case "instance":
@@ -92,9 +96,11 @@ func ParseCheckHeader(s string) (CheckHeader, error) {
 			return m, errCheckHeader
 		}
 	}
+
 	if m.Instance == "" || m.Seq == 0 {
 		return m, errCheckHeader
 	}
+
 	return m, nil
 }
 

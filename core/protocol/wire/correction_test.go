@@ -21,6 +21,7 @@ func TestWhichBatchCorrectsWhich(t *testing.T) {
 			t.Errorf("%+v: got %v", c, got)
 		}
 	}
+
 	for _, id := range []string{"a", "a.fix1", "a.fix", strings.Repeat("a", 64)} {
 		if next := NextCorrection(id); !IsOrderID(next) || !Corrects(next, id) {
 			t.Errorf("%s is followed by %s", id, next)

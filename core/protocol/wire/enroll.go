@@ -39,12 +39,14 @@ func CodeLetters(s string) (letters string, ok bool) {
 	if len(s) > 64 {
 		return "", false
 	}
+
 	b := make([]byte, 0, CodeLength)
 	for i := 0; i < len(s); i++ {
 		c := s[i]
 		if c >= 'a' && c <= 'z' {
 			c -= 'a' - 'A'
 		}
+
 		switch c {
 		case '-', ' ', '\t', '\r', '\n':
 			continue
@@ -53,11 +55,13 @@ func CodeLetters(s string) (letters string, ok bool) {
 		case 'I', 'L':
 			c = '1'
 		}
+
 		if strings.IndexByte(CodeAlphabet, c) < 0 {
 			return "", false
 		}
 		b = append(b, c)
 	}
+
 	return string(b), true
 }
 

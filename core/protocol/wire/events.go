@@ -62,6 +62,7 @@ func (e Event) Duration() string {
 	if e.DurationS == nil {
 		return ""
 	}
+
 	switch s := *e.DurationS; {
 	case s < hour:
 		return fmt.Sprintf("%dm%02ds", s/minute, s%minute)

@@ -43,9 +43,11 @@ func (e Expiry) Summary() string {
 	case ExpiryPages:
 		what = "the certificate of the pages"
 	}
+
 	verb := " expires on "
 	if e.Expired {
 		verb = " expired on "
 	}
+
 	return what + verb + e.ExpiresAt.UTC().Format(time.DateOnly)
 }

@@ -62,6 +62,7 @@ func ParseFactConditions(lines string) (Selector, error) {
 	if lines == "" {
 		return nil, nil
 	}
+
 	var conditions Selector
 	for line := range strings.SplitSeq(lines, "\n") {
 		key, value, found := strings.Cut(line, "=")
@@ -71,5 +72,6 @@ func ParseFactConditions(lines string) (Selector, error) {
 		}
 		conditions = append(conditions, SelectorTerm{Key: key, Value: value, Not: not})
 	}
+
 	return conditions, nil
 }

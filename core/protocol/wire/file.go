@@ -81,12 +81,14 @@ func (b *Bytes) UnmarshalJSON(data []byte) error {
 		*b = Bytes(s)
 		return nil
 	}
+
 	var o struct {
 		B64 []byte `json:"b64"`
 	}
 	if err := json.Unmarshal(data, &o); err != nil {
 		return err
 	}
+
 	*b = Bytes(o.B64)
 	return nil
 }

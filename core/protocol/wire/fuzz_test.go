@@ -6,6 +6,7 @@ func FuzzParseCheckHeader(f *testing.F) {
 	f.Add("instance=a; seq=1; mark=b; clock=2026-01-02T03:04:05Z")
 	f.Add("seq=1;instance=a")
 	f.Add("instance=a; seq=1; clock=9999-12-31T23:59:59.999999999-23:59")
+
 	f.Fuzz(func(t *testing.T, s string) {
 		m, err := ParseCheckHeader(s)
 		if err != nil || m.Clock.UTC().Year() > 9999 { // RFC 3339 has four digits for the year

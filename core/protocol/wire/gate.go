@@ -47,11 +47,13 @@ func (g CredentialGate) Check() error {
 	if len(g.Value) < minGate || len(g.Value) > maxGate {
 		return errGateValue
 	}
+
 	for i := 0; i < len(g.Value); i++ {
 		if g.Value[i] <= ' ' || g.Value[i] > '~' {
 			return errGateValue
 		}
 	}
+
 	return nil
 }
 

@@ -53,13 +53,16 @@ func (h *HealthChecks) Lines(now time.Time) (lines []string) {
 		if check.Failures > 1 {
 			words += fmt.Sprintf(", %d failures in a row", check.Failures)
 		}
+
 		if check.Reason != "" {
 			words += " (" + check.Reason + ")"
 		}
+
 		lines = append(lines, words)
 		for line := range strings.Lines(check.Output) {
 			lines = append(lines, "  "+strings.TrimRight(line, "\r\n"))
 		}
 	}
+
 	return lines
 }

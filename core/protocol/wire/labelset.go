@@ -25,6 +25,7 @@ func SplitSelector(selector string) (plain string, sets []LabelSet, err error) {
 	if len(selector) > maxSelector {
 		return "", nil, fmt.Errorf("the selector is longer than %d bytes", maxSelector)
 	}
+
 	var terms []string
 	for rest, more := selector, selector != ""; more; {
 		open := strings.IndexByte(rest, '(')
@@ -39,18 +40,22 @@ func SplitSelector(selector string) (plain string, sets []LabelSet, err error) {
 			}
 			continue
 		}
+
 		values, after, closed := strings.Cut(rest[open+1:], ")")
 		set, valid := labelSetOf(rest[:open], values)
 		between, next, found := strings.Cut(after, ",")
 		if !closed || !valid || strings.TrimSpace(between) != "" {
 			return "", nil, fmt.Errorf("%q is not a condition of the form k in (a,b) or k notin (a,b)", rest)
 		}
+
 		sets = append(sets, set)
 		rest, more = next, found
 	}
+
 	if slices.Contains(terms, "") {
 		return "", nil, fmt.Errorf("%q has an empty condition", selector)
 	}
+
 	return strings.Join(terms, ","), sets, nil
 }
 
@@ -59,6 +64,7 @@ func labelSetOf(head, values string) (set LabelSet, valid bool) {
 	if len(words) != 2 || CheckName(words[0]) != nil || (words[1] != "in" && words[1] != "notin") {
 		return set, false
 	}
+
 	set = LabelSet{Key: words[0], Not: words[1] == "notin"}
 	for value := range strings.SplitSeq(values, ",") {
 		value = strings.TrimSpace(value)
@@ -67,5 +73,6 @@ func labelSetOf(head, values string) (set LabelSet, valid bool) {
 		}
 		set.Values = append(set.Values, value)
 	}
+
 	return set, true
 }

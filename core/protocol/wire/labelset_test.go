@@ -10,9 +10,11 @@ func TestSplitSelector(t *testing.T) {
 	if got := fmt.Sprint(plain, sets, err); got != "a=1,b!=2[{env [prod test] false} {os [mac] true}] <nil>" {
 		t.Fatalf("got %s", got)
 	}
+
 	if labels := map[string]string{"env": "test"}; !sets[0].Match(labels) || !sets[1].Match(labels) || sets[0].Match(nil) {
 		t.Error("the conditions select the wrong machines")
 	}
+
 	for _, bad := range []string{"env in (a", "env in ()", "env is (a)", "env in (a)b", "env in (a),", ","} {
 		if _, _, err := SplitSelector(bad); err == nil {
 			t.Errorf("%q is accepted", bad)

@@ -196,19 +196,23 @@ func SimilarNames(word string, exists func(name string) bool) (names []string) {
 	if len(word) < 2 || CheckName(word) != nil {
 		return nil
 	}
+
 	try := func(name string) {
 		if len(names) < 3 && name != word && !slices.Contains(names, name) && exists(name) {
 			names = append(names, name)
 		}
 	}
+
 	try(strings.ToLower(word))
 	try(strings.ToUpper(word))
 	for i := range len(word) - 1 {
 		try(word[:i] + word[i+1:i+2] + word[i:i+1] + word[i+2:])
 	}
+
 	for i := range len(word) {
 		try(word[:i] + word[i+1:])
 	}
+
 	for replaced := range 2 {
 		for i := range len(word) + 1 - replaced {
 			for j := range len(letters) {
@@ -216,6 +220,7 @@ func SimilarNames(word string, exists func(name string) bool) (names []string) {
 			}
 		}
 	}
+
 	return names
 }
 

@@ -70,9 +70,11 @@ func (b jsonText) release(r MachineRelease) jsonText {
 	if r.CheckUnbound {
 		b = b.raw(`,"check_unbound":true`)
 	}
+
 	if r.Entry != 0 {
 		b = strconv.AppendInt(b.raw(`,"entry":`), r.Entry, 10)
 	}
+
 	return b.raw("}")
 }
 
@@ -87,9 +89,11 @@ func (b jsonText) agent(a *MachineAgent) jsonText {
 	if a.Proxy {
 		b = b.raw(`,"proxy":true`)
 	}
+
 	if len(a.Plugins) > 0 {
 		b = jsonArray(b.raw(`,"plugins":`), a.Plugins, jsonText.plugin)
 	}
+
 	return b.raw("}")
 }
 
@@ -112,15 +116,18 @@ func (b jsonText) labels(before string, labels map[string]string) jsonText {
 	if b = b.raw(before); labels == nil {
 		return b.raw("null")
 	}
+
 	keys := make([]string, 0, 8)
 	for k := range labels {
 		keys = append(keys, k)
 	}
+
 	slices.Sort(keys)
 	b, comma := b.raw("{"), ""
 	for _, k := range keys {
 		b, comma = b.str(comma, k).str(":", labels[k]), ","
 	}
+
 	return b.raw("}")
 }
 

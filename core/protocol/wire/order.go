@@ -130,6 +130,7 @@ func (o *Order) Text() ([]byte, error) {
 	if err := o.Check(); err != nil {
 		return nil, err
 	}
+
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
 	e.SetEscapeHTML(false)
@@ -139,6 +140,7 @@ func (o *Order) Text() ([]byte, error) {
 	if b.Len() > MaxOrderText {
 		return nil, errOrderLong
 	}
+
 	return b.Bytes(), nil
 }
 
@@ -148,15 +150,18 @@ func ParseOrder(text []byte) (*Order, error) {
 	if len(text) > MaxOrderText {
 		return nil, errOrderLong
 	}
+
 	var o Order
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	if d.Decode(&o) != nil {
 		return nil, errOrder
 	}
+
 	if _, err := d.Token(); err != io.EOF {
 		return nil, errOrder
 	}
+
 	return &o, o.Check()
 }
 
@@ -188,11 +193,13 @@ func (o *Order) Check() error {
 	case o.Depot != nil && !o.Depot.valid(), o.Relay != nil && !o.validRelay():
 		return errOrder
 	}
+
 	for _, a := range o.Argv {
 		if strings.ContainsRune(string(a), 0) {
 			return errOrderZeroByte
 		}
 	}
+
 	for k, v := range o.Env {
 		if k == "" || strings.ContainsRune(k, '=') {
 			return errOrderEnv
@@ -201,6 +208,7 @@ func (o *Order) Check() error {
 			return errOrderZeroByte
 		}
 	}
+
 	return cmp.Or(o.Window.Check(), o.Release.Check(), o.Each.check(), o.Phases.check(o.Alone))
 }
 

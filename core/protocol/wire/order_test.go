@@ -21,6 +21,7 @@ func TestOrderRequiresTargetAndExpiry(t *testing.T) { // R37, R50
 	if err := relayOrder().Check(); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, change := range map[string]func(*Order){
 		"schema of a stop":        func(o *Order) { o.Schema = SchemaStopText },
 		"path as machine":         func(o *Order) { o.Machine = "m_/../" + o.Machine[6:] },

@@ -40,15 +40,18 @@ func ParseOrderStop(text []byte) (*OrderStop, error) {
 	if len(text) > MaxSealedStop {
 		return nil, errStop
 	}
+
 	var s OrderStop
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	if d.Decode(&s) != nil {
 		return nil, errStop
 	}
+
 	if _, err := d.Token(); err != io.EOF {
 		return nil, errStop
 	}
+
 	return &s, s.check()
 }
 

@@ -124,6 +124,7 @@ func (p *OrderPhases) check(alone bool) error {
 	malformed := func(s *OrderScript) bool {
 		return s.Name == "" || strings.ContainsRune(string(s.Name), 0) || len(s.Content) == 0
 	}
+
 	switch {
 	case p == nil:
 		return nil
@@ -132,5 +133,6 @@ func (p *OrderPhases) check(alone bool) error {
 	case p.Reboot && !alone, slices.ContainsFunc(p.Scripts(), malformed):
 		return errOrder
 	}
+
 	return nil
 }

@@ -14,9 +14,11 @@ func TestOrderWithBadPhasesIsInvalid(t *testing.T) {
 		change(o.Phases)
 		return o.Check()
 	}
+
 	if err := withPhases(func(*OrderPhases) {}); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, change := range map[string]func(*OrderPhases){
 		"no time":              func(p *OrderPhases) { p.WithinS = 0 },
 		"endless time":         func(p *OrderPhases) { p.WithinS = 1 << 62 },

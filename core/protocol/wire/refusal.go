@@ -42,12 +42,14 @@ func RefuseFile(err error, at string) *Refusal {
 	if e := new(Refusal); errors.As(err, &e) {
 		return e
 	}
+
 	why := err
 	if e := new(fs.PathError); errors.As(err, &e) {
 		why = e.Err
 	} else if e := new(os.LinkError); errors.As(err, &e) {
 		why = e.Err
 	}
+
 	code, words := CodeInternal, why.Error()
 	switch {
 	case DiskFull(err):
@@ -69,9 +71,11 @@ func RefuseFile(err error, at string) *Refusal {
 	case strings.Contains(words, "escapes from parent"): // os.Root has no error value for this
 		code, words = CodeForbidden, "the path is outside the directories that this token allows"
 	}
+
 	// The advice is part of the message, because a copy reports each skipped file without a hint.
 	if hint := macprivacy.FileHint(runtime.GOOS, err, at); hint != "" {
 		words += " (" + hint + ")"
 	}
+
 	return Refuse(code, "%s: %s", at, words)
 }

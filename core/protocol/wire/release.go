@@ -125,6 +125,7 @@ func ParseReleaseConditions(lines string) (conditions Selector, err error) {
 	if lines == "" {
 		return nil, nil
 	}
+
 	for line := range strings.SplitSeq(lines, "\n") {
 		name, version, compares := strings.Cut(line, "=")
 		not := true
@@ -136,6 +137,7 @@ func ParseReleaseConditions(lines string) (conditions Selector, err error) {
 		}
 		conditions = append(conditions, SelectorTerm{Key: name, Value: version, Not: not})
 	}
+
 	return conditions, nil
 }
 
@@ -188,6 +190,7 @@ func (e *OrderEach) check() error {
 	case e.Digest == "" || len(e.Digest) > maxDigest:
 		return errOrder
 	}
+
 	return nil
 }
 
@@ -239,6 +242,7 @@ func (a *BatchAbout) Check() error {
 	case len(a.Selector) > maxSelector, len(a.Names) > MaxAboutNames, slices.ContainsFunc(a.Names, tooLong), !a.Ring.fits(tooLong):
 		return fmt.Errorf("the batch's selector is too long or lists more than %d machines", MaxAboutNames)
 	}
+
 	return a.Release.Check()
 }
 

@@ -9,6 +9,7 @@ func FuzzParseReleaseConditions(f *testing.F) {
 	for _, s := range []string{"till=v4\nos!=12", "till", "till!", "till=", "=v4", "till==v4", "till=v4\n"} {
 		f.Add(s)
 	}
+
 	f.Fuzz(func(t *testing.T, s string) {
 		conditions, err := ParseReleaseConditions(s)
 		if err != nil || s == "" {

@@ -28,22 +28,26 @@ func ParseSelector(s string) (Selector, error) {
 	if len(s) > maxSelector {
 		return nil, fmt.Errorf("the selector is longer than %d bytes", maxSelector)
 	}
+
 	var sel Selector
 	for _, part := range strings.Split(s, ",") {
 		k, v, ok := strings.Cut(part, "=")
 		if !ok {
 			return nil, fmt.Errorf("%q is not a condition of the form k=v or k!=v", part)
 		}
+
 		t := SelectorTerm{Key: k, Value: strings.TrimPrefix(v, "=")}
 		if strings.HasSuffix(k, "!") {
 			t.Key, t.Not = strings.TrimSuffix(k, "!"), true
 			t.Value = v
 		}
+
 		if CheckName(t.Key) != nil || CheckLabelValue(t.Value) != nil {
 			return nil, fmt.Errorf("%q is not a condition of the form k=v or k!=v", part)
 		}
 		sel = append(sel, t)
 	}
+
 	return sel, nil
 }
 

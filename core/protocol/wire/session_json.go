@@ -30,6 +30,7 @@ func (r SessionRequest) MarshalJSON() ([]byte, error) {
 			break
 		}
 	}
+
 	for k, v := range r.Env {
 		if len(v) <= maxPlainWords && utf8.ValidString(v) {
 			continue
@@ -43,6 +44,7 @@ func (r SessionRequest) MarshalJSON() ([]byte, error) {
 		x.EnvB64[k] = []byte(v)
 		delete(x.Env, k)
 	}
+
 	return json.Marshal(x)
 }
 
@@ -52,18 +54,21 @@ func (r *SessionRequest) UnmarshalJSON(b []byte) error {
 	if err := json.Unmarshal(b, &x); err != nil {
 		return err
 	}
+
 	if len(x.ArgvB64) > 0 {
 		x.Argv = make([]string, len(x.ArgvB64))
 		for i, a := range x.ArgvB64 {
 			x.Argv[i] = string(a)
 		}
 	}
+
 	for k, v := range x.EnvB64 {
 		if x.Env == nil {
 			x.Env = map[string]string{}
 		}
 		x.Env[k] = string(v)
 	}
+
 	*r = SessionRequest(x.plainRequest)
 	return nil
 }

@@ -19,6 +19,7 @@ func TestSessionRequestKeepsAllBytes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var got SessionRequest
 		if err := json.Unmarshal(b, &got); err != nil || !reflect.DeepEqual(got, r) {
 			t.Errorf("%s: %.200s gives %.200v, %v", name, b, got, err)
@@ -26,6 +27,7 @@ func TestSessionRequestKeepsAllBytes(t *testing.T) {
 		if len(b) > 2<<20 {
 			t.Errorf("%s: the JSON has %d bytes", name, len(b))
 		}
+
 		if bytes := strings.Contains(name, "bytes"); strings.Contains(string(b), "_b64") != bytes {
 			t.Errorf("%s: JSON: got %.200s, want a _b64 field only for raw bytes", name, b)
 		}
@@ -38,11 +40,13 @@ func FuzzSessionRequestKeepsAllBytes(f *testing.F) {
 		if k = strings.ToValidUTF8(k, ""); k == "" {
 			return
 		}
+
 		r := SessionRequest{Argv: []string{a, b}, Env: map[string]string{k: v}}
 		doc, err := json.Marshal(r)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var got SessionRequest
 		if err := json.Unmarshal(doc, &got); err != nil || !reflect.DeepEqual(got, r) {
 			t.Fatalf("%s gives %+v, %v", doc, got, err)

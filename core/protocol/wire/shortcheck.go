@@ -61,6 +61,7 @@ func ParseShortCheck(body []byte) (ShortCheck, error) {
 	if len(body) > maxShort {
 		return ShortCheck{}, errShortCheck
 	}
+
 	f := shortFields{rest: string(body)}
 	var c ShortCheck
 	c.Header.Short = true
@@ -69,10 +70,12 @@ func ParseShortCheck(body []byte) (ShortCheck, error) {
 	c.Header.Mark = f.next()
 	c.Header.Clock = f.time()
 	digest, err := base64.RawURLEncoding.AppendDecode(c.Body[:0], []byte(f.next()))
+
 	validMark := c.Header.Mark == "" || lowerAlnum(c.Header.Mark, 32)
 	if f.failed || err != nil || len(digest) != len(c.Body) || !validMark {
 		return ShortCheck{}, errShortCheck
 	}
+
 	copy(c.Body[:], digest)
 	return c, nil
 }
@@ -119,6 +122,7 @@ func ParseShortAnswer(header, machine string) (CheckAnswer, error) {
 	if len(header) > maxShort || f.next() != idEnd(machine) {
 		return CheckAnswer{}, errShortAnswer
 	}
+
 	a := CheckAnswer{Machine: machine, Short: true}
 	a.Generation = f.count()
 	a.Mark = f.word()
@@ -128,9 +132,11 @@ func ParseShortAnswer(header, machine string) (CheckAnswer, error) {
 	if f.rest != "" {
 		a.TestFloorS = f.seconds()
 	}
+
 	if f.failed {
 		return CheckAnswer{}, errShortAnswer
 	}
+
 	return a, nil
 }
 

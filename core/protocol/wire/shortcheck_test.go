@@ -13,15 +13,18 @@ func TestShortFormsKeepTheirText(t *testing.T) { // R45
 	if got := string(check.Bytes()); got != checkText || parsed != check || err != nil {
 		t.Errorf("the check is written as %q and parsed as %+v: %v", got, parsed, err)
 	}
+
 	answer := ShortAnswer{"m_abcdef", 2, []byte("abcdefgh"), at, ShortPace(30*time.Second, time.Second/5, time.Second/5)}
 	const answerText = "cdef 2 abcdefgh mjwaid1q 30 0.2 0.2"
 	if got := string(answer.Append(nil)); got != answerText {
 		t.Errorf("the answer is written as %q", got)
 	}
+
 	a, err := ParseShortAnswer(answerText, "m_abcdef")
 	if err != nil || a.Generation != 2 || a.Mark != "abcdefgh" || !a.PlaneTime.Equal(at) || a.IntervalS != 30 || a.MinGapS != 0.2 || a.TestFloorS != 0.2 {
 		t.Errorf("the answer is parsed as %+v: %v", a, err)
 	}
+
 	if _, err := ParseShortAnswer(answerText, "m_abcdeg"); err == nil {
 		t.Error("the answer for another machine is accepted")
 	}
@@ -31,6 +34,7 @@ func FuzzParseShortCheck(f *testing.F) {
 	for _, seed := range []string{"run 11 abcdefgh mjwaid8e RBNvo1Wz", "a 1  -1 AAAAAAAA more", "a 1 b 0 AAAAAAAAAAAA", "{}", ""} {
 		f.Add([]byte(seed))
 	}
+
 	f.Fuzz(func(t *testing.T, body []byte) {
 		c, err := ParseShortCheck(body)
 		if err != nil {
@@ -49,6 +53,7 @@ func FuzzParseShortAnswer(f *testing.F) {
 	for _, seed := range []string{"cdef 2 abcdefgh mjwaid8e 30 10", "cdef 1 a 0 NaN -1 1e9 more", "cdef 1 a zzzzzzzzzzzz 30 10", "cdef", ""} {
 		f.Add(seed)
 	}
+
 	f.Fuzz(func(t *testing.T, header string) {
 		a, err := ParseShortAnswer(header, "m_abcdef")
 		if err != nil {

@@ -31,6 +31,7 @@ func TestEveryLimitRestrictsKey(t *testing.T) { // R37, R46
 			}
 		}
 	}
+
 	if (Signer{Limits: &SignerLimits{View: true, Releases: []string{"till"}}}).MayPublish("till") {
 		t.Error("a key that only views may publish")
 	}

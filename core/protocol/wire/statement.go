@@ -69,15 +69,18 @@ func ParseStatement(b []byte) (*Statement, error) {
 	if len(b) > MaxStatement {
 		return nil, errStatementLong
 	}
+
 	var s Statement
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
 	if d.Decode(&s) != nil {
 		return nil, errStatement
 	}
+
 	if _, err := d.Token(); err != io.EOF {
 		return nil, errStatement
 	}
+
 	return &s, s.Check()
 }
 
@@ -89,11 +92,13 @@ func (s *Statement) Check() error {
 	if len(s.Planes) == 0 || len(s.Planes) > maxPlanes {
 		return errStatementPlane
 	}
+
 	for i, p := range s.Planes {
 		if u, err := PlaneURL(p); err != nil || u != p || slices.Contains(s.Planes[:i], p) {
 			return errStatementPlane
 		}
 	}
+
 	switch s.Kind {
 	case MaterialURL:
 		if s.RootsPEM != "" {
@@ -112,6 +117,7 @@ func (s *Statement) Check() error {
 	default:
 		return errStatement
 	}
+
 	return nil
 }
 

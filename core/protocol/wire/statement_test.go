@@ -20,10 +20,12 @@ func TestParseStatementRefusesOtherForms(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	got, err := ParseStatement(text)
 	if err != nil || got.Value() != good.URL {
 		t.Fatalf("ParseStatement: got %+v, error %v; want the signed URL", got, err)
 	}
+
 	for name, b := range map[string]string{
 		"empty":        "",
 		"cut":          string(text[:len(text)-1]),
@@ -36,6 +38,7 @@ func TestParseStatementRefusesOtherForms(t *testing.T) {
 			t.Errorf("%s: ParseStatement: got %+v, want an error", name, s)
 		}
 	}
+
 	for name, change := range map[string]func(*Statement){
 		"gate":          func(s *Statement) { s.Kind = MaterialGate },
 		"no version":    func(s *Statement) { s.Version = 0 },
@@ -68,6 +71,7 @@ func FuzzParseStatement(f *testing.F) {
 	s.Kind, s.URL, s.RootsPEM = MaterialTrust, "", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
 	text, _ = json.Marshal(s)
 	f.Add(text)
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		s, err := ParseStatement(b)
 		if err != nil {

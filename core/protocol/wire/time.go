@@ -55,10 +55,12 @@ func (t *Time) UnmarshalJSON(b []byte) error {
 	if len(b) < 2 || b[0] != '"' || b[len(b)-1] != '"' {
 		return fmt.Errorf("malformed time")
 	}
+
 	v, err := time.Parse(time.RFC3339Nano, string(b[1:len(b)-1]))
 	if err != nil {
 		return fmt.Errorf("malformed time")
 	}
+
 	t.Time = v
 	return nil
 }

@@ -17,6 +17,7 @@ func TestTimesHaveThreeDigitsUnlessHashed(t *testing.T) {
 		if err := json.Unmarshal([]byte(`"`+day+c.in+`"`), &at); err != nil {
 			t.Fatal(err)
 		}
+
 		for want, docs := range map[string][]any{
 			c.plain:  {Time(at), TimeText(day + c.in)},
 			c.hashed: {json.RawMessage(AuditEntry{At: at}.Canonical()), Order{SignedAt: at}, Order{ExpiresAt: at}, Statement{SignedAt: at}},

@@ -25,11 +25,13 @@ func PlaneURL(s string) (string, error) {
 	if err != nil || u.Scheme != "https" || u.Hostname() == "" {
 		return "", errPlaneURL
 	}
+
 	hasPath := u.Opaque != "" || (u.Path != "" && u.Path != "/")
 	hasQuery := u.RawQuery != "" || u.ForceQuery
 	if u.User != nil || hasPath || hasQuery || u.Fragment != "" {
 		return "", errPlaneURL
 	}
+
 	host := strings.ToLower(u.Hostname())
 	if strings.ContainsAny(host, "%\n\r\t \"\\<>") {
 		return "", errPlaneURL
@@ -37,10 +39,12 @@ func PlaneURL(s string) (string, error) {
 	if strings.Contains(host, ":") {
 		host = "[" + host + "]"
 	}
+
 	switch p := u.Port(); {
 	case p == "" && strings.HasSuffix(u.Host, ":"), p == "443":
 	case p != "":
 		host += ":" + p
 	}
+
 	return "https://" + host, nil
 }

@@ -42,20 +42,24 @@ func ParseDailyWindow(text string) (DailyWindow, error) {
 	if err != nil {
 		return "", err
 	}
+
 	to := (s.from + s.length) % minutesPerDay
 	hours := fmt.Sprintf("%02d:%02d-%02d:%02d", s.from/60, s.from%60, to/60, to%60)
 	if s.days == everyDay {
 		return DailyWindow(hours), nil
 	}
+
 	var days []string
 	for i, name := range weekdayNames {
 		if s.days&(1<<i) != 0 {
 			days = append(days, name[:3])
 		}
 	}
+
 	if s.length == minutesPerDay {
 		return DailyWindow(strings.Join(days, ",")), nil
 	}
+
 	return DailyWindow(strings.Join(days, ",") + " " + hours), nil
 }
 
@@ -63,6 +67,7 @@ func (w DailyWindow) parse() (schedule, error) {
 	if len(w) > maxWindowText {
 		return schedule{}, errWindow
 	}
+
 	words := strings.FieldsFunc(strings.ToLower(string(w)), func(r rune) bool { return r == ' ' || r == ',' || r == '.' })
 	s := schedule{length: minutesPerDay}
 	for i, word := range words {
@@ -76,10 +81,12 @@ func (w DailyWindow) parse() (schedule, error) {
 			return schedule{}, errWindow
 		}
 	}
+
 	s.days = cmp.Or(s.days, everyDay)
 	if s.days == everyDay && s.length == minutesPerDay {
 		return schedule{}, errWindow
 	}
+
 	return s, nil
 }
 
@@ -89,13 +96,16 @@ func parseWeekdays(word string) (days uint8) {
 	if !isRange {
 		last = first
 	}
+
 	from, to := weekdayIndex(first), weekdayIndex(last)
 	if from < 0 || to < 0 {
 		return 0
 	}
+
 	for day := from; day != to; day = (day + 1) % 7 {
 		days |= 1 << day
 	}
+
 	return days | 1<<to
 }
 
@@ -110,18 +120,22 @@ func parseHours(word string) (from, length int) {
 	if strings.Contains(word, ":") {
 		layout = "15:04"
 	}
+
 	start, err := time.Parse(layout, first)
 	if err != nil {
 		return 0, 0
 	}
+
 	from = minuteOfDay(start)
 	if last == "24:00" || last == "2400" {
 		return from, minutesPerDay - from
 	}
+
 	end, err := time.Parse(layout, last)
 	if err != nil {
 		return 0, 0
 	}
+
 	return from, (minuteOfDay(end) - from + minutesPerDay) % minutesPerDay
 }
 

@@ -20,6 +20,7 @@ func TestWindowOpensEveryDay(t *testing.T) {
 			t.Errorf("%s at %s opens in %v, want %v: %v", c.window, c.at, got, c.want, err)
 		}
 	}
+
 	for _, text := range []string{"", "02:00", "2-4", "02:00-02:00", "00:00-24:00", "25:00-01:00", "02:00-04:60", "02:00-04:00-05:00"} {
 		if w, err := ParseDailyWindow(text); err == nil {
 			t.Errorf("%q is read as %s", text, w)
@@ -47,6 +48,7 @@ func TestWindowOpensOnItsWeekdays(t *testing.T) {
 			t.Errorf("%s is %s, and opens in %v: %v", c.text, w.Label(), w.OpensIn(monday), err)
 		}
 	}
+
 	for _, w := range []DailyWindow{"son.0200-0400", "0200-0400.sun", "mon-sun", "sun-", "sun 02:00-02:00", "."} {
 		if w.Check() == nil || w.Open(monday) {
 			t.Errorf("%q is accepted", w)

@@ -98,10 +98,12 @@ func (r WorkspaceRepo) Check() error {
 	if r.URL == "" || !clean(r.URL) || strings.Contains(r.URL, "::") {
 		return fmt.Errorf("%q is not the URL of a repository", r.URL)
 	}
+
 	if b := r.Branch; !clean(b) || strings.ContainsAny(b, " ~^:?*[\\") || strings.Contains(b, "..") ||
 		strings.HasSuffix(b, "/") || strings.HasPrefix(b, "/") || strings.HasSuffix(b, ".lock") {
 		return fmt.Errorf("%q is not a branch name", b)
 	}
+
 	return nil
 }
 

@@ -91,12 +91,14 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 	if local.Terminal && (streams.Pty || streams.HadPTY) {
 		local.Stdout = shown
 	}
+
 	missed := &gaps{agent: agent, streams: streams, display: shown}
 	local.Lost = missed.lost
 	local.Contiguous = !local.Watched
 	if local.Watched && !streams.Complete {
 		local.Skipped = missed.skip
 	}
+
 	local.Connected = func(bool) { status.connected(nil) }
 	restoreTerminal := func() {}
 	switch {
@@ -123,6 +125,7 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 		local.Stdin = input
 		local.Connected = func(bool) { status.connected(&input.question) }
 	}
+
 	if c.Interactive() && !c.WantsJSON() && (streams.Pty || streams.Persist) {
 		local.Patience = agentclient.Forever
 		local.Notice = status.Status
@@ -135,6 +138,7 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 		}
 		agent.Attend(status)
 	}
+
 	// Catch SIGPIPE, so that writing to a closed pipe returns an error instead of killing this process. fleet
 	// still has to terminate the command and restore the terminal.
 	broken := make(chan os.Signal, 1)
@@ -189,9 +193,11 @@ func localStreams(agent *reach.Agent, streams Streams) agentclient.Attachment {
 		Notice:         agent.NoteConnection,
 		Watched:        streams.isWatched(one),
 	}
+
 	if streams.Input {
 		local.Stdin = one.Stdin
 	}
+
 	return local
 }
 
@@ -218,9 +224,11 @@ func explainFailure(agent *reach.Agent, streams Streams, err, cause error) error
 		return fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted; the session is still running").
 			WithHint("to reattach, run: %s", returnCommand(machine, streams))
 	}
+
 	if f := fault.Of(err); f.Code == agentclient.CodeInputLost {
 		return f.WithHint("the session is still running; to see its output, run: fleet attach %s %s", command.Quote(machine), *streams.Session)
 	}
+
 	return err
 }
 
@@ -236,12 +244,14 @@ func ExplainExit(agent *reach.Agent, exit *frame.ExitStatus) error {
 		exit.Error = shutdown
 		exit.Code = cmp.Or(exit.Code, wire.ExitCutOff) // as for an order, a script must not see a success
 	}
+
 	if exit.Error != "" {
 		noteExitError(agent, exit)
 	}
 	if exit.Code != 0 {
 		return &command.Exit{Status: exit.Code}
 	}
+
 	return nil
 }
 
@@ -251,10 +261,12 @@ func noteExitError(agent *reach.Agent, exit *frame.ExitStatus) {
 	machine := agent.Target.Name()
 	reason := fault.ForMachine(exit.Error, command.Quote(machine))
 	const noShell = "fleet runs the command without a shell; to use one:"
+
 	withShell := ""
 	if exit.Code == noProgram && len(one.Rest) == 1 && strings.ContainsAny(one.Rest[0], " \t\n|&;<>()$`*?~") {
 		withShell = "fleet exec " + command.Quote(machine) + " -- sh -c " + command.Quote(one.Rest[0])
 	}
+
 	if one.Cause != nil && exit.Code != 0 {
 		one.Cause.Message = reason
 		if withShell != "" {
@@ -262,6 +274,7 @@ func noteExitError(agent *reach.Agent, exit *frame.ExitStatus) {
 		}
 		return
 	}
+
 	one.Notef("fleet: %s: %s", machine, reason)
 	if withShell != "" {
 		one.Notef("hint: %s\n      %s", noShell, withShell)
@@ -296,13 +309,16 @@ func awaitTransfer(ctx context.Context, transfer Transfer, local agentclient.Att
 		defer close(ended)
 		got, failed = transfer(ctx, local)
 	}()
+
 	select {
 	case <-ended:
 		return got, failed
 	case <-ctx.Done():
 	}
+
 	t := time.NewTimer(lastWrite)
 	defer t.Stop()
+
 	select {
 	case <-ended:
 		return got, failed
@@ -322,6 +338,7 @@ func catchSignals(c *command.Call, streams Streams, disconnect context.CancelCau
 	done := make(chan struct{})
 	stopCatching := c.Signals(caught, interrupt.Signals()...)
 	var wg sync.WaitGroup
+
 	wg.Go(func() {
 		var rule interrupt.Rule
 		for {
@@ -340,6 +357,7 @@ func catchSignals(c *command.Call, streams Streams, disconnect context.CancelCau
 			}
 		}
 	})
+
 	return names, func() {
 		stopCatching()
 		close(done)

@@ -59,6 +59,7 @@ func execEndingWith(word string, status frame.ExitStatus) (int, string) {
 				})
 		})},
 	}}
+
 	var errOut strings.Builder
 	exit := app.Main([]string{"fleet", "exec", "web-1", "--", word},
 		command.IO{Stdin: strings.NewReader(""), Stdout: &strings.Builder{}, Stderr: &errOut, Getenv: os.Getenv})
@@ -74,12 +75,14 @@ func TestSignalFromTimeoutIsNoSecondInterrupt(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		passed, stop := catchSignals(c, Streams{Signals: true}, cancel)
 		defer stop()
+
 		got <- syscall.SIGTERM
 		got <- syscall.SIGTERM
 		synctest.Wait()
 		if name := <-passed; name != "TERM" || ctx.Err() != nil {
 			t.Errorf("signal: got name %s, %v; want TERM with the context alive", name, ctx.Err())
 		}
+
 		time.Sleep(interrupt.RepeatWindow)
 		got <- syscall.SIGTERM
 		synctest.Wait()

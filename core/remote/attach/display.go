@@ -31,15 +31,18 @@ type display struct {
 func (d *display) Write(p []byte) (int, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	if d.note != "" {
 		d.status.Status("")
 	}
+
 	n, err := d.w.Write(p) // write before parsing, so that echoed keystrokes are not delayed
 	d.output.Scan(p[:n])
 	d.dropExpiredNote()
 	if last, _ := utf8.DecodeLastRune(p); last != utf8.RuneError { // not within a character
 		d.drawNote()
 	}
+
 	return n, err
 }
 

@@ -33,10 +33,12 @@ func TestFullScreenProgramRedrawsOverNotices(t *testing.T) {
 			io.WriteString(d, c.output)
 			c.event(d)
 			time.Sleep(2 * noteLasts)
+
 			var rows []uint16
 			for len(sizes) > 0 {
 				rows = append(rows, (<-sizes).Rows)
 			}
+
 			if !slices.Equal(rows, c.rows) {
 				t.Errorf("%s: the program got windows of %v rows, want %v", name, rows, c.rows)
 			}

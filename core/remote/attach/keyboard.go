@@ -126,10 +126,12 @@ func (k *keyboard) Read(p []byte) (int, error) {
 			k.leave(k.left)
 			return 0, agentclient.ErrDetached // not io.EOF, because the session continues
 		}
+
 		n, err := k.r.Read(p)
 		for i := 0; i < n && k.left == nil; i++ {
 			k.add(p[i])
 		}
+
 		mayBeTyped := len(k.sequence) <= 2 || k.passed > 0 // the Escape key must not wait, and neither must what follows it
 		if mayBeTyped && len(k.sequence) > k.passed {
 			k.pass(k.sequence[k.passed:])
@@ -139,6 +141,7 @@ func (k *keyboard) Read(p []byte) (int, error) {
 			k.left = errTerminalGone
 		}
 	}
+
 	return k.out.Read(p)
 }
 
@@ -151,9 +154,11 @@ func (k *keyboard) add(b byte) {
 		}
 		return
 	}
+
 	if length > 0 {
 		k.endSequence(ansi.OtherKey)
 	}
+
 	if b == ansi.Escape {
 		k.sequence = append(k.sequence, b)
 	} else {

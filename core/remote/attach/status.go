@@ -43,9 +43,11 @@ func (s *StatusLine) draw(text string) {
 		clearBelow = "\x1b7\x1b[B\r\x1b[m\x1b[K"
 		goBack     = "\x1b8"
 	)
+
 	if text == "" && !s.shown {
 		return
 	}
+
 	s.shown = text != ""
 	switch {
 	case s.shown && s.asking: // a question needs the whole line

@@ -28,14 +28,17 @@ func terminal(c *command.Call, at *agentclient.Attachment, detach DetachKey, sho
 		}
 		return s
 	}
+
 	state, err := term.GetState(fd)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errTerminal, err)
 	}
+
 	c.AtAbort(func() { term.Restore(fd, state) })
 	if c.Typing != nil {
 		c.Typing()
 	}
+
 	winch := make(chan os.Signal, 1)
 	sizes := make(chan agentclient.Size, 1)
 	done := make(chan struct{})
@@ -45,12 +48,14 @@ func terminal(c *command.Call, at *agentclient.Attachment, detach DetachKey, sho
 		defer close(ended)
 		forwardSizes(size, winch, shown.redraws, sizes, done)
 	}()
+
 	at.Size = size()
 	at.Sizes = sizes
 	input := &keyboard{r: c.Stdin, detach: detach.key(), leave: cancel}
 	at.Stdin = input
 	at.Keyboard.Stalled = input.stallUntil
 	raw := false
+
 	at.Connected = func(connected bool) {
 		shown.status.connected(&input.question)
 		input.setConnected(connected)
@@ -64,6 +69,7 @@ func terminal(c *command.Call, at *agentclient.Attachment, detach DetachKey, sho
 			}
 		}
 	}
+
 	return func() {
 		signal.Stop(winch)
 		close(done)
@@ -90,10 +96,12 @@ func forwardSizes(size func() agentclient.Size, changes <-chan os.Signal, redraw
 			shrinks = true
 			restore = time.After(redrawPause)
 		}
+
 		next := size()
 		if shrinks && next.Rows > 1 {
 			next.Rows--
 		}
+
 		select {
 		case sizes <- next:
 		case <-done:

@@ -34,6 +34,7 @@ func drain(fd int) (found bool) {
 	const maxReads = 1024 // a paste may never end
 	const perSet = 1024   // descriptors
 	buf := make([]byte, os.Getpagesize())
+
 	readable := make([]unix.FdSet, fd/perSet+1) // the kernel reads these as one bitmap
 	for range maxReads {
 		readable[fd/perSet].Set(fd % perSet)
@@ -44,10 +45,12 @@ func drain(fd int) (found bool) {
 		if ready <= 0 {
 			break
 		}
+
 		if n, _ := unix.Read(fd, buf); n <= 0 {
 			break
 		}
 		found = true
 	}
+
 	return found
 }

@@ -15,11 +15,13 @@ func TestDrainReadsAnyDescriptor(t *testing.T) {
 		}
 		defer r.Close()
 		defer w.Close()
+
 		fd, err := unix.FcntlInt(r.Fd(), unix.F_DUPFD_CLOEXEC, lowest)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer unix.Close(fd)
+
 		if _, err := w.WriteString("y\n"); err != nil {
 			t.Fatal(err)
 		}

@@ -27,6 +27,7 @@ func TestManyNamesNeedOneRequest(t *testing.T) {
 		json.NewEncoder(w).Encode(doc)
 	}))
 	defer plane.Close()
+
 	client, err := planeclient.New(planeclient.Options{
 		URL:      plane.URL,
 		RootsPEM: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: plane.Certificate().Raw})),
@@ -35,6 +36,7 @@ func TestManyNamesNeedOneRequest(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
+
 	words := []string{"web", "db", "mail"}
 	ctx := lookup.WithBatch(t.Context(), words)
 	for _, word := range words {

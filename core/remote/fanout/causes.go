@@ -58,6 +58,7 @@ type cause struct {
 func (c *Causes) Add(f Failure) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	key := f.generalize(f.Message + "\n" + f.Hint)
 	if c.byKey[key] == nil {
 		if c.byKey == nil {
@@ -65,6 +66,7 @@ func (c *Causes) Add(f Failure) {
 		}
 		c.byKey[key] = &cause{}
 	}
+
 	same := c.byKey[key]
 	same.failures = append(same.failures, f)
 	if !same.printed && c.timer == nil {
@@ -78,10 +80,12 @@ func (c *Causes) Flush() { c.print(true) }
 func (c *Causes) print(all bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.timer != nil {
 		c.timer.Stop()
 		c.timer = nil
 	}
+
 	byLabel := func(a, b Failure) int { return nameset.Compare(a.Label, b.Label) }
 	var due [][]Failure
 	for _, same := range c.byKey {
@@ -92,6 +96,7 @@ func (c *Causes) print(all bool) {
 			same.printed = true
 		}
 	}
+
 	slices.SortFunc(due, func(a, b []Failure) int { return byLabel(a[0], b[0]) })
 	for _, failures := range due {
 		c.Print(describe(failures))
@@ -136,6 +141,7 @@ func hintLines(failures []Failure) (lines []string) {
 			}
 		}
 	}
+
 	return lines
 }
 
@@ -147,16 +153,19 @@ func describe(failures []Failure) []byte {
 	for _, f := range failures {
 		labels = append(labels, f.Label)
 	}
+
 	message := failures[0].Message
 	if slices.ContainsFunc(failures, func(f Failure) bool { return f.Message != message }) {
 		message += " (same for the others)"
 	}
+
 	text := command.Wrap(Counted(labels)+": "+oneLine(message), "  ") + "\n"
 	start := "  hint: "
 	for _, line := range hintLines(failures) { // a command in a hint must stay on one line
 		text += start + line + "\n"
 		start = "        "
 	}
+
 	return []byte(text)
 }
 

@@ -56,6 +56,7 @@ func TestGroupPrintsEachOutputOnce(t *testing.T) {
 		io.WriteString(w, output)
 		w.Flush()
 	}
+
 	var out strings.Builder
 	groups.Print(&out, io.Discard)
 	want := groupRule + "web-[1-2,5] (3)\n" + groupRule + "6.1\n" + groupRule + "web-3\n" + groupRule + "5.10\n"
@@ -122,6 +123,7 @@ func TestInterruptNamesTheMachinesThatGoOn(t *testing.T) {
 		}
 		return Outcome{}, nil
 	}
+
 	synctest.Test(t, func(t *testing.T) {
 		if _, errOut, _ := u.run(t, "--all --parallel 1"); !strings.HasPrefix(errOut, "fleet: interrupted, and still waiting for box-1\n") {
 			t.Errorf(`run("--all --parallel 1"): got stderr %q, want text starting with "fleet: interrupted, and still waiting for box-1\n"`, errOut)

@@ -19,6 +19,7 @@ func appendConfined(dst, line []byte, prefix string) []byte {
 		if i < 0 {
 			break
 		}
+
 		dst = append(dst, text[:i]...)
 		text = text[i:]
 		n := 1
@@ -37,12 +38,15 @@ func appendConfined(dst, line []byte, prefix string) []byte {
 		default:
 			dst = fmt.Appendf(dst, `\x%02x`, text[0])
 		}
+
 		text = text[n:]
 	}
+
 	dst = append(dst, text...)
 	if coloured {
 		dst = append(dst, "\x1b[m"...)
 	}
+
 	return append(dst, ending...)
 }
 

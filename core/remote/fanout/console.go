@@ -50,6 +50,7 @@ func (s consoleStream) TerminalWidth() int { return command.TerminalWidth(s.text
 func (s consoleStream) Write(p []byte) (int, error) {
 	c := s.console
 	defer c.lockToDraw()()
+
 	isOutput := s.text == c.call.Stdout
 	if isOutput && c.err != nil {
 		return 0, c.err
@@ -57,20 +58,25 @@ func (s consoleStream) Write(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
+
 	c.draw("")
 	defer c.redraw()
+
 	if c.live {
 		c.midLine = p[len(p)-1] != '\n'
 		c.cursorLost = c.cursorLost || mayLeaveLine(p)
 	}
+
 	n, err := s.text.Raw().Write(p)
 	if err == nil || !isOutput {
 		return len(p), nil // a failed note must not end the work on a machine
 	}
+
 	c.err = fmt.Errorf("cannot write output: %w", err)
 	if c.onBroken != nil {
 		c.onBroken()
 	}
+
 	return n, c.err
 }
 
@@ -177,6 +183,7 @@ func (f filteredStderr) Write(p []byte) (int, error) {
 		}
 		at += len(line)
 	}
+
 	out.Write(p[from:])
 	return len(p), nil
 }

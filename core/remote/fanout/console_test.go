@@ -41,6 +41,7 @@ func TestCountNeverErasesOutputOfOneMachine(t *testing.T) {
 			r := NewReport(factory.CallOf(c), machines(1), Layout{Streams: true, Live: true, Redundant: regexp.MustCompile(`^note\n$`)})
 			one, _ := r.One(0)
 			r.SetCount("N")
+
 			for _, text := range test.writes {
 				to := one.Out
 				text, isErr := strings.CutPrefix(text, "2>")
@@ -49,6 +50,7 @@ func TestCountNeverErasesOutputOfOneMachine(t *testing.T) {
 				}
 				io.WriteString(to, text)
 			}
+
 			r.SetCount("M")
 			r.Flush()
 			if got := strings.ReplaceAll(shown.String(), "\r\x1b[K", "<"); got != test.want {
@@ -75,6 +77,7 @@ func TestOutputWaitsForAnswer(t *testing.T) {
 		if shown.Len() > 0 {
 			t.Errorf("%q has buried the question", shown.String())
 		}
+
 		close(answered)
 		synctest.Wait()
 		if !strings.Contains(shown.String(), "failed\n") {

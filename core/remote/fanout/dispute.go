@@ -19,14 +19,17 @@ func Undisputed(ctx context.Context, c *factory.Call, client *planeclient.Client
 	if err != nil {
 		return m, err
 	}
+
 	if m.Name != word {
 		NoteFullName(c.Call, word, lookup.Machine{ID: m.ID, Name: m.Name})
 		return m, nil
 	}
+
 	p, err := c.Factory.Plane()
 	if err != nil {
 		return m, err
 	}
+
 	return m, lookup.CheckPlaneName(ctx, p, client, word, m)
 }
 
@@ -36,14 +39,17 @@ func checkRecorded(ctx context.Context, c *factory.Call, l localstate.Link) erro
 	if err != nil {
 		return err
 	}
+
 	dispute := lookup.CheckRecorded(p, l)
 	if dispute == nil {
 		return nil
 	}
+
 	_, client, err := c.Factory.Connect()
 	if err != nil {
 		return dispute
 	}
+
 	return lookup.CheckLinkName(ctx, p, client, l)
 }
 

@@ -89,14 +89,17 @@ func (s *Selection) single(ctx context.Context, c *factory.Call, m lookup.Machin
 		o.Out, o.Err = out, errOut
 		flush = func() error { return errors.Join(out.Flush(), errOut.Flush()) }
 	}
+
 	what, err := do(ctx, o)
 	if ferr := flush(); ferr != nil {
 		return ferr
 	}
+
 	res := documentOf(m, s.resultOf(what, err))
 	if s.DryRun {
 		res.Status = wire.StatusDryRun
 	}
+
 	var printed error
 	switch {
 	case streams:
@@ -111,6 +114,7 @@ func (s *Selection) single(ctx context.Context, c *factory.Call, m lookup.Machin
 	default:
 		c.Notef("%s: %s", m.Label(), what.Words)
 	}
+
 	switch {
 	case printed != nil:
 		return printed
@@ -119,6 +123,7 @@ func (s *Selection) single(ctx context.Context, c *factory.Call, m lookup.Machin
 	case what.Exit != 0:
 		return &command.Exit{Status: what.Exit}
 	}
+
 	return nil
 }
 
@@ -141,6 +146,7 @@ func (s *Selection) each(ctx context.Context, c *factory.Call, machines []lookup
 		ctx, stop = untilSignal(ctx, c.Call)
 		defer stop()
 	}
+
 	layout := Layout{
 		Prefixed:  true,
 		Group:     s.Group,
@@ -148,6 +154,7 @@ func (s *Selection) each(ctx context.Context, c *factory.Call, machines []lookup
 		Live:      !s.Spec.Streams || s.Spec.Ends,
 		Successes: AsSorted,
 	}
+
 	switch {
 	case table != nil:
 		layout.Successes = NoSuccesses
@@ -155,6 +162,7 @@ func (s *Selection) each(ctx context.Context, c *factory.Call, machines []lookup
 	case s.Spec.Streams, slices.ContainsFunc(machines, func(m lookup.Machine) bool { return m.Relayed }):
 		layout.Successes = AsArrived
 	}
+
 	report := NewReport(c, machines, layout)
 	r := s.newRun(report, do)
 	switch {
@@ -163,6 +171,7 @@ func (s *Selection) each(ctx context.Context, c *factory.Call, machines []lookup
 	case s.Spec.Cheap:
 		r.pacer.Parallel = noLimit
 	}
+
 	r.run(ctx, startOrder(machines))
 	err := report.Conclude(Ending{Text: func(c *command.Call, left Left) error {
 		if table != nil {
@@ -173,6 +182,7 @@ func (s *Selection) each(ctx context.Context, c *factory.Call, machines []lookup
 		s.printSummary(c, left, len(machines))
 		return nil
 	}})
+
 	switch sum := report.Counts(); {
 	case errors.Is(err, syscall.EPIPE): // the reader has closed the pipe, as head(1) does
 		return &command.Exit{Status: 128 + int(syscall.SIGPIPE)}
@@ -185,6 +195,7 @@ func (s *Selection) each(ctx context.Context, c *factory.Call, machines []lookup
 	case sum.Failed > 0:
 		return &command.Exit{Status: fault.Partial}
 	}
+
 	return nil
 }
 
@@ -221,6 +232,7 @@ func (s *Selection) printSummary(c *command.Call, left Left, machines int) {
 	if s.Quiet && (machines > 0 || s.IgnoreMissing) && len(left.Failed)+len(left.NotBegun) == 0 {
 		return
 	}
+
 	left.PrintFailed(c)
 	s.adviseRepeat(c, left)
 	text := left.Counts
@@ -230,6 +242,7 @@ func (s *Selection) printSummary(c *command.Call, left Left, machines int) {
 	if s.DryRun {
 		text = "dry run, nothing was done: " + text
 	}
+
 	if machines == 0 {
 		text = "no machines"
 	}

@@ -170,12 +170,14 @@ func NoDestination(c *factory.Call, m lookup.Machine) error {
 	} else if err == nil && p.Team() != nil && !p.Membership().FollowsDepot() {
 		hint = phrase.PullHint + "\n" + hint
 	}
+
 	if instead := withoutSSHHint(c.Call, name); instead != "" {
 		hint += "\nwithout SSH: " + instead
 		if instead == orOrder && slices.Equal(c.Args, []string{m.Label()}) { // the summary has the line for several machines
 			hint += ": " + c.Again(orOrderFlag)
 		}
 	}
+
 	return fault.New(fault.NotFound, codeNoDestination, "no SSH destination is known for %s", m.Label()).WithHint("%s", hint)
 }
 
@@ -198,6 +200,7 @@ func withoutSSHHint(c *command.Call, machines string) string {
 			return instead
 		}
 	}
+
 	return ""
 }
 

@@ -39,6 +39,7 @@ func findLinked(ctx context.Context, c *factory.Call, word string) (lookup.Machi
 	if err != nil {
 		return lookup.Machine{}, err
 	}
+
 	l, found, err := p.Links().Find(word, true)
 	if err != nil {
 		return lookup.Machine{}, err
@@ -49,6 +50,7 @@ func findLinked(ctx context.Context, c *factory.Call, word string) (lookup.Machi
 	if found {
 		return ofLink(l), nil
 	}
+
 	l, found, several := p.Links().Find(word, lookup.IsExact(ctx))
 	begins := found || several != nil
 	_, client, err := c.Factory.Connect()
@@ -58,6 +60,7 @@ func findLinked(ctx context.Context, c *factory.Call, word string) (lookup.Machi
 		}
 		return lookup.Machine{}, unlinked(word, p, err)
 	}
+
 	m, err := lookup.AtPlane(ctx, client, word, begins)
 	switch f := fault.Of(err); {
 	case err == nil:
@@ -75,6 +78,7 @@ func findLinked(ctx context.Context, c *factory.Call, word string) (lookup.Machi
 	case f.Exit == fault.NotFound || f.Exit == fault.Usage:
 		return lookup.Machine{}, err
 	}
+
 	return lookup.Machine{}, unlinked(word, p, err)
 }
 
@@ -111,6 +115,7 @@ func LinkedExactly(ctx context.Context, c *factory.Call, word string) (lookup.Ma
 	if err != nil {
 		return lookup.Machine{}, err
 	}
+
 	l, found, err := p.Links().Find(word, true)
 	if err != nil {
 		return lookup.Machine{}, err
@@ -118,6 +123,7 @@ func LinkedExactly(ctx context.Context, c *factory.Call, word string) (lookup.Ma
 	if found && l.Machine == word {
 		return ofLink(l), nil
 	}
+
 	_, client, err := c.Factory.Connect()
 	if err != nil {
 		if found {
@@ -125,6 +131,7 @@ func LinkedExactly(ctx context.Context, c *factory.Call, word string) (lookup.Ma
 		}
 		return lookup.Machine{}, unlinked(word, p, err)
 	}
+
 	m, err := lookup.AtPlane(ctx, client, word, true)
 	switch f := fault.Of(err); {
 	case found && err == nil && m.ID != l.Machine:
@@ -145,6 +152,7 @@ func LinkedExactly(ctx context.Context, c *factory.Call, word string) (lookup.Ma
 	case f.Exit == fault.NotFound || f.Exit == fault.Usage:
 		return lookup.Machine{}, err
 	}
+
 	return lookup.Machine{}, unlinked(word, p, err)
 }
 

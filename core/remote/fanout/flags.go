@@ -64,12 +64,14 @@ func (s Spec) flags(o *options) command.Flags {
 	if s.Linked {
 		flags = append(flags, command.Bool(&o.reachable, "reachable", "skip machines that have no link"))
 	}
+
 	if s.Destructive {
 		flags = append(flags, command.Bool(&o.yes, "yes", "confirm the command when you use a selector or --all"))
 		flags = append(flags, command.Bool(&o.ignoreMissing, "ignore-missing", "skip machines that do not exist, so that the command is safe to rerun"))
 	} else {
 		flags = append(flags, ignoreMissingFlag(&o.ignoreMissing)...)
 	}
+
 	flags = append(flags, command.Bool(&o.DryRun, "dry-run", "only list the machines"))
 	if s.Paced {
 		return flags
@@ -77,6 +79,7 @@ func (s Spec) flags(o *options) command.Flags {
 	if s.Cheap {
 		return append(flags, command.Int(&o.MaxFailed, "max-failed", 0, "stop after `N` failures; 0 means no limit").SetOutsideConfig(&o.MaxFailedGiven))
 	}
+
 	return append(flags,
 		command.NumberOrPercent(&o.ParallelShare, "parallel", DefaultParallel,
 			"work on `N` machines at a time, or on N% of them").SetOutsideConfig(&o.ParallelGiven),
@@ -152,6 +155,7 @@ func (o *filterOptions) flags() command.Flags {
 		o.agentVersion.flag("agent-version", "select by agent `VERSION`"),
 		command.Bool(&o.accepting, "accepting", "select the machines that accept work").SetAnywhere(&o.acceptingSet),
 	}
+
 	return append(command.Flags{byLabels}, others.InTopic()...)
 }
 
@@ -161,6 +165,7 @@ func Filter(c *command.Call) (wire.MachineFilter, error) {
 	c.Bind(o.flags())
 	selector := filterValue{text: strings.Join(o.labels, ","), set: len(o.labels) > 0} // repeated -l flags are combined with AND
 	facts := filterValue{text: strings.Join(o.facts, "\n"), set: len(o.facts) > 0}
+
 	f := wire.MachineFilter{
 		Facts:        facts.text,
 		Selector:     selector.text,
@@ -171,9 +176,11 @@ func Filter(c *command.Call) (wire.MachineFilter, error) {
 		Blocker:      o.blocker.text,
 		AgentVersion: o.agentVersion.text,
 	}
+
 	if o.acceptingSet {
 		f.Accepting = &o.accepting
 	}
+
 	err := cmp.Or(
 		selector.check("selector"),
 		facts.check("fact"),
@@ -187,6 +194,7 @@ func Filter(c *command.Call) (wire.MachineFilter, error) {
 	if err != nil {
 		return f, err
 	}
+
 	plain, _, err := wire.SplitSelector(f.Selector)
 	if err == nil {
 		_, err = wire.ParseSelector(plain)
@@ -194,16 +202,19 @@ func Filter(c *command.Call) (wire.MachineFilter, error) {
 	if err != nil {
 		return f, fault.Usagef("--selector: %s", err)
 	}
+
 	var except Words
 	for _, set := range o.except {
 		if err := except.add(set); err != nil {
 			return f, fmt.Errorf("--except: %w", err)
 		}
 	}
+
 	f.Except = strings.Join(slices.Concat(except.Exact, except.Patterns), " ")
 	if _, err := wire.ParseFactConditions(f.Facts); err != nil {
 		return f, fault.Usagef("--fact: %s", err)
 	}
+
 	return f, nil
 }
 

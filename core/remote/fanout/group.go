@@ -74,6 +74,7 @@ func (o *groupedOutput) Flush() error {
 	g := o.group
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	key := [sha256.Size]byte(o.digest.Sum(nil))
 	switch same := g.outputs[key]; {
 	case o.size == 0:
@@ -85,6 +86,7 @@ func (o *groupedOutput) Flush() error {
 	default:
 		g.outputs[key] = o
 	}
+
 	return nil
 }
 
@@ -94,22 +96,27 @@ const groupRule = "---------------\n"
 func (g *Group) Print(w io.Writer, note string) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	outputs := slices.Collect(maps.Values(g.outputs))
 	for _, o := range outputs {
 		slices.SortFunc(o.labels, nameset.Compare)
 	}
+
 	slices.SortFunc(outputs, func(a, b *groupedOutput) int {
 		return cmp.Or(cmp.Compare(len(b.labels), len(a.labels)), nameset.Compare(a.labels[0], b.labels[0]))
 	})
+
 	for _, o := range outputs {
 		names := strings.Join(nameset.Fold(o.labels), ",")
 		if len(o.labels) > 1 {
 			names += fmt.Sprintf(" (%d)", len(o.labels))
 		}
+
 		text := []byte(groupRule + names + note + "\n" + groupRule)
 		for line := range bytes.Lines(o.data) {
 			text = appendConfined(text, line, "")
 		}
+
 		if missing := o.size - int64(len(o.data)); missing > 0 {
 			text = fmt.Appendf(text, "[%d more bytes; --group keeps at most 4 MiB of each output]\n", missing)
 		}
@@ -117,6 +124,7 @@ func (g *Group) Print(w io.Writer, note string) error {
 			return err
 		}
 	}
+
 	return nil
 }
 

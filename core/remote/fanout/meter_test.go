@@ -19,11 +19,13 @@ func TestProgressIsShownOnlyOnTerminal(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer master.Close()
+
 	seen := make(chan string, 1)
 	go func() { // this goroutine ends when the terminal is closed
 		b, _ := io.ReadAll(master)
 		seen <- string(b)
 	}()
+
 	spec := Spec{Does: "stop"}
 	app := &command.App{
 		Name: "fleet",
@@ -35,10 +37,12 @@ func TestProgressIsShownOnlyOnTerminal(t *testing.T) {
 			return sel.Each(ctx, c, machines(3), func(context.Context, *One) (Outcome, error) { return Outcome{Words: "stopped"}, nil }, nil)
 		})}},
 	}
+
 	var out bytes.Buffer
 	exit := app.Main([]string{"fleet", "do", "--all", "--parallel", "1"}, command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: tty,
 		Getenv: func(string) string { return "" }})
 	tty.Close()
+
 	text := <-seen
 	if exit != 0 || !strings.Contains(text, "1 of 3") || !strings.HasSuffix(text, "\r\x1b[K3 ok, 0 failed\r\n") || strings.Contains(out.String(), "\x1b") {
 		t.Errorf("exit %d: %q, %q", exit, text, out.String())

@@ -56,15 +56,18 @@ func valueConditions(f wire.MachineFilter, excluded bool) (conditions []conditio
 			labels = append(labels, wire.SelectorTerm{Key: set.Key, Value: value, Not: set.Not})
 		}
 	}
+
 	isOther := func(term wire.SelectorTerm) bool { return term.Not != excluded || term.Value == "" }
 	for _, term := range slices.DeleteFunc(labels, isOther) {
 		filter := wire.MachineFilter{Selector: term.Key + "=" + term.Value}
 		conditions = append(conditions, valueCondition("label", term, filter, func(m wire.Machine) map[string]string { return m.Labels }))
 	}
+
 	for _, term := range slices.DeleteFunc(facts, isOther) {
 		filter := wire.MachineFilter{Facts: term.Key + "=" + term.Value}
 		conditions = append(conditions, valueCondition("fact", term, filter, func(m wire.Machine) map[string]string { return m.Facts }))
 	}
+
 	return conditions
 }
 
@@ -99,9 +102,11 @@ func findNearMiss(ctx context.Context, client *planeclient.Client, conditions []
 			unmatched = append(unmatched, c)
 		}
 	}
+
 	if len(unmatched) == 0 {
 		return nil, nil
 	}
+
 	_, err := client.EachMachine(ctx, among, func(m wire.Machine, _ int) error {
 		for _, c := range unmatched {
 			if instead := c.similar(m); instead != "" {
@@ -111,9 +116,11 @@ func findNearMiss(ctx context.Context, client *planeclient.Client, conditions []
 		}
 		return nil
 	})
+
 	if miss != nil {
 		return miss, nil
 	}
+
 	return nil, err
 }
 
@@ -173,6 +180,7 @@ func (s *Selection) checkSpelling(ctx context.Context, c *command.Call, client *
 		lenient.Strict = false
 		return checkKeys(ctx, &lenient, client, f, found, false)
 	}
+
 	err := checkKeys(ctx, c, client, f, found, s.acceptsUnknown())
 	if fault.CodeOf(err) == codeUnknownKey && s.Spec.Destructive && found > 0 { // --ignore-missing would not help
 		return fault.Of(err).WithHint(spellingHint)
@@ -180,6 +188,7 @@ func (s *Selection) checkSpelling(ctx context.Context, c *command.Call, client *
 	if err != nil {
 		return err
 	}
+
 	return checkValues(ctx, c, client, f, found, s.acceptsUnknown())
 }
 
@@ -192,10 +201,12 @@ func (s *Selection) checkPatterns(ctx context.Context, client *planeclient.Clien
 	if s.bySelector() || (s.IgnoreMissing && s.Spec.Destructive) {
 		return nil
 	}
+
 	for _, pattern := range s.words.Patterns {
 		if slices.ContainsFunc(list, func(m wire.MachinePlace) bool { return nameset.Match(pattern, m.Name) }) {
 			continue
 		}
+
 		miss, err := findNearMiss(ctx, client, []condition{nameCondition("", pattern)}, wire.MachineFilter{})
 		noMatch := fault.New(fault.NotFound, wire.CodeNotFound, "no machine matches %q", pattern)
 		switch {
@@ -207,6 +218,7 @@ func (s *Selection) checkPatterns(ctx context.Context, client *planeclient.Clien
 			return noMatch.WithHint(noMatchHint)
 		}
 	}
+
 	return nil
 }
 
@@ -222,12 +234,14 @@ func (s *Selection) checkExcepted(ctx context.Context, c *factory.Call, pattern 
 			isTypo = !matchesOthers
 		}
 	}
+
 	if isTypo {
 		return reportNearMiss(c.Call, &nearMiss{excepted.text, machines[i].Name})
 	}
 	if !s.acceptsUnknown() {
 		c.Notef("warning: %s matches no machine", excepted.text)
 	}
+
 	return nil
 }
 

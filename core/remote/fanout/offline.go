@@ -21,9 +21,11 @@ func (s *Selection) listedLocally(c *factory.Call, outage *fault.Error) ([]looku
 	if err != nil || s.filter != (wire.MachineFilter{Selector: s.filter.Selector}) {
 		return nil, outage
 	}
+
 	links, linksErr := p.Links().All()
 	entries, entriesErr := p.Entries().All()
 	labels, labelsErr := p.Entries().SignedLabels()
+
 	matches, selectorErr := lookup.MatchLabels(s.filter.Selector)
 	if err := cmp.Or(linksErr, entriesErr, labelsErr, selectorErr); err != nil {
 		return nil, err
@@ -31,13 +33,16 @@ func (s *Selection) listedLocally(c *factory.Call, outage *fault.Error) ([]looku
 	if s.strict && !hasEachKey(labels, s.filter.Selector) {
 		return nil, outage // only the plane can tell whether the key is mistyped
 	}
+
 	known := map[string]lookup.Machine{}
 	for _, e := range entries { // a machine without a link fails, as it does with the plane
 		known[e.ID] = lookup.Machine{ID: e.ID, Name: e.Name}
 	}
+
 	for _, l := range links {
 		known[l.Machine] = lookup.Machine{ID: l.Machine, Name: l.Name, Link: &l}
 	}
+
 	names := nameset.NewSet(s.words.Patterns)
 	var machines []lookup.Machine
 	var unlabeled []string
@@ -51,22 +56,27 @@ func (s *Selection) listedLocally(c *factory.Call, outage *fault.Error) ([]looku
 			unlabeled = append(unlabeled, m.Label())
 		}
 	}
+
 	for _, pattern := range s.words.Patterns {
 		if !slices.ContainsFunc(machines, func(m lookup.Machine) bool { return nameset.Match(pattern, m.Name) }) {
 			return nil, outage
 		}
 	}
+
 	if len(machines) == 0 || (s.strict && excludesNearMiss(s.filter, machines, labels)) {
 		return nil, outage
 	}
+
 	reason := "the plane is unreachable"
 	if s.LoginExpired {
 		reason = "you are not logged in"
 	}
+
 	c.Notef("fleet: %s, so fleet selects from this workstation's links and signed labels: %s", reason, phrase.Count(len(machines), "machine", "machines"))
 	if len(unlabeled) > 0 {
 		c.Notef("skipped machines without signed labels: %s", Counted(unlabeled))
 	}
+
 	return machines, nil
 }
 

@@ -12,6 +12,7 @@ func TestMistypedSelectorIsNoticedWithoutPlane(t *testing.T) {
 		"a": {"env": "production", "site": "berlin"},
 		"b": {"site": "Berlin"},
 	}
+
 	selected := []lookup.Machine{{ID: "a"}}
 	for selector, want := range map[string]struct{ unknownKey, nearMiss bool }{
 		"env=production": {},

@@ -59,6 +59,7 @@ func (p *pacer) receive() {
 		p.failed++
 		p.canaryFailed = p.canaryFailed || p.succeeded < p.Canary // no other machine starts before all canaries have succeeded
 	}
+
 	if p.stopped() && p.onStop != nil {
 		p.onStop()
 	}

@@ -47,6 +47,7 @@ func TestPartOverSSHKeepsItsPace(t *testing.T) {
 				order = append(order, len(machines))
 				machines = append(machines, m)
 			}
+
 			var mu sync.Mutex
 			tried := 0
 			do := func(_ context.Context, o *One) (Outcome, error) {
@@ -56,15 +57,18 @@ func TestPartOverSSHKeepsItsPace(t *testing.T) {
 				<-time.After(time.Second)
 				return Outcome{}, map[string]error{"f": io.EOF, "d": io.ErrClosedPipe, "u": fault.New(fault.Unreachable, "down", "down")}[o.Name]
 			}
+
 			call := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(io.Discard), Getenv: func(string) string { return "" }}
 			report := NewReport(factory.CallOf(call), machines, Layout{})
 			selection := &Selection{Pace: Pace{Parallel: 8, MaxFailed: c.maxFailed, Canary: c.canary}}
 			selection.Spec.Untried = func(err error) bool { return err == io.ErrClosedPipe }
 			began := time.Now()
+
 			unreached, failures := selection.WhereReached(t.Context(), report, order, do)
 			if want := strings.Count(c.machines, "f"); failures != want {
 				t.Errorf("%+v: got %d failures, want %d", c, failures, want)
 			}
+
 			sum := report.Counts()
 			took := int(time.Since(began).Seconds())
 			if tried != c.tried || len(unreached) != c.ordered || took != c.seconds || sum.OK+sum.Failed+sum.NotBegun+len(unreached) != len(machines) {

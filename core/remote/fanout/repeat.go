@@ -29,14 +29,17 @@ func (s *Selection) adviseRepeat(c *command.Call, left Left) {
 	if left.Unlinked && s.Spec.Linked {
 		c.Notef("--reachable skips machines without a link")
 	}
+
 	var more []command.TypedFlag
 	if left.Unlinked && withoutSSHHint(c, "") == orOrder { // the same command would fail again
 		more = append(more, orOrderFlag)
 	}
+
 	line := s.LineFor(c, slices.Concat(left.Failed, left.NotBegun), more...)
 	if line == "" || s.DryRun {
 		return
 	}
+
 	c.Notef("to retry on these machines: %s", line)
 	NoteHiddenVariables(c)
 }

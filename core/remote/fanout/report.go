@@ -68,6 +68,7 @@ func documentOf(m lookup.Machine, res Result) wire.Result {
 			doc.Status = wire.StatusNotBegun
 		}
 	}
+
 	doc.OutputMissing = res.OutputMissing
 	doc.OK = res.Err == nil && res.Exit == 0
 	return doc
@@ -113,14 +114,17 @@ func NewReport(c *factory.Call, machines []lookup.Machine, layout Layout) *Repor
 		sum:       wire.Summary{Schema: wire.SchemaSummary},
 		groups:    new(Groups),
 	}
+
 	r.causes.Print = func(text []byte) { r.stderr().Write(text) }
 	for _, m := range machines {
 		r.namesakes[m.Name]++
 		r.rows = append(r.rows, row{machine: m})
 	}
+
 	for _, m := range machines {
 		r.width = max(r.width, min(utf8.RuneCountInString(r.Label(m)), widest))
 	}
+
 	return r
 }
 
@@ -171,6 +175,7 @@ func (r *Report) Notes() *factory.Call {
 func (r *Report) One(i int) (one *One, flush func() error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	row := &r.rows[i]
 	c := r.call
 	label := r.Label(row.machine)
@@ -179,6 +184,7 @@ func (r *Report) One(i int) (one *One, flush func() error) {
 		buffered = append(buffered, w)
 		return w
 	}
+
 	one = Alone(r.Notes(), row.machine)
 	switch {
 	case c.JSON && r.layout.Streams:
@@ -200,6 +206,7 @@ func (r *Report) One(i int) (one *One, flush func() error) {
 	case r.live && r.layout.Redundant != nil:
 		one.Err = filteredStderr{r.console, r.layout.Redundant}
 	}
+
 	one.Stdin = strings.NewReader("")
 	one.Stdout = command.NewText(one.Out)
 	if notes := one.Stderr.NotesAbout(one.ID, one.Name); notes != nil {
@@ -207,6 +214,7 @@ func (r *Report) One(i int) (one *One, flush func() error) {
 	} else if r.layout.Prefixed || c.WantsJSON() {
 		one.Stderr = command.NewText(buffer(&lines{render: prefixed(label), out: r.stderr()}))
 	}
+
 	return one, func() (err error) {
 		for _, w := range buffered {
 			err = errors.Join(err, w.Flush())
@@ -232,13 +240,16 @@ func (r *Report) withoutRedundant(render func(dst, line []byte) []byte) func(dst
 func (r *Report) Add(i int, res Result) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	row := &r.rows[i]
 	if res.Machine != nil {
 		row.machine = *res.Machine
 	}
+
 	row.ended = true
 	row.outcome = res.Outcome
 	row.result = documentOf(row.machine, res)
+
 	hasFailed := false
 	switch {
 	case row.result.OK:
@@ -251,6 +262,7 @@ func (r *Report) Add(i int, res Result) {
 		r.sum.Failed++
 		hasFailed = true
 	}
+
 	switch {
 	case r.call.JSONLines:
 		r.stdout().Write(appendJSON(nil, row.result)) // the console records a failed write
@@ -260,10 +272,12 @@ func (r *Report) Add(i int, res Result) {
 	case hasFailed && !res.Quiet:
 		r.causes.Add(r.failureOf(row.machine, res))
 	}
+
 	if r.layout.Successes != AsSorted {
 		r.showSuccess(row)
 		return
 	}
+
 	for ; r.shown < len(r.rows) && r.rows[r.shown].ended; r.shown++ {
 		r.showSuccess(&r.rows[r.shown])
 	}

@@ -38,15 +38,18 @@ func (s *Selection) newRun(report *Report, do Do) *run {
 func (r *run) run(ctx context.Context, order []int) {
 	within, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	r.report.onBroken = cancel
 	if r.sel.Spec.Cheap {
 		r.pacer.onStop = cancel
 	}
+
 	finished := make(chan struct{})
 	var reminder sync.WaitGroup
 	if r.sel.Spec.Ends {
 		reminder.Go(func() { r.nameSurvivors(ctx, finished) })
 	}
+
 	for _, i := range order {
 		switch {
 		case r.returnsUnreached && r.report.rows[i].machine.Link == nil:
@@ -57,6 +60,7 @@ func (r *run) run(ctx context.Context, order []int) {
 			r.notBegun(i)
 		}
 	}
+
 	r.pacer.wait()
 	close(finished)
 	reminder.Wait()
@@ -66,6 +70,7 @@ func (r *run) run(ctx context.Context, order []int) {
 		}
 		r.unreached = nil
 	}
+
 	r.report.SetCount("")
 }
 
@@ -76,11 +81,14 @@ func (r *run) work(ctx, within context.Context, i int) verdict {
 		r.report.Add(i, r.sel.resultOf(Outcome{}, one.LeftOut))
 		return failed
 	}
+
 	if !one.WantsJSON() {
 		one.Cause = new(ExitCause)
 	}
+
 	r.mark(i, r.report.Label(one.Machine))
 	defer r.mark(i, "")
+
 	what, err := r.do(within, one)
 	err = cmp.Or(err, flush()) // the output comes before the result
 	switch {
@@ -91,10 +99,12 @@ func (r *run) work(ctx, within context.Context, i int) verdict {
 		r.handBack(i)
 		return uncounted
 	}
+
 	result := r.sel.resultOf(what, err)
 	if one.Cause != nil {
 		result.Cause = *one.Cause
 	}
+
 	r.report.Add(i, result)
 	switch doc := documentOf(one.Machine, result); {
 	case doc.OK:
@@ -107,6 +117,7 @@ func (r *run) work(ctx, within context.Context, i int) verdict {
 	case r.sel.Spec.Untried != nil && r.sel.Spec.Untried(err):
 		return uncounted
 	}
+
 	return failed
 }
 
@@ -134,6 +145,7 @@ const namesInCount = 64
 func (r *run) mark(i int, label string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.running[i] = label
 	if label == "" {
 		delete(r.running, i)
@@ -141,6 +153,7 @@ func (r *run) mark(i int, label string) {
 	if !r.report.live || !r.report.Prefixed() { // the work on one named machine can ask for a password on /dev/tty
 		return
 	}
+
 	sum := r.report.Counts()
 	text := fmt.Sprintf("%d of %d", sum.OK+sum.Failed+sum.NotBegun, len(r.report.rows))
 	if n := len(r.running); n > 0 && n <= namesInCount {
@@ -160,13 +173,16 @@ func (r *run) nameSurvivors(ctx context.Context, finished <-chan struct{}) {
 		return
 	case <-ctx.Done():
 	}
+
 	select {
 	case <-finished:
 		return
 	case <-time.After(survivorsAfter):
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if len(r.running) > 0 {
 		r.report.Notes().Notef("fleet: interrupted, and still waiting for %s", Counted(slices.Collect(maps.Values(r.running))))
 	}

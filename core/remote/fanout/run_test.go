@@ -59,12 +59,14 @@ func (u *use) run(t *testing.T, line string) (out, errOut string, exit int) {
 			}
 			return sel.Each(ctx, c, u.machines, u.do, u.table)
 		})}}}
+
 	var o, e bytes.Buffer
 	std := command.IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: func(string) string { return "" }}
 	std.Notify = u.notify
 	if u.stdout != nil {
 		std.Stdout = u.stdout
 	}
+
 	exit = app.Main(append([]string{"fleet", "do"}, strings.Fields(line)...), std)
 	return o.String(), e.String(), exit
 }
@@ -92,6 +94,7 @@ func TestEveryMachineHasOneResult(t *testing.T) {
 		if exit != fault.Partial {
 			t.Errorf("%s: exit %d", name, exit)
 		}
+
 		for l := range strings.Lines(out + errOut) {
 			if n := utf8.RuneCountInString(strings.TrimSuffix(l, "\n")); n > 80 && !strings.Contains(name, "json") &&
 				!strings.Contains(l, "hint: ") { // hints may be longer, because people paste them
@@ -108,6 +111,7 @@ func TestResultsAreSorted(t *testing.T) {
 	for i := range turn {
 		turn[i] = make(chan struct{})
 	}
+
 	close(turn[n])
 	u := &use{spec: Spec{}, machines: machines(n), do: func(_ context.Context, o *One) (Outcome, error) {
 		var i int
@@ -116,11 +120,13 @@ func TestResultsAreSorted(t *testing.T) {
 		close(turn[i])
 		return Outcome{Words: "done"}, nil
 	}}
+
 	out, _, _ := u.run(t, "--all")
 	var names []string
 	for l := range strings.Lines(out) {
 		names = append(names, strings.Fields(l)[1])
 	}
+
 	if len(names) != n || !slices.IsSorted(names) {
 		t.Errorf("results: got %v, want all machines in sorted order", names)
 	}
@@ -131,6 +137,7 @@ func TestParallelLimitsRunningMachines(t *testing.T) {
 		var now, most atomic.Int32
 		gate := make(chan struct{})
 		var once sync.Once
+
 		u := &use{machines: machines(9), do: func(context.Context, *One) (Outcome, error) {
 			n := now.Add(1)
 			defer now.Add(-1)
@@ -142,6 +149,7 @@ func TestParallelLimitsRunningMachines(t *testing.T) {
 			<-gate
 			return Outcome{}, nil
 		}}
+
 		if _, errOut, exit := u.run(t, fmt.Sprintf("--all --parallel %d", limit)); exit != 0 || most.Load() != limit || errOut != "9 ok, 0 failed\n" {
 			t.Errorf("exit %d, %d machines at the same time, want %d: %s", exit, most.Load(), limit, errOut)
 		}
@@ -157,19 +165,23 @@ func TestMaxFailedStartsNoFurtherMachine(t *testing.T) {
 		}
 		return Outcome{}, errors.New("no")
 	}}
+
 	out, _, exit := u.run(t, "--all --jsonl --parallel 1 --max-failed 2")
 	lines := strings.Split(strings.TrimSpace(out), "\n")
 	if exit != fault.Partial || begun != 2 || len(lines) != 6 {
 		t.Fatalf("exit %d, %d begun: %s", exit, begun, out)
 	}
+
 	var sum wire.Summary
 	if err := json.Unmarshal([]byte(lines[5]), &sum); err != nil || sum != (wire.Summary{Schema: wire.SchemaSummary, Failed: 2, NotBegun: 3}) {
 		t.Errorf("summary: got sum %+v, error %v; want 2 failed and 3 not begun", sum, err)
 	}
+
 	var r wire.Result
 	if err := json.Unmarshal([]byte(lines[3]), &r); err != nil || r.OK || r.Status != wire.StatusNotBegun || r.Error.Message != "not begun: 2 machines failed" {
 		t.Errorf("%s: result: got %v, want not begun because 2 machines failed", lines[3], err)
 	}
+
 	if _, errOut, _ := u.run(t, "--all --parallel 1 --max-failed 2"); !strings.HasSuffix(errOut, `
 failed: box-[0-1] (2)
 not begun: box-[2-4] (3)
@@ -233,6 +245,7 @@ func TestInterruptStartsNoFurtherMachine(t *testing.T) {
 		}
 		return Outcome{Words: "done"}, nil
 	}
+
 	out, errOut, exit := u.run(t, "--all --parallel 1")
 	if exit != fault.Interrupted || strings.Count(out, "done") != 1 || !strings.Contains(errOut, "1 ok, 1 failed, 2 not begun\n") {
 		t.Errorf("exit %d: %s%s", exit, out, errOut)
@@ -262,23 +275,28 @@ func TestErrorOfSingleMachineIsErrorOfCommand(t *testing.T) {
 	if out, errOut, exit := u.run(t, "box"); exit != 255 || out != "" || errOut != "fleet: no way\n" {
 		t.Errorf("exit %d: %s%s", exit, out, errOut)
 	}
+
 	if out, _, exit := u.run(t, "--all --jsonl"); exit != fault.Partial ||
 		!strings.Contains(out, `"ok":false,"exit":255,"error":{"code":"no_destination","message":"no way","exit":255},`+endOfFirst) {
 		t.Errorf("exit %d: %s", exit, out)
 	}
+
 	u.do = func(context.Context, *One) (Outcome, error) { return Outcome{Exit: 42}, nil }
 	if out, errOut, exit := u.run(t, "box"); exit != 42 || out+errOut != "" {
 		t.Errorf("exit %d: %s%s", exit, out, errOut)
 	}
+
 	u.do = func(context.Context, *One) (Outcome, error) {
 		return Outcome{Document: map[string]int{"x": 1}, Words: "stopped"}, nil
 	}
 	if out, errOut, exit := u.run(t, "box"); exit != 0 || out != "" || errOut != "box-0: stopped\n" {
 		t.Errorf("exit %d: %s%s", exit, out, errOut)
 	}
+
 	if out, errOut, exit := u.run(t, "box --jsonl"); exit != 0 || out != `{"x":1,`+endOfFirst || errOut != "" {
 		t.Errorf("exit %d: %s%s", exit, out, errOut)
 	}
+
 	u.do = nil
 	if out, _, exit := u.run(t, "box --dry-run"); exit != 0 || out != "box-0  would stop\n" {
 		t.Errorf("exit %d: %s", exit, out)
@@ -375,12 +393,14 @@ func TestLinkedMachinesDoNotWaitForRelayedOnes(t *testing.T) {
 		all[i].Link = nil
 		all[i].Relayed = true
 	}
+
 	u := &use{spec: Spec{Does: "drain", Linked: true}, machines: all, do: func(context.Context, *One) (Outcome, error) {
 		return Outcome{Words: "done"}, nil
 	}}
 	if out, _, _ := u.run(t, "--all --parallel 1"); out != "box-1  done\nbox-3  done\nbox-0  done\nbox-2  done\n" {
 		t.Errorf("want the results of the linked machines first, got:\n%s", out)
 	}
+
 	if out, errOut, exit := u.run(t, "--all --dry-run"); exit != 0 || !strings.HasPrefix(out, "box-0  would drain\n") {
 		t.Errorf("want a sorted dry run that includes relayed machines, got exit %d:\n%s%s", exit, out, errOut)
 	}

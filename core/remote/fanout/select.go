@@ -103,10 +103,12 @@ func (s Spec) Parse(c *command.Call) (*Selection, error) {
 		}
 		args, rest = args[:n], args[n:]
 	}
+
 	sel, err := s.parse(c, args)
 	if err != nil {
 		return nil, err
 	}
+
 	sel.Rest = rest
 	sel.argsFor = func(set string) []string { return append([]string{set}, rest...) }
 	return sel, nil
@@ -117,6 +119,7 @@ func (s Spec) parse(c *command.Call, args []string) (*Selection, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var o options
 	c.Bind(s.flags(&o))
 	sel := &Selection{Pace: o.Pace, Spec: s, filter: f, except: strings.Fields(f.Except), all: o.all, reachable: o.reachable}
@@ -125,12 +128,14 @@ func (s Spec) parse(c *command.Call, args []string) (*Selection, error) {
 	if sel.words, err = ParseWords(args); err != nil {
 		return nil, err
 	}
+
 	namesSeveral := len(args) > 1 || slices.ContainsFunc(args, IsSet)
 	canDrop := len(sel.except) > 0 || o.reachable || (o.ignoreMissing && s.Destructive)
 	sel.many = sel.bySelector() || namesSeveral || canDrop || c.AlwaysLists()
 	sel.strict = c.Strict
 	sel.IgnoreMissing = o.ignoreMissing
 	sel.Confirmed = o.yes
+
 	unnamed := sel.bySelector() || len(sel.words.Patterns) > 0 || sel.words.Input
 	switch {
 	case sel.all && sel.filter != (wire.MachineFilter{}):
@@ -145,6 +150,7 @@ func (s Spec) parse(c *command.Call, args []string) (*Selection, error) {
 	case sel.words.Input:
 		err = checkInputIsFree(c)
 	}
+
 	return sel, cmp.Or(err, o.check(s.Cheap))
 }
 
@@ -158,10 +164,12 @@ func (s Spec) ParseSelector(c *command.Call, set string, argsFor func(set string
 		}
 		return nil, nil
 	}
+
 	sel, err := s.parse(c, strings.Fields(set))
 	if err != nil {
 		return nil, err
 	}
+
 	sel.many = true
 	sel.argsFor = argsFor
 	return sel, nil
@@ -173,10 +181,12 @@ func (s *Selection) Machines(ctx context.Context, c *factory.Call, find Find) ([
 	if err := s.words.ReadInput(c.Call); err != nil {
 		return nil, err
 	}
+
 	out, err := s.listed(ctx, c)
 	if err != nil {
 		return nil, err
 	}
+
 	ctx = lookup.WithBatch(ctx, slices.Concat(s.words.Typed, s.words.Exact))
 	var missing []string
 	for i, word := range slices.Concat(s.words.Typed, s.words.Exact) {
@@ -186,6 +196,7 @@ func (s *Selection) Machines(ctx context.Context, c *factory.Call, find Find) ([
 		if i >= len(s.words.Typed) && slices.Contains(s.except, word) {
 			continue // a range can have gaps
 		}
+
 		m, err := find(ctx, c, word)
 		if s.IgnoreMissing && s.Spec.Destructive && isMissing(err) {
 			missing = append(missing, word)
@@ -194,14 +205,18 @@ func (s *Selection) Machines(ctx context.Context, c *factory.Call, find Find) ([
 		if err != nil {
 			return nil, s.adviseIgnoring(err)
 		}
+
 		out = append(out, m)
 	}
+
 	if len(missing) > 0 {
 		c.Notef("skipped machines that do not exist: %s", Counted(missing))
 	}
+
 	slices.SortStableFunc(out, func(a, b lookup.Machine) int {
 		return cmp.Or(nameset.Compare(a.Name, b.Name), strings.Compare(a.ID, b.ID))
 	})
+
 	// Remove duplicates. A renamed machine can be given twice: by the old name in its link and by its current
 	// name.
 	seen := map[string]bool{}
@@ -210,14 +225,17 @@ func (s *Selection) Machines(ctx context.Context, c *factory.Call, find Find) ([
 		seen[m.ID] = true
 		return was
 	})
+
 	if out, err = s.withoutExceptions(ctx, c, out, find); err != nil {
 		return nil, err
 	}
+
 	out = s.withoutUnlinked(c.Call, out)
 	needsOne := s.Spec.Acts || s.Spec.Waits
 	if len(out) == 0 && s.strict && needsOne && !s.IgnoreMissing {
 		return nil, s.ErrNoMatch(ctx, c)
 	}
+
 	s.resolve(len(out))
 	return out, nil
 }
@@ -246,12 +264,14 @@ func (s *Selection) listed(ctx context.Context, c *factory.Call) ([]lookup.Machi
 	if s.Spec.LoginOptional {
 		c.Factory.SkipLoginOffer()
 	}
+
 	machines, err := s.listedByPlane(ctx, c, filter)
 	s.LoginExpired = s.Spec.LoginOptional && fault.CodeOf(err) == wire.CodeLoginRequired
 	needsOnlySSH := s.Spec.Linked && !s.Spec.Destructive && !s.Spec.NeedsPlane
 	if f := fault.Of(err); f != nil && needsOnlySSH && (f.Exit == fault.Unreachable || s.LoginExpired) {
 		return s.listedLocally(c, f)
 	}
+
 	return machines, err
 }
 
@@ -260,12 +280,14 @@ func (s *Selection) listedByPlane(ctx context.Context, c *factory.Call, filter *
 	if err != nil {
 		return nil, err
 	}
+
 	wide := *filter
 	wide.Except = "" // withoutExceptions checks them
 	list, leftOut, err := s.places(ctx, p, client, wide)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := s.checkSpelling(ctx, c.Call, client, *filter, len(list)); err != nil {
 		return nil, err
 	}
@@ -275,13 +297,16 @@ func (s *Selection) listedByPlane(ctx context.Context, c *factory.Call, filter *
 	if err := s.checkPatterns(ctx, client, list); err != nil {
 		return nil, err
 	}
+
 	if p.Team().Mode().InDepot() && slices.ContainsFunc(list, func(m wire.MachinePlace) bool { return !p.Links().Has(m.ID) }) {
 		c.Factory.FetchTeam() // the planes of one command share their links
 	}
+
 	machines, err := lookup.WithLinks(p, list)
 	for i := range machines {
 		machines[i].LeftOut = leftOut[machines[i].ID]
 	}
+
 	return machines, err
 }
 
@@ -292,10 +317,12 @@ func (s *Selection) withoutExceptions(ctx context.Context, c *factory.Call, mach
 	for _, word := range s.words.Exact {
 		known[word] = true
 	}
+
 	for _, m := range machines {
 		known[m.Name] = true
 		known[m.ID] = true
 	}
+
 	except := slices.Clone(s.except)
 	var unmatched []string
 	for _, word := range s.except {
@@ -311,6 +338,7 @@ func (s *Selection) withoutExceptions(ctx context.Context, c *factory.Call, mach
 			unmatched = append(unmatched, word)
 		}
 	}
+
 	set := nameset.NewSet(except)
 	machines = slices.DeleteFunc(machines, func(m lookup.Machine) bool { return set.Has(m.Name, m.ID) })
 	for _, pattern := range unmatched {
@@ -318,6 +346,7 @@ func (s *Selection) withoutExceptions(ctx context.Context, c *factory.Call, mach
 			return nil, err
 		}
 	}
+
 	return machines, nil
 }
 
@@ -326,6 +355,7 @@ func (s *Selection) withoutUnlinked(c *command.Call, machines []lookup.Machine) 
 	if !s.reachable {
 		return machines
 	}
+
 	var left []string
 	machines = slices.DeleteFunc(machines, func(m lookup.Machine) bool {
 		if m.Link == nil {
@@ -333,13 +363,16 @@ func (s *Selection) withoutUnlinked(c *command.Call, machines []lookup.Machine) 
 		}
 		return m.Link == nil
 	})
+
 	if len(left) == 0 || s.Quiet {
 		return machines
 	}
+
 	c.Notef("skipped machines without a link: %s", Counted(left))
 	if instead := withoutSSHHint(c, command.Quote(nameset.Text(left, len(left)))); instead != "" && len(instead) < maxRepeat {
 		c.Notef("without SSH: %s", instead)
 	}
+
 	return machines
 }
 

@@ -18,6 +18,7 @@ func untilSignal(parent context.Context, c *command.Call) (_ context.Context, st
 	stopWaking := c.Signals(wake, interrupt.Signals()...)
 	stopCatching := c.Signals(signaled.caught, interrupt.Signals()...)
 	var wg sync.WaitGroup
+
 	wg.Go(func() {
 		select {
 		case <-wake:
@@ -27,6 +28,7 @@ func untilSignal(parent context.Context, c *command.Call) (_ context.Context, st
 		stopWaking() // a second signal must still terminate a command that hangs
 		stopCatching()
 	})
+
 	return signaled, func() {
 		cancel()
 		wg.Wait()

@@ -33,6 +33,7 @@ type lines struct {
 func (l *lines) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	var batch []byte
 	pass := func(line []byte) {
 		if batch = l.render(batch, line); len(batch) >= maxBatch {
@@ -40,36 +41,44 @@ func (l *lines) Write(p []byte) (int, error) {
 			batch = batch[:0]
 		}
 	}
+
 	n := len(p)
 	for len(p) > 0 && l.err == nil {
 		line, whole := p, false
 		if i := bytes.IndexByte(p, '\n'); i >= 0 {
 			line, whole = p[:i+1], true
 		}
+
 		if room := maxLine - len(l.kept); len(line) > room {
 			line, whole = line[:room], true
 		}
+
 		p = p[len(line):]
 		if len(l.kept) > 0 || !whole {
 			l.kept = append(l.kept, line...)
 			line = l.kept
 		}
+
 		if !whole && len(line) < maxLine {
 			break
 		}
+
 		cut := len(line)
 		if line[cut-1] != '\n' {
 			cut = wholeRunes(line)
 		}
+
 		pass(line[:cut])
 		l.kept = append(l.kept[:0], line[cut:]...)
 	}
+
 	if len(batch) > 0 {
 		l.pass(batch)
 	}
 	if l.err != nil {
 		return 0, l.err
 	}
+
 	return n, nil
 }
 

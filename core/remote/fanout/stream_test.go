@@ -27,10 +27,12 @@ func TestLinesOfMachinesDoNotMix(t *testing.T) {
 		_, err := io.WriteString(o.Err, "no line break")
 		return Outcome{}, err
 	}}
+
 	out, errOut, exit := u.run(t, "--all")
 	if exit != 0 || strings.Count(out, "\n") != 1600 || strings.Count(errOut, ": no line break\n") != 8 {
 		t.Errorf("exit %d, %d lines: %s", exit, strings.Count(out, "\n"), errOut)
 	}
+
 	for l := range strings.Lines(out) {
 		name, rest, _ := strings.Cut(l, ": ")
 		if rest != name+line+"\n" {
@@ -50,13 +52,16 @@ func TestOutputIsPrintedAsJSONLines(t *testing.T) {
 		o.Notef("a notice")
 		return Outcome{Exit: 7}, nil
 	}}
+
 	out, errOut, exit := u.run(t, "--all --jsonl --parallel 1")
 	if exit != fault.Partial || errOut != "box-0: a notice\n" {
 		t.Errorf("exit %d: %s", exit, errOut)
 	}
+
 	golden.Text(t, "outputs-jsonl", out)
 	// For a single machine, the output has the same lines but no summary.
 	u.machines = u.machines[:1]
+
 	one, errOut, exit := u.run(t, "box-0 --jsonl")
 	if exit != 7 || errOut != "a notice\n" || one != strings.SplitAfter(out, `"exit":7,"error":null,`+endOfFirst)[0] {
 		t.Errorf("exit %d: %s%s", exit, one, errOut)
@@ -74,6 +79,7 @@ func TestLongLineIsSplit(t *testing.T) {
 			t.Fatalf("%d bytes of a line are kept, want less than %d", len(l.kept), maxLine)
 		}
 	}
+
 	l.Flush()
 	all := ""
 	for line := range strings.Lines(got.String()) {
@@ -83,6 +89,7 @@ func TestLongLineIsSplit(t *testing.T) {
 		}
 		all += o.Data
 	}
+
 	if all != text {
 		t.Error("the parts are not the whole")
 	}
@@ -93,10 +100,12 @@ func FuzzOutputsKeepEveryByte(f *testing.F) {
 	f.Add([]byte("a\nb\xff\n\x00c"), 2)
 	f.Add([]byte("€€€\n"), 1)
 	f.Add(bytes.Repeat([]byte("long\xe2\x82\xac"), 20_000), 70_000)
+
 	f.Fuzz(func(t *testing.T, data []byte, step int) {
 		if step < 1 {
 			return
 		}
+
 		var got, human bytes.Buffer
 		l := &lines{render: outputs(lookup.Machine{ID: "m_x"}, wire.StreamStdout, false), out: &got}
 		h := &lines{render: prefixed("m"), out: &human}
@@ -109,6 +118,7 @@ func FuzzOutputsKeepEveryByte(f *testing.F) {
 			}
 			rest = rest[n:]
 		}
+
 		l.Flush()
 		h.Flush()
 		var all []byte
@@ -119,9 +129,11 @@ func FuzzOutputsKeepEveryByte(f *testing.F) {
 			}
 			all = append(append(all, o.Data...), o.DataB64...)
 		}
+
 		if !bytes.Equal(all, data) {
 			t.Errorf("the output is %q, want %q", all, data)
 		}
+
 		for line := range bytes.Lines(human.Bytes()) {
 			if !bytes.HasPrefix(line, []byte("m: ")) || line[len(line)-1] != '\n' {
 				t.Fatalf("line: got %q, want the machine's prefix and a final newline", line)

@@ -41,9 +41,11 @@ func (r *Report) Conclude(end Ending) error {
 	if err := r.Broken(); err != nil {
 		return err
 	}
+
 	c := r.Notes()
 	sum := r.Counts()
 	sum.Batch = end.Batch
+
 	var err error
 	switch {
 	case c.JSONLines:
@@ -54,6 +56,7 @@ func (r *Report) Conclude(end Ending) error {
 	default:
 		err = end.Text(c.Call, r.Left())
 	}
+
 	return cmp.Or(r.Broken(), err)
 }
 
@@ -61,6 +64,7 @@ func (r *Report) Conclude(end Ending) error {
 func (r *Report) Results() []wire.Result {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	results := make([]wire.Result, len(r.rows))
 	for i, row := range r.rows {
 		results[i] = row.result
@@ -70,6 +74,7 @@ func (r *Report) Results() []wire.Result {
 			results[i].OutputCut = output[0].cut || output[1].cut
 		}
 	}
+
 	return results
 }
 
@@ -89,6 +94,7 @@ func (r *Report) successes() (done []Done) {
 func (r *Report) Left() Left {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	left := Left{Counts: fmt.Sprintf("%d ok, %d failed", r.sum.OK, r.sum.Failed)}
 	if r.sum.NotBegun > 0 {
 		left.Counts += fmt.Sprintf(", %d not begun", r.sum.NotBegun)
@@ -96,6 +102,7 @@ func (r *Report) Left() Left {
 	if r.sum.Waiting > 0 {
 		left.Counts += fmt.Sprintf(", %d waiting", r.sum.Waiting)
 	}
+
 	for _, row := range r.rows {
 		switch label := r.Label(row.machine); {
 		case row.result.OK:
@@ -108,5 +115,6 @@ func (r *Report) Left() Left {
 			left.Unlinked = left.Unlinked || (row.result.Error != nil && row.result.Error.Code == codeNoDestination)
 		}
 	}
+
 	return left
 }

@@ -34,6 +34,7 @@ func TestStrictOutputIsAlwaysAString(t *testing.T) {
 		if err := report.Conclude(Ending{}); err != nil {
 			t.Fatal(err)
 		}
+
 		if got := strings.Join(strings.Fields(out.String()), ""); !strings.Contains(got, tc.want) {
 			t.Errorf("%s: got %s, want %s", name, got, tc.want)
 		}

@@ -49,18 +49,22 @@ func checkKeys(ctx context.Context, c *command.Call, client *planeclient.Client,
 	if err := cmp.Or(labelsErr, factsErr); err != nil && c.Strict {
 		return fmt.Errorf("cannot check the selector's keys: %w", err)
 	}
+
 	if len(problems) > 0 && c.Strict {
 		return problems[0].asError()
 	}
+
 	badReleases, _ := unknownKeys(ctx, client, "release", doubtfulKeys(releases, found), func(m wire.Machine) (names []string) {
 		for _, r := range m.Releases {
 			names = append(names, r.Name)
 		}
 		return names
 	})
+
 	for _, problem := range slices.Concat(problems, badReleases) {
 		c.Notef("warning: %s", problem.message)
 	}
+
 	return nil
 }
 
@@ -121,6 +125,7 @@ func unknownKeys(
 	if len(keys) == 0 {
 		return nil, nil
 	}
+
 	var examples []string
 	_, err = client.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error {
 		has := keysOf(m)
@@ -136,10 +141,12 @@ func unknownKeys(
 	if err != nil && len(keys) > 0 {
 		return nil, err
 	}
+
 	slices.Sort(examples)
 	for _, key := range keys {
 		problems = append(problems, describeUnknownKey(kind, key, examples))
 	}
+
 	return problems, nil
 }
 
@@ -171,10 +178,12 @@ func unknownLabels(ctx context.Context, client *planeclient.Client, selector str
 	if len(terms) == 0 {
 		return nil, nil
 	}
+
 	all, err := client.Labels(ctx, "")
 	if err != nil {
 		return nil, err
 	}
+
 	for _, term := range terms {
 		keys := all
 		if all.More {
@@ -186,6 +195,7 @@ func unknownLabels(ctx context.Context, client *planeclient.Client, selector str
 			problems = append(problems, describeUnknownLabel(term, all.Words))
 		}
 	}
+
 	return problems, nil
 }
 
@@ -201,5 +211,6 @@ func describeUnknownLabel(term wire.SelectorTerm, known []string) unknownKey {
 	default:
 		return describeUnknownKey("label", term.Key, known)
 	}
+
 	return unknownKey{"no machine has the label " + term.Key + "; " + advice, true}
 }

@@ -56,6 +56,7 @@ func ParseWords(args []string) (Words, error) {
 			return w, err
 		}
 	}
+
 	return w, nil
 }
 
@@ -64,6 +65,7 @@ func (w *Words) add(set string) error {
 	if err != nil {
 		return fault.Usagef("cannot expand %q: %s", printable.Fit(printable.Line(set), 80), err)
 	}
+
 	for _, name := range names {
 		if err := lookup.CheckWord(strings.NewReplacer("*", "x", "?", "x").Replace(name)); err != nil {
 			return fault.Usagef("%q is not a machine ID, a name or a pattern: %s", printable.Line(name), wire.ErrName)
@@ -74,9 +76,11 @@ func (w *Words) add(set string) error {
 			w.Exact = append(w.Exact, name)
 		}
 	}
+
 	if len(w.Exact)+len(w.Patterns) > nameset.MaxNames {
 		return fault.Usagef("more than %d machines are named", nameset.MaxNames)
 	}
+
 	return nil
 }
 
@@ -86,6 +90,7 @@ func (w *Words) ReadInput(c *command.Call) error {
 	if !w.Input {
 		return nil
 	}
+
 	saved, err := io.ReadAll(io.LimitReader(c.Input(), maxInput+1))
 	if err != nil {
 		return fault.Of(err)
@@ -93,10 +98,12 @@ func (w *Words) ReadInput(c *command.Call) error {
 	if len(saved) > maxInput {
 		return fault.Usagef("the list of machines is longer than %d bytes", maxInput)
 	}
+
 	lines := strings.Split(string(textfile.Decode(saved)), "\n")
 	if heading := strings.TrimSpace(lines[0]); heading == "NAME" || heading == "ID" {
 		lines = lines[1:]
 	}
+
 	for _, line := range lines {
 		line, _, _ = strings.Cut(line, "#")
 		for _, word := range strings.Fields(line) {
@@ -105,6 +112,7 @@ func (w *Words) ReadInput(c *command.Call) error {
 			}
 		}
 	}
+
 	return nil
 }
 

@@ -38,6 +38,7 @@ func (via Reach) AgentOf(ctx context.Context, one *fanout.One) (*Agent, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	client := agentclient.New(target)
 	client.Machine = command.Quote(one.Label())
 	client.Warn = func(text string) {
@@ -47,6 +48,7 @@ func (via Reach) AgentOf(ctx context.Context, one *fanout.One) (*Agent, error) {
 		}
 		one.Stderr.Printf("fleet: warning: %s: %s"+end, one.Label(), text)
 	}
+
 	return &Agent{Client: client, Target: target, One: one}, nil
 }
 

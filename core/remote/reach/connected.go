@@ -22,23 +22,27 @@ func IfConnected(ctx context.Context, c *factory.Call, machine string, ask func(
 	if !found || err != nil || o.Private {
 		return
 	}
+
 	host, err := mux.Running(ctx, o)
 	if host == nil || err != nil {
 		return
 	}
 	defer host.Close()
+
 	status, err := host.Call(ctx, mux.Hello{Op: mux.OpStatus})
 	if err != nil || status.Mux == nil || !slices.ContainsFunc(status.Mux.Connections, func(conn wire.MuxConnection) bool {
 		return conn.State == wire.MuxConnected && slices.Contains(conn.Machines, link.Machine)
 	}) {
 		return
 	}
+
 	s := &server{resolver: unattended, host: host}
 	t, err := s.link(sudo.Quietly(ctx), c, lookup.Machine{ID: link.Machine, Name: link.Name, Link: &link})
 	if err != nil {
 		return
 	}
 	defer t.Close()
+
 	t.(*linked).host = withoutRoute{host}
 	a := agentclient.New(t)
 	defer a.Close()

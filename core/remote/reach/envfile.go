@@ -38,6 +38,7 @@ func parseEnv(r io.Reader, name string, env map[string]string) error {
 	if len(text) > maxEnvFile {
 		return fault.Usagef("%s: more than %d bytes of variables", name, maxEnvFile)
 	}
+
 	n := 0
 	for line := range strings.Lines(string(textfile.Decode(text))) {
 		n++
@@ -48,11 +49,13 @@ func parseEnv(r io.Reader, name string, env map[string]string) error {
 		if strings.Contains(line, "\x00") { // NUL is the only byte that a variable cannot contain
 			return fault.Usagef("%s: line %d: %s", name, n, textfile.ErrEncoding)
 		}
+
 		k, v, ok := strings.Cut(line, "=")
 		k = strings.TrimSpace(k)
 		if !ok || k == "" {
 			return fault.Usagef("%s: line %d is not K=V", name, n)
 		}
+
 		if words := strings.Fields(k); len(words) == 2 && words[0] == "export" {
 			k = words[1]
 		}
@@ -61,5 +64,6 @@ func parseEnv(r io.Reader, name string, env map[string]string) error {
 		}
 		env[k] = v
 	}
+
 	return nil
 }

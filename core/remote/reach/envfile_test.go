@@ -17,9 +17,11 @@ func TestParseEnv(t *testing.T) {
 	if err := parseEnv(strings.NewReader("# a comment\n\nA=1\r\n B =a=b \nC="), "f", env); err != nil {
 		t.Fatal(err)
 	}
+
 	if want := map[string]string{"A": "1", "B": "a=b ", "C": "", "Z": "z"}; !maps.Equal(env, want) {
 		t.Errorf("env mismatch (-want +got):\n%s", cmp.Diff(want, env))
 	}
+
 	for _, text := range []string{"A=1\nsecret", "A=1\n=secret", "A=1\ndeclare -x B=1", "A=1\n$env:B=1"} {
 		err := parseEnv(strings.NewReader(text), "f", env)
 		if err == nil || err.Error() != "f: line 2 is not K=V" || fault.Of(err).Exit != fault.Usage {
@@ -34,6 +36,7 @@ func FuzzEnv(f *testing.F) {
 	for _, s := range []string{"", "A=1", "A=1\r\n#x\nB=", " A = b=c \n", "x", "=", "A=\xff\x00", "A=1\r\r\n", "\ufeffA=1"} {
 		f.Add(s)
 	}
+
 	refusal := regexp.MustCompile(`^file: line \d+( is not K=V|: the text is neither UTF-8 nor UTF-16; save the file as UTF-8)$`)
 	f.Fuzz(func(t *testing.T, text string) {
 		env := map[string]string{}
@@ -43,10 +46,12 @@ func FuzzEnv(f *testing.F) {
 			}
 			return
 		}
+
 		var b strings.Builder
 		for k, v := range env {
 			fmt.Fprintf(&b, "\n %s=%s\r\n", k, v)
 		}
+
 		again := map[string]string{}
 		if err := parseEnv(strings.NewReader(b.String()), "file", again); err != nil || !maps.Equal(env, again) {
 			t.Fatalf("%q became %q: %v", env, again, err)

@@ -77,6 +77,7 @@ func (in Input) WarnOfUnsent(ctx context.Context, c *command.Call, client Behalf
 	if c.Strict {
 		return nothing, refuseUnsent(c, client)
 	}
+
 	if client != nil {
 		const mayAsk = quick.StdinFile | quick.HasTerminal
 		if client.ClientStreams()&mayAsk == mayAsk {
@@ -86,18 +87,22 @@ func (in Input) WarnOfUnsent(ctx context.Context, c *command.Call, client Behalf
 		warn()
 		return warn, nil
 	}
+
 	file, isFile := c.Stdin.(*os.File)
 	if !isFile {
 		return nothing, nil
 	}
+
 	var patience time.Duration
 	if ask == AskAlways {
 		patience = writerStart
 	}
+
 	state := stdin.Look(int(file.Fd()), patience)
 	if state == stdin.None {
 		return nothing, nil
 	}
+
 	terminal := command.TerminalOfTypedCommand()
 	if terminal == nil && state == stdin.Open { // many programs give their children a pipe, and never use it
 		return func() {
@@ -106,11 +111,13 @@ func (in Input) WarnOfUnsent(ctx context.Context, c *command.Call, client Behalf
 			}
 		}, nil
 	}
+
 	c.Notef(unsentWarning)
 	if terminal == nil {
 		return nothing, nil
 	}
 	defer terminal.Close()
+
 	asks := ask == AskAlways || (ask == AskForFile && stdin.IsUnreadFile(int(file.Fd())))
 	return nothing, terminal.Agree(ctx, !asks || c.NoInput(), "Run it without your input? [y/N] ")
 }

@@ -66,23 +66,28 @@ type Connector interface {
 func (s *server) take(ctx context.Context, c *factory.Call) (Connector, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.behalf != nil {
 		return s.behalf, nil
 	}
+
 	if s.host == nil {
 		o, err := mux.OptionsOf(c)
 		if err != nil {
 			return nil, err
 		}
+
 		if s.host, err = mux.Open(ctx, o); err != nil {
 			s.host = nil
 			return nil, err
 		}
+
 		// The command itself holds a reference. Otherwise a private fleet-host would end between two machines, together
 		// with its logins at jump hosts and its knowledge of refused ones.
 		s.users++
 		c.AtEnd(func() { s.leave() })
 	}
+
 	s.users++
 	return s.host, nil
 }
@@ -91,13 +96,16 @@ func (s *server) take(ctx context.Context, c *factory.Call) (Connector, error) {
 func (s *server) leave() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.behalf != nil {
 		return nil
 	}
+
 	s.users--
 	if s.users > 0 {
 		return nil
 	}
+
 	host := s.host
 	s.host = nil
 	return host.Close()
@@ -108,35 +116,42 @@ func (s *server) link(ctx context.Context, c *factory.Call, m lookup.Machine) (T
 	if m.Link == nil {
 		return nil, fanout.NoDestination(c, m)
 	}
+
 	p, err := c.Factory.Plane()
 	if err != nil {
 		return nil, err
 	}
+
 	l := m.Link
 	if s.behalf != nil {
 		if d, err := sshconfig.ParseDestination(l.Host); err != nil || !s.behalf.Connected(d.Host) {
 			return nil, errors.New("there is no connection to " + l.Host)
 		}
 	}
+
 	route, err := l.Route(ctx, s.resolverFor(c))
 	if err != nil {
 		return nil, err
 	}
+
 	explainRoute(c.Call, route)
 	key, err := mux.KeyOf(route)
 	if err != nil {
 		return nil, err
 	}
+
 	questions := ""
 	if route.First().ProxyCommand != "" && s.behalf == nil && !sudo.IsQuiet(ctx) {
 		if questions, err = c.Factory.QuestionSocket(); err != nil {
 			return nil, err
 		}
 	}
+
 	host, err := s.take(ctx, c)
 	if err != nil {
 		return nil, err
 	}
+
 	hello := mux.Hello{
 		Key:       key,
 		Host:      l.Host,
@@ -150,11 +165,13 @@ func (s *server) link(ctx context.Context, c *factory.Call, m lookup.Machine) (T
 		Updates:   cmdflags.GlobalsOf(c.Call).Updates,
 		Artifacts: c.Getenv("FLEET_ARTIFACT_DIR"),
 	}
+
 	note := func(err error) { noteOutcome(c, p, *l, err) }
 	t := &linked{call: c, note: note, server: s, host: host, m: m, stderr: c.Stderr, route: route, resolver: s.resolverFor(c), hello: hello}
 	if l.Sudo() && s.behalf == nil && !sudo.IsQuiet(ctx) {
 		t.passSudo(ctx)
 	}
+
 	return t, nil
 }
 
@@ -220,12 +237,14 @@ func (t *linked) do(ctx context.Context, h mux.Hello) (net.Conn, *mux.Answer, er
 	failure := t.failure
 	t.failure = nil
 	t.mu.Unlock()
+
 	if failure != nil {
 		return nil, nil, failure
 	}
 	if t.reached.Load() { // the terminal may belong to a session by now
 		h.Questions = ""
 	}
+
 	conn, a, err := t.request(ctx, h)
 	if err == nil {
 		t.reached.Store(true)
@@ -239,6 +258,7 @@ func (t *linked) do(ctx context.Context, h mux.Hello) (net.Conn, *mux.Answer, er
 	if err != nil && t.explain != nil {
 		err = t.explain(err)
 	}
+
 	return conn, a, err
 }
 
@@ -295,31 +315,39 @@ func (t *linked) Token(ctx context.Context, renew bool) (secret.Text, error) {
 	if tok := t.tokenAhead(); !renew && !tok.Empty() {
 		return tok, nil
 	}
+
 	if !renew {
 		conn, tok, err := t.stream(ctx, false)
 		if err != nil {
 			return secret.Text{}, err
 		}
+
 		t.mu.Lock()
 		defer t.mu.Unlock()
+
 		if t.ahead != nil {
 			t.ahead.Close()
 		}
+
 		t.ahead = conn
 		t.token = tok
 		return tok, nil
 	}
+
 	h := t.hello
 	h.Op = mux.OpToken
 	h.Renew = true
+
 	conn, a, err := t.do(ctx, h)
 	if err != nil {
 		return secret.Text{}, err
 	}
+
 	t.warn(a.Warning)
 	if conn != nil {
 		conn.Close() // the caller needs only the token
 	}
+
 	return secret.Of(a.Token), nil
 }
 

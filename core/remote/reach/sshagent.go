@@ -34,6 +34,7 @@ func (a *Agent) ForwardSSHAgent(ctx context.Context, f SSHAgentFlag, session str
 	case !f.Forward && (!configured.Forward || configured.Agent == "" || f.Set):
 		return func() {}, nil
 	}
+
 	// Check that the local socket works. Otherwise a stale SSH_AUTH_SOCK, common in old tmux windows, would
 	// displace a working ssh-agent that another client forwards to this session.
 	localSocket := a.One.File(configured.Agent)
@@ -44,6 +45,7 @@ func (a *Agent) ForwardSSHAgent(ctx context.Context, f SSHAgentFlag, session str
 	case err != nil:
 		return func() {}, nil
 	}
+
 	probe.Close()
 	remoteSocket, stop, err := a.LendSSHAgent(ctx, session, localSocket)
 	if errors.Is(err, agentclient.ErrNoForwarding) {
@@ -52,8 +54,10 @@ func (a *Agent) ForwardSSHAgent(ctx context.Context, f SSHAgentFlag, session str
 		}
 		return nil, tooold.Agent(a.Target.Name(), "to forward an ssh-agent")
 	}
+
 	if _, given := env["SSH_AUTH_SOCK"]; !given {
 		env["SSH_AUTH_SOCK"] = remoteSocket
 	}
+
 	return stop, err
 }

@@ -47,6 +47,7 @@ func SelectedSudoHosts(ctx context.Context, c *factory.Call) (hosts []sudo.Host)
 			hosts = append(hosts, host)
 		}
 	}
+
 	return hosts
 }
 
@@ -68,6 +69,7 @@ func (t *linked) request(ctx context.Context, h mux.Hello) (conn net.Conn, a *mu
 		conn, a, err = t.host.Do(attempt, h, func() *sshconfig.Chain { return t.route })
 		return finish(err)
 	}
+
 	err = try(nil)
 	if h.Sudo && fault.CodeOf(err) == wire.CodeAuthFailed {
 		f := fault.Of(err)
@@ -77,6 +79,7 @@ func (t *linked) request(ctx context.Context, h mux.Hello) (conn net.Conn, a *mu
 	if !h.Sudo || fault.CodeOf(err) != wire.CodeSudoPassword {
 		return conn, a, err
 	}
+
 	host, err := SudoHost(t.call, t.route)
 	if err != nil {
 		return nil, nil, err
@@ -84,6 +87,7 @@ func (t *linked) request(ctx context.Context, h mux.Hello) (conn net.Conn, a *mu
 	if !t.mayAsk {
 		ctx = sudo.Quietly(ctx)
 	}
+
 	all := func() []sudo.Host { return SelectedSudoHosts(ctx, t.call) }
 	err = t.call.Factory.Sudo.Answer(ctx, sudo.Request{Host: host, All: all, Try: try})
 	return conn, a, err
@@ -108,6 +112,7 @@ func (t *linked) limitLogin(ctx context.Context) (_ context.Context, finish func
 	if !isLimited || !t.mayAsk {
 		return ctx, func(err error) error { return err }
 	}
+
 	ctx, cancel := context.WithCancel(ctx) // a stream that opens in time must outlive the limit
 	timer := time.AfterFunc(limit.within, cancel)
 	return ctx, func(err error) error {

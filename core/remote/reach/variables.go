@@ -38,6 +38,7 @@ func (v *Variables) Read(c *command.Call, stdinTaken bool) (map[string]string, e
 	if stdinTaken && v.ReadsStdin() {
 		return nil, fault.Usagef("--env-file - and -i cannot both read standard input")
 	}
+
 	env := map[string]string{}
 	for _, name := range v.Files {
 		if isVariableLine(c, name) {
@@ -50,6 +51,7 @@ func (v *Variables) Read(c *command.Call, stdinTaken bool) (map[string]string, e
 			return nil, err
 		}
 	}
+
 	for _, pair := range v.Pairs {
 		name, value, ok := strings.Cut(pair, "=")
 		if !ok || name == "" {
@@ -57,6 +59,7 @@ func (v *Variables) Read(c *command.Call, stdinTaken bool) (map[string]string, e
 		}
 		env[name] = value
 	}
+
 	return env, nil
 }
 

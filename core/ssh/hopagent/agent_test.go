@@ -69,6 +69,7 @@ func served(t *testing.T, accepted ssh.PublicKey, keys ...ssh.Signer) (*Server, 
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
+
 	path := filepath.Join(dir, "a")
 	s, err := Listen(path, Hop{User: "dana", Keys: func() ([]ssh.Signer, error) { return keys, nil },
 		Accepted: func() ssh.PublicKey { return accepted }, Refused: func(err error) { t.Log(err) }})
@@ -81,9 +82,11 @@ func served(t *testing.T, accepted ssh.PublicKey, keys ...ssh.Signer) (*Server, 
 			t.Error("the socket is left behind")
 		}
 	})
+
 	if st, err := os.Stat(path); err != nil || st.Mode().Perm() != 0o600 {
 		t.Errorf("os.Stat(path): got mode %v, error %v; want mode 0600 and no error", st.Mode(), err)
 	}
+
 	c, err := net.Dial("unix", path)
 	if err != nil {
 		t.Fatal(err)
@@ -100,11 +103,13 @@ func TestSignsOnlyLoginToHop(t *testing.T) { // R40
 	if err != nil || pub.Verify(good(pub).bytes(), sig) != nil {
 		t.Fatalf("Sign: got %v, want a valid signature", err)
 	}
+
 	bound := good(pub)
 	bound.method, bound.hostKey = "publickey-hostbound-v00@openssh.com", string(host.PublicKey().Marshal())
 	if _, err := a.Sign(pub, bound.bytes()); err != nil {
 		t.Error("a request with the accepted host key was refused:", err)
 	}
+
 	for what, change := range map[string]func(*login){
 		"another user":           func(l *login) { l.user = "root" },
 		"no user":                func(l *login) { l.user = "" },
@@ -130,6 +135,7 @@ func TestSignsOnlyLoginToHop(t *testing.T) { // R40
 			t.Errorf("%s is signed", what)
 		}
 	}
+
 	for what, data := range map[string][]byte{
 		"nothing": {},
 		"SSHSIG": append([]byte("SSHSIG"),
@@ -139,6 +145,7 @@ func TestSignsOnlyLoginToHop(t *testing.T) { // R40
 			t.Errorf("%s is signed", what)
 		}
 	}
+
 	if _, err := a.Sign(other.PublicKey(), good(other.PublicKey()).bytes()); err == nil {
 		t.Error("a key that is not offered has signed")
 	}
@@ -152,10 +159,12 @@ func TestRefusesSSHSIG(t *testing.T) { // R40
 	if err := os.WriteFile(pub, ssh.MarshalAuthorizedKey(key.PublicKey()), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	cmd := exec.Command("ssh-keygen", "-Y", "sign", "-f", pub, "-n", "fleet-order@v1")
 	cmd.Env = append(os.Environ(), "SSH_AUTH_SOCK="+s.l.Addr().String())
 	cmd.Stdin = strings.NewReader("an order")
 	out, err := cmd.CombinedOutput()
+
 	var exit *exec.ExitError
 	if !errors.As(err, &exit) || bytes.Contains(out, []byte("BEGIN SSH SIGNATURE")) {
 		t.Fatalf("signing a file: got error %v, output %s; want a failure without a signature", err, out)
@@ -178,10 +187,12 @@ func TestRSASignsOnlyWithSHA2(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	key, err := ssh.NewSignerFromKey(k)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, a := served(t, key.PublicKey(), key)
 	for flags, want := range map[agent.SignatureFlags]string{
 		0:                            "",
@@ -210,10 +221,12 @@ func TestSignsWithCertificate(t *testing.T) {
 	if err := cert.SignCert(rand.Reader, ca); err != nil {
 		t.Fatal(err)
 	}
+
 	cs, err := ssh.NewCertSigner(cert, key)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, a := served(t, ca.PublicKey(), cs)
 	data := good(cert).bytes()
 	sig, err := a.Sign(cert, data)
@@ -229,6 +242,7 @@ func TestOtherAgentRequestsFail(t *testing.T) {
 	if a.Add(agent.AddedKey{PrivateKey: private}) == nil || a.RemoveAll() == nil || a.Remove(key.PublicKey()) == nil || a.Lock([]byte("x")) == nil {
 		t.Error("a request that does not belong to a login succeeded")
 	}
+
 	if _, err := a.Extension("session-bind@openssh.com", nil); err == nil {
 		t.Error("an extension is served")
 	}
@@ -245,14 +259,17 @@ func TestSignaturesAndMessagesAreLimited(t *testing.T) {
 		_, err := a.Sign(key.PublicKey(), good(key.PublicKey()).bytes())
 		failed = err != nil
 	}
+
 	if !failed {
 		t.Error("the number of signatures is not limited")
 	}
+
 	c, err := net.Dial("unix", s.l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	c.Write(binary.BigEndian.AppendUint32(nil, maxMessage+1))
 	if n, err := c.Read(make([]byte, 1)); n != 0 || err == nil {
 		t.Error("a message that is too long is read")
@@ -266,6 +283,7 @@ func FuzzParseRequest(f *testing.F) {
 	l.method, l.hostKey = methodHostBound, "x"
 	f.Add(l.bytes())
 	f.Add([]byte("SSHSIG\x00\x00\x00\x0efleet-login@v1"))
+
 	f.Fuzz(func(t *testing.T, data []byte) {
 		r, err := parseRequest(data)
 		if bytes.HasPrefix(data, []byte("SSHSIG")) && err == nil {
@@ -274,6 +292,7 @@ func FuzzParseRequest(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		// The parsed fields must produce the same bytes again.
 		l := login{session: data[4 : 4+binary.BigEndian.Uint32(data)], kind: 50, user: r.user, service: service, method: methodPublicKey, signed: 1,
 			algorithm: r.algorithm, key: r.key, hostKey: r.hostKey}
@@ -292,12 +311,14 @@ func FuzzAnswer(f *testing.F) {
 		hop:  Hop{User: "dana", Accepted: func() ssh.PublicKey { return key.PublicKey() }},
 		keys: func() ([]ssh.Signer, error) { return []ssh.Signer{key}, nil },
 	}
+
 	f.Add([]byte{requestList})
 	f.Add(binary.BigEndian.AppendUint32(appendString(appendString([]byte{requestSign}, key.PublicKey().Marshal()), good(key.PublicKey()).bytes()), 0))
 	private, err := ssh.MarshalPrivateKey(ed25519.NewKeyFromSeed(make([]byte, 32)), "")
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(pem.EncodeToMemory(private))
 	f.Fuzz(func(t *testing.T, message []byte) {
 		s.signed = 0

@@ -14,6 +14,7 @@ func TestBindRequiresLoginToAcceptedHost(t *testing.T) { // R40
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, c := range map[string]struct {
 		accepted ssh.PublicKey
 		binding  sshlogin.Binding

@@ -44,6 +44,7 @@ func parseRequest(data []byte) (r request, err error) {
 			p.short = true
 		}
 	}
+
 	switch {
 	case p.short || len(p.rest) > 0 || len(session) < minSession || len(session) > maxSession:
 		return r, errNotLogin
@@ -54,6 +55,7 @@ func parseRequest(data []byte) (r request, err error) {
 	case method != methodPublicKey && method != methodHostBound:
 		return r, fmt.Errorf("%w: the method is %q", errNotLogin, method)
 	}
+
 	return r, nil
 }
 

@@ -9,6 +9,7 @@ func FuzzParseFingerprints(f *testing.F) {
 	f.Add("SHA256:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA")
 	f.Add("[::1]:22=SHA256:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA")
 	f.Add("=SHA256:x")
+
 	f.Fuzz(func(t *testing.T, s string) {
 		got, err := ParseFingerprints([]string{s})
 		if err != nil {
@@ -17,6 +18,7 @@ func FuzzParseFingerprints(f *testing.F) {
 		if len(got) != 1 || CheckFingerprint(got[0].Value) != nil {
 			t.Fatalf("%q is %+v", s, got)
 		}
+
 		whole := got[0].Value
 		if got[0].Hop != "" {
 			whole = got[0].Hop + "=" + whole

@@ -14,6 +14,7 @@ func TestHostCertificateMustNameHostAndBeCurrent(t *testing.T) { // R2
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, change := range map[string]func(*ssh.Certificate){
 		"valid":            func(*ssh.Certificate) {},
 		"user certificate": func(c *ssh.Certificate) { c.CertType = ssh.UserCert },

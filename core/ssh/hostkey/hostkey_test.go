@@ -36,22 +36,27 @@ func TestPinsBelongToOnePlace(t *testing.T) { // R2
 	s := store(t)
 	a, _ := newKey(t)
 	b, _ := newKey(t)
+
 	place, other := Server{Name: "box"}, Server{Name: "box", Chain: "bastion"}
 	if err := s.Set(t.Context(), place, a, ByFingerprint); err != nil {
 		t.Fatal(err)
 	}
+
 	pins, err := s.Pins(place)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if ok, err := Check(place, pins, a); !ok || err != nil {
 		t.Fatalf("Check: got %v, error %v; want ok = true and no error", ok, err)
 	}
+
 	_, err = Check(place, pins, b)
 	if f := fault.Of(err); f == nil || f.Exit != fault.HostKey ||
 		!strings.Contains(f.Msg, "host key changed: box: expected ssh-ed25519 "+ssh.FingerprintSHA256(a)+" got ssh-ed25519 "+ssh.FingerprintSHA256(b)) {
 		t.Fatal(err)
 	}
+
 	if pins, err := s.Pins(other); err != nil || len(pins) != 0 {
 		t.Fatal("a pin of one chain also applies to another:", pins, err)
 	}
@@ -61,6 +66,7 @@ func TestPinsBelongToOnePlace(t *testing.T) { // R2
 	if err := s.Remove(t.Context(), other); fault.Of(err).Exit != fault.NotFound {
 		t.Fatalf("Remove: got %v, want exit fault.NotFound", err)
 	}
+
 	if err := s.Remove(t.Context(), place); err != nil {
 		t.Fatal(err)
 	}
@@ -129,6 +135,7 @@ func TestRevokedKeysAndAuthoritiesAreRefused(t *testing.T) { // R2
 	host, _ := newKey(t)
 	ca, caSigner := newKey(t)
 	now := time.Now()
+
 	cert := &ssh.Certificate{
 		Key:             host,
 		CertType:        ssh.HostCert,
@@ -136,13 +143,16 @@ func TestRevokedKeysAndAuthoritiesAreRefused(t *testing.T) { // R2
 		ValidAfter:      uint64(now.Add(-time.Hour).Unix()),
 		ValidBefore:     uint64(now.Add(time.Hour).Unix()),
 	}
+
 	if err := cert.SignCert(rand.Reader, caSigner); err != nil {
 		t.Fatal(err)
 	}
+
 	lines := linesFor(t, knownFile(t, "@cert-authority * "+auth(ca)), "box")
 	if e, err := FindEvidence(lines, "box", cert, now); err != nil || len(e) != 1 || e[0].Kind != EvidenceAuthority {
 		t.Fatalf(`FindEvidence(lines, "box", cert, now): got %v, error %v; want 1 entry, e[0].Kind = %v and no error`, e, err, EvidenceAuthority)
 	}
+
 	for what, c := range map[string]struct {
 		name string
 		now  time.Time
@@ -151,9 +161,11 @@ func TestRevokedKeysAndAuthoritiesAreRefused(t *testing.T) { // R2
 			t.Errorf("%s: FindEvidence: got %v, error %v; want nothing and no error", what, e, err)
 		}
 	}
+
 	if o := AlgorithmsWithoutPin(nil, lines); o[0] != ssh.CertAlgoED25519v01 {
 		t.Errorf("AlgorithmsWithoutPin: got %v, want o[0] = %v", o, ssh.CertAlgoED25519v01)
 	}
+
 	for _, line := range []string{"@revoked * " + auth(host), "@revoked * " + auth(ca)} {
 		_, err := FindEvidence(linesFor(t, knownFile(t, line), "box"), "box", cert, now)
 		if f := fault.Of(err); f == nil || f.Exit != fault.HostKey {
@@ -183,10 +195,12 @@ func TestKnownHostsFileThatCannotBeReadIsAnError(t *testing.T) { // R2
 			t.Errorf("%s: ReadKnownHosts: got lines %v, error %v; want a host key fault that names the file", what, lines, err)
 		}
 	}
+
 	others := knownFile(t, "@revoked other "+auth(host)[:50], "@revoked * ssh-moon AAAA")
 	if lines, err := ReadKnownHosts([]string{others}, "box"); err != nil || len(lines) > 0 {
 		t.Errorf("a torn key of another host, and a key of an unknown type: %v, %v", lines, err)
 	}
+
 	if lines, err := ReadKnownHosts([]string{"/dev/null/known_hosts", "/nonexistent"}, "box"); err != nil || len(lines) > 0 {
 		t.Errorf("missing files: %v, %v", lines, err)
 	}
@@ -221,6 +235,7 @@ func FuzzReadKnownHosts(f *testing.F) {
 	f.Add([]byte("@cert-authority *.x,!y " + auth(k)))
 	f.Add([]byte("|1|JfKTdBh7rNbXkVAQCRp4OQoPfmI=|USECr3SWf1JUPsms5AqfD5QfxkM= " + auth(k)))
 	dir := f.TempDir()
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		p := filepath.Join(dir, fmt.Sprint(os.Getpid()))
 		if err := os.WriteFile(p, b, 0o600); err != nil {

@@ -70,9 +70,11 @@ func readKnownHosts(file, name string) ([]Line, error) {
 		return nil, err
 	}
 	defer f.Close()
+
 	var out []Line
 	scan := bufio.NewScanner(textfile.NewReader(f))
 	scan.Buffer(make([]byte, 64<<10), maxKnownLine)
+
 	number := 0
 	for scan.Scan() && scan.Err() == nil { // after a failed read, the last line may be incomplete
 		number++
@@ -80,6 +82,7 @@ func readKnownHosts(file, name string) ([]Line, error) {
 		if len(line) == 0 || line[0] == '#' {
 			continue
 		}
+
 		marker, hosts, key, _, _, err := ssh.ParseKnownHosts(line)
 		if err != nil && (mayRevoke(line, name) || mayRevoke(line, withoutPort)) {
 			return nil, fmt.Errorf("%s:%d: the revoked key is malformed", file, number)
@@ -87,6 +90,7 @@ func readKnownHosts(file, name string) ([]Line, error) {
 		if err != nil || (marker != "" && marker != markAuthority && marker != markRevoked) {
 			continue
 		}
+
 		l := Line{File: file, Number: number, Marker: marker, Key: key}
 		if !matchesHost(hosts, name) {
 			if l.WithoutPort = matchesHost(hosts, withoutPort); !l.WithoutPort {
@@ -95,12 +99,14 @@ func readKnownHosts(file, name string) ([]Line, error) {
 		}
 		out = append(out, l)
 	}
+
 	if errors.Is(scan.Err(), bufio.ErrTooLong) {
 		return nil, fmt.Errorf("%s:%d: the line is longer than %d bytes", file, number+1, maxKnownLine)
 	}
 	if errors.Is(scan.Err(), textfile.ErrEncoding) {
 		return nil, fmt.Errorf("%s: %w", file, scan.Err())
 	}
+
 	return out, scan.Err()
 }
 
@@ -140,6 +146,7 @@ func matchPattern(pattern, name string) bool {
 		mac.Write([]byte(name))
 		return subtle.ConstantTimeCompare(mac.Sum(nil), sum) == 1
 	}
+
 	return wildcard(strings.ToLower(pattern), strings.ToLower(name))
 }
 
@@ -162,9 +169,11 @@ func wildcard(p, s string) bool {
 			return false
 		}
 	}
+
 	for i < len(p) && p[i] == '*' {
 		i++
 	}
+
 	return i == len(p)
 }
 
@@ -215,6 +224,7 @@ func FindEvidence(lines []Line, name string, key ssh.PublicKey, now time.Time) (
 			out = append(out, Evidence{Kind: EvidenceOther, File: l.File, Line: l.Number, Expected: ssh.FingerprintSHA256(l.Key)})
 		}
 	}
+
 	return out, nil
 }
 
@@ -231,10 +241,12 @@ func checkHostCert(cert *ssh.Certificate, name string, now time.Time) error {
 	if h, _, err := net.SplitHostPort(name); err == nil {
 		host = h
 	}
+
 	checker := &ssh.CertChecker{
 		Clock:           func() time.Time { return now },
 		IsHostAuthority: func(ssh.PublicKey, string) bool { return true },
 	}
+
 	switch {
 	case cert.CertType != ssh.HostCert:
 		return errors.New("it is not a host certificate")
@@ -245,11 +257,13 @@ func checkHostCert(cert *ssh.Certificate, name string, now time.Time) error {
 	case cert.ValidBefore != ssh.CertTimeInfinity && now.Unix() >= int64(cert.ValidBefore):
 		return fmt.Errorf("it expired at %s", printable.Time(time.Unix(int64(cert.ValidBefore), 0)))
 	}
+
 	// As in OpenSSH 10.3, a principal can contain * and ?. CheckCert does not support these wildcards, so match them
 	// here and pass CheckCert the matching principal instead of the host name.
 	if i := slices.IndexFunc(cert.ValidPrincipals, func(p string) bool { return wildcard(p, host) }); i >= 0 {
 		host = cert.ValidPrincipals[i]
 	}
+
 	return checker.CheckCert(host, cert)
 }
 
@@ -260,12 +274,14 @@ func (k SeenKey) WhyNoEvidence(kind string, now time.Time) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	var reasons []string
 	cert, _ := k.Key.(*ssh.Certificate)
 	for _, l := range lines {
 		if l.Marker != markAuthority || l.WithoutPort {
 			continue
 		}
+
 		at := fmt.Sprintf("%s:%d", l.File, l.Number)
 		if !signedBy(k.Key, l.Key) {
 			if kind == EvidenceAuthority {
@@ -273,6 +289,7 @@ func (k SeenKey) WhyNoEvidence(kind string, now time.Time) (string, error) {
 			}
 			continue
 		}
+
 		if err := checkHostCert(cert, k.Place.Name, now); err != nil {
 			reasons = append(reasons, fmt.Sprintf("the host's certificate from the authority in %s is not valid: %s", at, err))
 		} else if kind == EvidenceKnown {
@@ -281,11 +298,13 @@ func (k SeenKey) WhyNoEvidence(kind string, now time.Time) (string, error) {
 			reasons = append(reasons, "CASignatureAlgorithms does not allow the signature of the host's certificate")
 		}
 	}
+
 	switch {
 	case len(reasons) > 0:
 		return strings.Join(reasons, "; "), nil
 	case kind == EvidenceAuthority:
 		return "no @cert-authority line applies to the host", nil
 	}
+
 	return "no known_hosts file has this key for the host", nil
 }

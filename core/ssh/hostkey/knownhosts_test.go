@@ -21,11 +21,13 @@ func TestKnownHostsLinesMatchSSHKeygen(t *testing.T) {
 	if _, err := exec.LookPath("ssh-keygen"); err != nil {
 		t.Skip(err)
 	}
+
 	k, _ := newKey(t)
 	key := auth(k)
 	r := rand.New(rand.NewPCG(3, 1))
 	pick := func(from ...string) string { return from[r.IntN(len(from))] }
 	names := []string{"box", "box.example", "bastion.example", "[box]:2222", "[box.example]:22", "10.0.0.1", "[::1]:2222", "fe80::1", "xbox"}
+
 	pattern := func() string {
 		p := pick(append([]string{"*", "*.example", "b?x", "[box]:*", "[*]:2222", "10.0.0.*",
 			"BOX", "Box.Example", "?", "box*", "*box", "[::1]:*", "***", ""}, names...)...)
@@ -34,11 +36,13 @@ func TestKnownHostsLinesMatchSSHKeygen(t *testing.T) {
 		}
 		return p
 	}
+
 	line := func() string {
 		var list []string
 		for range 1 + r.IntN(3) {
 			list = append(list, pattern())
 		}
+
 		hosts := strings.Join(list, ",")
 		switch r.IntN(14) {
 		case 0:
@@ -62,17 +66,21 @@ func TestKnownHostsLinesMatchSSHKeygen(t *testing.T) {
 		case 9:
 			return ""
 		}
+
 		return hosts + " " + key
 	}
+
 	for round := range 40 {
 		var lines []string
 		for range 12 {
 			lines = append(lines, line())
 		}
+
 		file := knownFile(t, lines...)
 		if round%3 == 0 { // some files have hashed names, if ssh-keygen can hash them
 			exec.Command("ssh-keygen", "-H", "-f", file).Run()
 		}
+
 		for _, name := range names {
 			out, _ := exec.Command("ssh-keygen", "-l", "-F", name, "-f", file).CombinedOutput()
 			var want, got []int
@@ -80,15 +88,18 @@ func TestKnownHostsLinesMatchSSHKeygen(t *testing.T) {
 				n, _ := strconv.Atoi(m[1])
 				want = append(want, n)
 			}
+
 			for _, l := range linesFor(t, file, name) {
 				if !l.WithoutPort {
 					got = append(got, l.Number)
 				}
 			}
+
 			if !slices.Equal(got, want) {
 				t.Errorf("%s: lines %v, ssh-keygen finds %v in\n%s\n%s", name, got, want, strings.Join(lines, "\n"), out)
 			}
 		}
+
 		if t.Failed() {
 			return
 		}
@@ -115,6 +126,7 @@ func TestFingerprintAppliesToNamedHost(t *testing.T) { // R2
 	k, _ := newKey(t)
 	const fp = "SHA256:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"
 	jump := SeenKey{Place: Server{Name: "[j]:2222"}, Key: k, Names: []string{"bastion", "[j]:2222", "j"}, Jump: true}
+
 	target := SeenKey{Place: Server{Name: "box"}, Key: k, Names: []string{"box"}}
 	for arg, want := range map[string][2]bool{
 		fp: {false, true}, "bastion=" + fp: {true, false}, "[j]:2222=" + fp + "=": {true, false}, "BOX=" + fp: {false, true}, "x=" + fp: {false, false},
@@ -131,11 +143,13 @@ func TestFingerprintAppliesToNamedHost(t *testing.T) { // R2
 			t.Errorf("%s: CheckHops: got %v, want success only if the fingerprint matches a hop", arg, err)
 		}
 	}
+
 	for _, bad := range []string{"bastion=", "bastion", "=" + fp, "bastion=MD5:aa"} {
 		if _, err := ParseFingerprints([]string{bad}); err == nil {
 			t.Errorf("%q is taken", bad)
 		}
 	}
+
 	if want := fmt.Sprintf("--fingerprint bastion=%s", Describe(k)[len("ssh-ed25519 "):]); jump.Flag() != want {
 		t.Errorf("got %v, want %v", jump.Flag(), want)
 	}

@@ -93,25 +93,30 @@ func (s *Store) List() ([]Entry, error) {
 	if err := durable.ReadJSON(s.path, &f); err != nil {
 		return nil, err
 	}
+
 	shared, err := s.teamEntries()
 	if err != nil {
 		return nil, err
 	}
+
 	own := map[Server]string{}
 	for _, e := range f.Entries {
 		for _, pin := range e.Keys {
 			own[Server{e.Name, e.Chain}] = pin.Key
 		}
 	}
+
 	for _, e := range shared {
 		if len(e.Keys) > 0 && own[Server{e.Name, e.Chain}] != e.Keys[0].Key {
 			f.Entries = append(f.Entries, e)
 		}
 	}
+
 	sort.SliceStable(f.Entries, func(i, j int) bool {
 		a, b := f.Entries[i], f.Entries[j]
 		return a.Name < b.Name || (a.Name == b.Name && a.Chain < b.Chain)
 	})
+
 	return f.Entries, nil
 }
 
@@ -206,6 +211,7 @@ func Check(p Server, pins []Pin, key ssh.PublicKey) (pinned bool, err error) {
 	if len(pins) == 0 {
 		return false, nil
 	}
+
 	raw := base64.StdEncoding.EncodeToString(Plain(key).Marshal())
 	expected := make([]string, len(pins))
 	for i, pin := range pins {
@@ -214,6 +220,7 @@ func Check(p Server, pins []Pin, key ssh.PublicKey) (pinned bool, err error) {
 		}
 		expected[i] = pin.Type + " " + pin.Fingerprint
 	}
+
 	return false, fault.New(fault.HostKey, "host_key_changed", "host key changed: %s: expected %s got %s", p, strings.Join(expected, " or "), Describe(key))
 }
 
@@ -262,6 +269,7 @@ func AlgorithmsWithoutPin(configured []string, known []Line) []string {
 	if len(configured) > 0 {
 		return configured
 	}
+
 	var out []string
 	seen := map[string]bool{}
 	add := func(algos ...string) {
@@ -272,6 +280,7 @@ func AlgorithmsWithoutPin(configured []string, known []Line) []string {
 			}
 		}
 	}
+
 	for _, l := range known {
 		if l.Marker == markAuthority && !l.WithoutPort {
 			for _, t := range defaultTypes {
@@ -281,14 +290,17 @@ func AlgorithmsWithoutPin(configured []string, known []Line) []string {
 			}
 		}
 	}
+
 	for _, l := range known {
 		if l.Marker == "" {
 			add(algorithmsOf(l.Key.Type())...)
 		}
 	}
+
 	for _, t := range defaultTypes {
 		add(algorithmsOf(t)...)
 	}
+
 	return out
 }
 

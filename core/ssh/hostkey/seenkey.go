@@ -71,6 +71,7 @@ func ParseFingerprints(args []string) ([]Fingerprint, error) {
 		}
 		out = append(out, f)
 	}
+
 	return out, nil
 }
 
@@ -101,11 +102,13 @@ func CompareFingerprints(given []Fingerprint, k SeenKey) (bool, error) {
 		}
 		expected = append(expected, f.Value)
 	}
+
 	if len(expected) > 0 {
 		return false, fault.New(fault.HostKey, "host_key_mismatch", "host key of %s does not match --fingerprint: expected %s got %s",
 			k.Place, strings.Join(expected, " or "), Describe(k.Key)).
 			WithHint("compare the fingerprints with the output of this command on the host:\nssh-keygen -lf %s", PublicFile(k.Key))
 	}
+
 	return false, nil
 }
 
@@ -123,5 +126,6 @@ func CheckHops(given []Fingerprint, hops [][]string) error {
 			return fault.Usagef("--fingerprint %s=%s: the connection does not go through %s, only through %s", f.Hop, f.Value, f.Hop, strings.Join(names, ", "))
 		}
 	}
+
 	return nil
 }

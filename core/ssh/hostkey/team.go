@@ -69,10 +69,12 @@ func (s *Store) Pins(p Server) ([]Pin, error) {
 	if err := cmp.Or(ownErr, sharedErr); err != nil || len(shared) == 0 {
 		return own, err
 	}
+
 	all := slices.CompactFunc(slices.Concat(own, shared), func(a, b Pin) bool { return a.Key == b.Key })
 	if len(all) == 1 {
 		return all, nil
 	}
+
 	var said []string
 	for _, pin := range all {
 		who := "you have pinned "
@@ -81,6 +83,7 @@ func (s *Store) Pins(p Server) ([]Pin, error) {
 		}
 		said = append(said, who+pin.Fingerprint)
 	}
+
 	return nil, fault.New(fault.HostKey, CodeDisputed, "conflicting host key pins: %s: %s", p, strings.Join(said, ", and ")).
 		WithHint("check the fingerprint on the host and confirm it with fleet trust; to use the team's pin instead, run:\nfleet trust rm %s",
 			printable.Shell(p.String()))

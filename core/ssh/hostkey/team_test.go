@@ -23,11 +23,13 @@ func TestTeamPinCountsUnlessDisputed(t *testing.T) { // R2, R32
 				t.Fatal(err)
 			}
 		}
+
 		before, team := s.Stamp(), filepath.Join(filepath.Dir(s.path), "teams", "one")
 		text, err := json.Marshal([]Entry{{Name: "box", Keys: []Pin{PinOf(shared, ByTeam)}}})
 		if err := errors.Join(err, os.MkdirAll(team, 0o700), os.WriteFile(filepath.Join(team, TeamPinsFile), text, 0o600)); err != nil {
 			t.Fatal(err)
 		}
+
 		pins, err := s.Pins(place)
 		disputed := name == "other"
 		if pinned, _ := Check(place, pins, shared); pinned == disputed || (fault.CodeOf(err) == "host_key_disputed") != disputed {
@@ -46,6 +48,7 @@ func TestKeyIsUnchangedOnlyForSameHost(t *testing.T) { // R2
 	if err := s.Set(t.Context(), Server{"box", "bastion"}, key, ByPrompt); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, got := range map[string]bool{
 		"same":       s.PinnedOnOtherRoute(Server{Name: "box"}, key),
 		"other key":  s.PinnedOnOtherRoute(Server{Name: "box"}, other),

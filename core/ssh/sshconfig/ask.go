@@ -48,16 +48,19 @@ func (r Resolver) ask(ctx context.Context, host string, f Flags, show bool) (*an
 	if err != nil {
 		return nil, err
 	}
+
 	seen := r.readInputs(program, host, f)
 	if show && seen.logLevel {
 		seen.key, seen.why = "", "the cached output of ssh -G does not contain the LogLevel"
 	}
+
 	if text, ok := r.Cache.get(seen.key); ok && seen.defaults != nil {
 		text, warnings, _ := strings.Cut(text, "\x00")
 		a := &answer{dump: parseDump(text), defaults: seen.defaults, origin: "from the cache", warnings: said(warnings)}
 		a.dump.put("loglevel", seen.defaults.dump.one("loglevel"))
 		return a, nil
 	}
+
 	args := []string{"-G"}
 	switch {
 	case seen.key != "":
@@ -65,29 +68,35 @@ func (r Resolver) ask(ctx context.Context, host string, f Flags, show bool) (*an
 	case r.Cache != nil && seen.programKey == "" && !show:
 		args = append(args, "-v") // to learn the version of ssh, which askDefaults needs
 	}
+
 	args = append(append(append(args, f.Args()...), "--"), host)
 	run := r.run
 	if r.Terminal != nil && seen.mayRunPrograms() {
 		run = r.runAttended
 	}
+
 	text, words, err := run(ctx, program, args, host)
 	if err != nil {
 		return nil, err
 	}
+
 	trace := parseTrace(words)
 	if seen.defaults == nil {
 		if seen.defaults, err = r.askDefaults(ctx, program, seen, trace.version); err != nil {
 			return nil, err
 		}
 	}
+
 	a := &answer{dump: parseDump(text), defaults: seen.defaults, origin: "from ssh -G", warnings: said(words)}
 	if seen.key != "" {
 		a.dump.put("loglevel", seen.defaults.dump.one("loglevel"))
 		seen.why = r.keep(seen, r.readInputs(program, host, f), trace, a, text)
 	}
+
 	if r.Cache != nil && seen.why != "" {
 		a.origin += ", not cached: " + seen.why
 	}
+
 	return a, nil
 }
 
@@ -100,21 +109,25 @@ func (r Resolver) keep(before, after *inputs, t *trace, a *answer, text string) 
 	case !before.oldEnough(r.Cache.now()):
 		return "a configuration file changed a moment ago"
 	}
+
 	if why := a.uncertain(); why != "" {
 		return why
 	}
+
 	for i, name := range t.read {
 		var err error
 		if t.read[i], err = r.absolute(name); err != nil {
 			return err.Error()
 		}
 	}
+
 	if why := before.compareTrace(t); why != "" {
 		return why
 	}
 	if err := r.Cache.put(before.key, text+"\x00"+strings.Join(a.warnings, "\n")); err != nil {
 		return err.Error()
 	}
+
 	return ""
 }
 
@@ -130,6 +143,7 @@ func (a *answer) uncertain() string {
 	case a.dump.has("setenv"):
 		return "the configuration has SetEnv, whose values may be secret"
 	}
+
 	for _, w := range a.warnings {
 		// A warning about a configuration line or a key file depends only on the known inputs, so it can be
 		// cached with the answer. Other warnings may have causes that fleet cannot observe.
@@ -137,6 +151,7 @@ func (a *answer) uncertain() string {
 			return "ssh printed a warning"
 		}
 	}
+
 	return ""
 }
 
@@ -158,6 +173,7 @@ func (r Resolver) askDefaults(ctx context.Context, program string, seen *inputs,
 			return parseDefaults(text), nil
 		}
 	}
+
 	probe := []string{"-G", "-F", "/dev/null", "-J", plainJump, "-o", "ControlPath=%C", "-o", "IdentityAgent=%%", "--", plainHost}
 	text, _, err := r.run(ctx, program, probe, plainHost)
 	if exit := new(exec.ExitError); errors.As(err, &exit) {
@@ -167,6 +183,7 @@ func (r Resolver) askDefaults(ctx context.Context, program string, seen *inputs,
 	if err != nil {
 		return nil, err
 	}
+
 	r.Cache.put(key, text) // ignore the error: the next command simply runs ssh again
 	return parseDefaults(text), nil
 }

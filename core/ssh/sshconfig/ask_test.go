@@ -78,10 +78,12 @@ func TestCachedAnswerForAccountConfiguration(t *testing.T) {
 		if err != nil {
 			t.Skipf("this account's configuration is not usable: %v", err)
 		}
+
 		fresh, err := Resolver{Getenv: os.Getenv}.Inspect(t.Context(), "host-of-no-one.invalid", Flags{})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for i, l := range fresh.Fields() {
 			if c.Fields()[i] != l {
 				t.Errorf("%s: %v, want %v", c.Origin(), c.Fields()[i], l)
@@ -97,12 +99,14 @@ func TestAbsoluteChangesOnlyRelativeNames(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	f := Flags{ConfigFile: "c", Identities: []string{"k", "/abs", "~/k", "%d/k", "${X}/k", "none"}, Jump: "j", Options: []string{"IdentityFile=k"}}
 	a := f.Absolute()
 	want := strings.Join([]string{dir + "/k", "/abs", "~/k", "%d/k", "${X}/k", "none"}, " ")
 	if a.ConfigFile != dir+"/c" || strings.Join(a.Identities, " ") != want || a.Jump != "j" || f.Identities[0] != "k" {
 		t.Errorf("Absolute: got %+v, want absolute file names, with the jump host and the original unchanged", a)
 	}
+
 	for _, name := range []string{"", "none", "NONE"} {
 		if got := (Flags{ConfigFile: name}).Absolute().ConfigFile; got != name {
 			t.Errorf("%q became %q", name, got)
@@ -127,6 +131,7 @@ func TestAddressNeedsNoSSH(t *testing.T) {
 			t.Errorf("%s: Resolve: got %v, error %v; want the address as given", dest, c, err)
 		}
 	}
+
 	for _, f := range []Flags{{Jump: "x"}, {ConfigFile: "x"}, {Options: []string{"Port=1"}}} {
 		if _, err := r.Resolve(t.Context(), "u@192.0.2.1", f); !errors.Is(err, errNoSSH) {
 			t.Errorf(`%+v: Resolve("u@192.0.2.1", f): got %v, want errNoSSH`, f, err)

@@ -60,14 +60,17 @@ func (c *Cache) get(key string) (string, bool) {
 	if c == nil || key == "" {
 		return "", false
 	}
+
 	b, err := durable.ReadPrivate(filepath.Join(c.dir, key), maxAnswer+256)
 	if err != nil {
 		return "", false
 	}
+
 	head, text, ok := strings.Cut(string(b), "\n")
 	if !ok || head != cacheHead+checksum(key, text) {
 		return "", false
 	}
+
 	return text, true
 }
 
@@ -77,10 +80,12 @@ func (c *Cache) put(key, text string) error {
 	if c == nil || key == "" {
 		return nil
 	}
+
 	f, err := os.CreateTemp(c.dir, ".new-*") // 0600 from the start
 	if err != nil {
 		return fmt.Errorf("cannot write the cache: %w", err)
 	}
+
 	_, err = fmt.Fprintf(f, "%s%s\n%s", cacheHead, checksum(key, text), text)
 	err = errors.Join(err, f.Close())
 	if err == nil {
@@ -90,9 +95,11 @@ func (c *Cache) put(key, text string) error {
 		os.Remove(f.Name())
 		return fmt.Errorf("cannot write the cache: %w", err)
 	}
+
 	if c.puts.Add(1)%pruneEvery != 1 {
 		return nil
 	}
+
 	return c.prune()
 }
 
@@ -103,20 +110,24 @@ func (c *Cache) prune() error {
 	if err != nil {
 		return err
 	}
+
 	type kept struct {
 		name string
 		at   time.Time
 	}
+
 	var all []kept
 	for _, e := range entries {
 		temporary := strings.HasPrefix(e.Name(), ".new-")
 		if !temporary && len(entries) <= c.limit {
 			continue
 		}
+
 		st, err := e.Info()
 		if err != nil {
 			continue // another process removed it
 		}
+
 		switch {
 		case !temporary:
 			all = append(all, kept{e.Name(), st.ModTime()})
@@ -124,14 +135,17 @@ func (c *Cache) prune() error {
 			os.Remove(filepath.Join(c.dir, e.Name()))
 		}
 	}
+
 	if len(all) <= c.limit {
 		return nil
 	}
+
 	slices.SortFunc(all, func(a, b kept) int { return a.at.Compare(b.at) })
 	for _, k := range all[:len(all)-c.limit*3/4] {
 		if err := os.Remove(filepath.Join(c.dir, k.name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
+
 	return nil
 }

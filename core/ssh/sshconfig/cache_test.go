@@ -95,10 +95,12 @@ func TestCachedAnswerIsNotUsedAfterChange(t *testing.T) {
 			w.write(".ssh/conf.d/one.conf", "IdentityFile /k/one\n")
 			w.keep("box", Flags{})
 			change(w)
+
 			c := w.ask("box", Flags{})
 			if cached(c) {
 				t.Fatal("the old answer was used")
 			}
+
 			fresh := Resolver{Getenv: os.Getenv}
 			want, err := fresh.Inspect(t.Context(), "box", Flags{ConfigFile: filepath.Join(w.home, "config")})
 			if err != nil || want.User != c.User || want.Port != c.Port || fmt.Sprint(want.IdentityFiles) != fmt.Sprint(c.IdentityFiles) {
@@ -133,6 +135,7 @@ func TestFileModeRefusedBySSHIsNotCached(t *testing.T) {
 	if err := os.Chmod(more, 0o666); err != nil {
 		t.Fatal(err)
 	}
+
 	_, err := w.r.Inspect(t.Context(), "box", Flags{ConfigFile: filepath.Join(w.home, "config")})
 	if err == nil || !strings.Contains(err.Error(), "Bad owner or permissions") {
 		t.Fatalf(`Inspect: got %v, want an error containing "Bad owner or permissions"`, err)
@@ -149,9 +152,11 @@ func TestCacheDependsOnArgumentsAndEnvironment(t *testing.T) {
 			t.Errorf("the answer for %+v is the cached answer for other flags", f)
 		}
 	}
+
 	if c := w.ask("other", Flags{}); cached(c) || c.HostName != "other" {
 		t.Errorf("ask: got %v, want an uncached answer for the other host", c.Origin())
 	}
+
 	w.keep("box", Flags{})
 	elsewhere := t.TempDir()
 	t.Setenv("HOME", elsewhere)
@@ -189,6 +194,7 @@ func TestReasonsNotToCache(t *testing.T) {
 				}
 				return
 			}
+
 			for range 2 {
 				if got := w.ask("box", Flags{}); cached(got) || !strings.Contains(got.Origin(), c.words) {
 					t.Errorf("%s, want %q", got.Origin(), c.words)
@@ -202,10 +208,12 @@ func TestRecentlyChangedFileIsNotCached(t *testing.T) {
 	needSSH(t)
 	w := newWorld(t)
 	w.write("config", "User u\n")
+
 	written, err := os.Stat(filepath.Join(w.home, "config"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w.r.Cache.now = func() time.Time { return written.ModTime().Add(time.Second) }
 	for range 2 {
 		if c := w.ask("box", Flags{}); cached(c) || !strings.Contains(c.Origin(), "a moment ago") {
@@ -223,24 +231,29 @@ func TestFileChangedWhileSSHRanIsNotCached(t *testing.T) {
 	ssh := mustSSH(t)
 	w.ask("box", f) // this caches ssh's defaults
 	read := func() *inputs { return w.r.readInputs(ssh, "box", f) }
+
 	before := read()
 	if before.key == "" {
 		t.Fatalf("read: got %v, want non-empty before.key", before.why)
 	}
+
 	a := &answer{dump: parseDump("hostname box\ncanonicalizehostname false\n")}
 	good := trace{read: []string{f.ConfigFile}, missing: []string{"~/.ssh/later"}, skipped: 1}
 	if why := w.r.keep(before, read(), &good, a, ""); why != "" {
 		t.Fatalf(`keep: got %q, want ""`, why)
 	}
+
 	was, err := os.ReadFile(f.ConfigFile)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w.write("config", "User v\n")
 	w.write("config", string(was)) // restore the content, so that only the timestamps reveal the change
 	if why := w.r.keep(before, read(), &good, a, ""); !strings.Contains(why, "changed while ssh ran") {
 		t.Errorf(`keep: got %q, want text containing "changed while ssh ran"`, why)
 	}
+
 	for what, change := range map[string]func(*trace){
 		"ssh read another file":              func(t *trace) { t.read = append(t.read, ssh) },
 		"ssh did not read the file":          func(t *trace) { t.read = nil },
@@ -285,10 +298,12 @@ func TestScriptNamedSSHIsNotCached(t *testing.T) {
 	real := mustSSH(t)
 	w := newWorld(t)
 	w.write("config", "User u\n")
+
 	bin := filepath.Dir(w.write("bin/ssh", "#!/bin/sh\nexec "+real+" \"$@\"\n"))
 	if err := os.Chmod(filepath.Join(bin, "ssh"), 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
 	for range 2 {
 		if c := w.ask("box", Flags{}); cached(c) || !strings.Contains(c.Origin(), "script") {
@@ -302,14 +317,17 @@ func TestInvalidCacheFilesAreIgnored(t *testing.T) {
 	if err := c.put("k", "user u\n"); err != nil {
 		t.Fatal(err)
 	}
+
 	path := filepath.Join(c.dir, "k")
 	whole, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if got, ok := c.get("k"); !ok || got != "user u\n" {
 		t.Fatalf(`get("k"): got %q, %v; want ok = true and "user u\n"`, got, ok)
 	}
+
 	for n := range whole {
 		if err := os.WriteFile(path, whole[:n], 0o600); err != nil {
 			t.Fatal(err)
@@ -318,14 +336,17 @@ func TestInvalidCacheFilesAreIgnored(t *testing.T) {
 			t.Fatalf("the cache returned %q from the first %d bytes of a file", got, n)
 		}
 	}
+
 	flipped := append([]byte(nil), whole...)
 	flipped[len(flipped)-2] ^= 1
 	if err := os.WriteFile(path, flipped, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, ok := c.get("k"); ok {
 		t.Error("the cache returned an altered answer")
 	}
+
 	// A valid cache file is ignored if it is stored under the name of another cache key.
 	if err := os.WriteFile(filepath.Join(c.dir, "other"), whole, 0o600); err != nil {
 		t.Fatal(err)
@@ -336,6 +357,7 @@ func TestInvalidCacheFilesAreIgnored(t *testing.T) {
 	if err := os.WriteFile(path, whole, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.Chmod(path, 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -350,10 +372,12 @@ func TestCacheIsPrivateAndLimited(t *testing.T) {
 	if err := os.WriteFile(left, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	old := time.Now().Add(-24 * time.Hour)
 	if err := os.Chtimes(left, old, old); err != nil {
 		t.Fatal(err)
 	}
+
 	c.limit = 256
 	const answers = 3*pruneEvery + 1
 	for i := range answers {
@@ -361,15 +385,18 @@ func TestCacheIsPrivateAndLimited(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	entries, err := os.ReadDir(c.dir)
 	if err != nil || len(entries) > c.limit || len(entries) < c.limit/2 {
 		t.Fatalf("cache entries: got %v, error %v; want between half the limit and the limit", len(entries), err)
 	}
+
 	for _, e := range entries {
 		if st, err := e.Info(); err != nil || st.Mode().Perm() != 0o600 {
 			t.Fatalf("Info: got %v, mode %v, error %v; want mode 0600 and no error", e.Name(), st.Mode(), err)
 		}
 	}
+
 	if _, err := os.Stat(left); !errors.Is(err, fs.ErrNotExist) {
 		t.Error("the temporary file of a crashed writer still exists")
 	}
@@ -394,6 +421,7 @@ func TestCacheIsSafeForConcurrentUse(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 }
 
@@ -414,12 +442,15 @@ func TestSSHEndsWithContext(t *testing.T) {
 	needSSH(t)
 	w := newWorld(t)
 	w.write("config", "Match exec \"sleep 61.25\"\n  User u\n")
+
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
+
 	_, err := w.r.Inspect(ctx, "box", Flags{ConfigFile: filepath.Join(w.home, "config")})
 	if err == nil {
 		t.Error("ssh has run to its end")
 	}
+
 	// The program that ssh started has ended too.
 	var out []byte
 	if !programs.Await(30*time.Second, func() bool {
@@ -442,13 +473,16 @@ func BenchmarkResolve(b *testing.B) {
 	needSSH(b)
 	dir := b.TempDir()
 	file := filepath.Join(dir, "config")
+
 	var text strings.Builder
 	for i := range 100 {
 		fmt.Fprintf(&text, "Host host-%d\n  HostName 192.0.2.%d\n  User u%d\n  IdentityFile ~/.ssh/k%d\n", i, i, i, i)
 	}
+
 	if err := os.WriteFile(file, []byte(text.String()), 0o600); err != nil {
 		b.Fatal(err)
 	}
+
 	for _, c := range []struct {
 		name string
 		r    Resolver

@@ -53,10 +53,12 @@ func layOut(t *testing.T, file string) *configCase {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	me, err := user.Current()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := &configCase{work: t.TempDir(), env: map[string]string{}}
 	fill := strings.NewReplacer("@WORK@", c.work, "@HOME@", me.HomeDir, "@USER@", me.Username)
 	a := txtar.Parse(b)
@@ -81,6 +83,7 @@ func layOut(t *testing.T, file string) *configCase {
 			t.Fatalf("%s: unknown line %q", file, line)
 		}
 	}
+
 	for _, f := range a.Files {
 		to := filepath.Join(c.work, f.Name)
 		if err := os.MkdirAll(filepath.Dir(to), 0o755); err != nil {
@@ -90,6 +93,7 @@ func layOut(t *testing.T, file string) *configCase {
 			t.Fatal(err)
 		}
 	}
+
 	return c
 }
 
@@ -103,9 +107,11 @@ func (c *configCase) enter(t *testing.T) {
 			os.Unsetenv(k)
 		}
 	}
+
 	for k, v := range map[string]string{"HOME": c.work, "LANG": "C.UTF-8", "SHELL": "/bin/sh"} {
 		t.Setenv(k, v)
 	}
+
 	for k, v := range c.env {
 		t.Setenv(k, v)
 	}
@@ -120,6 +126,7 @@ func (c *configCase) flags(t *testing.T) (dest string, f Flags) {
 			dest = c.args[i]
 			continue
 		}
+
 		flag := c.args[i]
 		i++
 		switch v := c.args[i]; flag {
@@ -137,6 +144,7 @@ func (c *configCase) flags(t *testing.T) (dest string, f Flags) {
 			t.Fatalf("unknown flag %s", flag)
 		}
 	}
+
 	return dest, f
 }
 
@@ -158,9 +166,11 @@ func (c *configCase) askSSH(t *testing.T, more ...string) (dump, error) {
 			f.User = d.User
 		}
 	}
+
 	args = append(append(append(args, more...), f.Args()...), "--", dest)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+
 	out, err := exec.CommandContext(ctx, "ssh", args...).Output()
 	return parseDump(string(out)), err
 }
@@ -172,14 +182,17 @@ func (c *configCase) expandedBySSH(t *testing.T, keyword, value string) string {
 	if isNone(value) || !strings.ContainsAny(value, "%$~") {
 		return value
 	}
+
 	quoted := value
 	if keyword != "RemoteCommand" {
 		quoted = `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(value) + `"`
 	}
+
 	d, err := c.askSSH(t, "-o", keyword+"="+quoted)
 	if err != nil {
 		return value // ssh cannot expand this value
 	}
+
 	return d.one(strings.ToLower(keyword))
 }
 
@@ -190,11 +203,13 @@ func TestCasesAgreeWithSSH(t *testing.T) {
 	if err != nil || len(files) < 100 {
 		t.Fatalf("finding cases: got %v, error %v; want at least 100", len(files), err)
 	}
+
 	for i, f := range files {
 		if files[i], err = filepath.Abs(f); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	cache := testCache(t)
 	for _, file := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(file), ".txtar"), func(t *testing.T) {
@@ -218,6 +233,7 @@ func TestCasesAgreeWithSSH(t *testing.T) {
 			if err != nil {
 				t.Fatalf("ssh accepts this, but fleet returns the error %v", err)
 			}
+
 			c.compare(t, said, got)
 			c.compareKept(t, r, dest, flags, got)
 		})
@@ -243,19 +259,24 @@ func (c *configCase) compare(t *testing.T, said dump, got *Config) {
 				l.Value = v
 			}
 		}
+
 		want = append(want, l)
 	}
+
 	if d := cmp.Diff(want, got.Fields()); d != "" {
 		t.Errorf("ssh -, here +:\n%s", d)
 	}
+
 	b, err := json.Marshal(got.Document())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var doc map[string]any
 	if err := json.Unmarshal(b, &doc); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, w := range c.want {
 		if !inDocument(doc, w) {
 			t.Errorf("the document has no %q: %s", w, b)
@@ -276,9 +297,11 @@ func inDocument(doc map[string]any, want string) bool {
 		ok, err := path.Match(strings.ReplaceAll(value, `\`, `\\`), s)
 		return s == value || err == nil && ok
 	}
+
 	if list, ok := doc[keyword].([]any); ok {
 		return slices.ContainsFunc(list, fits)
 	}
+
 	return fits(doc[keyword])
 }
 
@@ -296,6 +319,7 @@ func (c *configCase) compareKept(t *testing.T, r Resolver, dest string, flags Fl
 			t.Errorf("the second answer differs (first -, second +):\n%s", d)
 		}
 	}
+
 	if kept := cached(again); kept != (c.kept == "yes") {
 		t.Errorf("the answer was cached: %v, want %s (%s)", kept, c.kept, again.Origin())
 	}

@@ -54,6 +54,7 @@ func (r Resolver) Chain(ctx context.Context, dest string, f Flags) (*Chain, erro
 	if err != nil {
 		return nil, err
 	}
+
 	c := &Chain{Target: target, Args: [][]string{append([]string{dest}, f.Args()...)}}
 	seen := []*Config{target}
 	for hop := target; hop.ProxyJump != ""; hop = c.Jumps[0] {
@@ -61,6 +62,7 @@ func (r Resolver) Chain(ctx context.Context, dest string, f Flags) (*Chain, erro
 		if err != nil {
 			return nil, err
 		}
+
 		for _, j := range jumps {
 			for _, s := range seen {
 				if s.HostName == j.HostName && s.Port == j.Port && s.User == j.User {
@@ -70,14 +72,17 @@ func (r Resolver) Chain(ctx context.Context, dest string, f Flags) (*Chain, erro
 			seen = append(seen, j)
 			j.inherit(target)
 		}
+
 		c.Args = append(args, c.Args...)
 		if c.Jumps = append(jumps, c.Jumps...); len(c.Jumps) > maxJumps {
 			return nil, fault.New(fault.Failure, "jump_loop", "cannot reach %s: more than %d jumps", target, maxJumps)
 		}
 	}
+
 	if err := r.chooseTransport(c, f); err != nil {
 		return nil, err
 	}
+
 	for _, hop := range c.Hops() {
 		if provider := hop.dump.set("pkcs11provider"); provider != "" {
 			if c.PKCS11Providers == nil {
@@ -86,6 +91,7 @@ func (r Resolver) Chain(ctx context.Context, dest string, f Flags) (*Chain, erro
 			c.PKCS11Providers[hop.Alias] = provider
 		}
 	}
+
 	c.AskpassNeedsDisplay = c.First().ProxyCommand != "" && !target.expands
 	switch {
 	case c.First().ProxyCommand == "":
@@ -97,6 +103,7 @@ func (r Resolver) Chain(ctx context.Context, dest string, f Flags) (*Chain, erro
 			c.Dir = "/"
 		}
 	}
+
 	return c, nil
 }
 
@@ -111,6 +118,7 @@ func (r Resolver) jumps(ctx context.Context, hop *Config, f Flags) ([]*Config, [
 	if len(list) > maxJumps {
 		return nil, nil, fault.New(fault.Failure, "jump_loop", "cannot reach %s: more than %d jumps", hop, maxJumps)
 	}
+
 	out, args, errs := make([]*Config, len(list)), make([][]string, len(list)), make([]error, len(list))
 	var wg sync.WaitGroup
 	for i, jump := range list {
@@ -120,6 +128,7 @@ func (r Resolver) jumps(ctx context.Context, hop *Config, f Flags) ([]*Config, [
 		args[i] = append([]string{jump}, typed.Args()...)
 		wg.Go(func() { out[i], errs[i] = r.Resolve(ctx, jump, flags) })
 	}
+
 	wg.Wait()
 	for i, err := range errs {
 		if err != nil {
@@ -129,6 +138,7 @@ func (r Resolver) jumps(ctx context.Context, hop *Config, f Flags) ([]*Config, [
 			out[i].ProxyJump = "" // the list already contains the preceding jump hosts
 		}
 	}
+
 	return out, args, nil
 }
 
@@ -138,16 +148,19 @@ func (p *expander) jumps(value string) ([]string, error) {
 	if p == nil {
 		return nil, noSSH("cannot resolve a ProxyJump", errNoSSH)
 	}
+
 	value, err := p.expand(value, tokensProxy, false)
 	if err != nil {
 		return nil, err
 	}
+
 	list := strings.Split(value, ",")
 	for _, j := range list {
 		if _, err := ParseDestination(j); err != nil {
 			return nil, fault.New(fault.Failure, "ssh_config", "cannot use ProxyJump %s: %w", value, err)
 		}
 	}
+
 	return list, nil
 }
 

@@ -78,6 +78,7 @@ Host noagent
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	want := map[string]string{
 		"plain":   "[/k/target] true /run/target true [/k/target-cert.pub]",
 		"keyed":   "[/k/keyed] true /run/agent false []",
@@ -85,6 +86,7 @@ Host noagent
 		"noagent": "default false  false []",
 		"box":     "[/k/target] true /run/target true [/k/target-cert.pub]",
 	}
+
 	for _, h := range append(c.Jumps, c.Target) {
 		files := fmt.Sprint(h.IdentityFiles)
 		if !h.IdentityFileSet {

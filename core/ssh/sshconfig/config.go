@@ -76,19 +76,23 @@ func configOf(alias string, a *answer, lookup func(string) (string, bool)) (*Con
 	v, plain := a.dump, a.defaults.dump
 	c := &Config{Alias: alias, dump: v, defaults: plain, origin: a.origin, warnings: a.warnings}
 	c.HostName, c.User = v.one("hostname"), v.one("user")
+
 	c.Port, _ = strconv.Atoi(v.one("port"))
 	if c.HostName == "" || c.User == "" || c.Port < 1 || c.Port > 65535 {
 		return nil, fmt.Errorf("cannot resolve %s: the output of ssh -G is missing the host, user or port", alias)
 	}
+
 	c.HostKeyAlias = v.set("hostkeyalias")
 	c.ProxyJump = v.set("proxyjump")
 	name, home := account()
 	if u := plain.one("user"); u != "" {
 		name = u
 	}
+
 	if h := homeOf(plain.one("userknownhostsfile")); h != "" {
 		home = h
 	}
+
 	x := &expander{alias: c.Alias, hostName: c.HostName, userName: c.User, keyAlias: c.HostKeyAlias, port: c.Port,
 		jump: jumpHost(c.ProxyJump), localUser: name, home: home, localHost: localHost(), lookup: lookup,
 		jumpToken: a.defaults.jumpToken}
@@ -99,6 +103,7 @@ func configOf(alias string, a *answer, lookup func(string) (string, bool)) (*Con
 		problems = append(problems, err)
 		return s
 	}
+
 	c.identity(expanded)
 	c.hostKeys(expanded)
 
@@ -127,20 +132,24 @@ func (c *Config) identity(expanded func(keyword, value string) string) {
 			c.IdentityFiles = append(c.IdentityFiles, expanded("identityfile", p))
 		}
 	}
+
 	for _, p := range v.all("certificatefile") {
 		if !isNone(p) {
 			c.CertificateFiles = append(c.CertificateFiles, expanded("certificatefile", p))
 		}
 	}
+
 	c.IdentitiesOnly = v.yes("identitiesonly")
 	agent := v.one("identityagent")
 	c.IdentityAgentSet = agent != ""
 	if c.IdentityAgent = expanded("identityagent", agent); isNone(c.IdentityAgent) {
 		c.IdentityAgent = ""
 	}
+
 	if p := v.set("preferredauthentications"); p != "" {
 		c.PreferredAuthentications = strings.Split(p, ",")
 	}
+
 	auth := strings.ToLower(v.one("pubkeyauthentication"))
 	c.NoPubkeyAuthentication = auth == "no" || auth == "false"
 	c.PubkeyAcceptedAlgorithms = c.list("pubkeyacceptedalgorithms")
@@ -189,6 +198,7 @@ func (p *expander) value(keyword, s string, expands bool) (string, error) {
 	if isNone(s) {
 		return s, nil
 	}
+
 	switch keyword {
 	case "identityfile", "certificatefile":
 		return p.file(s)
@@ -204,6 +214,7 @@ func (p *expander) value(keyword, s string, expands bool) (string, error) {
 	case "proxycommand":
 		return p.command(s)
 	}
+
 	return s, nil
 }
 
@@ -245,10 +256,12 @@ func (r Resolver) withoutSSH(d Destination, f Flags, why error) (*Config, error)
 	if f.ConfigFile != "" || f.Jump != "" || len(f.Options) > 0 {
 		return nil, noSSH("cannot read an ssh configuration", why)
 	}
+
 	name, home := account()
 	if f.User != "" {
 		d.User = f.User
 	}
+
 	if d.User == "" {
 		if !isAddress(d.Host) {
 			return nil, noSSH("cannot resolve the alias "+d.Host, why)
@@ -257,15 +270,18 @@ func (r Resolver) withoutSSH(d Destination, f Flags, why error) (*Config, error)
 			return nil, noSSH("cannot choose the user for "+d.Host, why)
 		}
 	}
+
 	if f.Port != 0 {
 		d.Port = f.Port
 	}
+
 	c := &Config{Alias: d.Host, HostName: d.Host, User: d.User, Port: 22, AddressFamily: "any", TCPKeepAlive: true,
 		IdentityFileSet: len(f.Identities) > 0, IdentityAgent: r.Getenv("SSH_AUTH_SOCK"), ServerAliveCountMax: 3,
 		GlobalKnownHostsFiles: []string{"/etc/ssh/ssh_known_hosts", "/etc/ssh/ssh_known_hosts2"}, origin: why.Error() + ", so no configuration was read"}
 	if d.Port != 0 {
 		c.Port = d.Port
 	}
+
 	x := &expander{alias: c.Alias, hostName: c.HostName, userName: c.User, port: c.Port, localUser: name, home: home,
 		localHost: localHost(), lookup: r.lookup}
 	for _, p := range f.Identities {
@@ -275,6 +291,7 @@ func (r Resolver) withoutSSH(d Destination, f Flags, why error) (*Config, error)
 		}
 		c.IdentityFiles = append(c.IdentityFiles, p)
 	}
+
 	if filepath.IsAbs(home) {
 		dir := filepath.Join(home, ".ssh")
 		if !c.IdentityFileSet {
@@ -284,6 +301,7 @@ func (r Resolver) withoutSSH(d Destination, f Flags, why error) (*Config, error)
 		}
 		c.UserKnownHostsFiles = []string{filepath.Join(dir, "known_hosts"), filepath.Join(dir, "known_hosts2")}
 	}
+
 	c.dump = c.asDump()
 	return c, nil
 }
@@ -300,10 +318,12 @@ func (c *Config) asDump() dump {
 	for _, p := range c.IdentityFiles {
 		line("identityfile", p)
 	}
+
 	line("globalknownhostsfile", strings.Join(c.GlobalKnownHostsFiles, " "))
 	if len(c.UserKnownHostsFiles) > 0 {
 		line("userknownhostsfile", strings.Join(c.UserKnownHostsFiles, " "))
 	}
+
 	return parseDump(b.String())
 }
 

@@ -23,12 +23,14 @@ func ParseDestination(s string) (Destination, error) {
 		return Destination{}, fault.Usagef("%q is not an SSH destination: %s", s, why)
 	}
 	var d Destination
+
 	rest := s
 	if len(s) >= 6 && strings.EqualFold(s[:6], "ssh://") {
 		rest = strings.TrimSuffix(s[6:], "/")
 		if strings.ContainsAny(rest, "/?#") {
 			return bad("malformed ssh:// URL")
 		}
+
 		if i := strings.LastIndexByte(rest, '@'); i >= 0 {
 			// After the user and a semicolon, the URL can contain a host key fingerprint. Like
 			// OpenSSH, fleet ignores the fingerprint.
@@ -48,6 +50,7 @@ func ParseDestination(s string) (Destination, error) {
 			return bad("the user before @ is empty")
 		}
 	}
+
 	host, port, hasPort := rest, "", false
 	switch {
 	case strings.HasPrefix(rest, "["):
@@ -64,6 +67,7 @@ func ParseDestination(s string) (Destination, error) {
 	case strings.Count(rest, ":") == 1:
 		host, port, hasPort = strings.Cut(rest, ":")
 	}
+
 	if hasPort {
 		n, err := strconv.ParseUint(port, 10, 16)
 		if err != nil || n < 1 {
@@ -71,6 +75,7 @@ func ParseDestination(s string) (Destination, error) {
 		}
 		d.Port = int(n)
 	}
+
 	d.Host = host
 	control := func(r rune) bool { return r < ' ' || r == 0x7f }
 	switch {
@@ -85,5 +90,6 @@ func ParseDestination(s string) (Destination, error) {
 	case strings.ContainsAny(d.User, "`\"';&<>|(){}") || strings.HasSuffix(d.User, `\`) || strings.Contains(d.User, " -"):
 		return bad("the user name contains shell metacharacters")
 	}
+
 	return d, nil
 }

@@ -28,11 +28,13 @@ func (c *Config) values(l Line) []string {
 	if c.expander == nil {
 		return values
 	}
+
 	for i, v := range values {
 		if x, err := c.expander.value(l.Keyword, v, c.expands); err == nil {
 			values[i] = x
 		}
 	}
+
 	return values
 }
 
@@ -60,6 +62,7 @@ func (c *Config) Document() map[string]any {
 			doc[l.Keyword] = values[0]
 		}
 	}
+
 	return doc
 }
 
@@ -96,6 +99,7 @@ func (c *Config) NotHonoured() []Line {
 		}
 		out = append(out, l)
 	}
+
 	return out
 }
 
@@ -106,10 +110,12 @@ func (c *Config) Explain() []string {
 	for _, w := range c.Warnings() {
 		out = append(out, "ssh: "+w)
 	}
+
 	out = append(out, fmt.Sprintf("%s is %s (%s)", c.Alias, c, c.Origin()))
 	if t := c.Transport; t != nil {
 		out = append(out, fmt.Sprintf("%s uses the transport %s", c.Alias, strings.Join(append([]string{t.Name}, t.Pairs()...), " ")))
 	}
+
 	if lines := c.NotHonoured(); len(lines) > 0 {
 		words := make([]string, len(lines))
 		for i, l := range lines {
@@ -117,5 +123,6 @@ func (c *Config) Explain() []string {
 		}
 		out = append(out, "fleet ignores these ssh options for this host: "+strings.Join(words, "; "))
 	}
+
 	return out
 }

@@ -17,10 +17,12 @@ func recorded(t *testing.T) *Config {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	said, plain, ok := strings.Cut(string(b), "\n\n")
 	if !ok {
 		t.Fatal("the recorded output has no part with the defaults")
 	}
+
 	c, err := configOf("box", &answer{dump: parseDump(said), defaults: parseDefaults(plain), origin: "recorded"}, func(k string) (string, bool) {
 		v, set := map[string]string{"SSH_AUTH_SOCK": "/run/user/1000/agent", "KEYS": "/media/keys"}[k]
 		return v, set
@@ -28,6 +30,7 @@ func recorded(t *testing.T) *Config {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return c
 }
 
@@ -40,11 +43,13 @@ func TestDocumentAndFieldsMatchGoldenFiles(t *testing.T) {
 	if err := enc.Encode(c.Document()); err != nil {
 		t.Fatal(err)
 	}
+
 	golden.Text(t, "document", b.String())
 	b.Reset()
 	for _, l := range c.Fields() {
 		b.WriteString(l.Keyword + " " + l.Value + "\n")
 	}
+
 	golden.Text(t, "fields", b.String())
 	b.Reset()
 	for _, l := range c.NotHonoured() {

@@ -89,6 +89,7 @@ func splitFiles(value string) []string {
 	if !startsFile(pieces[0]) {
 		return strings.Fields(value)
 	}
+
 	var out []string
 	for _, p := range pieces {
 		if len(out) > 0 && !startsFile(p) {
@@ -97,6 +98,7 @@ func splitFiles(value string) []string {
 		}
 		out = append(out, p)
 	}
+
 	return out
 }
 

@@ -40,6 +40,7 @@ func (e *edits) text() string {
 			"Include conf.d/*.conf", "Include a", "Include */x", "Include ~/site/*", "Include ${SITE}/a", "Include %n.conf", "Include \"a\" 'missing'",
 			"LogLevel ERROR", "Ciphers aes128-ctr", "ForwardAgent yes", "CanonicalizeHostname no", "# Include a", "Nonsense yes"))
 	}
+
 	return b.String()
 }
 
@@ -81,6 +82,7 @@ func compareAfterEdits(t *testing.T, seed uint64) (fromCache int) {
 	w := newWorld(t)
 	e := &edits{w, rand.New(rand.NewPCG(seed, 0)), map[string]string{"HOME": w.home, "PATH": os.Getenv("PATH"), "KEYS": "/keys"}}
 	w.write("config", "Include conf.d/*.conf a\n")
+
 	var history []string
 	for range steps {
 		history = append(history, e.edit())
@@ -88,6 +90,7 @@ func compareAfterEdits(t *testing.T, seed uint64) (fromCache int) {
 		for k, v := range e.environ {
 			environ = append(environ, k+"="+v)
 		}
+
 		r := Resolver{Cache: w.r.Cache, Person: &Person{Environ: environ, Dir: w.home}, Getenv: func(k string) string { return e.environ[k] }}
 		cmd := exec.CommandContext(t.Context(), ssh, "-G", "-F", "config", "--", "box")
 		cmd.Env, cmd.Dir = environ, w.home
@@ -101,6 +104,7 @@ func compareAfterEdits(t *testing.T, seed uint64) (fromCache int) {
 			if err != nil {
 				continue
 			}
+
 			if d := cmp.Diff(used(want), used(&Config{dump: got.dump})); d != "" {
 				t.Fatalf("%s (ssh -, fleet +):\n%s\nafter:\n%s", got.Origin(), d, strings.Join(history, "\n"))
 			}
@@ -109,6 +113,7 @@ func compareAfterEdits(t *testing.T, seed uint64) (fromCache int) {
 			}
 		}
 	}
+
 	return fromCache
 }
 

@@ -27,9 +27,11 @@ func (f Flags) Args() []string {
 	if f.ConfigFile != "" {
 		a = append(a, "-F", f.ConfigFile)
 	}
+
 	for _, i := range f.Identities {
 		a = append(a, "-i", i)
 	}
+
 	if f.Jump != "" {
 		a = append(a, "-J", f.Jump)
 	}
@@ -39,15 +41,19 @@ func (f Flags) Args() []string {
 	if f.User != "" {
 		a = append(a, "-l", f.User)
 	}
+
 	for _, o := range f.Options {
 		a = append(a, "-o", o)
 	}
+
 	if f.Transport != "" {
 		a = append(a, "--transport", f.Transport)
 	}
+
 	for _, o := range f.TransportOptions {
 		a = append(a, "--transport-option", o)
 	}
+
 	return a
 }
 
@@ -57,6 +63,7 @@ func FlagsOf(args []string) (Flags, error) {
 	if len(args)%2 != 0 {
 		return f, fmt.Errorf("cannot read recorded ssh flags: %q has no value", args[len(args)-1])
 	}
+
 	for i := 0; i < len(args); i += 2 {
 		v := args[i+1]
 		switch args[i] {
@@ -84,6 +91,7 @@ func FlagsOf(args []string) (Flags, error) {
 			return f, fmt.Errorf("cannot read recorded ssh flags: unknown flag %q", args[i])
 		}
 	}
+
 	return f, nil
 }
 
@@ -99,13 +107,16 @@ func (f Flags) Absolute() Flags {
 		}
 		return name
 	}
+
 	f.ConfigFile = absolute(f.ConfigFile)
 	ids := make([]string, len(f.Identities))
 	for i, id := range f.Identities {
 		ids[i] = absolute(id)
 	}
+
 	if len(ids) > 0 {
 		f.Identities = ids
 	}
+
 	return f
 }

@@ -25,6 +25,7 @@ func (v *inputs) line(line string, in source, f *file) error {
 	if bare == "" || bare[0] == '#' {
 		return nil
 	}
+
 	v.variables(bare)
 	lower := strings.ToLower(bare)
 	switch {
@@ -53,6 +54,7 @@ func (v *inputs) line(line string, in source, f *file) error {
 	case strings.HasPrefix(lower, "loglevel"):
 		v.logLevel = true
 	}
+
 	return nil
 }
 
@@ -91,6 +93,7 @@ func arguments(line, keyword string) (words []string, ok bool) {
 	if len(rest) <= len(keyword) || !strings.EqualFold(rest[:len(keyword)], keyword) || !strings.ContainsRune(blank+"=", rune(rest[len(keyword)])) {
 		return nil, false
 	}
+
 	rest = strings.TrimLeft(rest[len(keyword):], blank)
 	rest = strings.TrimLeft(strings.TrimPrefix(rest, "="), blank)
 	for rest != "" && rest[0] != '#' {
@@ -110,12 +113,15 @@ func arguments(line, keyword string) (words []string, ok bool) {
 				word.WriteByte(c)
 			}
 		}
+
 		if quote != 0 {
 			return nil, false
 		}
+
 		words = append(words, word.String())
 		rest = strings.TrimLeft(rest[i:], " \t")
 	}
+
 	return words, true
 }
 
@@ -135,10 +141,12 @@ func programsOf(criteria []string) (programs int, err error) {
 		default:
 			return 0, errNotCached("the configuration has an unknown Match criterion")
 		}
+
 		if !hasValue {
 			i++
 		}
 	}
+
 	return programs, nil
 }
 
@@ -147,6 +155,7 @@ func (v *inputs) include(name string, in source) error {
 	if name == "" || strings.Contains(name, `\`) {
 		return errNotCached("the configuration has an Include that fleet cannot read reliably")
 	}
+
 	names := []string{name}
 	in.depth++
 	if strings.ContainsAny(name, "%$") {
@@ -161,21 +170,25 @@ func (v *inputs) include(name string, in source) error {
 			names = append(names, expanded)
 		}
 	}
+
 	for _, name := range names {
 		pattern, err := v.anchor(name, in.user)
 		if err != nil {
 			return err
 		}
+
 		files, err := v.match(pattern)
 		if err != nil {
 			return err
 		}
+
 		for _, path := range files {
 			if err := v.file(path, in); err != nil {
 				return err
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -194,6 +207,7 @@ func (v *inputs) anchor(name string, user bool) (string, error) {
 	case strings.HasPrefix(name, "~"):
 		return "", errNotCached("the configuration includes a file from another account's home directory")
 	}
+
 	return home + "/.ssh/" + name, nil
 }
 
@@ -209,16 +223,19 @@ func (v *inputs) match(pattern string) ([]string, error) {
 			}
 			continue
 		}
+
 		var next []string
 		for _, dir := range found {
 			names, err := v.list(dir)
 			if err != nil {
 				return nil, err
 			}
+
 			for _, n := range names {
 				if strings.HasPrefix(n, ".") && !strings.HasPrefix(name, ".") {
 					continue
 				}
+
 				fits, err := filepath.Match(strings.ReplaceAll(name, "[!", "[^"), n)
 				if err != nil {
 					return nil, errNotCached("the configuration has an Include with an invalid wildcard")
@@ -231,10 +248,12 @@ func (v *inputs) match(pattern string) ([]string, error) {
 				}
 			}
 		}
+
 		if found = next; len(found) > maxFiles {
 			return nil, errNotCached("there are too many configuration files")
 		}
 	}
+
 	return found, nil
 }
 
@@ -243,10 +262,12 @@ func (v *inputs) list(dir string) ([]string, error) {
 	if err := v.stat(dir); err != nil {
 		return nil, err
 	}
+
 	if v.stamps[dir].missing {
 		v.add("missing", dir)
 		return nil, nil
 	}
+
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, syscall.ENOTDIR) || errors.Is(err, fs.ErrNotExist) {
 		v.add("missing", dir)
@@ -258,10 +279,12 @@ func (v *inputs) list(dir string) ([]string, error) {
 	if len(entries) > maxFiles {
 		return nil, errNotCached(dir + " has too many files")
 	}
+
 	names := make([]string, len(entries))
 	for i, e := range entries {
 		names[i] = e.Name()
 	}
+
 	v.add("directory", dir, strconv.Itoa(len(names)))
 	v.add(names...)
 	return names, nil
@@ -273,36 +296,44 @@ func (v *inputs) compareTrace(t *trace) string {
 	if t.ran {
 		return "Match exec runs a program"
 	}
+
 	programs := 0
 	for _, name := range t.read {
 		if name == "/dev/null" {
 			continue
 		}
+
 		st, err := os.Stat(name)
 		if err != nil {
 			return "ssh read " + name + ", which no longer exists"
 		}
+
 		s, _ := stampOf(st)
 		f := v.files[s.id]
 		if f == nil {
 			return "ssh also reads " + name
 		}
+
 		f.read = true
 		programs += f.programs
 	}
+
 	if t.skipped != programs {
 		return "ssh does not report whether it ran a Match exec program"
 	}
+
 	for _, f := range v.files {
 		if !f.read && !f.optional {
 			return "ssh did not read all configuration files"
 		}
 	}
+
 	for _, pattern := range t.missing {
 		if !v.covers(pattern) {
 			return "ssh looks for a configuration file that fleet does not track: " + pattern
 		}
 	}
+
 	return ""
 }
 
@@ -315,15 +346,18 @@ func (v *inputs) covers(pattern string) bool {
 	if !strings.ContainsAny(pattern, wildcards) {
 		return v.stamps[pattern].missing
 	}
+
 	again := newInputs(v.environ)
 	if _, err := again.match(pattern); err != nil {
 		return false
 	}
+
 	for name := range again.stamps {
 		if _, known := v.stamps[name]; !known {
 			return false
 		}
 	}
+
 	return true
 }
 

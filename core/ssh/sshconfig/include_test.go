@@ -56,6 +56,7 @@ func FuzzLine(f *testing.F) {
 		`"Match" exec x`, "=Include x", "# Include", "IdentityFile ${X}", `Ma"tch" all`, "User ~x"} {
 		f.Add(s)
 	}
+
 	f.Fuzz(func(t *testing.T, s string) {
 		s = strings.NewReplacer("\n", " ", "\x00", " ").Replace(s)
 		read := func(line string) (string, int, error) {
@@ -64,10 +65,12 @@ func FuzzLine(f *testing.F) {
 			err := v.line(line, source{user: true}, in)
 			return v.digest(), in.programs, err
 		}
+
 		empty, _, _ := read("")
 		if _, programs, err := read("Match exec true " + s); programs == 0 && err == nil {
 			t.Fatalf("%q hides the program of a Match", s)
 		}
+
 		if sum, _, err := read("User ${X}" + s); sum == empty && err == nil {
 			t.Fatalf("%q hides a variable", s)
 		}

@@ -119,6 +119,7 @@ func (r Resolver) readInputs(program, host string, f Flags) *inputs {
 		v.why = "there is no cache"
 		return v
 	}
+
 	err := v.program(program)
 	if err == nil {
 		v.programKey = v.digest()
@@ -131,6 +132,7 @@ func (r Resolver) readInputs(program, host string, f Flags) *inputs {
 		v.why = err.Error()
 		return v
 	}
+
 	v.key = v.digest()
 	return v
 }
@@ -144,15 +146,18 @@ func (v *inputs) program(program string) error {
 		}
 		v.add(name, fmt.Sprint(v.stamps[name]))
 	}
+
 	name, home := account()
 	fips, _ := os.ReadFile("/proc/sys/crypto/fips_enabled") // the file does not exist on most systems
 	v.add("fleet-ssh-config-3", strconv.Itoa(os.Getuid()), strconv.Itoa(os.Geteuid()), name, home, localHost(), string(fips))
+
 	var variables []string
 	for _, kv := range v.environ {
 		if slices.ContainsFunc(systemVariables, func(start string) bool { return strings.HasPrefix(kv, start) }) {
 			variables = append(variables, kv)
 		}
 	}
+
 	slices.Sort(variables)
 	v.add(variables...)
 	f, err := os.Open(program)
@@ -160,15 +165,18 @@ func (v *inputs) program(program string) error {
 		return errNotCached("cannot read the ssh program")
 	}
 	defer f.Close()
+
 	head := make([]byte, 4)
 	if _, err := io.ReadFull(f, head); err != nil || !isMachineCode(head) {
 		return errNotCached("the ssh program is a script")
 	}
+
 	// If ssh is a symlink to a different program, such as a sandbox launcher, the output also depends on that
 	// program's configuration.
 	if real, err := filepath.EvalSymlinks(program); err != nil || filepath.Base(real) != "ssh" {
 		return errNotCached("the ssh program is a link to another program")
 	}
+
 	return nil
 }
 
@@ -191,10 +199,12 @@ func (v *inputs) stat(name string) error {
 	if err != nil {
 		return errNotCached("cannot stat " + name)
 	}
+
 	s, ok := stampOf(st)
 	if !ok {
 		return errNotCached("this file system does not report inode numbers")
 	}
+
 	v.stamps[name] = s
 	return nil
 }
@@ -209,6 +219,7 @@ func (v *inputs) question(r Resolver, host string, f Flags) error {
 			v.systemDir = filepath.Dir(known)
 		}
 	}
+
 	v.tokens = &expander{alias: host, hostName: host, userName: cmp.Or(f.User, name), port: cmp.Or(f.Port, 22), jump: f.Jump, localUser: name, home: home,
 		localHost: localHost(), lookup: func(name string) (string, bool) { return variable(v.environ, name) }, jumpToken: true}
 	v.add(host, home, v.systemDir)
@@ -216,11 +227,13 @@ func (v *inputs) question(r Resolver, host string, f Flags) error {
 	for _, a := range f.Args() {
 		v.variables(a)
 	}
+
 	for _, o := range f.Options {
 		if err := v.line(o, source{depth: -1}, &file{}); err != nil {
 			return fmt.Errorf("-o %s: %w", o, err)
 		}
 	}
+
 	for _, i := range f.Identities {
 		// The answer depends on whether an identity file exists, because ssh prints a warning if it is
 		// missing.
@@ -234,6 +247,7 @@ func (v *inputs) question(r Resolver, host string, f Flags) error {
 		_, err = os.Stat(path)
 		v.add(fmt.Sprint(err))
 	}
+
 	if f.ConfigFile != "" {
 		if isNone(f.ConfigFile) {
 			return nil
@@ -244,12 +258,14 @@ func (v *inputs) question(r Resolver, host string, f Flags) error {
 		}
 		return v.file(path, source{user: true})
 	}
+
 	if !filepath.IsAbs(home) {
 		return errNotCached("the account's home directory is unknown")
 	}
 	if err := v.file(filepath.Join(home, ".ssh", "config"), source{user: true}); err != nil {
 		return err
 	}
+
 	system := v.systemDir + "/ssh_config"
 	if err := v.file(system, source{}); err != nil {
 		return err
@@ -257,6 +273,7 @@ func (v *inputs) question(r Resolver, host string, f Flags) error {
 	if v.defaults == nil && v.stamps[system].missing {
 		return errNotCached("the location of the system-wide ssh_config is not known yet")
 	}
+
 	return nil
 }
 
@@ -272,10 +289,12 @@ func (v *inputs) file(path string, in source) error {
 	if v.reads++; in.depth > maxDepth || v.reads > maxFiles {
 		return errNotCached("there are too many configuration files")
 	}
+
 	text, err := v.read(path)
 	if err != nil || text == nil {
 		return err
 	}
+
 	id := v.stamps[path].id
 	f := &file{optional: in.optional && (v.files[id] == nil || v.files[id].optional)}
 	v.files[id] = f
@@ -284,6 +303,7 @@ func (v *inputs) file(path string, in source) error {
 			return fmt.Errorf("%s line %d: %w", path, line.number, err)
 		}
 	}
+
 	return nil
 }
 
@@ -294,6 +314,7 @@ func (v *inputs) read(path string) (*scanned, error) {
 		v.add("empty", path)
 		return nil, nil
 	}
+
 	// Check the file type first, because reading a pipe would consume data that is meant for ssh.
 	st, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
@@ -304,13 +325,16 @@ func (v *inputs) read(path string) (*scanned, error) {
 	if err != nil {
 		return nil, errNotCached("cannot stat " + path)
 	}
+
 	if !st.Mode().IsRegular() {
 		return nil, errNotCached(path + " is not a regular file")
 	}
+
 	text, err := v.cache.scan(path, st)
 	if err != nil {
 		return nil, err
 	}
+
 	v.stamps[path] = text.stamp
 	v.add("file", path, text.digest)
 	return text, nil

@@ -16,10 +16,12 @@ func (r Resolver) Names(ctx context.Context, host string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	other, err := r.resolve(ctx, unnamedHost, Flags{}, false)
 	if err != nil {
 		return true, ctx.Err() // ssh rejects only the made-up host, as with "CanonicalizeFallbackLocal no"
 	}
+
 	// Ignore two settings: ControlPath often contains a hash of the host name, and cached results lack
 	// LogLevel.
 	lines := func(c *Config) []Line { return c.dump.without("controlpath", "loglevel").lines }

@@ -73,5 +73,6 @@ func (r Resolver) program() (string, error) {
 		}
 		return program, nil
 	}
+
 	return "", errNoSSH
 }

@@ -28,12 +28,15 @@ func (c *Cache) scan(path string, now fs.FileInfo) (*scanned, error) {
 	if c == nil {
 		return scanFile(path)
 	}
+
 	c.scanning.Lock()
 	defer c.scanning.Unlock()
+
 	current, _ := stampOf(now)
 	if known := c.scanned[path]; known != nil && known.stamp == current {
 		return known, nil
 	}
+
 	settled := c.now().Add(-settleTime).UnixNano()
 	text, err := scanFile(path)
 	if err == nil && max(text.stamp.ctime, text.stamp.mtime) <= settled { // a newer file can change and keep its stamp
@@ -42,6 +45,7 @@ func (c *Cache) scan(path string, now fs.FileInfo) (*scanned, error) {
 		}
 		c.scanned[path] = text
 	}
+
 	return text, err
 }
 
@@ -58,14 +62,17 @@ func scanFile(path string) (*scanned, error) {
 		return nil, errNotCached("cannot read " + path)
 	}
 	defer f.Close()
+
 	st, err := f.Stat()
 	if err != nil {
 		return nil, err
 	}
+
 	s, ok := stampOf(st)
 	if !ok {
 		return nil, errNotCached("this file system does not report inode numbers")
 	}
+
 	content, err := io.ReadAll(io.LimitReader(f, maxFile+1))
 	switch {
 	case err != nil:
@@ -75,6 +82,7 @@ func scanFile(path string) (*scanned, error) {
 	case bytes.IndexByte(content, 0) >= 0:
 		return nil, errNotCached(path + " contains a NUL byte")
 	}
+
 	sum := sha256.Sum256(content)
 	text := &scanned{stamp: s, digest: fmt.Sprintf("%s %d %x", st.Mode(), st.Sys().(*syscall.Stat_t).Uid, sum)}
 	for i, line := range strings.Split(string(content), "\n") {
@@ -82,5 +90,6 @@ func scanFile(path string) (*scanned, error) {
 			text.lines = append(text.lines, numberedLine{number: i + 1, text: line})
 		}
 	}
+
 	return text, nil
 }

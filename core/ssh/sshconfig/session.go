@@ -28,11 +28,13 @@ func (r Resolver) Session(c *Config) Session {
 			}
 		}
 	}
+
 	for _, kv := range c.dump.all("setenv") {
 		if k, v, ok := strings.Cut(kv, "="); ok && k != "" {
 			s.Env[k] = v
 		}
 	}
+
 	switch forward := c.dump.one("forwardagent"); forward {
 	case "", "no", "false":
 	case "yes", "true":
@@ -41,5 +43,6 @@ func (r Resolver) Session(c *Config) Session {
 		s.Agent, _ = c.expander.agent(forward, c.expands)
 		s.Forward = true
 	}
+
 	return s
 }

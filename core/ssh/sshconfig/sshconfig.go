@@ -103,6 +103,7 @@ func (r Resolver) resolve(ctx context.Context, dest string, f Flags, show bool) 
 	if err != nil {
 		return nil, err
 	}
+
 	f.Transport, f.TransportOptions = "", nil // ssh does not know these flags
 	if f.Port == 0 {
 		f.Port = d.Port
@@ -110,6 +111,7 @@ func (r Resolver) resolve(ctx context.Context, dest string, f Flags, show bool) 
 	if f.User == "" {
 		f.User = d.User
 	}
+
 	a, err := r.ask(ctx, d.Host, f, show)
 	if errors.Is(err, errNoSSH) || errors.Is(err, errNoAccount) {
 		return r.withoutSSH(d, f, err)
@@ -117,10 +119,12 @@ func (r Resolver) resolve(ctx context.Context, dest string, f Flags, show bool) 
 	if err != nil {
 		return nil, err
 	}
+
 	c, err := configOf(d.Host, a, r.lookup)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, id := range f.Identities {
 		if path, err := c.expander.tilde(id); err == nil && !isNone(id) {
 			if path, err = r.absolute(path); err == nil {
@@ -131,6 +135,7 @@ func (r Resolver) resolve(ctx context.Context, dest string, f Flags, show bool) 
 			}
 		}
 	}
+
 	return c, nil
 }
 

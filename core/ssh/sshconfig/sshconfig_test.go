@@ -33,6 +33,7 @@ func TestParseDestinationRefusesUnsafeInput(t *testing.T) {
 			t.Errorf("%s: ParseDestination: got %+v, error %v; want %v and no error", in, got, err, want)
 		}
 	}
+
 	for _, in := range []string{"", "-oProxyCommand=x", "a b", "a:0", "a:x", "a:70000",
 		"@a", "u@", "[::1", "[::1]x", "ssh://u:p@a", "ssh://", "a;b", "$(x)", "-l@a", "a\nb"} {
 		if d, err := ParseDestination(in); err == nil {
@@ -81,22 +82,26 @@ Host jumpy
 `), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	c, err := resolver(dir).Resolve(t.Context(), "prod", Flags{ConfigFile: file})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, home := account()
 	want := &Config{Alias: "prod", HostName: "10.9.8.7", User: "deploy", Port: 2200,
 		IdentityFiles: []string{home + "/.ssh/deploy_10.9.8.7", "/keys/two"}, IdentityFileSet: true, IdentitiesOnly: true,
 		IdentityAgentSet: true, HostKeyAlias: "prod-key", HostKeyAlgorithms: []string{"ssh-ed25519"},
 		UserKnownHostsFiles: []string{home + "/kh", "/x/kh2"}, AddressFamily: "any", TCPKeepAlive: true,
 		ConnectTimeout: 7 * time.Second, ServerAliveCountMax: 3, RequiredRSASize: c.RequiredRSASize}
+
 	if d := cmp.Diff(want, c, cmpopts.IgnoreUnexported(Config{})); d != "" {
 		t.Errorf(`Diff: got %q, want ""`, d)
 	}
 	if c.HostKeyName() != "prod-key" || c.String() != "deploy@10.9.8.7:2200" {
 		t.Errorf("host key name and address: got %q, %q; want prod-key and deploy@10.9.8.7:2200", c.HostKeyName(), c.String())
 	}
+
 	c, err = resolver(dir).Resolve(t.Context(), "dana@jumpy:2222", Flags{ConfigFile: file})
 	if err != nil || c.ProxyJump != "bastion" || c.Port != 2222 || c.User != "dana" || c.IdentityFileSet || c.IdentityAgent != "/run/agent.sock" {
 		t.Errorf("Resolve: got %+v, error %v; want dana on port 2222 through bastion, with the configured agent", c, err)
@@ -104,10 +109,12 @@ Host jumpy
 	if c.HostKeyName() != "[jumpy]:2222" {
 		t.Errorf(`Resolve: got %q, want "[jumpy]:2222"`, c.HostKeyName())
 	}
+
 	bad := filepath.Join(dir, "bad")
 	if err := os.WriteFile(bad, []byte("Nonsense yes\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err = resolver(dir).Resolve(t.Context(), "x", Flags{ConfigFile: bad}); err == nil || !strings.Contains(err.Error(), "Bad configuration option") {
 		t.Errorf("err = %v, want ssh's own words", err)
 	}

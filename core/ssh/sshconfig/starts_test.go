@@ -40,6 +40,7 @@ func TestSSHStartsAtMostOncePerHost(t *testing.T) {
 				k, v, _ := strings.Cut(kv, "=")
 				t.Setenv(k, v)
 			}
+
 			if c.script {
 				w.write("bin/ssh", "#!/bin/sh\nexec "+mustSSH(t)+" \"$@\"\n")
 				if err := os.Chmod(filepath.Join(w.home, "bin/ssh"), 0o755); err != nil {
@@ -47,6 +48,7 @@ func TestSSHStartsAtMostOncePerHost(t *testing.T) {
 				}
 				t.Setenv("PATH", filepath.Join(w.home, "bin")+":"+os.Getenv("PATH"))
 			}
+
 			command := func() []string {
 				t.Helper()
 				if _, err := w.r.Chain(t.Context(), "box", Flags{ConfigFile: filepath.Join(w.home, "config")}); err != nil {
@@ -54,15 +56,18 @@ func TestSSHStartsAtMostOncePerHost(t *testing.T) {
 				}
 				return starts()
 			}
+
 			hosts := 1 + strings.Count(c.config, "ProxyJump")
 			if s := command(); len(s) != hosts+1 {
 				t.Errorf("the first command started ssh %d times, want %d:\n%s", len(s), hosts+1, strings.Join(s, "\n"))
 			}
+
 			for range 2 {
 				if s := command(); len(s) != c.later {
 					t.Errorf("a later command started ssh %d times, want %d:\n%s", len(s), c.later, strings.Join(s, "\n"))
 				}
 			}
+
 			w.write("config", c.config+"Port 2222\n")
 			if s := command(); len(s) != hosts {
 				t.Errorf("after a change, the command started ssh %d times, want %d:\n%s", len(s), hosts, strings.Join(s, "\n"))
@@ -78,6 +83,7 @@ func TestPersonDecidesEnvironmentAndDirectory(t *testing.T) {
 	w.write("config",
 		"Match exec \"test -e here && test x$PLACE = xoffice\"\n  ProxyJump gate\nMatch all\n  IdentityAgent ${PLACE}/%n\n  IdentityFile ${PLACE}/key\n")
 	w.write("desk/here", "")
+
 	ask := func(dir, place string) *Config {
 		t.Helper()
 		environ := []string{"HOME=" + w.home, "PATH=" + os.Getenv("PATH"), "PLACE=" + place}
@@ -90,8 +96,10 @@ func TestPersonDecidesEnvironmentAndDirectory(t *testing.T) {
 		if c.IdentityAgent != place+"/box" || c.IdentityFiles[0] != place+"/key" {
 			t.Errorf("%s: Resolve: got %+v, want the agent and key in the user's directory", place, c)
 		}
+
 		return c
 	}
+
 	for range 2 {
 		if c := ask("desk", "office"); c.ProxyJump != "gate" {
 			t.Error("the program of the Match exec did not run in the person's directory with the person's variables")
@@ -104,10 +112,12 @@ func TestPersonDecidesEnvironmentAndDirectory(t *testing.T) {
 			t.Error("the answer belongs to another directory")
 		}
 	}
+
 	r := Resolver{Person: &Person{Environ: []string{"PATH=/nonexistent"}, Dir: "/"}, Getenv: func(string) string { return "" }}
 	if _, err := r.program(); err == nil {
 		t.Error("ssh was found in the PATH of this process")
 	}
+
 	if _, err := exec.LookPath("ssh"); err != nil {
 		t.Error(err)
 	}

@@ -126,10 +126,12 @@ func (t *Terminal) runVisible(ctx context.Context, cmd *exec.Cmd, stderr *limite
 		if !asks && running >= headStart {
 			t.letOthers()
 		}
+
 		if asks && running >= headStart {
 			hold()
 			show()
 		}
+
 		if running >= stallTime {
 			show()
 		}
@@ -137,9 +139,11 @@ func (t *Terminal) runVisible(ctx context.Context, cmd *exec.Cmd, stderr *limite
 			explainWait()
 		}
 	})
+
 	if shown > 0 {
 		show()
 	}
+
 	return err
 }
 

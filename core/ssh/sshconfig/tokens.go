@@ -65,6 +65,7 @@ func (p *expander) token(t byte) (string, bool) {
 	case 'u':
 		return p.localUser, true
 	}
+
 	return "", false
 }
 
@@ -98,6 +99,7 @@ func (p *expander) tilde(s string) (string, error) {
 	if !strings.HasPrefix(s, "~") {
 		return s, nil
 	}
+
 	name, rest, _ := strings.Cut(s[1:], "/")
 	home := p.home
 	if name != "" {
@@ -107,6 +109,7 @@ func (p *expander) tilde(s string) (string, error) {
 		}
 		home = u.HomeDir
 	}
+
 	return strings.TrimSuffix(home, "/") + "/" + strings.TrimLeft(rest, "/"), nil
 }
 
@@ -127,6 +130,7 @@ func (p *expander) agent(s string, expanded bool) (string, error) {
 	case expanded:
 		return s, nil
 	}
+
 	return p.file(s)
 }
 
@@ -163,6 +167,7 @@ func (p *expander) expand(s, tokens string, variables bool) (string, error) {
 	if !strings.ContainsAny(s, "%$") {
 		return s, nil
 	}
+
 	var b strings.Builder
 	for i := 0; i < len(s); i++ {
 		switch {
@@ -194,6 +199,7 @@ func (p *expander) expand(s, tokens string, variables bool) (string, error) {
 			b.WriteByte(s[i])
 		}
 	}
+
 	return b.String(), nil
 }
 
@@ -248,6 +254,7 @@ func homeOf(userKnownHosts string) string {
 	if !ok || len(first) < 2 {
 		return ""
 	}
+
 	// The value is `HOME/.ssh/known_hosts HOME/.ssh/known_hosts2`. The second path is one character longer than the
 	// first, so the first path's length follows from the total.
 	half := (len(userKnownHosts) - 2) / 2
@@ -258,5 +265,6 @@ func homeOf(userKnownHosts string) string {
 	if home == "" {
 		return "/"
 	}
+
 	return home
 }

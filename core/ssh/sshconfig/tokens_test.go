@@ -25,6 +25,7 @@ func TestTokensAreExpanded(t *testing.T) {
 			t.Errorf("%q: %q, %v, want %q", in, got, err, want)
 		}
 	}
+
 	for _, in := range []string{"%", "a%", "%Q", "%T", "%f", "${", "${}", "${NOBODY_SET_THIS}", "~nobody-by-this-name/x"} {
 		if got, err := p.file(in); err == nil {
 			t.Errorf("%q: %q, want an error", in, got)
@@ -39,11 +40,13 @@ func TestProxyCommandSupportsFewTokens(t *testing.T) {
 	if got, err := p.command("relay %h:%p %r %n %k %% ${HOME}"); err != nil || got != "relay h.example:2001 u box box % ${HOME}" {
 		t.Errorf(`command: got %q, error %v; want "relay h.example:2001 u box box %% ${HOME}" and no error`, got, err)
 	}
+
 	for _, in := range []string{"%u", "%d", "%C", "%i", "%l", "%j"} {
 		if got, err := p.command(in); err == nil {
 			t.Errorf("%s: command(in): got %q, want an error", in, got)
 		}
 	}
+
 	for _, bad := range []string{"a;b", "$(x)", "a b", "`x`", "-oX", "a'b", "x\n", `x\`} {
 		for _, field := range []*string{&p.hostName, &p.userName, &p.alias} {
 			old := *field
@@ -67,6 +70,7 @@ func TestIdentityAgentIsExpanded(t *testing.T) {
 			t.Errorf("%q: %q, %v, want %q", in, got, err, want)
 		}
 	}
+
 	if got, err := p.agent("/run/%h", true); err != nil || got != "/run/%h" {
 		t.Error("a value that ssh had expanded was expanded again:", got, err)
 	}
@@ -82,14 +86,17 @@ func TestJumpTokenByVersionOfSSH(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p.jumpToken = false
 	without, err := p.file("%C")
 	if err != nil || with == without {
 		t.Fatalf(`file("%%C"): got with %v, error %v; want with other than %v and no error`, with, err, without)
 	}
+
 	if _, err := p.file("%j"); err == nil || !strings.Contains(err.Error(), "9.6") {
 		t.Errorf(`file("%%j"): got %v, want an error containing "9.6"`, err)
 	}
+
 	p.jump = ""
 	if got := p.hash(true); got != without {
 		t.Error("without a jump host, %C depends on jumpToken")
@@ -127,6 +134,7 @@ func TestTokensAgreeWithSSH(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, token := range strings.Split("%% %C %d %h %i %j %k %L %l %n %p %r %u", " ") {
 		out, err := exec.CommandContext(t.Context(), "ssh", "-G", "-F", "/dev/null", "-J",
 			"one,u@two:7", "-o", "HostName=h.example", "-o", "User=ann", "-o", "Port=2001",
@@ -173,18 +181,21 @@ func FuzzTokens(f *testing.F) {
 	for _, s := range []string{"~/%h", "${HOME}/%%", "%C", "${", "%", "~x/y", "$A", "a${A}b%n"} {
 		f.Add(s)
 	}
+
 	f.Fuzz(func(t *testing.T, s string) {
 		p := testExpander()
 		got, err := p.file(s)
 		if err == nil && !strings.ContainsAny(s, "%$~") && got != s {
 			t.Fatalf("%q became %q", s, got)
 		}
+
 		// Expansion restores escaped percent signs, and leaves a dollar sign alone if no brace follows it.
 		plain := strings.NewReplacer("%", "%%", "${", "$ {").Replace(s)
 		want := strings.ReplaceAll(s, "${", "$ {")
 		if got, err := p.expand(plain, tokensCommon, true); err != nil || got != want {
 			t.Fatalf("%q → %q, %v", plain, got, err)
 		}
+
 		p.command(s)
 		p.agent(s, false)
 	})
@@ -194,6 +205,7 @@ func FuzzDump(f *testing.F) {
 	f.Add("host x\nuser u\nhostname x\nport 22\nidentityfile ~/a\nuserknownhostsfile /a b /c\n")
 	f.Add("user u\nhostname h\nport 70000\n")
 	f.Add("canonicalizePermittedcnames none\nipqos\n\n x\n")
+
 	f.Fuzz(func(t *testing.T, text string) {
 		d := parseDump(text)
 		n := 0
@@ -202,6 +214,7 @@ func FuzzDump(f *testing.F) {
 				t.Fatalf("keyword %q", l.Keyword)
 			}
 		}
+
 		seen := map[string]bool{}
 		for _, l := range d.lines {
 			if !seen[l.Keyword] {
@@ -209,9 +222,11 @@ func FuzzDump(f *testing.F) {
 			}
 			seen[l.Keyword] = true
 		}
+
 		if n != len(d.lines) {
 			t.Fatal("a line was lost")
 		}
+
 		c, err := configOf("box", &answer{dump: d, defaults: parseDefaults(text)}, func(string) (string, bool) { return "x", true })
 		if err != nil {
 			return
@@ -219,6 +234,7 @@ func FuzzDump(f *testing.F) {
 		if c.Port < 1 || c.Port > 65535 || c.HostName == "" || c.User == "" || c.ConnectTimeout < 0 {
 			t.Fatalf("configOf: got %+v, want a valid port, host, user and timeout", c)
 		}
+
 		c.Document()
 		c.NotHonoured()
 		if len(c.Fields()) != len(d.lines) {

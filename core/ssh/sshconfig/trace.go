@@ -23,22 +23,26 @@ func parseTrace(words string) *trace {
 			t.version = text
 			continue
 		}
+
 		if !debug {
 			continue
 		}
 		if name, ok := strings.CutPrefix(text, "Reading configuration data "); ok {
 			t.read = append(t.read, unvis(name))
 		}
+
 		if _, pattern, ok := strings.Cut(text, ": include "); ok {
 			if pattern, ok = strings.CutSuffix(pattern, " matched no files"); ok {
 				t.missing = append(t.missing, unvis(pattern))
 			}
 		}
+
 		t.ran = t.ran || strings.HasPrefix(text, "Executing command")
 		if strings.Contains(text, ": skipped exec ") {
 			t.skipped++
 		}
 	}
+
 	return t
 }
 
@@ -78,6 +82,7 @@ func unvis(s string) string {
 	if !strings.Contains(s, `\`) {
 		return s
 	}
+
 	var b strings.Builder
 	for i := 0; i < len(s); i++ {
 		if s[i] == '\\' && i+3 < len(s) {
@@ -92,5 +97,6 @@ func unvis(s string) string {
 		}
 		b.WriteByte(s[i])
 	}
+
 	return b.String()
 }

@@ -65,6 +65,7 @@ func checkTransportOptions(options map[string]string) error {
 	if len(options) > maxTransportOptions {
 		return fmt.Errorf("too many transport options (limit %d)", maxTransportOptions)
 	}
+
 	for key, value := range options {
 		if !isTransportWord(key) {
 			return fmt.Errorf("invalid transport option key %q: use up to %d lower-case letters, digits and dashes", key, maxTransportWord)
@@ -73,6 +74,7 @@ func checkTransportOptions(options map[string]string) error {
 			return fmt.Errorf("the transport option %s contains control characters or is longer than %d bytes", key, maxTransportValue)
 		}
 	}
+
 	return nil
 }
 
@@ -86,9 +88,11 @@ func ParseTransportOptions(pairs []string) (map[string]string, error) {
 		}
 		options[key] = value
 	}
+
 	if err := checkTransportOptions(options); err != nil {
 		return nil, fault.Usagef("%s", err)
 	}
+
 	return options, nil
 }
 
@@ -109,9 +113,11 @@ func (r TransportRule) Check() error {
 		}
 		includes = includes || !excludes
 	}
+
 	if !includes {
 		return fmt.Errorf("hosts for the transport %q must include a pattern that does not start with an exclamation mark", r.Transport.Name)
 	}
+
 	return r.Transport.Check()
 }
 
@@ -130,6 +136,7 @@ func (r TransportRule) matches(c *Config) bool {
 		}
 		matched = true
 	}
+
 	return matched
 }
 
@@ -152,10 +159,12 @@ func (r Resolver) configuredTransport(c *Chain) (Transport, error) {
 	if r.TransportRules == nil {
 		return Transport{}, nil
 	}
+
 	rules, err := r.TransportRules()
 	if err != nil {
 		return Transport{}, err
 	}
+
 	for _, hop := range []*Config{c.Target, c.First()} {
 		for _, rule := range rules {
 			if rule.matches(hop) {
@@ -163,6 +172,7 @@ func (r Resolver) configuredTransport(c *Chain) (Transport, error) {
 			}
 		}
 	}
+
 	return Transport{}, nil
 }
 
@@ -173,15 +183,18 @@ func (r Resolver) chooseTransport(c *Chain, f Flags) error {
 	if err != nil {
 		return err
 	}
+
 	configured, err := r.configuredTransport(c)
 	if err != nil {
 		return err
 	}
+
 	chosen := Transport{Name: f.Transport, Options: map[string]string{}}
 	if f.Transport == "" || f.Transport == configured.Name {
 		chosen.Name = configured.Name
 		maps.Copy(chosen.Options, configured.Options)
 	}
+
 	maps.Copy(chosen.Options, typed)
 	if len(chosen.Options) == 0 && (chosen.Name == "" || chosen.Name == c.TransportName()) {
 		return nil
@@ -189,14 +202,18 @@ func (r Resolver) chooseTransport(c *Chain, f Flags) error {
 	if chosen.Name == "" {
 		return fault.Usagef("--transport-option needs --transport")
 	}
+
 	if err := chosen.Check(); err != nil {
 		return fault.Usagef("%s", err)
 	}
+
 	for _, hop := range c.Hops() {
 		hop.Transport = &chosen
 	}
+
 	for i := range c.Jumps {
 		c.Args[i] = append(c.Args[i], Flags{Transport: chosen.Name, TransportOptions: chosen.Pairs()}.Args()...)
 	}
+
 	return nil
 }

@@ -13,10 +13,12 @@ func chainWithRules(t *testing.T, dest string, f Flags) (*Chain, error) {
 	t.Helper()
 	needSSH(t)
 	f.ConfigFile = filepath.Join(t.TempDir(), "config")
+
 	config := "Host press\n  HostName press.plant.example\nHost inner\n  ProxyJump gate.plant.example\n"
 	if err := os.WriteFile(f.ConfigFile, []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	rules := []TransportRule{
 		{Hosts: []string{"office.plant.example"}, Transport: Transport{Name: "direct"}},
 		{
@@ -25,6 +27,7 @@ func chainWithRules(t *testing.T, dest string, f Flags) (*Chain, error) {
 		},
 		{Hosts: []string{"press", "kiosk-*"}, Transport: Transport{Name: "acme"}},
 	}
+
 	r := Resolver{Getenv: func(string) string { return "" }, TransportRules: func() ([]TransportRule, error) { return rules, nil }}
 	return r.Chain(t.Context(), dest, f)
 }
@@ -80,16 +83,19 @@ func FuzzTransportOptionsSurviveLink(f *testing.F) {
 	for _, seed := range []string{"proxy=a:1", "k=", "=", "k=a=b", "k", "k=\n"} {
 		f.Add(seed)
 	}
+
 	f.Fuzz(func(t *testing.T, pair string) {
 		options, err := ParseTransportOptions([]string{pair})
 		if err != nil {
 			return
 		}
+
 		stored := Flags{Transport: "acme", TransportOptions: Transport{Options: options}.Pairs()}.Args()
 		flags, err := FlagsOf(stored)
 		if err != nil || !slices.Equal(flags.Args(), stored) {
 			t.Fatalf("%q: got %+v, %v", stored, flags, err)
 		}
+
 		again, err := ParseTransportOptions(flags.TransportOptions)
 		if err != nil || !maps.Equal(again, options) {
 			t.Errorf("got %q, want %q: %v", again, options, err)

@@ -66,9 +66,11 @@ func (l Link) UninstallAtHost() []string {
 	} else if !strings.ContainsAny(l.Host, "@:") {
 		args[2] = "ssh://" + l.Host
 	}
+
 	if l.Machine == "" {
 		return args
 	}
+
 	return append(args, "--only-id", l.Machine)
 }
 

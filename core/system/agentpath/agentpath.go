@@ -138,9 +138,11 @@ func Resolve(f Facts) (Dirs, error) {
 	default:
 		return Dirs{}, fmt.Errorf("the scope must be user or system, not %q", f.Scope)
 	}
+
 	if f.OS == "darwin" && strings.TrimSpace(f.MachineID) == "" {
 		return Dirs{}, errors.New("cannot resolve data directory: ioreg does not report the UUID of the Mac (IOPlatformUUID)")
 	}
+
 	base := f.DataHome
 	if !path.IsAbs(base) { // the XDG specification says to ignore a relative path
 		if !path.IsAbs(f.Home) {
@@ -148,10 +150,12 @@ func Resolve(f Facts) (Dirs, error) {
 		}
 		base = path.Join(f.Home, ".local/share")
 	}
+
 	d := Dirs{Data: path.Join(base, "fleet-agent", MachineDigest(f.MachineID))}
 	if f.Data != "" {
 		d.Data = f.Data
 	}
+
 	return userDirs(d, f), nil
 }
 

@@ -133,6 +133,7 @@ func (s Survey) Own(h Host, linked ...string) string {
 			return fit[0].Data
 		}
 	}
+
 	return ""
 }
 

@@ -68,9 +68,11 @@ func MuxSocket(getenv func(string) string, dir, program string) string {
 		}
 		sum *= 1099511628211 // hashes a zero byte, which separates the values
 	}
+
 	for _, k := range []string{"HOME", "XDG_STATE_HOME", "XDG_DATA_HOME", "XDG_CONFIG_HOME", "FLEET_PLUGIN_DIR"} {
 		add(getenv(k))
 	}
+
 	add(program)
 	return path.Join(dir, "mux-"+strconv.FormatUint(sum, 16)+".sock")
 }

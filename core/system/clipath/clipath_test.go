@@ -12,6 +12,7 @@ func TestSocketDirIsPrivate(t *testing.T) {
 	if err := os.Chmod(run, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	if got := SocketDir(getenv, os.Getuid()); got != run+"/fleet" {
 		t.Errorf("SocketDir: got %v, want fleet in the runtime directory", got)
 	}

@@ -18,6 +18,7 @@ func CopyAttributes(from, to *os.File) {
 	if err != nil {
 		return
 	}
+
 	value := make([]byte, 64<<10) // XATTR_SIZE_MAX
 	for name := range strings.SplitSeq(string(names[:n]), "\x00") {
 		if name == "" || name == "security.capability" { // skip file capabilities, because they were granted only to the old content

@@ -25,6 +25,7 @@ func (c *Cached[T]) Read(path string) (T, error) { return c.ReadAndPrepare(path,
 func (c *Cached[T]) ReadAndPrepare(path string, prepare func(*T)) (T, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.openFile != nil {
 		now, err := os.Lstat(path)
 		if err == nil && unchanged(c.info, now) {
@@ -33,6 +34,7 @@ func (c *Cached[T]) ReadAndPrepare(path string, prepare func(*T)) (T, error) {
 		c.openFile.Close()
 		c.openFile = nil
 	}
+
 	// Open the file first. If it is replaced before ReadJSON reads it, the next call finds a change.
 	openFile, openErr := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	var value T
@@ -41,6 +43,7 @@ func (c *Cached[T]) ReadAndPrepare(path string, prepare func(*T)) (T, error) {
 		prepare(&value)
 		return value, err
 	}
+
 	info, err := openFile.Stat()
 	if err == nil {
 		err = ReadJSON(path, &value)
@@ -49,6 +52,7 @@ func (c *Cached[T]) ReadAndPrepare(path string, prepare func(*T)) (T, error) {
 		openFile.Close()
 		return value, err
 	}
+
 	prepare(&value)
 	c.openFile, c.info = openFile, info
 	c.value = value

@@ -21,6 +21,7 @@ func TestCachedParsesOnlyAfterChange(t *testing.T) {
 	if read() != nil {
 		t.Error("a missing file has content")
 	}
+
 	for want := range 10 { // versions of the same size, within one tick of the file system's clock
 		text, _ := json.Marshal(want)
 		if err := WriteFile(path, text, 0o600); err != nil {
@@ -34,6 +35,7 @@ func TestCachedParsesOnlyAfterChange(t *testing.T) {
 			t.Fatal("the unchanged file was parsed again")
 		}
 	}
+
 	if err := os.Chmod(path, 0o666); err != nil {
 		t.Fatal(err)
 	}

@@ -62,6 +62,7 @@ func writeOnce(path string, data []byte, mode fs.FileMode, put func(tmp string) 
 	if err != nil {
 		return false, err
 	}
+
 	tmp := f.Name()
 	defer func() {
 		if err != nil {
@@ -69,11 +70,13 @@ func writeOnce(path string, data []byte, mode fs.FileMode, put func(tmp string) 
 			os.Remove(tmp)
 		}
 	}()
+
 	if mode != 0o600 {
 		if err = Chmod(f, mode); err != nil {
 			return true, err
 		}
 	}
+
 	if _, err = f.Write(data); err != nil {
 		return true, err
 	}
@@ -83,9 +86,11 @@ func writeOnce(path string, data []byte, mode fs.FileMode, put func(tmp string) 
 	if err = f.Close(); err != nil {
 		return true, err
 	}
+
 	if err = put(tmp); err != nil {
 		return true, err
 	}
+
 	return false, SyncDir(dir)
 }
 
@@ -133,6 +138,7 @@ func Sweep(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, e := range entries {
 		if strings.Contains(e.Name(), tempMark) {
 			if err := os.Remove(filepath.Join(dir, e.Name())); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -140,6 +146,7 @@ func Sweep(dir string) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -152,6 +159,7 @@ func SweepFile(path string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), mark) {
 			if err := Remove(filepath.Join(dir, e.Name())); err != nil {
@@ -159,6 +167,7 @@ func SweepFile(path string) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -227,10 +236,12 @@ func readPrivate(f *os.File, max int64, mayGrant, rootMayGrant fs.FileMode) ([]b
 	if err != nil {
 		return nil, err
 	}
+
 	path, forbidden := f.Name(), 0o077&^mayGrant
 	if ownerOf(st) == 0 {
 		forbidden &^= rootMayGrant
 	}
+
 	switch {
 	case !st.Mode().IsRegular():
 		return nil, fmt.Errorf("%s is not a regular file", path)
@@ -239,14 +250,17 @@ func readPrivate(f *os.File, max int64, mayGrant, rootMayGrant fs.FileMode) ([]b
 	case !trusted(path, st, os.Geteuid()):
 		return nil, fmt.Errorf("%s belongs to another account: %w", path, ErrNotPrivate)
 	}
+
 	// The extra capacity lets the last read reach EOF without growing the buffer.
 	buf := bytes.NewBuffer(make([]byte, 0, min(st.Size(), max)+bytes.MinRead))
 	if _, err := buf.ReadFrom(io.LimitReader(f, max+1)); err != nil {
 		return nil, err
 	}
+
 	b := buf.Bytes()
 	if int64(len(b)) > max {
 		return nil, fmt.Errorf("%s is longer than %d bytes", path, max)
 	}
+
 	return b, nil
 }

@@ -13,6 +13,7 @@ import (
 func TestWriteFileIgnoresUmask(t *testing.T) { // R1
 	old := syscall.Umask(0)
 	defer syscall.Umask(old)
+
 	p := filepath.Join(t.TempDir(), "credential")
 	for _, content := range []string{"one", "two"} {
 		if err := WriteFile(p, []byte(content), 0o600); err != nil {
@@ -26,6 +27,7 @@ func TestWriteFileIgnoresUmask(t *testing.T) { // R1
 			t.Fatalf("ReadPrivate(p, 10): got %q, error %v; want the written content", string(b), err)
 		}
 	}
+
 	if e, _ := os.ReadDir(filepath.Dir(p)); len(e) != 1 {
 		t.Fatalf("%d files left, want 1", len(e))
 	}
@@ -36,6 +38,7 @@ func TestCreateFileNeverReplaces(t *testing.T) {
 	if err := CreateFile(p, []byte("first"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := CreateFile(p, []byte("second"), 0o600); !errors.Is(err, fs.ErrExist) {
 		t.Fatalf("err = %v, want ErrExist", err)
 	}
@@ -53,6 +56,7 @@ func TestReadPrivateRefusesOpenLinkedAndLongFiles(t *testing.T) {
 	if err := WriteFile(p, []byte("12345"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := ReadPrivate(p, 4); err == nil {
 		t.Error("a file above the limit was read")
 	}
@@ -62,6 +66,7 @@ func TestReadPrivateRefusesOpenLinkedAndLongFiles(t *testing.T) {
 	if _, err := ReadPrivate(filepath.Join(dir, "link"), 10); err == nil {
 		t.Error("a symbolic link was followed")
 	}
+
 	if err := os.Chmod(p, 0o640); err != nil {
 		t.Fatal(err)
 	}
@@ -80,6 +85,7 @@ func TestSweepRemovesOnlyTemporaries(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if err := Sweep(dir); err != nil {
 		t.Fatal(err)
 	}
@@ -92,11 +98,13 @@ func TestReadPrivateRefusesFilesOfOtherAccounts(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("giving a file to another account needs root")
 	}
+
 	dir := t.TempDir()
 	p := filepath.Join(dir, "f")
 	if err := WriteFile(p, []byte("12345"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.Chown(p, 12345, -1); err != nil {
 		t.Fatal(err)
 	}
@@ -106,13 +114,16 @@ func TestReadPrivateRefusesFilesOfOtherAccounts(t *testing.T) {
 	if err := os.Chown(dir, 12345, -1); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := ReadPrivate(p, 10); err != nil {
 		t.Errorf("root cannot read a service's file in its own directory: %v", err)
 	}
+
 	st, err := os.Stat(p)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for uid, want := range map[int]bool{0: true, 12345: true, 54321: false} {
 		if trusted(p, st, uid) != want {
 			t.Errorf("trusted for account %d: %t, want %t", uid, !want, want)
@@ -135,6 +146,7 @@ func TestWriteSurvivesConcurrentSweep(t *testing.T) {
 			}
 			return os.Rename(tmp, path)
 		}
+
 		err := write(path, []byte{byte(i)}, 0o600, put)
 		if b, _ := os.ReadFile(path); err != nil || len(b) != 1 || b[0] != byte(i) || swept != i {
 			t.Errorf("after %d of %d sweeps: %v, content %q", swept, i, err, b)

@@ -28,11 +28,13 @@ func ReadJSON(path string, v any) error {
 	if err != nil {
 		return fmt.Errorf("cannot read state: %w", err)
 	}
+
 	dec := json.NewDecoder(bytes.NewReader(b))
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(v); err != nil {
 		return fmt.Errorf("cannot read state: %s: %w", path, err)
 	}
+
 	return nil
 }
 
@@ -47,19 +49,23 @@ func UpdateJSON(ctx context.Context, path string, v any, change func() error) er
 		return err
 	}
 	defer unlock()
+
 	if err := ReadJSON(path, v); err != nil {
 		return err
 	}
 	if err := change(); err != nil {
 		return err
 	}
+
 	b, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
 		return err
 	}
+
 	if err := WriteFile(path, append(b, '\n'), 0o600); err != nil {
 		return fmt.Errorf("cannot write state: %w", err)
 	}
+
 	return nil
 }
 
@@ -68,13 +74,16 @@ func lock(ctx context.Context, path string) (unlock func(), err error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot lock state: %w", err)
 	}
+
 	err = filelock.Wait(ctx, f, lockWait, 5*time.Millisecond)
 	if err == nil {
 		return func() { f.Close() }, nil
 	}
+
 	f.Close()
 	if errors.Is(err, filelock.ErrHeld) || ctx.Err() != nil {
 		return nil, fmt.Errorf("cannot lock state: %s is held by another fleet process", path)
 	}
+
 	return nil, fmt.Errorf("cannot lock state: %s: %w", path, err)
 }

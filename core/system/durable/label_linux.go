@@ -27,25 +27,30 @@ func LabelAs(temporary, dir *os.File, name string) {
 	if fileClass() == "" {
 		return
 	}
+
 	process, err := os.ReadFile("/proc/self/attr/current")
 	if err != nil {
 		return
 	}
+
 	label := make([]byte, 4096)
 	n, err := unix.Getxattr("/proc/self/fd/"+strconv.Itoa(int(dir.Fd())), labelAttribute, label) // dir may be open with O_PATH
 	if err != nil {
 		return
 	}
+
 	query, err := os.OpenFile("/sys/fs/selinux/create", os.O_RDWR, 0) // see security_compute_create_name(3)
 	if err != nil {
 		return
 	}
 	defer query.Close()
+
 	const padding = "\x00\n"
 	words := []string{strings.TrimRight(string(process), padding), strings.TrimRight(string(label[:n]), padding), fileClass(), url.QueryEscape(name)}
 	if _, err := query.WriteString(strings.Join(words, " ")); err != nil {
 		return
 	}
+
 	if n, err = query.Read(label); err == nil {
 		unix.Fsetxattr(int(temporary.Fd()), labelAttribute, label[:n], 0)
 	}

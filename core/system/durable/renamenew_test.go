@@ -36,6 +36,7 @@ func TestRenameNewNeedsNoHardLinks(t *testing.T) {
 				t.Errorf("%v, %q: got %v, want %v", refusal, step.content, err, step.want)
 			}
 		}
+
 		if got, err := os.ReadFile(to); string(got) != "first" {
 			t.Errorf("%v: got %q and %v, want the first file", refusal, got, err)
 		}

@@ -12,6 +12,7 @@ func TestMountedSecretCanBeRead(t *testing.T) {
 	if err := errors.Join(os.WriteFile(link+".data", []byte("x"), 0o600), os.Symlink("token.data", link)); err != nil {
 		t.Fatal(err)
 	}
+
 	for mode, want := range map[os.FileMode]bool{0o600: true, 0o440: os.Geteuid() == 0, 0o660: false, 0o444: false} {
 		if err := os.Chmod(link, mode); err != nil {
 			t.Fatal(err)

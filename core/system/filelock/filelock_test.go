@@ -55,8 +55,10 @@ func TestWait(t *testing.T) {
 					t.Fatal(err)
 				}
 				defer time.AfterFunc(c.release, func() { holder.Close() }).Stop()
+
 				ctx, cancel := context.WithTimeout(t.Context(), c.cancel)
 				defer cancel()
+
 				start := time.Now()
 				err := Wait(ctx, waiter, 10*time.Second, time.Second)
 				if took := time.Since(start); !errors.Is(err, c.want) || took != c.took {

@@ -35,20 +35,24 @@ func Send(path string, conn *net.TCPConn, hello []byte) error {
 	if len(hello) > MaxHello {
 		return fmt.Errorf("the TLS hello is longer than %d bytes", MaxHello)
 	}
+
 	depot, err := net.DialUnix("unixgram", nil, &net.UnixAddr{Name: path})
 	if err != nil {
 		return err
 	}
 	defer depot.Close()
+
 	depot.SetWriteDeadline(time.Now().Add(sendWithin))
 	to, err := depot.SyscallConn() // WriteMsgUnix rejects connected datagram sockets
 	if err != nil {
 		return err
 	}
+
 	client, err := conn.SyscallConn()
 	if err != nil {
 		return err
 	}
+
 	var closed, failed error
 	late := to.Write(func(socket uintptr) (done bool) {
 		closed = client.Control(func(fd uintptr) {
@@ -56,6 +60,7 @@ func Send(path string, conn *net.TCPConn, hello []byte) error {
 		})
 		return closed != nil || failed != syscall.EAGAIN
 	})
+
 	return errors.Join(late, closed, failed)
 }
 
@@ -91,6 +96,7 @@ func (l *listener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		conn := connectionIn(control[:controlSize])
 		if conn == nil {
 			continue
@@ -121,6 +127,7 @@ func connectionIn(control []byte) (conn net.Conn) {
 			file.Close()
 		}
 	}
+
 	return conn
 }
 

@@ -28,15 +28,18 @@ func send(t *testing.T, path, ip, hello string) error {
 		t.Skip(err)
 	}
 	defer plane.Close()
+
 	client, err := net.Dial("tcp", plane.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer client.Close()
+
 	conn, err := plane.AcceptTCP()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	err = Send(path, conn, []byte(hello))
 	conn.Close()
 	io.WriteString(client, " rest")
@@ -49,11 +52,13 @@ func wantNext(t *testing.T, l net.Listener, path, ip string) {
 	if err := send(t, path, ip, "hello"); err != nil {
 		t.Fatal(err)
 	}
+
 	conn, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
+
 	if got, err := io.ReadAll(conn); string(got) != "hello rest" {
 		t.Errorf("read %q, %v", got, err)
 	}
@@ -83,17 +88,20 @@ func TestInvalidMessagesAreSkippedAndClosed(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer sender.Close()
+
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer r.Close()
+
 	fd := int(w.Fd())
 	for _, control := range [][]byte{nil, syscall.UnixRights(fd), syscall.UnixRights(fd, fd, fd)} {
 		if _, _, err := sender.WriteMsgUnix([]byte("x"), control, &net.UnixAddr{Net: "unixgram", Name: path}); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	w.Close()
 	wantNext(t, l, path, "127.0.0.1")
 	r.SetDeadline(time.Now().Add(time.Minute))

@@ -142,6 +142,7 @@ func CollectFacts(ctx context.Context, host Runner, asks []Ask) (*Facts, error) 
 	for _, a := range asks {
 		args = append(args, string(a))
 	}
+
 	before := time.Now()
 	r, err := host.ReadOnly(ctx, Script{Body: factsScript, Args: args, Timeout: 30 * time.Second})
 	if err != nil {
@@ -150,6 +151,7 @@ func CollectFacts(ctx context.Context, host Runner, asks []Ask) (*Facts, error) 
 	if r.Exit != 0 { // do not use partial output: an installed tool could be reported as missing
 		return nil, fault.New(fault.Failure, "platform", "cannot identify the host: %w", r.Err())
 	}
+
 	return parseFacts(string(r.Stdout), before, time.Now())
 }
 
@@ -165,9 +167,11 @@ func parseFacts(out string, before, after time.Time) (*Facts, error) {
 		case last == "inodes" && f.Inodes < 0:
 			f.Inodes = freeInodes(line)
 		}
+
 		if !ok {
 			continue
 		}
+
 		last = k
 		switch k {
 		case "now":
@@ -220,6 +224,7 @@ func parseFacts(out string, before, after time.Time) (*Facts, error) {
 			}
 		}
 	}
+
 	if f.System == "" || f.UID < 0 || f.User == "" {
 		return nil, fault.New(fault.Failure, "platform", "cannot identify the host: it did not report its operating system, uid or user name")
 	}
@@ -229,12 +234,14 @@ func parseFacts(out string, before, after time.Time) (*Facts, error) {
 	if !path.IsAbs(f.DataHome) {
 		f.DataHome = path.Join(f.Home, ".local/share")
 	}
+
 	f.GOOS, f.GOARCH = platform(f.System, f.Hardware)
 	// Raspberry Pi OS boots one 32-bit system with a 32-bit or a 64-bit kernel, depending on the board and on
 	// config.txt. Only a 32-bit agent runs with both.
 	if f.GOARCH == "arm64" && userland32 {
 		f.GOARCH = "arm"
 	}
+
 	return f, nil
 }
 
@@ -283,6 +290,7 @@ func platform(system, hardware string) (goos, goarch string) {
 	case "Darwin":
 		goos = "darwin"
 	}
+
 	switch hardware {
 	case "x86_64", "amd64":
 		goarch = "amd64"
@@ -291,6 +299,7 @@ func platform(system, hardware string) (goos, goarch string) {
 	case "armv6l", "armv7l", "armv8l":
 		goarch = "arm"
 	}
+
 	return goos, goarch
 }
 

@@ -25,20 +25,24 @@ type Local struct{}
 func (Local) Run(ctx context.Context, s Script) (*Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(s.Timeout, DefaultTimeout))
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, "/bin/sh", append([]string{"-c", Endings + s.Body, "sh"}, s.Args...)...)
 	cmd.Dir = "/" // an uninstall can remove the working directory of this process
 	if cmd.Stdin = s.Stdin; s.Stdin == nil {
 		cmd.Stdin = bytes.NewReader(s.Input)
 	}
+
 	stdout, stderr := &firstBytes{limit: int(cmp.Or(s.MaxStdout, DefaultMaxStdout))}, &firstBytes{limit: DefaultMaxStdout}
 	cmd.Stdout, cmd.Stderr = stdout, stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
 	cmd.WaitDelay = 5 * time.Second
+
 	var exit *exec.ExitError
 	if err := cmd.Run(); err != nil && (ctx.Err() != nil || (!errors.As(err, &exit) && !errors.Is(err, exec.ErrWaitDelay))) {
 		return nil, fmt.Errorf("cannot run a script: %w", cmp.Or(ctx.Err(), err))
 	}
+
 	return &Result{Stdout: stdout.kept, Truncated: stdout.cut, Exit: cmd.ProcessState.ExitCode(),
 		Stderr: string(stderr.kept[max(0, len(stderr.kept)-MaxStderr):])}, nil
 }

@@ -46,12 +46,14 @@ func (h *Remote) Facts(context.Context) (sdk.Facts, error) {
 	out := sdk.Facts{OS: f.GOOS, Arch: f.GOARCH, OSRelease: f.OSRelease, Init: f.Init, UID: uint32(f.UID),
 		User: f.User, Home: f.Home, Privilege: h.privilege(), Phase: h.Phase, DataDir: h.DataDir,
 		Scope: h.Scope, ServiceManager: h.Manager}
+
 	// Ignore a clock offset that is within the measurement error.
 	if offset > f.RoundTrip+time.Second || -offset > f.RoundTrip+time.Second {
 		out.ClockOffset = &offset
 	} else {
 		out.ClockOffset = new(time.Duration)
 	}
+
 	return out, nil
 }
 
@@ -110,23 +112,27 @@ func (h *Remote) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 	if len(c.Argv) == 0 || c.Argv[0] == "" || len(c.Stdin) > sdk.MaxStdin {
 		return sdk.Result{}, fmt.Errorf("%w: the command is empty, or its input is too long", sdk.ErrInvalid)
 	}
+
 	needsTrust := c.AsRoot || len(c.Stdin) > 0
 	if h.Phase == sdk.PhaseUnconfirmed && (needsTrust || h.Allows == nil || !h.Allows(c.Argv)) {
 		return sdk.Result{}, fmt.Errorf(
 			"%w: cannot run %q: until the host key is confirmed, a plugin may run only the commands that it has declared, without root and without input",
 			sdk.ErrDenied, c.Argv)
 	}
+
 	limit := sdk.ClampRead(c.Limit)
 	s := Script{
 		Body: `PATH=$PATH:/usr/sbin:/sbin; command -v "$1" >/dev/null 2>&1 || exit 94; exec "$@"`,
 		Args: c.Argv, Input: c.Stdin, MaxStdout: int64(limit),
 	}
+
 	if c.AsRoot {
 		var err error
 		if s, err = h.asRoot(s); err != nil {
 			return sdk.Result{}, err
 		}
 	}
+
 	r, err := h.run(ctx, s)
 	if err != nil {
 		return sdk.Result{}, err
@@ -134,10 +140,12 @@ func (h *Remote) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 	if r.Exit == exitMissing {
 		return sdk.Result{}, fmt.Errorf("no program %s on the machine: %w", c.Argv[0], fs.ErrNotExist)
 	}
+
 	stderr := []byte(r.Stderr)
 	if len(stderr) > limit {
 		stderr = stderr[:limit]
 	}
+
 	return sdk.Result{Exit: r.Exit, Stdout: r.Stdout, Stderr: stderr, Truncated: r.Truncated || len(r.Stderr) > limit}, nil
 }
 
@@ -146,6 +154,7 @@ func (h *Remote) Statfs(ctx context.Context, p string) (sdk.FSStat, error) {
 	if !path.IsAbs(p) {
 		return sdk.FSStat{}, fmt.Errorf("%w: %q is not absolute", sdk.ErrInvalid, p)
 	}
+
 	r, err := h.run(ctx, Script{Args: []string{p}, Body: `
 LC_ALL=C; export LC_ALL
 p=$1
@@ -161,12 +170,14 @@ true`})
 	if err != nil {
 		return sdk.FSStat{}, err
 	}
+
 	var st sdk.FSStat
 	for line := range strings.Lines(string(r.Stdout)) {
 		f := strings.Fields(line)
 		if len(f) != 3 {
 			continue
 		}
+
 		total, _ := strconv.ParseUint(f[1], 10, 64)
 		free, _ := strconv.ParseUint(f[2], 10, 64)
 		switch f[0] {
@@ -178,9 +189,11 @@ true`})
 			st.ReadOnly = true
 		}
 	}
+
 	if st.BytesTotal == 0 {
 		return st, fmt.Errorf("cannot read the size of the file system at %s: %w", p, r.Err())
 	}
+
 	return st, nil
 }
 
@@ -218,20 +231,25 @@ case $(uname -s) in Darwin) exec stat -f '%Xp %z %u %m' -- "$1";; *) exec stat -
 	if err != nil {
 		return sdk.FileInfo{}, err
 	}
+
 	if err := problem(r, p); err != nil {
 		return sdk.FileInfo{}, err
 	}
+
 	f := strings.Fields(string(r.Stdout))
 	if len(f) != 4 {
 		return sdk.FileInfo{}, fmt.Errorf("cannot stat %s: the machine printed %q", p, r.Stdout)
 	}
+
 	raw, err1 := strconv.ParseUint(f[0], 16, 32)
 	size, err2 := strconv.ParseInt(f[1], 10, 64)
 	uid, err3 := strconv.ParseUint(f[2], 10, 32)
+
 	at, err4 := strconv.ParseInt(f[3], 10, 64)
 	if err := errors.Join(err1, err2, err3, err4); err != nil {
 		return sdk.FileInfo{}, fmt.Errorf("cannot stat %s: %w", p, err)
 	}
+
 	return sdk.FileInfo{Mode: mode(uint32(raw)), Size: size, UID: uint32(uid), Modified: time.Unix(at, 0)}, nil
 }
 
@@ -249,5 +267,6 @@ func mode(raw uint32) fs.FileMode {
 	default:
 		m |= fs.ModeIrregular
 	}
+
 	return m
 }

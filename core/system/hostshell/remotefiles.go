@@ -54,16 +54,19 @@ func (h *Remote) WriteFile(ctx context.Context, p string, content []byte, m fs.F
 	if len(content) > MaxInput || len(content) == 0 {
 		return false, fmt.Errorf("cannot write %s: the content is %d bytes, but must be between 1 and %d bytes", p, len(content), MaxInput)
 	}
+
 	dirMode := "077"
 	if root {
 		dirMode = "022"
 	}
+
 	s := Script{Args: []string{p, fmt.Sprintf("%04o", m.Perm()), dirMode}, Input: content, Body: Replace}
 	if root {
 		if s, err = h.asRoot(s); err != nil {
 			return false, err
 		}
 	}
+
 	var r *Result
 	for range 3 {
 		if r, err = h.conn.Run(ctx, s); err != nil {
@@ -73,9 +76,11 @@ func (h *Remote) WriteFile(ctx context.Context, p string, content []byte, m fs.F
 			break
 		}
 	}
+
 	if r.Exit != 0 {
 		return false, fmt.Errorf("cannot write %s on the machine: %w", p, r.Err())
 	}
+
 	return strings.TrimSpace(string(r.Stdout)) == "changed", nil
 }
 

@@ -15,10 +15,12 @@ func TestChildGetsNoInheritedDescriptor(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer unix.Close(fd)
+
 	childHasIt := func() bool { return exec.Command("test", "-c", "/dev/fd/"+strconv.Itoa(fd)).Run() == nil }
 	if !childHasIt() {
 		t.Fatal("the descriptor is not inheritable")
 	}
+
 	CloseOnExec()
 	if childHasIt() {
 		t.Error("the child inherited the descriptor")

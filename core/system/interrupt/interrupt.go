@@ -33,6 +33,7 @@ func AwaitStall(done <-chan struct{}, stdout, stderr *os.File) bool {
 			return false
 		case <-time.After(100 * time.Millisecond):
 		}
+
 		if stuck {
 			if !full(stderr, 0) {
 				stderr.WriteString("fleet: interrupted; the output is blocked, because no program is reading it\n")

@@ -13,6 +13,7 @@ func TestRule(t *testing.T) {
 		sig   syscall.Signal
 		want  Action
 	}
+
 	for name, steps := range map[string][]step{
 		"second interrupt disconnects": {{0, syscall.SIGINT, Forward}, {RepeatWindow, syscall.SIGINT, Disconnect}},
 		"quick repeat is ignored":      {{0, syscall.SIGTERM, Forward}, {RepeatWindow - 1, syscall.SIGTERM, Ignore}, {1, syscall.SIGTERM, Disconnect}},

@@ -52,10 +52,12 @@ func lock(ctx context.Context, path string) (release func(), err error) {
 		if err != nil {
 			return func() {}, nil
 		}
+
 		if err := filelock.Wait(ctx, f, waitLimit, pollEvery); ctx.Err() != nil || errors.Is(err, filelock.ErrHeld) {
 			f.Close()
 			return nil, fmt.Errorf("another command is prompting on this terminal: %w", cmp.Or(ctx.Err(), err))
 		}
+
 		if current, err := os.Lstat(path); err == nil && os.SameFile(opened, current) {
 			return func() {
 				os.Remove(path)

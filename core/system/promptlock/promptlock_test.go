@@ -31,8 +31,10 @@ func TestPromptsTakeTurnsAndLeaveNoFile(t *testing.T) {
 				open.Add(-1)
 			})
 		}
+
 		prompts.Wait()
 	})
+
 	if _, err := os.Lstat(path); err == nil {
 		t.Error("the lock file is left")
 	}

@@ -95,6 +95,7 @@ func (r *removal) remove(parent int, name, path string) {
 			err = unlink(parent, name)
 		}
 	}
+
 	switch {
 	case err == nil || errors.Is(err, fs.ErrNotExist):
 	case err == unix.EBUSY && !strings.HasPrefix(name, ".nfs"): // NFS gives this name to a removed file that is still open
@@ -114,15 +115,19 @@ func (r *removal) empty(parent int, name, path string) error {
 	if err != nil {
 		return err
 	}
+
 	dir := os.NewFile(uintptr(fd), path)
 	defer dir.Close()
+
 	if info, err := dir.Stat(); r.makeWritable && err == nil && info.Mode()&0o700 != 0o700 {
 		dir.Chmod(info.Mode() | 0o700) // if this fails, the removal of an entry reports it
 	}
+
 	names, err := dir.Readdirnames(-1)
 	for _, entry := range names {
 		r.remove(fd, entry, filepath.Join(path, entry))
 	}
+
 	return err
 }
 

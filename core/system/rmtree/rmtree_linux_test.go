@@ -24,17 +24,20 @@ func runInside(t *testing.T) bool {
 	if os.Getenv(inNamespace) != "" {
 		return true
 	}
+
 	cmd := exec.Command("/proc/self/exe", "-test.run", "^"+t.Name()+"$")
 	cmd.Env = append(os.Environ(), inNamespace+"=1")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWUSER | unix.CLONE_NEWNS, AmbientCaps: []uintptr{unix.CAP_SYS_ADMIN},
 		UidMappings: []syscall.SysProcIDMap{{ContainerID: 1, HostID: os.Getuid(), Size: 1}},
 		GidMappings: []syscall.SysProcIDMap{{ContainerID: 1, HostID: os.Getgid(), Size: 1}}}
+
 	out, err := cmd.CombinedOutput()
 	if failed := new(exec.ExitError); errors.As(err, &failed) {
 		t.Errorf("test in the namespace: got error %v, output %s; want a pass", err, out)
 	} else if err != nil {
 		t.Skipf("cannot create a namespace: %v", err)
 	}
+
 	return false
 }
 
@@ -87,12 +90,14 @@ func TestRemovalStopsAtMountPoints(t *testing.T) {
 	if !runInside(t) {
 		return
 	}
+
 	removers := map[string]func(string) error{"Go": Remove}
 	for _, shell := range [][]string{{"sh"}, {"bash"}, {"busybox", "sh"}} {
 		if _, err := exec.LookPath(shell[0]); err == nil {
 			removers[shell[0]] = inShell(shell...)
 		}
 	}
+
 	for name, remove := range removers {
 		scenario := func(what string, test func(*testing.T)) {
 			t.Run(name+"/"+what, func(t *testing.T) {
@@ -101,6 +106,7 @@ func TestRemovalStopsAtMountPoints(t *testing.T) {
 				test(t)
 			})
 		}
+
 		scenario("bind mounts of a directory and of a file", func(t *testing.T) {
 			const odd = `tree/.a 1\b*`
 			create(t, "tree/file", "tree/sub/x", odd+"/root/hidden", odd+"/root2/x", "tree/z")
@@ -114,6 +120,7 @@ func TestRemovalStopsAtMountPoints(t *testing.T) {
 			}
 			wantFiles(t, "data", "data/db", "tree", odd, odd+"/root", odd+"/root/db", "tree/z", "via")
 		})
+
 		scenario("the tree is a mount point", func(t *testing.T) {
 			must(t, os.Mkdir("tree", 0o755))
 			bind(t, "data", "tree")
@@ -122,6 +129,7 @@ func TestRemovalStopsAtMountPoints(t *testing.T) {
 			}
 			wantFiles(t, "data", "data/db", "tree", "tree/db")
 		})
+
 		scenario("read-only directories and links", func(t *testing.T) {
 			create(t, "tree/cache/closed/x")
 			must(t, os.Symlink("../data", "tree/link"))
@@ -131,6 +139,7 @@ func TestRemovalStopsAtMountPoints(t *testing.T) {
 			must(t, errors.Join(remove("tree"), remove("link/"), remove("missing"), remove("")))
 			wantFiles(t, "data", "data/db")
 		})
+
 		scenario("a failure", func(t *testing.T) {
 			must(t, os.Chmod("data", 0o500))
 			defer os.Chmod("data", 0o700)

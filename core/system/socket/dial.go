@@ -36,16 +36,19 @@ func DialPrivate(ctx context.Context, path string) (*net.UnixConn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var d net.Dialer
 	conn, err := d.DialContext(ctx, "unix", path)
 	if err != nil {
 		return nil, err
 	}
+
 	c := conn.(*net.UnixConn)
 	if err := CheckServer(c, owner); err != nil {
 		c.Close()
 		return nil, err
 	}
+
 	return c, nil
 }
 
@@ -56,6 +59,7 @@ func privateDir(dir string) (owner int, err error) {
 	if err != nil {
 		return -1, err
 	}
+
 	sys, ok := st.Sys().(*syscall.Stat_t)
 	me := os.Getuid()
 	switch {
@@ -66,5 +70,6 @@ func privateDir(dir string) (owner int, err error) {
 	case st.Mode().Perm()&0o077 != 0:
 		return -1, fmt.Errorf("%s has mode %04o: %w", dir, st.Mode().Perm(), ErrForeign)
 	}
+
 	return int(sys.Uid), nil
 }

@@ -29,11 +29,13 @@ func TestDialPrivateRefusesSocketOfAnotherAccount(t *testing.T) {
 	if c, err := socket.DialPrivate(t.Context(), path); !errors.Is(err, socket.ErrForeign) {
 		t.Fatalf("DialPrivate: got %v, error %v; want socket.ErrForeign", c, err)
 	}
+
 	c, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
+
 	if b, err := io.ReadAll(c); len(b) > 0 || err != nil {
 		t.Errorf("the other account received %q, %v", b, err)
 	}
@@ -45,20 +47,24 @@ func TestDialPrivateNeedsPrivateDirectory(t *testing.T) {
 	if _, err := socket.DialPrivate(t.Context(), path); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a missing socket: %v", err)
 	}
+
 	l, err := socket.ListenPrivate(path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	c, err := socket.DialPrivate(t.Context(), path)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c.Close()
 	link := filepath.Join(privateDir(t), "l")
 	if err := os.Symlink(dir, link); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := socket.DialPrivate(t.Context(), filepath.Join(link, "s")); !errors.Is(err, socket.ErrForeign) {
 		t.Errorf("a symbolic link: %v", err)
 	}

@@ -14,11 +14,13 @@ func TestListenPrivateReplacesOnlySockets(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
+
 	path := filepath.Join(dir, "s")
 	old, err := ListenPrivate(path)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	old.SetUnlinkOnClose(false)
 	old.Close()
 	l, err := ListenPrivate(path) // ListenPrivate replaces the socket that a killed process left
@@ -26,9 +28,11 @@ func TestListenPrivateReplacesOnlySockets(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	if st, err := os.Stat(path); err != nil || st.Mode().Perm() != 0o600 {
 		t.Errorf("the socket has mode %v, %v", st.Mode(), err)
 	}
+
 	c, err := net.Dial("unix", path)
 	if err != nil {
 		t.Fatal(err)

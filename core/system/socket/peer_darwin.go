@@ -13,6 +13,7 @@ func peerUID(c *net.UnixConn) (int, error) {
 	if err != nil {
 		return -1, fmt.Errorf("cannot get the user ID of the socket's peer: %w", err)
 	}
+
 	var cred *unix.Xucred
 	var inner error
 	err = raw.Control(func(fd uintptr) { cred, inner = unix.GetsockoptXucred(int(fd), unix.SOL_LOCAL, unix.LOCAL_PEERCRED) })
@@ -22,5 +23,6 @@ func peerUID(c *net.UnixConn) (int, error) {
 	if err != nil {
 		return -1, fmt.Errorf("cannot get the user ID of the socket's peer: %w", err)
 	}
+
 	return int(cred.Uid), nil
 }

@@ -48,10 +48,12 @@ func Copy(to io.Writer, from io.Reader) (n int64, err error) {
 	if _, ok := to.(io.ReaderFrom); ok {
 		return io.Copy(to, from)
 	}
+
 	small := make([]byte, smallBuffer)
 	buf := small
 	var large *[]byte
 	widened := false
+
 	shrink := func() {
 		if large != nil {
 			buffers.Put(large)
@@ -59,6 +61,7 @@ func Copy(to io.Writer, from io.Reader) (n int64, err error) {
 		}
 	}
 	defer shrink()
+
 	for {
 		r, rerr := from.Read(buf)
 		if r > 0 {
@@ -71,12 +74,14 @@ func Copy(to io.Writer, from io.Reader) (n int64, err error) {
 				return n, werr
 			}
 		}
+
 		if rerr == io.EOF {
 			return n, nil
 		}
 		if rerr != nil {
 			return n, rerr
 		}
+
 		switch {
 		case large == nil && r == len(small):
 			large = buffers.Get().(*[]byte)

@@ -64,16 +64,20 @@ func TestSpliceForwardsHalfCloses(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer l.Close()
+
 		c, err := net.Dial("unix", dir+"/"+name)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		s, err := l.Accept()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return c.(*net.UnixConn), s.(*net.UnixConn)
 	}
+
 	left, nearLeft := pair("l")
 	right, nearRight := pair("r")
 	over := make(chan struct{})
@@ -82,10 +86,12 @@ func TestSpliceForwardsHalfCloses(t *testing.T) {
 	rand.Read(there)
 	rand.Read(back)
 	go func() { left.Write(there); left.CloseWrite() }()
+
 	got, err := io.ReadAll(right)
 	if err != nil || !bytes.Equal(got, there) {
 		t.Fatalf("%d bytes of %d, %v", len(got), len(there), err)
 	}
+
 	go func() { right.Write(back); right.CloseWrite() }()
 	if got, err = io.ReadAll(left); err != nil || !bytes.Equal(got, back) {
 		t.Fatalf("%d bytes of %d, %v", len(got), len(back), err)

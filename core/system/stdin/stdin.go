@@ -34,6 +34,7 @@ func Look(fd int, patience time.Duration) State {
 	if syscall.Fstat(fd, &st) != nil {
 		return None
 	}
+
 	switch st.Mode & syscall.S_IFMT {
 	case syscall.S_IFREG:
 		if IsUnreadFile(fd) {
@@ -49,6 +50,7 @@ func Look(fd int, patience time.Duration) State {
 			return Waiting
 		}
 	}
+
 	return None
 }
 

@@ -34,6 +34,7 @@ func AddFile(w *tar.Writer, name, path string) error {
 		return err
 	}
 	defer file.Close()
+
 	info, err := file.Stat()
 	if err != nil {
 		return err
@@ -41,6 +42,7 @@ func AddFile(w *tar.Writer, name, path string) error {
 	if !info.Mode().IsRegular() {
 		return fmt.Errorf("%s is not a regular file", path)
 	}
+
 	return Add(w, name, info.Size(), file)
 }
 
@@ -61,6 +63,7 @@ func Each(archive io.Reader, visit Visit) error {
 		if !isPlain(header) {
 			return fmt.Errorf("%.80q is not a plain file within the archive", header.Name)
 		}
+
 		if err := visit(header.Name, header.Size, r); err != nil {
 			return err
 		}
@@ -81,14 +84,17 @@ func Extract(path string, content io.Reader) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
+
 	file, err := durable.CreateTemp(filepath.Dir(path), filepath.Base(path))
 	if err != nil {
 		return err
 	}
 	defer os.Remove(file.Name())
+
 	_, err = io.Copy(file, content)
 	if err := errors.Join(err, file.Sync(), file.Close()); err != nil {
 		return err
 	}
+
 	return durable.Rename(file.Name(), path)
 }

@@ -86,6 +86,7 @@ func FuzzTracker(f *testing.F) {
 		"\x1b[?1049h\x1b[?1049l", "\x1b[?2004h\x1b[?10", "\x1b[>7u\x1b[>4;2m\x1b]0;"} {
 		f.Add(s)
 	}
+
 	f.Fuzz(func(t *testing.T, output string) {
 		IsTyped([]byte(output))
 		split := Tracker{OnQuery: func(q Query, end int) {
@@ -93,13 +94,16 @@ func FuzzTracker(f *testing.F) {
 				t.Errorf("the reply to %q has %d bytes", q, size)
 			}
 		}}
+
 		for _, b := range []byte(output) {
 			split.Scan([]byte{b})
 		}
+
 		modes := split.Modes
 		if left := scanned(output + string(modes.Reset())).Modes; left != (Modes{}) {
 			t.Errorf("a reset leaves %+v", left)
 		}
+
 		modes.margins = false
 		if got := scanned(string(modes.Set())).Modes; got != modes || len(split.sequence) > maxSequence {
 			t.Errorf("got %+v, want %+v", got, modes)

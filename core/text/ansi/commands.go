@@ -14,6 +14,7 @@ func (s *Screen) scanControl(b byte) {
 	before := s.tracker.state
 	wasAlternate := s.tracker.Modes.IsAlternate()
 	s.tracker.scanByte(b)
+
 	switch {
 	case !s.tracker.InSequence():
 		s.sequenceSize = 0
@@ -22,6 +23,7 @@ func (s *Screen) scanControl(b byte) {
 	default:
 		s.sequenceSize++
 	}
+
 	switch {
 	case before == inCommand, before == inString:
 	case b < ' ':
@@ -91,6 +93,7 @@ func (s *Screen) command(parameters string, final byte) {
 		s.pen.apply(parameters)
 		return
 	}
+
 	g := s.grid()
 	firstText, rest, _ := strings.Cut(parameters, ";")
 	first, second := number(firstText), number(nth(rest, ";", 0))
@@ -135,6 +138,7 @@ func (s *Screen) edit(final byte, count int) {
 	g := s.grid()
 	r := &g.rows[g.cursor.row]
 	col := g.cursor.col
+
 	inRegion := g.cursor.row >= s.top && g.cursor.row <= s.bottom
 	switch {
 	case final == 'S':

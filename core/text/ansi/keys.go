@@ -36,6 +36,7 @@ func KeyOf(sequence []byte) Key {
 	at := func(field, part int) int { return number(nth(nth(parameters, ";", field), ":", part)) }
 	code := at(0, 0)
 	modifiers := max(at(1, 0)-1, 0) &^ locks
+
 	isReport := strings.IndexByte("IORcnty", final) >= 0 || strings.ContainsAny(parameters, "?>")
 	switch {
 	case isReport, at(1, 1) == released:
@@ -63,6 +64,7 @@ func KeyOf(sequence []byte) Key {
 	case modifiers == control && code > '~': // the key's place in the US layout
 		code = at(0, 2)
 	}
+
 	return withModifiers(code, modifiers)
 }
 
@@ -106,6 +108,7 @@ func IsTyped(input []byte) bool {
 		}
 		input = input[size:]
 	}
+
 	return false
 }
 
@@ -116,6 +119,7 @@ func mouseMotion(input []byte) int {
 	if size < 3 || input[1] != '[' || (input[size-1] != 'M' && input[size-1] != 'm') {
 		return 0
 	}
+
 	first := nth(string(input[2:size-1]), ";", 0)
 	button := 0
 	switch {
@@ -127,9 +131,11 @@ func mouseMotion(input []byte) int {
 		button = int(input[3]) - offset
 		size = x10Size
 	}
+
 	if button&motion == 0 {
 		return 0
 	}
+
 	return size
 }
 
@@ -151,6 +157,7 @@ func firstKey(input []byte) (key Key, size int) {
 	if len(input) < 3 || input[0] != Escape {
 		return Key(input[0]), 1
 	}
+
 	isControl := input[1] == '['
 	end := 2 + slices.IndexFunc(input[2:], func(b byte) bool { return b < ' ' || (isControl && b >= '@') })
 	switch {
@@ -163,5 +170,6 @@ func firstKey(input []byte) (key Key, size int) {
 	case bytes.HasPrefix(input[end:], []byte{Escape, '\\'}):
 		return NoKey, end + 2
 	}
+
 	return Escape, 1
 }

@@ -41,9 +41,11 @@ func (m *Modes) apply(parameters []byte, final byte) {
 		marker = parameters[0]
 		parameters = parameters[1:]
 	}
+
 	if marker == 0 && final != 'r' && final != 'q' { // colors and movements are most of the output
 		return
 	}
+
 	first, second, _ := strings.Cut(string(parameters), ";")
 	switch {
 	case marker == '?' && (final == 'h' || final == 'l'):
@@ -68,6 +70,7 @@ func (m *Modes) setPrivate(mode int, on bool) {
 	if on {
 		selected = mode
 	}
+
 	switch mode {
 	case 47, 1047, 1049:
 		m.alternate = selected
@@ -77,6 +80,7 @@ func (m *Modes) setPrivate(mode int, on bool) {
 	case 9, 1000, 1002, 1003:
 		m.mouse = selected
 	}
+
 	if i := slices.Index(switches[:], mode); i >= 0 {
 		m.changed[i] = on != isOnByDefault(mode)
 	}
@@ -95,9 +99,11 @@ func (m Modes) Set() []byte {
 	if m.cursorShape != 0 {
 		out = fmt.Appendf(out, "\x1b[%d q", m.cursorShape)
 	}
+
 	if m.keypad {
 		out = append(out, "\x1b="...)
 	}
+
 	return out
 }
 
@@ -110,6 +116,7 @@ func (m Modes) Reset() []byte {
 	if m == (Modes{}) {
 		return nil
 	}
+
 	out := m.alternateKeys.appendReset(nil)
 	out = appendPrivate(out, m.alternate, false)
 	out = m.mainKeys.appendReset(out)
@@ -120,9 +127,11 @@ func (m Modes) Reset() []byte {
 	if m.otherKeys != 0 {
 		out = append(out, "\x1b[>4m"...)
 	}
+
 	if m.cursorShape != 0 {
 		out = append(out, "\x1b[0 q"...)
 	}
+
 	return append(out, "\x1b>\x1b[m"...)
 }
 

@@ -43,6 +43,7 @@ func queryOf(parameters []byte, final byte) Query {
 	if !isPrivate && strings.IndexByte("ncqtp", final) < 0 { // most output sets colors or moves the cursor
 		return noQuery
 	}
+
 	text := string(parameters)
 	switch mode, asksMode := strings.CutSuffix(text, "$"); {
 	case asksMode && final == 'p':
@@ -52,6 +53,7 @@ func queryOf(parameters []byte, final byte) Query {
 	case final == 'h' && slices.Contains(strings.Split(text[1:], ";"), "1004"):
 		return FocusQuery
 	}
+
 	return fixedQueries[text+string(final)]
 }
 
@@ -68,6 +70,7 @@ func queriesOfString(introducer byte, text string) (queries []Query) {
 	case introducer != ']':
 		return nil
 	}
+
 	code := number(fields[0])
 	for i, field := range fields[1:] {
 		switch {
@@ -78,6 +81,7 @@ func queriesOfString(introducer byte, text string) (queries []Query) {
 			queries = append(queries, Query("]"+strconv.Itoa(code+i)+";"))
 		}
 	}
+
 	return queries
 }
 
@@ -87,6 +91,7 @@ func (q Query) Reply(input []byte) (size int, isCut bool) {
 	if len(input) < 3 || input[0] != Escape {
 		return 0, false
 	}
+
 	rest := input[1:]
 	for _, want := range []byte(q) {
 		switch {
@@ -100,10 +105,12 @@ func (q Query) Reply(input []byte) (size int, isCut bool) {
 			rest = rest[1:]
 		}
 	}
+
 	size = len(input) - len(rest)
 	if input[1] == '[' {
 		return size, false
 	}
+
 	end := slices.IndexFunc(rest, func(b byte) bool { return b < ' ' })
 	switch {
 	case end < 0, string(rest[end:]) == "\x1b":
@@ -113,6 +120,7 @@ func (q Query) Reply(input []byte) (size int, isCut bool) {
 	case rest[end] == Escape && rest[end+1] == '\\':
 		return size + end + 2, false
 	}
+
 	return 0, false
 }
 

@@ -84,11 +84,13 @@ func (s *Screen) render(mainRows int, withRegion bool) []byte {
 		}
 		out = s.appendCursor(append(out, '\r'), &s.alternate, position{row: s.rows - 1})
 	}
+
 	if hasRegion := s.top > 0 || s.bottom < s.rows-1; hasRegion && withRegion {
 		cursor := s.grid().cursor
 		out = fmt.Appendf(out, "\x1b[%d;%dr\x1b[%dH", s.top+1, s.bottom+1, cursor.row+1)
 		out = s.appendColumn(out, s.grid(), cursor)
 	}
+
 	if s.pen != (style{}) {
 		out = s.pen.appendSet(out)
 	}
@@ -98,6 +100,7 @@ func (s *Screen) render(mainRows int, withRegion bool) []byte {
 	if title := s.tracker.Title; title != "" && !strings.ContainsFunc(title, unicode.IsControl) {
 		out = append(out, "\x1b]2;"+title+"\a"...)
 	}
+
 	return out
 }
 
@@ -139,15 +142,18 @@ func (s *Screen) Resize(rows, cols int) {
 	if rows == 0 || cols == 0 {
 		return
 	}
+
 	next := NewScreen(rows, cols)
 	if next.rows == s.rows && next.cols == s.cols {
 		return
 	}
+
 	s.rewrapInto(next)
 	for i, r := range s.alternate.rows[:min(s.rows, next.rows)] {
 		r.cut(next.cols)
 		next.alternate.rows[i] = r
 	}
+
 	next.alternate.cursor = position{min(s.alternate.cursor.row, next.rows-1), min(s.alternate.cursor.col, next.cols-1)}
 	s.main, s.alternate = next.main, next.alternate
 	s.rows, s.cols = next.rows, next.cols

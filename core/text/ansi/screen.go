@@ -111,6 +111,7 @@ func (s *Screen) Scan(output []byte) {
 		default:
 			read = s.printASCII(output)
 		}
+
 		output = output[read:]
 	}
 }
@@ -136,14 +137,17 @@ func (s *Screen) printASCII(output []byte) int {
 	for room := min(s.cols-g.cursor.col, len(output)); n < room && isPrintableASCII(output[n]); {
 		n++
 	}
+
 	if n == 0 {
 		s.print(rune(output[0]))
 		return 1
 	}
+
 	cells := g.rows[g.cursor.row].overwrite(g.cursor.col, n)
 	for i, b := range output[:n] {
 		cells[i] = cell{char: rune(b), style: s.pen}
 	}
+
 	g.cursor.col += n
 	s.lastChar = rune(output[n-1])
 	return n
@@ -158,6 +162,7 @@ func (s *Screen) print(char rune) {
 		g.rows[g.cursor.row].addMark(g.cursor.col, char)
 		return
 	}
+
 	if g.cursor.col+size > s.cols {
 		g.cursor.col = s.cols - size
 		if s.tracker.Modes.wraps() {
@@ -166,6 +171,7 @@ func (s *Screen) print(char rune) {
 			g.cursor.col = 0
 		}
 	}
+
 	cells := g.rows[g.cursor.row].overwrite(g.cursor.col, size)
 	clear(cells)
 	cells[0] = cell{char: char, style: s.pen}

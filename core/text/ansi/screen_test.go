@@ -88,15 +88,18 @@ func FuzzScreen(f *testing.F) {
 	for _, seed := range []string{"a界\u0301\x1b[D\x1b[@\x1b[P\t\x1b[9b", "0123456789界\x1bM\x1b[2;3r\x1b[9S\x1b[1J", "\x1b[?1049h界界界界界\x1b7\x1bc"} {
 		f.Add(seed, uint8(3), uint8(5))
 	}
+
 	f.Fuzz(func(t *testing.T, output string, rows, cols uint8) {
 		whole, split := NewScreen(4, 10), NewScreen(4, 10)
 		whole.Scan([]byte(output))
 		for _, b := range []byte(output) {
 			split.Scan([]byte{b})
 		}
+
 		if !bytes.Equal(whole.Snapshot(), split.Snapshot()) {
 			t.Errorf("whole %q, split %q", whole.Snapshot(), split.Snapshot())
 		}
+
 		whole.Resize(int(rows), int(cols))
 		whole.Scan([]byte(output))
 		whole.Repaint()
@@ -114,6 +117,7 @@ func recorded(t *testing.T) map[string][]byte {
 			t.Fatal(err)
 		}
 		defer file.Close()
+
 		unzipped, err := gzip.NewReader(file)
 		if err == nil {
 			outputs[name], err = io.ReadAll(unzipped)
@@ -122,6 +126,7 @@ func recorded(t *testing.T) map[string][]byte {
 			t.Fatal(err)
 		}
 	}
+
 	return outputs
 }
 
@@ -139,6 +144,7 @@ func TestSnapshotContinuesLikeOriginal(t *testing.T) {
 			restored = NewScreen(24, 80)
 			restored.Scan(snapshot)
 		}
+
 		if got, want := restored.Repaint(), original.Repaint(); !bytes.Equal(got, want) {
 			t.Errorf("%s: got\n%q\nwant\n%q", name, got, want)
 		}
@@ -151,6 +157,7 @@ func tmuxText(t *testing.T, output []byte, cols, finalCols int) string {
 	if err := os.WriteFile(filepath.Join(dir, "output"), output, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	tmux := func(line string, args ...string) string {
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 		defer cancel()
@@ -163,16 +170,19 @@ func tmuxText(t *testing.T, output []byte, cols, finalCols int) string {
 		}
 		return string(out)
 	}
+
 	// The response to the last query shows that tmux has read all output.
 	script := `stty raw -echo; cat output; printf '\033[5n'; while [ "$(head -c 1)" != n ]; do :; done; tmux -S socket wait-for -S shown; exec cat`
 	tmux(fmt.Sprintf("start-server ; set -g history-limit 20000 ; set -g status off ; new -d -x %d -y 24", cols), script)
 	defer tmux("kill-server")
+
 	tmux("wait-for shown")
 	tmux(fmt.Sprintf("resize-window -x %d -y 24", finalCols))
 	var lines []string
 	for line := range strings.Lines(strings.TrimRight(tmux("capture-pane -p -J -S -"), " \n")) {
 		lines = append(lines, strings.TrimRight(line, " \n"))
 	}
+
 	return strings.Join(lines[max(len(lines)-ScrollbackLines, 0):], "\n")
 }
 
@@ -180,11 +190,13 @@ func TestRepaintShowsSameTextAsTmux(t *testing.T) {
 	if _, err := exec.LookPath("tmux"); err != nil {
 		t.Skip("tmux is not installed (Debian: package tmux)")
 	}
+
 	outputs := recorded(t)
 	var all []byte
 	for _, output := range outputs {
 		all = append(append(all, output...), "\r\n"...)
 	}
+
 	outputs["more than the scrollback"] = bytes.Repeat(all, 20)
 	for name, output := range outputs {
 		for _, cols := range []int{80, 50} {

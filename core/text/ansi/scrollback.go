@@ -74,10 +74,12 @@ func appendCells(out []byte, cells []cell) []byte {
 		if c.char == 0 {
 			continue
 		}
+
 		if c.style != pen {
 			pen = c.style
 			out = pen.appendSet(out)
 		}
+
 		out = utf8.AppendRune(out, c.char)
 		for _, mark := range c.marks {
 			if mark != 0 {
@@ -85,8 +87,10 @@ func appendCells(out []byte, cells []cell) []byte {
 			}
 		}
 	}
+
 	if pen != (style{}) {
 		out = style{}.appendSet(out)
 	}
+
 	return out
 }

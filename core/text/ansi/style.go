@@ -36,6 +36,7 @@ func (st *style) apply(parameters string) {
 		field, parameters, more = strings.Cut(parameters, ";")
 		codeText, details, hasDetails := strings.Cut(field, ":")
 		code := number(codeText)
+
 		var chosen color
 		switch {
 		case code != setForeground && code != setBackground && code != setUnderline:
@@ -44,6 +45,7 @@ func (st *style) apply(parameters string) {
 		default:
 			chosen, parameters, more = cutColor(parameters, ";")
 		}
+
 		if code == 4 && details == "0" {
 			code = 24 // no underline
 		}
@@ -61,11 +63,13 @@ func cutColor(list, separator string) (chosen color, rest string, more bool) {
 	} else if kind != paletteColor {
 		return 0, rest, more
 	}
+
 	for range parts {
 		var part string
 		part, rest, more = strings.Cut(rest, separator)
 		chosen = chosen<<8 | color(number(part)&0xff)
 	}
+
 	return kind<<24 | chosen, rest, more
 }
 

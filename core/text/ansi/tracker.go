@@ -76,6 +76,7 @@ func (t *Tracker) Scan(output []byte) {
 	if t.state == inText && bytes.IndexByte(output, Escape) < 0 && bytes.IndexByte(output, bell) < 0 {
 		return
 	}
+
 	for i, b := range output {
 		if t.state == inText && b >= ' ' {
 			continue
@@ -133,6 +134,7 @@ func (t *Tracker) endEscape(final byte) {
 	if len(t.sequence) > 0 { // such as the choice of a character set
 		return
 	}
+
 	t.introducer = final
 	switch final {
 	case '[':
@@ -152,6 +154,7 @@ func (t *Tracker) endString() {
 	if t.state != inCommand {
 		return
 	}
+
 	code, text, _ := strings.Cut(strings.ToValidUTF8(string(t.sequence), ""), ";")
 	first, rest, _ := strings.Cut(text, ";")
 	switch {
@@ -172,14 +175,17 @@ func (t *Tracker) addNotificationPart(metadata []string, payload string) {
 	if has("p=?") || has("p=close") || has("p=alive") {
 		return
 	}
+
 	if has("e=1") {
 		decoded, _ := base64.StdEncoding.DecodeString(payload) // of a cut sequence, the start is still decoded
 		payload = strings.ToValidUTF8(string(decoded), "")
 	}
+
 	isText := payload != "" && !has("p=icon") && !has("p=buttons")
 	if isText && len(t.unsent) < maxSequence {
 		t.unsent = strings.TrimPrefix(t.unsent+": "+payload, ": ")
 	}
+
 	if !has("d=0") {
 		t.Alert = cmp.Or(t.unsent, Bell)
 		t.unsent = ""

@@ -35,12 +35,14 @@ func Expand(word string) ([]string, error) {
 	if len(word) > maxWord {
 		return nil, errors.New("it is too long")
 	}
+
 	var all []string
 	names := []string{""}
 	for rest := word + ","; rest != ""; {
 		i := strings.IndexAny(rest, "[],")
 		text, mark := rest[:i], rest[i]
 		rest = rest[i+1:]
+
 		values := []string{""}
 		switch mark {
 		case ']':
@@ -56,18 +58,21 @@ func Expand(word string) ([]string, error) {
 			}
 			rest = after
 		}
+
 		if int64(len(all))+int64(len(names))*int64(len(values)) > MaxNames {
 			return nil, errTooMany
 		}
 		if len(names[0])+len(text) > maxName {
 			return nil, errors.New("it contains a name that is too long")
 		}
+
 		names = product(names, text, values)
 		if mark == ',' {
 			all = append(all, names...)
 			names = []string{""}
 		}
 	}
+
 	return all, nil
 }
 
@@ -88,6 +93,7 @@ func expandRanges(list string) ([]string, error) {
 		if !isRange {
 			to = from
 		}
+
 		first, last, format := bounds(from, to)
 		if format == "" || first > last {
 			return nil, fmt.Errorf("%q is not a number or an ascending range", item)
@@ -95,10 +101,12 @@ func expandRanges(list string) ([]string, error) {
 		if last-first >= MaxNames-len(values) {
 			return nil, errTooMany
 		}
+
 		for n := first; n <= last; n++ {
 			values = append(values, fmt.Sprintf(format, n))
 		}
 	}
+
 	return values, nil
 }
 

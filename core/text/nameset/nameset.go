@@ -40,10 +40,12 @@ func Compare(a, b string) int {
 			}
 			x, y = x[n:], y[m:]
 		}
+
 		if (x == "") != (y == "") {
 			return cmp.Compare(len(x), len(y))
 		}
 	}
+
 	return strings.Compare(a, b)
 }
 
@@ -71,6 +73,7 @@ func Fold(names []string) []string {
 	names = slices.Compact(slices.SortedFunc(slices.Values(names), Compare))
 	var words []string
 	place := map[stem]int{} // in words
+
 	numbers := map[stem][]string{}
 	for _, name := range names {
 		s, number := splitNumber(name)
@@ -84,11 +87,13 @@ func Fold(names []string) []string {
 			numbers[s] = append(numbers[s], number)
 		}
 	}
+
 	for s, all := range numbers {
 		if len(all) > 1 {
 			words[place[s]] = s.before + "[" + ranges(all) + "]" + s.after
 		}
 	}
+
 	return words
 }
 
@@ -108,6 +113,7 @@ func ranges(numbers []string) string {
 		parts = append(parts, part)
 		numbers = numbers[n:]
 	}
+
 	return strings.Join(parts, ",")
 }
 

@@ -29,6 +29,7 @@ func TestFold(t *testing.T) {
 			t.Errorf("%s: got %s, want %s", names, got, want)
 		}
 	}
+
 	if got := Text([]string{"a", "b", "c"}, 2); got != "a,b and more (3 in all)" {
 		t.Errorf("got %s", got)
 	}
@@ -45,6 +46,7 @@ func TestExpand(t *testing.T) {
 			t.Errorf("%s: got %q, %v", word, got, err)
 		}
 	}
+
 	for _, word := range []string{"web[", "web]", "web[]", "web[3-1]", "web[1-]", "web[x1]", "n[0-999999999]", "[1-999][1-999]"} {
 		if got, err := Expand(word); err == nil {
 			t.Errorf("%s gives %d names", word, len(got))

@@ -14,6 +14,7 @@ func NearlyMatches(pattern, name string) bool {
 	if !IsPattern(pattern) {
 		return lettersOf(pattern) == lettersOf(name) && sameNumbers(pattern, name)
 	}
+
 	have := numbersOf(name)
 	for number := range strings.FieldsFuncSeq(pattern, func(r rune) bool { return !strings.ContainsRune("0123456789*?", r) }) {
 		isWhole := !IsPattern(number) // an adjacent wildcard can continue the number
@@ -21,6 +22,7 @@ func NearlyMatches(pattern, name string) bool {
 			return false
 		}
 	}
+
 	isSignificant := func(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) || r == '*' || r == '?' }
 	// A star beside - or _ stands for a further part of the name, so ci-* is not meant for ci. db1.* may well be meant for db1.
 	filled := strings.NewReplacer("-*", "?*", "_*", "?*", "*-", "*?", "*_", "*?").Replace(pattern)
@@ -60,6 +62,7 @@ func NearValue(a, b string) bool {
 	if len(short) > len(long) {
 		short, long = long, short
 	}
+
 	switch {
 	case !sameNumbers(a, b):
 		return false
@@ -68,6 +71,7 @@ func NearValue(a, b string) bool {
 	case strings.HasPrefix(long, short):
 		return true
 	}
+
 	consonants := long[:1] + keepOnly(long[1:], func(r rune) bool { return !strings.ContainsRune("aeiou", r) })
 	return len(short) >= 3 && strings.HasPrefix(consonants, short)
 }

@@ -65,6 +65,7 @@ func CheckLabels(labels map[string]string) error {
 	if len(labels) > MaxLabels {
 		return ErrTooManyLabels
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(labels)) {
 		if err := CheckLabelSyntax(key, labels[key]); err != nil {
 			return err
@@ -73,16 +74,19 @@ func CheckLabels(labels map[string]string) error {
 			return fmt.Errorf("label %s: %w", key, err)
 		}
 	}
+
 	if _, err := AllowedSilence(labels); err != nil {
 		return err
 	}
 	if err := releasestate.CheckLabels(labels); err != nil {
 		return err
 	}
+
 	if value, ok := labels[IntervalLabel]; ok {
 		_, err := ParseInterval(value)
 		return err
 	}
+
 	return nil
 }
 

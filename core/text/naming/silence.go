@@ -22,6 +22,7 @@ func AllowedSilence(labels map[string]string) (time.Duration, error) {
 	if value == "forever" {
 		return math.MaxInt64, nil
 	}
+
 	d, err := time.ParseDuration(value)
 	if number, inDays := strings.CutSuffix(value, "d"); inDays {
 		var days int64
@@ -31,5 +32,6 @@ func AllowedSilence(labels map[string]string) (time.Duration, error) {
 	if err != nil || d <= 0 {
 		return 0, fmt.Errorf("label %s: the value must be a duration such as 12h or 3d, or forever, not %.64q", SilenceLabel, value)
 	}
+
 	return d, nil
 }

@@ -23,14 +23,17 @@ func Parse(text string, zone *time.Location) (time.Time, error) {
 	if t, ok := parseAny(zonedLayouts, text, zone); ok {
 		return t, nil
 	}
+
 	t, ok := parseAny(localLayouts, text, zone)
 	if !ok {
 		return t, ErrForm
 	}
+
 	if tz := os.Getenv("TZ"); !isKnownZone(tz) {
 		return time.Time{}, fmt.Errorf("cannot find the time zone TZ=%q; set TZ to a name such as Asia/Tokyo, or add the offset, as in %s+09:00",
 			tz, t.Format("2006-01-02T15:04"))
 	}
+
 	return t, nil
 }
 
@@ -42,15 +45,18 @@ func ParseUnique(text string, zone *time.Location) (time.Time, error) {
 	if err != nil || !isLocal {
 		return t, err
 	}
+
 	moments := 0
 	for shift := -2 * time.Hour; shift <= 2*time.Hour; shift += 30 * time.Minute {
 		if t.Add(shift).Format(time.DateTime) == typed.Format(time.DateTime) {
 			moments++
 		}
 	}
+
 	if moments != 1 {
 		return t, fmt.Errorf("%q is skipped or repeated by a clock change in this time zone; add the offset, as in %s", text, t.Format(time.RFC3339))
 	}
+
 	return t, nil
 }
 

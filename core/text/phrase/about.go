@@ -25,6 +25,7 @@ func About(id, name string, doc any) any {
 			id, name = d.Machine.ID, d.Machine.Name
 		}
 	}
+
 	return about{wire.RefTo(id, name), doc}
 }
 

@@ -21,6 +21,7 @@ func OrderFailure(o wire.OrderRecord) string {
 	case o.Code == wire.OrderUnverified:
 		return failedPhase(o) + "; the change was not reverted because the order has no --undo"
 	}
+
 	return o.Code + " in the " + o.Phase + " phase"
 }
 
@@ -39,6 +40,7 @@ func failedPhase(o wire.OrderRecord) string {
 	case o.Phase == wire.PhaseVerify:
 		return "the verification did not succeed"
 	}
+
 	return "the " + o.Phase + " did not succeed"
 }
 
@@ -77,8 +79,10 @@ func WaitStep(o wire.OrderRecord, reason, machine string) remedy.Step {
 	case wire.CodeDraining:
 		return remedy.Fix("a user drained the machine; to undrain it", "undrain", machine)
 	}
+
 	if wire.HoldsOrders(reason) {
 		return remedy.Look("the machine is blocked by "+reason+"; to see how to fix that", "show", machine)
 	}
+
 	return remedy.Look("the order is waiting for "+reason+"; to see how to fix that", "help", "code", reason)
 }

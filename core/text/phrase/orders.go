@@ -31,11 +31,13 @@ func OrderState(o wire.OrderRecord) string {
 	case o.Warning != "":
 		why = []string{"warning: " + o.Warning}
 	}
+
 	if o.Download != nil {
 		why = append([]string{DownloadWords(*o.Download)}, why...)
 	} else if o.Phase != "" && o.State == wire.OrderRunning {
 		why = append([]string{o.Phase}, why...)
 	}
+
 	if o.Stop != "" && !wire.OrderEnded(o.State) {
 		why = append(why[:len(why):len(why)], StopWords(o.Stop))
 	}
@@ -45,6 +47,7 @@ func OrderState(o wire.OrderRecord) string {
 	if len(why) == 0 {
 		return o.State
 	}
+
 	return o.State + " (" + strings.Join(why, ", ") + ")"
 }
 

@@ -48,9 +48,11 @@ func blockerSummary(b []wire.Blocker) string {
 			first = x.Code
 		}
 	}
+
 	if n > 1 {
 		return fmt.Sprintf("%s +%d", first, n-1)
 	}
+
 	return first
 }
 
@@ -106,5 +108,6 @@ func WhyNoWork(m wire.Machine) string {
 	case !m.Accepting:
 		return "its agent is starting and has not reported its probe results yet"
 	}
+
 	return ""
 }

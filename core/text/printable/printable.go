@@ -77,8 +77,10 @@ func appendEscaped(dst []byte, s string, lines bool) []byte {
 		default:
 			dst = fmt.Appendf(dst, `\u%04x`, r)
 		}
+
 		i += n
 	}
+
 	return dst
 }
 
@@ -97,9 +99,11 @@ type lineWriter struct {
 func (l *lineWriter) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if len(l.kept) == 0 && harmless(p, true) {
 		return l.w.Write(p)
 	}
+
 	text := append(l.kept, p...)
 	whole := len(text)
 	for i := 1; i <= min(utf8.UTFMax, len(text)); i++ {
@@ -110,9 +114,11 @@ func (l *lineWriter) Write(p []byte) (int, error) {
 			break
 		}
 	}
+
 	l.kept = append([]byte(nil), text[whole:]...)
 	if _, err := l.w.Write(appendEscaped(nil, string(text[:whole]), true)); err != nil {
 		return 0, err
 	}
+
 	return len(p), nil
 }

@@ -24,10 +24,12 @@ func FuzzLines(f *testing.F) {
 	f.Add(hostile, 1)
 	f.Add("one\r\ntwo\rthree\r", 3)
 	f.Add("\xf0\x9f\x98\x80\xe2\x82", 2)
+
 	f.Fuzz(func(t *testing.T, s string, step int) {
 		if step < 1 {
 			return
 		}
+
 		pass := func(s string, step int) string {
 			var b strings.Builder
 			w := Lines(&b)
@@ -41,14 +43,17 @@ func FuzzLines(f *testing.F) {
 			w.Write([]byte("\n")) // makes the writer print the bytes that it has held back
 			return b.String()
 		}
+
 		got := pass(s, step)
 		if whole := pass(s, len(s)+1); got != whole {
 			t.Errorf("%q with writes of %d bytes, %q with one", got, step, whole)
 		}
+
 		plain := strings.NewReplacer("\r\n", "", "\n", "", "\t", "").Replace(got)
 		if !utf8.ValidString(got) || strings.ContainsFunc(plain, hidden) {
 			t.Errorf("%q became %q", s, got)
 		}
+
 		if again := pass(strings.TrimSuffix(got, "\n"), step); again != got {
 			t.Errorf("%q became %q in the second pass", got, again)
 		}

@@ -38,11 +38,13 @@ func (in *input) list(open, end byte, element func() bool) bool {
 	if in.takeByte(end) {
 		return true
 	}
+
 	for element() {
 		if !in.takeByte(',') {
 			return in.takeByte(end)
 		}
 	}
+
 	return false
 }
 
@@ -60,6 +62,7 @@ func (in *input) string() (string, bool) {
 	if !in.takeByte('"') {
 		return "", false
 	}
+
 	for i := in.at; i < len(text); i++ {
 		switch c := text[i]; {
 		case ordinary[c]:
@@ -77,6 +80,7 @@ func (in *input) string() (string, bool) {
 			plain = false
 		}
 	}
+
 	return "", false
 }
 

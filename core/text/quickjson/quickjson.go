@@ -72,6 +72,7 @@ func compile(t reflect.Type, outer []reflect.Type) decoder {
 	case t == reflect.TypeFor[map[string]string]():
 		return orNull(stringMap)
 	}
+
 	outer = append(outer, t)
 	switch t.Kind() {
 	case reflect.Struct:
@@ -85,6 +86,7 @@ func compile(t reflect.Type, outer []reflect.Type) decoder {
 			return elem(in, v.Elem())
 		})
 	}
+
 	return scalar
 }
 
@@ -110,6 +112,7 @@ func scalar(in *input, v reflect.Value) bool {
 		v.SetFloat(n)
 		return err == nil
 	}
+
 	return false
 }
 
@@ -157,6 +160,7 @@ func object(t reflect.Type, outer []reflect.Type) decoder {
 	if !ok {
 		return unsupported
 	}
+
 	return func(in *input, v reflect.Value) bool {
 		next := 0
 		return in.list('{', '}', func() bool {
@@ -188,5 +192,6 @@ func appendFields(fields []field, t reflect.Type, path []int, outer []reflect.Ty
 			fields = append(fields, field{key, index, compile(f.Type, outer)})
 		}
 	}
+
 	return fields, true
 }

@@ -42,6 +42,7 @@ func FuzzDecode(f *testing.F) {
 		`{"labels":{"a":"b","a":"c"}}`, `{"labels":{"a":null}}`, `{"last_check":"x"}`, `{"accepting":truefalse}`} {
 		f.Add([]byte(s))
 	}
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		got, want := sample{Small: 9}, sample{}
 		gotErr, wantErr := Decode(b, &got), json.Unmarshal(b, &want)

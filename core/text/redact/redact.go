@@ -19,6 +19,7 @@ func Addresses(s string) string {
 	if !suspicious(s) {
 		return s
 	}
+
 	var b strings.Builder
 	b.Grow(len(s))
 	for i := 0; i < len(s); {
@@ -34,6 +35,7 @@ func Addresses(s string) string {
 		b.WriteString(scrubToken(s[i:j]))
 		i = j
 	}
+
 	return b.String()
 }
 
@@ -56,14 +58,17 @@ func scrubToken(t string) string {
 	if isAddress(t) {
 		return Mark
 	}
+
 	// Keep the punctuation of a sentence, as in "refused by 192.0.2.1:".
 	if core := strings.Trim(t, ".:-_%"); core != t && isAddress(core) {
 		i := strings.Index(t, core)
 		return t[:i] + Mark + t[i+len(core):]
 	}
+
 	if hasQuad(t) || hasColonAddress(t) {
 		return Mark
 	}
+
 	return t
 }
 
@@ -76,6 +81,7 @@ func hasColonAddress(t string) bool {
 	if strings.Count(t, ":") < 2 && strings.Count(t, "-") < 5 {
 		return false
 	}
+
 	for start := range len(t) {
 		if !hex(t[start]) || (start > 0 && !punctuation(t[start-1])) {
 			continue
@@ -87,6 +93,7 @@ func hasColonAddress(t string) bool {
 			}
 		}
 	}
+
 	return false
 }
 
@@ -109,6 +116,7 @@ func isHardware(t string) bool {
 	if len(t) < 17 || len(t)%3 != 2 || (t[2] != ':' && t[2] != '-') {
 		return false
 	}
+
 	for i := 0; i < len(t); i++ {
 		if i%3 == 2 {
 			if t[i] != t[2] {
@@ -118,6 +126,7 @@ func isHardware(t string) bool {
 			return false
 		}
 	}
+
 	return true
 }
 
@@ -141,6 +150,7 @@ func hasQuad(t string) bool {
 			i++
 			continue
 		}
+
 		j, n := i, 0
 		for j < len(t) && t[j] >= '0' && t[j] <= '9' {
 			if n <= 255 {
@@ -148,6 +158,7 @@ func hasQuad(t string) bool {
 			}
 			j++
 		}
+
 		switch {
 		case n > 255 || j-i > 3:
 			run = 0
@@ -156,15 +167,18 @@ func hasQuad(t string) bool {
 		default:
 			run = 1
 		}
+
 		if run == 4 {
 			return true
 		}
+
 		sep = 0
 		if j < len(t) {
 			sep = t[j]
 		}
 		i = j
 	}
+
 	return false
 }
 

@@ -19,9 +19,11 @@ func Parse(v string) (time.Duration, error) {
 		}
 		return time.Duration(n) * 24 * time.Hour, nil
 	}
+
 	d, err := time.ParseDuration(v)
 	if err != nil || d < 0 {
 		return 0, bad
 	}
+
 	return d, nil
 }

@@ -75,6 +75,7 @@ func await[T any](ctx context.Context, call func() (T, error)) (none T, _ error)
 	if ctx.Err() != nil {
 		return none, ctx.Err()
 	}
+
 	var result T
 	failed := make(chan error, 1)
 	go func() {
@@ -82,6 +83,7 @@ func await[T any](ctx context.Context, call func() (T, error)) (none T, _ error)
 		result, err = call()
 		failed <- err
 	}()
+
 	select {
 	case err := <-failed:
 		return result, err

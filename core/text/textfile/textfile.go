@@ -47,6 +47,7 @@ func ReadFile(path string, limit int64) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
+
 	saved, err := io.ReadAll(io.LimitReader(f, limit+1))
 	if err != nil {
 		return nil, err
@@ -54,6 +55,7 @@ func ReadFile(path string, limit int64) ([]byte, error) {
 	if int64(len(saved)) > limit {
 		return nil, fmt.Errorf("%s is larger than %d bytes", path, limit)
 	}
+
 	return Decode(saved), nil
 }
 
@@ -91,21 +93,26 @@ func (r *reader) Read(p []byte) (int, error) {
 	if !r.started {
 		r.in, r.started = asUTF8(r.in), true
 	}
+
 	if !r.inLine {
 		r.skip(byteOrderMark)
 		r.inLine = true
 	}
+
 	if r.lineEnd() {
 		r.inLine, r.afterFirst = false, true
 		return copy(p, "\n"), nil
 	}
+
 	if _, err := r.in.Peek(1); err != nil {
 		return 0, err
 	}
+
 	part, _ := r.in.Peek(min(r.in.Buffered(), len(p)))
 	if i := bytes.IndexAny(part[1:], "\r\n"); i >= 0 {
 		part = part[:1+i]
 	}
+
 	return r.in.Discard(copy(p, part))
 }
 

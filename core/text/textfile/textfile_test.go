@@ -66,6 +66,7 @@ func FuzzDecode(f *testing.F) {
 	for _, s := range []string{"", "a\n\nb\tc", "é 😀 \u0a0d\n", "\xff\xfe\x00", strings.Repeat("long", 3000)} {
 		f.Add(s)
 	}
+
 	f.Fuzz(func(t *testing.T, text string) {
 		if n := len(Decode([]byte(text))); n > 2*len(text) {
 			t.Fatalf("%d bytes became %d", len(text), n)
@@ -73,6 +74,7 @@ func FuzzDecode(f *testing.F) {
 		if Check(text) != nil || strings.ContainsAny(text, "\r\ufeff") {
 			return
 		}
+
 		text = "# " + text
 		for name, form := range saved.Forms(text) {
 			err := iotest.TestReader(NewReader(iotest.OneByteReader(strings.NewReader(form))), []byte(text))

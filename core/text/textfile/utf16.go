@@ -24,6 +24,7 @@ func asUTF8(in *bufio.Reader) *bufio.Reader {
 			return bufio.NewReader(&ending{in: &utf16Reader{in: in, order: order}})
 		}
 	}
+
 	return in
 }
 
@@ -40,6 +41,7 @@ func (u *utf16Reader) Read(p []byte) (int, error) {
 		if err != nil {
 			return 0, err
 		}
+
 		if utf16.IsSurrogate(c) {
 			low, err := u.unit()
 			if err != nil && err != io.EOF {
@@ -49,8 +51,10 @@ func (u *utf16Reader) Read(p []byte) (int, error) {
 				return 0, ErrEncoding
 			}
 		}
+
 		u.pending = utf8.AppendRune(u.buf[:0], c)
 	}
+
 	n := copy(p, u.pending)
 	u.pending = u.pending[n:]
 	return n, nil

@@ -19,6 +19,7 @@ func TestCallerIsToldWhomToAsk(t *testing.T) {
 		c.IsMember = isMember
 		return c
 	}
+
 	for name, c := range map[string]struct {
 		caller Caller
 		owner  string // of the machine

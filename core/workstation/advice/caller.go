@@ -28,15 +28,18 @@ func NewCaller(me wire.Whoami, v *teamdir.View) Caller {
 	if v == nil {
 		return c
 	}
+
 	if person, key := v.Holder(me.Key); key != nil && !key.Limited {
 		c.IsMember = true
 		c.IsAdmin = person.Admin && key.AddedWith == ""
 	}
+
 	for _, key := range v.List.Former {
 		if v.List.Member(key.Name) == nil {
 			c.Former = append(c.Former, key.Name)
 		}
 	}
+
 	for _, person := range v.People {
 		if !slices.ContainsFunc(person.Keys, func(key teamdir.Key) bool { return !key.Limited }) {
 			c.Limited = append(c.Limited, person.Name)
@@ -47,6 +50,7 @@ func NewCaller(me wire.Whoami, v *teamdir.View) Caller {
 			c.Admins = append(c.Admins, person.Name)
 		}
 	}
+
 	return c
 }
 
@@ -106,5 +110,6 @@ func (c Caller) assign(steps []remedy.Step, who string) (assigned []remedy.Step)
 		}
 		assigned = append(assigned, s)
 	}
+
 	return assigned
 }

@@ -71,6 +71,7 @@ func (f *Facts) machines() (items []Item) {
 		if c.Kind == wire.ConcernHealth {
 			state = cmp.Or(f.stoppedChecks(c), state)
 		}
+
 		names := namesOf(c.First)
 		it := Item{Kind: c.Kind, Machines: names, Problem: fmt.Sprintf("%d %s: %s", c.Count, state, someNames(names, c.Count))}
 		hasSteps := concernSteps[c.Kind] != nil && len(names) > 0
@@ -80,8 +81,10 @@ func (f *Facts) machines() (items []Item) {
 		if hasSteps {
 			it.Steps = append(it.Steps, f.stepsFor(c)...)
 		}
+
 		items = append(items, it)
 	}
+
 	return items
 }
 
@@ -101,12 +104,14 @@ func (f *Facts) stoppedChecks(c wire.Concern) string {
 			}
 		}
 	}
+
 	switch {
 	case stopped == 0:
 		return ""
 	case stopped < warnings, len(c.First) < c.Count:
 		return "with a stopped or failing health check"
 	}
+
 	return "with a stopped health check"
 }
 
@@ -120,6 +125,7 @@ func (f *Facts) stepsFor(c wire.Concern) []remedy.Step {
 		remove.Text = "the agent of " + m.arg + " is uninstalled"
 		return []remedy.Step{remove}
 	}
+
 	explainsAbsence := slices.Contains([]string{wire.ConcernSilent, wire.ConcernDown, wire.ConcernBehind, wire.ConcernMTLS, wire.ConcernRevived}, c.Kind)
 	if m.Presence == wire.Absent && !explainsAbsence {
 		return []remedy.Step{
@@ -127,6 +133,7 @@ func (f *Facts) stepsFor(c wire.Concern) []remedy.Step {
 			deletion(m.arg, m.id, m.who),
 		}
 	}
+
 	return concernSteps[c.Kind](f, m)
 }
 
@@ -146,18 +153,22 @@ func (f *Facts) absent(m subject) (steps []remedy.Step) {
 		remove.Text = "another machine has replaced it"
 		return []remedy.Step{remove}
 	}
+
 	changes := func(o wire.OrderRecord) bool { return o.State == wire.OrderRunning && !o.Relay }
 	if i := slices.IndexFunc(f.OpenOrders[m.ID], changes); i >= 0 {
 		order := m.arg + "/" + word(f.OpenOrders[m.ID][i].ID)
 		steps = append(steps, remedy.Look("it went offline during an order; the order's --undo, if any, may bring it back", "order", "show", order))
 	}
+
 	if m.host != "" {
 		steps = append(steps, remedy.Fix("if it is reachable over SSH", "start", m.arg).By(m.who))
 	}
+
 	days := furtherSilence
 	if age := m.LastCheckAgeS; age != nil {
 		days += int(*age / (24 * 60 * 60))
 	}
+
 	away := fmt.Sprintf("if %s is expected to be off (last check-in %s ago)", m.arg, phrase.Age(m.LastCheckAgeS))
 	return append(steps,
 		remedy.Fix("if it should be on, check its power and network connection").By(atMachine),
@@ -213,6 +224,7 @@ func (f *Facts) neverChecked(m subject) []remedy.Step {
 	case m.host != "":
 		return []remedy.Step{remedy.Fix("to finish the installation", "install", m.host).By(m.who), remove}
 	}
+
 	return []remedy.Step{remedy.Fix("unless it has only just joined, check its power and network connection").By(atMachine), remove}
 }
 
@@ -242,9 +254,11 @@ func (f *Facts) blocked(m subject) (steps []remedy.Step) {
 			return []remedy.Step{remedy.Fix("a user drained it; to undrain it", "undrain", m.arg).By("someone with SSH access to it")}
 		}
 	}
+
 	if len(steps) == 0 {
 		steps = append(steps, remedy.Look("to see the cause and how to fix it", "show", m.arg))
 	}
+
 	return append(steps, remedy.Fix("after that", "probe", m.arg).By(m.who))
 }
 
@@ -266,20 +280,24 @@ func (f *Facts) unhealthy(m subject) (steps []remedy.Step) {
 	} else {
 		steps = append(steps, remedy.Look("to see which health check", "show", m.arg))
 	}
+
 	for _, r := range f.Releases {
 		i := slices.IndexFunc(r.Machines, func(in planner.MachineSummary) bool { return in.ID == m.ID && isUnhealthy(in) })
 		if i < 0 {
 			continue
 		}
+
 		more, complete := f.unhealthyIn(r, r.Machines[i], m)
 		if complete && r.Machines[i].CheckStopped { // a stopped check has no output to look at
 			return more
 		}
+
 		steps = append(steps, more...)
 		if complete {
 			return steps
 		}
 	}
+
 	return append(steps, remedy.Fix("fix the problem that the health check reports; the warning clears when the check passes").By(m.who))
 }
 
@@ -313,9 +331,11 @@ func (f *Facts) unhealthyIn(r planner.Summary, in planner.MachineSummary, m subj
 	case in.Remedy == planner.RemedyAgain:
 		steps = append(steps, remedy.Fix("to install "+r.Name+" once more", "release", "sync", r.Name, "--again", word(in.Name)).By(m.who))
 	}
+
 	if in.Back != nil {
 		steps = append(steps, in.Back.Step("if the version is the cause,").By(member))
 	}
+
 	return steps, false
 }
 
@@ -347,12 +367,15 @@ func (f *Facts) stuck(m subject) []remedy.Step {
 			oldest = &o
 		}
 	}
+
 	oldest = cmp.Or(missed, oldest) // an older order may just be waiting for its own window
 	if oldest == nil {
 		return append(steps, remedy.Fix("cancel the order that is blocking the others").By(m.who))
 	}
+
 	for _, reason := range firstFew(oldest.WaitsFor) {
 		steps = append(steps, phrase.WaitStep(*oldest, word(reason), m.arg).By(m.who))
 	}
+
 	return append(steps, remedy.Remove("if it is no longer needed", "order", "cancel", m.arg+"/"+word(oldest.ID)).By(m.who).Destroying("that order"))
 }

@@ -37,6 +37,7 @@ func TestStuckMachineNamesOrderThatMissedItsWindow(t *testing.T) {
 		return wire.OrderRecord{ID: id, State: wire.OrderWaiting, WaitsFor: reasons}
 	}
 	patch := waiting("patch", wire.OrderOutsideWindow, wire.OrderWindowMissed)
+
 	backup := waiting("backup", wire.OrderOutsideWindow)
 	for name, latestFirst := range map[string][]wire.OrderRecord{
 		"alone":        {patch},

@@ -28,9 +28,11 @@ func (f *Facts) orders() (items []Item) {
 			remedy.Fix("bring its silent machines back online; the batch then continues").By(atMachine),
 			remedy.Remove("to abandon it", "order", "cancel", name).By(f.Caller.member()).Destroying(lost)))
 	}
+
 	if f.Overview.FailedOrders > 0 {
 		items = append(items, f.failures())
 	}
+
 	return items
 }
 
@@ -42,6 +44,7 @@ func (f *Facts) failures() Item {
 		it.Steps = []remedy.Step{remedy.Look("", "order", "ls", "--failed"), remedy.Accept("wait a day; this plane is too old to dismiss orders")}
 		return it
 	}
+
 	dismiss := []string{"order", "dismiss"}
 	for _, b := range batches {
 		count -= b.Count
@@ -49,12 +52,14 @@ func (f *Facts) failures() Item {
 		it.Machines = append(it.Machines, namesOf(b.First)...)
 		it.Steps = append(it.Steps, f.failedBatch(b)...)
 	}
+
 	it.Machines = sortedOnce(it.Machines)
 	it.Steps = append(it.Steps, remedy.Accept("to accept the failure", dismiss...).By(f.Caller.member()))
 	if count > 0 {
 		it.Steps = append(it.Steps, remedy.Accept("to accept all failures", "order", "dismiss", "--all").By(f.Caller.member()).
 			Destroying("this also clears the alarm for "+phrase.Count(count, "more order", "more orders")+", for all users"))
 	}
+
 	return it
 }
 
@@ -68,18 +73,22 @@ func (f *Facts) failedBatch(b wire.FailedBatch) []remedy.Step {
 	if b.Release != nil {
 		what = b.Release.String() + " " + what
 	}
+
 	show := remedy.Look(fmt.Sprintf("%s, %s ago", what, printable.Age(f.Now.Sub(b.EndedAt.Time))), "order", "show", name)
 	if b.LackFiles > 0 {
 		show.Text += fmt.Sprintf("; %d of them failed only because --fetch files are missing, which a retry does not fetch", b.LackFiles)
 	}
+
 	retry := remedy.Fix("after fixing the cause", "order", "retry", name).By(f.Caller.member())
 	if b.Voided > 0 {
 		show.Text += ", cancelled because the plane was restored or rolled back"
 		retry.Text = "if it should still run"
 	}
+
 	isLatest := func(r planner.Summary) bool {
 		return r.Problem == nil && r.Latest != nil && r.Latest.State != history.Good && strings.HasSuffix(r.Latest.Batch, ":"+b.ID)
 	}
+
 	switch {
 	case b.Retrying == b.Count:
 		return []remedy.Step{show, remedy.Fix("wait for the pending retry")}
@@ -105,10 +114,12 @@ func (f *Facts) failedBatch(b wire.FailedBatch) []remedy.Step {
 	case f.Team == nil, !f.HasDepot, slices.Contains(f.Caller.Limited, b.Submitter): // no member can repeat a limited key's --fetch
 		retry.Who = b.Submitter + ", on the workstation that submitted it"
 	}
+
 	if b.Kind == wire.KindSigners && f.Team != nil { // an older fleet does not mark a sync
 		sync := remedy.Fix("if that shows signers sync", "order", "dismiss", name).Then("team", "sync").By(f.Caller.member())
 		retry.Text = "otherwise"
 		return []remedy.Step{show, sync, retry}
 	}
+
 	return []remedy.Step{show, retry}
 }

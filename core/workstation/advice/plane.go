@@ -35,6 +35,7 @@ func (f *Facts) server() (items []Item) {
 		items = append(items, item(planeclient.CodeClockWrong, f.ClockErr.Error(), remedy.Fix("if this workstation's clock is wrong, correct it"),
 			alertkind.OnPlaneHost(remedy.Fixes, "otherwise", "timedatectl set-ntp true")))
 	}
+
 	items = append(items, f.declared()...)
 	items = append(items, f.depotSpace()...)
 	var tokens []Item // they come last, because every machine depends on a certificate
@@ -46,6 +47,7 @@ func (f *Facts) server() (items []Item) {
 			items = append(items, it)
 		}
 	}
+
 	return append(items, tokens...)
 }
 
@@ -62,6 +64,7 @@ func (f *Facts) renewal(e wire.Expiry) []remedy.Step {
 			remedy.Look("for instructions", "help", "rotate", "ca"),
 		}
 	}
+
 	return []remedy.Step{alertkind.OnPlaneHost(remedy.Fixes, "after renewing the certificate file", "systemctl reload planed")}
 }
 
@@ -73,10 +76,12 @@ func (f *Facts) tokenRenewal(name string) (steps []remedy.Step) {
 	if i < 0 || word(name) != name {
 		return []remedy.Step{remedy.Fix("create a new token for the job").By("the user who created the token")}
 	}
+
 	next := planeclient.SuccessorName(f.Tokens[i])
 	if index(next) < 0 {
 		steps = append(steps, remedy.Step{Effect: remedy.Fixes, Text: "to create a new one", Command: planeclient.RenewalCommand(f.Tokens[i])})
 	}
+
 	return append(steps, remedy.Remove("once the job has "+next+".token", "token", "rm", name).Destroying("the old token and its waiting orders"))
 }
 
@@ -87,6 +92,7 @@ func (f *Facts) joining() (items []Item) {
 		items = append(items, item("waiting_copies", phrase.Count(n, "machine waits", "machines wait")+" for approval",
 			remedy.Fix("", "approve", "--waiting").By(who)))
 	}
+
 	if names := f.Outdated.Images; len(names) > 0 {
 		name := word(names[0])
 		build := remedy.Fix("add --arch unless its machines are amd64", "image", "build", name)
@@ -98,6 +104,7 @@ func (f *Facts) joining() (items []Item) {
 			remedy.Remove("if the image is no longer in use", "image", "retire", name).By(who).
 				Destroying("the ability to join for copies of the image that have not joined yet")))
 	}
+
 	if names := f.Outdated.Admissions; len(names) > 0 {
 		m := f.Machines[names[0]]
 		step := remedy.Fix("to keep its labels, discard the old file and run", "admit", word(names[0]), "--replace")
@@ -106,6 +113,7 @@ func (f *Facts) joining() (items []Item) {
 		}
 		items = append(items, about("outdated_admission", "with an outdated admission", names, step.By(who)))
 	}
+
 	return items
 }
 
@@ -115,12 +123,14 @@ func (f *Facts) rotations() (items []Item) {
 			items = append(items, f.rotation(kind, n))
 		}
 	}
+
 	if g := f.Overview.GateRefused; g != nil {
 		items = append(items, item("gate_refused", phrase.Count(int(g.Requests), "request", "requests")+" had a wrong gate token",
 			remedy.Look("", "ls", "--presence", "absent"),
 			remedy.Fix("wait a few minutes; your own machines fetch the current token automatically"),
 			remedy.Fix("if this continues, find the device that runs a retired or outdated image, and switch it off or reflash it").By(atMachine)))
 	}
+
 	return items
 }
 
@@ -130,6 +140,7 @@ func (f *Facts) rotation(kind string, behind int) Item {
 	if f.Caller.Role == wire.RoleLimited {
 		status.Who = f.Caller.owner()
 	}
+
 	it := item("rotation", "a rotation waits for "+phrase.Count(behind, "machine", "machines"), status,
 		remedy.Fix("wait; each machine switches at its next check-in"))
 	var ids []string
@@ -139,14 +150,17 @@ func (f *Facts) rotation(kind string, behind int) Item {
 			it.Machines = append(it.Machines, phrase.MachineName(s.Name, s.Machine))
 		}
 	}
+
 	if len(ids) == 0 {
 		return it
 	}
+
 	leave := remedy.Accept("to finish without "+someNames(it.Machines, len(ids)), withNames(ids, "rotate", verb, "--leave")...).By(f.Caller.owner())
 	if kind != wire.MaterialGate {
 		leave.Effect = remedy.Removes
 		leave.Destroys = "their ability to reconnect once the plane drops its old URL or root certificate"
 	}
+
 	it.Steps = append(it.Steps, leave)
 	return it
 }
@@ -156,6 +170,7 @@ func (f *Facts) depotSpace() (items []Item) {
 	if f.Usage == nil {
 		return nil
 	}
+
 	const raise = "raise MAX_GIB in /etc/fleet-depot/settings and restart depotd"
 	add := func(summary, lastResort string) {
 		it := item("depot_full", summary, remedy.Fix("to delete files that no order needs", "depot", "show").By(f.Caller.member()))
@@ -166,13 +181,16 @@ func (f *Facts) depotSpace() (items []Item) {
 		it.Steps = append(it.Steps, remedy.Fix(lastResort).By(atDepot))
 		items = append(items, it)
 	}
+
 	if f.Usage.Percent() >= FullDepot {
 		add(fmt.Sprintf("the depot is %d%% full", f.Usage.Percent()), "free space on its disk, or "+raise)
 	}
+
 	for _, share := range f.Usage.Shares {
 		if share.Percent() >= FullDepot {
 			add(fmt.Sprintf("%s has filled %d%% of its share of the depot, and can send no files from 90%% on", share.Name, share.Percent()), raise)
 		}
 	}
+
 	return items
 }

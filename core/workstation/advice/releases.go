@@ -69,6 +69,7 @@ func (f *Facts) untried(r planner.Summary) (items []Item) {
 		it.Steps = append(it.Steps, remedy.Fix("to prove "+r.Name+"="+ring.Version+", publish it again with the same fleet run").By(f.Caller.member()))
 		items = append(items, it)
 	}
+
 	return items
 }
 
@@ -85,6 +86,7 @@ func (f *Facts) foreignEntries(r planner.Summary) (items []Item) {
 			without = append(without, m.Name)
 		}
 	}
+
 	what := "with a former name's or label's entry of " + r.Name
 	show := remedy.Look("", "release", "ls", r.Name)
 	if without != nil {
@@ -92,10 +94,12 @@ func (f *Facts) foreignEntries(r planner.Summary) (items []Item) {
 			remedy.Fix("they need files for their current names or labels; run fleet release sync "+
 				r.Name+" with --each and the directory that contains them").By(f.Caller.member())))
 	}
+
 	if withEntry != nil {
 		items = append(items, about("release_foreign_entry", what, withEntry, show,
 			remedy.Fix("to replace it", "release", "sync", r.Name).By(f.Caller.member())))
 	}
+
 	return items
 }
 
@@ -108,6 +112,7 @@ func (f *Facts) unfinished(r planner.Summary) (items []Item) {
 		items = append(items, about("release_outdated", "with an order or a version of "+r.Name+" that no longer applies", r.Outdated,
 			remedy.Fix("", "release", "sync", r.Name).By(who)))
 	}
+
 	for _, v := range r.Unsent {
 		mark := r.Name + "=" + v.Version
 		step := remedy.Fix("to prove " + mark + ", publish it again with the same fleet run")
@@ -116,6 +121,7 @@ func (f *Facts) unfinished(r planner.Summary) (items []Item) {
 		}
 		items = append(items, item("release_behind", "no machine has an order for "+mark, step.By(who)))
 	}
+
 	return items
 }
 
@@ -129,17 +135,21 @@ func (f *Facts) halted(r planner.Summary) (items []Item) {
 		if halt.Back != nil {
 			it.Steps = append(it.Steps, halt.Back.Step("if the version is the cause,").By(who))
 		}
+
 		again := []string{"release", "sync", r.Name}
 		for _, names := range nameset.Fold(halt.Waiting) {
 			again = append(again, "--again", names)
 		}
+
 		onward := remedy.Fix("to install it anyway", again...)
 		if !halt.CanSync {
 			onward = remedy.Fix("to continue, get the health check to pass on one machine")
 		}
+
 		it.Steps = append(it.Steps, onward.By(who), remedy.Fix("or publish a new version of "+r.Name).By(who))
 		items = append(items, it)
 	}
+
 	return items
 }
 
@@ -167,13 +177,16 @@ func (f *Facts) stoppedRelease(r planner.Summary) Item {
 		it.Steps = append(it.Steps, remedy.Fix("if the key was stolen, publish a new version of "+r.Name+" with new secrets instead").By(who))
 		return it
 	}
+
 	if r.Held != "" {
 		it.Steps = append(it.Steps, remedy.Look(r.Held))
 	}
+
 	it.Steps = append(it.Steps, f.Caller.assign(r.ProblemSteps, who)...)
 	if len(r.ProblemSteps) == 0 {
 		it.Steps = append(it.Steps, remedy.Fix("publish a new version of "+r.Name).By(who))
 	}
+
 	return it
 }
 
@@ -192,9 +205,11 @@ func (f *Facts) offVersion(r planner.Summary) (items []Item) {
 			hindered = append(hindered, m)
 		}
 	}
+
 	who := f.Caller.member()
 	show := remedy.Look("", "release", "ls", r.Name)
 	publish := remedy.Fix("or publish a new version of " + r.Name).By(who)
+
 	// List these problems first, because they block the plain sync below: --each alone does not replace a lost file,
 	// and any sync fails while a machine has an obstacle.
 	if names := byRemedy[planner.RemedyEach]; names != nil {
@@ -202,6 +217,7 @@ func (f *Facts) offVersion(r planner.Summary) (items []Item) {
 		items = append(items, about("release_each_lost", "cannot get the next version of "+r.Name, names,
 			remedy.Fix("the depot may have lost their per-machine files; run "+again+" with --each and the directory that contains them").By(who)))
 	}
+
 	if r.LostEach != nil {
 		items = append(items, about("release_each_lost", "cannot get the next version of "+r.Name, r.LostEach,
 			remedy.Fix("the depot has lost all per-machine files; publish a version of "+r.Name+" with --each and the directory that contains them").By(who)))
@@ -212,10 +228,12 @@ func (f *Facts) offVersion(r planner.Summary) (items []Item) {
 	if names := byRemedy[planner.RemedySync]; names != nil {
 		items = append(items, about("release_behind", "behind, with no order", names, remedy.Fix("", "release", "sync", r.Name).By(who)))
 	}
+
 	if names := byRemedy[planner.RemedyFailed]; names != nil {
 		items = append(items, about("release_failed", "failed to install "+r.Name, names, show,
 			remedy.Fix("to try again", "release", "sync", r.Name, "--failed").By(who), publish))
 	}
+
 	if lost := r.LostBack; lost != nil {
 		steps := []remedy.Step{show, remedy.Look("the depot has lost the rollback, so other and new machines still get " + lost.From)}
 		for _, back := range lost.Repeats {
@@ -224,6 +242,7 @@ func (f *Facts) offVersion(r planner.Summary) (items []Item) {
 		steps = append(steps, remedy.Fix("a new version of "+r.Name+" also clears this warning").By(who))
 		items = append(items, about("release_back_lost", "taken back from "+r.Name+"="+lost.From, lost.Machines, steps...))
 	}
+
 	if names := byRemedy[planner.RemedyBack]; names != nil {
 		back := remedy.Fix("to return to the good version", slices.Concat([]string{"release", "back"}, r.BackArgs)...)
 		if r.BackArgs == nil {
@@ -235,6 +254,7 @@ func (f *Facts) offVersion(r planner.Summary) (items []Item) {
 		}
 		items = append(items, about("release_ahead", "not at the good version of "+r.Name, names, append(steps, back.By(who))...))
 	}
+
 	return items
 }
 
@@ -245,6 +265,7 @@ func (f *Facts) hindered(name string, machines []planner.MachineSummary) Item {
 	for _, m := range machines {
 		names = append(names, m.Name)
 	}
+
 	it := about("release_behind", "cannot get "+name, names)
 	m, who := machines[0], f.Caller.member()
 	switch m.Obstacle.Code {
@@ -260,6 +281,7 @@ func (f *Facts) hindered(name string, machines []planner.MachineSummary) Item {
 		}
 		it.Steps = append([]remedy.Step{remedy.Look(m.Obstacle.Msg)}, f.Caller.assign(steps, who)...)
 	}
+
 	return it
 }
 
@@ -274,9 +296,11 @@ func (f *Facts) emptyUntilWindow(r planner.Summary) []Item {
 			names = append(names, m.Name)
 		}
 	}
+
 	if empty == nil {
 		return nil
 	}
+
 	return []Item{about("release_waits", "without "+r.Name+" until its window opens", names,
 		remedy.Accept("if the window opens soon enough, do nothing"), f.stepBeforeWindow(r.Name, empty...))}
 }

@@ -113,6 +113,7 @@ func (f *Facts) directory() (items []Item) {
 		items = append(items,
 			item("team_unsaved", phrase.Count(t.Unsaved, "change is", "changes are")+" not saved for the team", remedy.Fix("", "team", "save")))
 	}
+
 	switch {
 	case t.Forked:
 		items = append(items, item("team_directory", "two people have changed the team at once",
@@ -123,6 +124,7 @@ func (f *Facts) directory() (items []Item) {
 		items = append(items, item("team_directory", "the team's directory is not up to date",
 			append([]remedy.Step{remedy.Look("", "team", "status"), remedy.Look(t.Ignored[0])}, steps...)...))
 	}
+
 	return items
 }
 
@@ -130,6 +132,7 @@ func (f *Facts) removals() (items []Item) {
 	var obeying []string
 	admin := f.Caller.admin()
 	sync := remedy.Fix("", "team", "sync").By(f.Caller.member())
+
 	for _, key := range f.Team.FormerKeys {
 		obeying = slices.Concat(obeying, key.Still,
 			withoutEach(key.Maybe, f.Team.namesNotAtPlane())) // a sync cannot reach machines that the plane does not have
@@ -139,22 +142,27 @@ func (f *Facts) removals() (items []Item) {
 				remedy.Fix("to replace it with the team's keys", withNames(firstFew(key.Logins), "team", "sync", "--authorized-keys")...).
 					By(f.Caller.member()).Destroying("the SSH access of all removed keys to that account"), keep)) // --keep is not harmless after a theft
 		}
+
 		if key.Token {
 			end := remedy.Remove("", "token", "rm", word(key.Person)).By(f.Caller.owner()).Destroying("the access of every job that uses the token")
 			items = append(items, item("removed_login", key.Person+" has left the team, but the token with that name works", end, keep))
 		}
+
 		if key.Plane != "" {
 			items = append(items, item("removed_login", key.Plane+" can log in with a removed key", f.lock(key)))
 		}
 	}
+
 	if obeying = sortedOnce(obeying); len(obeying) > 0 {
 		items = append(items, about("removed_key", "may accept a removed key", obeying, f.dropKey(obeying, sync)...))
 	}
+
 	if names := f.Team.OlderAgents; len(names) > 0 {
 		sync.Text = "after that"
 		items = append(items, about("older_agent", "too old for the team's lists", names,
 			remedy.Fix("", withNames(firstFew(names), "update", "--or-order")...).By(f.Caller.member()), sync))
 	}
+
 	return items
 }
 
@@ -166,20 +174,24 @@ func (f *Facts) dropKey(names []string, sync remedy.Step) (steps []remedy.Step) 
 	if len(lacking) < len(names) && !slices.ContainsFunc(lacking, f.knowsOrdersOf) {
 		sync.Text = "unless you already did so after the removal"
 	}
+
 	for _, m := range f.Team.NotInTeam {
 		if name := f.Team.Names[m.ID]; slices.Contains(names, name) {
 			sync.Text = "once " + name + " is in the team"
 		}
 	}
+
 	if len(lacking) > 0 {
 		steps = append(steps, sync)
 	}
+
 	for _, name := range names {
 		if m, isAway := f.away(name); isAway {
 			return append(steps, remedy.Fix("switch on "+name+"; it drops the key when it comes back online").By(atMachine),
 				deletion(word(name), word(m.ID), f.Caller.manager(m.Owner)))
 		}
 	}
+
 	return append(steps, remedy.Fix("then wait for each machine's next check-in"))
 }
 
@@ -228,6 +240,7 @@ func (f *Facts) lock(key team.FormerKey) remedy.Step {
 	if key.IsMember && key.Plane == key.Person {
 		return remedy.Fix("to finish the removal", "team", "rm", word(key.Person), "--key", key.Fingerprint).By(f.Caller.admin())
 	}
+
 	if key.OnlyOwner {
 		return remedy.Step{
 			Effect:   remedy.Removes,
@@ -237,6 +250,7 @@ func (f *Facts) lock(key team.FormerKey) remedy.Step {
 			Command:  alertkind.AsPlane + printable.Shell("recover-owner", "--owner", word(key.Plane), "--lock-others"),
 		}
 	}
+
 	return remedy.Remove("", "person", "lock", word(key.Plane)).By(f.Caller.owner()).Destroying("that user's logins, tokens and waiting orders")
 }
 
@@ -252,6 +266,7 @@ func (f *Facts) keys() (items []Item) {
 	case t.Unsealed > 0:
 		items = append(items, item("team_key", phrase.Count(t.Unsealed, "computer lacks", "computers lack")+" the team's key", remedy.Fix("", "team", "save")))
 	}
+
 	admin := f.Caller.admin()
 	for _, key := range f.Team.Ending {
 		extend := remedy.Fix("if " + key.Name + " still needs access").By(admin)
@@ -263,6 +278,7 @@ func (f *Facts) keys() (items []Item) {
 		}
 		items = append(items, it)
 	}
+
 	return items
 }
 
@@ -276,6 +292,7 @@ func (f *Facts) differences() (items []Item) {
 			remedy.Remove("otherwise", withNames(firstFew(key.Machines), "team", "sync", "--exact")...).By(member).
 				Destroying("the access of every key outside the team to these machines"))...))
 	}
+
 	if len(t.OtherSide) > 0 {
 		items = append(items, about("other_list", "with another list", t.OtherSide, f.afterPull(
 			remedy.Fix("to share the missing change", "team", "save", "--all").By("the administrator who last changed the team"),
@@ -283,6 +300,7 @@ func (f *Facts) differences() (items []Item) {
 				withNames(firstFew(t.OtherSide), "team", "sync", "--take-over")...).By(admin).
 				Destroying("that change on these machines, even if it removed a key"))...))
 	}
+
 	share := remedy.Fix("to share a pending change", "team", "save").By("the colleague who made it")
 	if len(t.LabelDisputes) > 0 && t.Unsaved == 0 {
 		var names []string
@@ -295,6 +313,7 @@ func (f *Facts) differences() (items []Item) {
 			remedy.Step{Effect: remedy.Fixes, Text: "if the team is right about " + d.Name, Command: d.AcceptEntry(), Who: who},
 			remedy.Step{Effect: remedy.Fixes, Text: "if the plane is right", Command: d.AcceptPlane(), Who: who})...))
 	}
+
 	if len(t.NotInTeam) > 0 && t.Unsaved == 0 {
 		m := f.subjectAt(t.NotInTeam[0])
 		save := remedy.Fix("on the workstation that admitted "+m.arg, "team", "save", "--all")
@@ -307,6 +326,7 @@ func (f *Facts) differences() (items []Item) {
 		problem := fmt.Sprintf("%d at the plane, but not in the team: %s", len(t.NotInTeam), someNames(names, len(t.NotInTeam)))
 		items = append(items, Item{"not_in_team", problem, names, f.afterPull(append(f.finishApproval(m, save), remove)...)})
 	}
+
 	if names := t.namesNotAtPlane(); len(names) > 0 {
 		it := about("not_at_plane", "in the team, but not at the plane", names, f.afterPull(
 			remedy.Look("orders cannot reach "+names[0]+", so it still accepts its current keys, including removed ones"),
@@ -315,6 +335,7 @@ func (f *Facts) differences() (items []Item) {
 		it.Machines = t.NotAtPlane
 		items = append(items, it)
 	}
+
 	return items
 }
 
@@ -326,17 +347,21 @@ func (f *Facts) finishApproval(m subject, save remedy.Step) []remedy.Step {
 		if a.Request == nil || a.Name != m.Name || a.Labels["serial"] != m.Labels["serial"] {
 			continue
 		}
+
 		args := []string{"approve", code, "--name", a.Name}
 		for _, key := range slices.Sorted(maps.Keys(a.Labels)) {
 			args = append(args, "--label", key+"="+a.Labels[key])
 		}
+
 		if a.Replaces != "" {
 			args = append(args, "--replace")
 		}
 		if a.Labels[naming.UnconfirmedLabel] == "" {
 			args = append(args, "--with-each")
 		}
+
 		return []remedy.Step{remedy.Fix("to finish its interrupted approval", args...)}
 	}
+
 	return []remedy.Step{save, remedy.Fix("if fleet approve was interrupted, run it again on that workstation").By(save.Who)}
 }

@@ -31,6 +31,7 @@ func (f *Finder) OpenAdmitted(ctx context.Context, machine string) error {
 	if err == nil && known.Value != "" { // the key is already known, perhaps from a colleague, so the secrets are no longer needed
 		return f.Plane.Admissions().Forget(m.ID)
 	}
+
 	return err
 }
 
@@ -45,14 +46,17 @@ func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known local
 	if err != nil {
 		return known, err
 	}
+
 	oneTime, err := f.Plane.Admissions().OneTimeKeys(m.ID)
 	if err != nil || (kept.Secret.Empty() && oneTime.Signing == "") {
 		return known, err
 	}
+
 	row, err := f.Client.Machine(ctx, m.ID)
 	if err != nil {
 		return known, err
 	}
+
 	name := m.Label()
 	switch {
 	case row.Admission != nil && row.Admission.Expired:
@@ -67,6 +71,7 @@ func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known local
 	case len(row.SealedAudienceKey) == 0:
 		return known, nil
 	}
+
 	own, err := oneTime.OpenKeys(m.ID, row.SealedAudienceKey)
 	if err != nil && !kept.Secret.Empty() { // the admission had no one-time keys, or an older agent ignored them
 		own.AudienceKey, err = join.Opener(kept).OpenAudienceKey(m.ID, row.SealedAudienceKey)
@@ -84,15 +89,18 @@ func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known local
 			WithSteps(remedy.Fix("the plane may be compromised; run agentd id --audience on the machine, then run this with the output as ADDRESS",
 				"host", "audience", name, "ADDRESS").WithPlaceholder())
 	}
+
 	if own.Signing != "" {
 		if err := f.Plane.Machines().KeepKey(m.ID, own.Signing); err != nil {
 			return known, err
 		}
 	}
+
 	known.Value = own.AudienceKey.String()
 	if err := f.Plane.Machines().KeepAudienceKey(m.ID, known); err != nil {
 		return known, err
 	}
+
 	return known, f.Plane.Admissions().Forget(m.ID)
 }
 
@@ -107,6 +115,7 @@ func (p *Plan) markUnjoined(ctx context.Context) {
 		if !a.older || a.Link != nil {
 			return false
 		}
+
 		audienceKey, err := p.by.findAudienceKey(ctx, a.Machine) // findAudienceKeys reports the errors
 		notJoined := fault.CodeOf(err) == codeNotJoined
 		if notJoined || (err == nil && p.by.isNewcomer(ctx, a.ID, audienceKey)) {
@@ -114,10 +123,12 @@ func (p *Plan) markUnjoined(ctx context.Context) {
 			a.lacks = nil
 			a.withoutPuts = nil
 		}
+
 		leftOut := notJoined && (a.job.Filter != nil || a.job.Work.Release != nil)
 		if leftOut {
 			unused = append(unused, a.Label())
 		}
+
 		return leftOut
 	})
 	if len(unused) > 0 && len(remaining) > 0 {

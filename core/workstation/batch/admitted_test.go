@@ -18,10 +18,12 @@ func TestPlaneCannotReplaceKeysOfAdmittedMachine(t *testing.T) { // R7
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	public, err := oneTime.Public()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	forger := oneTime
 	forger.Seed = secret.Of("other")
 	for want, by := range map[string]join.OneTime{"": oneTime, "address_forged": forger} {

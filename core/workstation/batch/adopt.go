@@ -27,20 +27,24 @@ func (m *TeamRecords) adoptJob(p *localstate.Plane, job *Job, submitter string, 
 	if err != nil {
 		return err
 	}
+
 	name, _ := m.signer(from)
 	if err := rights.confine(job, now); err != nil {
 		return fault.New(fault.Refused, wire.OrderNotAllowed, "cannot repeat the command that %s signed for batch %s: %v", name, from.Batch, err).
 			WithSteps(remedy.Look("review the command and submit it as a new batch if you agree; to see it", "order", "show", submitter+":"+from.Batch))
 	}
+
 	job.Author = from.author()
 	m.progress.Notef("fleet: repeating what %s signed at %s: %s", name, from.At.Local().Format(time.DateTime), quoteExact(job.Work.Argv))
 	if len(job.Work.Files) == 0 || job.Work.Release != nil {
 		return nil
 	}
+
 	_, builtIn := m.depot.BuiltIn()
 	if err := job.useSharedFiles(from, builtIn, now); err != nil {
 		return err
 	}
+
 	job.KeptFiles = func(ctx context.Context, room depot.Reservation) (*wire.OrderFiles, error) {
 		files, err := depot.OfferAgain(ctx, m.depot, room, m.depot.Route, from.Upload.Files)
 		if errors.Is(err, depot.ErrMissing) {
@@ -48,6 +52,7 @@ func (m *TeamRecords) adoptJob(p *localstate.Plane, job *Job, submitter string, 
 		}
 		return files, err
 	}
+
 	return nil
 }
 
@@ -67,20 +72,24 @@ func (m *TeamRecords) readRights(p *localstate.Plane, of *teamRecord, machines [
 		}
 		rights.key = &signer
 	}
+
 	for _, machine := range machines {
 		listed, err := p.Entries().Get(machine.ID)
 		if err != nil {
 			return rights, err
 		}
+
 		audienceKey, err := p.Machines().AudienceKey(machine.ID)
 		if err != nil {
 			return rights, err
 		}
+
 		rights.inTeam[machine.ID] = listed.ID != ""
 		if rights.key != nil && !rights.key.CountsOn(audienceKey.Value) {
 			rights.outside = append(rights.outside, machine.Label())
 		}
 	}
+
 	return rights, nil
 }
 
@@ -96,11 +105,13 @@ func (r signerRights) confine(job *Job, now time.Time) error {
 	if err := job.Confine(*r.key, now); err != nil {
 		return err
 	}
+
 	for _, m := range job.Machines {
 		if !r.inTeam[m.ID] {
 			return fmt.Errorf("%s is not in the team's directory", m.Label())
 		}
 	}
+
 	return nil
 }
 
@@ -125,6 +136,7 @@ func (j *Job) useSharedFiles(from *teamRecord, builtIn bool, now time.Time) erro
 	if u == nil {
 		return errFilesGone(from.Batch)
 	}
+
 	if builtIn {
 		latest := latestExpiry(u.Until, now)
 		left := latest.Sub(now)
@@ -137,6 +149,7 @@ func (j *Job) useSharedFiles(from *teamRecord, builtIn bool, now time.Time) erro
 		}
 		work.Life = min(work.Life, left)
 	}
+
 	j.shared = u
 	j.Work.FilesSHA256 = u.Files.SHA256
 	return nil

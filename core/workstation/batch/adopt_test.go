@@ -25,9 +25,11 @@ func TestWhatRetryRepeatsForAnotherKey(t *testing.T) { // R52
 		allowed := []wire.AllowedScript{{SHA256: wire.ScriptDigest(script), Name: "deploy.sh"}}
 		return &wire.Signer{Limits: &wire.SignerLimits{Scripts: allowed, Files: files, Until: wire.Time{Time: until}}}
 	}
+
 	full := new(wire.Signer)
 	later := noon.Add(time.Hour)
 	withFiles := func(j *Job) { j.Work.Files = ChooseFiles("/site").Names() }
+
 	otherScript := func(j *Job) { j.Work.Script = []byte("halt") }
 	for name, c := range map[string]struct {
 		key    *wire.Signer
@@ -50,6 +52,7 @@ func TestWhatRetryRepeatsForAnotherKey(t *testing.T) { // R52
 		if c.change != nil {
 			c.change(job)
 		}
+
 		err := signerRights{key: c.key, inTeam: map[string]bool{"box": true}}.confine(job, noon)
 		got := ""
 		if err == nil {
@@ -96,6 +99,7 @@ func TestRetryUsesCurrentRightsOfRecordsSigner(t *testing.T) { // R52
 	public, _ := ssh.NewPublicKey(make(ed25519.PublicKey, ed25519.PublicKeySize))
 	key, id := signerfile.Of(public), wire.NewMachineID()
 	key.Limits = &wire.SignerLimits{Commands: [][]string{{"id"}}, On: []string{wire.MachineTag("own")}}
+
 	team := &teamdir.View{People: []teamdir.Person{{Name: "mo", Keys: []teamdir.Key{{Fingerprint: key.Fingerprint, Line: teamdir.KeyLine(key, "mo")}}}}}
 	for name, c := range map[string]struct{ signer, machine, audience, command, want string }{
 		"allowed":         {key.Fingerprint, id, "own", "id", ""},

@@ -41,19 +41,23 @@ func (c *Client) findAudienceKey(ctx context.Context, m lookup.Machine) (order.A
 	if m.LeftOut != nil {
 		return order.AudienceKey{}, m.LeftOut
 	}
+
 	known, err := c.Plane.Machines().AudienceKey(m.ID)
 	if err != nil {
 		return order.AudienceKey{}, err
 	}
+
 	if known.Value == "" && m.Link == nil {
 		known, err = c.openAdmitted(ctx, m, known)
 		if err != nil {
 			return order.AudienceKey{}, err
 		}
 	}
+
 	if known.Value == "" && m.Link != nil {
 		known, err = c.fetchAudienceKey(ctx, m, known)
 	}
+
 	name := m.Label()
 	switch {
 	case known.Value != "":
@@ -63,16 +67,19 @@ func (c *Client) findAudienceKey(ctx context.Context, m lookup.Machine) (order.A
 	case known.Version != "":
 		return order.AudienceKey{}, tooold.Agent(m.Label(), "for orders: it has version "+known.Version)
 	}
+
 	// An old agent cannot print its encryption key, so suggest an update instead.
 	if row, err := c.Client.Machine(ctx, m.ID); err == nil && row.Agent.Version != "" && len(row.Agent.Answers) == 0 {
 		return order.AudienceKey{}, fault.New(fault.Refused, tooold.CodeAgent,
 			"the agent on %s (version %s) or the plane is too old to support orders", m.Label(), printable.Line(row.Agent.Version)).
 			WithSteps(remedy.Fix("", "update", name))
 	}
+
 	why := "its SSH destination is not known"
 	if err != nil {
 		why = err.Error()
 	}
+
 	missing := fault.New(fault.Refused, "no_address",
 		"an order for %s requires the machine's encryption key, which fleet cannot fetch over SSH: %s", m.Label(), why)
 

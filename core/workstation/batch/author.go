@@ -21,14 +21,17 @@ func (p *Plan) nameAuthors(addressees []*Addressee) error {
 	if !team.Mode().HasChain() {
 		return nil
 	}
+
 	public, err := p.by.Key.PublicKey()
 	if err != nil {
 		return err
 	}
+
 	own := ssh.FingerprintSHA256(public)
 	if _, key := team.Holder(own); key != nil && !isUnconfined(team, own) {
 		return nil
 	}
+
 	for _, a := range addressees {
 		if author := a.job.Author; author != "" && author != own {
 			env := map[string]wire.Exact{}
@@ -37,6 +40,7 @@ func (p *Plan) nameAuthors(addressees []*Addressee) error {
 			a.order.Env = env
 		}
 	}
+
 	return nil
 }
 

@@ -29,6 +29,7 @@ func NewCancellation(before, after *Found) *Cancellation {
 	for _, o := range before.Orders {
 		hadEnded[o.Machine] = wire.OrderEnded(o.State)
 	}
+
 	for _, o := range after.Orders {
 		switch {
 		case !wire.OrderEnded(o.State):
@@ -37,6 +38,7 @@ func NewCancellation(before, after *Found) *Cancellation {
 			s.Cancelled++
 		}
 	}
+
 	return s
 }
 
@@ -47,10 +49,12 @@ func (c *Client) SendStops(ctx context.Context, of *Cancellation) (stopping []lo
 	if err != nil {
 		return nil, err
 	}
+
 	addressees, err := c.stopOrders(ctx, machines, of.Claimed)
 	if err != nil {
 		return nil, err
 	}
+
 	for i, a := range addressees {
 		a.Order.Argv = of.Claimed[i].Argv
 		of.Claimed[i] = a.Order
@@ -60,6 +64,7 @@ func (c *Client) SendStops(ctx context.Context, of *Cancellation) (stopping []lo
 			stopping = append(stopping, a.Machine)
 		}
 	}
+
 	return stopping, nil
 }
 
@@ -82,9 +87,11 @@ func (s *Cancellation) Verdict(stopped bool) error {
 				undoing++
 			}
 		}
+
 		if s.Refused(o) {
 			refused++
 		}
+
 		switch o.Stop {
 		case wire.OrderNotAllowed:
 			askSigner = remedy.Fix("a limited key can stop only the running orders that it signed; ask another signer to cancel the order")
@@ -92,6 +99,7 @@ func (s *Cancellation) Verdict(stopped bool) error {
 			askSigner = remedy.Fix("the machine does not accept the key that signed the request; ask one of its signers to cancel the order")
 		}
 	}
+
 	name := s.Found.Name
 	switch {
 	case open == 0:
@@ -107,6 +115,7 @@ func (s *Cancellation) Verdict(stopped bool) error {
 			phrase.Count(undoing, "order is", "orders are")).
 			WithSteps(remedy.Look("", "order", "wait", name))
 	}
+
 	return fault.New(fault.NotYet, "not_yet", "%s not stopped yet; each machine receives the request after its next check-in",
 		phrase.Count(open, "order has", "orders have")).
 		WithSteps(remedy.Look("", "order", "wait", name))
@@ -122,6 +131,7 @@ func (f *Finder) CancelWaiting(ctx context.Context, found *Found) error {
 		_, err := f.Client.CancelBatch(ctx, found.Batch.Submitter, found.Batch.ID)
 		return err
 	}
+
 	var group errgroup.Group
 	group.SetLimit(parallelRequests)
 	for _, o := range found.Orders {
@@ -136,5 +146,6 @@ func (f *Finder) CancelWaiting(ctx context.Context, found *Found) error {
 			return err
 		})
 	}
+
 	return group.Wait()
 }

@@ -79,6 +79,7 @@ func (c *Client) Send(ctx context.Context, plan *Plan) ([]Member, error) {
 			failedEarly[a] = true
 		}
 	}
+
 	named := c.Progress.NameFailures(failed)
 	if err := plan.Send(ctx); err != nil {
 		return nil, err
@@ -86,6 +87,7 @@ func (c *Client) Send(ctx context.Context, plan *Plan) ([]Member, error) {
 	if ctx.Err() != nil {
 		return nil, Interrupted("batch", plan.request.Batch)
 	}
+
 	var members []Member
 	known := 0
 	for _, a := range plan.Addressees {
@@ -96,9 +98,11 @@ func (c *Client) Send(ctx context.Context, plan *Plan) ([]Member, error) {
 			known++
 		}
 	}
+
 	if known > 0 {
 		c.Progress.Notef("fleet: %s already submitted and will not run a second time", phrase.Count(known, "order was", "orders were"))
 	}
+
 	slices.SortStableFunc(members, func(x, y Member) int { return nameset.Compare(x.Name, y.Name) })
 	return members, nil
 }

@@ -56,6 +56,7 @@ func (d EachDir) Name() (wire.Exact, error) {
 	if err != nil {
 		return "", err
 	}
+
 	info, err := os.Stat(whole)
 	if err != nil {
 		return "", fault.Usagef("cannot use --each: %w", err)
@@ -63,6 +64,7 @@ func (d EachDir) Name() (wire.Exact, error) {
 	if !info.IsDir() || whole == "/" {
 		return "", fault.Usagef("--each must be a directory with one file or directory per machine; %s is not a directory", string(d))
 	}
+
 	return wire.Exact(filepath.Base(whole)), nil
 }
 
@@ -98,9 +100,11 @@ func (d EachDir) Archive(machine string, as wire.Exact) ([]byte, error) {
 		return nil, fault.New(fault.NotFound, orderspec.CodeNoEntry,
 			"no order was created because %s has no file named after the machine%s", string(d), orderspec.NearMiss(machine, d.Names()))
 	}
+
 	var archive boundedBuffer
 	packer := filearchive.NewPacker(&archive)
 	packer.Symlinks = true
+
 	err := packer.AddAs(path, string(as))
 	if err == nil {
 		err = packer.Close()
@@ -108,6 +112,7 @@ func (d EachDir) Archive(machine string, as wire.Exact) ([]byte, error) {
 	if err != nil {
 		return nil, fault.Usagef("cannot use %s for --each: %w", path, err)
 	}
+
 	return archive.data, nil
 }
 
@@ -117,14 +122,17 @@ func (d EachDir) Source(as wire.Exact) EachSource {
 		if to.Unjoined != nil {
 			return nil, to.Unjoined
 		}
+
 		name, err := d.Choose(to.Name, to.Labels)
 		if err != nil {
 			return nil, err
 		}
+
 		archive, err := d.Archive(name, as)
 		if err != nil {
 			return nil, err
 		}
+
 		digest := hmac.New(sha256.New, []byte(to.AudienceKey.Audience))
 		digest.Write(archive)
 		return SealEach(as, archive, hex.EncodeToString(digest.Sum(nil)), to.AudienceKey)
@@ -149,6 +157,7 @@ func (p *Plan) addEach() {
 			withheld = append(withheld, a)
 		}
 	}
+
 	nameInHints(withheld)
 	if len(withheld) < len(p.Addressees) {
 		p.Addressees = slices.DeleteFunc(p.Addressees, func(a *Addressee) bool { return a.Err != nil && fault.Of(a.Err).Code == orderspec.CodeWithheld })
@@ -171,6 +180,7 @@ func (c *Client) addSecrets(a *Addressee) error {
 		labels, err := c.labelsOf(a.ID)
 		return cmp.Or(err, checkConfirmed(labels, "--env-file"))
 	}
+
 	return nil
 }
 
@@ -193,11 +203,13 @@ func nameInHints(addressees []*Addressee) {
 		why := fault.Of(a.Err).Msg
 		byCause[why] = append(byCause[why], a)
 	}
+
 	for _, same := range byCause {
 		var names []string
 		for _, a := range same {
 			names = append(names, a.Label())
 		}
+
 		words := nameset.Fold(names)
 		words = words[:min(len(words), wordsInHint)] // the next run names the others
 		why := fault.Of(same[0].Err)
@@ -205,6 +217,7 @@ func nameInHints(addressees []*Addressee) {
 		for i := range steps {
 			steps[i].Command = fault.ForMachine(steps[i].Command, printable.Shell(words...))
 		}
+
 		named := why.WithSteps(steps...)
 		for _, a := range same {
 			a.Err = named
@@ -236,12 +249,14 @@ func (c *Client) ReceiverOf(m lookup.Machine, audienceKey order.AudienceKey, wit
 	if to.Name, err = knownName(p, m); err != nil {
 		return to, err
 	}
+
 	if to.Labels, err = c.labelsOf(m.ID); err != nil {
 		return to, err
 	}
 	if err := checkConfirmed(to.Labels, "--each"); err != nil {
 		return to, err
 	}
+
 	oneTime, err := p.Admissions().OneTimeKeys(m.ID)
 	to.OneTime = oneTime.AudienceKey
 	if !withEach && audienceKey == oneTime.AudienceKey {
@@ -249,6 +264,7 @@ func (c *Client) ReceiverOf(m lookup.Machine, audienceKey order.AudienceKey, wit
 			"no order was created because anyone with the admission file could read the --each file").
 			WithSteps(remedy.Fix("wait until the machine has joined, or accept the risk with --with-each"))
 	}
+
 	return to, err
 }
 
@@ -262,17 +278,20 @@ func knownName(p *localstate.Plane, m lookup.Machine) (string, error) {
 	if known.Name == "" && m.Link != nil && !p.Team().Mode().HasChain() { // with a chain, only the team's signed name is trusted, not the link's
 		known.Name = m.Link.Name
 	}
+
 	if m.Name == "" || m.Name == m.ID { // a release refers to a machine by its ID if it has no name in the team
 		unnamed := fault.New(fault.Refused, "renamed", "no order was created because the machine has no name of its own").
 			WithSteps(remedy.Fix("to give it a name that no other machine has, run", "rename", m.ID, "NAME").WithPlaceholder())
 		return "", p.Membership().OrPull(unnamed)
 	}
+
 	if known.Name != m.Name {
 		renamed := fault.New(fault.Refused, "renamed",
 			"no order was created because the machine is named %q on the plane, but %q on this workstation", printable.Line(m.Name), known.Name).
 			WithSteps(remedy.Fix("if the plane's name is right, run", "rename", m.ID, m.Name))
 		return "", p.Membership().OrPull(renamed)
 	}
+
 	return known.Name, p.Entries().CheckNameIsFree(m.ID, known.Name)
 }
 

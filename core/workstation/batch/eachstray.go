@@ -23,14 +23,17 @@ func lacks(dir fs.FS, name string) bool {
 	if _, err := fs.Lstat(dir, name); err != nil {
 		return errors.Is(err, fs.ErrNotExist) // the caller reports any other error when it reads the entry
 	}
+
 	otherCase := strings.ToUpper(name)
 	if otherCase == name {
 		otherCase = strings.ToLower(name)
 	}
+
 	// Listing the directory for each of many machines is slow, so do it only if the disk may ignore case.
 	if _, err := fs.Lstat(dir, otherCase); err != nil || otherCase == name {
 		return false
 	}
+
 	entries, _ := fs.ReadDir(dir, ".")
 	return !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == name })
 }

@@ -35,11 +35,13 @@ func (p *Plan) filesFor(ctx context.Context, room depot.Reservation, job *Job, a
 	if job.Files.Empty() {
 		return nil, errFilesGone(p.request.Batch)
 	}
+
 	addressees = slices.DeleteFunc(slices.Clone(addressees), func(a *Addressee) bool { return a.job != job })
 	repeated, err := p.allSubmitted(ctx, addressees)
 	if err != nil {
 		return nil, err
 	}
+
 	earlier := p.lastingUploads(ctx, addressees[0].order.ExpiresAt.Time)
 	if repeated || len(earlier) > 0 || job.Work.FilesSHA256 != "" {
 		digest, err := FilesDigest(job.Files)
@@ -50,15 +52,18 @@ func (p *Plan) filesFor(ctx context.Context, room depot.Reservation, job *Job, a
 			return nil, err
 		}
 	}
+
 	if repeated { // the plane keeps its existing orders and only compares digests, so no upload is needed
 		return &wire.OrderFiles{SHA256: job.Work.FilesSHA256}, nil
 	}
+
 	for _, u := range earlier {
 		if u.Files.SHA256 == job.Work.FilesSHA256 && p.by.Depot.Has(ctx, u.Files.Index) {
 			p.shipments = append(p.shipments, shipment{Upload: u, job: job})
 			return u.Files, nil
 		}
 	}
+
 	return p.sendFiles(ctx, room, job)
 }
 
@@ -116,8 +121,10 @@ func (p *Plan) sendFiles(ctx context.Context, room depot.Reservation, job *Job) 
 	c := p.by
 	u := &Upload{Batch: p.request.Batch, Submitter: c.Plane.Login().Person(), Depot: c.Depot.Name(), Until: room.Until()}
 	p.shipments = append(p.shipments, shipment{Upload: u, job: job, fresh: true})
+
 	archive, done := Archive(job.Files)
 	defer done()
+
 	// Agents gained compression in the same version as releases, so that feature tells whether they can decompress.
 	tooOld := func(a *Addressee) bool { return a.Lacks(wire.FeatureReleases) }
 	compress := p.keepsAbout && !slices.ContainsFunc(p.Addressees, tooOld)
@@ -125,10 +132,12 @@ func (p *Plan) sendFiles(ctx context.Context, room depot.Reservation, job *Job) 
 	if err != nil {
 		return nil, fmt.Errorf("cannot upload the files: %w", err)
 	}
+
 	u.Files = files
 	if err := c.Store.keepUpload(u); err != nil && c.Store.dropUpload(u) != nil {
 		return nil, err // the stored record still shows an incomplete upload, which a later command would delete
 	}
+
 	return files, keepDigest(&job.Work, files.SHA256)
 }
 
@@ -149,6 +158,7 @@ func (p *Plan) settleUploads(ctx context.Context) {
 			}
 			unsure = unsure || a.lost
 		}
+
 		var err error
 		if builtIn, isBuiltIn := c.Depot.BuiltIn(); accepted > 0 || unsure {
 			sent.Machines = max(sent.Machines, accepted)

@@ -45,6 +45,7 @@ func (f *Finder) FreeTeamFiles(ctx context.Context, d *localstate.Depot) error {
 	if _, builtIn := d.BuiltIn(); shared == nil || !builtIn {
 		return nil
 	}
+
 	shared.progress = quietPrinter{f.Progress} // a limited key cannot decrypt others' records, so do not warn about them
 	ids, err := shared.loadUploads(ctx)
 	if errors.Is(err, depot.ErrNoShelf) {
@@ -53,6 +54,7 @@ func (f *Finder) FreeTeamFiles(ctx context.Context, d *localstate.Depot) error {
 	if err != nil {
 		return err
 	}
+
 	for _, id := range shared.withStoredFiles(ctx, ids) {
 		batches, failure := f.Client.Batches(ctx, id)
 		for _, b := range batches {
@@ -62,6 +64,7 @@ func (f *Finder) FreeTeamFiles(ctx context.Context, d *localstate.Depot) error {
 		}
 		err = cmp.Or(failure, err)
 	}
+
 	return err
 }
 
@@ -80,6 +83,7 @@ func (m *TeamRecords) withStoredFiles(ctx context.Context, batches []string) []s
 	stored := make([]string, len(batches))
 	var group errgroup.Group
 	group.SetLimit(parallelRequests)
+
 	for i, id := range batches {
 		group.Go(func() error {
 			if slices.ContainsFunc(m.records[recordDir(m.team, id)], func(record *teamRecord) bool { return m.hasFilesOf(ctx, record) }) {
@@ -88,6 +92,7 @@ func (m *TeamRecords) withStoredFiles(ctx context.Context, batches []string) []s
 			return nil
 		})
 	}
+
 	group.Wait()
 	return slices.DeleteFunc(stored, func(id string) bool { return !wire.IsOrderID(id) })
 }
@@ -113,6 +118,7 @@ func (m *TeamRecords) hasSuccessor(o wire.OrderRecord) bool {
 	if own == nil || own.Work.Replaces == "" {
 		return false
 	}
+
 	for _, records := range m.records {
 		for _, other := range records {
 			sameSeries := other.key == own.key && other.Work.Replaces == own.Work.Replaces
@@ -121,6 +127,7 @@ func (m *TeamRecords) hasSuccessor(o wire.OrderRecord) bool {
 			}
 		}
 	}
+
 	return false
 }
 
@@ -131,17 +138,21 @@ func (f *Finder) freeRecorded(ctx context.Context, shared *TeamRecords, b wire.B
 	if !isBuiltIn || b.EndedAt == nil || b.Counts.All < b.Size {
 		return 0, nil
 	}
+
 	if err := shared.loadBatches(ctx, b.ID); err != nil {
 		return 0, err
 	}
+
 	stored := func(m *teamRecord) bool { return shared.hasFilesOf(ctx, m) }
 	if !slices.ContainsFunc(shared.records[recordDir(shared.team, b.ID)], stored) {
 		return 0, nil
 	}
+
 	orders, err := f.Results.Orders(ctx, wire.OrderFilter{Batch: b.ID, Submitter: b.Submitter})
 	if err != nil || len(orders) < b.Size || slices.ContainsFunc(orders, func(o wire.OrderRecord) bool { return o.EndedAt == nil }) {
 		return 0, err
 	}
+
 	for _, m := range shared.ofAll(orders) {
 		if !stored(m) || len(orders) < len(m.Machines) { // the caller may see only a part of the batch
 			continue
@@ -151,6 +162,7 @@ func (f *Finder) freeRecorded(ctx context.Context, shared *TeamRecords, b wire.B
 		}
 		freed++
 	}
+
 	return freed, nil
 }
 
@@ -160,8 +172,10 @@ func (c *Client) freeOfColleague(ctx context.Context, of *wire.Batch) (freed int
 	if shared == nil {
 		return 0, nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, freeWithin)
 	defer cancel()
+
 	b, err := c.Client.Batch(ctx, of.Submitter, of.ID)
 	if err == nil {
 		freed, err = c.freeRecorded(ctx, shared, b)
@@ -169,6 +183,7 @@ func (c *Client) freeOfColleague(ctx context.Context, of *wire.Batch) (freed int
 	if errors.Is(err, depot.ErrNoShelf) {
 		return 0, nil
 	}
+
 	return freed, err
 }
 
@@ -201,12 +216,14 @@ func (c *Client) FreeCancelled(ctx context.Context, found *Found) (freed int, er
 	if found.Batch != nil && found.Batch.EndedAt == nil && c.Plane.Team().Mode().HasChain() {
 		return 0, nil
 	}
+
 	if found.Batch == nil {
 		if len(found.Orders) > 0 && found.Orders[0].Batch != "" {
 			c.TryToFree(ctx, found.Orders[0].Batch)
 		}
 		return 0, nil
 	}
+
 	named := func(u *Upload) bool {
 		return u.Batch == found.Batch.ID && u.Submitter == found.Batch.Submitter
 	}
@@ -214,6 +231,7 @@ func (c *Client) FreeCancelled(ctx context.Context, found *Found) (freed int, er
 	if freed == 0 && err == nil {
 		return c.freeOfColleague(ctx, found.Batch)
 	}
+
 	return freed, err
 }
 
@@ -226,29 +244,35 @@ func (f *Finder) freeUploads(
 	if !isBuiltIn || !slices.ContainsFunc(f.Store.Uploads(d), selected) {
 		return 0, nil
 	}
+
 	unlock, err := f.Store.ownUploads()
 	if err != nil {
 		return 0, err
 	}
 	defer unlock()
+
 	ctx, cancel := context.WithTimeout(ctx, freeWithin)
 	defer cancel()
+
 	for _, u := range f.Store.Uploads(d) {
 		if !selected(u) {
 			continue
 		}
+
 		if u.Files != nil {
 			b, err := f.Client.Batch(ctx, u.Submitter, u.Batch)
 			if err != nil || b.EndedAt == nil || b.Counts.All < u.Machines || !finished(ctx, b) {
 				continue
 			}
 		}
+
 		if failure := freeUpload(ctx, f.Store, builtIn, u); failure != nil {
 			err = failure
 		} else {
 			freed++
 		}
 	}
+
 	return freed, err
 }
 

@@ -20,15 +20,18 @@ func (c *Client) warnOfKeyEnd(ctx context.Context, addressees []*Addressee, now 
 	if !c.WarnsOfKey {
 		return
 	}
+
 	key, err := c.Key.PublicKey()
 	if err != nil {
 		return // signing reports it
 	}
+
 	fingerprint := ssh.FingerprintSHA256(key)
 	until, renew := c.keyEnd(ctx, fingerprint, addressees)
 	if until.IsZero() || until.Sub(now) > wire.JobNotice {
 		return
 	}
+
 	c.WarnsOfKey = false
 	c.Progress.Notef("fleet: warning: machines accept the key %s only until %s\nto extend it, run its %s command again with a later --until",
 		fingerprint, printable.Time(until), renew)
@@ -46,15 +49,18 @@ func (c *Client) keyEnd(ctx context.Context, fingerprint string, addressees []*A
 			return until, "fleet team add"
 		}
 	}
+
 	var ids []string
 	for _, a := range addressees[:min(len(addressees), maxAskedForKeyEnd)] {
 		ids = append(ids, a.ID)
 	}
+
 	reports, _ := c.Client.Signers(ctx, ids) // a token without the scope read gets none
 	for _, report := range reports {
 		if end, ends := report.Until[fingerprint]; ends && (until.IsZero() || end.Before(until)) {
 			until = end.Time
 		}
 	}
+
 	return until, "fleet signers add"
 }

@@ -35,26 +35,31 @@ func (p *Plan) addLists(ctx context.Context, entries []*Addressee) error {
 	if inForce == nil {
 		return err
 	}
+
 	ids := make([]string, len(entries))
 	for i, e := range entries {
 		ids[i] = e.ID
 	}
+
 	if slices.ContainsFunc(entries, p.needsLatestList) {
 		if err := p.by.Plane.Lists().CheckNotWithheld(ctx, p.by.Client); err != nil {
 			return err
 		}
 	}
+
 	updates := map[teamlist.Digest]*teamlist.Update{"": new(inForce.Update(""))}
 	var reports map[string]wire.MachineSigners
 	if updates[""].Size() > fewLists {
 		// Ask which member list each machine has, so as to send only newer ones. If that fails, send them all.
 		reports, _ = p.by.Client.Signers(ctx, ids)
 	}
+
 	if updates[""].Size() > wire.MaxSealedOrder {
 		// Not all member lists fit into an order, so send the first and the newest ones. The update also carries the
 		// team's history, from which a machine can tell that lists were omitted and that the team has not forked.
 		updates[""] = new(inForce.Pinned(wire.MaxSealedOrder))
 	}
+
 	updatesAgent := p.request.About != nil && p.request.About.Kind == wire.KindUpdate
 	for _, e := range entries {
 		var known teamlist.Digest
@@ -69,6 +74,7 @@ func (p *Plan) addLists(ctx context.Context, entries []*Addressee) error {
 			e.lists = nil
 		}
 	}
+
 	return nil
 }
 
@@ -86,15 +92,18 @@ func withLists(update *teamlist.Update, signature []byte, textSize int) []byte {
 	if update == nil {
 		return signature
 	}
+
 	room := wire.MaxSealedOrder - envelopeRoom - textSize - len(signature)
 	u := *update
 	kept := 0
 	if len(u.History.Lists) > 0 {
 		kept = 1 // a shortened chain must still include the team's first list
 	}
+
 	for u.Size() > room && len(u.Lists) > 2*kept {
 		u.Lists = slices.Concat(u.Lists[:kept], u.Lists[kept+(len(u.Lists)-kept+7)/8:])
 	}
+
 	switch {
 	case u.Size() <= room:
 	case kept > 0:
@@ -104,5 +113,6 @@ func withLists(update *teamlist.Update, signature []byte, textSize int) []byte {
 	default:
 		u.Additions = nil
 	}
+
 	return slices.Concat(u.Format(), signature)
 }

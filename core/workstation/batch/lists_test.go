@@ -15,6 +15,7 @@ func TestFullOrderKeepsLatestListsAndNamesHead(t *testing.T) { // R49
 	for i := range 200 {
 		update.Lists = append(update.Lists, bytes.Repeat([]byte{byte(i)}, 3000))
 	}
+
 	for _, textSize := range []int{0, wire.MaxOrderText} {
 		text := withLists(update, []byte("signature"), textSize)
 		got, err := teamlist.ParseUpdate(text)

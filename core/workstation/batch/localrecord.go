@@ -35,6 +35,7 @@ func (p *Plan) keepRecords(now time.Time) []*pendingRecord {
 			Filter:     job.Filter,
 			Work:       job.Work,
 		}}}
+
 		job.Values.addDigests(&r.Submission)
 		r.addressees = slices.DeleteFunc(slices.Clone(p.Addressees), func(a *Addressee) bool { return a.job != job })
 		for _, s := range earlier.Of(r.Batch) {
@@ -42,10 +43,12 @@ func (p *Plan) keepRecords(now time.Time) []*pendingRecord {
 				r.taken[machine] = r.taken[machine] || s.Order == r.Order
 			}
 		}
+
 		r.splitMachines(func(a *Addressee) bool { return a.Err == nil && !r.taken[a.ID] })
 		p.writeRecord(r)
 		records = append(records, r)
 	}
+
 	return records
 }
 

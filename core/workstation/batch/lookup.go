@@ -33,6 +33,7 @@ func ParseReference(word string) (Reference, error) {
 		ref.Machine = machine
 		ref.Id = rest
 	}
+
 	if person, rest, named := strings.Cut(ref.Id, ":"); named {
 		if err := wire.CheckName(person); err != nil {
 			return ref, fault.Usagef("invalid user name %q: %s", person, err)
@@ -40,9 +41,11 @@ func ParseReference(word string) (Reference, error) {
 		ref.Person = person
 		ref.Id = rest
 	}
+
 	if !wire.IsOrderID(ref.Id) {
 		return ref, fault.Usagef("invalid order ID %q: %s", ref.Id, IDForm)
 	}
+
 	return ref, nil
 }
 
@@ -96,6 +99,7 @@ func (f *Finder) Find(ctx context.Context, word string) (*Found, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	found := &Found{Name: word}
 	if ref.Machine != "" {
 		o, err := f.OnMachine(ctx, ref)
@@ -106,13 +110,16 @@ func (f *Finder) Find(ctx context.Context, word string) (*Found, error) {
 	} else if found.Batch, found.Orders, err = f.onAllMachines(ctx, ref); err != nil {
 		return nil, err
 	}
+
 	slices.SortFunc(found.Orders, func(a, b wire.OrderRecord) int {
 		return cmp.Or(nameset.Compare(a.MachineName, b.MachineName), strings.Compare(a.Machine, b.Machine))
 	})
+
 	local := f.Store.Records()
 	for i, o := range found.Orders {
 		found.Orders[i].Argv = local.Command(o)
 	}
+
 	return found, nil
 }
 
@@ -131,10 +138,12 @@ func (f *Finder) onAllMachines(ctx context.Context, ref Reference) (*wire.Batch,
 	if err != nil {
 		return nil, nil, err
 	}
+
 	if batch != nil {
 		orders, err := f.Results.Orders(ctx, wire.OrderFilter{Batch: batch.ID, Submitter: batch.Submitter})
 		return batch, orders, err
 	}
+
 	orders, err := f.Results.Orders(ctx, wire.OrderFilter{ID: ref.Id, Submitter: ref.Person})
 	if err != nil {
 		return nil, nil, err
@@ -142,6 +151,7 @@ func (f *Finder) onAllMachines(ctx context.Context, ref Reference) (*wire.Batch,
 	if len(orders) == 0 {
 		return nil, nil, fault.New(fault.NotFound, wire.CodeNotFound, "no order %q", ref.Id).WithSteps(remedy.Look("to list the orders", "order", "ls"))
 	}
+
 	orders, err = f.ofOnePerson(ctx, ref, orders)
 	return nil, orders, err
 }
@@ -152,19 +162,23 @@ func (f *Finder) Batch(ctx context.Context, ref Reference) (*wire.Batch, error) 
 	if err != nil && fault.Of(err).Code != planeclient.CodeNoBatches {
 		return nil, err
 	}
+
 	var submitters []string
 	for _, b := range batches {
 		submitters = append(submitters, b.Submitter)
 	}
+
 	if i := slices.IndexFunc(batches, func(b wire.Batch) bool {
 		return wire.ActorName(b.Actor, b.Submitter) == ref.Person
 	}); i >= 0 && !slices.Contains(submitters, ref.Person) {
 		return &batches[i], nil // ref.Person names a job, not the user who owns the batch
 	}
+
 	submitter, err := f.chooseSubmitter(ctx, ref, submitters)
 	if i := slices.Index(submitters, submitter); err == nil && i >= 0 {
 		return &batches[i], nil
 	}
+
 	return nil, err
 }
 
@@ -199,14 +213,17 @@ func (f *Finder) chooseSubmitter(ctx context.Context, ref Reference, submitters 
 	case len(submitters) == 1:
 		return submitters[0], nil
 	}
+
 	caller, err := f.Person(ctx)
 	if err != nil || slices.Contains(submitters, caller) {
 		return caller, err
 	}
+
 	example := submitters[0] + ":" + ref.Id
 	if ref.Machine != "" {
 		example = ref.Machine + "/" + example
 	}
+
 	return "", fault.New(fault.Usage, "ambiguous", "%d users have submitted %q: %s", len(submitters), ref.Id, phrase.Names(submitters)).
 		WithSteps(remedy.Fix("specify the user too, for example " + printable.Shell(example)))
 }
@@ -218,11 +235,13 @@ func (f *Finder) OnMachine(ctx context.Context, ref Reference) (wire.OrderRecord
 	if err != nil {
 		return wire.OrderRecord{}, err
 	}
+
 	if ref.Person != "" {
 		if ref.Person, err = f.Submitter(ctx, ref); err != nil {
 			return wire.OrderRecord{}, err
 		}
 	}
+
 	exact, exactErr := f.Results.Order(ctx, machine, ref.Id)
 	if exactErr != nil && fault.Of(exactErr).Exit != fault.NotFound {
 		return exact, exactErr
@@ -233,14 +252,17 @@ func (f *Finder) OnMachine(ctx context.Context, ref Reference) (wire.OrderRecord
 	if exactErr == nil && exact.Batch != ref.Id {
 		return exact, nil
 	}
+
 	current, err := f.Results.Orders(ctx, wire.OrderFilter{Machine: machine, Batch: ref.Id, Submitter: ref.Person})
 	if err != nil && fault.Of(err).Exit != fault.Usage { // a plane without batches refuses the filter
 		return exact, err
 	}
+
 	current, err = f.ofOnePerson(ctx, ref, current)
 	if err != nil || len(current) == 0 {
 		return exact, cmp.Or(err, exactErr)
 	}
+
 	return current[0], nil
 }
 
@@ -253,11 +275,13 @@ func (f *Finder) Describe(found *Found) wire.Batch {
 	} else {
 		b = asBatch(found.Orders)
 	}
+
 	b.Schema = wire.SchemaBatch
 	b.Orders = found.Orders
 	b.Counts = countOrders(found.Orders)
 	b.Argv = nil
 	b.Script = ""
+
 	differs := func(o wire.OrderRecord) bool { return !slices.Equal(o.Argv, b.Orders[0].Argv) }
 	if len(b.Orders) > 0 && !slices.ContainsFunc(b.Orders, differs) {
 		b.Argv = b.Orders[0].Argv
@@ -265,6 +289,7 @@ func (f *Finder) Describe(found *Found) wire.Batch {
 			b.Script = string(s.Work.Argv[0])
 		}
 	}
+
 	return b
 }
 
@@ -282,6 +307,7 @@ func asBatch(orders []wire.OrderRecord) wire.Batch {
 			b.EndedAt = o.EndedAt
 		}
 	}
+
 	return b
 }
 
@@ -292,6 +318,7 @@ func countOrders(orders []wire.OrderRecord) wire.BatchCounts {
 		if o.State == wire.OrderDone && o.Exit != nil {
 			n.Exits[*o.Exit]++
 		}
+
 		switch {
 		case o.Succeeded():
 			n.Succeeded++
@@ -301,5 +328,6 @@ func countOrders(orders []wire.OrderRecord) wire.BatchCounts {
 			n.Silent++
 		}
 	}
+
 	return n
 }

@@ -10,11 +10,13 @@ func FuzzReference(f *testing.F) {
 	for _, seed := range []string{"nightly", "box/nightly", "mo:nightly", "box/mo:nightly", "/x", ":x", "a/b/c", "mo:box/x", ""} {
 		f.Add(seed)
 	}
+
 	f.Fuzz(func(t *testing.T, word string) {
 		ref, err := ParseReference(word)
 		if err != nil {
 			return
 		}
+
 		again := ref.Id
 		if ref.Person != "" {
 			again = ref.Person + ":" + again

@@ -37,6 +37,7 @@ func machineForOrders(ctx context.Context, p *localstate.Plane, client *planecli
 	if fault.Of(err).Code != wire.CodeForbidden {
 		return lookup.Machine{ID: m.ID, Name: m.Name}, err
 	}
+
 	if !addressed && local == nil {
 		l, addressed, local = p.Links().Find(word, true)
 	}
@@ -44,6 +45,7 @@ func machineForOrders(ctx context.Context, p *localstate.Plane, client *planecli
 		local = fault.Of(err).WithSteps(remedy.Fix(
 			"a token needs --scope read to look up machines; without that scope, use the exact name of a machine that is linked or was recorded with fleet host audience"))
 	}
+
 	return lookup.Machine{ID: l.Machine, Name: l.Name}, local
 }
 
@@ -55,28 +57,34 @@ func (f *Finder) FindMachine(ctx context.Context, word string) (lookup.Machine, 
 	if err != nil {
 		return lookup.Machine{}, err
 	}
+
 	if found {
 		if word != l.Machine {
 			err = lookup.CheckLinkName(ctx, f.Plane, f.Client, l)
 		}
 		return lookup.Machine{ID: l.Machine, Name: l.Name, Link: &l}, err
 	}
+
 	m, err := machineForOrders(ctx, f.Plane, f.Client, word)
 	if err != nil {
 		return m, err
 	}
+
 	a, err := f.Plane.Machines().AudienceKey(m.ID)
 	if err != nil {
 		return m, err
 	}
+
 	known := a.Name
 	if l, found, _ := f.Plane.Links().Find(m.ID, true); found {
 		known = l.Name
 		m.Link = &l
 	}
+
 	if known != "" && known != m.Name && word != m.ID {
 		return m, fault.New(fault.Refused, "renamed", "machine %s is named %q on the plane, but %q on this workstation", m.ID, m.Name, known).
 			WithSteps(remedy.Fix("if the machine was renamed, use its ID instead of its name"))
 	}
+
 	return m, nil
 }

@@ -104,19 +104,23 @@ func (p *Plan) readWindowLabels() error {
 		if a.LeftOut != nil || !a.job.hasLabelWindow(a.ID) {
 			continue
 		}
+
 		labels, err := p.by.labelsOf(a.ID)
 		if err != nil {
 			return err
 		}
+
 		if a.job.hasOwnWindow() {
 			a.overridesLabel = releasestate.OverridesWindow(labels, a.job.Work.Window)
 			continue
 		}
+
 		if a.labelWindow, err = releasestate.Window(labels); err != nil {
 			a.LeftOut = fault.New(fault.Refused, CodeWindowUnusable, "no order was created because the machine has an invalid %s", err).
 				WithSteps(remedy.Fix("", "label", a.Label(), releasestate.WindowLabel+"=WINDOW").WithPlaceholder())
 		}
 	}
+
 	return nil
 }
 

@@ -31,6 +31,7 @@ func TestWindowMustOpenBeforeBucketURLsExpire(t *testing.T) {
 	const month = 30 * 24 * time.Hour
 	files := []orderspec.FileName{orderspec.LastName("build")}
 	bucket := new(localstate.Depot)
+
 	builtIn := &localstate.Depot{Storage: depot.BuiltIn{}}
 	for name, test := range map[string]struct {
 		depot *localstate.Depot

@@ -75,6 +75,7 @@ func (p *Plan) markOlder(older planeclient.Older, olderPlane bool) error {
 	p.olderPlane = olderPlane
 	planeLacks := func(feature string) bool { return olderPlane || older.Plane[feature] }
 	p.keepsAbout = !planeLacks(wire.FeatureReleases)
+
 	for _, a := range p.Addressees {
 		if need := a.unmetNeed(planeLacks); need != nil {
 			return tooold.Plane("for " + need.flags + "; nothing was submitted")
@@ -88,6 +89,7 @@ func (p *Plan) markOlder(older planeclient.Older, olderPlane bool) error {
 			a.withoutPuts = tooold.Agent(a.Label(), forPuts)
 		}
 	}
+
 	return nil
 }
 
@@ -112,9 +114,11 @@ func checkAgents(addressees []*Addressee) error {
 			needs = a.job.needsNewAgent()
 		}
 	}
+
 	if len(names) == 0 {
 		return nil
 	}
+
 	return fault.New(fault.Refused, tooold.CodeAgent, "nothing was submitted because %s requires a newer agent on %s", needs, phrase.Names(names)).
 		WithSteps(
 			remedy.Fix("", slices.Concat([]string{"update"}, nameset.Fold(names), []string{"--or-order"})...),

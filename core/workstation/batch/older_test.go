@@ -22,6 +22,7 @@ func TestWhatOlderProgramsGet(t *testing.T) {
 	noReleases := agentLacks(wire.FeatureReleases)
 	script := orderspec.Work{Script: []byte("true"), InTurn: true}
 	phases := orderspec.Work{Phases: new(wire.OrderPhases)}
+
 	release := orderspec.Work{Release: &wire.ReleaseMark{Name: "till", Version: "v1"}}
 	for name, c := range map[string]struct {
 		job        Job
@@ -52,6 +53,7 @@ func TestWhatOlderProgramsGet(t *testing.T) {
 		if err == nil {
 			err = checkAgents(plan.Addressees)
 		}
+
 		o := orderFor(a, 0, noon)
 		got := "command"
 		switch {
@@ -66,6 +68,7 @@ func TestWhatOlderProgramsGet(t *testing.T) {
 		case o.Argv[0] == "sh" && string(o.Input) == "true":
 			got = "wrapped"
 		}
+
 		if got != c.want {
 			t.Errorf("%s: got %s, want %s", name, got, c.want)
 		}

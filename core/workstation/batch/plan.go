@@ -134,6 +134,7 @@ func (c *Client) Prepare(ctx context.Context, r Request) (*Plan, error) {
 	if err := c.checkDepot(r.Jobs); err != nil {
 		return nil, err
 	}
+
 	p := &Plan{by: c, request: r}
 	for i := range r.Jobs {
 		if err := c.prepareSpace(ctx, &r.Jobs[i]); err != nil {
@@ -143,6 +144,7 @@ func (c *Client) Prepare(ctx context.Context, r Request) (*Plan, error) {
 			p.Addressees = append(p.Addressees, &Addressee{Machine: m, job: &r.Jobs[i]})
 		}
 	}
+
 	if err := p.readWindowLabels(); err != nil {
 		return nil, err
 	}
@@ -152,6 +154,7 @@ func (c *Client) Prepare(ctx context.Context, r Request) (*Plan, error) {
 	if p.olderPlane && r.Needs != "" {
 		return nil, c.planeTooOld(r.Needs)
 	}
+
 	if !p.olderPlane {
 		p.markUnjoined(ctx)
 	}
@@ -161,6 +164,7 @@ func (c *Client) Prepare(ctx context.Context, r Request) (*Plan, error) {
 	if err := c.findAudienceKeys(ctx, p.Addressees); err != nil {
 		return nil, err
 	}
+
 	p.checkWindows(time.Now())
 	p.addEach()
 	p.noteLabelWindows()
@@ -193,6 +197,7 @@ func (p *Plan) Send(ctx context.Context) error {
 	if len(ready) == 0 {
 		return nil
 	}
+
 	if slices.ContainsFunc(ready, func(a *Addressee) bool { return len(a.job.Work.Files) > 0 }) {
 		unlock, err := p.by.Store.useUploads(ctx)
 		if err != nil {
@@ -201,24 +206,29 @@ func (p *Plan) Send(ctx context.Context) error {
 		defer unlock()
 		defer p.settleUploads(ctx)
 	}
+
 	now := time.Now().UTC().Truncate(time.Millisecond) // signed orders store times with millisecond precision
 	if err := p.signOrders(ctx, ready, now); err != nil {
 		return err
 	}
+
 	p.storeTeamRecords(ctx)
 	defer p.deleteUnusedTeamRecords(ctx)
+
 	records := p.keepRecords(now)
 	if p.olderPlane {
 		p.sendOneByOne(ctx, ready)
 	} else {
 		p.sendInParts(ctx, ready)
 	}
+
 	if p.noRoom != nil && len(withoutError(ready)) > 0 {
 		p.by.Progress.Notef("fleet: %s; this batch's output will stay on the machines", p.noRoom)
 		if depot.IsFull(p.noRoom) {
 			p.by.Progress.Notef("fleet: to make room, delete fetched files that you have saved, with fleet order free")
 		}
 	}
+
 	p.correctRecords(records)
 	p.keepTickets(ready, now)
 	p.followRetries(ctx, ready)
@@ -226,6 +236,7 @@ func (p *Plan) Send(ctx context.Context) error {
 		a.Order.Argv = a.job.Work.Argv
 		a.Err = p.neverRuns(a)
 	}
+
 	return nil
 }
 
@@ -240,9 +251,11 @@ func (p *Plan) followRetries(ctx context.Context, addressees []*Addressee) {
 			filter.Submitter = a.Order.Submitter
 		}
 	}
+
 	if len(retried) == 0 {
 		return
 	}
+
 	current, err := p.by.Results.Orders(ctx, filter)
 	if err != nil {
 		for _, a := range retried {
@@ -250,6 +263,7 @@ func (p *Plan) followRetries(ctx context.Context, addressees []*Addressee) {
 		}
 		return
 	}
+
 	for _, o := range current {
 		if a := retried[o.Machine]; a != nil {
 			a.Order = o
@@ -273,22 +287,27 @@ func (p *Plan) neverRuns(a *Addressee) error {
 	if o.MayHaveRun() {
 		return MayHaveRun(o)
 	}
+
 	dead := o.State == wire.OrderCancelled || o.State == wire.OrderExpired || o.State == wire.OrderRefused
 	if !dead {
 		return nil
 	}
+
 	code := o.Code
 	if code == "" {
 		code = o.State
 	}
+
 	steps := []remedy.Step{remedy.Fix("submit the command with a different --id")}
 	if !p.olderPlane && (o.Failed() || o.Code == wire.OrderBatchFailed || o.Code == wire.OrderNotRun) {
 		steps = append(steps, remedy.Fix("or repeat it on the machines that failed", "order", "retry", p.request.Batch))
 	}
+
 	why := fmt.Sprintf("batch %s has finished", p.request.Batch)
 	if a.Known {
 		why = "it was already submitted"
 	}
+
 	return fault.New(fault.Refused, code, "order %s will not run because %s: it is %s", phrase.OrderName(o), why, phrase.OrderState(o)).
 		WithSteps(steps...)
 }

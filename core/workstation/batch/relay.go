@@ -40,11 +40,13 @@ func (c *Client) Invite(ctx context.Context, builtIn depot.Location, machines []
 	if err != nil {
 		return nil, err
 	}
+
 	ready := withoutError(addressees)
 	relays, err := c.signRelays(ctx, builtIn, ready)
 	if err != nil {
 		return nil, err
 	}
+
 	plan.sendInParts(ctx, ready)
 	results := make([]Invitation, len(addressees))
 	for i, a := range addressees {
@@ -56,6 +58,7 @@ func (c *Client) Invite(ctx context.Context, builtIn depot.Location, machines []
 			results[i].Err = fault.Of(a.Err).WithSteps(remedy.Fix("run the command again"))
 		}
 	}
+
 	return results, nil
 }
 
@@ -69,6 +72,7 @@ func (p *Plan) ableToRelay(ctx context.Context, job *Job, machines []lookup.Mach
 	if err != nil {
 		return nil, err
 	}
+
 	p.keepsAbout = !older.Plane[wire.FeatureReleases]
 	addressees := make([]*Addressee, len(machines))
 	for i, m := range machines {
@@ -79,6 +83,7 @@ func (p *Plan) ableToRelay(ctx context.Context, job *Job, machines []lookup.Mach
 			addressees[i].Err = p.by.unlessUnknown(m, tooOld)
 		}
 	}
+
 	return addressees, p.by.findAudienceKeys(ctx, withoutError(addressees))
 }
 
@@ -88,15 +93,18 @@ func (c *Client) signRelays(ctx context.Context, builtIn depot.Location, address
 	if len(addressees) == 0 {
 		return nil, nil
 	}
+
 	touch, err := c.Key.NeedsTouch()
 	if err != nil {
 		return nil, err
 	}
+
 	until := time.Now().Add(wire.RelayLife).UTC().Truncate(time.Second)
 	room, err := ReserveRelays(ctx, c.Progress, c.DepotClient(builtIn), c.Key, until)
 	if err != nil {
 		return nil, err
 	}
+
 	now := time.Now().UTC().Truncate(time.Millisecond)
 	relays := map[*Addressee]*localstate.Relay{}
 	for _, a := range addressees {
@@ -105,6 +113,7 @@ func (c *Client) signRelays(ctx context.Context, builtIn depot.Location, address
 			return nil, err
 		}
 	}
+
 	return relays, c.signTogether(addressees, "the relayed connection to", touch)
 }
 
@@ -129,14 +138,17 @@ func (a *Addressee) addRelay(room depot.RelayRoom, person string, until time.Tim
 	if err != nil {
 		return nil, err
 	}
+
 	authority, certifier, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		return nil, err
 	}
+
 	key, err := ssh.NewPublicKey(public)
 	if err != nil {
 		return nil, err
 	}
+
 	personPlace, machinePlace := room.NewPlace()
 	a.order.Relay = &wire.OrderRelay{Place: machinePlace, Key: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key))),
 		Authority: certifier.Seed(), Person: person, Until: wire.HashedTime{Time: until}}

@@ -105,6 +105,7 @@ func (r Results) verifySubmitted(answer planeclient.Unverified[[]wire.OrderResul
 	if err != nil {
 		return nil, err
 	}
+
 	results := answer.WithoutVerifying()
 	for _, result := range results {
 		if result.Order == nil {
@@ -114,5 +115,6 @@ func (r Results) verifySubmitted(answer planeclient.Unverified[[]wire.OrderResul
 			return nil, err
 		}
 	}
+
 	return results, nil
 }

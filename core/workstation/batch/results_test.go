@@ -20,6 +20,7 @@ func clientOfPlane[T wire.Orders | wire.OrderRecord | wire.ReleaseReport | wire.
 		json.NewEncoder(w).Encode(response)
 	}))
 	t.Cleanup(server.Close)
+
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
 	client, err := planeclient.New(planeclient.Options{URL: server.URL, RootsPEM: string(roots)})
 	if err != nil {
@@ -43,6 +44,7 @@ func TestEveryQueryVerifiesResults(t *testing.T) { // R48
 			got["EachOrder"] = o
 			return nil
 		}))
+
 		single := NewResults(r.plane, clientOfPlane(t, rows[0]))
 		got["Order"], err = single.Order(t.Context(), r.machine, "a")
 		r.must(err)

@@ -43,6 +43,7 @@ func (c *Client) PlanRetry(ctx context.Context, named *Named, opts RetryOptions)
 	if err != nil {
 		return nil, err
 	}
+
 	retry := &Retry{Request: Request{Batch: b.ID, Round: b.Round + 1, Pacing: b.Pacing, Needs: "fleet order retry"}}
 	shared := c.TeamRecords(c.Depot)
 	var records sources
@@ -54,13 +55,16 @@ func (c *Client) PlanRetry(ctx context.Context, named *Named, opts RetryOptions)
 			return nil, err
 		}
 	}
+
 	if records.team, err = c.teamSources(ctx, named.whole, records, shared); err != nil {
 		return nil, err
 	}
+
 	all := records.all()
 	if len(all) == 0 {
 		return nil, errNotRecorded(b, "the batch "+b.ID)
 	}
+
 	if opts.New {
 		if retry.Selectors, err = c.readMatching(ctx, all); err != nil {
 			return nil, err
@@ -112,10 +116,12 @@ func (c *Client) checkColleague(ctx context.Context, b *wire.Batch, shared *Team
 				remedy.Fix("in a team with a depot, any member with full access can retry it"),
 			)
 	}
+
 	version, err := c.Client.Version(ctx)
 	if err == nil && !slices.Contains(version.Features, wire.FeatureSharedBatches) {
 		return tooold.Plane("to retry another user's batch")
 	}
+
 	return err
 }
 
@@ -127,12 +133,14 @@ func (c *Client) teamSources(ctx context.Context, whole *Found, known sources, s
 	if shared == nil || !slices.ContainsFunc(whole.Orders, unknown) {
 		return nil, nil
 	}
+
 	if err := shared.loadBatches(ctx, b.ID); err != nil {
 		if len(known.local) == 0 {
 			return nil, err
 		}
 		noteFault(c.Progress, "cannot read the team's records", err)
 	}
+
 	shelved := shared.records[recordDir(shared.team, b.ID)]
 	var ids []string
 	for _, m := range shelved {
@@ -140,6 +148,7 @@ func (c *Client) teamSources(ctx context.Context, whole *Found, known sources, s
 			ids = append(ids, m.Order)
 		}
 	}
+
 	var orders []wire.OrderRecord
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(ids))) {
 		some, err := c.Results.Orders(ctx, wire.OrderFilter{ID: id})
@@ -148,12 +157,14 @@ func (c *Client) teamSources(ctx context.Context, whole *Found, known sources, s
 		}
 		orders = append(orders, slices.DeleteFunc(some, func(o wire.OrderRecord) bool { return o.Submitter != b.Submitter })...)
 	}
+
 	speaking := shared.ofAll(orders)
 	for _, m := range shelved {
 		if slices.Contains(speaking, m) {
 			team = append(team, newSource(&m.Submission, LocalFiles{}, m))
 		}
 	}
+
 	return team, nil
 }
 
@@ -168,9 +179,11 @@ func (c *Client) readMatching(ctx context.Context, records []*source) (selectors
 		}
 		selectors = append(selectors, *from.Filter)
 	}
+
 	if len(selectors) == 0 {
 		return nil, fault.Usagef("--new needs a batch that was submitted with a selector or --all")
 	}
+
 	return selectors, nil
 }
 
@@ -182,19 +195,23 @@ func (c *Client) repeatJob(from *source, machines []wire.MachinePlace, opts Retr
 	if err := opts.Values.Match(from.Submission); err != nil {
 		return job, err
 	}
+
 	if err := opts.Window.Apply(&job.Work, now); err != nil {
 		return job, err
 	}
+
 	job.Machines, err = lookup.WithLinks(c.Plane, machines)
 	if err != nil || from.Filter == nil {
 		return job, err
 	}
+
 	var newcomers []*lookup.Machine
 	for i, m := range job.Machines {
 		if !from.ordered[m.ID] {
 			newcomers = append(newcomers, &job.Machines[i])
 		}
 	}
+
 	err = lookup.LeaveOutUnmatched(c.Plane, from.Filter.Selector, newcomers)
 	return job, err
 }
@@ -217,9 +234,11 @@ func (f *Finder) LaterBatches(ctx context.Context, b *wire.Batch, retry Request)
 			filters = append(filters, wire.OrderFilter{Machine: m.ID, Since: b.SubmittedAt})
 		}
 	}
+
 	if len(filters) > askedByMachine {
 		filters = []wire.OrderFilter{{Since: b.SubmittedAt}}
 	}
+
 	later := map[string][]string{}
 	for _, filter := range filters {
 		err := f.Results.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
@@ -235,8 +254,10 @@ func (f *Finder) LaterBatches(ctx context.Context, b *wire.Batch, retry Request)
 			return nil, err
 		}
 	}
+
 	for _, names := range later {
 		slices.SortFunc(names, nameset.Compare)
 	}
+
 	return later, nil
 }

@@ -41,14 +41,17 @@ func TestRetryRefusesRecordOfRemovedKey(t *testing.T) { // R52
 	id := wire.NewMachineID()
 	record, fingerprint := signedRecord(t, 0, func(m *teamRecord) { m.Selected[0].ID = id })
 	public, _ := ssh.NewPublicKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)).Public())
+
 	teamKey, err := depot.NewKey()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	sealed, err := depot.Seal([]string{teamKey.Reader()}, record)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	expired := wire.OrderRecord{Batch: "b", ID: "o", Machine: id, Submitter: "dana", State: wire.OrderExpired, ExpiresAt: wire.Time{Time: recordExpiry}}
 	found := &Found{Batch: &wire.Batch{ID: "b", Submitter: "dana"}, Orders: []wire.OrderRecord{expired}}
 	plane := statetest.ClientFor(t, func(w http.ResponseWriter, _ *http.Request) {
@@ -56,6 +59,7 @@ func TestRetryRefusesRecordOfRemovedKey(t *testing.T) { // R52
 	})
 	member := teamWith(fingerprint, "")
 	member.People[0].Keys[0].Line = signerfile.Of(public).Key
+
 	for want, team := range map[string]*teamdir.View{"": member, wire.OrderNotAllowed: teamWith("", fingerprint)} {
 		p := statetest.InTeam(t, wire.Machine{ID: id})
 		*p.Team() = *team

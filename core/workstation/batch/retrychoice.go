@@ -35,17 +35,20 @@ func (f *Finder) FindNamed(ctx context.Context, word string) (*Named, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	whole := found
 	if found.Batch == nil && found.Orders[0].Batch != "" {
 		if whole, err = f.Find(ctx, found.Orders[0].Submitter+":"+found.Orders[0].Batch); err != nil {
 			return nil, err
 		}
 	}
+
 	if whole.Batch == nil {
 		return nil, fault.New(fault.Refused, planeclient.CodeNoBatches,
 			"cannot retry %s because the plane did not support batches when it was submitted", word).
 			WithSteps(remedy.Fix("submit the command again with a different --id"))
 	}
+
 	return &Named{found: found, whole: whole}, nil
 }
 
@@ -112,14 +115,17 @@ func (s sources) ofOrder(o wire.OrderRecord) *source {
 			latest = from
 		}
 	}
+
 	if latest != nil {
 		return latest
 	}
+
 	for _, from := range s.team {
 		if from.team.describes(o) {
 			return from
 		}
 	}
+
 	return nil
 }
 
@@ -138,25 +144,30 @@ func chooseRetry(n *Named, records sources) (retryChoice, error) {
 	for _, o := range n.whole.Orders {
 		choice.members[o.Machine] = true
 	}
+
 	isWhole := n.found.Batch != nil
 	for _, o := range n.Orders() {
 		if o.MayHaveRun() && isWhole { // the user must retry such an order explicitly, as MACHINE/ID
 			choice.unsure = append(choice.unsure, phrase.MachineName(o.MachineName, o.Machine))
 			continue
 		}
+
 		if !n.Repeats(o) {
 			continue
 		}
+
 		from := records.ofOrder(o)
 		if from == nil {
 			return choice, errNotRecorded(n.Batch(), "the order "+phrase.OrderName(o))
 		}
 		choice.machines[from] = append(choice.machines[from], wire.MachinePlace{Name: o.MachineName, ID: o.Machine})
 	}
+
 	choice.addOutsiders(records.all(), isWhole)
 	for _, machines := range choice.machines {
 		slices.SortFunc(machines, wire.MachinePlace.Compare)
 	}
+
 	slices.SortFunc(choice.unsure, nameset.Compare)
 	return choice, nil
 }
@@ -173,11 +184,13 @@ func (choice *retryChoice) addOutsiders(records []*source, withMissed bool) {
 			}
 		}
 	}
+
 	for _, from := range slices.Backward(records) {
 		if withMissed {
 			add(from, from.Missed)
 		}
 	}
+
 	for _, from := range slices.Backward(records) {
 		add(from, from.matching)
 	}

@@ -28,15 +28,18 @@ func chosen(n *Named, records sources) string {
 	if err != nil {
 		return fault.CodeOf(err)
 	}
+
 	var words []string
 	for from, machines := range choice.machines {
 		for _, m := range machines {
 			words = append(words, m.ID+"="+from.FirstOrder)
 		}
 	}
+
 	for _, name := range choice.unsure {
 		words = append(words, "?"+name)
 	}
+
 	slices.Sort(words)
 	return strings.Join(words, " ")
 }
@@ -93,6 +96,7 @@ func TestWhichRecordRetryUses(t *testing.T) { // R52
 		from.matching = []wire.MachinePlace{{ID: "a"}, {ID: "b"}, {ID: "c"}}
 		return from
 	}
+
 	for name, c := range map[string]struct {
 		local, team []*source
 		single      bool

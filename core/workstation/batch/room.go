@@ -33,6 +33,7 @@ func signedBy(progress Printer, key Key, need depot.Need) (depot.Need, error) {
 	if err != nil {
 		return need, err
 	}
+
 	need.Touch = touch
 	need.Sign = func(message []byte) ([]byte, error) {
 		if touch {
@@ -40,6 +41,7 @@ func signedBy(progress Printer, key Key, need depot.Need) (depot.Need, error) {
 		}
 		return key.Sign(message, wire.NamespaceRoom)
 	}
+
 	return need, nil
 }
 
@@ -58,6 +60,7 @@ func (p *Plan) addDepot(ctx context.Context, addressees []*Addressee) error {
 	if c.Depot == nil || len(addressees) == 0 {
 		return nil
 	}
+
 	withFiles := slices.ContainsFunc(addressees, func(a *Addressee) bool { return a.job.Work.CarriesFiles() })
 	err := p.grantRoom(ctx, addressees, withFiles)
 	switch {
@@ -68,6 +71,7 @@ func (p *Plan) addDepot(ctx context.Context, addressees []*Addressee) error {
 	case err != nil:
 		p.noRoom = err
 	}
+
 	return nil
 }
 
@@ -78,22 +82,27 @@ func (p *Plan) grantRoom(ctx context.Context, addressees []*Addressee, withFiles
 	if err := c.Depot.LearnUploads(ctx, c.Dirs, false); err != nil {
 		return err
 	}
+
 	addressees, err := c.ableToUpload(addressees)
 	if err != nil || len(addressees) == 0 {
 		return err
 	}
+
 	room, err := c.reserveRoom(ctx, wanted.Add(p.extraFileLife(wanted)), withFiles)
 	if err != nil {
 		return err
 	}
+
 	for _, a := range addressees {
 		if err := a.expireBefore(room.Until()); err != nil {
 			return err
 		}
 	}
+
 	if end := latest.order.ExpiresAt; end.Before(wanted) && time.Until(end.Time) < 5*24*time.Hour {
 		c.Progress.Notef("fleet: the orders will expire at %s, before the S3 credentials do", end.Local().Format(time.DateTime))
 	}
+
 	c.checkLatestList(ctx, addressees)
 	readers := c.outputReaders()
 	files := map[*Job]*wire.OrderFiles{}
@@ -109,6 +118,7 @@ func (p *Plan) grantRoom(ctx context.Context, addressees []*Addressee, withFiles
 		}
 		a.order.Depot = &wire.OrderDepot{DepotGrant: grant, Readers: readers, Files: files[a.job], Fetch: a.job.Work.Fetch}
 	}
+
 	return nil
 }
 
@@ -120,14 +130,17 @@ func (c *Client) reserveRoom(ctx context.Context, expires time.Time, withFiles b
 	if withFiles {
 		need.LimitBytes += depot.FilesLimit
 	}
+
 	const slack = time.Hour // lets a reservation from earlier in this command still qualify
 	if c.room != nil && need.Until.Before(c.roomNeed.Until.Add(slack)) && need.LimitBytes <= c.roomNeed.LimitBytes && need.Urgent == c.roomNeed.Urgent {
 		return c.room, nil
 	}
+
 	room, err := Reserve(ctx, c.Progress, c.Depot, c.Key, need)
 	if err != nil {
 		return nil, err
 	}
+
 	c.room, c.roomNeed = room, need
 	return room, nil
 }
@@ -149,6 +162,7 @@ func (c *Client) ableToUpload(addressees []*Addressee) (able []*Addressee, err e
 	if c.Depot.Uploads() != s3.Puts {
 		return addressees, nil
 	}
+
 	var names []string
 	for _, a := range addressees {
 		switch {
@@ -164,6 +178,7 @@ func (c *Client) ableToUpload(addressees []*Addressee) (able []*Addressee, err e
 	if err != nil {
 		c.Progress.Notef("fleet: %s; the output of %s will not be uploaded", err, phrase.Names(names))
 	}
+
 	return able, nil
 }
 
@@ -190,10 +205,12 @@ func (c *Client) checkLatestList(ctx context.Context, addressees []*Addressee) {
 	if v := c.Plane.Team(); c.lacksList || !v.Mode().HasChain() || v.Chain.Withheld {
 		return
 	}
+
 	ids := make([]string, len(addressees))
 	for i, a := range addressees {
 		ids[i] = a.ID
 	}
+
 	var err error
 	// The depot could hide the member list that removes someone, so ask what the whole team's machines have seen, not
 	// only the recipients of this order.
@@ -224,15 +241,18 @@ func (c *Client) outputReaders() []string {
 	default:
 		others = v.Readers()
 	}
+
 	others = slices.DeleteFunc(others, func(r string) bool { return r == own })
 	readers := append([]string{own}, others...)
 	if len(others) == 0 || v.Mode().HasChain() {
 		readers = depot.AcceptCompression(readers)
 	}
+
 	if len(readers) > wire.MaxDepotReaders {
 		c.Progress.Notef("fleet: only %d of the team's workstations can read the output", wire.MaxDepotReaders)
 		return readers[:wire.MaxDepotReaders]
 	}
+
 	return readers
 }
 

@@ -22,6 +22,7 @@ func TestOlderAgentGetsNoPresignedPuts(t *testing.T) {
 		able[0] != addressees[0] || !strings.Contains(b.notes.String(), "box1 is too old") {
 		t.Errorf("want one machine and a note, got %d, %v, %q", len(able), err, &b.notes)
 	}
+
 	job.Work.Fetch = []wire.Exact{"log"}
 	if _, err := b.ableToUpload(addressees); err == nil || fault.Of(err).Code != tooold.CodeAgent {
 		t.Errorf("want a refusal for an order with files, got %v", err)

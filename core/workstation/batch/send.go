@@ -41,6 +41,7 @@ func (p *Plan) sendInParts(ctx context.Context, addressees []*Addressee) {
 			size++
 		}
 	}
+
 	for len(addressees) > 0 {
 		var next part
 		addressees = next.sealUntilFull(addressees)
@@ -59,18 +60,22 @@ func (next *part) sealUntilFull(addressees []*Addressee) (left []*Addressee) {
 		if len(next.orders) == wire.MaxBatchPart {
 			return addressees[i:]
 		}
+
 		sealed, err := a.seal()
 		if err != nil {
 			a.Err = err
 			continue
 		}
+
 		next.bytes += base64.StdEncoding.EncodedLen(len(sealed.Sealed)) + orderOverhead
 		if next.bytes > wire.MaxBatchPartBytes-orderOverhead {
 			return addressees[i:]
 		}
+
 		next.addressees = append(next.addressees, a)
 		next.orders = append(next.orders, *sealed)
 	}
+
 	return nil
 }
 
@@ -78,12 +83,14 @@ func (p *Plan) sendPart(ctx context.Context, next part, size int) error {
 	if len(next.orders) == 0 {
 		return nil
 	}
+
 	r := p.request
 	client := p.by.Client
 	submission := &wire.BatchSubmission{ID: r.Batch, Submitter: r.Submitter, Pacing: r.Pacing, Size: size, Round: r.Round, Orders: next.orders}
 	if p.keepsAbout {
 		submission.About = r.About
 	}
+
 	results, err := p.by.Results.verifySubmitted(client.SubmitBatch(ctx, submission))
 	for i, a := range next.addressees {
 		switch {
@@ -96,6 +103,7 @@ func (p *Plan) sendPart(ctx context.Context, next part, size int) error {
 			a.Known = results[i].Known
 		}
 	}
+
 	return err
 }
 
@@ -110,16 +118,19 @@ func (p *Plan) sendOneByOne(ctx context.Context, addressees []*Addressee) {
 				a.Err = err
 				return nil
 			}
+
 			o, err := p.by.Results.verifyOrder(p.by.Client.SubmitOrder(ctx, sealed))
 			if err != nil {
 				p.recordFailure(a, err)
 				return nil
 			}
+
 			a.Order = o
 			a.Known = o.State != wire.OrderWaiting
 			return nil
 		})
 	}
+
 	group.Wait()
 }
 
@@ -146,9 +157,11 @@ func (p *Plan) withRepeatHint(err error) error {
 	case p.request.Round > 0:
 		return f.WithSteps(remedy.Look("the plane may have received some of the orders; to see them, run", "order", "show", p.request.Batch))
 	}
+
 	hint := "the plane may have received the order; repeat the command with --id " + p.request.Batch + ", so that the order runs only once"
 	if about := p.request.About; about != nil && about.Release != nil {
 		hint = "the plane may have received some of the orders; repeat the command to submit only the missing ones"
 	}
+
 	return f.AddSteps(remedy.Fix(hint))
 }

@@ -52,26 +52,32 @@ func (p *Plan) signOrders(ctx context.Context, addressees []*Addressee, now time
 			together = append(together, a)
 		}
 	}
+
 	if err := p.addLists(ctx, addressees); err != nil {
 		return err
 	}
+
 	c := p.by
 	touch, err := c.Key.NeedsTouch()
 	if err != nil {
 		return err
 	}
+
 	if err := p.nameAuthors(addressees); err != nil {
 		return err
 	}
+
 	c.warnOfKeyEnd(ctx, addressees, now)
 	if err := p.addDepot(ctx, together); err != nil {
 		return err
 	}
+
 	for _, a := range addressees {
 		if a.signed.text, err = a.order.Text(); err != nil {
 			return fault.Usagef("%w", err)
 		}
 	}
+
 	if err := p.draftTeamRecords(now); err != nil {
 		return err
 	}
@@ -82,6 +88,7 @@ func (p *Plan) signOrders(ctx context.Context, addressees []*Addressee, now time
 	if err := c.signTogether(together, "the order for", touch, p.drafts...); err != nil {
 		return err
 	}
+
 	for _, a := range alone {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -93,6 +100,7 @@ func (p *Plan) signOrders(ctx context.Context, addressees []*Addressee, now time
 			return err
 		}
 	}
+
 	return ctx.Err()
 }
 
@@ -102,17 +110,21 @@ func (c *Client) signTogether(addressees []*Addressee, what string, touch bool, 
 	if len(addressees) == 0 {
 		return nil
 	}
+
 	var members []*signed
 	for _, a := range addressees {
 		members = append(members, &a.signed)
 	}
+
 	for _, d := range drafts {
 		members = append(members, &d.signed)
 	}
+
 	texts := make([][]byte, len(members))
 	for i, member := range members {
 		texts[i] = member.text
 	}
+
 	tree, err := order.NewBatch(texts)
 	if err != nil {
 		return err
@@ -120,12 +132,15 @@ func (c *Client) signTogether(addressees []*Addressee, what string, touch bool, 
 	if touch {
 		c.Progress.Notef("touch your security key to sign %s %s", what, phrase.Count(len(addressees), "machine", "machines"))
 	}
+
 	signature, err := c.Key.Sign(tree.Message(), wire.NamespaceBatch)
 	if err != nil {
 		return err
 	}
+
 	for i, member := range members {
 		*member = signed{tree: tree, index: i, signature: signature}
 	}
+
 	return nil
 }

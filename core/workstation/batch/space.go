@@ -40,13 +40,16 @@ func (c *Client) prepareSpace(ctx context.Context, job *Job) error {
 	if errors.Is(err, filearchive.ErrTooLarge) {
 		return fault.Usagef("cannot use --file %w; nothing was uploaded", err)
 	}
+
 	for _, loss := range slices.Sorted(maps.Keys(survey.Losses)) {
 		c.Progress.Notef("fleet: warning: with --file, %s: %s", loss, phrase.Names(survey.Losses[loss]))
 	}
+
 	smallVersion := job.Work.Release != nil && size <= depot.FilesPiece // checking the space would take as long as the upload
 	if err != nil || job.Files.Empty() || smallVersion {                // the upload reports a file that it cannot read
 		return nil
 	}
+
 	crowded := false
 	for _, space := range c.ownSpaces(ctx) {
 		if size > space.FilesLimitBytes {
@@ -57,11 +60,13 @@ func (c *Client) prepareSpace(ctx context.Context, job *Job) error {
 		space.UsedBytes += size
 		crowded = crowded || space.IsCrowded()
 	}
+
 	if crowded && !c.DryRun {
 		if err := c.FreeTeamFiles(ctx, c.Depot); err != nil {
 			c.Progress.Notef("fleet: cannot free space in the depot: %v", err)
 		}
 	}
+
 	return nil
 }
 

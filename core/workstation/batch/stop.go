@@ -21,6 +21,7 @@ func (c *Client) stopOrders(ctx context.Context, machines []lookup.Machine, orde
 	for i, o := range orders {
 		addressees[i] = &Addressee{Machine: machines[i], Order: o}
 	}
+
 	p := &Plan{by: c, Addressees: addressees}
 	if err := p.readOlder(ctx); err != nil {
 		return nil, err
@@ -28,20 +29,24 @@ func (c *Client) stopOrders(ctx context.Context, machines []lookup.Machine, orde
 	if p.olderPlane {
 		return nil, c.planeTooOld("--running")
 	}
+
 	for _, a := range addressees {
 		if a.older {
 			a.Err = tooold.Agent(a.Label(), "for --running, so the order is still running").
 				WithSteps(remedy.Look("to find its session for fleet kill", "sessions", a.Label()))
 		}
 	}
+
 	if err := c.findAudienceKeys(ctx, withoutError(addressees)); err != nil {
 		return nil, err
 	}
+
 	now := time.Now().UTC().Truncate(time.Millisecond)
 	ready := withoutError(addressees)
 	if err := c.signStops(ready, now); err != nil {
 		return nil, err
 	}
+
 	for part := range slices.Chunk(ready, wire.MaxBatchPart) {
 		if err := c.sendStops(ctx, part, now); err != nil {
 			for _, a := range part {
@@ -49,6 +54,7 @@ func (c *Client) stopOrders(ctx context.Context, machines []lookup.Machine, orde
 			}
 		}
 	}
+
 	return addressees, nil
 }
 
@@ -66,6 +72,7 @@ func (c *Client) signStops(addressees []*Addressee, now time.Time) error {
 	if len(addressees) == 0 {
 		return nil
 	}
+
 	for _, a := range addressees {
 		text, err := a.stopText(now).Text()
 		if err != nil {
@@ -73,10 +80,12 @@ func (c *Client) signStops(addressees []*Addressee, now time.Time) error {
 		}
 		a.signed.text = text
 	}
+
 	touch, err := c.Key.NeedsTouch()
 	if err != nil {
 		return err
 	}
+
 	return c.signTogether(addressees, "the request to stop the orders on", touch)
 }
 
@@ -88,15 +97,18 @@ func (c *Client) sendStops(ctx context.Context, addressees []*Addressee, now tim
 			return err
 		}
 	}
+
 	results, err := c.Results.verifySubmitted(c.Client.SubmitStops(ctx, stops))
 	if err != nil {
 		return err
 	}
+
 	for i, a := range addressees {
 		a.Err = c.Client.ResultError(results[i])
 		if a.Err == nil {
 			a.Order = *results[i].Order
 		}
 	}
+
 	return nil
 }

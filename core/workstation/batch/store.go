@@ -120,6 +120,7 @@ func (all *LocalRecords) Of(batch string) []*LocalRecord {
 	if list, read := all.batches[batch]; read {
 		return list
 	}
+
 	var list []*LocalRecord
 	for _, name := range all.files[batch] {
 		var s storedRecord
@@ -127,12 +128,14 @@ func (all *LocalRecords) Of(batch string) []*LocalRecord {
 			list = append(list, s.record(name))
 		}
 	}
+
 	slices.SortFunc(list, func(a, b *LocalRecord) int { return a.At.Compare(b.At) })
 	for _, s := range list {
 		for _, machine := range s.Machines {
 			all.orders[submittedOrder{s.Submitter, machine, s.Order}] = s
 		}
 	}
+
 	all.batches[batch] = list
 	return list
 }

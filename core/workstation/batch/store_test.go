@@ -47,6 +47,7 @@ func TestEachMachineOfBatchHasItsOwnCommand(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for machine, program := range commands {
 		if got := commandOf(store, machine, "night.1"); !slices.Equal(got, []wire.Exact{program}) {
 			t.Errorf("got %q, want %q", got, program)

@@ -72,16 +72,19 @@ func newBench(t *testing.T, machines int) *bench {
 	b := new(bench)
 	server := httptest.NewTLSServer(b)
 	t.Cleanup(server.Close)
+
 	roots := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
 	env := map[string]string{"HOME": t.TempDir()}
 	dirs := localstate.DirsOf(func(name string) string { return env[name] })
 	plane, loginErr := dirs.SaveLogin(t.Context(), server.URL, roots, "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana"})
 	client, clientErr := planeclient.New(planeclient.Options{URL: server.URL, RootsPEM: roots, Token: secret.Of("fs_x")})
+
 	key, keyErr := order.NewKey()
 	if err := errors.Join(loginErr, clientErr, keyErr); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(client.Close)
+
 	b.machineKey = key
 	b.Client = &Client{Finder: NewFinder(plane, client, &b.notes), Key: &b.key}
 	audienceKey := order.AudienceKey{Audience: strings.Repeat("a1", 32), EncryptionKey: key.Recipient()}
@@ -92,6 +95,7 @@ func newBench(t *testing.T, machines int) *bench {
 			t.Fatal(err)
 		}
 	}
+
 	return b
 }
 
@@ -101,20 +105,24 @@ func (b *bench) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		b.get(w, r)
 		return
 	}
+
 	if r.URL.Path == wire.PathOrderSupport {
 		json.NewEncoder(w).Encode(wire.OrderSupport{Older: b.older})
 		return
 	}
+
 	body, _ := io.ReadAll(r.Body)
 	if len(b.parts)+1 == b.downFrom {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		json.NewEncoder(w).Encode(wire.Error{Error: wire.ErrorDetail{Code: wire.CodeBusy}})
 		return
 	}
+
 	var part wire.BatchSubmission
 	json.Unmarshal(body, &part)
 	b.parts = append(b.parts, part)
 	b.largest = max(b.largest, len(body))
+
 	var answer wire.BatchSubmitted
 	for _, s := range part.Orders {
 		o := wire.OrderRecord{ID: s.ID, Machine: s.Machine, Batch: part.ID, Submitter: "dana", State: wire.OrderWaiting}
@@ -142,6 +150,7 @@ func TestBatchIsSignedOnceAndOlderAgentsGetWhatTheyUnderstand(t *testing.T) {
 		!strings.HasPrefix(b.notes.String(), "fleet: you will need to touch your security key 3 times") {
 		t.Errorf("signed %q, and said:\n%s", b.key.namespaces, &b.notes)
 	}
+
 	for _, s := range b.parts[0].Orders {
 		older := slices.Contains(b.older, s.Machine)
 		text, _, err := b.machineKey.Open(s.Sealed)
@@ -151,6 +160,7 @@ func TestBatchIsSignedOnceAndOlderAgentsGetWhatTheyUnderstand(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		o, err := wire.ParseOrder(text)
 		if err != nil || o.Machine != s.Machine || o.NeedsBatches() == older || !s.InTurn {
 			t.Errorf("older agent: %v, in turn at the plane: %v, order: %s, %v", older, s.InTurn, text, err)
@@ -195,12 +205,14 @@ func TestSubmissionThatIsCutOffSaysHowToCompleteIt(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	accepted := len(b.parts[0].Orders)
 	for i, a := range plan.Addressees {
 		if (a.Err == nil) != (i < accepted) || a.Err != nil && !strings.Contains(fault.Of(a.Err).Hint, "--id b") {
 			t.Errorf("machine %d: %v", i, a.Err)
 		}
 	}
+
 	// The plane may have the second part, but not the third.
 	if record := b.Store.Records().Of("b")[0]; len(record.Machines) != 2*accepted || len(record.Missed) != 20-2*accepted {
 		t.Errorf("the record has %d machines and misses %d", len(record.Machines), len(record.Missed))
@@ -220,11 +232,13 @@ func TestWrappedScriptRunsWholeAndIsRemoved(t *testing.T) {
 			for _, word := range WrappedScript([]byte(x.script), []wire.Exact{"up.sh", "it's"}) {
 				argv = append(argv, string(word))
 			}
+
 			temp := t.TempDir()
 			cmd := exec.Command(argv[0], argv[1:]...)
 			cmd.Env = append(os.Environ(), "TMPDIR="+temp)
 			cmd.Stdin = strings.NewReader(x.script)
 			out, err := cmd.Output()
+
 			left, _ := os.ReadDir(temp)
 			if string(out) != x.want || cmd.ProcessState.ExitCode() != x.exit || len(left) > 0 {
 				t.Errorf("printed %q, left %v: %v", out, left, err)
@@ -254,6 +268,7 @@ func TestRetryNeedsSameValues(t *testing.T) {
 	input := []byte("hushed")
 	record := &Submission{Batch: "b"}
 	Values{env, input}.addDigests(record)
+
 	for want, values := range map[string]Values{
 		"":                         {env, input},
 		"must set WORD; -i must":   {},
@@ -265,6 +280,7 @@ func TestRetryNeedsSameValues(t *testing.T) {
 			t.Errorf("want %q, got %v", want, err)
 		}
 	}
+
 	if printed := fmt.Sprintf("%s %+v", Values{env, input}, Job{Values: Values{env, input}}); strings.Contains(printed, "hushed") {
 		t.Errorf("the values are printed: %s", printed)
 	}
@@ -276,6 +292,7 @@ func TestWorkOfAnotherKeyReadsNoLocalFile(t *testing.T) { // R52, R53
 	if err := os.WriteFile("key", []byte("private"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, path := range []string{"key", "./key", ".", dir, dir + "/key"} {
 		job := new(Job)
 		if err := json.Unmarshal(fmt.Appendf(nil, `{"Work":{"files":[%q]},"Files":{"paths":[%[1]q]}}`, path), job); err != nil {

@@ -55,6 +55,7 @@ func createTeam(t *testing.T, p *localstate.Plane) (*Client, string) {
 			t.Fatal(err)
 		}
 	}
+
 	signer, signerErr := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
 	own, ownErr := depot.NewKey()
 	shared, err := depot.NewKey()
@@ -64,12 +65,14 @@ func createTeam(t *testing.T, p *localstate.Plane) (*Client, string) {
 	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.Of(signer.PublicKey()).Key}}}
 	first, err := teamlist.SignList(list, key)
 	must(err)
+
 	env := map[string]string{"HOME": t.TempDir()}
 	dirs := localstate.DirsOf(func(name string) string { return env[name] })
 	state, err := dirs.TeamState(list.Team)
 	must(err)
 	given := teamlist.Update{First: first.Digest, Head: first.Digest, Lists: []teamlist.File{first.File}}
 	must(os.WriteFile(filepath.Join(state, localstate.TeamGivenFile), given.Format(), 0o600))
+
 	view := &teamdir.View{Chain: &teamdir.ChainView{Identity: first.Digest, Pin: first.Digest, Key: list.Key}}
 	view.List.Team = list.Team
 	must(p.Membership().Apply(t.Context(), dirs, view))
@@ -88,6 +91,7 @@ func TestOrderNamesMemberListAndAuthor(t *testing.T) { // R49, R51
 	if err := p.signOrders(t.Context(), []*Addressee{a}, noon); err != nil {
 		t.Fatal(err)
 	}
+
 	if a.lists == nil || a.lists.Head != p.by.Plane.Team().Chain.Pin {
 		t.Errorf("got lists %v", a.lists)
 	}
@@ -112,10 +116,12 @@ func TestWithheldListStopsOnlyWorkOfOthers(t *testing.T) { // R46
 	team := c.Plane.Team()
 	team.Chain.Carrier = teamlist.CarrierDepot
 	team.Settings = &teamdir.Settings{Depot: new(teamdir.Depot)}
+
 	err := errors.Join(c.Plane.Machines().KeepKey(id, key.Public()), os.WriteFile(filepath.Join(state, localstate.TeamLedgerFile), nil, 0o600))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for reported, refusal := range map[teamlist.Digest]string{team.Chain.Pin: "", teamlist.File("later").Digest(): "team_list_older"} {
 		report := wire.MachineSigners{Team: &wire.TeamReport{Identity: string(team.Chain.Identity), List: string(reported), Number: 2}}
 		report.Team.Signature, _ = key.Sign(machinekey.Signers, id, report.Statement())
@@ -123,6 +129,7 @@ func TestWithheldListStopsOnlyWorkOfOthers(t *testing.T) { // R46
 			found := wire.ResolvedWord{Word: id, Machine: wire.Machine{ID: id}, Signers: &report}
 			json.NewEncoder(w).Encode(wire.Resolved{Schema: wire.SchemaResolved, Found: []wire.ResolvedWord{found}})
 		})
+
 		for name, work := range map[string]struct {
 			author  string
 			release *wire.ReleaseMark

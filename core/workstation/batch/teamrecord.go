@@ -100,13 +100,16 @@ func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 	if err != nil {
 		return nil, errNoRecord
 	}
+
 	key, err := artifact.SignerOf(wire.NamespaceBatch, message, signature)
 	if err != nil {
 		return nil, err
 	}
+
 	if holder, _ := v.Holder(key); holder == nil && !v.List.IsFormer(key) {
 		return nil, fmt.Errorf("its signer %s is not in the team", key)
 	}
+
 	m := &teamRecord{key: key, digests: map[string]string{}}
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields() // a retry must not lose an option that this fleet does not know
@@ -116,6 +119,7 @@ func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 	if !isUnconfined(v, key) { // a limited or removed key must not attribute its command to another key
 		m.Author = ""
 	}
+
 	m.evidence = order.Evidence(message, key, m.sample())
 	m.Machines, m.Missed = nil, nil
 	for _, selected := range m.Selected {
@@ -126,6 +130,7 @@ func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 			m.digests[selected.ID] = selected.Digest
 		}
 	}
+
 	return m, nil
 }
 

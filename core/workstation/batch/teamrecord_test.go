@@ -28,10 +28,12 @@ func signedRecord(t testing.TB, seed byte, change func(*teamRecord)) (opened []b
 	key, _ := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(bytes.Repeat([]byte{seed}, ed25519.SeedSize)))
 	text, _ := json.Marshal(m)
 	tree, _ := order.NewBatch([][]byte{text})
+
 	signature, err := artifact.Sign(tree.Message(), key, wire.NamespaceBatch)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return append(append(tree.Member(0), 0), signature...), ssh.FingerprintSHA256(key.PublicKey())
 }
 
@@ -46,6 +48,7 @@ func TestTeamRecordNeedsKeyOfItsTeam(t *testing.T) { // R52
 	byFormer, former := signedRecord(t, 2, func(*teamRecord) {})
 	byStranger, _ := signedRecord(t, 3, func(*teamRecord) {})
 	otherTeam, _ := signedRecord(t, 1, func(m *teamRecord) { m.Team = "other" })
+
 	otherSchema, _ := signedRecord(t, 1, func(m *teamRecord) { m.Schema = wire.SchemaOrderText })
 	for name, c := range map[string]struct {
 		file  []byte
@@ -66,6 +69,7 @@ func TestTeamRecordSpeaksOnlyForItsOrders(t *testing.T) { // R52
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, change := range map[string]func(*wire.OrderRecord){
 		"same":    func(*wire.OrderRecord) {},
 		"batch":   func(o *wire.OrderRecord) { o.Batch = "other" },
@@ -88,10 +92,12 @@ func TestStoredTeamRecordKeepsItsForm(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var m teamRecord
 	if err := json.Unmarshal(stored, &m); err != nil {
 		t.Fatal(err)
 	}
+
 	again, err := json.MarshalIndent(m, "", "  ")
 	if err != nil || m.Schema != schemaRecord || !bytes.Equal(again, bytes.TrimSpace(stored)) {
 		t.Errorf("the record is written as %s: %v", again, err)
@@ -114,6 +120,7 @@ func TestRecordIsBoundToOrderThatRan(t *testing.T) { // R52
 	later, _ := signedRecord(t, 1, func(*teamRecord) {})
 	member, _, _ := bytes.Cut(file, []byte{0})
 	_, message, _ := order.ParseMember(member)
+
 	same := []wire.Exact{"true"}
 	for name, c := range map[string]struct {
 		record []byte

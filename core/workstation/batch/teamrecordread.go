@@ -71,12 +71,15 @@ func (m *TeamRecords) loadDirs(ctx context.Context, dirs []string) error {
 		_, read := m.records[dir]
 		return read
 	})
+
 	ctx, cancel := context.WithTimeout(ctx, recallWithin+time.Duration(len(dirs))*recallPerBatch)
 	defer cancel()
+
 	type listedRecord struct {
 		depot.ShelfItem
 		record *teamRecord
 	}
+
 	var found []listedRecord
 	err := depot.ReadMany(ctx, m.shelf(), dirs, func(item depot.ShelfItem, file []byte) {
 		if record, err := m.openRecord(file); err != nil {
@@ -88,14 +91,17 @@ func (m *TeamRecords) loadDirs(ctx context.Context, dirs []string) error {
 	if err != nil {
 		return localstate.DepotFault(err)
 	}
+
 	for _, dir := range dirs {
 		m.records[dir] = nil
 	}
+
 	slices.SortFunc(found, func(a, b listedRecord) int { return cmp.Or(a.At.Compare(b.At), cmp.Compare(a.Name, b.Name)) })
 	for _, listed := range found {
 		dir := depot.ShelfDir(listed.Name)
 		m.records[dir] = append(m.records[dir], listed.record)
 	}
+
 	return nil
 }
 
@@ -112,15 +118,18 @@ func (m *TeamRecords) openRecord(file []byte) (*teamRecord, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	record, err := parseRecord(m.team, opened)
 	if err != nil || isUnconfined(m.team, record.key) {
 		return record, err
 	}
+
 	m.kept[record.key] += len(opened)
 	if m.kept[record.key] > maxLimitedRecords {
 		name, _ := m.signer(record)
 		return nil, fmt.Errorf("the records of %s exceed %d MiB", name, maxLimitedRecords>>20)
 	}
+
 	return record, nil
 }
 
@@ -166,16 +175,19 @@ func (m *TeamRecords) Recall(ctx context.Context, orders []wire.OrderRecord) {
 	if m == nil || m.failed {
 		return
 	}
+
 	var batches []string
 	for _, o := range orders {
 		if o.Batch != "" && !o.Relay {
 			batches = append(batches, o.Batch)
 		}
 	}
+
 	if err := m.loadBatches(ctx, batches...); err != nil {
 		m.failed = true
 		noteFault(m.progress, "cannot read the team's records", err)
 	}
+
 	for i, o := range orders {
 		if found := m.ofOrder(o); found != nil {
 			orders[i].Signer, _ = m.signer(found)
@@ -236,18 +248,21 @@ func (m *TeamRecords) loadUploads(ctx context.Context) (batches []string, err er
 	if err != nil {
 		return nil, err
 	}
+
 	var dirs []string
 	for _, item := range items {
 		if strings.HasSuffix(item.Name, withUpload) {
 			dirs = append(dirs, path.Dir(item.Name)+"/")
 		}
 	}
+
 	err = m.loadDirs(ctx, dirs)
 	for _, dir := range dirs {
 		for _, found := range m.records[dir] {
 			batches = append(batches, found.Batch)
 		}
 	}
+
 	return slices.Compact(slices.Sorted(slices.Values(batches))), err
 }
 

@@ -49,25 +49,30 @@ func (p *Plan) draftTeamRecords(now time.Time) error {
 	if !team.Mode().HasChain() {
 		return nil
 	}
+
 	for i := range p.request.Jobs {
 		job := &p.request.Jobs[i]
 		first := slices.IndexFunc(p.Addressees, func(a *Addressee) bool { return a.job == job && a.order != nil && a.order.Depot != nil })
 		if first < 0 {
 			continue
 		}
+
 		m, err := p.teamRecordOf(job, p.Addressees[first].order, now)
 		if err != nil {
 			return err
 		}
+
 		d := &recordDraft{job: job, name: recordDir(team, m.Batch) + strings.ToLower(rand.Text()), until: m.ExpiresAt.Add(recordKeptFor)}
 		if m.Upload != nil {
 			d.name += withUpload
 		}
+
 		if d.signed.text, err = json.Marshal(m); err != nil {
 			return err
 		}
 		p.drafts = append(p.drafts, d)
 	}
+
 	return nil
 }
 
@@ -77,16 +82,19 @@ func (p *Plan) teamRecordOf(job *Job, sample *wire.Order, now time.Time) (*teamR
 	if p.by.Plane.Team().Mode().IsUpgraded() {
 		m.Author = sample.Author()
 	}
+
 	job.Values.addDigests(&m.Submission)
 	for _, sent := range p.shipments {
 		if sent.job == job {
 			m.Upload = &sharedUpload{Files: *sent.Files, Until: sent.Until, Slot: sent.Slot, Token: sent.Token}
 		}
 	}
+
 	for _, a := range p.Addressees {
 		if a.job != job {
 			continue
 		}
+
 		selected := selectedMachine{MachinePlace: wire.MachinePlace{Name: a.Name, ID: a.ID}}
 		if a.order != nil {
 			ticket, err := a.audienceKey.Ticket(a.order, nil)
@@ -95,8 +103,10 @@ func (p *Plan) teamRecordOf(job *Job, sample *wire.Order, now time.Time) (*teamR
 			}
 			selected.Digest = ticket.Digest
 		}
+
 		m.Selected = append(m.Selected, selected)
 	}
+
 	return m, nil
 }
 
@@ -109,8 +119,10 @@ func (p *Plan) storeTeamRecords(ctx context.Context) {
 	if c.lacksList {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, storeWithin)
 	defer cancel()
+
 	for _, d := range p.drafts {
 		file, err := sealRecord(c.outputReaders(), d.signed)
 		if err == nil {

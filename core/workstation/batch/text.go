@@ -26,6 +26,7 @@ func orderFor(a *Addressee, round int, now time.Time) *wire.Order {
 		o.Input = work.Script
 		o.Script = nil
 	}
+
 	return o
 }
 

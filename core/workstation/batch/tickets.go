@@ -81,6 +81,7 @@ func (s *Store) readTickets(id string) []*Tickets {
 	x := &s.tickets
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
 	if x.files == nil {
 		x.files = map[string][]string{}
 		x.read = map[string][]*Tickets{}
@@ -89,12 +90,14 @@ func (s *Store) readTickets(id string) []*Tickets {
 			x.files[of] = append(x.files[of], name)
 		}
 	}
+
 	for _, name := range x.files[id] {
 		t := new(Tickets)
 		if durable.ReadJSON(s.dirs.Tickets.Path(name), t) == nil && t.Order == id {
 			x.read[id] = append(x.read[id], t)
 		}
 	}
+
 	delete(x.files, id)
 	slices.SortFunc(x.read[id], func(a, b *Tickets) int { return a.At.Compare(b.At) })
 	return slices.Clone(x.read[id])
@@ -106,22 +109,27 @@ func (s *Store) submittedAt(machine, batch, id string) (at time.Time) {
 	if tickets := s.ticketsOf(machine, id); len(tickets) > 0 {
 		return tickets[0].at
 	}
+
 	if s.orderCommand(machine, id) != nil {
 		if info, err := os.Stat(s.dirs.Records.Path(machine + "." + id)); err == nil {
 			at = info.ModTime()
 		}
 	}
+
 	x := &s.tickets
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
 	if x.submitted == nil {
 		x.submitted = s.Records()
 	}
+
 	for _, r := range x.submitted.Of(cmp.Or(batch, id)) {
 		if r.Order == id && slices.Contains(r.Machines, machine) {
 			at = r.At
 		}
 	}
+
 	return at
 }
 
@@ -135,11 +143,13 @@ func (p *Plan) keepTickets(addressees []*Addressee, now time.Time) {
 		if a.Order.ID == "" && (!a.lost || store.hasTicket(a.ID, id)) {
 			continue
 		}
+
 		ticket, err := a.audienceKey.Ticket(a.order, a.signed.content())
 		if err != nil {
 			a.Err = err
 			continue
 		}
+
 		if a.job.RollsBack {
 			ticket.Challenge = ""
 		}
@@ -148,11 +158,13 @@ func (p *Plan) keepTickets(addressees []*Addressee, now time.Time) {
 		}
 		byOrder[id].Machines[a.ID] = ticket
 	}
+
 	for _, tickets := range byOrder {
 		if err := store.keepTickets(tickets); err != nil {
 			p.by.Progress.Verbosef("cannot save the digests of this batch: %v", err) // writeRecord already warned about the disk
 		}
 	}
+
 	for _, a := range withoutError(addressees) {
 		a.Err = store.verifyResult(&a.Order)
 	}

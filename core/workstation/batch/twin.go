@@ -25,10 +25,12 @@ func (f *Finder) RunningTwin(ctx context.Context, r Request) *Twin {
 	if r.Pacing == (wire.Pacing{}) || len(job.Machines) < 2 {
 		return nil
 	}
+
 	batches, _ := f.Client.Batches(ctx, "")
 	if slices.ContainsFunc(batches, func(b wire.Batch) bool { return b.ID == r.Batch }) {
 		return nil // repeating an ID starts nothing new
 	}
+
 	records := f.Store.Records()
 	for _, b := range batches {
 		isSame := func(s *LocalRecord) bool { return s.Submitter == b.Submitter && job.repeats(&s.Submission) }
@@ -41,6 +43,7 @@ func (f *Finder) RunningTwin(ctx context.Context, r Request) *Twin {
 			return &Twin{Name: name, SameFiles: slices.ContainsFunc(records.Of(b.ID), func(s *LocalRecord) bool { return job.hasFilesOf(&s.Submission) })}
 		}
 	}
+
 	return nil
 }
 
@@ -50,14 +53,17 @@ func (j *Job) repeats(s *Submission) bool {
 	for _, id := range s.Machines {
 		selected[id] = true
 	}
+
 	for _, m := range s.Missed {
 		selected[m.ID] = true
 	}
+
 	for _, m := range j.Machines {
 		if !selected[m.ID] {
 			return false
 		}
 	}
+
 	return bytes.Equal(typedPart(j.Work), typedPart(s.Work)) && j.Values.Match(s) == nil
 }
 

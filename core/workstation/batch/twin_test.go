@@ -17,6 +17,7 @@ func TestJobRepeatsOnlyTheSameCommand(t *testing.T) {
 		}
 		return ChooseFiles(path)
 	}
+
 	for name, c := range map[string]struct {
 		change func(*Job)
 		want   bool
@@ -44,6 +45,7 @@ func TestOnlyOrdersThatCanRunOverlap(t *testing.T) {
 	waits := func(reason string) wire.OrderRecord {
 		return wire.OrderRecord{State: wire.OrderWaiting, WaitsFor: []string{reason}}
 	}
+
 	for name, c := range map[string]struct {
 		order    wire.OrderRecord
 		replaces string
@@ -70,6 +72,7 @@ func TestOnlyOrdersOfSelectedMachinesOverlap(t *testing.T) {
 		{Machine: "failed", State: wire.OrderDone, Exit: new(1)},
 		{Machine: "running", State: wire.OrderRunning},
 	}
+
 	for _, c := range []struct {
 		name     string
 		machines []lookup.Machine

@@ -92,13 +92,16 @@ func (s *Store) lockUploads(how int) (unlock func(), err error) {
 	if err := s.dirs.Uploads.Create(); err != nil {
 		return nil, err
 	}
+
 	lock, err := os.OpenFile(s.dirs.Uploads.Path("lock"), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := syscall.Flock(int(lock.Fd()), how|syscall.LOCK_NB); err != nil {
 		lock.Close()
 		return nil, fmt.Errorf("cannot lock %s: %w", lock.Name(), err)
 	}
+
 	return func() { lock.Close() }, nil
 }

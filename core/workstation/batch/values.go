@@ -43,11 +43,13 @@ func (v Values) Match(s *Submission) error {
 			missing = append(missing, name)
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(v.Env)) {
 		if !slices.Contains(s.Variables, name) {
 			added = append(added, name)
 		}
 	}
+
 	var problems []string
 	switch {
 	case len(missing) > 0:
@@ -57,6 +59,7 @@ func (v Values) Match(s *Submission) error {
 	case !bytes.Equal(orderspec.SlowDigest(s.Salt, v.variables()), s.VariablesDigest):
 		problems = append(problems, "the values of the variables differ")
 	}
+
 	switch {
 	case len(v.Input) == 0 && len(s.InputDigest) > 0:
 		problems = append(problems, "-i must pass the same standard input")
@@ -65,9 +68,11 @@ func (v Values) Match(s *Submission) error {
 	case !bytes.Equal(orderspec.SlowDigest(s.Salt, v.Input), s.InputDigest):
 		problems = append(problems, "standard input differs")
 	}
+
 	if len(problems) == 0 {
 		return nil
 	}
+
 	return fault.Usagef("cannot repeat the batch %s: %s", s.Batch, strings.Join(problems, "; ")).
 		WithSteps(
 			remedy.Fix("fleet does not store variables or standard input, so you must supply the same ones when retrying; to change them, submit a new batch"))

@@ -16,23 +16,28 @@ func (s *Store) verifyResult(o *wire.OrderRecord) error {
 	if o.State != wire.OrderDone || o.Exit == nil {
 		return nil
 	}
+
 	tickets := s.ticketsOf(o.Machine, o.ID)
 	if err := s.learnKey(o, tickets); err != nil {
 		return err
 	}
+
 	key, err := s.OrderSigner(o.Machine, o.Batch, o.ID)
 	if err != nil || key == "" {
 		return err
 	}
+
 	signed := order.Result{Machine: o.Machine, Order: o.ID, Exit: *o.Exit}.SignedBy(key, o.Proof)
 	if signed {
 		s.plane.Machines().ExpectProofs() // ignore a write error, which must not hide a valid result
 	}
+
 	sameCommand := len(tickets) == 0 || tickets[0].Digest == o.Proof.Digest
 	oldPlane := o.Proof == wire.ResultProof{} && !s.plane.Machines().ExpectsProofs()
 	if (signed && sameCommand) || oldPlane {
 		return nil
 	}
+
 	o.State = wire.OrderInterrupted
 	o.Code = wire.OrderUnsigned
 	o.Exit = nil
@@ -49,10 +54,12 @@ func (s *Store) learnKey(o *wire.OrderRecord, tickets []datedTicket) error {
 	if o.Proof.Voucher == "" || len(tickets) == 0 {
 		return nil
 	}
+
 	record, err := s.plane.Machines().KeyRecord(o.Machine)
 	if err != nil || record.Key != "" {
 		return err
 	}
+
 	for _, t := range tickets {
 		if key := t.VouchedKey(o.Proof); key != "" && t.at.After(record.Since) {
 			if err := s.plane.Machines().ExpectProofs(); err != nil {
@@ -61,6 +68,7 @@ func (s *Store) learnKey(o *wire.OrderRecord, tickets []datedTicket) error {
 			return s.plane.Machines().KeepKey(o.Machine, key)
 		}
 	}
+
 	return nil
 }
 

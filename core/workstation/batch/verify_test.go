@@ -69,9 +69,11 @@ func TestOnlySignedResultIsSuccess(t *testing.T) { // R48
 	if !r.believes("a.1", r.proof(r.key, "a.1", ticket, 0)) || !r.believes("colleague", r.proof(r.key, "colleague", ticket, 0)) {
 		t.Error("a signed result is refused")
 	}
+
 	if !r.believes("earlier", wire.ResultProof{}) {
 		t.Error("an order from before the key needs a signature")
 	}
+
 	for name, proof := range map[string]wire.ResultProof{
 		"no signature":      {},
 		"another key":       r.proof(r.other, "a.1", ticket, 0),
@@ -84,6 +86,7 @@ func TestOnlySignedResultIsSuccess(t *testing.T) { // R48
 			t.Errorf("a result with %s is a success", name)
 		}
 	}
+
 	if r.believes("colleague", wire.ResultProof{}) {
 		t.Error("a colleague's unsigned result is a success")
 	}
@@ -118,12 +121,14 @@ func TestKeyBindsLaterOrdersUntilAgentStopsSigning(t *testing.T) { // R39
 			t.Fatal(err)
 		}
 	}
+
 	expect := func(order string, want machinekey.Public) {
 		t.Helper()
 		if got, err := store.OrderSigner(machine, order, order); got != want || err != nil {
 			t.Errorf("order %s needs %q, want %q: %v", order, got, want, err)
 		}
 	}
+
 	for order, from := range map[string]time.Duration{"earlier": -time.Hour, "later": time.Hour} {
 		s := &Submission{
 			Batch:      order,
@@ -137,6 +142,7 @@ func TestKeyBindsLaterOrdersUntilAgentStopsSigning(t *testing.T) { // R39
 			t.Fatal(err)
 		}
 	}
+
 	learn(wire.Identity{OrderAudience: "a", OrderRecipient: "r", SigningKey: string(key.Public())})
 	learn(wire.Identity{}) // an agent that has just started
 	expect("earlier", "")

@@ -44,9 +44,11 @@ func optionWords(s *Submission) []string {
 	if r := work.Release; r != nil {
 		w.add("--release", r.Name+"="+r.Version)
 	}
+
 	for _, name := range work.Files {
 		w.add("--file", name.String())
 	}
+
 	w.addExact("--each", work.Each)
 	w.addExact("--fetch", work.Fetch...)
 	w.add("--env", s.Variables...)
@@ -65,6 +67,7 @@ func optionWords(s *Submission) []string {
 		w.addSeconds("--soak", phases.SoakS)
 		w.addIf(phases.Reboot, "--reboot")
 	}
+
 	w.addIf(!work.Window.IsZero(), "--window", work.Window.String())
 	w.addIf(!work.NotBefore.IsZero(), "--not-before", work.NotBefore.UTC().Format(time.RFC3339))
 	w.addIf(!work.Until.IsZero(), "--expires", work.Until.UTC().Format(time.RFC3339))
@@ -77,6 +80,7 @@ func selectorWords(f *wire.MachineFilter) []string {
 	if f == nil {
 		return nil
 	}
+
 	w := words(strings.Fields(f.Match + " " + f.Names))
 	w.add("-l", f.Selector)
 	w.add("--fact", strings.Split(f.Facts, "\n")...)
@@ -90,6 +94,7 @@ func selectorWords(f *wire.MachineFilter) []string {
 	if f.Accepting != nil {
 		w = append(w, "--accepting="+strconv.FormatBool(*f.Accepting))
 	}
+
 	w.addIf(len(w) == 0, "--all")
 	w.add("--except", strings.Fields(f.Except)...)
 	return w
@@ -102,12 +107,15 @@ func scriptsOf(work orderspec.Work) (scripts []wire.RecordedScript) {
 			scripts = append(scripts, wire.RecordedScript{Phase: phase, Name: s.Name, Text: wire.Exact(s.Content)})
 		}
 	}
+
 	if len(work.Script) > 0 {
 		add(wire.PhaseScript, &wire.OrderScript{Name: work.Argv[0], Content: work.Script})
 	}
+
 	if work.Phases != nil {
 		add(wire.PhaseVerify, work.Phases.Verify)
 		add(wire.PhaseUndo, work.Phases.Undo)
 	}
+
 	return scripts
 }

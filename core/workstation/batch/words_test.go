@@ -18,6 +18,7 @@ func TestEveryFieldOfWorkReachesTheRecord(t *testing.T) {
 		"FilesSHA256": "it follows from the files",
 		"GuardFiles":  "it follows from the key",
 	}
+
 	recordOf := func(w orderspec.Work) wire.BatchRecord { return (&teamRecord{Submission: Submission{Work: w}}).shown() }
 	usual := orderspec.Work{Argv: []wire.Exact{"true"}, Life: orderspec.UsualExpiry}
 	for field := range reflect.TypeFor[orderspec.Work]().Fields() {
@@ -27,6 +28,7 @@ func TestEveryFieldOfWorkReachesTheRecord(t *testing.T) {
 			t.Errorf("%s is in the record: %v; add it to optionWords, or to notChosen", field.Name, isShown)
 		}
 	}
+
 	usual.Phases = &wire.OrderPhases{}
 	for field := range reflect.TypeFor[wire.OrderPhases]().Fields() {
 		work := usual
@@ -48,6 +50,7 @@ func setExample(t *testing.T, v reflect.Value) {
 		v.Set(reflect.ValueOf(orderspec.LastName("x")))
 		return
 	}
+
 	switch {
 	case v.Kind() == reflect.Bool:
 		v.SetBool(true)
@@ -78,6 +81,7 @@ func TestEveryFilterFieldIsRecorded(t *testing.T) {
 		var filter wire.MachineFilter
 		name := reflect.TypeOf(filter).Field(i).Name
 		value := reflect.ValueOf(&filter).Elem().Field(i)
+
 		want := "marker"
 		switch value.Interface().(type) {
 		case string:
@@ -88,10 +92,12 @@ func TestEveryFilterFieldIsRecorded(t *testing.T) {
 		default:
 			t.Fatalf("teach this test and selectorWords the type of MachineFilter.%s", name)
 		}
+
 		got := selectorWords(&filter)
 		if !strings.Contains(strings.Join(got, " "), want) {
 			t.Errorf("MachineFilter.%s should appear in the record, but the words are %q", name, got)
 		}
+
 		if selectsAll := name == "Except"; slices.Contains(got, "--all") != selectsAll {
 			t.Errorf("with only MachineFilter.%s, the words %q should contain --all: %v", name, got, selectsAll)
 		}

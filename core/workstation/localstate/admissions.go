@@ -106,6 +106,7 @@ func (s Admissions) copyAdmissions(from *Plane) error {
 	if err != nil && !os.IsNotExist(err) {
 		return err
 	}
+
 	for _, e := range all {
 		known, err := s.plane.Machines().AudienceKey(e.Name())
 		if err != nil {
@@ -114,13 +115,16 @@ func (s Admissions) copyAdmissions(from *Plane) error {
 		if known.Value != "" || !wire.IsMachineID(e.Name()) {
 			continue
 		}
+
 		a, err := from.Admissions().Get(e.Name())
 		if err != nil {
 			return err
 		}
+
 		if err := s.Keep(e.Name(), a); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }

@@ -48,6 +48,7 @@ func (s Admissions) BegunApprovals() (map[string]Approval, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("cannot read state: %w", err)
 	}
+
 	all := map[string]Approval{}
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), ".") {
@@ -59,5 +60,6 @@ func (s Admissions) BegunApprovals() (map[string]Approval, error) {
 		}
 		all[e.Name()] = a
 	}
+
 	return all, nil
 }

@@ -60,6 +60,7 @@ func (s Machines) FindWithAudienceKey(word string) (l Link, found bool, err erro
 	x := &s.plane.addressed
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
 	if x.byWord == nil {
 		all, err := s.readWithAudienceKey()
 		if err != nil {
@@ -71,6 +72,7 @@ func (s Machines) FindWithAudienceKey(word string) (l Link, found bool, err erro
 			x.byWord[l.Name] = append(x.byWord[l.Name], l)
 		}
 	}
+
 	return FindLink(x.byWord[word], word, true)
 }
 
@@ -86,16 +88,19 @@ func (s Machines) readWithAudienceKey() ([]Link, error) {
 	if err != nil && !os.IsNotExist(err) {
 		return nil, err
 	}
+
 	shared, err := s.plane.Entries().sharedMachines()
 	if err != nil {
 		return nil, err
 	}
+
 	ids := slices.Collect(maps.Keys(shared))
 	for _, f := range files {
 		if wire.IsMachineID(f.Name()) {
 			ids = append(ids, f.Name())
 		}
 	}
+
 	slices.Sort(ids)
 	var all []Link
 	for _, id := range slices.Compact(ids) {
@@ -105,6 +110,7 @@ func (s Machines) readWithAudienceKey() ([]Link, error) {
 		}
 		all = append(all, Link{Machine: id, Name: a.Name})
 	}
+
 	return all, nil
 }
 
@@ -114,15 +120,18 @@ func (s Machines) KeepAudienceKey(machine string, a AudienceKey) error {
 	if !wire.IsMachineID(machine) {
 		return fmt.Errorf("%q is not a machine ID", machine)
 	}
+
 	old, err := s.AudienceKey(machine)
 	if err == nil && old == a {
 		return nil
 	}
+
 	if a.Value != old.Value || a.Name != old.Name {
 		if err := s.plane.Changes().Note(TeamChange{Kind: ChangeAudienceKey, Subject: machine}); err != nil {
 			return err
 		}
 	}
+
 	return s.writeAudienceKey(machine, a)
 }
 
@@ -148,15 +157,18 @@ func (s Machines) LearnAudienceKey(machine string, id wire.Identity) (AudienceKe
 	if err != nil {
 		return known, err
 	}
+
 	value := order.AudienceKeyOf(id)
 	if value != "" || known.Version != id.Version {
 		known.Value, known.Version = value, id.Version
 	}
+
 	if value != "" {
 		if err := s.KeepKey(machine, machinekey.Public(id.SigningKey)); err != nil {
 			return known, err
 		}
 	}
+
 	return known, s.KeepAudienceKey(machine, known)
 }
 
@@ -167,6 +179,7 @@ func (s Machines) copyAudienceKeys(from *Plane) error {
 	if os.IsNotExist(err) {
 		return nil
 	}
+
 	for _, e := range all {
 		if !wire.IsMachineID(e.Name()) || Exists(s.plane.file(audienceKeyDir, e.Name())) {
 			continue
@@ -179,6 +192,7 @@ func (s Machines) copyAudienceKeys(from *Plane) error {
 			err = rerr
 		}
 	}
+
 	return cmp.Or(err, s.plane.Admissions().copyAdmissions(from))
 }
 
@@ -187,6 +201,7 @@ func (s Machines) Forget(ctx context.Context, machines ...string) error {
 	if err := s.plane.Changes().noteMachines(ChangeDeleted, machines); err != nil {
 		return err
 	}
+
 	for _, dir := range []string{admissionDir, audienceKeyDir} {
 		for _, id := range machines {
 			if !wire.IsMachineID(id) {
@@ -197,5 +212,6 @@ func (s Machines) Forget(ctx context.Context, machines ...string) error {
 			}
 		}
 	}
+
 	return s.plane.Links().Remove(ctx, machines...)
 }

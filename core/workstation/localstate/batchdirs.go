@@ -72,15 +72,18 @@ func (d BatchDir) sweep(now time.Time) error {
 	if os.IsNotExist(err) {
 		return nil
 	}
+
 	var files []fs.FileInfo
 	for _, e := range all {
 		if st, err := e.Info(); err == nil {
 			files = append(files, st)
 		}
 	}
+
 	slices.SortFunc(files, func(a, b fs.FileInfo) int {
 		return cmp.Or(b.ModTime().Compare(a.ModTime()), cmp.Compare(a.Name(), b.Name()))
 	})
+
 	room := int64(submittedBytes)
 	for i, st := range files {
 		room -= st.Size()
@@ -91,6 +94,7 @@ func (d BatchDir) sweep(now time.Time) error {
 			err = rerr
 		}
 	}
+
 	return err
 }
 
@@ -99,13 +103,16 @@ func (d BatchDir) linkAll(from BatchDir) error {
 	if os.IsNotExist(err) {
 		return nil
 	}
+
 	if err := d.Create(); err != nil {
 		return err
 	}
+
 	for _, e := range all {
 		if lerr := os.Link(from.Path(e.Name()), d.Path(e.Name())); !os.IsExist(lerr) {
 			err = cmp.Or(err, lerr)
 		}
 	}
+
 	return err
 }

@@ -33,19 +33,23 @@ func (d *Depot) LearnUploads(ctx context.Context, dirs Dirs, again bool) error {
 	if !isBucket {
 		return nil
 	}
+
 	path, err := dirs.stateFile(bucketFile)
 	if err != nil {
 		return err
 	}
+
 	var known bucketRecord
 	if !again && durable.ReadJSON(path, &known) == nil && known.Depot == d.Name() {
 		bucket.Uploads = known.Uploads
 		return nil
 	}
+
 	uploads, err := bucket.Probe(ctx)
 	if err != nil {
 		return err
 	}
+
 	bucket.Uploads = uploads
 	writeJSON(path, bucketRecord{d.Name(), uploads}) // after a failure, the next command asks the bucket again
 	return nil

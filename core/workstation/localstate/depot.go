@@ -70,6 +70,7 @@ func (d Dirs) DepotKey() (*depot.Key, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if !Exists(path) {
 		key, err := depot.NewKey()
 		if err != nil {
@@ -80,14 +81,17 @@ func (d Dirs) DepotKey() (*depot.Key, error) {
 			return nil, fmt.Errorf("cannot write state: %w", err)
 		}
 	}
+
 	text, err := ReadSecret(path)
 	if err != nil {
 		return nil, err
 	}
+
 	key, err := depot.ParseKey(secret.Of(string(text)))
 	if err != nil {
 		return nil, fmt.Errorf("cannot read %s: %w", path, err)
 	}
+
 	return key, nil
 }
 
@@ -140,6 +144,7 @@ func DepotUsage(ctx context.Context, d depot.BuiltIn, team *teamdir.View) (depot
 		usage, err := d.Usage(ctx, "")
 		return depot.Usage{Space: usage.Space}, err
 	}
+
 	reported, err := d.Usage(ctx, team.List.Team)
 	usage := depot.Usage{Space: reported.Space}
 	for _, share := range reported.Shares {
@@ -148,6 +153,7 @@ func DepotUsage(ctx context.Context, d depot.BuiltIn, team *teamdir.View) (depot
 			usage.Shares = append(usage.Shares, share)
 		}
 	}
+
 	return usage, err
 }
 
@@ -174,6 +180,7 @@ func DepotFault(err error) error {
 	case refused:
 		return fault.New(fault.Refused, "depot_refused", "%w", err)
 	}
+
 	return err
 }
 
@@ -194,21 +201,25 @@ func OpenDepot(dirs Dirs, place depot.Location, access DepotAccess) (*Depot, err
 	if err != nil {
 		return nil, err
 	}
+
 	d := &Depot{Route: depot.Route{Proxy: proxy.FromEnv(dirs.Getenv)}, Key: key, place: place}
 	if access.Team.Mode().HasChain() {
 		if err := d.addTeam(dirs, access.Team, access.SignPass); err != nil {
 			return nil, err
 		}
 	}
+
 	if place.Bucket == "" {
 		d.client = access.Client
 		d.Storage = depot.BuiltIn{Client: d.client, Pass: d.pass}
 		return d, nil
 	}
+
 	bucket, err := s3.Open(place, d.Route, dirs.Getenv)
 	if err != nil {
 		return nil, err
 	}
+
 	d.client = bucket.Client
 	d.Storage = bucket
 	return d, nil

@@ -98,6 +98,7 @@ func (d Dirs) Cache() (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	for above := h; ; above = filepath.Dir(above) {
 		st, err := os.Stat(above)
 		if errors.Is(err, fs.ErrNotExist) && above != "/" {
@@ -111,6 +112,7 @@ func (d Dirs) Cache() (string, error) {
 		}
 		break
 	}
+
 	return d.private(filepath.Join(h, "fleet"))
 }
 
@@ -134,6 +136,7 @@ func (d Dirs) private(dir string) (string, error) {
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return "", err
 	}
+
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
 		return "", fmt.Errorf("cannot create %s: %w", filepath.Dir(dir), err)
 	}
@@ -143,6 +146,7 @@ func (d Dirs) private(dir string) (string, error) {
 	if err := d.owned(dir); err != nil {
 		return "", err
 	}
+
 	return dir, nil
 }
 
@@ -151,6 +155,7 @@ func (d Dirs) owned(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	sys, ok := st.Sys().(*syscall.Stat_t)
 	switch {
 	case !st.IsDir():
@@ -160,6 +165,7 @@ func (d Dirs) owned(dir string) error {
 	case st.Mode().Perm()&0o077 != 0:
 		return fmt.Errorf("%s has mode %04o, so other users can open it; run chmod 700 %s", dir, st.Mode().Perm(), printable.Shell(dir))
 	}
+
 	return nil
 }
 

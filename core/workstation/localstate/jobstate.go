@@ -42,17 +42,20 @@ func copyEarlierState(account, dir string) error {
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
 		return err
 	}
+
 	draft, err := os.MkdirTemp(filepath.Dir(dir), ".copy-")
 	if err != nil {
 		return err
 	}
 	defer rmtree.Remove(draft)
+
 	if err := copyInherited(account, draft); err != nil {
 		return err
 	}
 	if err := os.Rename(draft, dir); !Exists(dir) { // another command of the job may have created it first
 		return err
 	}
+
 	return nil
 }
 
@@ -60,10 +63,12 @@ func copyInherited(from, to string) error {
 	if err := os.MkdirAll(to, 0o700); err != nil {
 		return err
 	}
+
 	entries, err := os.ReadDir(from)
 	if err != nil {
 		return err
 	}
+
 	for _, entry := range entries {
 		source := filepath.Join(from, entry.Name())
 		target := filepath.Join(to, entry.Name())
@@ -78,6 +83,7 @@ func copyInherited(from, to string) error {
 			return err
 		}
 	}
+
 	return nil
 }
 

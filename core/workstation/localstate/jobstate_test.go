@@ -15,15 +15,18 @@ func TestJobInheritsEarlierStateButNoLogin(t *testing.T) {
 		home := t.TempDir()
 		dirs := DirsOf(func(name string) string { return map[string]string{"HOME": home}[name] })
 		account := filepath.Join(home, ".local/state/fleet")
+
 		team, err := dirs.TeamState("T")
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, file := range []string{team + "/depot-pass-" + job.Key.Digest().Hex(), filepath.Join(account, other), account + "/session"} {
 			if err := os.WriteFile(file, nil, 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		dirs.Job = job
 		state, err := dirs.State()
 		if err != nil || Exists(filepath.Join(state, other)) != keeps || Exists(state+"/session") {

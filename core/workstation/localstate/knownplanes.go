@@ -16,6 +16,7 @@ func (d Dirs) KnownPlanes() (urls []string) {
 	if err != nil {
 		return nil
 	}
+
 	entries, _ := os.ReadDir(planes) // the directory does not exist until a plane is first used
 	for _, e := range entries {
 		var record planeRecord
@@ -23,6 +24,7 @@ func (d Dirs) KnownPlanes() (urls []string) {
 			urls = append(urls, record.URL)
 		}
 	}
+
 	slices.Sort(urls)
 	return slices.Compact(urls)
 }

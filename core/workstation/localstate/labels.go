@@ -24,6 +24,7 @@ func (s Changes) NoteLabels(machine string, req wire.LabelRequest) error {
 	if err != nil {
 		return err
 	}
+
 	signed := shared[machine].Labels
 	var changes []TeamChange
 	note := func(key, value string, set bool) {
@@ -32,13 +33,16 @@ func (s Changes) NoteLabels(machine string, req wire.LabelRequest) error {
 			changes = append(changes, change)
 		}
 	}
+
 	for _, key := range req.Remove {
 		if _, setToo := req.Set[key]; !setToo {
 			note(key, "", false)
 		}
 	}
+
 	for key, value := range req.Set {
 		note(key, value, true)
 	}
+
 	return s.noteForChainedTeam(changes...)
 }

@@ -79,17 +79,21 @@ func (s Links) Find(word string, exact bool) (l Link, found bool, err error) {
 	if err != nil {
 		return l, false, err
 	}
+
 	if l, found := x.Links[word]; found {
 		return l, true, nil
 	}
+
 	first, _ := slices.BinarySearchFunc(x.sorted, word, func(l Link, name string) int { return strings.Compare(l.Name, name) })
 	end := first
 	for end < len(x.sorted) && x.sorted[end].Name == word {
 		end++
 	}
+
 	if exact || end > first {
 		return FindLink(x.sorted[first:end], word, true)
 	}
+
 	return FindLink(x.sorted, word, false)
 }
 
@@ -111,9 +115,11 @@ func (s Links) SaveAll(ctx context.Context, links []Link) error {
 	for i, l := range links {
 		ids[i] = l.Machine
 	}
+
 	if err := s.plane.Changes().noteMachines(ChangeLink, ids); err != nil {
 		return err
 	}
+
 	return s.updateLinks(ctx, func(m map[string]Link) {
 		holder := map[[3]string]string{}
 		for _, l := range links {
@@ -187,9 +193,11 @@ func FindLink(links []Link, machine string, exact bool) (l Link, found bool, err
 		func(l *Link) bool { return l.Name == machine },
 		func(l *Link) bool { return naming.Abbreviates(machine, l.Name, l.Machine) },
 	}
+
 	if exact {
 		matches = matches[:2]
 	}
+
 	for _, match := range matches {
 		var fit []Link
 		for i := range links {
@@ -197,6 +205,7 @@ func FindLink(links []Link, machine string, exact bool) (l Link, found bool, err
 				fit = append(fit, links[i])
 			}
 		}
+
 		switch {
 		case len(fit) == 1:
 			return fit[0], true, nil
@@ -211,6 +220,7 @@ func FindLink(links []Link, machine string, exact bool) (l Link, found bool, err
 			return Link{}, false, fault.New(fault.Usage, "ambiguous", "%q matches %d machines: %s", machine, len(fit), strings.Join(names, ", "))
 		}
 	}
+
 	return Link{}, false, nil
 }
 

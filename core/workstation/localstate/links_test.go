@@ -11,9 +11,11 @@ func TestFindLinkOfPlaneAgreesWithSearch(t *testing.T) {
 		{Machine: "m_4", Name: "twin"},
 		{Machine: "m_5", Name: "db"},
 	}
+
 	if err := p.Links().SaveAll(t.Context(), links); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, word := range []string{"m_2", "m_", "web", "web-", "we", "twin", "d", "zebra", "a"} {
 		for _, exact := range []bool{false, true} {
 			want, wantFound, wantErr := FindLink(links, word, exact)

@@ -64,5 +64,6 @@ func (s Links) writeLinks(ctx context.Context, changes []*linkChange) error {
 	if errors.Is(err, errUnchanged) {
 		return nil
 	}
+
 	return err
 }

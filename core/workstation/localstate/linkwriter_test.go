@@ -18,12 +18,14 @@ func TestLinksAreWrittenOnlyIfChanged(t *testing.T) {
 			}
 		})
 	}
+
 	group.Wait()
 	err := errors.Join(p.Links().Remove(ctx, "1", "2"), os.Link(p.file("links.json"), p.file("before")),
 		p.Links().Remove(ctx, "1"), p.Links().Save(ctx, Link{Machine: "3", Name: "web"}), p.Links().Update(ctx, "4", func(l *Link) { l.Name = "web" }))
 	if links, _ := p.Links().All(); err != nil || len(links) != 98 {
 		t.Fatalf("All: got %v, error %v; want 98 links and no error", len(links), err)
 	}
+
 	before, _ := os.Stat(p.file("before"))
 	if after, _ := os.Stat(p.file("links.json")); !os.SameFile(before, after) {
 		t.Error("the file was written again")
@@ -36,6 +38,7 @@ func TestLookupOfOneLinkDoesNotParseAll(t *testing.T) {
 	for i := range links {
 		links[i] = Link{Machine: fmt.Sprint(i), Name: "web"}
 	}
+
 	if err := p.Links().SaveAll(t.Context(), links); err != nil {
 		t.Fatal(err)
 	}
@@ -45,6 +48,7 @@ func TestLookupOfOneLinkDoesNotParseAll(t *testing.T) {
 	if err := p.Links().Update(t.Context(), "7", func(l *Link) { l.Name = "db" }); err != nil {
 		t.Fatal(err)
 	}
+
 	if l, found, err := p.Links().Get("7"); !found || l.Name != "db" {
 		t.Errorf("got %+v, %v", l, err)
 	}

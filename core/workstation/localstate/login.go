@@ -50,6 +50,7 @@ func (s Login) Keep(ctx context.Context, url, rootsPEM, key string, a wire.Login
 	if err == nil && slices.Contains(a.Features, wire.FeatureProofs) {
 		return s.plane.Machines().ExpectProofs()
 	}
+
 	return err
 }
 
@@ -95,6 +96,7 @@ func (s Login) Session() (secret.Text, error) {
 	need := func(format string) error {
 		return fault.New(fault.NeedPerson, wire.CodeLoginRequired, format, s.plane.rec.URL).WithHint("fleet login %s", printable.Shell(s.plane.rec.URL))
 	}
+
 	b, err := durable.ReadPrivate(s.plane.file("session"), 4096)
 	if errors.Is(err, fs.ErrNotExist) {
 		return secret.Text{}, need("not logged in to the plane %s")
@@ -105,6 +107,7 @@ func (s Login) Session() (secret.Text, error) {
 	if s.SessionSeemsOver() {
 		return secret.Text{}, need("your login session for the plane %s has expired")
 	}
+
 	return secret.Of(string(b)), nil
 }
 

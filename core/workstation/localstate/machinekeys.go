@@ -88,6 +88,7 @@ func (s Machines) copyMachineKeys(from *Plane) error {
 			return err
 		}
 	}
+
 	for _, machine := range from.machinesIn(keyDir) {
 		if Exists(s.plane.file(keyDir, machine)) {
 			continue
@@ -100,6 +101,7 @@ func (s Machines) copyMachineKeys(from *Plane) error {
 			return err
 		}
 	}
+
 	return nil
 }
 

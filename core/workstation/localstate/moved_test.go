@@ -33,19 +33,23 @@ func TestStateIsKeptAfterPlaneMoves(t *testing.T) {
 				}
 				return p
 			}
+
 			a, argv, head := move(nil, "https://a.example"), []wire.Exact{"backup"}, wire.AuditHead{Seq: 7, Hash: "ab"}
 			if err := errors.Join(a.BatchDirs().Records.WriteJSON("first", argv), a.SetAuditHead(ctx, head),
 				a.KeepURLs(ctx, "", "https://also.example"), a.Links().Save(ctx, Link{Machine: id, Host: "box"})); err != nil {
 				t.Fatal(err)
 			}
+
 			key, _ := machinekey.Derive(secret.Of("seed"), "one")
 			if err := errors.Join(a.Machines().writeMachineKey(id, KeyRecord{Key: key.Public()}), a.Machines().ExpectProofs()); err != nil {
 				t.Fatal(err)
 			}
+
 			b := move(a, "https://b.example")
 			if got, err := b.Machines().Key(id); got != key.Public() || !b.Machines().ExpectsProofs() {
 				t.Errorf("unsigned results are accepted at the new URL: the signing key is %q, %v", got, err)
 			}
+
 			if got := b.BatchDirs().Records.Files(); !slices.Equal(got, []string{"first"}) {
 				t.Errorf("the records are %q", got)
 			}
@@ -55,6 +59,7 @@ func TestStateIsKeptAfterPlaneMoves(t *testing.T) {
 			if u, err := b.URLs(); !slices.Contains(u.Known, "https://also.example") {
 				t.Errorf("the known URLs are %q, %v", u.Known, err)
 			}
+
 			if err := b.BatchDirs().Records.WriteJSON("second", argv); err != nil {
 				t.Fatal(err)
 			}
@@ -64,6 +69,7 @@ func TestStateIsKeptAfterPlaneMoves(t *testing.T) {
 			if err := errors.Join(os.WriteFile(b.file(teamChainedFile), nil, 0o600), os.Remove(b.file(keyDir, id))); err != nil {
 				t.Fatal(err)
 			}
+
 			if again := move(nil, "https://b.example"); Exists(again.file(keyDir, id)) {
 				t.Error("another login restored a signing key that the team had replaced")
 			}
@@ -83,6 +89,7 @@ func TestOnlyUnusedAdmissionsFollowPlane(t *testing.T) { // R7
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		copied, err := to.Admissions().Get(id)
 		if got := copied.Secret.Reveal() + " " + copied.Key.Reveal(); err != nil || got != want {
 			t.Errorf("encryption key %q: got %q, %v; want %q", audienceKey, got, err, want)

@@ -18,13 +18,16 @@ func TestAddressIsKeptAfterPlaneMoves(t *testing.T) {
 	if a, err := p.Machines().AudienceKey(id); err != nil || a != (AudienceKey{}) {
 		t.Fatalf("AudienceKey: got %+v, error %v; want no key", a, err)
 	}
+
 	if err := p.Machines().KeepAudienceKey(id, want); err != nil {
 		t.Fatal(err)
 	}
+
 	st, err := os.Stat(filepath.Join(p.dir, audienceKeyDir, id))
 	if err != nil || st.Mode().Perm() != 0o600 {
 		t.Errorf("os.Stat: got %v, error %v; want mode 0600 and no error", st, err)
 	}
+
 	if err := p.Machines().KeepAudienceKey("../session", want); err == nil {
 		t.Error("a path is accepted as a machine ID")
 	}
@@ -34,6 +37,7 @@ func TestAddressIsKeptAfterPlaneMoves(t *testing.T) {
 	if p, err = d.OpenPlane("https://b.example"); err != nil {
 		t.Fatal(err)
 	}
+
 	if a, err := p.Machines().AudienceKey(id); err != nil || a != want {
 		t.Errorf("AudienceKey: got %+v, error %v; want the stored key", a, err)
 	}
@@ -43,6 +47,7 @@ func TestCommandsOfOldOrdersAreRemoved(t *testing.T) {
 	p := login(t, dirs(t), "https://a.example", time.Now().Add(time.Hour))
 	records := p.BatchDirs().Records
 	now := time.Now()
+
 	keep := func(order string, size int, age time.Duration) {
 		t.Helper()
 		if err := records.WriteJSON(order, wire.Exact(make([]byte, size))); err != nil {
@@ -53,14 +58,17 @@ func TestCommandsOfOldOrdersAreRemoved(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	keep("new", 0, time.Hour)
 	keep("old", 0, submittedFor+time.Hour)
 	for i := range 4 { // the size is divided by 6, because JSON encodes a zero byte in six characters
 		keep(fmt.Sprint("large-", i), submittedBytes/6/3, 2*time.Hour+time.Duration(i)*time.Minute)
 	}
+
 	if err := p.BatchDirs().Sweep(now); err != nil {
 		t.Fatal(err)
 	}
+
 	for order, want := range map[string]bool{"new": true, "old": false, "large-0": true, "large-1": true, "large-3": false} {
 		if got := Exists(records.Path(order)); got != want {
 			t.Errorf("%s is kept: %v, want %v", order, got, want)

@@ -41,6 +41,7 @@ func (d Dirs) openPinned(ctx context.Context, url, pin string, token bool) (*Pla
 	if errors.Is(err, errNoState) && token {
 		noState, err = err, ErrNoPlane
 	}
+
 	switch {
 	case err == nil:
 		if ok, err := hasPin(p.RootsPEM(), pin); ok || err != nil {
@@ -54,9 +55,11 @@ func (d Dirs) openPinned(ctx context.Context, url, pin string, token bool) (*Pla
 	case url == "":
 		return nil, fault.Usagef("a CA pin is set, but the plane's URL is missing").WithHint("set FLEET_PLANE, or add --plane URL")
 	}
+
 	if url, err = NormalURL(url); err != nil {
 		return nil, err
 	}
+
 	roots, err := RootsOfPin(ctx, url, pin)
 	if err != nil {
 		return nil, err
@@ -64,10 +67,12 @@ func (d Dirs) openPinned(ctx context.Context, url, pin string, token bool) (*Pla
 	if noState != nil {
 		return &Plane{rec: planeRecord{URL: url, RootsPEM: roots}, noState: noState}, nil
 	}
+
 	p = &Plane{}
 	if p.dir, err = d.planeDir(url); err != nil {
 		return nil, err
 	}
+
 	return p, p.update(ctx, "plane.json", &p.rec, func() error {
 		if p.rec.Person != "" && p.rec.RootsPEM != roots { // a concurrent login has stored different root certificates
 			return differsFromLogin(url)
@@ -87,15 +92,18 @@ func hasPin(roots, pin string) (bool, error) {
 	if pin == planeclient.SystemRoots {
 		return roots == pin, nil
 	}
+
 	want, err := planeclient.ParsePin(pin)
 	if err != nil {
 		return false, err
 	}
+
 	for block, rest := pem.Decode([]byte(roots)); block != nil; block, rest = pem.Decode(rest) {
 		if c, err := x509.ParseCertificate(block.Bytes); err == nil && sha256.Sum256(c.RawSubjectPublicKeyInfo) == want {
 			return true, nil
 		}
 	}
+
 	return false, nil
 }
 
@@ -117,13 +125,16 @@ func CurrentPin(ctx context.Context, url, rootsPEM string) (_ string, err error)
 		}
 		pins = append(pins, fmt.Sprintf("sha256:%x", sha256.Sum256(root.RawSubjectPublicKeyInfo)))
 	}
+
 	if len(pins) == 1 {
 		return pins[0], nil
 	}
+
 	for _, pin := range slices.Backward(pins) {
 		if _, err = planeclient.VerifyPin(ctx, url, pin); err == nil {
 			return pin, nil
 		}
 	}
+
 	return "", err
 }

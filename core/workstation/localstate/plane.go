@@ -89,6 +89,7 @@ func (d Dirs) OpenPlane(url string) (*Plane, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		b, err := durable.ReadPrivate(filepath.Join(st, "default-plane"), 4096)
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "%w", ErrNoPlane).WithHint("%s", firstLogin("URL"))
@@ -98,6 +99,7 @@ func (d Dirs) OpenPlane(url string) (*Plane, error) {
 		}
 		url = strings.TrimSpace(string(b))
 	}
+
 	url, err := NormalURL(d.ResolvePlane(url))
 	if err != nil {
 		if known := d.KnownPlanes(); len(known) > 0 {
@@ -105,10 +107,12 @@ func (d Dirs) OpenPlane(url string) (*Plane, error) {
 		}
 		return nil, err
 	}
+
 	dir, err := d.planeDir(url)
 	if err != nil {
 		return nil, err
 	}
+
 	p := &Plane{dir: dir}
 	if err := durable.ReadJSON(p.file("plane.json"), &p.rec); err != nil {
 		return nil, err
@@ -116,6 +120,7 @@ func (d Dirs) OpenPlane(url string) (*Plane, error) {
 	if p.rec.URL != url {
 		return nil, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "cannot use the plane %s: %w", url, ErrNoPlane).WithHint("%s", firstLogin(url))
 	}
+
 	return p, nil
 }
 
@@ -146,14 +151,17 @@ func (p *Plane) copyFromOtherURLs(ctx context.Context, first bool) {
 			p.Links().copyLinks(ctx, other)
 			p.Membership().copyTeam(other)
 		}
+
 		p.Machines().copyAudienceKeys(other)
 		if first || !Exists(p.file(teamChainedFile)) { // a team's newer key deletes the local one, which must not reappear
 			p.Machines().copyMachineKeys(other)
 		}
+
 		p.BatchDirs().copyFrom(other.BatchDirs())
 		if !first {
 			continue
 		}
+
 		var u URLs
 		if durable.ReadJSON(other.file("urls.json"), &u) == nil && len(u.Known) > 0 {
 			p.KeepURLs(ctx, "", u.Known...)
@@ -248,6 +256,7 @@ func (p *Plane) KeepOnlyRoots(ctx context.Context, valid string) error {
 	if err != nil || p.rec.RootsPEM == before {
 		return err
 	}
+
 	return p.Changes().Note(TeamChange{Kind: ChangePlane})
 }
 
@@ -269,6 +278,7 @@ func (p *Plane) Follow(ctx context.Context, d Dirs, url string) error {
 	if err != nil {
 		return err
 	}
+
 	n := &Plane{dir: dir}
 	for _, name := range []string{"links.json", "session", retiredFile, "login-key", "urls.json"} {
 		b, err := durable.ReadPrivate(p.file(name), maxMoved)
@@ -282,6 +292,7 @@ func (p *Plane) Follow(ctx context.Context, d Dirs, url string) error {
 			return fmt.Errorf("cannot copy the local state for the plane's new URL: %w", err)
 		}
 	}
+
 	if err := n.Machines().copyAudienceKeys(p); err != nil {
 		return fmt.Errorf("cannot copy the stored encryption keys for the plane's new URL: %w", err)
 	}
@@ -291,6 +302,7 @@ func (p *Plane) Follow(ctx context.Context, d Dirs, url string) error {
 	if err := n.Membership().copyTeam(p); err != nil {
 		return fmt.Errorf("cannot copy the team setting for the plane's new URL: %w", err)
 	}
+
 	n.BatchDirs().copyFrom(p.BatchDirs()) // ignore errors: fleet can show an order without its recorded command
 	// Reread and lock the old record, because fleet rotate ca may be changing its roots.
 	if err := p.update(ctx, "plane.json", &p.rec, func() error {
@@ -302,11 +314,13 @@ func (p *Plane) Follow(ctx context.Context, d Dirs, url string) error {
 	}); err != nil {
 		return err
 	}
+
 	n.team.view = p.team.view
 	n.team.changed = p.team.changed
 	if err := n.Changes().Note(TeamChange{Kind: ChangePlane}); err != nil {
 		return err
 	}
+
 	return d.SetDefaultPlane(url)
 }
 

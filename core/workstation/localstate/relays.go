@@ -72,10 +72,12 @@ func (s Relays) Lock(ctx context.Context) (unlock func(), err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	lock, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err
 	}
+
 	err = filelock.Wait(ctx, lock, 3*time.Minute, 20*time.Millisecond) // the holder may be waiting for the user to touch a security key
 	if errors.Is(err, filelock.ErrHeld) {
 		err = errors.New("another command has been waiting for a relayed connection for three minutes")
@@ -84,6 +86,7 @@ func (s Relays) Lock(ctx context.Context) (unlock func(), err error) {
 		lock.Close()
 		return nil, err
 	}
+
 	return func() { lock.Close() }, nil
 }
 

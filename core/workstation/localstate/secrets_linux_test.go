@@ -17,6 +17,7 @@ func TestReadableInvitationNeedsReadOnlyMount(t *testing.T) {
 		t.Skipf("cannot mount a file system: %v", err)
 	}
 	defer syscall.Unmount(dir, 0)
+
 	if err := errors.Join(os.WriteFile(file, []byte("text"), 0o600), os.Chmod(file, 0o444)); err != nil {
 		t.Fatal(err)
 	}
@@ -26,6 +27,7 @@ func TestReadableInvitationNeedsReadOnlyMount(t *testing.T) {
 	if err := syscall.Mount("", dir, "", syscall.MS_REMOUNT|syscall.MS_RDONLY, ""); err != nil {
 		t.Fatal(err)
 	}
+
 	if text, err := ReadInvitation(file); string(text) != "text" {
 		t.Errorf("on a read-only mount: %v", err)
 	}

@@ -39,15 +39,18 @@ func (s Selection) OrTeam(d Dirs, v *teamdir.View) (Selection, error) {
 		return s, fault.New(fault.Refused, "team_invalid", "the team's directory %s does not specify a plane", v.Dir).
 			WithSteps(remedy.Fix("update your copy of the directory, or ask an administrator to run", "team", "save", "--all"))
 	}
+
 	url, err := NormalURL(cmp.Or(s.URL, v.Settings.Plane))
 	if err != nil {
 		return s, err
 	}
+
 	s.URL = url
 	known, err := d.OpenPlane(url)
 	if url == v.Settings.Plane && (err != nil || known.Login().Person() == "") {
 		s.Pin = cmp.Or(s.Pin, v.Settings.Pin)
 	}
+
 	return s, nil
 }
 

@@ -58,10 +58,12 @@ func readExposed(path string) (string, error) {
 		return "", fmt.Errorf("cannot read the login session: %w", err)
 	}
 	defer f.Close()
+
 	b, err := io.ReadAll(io.LimitReader(f, maxRetiredBytes))
 	if err != nil {
 		return "", fmt.Errorf("cannot read the login session: %w", err)
 	}
+
 	return string(b), nil
 }
 
@@ -165,6 +167,7 @@ func (s Login) unusedSessions() ([]retiredSession, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, other := range s.plane.otherLogins() {
 		for _, name := range []string{"session", retiredFile} {
 			more, err := other.Login().sessionsIn(name)
@@ -174,9 +177,11 @@ func (s Login) unusedSessions() ([]retiredSession, error) {
 			all = append(all, slices.DeleteFunc(more, retiredSession.expired)...)
 		}
 	}
+
 	current, err := s.sessionsIn("session")
 	for _, c := range current {
 		all = slices.DeleteFunc(all, func(session retiredSession) bool { return session.token.Digest() == c.token.Digest() })
 	}
+
 	return all, err
 }

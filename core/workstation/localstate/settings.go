@@ -83,18 +83,22 @@ func readSettingsFile(d Dirs, path string) (file, error) {
 	if err != nil {
 		return f, fmt.Errorf("cannot read configuration: %w", err)
 	}
+
 	meta, err := toml.Decode(string(b), &f)
 	if err != nil {
 		return f, fault.Usagef("cannot read configuration: %s: %s", path, err)
 	}
+
 	if unknown := meta.Undecoded(); len(unknown) > 0 {
 		return f, fault.Usagef("cannot read configuration: %s: unknown key %q", path, unknown[0].String())
 	}
+
 	for _, table := range f.Transports {
 		if err := table.rule().Check(); err != nil {
 			return f, fault.Usagef("cannot read configuration: %s: %s", path, err)
 		}
 	}
+
 	return f, nil
 }
 
@@ -114,11 +118,13 @@ func ReadSettings(d Dirs) (values, from map[string]string, err error) {
 		if err != nil {
 			return nil, nil, err
 		}
+
 		set := func(name string, v *string) {
 			if v != nil {
 				values[name], from[name] = *v, files[i]
 			}
 		}
+
 		set("plane", f.Plane)
 		set("ca-pin", f.CAPin)
 		for name, path := range map[string]*string{"token-file": f.TokenFile, "team": f.Team} {
@@ -127,6 +133,7 @@ func ReadSettings(d Dirs) (values, from map[string]string, err error) {
 			}
 			set(name, path)
 		}
+
 		set("team-pin", f.TeamPin)
 		set("team-admin", f.TeamAdmin)
 		set("detach-key", f.DetachKey)
@@ -136,10 +143,12 @@ func ReadSettings(d Dirs) (values, from map[string]string, err error) {
 				set(name, new(strconv.FormatBool(*v)))
 			}
 		}
+
 		if f.Parallel != nil {
 			set("parallel", new(strconv.Itoa(*f.Parallel)))
 		}
 	}
+
 	return values, from, nil
 }
 

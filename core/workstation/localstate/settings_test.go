@@ -17,13 +17,16 @@ func TestUnknownKeyIsError(t *testing.T) {
 		}
 		return ""
 	}}
+
 	if m, err := LoadSettings(d); err != nil || len(m) != 0 {
 		t.Fatalf("LoadSettings: got %v, error %v; want nothing and no error", m, err)
 	}
+
 	path := filepath.Join(home, ".config/fleet/config.toml")
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	for text, want := range map[string]map[string]string{
 		"plane = 'https://x'\nno_input = true\nparallel = 4\n": {"plane": "https://x", "no-input": "true", "parallel": "4"},
 		"plan = 'x'\n":   nil,

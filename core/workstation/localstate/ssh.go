@@ -16,10 +16,12 @@ func SSHResolver(getenv func(string) string) sshconfig.Resolver {
 	if err != nil {
 		return r
 	}
+
 	dir = filepath.Join(dir, "ssh-config")
 	if err := os.Mkdir(dir, 0o700); err != nil && !os.IsExist(err) {
 		return r
 	}
+
 	r.Cache = sshconfig.NewCache(dir)
 	return r
 }

@@ -35,26 +35,32 @@ func TestSessionIsPrivateAndExpires(t *testing.T) {
 	if _, err := d.OpenPlane(""); !errors.Is(err, ErrNoPlane) || fault.Of(err).Exit != fault.NeedPerson {
 		t.Fatalf("err = %v", err)
 	}
+
 	p := login(t, d, "https://a.example", time.Now().Add(time.Hour))
 	st, err := os.Stat(p.file("session"))
 	if err != nil || st.Mode().Perm() != 0o600 {
 		t.Fatalf("os.Stat: got %v, error %v; want mode 0600 and no error", st, err)
 	}
+
 	p, err = d.OpenPlane("")
 	if err != nil || p.URL() != "https://a.example" {
 		t.Fatalf(`OpenPlane(""): got %+v, error %v; want https://a.example`, p, err)
 	}
+
 	if tok, err := p.Login().Session(); err != nil || tok.Reveal() != "fs_abc" {
 		t.Fatalf("Session: got %v, want the stored token", err)
 	}
+
 	p = login(t, d, "https://a.example", time.Now().Add(-time.Second))
 	if _, err := p.Login().Session(); fault.Of(err).Exit != fault.NeedPerson {
 		t.Fatalf("an ended session was used: %v", err)
 	}
+
 	login(t, d, "https://a.example", time.Now().Add(time.Hour))
 	if err := p.Login().End(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := p.Login().Session(); fault.Of(err).Exit != fault.NeedPerson {
 		t.Fatalf("Session: got %v, want exit fault.NeedPerson", err)
 	}
@@ -72,10 +78,12 @@ func TestStateIsPerPlane(t *testing.T) {
 	if err := a.Links().Save(t.Context(), Link{Machine: "m_a", Name: "box"}); err != nil {
 		t.Fatal(err)
 	}
+
 	b := login(t, d, "https://b.example:8443", time.Now().Add(time.Hour))
 	if l, err := b.Links().All(); err != nil || len(l) != 0 {
 		t.Fatalf("All: got %v, error %v; want nothing and no error", l, err)
 	}
+
 	if p, err := d.OpenPlane("HTTPS://A.example:443/"); err == nil {
 		if l, _ := p.Links().All(); len(l) != 1 {
 			t.Fatalf("All: got %v, want 1 entry", l)
@@ -91,6 +99,7 @@ func TestLoginAtNewURLKeepsLinksAndURLs(t *testing.T) { // R26
 	root := func(content string) string {
 		return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: []byte(content)}))
 	}
+
 	var p *Plane
 	for _, login := range [][2]string{{"a", root("one")}, {"c", root("two")}, {"d", "system"}, {"b", root("one")}} {
 		var err error
@@ -103,6 +112,7 @@ func TestLoginAtNewURLKeepsLinksAndURLs(t *testing.T) { // R26
 			}
 		}
 	}
+
 	if l, err := p.Links().All(); err != nil || len(l) != 1 || l[0].Machine != "m_a" {
 		t.Errorf(`All: got %v, error %v; want 1 entry, l[0].Machine = "m_a" and no error`, l, err)
 	}
@@ -122,6 +132,7 @@ func TestConcurrentLinkUpdatesLoseNone(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	if l, err := p.Links().All(); err != nil || len(l) != 20 {
 		t.Fatalf("All: got %v, error %v; want 20 entries and no error", len(l), err)
@@ -144,11 +155,13 @@ func TestLinkReplacesLinkToSameDirectory(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	links, err := p.Links().All()
 	var ids []string
 	for _, l := range links {
 		ids = append(ids, l.Machine)
 	}
+
 	if slices.Sort(ids); err != nil || !slices.Equal(ids, []string{"m_account", "m_new", "m_port", "m_without"}) {
 		t.Errorf(`got ids %v, error %v; want ids ["m_account" "m_new" "m_port" "m_without"] and no error`, ids, err)
 	}
@@ -162,11 +175,13 @@ func TestFindLinkMatchesIDNameOrPrefix(t *testing.T) {
 			t.Errorf("FindLink for %s: %v, found %v, %v; want machine %q", arg, l, found, err, want)
 		}
 	}
+
 	for _, arg := range []string{"db", "m_aa", "we"} {
 		if _, _, err := FindLink(links, arg, false); fault.Of(err) == nil || fault.Of(err).Exit != fault.Usage {
 			t.Errorf("%s: err = %v, want ambiguous", arg, err)
 		}
 	}
+
 	for arg, want := range map[string]bool{"m_aaa": true, "web-1": true, "web-": false, "m_aa": false} {
 		if _, found, err := FindLink(links, arg, true); found != want || err != nil {
 			t.Errorf("FindLink for exactly %s: found %v, %v; want %v", arg, found, err, want)
@@ -180,6 +195,7 @@ func TestDirsRefuseSymlinksAndOpenModes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.Chmod(st, 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -189,6 +205,7 @@ func TestDirsRefuseSymlinksAndOpenModes(t *testing.T) {
 	if err := os.Rename(st, st+"2"); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.Symlink(st+"2", st); err != nil {
 		t.Fatal(err)
 	}
@@ -207,6 +224,7 @@ func TestNormalURLRefusesOtherURLs(t *testing.T) {
 			t.Errorf("%s: NormalURL: got %s, error %v; want %v and no error", in, got, err, want)
 		}
 	}
+
 	for _, in := range []string{"", "http://a", "a.b", "https://u:p@a", "https://a/x", "https://a?x=1", "https://"} {
 		if _, err := NormalURL(in); err == nil {
 			t.Errorf("the URL %q was accepted", in)

@@ -46,19 +46,23 @@ func (d Dirs) TeamAt(dir string) (*teamdir.View, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	entries, err := os.ReadDir(teams)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("cannot read state: %w", err)
 	}
+
 	for _, e := range entries {
 		if e.Type().IsRegular() {
 			continue // such as .DS_Store
 		}
+
 		var v teamdir.View
 		file := filepath.Join(teams, e.Name(), ChainPrefix+TeamViewFile)
 		if !Exists(file) {
 			file = filepath.Join(teams, e.Name(), TeamViewFile)
 		}
+
 		if err := durable.ReadJSON(file, &v); err != nil {
 			return nil, err
 		}
@@ -66,6 +70,7 @@ func (d Dirs) TeamAt(dir string) (*teamdir.View, error) {
 			return &v, nil
 		}
 	}
+
 	return nil, nil
 }
 
@@ -76,6 +81,7 @@ func (d Dirs) PlanesOfTeam(dir string, v *teamdir.View) ([]*Plane, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	entries, _ := os.ReadDir(planes) // the directory does not exist until a plane is first used
 	var all []*Plane
 	for _, e := range entries {
@@ -91,5 +97,6 @@ func (d Dirs) PlanesOfTeam(dir string, v *teamdir.View) ([]*Plane, error) {
 			all = append(all, p)
 		}
 	}
+
 	return all, nil
 }

@@ -80,16 +80,20 @@ func (s Entries) applyMachines(ctx context.Context, choice TeamChoice, machines 
 	if err := durable.ReadJSON(s.plane.file(teamSharedFile), &a.before); err != nil {
 		return err
 	}
+
 	changes, err := s.plane.Changes().All()
 	if err != nil {
 		return err
 	}
+
 	for _, change := range changes {
 		a.unsaved[change.Subject] = a.unsaved[change.Subject] || !slices.Contains([]string{ChangeAudienceKey, ChangeKey, ChangeLabel}, change.Kind)
 	}
+
 	if err := s.plane.Links().updateLinks(ctx, func(links map[string]Link) { a.applyLinks(links, machines) }); err != nil {
 		return err
 	}
+
 	for _, m := range machines {
 		if err := s.applyAudienceKey(m, a.before[m.ID], a.unsaved[m.ID]); err != nil {
 			return err
@@ -98,8 +102,10 @@ func (s Entries) applyMachines(ctx context.Context, choice TeamChoice, machines 
 			return err
 		}
 	}
+
 	s.plane.team.mu.Lock()
 	defer s.plane.team.mu.Unlock()
+
 	s.plane.team.shared = nil
 	s.plane.team.byName = nil
 	return writeJSON(s.plane.file(teamSharedFile), a.after)
@@ -111,19 +117,24 @@ func (a *application) applyLinks(links map[string]Link, machines []teamdir.Machi
 			delete(links, m.ID)
 			continue
 		}
+
 		shared := sharedMachine{Name: m.Name, AudienceKey: m.AudienceKey, Key: m.Key, Labels: m.Labels, Link: m.Link, Personal: a.before[m.ID].Personal}
 		shared.JoinAudienceKey = m.JoinAudienceKey
 		shared.JoinKey = m.JoinKey
+
 		shared.KeySince = a.before[m.ID].KeySince
 		if m.Key != a.before[m.ID].Key {
 			shared.KeySince = time.Now().Truncate(time.Millisecond)
 		}
+
 		if local, linked := links[m.ID]; linked {
 			shared.Personal = local.SSHArgs
 		}
+
 		shared.Imported = a.applyLink(links, m, shared.Personal)
 		a.after[m.ID] = shared
 	}
+
 	for id, was := range a.before {
 		_, stays := a.after[id]
 		if !stays && slices.Equal(links[id].Destination(), was.Imported) {
@@ -139,6 +150,7 @@ func (a *application) applyLink(links map[string]Link, m teamdir.Machine, person
 	if a.unsaved[m.ID] {
 		return was.Imported
 	}
+
 	own := linked && !slices.Equal(local.Destination(), was.Imported)
 	moved := was.Link != nil && !reflect.DeepEqual(was.Link, m.Link)
 	if own && !moved {
@@ -148,22 +160,27 @@ func (a *application) applyLink(links map[string]Link, m teamdir.Machine, person
 		links[m.ID] = local
 		return nil
 	}
+
 	if m.Link == nil || !a.choice.allows(m.Link) {
 		delete(links, m.ID)
 		return nil
 	}
+
 	host, flags := m.Link.Destination()
 	if len(a.choice.SSHArgs) > 0 {
 		personal = a.choice.SSHArgs
 	}
+
 	kept, _ := sshconfig.FlagsOf(personal) // fleet wrote these flags, so they parse
 	flags.ConfigFile = kept.ConfigFile
 	flags.Identities = kept.Identities
+
 	link := Link{Machine: m.ID, Name: m.Name, Host: host, SSHArgs: flags.Args(), Account: m.Link.Account,
 		DataDir: m.Link.DataDir, Runtime: m.Link.RuntimeDir, Scope: m.Link.Scope, Manager: m.Link.Manager}
 	if slices.Equal(link.Destination(), local.Destination()) {
 		link.Last, link.At = local.Last, local.At
 	}
+
 	links[m.ID] = link
 	return link.Destination()
 }
@@ -184,10 +201,12 @@ func (s Entries) applyAudienceKey(m teamdir.Machine, was sharedMachine, unsaved 
 	if m.Deleted {
 		return durable.Remove(path)
 	}
+
 	var local AudienceKey
 	if err := durable.ReadJSON(path, &local); err != nil {
 		return err
 	}
+
 	changed := local
 	if m.Name != "" && local.Name != "" {
 		changed.Name = m.Name
@@ -198,6 +217,7 @@ func (s Entries) applyAudienceKey(m teamdir.Machine, was sharedMachine, unsaved 
 	if changed == local {
 		return nil
 	}
+
 	return s.plane.Machines().writeAudienceKey(m.ID, changed)
 }
 

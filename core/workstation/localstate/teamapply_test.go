@@ -33,6 +33,7 @@ func (p planeWithTeam) wantAfter(entries []teamdir.Machine, want ...string) {
 	if err := p.Entries().applyMachines(p.t.Context(), TeamChoice{}, entries); err != nil {
 		p.t.Fatal(err)
 	}
+
 	links, err := p.Links().All()
 	var got []string
 	for _, l := range links {
@@ -77,17 +78,21 @@ func TestChangedProxyCommandNeedsNewConfirmation(t *testing.T) { // R46
 	p := newPlaneWithTeam(t)
 	entry := entryAt("a")
 	entry.Link.ProxyCommand = "relay 100%"
+
 	choice := TeamChoice{Allowed: []string{"relay 100%"}}
 	if err := p.Entries().applyMachines(t.Context(), choice, []teamdir.Machine{entry}); err != nil {
 		t.Fatal(err)
 	}
+
 	if links, _ := p.Links().All(); len(links) != 1 || !slices.Equal(links[0].SSHArgs, []string{"-o", "ProxyCommand=relay 100%%"}) {
 		t.Errorf("the confirmed command is not used: %+v", links)
 	}
+
 	entry.Link.ProxyCommand = "something else"
 	if err := p.Entries().applyMachines(t.Context(), choice, []teamdir.Machine{entry}); err != nil {
 		t.Fatal(err)
 	}
+
 	if links, _ := p.Links().All(); len(links) != 0 {
 		t.Errorf("an unconfirmed command is used: %+v", links)
 	}

@@ -61,18 +61,22 @@ func (s Changes) Note(changes ...TeamChange) error {
 	if len(changes) == 0 || !Exists(s.plane.file(teamChoiceFile)) {
 		return nil
 	}
+
 	dir, err := s.plane.subdir(teamPendingDir)
 	if err != nil {
 		return err
 	}
+
 	for _, change := range changes {
 		if err := writeJSON(filepath.Join(dir, change.file()), change); err != nil {
 			return err
 		}
 	}
+
 	if s.plane.team.view != nil && s.plane.team.changed != nil {
 		s.plane.team.changed.Store(s.plane)
 	}
+
 	return nil
 }
 
@@ -99,6 +103,7 @@ func (s Changes) All() ([]TeamChange, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("cannot read state: %w", err)
 	}
+
 	var changes []TeamChange
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), ".") {
@@ -112,6 +117,7 @@ func (s Changes) All() ([]TeamChange, error) {
 			changes = append(changes, change)
 		}
 	}
+
 	return changes, nil
 }
 
@@ -138,26 +144,31 @@ func (s Changes) Unshared() ([]TeamChange, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	links, err := s.plane.Links().All()
 	if err != nil {
 		return nil, err
 	}
+
 	var changes []TeamChange
 	for _, l := range links {
 		if shared[l.Machine].Link == nil {
 			changes = append(changes, TeamChange{Kind: ChangeLink, Subject: l.Machine})
 		}
 	}
+
 	for _, id := range s.plane.machinesIn(audienceKeyDir) {
 		if shared[id].AudienceKey == "" {
 			changes = append(changes, TeamChange{Kind: ChangeAudienceKey, Subject: id})
 		}
 	}
+
 	for _, id := range s.plane.machinesIn(keyDir) {
 		if shared[id].Key == "" && Exists(s.plane.file(teamChainedFile)) {
 			changes = append(changes, TeamChange{Kind: ChangeKey, Subject: id})
 		}
 	}
+
 	return changes, nil
 }
 

@@ -89,10 +89,12 @@ func (s Membership) Apply(ctx context.Context, d Dirs, v *teamdir.View) error {
 	if err != nil {
 		return err
 	}
+
 	s.plane.team.mu.Lock()
 	s.plane.team.state = filepath.Join(teams, v.List.Team)
 	s.plane.team.inForce = nil
 	s.plane.team.mu.Unlock()
+
 	choice, err := s.Choice()
 	if err == nil {
 		err = s.noteForm(v)
@@ -100,10 +102,12 @@ func (s Membership) Apply(ctx context.Context, d Dirs, v *teamdir.View) error {
 	if err != nil || choice.Applied == v.Revision {
 		return err
 	}
+
 	machines, err := d.TeamMachines(v)
 	if err != nil {
 		return err
 	}
+
 	return s.plane.update(ctx, teamChoiceFile, &choice, func() error {
 		choice.Team = v.List.Team
 		choice.Applied = v.Revision
@@ -179,9 +183,11 @@ func (s Membership) keepMachine(id string, m sharedMachine) error {
 	if err != nil || (audienceKey.Value == "" && m.Link == nil) {
 		return err
 	}
+
 	if err := s.plane.Machines().writeAudienceKey(id, audienceKey); err != nil {
 		return err
 	}
+
 	key, err := s.plane.Machines().KeyRecord(id)
 	if err == nil && key.Key != "" {
 		err = s.plane.Machines().writeMachineKey(id, key)
@@ -189,12 +195,14 @@ func (s Membership) keepMachine(id string, m sharedMachine) error {
 	if err != nil {
 		return err
 	}
+
 	var labels []TeamChange
 	for name, value := range m.Labels {
 		if change := (TeamChange{Kind: ChangeLabel, Subject: id, Name: name, Value: value, On: true}); !s.plane.Changes().Has(change) {
 			labels = append(labels, change)
 		}
 	}
+
 	return s.plane.Changes().Note(labels...)
 }
 
@@ -212,10 +220,12 @@ func (s Membership) copyTeam(from *Plane) error {
 			return err
 		}
 	}
+
 	changes, err := from.Changes().All()
 	if err != nil {
 		return err
 	}
+
 	return s.plane.Changes().Note(changes...)
 }
 

@@ -40,17 +40,20 @@ func (s Lists) CheckLatest(ctx context.Context, client *planeclient.Client, d *D
 	if inForce == nil {
 		return err
 	}
+
 	v := s.plane.Team()
 	var atDepot depot.TeamState
 	var asking sync.WaitGroup
 	if builtIn, is := d.BuiltIn(); is {
 		asking.Go(func() { atDepot, _ = builtIn.TeamState(ctx, v.List.Team) })
 	}
+
 	reports, _ := client.SignersAhead(ctx, machines, v.List.Number)
 	asking.Wait()
 	if s.lacksList(inForce, atDepot.List) {
 		return s.laterListAt("the depot")
 	}
+
 	for _, id := range machines {
 		if s.HasUnknown(inForce, id, reports[id]) && reports[id].Team.Number > v.List.Number {
 			entry, _ := s.plane.Entries().Get(id) // HasUnknown has read it
@@ -59,6 +62,7 @@ func (s Lists) CheckLatest(ctx context.Context, client *planeclient.Client, d *D
 				Destroying("the machine's labels, waiting orders and access"))
 		}
 	}
+
 	return ctx.Err()
 }
 
@@ -103,11 +107,13 @@ func (s Lists) laterListAt(party string) *fault.Error {
 		remedy.Fix("otherwise, to fetch the list (without the new team key that a removal creates)", "team", "merge"),
 		remedy.Look("fleet team sync --take-over replaces only the other branch of a fork, never a newer version of your member list"),
 	}
+
 	if s.plane.Membership().FollowsDepot() {
 		return fault.New(fault.Refused, "team_list_older",
 			"%s has a member list that this workstation has not received from the depot, so fleet will not sign or encrypt anything for the team", party).
 			WithSteps(remedy.Fix("to upload it", "team", "status").By("the administrator who changed the member list")).AddSteps(ifLost...)
 	}
+
 	return fault.New(fault.Refused, "team_list_older",
 		"%s has a member list that this workstation does not have, so fleet will not encrypt anything for the team", party).
 		WithSteps(PullStep).AddSteps(ifLost...)

@@ -58,15 +58,18 @@ func firstListInForce(t *testing.T) *teamlist.InForce {
 	if err := errors.Join(keyErr, err); err != nil {
 		t.Fatal(err)
 	}
+
 	list := teamlist.List{Team: rand.Text(), Number: 1, Key: teamKey.Recipient().String()}
 	list.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{signerfile.Of(key.PublicKey()).Key}}}
 	first, err := teamlist.SignList(list, adminKey{key})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	inForce, err := teamlist.Begin(teamlist.Update{First: first.Digest, Head: first.Digest, Lists: []teamlist.File{first.File}})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return inForce
 }

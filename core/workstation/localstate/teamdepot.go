@@ -43,15 +43,18 @@ func (d Dirs) InvitationKey(team string) (*depot.Key, error) {
 	if d.Job != nil {
 		return KeyOfInvitation(*d.Job)
 	}
+
 	state, err := d.TeamState(team)
 	file := filepath.Join(state, teamInvitationFile)
 	if err != nil || !Exists(file) {
 		return nil, err
 	}
+
 	text, err := ReadSecret(file)
 	if err != nil {
 		return nil, err
 	}
+
 	return KeyOfInvitation(invitation.Invitation{Key: secret.Of(string(text))})
 }
 
@@ -85,14 +88,17 @@ func (d Dirs) TeamPass(team string, sign func(message []byte) ([]byte, error)) (
 	if err != nil {
 		return nil, err
 	}
+
 	file := filepath.Join(state, teamPassFile)
 	if d.Job != nil {
 		file += "-" + d.Job.Key.Digest().Hex()
 	}
+
 	token, _ := ReadSecret(file) // on an error, the client requests a new pass
 	if bytes.ContainsFunc(token, unicode.IsControl) {
 		token = nil
 	}
+
 	keep := func(token secret.Text) error { return durable.WriteFile(file, []byte(token.Reveal()), 0o600) }
 	return &depot.Pass{Team: team, Token: secret.Of(string(token)), Sign: sign, Keep: keep}, nil
 }
@@ -103,15 +109,18 @@ func (d *Depot) addTeam(dirs Dirs, v *teamdir.View, signPass func(message []byte
 	if err != nil {
 		return err
 	}
+
 	invited, err := dirs.InvitationKey(v.List.Team)
 	if err != nil {
 		return err
 	}
+
 	d.Key = d.Key.With(teamKeys)
 	if invited != nil &&
 		!slices.Contains(v.Readers(), d.Key.Reader()) { // prefer the invitation's key, the only one that the job's next container will still have
 		d.Key = invited.With([]*depot.Key{d.Key})
 	}
+
 	d.KeyAdvice = dirs.TeamKeyAdvice(v)
 	d.pass, err = dirs.TeamPass(v.List.Team, signPass)
 	return err

@@ -81,14 +81,17 @@ func (s Entries) CheckNameIsFree(machine, name string) error {
 	if err != nil {
 		return err
 	}
+
 	s.plane.team.mu.Lock()
 	defer s.plane.team.mu.Unlock()
+
 	if s.plane.team.byName == nil {
 		s.plane.team.byName = map[string][]string{}
 		for id, m := range shared {
 			s.plane.team.byName[m.Name] = append(s.plane.team.byName[m.Name], id)
 		}
 	}
+
 	for _, id := range s.plane.team.byName[name] {
 		if id != machine && !s.plane.Changes().Has(TeamChange{Kind: ChangeName, Subject: id}) &&
 			!s.plane.Changes().Has(TeamChange{Kind: ChangeDeleted, Subject: id}) {
@@ -97,6 +100,7 @@ func (s Entries) CheckNameIsFree(machine, name string) error {
 					Destroying("the machine's labels, waiting orders and access"))
 		}
 	}
+
 	return nil
 }
 

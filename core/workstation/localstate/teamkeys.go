@@ -21,20 +21,24 @@ func (d Dirs) TeamKeys(v *teamdir.View) (teamKeys []*depot.Key, err error) {
 	if !v.Mode().HasChain() {
 		return nil, nil
 	}
+
 	state, err := d.TeamState(v.List.Team)
 	if err != nil {
 		return nil, err
 	}
+
 	file := filepath.Join(state, teamKeysFile)
 	text, err := durable.ReadPrivate(file, maxKeysFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("cannot read state: %w", err)
 	}
+
 	for line := range strings.FieldsSeq(string(text)) {
 		if private, err := depot.ParseKey(secret.Of(line)); err == nil { // skip a damaged key; KeepTeamKeys recovers it from the directory
 			teamKeys = append(teamKeys, private)
 		}
 	}
+
 	return teamKeys, nil
 }
 
@@ -45,22 +49,27 @@ func (d Dirs) KeepTeamKeys(a *teamdir.Accepted) error {
 	if err != nil {
 		return err
 	}
+
 	computer, err := d.DepotKey()
 	if err != nil {
 		return err
 	}
+
 	teamKeys := a.OpenTeamKeys(computer, known)
 	if len(teamKeys) == len(known) {
 		return nil
 	}
+
 	state, err := d.TeamState(a.View.List.Team)
 	if err != nil {
 		return err
 	}
+
 	var text []byte
 	for _, private := range teamKeys {
 		text = fmt.Appendln(text, private.Secret().Reveal())
 	}
+
 	return durable.WriteFile(filepath.Join(state, teamKeysFile), text, 0o600)
 }
 
@@ -74,10 +83,12 @@ func (d Dirs) TeamKeyAdvice(v *teamdir.View) string {
 	if v.Mode().InDepot() {
 		return "this workstation does not have the team's key, which decrypts releases, images and earlier output; limited keys never receive it; if you have full access, run fleet team save, and you will receive it when a colleague next runs a command"
 	}
+
 	own, err := d.DepotKey()
 	if err != nil || !slices.Contains(v.Readers(), own.Reader()) {
 		return "this workstation does not have the team's key because it is not in the team's directory; if you have full access, run fleet team save and push"
 	}
+
 	var holders []string
 	for _, person := range v.People {
 		hasKey := func(computer string) bool {
@@ -87,13 +98,16 @@ func (d Dirs) TeamKeyAdvice(v *teamdir.View) string {
 			holders = append(holders, person.Name)
 		}
 	}
+
 	if len(holders) == 0 {
 		holders = []string{v.SignerName(v.ListSigner)}
 	}
+
 	save := "fleet team save"
 	if !slices.Contains(v.Chain.Unsealed, own.Reader()) { // the directory has a key file for this workstation, but it is damaged
 		save += " --all"
 	}
+
 	return fmt.Sprintf(
 		"this workstation does not have the team's key, which decrypts releases, images and earlier output; push, then ask %s to pull, run %s, and push",
 		strings.Join(holders, " or "), save)

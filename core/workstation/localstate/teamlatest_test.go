@@ -37,11 +37,13 @@ func TestNothingIsEncryptedUnderOutdatedList(t *testing.T) { // R46
 			json.NewEncoder(w).Encode(wire.Resolved{Schema: wire.SchemaResolved, Found: []wire.ResolvedWord{found}})
 		}))
 		t.Cleanup(server.Close)
+
 		roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
 		client, err := planeclient.New(planeclient.Options{URL: server.URL, RootsPEM: string(roots)})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		p := &Plane{dir: t.TempDir()}
 		p.team.view = &teamdir.View{Chain: &teamdir.ChainView{Identity: first, Pin: first}}
 		p.team.view.List.Number = 1
@@ -50,19 +52,23 @@ func TestNothingIsEncryptedUnderOutdatedList(t *testing.T) { // R46
 		if err := p.Lists().CheckLatestOfTeam(t.Context(), client, nil); fault.CodeOf(err) != want {
 			t.Errorf("got %v, want code %q", err, want)
 		}
+
 		d := &Depot{Storage: depot.BuiltIn{Client: depot.NewClient(server.URL, depot.PinOf(server.Certificate()), depot.Route{})}}
 		if err := p.Lists().CheckLatest(t.Context(), client, d, nil); fault.CodeOf(err) != want {
 			t.Errorf("list at the depot: got %v, want code %q", err, want)
 		}
+
 		p.team.view.Chain.Carrier = teamlist.CarrierDepot
 		p.team.view.Settings = &teamdir.Settings{Depot: new(teamdir.Depot)}
 		p.team.state = t.TempDir()
 		if err := os.WriteFile(filepath.Join(p.team.state, TeamLedgerFile), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := p.Lists().CheckNotWithheld(t.Context(), client); fault.CodeOf(err) != want {
 			t.Errorf("directory in the depot: got %v, want code %q", err, want)
 		}
+
 		p.team.view.Chain.Withheld = true
 		if p.Lists().CheckLatestOfTeam(t.Context(), client, nil) == nil {
 			t.Error("an undecided fork is accepted")

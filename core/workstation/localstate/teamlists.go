@@ -41,19 +41,24 @@ func (s Lists) InForce() (*teamlist.InForce, error) {
 	if v.Chain.Withheld {
 		return nil, TeamUndecided(v)
 	}
+
 	s.plane.team.mu.Lock()
 	defer s.plane.team.mu.Unlock()
+
 	if s.plane.team.inForce != nil {
 		return s.plane.team.inForce, nil
 	}
+
 	file := filepath.Join(s.plane.team.state, TeamGivenFile)
 	text, err := durable.ReadPrivate(file, maxGiven)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read state: %w", err)
 	}
+
 	if s.plane.team.inForce, err = teamlist.Load(text); err != nil {
 		return nil, fmt.Errorf("cannot read state: %s: %w", file, err)
 	}
+
 	return s.plane.team.inForce, nil
 }
 
@@ -99,6 +104,7 @@ func TeamUndecided(v *teamdir.View) error {
 				remedy.Fix("an administrator on both branches can merge them with", "team", "merge"),
 			)
 	}
+
 	return fault.New(fault.Refused, "team_list_older", "%s is missing member list %d, which this workstation has already accepted", v.Dir, v.List.Number).
 		WithSteps(
 			remedy.Fix("if your checkout is out of date, pull"),

@@ -16,6 +16,7 @@ func TestPlaneCannotAlterConfirmation(t *testing.T) { // R49
 	if err := p.Machines().KeepKey(machine, own.Public()); err != nil {
 		t.Fatal(err)
 	}
+
 	report := func(key *machinekey.Key) wire.MachineSigners {
 		s := wire.MachineSigners{Incomplete: true, Signers: []wire.ReportedSigner{{Fingerprint: "a", Kind: wire.SignerFull}, {Fingerprint: "b"}},
 			Team: &wire.TeamReport{List: "old", Logins: []string{"c"}}}
@@ -29,9 +30,11 @@ func TestPlaneCannotAlterConfirmation(t *testing.T) { // R49
 	if p.Lists().Confirmed(machine, report(own)) == nil {
 		t.Fatal("the machine's own report confirms nothing")
 	}
+
 	if !p.Lists().hasSignedList(machine, report(own)) || p.Lists().hasSignedList(wire.NewMachineID(), report(own)) {
 		t.Error("a report must count as signed exactly if the machine's key is known")
 	}
+
 	for name, alter := range map[string]func(*wire.MachineSigners){
 		"another key":     func(s *wire.MachineSigners) { *s = report(other) },
 		"no signature":    func(s *wire.MachineSigners) { s.Team.Signature = nil },

@@ -36,6 +36,7 @@ func (p *Plane) otherLogins() (all []*Plane) {
 	if p.RootsPEM() == planeclient.SystemRoots || p.noState != nil {
 		return nil
 	}
+
 	dirs, _ := filepath.Glob(filepath.Join(filepath.Dir(p.dir), "*"))
 	for _, dir := range dirs {
 		other := &Plane{dir: dir}
@@ -46,6 +47,7 @@ func (p *Plane) otherLogins() (all []*Plane) {
 			all = append(all, other)
 		}
 	}
+
 	return all
 }
 

@@ -42,6 +42,7 @@ func CheckLinkName(ctx context.Context, p *localstate.Plane, client *planeclient
 			return err
 		}
 	}
+
 	d, recorded := recordedDispute(p, l)
 	switch {
 	case !recorded:
@@ -49,6 +50,7 @@ func CheckLinkName(ctx context.Context, p *localstate.Plane, client *planeclient
 	case settled:
 		return p.Links().SetDisputes(ctx, map[string]localstate.Dispute{l.Name: {}})
 	}
+
 	return disputed(p, l.Name, d)
 }
 
@@ -80,9 +82,11 @@ func disputed(p *localstate.Plane, name string, d localstate.Dispute) *fault.Err
 			hint += "\nfleet host link " + printable.Shell(append([]string{l.Machine, l.Host}, l.SSHArgs...)...)
 		}
 	}
+
 	if p.Team() != nil {
 		hint = "update your copy of the team's directory; if that does not help, use the ID, and give each machine its name with fleet rename"
 	}
+
 	return fault.New(fault.Usage, "ambiguous",
 		"%q is ambiguous: the plane uses this name for machine %s, but this workstation uses it for machine %s", name, d.AtPlane, d.Linked).
 		WithHint("%s", hint)

@@ -53,20 +53,24 @@ func CheckedPlaces(
 	if err != nil {
 		return nil, nil, err
 	}
+
 	if f.Selector == "" || len(signed) == 0 {
 		list, err = client.NamesAndIDs(ctx, f)
 		return list, nil, err
 	}
+
 	selector, err := wire.ParseLabelSelector(f.Selector)
 	if err != nil {
 		return nil, nil, fault.Usagef("%w", err)
 	}
+
 	if f == (wire.MachineFilter{Selector: f.Selector}) {
 		list, leftOut, err = comparePlaces(ctx, client, f, selector, signed)
 		if err != nil || hasAllSigned(ctx, client, list, selector, signed) {
 			return list, leftOut, err
 		}
 	}
+
 	f.Selector = "" // the plane could also hide a machine behind a false label
 	return comparePlaces(ctx, client, f, selector, signed)
 }
@@ -84,12 +88,14 @@ func hasAllSigned(
 	for _, m := range list {
 		listed[m.ID] = true
 	}
+
 	var missing []string
 	for id, labels := range signed {
 		if !listed[id] && selector.Match(labels) {
 			missing = append(missing, id)
 		}
 	}
+
 	existing, err := client.Resolve(ctx, missing)
 	return err == nil && len(existing) == 0
 }
@@ -111,13 +117,16 @@ func comparePlaces(
 		if len(list) == maxChecked {
 			return fault.Usagef("the selector matches more than %d machines", maxChecked)
 		}
+
 		place := wire.MachinePlace{Name: strings.Clone(m.Name), ID: strings.Clone(m.ID)} // clone, so that the strings do not keep the whole row in memory
 		list = append(list, place)
 		if err := dispute(selector, m, own); err != nil {
 			leftOut[place.ID] = err
 		}
+
 		return nil
 	})
+
 	return list, leftOut, err
 }
 
@@ -131,15 +140,18 @@ func LeaveOutUnmatched(p *localstate.Plane, text string, machines []*Machine) er
 	if err != nil || len(signed) == 0 {
 		return err
 	}
+
 	selector, err := wire.ParseLabelSelector(text)
 	if err != nil {
 		return err
 	}
+
 	for _, m := range machines {
 		if own := signed[m.ID]; own != nil && !selector.Match(own) {
 			m.LeftOut = fault.New(fault.Refused, "label_disputed",
 				"left out: the machine's labels in the team's directory do not match %s", printable.Shell(text))
 		}
 	}
+
 	return nil
 }

@@ -25,6 +25,7 @@ func planeWith(t *testing.T, m wire.Machine, signed string) (*localstate.Plane, 
 		if match, _ := MatchLabels(r.FormValue("selector")); match(m.Labels) {
 			list.Machines = append(list.Machines, m)
 		}
+
 		if r.URL.Path == wire.PathResolve {
 			json.NewEncoder(w).Encode(wire.Resolved{Schema: wire.SchemaResolved, Found: []wire.ResolvedWord{{Word: m.ID, Machine: m}}})
 		} else if id := path.Base(r.URL.Path); wire.IsMachineID(id) {
@@ -34,6 +35,7 @@ func planeWith(t *testing.T, m wire.Machine, signed string) (*localstate.Plane, 
 		}
 	}))
 	t.Cleanup(server.Close)
+
 	roots := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
 	env := map[string]string{"HOME": t.TempDir()}
 	dirs := localstate.DirsOf(func(name string) string { return env[name] })
@@ -41,11 +43,13 @@ func planeWith(t *testing.T, m wire.Machine, signed string) (*localstate.Plane, 
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	stored, _ := filepath.Glob(env["HOME"] + "/.local/state/fleet/planes/*/plane.json")
 	entries := fmt.Appendf(nil, `{%q: {"labels": {%s}}}`, m.ID, signed)
 	if err := os.WriteFile(filepath.Join(filepath.Dir(stored[0]), "team-machines.json"), entries, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	client, err := planeclient.New(planeclient.Options{URL: server.URL, RootsPEM: roots})
 	if err != nil {
 		t.Fatal(err)
@@ -90,6 +94,7 @@ func TestSwappedNameRequiresMachineID(t *testing.T) { // R37
 		if err := p.Links().Save(t.Context(), link); err != nil {
 			t.Fatal(err)
 		}
+
 		for i, err := range []error{
 			CheckPlaneName(t.Context(), p, client, "web", m),
 			CheckLinkName(t.Context(), p, client, link),
@@ -99,6 +104,7 @@ func TestSwappedNameRequiresMachineID(t *testing.T) { // R37
 				t.Errorf("check %d, swapped %t: got %v", i, swapped, err)
 			}
 		}
+
 		if err := CheckPlaneName(t.Context(), p, client, m.ID, m); err != nil {
 			t.Fatal(err)
 		}

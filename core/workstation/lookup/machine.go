@@ -47,13 +47,16 @@ func WithLinks(p *localstate.Plane, rows []wire.MachinePlace) ([]Machine, error)
 	if err != nil {
 		return nil, err
 	}
+
 	by := make(map[string]*localstate.Link, len(links))
 	for i := range links {
 		by[links[i].Machine] = &links[i]
 	}
+
 	out := make([]Machine, len(rows))
 	for i, m := range rows {
 		out[i] = Machine{ID: m.ID, Name: m.Name, Link: by[m.ID]}
 	}
+
 	return out, nil
 }

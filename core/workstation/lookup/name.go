@@ -45,23 +45,28 @@ func AtPlane(ctx context.Context, p *planeclient.Client, word string, exact bool
 	if m, ok := fromBatch(ctx, p, word, exact); ok {
 		return m, nil
 	}
+
 	var none wire.Machine
 	if wire.IsMachineID(word) {
 		return p.Machine(ctx, word)
 	}
+
 	if err := CheckWord(word); err != nil {
 		return none, err
 	}
+
 	found, err := p.Machines(ctx, wire.MachineFilter{Match: word})
 	if err != nil {
 		return none, err
 	}
+
 	var fit []wire.Machine
 	for _, m := range found.Machines {
 		if standsFor(word, m, exact) {
 			fit = append(fit, m)
 		}
 	}
+
 	switch {
 	case len(fit) == 1 && found.More == 0:
 		return fit[0], nil
@@ -76,13 +81,16 @@ func AtPlane(ctx context.Context, p *planeclient.Client, word string, exact bool
 		}
 		return none, err
 	}
+
 	names := make([]string, 0, len(fit))
 	for _, m := range fit {
 		names = append(names, fmt.Sprintf("%s (%s)", printable.Line(m.Name), m.ID))
 	}
+
 	if found.More > 0 {
 		names = append(names, fmt.Sprintf("and %d more", found.More))
 	}
+
 	return none, fault.New(fault.Usage, "ambiguous", "%q matches %d machines: %s", word, len(fit)+found.More, strings.Join(names, ", "))
 }
 

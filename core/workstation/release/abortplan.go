@@ -19,6 +19,7 @@ func (b *Book) planAbort(ctx context.Context, r *history.Release, rollback plann
 	if err != nil {
 		return nil, err
 	}
+
 	plan := &Plan{Preview: orders.Preview}
 	plan.AddAbort(r, rollback)
 	plan.apply = func(ctx context.Context) (Sent, error) {
@@ -28,18 +29,22 @@ func (b *Book) planAbort(ctx context.Context, r *history.Release, rollback plann
 		if err := b.rereadOrders(ctx, r); err != nil {
 			return Sent{}, err
 		}
+
 		late := history.Filter(planner.ToRollBack(r, rollback), func(m *history.Machine) bool { return !slices.Contains(planned, m) })
 		if len(late) == 0 {
 			return orders.Apply(ctx)
 		}
+
 		b.client.Progress.Notef("fleet: these machines just started installing %s and will also be rolled back: %s",
 			rollback.From.Mark(), phrase.Names(history.NamesOf(late)))
 		more, err := b.planReturnOf(ctx, r, rollback, window, slices.Concat(planned, late))
 		if err != nil {
 			return Sent{}, err
 		}
+
 		return more.Apply(ctx)
 	}
+
 	return plan, nil
 }
 
@@ -49,6 +54,7 @@ func (b *Book) planAbortAndReturn(ctx context.Context, r *history.Release, rollb
 	if err != nil {
 		return nil, err
 	}
+
 	publish := plan.apply
 	plan.apply = func(ctx context.Context) (Sent, error) {
 		if err := b.stopRollout(ctx, r, rollback); err != nil {
@@ -56,6 +62,7 @@ func (b *Book) planAbortAndReturn(ctx context.Context, r *history.Release, rollb
 		}
 		return publish(ctx)
 	}
+
 	return plan, nil
 }
 
@@ -86,11 +93,13 @@ func (b *Book) stopRollout(ctx context.Context, r *history.Release, rollback pla
 			return err
 		}
 	}
+
 	for _, m := range r.MachinesOf(rollback.For) {
 		if err := b.withdraw(ctx, m, planner.WaitingForVersion(m, bad)...); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -114,14 +123,17 @@ func (b *Book) rereadOrders(ctx context.Context, r *history.Release) error {
 	if err != nil {
 		return err
 	}
+
 	rows := map[string]wire.ReleaseMachine{}
 	for _, row := range report.Machines {
 		rows[row.ID] = row
 	}
+
 	for _, m := range r.Machines {
 		if row, exists := rows[m.ID]; exists {
 			m.Report = row
 		}
 	}
+
 	return nil
 }

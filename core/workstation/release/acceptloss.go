@@ -39,9 +39,11 @@ func (b *Book) AcceptLoss(ctx context.Context, backupAt time.Time) error {
 			b.client.Progress.Notef("%s; for the next step, run: fleet release ls %s", missing, r.Name)
 		}
 	}
+
 	if accepted {
 		b.client.Progress.Notef(forgottenNote)
 	}
+
 	return nil
 }
 
@@ -66,15 +68,18 @@ func (b *Book) acceptLoss(ctx context.Context, r *history.Release, from int64) e
 	if err := cmp.Or(b.shelf.RequireFull(r, "--accept-gap"), b.shelf.CheckMaySeal(ctx)); err != nil { // an outdated member list can also cause a gap
 		return err
 	}
+
 	for _, line := range r.DescribeLoss(from) {
 		b.client.Progress.Notef("%s", line)
 	}
+
 	index := r.IndexWithoutGaps(b.shelf.Header(history.KindIndex, r.Name, r.NextNumber(time.Now())), from)
 	if !b.client.DryRun {
 		if err := storage.WriteDocument(ctx, b.shelf, r, index, "that "+r.Name+" continues from the versions in the depot"); err != nil {
 			return err
 		}
 	}
+
 	r.Indexes = append(r.Indexes, index)
 	r.Gaps = slices.DeleteFunc(r.Gaps, func(g history.Gap) bool { return r.WasRemoved(g.Number) })
 	return nil

@@ -18,24 +18,29 @@ func (b *Book) prepareAgain(ctx context.Context, r *history.Release, opts *Sync)
 	if err != nil {
 		return err
 	}
+
 	opts.Only = map[string]bool{}
 	for _, m := range machines {
 		opts.Only[m.ID] = true
 	}
+
 	if err := opts.confirm(planner.New(r, opts.Request).WindowDoubts()...); err != nil {
 		return err
 	}
+
 	if opts.Each != "" {
 		if err := b.replaceEntries(ctx, r, machines, *opts); err != nil {
 			return err
 		}
 	}
+
 	for _, m := range machines {
 		if m.Lost {
 			b.client.Progress.Notef("%s will not get its per-machine file until its next version, because the depot has lost %s",
 				m.DisplayName(), phrase.Clean(m.Has.String()))
 		}
 	}
+
 	return nil
 }
 
@@ -45,11 +50,13 @@ func (b *Book) replaceEntries(ctx context.Context, r *history.Release, machines 
 	sets := b.sender.setsOf(ctx, r)
 	archives := map[string][]byte{}
 	var changes planner.EntryChanges
+
 	var changed, same []string
 	for _, m := range machines {
 		if m.Target.Entries == 0 {
 			return planner.ErrNoEntries(m.Target)
 		}
+
 		name, err := opts.Each.Choose(m.Name, m.Labels)
 		if err == nil {
 			archives[name], err = opts.Each.Archive(name, machines[0].Target.EachName)
@@ -57,28 +64,34 @@ func (b *Book) replaceEntries(ctx context.Context, r *history.Release, machines 
 		if err != nil {
 			return fmt.Errorf("%s: %w", m.DisplayName(), err)
 		}
+
 		if changes.Replaces(r, sets, m, planner.NamedEntry{Name: name, Archive: archives[name]}) {
 			changed = append(changed, m.Name)
 		} else { // store it anyway, because the machine's file may differ from the depot's
 			same = append(same, m.Name)
 		}
 	}
+
 	if doubt := changes.Doubt(); doubt != "" {
 		if err := opts.confirm(doubt); err != nil {
 			return err
 		}
 	}
+
 	content, partial := planner.Replace(r, machines, archives)
 	for _, label := range partial {
 		b.client.Progress.Notef("fleet: the other machines with %s keep the previous per-machine file; to update all of them, use --again %[1]s", label)
 	}
+
 	if err := b.storeNewEntries(ctx, r, content); err != nil {
 		return err
 	}
+
 	verb := "replaced"
 	if b.client.DryRun {
 		verb = "would replace"
 	}
+
 	b.noteEntries(r, verb, changed, same)
 	return nil
 }
@@ -89,19 +102,23 @@ func (b *Book) storeNewEntries(ctx context.Context, r *history.Release, content 
 	if err != nil {
 		return err
 	}
+
 	content.Complete(r, revision)
 	set := b.sender.entriesOf(r, revision)
 	for name, archive := range content.Archives {
 		set.Added[name] = history.Entry{Archive: archive, Digest: rand.Text()}
 	}
+
 	set.ByName = maps.Clone(set.Added)
 	if b.client.DryRun {
 		r.Revisions = slices.Insert(r.Revisions, 0, revision)
 		return nil
 	}
+
 	if err := b.sender.storeParts(ctx, r, revision, nil); err != nil {
 		return err
 	}
+
 	return b.sender.storeDocument(ctx, r, revision)
 }
 

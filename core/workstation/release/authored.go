@@ -32,5 +32,6 @@ func (b *Book) KeepGood(ctx context.Context, keys ...string) (steps []Step, fail
 		steps = append(steps, done...)
 		failed = cmp.Or(failed, err)
 	}
+
 	return steps, failed
 }

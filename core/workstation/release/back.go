@@ -15,6 +15,7 @@ func (b *Book) PlanBack(ctx context.Context, r *history.Release, rollback planne
 	if err := b.beginBack(r); err != nil {
 		return nil, err
 	}
+
 	switch rollback.Method(r) {
 	case planner.AbortsAndReturns:
 		plan, err = b.planAbortAndReturn(ctx, r, rollback, window)
@@ -26,6 +27,7 @@ func (b *Book) PlanBack(ctx context.Context, r *history.Release, rollback planne
 	if err != nil {
 		return nil, err
 	}
+
 	plan.AddDoubt(rollback.Doubt(r, &plan.Preview))
 	plan.AddOthers(r)
 	return plan, nil
@@ -42,14 +44,17 @@ func (b *Book) planReturn(ctx context.Context, r *history.Release, rollback plan
 	if err != nil {
 		return nil, err
 	}
+
 	d := rollback.Complete(r, v)
 	if err := b.sender.chooseWindow(r, d, window); err != nil {
 		return nil, err
 	}
+
 	plan, err := b.sender.planRevision(ctx, r, d)
 	if err != nil {
 		return nil, err
 	}
+
 	plan.Restores = rollback.To.Mark()
 	return plan, nil
 }
@@ -60,13 +65,16 @@ func (b *Book) PlanNewWindow(ctx context.Context, r *history.Release, d *planner
 	if err := cmp.Or(b.beginBack(r), b.sender.chooseWindow(r, d, window)); err != nil {
 		return nil, err
 	}
+
 	ready, err := b.sender.prepare(ctx, r, d)
 	if err != nil {
 		return nil, err
 	}
+
 	plan := &Plan{Preview: planner.Preview{Version: d.Version.Mark()}}
 	plan.addBatch(r, ready)
 	plan.AddOthers(r)
+
 	plan.apply = func(ctx context.Context) (Sent, error) {
 		ordered := map[string]bool{}
 		for _, a := range ready.orders.Addressees {
@@ -79,5 +87,6 @@ func (b *Book) PlanNewWindow(ctx context.Context, r *history.Release, d *planner
 		}
 		return b.sender.send(ctx, r, ready)
 	}
+
 	return plan, nil
 }

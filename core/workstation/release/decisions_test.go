@@ -72,6 +72,7 @@ func TestStepFailsUnlessOnlyEntriesAreWithheld(t *testing.T) {
 		}
 		return step
 	}
+
 	for name, c := range map[string]struct {
 		step Step
 		want bool
@@ -157,6 +158,7 @@ func TestGetFillsOnlyEmptyDirectoryAndLeavesNoPart(t *testing.T) {
 	work := orderspec.Work{Argv: []wire.Exact{"../deploy"}, Script: []byte("true")}
 	checked := work
 	checked.Phases = &wire.OrderPhases{Verify: &wire.OrderScript{Name: "../check", Content: []byte("true")}}
+
 	for name, c := range map[string]struct {
 		work     orderspec.Work
 		existing string
@@ -175,12 +177,14 @@ func TestGetFillsOnlyEmptyDirectoryAndLeavesNoPart(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		err := fillDirectory(dir, func(scratch string) error { return errors.Join(writeScripts(c.work, scratch), c.fillErr) })
 		entries, _ := os.ReadDir(dir)
 		var names []string
 		for _, entry := range entries {
 			names = append(names, entry.Name())
 		}
+
 		if got := strings.Join(names, " "); got != c.want || (err != nil) != c.fails {
 			t.Errorf("%s: the directory contains %q after the error %v; want %q, and an error: %v", name, got, err, c.want, c.fails)
 		}

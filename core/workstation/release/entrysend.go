@@ -23,11 +23,13 @@ func (s *sender) eachSource(ctx context.Context, r *history.Release, v *history.
 	for _, m := range r.Machines {
 		byName[m.Name] = m
 	}
+
 	return func(to batch.EachReceiver) (each *wire.OrderEach, err error) {
 		if !r.HasRings {
 			each, _, err = s.entriesOf(r, v).SealedEntry(ctx, to)
 			return each, err
 		}
+
 		m := byName[to.Name]
 		var chosen string
 		number, err := planner.FindEntry(r, v, to.Name, m, func(source *history.Revision, q planner.Query) error {
@@ -38,9 +40,11 @@ func (s *sender) eachSource(ctx context.Context, r *history.Release, v *history.
 			}
 			return err
 		})
+
 		if err := cmp.Or(err, planner.CheckEntryNumber(r, m, number)); err != nil {
 			return nil, err
 		}
+
 		if m != nil && bases[m.ID] != nil {
 			bases[m.ID].Entry = number
 			bases[m.ID].EntryName = m.Name
@@ -48,6 +52,7 @@ func (s *sender) eachSource(ctx context.Context, r *history.Release, v *history.
 				bases[m.ID].EntryName = chosen
 			}
 		}
+
 		return each.WithNumber(number), nil
 	}
 }
@@ -90,6 +95,7 @@ func (s *sender) addEntries(ctx context.Context, r *history.Release, v *history.
 	if err != nil {
 		return err
 	}
+
 	unused, err := planner.CheckOnlyAdds(r, s.setsOf(ctx, r), v, others, string(dir))
 	if err != nil {
 		return err
@@ -97,6 +103,7 @@ func (s *sender) addEntries(ctx context.Context, r *history.Release, v *history.
 	if len(unused) > 0 {
 		s.client.Progress.Notef("fleet: %s keeps its previous per-machine files for %s, because no machine has such a name", r.Name, phrase.Names(unused))
 	}
+
 	set.NoteUnknown()
 	return nil
 }
@@ -134,19 +141,23 @@ func (s *sender) sealFor(ctx context.Context, source batch.EachSource, machines 
 		if err != nil {
 			return err
 		}
+
 		audienceKey, err := order.ParseAudienceKey(known.Value)
 		if err != nil {
 			continue
 		}
+
 		to, err := s.client.ReceiverOf(lookup.Machine{ID: m.ID, Name: m.Name}, audienceKey, false)
 		if err != nil {
 			continue
 		}
+
 		if _, err := source(to); err != nil &&
 			!slices.Contains([]string{orderspec.CodeNoEntry, orderspec.CodeEntryAmbiguous, orderspec.CodeWithheld, wire.OrderEntryOlder}, fault.CodeOf(err)) {
 			return err
 		}
 	}
+
 	return nil
 }
 

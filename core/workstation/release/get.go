@@ -30,6 +30,7 @@ func (b *Book) Get(ctx context.Context, r *history.Release, version, dir string,
 	if err := b.shelf.RequireFull(r, "fleet release get"); err != nil {
 		return wire.ReleaseMark{}, err
 	}
+
 	v := r.LastNamed(version)
 	if version == "" {
 		if err := r.CheckComplete(); err != nil {
@@ -38,6 +39,7 @@ func (b *Book) Get(ctx context.Context, r *history.Release, version, dir string,
 		}
 		v = cmp.Or(r.LastGood(), r.Latest())
 	}
+
 	switch {
 	case v == nil:
 		return wire.ReleaseMark{}, r.ErrNoVersion(version)
@@ -46,9 +48,11 @@ func (b *Book) Get(ctx context.Context, r *history.Release, version, dir string,
 	case withEntries && v.Entries == 0:
 		return v.Mark(), planner.ErrNoEntries(v)
 	}
+
 	if err := r.CheckFiles(v); err != nil {
 		return v.Mark(), err
 	}
+
 	return v.Mark(), fillDirectory(dir, func(scratch string) error {
 		if err := writeScripts(v.Content.Work, scratch); err != nil {
 			return err
@@ -68,18 +72,22 @@ func fillDirectory(dir string, fill func(scratch string) error) error {
 	if names, err := os.ReadDir(dir); err != nil || len(names) > 0 {
 		return cmp.Or(err, error(fault.Usagef("%s is not empty", dir).WithSteps(remedy.Fix("specify a new directory"))))
 	}
+
 	scratch, err := os.MkdirTemp(dir, ".incomplete-")
 	if err != nil {
 		return err
 	}
 	defer rmtree.Remove(scratch)
+
 	if err := fill(scratch); err != nil {
 		return err
 	}
+
 	written, err := os.ReadDir(scratch)
 	for _, entry := range written {
 		err = cmp.Or(err, os.Rename(filepath.Join(scratch, entry.Name()), filepath.Join(dir, entry.Name())))
 	}
+
 	return err
 }
 
@@ -90,9 +98,11 @@ func writeScripts(work orderspec.Work, dir string) error {
 	if p := work.Phases; p != nil && p.Verify != nil {
 		texts["verify"] = p.Verify.Content
 	}
+
 	if p := work.Phases; p != nil && p.Undo != nil {
 		texts["undo"] = p.Undo.Content
 	}
+
 	for name, text := range texts {
 		if len(text) == 0 {
 			continue
@@ -101,6 +111,7 @@ func writeScripts(work orderspec.Work, dir string) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -122,12 +133,14 @@ func (b *Book) writeEntries(ctx context.Context, r *history.Release, v *history.
 	if err := cmp.Or(r.CheckEntries(v), own.ReadEntries(ctx), os.Mkdir(filepath.Join(dir, "each"), 0o700)); err != nil {
 		return err
 	}
+
 	names := slices.AppendSeq(history.NamesOf(r.Machines), maps.Keys(own.ByName))
 	for _, m := range r.Machines {
 		for key, value := range m.Labels {
 			names = append(names, key+"="+value)
 		}
 	}
+
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
 		entry, err := planner.EntryNamed(r, b.sender.setsOf(ctx, r), v, name)
@@ -138,6 +151,7 @@ func (b *Book) writeEntries(ctx context.Context, r *history.Release, v *history.
 			return fmt.Errorf("cannot write the per-machine file for %s: %w", printable.Line(name), err)
 		}
 	}
+
 	return nil
 }
 
@@ -147,12 +161,15 @@ func unpackEntry(archive []byte, parent, path string) error {
 		return err
 	}
 	defer rmtree.Remove(scratch)
+
 	if _, err := filearchive.Unpack(bytes.NewReader(archive), scratch, true); err != nil {
 		return err
 	}
+
 	top, err := os.ReadDir(scratch)
 	if err != nil || len(top) != 1 || top[0].Type()&fs.ModeSymlink != 0 { // a later --each would follow the symlink
 		return cmp.Or(err, errors.New("it is not a single file or directory"))
 	}
+
 	return os.Rename(filepath.Join(scratch, top[0].Name()), path)
 }

@@ -23,6 +23,7 @@ func (b *Book) ReasonsToKeep(r *history.Release) (reasons []string, err error) {
 	if err := cmp.Or(r.CheckComplete(), b.shelf.RequireFull(r, "fleet release keep")); err != nil {
 		return nil, err
 	}
+
 	for _, v := range r.ToKeep() {
 		held := r.CheckNotHeld(v) != nil
 		switch {
@@ -35,13 +36,16 @@ func (b *Book) ReasonsToKeep(r *history.Release) (reasons []string, err error) {
 				return nil, err
 			}
 		}
+
 		does := "runs " + describeWork(v.Content.Work) + " on"
 		if v.NewEntries {
 			does = "replaces the per-machine files for"
 		}
+
 		signed := time.UnixMilli(v.Number).Format(time.DateTime)
 		reasons = append(reasons, fmt.Sprintf("%s; it was signed at %s, and %s %s", fault.Of(r.CheckUsable(v)).Msg, signed, does, v.Selection()))
 	}
+
 	return reasons, nil
 }
 
@@ -89,6 +93,7 @@ func (b *Book) adopt(ctx context.Context, r *history.Release, revisions []*histo
 		if err := b.adoptVerdict(ctx, r, v, changesAuthor, leaving); err != nil {
 			return nil, err
 		}
+
 		if err := b.adoptEntries(ctx, r, v, leaving); err != nil {
 			return nil, err
 		}
@@ -98,12 +103,15 @@ func (b *Book) adopt(ctx context.Context, r *history.Release, revisions []*histo
 		if err := b.adoptDocument(ctx, r, v); err != nil {
 			return nil, err
 		}
+
 		kept[v.Mark().Number] = true
 	}
+
 	fresh, err := Open(ctx, b.client, r.Name)
 	if err != nil {
 		return nil, err
 	}
+
 	return fresh.Sync(ctx, Sync{Request: planner.Request{Kept: kept}})
 }
 
@@ -133,6 +141,7 @@ func (b *Book) adoptEntries(ctx context.Context, r *history.Release, v *history.
 		if err != nil {
 			return localstate.DepotFault(err)
 		}
+
 		signed, err := storage.OpenDocument[history.Header](b.shelf.Team.Chain.Identity, o, file)
 		hasCounted := err == nil && signed.Signer == signer && r.OnceAcceptedEntries(v.SetID, signer)
 		if hasCounted {
@@ -140,10 +149,12 @@ func (b *Book) adoptEntries(ctx context.Context, r *history.Release, v *history.
 				return err
 			}
 		}
+
 		if err := b.shelf.Remove(ctx, r, []history.Object{o}); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -161,9 +172,11 @@ func (b *Book) SignCancel(ctx context.Context, live *wire.Batch, cancelled bool)
 	case !cancelled && v.State != history.Undecided:
 		return false, nil
 	}
+
 	if err := b.shelf.RequireFull(r, "that"); err != nil {
 		return false, err
 	}
+
 	b.client.Urgent = true
 	err := b.shelf.SignVerdict(ctx, r, v, history.VerdictDoc{State: history.Cancelled})
 	return err == nil, err

@@ -40,9 +40,11 @@ func (b *Book) findLeftOut(ctx context.Context, name string, s history.Selection
 	for _, m := range machines {
 		explained[m.ID] = m.IsRetired()
 	}
+
 	for _, m := range chosen {
 		explained[m.ID] = true
 	}
+
 	var names []string
 	_, _ = b.client.Client.EachMachine(ctx, *s.Filter(), func(m wire.Machine, _ int) error {
 		if !explained[m.ID] && m.Admission == nil { // an unused admission is not a machine yet
@@ -53,6 +55,7 @@ func (b *Book) findLeftOut(ctx context.Context, name string, s history.Selection
 		}
 		return nil
 	})
+
 	return names
 }
 
@@ -79,6 +82,7 @@ func (b *Book) NoteLeftOutOfRings(ctx context.Context, list []planner.Summary) {
 			})
 		}
 	}
+
 	questions.Wait()
 	for i, sum := range list {
 		for _, names := range leftOut[i] {

@@ -40,6 +40,7 @@ func (b *Book) List() ([]planner.Summary, error) {
 		}
 		list = append(list, sum)
 	}
+
 	return list, nil
 }
 

@@ -25,17 +25,21 @@ func (s *sender) newVersion(ctx context.Context, r *history.Release, name string
 	if err != nil {
 		return nil, err
 	}
+
 	if err := s.shelf.CheckMaySeal(ctx); err != nil {
 		return nil, err
 	}
+
 	v, err := r.NewRevision(name, own.Fingerprint, work, time.Now())
 	if err != nil {
 		return nil, err
 	}
+
 	v.Team = s.shelf.Team.Chain.Identity
 	if v.Rings {
 		v.Scope = s.shelf.ScopeOf(r, work.Machines)
 	}
+
 	v.Submitter, err = s.client.Person(ctx)
 	return v, err
 }
@@ -46,9 +50,11 @@ func (s *sender) planRevision(ctx context.Context, r *history.Release, d *planne
 	if err != nil {
 		return nil, err
 	}
+
 	if err := d.RecordFrozen(r, ready.frozen); err != nil {
 		return nil, err
 	}
+
 	plan := &Plan{Preview: planner.Preview{Version: d.Version.Mark(), For: d.Content.Machines}}
 	plan.addBatch(r, ready)
 	plan.Warnings = append(plan.Warnings, planner.SelectorNotes(r, d.Version)...)
@@ -67,23 +73,28 @@ func (s *sender) publish(ctx context.Context, r *history.Release, ready *prepare
 			orders++
 		}
 	}
+
 	if orders == 0 && v.HasBatch() {
 		s.client.Progress.Notef("fleet: %s was not published because no machine can receive it", v.Mark())
 		return s.submit(ctx, ready)
 	}
+
 	v.Canary = min(v.Content.Pacing.Canary, orders)
 	if err := s.storeParts(ctx, r, v, ready); err != nil {
 		s.dropRefused(ctx, r, v, err)
 		return Sent{}, fmt.Errorf("%w; nothing was published", err)
 	}
+
 	if err := s.withSpace(ctx, r, v, func() error { return s.storeDocument(ctx, r, v) }); err != nil { // the depot may have stored it despite the error
 		s.dropRefused(ctx, r, v, err)
 		return Sent{}, fmt.Errorf("%w; no orders were submitted, so repeat the command", err)
 	}
+
 	sent, err := s.submit(ctx, ready)
 	if err != nil && !v.Removes() {
 		s.client.Progress.Notef("fleet: the depot has %s, but its orders may be missing; to submit them, repeat the command", v.Mark())
 	}
+
 	return sent, err
 }
 
@@ -96,30 +107,36 @@ func (s *sender) storeParts(ctx context.Context, r *history.Release, v *history.
 			return localstate.DepotFault(err)
 		}
 	}
+
 	if err := s.storeEntries(ctx, r); err != nil {
 		return err
 	}
 	if v.Files == v.Number || v.Promotes != 0 {
 		s.addPatches(ctx, r, ready)
 	}
+
 	if v.Files == v.Number || (v.Rollback && v.Files != 0) {
 		if v.OwnFiles, err = s.shelf.SealFilesForJobs(r, v); err != nil {
 			return err
 		}
 	}
+
 	v.EntryParts = len(r.ObjectsOf(history.KindEntries, v.Number))
 	work := *v.Content
 	if v.Promotes != 0 {
 		work = work.OfPromotion()
 	}
+
 	if v.Digest, err = work.Digest(v); err != nil {
 		return err
 	}
+
 	if !work.Work.Window.IsZero() {
 		if v.DigestWithoutWindow, err = work.WithoutWindow().Digest(v); err != nil {
 			return err
 		}
 	}
+
 	v.Body, err = storage.Seal(s.shelf, work)
 	return err
 }
@@ -129,9 +146,11 @@ func (s *sender) storeFiles(ctx context.Context, r *history.Release, v *history.
 	if err != nil {
 		return err
 	}
+
 	work := v.Content
 	archive, done := batch.Archive(job.Files)
 	work.Files, err = depot.KeepFiles(ctx, s.shelf.CachedFiles(), room, history.FilesPrefix(v.Release, v.Number), archive)
+
 	done()
 	if err != nil {
 		left := s.dropFiles(ctx, r, work.Files)
@@ -140,6 +159,7 @@ func (s *sender) storeFiles(ctx context.Context, r *history.Release, v *history.
 		}
 		return errors.Join(fmt.Errorf("cannot upload the files: %w", err), left)
 	}
+
 	work.Work.FilesSHA256, job.Work.FilesSHA256 = work.Files.SHA256, work.Files.SHA256
 	return nil
 }
@@ -178,6 +198,7 @@ func (s *sender) dropRefused(ctx context.Context, r *history.Release, v *history
 	if !depot.HasStatus(cause, http.StatusConflict) {
 		return
 	}
+
 	parts, err := s.shelf.List(ctx)
 	parts = slices.DeleteFunc(parts, func(o history.Object) bool {
 		return o.Release != r.Name || o.Number != v.Number || o.Kind == history.KindIndex

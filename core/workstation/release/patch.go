@@ -42,6 +42,7 @@ func (s *sender) planDownloads(r *history.Release, ready *prepared) downloads {
 	if v.Files == 0 {
 		return downloads{}
 	}
+
 	plan := s.findHoldings(r, ready.Delivery, ready.orders)
 	var target depot.KeptFiles
 	if v.Content.Files != nil {
@@ -50,6 +51,7 @@ func (s *sender) planDownloads(r *history.Release, ready *prepared) downloads {
 		target.SHA256 = v.Content.Work.FilesSHA256
 		target.SizeBytes = survey.Bytes
 	}
+
 	useful := append([]string{target.SHA256}, basesOf(v.Content.Patches())...)
 	if ready.request.Jobs[0].KeptFiles != nil {
 		useful = append(useful, planner.PatchBases(useful, plan.machines)...)
@@ -60,6 +62,7 @@ func (s *sender) planDownloads(r *history.Release, ready *prepared) downloads {
 	if len(plan.notes) > 0 && slices.ContainsFunc(plan.machines, planner.Holding.IsUnreadable) {
 		plan.notes = append(plan.notes, s.suggestAllowPatches(r)...)
 	}
+
 	return plan
 }
 
@@ -86,6 +89,7 @@ func (s *sender) findHoldings(r *history.Release, d *planner.Delivery, orders *b
 	for _, m := range d.Machines {
 		installed[m.ID] = m.Installed(r.Name).Number
 	}
+
 	digests := map[int64]string{}
 	for _, number := range slices.Compact(slices.Sorted(maps.Values(installed))) {
 		v := r.Revision(number)
@@ -97,12 +101,14 @@ func (s *sender) findHoldings(r *history.Release, d *planner.Delivery, orders *b
 			found.archives[files.SHA256] = files
 		}
 	}
+
 	for _, a := range orders.Addressees {
 		if number := installed[a.ID]; a.Err == nil {
 			oldAgent := a.Lacks(wire.FeatureWeekdays) // agents gained patches and weekday windows at the same time
 			found.machines = append(found.machines, planner.Holding{Machine: a.Label(), Number: number, Files: digests[number], OldAgent: oldAgent})
 		}
 	}
+
 	return found
 }
 
@@ -115,6 +121,7 @@ func (s *sender) addPatches(ctx context.Context, r *history.Release, ready *prep
 	if work.Files == nil || work.Files.SizeBytes < planner.MinPatched {
 		return
 	}
+
 	machines := ready.downloads.machines
 	patches := work.Patches() // a promotion keeps those of its version
 	covered := append(basesOf(patches), work.Files.SHA256)
@@ -122,6 +129,7 @@ func (s *sender) addPatches(ctx context.Context, r *history.Release, ready *prep
 	if !slices.Contains(covered, "") && planner.WantsPatchFromNothing(work.Files, slices.Concat(covered, bases), machines) {
 		bases = append(bases, "")
 	}
+
 	maker := patchMaker{sender: s, release: r, ready: ready, files: work.Files, store: s.shelf.Store}
 	patches = append(patches, maker.makeAll(ctx, history.FilesPrefix(v.Release, v.Number)+history.PatchPiece, bases)...)
 	planner.SortPatches(patches, planner.PatchBases([]string{work.Files.SHA256}, machines))
@@ -140,6 +148,7 @@ func (s *sender) filesSource(r *history.Release, ready *prepared) func(context.C
 	if v.Files == 0 {
 		return nil
 	}
+
 	var uploaded *depot.KeptFiles
 	if ready.UploadsOwnFiles {
 		uploaded = s.shelf.UploadedFiles(r, v)
@@ -147,6 +156,7 @@ func (s *sender) filesSource(r *history.Release, ready *prepared) func(context.C
 			return nil
 		}
 	}
+
 	return func(ctx context.Context, room depot.Reservation) (*wire.OrderFiles, error) {
 		files := cmp.Or(uploaded, v.Content.Files) // a new version has its files only after the upload
 		patches := v.Content.Patches()
@@ -169,6 +179,7 @@ func (s *sender) withMissingPatches(ctx context.Context, r *history.Release, rea
 		ctx, cancel = context.WithTimeout(ctx, rollbackPatchTime)
 		defer cancel()
 	}
+
 	machines := ready.downloads.machines
 	patches := ready.Version.Content.Patches()
 	bases := planner.PatchBases(append(basesOf(patches), files.SHA256), machines)
@@ -195,10 +206,12 @@ func (s *sender) noteNoPatch(ready *prepared, base string, size int64, cause err
 			names = append(names, m.Machine)
 		}
 	}
+
 	why := "cannot make a patch: " + cause.Error()
 	if errors.Is(cause, patch.ErrTooDifferent) {
 		why = cause.Error() + "; either most of the content is new, or the files are compressed"
 	}
+
 	note := s.client.Progress.Notef
 	if ready.Version.Rollback { // most machines still have the files of their previous version
 		note = s.client.Progress.Verbosef
@@ -238,26 +251,32 @@ func (m *patchMaker) makeOne(ctx context.Context, prefix, base string) (_ *depot
 			return nil, err
 		}
 	}
+
 	var scratch scratchFiles
 	defer scratch.close()
+
 	from := io.NewSectionReader(strings.NewReader(""), 0, 0)
 	if base != "" {
 		if from, err = m.copyFiles(ctx, &scratch, m.ready.downloads.archives[base]); err != nil {
 			return nil, err
 		}
 	}
+
 	made, err := scratch.write(func(w io.Writer) error { return patch.Make(ctx, w, from, m.target) })
 	if err != nil {
 		return nil, err
 	}
+
 	room, err := m.shelf.Room(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	kept, err := depot.KeepFiles(ctx, m.store, room, prefix, made)
 	if err != nil {
 		return nil, errors.Join(err, m.dropFiles(ctx, m.release, kept))
 	}
+
 	return &depot.KeptPatch{KeptFiles: *kept, Base: base}, nil
 }
 
@@ -285,13 +304,16 @@ func (s *scratchFiles) write(fill func(io.Writer) error) (*io.SectionReader, err
 	if err != nil {
 		return nil, err
 	}
+
 	*s = append(*s, file)
 	if err := os.Remove(file.Name()); err != nil {
 		return nil, err
 	}
+
 	if err := fill(file); err != nil {
 		return nil, err
 	}
+
 	size, err := file.Seek(0, io.SeekCurrent)
 	return io.NewSectionReader(file, 0, size), err
 }

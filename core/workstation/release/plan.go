@@ -33,6 +33,7 @@ func (p *Plan) addBatch(r *history.Release, ready *prepared) {
 	for _, m := range ready.Machines {
 		byID[m.ID] = m
 	}
+
 	for _, a := range ready.orders.Addressees {
 		if a.Err != nil {
 			p.Add(byID[a.ID], planner.Outcome{Effect: skippedFor(a.Err), Err: a.Err})
@@ -40,9 +41,11 @@ func (p *Plan) addBatch(r *history.Release, ready *prepared) {
 			p.Add(byID[a.ID], planner.Outcome{Effect: ready.effectOn(a)})
 		}
 	}
+
 	for _, a := range ready.orders.Withheld {
 		p.Add(byID[a.ID], planner.Outcome{Effect: skippedFor(a.Err)})
 	}
+
 	for _, m := range ready.frozen {
 		p.Add(m, planner.Outcome{Effect: planner.FrozenEffect(m, p.Version.Name)})
 	}

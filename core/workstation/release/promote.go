@@ -13,23 +13,28 @@ func (b *Book) PlanPromote(ctx context.Context, r *history.Release, p planner.Pr
 	if err := b.shelf.RequireFull(r, "fleet release promote"); err != nil {
 		return nil, err
 	}
+
 	if p.Done {
 		plan := emptyPlan(p.Version.Mark())
 		plan.AddOthers(r)
 		return plan, nil
 	}
+
 	work, err := p.Body(r, opts)
 	if err != nil {
 		return nil, err
 	}
+
 	v, err := b.sender.newVersion(ctx, r, p.Version.Version, work)
 	if err != nil {
 		return nil, err
 	}
+
 	plan, err := b.sender.planRevision(ctx, r, p.Complete(r, v, opts))
 	if err != nil {
 		return nil, err
 	}
+
 	plan.Warnings = slices.Concat(plan.Warnings, p.Warnings, planner.DowngradeNotes(r, &plan.Preview), planner.WindowNotes(r, work.Work, p.Machines))
 	plan.AddDoubt(p.Doubt)
 	plan.AddOthers(r)

@@ -30,6 +30,7 @@ func (b *Book) checkDraft(ctx context.Context, draft Draft) error {
 			return err
 		}
 	}
+
 	own, err := b.shelf.OwnKey(r)
 	switch {
 	case err == nil:
@@ -45,6 +46,7 @@ func (b *Book) checkDraft(ctx context.Context, draft Draft) error {
 	if err == nil {
 		return nil
 	}
+
 	return cmp.Or(b.shelf.CheckMaySeal(ctx), err) // an outdated member list can also cause a gap, so report that first
 }
 
@@ -55,29 +57,35 @@ func (b *Book) PlanPublish(ctx context.Context, draft Draft) (*Plan, error) {
 	if err := b.checkDraft(ctx, draft); err != nil {
 		return nil, err
 	}
+
 	own, err := b.shelf.OwnKey(r)
 	if err != nil {
 		return nil, err
 	}
+
 	machines, err := draft.Choose(r, own)
 	if err != nil {
 		return nil, err
 	}
+
 	b.sender.noteLabelEntries(ctx, r, draft.Each)
 	plan, err := b.planDraft(ctx, r, draft, machines)
 	if err != nil {
 		return nil, err
 	}
+
 	if plan.Has(planner.Installs) {
 		if err := draft.CheckMayBringBack(r, own); err != nil {
 			return nil, err
 		}
 	}
+
 	plan.Warnings = slices.Concat(plan.Warnings, planner.DowngradeNotes(r, &plan.Preview), planner.WindowNotes(r, draft.Job.Work, machines))
 	plan.AddUnchanged(machines)
 	if draft.Only || !r.HasRings {
 		planner.AddDropped(r, &plan.Preview, draft.Publication)
 	}
+
 	plan.AddOthers(r)
 	return plan, nil
 }
@@ -89,11 +97,13 @@ func (b *Book) planDraft(ctx context.Context, r *history.Release, draft Draft, m
 	if !draft.Job.ExpiryChosen {
 		draft.Job.Work.Life = history.OrderLife
 	}
+
 	if b.client.DryRun && len(draft.Job.Work.Files) > 0 { // the upload would find a file that cannot be read
 		if _, err := batch.FilesDigest(draft.Job.Files); err != nil {
 			return nil, err
 		}
 	}
+
 	work := &history.Body{
 		Work:     draft.Job.Work,
 		Env:      draft.Job.Values.Env,
@@ -101,12 +111,14 @@ func (b *Book) planDraft(ctx context.Context, r *history.Release, draft Draft, m
 		Pacing:   draft.Pacing(len(planner.Unfrozen(r, machines, draft.Machines))),
 		Machines: draft.Machines,
 	}
+
 	work.Work.InTurn = true
 	work.PlainEnv = len(work.Env) > 0 && !draft.HasEnvFile
 	earlier, err := b.findRepeated(r, draft, work)
 	if err != nil {
 		return nil, err
 	}
+
 	if earlier != nil {
 		repeat, err := planner.PlanRepetition(r, earlier, draft.Publication, work, machines, time.Now())
 		if err != nil {
@@ -114,10 +126,12 @@ func (b *Book) planDraft(ctx context.Context, r *history.Release, draft Draft, m
 		}
 		return b.sender.planMissingOrders(ctx, r, repeat, draft.Each)
 	}
+
 	v, err := b.sender.newVersion(ctx, r, draft.Version, work)
 	if err != nil {
 		return nil, err
 	}
+
 	d, err := draft.Complete(r, v, machines)
 	if err == nil && draft.Each != "" {
 		err = b.sender.addEntries(ctx, r, v, draft.Each)
@@ -125,6 +139,7 @@ func (b *Book) planDraft(ctx context.Context, r *history.Release, draft Draft, m
 	if err != nil {
 		return nil, err
 	}
+
 	return b.sender.planRevision(ctx, r, d)
 }
 

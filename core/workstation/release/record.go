@@ -20,5 +20,6 @@ func (b *Book) RecordVerdicts(ctx context.Context, leaving ...string) error {
 			}
 		}
 	}
+
 	return nil
 }

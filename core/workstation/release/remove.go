@@ -15,19 +15,23 @@ func (b *Book) Remove(ctx context.Context, r *history.Release) (Sent, error) {
 	if err := b.shelf.RequireFull(r, "fleet release rm"); err != nil {
 		return Sent{}, err
 	}
+
 	b.client.Urgent = true
 	work := &history.Body{Work: orderspec.Work{Argv: []wire.Exact{"true"}, InTurn: true, Life: wire.MaxOrderLife}}
 	v, err := b.sender.newVersion(ctx, r, "", work)
 	if err != nil {
 		return Sent{}, err
 	}
+
 	plan, err := b.sender.planRevision(ctx, r, planner.NewDelivery(v, planner.StillToRemoveFrom(r, v)))
 	if err != nil {
 		return Sent{}, err
 	}
+
 	sent, err := plan.Apply(ctx)
 	if err != nil {
 		return sent, err
 	}
+
 	return sent, b.shelf.Remove(ctx, r, append(r.Unneeded([]*history.Revision{v}, []*history.Revision{v}), r.Ignored...))
 }

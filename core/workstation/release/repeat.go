@@ -15,10 +15,12 @@ func (s *sender) planMissingOrders(ctx context.Context, r *history.Release, repe
 			return nil, err
 		}
 	}
+
 	ready, err := s.prepare(ctx, r, repeat.Delivery)
 	if err != nil {
 		return nil, err
 	}
+
 	plan := &Plan{Preview: planner.Preview{Version: repeat.Version.Mark()}}
 	plan.addBatch(r, ready)
 	plan.Warnings = append(plan.Warnings, repeat.WindowWarnings()...)
@@ -32,15 +34,18 @@ func (s *sender) sendRepetition(ctx context.Context, r *history.Release, repeat 
 	if err != nil {
 		return Sent{}, err
 	}
+
 	sent := Sent{Version: v.Mark(), Batch: v.Submitter + ":" + v.BatchID(), revision: v.Number}
 	if len(repeat.Machines) == 0 {
 		err = s.storeEntries(ctx, r)
 	} else {
 		sent, err = s.send(ctx, r, ready)
 	}
+
 	for i, m := range waiting {
 		o := repeat.Waiting[i].OrderFor(v)
 		sent.Members = append(sent.Members, batch.Member{Machine: m, Order: *o, Earlier: o.StartedAt != nil})
 	}
+
 	return sent, err
 }

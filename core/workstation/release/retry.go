@@ -18,10 +18,12 @@ func (b *Book) PlanRetry(ctx context.Context, named *batch.Named, opts planner.R
 	for _, o := range named.Orders() {
 		repeats[o.Machine] = named.Repeats(o)
 	}
+
 	d, err := planner.PlanRetry(r, live, repeats, opts, time.Now())
 	if err != nil {
 		return nil, err
 	}
+
 	plan := &Plan{Preview: planner.Preview{Version: d.Version.Mark()}}
 	if len(d.Machines) == 0 {
 		plan.apply = func(context.Context) (Sent, error) {
@@ -29,6 +31,7 @@ func (b *Book) PlanRetry(ctx context.Context, named *batch.Named, opts planner.R
 		}
 		return plan, nil
 	}
+
 	ready, err := b.sender.prepare(ctx, r, d)
 	if err != nil {
 		return nil, err
@@ -36,6 +39,7 @@ func (b *Book) PlanRetry(ctx context.Context, named *batch.Named, opts planner.R
 	if len(ready.frozen) > 0 {
 		b.client.Progress.Notef("fleet: skipping the frozen machines %s", phrase.Names(history.NamesOf(ready.frozen)))
 	}
+
 	plan.AddExceptions(r, d)
 	plan.apply = func(ctx context.Context) (Sent, error) { return b.sender.send(ctx, r, ready) }
 	return plan, nil

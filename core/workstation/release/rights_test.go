@@ -34,6 +34,7 @@ func TestLimitedKeyCannotManageRelease(t *testing.T) { // R53
 	if err := b.beginBack(r); err != nil {
 		t.Fatal(err)
 	}
+
 	r.Rights.Keys[0].OrdersOnly = true
 	r.Rights.Keys[0].Limits = &wire.SignerLimits{Releases: []string{"till"}}
 	errs := map[string]error{"back": b.beginBack(r)}
@@ -41,6 +42,7 @@ func TestLimitedKeyCannotManageRelease(t *testing.T) { // R53
 	_, errs["rm"] = b.Remove(t.Context(), r)
 	_, errs["get"] = b.Get(t.Context(), r, "v1", t.TempDir(), false)
 	_, errs["keep"] = b.ReasonsToKeep(r)
+
 	client.Finder = &batch.Finder{Plane: statetest.InTeam(t)}
 	errs["--accept-gap"] = b.acceptLoss(t.Context(), r, 0)
 	_, errs["sync"] = b.Sync(t.Context(), Sync{})
@@ -59,10 +61,12 @@ func TestReleaseIsNotChangedWhileListIsInDoubt(t *testing.T) { // R46
 	p.Team().Chain.Withheld = true
 	client := &batch.Client{Finder: &batch.Finder{Plane: p}, Key: publicOnly{public: public}}
 	shelf := &storage.Shelf{Client: client, Team: p.Team()}
+
 	want := fault.CodeOf(localstate.TeamUndecided(p.Team()))
 	if _, err := (&sender{client: client, shelf: shelf}).newVersion(t.Context(), r, "v1", new(history.Body)); fault.CodeOf(err) != want {
 		t.Errorf("new version: got %v", err)
 	}
+
 	if err := (&Book{client: client, shelf: shelf}).acceptLoss(t.Context(), r, 0); fault.CodeOf(err) != want {
 		t.Errorf("--accept-gap: got %v", err)
 	}

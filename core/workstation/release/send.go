@@ -71,14 +71,17 @@ func (s *sender) newRequest(ctx context.Context, r *history.Release, d *planner.
 		request.Batch += "-" + strings.ToLower(rand.Text()[:4])
 		request.About.CatchesUp = !v.Removes()
 	}
+
 	if r.HasRings && r.PlaneHasRings {
 		request.About.Ring = d.Ring()
 	}
+
 	if d.Continues != nil {
 		if err := s.continueBatch(ctx, d, &request); err != nil {
 			return request, err
 		}
 	}
+
 	job := batch.Job{Work: d.Content.Work, Values: batch.Values{Env: d.Content.Env, Input: d.Content.Input}}
 	job.FirstOrder = request.Batch
 	job.Author = v.AuthorKey()
@@ -87,6 +90,7 @@ func (s *sender) newRequest(ctx context.Context, r *history.Release, d *planner.
 	if d.FromDraft {
 		job.Files = s.draftFiles
 	}
+
 	job.SecretEnv = v.Content.HasSecretEnv()
 	job.LabelWindows = map[string]bool{}
 	job.Bases = map[string]*wire.OrderBasis{}
@@ -96,10 +100,12 @@ func (s *sender) newRequest(ctx context.Context, r *history.Release, d *planner.
 			job.Bases[m.ID] = d.Basis(r, m)
 		}
 	}
+
 	job.Filter = d.Content.Machines.Filter()
 	if v.Entries != 0 {
 		job.Each = s.eachSource(ctx, r, v, job.Bases)
 	}
+
 	job.Machines, err = s.withLinks(d.Machines)
 	request.Jobs = []batch.Job{job}
 	return request, err
@@ -147,14 +153,17 @@ func (s *sender) prepare(ctx context.Context, r *history.Release, d *planner.Del
 	if err != nil {
 		return nil, err
 	}
+
 	if err := s.checkOwnLimits(r, &request.Jobs[0]); err != nil {
 		return nil, err
 	}
+
 	ready := &prepared{Delivery: d, request: request, frozen: frozen}
 	request.Jobs[0].KeptFiles = s.filesSource(r, ready)
 	if ready.orders, err = s.client.Prepare(ctx, request); err != nil {
 		return nil, err
 	}
+
 	ready.downloads = s.planDownloads(r, ready)
 	return ready, ready.orders.Check()
 }

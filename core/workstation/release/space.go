@@ -28,14 +28,17 @@ func (s *sender) freeSpare(ctx context.Context, r *history.Release, v *history.R
 	if v.Files == v.Number { // a rollback or promotion reuses older files, which pruning could delete
 		failed = errors.Join(failed, s.shelf.RemoveUnneeded(ctx, r, history.FewestGood))
 	}
+
 	all, err := Open(ctx, s.client)
 	if err != nil {
 		return errors.Join(failed, err)
 	}
+
 	for _, other := range all.releases {
 		if other.Name != r.Name {
 			failed = errors.Join(failed, all.shelf.RemoveUnneeded(ctx, other, history.FewestGood))
 		}
 	}
+
 	return failed
 }

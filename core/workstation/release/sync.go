@@ -62,15 +62,18 @@ func (b *Book) Sync(ctx context.Context, opts Sync) ([]Step, error) {
 	} else if err := b.checkNamed(); err != nil {
 		return nil, err
 	}
+
 	releases := b.releases
 	if len(releases) > 0 {
 		if err := b.shelf.RequireFull(releases[0], "catching up"); err != nil {
 			return nil, err
 		}
 	}
+
 	if opts.Each != "" {
 		b.sender.noteLabelEntries(ctx, releases[0], opts.Each)
 	}
+
 	if opts.Again != nil {
 		if err := b.prepareAgain(ctx, releases[0], &opts); err != nil {
 			return nil, err
@@ -80,6 +83,7 @@ func (b *Book) Sync(ctx context.Context, opts Sync) ([]Step, error) {
 			return nil, err
 		}
 	}
+
 	steps := []Step{}
 	for _, r := range releases {
 		done, err := b.syncOne(ctx, r, opts)
@@ -91,6 +95,7 @@ func (b *Book) Sync(ctx context.Context, opts Sync) ([]Step, error) {
 			steps = append(steps, Step{Release: r.Name, Machines: []string{}, Error: new(planner.DetailOf(err))})
 		}
 	}
+
 	return steps, nil
 }
 
@@ -100,6 +105,7 @@ func (b *Book) addEntries(ctx context.Context, r *history.Release, opts Sync) er
 	if err != nil {
 		return err
 	}
+
 	fresh := map[string]history.Entry{}
 	for _, v := range versions[1:] {
 		set := b.sender.entriesOf(r, v)
@@ -108,9 +114,11 @@ func (b *Book) addEntries(ctx context.Context, r *history.Release, opts Sync) er
 		}
 		maps.Copy(fresh, set.Added)
 	}
+
 	if err := b.sender.addEntries(ctx, r, versions[0], opts.Each); err != nil {
 		return err
 	}
+
 	maps.Copy(fresh, b.sender.entriesOf(r, versions[0]).Added)
 	added := slices.SortedFunc(maps.Keys(fresh), nameset.Compare)
 	verb := "would add"
@@ -120,9 +128,11 @@ func (b *Book) addEntries(ctx context.Context, r *history.Release, opts Sync) er
 			return err
 		}
 	}
+
 	if len(added) > 0 {
 		b.client.Progress.Notef("%s the per-machine files for %s to %s", verb, phrase.Names(added), r.Name)
 	}
+
 	return nil
 }
 

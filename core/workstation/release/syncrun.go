@@ -35,15 +35,18 @@ func (b *Book) syncOne(ctx context.Context, r *history.Release, opts Sync) ([]St
 	if opts.Show != nil {
 		opts.Show(&s.plan.Preview)
 	}
+
 	writes := problem == nil && !b.client.DryRun
 	hasMachines := len(s.needs.Concerned) > 0
 	if writes && hasMachines {
 		problem = b.sender.sealForJobs(ctx, r, s.needs.Concerned)
 	}
+
 	steps, err := s.apply(ctx)
 	if err := cmp.Or(err, problem); err != nil || !writes {
 		return steps, err
 	}
+
 	switch {
 	case opts.Only == nil:
 		err = b.shelf.Tidy(ctx, r, b.depotUsage(ctx))
@@ -53,6 +56,7 @@ func (b *Book) syncOne(ctx context.Context, r *history.Release, opts Sync) ([]St
 	if opts.Prunes && err == nil {
 		b.shelf.PruneIfDue(ctx, r)
 	}
+
 	return steps, err
 }
 
@@ -65,22 +69,27 @@ func (s *syncRun) makePlan(ctx context.Context) (problem error) {
 	if p.AtPlane, problem = s.readAtPlane(ctx, p.Affected()); problem != nil {
 		return problem
 	}
+
 	for _, content := range p.Copies() {
 		if moveErr = s.storeNewEntries(ctx, r, content); moveErr != nil {
 			break
 		}
 	}
+
 	s.needs, problem = p.Sync()
 	defer p.ExplainRest(&s.plan.Preview, s.needs)
+
 	for _, c := range s.needs.Cancellations {
 		s.plan.Add(c.Machine, planner.Outcome{Effect: planner.Effect{Action: c.Action, To: c.Order.Release.Version, Reason: string(c.Reason)}})
 	}
+
 	if moveErr != nil { // the cancellations above still apply, so that no order delivers an old secret
 		return moveErr
 	}
 	if s.opts.Only != nil || s.client.DryRun { // a plain sync may run from cron, which would repeat these notes forever
 		s.noteLeftAlone(moves)
 	}
+
 	for _, d := range s.needs.Deliveries {
 		if s.needs.TakesWindow(d) {
 			if err := s.sender.chooseWindow(r, d, s.opts.Window); err != nil {
@@ -94,6 +103,7 @@ func (s *syncRun) makePlan(ctx context.Context) (problem error) {
 		s.batches = append(s.batches, ready)
 		s.plan.addBatch(r, ready)
 	}
+
 	return problem
 }
 
@@ -110,6 +120,7 @@ func (s *syncRun) readAtPlane(ctx context.Context, machines []*history.Machine) 
 		atPlane.Labels = relabelled(row.Labels, s.assumed)
 		byID[m.ID] = &atPlane
 	}
+
 	return byID, nil
 }
 
@@ -122,12 +133,14 @@ func (s *syncRun) noteLeftAlone(moves map[string]planner.Move) {
 		notef("fleet: %s still runs the health check for %s because its agent or the plane is too old; after updating, run: fleet release sync",
 			m.DisplayName(), name)
 	}
+
 	for _, m := range s.needs.Concerned {
 		if move, moved := moves[m.ID]; moved && move.Entry.Name == "" {
 			notef("fleet: warning: %s no longer has the name or label %s and needs a new per-machine file for %s; add it with: fleet release sync %[3]s --each DIR",
 				m.DisplayName(), move.Left, name)
 		}
 	}
+
 	if s.needs.NoGood {
 		notef("fleet: %s has no good version yet, so no machine will catch up with it", name)
 	}
@@ -157,12 +170,14 @@ func (s *syncRun) apply(ctx context.Context) (steps []Step, _ error) {
 		}
 		cancelled = append(cancelled, d.Machine.DisplayName())
 	}
+
 	if len(cancelled) > 0 {
 		steps = append(steps, Step{Release: r.Name, Machines: []string{}, Cancelled: slices.Compact(cancelled)})
 	}
 	if len(s.needs.Missed) > 0 {
 		steps = append(steps, Step{Release: r.Name, Version: r.Latest().Version, Machines: []string{}, Missed: s.needs.Missed})
 	}
+
 	for _, ready := range s.batches {
 		step, err := s.submit(ctx, ready)
 		if err != nil {
@@ -173,6 +188,7 @@ func (s *syncRun) apply(ctx context.Context) (steps []Step, _ error) {
 			s.client.Progress.Notef("fleet: machines install %s only during its window %s", ready.Version.Mark(), window)
 		}
 	}
+
 	return steps, nil
 }
 
@@ -187,8 +203,10 @@ func (s *syncRun) submit(ctx context.Context, ready *prepared) (Step, error) {
 			return step, err
 		}
 	}
+
 	for _, a := range ready.orders.Addressees {
 		step.add(a)
 	}
+
 	return step, nil
 }

@@ -22,23 +22,28 @@ func (b *Book) Conclude(ctx context.Context, sent Sent) (c Conclusion, _ error) 
 	if b.Release(mark.Name).Revision(sent.revision) == nil {
 		return c, nil
 	}
+
 	var usage *depot.Usage
 	var asking sync.WaitGroup
 	asking.Go(func() { usage = b.client.DepotUsage(ctx) })
 	fresh, err := b.reopen(ctx, mark.Name)
+
 	asking.Wait()
 	if err != nil {
 		return c, err
 	}
+
 	r := fresh.Release(mark.Name)
 	v := r.Revision(sent.revision)
 	if !mark.Removes() {
 		c.Fate = r.FateOf(mark, v)
 	}
+
 	if others := planner.Displaced(r, v); len(others) > 0 {
 		if c.Steps, err = fresh.syncOne(ctx, r, Sync{Request: planner.Request{Only: others}}); err != nil {
 			return c, err
 		}
 	}
+
 	return c, fresh.shelf.Tidy(ctx, r, usage)
 }

@@ -50,14 +50,17 @@ func Find(ctx context.Context, s team.Session, client *planeclient.Client) (File
 	if err != nil {
 		return Files{}, err
 	}
+
 	found := Files{replaced: tokens.Replaced}
 	if found.all, err = admissions(ctx, client, tokens.Admissions); err != nil {
 		return found, err
 	}
+
 	var recorded []team.Image
 	if team.HasImages(s.Plane) {
 		recorded, err = team.Images(ctx, s)
 	}
+
 	found.all = append(found.all, images(recorded, tokens.Images)...)
 	return found, err
 }
@@ -79,6 +82,7 @@ func images(recorded []team.Image, tokens []wire.ImageToken) []file {
 	for _, token := range tokens {
 		byKey[token.Key] = file{name: token.Name, made: token.CreatedAt.Time, joinToken: true}
 	}
+
 	for _, image := range recorded {
 		switch key := string(image.Key); {
 		case image.Retired:
@@ -87,6 +91,7 @@ func images(recorded []team.Image, tokens []wire.ImageToken) []file {
 			byKey[key] = file{name: image.Name, made: image.Made.Add(time.Second)} // round up, because Made is truncated to seconds
 		}
 	}
+
 	return slices.Collect(maps.Values(byKey))
 }
 
@@ -132,6 +137,7 @@ func (files Files) names(selects func(file) bool) (names Names) {
 			names.Admissions = append(names.Admissions, f.name)
 		}
 	}
+
 	slices.SortFunc(names.Admissions, nameset.Compare)
 	slices.SortFunc(names.Images, nameset.Compare)
 	names.Images = slices.Compact(names.Images)

@@ -15,12 +15,14 @@ func TestFilesEndWithWhatTheyDependOn(t *testing.T) { // R26
 	token := func(name, key string, made int) wire.ImageToken {
 		return wire.ImageToken{ImageTokenRequest: wire.ImageTokenRequest{Name: name, Key: key}, CreatedAt: day(made)}
 	}
+
 	all := images([]team.Image{
 		{Image: teamdir.Image{Name: "old", Key: "1", Made: day(1).Time}},
 		{Image: teamdir.Image{Name: "new", Key: "2", Made: day(1).Time}},
 		{Image: teamdir.Image{Name: "retired", Key: "3", Made: day(1).Time, Retired: true}},
 		{Image: teamdir.Image{Name: "rebuilt", Key: "4", Made: day(1).Time}},
 	}, []wire.ImageToken{token("new", "2", 1), token("retired", "3", 1), token("rebuilt", "5", 3)})
+
 	all = append(all, file{name: "a", machine: "a", made: day(1).Time}, file{name: "b", machine: "b", made: day(1).Time, joinToken: true})
 	for kind, want := range map[string]string{
 		wire.MaterialGate: "before {[old rebuilt] [a]}, after {[old] [a]}, next {[] []}",

@@ -52,11 +52,13 @@ func (k *Keeper) send(ctx context.Context, r Request) error {
 		return k.sendFirst(ctx, r, p)
 	}
 	k.mu.Unlock()
+
 	err = r.try(p.text)
 	k.mu.Lock()
 	if isWrong(err) {
 		return k.sendOther(ctx, r, p, err)
 	}
+
 	return err
 }
 
@@ -68,11 +70,13 @@ func (k *Keeper) sendFirst(ctx context.Context, r Request, p *password) (err err
 			return err
 		}
 	}
+
 	for _, other := range k.passwords {
 		if other.failure != nil && bytes.Equal(other.untried, p.untried) && k.accepted(p.untried) == nil {
 			return other.failure // askpass repeated a password that another group already rejected
 		}
 	}
+
 	err = r.try(p.untried)
 	if isWrong(err) {
 		p.failure = fault.New(fault.Unreachable, wire.CodeSudoPassword, "your sudo password was not sent because %s already rejected it", r.Host.Login)
@@ -83,11 +87,13 @@ func (k *Keeper) sendFirst(ctx context.Context, r Request, p *password) (err err
 	if err != nil {
 		return err
 	}
+
 	same := k.accepted(p.untried)
 	p.text = p.untried
 	if same == nil {
 		return nil
 	}
+
 	// Two groups turn out to have the same password, so merge them. Keep the smaller name, so that the default group
 	// (the empty name) always survives.
 	return k.changeGroups(ctx, func(groups map[string]group) {
@@ -107,10 +113,12 @@ func (k *Keeper) sendOther(ctx context.Context, r Request, refused *password, re
 	if err := k.setGroup(ctx, r.Host, own.group); err != nil {
 		return err
 	}
+
 	remark := "it differs from the other hosts' password"
 	if k.lastOther != nil {
 		remark = "it also differs; press Enter to use the password for " + printable.Line(k.lastOtherLogin)
 	}
+
 	text, err := k.askPassword(ctx, r.Host, " ("+remark+")", k.lastOther)
 	if err != nil {
 		return err
@@ -118,14 +126,17 @@ func (k *Keeper) sendOther(ctx context.Context, r Request, refused *password, re
 	if bytes.Equal(text, refused.text) { // askpass may return the same password every time
 		return refusal
 	}
+
 	if err := r.try(text); err != nil {
 		return err
 	}
+
 	k.lastOther = text
 	k.lastOtherLogin = r.Host.Login
 	if same := k.accepted(text); same != nil {
 		return k.setGroup(ctx, r.Host, same.group)
 	}
+
 	own.text = text
 	own.failure = nil
 	return nil
@@ -142,12 +153,14 @@ func (k *Keeper) askPassword(ctx context.Context, host Host, remark string, pres
 	if text != nil && len(text) == 0 {
 		text = preset
 	}
+
 	if k.failure == nil && len(text) == 0 {
 		k.failure = fault.New(fault.Unreachable, wire.CodeSudoPassword, "no sudo password was entered")
 	}
 	if k.failure != nil {
 		return nil, k.failure
 	}
+
 	return text, nil
 }
 
@@ -166,6 +179,7 @@ func (k *Keeper) passwordOf(host Host) (*password, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var groups map[string]group
 	if err := durable.ReadJSON(filepath.Join(state, groupsFile), &groups); err != nil {
 		return nil, err
@@ -173,10 +187,12 @@ func (k *Keeper) passwordOf(host Host) (*password, error) {
 	if k.passwords == nil {
 		k.passwords = map[group]*password{}
 	}
+
 	g := groups[host.id()]
 	if k.passwords[g] == nil {
 		k.passwords[g] = &password{group: g}
 	}
+
 	return k.passwords[g], nil
 }
 
@@ -191,6 +207,7 @@ func (k *Keeper) changeGroups(ctx context.Context, change func(map[string]group)
 	if err != nil {
 		return err
 	}
+
 	var groups map[string]group
 	return durable.UpdateJSON(context.WithoutCancel(ctx), filepath.Join(state, groupsFile), &groups, func() error {
 		if groups == nil {

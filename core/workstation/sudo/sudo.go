@@ -89,9 +89,11 @@ func IsQuiet(ctx context.Context) bool { return ctx.Value(quietKey{}) != nil }
 func (k *Keeper) Answer(ctx context.Context, r Request) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	err := k.confirm(ctx, r)
 	if err == nil {
 		err = k.send(ctx, r)
@@ -100,6 +102,7 @@ func (k *Keeper) Answer(ctx context.Context, r Request) error {
 		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "sudo at %s needs your password, but fleet cannot prompt for it now", r.Host.Login).
 			WithHint("commands such as fleet exec prompt when they start, on a terminal or through SSH_ASKPASS")
 	}
+
 	return err
 }
 
@@ -108,23 +111,28 @@ func (k *Keeper) confirm(ctx context.Context, r Request) error {
 	if err != nil {
 		return err
 	}
+
 	file := filepath.Join(state, confirmedFile)
 	var stored []Host
 	if err := durable.ReadJSON(file, &stored); err != nil || slices.Contains(stored, r.Host) {
 		return err
 	}
+
 	if yes, asked := k.answers[Host{Login: r.Host.Login}]; asked {
 		k.answers[r.Host] = yes
 	}
+
 	if _, asked := k.answers[r.Host]; !asked {
 		if err := k.askAbout(ctx, r, stored); err != nil {
 			return err
 		}
 	}
+
 	if !k.answers[r.Host] {
 		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "you have not approved sending your sudo password to %s", r.Host.Login).
 			WithHint("run the command once in a terminal and answer yes")
 	}
+
 	return durable.UpdateJSON(ctx, file, &stored, func() error {
 		for host, yes := range k.answers {
 			if yes && host.Key != "" && !slices.Contains(stored, host) {
@@ -143,9 +151,11 @@ func (k *Keeper) askAbout(ctx context.Context, r Request, stored []Host) (err er
 	if k.failure != nil {
 		return k.failure
 	}
+
 	var hosts []Host
 	var question strings.Builder
 	question.WriteString("sudo needs your password, which would be sent to these hosts:\n")
+
 	for _, host := range append(r.All(), r.Host) {
 		isPinnedNow := host == Host{Login: r.Host.Login}
 		if !isPinnedNow && !slices.Contains(stored, host) && !slices.Contains(hosts, host) {
@@ -153,6 +163,7 @@ func (k *Keeper) askAbout(ctx context.Context, r Request, stored []Host) (err er
 			fmt.Fprintf(&question, "  %s\n", printable.Line(host.Login+"  "+cmp.Or(host.Key, "(with the host key that this command pins)")))
 		}
 	}
+
 	yes := k.ConfirmsAll
 	if !yes {
 		yes, err = k.Person.Confirm(ctx, question.String()+"Send it to them, now and in later commands (yes/no)? ")
@@ -161,11 +172,14 @@ func (k *Keeper) askAbout(ctx context.Context, r Request, stored []Host) (err er
 		k.failure = err
 		return err
 	}
+
 	if k.answers == nil {
 		k.answers = map[Host]bool{}
 	}
+
 	for _, host := range hosts {
 		k.answers[host] = yes
 	}
+
 	return nil
 }

@@ -53,6 +53,7 @@ func TestWhichHostsGetPassword(t *testing.T) {
 			if c.quiet {
 				ctx = Quietly(ctx)
 			}
+
 			person := &fakePerson{agrees: c.agrees}
 			sent := answerAll(ctx, &Keeper{Person: person, Dirs: dirs}, c.hosts, c.wrong)
 			if sent != c.sent || person.questions != c.questions || person.prompts != c.prompts {
@@ -72,12 +73,14 @@ func answerAll(ctx context.Context, k *Keeper, hosts []Host, wrong bool) int {
 		}
 		return nil
 	}
+
 	var asking sync.WaitGroup
 	for _, host := range hosts {
 		asking.Go(func() {
 			k.Answer(ctx, Request{Host: host, All: func() []Host { return slices.Clone(hosts) }, Try: try})
 		})
 	}
+
 	asking.Wait()
 	return int(sent.Load())
 }
@@ -101,6 +104,7 @@ func TestHostsWithOtherPasswords(t *testing.T) {
 		refusals         string // for each host
 		failed           int
 	}
+
 	for name, commands := range map[string][]command{
 		"one differs":             {{"aab", "aab", 2, "001", 0}, {"aab", "aab", 2, "000", 0}},
 		"the first differs":       {{"abbbb", "ab   ", 5, "01111", 0}, {"abbbb", "abbbb", 2, "00000", 0}},
@@ -128,8 +132,10 @@ func TestHostsWithOtherPasswords(t *testing.T) {
 				if k.Answer(t.Context(), Request{Host: Host{strconv.Itoa(i), "key"}, All: func() []Host { return nil }, Try: try}) != nil {
 					got.failed++
 				}
+
 				got.refusals += strconv.Itoa(refusals)
 			}
+
 			got.prompts = person.prompts
 			if got != want {
 				t.Errorf("%s, command %d: got %+v, want %+v", name, n+1, got, want)

@@ -31,14 +31,17 @@ func Read(ctx context.Context, dirs localstate.Dirs, dir, pin string) error {
 	if err != nil {
 		return err
 	}
+
 	if known != nil {
 		_, err := Accept(ctx, dirs, known.List.Team, dir, pin)
 		return err
 	}
+
 	origin, err := Identify(dir, pin)
 	if err != nil {
 		return err
 	}
+
 	_, err = Accept(ctx, dirs, origin.Team, dir, pin)
 	return err
 }
@@ -56,6 +59,7 @@ func Identify(dir, pin string) (teamdir.Origin, error) {
 	case err != nil:
 		return origin, fault.New(fault.Refused, "team_invalid", "cannot read the team's directory %s: %w", dir, err)
 	}
+
 	return origin, nil
 }
 
@@ -75,11 +79,13 @@ func Accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string) (*te
 	if err != nil {
 		return nil, err
 	}
+
 	var accepted teamdir.Accepted
 	follow := func(chained bool) error {
 		if accepted.View.ListDigest == "" || teamlist.Digest(pin).Valid() {
 			accepted.View.Anchor = pin
 		}
+
 		next, err := teamdir.Read(dir, &accepted)
 		switch {
 		case errors.Is(err, teamdir.ErrNotConfirmed), err == nil && next.View.List.Team != id:
@@ -95,19 +101,23 @@ func Accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string) (*te
 		case chained && !next.View.Mode().HasChain():
 			return fmt.Errorf("%s changed while fleet was reading it", dir)
 		}
+
 		if chained {
 			if err := recordArrivals(state, &accepted, next); err != nil {
 				return err
 			}
 		}
+
 		if accepted.View.ListDigest == "" {
 			if err := writeState(state, joinedDepotFile, depotOf(&next.View)); err != nil {
 				return err
 			}
 		}
+
 		accepted = *next
 		return writeDerived(dirs, state, next)
 	}
+
 	chainFile := filepath.Join(state, localstate.ChainPrefix+acceptedFile)
 	if !localstate.Exists(chainFile) {
 		err := durable.UpdateJSON(ctx, filepath.Join(state, acceptedFile), &accepted, func() error { return follow(false) })
@@ -115,6 +125,7 @@ func Accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string) (*te
 			return &accepted, err
 		}
 	}
+
 	upgraded := accepted
 	accepted = teamdir.Accepted{}
 	err = durable.UpdateJSON(ctx, chainFile, &accepted, func() error {
@@ -123,6 +134,7 @@ func Accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string) (*te
 		}
 		return follow(true)
 	})
+
 	return &accepted, err
 }
 
@@ -137,6 +149,7 @@ func unconfirmedTeam(dir, pin string) error {
 			WithSteps(
 				remedy.Fix("update your copy of the directory, and compare the pin with the output of fleet team status on an administrator's workstation"))
 	}
+
 	return fault.New(fault.Refused, "team_admin_mismatch", "the key %s has not signed any member list in %s", pin, dir).
 		WithSteps(
 			remedy.Fix("update your copy of the directory, and compare the fingerprint with the output of fleet team status on an administrator's workstation"))
@@ -151,11 +164,13 @@ func writeDerived(dirs localstate.Dirs, state string, a *teamdir.Accepted) error
 	if err := writeState(state, localstate.TeamFile(&a.View, localstate.TeamMachinesFile), a.All()); err != nil {
 		return err
 	}
+
 	if a.View.Mode().HasChain() {
 		if err := writeChain(dirs, state, a); err != nil {
 			return err
 		}
 	}
+
 	return writeState(state, localstate.TeamFile(&a.View, localstate.TeamViewFile), a.View)
 }
 
@@ -190,5 +205,6 @@ func teamPins(machines []teamdir.Machine) []hostkey.Entry {
 			entries = append(entries, hostkey.Entry{Name: pin.Host, Chain: pin.Via, Keys: []hostkey.Pin{hostkey.PinOf(key, hostkey.ByTeam)}})
 		}
 	}
+
 	return entries
 }

@@ -86,6 +86,7 @@ func (a *Access) addMachines(key wire.Signer, machines []teamdir.Machine, older 
 	if !key.NeedsAccess() || key.ViewsOnly() {
 		return
 	}
+
 	for _, m := range machines {
 		if !key.CountsOn(m.AudienceKey) {
 			continue
@@ -97,10 +98,12 @@ func (a *Access) addMachines(key wire.Signer, machines []teamdir.Machine, older 
 			a.OlderAgents = append(a.OlderAgents, m.Label())
 		}
 	}
+
 	a.Selector = key.Limits.Selector
 	if a.Selector == "" {
 		return
 	}
+
 	matching, _ := Scope{Selector: a.Selector}.Choose(machines) // a malformed selector matches nothing
 	for _, m := range matching {
 		if !key.CountsOn(m.AudienceKey) {
@@ -114,12 +117,14 @@ func (a *Access) addReplacements(key wire.Signer, machines []teamdir.Machine) {
 	if a.Everywhere || a.Selector != "" {
 		return
 	}
+
 	places := placesOf(key, machines)
 	for _, m := range machines {
 		if slices.Contains(places, m.Name) && !key.CountsOn(m.AudienceKey) {
 			a.Replacements = append(a.Replacements, m.Label())
 		}
 	}
+
 	if a.Replacements != nil {
 		a.Regrant = RegrantCommand(a.Name, key, machines)
 	}
@@ -161,6 +166,7 @@ func unlistedSigners(v *teamdir.View, machines []teamdir.Machine, reports map[st
 			if holder, _ := v.Holder(s.Fingerprint); holder != nil && !isWidened(key.Kind(), s.Kind) {
 				continue
 			}
+
 			end := reports[m.ID].Until[s.Fingerprint]
 			a, seen := found[s]
 			if !seen {
@@ -169,11 +175,13 @@ func unlistedSigners(v *teamdir.View, machines []teamdir.Machine, reports map[st
 			if s.Kind == wire.SignerLimited {
 				a.May = "what the machine allows"
 			}
+
 			a.Until = laterEnd(a.Until, end)
 			a.Machines = append(a.Machines, m.Label())
 			found[s] = a
 		}
 	}
+
 	return slices.SortedFunc(maps.Values(found), func(a, b Access) int {
 		return cmp.Or(cmp.Compare(a.Key, b.Key), nameset.Compare(a.Machines[0], b.Machines[0]))
 	})
@@ -203,14 +211,17 @@ func unlistedAtPlane(v *teamdir.View, r Registers, now time.Time) (all []Access)
 			}
 		}
 	}
+
 	for _, i := range r.Persons.Invitations {
 		all = append(all, Access{Name: i.Name, Role: "person", May: "use an invitation", Until: i.ExpiresAt, Person: i.Name, PlaneRole: i.Role})
 	}
+
 	for _, t := range r.Tokens {
 		if now.Before(t.ExpiresAt.Time) {
 			all = append(all, Access{Name: "token:" + t.Name, Role: "token", May: strings.Join(t.Scopes, ", "), Until: t.ExpiresAt, Person: t.Owner})
 		}
 	}
+
 	return all
 }
 

@@ -56,6 +56,7 @@ func TestUnlistedSignerEndsWithItsLastMachine(t *testing.T) {
 		report.Until = map[string]wire.Time{fp("zed"): end}
 		return report
 	}
+
 	for _, test := range []struct{ a, b, want wire.Time }{{early, late, late}, {late, early, late}, {never, late, never}, {late, never, never}} {
 		reports := map[string]wire.MachineSigners{"a": until(test.a), "b": until(test.b)}
 		got := unlistedSigners(office(), []teamdir.Machine{{ID: "a"}, {ID: "b"}}, reports)
@@ -84,11 +85,13 @@ func TestKeysThatEndSoon(t *testing.T) {
 		key.Limits = &wire.SignerLimits{Until: wire.Time{Time: now.AddDate(0, 0, days)}}
 		return teamdir.KeyLine(key, word)
 	}
+
 	v := &teamdir.View{}
 	v.List.Members = []teamlist.Member{
 		{Name: "ana", Keys: []string{endsIn("ended", -1), endsIn("soon", 5), endsIn("later", 50)}},
 		{Name: "ben", Keys: []string{endsIn("ben", 2)}},
 	}
+
 	got := EndingSoon(v, now)
 	if len(got) != 2 || got[0].OneOfSeveral || got[1].Key != fp("soon") || !got[1].OneOfSeveral {
 		t.Errorf("got %+v", got)

@@ -27,10 +27,12 @@ func (a Addition) NextList(v *teamdir.View, keys []wire.Signer) (teamdir.List, e
 		}
 		list.Members = append(list.Members, teamlist.Member{Name: a.Name})
 	}
+
 	member := list.Member(a.Name)
 	if a.AdminSet {
 		member.Admin = a.Admin
 	}
+
 	for _, key := range keys {
 		if holder, _ := v.Holder(key.Fingerprint); holder != nil && holder.Name != a.Name {
 			return list, fault.New(fault.Refused, wire.CodeConflict, "the key %s belongs to %s", key.Fingerprint, holder.Name)
@@ -38,6 +40,7 @@ func (a Addition) NextList(v *teamdir.View, keys []wire.Signer) (teamdir.List, e
 		if list.IsFormer(key.Fingerprint) && !slices.Contains(list.Returned, key.Fingerprint) {
 			list.Returned = append(list.Returned, key.Fingerprint)
 		}
+
 		list.Former = slices.DeleteFunc(list.Former, func(f teamlist.Former) bool { return f.Fingerprint == key.Fingerprint })
 		line := teamdir.KeyLine(key, a.Name)
 		if i := slices.IndexFunc(member.Keys, isLineOf(key.Fingerprint)); i >= 0 {
@@ -46,6 +49,7 @@ func (a Addition) NextList(v *teamdir.View, keys []wire.Signer) (teamdir.List, e
 			member.Keys = append(member.Keys, line)
 		}
 	}
+
 	return list, nil
 }
 
@@ -57,6 +61,7 @@ func (a Addition) WithPresentRights(roster *teamlist.Roster, named []wire.Signer
 	if len(listed) == 0 {
 		return nil, noMember(a.Name)
 	}
+
 	rightsDiffer := slices.ContainsFunc(listed, func(key teamlist.Key) bool { return !key.SameRights(listed[0].Signer) })
 	listKeys := remedy.Look("to list the keys", "team", "status")
 	if len(named) == 0 {
@@ -67,6 +72,7 @@ func (a Addition) WithPresentRights(roster *teamlist.Roster, named []wire.Signer
 			keys = append(keys, key.Signer)
 		}
 	}
+
 	for _, key := range named {
 		present, isListed := teamlist.FindKey(listed, key.Fingerprint)
 		switch {
@@ -83,8 +89,10 @@ func (a Addition) WithPresentRights(roster *teamlist.Roster, named []wire.Signer
 			key.OrdersOnly = listed[0].OrdersOnly
 			key.Limits = listed[0].Limits
 		}
+
 		keys = append(keys, key)
 	}
+
 	return keys, nil
 }
 
@@ -97,15 +105,18 @@ func CheckSize(size teamlist.Size, was, next *teamlist.Roster) (warning string, 
 	if size.Percent() < warnAtPercent || next.Within(was) {
 		return "", nil
 	}
+
 	usage := fmt.Sprintf("%d member lists (limit %d) totaling %.1f MiB (limit %d MiB), and its members take up %d KiB (limit %d KiB)",
 		size.TeamLists, teamlist.MaxTeamLists, float64(size.TeamBytes)/(1<<20), teamlist.MaxTeamBytes>>20, size.RosterBytes>>10, teamlist.MaxRosterBytes>>10)
 	if size.Percent() <= 100 {
 		return "the team has " + usage + "; once a limit is reached, you can only remove or restrict keys", nil
 	}
+
 	hint := "to start a new team, run fleet team forget --keep-machines, fleet team init with a new directory, and fleet team sync --take-over"
 	if size.RosterBytes > teamlist.MaxRosterBytes {
 		hint = "remove members with fleet team rm, or replace RSA keys with Ed25519 keys"
 	}
+
 	return "", fault.New(fault.Refused, "team_too_large", "the team would have %s", usage).WithSteps(remedy.Fix(hint))
 }
 

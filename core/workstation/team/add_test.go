@@ -18,6 +18,7 @@ func TestSizeLimitsOnlyListsThatGiveRights(t *testing.T) { // R49
 	alone := &teamlist.Roster{Members: []teamlist.Member{dana}}
 	withMo := &teamlist.Roster{Members: []teamlist.Member{dana, {Name: "mo", Keys: []string{moKey}}}}
 	withLimitedMo := &teamlist.Roster{Members: []teamlist.Member{dana, {Name: "mo", Keys: []string{`command="id" ` + moKey}}}}
+
 	past := teamlist.Size{TeamBytes: teamlist.MaxTeamBytes + 1}
 	for name, test := range map[string]struct {
 		size      teamlist.Size

@@ -30,13 +30,16 @@ func readArrivals(state string, a *teamdir.Accepted) (*teamdir.Arrivals, error) 
 			return nil, err
 		}
 	}
+
 	if arrivals.Files != nil || a.Chain == nil {
 		return arrivals, nil
 	}
+
 	stored, err := os.Stat(filepath.Join(state, localstate.ChainPrefix+acceptedFile))
 	if err != nil {
 		return nil, err
 	}
+
 	arrivals.Record(a, a, stored.ModTime())
 	return arrivals, writeState(state, arrivalsFile, arrivals)
 }
@@ -57,10 +60,12 @@ func StateAt(dirs localstate.Dirs, v *teamdir.View, t time.Time) (*teamdir.Accep
 	if !v.Mode().HasChain() {
 		return nil, errSinceWithoutChain()
 	}
+
 	state, err := dirs.TeamState(v.List.Team)
 	if err != nil {
 		return nil, err
 	}
+
 	present := &teamdir.Accepted{}
 	if err := durable.ReadJSON(filepath.Join(state, localstate.ChainPrefix+acceptedFile), present); err != nil {
 		return nil, err
@@ -68,10 +73,12 @@ func StateAt(dirs localstate.Dirs, v *teamdir.View, t time.Time) (*teamdir.Accep
 	if present.Chain == nil {
 		return nil, errSinceWithoutChain()
 	}
+
 	arrivals, err := readArrivals(state, present)
 	if err != nil {
 		return nil, err
 	}
+
 	earlier, err := arrivals.StateAt(present, t)
 	return earlier, sinceFault(err)
 }

@@ -59,6 +59,7 @@ func (c confirmations) whereUnconfirmed(former teamlist.Former) FormerKey {
 			key.Logins = append(key.Logins, name)
 		}
 	}
+
 	slices.Sort(key.Still)
 	slices.Sort(key.Maybe)
 	slices.Sort(key.Logins)
@@ -105,6 +106,7 @@ func (c confirmations) unexplained() (keys []UnexplainedKey) {
 	if c.inForce == nil || len(c.inForce.Head.Former) == 0 {
 		return nil
 	}
+
 	machines := map[string][]string{}
 	for id, name := range c.names {
 		for _, s := range c.reports[id].Signers {
@@ -113,10 +115,12 @@ func (c confirmations) unexplained() (keys []UnexplainedKey) {
 			}
 		}
 	}
+
 	for _, fingerprint := range slices.Sorted(maps.Keys(machines)) {
 		slices.Sort(machines[fingerprint])
 		keys = append(keys, UnexplainedKey{fingerprint, machines[fingerprint]})
 	}
+
 	return keys
 }
 
@@ -159,6 +163,7 @@ func whereAccepted(former teamlist.Former, names map[string]string, reports map[
 			key.Maybe = append(key.Maybe, name)
 		}
 	}
+
 	slices.Sort(key.Still)
 	slices.Sort(key.Maybe)
 	return key

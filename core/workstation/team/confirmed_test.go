@@ -61,6 +61,7 @@ func chainOf(t *testing.T, rosters ...teamlist.Roster) *teamlist.InForce {
 	if err := errors.Join(signerErr, keyErr); err != nil {
 		t.Fatal(err)
 	}
+
 	var update teamlist.Update
 	var previous []*teamlist.Signed
 	for _, roster := range rosters {
@@ -73,10 +74,12 @@ func chainOf(t *testing.T, rosters ...teamlist.Roster) *teamlist.InForce {
 		previous = []*teamlist.Signed{signed}
 		update = teamlist.Update{First: signed.Identity(), Head: signed.Digest, Lists: append(update.Lists, signed.File)}
 	}
+
 	inForce, err := teamlist.Begin(update)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return inForce
 }
 
@@ -87,12 +90,14 @@ func TestMachineConfirmsRemoval(t *testing.T) { // R49
 	viewer := signerOf("viewer")
 	viewer.OrdersOnly = true
 	viewer.Limits = &wire.SignerLimits{View: true}
+
 	inForce := chainOf(t,
 		teamlist.Roster{
 			Members: []teamlist.Member{{Name: "viewer", Keys: []string{teamdir.KeyLine(viewer, "viewer")}}},
 			Former:  []teamlist.Former{former("ira", 1), former("kept", 2)},
 		},
 		teamlist.Roster{Former: []teamlist.Former{former("ira", 2), former("kept", 2), former("viewer", 2)}, Kept: []string{fp("kept")}})
+
 	before := string(inForce.Lists()[0].Digest)
 	after := string(inForce.Head.Digest)
 	for name, test := range map[string]struct{ key, list, detail, want string }{
@@ -115,6 +120,7 @@ func TestMachineConfirmsRemoval(t *testing.T) { // R49
 		if test.list != "" {
 			report.Team = &wire.TeamReport{List: test.list}
 		}
+
 		switch test.detail {
 		case "incomplete":
 			report.Incomplete = true
@@ -125,6 +131,7 @@ func TestMachineConfirmsRemoval(t *testing.T) { // R49
 		case "no lists":
 			c.inForce = nil
 		}
+
 		c.reports = map[string]wire.MachineSigners{"m": report}
 		key := c.whereUnconfirmed(former(test.key, 2))
 		got := strings.Repeat("still", len(key.Still)) + strings.Repeat("maybe", len(key.Maybe)) + strings.Repeat("login", len(key.Logins))

@@ -14,6 +14,7 @@ func TestMachinesGetOnlyRemovalsBeforeTheDepot(t *testing.T) { // R49
 	}
 	mo := keyLineOf("mo", "")
 	limited := keyLineOf("mo", onlyID)
+
 	laptop := keyLineOf("laptop", "")
 	for name, test := range map[string]struct {
 		unstored []teamlist.Roster
@@ -32,6 +33,7 @@ func TestMachinesGetOnlyRemovalsBeforeTheDepot(t *testing.T) { // R49
 				t.Fatal(err)
 			}
 		}
+
 		got := outbox.Deliverable(inForce)
 		if got.Head.Number != test.want || len(got.Update("").Lists) != int(test.want) {
 			t.Errorf("%s: machines get list %d", name, got.Head.Number)

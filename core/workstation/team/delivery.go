@@ -77,6 +77,7 @@ func Difference(list signerfile.TeamList, exact bool, report wire.MachineSigners
 	if report.AgeS == nil || report.Incomplete {
 		return "the signers are not known"
 	}
+
 	var added, removed, kept []string
 	for _, key := range list.Keys {
 		has := func(r wire.ReportedSigner) bool {
@@ -86,6 +87,7 @@ func Difference(list signerfile.TeamList, exact bool, report wire.MachineSigners
 			added = append(added, key.Comment)
 		}
 	}
+
 	for _, r := range report.Signers {
 		_, listed := signerfile.Find(list.Keys, r.Fingerprint)
 		name := cmp.Or(strings.TrimSuffix(names[r.Fingerprint], " (removed)"), r.Fingerprint)
@@ -97,15 +99,18 @@ func Difference(list signerfile.TeamList, exact bool, report wire.MachineSigners
 			kept = append(kept, name)
 		}
 	}
+
 	var parts []string
 	verbs := []string{"add ", "remove ", "keep the other signer "}
 	if list.TakeOver {
 		verbs[2] = "remove (if the previous team added it) "
 	}
+
 	for i, people := range [][]string{added, removed, kept} {
 		if len(people) > 0 {
 			parts = append(parts, verbs[i]+strings.Join(people, ", "))
 		}
 	}
+
 	return cmp.Or(strings.Join(parts, "; "), "no difference")
 }

@@ -16,11 +16,13 @@ func TestDifference(t *testing.T) {
 		}
 		return r
 	}
+
 	withKind := func(kind wire.SignerKind) wire.MachineSigners {
 		r := report("dana")
 		r.Signers[0].Kind = kind
 		return r
 	}
+
 	for name, test := range map[string]struct {
 		report wire.MachineSigners
 		exact  bool

@@ -18,6 +18,7 @@ func (r *Removal) distrust(ctx context.Context, editor *Editor, roster teamlist.
 	if err != nil {
 		return err
 	}
+
 	s := editor.session
 	var choice depotChoice
 	if plan.ChoseDepot {
@@ -25,15 +26,18 @@ func (r *Removal) distrust(ctx context.Context, editor *Editor, roster teamlist.
 			return err
 		}
 	}
+
 	var kept []string
 	for _, list := range plan.Lists {
 		kept = append(kept, fmt.Sprintf("list %d: %s", list.Next.Number, strings.Join(differences(&list.Was.Roster, &list.Next.Roster), "; ")))
 	}
+
 	dropped, adopted := plan.Dropped, plan.Adopted
 	if s.ToDo != nil {
 		dropped = teamdir.FoldMachines(dropped)
 		adopted = teamdir.FoldMachines(adopted)
 	}
+
 	noteAll(s, "The next member list makes these changes:", differences(&editor.Accepted.View.List.Roster, &plan.Roster))
 	noteAll(s, "These changes made with the keys will be discarded:", dropped)
 	noteAll(s, "These changes made with the keys will be kept, and you vouch for them:", append(kept, adopted...))
@@ -41,16 +45,19 @@ func (r *Removal) distrust(ctx context.Context, editor *Editor, roster teamlist.
 	if err := agree(); err != nil {
 		return err
 	}
+
 	replaced, err := editor.Distrust(plan)
 	if err != nil {
 		return listFault(err)
 	}
+
 	if err := choice.apply(s); err != nil {
 		return err
 	}
 	if err := editor.finishList(ctx, replaced, false); err != nil {
 		return err
 	}
+
 	r.noteImages(s.toDo(), editor.images())
 	return nil
 }
@@ -73,14 +80,17 @@ func (r *Removal) planDistrust(editor *Editor, roster teamlist.Roster) (*teamdir
 	if r.Since.IsZero() {
 		return a.PlanDistrust(roster), nil
 	}
+
 	state, err := editor.session.Dirs.TeamState(a.View.List.Team)
 	if err != nil {
 		return nil, err
 	}
+
 	arrivals, err := readArrivals(state, a)
 	if err != nil {
 		return nil, err
 	}
+
 	plan, err := a.PlanDistrustSince(roster, arrivals, r.Since, time.Now().UTC().Truncate(time.Millisecond))
 	return plan, sinceFault(err)
 }
@@ -102,19 +112,23 @@ func RepeatRemovals(ctx context.Context, s Session, confirm func() (bool, error)
 	if v := s.Plane.Team(); !v.Mode().HasChain() || len(v.Problems) == 0 || v.Behind || v.Chain.Withheld {
 		return nil
 	}
+
 	editor, err := Edit(ctx, s)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
+
 	removals := editor.Accepted.LapsedRemovals()
 	if len(removals) == 0 {
 		return nil
 	}
+
 	noteAll(s, "This workstation keeps these removals, which were made by a key that is no longer in the team:", removals)
 	if agreed, err := confirm(); err != nil || !agreed {
 		return err
 	}
+
 	return editor.finishWrite(ctx, editor.RepeatRemovals())
 }
 
@@ -124,15 +138,18 @@ func (t *Editor) distrustUnchained(ctx context.Context, list teamdir.List) error
 	if err != nil {
 		return err
 	}
+
 	replaced, err := t.Writer.ReplaceList(list.Roster, false)
 	if err != nil {
 		return listFault(err)
 	}
+
 	if replaced.Settings {
 		choice.explain(t.session)
 		if err := choice.apply(t.session); err != nil {
 			return err
 		}
 	}
+
 	return t.finishList(ctx, replaced, false)
 }

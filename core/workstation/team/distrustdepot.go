@@ -48,6 +48,7 @@ func (t *Editor) reviewDepot() (choice depotChoice, _ error) {
 	if err := cmp.Or(stateErr, ownErr); err != nil {
 		return choice, err
 	}
+
 	facts := depotFacts{current: depotOf(&t.Accepted.View)}
 	joinedFile := filepath.Join(state, joinedDepotFile)
 	_ = durable.ReadJSON(joinedFile, &facts.joined) // a damaged file must not stop a removal
@@ -56,6 +57,7 @@ func (t *Editor) reviewDepot() (choice depotChoice, _ error) {
 	} else if !localstate.Exists(joinedFile) { // this workstation joined with an older fleet, which did not write the file
 		facts.joined, choice.knownSince = t.earliestDepot(state)
 	}
+
 	choice.before = facts.current
 	choice.after = facts.trusted()
 	return choice, nil
@@ -81,14 +83,17 @@ func (t *Editor) earliestDepot(state string) (none depot.Location, since time.Ti
 	if err != nil {
 		return none, since
 	}
+
 	// The record was once damaged and started anew, so even its oldest state may already contain an attacker's changes.
 	if localstate.Exists(filepath.Join(state, arrivalsFile+damagedSuffix)) {
 		return none, since
 	}
+
 	earliest, err := StateAt(t.session.Dirs, &t.Accepted.View, arrivals.Since)
 	if err != nil {
 		return none, since
 	}
+
 	return depotOf(&earliest.View), arrivals.Since
 }
 
@@ -108,6 +113,7 @@ func (c depotChoice) explain(out Printer) {
 	default:
 		out.Notef("An attacker may have changed the team's depot, so the team will revert to %s.", c.after.URL)
 	}
+
 	if c.before.URL != "" {
 		out.Notef("  if you know that the dropped depot is yours, run afterwards: %s", useDepotCommand(c.before))
 	}

@@ -42,6 +42,7 @@ func newDraft(s Session, accepted *teamdir.Accepted) (*draft, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	links, err := linksByID(s.Plane)
 	d := &draft{session: s, pins: hostkey.OpenStore(state), plane: s.Plane, links: links, machines: map[string]*teamdir.Machine{}}
 	d.confirmed = map[string]bool{}
@@ -50,11 +51,13 @@ func newDraft(s Session, accepted *teamdir.Accepted) (*draft, error) {
 	if accepted.Settings != nil {
 		d.settings = accepted.Settings.Value
 	}
+
 	for _, m := range accepted.All() {
 		m.Pins = slices.Clone(m.Pins)
 		m.Labels = maps.Clone(m.Labels)
 		d.machines[m.ID] = &m
 	}
+
 	return d, err
 }
 
@@ -70,10 +73,12 @@ func (d *draft) apply(ctx context.Context, change localstate.TeamChange) error {
 	case localstate.ChangePin:
 		return d.setPin(change.Subject)
 	}
+
 	id := change.Subject
 	if d.machines[id] == nil {
 		d.machines[id] = &teamdir.Machine{ID: id}
 	}
+
 	m := d.machines[id]
 	if change.Kind == localstate.ChangeDeleted || m.Deleted { // a deletion is final, because the plane never reuses an ID
 		if change.Kind == localstate.ChangeLabel {
@@ -82,10 +87,12 @@ func (d *draft) apply(ctx context.Context, change localstate.TeamChange) error {
 		*m = m.AsDeleted()
 		return nil
 	}
+
 	audienceKey, err := d.plane.Machines().AudienceKey(id)
 	if err != nil {
 		return err
 	}
+
 	link, linked := d.links[id]
 	switch change.Kind {
 	case localstate.ChangeName:
@@ -108,6 +115,7 @@ func (d *draft) apply(ctx context.Context, change localstate.TeamChange) error {
 			err = d.setLink(ctx, m, link)
 		}
 	}
+
 	return err
 }
 
@@ -145,6 +153,7 @@ func (d *draft) setPin(host string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, m := range d.machines {
 		for i, pin := range m.Pins {
 			if pin.Host == name && pin.Via == chain {
@@ -152,6 +161,7 @@ func (d *draft) setPin(host string) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -170,6 +180,7 @@ func (d *draft) setLink(ctx context.Context, m *teamdir.Machine, l localstate.Li
 	if err != nil {
 		return err
 	}
+
 	route, err := localstate.SSHResolver(s.Dirs.Getenv).Chain(ctx, l.Host, flags)
 	var shared *teamdir.Link
 	if err == nil {
@@ -182,9 +193,11 @@ func (d *draft) setLink(ctx context.Context, m *teamdir.Machine, l localstate.Li
 		s.Notef("fleet: not sharing the link for %s with the team: %s", m.Label(), fault.Of(err).Msg)
 		return nil
 	}
+
 	if shared.Program() != "" && (m.Link == nil || m.Link.Program() != shared.Program()) {
 		s.Notef("fleet: the link shared with the team for %s includes this command, which must not contain secrets: %s", m.Label(), shared.Program())
 	}
+
 	m.Link = shared
 	m.Pins = nil
 	for _, place := range ssh.PlacesOf(route) {
@@ -195,6 +208,7 @@ func (d *draft) setLink(ctx context.Context, m *teamdir.Machine, l localstate.Li
 		}
 		m.Pins = append(m.Pins, teamdir.Pin{Host: place.Name, Via: place.Chain, Key: keyLine(append(own, teams...))})
 	}
+
 	return nil
 }
 
@@ -204,11 +218,13 @@ func sharedLink(l localstate.Link, route *sshconfig.Chain, home string) (*teamdi
 	target := route.Target
 	link := &teamdir.Link{Host: target.HostName, Port: target.Port, Account: target.User, HostKeyAlias: target.HostKeyAlias,
 		DataDir: l.DataDir, RuntimeDir: l.Runtime, Scope: l.Scope, Manager: l.Manager}
+
 	personal := ""
 	if l.Sudo() {
 		link.Account = l.Account
 		personal = target.User
 	}
+
 	var jumps []string
 	for _, hop := range route.Jumps {
 		if hop.ProxyCommand != "" || hop.HostKeyAlias != "" {
@@ -216,23 +232,28 @@ func sharedLink(l localstate.Link, route *sshconfig.Chain, home string) (*teamdi
 		}
 		jumps = append(jumps, jumpOf(hop, personal))
 	}
+
 	link.Jump = strings.Join(jumps, ",")
 	if len(jumps) == 0 {
 		link.ProxyCommand = target.ProxyCommand
 	}
+
 	namesHome := func(text string) bool { return len(home) > 1 && strings.Contains(text, home+"/") }
 	if link.ProxyCommand != "" && (target.ProxyFD || namesHome(link.ProxyCommand)) {
 		return nil, errors.New("its ProxyCommand refers to a file in your home directory, or needs ProxyUseFdpass")
 	}
+
 	if t := target.Transport; t != nil {
 		link.Transport = t.Name
 		link.TransportOptions = t.Options
 	}
+
 	for key, value := range link.TransportOptions {
 		if namesHome(value) {
 			return nil, fmt.Errorf("its transport option %s refers to a file in your home directory", key)
 		}
 	}
+
 	return link, link.Check()
 }
 

@@ -48,10 +48,12 @@ func Edit(ctx context.Context, s Session) (*Editor, error) {
 			return nil, err
 		}
 	}
+
 	t, err := OpenEditor(ctx, s)
 	if err != nil {
 		return nil, err
 	}
+
 	if err = t.checkDecided(); err == nil {
 		err = t.findMember()
 	}
@@ -59,6 +61,7 @@ func Edit(ctx context.Context, s Session) (*Editor, error) {
 		t.Close()
 		return nil, fmt.Errorf("cannot change the team's directory: %w", err)
 	}
+
 	return t, nil
 }
 
@@ -69,11 +72,13 @@ func OpenEditor(ctx context.Context, s Session) (*Editor, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	t := &Editor{session: s, outbox: outboxIn(state)}
 	t.Key = t.session.Key
 	if t.lock, err = os.OpenFile(filepath.Join(state, "edit.lock"), os.O_RDWR|os.O_CREATE, 0o600); err != nil {
 		return nil, err
 	}
+
 	if err = filelock.Wait(ctx, t.lock, editWithin, 50*time.Millisecond); err == nil {
 		err = t.reread(ctx)
 	}
@@ -81,6 +86,7 @@ func OpenEditor(ctx context.Context, s Session) (*Editor, error) {
 		t.Close()
 		return nil, fmt.Errorf("cannot change the team's directory: %w", err)
 	}
+
 	return t, nil
 }
 
@@ -98,6 +104,7 @@ func (t *Editor) checkDecided() error {
 				remedy.Look("for details", "team", "status"),
 			)
 	}
+
 	return nil
 }
 
@@ -107,6 +114,7 @@ func (t *Editor) findMember() error {
 	if err != nil {
 		return err
 	}
+
 	t.fingerprint = ssh.FingerprintSHA256(public)
 	me, key := v.Holder(t.fingerprint)
 	if key == nil || key.Limited {
@@ -116,6 +124,7 @@ func (t *Editor) findMember() error {
 				remedy.Fix("ask a member to do this, or ask an administrator to make you a member"),
 			)
 	}
+
 	t.me = *me
 	return nil
 }
@@ -127,17 +136,21 @@ func (t *Editor) reread(ctx context.Context) (err error) {
 	if t.Accepted, err = t.session.accept(ctx); err != nil {
 		return err
 	}
+
 	computer, err := dirs.DepotKey()
 	if err != nil {
 		return err
 	}
+
 	t.Computer = computer.Reader()
 	if t.Accepted.View.WantsDepot() {
 		t.Writing = t.outbox.Add
 	}
+
 	if t.TeamKeys, err = dirs.TeamKeys(&t.Accepted.View); err != nil {
 		return err
 	}
+
 	return t.session.Follow(&t.Accepted.View)
 }
 
@@ -209,13 +222,16 @@ func (t *Editor) finishList(ctx context.Context, replaced teamdir.Replaced, trus
 			return err
 		}
 	}
+
 	before := t.Accepted.View.List
 	if err := t.reread(ctx); err != nil {
 		return err
 	}
+
 	if err := checkAccepted(&t.Accepted.View, replaced.List); err != nil || t.session.Quiet {
 		return err
 	}
+
 	if (trust || !t.Accepted.View.Mode().HasChain()) && len(replaced.Adopted) > 0 { // with --distrust and a chain, they were already listed for review
 		adopted := machineLabels(replaced.Adopted)
 		if t.session.ToDo != nil {
@@ -223,6 +239,7 @@ func (t *Editor) finishList(ctx context.Context, replaced teamdir.Replaced, trus
 		}
 		t.session.Notef("you now vouch for the entries that the key signed: %s", adopted)
 	}
+
 	if len(replaced.Dropped) > 0 {
 		dropped := machineLabels(replaced.Dropped)
 		if t.session.ToDo != nil {
@@ -230,9 +247,11 @@ func (t *Editor) finishList(ctx context.Context, replaced teamdir.Replaced, trus
 		}
 		t.session.toDo().Notef("removed the links and pins that were set with the key; add each again with fleet trust and fleet host link: %s", dropped)
 	}
+
 	if v := &t.Accepted.View; v.Mode().HasChain() {
 		notePinsToRenew(t.session.toDo(), &before, v)
 	}
+
 	return nil
 }
 
@@ -267,6 +286,7 @@ func notePinsToRenew(s Printer, before *teamdir.List, v *teamdir.View) {
 	if !slices.ContainsFunc(before.Keys(), deposed) {
 		return
 	}
+
 	s.Notef("Earlier pins still trust the former administrator's key. The new pin is %s", v.Chain.Pin)
 	for _, person := range v.People {
 		switch {

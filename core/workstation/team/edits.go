@@ -20,6 +20,7 @@ func AddOwnKey(ctx context.Context, s Session, key wire.Signer) error {
 		return err
 	}
 	defer editor.Close()
+
 	v := &editor.Accepted.View
 	name := editor.me.Name
 	line := teamdir.KeyLine(key, name)
@@ -36,6 +37,7 @@ func AddOwnKey(ctx context.Context, s Session, key wire.Signer) error {
 		list.Member(name).Keys = append(list.Member(name).Keys, line)
 		return editor.ReplaceList(ctx, list)
 	}
+
 	err = editor.Add(name, teamdir.KindKey, line)
 	return editor.finishWrite(ctx, err)
 }
@@ -46,14 +48,17 @@ func (r *Removal) RemoveFromList(ctx context.Context, s Session, agree func() er
 	if !r.Since.IsZero() && !s.Plane.Team().Mode().HasChain() {
 		return errSinceWithoutChain()
 	}
+
 	editor, err := Edit(ctx, s)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
+
 	if err := editor.RequireAdmin(); err != nil {
 		return err
 	}
+
 	list, keys, err := r.NextList(&editor.Accepted.View, time.Now())
 	switch {
 	case err != nil:
@@ -70,6 +75,7 @@ func (r *Removal) RemoveFromList(ctx context.Context, s Session, agree func() er
 	if err != nil || len(keys) == 0 {
 		return err
 	}
+
 	isReviewed := r.Distrust && editor.Accepted.View.Mode().HasChain() // if so, r.distrust already printed the keys
 	switch {
 	case s.Quiet:
@@ -78,6 +84,7 @@ func (r *Removal) RemoveFromList(ctx context.Context, s Session, agree func() er
 	default:
 		s.Notef("list %d removes these keys of %s: %s", list.Number+1, r.Name, strings.Join(keys, ", "))
 	}
+
 	return nil
 }
 
@@ -89,14 +96,17 @@ func Keep(ctx context.Context, s Session, fingerprints []string) error {
 		refusal.Code = wire.CodeConflict // scripts expect this code from --keep
 		return refusal
 	}
+
 	editor, err := Edit(ctx, s)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
+
 	if err := editor.RequireAdmin(); err != nil {
 		return err
 	}
+
 	list := editor.Accepted.View.List.Clone()
 	before := len(list.Kept)
 	for _, fingerprint := range fingerprints {
@@ -104,12 +114,14 @@ func Keep(ctx context.Context, s Session, fingerprints []string) error {
 			list.Kept = append(list.Kept, fingerprint)
 		}
 	}
+
 	if len(list.Kept) == before {
 		return nil
 	}
 	if err := editor.ReplaceList(ctx, list); err != nil {
 		return err
 	}
+
 	s.Notef("list %d keeps the keys%s", list.Number+1, WithGit(s.Plane.Team(), "; commit the directory"))
 	return nil
 }

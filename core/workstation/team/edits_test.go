@@ -69,9 +69,11 @@ func adminSession(t *testing.T, member seededKey) Session {
 	pin, err := teamdir.Create(dir, teamlist.Member{Name: "dana", Admin: true, Keys: admin.lines()}, computer.Reader(), "", admin)
 	must(t, err)
 	followTeam(t, s, dir, string(pin))
+
 	editor, err := Edit(t.Context(), s)
 	must(t, err)
 	defer editor.Close()
+
 	list := s.Plane.Team().List.Clone()
 	list.Members = append(list.Members, teamlist.Member{Name: "mo", Keys: member.lines()})
 	must(t, editor.ReplaceList(t.Context(), list))
@@ -96,6 +98,7 @@ func TestEveryListEditRequiresAdministrator(t *testing.T) { // R46
 				t.Errorf("%s: got %v, want code %q", verb, err, c.want)
 			}
 		}
+
 		// An administrator's upgrade fails later, because the team has no settings.
 		if err := Upgrade(t.Context(), s, agree); fault.CodeOf(err) != cmp.Or(c.want, "team_invalid") {
 			t.Errorf("upgrade: got %v", err)
@@ -117,6 +120,7 @@ func TestMemberSavesOnlySettingsThatNeedNoAdministrator(t *testing.T) { // R46
 			t.Fatal(err)
 		}
 	}
+
 	save(teamdir.Settings{Plane: "https://p.example", Pin: "system"})
 	s.Key = member
 	save(teamdir.Settings{Plane: "https://other.example", Pin: "system", AuthorizedKeys: true})

@@ -34,6 +34,7 @@ func openMirror(s Session, team, dir string, at depot.Location) (*mirror, error)
 	if err != nil {
 		return nil, err
 	}
+
 	m := &mirror{Mirror: teamdir.Mirror{Dir: dir, Ledger: filepath.Join(state, localstate.TeamLedgerFile), Outbox: outboxIn(state)}}
 	m.Keys = func() ([]*depot.Key, error) {
 		computer, err := s.Dirs.DepotKey()
@@ -43,12 +44,14 @@ func openMirror(s Session, team, dir string, at depot.Location) (*mirror, error)
 		teamKeys, err := s.Dirs.TeamKeys(s.Plane.Team())
 		return append(teamKeys, computer), err
 	}
+
 	if m.Invitation, err = s.Dirs.InvitationKey(team); err != nil {
 		return nil, err
 	}
 	if m.Pass, err = s.Dirs.TeamPass(team, s.signIn(wire.NamespacePass)); err != nil {
 		return nil, err
 	}
+
 	m.Client = s.DepotClient(at)
 	m.Remote = m.BuiltIn
 	return m, nil
@@ -90,15 +93,18 @@ func Exchange(ctx context.Context, s Session) error {
 	if !v.Mode().InDepot() {
 		return nil
 	}
+
 	at := v.Settings.Depot.Place()
 	// If the user just ran fleet depot use, sync with the new depot, because the old one may no longer exist.
 	if chosen, _ := s.Dirs.Depot(); chosen != nil && chosen.Bucket == "" && s.Plane.Changes().Has(localstate.DepotChange) {
 		at = *chosen
 	}
+
 	err := ExchangeAt(ctx, s, at)
 	if now := s.Plane.Team(); now.Mode().InDepot() && *now.Settings.Depot != *v.Settings.Depot { // the exchange showed that the team has moved to another depot
 		return ExchangeAt(ctx, s, now.Settings.Depot.Place())
 	}
+
 	return err
 }
 
@@ -108,18 +114,21 @@ func ExchangeAll(ctx context.Context, s Session) error {
 	if !s.Plane.Membership().FollowsDepot() {
 		return nil
 	}
+
 	v := s.Plane.Team()
 	m, err := openMirror(s, v.List.Team, v.Dir, v.Settings.Depot.Place())
 	if err != nil {
 		return err
 	}
 	defer m.Close()
+
 	if err := m.queueOwnStrays(ctx, s); err != nil {
 		return err
 	}
 	if err := m.Rewind(ctx); err != nil {
 		return err
 	}
+
 	return Exchange(ctx, s)
 }
 
@@ -147,9 +156,11 @@ func exchangeOnce(ctx context.Context, s Session, at depot.Location) (again bool
 		return false, err
 	}
 	defer m.Close()
+
 	if m.hasOnlyCheckout(s) {
 		return false, nil
 	}
+
 	earlierPass := m.Pass.Token.Digest()
 	current, err := m.IsCurrent(ctx, v)
 	if current {
@@ -159,34 +170,41 @@ func exchangeOnce(ctx context.Context, s Session, at depot.Location) (again bool
 	if err == nil {
 		err = m.Fetch(ctx)
 	}
+
 	lacksLists := depot.HasStatus(err, depot.StatusNoTeam) || depot.HasStatus(err, http.StatusForbidden)
 	if err != nil && !lacksLists && !errors.Is(err, teamdir.ErrNoDirectoryKey) {
 		return false, err
 	}
+
 	editor, openErr := OpenEditor(ctx, s)
 	if openErr != nil {
 		return false, openErr
 	}
 	defer editor.Close()
+
 	if lacksLists {
 		if sendErr := m.sendLists(ctx, editor); sendErr == nil || depot.HasStatus(err, depot.StatusNoTeam) {
 			return true, sendErr
 		}
 		return false, err
 	}
+
 	cannotStore := !m.MayStore() && m.Outbox.Len() > 0
 	usesStoredPass := m.Pass.Token.Digest() == earlierPass
 	if cannotStore && usesStoredPass && !s.Plane.Login().HasLimitedKey() {
 		return true, m.Pass.Keep(secret.Text{}) // the stored pass may be a limited key's, so discard it and retry
 	}
+
 	again, storeErr := m.store(ctx, editor)
 	if err = cmp.Or(err, storeErr); again || err != nil {
 		return again, err
 	}
+
 	if strays := len(m.Strays(editor.Accepted)); strays > 0 {
 		s.Notef("fleet: the depot is missing %s in %s; whoever signed them can upload them with: fleet team save --all",
 			phrase.Count(strays, "file", "files"), v.Dir)
 	}
+
 	m.tendKeyBackup(ctx, s)
 	return false, m.Settle(ctx, &editor.Accepted.View)
 }
@@ -207,19 +225,23 @@ func (m *mirror) store(ctx context.Context, editor *Editor) (changed bool, err e
 	if !m.MayStore() {
 		return false, nil
 	}
+
 	if race := m.LostRace(editor.Accepted, time.Now().UTC().Truncate(time.Millisecond)); race != nil {
 		if err := editor.repeatOnTop(ctx, race); err != nil {
 			return false, err
 		}
 	}
+
 	if err := m.adoptLate(ctx, editor); err != nil {
 		return false, err
 	}
+
 	if editor.checkDecided() == nil && editor.Accepted.Chain.Given.Has(m.DepotList()) {
 		if err := editor.shareKeys(ctx, m.InvitedTeamKeys(editor.Accepted)); err != nil {
 			return false, err
 		}
 	}
+
 	changed, err = m.Store(ctx, editor.Accepted)
 	switch {
 	case errors.Is(err, teamdir.ErrFarBehind):
@@ -227,6 +249,7 @@ func (m *mirror) store(ctx context.Context, editor *Editor) (changed bool, err e
 	case depot.HasStatus(err, http.StatusConflict): // a colleague uploaded first, so fetch and retry
 		return true, nil
 	}
+
 	return changed, err
 }
 
@@ -248,6 +271,7 @@ func (m *mirror) queueOwnStrays(ctx context.Context, s Session) error {
 		return err
 	}
 	defer editor.Close()
+
 	for name, f := range m.Strays(editor.Accepted) {
 		if signer, _ := f.Signer(); signer != editor.fingerprint {
 			continue
@@ -256,6 +280,7 @@ func (m *mirror) queueOwnStrays(ctx context.Context, s Session) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -266,21 +291,25 @@ func (m *mirror) sendLists(ctx context.Context, editor *Editor) error {
 	if err != nil {
 		return err
 	}
+
 	state, err := m.TeamState(ctx, own.Head.Team)
 	if err != nil {
 		return err
 	}
+
 	atDepot := teamlist.Digest(state.List)
 	isUnknown := atDepot != "" && !own.Has(atDepot)
 	if isUnknown || atDepot == own.Head.Digest {
 		return teamdir.ErrOtherList
 	}
+
 	delivery := Delivery{List: own.Flat(own.ForNewParty()), InForce: own}
 	for _, text := range delivery.Texts(atDepot) {
 		if err := m.SendTeam(ctx, text, editor.session.signIn(wire.NamespaceDepotTeam)); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -308,13 +337,16 @@ func (t *Editor) repeatOnTop(ctx context.Context, race *teamdir.Race) error {
 			colleague, strings.Join(race.Contested, ", ")).
 			WithSteps(remedy.Fix("to review and merge both changes, run", "team", "merge"))
 	}
+
 	if err := t.findMember(); err != nil {
 		return err
 	}
+
 	replaced, err := t.Writer.Merge([]*teamlist.Signed{race.Ours, race.Theirs}, race.Joined)
 	if err != nil {
 		return listFault(err)
 	}
+
 	t.session.Notef("fleet: %s changed the member list at the same time; the next list merges both changes", colleague)
 	return t.finishList(ctx, replaced, true)
 }
@@ -337,6 +369,7 @@ func exchangeFault(err error) error {
 	case errors.Is(err, teamdir.ErrOtherList):
 		return fault.New(fault.Refused, "team_list_older", "%w", err).WithSteps(remedy.Fix("an administrator can fetch and merge it with", "team", "merge"))
 	}
+
 	return localstate.DepotFault(err)
 }
 
@@ -347,13 +380,16 @@ func carrierFor(ctx context.Context, s Session, at *depot.Location) teamlist.Car
 	if s.PrefersGit || at == nil || at.Bucket != "" {
 		return teamlist.CarrierGit
 	}
+
 	client := depot.BuiltIn{Client: s.DepotClient(*at)}
 	defer client.Close()
+
 	state, err := client.TeamState(ctx, "none")
 	lacksDirectories := err == nil && !state.KeepsDirectories
 	if lacksDirectories || depot.HasStatus(err, http.StatusNotFound) {
 		s.Notef("fleet: %s, and run fleet team upgrade; until then, the team needs git", depot.ErrNoDirectories)
 		return teamlist.CarrierGit
 	}
+
 	return teamlist.CarrierDepot
 }

@@ -48,6 +48,7 @@ func office() *teamdir.View {
 		Returned: []string{fp("stu")},
 		Kept:     []string{fp("kept")},
 	}
+
 	for _, m := range v.List.Members {
 		person := teamdir.Person{Name: m.Name, Admin: m.Admin}
 		for _, line := range m.Keys {
@@ -56,6 +57,7 @@ func office() *teamdir.View {
 		}
 		v.People = append(v.People, person)
 	}
+
 	tablet := teamdir.Key{Fingerprint: fp("tablet"), Line: keyLineOf("tablet", ""), AddedWith: fp("dana")}
 	v.People[0].Keys = append(v.People[0].Keys, tablet)
 	return v
@@ -81,6 +83,7 @@ func account(text string) wire.Person {
 			person.Keys = append(person.Keys, wire.PersonKey{Fingerprint: fp(key)})
 		}
 	}
+
 	return person
 }
 

@@ -80,15 +80,18 @@ func ReportedRemains(ctx context.Context, s Session, client *planeclient.Client)
 	if !CanRemain(v) {
 		return r, nil
 	}
+
 	found, err := takeCensus(ctx, s.Plane, client)
 	if err != nil {
 		return r, err
 	}
+
 	names := found.names
 	reports, err := client.Signers(ctx, slices.Collect(maps.Keys(names)))
 	if f := fault.Of(err); f != nil && f.Code != wire.CodeBadRequest && f.Code != wire.CodeNotFound { // an older plane has no reports
 		return r, err
 	}
+
 	where := func(former teamlist.Former) FormerKey { return whereAccepted(former, names, reports, time.Now()) }
 	if v.Mode().HasChain() {
 		inForce, _ := s.Plane.Lists().InForce() // without lists, nothing is confirmed
@@ -101,6 +104,7 @@ func ReportedRemains(ctx context.Context, s Session, client *planeclient.Client)
 				confirmed.addresses[id] = audienceKey.Value
 			}
 		}
+
 		where = confirmed.whereUnconfirmed
 		r = Remains{Unexplained: confirmed.unexplained(), OtherSide: confirmed.otherSide(), OlderAgents: found.older,
 			LabelDisputes: found.disputes, NotInTeam: found.unshared, NotAtPlane: found.missing, Names: names}
@@ -109,20 +113,24 @@ func ReportedRemains(ctx context.Context, s Session, client *planeclient.Client)
 		}
 		r.NotInTeam = slices.DeleteFunc(r.NotInTeam, func(m wire.MachinePlace) bool { return slices.Contains(r.Revived, m.ID) })
 	}
+
 	var persons wire.Persons
 	var tokens wire.Tokens
 	if len(v.List.Former) > 0 {
 		persons, _ = client.Persons(ctx) // ignore errors, because a token may not be allowed to list users
 	}
+
 	if slices.ContainsFunc(persons.Persons, func(p wire.Person) bool { return len(p.Tokens) > 0 }) {
 		if tokens, err = client.Tokens(ctx); err != nil {
 			return r, err
 		}
 	}
+
 	for _, former := range v.List.Former {
 		key := where(former)
 		key.IsMember = v.List.Member(former.Name) != nil
 		key.Token = !key.IsMember && keepsToken(v, former, tokens.Tokens, time.Now())
+
 		for _, person := range persons.Persons {
 			comesFromIt := func(k wire.PersonKey) bool { return GoesWith(v, k, former.Fingerprint) }
 			if !person.Locked && slices.ContainsFunc(person.Keys, comesFromIt) {
@@ -130,10 +138,12 @@ func ReportedRemains(ctx context.Context, s Session, client *planeclient.Client)
 				key.OnlyOwner = isOnlyOwner(person, persons.Persons)
 			}
 		}
+
 		if len(key.Still)+len(key.Maybe)+len(key.Logins) > 0 || key.Plane != "" || key.Token {
 			r.FormerKeys = append(r.FormerKeys, key)
 		}
 	}
+
 	return r, nil
 }
 
@@ -169,11 +179,13 @@ func takeCensus(ctx context.Context, p *localstate.Plane, client *planeclient.Cl
 		if _, repeated := found.names[m.ID]; repeated {
 			return nil
 		}
+
 		name := strings.Clone(phrase.MachineName(m.Name, m.ID)) // a clone does not keep the whole row in memory
 		found.names[strings.Clone(m.ID)] = name
 		if m.Presence != wire.Never && !slices.Contains(m.Agent.Answers, wire.FeatureTeamChain) {
 			found.older = append(found.older, name)
 		}
+
 		entry, err := p.Entries().Get(strings.Clone(m.ID))
 		if entry.ID == "" && p.Team().List.Member(m.Owner) != nil {
 			found.unshared = append(found.unshared, wire.MachinePlace{Name: strings.Clone(m.Name), ID: strings.Clone(m.ID)})
@@ -184,11 +196,13 @@ func takeCensus(ctx context.Context, p *localstate.Plane, client *planeclient.Cl
 		if entry.ID != "" && !maps.Equal(entry.GivenLabels(), m.Labels) {
 			found.disputes = append(found.disputes, NewLabelDispute(entry, m.Labels))
 		}
+
 		return err
 	})
 	if err != nil {
 		return census{}, err
 	}
+
 	entries, err := p.Entries().All()
 	for _, m := range entries {
 		if _, known := found.names[m.ID]; !known {
@@ -196,6 +210,7 @@ func takeCensus(ctx context.Context, p *localstate.Plane, client *planeclient.Cl
 			found.missing = append(found.missing, m.ID)
 		}
 	}
+
 	slices.Sort(found.older)
 	slices.Sort(found.missing)
 	return found, err
@@ -209,11 +224,13 @@ func WithDepot(ctx context.Context, s Session, keys []FormerKey) []FormerKey {
 		return keys
 	}
 	defer client.Close()
+
 	refused, _ := client.FormerKeys(ctx, v.List.Team) // on an error, all removals stay unconfirmed
 	var state depot.TeamState
 	if v.Mode().HasChain() {
 		state, _ = client.TeamState(ctx, v.List.Team)
 	}
+
 	inForce, _ := s.Plane.Lists().InForce()
 	for _, former := range v.List.Former {
 		confirmed := slices.Contains(refused, former.Fingerprint) && (!v.Mode().HasChain() || listRemoves(inForce, state.List, former))
@@ -221,14 +238,17 @@ func WithDepot(ctx context.Context, s Session, keys []FormerKey) []FormerKey {
 		if confirmed && !inSigners {
 			continue
 		}
+
 		i := slices.IndexFunc(keys, func(key FormerKey) bool { return key.Fingerprint == former.Fingerprint })
 		if i < 0 {
 			i = len(keys)
 			keys = append(keys, FormerKey{Person: former.Name, Fingerprint: former.Fingerprint, Still: []string{}, Maybe: []string{}})
 		}
+
 		keys[i].Depot = !confirmed
 		keys[i].DepotSigners = inSigners
 	}
+
 	return keys
 }
 

@@ -18,10 +18,12 @@ func TestMachineMayAcceptKeyUntilItReportsWithoutIt(t *testing.T) { // R46
 		"asleep":     {AgeS: new(100.0)},
 		"incomplete": {AgeS: new(10.0), Incomplete: true},
 	}
+
 	names := map[string]string{"hidden": "hidden"}
 	for id := range reports {
 		names[id] = id
 	}
+
 	got := whereAccepted(former, names, reports, now)
 	if !slices.Equal(got.Still, []string{"has-key"}) || !slices.Equal(got.Maybe, []string{"asleep", "hidden", "incomplete"}) {
 		t.Errorf("got %+v", got)

@@ -34,11 +34,13 @@ func Images(ctx context.Context, s Session) ([]Image, error) {
 	if err := RequireImages(s.Plane); err != nil {
 		return nil, err
 	}
+
 	editor, err := OpenEditor(ctx, s)
 	if err != nil {
 		return nil, err
 	}
 	defer editor.Close()
+
 	var images []Image
 	for _, record := range editor.images() {
 		image := Image{Image: record}
@@ -47,6 +49,7 @@ func Images(ctx context.Context, s Session) ([]Image, error) {
 		}
 		images = append(images, image)
 	}
+
 	return images, nil
 }
 
@@ -85,20 +88,24 @@ func CountWaiting(ctx context.Context, s Session, client *planeclient.Client) in
 	if !HasImages(s.Plane) {
 		return 0
 	}
+
 	requests, err := client.ImageRequests(ctx)
 	if err != nil || len(requests.Sealed) == 0 {
 		return 0
 	}
+
 	images, err := Images(ctx, s)
 	if err != nil {
 		return 0
 	}
+
 	waiting := map[join.Request]bool{} // count each request once, because anyone can replay one
 	for _, sealed := range requests.Sealed {
 		if request, image, opened := OpenRequest(images, sealed); opened && !image.Retired {
 			waiting[request] = true
 		}
 	}
+
 	return len(waiting)
 }
 
@@ -108,14 +115,17 @@ func AddImage(ctx context.Context, s Session, name string, key join.ImageKey) er
 	if err != nil {
 		return err
 	}
+
 	editor, err := Edit(ctx, s)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
+
 	if err := editor.AddImage(name, editor.me.Name, public, time.Now()); err != nil {
 		return err
 	}
+
 	return editor.reread(ctx)
 }
 
@@ -124,21 +134,26 @@ func RetireImages(ctx context.Context, s Session, name string) (int, error) {
 	if err := RequireImages(s.Plane); err != nil {
 		return 0, err
 	}
+
 	editor, err := Edit(ctx, s)
 	if err != nil {
 		return 0, err
 	}
 	defer editor.Close()
+
 	images := slices.DeleteFunc(editor.images(), func(i teamdir.Image) bool { return i.Name != name })
 	if len(images) == 0 {
 		return 0, fault.New(fault.NotFound, wire.CodeNotFound, "the team has no image named %q", name).WithSteps(remedy.Look("", "image", "ls"))
 	}
+
 	images = slices.DeleteFunc(images, func(i teamdir.Image) bool { return i.Retired })
 	if len(images) == 0 {
 		return 0, nil
 	}
+
 	if err := editor.RetireImages(images); err != nil {
 		return 0, err
 	}
+
 	return len(images), editor.reread(ctx)
 }

@@ -31,22 +31,27 @@ func Invite(ctx context.Context, s Session, name string, fingerprints []string) 
 			}
 		}
 	}
+
 	// Only limited keys get a reusable invitation, because a full member's invitation decrypts the team's private key.
 	full := slices.DeleteFunc(slices.Clone(keys), func(key teamdir.Key) bool { return key.Limited })
 	invited.Lasting = len(full) == 0
 	if !invited.Lasting {
 		keys = full
 	}
+
 	for _, key := range keys[:min(len(keys), invitation.MaxSSHKeys)] {
 		invited.SSHKeys = append(invited.SSHKeys, key.Fingerprint)
 	}
+
 	if !invited.Lasting && !v.Mode().InDepot() {
 		return invited, nil
 	}
+
 	own, err := depot.NewKey()
 	if err != nil {
 		return invited, err
 	}
+
 	invited.Key = own.Secret()
 	if v.Mode().InDepot() {
 		if err := passOnDecline(ctx, s, name); err != nil {
@@ -56,6 +61,7 @@ func Invite(ctx context.Context, s Session, name string, fingerprints []string) 
 	} else if !slices.ContainsFunc(keys, allowsPatches) { // with git, record the invitation only if PatchReaders will need its key
 		return invited, nil
 	}
+
 	editor, err := Edit(ctx, s)
 	if err != nil {
 		return invited, err
@@ -90,20 +96,24 @@ func FetchInvited(ctx context.Context, s Session, invited invitation.Invitation,
 	if err := CheckOneTeam(s.Dirs, nil, dir, invited.Directory.Team); err != nil {
 		return err
 	}
+
 	m, err := openMirror(s, invited.Directory.Team, dir, placeOf(invited.Directory))
 	if err != nil {
 		return err
 	}
 	defer m.Close()
+
 	if m.Invitation, err = localstate.KeyOfInvitation(invited); err != nil {
 		return err
 	}
+
 	m.Pass.Token = secret.Text{}         // a stored pass may belong to a different SSH key
 	m.Pass.RenewsFirst = invited.Lasting // only for jobs: a user would have to touch a security key even if the depot is down
 	if err = m.Fetch(ctx); errors.Is(err, teamdir.ErrNoDirectoryKey) {
 		return fault.New(fault.Refused, "invitation_ended", "the invitation is already used, replaced, expired or for another SSH key").
 			WithSteps(remedy.Fix("ask an administrator to create a new one with", "team", "add", "NAME", "--key", "FILE", "--invite", "FILE").WithPlaceholder())
 	}
+
 	return exchangeFault(err)
 }
 
@@ -117,20 +127,24 @@ func Redeem(ctx context.Context, s Session, invited invitation.Invitation) error
 	if err := s.Dirs.KeepInvitationKey(v.List.Team, invited.Key); err != nil || invited.Lasting || invited.Directory == nil {
 		return err
 	}
+
 	if err := replaceInvitation(ctx, s, invited); err != nil {
 		return err
 	}
 	if err := Exchange(ctx, s); err != nil {
 		return err
 	}
+
 	m, err := openMirror(s, v.List.Team, v.Dir, placeOf(invited.Directory))
 	if err != nil {
 		return err
 	}
 	defer m.Close()
+
 	if err := m.UseUpInvitation(ctx, depot.InvitationName(m.Invitation.Reader())); err != nil {
 		return exchangeFault(err)
 	}
+
 	return s.Dirs.KeepInvitationKey(v.List.Team, secret.Text{})
 }
 
@@ -140,16 +154,19 @@ func replaceInvitation(ctx context.Context, s Session, invited invitation.Invita
 	if err != nil {
 		return err
 	}
+
 	editor, err := Edit(ctx, s)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
+
 	if !slices.Contains(editor.me.Readers, editor.Computer) {
 		err = editor.Add(editor.me.Name, teamdir.KindComputer, editor.Computer)
 	}
 	if err == nil {
 		err = editor.CloseInvitation(key.Reader(), time.Now())
 	}
+
 	return editor.finishWrite(ctx, err)
 }

@@ -22,6 +22,7 @@ func CheckOneTeam(computer localstate.Dirs, p *localstate.Plane, dir, id string)
 		}
 		dirs = append(dirs, choice.Dir)
 	}
+
 	for _, dir := range slices.DeleteFunc(dirs, func(dir string) bool { return dir == "" }) {
 		known, err := computer.TeamAt(dir)
 		if err != nil {
@@ -33,6 +34,7 @@ func CheckOneTeam(computer localstate.Dirs, p *localstate.Plane, dir, id string)
 					Destroying("this workstation's record of the team"))
 		}
 	}
+
 	return nil
 }
 
@@ -55,6 +57,7 @@ func AddComputer(ctx context.Context, s Session) error {
 	if err != nil {
 		return err
 	}
+
 	v := s.Plane.Team()
 	has := func(person teamdir.Person) bool {
 		return slices.Contains(person.Readers, key.Reader()) && v.HasComputer(person.Name, key.Reader())
@@ -62,14 +65,17 @@ func AddComputer(ctx context.Context, s Session) error {
 	if slices.ContainsFunc(v.People, has) {
 		return nil
 	}
+
 	editor, err := Edit(ctx, s)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
+
 	if err := editor.Add(editor.me.Name, teamdir.KindComputer, key.Reader()); err != nil {
 		return err
 	}
+
 	s.noteToCommit("added this workstation to %s; commit the change so that it can read the output of your colleagues' orders",
 		filepath.Join(s.Plane.Team().Dir, teamdir.PeopleDir))
 	return editor.reread(ctx)

@@ -52,6 +52,7 @@ func (m *mirror) tendKeyBackup(ctx context.Context, s Session) {
 	if !m.MayStore() || m.Invitation != nil || m.DepotList() != v.Chain.Pin {
 		return
 	}
+
 	backup := teamdir.VerifyKeyBackup(m.Envelope(), v.List.Team, s.Plane.Login().Key())
 	facts := backupFacts{
 		isEligible:      CheckKeyBackup(v, s.Plane.Login().Key()) == nil,
@@ -60,6 +61,7 @@ func (m *mirror) tendKeyBackup(ctx context.Context, s Session) {
 		exists:          backup != nil,
 		isCurrent:       backup != nil && backup.Key == v.Chain.Key,
 	}
+
 	// Any member can write declinedMark to the depot, so tell the user once if it was not this workstation that turned
 	// the backup off.
 	seen := filepath.Join(filepath.Dir(m.Ledger), declineSeenFile)
@@ -69,6 +71,7 @@ func (m *mirror) tendKeyBackup(ctx context.Context, s Session) {
 		s.Notef("fleet: your key backup was turned off from another workstation; to turn it on: fleet team backup")
 		durable.WriteFile(seen, nil, 0o600) // on an error, the next command just repeats the message
 	}
+
 	var err error
 	switch facts.action() {
 	case storeBackup:
@@ -106,6 +109,7 @@ func (m *mirror) storeKeyBackup(ctx context.Context, s Session) error {
 		return errors.New("this workstation does not have the team's key")
 	}
 	defer s.Key.Close()
+
 	backup, err := teamdir.SignKeyBackup(v, teamKeys, s.Key)
 	if err != nil {
 		return err
@@ -113,10 +117,12 @@ func (m *mirror) storeKeyBackup(ctx context.Context, s Session) error {
 	if teamdir.VerifyKeyBackup(backup, v.List.Team, own) == nil {
 		return errors.New("this command does not sign with your login key")
 	}
+
 	contents := map[string][]byte{own: backup}
 	for _, former := range (&Removal{Name: v.SignerName(own)}).FormerKeys(v) {
 		contents[former] = nil
 	}
+
 	return m.putKeyBackups(ctx, s, contents)
 }
 
@@ -140,16 +146,20 @@ func (m *mirror) putKeyBackups(ctx context.Context, s Session, contents map[stri
 	for fingerprint, content := range contents {
 		deposit.Envelopes = append(deposit.Envelopes, depot.Envelope{Invitation: teamdir.KeyBackupEnvelope(), For: fingerprint, Sealed: content})
 	}
+
 	if err := m.AddToDirectory(ctx, deposit); err != nil {
 		return err
 	}
+
 	page, err := m.ReadDirectory(ctx, m.Cursor(), teamdir.KeyBackupEnvelope())
 	if err != nil || bytes.Equal(page.Envelope, contents[s.Plane.Login().Key()]) {
 		return err
 	}
+
 	if err := m.Pass.Keep(secret.Text{}); err != nil { // the stored pass may belong to another key
 		return err
 	}
+
 	return errors.New("the depot did not return the data that this workstation uploaded")
 }
 
@@ -160,16 +170,19 @@ func BackUpKey(ctx context.Context, s Session) error {
 		return err
 	}
 	defer m.Close()
+
 	v := s.Plane.Team()
 	if err := CheckKeyBackup(v, s.Plane.Login().Key()); err != nil {
 		return err
 	}
+
 	if err := keepDeclined(s.Dirs, v.List.Team, false); err != nil {
 		return err
 	}
 	if err := m.storeKeyBackup(ctx, s); err != nil {
 		return exchangeFault(err)
 	}
+
 	explainKeyBackup(s)
 	return nil
 }

@@ -76,6 +76,7 @@ func CheckKeyBackup(v *teamdir.View, fingerprint string) error {
 	default:
 		return nil
 	}
+
 	return fault.New(fault.Refused, CodeNoKeyBackup, "a key backup requires %s", needs).WithSteps(SecondAdmin())
 }
 

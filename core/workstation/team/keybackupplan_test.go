@@ -26,6 +26,7 @@ func TestSoleAdministrator(t *testing.T) {
 	if !IsSoleAdmin(v, fp("dana")) || IsSoleAdmin(v, fp("tablet")) {
 		t.Error("want only dana's listed key")
 	}
+
 	v.List.Member("mo").Admin = true
 	v.People[0].Readers = []string{"age1dana"}
 	if !IsSoleAdmin(v, fp("dana")) {
@@ -34,6 +35,7 @@ func TestSoleAdministrator(t *testing.T) {
 	if IsSoleAdmin(v, fp("mo")) {
 		t.Error("one of two administrators counts")
 	}
+
 	v.List.Member("dana").Admin = false
 	if IsSoleAdmin(v, fp("phone")) {
 		t.Error("a limited key counts")

@@ -64,11 +64,13 @@ func labelChanges(from, to map[string]string) wire.LabelRequest {
 			changes.Set[key] = value
 		}
 	}
+
 	for key := range from {
 		if _, stays := to[key]; !stays {
 			changes.Remove = append(changes.Remove, key)
 		}
 	}
+
 	return changes
 }
 

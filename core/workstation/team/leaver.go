@@ -25,6 +25,7 @@ func leaverFactsOf(v *teamdir.View, member string, person wire.Person) leaverFac
 	removed := (&Removal{Name: member}).FormerKeys(v)
 	stays := func(key wire.PersonKey) bool { return !GoesWith(v, key, removed...) }
 	isKept := func(key wire.PersonKey) bool { return slices.Contains(v.List.Kept, key.Fingerprint) }
+
 	return leaverFacts{
 		isStillMember: v.List.Member(member) != nil,
 		sameName:      person.Name == member,

@@ -14,10 +14,12 @@ func UnconfirmedLinks(dirs localstate.Dirs, p *localstate.Plane) ([]teamdir.Mach
 	if err != nil {
 		return nil, err
 	}
+
 	links, err := linksByID(p)
 	if err != nil {
 		return nil, err
 	}
+
 	machines, err := dirs.TeamMachines(p.Team())
 	return slices.DeleteFunc(machines, func(m teamdir.Machine) bool {
 		_, linked := links[m.ID]

@@ -22,11 +22,13 @@ func Merge(ctx context.Context, s Session, agree func(mutual bool) error) (merge
 	if err := s.Plane.Team().Mode().RequireChain("a merge"); err != nil {
 		return false, err
 	}
+
 	editor, err := OpenEditor(ctx, s)
 	if err != nil {
 		return false, err
 	}
 	defer editor.Close()
+
 	v := &editor.Accepted.View
 	if len(v.Chain.Sides) == 0 {
 		return false, nil
@@ -34,9 +36,11 @@ func Merge(ctx context.Context, s Session, agree func(mutual bool) error) (merge
 	if v.Behind {
 		return false, localstate.TeamUndecided(v)
 	}
+
 	if err := editor.findMember(); err != nil {
 		return false, err
 	}
+
 	sides, roster := editor.Accepted.Merged(time.Now().UTC().Truncate(time.Millisecond))
 	if i := slices.IndexFunc(sides, func(s *teamlist.Signed) bool { return !s.IsAdmin(editor.fingerprint) }); i >= 0 {
 		return false, fault.New(fault.Refused, "not_an_admin", "your key does not belong to an administrator in the member list %s", sides[i].Digest).
@@ -46,21 +50,25 @@ func Merge(ctx context.Context, s Session, agree func(mutual bool) error) (merge
 					Destroying("the other branch's changes on the machines"),
 			)
 	}
+
 	for _, side := range sides {
 		s.Notef("compared with list %d by %s (%s):", side.Number, v.SignerName(side.Signer), side.Digest.Short())
 		for _, line := range differences(&side.Roster, &roster) {
 			s.Notef("  %s", line)
 		}
 	}
+
 	mutual := v.MutualRemovals()
 	noteAll(s, "The merge overrules one side of a mutual removal; "+MutualRemovalAdvice+":", mutual)
 	if err := agree(len(mutual) > 0); err != nil {
 		return false, err
 	}
+
 	replaced, err := editor.Writer.Merge(sides, roster)
 	if err != nil {
 		return false, listFault(err)
 	}
+
 	return true, editor.finishList(ctx, replaced, true)
 }
 
@@ -73,6 +81,7 @@ func differences(was, next *teamlist.Roster) (lines []string) {
 			lines = append(lines, "remove "+key.Comment+" "+key.Fingerprint)
 		}
 	}
+
 	for _, key := range after {
 		switch old, known := teamlist.FindKey(before, key.Fingerprint); {
 		case !known:
@@ -81,9 +90,11 @@ func differences(was, next *teamlist.Roster) (lines []string) {
 			lines = append(lines, "change "+describeKey(key))
 		}
 	}
+
 	if len(lines) == 0 {
 		return []string{"no difference"}
 	}
+
 	return lines
 }
 

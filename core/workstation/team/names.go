@@ -60,6 +60,7 @@ func (d *draft) settleNames() {
 			holders[m.Name] = id
 		}
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(d.given)) {
 		m := d.machines[id]
 		delete(d.claimed, id)
@@ -69,6 +70,7 @@ func (d *draft) settleNames() {
 			setLabel(m, localstate.TeamChange{Name: naming.UnconfirmedLabel})
 		}
 	}
+
 	var unconfirmed []string
 	for _, id := range slices.Sorted(maps.Keys(d.claimed)) {
 		m := d.machines[id]
@@ -80,6 +82,7 @@ func (d *draft) settleNames() {
 			unconfirmed = append(unconfirmed, m.Name)
 		}
 	}
+
 	if len(unconfirmed) > 0 {
 		d.session.Notef("%s", OwnNamesAdvice(unconfirmed))
 	}
@@ -94,6 +97,7 @@ func (d *draft) dropContestedNames() {
 			offers[name]++
 		}
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(d.given)) {
 		if name := d.given[id]; offers[name] > 1 && !d.confirmed[id] {
 			d.session.Notef("fleet: %s has no name in the team, because several machines are named %s; to give it one, run: fleet rename %[1]s NAME", id, name)

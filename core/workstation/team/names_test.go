@@ -32,6 +32,7 @@ func TestNamesStayUniqueAndClaimsAreMarked(t *testing.T) { // R48
 	for id, name := range map[string]string{"first": "web", "old": "db", "new": "", "second": "", "impostor": "", "rival": "", "unnamed": ""} {
 		d.machines[id] = &teamdir.Machine{ID: id, Name: name}
 	}
+
 	d.settleNames()
 	want := map[string]string{"first": "web", "old": "aside", "new": "db", "unnamed": "kiosk-9"}
 	for id, m := range d.machines {
@@ -75,6 +76,7 @@ func TestNewNameOfEntry(t *testing.T) { // R48
 		if test.mark != "" {
 			m.Labels = map[string]string{naming.UnconfirmedLabel: test.mark}
 		}
+
 		d := &draft{session: Session{Printer: silence{}}, confirmed: map[string]bool{"m": test.how == "typed"}}
 		d.machines = map[string]*teamdir.Machine{"m": m, "w": {ID: "w", Name: "web"}, "x": {Name: "gone", Deleted: true}, "y": {Deleted: true}}
 		if test.how == "claimed" {
@@ -83,6 +85,7 @@ func TestNewNameOfEntry(t *testing.T) { // R48
 			d.given = map[string]string{"m": test.offered, "w": "web", "y": test.offered}
 			d.confirmed["w"] = true
 		}
+
 		d.settleNames()
 		if m.Name != test.wantName || m.Labels[naming.UnconfirmedLabel] != test.wantMark {
 			t.Errorf("%s: got %q with %v", name, m.Name, m.Labels)

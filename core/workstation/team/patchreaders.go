@@ -23,23 +23,28 @@ func PatchReaders(dirs localstate.Dirs, v *teamdir.View, release string, now tim
 	if len(jobs) == 0 {
 		return nil, nil
 	}
+
 	state, err := dirs.TeamState(v.List.Team)
 	if err != nil {
 		return nil, err
 	}
+
 	var stored teamdir.Accepted
 	if err := durable.ReadJSON(filepath.Join(state, localstate.ChainPrefix+acceptedFile), &stored); err != nil {
 		return nil, err
 	}
+
 	accepted, err := teamdir.Read(v.Dir, &stored) // invitations are not part of the stored state
 	if err != nil || accepted.Chain == nil {
 		return nil, err
 	}
+
 	for _, job := range jobs {
 		if reader := accepted.JobReader(job.Fingerprint, now); reader != "" {
 			readers = append(readers, reader)
 		}
 	}
+
 	return readers, nil
 }
 

@@ -112,6 +112,7 @@ func PlanGrant(v *teamdir.View, machines []teamdir.Machine, name string, persons
 	if i < 0 {
 		return Grant{}, noMember(name)
 	}
+
 	member := v.People[i]
 	role, keys := loginOf(member)
 	g := Grant{Person: name, Request: wire.AccessRequest{Role: role}}
@@ -120,6 +121,7 @@ func PlanGrant(v *teamdir.View, machines []teamdir.Machine, name string, persons
 			g.Request.Keys = append(g.Request.Keys, accessKeyOf(key, machines))
 		}
 	}
+
 	own := slices.Concat(fingerprintsOf(member), (&Removal{Name: name}).FormerKeys(v))
 	person := personOf(member, persons)
 	if person == nil {
@@ -132,14 +134,17 @@ func PlanGrant(v *teamdir.View, machines []teamdir.Machine, name string, persons
 			return g, errNamesake(name, role)
 		}
 	}
+
 	g.Person = person.Name
 	g.Limits = role == wire.RoleLimited && person.Role != role
 	if staysOwner(*person, role, demote) {
 		g.Request.Role = wire.RoleOwner
 	}
+
 	if err := g.checkRole(v, name, *person, own); err != nil {
 		return g, err
 	}
+
 	err := g.planDrops(v, *person)
 	return g, err
 }
@@ -174,18 +179,22 @@ func accessKeyOf(key wire.Signer, machines []teamdir.Machine) wire.AccessKey {
 	if key.Limits == nil {
 		return wire.AccessKey{PublicKey: key.Key}
 	}
+
 	access := wire.AccessKey{PublicKey: key.Key, Until: key.Limits.Until, View: key.Limits.View, Releases: key.Limits.Releases}
 	if len(access.Releases) == 0 || len(key.Limits.On) == 0 {
 		return access
 	}
+
 	for _, m := range machines {
 		if key.CountsOn(m.AudienceKey) {
 			access.Machines = append(access.Machines, m.ID)
 		}
 	}
+
 	if len(access.Machines) == 0 { // an empty list would mean all machines
 		access.Releases = nil
 	}
+
 	return access
 }
 
@@ -204,6 +213,7 @@ func (g *Grant) checkRole(v *teamdir.View, name string, person wire.Person, own 
 		return fault.New(fault.Refused, wire.CodeConflict, "on the plane, %s also has the key %s, which is not in the team", person.Name, unknown).
 			WithSteps(remedy.Fix("if that key is "+name+"'s too, run", "person", "role", person.Name, g.Request.Role))
 	}
+
 	return nil
 }
 
@@ -226,6 +236,7 @@ func (g *Grant) planDrops(v *teamdir.View, person wire.Person) error {
 			return errLocked(person.Name)
 		}
 	}
+
 	g.Unlock = person.Locked
 	return nil
 }

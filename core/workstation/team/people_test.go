@@ -45,6 +45,7 @@ func TestGrantAtPlane(t *testing.T) { // R46
 		if g.Unlock {
 			got += " unlock"
 		}
+
 		got += strings.Repeat(" drop", len(g.Drop))
 		if fault.CodeOf(err) == wire.CodeConflict {
 			got = "refused"

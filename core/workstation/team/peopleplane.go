@@ -18,14 +18,17 @@ func (g Grant) apply(ctx context.Context, out Printer, client *planeclient.Clien
 			return err
 		}
 	}
+
 	did, err := client.SetAccess(ctx, g.Person, g.Request)
 	if err != nil {
 		return err
 	}
+
 	noteAll(out, "the plane revoked these keys and tokens of "+g.Person+":", slices.Concat(g.Drop, did.Keys, did.Tokens))
 	if g.Unlock {
 		_, err = client.UnlockPerson(ctx, g.Person)
 	}
+
 	return err
 }
 
@@ -52,10 +55,12 @@ func GiveAccess(ctx context.Context, s Session, client *planeclient.Client, name
 	if err != nil {
 		return secret.Text{}, err
 	}
+
 	g, err := planGrant(s, name, persons.Persons, false)
 	if err != nil {
 		return secret.Text{}, err
 	}
+
 	limited := g.Request.Role == wire.RoleLimited
 	switch direct, err := takesAccess(ctx, client); {
 	case err != nil:
@@ -67,6 +72,7 @@ func GiveAccess(ctx context.Context, s Session, client *planeclient.Client, name
 	case g.Unlock:
 		return secret.Text{}, errLocked(g.Person)
 	}
+
 	invited, err := client.Invite(ctx, wire.PersonRequest{Name: g.Person, Role: g.Request.Role})
 	return secret.Of(invited.Invitation), err
 }
@@ -84,6 +90,7 @@ func UpdateAccess(ctx context.Context, s Session, client *planeclient.Client, na
 	if err != nil || !slices.ContainsFunc(persons.Persons, logsIn) {
 		return err
 	}
+
 	g, err := planGrant(s, name, persons.Persons, demote)
 	if g.Limits && !demote { // someone may have given this limited key a wider login on purpose
 		s.Notef("fleet: warning: %s's key is limited, but its login on the plane is not; to limit that too, add --invite %s", name, NewInviteFile(name))
@@ -92,8 +99,10 @@ func UpdateAccess(ctx context.Context, s Session, client *planeclient.Client, na
 	if err != nil || g.Unlock {
 		return err
 	}
+
 	if direct, err := takesAccess(ctx, client); !direct {
 		return cmp.Or[error](err, tooold.Plane("for roles that follow the team's member list"))
 	}
+
 	return g.apply(ctx, s, client)
 }

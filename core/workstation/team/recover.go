@@ -35,37 +35,44 @@ func FindBackup(ctx context.Context, s Session, at depot.Location, id string) (*
 	if err != nil {
 		return nil, err
 	}
+
 	own := ssh.FingerprintSHA256(public)
 	client := depot.BuiltIn{Client: s.DepotClient(at)}
 	sign := s.signIn(wire.NamespacePass)
+
 	teams := []string{id}
 	if id == "" {
 		if teams, err = client.OwnTeams(ctx, sign); err != nil {
 			return nil, localstate.DepotFault(fmt.Errorf("cannot find the team for the key %s: %w", own, err))
 		}
 	}
+
 	r := &Recovery{at: at}
 	var found []string
 	for _, team := range teams {
 		if !teamlist.IsTeamID(team) {
 			return nil, fault.Usagef("%q is not a valid team ID", team)
 		}
+
 		client.Pass = &depot.Pass{Team: team, Sign: sign, Keep: func(secret.Text) error { return nil }}
 		page, err := client.ReadDirectory(ctx, "", teamdir.KeyBackupEnvelope())
 		if err != nil {
 			return nil, localstate.DepotFault(err)
 		}
+
 		if backup := teamdir.VerifyKeyBackup(page.Envelope, team, own); backup != nil {
 			r.backup = backup
 			found = append(found, team)
 		}
 	}
+
 	switch len(found) {
 	case 0:
 		return nil, errNoBackup("the depot has no key backup for the key " + own)
 	case 1:
 		return r, nil
 	}
+
 	return nil, fault.Usagef("the depot has key backups for several teams; choose one with --id: %s", strings.Join(found, ", "))
 }
 
@@ -81,15 +88,18 @@ func (r *Recovery) Fetch(ctx context.Context, s Session, identity age.Identity) 
 	if r.teamKeys, err = r.backup.Open(identity); err != nil {
 		return nil, fmt.Errorf("cannot decrypt the key backup: %w", err)
 	}
+
 	dir, err := s.Dirs.TeamCopy(r.backup.Team)
 	if err != nil {
 		return nil, err
 	}
+
 	m, err := openMirror(s, r.backup.Team, dir, r.at)
 	if err != nil {
 		return nil, err
 	}
 	defer m.Close()
+
 	m.Keys = func() ([]*depot.Key, error) { return r.teamKeys, nil }
 	switch err := m.Fetch(ctx); {
 	case errors.Is(err, teamdir.ErrNoDirectoryKey):
@@ -97,10 +107,12 @@ func (r *Recovery) Fetch(ctx context.Context, s Session, identity age.Identity) 
 	case err != nil:
 		return nil, exchangeFault(err)
 	}
+
 	accepted, err := Accept(ctx, s.Dirs, r.backup.Team, dir, string(r.backup.Pin))
 	if err != nil {
 		return nil, err
 	}
+
 	return &accepted.View, nil
 }
 
@@ -125,6 +137,7 @@ func MachinesHaveTeam(ctx context.Context, client *planeclient.Client) bool {
 	const sample = 100
 	enough := errors.New("the sample is complete")
 	var ids []string
+
 	_, _ = client.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error { // after an error, use the machines read so far
 		if m.Presence != wire.Never {
 			ids = append(ids, strings.Clone(m.ID))
@@ -134,12 +147,14 @@ func MachinesHaveTeam(ctx context.Context, client *planeclient.Client) bool {
 		}
 		return nil
 	})
+
 	reports, _ := client.Signers(ctx, ids) // an older plane has no reports
 	for _, report := range reports {
 		if report.Team != nil {
 			return true
 		}
 	}
+
 	return false
 }
 

@@ -17,12 +17,14 @@ func ReadRegisters(ctx context.Context, client *planeclient.Client, machines []t
 	if r.Older, err = AgentsWithout(ctx, client, wire.FeatureAccess); err != nil {
 		return r, err
 	}
+
 	var ids []string
 	for _, m := range machines {
 		if !m.Deleted {
 			ids = append(ids, m.ID)
 		}
 	}
+
 	signers, signersErr := client.Signers(ctx, ids)
 	persons, personsErr := client.Persons(ctx)
 	tokens, tokensErr := client.Tokens(ctx)

@@ -35,6 +35,7 @@ func (r *Removal) NextList(v *teamdir.View, now time.Time) (list teamdir.List, k
 	default:
 		return list, nil, noMember(r.Name)
 	}
+
 	list = v.List.Clone()
 	member := list.Member(r.Name)
 	list.Returned = slices.DeleteFunc(list.Returned, func(fingerprint string) bool { return slices.Contains(keys, fingerprint) })
@@ -42,6 +43,7 @@ func (r *Removal) NextList(v *teamdir.View, now time.Time) (list teamdir.List, k
 		member.Keys = slices.DeleteFunc(member.Keys, isLineOf(fingerprint))
 		list.Former = append(list.Former, teamlist.Former{Name: r.Name, Fingerprint: fingerprint, At: now.UTC().Truncate(time.Millisecond)})
 	}
+
 	list.Members = slices.DeleteFunc(list.Members, func(m teamlist.Member) bool { return len(m.Keys) == 0 })
 	if r.Fingerprint != "" && list.Member(r.Name) == nil {
 		return list, nil, fault.New(fault.Refused, wire.CodeConflict, "%s would have no keys left", r.Name).
@@ -51,6 +53,7 @@ func (r *Removal) NextList(v *teamdir.View, now time.Time) (list teamdir.List, k
 					Destroying("that member's access"),
 			)
 	}
+
 	return list, keys, nil
 }
 
@@ -92,10 +95,12 @@ func (r *Removal) LatestKeys(v *teamdir.View) (keys []string) {
 			at = f.At
 		}
 	}
+
 	for _, f := range v.List.Former {
 		if f.Name == r.Name && f.At.Equal(at) {
 			keys = append(keys, f.Fingerprint)
 		}
 	}
+
 	return keys
 }

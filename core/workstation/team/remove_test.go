@@ -27,6 +27,7 @@ func smallTeam() *teamdir.View {
 			{Fingerprint: "tablet", AddedWith: "laptop"},
 		}},
 	}}
+
 	v.List.Members = []teamlist.Member{{Name: "dana", Admin: true, Keys: []string{danaKey}}, {Name: "mo", Keys: []string{moKey}}}
 	v.List.Former = []teamlist.Former{{Name: "ira", Fingerprint: "ira"}}
 	v.List.Kept = []string{"kept"}
@@ -90,6 +91,7 @@ func TestKeysOfEarlierRemovals(t *testing.T) { // R49
 		{Name: "mo", Fingerprint: "same time", At: time.Unix(2, 0)},
 		{Name: "mo", Fingerprint: "later", At: time.Unix(3, 0)},
 	}
+
 	for _, test := range []struct{ key, former, latest string }{{"", "stolen last", "last"}, {"stolen", "stolen last", "stolen"}, {"unknown", "", ""}} {
 		r := Removal{Name: "ira", Fingerprint: test.key}
 		if strings.Join(r.FormerKeys(v), " ") != test.former || strings.Join(r.LatestKeys(v), " ") != test.latest {

@@ -31,6 +31,7 @@ func PlanReplacement(v *teamdir.View, old string, next wire.Signer) (Replacement
 		r.Member = holder.Name
 		return r, nil
 	}
+
 	switch {
 	case member == nil:
 		return r, fault.New(fault.NotFound, wire.CodeNotFound, "the team has no key %s", old).WithSteps(remedy.Look("to list the keys", "team", "status"))
@@ -44,6 +45,7 @@ func PlanReplacement(v *teamdir.View, old string, next wire.Signer) (Replacement
 	case v.List.IsFormer(next.Fingerprint):
 		return r, fault.New(fault.Refused, wire.CodeConflict, "an administrator removed the key %s from the team", next.Fingerprint)
 	}
+
 	for _, added := range member.Keys {
 		if added.AddedWith == old && added.Fingerprint != next.Fingerprint {
 			return r, fault.New(fault.Refused, wire.CodeConflict,
@@ -54,6 +56,7 @@ func PlanReplacement(v *teamdir.View, old string, next wire.Signer) (Replacement
 				)
 		}
 	}
+
 	r.Member = member.Name
 	return r, nil
 }
@@ -71,14 +74,17 @@ func (r Replacement) CheckPlane(ctx context.Context, s Session, client *planecli
 	if !direct {
 		return tooold.Plane("to replace a key")
 	}
+
 	persons, err := client.Persons(ctx)
 	if err != nil {
 		return err
 	}
+
 	grant, err := planGrant(s, r.Member, persons.Persons, false)
 	if err != nil {
 		return err
 	}
+
 	for _, person := range persons.Persons {
 		if person.Name != grant.Person && hasKey(person, r.New.Fingerprint) {
 			return fault.New(fault.Refused, wire.CodeConflict, "the new key already belongs to plane user %s", person.Name)
@@ -90,6 +96,7 @@ func (r Replacement) CheckPlane(ctx context.Context, s Session, client *planecli
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -100,6 +107,7 @@ func checkMayChangeKeys(caller wire.Person, signers ...string) error {
 		return fault.New(fault.Refused, wire.CodeForbidden, "only an owner of the plane can replace a key").
 			WithSteps(remedy.Fix("", "person", "role", caller.Name, wire.RoleOwner).By("an owner"))
 	}
+
 	for _, key := range caller.Keys {
 		isYoung := key.VouchesAt != nil && time.Now().Before(key.VouchesAt.Time)
 		if isYoung && slices.Contains(signers, key.Fingerprint) {
@@ -107,6 +115,7 @@ func checkMayChangeKeys(caller wire.Person, signers ...string) error {
 				"the key %s was added to the plane recently, and cannot remove other keys until %s", key.Fingerprint, key.VouchesAt.Shown())
 		}
 	}
+
 	return nil
 }
 
@@ -117,16 +126,20 @@ func (r Replacement) AddNewKey(ctx context.Context, s Session) error {
 		return err
 	}
 	defer editor.Close()
+
 	if err := editor.RequireAdmin(); err != nil {
 		return err
 	}
+
 	v := &editor.Accepted.View
 	list, err := Addition{Name: r.Member}.NextList(v, []wire.Signer{r.New})
 	if err != nil || list.Roster.Within(&v.List.Roster) {
 		return err
 	}
+
 	if _, err := CheckSize(editor.Accepted.Chain.Given.SizeWith(list.Roster), &v.List.Roster, &list.Roster); err != nil {
 		return err
 	}
+
 	return editor.ReplaceList(ctx, list)
 }

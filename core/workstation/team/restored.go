@@ -63,20 +63,24 @@ func CatchUp(ctx context.Context, s Session, client *planeclient.Client, from Re
 	if err != nil {
 		return Leftovers{}, err
 	}
+
 	u := &catchUp{Session: s, client: client, accepted: editor.Accepted, Restored: from}
 	err = editor.checkDecided()
 	editor.Close()
 	if err != nil {
 		return Leftovers{}, err
 	}
+
 	if u.entries, err = s.Dirs.TeamMachines(s.Plane.Team()); err != nil {
 		return Leftovers{}, err
 	}
+
 	for _, step := range []func(context.Context) error{u.removals, u.members, u.machines, u.images, u.unlisted} {
 		if err := step(ctx); err != nil {
 			return Leftovers{}, err
 		}
 	}
+
 	return u.left, nil
 }
 
@@ -113,18 +117,21 @@ func (u *catchUp) end(ctx context.Context, person string, e ending) error {
 		}
 		u.Notef("locked %s, who has left the team", person)
 	}
+
 	for _, token := range e.tokens {
 		if _, err := u.client.DeleteToken(ctx, token); err != nil {
 			return err
 		}
 		u.Notef("revoked the token %s of %s", token, person)
 	}
+
 	for _, key := range e.keys {
 		if _, err := u.client.RemoveKey(ctx, person, key); err != nil {
 			return err
 		}
 		u.Notef("removed the key %s of %s", key, person)
 	}
+
 	return nil
 }
 
@@ -133,6 +140,7 @@ func (u *catchUp) members(ctx context.Context) error {
 	if inForce == nil {
 		return err
 	}
+
 	lists := inForce.Lists()
 	saved := slices.IndexFunc(lists, func(l *teamlist.Signed) bool { return slices.Contains(u.Saved, string(l.Digest)) })
 	since := lists[max(saved, 0):]
@@ -148,6 +156,7 @@ func (u *catchUp) members(ctx context.Context) error {
 			return fmt.Errorf("cannot restore the login for %s: %w", member.Name, err)
 		}
 	}
+
 	return nil
 }
 
@@ -157,6 +166,7 @@ func (u *catchUp) member(ctx context.Context, member teamdir.Person, h history) 
 	if err != nil {
 		return err
 	}
+
 	person := personOf(member, persons.Persons)
 	hasNamesake := slices.ContainsFunc(persons.Persons, func(p wire.Person) bool { return p.Name == member.Name })
 	wasLetIn := hasNamesake || len(member.Readers) > 0 || slices.ContainsFunc(fingerprintsOf(member), u.accepted.WasInvited)
@@ -170,6 +180,7 @@ func (u *catchUp) member(ctx context.Context, member teamdir.Person, h history) 
 	case addOwnKeys:
 		return u.addedKeys(ctx, member, person.Name)
 	}
+
 	grant, err := PlanGrant(u.Plane.Team(), u.entries, member.Name, persons.Persons, h.demoted)
 	if err != nil {
 		return err
@@ -180,12 +191,14 @@ func (u *catchUp) member(ctx context.Context, member teamdir.Person, h history) 
 	if person != nil {
 		grant.Request = narrowed(grant.Request, *person, h.promoted, u.isNewKey)
 	}
+
 	if len(grant.Request.Keys) == 0 {
 		return nil
 	}
 	if err := grant.apply(ctx, u, u.client); err != nil {
 		return err
 	}
+
 	u.Notef("%s logs in as %s, with %s from the member list", member.Name, grant.Request.Role, phrase.Count(len(grant.Request.Keys), "key", "keys"))
 	return u.addedKeys(ctx, member, grant.Person)
 }
@@ -203,6 +216,7 @@ func (u *catchUp) addedKeys(ctx context.Context, member teamdir.Person, name str
 	if err != nil {
 		return err
 	}
+
 	for _, key := range member.Keys {
 		if key.AddedWith == "" || key.Limited || hasKey(person, key.Fingerprint) || !u.isNewKey(key.Fingerprint) {
 			continue
@@ -216,6 +230,7 @@ func (u *catchUp) addedKeys(ctx context.Context, member teamdir.Person, name str
 		}
 		u.Notef("added the key %s of %s again", key.Fingerprint, name)
 	}
+
 	return nil
 }
 
@@ -224,24 +239,29 @@ func (u *catchUp) machines(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	rows := map[string]wire.Machine{}
 	for _, row := range list.Machines {
 		rows[row.ID] = row
 	}
+
 	for _, entry := range u.entries {
 		row, known := rows[entry.ID]
 		joinedAfterBackup := row.Admission != nil && entry.AudienceKey != ""
 		if !entry.Deleted && (!known || joinedAfterBackup) {
 			u.left.Forgotten = append(u.left.Forgotten, entry)
 		}
+
 		mayChange := !u.IsOpen || entry.Deleted // once the plane is back in use, do not overwrite newer names and labels
 		if !known || !mayChange {
 			continue
 		}
+
 		if err := u.machine(ctx, entry, row); err != nil {
 			return fmt.Errorf("cannot bring %s up to date: %w", entry.Label(), err)
 		}
 	}
+
 	return nil
 }
 
@@ -254,22 +274,27 @@ func (u *catchUp) machine(ctx context.Context, entry teamdir.Machine, row wire.M
 		u.Notef("deleted %s again", was)
 		return nil
 	}
+
 	if entry.Name != "" && entry.Name != row.Name {
 		if _, err := u.client.Rename(ctx, entry.ID, entry.Name); err != nil {
 			return err
 		}
 		u.Notef("renamed %s to %s", was, entry.Name)
 	}
+
 	if u.accepted.Chain == nil {
 		return nil
 	}
+
 	change := planLabels(entry, row.Labels, u.accepted.HasDecidedLabel)
 	if len(change.Set)+len(change.Remove) == 0 {
 		return nil
 	}
+
 	if _, err := u.client.Label(ctx, entry.ID, change); err != nil {
 		return err
 	}
+
 	u.Notef("gave %s the team's labels", entry.Label())
 	return nil
 }
@@ -279,6 +304,7 @@ func (u *catchUp) images(ctx context.Context) error {
 	if err != nil || u.accepted.Chain == nil {
 		return err
 	}
+
 	images := u.accepted.Chain.Images
 	for _, token := range tokens.Images {
 		if !images[machinekey.Public(token.Key)].Retired {
@@ -289,12 +315,14 @@ func (u *catchUp) images(ctx context.Context) error {
 		}
 		u.Notef("retired the image %s again", token.Name)
 	}
+
 	for _, image := range images {
 		hasToken := slices.ContainsFunc(tokens.Images, func(t wire.ImageToken) bool { return t.Key == string(image.Key) })
 		if !image.Retired && !hasToken && image.Made.Unix() >= u.BackupAt.Unix() {
 			u.left.Images = append(u.left.Images, image.Name)
 		}
 	}
+
 	slices.Sort(u.left.Images)
 	u.left.Images = slices.Compact(u.left.Images)
 	return nil

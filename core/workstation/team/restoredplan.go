@@ -26,6 +26,7 @@ func planEnding(v *teamdir.View, person wire.Person, tokens []wire.Token) (e end
 	if person.Locked {
 		return e
 	}
+
 	var former []string
 	for _, f := range v.List.Former {
 		if IsLeaver(v, f.Name, person) {
@@ -33,11 +34,13 @@ func planEnding(v *teamdir.View, person wire.Person, tokens []wire.Token) (e end
 		}
 		former = append(former, f.Fingerprint)
 	}
+
 	for _, key := range person.Keys {
 		if GoesWith(v, key, former...) {
 			e.keys = append(e.keys, key.Fingerprint)
 		}
 	}
+
 	for _, token := range tokens {
 		isItsJob := func(f teamlist.Former) bool { return f.Name == token.Name && token.CreatedAt.Unix() <= f.At.Unix() }
 		isOfRemovedJob := slices.ContainsFunc(v.List.Former, isItsJob)
@@ -46,6 +49,7 @@ func planEnding(v *teamdir.View, person wire.Person, tokens []wire.Token) (e end
 			e.tokens = append(e.tokens, token.Name)
 		}
 	}
+
 	return e
 }
 
@@ -75,6 +79,7 @@ func wasDemoted(member teamdir.Person, lists []*teamlist.Signed) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -135,6 +140,7 @@ func (f loginFacts) repair() loginRepair {
 	if f.person == nil {
 		return f.repairMissing()
 	}
+
 	canNarrow := f.demoted || f.person.Role == wire.RoleLimited
 	switch {
 	case f.isOpen && f.person.Locked: // an owner may have locked the user since the restore
@@ -144,6 +150,7 @@ func (f loginFacts) repair() loginRepair {
 	case !f.changed: // an owner may have narrowed the login before the backup
 		return addOwnKeys
 	}
+
 	return followList
 }
 

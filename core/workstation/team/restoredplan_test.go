@@ -28,6 +28,7 @@ func TestRestoredPlaneRepeatsRemovals(t *testing.T) { // R54
 	token := func(name, owner string, created int64) wire.Token {
 		return wire.Token{Name: name, Owner: owner, CreatedAt: wire.Time{Time: time.Unix(created, 0)}}
 	}
+
 	for name, test := range map[string]struct {
 		atPlane string
 		token   wire.Token
@@ -111,6 +112,7 @@ func TestLoginAtRestoredPlane(t *testing.T) { // R54
 	changed := history{changed: true}
 	demoted := history{changed: true, demoted: true}
 	mo := new(account("mo operator"))
+
 	locked := new(account("mo operator locked"))
 	for name, test := range map[string]struct {
 		facts loginFacts

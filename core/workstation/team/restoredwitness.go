@@ -47,18 +47,22 @@ func AskWitnesses(ctx context.Context, s Session, client *planeclient.Client, st
 	if err != nil {
 		return w, err
 	}
+
 	entries, err := s.Plane.Entries().All()
 	if err != nil {
 		return w, err
 	}
+
 	var ids []string
 	for _, entry := range entries {
 		ids = append(ids, entry.ID)
 	}
+
 	reports, err := client.Signers(ctx, ids)
 	if err != nil {
 		return w, fmt.Errorf("cannot compare the team with the machines: %w", err)
 	}
+
 	var compared []witness
 	w.Compared = map[string]string{}
 	silent := map[string]float64{}
@@ -71,22 +75,26 @@ func AskWitnesses(ctx context.Context, s Session, client *planeclient.Client, st
 		if inForce == nil || !s.Plane.Lists().HasUnknown(inForce, entry.ID, report) {
 			continue
 		}
+
 		audienceKey, err := s.Plane.Machines().AudienceKey(entry.ID)
 		if err != nil {
 			return w, err
 		}
+
 		w.Ahead = append(w.Ahead, name)
 		if !report.Incomplete {
 			w.Compared[entry.ID] = name
 			compared = append(compared, witness{audienceKey.Value, report, keysAddedFrom(inForce.Lists(), report.Team)})
 		}
 	}
+
 	slices.Sort(w.Ahead)
 	for _, member := range s.Plane.Team().People {
 		for _, key := range SignersOf(member) {
 			w.judge(key, compared)
 		}
 	}
+
 	w.Missing = missingWitnesses(silent, state.AgeS, time.Since(state.BackupAt.Time).Seconds())
 	return w, nil
 }
@@ -123,12 +131,14 @@ func (w *Witnesses) judge(key wire.Signer, compared []witness) {
 			lacking[m.report.Team.List]++
 		}
 	}
+
 	for list, count := range lacking {
 		if count >= accepting[list] {
 			w.Dropped = append(w.Dropped, key.Fingerprint)
 			return
 		}
 	}
+
 	if len(accepting) == 0 || len(lacking) > 0 {
 		w.Unproven = append(w.Unproven, key.Fingerprint)
 	}
@@ -158,6 +168,7 @@ func (w Witnesses) Removals(members []teamdir.Person) (removals []Removal) {
 			removals = append(removals, Removal{Name: member.Name, Fingerprint: fingerprint})
 		}
 	}
+
 	return removals
 }
 
@@ -174,16 +185,20 @@ func ReplaceLostList(ctx context.Context, s Session, w Witnesses) error {
 			return err
 		}
 	}
+
 	if len(removals) > 0 {
 		return nil
 	}
+
 	editor, err := Edit(ctx, s)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
+
 	if err := editor.RequireAdmin(); err != nil {
 		return err
 	}
+
 	return editor.ReplaceList(ctx, editor.Accepted.View.List)
 }

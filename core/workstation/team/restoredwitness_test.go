@@ -25,6 +25,7 @@ func TestLostListTakesOnlyTheDroppedKeys(t *testing.T) { // R54
 		}
 		return p
 	}
+
 	members := []teamdir.Person{member("dana", "d"), member("ira", "i1", "i2"), member("mo", "m1", "m2")}
 	got := Witnesses{Dropped: []string{"i1", "i2", "m2"}}.Removals(members)
 	if want := []Removal{{Name: "ira"}, {Name: "mo", Fingerprint: "m2"}}; !reflect.DeepEqual(got, want) {
@@ -39,8 +40,10 @@ func TestComparisonWithMachinesNeedsAnAnswer(t *testing.T) { // R54
 			t.Fatal(err)
 		}
 	}
+
 	server := httptest.NewTLSServer(http.NotFoundHandler())
 	defer server.Close()
+
 	roots := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
 	state := t.TempDir()
 	dirs := localstate.DirsOf(func(name string) string { return map[string]string{"HOME": state}[name] })
@@ -49,9 +52,11 @@ func TestComparisonWithMachinesNeedsAnAnswer(t *testing.T) { // R54
 	stored, err := filepath.Glob(state + "/.local/state/fleet/planes/*/plane.json")
 	check(err)
 	check(os.WriteFile(filepath.Join(filepath.Dir(stored[0]), "team-machines.json"), []byte(`{"m_1": {}}`), 0o600))
+
 	client, err := planeclient.New(planeclient.Options{URL: server.URL, RootsPEM: roots})
 	check(err)
 	defer client.Close()
+
 	if got, err := AskWitnesses(t.Context(), Session{Plane: plane}, client, wire.RestoreState{}); err == nil {
 		t.Errorf("want an error, got %+v", got)
 	}
@@ -63,6 +68,7 @@ func TestOnlyMachinesWithTheSameListOutvoteARemoval(t *testing.T) { // R54
 	}
 	has := lacks("6")
 	has.report.Signers = []wire.ReportedSigner{{Fingerprint: "key"}}
+
 	key := []string{"key"}
 	for name, test := range map[string]struct {
 		compared []witness

@@ -32,6 +32,7 @@ func roleOf(member teamdir.Person, key teamdir.Key) string {
 	case member.Admin:
 		return RoleAdmin
 	}
+
 	return RoleMember
 }
 
@@ -160,18 +161,23 @@ func allowedWork(limits *wire.SignerLimits) (work []string) {
 	for _, argv := range limits.Commands {
 		work = append(work, "command "+signerfile.FormatCommand(argv))
 	}
+
 	for _, script := range signerfile.RunnableScripts(limits) {
 		work = append(work, "script "+script.SHA256)
 	}
+
 	for _, release := range limits.Releases {
 		work = append(work, "release "+release)
 	}
+
 	for _, dir := range limits.Fetch {
 		work = append(work, "fetch "+dir)
 	}
+
 	if limits.Files {
 		work = append(work, "files")
 	}
+
 	return work
 }
 
@@ -188,6 +194,7 @@ func machineGain(before, after wire.Signer) Gain {
 	case !containsAll(was, now):
 		return GainMachines
 	}
+
 	return ""
 }
 

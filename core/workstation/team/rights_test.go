@@ -22,6 +22,7 @@ func TestGainsOfMember(t *testing.T) { // R46
 	student := limitedTo(limits{Commands: id, On: []string{"a"}, Until: june})
 	job := limitedTo(limits{Scripts: script("1")})
 	member := teamlist.Key{}
+
 	admin := teamlist.Key{Admin: true}
 	for name, test := range map[string]struct {
 		before, after teamlist.Key
@@ -47,9 +48,11 @@ func TestGainsOfMember(t *testing.T) { // R46
 		if got := change.Gains(); !slices.Equal(got, test.want) {
 			t.Errorf("%s, same key: got %q", name, got)
 		}
+
 		if got := change.LimitsFullKey(); got != (name == "narrowed") {
 			t.Errorf("%s: LimitsFullKey is %t", name, got)
 		}
+
 		test.after.Fingerprint = "laptop"
 		change.After = []teamlist.Key{test.before, test.after}
 		if got := change.Gains(); !slices.Equal(got, test.want) {
@@ -64,6 +67,7 @@ func TestGainsOfMemberWithDifferentKeys(t *testing.T) { // R46
 	}
 	phone := limitedTo(wire.SignerLimits{View: true})
 	phone.Fingerprint = "phone"
+
 	before := []teamlist.Key{phone, full("desk")}
 	if got := (RightsChange{before, append(before, full("laptop"))}).Gains(); got != nil {
 		t.Errorf("a second full key gains %q", got)

@@ -17,16 +17,19 @@ func Restore(ctx context.Context, s Session) error {
 	if s.Plane.Team().Mode().HasChain() { // this workstation has the signed originals, so no signing key is needed
 		open = OpenEditor
 	}
+
 	editor, err := open(ctx, s)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
+
 	restored, err := editor.Restore()
 	if restored > 0 && !s.Quiet {
 		s.Notef("restored %s in %s%s", phrase.Count(restored, "file", "files"), s.Plane.Team().Dir,
 			WithGit(s.Plane.Team(), "; commit the change to share it with your team"))
 	}
+
 	return editor.finishWrite(ctx, err)
 }
 
@@ -36,18 +39,22 @@ func ShareKey(ctx context.Context, s Session, again bool) error {
 	if !s.Plane.Team().Mode().HasChain() {
 		return nil
 	}
+
 	editor, err := OpenEditor(ctx, s)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
+
 	if editor.checkDecided() != nil { // the member list is in doubt, and a workstation in it may have been removed
 		return nil
 	}
+
 	sealed, err := editor.Seal(again)
 	if sealed == 0 {
 		return err
 	}
+
 	s.noteToCommit("encrypted the team's key for its workstations in %s; commit the change to share it with your team", s.Plane.Team().Dir)
 	return editor.finishWrite(ctx, err)
 }
@@ -71,20 +78,24 @@ func Save(ctx context.Context, s Session) error {
 	if err != nil || len(changes) == 0 {
 		return err
 	}
+
 	editor, err := Edit(ctx, s)
 	if err != nil {
 		return err
 	}
 	defer editor.Close()
+
 	draft, err := newDraft(s, editor.Accepted)
 	if err != nil {
 		return err
 	}
+
 	for _, change := range changes {
 		if err := draft.apply(ctx, change); err != nil {
 			return err
 		}
 	}
+
 	draft.settleNames()
 	written, writeErr := writeDraft(editor, draft)
 	if err := editor.finishWrite(ctx, writeErr); err != nil {
@@ -93,10 +104,12 @@ func Save(ctx context.Context, s Session) error {
 	if written > 0 {
 		s.noteToCommit("changed %s in %s; commit the change to share it with your team", phrase.Count(written, "entry", "entries"), s.Plane.Team().Dir)
 	}
+
 	editor.Close()
 	if err := s.Plane.Changes().Drop(changes...); err != nil {
 		return err
 	}
+
 	return ShareKey(ctx, s, false)
 }
 
@@ -109,9 +122,11 @@ func writeDraft(editor *Editor, draft *draft) (written int, err error) {
 		draft.settings = *kept
 		draft.settings.AuthorizedKeys = logins
 	}
+
 	var machines []teamdir.Machine
 	for _, id := range slices.Sorted(maps.Keys(draft.machines)) {
 		machines = append(machines, *draft.machines[id])
 	}
+
 	return editor.Change(draft.settings, machines)
 }

@@ -35,15 +35,18 @@ func ParseScope(flag string, values []string) (s Scope, err error) {
 		}
 		s.Names = append(s.Names, names...)
 	}
+
 	if len(selectors) > 0 && len(values) > 1 {
 		return s, fault.Usagef("%s takes either machine names or one selector", flag).
 			WithSteps(remedy.Fix("a selector can have several values: " + flag + " 'site in (moor,fen)'"))
 	}
+
 	s.Selector = strings.Join(selectors, "")
 	isEmpty := s.Selector == "" && len(s.Names) == 0
 	if isEmpty || slices.Contains(s.Names, "") {
 		return s, fault.Usagef("%s requires machine names or a selector such as site=moor", flag)
 	}
+
 	return s, nil
 }
 
@@ -54,6 +57,7 @@ func (s Scope) Choose(machines []teamdir.Machine) (chosen []teamdir.Machine, err
 	if err != nil {
 		return nil, fault.Usagef("--on: %w", err)
 	}
+
 	names := nameset.NewSet(s.Names)
 	for _, m := range machines {
 		name := m.Name
@@ -65,6 +69,7 @@ func (s Scope) Choose(machines []teamdir.Machine) (chosen []teamdir.Machine, err
 			chosen = append(chosen, m)
 		}
 	}
+
 	slices.SortFunc(chosen, func(a, b teamdir.Machine) int { return nameset.Compare(a.Label(), b.Label()) })
 	return chosen, nil
 }
@@ -80,20 +85,24 @@ func (s Scope) Limit(keys []wire.Signer, machines []teamdir.Machine) (limited []
 	if chosen, err = s.Choose(machines); err != nil {
 		return nil, nil, err
 	}
+
 	for _, word := range s.Names {
 		if found, _ := (Scope{Names: []string{word}}).Choose(chosen); len(found) == 0 { // only a selector can cause an error
 			return nil, nil, errNoMachine(word)
 		}
 	}
+
 	var tags []string
 	for _, m := range chosen {
 		if m.AudienceKey != "" {
 			tags = append(tags, wire.MachineTag(m.AudienceKey))
 		}
 	}
+
 	if len(tags) == 0 {
 		return nil, nil, errNoMachine(cmp.Or(s.Selector, strings.Join(s.Names, " ")))
 	}
+
 	slices.Sort(tags)
 	for _, key := range keys {
 		key.Limits = new(*key.Limits)
@@ -101,6 +110,7 @@ func (s Scope) Limit(keys []wire.Signer, machines []teamdir.Machine) (limited []
 		key.Limits.Selector = s.Selector
 		limited = append(limited, key)
 	}
+
 	return limited, chosen, nil
 }
 

@@ -15,6 +15,7 @@ func TestScopeChoosesMachines(t *testing.T) { // R46
 		{ID: "2", Name: "b", AudienceKey: "b"},
 		{ID: "3", Name: "deleted", AudienceKey: "c", Labels: moor, Deleted: true},
 	}
+
 	job := limitedTo(wire.SignerLimits{Fetch: []string{"/srv"}}).Signer
 	for on, want := range map[string]string{"a": "a", "a b": "a b", "site=moor": "a", "site!=moor": "b", "!site": "b", "deleted": ""} {
 		scope, err := ParseScope("--on", strings.Fields(on))
@@ -26,6 +27,7 @@ func TestScopeChoosesMachines(t *testing.T) { // R46
 			t.Errorf("--on %s: got %q and %v", on, got, err)
 		}
 	}
+
 	for _, key := range []wire.Signer{{}, limitedTo(wire.SignerLimits{View: true}).Signer} {
 		if _, _, err := (Scope{Selector: "site=moor"}).Limit([]wire.Signer{key}, machines); err == nil {
 			t.Errorf("--on is accepted for %+v", key)

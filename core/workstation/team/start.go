@@ -49,29 +49,35 @@ func finishStart(ctx context.Context, s Session, dir, pin string) error {
 	if err := Read(ctx, s.Dirs, dir, pin); err != nil {
 		return err
 	}
+
 	v, err := s.Dirs.TeamAt(dir)
 	if err != nil {
 		return err
 	}
+
 	if s.NoKeyBackup {
 		if err := keepDeclined(s.Dirs, v.List.Team, true); err != nil {
 			return err
 		}
 	}
+
 	if err := s.Choose(v, func(choice *localstate.TeamChoice) { choice.Dir = dir }); err != nil {
 		return err
 	}
+
 	if v.Settings == nil && v.WantsDepot() {
 		if err := queueFirstFiles(ctx, s); err != nil {
 			return err
 		}
 	}
+
 	if err := NoteEverything(s.Plane); err != nil {
 		return err
 	}
 	if err := Save(ctx, s); err != nil {
 		return fault.Of(err).WithSteps(remedy.Fix("the team was created, but its directory is incomplete; to finish it, run", "team", "save"))
 	}
+
 	return nil
 }
 
@@ -103,24 +109,29 @@ func checkNewTeam(s Session, dir string) error {
 func createList(ctx context.Context, s Session, dir string) (teamlist.Digest, error) {
 	key := s.Key
 	defer key.Close()
+
 	public, err := key.PublicKey()
 	if err != nil {
 		return "", err
 	}
+
 	signer := signerfile.Of(public)
 	admin := teamlist.Member{Name: s.Plane.Login().Person(), Admin: true, Keys: []string{teamdir.KeyLine(signer, s.Plane.Login().Person())}}
 	computer, err := s.Dirs.DepotKey()
 	if err != nil {
 		return "", err
 	}
+
 	chosen, err := s.Dirs.Depot()
 	if err != nil {
 		return "", err
 	}
+
 	pin, err := teamdir.Create(dir, admin, computer.Reader(), carrierFor(ctx, s, chosen), key)
 	if err != nil {
 		return "", fmt.Errorf("cannot create the team's directory: %w", err)
 	}
+
 	return pin, nil
 }
 

@@ -24,9 +24,11 @@ func Upgrade(ctx context.Context, s Session, agree func() error) error {
 		return err
 	}
 	defer editor.Close()
+
 	if err := editor.RequireAdmin(); err != nil {
 		return err
 	}
+
 	v := &editor.Accepted.View
 	if v.Settings == nil {
 		return fault.New(fault.Refused, "team_invalid", "the team's directory does not specify a plane").WithSteps(remedy.Fix("", "team", "save", "--all"))
@@ -34,6 +36,7 @@ func Upgrade(ctx context.Context, s Session, agree func() error) error {
 	if s.PrefersGit && v.Mode().InDepot() {
 		return fault.New(fault.Refused, wire.CodeConflict, "the team's directory is already stored in the depot, and --git cannot undo that")
 	}
+
 	carrier := carrierFor(ctx, s, (*depot.Location)(v.Settings.Depot))
 	movesToDepot := carrier == teamlist.CarrierDepot && !v.Mode().InDepot()
 	if movesToDepot || !v.Mode().IsUpgraded() {
@@ -48,6 +51,7 @@ func Upgrade(ctx context.Context, s Session, agree func() error) error {
 			return err
 		}
 	}
+
 	err = errors.Join(teamdir.RemoveUnchained(v.Dir), teamdir.Fence(v.Dir))
 	return editor.finishWrite(ctx, err)
 }
@@ -72,6 +76,7 @@ func showTakenOver(s Printer, a *teamdir.Accepted) {
 	for _, key := range v.List.Keys() {
 		s.Notef("  %s", describeKey(key))
 	}
+
 	for _, person := range v.People {
 		for _, key := range person.Keys {
 			if key.AddedWith != "" {
@@ -79,10 +84,12 @@ func showTakenOver(s Printer, a *teamdir.Accepted) {
 			}
 		}
 	}
+
 	s.Notef("  the plane %s (%s), signed by %s", v.Settings.Plane, v.Settings.Pin, cmp.Or(v.SignerName(a.Settings.Signer), "an administrator"))
 	if depot := v.Settings.Depot; depot != nil {
 		s.Notef("  the depot %s (%s)", depot.URL, cmp.Or(depot.Bucket, depot.Pin))
 	}
+
 	for _, m := range a.Live() {
 		route := "no link"
 		if m.Link != nil {
@@ -90,6 +97,7 @@ func showTakenOver(s Printer, a *teamdir.Accepted) {
 		}
 		s.Notef("  the machine %s (%s), signed by %s", m.Label(), route, v.SignerName(a.Machines[m.ID].Signer))
 	}
+
 	for _, problem := range v.Problems {
 		s.Notef("It drops the ignored file %s", problem)
 	}

@@ -47,6 +47,7 @@ func (r *Arrivals) Record(was, next *Accepted, now time.Time) (changed bool) {
 	if r.Files == nil {
 		*r = Arrivals{Since: now, Files: map[teamlist.Digest]Arrival{}}
 	}
+
 	inForce := map[teamlist.Digest]bool{}
 	for name, f := range next.Chain.Files {
 		digest := f.Digest()
@@ -56,6 +57,7 @@ func (r *Arrivals) Record(was, next *Accepted, now time.Time) (changed bool) {
 			changed = true
 		}
 	}
+
 	for digest, known := range r.Files {
 		if inForce[digest] || !known.Until.IsZero() {
 			continue
@@ -67,6 +69,7 @@ func (r *Arrivals) Record(was, next *Accepted, now time.Time) (changed bool) {
 		r.Files[digest] = known
 		changed = true
 	}
+
 	r.prune(now)
 	return changed
 }
@@ -102,15 +105,18 @@ func (r *Arrivals) inForceAt(a *Accepted, t time.Time) (map[string]teamlist.File
 	if t.Before(r.Since) {
 		return nil, fmt.Errorf("this workstation's history of the team's files only goes back to %s", printable.Time(r.Since.Add(time.Second)))
 	}
+
 	current := map[teamlist.Digest]teamlist.File{}
 	for _, f := range a.Chain.Files {
 		current[f.Digest()] = f
 	}
+
 	files := map[string]teamlist.File{}
 	for digest, known := range r.Files {
 		if known.At.After(t) || (!known.Until.IsZero() && !known.Until.After(t)) {
 			continue
 		}
+
 		f := known.File
 		if f == nil {
 			f = current[digest]
@@ -121,8 +127,10 @@ func (r *Arrivals) inForceAt(a *Accepted, t time.Time) (map[string]teamlist.File
 		if f.Digest() != digest {
 			return nil, fmt.Errorf("%s was in effect at that time, but is missing", known.Name)
 		}
+
 		files[known.Name] = f
 	}
+
 	return files, nil
 }
 

@@ -15,6 +15,7 @@ func BenchmarkReadAfterPull(b *testing.B) {
 		_, err := w.Change(w.Accepted.settings(), []Machine{machine("m_"+letters+"a", "host.example")})
 		must(b, err)
 	}
+
 	pin := string(dana.read().Chain.Pin)
 	for name, previous := range map[string]*Accepted{"new computer": Unconfirmed(pin), "known computer": dana.accepted} {
 		b.Run(name, func(b *testing.B) {

@@ -57,14 +57,17 @@ func (r *reader) readAll(sub string, wanted func(name string) bool, room *room) 
 	for _, f := range r.acceptedBefore(sub).files {
 		room.accepted[f.Digest()] = f
 	}
+
 	found, err := names(r.dir, sub)
 	if err != nil {
 		r.refuse(sub, err)
 	}
+
 	for _, name := range found {
 		if !wanted(name) {
 			continue
 		}
+
 		name = filepath.Join(sub, name)
 		f, err := readFile(r.dir, name, teamlist.MaxFile)
 		var signer string
@@ -80,6 +83,7 @@ func (r *reader) readAll(sub string, wanted func(name string) bool, room *room) 
 			r.refuse(name, err)
 		}
 	}
+
 	return all
 }
 
@@ -122,6 +126,7 @@ func pinnedList(lists []teamlist.File, pin string) (latest *teamlist.Signed) {
 			latest = s
 		}
 	}
+
 	return latest
 }
 
@@ -167,11 +172,13 @@ func (r *reader) readChain(start *teamlist.Signed, lists named) error {
 	if chain == nil || chain.List(start.Digest) == nil {
 		return ErrNotConfirmed
 	}
+
 	for i, err := range chain.Add(lists.files) {
 		if err != nil {
 			r.refuse(lists.names[i], err)
 		}
 	}
+
 	if pin := teamlist.Digest(v.Anchor); pin.Valid() {
 		switch {
 		case chain.List(pin) == nil:
@@ -182,10 +189,12 @@ func (r *reader) readChain(start *teamlist.Signed, lists named) error {
 			return ErrOtherSide
 		}
 	}
+
 	head := lastBeforeFork(chain, start)
 	checkout := chain.Only(lists.files)
 	r.next.Chain = &AcceptedChain{Files: map[string]teamlist.File{}, chain: chain}
 	v.setList(head, chain)
+
 	v.Behind = checkout == nil || checkout.List(head.Digest) == nil
 	switch {
 	case checkout == nil:
@@ -195,24 +204,29 @@ func (r *reader) readChain(start *teamlist.Signed, lists named) error {
 	case len(v.Chain.Sides) > 0:
 		r.refuse(ListsDir, errors.New("the member list has forked; see fleet team status"))
 	}
+
 	present := map[teamlist.Digest]bool{}
 	for _, f := range lists.files {
 		present[f.Digest()] = checkout != nil && checkout.List(f.Digest()) != nil
 	}
+
 	for _, s := range chain.Between("", head.Digest) {
 		r.keep(chainListFile(s), s.File, present)
 	}
+
 	additions := r.readAdditions(head)
 	v.noteMutualRemovals(chain, head)
 	if given := givenList(chain, checkout, head); given != nil {
 		r.next.Chain.Given, _ = chain.InForceAt(given, additions)
 	}
+
 	v.Chain.Withheld = r.next.Chain.Given == nil
 	r.readChanges()
 	if lost := len(r.next.Lost); lost > 0 && !v.Behind {
 		r.refuse(slices.Min(slices.Collect(maps.Keys(r.next.Lost))),
 			fmt.Errorf("it is missing, although this workstation accepted it earlier (%d missing in total)", lost))
 	}
+
 	r.findUnsealed()
 	return nil
 }
@@ -251,6 +265,7 @@ func givenList(chain, checkout *teamlist.Chain, head *teamlist.Signed) *teamlist
 	if checkout == nil {
 		return nil
 	}
+
 	sides := checkout.Heads()
 	if checkout.List(head.Digest) == nil {
 		last := sides[0]
@@ -262,6 +277,7 @@ func givenList(chain, checkout *teamlist.Chain, head *teamlist.Signed) *teamlist
 		}
 		return nil
 	}
+
 	sides = withoutVoid(chain, head, sides)
 	switch {
 	case !slices.ContainsFunc(sides, func(s *teamlist.Signed) bool { return s.Digest == head.Digest }):
@@ -269,9 +285,11 @@ func givenList(chain, checkout *teamlist.Chain, head *teamlist.Signed) *teamlist
 	case len(sides) == 1 || !teamlist.HaveCommonAdmin(sides...):
 		return head
 	}
+
 	if merged := chain.Merge(head, sides, time.Time{}); !head.Within(&merged) {
 		return nil
 	}
+
 	return head
 }
 
@@ -287,6 +305,7 @@ func (r *reader) readAdditions(head *teamlist.Signed) []teamlist.File {
 	found := r.readAll(PeopleDir, func(string) bool { return true }, newRoom(additionsRoom, &head.Roster, hasFullKey(&head.Roster)))
 	chain := r.next.Chain.chain
 	inCheckout, failures := chain.InForceAt(head, found.files)
+
 	present := map[teamlist.Digest]bool{}
 	for i, err := range failures {
 		present[found.files[i].Digest()] = present[found.files[i].Digest()] || err == nil
@@ -294,6 +313,7 @@ func (r *reader) readAdditions(head *teamlist.Signed) []teamlist.File {
 			r.refuse(found.names[i], err)
 		}
 	}
+
 	inForce, _ := chain.InForceAt(head, slices.Concat(found.files, r.acceptedBefore(PeopleDir).files))
 	r.next.Chain.inForce = inForce
 	for _, a := range inForce.Added {
@@ -301,6 +321,7 @@ func (r *reader) readAdditions(head *teamlist.Signed) []teamlist.File {
 			r.keep(additionFile(signer.Comment, a.File), a.File, present)
 		}
 	}
+
 	r.next.View.People = peopleOf(inForce, inCheckout)
 	return found.files
 }
@@ -325,6 +346,7 @@ func peopleOf(inForce, inCheckout *teamlist.InForce) (people []Person) {
 				})
 			}
 		}
+
 		added := slices.SortedStableFunc(slices.Values(inCheckout.Added), func(a, b teamlist.Added) int { return a.At.Compare(b.At) })
 		for _, a := range added {
 			signer, _ := teamlist.FindKey(inCheckout.Keys, a.Signer)
@@ -332,9 +354,11 @@ func peopleOf(inForce, inCheckout *teamlist.InForce) (people []Person) {
 				person.Readers = append(person.Readers, a.Key)
 			}
 		}
+
 		person.Readers = person.Readers[max(0, len(person.Readers)-maxComputers):]
 		people = append(people, person)
 	}
+
 	return people
 }
 
@@ -349,9 +373,11 @@ func identifyChain(dir, pin string) (Origin, bool) {
 			s = lastBeforeFork(chain, chain.First())
 		}
 	}
+
 	if s == nil {
 		return Origin{}, false
 	}
+
 	signer, _ := teamlist.FindKey(s.Keys(), s.Signer)
 	return Origin{Team: s.Team, Admin: signer.Comment, Fingerprint: s.Signer, Pin: s.Digest}, true
 }

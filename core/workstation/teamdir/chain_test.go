@@ -23,9 +23,11 @@ func TestIndependentChangesOfOneMachineMerge(t *testing.T) {
 	ada.pull(dana)
 	ada.pull(mo)
 	mo.pull(ada)
+
 	want := machine(web, "new.example")
 	want.Name = "www"
 	want.Labels = map[string]string{"role": "till", "shop": "7"}
+
 	for _, c := range []*computer{ada, mo, mo.clone("new")} {
 		c.wantProblem("")
 		if got := c.accepted.Machines[web].Value; !reflect.DeepEqual(got, want) {
@@ -66,9 +68,11 @@ func TestPusherChangesNothingInChain(t *testing.T) { // R46
 			}
 		}
 	}
+
 	edit := func(path string, b []byte) error {
 		return os.WriteFile(path, bytes.Replace(b, []byte("k"), []byte("K"), 1), 0o644)
 	}
+
 	remove := func(path string, _ []byte) error { return os.Remove(path) }
 	for name, test := range map[string]struct {
 		push    func(*computer)
@@ -97,11 +101,13 @@ func TestPusherChangesNothingInChain(t *testing.T) { // R46
 			before := dana.accepted
 			test.push(dana)
 			dana.wantProblem(test.problem)
+
 			after := dana.accepted
 			if !reflect.DeepEqual(before.Machines, after.Machines) ||
 				!reflect.DeepEqual(before.Settings, after.Settings) || !sameKeys(before.View.People, after.View.People) {
 				t.Errorf("the computer has accepted a change: %+v", after.View)
 			}
+
 			_, err := dana.writer().Restore()
 			must(t, err)
 			if got := dana.clone("new").accepted.Machines; !reflect.DeepEqual(before.Machines, got) {
@@ -121,6 +127,7 @@ func TestDeepKeyCostsLittleMemory(t *testing.T) {
 		for _, name := range []string{personFile("mo"), machineFile(db), listFile(3), listFile(3) + "-x"} {
 			must(t, errors.Join(writeFile(dana.dir, name, f), writeFile(released.dir, name, f)))
 		}
+
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		dana.wantProblem(machineFile(db))
@@ -140,6 +147,7 @@ func TestLeaversEntriesAreAdoptedBesideColleaguesChange(t *testing.T) { // R46
 		mo.edit(web, func(m *Machine) { m.Link.Host = "evil.example" })
 		ada.pull(dana)
 		ada.pull(mo)
+
 		for _, c := range []*computer{ada, ada.clone("new")} {
 			c.wantProblem("")
 			if m := c.accepted.Machines[web].Value; m.Name != "www" || (m.Link != nil) != trust || trust && m.Link.Host != "web.example" {
@@ -166,9 +174,11 @@ func TestForkIsNeverDecidedSilently(t *testing.T) { // R46
 	if v := mo.pull(dana); v.List.Number != 2 || len(v.Chain.Sides) != 2 || !v.Chain.Withheld {
 		t.Errorf("a computer without a side has list %d and %+v", v.List.Number, v.Chain)
 	}
+
 	if v := ada.pull(dana); len(v.Chain.Sides) != 1 || !v.Chain.Withheld {
 		t.Errorf("the side on which mo has all rights is given out: %+v", v.Chain)
 	}
+
 	ada.merge()
 	for _, c := range []*computer{dana, mo} {
 		c.pull(ada)
@@ -184,6 +194,7 @@ func TestMergeKeepsNarrowerChange(t *testing.T) { // R46
 	dana, _, mo := newTeam(t)
 	spare := newPerson(t, "spare")
 	type edit = func(*teamlist.Roster)
+
 	secondKey := func(r *teamlist.Roster) { r.Member("mo").Keys = append(r.Member("mo").Keys, spare.line()) }
 	for name, test := range map[string]struct {
 		ours, theirs edit
@@ -203,12 +214,14 @@ func TestMergeKeepsNarrowerChange(t *testing.T) { // R46
 			theirs.editList(true, test.theirs)
 			ours.pull(theirs)
 			ours.merge()
+
 			got := "neither a member nor removed"
 			if key, counts := ours.gives(test.key); counts {
 				got = key.Line()
 			} else if ours.accepted.View.List.IsFormer(test.key.fingerprint()) {
 				got = "removed"
 			}
+
 			if !strings.Contains(got, test.want) || strings.Count(got, "command=") > 1 {
 				t.Errorf("got %s", got)
 			}
@@ -224,6 +237,7 @@ func TestFormerAdministratorCannotJoinSides(t *testing.T) { // R46
 	if _, err := ada.writer().Merge(ada.accepted.Chain.chain.Heads(), ada.accepted.View.List.Roster); err == nil {
 		t.Error("she has joined the sides")
 	}
+
 	pin := dana.accepted.View.Chain.Pin
 	dana.pull(ada)
 	for _, c := range []*computer{dana, dana.clone("new")} {
@@ -231,10 +245,12 @@ func TestFormerAdministratorCannotJoinSides(t *testing.T) { // R46
 			t.Errorf("%s has not kept its side: %+v", c.name, c.accepted.View.Chain)
 		}
 	}
+
 	ada.accepted.View.Anchor = string(pin)
 	if _, err := Read(ada.dir, ada.accepted); !errors.Is(err, ErrOtherSide) {
 		t.Errorf("with the pin of the other side: %v", err)
 	}
+
 	if _, err := Read(ada.snapshot(), Unconfirmed("sha256:"+strings.Repeat("0", 64))); !errors.Is(err, ErrNotConfirmed) {
 		t.Errorf("with an unknown pin: %v", err)
 	}
@@ -251,6 +267,7 @@ func TestForkByRemovedAdministratorStopsNobody(t *testing.T) { // R46
 	if _, stays := dana.gives(mo.person); !stays {
 		t.Error("the fork has removed mo")
 	}
+
 	dana.merge()
 	list := dana.accepted.View.List
 	if _, stays := dana.gives(mo.person); !stays || !list.IsFormer(eve.fingerprint()) || !slices.Contains(list.Returned, mo.fingerprint()) {
@@ -270,6 +287,7 @@ func TestCheckoutWithoutAcceptedListGivesNoRightThatItLacks(t *testing.T) { // R
 			t.Error("the rejected key is given out")
 		}
 	})
+
 	t.Run("rejected addition", func(t *testing.T) {
 		dana, _, mo := newTeam(t)
 		main := dana.snapshot()
@@ -280,6 +298,7 @@ func TestCheckoutWithoutAcceptedListGivesNoRightThatItLacks(t *testing.T) { // R
 			t.Error("the rejected key is given out")
 		}
 	})
+
 	t.Run("reverted removal", func(t *testing.T) {
 		dana, _, mo := newTeam(t)
 		main := dana.snapshot()
@@ -289,6 +308,7 @@ func TestCheckoutWithoutAcceptedListGivesNoRightThatItLacks(t *testing.T) { // R
 			t.Error("the removed key is given out")
 		}
 	})
+
 	t.Run("both", func(t *testing.T) {
 		dana, _, mo := newTeam(t)
 		main := dana.snapshot()
@@ -308,11 +328,13 @@ func TestTeamKeyReachesOnlyFullMembers(t *testing.T) { // R46
 	must(t, ci.writer().Add("job", KindComputer, ci.own.Reader()))
 	dana.pull(ci)
 	dana.editList(true, removing(mo.person))
+
 	laptop := dana.clone("ada")
 	must(t, laptop.writer().Add("ada", KindComputer, laptop.own.Reader()))
 	if v := ada.pull(laptop); !slices.Equal(v.Chain.Unsealed, []string{laptop.own.Reader()}) {
 		t.Errorf("want the new laptop, got %v", v.Chain.Unsealed)
 	}
+
 	_, err := ada.writer().Seal(false)
 	must(t, err)
 	for c, want := range map[*computer]int{dana: 2, laptop: 2, mo: 1, ci: 0} {
@@ -379,9 +401,11 @@ func TestLinkWithUnusualPlaceNeedsConfirmation(t *testing.T) { // R46
 		RuntimeDir: "/run/user/1000/fleet-agent-0a1b",
 		Manager:    "systemd",
 	}
+
 	if got := usual.Choices(); got != "" {
 		t.Errorf("the usual link chooses %s", got)
 	}
+
 	for _, change := range []func(*Link){
 		func(l *Link) { l.DataDir = "/home/bob/team/x" },
 		func(l *Link) { l.DataDir = "/home/bob/team/.local/share/fleet-agent/0a1b" },
@@ -403,6 +427,7 @@ func FuzzReadChain(f *testing.F) {
 	for _, file := range dana.accepted.Chain.Files {
 		f.Add(file.Text())
 	}
+
 	f.Fuzz(func(t *testing.T, text []byte) {
 		signed, err := teamlist.Sign(text, ownKey{dana.Signer})
 		must(t, err)
@@ -411,6 +436,7 @@ func FuzzReadChain(f *testing.F) {
 		for _, sub := range []string{ListsDir, PeopleDir, MachinesDir, KeysDir} {
 			must(t, errors.Join(os.WriteFile(filepath.Join(dir, sub, "a-1"), text, 0o644), os.WriteFile(filepath.Join(dir, sub, "a-2"), signed, 0o644)))
 		}
+
 		got, err := Read(dir, dana.accepted)
 		must(t, err)
 		for id, m := range got.Machines {

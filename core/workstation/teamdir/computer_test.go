@@ -64,6 +64,7 @@ func (c *computer) read() *View {
 		c.arrivals.Record(&stored, c.accepted, c.clock)
 		c.teamKeys = c.accepted.OpenTeamKeys(c.own, c.teamKeys)
 	}
+
 	return &c.accepted.View
 }
 
@@ -206,6 +207,7 @@ func newTeam(t testing.TB) (dana, ada, mo *computer) {
 		adding(newPerson(t, "ada"), true)(r)
 		adding(newPerson(t, "mo"), false)(r)
 	})
+
 	ada = dana.clone("ada")
 	mo = dana.clone("mo")
 	mo.edit(web, func(m *Machine) { *m = machine(web, "web.example") })
@@ -213,12 +215,14 @@ func newTeam(t testing.TB) (dana, ada, mo *computer) {
 		must(t, c.writer().Add(c.name, KindComputer, c.own.Reader()))
 		dana.pull(c)
 	}
+
 	_, err = dana.writer().Seal(false)
 	must(t, err)
 	for _, c := range []*computer{dana, ada, mo} {
 		c.pull(dana)
 		c.wantProblem("")
 	}
+
 	return dana, ada, mo
 }
 

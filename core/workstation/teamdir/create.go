@@ -33,31 +33,39 @@ func Create(dir string, admin teamlist.Member, computer string, carrier teamlist
 	if err != nil {
 		return "", err
 	}
+
 	first, err := teamlist.SignList(list, key)
 	if err != nil {
 		return "", err
 	}
+
 	addition, err := teamlist.SignAddition(teamlist.KindComputer, computer, first.Digest, key)
 	if err != nil {
 		return "", err
 	}
+
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err
 	}
+
 	err = durable.CreateFile(filepath.Join(dir, "README"), []byte(readme), 0o644)
 	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return "", err
 	}
+
 	if err := writeFile(dir, personFile(admin.Name), addition); err != nil { // the team is new, so this fixed name cannot conflict
 		return "", err
 	}
+
 	to := target{dir: dir}
 	if err := to.sealKeys(keys, []string{computer}); err != nil {
 		return "", err
 	}
+
 	if err := to.writeList(first); err != nil {
 		return "", err
 	}
+
 	return first.Digest, writeNotice(dir)
 }
 
@@ -67,19 +75,23 @@ func (w Writer) Upgrade(carrier teamlist.Carrier) error {
 	if !w.Accepted.View.Mode().HasChain() {
 		return w.beginChain(carrier)
 	}
+
 	head := w.Accepted.Chain.inForce.Head
 	list := teamlist.List{Carrier: carrier, Roster: head.Roster}
 	keys, err := renewKeys(&list)
 	if err != nil {
 		return err
 	}
+
 	next, err := teamlist.SignList(list, w.Key, head)
 	if err != nil {
 		return err
 	}
+
 	if err := w.target().sealKeys(keys, append(w.Accepted.View.Readers(), w.Computer)); err != nil {
 		return err
 	}
+
 	return w.target().writeList(next)
 }
 
@@ -95,30 +107,37 @@ func (w Writer) beginChain(carrier teamlist.Carrier) error {
 		Carrier:  carrier,
 		Roster:   was.View.List.Roster,
 	}
+
 	keys, err := renewKeys(&list)
 	if err != nil {
 		return err
 	}
+
 	for i, a := range was.Additions {
 		list.Additions = append(list.Additions, teamlist.Addition{Kind: a.Value.Kind, Signer: a.Signer, At: time.Unix(int64(i), 0).UTC(), Key: a.Value.Key})
 	}
+
 	first, err := teamlist.SignList(list, w.Key)
 	if err != nil {
 		return err
 	}
+
 	all := change{Header: Header{Kind: kindChange, Team: string(first.Digest), List: first.Number, Number: 1}}
 	if was.Settings != nil {
 		all.Settings = new(settingsChangeOf(Settings{}, was.Settings.Value))
 	}
+
 	for _, m := range was.All() {
 		all.Machines = append(all.Machines, changeOf(Machine{}, m))
 	}
+
 	if err := w.writeChange(all); err != nil {
 		return err
 	}
 	if err := w.target().sealKeys(keys, append(was.View.Readers(), w.Computer)); err != nil {
 		return err
 	}
+
 	return w.target().writeList(first)
 }
 
@@ -130,24 +149,29 @@ func RemoveUnchained(dir string) error {
 		if err := checkSubdirectory(filepath.Join(dir, sub)); err != nil {
 			return err
 		}
+
 		found, err := names(dir, sub)
 		if err != nil {
 			return err
 		}
+
 		for _, name := range found {
 			if name = filepath.Join(sub, name); isReleased(dir, name) {
 				released = append(released, name)
 			}
 		}
 	}
+
 	for _, name := range released {
 		if err := durable.Remove(filepath.Join(dir, name)); err != nil {
 			return err
 		}
 	}
+
 	if err := writeFile(dir, "README", []byte(readme)); err != nil {
 		return err
 	}
+
 	return writeNotice(dir)
 }
 
@@ -199,10 +223,12 @@ func (r *reader) upgradeOf(lists []teamlist.File) (first *teamlist.Signed) {
 		if signer, err := f.Signer(); err != nil || adminWith(&was.List, signer) == "" {
 			continue
 		}
+
 		s, err := teamlist.Open(f)
 		if err != nil || s.Upgrades == "" || s.Team != was.List.Team {
 			continue
 		}
+
 		forgotten := func(f teamlist.Former) bool {
 			return !s.IsFormer(f.Fingerprint) && !slices.Contains(s.Returned, f.Fingerprint)
 		}
@@ -212,7 +238,9 @@ func (r *reader) upgradeOf(lists []teamlist.File) (first *teamlist.Signed) {
 		if first != nil && first.Digest != s.Digest {
 			return nil
 		}
+
 		first = s
 	}
+
 	return first
 }

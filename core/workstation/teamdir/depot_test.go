@@ -38,16 +38,19 @@ func startDepot(c *computer) *honestDepot {
 	now := func() time.Time { return time.Now().Add(time.Duration(d.ahead.Load())) }
 	s, err := server.Open(server.Config{Data: dir + "/data", Signers: dir + "/signers", LimitBytes: 1 << 30, Log: slog.New(slog.DiscardHandler), Now: now})
 	must(t, err)
+
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	served := make(chan error)
 	go func() { served <- s.Serve(t.Context(), listener) }()
+
 	d.client = depot.NewClient("https://"+listener.Addr().String(), s.Pin(), depot.Route{})
 	t.Cleanup(func() {
 		d.client.Close()
 		must(t, <-served)
 		s.Close()
 	})
+
 	given := c.accepted.Chain.Given
 	must(t, d.as(c).SendTeam(t.Context(), given.Flat(given.ForNewParty()).Format(), c.signIn(wire.NamespaceDepotTeam)))
 	return d

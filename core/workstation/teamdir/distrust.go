@@ -49,6 +49,7 @@ func (a *Accepted) PlanDistrust(roster teamlist.Roster) *Distrust {
 			adopted = append(adopted, p)
 		}
 	}
+
 	d.Adopted = a.describe(adopted)
 	d.Dropped = a.describe(dropped)
 	d.Lists = a.listsWhere(func(s *teamlist.Signed) bool { return slices.Contains(d.keys, s.Signer) })
@@ -67,12 +68,14 @@ func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals,
 	if d.earlier, err = arrivals.inForceAt(a, since); err != nil {
 		return nil, err
 	}
+
 	head := a.Chain.inForce.Head
 	isLate := func(s *teamlist.Signed) bool { return arrivals.isAfter(s.Digest, since) }
 	var hidden []string // stolen keys that are already gone from the member list
 	isStolen := func(key string) bool {
 		return (roster.IsFormer(key) && !head.IsFormer(key)) || slices.Contains(hidden, key)
 	}
+
 	late := a.listsWhere(isLate)
 	for found := -1; found != len(hidden); {
 		found = len(hidden)
@@ -90,11 +93,13 @@ func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals,
 			}
 		}
 	}
+
 	for _, key := range roster.Former {
 		if _, counts := teamlist.FindKey(d.Roster.Keys(), key.Fingerprint); !counts || isStolen(key.Fingerprint) {
 			d.Roster.Remove(key)
 		}
 	}
+
 	d.Roster.Replace(&head.Roster, now)
 	d.Lists = a.listsWhere(func(s *teamlist.Signed) bool { return isStolen(s.Signer) && !isLate(s) })
 
@@ -107,20 +112,24 @@ func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals,
 			d.keys = append(d.keys, c.Signer)
 		}
 	}
+
 	files := maps.Clone(a.Chain.Files)
 	maps.Copy(files, d.earlier)
 	if d.without, err = readWithout(a.View.Dir, withFiles(a.View, files), isDropped); err != nil {
 		return nil, err
 	}
+
 	d.Dropped = a.describe(a.partsWhere(isDropped))
 	d.Adopted = d.without.describe(d.without.partsWhere(d.vouchesFor))
 	if len(hidden) == 0 {
 		return d, nil
 	}
+
 	before, err := arrivals.StateAt(a, since)
 	if err != nil {
 		return nil, err
 	}
+
 	d.adoptEarlier(before, hidden)
 	return d, nil
 }
@@ -178,6 +187,7 @@ func (w Writer) Distrust(d *Distrust) (Replaced, error) {
 	if err := w.checkRoster(&d.Roster); err != nil {
 		return Replaced{}, err
 	}
+
 	w.Accepted = cmp.Or(d.without, w.Accepted)
 	v := &w.Accepted.View
 	for name, f := range d.earlier {
@@ -188,15 +198,18 @@ func (w Writer) Distrust(d *Distrust) (Replaced, error) {
 			return Replaced{}, err
 		}
 	}
+
 	header := Header{Kind: kindChange, Team: string(v.Chain.Identity), List: v.List.Number + 1, Number: 1}
 	if len(d.keys) > 0 {
 		if err := w.writeChange(change{Header: header, Adopts: d.adopts, Distrusts: d.keys}); err != nil {
 			return Replaced{}, err
 		}
 	}
+
 	if d.without == nil {
 		return w.ReplaceList(d.Roster, false)
 	}
+
 	replaced, err := w.ReplaceList(d.Roster, true)
 	return Replaced{List: replaced.List}, err
 }

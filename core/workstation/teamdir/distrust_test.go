@@ -23,6 +23,7 @@ func TestAcceptedRemovalOutlastsItsSigner(t *testing.T) { // R46
 	mo.edit(db, func(m *Machine) { m.Labels = map[string]string{"shop": "7"} })
 	ada.pull(mo)
 	dana.editList(true, removing(mo.person))
+
 	wantRemovals := func(c *computer) {
 		t.Helper()
 		a := c.accepted
@@ -31,6 +32,7 @@ func TestAcceptedRemovalOutlastsItsSigner(t *testing.T) { // R46
 			t.Errorf("%s has %+v and %+v", c.name, a.Chain.Images, a.Machines)
 		}
 	}
+
 	ada.pull(dana)
 	ada.editList(true, adding(newPerson(t, "zed"), false)) // a later list must not adopt the rest
 	ada.wantProblem("fleet team save")
@@ -92,9 +94,11 @@ func TestDistrustDropsWhatHasArrivedSince(t *testing.T) { // R46
 	if !slices.Contains(plan.Dropped, "machine hers: key, name") || !slices.Contains(plan.Adopted, "machine db: key, name") {
 		t.Errorf("the plan drops %q and adopts %q", plan.Dropped, plan.Adopted)
 	}
+
 	_, err = w.Distrust(plan)
 	must(t, err)
 	mo.pull(dana)
+
 	for _, c := range []*computer{dana, mo, dana.clone("new")} {
 		c.wantProblem("")
 		wantSameEntries(t, c.accepted, before)

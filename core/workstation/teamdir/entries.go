@@ -138,11 +138,13 @@ func changeOf(was, next Machine) machineChange {
 	if next.Deleted {
 		all = []string{partDeleted, partLabel + naming.ReplacedLabel}
 	}
+
 	for _, key := range slices.Concat(slices.Sorted(maps.Keys(was.Labels)), slices.Sorted(maps.Keys(next.Labels))) {
 		if !next.Deleted && !slices.Contains(all, partLabel+key) {
 			all = append(all, partLabel+key)
 		}
 	}
+
 	was.ID = next.ID
 	c := machineChange{Machine: Machine{ID: next.ID}}
 	for _, name := range all {
@@ -154,6 +156,7 @@ func changeOf(was, next Machine) machineChange {
 			c.copyPart(&next, name)
 		}
 	}
+
 	return c
 }
 
@@ -174,28 +177,34 @@ func (c *change) check(identity teamlist.Digest) error {
 	if err := checkHeader(c.Header, kindChange, string(identity)); err != nil {
 		return err
 	}
+
 	for i := range c.Machines {
 		if err := checkMachine(&c.Machines[i].Machine, c.Machines[i].ID); err != nil {
 			return err
 		}
 	}
+
 	for _, image := range c.Images {
 		if err := image.check(); err != nil {
 			return err
 		}
 	}
+
 	for _, invitation := range c.Invitations {
 		if err := invitation.check(); err != nil {
 			return err
 		}
 	}
+
 	if c.Settings == nil {
 		return nil
 	}
+
 	s := c.Settings.Settings
 	if !slices.Contains(c.Settings.Parts, partPlane) {
 		return checkDepot(s.Depot)
 	}
+
 	return checkSettings(&s)
 }
 
@@ -226,15 +235,18 @@ func (r *reader) readChanges() {
 		maps.Copy(chain.Superseded, was.Superseded)
 		chain.Latest = was.Latest
 	}
+
 	signed, present := r.signedChanges()
 	if r.skips != nil {
 		signed = slices.DeleteFunc(signed, r.skips)
 	}
+
 	counted := r.countedChanges(signed)
 	counted = append(counted, r.lapsedChanges(signed, counted)...)
 	slices.SortFunc(counted, inSequence)
 	chain.parts = map[part]acceptedChange{}
 	chain.Images = map[machinekey.Public]Image{}
+
 	for _, c := range counted {
 		if c.lapsed {
 			c.Value = c.Value.removals()
@@ -242,6 +254,7 @@ func (r *reader) readChanges() {
 		r.applyChange(c)
 		r.applyImages(c)
 	}
+
 	r.noteLapsed()
 	for id, m := range r.next.Machines {
 		if m.Value.Deleted {
@@ -249,15 +262,18 @@ func (r *reader) readChanges() {
 			r.next.Machines[id] = m
 		}
 	}
+
 	if s := r.next.Settings; s != nil && s.Value.Plane != "" {
 		r.next.View.Settings = &s.Value
 	} else {
 		r.next.Settings = nil
 	}
+
 	inForce := map[teamlist.Digest]bool{}
 	for _, c := range chain.parts {
 		inForce[c.Digest] = true
 	}
+
 	chain.Changes = map[string]acceptedChange{}
 	for _, c := range counted {
 		if !inForce[c.Digest] && c.lapsed { // not superseded for good, because an administrator may still adopt it
@@ -293,6 +309,7 @@ func (r *reader) signedChanges() (signed []acceptedChange, present map[teamlist.
 			known[c.Digest] = c.file
 		}
 	}
+
 	present = map[teamlist.Digest]bool{}
 	room := newRoom(changesRoom, &r.next.View.List.Roster, r.counts)
 	for _, sub := range []string{SettingsDir, MachinesDir, ImagesDir} {
@@ -300,11 +317,13 @@ func (r *reader) signedChanges() (signed []acceptedChange, present map[teamlist.
 		if err != nil {
 			r.refuse(sub, err)
 		}
+
 		for _, name := range found {
 			name = filepath.Join(sub, name)
 			if r.next.Chain.Superseded[name] && sub == MachinesDir { // only for machines: an older fleet wrongly marks images and invitations as superseded
 				continue
 			}
+
 			f, err := readFile(r.dir, name, maxChange)
 			c := acceptedChange{name: name, file: f, Digest: f.Digest()}
 			if err == nil && !slices.Equal(known[c.Digest], f) {
@@ -313,6 +332,7 @@ func (r *reader) signedChanges() (signed []acceptedChange, present map[teamlist.
 			if err == nil && r.hasCounted(c.Signer) {
 				err = room.take(f, c.Signer)
 			}
+
 			switch {
 			case err == errCopy:
 			case err != nil:
@@ -327,6 +347,7 @@ func (r *reader) signedChanges() (signed []acceptedChange, present map[teamlist.
 			}
 		}
 	}
+
 	return signed, present
 }
 
@@ -348,6 +369,7 @@ func (r *reader) countedChanges(signed []acceptedChange) (counted []acceptedChan
 			}
 		}
 	}
+
 	for _, c := range signed {
 		c.by = c.Signer
 		if adopter := adopters[c.Digest]; adopter != "" && !head.IsAdmin(c.Signer) {
@@ -361,6 +383,7 @@ func (r *reader) countedChanges(signed []acceptedChange) (counted []acceptedChan
 			r.refuse(c.name, errors.New("only an administrator can change the plane or depot, or invite a limited key"))
 		}
 	}
+
 	return counted
 }
 
@@ -370,6 +393,7 @@ func (r *reader) parseChange(c *acceptedChange) bool {
 	if c.file == nil {
 		return false
 	}
+
 	var err error
 	if c.Value.Kind == "" { // an empty Kind means that the file has not been parsed yet
 		if err = decode(c.file.Text(), &c.Value); err == nil {
@@ -383,6 +407,7 @@ func (r *reader) parseChange(c *acceptedChange) bool {
 		r.refuse(c.name, err)
 		c.file = nil
 	}
+
 	return err == nil
 }
 
@@ -391,12 +416,15 @@ func (r *reader) applyChange(c acceptedChange) {
 	if chain.Latest.Before(c.Value.Header) {
 		chain.Latest = c.Value.Header
 	}
+
 	for _, key := range c.Value.Distrusts {
 		chain.parts[part{key, partDistrusted}] = c
 	}
+
 	for _, invitation := range c.Value.Invitations {
 		chain.parts[part{invitation.For, partInvitation}] = c
 	}
+
 	if s := c.Value.Settings; s != nil {
 		r.next.Settings = cmp.Or(r.next.Settings, &Signed[Settings]{})
 		for _, name := range s.Parts {
@@ -404,16 +432,19 @@ func (r *reader) applyChange(c acceptedChange) {
 			chain.parts[part{"", name}] = c
 		}
 	}
+
 	for _, changed := range c.Value.Machines {
 		m := r.next.Machines[changed.ID]
 		m.Value.ID = changed.ID
 		m.Signer = cmp.Or(c.by, m.Signer)
+
 		for _, name := range changed.Parts {
 			if name != partDeleted || changed.Deleted { // a deletion is final, because the plane never reuses an ID
 				m.Value.copyPart(&changed.Machine, name)
 				chain.parts[part{changed.ID, name}] = c
 			}
 		}
+
 		if len(m.Value.Labels) == 0 {
 			m.Value.Labels = nil
 		}

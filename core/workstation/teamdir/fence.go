@@ -52,11 +52,13 @@ func Fence(dir string) error {
 		if !isListName(name) || strings.HasSuffix(name, fencedSuffix) {
 			continue
 		}
+
 		name = filepath.Join(ListsDir, name)
 		f, err := readFile(dir, name, teamlist.MaxFile)
 		if err != nil {
 			continue // an older fleet cannot read it either
 		}
+
 		if err := (target{dir: dir, upgraded: true}).write(name, f); err != nil {
 			return err
 		}
@@ -64,5 +66,6 @@ func Fence(dir string) error {
 			return err
 		}
 	}
+
 	return err
 }

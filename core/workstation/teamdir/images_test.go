@@ -25,10 +25,12 @@ func TestImageOutlastsItsMaker(t *testing.T) { // R7
 	dana.pull(mo)
 	dana.editList(false, removing(mo.person))
 	dana.wantProblem("")
+
 	record := dana.accepted.Chain.Images[image.Signing]
 	if got, fits := record.Open(dana.teamKeys); !fits || got.Seal.Reveal() != image.Seal.Reveal() || record.By != "mo" {
 		t.Errorf("cannot open %+v", record)
 	}
+
 	later := mo.addImage()
 	dana.pull(mo)
 	if _, counts := dana.accepted.Chain.Images[later.Signing]; counts {

@@ -73,20 +73,24 @@ func (a *Accepted) openInvitations(now time.Time) (open []Invitation) {
 		_, key := a.View.Holder(fingerprint)
 		return key != nil && !key.Limited
 	}
+
 	for p, c := range a.Chain.parts {
 		if p.name != partInvitation {
 			continue
 		}
+
 		i := c.Value.Invitations[slices.IndexFunc(c.Value.Invitations, func(i Invitation) bool { return i.For == p.machine })]
 		person, key := a.View.Holder(i.For)
 		author, _ := a.View.Holder(c.Signer)
 		mayInvite := isFull(c.Signer) && (author.Admin || author == person)
 		isOpenForJob := key != nil && key.Limited && i.isLasting()
+
 		isOpenForPerson := now.Before(i.Until) && isFull(i.For) && mayInvite
 		if isOpenForJob || isOpenForPerson {
 			open = append(open, i)
 		}
 	}
+
 	return open
 }
 
@@ -111,6 +115,7 @@ func (a *Accepted) envelopes(ring *keyRing, served []string, now time.Time) (env
 		if slices.Contains(served, name) || ring.find(a.View.Chain.Key) == nil {
 			continue
 		}
+
 		var public []string
 		for _, list := range a.Chain.inForce.Lists() {
 			if i.isLasting() {
@@ -119,12 +124,14 @@ func (a *Accepted) envelopes(ring *keyRing, served []string, now time.Time) (env
 				public = append(public, list.Key)
 			}
 		}
+
 		sealed, err := depot.Seal([]string{i.Reader}, formatKeys(ring.findAll(public)))
 		if err != nil {
 			return nil, err
 		}
 		envelopes = append(envelopes, depot.Envelope{Invitation: name, For: i.For, Until: i.Until, Sealed: sealed})
 	}
+
 	return envelopes, nil
 }
 

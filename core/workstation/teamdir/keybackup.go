@@ -44,26 +44,31 @@ func SignKeyBackup(v *View, teamKeys []*depot.Key, key teamlist.SigningKey) (tea
 	if err != nil {
 		return nil, err
 	}
+
 	//lint:ignore SA1019 the backup must open with the SSH key alone
 	recipient, err := agessh.ParseRecipient(signerfile.Of(public).Key)
 	if err != nil {
 		return nil, err
 	}
+
 	var sealed bytes.Buffer
 	w, err := age.Encrypt(&sealed, recipient)
 	if err != nil {
 		return nil, err
 	}
+
 	if _, err := w.Write(formatKeys(teamKeys)); err != nil {
 		return nil, err
 	}
 	if err := w.Close(); err != nil {
 		return nil, err
 	}
+
 	text, err := json.Marshal(KeyBackup{Kind: kindKeyBackup, Team: v.List.Team, Pin: v.Chain.Pin, Key: v.Chain.Key, Sealed: sealed.Bytes()})
 	if err != nil {
 		return nil, err
 	}
+
 	return teamlist.Sign(append(text, '\n'), key)
 }
 

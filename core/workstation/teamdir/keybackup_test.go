@@ -25,6 +25,7 @@ func FuzzOnlyOwnKeyBackupCounts(f *testing.F) { // R46
 		f.Add([]byte(file))
 		return file, ssh.FingerprintSHA256(signer.PublicKey())
 	}
+
 	own, fingerprint := backupBy(1, "ours")
 	backupBy(2, "ours")
 	backupBy(1, "other")
@@ -32,6 +33,7 @@ func FuzzOnlyOwnKeyBackupCounts(f *testing.F) { // R46
 	if VerifyKeyBackup(own, "ours", fingerprint) == nil {
 		f.Fatal("the valid backup is refused")
 	}
+
 	f.Fuzz(func(t *testing.T, file []byte) {
 		if got := VerifyKeyBackup(file, "ours", fingerprint); got != nil && got.Pin != "ours1" {
 			t.Errorf("accepted %+v", got)

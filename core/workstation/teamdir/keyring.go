@@ -64,6 +64,7 @@ func (r *keyRing) open(wanted string) {
 			untried = append(untried, sealed)
 			continue
 		}
+
 		if r.known[wanted] != nil {
 			break
 		}
@@ -74,6 +75,7 @@ func (r *keyRing) open(wanted string) {
 			r.known[wanted] = key
 		}
 	}
+
 	r.sealed[wanted] = untried
 }
 

@@ -105,17 +105,21 @@ func (l *Link) Destination() (string, sshconfig.Flags) {
 	if l.ProxyCommand != "" {
 		flags.Options = append(flags.Options, "ProxyCommand="+strings.ReplaceAll(l.ProxyCommand, "%", "%%"))
 	}
+
 	host := l.Host
 	if strings.Contains(host, ":") {
 		host = "[" + host + "]"
 	}
+
 	if l.Port != 0 && l.Port != 22 { // put the port in the destination, because listings do not show flags
 		host += ":" + strconv.Itoa(l.Port)
 		flags.Port = 0
 	}
+
 	if l.Sudo() {
 		return host, flags
 	}
+
 	return l.Account + "@" + host, flags
 }
 
@@ -135,11 +139,13 @@ func (l *Link) Check() error {
 	if l.HostKeyAlias != "" {
 		words = append(words, l.HostKeyAlias)
 	}
+
 	for _, word := range words {
 		if !isWord(word) {
 			return fmt.Errorf("%q is not a plain name", word)
 		}
 	}
+
 	unprintable := func(text string) bool { return printable.Line(text) != text }
 	switch {
 	case l.Port < 0 || l.Port > 65535:
@@ -157,6 +163,7 @@ func (l *Link) Check() error {
 	case l.Transport != "" || len(l.TransportOptions) > 0:
 		return l.transport().Check()
 	}
+
 	return nil
 }
 
@@ -168,19 +175,23 @@ func (m *Machine) Check() error {
 	if m.Name != "" && wire.CheckName(m.Name) != nil {
 		return fmt.Errorf("%q: %w", m.Name, wire.ErrName)
 	}
+
 	for _, address := range []string{m.AudienceKey, m.JoinAudienceKey} {
 		if _, err := order.ParseAudienceKey(address); err != nil && address != "" {
 			return errors.New("the machine's encryption key is malformed")
 		}
 	}
+
 	for _, key := range []machinekey.Public{m.Key, m.JoinKey} {
 		if _, err := key.SSH(); err != nil && key != "" {
 			return err
 		}
 	}
+
 	if m.Link == nil {
 		return nil
 	}
+
 	return m.Link.Check()
 }
 

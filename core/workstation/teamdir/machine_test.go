@@ -33,6 +33,7 @@ func TestEntryCannotCarryOptionsOrPaths(t *testing.T) { // R46
 			t.Errorf("%s: accepted", name)
 		}
 	}
+
 	if checkMachine(&Machine{ID: wire.NewMachineID()}, wire.NewMachineID()) == nil {
 		t.Error("another machine's entry is accepted")
 	}
@@ -45,13 +46,16 @@ func TestFilesStayInsideDirectory(t *testing.T) { // R46
 			t.Errorf("isOwnName(%s): got %t, want %t", prefix, got, want)
 		}
 	}
+
 	if isOwnName(MachinesDir+"/a"+uniqueName("", f), teamlist.File("other")) {
 		t.Error("a file can take the name of another")
 	}
+
 	dir := t.TempDir()
 	if err := os.Symlink(t.TempDir(), dir+"/link"); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, want := range map[string]bool{"plain/a": true, "link/a": false} {
 		if err := writeFile(dir, name, f); (err == nil) != want {
 			t.Errorf("writeFile(%s): got %v, want success %t", name, err, want)

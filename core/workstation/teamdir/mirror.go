@@ -179,11 +179,13 @@ func (m *Mirror) Fetch(ctx context.Context) error {
 				break
 			}
 		}
+
 		ring, err := m.fetch(ctx, l)
 		if err == nil && len(ring.findAll(slices.Collect(maps.Keys(l.Skipped)))) > 0 {
 			l.Cursor = ""
 			_, err = m.fetch(ctx, l)
 		}
+
 		return err
 	})
 }
@@ -193,25 +195,31 @@ func (m *Mirror) fetch(ctx context.Context, l *ledger) (*keyRing, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	ring, err := m.keyRing()
 	if err != nil {
 		return nil, err
 	}
+
 	for _, pack := range packs {
 		for name, sealed := range pack.SealedKeys {
 			ring.offer(name, sealed)
 		}
 	}
+
 	if m.last.Key != "" && ring.find(m.last.Key) == nil {
 		return nil, ErrNoDirectoryKey
 	}
+
 	files := map[string]teamlist.File{}
 	for _, pack := range packs {
 		l.unpack(pack, ring, files)
 	}
+
 	if err := m.take(l, files); err != nil {
 		return nil, err
 	}
+
 	l.Settled = ""
 	return ring, m.save(l)
 }
@@ -225,12 +233,14 @@ func (m *Mirror) download(ctx context.Context, l *ledger) (packs []depot.Pack, _
 		if err != nil {
 			return nil, err
 		}
+
 		if m.last.Restarted || l.Cursor == "" {
 			clear(l.Skipped)
 			for name := range l.Files {
 				l.Lacking[name] = true
 			}
 		}
+
 		before := total
 		for _, text := range texts {
 			total += depot.Cost(int64(len(text)))
@@ -239,12 +249,14 @@ func (m *Mirror) download(ctx context.Context, l *ledger) (packs []depot.Pack, _
 				packs = append(packs, pack)
 			}
 		}
+
 		if m.last.More { // charge a full page, so that endless tiny pages also reach the limit
 			total = max(total, before+depot.PageBytes)
 		}
 		if total > depot.MaxDirectory || len(m.last.Cursor) > maxWord {
 			return nil, errDirectoryTooLarge
 		}
+
 		l.Cursor = m.last.Cursor
 		if !m.last.More {
 			return packs, nil
@@ -288,21 +300,25 @@ func (l *ledger) unpack(pack depot.Pack, ring *keyRing, into map[string]teamlist
 			}
 		}
 	}
+
 	add(pack.Lists, ListsDir)
 	add(pack.Additions, PeopleDir)
 	add(pack.SealedKeys, KeysDir)
 	if len(pack.Sealed) == 0 {
 		return
 	}
+
 	key := ring.find(pack.Key)
 	if key == nil {
 		l.Skipped[pack.Key] = true
 		return
 	}
+
 	var changes map[string][]byte
 	if text, err := key.Open(pack.Sealed); err == nil && json.Unmarshal(text, &changes) == nil {
 		add(changes, SettingsDir, MachinesDir, ImagesDir)
 	}
+
 	for name := range changes {
 		if into[name] != nil && l.SealedFor[name] == "" {
 			l.SealedFor[name] = tag(pack.Key)
@@ -318,6 +334,7 @@ func (m *Mirror) take(l *ledger, files map[string]teamlist.File) error {
 	if !ownChangeWaits {
 		l.Late = nil
 	}
+
 	for name, f := range files {
 		if l.Files[name] == "" {
 			l.Files[name] = digestOf(f)
@@ -326,9 +343,11 @@ func (m *Mirror) take(l *ledger, files map[string]teamlist.File) error {
 			}
 			l.Bytes += int64(len(f))
 		}
+
 		if l.Files[name] != digestOf(f) {
 			continue
 		}
+
 		delete(l.Lacking, name)
 		switch {
 		case m.recordedFile(l, name) != nil:
@@ -338,14 +357,17 @@ func (m *Mirror) take(l *ledger, files map[string]teamlist.File) error {
 			others = append(others, name)
 		}
 	}
+
 	if l.Bytes > depot.MaxDirectory || len(l.Files) > maxFiles {
 		return errDirectoryTooLarge
 	}
+
 	for _, name := range append(others, lists...) {
 		if err := m.writeFetched(fenced(name, files[name])); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -356,10 +378,12 @@ func (m *Mirror) writeFetched(name string, content []byte) error {
 	if err := errors.Join(os.MkdirAll(m.Dir, 0o755), checkSubdirectory(filepath.Dir(path))); err != nil {
 		return err
 	}
+
 	file, err := durable.CreateTemp(filepath.Split(path))
 	if err != nil {
 		return err
 	}
+
 	_, err = file.Write(content)
 	if err = errors.Join(err, file.Chmod(0o644), file.Close()); err == nil {
 		err = os.Rename(file.Name(), path)
@@ -367,5 +391,6 @@ func (m *Mirror) writeFetched(name string, content []byte) error {
 	if err != nil {
 		os.Remove(file.Name())
 	}
+
 	return err
 }

@@ -26,6 +26,7 @@ func TestFileFromBranchIsNotUploaded(t *testing.T) { // R46
 	if !ada.hasText("own-change") || ada.hasText("from-branch") {
 		t.Error("the colleague must get the computer's own change, and no other")
 	}
+
 	ada.editList(true, adding(newPerson(t, "zed"), false))
 	dana.pull(ada)
 	if err := dana.exchange(); !errors.Is(err, ErrForeignList) {
@@ -40,6 +41,7 @@ func TestWithheldRemovalRevealsNoLaterChange(t *testing.T) { // R46
 	dana.editList(true, removing(mo.person))
 	dana.edit(web, renaming("after-removal"))
 	must(t, dana.exchange())
+
 	d.packs[len(d.packs)-1].Lists = nil
 	must(t, ada.exchange())
 	d.packs = nil
@@ -62,17 +64,21 @@ func TestDepotTakesOnlyWhatContinuesItsList(t *testing.T) { // R46
 			t.Errorf("%s without the depot's list: %v", c.name, err)
 		}
 	}
+
 	must(t, mo.exchange())
 	if err := ada.exchange(); !errors.Is(err, ErrOtherList) || !ada.hasText("late") {
 		t.Errorf("the later administrator: %v", err)
 	}
+
 	if race := ada.mirror.LostRace(ada.accepted, time.Now()); race == nil || len(race.Contested) > 0 || len(race.Joined.Members) != 5 {
 		t.Errorf("got the race %+v", race)
 	}
+
 	ada.editList(true, limiting(dana.person, "true"))
 	if race := ada.mirror.LostRace(ada.accepted, time.Now()); !slices.Equal(race.Contested, []string{"dana"}) {
 		t.Errorf("after a change of the other signer, the contested members are %v", race.Contested)
 	}
+
 	ada.editList(true, removing(dana.person))
 	if race := ada.mirror.LostRace(ada.accepted, time.Now()); len(race.Contested) > 0 || race.Joined.Member("ira") != nil {
 		t.Errorf("after the removal of the other signer: %+v", race)
@@ -98,10 +104,12 @@ func TestOnlyRightfulAndUnusedInvitationsGetKeys(t *testing.T) { // R46
 	for _, key := range []Key{{Fingerprint: dana.fingerprint()}, {Fingerprint: mo.fingerprint()}, {Fingerprint: dana.fingerprint(), Limited: true}} {
 		must(t, mo.writer().Invite([]Key{key}, mo.own.Reader(), time.Now()))
 	}
+
 	w := mo.writer()
 	if open := w.Accepted.openInvitations(time.Now()); len(open) != 1 || open[0].For != mo.fingerprint() {
 		t.Errorf("a member has opened %+v", open)
 	}
+
 	must(t, w.CloseInvitation(mo.own.Reader(), time.Now()))
 	if open := mo.writer().Accepted.openInvitations(time.Now()); len(open) > 0 {
 		t.Errorf("after its use, %+v is open", open)
@@ -118,31 +126,37 @@ func TestOnlyPresentKeysReadShelf(t *testing.T) { // R46
 	room, err := d.as(mo).Reserve(ctx, depot.Need{Until: time.Now().Add(time.Hour), LimitBytes: 1, Sign: mo.signIn(wire.NamespaceRoom)})
 	must(t, err)
 	must(t, shelf.Put(ctx, room, "a/files.1.0", []byte("x"), time.Time{}))
+
 	earlier := dana.accepted.View.ListDigest
 	dana.moveTo(d, mo)
 	const name = "a/files.2.0"
 	if err := depot.SealedUnder(shelf, earlier).Put(ctx, room, name, []byte("x"), time.Time{}); !depot.HasStatus(err, http.StatusConflict) {
 		t.Errorf("under an earlier list: %v", err)
 	}
+
 	must(t, depot.SealedUnder(shelf, dana.accepted.View.ListDigest).Put(ctx, room, name, []byte("x"), time.Time{}))
 	link, err := shelf.ObjectURL(room, name)
 	must(t, err)
+
 	reads := func(s depot.Shelf, link string) [3]bool {
 		_, listErr := s.List(ctx, "")
 		_, getErr := s.Get(ctx, name)
 		_, linkErr := d.client.Follow(ctx, link)
 		return [3]bool{listErr == nil, getErr == nil, linkErr == nil}
 	}
+
 	mo.touches = 0
 	if got := reads(shelf, link); got != [3]bool{true, true, true} || mo.touches != 1 {
 		t.Errorf("a member reads %v, with %d signatures", got, mo.touches)
 	}
+
 	if got := reads(stranger, link+"0"); got != [3]bool{} {
 		t.Errorf("a stranger reads %v", got)
 	}
 	if _, err := stranger.Get(ctx, "a/files.1.0"); err != nil {
 		t.Errorf("the link of an order from before the upgrade: %v", err)
 	}
+
 	dana.editList(true, removing(mo.person))
 	must(t, dana.exchange())
 	if got := reads(shelf, link); got != [3]bool{} || mo.exchange() == nil {
@@ -163,6 +177,7 @@ func TestInvitationOfPersonEndsAndThatOfJobLasts(t *testing.T) { // R46
 	if err := orphan.exchange(); !errors.Is(err, ErrNoDirectoryKey) {
 		t.Errorf("after the removal of its signer: %v", err)
 	}
+
 	person := dana.invite(d, "dana")
 	must(t, person.exchange())
 	must(t, job.mirror.Fetch(t.Context()))
@@ -170,12 +185,14 @@ func TestInvitationOfPersonEndsAndThatOfJobLasts(t *testing.T) { // R46
 	if err := person.exchange(); !errors.Is(err, ErrNoDirectoryKey) {
 		t.Errorf("after a week: %v", err)
 	}
+
 	must(t, os.RemoveAll(job.dir))
 	must(t, job.mirror.Fetch(t.Context()))
 	job.wantProblem("")
 	if len(job.accepted.Live()) != 1 || len(job.mirror.InvitedTeamKeys(job.accepted)) > 0 {
 		t.Error("the job must have the machine, and no key of the team")
 	}
+
 	if err := job.mirror.Remote.AddToDirectory(t.Context(), depot.Deposit{}); !depot.HasStatus(err, http.StatusForbidden) {
 		t.Errorf("a deposit of the job: %v", err)
 	}
@@ -187,6 +204,7 @@ func FuzzUnpack(f *testing.F) {
 		text, _ := json.Marshal(depot.Pack{Lists: map[string][]byte{uniqueName(prefix, content): content}, Sealed: content})
 		f.Add(text)
 	}
+
 	f.Fuzz(func(t *testing.T, text []byte) {
 		var pack depot.Pack
 		if json.Unmarshal(text, &pack) != nil {

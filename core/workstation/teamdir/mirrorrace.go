@@ -27,11 +27,13 @@ func (m *Mirror) LostRace(a *Accepted, now time.Time) *Race {
 	if !m.Outbox.HasList(ours) || theirs == nil || chain.Follows(ours.Digest, theirs.Digest) || chain.Follows(theirs.Digest, ours.Digest) {
 		return nil
 	}
+
 	race := &Race{Ours: ours, Theirs: theirs, Contested: chain.Contested(ours, theirs), Joined: chain.Merge(ours, []*teamlist.Signed{ours, theirs}, now)}
 	if chain.IsVoid(ours, theirs) && chain.Base(ours, theirs).
 		Within(&theirs.Roster) { // a key that we removed wrote their list, and it revokes nothing, so merging is safe
 		race.Contested = nil
 	}
+
 	return race
 }
 
@@ -46,6 +48,7 @@ func (m *Mirror) AdoptLate(w Writer) (adopted []string, _ error) {
 	if before == nil || !m.Outbox.HasList(a.Chain.inForce.Head) {
 		return nil, nil
 	}
+
 	wasFull := hasFullKey(&before.Roster)
 	adoption := change{Header: w.nextHeader()}
 	l := m.readLedger()
@@ -58,14 +61,17 @@ func (m *Mirror) AdoptLate(w Writer) (adopted []string, _ error) {
 		if !isMachineOrImage || !wasFull(signer) || !a.View.List.IsFormer(signer) || isDistrusted {
 			continue
 		}
+
 		var c change
 		if decode(f.Text(), &c) == nil && c.List <= before.Number && !c.needsAdmin() {
 			adoption.Adopts = append(adoption.Adopts, f.Digest())
 			adopted = append(adopted, name)
 		}
 	}
+
 	if len(adopted) == 0 {
 		return nil, nil
 	}
+
 	return adopted, w.writeChange(adoption)
 }

@@ -45,12 +45,14 @@ func (m *Mirror) ownLists(a *Accepted, l *ledger, waiting map[string]teamlist.Fi
 			additions = append(additions, f)
 		}
 	}
+
 	for _, list := range slices.Backward(a.Chain.inForce.Lists()) {
 		if list.Carrier == teamlist.CarrierDepot && (isOwn(chainListFile(list)) || list.Digest == m.DepotList()) {
 			own, _ := a.Chain.chain.InForceAt(list, additions)
 			return own, nil
 		}
 	}
+
 	return nil, ErrOtherList
 }
 
@@ -88,27 +90,33 @@ func (m *Mirror) planDeposits(a *Accepted, l *ledger) ([]plannedDeposit, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	own, err := m.ownLists(a, l, files)
 	if err != nil || !own.Has(m.DepotList()) {
 		maps.DeleteFunc(files, func(name string, _ teamlist.File) bool { return filepath.Dir(name) != PeopleDir })
 		return divide(nil, files), ErrOtherList
 	}
+
 	if own.Head.Digest != a.View.Chain.Pin {
 		return nil, ErrForeignList
 	}
+
 	m.selectFiles(l, own, files)
 	deposits := divide(own.Head, files)
 	if len(deposits) > 1 && own.Head.Digest != m.DepotList() {
 		return nil, ErrFarBehind
 	}
+
 	served := m.last.Served
 	if m.last.Key != own.Head.DirectoryKey {
 		served = nil
 	}
+
 	ring, err := m.keyRing()
 	if err != nil {
 		return nil, err
 	}
+
 	envelopes, err := a.envelopes(ring, served, time.Now())
 	if len(deposits) == 0 && len(envelopes) > 0 {
 		deposits = []plannedDeposit{{list: own.Head}}
@@ -116,6 +124,7 @@ func (m *Mirror) planDeposits(a *Accepted, l *ledger) ([]plannedDeposit, error) 
 	if len(deposits) > 0 {
 		deposits[0].envelopes = envelopes
 	}
+
 	return deposits, err
 }
 
@@ -129,11 +138,13 @@ func (m *Mirror) selectFiles(l *ledger, own *teamlist.InForce, files map[string]
 	for _, list := range own.Lists() {
 		isEarlierKey[tag(list.DirectoryKey)] = true
 	}
+
 	for name := range l.Lacking {
 		if f := m.recordedFile(l, name); f != nil && isEarlierKey[l.SealedFor[name]] {
 			files[name] = f
 		}
 	}
+
 	for name, f := range files {
 		isStored := l.Files[name] != "" && !l.Lacking[name]
 		if isStored || (filepath.Dir(name) == ListsDir && !own.Has(f.Digest())) {
@@ -141,11 +152,13 @@ func (m *Mirror) selectFiles(l *ledger, own *teamlist.InForce, files map[string]
 			os.Remove(m.Outbox.path(name)) // on an error, the next command tries again
 		}
 	}
+
 	for _, list := range own.Lists() {
 		if name := chainListFile(list); l.Cursor != "" && l.Files[name] == "" {
 			files[name] = list.File
 		}
 	}
+
 	for _, f := range own.Update(m.DepotList()).Lists {
 		files[chainListFile(own.List(f.Digest()))] = f
 	}
@@ -169,6 +182,7 @@ func divide(list *teamlist.Signed, files map[string]teamlist.File) (deposits []p
 			size += len(files[name])
 		}
 	}
+
 	return deposits
 }
 
@@ -177,19 +191,24 @@ func (m *Mirror) send(ctx context.Context, l *ledger, planned plannedDeposit) er
 	if err != nil {
 		return err
 	}
+
 	if err := m.Remote.AddToDirectory(ctx, deposit); err != nil {
 		return err
 	}
+
 	for name, f := range planned.files {
 		l.Files[name] = digestOf(f)
 		delete(l.Lacking, name)
 	}
+
 	if err := m.save(l); err != nil {
 		return err
 	}
+
 	for name := range planned.files {
 		os.Remove(m.Outbox.path(name)) // on an error, selectFiles removes it later
 	}
+
 	return nil
 }
 
@@ -201,6 +220,7 @@ func (p plannedDeposit) seal() (depot.Deposit, error) {
 	if len(p.files) == 0 {
 		return deposit, nil
 	}
+
 	in := func(subs ...string) map[string][]byte {
 		files := map[string][]byte{}
 		for name, f := range p.files {
@@ -210,15 +230,18 @@ func (p plannedDeposit) seal() (depot.Deposit, error) {
 		}
 		return files
 	}
+
 	deposit.Pack = &depot.Pack{Lists: in(ListsDir), Additions: in(PeopleDir), SealedKeys: in(KeysDir)}
 	changes := in(SettingsDir, MachinesDir, ImagesDir)
 	if len(changes) == 0 {
 		return deposit, nil
 	}
+
 	text, err := json.Marshal(changes)
 	if err != nil {
 		return deposit, err
 	}
+
 	deposit.Pack.Key = p.list.DirectoryKey
 	deposit.Pack.Sealed, err = depot.Seal([]string{p.list.DirectoryKey}, text)
 	return deposit, err

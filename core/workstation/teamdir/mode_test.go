@@ -11,6 +11,7 @@ func TestModeDecidesFeatures(t *testing.T) {
 	team := func(carrier teamlist.Carrier, at *Depot) *View {
 		return &View{Chain: &ChainView{Carrier: carrier}, Settings: &Settings{Depot: at}}
 	}
+
 	const old = "team_not_upgraded"
 	for name, test := range map[string]struct {
 		view            *View

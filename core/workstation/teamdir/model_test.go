@@ -84,6 +84,7 @@ func (m *model) sync(c *computer) {
 	if c.read().Chain.Withheld {
 		return
 	}
+
 	u := c.accepted.Chain.Given.Update("")
 	m.updates = append(m.updates, u)
 	for i := range m.machines {
@@ -207,6 +208,7 @@ func (m *model) useDepot(isHonest bool) {
 	if isHonest {
 		m.depot = startDepot(dana)
 	}
+
 	dana.moveTo(m.depot, m.honest[1], m.her)
 	lies := rand.New(rand.NewPCG(m.random.Uint64(), 0))
 	dishonest.shows = func(packs []depot.Pack) []depot.Pack {
@@ -222,14 +224,17 @@ func (m *model) checkDepot() {
 		m.mergeIfPossible(c)
 		m.push(c)
 	}
+
 	dishonest, lies := m.depot.(*dishonestDepot)
 	if lies {
 		dishonest.shows = nil
 	}
+
 	herErr := m.her.mirror.Fetch(m.t.Context())
 	if m.her.hasText(afterRemoval) {
 		m.t.Error("she has read a change from after her removal")
 	}
+
 	for _, c := range m.honest {
 		if !lies && (herErr == nil || !c.hasText(afterRemoval) || c.accepted.View.Chain.Pin != c.mirror.DepotList()) {
 			m.t.Errorf("%s does not have what the depot has, or she still reads there (%v)", c.name, herErr)
@@ -257,16 +262,19 @@ func playModel(t *testing.T, carrier string, seed uint64, sheIsAdmin bool) (done
 	ira := newPerson(t, "ira")
 	dana.editList(true, adding(ira, sheIsAdmin))
 	ada.pull(dana)
+
 	m := &model{t: t, random: rand.New(rand.NewPCG(seed, 0)), honest: []*computer{dana, ada}, her: dana.clone("ira"), mo: mo.person,
 		repo: filepath.Join(t.TempDir(), "repo"), herKeys: []person{ira}, confirmed: make([][]teamlist.Digest, 3)}
 	if carrier != "git" {
 		m.useDepot(carrier == "honest depot")
 	}
+
 	m.push(dana)
 	for i := range m.confirmed {
 		m.machines = append(m.machines, t.TempDir())
 		must(t, m.syncMachine(i, dana.accepted.Chain.Given))
 	}
+
 	for step := range 50 {
 		switch {
 		case m.removal == "" && step > 5:
@@ -282,11 +290,14 @@ func playModel(t *testing.T, carrier string, seed uint64, sheIsAdmin bool) (done
 		default:
 			m.honestStep()
 		}
+
 		m.check()
 	}
+
 	if m.depot != nil {
 		m.checkDepot()
 	}
+
 	return m.done
 }
 
@@ -306,6 +317,7 @@ func playModels(t *testing.T, carrier string, plays int) {
 			}
 		})
 	}
+
 	if done == 0 {
 		t.Error("no play has reached a finished removal, so the model shows nothing")
 	}

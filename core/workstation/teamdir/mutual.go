@@ -36,13 +36,16 @@ func (v *View) noteMutualRemovals(chain *teamlist.Chain, head *teamlist.Signed) 
 		ours := chain.Between(side.Digest, head.Digest)
 		theirs := chain.Between(head.Digest, side.Digest)
 		followed := slices.IndexFunc(ours, func(s *teamlist.Signed) bool { return base.IsAdmin(s.Signer) && !side.IsAdmin(s.Signer) })
+
 		ignored := slices.IndexFunc(theirs, func(s *teamlist.Signed) bool { return head.IsFormer(s.Signer) })
 		if followed < 0 || ignored < 0 {
 			continue
 		}
+
 		text := fmt.Sprintf("this workstation follows a member list signed by %s, who was removed or demoted on the branch of %s",
 			v.SignerName(ours[followed].Signer), v.SignerName(theirs[ignored].Signer))
 		v.Problems = slices.Insert(v.Problems, 0, mutualRemoval+printable.Line(text))
 	}
+
 	v.Problems = v.Problems[:min(len(v.Problems), maxProblems)]
 }

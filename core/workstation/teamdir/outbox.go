@@ -50,6 +50,7 @@ func (o Outbox) AddAccepted(a *Accepted) error {
 			return err
 		}
 	}
+
 	teamKeys, err := names(a.View.Dir, KeysDir)
 	for _, name := range teamKeys {
 		name = filepath.Join(KeysDir, name)
@@ -57,6 +58,7 @@ func (o Outbox) AddAccepted(a *Accepted) error {
 			err = o.Add(name, f)
 		}
 	}
+
 	return err
 }
 
@@ -94,10 +96,12 @@ func (o Outbox) Deliverable(inForce *teamlist.InForce) *teamlist.InForce {
 	if o.Len() == 0 {
 		return inForce
 	}
+
 	head := inForce.Head
 	for o.HasList(head) && onlyAdds(inForce, head) {
 		head = inForce.List(head.Previous[0])
 	}
+
 	var stored []teamlist.File
 	for _, added := range inForce.Added {
 		signer, _ := teamlist.FindKey(inForce.Keys, added.Signer)
@@ -105,6 +109,7 @@ func (o Outbox) Deliverable(inForce *teamlist.InForce) *teamlist.InForce {
 			stored = append(stored, added.File)
 		}
 	}
+
 	return inForce.At(head, stored)
 }
 

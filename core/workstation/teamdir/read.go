@@ -63,6 +63,7 @@ func readWithout(dir string, previous *Accepted, skips func(acceptedChange) bool
 		Lost: map[string]bool{}, LinkSigners: map[string]string{}}
 	r := &reader{dir: dir, previous: previous, next: next, skips: skips}
 	lists := r.readChainLists(&was)
+
 	var err error
 	if start := r.chainStart(lists.files); start != nil {
 		err = r.readChain(start, lists)
@@ -72,6 +73,7 @@ func readWithout(dir string, previous *Accepted, skips func(acceptedChange) bool
 	if err != nil {
 		return nil, err
 	}
+
 	machines, err := json.Marshal(r.next.Machines)
 	r.next.View.Revision = digestOf(machines)
 	return r.next, err
@@ -152,6 +154,7 @@ func Identify(dir, pin string) (Origin, error) {
 	if err == nil && !teamlist.Digest(pin).Valid() {
 		return Origin{Team: first.Team, Admin: adminWith(&first.List, first.signer), Fingerprint: first.signer}, nil
 	}
+
 	switch origin, found := identifyChain(dir, pin); {
 	case found:
 		return origin, nil
@@ -160,5 +163,6 @@ func Identify(dir, pin string) (Origin, error) {
 	case errors.Is(err, fs.ErrNotExist):
 		return Origin{}, ErrNoTeam
 	}
+
 	return Origin{}, fmt.Errorf("%s: %w", listFile(1), err)
 }

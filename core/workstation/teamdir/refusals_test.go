@@ -37,12 +37,14 @@ func TestInvitationEndsAfterAWeekOrWithEitherKey(t *testing.T) { // R46
 	_, ada, mo := newTeam(t)
 	now := time.Now()
 	must(t, ada.writer().Invite([]Key{{Fingerprint: mo.fingerprint()}}, mo.own.Reader(), now))
+
 	accepted := ada.writer().Accepted
 	for age, want := range map[time.Duration]int{week - time.Second: 1, week: 0} {
 		if open := accepted.openInvitations(now.Add(age)); len(open) != want {
 			t.Errorf("after %v: got %d open invitations", age, len(open))
 		}
 	}
+
 	for _, c := range []*computer{ada, mo} {
 		_, key := accepted.View.Holder(c.fingerprint())
 		key.Limited = true

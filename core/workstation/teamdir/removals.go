@@ -51,12 +51,14 @@ func (r *reader) lapsedChanges(signed, counted []acceptedChange) (lapsed []accep
 		counts[c.Digest] = true
 		distrusted = append(distrusted, c.Value.Distrusts...)
 	}
+
 	for _, c := range signed {
 		if c.wasAccepted && !counts[c.Digest] && !slices.Contains(distrusted, c.Signer) && r.parseChange(&c) {
 			c.lapsed = true
 			lapsed = append(lapsed, c)
 		}
 	}
+
 	return lapsed
 }
 
@@ -86,6 +88,7 @@ func (w Writer) RepeatRemovals() error {
 	if len(parts) == 0 {
 		return nil
 	}
+
 	c := change{Header: w.nextHeader()}
 	for _, p := range parts {
 		if p.name == partRetired {
@@ -94,6 +97,7 @@ func (w Writer) RepeatRemovals() error {
 		}
 		c.Machines = append(c.Machines, machineChange{Parts: []string{p.name}, Machine: Machine{ID: p.machine, Deleted: p.name == partDeleted}})
 	}
+
 	return w.writeChange(c)
 }
 
@@ -125,6 +129,7 @@ func (a *Accepted) describe(parts []part) (lines []string) {
 			lines = append(lines, "machine "+m.Label()+": "+p.name)
 		}
 	}
+
 	slices.Sort(lines)
 	return lines
 }
@@ -141,9 +146,11 @@ func FoldMachines(lines []string) (folded []string) {
 			folded = append(folded, line)
 		}
 	}
+
 	for changes, machines := range names {
 		folded = append(folded, "machine "+strings.Join(nameset.Fold(machines), ", ")+": "+changes)
 	}
+
 	slices.Sort(folded)
 	return folded
 }

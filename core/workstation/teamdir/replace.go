@@ -66,29 +66,35 @@ func (w Writer) followLists(roster teamlist.Roster, trust bool, previous ...*tea
 	if err := w.checkRoster(&roster); err != nil {
 		return replaced, err
 	}
+
 	last := was.inForce.Head
 	list := teamlist.List{Key: last.Key, Carrier: last.Carrier, DirectoryKey: last.DirectoryKey, Roster: roster}
 	for _, side := range previous {
 		list.Carrier = cmp.Or(list.Carrier, side.Carrier)
 	}
+
 	var keys listKeys
 	if len(previous) > 1 || endsFullKey(was.inForce, &roster) {
 		if keys, err = renewKeys(&list); err != nil {
 			return replaced, err
 		}
 	}
+
 	head, err := teamlist.SignList(list, w.Key, previous...)
 	if err != nil {
 		return replaced, err
 	}
+
 	if err := errors.Join(was.chain.Add([]teamlist.File{head.File})...); err != nil {
 		return replaced, err
 	}
+
 	r := &reader{
 		dir:      dir,
 		previous: w.Accepted,
 		next:     &Accepted{Chain: &AcceptedChain{Files: map[string]teamlist.File{}, chain: was.chain}, Lost: map[string]bool{}},
 	}
+
 	r.readAdditions(head)
 	adoption, replaced := w.adoption(r, trust)
 	replaced.List = head.Digest
@@ -98,9 +104,11 @@ func (w Writer) followLists(roster teamlist.Roster, trust bool, previous ...*tea
 			return replaced, err
 		}
 	}
+
 	if err := w.target().sealKeys(keys, append(r.next.View.Readers(), w.Computer)); err != nil {
 		return replaced, err
 	}
+
 	return replaced, w.target().writeList(head)
 }
 
@@ -143,6 +151,7 @@ func (w Writer) adoption(next *reader, trust bool) (c change, replaced Replaced)
 		if stays || winner.lapsed {
 			continue
 		}
+
 		c.Adopts = append(c.Adopts, winner.Digest)
 		switch m := w.Accepted.Machines[p.machine].Value; {
 		case p.name == partImage, p.name == partRetired: // keep images: devices may already be shipped with them, and each still needs approval to join
@@ -155,14 +164,17 @@ func (w Writer) adoption(next *reader, trust bool) (c change, replaced Replaced)
 			adopted[m.ID] = true
 		}
 	}
+
 	slices.Sort(c.Adopts)
 	c.Adopts = slices.Compact(c.Adopts)
 	for _, id := range slices.Sorted(maps.Keys(adopted)) {
 		replaced.Adopted = append(replaced.Adopted, w.Accepted.Machines[id].Value)
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(dropped)) {
 		replaced.Dropped = append(replaced.Dropped, w.Accepted.Machines[id].Value)
 		c.Machines = append(c.Machines, machineChange{Parts: []string{partLink}, Machine: Machine{ID: id}})
 	}
+
 	return c, replaced
 }

@@ -55,6 +55,7 @@ func newRoom(others int, roster *teamlist.Roster, isMember func(fingerprint stri
 	r := &room{isMember: isMember, shares: map[string]int{}, members: membersRoom, former: others, strangers: others,
 		accepted: map[teamlist.Digest]teamlist.File{}, has: map[signedText]bool{}}
 	var full []teamlist.Key
+
 	var rest []string
 	for _, key := range roster.Keys() {
 		if key.Kind() == wire.SignerFull {
@@ -63,12 +64,15 @@ func newRoom(others int, roster *teamlist.Roster, isMember func(fingerprint stri
 			rest = append(rest, key.Fingerprint)
 		}
 	}
+
 	for _, key := range roster.Former {
 		rest = append(rest, key.Fingerprint)
 	}
+
 	for _, key := range rest {
 		r.shares[key] = reservedRoom / len(rest)
 	}
+
 	for _, key := range full {
 		share := reservedRoom / len(full)
 		if key.Admin { // an administrator must always have space for one more member list
@@ -76,6 +80,7 @@ func newRoom(others int, roster *teamlist.Roster, isMember func(fingerprint stri
 		}
 		r.shares[key.Fingerprint] = share
 	}
+
 	return r
 }
 
@@ -89,6 +94,7 @@ func (r *room) take(f teamlist.File, signer string) error {
 	} else if isNamed {
 		common = &r.former
 	}
+
 	text := signedText{f.Digest(), signer}
 	switch {
 	case len(f)-len(f.Text()) > maxSignature:
@@ -103,6 +109,7 @@ func (r *room) take(f teamlist.File, signer string) error {
 	default:
 		return errors.New("it and the related files together exceed the size limit")
 	}
+
 	r.has[text] = true
 	return nil
 }

@@ -15,6 +15,7 @@ func TestPushedFilesHaveLimitedTotal(t *testing.T) { // R46
 	dana, ada, mo := newTeam(t)
 	stranger := ownKey{newPerson(t, "stranger")}
 	filler := strings.Repeat("x", 240<<10) + "\n"
+
 	genuine := dana.accepted.Chain.inForce.Head.File
 	for name, test := range map[string]struct {
 		file func(i int) teamlist.File
@@ -33,6 +34,7 @@ func TestPushedFilesHaveLimitedTotal(t *testing.T) { // R46
 			for i := range 100 {
 				must(t, os.WriteFile(filepath.Join(dir, ListsDir, fmt.Sprint("0000-", i)), test.file(i), 0o644))
 			}
+
 			r := &reader{dir: dir, previous: &Accepted{}, next: &Accepted{}}
 			lists := r.readChainLists(&View{Anchor: string(mo.accepted.View.Chain.Pin)}).files
 			if held := len(slices.Concat(lists...)); held > test.room+2*maxSignature {
@@ -50,6 +52,7 @@ func TestFullRoomBlocksNoRemoval(t *testing.T) { // R46
 	ada.editList(true, removing(dana.person))
 	before := ada.accepted
 	ada.editList(true, removing(mo.person))
+
 	roster := &before.View.List.Roster
 	for name, test := range map[string]struct {
 		previous *Accepted
@@ -63,10 +66,12 @@ func TestFullRoomBlocksNoRemoval(t *testing.T) { // R46
 		for _, key := range test.usedUp {
 			room.shares[key] = 0
 		}
+
 		r := &reader{dir: ada.dir, previous: test.previous, next: &Accepted{}}
 		if lists := r.readAll(ListsDir, isListName, room); len(lists.files) != 4 {
 			t.Errorf("%s: got only %q", name, lists.names)
 		}
+
 		again, err := teamlist.Sign(before.Chain.inForce.Head.File.Text(), ownKey{mo.Signer})
 		must(t, err)
 		if room.take(again, mo.fingerprint()) == nil {

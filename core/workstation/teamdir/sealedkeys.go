@@ -62,6 +62,7 @@ func (a *Accepted) OpenTeamKeys(computer *depot.Key, known []*depot.Key) []*depo
 			}
 		}
 	}
+
 	return known
 }
 
@@ -104,14 +105,17 @@ func renewKeys(list *teamlist.List) (keys listKeys, err error) {
 	if keys.team, err = depot.NewKey(); err != nil {
 		return keys, err
 	}
+
 	list.Key = keys.team.Reader()
 	list.DirectoryKey = ""
 	if list.Carrier != teamlist.CarrierDepot {
 		return keys, nil
 	}
+
 	if keys.directory, err = depot.NewKey(); err != nil {
 		return keys, err
 	}
+
 	list.DirectoryKey = keys.directory.Reader()
 	return keys, nil
 }
@@ -136,6 +140,7 @@ func (t target) sealForReaders(teamKeys []*depot.Key, computers []string, again 
 			if len(sealed[prefix]) > 0 && !again {
 				continue
 			}
+
 			f, err := sealKey(private, computer)
 			if err == nil {
 				err = t.write(filepath.Join(KeysDir, uniqueName(prefix, f)), f)
@@ -146,6 +151,7 @@ func (t target) sealForReaders(teamKeys []*depot.Key, computers []string, again 
 			written++
 		}
 	}
+
 	return written, nil
 }
 
@@ -155,18 +161,21 @@ func sealKey(private *depot.Key, computer string) (teamlist.File, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var text bytes.Buffer
 	armored := armor.NewWriter(&text)
 	w, err := age.Encrypt(armored, recipient)
 	if err != nil {
 		return nil, err
 	}
+
 	if _, err := io.WriteString(w, private.Secret().Reveal()); err != nil {
 		return nil, err
 	}
 	if err := w.Close(); err != nil {
 		return nil, err
 	}
+
 	err = armored.Close()
 	return text.Bytes(), err
 }

@@ -126,6 +126,7 @@ func readFile(dir, name string, limit int) (teamlist.File, error) {
 		return nil, errors.Unwrap(err) // the caller names the file
 	}
 	defer f.Close()
+
 	content, err := io.ReadAll(io.LimitReader(f, int64(limit)+1))
 	if err != nil {
 		return nil, errors.Unwrap(err)
@@ -133,10 +134,12 @@ func readFile(dir, name string, limit int) (teamlist.File, error) {
 	if len(content) > limit {
 		return nil, fmt.Errorf("it is larger than %d bytes", limit)
 	}
+
 	content = plainText(content)
 	if bytes.HasPrefix(content, []byte("<<<<<<< ")) || bytes.Contains(content, []byte("\n<<<<<<< ")) {
 		return nil, errors.New("it has an unresolved merge conflict")
 	}
+
 	return content, nil
 }
 
@@ -180,6 +183,7 @@ func names(dir, sub string) ([]string, error) {
 		return nil, err
 	}
 	defer d.Close()
+
 	all, err := d.Readdirnames(maxFiles + 1)
 	if err != nil && err != io.EOF {
 		return nil, err
@@ -187,6 +191,7 @@ func names(dir, sub string) ([]string, error) {
 	if len(all) > maxFiles {
 		return nil, fmt.Errorf("it has more than %d files", maxFiles)
 	}
+
 	slices.Sort(all)
 	return slices.DeleteFunc(all, func(name string) bool { return strings.HasPrefix(name, ".") }), nil
 }
@@ -214,6 +219,7 @@ func ForMachines(v *View) signerfile.TeamList {
 	for _, f := range v.List.Former {
 		list.Former = append(list.Former, f.Fingerprint)
 	}
+
 	for _, person := range v.People {
 		for _, key := range person.Keys {
 			parsed, _, _ := signerfile.Parse([]byte(key.Line)) // ParseKey has accepted it
@@ -221,5 +227,6 @@ func ForMachines(v *View) signerfile.TeamList {
 			list.Keys = append(list.Keys, parsed[0])
 		}
 	}
+
 	return list
 }

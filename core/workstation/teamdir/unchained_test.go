@@ -197,11 +197,13 @@ func TestEntriesOfPersonWhoLeaves(t *testing.T) { // R46
 		f.read()
 		colleague := f.accepted
 		f.changeList(f.dana, adopt, f.removeMo)
+
 		f.accepted = colleague
 		f.wantProblem("")
 		if got := f.accepted.Machines[web]; got.Signer != f.dana.fingerprint() || (got.Value.Link != nil) != adopt {
 			t.Errorf("adopt %v: the entry is %+v", adopt, got)
 		}
+
 		must(t, f.as(f.mo).machine(machine(web, "evil.example")))
 		f.wantProblem("is not authorized to sign")
 	}
@@ -248,6 +250,7 @@ func TestFormerAdministratorCannotForkList(t *testing.T) { // R46
 func TestAddedKeyAndComputerEndWithTheirSigner(t *testing.T) {
 	f := newFixture(t)
 	laptop := newPerson(t, "laptop")
+
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	identity, err := age.GenerateX25519Identity()
 	must(t, err)
@@ -260,6 +263,7 @@ func TestAddedKeyAndComputerEndWithTheirSigner(t *testing.T) {
 	if v := f.accepted.View; len(ForMachines(&v).Keys) != 3 || !slices.Equal(v.Readers(), []string{identity.Recipient().String()}) {
 		t.Fatalf("want three keys and one reader: %+v", v.People)
 	}
+
 	f.changeList(f.dana, true, func(l *List) { l.Former = []teamlist.Former{{Name: "mo", Fingerprint: laptop.fingerprint()}} })
 	if v := f.accepted.View; len(ForMachines(&v).Keys) != 2 || len(v.Readers()) != 0 {
 		t.Errorf("the removed laptop still counts: %+v", v.People)
@@ -285,9 +289,11 @@ func TestWriterRefusesUnsafeLinksAndPlaces(t *testing.T) {
 			t.Errorf("the host %q is accepted", host)
 		}
 	}
+
 	elsewhere := t.TempDir()
 	must(t, os.RemoveAll(f.path(MachinesDir)))
 	must(t, os.Symlink(elsewhere, f.path(MachinesDir)))
+
 	err := f.as(f.dana).machine(machine(web, "web.example"))
 	if written, _ := os.ReadDir(elsewhere); err == nil || len(written) > 0 {
 		t.Errorf("fleet has followed a symbolic link: %v, %v", err, written)
@@ -304,6 +310,7 @@ func TestLinkKeepsWellFormedTransport(t *testing.T) {
 	if got := f.accepted.Machines[web].Value.Link; got.Program() != m.Link.Program() || got.DataDir != "/d" {
 		t.Errorf("got %+v", got)
 	}
+
 	m.Link.TransportOptions["proxy"] = "gate\x1b[2K"
 	if err := f.as(f.dana).machine(m); err == nil {
 		t.Error("an option with a control character is accepted")
@@ -319,6 +326,7 @@ func FuzzRead(f *testing.F) {
 		f.Add(text)
 		f.Add(start.content(name))
 	}
+
 	f.Fuzz(func(t *testing.T, text []byte) {
 		signature, err := ownKey{start.dana}.Sign(text, "fleet-team@v1")
 		must(t, err)
@@ -358,6 +366,7 @@ func TestRestoreGivesNewComputerLostEntries(t *testing.T) {
 	if n, err := f.as(f.dana).Restore(); n != 2 || err != nil {
 		t.Fatalf("restored %d files: %v", n, err)
 	}
+
 	f.accepted = Unconfirmed(f.dana.fingerprint())
 	f.wantProblem("")
 	if f.accepted.Settings == nil || f.accepted.Machines[web].Value.Link.Host != "web.example" {

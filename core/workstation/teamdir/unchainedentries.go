@@ -23,10 +23,12 @@ func (r *reader) readUnchained(hasChain bool) error {
 		r.refuse(ListsDir,
 			errors.New("it contains an upgrade that this workstation cannot verify; ask an administrator for the pin, and run fleet team use with --team-pin"))
 	}
+
 	maps.Copy(r.next.Latest, r.previous.Latest)
 	if err := r.followLists(); err != nil {
 		return err
 	}
+
 	r.readPeople()
 	r.readSettings()
 	r.readMachines()
@@ -46,6 +48,7 @@ func readEntry[T document](r *reader, name string, kept *Signed[T], rule entryRu
 	if kept != nil && !r.counts(kept.Signer) {
 		kept = nil
 	}
+
 	b, err := readBlock(r.dir, name)
 	if err == nil && kept != nil && kept.Digest == b.digest() {
 		return kept
@@ -54,16 +57,19 @@ func readEntry[T document](r *reader, name string, kept *Signed[T], rule entryRu
 		r.next.Lost[name] = kept != nil
 		return kept
 	}
+
 	var found Signed[T]
 	if err == nil {
 		found, err = open[T](b, r.counts)
 	}
+
 	header := rule.header(&found.Value)
 	if err == nil {
 		if err = checkHeader(header, rule.kind, r.next.View.List.Team); err == nil {
 			err = rule.check(&found.Value)
 		}
 	}
+
 	switch {
 	case err != nil:
 	case header.List > r.next.View.List.Number:
@@ -75,6 +81,7 @@ func readEntry[T document](r *reader, name string, kept *Signed[T], rule entryRu
 		r.next.Latest[name] = header
 		return &found
 	}
+
 	r.refuse(name, err)
 	r.next.Lost[name] = kept != nil
 	return kept
@@ -95,6 +102,7 @@ func (r *reader) readMachines() {
 	if err != nil {
 		r.refuse(MachinesDir, err)
 	}
+
 	ids = slices.AppendSeq(ids, maps.Keys(r.previous.Machines))
 	slices.Sort(ids)
 	for _, id := range slices.Compact(ids) {
@@ -102,11 +110,13 @@ func (r *reader) readMachines() {
 		if m, known := r.previous.Machines[id]; known {
 			kept = &m
 		}
+
 		rule := entryRule[Machine]{
 			kind:   KindMachine,
 			header: func(m *Machine) Header { return m.Header },
 			check:  func(m *Machine) error { return checkMachine(m, id) },
 		}
+
 		if m := readEntry(r, machineFile(id), kept, rule); m != nil {
 			r.next.Machines[id] = *m
 			r.next.LinkSigners[id] = m.Signer

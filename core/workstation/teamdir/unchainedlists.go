@@ -39,14 +39,17 @@ func readList(dir string, previous *signedList) (*signedList, error) {
 	if previous != nil {
 		number = previous.Number + 1
 	}
+
 	b, err := readBlock(dir, listFile(number))
 	if err != nil {
 		return nil, err
 	}
+
 	signed, err := open[List](b, func(signer string) bool { return previous == nil || adminWith(&previous.List, signer) != "" })
 	if err != nil {
 		return nil, err
 	}
+
 	list := &signedList{List: signed.Value, signer: signed.Signer, digest: digestOf(b.text)}
 	switch {
 	case list.Number != number:
@@ -56,6 +59,7 @@ func readList(dir string, previous *signedList) (*signedList, error) {
 	case previous != nil && (list.Previous != previous.digest || list.Team != previous.Team):
 		return nil, errors.New("it does not follow the previous member list")
 	}
+
 	return list, checkList(&list.List)
 }
 
@@ -82,6 +86,7 @@ func (r *reader) followLists() error {
 	accepted := v.List.Number // 0 for a workstation that has accepted nothing
 	confirmed := false
 	var last *signedList
+
 	var broken error
 	for {
 		list, err := readList(r.dir, last)
@@ -96,6 +101,7 @@ func (r *reader) followLists() error {
 			confirmed = confirmed || list.signer == v.Anchor
 		}
 	}
+
 	reached := int64(0)
 	if last != nil {
 		reached = last.Number
@@ -103,6 +109,7 @@ func (r *reader) followLists() error {
 	if !errors.Is(broken, fs.ErrNotExist) {
 		r.refuse(listFile(reached+1), broken)
 	}
+
 	v.Behind = !confirmed
 	switch {
 	case confirmed:
@@ -118,5 +125,6 @@ func (r *reader) followLists() error {
 	default:
 		r.refuse(listFile(accepted), errors.New("this workstation has already accepted a different member list with this number"))
 	}
+
 	return nil
 }

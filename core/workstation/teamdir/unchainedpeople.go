@@ -29,6 +29,7 @@ func (r *reader) readPeople() {
 		}
 		v.People = append(v.People, person)
 	}
+
 	for i := range v.People {
 		r.applyAdditions(&v.People[i], r.additionsOf(v.People[i].Name))
 	}
@@ -42,20 +43,24 @@ func (r *reader) additionsOf(name string) []Signed[Addition] {
 			all = append(all, a)
 		}
 	}
+
 	blocks, err := readBlocks(r.dir, personFile(name))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		r.refuse(personFile(name), err)
 	}
+
 	for _, b := range blocks {
 		digest := b.digest()
 		if slices.ContainsFunc(all, func(a Signed[Addition]) bool { return a.Digest == digest }) {
 			continue
 		}
+
 		signer, err := b.signer()
 		if err == nil && !r.hasCounted(signer) && !slices.ContainsFunc(all, addsKey(signer)) {
 			r.refuse(personFile(name), fmt.Errorf("the signer %s is not allowed to add keys", signer))
 			continue
 		}
+
 		found, err := open[Addition](b, func(string) bool { return true }) // applyAdditions checks the signer
 		if err == nil {
 			err = checkAddition(&found.Value, r.next.View.List.Team, name)
@@ -64,8 +69,10 @@ func (r *reader) additionsOf(name string) []Signed[Addition] {
 			r.refuse(personFile(name), err)
 			continue
 		}
+
 		all = append(all, found)
 	}
+
 	slices.SortStableFunc(all, func(a, b Signed[Addition]) int { return cmp.Compare(a.Value.Number, b.Value.Number) })
 	return all
 }
@@ -74,14 +81,17 @@ func checkAddition(a *Addition, id, person string) error {
 	if a.Person != person {
 		return fmt.Errorf("it contains a key of %q", a.Person)
 	}
+
 	if a.Kind == KindKey {
 		_, err := ParseKey(a.Key)
 		return cmp.Or(checkHeader(a.Header, KindKey, id), err)
 	}
+
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	if _, err := age.ParseX25519Recipient(a.Key); err != nil {
 		return errors.New("a workstation's key is not a valid age key")
 	}
+
 	return checkHeader(a.Header, KindComputer, id)
 }
 
@@ -97,17 +107,20 @@ func (r *reader) applyAdditions(person *Person, additions []Signed[Addition]) {
 			}
 			continue
 		}
+
 		r.next.Additions = append(r.next.Additions, a)
 		if a.Value.Kind == KindComputer {
 			person.Readers = append(person.Readers, a.Value.Key)
 			continue
 		}
+
 		key, _ := ParseKey(a.Value.Key) // checkAddition has parsed it
 		key.AddedWith = a.Signer
 		if other, _ := v.Holder(key.Fingerprint); other == nil && !v.List.IsFormer(key.Fingerprint) {
 			person.Keys = append(person.Keys, key)
 		}
 	}
+
 	person.Readers = person.Readers[max(0, len(person.Readers)-maxComputers):]
 }
 

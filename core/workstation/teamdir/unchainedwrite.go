@@ -46,6 +46,7 @@ func (w Writer) restoreUnchained() (restored int, err error) {
 		}
 		restored++
 	}
+
 	for _, m := range a.All() {
 		if !a.Lost[machineFile(m.ID)] {
 			continue
@@ -55,6 +56,7 @@ func (w Writer) restoreUnchained() (restored int, err error) {
 		}
 		restored++
 	}
+
 	return restored, nil
 }
 
@@ -66,22 +68,27 @@ func (w Writer) addUnchained(person, kind, key string) error {
 			addition.Number = max(addition.Number, a.Value.Number+1)
 		}
 	}
+
 	if err := checkAddition(&addition, addition.Team, person); err != nil {
 		return err
 	}
+
 	dir := w.Accepted.View.Dir
 	blocks, err := readBlocks(dir, personFile(person))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("cannot read %s: %w", filepath.Join(dir, personFile(person)), err)
 	}
+
 	var content []byte
 	for _, b := range blocks {
 		content = fmt.Appendf(content, "%s%s\n", b.text, b.signature)
 	}
+
 	signed, err := sign(addition, w.Key)
 	if err != nil {
 		return err
 	}
+
 	return writeLimited(dir, personFile(person), append(content, signed...), maxFile)
 }
 
@@ -105,12 +112,14 @@ func (w Writer) replaceUnchainedList(roster teamlist.Roster, trust bool) (replac
 	if err := w.checkRoster(&roster); err != nil {
 		return replaced, err
 	}
+
 	was := w.Accepted
 	list := List{Header: was.View.List.Header, Previous: was.View.ListDigest, Roster: roster}
 	list.Number++
 	w.Accepted = &Accepted{View: View{Dir: was.View.Dir, List: list}, Latest: was.Latest}
 	next := &reader{dir: was.View.Dir, previous: was, next: w.Accepted}
 	next.readPeople()
+
 	var orphans []Machine
 	for _, m := range was.All() {
 		switch {
@@ -125,13 +134,16 @@ func (w Writer) replaceUnchainedList(roster teamlist.Roster, trust bool) (replac
 		}
 		orphans = append(orphans, m)
 	}
+
 	replaced.Settings = was.Settings != nil && !next.counts(was.Settings.Signer)
 	if err := w.changeUnchained(replaced.Settings, was.settings(), orphans); err != nil {
 		return replaced, err
 	}
+
 	if err := write(w, listFile(list.Number), list); err != nil {
 		return replaced, err
 	}
+
 	for _, m := range was.View.List.Members {
 		if list.Member(m.Name) == nil {
 			if err := removePerson(was.View.Dir, m.Name); err != nil {
@@ -139,6 +151,7 @@ func (w Writer) replaceUnchainedList(roster teamlist.Roster, trust bool) (replac
 			}
 		}
 	}
+
 	return replaced, nil
 }
 

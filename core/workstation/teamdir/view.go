@@ -128,6 +128,7 @@ func Stamp(dir string) string {
 		}
 		fmt.Fprintln(h, name, info.Size(), info.Mode(), info.ModTime().UnixNano(), info.Sys().(*syscall.Stat_t).Ino)
 	}
+
 	add(SettingsFile)
 	for _, sub := range []string{ListsDir, PeopleDir, MachinesDir, SettingsDir, KeysDir, ImagesDir} {
 		found, _ := names(dir, sub) // Read reports the error
@@ -138,6 +139,7 @@ func Stamp(dir string) string {
 			}
 		}
 	}
+
 	return hex.EncodeToString(h.Sum(nil))
 }
 

@@ -81,6 +81,7 @@ func (w Writer) Change(settings Settings, machines []Machine) (entries int, err 
 		c.Settings = &s
 		entries++
 	}
+
 	var changed []Machine
 	for _, m := range machines {
 		known, exists := was.Machines[m.ID]
@@ -90,12 +91,14 @@ func (w Writer) Change(settings Settings, machines []Machine) (entries int, err 
 			entries++
 		}
 	}
+
 	switch {
 	case entries == 0:
 		return 0, nil
 	case !was.View.Mode().HasChain():
 		return entries, w.changeUnchained(c.Settings != nil, settings, changed)
 	}
+
 	c.Header = w.nextHeader()
 	return entries, w.writeChange(c)
 }
@@ -114,20 +117,24 @@ func (w Writer) writeChange(c change) error {
 	if err := c.check(teamlist.Digest(c.Team)); err != nil {
 		return err
 	}
+
 	f, err := sign(c, w.Key)
 	if err != nil {
 		return err
 	}
+
 	sub := MachinesDir
 	if len(c.Images) > 0 {
 		sub = ImagesDir
 	} else if len(c.Machines) == 0 {
 		sub = SettingsDir
 	}
+
 	name := uniqueName(fmt.Sprintf("%04d-%04d", c.List, c.Number), f)
 	if len(f) > maxChange {
 		return fmt.Errorf("cannot write the change: it would be larger than %d bytes", maxChange)
 	}
+
 	return w.target().write(filepath.Join(sub, name), f)
 }
 
@@ -138,6 +145,7 @@ func (w Writer) Restore() (restored int, err error) {
 	if !a.View.Mode().HasChain() {
 		return w.restoreUnchained()
 	}
+
 	w.Writing = nil // do not upload them: they may come from a git branch that the team never merged
 	for name := range a.Lost {
 		if err := w.target().write(name, a.Chain.Files[name]); err != nil {
@@ -145,6 +153,7 @@ func (w Writer) Restore() (restored int, err error) {
 		}
 		restored++
 	}
+
 	return restored, nil
 }
 
@@ -154,6 +163,7 @@ func (w Writer) AddLists(files []teamlist.File) (added int, err error) {
 	chain := w.Accepted.Chain.chain
 	known := chain.All()
 	chain.Add(files) // invalid files are ignored
+
 	for _, s := range chain.All() {
 		if slices.Contains(known, s) {
 			continue
@@ -163,6 +173,7 @@ func (w Writer) AddLists(files []teamlist.File) (added int, err error) {
 		}
 		added++
 	}
+
 	return added, nil
 }
 

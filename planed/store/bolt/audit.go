@@ -23,6 +23,7 @@ func (s *Store) Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, err
 	if err != nil {
 		return a, err
 	}
+
 	a.Head = head
 	for from := f.After + 1; from <= head.Seq && (f.Limit == 0 || len(a.Entries) < f.Limit); {
 		if err := ctx.Err(); err != nil {
@@ -32,6 +33,7 @@ func (s *Store) Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, err
 			return a, err
 		}
 	}
+
 	return a, nil
 }
 
@@ -48,14 +50,17 @@ func (s *Store) scanAudit(a *wire.Audit, f store.AuditFilter, from uint64) (next
 			if seq > a.Head.Seq {
 				return nil
 			}
+
 			if read == auditScan || (f.Limit > 0 && len(a.Entries) == f.Limit) {
 				next = seq
 				return nil
 			}
+
 			read++
 			if !bytes.Contains(v, []byte(f.Machine)) { // cheap prefilter that avoids decoding most entries
 				continue
 			}
+
 			e, err := ledger.DecodeEntry(v)
 			if err != nil {
 				return err
@@ -64,8 +69,10 @@ func (s *Store) scanAudit(a *wire.Audit, f store.AuditFilter, from uint64) (next
 				a.Entries = append(a.Entries, e)
 			}
 		}
+
 		return nil
 	})
+
 	return next, err
 }
 

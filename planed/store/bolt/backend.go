@@ -77,6 +77,7 @@ func (t *tx) Scan(table ledger.Table, r ledger.Range, f func(k, v []byte) error)
 	if bucket == nil {
 		return nil
 	}
+
 	c := bucket.Cursor()
 	step := c.Next
 	k, v := c.Seek(r.Prefix)
@@ -88,11 +89,13 @@ func (t *tx) Scan(table ledger.Table, r ledger.Range, f func(k, v []byte) error)
 			k, v = c.Prev()
 		}
 	}
+
 	for ; k != nil && bytes.HasPrefix(k, r.Prefix); k, v = step() {
 		if err := f(k, v); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 

@@ -40,19 +40,23 @@ func MarkBackup(path string, at time.Time, root store.Root) error {
 	if err != nil {
 		return err
 	}
+
 	if err := compact(path); err != nil {
 		return err
 	}
+
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Second})
 	if err != nil {
 		return err
 	}
+
 	err = db.Update(func(t *bbolt.Tx) error {
 		if err := t.Bucket(bucketMeta).Put(metaRoot, encoded); err != nil {
 			return err
 		}
 		return t.Bucket(bucketMeta).Put(metaBackup, binary.BigEndian.AppendUint64(nil, uint64(at.UnixMicro())))
 	})
+
 	return errors.Join(err, db.Close())
 }
 
@@ -91,10 +95,12 @@ func (s *Store) Unmark(ctx context.Context, actor string, now time.Time) (store.
 	if err != nil {
 		return store.Voided{}, err
 	}
+
 	orders, err := s.VoidOrders(ctx, actor, now)
 	if err != nil {
 		return store.Voided{}, err
 	}
+
 	return ledger.Result(ctx, s.do, func(t *tx) (v store.Voided, err error) {
 		v.Orders = orders
 		made := backupTime(t.Tx)
@@ -104,16 +110,19 @@ func (s *Store) Unmark(ctx context.Context, actor string, now time.Time) (store.
 		}{{bucketSession, &v.Sessions}, {bucketInvitation, &v.Invitations}, {bucketEnrollment, &v.Enrollments}, {bucketEnrolled, &v.Enrollments}} {
 			*part.n += t.clear(part.bucket)
 		}
+
 		t.del(bucketMeta, metaBackup)
 		t.del(bucketMeta, metaRoot)
 		t.fence("")
 		if err := ledger.BeginEpoch(t, now); err != nil {
 			return v, err
 		}
+
 		detail := map[string]string{"entries": strconv.FormatUint(head.Seq, 10)}
 		if !made.IsZero() {
 			detail["backup_at"] = made.Format(time.RFC3339)
 		}
+
 		return v, t.Append(audit.Event{At: now, Actor: actor, Action: "plane.restore", Subject: "plane", Detail: detail})
 	})
 }

@@ -93,11 +93,13 @@ func TestRestartDoesNotResumePausedBatch(t *testing.T) {
 	if p.gets(1, later) {
 		t.Fatal("a silent machine does not pause the batch")
 	}
+
 	p.clock.Advance(2 * order.Lease)
 	p.reopen(Options{})
 	if p.gets(1, later) {
 		t.Error("the batch goes on after a restart, although the machine has not reported")
 	}
+
 	if b, err := p.Batch(t.Context(), "dana", "up", storetest.Owner, later); err != nil || b.State != wire.BatchPaused || b.Counts.Silent != 1 {
 		t.Errorf("Batch: got %+v, error %v; want State = wire.BatchPaused, Counts.Silent = 1 and no error", b, err)
 	}
@@ -127,10 +129,12 @@ func TestOldBatchLeavesNoRecord(t *testing.T) {
 	p := newPacedStore(t, wire.Pacing{Canary: 1})
 	ctx, first := t.Context(), p.boxes[0]
 	_, err := p.StopOrders(ctx, []wire.SealedStop{{Machine: first.ID, Order: "up", Sealed: []byte("stop")}}, storetest.Owner, storetest.Base)
+
 	_, notReported := p.ReportOrder(ctx, first.Request(), "up", &wire.OrderReport{State: wire.OrderDone, Exit: new(0)})
 	if err := errors.Join(err, notReported); err != nil {
 		t.Fatal(err)
 	}
+
 	expired := storetest.Base.Add(48 * time.Hour)
 	for _, at := range []time.Time{expired, storetest.Base.Add(order.KeptFor), expired.Add(order.KeptFor)} {
 		if _, err := p.Batch(ctx, "dana", "up", storetest.Owner, at); err != nil {
@@ -139,6 +143,7 @@ func TestOldBatchLeavesNoRecord(t *testing.T) {
 		p.Expire(ctx, at)
 		p.verify()
 	}
+
 	p.db.View(func(t *bbolt.Tx) error {
 		for _, table := range batchTables {
 			if n := t.Bucket([]byte(table)).Stats().KeyN; n > 0 {
@@ -155,10 +160,12 @@ func TestRestoredBackupEndsBatch(t *testing.T) { // R38
 	if err := MarkBackup(p.path, storetest.Base, store.Root{}); err != nil {
 		t.Fatal(err)
 	}
+
 	p.reopen(Options{Offline: true, Backup: true})
 	if v, err := p.Unmark(t.Context(), "local:restore", storetest.Base); err != nil || v.Orders != 3 {
 		t.Fatalf("Unmark: got %+v, error %v; want Orders = 3 and no error", v, err)
 	}
+
 	if b, err := p.Batch(t.Context(), "dana", "up", storetest.Owner, storetest.Base); err != nil || b.EndedAt == nil || p.gets(1, storetest.Base) {
 		t.Errorf("Batch: got %+v, error %v; want an ended batch that offers no more orders", b, err)
 	}
@@ -174,10 +181,12 @@ func TestRestoredBackupKnowsReleaseAndItsCancelledOrder(t *testing.T) { // R51
 	if err := errors.Join(err, p.Close(), MarkBackup(p.path, storetest.Base, store.Root{})); err != nil {
 		t.Fatal(err)
 	}
+
 	p.reopen(Options{Offline: true, Backup: true})
 	if _, err := p.Unmark(ctx, "local:restore", storetest.Base); err != nil {
 		t.Fatal(err)
 	}
+
 	found, err := p.Releases(ctx, storetest.Owner, storetest.Base)
 	if err != nil || len(found.Releases) != 1 || len(found.Orders) != 1 || found.Orders[0].Code != wire.OrderPlaneRestored {
 		t.Errorf("Releases: got found %+v, error %v; want one release with its order canceled by the restore", found, err)

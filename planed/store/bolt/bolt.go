@@ -145,6 +145,7 @@ func Open(path string, opts Options) (*Store, error) {
 	if opts.Now == nil {
 		opts.Now = time.Now
 	}
+
 	s := &Store{path: path, opts: opts, times: new(auditTimes), head: audit.Genesis,
 		queue: make(chan *op, queueMax), written: make(chan struct{}), flushed: make(chan struct{}),
 		auditChanged: make(chan struct{})}
@@ -152,6 +153,7 @@ func Open(path string, opts Options) (*Store, error) {
 	for i := range s.shards {
 		s.shards[i].at = map[key]uint32{}
 	}
+
 	rows := &loader{store: s, used: slotSet{}}
 	st, err := os.Lstat(path)
 	switch {
@@ -165,6 +167,7 @@ func Open(path string, opts Options) (*Store, error) {
 			return nil, err
 		}
 	}
+
 	db, err := openFile(path, false)
 	if opts.Offline && errors.Is(err, syscall.EROFS) { // a backup must work on a disk that has turned read-only
 		db, err = openFile(path, true)
@@ -172,15 +175,18 @@ func Open(path string, opts Options) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s.db = db
 	if err := db.View(rows.unchanged); err != nil {
 		db.Close()
 		return nil, err
 	}
+
 	if err := s.prepare(opts.Create); err != nil {
 		db.Close()
 		return nil, err
 	}
+
 	if at, err := s.BackupAt(); err != nil || (!at.IsZero() && !opts.Backup) {
 		db.Close()
 		if err == nil {
@@ -188,10 +194,12 @@ func Open(path string, opts Options) (*Store, error) {
 		}
 		return nil, err
 	}
+
 	if err := s.load(rows); err != nil {
 		db.Close()
 		return nil, &store.DamagedError{Path: path, Problem: err.Error()}
 	}
+
 	s.epochs.seen = opts.Now()
 	s.epochs.now.Opened = s.epochs.seen.Round(0)
 	ctx, stop := context.WithCancel(context.Background())
@@ -202,6 +210,7 @@ func Open(path string, opts Options) (*Store, error) {
 	} else {
 		go s.flushLoop(ctx, opts.Now())
 	}
+
 	return s, nil
 }
 
@@ -219,6 +228,7 @@ func (s *Store) prepare(create bool) error {
 		}
 		return nil
 	})
+
 	switch {
 	case err != nil:
 		return err
@@ -235,6 +245,7 @@ func (s *Store) prepare(create bool) error {
 	case has == 0 && !create:
 		return fmt.Errorf("cannot open the store: %s is not the store of a plane", s.path)
 	}
+
 	err = s.db.Update(func(t *bbolt.Tx) error {
 		for _, b := range buckets {
 			if _, err := t.CreateBucketIfNotExists(b); err != nil {
@@ -246,6 +257,7 @@ func (s *Store) prepare(create bool) error {
 		}
 		return t.Bucket(bucketMeta).Put(metaFormat, binary.BigEndian.AppendUint32(nil, format))
 	})
+
 	return storageError(err)
 }
 
@@ -270,10 +282,12 @@ func (s *Store) load(rows *loader) (err error) {
 			panic(p)
 		}
 	}()
+
 	return s.db.View(func(t *bbolt.Tx) error {
 		if v := t.Bucket(bucketMeta).Get(metaAlive); len(v) == 8 {
 			s.epochs.now.Alive = time.UnixMicro(int64(binary.BigEndian.Uint64(v))).UTC()
 		}
+
 		if _, v := t.Bucket(bucketAudit).Cursor().Last(); v != nil {
 			e, err := ledger.DecodeEntry(v)
 			if err != nil {
@@ -284,21 +298,25 @@ func (s *Store) load(rows *loader) (err error) {
 			s.entries.Store(entries)
 			s.logged.Store(size)
 		}
+
 		if err := rows.finish(t); err != nil {
 			return err
 		}
 		if err := s.waiting.load(t); err != nil {
 			return err
 		}
+
 		s.initUses()
 		for i := range s.uses {
 			if err := s.uses[i].load(t); err != nil {
 				return err
 			}
 		}
+
 		if err := s.loadOrders(t); err != nil {
 			return err
 		}
+
 		return ledger.CheckPeople(s.reader(t))
 	})
 }
@@ -335,6 +353,7 @@ func (s *Store) grow(next uint32) {
 func (s *Store) Epoch() machine.Epoch {
 	s.epochs.Lock()
 	defer s.epochs.Unlock()
+
 	now := s.opts.Now()
 	s.epochs.now = s.epochs.now.After(s.epochs.seen, now)
 	if !s.epochs.ran.IsZero() {
@@ -343,6 +362,7 @@ func (s *Store) Epoch() machine.Epoch {
 		}
 		s.epochs.ran = time.Now()
 	}
+
 	s.epochs.seen = now
 	return s.epochs.now
 }
@@ -351,11 +371,14 @@ func (s *Store) flushLoop(ctx context.Context, opened time.Time) {
 	defer close(s.flushed)
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
+
 	watcher.Go(func() { s.noticePauses(ctx) })
 	tick := time.NewTicker(s.opts.FlushEvery)
 	defer tick.Stop()
+
 	prune := time.NewTicker(time.Hour)
 	defer prune.Stop()
+
 	s.prune(ctx, opened)
 	for {
 		select {
@@ -380,8 +403,10 @@ func (s *Store) noticePauses(ctx context.Context) {
 	s.epochs.Lock()
 	s.epochs.ran = time.Now()
 	s.epochs.Unlock()
+
 	tick := time.NewTicker(s.pausedAfter() / 4)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -417,6 +442,7 @@ func (s *Store) flushTimes(ctx context.Context) error {
 			idle = false
 			t.put(bucketSeen, pageKey(n), p.encode())
 		}
+
 		for i := range s.uses {
 			some, err := s.uses[i].flush(t)
 			if err != nil {
@@ -424,17 +450,21 @@ func (s *Store) flushTimes(ctx context.Context) error {
 			}
 			idle = idle && !some
 		}
+
 		some, err := s.waiting.flush(t)
 		if err != nil {
 			return err
 		}
+
 		idle = idle && !some
 		s.status.Lock()
 		recent := now.Sub(s.status.lastFlush) < aliveEvery
 		s.status.Unlock()
+
 		if idle && recent && !s.stopping.Load() {
 			return nil
 		}
+
 		t.inMemory(&s.status, func() {
 			s.status.lastFlush = now
 		})
@@ -447,14 +477,18 @@ func (s *Store) Close() error {
 	s.sending.RLock()
 	closing := s.closing
 	s.sending.RUnlock()
+
 	if closing {
 		return nil
 	}
+
 	s.stopping.Store(true)
 	s.stop()
 	<-s.flushed
+
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
+
 	flushErr := s.Flush(ctx)
 	s.sending.Lock()
 	if s.closing {
@@ -464,6 +498,7 @@ func (s *Store) Close() error {
 	s.closing = true
 	close(s.queue)
 	s.sending.Unlock()
+
 	<-s.written
 	return errors.Join(flushErr, s.db.Close())
 }

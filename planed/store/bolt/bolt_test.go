@@ -69,12 +69,14 @@ func TestNewerFormatIsRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	err = db.Update(func(tx *bbolt.Tx) error {
 		return tx.Bucket(bucketMeta).Put(metaFormat, binary.BigEndian.AppendUint32(nil, formatPruned+1))
 	})
 	if err := errors.Join(err, db.Close()); err != nil {
 		t.Fatal(err)
 	}
+
 	_, err = Open(path, Options{})
 	var newer *store.NewerError
 	if !errors.As(err, &newer) || newer.Has != formatPruned+1 || !strings.Contains(err.Error(), "newer planed") {
@@ -93,12 +95,14 @@ func TestOpenDoesNotCreateStore(t *testing.T) {
 			t.Errorf("%s was opened", name)
 		}
 	}
+
 	if _, err := Open(filepath.Join(dir, "missing"), Options{}); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("Open: got %v, want os.ErrNotExist", err)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "missing")); err == nil {
 		t.Error("a missing store was created")
 	}
+
 	path := filepath.Join(dir, "locked")
 	open(t, path, Options{Create: true})
 	if _, err := Open(path, Options{}); err == nil || !strings.Contains(err.Error(), "another process") {
@@ -114,10 +118,12 @@ func TestOfflineOpenKeepsEndOfLastRun(t *testing.T) { // R19
 	s.Close()
 	s = open(t, path, Options{Offline: true})
 	s.Close()
+
 	s = open(t, path, Options{Offline: true})
 	if got := s.Epoch().Alive; got.Before(alive) || got.After(time.Now()) {
 		t.Fatalf("end of the last run: got alive %v, %+v; want a time between the last sign of life and now", alive, got)
 	}
+
 	first := s.Epoch().Alive
 	s.Close()
 	if s = open(t, path, Options{Offline: true}); !s.Epoch().Alive.Equal(first) {
@@ -132,14 +138,17 @@ func TestTombstoneExpiresAfterLastUse(t *testing.T) { // R23
 			t.Fatal(err)
 		}
 		defer s.Close()
+
 		sec := secret.New("fm_")
 		a, err := s.Admit(t.Context(), machine.Admission{By: storetest.Owner, Installation: secret.New("").Digest(), Credential: sec.Digest()}, time.Now())
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := s.Edit(t.Context(), a.Row.ID, store.Change{By: storetest.Owner, At: time.Now(), Delete: true}); err != nil {
 			t.Fatal(err)
 		}
+
 		present := func() machinecred.Standing {
 			out, err := s.Check(t.Context(), store.CheckIn{
 				Machine: a.Row.ID,
@@ -150,18 +159,22 @@ func TestTombstoneExpiresAfterLastUse(t *testing.T) { // R23
 			}
 			return out.Standing
 		}
+
 		time.Sleep(23 * time.Hour)
 		if st := present(); st != machinecred.Revoked {
 			t.Fatalf("present: got %v, want %v", st, machinecred.Revoked)
 		}
+
 		time.Sleep(23 * time.Hour)
 		if st := s.Stats(); st.Tombstones != 1 {
 			t.Fatalf("Stats: got %v, want st.Tombstones = 1", st)
 		}
+
 		time.Sleep(3 * time.Hour)
 		if st := s.Stats(); st.Tombstones != 0 {
 			t.Fatalf("Stats: got %v, want st.Tombstones = 0", st)
 		}
+
 		if st := present(); st != machinecred.Unknown {
 			t.Fatalf("present: got %v, want %v", st, machinecred.Unknown)
 		}
@@ -175,6 +188,7 @@ func TestExpiredTokenIsForgotten(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer s.Close()
+
 		k := store.Token{Name: "ci", Owner: "mo", Scopes: []string{"read"}, CreatedAt: time.Now(), ExpiresAt: time.Now().Add(time.Hour)}
 		create := func() error {
 			return s.CreateToken(t.Context(), k, secret.New("ft_").Digest(), machine.By{Actor: "person:mo"})
@@ -182,14 +196,17 @@ func TestExpiredTokenIsForgotten(t *testing.T) {
 		if err := create(); err != nil {
 			t.Fatal(err)
 		}
+
 		time.Sleep(ledger.ExpiredTokensFor)
 		if all, err := s.Tokens(t.Context()); err != nil || len(all) != 1 {
 			t.Error("the token is gone too early:", all, err)
 		}
+
 		time.Sleep(3 * time.Hour)
 		if all, err := s.Tokens(t.Context()); err != nil || len(all) != 0 {
 			t.Error("an expired token is still listed:", all, err)
 		}
+
 		if err := create(); err != nil {
 			t.Error("the name is still taken:", err)
 		}
@@ -203,6 +220,7 @@ func TestPlainCheckWritesNothing(t *testing.T) { // R17
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	decoded := 0
 	check := func(seq uint64) {
 		t.Helper()
@@ -214,9 +232,11 @@ func TestPlainCheckWritesNothing(t *testing.T) { // R17
 			t.Fatalf("Check: got output %v, error %v; want out.Standing = %v and no error", out, err, machinecred.Current)
 		}
 	}
+
 	check(1)
 	stats := s.db.Stats()
 	before := stats.TxStats.GetWrite()
+
 	// Block the writer. A check that needs it would hang.
 	held, release := make(chan struct{}), make(chan struct{})
 	go s.do(t.Context(), func(*tx) error { close(held); <-release; return nil })
@@ -224,6 +244,7 @@ func TestPlainCheckWritesNothing(t *testing.T) { // R17
 	for n := uint64(2); n < 100; n++ {
 		check(n)
 	}
+
 	close(release)
 	stats = s.db.Stats()
 	if writes := stats.TxStats.GetWrite() - before; decoded != 1 || writes != 0 {
@@ -243,9 +264,11 @@ func TestPlainCheckAllocatesNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	body := storetest.Running()
 	decode := func() (*wire.CheckBody, error) { return &body, nil }
 	seq := uint64(0)
+
 	check := func() {
 		seq++
 		c, err := s.Check(t.Context(), store.CheckIn{Machine: did.Row.ID, Body: decode,
@@ -254,6 +277,7 @@ func TestPlainCheckAllocatesNothing(t *testing.T) {
 			t.Fatalf("Check: got Standing %v, error %v; want Standing = %v and no error", c.Standing, err, machinecred.Current)
 		}
 	}
+
 	check()
 	if n := testing.AllocsPerRun(100, check); n > 0 {
 		t.Errorf("a plain check allocates %v times", n)
@@ -271,6 +295,7 @@ func TestVerifyCountsAllProblems(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	problems, err := s.Verify(t.Context())
 	if err != nil || len(problems) != maxProblems+1 || problems[maxProblems] != "and 3 more problems" {
 		t.Errorf("%d problems, %v", len(problems), err)

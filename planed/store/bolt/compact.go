@@ -24,20 +24,24 @@ func compact(path string) error {
 	if new(survey).closedFile(path) != nil { // bbolt would panic
 		return nil
 	}
+
 	compacted, err := os.CreateTemp(filepath.Dir(path), ".compact-*")
 	if err != nil {
 		return nil
 	}
 	defer compacted.Close()
 	defer os.Remove(compacted.Name())
+
 	size, err := compactInto(compacted.Name(), path)
 	if err != nil || size == 0 {
 		return nil
 	}
+
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_TRUNC, 0)
 	if err != nil {
 		return err
 	}
+
 	_, err = io.CopyN(file, compacted, size)
 	return errors.Join(err, file.Close())
 }
@@ -50,15 +54,18 @@ func compactInto(target, source string) (size int64, _ error) {
 		return 0, err
 	}
 	defer from.Close()
+
 	free := int64(from.Stats().FreePageN) * int64(from.Info().PageSize)
 	if free < max(usedSize(from)/10, minFreeBytes) {
 		return 0, nil
 	}
+
 	to, err := bbolt.Open(target, 0o600, &bbolt.Options{Timeout: time.Second, NoSync: true})
 	if err != nil {
 		return 0, err
 	}
 	defer to.Close()
+
 	os.Remove(target)
 	err = bbolt.Compact(to, from, compactGroup)
 	return usedSize(to), err

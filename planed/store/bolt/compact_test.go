@@ -20,10 +20,12 @@ func TestBackupShrinksAfterAuditLogIsPruned(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	ctx := t.Context()
 	s, err := Open(filepath.Join(t.TempDir(), "plane.db"), Options{Create: true, Offline: true})
 	check(err)
 	defer s.Close()
+
 	check(s.do(ctx, func(t *tx) error {
 		t.SetCounter(ledger.Orders, 7)
 		for range 4000 {
@@ -31,10 +33,12 @@ func TestBackupShrinksAfterAuditLogIsPruned(t *testing.T) {
 		}
 		return nil
 	}))
+
 	check(s.do(ctx, func(t *tx) error { return t.pruneAudit(1, 3990) }))
 	file, err := os.Create(filepath.Join(t.TempDir(), "backup.db"))
 	check(err)
 	defer file.Close()
+
 	check(errors.Join(s.Backup(ctx, file), MarkBackup(file.Name(), time.Now(), store.Root{})))
 	if info, _ := file.Stat(); info.Size() > 1<<20 {
 		t.Errorf("the backup has %d bytes", info.Size())

@@ -34,6 +34,7 @@ func openFile(path string, readOnly bool) (*bbolt.DB, error) {
 	case !readOnly || errors.As(err, new(syscall.Errno)):
 		return nil, fmt.Errorf("cannot open the store: %w", err)
 	}
+
 	return nil, &store.DamagedError{Path: path, Problem: fmt.Sprintf("its header is unreadable (%s)", err)}
 }
 
@@ -57,14 +58,17 @@ func (s *survey) fileOf(db *bbolt.DB) error {
 		return err
 	}
 	defer f.Close()
+
 	st, err := f.Stat()
 	if err != nil {
 		return err
 	}
+
 	s.file, s.size, s.pageSize = f, uint64(st.Size()), uint64(db.Info().PageSize)
 	if s.run(); s.problem != "" {
 		return &store.DamagedError{Path: db.Path(), Problem: s.problem}
 	}
+
 	return nil
 }
 
@@ -76,6 +80,7 @@ func Salvage(path string, w io.Writer) (store.Remains, error) {
 	if err != nil || r.FirstEntry == 0 {
 		return r, err
 	}
+
 	out := bufio.NewWriter(w) // Flush reports any write error
 	var at store.Remains
 	err = chains(path, &at, func(entry []byte) {
@@ -84,6 +89,7 @@ func Salvage(path string, w io.Writer) (store.Remains, error) {
 			out.WriteByte('\n')
 		}
 	})
+
 	return r, errors.Join(err, out.Flush())
 }
 
@@ -97,24 +103,29 @@ func chains(path string, r *store.Remains, f func(entry []byte)) error {
 			if bucket != string(bucketAudit) {
 				return
 			}
+
 			e, err := ledger.DecodeEntry(value)
 			before := wire.AuditHead{Seq: e.Seq - 1, Hash: e.Prev}
 			if err == nil {
 				_, err = audit.Next(before, e)
 			}
+
 			if r.LostEnd = err != nil; r.LostEnd {
 				return
 			}
 			if r.FirstEntry == 0 || before != head {
 				r.FirstEntry = e.Seq
 			}
+
 			r.LastEntry, head = e.Seq, audit.Head(e)
 			f(value)
 		},
 	}
+
 	if err := s.closedFile(path); err != nil && !errors.As(err, new(*store.DamagedError)) {
 		return err
 	}
+
 	r.LostEnd = r.LostEnd || s.lostHeader
 	return nil
 }

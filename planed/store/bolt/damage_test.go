@@ -23,14 +23,17 @@ func sample(t testing.TB) (file []byte, last uint64) {
 		t.Fatal(err)
 	}
 	defer s.Close()
+
 	var b bytes.Buffer
 	err = s.do(t.Context(), func(x *tx) error {
 		return x.Append(slices.Repeat([]audit.Event{{At: time.Unix(1e9, 0), Actor: "local:test", Action: "test"}}, 40)...)
 	})
+
 	head, headErr := s.AuditHead(t.Context())
 	if err := errors.Join(err, headErr, s.Backup(t.Context(), &b)); err != nil {
 		t.Fatal(err)
 	}
+
 	return b.Bytes(), head.Seq
 }
 
@@ -41,6 +44,7 @@ func tryFile(t *testing.T, file []byte) *store.Remains {
 	if err := os.WriteFile(path, file, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	s, err := Open(path, Options{})
 	if err == nil {
 		s.Verify(t.Context())
@@ -49,6 +53,7 @@ func tryFile(t *testing.T, file []byte) *store.Remains {
 	if !errors.As(err, new(*store.DamagedError)) {
 		return nil
 	}
+
 	var log bytes.Buffer
 	r, err := Salvage(path, &log)
 	copied, copyErr := audit.ReadCopy(&log, func(wire.AuditEntry) bool { return true })
@@ -56,6 +61,7 @@ func tryFile(t *testing.T, file []byte) *store.Remains {
 		t.Fatalf("Salvage: got %+v, copied %v, error %v, error %v; want no error, copied.First = %v and copied.Last.Seq = %v",
 			r, copied, err, copyErr, r.FirstEntry, r.LastEntry)
 	}
+
 	return &r
 }
 
@@ -67,6 +73,7 @@ func TestDamageOfEachPage(t *testing.T) {
 		if tryFile(t, whole[:at]) == nil {
 			t.Errorf("the first %d bytes count as a store", at)
 		}
+
 		for _, from := range []int{0, headerSize} {
 			file := bytes.Clone(whole)
 			copy(file[at+from:], bytes.Repeat([]byte{0x7f}, size-from))
@@ -76,12 +83,14 @@ func TestDamageOfEachPage(t *testing.T) {
 				}
 			}
 		}
+
 		if u16(whole[at+8:]) == branchPage { // make the page its own child
 			file := bytes.Clone(whole)
 			copy(file[at+headerSize+8:], file[at:at+8])
 			tryFile(t, file)
 		}
 	}
+
 	if saved[true] == 0 || saved[false] == 0 {
 		t.Errorf("want salvaged logs with and without their end, got %v", saved)
 	}

@@ -36,15 +36,18 @@ func (w *waiting) load(t *bbolt.Tx) error {
 func (w *waiting) flush(t *tx) (some bool, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if !w.dirty {
 		return false, nil
 	}
+
 	w.dirty = false
 	t.undo = append(t.undo, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.dirty = true
 	})
+
 	t.clear(bucketEnrollment)
 	for r := range w.pending.All() {
 		if r.Decided {
@@ -52,6 +55,7 @@ func (w *waiting) flush(t *tx) (some bool, err error) {
 		}
 		t.put(bucketEnrollment, []byte(r.Code.Hex()), ledger.EncodeRequest(r.Request))
 	}
+
 	return true, t.err
 }
 
@@ -107,6 +111,7 @@ func (t *tx) Decided(r *enroll.Waiting) {
 		defer w.mu.Unlock()
 		r.Decided = decided
 	}
+
 	set(true) // so that no later operation in this transaction finds the code
 	t.undo = append(t.undo, func() { set(false) })
 	t.inMemory(&w.mu, func() {

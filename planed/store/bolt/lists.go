@@ -42,10 +42,12 @@ func (s *Store) ReadMachines(ctx context.Context, sel store.Selection, places []
 		if err := ctx.Err(); err != nil {
 			return err
 		}
+
 		rows, err := s.rowsAt(part)
 		if err != nil {
 			return err
 		}
+
 		for _, r := range rows {
 			if !sel.Selects(r, epoch) {
 				continue
@@ -55,6 +57,7 @@ func (s *Store) ReadMachines(ctx context.Context, sel store.Selection, places []
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -75,7 +78,9 @@ func (s *Store) rowsAt(places []wire.MachinePlace) ([]*machine.Row, error) {
 			s.recall(r, slot)
 			rows = append(rows, r)
 		}
+
 		return nil
 	})
+
 	return rows, err
 }

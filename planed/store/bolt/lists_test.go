@@ -39,19 +39,23 @@ func TestVerifyFindsLostPage(t *testing.T) {
 		defer s.Close()
 		return fmt.Sprint(s.Verify(t.Context()))
 	}
+
 	if got := verify(); got != "[] <nil>" {
 		t.Fatalf(`verify: got %q, want "[] <nil>"`, got)
 	}
+
 	file, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	pages := survey{file: bytes.NewReader(file), pageSize: uint64(os.Getpagesize())}
 	freeCount := file[u64(pages.newestMeta()[32:])*pages.pageSize+10:]
 	binary.NativeEndian.PutUint16(freeCount, uint16(u16(freeCount)-1))
 	if err := os.WriteFile(path, file, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	if got := verify(); !strings.Contains(got, "is neither used nor free") {
 		t.Errorf(`verify: got %q, want text containing "is neither used nor free"`, got)
 	}

@@ -49,6 +49,7 @@ func (l *loader) read() (err error) {
 	for range cap(empty) {
 		empty <- &rowBatch{}
 	}
+
 	b := <-empty
 	pass := survey{inFileOrder: !s.opts.Unloaded, record: func(bucket string, key, value []byte) {
 		if s.times.noteRecord(bucket, value); bucket != string(bucketMachine) {
@@ -61,6 +62,7 @@ func (l *loader) read() (err error) {
 			b = <-empty
 		}
 	}}
+
 	s.listed.Fill(func() {
 		var wg sync.WaitGroup
 		for range workers {
@@ -72,11 +74,13 @@ func (l *loader) read() (err error) {
 				}
 			})
 		}
+
 		err = pass.closedFile(s.path)
 		full <- b
 		close(full)
 		wg.Wait()
 	})
+
 	l.commit = pass.commit
 	return err
 }
@@ -87,23 +91,29 @@ func (l *loader) decode(b *rowBatch) {
 	for i, start := 0, 0; i < len(rows) && err == nil; i, start = i+1, b.ends[i] {
 		rows[i], slots[i], err = ledger.DecodeMachine(b.ids[i], b.data[start:b.ends[i]])
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.err = cmp.Or(l.err, err); l.err != nil {
 		return
 	}
+
 	for i, r := range rows {
 		s, slot := l.store, slots[i]
 		if slot > maxSlot {
 			l.err = fmt.Errorf("the record of %q has an invalid index, %d", r.ID, slot)
 			return
 		}
+
 		for len(l.pages) <= int(slot/perPage) {
 			l.pages = append(l.pages, &page{})
 		}
+
 		if r.Credential.Proven {
 			l.pages[slot/perPage].at[slot%perPage].Store(r.IssuedAt.UnixMicro())
 		}
+
 		l.used.add(slot)
 		s.next = max(s.next, slot+1)
 		s.warm(r, slot)
@@ -128,6 +138,7 @@ func (l *loader) finish(t *bbolt.Tx) error {
 			stored = &page{}
 			stored.decode(t.Bucket(bucketSeen).Get(pageKey(int(slot / perPage))))
 		}
+
 		switch at, seen := &l.pages[slot/perPage].at[slot%perPage], stored.at[slot%perPage].Load(); {
 		case !l.used.has(slot):
 			s.free = append(s.free, slot)
@@ -139,6 +150,7 @@ func (l *loader) finish(t *bbolt.Tx) error {
 			at.Store(max(at.Load(), s.epochs.now.Alive.UnixMicro()))
 		}
 	}
+
 	s.pages.Store(new(l.pages))
 	return l.err
 }

@@ -16,10 +16,12 @@ func TestOpenRefusesDamagedRow(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		err = s.do(t.Context(), func(x *tx) error { return x.put(bucketMachine, []byte(wire.NewMachineID()), []byte(row)) })
 		if err := errors.Join(err, s.Close()); err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := Open(path, Options{}); !errors.As(err, new(*store.DamagedError)) {
 			t.Errorf("%s: got %v, want a damaged store", row, err)
 		}

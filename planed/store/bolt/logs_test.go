@@ -15,12 +15,14 @@ import (
 func TestRemovedLogsMakeRoom(t *testing.T) {
 	s, ctx, now := fresh(t).Open(t).(*Store), t.Context(), storetest.Base
 	defer s.Close()
+
 	ok := func(err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	upload := func(want error) (id string) {
 		t.Helper()
 		key := secret.New("fm_").Digest()
@@ -28,13 +30,16 @@ func TestRemovedLogsMakeRoom(t *testing.T) {
 		ok(err)
 		_, err = s.Edit(ctx, a.Row.ID, store.Change{By: storetest.Owner, At: now, Ask: &machine.Wish{Kind: wire.RequestLogs}})
 		ok(err)
+
 		_, err = s.UploadLog(ctx, store.LogUpload{MachineRequest: store.MachineRequest{Machine: a.Row.ID, Presented: machine.Bearer(key), At: now},
 			Request: now, Content: func() ([]byte, bool, error) { return []byte("log"), false, nil }})
 		if !errors.Is(err, want) {
 			t.Fatalf("got %v, want %v", err, want)
 		}
+
 		return a.Row.ID
 	}
+
 	ok(s.do(ctx, func(t *tx) error { return t.did(t.Bucket([]byte(ledger.LogTexts)).SetSequence(store.MaxLogBytes - 3)) })) // room for one log
 	first := upload(nil)
 	upload(store.ErrLogsFull)

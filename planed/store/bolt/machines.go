@@ -101,6 +101,7 @@ func (t *tx) Machines(ids []string) (map[string]*machine.Row, error) {
 		t.s.recall(r, index)
 		rows[id] = r
 	}
+
 	return rows, nil
 }
 
@@ -177,6 +178,7 @@ func (s *Store) EachMachine(ctx context.Context, f func(*machine.Row) error) err
 		if err := ctx.Err(); err != nil {
 			return err
 		}
+
 		rows := make([]*machine.Row, 0, chunk)
 		more := false
 		err := s.db.View(func(t *bbolt.Tx) error {
@@ -185,31 +187,37 @@ func (s *Store) EachMachine(ctx context.Context, f func(*machine.Row) error) err
 			if from != nil {
 				k, v = c.Seek(from)
 			}
+
 			for n := 0; k != nil; k, v = c.Next() {
 				if n == chunk {
 					from, more = append([]byte(nil), k...), true
 					return nil
 				}
+
 				n++
 				r, index, err := ledger.DecodeMachine(string(k), v)
 				if err != nil {
 					return err
 				}
+
 				if r.Deleted == nil {
 					s.recall(r, index)
 					rows = append(rows, r)
 				}
 			}
+
 			return nil
 		})
 		if err != nil {
 			return err
 		}
+
 		for _, r := range rows {
 			if err := f(r); err != nil {
 				return err
 			}
 		}
+
 		if !more {
 			return nil
 		}

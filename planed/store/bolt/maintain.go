@@ -54,6 +54,7 @@ func (s *Store) Verify(ctx context.Context) ([]string, error) {
 		}
 		problems = append(problems, fmt.Sprintf(format, args...))
 	}
+
 	var unreadable error
 	surveyPages := func(*tx) error {
 		problems, more = nil, 0
@@ -62,54 +63,67 @@ func (s *Store) Verify(ctx context.Context) ([]string, error) {
 		if unreadable = pages.fileOf(s.db); unreadable != nil {
 			return nil
 		}
+
 		for id := 2; id < len(pages.taken); id++ { // the first two pages are the meta pages
 			if !pages.taken[id] {
 				say("file: page %d is neither used nor free", id)
 			}
 		}
+
 		return nil
 	}
+
 	if s.db.IsReadOnly() {
 		surveyPages(nil)
 	} else if err := s.submit(ctx, surveyPages); err != nil { // the file must not change during validation
 		return nil, err
 	}
+
 	if unreadable != nil {
 		return []string{unreadable.Error()}, nil
 	}
+
 	err := s.db.View(func(t *bbolt.Tx) error {
 		head, err := prunedHead(t)
 		if err != nil {
 			return err
 		}
+
 		err = t.Bucket(bucketAudit).ForEach(func(k, v []byte) error {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
+
 			e, err := ledger.DecodeEntry(v)
 			if err != nil {
 				say("audit: %s", err)
 				return nil
 			}
+
 			next, err := audit.Next(head, e)
 			if err != nil {
 				say("%s", err)
 				next = audit.Head(e)
 			}
+
 			head = next
 			return nil
 		})
 		if err != nil {
 			return err
 		}
+
 		if err := ledger.VerifyOrders(ctx, s.reader(t), say); err != nil {
 			return err
 		}
+
 		return verifyMachines(ctx, t, say)
 	})
+
 	if more > 0 {
 		problems = append(problems, fmt.Sprintf("and %d more problems", more))
 	}
+
 	return problems, err
 }
 
@@ -120,15 +134,18 @@ func verifyMachines(ctx context.Context, t *bbolt.Tx, say func(string, ...any)) 
 		if err := ctx.Err(); err != nil {
 			return err
 		}
+
 		id := string(k)
 		r, index, err := ledger.DecodeMachine(id, v)
 		if err != nil {
 			say("machine: %s", err)
 			return nil
 		}
+
 		if indexes.has(index) {
 			say("machine %s shares index %d with another machine", id, index)
 		}
+
 		indexes.add(index)
 		if r.Credential.Current.IsZero() {
 			say("machine %s has no credential", id)
@@ -136,18 +153,22 @@ func verifyMachines(ctx context.Context, t *bbolt.Tx, say func(string, ...any)) 
 		if r.Deleted != nil {
 			return nil
 		}
+
 		installed++
 		if got := t.Bucket(bucketInstallation).Get([]byte(r.Installation.Hex())); string(got) != id {
 			say("the index entry for the installation ID of machine %s is missing or points to another machine", id)
 		}
+
 		return nil
 	})
 	if err != nil {
 		return err
 	}
+
 	if n := t.Bucket(bucketInstallation).Stats().KeyN; n != installed {
 		say("the store has %d installation IDs for %d machines", n, installed)
 	}
+
 	return nil
 }
 
@@ -157,6 +178,7 @@ func (s *Store) prune(ctx context.Context, now time.Time) {
 	if !s.opts.Clock.Trusts(now) {
 		return
 	}
+
 	s.do(ctx, func(t *tx) error { // ignore the error: Stats shows it, and prune runs again in an hour
 		gone, err := s.forgotten(t, now)
 		if err != nil {
@@ -170,6 +192,7 @@ func (s *Store) prune(ctx context.Context, now time.Time) {
 		}
 		return nil
 	})
+
 	s.waiting.expire(now)
 	s.Expire(ctx, now)
 }
@@ -189,6 +212,7 @@ func (s *Store) forgotten(t *tx, now time.Time) (gone []string, err error) {
 		}
 		sh.mu.Unlock()
 	}
+
 	for _, id := range silent {
 		r, _, err := ledger.DecodeMachine(id, t.Bucket(bucketMachine).Get([]byte(id)))
 		if err != nil {
@@ -198,5 +222,6 @@ func (s *Store) forgotten(t *tx, now time.Time) (gone []string, err error) {
 			gone = append(gone, id)
 		}
 	}
+
 	return gone, nil
 }

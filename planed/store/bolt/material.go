@@ -28,6 +28,7 @@ func (s *Store) Tally(_ context.Context, kind string, here func(int64) bool, lea
 		}
 		sh.mu.Unlock()
 	}
+
 	return n, nil
 }
 
@@ -48,6 +49,7 @@ func (s *Store) Behind(ctx context.Context, kind string, moved func(int64) bool,
 	if err != nil && !errors.Is(err, full) {
 		return nil, err
 	}
+
 	return names, nil
 }
 

@@ -70,6 +70,7 @@ func (s *Store) Dump(ctx context.Context, f func(ledger.Item) error) error {
 		if err := ledger.DumpFacts(t, wordAt(t.Bucket(bucketMeta).Get(metaAlive), 0), f); err != nil {
 			return err
 		}
+
 		seen := t.Bucket(bucketSeen)
 		for _, table := range append([]ledger.Table{ledger.Audit, ledger.Machines, ledger.Requests}, ledger.Tables...) {
 			err := t.Scan(table, ledger.Range{}, func(k, v []byte) error {
@@ -81,15 +82,18 @@ func (s *Store) Dump(ctx context.Context, f func(ledger.Item) error) error {
 					}
 					item.Value, item.Heard = ledger.EncodeMachine(r, 0), int64(wordAt(seen.Get(pageKey(int(slot/perPage))), int(slot%perPage)))
 				}
+
 				if err := ctx.Err(); err != nil {
 					return err
 				}
+
 				return f(item)
 			})
 			if err != nil {
 				return err
 			}
 		}
+
 		return nil
 	})
 }
@@ -109,6 +113,7 @@ func Build(ctx context.Context, path, token string, from ledger.Dump) (err error
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
+
 	b := builder{tx: tx{s: s}}
 	return from.InGroups(ctx, func(group []ledger.Item) error {
 		return s.db.Update(func(raw *bbolt.Tx) error {
@@ -158,5 +163,6 @@ func (b *builder) add(item ledger.Item) error {
 		b.put(bucketSeen, pageKey(int(slot/perPage)), b.seen)
 		item.Value = ledger.EncodeMachine(r, slot)
 	}
+
 	return b.Put(item.Table, item.Key, item.Value)
 }

@@ -32,17 +32,21 @@ func old(t testing.TB, name string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	z, err := gzip.NewReader(bytes.NewReader(b))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if b, err = io.ReadAll(z); err != nil {
 		t.Fatal(err)
 	}
+
 	path := filepath.Join(t.TempDir(), "plane.db")
 	if err := os.WriteFile(path, b, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	return path
 }
 
@@ -65,6 +69,7 @@ func TestFormat1StoreIsUpgraded(t *testing.T) {
 	if n := formatOf(t, path); n != 1 {
 		t.Fatalf("the testdata has format %d", n)
 	}
+
 	now := time.Date(2026, 1, 2, 3, 10, 0, 0, time.UTC)
 	s := open(t, path, Options{Now: func() time.Time { return now }})
 	ctx := t.Context()
@@ -72,23 +77,28 @@ func TestFormat1StoreIsUpgraded(t *testing.T) {
 	if err != nil || who.Role != wire.RoleOwner {
 		t.Fatalf("Principal: got who %v, error %v; want who.Role = wire.RoleOwner and no error", who, err)
 	}
+
 	if who, err = s.Principal(ctx, secret.Of("ft_ci").Digest(), now); err != nil || who.Person != "mo" {
 		t.Fatalf(`Principal: got who %v, error %v; want who.Person = "mo" and no error`, who, err)
 	}
+
 	const id = "m_huovvdtw6erztt6xflpg2fxxua"
 	if m, err := s.Machine(ctx, id); err != nil || m.Owner != "mo" || m.Name != "box" {
 		t.Fatalf(`Machine: got %+v, error %v; want Owner = "mo", Name = "box" and no error`, m, err)
 	}
+
 	by := machine.By{Actor: "person:dana", Person: "dana", Owner: true, Session: secret.Of("fs_dana").Digest()}
 	if did, err := s.ChangePerson(ctx, store.PersonChange{By: by, At: now, Name: "mo", Lock: true}); err != nil || did.Sessions != 1 || len(did.Tokens) != 1 {
 		t.Fatalf("ChangePerson: got did %v, error %v; want did.Sessions = 1, 1 entry in did.Tokens and no error", did, err)
 	}
+
 	if problems, err := s.Verify(ctx); err != nil || len(problems) > 0 {
 		t.Fatalf("Verify: got problems %v, error %v; want no problems and no error", problems, err)
 	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	// The upgrade must raise the file's format, so that an old planed refuses the file. An old planed would ignore
 	// that a person is locked.
 	if n := formatOf(t, path); n != format {
@@ -103,10 +113,12 @@ func TestMissingBucketIsCreated(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	err = db.Update(func(tx *bbolt.Tx) error { return tx.DeleteBucket(bucketToken) })
 	if err := errors.Join(err, db.Close()); err != nil {
 		t.Fatal(err)
 	}
+
 	s := open(t, path, Options{})
 	if _, err := s.Tokens(t.Context()); err != nil {
 		t.Fatal(err)
@@ -119,32 +131,39 @@ func TestFormat2StoreSupportsRotation(t *testing.T) { // R26
 	if n := formatOf(t, path); n != 2 {
 		t.Fatalf("the testdata has format %d", n)
 	}
+
 	now := time.Date(2026, 1, 2, 3, 20, 0, 0, time.UTC)
 	s := open(t, path, Options{Now: func() time.Time { return now }})
 	ctx := t.Context()
+
 	const id = "m_rght2xwcprzortycik7mfmcnxm"
 	if m, err := s.Machine(ctx, id); err != nil || m.Name != "old" || m.Gate != 0 || m.Credential.Next.IsZero() {
 		t.Fatalf("Machine: got %+v, error %v; want the machine old with its staged credential and no gate version", m, err)
 	}
+
 	if p, _, err := s.Persons(ctx, now); err != nil ||
 		!slices.ContainsFunc(p, func(p store.PersonInfo) bool { return p.Name == "mo" && !p.LockedAt.IsZero() }) {
 		t.Fatalf("Persons: got %+v, error %v; want mo locked", p, err)
 	}
+
 	steer := func(f func(*rotation.State) ([]audit.Event, error)) {
 		t.Helper()
 		if _, err := s.Steer(ctx, wire.MaterialGate, secret.Digest{}, f); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	first := rotation.Holding{Version: 1, Digest: secret.Of("fg_first").Digest()}
 	steer(func(st *rotation.State) ([]audit.Event, error) { return st.Adopt(first, nil, now) })
 	steer(func(st *rotation.State) ([]audit.Event, error) {
 		return st.Start(rotation.Begin{By: "person:dana"}, now)
 	})
+
 	tally, _ := s.Tally(t.Context(), wire.MaterialGate, func(v int64) bool { return v == 2 }, nil)
 	if tally.Moved != 0 || tally.Behind != tally.All || tally.All < 2 {
 		t.Fatalf("Tally: got %+v, want tally.Moved = 0, tally.Behind = %v and tally.All at least 2", tally, tally.All)
 	}
+
 	if problems, err := s.Verify(ctx); err != nil || len(problems) > 0 {
 		t.Fatalf("Verify: got problems %v, error %v; want no problems and no error", problems, err)
 	}
@@ -168,6 +187,7 @@ func TestFormat4RecordKeepsReports(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	at := func(minute, ns int) time.Time { return time.Date(2026, 1, 2, 3, minute, 0, ns, time.UTC) }
 	want := machine.Told{
 		Instance:     "a",
@@ -197,6 +217,7 @@ func TestOnlyRemovalOfAuditEntriesRaisesFormat(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		_, err = s.Admit(t.Context(), machine.Admission{
 			By:           machine.By{Actor: "person:dana", Person: "dana"},
 			Installation: secret.New("").Digest(),
@@ -205,6 +226,7 @@ func TestOnlyRemovalOfAuditEntriesRaisesFormat(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if want == formatPruned {
 			all, err := s.Audit(t.Context(), store.AuditFilter{})
 			if err != nil {
@@ -214,6 +236,7 @@ func TestOnlyRemovalOfAuditEntriesRaisesFormat(t *testing.T) {
 				t.Fatalf("PruneAudit: got %v, error %v; want 1 entry removed", n, err)
 			}
 		}
+
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
@@ -237,16 +260,19 @@ func TestSizeOfOldAuditLogIsEstimated(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	want := s.Stats()
 	s.Close()
 	db, err := bbolt.Open(path, 0o600, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	err = db.Update(func(tx *bbolt.Tx) error { return tx.Bucket(bucketMeta).Delete(metaLogged) })
 	if err := errors.Join(err, db.Close()); err != nil {
 		t.Fatal(err)
 	}
+
 	if got := open(t, path, Options{}).Stats(); want.AuditEntries != 5 || got.AuditEntries != 5 || got.AuditBytes != want.AuditBytes {
 		t.Errorf("%d entries of %d bytes, want %d of %d", got.AuditEntries, got.AuditBytes, want.AuditEntries, want.AuditBytes)
 	}

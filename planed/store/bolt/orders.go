@@ -32,25 +32,30 @@ func (s *Store) loadOrders(t *bbolt.Tx) error {
 	if err != nil {
 		return err
 	}
+
 	if err := ledger.EachRecalled(s.reader(t), func(machine string) { queued[machine] = true }); err != nil {
 		return err
 	}
+
 	for machine := range queued {
 		queue, err := ledger.QueueOf(s.reader(t), machine)
 		if err != nil {
 			return err
 		}
+
 		for _, e := range queue {
 			if at := e.Terms.RenewedAt; !at.IsZero() {
 				s.orders.renewed[e.Number] = at
 			}
 		}
+
 		summary, err := ledger.Summarize(s.reader(t), machine, queue)
 		if err != nil {
 			return err
 		}
 		s.warmOrders(machine, summary)
 	}
+
 	return nil
 }
 

@@ -25,24 +25,29 @@ func TestRestoredBackupCancelsOrders(t *testing.T) { // R38
 	if did, err := s.ClaimOrder(t.Context(), b, order.Claim{Idle: true}); err != nil || did.Order == nil {
 		t.Fatalf("ClaimOrder: got did %v, error %v; want did.Order set and no error", did, err)
 	}
+
 	submitOrder(t, s, b.Machine, "second", storetest.Base)
 	s.Close()
 	if err := MarkBackup(path, storetest.Base, store.Root{}); err != nil {
 		t.Fatal(err)
 	}
+
 	s = open(t, path, Options{Offline: true, Backup: true, Now: clock})
 	if v, err := s.Unmark(t.Context(), "local:restore", storetest.Base); err != nil || v.Orders != 2 {
 		t.Fatalf("Unmark: got %+v, error %v; want Orders = 2 and no error", v, err)
 	}
+
 	all, _, err := s.Orders(t.Context(), store.OrderFilter{Limit: 9, Now: storetest.Base}, storetest.Owner)
 	if err != nil || len(all) != 2 {
 		t.Fatalf("Orders: got all %v, error %v; want 2 entries in all and no error", all, err)
 	}
+
 	for i, want := range []string{wire.OrderCancelled, wire.OrderInterrupted} {
 		if all[i].State != want || all[i].Code != wire.OrderPlaneRestored {
 			t.Errorf("order %s is %s with the code %q, want %s", all[i].ID, all[i].State, all[i].Code, want)
 		}
 	}
+
 	if did, err := s.ClaimOrder(t.Context(), b, order.Claim{Idle: true}); err != nil || did.Order != nil {
 		t.Error("the machine gets an order of the backup:", did.Order, err)
 	}
@@ -63,6 +68,7 @@ func orderedBox(t *testing.T, s *Store, now time.Time) store.MachineRequest {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err = s.Login(t.Context(), store.Login{
 		Fingerprint: "SHA256:d",
 		Key:         "k",
@@ -73,11 +79,13 @@ func orderedBox(t *testing.T, s *Store, now time.Time) store.MachineRequest {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	cred := secret.New("fm_")
 	a, err := s.Admit(t.Context(), machine.Admission{By: storetest.Owner, Installation: secret.New("").Digest(), Credential: cred.Digest()}, now)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	submitOrder(t, s, a.Row.ID, "first", now)
 	return store.MachineRequest{Machine: a.Row.ID, Presented: machine.Bearer(cred.Digest()), At: now}
 }
@@ -97,6 +105,7 @@ func TestEndedOrderIsForgottenAfter30Days(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer s.Close()
+
 		b := orderedBox(t, s, time.Now())
 		state := func() string {
 			all, _, err := s.Orders(t.Context(), store.OrderFilter{Limit: 9, Now: time.Now()}, storetest.Owner)
@@ -108,14 +117,17 @@ func TestEndedOrderIsForgottenAfter30Days(t *testing.T) {
 			}
 			return all[0].State
 		}
+
 		time.Sleep(3 * time.Hour)
 		if got, n := state(), s.CountOrders(); got != wire.OrderExpired || n.Waiting != 0 || n.Bytes != 0 {
 			t.Errorf("after the expiry, the order is %s, and the store counts %+v", got, n)
 		}
+
 		time.Sleep(order.KeptFor - 3*time.Hour)
 		if got := state(); got != wire.OrderExpired {
 			t.Errorf("the record is gone too early: %q", got)
 		}
+
 		time.Sleep(3 * time.Hour)
 		if got := state(); got != "" {
 			t.Errorf("an old order is still %s", got)
@@ -131,6 +143,7 @@ func TestMachineRunsManyShortOrders(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "plane.db"), Options{Create: true, Now: func() time.Time { return storetest.Base }})
 	b := orderedBox(t, s, storetest.Base)
 	b.Gap = 10 * time.Second
+
 	exit := 0
 	for i := range 100 {
 		submitOrder(t, s, b.Machine, "o"+strconv.Itoa(i), storetest.Base)
@@ -144,6 +157,7 @@ func TestMachineRunsManyShortOrders(t *testing.T) {
 			}
 		}
 	}
+
 	for range 100 {
 		if _, err := s.ReportOrder(t.Context(), b, "none", nil); errors.As(err, new(*store.LimitError)) {
 			return

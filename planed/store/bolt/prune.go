@@ -46,12 +46,14 @@ func (s *Store) PruneAudit(ctx context.Context, p store.AuditPrune) (removed uin
 	if err != nil || p.Through.Seq < first {
 		return 0, err
 	}
+
 	for next := first; next <= p.Through.Seq; next += pruneGroup {
 		err := s.do(ctx, func(t *tx) error { return t.pruneAudit(next, min(next+pruneGroup-1, p.Through.Seq)) })
 		if err != nil {
 			return next - first, err
 		}
 	}
+
 	return p.Through.Seq - first + 1, nil
 }
 
@@ -62,11 +64,13 @@ func (t *tx) pruneAudit(from, to uint64) error {
 	if err != nil {
 		return err
 	}
+
 	for seq := from; seq <= to; seq++ {
 		t.entries--
 		t.logged -= int64(len(entries.Get(ledger.SeqKey(seq))))
 		t.del(bucketAudit, ledger.SeqKey(seq))
 	}
+
 	head, err := json.Marshal(audit.Head(last))
 	t.did(err)
 	t.put(bucketMeta, metaPruned, head)
@@ -110,9 +114,11 @@ func loadLogged(t *bbolt.Tx, head uint64) (entries, size int64) {
 			from, size = upTo+1, int64(binary.BigEndian.Uint64(v[8:]))
 		}
 	}
+
 	step := max(1, (head+1-from)/1000)
 	for seq := from; seq <= head; seq += step {
 		size += int64(len(t.Bucket(bucketAudit).Get(ledger.SeqKey(seq)))) * int64(min(step, head+1-seq))
 	}
+
 	return int64(head + 1 - first), size
 }

@@ -64,6 +64,7 @@ func (sh *shard) add(k key) *hot {
 			sh.slabs = append(sh.slabs, new([perSlab]hot))
 		}
 	}
+
 	sh.at[k] = n
 	h := &sh.slabs[n/perSlab][n%perSlab]
 	*h = hot{}
@@ -91,10 +92,13 @@ func (s *Store) warm(r *machine.Row, index uint32) {
 	if !ok || s.opts.Unloaded {
 		return
 	}
+
 	s.listed.Put(r, index)
 	sh := s.shard(k)
+
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
+
 	h := sh.find(k)
 	if h == nil {
 		h = sh.add(k)
@@ -116,16 +120,19 @@ func (s *Store) Rotations(p machine.Policy) (n store.Rotations) {
 			if h.Rotate != 0 {
 				n.Requested++
 			}
+
 			if h.Staged != 0 {
 				n.Staged++
 				since = h.Staged
 			}
+
 			if since != 0 && p.Stuck(time.UnixMilli(since), s.lastHeard(h.index)) {
 				n.Stuck++
 			}
 		}
 		sh.mu.Unlock()
 	}
+
 	return n
 }
 
@@ -140,6 +147,7 @@ func (s *Store) Certificates(now time.Time, within []time.Duration) (store.Certi
 			if h.Until == 0 {
 				continue
 			}
+
 			left := max(0, time.UnixMilli(h.Until).Sub(now))
 			out.Machines++
 			out.LeftS += left.Seconds()
@@ -151,6 +159,7 @@ func (s *Store) Certificates(now time.Time, within []time.Duration) (store.Certi
 		}
 		sh.mu.Unlock()
 	}
+
 	return out, nil
 }
 

@@ -78,10 +78,12 @@ func (s *survey) run() {
 		s.found("its header is unreadable")
 		return
 	}
+
 	root, freelist, pages := u64(meta[16:]), u64(meta[32:]), u64(meta[40:])
 	if pages > s.size/s.pageSize {
 		s.found("it contains only %d of %d bytes", s.size, pages*s.pageSize)
 	}
+
 	s.taken = make([]bool, min(pages, s.size/s.pageSize))
 	s.commit = u64(meta[48:])
 	s.walk(&subtree{}, root, 0)
@@ -105,6 +107,7 @@ func (s *survey) newestMeta() (newest []byte) {
 			newest = meta
 		}
 	}
+
 	return newest
 }
 
@@ -122,6 +125,7 @@ func (s *survey) page(id uint64, depth int) []byte {
 	if depth >= maxDepth {
 		return nil
 	}
+
 	b := s.buffers[depth][:0]
 	for n := uint64(0); n == 0 || n <= u32(b[12:]); n++ {
 		if !s.take(id + n) {
@@ -136,6 +140,7 @@ func (s *survey) page(id uint64, depth int) []byte {
 			return nil
 		}
 	}
+
 	s.buffers[depth] = b
 	return b
 }
@@ -144,15 +149,18 @@ func (s *survey) takeFree(page []byte) bool {
 	if page == nil || u16(page[8:]) != freelistPage {
 		return false
 	}
+
 	count, ids := u16(page[10:]), page[headerSize:]
 	if count == longFreelist {
 		count, ids = u64(ids), ids[8:]
 	}
+
 	for ; count > 0; count, ids = count-1, ids[8:] {
 		if len(ids) < 8 || !s.take(u64(ids)) {
 			return false
 		}
 	}
+
 	return true
 }
 
@@ -196,6 +204,7 @@ func (s *survey) branch(t *subtree, page []byte, depth int) bool {
 			s.walk(t, child, depth+1)
 		}
 	}
+
 	return ok && count > 0
 }
 
@@ -210,6 +219,7 @@ func (s *survey) leaf(t *subtree, page []byte, depth int) bool {
 		if end > uint64(len(e)) || !t.follows(e[start:middle]) {
 			return false
 		}
+
 		t.last = append(t.last[:0], e[start:middle]...)
 		switch value := e[middle:end]; {
 		case u32(e)&bucketElement != 0:
@@ -220,6 +230,7 @@ func (s *survey) leaf(t *subtree, page []byte, depth int) bool {
 			s.record(t.name, t.last, value)
 		}
 	}
+
 	return ok
 }
 

@@ -22,6 +22,7 @@ func (s *survey) postpone(t *subtree, id uint64, depth int) bool {
 	if !s.inFileOrder || t.name == "" {
 		return false
 	}
+
 	key := bytes.Clone(t.floor)
 	if t.open != nil {
 		t.open.ceiling, t.open = key, nil
@@ -29,6 +30,7 @@ func (s *survey) postpone(t *subtree, id uint64, depth int) bool {
 	if depth != t.leafDepth {
 		return false
 	}
+
 	t.open = &postponed{id: id, bucket: t, floor: key}
 	t.last = append(t.last[:0], key...)
 	s.later = append(s.later, t.open)

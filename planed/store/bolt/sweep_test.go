@@ -39,11 +39,13 @@ func scattered(t *testing.T, records int) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	db.Close()
 	file, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return file
 }
 
@@ -56,16 +58,19 @@ func TestSweepFindsSameRecordsAndDamageWithFewSeeks(t *testing.T) {
 		s.run()
 		return found, r.back, s.problem != ""
 	}
+
 	_, byKey, _ := read(false)
 	if found, back, damaged := read(true); found != records || damaged || back > byKey/5 {
 		t.Fatalf("%d records, damaged: %v, %d seeks where the order of keys needs %d", found, damaged, back, byKey)
 	}
+
 	noticed := 0
 	for page := file[2*4096:]; len(page) > 0; page = page[4096:] {
 		count, ok := elements(page, leafPage)
 		if !ok || count == 0 {
 			continue
 		}
+
 		for n, wrong := range map[uint64]byte{1: 0, count: 0xff} { // the first key is too low, or the last one too high
 			e := page[n*headerSize:]
 			first := &e[u32(e[4:])]
@@ -80,6 +85,7 @@ func TestSweepFindsSameRecordsAndDamageWithFewSeeks(t *testing.T) {
 			*first = right
 		}
 	}
+
 	if noticed == 0 {
 		t.Error("no damage was noticed")
 	}

@@ -89,16 +89,20 @@ func (u *uses) page(index uint32) *usePage {
 	if all := u.all(); n < len(all) && all[n] != nil {
 		return all[n]
 	}
+
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	all := slices.Clone(u.all())
 	for len(all) <= n {
 		all = append(all, nil)
 	}
+
 	if all[n] == nil {
 		all[n] = &usePage{}
 		u.pages.Store(&all)
 	}
+
 	return all[n]
 }
 
@@ -175,6 +179,7 @@ func (u *uses) load(t *bbolt.Tx) error {
 		if !ok {
 			return nil
 		}
+
 		if path, ok := strings.CutPrefix(key, callerKey); ok {
 			if len(v) == 16 {
 				if u.callers == nil {
@@ -185,11 +190,13 @@ func (u *uses) load(t *bbolt.Tx) error {
 			}
 			return nil
 		}
+
 		if len(key) == 4 {
 			if n := binary.BigEndian.Uint32([]byte(key)); n < 1<<22 {
 				u.page(n * perPage).decode(v)
 			}
 		}
+
 		return nil
 	})
 }
@@ -205,22 +212,27 @@ func (u *uses) flush(t *tx) (some bool, err error) {
 		t.undo = append(t.undo, func() { p.dirty.Store(true) })
 		t.put(bucketUses, append([]byte(u.prefix), pageKey(n)...), p.encode())
 	}
+
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	if !u.dirty {
 		return some, nil
 	}
+
 	u.dirty = false
 	t.undo = append(t.undo, func() {
 		u.mu.Lock()
 		defer u.mu.Unlock()
 		u.dirty = true
 	})
+
 	for path, c := range u.callers {
 		v := binary.BigEndian.AppendUint64(nil, uint64(c.Uses))
 		v = binary.BigEndian.AppendUint64(v, uint64(c.Last.UnixMicro()))
 		t.put(bucketUses, []byte(u.prefix+callerKey+path), v)
 	}
+
 	return true, nil
 }
 
@@ -238,9 +250,11 @@ func (u *uses) reset(t *tx) error {
 	if err != nil {
 		return err
 	}
+
 	for _, k := range keys {
 		t.del(bucketUses, k)
 	}
+
 	t.after = append(t.after, func() {
 		for _, p := range u.all() {
 			if p == nil {
@@ -251,9 +265,11 @@ func (u *uses) reset(t *tx) error {
 				p.last[i].Store(0)
 			}
 		}
+
 		u.mu.Lock()
 		defer u.mu.Unlock()
 		u.callers, u.dirty = nil, false
 	})
+
 	return nil
 }

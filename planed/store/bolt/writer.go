@@ -90,9 +90,11 @@ func (t *tx) Append(events ...audit.Event) error {
 		t.entries++
 		t.logged += int64(len(v))
 	}
+
 	if len(events) > 0 {
 		t.putLogged()
 	}
+
 	return t.err
 }
 
@@ -111,6 +113,7 @@ func (s *Store) submit(ctx context.Context, run func(t *tx) error) error {
 		s.sending.RUnlock()
 		return store.ErrClosed
 	}
+
 	select {
 	case s.queue <- o:
 		s.sending.RUnlock()
@@ -118,6 +121,7 @@ func (s *Store) submit(ctx context.Context, run func(t *tx) error) error {
 		s.sending.RUnlock()
 		return store.ErrBusy
 	}
+
 	select {
 	case err := <-o.done:
 		return err
@@ -145,6 +149,7 @@ func (s *Store) write() {
 				break gather
 			}
 		}
+
 		timer.Stop()
 		s.commit(batch)
 	}
@@ -175,15 +180,18 @@ func (s *Store) attempt(batch []*op, answers []error, failed []bool) (again bool
 		s.setWriteError(err)
 		return false, storageError(err)
 	}
+
 	t := &tx{Tx: raw, s: s, head: s.head, times: s.times, next: s.next, free: s.free, entries: s.entries.Load(), logged: s.logged.Load()}
 	for i, o := range batch {
 		if failed[i] {
 			continue
 		}
+
 		t.wrote, t.err = false, nil
 		if answers[i] = o.run(t); answers[i] == nil {
 			answers[i] = t.err
 		}
+
 		if answers[i] != nil && t.wrote {
 			failed[i] = true
 			answers[i] = storageError(answers[i])
@@ -191,6 +199,7 @@ func (s *Store) attempt(batch []*op, answers []error, failed []bool) (again bool
 			return true, nil
 		}
 	}
+
 	// Roll back if nothing changed, because a commit always writes to the disk.
 	if !t.dirty {
 		raw.Rollback()
@@ -202,19 +211,23 @@ func (s *Store) attempt(batch []*op, answers []error, failed []bool) (again bool
 			return false, storageError(err)
 		}
 	}
+
 	changed := t.head != s.head
 	if t.next > s.next {
 		s.grow(t.next)
 	}
+
 	s.next, s.free = t.next, t.free
 	s.entries.Store(t.entries)
 	s.logged.Store(t.logged)
 	for _, f := range t.after {
 		f()
 	}
+
 	if changed {
 		s.announce(t.head)
 	}
+
 	return false, nil
 }
 

@@ -15,6 +15,7 @@ func (x *Index) Fill(putAll func()) {
 		start [16]byte // the name's first bytes, which decide most comparisons without a cache miss
 		n, i  int32
 	}
+
 	unsorted := x.blocks
 	order := make([]position, 0, len(unsorted)*maxBlock)
 	for n, b := range unsorted {
@@ -24,6 +25,7 @@ func (x *Index) Fill(putAll func()) {
 			order = append(order, p)
 		}
 	}
+
 	slices.SortFunc(order, func(p, q position) int {
 		if c := bytes.Compare(p.start[:], q.start[:]); c != 0 {
 			return c
@@ -34,6 +36,7 @@ func (x *Index) Fill(putAll func()) {
 		}
 		return bytes.Compare(a.entries[p.i].id[:], b.entries[q.i].id[:])
 	})
+
 	x.blocks = nil
 	for _, p := range order {
 		b, i := unsorted[p.n], int(p.i)

@@ -38,13 +38,16 @@ type Index struct {
 func (x *Index) Put(r *machine.Row, slot uint32) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
 	if missing := int(slot) + 1 - len(x.home); missing > 0 {
 		x.home = append(x.home, make([]*block, missing)...)
 	}
+
 	terms := make([]term, 0, 16)
 	if r.Deleted == nil {
 		terms = x.terms.acquireAll(terms, r)
 	}
+
 	if b := x.home[slot]; b != nil {
 		i := slices.IndexFunc(b.entries, func(e entry) bool { return e.slot == slot })
 		x.terms.release(b.termsOf(i))
@@ -57,6 +60,7 @@ func (x *Index) Put(r *machine.Row, slot uint32) {
 			x.blocks = slices.DeleteFunc(x.blocks, func(other *block) bool { return other == b })
 		}
 	}
+
 	if r.Deleted == nil {
 		x.insert(r, slot, terms)
 	}
@@ -69,10 +73,12 @@ func (x *Index) insert(r *machine.Row, slot uint32, terms []term) {
 		x.append(e, r.Name, terms)
 		return
 	}
+
 	n, i := x.seek(wire.MachinePlace{Name: r.Name, ID: r.ID})
 	if len(x.blocks) == 0 {
 		x.blocks = []*block{{}}
 	}
+
 	b := x.blocks[n]
 	b.insert(i, e, r.Name, terms)
 	x.home[slot] = b

@@ -36,6 +36,7 @@ func randomRow(r *rand.Rand, id string) *machine.Row {
 		CloneSuspected: seldom(r, true),
 		Deleted:        seldom(r, &machine.Deleted{}),
 	}
+
 	row.Told = machine.Told{Said: pick(r, "", wire.SaidRunning, wire.SaidStopping), ProbedAt: pick(r, time.Time{}, now),
 		Blockers: seldom(r, []wire.Blocker{{Code: "disk"}}, []wire.Blocker{{Code: "disk", Severity: wire.SeverityBlock}, {Code: "disk"}})}
 	row.Told.Version = pick(r, "", "1", "2")
@@ -54,12 +55,14 @@ func TestIndexAgreesWithRows(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var x Index
 	rows := make([]*machine.Row, 2*blocksPerLock*maxBlock)
+
 	x.Fill(func() {
 		for slot := range rows {
 			rows[slot] = randomRow(r, wire.NewMachineID())
 			x.Put(rows[slot], uint32(slot))
 		}
 	})
+
 	for range 100 {
 		for range 50 {
 			slot := r.IntN(len(rows))
@@ -68,10 +71,12 @@ func TestIndexAgreesWithRows(t *testing.T) {
 			}
 			x.Put(rows[slot], uint32(slot))
 		}
+
 		q := Query{Selection: randomSelection(r), LastCheck: func(slot uint32) int64 { return max(0, rows[slot].LastCheck.UnixMicro()) },
 			Epoch: machine.Epoch{Opened: now.Add(-pick(r, time.Minute, time.Hour)), Alive: pick(r, time.Time{}, now.Add(-5*time.Minute), now.Add(time.Hour))}}
 		var want []wire.MachinePlace
 		var counts store.Counts
+
 		blocked := 0
 		for _, row := range rows {
 			if q.Selects(row, q.Epoch) {
@@ -80,12 +85,14 @@ func TestIndexAgreesWithRows(t *testing.T) {
 				blocked += min(1, len(row.Told.Blockers))
 			}
 		}
+
 		slices.SortFunc(want, wire.MachinePlace.Compare)
 		got, _ := x.Find(t.Context(), q, wire.MachinePlace{}, 1+r.IntN(200))
 		if len(got) > 0 {
 			rest, _ := x.Find(t.Context(), q, got[len(got)-1], len(rows))
 			got = append(got, rest...)
 		}
+
 		if !slices.Equal(got, want) {
 			t.Fatalf("%+v: found %d machines, want %d", q, len(got), len(want))
 		}
@@ -93,10 +100,12 @@ func TestIndexAgreesWithRows(t *testing.T) {
 			t.Fatalf("%+v: counted %+v and %v in %d groups, want %+v and %d", q, c.Counts, c.Blockers, len(c.Groups), counts, blocked)
 		}
 	}
+
 	for slot, row := range rows {
 		row.Deleted = &machine.Deleted{}
 		x.Put(row, uint32(slot))
 	}
+
 	if len(x.blocks) > 0 || len(x.terms.numbers) > 0 {
 		t.Errorf("an empty index keeps %d blocks and the terms %v", len(x.blocks), x.terms.numbers)
 	}
@@ -109,13 +118,16 @@ func TestSearchFindsUnchangedMachinesWhileOthersChange(t *testing.T) {
 	for slot := range uint32(stable) {
 		x.Put(&machine.Row{ID: wire.NewMachineID(), Name: fmt.Sprint("web", slot), Owner: "ola"}, slot)
 	}
+
 	var writer sync.WaitGroup
 	defer writer.Wait()
+
 	writer.Go(func() {
 		for slot := range uint32(stable) {
 			x.Put(randomRow(r, wire.NewMachineID()), stable+slot)
 		}
 	})
+
 	q := Query{Selection: store.Selection{Owner: "ola"}, LastCheck: func(uint32) int64 { return 0 }}
 	for range 50 {
 		if c, err := x.Census(t.Context(), q, ""); err != nil || c.All != stable {
@@ -132,6 +144,7 @@ func BenchmarkMillion(b *testing.B) {
 		runtime.ReadMemStats(&m)
 		return float64(m.HeapAlloc)
 	}
+
 	var x Index
 	checks := slices.Repeat([]int64{now.UnixMicro()}, n)
 	before := heap()
@@ -139,6 +152,7 @@ func BenchmarkMillion(b *testing.B) {
 		x.Put(&machine.Row{ID: wire.NewMachineID(), Name: fmt.Sprintf("node-%07d", i),
 			Labels: map[string]string{"env": "prod", "rack": fmt.Sprint(i % 10_000), "lot": fmt.Sprint(i % 100)}}, uint32(slot))
 	}
+
 	size := heap() - before
 	q := Query{Selection: store.Selection{Now: now}, LastCheck: func(slot uint32) int64 { return checks[slot] }}
 	for name, run := range map[string]func(){

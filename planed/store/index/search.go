@@ -55,11 +55,13 @@ func (x *Index) run(ctx context.Context, s *search, after wire.MachinePlace) err
 	if after.Name < s.start {
 		after = wire.MachinePlace{Name: s.start}
 	}
+
 	for more := true; more; after, more = x.step(s, after) {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -67,18 +69,22 @@ func (x *Index) run(ctx context.Context, s *search, after wire.MachinePlace) err
 func (x *Index) step(s *search, after wire.MachinePlace) (last wire.MachinePlace, more bool) {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
+
 	if s.lookUp(&x.terms); slices.Contains(s.must, 0) {
 		return last, false
 	}
+
 	n, i := x.seek(after)
 	for end := min(n+blocksPerLock, len(x.blocks)); n < end; n, i = n+1, 0 {
 		if !s.block(x.blocks[n], i) {
 			return last, false
 		}
 	}
+
 	if n == len(x.blocks) {
 		return last, false
 	}
+
 	b := x.blocks[n-1]
 	return b.place(len(b.entries) - 1), true
 }
@@ -93,6 +99,7 @@ func (s *search) lookUp(d *dictionary) {
 			s.not = append(s.not, t)
 		}
 	}
+
 	for _, c := range [...][2]string{{keyOwner, s.Owner}, {keyVersion, s.AgentVersion}, {keyBlocker, s.Blocker}} {
 		if c[1] != "" {
 			s.must = append(s.must, d.numbers[c[0]][c[1]])
@@ -109,6 +116,7 @@ func (s *search) block(b *block, i int) bool {
 		if more = !byName || !s.passed(b.name(i)); !more || !possible {
 			break
 		}
+
 		e := &b.entries[i]
 		if (byName && !s.selectsName(b.name(i), e.id[:])) || (byTerms && !s.selectsTerms(b.termsOf(i))) {
 			continue
@@ -120,17 +128,20 @@ func (s *search) block(b *block, i int) bool {
 			candidates = append(candidates, i)
 		}
 	}
+
 	// The last-check times are scattered in memory. Reading them in a separate loop lets the processor fetch
 	// many at once.
 	var last [maxBlock]int64
 	for n, i := range candidates {
 		last[n] = s.LastCheck(b.entries[i].slot)
 	}
+
 	for n, i := range candidates {
 		if p := s.presence(last[n], b.entries[i].interval); s.selected[b.entries[i].traits][p] && !s.visit(b, i, p) {
 			return false
 		}
 	}
+
 	return more
 }
 
@@ -206,6 +217,7 @@ func (x *Index) Census(ctx context.Context, q Query, label string) (store.Census
 		if label != "" || b.entries[i].hasBlockers {
 			terms = b.termsOf(i)
 		}
+
 		for _, t := range terms {
 			switch m := &x.terms.meanings[t]; m.key {
 			case keyOwner, keyVersion:
@@ -220,9 +232,11 @@ func (x *Index) Census(ctx context.Context, q Query, label string) (store.Census
 				}
 			}
 		}
+
 		group[b.entries[i].traits][presence]++
 		return true
 	}}, wire.MachinePlace{})
+
 	sum := func(group *byState[int]) (counts store.Counts) {
 		for traits := range machine.TraitsLimit {
 			for p, n := range group[traits] {
@@ -233,9 +247,11 @@ func (x *Index) Census(ctx context.Context, q Query, label string) (store.Census
 		}
 		return counts
 	}
+
 	c.Rest = sum(rest)
 	for value, group := range groups {
 		c.Groups[value] = new(sum(group))
 	}
+
 	return c, err
 }

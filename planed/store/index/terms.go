@@ -37,14 +37,17 @@ func (d *dictionary) acquireAll(terms []term, r *machine.Row) []term {
 	for key, value := range r.Labels {
 		terms = append(terms, d.number(key, value))
 	}
+
 	for _, code := range r.BlockerCodes() {
 		terms = append(terms, d.number(keyBlocker, code))
 	}
+
 	slices.Sort(terms)
 	terms = slices.Compact(terms) // two blockers can have the same code
 	for _, t := range terms {
 		d.meanings[t].uses++
 	}
+
 	return terms
 }
 
@@ -56,6 +59,7 @@ func (d *dictionary) number(key, value string) term {
 	if d.numbers == nil {
 		d.numbers, d.meanings = map[string]map[string]term{}, make([]meaning, 1)
 	}
+
 	key, value = strings.Clone(key), strings.Clone(value) // a substring would keep its whole record in memory
 	t := term(len(d.meanings))
 	if last := len(d.free) - 1; last >= 0 {
@@ -63,9 +67,11 @@ func (d *dictionary) number(key, value string) term {
 	} else {
 		d.meanings = append(d.meanings, meaning{})
 	}
+
 	if d.numbers[key] == nil {
 		d.numbers[key] = map[string]term{}
 	}
+
 	d.numbers[key][value], d.meanings[t] = t, meaning{key: key, value: value}
 	return t
 }

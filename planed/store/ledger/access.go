@@ -26,10 +26,12 @@ func withLimits(t Reader, who store.Principal, now time.Time) (store.Principal, 
 	if who.Role != wire.RoleLimited {
 		return who, nil
 	}
+
 	limit, found, err := get[limitRecord](t, KeyLimits, who.Key)
 	if err != nil || !found || limit.ended(now) {
 		return store.Principal{}, cmp.Or(err, store.ErrNotFound)
 	}
+
 	who.Publishes = limit.Publishing
 	who.Scopes = []string{wire.ScopeRead}
 	if limit.Orders {
@@ -38,6 +40,7 @@ func withLimits(t Reader, who store.Principal, now time.Time) (store.Principal, 
 	if limit.ended(who.ExpiresAt) {
 		who.ExpiresAt = limit.Until
 	}
+
 	return who, nil
 }
 
@@ -47,32 +50,39 @@ func (s *Ledger) setAccess(t *tx, c store.PersonChange, out *store.PersonChanged
 	if err != nil {
 		return err
 	}
+
 	others, err := t.checkAccessKeys(c)
 	if err != nil {
 		return err
 	}
+
 	if !exists {
 		p = personRecord{Role: c.Role, CreatedAt: c.At.UTC()}
 		if err := s.createPerson(t, c, p); err != nil {
 			return err
 		}
 	}
+
 	if err := s.setRole(t, c, p, out); err != nil {
 		return err
 	}
+
 	for _, key := range c.Access {
 		if err := t.putAccessKey(c, key); err != nil {
 			return err
 		}
 	}
+
 	if c.Role != wire.RoleLimited {
 		return nil
 	}
+
 	for _, c.RemoveKey = range others {
 		if _, err := s.dropKey(t, c); err != nil {
 			return err
 		}
 	}
+
 	out.Keys = others
 	return nil
 }
@@ -83,6 +93,7 @@ func (t *tx) checkAccessKeys(c store.PersonChange) (others []string, err error) 
 	if err != nil {
 		return nil, err
 	}
+
 	others = fingerprints(ownKeys)
 	for _, key := range c.Access {
 		r, taken, err := get[keyRecord](t.Tx, Keys, key.Fingerprint)
@@ -91,9 +102,11 @@ func (t *tx) checkAccessKeys(c store.PersonChange) (others []string, err error) 
 		}
 		others = slices.DeleteFunc(others, func(fingerprint string) bool { return fingerprint == key.Fingerprint })
 	}
+
 	if c.Role != wire.RoleLimited && len(others)+len(c.Access) > store.MaxKeys {
 		return nil, store.ErrTooManyKeys
 	}
+
 	return others, nil
 }
 
@@ -116,14 +129,17 @@ func (t *tx) putAccessKey(c store.PersonChange, key store.AccessKey) error {
 			return err
 		}
 	}
+
 	if c.Role != wire.RoleLimited {
 		return nil
 	}
+
 	t.Put(KeyLimits, id, mustJSON(limitRecord{Orders: !key.View, Until: key.Until.UTC(), Publishing: key.Publishes}))
 	detail := map[string]string{"key": key.Fingerprint, "view": strconv.FormatBool(key.View)}
 	if !key.Until.IsZero() {
 		detail["until"] = wire.Time{Time: key.Until}.String()
 	}
+
 	return t.appendSigned(c.By.Proof, (*change)(&c).event("person.key_limit", detail))
 }
 
@@ -137,6 +153,7 @@ func (s *Ledger) ExpiringKeys(ctx context.Context, now time.Time) ([]wire.Expiri
 			}
 			return nil
 		})
+
 		for fingerprint, until := range ends {
 			key, _, keyErr := get[keyRecord](t, Keys, fingerprint)
 			person, _, personErr := get[personRecord](t, Persons, key.Person)
@@ -145,6 +162,7 @@ func (s *Ledger) ExpiringKeys(ctx context.Context, now time.Time) ([]wire.Expiri
 				keys = append(keys, wire.ExpiringKey{Person: key.Person, Until: wire.Time{Time: until}})
 			}
 		}
+
 		slices.SortFunc(keys, func(a, b wire.ExpiringKey) int {
 			return cmp.Or(a.Until.Compare(b.Until.Time), cmp.Compare(a.Person, b.Person))
 		})

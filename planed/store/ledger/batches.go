@@ -34,6 +34,7 @@ func ordersOfBatches(t Reader, id, submitter string) (all []uint64, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, batch := range batches {
 		numbers, err := numbersUnder(t, BatchOrders, SeqKey(batch))
 		if err != nil {
@@ -41,6 +42,7 @@ func ordersOfBatches(t Reader, id, submitter string) (all []uint64, err error) {
 		}
 		all = append(all, numbers...)
 	}
+
 	return all, nil
 }
 
@@ -73,10 +75,12 @@ func (s *Ledger) Batches(ctx context.Context, f store.BatchFilter, by machine.By
 	if err != nil {
 		return nil, err
 	}
+
 	for _, b := range candidates {
 		if len(all) == f.Limit {
 			break
 		}
+
 		// A list trusts the stored result. A request for one ID reads the orders, because a planed without batches can
 		// have corrected an outcome.
 		if b.Result != nil && b.SeesAll(by) && f.ID == "" {
@@ -85,6 +89,7 @@ func (s *Ledger) Batches(ctx context.Context, f store.BatchFilter, by machine.By
 			all = append(all, v)
 			continue
 		}
+
 		v, stale, err := s.viewBatch(ctx, b.Number, by, f.Now)
 		if err == nil && s.catchUpAll(ctx, stale, f.Now) {
 			v, _, err = s.viewBatch(ctx, b.Number, by, f.Now)
@@ -92,11 +97,13 @@ func (s *Ledger) Batches(ctx context.Context, f store.BatchFilter, by machine.By
 		if err != nil {
 			return nil, err
 		}
+
 		if v.Counts.All > 0 && (!f.Paused || v.State == wire.BatchPaused) {
 			v.About = abouts[b.Number]
 			all = append(all, v)
 		}
 	}
+
 	return all, nil
 }
 
@@ -109,6 +116,7 @@ func findBatches(t Reader, f store.BatchFilter, by machine.By) (found []*order.B
 	if f.Paused {
 		hint = []byte(`"silent_at":`)
 	}
+
 	consider := func(k, v []byte) error {
 		if len(found) == 2*f.Limit { // allow for batches in which the person sees no order after all
 			return errEnough
@@ -116,18 +124,22 @@ func findBatches(t Reader, f store.BatchFilter, by machine.By) (found []*order.B
 		if v == nil || !bytes.Contains(v, hint) {
 			return nil
 		}
+
 		b, err := decodeBatch(k, v)
 		if err != nil {
 			return err
 		}
+
 		selected := (f.Submitter == "" || b.Submitter == f.Submitter) && (f.EndedSince.IsZero() || b.EndedSince(f.EndedSince))
 		isPaused := b.Closed == "" && b.Result == nil && b.Gate() == wire.OrderWaitsSilent
 		selected = selected && (!f.Paused || isPaused)
 		if selected && (b.SeesAll(by) || slices.Contains(b.Owners, by.Person)) {
 			found = append(found, b)
 		}
+
 		return nil
 	}
+
 	if f.ID == "" {
 		err = t.Scan(Batches, Range{Before: SeqKey(math.MaxInt64), Hint: hint}, consider)
 	} else {
@@ -136,6 +148,7 @@ func findBatches(t Reader, f store.BatchFilter, by machine.By) (found []*order.B
 	if errors.Is(err, errEnough) {
 		err = nil
 	}
+
 	return found, err
 }
 
@@ -166,6 +179,7 @@ func (s *Ledger) viewBatch(ctx context.Context, number uint64, by machine.By, no
 		stale = book.stale()
 		return err
 	})
+
 	return v, stale, err
 }
 
@@ -191,15 +205,18 @@ func (s *Ledger) catchUp(ctx context.Context, number uint64, now time.Time) erro
 		if b == nil {
 			return err
 		}
+
 		orders, err := members(t, number)
 		if err != nil {
 			return err
 		}
+
 		for _, o := range orders {
 			if o.Unnoted() {
 				unnoted = append(unnoted, o.Number)
 			}
 		}
+
 		err = book.review(b, now)
 		outdated = book.changed[number]
 		closed = b.Closed != ""
@@ -208,6 +225,7 @@ func (s *Ledger) catchUp(ctx context.Context, number uint64, now time.Time) erro
 	if err != nil {
 		return err
 	}
+
 	for outdated || len(unnoted) > 0 {
 		group := unnoted[:min(perGroup, len(unnoted))]
 		if err := s.do(ctx, func(t *tx) error { return s.noteOrders(t, number, group, now) }); err != nil {
@@ -216,9 +234,11 @@ func (s *Ledger) catchUp(ctx context.Context, number uint64, now time.Time) erro
 		unnoted = unnoted[len(group):]
 		outdated = false
 	}
+
 	if closed {
 		_, err = s.emptyBatch(ctx, number, now)
 	}
+
 	return err
 }
 
@@ -228,13 +248,16 @@ func (s *Ledger) noteOrders(t *tx, batch uint64, numbers []uint64, now time.Time
 	if b == nil {
 		return err
 	}
+
 	if err := t.book.review(b, now); err != nil {
 		return err
 	}
+
 	orders, err := ordersAt(t, numbers)
 	if err != nil {
 		return err
 	}
+
 	for _, o := range orders {
 		if !o.Unnoted() {
 			continue
@@ -243,6 +266,7 @@ func (s *Ledger) noteOrders(t *tx, batch uint64, numbers []uint64, now time.Time
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -280,17 +304,21 @@ func (s *Ledger) endGroup(t *tx, batch uint64, group []*order.Order, now time.Ti
 	if b == nil {
 		return 0, err
 	}
+
 	if _, err := prefetchQueues(t, machinesOf(group)); err != nil {
 		return 0, err
 	}
+
 	var numbers []uint64
 	for _, o := range group {
 		numbers = append(numbers, o.Number)
 	}
+
 	orders, err := ordersAt(t, numbers) // read them again, because they can have changed since the snapshot
 	if err != nil {
 		return 0, err
 	}
+
 	for _, o := range orders {
 		var events []audit.Event
 		switch {
@@ -300,6 +328,7 @@ func (s *Ledger) endGroup(t *tx, batch uint64, group []*order.Order, now time.Ti
 		default:
 			events = end(b, o)
 		}
+
 		if len(events) == 0 {
 			continue
 		}
@@ -310,6 +339,7 @@ func (s *Ledger) endGroup(t *tx, batch uint64, group []*order.Order, now time.Ti
 			ended++
 		}
 	}
+
 	return ended, nil
 }
 
@@ -319,6 +349,7 @@ func (s *Ledger) CancelBatch(ctx context.Context, submitter, id string, by machi
 		batch *order.Batch
 		by    machine.By
 	}
+
 	found, err := doFor(ctx, s, func(t *tx) (out outcome, err error) {
 		if out.by, err = t.caller(by); err != nil {
 			return out, err
@@ -329,6 +360,7 @@ func (s *Ledger) CancelBatch(ctx context.Context, submitter, id string, by machi
 	if err != nil {
 		return out, err
 	}
+
 	if found.batch.SeesAll(found.by) {
 		out.Cancelled, err = s.emptyBatch(ctx, found.batch.Number, now)
 	} else {
@@ -342,10 +374,12 @@ func (s *Ledger) CancelBatch(ctx context.Context, submitter, id string, by machi
 	if err != nil {
 		return out, err
 	}
+
 	v, _, err := s.viewBatch(ctx, found.batch.Number, found.by, now)
 	if err == nil && v.Counts.All == 0 {
 		err = store.ErrNotFound
 	}
+
 	out.Running = v.Counts.States[wire.OrderClaimed] + v.Counts.States[wire.OrderRunning]
 	return out, err
 }
@@ -361,9 +395,11 @@ func (s *Ledger) closeBatch(t *tx, submitter, id string, by machine.By, now time
 	case !b.SeesAll(by):
 		return b, nil
 	}
+
 	events := b.Cancel(by, now)
 	if len(events) > 0 {
 		t.book.changed[b.Number] = true
 	}
+
 	return b, t.Append(events...)
 }

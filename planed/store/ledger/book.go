@@ -120,12 +120,14 @@ func (b *book) note(o *order.Order) ([]audit.Event, error) {
 	if batch == nil {
 		return nil, err
 	}
+
 	b.now = order.Later(b.now, o.EndedAt)
 	open := batch.Closed == ""
 	events := batch.Note(o, b.now)
 	if open && batch.Closed != "" {
 		b.failed = append(b.failed, batch)
 	}
+
 	b.changed[batch.Number] = true
 	return events, nil
 }
@@ -136,31 +138,37 @@ func (b *book) review(batch *order.Batch, now time.Time) error {
 	if b.reviewed[batch.Number] {
 		return nil
 	}
+
 	b.reviewed[batch.Number] = true
 	b.now = order.Later(b.now, now)
 	var numbers []uint64
 	for _, p := range batch.ClaimedOrders {
 		numbers = append(numbers, p.Number)
 	}
+
 	b.PrefetchKeys(Orders, numberKeys(numbers))
 	// Thousands of orders can be in flight, so decode only those that their machines do not have any more.
 	numbers = slices.DeleteFunc(numbers, func(n uint64) bool {
 		v := b.Get(Orders, SeqKey(n))
 		return bytes.Contains(v, []byte(`"state":"running"`)) || bytes.Contains(v, []byte(`"state":"claimed"`))
 	})
+
 	returned, err := ordersAt(b, numbers)
 	if err != nil {
 		return err
 	}
+
 	for _, o := range returned {
 		if err := b.put(o); err != nil {
 			return err
 		}
 	}
+
 	b.PrefetchRenewals(batch.Overdue(now))
 	if batch.Listen(b.Renewed, now, b.opened) {
 		b.changed[batch.Number] = true
 	}
+
 	return b.observe(batch, now)
 }
 
@@ -170,10 +178,12 @@ func (b *book) observe(batch *order.Batch, now time.Time) error {
 	for _, h := range batch.Holds {
 		machines = append(machines, h.Machine)
 	}
+
 	rows, err := b.Machines(machines)
 	if err != nil {
 		return err
 	}
+
 	open := batch.Closed == ""
 	changed, events := batch.Observe(rows, now, b.opened)
 	if changed {
@@ -182,6 +192,7 @@ func (b *book) observe(batch *order.Batch, now time.Time) error {
 	if open && batch.Closed != "" {
 		b.failed = append(b.failed, batch)
 	}
+
 	b.events = append(b.events, events...)
 	return nil
 }
@@ -192,15 +203,18 @@ func (b *book) pacedQueue(machine string, now time.Time) ([]order.Entry, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	if err := markHeld(b, queue); err != nil {
 		return nil, err
 	}
+
 	var numbers []uint64
 	for i := range queue {
 		if n := queue[i].Terms.BatchNumber; n != 0 {
 			numbers = append(numbers, n)
 		}
 	}
+
 	b.PrefetchKeys(Batches, numberKeys(numbers))
 	for i := range queue {
 		e := &queue[i]
@@ -211,24 +225,29 @@ func (b *book) pacedQueue(machine string, now time.Time) ([]order.Entry, error) 
 		if batch == nil {
 			continue
 		}
+
 		if err := b.review(batch, now); err != nil {
 			return nil, err
 		}
+
 		if e.HasBasis() {
 			if err := b.loadRows(machine); err != nil {
 				return nil, err
 			}
 			e.Outdated = b.rows[machine] != nil && e.ConflictsWith(b.rows[machine])
 		}
+
 		if e.HeedsHealth() {
 			if e.Unhealthy, err = b.heldForHealth(*e.Terms.Release); err != nil {
 				return nil, err
 			}
 		}
+
 		e.Small = batch.Small()
 		e.FreesPlaceSoon = batch.FreesPlaceSoon(now)
 		e.Merit = batch.Merit()
 		e.Seats = batch.Seats()
+
 		e.Closed = batch.Closed != ""
 		switch {
 		case !e.Closed:
@@ -238,6 +257,7 @@ func (b *book) pacedQueue(machine string, now time.Time) ([]order.Entry, error) 
 			b.leftover[batch.Number] = true
 		}
 	}
+
 	order.Arrange(queue, now)
 	return queue, nil
 }
@@ -258,11 +278,13 @@ func (b *book) recall(orders []*order.Order, now time.Time) error {
 	if err := b.findAwaited(orders); err != nil {
 		return err
 	}
+
 	occupying := slices.DeleteFunc(slices.Clone(orders), func(o *order.Order) bool { return !o.WithMachine() && o.Awaits == "" })
 	var numbers, batches []uint64
 	for _, o := range occupying {
 		numbers, batches = append(numbers, o.Number), append(batches, o.Terms.BatchNumber)
 	}
+
 	b.PrefetchRenewals(numbers)
 	b.PrefetchKeys(Batches, numberKeys(batches))
 	for _, o := range occupying {
@@ -274,11 +296,13 @@ func (b *book) recall(orders []*order.Order, now time.Time) error {
 		if batch == nil {
 			continue
 		}
+
 		if err := b.review(batch, now); err != nil {
 			return err
 		}
 		o.Unheard = batch.Silent(o.Number)
 	}
+
 	return nil
 }
 
@@ -300,18 +324,22 @@ func (b *book) describe(orders []*order.Order, now time.Time) error {
 	if err := b.recall(orders, now); err != nil {
 		return err
 	}
+
 	waiting := slices.DeleteFunc(slices.Clone(orders), func(o *order.Order) bool { return o.State != wire.OrderWaiting })
 	if _, err := prefetchQueues(b, machinesOf(waiting)); err != nil {
 		return err
 	}
+
 	withBasis := slices.DeleteFunc(slices.Clone(waiting), func(o *order.Order) bool { return o.Terms.Basis == nil })
 	if err := b.loadRows(machinesOf(withBasis)...); err != nil {
 		return err
 	}
+
 	var batches []uint64
 	for _, o := range waiting {
 		batches = append(batches, o.Terms.BatchNumber)
 	}
+
 	b.PrefetchKeys(Batches, numberKeys(batches))
 	queues := map[string][]order.Entry{}
 	for _, o := range waiting {
@@ -324,6 +352,7 @@ func (b *book) describe(orders []*order.Order, now time.Time) error {
 		}
 		o.Explain(queues[o.Machine], now)
 	}
+
 	return nil
 }
 
@@ -342,13 +371,16 @@ func (b *book) tally(batch *order.Batch, by machine.By, now time.Time) (order.Ta
 	if err := b.review(batch, now); err != nil {
 		return tally, err
 	}
+
 	orders, err := members(b, batch.Number)
 	if err != nil {
 		return tally, err
 	}
+
 	if err := b.recall(orders, now); err != nil {
 		return tally, err
 	}
+
 	for _, o := range orders {
 		if o.Unnoted() || (o.State == wire.OrderWaiting && batch.Closed != "") {
 			b.leftover[batch.Number] = true
@@ -357,6 +389,7 @@ func (b *book) tally(batch *order.Batch, by machine.By, now time.Time) (order.Ta
 			tally.Add(o, now, b.opened)
 		}
 	}
+
 	return tally, nil
 }
 
@@ -369,6 +402,7 @@ func (s *Ledger) putBatches(t *tx) error {
 			t.dropBatch(b)
 			continue
 		}
+
 		if b.Open == 0 && b.Result == nil {
 			now := order.Later(t.book.now, b.SubmittedAt)
 			tally, err := t.book.tally(b, machine.By{Owner: true}, now)
@@ -377,11 +411,13 @@ func (s *Ledger) putBatches(t *tx) error {
 			}
 			t.Append(b.Finish(tally, now)...)
 		}
+
 		if err := t.judgeRelease(b); err != nil {
 			return err
 		}
 		t.Put(Batches, SeqKey(number), mustJSON(b))
 	}
+
 	return t.Append(t.book.events...)
 }
 

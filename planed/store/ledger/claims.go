@@ -22,6 +22,7 @@ func (s *Ledger) ClaimOrder(ctx context.Context, req store.MachineRequest, c ord
 	if err != nil || !accepted(standing) {
 		return store.OrderOffer{Standing: standing}, err
 	}
+
 	if unchanged {
 		next, err := Result(ctx, s.backend.ViewMachine, func(t Reader) (time.Duration, error) { return s.emptyClaim(t, req, c) })
 		if next != 0 && next < max(req.Gap, 2*order.Soon) {
@@ -32,6 +33,7 @@ func (s *Ledger) ClaimOrder(ctx context.Context, req store.MachineRequest, c ord
 			return store.OrderOffer{Standing: standing, Next: next}, err
 		}
 	}
+
 	return doPaid(ctx, s, req, s.backend.Update, func(t *tx) (out store.OrderOffer, err error) {
 		r, standing, err := s.use(t, req.Machine, req.Presented, req.At)
 		out = store.OrderOffer{Standing: standing, Next: order.Every}
@@ -122,10 +124,12 @@ func (s *Ledger) tidy(t *tx, e *order.Entry, c order.Claim, now time.Time) (chan
 	if err != nil {
 		return false, err
 	}
+
 	b, err := s.bookOf(t).batch(o.Terms.BatchNumber)
 	if err != nil {
 		return false, err
 	}
+
 	lost := o.State == wire.OrderClaimed && c.Lacks(e)
 	var events []audit.Event
 	switch {
@@ -144,6 +148,7 @@ func (s *Ledger) tidy(t *tx, e *order.Entry, c order.Claim, now time.Time) (chan
 	case e.Hidden || !e.Terms.NeedsBatches:
 		return false, nil
 	}
+
 	return true, s.putOrder(t, o, events...) // this also restores a guard that a planed without batches has removed
 }
 
@@ -152,6 +157,7 @@ func (s *Ledger) tidyQueue(t *tx, req store.MachineRequest, c order.Claim) (queu
 	if queue, err = s.bookOf(t).pacedQueue(req.Machine, req.At); err != nil {
 		return nil, false, err
 	}
+
 	for i := range queue {
 		if !untidy(&queue[i], c, req.At) {
 			continue
@@ -162,9 +168,11 @@ func (s *Ledger) tidyQueue(t *tx, req store.MachineRequest, c order.Claim) (queu
 		}
 		changed = changed || did
 	}
+
 	if changed {
 		queue, err = t.book.pacedQueue(req.Machine, req.At)
 	}
+
 	return queue, changed, err
 }
 
@@ -173,45 +181,56 @@ func (s *Ledger) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c o
 	if err != nil {
 		return err
 	}
+
 	queue, changed, err := s.tidyQueue(t, req, c)
 	if err != nil {
 		return err
 	}
+
 	for _, e := range order.Remember(queue, c, req.At) {
 		t.putTerms(e.Number, e.Terms)
 	}
+
 	if slices.Contains(r.Told.Answers, wire.FeatureBatches) { // another agent would never acknowledge a stop
 		out.Stops = pendingStops(t, r.ID, queue)
 	}
+
 	for len(out.Stops) == 0 && out.Order == nil {
 		i := order.Next(queue, c, req.At)
 		if i < 0 {
 			break
 		}
+
 		changed = true
 		if err := s.handOut(t, r, queue[i].Number, req.At, out); err != nil {
 			return err
 		}
+
 		if out.Order == nil {
 			queue = slices.Delete(queue, i, i+1)
 			continue
 		}
+
 		t.refund = !queue[i].Claimed
 		queue[i].Claimed = true
 		c.Have = append(slices.Clone(c.Have), out.Order.ID)
 	}
+
 	out.More = len(out.Stops) > 0 || order.Next(queue, c, req.At) >= 0
 	if out.Next, err = s.nextClaim(t, queue, req, c); err != nil {
 		return err
 	}
+
 	var dropped bool
 	if out.Recalls, dropped, err = t.recalls(r.ID, c); err != nil {
 		return err
 	}
+
 	out.NeedsReceipt = dropped
 	if !changed && !acknowledged && !dropped {
 		return nil
 	}
+
 	return s.requeue(t, r.ID)
 }
 
@@ -221,19 +240,23 @@ func (s *Ledger) handOut(t *tx, r *machine.Row, number uint64, now time.Time, ou
 	if err != nil {
 		return err
 	}
+
 	code, err := t.barred(o, r)
 	if err != nil {
 		return err
 	}
+
 	sealed := t.Get(sealedTable(o), SeqKey(number))
 	if code == "" && sealed == nil {
 		// The order cannot be delivered, because its encrypted text is gone. The plane deleted the text when it
 		// ended the order, and a later report from the machine reopened the order.
 		code = wire.OrderPlaneRestored
 	}
+
 	if code != "" {
 		return s.putOrder(t, o, o.Withdraw(code, "plane", now)...)
 	}
+
 	out.Order, out.Sealed = o, bytes.Clone(sealed)
 	events := o.Claim(now)
 	t.Renew(number, now)
@@ -258,6 +281,7 @@ func (t *tx) barred(o *order.Order, r *machine.Row) (string, error) {
 	case o.Terms.Stop != "" && o.State == wire.OrderWaiting:
 		return wire.OrderStopped, nil
 	}
+
 	return revoked(t, o.Submitter, o.Terms)
 }
 
@@ -295,12 +319,14 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 	if err != nil || !accepted(standing) {
 		return store.OrderReported{Standing: standing}, err
 	}
+
 	return doPaid(ctx, s, req, s.backend.UpdateMachine, func(t *tx) (out store.OrderReported, err error) {
 		var r *machine.Row
 		r, out.Standing, err = s.use(t, req.Machine, req.Presented, req.At)
 		if err != nil || !accepted(out.Standing) {
 			return out, err
 		}
+
 		o, err := orderOf(t.Tx, req.Machine, id)
 		if errors.Is(err, store.ErrNotFound) {
 			return out, nil
@@ -308,37 +334,44 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 		if err != nil {
 			return out, err
 		}
+
 		out.Order = o
 		answered := report != nil && o.MayHaveRun()
 		if answered {
 			t.Delete(Recalls, openKey(req.Machine, o.Number))
 		}
+
 		if report != nil {
 			if out.Changed, err = s.applyReport(t, o, report, r, req); err != nil {
 				return out, err
 			}
 		}
+
 		if out.Changed && o.Ended() && (report.Facts != nil || report.Releases != nil) {
 			if err := t.recordResult(req.Machine, report, req.At); err != nil {
 				return out, err
 			}
 		}
+
 		// Repeat the announcement of a stop, because a planed without batches drops it when it changes the queue.
 		if out.Changed || answered || (o.WithMachine() && o.Terms.Stop == wire.StopSent) {
 			if err := s.requeue(t, req.Machine); err != nil {
 				return out, err
 			}
 		}
+
 		if o.State == wire.OrderWaiting {
 			return out, nil
 		}
 		if out.Changed {
 			t.refund = true
 		}
+
 		if !o.Ended() {
 			out.Interval = max(req.Interval, r.Told.Interval.Duration())
 			t.renew(o, req.At, out.Interval)
 		}
+
 		return out, nil
 	})
 }
@@ -363,6 +396,7 @@ func (t *tx) recordResult(machine string, report *wire.OrderReport, now time.Tim
 	if err != nil {
 		return err
 	}
+
 	before := history.ReportOf(r)
 	versions := r.Told.Releases
 	newFacts := r.RecordFacts(report.Facts)
@@ -371,6 +405,7 @@ func (t *tx) recordResult(machine string, report *wire.OrderReport, now time.Tim
 		t.recordReport(r, before, now)
 		t.indexHealth(r.ID, versions, r.Told.Releases)
 	}
+
 	return nil
 }
 
@@ -385,10 +420,12 @@ func (s *Ledger) applyReport(t *tx, o *order.Order, report *wire.OrderReport, r 
 	if !changed {
 		return false, nil
 	}
+
 	b, err := s.bookOf(t).batch(o.Terms.BatchNumber)
 	if err != nil {
 		return false, err
 	}
+
 	switch {
 	case o.Ended():
 		o.Expect(report, r, b, req.Gap)
@@ -402,10 +439,12 @@ func (s *Ledger) applyReport(t *tx, o *order.Order, report *wire.OrderReport, r 
 	case o.Terms.Stop != "":
 		events = o.Withdraw(wire.OrderStopped, "plane", now)
 	}
+
 	err = errors.Join(err, s.putOrder(t, o, events...))
 	if err == nil && o.Terms.Release != nil && o.Succeeded() {
 		err = s.installed(t, o, report.Releases, now)
 	}
+
 	_, correction := wire.CorrectionOf(o.Terms.Batch)
 	if err == nil && (o.BringsUpToDate() || correction > 0) && o.Succeeded() {
 		err = t.resolveFailuresBefore(o, now)
@@ -413,5 +452,6 @@ func (s *Ledger) applyReport(t *tx, o *order.Order, report *wire.OrderReport, r 
 	if err == nil && o.Replaces != "" && o.Succeeded() && !o.LacksFiles {
 		err = t.resolveEarlierRuns(o, now)
 	}
+
 	return true, err
 }

@@ -51,6 +51,7 @@ func DumpFacts(t Tx, alive uint64, f func(Item) error) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -71,6 +72,7 @@ func (d Dump) InGroups(ctx context.Context, f func([]Item) error) error {
 	if err != nil {
 		return err
 	}
+
 	return f(group)
 }
 

@@ -69,16 +69,19 @@ func (s *Ledger) find(t *tx, code secret.Digest, by machine.By, now time.Time) (
 	if err := t.live(by.Session); err != nil {
 		return nil, nil, err
 	}
+
 	g, _, err := get[guessRecord](t.Tx, Guesses, by.Person)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	if wait := g.At.Blocked(now); wait > 0 {
 		return nil, &store.BlockedError{Wait: wait}, nil
 	}
 	if r := t.Waiting(code, now); r != nil {
 		return r, nil, nil
 	}
+
 	g.At = g.At.Wrong(now.UTC())
 	t.Put(Guesses, []byte(by.Person), mustJSON(g))
 	return nil, store.ErrNoCode, t.Append(audit.Event{At: now, Actor: by.Actor, Action: "person.wrong_code", Subject: "person:" + by.Person,
@@ -91,6 +94,7 @@ func (s *Ledger) Look(ctx context.Context, code secret.Digest, by machine.By, no
 		enroll.Request
 		refusal error
 	}
+
 	out, err := doFor(ctx, s, func(t *tx) (outcome, error) {
 		r, refusal, err := s.find(t, code, by, now)
 		if r == nil {
@@ -101,6 +105,7 @@ func (s *Ledger) Look(ctx context.Context, code secret.Digest, by machine.By, no
 	if err == nil {
 		err = out.refusal
 	}
+
 	return out.Request, err
 }
 
@@ -110,11 +115,13 @@ func (s *Ledger) Decide(ctx context.Context, d store.Decision) (store.Decided, e
 		store.Decided
 		refusal error
 	}
+
 	out, err := doFor(ctx, s, func(t *tx) (o outcome, err error) {
 		r, refusal, err := s.find(t, d.Code, d.By, d.At)
 		if r == nil {
 			return outcome{refusal: refusal}, err
 		}
+
 		o.Request = r.Request
 		detail := map[string]string{}
 		for k, v := range map[string]string{"said_host": r.Report.Host, "said_account": r.Report.Account} {
@@ -122,19 +129,23 @@ func (s *Ledger) Decide(ctx context.Context, d store.Decision) (store.Decided, e
 				detail[k] = v
 			}
 		}
+
 		if !d.Approve {
 			t.Decided(r)
 			return o, t.Append(audit.Event{At: d.At, Actor: d.By.Actor, Action: "enroll.deny", Subject: "enrollment", Detail: detail})
 		}
+
 		did, err := s.admit(t, machine.Admission{By: d.By, Installation: r.Installation, Credential: r.Credential, Name: d.Name, Labels: d.Labels,
 			Scope: r.Report.Scope, ServiceManager: r.Report.ServiceManager}, d.At)
 		if err != nil {
 			return o, err
 		}
+
 		if did.Outcome == machinecred.Living {
 			o.refusal = &store.LivingError{Machine: did.Row.ID}
 			return o, nil // nothing was written, so there is nothing to roll back
 		}
+
 		o.Admitted = did
 		rec := enrolledRecord{
 			Machine:    did.Row.ID,
@@ -143,6 +154,7 @@ func (s *Ledger) Decide(ctx context.Context, d store.Decision) (store.Decided, e
 			Owner:      did.Row.Owner,
 			ExpiresAt:  d.At.Add(enroll.Life).UTC(),
 		}
+
 		rec.SealedSigner = d.SealedSigner
 		t.Put(Approvals, []byte(r.Poll.Hex()), mustJSON(rec))
 		t.Decided(r)
@@ -151,6 +163,7 @@ func (s *Ledger) Decide(ctx context.Context, d store.Decision) (store.Decided, e
 	if err == nil {
 		err = out.refusal
 	}
+
 	return out.Decided, err
 }
 
@@ -164,10 +177,12 @@ func (s *Ledger) Collect(ctx context.Context, poll secret.Digest, now time.Time)
 		}
 		return store.Polled{Machine: r.Machine, Generation: r.Generation, Name: r.Name, Owner: r.Owner, SealedSigner: r.SealedSigner}, nil
 	}
+
 	// Read first, so that unauthenticated callers cannot keep the writer busy.
 	if out, err := view(ctx, s, approval); err != nil {
 		return out, err
 	}
+
 	return doFor(ctx, s, func(t *tx) (store.Polled, error) {
 		out, err := approval(t)
 		if err != nil {
@@ -187,6 +202,7 @@ func admittedAs(t Reader, installation, credential secret.Digest) (store.Polled,
 	if id == nil {
 		return store.Polled{}, nil
 	}
+
 	r, err := t.Machine(string(id))
 	if err != nil {
 		return store.Polled{}, err
@@ -194,6 +210,7 @@ func admittedAs(t Reader, installation, credential secret.Digest) (store.Polled,
 	if r.Credential.Judge(credential) != machinecred.Current {
 		return store.Polled{Taken: true}, nil
 	}
+
 	return store.Polled{Machine: r.ID, Generation: r.Credential.Generation, Name: r.Name, Owner: r.Owner}, nil
 }
 
@@ -204,6 +221,7 @@ func (s *Ledger) WithoutAdmitted(ctx context.Context, requests []enroll.Request)
 		for i, r := range requests {
 			keys[i] = []byte(r.Installation.Hex())
 		}
+
 		t.PrefetchKeys(Installations, keys)
 		for _, r := range requests {
 			admitted, err := admittedAs(t, r.Installation, r.Credential)
@@ -214,6 +232,7 @@ func (s *Ledger) WithoutAdmitted(ctx context.Context, requests []enroll.Request)
 				waiting = append(waiting, r)
 			}
 		}
+
 		return waiting, nil
 	})
 }

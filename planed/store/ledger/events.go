@@ -58,6 +58,7 @@ func (s *Ledger) RecordPresence(ctx context.Context, seen []history.Presence) er
 	for _, p := range seen {
 		ids = append(ids, p.Machine)
 	}
+
 	return s.do(ctx, func(t *tx) error {
 		rows, err := rowsWithHistories(t, ids)
 		if err != nil {
@@ -102,12 +103,14 @@ func (s *Ledger) Events(ctx context.Context, ids []string, since, now time.Time)
 		if plane.Began != 0 {
 			doc.RecordedSince = wire.TimeOf(time.Unix(plane.Began, 0))
 		}
+
 		doc.Events = append(doc.Events, plane.Events(wire.MachinePlace{}, since, now)...)
 		for group := range slices.Chunk(ids, 50) {
 			rows, err := rowsWithHistories(t, group)
 			if err != nil {
 				return doc, err
 			}
+
 			for _, id := range group {
 				if r := rows[id]; r != nil {
 					addHistory(&doc, r, historyOf(t, id), since, now)
@@ -119,6 +122,7 @@ func (s *Ledger) Events(ctx context.Context, ids []string, since, now time.Time)
 				}
 			}
 		}
+
 		doc.Sort()
 		return doc, nil
 	})

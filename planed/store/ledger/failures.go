@@ -19,10 +19,12 @@ func unresolved(t Reader, failed []*order.Order, now time.Time) (open []*order.O
 	if len(failed) == 0 {
 		return nil, nil
 	}
+
 	rows, err := t.Machines(machinesOf(failed))
 	if err != nil {
 		return nil, err
 	}
+
 	failed = slices.DeleteFunc(failed, func(o *order.Order) bool { return o.OutdatedOn(rows[o.Machine]) })
 	var versions [][]byte
 	for _, o := range failed {
@@ -30,6 +32,7 @@ func unresolved(t Reader, failed []*order.Order, now time.Time) (open []*order.O
 			versions = append(versions, versionKey(o.Terms))
 		}
 	}
+
 	prefetchTargets(t, ReleaseOrders, versions)
 	for _, o := range failed {
 		latest, err := latestAttempt(t, o)
@@ -42,6 +45,7 @@ func unresolved(t Reader, failed []*order.Order, now time.Time) (open []*order.O
 		o.Retrying = !wire.OrderEnded(latest.StateAt(now))
 		open = append(open, o)
 	}
+
 	return open, nil
 }
 
@@ -54,14 +58,17 @@ func latestAttempt(t Reader, o *order.Order) (*order.Order, error) {
 		}
 		return o, nil
 	}
+
 	number := t.Get(ReleaseOrders, versionKey(o.Terms))
 	if number == nil {
 		return nil, nil
 	}
+
 	latest, err := orderAt(t, number)
 	if errors.Is(err, store.ErrNotFound) {
 		return nil, nil
 	}
+
 	return latest, err
 }
 
@@ -72,10 +79,12 @@ func (t *tx) resolveFailuresBefore(success *order.Order, now time.Time) error {
 	if err != nil {
 		return err
 	}
+
 	numbers, err := numbersUnder(t, OrderIDs, []byte(success.Machine))
 	if err != nil {
 		return err
 	}
+
 	earlier, err := ordersAt(t, slices.DeleteFunc(numbers, func(n uint64) bool { return n >= success.Number }))
 	for _, o := range earlier {
 		counts := person.person("").Role != wire.RoleLimited || o.Submitter == success.Submitter
@@ -86,6 +95,7 @@ func (t *tx) resolveFailuresBefore(success *order.Order, now time.Time) error {
 			t.putRecords(o)
 		}
 	}
+
 	return err
 }
 
@@ -96,14 +106,17 @@ func (t *tx) resolveEarlierRuns(success *order.Order, now time.Time) error {
 	if err != nil {
 		return err
 	}
+
 	numbers = slices.DeleteFunc(numbers, func(n uint64) bool { return n >= success.Number })
 	slices.Sort(numbers)
 	slices.Reverse(numbers)
+
 	for page := range slices.Chunk(numbers, minCandidates) {
 		earlier, err := ordersAt(t, page)
 		if err != nil {
 			return err
 		}
+
 		reachedSuccess := false
 		for _, o := range earlier {
 			if !o.IsSameJob(success) {
@@ -115,10 +128,12 @@ func (t *tx) resolveEarlierRuns(success *order.Order, now time.Time) error {
 				t.putRecords(o)
 			}
 		}
+
 		if reachedSuccess {
 			break
 		}
 	}
+
 	return nil
 }
 
@@ -130,12 +145,14 @@ func (s *Ledger) DismissOrders(ctx context.Context, d wire.Dismissal, by machine
 		if err != nil {
 			return count, err
 		}
+
 		var numbers []uint64
 		for _, o := range page {
 			if d.All || (o.Submitter == d.Submitter && o.BatchOrID() == d.Batch) {
 				numbers = append(numbers, o.Number)
 			}
 		}
+
 		if len(numbers) > 0 {
 			n, err := doFor(ctx, s, func(t *tx) (int, error) { return t.dismiss(numbers, by, now) })
 			if err != nil {
@@ -143,6 +160,7 @@ func (s *Ledger) DismissOrders(ctx context.Context, d wire.Dismissal, by machine
 			}
 			count += n
 		}
+
 		if next == 0 {
 			return count, nil
 		}
@@ -156,10 +174,12 @@ func (t *tx) dismiss(numbers []uint64, by machine.By, now time.Time) (int, error
 	if err != nil {
 		return 0, err
 	}
+
 	orders, err := ordersAt(t, numbers)
 	if err != nil {
 		return 0, err
 	}
+
 	var events []audit.Event
 	for _, o := range orders {
 		if o.Sees(by) && o.WentWrong(now) && !o.Terms.Resolved {
@@ -167,5 +187,6 @@ func (t *tx) dismiss(numbers []uint64, by machine.By, now time.Time) (int, error
 			t.putRecords(o)
 		}
 	}
+
 	return len(events), t.Append(events...)
 }

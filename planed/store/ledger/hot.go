@@ -46,6 +46,7 @@ func (h *Hot) Warm(r *machine.Row) {
 	if h.two && !r.CloneSuspected {
 		h.lines = machine.Lines{}
 	}
+
 	h.two = r.CloneSuspected
 	h.logs, h.Rotate = milli(r.Asked.Logs), milli(r.Asked.Rotate)
 	h.probe, h.logLines = milli(r.Asked.Probe), int32(r.Asked.LogLines)
@@ -53,6 +54,7 @@ func (h *Hot) Warm(r *machine.Row) {
 	h.gate = r.Gate
 	h.url = int32(r.Versions.URL)
 	h.trust = int32(r.Versions.Trust)
+
 	h.Until = 0
 	if r.Credential.Keys.Mtls && r.Deleted == nil {
 		h.Until = milli(r.CertifiedTo)
@@ -97,11 +99,13 @@ func (h *Hot) Check(c *store.CheckIn) (out store.CheckInResult, trace Trace, don
 		Orders:     h.Orders.Announce && !h.two,
 		Interval:   h.interval,
 	}
+
 	trace = h.refused(out.Standing, c.At)
 	trace.Used[0] = c.Retiring && (accepted(out.Standing) || out.Standing == machinecred.Behind)
 	if !accepted(out.Standing) {
 		return out, trace, true, nil
 	}
+
 	lines := h.lines
 	c.Two = lines.Heard(c.Mark.Instance, c.Mark.Mark, c.GivenMark()) && !h.two
 	plain := out.Standing == machinecred.Current && h.Credential.Proven && !c.Two &&
@@ -111,16 +115,19 @@ func (h *Hot) Check(c *store.CheckIn) (out store.CheckInResult, trace Trace, don
 		out.NeedFull = true
 		return out, trace, true, nil
 	}
+
 	h.lines = lines
 	if !plain {
 		err = h.pay(machine.PriceWrite, out.Standing, c.Gap, c.At)
 		trace.Heard = err != nil // a machine whose check is refused by the rate limit still counts as present
 		return out, trace, err != nil, err
 	}
+
 	out.Versions = machine.Versions{URL: int64(h.url), Trust: int64(h.trust)}
 	if !h.Sequence.Late(c.Mark.Instance, c.Mark.Seq) {
 		trace.recordCheck(out.Versions, &c.CheckIn)
 	}
+
 	return out, trace, true, nil
 }
 

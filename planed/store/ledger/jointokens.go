@@ -52,6 +52,7 @@ func (s *Ledger) AddImageToken(ctx context.Context, d secret.Digest, name, key s
 		if err := checkUnusedJoinToken(t.Tx, d); err != nil {
 			return err
 		}
+
 		owned := 0
 		err := each(t.Tx, JoinTokens, func(_ string, r joinTokenRecord) error {
 			if r.Maker == by.Person {
@@ -62,9 +63,11 @@ func (s *Ledger) AddImageToken(ctx context.Context, d secret.Digest, name, key s
 		if err != nil {
 			return err
 		}
+
 		if owned >= store.MaxImageTokens {
 			return store.ErrTooManyImages
 		}
+
 		t.Put(JoinTokens, []byte(d.Hex()), mustJSON(joinTokenRecord{Image: name, Key: key, Maker: by.Person, CreatedAt: utc(now)}))
 		return t.Append(imageEvent("image.create", name, d, by, now))
 	})
@@ -117,6 +120,7 @@ func (s *Ledger) JoinTokens(ctx context.Context, now time.Time) (wire.JoinTokens
 		if err == nil {
 			all.Replaced, err = replacements(t)
 		}
+
 		return all, err
 	})
 }
@@ -129,10 +133,12 @@ func replacements(t Reader) (map[string]wire.Time, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		state, err := decodeRotation(kind, t.Get(Rotations, []byte(kind)))
 		if err != nil {
 			return nil, err
 		}
+
 		if run := state.Run; run != nil && run.Outcome == wire.RotationDone && run.EndedAt.After(at) { // an older planed has ended it
 			at = run.EndedAt
 		}
@@ -140,5 +146,6 @@ func replacements(t Reader) (map[string]wire.Time, error) {
 			times[kind] = wire.Time{Time: at}
 		}
 	}
+
 	return times, nil
 }

@@ -57,6 +57,7 @@ func (s *Ledger) KeyOwner(ctx context.Context, fingerprint string) (person strin
 		person, key = r.Person, r.key(fingerprint)
 		return err
 	})
+
 	return person, key, err
 }
 
@@ -70,6 +71,7 @@ func (s *Ledger) addKey(t *tx, c store.PersonChange) error {
 	case taken:
 		return store.ErrKeyTaken
 	}
+
 	ownKeys, err := keysOf(t.Tx, c.Name)
 	if err != nil {
 		return err
@@ -77,9 +79,11 @@ func (s *Ledger) addKey(t *tx, c store.PersonChange) error {
 	if len(ownKeys) >= store.MaxKeys {
 		return store.ErrTooManyKeys
 	}
+
 	if err := t.recordOrigin(c); err != nil {
 		return err
 	}
+
 	rec := keyRecord{Person: c.Name, Key: c.AddKey.Key, AddedAt: c.At.UTC(), VouchesAt: c.At.Add(rightschange.Youth).UTC()}
 	t.Put(Keys, []byte(c.AddKey.Fingerprint), mustJSON(rec))
 	t.Delete(RemovedKeys, []byte(c.AddKey.Fingerprint))
@@ -95,9 +99,11 @@ func (s *Ledger) removeKey(t *tx, c store.PersonChange, out *store.PersonChanged
 	if !ok || r.Person != c.Name {
 		return store.ErrNotFound
 	}
+
 	if err := t.guarded("", c.RemoveKey); err != nil {
 		return err
 	}
+
 	*out, err = s.dropKey(t, c)
 	return err
 }
@@ -131,9 +137,11 @@ func (t *tx) rememberRemoved(c store.PersonChange) error {
 	if err != nil {
 		return err
 	}
+
 	if count >= maxRemovedKeys {
 		t.Delete(RemovedKeys, []byte(oldest))
 	}
+
 	return t.Put(RemovedKeys, []byte(c.RemoveKey), mustJSON(removedKeyRecord{Person: c.Name, At: c.At.UTC()}))
 }
 
@@ -143,16 +151,19 @@ func (t *tx) addedSince(c store.PersonChange) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, keep := range c.Keep {
 		if !slices.ContainsFunc(ownKeys, func(k store.Key) bool { return k.Fingerprint == keep }) {
 			return nil, &store.NoKeyError{Key: keep} // otherwise, a typo would remove the key that was meant to stay
 		}
 	}
+
 	var gone []string
 	for _, k := range ownKeys {
 		if !k.AddedAt.Before(c.Since) && !slices.Contains(c.Keep, k.Fingerprint) {
 			gone = append(gone, k.Fingerprint)
 		}
 	}
+
 	return gone, nil
 }

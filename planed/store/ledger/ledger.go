@@ -165,6 +165,7 @@ func transact[T any](ctx context.Context, s *Ledger, in func(context.Context, fu
 		value  T
 		failed []*order.Batch
 	}
+
 	out, err := Result(ctx, in, func(raw Tx) (out outcome, err error) {
 		t := &tx{Tx: raw}
 		out.value, err = run(t)
@@ -174,10 +175,12 @@ func transact[T any](ctx context.Context, s *Ledger, in func(context.Context, fu
 		out.failed = t.book.failed
 		return out, s.putBatches(t)
 	})
+
 	for _, b := range out.failed {
 		// Ignore the error: the batch is closed, and catchUp cancels the remaining orders later.
 		s.emptyBatch(context.WithoutCancel(ctx), b.Number, b.ClosedAt)
 	}
+
 	return out.value, err
 }
 

@@ -63,6 +63,7 @@ func (s *Ledger) Login(ctx context.Context, l store.Login) (store.Person, error)
 		if err != nil {
 			return err
 		}
+
 		name, person, key, inv, known, invited := e.name, e.person, e.key, e.inv, e.known, e.invited
 		actor := "person:" + name
 		event := func(action string, detail map[string]string) {
@@ -76,6 +77,7 @@ func (s *Ledger) Login(ctx context.Context, l store.Login) (store.Person, error)
 			gone.Actor = actor
 			events = append(events, gone)
 		}
+
 		if invited {
 			if !e.exists {
 				person = personRecord{Role: inv.Role, CreatedAt: l.At.UTC()}
@@ -84,23 +86,28 @@ func (s *Ledger) Login(ctx context.Context, l store.Login) (store.Person, error)
 				person.Role = inv.Role
 				event("person.role", map[string]string{"role": inv.Role, "invited_by": inv.By})
 			}
+
 			if !known {
 				event("person.key_add", map[string]string{"key": l.Fingerprint, "invited_by": inv.By})
 			}
+
 			// The key can vouch for changes immediately, because the inviter has vouched for it.
 			key.VouchesAt = time.Time{}
 		}
+
 		event("person.login", map[string]string{"key": l.Fingerprint})
 		drop, err := t.surplus(name, maxSessions, func(r sessionRecord) bool { return r.Kind == "" && r.Key == l.Fingerprint })
 		if err != nil {
 			return err
 		}
+
 		if !known {
 			if gone, ok, err := get[removedKeyRecord](t.Tx, RemovedKeys, l.Fingerprint); err != nil {
 				return err
 			} else if ok && gone.Person == name && !strings.HasPrefix(inv.By, "local:") {
 				return store.ErrKeyRemoved
 			}
+
 			ownKeys, err := keysOf(t.Tx, name)
 			if err != nil {
 				return err
@@ -110,6 +117,7 @@ func (s *Ledger) Login(ctx context.Context, l store.Login) (store.Person, error)
 			}
 			key = keyRecord{Person: name, Key: l.Key, AddedAt: l.At.UTC()}
 		}
+
 		person.LastLogin, key.LastUsed = l.At.UTC(), l.At.UTC()
 
 		t.Put(Persons, []byte(name), mustJSON(person))
@@ -133,6 +141,7 @@ func (s *Ledger) Login(ctx context.Context, l store.Login) (store.Person, error)
 	if err != nil {
 		return store.Person{}, err
 	}
+
 	return out, nil
 }
 
@@ -159,6 +168,7 @@ func entryOf(t Reader, fingerprint string, invitation secret.Digest, now time.Ti
 	if e.inv, e.invited, err = get[invitationRecord](t, Invitations, invitation.Hex()); err != nil {
 		return e, err
 	}
+
 	e.invited = e.invited && now.Before(e.inv.ExpiresAt)
 	if e.known && e.invited && e.inv.Person != e.key.Person {
 		// Registering a public key does not prove ownership, but logging in with it does. The invited person
@@ -169,6 +179,7 @@ func entryOf(t Reader, fingerprint string, invitation secret.Digest, now time.Ti
 		}
 		e.claimed, e.key, e.known = e.key.Person, keyRecord{}, false
 	}
+
 	// A known key can log in without an invitation. A valid invitation is still used up, because it may grant a
 	// higher role.
 	switch {
@@ -179,6 +190,7 @@ func entryOf(t Reader, fingerprint string, invitation secret.Digest, now time.Ti
 	default:
 		return e, store.ErrRefused
 	}
+
 	if e.person, e.exists, err = get[personRecord](t, Persons, e.name); err != nil {
 		return e, err
 	}
@@ -188,10 +200,12 @@ func entryOf(t Reader, fingerprint string, invitation secret.Digest, now time.Ti
 	if e.person.Role != wire.RoleLimited || e.invited {
 		return e, nil
 	}
+
 	limit, found, err := get[limitRecord](t, KeyLimits, fingerprint)
 	if err == nil && (!found || limit.ended(now)) {
 		return e, store.ErrRefused
 	}
+
 	return e, err
 }
 
@@ -245,22 +259,26 @@ func (s *Ledger) Invite(ctx context.Context, i store.Invitation) error {
 		if err := t.vouched(i.Session, i.Proof, i.At); err != nil {
 			return err
 		}
+
 		if i.Alone {
 			if err := s.lockOthers(t, i); err != nil {
 				return err
 			}
 		}
+
 		if p, _, err := get[personRecord](t.Tx, Persons, i.Person); err != nil {
 			return err
 		} else if p.locked() {
 			return store.ErrLocked
 		}
+
 		err := delWhere(t, Invitations, func(r invitationRecord) bool {
 			return r.Person == i.Person || !i.At.Before(r.ExpiresAt)
 		})
 		if err != nil {
 			return err
 		}
+
 		rec := invitationRecord{Person: i.Person, Role: i.Role, By: i.Actor, ExpiresAt: i.ExpiresAt.UTC()}
 		t.Put(Invitations, []byte(i.Digest.Hex()), mustJSON(rec))
 		return t.appendSigned(i.Proof, audit.Event{At: i.At, Actor: i.Actor, Action: "person.invite", Subject: "person:" + i.Person,

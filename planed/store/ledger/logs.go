@@ -32,23 +32,28 @@ func (s *Ledger) UploadLog(ctx context.Context, u store.LogUpload) (store.LogUpl
 	if err != nil || !accepted(standing) || !open {
 		return store.LogUploaded{Standing: standing}, err
 	}
+
 	packed, truncated, err := u.Content()
 	if err != nil {
 		return store.LogUploaded{Standing: standing}, err
 	}
+
 	return doFor(ctx, s, func(t *tx) (out store.LogUploaded, err error) {
 		r, err := t.Machine(u.Machine)
 		if err != nil {
 			return out, err
 		}
+
 		standing, events, _ := r.Use(u.Presented, u.At)
 		if out.Standing = standing; !accepted(standing) || !r.AnswerLogs(u.Request) {
 			return out, nil
 		}
+
 		total := t.otherLogBytes(r.ID) + uint64(len(packed))
 		if total > store.MaxLogBytes {
 			return out, store.ErrLogsFull
 		}
+
 		id := []byte(r.ID)
 		t.SetCounter(LogTexts, total)
 		t.Put(LogTexts, id, packed)
@@ -87,9 +92,11 @@ func (t *tx) pruneLogs(now time.Time) (int, error) {
 	if err != nil && !errors.Is(err, errEnough) {
 		return 0, err
 	}
+
 	for _, id := range expired {
 		t.dropLog(id)
 	}
+
 	return len(expired), nil
 }
 
@@ -99,9 +106,11 @@ func (s *Ledger) Log(ctx context.Context, id string, by machine.By, now time.Tim
 	if err != nil {
 		return log, err
 	}
+
 	if err := r.ShowsLog(by); err != nil {
 		return log, err
 	}
+
 	err = s.backend.View(ctx, func(t Reader) error {
 		rec, ok, err := get[logRecord](t, Logs, id)
 		if err != nil {
@@ -114,5 +123,6 @@ func (s *Ledger) Log(ctx context.Context, id string, by machine.By, now time.Tim
 			Packed: bytes.Clone(t.Get(LogTexts, []byte(id)))}
 		return nil
 	})
+
 	return log, err
 }

@@ -24,11 +24,13 @@ func (s *Ledger) CheckRow(ctx context.Context, c store.CheckIn, screened store.C
 	if err != nil {
 		return screened, err
 	}
+
 	did, err := doMachine(ctx, s, func(t *tx) (did store.CheckInResult, err error) {
 		r, err := t.Machine(c.Machine)
 		if err != nil {
 			return did, err
 		}
+
 		check := c.CheckIn
 		check.Late = t.Late(r.ID, c.Mark)
 		before := history.ReportOf(r)
@@ -39,16 +41,19 @@ func (s *Ledger) CheckRow(ctx context.Context, c store.CheckIn, screened store.C
 		if !accepted(heard.Standing) {
 			return did, nil
 		}
+
 		if heard.Changed {
 			t.PutMachine(r)
 			t.recordReport(r, before, c.At)
 			t.indexHealth(r.ID, versions, r.Told.Releases)
 		}
+
 		if !check.Late {
 			var trace Trace
 			trace.recordCheck(r.Versions, &check)
 			t.Note(r.ID, trace, c.At)
 		}
+
 		return did, t.Append(heard.Events...)
 	})
 	if errors.Is(err, store.ErrStorage) || errors.Is(err, store.ErrBusy) {
@@ -59,6 +64,7 @@ func (s *Ledger) CheckRow(ctx context.Context, c store.CheckIn, screened store.C
 	if err != nil {
 		return screened, err
 	}
+
 	return did, nil
 }
 
@@ -88,12 +94,14 @@ func (s *Ledger) Rotate(ctx context.Context, rot store.Rotation) (machine.Rotate
 	if err != nil || !accepted(standing) {
 		return machine.Rotated{Standing: standing}, err
 	}
+
 	did, err := s.advance(ctx, rot.Machine, rot.Presented, func(t *tx, r *machine.Row) (machine.Rotated, []audit.Event, error) {
 		if rot.Join != nil && r.Advance.Unused() {
 			return t.join(r, rot)
 		}
 		return r.Rotate(rot.Presented, rot.Generation, rot.Digest, rot.At)
 	})
+
 	return did.Rotated, err
 }
 
@@ -120,6 +128,7 @@ func (s *Ledger) Certify(ctx context.Context, c store.Certification) (store.Cert
 		standing, _, _ := trial.Certify(c.Bearer, c.Presented, c.Key)
 		return standing
 	}
+
 	standing, err := s.screen(ctx, c.Machine, c.At, judge, func(h *Hot, standing machinecred.Standing) error {
 		price := machine.PriceWrite
 		if trial.Keys != h.Credential.Keys || c.Switch != nil { // the request brings a new key or token
@@ -130,6 +139,7 @@ func (s *Ledger) Certify(ctx context.Context, c store.Certification) (store.Cert
 	if err != nil || !accepted(standing) {
 		return store.Certified{Rotated: machine.Rotated{Standing: standing}}, err
 	}
+
 	return s.advance(ctx, c.Machine, machine.Bearer(c.Bearer), func(_ *tx, r *machine.Row) (machine.Rotated, []audit.Event, error) {
 		return r.Certify(c.Certification)
 	})
@@ -144,6 +154,7 @@ func (s *Ledger) advance(ctx context.Context, id string, by machine.Proof,
 		did     store.Certified
 		refused error // does not roll back the transaction, so the use of the credential is still recorded
 	}
+
 	out, err := doMachine(ctx, s, func(t *tx) (o outcome, err error) {
 		r, err := t.Machine(id)
 		if errors.Is(err, store.ErrNotFound) {
@@ -153,18 +164,21 @@ func (s *Ledger) advance(ctx context.Context, id string, by machine.Proof,
 		if err != nil {
 			return o, err
 		}
+
 		var events []audit.Event
 		o.did.Rotated, events, o.refused = decide(t, r)
 		o.did.Generation = r.Credential.Generation
 		if !o.did.Changed {
 			return o, nil
 		}
+
 		t.PutMachine(r)
 		return o, t.Append(events...)
 	})
 	if err != nil {
 		return store.Certified{}, err
 	}
+
 	return out.did, out.refused
 }
 
@@ -198,29 +212,35 @@ func (s *Ledger) admit(t *tx, a machine.Admission, now time.Time) (out store.Adm
 	if err := t.touched(a.By, now); err != nil {
 		return out, err
 	}
+
 	inst := []byte(a.Installation.Hex())
 	if id := t.Get(Installations, inst); id != nil {
 		r, err := t.Machine(string(id))
 		if err != nil {
 			return out, err
 		}
+
 		name := r.Name
 		outcome, events, err := r.Admit(a, now)
 		if err != nil {
 			return out, err
 		}
+
 		out = store.Admitted{Row: r, Outcome: outcome}
 		if outcome != machinecred.Replaced {
 			return out, nil
 		}
+
 		t.PutMachine(r)
 		t.retireName(name, r)
 		return out, t.Append(events...)
 	}
+
 	r, events := machine.New(wire.NewMachineID(), a, now)
 	if err := t.addAdmissionToken(r.ID, a); err != nil {
 		return out, err
 	}
+
 	out = store.Admitted{Row: r, Outcome: machinecred.Made}
 	t.AddMachine(r)
 	return out, t.Append(events...)
@@ -234,36 +254,44 @@ func (s *Ledger) Edit(ctx context.Context, id string, ch store.Change) (*machine
 		if err != nil {
 			return err
 		}
+
 		if ch.Transfer != nil {
 			if err := t.receives(*ch.Transfer); err != nil {
 				return err
 			}
 		}
+
 		if r.Deleted != nil {
 			return &store.GoneError{Deleted: r.Gone()}
 		}
+
 		name := r.Name
 		installation := r.Installation
 		versions := r.Told.Releases
 		wasReplaced := isReplaced(r)
+
 		events, err := ch.Apply(r)
 		if err != nil {
 			return err
 		}
+
 		out = r
 		if len(events) == 0 {
 			return nil
 		}
+
 		if ch.Transfer != nil {
 			if err := t.vouched(ch.By.Session, ch.By.Proof, ch.At); err != nil {
 				return err
 			}
 		}
+
 		t.PutMachine(r)
 		t.retireName(name, r)
 		if isReplaced(r) && !wasReplaced {
 			t.trackDepartures(versions, nil)
 		}
+
 		if ch.Delete {
 			t.Delete(Installations, []byte(installation.Hex()))
 			t.dropLog(id)
@@ -271,6 +299,7 @@ func (s *Ledger) Edit(ctx context.Context, id string, ch store.Change) (*machine
 			t.indexHealth(id, versions, nil)
 			t.CountDeletion()
 		}
+
 		t.appendSigned(ch.By.Proof, events...)
 		switch {
 		case ch.Transfer != nil:
@@ -280,11 +309,13 @@ func (s *Ledger) Edit(ctx context.Context, id string, ch store.Change) (*machine
 				func(o *order.Order) []audit.Event { return o.End(wire.OrderMachineDeleted, ch.By.Actor, ch.At) })
 			return err
 		}
+
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	return out, nil
 }
 

@@ -73,12 +73,14 @@ func encodeRotation(s *rotation.State) []byte {
 			ProvedAt: utc(r.ProvedAt), EndedAt: utc(r.EndedAt), Outcome: r.Outcome, Leave: r.Leave, Missed: r.Missed,
 			FromSigned: signed(r.FromSigned), ToSigned: signed(r.ToSigned)}
 	}
+
 	if u := s.Undone; u != nil {
 		rec.Undone = &undoneRecord{High: u.High, Live: u.Live, Redone: u.Redone}
 		for _, d := range u.Retired {
 			rec.Undone.Retired = append(rec.Undone.Retired, hexDigest(d))
 		}
 	}
+
 	return mustJSON(rec)
 }
 
@@ -95,10 +97,12 @@ func decodeRotation(kind string, b []byte) (rotation.State, error) {
 	if b == nil {
 		return s, nil
 	}
+
 	var rec rotationRecord
 	if err := json.Unmarshal(b, &rec); err != nil {
 		return s, fmt.Errorf("cannot read the state of the %s rotation: %s", kind, err)
 	}
+
 	s.Version, s.Digest, s.High = rec.Version, secret.Digest(rec.Digest), rec.High
 	s.Second, s.SecondDigest, s.Signed = rec.Second, secret.Digest(rec.SDigest), rotation.Signed(rec.Signed)
 	if r := rec.Run; r != nil {
@@ -107,12 +111,14 @@ func decodeRotation(kind string, b []byte) (rotation.State, error) {
 			ProvedAt: r.ProvedAt, EndedAt: r.EndedAt, Outcome: r.Outcome, Leave: r.Leave, Missed: r.Missed,
 			FromSigned: rotation.Signed(r.FromSigned), ToSigned: rotation.Signed(r.ToSigned)}
 	}
+
 	if u := rec.Undone; u != nil {
 		s.Undone = &rotation.Undone{High: u.High, Live: u.Live, Redone: u.Redone}
 		for _, d := range u.Retired {
 			s.Undone.Retired = append(s.Undone.Retired, secret.Digest(d))
 		}
 	}
+
 	return s, nil
 }
 
@@ -132,29 +138,35 @@ func (s *Ledger) Steer(ctx context.Context, kind string, session secret.Digest, 
 		if err := t.live(session); err != nil {
 			return st, err
 		}
+
 		old := t.Get(Rotations, []byte(kind))
 		if st, err = decodeRotation(kind, old); err != nil {
 			return st, err
 		}
+
 		retiring, before := st.Retiring(), st.Digest
 		events, err := f(&st)
 		if err != nil {
 			return st, err
 		}
+
 		b := encodeRotation(&st)
 		if string(b) == string(old) {
 			return st, nil
 		}
+
 		t.Put(Rotations, []byte(kind), b)
 		// The first gate token shuts older images out, as a later one does. The first URL and root replace nothing.
 		if st.Digest != before && len(events) > 0 && (kind == wire.MaterialGate || !before.IsZero()) {
 			t.Put(Replacements, []byte(kind), mustJSON(utc(events[0].At)))
 		}
+
 		if now := st.Retiring(); now != retiring && now != 0 {
 			if err := t.ResetUses(kind); err != nil {
 				return st, err
 			}
 		}
+
 		return st, t.Append(events...)
 	})
 }
@@ -182,10 +194,12 @@ func (s *Ledger) use(t *tx, id string, presented machine.Proof, now time.Time) (
 	if err != nil {
 		return nil, machinecred.Unknown, err
 	}
+
 	standing, events, changed := r.Use(presented, now)
 	if !changed {
 		return r, standing, nil
 	}
+
 	t.PutMachine(r)
 	return r, standing, t.Append(events...)
 }
@@ -217,6 +231,7 @@ func Count(n *rotation.Tally, machines int, moved bool, u machine.Uses, left fun
 	default:
 		n.Behind += machines
 	}
+
 	if !excluded && u.Last.After(n.Last) {
 		n.Last = u.Last
 	}

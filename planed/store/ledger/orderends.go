@@ -27,6 +27,7 @@ func (s *Ledger) changeOrders(t *tx, all []order.Entry, change func(*order.Order
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -45,6 +46,7 @@ func (s *Ledger) endAll(t *tx, machines []string, is func(order.Entry) bool, end
 	if err != nil {
 		return 0, err
 	}
+
 	t.PrefetchKeys(Orders, keys)
 	for _, machine := range slices.Compact(slices.Clone(machines)) {
 		n, err := s.endOpen(t, machine, is, end)
@@ -52,6 +54,7 @@ func (s *Ledger) endAll(t *tx, machines []string, is func(order.Entry) bool, end
 			return total, err
 		}
 	}
+
 	return total, nil
 }
 
@@ -69,6 +72,7 @@ func findOpen(t Reader, is func(order.Entry) bool) (machines []string, err error
 		page, pageMachines = page[:0], pageMachines[:0]
 		return err
 	}
+
 	err = t.Scan(OpenOrders, Range{}, func(k, v []byte) error {
 		machine, e, err := DecodeOpen(k, v)
 		if err != nil {
@@ -83,6 +87,7 @@ func findOpen(t Reader, is func(order.Entry) bool) (machines []string, err error
 	if err == nil {
 		err = sift()
 	}
+
 	return machines, err
 }
 
@@ -129,6 +134,7 @@ func (s *Ledger) CancelOrder(ctx context.Context, machine, id, code string, by m
 		if err != nil {
 			return nil, err
 		}
+
 		o, err := orderOf(t.Tx, machine, id)
 		if err != nil {
 			return nil, err
@@ -136,14 +142,17 @@ func (s *Ledger) CancelOrder(ctx context.Context, machine, id, code string, by m
 		if !o.Sees(by) {
 			return nil, store.ErrNotFound
 		}
+
 		// Use the book of a snapshot, because a refused cancel must not write.
 		if err := s.readBook(t).recall([]*order.Order{o}, now); err != nil {
 			return nil, err
 		}
+
 		events, err := o.Cancel(by, code, o.Silent(now, s.backend.Epoch().Opened), now)
 		if err != nil || len(events) == 0 {
 			return o, err
 		}
+
 		return o, errors.Join(s.putOrder(t, o, events...), s.requeue(t, machine))
 	})
 }
@@ -158,14 +167,17 @@ func (s *Ledger) transferOrders(t *tx, r *machine.Row, ch store.Change) error {
 			return err
 		}
 	}
+
 	owner, _, err := get[personRecord](t, Persons, r.Owner)
 	if err != nil {
 		return err
 	}
+
 	queue, err := QueueOf(t, r.ID)
 	if err != nil {
 		return err
 	}
+
 	return s.changeOrders(t, queue, func(o *order.Order) []audit.Event {
 		o.Owner = r.Owner
 		o.Terms.OwnedAt = order.Later(ch.At, owner.CreatedAt)
@@ -204,11 +216,13 @@ func (s *Ledger) endRevoked(ctx context.Context, submitter, actor string, now ti
 			return code != ""
 		}
 	}
+
 	n, _ := s.endMany(ctx, selects, func(o *order.Order) []audit.Event {
 		if o.Terms.Token != "" {
 			return o.End(wire.OrderTokenRemoved, actor, now)
 		}
 		return o.End(wire.OrderKeyRemoved, actor, now)
 	})
+
 	return n
 }

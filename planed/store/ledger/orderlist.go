@@ -54,10 +54,12 @@ func (s *Ledger) findOrders(ctx context.Context, f store.OrderFilter, by machine
 			return nil, 0, nil, err
 		}
 	}
+
 	for more := true; more; more = q.next != 0 && len(q.found) < f.Limit {
 		if err := ctx.Err(); err != nil {
 			return nil, 0, nil, err
 		}
+
 		err := s.backend.View(ctx, func(t Reader) error {
 			page, err := q.step(t)
 			if err != nil {
@@ -72,6 +74,7 @@ func (s *Ledger) findOrders(ctx context.Context, f store.OrderFilter, by machine
 			return nil, 0, nil, err
 		}
 	}
+
 	return q.found, q.next, stale, nil
 }
 
@@ -86,10 +89,12 @@ func (q *orderSearch) step(t Reader) (page []*order.Order, err error) {
 	if page, err = q.sift(t, page); err != nil {
 		return nil, err
 	}
+
 	if room := q.Limit - len(q.found); len(page) > room {
 		q.next = page[room].Number + 1
 		page = page[:room]
 	}
+
 	q.found = append(q.found, page...)
 	return page, nil
 }
@@ -103,33 +108,41 @@ func (q *orderSearch) candidates(t Reader) (page []*order.Order, err error) {
 		if len(page) == enough || read == orderScan {
 			return errEnough
 		}
+
 		read++
 		q.next = binary.BigEndian.Uint64(k)
+
 		// Decoding every order would take too long, so skip the orders whose raw JSON shows that they cannot
 		// match the filter.
 		if v == nil || !bytes.Contains(v, []byte(q.ID)) {
 			return nil
 		}
+
 		foreign := !q.by.ManagesAll() && !bytes.Contains(v, own)
 		if foreign || (q.Failed && isPlainSuccess(v)) {
 			return nil
 		}
+
 		o, err := decodeOrder(k, v)
 		if err != nil {
 			return err
 		}
+
 		if o.SubmittedAt.Before(q.Since) {
 			q.next = 0
 			return errEnough
 		}
+
 		if q.matches(o) {
 			page = append(page, o)
 		}
+
 		return nil
 	})
 	if errors.Is(err, errEnough) {
 		return page, nil
 	}
+
 	q.next = 0
 	return page, err
 }
@@ -157,6 +170,7 @@ func (q *orderSearch) sift(t Reader, page []*order.Order) (kept []*order.Order, 
 	for _, o := range page {
 		keys = append(keys, SeqKey(o.Number))
 	}
+
 	t.PrefetchKeys(OrderTerms, keys)
 	for _, o := range page {
 		terms, err := termsAt(t, o.Number)
@@ -168,6 +182,7 @@ func (q *orderSearch) sift(t Reader, page []*order.Order) (kept []*order.Order, 
 			retried = append(retried, memberKey(terms.BatchNumber, o.Machine))
 		}
 	}
+
 	prefetchTargets(t, BatchOrders, retried)
 	for _, o := range page {
 		if q.Failed && o.Terms.Retried {
@@ -179,15 +194,18 @@ func (q *orderSearch) sift(t Reader, page []*order.Order) (kept []*order.Order, 
 				continue
 			}
 		}
+
 		named := q.Submitter == "" || q.Submitter == o.Submitter || q.Submitter == wire.ActorName(o.Terms.Actor, o.Submitter)
 		isStartedRelay := o.Terms.Relay && !o.StartedAt.IsZero()
 		if named && o.Sees(q.by) && (!q.Relays || isStartedRelay) {
 			kept = append(kept, o)
 		}
 	}
+
 	if q.Unresolved {
 		return unresolved(t, kept, q.Now)
 	}
+
 	return kept, nil
 }
 
@@ -198,13 +216,16 @@ func (q *orderSearch) olderOrders(t Reader, f func(key, value []byte) error) err
 	if q.Machine == "" && q.Batch == "" && !q.usesSuspects() {
 		return t.Scan(Orders, Range{Before: SeqKey(before)}, f)
 	}
+
 	numbers, err := q.indexed(t)
 	if err != nil {
 		return err
 	}
+
 	numbers = slices.DeleteFunc(numbers, func(n uint64) bool { return n >= before })
 	slices.Sort(numbers)
 	slices.Reverse(numbers)
+
 	for keys := range slices.Chunk(numberKeys(numbers), orderPage) {
 		t.PrefetchKeys(Orders, keys)
 		for _, key := range keys {
@@ -213,6 +234,7 @@ func (q *orderSearch) olderOrders(t Reader, f func(key, value []byte) error) err
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -226,10 +248,12 @@ func (q *orderSearch) indexed(t Reader) ([]uint64, error) {
 	case q.ID == "":
 		return numbersUnder(t, OrderIDs, []byte(q.Machine))
 	}
+
 	number := t.Get(OrderIDs, orderKey(q.Machine, q.ID))
 	if number == nil {
 		return nil, nil
 	}
+
 	return []uint64{binary.BigEndian.Uint64(number)}, nil
 }
 

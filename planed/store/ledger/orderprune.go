@@ -70,6 +70,7 @@ func orphanedTerms(t Reader, now time.Time) (orphans []uint64, err error) {
 	if err != nil && !errors.Is(err, errEnough) {
 		return nil, err
 	}
+
 	for group := range slices.Chunk(old, orderPage) {
 		t.PrefetchKeys(Orders, numberKeys(group))
 		for _, number := range group {
@@ -78,6 +79,7 @@ func orphanedTerms(t Reader, now time.Time) (orphans []uint64, err error) {
 			}
 		}
 	}
+
 	return orphans, nil
 }
 
@@ -86,20 +88,24 @@ func (s *Ledger) dropOrphan(t *tx, number uint64) error {
 	if err != nil {
 		return err
 	}
+
 	t.Delete(OrderTerms, SeqKey(number))
 	t.Delete(HiddenOrders, SeqKey(number))
 	t.unlistVersion(number, terms)
 	t.Delete(OrderStops, openKey(terms.Machine, number))
 	t.Delete(Recalls, openKey(terms.Machine, number))
+
 	b, err := s.bookOf(t).batch(terms.BatchNumber)
 	if b == nil {
 		return err
 	}
+
 	key := memberKey(b.Number, terms.Machine)
 	current := bytes.Equal(t.Get(BatchOrders, key), SeqKey(number))
 	if current {
 		t.Delete(BatchOrders, key)
 	}
+
 	b.Forget(number, terms, current)
 	t.book.changed[b.Number] = true
 	return nil
@@ -120,9 +126,11 @@ func (t *tx) dropInvitations(now time.Time) (int, error) {
 	if err != nil && !errors.Is(err, errEnough) {
 		return 0, err
 	}
+
 	for _, k := range over {
 		t.Delete(Invited, k)
 	}
+
 	return len(over), nil
 }
 
@@ -150,15 +158,18 @@ func (s *Ledger) dropOrders(t *tx, now time.Time) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	var old []*order.Order
 	err = t.Scan(Orders, Range{}, func(k, v []byte) error {
 		if len(k) == 8 && kept[binary.BigEndian.Uint64(k)] {
 			return nil
 		}
+
 		o, err := decodeOrder(k, v)
 		if err != nil {
 			return err
 		}
+
 		// Stop at the first order that is too recent to delete, because all later orders are newer still. Do not
 		// stop at a negative age, which only means that the clock was set back.
 		if age := now.Sub(o.SubmittedAt); (age >= 0 && age < order.KeptFor) || len(old) == perGroup {
@@ -167,15 +178,18 @@ func (s *Ledger) dropOrders(t *tx, now time.Time) (int, error) {
 		if o.Ended() && now.Sub(o.EndedAt) >= order.KeptFor {
 			old = append(old, o)
 		}
+
 		return nil
 	})
 	if err != nil && !errors.Is(err, errEnough) {
 		return 0, err
 	}
+
 	for _, o := range old {
 		t.Delete(Orders, SeqKey(o.Number))
 		t.Delete(OrderIDs, orderKey(o.Machine, o.ID))
 	}
+
 	return len(old), nil
 }
 
@@ -186,14 +200,17 @@ func VerifyOrders(ctx context.Context, t Reader, say func(string, ...any)) error
 		if err := ctx.Err(); err != nil {
 			return err
 		}
+
 		o, err := decodeOrder(k, v)
 		if err != nil {
 			say("order: %s", err)
 			return nil
 		}
+
 		if !bytes.Equal(t.Get(OrderIDs, orderKey(o.Machine, o.ID)), k) {
 			say("the index entry for order %s on machine %s is missing or points to another order", o.ID, o.Machine)
 		}
+
 		queued := t.Get(OpenOrders, openKey(o.Machine, o.Number)) != nil
 		if queued {
 			open++
@@ -201,11 +218,13 @@ func VerifyOrders(ctx context.Context, t Reader, say func(string, ...any)) error
 		if queued == o.Ended() {
 			say("order %s on machine %s is %s, which contradicts the machine's queue", o.ID, o.Machine, o.State)
 		}
+
 		return nil
 	})
 	if err != nil {
 		return err
 	}
+
 	n := 0
 	if err := t.Scan(OpenOrders, Range{}, func(_, _ []byte) error { n++; return nil }); err != nil {
 		return err
@@ -213,6 +232,7 @@ func VerifyOrders(ctx context.Context, t Reader, say func(string, ...any)) error
 	if n != open {
 		say("the queues list %d orders, but only %d of them have a record", n, open)
 	}
+
 	return verifyBatches(ctx, t, say)
 }
 
@@ -233,12 +253,14 @@ func verifyBatches(ctx context.Context, t Reader, say func(string, ...any)) erro
 	if err != nil {
 		return err
 	}
+
 	err = t.Scan(Batches, Range{}, func(k, v []byte) error {
 		b, err := decodeBatch(k, v)
 		if err != nil {
 			say("batch: %s", err)
 			return nil
 		}
+
 		current, err := numbersUnder(t, BatchOrders, k)
 		if err != nil {
 			say("batch %s of %s: %s", b.ID, b.Submitter, err)
@@ -247,11 +269,13 @@ func verifyBatches(ctx context.Context, t Reader, say func(string, ...any)) erro
 			say("batch %s of %s counts %d machines and %d unfinished orders, but has %d and %d",
 				b.ID, b.Submitter, b.Machines, b.Open, len(current), open[b.Number])
 		}
+
 		delete(open, b.Number)
 		return ctx.Err()
 	})
 	if err == nil && len(open) > 0 {
 		say("%d batches have unfinished orders, but no record", len(open))
 	}
+
 	return err
 }

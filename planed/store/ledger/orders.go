@@ -97,6 +97,7 @@ func ordersAt(t Reader, numbers []uint64) (all []*order.Order, err error) {
 		}
 		all = append(all, o)
 	}
+
 	return all, nil
 }
 
@@ -173,6 +174,7 @@ func prefetchQueues(t Reader, machines []string) (keys [][]byte, err error) {
 	for i, id := range machines {
 		prefixes[i] = []byte(id)
 	}
+
 	t.PrefetchPrefixes(OpenOrders, prefixes)
 	t.PrefetchPrefixes(Recalls, prefixes)
 	for _, id := range machines {
@@ -184,6 +186,7 @@ func prefetchQueues(t Reader, machines []string) (keys [][]byte, err error) {
 			return nil, err
 		}
 	}
+
 	t.PrefetchKeys(OrderTerms, keys)
 	return keys, nil
 }
@@ -233,6 +236,7 @@ func (s *Ledger) putOrder(t *tx, o *order.Order, events ...audit.Event) error {
 	if err != nil {
 		return err
 	}
+
 	t.putRecords(o)
 	open := openKey(o.Machine, o.Number)
 	was := t.Get(OpenOrders, open) != nil
@@ -248,6 +252,7 @@ func (s *Ledger) putOrder(t *tx, o *order.Order, events ...audit.Event) error {
 		t.Delete(OpenOrders, open)
 		t.Hold(o.Submitter, -o.Size)
 	}
+
 	t.Delete(sealedTable(o), SeqKey(o.Number))
 	if o.Code == wire.OrderReplaced {
 		t.unlistVersion(o.Number, o.Terms)
@@ -258,6 +263,7 @@ func (s *Ledger) putOrder(t *tx, o *order.Order, events ...audit.Event) error {
 	if o.Terms.Stop == wire.StopSent {
 		t.Delete(OrderStops, open)
 	}
+
 	t.Renew(o.Number, time.Time{})
 	return t.Append(slices.Concat(events, ofBatch)...)
 }

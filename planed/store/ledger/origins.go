@@ -34,27 +34,33 @@ func (t *tx) recordOrigin(c store.PersonChange) error {
 	if err != nil {
 		return err
 	}
+
 	var with []string
 	for _, adder := range []string{session.Key, c.By.Proof.Key} {
 		if adder == "" {
 			continue
 		}
+
 		key, _, err := get[keyRecord](t.Tx, Keys, adder)
 		if err != nil {
 			return err
 		}
+
 		earlier, err := originsOf(t.Tx, adder, key.AddedAt)
 		if err != nil {
 			return err
 		}
+
 		for _, fingerprint := range append(earlier, adder) {
 			if len(with) < maxOrigins && !slices.Contains(with, fingerprint) {
 				with = append(with, fingerprint)
 			}
 		}
 	}
+
 	if with == nil {
 		return nil
 	}
+
 	return t.Put(KeyOrigins, []byte(c.AddKey.Fingerprint), mustJSON(originRecord{AddedAt: c.At.UTC(), With: with}))
 }

@@ -18,6 +18,7 @@ func (s *Ledger) OverdueOrders(ctx context.Context, sel store.Selection, by mach
 	if err != nil {
 		return err
 	}
+
 	for group := range slices.Chunk(machines, orderPage) {
 		var overdue []*order.Order
 		var rows map[string]*machine.Row
@@ -33,10 +34,12 @@ func (s *Ledger) OverdueOrders(ctx context.Context, sel store.Selection, by mach
 		if err != nil {
 			return err
 		}
+
 		for _, o := range overdue {
 			f(o, rows[o.Machine])
 		}
 	}
+
 	return nil
 }
 
@@ -54,6 +57,7 @@ func queuedMachines(t Reader) (machines []string, err error) {
 	if errors.Is(err, errEnough) {
 		err = nil
 	}
+
 	return machines, err
 }
 
@@ -61,10 +65,12 @@ func (s *Ledger) overdueOn(t Reader, machines []string, by machine.By, now time.
 	if by, err = joined(t, by); err != nil {
 		return nil, err
 	}
+
 	keys, err := prefetchQueues(t, machines)
 	if err != nil {
 		return nil, err
 	}
+
 	t.PrefetchKeys(Orders, keys)
 	for _, key := range keys {
 		o, err := orderAt(t, key)
@@ -75,5 +81,6 @@ func (s *Ledger) overdueOn(t Reader, machines []string, by machine.By, now time.
 			overdue = append(overdue, o)
 		}
 	}
+
 	return overdue, s.readBook(t).describe(overdue, now)
 }

@@ -56,14 +56,17 @@ func (h *Hot) Unpack(summary, pulse []byte) error {
 	if len(summary) < minSummary || len(pulse) < minPulse {
 		return errors.New("the summary of a machine is damaged")
 	}
+
 	*h = Hot{Orders: h.Orders}
 	unpack(pulse, p[:])
 	suspected := h.two
 	unpack(summary, s[:])
+
 	// As in Warm, reset the clone detection (machine.Lines) when the machine is no longer a suspected clone.
 	if suspected && !h.two {
 		h.lines = machine.Lines{}
 	}
+
 	return nil
 }
 

@@ -14,6 +14,7 @@ func FuzzPackedHotKeepsEveryField(f *testing.F) {
 	if got, want := len(full.Summary())+len(full.Pulse()), binary.Size(full)-binary.Size(full.Orders)+twice; got != want {
 		f.Fatalf("%d bytes are packed, want %d", got, want)
 	}
+
 	f.Add(bytes.Repeat([]byte{1, 2, 3}, 200), bytes.Repeat([]byte{4, 5, 6}, 50))
 	f.Add([]byte{1}, []byte{})
 	f.Fuzz(func(t *testing.T, summary, pulse []byte) {

@@ -43,11 +43,13 @@ func (s *Ledger) Persons(ctx context.Context, now time.Time) (all []store.Person
 		if err != nil {
 			return err
 		}
+
 		of := func(person string, f func(*store.PersonInfo)) {
 			if i, ok := at[person]; ok {
 				f(&all[i])
 			}
 		}
+
 		err = each(t, Keys, func(k string, r keyRecord) error {
 			of(r.Person, func(p *store.PersonInfo) {
 				p.Keys = append(p.Keys, r.key(k))
@@ -57,6 +59,7 @@ func (s *Ledger) Persons(ctx context.Context, now time.Time) (all []store.Person
 		if err != nil {
 			return err
 		}
+
 		for _, p := range all {
 			for i, k := range p.Keys {
 				if p.Keys[i].AddedWith, err = originsOf(t, k.Fingerprint, k.AddedAt); err != nil {
@@ -64,6 +67,7 @@ func (s *Ledger) Persons(ctx context.Context, now time.Time) (all []store.Person
 				}
 			}
 		}
+
 		err = each(t, Sessions, func(_ string, r sessionRecord) error {
 			ended, err := loginEnded(t, r)
 			if err == nil && !ended && now.Before(r.ExpiresAt) && r.Kind != kindLink {
@@ -74,6 +78,7 @@ func (s *Ledger) Persons(ctx context.Context, now time.Time) (all []store.Person
 		if err != nil {
 			return err
 		}
+
 		err = each(t, Tokens, func(_ string, r tokenRecord) error {
 			of(r.Owner, func(p *store.PersonInfo) { p.Tokens = append(p.Tokens, r.Name) })
 			return nil
@@ -81,6 +86,7 @@ func (s *Ledger) Persons(ctx context.Context, now time.Time) (all []store.Person
 		if err != nil {
 			return err
 		}
+
 		return each(t, Invitations, func(_ string, r invitationRecord) error {
 			if now.Before(r.ExpiresAt) {
 				waiting = append(waiting, store.Invited{Person: r.Person, Role: r.Role, By: r.By, ExpiresAt: r.ExpiresAt})
@@ -88,9 +94,11 @@ func (s *Ledger) Persons(ctx context.Context, now time.Time) (all []store.Person
 			return nil
 		})
 	})
+
 	for i := range all {
 		slices.Sort(all[i].Tokens)
 	}
+
 	slices.SortFunc(waiting, func(a, b store.Invited) int { return strings.Compare(a.Person, b.Person) })
 	return all, waiting, err
 }
@@ -110,6 +118,7 @@ func (s *Ledger) ChangePerson(ctx context.Context, c store.PersonChange) (store.
 	if err == nil && (c.RemoveKey != "" || len(out.Keys)+len(out.Tokens) > 0) {
 		out.Orders += s.endRevoked(ctx, c.Name, c.By.Actor, c.At)
 	}
+
 	return out, err
 }
 
@@ -134,13 +143,16 @@ func (s *Ledger) changePerson(t *tx, c store.PersonChange, out *store.PersonChan
 	if err := t.live(c.By.Session); err != nil {
 		return err
 	}
+
 	own := c.By.Person == c.Name && (c.AddKey != nil || c.RemoveKey != "")
 	if !c.By.Owner && !own {
 		return notYours("only an owner can change another user")
 	}
+
 	if err := t.vouchedFor(c); err != nil {
 		return err
 	}
+
 	p, ok, err := get[personRecord](t.Tx, Persons, c.Name)
 	if err != nil {
 		return err
@@ -148,12 +160,14 @@ func (s *Ledger) changePerson(t *tx, c store.PersonChange, out *store.PersonChan
 	if len(c.Access) > 0 {
 		return s.setAccess(t, c, out)
 	}
+
 	if !ok {
 		if c.Remove {
 			return s.uninvite(t, c, out)
 		}
 		return store.ErrNoPerson
 	}
+
 	switch {
 	case c.Lock:
 		return s.lock(t, c, p, out)
@@ -172,6 +186,7 @@ func (s *Ledger) changePerson(t *tx, c store.PersonChange, out *store.PersonChan
 		out.Distrusted = []string{c.RemoveKey}
 		return err
 	}
+
 	return errors.New("the change is empty")
 }
 
@@ -194,6 +209,7 @@ func (t *tx) guarded(without string, keys ...string) error {
 	if err != nil {
 		return err
 	}
+
 	left := false
 	err = each(t.Tx, Persons, func(k string, r personRecord) error {
 		isActiveOwner := r.Role == wire.RoleOwner && !r.locked() && keyed[k]
@@ -203,6 +219,7 @@ func (t *tx) guarded(without string, keys ...string) error {
 	if err == nil && !left {
 		err = store.ErrLastOwner
 	}
+
 	return err
 }
 
@@ -224,10 +241,12 @@ func (s *Ledger) lockNow(t *tx, c store.PersonChange, p personRecord, out *store
 	if err != nil {
 		return err
 	}
+
 	keys, err := keysOf(t.Tx, c.Name)
 	if err != nil {
 		return err
 	}
+
 	p.LockedAt, p.LockedBy = c.At.UTC(), c.By.Actor
 	t.Put(Persons, []byte(c.Name), mustJSON(p))
 	*out = e.changed()
@@ -248,6 +267,7 @@ func (s *Ledger) lockOthers(t *tx, i store.Invitation) error {
 	if err != nil {
 		return err
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(owners)) {
 		c := store.PersonChange{By: machine.By{Actor: i.Actor}, At: i.At, Name: name}
 		p := owners[name]
@@ -256,25 +276,30 @@ func (s *Ledger) lockOthers(t *tx, i store.Invitation) error {
 				return err
 			}
 		}
+
 		if name != i.Person {
 			continue
 		}
+
 		keys, err := keysOf(t.Tx, name)
 		if err != nil {
 			return err
 		}
+
 		for _, k := range keys {
 			c.RemoveKey = k.Fingerprint
 			if _, err := s.dropKey(t, c); err != nil {
 				return err
 			}
 		}
+
 		c.RemoveKey = ""
 		p.LockedAt = i.At
 		if err := s.unlock(t, c, p, &store.PersonChanged{}); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -292,6 +317,7 @@ func (s *Ledger) unlock(t *tx, c store.PersonChange, p personRecord, out *store.
 			return err
 		}
 	}
+
 	for _, key := range gone {
 		c.RemoveKey = key
 		did, err := s.dropKey(t, c)
@@ -300,10 +326,12 @@ func (s *Ledger) unlock(t *tx, c store.PersonChange, p personRecord, out *store.
 		}
 		out.Sessions += did.Sessions
 	}
+
 	out.Keys, c.RemoveKey = gone, ""
 	if !p.locked() && c.Since.IsZero() {
 		return nil
 	}
+
 	t.Delete(Guesses, []byte(c.Name)) // reset the count of wrong enrollment codes, which a thief may have entered
 	if !p.locked() {
 		e, err := t.endings(c.Name, "", true, c.Since)
@@ -317,12 +345,14 @@ func (s *Ledger) unlock(t *tx, c store.PersonChange, p personRecord, out *store.
 		}
 		return s.end(t, c, e, "person.unlock")
 	}
+
 	p.LockedAt, p.LockedBy = time.Time{}, ""
 	t.Put(Persons, []byte(c.Name), mustJSON(p))
 	var err error
 	if out.Orders, err = s.endLeftBehind(t, c); err != nil {
 		return err
 	}
+
 	return t.appendSigned(c.By.Proof, (*change)(&c).event("person.unlock", nil))
 }
 
@@ -330,28 +360,34 @@ func (s *Ledger) removePerson(t *tx, c store.PersonChange, out *store.PersonChan
 	if err := t.guarded(c.Name); err != nil {
 		return err
 	}
+
 	if owns, err := t.Owns(c.Name); err != nil {
 		return err
 	} else if owns {
 		return store.ErrOwnsMachines
 	}
+
 	e, err := t.endings(c.Name, "", true, time.Time{})
 	if err != nil {
 		return err
 	}
+
 	keys, err := keysOf(t.Tx, c.Name)
 	if err != nil {
 		return err
 	}
+
 	for _, k := range keys {
 		t.Delete(Keys, []byte(k.Fingerprint))
 		t.Delete(KeyLimits, []byte(k.Fingerprint))
 		t.Delete(KeyOrigins, []byte(k.Fingerprint))
 	}
+
 	// Also forget the removed keys, because another person can get the same name later.
 	if err := delWhere(t, RemovedKeys, func(r removedKeyRecord) bool { return r.Person == c.Name }); err != nil {
 		return err
 	}
+
 	t.Delete(Persons, []byte(c.Name))
 	*out = e.changed()
 	out.Distrusted = fingerprints(keys)
@@ -404,6 +440,7 @@ func (t *tx) endings(person, key string, everything bool, since time.Time) (*end
 	if err != nil || !everything {
 		return e, err
 	}
+
 	err = each(t.Tx, Tokens, func(k string, r tokenRecord) error {
 		if r.Owner == person && !r.CreatedAt.Before(since) {
 			e.tokens, e.names = append(e.tokens, k), append(e.names, r.Name)
@@ -413,6 +450,7 @@ func (t *tx) endings(person, key string, everything bool, since time.Time) (*end
 	if err != nil {
 		return e, err
 	}
+
 	slices.Sort(e.names)
 	return e, each(t.Tx, Invitations, func(k string, r invitationRecord) error {
 		if r.Person == person || r.By == "person:"+person {
@@ -429,6 +467,7 @@ func (s *Ledger) end(t *tx, c store.PersonChange, e *endings, action string) err
 	if c.RemoveKey != "" {
 		detail["key"] = c.RemoveKey
 	}
+
 	for _, part := range []struct {
 		table Table
 		keys  []string
@@ -441,10 +480,12 @@ func (s *Ledger) end(t *tx, c store.PersonChange, e *endings, action string) err
 			detail[part.name] = strconv.Itoa(n)
 		}
 	}
+
 	events := []audit.Event{(*change)(&c).event(action, detail)}
 	for _, name := range e.names {
 		events = append(events, audit.Event{At: c.At, Actor: c.By.Actor, Action: "token.delete", Subject: "token:" + name,
 			Detail: map[string]string{"because": action}})
 	}
+
 	return t.appendSigned(c.By.Proof, events...)
 }

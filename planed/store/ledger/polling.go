@@ -47,13 +47,16 @@ func invitedIn(key, value []byte, now time.Time) time.Duration {
 	if len(value) != 8 {
 		return order.Every
 	}
+
 	lasts, longest := order.InvitedFor, order.Every
 	if bytes.HasSuffix(key, []byte(interactiveSuffix)) {
 		lasts, longest = order.InteractiveFor, order.InteractiveGap
 	}
+
 	left := time.UnixMilli(int64(binary.BigEndian.Uint64(value))).Sub(now)
 	if left <= 0 || left > 2*lasts {
 		return order.Every
 	}
+
 	return min(order.InvitedAgainIn(lasts-left), longest)
 }

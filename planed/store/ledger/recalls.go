@@ -47,6 +47,7 @@ func (t *tx) recalls(machine string, c order.Claim) (asked []wire.OrderRecall, d
 	if err != nil {
 		return nil, false, err
 	}
+
 	orders, err := ordersAt(t, numbers)
 	open := map[uint64]bool{}
 	for _, o := range orders {
@@ -55,10 +56,12 @@ func (t *tx) recalls(machine string, c order.Claim) (asked []wire.OrderRecall, d
 			asked = append(asked, wire.OrderRecall{ID: o.ID, SubmittedAt: wire.Time{Time: o.SubmittedAt}, ExpiresAt: wire.Time{Time: o.ExpiresAt}})
 		}
 	}
+
 	for _, number := range numbers {
 		if !open[number] {
 			t.Delete(Recalls, openKey(machine, number))
 		}
 	}
+
 	return asked, len(asked) < len(numbers), err
 }

@@ -82,14 +82,17 @@ func EncodeMachine(r *machine.Row, index uint32) []byte {
 		Logs: r.Asked.Logs, Rotate: r.Asked.Rotate, Probe: r.Asked.Probe, LogLines: r.Asked.LogLines,
 		Clone: r.CloneSuspected, Gate: r.Gate, Versions: r.Versions,
 	}
+
 	for _, d := range r.Credential.Superseded {
 		if !d.IsZero() {
 			rec.Credential.Superseded = append(rec.Credential.Superseded, hexDigest(d))
 		}
 	}
+
 	if r.Deleted != nil {
 		rec.DeletedAt, rec.DeletedBy = r.Deleted.At.UTC(), r.Deleted.By
 	}
+
 	return mustJSON(rec)
 }
 
@@ -99,6 +102,7 @@ func DecodeMachine(id string, b []byte) (*machine.Row, uint32, error) {
 	if err := quickjson.Decode(b, &rec); err != nil {
 		return nil, 0, fmt.Errorf("cannot read the record of %s: %s", id, err)
 	}
+
 	r := &machine.Row{
 		ID: id, Owner: rec.Owner, Name: rec.Name, NamedBy: machine.NamedBy(rec.NamedBy), Labels: rec.Labels,
 		AdmittedAt: rec.AdmittedAt, Advance: rec.Advance, Installation: secret.Digest(rec.Installation),
@@ -118,15 +122,18 @@ func DecodeMachine(id string, b []byte) (*machine.Row, uint32, error) {
 	if r.StagedAt.IsZero() && !r.Credential.Next.IsZero() && rec.DeletedAt.IsZero() {
 		r.StagedAt = r.IssuedAt
 	}
+
 	for i, d := range rec.Credential.Superseded {
 		if i < machinecred.Kept {
 			r.Credential.Superseded[i] = secret.Digest(d)
 		}
 	}
+
 	if !rec.DeletedAt.IsZero() {
 		r.Deleted = &machine.Deleted{At: rec.DeletedAt, By: rec.DeletedBy}
 		r.Credential.Deleted = true
 	}
+
 	return r, rec.Index, nil
 }
 

@@ -45,6 +45,7 @@ func aboutsOf(t Reader, batches []*order.Batch) (map[uint64]*wire.BatchAbout, er
 	for _, b := range batches {
 		keys = append(keys, SeqKey(b.Number))
 	}
+
 	t.PrefetchKeys(BatchAbouts, keys)
 	abouts := map[uint64]*wire.BatchAbout{}
 	for i, b := range batches {
@@ -54,6 +55,7 @@ func aboutsOf(t Reader, batches []*order.Batch) (map[uint64]*wire.BatchAbout, er
 		}
 		abouts[b.Number] = about
 	}
+
 	return abouts, nil
 }
 
@@ -62,19 +64,23 @@ func (t *tx) putAbout(b *order.Batch, about *wire.BatchAbout) error {
 	if about == nil {
 		return nil
 	}
+
 	t.Put(BatchAbouts, SeqKey(b.Number), mustJSON(about))
 	if about.Release == nil || about.Repeats() {
 		return nil
 	}
+
 	r, known, err := get[order.Release](t, Releases, about.Release.Name)
 	if err != nil {
 		return err
 	}
+
 	if !known {
 		if room, err := t.makeRoomForRelease(b.Managed); !room {
 			return err
 		}
 	}
+
 	r.RecordBatch(b, *about)
 	return t.Put(Releases, []byte(about.Release.Name), mustJSON(r))
 }
@@ -90,12 +96,14 @@ func (t *tx) makeRoomForRelease(managed bool) (room bool, err error) {
 		}
 		return nil
 	})
+
 	switch {
 	case err != nil || n < order.MaxReleases:
 		return err == nil, err
 	case first.Managed && !managed:
 		return false, nil
 	}
+
 	t.Delete(Releases, []byte(first.Latest.Release.Name))
 	return true, nil
 }
@@ -106,15 +114,18 @@ func (t *tx) judgeRelease(b *order.Batch) error {
 	if good == b.Listed {
 		return nil
 	}
+
 	b.Listed = good
 	about, described, err := get[wire.BatchAbout](t, BatchAbouts, string(SeqKey(b.Number)))
 	if !described {
 		return err
 	}
+
 	r, known, err := get[order.Release](t, Releases, b.Release.Name)
 	if !known {
 		return err
 	}
+
 	r.Judge(b, about, good)
 	return t.Put(Releases, []byte(b.Release.Name), mustJSON(r))
 }
@@ -126,6 +137,7 @@ func (s *Ledger) stopCatchingUp(ctx context.Context, number uint64, now time.Tim
 		if closed == nil || !closed.Revokes() {
 			return nil, err
 		}
+
 		err = t.Scan(Batches, Range{}, func(k, v []byte) error {
 			if !bytes.Contains(v, []byte(`"catches_up":true`)) && !bytes.Contains(v, []byte(`"promotion":`)) {
 				return nil
@@ -136,8 +148,10 @@ func (s *Ledger) stopCatchingUp(ctx context.Context, number uint64, now time.Tim
 			}
 			return err
 		})
+
 		return numbers, err
 	})
+
 	for _, follower := range followers {
 		stopped := s.do(ctx, func(t *tx) error {
 			b, err := s.bookOf(t).batch(follower)
@@ -150,6 +164,7 @@ func (s *Ledger) stopCatchingUp(ctx context.Context, number uint64, now time.Tim
 		_, emptied := s.emptyBatch(ctx, follower, now)
 		err = errors.Join(err, stopped, emptied)
 	}
+
 	return err
 }
 
@@ -165,6 +180,7 @@ func latestOrders(t Reader) (map[uint64]bool, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	orders := map[uint64]bool{}
 	for _, batch := range batches {
 		numbers, err := numbersUnder(t, BatchOrders, SeqKey(batch))
@@ -175,6 +191,7 @@ func latestOrders(t Reader) (map[uint64]bool, error) {
 			orders[number] = true
 		}
 	}
+
 	return orders, nil
 }
 
@@ -188,6 +205,7 @@ func (n *submission) storeVersion(o *order.Order, events []audit.Event) error {
 		}
 		n.since = r.Since
 	}
+
 	o.Terms.ReleaseSince = n.since
 	o.Terms.Rank = order.RankOf(n.by, o)
 	onDisk := n.rows[o.Machine].VersionOnDisk(o.Terms.Release.Name)
@@ -196,15 +214,18 @@ func (n *submission) storeVersion(o *order.Order, events []audit.Event) error {
 	if o.Terms.Basis != nil && n.About != nil && n.About.Ring != nil {
 		o.Terms.Selector = releasestate.SelectorFor(n.About.Ring.Scopes, n.rows[o.Machine].Labels, o.Terms.Basis.Urgent)
 	}
+
 	t.Put(ReleaseOrders, versionKey(o.Terms), SeqKey(o.Number))
 	if err := n.ledger.putOrder(t, o, events...); err != nil {
 		return err
 	}
+
 	t.book.rows[o.Machine] = n.rows[o.Machine] // saves a query for each order
 	queue, err := t.book.pacedQueue(o.Machine, n.now)
 	if err != nil {
 		return err
 	}
+
 	// A late order of an earlier version stays until the next claim, so that the answer to this submission is true.
 	replaced := slices.DeleteFunc(queue, func(e order.Entry) bool { return !e.Replaced || e.Number == o.Number })
 	withdraw := func(old *order.Order) []audit.Event { return old.Withdraw(wire.OrderReplaced, n.by.Actor, n.now) }
@@ -218,15 +239,18 @@ func (s *Ledger) installed(t *tx, o *order.Order, reported []wire.MachineRelease
 		t.unlistVersion(o.Number, o.Terms)
 		return nil
 	}
+
 	if confirmed && o.Terms.Rank == order.RankManager {
 		if err := t.prove(o.Terms.Release); err != nil {
 			return err
 		}
 	}
+
 	withdraw := func(old *order.Order) []audit.Event { return old.Withdraw(wire.OrderReplaced, "plane", now) }
 	if _, err := s.endOpen(t, o.Machine, o.Outdates, withdraw); err != nil {
 		return err
 	}
+
 	own := versionPrefix(o.Terms)
 	var outdated [][]byte
 	err := t.Scan(ReleaseOrders, Range{Prefix: versionsPrefix(o.Machine, o.Terms.Release.Name)}, func(k, _ []byte) error {
@@ -235,9 +259,11 @@ func (s *Ledger) installed(t *tx, o *order.Order, reported []wire.MachineRelease
 		}
 		return nil
 	})
+
 	for _, k := range outdated {
 		t.Delete(ReleaseOrders, k)
 	}
+
 	return err
 }
 
@@ -267,18 +293,22 @@ func (s *Ledger) findReleases(ctx context.Context, by machine.By, now time.Time)
 		if err != nil {
 			return err
 		}
+
 		orders, err := ordersAt(t, numbers)
 		if err != nil {
 			return err
 		}
+
 		if by, err = joined(t, by); err != nil {
 			return err
 		}
+
 		found.Orders = latestOfVersions(orders, by)
 		book := s.readBook(t)
 		if err := book.describe(found.Orders, now); err != nil {
 			return err
 		}
+
 		found.Closed = map[string]bool{}
 		found.LeftFailing = map[string][]int64{}
 		err = each(t, Releases, func(_ string, r order.Release) error {
@@ -291,14 +321,17 @@ func (s *Ledger) findReleases(ctx context.Context, by machine.By, now time.Time)
 			found.Closed[r.Latest.Release.Name] = batch.Closed != ""
 			return err
 		})
+
 		for _, r := range found.Releases {
 			if numbers := leftFailing(t, r.Latest.Release.Name); numbers != nil {
 				found.LeftFailing[r.Latest.Release.Name] = numbers
 			}
 		}
+
 		stale = book.stale()
 		return err
 	})
+
 	return found, stale, err
 }
 

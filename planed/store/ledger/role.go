@@ -16,24 +16,29 @@ func (s *Ledger) setRole(t *tx, c store.PersonChange, p personRecord, out *store
 			return err
 		}
 	}
+
 	e := &endings{}
 	if c.Role != wire.RoleOwner { // an open invitation could raise the role, even if the role stays the same
 		all, err := t.endings(c.Name, "", true, time.Time{})
 		if err != nil {
 			return err
 		}
+
 		e.invitations = all.invitations
 		if wire.Outranks(p.Role, c.Role) {
 			e.sessions = all.sessions
 		}
+
 		if c.Role == wire.RoleLimited {
 			e.tokens = all.tokens
 			e.names = all.names
 		}
 	}
+
 	if p.Role == c.Role && len(e.invitations) == 0 {
 		return nil
 	}
+
 	e.detail = map[string]string{"role": c.Role, "from": p.Role}
 	p.Role = c.Role
 	t.Put(Persons, []byte(c.Name), mustJSON(p))

@@ -22,16 +22,19 @@ func (s *Ledger) StopOrders(ctx context.Context, stops []wire.SealedStop, by mac
 		if err != nil {
 			return nil, err
 		}
+
 		var machines []string
 		var ids [][]byte
 		for _, stop := range stops {
 			machines = append(machines, stop.Machine)
 			ids = append(ids, orderKey(stop.Machine, stop.Order))
 		}
+
 		prefetchTargets(t, OrderIDs, ids)
 		if _, err := prefetchQueues(t, machines); err != nil {
 			return nil, err
 		}
+
 		var orders []*order.Order
 		for _, stop := range stops {
 			o, err := s.stopOrder(t, stop, by, now)
@@ -43,6 +46,7 @@ func (s *Ledger) StopOrders(ctx context.Context, stops []wire.SealedStop, by mac
 				orders = append(orders, o)
 			}
 		}
+
 		return results, s.bookOf(t).recall(orders, now)
 	})
 }
@@ -52,6 +56,7 @@ func (s *Ledger) stopOrder(t *tx, stop wire.SealedStop, by machine.By, now time.
 	if err != nil {
 		return nil, err
 	}
+
 	var events []audit.Event
 	switch {
 	case !o.Sees(by):
@@ -64,6 +69,7 @@ func (s *Ledger) stopOrder(t *tx, stop wire.SealedStop, by machine.By, now time.
 	default:
 		return o, nil
 	}
+
 	o.Terms.Machine = o.Machine // dropOrphan needs it, and an order that a planed without batches has accepted lacks it
 	return o, errors.Join(s.putOrder(t, o, events...), s.requeue(t, o.Machine))
 }
@@ -92,16 +98,19 @@ func (t *tx) takeReceipts(req store.MachineRequest, receipts []wire.StopReceipt)
 		if err != nil {
 			return false, err
 		}
+
 		key := openKey(o.Machine, o.Number)
 		sealed := t.Get(OrderStops, key)
 		digest := sha256.Sum256(sealed)
 		if sealed == nil || hex.EncodeToString(digest[:]) != receipt.Digest {
 			continue
 		}
+
 		t.Append(o.StopAnswered(receipt, req.At)...)
 		t.Delete(OrderStops, key)
 		t.putTerms(o.Number, o.Terms)
 		some = true
 	}
+
 	return some, nil
 }

@@ -51,6 +51,7 @@ func (s *Ledger) submit(ctx context.Context, sub *wire.BatchSubmission, anyPacin
 		if err := n.begin(by, anyPacing); err != nil {
 			return nil, err
 		}
+
 		before := n.last
 		var orders []*order.Order
 		for i := range sub.Orders {
@@ -63,9 +64,11 @@ func (s *Ledger) submit(ctx context.Context, sub *wire.BatchSubmission, anyPacin
 				orders = append(orders, result.Order)
 			}
 		}
+
 		if n.last != before {
 			t.SetCounter(Orders, n.last)
 		}
+
 		return results, t.book.describe(orders, now)
 	})
 }
@@ -78,10 +81,12 @@ func (n *submission) begin(by machine.By, anyPacing bool) (err error) {
 	if err := n.readCredential(); err != nil {
 		return err
 	}
+
 	book := n.ledger.bookOf(n.t)
 	if n.batch, err = book.named(cmp.Or(n.Submitter, by.Person), n.ID); err != nil {
 		return err
 	}
+
 	switch ofColleague := n.Submitter != "" && n.Submitter != by.Person; {
 	case ofColleague && !n.by.ManagesAll():
 		return order.ErrNotYours
@@ -90,6 +95,7 @@ func (n *submission) begin(by machine.By, anyPacing bool) (err error) {
 	case !ofColleague && (n.batch == nil || !n.batch.SubmittedBy(n.by)):
 		n.batch = order.NewBatch(n.BatchSubmission, n.by, n.now)
 	}
+
 	if anyPacing {
 		n.Pacing = n.batch.Pacing
 	}
@@ -99,6 +105,7 @@ func (n *submission) begin(by machine.By, anyPacing bool) (err error) {
 	if err := book.review(n.batch, n.now); err != nil {
 		return err
 	}
+
 	n.last = n.t.Counter(Orders)
 	return n.prefetch()
 }
@@ -125,17 +132,21 @@ func (n *submission) prefetch() (err error) {
 		ids = append(ids, orderKey(o.Machine, o.ID))
 		current = append(current, memberKey(n.batch.Number, o.Machine))
 	}
+
 	if n.rows, err = n.t.Machines(machines); err != nil {
 		return err
 	}
+
 	prefetchTargets(n.t, OrderIDs, ids)
 	if n.batch.Number != 0 {
 		prefetchTargets(n.t, BatchOrders, current)
 	}
+
 	keys, err := prefetchQueues(n.t, slices.DeleteFunc(machines, func(id string) bool { return n.rows[id] == nil }))
 	if n.batch.Release != nil || slices.ContainsFunc(n.Orders, func(o wire.OrderSubmission) bool { return o.Replaces != "" }) {
 		n.t.PrefetchKeys(Orders, keys)
 	}
+
 	return err
 }
 
@@ -148,10 +159,12 @@ func (n *submission) add(sub *wire.OrderSubmission) (store.OrderResult, error) {
 	case r.Deleted != nil:
 		return store.OrderResult{Err: &store.GoneError{Deleted: r.Gone()}}, nil
 	}
+
 	holder, err := orderOf(n.t, sub.Machine, sub.ID)
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
 		return store.OrderResult{}, err
 	}
+
 	if holder != nil {
 		yields, err := n.yields(holder, r)
 		same := holder.Content == sub.Content && holder.Sees(n.by)
@@ -164,6 +177,7 @@ func (n *submission) add(sub *wire.OrderSubmission) (store.OrderResult, error) {
 			return store.OrderResult{Err: order.ErrTaken}, nil
 		}
 	}
+
 	previous, err := n.previous(sub.Machine)
 	if err != nil {
 		return store.OrderResult{}, err
@@ -171,9 +185,11 @@ func (n *submission) add(sub *wire.OrderSubmission) (store.OrderResult, error) {
 	if previous != nil && (n.Round <= previous.Terms.Round || !wire.OrderEnded(previous.StateAt(n.now))) {
 		return store.OrderResult{Err: order.ErrInBatch}, nil
 	}
+
 	o := order.New(sub, n.by, r.Owner, n.now)
 	o.MoveTo(n.batch.Submitter, n.by)
 	o.Terms.Token, o.Terms.Key = n.token, n.key
+
 	err = n.makeRoom(o)
 	if errors.As(err, new(*order.FullError)) {
 		return store.OrderResult{Err: err}, nil
@@ -187,6 +203,7 @@ func (n *submission) add(sub *wire.OrderSubmission) (store.OrderResult, error) {
 	if err != nil {
 		return store.OrderResult{}, err
 	}
+
 	return store.OrderResult{Order: o}, n.store(o, sub.Sealed)
 }
 
@@ -203,6 +220,7 @@ func (n *submission) yields(holder *order.Order, r *machine.Row) (bool, error) {
 	if holder.SubmittedBy(n.by) {
 		return false, nil
 	}
+
 	var signs order.Signs
 	for _, fingerprint := range r.Told.Signers {
 		key, _, err := get[keyRecord](n.t, Keys, fingerprint)
@@ -212,6 +230,7 @@ func (n *submission) yields(holder *order.Order, r *machine.Row) (bool, error) {
 		signs.Holder = signs.Holder || (key.Person == holder.Submitter && holder.Submitter != n.by.Person)
 		signs.Newcomer = signs.Newcomer || key.Person == n.by.Person
 	}
+
 	return holder.Yields(n.by, signs, n.now), nil
 }
 
@@ -225,6 +244,7 @@ func (n *submission) makeRoom(o *order.Order) error {
 	if err != nil {
 		return err
 	}
+
 	var queue, over []order.Entry
 	usage := n.t.Usage(o.Submitter)
 	for _, e := range all {
@@ -238,12 +258,14 @@ func (n *submission) makeRoom(o *order.Order) error {
 			usage.Submitter -= e.Size
 		}
 	}
+
 	var replaced []order.Entry
 	if !n.closed() {
 		if replaced, err = order.Admit(queue, o, n.by, usage); err != nil {
 			return err
 		}
 	}
+
 	return errors.Join(
 		n.ledger.changeOrders(n.t, over, func(old *order.Order) []audit.Event { return old.Expire(n.now) }),
 		n.ledger.changeOrders(n.t, replaced, func(old *order.Order) []audit.Event { return old.End(wire.OrderReplaced, n.by.Actor, n.now) }))
@@ -299,6 +321,7 @@ func (n *submission) store(o *order.Order, sealed []byte) error {
 			return err
 		}
 	}
+
 	member := memberKey(n.batch.Number, o.Machine)
 	events := n.batch.Add(o, n.BatchSubmission, t.Get(BatchOrders, member) != nil, n.by)
 	events = append(events, o.Submitted(n.by))
@@ -309,8 +332,10 @@ func (n *submission) store(o *order.Order, sealed []byte) error {
 	} else {
 		events = append(events, n.batch.Withdraw(o, n.now)...)
 	}
+
 	if o.Terms.Release != nil {
 		return n.storeVersion(o, events)
 	}
+
 	return errors.Join(n.ledger.putOrder(t, o, events...), n.ledger.requeue(t, o.Machine))
 }

@@ -59,16 +59,20 @@ func (s *suspects) current(ctx context.Context, backend Backend, recheck bool) (
 	// If the caller gives up during the first scan, the next caller must not have to begin again.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), scanWithin)
 	defer cancel()
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if err := s.resetIfStale(ctx, backend); err != nil {
 		return nil, err
 	}
+
 	if recheck {
 		if err := s.dropCleared(ctx, backend); err != nil {
 			return nil, err
 		}
 	}
+
 	err := s.addNew(ctx, backend)
 	return slices.Clone(s.numbers), err
 }
@@ -103,6 +107,7 @@ func (s *suspects) dropCleared(ctx context.Context, backend Backend) error {
 			return err
 		}
 	}
+
 	s.numbers = kept
 	return nil
 }
@@ -142,13 +147,16 @@ func (s *suspectScan) step(t Reader) error {
 		if !isCleared(k, v) {
 			s.found = append(s.found, number)
 		}
+
 		s.before = number
 		read++
 		return nil
 	})
+
 	s.more = read == orderScan
 	if errors.Is(err, errEnough) {
 		return nil
 	}
+
 	return err
 }

@@ -47,11 +47,13 @@ func (s *Ledger) NoteRollback(ctx context.Context, e store.Evidence, now time.Ti
 		if err != nil || (!isNew && timeline.Rollback == nil) {
 			return false, err
 		}
+
 		r := cmp.Or(timeline.Rollback, &store.Rollback{NoticedAt: now.UTC()})
 		r.LostEntry = max(r.LostEntry, e.Entry)
 		if e.Log != "" && !slices.Contains(r.Logs, e.Log) && len(r.Logs) < maxLogs {
 			r.Logs = append(r.Logs, e.Log)
 		}
+
 		if isNew {
 			timeline.Epoch = max(e.Epoch+1, now.UnixMilli())
 			timeline.Replayed = wire.AuditHead{}
@@ -59,6 +61,7 @@ func (s *Ledger) NoteRollback(ctx context.Context, e store.Evidence, now time.Ti
 			detail := map[string]string{"lost_entry": strconv.FormatUint(e.Entry, 10), "witness": e.Witness}
 			t.Append(audit.Event{At: now, Actor: "plane", Action: "plane.rollback", Subject: "plane", Detail: detail})
 		}
+
 		timeline.Rollback = r
 		return isNew, t.Put(PlaneFacts, []byte(timelineKey), mustJSON(timeline))
 	})
@@ -70,11 +73,13 @@ func (s *Ledger) ResolveRollback(ctx context.Context, epoch int64, actor string,
 	if err != nil || before.Rollback == nil {
 		return store.Voided{}, err
 	}
+
 	isHeld := func(e order.Entry) bool { return e.HeldByRollback(before.Rollback.LastOrder) }
 	orders, err := s.endMany(ctx, fixed(isHeld), func(o *order.Order) []audit.Event { return o.Void(actor, now) })
 	if err != nil {
 		return store.Voided{}, err
 	}
+
 	return doFor(ctx, s, func(t *tx) (store.Voided, error) {
 		voided := store.Voided{Orders: orders}
 		timeline, err := timelineOf(t)
@@ -84,6 +89,7 @@ func (s *Ledger) ResolveRollback(ctx context.Context, epoch int64, actor string,
 		if timeline.Epoch != epoch {
 			return voided, store.ErrChanged
 		}
+
 		for table, count := range map[Table]*int{Sessions: &voided.Sessions, Invitations: &voided.Invitations, Approvals: &voided.Enrollments} {
 			err := delWhere(t, table, func(struct{}) bool {
 				*count++
@@ -93,6 +99,7 @@ func (s *Ledger) ResolveRollback(ctx context.Context, epoch int64, actor string,
 				return voided, err
 			}
 		}
+
 		timeline.Rollback = nil
 		t.Put(PlaneFacts, []byte(timelineKey), mustJSON(timeline))
 		return voided, t.Append(audit.Event{At: now, Actor: actor, Action: "plane.recover", Subject: "plane"})

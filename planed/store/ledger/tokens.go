@@ -54,6 +54,7 @@ func (s *Ledger) CreateToken(ctx context.Context, k store.Token, d secret.Digest
 		if err := t.vouched(by.Session, by.Proof, k.CreatedAt); err != nil {
 			return err
 		}
+
 		taken, owned := false, 0
 		err := each(t.Tx, Tokens, func(_ string, r tokenRecord) error {
 			taken = taken || r.Name == k.Name
@@ -62,6 +63,7 @@ func (s *Ledger) CreateToken(ctx context.Context, k store.Token, d secret.Digest
 			}
 			return nil
 		})
+
 		switch {
 		case err != nil:
 			return err
@@ -70,6 +72,7 @@ func (s *Ledger) CreateToken(ctx context.Context, k store.Token, d secret.Digest
 		case owned >= store.MaxTokens:
 			return store.ErrTooManyTokens
 		}
+
 		rec := tokenRecord{Name: k.Name, Owner: k.Owner, Scopes: k.Scopes, CreatedAt: k.CreatedAt.UTC(), ExpiresAt: k.ExpiresAt.UTC()}
 		t.Put(Tokens, []byte(d.Hex()), mustJSON(rec))
 		return t.appendSigned(by.Proof, audit.Event{At: k.CreatedAt, Actor: by.Actor, Action: "token.create", Subject: "token:" + k.Name,
@@ -90,6 +93,7 @@ func (t *tx) deleteToken(name string, by machine.By, now time.Time) (owner strin
 	if err := t.live(by.Session); err != nil {
 		return "", err
 	}
+
 	var digest string
 	err = each(t.Tx, Tokens, func(k string, r tokenRecord) error {
 		if r.Name == name {
@@ -97,6 +101,7 @@ func (t *tx) deleteToken(name string, by machine.By, now time.Time) (owner strin
 		}
 		return nil
 	})
+
 	switch {
 	case err != nil:
 		return "", err
@@ -105,9 +110,11 @@ func (t *tx) deleteToken(name string, by machine.By, now time.Time) (owner strin
 	case !by.Owner && by.Person != owner:
 		return "", notYours("the token belongs to another user")
 	}
+
 	if err := t.vouched(by.Session, by.Proof, now); err != nil {
 		return "", err
 	}
+
 	t.Delete(Tokens, []byte(digest))
 	return owner, t.appendSigned(by.Proof, audit.Event{At: now, Actor: by.Actor, Action: "token.delete", Subject: "token:" + name})
 }
@@ -118,6 +125,7 @@ func (s *Ledger) tokenOwner(t Reader, d secret.Digest, now time.Time) (store.Pri
 	if !ok {
 		return store.Principal{}, cmp.Or(err, store.ErrNotFound)
 	}
+
 	p, ok, err := get[personRecord](t, Persons, r.Owner)
 	if !ok || p.locked() {
 		return store.Principal{}, cmp.Or(err, store.ErrNotFound)
@@ -125,8 +133,10 @@ func (s *Ledger) tokenOwner(t Reader, d secret.Digest, now time.Time) (store.Pri
 	if !now.Before(r.ExpiresAt) {
 		return store.Principal{}, &store.ExpiredTokenError{Token: r.token()}
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.used[d.Hex()] = tokenUse{now, s.used[d.Hex()].roots}
 	return store.Principal{Kind: "token", Name: r.Name, Person: r.Owner, Role: p.Role, Scopes: r.Scopes, CreatedAt: r.CreatedAt, ExpiresAt: r.ExpiresAt}, nil
 }
@@ -152,6 +162,7 @@ func (s *Ledger) FlushTokens(ctx context.Context) error {
 	if len(used) == 0 {
 		return nil
 	}
+
 	err := s.do(ctx, func(t *tx) error {
 		for k, use := range used {
 			// Update only existing records, so that a deleted token does not come back (R25).
@@ -164,8 +175,10 @@ func (s *Ledger) FlushTokens(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	maps.DeleteFunc(s.used, func(k string, use tokenUse) bool { return use == used[k] })
 	return nil
 }

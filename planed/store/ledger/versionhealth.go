@@ -37,11 +37,13 @@ func (t *tx) indexHealth(machine string, before, after []wire.MachineRelease) {
 	if len(keys) > 1 {
 		t.PrefetchKeys(VersionHealth, keys)
 	}
+
 	for _, key := range keys {
 		if t.Get(VersionHealth, key) == nil {
 			t.Put(VersionHealth, key, []byte(machine))
 		}
 	}
+
 	for _, old := range healthKeys(machine, before) {
 		if !slices.ContainsFunc(keys, func(key []byte) bool { return bytes.Equal(key, old) }) {
 			t.Delete(VersionHealth, old)
@@ -76,10 +78,12 @@ func (t *tx) setLeftFailing(mark wire.ReleaseMark, left bool) {
 	default:
 		return
 	}
+
 	if len(numbers) == 0 {
 		t.Delete(VersionHealth, leftFailingKey(mark.Name))
 		return
 	}
+
 	var words []string
 	for _, number := range numbers {
 		words = append(words, strconv.FormatInt(number, 10))
@@ -106,6 +110,7 @@ func (b *book) heldForHealth(mark wire.ReleaseMark) (held bool, err error) {
 	if held, known := b.unhealthy[mark]; known {
 		return held, nil
 	}
+
 	health := releasestate.Health{LeftFailing: slices.Contains(leftFailing(b, mark.Name), mark.Number)}
 	if health.Fails, err = hasWitness(b, mark, true); err != nil {
 		return false, err
@@ -113,6 +118,7 @@ func (b *book) heldForHealth(mark wire.ReleaseMark) (held bool, err error) {
 	if health.Holds() { // otherwise a passing machine changes nothing
 		health.Passes, err = hasWitness(b, mark, false)
 	}
+
 	b.unhealthy[mark] = health.Holds()
 	return health.Holds(), err
 }
@@ -127,6 +133,7 @@ func hasWitness(t Reader, mark wire.ReleaseMark, fails bool) (bool, error) {
 	agrees := func(has wire.MachineRelease) bool {
 		return has.ReleaseMark == mark && releasestate.FailsCheck(has) == fails
 	}
+
 	// The first machine nearly always decides, so do not list thousands.
 	for limit := 1; ; limit *= 16 {
 		var ids []string
@@ -140,6 +147,7 @@ func hasWitness(t Reader, mark wire.ReleaseMark, fails bool) (bool, error) {
 		if len(ids) == 0 || (err != nil && !errors.Is(err, errEnough)) {
 			return false, err
 		}
+
 		rows, err := t.Machines(ids)
 		for _, r := range rows {
 			if r.Deleted == nil && !isReplaced(r) && slices.ContainsFunc(r.Told.Releases, agrees) {

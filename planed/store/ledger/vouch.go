@@ -20,6 +20,7 @@ func (t *tx) live(d secret.Digest) error {
 	if d.IsZero() {
 		return nil
 	}
+
 	who := ""
 	if r, ok, err := get[sessionRecord](t.Tx, Sessions, d.Hex()); err != nil {
 		return err
@@ -35,6 +36,7 @@ func (t *tx) live(d secret.Digest) error {
 	} else if ok {
 		who = r.Owner
 	}
+
 	p, ok, err := get[personRecord](t.Tx, Persons, who)
 	switch {
 	case err != nil:
@@ -42,6 +44,7 @@ func (t *tx) live(d secret.Digest) error {
 	case !ok || p.locked():
 		return store.ErrSessionEnded
 	}
+
 	return nil
 }
 
@@ -52,6 +55,7 @@ func (t *tx) vouched(session secret.Digest, p rightschange.Proof, now time.Time)
 	if session.IsZero() {
 		return nil
 	}
+
 	r, ok, err := get[sessionRecord](t.Tx, Sessions, session.Hex())
 	if err != nil {
 		return err
@@ -59,10 +63,12 @@ func (t *tx) vouched(session secret.Digest, p rightschange.Proof, now time.Time)
 	if !ok || r.Kind != "" {
 		return rightschange.ErrUnsigned // tokens and browser sessions cannot make such changes
 	}
+
 	s := rightschange.Signature{Key: r.Key, At: r.CreatedAt, Touched: r.Touched}
 	if p.Key != "" {
 		s = rightschange.Signature{Key: p.Key, At: now, Touched: p.Touched}
 	}
+
 	k, ok, err := get[keyRecord](t.Tx, Keys, s.Key)
 	if err != nil {
 		return err
@@ -70,6 +76,7 @@ func (t *tx) vouched(session secret.Digest, p rightschange.Proof, now time.Time)
 	if !ok || k.Person != r.Person {
 		return rightschange.ErrUnsigned
 	}
+
 	s.From = k.VouchesAt
 	return s.Check(p.NeedsTouch, now)
 }

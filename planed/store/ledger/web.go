@@ -24,14 +24,17 @@ func (s *Ledger) MakeLink(ctx context.Context, by machine.By, key string, link s
 		if !by.Session.IsZero() {
 			login = by.Session.Hex()
 		}
+
 		void, err := t.surplus(by.Person, 1, func(r sessionRecord) bool { return r.Kind == kindLink && r.Login == login })
 		if err != nil {
 			return err
 		}
+
 		rec := sessionRecord{Person: by.Person, Key: key, Kind: kindLink, Login: login, CreatedAt: now.UTC(), ExpiresAt: expires.UTC()}
 		if err := s.replaceSessions(t, void, link, rec); err != nil {
 			return err
 		}
+
 		return t.Append(audit.Event{At: now, Actor: by.Actor, Action: "person.web_link", Subject: "person:" + by.Person})
 	})
 }
@@ -60,13 +63,16 @@ func sessionOwner(t Reader, d secret.Digest, kind string, now time.Time) (store.
 	if !ok || r.Kind != kind || !now.Before(r.ExpiresAt) {
 		return store.Principal{}, cmp.Or(err, store.ErrNotFound)
 	}
+
 	p, ok, err := get[personRecord](t, Persons, r.Person)
 	if !ok || p.locked() {
 		return store.Principal{}, cmp.Or(err, store.ErrNotFound)
 	}
+
 	if ended, err := loginEnded(t, r); ended {
 		return store.Principal{}, cmp.Or(err, store.ErrNotFound)
 	}
+
 	return withLimits(t, store.Principal{Kind: "person", Name: r.Person, Person: r.Person, Role: p.Role, Key: r.Key, ExpiresAt: r.ExpiresAt}, now)
 }
 
@@ -92,6 +98,7 @@ func (s *Ledger) SpendLink(ctx context.Context, link, session secret.Digest, now
 		if !ok || r.Kind != kindLink || !now.Before(r.ExpiresAt) {
 			return store.ErrNotFound
 		}
+
 		p, ok, err := get[personRecord](t.Tx, Persons, r.Person)
 		if err != nil {
 			return err
@@ -99,6 +106,7 @@ func (s *Ledger) SpendLink(ctx context.Context, link, session secret.Digest, now
 		if !ok || p.locked() {
 			return store.ErrNotFound
 		}
+
 		if r.Login != "" {
 			login, ok, err := get[sessionRecord](t.Tx, Sessions, r.Login)
 			if err != nil {
@@ -111,21 +119,25 @@ func (s *Ledger) SpendLink(ctx context.Context, link, session secret.Digest, now
 				expires = login.ExpiresAt
 			}
 		}
+
 		out = p.person(r.Person)
 		drop, err := t.surplus(r.Person, maxSessions, func(o sessionRecord) bool { return o.Kind == kindWeb && o.Login == r.Login })
 		if err != nil {
 			return err
 		}
+
 		drop = append(drop, link.Hex())
 		rec := sessionRecord{Person: r.Person, Key: r.Key, Kind: kindWeb, Login: r.Login, CreatedAt: now.UTC(), ExpiresAt: expires.UTC()}
 		if err := s.replaceSessions(t, drop, session, rec); err != nil {
 			return err
 		}
+
 		who := "person:" + r.Person
 		return t.Append(audit.Event{At: now, Actor: who, Action: "person.web_login", Subject: who})
 	})
 	if err != nil {
 		return store.Person{}, err
 	}
+
 	return out, nil
 }

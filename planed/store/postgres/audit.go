@@ -43,14 +43,17 @@ func (s *Store) Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, err
 	if f.Machine != "" {
 		sql += fmt.Sprintf(" AND (subject = %s OR actor = %[1]s)", q.text("machine:"+f.Machine))
 	}
+
 	if sql += " ORDER BY seq"; f.Limit > 0 {
 		sql += " LIMIT " + q.number(int64(f.Limit))
 	}
+
 	a := wire.Audit{Schema: wire.SchemaAudit, Entries: []wire.AuditEntry{}}
 	m := scanning
 	if f.Limit > 0 && f.Since.IsZero() { // the audit sink reads this way, and must not wait behind slow list queries
 		m = viewing
 	}
+
 	err := s.run(ctx, m, func(t *tx) error {
 		var record []byte
 		err := t.query(sql, q.in, args{&record}, func() error {
@@ -61,6 +64,7 @@ func (s *Store) Audit(ctx context.Context, f store.AuditFilter) (wire.Audit, err
 		a.Head = t.plane.head
 		return err
 	})
+
 	return a, err
 }
 
@@ -100,12 +104,14 @@ func (s *Store) PruneAudit(ctx context.Context, p store.AuditPrune) (removed uin
 		}
 		return first, t.Append(event)
 	})
+
 	for err == nil && first+removed <= p.Through.Seq {
 		through := min(first+removed+pruneGroup-1, p.Through.Seq)
 		if err = s.update(ctx, func(t *tx) error { return t.pruneAudit(through) }); err == nil {
 			removed = through - first + 1
 		}
 	}
+
 	return removed, err
 }
 
@@ -114,10 +120,12 @@ func (t *tx) pruneAudit(through uint64) error {
 	if record == nil {
 		return nil // another replica has removed the entry
 	}
+
 	last, err := ledger.DecodeEntry(record)
 	if err != nil {
 		return err
 	}
+
 	head, _ := json.Marshal(audit.Head(last)) // never fails
 	t.Put(ledger.Facts, []byte(ledger.FactPruned), head)
 	var size int64

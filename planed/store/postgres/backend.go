@@ -66,6 +66,7 @@ func (b backend) UpdateMachine(ctx context.Context, f func(ledger.Tx) error) err
 		if f(t) != nil { // without the lock, f may have failed because its reads were inconsistent
 			return errNeedsLock
 		}
+
 		written := true
 		if t.put != nil {
 			t.limit()
@@ -74,15 +75,18 @@ func (b backend) UpdateMachine(ctx context.Context, f func(ledger.Tx) error) err
 				return nil
 			})
 		}
+
 		if t.send() != nil || !written {
 			return errNeedsLock
 		}
+
 		b.uses.note(t.notes)
 		return nil
 	})
 	if errors.Is(err, errNeedsLock) {
 		return b.Update(ctx, f)
 	}
+
 	return err
 }
 
@@ -110,6 +114,7 @@ func (s *Store) commit(ctx context.Context, group []*job[func(*tx) error]) error
 		s.uses.note(done.notes)
 		s.status.saw(done.plane)
 	}
+
 	s.status.wrote(&s.status.commit, err)
 	return err
 }
@@ -120,14 +125,17 @@ func (s *Store) locked(ctx context.Context, m mode, f func(*tx) error) error {
 		if t.send() != nil {
 			return t.err
 		}
+
 		before := t.plane
 		if err := f(t); err != nil {
 			return err
 		}
+
 		if p := t.plane; p != before {
 			t.exec(`UPDATE plane SET state = $1, token = $2, audit_seq = $3, audit_hash = $4, audit_bytes = $5, machines = $6, tombstones = $7`,
 				p.State, p.Token, p.head.Seq, p.head.Hash, p.auditBytes, p.machines, p.tombstones)
 		}
+
 		return nil
 	})
 }
@@ -188,10 +196,12 @@ func (t *tx) Scan(table ledger.Table, r ledger.Range, f func(key, value []byte) 
 	if done, err := t.cache.records(table).scan(r, f); done {
 		return err
 	}
+
 	from, to, direction := notNull(r.Prefix), beyond(r.Prefix), "ASC"
 	if r.Before != nil {
 		to, direction = r.Before, "DESC"
 	}
+
 	for {
 		var page [][2][]byte
 		var key, value []byte
@@ -200,12 +210,14 @@ func (t *tx) Scan(table ledger.Table, r ledger.Range, f func(key, value []byte) 
 			page = append(page, [2][]byte{key, value})
 			return nil
 		})
+
 		for i := 0; err == nil && i < len(page); i++ {
 			err = f(page[i][0], page[i][1])
 		}
 		if err != nil || len(page) < perPage {
 			return err
 		}
+
 		if r.Before != nil {
 			to = key
 		} else {

@@ -28,6 +28,7 @@ func TestLargeBatchNeedsFewRoundTrips(t *testing.T) {
 	proxy := pgtest.NewProxy(t, db.Server.Addr)
 	s := open(t, db.DSN(proxy.Addr), Options{Offline: true, Now: atBase}) // without heartbeats, only the test sends statements
 	boxes := storetest.ManyBoxes(t, s, 2*wire.MaxBatchPart)
+
 	// A message that ends with Sync, "S" and the length 4, makes the client wait for the server.
 	var trips atomic.Int64
 	proxy.CutIf(func(toServer bool, data []byte) bool {
@@ -36,12 +37,14 @@ func TestLargeBatchNeedsFewRoundTrips(t *testing.T) {
 		}
 		return false
 	})
+
 	few := func(what string, err error) {
 		t.Helper()
 		if n := trips.Swap(0); err != nil || n == 0 || n > int64(len(boxes)/5) {
 			t.Errorf("%s takes %d round trips for %d machines: %v", what, n, len(boxes), err)
 		}
 	}
+
 	ctx, by := t.Context(), storetest.Owner
 	storetest.SubmitTo(t, s, "up", wire.Pacing{Canary: 1}, boxes)
 	few("submitting", nil)
@@ -52,6 +55,7 @@ func TestLargeBatchNeedsFewRoundTrips(t *testing.T) {
 		_, _, err = s.Orders(ctx, f, by)
 		few("listing", err)
 	}
+
 	few("finding overdue orders", s.OverdueOrders(ctx, store.Selection{Now: storetest.Base.Add(time.Hour)}, by, func(*order.Order, *machine.Row) {}))
 	_, err = s.CancelBatch(ctx, by.Person, "up", by, storetest.Base)
 	few("cancelling", err)
@@ -64,6 +68,7 @@ func TestEmptyClaimNeedsNoLedgerLock(t *testing.T) {
 	if offer, err := s.ClaimOrder(t.Context(), boxes[0].Request(), order.Claim{Idle: true}); err != nil || offer.Order == nil {
 		t.Fatalf("ClaimOrder: got offer %v, error %v; want offer.Order set and no error", offer, err)
 	}
+
 	err := s.update(t.Context(), func(*tx) error {
 		offer, err := s.ClaimOrder(t.Context(), boxes[1].Request(), order.Claim{Idle: true})
 		if offer.Order != nil {
@@ -79,6 +84,7 @@ func TestReplicasShareThePlaces(t *testing.T) {
 	replicas := []*Store{open(t, dsn, Options{Now: atBase}), open(t, dsn, Options{Now: atBase})}
 	boxes := storetest.ManyBoxes(t, replicas[0], 40)
 	storetest.SubmitTo(t, replicas[1], "up", wire.Pacing{Parallel: 3}, boxes)
+
 	var claims sync.WaitGroup
 	for i, b := range boxes {
 		claims.Go(func() {
@@ -87,6 +93,7 @@ func TestReplicasShareThePlaces(t *testing.T) {
 			}
 		})
 	}
+
 	claims.Wait()
 	if n := replicas[0].CountOrders(); n.Claimed != 3 {
 		t.Errorf("CountOrders: got %+v, want Claimed = 3", n)

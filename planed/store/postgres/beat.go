@@ -115,9 +115,11 @@ func (s *Store) beat(ctx context.Context) error {
 	deaf := st.visit.recent() != nil || (st.serving != nil && !st.serving())
 	blocked := slices.ContainsFunc([]outcome{st.beat, st.visit, st.commit}, func(o outcome) bool { return hasCode(o.recent(), "57014") })
 	st.Unlock()
+
 	if blocked { // a statement ran out of time
 		s.evict(ctx)
 	}
+
 	err := s.run(ctx, checking, func(t *tx) error {
 		learned := time.Now()
 		e, clock := t.readEpoch()
@@ -125,6 +127,7 @@ func (s *Store) beat(ctx context.Context) error {
 		if e.over(clock) || jumped {
 			e = e.reopened(now, policy.Silence())
 		}
+
 		e.alive = micros(now)
 		if !deaf { // the plane counts as up only if a replica can record checks
 			// The UPDATE below changes nothing if another replica wrote a heartbeat first, unless this replica's
@@ -133,15 +136,19 @@ func (s *Store) beat(ctx context.Context) error {
 			t.exec(`SELECT set_config('synchronous_commit', 'off', true)`)
 			t.exec(`UPDATE epoch SET beat = $1, alive = $2, opened = $3, down = $4 WHERE beat = $5 OR $6`, clock, e.alive, e.opened, e.down, e.beat, jumped)
 		}
+
 		if t.send() != nil {
 			return t.err
 		}
+
 		st.saw(t.plane)
 		st.Lock()
 		defer st.Unlock()
+
 		st.epoch, st.learned, st.clock = e, learned, now
 		return nil
 	})
+
 	st.wrote(&st.beat, err)
 	return err
 }

@@ -78,6 +78,7 @@ func (r *records) scan(in ledger.Range, f func(key, value []byte) error) (done b
 	if set == nil {
 		return false, nil
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(set)) {
 		value := r.values[key]
 		if value == nil {
@@ -87,6 +88,7 @@ func (r *records) scan(in ledger.Range, f func(key, value []byte) error) (done b
 			return true, err
 		}
 	}
+
 	return true, nil
 }
 
@@ -102,9 +104,11 @@ func (t *tx) PrefetchKeys(table ledger.Table, keys [][]byte) {
 			records.set(key, nil)
 		}
 	}
+
 	if len(unknown) == 0 {
 		return
 	}
+
 	var key, value []byte
 	t.query(`SELECT q.key, r.value FROM unnest($2::bytea[]) AS q (key),
 		LATERAL (SELECT value FROM record WHERE kind = $1 AND key = q.key LIMIT 1) r`,
@@ -123,9 +127,11 @@ func (t *tx) PrefetchPrefixes(table ledger.Table, prefixes [][]byte) {
 			records.prefixes[string(prefix)] = map[string]bool{}
 		}
 	}
+
 	if len(from) == 0 {
 		return
 	}
+
 	var key, value []byte
 	t.query(`SELECT r.key, r.value FROM unnest($2::bytea[], $3::bytea[]) AS q (low, high),
 		LATERAL (SELECT key, value FROM record WHERE kind = $1 AND key >= q.low AND key < q.high ORDER BY key) r`,
@@ -139,6 +145,7 @@ func (t *tx) PrefetchRenewals(numbers []uint64) {
 	if t.cache.renewed == nil {
 		t.cache.renewed = map[uint64]int64{}
 	}
+
 	var unknown []int64
 	for _, number := range numbers {
 		if _, known := t.cache.renewed[number]; !known {
@@ -146,9 +153,11 @@ func (t *tx) PrefetchRenewals(numbers []uint64) {
 			t.cache.renewed[number] = 0
 		}
 	}
+
 	if len(unknown) == 0 {
 		return
 	}
+
 	var number uint64
 	var at int64
 	t.query(`SELECT q.number, r.at FROM unnest($1::bigint[]) AS q (number),

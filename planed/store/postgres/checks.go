@@ -48,6 +48,7 @@ func (s *Store) Check(ctx context.Context, c store.CheckIn) (out store.CheckInRe
 	if err != nil || done {
 		return out, cmp.Or(err, refusal)
 	}
+
 	return s.CheckRow(ctx, c, out)
 }
 
@@ -70,9 +71,11 @@ func (s *Store) visitAll(ctx context.Context, group []*job[*visit]) error {
 			lost, err = t.visit(group)
 			return err
 		})
+
 		if s.status.wrote(&s.status.visit, err); err != nil {
 			return err
 		}
+
 		var again []*job[*visit]
 		for _, j := range group {
 			if j.err = nil; lost[j.work.id] {
@@ -81,8 +84,10 @@ func (s *Store) visitAll(ctx context.Context, group []*job[*visit]) error {
 				s.uses.note([]note{j.work.note})
 			}
 		}
+
 		group = again
 	}
+
 	return nil
 }
 
@@ -107,11 +112,13 @@ func (t *tx) visit(group []*job[*visit]) (lost map[string]bool, err error) {
 			ids = append(ids, []byte(j.work.id))
 		}
 	}
+
 	rows, lost := make([]hotRow, len(ids)), map[string]bool{}
 	var n int64
 	var read hotRow
 	var summary pgtype.DriverBytes
 	t.exec(byIndex)
+
 	err = t.query(`SELECT q.n, m.summary, m.announce, s.turn, s.heard, s.pulse FROM unnest($1::bytea[]) WITH ORDINALITY AS q (id, n),
 		LATERAL (SELECT summary, announce FROM machine WHERE id = q.id LIMIT 1) m,
 		LATERAL (SELECT turn, heard, pulse FROM seen WHERE id = q.id LIMIT 1) s`,
@@ -126,6 +133,7 @@ func (t *tx) visit(group []*job[*visit]) (lost map[string]bool, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	i := 0
 	for _, j := range group {
 		v := j.work
@@ -136,6 +144,7 @@ func (t *tx) visit(group []*job[*visit]) (lost map[string]bool, err error) {
 			rows[i].heard, rows[i].touched = micros(v.at), true
 		}
 	}
+
 	return lost, t.writeSeen(ids, rows, lost)
 }
 
@@ -151,12 +160,15 @@ func (t *tx) writeSeen(ids [][]byte, rows []hotRow, lost map[string]bool) error 
 			lost[string(ids[i])] = true
 		}
 	}
+
 	if len(changed) == 0 {
 		return nil
 	}
+
 	t.limit()
 	t.exec(byIndex + `, set_config('synchronous_commit', 'off', true)`) // losing these writes in a crash is acceptable
 	var id pgtype.DriverBytes
+
 	return t.query(`UPDATE seen SET turn = seen.turn + 1, heard = q.heard, pulse = q.pulse
 		FROM unnest($1::bytea[], $2::bigint[], $3::bigint[], $4::bytea[]) AS q (id, turn, heard, pulse)
 		WHERE seen.id = q.id AND seen.turn = q.turn RETURNING seen.id`, args{changed, turns, times, pulses}, args{&id}, func() error {

@@ -79,6 +79,7 @@ func TestChecksCanAlternateBetweenReplicas(t *testing.T) { // R12, R28
 	for i := range 6 {
 		b.want(t, s[i%2], machinecred.Current)
 	}
+
 	before, late := b.row(t, s[0]), *b
 	// Replay an old sequence number to s[0]. It must recognize the check as late, although the newest check went to
 	// s[1].
@@ -86,12 +87,14 @@ func TestChecksCanAlternateBetweenReplicas(t *testing.T) { // R12, R28
 	if late.want(t, s[0], machinecred.Current); before.CloneSuspected || !reflect.DeepEqual(before, b.row(t, s[1])) {
 		t.Errorf("before and after a late check:\n%+v\n%+v", before, b.row(t, s[1]))
 	}
+
 	clone := *b
 	clone.run = "b"
 	for range 4 {
 		b.want(t, s[0], machinecred.Current)
 		clone.want(t, s[1], machinecred.Current)
 	}
+
 	if !b.row(t, s[0]).CloneSuspected {
 		t.Error("a clone that uses another replica stays unnoticed")
 	}
@@ -101,6 +104,7 @@ func TestReplicasShareTheCreditOfMachine(t *testing.T) {
 	s, now := twoReplicas(t), time.Now()
 	b := admit(t, s[0], 1)[0]
 	var granted atomic.Int64
+
 	var wg sync.WaitGroup
 	for i := range 8 {
 		wg.Go(func() {
@@ -111,6 +115,7 @@ func TestReplicasShareTheCreditOfMachine(t *testing.T) {
 			}
 		})
 	}
+
 	if wg.Wait(); granted.Load() != 48 {
 		t.Errorf("%d requests were granted, want 48", granted.Load())
 	}
@@ -123,6 +128,7 @@ func TestChangeWithoutLockDoesNotUndoDeletion(t *testing.T) { // R25
 		_, err := s[1].Edit(t.Context(), b.id, store.Change{By: storetest.Owner, At: time.Now(), Delete: true})
 		return err
 	})
+
 	must(t, backend{s[0]}.UpdateMachine(t.Context(), func(t ledger.Tx) error {
 		r, err := t.Machine(b.id)
 		if err = cmp.Or(err, remove()); err == nil {
@@ -153,12 +159,14 @@ func TestOnlyOutageOfWholePlaneStopsSilence(t *testing.T) { // R19
 	b := admit(t, s, 1)[0]
 	policy := machine.Policy{Interval: 5 * time.Minute}
 	s.SetPolicy(policy)
+
 	// outage lets time pass without a heartbeat.
 	outage := func(d time.Duration) {
 		sql(t, db, "UPDATE epoch SET beat = 0")
 		clock.Advance(d)
 		must(t, s.beat(t.Context()))
 	}
+
 	want := func(presence string) {
 		t.Helper()
 		n, err := s.Census(t.Context(), store.Selection{Presence: presence, Policy: policy, Now: clock.Now()}, "")
@@ -166,10 +174,12 @@ func TestOnlyOutageOfWholePlaneStopsSilence(t *testing.T) { // R19
 			t.Fatalf("the machine is %s, want %s; the census selects %d, %v", got, presence, n.All, err)
 		}
 	}
+
 	outage(0)
 	b.want(t, s, machinecred.Current)
 	outage(time.Hour)
 	want(wire.Present)
+
 	// Between two outages, the plane runs for less than one interval. The machine's next check may not have been due
 	// in that time, so the machine stays present.
 	clock.Advance(3 * time.Minute)

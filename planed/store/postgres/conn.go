@@ -119,6 +119,7 @@ func (s *Store) poolFor(ctx context.Context, m mode) (*pgxpool.Pool, chan struct
 	case m.limit > answerFor:
 		return s.pool, s.forScans
 	}
+
 	return s.pool, nil
 }
 
@@ -126,6 +127,7 @@ func (s *Store) poolFor(ctx context.Context, m mode) (*pgxpool.Pool, chan struct
 func (s *Store) withConn(ctx context.Context, m mode, f func(*tx) error) error {
 	wait, cancel := context.WithTimeout(ctx, s.opts.allow(answerFor))
 	defer cancel()
+
 	pool, share := s.poolFor(ctx, m)
 	if share != nil {
 		select {
@@ -135,6 +137,7 @@ func (s *Store) withConn(ctx context.Context, m mode, f func(*tx) error) error {
 			return errNoConnection
 		}
 	}
+
 	c, err := pool.Acquire(wait)
 	if err != nil && wait.Err() != nil {
 		return errNoConnection
@@ -142,10 +145,12 @@ func (s *Store) withConn(ctx context.Context, m mode, f func(*tx) error) error {
 		return failed(err)
 	}
 	defer c.Release()
+
 	// Keep running if the caller cancels ctx, because cancelling a statement closes the database connection.
 	if m.limit == 0 {
 		m.limit, ctx = answerFor, context.WithoutCancel(ctx)
 	}
+
 	m.limit, m.idle = s.opts.allow(m.limit), s.opts.allow(m.idle)
 	err = f(&tx{s: s, ctx: ctx, conn: c.Conn(), mode: m, queue: new(pgx.Batch)})
 	if f, ok := errors.AsType[*failure](err); ok && f.lost {
@@ -159,6 +164,7 @@ func (s *Store) withConn(ctx context.Context, m mode, f func(*tx) error) error {
 		defer cancel()
 		c.Exec(ctx, `ROLLBACK`) // ignore the error: if ROLLBACK fails, Release closes the connection
 	}
+
 	return err
 }
 
@@ -192,10 +198,12 @@ func (t *tx) start() {
 	if t.limit(); t.mode.unguarded {
 		return
 	}
+
 	sql := `SELECT oldest, state, origin, token, audit_seq, audit_hash, audit_bytes, machines, tombstones, ` + t.s.outdated() + ` FROM plane`
 	if t.mode.lock {
 		sql += ` FOR UPDATE`
 	}
+
 	t.queue.Queue(sql).QueryRow(func(row pgx.Row) error {
 		p, o := &t.plane, &t.s.opts
 		var oldest int
@@ -203,6 +211,7 @@ func (t *tx) start() {
 		var outdated bool
 		err := row.Scan(&oldest, &p.State, &origin, &p.Token, &p.head.Seq, &p.head.Hash, &p.auditBytes, &p.machines, &p.tombstones, &outdated)
 		p.head = cmp.Or(p.head, audit.Genesis)
+
 		switch {
 		case err != nil:
 			return err
@@ -215,6 +224,7 @@ func (t *tx) start() {
 		case p.State != Live && !t.s.moving:
 			return &failure{cause: p.State.Err(), final: p.State == Empty || p.State == Left}
 		}
+
 		return nil
 	})
 }
@@ -255,6 +265,7 @@ func (t *tx) query(sql string, in, out args, f func() error) error {
 		}
 		return nil
 	})
+
 	err := t.send()
 	return cmp.Or(err, stopped)
 }

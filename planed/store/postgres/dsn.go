@@ -20,10 +20,12 @@ func ReadDSN(file string) (secret.Text, error) {
 	if strings.Contains(file, "://") || strings.Contains(file, "password=") {
 		return secret.Text{}, errors.New("--postgres-dsn-file must be the path of a file that contains the connection string, not the string itself")
 	}
+
 	b, err := durable.ReadSecret(file, 16<<10)
 	if err != nil {
 		return secret.Text{}, fmt.Errorf("cannot read the connection string: %w", err)
 	}
+
 	dsn, err := extractDSN(b)
 	if err == nil {
 		_, err = parseDSN(dsn)
@@ -31,6 +33,7 @@ func ReadDSN(file string) (secret.Text, error) {
 	if err != nil {
 		return secret.Text{}, fmt.Errorf("cannot use %s: %w", file, err)
 	}
+
 	return dsn, nil
 }
 
@@ -72,6 +75,7 @@ func hasMisplacedPassword(dsn string) bool {
 		before, separators = beforeParameter, "&"
 		dsn = urlPassword.ReplaceAllString(dsn, "$1@")
 	}
+
 	end := 0 // of the last password that is in its place; it can contain any text
 	for _, at := range passwordSetting.FindAllStringIndex(dsn, -1) {
 		if at[0] < end {
@@ -85,6 +89,7 @@ func hasMisplacedPassword(dsn string) bool {
 			end = at[1] + i
 		}
 	}
+
 	return false
 }
 
@@ -100,5 +105,6 @@ func parseDSN(dsn secret.Text) (*pgxpool.Config, error) {
 		return nil, errors.New(
 			"the connection string is not valid; expected postgres://USER:PASSWORD@HOST:PORT/DATABASE, with special characters percent-encoded")
 	}
+
 	return c, nil
 }

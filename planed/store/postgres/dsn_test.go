@@ -40,6 +40,7 @@ func TestReadDSNExplainsMistakesWithoutPassword(t *testing.T) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
+
 	read(someDSN, "not the string itself")
 	path := filepath.Join(t.TempDir(), "dsn")
 	for text, want := range dsnFiles {

@@ -61,6 +61,7 @@ func failed(err error) error {
 	if f, ok := errors.AsType[*failure](err); ok {
 		return f
 	}
+
 	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
 		if e.Code == "08P01" && strings.HasPrefix(e.Message, "unsupported startup parameter") {
 			return &failure{
@@ -74,6 +75,7 @@ func failed(err error) error {
 			lost:  e.Code == "25006" || strings.HasPrefix(e.Code, "57P"),    // read-only, or shutting down
 			final: slices.Contains([]string{"28", "3D", "3F", "42"}, class)} // bad login, database, schema or privileges
 	}
+
 	why := "the connection failed"
 	var errno syscall.Errno
 	switch {
@@ -94,6 +96,7 @@ func failed(err error) error {
 	case strings.Contains(err.Error(), "tls error"):
 		why = "the TLS handshake failed"
 	}
+
 	return &failure{cause: errors.New("cannot reach the database: " + why), lost: true}
 }
 

@@ -61,6 +61,7 @@ func TestConnectionCanBreakAtEveryMessage(t *testing.T) { // R38
 	proxy := pgtest.NewProxy(t, db.Server.Addr)
 	s := open(t, db.DSN(proxy.Addr), Options{Offline: true}) // without heartbeats, only the test sends statements
 	b := admit(t, s, 1)[0]
+
 	work := func(id string) error {
 		b.body++
 		if standing, err := b.check(s, time.Now()); err != nil || standing != machinecred.Current {
@@ -71,6 +72,7 @@ func TestConnectionCanBreakAtEveryMessage(t *testing.T) { // R38
 		}
 		return b.submit(s, id)
 	}
+
 	must(t, work("first"))
 	orders := 1
 	for cut := true; cut; orders++ {
@@ -85,6 +87,7 @@ func TestConnectionCanBreakAtEveryMessage(t *testing.T) { // R38
 		proxy.Heal()
 		repeat(t, func() error { return work(id) })
 	}
+
 	head, err := s.AuditHead(t.Context())
 	must(t, err)
 	problems, err := s.Verify(t.Context())
@@ -124,12 +127,14 @@ func TestOutdatedStandbyRefusesNobody(t *testing.T) { // R19
 	standby, err := db.Server.Standby()
 	must(t, err)
 	defer standby.Close()
+
 	_, err = standby.SQL(db.Name, "SELECT pg_wal_replay_pause()")
 	must(t, err)
 	b := admit(t, s, 1)[0]
 	proxy.Redirect(standby.Addr)
 	proxy.Cut()
 	proxy.Heal()
+
 	for range 3 {
 		_, check := b.check(s, time.Now())
 		_, read := s.Machine(t.Context(), b.id)
@@ -141,6 +146,7 @@ func TestOutdatedStandbyRefusesNobody(t *testing.T) { // R19
 			t.Fatal(check, read, session, poll, tally)
 		}
 	}
+
 	b.want(t, open(t, db.DSN(standby.Addr, db.Server.Addr), Options{}), machinecred.Current)
 }
 
@@ -149,6 +155,7 @@ func TestMigrationsRunOnceAndNameOldestPlaned(t *testing.T) {
 	if _, err := Open(t.Context(), secret.Of(dsn), Options{patient: true}); !errors.Is(err, ErrEmpty) {
 		t.Fatalf("Open: got %v, want ErrEmpty", err)
 	}
+
 	together := func(more ...string) {
 		var wg sync.WaitGroup
 		for range 4 {
@@ -162,6 +169,7 @@ func TestMigrationsRunOnceAndNameOldestPlaned(t *testing.T) {
 		}
 		wg.Wait()
 	}
+
 	together()
 	old := open(t, dsn, Options{})
 	b := admit(t, old, 1)[0]
@@ -202,11 +210,13 @@ func TestTombstoneStaysWhileItsMachineChecks(t *testing.T) { // R23
 		_, err := s.Edit(t.Context(), b.id, store.Change{By: storetest.Owner, At: now, Delete: true})
 		must(t, err)
 	}
+
 	boxes[0].check(s, now.Add(2*time.Hour))
 	s.expire(t.Context(), now.Add(ledger.TombstonesFor+time.Hour))
 	for i, want := range []machinecred.Standing{machinecred.Revoked, machinecred.Unknown, machinecred.Current} {
 		boxes[i].want(t, s, want)
 	}
+
 	if n := s.Stats(); n.Tombstones != 1 {
 		t.Errorf("Stats: got %+v, want Tombstones = 1", n)
 	}
@@ -220,11 +230,14 @@ func TestCommitThatWaitsForStandbyStopsNoPlainCheck(t *testing.T) { // R19
 	sql(t, db, "ALTER SYSTEM SET synchronous_standby_names = 'away'")
 	must(t, db.Server.Restart())
 	sql(t, db, "CHECKPOINT") // the setting applies once the checkpointer runs
+
 	s = open(t, db.DSN(), Options{Offline: true})
 	changed := *b
 	changed.body++
+
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	wg.Go(func() { changed.check(s, time.Now()) })
 	repeat(t, func() error {
 		if sql(t, db, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE 'UPDATE machine%'") == "0" {
@@ -232,6 +245,7 @@ func TestCommitThatWaitsForStandbyStopsNoPlainCheck(t *testing.T) { // R19
 		}
 		return nil
 	})
+
 	b.want(t, s, machinecred.Current)
 	db.Server.Kill()
 }
@@ -241,8 +255,10 @@ func TestSlowListsAndMachinesLeaveRoomForPeople(t *testing.T) { // R19
 	b := admit(t, s, 1)[0]
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	holding, release := make(chan struct{}, 20), make(chan struct{})
 	defer close(release)
+
 	for i := range 20 {
 		wg.Go(func() {
 			s.run(t.Context(), []mode{scanning, {machine: true}}[i%2], func(*tx) error {
@@ -252,9 +268,11 @@ func TestSlowListsAndMachinesLeaveRoomForPeople(t *testing.T) { // R19
 			})
 		})
 	}
+
 	for range cap(s.forScans) + cap(s.forMachines) {
 		<-holding
 	}
+
 	b.row(t, s)
 	must(t, b.submit(s, "a"))
 	b.want(t, s, machinecred.Current)
@@ -283,9 +301,11 @@ func TestCallerThatGivesUpClosesNoOtherConnection(t *testing.T) {
 		must(t, s.run(t.Context(), checking, func(x *tx) error { return x.query(`SELECT pg_backend_pid()`, nil, args{&pid}, nil) }))
 		return pid
 	}
+
 	before := process()
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
+
 	if err := s.scan(ctx, `SELECT pg_sleep(20)`, nil, nil, nil); !unavailable(err) {
 		t.Fatalf("scan: got %v, want an unavailable store", err)
 	}

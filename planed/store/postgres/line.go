@@ -46,17 +46,20 @@ func startLine[T any](ctx context.Context, owner *sync.WaitGroup, p pace, run fu
 			if len(group) == 0 {
 				continue
 			}
+
 			start := time.Now()
 			err := run(ctx, group)
 			if next = start; len(group) > 1 || len(l.jobs) > 0 || l.strict {
 				next = start.Add(l.pause)
 			}
+
 			for _, j := range group {
 				j.err = cmp.Or(err, j.err)
 				close(j.done)
 			}
 		}
 	})
+
 	return l
 }
 
@@ -66,6 +69,7 @@ func (l *line[T]) gather(ctx context.Context, until time.Time) (group []*job[T])
 	for time.Until(until) > 0 && (l.strict || len(l.jobs) < l.group) {
 		time.Sleep(min(time.Until(until), l.pause/4))
 	}
+
 	for len(group) == 0 || (len(group) < l.group && len(l.jobs) > 0) {
 		select {
 		case <-ctx.Done():
@@ -79,6 +83,7 @@ func (l *line[T]) gather(ctx context.Context, until time.Time) (group []*job[T])
 			}
 		}
 	}
+
 	return group
 }
 
@@ -91,6 +96,7 @@ func (l *line[T]) do(ctx context.Context, work T) error {
 	default:
 		return store.ErrBusy
 	}
+
 	select {
 	case <-j.done:
 		return j.err

@@ -50,6 +50,7 @@ func (q *search) state() string {
 			byMinutes[i] = append(byMinutes[i], cutoff)
 		}
 	}
+
 	own := func(i int) string {
 		return fmt.Sprintf("(%s)[get_byte(summary, %d)]", q.add(byMinutes[i], "bigint[]"), ledger.SummaryInterval)
 	}
@@ -82,31 +83,37 @@ func (q *search) from() string {
 			where = append(where, fmt.Sprintf(c[0], q.text(c[1])))
 		}
 	}
+
 	if q.NamePrefix != "" {
 		where = append(where, q.starts("name", q.NamePrefix))
 	}
 	if q.Prefix != "" {
 		where = append(where, "("+q.starts("name", q.Prefix)+" OR "+q.starts("id", q.Prefix)+")")
 	}
+
 	labels := map[bool][][]byte{}
 	for _, l := range q.Labels {
 		labels[l.Not] = append(labels[l.Not], []byte(l.Key+"="+l.Value))
 	}
+
 	if must := labels[false]; must != nil {
 		where = append(where, "labels @> "+q.add(must, "bytea[]"))
 	}
 	if not := labels[true]; not != nil {
 		where = append(where, "NOT (labels && "+q.add(not, "bytea[]")+")")
 	}
+
 	all, states := int(machine.TraitsLimit)*len(presences), []int{}
 	for n := range all {
 		if q.SelectsState(stateOf(n)) {
 			states = append(states, n)
 		}
 	}
+
 	if len(states) < all {
 		where = append(where, q.state()+" = ANY("+q.add(states, "bigint[]")+")")
 	}
+
 	return " FROM machine LEFT JOIN seen USING (id) WHERE " + strings.Join(where, " AND ")
 }
 
@@ -116,14 +123,17 @@ func (s *Store) FindMachines(ctx context.Context, sel store.Selection, after wir
 	sql := "SELECT name, id" + q.from() + " AND (name, id) > (" + q.text(after.Name) + ", " +
 		q.text(after.ID) + ") ORDER BY name, id LIMIT " + q.number(int64(max(0, limit)))
 	var name, id []byte
+
 	read := s.scan
 	if sel.Name != "" { // commands that name a machine must not wait for slow list queries
 		read = s.query
 	}
+
 	err = read(ctx, sql, q.in, args{&name, &id}, func() error {
 		found = append(found, wire.MachinePlace{Name: string(name), ID: string(id)})
 		return nil
 	})
+
 	return found, err
 }
 
@@ -135,10 +145,12 @@ func (s *Store) Census(ctx context.Context, sel store.Selection, label string) (
 	if label != "" {
 		group = "(SELECT l FROM unnest(labels) AS u (l) WHERE " + q.starts("l", label+"=") + " LIMIT 1)"
 	}
+
 	sql := "SELECT " + group + ", " + q.state() + ", blockers, count(*)" + q.from() + " GROUP BY 1, 2, 3 ORDER BY 1"
 	var pair []byte
 	var blockers [][]byte
 	var state, n int
+
 	err := s.scan(ctx, sql, q.in, args{&pair, &state, &blockers, &n}, func() error {
 		counts := &c.Rest
 		if value, ok := strings.CutPrefix(string(pair), label+"="); ok {
@@ -147,13 +159,16 @@ func (s *Store) Census(ctx context.Context, sel store.Selection, label string) (
 			}
 			counts = cmp.Or(c.Groups[value], counts)
 		}
+
 		counts.Add(stateOf(state), n)
 		c.Add(stateOf(state), n)
 		for _, code := range blockers {
 			c.AddBlocker(string(code), stateOf(state).Presence, n)
 		}
+
 		return nil
 	})
+
 	return c, err
 }
 
@@ -164,6 +179,7 @@ func (s *Store) Labels(ctx context.Context, prefix string, limit int) (words []s
 	if !strings.Contains(prefix, "=") {
 		column = "substring(l, 1, position('='::bytea IN l) - 1)"
 	}
+
 	sql := "SELECT DISTINCT " + column + " FROM machine, unnest(labels) AS u (l) WHERE " +
 		q.starts("l", prefix) + " ORDER BY 1 LIMIT " + q.number(int64(max(0, limit)))
 	var word []byte
@@ -171,6 +187,7 @@ func (s *Store) Labels(ctx context.Context, prefix string, limit int) (words []s
 		words = append(words, string(word))
 		return nil
 	})
+
 	return words, err
 }
 

@@ -18,18 +18,22 @@ func (s *Store) Relogin(ctx context.Context, dsn secret.Text) error {
 	if err != nil {
 		return err
 	}
+
 	next := &c.ConnConfig.Config
 	trial := s.pool.Config().ConnConfig
 	if !sameDatabase(&trial.Config, next) {
 		return errors.New("switching to another server or database requires a restart")
 	}
+
 	copyLogin(&trial.Config, next)
 	ctx, cancel := context.WithTimeout(ctx, s.opts.allow(answerFor))
 	defer cancel()
+
 	conn, err := pgconn.ConnectConfig(ctx, &trial.Config)
 	if err != nil {
 		return failed(err)
 	}
+
 	conn.Close(ctx)
 	s.login.Store(next)
 	return nil

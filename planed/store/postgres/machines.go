@@ -47,14 +47,17 @@ func machineValues(r *machine.Row) args {
 	for _, key := range slices.Sorted(maps.Keys(r.Labels)) { // sorted, to avoid needless index updates
 		labels = append(labels, []byte(key+"="+r.Labels[key]))
 	}
+
 	for _, code := range r.BlockerCodes() {
 		blockers = append(blockers, []byte(code))
 	}
+
 	slices.SortFunc(blockers, bytes.Compare)
 	var deleted int64
 	if r.Deleted != nil {
 		deleted = micros(r.Deleted.At)
 	}
+
 	return args{[]byte(r.ID), h.Summary(), []byte(r.Name), []byte(r.Owner), []byte(r.Told.Version), labels, slices.CompactFunc(blockers, bytes.Equal),
 		int64(r.Traits()), deleted, r.Gate, r.Versions.URL, r.Versions.Trust, h.Rotate * 1000, h.Staged * 1000, h.Until * 1000, ledger.EncodeMachine(r, 0)}
 }
@@ -77,19 +80,23 @@ func (t *tx) machines(where string, in ...any) (rows []*machine.Row, err error) 
 	var id, record, summary, pulse []byte
 	var heard int64
 	var uses [3][]int64
+
 	sql, m := `SELECT m.id, m.record, m.summary, m.revision, m.waiting, m.claimed, s.pulse, s.heard`, &t.last
 	for _, kind := range ledger.Kinds {
 		sql += `, (SELECT ARRAY[n, at] FROM used WHERE kind = '` + kind + `' AND caller = false AND who = m.id AND round = ` + roundOf("'"+kind+"'") + `)`
 	}
+
 	out := args{&id, &record, &summary, &m.revision, &m.Orders.Waiting, &m.Orders.Claimed, &pulse, &heard, &uses[0], &uses[1], &uses[2]}
 	err = t.query(sql+` FROM machine m, LATERAL (SELECT pulse, heard FROM seen WHERE id = m.id LIMIT 1) s WHERE `+where, in, out, func() error {
 		r, _, err := ledger.DecodeMachine(string(id), record)
 		if err != nil {
 			return err
 		}
+
 		if err := m.Unpack(summary, pulse); err != nil {
 			return err
 		}
+
 		m.Recall(r)
 		r.LastCheck = timeOf(heard)
 		for i, u := range []*machine.Uses{&r.GateUses, &r.URLUses, &r.TrustUses} {
@@ -97,9 +104,11 @@ func (t *tx) machines(where string, in ...any) (rows []*machine.Row, err error) 
 				*u = machine.Uses{Count: uses[i][0], Last: timeOf(uses[i][1])}
 			}
 		}
+
 		rows = append(rows, r)
 		return nil
 	})
+
 	return rows, err
 }
 
@@ -120,16 +129,19 @@ func (t *tx) Machines(ids []string) (map[string]*machine.Row, error) {
 	if len(ids) == 0 {
 		return found, nil
 	}
+
 	keys := make([][]byte, len(ids))
 	for i, id := range ids {
 		keys[i] = []byte(id)
 	}
+
 	last := t.last
 	rows, err := t.machines(`m.id = ANY($1::bytea[])`, keys)
 	t.last = last
 	for _, r := range rows {
 		found[r.ID] = r
 	}
+
 	return found, err
 }
 
@@ -217,6 +229,7 @@ func (s *Store) ReadMachines(ctx context.Context, sel store.Selection, places []
 		for _, p := range part {
 			ids = append(ids, []byte(p.ID))
 		}
+
 		err := s.eachOf(ctx, func(r *machine.Row) error {
 			if !sel.Selects(r, s.Epoch()) {
 				return nil
@@ -227,5 +240,6 @@ func (s *Store) ReadMachines(ctx context.Context, sel store.Selection, places []
 			return err
 		}
 	}
+
 	return nil
 }

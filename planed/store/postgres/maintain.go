@@ -26,6 +26,7 @@ func (s *Store) Stats() store.Stats {
 	st.Lock()
 	n, sized := st.stats, st.sized
 	st.Unlock()
+
 	// These queries are quick, so they do not use Store.measure, which would make them wait behind slow list queries.
 	ctx, err := context.Background(), st.reachable()
 	if err == nil {
@@ -37,13 +38,16 @@ func (s *Store) Stats() store.Stats {
 		s.query(ctx, `SELECT pg_database_size(current_database())`, nil, args{&n.SizeBytes}, nil) // not every database has this function
 		sized = now
 	}
+
 	st.Lock()
 	defer st.Unlock()
+
 	st.stats, st.sized = n, sized
 	n.Queued, n.LastFlush = len(s.updates.jobs), timeOf(st.epoch.alive)
 	if err := cmp.Or(err, st.visit.recent(), st.commit.recent()); err != nil {
 		n.WriteError = err.Error()
 	}
+
 	return n
 }
 
@@ -52,10 +56,12 @@ func (s *Store) expire(ctx context.Context, now time.Time) {
 	if !s.opts.Clock.Trusts(now) {
 		return
 	}
+
 	s.Expire(ctx, now)
 	s.exec(ctx, `DELETE FROM request WHERE expires <= $1`, micros(now))
 	s.exec(ctx, `DELETE FROM report WHERE at < $1`, micros(now.Add(-24*time.Hour)))
 	s.exec(ctx, `DELETE FROM renewal WHERE at < $1`, micros(now.Add(-order.KeptFor)))
+
 	for n := int64(pruneGroup); n == pruneGroup; {
 		n, _ = ledger.Result(ctx, s.update, func(t *tx) (int64, error) {
 			var ids [][]byte
@@ -78,9 +84,11 @@ func (s *Store) Dump(ctx context.Context, f func(ledger.Item) error) error {
 		if t.err != nil {
 			return t.err
 		}
+
 		err := ledger.DumpFacts(t, uint64(e.alive), f)
 		var item ledger.Item
 		var seq uint64
+
 		dump := func(table ledger.Table, sql string, in, out args) {
 			if item = (ledger.Item{Table: table}); err != nil {
 				return
@@ -92,12 +100,14 @@ func (s *Store) Dump(ctx context.Context, f func(ledger.Item) error) error {
 				return f(item)
 			})
 		}
+
 		dump(ledger.Audit, `SELECT seq, entry FROM audit`, nil, args{&seq, &item.Value})
 		dump(ledger.Machines, `SELECT id, record, coalesce(heard, 0) FROM machine LEFT JOIN seen USING (id)`, nil, args{&item.Key, &item.Value, &item.Heard})
 		dump(ledger.Requests, `SELECT code, record FROM request`, nil, args{&item.Key, &item.Value})
 		for _, table := range ledger.Tables {
 			dump(table, `SELECT key, value FROM record WHERE kind = $1`, args{table}, args{&item.Key, &item.Value})
 		}
+
 		return err
 	})
 }
@@ -137,6 +147,7 @@ func (s *Store) Verify(ctx context.Context) (problems []string, err error) {
 	if err != nil || len(problems) > 0 {
 		return problems, err
 	}
+
 	err = s.asFile(ctx, func(file *os.File) error {
 		copied, err := bolt.Open(file.Name(), bolt.Options{Offline: true, Unloaded: true})
 		if damage, ok := errors.AsType[*store.DamagedError](err); ok {
@@ -149,6 +160,7 @@ func (s *Store) Verify(ctx context.Context) (problems []string, err error) {
 		problems, err = copied.Verify(ctx)
 		return err
 	})
+
 	return problems, err
 }
 
@@ -161,42 +173,51 @@ func (t *tx) verify(say func(string, ...any)) error {
 	for _, v := range machineValues(new(machine.Row))[1:] {
 		out = append(out, reflect.New(reflect.TypeOf(v)).Interface())
 	}
+
 	t.query(`SELECT id, record, turn IS NOT NULL, waiting + claimed, `+machineColumns+` FROM machine LEFT JOIN seen USING (id)`, nil, out, func() error {
 		r, _, err := ledger.DecodeMachine(string(id), record)
 		if err != nil {
 			say("machine: %s", err)
 			return nil
 		}
+
 		if queued += n; r.Deleted == nil {
 			machines++
 		} else {
 			tombstones++
 		}
+
 		if !seen {
 			say("machine %s has no row in the \"seen\" table", id)
 		}
+
 		want, names := machineValues(r)[1:], strings.Split(machineColumns, ", ")
 		for i, name := range names[:len(names)-1] {
 			if !reflect.DeepEqual(reflect.ValueOf(out[4+i]).Elem().Interface(), want[i]) {
 				say("the column %s of machine %s contradicts its record", name, id)
 			}
 		}
+
 		return nil
 	})
+
 	if p := t.plane; p.machines != machines || p.tombstones != tombstones {
 		say("the recorded totals are %d machines and %d tombstones, but the actual totals are %d and %d", p.machines, p.tombstones, machines, tombstones)
 	}
 	if t.query(`SELECT count(*) FROM record WHERE kind = $1`, args{ledger.OpenOrders}, args{&n}, nil); n != queued {
 		say("the per-machine counts add up to %d unfinished orders, but the queues have %d", queued, n)
 	}
+
 	last := audit.Genesis
 	t.query(`SELECT entry FROM audit ORDER BY seq DESC LIMIT 1`, nil, args{&record}, func() error {
 		e, err := ledger.DecodeEntry(record)
 		last = audit.Head(e)
 		return err
 	})
+
 	if last != t.plane.head {
 		say("the audit log does not end with its recorded head, entry %d", t.plane.head.Seq)
 	}
+
 	return t.err
 }

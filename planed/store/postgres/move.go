@@ -131,6 +131,7 @@ func (d *Database) Load(ctx context.Context, token string, from ledger.Dump) err
 	if err != nil {
 		return err
 	}
+
 	var done loader
 	err = from.InGroups(ctx, func(group []ledger.Item) error {
 		before := done
@@ -142,10 +143,12 @@ func (d *Database) Load(ctx context.Context, token string, from ledger.Dump) err
 	if err != nil {
 		return err
 	}
+
 	for _, table := range []table{machineTable, seenTable, auditTable, recordTable} {
 		// Ignore the error: the database soon collects the statistics by itself.
 		d.s.run(ctx, mode{limit: loading.limit, unguarded: true}, func(t *tx) error { return t.exec(`ANALYZE ` + table.name) })
 	}
+
 	return nil
 }
 
@@ -161,6 +164,7 @@ func (l *loader) load(t *tx, group []ledger.Item) error {
 	queues := map[string][]order.Entry{}
 	var stopping [][]byte // machines that have a stop to fetch
 	var recalled [][]byte // machines that have a question to answer
+
 	add := func(to table, values args) { rows[to] = append(rows[to], values) }
 	for _, item := range group {
 		if err := t.loadItem(item, add); err != nil {
@@ -172,9 +176,11 @@ func (l *loader) load(t *tx, group []ledger.Item) error {
 		if item.Table == ledger.Recalls {
 			recalled = append(recalled, item.Key[:max(0, len(item.Key)-8)])
 		}
+
 		if item.Table != ledger.OpenOrders {
 			continue
 		}
+
 		id, e, err := ledger.DecodeOpen(item.Key, item.Value)
 		if err != nil {
 			return err
@@ -182,25 +188,31 @@ func (l *loader) load(t *tx, group []ledger.Item) error {
 		if id != l.machine {
 			*l = loader{machine: id}
 		}
+
 		l.queue = append(l.queue, e)
 		queues[id] = l.queue
 		usage[e.Submitter] += e.Size
 	}
+
 	ctx, cancel := context.WithTimeout(t.ctx, t.mode.limit)
 	defer cancel()
+
 	for table, values := range rows {
 		if _, err := t.conn.CopyFrom(ctx, pgx.Identifier{table.name}, strings.Split(table.columns, ", "), pgx.CopyFromRows(values)); err != nil {
 			return failed(err)
 		}
 	}
+
 	for id, queue := range queues {
 		t.Requeue(id, ledger.QueuedOf(queue))
 	}
+
 	t.write(`UPDATE machine SET announce = true WHERE id = ANY($1) AND claimed > 0`, stopping)
 	t.write(`UPDATE machine SET announce = true WHERE id = ANY($1)`, recalled)
 	for submitter, size := range usage {
 		t.Hold(submitter, size)
 	}
+
 	return nil
 }
 
@@ -236,5 +248,6 @@ func (t *tx) loadItem(item ledger.Item, add func(table, args)) error {
 	default:
 		add(recordTable, args{string(item.Table), item.Key, notNull(item.Value)})
 	}
+
 	return nil
 }

@@ -26,22 +26,26 @@ func startPgBouncer(t *testing.T) string {
 	if _, err := os.Stat(program); err != nil {
 		t.Skip("PgBouncer is not installed (Debian: package pgbouncer)")
 	}
+
 	check := func(err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	db := pgtest.NewDatabase(t)
 	direct, err := url.Parse(db.DSN())
 	check(err)
 	password, _ := direct.User.Password()
 	addr, err := port.Reserve()
 	check(err)
+
 	_, number, _ := net.SplitHostPort(addr)
 	dir, err := os.MkdirTemp("/tmp", "pgbouncer") // the account nobody cannot enter t.TempDir
 	check(err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
+
 	check(os.Chmod(dir, 0o755))
 	file := filepath.Join(dir, "pgbouncer.ini")
 	check(os.WriteFile(file, fmt.Appendf(nil, `[databases]
@@ -54,20 +58,24 @@ auth_type = any
 pool_mode = transaction
 default_pool_size = 1
 `, direct.Hostname(), direct.Port(), password, number), 0o644))
+
 	cmd := exec.Command(program, file)
 	var log programs.Output
 	cmd.Stderr = &log
 	if os.Geteuid() == 0 { // PgBouncer refuses to run as root
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
 	}
+
 	check(cmd.Start())
 	t.Cleanup(func() {
 		cmd.Process.Kill()
 		cmd.Wait()
 	})
+
 	if !programs.Await(2*time.Minute, func() bool { return strings.Contains(log.String(), "process up") }) {
 		t.Fatalf("PgBouncer does not start: %s", &log)
 	}
+
 	return db.DSN(addr)
 }
 
@@ -86,18 +94,22 @@ func TestErrorBehindPgBouncerNamesSettingThatWorks(t *testing.T) {
 				return err
 			}
 		}
+
 		return nil
 	}
+
 	const setting = "default_query_exec_mode=cache_describe"
 	if err := openTwice(dsn + "&" + setting); err != nil {
 		t.Errorf("with %s: %v", setting, err)
 	}
+
 	// PgBouncer 1.24 and later keep track of prepared statements by default.
 	if err := openTwice(dsn); err != nil && !strings.Contains(err.Error(), setting) {
 		t.Errorf("the error does not name %s: %v", setting, err)
 	} else {
 		t.Log(err)
 	}
+
 	if err := openTwice(dsn + "&search_path=fleet"); err == nil || !strings.Contains(err.Error(), "ALTER ROLE") {
 		t.Errorf("the error for search_path has no remedy: %v", err)
 	}

@@ -83,23 +83,27 @@ func connect(dsn secret.Text, opts Options) (*Store, error) {
 	if opts.migrations == nil {
 		opts.migrations = embedded()
 	}
+
 	s := &Store{opts: opts, stop: func() {}}
 	s.Ledger = ledger.New(backend{s})
 	s.status.changed = make(chan struct{})
 	if !strings.Contains(dsn.Reveal(), "pool_max_conns") {
 		c.MaxConns = 8
 	}
+
 	c.PingTimeout = opts.allow(connectFor)
 	c.ConnConfig.ConnectTimeout = cmp.Or(c.ConnConfig.ConnectTimeout, opts.allow(connectFor))
 	c.ConnConfig.RuntimeParams["application_name"] = cmp.Or(c.ConnConfig.RuntimeParams["application_name"], "planed")
 	c.ConnConfig.ValidateConnect = s.validate
 	c.BeforeConnect = s.useLatestLogin
+
 	sized := func(n int32) *pgxpool.Pool {
 		own := c.Copy()
 		own.MaxConns, own.MinConns, own.MinIdleConns = n, 0, 0
 		pool, _ := pgxpool.NewWithConfig(context.Background(), own) // fails only for a size below 1, which parseDSN refuses
 		return pool
 	}
+
 	s.pool, s.checks, s.writer = sized(c.MaxConns), sized(3), sized(1)
 	share := max(1, (c.MaxConns-1)/2)
 	s.forMachines, s.forScans = make(chan struct{}, share), make(chan struct{}, share)
@@ -113,10 +117,12 @@ func Open(ctx context.Context, dsn secret.Text, opts Options) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if err := s.prepare(ctx); err != nil {
 		s.disconnect()
 		return nil, lasting(err)
 	}
+
 	work, stop := context.WithCancel(context.Background())
 	s.stop = stop
 	pause := cmp.Or(opts.gatherFor, 20*time.Millisecond)
@@ -133,6 +139,7 @@ func Open(ctx context.Context, dsn secret.Text, opts Options) (*Store, error) {
 		s.workers.Go(func() { s.expire(work, opened) })
 		s.every(work, time.Hour, func() { s.expire(work, s.opts.Now()) })
 	}
+
 	return s, nil
 }
 
@@ -140,6 +147,7 @@ func (s *Store) prepare(ctx context.Context) error {
 	if err := s.migrate(ctx, s.opts.Create); err != nil {
 		return err
 	}
+
 	if s.opts.Create {
 		err := s.run(ctx, unguarded, func(t *tx) error {
 			return t.exec(`UPDATE plane SET state = $1 WHERE state = $2`, Live, Empty)
@@ -148,9 +156,11 @@ func (s *Store) prepare(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if s.opts.Offline {
 		return s.run(ctx, reading, func(*tx) error { return nil })
 	}
+
 	return s.beat(ctx)
 }
 

@@ -53,6 +53,7 @@ func (s *Store) enrollAll(ctx context.Context, group []*job[*enroll.Waiting]) er
 	for _, j := range group {
 		j.work.From = s.networks.label(j.work.From)
 	}
+
 	return s.run(ctx, writing, func(t *tx) error {
 		t.exec(`SELECT set_config('synchronous_commit', 'off', true)`)
 		t.exec(setCounter, ledger.Requests, 0) // lock this row, so that only one replica adds requests at a time
@@ -72,6 +73,7 @@ func (t *tx) enroll(w *enroll.Waiting, n *int64) error {
 	if t.count(`SELECT 1 FROM request WHERE code = $1`, values[0]) > 0 {
 		return store.ErrExists
 	}
+
 	*n -= t.count(`DELETE FROM request WHERE installation = $1 OR poll = $2`, values[1], values[2])
 	if *n >= enroll.MaxPending {
 		*n -= t.relieve(w)
@@ -79,6 +81,7 @@ func (t *tx) enroll(w *enroll.Waiting, n *int64) error {
 	if *n >= enroll.MaxPending {
 		return store.ErrFull
 	}
+
 	*n++
 	return t.exec(requestTable.insert(), values...)
 }
@@ -90,6 +93,7 @@ func (t *tx) relieve(w *enroll.Waiting) int64 {
 	var code, network []byte
 	var heard, expires int64
 	var looked bool
+
 	t.query(`SELECT code, network, heard, expires, looked FROM request ORDER BY code`, nil, args{&code, &network, &heard, &expires, &looked}, func() error {
 		d, err := secret.ParseDigest(string(code))
 		old := &enroll.Waiting{Code: d, Heard: timeOf(heard), Looked: looked, Request: enroll.Request{Installation: d, Poll: d, ExpiresAt: timeOf(expires)}}
@@ -98,6 +102,7 @@ func (t *tx) relieve(w *enroll.Waiting) int64 {
 		codes = append(codes, d)
 		return err
 	})
+
 	table.Add(&enroll.Waiting{Request: enroll.Request{At: w.At}})
 	var gone [][]byte
 	for _, d := range codes {
@@ -105,6 +110,7 @@ func (t *tx) relieve(w *enroll.Waiting) int64 {
 			gone = append(gone, []byte(d.Hex()))
 		}
 	}
+
 	// The DELETE tests the "looked" column again: a request must not be evicted if a person has viewed it since the
 	// query above.
 	return t.count(`DELETE FROM request WHERE code = ANY($1) AND (NOT looked OR expires <= $2)`, gone, micros(w.At))
@@ -128,6 +134,7 @@ func (s *Store) Poll(ctx context.Context, poll secret.Digest, now time.Time) (st
 	if err != nil || waits {
 		return store.Polled{}, err
 	}
+
 	return s.Collect(ctx, poll, now)
 }
 
@@ -148,6 +155,7 @@ func (s *Store) ImageRequests(ctx context.Context, now time.Time) ([]enroll.Requ
 	if err != nil {
 		return nil, err
 	}
+
 	return s.WithoutAdmitted(ctx, requests)
 }
 

@@ -47,6 +47,7 @@ func (s *Store) migrate(ctx context.Context, create bool) error {
 		case has == tried:
 			return last
 		}
+
 		tried = has
 		last = s.run(ctx, mode{begin: beginWrite, limit: 10 * time.Minute, idle: answerFor, unguarded: true}, func(t *tx) error {
 			// Use a short timeout, because all checks are blocked while a migration waits for a table lock.
@@ -56,11 +57,14 @@ func (s *Store) migrate(ctx context.Context, create bool) error {
 					return nil
 				}
 			}
+
 			if t.send() != nil {
 				return t.err
 			}
+
 			ctx, cancel := context.WithTimeout(ctx, t.mode.limit)
 			defer cancel()
+
 			_, err := t.conn.Exec(ctx, s.opts.migrations[has])
 			// Update the version after the migration has run, because some databases commit schema changes
 			// immediately.

@@ -65,10 +65,12 @@ func (s *Store) flushUses(ctx context.Context) (err error) {
 	u := &s.uses
 	u.flushing.Lock()
 	defer u.flushing.Unlock()
+
 	u.mu.Lock()
 	taken := u.by
 	u.by = nil
 	u.mu.Unlock()
+
 	// All replicas write in the same order, which avoids deadlocks.
 	sorted := slices.SortedFunc(maps.Keys(taken), func(a, b user) int { return cmp.Or(strings.Compare(a.kind, b.kind), strings.Compare(a.who, b.who)) })
 	for part := range slices.Chunk(sorted, 1000) {
@@ -90,6 +92,7 @@ func (s *Store) flushUses(ctx context.Context) (err error) {
 			}
 		}
 	}
+
 	return err
 }
 
@@ -117,19 +120,23 @@ func (s *Store) Tally(ctx context.Context, kind string, moved func(int64) bool, 
 	if err := s.flushUses(ctx); err != nil {
 		return n, err
 	}
+
 	ids := [][]byte{}
 	for _, id := range leave {
 		ids = append(ids, []byte(id))
 	}
+
 	var version, count, last int64
 	var left bool
 	var machines int
+
 	err = s.scan(ctx, `SELECT `+versionColumn(kind)+`, id = ANY($2), count(*), coalesce(sum(n), 0)::bigint, coalesce(max(at), 0)
 		FROM machine LEFT JOIN used ON kind = $1 AND caller = false AND who = id AND round = `+roundOf("$1")+`
 		WHERE deleted_at = 0 GROUP BY 1, 2`, args{kind, ids}, args{&version, &left, &machines, &count, &last}, func() error {
 		ledger.Count(&n, machines, moved(version), machine.Uses{Count: count, Last: timeOf(last)}, func() bool { return left })
 		return nil
 	})
+
 	return n, err
 }
 

@@ -53,24 +53,30 @@ func admissionWorksOnce(t *testing.T, f Fixture) { // R7
 	second.join(t, s, b, Base, machinecred.Current)
 	second.join(t, s, b, Base, machinecred.Current) // the answer was lost
 	f.Crash(t, s)
+
 	s = f.Open(t)
 	defer s.Close()
+
 	if sealed := row(t, s, b.ID).SealedAudienceKey(); sealed != nil {
 		t.Errorf("the address %q is available before the first check", sealed)
 	}
+
 	for name, refused := range map[string]secret.Text{"the file": b.Secret, "the replaced installation": first.own} {
 		if out := b.send(t, s, refused, Base); out.Standing != machinecred.Unknown {
 			t.Errorf("a check with the secret of %s: %+v", name, out)
 		}
 	}
+
 	if out := b.send(t, s, second.own, Base); out.Standing != machinecred.Next {
 		t.Fatalf("%+v", out)
 	}
+
 	first.join(t, s, b, Base, machinecred.Behind)
 	b.Instance = "b" // a new run of the agent takes the check to the row
 	if out := b.send(t, s, second.own, Base.Add(2*time.Hour)); out.Standing != machinecred.Current {
 		t.Fatalf("a used admission has expired: %+v", out)
 	}
+
 	if sealed := row(t, s, b.ID).SealedAudienceKey(); string(sealed) != "second" {
 		t.Errorf("the address is %q", sealed)
 	}
@@ -91,11 +97,13 @@ func admissionWorksOnce(t *testing.T, f Fixture) { // R7
 func admissionExpires(t *testing.T, f Fixture) { // R7
 	s := f.Open(t)
 	defer s.Close()
+
 	b := admitInAdvance(t, s)
 	j := newJoiner("address")
 	j.join(t, s, b, Base, machinecred.Current)
 	end := Base.Add(time.Hour)
 	j.join(t, s, b, end, machinecred.Unknown)
+
 	for _, sec := range []secret.Text{b.Secret, j.own} {
 		if out := b.send(t, s, sec, end); out.Standing != machinecred.Unknown {
 			t.Errorf("a check after the expiry: %+v", out)
@@ -105,6 +113,7 @@ func admissionExpires(t *testing.T, f Fixture) { // R7
 			t.Errorf("a request for material after the expiry: %v, %v", standing, err)
 		}
 	}
+
 	if _, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: end, Delete: true}); err != nil {
 		t.Fatal(err)
 	}

@@ -26,6 +26,7 @@ func manyEntries(t *testing.T, s store.Store, n int) {
 			}
 		})
 	}
+
 	wg.Wait()
 }
 
@@ -36,14 +37,17 @@ func auditPrune(t *testing.T, f Fixture) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	before := s.Stats()
 	if before.AuditEntries != int64(len(all.Entries)) {
 		t.Errorf("Stats counts %d audit entries, want %d", before.AuditEntries, len(all.Entries))
 	}
+
 	last := all.Entries[4500]
 	prune := func(from uint64, through wire.AuditHead) (uint64, error) {
 		return s.PruneAudit(t.Context(), store.AuditPrune{Actor: "local:test", At: Base, From: from, Through: through})
 	}
+
 	for name, c := range map[string]struct {
 		from    uint64
 		through wire.AuditHead
@@ -56,18 +60,21 @@ func auditPrune(t *testing.T, f Fixture) {
 			t.Errorf("removal with a copy that has %s: %d entries removed, %v, want ErrAuditCopy", name, n, err)
 		}
 	}
+
 	if s.Stats() != before {
 		t.Errorf("a refused removal changed the log: %+v", s.Stats())
 	}
 	if n, err := prune(1, audit.Head(last)); n != last.Seq || err != nil {
 		t.Fatalf("%d entries removed, %v, want %d", n, err, last.Seq)
 	}
+
 	check := func(when string) {
 		t.Helper()
 		rest, err := s.Audit(t.Context(), store.AuditFilter{})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		head, size := audit.Head(last), 0
 		for _, e := range rest.Entries {
 			if head, err = audit.Next(head, e); err != nil {
@@ -75,21 +82,26 @@ func auditPrune(t *testing.T, f Fixture) {
 			}
 			size++
 		}
+
 		if e := rest.Entries[size-1]; e.Action != wire.ActionAuditPrune || e.Detail["hash"] != last.Hash {
 			t.Errorf("%s: the last entry must record the removal, but is %+v", when, e)
 		}
+
 		st := s.Stats()
 		if perEntry := st.AuditBytes / st.AuditEntries; st.AuditEntries != int64(size) || perEntry < 200 || perEntry > 600 {
 			t.Errorf("%s: Stats counts %d entries of %d bytes, want %d entries", when, st.AuditEntries, st.AuditBytes, size)
 		}
+
 		if problems, err := s.Verify(t.Context()); err != nil || len(problems) > 0 {
 			t.Errorf("%s: %q %v", when, problems, err)
 		}
 	}
+
 	check("after the removal")
 	if n, err := prune(1, audit.Head(last)); n != 0 || err != nil {
 		t.Errorf("repeating the prune removed %d entries, want 0: %v", n, err)
 	}
+
 	f.Crash(t, s)
 	s = f.Open(t)
 	defer s.Close()

@@ -11,6 +11,7 @@ func changedMachineDoesNotGetOrder(t *testing.T, f Fixture) { // R53
 	r := newRollout(t, f, 6, wire.Pacing{})
 	frozen, moved, renamed, unselected, unexplained := r.boxes[0], r.boxes[1], r.boxes[2], r.boxes[3], r.boxes[4]
 	early := r.boxes[5] // is relabeled before the orders arrive
+
 	edit := func(b *Box, change store.Change) {
 		change.By = Owner
 		change.At = r.now
@@ -18,6 +19,7 @@ func changedMachineDoesNotGetOrder(t *testing.T, f Fixture) { // R53
 			t.Fatal(err)
 		}
 	}
+
 	label := func(b *Box, key, value string) {
 		edit(b, store.Change{Label: &store.LabelChange{Set: map[string]string{key: value}}})
 	}
@@ -27,6 +29,7 @@ func changedMachineDoesNotGetOrder(t *testing.T, f Fixture) { // R53
 	mark := version("till", 2)
 	about := &wire.BatchAbout{Kind: wire.KindRelease, Selector: "role=kiosk", Release: &mark}
 	about.Ring = &wire.ReleaseRing{Scopes: []wire.ReleaseScope{{Selector: about.Selector}}}
+
 	sub := &wire.BatchSubmission{ID: "till2", Size: len(r.boxes), About: about}
 	for _, b := range r.boxes {
 		label(b, "role", "kiosk")
@@ -35,6 +38,7 @@ func changedMachineDoesNotGetOrder(t *testing.T, f Fixture) { // R53
 		o.Basis = bases[b]
 		sub.Orders = append(sub.Orders, o)
 	}
+
 	label(early, "role", "office")
 	if _, err := r.s.SubmitBatch(t.Context(), sub, Owner, r.now); err != nil {
 		t.Fatal(err)

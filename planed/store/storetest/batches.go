@@ -235,27 +235,32 @@ func canariesGoFirst(t *testing.T, f Fixture) {
 	r.exits(b[0], "up", 0)
 	r.gets(b[2], "")
 	f.Crash(t, r.s)
+
 	r.s = f.Open(t)
 	if !b[2].send(t, r.s, b[2].Secret, Base).Orders {
 		t.Error("a check does not announce the order that the pacing holds")
 	}
+
 	r.gets(b[2], "")
 	r.exits(b[1], "up", 0)
 	for _, box := range b[2:5] {
 		r.gets(box, "up")
 	}
+
 	r.gets(b[5], "")
 	r.waits(b[5], "up", wire.OrderWaitsPlace)
 	r.report(b[2], "up", &wire.OrderReport{State: wire.OrderWaiting, Code: "disk_floor"})
 	r.gets(b[5], "up")
 	r.exits(b[3], "up", 7)
 	r.gets(b[2], "") // the plane holds back an order for a while after its machine has returned it
+
 	r.now = r.now.Add(time.Minute)
 	r.gets(b[2], "up")
 	r.is(wire.BatchActive, "claimed:3 done:3")
 	for _, i := range []int{2, 4, 5} {
 		r.exits(b[i], "up", 0)
 	}
+
 	done := r.is(wire.BatchDone, "done:6")
 	if c := done.Counts; c.Succeeded != 5 || c.Failed != 1 || c.Exits[7] != 1 || done.EndedAt == nil || r.audited("batch.end") != 1 {
 		t.Errorf("%+v, with %d entries for its end", done, r.audited("batch.end"))
@@ -286,20 +291,24 @@ func failedCanaryEndsBatchUntilRetry(t *testing.T, f Fixture) {
 	if _, err := r.try(2, b...); !errors.Is(err, order.ErrRound) {
 		t.Errorf("a submission that skips a round: %v", err)
 	}
+
 	r.submit(1, b...)
 	r.gets(b[0], "up.1")
 	r.gets(b[1], "")
 	if n := len(r.orders(store.OrderFilter{Failed: true}, Owner)); n != 1 {
 		t.Errorf("%d orders count as failed while the retry runs", n)
 	}
+
 	if results, err := r.try(2, b[0]); err != nil || !errors.Is(results[0].Err, order.ErrInBatch) {
 		t.Errorf("a retry of an order that runs: %+v, %v", results, err)
 	}
+
 	r.exits(b[0], "up.1", 0)
 	r.gets(b[1], "up.1")
 	if n := len(r.orders(store.OrderFilter{Failed: true}, Owner)); n != 0 {
 		t.Errorf("%d orders count as failed after a successful retry", n)
 	}
+
 	if current := r.orders(store.OrderFilter{Batch: "up"}, Owner); len(current) != 4 || current[3].ID != "up.1" {
 		t.Errorf("the batch lists %d orders", len(current))
 	}
@@ -320,6 +329,7 @@ func silentMachinePausesBatch(t *testing.T, f Fixture) {
 	if got := r.is(wire.BatchPaused, "claimed:1 waiting:3"); got.Counts.Silent != 1 {
 		t.Errorf("%+v", got.Counts)
 	}
+
 	r.report(b[0], "up", nil)
 	r.gets(b[1], "up")
 	r.exits(b[1], "up", 0)
@@ -343,6 +353,7 @@ func parallelClaimsShareThePlaces(t *testing.T, f Fixture) {
 			}
 		})
 	}
+
 	claims.Wait()
 	r.now = Base.Add(time.Hour)
 	r.is(wire.BatchActive, "claimed:3 waiting:21")
@@ -357,13 +368,16 @@ func repeatedSubmissionChangesNothing(t *testing.T, f Fixture) {
 			t.Fatalf("%+v, %v", results, err)
 		}
 	}
+
 	if got := r.is(wire.BatchActive, "waiting:1"); got.Size != 2 || r.audited("order.submit") != 1 {
 		t.Errorf("%+v, with %d submissions in the audit log", got, r.audited("order.submit"))
 	}
+
 	r.pacing.Canary = 2
 	if _, err := r.try(0, r.boxes[1]); !errors.Is(err, order.ErrPacing) {
 		t.Errorf("a submission with other pacing: %v", err)
 	}
+
 	submit(t, r.s, r.boxes[1], "up", Owner, nil) // a client without batches joins the batch and its pacing
 	r.gets(r.boxes[0], "up")
 	r.gets(r.boxes[1], "")
@@ -379,6 +393,7 @@ func batchIsCancelledAsFarAsCallerSeesIt(t *testing.T, f Fixture) {
 	if got, err := r.s.Batch(t.Context(), "dana", "up", Member, Base); err != nil || got.Size != 1 || got.Counts.All != 1 {
 		t.Errorf("the owner of one machine sees %+v: %v", got, err)
 	}
+
 	if _, err := r.s.Batch(t.Context(), "dana", "up", Other, Base); !errors.Is(err, store.ErrNotFound) {
 		t.Errorf("a stranger reads the batch: %v", err)
 	}
@@ -388,10 +403,12 @@ func batchIsCancelledAsFarAsCallerSeesIt(t *testing.T, f Fixture) {
 	if did, err := r.s.CancelBatch(t.Context(), "dana", "up", Member, Base); err != nil || did != (wire.BatchCancelAnswer{Cancelled: 1}) {
 		t.Error(did, err)
 	}
+
 	r.is(wire.BatchActive, "cancelled:1 claimed:1 waiting:2")
 	if did, err := r.s.CancelBatch(t.Context(), "dana", "up", Owner, Base); err != nil || did != (wire.BatchCancelAnswer{Cancelled: 2, Running: 1}) {
 		t.Error(did, err)
 	}
+
 	r.report(b[0], "up", &wire.OrderReport{State: wire.OrderWaiting, Code: "disk_floor"})
 	r.is(wire.BatchCancelled, "cancelled:4")
 	clean(t, r.s)

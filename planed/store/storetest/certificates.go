@@ -22,9 +22,11 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	id, one, two := a.Row.ID, secret.Of("fm_1").Digest(), secret.Of("fm_2").Digest()
 	key, thiefs := secret.Of("key").Digest(), secret.Of("thief's").Digest()
 	seq := uint64(0)
+
 	check := func(by machine.Proof) machinecred.Standing {
 		t.Helper()
 		seq++
@@ -38,8 +40,10 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return did.Standing
 	}
+
 	certify := func(bearer, presented, key secret.Digest) machinecred.Standing {
 		t.Helper()
 		did, err := s.Certify(ctx, store.Certification{
@@ -51,16 +55,19 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 		}
 		return did.Standing
 	}
+
 	ask := func(r machinecred.Kind) {
 		t.Helper()
 		if _, err := s.Edit(ctx, id, store.Change{By: Owner, At: Base, Ask: &machine.Wish{Kind: "rotate", CredentialKind: r}}); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	crash := func() {
 		fx.Crash(t, s)
 		s = fx.Open(t)
 	}
+
 	is := func(what string, got, want machinecred.Standing) {
 		t.Helper()
 		if got != want {
@@ -78,6 +85,7 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 		}
 		return did.Standing
 	}(), machinecred.Unknown)
+
 	ask(machinecred.MutualTLS)
 	is("the first key", certify(one, secret.Digest{}, key), machinecred.Current)
 	crash()
@@ -85,6 +93,7 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	if n, err := s.Certificates(Base, nil); err != nil || n.Machines != 0 {
 		t.Errorf("%d machines use certificates, want 0", n.Machines)
 	}
+
 	is("the key's first use", check(cert), machinecred.Next)
 	crash()
 	is("the key", check(cert), machinecred.Current)
@@ -95,10 +104,12 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 		n.Machines != 1 || n.Within[0] != 0 || n.Within[1] != 1 || n.LeftS != 8*3600 {
 		t.Errorf("%+v", n)
 	}
+
 	m, err := s.Machine(ctx, id)
 	if err != nil || m.BarredAt.IsZero() || !m.CertifiedTo.Equal(Base.Add(8*time.Hour)) {
 		t.Errorf("%+v %v", m, err)
 	}
+
 	if did, err := s.Rotate(ctx, store.Rotation{
 		Machine:    id,
 		Presented:  machine.Bearer(one),
@@ -108,9 +119,11 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	}); err != nil || did.Standing != machinecred.Barred {
 		t.Error(did, err)
 	}
+
 	if did, err := s.Rotate(ctx, store.Rotation{Machine: id, Presented: cert, Generation: 2, Digest: two, At: Base}); err != nil || !did.Staged {
 		t.Error(did, err)
 	}
+
 	is("the next bearer secret, before a switch to bearer is requested", check(machine.Bearer(two)), machinecred.Barred)
 	ask(machinecred.Bearer)
 	is("the key, before the next generation is used", check(cert), machinecred.Current)
@@ -122,6 +135,7 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	if n, err := s.Certificates(Base, nil); err != nil || n.Machines != 0 {
 		t.Errorf("%d machines use certificates, want 0", n.Machines)
 	}
+
 	ask(machinecred.MutualTLS)
 	if _, err := s.Certify(ctx, store.Certification{
 		Machine:       id,
@@ -129,12 +143,14 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	}); !errors.Is(err, machinecred.ErrSuperseded) {
 		t.Errorf("certifying the old key again: %v, want ErrSuperseded", err)
 	}
+
 	again := machine.Proof{Digest: thiefs, Key: true}
 	is("another key", certify(two, secret.Digest{}, thiefs), machinecred.Current)
 	is("the new key's first use", check(again), machinecred.Next)
 	if _, err := s.Edit(ctx, id, store.Change{By: Owner, At: Base, Delete: true}); err != nil {
 		t.Fatal(err)
 	}
+
 	crash()
 	is("the key of a machine that was deleted", check(again), machinecred.Revoked)
 	is("its bearer", check(machine.Bearer(two)), machinecred.Revoked)
@@ -142,6 +158,7 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	if problems, err := s.Verify(ctx); err != nil || len(problems) > 0 {
 		t.Error(problems, err)
 	}
+
 	if err := s.Close(); err != nil {
 		t.Error(err)
 	}

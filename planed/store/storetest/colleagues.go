@@ -16,6 +16,7 @@ func colleagueAddsRoundOnOwnRights(t *testing.T, f Fixture) { // R52
 	ola := authorOf(t, r.s, join(t, r.s, "ola", wire.RoleOperator, "SHA256:o"))
 	mo := authorOf(t, r.s, join(t, r.s, "mo", wire.RoleMember, "SHA256:m"))
 	job := authorOf(t, r.s, tokenOf(t, r.s, mo))
+
 	submit := func(by machine.By, submitter string, round int) error {
 		sub := &wire.BatchSubmission{ID: "up", Submitter: submitter, Size: 2, Round: round}
 		for _, b := range r.boxes {
@@ -27,6 +28,7 @@ func colleagueAddsRoundOnOwnRights(t *testing.T, f Fixture) { // R52
 		}
 		return err
 	}
+
 	lock := func(person string) int {
 		did, err := r.s.ChangePerson(ctx, change(store.PersonChange{Lock: true}, person))
 		if err != nil {
@@ -34,6 +36,7 @@ func colleagueAddsRoundOnOwnRights(t *testing.T, f Fixture) { // R52
 		}
 		return did.Orders
 	}
+
 	if err := submit(job, "", 0); err != nil {
 		t.Fatal(err)
 	}
@@ -43,6 +46,7 @@ func colleagueAddsRoundOnOwnRights(t *testing.T, f Fixture) { // R52
 	if err := submit(ola, "dana", 0); !errors.Is(err, store.ErrNotFound) {
 		t.Errorf("an operator starts a batch in another person's name: %v", err)
 	}
+
 	if _, err := r.s.CancelBatch(ctx, "mo", "up", ola, Base); err != nil {
 		t.Fatal(err)
 	}
@@ -52,14 +56,17 @@ func colleagueAddsRoundOnOwnRights(t *testing.T, f Fixture) { // R52
 	if b, err := r.s.Batch(ctx, "mo", "up", mo, Base); err != nil || b.By() != "token:ci" || b.Round != 1 || b.Counts.All != 2 {
 		t.Errorf("the batch is %+v: %v", b, err)
 	}
+
 	for name, want := range map[string]int{"ci": 2, "ola": 2, "mo": 4, "dana": 0} {
 		if got := len(r.orders(store.OrderFilter{Submitter: name}, Owner)); got != want {
 			t.Errorf("%s has %d orders, want %d", name, got, want)
 		}
 	}
+
 	if n := lock("mo"); n != 0 {
 		t.Errorf("locking the batch's submitter cancels %d orders of a colleague", n)
 	}
+
 	r.gets(r.boxes[0], roundID(1))
 	if n := lock("ola"); n != 1 {
 		t.Errorf("locking the colleague cancels %d orders, want the one that waits", n)

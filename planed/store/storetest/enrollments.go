@@ -71,14 +71,17 @@ func enrollments(t *testing.T, f Fixture) { // R7
 	if p, err := poll(a, Base); err != nil || p.Machine != "" {
 		t.Fatal(p, err)
 	}
+
 	r, err := s.Look(ctx, a.digest(), Member, Base)
 	if err != nil || r.Report.Host != "box" {
 		t.Fatal(r, err)
 	}
+
 	// Flushed requests and all approvals survive a crash.
 	if err := s.Flush(ctx); err != nil {
 		t.Fatal(err)
 	}
+
 	f.Crash(t, s)
 	s = f.Open(t)
 	did, err := decide(a, Member, true)
@@ -86,24 +89,29 @@ func enrollments(t *testing.T, f Fixture) { // R7
 		string(did.Request.SealedAudienceKey) != "address" || did.Row.Credential.Current != a.cred.Digest() {
 		t.Fatal(did, err)
 	}
+
 	f.Crash(t, s)
 	s = f.Open(t)
 	if _, err := s.Poll(ctx, a.cred.Digest(), Base); !errors.Is(err, store.ErrNotFound) {
 		t.Fatal("poll with the credential instead of the poll secret, want ErrNotFound:", err)
 	}
+
 	p, err := poll(a, Base)
 	if err != nil || p.Machine != did.Row.ID || p.Generation != 1 || p.Owner != "mo" || string(p.SealedSigner) != "signer" {
 		t.Fatal(p, err)
 	}
+
 	used, denied, expired, replaced := a, apply(t, s, Base), apply(t, s, Base.Add(-enroll.Life)), apply(t, s, Base)
 	if _, err := decide(denied, Member, false); err != nil {
 		t.Fatal(err)
 	}
+
 	again := replaced
 	again.code, again.poll = enroll.NewCode(), secret.New("fp_")
 	if err := again.ask(t, s, Base); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, x := range map[string]applicant{"used": used, "denied": denied, "expired": expired, "replaced": replaced, "unknown": newApplicant()} {
 		_, lookErr := s.Look(ctx, x.digest(), Member, Base)
 		_, approveErr := decide(x, Member, true)
@@ -117,12 +125,14 @@ func enrollments(t *testing.T, f Fixture) { // R7
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	// A new request must replace an earlier one with the same poll secret. Otherwise, requests that share a poll
 	// secret could exceed the limit of enroll.MaxPending.
 	for range 2 {
 		first := newApplicant()
 		second := newApplicant()
 		second.poll = first.poll
+
 		var asking sync.WaitGroup
 		for _, a := range []applicant{first, second} { // both at the same time
 			asking.Go(func() {
@@ -131,6 +141,7 @@ func enrollments(t *testing.T, f Fixture) { // R7
 				}
 			})
 		}
+
 		asking.Wait()
 		_, err1 := s.Look(ctx, first.digest(), Owner, Base)
 		_, err2 := s.Look(ctx, second.digest(), Owner, Base)
@@ -138,6 +149,7 @@ func enrollments(t *testing.T, f Fixture) { // R7
 			t.Fatalf("two requests with the same poll secret: %v, %v; want one request", err1, err2)
 		}
 	}
+
 	if r, err := s.Look(ctx, again.digest(), Owner, Base); err != nil || r.Credential != again.cred.Digest() {
 		t.Fatal(r, err)
 	}
@@ -149,14 +161,17 @@ func enrollments(t *testing.T, f Fixture) { // R7
 	if _, err := poll(again, Base.Add(enroll.Life)); !errors.Is(err, store.ErrNotFound) {
 		t.Fatal(err)
 	}
+
 	retry := again
 	retry.code, retry.poll, retry.cred = enroll.NewCode(), secret.New("fp_"), secret.New("fm_")
 	if err := retry.ask(t, s, Base); err != nil {
 		t.Fatal(err)
 	}
+
 	if did, err := decide(retry, Owner, true); err != nil || did.Outcome != machinecred.Replaced {
 		t.Fatal(did, err)
 	}
+
 	// Approval must fail for a machine that has already used its credential, and the request must stay pending
 	// (R23).
 	if c, err := s.Check(ctx, store.CheckIn{
@@ -166,25 +181,30 @@ func enrollments(t *testing.T, f Fixture) { // R7
 	}); err != nil || c.Standing != machinecred.Current {
 		t.Fatal(c, err)
 	}
+
 	thief := newApplicant()
 	thief.installation = a.installation
 	if err := thief.ask(t, s, Base); err != nil {
 		t.Fatal(err)
 	}
+
 	var living *store.LivingError
 	if _, err := decide(thief, Owner, true); !errors.As(err, &living) || living.Machine != did.Row.ID {
 		t.Fatal(err)
 	}
+
 	if p, err := poll(thief, Base); err != nil || p.Machine != "" {
 		t.Fatal(p, err)
 	}
 	if problems, err := s.Verify(ctx); err != nil || len(problems) > 0 {
 		t.Fatal(problems, err)
 	}
+
 	doc, err := s.Audit(ctx, store.AuditFilter{})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, want := range []string{
 		"person:mo enroll.approve machine:" + did.Row.ID,
 		"person:mo enroll.deny enrollment",
@@ -194,6 +214,7 @@ func enrollments(t *testing.T, f Fixture) { // R7
 			t.Errorf("not audited: %s", want)
 		}
 	}
+
 	s.Close()
 }
 
@@ -206,6 +227,7 @@ func guesses(t *testing.T, f Fixture) { // R7
 	if err := s.Flush(ctx); err != nil {
 		t.Fatal(err)
 	}
+
 	var looked atomic.Int64
 	var wg sync.WaitGroup
 	for range 3 * enroll.MaxWrong {
@@ -219,29 +241,36 @@ func guesses(t *testing.T, f Fixture) { // R7
 			}
 		})
 	}
+
 	wg.Wait()
 	if n := looked.Load(); n != enroll.MaxWrong {
 		t.Fatalf("%d codes were looked up, want %d", n, enroll.MaxWrong)
 	}
+
 	f.Crash(t, s)
 	s = f.Open(t)
 	defer func() { s.Close() }()
+
 	var blocked *store.BlockedError
 	_, lookErr := s.Look(ctx, real.digest(), Member, Base)
 	_, decideErr := s.Decide(ctx, store.Decision{By: Member, At: Base, Code: real.digest(), Approve: true})
 	if !errors.As(lookErr, &blocked) || !errors.As(decideErr, &blocked) {
 		t.Fatal("correct code after too many wrong ones, want BlockedError:", lookErr, decideErr)
 	}
+
 	if _, err := s.Look(ctx, real.digest(), Other, Base); err != nil {
 		t.Fatal("another person is blocked too:", err)
 	}
+
 	late := apply(t, s, Base.Add(enroll.Window))
 	if _, err := s.Look(ctx, late.digest(), Member, Base.Add(enroll.Window)); err != nil {
 		t.Fatal("the person is still blocked after the window:", err)
 	}
+
 	// Unlocking a person must reset the count of wrong codes, because a thief may have entered them.
 	join(t, s, "dana", wire.RoleOwner, "SHA256:d")
 	join(t, s, Member.Person, wire.RoleMember, "SHA256:m")
+
 	// A sole owner cannot be locked, so an unlock with Since must also work for a person who is not locked.
 	for _, unlock := range [][]store.PersonChange{{{Lock: true}, {Unlock: true}}, {{Unlock: true, Since: Base.Add(time.Hour)}}} {
 		for _, c := range unlock {
@@ -262,6 +291,7 @@ func guesses(t *testing.T, f Fixture) { // R7
 func floods(t *testing.T, f Fixture) { // R7
 	s := f.Open(t)
 	defer func() { s.Close() }()
+
 	machines := make([]applicant, 8)
 	for i := range machines {
 		machines[i] = newApplicant()
@@ -269,9 +299,11 @@ func floods(t *testing.T, f Fixture) { // R7
 			t.Fatal(err)
 		}
 	}
+
 	if _, err := s.Look(t.Context(), machines[0].digest(), Member, Base); err != nil {
 		t.Fatal(err)
 	}
+
 	var mu sync.Mutex
 	var flood []applicant
 	var wg sync.WaitGroup
@@ -288,6 +320,7 @@ func floods(t *testing.T, f Fixture) { // R7
 			}
 		})
 	}
+
 	wg.Wait()
 	kept := func() (n int) {
 		for _, a := range append(flood, machines...) {
@@ -297,20 +330,24 @@ func floods(t *testing.T, f Fixture) { // R7
 		}
 		return n
 	}
+
 	before := kept()
 	if before > enroll.MaxPending || before < enroll.MaxPending/2 {
 		t.Errorf("unexpected number of pending requests: %d", before)
 	}
+
 	for i, a := range machines {
 		if _, err := s.Poll(t.Context(), a.poll.Digest(), Base); err != nil {
 			t.Errorf("the request from machine %d was evicted: %v", i, err)
 		}
 	}
+
 	s.Close()
 	s = f.Open(t)
 	if after := kept(); after != before {
 		t.Errorf("%d requests are pending after a restart, %d were pending before", after, before)
 	}
+
 	if d, err := s.Decide(t.Context(), store.Decision{By: Member, At: Base, Code: machines[0].digest(), Approve: true}); err != nil || d.Row == nil {
 		t.Errorf("%+v, %v", d, err)
 	}
@@ -321,6 +358,7 @@ func imageRequests(t *testing.T, f Fixture) { // R7
 	s := f.Open(t)
 	ctx := t.Context()
 	apply(t, s, Base) // a machine with a code
+
 	a := newApplicant()
 	for range 2 {
 		unknown := secret.New("").Digest()
@@ -330,28 +368,34 @@ func imageRequests(t *testing.T, f Fixture) { // R7
 			t.Fatal(err)
 		}
 	}
+
 	wantListed := func(at time.Time, want int) {
 		t.Helper()
 		if got, err := s.ImageRequests(ctx, at); err != nil || len(got) != want || (want > 0 && string(got[0].SealedRequest) != "sealed") {
 			t.Fatalf("want %d requests, got %+v, %v", want, got, err)
 		}
 	}
+
 	wantMachine := func(credential secret.Text, want string) {
 		t.Helper()
 		if got, err := s.AdmittedAs(ctx, a.installation.Digest(), credential.Digest()); err != nil || got.Machine != want {
 			t.Fatalf("want the machine %q, got %+v, %v", want, got, err)
 		}
 	}
+
 	wantListed(Base, 1)
 	wantListed(Base.Add(enroll.ImageLife), 0)
 	wantMachine(a.cred, "")
+
 	did, err := s.Admit(ctx, machine.Admission{By: Member, Installation: a.installation.Digest(), Credential: a.cred.Digest()}, Base)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if got, err := s.AdmittedAs(ctx, a.installation.Digest(), secret.New("fm_").Digest()); err != nil || !got.Taken {
 		t.Fatalf("want the installation taken for another credential, got %+v, %v", got, err)
 	}
+
 	wantListed(Base, 0)
 	f.Crash(t, s)
 	s = f.Open(t)

@@ -15,9 +15,11 @@ import (
 func recordedEvents(t *testing.T, f Fixture) {
 	s := f.Open(t)
 	defer func() { s.Close() }()
+
 	ctx := t.Context()
 	hour := func(n time.Duration) time.Time { return Base.Add(n * time.Hour) }
 	b := newBox(t, s, Owner)
+
 	expect := func(since time.Time, want ...string) {
 		t.Helper()
 		doc, err := s.Events(ctx, []string{b.ID}, since, hour(10))
@@ -29,10 +31,12 @@ func recordedEvents(t *testing.T, f Fixture) {
 			t.Fatalf("got %q (%v), want %q", got, err, want)
 		}
 	}
+
 	b.Body.Readiness = &wire.CheckReadiness{Blockers: []wire.Blocker{{Code: wire.CodeHealthFailing, Severity: wire.SeverityWarn}}}
 	b.send(t, s, b.Secret, hour(0))
 	b.Body.Readiness = &wire.CheckReadiness{}
 	b.send(t, s, b.Secret, hour(1))
+
 	for range 2 {
 		err := errors.Join(s.RecordPresence(ctx, []history.Presence{{Machine: b.ID, Absent: true, LastCheck: hour(1)}}),
 			s.RecordStart(ctx, machine.Epoch{Alive: hour(2), Opened: hour(4)}, hour(4)))
@@ -40,6 +44,7 @@ func recordedEvents(t *testing.T, f Fixture) {
 			t.Fatal(err)
 		}
 	}
+
 	f.Crash(t, s)
 	s = f.Open(t)
 	expect(Base, "unhealthy 1h00m", "absent 9h00m", "plane_down 2h00m")
@@ -47,6 +52,7 @@ func recordedEvents(t *testing.T, f Fixture) {
 	if open, err := s.OpenAbsences(ctx); err != nil || open[b.ID].Unix() != hour(1).Unix() {
 		t.Fatal(open, err)
 	}
+
 	if _, err := s.Edit(ctx, b.ID, store.Change{By: Owner, At: hour(5), Delete: true}); err != nil {
 		t.Fatal(err)
 	}

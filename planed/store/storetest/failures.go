@@ -94,6 +94,7 @@ func laterUpdateResolvesFailure(t *testing.T, f Fixture) {
 		}
 		r.runs(b, id, exit)
 	}
+
 	run("update1", wire.KindUpdate, 1)
 	run("backup", wire.KindRun, 1)
 	run("report", wire.KindRun, 0)
@@ -110,6 +111,7 @@ func nextSuccessOfJobResolvesFailure(t *testing.T, f Fixture) {
 	r := newRollout(t, f, 2, wire.Pacing{})
 	colleague := authorOf(t, r.s, join(t, r.s, "mia", wire.RoleOperator, "SHA256:m"))
 	web, db := r.boxes[0], r.boxes[1]
+
 	run := func(b *Box, id, key string, by machine.By, exit int) {
 		t.Helper()
 		r.single(b, id, by, func(o *wire.OrderSubmission) {
@@ -119,6 +121,7 @@ func nextSuccessOfJobResolvesFailure(t *testing.T, f Fixture) {
 		})
 		r.runs(b, id, exit)
 	}
+
 	run(web, "plain", "", Owner, 1)
 	run(web, "monday", "backup", Owner, 1)
 	run(web, "tuesday", "backup", Owner, 1)

@@ -20,16 +20,19 @@ func joinTokens(t *testing.T, f Fixture) { // R26
 		_, err := s.Steer(t.Context(), kind, secret.Digest{}, func(st *engine.State) ([]audit.Event, error) { return st.Adopt(h, nil, at) })
 		return err
 	}
+
 	later := Base.Add(time.Hour)
 	err := errors.Join(s.AddImageToken(t.Context(), token, "kiosk", "key", Member, Base),
 		adopt(wire.MaterialURL, one, Base), adopt(wire.MaterialGate, one, Base), adopt(wire.MaterialGate, two, later))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	all, err := s.JoinTokens(t.Context(), later)
 	if err != nil || len(all.Images) != 1 || len(all.Replaced) != 1 || !all.Replaced[wire.MaterialGate].Equal(later) {
 		t.Errorf("got %+v and %v", all, err)
 	}
+
 	if _, err := s.JoinToken(t.Context(), token, later); err != nil {
 		t.Error(err)
 	}

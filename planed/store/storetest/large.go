@@ -43,6 +43,7 @@ func ManyBoxes(t testing.TB, s Importer, n int) (boxes []*Box) {
 			ExpiresAt:   until,
 		})
 	}
+
 	var rows []*machine.Row
 	for range n {
 		b := &Box{ID: wire.NewMachineID(), Secret: secret.New("fm_")}
@@ -56,6 +57,7 @@ func ManyBoxes(t testing.TB, s Importer, n int) (boxes []*Box) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return boxes
 }
 
@@ -87,11 +89,13 @@ func BenchmarkBatch(b *testing.B, s Importer) {
 		SubmitTo(b, s, id, pacing, boxes)
 		return id
 	}
+
 	check := func(b *testing.B, err error) {
 		if err != nil {
 			b.Fatal(err)
 		}
 	}
+
 	cancel := func(b *testing.B, id string) { check(b, errorOf(s.CancelBatch(ctx, Owner.Person, id, Owner, Base))) }
 	b.Run("Submit", func(b *testing.B) {
 		for b.Loop() {
@@ -101,6 +105,7 @@ func BenchmarkBatch(b *testing.B, s Importer) {
 			b.StartTimer()
 		}
 	})
+
 	b.Run("Cancel", func(b *testing.B) {
 		for b.Loop() {
 			b.StopTimer()

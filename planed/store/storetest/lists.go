@@ -33,6 +33,7 @@ func selected(t *testing.T, s store.Store, sel store.Selection) string {
 		if len(page) == 0 {
 			return strings.Join(names, " ")
 		}
+
 		before := len(names)
 		err = s.ReadMachines(t.Context(), sel, page, func(r *machine.Row) error { names = append(names, r.Name); return nil })
 		if err != nil || len(names)-before != len(page) {
@@ -76,6 +77,7 @@ func selectionFollowsChanges(t *testing.T, f Fixture) {
 				t.Errorf("IsRetired(%q) = %t, %v, want %t", name, got, err, want)
 			}
 		}
+
 		for _, c := range []struct {
 			sel  store.Selection
 			want string
@@ -102,21 +104,25 @@ func selectionFollowsChanges(t *testing.T, f Fixture) {
 				t.Errorf("%+v selects %q, want %q", c.sel, got, c.want)
 			}
 		}
+
 		c, err := s.Census(t.Context(), store.Selection{Now: now}, "env")
 		if err != nil || c.Counts != (store.Counts{All: 5, Present: 3, Absent: 1, Never: 1, Silent: 1, Blocked: 1, Accepting: 2}) ||
 			len(c.Groups) != 2 || c.Groups["prod"].Blocked != 1 || c.Groups["test"].Silent != 1 || c.Rest.All != 2 || c.Blockers["disk_floor"] != 1 {
 			t.Errorf("%+v, %v", c, err)
 		}
+
 		for prefix, want := range map[string]string{"": "env rack", "r": "rack", "env=": "env=prod env=test", "env=t": "env=test", "@owner=": ""} {
 			if got, err := s.Labels(t.Context(), prefix, 2); err != nil || strings.Join(got, " ") != want {
 				t.Errorf("labels for %q: %q, %v", prefix, got, err)
 			}
 		}
 	}
+
 	check()
 	if err := s.Flush(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	f.Crash(t, s)
 	s = f.Open(t)
 	defer s.Close()
@@ -138,8 +144,10 @@ func auditSinceWithClockSetBack(t *testing.T, f Fixture) {
 				}
 			})
 		}
+
 		group.Wait()
 	}
+
 	for want := 2; want <= 3; want++ {
 		if a, err := s.Audit(t.Context(), store.AuditFilter{Since: late}); err != nil || len(a.Entries) != want {
 			t.Errorf("%d entries, want %d: %v", len(a.Entries), want, err)
@@ -148,15 +156,18 @@ func auditSinceWithClockSetBack(t *testing.T, f Fixture) {
 		s = f.Open(t)
 		admitBox(t, s, Owner, late)
 	}
+
 	s.Close()
 }
 
 func behindMarksOnlyAbsent(t *testing.T, f Fixture) { // R22
 	s, policy := f.Open(t), machine.Policy{Interval: 30 * time.Second}
 	defer s.Close()
+
 	b := newBox(t, s, Owner)
 	last := Base.Add(time.Hour)
 	b.send(t, s, b.Secret, last)
+
 	for _, step := range []struct {
 		name           string
 		do             func(at time.Time) error
@@ -174,6 +185,7 @@ func behindMarksOnlyAbsent(t *testing.T, f Fixture) { // R22
 		if err := step.do(last.Add(step.at)); err != nil {
 			t.Fatal(err)
 		}
+
 		all := store.Selection{Policy: policy, Now: last.Add(step.shownAfter)}
 		census, err := s.Census(t.Context(), all, "")
 		view := row(t, s, b.ID).View(policy, s.Epoch(), all.Now)

@@ -75,6 +75,7 @@ func uploads(t *testing.T, f Fixture) { // R16
 func uploadLimit(t *testing.T, f Fixture) { // R17
 	s := f.Open(t)
 	defer s.Close()
+
 	b := newBox(t, s, Owner)
 	for i := 1; i <= 7; i++ {
 		_, err := b.upload(t, s, b.wish(t, s, wire.RequestLogs, 0).Logs, "log")
@@ -82,6 +83,7 @@ func uploadLimit(t *testing.T, f Fixture) { // R17
 			t.Fatalf("upload %d: %v", i, err)
 		}
 	}
+
 	did, err := s.Check(t.Context(), store.CheckIn{Machine: b.ID, Gap: machine.Floor,
 		CheckIn: machine.CheckIn{Presented: machine.Bearer(b.Secret.Digest()), Mark: wire.CheckHeader{Instance: "a", Seq: 1}, At: Base},
 		Body:    func() (*wire.CheckBody, error) { return &b.Body, nil }})
@@ -93,12 +95,14 @@ func uploadLimit(t *testing.T, f Fixture) { // R17
 func probeRequests(t *testing.T, f Fixture) { // R16
 	s := f.Open(t)
 	defer s.Close()
+
 	b := newBox(t, s, Owner)
 	first, second := b.wish(t, s, wire.RequestProbe, 0), b.wish(t, s, wire.RequestProbe, 0)
 	b.Body.Echo.Probe = &first.Probe
 	if got := b.send(t, s, b.Secret, Base).Asked; !got.Probe.Equal(second.Probe) {
 		t.Fatal(got)
 	}
+
 	b.Body.Echo.Probe = &second.Probe
 	if got := b.send(t, s, b.Secret, Base).Asked; !got.Probe.IsZero() {
 		t.Fatal(got)

@@ -70,29 +70,35 @@ func gateUses(t *testing.T, f Fixture) { // R26
 	for _, b := range []*Box{moved, behind, deleted} {
 		gated(t, s, b, 1, false, Base.Add(time.Second))
 	}
+
 	rollTo(t, s)
 	gated(t, s, moved, 1, true, Base.Add(2*time.Second))
 	gated(t, s, moved, 2, false, Base.Add(3*time.Second))
 	for i := range 3 {
 		gated(t, s, behind, 1, true, Base.Add(time.Duration(4+i)*time.Second))
 	}
+
 	if _, err := s.Edit(t.Context(), deleted.ID, store.Change{By: Owner, At: Base, Delete: true}); err != nil {
 		t.Fatal(err)
 	}
+
 	s.CallerUsed(wire.MaterialGate, wire.PathEnroll, Base.Add(5*time.Second))
 	s.CallerUsed(wire.MaterialGate, wire.PathEnroll, Base.Add(6*time.Second))
 	s.MachineUsed(wire.MaterialGate, behind.ID, Base.Add(7*time.Second))
 	s.MachineUsed(wire.MaterialGate, wire.NewMachineID(), Base) // unknown machine
+
 	look := func(s store.Store) {
 		t.Helper()
 		got, err := s.Tally(t.Context(), wire.MaterialGate, holding(2), nil)
 		if want := (engine.Tally{All: 2, Moved: 1, Behind: 1, Uses: 5, Last: Base.Add(7 * time.Second)}); err != nil || got != want {
 			t.Errorf("tally %+v, want %+v", got, want)
 		}
+
 		got, err = s.Tally(t.Context(), wire.MaterialGate, holding(2), []string{behind.ID})
 		if want := (engine.Tally{All: 2, Moved: 1, Left: 1, Uses: 5, Last: Base.Add(2 * time.Second)}); err != nil || got != want {
 			t.Errorf("tally with an excluded machine %+v, want %+v", got, want)
 		}
+
 		if c, err := s.Callers(t.Context(), wire.MaterialGate); err != nil || len(c) != 1 ||
 			c[0] != (engine.Caller{Path: wire.PathEnroll, Uses: 2, Last: Base.Add(6 * time.Second)}) {
 			t.Errorf("callers: %+v", c)
@@ -100,34 +106,42 @@ func gateUses(t *testing.T, f Fixture) { // R26
 		if names, err := s.Behind(t.Context(), wire.MaterialGate, holding(2), 10); err != nil || !slices.Equal(names, []string{behind.ID}) {
 			t.Errorf("behind: %v, %v", names, err)
 		}
+
 		r, err := s.Machine(t.Context(), behind.ID)
 		if err != nil || r.Gate != 1 || r.GateUses != (machine.Uses{Count: 4, Last: Base.Add(7 * time.Second)}) {
 			t.Errorf("%+v, %v", r, err)
 		}
 	}
+
 	look(s)
 	if err := s.Flush(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	f.Crash(t, s)
 	s = f.Open(t)
 	look(s)
+
 	// A crash loses the unflushed use counts, but keeps the version that the machine last presented.
 	gated(t, s, behind, 2, false, Base.Add(8*time.Second))
 	s.MachineUsed(wire.MaterialGate, behind.ID, Base.Add(9*time.Second))
 	f.Crash(t, s)
+
 	s = f.Open(t)
 	if r, err := s.Machine(t.Context(), behind.ID); err != nil || r.Gate != 2 {
 		t.Errorf("%+v, %v", r, err)
 	}
+
 	// Aborting changes which version is retiring, so the use count restarts at zero.
 	steer(t, s, func(st *engine.State) ([]audit.Event, error) { return st.Abort(Owner.Actor, nil, Base) })
 	if got, err := s.Tally(t.Context(), wire.MaterialGate, holding(1), nil); err != nil || got.Uses != 0 || got.Behind != 2 || !got.Last.IsZero() {
 		t.Errorf("after the abort: %+v", got)
 	}
+
 	if c, err := s.Callers(t.Context(), wire.MaterialGate); err != nil || len(c) != 0 {
 		t.Errorf("after the abort: %+v", c)
 	}
+
 	s.MachineUsed(wire.MaterialGate, behind.ID, Base)
 	if got, err := s.Tally(t.Context(), wire.MaterialGate, holding(1), nil); err != nil || got.Uses != 1 || !got.Last.Equal(Base) {
 		t.Errorf("after one new use: %+v, %v", got, err)
@@ -140,10 +154,12 @@ func steering(t *testing.T, f Fixture) { // R26
 	s := f.Open(t)
 	session := join(t, s, Owner.Person, wire.RoleOwner, "SHA256:x").Digest()
 	rollTo(t, s)
+
 	head, err := s.AuditHead(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	refuse := errors.New("no")
 	if _, err := s.Steer(t.Context(), wire.MaterialGate, secret.Digest{}, func(st *engine.State) ([]audit.Event, error) {
 		st.Run.Step = wire.StepNarrow
@@ -151,20 +167,24 @@ func steering(t *testing.T, f Fixture) { // R26
 	}); !errors.Is(err, refuse) {
 		t.Fatal(err)
 	}
+
 	if _, err := s.Steer(t.Context(), wire.MaterialGate, secret.New("fs_").Digest(), func(st *engine.State) ([]audit.Event, error) {
 		return st.Abort("person:gone", nil, Base)
 	}); !errors.Is(err, store.ErrSessionEnded) {
 		t.Fatal(err)
 	}
+
 	st, err := s.RotationState(t.Context(), wire.MaterialGate)
 	if now, _ := s.AuditHead(t.Context()); err != nil || st.Run.Step != wire.StepRoll || now != head {
 		t.Fatalf("%+v, %v", st.Run, err)
 	}
+
 	if _, err := s.Steer(t.Context(), wire.MaterialGate, session, func(st *engine.State) ([]audit.Event, error) {
 		return st.Leave(Owner.Actor, []string{wire.PathCheck}, Base)
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	f.Crash(t, s)
 	s = f.Open(t)
 	st, err = s.RotationState(t.Context(), wire.MaterialGate)
@@ -173,6 +193,7 @@ func steering(t *testing.T, f Fixture) { // R26
 		!st.Run.StartedAt.Equal(Base) || st.Run.By != Owner.Actor {
 		t.Fatalf("%+v, %+v, %v", st, st.Run, err)
 	}
+
 	if other, err := s.RotationState(t.Context(), "url"); err != nil || other.Run != nil || other.Kind != "url" {
 		t.Fatalf("%+v, %v", other, err)
 	}
@@ -185,16 +206,19 @@ func materialStandings(t *testing.T, f Fixture) { // R20, R26
 	s := f.Open(t)
 	b := newBox(t, s, Owner)
 	next := secret.New("fm_")
+
 	ask := func(id string, key secret.Text, want machinecred.Standing) {
 		t.Helper()
 		if got, err := s.Material(t.Context(), id, machine.Bearer(key.Digest()), Base, 0); err != nil || got != want {
 			t.Errorf("standing %v, %v, want %v", got, err, want)
 		}
 	}
+
 	ask(b.ID, b.Secret, machinecred.Current) // the first use marks the credential as proven
 	if r, err := s.Machine(t.Context(), b.ID); err != nil || !r.Credential.Proven {
 		t.Errorf("%+v, %v", r, err)
 	}
+
 	ask(b.ID, next, machinecred.Unknown)
 	ask(wire.NewMachineID(), b.Secret, machinecred.Unknown)
 	ask("m_", b.Secret, machinecred.Unknown)
@@ -207,6 +231,7 @@ func materialStandings(t *testing.T, f Fixture) { // R20, R26
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	ask(b.ID, b.Secret, machinecred.Current)
 	ask(b.ID, next, machinecred.Next)
 	ask(b.ID, next, machinecred.Current)
@@ -217,6 +242,7 @@ func materialStandings(t *testing.T, f Fixture) { // R20, R26
 	if _, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: Base, Delete: true}); err != nil {
 		t.Fatal(err)
 	}
+
 	ask(b.ID, next, machinecred.Revoked)
 	s.Close()
 }

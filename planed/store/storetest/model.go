@@ -45,6 +45,7 @@ func model(t *testing.T, fresh func(t *testing.T) Fixture) { // R20, R23
 		f := fresh(t)
 		s := f.Open(t)
 		defer func() { s.Close() }()
+
 		var boxes []*modelBox
 		now := Base
 		pick := func(rt *rapid.T) *modelBox {
@@ -53,6 +54,7 @@ func model(t *testing.T, fresh func(t *testing.T) Fixture) { // R20, R23
 			}
 			return rapid.SampledFrom(boxes).Draw(rt, "machine")
 		}
+
 		rt.Repeat(map[string]func(*rapid.T){
 			"admit": func(rt *rapid.T) {
 				m := &modelBox{inst: secret.New("").Digest(), secrets: []secret.Text{secret.New("fm_")}, current: 1}
@@ -68,6 +70,7 @@ func model(t *testing.T, fresh func(t *testing.T) Fixture) { // R20, R23
 				if m.deleted {
 					return
 				}
+
 				next := secret.New("fm_")
 				a, err := s.Admit(t.Context(), machine.Admission{By: Owner, Installation: m.inst, Credential: next.Digest()}, now)
 				switch {
@@ -83,14 +86,17 @@ func model(t *testing.T, fresh func(t *testing.T) Fixture) { // R20, R23
 				m := pick(rt)
 				gen := rapid.IntRange(1, len(m.secrets)).Draw(rt, "generation")
 				now = now.Add(time.Second)
+
 				m.box.Body = Running()
 				if rapid.Bool().Draw(rt, "blocked") {
 					m.box.Body = Running("disk_floor")
 				}
+
 				out := m.box.send(t, s, m.secrets[gen-1], now)
 				if out.Standing != m.want(gen) {
 					rt.Fatalf("generation %d of %d: standing %d, want %d", gen, m.current, out.Standing, m.want(gen))
 				}
+
 				switch out.Standing {
 				case machinecred.Next:
 					m.current++
@@ -127,6 +133,7 @@ func model(t *testing.T, fresh func(t *testing.T) Fixture) { // R20, R23
 				} else if err := s.Close(); err != nil {
 					rt.Fatal(err)
 				}
+
 				s = f.Open(t)
 				for _, m := range boxes {
 					m.box.Instance += "x" // act as a restarted agent, because the store lost the latest sequence number
@@ -152,6 +159,7 @@ func model(t *testing.T, fresh func(t *testing.T) Fixture) { // R20, R23
 				}
 			},
 		})
+
 		clean(t, s)
 	})
 }

@@ -25,13 +25,16 @@ func submit(t *testing.T, s store.Store, b *Box, id string, by machine.By, chang
 		ExpiresAt: wire.Time{Time: Base.Add(time.Hour)},
 		Sealed:    []byte("sealed " + id),
 	}
+
 	if change != nil {
 		change(sub)
 	}
+
 	o, created, err := s.SubmitOrder(t.Context(), sub, by, Base)
 	if err != nil || !created {
 		t.Fatal(o, created, err)
 	}
+
 	return o
 }
 
@@ -50,9 +53,11 @@ func (b *Box) claim(t *testing.T, s store.Store, at time.Time, have ...string) s
 	if did.Order == nil {
 		return ""
 	}
+
 	if want := "sealed " + did.Order.ID; string(did.Sealed) != want {
 		t.Errorf("the encrypted text is %q, want %q", did.Sealed, want)
 	}
+
 	return did.Order.ID
 }
 
@@ -70,6 +75,7 @@ func states(t *testing.T, s store.Store, b *Box, at time.Time) (all []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, o := range orders {
 		word := o.ID + " " + o.StateAt(at)
 		if o.Code != "" {
@@ -77,6 +83,7 @@ func states(t *testing.T, s store.Store, b *Box, at time.Time) (all []string) {
 		}
 		all = append(all, word)
 	}
+
 	return all
 }
 
@@ -94,20 +101,24 @@ func ordersSurviveCrash(t *testing.T, f Fixture) { // R36, R38, R39
 	for _, id := range []string{"a", "b", "c"} {
 		submit(t, s, b, id, Owner, nil)
 	}
+
 	if id := other.claim(t, s, Base); id != "" {
 		t.Errorf("the wrong machine received order %s", id)
 	}
 	if id := b.claim(t, s, Base); id != "a" {
 		t.Errorf("the first claim returned the wrong order %q", id)
 	}
+
 	exit := 0
 	b.report(t, s, "a", wire.OrderReport{State: wire.OrderDone, Exit: &exit})
 	if id := b.claim(t, s, Base); id != "b" {
 		t.Errorf("the next claim returned the wrong order %q", id)
 	}
+
 	f.Crash(t, s)
 	s = f.Open(t)
 	defer s.Close()
+
 	if n := s.CountOrders(); n.Waiting != 1 || n.Claimed != 1 || n.Bytes != int64(len("sealed b")+len("sealed c")) {
 		t.Errorf("%+v", n)
 	}
@@ -117,12 +128,14 @@ func ordersSurviveCrash(t *testing.T, f Fixture) { // R36, R38, R39
 	if out := b.send(t, s, b.Secret, Base); !out.Orders {
 		t.Error("a check does not announce the order")
 	}
+
 	if id := b.claim(t, s, Base); id != "b" {
 		t.Errorf("a retried claim returned order %q, want the same order as before", id)
 	}
 	if id := b.claim(t, s, Base, "b"); id != "c" {
 		t.Errorf("the last claim returned the wrong order %q", id)
 	}
+
 	wantStates(t, s, b, Base, "c claimed", "b claimed", "a done")
 	clean(t, s)
 }
@@ -130,6 +143,7 @@ func ordersSurviveCrash(t *testing.T, f Fixture) { // R36, R38, R39
 func ordersNeedCredential(t *testing.T, f Fixture) { // R13, R20
 	s := f.Open(t)
 	defer s.Close()
+
 	join(t, s, "dana", wire.RoleOwner, "SHA256:d")
 	b := newBox(t, s, Owner)
 	submit(t, s, b, "a", Owner, nil)
@@ -139,14 +153,17 @@ func ordersNeedCredential(t *testing.T, f Fixture) { // R13, R20
 		did.Standing != machinecred.Unknown || did.Order != nil {
 		t.Error(did, err)
 	}
+
 	if did, err := s.ReportOrder(t.Context(), stranger.request(Base), "a", &wire.OrderReport{State: wire.OrderInterrupted}); err != nil ||
 		did.Standing != machinecred.Unknown || did.Order != nil {
 		t.Error(did, err)
 	}
+
 	other := newBox(t, s, Owner)
 	if did, err := s.ReportOrder(t.Context(), other.request(Base), "a", &wire.OrderReport{State: wire.OrderInterrupted}); err != nil || did.Order != nil {
 		t.Errorf("a report from the wrong machine was not ignored: %v, %v", did.Order, err)
 	}
+
 	// Claiming an order with the next secret promotes that secret, just as a check does.
 	next := secret.New("fm_")
 	if _, err := s.Rotate(t.Context(), store.Rotation{
@@ -158,10 +175,12 @@ func ordersNeedCredential(t *testing.T, f Fixture) { // R13, R20
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	b.Secret = next
 	if did, err := s.ClaimOrder(t.Context(), b.request(Base), order.Claim{Idle: true}); err != nil || did.Standing != machinecred.Next || did.Order == nil {
 		t.Error(did, err)
 	}
+
 	if r := row(t, s, b.ID); r.Credential.Generation != 2 {
 		t.Error(r.Credential.Generation)
 	}
@@ -170,6 +189,7 @@ func ordersNeedCredential(t *testing.T, f Fixture) { // R13, R20
 func sameOrderIsSubmittedOnce(t *testing.T, f Fixture) { // R38
 	s := f.Open(t)
 	defer s.Close()
+
 	b := newBox(t, s, Owner)
 	first := submit(t, s, b, "a", Member, nil)
 	sub := &wire.OrderSubmission{Machine: b.ID, ID: "a", Content: first.Content, ExpiresAt: wire.Time{Time: Base.Add(2 * time.Hour)}, Sealed: []byte("later")}
@@ -177,17 +197,21 @@ func sameOrderIsSubmittedOnce(t *testing.T, f Fixture) { // R38
 	if err != nil || created || o.Number != first.Number || !o.ExpiresAt.Equal(first.ExpiresAt) {
 		t.Error(o, created, err)
 	}
+
 	if _, _, err := s.SubmitOrder(t.Context(), sub, Other, Base); !errors.Is(err, order.ErrTaken) {
 		t.Errorf("unexpected result when another person submits the same order: %v", err)
 	}
+
 	sub.Content = secret.Of("other").Digest().Hex()
 	if _, _, err := s.SubmitOrder(t.Context(), sub, Member, Base); !errors.Is(err, order.ErrTaken) {
 		t.Error(err)
 	}
+
 	sub.Machine = newBox(t, s, Owner).ID
 	if _, created, err := s.SubmitOrder(t.Context(), sub, Member, Base); err != nil || !created {
 		t.Errorf("reusing an order ID for another machine failed: %v", err)
 	}
+
 	sub.Machine = wire.NewMachineID()
 	if _, _, err := s.SubmitOrder(t.Context(), sub, Member, Base); !errors.Is(err, store.ErrNotFound) {
 		t.Error(err)
@@ -197,12 +221,14 @@ func sameOrderIsSubmittedOnce(t *testing.T, f Fixture) { // R38
 func laterOrderReplacesEarlierOnes(t *testing.T, f Fixture) { // R38
 	s := f.Open(t)
 	defer s.Close()
+
 	join(t, s, "dana", wire.RoleOwner, "SHA256:d")
 	b := newBox(t, s, Owner)
 	nightly := func(sub *wire.OrderSubmission) { sub.Replaces = secret.Of("nightly").Digest().Hex() }
 	for i := range 3 {
 		submit(t, s, b, fmt.Sprint("night-", i), Owner, nightly)
 	}
+
 	submit(t, s, b, "other", Owner, nil)
 	wantStates(t, s, b, Base, "other waiting", "night-2 waiting", "night-1 cancelled replaced", "night-0 cancelled replaced")
 	if id := b.claim(t, s, Base); id != "night-2" {
@@ -216,6 +242,7 @@ func laterOrderReplacesEarlierOnes(t *testing.T, f Fixture) { // R38
 func ordersEndWithRights(t *testing.T, f Fixture) { // R8, R36
 	s := f.Open(t)
 	defer s.Close()
+
 	ctx := t.Context()
 	for _, p := range []string{"dana", "mo", "ola"} {
 		role := wire.RoleMember
@@ -224,6 +251,7 @@ func ordersEndWithRights(t *testing.T, f Fixture) { // R8, R36
 		}
 		join(t, s, p, role, "SHA256:"+p)
 	}
+
 	boxes := map[string]*Box{}
 	for _, name := range []string{"locked", "moved", "kept", "deleted"} {
 		b := newBox(t, s, Member)
@@ -234,6 +262,7 @@ func ordersEndWithRights(t *testing.T, f Fixture) { // R8, R36
 		}
 		submit(t, s, b, "waits", Other, nil)
 	}
+
 	to := "dana"
 	edit := func(name string, ch store.Change) {
 		t.Helper()
@@ -242,6 +271,7 @@ func ordersEndWithRights(t *testing.T, f Fixture) { // R8, R36
 			t.Fatal(err)
 		}
 	}
+
 	edit("moved", store.Change{Transfer: &to})
 	edit("kept", store.Change{Transfer: &to, KeepOrders: true})
 	edit("deleted", store.Change{Delete: true})
@@ -251,16 +281,19 @@ func ordersEndWithRights(t *testing.T, f Fixture) { // R8, R36
 	if id := boxes["kept"].claim(t, s, Base, "has"); id != "waits" {
 		t.Errorf("after a transfer that keeps the orders, the machine gets %q", id)
 	}
+
 	did, err := s.ChangePerson(ctx, change(store.PersonChange{Lock: true}, "ola"))
 	if err != nil || did.Orders != 1 || !slices.Equal(did.Distrusted, []string{"SHA256:ola"}) {
 		t.Errorf("%+v, %v", did, err)
 	}
+
 	wantStates(t, s, boxes["locked"], Base, "waits cancelled person_locked", "has claimed")
 	// Simulate a lost reply: the plane has delivered the order named "has", but the machine's claim does not
 	// list it. The plane must not deliver it again, because the submitter is locked.
 	if id := boxes["locked"].claim(t, s, Base); id != "" {
 		t.Errorf("the machine received order %s although its submitter is locked", id)
 	}
+
 	wantStates(t, s, boxes["locked"], Base, "waits cancelled person_locked", "has cancelled person_locked")
 	clean(t, s)
 }
@@ -270,6 +303,7 @@ func ordersEndWithRights(t *testing.T, f Fixture) { // R8, R36
 func newPersonGetsNoOrders(t *testing.T, f Fixture) { // R8
 	s := f.Open(t)
 	defer s.Close()
+
 	join(t, s, "dana", wire.RoleOwner, "SHA256:d")
 	join(t, s, "ola", wire.RoleMember, "SHA256:o")
 	b := newBox(t, s, Owner)
@@ -277,6 +311,7 @@ func newPersonGetsNoOrders(t *testing.T, f Fixture) { // R8
 	if did, err := s.ChangePerson(t.Context(), change(store.PersonChange{Remove: true}, "ola")); err != nil || did.Orders != 1 {
 		t.Fatal(did, err)
 	}
+
 	// Submit an order for the removed person, to simulate one that an interrupted cancellation left behind.
 	submit(t, s, b, "b", Other, nil)
 	join(t, s, "ola", wire.RoleMember, "SHA256:new")
@@ -287,6 +322,7 @@ func newPersonGetsNoOrders(t *testing.T, f Fixture) { // R8
 func ordersExpire(t *testing.T, f Fixture) {
 	s := f.Open(t)
 	defer s.Close()
+
 	join(t, s, "dana", wire.RoleOwner, "SHA256:d")
 	b := newBox(t, s, Owner)
 	submit(t, s, b, "a", Owner, nil)
@@ -295,6 +331,7 @@ func ordersExpire(t *testing.T, f Fixture) {
 	if id := b.claim(t, s, late); id != "" {
 		t.Errorf("the machine gets order %s after it expired", id)
 	}
+
 	if n := s.CountOrders(); n != (store.OrderCounts{}) {
 		t.Errorf("%+v", n)
 	}
@@ -304,10 +341,12 @@ func ordersExpire(t *testing.T, f Fixture) {
 func ordersAreListedInPages(t *testing.T, f Fixture) {
 	s := f.Open(t)
 	defer s.Close()
+
 	b, other := newBox(t, s, Member), newBox(t, s, Other)
 	for i := range 5 {
 		submit(t, s, b, fmt.Sprint("o", i), Member, nil)
 	}
+
 	submit(t, s, other, "theirs", Other, nil)
 	list := func(filter store.OrderFilter, by machine.By) (ids []string) {
 		t.Helper()
@@ -325,9 +364,11 @@ func ordersAreListedInPages(t *testing.T, f Fixture) {
 			}
 			filter.Before = next
 		}
+
 		t.Fatal("pagination does not terminate")
 		return nil
 	}
+
 	all := []string{"theirs", "o4", "o3", "o2", "o1", "o0"}
 	for _, c := range []struct {
 		filter store.OrderFilter
@@ -349,6 +390,7 @@ func ordersAreListedInPages(t *testing.T, f Fixture) {
 			t.Errorf("%+v as %s: %q, want %q", c.filter, c.by.Person, got, c.want)
 		}
 	}
+
 	if _, err := s.CancelOrder(t.Context(), b.ID, "o3", "", Other, Base); !errors.Is(err, store.ErrNotFound) {
 		t.Errorf("unexpected result when another person cancels the order: %v", err)
 	}

@@ -17,6 +17,7 @@ func keyOrigins(t *testing.T, f Fixture) { // R49
 	by := Member
 	by.Session = join(t, s, "mo", wire.RoleMember, "SHA256:lost").Digest()
 	at := Base
+
 	apply := func(c store.PersonChange) {
 		t.Helper()
 		c.By = by
@@ -26,12 +27,14 @@ func keyOrigins(t *testing.T, f Fixture) { // R49
 			t.Fatal(err)
 		}
 	}
+
 	apply(store.PersonChange{AddKey: &store.Key{Fingerprint: "SHA256:between", Key: "ssh-ed25519 AAAA"}})
 	at = at.Add(rightschange.Youth)
 	l, session := login("SHA256:between", secret.Text{}, at)
 	if _, err := s.Login(t.Context(), l); err != nil {
 		t.Fatal(err)
 	}
+
 	by.Session = session.Digest()
 	apply(store.PersonChange{AddKey: &store.Key{Fingerprint: "SHA256:last", Key: "ssh-ed25519 AAAA"}})
 	apply(store.PersonChange{RemoveKey: "SHA256:between"})

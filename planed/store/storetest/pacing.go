@@ -57,11 +57,13 @@ func (m *pacingModel) open() bool {
 			failures++
 		}
 	}
+
 	p := m.pacing
 	places := p.Parallel
 	if places == 0 {
 		places = max(p.Canary, p.MaxFailed+m.succeeded) - failures
 	}
+
 	canaries := m.succeeded >= p.Canary || (failures == 0 && m.succeeded+running < p.Canary)
 	return m.closed == "" && running < places && canaries && (p.MaxFailed == 0 || failures < p.MaxFailed)
 }
@@ -97,6 +99,7 @@ func (m *pacingModel) claim(t *rapid.T, b *pacedBox, lost bool) {
 	if b.has {
 		c.Have = []string{b.order}
 	}
+
 	if b.state == wire.OrderClaimed && !b.has {
 		switch {
 		case m.closed != "" || b.stop:
@@ -105,15 +108,18 @@ func (m *pacingModel) claim(t *rapid.T, b *pacedBox, lost bool) {
 			b.state, b.excused = wire.OrderWaiting, false
 		}
 	}
+
 	want := (b.state == wire.OrderClaimed && !b.has) || (b.state == wire.OrderWaiting && m.open() && !m.now.Before(b.retryAt))
 	offer, err := m.s.ClaimOrder(m.ctx, b.request(m.now), c)
 	if err != nil || (offer.Order != nil) != want {
 		t.Fatalf("the machine gets an order: %v, want %v: %v", offer.Order != nil, want, err)
 	}
+
 	if want {
 		b.state = wire.OrderClaimed
 		b.heard, b.has = m.now, !lost
 	}
+
 	for _, stop := range offer.Stops {
 		digest := sha256.Sum256(stop.Sealed)
 		c.Stopped = append(c.Stopped, wire.StopReceipt{Order: stop.Order, Digest: hex.EncodeToString(digest[:])})
@@ -227,12 +233,14 @@ func (m *pacingModel) compare(t *rapid.T) {
 	if err != nil || len(orders) != len(m.boxes) {
 		t.Fatalf("the batch has %d orders: %v", len(orders), err)
 	}
+
 	for _, o := range orders {
 		i := slices.IndexFunc(m.boxes, func(b *pacedBox) bool { return b.ID == o.Machine })
 		if b := m.boxes[i]; o.ID != b.order || o.State != b.state {
 			t.Fatalf("machine %d: %s is %s, want %s %s", i, o.ID, o.State, b.order, b.state)
 		}
 	}
+
 	got, err := m.s.Batch(m.ctx, "dana", m.id, Owner, m.now)
 	closed := got.State == wire.BatchFailed || got.State == wire.BatchCancelled
 	if err != nil || got.Counts.All != len(m.boxes) || ((closed || m.closed != "") && got.State != m.closed) || (got.EndedAt == nil) != m.unfinished() {
@@ -255,10 +263,12 @@ func pacingMatchesModel(t *testing.T, f Fixture) {
 			m.boxes = append(m.boxes, &pacedBox{Box: newBox(t, r.s, Owner)})
 			r.tell(m.boxes[len(m.boxes)-1].Box)
 		}
+
 		m.submit(rt, m.boxes)
 		for range 30 {
 			m.step(rt)
 		}
+
 		m.compare(rt)
 		m.now = m.now.Add(time.Minute)
 		for i := 0; i < 5*len(m.boxes) && m.unfinished(); i++ {
@@ -268,10 +278,12 @@ func pacingMatchesModel(t *testing.T, f Fixture) {
 				m.exit(rt, b, 0)
 			}
 		}
+
 		m.compare(rt)
 		if m.unfinished() {
 			rt.Fatal("an order never ends")
 		}
 	})
+
 	clean(t, r.s)
 }

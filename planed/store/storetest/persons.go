@@ -29,10 +29,12 @@ func join(t testing.TB, s store.Store, person, role, key string) secret.Text {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	l, sess := login(key, inv, Base)
 	if _, err := s.Login(t.Context(), l); err != nil {
 		t.Fatal(err)
 	}
+
 	return sess
 }
 
@@ -49,10 +51,12 @@ func personChanges(t *testing.T, f Fixture) { // R8
 	ctx := t.Context()
 	dana, mo := join(t, s, "dana", wire.RoleOwner, "SHA256:d"), join(t, s, "mo", wire.RoleMember, "SHA256:m")
 	tok := secret.New("ft_")
+
 	k := store.Token{Name: "ci", Owner: "mo", Scopes: []string{"read"}, CreatedAt: Base, ExpiresAt: Base.Add(time.Hour)}
 	if err := s.CreateToken(ctx, k, tok.Digest(), Member); err != nil {
 		t.Fatal(err)
 	}
+
 	// Create an invitation as the person "mo", as an attacker with a stolen session might.
 	made := secret.New("fi_")
 	if err := s.Invite(ctx, store.Invitation{
@@ -66,6 +70,7 @@ func personChanges(t *testing.T, f Fixture) { // R8
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	box, err := s.Admit(ctx, machine.Admission{By: Member, Installation: secret.New("").Digest(), Credential: secret.New("fm_").Digest(), Name: "box"}, Base)
 	if err != nil {
 		t.Fatal(err)
@@ -78,27 +83,33 @@ func personChanges(t *testing.T, f Fixture) { // R8
 	if _, err := s.ChangePerson(ctx, add); !errors.Is(err, machine.ErrNotYours) {
 		t.Fatal("a member adds a key for another person, want ErrNotYours:", err)
 	}
+
 	add.By = Member
 	for range 2 { // adding the key again changes nothing
 		if _, err := s.ChangePerson(ctx, add); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	add.Name, add.By = "dana", Owner
 	if _, err := s.ChangePerson(ctx, add); !errors.Is(err, store.ErrKeyTaken) {
 		t.Fatal("adding a key of another person, want ErrKeyTaken:", err)
 	}
+
 	l, mo2 := login("SHA256:m2", secret.Text{}, Base)
 	if _, err := s.Login(ctx, l); err != nil {
 		t.Fatal(err)
 	}
+
 	if who, k, err := s.KeyOwner(ctx, "SHA256:m2"); err != nil || who != "mo" || k.VouchesAt.IsZero() {
 		t.Fatal(who, k, err)
 	}
+
 	did, err := s.ChangePerson(ctx, change(store.PersonChange{RemoveKey: "SHA256:m2"}, "mo"))
 	if err != nil || did.Sessions != 1 {
 		t.Fatal(did, err)
 	}
+
 	if _, err := s.Principal(ctx, mo2.Digest(), Base); !errors.Is(err, store.ErrNotFound) {
 		t.Fatal("session of a removed key, want ErrNotFound:", err)
 	}
@@ -111,19 +122,23 @@ func personChanges(t *testing.T, f Fixture) { // R8
 	if err != nil || did.Sessions != 1 || !slices.Equal(did.Tokens, []string{"ci"}) || did.Invitations != 1 {
 		t.Fatal(did, err)
 	}
+
 	for _, d := range []secret.Text{mo, tok} {
 		if _, err := s.Principal(ctx, d.Digest(), Base); !errors.Is(err, store.ErrNotFound) {
 			t.Fatal("session or token of a locked person, want ErrNotFound:", err)
 		}
 	}
+
 	l, _ = login("SHA256:m", secret.Text{}, Base)
 	if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrRefused) {
 		t.Fatal("login of a locked person, want ErrRefused:", err)
 	}
+
 	l, _ = login("SHA256:e", made, Base)
 	if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrRefused) {
 		t.Fatal("login with an invitation from a locked person, want ErrRefused:", err)
 	}
+
 	if err := s.Invite(ctx, store.Invitation{
 		Actor:     "person:dana",
 		Digest:    secret.New("fi_").Digest(),
@@ -134,12 +149,14 @@ func personChanges(t *testing.T, f Fixture) { // R8
 	}); !errors.Is(err, store.ErrLocked) {
 		t.Fatal("invitation for a locked person, want ErrLocked:", err)
 	}
+
 	// A request that was authenticated before the lock must fail if it reaches the store afterwards.
 	late := Member
 	late.Session = mo.Digest()
 	label := store.Change{By: late, At: Base, Label: &store.LabelChange{Set: map[string]string{"a": "b"}}}
 	_, editErr := s.Edit(ctx, box.Row.ID, label)
 	_, admitErr := s.Admit(ctx, machine.Admission{By: late, Installation: secret.New("").Digest(), Credential: secret.New("fm_").Digest()}, Base)
+
 	_, changeErr := s.ChangePerson(ctx, store.PersonChange{By: late, Name: "mo", AddKey: second, At: Base})
 	for i, err := range []error{
 		editErr,
@@ -160,6 +177,7 @@ func personChanges(t *testing.T, f Fixture) { // R8
 			t.Errorf("late request %d of a locked person: %v, want ErrSessionEnded", i, err)
 		}
 	}
+
 	if m, err := s.Machine(ctx, box.Row.ID); err != nil || m.Owner != "mo" || len(m.Labels) > 0 {
 		t.Fatal(m, err)
 	}
@@ -168,24 +186,29 @@ func personChanges(t *testing.T, f Fixture) { // R8
 	f.Crash(t, s)
 	s = f.Open(t)
 	defer func() { s.Close() }()
+
 	l, _ = login("SHA256:m", secret.Text{}, Base)
 	if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrRefused) {
 		t.Fatal("login of a locked person after a crash, want ErrRefused:", err)
 	}
+
 	all, _, err := s.Persons(ctx, Base)
 	if err != nil || len(all) != 2 || all[1].Name != "mo" || all[1].LockedBy != "person:dana" || len(all[1].Keys) != 1 || all[1].Sessions != 0 {
 		t.Fatal(all, err)
 	}
+
 	to := "mo"
 	if _, err := s.Edit(ctx, box.Row.ID, store.Change{By: Owner, At: Base, Transfer: &to}); !errors.Is(err, store.ErrLocked) {
 		t.Fatal("transfer to a locked person, want ErrLocked:", err)
 	}
+
 	if _, err := s.ChangePerson(ctx, change(store.PersonChange{Unlock: true}, "mo")); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := s.Principal(ctx, mo.Digest(), Base); !errors.Is(err, store.ErrNotFound) {
 		t.Fatal("session from before the lock, want ErrNotFound:", err)
 	}
+
 	l, _ = login("SHA256:m", secret.Text{}, Base)
 	if _, err := s.Login(ctx, l); err != nil {
 		t.Fatal(err)
@@ -195,24 +218,29 @@ func personChanges(t *testing.T, f Fixture) { // R8
 	if _, err := s.ChangePerson(ctx, change(store.PersonChange{Remove: true}, "mo")); !errors.Is(err, store.ErrOwnsMachines) {
 		t.Fatal(err)
 	}
+
 	to = "nobody"
 	if _, err := s.Edit(ctx, box.Row.ID, store.Change{By: Owner, At: Base, Transfer: &to}); !errors.Is(err, store.ErrNoPerson) {
 		t.Fatal("transfer to an unknown person, want ErrNoPerson:", err)
 	}
+
 	to = "dana"
 	if _, err := s.Edit(ctx, box.Row.ID, store.Change{By: Other, At: Base, Transfer: &to}); !errors.Is(err, machine.ErrNotYours) {
 		t.Fatal("transfer by a person who does not own the machine, want ErrNotYours:", err)
 	}
+
 	if r, err := s.Edit(ctx, box.Row.ID, store.Change{By: Member, At: Base, Transfer: &to}); err != nil || r.Owner != "dana" || r.Name != "box" {
 		t.Fatal(r, err)
 	}
 	if _, err := s.ChangePerson(ctx, change(store.PersonChange{Remove: true}, "mo")); err != nil {
 		t.Fatal(err)
 	}
+
 	l, _ = login("SHA256:m", secret.Text{}, Base)
 	if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrRefused) {
 		t.Fatal("login of a removed person, want ErrRefused:", err)
 	}
+
 	for _, c := range []store.PersonChange{{Lock: true}, {Unlock: true}, {Remove: true}, {AddKey: second}, {RemoveKey: "SHA256:m"}} {
 		if _, err := s.ChangePerson(ctx, change(c, "mo")); !errors.Is(err, store.ErrNoPerson) {
 			t.Errorf("change to an unknown person: %v, want ErrNoPerson (%+v)", err, c)
@@ -248,23 +276,28 @@ func personChanges(t *testing.T, f Fixture) { // R8
 			t.Errorf("change to the last owner: %v, want ErrLastOwner (%+v)", err, c)
 		}
 	}
+
 	if _, err := s.Principal(ctx, dana.Digest(), Base); err != nil {
 		t.Fatal(err)
 	}
+
 	doc, err := s.Audit(ctx, store.AuditFilter{})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	seen := map[string]bool{}
 	for _, e := range doc.Entries {
 		seen[e.Action] = true
 	}
+
 	for _, a := range []string{"person.key_add", "person.key_remove", "person.lock",
 		"person.unlock", "person.remove", "person.uninvite", "token.delete", "machine.transfer"} {
 		if !seen[a] {
 			t.Errorf("%s was not audited", a)
 		}
 	}
+
 	if problems, err := s.Verify(ctx); err != nil || len(problems) > 0 {
 		t.Fatal(problems, err)
 	}
@@ -275,9 +308,11 @@ func personChanges(t *testing.T, f Fixture) { // R8
 func someOwnerCanLogIn(t *testing.T, f Fixture) {
 	s := f.Open(t)
 	defer s.Close()
+
 	ctx := t.Context()
 	names := []string{"a", "b", "c", "d"}
 	join(t, s, "a", wire.RoleOwner, "SHA256:a1")
+
 	rapid.Check(t, func(t *rapid.T) {
 		for range rapid.IntRange(1, 12).Draw(t, "steps") {
 			name := rapid.SampledFrom(names).Draw(t, "name")
@@ -307,18 +342,22 @@ func someOwnerCanLogIn(t *testing.T, f Fixture) {
 				}); err != nil {
 					continue // a locked person cannot be invited
 				}
+
 				l, _ := login(key, inv, Base)
 				if _, err := s.Login(ctx, l); err != nil && !errors.Is(err, store.ErrKeyRemoved) {
 					t.Fatal(err)
 				}
 				continue
 			}
+
 			s.ChangePerson(ctx, c) // ignore the error: some of the random changes are refused
 		}
+
 		all, _, err := s.Persons(ctx, Base)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		owners := 0
 		for _, p := range all {
 			if !p.LockedAt.IsZero() && p.Sessions > 0 {
@@ -333,6 +372,7 @@ func someOwnerCanLogIn(t *testing.T, f Fixture) {
 			}
 			owners++
 		}
+
 		if owners == 0 {
 			t.Fatalf("no owner can log in: %+v", all)
 		}
@@ -344,13 +384,16 @@ func someOwnerCanLogIn(t *testing.T, f Fixture) {
 func claimedKeys(t *testing.T, f Fixture) {
 	s := f.Open(t)
 	defer s.Close()
+
 	ctx := t.Context()
 	join(t, s, "dana", wire.RoleOwner, "SHA256:d")
 	join(t, s, "mo", wire.RoleMember, "SHA256:m")
+
 	add := change(store.PersonChange{AddKey: &store.Key{Fingerprint: "SHA256:z", Key: "ssh-ed25519 AAAA"}}, "mo")
 	if _, err := s.ChangePerson(ctx, add); err != nil {
 		t.Fatal(err)
 	}
+
 	invited := func(person, key string) (store.Person, error) {
 		inv := secret.New("fi_")
 		if err := s.Invite(ctx, store.Invitation{
@@ -363,23 +406,28 @@ func claimedKeys(t *testing.T, f Fixture) {
 		}); err != nil {
 			t.Fatal(err)
 		}
+
 		l, _ := login(key, inv, Base)
 		return s.Login(ctx, l)
 	}
+
 	if p, err := invited("zoe", "SHA256:z"); err != nil || p.Name != "zoe" {
 		t.Errorf("zoe was logged in as %q, want zoe: %v", p.Name, err)
 	}
 	if owner, _, err := s.KeyOwner(ctx, "SHA256:z"); err != nil || owner != "zoe" {
 		t.Errorf("after zoe logged in, her key belongs to %q, want zoe: %v", owner, err)
 	}
+
 	var others *store.OthersKeyError
 	if p, err := invited("ola", "SHA256:m"); !errors.As(err, &others) || others.Owner != "mo" || others.Invited != "ola" {
 		t.Errorf("login with ola's invitation and mo's key: %q, %v, want OthersKeyError", p.Name, err)
 	}
+
 	add.Name, add.AddKey = "dana", &store.Key{Fingerprint: "SHA256:d2", Key: "ssh-ed25519 AAAA"}
 	if _, err := s.ChangePerson(ctx, add); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := s.ChangePerson(ctx, change(store.PersonChange{RemoveKey: "SHA256:d"}, "dana")); err != nil {
 		t.Fatal(err)
 	}

@@ -27,13 +27,16 @@ func phaseOnlyAdvances(t *testing.T, f Fixture) {
 		r.report(b, "up", &wire.OrderReport{State: wire.OrderRunning, Phase: wire.PhaseDownload,
 			Download: &wire.OrderDownload{ReceivedBytes: received, SizeBytes: 15, Stuck: wire.StuckSilent}})
 	}
+
 	want := wire.OrderDownload{ReceivedBytes: 15, SizeBytes: 15, Stuck: wire.StuckSilent}
 	if got := r.orders(store.OrderFilter{Machine: b.ID}, Owner)[0].View(nil, "", r.now, Base).Download; got == nil || *got != want {
 		t.Errorf("the download is %v, want %v", got, want)
 	}
+
 	for _, phase := range []string{wire.PhaseScript, wire.PhaseSoak, wire.PhaseVerify, "\x1b[2J", ""} {
 		r.report(b, "up", &wire.OrderReport{State: wire.OrderRunning, Phase: phase})
 	}
+
 	r.inPhase(b, wire.PhaseSoak)
 	r.exits(b, "up", 0)
 	r.inPhase(b, "")
@@ -61,10 +64,12 @@ func soakIsRenewedAtMachinesOwnPace(t *testing.T, f Fixture) { // R45, R47
 	r.gets(b[0], "up")
 	from := b[0].request(r.now)
 	from.Interval = 10 * time.Minute
+
 	did, err := r.s.ReportOrder(t.Context(), from, "up", &wire.OrderReport{State: wire.OrderRunning, Phase: wire.PhaseSoak})
 	if err != nil || did.Order.Renewal(did.Interval) != time.Hour {
 		t.Fatalf("got %+v, %v, want a renewal after an hour", did, err)
 	}
+
 	f.Crash(t, r.s)
 	r.s = f.Open(t)
 	r.now = r.now.Add(75 * time.Minute) // the renewal, a check that repeats it, and the lease

@@ -40,6 +40,7 @@ func ordersRunInTurn(t *testing.T, f Fixture) {
 	r.gets(b, "", "monday")
 	r.exits(b, "monday", 1)
 	r.gets(b, "tuesday")
+
 	r.now = Base.Add(time.Hour)
 	r.gets(b, "night", "tuesday")
 	clean(t, r.s)
@@ -54,17 +55,21 @@ func repairPassesHeldOrders(t *testing.T, f Fixture) {
 	if r.tell(b).Orders {
 		t.Error("a check announces an order that cannot start")
 	}
+
 	r.single(b, "repair", Owner, func(o *wire.OrderSubmission) { o.Repair = true })
 	if !r.tell(b).Orders {
 		t.Error("a check does not announce the repair")
 	}
+
 	if o := r.offer(b, order.Claim{Have: []string{"alone"}, Holds: "clock_skew"}).Order; o != nil {
 		t.Errorf("a machine with a wrong clock gets %s", o.ID)
 	}
+
 	r.waits(b, "repair", "clock_skew")
 	if o := r.offer(b, order.Claim{Have: []string{"alone"}, Holds: "disk_floor"}).Order; o == nil || o.ID != "repair" {
 		t.Fatalf("a machine with a full disk gets %+v", o)
 	}
+
 	r.waits(b, "plain", "disk_floor", wire.OrderWaitsTurn)
 	r.gets(b, "", "alone", "repair")
 	r.waits(b, "plain", wire.OrderWaitsTurn)
@@ -77,6 +82,7 @@ func stopTravelsUntilAcknowledged(t *testing.T, f Fixture) { // R37
 	r.single(b, "hangs", Owner, nil)
 	r.gets(b, "hangs")
 	r.single(b, "waits", Owner, nil)
+
 	stop := func(by machine.By, id, text string) store.OrderResult {
 		t.Helper()
 		results, err := r.s.StopOrders(t.Context(), []wire.SealedStop{{Machine: b.ID, Order: id, Sealed: []byte(text)}}, by, Base)
@@ -85,6 +91,7 @@ func stopTravelsUntilAcknowledged(t *testing.T, f Fixture) { // R37
 		}
 		return results[0]
 	}
+
 	acknowledge := func(text, refused string) store.OrderOffer {
 		digest := sha256.Sum256([]byte(text))
 		return r.offer(b, order.Claim{
@@ -92,12 +99,14 @@ func stopTravelsUntilAcknowledged(t *testing.T, f Fixture) { // R37
 			Stopped: []wire.StopReceipt{{Order: "hangs", Digest: hex.EncodeToString(digest[:]), Refused: refused}},
 		})
 	}
+
 	if did := stop(Other, "hangs", "x"); !errors.Is(did.Err, store.ErrNotFound) {
 		t.Errorf("a stranger's stop: %+v", did)
 	}
 	if o := stop(Owner, "waits", "x").Order; o.State != wire.OrderCancelled {
 		t.Errorf("the waiting order is %s", o.State)
 	}
+
 	stop(Owner, "hangs", "first")
 	stop(Owner, "hangs", "second")
 	f.Crash(t, r.s)
@@ -105,6 +114,7 @@ func stopTravelsUntilAcknowledged(t *testing.T, f Fixture) { // R37
 	if !r.tell(b).Orders {
 		t.Error("a check does not announce the stop")
 	}
+
 	if stops := acknowledge("first", "").Stops; len(stops) != 1 || string(stops[0].Sealed) != "second" {
 		t.Fatalf("after the receipt for a replaced stop, the machine gets %q", stops)
 	}
@@ -114,6 +124,7 @@ func stopTravelsUntilAcknowledged(t *testing.T, f Fixture) { // R37
 	if got := r.orders(store.OrderFilter{ID: "hangs"}, Owner)[0].Terms.Stop; got != wire.OrderSignerUnknown {
 		t.Errorf("the order's stop is %q", got)
 	}
+
 	r.report(b, "hangs", &wire.OrderReport{State: wire.OrderRunning, Code: wire.OrderSurvivors})
 	wantStates(t, r.s, b, Base, "waits cancelled", "hangs running survivors")
 	r.report(b, "hangs", &wire.OrderReport{State: wire.OrderDone, Code: wire.OrderStopped, Exit: new(0)})
@@ -130,6 +141,7 @@ func interactiveBatchInvitesLonger(t *testing.T, f Fixture) { // R45
 	if _, err := r.s.SubmitBatch(t.Context(), typed, Owner, r.now); err != nil {
 		t.Fatal(err)
 	}
+
 	r.gets(b, "typed")
 	r.exits(b, "typed", 0)
 	until := r.now.Add(order.InteractiveFor)
@@ -137,6 +149,7 @@ func interactiveBatchInvitesLonger(t *testing.T, f Fixture) { // R45
 	r.single(b, "cron", Owner, nil) // it neither shortens nor extends the polling
 	r.gets(b, "cron")
 	r.exits(b, "cron", 0)
+
 	req := b.request(r.now)
 	req.Gap = machine.Floor
 	for req.At.Before(until) {
@@ -146,6 +159,7 @@ func interactiveBatchInvitesLonger(t *testing.T, f Fixture) { // R45
 		}
 		req.At = req.At.Add(offer.Next)
 	}
+
 	for at, want := range map[time.Time]time.Duration{until.Add(-time.Second): order.InteractiveGap, until: order.Every} {
 		if got, err := r.s.PollsEvery(t.Context(), b.ID, at); got != want || err != nil {
 			t.Errorf("%s before the end: the machine polls every %s, want %s; error %v", until.Sub(at), got, want, err)
@@ -161,10 +175,12 @@ func smallBatchInvitesMachine(t *testing.T, f Fixture) {
 	if next := r.offer(r.boxes[1], order.Claim{Idle: true}).Next; next != order.Soon {
 		t.Errorf("the first machine that a large batch holds asks again after %s", next)
 	}
+
 	r.exits(b, "up", 0)
 	if next := r.offer(b, order.Claim{Idle: true}).Next; next != order.Every {
 		t.Errorf("after a large batch, the machine asks again after %s", next)
 	}
+
 	r.single(b, "small", Owner, nil)
 	r.gets(b, "small")
 	r.now = r.now.Add(time.Hour)
@@ -172,6 +188,7 @@ func smallBatchInvitesMachine(t *testing.T, f Fixture) {
 	until := r.now.Add(order.InvitedFor)
 	req := b.request(r.now)
 	req.Gap = machine.Floor
+
 	claims := 0
 	for req.At.Before(until) {
 		wait := order.InvitedAgainIn(req.At.Sub(r.now)).Truncate(time.Millisecond)
@@ -183,9 +200,11 @@ func smallBatchInvitesMachine(t *testing.T, f Fixture) {
 		req.At = req.At.Add(wait)
 		claims++
 	}
+
 	if claims < 20 || claims > 30 {
 		t.Errorf("the machine is invited %d times", claims)
 	}
+
 	r.now = until
 	if next := r.offer(b, order.Claim{Idle: true}).Next; next != order.Every {
 		t.Errorf("after two minutes, the machine asks again after %s", next)
@@ -196,6 +215,7 @@ func ordersEndWithTheirTokenOrKey(t *testing.T, f Fixture) {
 	r := newRollout(t, f, 1, wire.Pacing{})
 	ctx, b := t.Context(), r.boxes[0]
 	join(t, r.s, "mo", wire.RoleMember, "SHA256:m")
+
 	login := func(key string) machine.By {
 		t.Helper()
 		by := Member
@@ -207,6 +227,7 @@ func ordersEndWithTheirTokenOrKey(t *testing.T, f Fixture) {
 		}
 		return by
 	}
+
 	token := func(name string, at time.Time) machine.By {
 		t.Helper()
 		by := machine.By{Actor: "token:" + name, Person: "mo", Session: secret.New("ft_").Digest()}
@@ -215,6 +236,7 @@ func ordersEndWithTheirTokenOrKey(t *testing.T, f Fixture) {
 		}
 		return by
 	}
+
 	ci := token("ci", Base)
 	r.single(b, "runs", ci, nil)
 	r.gets(b, "runs")
@@ -225,11 +247,13 @@ func ordersEndWithTheirTokenOrKey(t *testing.T, f Fixture) {
 	if n, err := r.s.DeleteToken(ctx, "ci", Owner, Base); err != nil || n != 1 {
 		t.Errorf("removing the token cancels %d orders: %v", n, err)
 	}
+
 	for _, c := range []store.PersonChange{{RemoveKey: "SHA256:second"}, {Unlock: true, Since: Base.Add(time.Second), Keep: []string{"SHA256:third"}}} {
 		if did, err := r.s.ChangePerson(ctx, change(c, "mo")); err != nil || did.Orders != 1 {
 			t.Errorf("%+v cancels %d orders: %v", c, did.Orders, err)
 		}
 	}
+
 	r.gets(b, "stays") // the machine has never received "runs"
 	wantStates(t, r.s, b, Base, "stays claimed", "by-thief cancelled token_removed", "by-key cancelled key_removed",
 		"by-token cancelled token_removed", "runs cancelled token_removed")
@@ -243,6 +267,7 @@ func strangerCannotUseUpID(t *testing.T, f Fixture) {
 	join(t, r.s, "mo", wire.RoleMember, signer)
 	join(t, r.s, "ola", wire.RoleMember, "SHA256:o")
 	r.tell(b, signer)
+
 	other := func(o *wire.OrderSubmission) { o.Content = secret.Of("other").Digest().Hex() }
 	r.single(b, "refused", Other, other)
 	r.gets(b, "refused")
@@ -250,6 +275,7 @@ func strangerCannotUseUpID(t *testing.T, f Fixture) {
 	if again := r.single(b, "refused", Other, other); !again.Known || again.Order.State != wire.OrderRefused {
 		t.Errorf("the submitter's own repeat: %+v", again)
 	}
+
 	r.single(b, "waits", Other, other)
 	for _, id := range []string{"refused", "waits"} {
 		if did := r.single(b, id, Member, nil); did.Err != nil || did.Known {
@@ -261,10 +287,12 @@ func strangerCannotUseUpID(t *testing.T, f Fixture) {
 			}
 		}
 	}
+
 	lost := r.orders(store.OrderFilter{ID: "waits"}, Other)
 	if len(lost) != 1 || lost[0].Code != wire.OrderIDTaken || lost[0].View(nil, "", Base, Base).ID != "waits" {
 		t.Errorf("the stranger sees %+v", lost)
 	}
+
 	r.gets(b, "refused")
 	r.exits(b, "refused", 0)
 	r.gets(b, "waits")
@@ -281,9 +309,11 @@ func newOwnerSeesRunningOrders(t *testing.T, f Fixture) {
 	if _, err := r.s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: r.now, Transfer: new("mo")}); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := r.s.Batch(t.Context(), "dana", "up", Member, r.now); err != nil || len(r.orders(store.OrderFilter{}, Member)) != 1 {
 		t.Errorf("the new owner does not see the running order or its batch: %v", err)
 	}
+
 	r.gets(b, "") // the machine has never received the order, which was meant for the previous owner's machine
 	wantStates(t, r.s, b, r.now, "up cancelled owner_changed")
 	clean(t, r.s)
@@ -294,6 +324,7 @@ func (r *rollout) joinAt(name, key string) {
 	r.Helper()
 	invitation, until := secret.New("fi_").Digest(), r.now.Add(time.Hour)
 	err := r.s.Invite(r.Context(), store.Invitation{Actor: "local:test", Digest: invitation, Person: name, Role: wire.RoleMember, At: r.now, ExpiresAt: until})
+
 	_, notIn := r.s.Login(r.Context(), store.Login{
 		Fingerprint: key,
 		Key:         "k",
@@ -302,6 +333,7 @@ func (r *rollout) joinAt(name, key string) {
 		At:          r.now,
 		ExpiresAt:   until,
 	})
+
 	if err := errors.Join(err, notIn); err != nil {
 		r.Fatal(err)
 	}
@@ -315,6 +347,7 @@ func newPersonSeesNothingOfFormerOne(t *testing.T, f Fixture) { // R8
 	if _, err := r.s.ChangePerson(t.Context(), change(store.PersonChange{Remove: true}, "ola")); err != nil {
 		t.Fatal(err)
 	}
+
 	r.now = Base.Add(time.Minute)
 	r.joinAt("ola", "SHA256:new")
 	batches := func(by machine.By) (states []string) {
@@ -328,10 +361,12 @@ func newPersonSeesNothingOfFormerOne(t *testing.T, f Fixture) { // R8
 		}
 		return states
 	}
+
 	_, err := r.s.Batch(t.Context(), "ola", "nightly", Other, r.now)
 	if orders := r.orders(store.OrderFilter{}, Other); len(orders) > 0 || batches(Other) != nil || !errors.Is(err, store.ErrNotFound) {
 		t.Errorf("the new person sees %d orders and the batches %q: %v", len(orders), batches(Other), err)
 	}
+
 	if did := r.single(b, "nightly", Other, nil); did.Err != nil || did.Known {
 		t.Errorf("the new person uses the same ID: %+v", did)
 	}

@@ -20,6 +20,7 @@ func machinesSayWhatRanBeforeRestore(t *testing.T, f Fixture) { // R38
 	if _, err := r.s.(voider).VoidOrders(t.Context(), "local:restore", r.now); err != nil {
 		t.Fatal(err)
 	}
+
 	f.Crash(t, r.s)
 	r.s = f.Open(t)
 	refusal := func(code string) *wire.OrderReport { return &wire.OrderReport{State: wire.OrderRefused, Code: code} }
@@ -36,13 +37,16 @@ func machinesSayWhatRanBeforeRestore(t *testing.T, f Fixture) { // R38
 		if !r.tell(b[i]).Orders {
 			t.Errorf("machine %d is not told to ask", i)
 		}
+
 		offer := r.offer(b[i], order.Claim{Idle: true, Recalls: c.answer != nil})
 		if offer.Order != nil || (len(offer.Recalls) == 1) != (c.answer != nil) {
 			t.Fatalf("machine %d gets %+v", i, offer)
 		}
+
 		for range 2 { // the first answer of the plane is lost
 			r.report(b[i], "up", c.answer)
 		}
+
 		o := r.orders(store.OrderFilter{Machine: b[i].ID}, Owner)[0]
 		if got := o.State + " " + o.Code; got != c.want || o.Succeeded() == o.StartedAt.IsZero() {
 			t.Errorf("machine %d: the order is %q and began at %s, want %q", i, got, o.StartedAt, c.want)
@@ -51,6 +55,7 @@ func machinesSayWhatRanBeforeRestore(t *testing.T, f Fixture) { // R38
 			t.Errorf("machine %d is still told to ask", i)
 		}
 	}
+
 	r.is(wire.BatchDone, "cancelled:4 done:1")
 	clean(t, r.s)
 }
@@ -63,6 +68,7 @@ func cancelledOrderCausesOneClaim(t *testing.T, f Fixture) { // R45, R55
 	if _, err := r.s.CancelOrder(t.Context(), b.ID, "night", "", Owner, r.now); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, want := range []bool{true, false} {
 		r.wantAnnounced(b, want)
 		if got := r.tell(b).Orders; got != want {
@@ -72,5 +78,6 @@ func cancelledOrderCausesOneClaim(t *testing.T, f Fixture) { // R45, R55
 			t.Errorf("a claim gets %+v, want NeedsReceipt %t and no question", offer, want)
 		}
 	}
+
 	clean(t, r.s)
 }

@@ -106,6 +106,7 @@ func sleeperRunsOnlyLatestVersion(t *testing.T, f Fixture) { // R51
 			r.runs(awake, id, exit)
 		}
 	}
+
 	f.Crash(t, r.s)
 	r.s = f.Open(t)
 	r.wasReplaced(asleep, "till1")
@@ -114,6 +115,7 @@ func sleeperRunsOnlyLatestVersion(t *testing.T, f Fixture) { // R51
 	r.lacks(asleep, "till2 waiting", "till3 cancelled", "till4 waiting")
 	r.gets(asleep, "till4")
 	r.gets(asleep, "", "till4")
+
 	has := []wire.MachineRelease{{ReleaseMark: version("till", 4)}}
 	r.report(asleep, "till4", &wire.OrderReport{State: wire.OrderDone, Exit: new(0), Releases: has})
 	r.gets(asleep, "")
@@ -185,6 +187,7 @@ func markOfStrangerActsOnNoOtherOrder(t *testing.T, f Fixture) { // R51
 	if till := r.releases().Releases[1]; till.Since != 2 || *till.Latest.Release != version("till", 2) {
 		t.Errorf("the release is %+v", till)
 	}
+
 	r.gets(box, "till2")
 }
 
@@ -237,6 +240,7 @@ func releaseOutlivesItsBatches(t *testing.T, f Fixture) {
 	if b, err := r.s.Batch(t.Context(), "dana", "till1", Owner, r.now); err != nil || b.About.Title() != "release till=v1" {
 		t.Errorf("the batch is about %v: %v", b.About, err)
 	}
+
 	leaves := func(want int) {
 		t.Helper()
 		for range 2 { // first the waiting order expires, then its record goes
@@ -247,6 +251,7 @@ func releaseOutlivesItsBatches(t *testing.T, f Fixture) {
 			t.Errorf("%d orders are left, want %d", len(left), want)
 		}
 	}
+
 	leaves(2) // the latest version keeps its results
 	r.publish(wire.ReleaseMark{Name: "till", Number: 2}, Owner)
 	leaves(0)

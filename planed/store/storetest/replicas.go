@@ -13,9 +13,11 @@ import (
 func sharedRecords(t *testing.T, f Fixture) {
 	s, ctx := f.Open(t), t.Context()
 	defer s.Close()
+
 	if err := s.Ping(ctx); err != nil {
 		t.Fatal(err)
 	}
+
 	for revision := range int64(2) { // the record is created, and then changed
 		var wg sync.WaitGroup
 		var wins, winner atomic.Int64
@@ -30,18 +32,21 @@ func sharedRecords(t *testing.T, f Fixture) {
 				}
 			})
 		}
+
 		wg.Wait()
 		got, err := s.Shared(ctx, "a_/")
 		if err != nil || wins.Load() != 1 || len(got) != 1 || got[0].Revision != revision+1 || int64(got[0].Value[0]) != winner.Load() {
 			t.Fatalf("%d writers of revision %d succeeded; the store has %v, %v", wins.Load(), revision, got, err)
 		}
 	}
+
 	if err := s.Share(ctx, store.Record{Name: "missing", Revision: 1, Value: []byte("x")}); !errors.Is(err, store.ErrChanged) {
 		t.Errorf("unexpected result when updating a missing record: %v", err)
 	}
 	if err := s.Share(ctx, store.Record{Name: "ab/1", Value: []byte("x"), Expires: Base}); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, c := range []struct {
 		swept  time.Duration
 		prefix string

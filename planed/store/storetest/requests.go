@@ -15,6 +15,7 @@ import (
 func rotation(t *testing.T, f Fixture) { // R20
 	s := f.Open(t)
 	defer s.Close()
+
 	b := newBox(t, s, Owner)
 	one, two := b.Secret, secret.New("fm_")
 	b.send(t, s, one, Base)
@@ -22,14 +23,17 @@ func rotation(t *testing.T, f Fixture) { // R20
 		did, err := s.Rotate(t.Context(), store.Rotation{Machine: b.ID, Presented: machine.Bearer(by.Digest()), Generation: gen, Digest: d, At: Base})
 		return did.Standing, err
 	}
+
 	if st, err := rotate(secret.New("fm_"), 2, two.Digest()); err != nil || st != machinecred.Unknown {
 		t.Fatal(st, err)
 	}
+
 	for range 2 {
 		if st, err := rotate(one, 2, two.Digest()); err != nil || st != machinecred.Current {
 			t.Fatal(st, err)
 		}
 	}
+
 	if _, err := rotate(one, 3, secret.New("fm_").Digest()); !errors.Is(err, machinecred.ErrGeneration) {
 		t.Fatal(err)
 	}
@@ -39,6 +43,7 @@ func rotation(t *testing.T, f Fixture) { // R20
 	if out := b.send(t, s, two, Base); out.Standing != machinecred.Next || out.Generation != 2 {
 		t.Fatal(out)
 	}
+
 	if out := b.send(t, s, two, Base); out.Standing != machinecred.Current || out.Generation != 2 {
 		t.Fatal(out)
 	}
@@ -48,15 +53,18 @@ func rotation(t *testing.T, f Fixture) { // R20
 	if st, err := rotate(one, 2, secret.New("fm_").Digest()); err != nil || st != machinecred.Behind {
 		t.Fatal(st, err)
 	}
+
 	if st, err := rotate(two, 2, two.Digest()); err != nil || st != machinecred.Current {
 		t.Fatal("a repeated rotation must be accepted:", st, err)
 	}
+
 	// A staged secret also becomes current when it authenticates a rotation request.
 	three, four := secret.New("fm_"), secret.New("fm_")
 	rotate(two, 3, three.Digest())
 	if st, err := rotate(three, 4, four.Digest()); err != nil || st != machinecred.Next {
 		t.Fatal(st, err)
 	}
+
 	if r := row(t, s, b.ID); r.Credential.Generation != 3 || r.Credential.Next.IsZero() || !r.StagedAt.Equal(Base) || !r.BehindAt.Equal(Base) {
 		t.Fatalf("%+v", r)
 	}
@@ -65,15 +73,18 @@ func rotation(t *testing.T, f Fixture) { // R20
 func rotationsUnderWay(t *testing.T, f Fixture) { // R16, R20
 	s := f.Open(t)
 	defer s.Close()
+
 	p := machine.Policy{Interval: 30 * time.Second} // machines are absent after 2 min of silence
 	b := newBox(t, s, Owner)
 	b.send(t, s, b.Secret, Base)
+
 	want := func(when string, n store.Rotations) {
 		t.Helper()
 		if got := s.Rotations(p); got != n {
 			t.Fatalf("%s: %+v, want %+v", when, got, n)
 		}
 	}
+
 	ask := func(at time.Time, older time.Duration) time.Time {
 		t.Helper()
 		r, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: at, Ask: &machine.Wish{Kind: "rotate", OlderThan: older}})
@@ -82,20 +93,24 @@ func rotationsUnderWay(t *testing.T, f Fixture) { // R16, R20
 		}
 		return r.Asked.Rotate
 	}
+
 	want("before", store.Rotations{})
 	if at := ask(Base.Add(time.Hour), 2*time.Hour); !at.IsZero() {
 		t.Fatal("a machine with a recent credential was asked to rotate")
 	}
+
 	asked := ask(Base.Add(time.Hour), time.Hour)
 	if again := ask(Base.Add(2*time.Hour), time.Hour); asked.IsZero() || !again.Equal(asked) {
 		t.Fatal("the second request was not merged into the first:", asked, again)
 	}
+
 	want("asked, then silent", store.Rotations{Requested: 1})
 	b.send(t, s, b.Secret, Base.Add(time.Hour+time.Minute))
 	want("asked a minute ago", store.Rotations{Requested: 1})
 	b.send(t, s, b.Secret, Base.Add(time.Hour+3*time.Minute))
 	want("keeps checking, but does not rotate", store.Rotations{Requested: 1, Stuck: 1})
 	two := secret.New("fm_")
+
 	did, err := s.Rotate(t.Context(), store.Rotation{
 		Machine:    b.ID,
 		Presented:  machine.Bearer(b.Secret.Digest()),
@@ -106,25 +121,30 @@ func rotationsUnderWay(t *testing.T, f Fixture) { // R16, R20
 	if err != nil || !did.Staged {
 		t.Fatal(did, err)
 	}
+
 	want("staged", store.Rotations{Requested: 1, Staged: 1})
 	b.send(t, s, b.Secret, Base.Add(time.Hour+6*time.Minute))
 	want("keeps checking with the current generation", store.Rotations{Requested: 1, Staged: 1, Stuck: 1})
 	b.Body.Echo.Rotate = &asked
 	b.send(t, s, two, Base.Add(time.Hour+7*time.Minute))
 	want("used", store.Rotations{})
+
 	// Even if the clock is set back, a new request must get a later timestamp than all answered requests.
 	if at := ask(Base.Add(-time.Hour), 0); !at.After(Base.Add(time.Hour + 7*time.Minute)) {
 		t.Fatal("the new request's timestamp is not later than the earlier ones:", at)
 	}
+
 	b.Body.Echo.Rotate = nil
 	if _, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: Base, Delete: true}); err != nil {
 		t.Fatal(err)
 	}
+
 	want("deleted", store.Rotations{})
 	// If the clock was set back, a credential's issue time can be in the future. Such a credential counts as old
 	// enough for OlderThan, so its machine is asked to rotate.
 	c := newBox(t, s, Owner)
 	c.send(t, s, c.Secret, Base)
+
 	r, err := s.Edit(t.Context(), c.ID, store.Change{By: Owner, At: Base.Add(-time.Hour), Ask: &machine.Wish{Kind: "rotate", OlderThan: time.Hour}})
 	if err != nil || r.Asked.Rotate.IsZero() {
 		t.Fatal("after the clock was set back, the machine was not asked to rotate:", r, err)
@@ -136,10 +156,12 @@ func rotationsUnderWay(t *testing.T, f Fixture) { // R16, R20
 func askedAtOnce(t *testing.T, f Fixture) { // R16
 	s := f.Open(t)
 	defer s.Close()
+
 	b := newBox(t, s, Owner)
 	b.send(t, s, b.Secret, Base)
 	const many = 32
 	got := make([]time.Time, many)
+
 	var all sync.WaitGroup
 	for i := range many {
 		all.Go(func() {
@@ -151,12 +173,14 @@ func askedAtOnce(t *testing.T, f Fixture) { // R16
 			got[i] = r.Asked.Rotate
 		})
 	}
+
 	all.Wait()
 	for _, at := range got {
 		if at.IsZero() || !at.Equal(got[0]) {
 			t.Fatal("the requests were not merged:", got)
 		}
 	}
+
 	b.Body.Echo.Rotate = &got[0]
 	if out := b.send(t, s, b.Secret, Base.Add(time.Hour)); !out.Asked.Rotate.IsZero() {
 		t.Fatal("a request is still open after the answer:", out.Asked)
@@ -166,6 +190,7 @@ func askedAtOnce(t *testing.T, f Fixture) { // R16
 func requests(t *testing.T, f Fixture) { // R16
 	s := f.Open(t)
 	defer s.Close()
+
 	b := newBox(t, s, Owner)
 	b.send(t, s, b.Secret, Base)
 	ask := func(kind string, at time.Time) {
@@ -174,22 +199,26 @@ func requests(t *testing.T, f Fixture) { // R16
 			t.Fatal(err)
 		}
 	}
+
 	ask("logs", Base)
 	ask("logs", Base.Add(time.Second)) // this request is merged into the first one
 	out := b.send(t, s, b.Secret, Base)
 	if !out.Asked.Logs.Equal(Base) || !out.Asked.Rotate.IsZero() {
 		t.Fatal(out.Asked)
 	}
+
 	wrong := Base.Add(-time.Second)
 	b.Body.Echo.Logs = &wrong
 	if out = b.send(t, s, b.Secret, Base); !out.Asked.Logs.Equal(Base) {
 		t.Fatal("an answer with the wrong timestamp cleared the request")
 	}
+
 	right := Base
 	b.Body.Echo.Logs = &right
 	if out = b.send(t, s, b.Secret, Base); !out.Asked.Logs.IsZero() {
 		t.Fatal(out.Asked)
 	}
+
 	ask("logs", Base.Add(time.Minute))
 	if out = b.send(t, s, b.Secret, Base); out.Asked.Logs.IsZero() {
 		t.Fatal("a newer request was cleared by an older answer")

@@ -71,6 +71,7 @@ func rebootingMachineKeepsItsPlace(t *testing.T, f Fixture) {
 	b[0].Instance = "restarted"
 	r.checks(b[0], "first", Running()) // the agent has restarted, but not the machine
 	f.Crash(t, r.s)
+
 	r.s = f.Open(t)
 	r.gets(b[1], "")
 	r.waits(b[1], "up", wire.OrderWaitsPlace)
@@ -91,15 +92,18 @@ func machineThatStaysDownPausesBatch(t *testing.T, f Fixture) {
 	if r.paused() != 0 {
 		t.Error("the batch is listed as paused too early")
 	}
+
 	r.longAfter()
 	r.gets(b[1], "")
 	if r.paused() != 1 {
 		t.Error("the batch is not listed as paused")
 	}
+
 	r.awaits(b[0], wire.AwaitsBoot, true)
 	if counts := r.is(wire.BatchPaused, "done:1 waiting:1").Counts; counts.Succeeded != 1 || counts.Silent != 1 {
 		t.Errorf("want one machine that has its result and is silent, got %+v", counts)
 	}
+
 	r.checks(b[0], "second", Running())
 	if r.paused() != 0 {
 		t.Error("the batch is still listed as paused")

@@ -53,6 +53,7 @@ func inviteAs(t *testing.T, s store.Store, by machine.By, person, role string) s
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return invitation
 }
 
@@ -70,17 +71,21 @@ func operatorManagesMachines(t *testing.T, s store.Store, dana, ola machine.By) 
 	ctx := t.Context()
 	box := newBox(t, s, dana)
 	submit(t, s, box, "nightly", dana, nil)
+
 	orders, _, err := s.Orders(ctx, store.OrderFilter{Limit: 10, Now: Base}, ola)
 	if err != nil || len(orders) != 1 {
 		t.Errorf("an operator sees %d orders of another person: %v", len(orders), err)
 	}
+
 	if _, err := s.Edit(ctx, box.ID, store.Change{By: ola, At: Base, Delete: true}); err != nil {
 		t.Error("an operator cannot delete another person's machine:", err)
 	}
+
 	tokenOf(t, s, dana)
 	if _, err := s.DeleteToken(ctx, "ci", ola, Base); err == nil {
 		t.Error("an operator has deleted an owner's token")
 	}
+
 	for _, c := range []store.PersonChange{
 		{Name: "dana", Lock: true},
 		{Name: "dana", AddKey: &store.Key{Fingerprint: "SHA256:x"}},
@@ -91,6 +96,7 @@ func operatorManagesMachines(t *testing.T, s store.Store, dana, ola machine.By) 
 			t.Errorf("%+v: %v", c, err)
 		}
 	}
+
 	_, err = s.ChangePerson(ctx, store.PersonChange{By: dana, At: Base, Name: "dana", Role: wire.RoleOperator})
 	if !errors.Is(err, store.ErrLastOwner) {
 		t.Error("the last owner becomes an operator:", err)
@@ -159,12 +165,14 @@ func onlyFirstSecurityKeyNeedsNoTouch(t *testing.T, s store.Store, dana, _ machi
 func expiringKeys(t *testing.T, f Fixture) {
 	s := f.Open(t)
 	defer s.Close()
+
 	until := Base.AddDate(0, 0, 20)
 	_, err := s.ChangePerson(t.Context(), store.PersonChange{By: machine.By{Actor: "local:restore", Owner: true}, At: Base, Name: "ci", Role: wire.RoleLimited,
 		Access: []store.AccessKey{{Fingerprint: "SHA256:ends", Key: "a", Until: until}, {Fingerprint: "SHA256:stays", Key: "b"}}})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for day, want := range map[int]int{5: 0, 6: 1, 19: 1, 20: 0} {
 		if keys, err := s.ExpiringKeys(t.Context(), Base.AddDate(0, 0, day)); err != nil || len(keys) != want {
 			t.Errorf("day %d: got %v (%v), want %d keys", day, keys, err, want)

@@ -14,6 +14,7 @@ func shortChecks(t *testing.T, f Fixture) { // R45
 	b := newBox(t, s, Owner)
 	b.send(t, s, b.Secret, Base)
 	stored := row(t, s, b.ID).Told.Digest
+
 	send := func(start []byte, at time.Time) store.CheckInResult {
 		b.Seq++
 		c := machine.CheckIn{Presented: machine.Bearer(b.Secret.Digest()), Mark: wire.CheckHeader{Instance: b.Instance, Seq: b.Seq}, At: at, Short: true}
@@ -24,6 +25,7 @@ func shortChecks(t *testing.T, f Fixture) { // R45
 		}
 		return out
 	}
+
 	accepted := Base.Add(time.Second)
 	if send(stored[:len(wire.ShortDigest{})], accepted).NeedFull {
 		t.Error("the store asks for a body that it has")
@@ -31,6 +33,7 @@ func shortChecks(t *testing.T, f Fixture) { // R45
 	if !send([]byte("other!"), Base.Add(2*time.Second)).NeedFull {
 		t.Error("the store accepts a short check for another body")
 	}
+
 	if r := row(t, s, b.ID); !r.LastCheck.Equal(accepted) || r.Told.Digest != stored {
 		t.Errorf("the last check was at %s, want %s; the digest is %x, want %x", r.LastCheck, accepted, r.Told.Digest, stored)
 	}
@@ -47,6 +50,7 @@ func resultBringsFacts(t *testing.T, f Fixture) { // R18, R45
 	if got := row(t, r.s, b.ID).Told.Facts; got["till"] != "2" || got["peer"] != "[address]" {
 		t.Errorf("after the result, the facts are %v", got)
 	}
+
 	b.send(t, r.s, b.Secret, r.now.Add(time.Minute)) // the same body as before, as after a change that was taken back
 	if got := row(t, r.s, b.ID).Told.Facts; got["till"] != "1" {
 		t.Errorf("after the next check, the facts are %v", got)

@@ -104,6 +104,7 @@ func Run(t *testing.T, fresh func(t *testing.T) Fixture) {
 	} {
 		t.Run(c.name, func(t *testing.T) { c.f(t, fresh(t)) })
 	}
+
 	t.Run("Batches", func(t *testing.T) { runBatches(t, fresh) })
 	t.Run("ChangesOfRightsNeedKey", func(t *testing.T) { changesNeedAKey(t, fresh) })
 	t.Run("Roles", func(t *testing.T) { runRoles(t, fresh) })
@@ -191,26 +192,31 @@ func row(t *testing.T, s store.Store, id string) *machine.Row {
 func life(t *testing.T, f Fixture) { // R23
 	s := f.Open(t)
 	defer s.Close()
+
 	b := newBox(t, s, Owner)
 	if r := row(t, s, b.ID); !r.LastCheck.IsZero() || r.Owner != "dana" {
 		t.Fatalf("%+v", r)
 	}
+
 	at := Base.Add(time.Minute)
 	for i := range 3 {
 		if out := b.send(t, s, b.Secret, at.Add(time.Duration(i)*time.Second)); out.Standing != machinecred.Current || out.Generation != 1 {
 			t.Fatalf("%+v", out)
 		}
 	}
+
 	if r := row(t, s, b.ID); !r.LastCheck.Equal(at.Add(2*time.Second)) || r.Told.Said != wire.SaidRunning {
 		t.Fatalf("%+v", r)
 	}
 	if out := b.send(t, s, secret.New("fm_"), at); out.Standing != machinecred.Unknown {
 		t.Fatalf("%+v", out)
 	}
+
 	stranger := &Box{ID: wire.NewMachineID(), Instance: "a", Body: Running()}
 	if out := stranger.send(t, s, b.Secret, at); out.Standing != machinecred.Unknown {
 		t.Fatalf("%+v", out)
 	}
+
 	stranger.ID = "not an ID"
 	if out := stranger.send(t, s, b.Secret, at); out.Standing != machinecred.Unknown {
 		t.Fatalf("%+v", out)
@@ -249,6 +255,7 @@ func clean(t *testing.T, s store.Store) {
 func admission(t *testing.T, f Fixture) { // R6, R23
 	s := f.Open(t)
 	defer s.Close()
+
 	inst := secret.New("").Digest()
 	admit := func(by machine.By, sec secret.Text) (store.Admitted, error) {
 		return s.Admit(t.Context(), machine.Admission{By: by, Installation: inst, Credential: sec.Digest(), Name: "web"}, Base)
@@ -258,20 +265,24 @@ func admission(t *testing.T, f Fixture) { // R6, R23
 	if err != nil || a.Outcome != machinecred.Made {
 		t.Fatal(a, err)
 	}
+
 	id := a.Row.ID
 	if a, err = admit(Member, first); err != nil || a.Outcome != machinecred.Same || a.Row.ID != id {
 		t.Fatal(a, err)
 	}
+
 	if _, err = admit(Other, second); !errors.Is(err, machine.ErrNotYours) {
 		t.Fatal(err)
 	}
 	if a, err = admit(Member, second); err != nil || a.Outcome != machinecred.Replaced || a.Row.ID != id {
 		t.Fatal(a, err)
 	}
+
 	b := &Box{ID: id, Instance: "a", Body: Running()}
 	if out := b.send(t, s, first, Base); out.Standing != machinecred.Unknown {
 		t.Fatal(out)
 	}
+
 	if out := b.send(t, s, second, Base); out.Standing != machinecred.Current {
 		t.Fatal(out)
 	}
@@ -281,6 +292,7 @@ func admission(t *testing.T, f Fixture) { // R6, R23
 	if out := b.send(t, s, third, Base); out.Standing != machinecred.Unknown {
 		t.Fatal(out)
 	}
+
 	if _, err := s.Edit(t.Context(), id, store.Change{By: Member, At: Base, Delete: true}); err != nil {
 		t.Fatal(err)
 	}
@@ -293,6 +305,7 @@ func admission(t *testing.T, f Fixture) { // R6, R23
 func admissionRace(t *testing.T, f Fixture) { // R6: never a second machine for one installation
 	s := f.Open(t)
 	defer s.Close()
+
 	inst := secret.New("").Digest()
 	ids := make([]string, 16)
 	var wg sync.WaitGroup
@@ -304,6 +317,7 @@ func admissionRace(t *testing.T, f Fixture) { // R6: never a second machine for 
 			}
 		})
 	}
+
 	wg.Wait()
 	slices.Sort(ids)
 	if u := slices.Compact(ids); len(u) != 1 || u[0] == "" {
@@ -315,6 +329,7 @@ func admissionRace(t *testing.T, f Fixture) { // R6: never a second machine for 
 func sequence(t *testing.T, f Fixture) { // R12
 	s := f.Open(t)
 	defer s.Close()
+
 	b := newBox(t, s, Owner)
 	at := func(n int) time.Time { return Base.Add(time.Duration(n) * time.Second) }
 	say := func(seq uint64, body wire.CheckBody, n int) *machine.Row {
@@ -325,18 +340,21 @@ func sequence(t *testing.T, f Fixture) { // R12
 		}
 		return row(t, s, b.ID)
 	}
+
 	say(1, Running(), 1)
 	say(2, Running(), 2)
 	say(5, Running(), 5) // a plain check, so its sequence number is only in memory
 	if r := say(3, Stopping(wire.ReasonPerson), 6); r.Told.Said != wire.SaidRunning || !r.LastCheck.Equal(at(5)) {
 		t.Fatalf("a late check changed something: %+v", r)
 	}
+
 	if r := say(6, Stopping(wire.ReasonPerson), 7); r.Told.Said != wire.SaidStopping || r.Told.Reason != wire.ReasonPerson {
 		t.Fatalf("%+v", r)
 	}
 	if r := say(4, Running(), 8); r.Told.Said != wire.SaidStopping {
 		t.Fatalf("%+v", r)
 	}
+
 	b.Instance = "b"
 	if r := say(1, Running(), 9); r.Told.Said != wire.SaidRunning || !r.LastCheck.Equal(at(9)) {
 		t.Fatalf("%+v", r)
@@ -346,6 +364,7 @@ func sequence(t *testing.T, f Fixture) { // R12
 func ownership(t *testing.T, f Fixture) { // R8, R13
 	s := f.Open(t)
 	defer s.Close()
+
 	b := newBox(t, s, Member)
 	name, kind := "x", "rotate"
 	for _, ch := range []store.Change{
@@ -362,6 +381,7 @@ func ownership(t *testing.T, f Fixture) { // R8, R13
 			}
 		}
 	}
+
 	for _, by := range []machine.By{Member, Owner} {
 		n := "of-" + by.Person
 		if r, err := s.Edit(t.Context(), b.ID, store.Change{By: by, At: Base, Rename: &n}); err != nil || r.Name != n {
@@ -373,6 +393,7 @@ func ownership(t *testing.T, f Fixture) { // R8, R13
 func names(t *testing.T, f Fixture) { // R14
 	s := f.Open(t)
 	defer s.Close()
+
 	b := newBox(t, s, Owner)
 	for _, step := range []struct{ says, name string }{
 		{"", ""}, {"192.0.2.7", ""}, {"ip-10-0-0-7", ""}, {"Web-1.Example.ORG", "web-1"}, {"other", "web-1"},
@@ -383,11 +404,13 @@ func names(t *testing.T, f Fixture) { // R14
 			t.Errorf("after a check with the host name %q, the name is %q, want %q", step.says, r.Name, step.name)
 		}
 	}
+
 	c := newBox(t, s, Owner)
 	mine := "mine"
 	if _, err := s.Edit(t.Context(), c.ID, store.Change{By: Owner, At: Base, Rename: &mine}); err != nil {
 		t.Fatal(err)
 	}
+
 	c.send(t, s, c.Secret, Base)
 	if r := row(t, s, c.ID); r.Name != "mine" {
 		t.Error(r.Name)
@@ -402,10 +425,12 @@ func firstCheckLost(t *testing.T, f Fixture) { // R19
 	if err := s.Flush(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	b.send(t, s, b.Secret, Base.Add(time.Second))
 	f.Crash(t, s)
 	s = f.Open(t)
 	defer s.Close()
+
 	p := machine.Policy{Interval: time.Minute}
 	if word, _ := p.Presence(row(t, s, b.ID).LastCheck, Base.Add(2*time.Second), s.Epoch()); word != wire.Present {
 		t.Errorf("after an outage of the plane, the machine is %s, want present: last check %v, %+v", word, row(t, s, b.ID).LastCheck, s.Epoch())
@@ -418,6 +443,7 @@ func reopen(t *testing.T, f Fixture) {
 	b.Body = Running("disk_floor")
 	b.send(t, s, b.Secret, Base)
 	b.send(t, s, b.Secret, Base.Add(time.Minute))
+
 	two := secret.New("fm_")
 	if _, err := s.Rotate(t.Context(), store.Rotation{
 		Machine:    b.ID,
@@ -428,19 +454,23 @@ func reopen(t *testing.T, f Fixture) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	dead := newBox(t, s, Owner)
 	dead.send(t, s, dead.Secret, Base)
 	if _, err := s.Edit(t.Context(), dead.ID, store.Change{By: Owner, At: Base, Delete: true}); err != nil {
 		t.Fatal(err)
 	}
+
 	before := row(t, s, b.ID)
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	s = f.Open(t)
 	if s.Epoch().Alive.IsZero() || s.Epoch().Opened.Before(s.Epoch().Alive) {
 		t.Errorf("%+v", s.Epoch())
 	}
+
 	if after := row(t, s, b.ID); !reflect.DeepEqual(after, before) {
 		t.Errorf("the row changed when the store was opened again:\n%+v\n%+v", before, after)
 	}
@@ -450,10 +480,12 @@ func reopen(t *testing.T, f Fixture) {
 	if out := b.send(t, s, two, Base); out.Standing != machinecred.Next {
 		t.Error(out)
 	}
+
 	// The store has confirmed that the staged secret is now current, so this change must survive a crash.
 	f.Crash(t, s)
 	s = f.Open(t)
 	defer s.Close()
+
 	if out := b.send(t, s, b.Secret, Base); out.Standing != machinecred.Behind {
 		t.Error("the promotion was lost:", out)
 	}
@@ -466,6 +498,7 @@ func reopen(t *testing.T, f Fixture) {
 func auditChain(t *testing.T, f Fixture) {
 	s := f.Open(t)
 	defer s.Close()
+
 	changed := s.AuditChanged()
 	b := newBox(t, s, Owner)
 	select {
@@ -473,15 +506,18 @@ func auditChain(t *testing.T, f Fixture) {
 	default:
 		t.Error("AuditChanged did not announce a new entry")
 	}
+
 	c := newBox(t, s, Owner)
 	for _, x := range []*Box{b, c} {
 		x.send(t, s, x.Secret, Base)
 	}
+
 	s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: Base.Add(time.Hour), Delete: true})
 	all, err := s.Audit(t.Context(), store.AuditFilter{})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	head := audit.Genesis
 	var actions []string
 	for _, e := range all.Entries {
@@ -490,13 +526,16 @@ func auditChain(t *testing.T, f Fixture) {
 		}
 		actions = append(actions, e.Action)
 	}
+
 	want := []string{"machine.admit", "machine.admit", "machine.name", "machine.name", "machine.delete"}
 	if head != all.Head || !slices.Equal(actions, want) {
 		t.Fatal(head, all.Head, actions)
 	}
+
 	if got, err := s.AuditHead(t.Context()); err != nil || got != head {
 		t.Fatal(got, err)
 	}
+
 	for _, q := range []struct {
 		f store.AuditFilter
 		n int
@@ -515,6 +554,7 @@ func auditChain(t *testing.T, f Fixture) {
 func manyAtOnce(t *testing.T, f Fixture) {
 	s := f.Open(t)
 	defer s.Close()
+
 	const n = 700 // more machines than one page of the bolt store holds
 	boxes := make([]*Box, n)
 	var wg sync.WaitGroup
@@ -530,6 +570,7 @@ func manyAtOnce(t *testing.T, f Fixture) {
 			}
 		})
 	}
+
 	wg.Wait()
 	got := map[string]time.Time{}
 	err := s.EachMachine(t.Context(), func(r *machine.Row) error {
@@ -539,11 +580,13 @@ func manyAtOnce(t *testing.T, f Fixture) {
 	if err != nil || len(got) != n {
 		t.Fatal(len(got), err)
 	}
+
 	for i, b := range boxes {
 		if !got[b.ID].Equal(Base.Add(time.Duration(i) * time.Second)) {
 			t.Fatalf("the last check of machine %d was at %s, want %s", i, got[b.ID], Base.Add(time.Duration(i)*time.Second))
 		}
 	}
+
 	if st := s.Stats(); st.Machines != n {
 		t.Error(st)
 	}

@@ -14,18 +14,21 @@ func rollbackHoldsOlderOrders(t *testing.T, f Fixture) {
 	r.single(claimed, "claimed", Owner, nil)
 	r.gets(claimed, "claimed")
 	r.single(repair, "repair", Owner, func(o *wire.OrderSubmission) { o.Repair = true })
+
 	for kind, b := range map[string]*Box{wire.KindSigners: removal, wire.KindUpkeep: uninstall} {
 		batch := &wire.BatchSubmission{ID: kind, Size: 1, About: &wire.BatchAbout{Kind: kind}, Orders: []wire.OrderSubmission{orderFor(b, kind)}}
 		if _, err := r.s.SubmitBatch(t.Context(), batch, Owner, r.now); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	note := func(want bool) {
 		t.Helper()
 		if noted, err := r.s.NoteRollback(t.Context(), store.Evidence{Entry: 99}, r.now); noted != want || err != nil {
 			t.Fatalf("the evidence counts as new: %v (%v), want %v", noted, err, want)
 		}
 	}
+
 	note(true)
 	r.single(later, "later", Owner, nil)
 	note(false)
@@ -41,18 +44,22 @@ func rollbackHoldsOlderOrders(t *testing.T, f Fixture) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := r.s.ResolveRollback(t.Context(), timeline.Epoch, "local:restore", r.now); err != nil {
 		t.Fatal(err)
 	}
+
 	note(false)
 	for b, want := range map[*Box]string{plain: wire.OrderPlaneRestored, claimed: wire.OrderPlaneRestored, repair: "", later: ""} {
 		if o := r.orders(store.OrderFilter{Machine: b.ID}, Owner)[0]; o.Code != want {
 			t.Errorf("after the recovery, order %s has the code %q, want %q", o.ID, o.Code, want)
 		}
 	}
+
 	if timeline, err := r.s.Timeline(t.Context()); timeline.Rollback != nil || err != nil {
 		t.Errorf("the rollback is still unresolved: %+v, %v", timeline.Rollback, err)
 	}
+
 	r.unresolved(wire.KindUpkeep, "claimed", "plain")
 	notRun := &wire.OrderReport{State: wire.OrderRefused, Code: wire.OrderNotRun}
 	r.report(plain, "plain", notRun)

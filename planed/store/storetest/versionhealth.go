@@ -22,13 +22,16 @@ func unhealthyVersionStopsSpreading(t *testing.T, f Fixture) { // R53
 		}
 		sub.Orders = append(sub.Orders, o)
 	}
+
 	if _, err := r.s.SubmitBatch(t.Context(), sub, Owner, r.now); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, b := range []*Box{first, unexplained} {
 		r.gets(b, "till2")
 		r.report(b, "till2", &wire.OrderReport{State: wire.OrderDone, Exit: new(0), Releases: []wire.MachineRelease{{ReleaseMark: mark, Unhealthy: true}}})
 	}
+
 	f.Crash(t, r.s)
 	r.s = f.Open(t)
 	r.waits(late, "till2", wire.OrderWaitsHealth)
@@ -36,6 +39,7 @@ func unhealthyVersionStopsSpreading(t *testing.T, f Fixture) { // R53
 	if o, err := r.s.CancelOrder(t.Context(), frozen.ID, "till2", wire.OrderOutdated, Owner, r.now); err != nil || o.Code != wire.OrderOutdated {
 		t.Errorf("the cancellation gives %+v, %v", o, err)
 	}
+
 	r.installs(named, "till2", mark)
 	r.gets(late, "till2")
 }
@@ -83,19 +87,23 @@ func healthHoldOutlastsRemovalOfFailingMachine(t *testing.T, f Fixture) { // R53
 			o.Basis = &wire.OrderBasis{}
 			sub.Orders = append(sub.Orders, o)
 		}
+
 		if _, err := r.s.SubmitBatch(t.Context(), sub, Owner, r.now); err != nil {
 			t.Fatal(err)
 		}
+
 		r.gets(sick, id)
 		r.report(sick, id, &wire.OrderReport{State: wire.OrderDone, Exit: new(0), Releases: []wire.MachineRelease{{ReleaseMark: mark, Unhealthy: true}}})
 		removal.By, removal.At = Owner, r.now
 		if _, err := r.s.Edit(t.Context(), sick.ID, removal); err != nil {
 			t.Fatal(err)
 		}
+
 		r.waits(late, id, wire.OrderWaitsHealth)
 		if found, err := r.s.Releases(t.Context(), Owner, r.now); err != nil || !slices.Equal(found.LeftFailing[id], []int64{mark.Number}) {
 			t.Errorf("the report should list %s as left while failing, but has %v, %v", mark, found.LeftFailing, err)
 		}
+
 		if _, err := r.s.CancelOrder(t.Context(), late.ID, id, wire.OrderOutdated, Owner, r.now); err != nil {
 			t.Fatal(err)
 		}

@@ -22,15 +22,18 @@ func rights(t testing.TB, s store.Store, by machine.By, at time.Time) map[string
 		_, err := s.ChangePerson(ctx, c)
 		return err
 	}
+
 	session := by
 	session.Proof = rightschange.Proof{}
 	box, err := s.Admit(ctx, machine.Admission{By: session, Installation: secret.New("").Digest(), Credential: secret.New("fm_").Digest()}, at)
 	if err != nil {
 		t.Fatal("cannot admit a machine with only a session:", err)
 	}
+
 	to := "mo"
 	_, transfer := s.Edit(ctx, box.Row.ID, store.Change{By: by, At: at, Transfer: &to})
 	name := "t" + secret.New("").Digest().Hex()[:8]
+
 	return map[string]error{
 		"add a key":       person("dana", store.PersonChange{AddKey: &store.Key{Fingerprint: "SHA256:" + name, Key: "ssh-ed25519 AAAA"}}),
 		"remove a key":    person("dana", store.PersonChange{RemoveKey: "SHA256:spare"}),
@@ -70,6 +73,7 @@ func changesNeedAKey(t *testing.T, fresh func(*testing.T) Fixture) {
 		t.Run(name, func(t *testing.T) {
 			s := fresh(t).Open(t)
 			defer s.Close()
+
 			dana := join(t, s, "dana", wire.RoleOwner, "SHA256:d")
 			join(t, s, "mo", wire.RoleMember, "SHA256:m")
 			join(t, s, "ola", wire.RoleMember, "SHA256:o")
@@ -82,6 +86,7 @@ func changesNeedAKey(t *testing.T, fresh func(*testing.T) Fixture) {
 			}); err != nil {
 				t.Fatal(err)
 			}
+
 			if err := s.CreateToken(t.Context(), store.Token{
 				Name:      "ci",
 				Owner:     "dana",
@@ -90,6 +95,7 @@ func changesNeedAKey(t *testing.T, fresh func(*testing.T) Fixture) {
 			}, secret.New("ft_").Digest(), Owner); err != nil {
 				t.Fatal(err)
 			}
+
 			by := Owner
 			by.Session, by.Proof = dana.Digest(), c.proof
 			for what, err := range rights(t, s, by, Base.Add(c.after)) {
@@ -106,15 +112,18 @@ func changesNeedAKey(t *testing.T, fresh func(*testing.T) Fixture) {
 func newKeysVouchLater(t *testing.T, f Fixture) {
 	s := f.Open(t)
 	defer func() { s.Close() }()
+
 	ctx := t.Context()
 	join(t, s, "dana", wire.RoleOwner, "SHA256:d")
 	add := func(by machine.By, fp string, at time.Time) error {
 		_, err := s.ChangePerson(ctx, store.PersonChange{By: by, At: at, Name: "dana", AddKey: &store.Key{Fingerprint: fp, Key: "ssh-ed25519 AAAA"}})
 		return err
 	}
+
 	if err := add(Owner, "SHA256:new", Base); err != nil {
 		t.Fatal(err)
 	}
+
 	s.Close()
 	s = f.Open(t) // the key's waiting period must survive a restart
 	var young *rightschange.YoungError
@@ -123,6 +132,7 @@ func newKeysVouchLater(t *testing.T, f Fixture) {
 		if _, err := s.Login(ctx, l); err != nil {
 			t.Fatal("a new key cannot log in:", err)
 		}
+
 		by := Owner
 		by.Session = session.Digest()
 		for _, key := range []string{"", "SHA256:new"} {
@@ -133,10 +143,12 @@ func newKeysVouchLater(t *testing.T, f Fixture) {
 			}
 		}
 	}
+
 	// A key that was registered through an invitation can authorize changes immediately.
 	if err := add(Owner, "SHA256:other", Base); err != nil {
 		t.Fatal(err)
 	}
+
 	inv := secret.New("fi_")
 	if err := s.Invite(ctx, store.Invitation{
 		Actor:     "person:dana",
@@ -148,10 +160,12 @@ func newKeysVouchLater(t *testing.T, f Fixture) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	l, session := login("SHA256:other", inv, Base)
 	if _, err := s.Login(ctx, l); err != nil {
 		t.Fatal(err)
 	}
+
 	by := Owner
 	by.Session = session.Digest()
 	if err := add(by, "SHA256:fifth", Base); err != nil {
@@ -164,6 +178,7 @@ func newKeysVouchLater(t *testing.T, f Fixture) {
 func removedKeysStayAway(t *testing.T, f Fixture) {
 	s := f.Open(t)
 	defer s.Close()
+
 	ctx := t.Context()
 	join(t, s, "dana", wire.RoleOwner, "SHA256:d")
 	join(t, s, "mo", wire.RoleMember, "SHA256:old")
@@ -172,34 +187,41 @@ func removedKeysStayAway(t *testing.T, f Fixture) {
 		c.By, c.At, c.Name = Owner, at(n), "mo"
 		return s.ChangePerson(ctx, c)
 	}
+
 	for n, fp := range []string{"SHA256:before", "SHA256:thief", "SHA256:mine"} {
 		if _, err := do(time.Duration(n+1), store.PersonChange{AddKey: &store.Key{Fingerprint: fp, Key: "ssh-ed25519 AAAA"}}); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	l, session := login("SHA256:thief", secret.Text{}, at(3))
 	if _, err := s.Login(ctx, l); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := do(4, store.PersonChange{Lock: true}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := do(5, store.PersonChange{Unlock: true, Since: at(2), Keep: []string{"SHA256:mien"}}); !errors.As(err, new(*store.NoKeyError)) {
 		t.Fatal("unlock with an unknown fingerprint in Keep: want NoKeyError, got", err)
 	}
+
 	did, err := do(5, store.PersonChange{Unlock: true, Since: at(2), Keep: []string{"SHA256:mine"}})
 	if err != nil || !slices.Equal(did.Keys, []string{"SHA256:thief"}) {
 		t.Fatalf("%+v %v", did, err)
 	}
+
 	if _, err := s.Principal(ctx, session.Digest(), at(5)); !errors.Is(err, store.ErrNotFound) {
 		t.Error("session of a removed key, want ErrNotFound:", err)
 	}
+
 	for fp, want := range map[string]error{"SHA256:old": nil, "SHA256:before": nil, "SHA256:mine": nil, "SHA256:thief": store.ErrRefused} {
 		l, _ := login(fp, secret.Text{}, at(5))
 		if _, err := s.Login(ctx, l); !errors.Is(err, want) {
 			t.Errorf("%s: %v, want %v", fp, err, want)
 		}
 	}
+
 	inv := secret.New("fi_")
 	if err := s.Invite(ctx, store.Invitation{
 		Actor:     "person:dana",
@@ -211,13 +233,16 @@ func removedKeysStayAway(t *testing.T, f Fixture) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	l, _ = login("SHA256:thief", inv, at(6))
 	if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrKeyRemoved) {
 		t.Error("login of a removed key with an invitation, want ErrKeyRemoved:", err)
 	}
+
 	if _, err := do(7, store.PersonChange{AddKey: &store.Key{Fingerprint: "SHA256:thief", Key: "ssh-ed25519 AAAA"}}); err != nil {
 		t.Error("cannot add a removed key again:", err)
 	}
+
 	l, _ = login("SHA256:another", inv, at(7))
 	if _, err := s.Login(ctx, l); err != nil {
 		t.Error("the refused login used up the invitation:", err)
@@ -251,10 +276,12 @@ func removedKeysStayAway(t *testing.T, f Fixture) {
 func browserEndsWithLogin(t *testing.T, f Fixture) {
 	s := f.Open(t)
 	defer s.Close()
+
 	ctx := t.Context()
 	dana := join(t, s, "dana", wire.RoleOwner, "SHA256:d")
 	by := Owner
 	by.Session = dana.Digest()
+
 	open := func(now time.Time) (secret.Text, error) {
 		link, web := secret.New("fl_"), secret.New("fw_")
 		if err := s.MakeLink(ctx, by, "SHA256:d", link.Digest(), now, now.Add(2*time.Minute)); err != nil {
@@ -263,19 +290,23 @@ func browserEndsWithLogin(t *testing.T, f Fixture) {
 		_, err := s.SpendLink(ctx, link.Digest(), web.Digest(), now, now.Add(time.Hour))
 		return web, err
 	}
+
 	for range 70 {
 		if _, err := open(Base); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if _, err := s.Principal(ctx, dana.Digest(), Base); err != nil {
 		t.Fatal("opening many browser sessions evicted the login session:", err)
 	}
+
 	end := Base.Add(12 * time.Hour) // when the login session expires
 	web, err := open(end.Add(-time.Minute))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := s.Browser(ctx, web.Digest(), end.Add(-1)); err != nil {
 		t.Error(err)
 	}
@@ -285,9 +316,11 @@ func browserEndsWithLogin(t *testing.T, f Fixture) {
 	if err := s.Logout(ctx, dana.Digest(), end.Add(-1)); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := s.Browser(ctx, web.Digest(), end.Add(-1)); !errors.Is(err, store.ErrNotFound) {
 		t.Error("browser session after the logout, want ErrNotFound:", err)
 	}
+
 	late := Owner
 	late.Session = web.Digest()
 	if _, err := s.Look(ctx, secret.New("").Digest(), late, end.Add(-1)); !errors.Is(err, store.ErrSessionEnded) {
@@ -300,9 +333,11 @@ func browserEndsWithLogin(t *testing.T, f Fixture) {
 func thiefEndsNoOtherSession(t *testing.T, f Fixture) {
 	s := f.Open(t)
 	defer s.Close()
+
 	ctx := t.Context()
 	stolen := join(t, s, "dana", wire.RoleOwner, "SHA256:stolen")
 	join(t, s, "dana", wire.RoleOwner, "SHA256:d")
+
 	open := func(key string, at time.Time) secret.Text {
 		t.Helper()
 		l, session := login(key, secret.Text{}, at)
@@ -311,6 +346,7 @@ func thiefEndsNoOtherSession(t *testing.T, f Fixture) {
 		}
 		return session
 	}
+
 	link := func(session secret.Text) secret.Digest {
 		t.Helper()
 		by, link := Owner, secret.New("fl_").Digest()
@@ -320,15 +356,18 @@ func thiefEndsNoOtherSession(t *testing.T, f Fixture) {
 		}
 		return link
 	}
+
 	own := open("SHA256:d", Base)
 	ownLink := link(own)
 	link(stolen)
 	if _, err := s.SpendLink(ctx, ownLink, secret.New("fw_").Digest(), Base, Base.Add(time.Hour)); err != nil {
 		t.Error("a link from another login session was revoked:", err)
 	}
+
 	for i := range 70 {
 		open("SHA256:stolen", Base.Add(time.Duration(i+1)*time.Second))
 	}
+
 	if _, err := s.Principal(ctx, own.Digest(), Base); err != nil {
 		t.Error("a session opened with another key was revoked:", err)
 	}
@@ -342,10 +381,12 @@ func thiefEndsNoOtherSession(t *testing.T, f Fixture) {
 func recoveryEvictsThieves(t *testing.T, f Fixture) {
 	s := f.Open(t)
 	defer s.Close()
+
 	ctx := t.Context()
 	dana := join(t, s, "dana", wire.RoleOwner, "SHA256:d")
 	eve := join(t, s, "eve", wire.RoleOwner, "SHA256:e")
 	mo := join(t, s, "mo", wire.RoleMember, "SHA256:m")
+
 	thief := &store.Key{Fingerprint: "SHA256:thief", Key: "ssh-ed25519 AAAA"}
 	for _, c := range []store.PersonChange{{AddKey: thief}, {RemoveKey: "SHA256:d"}, {Lock: true}} {
 		c.By, c.At, c.Name = Owner, Base, "dana"
@@ -353,6 +394,7 @@ func recoveryEvictsThieves(t *testing.T, f Fixture) {
 			t.Fatal(err)
 		}
 	}
+
 	inv := secret.New("fi_")
 	if err := s.Invite(ctx, store.Invitation{
 		Actor:     "local:recover-owner",
@@ -365,24 +407,29 @@ func recoveryEvictsThieves(t *testing.T, f Fixture) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, session := range map[string]secret.Text{"dana": dana, "eve": eve} {
 		if _, err := s.Principal(ctx, session.Digest(), Base); !errors.Is(err, store.ErrNotFound) {
 			t.Errorf("a session of %s is valid: %v", name, err)
 		}
 	}
+
 	for _, fp := range []string{"SHA256:thief", "SHA256:e"} {
 		l, _ := login(fp, secret.Text{}, Base)
 		if _, err := s.Login(ctx, l); !errors.Is(err, store.ErrRefused) {
 			t.Errorf("%s can log in: %v", fp, err)
 		}
 	}
+
 	if _, err := s.Principal(ctx, mo.Digest(), Base); err != nil {
 		t.Error("a member was locked:", err)
 	}
+
 	l, _ := login("SHA256:d", inv, Base) // the recovery invitation must restore the key that the thief removed
 	if who, err := s.Login(ctx, l); err != nil || who.Role != wire.RoleOwner {
 		t.Error(who, err)
 	}
+
 	if problems, err := s.Verify(ctx); err != nil || len(problems) > 0 {
 		t.Error(problems, err)
 	}

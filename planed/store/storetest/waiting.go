@@ -78,6 +78,7 @@ func orderOutsideItsWindowIsOutOfTheWay(t *testing.T, f Fixture) { // R45
 	if offer := r.offer(b, twoHoursEast); offer.Order == nil || offer.Order.ID != "later" {
 		t.Fatalf("outside the window, a claim gets %+v", offer)
 	}
+
 	r.exits(b, "later", 0)
 	r.waits(b, "night", wire.OrderOutsideWindow)
 	for _, step := range []struct {
@@ -87,6 +88,7 @@ func orderOutsideItsWindowIsOutOfTheWay(t *testing.T, f Fixture) { // R45
 		r.now = Base.Add(step.hours * time.Hour)
 		r.wantAnnounced(b, step.open)
 	}
+
 	r.gets(b, "night") // the machine has moved to UTC
 }
 

@@ -74,6 +74,7 @@ func (Probe) Probe(ctx context.Context, h sdk.Host) ([]sdk.Finding, error) {
 	if f.DataDir == "" {
 		return nil, errors.New("the data directory is unknown")
 	}
+
 	found := []sdk.Finding{}
 	for _, look := range []func(context.Context, sdk.Host, sdk.Facts) ([]sdk.Finding, error){
 		service, disk, memory, clock, credential,
@@ -84,6 +85,7 @@ func (Probe) Probe(ctx context.Context, h sdk.Host) ([]sdk.Finding, error) {
 		}
 		found = append(found, fs...)
 	}
+
 	return found, nil
 }
 
@@ -102,25 +104,30 @@ func service(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error
 	if f.Scope == "" { // the agent is not installed yet
 		return nil, nil
 	}
+
 	var found []sdk.Finding
 	for _, need := range f.ServiceNeeds {
 		if f.Scope == sdk.ScopeSystem && (need == sdk.NeedLinger || need == sdk.NeedLogin) {
 			continue // a system service belongs to no login
 		}
+
 		check := needs[need]
 		if check == nil {
 			continue // skip unknown requirements, which come from a newer service manager plugin
 		}
+
 		unmet, err := check(ctx, h, f)
 		if err != nil {
 			return nil, err
 		}
+
 		for _, n := range unmet {
 			if !slices.ContainsFunc(found, func(o sdk.Finding) bool { return o.Code == n.Code }) {
 				found = append(found, n)
 			}
 		}
 	}
+
 	return found, nil
 }
 
@@ -171,10 +178,12 @@ func lostAtReboot(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, 
 			why = "crontab -l failed: " + oneLine(string(r.Stderr))
 		}
 	}
+
 	remedy := "set up crontab and a cron daemon for the account, then run fleet install again"
 	if strings.ContainsAny(f.DataDir, `%\`) {
 		why, remedy = "a crontab cannot contain a path with % or a backslash", "run fleet start MACHINE after each reboot, or install with another service manager"
 	}
+
 	return []sdk.Finding{{
 		Code: NotAtBoot, Severity: sdk.SeverityWarn,
 		Detail: "the agent does not start after a reboot: " + why,
@@ -195,6 +204,7 @@ func killedAtLogout(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding
 	if f.Init != "systemd" {
 		return nil, nil
 	}
+
 	r, err := h.Run(ctx, sdk.Command{Argv: killSettings})
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -202,15 +212,18 @@ func killedAtLogout(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding
 	if !kills(string(r.Stdout), f.User) {
 		return nil, nil
 	}
+
 	cgroup, _, err := h.ReadFile(ctx, "/proc/self/cgroup", 0)
 	if err != nil || !strings.Contains(string(cgroup), "/session-") {
 		return nil, err
 	}
+
 	spare := []string{f.User}
 	// The remedy replaces logind's list of exempt accounts. If root is exempt now, add it to the new list.
 	if !kills(string(r.Stdout), "root") {
 		spare = append(spare, "root")
 	}
+
 	return []sdk.Finding{{
 		Code: LoginBoundService, Severity: sdk.SeverityBlock,
 		Detail: "systemd-logind kills the agent when the login that started it ends (KillUserProcesses=yes)",
@@ -237,6 +250,7 @@ func disk(ctx context.Context, h sdk.Host, f sdk.Facts) (found []sdk.Finding, er
 	if err != nil {
 		return nil, fmt.Errorf("cannot determine the free disk space: %w", err)
 	}
+
 	where := path.Clean(f.DataDir)
 	if st.ReadOnly {
 		return []sdk.Finding{{
@@ -244,6 +258,7 @@ func disk(ctx context.Context, h sdk.Host, f sdk.Facts) (found []sdk.Finding, er
 			Remedy: "check the disk for errors, then remount the file system writable" + byRepair + "COMMAND",
 		}}, nil
 	}
+
 	// Skip a file system that reports a size of 0, because it has no limit. ramfs and many FUSE mounts report that
 	// size.
 	if s := below(st.BytesFree, floor.DiskBlock, floor.DiskWarn); s != "" && st.BytesTotal+st.BytesFree > 0 {
@@ -254,6 +269,7 @@ func disk(ctx context.Context, h sdk.Host, f sdk.Facts) (found []sdk.Finding, er
 			Remedy: "delete files on the file system of " + where + byRepair + "rm FILE",
 		})
 	}
+
 	if st.FilesTotal > 0 {
 		if s := below(st.FilesFree, inodeBlock, inodeWarn); s != "" {
 			found = append(found, sdk.Finding{
@@ -264,6 +280,7 @@ func disk(ctx context.Context, h sdk.Host, f sdk.Facts) (found []sdk.Finding, er
 			})
 		}
 	}
+
 	return found, nil
 }
 
@@ -272,10 +289,12 @@ func memory(ctx context.Context, h sdk.Host, f sdk.Facts) ([]sdk.Finding, error)
 	if err != nil {
 		return nil, fmt.Errorf("cannot determine the available memory: %w", err)
 	}
+
 	s := below(free, floor.MemoryBlock, floor.MemoryWarn)
 	if s == "" {
 		return nil, nil
 	}
+
 	return []sdk.Finding{{
 		Code: MemoryFloor, Severity: s,
 		Detail: fmt.Sprintf("%s of memory available; warnings start below %s, and work stops below %s",
@@ -294,10 +313,12 @@ func available(ctx context.Context, h sdk.Host, f sdk.Facts) (uint64, error) {
 		total, err := number(ctx, h, "hw.memsize")
 		return total / 100 * percent, err
 	}
+
 	b, _, err := h.ReadFile(ctx, "/proc/meminfo", 0)
 	if err != nil {
 		return 0, err
 	}
+
 	for line := range strings.Lines(string(b)) {
 		rest, ok := strings.CutPrefix(line, "MemAvailable:")
 		if !ok {
@@ -306,6 +327,7 @@ func available(ctx context.Context, h sdk.Host, f sdk.Facts) (uint64, error) {
 		kib, err := strconv.ParseUint(strings.TrimSuffix(strings.TrimSpace(rest), " kB"), 10, 53)
 		return kib * 1024, err
 	}
+
 	return 0, errors.New("no MemAvailable in /proc/meminfo")
 }
 
@@ -324,14 +346,17 @@ func clock(_ context.Context, _ sdk.Host, f sdk.Facts) ([]sdk.Finding, error) {
 	if f.ClockOffset == nil {
 		return nil, nil // the clocks were not compared yet
 	}
+
 	off := *f.ClockOffset
 	if off.Abs() < skewWarn {
 		return nil, nil
 	}
+
 	direction := "ahead of"
 	if off < 0 {
 		direction = "behind"
 	}
+
 	return []sdk.Finding{{
 		Code: ClockSkew, Severity: sdk.SeverityWarn,
 		Detail: fmt.Sprintf("the machine's clock is %s %s the plane's clock", strings.TrimPrefix(off.Round(time.Second).String(), "-"), direction),

@@ -77,6 +77,7 @@ func TestEachProblemIsReported(t *testing.T) { // R30
 	offset := func(d time.Duration) func(*machine) {
 		return func(m *machine) { m.facts.ClockOffset = &d }
 	}
+
 	for name, v := range map[string]struct {
 		change   func(*machine)
 		code     string
@@ -181,6 +182,7 @@ func TestFindsCrontabLineOfPlainManager(t *testing.T) { // R30
 	w.Bin("crontab", "t=$(dirname \"$0\")/../state/tab\ncase $1 in -l) cat \"$t\" || { echo no crontab for dana >&2; exit 1; } ;; *) cat >\"$t\" ;; esac\n")
 	w.Bin("busctl", "exit 1\n")
 	w.Host.F.Scope, w.Host.F.ServiceNeeds = sdk.ScopeUser, plain.Describe("1").Needs
+
 	codes := func() string {
 		found, err := Probe{}.Probe(t.Context(), w.Host)
 		if err != nil {
@@ -192,6 +194,7 @@ func TestFindsCrontabLineOfPlainManager(t *testing.T) { // R30
 		}
 		return out
 	}
+
 	if got := codes(); !strings.Contains(got, NotAtBoot) {
 		t.Errorf("before: %q", got)
 	}
@@ -207,6 +210,7 @@ func TestKillSettingsOfLogind(t *testing.T) {
 	if kills("b true\nas 0\nas 0\n", "root") {
 		t.Error("systemd-logind does not kill the processes of root by default")
 	}
+
 	for settings, want := range map[string]bool{
 		"":                                       false,
 		"b false\nas 0\nas 0\n":                  false,

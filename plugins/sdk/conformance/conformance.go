@@ -72,6 +72,7 @@ func (s *suite) check(name string, f func(ctx context.Context) error) {
 func (s *suite) checkFor(d time.Duration, name string, f func(ctx context.Context) error) {
 	ctx, cancel := context.WithTimeout(s.ctx, d)
 	defer cancel()
+
 	c := Check{Name: name}
 	switch err := f(ctx).(type) {
 	case nil:
@@ -81,6 +82,7 @@ func (s *suite) checkFor(d time.Duration, name string, f func(ctx context.Contex
 	default:
 		c.Detail = err.Error()
 	}
+
 	s.checks = append(s.checks, c)
 }
 

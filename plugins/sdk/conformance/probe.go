@@ -48,6 +48,7 @@ func Probe(ctx context.Context, p Prober, env ProbeEnv) []Check {
 		if len(codes) == 0 {
 			return errors.New("Codes returns no codes")
 		}
+
 		for i, c := range codes {
 			if !code.MatchString(c) || len(c) > 63 {
 				return fmt.Errorf("code %q must be lower-case words joined by underscores", c)
@@ -56,6 +57,7 @@ func Probe(ctx context.Context, p Prober, env ProbeEnv) []Check {
 				return fmt.Errorf("code %q is listed twice", c)
 			}
 		}
+
 		return nil
 	})
 
@@ -74,6 +76,7 @@ func Probe(ctx context.Context, p Prober, env ProbeEnv) []Check {
 		if err != nil {
 			return err
 		}
+
 		for i, f := range found {
 			switch {
 			case !slices.Contains(codes, f.Code):
@@ -88,6 +91,7 @@ func Probe(ctx context.Context, p Prober, env ProbeEnv) []Check {
 				return fmt.Errorf("the detail or remedy of finding %q has more than one line", f.Code)
 			}
 		}
+
 		return nil
 	})
 
@@ -121,8 +125,10 @@ func soon(event string, f func()) error {
 		defer close(done)
 		f()
 	}()
+
 	t := time.NewTimer(5 * time.Second)
 	defer t.Stop()
+
 	select {
 	case <-done:
 		return nil

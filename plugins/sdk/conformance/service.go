@@ -52,9 +52,11 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 		found = d
 		return err
 	})
+
 	if env.Spec.Details == nil {
 		env.Spec.Details = found.Details
 	}
+
 	s.check("detect returns a score and a reason", func(context.Context) error {
 		switch {
 		case found.Score < 0 || found.Score > 100:
@@ -66,11 +68,13 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 		}
 		return nil
 	})
+
 	s.check("render gives the same files for the same input", func(ctx context.Context) error {
 		a, err := m.Render(ctx, env.Facts, env.Spec)
 		if err != nil {
 			return err
 		}
+
 		b, err := m.Render(ctx, env.Facts, env.Spec)
 		if err != nil {
 			return err
@@ -78,8 +82,10 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 		if !reflect.DeepEqual(a, b) {
 			return errors.New("two calls of Render returned different files for the same facts and spec")
 		}
+
 		return renderedWell(a, env.Spec)
 	})
+
 	s.check("render handles directories with special characters", func(ctx context.Context) error {
 		var problems []string
 		for _, a := range awkward {
@@ -92,8 +98,10 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 				problems = append(problems, fmt.Sprintf("%q: %v", a, err))
 			}
 		}
+
 		return joined(problems)
 	})
+
 	s.check("render refuses names and paths that would add lines to a service file", func(ctx context.Context) error {
 		var problems []string
 		for _, name := range []string{"", "../x", "a/b", "a b", "a\nb"} {
@@ -103,17 +111,21 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 				problems = append(problems, fmt.Sprintf("the name %q was accepted in Spec.Name", name))
 			}
 		}
+
 		for _, a := range []string{"line\nExecStartPre=/bin/injected", "cr\rinjected", "nul\x00injected", "not\xffutf8"} {
 			spec := moved(env.Spec, path.Join("/srv", a))
 			if _, err := m.Render(ctx, env.Facts, spec); err == nil {
 				problems = append(problems, fmt.Sprintf("the path %q was accepted in %s", a, unchecked(ctx, m, env, a)))
 			}
 		}
+
 		if problems != nil {
 			return fmt.Errorf("call Spec.Check in Render: %w", joined(problems))
 		}
+
 		return nil
 	})
+
 	s.check("an unreachable machine has an unknown status", func(ctx context.Context) error {
 		st, err := m.Status(ctx, unreachable{env.Facts}, env.Spec)
 		if err == nil && st.State != sdk.StateUnknown {
@@ -121,22 +133,26 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 		}
 		return nil
 	})
+
 	s.check("calls return soon after their context ends", func(ctx context.Context) error {
 		ctx, cancel := context.WithCancel(ctx)
 		cancel()
 		return soon("its context had ended", func() { _, _ = m.Status(ctx, env.Host, env.Spec) })
 	})
+
 	canStart(s, m, env)
 	if !env.Live {
 		s.check("a test service", func(context.Context) error { return skip("the test may not change anything here") })
 		return s.checks
 	}
+
 	s.check("the service manager supports this machine", func(context.Context) error {
 		if found.Score == 0 || !slices.Contains(found.Scopes, env.Spec.Scope) {
 			return fmt.Errorf("the service manager does not support scope %s on this machine: %s", env.Spec.Scope, found.Reason)
 		}
 		return nil
 	})
+
 	life(s, m, env, found)
 	return s.checks
 }
@@ -179,9 +195,11 @@ func unchecked(ctx context.Context, m sdk.ServiceManager, env ServiceEnv, text s
 			copied = append(copied, field.name)
 		}
 	}
+
 	if len(copied) == 0 {
 		copied = all
 	}
+
 	return strings.Join(copied, ", ")
 }
 
@@ -189,6 +207,7 @@ func renderedWell(r sdk.Rendered, spec sdk.Spec) error {
 	if r.Unit == "" || len(r.Files) == 0 {
 		return errors.New("the unit name or the files are missing")
 	}
+
 	for _, f := range r.Files {
 		switch {
 		case !path.IsAbs(f.Path) || path.Clean(f.Path) != f.Path:
@@ -201,6 +220,7 @@ func renderedWell(r sdk.Rendered, spec sdk.Spec) error {
 			return fmt.Errorf("%s is empty", f.Path)
 		}
 	}
+
 	return nil
 }
 
@@ -209,6 +229,7 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 	h := &watched{Host: env.Host, desc: env.Description, phase: sdk.PhaseChange}
 	standIns := standIns{env.Spec}
 	spec := standIns.wrapped()
+
 	is := func(ctx context.Context, want ...sdk.State) (sdk.Status, error) {
 		var st sdk.Status
 		var err error
@@ -221,6 +242,7 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 			}
 		}
 	}
+
 	// If a step fails, the later steps are skipped, because they depend on it.
 	ok := true
 	step := func(name string, f func(ctx context.Context) error) {
@@ -235,6 +257,7 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 			return err
 		})
 	}
+
 	// Enable may fail with ErrUnsupported, provided that the error explains why the service cannot start at boot.
 	enable := func(ctx context.Context) (atBoot bool, err error) {
 		err = m.Enable(ctx, h, spec)
@@ -243,9 +266,11 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 		}
 		return err == nil, err
 	}
+
 	var r sdk.Rendered
 	var pid int
 	var atBoot bool
+
 	step("the service is absent before an install", func(ctx context.Context) (err error) {
 		if _, err = is(ctx, sdk.StateAbsent); err != nil {
 			return err
@@ -253,9 +278,11 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 		r, err = m.Render(ctx, env.Facts, spec)
 		return err
 	})
+
 	step("removing an absent service succeeds", func(ctx context.Context) error {
 		return errors.Join(m.Stop(ctx, h, spec), m.Disable(ctx, h, spec))
 	})
+
 	step("the service starts, and its status shows it", func(ctx context.Context) error {
 		if err := env.Write(append(standIns.files(), r.Files...)); err != nil {
 			return err
@@ -263,10 +290,12 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 		if err := m.Reload(ctx, h, spec); err != nil {
 			return err
 		}
+
 		var err error
 		if atBoot, err = enable(ctx); err != nil {
 			return err
 		}
+
 		started := m.Start(ctx, h, spec) // this error matters only if the service is not running afterwards
 		st, err := is(ctx, sdk.StateRunning)
 		switch {
@@ -277,9 +306,11 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 		case st.AtBoot != atBoot:
 			return fmt.Errorf("after Enable, the status has AtBoot %t, not %t", st.AtBoot, atBoot)
 		}
+
 		pid = st.PID
 		return standIns.awaitSession(ctx, h)
 	})
+
 	step("starting a running service changes nothing", func(ctx context.Context) error {
 		_ = m.Start(ctx, h, spec)
 		if _, err := enable(ctx); err != nil {
@@ -291,6 +322,7 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 		}
 		return err
 	})
+
 	step("a restart starts a new process", func(ctx context.Context) error {
 		if err := m.Restart(ctx, h, spec); err != nil {
 			return err
@@ -301,6 +333,7 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 		}
 		return err
 	})
+
 	// Later steps do not depend on these two checks.
 	for _, c := range []struct {
 		name  string
@@ -316,12 +349,14 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 			return c.check(ctx, h)
 		})
 	}
+
 	step("the service restarts after a crash", func(ctx context.Context) error { // R29
 		return standIns.crash(ctx, h, func() sdk.Status {
 			st, _ := m.Status(ctx, h, spec)
 			return st
 		})
 	})
+
 	step("the service stops, and stopping it again succeeds", func(ctx context.Context) error {
 		if err := errors.Join(m.Stop(ctx, h, spec), m.Stop(ctx, h, spec)); err != nil {
 			return err
@@ -329,6 +364,7 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 		_, err := is(ctx, sdk.StateStopped)
 		return err
 	})
+
 	step("the command for fleet start starts the service", func(ctx context.Context) error {
 		argv := startcommand.Of(ctx, m, env.Facts, spec, r)
 		if len(argv) == 0 {
@@ -337,6 +373,7 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 		if spec.Scope == sdk.ScopeUser && env.Facts.OS == "linux" { // agentd also sets this variable if the login has not
 			argv = append([]string{"/bin/sh", "-c", `XDG_RUNTIME_DIR=${XDG_RUNTIME_DIR:-/run/user/$(id -u)} exec "$@"`, "sh"}, argv...)
 		}
+
 		ran, err := h.Run(ctx, sdk.Command{Argv: argv})
 		if err != nil {
 			return err
@@ -344,15 +381,18 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 		if ran.Exit != 0 {
 			return fmt.Errorf("%q failed with exit code %d: %s", argv, ran.Exit, strings.TrimSpace(string(ran.Stderr)))
 		}
+
 		if _, err := is(ctx, sdk.StateRunning); err != nil {
 			return fmt.Errorf("after %q, %w", argv, err)
 		}
 		if err := m.Stop(ctx, h, spec); err != nil {
 			return err
 		}
+
 		_, err = is(ctx, sdk.StateStopped)
 		return err
 	})
+
 	step("the service does not start while the latch exists", func(ctx context.Context) error { // R29
 		if !found.LatchAware {
 			return skip("Detect reports that the service manager ignores the latch")
@@ -360,30 +400,36 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 		if err := env.SetLatch(true); err != nil {
 			return err
 		}
+
 		_ = m.Start(ctx, h, spec)
 		if st, err := is(ctx, sdk.StateStopped); err != nil {
 			return err
 		} else if st.PID != 0 {
 			return fmt.Errorf("the service started (process %d) even though the latch file exists", st.PID)
 		}
+
 		if err := env.SetLatch(false); err != nil {
 			return err
 		}
+
 		_ = m.Start(ctx, h, spec)
 		_, err := is(ctx, sdk.StateRunning)
 		return err
 	})
+
 	step("the service is removed completely", func(ctx context.Context) error {
 		_ = m.Start(ctx, h, spec)
 		if err := m.Disable(ctx, h, spec); err != nil {
 			return err
 		}
+
 		if err := env.Remove(r.Files); err != nil {
 			return err
 		}
 		if err := m.Reload(ctx, h, spec); err != nil {
 			return err
 		}
+
 		_, err := is(ctx, sdk.StateAbsent)
 		return err
 	})

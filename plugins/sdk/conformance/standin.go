@@ -74,6 +74,7 @@ func (s standIns) awaitSession(ctx context.Context, h sdk.Host) error {
 func (s standIns) crash(ctx context.Context, h sdk.Host, status func() sdk.Status) error {
 	ctx, cancel := context.WithTimeout(ctx, respawnPatience)
 	defer cancel()
+
 	killed := 0 // the number of starts before the crash
 	for {
 		st := status()
@@ -87,6 +88,7 @@ func (s standIns) crash(ctx context.Context, h sdk.Host, status func() sdk.Statu
 		case killed > 0 && len(pids) > killed && st.State == sdk.StateRunning:
 			return nil
 		}
+
 		if !pause(ctx) {
 			return fmt.Errorf("the service is not running %v after a crash; the service manager must restart the agent whenever it exits", respawnPatience)
 		}

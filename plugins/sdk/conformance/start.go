@@ -30,24 +30,30 @@ func canStart(s *suite, m sdk.ServiceManager, env ServiceEnv) {
 			}
 			return nil
 		}
+
 		if err := acts("Start", m.Start); err != nil {
 			return err
 		}
+
 		return acts("Restart", m.Restart)
 	})
+
 	s.check("the service gets the agent's program and arguments", func(ctx context.Context) error {
 		const program, argument = "conformanceprogram", "conformanceargument"
 		spec := env.Spec
 		spec.Argv = []string{path.Join(spec.DataDir, program), "run", argument}
+
 		r, err := m.Render(ctx, env.Facts, spec)
 		if err != nil {
 			return err
 		}
+
 		h := &recorder{unreachable: unreachable{env.Facts}, latch: spec.Latch}
 		h.facts.Phase = sdk.PhaseChange
 		for _, f := range r.Files {
 			h.text.Write(f.Content)
 		}
+
 		// Some service managers receive the program on a command line instead of in a file. If the files lack the
 		// program or its argument, call Reload, Enable and Start, and search the commands that they run too.
 		for _, do := range []func(context.Context, sdk.Host, sdk.Spec) error{m.Reload, m.Enable, m.Start} {
@@ -55,9 +61,11 @@ func canStart(s *suite, m sdk.ServiceManager, env ServiceEnv) {
 				_ = do(ctx, h, spec)
 			}
 		}
+
 		if !h.has(program) || !h.has(argument) {
 			return errors.New("Spec.Argv not found in full in the rendered files or the Reload, Enable and Start commands")
 		}
+
 		return nil
 	})
 }

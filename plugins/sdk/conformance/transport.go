@@ -46,34 +46,41 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 			return skip(err.Error())
 		}
 		defer end()
+
 		c, err := d.Dial(ctx, target("127.0.0.1", port))
 		if err != nil {
 			return err
 		}
 		defer c.Close()
+
 		_ = c.SetDeadline(time.Now().Add(10 * time.Second))
 		if err := expect(c, greeting); err != nil {
 			return err
 		}
+
 		big := make([]byte, 1<<20)
 		for i := range big {
 			big[i] = byte(i * 7)
 		}
+
 		wrote := make(chan error, 1)
 		go func() { // this goroutine ends at the latest when c is closed
 			_, err := c.Write(big)
 			wrote <- err
 		}()
+
 		back := make([]byte, len(big))
 		if _, err := io.ReadFull(c, back); err != nil {
 			return fmt.Errorf("cannot read the echo server's response: %w", err)
 		}
+
 		if err := <-wrote; err != nil {
 			return err
 		}
 		if string(back) != string(big) {
 			return errors.New("the received data differs from the sent data")
 		}
+
 		return nil
 	})
 
@@ -83,20 +90,24 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 			return skip(err.Error())
 		}
 		defer end()
+
 		for _, word := range []string{"one", "two"} {
 			c, err := d.Dial(ctx, target("127.0.0.1", port))
 			if err != nil {
 				return err
 			}
 			defer c.Close()
+
 			_ = c.SetDeadline(time.Now().Add(10 * time.Second))
 			if _, err := io.WriteString(c, word); err != nil {
 				return err
 			}
+
 			if err := expect(c, greeting+word); err != nil {
 				return err
 			}
 		}
+
 		return nil
 	})
 
@@ -106,6 +117,7 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 			return skip(err.Error())
 		}
 		defer end()
+
 		c, err := d.Dial(ctx, target("127.0.0.1", port))
 		if err != nil && err.Error() != "" && ctx.Err() == nil {
 			return nil // the transport noticed that the server had closed the connection
@@ -113,6 +125,7 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 			return err
 		}
 		defer c.Close()
+
 		_ = c.SetDeadline(time.Now().Add(10 * time.Second))
 		return expectEnd(c)
 	})
@@ -122,6 +135,7 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 		if err != nil {
 			return skip(err.Error())
 		}
+
 		end()
 		c, err := d.Dial(ctx, target("127.0.0.1", port))
 		if err == nil {
@@ -131,6 +145,7 @@ func Transport(ctx context.Context, d Dialer, env TransportEnv) []Check {
 		if err.Error() == "" {
 			return errors.New("the error has no message")
 		}
+
 		return nil
 	})
 
@@ -186,6 +201,7 @@ func listen(serve func(net.Conn) error) (port int, end func(), err error) {
 	if err != nil {
 		return 0, nil, err
 	}
+
 	done := make(chan struct{})
 	go func() { // this goroutine ends when l is closed
 		defer close(done)
@@ -203,6 +219,7 @@ func listen(serve func(net.Conn) error) (port int, end func(), err error) {
 			}()
 		}
 	}()
+
 	return l.Addr().(*net.TCPAddr).Port, func() { l.Close(); <-done }, nil
 }
 
@@ -225,32 +242,40 @@ func (s *suite) jumping(d Dialer, env TransportEnv) {
 			return skip(err.Error())
 		}
 		defer end()
+
 		hops := env.Hops.Hops()
 		last := hops[len(hops)-1].ID
 		before := env.Hops.Logins(last)
+
 		env.Hops.Refuse(last)
 		defer env.Hops.Refuse("")
+
 		c, err := d.Dial(ctx, env.Target("127.0.0.1", port))
 		if err == nil {
 			c.Close()
 			return errors.New("the transport connected through a jump host whose key was refused")
 		}
+
 		if n := env.Hops.Logins(last) - before; n > 0 {
 			return fmt.Errorf("the transport tried %d times to log in to a jump host whose key was refused", n)
 		}
+
 		return nil
 	})
+
 	s.check("a lost jump host ends the connection and is reported", func(ctx context.Context) error {
 		port, end, err := listen(echo)
 		if err != nil {
 			return skip(err.Error())
 		}
 		defer end()
+
 		c, err := d.Dial(ctx, env.Target("127.0.0.1", port))
 		if err != nil {
 			return err
 		}
 		defer c.Close()
+
 		_ = c.SetDeadline(time.Now().Add(10 * time.Second))
 		hops := env.Hops.Hops()
 		last := hops[len(hops)-1].ID
@@ -258,11 +283,14 @@ func (s *suite) jumping(d Dialer, env TransportEnv) {
 		if err := expectEnd(c); err != nil {
 			return err
 		}
+
 		within, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
+
 		if at := env.Hops.LostAt(within); at != last {
 			return fmt.Errorf("jump host %q was lost, but the transport reported %q as lost", last, at)
 		}
+
 		return nil
 	})
 }
@@ -273,21 +301,26 @@ func (s *suite) running(d Dialer, env TransportEnv) {
 		t := env.Target("127.0.0.1", 1)
 		t.Proxy.Command = "echo conformance-word >&2 && exit 9"
 		t.Proxy.Command = "sh -c '" + t.Proxy.Command + "'"
+
 		c, err := d.Dial(ctx, t)
 		if err == nil {
 			c.Close()
 			return errors.New("the transport returned a connection although the program failed")
 		}
+
 		within, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
+
 		if said := env.Hops.Heard(within); !strings.Contains(said, "conformance-word") {
 			return fmt.Errorf("the transport's message %q is missing the program's output", said)
 		}
 		if !strings.Contains(err.Error(), "9") {
 			return fmt.Errorf("the error %q does not contain the exit code 9", err)
 		}
+
 		return nil
 	})
+
 	s.check("closing the connection ends the program", func(ctx context.Context) error {
 		gone := make(chan struct{})
 		port, end, err := listen(func(c net.Conn) error {
@@ -298,10 +331,12 @@ func (s *suite) running(d Dialer, env TransportEnv) {
 			return skip(err.Error())
 		}
 		defer end()
+
 		c, err := d.Dial(ctx, env.Target("127.0.0.1", port))
 		if err != nil {
 			return err
 		}
+
 		c.Close()
 		return soon("the connection was closed", func() { <-gone })
 	})

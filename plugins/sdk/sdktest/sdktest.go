@@ -63,6 +63,7 @@ func (*Host) Progress(context.Context, string) {}
 func (h *Host) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	h.ran = append(h.ran, c)
 	switch {
 	case ctx.Err() != nil:
@@ -72,6 +73,7 @@ func (h *Host) Run(ctx context.Context, c sdk.Command) (sdk.Result, error) {
 	case h.Program == nil:
 		return sdk.Result{}, fs.ErrNotExist
 	}
+
 	return h.Program(c)
 }
 

@@ -74,15 +74,18 @@ func (k *keyExchange) parseNext() bool {
 		}
 		return complete
 	}
+
 	packet, rest, complete := cutString(k.unparsed) // a packet begins with its length, as a string does
 	if !complete {
 		return false
 	}
+
 	k.unparsed = rest
 	if len(packet) < 2 || int(packet[0]) > len(packet)-2 {
 		k.over = true
 		return false
 	}
+
 	payload := packet[1 : len(packet)-int(packet[0])]
 	switch payload[0] {
 	case msgNewKeys:
@@ -90,6 +93,7 @@ func (k *keyExchange) parseNext() bool {
 	case msgReply, msgGroupReply:
 		k.parseReply(payload[1:])
 	}
+
 	return true
 }
 

@@ -58,6 +58,7 @@ func (r *Refusal) Error() string {
 	case r.Keys == 0:
 		return s + ": there is no key to offer"
 	}
+
 	return s
 }
 
@@ -67,6 +68,7 @@ func (l *Login) Next(c *ssh.ClientAuthContext) (ssh.AuthMethod, error) {
 	if c.Metadata != nil {
 		l.session = c.Metadata.SessionID()
 	}
+
 	l.refusal.Methods = c.AllowedMethods
 	if n := len(c.PartialSuccessMethods); n > l.partial {
 		l.partial = n
@@ -77,11 +79,13 @@ func (l *Login) Next(c *ssh.ClientAuthContext) (ssh.AuthMethod, error) {
 			l.from = l.refused + 1
 		}
 	}
+
 	l.signed, l.refused = -1, -1
 	l.refusal.Partial = l.partial > 0
 	if !slices.Contains(c.AllowedMethods, publicKey) {
 		return nil, &l.refusal
 	}
+
 	if !l.loaded {
 		keys, err := l.Signers()
 		if err != nil {
@@ -89,13 +93,16 @@ func (l *Login) Next(c *ssh.ClientAuthContext) (ssh.AuthMethod, error) {
 		}
 		l.keys, l.loaded, l.refusal.Keys = keys, true, len(keys)
 	}
+
 	if l.from >= len(l.keys) {
 		return nil, &l.refusal
 	}
+
 	var rest []ssh.Signer
 	for i := l.from; i < len(l.keys); i++ {
 		rest = append(rest, &tracked{l.keys[i], l, i})
 	}
+
 	return ssh.PublicKeys(rest...), nil
 }
 
@@ -114,16 +121,19 @@ func (t *tracked) Algorithms() []string {
 	if able, ok := t.Signer.(ssh.MultiAlgorithmSigner); ok {
 		return able.Algorithms()
 	}
+
 	key := t.PublicKey()
 	if parsed, err := ssh.ParsePublicKey(key.Marshal()); err == nil { // an ssh-agent's keys arrive unparsed
 		key = parsed
 	}
+
 	if c, ok := key.(*ssh.Certificate); ok {
 		key = c.Key
 	}
 	if key.Type() == ssh.KeyAlgoRSA {
 		return []string{ssh.KeyAlgoRSASHA512, ssh.KeyAlgoRSASHA256}
 	}
+
 	return []string{key.Type()}
 }
 

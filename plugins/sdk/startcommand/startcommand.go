@@ -20,14 +20,17 @@ func Of(ctx context.Context, m sdk.ServiceManager, f sdk.Facts, s sdk.Spec, r sd
 	if len(r.StartArgv) > 0 || s.Scope != sdk.ScopeSystem {
 		return r.StartArgv
 	}
+
 	h := &simulated{facts: f, latch: s.Latch}
 	h.facts.Phase = sdk.PhaseChange
 	if f.UID != 0 {
 		h.facts.Privilege = sdk.PrivilegeSudo
 	}
+
 	err := m.Start(ctx, h, s)
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	isPlainRootCommand := h.last.AsRoot && len(h.last.Stdin) == 0 && len(h.last.Argv) > 0
 	if err != nil || h.count != 1 || !isPlainRootCommand {
 		return nil
@@ -35,6 +38,7 @@ func Of(ctx context.Context, m sdk.ServiceManager, f sdk.Facts, s sdk.Spec, r sd
 	if f.UID == 0 {
 		return h.last.Argv
 	}
+
 	return sdk.WithSudo(h.last.Argv...)
 }
 

@@ -28,12 +28,14 @@ func runWithTwoDomains(t *testing.T, program string, argv []string) string {
 			t.Fatal(err)
 		}
 	}
+
 	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Env = []string{"PATH=" + dir + ":/usr/bin:/bin"}
 	out, err := cmd.Output()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return string(out)
 }
 
@@ -76,6 +78,7 @@ func TestJobEmptiesLongLog(t *testing.T) {
 	s := example()
 	s.LogFile = filepath.Join(t.TempDir(), "log")
 	s.Argv = []string{"/bin/echo"}
+
 	for size, want := range map[int]int64{1000: 1000, 3 << 20: 0} {
 		if err := os.WriteFile(s.LogFile, make([]byte, size), 0o600); err != nil {
 			t.Fatal(err)

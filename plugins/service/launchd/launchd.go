@@ -87,6 +87,7 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 	if f.OS != "darwin" {
 		return sdk.Detection{Reason: "the system is " + f.OS}, nil
 	}
+
 	r, err := h.Run(ctx, sdk.Command{Argv: []string{"launchctl", "version"}})
 	if errors.Is(err, fs.ErrNotExist) || (err == nil && r.Exit != 0) {
 		return sdk.Detection{Reason: "launchctl is missing or does not work"}, nil
@@ -94,14 +95,17 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 	if err != nil {
 		return sdk.Detection{}, err
 	}
+
 	v, _, _ := strings.Cut(strings.TrimSpace(string(r.Stdout)), "\n")
 	d := sdk.Detection{
 		Score: 100, Reason: "launchd; this plugin has not been tested on a Mac yet", SparesSessions: true,
 		Logs: true, Version: v, Scopes: []sdk.Scope{sdk.ScopeUser},
 	}
+
 	if f.Privilege == sdk.PrivilegeRoot || f.Privilege == sdk.PrivilegeSudo {
 		d.Scopes = append(d.Scopes, sdk.ScopeSystem)
 	}
+
 	return d, nil
 }
 
@@ -110,16 +114,19 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	if err := check(s); err != nil {
 		return sdk.Rendered{}, err
 	}
+
 	j := job{
 		Label: Label(s), ProgramArguments: jobArgv(f, s), RunAtLoad: true, KeepAlive: keepAlive{SuccessfulExit: false},
 		ThrottleInterval: 10, AbandonProcessGroup: true, MaterializeDatalessFiles: true,
 		ProcessType: "Interactive", // launchd throttles every other type, and sessions inherit the limits
 		ExitTimeOut: max(1, int(s.StopTimeout/time.Second)), StandardOutPath: s.LogFile, StandardErrorPath: s.LogFile,
 	}
+
 	out := sdk.Rendered{Unit: j.Label, Caveats: []string{
 		"Even after an explicit stop, launchd starts the agent again at the next login or boot, but the agent then sends nothing to the plane.",
 		"This service manager has not been tested on a Mac.",
 	}}
+
 	file := sdk.File{Mode: 0o644, Owner: s.User}
 	if s.Scope == sdk.ScopeSystem {
 		j.UserName, file.Owner = s.User, "root"
@@ -133,10 +140,12 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 		out.Caveats = append(out.Caveats,
 			"In user scope, the agent starts after a reboot only when the account logs in. If it was started in a desktop session, it stops with that session.")
 	}
+
 	b, err := plist.MarshalIndent(j, plist.XMLFormat, "\t")
 	if err != nil {
 		return sdk.Rendered{}, err
 	}
+
 	file.Path, file.Content = plistPath(f.Home, s), append(b, '\n')
 	out.Files = []sdk.File{file}
 	return out, nil
@@ -149,19 +158,23 @@ func check(s sdk.Spec) error {
 	if s.Scope != sdk.ScopeUser && s.Scope != sdk.ScopeSystem {
 		return bad("scope %q", s.Scope)
 	}
+
 	inLabel := []string{s.Name}
 	if s.Scope == sdk.ScopeSystem {
 		inLabel = append(inLabel, s.User)
 	}
+
 	for _, n := range inLabel {
 		badStart := strings.HasPrefix(n, ".") || strings.HasPrefix(n, "-")
 		if n == "" || len(n) > 63 || badStart || strings.Trim(n, alphanumerics+"._-") != "" {
 			return bad("name %q", n)
 		}
 	}
+
 	if len(s.Argv) == 0 || !path.IsAbs(s.Argv[0]) {
 		return bad("the path of the program is not absolute")
 	}
+
 	for _, v := range append([]string{s.LogFile, s.Latch}, s.Argv...) {
 		// XML 1.0 does not allow U+FFFE, U+FFFF or most control characters.
 		isControl := func(r rune) bool { return r < 0x20 || r == 0x7f }
@@ -169,6 +182,7 @@ func check(s sdk.Spec) error {
 			return bad("a property list cannot contain %q", v)
 		}
 	}
+
 	return nil
 }
 
@@ -193,11 +207,13 @@ func loaded(ctx context.Context, h sdk.Host, s sdk.Spec) (f sdk.Facts, domain, o
 	if f, err = h.Facts(ctx); err != nil {
 		return f, "", "", err
 	}
+
 	for _, d := range domains(f, s) {
 		r, err := h.Run(ctx, sdk.Command{Argv: []string{"launchctl", "print", d + "/" + Label(s)}})
 		if err != nil {
 			return f, "", "", err
 		}
+
 		printed := string(r.Stdout)
 		switch {
 		case r.Exit != 0:
@@ -207,6 +223,7 @@ func loaded(ctx context.Context, h sdk.Host, s sdk.Spec) (f sdk.Facts, domain, o
 			domain, out = d, printed
 		}
 	}
+
 	return f, domain, out, nil
 }
 
@@ -255,6 +272,7 @@ func (Manager) kick(ctx context.Context, h sdk.Host, s sdk.Spec, flags ...string
 	if d == "" {
 		return fmt.Errorf("launchd has not loaded %s", Label(s))
 	}
+
 	r, err := launchctl(ctx, h, s, append(append([]string{"kickstart"}, flags...), d+"/"+Label(s))...)
 	if err != nil {
 		return err
@@ -262,6 +280,7 @@ func (Manager) kick(ctx context.Context, h sdk.Host, s sdk.Spec, flags ...string
 	if r.Exit != 0 {
 		return complaint("kickstart", r)
 	}
+
 	return nil
 }
 
@@ -284,15 +303,18 @@ func (m Manager) Disable(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 	if err := m.Stop(ctx, h, s); err != nil {
 		return err
 	}
+
 	f, err := h.Facts(ctx)
 	if err != nil {
 		return err
 	}
+
 	for _, d := range domains(f, s) {
 		if _, err := launchctl(ctx, h, s, "disable", d+"/"+Label(s)); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -304,10 +326,12 @@ func (Manager) Status(ctx context.Context, h sdk.Host, s sdk.Spec) (sdk.Status, 
 	if err != nil {
 		return st, err
 	}
+
 	_, statErr := h.Stat(ctx, plistPath(f.Home, s))
 	if statErr != nil && !errors.Is(statErr, fs.ErrNotExist) {
 		return st, statErr
 	}
+
 	switch {
 	case d != "":
 		st = parsePrint(out)
@@ -316,6 +340,7 @@ func (Manager) Status(ctx context.Context, h sdk.Host, s sdk.Spec) (sdk.Status, 
 	default:
 		st.State = sdk.StateStopped
 	}
+
 	st.AtBoot = statErr == nil
 	return st, nil
 }
@@ -327,11 +352,13 @@ func parsePrint(out string) sdk.Status {
 		if !ok {
 			continue
 		}
+
 		switch k {
 		case "state":
 			if st.Detail != "" {
 				continue // launchctl also prints a state for each endpoint, but the state of the job comes first
 			}
+
 			st.Detail = v
 			switch v {
 			case "running":
@@ -353,9 +380,11 @@ func parsePrint(out string) sdk.Status {
 			}
 		}
 	}
+
 	if st.State == sdk.StateStopped && st.LastExit != nil && *st.LastExit != 0 {
 		st.State = sdk.StateFailed
 	}
+
 	return st
 }
 

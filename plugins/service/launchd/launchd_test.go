@@ -108,6 +108,7 @@ func TestPropertyListHasRequiredSettings(t *testing.T) { // R34
 		if r.Files[0].Path != path {
 			t.Errorf("path %s", r.Files[0].Path)
 		}
+
 		var got map[string]any
 		if _, err := plist.Unmarshal(r.Files[0].Content, &got); err != nil {
 			t.Fatal(err)
@@ -119,6 +120,7 @@ func TestPropertyListHasRequiredSettings(t *testing.T) { // R34
 		if got["MaterializeDatalessFiles"] != true {
 			t.Errorf("sessions could not read files that iCloud has evicted: %v", got)
 		}
+
 		if k, ok := got["KeepAlive"].(map[string]any); !ok || k["SuccessfulExit"] != false {
 			t.Errorf("KeepAlive is %v; launchd must not restart the agent after exit code 0", got["KeepAlive"])
 		}
@@ -128,24 +130,29 @@ func TestPropertyListHasRequiredSettings(t *testing.T) { // R34
 		if _, ok := got["EnvironmentVariables"]; ok {
 			t.Error("the job has environment variables")
 		}
+
 		tool, err := exec.LookPath("plistutil")
 		if err != nil {
 			continue
 		}
+
 		file := filepath.Join(t.TempDir(), "x.plist")
 		if err := os.WriteFile(file, r.Files[0].Content, 0o644); err != nil {
 			t.Fatal(err)
 		}
+
 		// Convert the property list to the binary format with plistutil. The result must have
 		// the same content.
 		out, err := exec.Command(tool, "-i", file, "-f", "bin", "-o", file+".bin").CombinedOutput()
 		if err != nil {
 			t.Fatalf("plistutil: %v: %s", err, out)
 		}
+
 		bin, err := os.ReadFile(file + ".bin")
 		if err != nil || !strings.HasPrefix(string(bin), "bplist") {
 			t.Fatalf(`os.ReadFile(file + ".bin"): got error %v, bin %q; want bin starting with "bplist" and no error`, err, bin)
 		}
+
 		var back map[string]any
 		if _, err := plist.Unmarshal(bin, &back); err != nil || !reflect.DeepEqual(back, got) {
 			t.Errorf("%v: %v, want %v", err, back, got)
@@ -189,6 +196,7 @@ func FuzzPropertyList(f *testing.F) {
 	for _, s := range []string{"a b", "<&>'\"", "]]>", "é", "", "\ufffe", "\ufffd", "x\ny", "\u0085", "  x  "} {
 		f.Add(s, s)
 	}
+
 	f.Fuzz(func(t *testing.T, a, b string) {
 		s := example()
 		s.Argv = []string{"/" + a, b, a}
@@ -196,6 +204,7 @@ func FuzzPropertyList(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		var got job
 		if _, err := plist.Unmarshal(r.Files[0].Content, &got); err != nil {
 			t.Fatalf("%v in\n%s", err, r.Files[0].Content)
@@ -216,6 +225,7 @@ func FuzzStatus(f *testing.F) {
 	} {
 		f.Add(s)
 	}
+
 	f.Fuzz(func(t *testing.T, out string) {
 		st := parsePrint(out)
 		switch st.State {
@@ -223,6 +233,7 @@ func FuzzStatus(f *testing.F) {
 		default:
 			t.Errorf("state %q", st.State)
 		}
+
 		if st.PID < 0 || st.PID > math.MaxInt32 || st.LastExit != nil && int(int32(*st.LastExit)) != *st.LastExit {
 			t.Errorf("status: got %+v, want a PID and exit code that fit in 32 bits", st)
 		}

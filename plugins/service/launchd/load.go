@@ -43,14 +43,17 @@ func bootout(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 		if err != nil || d == "" {
 			return false, err
 		}
+
 		r, err := launchctl(ctx, h, s, "bootout", d+"/"+Label(s))
 		if err != nil {
 			return false, err
 		}
+
 		switch r.Exit {
 		case 0, exitNotLoaded, exitInProgress, exitAlready:
 			return true, fmt.Errorf("launchd did not unload %s/%s", d, Label(s))
 		}
+
 		return r.Exit == exitIO, complaint("bootout", r)
 	})
 }
@@ -66,9 +69,11 @@ func bootstrap(ctx context.Context, h sdk.Host, f sdk.Facts, s sdk.Spec) error {
 			if err != nil || r.Exit == 0 {
 				return false, err
 			}
+
 			if _, at, _, err := loaded(ctx, h, s); err != nil || at != "" {
 				return false, err
 			}
+
 			if last = complaint("bootstrap "+d, r); r.Exit == exitInProgress || r.Exit == exitAlready {
 				// launchd is still busy with the job. Retry later, because trying the next domain now could load the
 				// job twice.
@@ -76,6 +81,7 @@ func bootstrap(ctx context.Context, h sdk.Host, f sdk.Facts, s sdk.Spec) error {
 			}
 			again = again || r.Exit == exitIO
 		}
+
 		return again, last
 	})
 }

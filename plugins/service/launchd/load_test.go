@@ -38,6 +38,7 @@ func (m *slowMac) Run(_ context.Context, c sdk.Command) (r sdk.Result, _ error) 
 	case verb == "bootstrap":
 		m.loaded[domain] = true
 	}
+
 	return r, nil
 }
 
@@ -62,10 +63,12 @@ func TestRestartCommandFindsDomain(t *testing.T) {
 	if err := os.WriteFile(dir+"/launchctl", []byte(fake), 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	r, err := Manager{}.Render(t.Context(), sdk.Facts{UID: 501, Home: "/Users/dana"}, example())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for domain, want := range map[string]string{"gui": "kickstart -k gui/501/", "user": "kickstart -k user/501/", "none": "bootstrap gui/501 /Users/"} {
 		cmd := exec.Command(r.RestartArgv[0], r.RestartArgv[1:]...)
 		cmd.Env = []string{"PATH=" + dir, "LOADED=" + domain}

@@ -48,6 +48,7 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 	if f.Init == "systemd" {
 		return sdk.Detection{Reason: "process 1 is systemd"}, nil
 	}
+
 	for _, path := range []string{stateDir + "/softlevel", supervisor} {
 		found, err := sdk.Exists(ctx, h, path)
 		if err != nil {
@@ -57,9 +58,11 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 			return sdk.Detection{Reason: "OpenRC does not supervise services here: " + path + " is missing"}, nil
 		}
 	}
+
 	if f.Privilege == sdk.PrivilegeNone {
 		return sdk.Detection{Reason: "OpenRC supports only system scope, which requires root or sudo"}, nil
 	}
+
 	return sdk.Detection{
 		Score:          100,
 		Reason:         "the machine was booted by OpenRC",
@@ -143,34 +146,41 @@ func (Manager) Status(ctx context.Context, h sdk.Host, s sdk.Spec) (sdk.Status, 
 	if !registered {
 		return sdk.Status{State: sdk.StateAbsent}, nil
 	}
+
 	r, err := h.Run(ctx, sdk.Command{Argv: []string{rcService, serviceName(s), "status"}})
 	if err != nil {
 		return unknown, err
 	}
+
 	st := sdk.Status{State: sdk.StateUnknown, Detail: strings.Trim(string(r.Stdout)+string(r.Stderr), " *\n")}
 	if state, known := states[r.Exit]; known {
 		st.State = state
 	}
+
 	if st.AtBoot, err = atBoot(ctx, h, s); err != nil {
 		return unknown, err
 	}
 	if st.State != sdk.StateRunning {
 		return st, nil
 	}
+
 	latched, err := sdk.Exists(ctx, h, s.Latch)
 	if err != nil {
 		return unknown, err
 	}
+
 	if latched { // only the waiting script runs
 		st.State = sdk.StateStopped
 		return st, nil
 	}
+
 	if st.PID, err = supervised(ctx, h, s); err != nil {
 		return unknown, err
 	}
 	if st.PID == 0 { // the supervisor waits before the next start
 		st.State = sdk.StateStarting
 	}
+
 	return st, nil
 }
 
@@ -183,14 +193,17 @@ func supervised(ctx context.Context, h sdk.Host, s sdk.Spec) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	pid, err := strconv.Atoi(strings.TrimSpace(string(text)))
 	if err != nil || pid <= 0 { // the file is being written
 		return 0, nil
 	}
+
 	alive, err := sdk.Exists(ctx, h, "/proc/"+strconv.Itoa(pid))
 	if !alive {
 		return 0, err
 	}
+
 	return pid, nil
 }
 

@@ -29,11 +29,13 @@ func (Manager) Render(_ context.Context, _ sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	if err := check(s); err != nil {
 		return sdk.Rendered{}, err
 	}
+
 	// "restart" also starts a service that OpenRC considers started although its supervisor is gone.
 	start := []string{rcService, serviceName(s), "restart"}
 	if s.User != "root" {
 		start = sdk.WithSudo(start...)
 	}
+
 	return sdk.Rendered{
 		Unit:      serviceName(s),
 		StartArgv: start,
@@ -52,6 +54,7 @@ func initScript(s sdk.Spec) []byte {
 		runtimeDir = fmt.Sprintf("(umask 022 && mkdir -p %s) && checkpath --quiet --directory --mode 0700 --owner %s %s",
 			quote(path.Dir(s.RuntimeDir)), s.User, quote(s.RuntimeDir))
 	}
+
 	// OpenRC passes command_args through eval, so the path is quoted twice.
 	return fmt.Appendf(nil, `#!/sbin/openrc-run
 %s
@@ -81,6 +84,7 @@ func runScript(s sdk.Spec) []byte {
 	for i, a := range s.Argv {
 		words[i] = quote(a)
 	}
+
 	return fmt.Appendf(nil, `#!/bin/sh
 %s
 while [ -e %s ]; do sleep 2; done
@@ -98,6 +102,7 @@ func check(s sdk.Spec) error {
 	if s.Scope != sdk.ScopeSystem {
 		return fmt.Errorf("%w: scope %q; the plugin supports only system scope", sdk.ErrUnsupported, s.Scope)
 	}
+
 	// OpenRC ignores init scripts whose names end in .sh.
 	if !safeName.MatchString(s.Name) || !safeName.MatchString(s.User) || strings.HasSuffix(s.User, ".sh") {
 		return fmt.Errorf("%w spec: %q cannot be the name of an OpenRC service", sdk.ErrInvalid, serviceName(s))
@@ -105,21 +110,25 @@ func check(s sdk.Spec) error {
 	if len(s.Argv) == 0 {
 		return fmt.Errorf("%w spec: the program is missing", sdk.ErrInvalid)
 	}
+
 	paths := []string{s.Argv[0], s.DataDir, s.RuntimeDir, s.LogFile, s.Latch}
 	for _, p := range paths {
 		if !path.IsAbs(p) {
 			return fmt.Errorf("%w spec: %q is not an absolute path", sdk.ErrInvalid, p)
 		}
 	}
+
 	for _, v := range append(paths, s.Argv[1:]...) {
 		if !utf8.ValidString(v) || strings.ContainsFunc(v, unicode.IsControl) {
 			return fmt.Errorf("%w spec: %q contains control characters or is not UTF-8", sdk.ErrInvalid, v)
 		}
 	}
+
 	// OpenRC splits command_args into words, and expands patterns in them, before eval reads the quotes.
 	if script := runScriptPath(s); strings.Contains(script, "  ") || strings.ContainsAny(script, "*?[") {
 		return fmt.Errorf("%w spec: OpenRC cannot run %q", sdk.ErrInvalid, script)
 	}
+
 	return nil
 }
 

@@ -45,14 +45,17 @@ func keepNote(ctx context.Context, h sdk.Host, s sdk.Spec, has bool) error {
 	if has == (err == nil) {
 		return nil
 	}
+
 	body, does := `rm -f "$1"`, "remove"
 	if has {
 		body, does = `umask 077 && mkdir -p "${1%/*}" && : >"$1"`, "create"
 	}
+
 	r, err := h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", "-c", body, "sh", notePath(s)}})
 	if err == nil && r.Exit != 0 {
 		err = fmt.Errorf("cannot %s %s: %s", does, notePath(s), words(r))
 	}
+
 	return err
 }
 
@@ -84,6 +87,7 @@ func readCrontab(ctx context.Context, h sdk.Host) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	switch {
 	case r.Exit == 0 && r.Truncated:
 		return nil, fmt.Errorf("%w: the crontab is larger than %d bytes", sdk.ErrUnsupported, sdk.MaxStdin)
@@ -92,6 +96,7 @@ func readCrontab(ctx context.Context, h sdk.Host) ([]string, error) {
 	case len(r.Stdout) == 0 && saysNone(string(r.Stderr)):
 		return nil, nil
 	}
+
 	return nil, fmt.Errorf("%w: crontab -l failed with %s", sdk.ErrUnsupported, words(r))
 }
 
@@ -126,6 +131,7 @@ func editCrontab(ctx context.Context, h sdk.Host, s sdk.Spec, line string) error
 	if err != nil {
 		return err
 	}
+
 	others := withoutOurs(before, s)
 	after := others
 	if line != "" {
@@ -134,10 +140,12 @@ func editCrontab(ctx context.Context, h sdk.Host, s sdk.Spec, line string) error
 	if slices.Equal(before, after) {
 		return nil
 	}
+
 	failed, err := writeCrontab(ctx, h, after)
 	if err != nil {
 		return err
 	}
+
 	// Read the crontab back to verify that no lines were lost, because some crontab programs do not report write
 	// errors.
 	now, err := readCrontab(ctx, h)
@@ -147,6 +155,7 @@ func editCrontab(ctx context.Context, h sdk.Host, s sdk.Spec, line string) error
 	case err == nil && holds(now, after) && (line != "" || len(withoutOurs(now, s)) == len(now)):
 		return nil
 	}
+
 	if failed == "" {
 		failed = "crontab reported success but did not store the lines"
 	}
@@ -156,6 +165,7 @@ func editCrontab(ctx context.Context, h sdk.Host, s sdk.Spec, line string) error
 				failed, cmp.Or(again, fmt.Sprint(err)), strings.Join(before, "\n"))
 		}
 	}
+
 	return fmt.Errorf("%w: the crontab cannot be written: %s", sdk.ErrUnsupported, failed)
 }
 
@@ -180,9 +190,11 @@ func writeCrontab(ctx context.Context, h sdk.Host, lines []string) (failed strin
 			return "", fmt.Errorf("%w: the crontab is larger than %d bytes", sdk.ErrUnsupported, sdk.MaxStdin)
 		}
 	}
+
 	r, err := h.Run(ctx, c)
 	if err != nil || r.Exit == 0 {
 		return "", err
 	}
+
 	return words(r), nil
 }

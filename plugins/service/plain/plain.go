@@ -54,13 +54,16 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 	if f.OS != "linux" && f.OS != "darwin" {
 		return sdk.Detection{Reason: "the system is " + f.OS}, nil
 	}
+
 	d := sdk.Detection{
 		Score: 10, Scopes: []sdk.Scope{sdk.ScopeUser},
 		SparesSessions: true, LatchAware: true, Logs: true, Version: "1",
 	}
+
 	if f.User == "root" {
 		d.Scopes = append(d.Scopes, sdk.ScopeSystem)
 	}
+
 	switch _, err := readCrontab(ctx, h); {
 	case err == nil:
 		d.Reason = "a shell script runs the agent, and crontab starts it after a reboot"
@@ -70,6 +73,7 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 	default:
 		return sdk.Detection{}, err
 	}
+
 	return d, nil
 }
 
@@ -82,6 +86,7 @@ func (Manager) Render(_ context.Context, _ sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	if err := check(s); err != nil {
 		return sdk.Rendered{}, err
 	}
+
 	var b strings.Builder
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
 	line("#!/bin/sh")
@@ -92,14 +97,17 @@ func (Manager) Render(_ context.Context, _ sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	line("guard=%s", quote(s.GuardFile()))
 	line("stop_s=%d", max(1, int(s.StopTimeout/time.Second)))
 	line("agent() {")
+
 	words := make([]string, len(s.Argv))
 	for i, a := range s.Argv {
 		words[i] = quote(a)
 	}
+
 	line("\texec %s", strings.Join(words, " "))
 	line("}")
 	b.WriteString(supervise)
 	local := func(verb string) []string { return []string{"/bin/sh", scriptPath(s), verb} }
+
 	r := sdk.Rendered{
 		Unit:      scriptPath(s),
 		StartArgv: local("start"), StopArgv: local("stop"), RestartArgv: local("restart"),
@@ -109,9 +117,11 @@ func (Manager) Render(_ context.Context, _ sdk.Facts, s sdk.Spec) (sdk.Rendered,
 			"If the system kills all processes of an account at logout, it kills the agent too.",
 		},
 	}
+
 	if _, err := cronLine(s); err == nil { // ignore an error here, because Enable returns it
 		r.Caveats = append(r.Caveats, "The agent starts after a reboot only if a cron daemon runs @reboot lines.")
 	}
+
 	return r, nil
 }
 
@@ -119,10 +129,12 @@ func check(s sdk.Spec) error {
 	bad := func(format string, args ...any) error {
 		return fmt.Errorf("%w spec: "+format, append([]any{sdk.ErrInvalid}, args...)...)
 	}
+
 	// The script cannot change the account. For root, the scopes differ only in their directories.
 	if s.Scope != sdk.ScopeUser && (s.Scope != sdk.ScopeSystem || s.User != "root") {
 		return fmt.Errorf("%w: scope %q; the plugin supports only user scope, except for root", sdk.ErrUnsupported, s.Scope)
 	}
+
 	for _, c := range s.Name {
 		letter := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z')
 		digit := c >= '0' && c <= '9'
@@ -130,22 +142,26 @@ func check(s sdk.Spec) error {
 			return bad("name %q", s.Name)
 		}
 	}
+
 	if s.Name == "" || len(s.Name) > 63 {
 		return bad("name %q", s.Name)
 	}
 	if len(s.Argv) == 0 || !path.IsAbs(s.Argv[0]) {
 		return bad("the path of the program is not absolute")
 	}
+
 	for _, p := range []string{s.DataDir, s.LogFile, s.Latch} {
 		if !path.IsAbs(p) {
 			return bad("%q is not an absolute path", p)
 		}
 	}
+
 	for _, v := range append([]string{s.DataDir, s.LogFile, s.Latch}, s.Argv...) {
 		if !utf8.ValidString(v) || strings.ContainsFunc(v, func(r rune) bool { return r < 0x20 || r == 0x7f }) {
 			return bad("%q contains control characters or is not UTF-8", v)
 		}
 	}
+
 	return nil
 }
 
@@ -248,18 +264,22 @@ func (Manager) Status(ctx context.Context, h sdk.Host, s sdk.Spec) (sdk.Status, 
 	if err != nil {
 		return st, err
 	}
+
 	if gone {
 		st.State = sdk.StateAbsent
 		return st, nil
 	}
+
 	r, err := script(ctx, h, s, "status")
 	if err != nil {
 		return st, err
 	}
+
 	st = parseStatus(string(r.Stdout))
 	if st.AtBoot, err = hasLine(ctx, h, s); err != nil {
 		st.AtBoot = false
 	}
+
 	return st, nil
 }
 
@@ -270,17 +290,21 @@ func parseStatus(out string) sdk.Status {
 	if len(f) != 3 {
 		return st
 	}
+
 	switch s := sdk.State(f[0]); s {
 	case sdk.StateRunning, sdk.StateStarting, sdk.StateStopped, sdk.StateFailed:
 		st.State = s
 	}
+
 	if pid, err := strconv.ParseInt(f[1], 10, 32); err == nil && pid > 0 {
 		st.PID = int(pid)
 	}
+
 	if n, err := strconv.ParseUint(f[2], 10, 16); err == nil {
 		code := int(n)
 		st.LastExit = &code
 	}
+
 	return st
 }
 

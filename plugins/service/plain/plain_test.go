@@ -65,12 +65,14 @@ func start(t *testing.T, w *world.World) sdk.Status {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := w.Write(r.Files); err != nil {
 		t.Fatal(err)
 	}
 	if err := (Manager{}).Start(ctx, w.Host, w.Spec()); err != nil {
 		t.Fatal(err)
 	}
+
 	return untilReady(t, w)
 }
 
@@ -102,6 +104,7 @@ func until(t *testing.T, w *world.World, ok func(sdk.Status) bool) sdk.Status {
 			return st
 		}
 	}
+
 	t.Fatalf("status stays %+v", st)
 	return st
 }
@@ -124,10 +127,12 @@ func TestAgentStaysDownAfterExitZero(t *testing.T) {
 	if err := syscall.Kill(st.PID, syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
+
 	down := until(t, w, func(s sdk.Status) bool { return s.State == sdk.StateStopped })
 	if down.LastExit == nil || *down.LastExit != 0 {
 		t.Errorf("got down %+v, want down.LastExit set and *down.LastExit = 0", down)
 	}
+
 	if runs, _ := os.ReadFile(filepath.Join(w.Data, "runs")); strings.Count(string(runs), "\n") != 1 {
 		t.Errorf("the agent was started again: %q", runs)
 	}
@@ -140,10 +145,12 @@ func TestNewSupervisorAdoptsRunningAgent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	super, _ := strconv.Atoi(strings.Fields(string(b))[0])
 	if err := syscall.Kill(super, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := (Manager{}).Start(within(t, 30*time.Second), w.Host, w.Spec()); err != nil {
 		t.Fatal(err)
 	}
@@ -153,6 +160,7 @@ func TestNewSupervisorAdoptsRunningAgent(t *testing.T) {
 	if err := (Manager{}).Stop(within(t, 30*time.Second), w.Host, w.Spec()); err != nil {
 		t.Fatal(err)
 	}
+
 	until(t, w, func(s sdk.Status) bool { return s.State == sdk.StateStopped })
 	if b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", st.PID)); err == nil && !strings.Contains(string(b), ") Z ") {
 		t.Errorf("the agent still runs after the stop: %s", b)
@@ -165,11 +173,13 @@ func TestReusedProcessIDIsNotMistakenForAgent(t *testing.T) {
 	if err := (Manager{}).Stop(within(t, 30*time.Second), w.Host, w.Spec()); err != nil {
 		t.Fatal(err)
 	}
+
 	other := exec.Command("sleep", "60")
 	if err := other.Start(); err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = other.Process.Kill(); _ = other.Wait() }()
+
 	// Simulate PID reuse: write PID files that contain the process ID of the unrelated sleep process, but a different
 	// start time.
 	line := strconv.Itoa(other.Process.Pid) + " 00000000-0000-0000-0000-000000000000:12345\n"
@@ -178,6 +188,7 @@ func TestReusedProcessIDIsNotMistakenForAgent(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if st := until(t, w, func(sdk.Status) bool { return true }); st.State == sdk.StateRunning || st.PID != 0 {
 		t.Errorf("got %+v, want st.State other than sdk.StateRunning and st.PID = 0", st)
 	}
@@ -187,6 +198,7 @@ func TestReusedProcessIDIsNotMistakenForAgent(t *testing.T) {
 	if err := other.Process.Signal(syscall.Signal(0)); err != nil {
 		t.Error("stop killed a process that is not the agent")
 	}
+
 	if st := start(t, w); st.PID == other.Process.Pid {
 		t.Error("start mistook the process for the agent")
 	}
@@ -199,18 +211,22 @@ func TestConcurrentStartsRunOneAgent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := w.Write(r.Files); err != nil {
 		t.Fatal(err)
 	}
+
 	errs := make(chan error, 10)
 	for range cap(errs) {
 		go func() { errs <- Manager{}.Start(ctx, w.Host, w.Spec()) }()
 	}
+
 	for range cap(errs) {
 		if err := <-errs; err != nil {
 			t.Error(err)
 		}
 	}
+
 	untilReady(t, w)
 	if runs, _ := os.ReadFile(filepath.Join(w.Data, "runs")); strings.Count(string(runs), "\n") != 1 {
 		t.Errorf("the agent was started %d times", strings.Count(string(runs), "\n"))
@@ -223,12 +239,15 @@ func TestStopKeepsSessions(t *testing.T) { // R34
 	w.Program(filepath.Join(w.Data, "agentd"),
 		"trap 'exit 0' TERM\nsetsid sleep 300 </dev/null >/dev/null 2>&1 &\necho $! >\"$(dirname \"$0\")/session\"\n"+readyAndIdle)
 	start(t, w)
+
 	b, err := os.ReadFile(filepath.Join(w.Data, "session"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	session, _ := strconv.Atoi(strings.TrimSpace(string(b)))
 	defer syscall.Kill(session, syscall.SIGKILL)
+
 	if err := (Manager{}).Stop(within(t, 30*time.Second), w.Host, w.Spec()); err != nil {
 		t.Fatal(err)
 	}
@@ -257,16 +276,19 @@ func TestOtherCrontabLinesStayUnchanged(t *testing.T) {
 	if err := os.WriteFile(tab, []byte(others), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, s := within(t, time.Minute), w.Spec()
 	for range 2 {
 		if err := (Manager{}).Enable(ctx, w.Host, s); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	line, err := cronLine(s)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if b, _ := os.ReadFile(tab); string(b) != others+line+"\n" {
 		t.Errorf("crontab: got %q, want the other lines followed by the agent's", b)
 	}
@@ -316,19 +338,23 @@ func TestUnwritableCrontabDoesNotPreventStart(t *testing.T) { // R30
 				}
 				w.Host.Path = filepath.Join(w.Dir, "bin") + ":" + withoutCrontab(t)
 			}
+
 			tab := filepath.Join(w.Dir, "state", "crontab")
 			if err := os.WriteFile(tab, []byte(others), 0o600); err != nil {
 				t.Fatal(err)
 			}
+
 			ctx, s := within(t, time.Minute), w.Spec()
 			err := Manager{}.Enable(ctx, w.Host, s)
 			if !errors.Is(err, sdk.ErrUnsupported) || strings.Contains(err.Error(), "\n") {
 				t.Errorf("enable: %v", err)
 			}
+
 			t.Log(err)
 			if b, _ := os.ReadFile(tab); string(b) != others {
 				t.Errorf("the crontab became %q", b)
 			}
+
 			if st := start(t, w); st.AtBoot {
 				t.Error("the status reports a start at boot")
 			}
@@ -357,6 +383,7 @@ func withoutCrontab(t *testing.T) string {
 			}
 		}
 	}
+
 	return dir
 }
 
@@ -366,11 +393,13 @@ func TestFailedCrontabCleanupIsReported(t *testing.T) {
 	if err := (Manager{}).Enable(ctx, w.Host, s); err != nil {
 		t.Fatal(err)
 	}
+
 	start(t, w)
 	w.Bin("crontab", "[ \"$1\" != -l ] || exec cat \"$(dirname \"$0\")/../state/crontab\"\necho 'read-only file system' >&2\nexit 1\n")
 	if err := (Manager{}).Disable(ctx, w.Host, s); err == nil || !strings.Contains(err.Error(), "read-only file system") {
 		t.Errorf(`Disable: got %v, want an error containing "read-only file system"`, err)
 	}
+
 	if st := until(t, w, func(s sdk.Status) bool { return s.State == sdk.StateStopped }); !st.AtBoot {
 		t.Error("the status reports that the line was removed")
 	}
@@ -382,18 +411,22 @@ func TestDisableFailsWhileCrontabMayStartTheService(t *testing.T) {
 	if err := (Manager{}).Enable(ctx, w.Host, s); err != nil {
 		t.Fatal(err)
 	}
+
 	crontab := filepath.Join(w.Dir, "bin", "crontab")
 	works, err := os.ReadFile(crontab)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w.Bin("crontab", "echo 'disk error' >&2\nexit 1\n")
 	if err := (Manager{}).Disable(ctx, w.Host, s); err == nil || !strings.Contains(err.Error(), "disk error") {
 		t.Errorf("the @reboot line remains, but Disable returned %v", err)
 	}
+
 	if err := os.WriteFile(crontab, works, 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	for range 2 {
 		if err := (Manager{}).Disable(ctx, w.Host, s); err != nil {
 			t.Error(err)
@@ -407,10 +440,12 @@ func TestCronLineStartsTheService(t *testing.T) {
 	if err := (Manager{}).Stop(within(t, 30*time.Second), w.Host, w.Spec()); err != nil {
 		t.Fatal(err)
 	}
+
 	line, err := cronLine(w.Spec())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cmd := exec.Command("/bin/sh", "-c", strings.TrimPrefix(line, "@reboot "))
 	cmd.Env = []string{"HOME=/", "PATH=/usr/bin:/bin"}
 	if out, err := cmd.CombinedOutput(); err != nil || len(out) > 0 {
@@ -425,9 +460,11 @@ func TestScriptIsPortable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := w.Write(r.Files); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, sh := range [][]string{{"dash"}, {"bash", "--posix"}, {"busybox", "sh"}, {"mksh"}} {
 		if p, err := exec.LookPath(sh[0]); err == nil {
 			if out, err := exec.Command(p, append(sh[1:], "-n", r.Files[0].Path)...).CombinedOutput(); err != nil {
@@ -435,6 +472,7 @@ func TestScriptIsPortable(t *testing.T) {
 			}
 		}
 	}
+
 	if p, err := exec.LookPath("shellcheck"); err == nil {
 		if out, err := exec.Command(p, "-s", "sh", r.Files[0].Path).CombinedOutput(); err != nil {
 			t.Errorf("shellcheck: %s", out)
@@ -448,15 +486,18 @@ func FuzzArgv(f *testing.F) {
 	for _, s := range []string{"a b", `'"$HOME`, "`id`", "%", "é", "-n", "", "\\", "*", "a\nb"} {
 		f.Add(s, s)
 	}
+
 	f.Fuzz(func(t *testing.T, dir, arg string) {
 		s := sdk.Spec{
 			Name: "x", Scope: sdk.ScopeUser, User: "u", Argv: []string{"/bin/printf", `%s\0`, dir, arg},
 			DataDir: "/d/" + dir, LogFile: "/d/l" + dir, Latch: "/d/t" + arg, StopTimeout: time.Second,
 		}
+
 		r, err := Manager{}.Render(context.Background(), sdk.Facts{}, s)
 		if err != nil {
 			return
 		}
+
 		// Run the part of the script that Render generates, print its variables and call its
 		// function agent().
 		head, _, _ := strings.Cut(string(r.Files[0].Content), "# This script")
@@ -464,6 +505,7 @@ func FuzzArgv(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		want := []string{filepath.Join(s.DataDir, "service/x"), s.LogFile, s.Latch, dir, arg, ""}
 		if got := strings.Split(string(out), "\x00"); strings.Join(got, "\x00") != strings.Join(want, "\x00") {
 			t.Fatalf("got %q, want %q", got, want)
@@ -476,6 +518,7 @@ func FuzzStatus(f *testing.F) {
 	for _, s := range []string{"running 42 0\n", "failed 0 -", "stopped -7 99999999999", "a b c", "\xff \x00 1 2"} {
 		f.Add(s)
 	}
+
 	f.Fuzz(func(t *testing.T, out string) {
 		st := parseStatus(out)
 		switch st.State {
@@ -483,6 +526,7 @@ func FuzzStatus(f *testing.F) {
 		default:
 			t.Errorf("state %q", st.State)
 		}
+
 		if st.PID < 0 || st.PID > math.MaxInt32 || st.LastExit != nil && int(int32(*st.LastExit)) != *st.LastExit {
 			t.Errorf("status: got %+v, want a PID and exit code that fit in 32 bits", st)
 		}

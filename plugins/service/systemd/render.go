@@ -53,6 +53,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	if err := check(s); err != nil {
 		return sdk.Rendered{}, err
 	}
+
 	var b strings.Builder
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
 	line("# Written by fleet. If you edit this file, updates leave it alone. To change a setting, prefer systemctl edit.")
@@ -62,6 +63,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	if s.Scope == sdk.ScopeSystem {
 		line("After=network.target")
 	}
+
 	line("ConditionPathExists=!%s", specifiers(s.Latch))
 	// Every host that shares the home directory starts this unit. On a host of another architecture, the agent cannot
 	// even start, so it has no way to prevent systemd from restarting it forever. The unit therefore starts only if
@@ -73,6 +75,7 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 		}
 		line("ConditionPathExists=|!%s", specifiers(s.SharedHomeFile()))
 	}
+
 	line("StartLimitIntervalSec=0")
 	line("")
 	line("[Service]")
@@ -84,11 +87,13 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 	} else {
 		line("ExecStart=%s", execStart(s.Argv))
 	}
+
 	// The "-" makes systemd ignore a guard that fails. Each ${…} is one argument, even if it is empty.
 	guard := []string{"/bin/sh", s.GuardFile()}
 	if s.Scope == sdk.ScopeSystem {
 		guard = throughEnv(guard)
 	}
+
 	line("ExecStartPre=-%s starting", execStart(guard))
 	line("ExecStopPost=-%s ended ${EXIT_STATUS} ${SERVICE_RESULT}", execStart(guard))
 	line("WatchdogSec=%d", watchdogSeconds)
@@ -107,9 +112,11 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 			line("RuntimeDirectoryPreserve=yes")
 		}
 	}
+
 	line("")
 	line("[Install]")
 	out := sdk.Rendered{Unit: unitName(s)}
+
 	file := sdk.File{Mode: 0o644}
 	if s.Scope == sdk.ScopeSystem {
 		line("WantedBy=multi-user.target")
@@ -121,17 +128,20 @@ func (Manager) Render(_ context.Context, f sdk.Facts, s sdk.Spec) (sdk.Rendered,
 		}
 		file.Path, file.Owner = path.Join(f.Home, ".config/systemd/user", unitName(s)), s.User
 	}
+
 	// In system scope, only root can control the unit, so other accounts get only a start through sudo.
 	if s.Scope == sdk.ScopeUser || s.User == "root" {
 		out.StartArgv, out.StopArgv, out.RestartArgv = local(s, "start"), local(s, "stop"), local(s, "restart")
 	} else {
 		out.StartArgv = sdk.WithSudo(local(s, "start")...)
 	}
+
 	file.Content = []byte(b.String())
 	out.Files = []sdk.File{file}
 	if s.Scope == sdk.ScopeSystem {
 		out.Files = append(out.Files, preset(out.Unit))
 	}
+
 	return out, nil
 }
 
@@ -181,11 +191,13 @@ func check(s sdk.Spec) error {
 	if s.Scope != sdk.ScopeUser && s.Scope != sdk.ScopeSystem {
 		return bad("scope %q", s.Scope)
 	}
+
 	for _, c := range s.Name {
 		if !strings.ContainsRune(alphanumerics+"._-", c) {
 			return bad("name %q", s.Name)
 		}
 	}
+
 	if s.Name == "" || len(s.Name) > 63 || strings.HasPrefix(s.Name, ".") {
 		return bad("name %q", s.Name)
 	}
@@ -195,14 +207,17 @@ func check(s sdk.Spec) error {
 	if len(s.Argv) == 0 || !path.IsAbs(s.Argv[0]) {
 		return bad("the path of the program is not absolute")
 	}
+
 	if !path.IsAbs(s.Latch) {
 		return bad("the path of the latch file is not absolute")
 	}
+
 	for _, v := range append([]string{s.Latch, s.RuntimeDir}, s.Argv...) {
 		if !expressible(v) {
 			return bad("%q contains control characters or is not UTF-8", v)
 		}
 	}
+
 	// Reject a latch path that ConditionPathExists cannot express. That setting takes an unquoted path: systemd
 	// removes white space at both ends, and a backslash at the end continues the line.
 	if s.Latch != strings.TrimSpace(s.Latch) || strings.HasSuffix(s.Latch, `\`) {
@@ -211,6 +226,7 @@ func check(s sdk.Spec) error {
 	if s.Scope == sdk.ScopeSystem && strings.HasPrefix(s.RuntimeDir, "/run/") && path.Clean(s.RuntimeDir) != s.RuntimeDir {
 		return bad("runtime directory %q is not a clean path", s.RuntimeDir)
 	}
+
 	return nil
 }
 

@@ -67,6 +67,7 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 	if f.OS != "linux" || f.Init != "systemd" {
 		return sdk.Detection{Reason: fmt.Sprintf("process 1 is %q, not systemd", f.Init)}, nil
 	}
+
 	d := sdk.Detection{SparesSessions: true, LatchAware: true, Logs: true, Linger: true}
 	r, err := h.Run(ctx, sdk.Command{Argv: []string{"systemctl", "--version"}})
 	if errors.Is(err, fs.ErrNotExist) || (err == nil && r.Exit == 127) {
@@ -75,6 +76,7 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 	if err != nil {
 		return sdk.Detection{}, err
 	}
+
 	v := version(string(r.Stdout))
 	d.Version = strconv.Itoa(v)
 	if v < oldest {
@@ -83,10 +85,12 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 	if f.Privilege == sdk.PrivilegeRoot || f.Privilege == sdk.PrivilegeSudo {
 		d.Scopes = append(d.Scopes, sdk.ScopeSystem)
 	}
+
 	user, err := systemctl(ctx, h, f, sdk.ScopeUser, "is-system-running")
 	if err != nil {
 		return sdk.Detection{}, err
 	}
+
 	// Check the output and not the exit code: for "degraded", systemctl exits with 1, but
 	// the manager works.
 	switch word := strings.TrimSpace(string(user.Stdout)); word {
@@ -96,9 +100,11 @@ func (Manager) Detect(ctx context.Context, h sdk.Host) (sdk.Detection, error) {
 	default:
 		d.Reason = "systemd " + d.Version + ", the user manager is not responding" + tailOf(user)
 	}
+
 	if len(d.Scopes) > 0 {
 		d.Score = 100
 	}
+
 	return d, nil
 }
 
@@ -136,6 +142,7 @@ func change(ctx context.Context, h sdk.Host, s sdk.Spec, args ...string) error {
 	if err != nil {
 		return err
 	}
+
 	var r sdk.Result
 	argv := append([]string{"systemctl"}, args...)
 	if s.Scope == sdk.ScopeUser {
@@ -146,9 +153,11 @@ func change(ctx context.Context, h sdk.Host, s sdk.Spec, args ...string) error {
 	if err != nil {
 		return err
 	}
+
 	if r.Exit != 0 {
 		return fmt.Errorf("systemctl %s failed with exit code %d%s", strings.Join(args, " "), r.Exit, tailOf(r))
 	}
+
 	return nil
 }
 
@@ -212,6 +221,7 @@ func (Manager) Status(ctx context.Context, h sdk.Host, s sdk.Spec) (sdk.Status, 
 	if err != nil {
 		return unknown, err
 	}
+
 	const properties = "--property=LoadState,ActiveState,SubState,Result,MainPID,ExecMainStatus,ExecMainCode,StateChangeTimestamp,UnitFileState,ConditionResult"
 	r, err := systemctl(ctx, h, f, s.Scope, "show", "--timestamp=unix", properties, unitName(s))
 	if err == nil && r.Exit != 0 {
@@ -222,10 +232,12 @@ func (Manager) Status(ctx context.Context, h sdk.Host, s sdk.Spec) (sdk.Status, 
 	if err != nil {
 		return unknown, err
 	}
+
 	if r.Exit != 0 {
 		unknown.Detail = fmt.Sprintf("systemctl show failed with exit code %d%s", r.Exit, tailOf(r))
 		return unknown, nil
 	}
+
 	return parseStatus(string(r.Stdout)), nil
 }
 
@@ -241,14 +253,17 @@ func parseStatus(out string) sdk.Status {
 			p[k] = v
 		}
 	}
+
 	st := sdk.Status{State: sdk.StateUnknown, Detail: strings.TrimSuffix(p["ActiveState"]+" ("+p["SubState"]+")", " ()")}
 	if pid, err := strconv.ParseInt(p["MainPID"], 10, 32); err == nil && pid > 0 {
 		st.PID = int(pid)
 	}
+
 	st.AtBoot = strings.HasPrefix(p["UnitFileState"], "enabled")
 	if sec, err := strconv.ParseInt(strings.TrimPrefix(p["StateChangeTimestamp"], "@"), 10, 64); err == nil && sec > 0 && sec < maxTime {
 		st.Since = time.Unix(sec, 0).UTC()
 	}
+
 	// ExecMainCode is the si_code of waitid(2): 1 means exited, 2 killed, 3 dumped
 	// core.
 	if status, err := strconv.ParseUint(p["ExecMainStatus"], 10, 16); err == nil {
@@ -261,14 +276,17 @@ func parseStatus(out string) sdk.Status {
 			st.LastExit = &n
 		}
 	}
+
 	if p["ConditionResult"] == "no" && p["ActiveState"] == "inactive" {
 		st.Detail += ", not started because a start condition of the unit is not met"
 	}
+
 	switch p["LoadState"] {
 	case "not-found", "masked":
 		st.State, st.Detail = sdk.StateAbsent, p["LoadState"]
 		return st
 	}
+
 	switch p["ActiveState"] {
 	case "active", "reloading":
 		st.State = sdk.StateRunning
@@ -280,6 +298,7 @@ func parseStatus(out string) sdk.Status {
 		st.State = sdk.StateFailed
 		st.Detail += ", " + p["Result"]
 	}
+
 	return st
 }
 
@@ -296,6 +315,7 @@ func (Manager) Logs(ctx context.Context, h sdk.Host, s sdk.Spec, lines int) ([]b
 		c.Argv = append(argv, "--unit="+unitName(s))
 		c.AsRoot = f.Privilege == sdk.PrivilegeSudo
 	}
+
 	r, err := h.Run(ctx, c)
 	if err != nil {
 		return nil, err
@@ -303,6 +323,7 @@ func (Manager) Logs(ctx context.Context, h sdk.Host, s sdk.Spec, lines int) ([]b
 	if r.Exit != 0 {
 		return nil, fmt.Errorf("journalctl failed with exit code %d%s", r.Exit, tailOf(r))
 	}
+
 	return r.Stdout, nil
 }
 
@@ -315,14 +336,17 @@ func (Manager) Linger(ctx context.Context, h sdk.Host, s sdk.Spec, enable bool) 
 	if err := checkUser(s.User); err != nil {
 		return sdk.Linger{}, err
 	}
+
 	on, err := logind.Lingers(ctx, h, s.User)
 	if err != nil || on || !enable {
 		return sdk.Linger{Enabled: on}, err
 	}
+
 	f, err := h.Facts(ctx)
 	if err != nil {
 		return sdk.Linger{}, err
 	}
+
 	argv := []string{"loginctl", "enable-linger", s.User}
 	r, err := h.Run(ctx, sdk.Command{Argv: argv})
 	if err == nil && r.Exit != 0 && f.Privilege == sdk.PrivilegeSudo {
@@ -331,8 +355,10 @@ func (Manager) Linger(ctx context.Context, h sdk.Host, s sdk.Spec, enable bool) 
 	if err != nil {
 		return sdk.Linger{}, err
 	}
+
 	if on, err = logind.Lingers(ctx, h, s.User); err != nil || on {
 		return sdk.Linger{Enabled: on}, err
 	}
+
 	return sdk.Linger{Remedy: logind.LingerCommand(s.User)}, nil
 }

@@ -116,6 +116,7 @@ func TestUnitKeepsSessionsAndRespectsLatch(t *testing.T) { // R29, R34
 		s.Scope = scope
 		r := render(t, s)
 		unit := string(r.Files[0].Content)
+
 		guard := map[sdk.Scope]string{sdk.ScopeSystem: "/usr/bin/env "}[scope] + "/bin/sh " + s.DataDir + "/guard"
 		for _, line := range []string{
 			"Type=notify", "KillMode=process", "Delegate=", "TasksMax=90%", "Restart=always", "StartLimitIntervalSec=0",
@@ -127,18 +128,21 @@ func TestUnitKeepsSessionsAndRespectsLatch(t *testing.T) { // R29, R34
 				t.Errorf("%s: no line %q in\n%s", scope, line, unit)
 			}
 		}
+
 		for _, word := range []string{"OOMPolicy", "PrivateTmp", "Environment"} {
 			if strings.Contains(unit, word) {
 				t.Errorf("%s: %s in\n%s", scope, word, unit)
 			}
 		}
 	}
+
 	s := example()
 	s.Scope, s.RuntimeDir = sdk.ScopeSystem, "/run/fleet-agent/dana"
 	r := render(t, s)
 	if r.Unit != "fleet-agent@dana.service" || r.Files[0].Path != "/etc/systemd/system/fleet-agent@dana.service" || r.Files[0].Owner != "root" {
 		t.Errorf("render(s): got %+v, want root's system unit fleet-agent@dana.service", r)
 	}
+
 	for _, line := range []string{"User=dana", "RuntimeDirectory=fleet-agent/dana",
 		"RuntimeDirectoryMode=0700", "RuntimeDirectoryPreserve=yes", "WantedBy=multi-user.target"} {
 		if !strings.Contains(string(r.Files[0].Content), "\n"+line+"\n") {
@@ -152,6 +156,7 @@ func TestSharedHomeStartsOnlyAgentsOfItsArchitecture(t *testing.T) {
 	if exec.Command("systemd-analyze", "condition", "ConditionPathExists=/").Run() != nil {
 		t.Skip("systemd-analyze cannot test conditions here")
 	}
+
 	s, dir := example(), t.TempDir()
 	s.Scope, s.Latch = sdk.ScopeUser, dir+"/latch"
 	for _, shared := range []bool{false, true} {
@@ -166,6 +171,7 @@ func TestSharedHomeStartsOnlyAgentsOfItsArchitecture(t *testing.T) {
 				t.Errorf("%s, shared %v: %s", arch, shared, out)
 			}
 		}
+
 		if err := os.WriteFile(dir+"/shared", nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -179,6 +185,7 @@ func TestSystemdAcceptsUnit(t *testing.T) {
 	if err != nil {
 		t.Skip("systemd-analyze is not installed")
 	}
+
 	for _, name := range []string{
 		"plain", "with space", "percent%h", "dollar$HOME", "it's", `say"hi"`, `back\slash`, "a=b", "ünïcødé-日本", "semi;colon",
 		"(paren)", "~tilde", "#hash", "{brace}", "`tick`", "&<>", "*?[x]", "-dash", "@at", ":colon", "!bang", "+plus",
@@ -192,14 +199,17 @@ func TestSystemdAcceptsUnit(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				file := filepath.Join(w.Dir, r.Unit)
 				if err := os.WriteFile(file, r.Files[0].Content, 0o644); err != nil {
 					t.Fatal(err)
 				}
+
 				cmd := exec.Command(analyze, "--man=no", "--recursive-errors=no", "verify", file)
 				if scope == sdk.ScopeUser {
 					cmd.Args = slices.Insert(cmd.Args, 1, "--user")
 				}
+
 				cmd.Env = append(os.Environ(), "XDG_RUNTIME_DIR="+w.Dir)
 				out, err := cmd.CombinedOutput()
 				// If systemd cannot find the program or ignores a line, the output
@@ -216,11 +226,13 @@ func TestSystemctlEnablesUnitInSystemScope(t *testing.T) {
 	if _, err := exec.LookPath("systemctl"); err != nil {
 		t.Skip("systemctl is not installed")
 	}
+
 	root := t.TempDir()
 	s := example()
 	s.Scope = sdk.ScopeSystem
 	r := render(t, s)
 	dir := filepath.Join(root, filepath.Dir(r.Files[0].Path))
+
 	for _, f := range append(r.Files, sdk.File{Path: "/usr/lib/systemd/system-preset/85-vendor.preset", Content: []byte("disable *\n")}) {
 		if err := os.MkdirAll(filepath.Dir(root+f.Path), 0o755); err != nil {
 			t.Fatal(err)
@@ -229,11 +241,13 @@ func TestSystemctlEnablesUnitInSystemScope(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for _, args := range [][]string{{"--root=" + root, "enable", r.Unit}, {"--root=" + root, "preset-all"}} {
 		if out, err := exec.Command("systemctl", args...).CombinedOutput(); err != nil {
 			t.Fatalf("systemctl failed: %v, output %s", err, out)
 		}
 	}
+
 	to, err := os.Readlink(filepath.Join(dir, "multi-user.target.wants", r.Unit))
 	if err != nil || filepath.Base(to) != r.Unit {
 		t.Errorf("link: got %s, error %v; want the unit as its target", to, err)
@@ -287,11 +301,13 @@ func unquote(line string) (words []string, err error) {
 			i++
 			continue
 		}
+
 		var b strings.Builder
 		quoted := line[i] == '"'
 		if quoted {
 			i++
 		}
+
 		for {
 			if i == len(line) {
 				if quoted {
@@ -299,14 +315,17 @@ func unquote(line string) (words []string, err error) {
 				}
 				break
 			}
+
 			c := line[i]
 			if quoted && c == '"' {
 				i++
 				break
 			}
+
 			if !quoted && c == ' ' {
 				break
 			}
+
 			switch {
 			case c == '\\':
 				i++
@@ -331,10 +350,13 @@ func unquote(line string) (words []string, err error) {
 			default:
 				b.WriteByte(c)
 			}
+
 			i++
 		}
+
 		words = append(words, b.String())
 	}
+
 	return words, nil
 }
 
@@ -344,24 +366,29 @@ func FuzzUnit(f *testing.F) {
 	for _, s := range []string{"a b", `'"$HOME`, "%h", "é", "", `\`, "x\ny", "\u2028", " ", "a\\", "="} {
 		f.Add(s, s)
 	}
+
 	f.Fuzz(func(t *testing.T, dir, arg string) {
 		s := example()
 		s.Argv = []string{"/x/" + dir, arg, dir}
 		s.Latch = "/x/" + dir + "/latch"
+
 		r, err := Manager{}.Render(context.Background(), sdk.Facts{Home: "/home/dana"}, s)
 		if err != nil {
 			return
 		}
+
 		unit := string(r.Files[0].Content)
 		if got := strings.Count(unit, "\n"); got != strings.Count(string(render(t, example()).Files[0].Content), "\n") {
 			t.Fatalf("another number of lines:\n%s", unit)
 		}
+
 		_, rest, _ := strings.Cut(unit, "\nExecStart=")
 		line, _, _ := strings.Cut(rest, "\n")
 		words, err := unquote(line)
 		if err != nil {
 			t.Fatalf("unquote(line) failed: line %s, %v", line, err)
 		}
+
 		if words[0] == "/bin/sh" && s.Argv[0] != "/bin/sh" {
 			if strings.Join(words[1:3], " ") != `-c exec "$0" "$@"` {
 				t.Fatalf("command line: got %q, want a shell that execs its arguments", words)
@@ -370,9 +397,11 @@ func FuzzUnit(f *testing.F) {
 		} else if strings.ContainsAny(words[0], `'"\$`) {
 			t.Fatalf("systemd rejects %q", words[0])
 		}
+
 		if !slices.Equal(words, s.Argv) {
 			t.Fatalf("got %q, want %q from %s", words, s.Argv, line)
 		}
+
 		_, rest, _ = strings.Cut(unit, "\nConditionPathExists=!")
 		latch, _, _ := strings.Cut(rest, "\n")
 		if strings.ReplaceAll(latch, "%%", "%") != s.Latch || latch != strings.TrimSpace(latch) || strings.HasSuffix(latch, `\`) {
@@ -391,6 +420,7 @@ func FuzzStatus(f *testing.F) {
 	} {
 		f.Add(s)
 	}
+
 	f.Fuzz(func(t *testing.T, out string) {
 		st := parseStatus(out)
 		switch st.State {
@@ -398,6 +428,7 @@ func FuzzStatus(f *testing.F) {
 		default:
 			t.Errorf("state %q", st.State)
 		}
+
 		if st.PID < 0 || st.PID > math.MaxInt32 || st.LastExit != nil && int(int32(*st.LastExit)) != *st.LastExit {
 			t.Errorf("status: got %+v, want a PID and exit code that fit in 32 bits", st)
 		}

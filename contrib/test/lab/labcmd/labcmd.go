@@ -38,10 +38,12 @@ func Main(args []string, stdout, stderr io.Writer) int {
 	signal.Ignore(syscall.SIGPIPE)
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
+
 	if len(args) == 0 {
 		fmt.Fprint(stderr, usage)
 		return 2
 	}
+
 	commands := map[string]func(context.Context, []string, io.Writer, io.Writer) error{
 		"up": up, "down": down, "exec": execute, "ls": list, "check": check,
 	}
@@ -50,6 +52,7 @@ func Main(args []string, stdout, stderr io.Writer) int {
 		fmt.Fprint(stderr, usage)
 		return 2
 	}
+
 	err := command(ctx, args[1:], stdout, stderr)
 	var exit *exec.ExitError
 	switch {
@@ -63,6 +66,7 @@ func Main(args []string, stdout, stderr io.Writer) int {
 	case errors.As(err, &exit) && args[0] == "exec" && exit.ExitCode() > 0:
 		return exit.ExitCode()
 	}
+
 	fmt.Fprintln(stderr, "lab:", err)
 	return 1
 }
@@ -96,6 +100,7 @@ func up(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		accounts = append(accounts, lab.Account{Name: name})
 		return nil
 	})
+
 	key := flags.String("key", "", "file with a public key that can log in to all accounts, like the lab's own key")
 	debian13 := flags.Bool("debian13", false, "boot a minimal Debian 13 instead of this machine's system")
 	detach := flags.Bool("detach", false, "keep the lab running in the background, and return when its hosts are up")
@@ -105,9 +110,11 @@ func up(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if flags.NArg() > 0 || *n < 1 {
 		return errUsage
 	}
+
 	if err := lab.Available(); err != nil {
 		return fmt.Errorf("the lab cannot run: %w", err)
 	}
+
 	var keys []string
 	if *key != "" {
 		data, err := os.ReadFile(*key)
@@ -116,6 +123,7 @@ func up(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		}
 		keys = append(keys, string(data))
 	}
+
 	if *detach {
 		again := []string{"up", "-n", strconv.Itoa(*n), "--key", *key, "--debian13=" + strconv.FormatBool(*debian13)}
 		for _, a := range accounts {
@@ -123,6 +131,7 @@ func up(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		}
 		return detached(ctx, again, stdout, stderr)
 	}
+
 	return foreground(ctx, *n, lab.HostSpec{Accounts: accounts, AuthorizedKeys: keys, Debian13: *debian13}, stdout, stderr)
 }
 
@@ -130,20 +139,24 @@ func up(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 func foreground(ctx context.Context, n int, spec lab.HostSpec, stdout, stderr io.Writer) (err error) {
 	start, cancel := context.WithTimeout(ctx, time.Minute+time.Duration(n)*30*time.Second)
 	defer cancel()
+
 	l, err := lab.New(start, logTo{stderr}, lab.Options{Label: label})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, l.Close()) }()
+
 	for i := range n {
 		spec.Name = "h" + strconv.Itoa(i+1)
 		if _, err := l.Host(start, spec); err != nil {
 			return err
 		}
 	}
+
 	if err := printJSON(stdout, l.Record()); err != nil {
 		return err
 	}
+
 	<-ctx.Done()
 	return nil
 }
@@ -155,31 +168,38 @@ func detached(ctx context.Context, args []string, stdout, stderr io.Writer) erro
 	if err != nil {
 		return fmt.Errorf("cannot start the lab in the background: %w", err)
 	}
+
 	said, err := os.CreateTemp("", "lab-up")
 	if err != nil {
 		return fmt.Errorf("cannot start the lab in the background: %w", err)
 	}
 	defer said.Close()
 	defer os.Remove(said.Name())
+
 	cmd := exec.Command(self, args...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.Dir = "/"
 	cmd.Stderr = said
+
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		return fmt.Errorf("cannot start the lab in the background: %w", err)
 	}
+
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("cannot start the lab in the background: %w", err)
 	}
+
 	stopped := context.AfterFunc(ctx, func() { _ = cmd.Process.Signal(syscall.SIGTERM) })
 	defer stopped()
+
 	var record lab.Record
 	if err := json.NewDecoder(out).Decode(&record); err != nil {
 		waitErr := cmd.Wait()
 		text, _ := os.ReadFile(said.Name())
 		return fmt.Errorf("cannot bring lab up: %w\n%s", errors.Join(err, waitErr), text)
 	}
+
 	return printJSON(stdout, record)
 }
 
@@ -189,6 +209,7 @@ func down(ctx context.Context, args []string, _, stderr io.Writer) error {
 	if err := parse(flags, args); err != nil {
 		return err
 	}
+
 	only := -1
 	if flags.NArg() > 0 {
 		id, err := strconv.Atoi(flags.Arg(0))
@@ -197,12 +218,15 @@ func down(ctx context.Context, args []string, _, stderr io.Writer) error {
 		}
 		only = id
 	}
+
 	labs, err := lab.List()
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
+
 	found := only < 0
 	for _, r := range labs {
 		if r.ID != only && (only >= 0 || r.Label != label) {
@@ -213,9 +237,11 @@ func down(ctx context.Context, args []string, _, stderr io.Writer) error {
 			return err
 		}
 	}
+
 	if !found {
 		return fmt.Errorf("no lab %d", only)
 	}
+
 	return nil
 }
 
@@ -225,10 +251,12 @@ func execute(ctx context.Context, args []string, stdout, stderr io.Writer) error
 	if err := parse(flags, args); err != nil {
 		return err
 	}
+
 	argv := flags.Args()
 	if len(argv) < 2 {
 		return errUsage
 	}
+
 	name, argv := argv[0], argv[1:]
 	if argv[0] == "--" {
 		argv = argv[1:]
@@ -236,6 +264,7 @@ func execute(ctx context.Context, args []string, stdout, stderr io.Writer) error
 	if len(argv) == 0 {
 		return errUsage
 	}
+
 	host, err := findHost(name)
 	if err != nil {
 		return err
@@ -243,10 +272,12 @@ func execute(ctx context.Context, args []string, stdout, stderr io.Writer) error
 	if *account == "" {
 		*account = host.Account
 	}
+
 	cmd, err := lab.Command(ctx, host, *account, argv...)
 	if err != nil {
 		return err
 	}
+
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, stdout, stderr
 	return cmd.Run()
 }
@@ -257,6 +288,7 @@ func findHost(name string) (lab.HostInfo, error) {
 	if err != nil {
 		return lab.HostInfo{}, err
 	}
+
 	var found []lab.HostInfo
 	for _, r := range labs {
 		for _, h := range r.Hosts {
@@ -265,12 +297,14 @@ func findHost(name string) (lab.HostInfo, error) {
 			}
 		}
 	}
+
 	switch len(found) {
 	case 0:
 		return lab.HostInfo{}, fmt.Errorf("no host %s", name)
 	case 1:
 		return found[0], nil
 	}
+
 	return lab.HostInfo{}, fmt.Errorf("%d hosts are called %s: use the address of the host instead", len(found), name)
 }
 

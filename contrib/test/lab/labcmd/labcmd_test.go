@@ -47,10 +47,12 @@ func TestLabCanBeStartedUsedAndStopped(t *testing.T) {
 	if status != 0 {
 		t.Fatalf("up: exit %d: %s", status, stderr)
 	}
+
 	var r lab.Record
 	if err := json.Unmarshal([]byte(stdout), &r); err != nil {
 		t.Fatal(err)
 	}
+
 	id := strconv.Itoa(r.ID)
 	// As soon as this lab is down, the lab of another test can get its number and its addresses.
 	listed := func() bool {
@@ -68,13 +70,16 @@ func TestLabCanBeStartedUsedAndStopped(t *testing.T) {
 			t.Errorf("down: %s", stderr)
 		}
 	})
+
 	if len(r.Hosts) != 2 || r.Hosts[1].Name != "h2" || r.Hosts[1].Account != "someone" || !r.Hosts[1].Up {
 		t.Fatalf("want two running hosts with the account someone, got %+v", r.Hosts)
 	}
+
 	addr := r.Hosts[1].Addr
 	if status, stdout, stderr := run("exec", addr, "--", "sh", "-c", "hostname; id -un"); status != 0 || stdout != "h2\nsomeone\n" {
 		t.Errorf("exec: exit %d, %q, %s", status, stdout, stderr)
 	}
+
 	if status, _, _ := run("exec", "--account", "root", addr, "--", "sh", "-c", "exit 7"); status != 7 {
 		t.Errorf("exec: exit %d, want the command's 7", status)
 	}
@@ -84,6 +89,7 @@ func TestLabCanBeStartedUsedAndStopped(t *testing.T) {
 	if status, _, stderr := run("down", id); status != 0 {
 		t.Errorf("down: exit %d: %s", status, stderr)
 	}
+
 	if listed() {
 		t.Error("the stopped lab is still listed")
 	}

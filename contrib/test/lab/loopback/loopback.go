@@ -75,15 +75,18 @@ func Start(ctx context.Context, opts Options) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	me, err := user.Current()
 	if err != nil {
 		return nil, fmt.Errorf("cannot determine the current user: %w", err)
 	}
+
 	if os.Geteuid() == 0 {
 		if err := os.MkdirAll("/run/sshd", 0o755); err != nil {
 			return nil, fmt.Errorf("cannot start ssh server: %w", err)
 		}
 	}
+
 	// If another process takes the free port before sshd does, try another port.
 	for {
 		s, err := try(ctx, me.Username, sshd, opts)
@@ -101,16 +104,19 @@ func try(ctx context.Context, name, sshd string, opts Options) (*Server, error) 
 	if err != nil {
 		return nil, fmt.Errorf("cannot start ssh server: %w", err)
 	}
+
 	s := &Server{dir: dir, user: name}
 	if err := s.makeKeys(ctx, opts.AuthorizedKeys); err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
+
 	if err := s.configure(ctx, sshd, opts.SSHDConfig); err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
 	if err := s.start(ctx, sshd); err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
+
 	return s, nil
 }
 
@@ -132,20 +138,24 @@ func (s *Server) makeKeys(ctx context.Context, authorized []string) error {
 			return fmt.Errorf("cannot make key: %w: %s", err, out)
 		}
 	}
+
 	host, err := os.ReadFile(filepath.Join(s.dir, "host_key.pub"))
 	if err != nil {
 		return fmt.Errorf("cannot make key: %w", err)
 	}
+
 	f := strings.Fields(string(host))
 	s.hostKey = f[0] + " " + f[1]
 	client, err := os.ReadFile(s.KeyPath() + ".pub")
 	if err != nil {
 		return fmt.Errorf("cannot make key: %w", err)
 	}
+
 	lines := append([]string{strings.TrimSpace(string(client))}, authorized...)
 	if err := os.WriteFile(filepath.Join(s.dir, "authorized_keys"), []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
 		return fmt.Errorf("cannot authorize key: %w", err)
 	}
+
 	return nil
 }
 
@@ -154,6 +164,7 @@ func (s *Server) configure(ctx context.Context, sshd, extra string) error {
 	if err != nil {
 		return err
 	}
+
 	s.port = port
 	// StrictModes is off, because it would refuse a directory below /tmp. UsePAM is off, because
 	// PAM needs root.
@@ -171,13 +182,16 @@ PermitRootLogin prohibit-password
 PrintMotd no
 Subsystem sftp internal-sftp
 `, port, s.dir)
+
 	if err := os.WriteFile(filepath.Join(s.dir, "sshd_config"), []byte(config), 0o600); err != nil {
 		return fmt.Errorf("cannot start ssh server: %w", err)
 	}
+
 	out, err := exec.CommandContext(ctx, sshd, "-t", "-f", filepath.Join(s.dir, "sshd_config")).CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("cannot start ssh server: %w: %s", err, out)
 	}
+
 	return nil
 }
 
@@ -185,21 +199,26 @@ func (s *Server) start(ctx context.Context, sshd string) error {
 	cmd := exec.Command("sh", "-c", keeper, "fleet-loopback", s.dir, sshd)
 	cmd.Dir = "/"
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
 		return fmt.Errorf("cannot start ssh server: %w", err)
 	}
+
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("cannot start ssh server: %w", err)
 	}
+
 	s.stdin, s.done = stdin, make(chan struct{})
 	go func() {
 		defer close(s.done)
 		_ = cmd.Wait()
 	}()
+
 	if err := s.await(ctx); err != nil {
 		return errors.Join(err, s.Close())
 	}
+
 	return nil
 }
 
@@ -207,15 +226,18 @@ func (s *Server) start(ctx context.Context, sshd string) error {
 func (s *Server) await(ctx context.Context) error {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
+
 	for {
 		said := s.Log()
 		if strings.Contains(said, "Address already in use") {
 			return errPortTaken
 		}
+
 		err := s.greets(ctx)
 		if err == nil {
 			return nil
 		}
+
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("cannot start ssh server: %w (%v)\n%s", err, context.Cause(ctx), said)
@@ -229,21 +251,26 @@ func (s *Server) greets(ctx context.Context) error {
 	if !strings.Contains(s.Log(), "Server listening on 127.0.0.1 port "+strconv.Itoa(s.port)) {
 		return errors.New("it does not listen yet")
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
+
 	var dialer net.Dialer
 	conn, err := dialer.DialContext(ctx, "tcp", s.Addr())
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
+
 	if err := conn.SetDeadline(time.Now().Add(time.Second)); err != nil {
 		return err
 	}
+
 	line, err := bufio.NewReader(conn).ReadString('\n')
 	if err != nil || !strings.HasPrefix(line, "SSH-") {
 		return fmt.Errorf("the server sent no SSH greeting: %q %v", line, err)
 	}
+
 	return nil
 }
 

@@ -29,8 +29,10 @@ func start(t *testing.T, opts loopback.Options) *loopback.Server {
 			t.Skipf("a loopback ssh server cannot run: %v", err)
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
+
 	s, err := loopback.Start(ctx, opts)
 	if err != nil {
 		t.Fatal(err)
@@ -40,6 +42,7 @@ func start(t *testing.T, opts loopback.Options) *loopback.Server {
 			t.Error(err)
 		}
 	})
+
 	return s
 }
 
@@ -86,6 +89,7 @@ func TestListensOnLoopbackOnly(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, a := range addrs {
 		ipnet, ok := a.(*net.IPNet)
 		if !ok || ipnet.IP.IsLoopback() || ipnet.IP.IsLinkLocalUnicast() {
@@ -117,33 +121,41 @@ func TestCloseEndsSessionsAndRemovesFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer stdin.Close()
+
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	line := make([]byte, 32)
 	n, err := out.Read(line)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	session, err := strconv.Atoi(string(bytes.TrimSpace(line[:n])))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	server, dir := s.PID(), filepath.Dir(s.KeyPath())
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	_, _ = io.Copy(io.Discard, out)
 	if err := cmd.Wait(); err == nil {
 		t.Error("the session ended without an error")
 	}
+
 	if _, err := os.Stat(dir); !os.IsNotExist(err) {
 		t.Errorf("%s is still there: %v", dir, err)
 	}
+
 	for _, pid := range []int{server, session} {
 		eventually(t, "process "+strconv.Itoa(pid)+" ends", func() bool { return ended(pid) })
 	}
@@ -172,6 +184,7 @@ func TestServerEndsWithItsOwner(t *testing.T) {
 		}
 		<-t.Context().Done() // wait until the parent test kills this process
 	}
+
 	start(t, loopback.Options{}) // start skips the test if sshd is not installed
 	dir := t.TempDir()
 	owner := exec.Command(os.Args[0], "-test.run=^TestServerEndsWithItsOwner$", "-test.timeout=60s")
@@ -179,21 +192,25 @@ func TestServerEndsWithItsOwner(t *testing.T) {
 	if err := owner.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	var up []byte
 	eventually(t, "the owner's server is up", func() (ok bool) {
 		var err error
 		up, err = os.ReadFile(dir + "/up")
 		return err == nil
 	})
+
 	if err := owner.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
+
 	_ = owner.Wait()
 	pidText, files, _ := strings.Cut(string(up), " ")
 	pid, err := strconv.Atoi(pidText)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	eventually(t, "the server of a dead owner ends", func() bool { return ended(pid) })
 	eventually(t, "the files of a dead owner are removed", func() bool { _, err := os.Stat(files); return os.IsNotExist(err) })
 }

@@ -62,11 +62,14 @@ func (c *pair) close() {
 		if c.server != nil {
 			c.server.Close()
 		}
+
 		c.mu.Lock()
 		defer c.mu.Unlock()
+
 		if c.quiet != nil {
 			c.quiet.Stop()
 		}
+
 		if c.swallow != nil {
 			close(c.swallow.done)
 			c.swallow = nil
@@ -81,9 +84,11 @@ func (c *pair) read(d Direction, queue chan<- chunk) {
 	for {
 		buf := make([]byte, chunkSize)
 		n, err := from.Read(buf)
+
 		c.proxy.mu.Lock()
 		delay := c.proxy.profile.Delay
 		c.proxy.mu.Unlock()
+
 		if n > 0 {
 			select {
 			case queue <- chunk{data: buf[:n], due: time.Now().Add(delay)}:
@@ -98,10 +103,12 @@ func (c *pair) read(d Direction, queue chan<- chunk) {
 			c.reset()
 			return
 		}
+
 		select {
 		case queue <- chunk{due: time.Now().Add(delay), end: true}:
 		case <-c.done:
 		}
+
 		return
 	}
 }
@@ -119,24 +126,29 @@ func (c *pair) write(d Direction, queue <-chan chunk) {
 		if !c.until(at) || !c.flowing() {
 			return
 		}
+
 		if ch.end {
 			_ = to.CloseWrite()
 			return
 		}
+
 		data, last := ch.data, false
 		if limit := c.limits[d].bytes; limit > 0 && sent+int64(len(data)) >= limit {
 			data, last = data[:limit-sent], true
 		}
+
 		if !c.deliver(d, to, data) {
 			c.reset()
 			return
 		}
+
 		sent += int64(len(data))
 		if last && c.limits[d].silent {
 			c.forget.Do(func() { close(c.forgotten) })
 			<-c.done
 			return
 		}
+
 		if last {
 			c.drainAndReset(to)
 			return
@@ -197,8 +209,10 @@ func (c *pair) until(at time.Time) bool {
 	if wait <= 0 {
 		return true
 	}
+
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
+
 	select {
 	case <-timer.C:
 		return true
@@ -215,9 +229,11 @@ func (c *pair) flowing() bool {
 			return false
 		default:
 		}
+
 		c.proxy.mu.Lock()
 		flow := c.proxy.flow
 		c.proxy.mu.Unlock()
+
 		select {
 		case <-flow:
 			return true
@@ -233,13 +249,16 @@ func (c *pair) flowing() bool {
 func (c *pair) arm(data []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if !c.request.has(data) {
 		return
 	}
+
 	c.proxy.mu.Lock()
 	s := c.proxy.swallow
 	c.proxy.swallow = nil
 	c.proxy.mu.Unlock()
+
 	if s != nil {
 		c.swallow = s
 	}
@@ -250,21 +269,26 @@ func (c *pair) arm(data []byte) {
 func (c *pair) lost(n int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.swallow == nil {
 		return false
 	}
+
 	c.swallow.add(n)
 	c.proxy.mu.Lock()
 	settle := c.proxy.profile.Settle
 	c.proxy.mu.Unlock()
+
 	if settle == 0 {
 		settle = 300 * time.Millisecond
 	}
+
 	if c.quiet == nil {
 		c.quiet = time.AfterFunc(settle, c.reset)
 	} else {
 		c.quiet.Reset(settle)
 	}
+
 	return true
 }
 
@@ -283,6 +307,7 @@ func (f *requestFinder) has(data []byte) bool {
 	if len(data) == 0 {
 		return false
 	}
+
 	const handshake, application = 22, 23
 	if !f.started {
 		f.started, f.tls = true, data[0] == handshake
@@ -290,6 +315,7 @@ func (f *requestFinder) has(data []byte) bool {
 	if !f.tls {
 		return true
 	}
+
 	found := false
 	for len(data) > 0 {
 		if f.rest > 0 {
@@ -299,6 +325,7 @@ func (f *requestFinder) has(data []byte) bool {
 			data = data[n:]
 			continue
 		}
+
 		n := min(5-len(f.header), len(data))
 		f.header = append(f.header, data[:n]...)
 		data = data[n:]
@@ -308,5 +335,6 @@ func (f *requestFinder) has(data []byte) bool {
 			f.header = f.header[:0]
 		}
 	}
+
 	return found
 }

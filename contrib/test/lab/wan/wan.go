@@ -67,11 +67,13 @@ func Listen(ctx context.Context, addr, target string, p Profile) (*Proxy, error)
 	if err != nil {
 		return nil, fmt.Errorf("cannot listen: %w", err)
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	x := &Proxy{
 		listener: listener, target: target, ctx: ctx, cancel: cancel,
 		profile: p, flow: make(chan struct{}), conns: map[*pair]bool{},
 	}
+
 	close(x.flow)
 	x.wg.Add(2)
 	go func() {
@@ -80,10 +82,12 @@ func Listen(ctx context.Context, addr, target string, p Profile) (*Proxy, error)
 		listener.Close()
 		x.Reset()
 	}()
+
 	go func() {
 		defer x.wg.Done()
 		x.accept()
 	}()
+
 	return x, nil
 }
 
@@ -237,6 +241,7 @@ func (x *Proxy) accept() {
 				continue
 			}
 		}
+
 		x.wg.Add(1)
 		go func() {
 			defer x.wg.Done()
@@ -251,19 +256,23 @@ func (x *Proxy) serve(client *net.TCPConn) {
 	p, refuse := x.profile, x.refuse
 	c := &pair{proxy: x, client: client, limits: x.limits, done: make(chan struct{}), forgotten: make(chan struct{})}
 	x.mu.Unlock()
+
 	if refuse {
 		c.reset()
 		return
 	}
+
 	if p.DialTimeout == 0 {
 		p.DialTimeout = 10 * time.Second
 	}
+
 	dialer := net.Dialer{Timeout: p.DialTimeout}
 	server, err := dialer.DialContext(x.ctx, "tcp", x.target)
 	if err != nil {
 		c.reset()
 		return
 	}
+
 	c.server = server.(*net.TCPConn)
 	x.mu.Lock()
 	x.conns[c] = true
@@ -274,9 +283,11 @@ func (x *Proxy) serve(client *net.TCPConn) {
 		x.mu.Unlock()
 		c.close()
 	}()
+
 	if x.ctx.Err() != nil {
 		return
 	}
+
 	var wg sync.WaitGroup
 	for _, d := range []Direction{Up, Down} {
 		queue := make(chan chunk, 1024)
@@ -290,6 +301,7 @@ func (x *Proxy) serve(client *net.TCPConn) {
 			c.write(d, queue)
 		}()
 	}
+
 	wg.Wait()
 }
 

@@ -38,6 +38,7 @@ func echo(t *testing.T) string {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { l.Close() })
+
 	go func() {
 		for {
 			c, err := l.Accept()
@@ -50,6 +51,7 @@ func echo(t *testing.T) string {
 			}()
 		}
 	}()
+
 	return l.Addr().String()
 }
 
@@ -105,18 +107,22 @@ func TestStallHoldsBytesAndFlowDeliversThem(t *testing.T) {
 	if _, err := io.WriteString(c, "held"); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := c.SetReadDeadline(time.Now().Add(100 * time.Millisecond)); err != nil {
 		t.Fatal(err)
 	}
+
 	buf := make([]byte, 4)
 	var timeout net.Error
 	if n, err := c.Read(buf); !errors.As(err, &timeout) || !timeout.Timeout() {
 		t.Fatalf("read %d bytes, %v from a stalled connection", n, err)
 	}
+
 	x.Flow()
 	if err := c.SetReadDeadline(time.Now().Add(10 * time.Second)); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := io.ReadFull(c, buf); err != nil || string(buf) != "held" {
 		t.Fatalf("want the data that was held back, got %q, %v", buf, err)
 	}
@@ -129,10 +135,12 @@ func TestResetAfterExactNumberOfBytes(t *testing.T) {
 	if _, err := c.Write(make([]byte, 5000)); err != nil {
 		t.Fatal(err)
 	}
+
 	got, err := io.ReadAll(c)
 	if len(got) != 1000 || !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("want 1000 bytes and a reset, got %d bytes, %v", len(got), err)
 	}
+
 	x.ResetAfter(wan.Down, 0)
 	roundTrip(t, dial(t, x.Addr()), strings.Repeat("x", 5000))
 }
@@ -157,9 +165,11 @@ func TestHalfCloseReachesTheOtherEnd(t *testing.T) {
 	if _, err := io.WriteString(c, "bye"); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := c.(*net.TCPConn).CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
+
 	got, err := io.ReadAll(c)
 	if string(got) != "bye" || err != nil {
 		t.Errorf("want \"bye\" and no error, got %q, %v", got, err)
@@ -179,9 +189,11 @@ func TestSwallowLosesExactlyOneAnswer(t *testing.T) {
 					_, _ = w.Write(bytes.ToUpper(body))
 				}))
 				defer server.Close()
+
 				client := server.Client()
 				scheme, target, _ := strings.Cut(server.URL, "://")
 				x := start(t, target, wan.Profile{})
+
 				post := func() (string, error) {
 					ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 					defer cancel()
@@ -194,16 +206,19 @@ func TestSwallowLosesExactlyOneAnswer(t *testing.T) {
 					body, err := io.ReadAll(resp.Body)
 					return string(body), err
 				}
+
 				if !fresh {
 					if got, err := post(); got != "OK" {
 						t.Fatalf("want the response \"OK\", got %q, %v", got, err)
 					}
 				}
+
 				before := served.Load()
 				lost := x.SwallowAnswer()
 				if got, err := post(); err == nil {
 					t.Fatalf("the answer %q was not lost", got)
 				}
+
 				<-lost.Done()
 				if served.Load() != before+1 {
 					t.Errorf("the server saw %d requests, want 1", served.Load()-before)
@@ -211,6 +226,7 @@ func TestSwallowLosesExactlyOneAnswer(t *testing.T) {
 				if lost.Bytes() == 0 {
 					t.Error("the proxy dropped no bytes of the answer")
 				}
+
 				if got, err := post(); got != "OK" {
 					t.Errorf("the answer after the lost one: %q, %v", got, err)
 				}

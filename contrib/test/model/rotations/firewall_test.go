@@ -64,12 +64,15 @@ func TestBlockedMutualTLSPortHasWayBack(t *testing.T) { // R27
 					w.run("overview")
 					w.failf("want the overview to blame only the mutual TLS port")
 				}
+
 				if w.row(m).Credential.Kind != wire.KindMTLS {
 					w.failf("the machine left mutual TLS without a request")
 				}
+
 				meanwhile(w, m)
 				w.must("rotate %s --kind bearer", m.name)
 				wait(20 * time.Minute)
+
 				row := w.row(m)
 				if !m.host.checksIn() || row.Credential.Kind != wire.KindBearer || row.Requests.Rotate != nil || row.Credential.Generation <= old.Generation {
 					w.failf("want the machine back with a new token, got %+v and %+v", row.Credential, m.host.loop.Status())

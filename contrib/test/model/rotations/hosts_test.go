@@ -95,10 +95,12 @@ func (t agentTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		certificates = append(certificates, *t.source())
 		key[1] = string(certificates[0].Certificate[0])
 	}
+
 	n := t.network
 	if n.drops(r, t.source != nil) {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
 	}
+
 	n.mu.Lock()
 	shared := n.agents[key]
 	if shared == nil {
@@ -247,6 +249,7 @@ func (w *world) startPlane() {
 		public.Close()
 		w.failf("the plane does not start: %v", err)
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	hup := make(chan os.Signal)
 	ended := make(chan error)
@@ -256,6 +259,7 @@ func (w *world) startPlane() {
 		cancel()
 		return <-ended
 	}
+
 	wait(time.Second)
 }
 
@@ -320,6 +324,7 @@ func (w *world) boot(h *host) {
 	if h.isOn() {
 		return
 	}
+
 	store := credential.Open(credential.Dir(h.dir))
 	loop := &check.Loop{Store: store, Log: noLog,
 		Body: func() wire.CheckBody { return wire.CheckBody{Have: store.Status().Have} },
@@ -331,6 +336,7 @@ func (w *world) boot(h *host) {
 				p.URL = url
 				return w.network.agentClient(p, gate, source), nil
 			}}}
+
 	loop.Init()
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup

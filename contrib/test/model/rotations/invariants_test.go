@@ -82,6 +82,7 @@ func (w *world) settle() (stranded []*machine) {
 	for pause := 2 * interval; ; pause = min(2*pause, 30*time.Second) {
 		wait(pause)
 		stranded = slices.DeleteFunc(slices.Clone(w.machines), func(m *machine) bool { return !m.host.isOn() || m.host.checksIn() })
+
 		// An agent may have to try each of its credentials. Until its first response, it has the default interval.
 		stillTrying := func(m *machine) bool { return time.Since(started).Seconds() < 30*m.host.loop.Status().IntervalS }
 		if !slices.ContainsFunc(stranded, stillTrying) {
@@ -90,6 +91,7 @@ func (w *world) settle() (stranded []*machine) {
 		if time.Since(started) < pacing.Silence() {
 			continue
 		}
+
 		if o := w.overview(); !slices.ContainsFunc(stranded, func(m *machine) bool { return !o.explains(m) }) {
 			return stranded
 		}
@@ -122,11 +124,13 @@ func (w *world) checkInvariants() overview {
 			w.failf("the copy of %s has taken its identity", m.name)
 		}
 	}
+
 	if !o.has(wire.OrderWaitsRollback) { // that problem says that any retired secret may be valid again
 		w.noteGateTokens()
 		w.noteCredentials()
 		w.checkSecrets(o)
 	}
+
 	return o
 }
 
@@ -139,6 +143,7 @@ func (w *world) noteGateTokens() {
 			w.secrets.gates = append(w.secrets.gates, &gateToken{CredentialGate: token})
 		}
 	}
+
 	status := w.gateStatus()
 	for _, g := range w.secrets.gates {
 		if status.State != wire.RotationRunning && g.Version != status.Version {
@@ -153,12 +158,14 @@ func (w *world) noteCredentials() {
 		if row.Requests.Rotate != nil {
 			continue
 		}
+
 		known := false
 		bearer, _ := m.host.loop.Store.Present()
 		for _, c := range w.secrets.credentials {
 			c.retired = c.retired || (c.bearer.Machine == m.id && c.bearer.Generation < row.Credential.Generation)
 			known = known || c.bearer.Secret.Digest() == bearer.Secret.Digest()
 		}
+
 		if !known && m.host.isOn() && m.host.checksIn() {
 			w.secrets.credentials = append(w.secrets.credentials, &usedCredential{bearer: bearer, key: m.host.loop.MutualTLS.Certs.Current()})
 		}
@@ -173,6 +180,7 @@ func (w *world) checkSecrets(o overview) {
 	if slices.Contains(w.secrets.retired, w.settings().CAPin) && !slices.Contains(o.Revived, wire.MaterialTrust) {
 		w.failf("a retired root is in use")
 	}
+
 	ctx := w.network.context()
 	at := credential.Plane{URL: w.settings().URL, RootsPEM: w.rootPEM()}
 	for _, g := range w.secrets.gates {
@@ -180,6 +188,7 @@ func (w *world) checkSecrets(o overview) {
 			w.failf("version %d of the gate token is retired, but valid", g.Version)
 		}
 	}
+
 	for _, m := range w.machines {
 		for _, c := range w.secrets.credentials {
 			silent := c.retired && c.bearer.Machine == m.id && !o.names(wire.ConcernRevived, m)
@@ -206,10 +215,12 @@ func (w *world) acceptsCredential(ctx context.Context, at credential.Plane, c *u
 		at.URL += ":" + mtlsPort
 		source = func() *tls.Certificate { return c.key.TLS }
 	}
+
 	_, _, err := w.network.agentClient(at, nil, source).Material(ctx, c.bearer, wire.MaterialGate, 1)
 	if c.key != nil && err != nil && !errors.As(err, new(*agentclient.Refusal)) {
 		return false // the handshake failed, because the certificate's root is retired
 	}
+
 	return !slices.Contains([]int{http.StatusUnauthorized, http.StatusConflict}, w.statusOf(err))
 }
 
@@ -242,6 +253,7 @@ func (w *world) repair() {
 	if o := w.overview(); o.lostWay() {
 		w.repeatSigned(o)
 	}
+
 	for range 4 * len(w.machines) {
 		attention := w.overview().Attention
 		i := slices.IndexFunc(attention, func(it advice.Item) bool {
@@ -253,6 +265,7 @@ func (w *world) repair() {
 		w.repairOne(attention[i])
 		w.checkInvariants()
 	}
+
 	w.run("overview")
 	w.failf("the remedies do not end the problems")
 }
@@ -267,14 +280,17 @@ func (w *world) repairOne(it advice.Item) {
 		}
 		return
 	}
+
 	// The steps are for one of the named machines.
 	var steps strings.Builder
 	for _, step := range it.Steps {
 		steps.WriteString(step.Command + " \n")
 	}
+
 	m := w.machines[slices.IndexFunc(w.machines, func(m *machine) bool {
 		return strings.Contains(steps.String(), m.id) || strings.Contains(steps.String(), " "+m.name+" ")
 	})]
+
 	switch {
 	case !m.host.isOn():
 		w.tellf("%s is switched on", m.name)
@@ -305,26 +321,31 @@ func (w *world) repeatSigned(o overview) {
 	for _, m := range w.machines {
 		w.boot(m.host)
 	}
+
 	if slices.Contains(o.Revived, wire.MaterialURL) {
 		w.run("rotate url --quiet --timeout 3m --to %s", w.secrets.url)
 	}
 	if slices.Contains(o.Revived, wire.MaterialTrust) {
 		w.run("rotate ca --quiet --timeout 3m --to %s", w.newRoot())
 	}
+
 	reinstall := slices.DeleteFunc(slices.Clone(w.machines), func(m *machine) bool { return m.host.checksIn() })
 	for _, m := range reinstall {
 		w.tellf("%s stays absent: %s", m.name, m.host.loop.Status().Error)
 		m.clone.shutDown()
 		w.must("delete %s --yes", m.id)
 	}
+
 	for _, verb := range []string{"url", "ca"} {
 		w.run("rotate %s --resume --quiet --timeout 3m", verb)
 	}
+
 	w.logIn()
 	w.updateCrontab()
 	for _, m := range reinstall {
 		w.install(m)
 	}
+
 	w.checkInvariants()
 	w.backUp()
 }

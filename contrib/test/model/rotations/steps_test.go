@@ -90,9 +90,11 @@ func (w *world) interruptGate() {
 		w.run("drill rotate --timeout 20s --quiet")
 		return
 	}
+
 	w.run("rotate gate --timeout %ds --quiet", 1+w.dice.IntN(8))
 	w.noteGateTokens()
 	w.checkStragglers()
+
 	switch w.dice.IntN(4) {
 	case 0:
 		w.run("rotate gate --abort --timeout 20s --quiet")
@@ -135,13 +137,16 @@ func (w *world) stageGate() {
 	if status.State == wire.RotationRunning {
 		return
 	}
+
 	version := max(status.Version, status.To) + 1
 	for _, g := range w.secrets.gates {
 		version = max(version, g.Version+1)
 	}
+
 	file := w.fresh("gate")
 	w.check(gatetoken.Make(file, version))
 	old, next := w.read(w.plane.gateFile), w.read(file)
+
 	deploy := func(stage string, primary, secondary []byte) {
 		w.tellf("version %d of the gate token is deployed: %s", version, stage)
 		w.write(w.plane.gateFile, primary)
@@ -149,6 +154,7 @@ func (w *world) stageGate() {
 		w.reloadPlane()
 		wait(3 * interval)
 	}
+
 	deploy("stage 1", old, next)
 	if kept, _ := os.ReadFile(w.plane.gateFile + ".secondary"); !bytes.Equal(kept, next) { // a drill has used up the version
 		if !w.overview().has("gate_reverted") {
@@ -156,6 +162,7 @@ func (w *world) stageGate() {
 		}
 		return
 	}
+
 	deploy("stage 2", next, old)
 	if w.oneIn(2) {
 		deploy("the files from before stage 1", old, nil)
@@ -163,6 +170,7 @@ func (w *world) stageGate() {
 			w.failf("the plane drops the new token, or does not report the reverted file")
 		}
 	}
+
 	deploy("stage 3", next, nil)
 	if now := w.gateStatus(); now.Version != version {
 		w.failf("the plane keeps version %d", now.Version)
@@ -176,6 +184,7 @@ func (w *world) revertGateFile() {
 	if w.oneIn(2) {
 		w.check(removeIfPresent(w.plane.gateFile + ".secondary"))
 	}
+
 	switch w.dice.IntN(4) {
 	case 0:
 		w.reloadPlane()
@@ -219,11 +228,13 @@ func (w *world) rotateSigned() {
 		w.secrets.retire(w.settings().CAPin)
 		lines = append(lines, "rotate ca --quiet --to "+w.newRoot()+w.leaveFlags())
 	}
+
 	if which != 1 {
 		w.secrets.retire(w.settings().URL)
 		w.secrets.url = fmt.Sprintf("https://%s.invalid", filepath.Base(w.fresh("fleet")))
 		lines = append(lines, "rotate url --quiet --to "+w.secrets.url+w.leaveFlags())
 	}
+
 	w.dice.Shuffle(len(lines), func(i, j int) { lines[i], lines[j] = lines[j], lines[i] })
 	results := make([]result, len(lines))
 	var running sync.WaitGroup
@@ -231,15 +242,18 @@ func (w *world) rotateSigned() {
 		running.Go(func() { results[i] = w.execute(w.owner, line) })
 		wait(2 * time.Second)
 	}
+
 	running.Wait()
 	for _, r := range results {
 		if w.record("owner", r).exit != 0 {
 			w.failf("the rotation failed")
 		}
 	}
+
 	if trusted := w.workstation().RootsPEM(); strings.TrimSpace(trusted) != strings.TrimSpace(w.rootPEM()) {
 		w.failf("the workstation does not trust exactly the plane's root")
 	}
+
 	if onlyRoot := which == 1; onlyRoot {
 		w.checkOldRootIsListed()
 	} else {
@@ -260,6 +274,7 @@ func (w *world) clone() {
 	if m == nil || w.row(m).Requests.Rotate != nil {
 		return
 	}
+
 	w.tellf("%s is cloned", m.name)
 	m.clone = &host{dir: w.copyDir(m.host.dir)}
 	w.boot(m.clone)
@@ -267,10 +282,12 @@ func (w *world) clone() {
 	if !w.row(m).CloneSuspected {
 		w.failf("the plane suspects no clone")
 	}
+
 	if w.oneIn(2) {
 		w.tellf("the original is switched off")
 		m.host.shutDown()
 	}
+
 	if w.oneIn(2) {
 		w.cronCredentials()
 	}
@@ -282,6 +299,7 @@ func (w *world) snapshot() {
 	if m == nil {
 		return
 	}
+
 	generation := w.row(m).Credential.Generation
 	if m.snapshot == "" || generation > m.snapshotAt+2 {
 		w.tellf("a snapshot of %s is taken", m.name)
@@ -294,6 +312,7 @@ func (w *world) snapshot() {
 			return
 		}
 	}
+
 	w.tellf("%s is rolled back to its snapshot", m.name)
 	m.host.shutDown()
 	m.newerDisk = m.host.dir
@@ -330,12 +349,14 @@ func (w *world) passMonth() {
 			}
 		}
 	}
+
 	w.stopPlane()
 	time.Sleep(31 * 24 * time.Hour)
 	w.startPlane()
 	for _, h := range on {
 		w.boot(h)
 	}
+
 	w.logIn()
 	w.checkInvariants()
 	w.backUp()
@@ -347,6 +368,7 @@ func (w *world) restore() {
 		w.rollBack()
 		return
 	}
+
 	p := &w.plane
 	var log bytes.Buffer
 	w.check(p.server.ExportAudit(w.t.Context(), &log))
@@ -361,6 +383,7 @@ func (w *world) restore() {
 	} else {
 		w.tellf("the backup is restored on the same host")
 	}
+
 	w.check(datadir.SetDSNFile(p.dir, "")) // the database is lost
 	w.check(removeIfPresent(filepath.Join(p.dir, datadir.FileStore)))
 	options.Dir = p.dir
@@ -410,6 +433,7 @@ func (w *world) afterReplay(report *restore.Report) {
 		m.snapshot = "" // the restored plane may never have seen its credential
 		m.lost = m.lost || slices.ContainsFunc(report.Replayed.Lost, func(l restore.Lost) bool { return l.Machine == m.id })
 	}
+
 	w.checkSecrets(w.overview()) // before the plane has repeated the rotations
 	w.checkInvariants()
 	if w.overview().has("rotation_undone") {

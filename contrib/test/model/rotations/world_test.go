@@ -47,12 +47,14 @@ var rollbackSeeds = []int{1, 2, 3}
 func TestRotationsKeepMachinesAndRetireSecrets(t *testing.T) { // R20, R26, R27, R28
 	programs.IgnoreInstalled()
 	defer debug.SetGCPercent(debug.SetGCPercent(800))
+
 	t.Run("file", func(t *testing.T) { runSeeds(t, append([]int{1, 2, 3, 4}, regressionSeeds...), false, false) })
 	t.Run("rollback-file", func(t *testing.T) { runSeeds(t, rollbackSeeds, false, true) })
 	t.Run("postgres", func(t *testing.T) {
 		pgtest.NewDatabase(t) // the shared server must start outside a bubble
 		runSeeds(t, []int{1}, true, false)
 	})
+
 	t.Run("rollback-postgres", func(t *testing.T) {
 		pgtest.NewDatabase(t)
 		runSeeds(t, rollbackSeeds[:1], true, true)
@@ -70,6 +72,7 @@ func runSeeds(t *testing.T, chosen []int, postgres, rollsBack bool) {
 			chosen = append(chosen, seed)
 		}
 	}
+
 	for _, seed := range chosen {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inWorld(t, seed, func(w *world) {
@@ -86,6 +89,7 @@ func inWorld(t *testing.T, seed int, play func(*world)) {
 		dir = t.TempDir()
 	}
 	defer rmtree.Remove(dir)
+
 	realNow := time.Now()
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(realNow))
@@ -129,9 +133,11 @@ func (w *world) play() {
 			w.repair()
 		}
 	}
+
 	for _, m := range w.machines {
 		w.boot(m.host)
 	}
+
 	w.checkInvariants()
 	w.repair()
 }
@@ -259,12 +265,15 @@ func (w *world) execute(env map[string]string, line string) result {
 	std := command.IO{Stdin: strings.NewReader(""), Stdout: &stdout, Stderr: &stderr,
 		Getenv: func(name string) string { return env[name] },
 		Notify: func(chan<- os.Signal, ...os.Signal) func() { return func() {} }}
+
 	ctx, cancel := context.WithTimeout(w.network.context(), 4*time.Minute)
 	defer cancel()
+
 	args := []string{"fleet"}
 	if env["FLEET_TOKEN_FILE"] != "" { // flags read their variables from the real environment
 		args = append(args, "--plane", env["FLEET_PLANE"], "--ca-pin", env["FLEET_CA_PIN"], "--token-file", env["FLEET_TOKEN_FILE"])
 	}
+
 	exit := cli.App(std.Getenv, installenv.Build{}).MainContext(ctx, append(args, strings.Fields(line)...), std)
 	return result{line, exit, stdout.text.String(), stderr.text.String()}
 }

@@ -74,6 +74,7 @@ func (o *Options) Run(ctx context.Context, c *factory.Call, sel *fanout.Selectio
 		r := &orOrder{opts: o, call: c, sel: sel, change: change}
 		return r.run(ctx, func() ([]lookup.Machine, error) { return sel.Machines(ctx, c, r.findMachine) })
 	}
+
 	find := fanout.Linked
 	switch {
 	case o.Find != nil:
@@ -81,18 +82,22 @@ func (o *Options) Run(ctx context.Context, c *factory.Call, sel *fanout.Selectio
 	case sel.Spec.Destructive:
 		find = fanout.LinkedExactly
 	}
+
 	machines, err := sel.Machines(ctx, c, find)
 	if err != nil {
 		return err
 	}
+
 	if o.ordersUnlinked(c.Call) && slices.ContainsFunc(machines, func(m lookup.Machine) bool { return m.Link == nil }) {
 		r := &orOrder{opts: o, call: c, sel: sel, change: change, onlyUnlinked: true}
 		return r.run(ctx, func() ([]lookup.Machine, error) { return machines, nil })
 	}
+
 	planned, isPlanned := change.(Planned)
 	if !isPlanned {
 		return sel.Each(ctx, c, machines, WithLink(change.OverSSH), nil)
 	}
+
 	planErr := planFromPlane(ctx, c, planned, machines) // a real run goes on without a plan, and reports its own errors
 	if !sel.DryRun {
 		if err := planned.Confirm(ctx, machines); err != nil {
@@ -100,15 +105,18 @@ func (o *Options) Run(ctx context.Context, c *factory.Call, sel *fanout.Selectio
 		}
 		return sel.Each(ctx, c, machines, WithLink(change.OverSSH), nil)
 	}
+
 	if planErr != nil {
 		c.Notef("cannot determine the versions: %s", fault.Of(planErr).Msg)
 	}
+
 	preview := func(_ context.Context, one *fanout.One) (fanout.Outcome, error) {
 		words, changes := planned.Preview(one.Machine)
 		outcome := fanout.InWords(one, words)
 		outcome.Changes = changes
 		return outcome, nil
 	}
+
 	sel.Spec.Previews = true
 	return sel.Each(ctx, c, machines, WithLink(preview), nil)
 }

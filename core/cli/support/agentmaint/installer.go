@@ -33,13 +33,16 @@ func (o *Options) NewInstaller(e *installenv.Env, sel *fanout.Selection) (*Insta
 	if sel.DryRun {
 		return in, nil
 	}
+
 	p, client, err := e.Call.Factory.Connect()
 	if err != nil {
 		return nil, err
 	}
+
 	if in.env, err = e.Installer(p, client); err != nil {
 		return nil, err
 	}
+
 	in.client = client
 	return in, nil
 }
@@ -51,6 +54,7 @@ func (in *Installer) Do(ctx context.Context, one *fanout.One, done string, chang
 		progress := installenv.ShowProgress(one.Call.Call, &own)
 		defer progress.Done()
 	}
+
 	doc, err := change(ctx, &own, *one.Link)
 	hasBegun := doc != nil && len(doc.Steps) > 1
 	if f := fault.Of(err); f != nil && in.orOrder && f.Exit == fault.Unreachable && hasBegun {
@@ -61,11 +65,13 @@ func (in *Installer) Do(ctx context.Context, one *fanout.One, done string, chang
 	if err != nil {
 		return fanout.Outcome{Document: doc}, err
 	}
+
 	if a := doc.Artifact; a != nil && a.Version == "" { // the rollback of an interrupted update does not report the version
 		if m, err := in.client.Machine(ctx, one.ID); err == nil {
 			a.Version = m.Agent.Version
 		}
 	}
+
 	outcome := fanout.InWords(one, doneWords(done, doc))
 	outcome.Document = doc
 	return outcome, nil

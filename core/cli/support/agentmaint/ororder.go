@@ -53,6 +53,7 @@ func (r *orOrder) run(ctx context.Context, selected func() ([]lookup.Machine, er
 		return err
 	}
 	defer r.client.Close()
+
 	machines, err := selected()
 	if err != nil {
 		return err
@@ -60,35 +61,43 @@ func (r *orOrder) run(ctx context.Context, selected func() ([]lookup.Machine, er
 	if len(machines) == 0 && !(r.sel.Spec.AllByDefault && r.sel.All()) {
 		return r.sel.ReportNone(ctx, r.call)
 	}
+
 	if r.rows, err = r.client.Client.Resolve(ctx, lookup.IDs(machines)); err != nil {
 		return err
 	}
+
 	planned, isPlanned := r.change.(Planned)
 	if isPlanned {
 		if err := planned.Plan(ctx, agentsOf(r.rows)); err != nil {
 			return err
 		}
 	}
+
 	if err := r.findWaiting(ctx); err != nil {
 		return err
 	}
+
 	if r.sel.DryRun {
 		r.sel.Spec.Previews = true
 		return r.sel.Each(ctx, r.call, machines, r.wouldDo, nil)
 	}
+
 	if isPlanned {
 		if err := planned.Confirm(ctx, machines); err != nil {
 			return err
 		}
 	}
+
 	if starter, ok := r.change.(Starter); ok {
 		if err := starter.BeforeMachines(ctx); err != nil {
 			return err
 		}
 	}
+
 	if len(machines) == 0 && !r.call.AlwaysLists() {
 		return nil
 	}
+
 	return r.carryOut(ctx, machines)
 }
 
@@ -114,6 +123,7 @@ func (r *orOrder) findWaiting(ctx context.Context) error {
 			return nil
 		})
 	}
+
 	return nil
 }
 
@@ -138,6 +148,7 @@ func (r *orOrder) wouldDo(_ context.Context, o *fanout.One) (fanout.Outcome, err
 	if planned, ok := r.change.(Planned); ok {
 		words, changes = planned.Preview(o.Machine)
 	}
+
 	order, err := r.orderFor(o.ID)
 	switch {
 	case r.onlyUnlinked && o.Link != nil:
@@ -151,6 +162,7 @@ func (r *orOrder) wouldDo(_ context.Context, o *fanout.One) (fanout.Outcome, err
 	default:
 		words += ", as an order"
 	}
+
 	outcome := fanout.InWords(o, words)
 	outcome.Changes = changes
 	return outcome, nil
@@ -163,18 +175,22 @@ func (r *orOrder) carryOut(ctx context.Context, machines []lookup.Machine) error
 	if r.opts.OnlyFailures {
 		report = follow.NewFailureReport(r.call.Call, machines)
 	}
+
 	reaching := fanout.WithSelected(ctx, machines) // one question covers all hosts
 	if !r.onlyUnlinked {
 		reaching = sudo.Quietly(reaching) // an order needs no password
 	}
+
 	unreached, failedOverSSH := r.sel.WhereReached(reaching, report, r.presentFirst(machines), r.overSSH)
 	report.Flush()
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
+
 	jobs := r.jobsFor(report, machines, unreached)
 	report.Flush()
 	id := ""
+
 	var ordered []batch.Member
 	if len(jobs) > 0 {
 		if preparer, ok := r.change.(Preparer); ok {
@@ -186,14 +202,17 @@ func (r *orOrder) carryOut(ctx context.Context, machines []lookup.Machine) error
 			superseder.Supersede(ctx, ordered)
 		}
 	}
+
 	if ctx.Err() != nil {
 		return batch.Interrupted("batch", id)
 	}
+
 	err := r.followOrders(ctx, report, id, ordered)
 	if finisher, ok := r.change.(Finisher); ok && ctx.Err() == nil {
 		finishErr := finisher.Finish(ctx, r.client.Batches, ordered) // also after a failure, for the orders that have succeeded
 		err = cmp.Or(err, finishErr)
 	}
+
 	return err
 }
 
@@ -237,6 +256,7 @@ func (r *orOrder) jobsFor(report *fanout.Report, machines []lookup.Machine, unre
 			report.Add(index, fanout.Result{Err: err.(error)})
 			continue
 		}
+
 		order, err := r.orderFor(m.ID)
 		err = cmp.Or(m.LeftOut, err)
 		if err == nil && order.Needless == "" && order.Complete != nil {
@@ -249,6 +269,7 @@ func (r *orOrder) jobsFor(report *fanout.Report, machines []lookup.Machine, unre
 			report.Add(index, fanout.Result{Outcome: fanout.Outcome{Words: order.Needless}, Err: err})
 			continue
 		}
+
 		r.kind = order.Kind
 		work := order.Work
 		work.Files = order.Bring.Names()
@@ -256,6 +277,7 @@ func (r *orOrder) jobsFor(report *fanout.Report, machines []lookup.Machine, unre
 			work.Life = r.window.Life
 			work.Until = r.window.Until
 		}
+
 		i := slices.IndexFunc(jobs, func(j batch.Job) bool {
 			return reflect.DeepEqual(j.Work, work) && reflect.DeepEqual(j.Files, order.Bring)
 		})
@@ -263,9 +285,11 @@ func (r *orOrder) jobsFor(report *fanout.Report, machines []lookup.Machine, unre
 			i = len(jobs)
 			jobs = append(jobs, batch.Job{Work: work, Files: order.Bring, RollsBack: order.RollsBack, Values: batch.Values{Input: order.Input}})
 		}
+
 		m.Link = nil // SSH has just failed, so nothing waits for it again
 		jobs[i].Machines = append(jobs[i].Machines, m)
 	}
+
 	return jobs
 }
 
@@ -279,9 +303,11 @@ func (r *orOrder) submitJobs(ctx context.Context, id string, jobs []batch.Job, f
 	if r.sel.MaxFailed > 0 {
 		pacing.MaxFailed = r.sel.MaxFailed - failed
 	}
+
 	for i := range jobs {
 		jobs[i].FirstOrder = id
 	}
+
 	about := &wire.BatchAbout{Kind: cmp.Or(r.kind, wire.KindUpkeep)} // the selector would also name the machines that SSH has reached
 	members, err := r.client.Submit(ctx, batch.Request{Batch: id, About: about, Pacing: pacing, Needs: "--or-order", Jobs: jobs})
 	if err == nil || ctx.Err() != nil {
@@ -290,10 +316,12 @@ func (r *orOrder) submitJobs(ctx context.Context, id string, jobs []batch.Job, f
 	if !r.call.WantsJSON() {
 		follow.NoteFailure(r.call.Call, "fleet", err)
 	}
+
 	for _, job := range jobs {
 		for _, m := range job.Machines {
 			members = append(members, batch.Member{Machine: m, Err: err, Named: true})
 		}
 	}
+
 	return members
 }

@@ -45,6 +45,7 @@ func WithoutOwnScript(argv []string) []string {
 	if len(argv) < 5 || argv[0] != "/bin/sh" || argv[1] != "-c" {
 		return argv
 	}
+
 	call := func(verbs string, args []string) []string { return append(strings.Fields("agentd "+verbs), args...) }
 	args := argv[4:]
 	switch argv[2] {
@@ -68,5 +69,6 @@ func WithoutOwnScript(argv []string) []string {
 		}
 		return call("", []string{"with a long input, such as the keys of a team"})
 	}
+
 	return argv
 }

@@ -101,6 +101,7 @@ func (o *Client) Follow(ctx context.Context, report *fanout.Report, name string,
 	if detach {
 		return watch.Detach(members)
 	}
+
 	uploaded := follow.NewDepot(o.Depot, o.Finder)
 	if uploaded != nil {
 		uploaded.Expected = true
@@ -108,12 +109,14 @@ func (o *Client) Follow(ctx context.Context, report *fanout.Report, name string,
 			uploaded.Skip[m.ID] = m.NoUpload
 		}
 	}
+
 	links := follow.NewLinks(o.via)
 	links.OnlyWay = uploaded == nil
 	if uploaded != nil {
 		links.NoUpload = uploaded.Skip
 	}
 	defer links.Close()
+
 	watch.Source = follow.Outputs{Plane: o.Results, Links: links, Depot: uploaded}
 	watch.SuggestDepot = uploaded == nil
 	watch.Waker = links

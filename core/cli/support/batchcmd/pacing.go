@@ -59,10 +59,12 @@ func (o *Pacing) KeepPercentages(ctx context.Context, client *Client, request *b
 	if !o.canary.Percent && !o.parallel.Percent {
 		return nil
 	}
+
 	person, err := client.Person(ctx)
 	if err != nil {
 		return err
 	}
+
 	existing, err := client.Client.Batch(ctx, person, request.Batch)
 	if err != nil && fault.Of(err).Exit != fault.NotFound {
 		return err
@@ -73,5 +75,6 @@ func (o *Pacing) KeepPercentages(ctx context.Context, client *Client, request *b
 	if o.parallel.Percent && existing.Pacing.Parallel > 0 {
 		request.Pacing.Parallel = existing.Pacing.Parallel
 	}
+
 	return nil
 }

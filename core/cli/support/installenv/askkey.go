@@ -22,18 +22,22 @@ func AskHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, e
 			return false, err
 		}
 		defer release()
+
 		what := ""
 		if m.Jump {
 			what = "jump host "
 		}
+
 		if len(m.Replaces) == 0 {
 			c.Stderr.Plain().Printf("The host key of %s%s is not pinned yet:\n  %s\n", what, m.Place, hostkey.Describe(m.Key))
 		} else {
 			warnOfChangedKey(c, m)
 		}
+
 		for _, e := range m.Evidence {
 			c.Stderr.Plain().Printf("  %s\n", e)
 		}
+
 		c.Stderr.Plain().Printf("Compare it with the key on the host. Does it match (yes/no/fingerprint)? ")
 		for lines := bufio.NewScanner(textfile.Until(ctx, c.Stdin)); lines.Scan(); {
 			words := strings.Fields(lines.Text()) // the user may paste a whole line of ssh-keygen -l output
@@ -48,6 +52,7 @@ func AskHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, e
 			}
 			c.Stderr.Plain().Printf("Please type yes, no or the fingerprint: ")
 		}
+
 		return false, ctx.Err()
 	}
 }

@@ -17,6 +17,7 @@ func TestOnlyYesOrFingerprintConfirmsHostKey(t *testing.T) { // R2
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for input, want := range map[string]bool{
 		"yes\n":                           true,
 		ssh.FingerprintSHA256(key) + "\n": true,

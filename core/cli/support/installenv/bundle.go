@@ -32,9 +32,11 @@ func (e *Env) Bundle(ctx context.Context, p *localstate.Plane, spec BundleSpec) 
 	} else if b.Signers, err = e.bundleSigners(spec.SignersFile, p); err != nil {
 		return b, err
 	}
+
 	if err := e.addAgents(&b, spec); err != nil {
 		return b, err
 	}
+
 	b.Pin, err = localstate.CurrentPin(ctx, p.URL(), p.RootsPEM())
 	return b, err
 }
@@ -45,10 +47,12 @@ func (e *Env) addAgents(b *artifact.Bundle, spec BundleSpec) error {
 	if err != nil {
 		return err
 	}
+
 	processors := artifact.Processors(spec.OS)
 	if spec.Arch != "" || processors == nil {
 		processors = []string{spec.Arch}
 	}
+
 	b.ArtifactSigners = artifacts.Signers
 	var agents []*artifact.Artifact
 	var missing error
@@ -61,16 +65,20 @@ func (e *Env) addAgents(b *artifact.Bundle, spec BundleSpec) error {
 		if err != nil {
 			return err
 		}
+
 		agent, err := recipe.Signed()
 		if err != nil {
 			return err
 		}
+
 		agents = append(agents, agent)
 		b.ArtifactSigners = b.ArtifactSigners.For(agent)
 	}
+
 	if agents == nil {
 		return missing
 	}
+
 	b.Artifact = agents[0]
 	b.Others = agents[1:]
 	return nil

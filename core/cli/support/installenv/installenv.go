@@ -73,20 +73,24 @@ func New(b Build, c *factory.Call) (*Env, error) {
 	if e.stateDir, err = e.Dirs.State(); err != nil {
 		return nil, err
 	}
+
 	e.Pins = hostkey.OpenStore(e.stateDir)
 	run, err := e.Dirs.Runtime()
 	if err != nil {
 		return nil, err
 	}
+
 	self, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("cannot find the fleet executable: %w", err)
 	}
+
 	e.program = self
 	log := hclog.NewNullLogger()
 	if cmdflags.GlobalsOf(c.Call).Verbose {
 		log = hclog.New(&hclog.LoggerOptions{Name: "plugin", Output: c.Stderr.Lines(), Level: hclog.Info, DisableTime: true})
 	}
+
 	e.Catalog = plugin.ForPerson(plugin.Environment{Getenv: c.Getenv, Executable: self, StateDir: e.stateDir, RunBase: run})
 	e.Catalog.Version, e.Catalog.Log = b.Version, log
 	e.plugins = &plugin.Pool{Catalog: e.Catalog}
@@ -119,6 +123,7 @@ func (e *Env) Signers() (artifact.Signers, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if e.build.ArtifactSigner != "" {
 		own, err := artifact.ParseSigners([]byte(e.build.ArtifactSigner))
 		if err != nil {
@@ -128,6 +133,7 @@ func (e *Env) Signers() (artifact.Signers, error) {
 			s = s.Add(k)
 		}
 	}
+
 	return s, nil
 }
 
@@ -140,14 +146,17 @@ func (e *Env) ArtifactDirs() []string {
 	if d := e.Call.Getenv("FLEET_ARTIFACT_DIR"); d != "" {
 		dirs = append(dirs, d)
 	}
+
 	if d, err := e.Dirs.Data(); err == nil {
 		dirs = append(dirs, filepath.Join(d, "artifacts"))
 	}
+
 	if self, err := os.Executable(); err == nil {
 		for _, place := range clipath.ProgramDirs(self) {
 			dirs = append(dirs, filepath.Join(place, "artifacts"))
 		}
 	}
+
 	return dirs
 }
 
@@ -176,14 +185,17 @@ func (e *Env) Installer(p *localstate.Plane, client *planeclient.Client) (*insta
 	if err != nil {
 		return nil, err
 	}
+
 	artifacts, err := e.Artifacts()
 	if err != nil {
 		return nil, err
 	}
+
 	plugins, _, err := e.Catalog.Discover()
 	if err != nil {
 		return nil, err
 	}
+
 	in := &install.Env{
 		Setup: steps.Setup{
 			Managers: func(goos, goarch string) plugin.Managers { return plugin.ServiceManagers(plugins, goos, goarch) },
@@ -200,6 +212,7 @@ func (e *Env) Installer(p *localstate.Plane, client *planeclient.Client) (*insta
 		Open:             e.openAgent,
 		Sent:             func(int64, int64) {},
 	}
+
 	if p != nil {
 		in.Links = linkStore{p.Links(), p}
 		in.PlaneURL = p.URL()
@@ -212,6 +225,7 @@ func (e *Env) Installer(p *localstate.Plane, client *planeclient.Client) (*insta
 			in.Team = p.Lists().ForMachines
 		}
 	}
+
 	return in, nil
 }
 

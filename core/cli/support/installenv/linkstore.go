@@ -36,6 +36,7 @@ func (s linkStore) OwnKeys() []string {
 	if s.plane.Login().Key() == "" {
 		return nil
 	}
+
 	own := []string{s.plane.Login().Key()}
 	if v := s.plane.Team(); v != nil {
 		if me, key := v.Holder(own[0]); key != nil {
@@ -44,5 +45,6 @@ func (s linkStore) OwnKeys() []string {
 			}
 		}
 	}
+
 	return own
 }

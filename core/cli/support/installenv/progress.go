@@ -58,13 +58,16 @@ func (p *progress) step(s wire.Step) {
 	if p.quiet {
 		return
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.clear()
 	detail := s.Detail
 	if _, err := hex.DecodeString(detail); err == nil && len(detail) == 2*sha256.Size {
 		detail = "artifact " + detail[:12]
 	}
+
 	if detail != "" && s.Status != wire.StepFailed {
 		detail = "  " + detail
 	} else {
@@ -78,13 +81,16 @@ func (p *progress) notice(format string, args ...any) {
 	if p.quiet || !p.terminal {
 		return
 	}
+
 	text := printable.Fit(command.Sprintf(format, args...), maxText)
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.text != nil {
 		p.text.Store(text)
 		return
 	}
+
 	p.clear()
 	var t *time.Timer
 	t = time.AfterFunc(patience, func() {
@@ -94,6 +100,7 @@ func (p *progress) notice(format string, args ...any) {
 			p.spin(text)
 		}
 	})
+
 	p.pending = t
 }
 
@@ -113,8 +120,10 @@ func (p *progress) sent(n, total int64) {
 	if p.quiet || !p.terminal {
 		return
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.bar == nil || p.text != nil {
 		p.clear()
 		p.shown = p.container()
@@ -123,6 +132,7 @@ func (p *progress) sent(n, total int64) {
 			mpb.PrependDecorators(decor.Name("  uploading ")),
 			mpb.AppendDecorators(decor.Counters(decor.SizeB1024(0), " % .1f / % .1f"), decor.Percentage(decor.WC{W: 6})))
 	}
+
 	p.bar.SetCurrent(n)
 }
 
@@ -177,12 +187,14 @@ func (p *progress) yieldToLogin(connector *ssh.Connector) {
 	if connector.Output != nil {
 		connector.Output = erasingWriter{p, connector.Output}
 	}
+
 	if ask := connector.Prompts.Ask; ask != nil {
 		connector.Prompts.Ask = func(ctx context.Context, q askpass.Question) (askpass.Answer, error) {
 			p.Done()
 			return ask(ctx, q)
 		}
 	}
+
 	if terminal := connector.Resolver.Terminal; terminal != nil {
 		connector.Resolver.Terminal = func() *sshconfig.Terminal {
 			p.Done()

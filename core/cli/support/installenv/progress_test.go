@@ -32,9 +32,11 @@ func newTerminal(t *testing.T, columns uint16) *terminal {
 	if err != nil {
 		t.Skip("no pty here:", err)
 	}
+
 	if err := pty.Setsize(tty, &pty.Winsize{Rows: 24, Cols: columns}); err != nil {
 		t.Fatal(err)
 	}
+
 	x := &terminal{tty: tty, done: make(chan struct{})}
 	go func() { // this goroutine ends when the tty is closed
 		defer close(x.done)
@@ -87,9 +89,11 @@ func draw(t *testing.T, s string) (screen string, widest int) {
 			default:
 				t.Fatalf("unexpected escape sequence %q", m[0])
 			}
+
 			s = s[len(m[0]):]
 			continue
 		}
+
 		r, size := utf8.DecodeRuneInString(s)
 		s = s[size:]
 		switch r {
@@ -110,6 +114,7 @@ func draw(t *testing.T, s string) (screen string, widest int) {
 			widest = max(widest, col)
 		}
 	}
+
 	return strings.TrimRight(strings.Join(lines, "\n"), "\n "), widest
 }
 
@@ -122,12 +127,14 @@ func playSteps(p *progress, between func(what string)) {
 	p.notice("connect")
 	p.step(wire.Step{Name: "connect", Status: wire.StepOK, MS: 3, Detail: "dana@box"})
 	p.notice("upload")
+
 	for i := int64(1); i <= 10; i++ {
 		p.sent(i*540<<10, 5400<<10)
 		if i == 5 {
 			between("50 %")
 		}
 	}
+
 	p.step(wire.Step{Name: "upload", Status: wire.StepOK, MS: 1234, Detail: "5.4 MiB by sftp"})
 	p.notice("service")
 	between("service")
@@ -144,6 +151,7 @@ func TestProgressLineIsRemovedFromTerminal(t *testing.T) {
 		p := &progress{w: command.NewText(x.tty), terminal: true}
 		playSteps(p, func(what string) { x.until(t, what) })
 		x.until(t, "match        failed")
+
 		screen, widest := draw(t, strings.ReplaceAll(x.text(), "\r\n", "\n\r"))
 		if screen+"\n" != stepLines {
 			t.Errorf("%d columns: the screen shows\n%s", columns, screen)
@@ -151,15 +159,18 @@ func TestProgressLineIsRemovedFromTerminal(t *testing.T) {
 		if widest > min(int(columns), 80) && columns >= 80 || columns < 80 && widest > len("upload       ok         1234 ms  5.4 MiB by sftp") {
 			t.Errorf("%d columns: a line of %d", columns, widest)
 		}
+
 		want := []string{"uploading", "2.6 MiB / 5.3 MiB", "50 %"}
 		if columns >= 80 {
 			want = append(want, "[=======")
 		}
+
 		for _, want := range want {
 			if !strings.Contains(x.text(), want) {
 				t.Errorf("%d columns: %q was never shown: %q", columns, want, x.text())
 			}
 		}
+
 		if strings.Contains(x.text(), "\x1b[2J") || strings.Contains(x.text(), "\x1b[3") {
 			t.Error("a notice's control characters, or colour, came through")
 		}
@@ -193,8 +204,10 @@ func TestProgressLeavesNoGoroutine(t *testing.T) {
 	p.notice("something that is interrupted")
 	x.until(t, "interrupted")
 	p.Done()
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.pending != nil || p.shown != nil {
 		t.Error("it goes on")
 	}

@@ -14,16 +14,19 @@ func TestDirectConnectionStartsNoPlugin(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	e := &Env{plugins: &plugin.Pool{Catalog: &plugin.Catalog{}}} // there are no plugins
 	tr, err := e.transport(t.Context(), "direct", sdk.NoTransportHost{})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	at := l.Addr().(*net.TCPAddr)
 	conn, detached, err := tr.Dial(t.Context(), sdk.Target{Hop: sdk.Hop{Host: at.IP.String(), Port: at.Port}})
 	if err != nil || !detached {
 		t.Fatalf("Dial: got error %v, detached %v; want detached = true and no error", err, detached)
 	}
+
 	conn.Close()
 	if _, err := e.transport(t.Context(), "proxyjump", sdk.NoTransportHost{}); err == nil {
 		t.Error("the transport proxyjump started without its plugin")

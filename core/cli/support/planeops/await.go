@@ -30,6 +30,7 @@ func Until(
 		within, cancel = context.WithTimeout(ctx, limit)
 		defer cancel()
 	}
+
 	pauses := backoff.Pauses{First: FirstPause, Limit: LongestPause}
 	for !test(m) {
 		var next wire.Machine
@@ -37,6 +38,7 @@ func Until(
 		if err == nil {
 			next, err = fetch(within)
 		}
+
 		switch {
 		case err == nil:
 			m = next
@@ -48,6 +50,7 @@ func Until(
 			return m, err
 		}
 	}
+
 	return m, nil
 }
 
@@ -59,6 +62,7 @@ func notYet(m wire.Machine, want string, limit time.Duration) error {
 			limit, name, want, phrase.Clean(phrase.LifecycleWords(m.Lifecycle))).
 			WithHint("fleet start %s", command.Quote(name))
 	}
+
 	f := fault.New(fault.NotYet, "not_yet", "after %v, %s is still not %s: %s",
 		limit, name, want, phrase.Clean(cmp.Or(phrase.WhyNoWork(m), "it is present and accepting work")))
 	var remedies []string
@@ -71,6 +75,7 @@ func notYet(m wire.Machine, want string, limit time.Duration) error {
 			remedies = append(remedies, phrase.Clean(phrase.RemedyOf(b, name)))
 		}
 	}
+
 	f.Hint = strings.Join(remedies, "\n")
 	return f
 }

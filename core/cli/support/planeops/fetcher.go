@@ -21,14 +21,17 @@ func NewFetcher(client *planeclient.Client, selection *fanout.Selection, machine
 	if len(machines) <= 1 {
 		return client.Machine
 	}
+
 	cache := &machineCache{
 		client:   client,
 		selector: selection.Selector(),
 		pauses:   backoff.Pauses{First: FirstPause, Limit: LongestPause},
 	}
+
 	for _, m := range machines {
 		cache.ids = append(cache.ids, m.ID)
 	}
+
 	return cache.machine
 }
 
@@ -49,6 +52,7 @@ type machineCache struct {
 func (c *machineCache) machine(ctx context.Context, id string) (wire.Machine, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if !time.Now().Before(c.expires) {
 		byID, err := c.fetchAll(ctx)
 		if ctx.Err() != nil {
@@ -61,9 +65,11 @@ func (c *machineCache) machine(ctx context.Context, id string) (wire.Machine, er
 	if c.err != nil {
 		return wire.Machine{}, c.err
 	}
+
 	if m, ok := c.byID[id]; ok {
 		return m, nil
 	}
+
 	return c.client.Machine(ctx, id) // not in the list: the machine was deleted or its labels changed
 }
 
@@ -73,6 +79,7 @@ func (c *machineCache) fetchAll(ctx context.Context) (map[string]wire.Machine, e
 	if f := fault.Of(err); f == nil || f.Code != wire.CodeNotFound {
 		return byID, err
 	}
+
 	// Older planes do not support Resolve, so list the machines instead. Filter only by label, because the
 	// other selectors depend on machine state, which changes while fleet waits.
 	list, err := c.client.Machines(ctx, wire.MachineFilter{Selector: c.selector})
@@ -80,5 +87,6 @@ func (c *machineCache) fetchAll(ctx context.Context) (map[string]wire.Machine, e
 	for _, m := range list.Machines {
 		byID[m.ID] = m
 	}
+
 	return byID, err
 }

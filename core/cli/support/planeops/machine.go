@@ -27,6 +27,7 @@ func UnknownPerson(ctx context.Context, p *planeclient.Client, name string, err 
 	if f.Exit != fault.NotFound {
 		return err
 	}
+
 	all, listErr := p.Persons(ctx)
 	if listErr != nil || slices.ContainsFunc(all.Persons, func(p wire.Person) bool { return p.Name == name }) {
 		return err
@@ -34,5 +35,6 @@ func UnknownPerson(ctx context.Context, p *planeclient.Client, name string, err 
 	if slices.ContainsFunc(all.Invitations, func(i wire.Invitation) bool { return i.Name == name }) {
 		return fault.New(f.Exit, f.Code, "%s is invited but has not logged in yet", name)
 	}
+
 	return f.WithHint("fleet person ls lists the users")
 }

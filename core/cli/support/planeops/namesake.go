@@ -25,10 +25,12 @@ func Namesakes(ctx context.Context, client *planeclient.Client, links []localsta
 	if name == "" {
 		return nil
 	}
+
 	matches, err := client.Machines(ctx, wire.MachineFilter{Match: name})
 	if err != nil {
 		return nil
 	}
+
 	for _, m := range matches.Machines {
 		if m.Name != name || m.ID == id {
 			continue
@@ -39,6 +41,7 @@ func Namesakes(ctx context.Context, client *planeclient.Client, links []localsta
 		}
 		all = append(all, n)
 	}
+
 	return all
 }
 

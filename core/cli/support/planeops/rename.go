@@ -20,18 +20,22 @@ func RenameDevice(
 	if err != nil {
 		return m, err
 	}
+
 	renamed, err := Rename(ctx, plane, client, m.ID, name)
 	if err != nil {
 		return m, err
 	}
+
 	if err := relabelDeleted(c.Factory.Dirs, plane, signed, name); err != nil {
 		return renamed, err
 	}
+
 	if err := relabelReplaced(ctx, plane, client, m.Name, name); err != nil {
 		const label = naming.ReplacedLabel + "="
 		c.Notef("fleet: warning: cannot update the devices that %s replaced: %s; run: %s", m.Name, fault.Of(err).Msg,
 			command.Quote("fleet", "label", "-l", label+m.Name, label+name))
 	}
+
 	return renamed, nil
 }
 
@@ -41,20 +45,24 @@ func Rename(ctx context.Context, p *localstate.Plane, client *planeclient.Client
 	if err := p.Entries().CheckNameIsFree(id, name); err != nil {
 		return wire.Machine{}, err
 	}
+
 	m, err := client.Rename(ctx, id, name)
 	if err != nil {
 		return m, err
 	}
+
 	if err := p.Changes().NoteName(id, name); err != nil {
 		return m, err
 	}
 	if err := p.Links().Update(ctx, id, func(l *localstate.Link) { l.Name = name }); err != nil {
 		return m, err
 	}
+
 	if a, err := p.Machines().AudienceKey(id); err == nil && a.Name != "" {
 		a.Name = name
 		return m, p.Machines().KeepAudienceKey(id, a)
 	}
+
 	return m, nil
 }
 
@@ -64,19 +72,23 @@ func relabelReplaced(ctx context.Context, plane *localstate.Plane, client *plane
 	if former == name || wire.CheckName(former) != nil {
 		return nil
 	}
+
 	list, err := client.Machines(ctx, wire.MachineFilter{Selector: naming.ReplacedLabel + "=" + former})
 	if err != nil {
 		return err
 	}
+
 	req := wire.LabelRequest{Set: map[string]string{naming.ReplacedLabel: name}}
 	for _, old := range list.Machines {
 		if old.Labels[naming.ReplacedLabel] != former {
 			continue
 		}
+
 		signed, err := plane.Entries().Get(old.ID)
 		if err != nil {
 			return err
 		}
+
 		if _, err := client.Label(ctx, old.ID, req); err != nil {
 			return err
 		}
@@ -87,6 +99,7 @@ func relabelReplaced(ctx context.Context, plane *localstate.Plane, client *plane
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -96,10 +109,12 @@ func relabelDeleted(dirs localstate.Dirs, plane *localstate.Plane, former locals
 	if !plane.Team().Mode().HasChain() || former.Name == "" || former.Name == name || former.HasOwnName() {
 		return nil
 	}
+
 	places, err := dirs.DeletedPlaces(plane.Team())
 	if err != nil {
 		return err
 	}
+
 	for id, place := range places {
 		if place != former.Name {
 			continue
@@ -108,5 +123,6 @@ func relabelDeleted(dirs localstate.Dirs, plane *localstate.Plane, former locals
 			return err
 		}
 	}
+
 	return nil
 }

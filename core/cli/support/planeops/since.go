@@ -28,6 +28,7 @@ func ParseTime(flag, text string, now time.Time) (time.Time, error) {
 	if d, err := span.Parse(text); err == nil {
 		return now.Add(-d), nil
 	}
+
 	t, err := parsetime.Parse(text, time.Local)
 	if errors.Is(err, parsetime.ErrForm) {
 		return time.Time{}, fault.Usagef("%s: %q is neither a duration such as 2d nor a time such as 2026-01-31T08:00:00Z", flag, phrase.Clean(text))
@@ -35,6 +36,7 @@ func ParseTime(flag, text string, now time.Time) (time.Time, error) {
 	if err != nil {
 		return time.Time{}, fault.Usagef("%s: %w", flag, err)
 	}
+
 	return t, nil
 }
 

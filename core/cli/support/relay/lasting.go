@@ -101,6 +101,7 @@ func (l *lasting) use(ctx context.Context, request func(*target) error) error {
 	if l.opener.person.Load() == nil || !(hasRunOut(err) || needsLogin(err)) {
 		return err
 	}
+
 	if r := l.renew(t); r != nil {
 		select {
 		case <-ctx.Done():
@@ -113,6 +114,7 @@ func (l *lasting) use(ctx context.Context, request func(*target) error) error {
 			return r.err
 		}
 	}
+
 	return request(l.current.Load())
 }
 
@@ -120,28 +122,33 @@ func (l *lasting) use(ctx context.Context, request func(*target) error) error {
 func (l *lasting) renew(old *target) *renewal {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.current.Load() != old || l.life.Err() != nil {
 		return nil
 	}
 	if r := l.renewal; r != nil && (r.err == nil || isEnded(r.err)) {
 		return r
 	}
+
 	r := &renewal{done: make(chan struct{})}
 	l.renewal = r
 	l.renewing.Go(func() {
 		defer close(r.done)
 		l.opener.forgetFailures()
 		next, err := l.opener.relayWithLogin(l.life, old.call, old.machine)
+
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if err != nil {
 			r.err = old.renewalError(err)
 			return
 		}
+
 		l.renewal = nil
 		l.current.Store(next)
 		old.Close()
 	})
+
 	return r
 }
 

@@ -35,11 +35,13 @@ func (m *opener) withLogin(ctx context.Context, c *factory.Call, try func() erro
 	if err := try(); !m.offersLogin(ctx, c, err) || !m.agreesToLogin(ctx, c.Call) {
 		return err
 	}
+
 	err := c.Factory.RenewLogin()
 	m.mayLogIn.Store(reach.Unreachable(err))
 	if err != nil {
 		return err
 	}
+
 	m.forgetFailures()
 	return try()
 }

@@ -92,21 +92,26 @@ func (m *opener) find(ctx context.Context, c *factory.Call, word string) (lookup
 	if err != nil || !m.wantsRelay(ctx, c, lookup.Machine{}) {
 		return m.links.Find(ctx, c, word)
 	}
+
 	if _, linked, _ := p.Links().Find(word, true); !linked {
 		named := slices.DeleteFunc(p.Relays().All(), func(k *localstate.Relay) bool { return k.Machine != word && k.Pass.Name != word })
 		if len(named) == 1 {
 			return lookup.Machine{ID: named[0].Machine, Name: named[0].Pass.Name}, nil
 		}
 	}
+
 	machine, err := m.links.Find(ctx, c, word)
 	if err != nil || machine.Link != nil || m.links.Behalf != nil {
 		return machine, err
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if err := m.openClient(c); err != nil {
 		return machine, err
 	}
+
 	return m.client.FindMachine(ctx, c, word)
 }
 
@@ -115,10 +120,12 @@ func (m *opener) openClient(c *factory.Call) error {
 	if m.client != nil && !m.stale {
 		return nil
 	}
+
 	client, err := batchcmd.OpenForRelays(c, m.links, cmdflags.RelayOptionsOf(c.Call).SignKey)
 	if err != nil {
 		return err
 	}
+
 	if m.client != nil {
 		m.client.Close()
 	} else {
@@ -129,6 +136,7 @@ func (m *opener) openClient(c *factory.Call) error {
 			m.client.Close()
 		})
 	}
+
 	m.client = client
 	m.stale = false
 	return nil
@@ -146,10 +154,12 @@ func (m *opener) open(ctx context.Context, c *factory.Call, machine lookup.Machi
 		t.Close()
 		c.Notef("fleet: SSH refused your login at %s; connecting to %s through the depot instead", machine.Link.Host, machine.Label())
 	}
+
 	t, err := m.relayWithLogin(ctx, c, machine)
 	if err != nil {
 		return nil, err
 	}
+
 	return newLasting(m, t), nil
 }
 
@@ -159,6 +169,7 @@ func (m *opener) meet(ctx context.Context, c *factory.Call, machine lookup.Machi
 	if err != nil {
 		return nil, err
 	}
+
 	for tries := 2; ; tries-- {
 		relay := p.Relays().Get(machine.ID)
 		if relay == nil {
@@ -166,6 +177,7 @@ func (m *opener) meet(ctx context.Context, c *factory.Call, machine lookup.Machi
 				return nil, err
 			}
 		}
+
 		t, err := m.connectAtDepot(ctx, c, p, machine, relay)
 		m.unusedMu.Lock()
 		own := m.unused[machine.ID] != nil
@@ -192,13 +204,16 @@ func (m *opener) isLockedOut(ctx context.Context, c *factory.Call, machine looku
 	if !m.situationOf(c, machine, fanout.Selected(ctx) != nil).isAttended() {
 		return false
 	}
+
 	p, err := c.Factory.Plane()
 	if err != nil || p.Team() == nil || p.Login().HasLimitedKey() {
 		return false
 	}
+
 	if _, err := relayDepot(c); err != nil {
 		return false
 	}
+
 	isRelay := p.Relays().Get(machine.ID) != nil
 	return (isRelay && p.Links().RefusedWithin(*machine.Link, retryLoginAfter)) || reach.TryLogin(ctx, t)
 }
@@ -208,11 +223,14 @@ func (m *opener) requestRelay(ctx context.Context, c *factory.Call, p *localstat
 	if m.links.Behalf != nil {
 		return nil, errNotInMux
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if err := m.failed[machine.ID]; err != nil {
 		return nil, err
 	}
+
 	chosen, err := relayDepot(c)
 	if err != nil {
 		return nil, err
@@ -220,17 +238,21 @@ func (m *opener) requestRelay(ctx context.Context, c *factory.Call, p *localstat
 	if p.Login().HasLimitedKey() && c.Interactive() { // a script gets the depot's own refusal
 		return nil, fault.New(fault.Refused, wire.CodeForbidden, "cannot connect to %s", machine.Label()).WithHint(localstate.LimitedKeyHint)
 	}
+
 	if err := m.openClient(c); err != nil {
 		return nil, err
 	}
+
 	unlock, err := p.Relays().Lock(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer unlock()
+
 	if relay := p.Relays().Get(machine.ID); relay != nil {
 		return relay, nil
 	}
+
 	machines := []lookup.Machine{machine}
 	if all := fanout.Selected(ctx); all != nil && !m.asked {
 		viaDepot := cmdflags.RelayOptionsOf(c.Call).ViaDepot
@@ -243,11 +265,13 @@ func (m *opener) requestRelay(ctx context.Context, c *factory.Call, p *localstat
 	} else if err := m.announceWait(ctx, c.Call, machine); err != nil {
 		return nil, err
 	}
+
 	m.asked = true
 	m.submitInvitations(ctx, p, chosen, machines)
 	if relay := p.Relays().Get(machine.ID); m.failed[machine.ID] == nil && relay != nil {
 		return relay, nil
 	}
+
 	return nil, m.failureOf(machine)
 }
 
@@ -264,13 +288,16 @@ func (m *opener) submitInvitations(ctx context.Context, p *localstate.Plane, cho
 	if refusal, is := errors.AsType[*depot.Refusal](err); is && refusal.Status == http.StatusForbidden && p.Login().HasLimitedKey() {
 		err = fault.Of(err).WithHint(localstate.LimitedKeyHint)
 	}
+
 	m.unusedMu.Lock()
 	defer m.unusedMu.Unlock()
+
 	for i, machine := range machines {
 		if err != nil {
 			m.failed[machine.ID] = err
 			continue
 		}
+
 		r := results[i]
 		if r.Relay != nil {
 			m.unused[machine.ID] = r.Relay
@@ -294,6 +321,7 @@ func relayDepot(c *factory.Call) (depot.Location, error) {
 		return depot.Location{}, fault.New(fault.Refused, "no_depot",
 			"a bucket cannot relay connections; run depotd just for relaying, and select it with: fleet depot use URL --pin PIN --for-meetings")
 	}
+
 	return *chosen, nil
 }
 
@@ -309,10 +337,12 @@ func (m *opener) announceWait(ctx context.Context, c *command.Call, machine look
 	if !command.IsTerminal(c.Stderr) || row.LastCheckAgeS == nil {
 		return nil
 	}
+
 	asking := "asking " + machine.Label()
 	if machine.Link == nil {
 		asking = "no link to " + machine.Label() + "; asking it"
 	}
+
 	m.notef(c, "%s to connect through the depot (%s)", asking, follow.NextCheckIn(row, pollsEvery))
 	return nil
 }
@@ -354,6 +384,7 @@ func suggestRelay(c *factory.Call, err error) error {
 	if f == nil || relayFlagFor(f.Code) == "" {
 		return err
 	}
+
 	if p, unknown := c.Factory.Plane(); unknown == nil && p.Login().HasLimitedKey() { // the usual hint would void the limits
 		return fault.New(f.Exit, f.Code, "your key is limited, and cannot connect to a machine").
 			WithHint("a limited key works only with fleet run; fleet team status shows what it may run")
@@ -361,6 +392,7 @@ func suggestRelay(c *factory.Call, err error) error {
 	if chosen, _ := c.Factory.RelayDepot(); chosen == nil {
 		return err
 	}
+
 	return f.WithHint("%s", strings.TrimSpace("to connect through the depot, add "+relayFlagFor(f.Code)+"\n"+f.Hint))
 }
 

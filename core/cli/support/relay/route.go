@@ -54,6 +54,7 @@ func chooseRoute(s situation) route {
 	case !s.many && s.hasTerminal:
 		return overRelay
 	}
+
 	return overLink
 }
 
@@ -76,12 +77,14 @@ func (m *opener) situationOf(c *factory.Call, machine lookup.Machine, many bool)
 	if s.hasLink { // the remaining facts cost file reads, and cannot change the route
 		return s
 	}
+
 	s.hasTerminal = c.HasTerminal()
 	if s.interactive || s.hasTerminal {
 		chosen, err := c.Factory.RelayDepot()
 		s.hasDepot = err != nil || chosen != nil // the relay reports the error
 		s.scripted = c.Strict || c.NoInput() || !c.Factory.ActsAsUser()
 	}
+
 	return s
 }
 

@@ -34,6 +34,7 @@ func (m *opener) findMany(ctx context.Context, c *factory.Call, selection *fanou
 	if err != nil || cmdflags.RelayOptionsOf(c.Call).ViaDepot {
 		return machines, err
 	}
+
 	m.interactive = c.Interactive()
 	m.few = selection.Spec.RelaysFew && len(machines) <= maxFew
 	var unlinked []*lookup.Machine
@@ -42,13 +43,16 @@ func (m *opener) findMany(ctx context.Context, c *factory.Call, selection *fanou
 			unlinked = append(unlinked, &machines[i])
 		}
 	}
+
 	if len(unlinked) == 0 || chooseRoute(m.situationOf(c, *unlinked[0], selection.Many())) != overRelay {
 		return machines, nil
 	}
+
 	if !selection.Many() {
 		unlinked[0].Relayed = true
 		return machines, nil
 	}
+
 	return machines, planRelays(ctx, c, unlinked, selection.DryRun)
 }
 
@@ -58,16 +62,19 @@ func planRelays(ctx context.Context, c *factory.Call, machines []*lookup.Machine
 	if err != nil {
 		return err
 	}
+
 	if p.Login().HasLimitedKey() && !cmdflags.RelayOptionsOf(c.Call).OrDepot {
 		leaveUnreached(c, machines)
 		return nil
 	}
+
 	if _, err := relayDepot(c); err != nil {
 		for _, machine := range machines {
 			machine.LeftOut = err
 		}
 		return nil
 	}
+
 	presence, planeErr := readPresence(ctx, c, machines)
 	var awaited []*lookup.Machine
 	for _, machine := range machines {
@@ -78,9 +85,11 @@ func planRelays(ctx context.Context, c *factory.Call, machines []*lookup.Machine
 			awaited = append(awaited, machine)
 		}
 	}
+
 	if len(awaited) == 0 || dryRun {
 		return nil
 	}
+
 	return confirmRelays(ctx, c, awaited)
 }
 
@@ -103,8 +112,10 @@ func readPresence(ctx context.Context, c *factory.Call, machines []*lookup.Machi
 	if err != nil {
 		return nil, err
 	}
+
 	within, cancel := context.WithTimeout(ctx, presenceWithin)
 	defer cancel()
+
 	presence := map[string]string{}
 	if len(machines) > maxFew {
 		_, err = client.EachMachine(within, wire.MachineFilter{}, func(row wire.Machine, _ int) error {
@@ -120,9 +131,11 @@ func readPresence(ctx context.Context, c *factory.Call, machines []*lookup.Machi
 			presence[machine.ID] = presenceOf(row)
 		}
 	}
+
 	if within.Err() != nil { // a slow plane may still accept orders
 		return presence, nil
 	}
+
 	return presence, err
 }
 
@@ -159,6 +172,7 @@ func confirmRelays(ctx context.Context, c *factory.Call, awaited []*lookup.Machi
 	for _, machine := range awaited {
 		labels = append(labels, machine.Label())
 	}
+
 	switch consentFor(len(awaited), cmdflags.RelayOptionsOf(c.Call).OrDepot, c.Interactive() && !c.WantsJSON()) {
 	case refuse:
 		leaveUnreached(c, awaited)
@@ -175,6 +189,7 @@ func confirmRelays(ctx context.Context, c *factory.Call, awaited []*lookup.Machi
 			c.Notef("fleet: asking %s to connect through the depot; --reachable skips machines without a link", fanout.Counted(labels))
 		}
 	}
+
 	return nil
 }
 

@@ -57,20 +57,24 @@ func (m *opener) connectAtDepot(ctx context.Context, c *factory.Call, p *localst
 	if err != nil {
 		return nil, err
 	}
+
 	route := proxy.FromEnv(c.Getenv)
 	pass := relay.Pass
 	pass.HostKey = string(key)
 	pass.Proxy = route.URL.Reveal()
 	pass.NoProxy = route.NoProxy
+
 	inner, err := m.links.OpenRelay(ctx, c, machine, &pass)
 	if err != nil {
 		return nil, err
 	}
+
 	t := &target{Target: inner, opener: m, call: c, plane: p, machine: machine, relay: relay}
 	if err := t.connectWhileWatching(ctx, true, t.awaitMachine); err != nil {
 		inner.Close()
 		return nil, err
 	}
+
 	keep, stop := context.WithCancel(context.WithoutCancel(ctx))
 	t.stop = stop
 	t.keeping.Go(func() { t.keepOpen(keep) })
@@ -130,6 +134,7 @@ func (t *target) connectWhileWatching(ctx context.Context, first bool, connect f
 	err := connect(within)
 	cause := context.Cause(within)
 	cancel(nil)
+
 	watch.Wait()
 	if err != nil && cause != nil && ctx.Err() == nil {
 		return cause
@@ -137,6 +142,7 @@ func (t *target) connectWhileWatching(ctx context.Context, first bool, connect f
 	if err != nil && strings.HasPrefix(fault.Of(err).Code, "depot_") {
 		return cmp.Or(t.readOrderOnce(ctx, first, err), err)
 	}
+
 	return err
 }
 
@@ -146,18 +152,22 @@ func (t *target) readOrderOnce(ctx context.Context, first bool, fromDepot error)
 	if time.Now().After(t.relay.Until) {
 		return t.endedError(errUnused)
 	}
+
 	p, client, err := t.call.Factory.ConnectUnasked()
 	if needsLogin(err) && fault.CodeOf(fromDepot) == "depot_refused" {
 		return err
 	} else if err != nil {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, withdrawWithin)
 	defer cancel()
+
 	o, err := batch.NewResults(p, client).Order(ctx, t.relay.Machine, t.relay.Order)
 	if err != nil && !first && fault.Of(err).Code == wire.CodeLoginRequired && fault.Of(fromDepot).Code == "depot_refused" {
 		return t.endedError(errors.New("the depot refused your connection, and the plane no longer accepts your login"))
 	}
+
 	return t.reasonToGiveUp(o, err, first)
 }
 
@@ -166,13 +176,16 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 	if !backoff.Sleep(ctx, askPlaneAfter) {
 		return nil
 	}
+
 	began := time.Now()
 	if began.After(t.relay.Until) {
 		return t.endedError(errUnused)
 	}
+
 	deadline := began.Add(comeWithin)
 	pauses := backoff.Pauses{First: askPlaneAfter, Limit: 2 * time.Second}
 	var planeErr error
+
 	answered, explained := false, false
 	for within := withdrawWithin; time.Now().Before(deadline); within = withoutPlane {
 		var o wire.OrderRecord
@@ -180,13 +193,16 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 		if planeErr == nil && o.State == wire.OrderWaiting && time.Now().Before(o.ExpiresAt.Time) {
 			deadline = time.Now().Add(comeWithin)
 		}
+
 		if why := t.reasonToGiveUp(o, planeErr, first); why != nil {
 			return why
 		}
+
 		if !needsLogin(planeErr) && !reach.Unreachable(planeErr) {
 			answered = true
 			planeErr = nil
 		}
+
 		switch waited := askPlaneAfter + time.Since(began); {
 		case planeErr == nil, waited < explainAfter, ctx.Err() != nil:
 		case (first || t.opener.person.Load() != nil) && t.opener.offersLogin(ctx, t.call, planeErr), !answered && waited >= withoutPlane:
@@ -195,13 +211,16 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 			explained = true
 			t.opener.notef(t.call.Call, "%s", errWithoutPlane(t.machine, planeErr))
 		}
+
 		if pauses.Wait(ctx) != nil {
 			return nil
 		}
 	}
+
 	if planeErr != nil {
 		return errWithoutPlane(t.machine, planeErr)
 	}
+
 	return fault.New(fault.Unreachable, wire.CodeNotAtDepot, "%s did not connect to the depot within a minute", t.machine.Label()).
 		WithHint("to see whether it still checks in: fleet show %s", command.Quote(t.machine.Label()))
 }
@@ -231,6 +250,7 @@ func (t *target) reasonToGiveUp(o wire.OrderRecord, err error, first bool) error
 	away := slices.IndexFunc(o.WaitsFor, func(reason string) bool {
 		return reason == wire.Absent || reason == wire.Never || reason == wire.LifecycleStopped
 	})
+
 	switch {
 	case fault.CodeOf(err) == wire.CodeNotFound && (first || t.opener.person.Load() != nil):
 		t.plane.Relays().Drop(t.relay)
@@ -243,6 +263,7 @@ func (t *target) reasonToGiveUp(o wire.OrderRecord, err error, first bool) error
 	case away >= 0:
 		return errAway(t.machine, o.WaitsFor[away])
 	}
+
 	return nil
 }
 
@@ -289,10 +310,12 @@ func (t *target) explainEnd(o wire.OrderRecord) error {
 	case o.Exit != nil && exitWords[*o.Exit] != "":
 		return t.endedError(errors.New(exitWords[*o.Exit]))
 	}
+
 	if _, err := follow.Exit(o); err != nil {
 		f := fault.Of(err)
 		return t.endedError(errors.New(f.Msg)).WithHint("%s", f.Hint)
 	}
+
 	return t.endedError(errors.New("it failed on the machine")).WithHint("%s",
 		command.Quote("fleet", "run", t.machine.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" output `+t.relay.Order))
 }

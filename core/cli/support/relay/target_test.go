@@ -52,6 +52,7 @@ func TestWaitEndsOnlyIfMachineIsAway(t *testing.T) {
 	waiting := func(reasons ...string) wire.OrderRecord {
 		return wire.OrderRecord{State: wire.OrderWaiting, WaitsFor: reasons}
 	}
+
 	for _, tc := range []struct {
 		name     string
 		order    wire.OrderRecord

@@ -85,18 +85,22 @@ func (o *CatchUp) Leave(ctx context.Context, c *factory.Call, via reach.Reach) {
 	if skips || len(o.machines) == 0 || ctx.Err() != nil {
 		return
 	}
+
 	steps, err := o.sync(ctx, c, via)
 	if err == nil && o.AwaitJoin != nil && slices.ContainsFunc(steps, lacksNewAgent) {
 		o.AwaitJoin(ctx)
 		steps, err = o.sync(ctx, c, via)
 	}
+
 	if o.WithEach {
 		keepWithEach(steps)
 	}
+
 	NoteSteps(c.Call, steps, Noting{Withheld: true, DryRun: o.DryRun})
 	if err != nil {
 		command.PrintError(c.Stderr.Messages(), "fleet", fault.Of(err))
 	}
+
 	failed := err != nil || slices.ContainsFunc(steps, func(s release.Step) bool { return s.Error != nil })
 	if failed && !o.DryRun {
 		c.Notef("fleet: the machines may be missing releases; to try again, run: fleet release sync")
@@ -125,21 +129,25 @@ func (o *CatchUp) sync(ctx context.Context, c *factory.Call, via reach.Reach) ([
 	if err != nil || !p.Team().Mode().HasChain() {
 		return nil, nil
 	}
+
 	dryRun := o.DryRun
 	if !dryRun && teamautosave.SaveNow(ctx, c, p) != nil {
 		return nil, nil // teamautosave.Around tries again, and reports the error
 	}
+
 	client, err := batchcmd.Open(c, via, "")
 	if err != nil {
 		return nil, err
 	}
 	defer client.Close()
+
 	client.Batches.DryRun = dryRun
 	client.Batches.Reinstalled = o.reinstalled
 	b, err := release.OpenIfAny(ctx, client.Batches)
 	if b == nil {
 		return nil, err
 	}
+
 	opts := release.Sync{Prunes: true, Request: planner.Request{WithEach: o.WithEach, Only: o.machines}}
 	if change := o.Labels; change != nil {
 		b.NoteUnknownFreeze(change.Set)
@@ -148,19 +156,23 @@ func (o *CatchUp) sync(ctx context.Context, c *factory.Call, via reach.Reach) ([
 			b.AssumeLabels(o.machines, change)
 		}
 	}
+
 	if o.FormerName != "" {
 		b.NoteRename(o.machines, o.FormerName)
 		opts.FormerName = o.FormerName
 	}
+
 	if o.Skip {
 		return nil, nil
 	}
+
 	if o.ShowsPlan {
 		opts.Show = func(plan *planner.Preview) {
 			ShowSync(c.Call, plan, dryRun)
 			o.addChanges(plan)
 		}
 	}
+
 	return b.Sync(ctx, opts)
 }
 
@@ -197,6 +209,7 @@ func NoteSteps(c *command.Call, steps []release.Step, how Noting) {
 		if s.CheckOnly {
 			what = "the health check of " + what
 		}
+
 		switch {
 		case s.Error != nil && strings.Contains(s.Error.Message, s.Release+"="):
 			noteError(c, "fleet", *s.Error)
@@ -212,6 +225,7 @@ func NoteSteps(c *command.Call, steps []release.Step, how Noting) {
 		default:
 			c.Notef("queued %s for %s, until %s (batch %s)", what, phrase.Names(s.Machines), s.ExpiresAt.Local().Format(time.DateTime), phrase.Clean(s.Batch))
 		}
+
 		missed := slices.DeleteFunc(slices.Clone(s.Missed), func(m planner.Miss) bool { return m.Error.Code == orderspec.CodeWithheld && !how.Withheld })
 		for len(missed) > 0 {
 			why := missed[0].Error

@@ -22,13 +22,16 @@ func WithClient(c *factory.Call, via reach.Reach, signKey string, use func(*batc
 		if err != nil {
 			return err
 		}
+
 		before := client.Plane.Team()
 		err = use(client)
 		client.Close()
+
 		isOutdated := depot.HasStatus(err, http.StatusConflict) || fault.CodeOf(err) == "team_list_older"
 		if !isOutdated || !before.Mode().InDepot() || attempt == maxAttempts {
 			return err
 		}
+
 		c.Factory.Fetch(client.Plane)
 		if client.Plane.Team().ListDigest == before.ListDigest {
 			return err

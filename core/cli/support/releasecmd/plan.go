@@ -63,6 +63,7 @@ func showChanges(c *command.Call, plan *planner.Preview) {
 	for _, change := range changes {
 		width = max(width, len(headOf(change.Effect)))
 	}
+
 	for _, change := range changes {
 		text := strings.Join(nameset.Fold(change.Machines), ",")
 		if n := len(change.Machines); n > 1 {

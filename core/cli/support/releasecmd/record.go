@@ -25,6 +25,7 @@ func RecordVerdicts(ctx context.Context, c *factory.Call, signKey string, leavin
 	if err != nil || !p.Team().Mode().HasChain() || p.Login().HasLimitedKey() {
 		return
 	}
+
 	err = WithClient(c, reach.OverLinks(), signKey, func(client *batchcmd.Client) error {
 		reading, cancel := context.WithTimeout(ctx, readWithin)
 		defer cancel()

@@ -32,6 +32,7 @@ type Following struct {
 func Follow(ctx context.Context, client *batchcmd.Client, book *release.Book, sent release.Sent, how Following) error {
 	c := client.Call
 	defer conclude(ctx, c.Call, book, sent)
+
 	if len(sent.Members) == 0 {
 		if !c.WantsJSON() {
 			c.Notef("fleet: no machine needs another order for %s", sent.Version)
@@ -39,12 +40,14 @@ func Follow(ctx context.Context, client *batchcmd.Client, book *release.Book, se
 		}
 		how.Detach = true
 	}
+
 	report := follow.NewReport(c, follow.MachinesOf(sent.Members), how.Many || len(sent.Members) > 1, how.Group)
 	if how.Quiet && !how.Detach {
 		report.Silence()
 	} else {
 		noteExpiry(c.Call, sent)
 	}
+
 	return client.Follow(ctx, report, sent.Batch, sent.Members, how.Detach)
 }
 

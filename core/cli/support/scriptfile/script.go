@@ -25,10 +25,12 @@ func Read(c *command.Call, name string) ([]byte, error) {
 		defer f.Close()
 		source = f
 	}
+
 	saved, err := ReadPart(source, "the script")
 	if err != nil {
 		return nil, err
 	}
+
 	return decodeScript(name, saved)
 }
 

@@ -22,6 +22,7 @@ func Suggest(c *command.Call, err error) error {
 	if c.Strict || sendsFiles || len(c.Rest) == 0 || !mayLackFile(err) {
 		return err
 	}
+
 	words := c.Rest
 	if len(words) > 1 && slices.Contains(interpreters, filepath.Base(words[0])) {
 		words = words[1:]
@@ -29,6 +30,7 @@ func Suggest(c *command.Call, err error) error {
 	if !isLocalScript(c, words[0]) {
 		return err
 	}
+
 	again := *c
 	again.Rest = words[1:]
 	c.Notef("hint: %s is on this workstation, and fleet did not copy it; to send it and run it:\n      %s",
@@ -52,14 +54,17 @@ func isLocalScript(c *command.Call, word string) bool {
 	if filepath.IsAbs(word) && (home == "" || !strings.HasPrefix(word, home+"/")) {
 		return false
 	}
+
 	if st, err := os.Stat(c.File(word)); err != nil || !st.Mode().IsRegular() {
 		return false
 	}
+
 	f, err := os.Open(c.File(word))
 	if err != nil {
 		return false
 	}
 	defer f.Close()
+
 	start, _ := io.ReadAll(io.LimitReader(f, 2)) // an unreadable file gets no hint, unless its name says that it is a script
 	return bytes.Equal(start, []byte("#!")) || strings.HasSuffix(word, ".sh")
 }

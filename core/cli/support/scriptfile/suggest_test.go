@@ -19,6 +19,7 @@ func TestSuggest(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	notFound := &command.Exit{Status: 127}
 	for _, x := range []struct {
 		line   string

@@ -19,6 +19,7 @@ import (
 func Around(ctx context.Context, call *command.Call, run func(context.Context) error) error {
 	f := factory.New(call)
 	defer f.Close()
+
 	call.Resources = f
 	c := &factory.Call{Call: call, Factory: f}
 	switch {
@@ -29,10 +30,12 @@ func Around(ctx context.Context, call *command.Call, run func(context.Context) e
 		f.JoinAsJob(ctx)
 		f.FetchTeam()
 	}
+
 	err := run(ctx)
 	if !c.IsStandalone() {
 		f.FetchAfterFailure(err)
 	}
+
 	isAskedFor := f.Edited() != nil
 	if changed := f.Changed(); changed != nil {
 		isAskedFor = isAskedFor || !isOnlyLearned(changed)
@@ -41,10 +44,12 @@ func Around(ctx context.Context, call *command.Call, run func(context.Context) e
 			c.Notef("fleet: this change is not saved in the team's directory yet; to try again, run: fleet team save")
 		}
 	}
+
 	edited := f.Edited()
 	if edited == nil || fault.CodeOf(err) == factory.CodeUnstored || fault.CodeOf(err) == team.CodeForked {
 		return err
 	}
+
 	storeErr := f.Store(ctx, edited)
 	if err == nil && isAskedFor {
 		return storeErr
@@ -52,6 +57,7 @@ func Around(ctx context.Context, call *command.Call, run func(context.Context) e
 	if storeErr != nil && ctx.Err() == nil {
 		c.Notef("fleet: %s", fault.Of(storeErr).Msg)
 	}
+
 	return err
 }
 
@@ -61,11 +67,13 @@ func saveAfterCommand(ctx context.Context, c *factory.Call, changed *localstate.
 	if changes, err := changed.Changes().All(); err == nil && len(changes) == 0 {
 		return nil
 	}
+
 	text := *c.Call // the notes of Save are for a user, even if the command has printed JSON
 	text.JSON = false
 	text.JSONLines = false
 	f := c.Factory
 	f.SelectPlane(changed.URL())
+
 	p, err := f.Plane()
 	if err != nil {
 		return err
@@ -73,14 +81,17 @@ func saveAfterCommand(ctx context.Context, c *factory.Call, changed *localstate.
 	if p.Team() == nil {
 		return errNoTeam(p)
 	}
+
 	f.Fetch(p) // the command can have taken long, and its change must follow those of colleagues
 	before := p.Team()
 	if err := team.Save(ctx, factory.TeamSession(factory.CallOf(&text), p, "")); err != nil {
 		return err
 	}
+
 	if after := p.Team(); before.Mode().InDepot() && (!after.Mode().InDepot() || *after.Settings.Depot != *before.Settings.Depot) {
 		f.AnnounceMove(ctx, p, before.Settings.Depot.Place())
 	}
+
 	f.Store(ctx, p) // Around reports a failure
 	return nil
 }

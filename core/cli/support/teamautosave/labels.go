@@ -21,25 +21,30 @@ func OfferLabels(ctx context.Context, c *command.Call, p *localstate.Plane, disp
 	if len(disputes) == 0 {
 		return nil
 	}
+
 	slices.SortFunc(disputes, func(a, b team.LabelDispute) int { return nameset.Compare(a.Name, b.Name) })
 	c.Notef("fleet: a team selects machines by signed labels, but these labels exist only at the plane:")
 	for _, d := range disputes {
 		c.Notef("  %s  %s", d.Name, phrase.Pairs(d.Unsigned()))
 	}
+
 	var agreed bool
 	var err error
 	if mayAsk && c.Interactive() && !c.WantsJSON() {
 		agreed, err = c.Confirm(ctx, "Sign them for the team (yes/no)? ")
 	}
+
 	if !agreed {
 		c.Notef("fleet: the labels remain unsigned; fleet team status shows the commands to sign or remove them")
 		return err
 	}
+
 	for _, d := range disputes {
 		if err := p.Changes().NoteLabels(d.Machine, wire.LabelRequest{Set: d.Unsigned()}); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -49,6 +54,7 @@ func OfferAllLabels(ctx context.Context, c *factory.Call, s team.Session, mayAsk
 	if entries, err := s.Plane.Entries().All(); len(entries) == 0 {
 		return err
 	}
+
 	var disputes []team.LabelDispute
 	_, client, err := c.Factory.ConnectUnasked()
 	if err == nil {
@@ -58,8 +64,10 @@ func OfferAllLabels(ctx context.Context, c *factory.Call, s team.Session, mayAsk
 		c.Notef("fleet: cannot compare the machines' labels: %s; to try again, run: fleet team status", fault.Of(err).Msg)
 		return ctx.Err()
 	}
+
 	if err := OfferLabels(ctx, c.Call, s.Plane, disputes, mayAsk); err != nil {
 		return err
 	}
+
 	return team.Save(ctx, s)
 }

@@ -21,6 +21,7 @@ func WriteCSV(w io.Writer, rows [][]string) error {
 			return err
 		}
 	}
+
 	out.Flush()
 	return out.Error()
 }

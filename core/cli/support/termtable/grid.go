@@ -37,6 +37,7 @@ func Of(c *command.Call) Screen {
 	if width == 0 {
 		return Screen{W: out, NoHeader: c.NoHeader, Width: anyWidth}
 	}
+
 	return Screen{
 		W:        out,
 		NoHeader: c.NoHeader,
@@ -121,6 +122,7 @@ func (t *Grid) widths(limit int) []int {
 	widths := make([]int, len(t.Head))
 	total := gap * (len(t.Head) - 1)
 	copy(widths, t.above)
+
 	for i, h := range t.Head {
 		widths[i] = max(widths[i], len(h))
 		for _, r := range t.Rows {
@@ -130,11 +132,13 @@ func (t *Grid) widths(limit int) []int {
 		}
 		total += widths[i]
 	}
+
 	for _, i := range t.Spare {
 		cut := min(max(total-limit, 0), widths[i]-len(t.Head[i]))
 		widths[i] -= cut
 		total -= cut
 	}
+
 	for total > limit {
 		widest := -1
 		for _, i := range t.Flex {
@@ -148,6 +152,7 @@ func (t *Grid) widths(limit int) []int {
 		widths[widest]--
 		total--
 	}
+
 	return widths
 }
 
@@ -194,6 +199,7 @@ func (t *Grid) writeParts(s Screen) (split bool, err error) {
 	if !split || err != nil {
 		return split, err
 	}
+
 	return true, t.part(from, len(widths)).Write(s)
 }
 
@@ -214,10 +220,12 @@ func (t *Grid) without(column int) *Grid {
 		}
 		return left
 	}
+
 	rest := &Grid{Head: slices.Concat(t.Head[:column], t.Head[column+1:]), Flex: renumber(t.Flex), Spare: renumber(t.Spare), Optional: renumber(t.Optional)}
 	for _, row := range t.Rows {
 		rest.Rows = append(rest.Rows, slices.Concat(row[:column], row[column+1:]))
 	}
+
 	return rest
 }
 
@@ -226,11 +234,13 @@ func (t *Grid) Write(s Screen) error {
 	if t.Omits(s) {
 		return t.without(t.Optional[0]).Write(s)
 	}
+
 	if t.Continues && s.Width != anyWidth {
 		if split, err := t.writeParts(s); split || err != nil {
 			return err
 		}
 	}
+
 	widths := t.widths(t.room(s))
 	var b strings.Builder
 	writeRow := func(cells []Cell) {
@@ -248,14 +258,18 @@ func (t *Grid) Write(s Screen) error {
 			}
 			want += min(widths[i], command.MaxColumn) + gap
 		}
+
 		b.WriteByte('\n')
 	}
+
 	if t.above == nil && !s.NoHeader {
 		writeRow(Words(t.Head...))
 	}
+
 	for _, r := range t.Rows {
 		writeRow(r)
 	}
+
 	_, err := io.WriteString(s.W, b.String())
 	return err
 }

@@ -63,6 +63,7 @@ func (l *LongList[T]) Add(row *T, memory int) (err error) {
 		l.isSplit = true
 		err = l.flush()
 	}
+
 	return err
 }
 
@@ -95,6 +96,7 @@ func (l *LongList[T]) addElement(row *T) error {
 		}
 		l.text.Truncate(l.text.Len() - len("]\n}\n"))
 	}
+
 	l.text.WriteString("\n    ")
 	err := l.encode(row)
 	l.text.Truncate(l.text.Len() - len("\n"))
@@ -106,10 +108,12 @@ func (l *LongList[T]) flush() error {
 		_, err := l.text.WriteTo(l.call.Stdout.Lines())
 		return err
 	}
+
 	g := l.table(l.unprinted)
 	if l.isSplit { // all batches need the same columns
 		g.Optional = nil
 	}
+
 	g.Follow(l.printed)
 	clear(l.unprinted)
 	l.printed = g
@@ -134,5 +138,6 @@ func (l *LongList[T]) End(err error, empty string) error {
 	case !l.call.JSONLines && l.count == 0:
 		l.call.Notef("%s", empty)
 	}
+
 	return l.flush()
 }

@@ -23,10 +23,12 @@ func PrintBlockers(w *command.Text, name, host string, all []wire.Blocker) {
 		if severity == "" {
 			severity = wire.SeverityBlock
 		}
+
 		since := ""
 		if x.Code == wire.CodeHealthFailing && x.Since != nil {
 			since = fmt.Sprintf(" (since %s)", x.Since.Shown())
 		}
+
 		w.Printf("  %s %s: %s%s\n", severity, x.Code, x.Detail, since)
 		if remedy := phrase.RemedyAt(x, name, host); remedy != "" {
 			w.Printf("    %s\n", remedy)

@@ -19,6 +19,7 @@ func TestHugeRowsAreNeitherHeldNorAlignedTo(t *testing.T) {
 	for range 100 {
 		rows = append(rows, []string{"a", "b"})
 	}
+
 	var out strings.Builder
 	run := func(_ context.Context, c *command.Call) error {
 		l := termtable.NewLongList(c, func(rows [][]string) *termtable.Grid {
@@ -28,15 +29,19 @@ func TestHugeRowsAreNeitherHeldNorAlignedTo(t *testing.T) {
 			}
 			return g
 		})
+
 		if err := l.Add(&rows[0], termtable.TableMemory); err != nil || !strings.HasSuffix(out.String(), huge+"  last\n") {
 			t.Errorf("the huge row is not printed at once: %v", err)
 		}
+
 		for i := range rows[1:] {
 			l.Add(&rows[1+i], 1)
 		}
+
 		l.End(nil, "")
 		return c.Stdout.Columns(rows)
 	}
+
 	app := &command.App{Name: "fleet", Commands: []*command.Command{{Name: "ls", Run: run}}}
 	if exit := app.Main([]string{"fleet", "ls"}, command.IO{Stdout: &out, Stderr: &out}); exit != 0 || out.Len() > 3*len(huge) {
 		t.Errorf("exit %d after %d bytes", exit, out.Len())
@@ -50,10 +55,12 @@ func FuzzCleanAndFit(f *testing.F) {
 		if n < 1 || n > 1000 {
 			return
 		}
+
 		got := printable.Fit(s, n)
 		if utf8.RuneCountInString(got) > n || !utf8.ValidString(got) {
 			t.Errorf("Fit: got %q, want valid UTF-8 within the width", got)
 		}
+
 		for _, r := range got {
 			if unicode.IsControl(r) || unicode.Is(unicode.Cf, r) {
 				t.Errorf("cleaned text: got %q, want no control or format characters", got)

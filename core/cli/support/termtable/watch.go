@@ -17,6 +17,7 @@ func Watch[T any](ctx context.Context, c *command.Call, fetch func(context.Conte
 	if err != nil {
 		return err
 	}
+
 	lost := false
 	for {
 		f := fault.Of(err)
@@ -32,6 +33,7 @@ func Watch[T any](ctx context.Context, c *command.Call, fetch func(context.Conte
 			lost = true
 			c.Notef("fleet: %s; trying again", f.Msg)
 		}
+
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -67,11 +69,13 @@ func writeTop(s Screen, g Grid, height int) error {
 	if shown < 1 || len(g.Rows) <= shown+1 {
 		return g.Write(s)
 	}
+
 	more := len(g.Rows) - shown
 	g.Rows = g.Rows[:shown]
 	if err := g.Write(s); err != nil {
 		return err
 	}
+
 	_, err := fmt.Fprintf(s.W, "and %d more\n", more)
 	return err
 }

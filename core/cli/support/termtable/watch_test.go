@@ -10,6 +10,7 @@ func TestRedrawnTableFitsOnScreen(t *testing.T) {
 	for _, row := range []string{"a", "b", "c", "d"} {
 		g.Add(Words(row)...)
 	}
+
 	const whole = "N\na\nb\nc\nd\n"
 	for height, want := range map[int]string{0: whole, 6: whole, 5: "N\na\nb\nand 2 more\n"} {
 		var out strings.Builder

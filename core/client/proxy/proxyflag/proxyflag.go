@@ -58,13 +58,16 @@ func (o *Options) Read(c *command.Call, required bool) (choice proxy.Choice, err
 	default:
 		return choice, nil
 	}
+
 	choice.Value = secret.Of(strings.TrimSpace(text))
 	if o.directSet {
 		choice.NoProxy = new(o.direct)
 	}
+
 	if _, err := proxy.Parse(choice.Value); err != nil { // proxy.Off and proxy.Login are accepted too, because they parse as host names
 		return choice, fault.Usagef("%s", err)
 	}
+
 	return choice, nil
 }
 

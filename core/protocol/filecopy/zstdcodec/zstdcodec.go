@@ -33,10 +33,12 @@ func (c *codec) Compress(plain []byte) (_ []byte, err error) {
 			return nil, err
 		}
 	}
+
 	c.output.Reset()
 	if _, err := c.encoder.Write(plain); err != nil {
 		return nil, err
 	}
+
 	err = c.encoder.Flush()
 	return c.output.Bytes(), err
 }
@@ -50,12 +52,14 @@ func (c *codec) Decompress(compressed []byte, size int) (_ []byte, err error) {
 		}
 		c.plain = make([]byte, filecopy.MaxSegment)
 	}
+
 	if _, err := io.ReadFull(c.decoder, c.plain[:size]); err != nil {
 		return nil, fmt.Errorf("%w: cannot decompress a segment: %v", filecopy.ErrMalformed, err)
 	}
 	if c.input.Len() > 0 {
 		return nil, fmt.Errorf("%w: segment is longer than its stated size", filecopy.ErrMalformed)
 	}
+
 	return c.plain[:size], nil
 }
 

@@ -12,6 +12,7 @@ import (
 func TestEachSegmentDecompressesOnArrival(t *testing.T) {
 	var sender, receiver codec
 	defer receiver.Close()
+
 	for _, size := range []int{1, 300, 128 << 10, 128<<10 + 1, filecopy.MaxSegment, 7, filecopy.MaxSegment, filecopy.MaxSegment} {
 		random := make([]byte, size)
 		rand.Read(random)
@@ -33,6 +34,7 @@ func FuzzDecompress(f *testing.F) {
 	f.Add(valid, uint16(1001))
 	f.Add(valid[:len(valid)-1], uint16(1000))
 	f.Add([]byte("\x28\xb5\x2f\xfd\x00\xa8\x09\x00\x00x"), uint16(1)) // asks for a window of 2 GiB
+
 	f.Fuzz(func(t *testing.T, compressed []byte, size uint16) {
 		var c codec
 		defer c.Close()

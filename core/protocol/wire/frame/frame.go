@@ -250,13 +250,16 @@ func (r *Reader) Next() (Type, []byte, error) {
 	if err := r.fill(headerLen); err != nil {
 		return 0, nil, err
 	}
+
 	t, n := Type(r.buf[r.from]), int(binary.BigEndian.Uint32(r.buf[r.from+1:]))
 	if n > MaxPayload || n < 0 {
 		return 0, nil, fmt.Errorf("%w: a payload of %d bytes is too long", ErrMalformed, uint32(n))
 	}
+
 	if err := r.fill(headerLen + n); err != nil {
 		return 0, nil, err
 	}
+
 	p := r.buf[r.from+headerLen : r.from+headerLen+n]
 	r.from += headerLen + n
 	return t, p, nil
@@ -272,9 +275,11 @@ func (r *Reader) fill(n int) error {
 			r.to = copy(r.buf, r.buf[r.from:r.to])
 			r.from = 0
 		}
+
 		if n > len(r.buf) {
 			r.grow(n)
 		}
+
 		m, err := r.r.Read(r.buf[r.to:])
 		if r.to += m; r.to == len(r.buf) && m > 0 && r.to-r.from < mostBuffer { // the read filled the buffer, so more data is probably waiting
 			r.grow(min(2*len(r.buf), mostBuffer))
@@ -286,6 +291,7 @@ func (r *Reader) fill(n int) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -401,9 +407,11 @@ func ParseLost(p []byte) (from, to int64, err error) {
 	if to, err = parseOffset(p[8:]); err != nil {
 		return 0, 0, err
 	}
+
 	if to < from {
 		return 0, 0, fmt.Errorf("%w: the range in a Lost frame ends before it starts", ErrMalformed)
 	}
+
 	return from, to, nil
 }
 

@@ -16,6 +16,7 @@ func TestReaderReturnsAppendedFrames(t *testing.T) { // R34
 	b = AppendResize(b, 24, 80)
 	b = Append(b, Ping, nil)
 	r := NewReader(bytes.NewReader(b))
+
 	next := func(want Type) []byte {
 		t.Helper()
 		got, p, err := r.Next()
@@ -24,10 +25,12 @@ func TestReaderReturnsAppendedFrames(t *testing.T) { // R34
 		}
 		return p
 	}
+
 	var a AttachRequest
 	if err := ParseJSON(next(Attach), &a); err != nil || a.From != 7 || a.Writer != "w1" {
 		t.Fatalf(`ParseJSON: got %+v, error %v; want From = 7, Writer = "w1" and no error`, a, err)
 	}
+
 	if off, data, err := ParseData(next(Stdout)); err != nil || off != 1<<40 || string(data) != "out" {
 		t.Fatalf(`ParseData: got off %v, data %v, error %v; want "out" at offset 1<<40`, off, data, err)
 	}
@@ -37,9 +40,11 @@ func TestReaderReturnsAppendedFrames(t *testing.T) { // R34
 	if from, to, err := ParseLost(next(Lost)); err != nil || from != 3 || to != 9 {
 		t.Fatalf("ParseLost: got from %v, %v, error %v; want from 3, to 9 and no error", from, to, err)
 	}
+
 	if rows, cols, err := ParseResize(next(Resize)); err != nil || rows != 24 || cols != 80 {
 		t.Fatalf("ParseResize: got rows %v, cols %v, error %v; want rows 24, cols 80 and no error", rows, cols, err)
 	}
+
 	next(Ping)
 	if _, _, err := r.Next(); err != io.EOF {
 		t.Fatalf("err = %v at the end, want io.EOF", err)
@@ -79,17 +84,21 @@ func FuzzReader(f *testing.F) {
 				}
 				break
 			}
+
 			if len(p) > MaxPayload {
 				t.Fatalf("payload of %d bytes", len(p))
 			}
+
 			back = Append(back, typ, p)
 			if off, data, err := ParseData(p); err == nil && (off < 0 || len(data) > MaxData) {
 				t.Fatal("data out of bounds")
 			}
+
 			if from, to, err := ParseLost(p); err == nil && (from < 0 || to < from) {
 				t.Fatal("lost range out of order")
 			}
 		}
+
 		if !bytes.HasPrefix(in, back) {
 			t.Fatal("frames read are not the bytes sent")
 		}

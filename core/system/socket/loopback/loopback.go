@@ -86,9 +86,11 @@ func (s *Strangers) Guard(c Stream) *Conn {
 	s.at[g] = s.conns.PushBack(g)
 	full := s.conns.Len() > maxStrangers
 	s.mu.Unlock()
+
 	if full {
 		s.MakeRoom()
 	}
+
 	return g
 }
 
@@ -117,8 +119,10 @@ func (c *Conn) Write(p []byte) (int, error) {
 	if c.admitted.Load() {
 		return c.Stream.Write(p)
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if !c.refused {
 		c.refused = true
 		if _, err := io.WriteString(c.Stream, Refusal); err != nil {
@@ -126,6 +130,7 @@ func (c *Conn) Write(p []byte) (int, error) {
 		}
 		c.CloseWrite()
 	}
+
 	return len(p), nil
 }
 
@@ -178,6 +183,7 @@ func local(r *http.Request) bool {
 			return false
 		}
 	}
+
 	host := r.Host
 	if h, _, err := net.SplitHostPort(host); err == nil {
 		host = h
@@ -185,6 +191,7 @@ func local(r *http.Request) bool {
 	if strings.EqualFold(host, "localhost") {
 		return true
 	}
+
 	a, err := netip.ParseAddr(strings.Trim(host, "[]"))
 	return err == nil && a.IsLoopback() && !a.Is4In6()
 }

@@ -18,6 +18,7 @@ func TestOldestStrangerIsClosedAtLimit(t *testing.T) {
 		defer s.Guard(pipe{server}).Close()
 		ends = append(ends, client)
 	}
+
 	if n := s.conns.Len(); n != maxStrangers {
 		t.Errorf("%d connections without a token are open, want %d", n, maxStrangers)
 	}

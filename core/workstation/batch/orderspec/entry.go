@@ -40,18 +40,21 @@ func ChooseEntry(machine string, labels map[string]string, exists func(name stri
 	if exists(machine) {
 		return machine, nil
 	}
+
 	var matching []string
 	for key, value := range labels {
 		if name := key + "=" + value; exists(name) {
 			matching = append(matching, name)
 		}
 	}
+
 	switch len(matching) {
 	case 0:
 		return machine, nil
 	case 1:
 		return matching[0], nil
 	}
+
 	slices.Sort(matching)
 	return "", fault.New(fault.Refused, CodeEntryAmbiguous,
 		"no order was created because the machine matches several per-machine files: %s", strings.Join(matching, " and ")).
@@ -107,10 +110,12 @@ func entryFiles(archive []byte) (files []entryFile, _ error) {
 		if err != nil {
 			return nil, err
 		}
+
 		content, err := io.ReadAll(contents)
 		if err != nil {
 			return nil, err
 		}
+
 		_, below, _ := strings.Cut(header.Name, "/")
 		if !slices.Contains(systemFiles, path.Base(below)) {
 			files = append(files, entryFile{below, header.Linkname, string(content), header.Typeflag, header.Mode&0o100 != 0})

@@ -24,6 +24,7 @@ func FuzzEntryFiles(f *testing.F) {
 	w.Write([]byte("one"))
 	w.Close()
 	f.Add(seed.Bytes())
+
 	f.Fuzz(func(t *testing.T, archive []byte) {
 		files, _ := entryFiles(archive)
 		size := 0

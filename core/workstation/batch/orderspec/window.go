@@ -32,6 +32,7 @@ func (o *Window) Apply(w *Work, now time.Time) error {
 	if err != nil {
 		return err
 	}
+
 	if o.NotBeforeSet {
 		if w.NotBefore, _, err = parseTime(o.NotBefore, now); err != nil {
 			return fault.Usagef("--not-before: %s", err)
@@ -40,12 +41,14 @@ func (o *Window) Apply(w *Work, now time.Time) error {
 			return err
 		}
 	}
+
 	if !w.NotBefore.After(now) {
 		w.NotBefore = time.Time{}
 	}
 	if err := o.applyExpiry(w, now); err != nil {
 		return err
 	}
+
 	end := w.Until
 	if end.IsZero() {
 		end = now.Add(w.Life)
@@ -54,6 +57,7 @@ func (o *Window) Apply(w *Work, now time.Time) error {
 		return fault.Usagef("the order would expire at %s, before its start time of %s", end.Format(time.DateTime), w.NotBefore.Format(time.DateTime)).
 			WithSteps(remedy.Fix(fmt.Sprintf("--expires is measured from now, like --not-before, and can be at most %dd", maxOrderDays)))
 	}
+
 	return nil
 }
 
@@ -99,18 +103,22 @@ func (o *Window) applyExpiry(w *Work, now time.Time) error {
 		}
 		return nil
 	}
+
 	end, relative, err := parseTime(o.Expires, now)
 	if err != nil {
 		return fault.Usagef("--expires: %s", err)
 	}
+
 	w.Life = end.Sub(now)
 	if w.Life <= 0 || w.Life > wire.MaxOrderLife {
 		return fault.Usagef("--expires must be in the future, and at most %dd from now", maxOrderDays)
 	}
+
 	w.Until = end
 	if relative && !o.NotBeforeSet {
 		w.Until = time.Time{} // store only the duration, so that a retry gets the same lifetime again
 	}
+
 	return nil
 }
 

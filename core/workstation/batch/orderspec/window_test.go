@@ -56,14 +56,17 @@ func TestRetryStaysInWindow(t *testing.T) {
 	if err := window("1h", "3h").Apply(&first, noon); err != nil {
 		t.Fatal(err)
 	}
+
 	inside := first
 	if err := window("", "").Apply(&inside, noon.Add(2*time.Hour)); err != nil || !inside.Until.Equal(noon.Add(3*time.Hour)) {
 		t.Errorf("inside the window: %+v, %v", inside, err)
 	}
+
 	late := first
 	if err := window("", "").Apply(&late, noon.Add(4*time.Hour)); err == nil {
 		t.Errorf("a retry after the window is accepted: %+v", late)
 	}
+
 	if err := window("", "1d").Apply(&late, noon.Add(4*time.Hour)); err != nil || !late.Until.IsZero() || late.Life != 24*time.Hour {
 		t.Errorf("with a new --expires: %+v, %v", late, err)
 	}
@@ -73,6 +76,7 @@ func FuzzWindow(f *testing.F) {
 	f.Add("8h", "10h")
 	f.Add("2027-02-01", "65535d")
 	f.Add("0001-01-01T00:00:00Z", "2027-02-01 03:00")
+
 	f.Fuzz(func(t *testing.T, notBefore, expires string) {
 		var w Work
 		if window(notBefore, expires).Apply(&w, noon) != nil {
@@ -89,6 +93,7 @@ func TestLocalTimeMustNameOneMoment(t *testing.T) {
 	if err != nil {
 		t.Skip("this computer has no time zones:", err)
 	}
+
 	for text, valid := range map[string]bool{
 		"2027-03-28T02:30": false, "2027-10-31 02:30": false,
 		"2027-03-28T03:00": true, "2027-10-31 03:00": true, "2027-10-31": true, "2027-10-31T02:30+02:00": true,

@@ -95,9 +95,11 @@ func (w *Work) Order(env map[string]wire.Exact, input []byte, now time.Time) *wi
 		NotBefore:  wire.HashedTime{Time: w.NotBefore.UTC().Truncate(time.Millisecond)},
 		ExpiresAt:  wire.HashedTime{Time: now.Add(w.Life)},
 	}
+
 	if !w.Until.IsZero() {
 		o.ExpiresAt.Time = w.Until.UTC().Truncate(time.Millisecond)
 	}
+
 	return o
 }
 

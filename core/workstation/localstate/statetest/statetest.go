@@ -27,14 +27,17 @@ func InTeam(t testing.TB, signed ...wire.Machine) *localstate.Plane {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	type entry struct {
 		Name   string            `json:"name"`
 		Labels map[string]string `json:"labels"`
 	}
+
 	entries := map[string]entry{}
 	for _, m := range signed {
 		entries[m.ID] = entry{m.Name, m.Labels}
 	}
+
 	view := &teamdir.View{Chain: new(teamdir.ChainView)}
 	view.List.Team = rand.Text()
 	stored, _ := filepath.Glob(env["HOME"] + "/.local/state/fleet/planes/*/plane.json")
@@ -49,6 +52,7 @@ func InTeam(t testing.TB, signed ...wire.Machine) *localstate.Plane {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return p
 }
 
@@ -72,6 +76,7 @@ func ClientFor(t testing.TB, respond http.HandlerFunc) *planeclient.Client {
 		respond(w, r)
 	}))
 	t.Cleanup(server.Close)
+
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
 	client, err := planeclient.New(planeclient.Options{URL: server.URL, RootsPEM: string(roots)})
 	if err != nil {

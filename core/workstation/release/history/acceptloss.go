@@ -21,6 +21,7 @@ func (r *Release) IndexWithoutGaps(h Header, from int64) IndexDoc {
 	for _, v := range r.Revisions {
 		index.Kept = append(index.Kept, v.Number)
 	}
+
 	for _, g := range r.Gaps {
 		if g.Number < from {
 			index.Kept = append(index.Kept, g.Number)
@@ -28,6 +29,7 @@ func (r *Release) IndexWithoutGaps(h Header, from int64) IndexDoc {
 			index.Lost = append(index.Lost, Span{g.Number, g.Number})
 		}
 	}
+
 	return index
 }
 
@@ -47,12 +49,14 @@ func (r *Release) DescribeLoss(from int64) (lines []string) {
 		}
 		lines = append(lines, line+".")
 	}
+
 	if len(lines) == 0 {
 		return nil
 	}
 	if !r.Exists() {
 		return append(lines, fmt.Sprintf("  No version of %s remains for other machines. Publish it again, with --each if it had per-machine files.", r.Name))
 	}
+
 	return append(lines, "  Other and new machines get the good versions that remain in the depot: fleet release ls "+r.Name)
 }
 

@@ -59,6 +59,7 @@ func TestWhichRevisionIsLost(t *testing.T) { // R53
 			r.Indexes = []history.IndexDoc{{Header: history.Header{Number: 9}, Kept: kept, Lost: []history.Span{{First: first, Last: last}}}}
 		}
 	}
+
 	question := func(r *history.Release) bool { return r.IsLost(5) }
 	ask(t, "v1 good role=kiosk", question, map[string]row{
 		"an accepted loss":           want("true", index(4, 6)),

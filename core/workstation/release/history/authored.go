@@ -29,6 +29,7 @@ func (r *Release) PartOf(v *Revision, keys []string) string {
 	addsEntries := func(o Object) bool {
 		return o.Kind == KindEntries && v.Uses(o) && slices.Contains(keys, r.Rights.SignerOf(o))
 	}
+
 	switch {
 	case v.Removes():
 		return ""
@@ -41,6 +42,7 @@ func (r *Release) PartOf(v *Revision, keys []string) string {
 	case IsGood(v) && v.Verdict != nil && slices.Contains(keys, v.Verdict.Signer):
 		return "marked it as good"
 	}
+
 	return ""
 }
 
@@ -55,6 +57,7 @@ func (r *Release) AddMachinesTo(work *Authored, v *Revision) {
 		default:
 			work.Checks = append(work.Checks, m.DisplayName())
 		}
+
 		for _, o := range m.WaitingFor(r.Name) {
 			if *o.Release == v.Mark() {
 				work.Waiting = append(work.Waiting, o)
@@ -84,11 +87,13 @@ func (r *Release) WorkOf(keys []string) (list []Authored) {
 		if v.Promotes != 0 {
 			continue
 		}
+
 		work := Authored{Version: v.Mark(), Good: IsGood(v), Did: r.PartOf(v, keys)}
 		if slices.Contains(keys, v.AuthorKey()) {
 			work.Did = cmp.Or(work.Did, "published it") // a removal can have waiting orders too
 			r.AddMachinesTo(&work, v)
 		}
+
 		isNeeded := Find(inForce, func(other *Revision) bool { return other.Mark() == v.Mark() }) != nil
 		for _, revision := range r.Revisions {
 			if revision.Mark() == v.Mark() {
@@ -97,10 +102,12 @@ func (r *Release) WorkOf(keys []string) (list []Authored) {
 				work.Did = cmp.Or(work.Did, "signed its per-machine files")
 			}
 		}
+
 		if (isNeeded && work.Did != "") || len(work.Checks)+len(work.Unbound)+len(work.Waiting) > 0 {
 			list = append(list, work)
 		}
 	}
+
 	return list
 }
 

@@ -18,6 +18,7 @@ func TestWorkThatReliesOnKey(t *testing.T) { // R53
 		}
 		return strings.Join(lines, "; ")
 	}
+
 	ask(t, "v1 good role=kiosk;v2 good ring=beta each;v2 good role=kiosk promotion;v2 good role=kiosk entries", question, map[string]row{
 		"nothing":                   want("", verdict(2, "member", history.Good)),
 		"a version":                 want("till=v2 published or kept it[] [] 0", signedBy(2, "gone")),

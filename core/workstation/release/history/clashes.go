@@ -36,14 +36,17 @@ func (r *Release) ResolveClashes() {
 			named[m.Name] = m
 		}
 	}
+
 	versions := slices.DeleteFunc(r.Versions(), func(v *Revision) bool { return v.Content == nil })
 	for _, v := range versions {
 		v.Clashes = r.findClashes(v, named)
 	}
+
 	for _, v := range versions {
 		if len(v.Clashes) == 0 {
 			continue
 		}
+
 		parts := v.Selection().Parts()
 		for i, part := range parts {
 			for _, c := range v.Clashes {
@@ -55,6 +58,7 @@ func (r *Release) ResolveClashes() {
 				}
 			}
 		}
+
 		parts[0].Or = append(parts[0].Or, parts[1:]...)
 		v.Content.Machines = parts[0]
 		matches, _ := v.Selection().Matcher() // SetBody has parsed the selectors
@@ -68,6 +72,7 @@ func (r *Release) findClashes(v *Revision, named map[string]*Machine) (clashes [
 		byDevice := followed[i]
 		devices := slices.Concat(byDevice.Names, byDevice.Except)
 		words := slices.Clone(devices)
+
 		var taken []int
 		for j, name := range slices.Concat(signed.Names, signed.Except) {
 			if devices[j] == name {
@@ -82,6 +87,7 @@ func (r *Release) findClashes(v *Revision, named map[string]*Machine) (clashes [
 				taken = append(taken, j)
 			}
 		}
+
 		byName := Selection{Selector: signed.Selector, Names: words[:len(signed.Names)], Except: words[len(signed.Names):]}
 		differs := func(m *Machine) bool { return m != nil && byName.allowsName(m) != byDevice.allowsName(m) }
 		for _, j := range taken {
@@ -90,6 +96,7 @@ func (r *Release) findClashes(v *Revision, named map[string]*Machine) (clashes [
 			}
 		}
 	}
+
 	return clashes
 }
 
@@ -120,6 +127,7 @@ func (s Selection) setting(m *Machine, allowed bool) Selection {
 	} else if others := without(s.Names); len(others) > 0 { // no names would mean all machines
 		s.Names = others
 	}
+
 	switch {
 	case s.allowsName(m) == allowed:
 	case allowed:
@@ -127,6 +135,7 @@ func (s Selection) setting(m *Machine, allowed bool) Selection {
 	default:
 		s.Except = append(slices.Clone(s.Except), m.Name)
 	}
+
 	return s
 }
 
@@ -142,12 +151,14 @@ func (r *Release) keeps(m *Machine, v *Revision, c Clash) bool {
 			}
 		}
 	}
+
 	switch {
 	case has == 0:
 		return releasestate.IsOpen(m.OrderFor(v))
 	case has >= v.Mark().Number, m.OrderFor(v) != nil:
 		return true
 	}
+
 	// The machine gets v as an update, unless it has the version of another ring, which is where v may mean to leave it.
 	return !slices.ContainsFunc(r.Candidates(), func(own *Revision) bool {
 		if other := own.ClashOn(m); other != nil { // in one ring, the same reading selects the machine

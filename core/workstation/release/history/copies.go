@@ -56,6 +56,7 @@ func (r *Release) ChooseCopy(s CopySearch) (string, Copy, error) {
 	if s.Unjoined != nil {
 		return r.chooseStoredCopy(s)
 	}
+
 	entries, err := s.Entries()
 	if errors.Is(err, ErrNoTeamKey) {
 		return r.chooseStoredCopy(s)
@@ -63,6 +64,7 @@ func (r *Release) ChooseCopy(s CopySearch) (string, Copy, error) {
 	if err != nil {
 		return "", NoCopy, err
 	}
+
 	exists := func(name string) bool { return entries[name].Archive != nil }
 	name, err := orderspec.ChooseEntry(s.Name, s.Labels, exists)
 	switch {
@@ -73,6 +75,7 @@ func (r *Release) ChooseCopy(s CopySearch) (string, Copy, error) {
 	case s.Stored(name) == OwnCopy:
 		return name, OwnCopy, nil
 	}
+
 	return name, NoCopy, nil
 }
 
@@ -84,6 +87,7 @@ func (r *Release) chooseStoredCopy(s CopySearch) (string, Copy, error) {
 	if err != nil {
 		return "", NoCopy, err
 	}
+
 	switch stored := s.Stored(name); {
 	case stored == OwnCopy:
 		return name, stored, nil
@@ -96,6 +100,7 @@ func (r *Release) chooseStoredCopy(s CopySearch) (string, Copy, error) {
 			"no order was created because the per-machine file in %s was encrypted for the machine's admission more than %d days ago",
 			r.Name, admissionCopyDays).WithSteps(remedy.Fix("a member with full access can re-encrypt it for the machine with", "release", "sync"))
 	}
+
 	return "", NoCopy, fault.New(fault.NotFound, orderspec.CodeNoEntry,
 		"no order was created because no per-machine file in %s has been encrypted for the machine", r.Name).
 		WithSteps(remedy.Fix("a member with full access can encrypt it with", "release", "sync"))

@@ -45,6 +45,7 @@ func TestChoiceOfCopy(t *testing.T) { // R53
 			for _, name := range strings.Fields(test.entries) {
 				entries[name] = Entry{Archive: []byte("secret")}
 			}
+
 			r := &Release{Name: "till"}
 			entry, carries, err := r.ChooseCopy(CopySearch{
 				Set:      SetID{Entries: test.set},
@@ -57,6 +58,7 @@ func TestChoiceOfCopy(t *testing.T) { // R53
 			if entry != test.entry || carries != test.carries || (err == nil) != (test.refusal == "") {
 				t.Fatalf("got %q, copy %d, %v", entry, carries, err)
 			}
+
 			if f := fault.Of(err); f != nil && !strings.Contains(f.Msg+f.Hint, test.refusal) {
 				t.Errorf("want %q, got %s; %s", test.refusal, f.Msg, f.Hint)
 			}

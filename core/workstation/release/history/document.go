@@ -48,11 +48,13 @@ func ParseObject(name string) (o Object, valid bool) {
 	if !below || len(parts) < 3 || wire.CheckReleaseName(release) != nil {
 		return o, false
 	}
+
 	number, err := strconv.ParseInt(parts[1], 10, 64)
 	o = Object{Name: name, Release: release, Kind: parts[0], Number: number}
 	if o.Kind != KindFiles {
 		o.Signer = parts[2]
 	}
+
 	return o, err == nil && number > 0
 }
 
@@ -318,6 +320,7 @@ func (w Body) Digest(v *Revision) ([]byte, error) {
 	if v.Rings {
 		w.Machines = Selection{}
 	}
+
 	w.Pacing, w.Files = wire.Pacing{}, nil
 	w.Patch, w.MorePatches = nil, nil
 	w.PlainEnv = false

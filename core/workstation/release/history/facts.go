@@ -48,10 +48,12 @@ func (q inquiry) facts() facts {
 		resultsForgotten:  q.batchForgotten() || q.Batch.Counts.Succeeded == 0,
 		seemsProved:       q.seemsProved(),
 	}
+
 	if verdict := q.v.Verdict; verdict != nil {
 		f.keptByMember = verdict.Doc.Decided && verdict.covers(q.round())
 		f.recorderIsMember = q.r.TrustOf(verdict.Signer) == Full
 	}
+
 	proved := f.wasProved()
 	f.failureSigned = q.failureSigned(proved)
 	f.endReported = q.endReported(proved)
@@ -60,6 +62,7 @@ func (q inquiry) facts() facts {
 	} else {
 		f.oldJobEnd = q.oldJobEnd()
 	}
+
 	return f
 }
 
@@ -176,6 +179,7 @@ func (q inquiry) endHidden() bool {
 	if !q.batchForgotten() || q.jobReportsEnd() {
 		return false // the batch or the job's verdict shows what has happened
 	}
+
 	lastVerdict := Later(q.v.Verdict.signedAt(), q.v.Claim.signedAt()).UnixMilli()
 	for _, other := range q.r.Revisions {
 		if other.Number <= lastVerdict {
@@ -185,6 +189,7 @@ func (q inquiry) endHidden() bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -209,6 +214,7 @@ func (q inquiry) seemsProved() bool {
 	case v.Promotes != 0: // the pilots already had the version, so installations say nothing about its promotion
 		return false
 	}
+
 	// After a retry, the plane no longer shows the earlier round's results. Members and jobs store a verdict before
 	// they retry, but a user with only a token cannot, so installed machines may be the only sign that it was good.
 	unrecordedRetry := q.round() > 0 && v.Claim == nil

@@ -33,14 +33,17 @@ func (r *Release) FateOf(mark wire.ReleaseMark, v *Revision) string {
 	case len(good) == 0:
 		return fmt.Sprintf("%s %s, and %s has no good version", mark, StateWords(v.State), r.Name)
 	}
+
 	what := mark.String()
 	if v.Promotes != 0 {
 		what = "the promotion of " + what
 	}
+
 	fallback := good[0].Version
 	if len(good) > 1 {
 		fallback = "their last good version"
 	}
+
 	switch {
 	case slices.ContainsFunc(r.fallbacksOf(v), func(earlier *Revision) bool { return !IsGood(earlier) || r.CheckAfterGaps(earlier) != nil }):
 		return fmt.Sprintf("%s %s, and an earlier version is lost or undecided; a member with full access can see the next step with: fleet",
@@ -48,6 +51,7 @@ func (r *Release) FateOf(mark wire.ReleaseMark, v *Revision) string {
 	case v.Batch != nil && v.Batch.Counts.Succeeded > 0:
 		return fmt.Sprintf("%s %s, but some machines have it; to roll them back to %s: fleet release back %s", what, StateWords(v.State), fallback, r.Name)
 	}
+
 	return fmt.Sprintf("%s %s; machines that come online or join later get %s", what, StateWords(v.State), fallback)
 }
 
@@ -91,11 +95,13 @@ func UndecidedError(v *Revision) *fault.Error {
 	if v.Base != nil && v.Base.State == Undecided {
 		v = v.Base
 	}
+
 	cause := "the evidence for its state was lost"
 	var steps []remedy.Step
 	if v.CanBeKept() {
 		steps = append(steps, remedy.Fix("if it is good", "release", "keep", v.Release))
 	}
+
 	if live := v.Batch; live != nil {
 		name := v.Submitter + ":" + v.BatchID()
 		steps = append(steps,
@@ -109,10 +115,12 @@ func UndecidedError(v *Revision) *fault.Error {
 			cause = "its batch failed, but no signed result shows that the version was the cause (exit codes 69 and 125 can be caused by the plane or the depot)"
 		}
 	}
+
 	publish := "publish a new version"
 	if len(steps) > 0 {
 		publish = "or " + publish
 	}
+
 	return fault.New(fault.Refused, CodeUndecided,
 		"%s needs a member's decision because %s; until then, its machines will not catch up with any version", v.Mark(), cause).
 		WithSteps(append(steps, remedy.Fix(publish))...)

@@ -13,6 +13,7 @@ func TestFateOfVersion(t *testing.T) { // R53
 		words := strings.Fields(r.FateOf(r.Revision(2).Mark(), r.Revision(2)))
 		return strings.Join(words[:6], " ")
 	}
+
 	ask(t, "v1 good role=kiosk;v2 failed role=kiosk;v3 unproven ring=beta", question, map[string]row{
 		"a failure":                   want("till=v2 has failed; machines that come"),
 		"without its batch":           want("till=v2 has failed; machines that come", forgotten(2)),

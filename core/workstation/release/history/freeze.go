@@ -24,16 +24,19 @@ func (r *Release) IsSettingUp(m *Machine) bool {
 	if r.VersionOn(m).Version != "" {
 		return false
 	}
+
 	beganSetUp := func(o wire.OrderRecord) bool { return IsOrderOf(o, r.Name) && o.Basis != nil && o.Basis.SetUp }
 	if m.Report.Admission != nil || slices.ContainsFunc(m.Report.Orders, beganSetUp) {
 		return true
 	}
+
 	admitted := m.Report.AdmittedAt.Time
 	isNew := admitted.IsZero() || r.Rights.Now.Sub(admitted) < newFor
 	cameLater := r.Exists() && admitted.UnixMilli() > r.First()
 	if len(m.Report.Has) == 0 { // a spare may be unused for months, and a new machine may be older than the release
 		return isNew || cameLater
 	}
+
 	return isNew && cameLater // a new machine that has installed only some of its releases so far
 }
 
@@ -102,6 +105,7 @@ func (r *Release) ReplacedOn(machines []*Machine) (numbers []int64) {
 			}
 		}
 	}
+
 	slices.Sort(numbers)
 	return slices.Compact(numbers)
 }

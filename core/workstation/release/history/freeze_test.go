@@ -17,11 +17,13 @@ func TestOnlyFirstSetUpIsExempt(t *testing.T) { // R53
 			r.Latest().First = historytest.Now.Add(-releaseHours * time.Hour).UnixMilli()
 		}
 	}
+
 	hasOther := reports(func(m *wire.ReleaseMachine) { m.Has = make([]wire.MachineRelease, 1) })
 	basis := func(setUp bool) func(*wire.OrderRecord) {
 		return func(o *wire.OrderRecord) { o.Basis = &wire.OrderBasis{SetUp: setUp} }
 	}
 	question := func(r *history.Release) bool { return r.IsSettingUp(stable(r)) }
+
 	ask(t, "v1 good role=kiosk", question, map[string]row{
 		"an older plane":                       want("true"),
 		"it has a version":                     want("false", has(1)),
@@ -45,6 +47,7 @@ func TestVersionOfFrozenMachine(t *testing.T) { // R53
 	question := func(r *history.Release) string {
 		return fmt.Sprint(r.IsFrozen(stable(r)), historytest.NumberOf(r.FrozenAt(stable(r))), r.InheritedVersion(stable(r)))
 	}
+
 	ask(t, "v1 good role=kiosk;v2 good role=kiosk", question, map[string]row{
 		"no freeze":                    want("false 0", has(1)),
 		"frozen":                       want("true 1", frozen, has(1)),

@@ -27,10 +27,12 @@ func (r *Release) SetBody(v *Revision, opened Body) {
 	if !v.NewEntries { // a per-machine file belongs to a name, so it does not follow a rename
 		opened.Machines = r.followRenames(opened.Machines, opened.MachineIDs)
 	}
+
 	if v.Promotes != 0 {
 		r.setPromotion(v, opened)
 		return
 	}
+
 	// confineToAuthor checks the body against the author's limits. Orders take the following fields from the revision's
 	// document, so copy them into the body first. Otherwise a job could pass the check with one value and have another
 	// one sent.
@@ -39,12 +41,14 @@ func (r *Release) SetBody(v *Revision, opened Body) {
 	if v.Entries != 0 {
 		opened.Work.Each = v.EachName
 	}
+
 	opened.Work.GuardFiles = opened.Work.GuardFiles || v.Guarded
 	matches, err := opened.Machines.Matcher()
 	if err != nil || !opened.isConsistentWith(v) {
 		v.Unreadable = fmt.Errorf("%s is damaged", v.Mark())
 		return
 	}
+
 	v.Content = &opened
 	v.Selects = r.WithinReach(v, matches)
 	v.Held = r.confineToAuthor(v)
@@ -125,15 +129,18 @@ func (r *Release) CheckNotHeld(v *Revision) error {
 	if v.Base != nil {
 		return r.CheckNotHeld(v.Base)
 	}
+
 	if v.Entries == 0 {
 		return nil
 	}
+
 	for _, revision := range r.Revisions {
 		if r.OverridesEntries(revision, v) && cmp.Or(revision.Held, r.CheckEntries(revision)) != nil {
 			return HeldError(v, "some of its per-machine files were signed with a key of %s that has been removed or restricted",
 				r.Rights.PersonOf(revision.Signer))
 		}
 	}
+
 	return r.CheckEntries(v)
 }
 
@@ -151,6 +158,7 @@ func (r *Release) setPromotion(v *Revision, opened Body) {
 			WithSteps(remedy.Fix("publish a new version"))
 		return
 	}
+
 	work := *base.Content
 	work.Machines, work.Pacing = opened.Machines, opened.Pacing
 	work.MachineIDs = opened.MachineIDs
@@ -158,6 +166,7 @@ func (r *Release) setPromotion(v *Revision, opened Body) {
 	if opened.Patch != nil {
 		work.Patch, work.MorePatches = opened.Patch, opened.MorePatches
 	}
+
 	v.Content = &work
 	v.Files, v.SetID = base.Files, base.SetID
 	v.Selects = r.WithinReach(v, matches)

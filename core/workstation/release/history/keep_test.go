@@ -39,6 +39,7 @@ func TestVerdictThatMemberAdopts(t *testing.T) { // R53
 		doc, needed := r.VerdictToAdopt(r.Latest(), true, []string{"promoted"})
 		return []bool{needed, doc.Decided, doc.Aborted}
 	}
+
 	ask(t, "v1 good role=kiosk", question, map[string]row{
 		"none yet":            want("[true false false]", state(1, history.Failed)),
 		"an unproven version": want("[false false false]", state(1, history.Unproven)),

@@ -42,6 +42,7 @@ func Sightings(remembered map[string]int64, machines []*Machine, report wire.Rel
 	for name, number := range remembered {
 		all = append(all, Sighting{"this workstation", wire.ReleaseMark{Name: name, Number: number}})
 	}
+
 	for _, m := range machines {
 		for _, has := range m.Report.Has {
 			all = append(all, Sighting{m.DisplayName(), has.ReleaseMark})
@@ -50,9 +51,11 @@ func Sightings(remembered map[string]int64, machines []*Machine, report wire.Rel
 			}
 		}
 	}
+
 	for _, mark := range slices.Concat(report.Latest, report.Promotions) {
 		all = append(all, Sighting{"the plane", mark})
 	}
+
 	return slices.DeleteFunc(all, func(s Sighting) bool { return wire.CheckReleaseName(s.Mark.Name) != nil || IsAhead(s.Mark.Number, now) })
 }
 
@@ -67,17 +70,20 @@ func (r *Release) FindGaps(seen []Sighting, report wire.ReleaseReport) (gaps []G
 			chainedFrom = v.Number
 		}
 	}
+
 	note := func(number int64, by string) {
 		if number > 0 && !known[number] && !r.WasRemoved(number) {
 			gaps = append(gaps, Gap{Number: number, KnownBy: by})
 		}
 		known[number] = true
 	}
+
 	for _, s := range seen {
 		if s.Mark.Name == r.Name && (s.Mark.Number > chainedFrom || r.hasUnknownKey(s.Mark.Number)) {
 			note(s.Mark.Number, s.By)
 		}
 	}
+
 	for _, v := range r.Revisions {
 		for _, number := range []int64{v.Previous, v.LastGood, v.Promotes} {
 			if number < v.Number {
@@ -88,11 +94,13 @@ func (r *Release) FindGaps(seen []Sighting, report wire.ReleaseReport) (gaps []G
 			note(number, v.Mark().String())
 		}
 	}
+
 	for _, index := range r.Indexes {
 		for _, number := range index.Kept {
 			note(number, "the release's index")
 		}
 	}
+
 	for i, g := range gaps {
 		for _, s := range seen {
 			if s.Mark.Name == r.Name && s.Mark.Number == g.Number {
@@ -100,10 +108,12 @@ func (r *Release) FindGaps(seen []Sighting, report wire.ReleaseReport) (gaps []G
 			}
 		}
 	}
+
 	slices.SortFunc(gaps, func(x, y Gap) int { return cmp.Compare(y.Number, x.Number) })
 	if len(gaps) > 0 {
 		gaps[0].batch = openBatch(report, wire.ReleaseMark{Name: r.Name, Number: gaps[0].Number})
 	}
+
 	return gaps
 }
 
@@ -198,11 +208,13 @@ func (r *Release) GapError(g Gap) *fault.Error {
 		steps = append(steps, remedy.Remove("if nobody published that version", "order", "cancel", g.batch).
 			Destroying("that version's waiting orders"))
 	}
+
 	if r.hasUnknownKey(g.Number) {
 		return fault.New(fault.Refused, CodeMissing,
 			"cannot verify release %s: a version was signed at %s with a key that this workstation does not recognize", r.Name, signed).
 			WithSteps(remedy.Fix(phrase.PullHint)).AddSteps(steps...)
 	}
+
 	return fault.New(fault.Refused, CodeMissing, "the depot is missing %s, which is known to %s", r.nameOf(g), g.KnownBy).
 		WithSteps(steps...)
 }

@@ -126,6 +126,7 @@ func (m *Machine) WithOutdated(outdated func(wire.OrderRecord) bool) *Machine {
 		}
 		return orders
 	}
+
 	after := *m
 	after.Report.Orders = cancel(m.Report.Orders)
 	after.Report.Repeats = cancel(m.Report.Repeats)

@@ -157,12 +157,14 @@ func (r *Release) AddRevision(s SignedDoc[VersionDoc]) {
 	if mark := v.Mark(); mark.Check() != nil || !r.Rights.admits(s.Signer, r.Name, KindVersion) {
 		return
 	}
+
 	if !r.Rights.WasFull(s.Signer) {
 		if v.Removes() || v.Promotes != 0 || v.NewEntries {
 			return
 		}
 		v.MemberFields = MemberFields{}
 	}
+
 	v.NoOrders = v.NoOrders && v.Promotes != 0
 	v.Selects = r.WithinReach(v, func(*Machine) bool { return true })
 	i, found := slices.BinarySearchFunc(r.Revisions, v, func(x, y *Revision) int { return cmp.Compare(y.Number, x.Number) })
@@ -192,9 +194,11 @@ func (r *Release) AddVerdict(s SignedDoc[VerdictDoc]) {
 	if v == nil || !slices.Contains([]string{Good, Failed, Cancelled}, s.Doc.State) {
 		return
 	}
+
 	replaces := func(old *SignedVerdict) bool {
 		return old == nil || cmp.Or(s.Doc.At.Compare(old.Doc.At), cmp.Compare(r.TrustOf(s.Signer), r.TrustOf(old.Signer))) > 0
 	}
+
 	byMember := r.Rights.WasFull(s.Signer)
 	switch {
 	case byMember && replaces(v.Verdict):
@@ -292,22 +296,27 @@ func (r *Release) NewRevision(version, signer string, work *Body, now time.Time)
 	v = &Revision{Signer: signer, Content: work}
 	v.Header = Header{Kind: KindPrefix + KindVersion, Release: r.Name, Number: r.NextNumber(now)}
 	v.Version = version
+
 	v.First = v.Number
 	if r.Exists() {
 		v.First = r.First()
 	}
+
 	if good := r.LastGood(); good != nil {
 		v.LastGood = good.Number
 	}
+
 	for _, earlier := range r.Revisions[:min(len(r.Revisions), KeptRevisions)] {
 		if earlier.HasEnded() {
 			v.Ended = append(v.Ended, earlier.Number)
 		}
 	}
+
 	if r.HasRings {
 		v.Rings = true
 		v.Previous = r.Head()
 	}
+
 	v.MaxFailed = work.Pacing.MaxFailed
 	work.Work.Release = new(v.Mark())
 	work.MachineIDs = r.idsNamedBy(work.Machines)

@@ -23,17 +23,20 @@ func (r *Release) idsNamedBy(s Selection) map[string]string {
 			named[name] = true
 		}
 	}
+
 	ids := map[string]string{}
 	for id, name := range r.Absent {
 		if named[name] {
 			ids[name] = max(ids[name], id) // any of the IDs will do, because they all translate to this name
 		}
 	}
+
 	for _, m := range r.Machines {
 		if named[m.Name] && !m.hasOwnName() {
 			ids[m.Name] = m.ID
 		}
 	}
+
 	return ids
 }
 
@@ -43,21 +46,25 @@ func (r *Release) followRenames(s Selection, ids map[string]string) Selection {
 	if len(ids) == 0 {
 		return s
 	}
+
 	current := map[string]string{}
 	for _, m := range r.Machines {
 		current[m.ID] = m.selectedAs()
 	}
+
 	follow := func(names []string) (followed []string) {
 		for _, name := range names {
 			followed = append(followed, cmp.Or(current[ids[name]], r.Absent[ids[name]], name))
 		}
 		return followed
 	}
+
 	parts := s.Parts()
 	for i := range parts {
 		parts[i].Names = follow(parts[i].Names)
 		parts[i].Except = follow(parts[i].Except)
 	}
+
 	parts[0].Or = append(parts[0].Or, parts[1:]...)
 	return parts[0]
 }

@@ -42,17 +42,21 @@ func TestVersionFollowsRenamedMachines(t *testing.T) { // R53
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		first.Name, second.Name = c.first, c.second
 		if c.replacedBy != "" {
 			first.Labels = map[string]string{"replaced-by": c.replacedBy}
 		}
+
 		if c.deleted {
 			r.Machines = r.Machines[1:]
 			r.Absent = map[string]string{first.ID: first.Name}
 		}
+
 		if c.withoutIDs {
 			body.MachineIDs = nil
 		}
+
 		v.NewEntries = c.newEntries
 		r.SetBody(v, body)
 		if got := fmt.Sprintf("%s: %v", v.Selection(), history.NamesOf(history.Filter(r.Machines, v.Selects))); got != c.want {

@@ -31,12 +31,14 @@ func (r *Release) onMachines() (list []*Revision) {
 		marks[r.VersionOn(m).Number] = true
 		frozen[r.FrozenAt(m)] = true
 	}
+
 	for _, v := range r.Revisions {
 		if marks[v.Number] || frozen[v] {
 			list = append(list, v)
 			list = append(list, r.replacedBy(v)...)
 		}
 	}
+
 	return list
 }
 
@@ -79,6 +81,7 @@ func (r *Release) Needed(good int) []*Revision {
 			return v.canReturnTo(earlier) && sameRing
 		})] = true
 	}
+
 	for _, m := range r.Machines {
 		a := all.Assign(m)
 		kept[a.Latest] = true
@@ -91,6 +94,7 @@ func (r *Release) Needed(good int) []*Revision {
 			}
 		}
 	}
+
 	names, rings := map[string]bool{}, map[string]bool{}
 	for _, v := range versions {
 		// This workstation may lack the keys to verify the results. A colleague who has them may find the version good.
@@ -106,9 +110,11 @@ func (r *Release) Needed(good int) []*Revision {
 			names[v.Version] = true
 		}
 	}
+
 	for _, v := range r.Revisions {
 		kept[v.Base] = kept[v.Base] || kept[v]
 	}
+
 	return slices.DeleteFunc(slices.Clone(r.Revisions), func(v *Revision) bool { return !kept[v] })
 }
 
@@ -127,19 +133,23 @@ func (r *Release) NeededSets(withFiles []*Revision) map[int64]bool {
 			oldest = min(oldest, v.Entries)
 		}
 	}
+
 	if !r.HasRings || !r.Exists() {
 		return sets
 	}
+
 	for _, m := range r.Machines {
 		if entry := m.Installed(r.Name).Entry; entry != 0 {
 			sets[entry] = true
 		}
 	}
+
 	for _, v := range r.onMachines() {
 		if v.Entries != 0 { // leave "oldest" alone, or one dead machine would keep every later set in the depot
 			sets[v.Entries] = true
 		}
 	}
+
 	oldestOfRing := oldest
 	rings := map[string]bool{}
 	for _, v := range r.Versions() { // each ring needs the set from its latest good --each
@@ -150,11 +160,13 @@ func (r *Release) NeededSets(withFiles []*Revision) map[int64]bool {
 			oldestOfRing = min(oldestOfRing, v.Entries)
 		}
 	}
+
 	for _, v := range r.Revisions {
 		if v.Entries > oldest || (v.NewEntries && v.Entries > oldestOfRing) {
 			sets[v.Entries] = true
 		}
 	}
+
 	return sets
 }
 
@@ -174,6 +186,7 @@ func (r *Release) NeededRevisions(withFiles []*Revision) (revisions []*Revision)
 			numbers[v.Promotes] = true
 		}
 	}
+
 	return revisions
 }
 
@@ -185,6 +198,7 @@ func (r *Release) Unneeded(withFiles, revisions []*Revision) []Object {
 	keepsDocument := usedBy(revisions)
 	keepsFiles := usedBy(r.WithInstalled(withFiles))
 	hasRevision := usedBy(r.Revisions)
+
 	var documents, parts []Object
 	for _, o := range r.Objects {
 		stays := true
@@ -198,6 +212,7 @@ func (r *Release) Unneeded(withFiles, revisions []*Revision) []Object {
 		case KindIndex:
 			stays = r.Latest() == nil || r.Exists() || o.Number > r.Head()
 		}
+
 		abandoned := o.Kind != KindVersion && r.Rights.Now.Sub(time.UnixMilli(o.Number)) > UnfinishedFor && !r.hasUnknownKey(o.Number)
 		switch {
 		case stays, !hasRevision(o) && !abandoned:
@@ -207,6 +222,7 @@ func (r *Release) Unneeded(withFiles, revisions []*Revision) []Object {
 			parts = append(parts, o)
 		}
 	}
+
 	return append(documents, parts...)
 }
 
@@ -272,6 +288,7 @@ func (r *Release) PlanPruning(good int, byMember bool) (p Pruning, allowed bool)
 	if isDoubtful || !r.IsComplete() {
 		return p, false
 	}
+
 	p.WithFiles = r.Needed(good)
 	p.Documents = p.WithFiles
 	if r.HasRings && r.Exists() {
@@ -281,6 +298,7 @@ func (r *Release) PlanPruning(good int, byMember bool) (p Pruning, allowed bool)
 			p.Documents = r.Revisions
 		}
 	}
+
 	return p, true
 }
 

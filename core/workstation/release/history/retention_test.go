@@ -40,10 +40,12 @@ func TestTidyingKeepsWhatMachinesMayNeed(t *testing.T) { // R53
 		for _, v := range slices.Backward(r.Revisions) {
 			r.Objects = append(r.Objects, history.Object{Kind: history.KindVersion, Number: v.Number})
 		}
+
 		var goes []int64
 		for _, o := range r.Unneeded(r.Needed(history.FewestGood), r.Needed(history.FewestGood)) {
 			goes = append(goes, o.Number)
 		}
+
 		if !slices.Equal(goes, c.goes) {
 			t.Errorf("%+v: the versions %v go", c, goes)
 		}
@@ -55,6 +57,7 @@ func TestDepotKeepsStableVersionBehindManyPilots(t *testing.T) { // R53
 	for i := range 60 {
 		revisions = append(revisions, fmt.Sprintf("b%d good ring=beta", i))
 	}
+
 	for _, asJob := range []bool{false, true} {
 		r := historytest.WithRings(revisions...)
 		for _, v := range r.Revisions {
@@ -62,11 +65,13 @@ func TestDepotKeepsStableVersionBehindManyPilots(t *testing.T) { // R53
 				v.Content, v.Selects = nil, func(*history.Machine) bool { return true }
 			}
 		}
+
 		for _, good := range []int{history.MostGood, history.FewestGood} {
 			if withFiles := r.Needed(good); len(withFiles) != good+1 || withFiles[good].Version != "stable" {
 				t.Errorf("as a job: %v: %d versions keep their files, and not %d and the stable one", asJob, len(withFiles), good)
 			}
 		}
+
 		if kept := r.NeededRevisions(r.Needed(history.MostGood)); len(kept) != history.KeptRevisions+1 {
 			t.Errorf("%d documents stay", len(kept))
 		}
@@ -108,9 +113,11 @@ func TestHotfixKeepsVersionOfFrozenMachine(t *testing.T) { // R53
 		r.LastNamed(name).Replaces = r.ReplacedOn(r.Machines)
 		install(r.LastNamed(name))
 	}
+
 	if kept := keptVersions(r); kept != "fix3 fix2 v4 v3 v1" || !r.NeededSets(r.Needed(history.FewestGood))[1] {
 		t.Errorf("%s keep their files, and the pilot needs v1 with its entries", kept)
 	}
+
 	install(r.Revision(4))
 	if kept := keptVersions(r); kept != "fix3 fix2 v4 v3" {
 		t.Errorf("%s keep their files, although no machine has a hotfix", kept)
@@ -174,6 +181,7 @@ func TestWhenDocumentsGo(t *testing.T) { // R53
 		byJob, _ := r.PlanPruning(2, false)
 		return fmt.Sprint(allowed, len(p.Documents), len(byJob.Documents), r.HasOldDocuments())
 	}
+
 	ask(t, "v1 good role=kiosk;v2 good role=kiosk"+strings.Repeat(";v3 good role=kiosk;v4 good role=kiosk", 25), question, map[string]row{
 		"the latest stay":  want("true 40 52 true"),
 		"too few would go": want("true 45 45 false", func(r *history.Release) { r.Revisions = r.Revisions[:45] }),
@@ -199,6 +207,7 @@ func TestVersionNeedsAllItsFiles(t *testing.T) { // R53
 		v.Content.Files = new(depot.KeptFiles)
 		v.Content.Files.MACs = slices.Grow(v.Content.Files.MACs, 1)[:1]
 	})
+
 	onePart := edit(1, func(v *history.Revision) { v.Entries, v.EntryParts = 1, 1 })
 	question := func(r *history.Release) string { return historytest.CodeOf(r.CheckFiles(r.Latest())) }
 	ask(t, "v1 good role=kiosk", question, map[string]row{
@@ -214,6 +223,7 @@ func TestWhichObjectsJobRemoves(t *testing.T) { // R53
 	ignores := func(kind string, number int64) change {
 		return func(r *history.Release) { r.Ignored = append(r.Ignored, history.Object{Kind: kind, Number: number}) }
 	}
+
 	question := func(r *history.Release) []bool {
 		var own []bool
 		for _, o := range r.Unneeded(r.Revisions[:1], r.Revisions) {
@@ -221,6 +231,7 @@ func TestWhichObjectsJobRemoves(t *testing.T) { // R53
 		}
 		return own
 	}
+
 	ask(t, "v1 good role=kiosk;v2 good role=kiosk", question, map[string]row{
 		"a member's files": want("[false]", stores(history.KindFiles, 1, "")),
 		"its own":          want("[true]", stores(history.KindFiles, 1, ""), signedBy(1, "job")),

@@ -37,14 +37,17 @@ func NewRights(keys []teamlist.Key, removed []teamlist.Former, listed []teamlist
 		t.past[key.Fingerprint] = append(t.past[key.Fingerprint], key.Signer)
 		byPerson[key.Comment] = append(byPerson[key.Comment], key.Signer)
 	}
+
 	for _, key := range removed {
 		if t.past[key.Fingerprint] == nil { // a key that its owner added is in no list, and had the owner's rights
 			t.past[key.Fingerprint] = byPerson[key.Name]
 		}
 	}
+
 	for fingerprint := range t.past {
 		t.byTag[SignerTag(fingerprint)] = fingerprint
 	}
+
 	return t
 }
 
@@ -119,10 +122,12 @@ func (t Rights) withEarlierScripts(key wire.Signer) wire.Signer {
 	if !key.Confined() {
 		return key
 	}
+
 	allowed := map[string]bool{}
 	for _, script := range key.Limits.Scripts {
 		allowed[script.Name] = true
 	}
+
 	limits := *key.Limits
 	limits.Scripts = slices.Clone(limits.Scripts)
 	for _, earlier := range t.past[key.Fingerprint] {
@@ -135,6 +140,7 @@ func (t Rights) withEarlierScripts(key wire.Signer) wire.Signer {
 			}
 		}
 	}
+
 	key.Limits = &limits
 	return key
 }

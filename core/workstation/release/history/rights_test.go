@@ -95,6 +95,7 @@ func TestNewTextOfScriptHoldsNoVersion(t *testing.T) { // R53
 			Scripts:  []wire.AllowedScript{{Name: name, SHA256: wire.ScriptDigest([]byte(text))}},
 		})}
 	}
+
 	for _, c := range []struct{ allowedNow, published, code string }{
 		{"deploy.sh", "old", ""},
 		{"deploy.sh", "never allowed", history.CodeHeld},

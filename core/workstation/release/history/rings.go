@@ -24,6 +24,7 @@ func (r *Release) Versions() (list []*Revision) {
 			list = append(list, v)
 		}
 	}
+
 	rank := map[string]int{Good: 1}
 	slices.SortStableFunc(list, func(x, y *Revision) int {
 		return cmp.Or(cmp.Compare(y.Mark().Number, x.Mark().Number), cmp.Compare(rank[y.State], rank[x.State]))
@@ -48,6 +49,7 @@ func (r *Release) endsEarlier(v *Revision) bool {
 	case !r.reachesAll(v): // a key with --on must not affect other machines
 		return false
 	}
+
 	// Without rings, a release has only one version at a time. But if earlier revisions use rings, a job must not be
 	// able to retire them all by publishing in the old format.
 	followsRings := slices.ContainsFunc(r.Revisions, func(other *Revision) bool { return other.Rings && other.Number < v.Number })
@@ -110,6 +112,7 @@ func (r *Release) InForce() (list []*Revision) {
 	for _, m := range r.Machines {
 		targets[all.Assign(m).Target] = true
 	}
+
 	later := coverage{rings: map[string]bool{}}
 	for _, v := range all {
 		if !v.HidesEarlier() {
@@ -121,11 +124,13 @@ func (r *Release) InForce() (list []*Revision) {
 		if !IsGood(v) {
 			continue
 		}
+
 		later.rings[r.ringKey(v)] = true
 		if v.Content != nil && r.reachesAll(v) {
 			later.selections = append(later.selections, v.Selection().Parts()...)
 		}
 	}
+
 	return list
 }
 
@@ -152,6 +157,7 @@ func (r *Release) servesFutureMachines(v *Revision, later coverage) bool {
 	case v.Selection().NamesOnly(): // only the replacement of a deleted machine can still match
 		return !slices.ContainsFunc(r.Machines, v.Selects)
 	}
+
 	return true
 }
 
@@ -199,14 +205,17 @@ func (r *Release) RingSelections() []Selection {
 	if len(versions) == 0 && r.Exists() {
 		versions = []*Revision{r.Latest()}
 	}
+
 	var parts []Selection
 	for _, v := range versions {
 		if v.Content != nil {
 			parts = append(parts, v.Selection().Parts()...)
 		}
 	}
+
 	if len(parts) == 0 {
 		return nil
 	}
+
 	return AnyOf(parts).Parts()
 }

@@ -74,11 +74,13 @@ func TestKeptVersionStaysOnMachinesOfItsAuthor(t *testing.T) { // R53
 		Releases: []string{"till"},
 		On:       []string{wire.MachineTag("another")},
 	}))
+
 	r.Latest().Signer = "member"
 	r.SetBody(r.Latest(), *r.Latest().Content)
 	if got := r.Candidates().Assign(r.Machines[0]).Target; got.Version != "v4" {
 		t.Errorf("a machine outside --on should have %s", got.Version)
 	}
+
 	r.Machines = nil
 	if !slices.Contains(r.InForce(), r.Revision(1)) {
 		t.Error("the version for later machines is not kept")
@@ -103,6 +105,7 @@ func TestWhichVersionsAreInForce(t *testing.T) { // R53
 			r.SetBody(r.Revision(1), history.Body{Work: r.Revision(1).Content.Work, Machines: history.Selection{Names: []string{name}}})
 		}
 	}
+
 	for name, c := range map[string]struct {
 		history string
 		change  func(*history.Release)

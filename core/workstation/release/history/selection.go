@@ -65,10 +65,12 @@ func (s Selection) LimitedTo(machines []*Machine) Selection {
 				part.Names = append(part.Names, m.DisplayName())
 			}
 		}
+
 		if len(chosen) > 0 {
 			parts = append(parts, part)
 		}
 	}
+
 	return AnyOf(parts)
 }
 
@@ -117,9 +119,11 @@ func (s Selection) String() string {
 	if len(s.Except) > 0 {
 		words = slices.Concat(words, []string{"except"}, s.Except)
 	}
+
 	for _, other := range s.Or {
 		words = append(words, "or", other.String())
 	}
+
 	return printable.Line(strings.Join(words, " "))
 }
 
@@ -135,9 +139,11 @@ func (s Selection) Args() (words []string) {
 	default:
 		words = []string{"--all"}
 	}
+
 	for _, name := range s.Except {
 		words = append(words, "--except", name)
 	}
+
 	return words
 }
 
@@ -160,6 +166,7 @@ func (s Selection) Matcher() (func(*Machine) bool, error) {
 		if err != nil {
 			return nil, fault.Usagef("%w", err)
 		}
+
 		names, except := nameset.NewSet(part.Names), nameset.NewSet(part.Except)
 		tests = append(tests, func(m *Machine) bool {
 			name := m.Name
@@ -169,6 +176,7 @@ func (s Selection) Matcher() (func(*Machine) bool, error) {
 			return labels.Match(m.Labels) && (len(part.Names) == 0 || names.Has(name, m.ID)) && !except.Has(m.Name, m.ID)
 		})
 	}
+
 	return func(m *Machine) bool {
 		return !m.IsRetired() && slices.ContainsFunc(tests, func(test func(*Machine) bool) bool { return test(m) })
 	}, nil
@@ -189,6 +197,7 @@ func (s Selection) ChooseTyped(machines []*Machine) ([]*Machine, error) {
 	if err := s.checkNames(machines); err != nil {
 		return nil, err
 	}
+
 	chosen, err := s.Choose(machines)
 	if err == nil && len(chosen) == 0 {
 		err = fault.New(fault.NotFound, wire.CodeNotFound, "no machine in the team matches %s", s).
@@ -197,6 +206,7 @@ func (s Selection) ChooseTyped(machines []*Machine) ([]*Machine, error) {
 				remedy.Fix(phrase.PullHint),
 			)
 	}
+
 	return chosen, err
 }
 
@@ -206,6 +216,7 @@ func (s Selection) checkNames(machines []*Machine) error {
 	for _, m := range machines {
 		known[m.Name], known[m.ID] = true, true
 	}
+
 	for _, word := range slices.Concat(s.Names, s.Except) {
 		if !known[word] && !nameset.IsPattern(word) {
 			return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no machine named %q", word).
@@ -216,6 +227,7 @@ func (s Selection) checkNames(machines []*Machine) error {
 				)
 		}
 	}
+
 	return nil
 }
 

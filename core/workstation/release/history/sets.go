@@ -16,10 +16,12 @@ func (r *Release) SetsFor(v *Revision, m *Machine) []*Revision {
 	if !r.HasRings {
 		return sources
 	}
+
 	var has wire.MachineRelease
 	if m != nil {
 		has = m.Installed(r.Name)
 	}
+
 	inherits := m != nil && (r.InheritedVersion(m) != "" || r.FormerVersion(m).Number != 0)
 	for _, other := range r.Revisions {
 		if other.Removes() {
@@ -31,6 +33,7 @@ func (r *Release) SetsFor(v *Revision, m *Machine) []*Revision {
 			sources = append(sources, other)
 		}
 	}
+
 	// Several versions can share a set, and only the first of them is kept below. Prefer a good one, because the caller
 	// treats older sets as obsolete only if a good version has replaced them.
 	good := slices.DeleteFunc(slices.Clone(sources), func(v *Revision) bool { return !IsGood(v) })
@@ -53,6 +56,7 @@ func (v *Revision) suppliesEntries(installing *Revision, has wire.MachineRelease
 	case v.Entries == has.Entry, v.Number == has.Number: // the machine keeps its present secret, even in a rollback
 		return true
 	}
+
 	// Otherwise v's secrets are used only once v is good, and only for installing a later version.
 	return IsGood(v) && v.Mark().Number < installing.Mark().Number
 }

@@ -12,6 +12,7 @@ func TestWhenLaterEachRetiresSet(t *testing.T) { // R53
 	question := func(r *history.Release) []bool {
 		return []bool{r.Retires(r.Revision(2), 1, stable(r)), r.Retires(r.Revision(2), 1, nil)}
 	}
+
 	ask(t, "v1 good role=kiosk each;v2 good site=north each", question, map[string]row{
 		"another ring":                  want("[false false]"),
 		"whose entry the machine has":   want("[true false]", has(2)),

@@ -83,6 +83,7 @@ func decideState(f facts) (state string, vouched bool) {
 		// 11. The proof is lost. Calling the version unproven would give its machines an earlier version.
 		return Undecided, false
 	}
+
 	// 12. The canaries have not finished.
 	return Unproven, false
 }

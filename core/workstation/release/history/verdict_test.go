@@ -18,6 +18,7 @@ func TestOnlySignedResultsMakeVersionGood(t *testing.T) { // R53
 		b.Counts.Succeeded, b.Counts.Failed = succeeded, failed
 		return b
 	}
+
 	for name, c := range map[string]struct {
 		verdict         string // "STATE SIGNER", in round 0
 		found           history.Evidence
@@ -153,6 +154,7 @@ func TestLatestVerdictCounts(t *testing.T) { // R53
 			doc := history.VerdictDoc{Header: history.Header{Number: number}, State: state, At: time.Unix(at, 0)}
 			r.AddVerdict(history.SignedDoc[history.VerdictDoc]{Doc: doc, Signer: key})
 		}
+
 		add(1, 2, history.Good)
 		add(1, 3, history.Failed)
 		add(1, 1, history.Cancelled)

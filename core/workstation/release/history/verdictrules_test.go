@@ -210,6 +210,7 @@ func TestWhoRecordsVerdict(t *testing.T) { // R53
 	promoting := func(state string) func(*trial) {
 		return func(tr *trial) { tr.v.Base = &history.Revision{Judgement: history.Judgement{State: state}} }
 	}
+
 	for name, c := range map[string]struct {
 		given given
 		want  string

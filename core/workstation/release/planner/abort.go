@@ -65,6 +65,7 @@ func canAbort(r *history.Release, rollback Rollback) bool {
 	case bad.HasEnded():
 		return true
 	}
+
 	// If the rollout continues on other machines, the version can still become good. The selected machines would then
 	// catch up with it, unless the rollback gives them a later number.
 	return coversRing(r, rollback)
@@ -99,6 +100,7 @@ func needsRollback(r *history.Release, m *history.Machine, bad, target *history.
 	if target != nil {
 		wanted = target.Mark().Number
 	}
+
 	for _, o := range m.Report.Orders {
 		if !history.IsOrderOf(o, r.Name) || o.Release.Number <= wanted {
 			continue
@@ -108,6 +110,7 @@ func needsRollback(r *history.Release, m *history.Machine, bad, target *history.
 			return true
 		}
 	}
+
 	mayBeForgotten := bad.Batch == nil || r.Rights.Now.Sub(time.UnixMilli(bad.Number)) > history.OrderLife
 	hasResult := slices.ContainsFunc(bad.Signed, func(result history.SignedResult) bool { return result.Machine == m.ID })
 	switch {
@@ -120,6 +123,7 @@ func needsRollback(r *history.Release, m *history.Machine, bad, target *history.
 	case target == nil: // only the bad version has brought the machine into the release
 		return false
 	}
+
 	return m.LacksVersion(target) || r.CheckUsable(target) != nil
 }
 

@@ -41,11 +41,13 @@ func TestWhichMachineIsRolledBack(t *testing.T) { // R53
 		r := historytest.Plain("v1 good", "v2 unproven", "v3 failed")
 		r.Rights.Now = time.UnixMilli(4)
 		m := historytest.AddMachine(r, "kiosk", c.has, c.order)
+
 		var o *wire.OrderRecord
 		if c.order != "" {
 			o = &m.Report.Orders[0]
 			o.ID = o.Batch
 		}
+
 		if c.change != nil {
 			c.change(r, o)
 		}
@@ -90,14 +92,17 @@ func TestRollbackAfterAbortConcernsTheAbortedRing(t *testing.T) { // R53
 		r := historytest.WithRings("v1 good role=kiosk", "v2 good role=kiosk", "v3 failed "+c.aborted, "v2 good role=kiosk,ring=beta")
 		r.Revision(3).Verdict = &history.SignedVerdict{Doc: history.VerdictDoc{State: history.Failed, Aborted: true}}
 		r.Latest().Aborts = 3
+
 		var typed *history.Selection
 		if c.selector != "" {
 			typed = &history.Selection{Selector: c.selector}
 		}
+
 		rollback, err := ChooseRollback(r, typed)
 		if err != nil {
 			t.Fatalf("%+v: ChooseRollback failed: %v", c, err)
 		}
+
 		if got := historytest.NamesOf(r.MachinesOf(rollback.For)); got != c.want || rollback.To.Version != "v1" || doubtSecondRollback(r, rollback) == "" {
 			t.Errorf("%+v: %s return to %s, with the doubt %q", c, got, rollback.To.Version, doubtSecondRollback(r, rollback))
 		}

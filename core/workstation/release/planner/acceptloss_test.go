@@ -18,11 +18,13 @@ func TestMachineKeepsLostVersion(t *testing.T) { // R53
 		if v := r.Latest(); v.State == history.Failed {
 			v.Number = 30
 		}
+
 		plan, err := New(r, Request{Failed: true}).Sync()
 		if err != nil || len(plan.Deliveries) != 1 ||
 			strings.Contains(historytest.NamesOf(plan.Deliveries[0].Machines), "pilot") || len(New(r, Request{}).Affected()) > 0 {
 			t.Errorf("%s: the plan is %+v, %v", revisions, plan, err)
 		}
+
 		for _, m := range plan.Concerned {
 			if m.Machine == pilot && (m.State != releasestate.Ahead || New(r, Request{}).remedyFor(m) != "") {
 				t.Errorf("%s: the pilot is %s, with the remedy %q", revisions, m.State, New(r, Request{}).remedyFor(m))
@@ -112,6 +114,7 @@ func TestLostRollbackIsNamed(t *testing.T) { // R53
 		}
 		return fmt.Sprint(sum.LostBack.Machines, len(sum.LostBack.Repeats))
 	}
+
 	ask(t, "publish v1; install; publish v2; install; ", question, stories{
 		"of one machine":           {"back a; install; set 3 lost", "[a] 2"},
 		"of the ring":              {"back; install; set 3 lost", "[a b c] 1"},

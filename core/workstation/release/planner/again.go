@@ -18,35 +18,42 @@ func ChooseAgain(r *history.Release, typed history.Selection, newEntries bool) (
 	if err := cmp.Or(r.RequireRings("--again"), r.CheckComplete()); err != nil {
 		return nil, err
 	}
+
 	machines, err := typed.ChooseTyped(r.Machines)
 	if err != nil {
 		return nil, err
 	}
+
 	all := r.Candidates()
 	inRelease := history.Filter(machines, func(m *history.Machine) bool { return all.Assign(m).Latest != nil || m.Installed(r.Name).Number != 0 })
 	if typed.Selector != "" && len(inRelease) > 0 { // a label may also match machines outside the release, so ignore those
 		machines = inRelease
 	}
+
 	for _, m := range machines {
 		a := pin(r, m, all.Assign(m))
 		if a.Target == nil {
 			return nil, fault.New(fault.NotFound, wire.CodeNotFound, "release %s has no good version that targets %s", r.Name, m.DisplayName()).
 				WithSteps(remedy.Look("", "release", "ls", r.Name))
 		}
+
 		if err := cmp.Or(r.CheckUsable(a.Target), r.CheckAfterGaps(a.Target)); err != nil {
 			return nil, err
 		}
+
 		state := stateOf(r, m, a)
 		if state.Lost && !newEntries {
 			return nil, fault.New(fault.Refused, history.CodeMissing,
 				"machine %s is at version %s, which is missing from the depot", m.DisplayName(), phrase.Clean(state.Has.String())).
 				WithSteps(remedy.Fix("publish that version again, or roll the machine back to "+a.Target.Version, "release", "back", r.Name, m.DisplayName()))
 		}
+
 		if !state.Lost && state.current() == nil && state.Has.Number > a.Target.Mark().Number {
 			return nil, fault.New(fault.Refused, wire.OrderReleaseOlder,
 				"%s has %s, which is newer than its target version", m.DisplayName(), phrase.Clean(state.Has.String())).
 				WithSteps(remedy.Fix("to roll it back to "+a.Target.Version, "release", "back", r.Name, m.DisplayName()))
 		}
+
 		if state.frozen && state.Has.Version == "" && r.FrozenAt(m) == nil {
 			return nil, errFrozenEmpty(r, m)
 		}
@@ -56,5 +63,6 @@ func ChooseAgain(r *history.Release, typed history.Selection, newEntries bool) (
 		}
 		chosen = append(chosen, state)
 	}
+
 	return chosen, nil
 }

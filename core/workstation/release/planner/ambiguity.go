@@ -26,6 +26,7 @@ func findAmbiguities(r *history.Release) (found []Ambiguity) {
 	all := slices.DeleteFunc(r.Candidates(), func(v *history.Revision) bool {
 		return v.Content == nil || v.State == history.Failed || v.State == history.Cancelled
 	})
+
 	for _, v := range all {
 		for j := range v.Clashes {
 			c := &v.Clashes[j]
@@ -35,6 +36,7 @@ func findAmbiguities(r *history.Release) (found []Ambiguity) {
 			}
 		}
 	}
+
 	return found
 }
 
@@ -58,6 +60,7 @@ func settles(later, v *history.Revision, m *history.Machine) bool {
 	mentions := func(name string) bool {
 		return slices.ContainsFunc(parts, func(s history.Selection) bool { return slices.Contains(slices.Concat(s.Names, s.Except), name) })
 	}
+
 	_, knowsName := later.Content.MachineIDs[c.Name]
 	switch {
 	case c.ByDevice.IsCoveredBy(parts), c.Excludes() && c.ByName.IsCoveredBy(parts):
@@ -69,6 +72,7 @@ func settles(later, v *history.Revision, m *history.Machine) bool {
 	case later.Mark() == v.Mark():
 		return knowsName || mentions(c.Device)
 	}
+
 	// A new version for the name does not say whether the device should stay without the release.
 	return knowsName && (m.Name == c.Name || v.Selects(m))
 }
@@ -94,10 +98,12 @@ func settlingSteps(r *history.Release, a Ambiguity) (steps []remedy.Step) {
 			steps = append(steps, remedy.Fix("if it means "+meant, slices.Concat([]string{"release", "promote", a.mark.String()}, typed.Args())...))
 		}
 	}
+
 	if len(steps) < 2 {
 		steps = append(steps,
 			remedy.Fix(fmt.Sprintf("to choose again, publish a new version of %s to all its machines, naming or excluding %s", r.Name, c.Name)))
 	}
+
 	return steps
 }
 
@@ -109,6 +115,7 @@ func selectionMeaning(r *history.Release, c *history.Clash, meant string) *histo
 	if !c.Excludes() {
 		return &history.Selection{Names: []string{meant}}
 	}
+
 	// The command must not decide other clashes, so it excludes both of their machines. It cannot name a deleted one.
 	typed := c.ByDevice
 	typed.Except = nil
@@ -118,6 +125,7 @@ func selectionMeaning(r *history.Release, c *history.Clash, meant string) *histo
 			typed.Except = append(typed.Except, word)
 		}
 	}
+
 	return &typed
 }
 

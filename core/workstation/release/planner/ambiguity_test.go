@@ -15,12 +15,14 @@ func afterCatchUp(story string) (string, []Ambiguity) {
 		tm.play(line)
 		tm.reread()
 	}
+
 	var versions []string
 	for _, m := range tm.inService() {
 		if has := m.Installed("till"); has.Number != 0 {
 			versions = append(versions, m.Name+"="+has.Version)
 		}
 	}
+
 	slices.Sort(versions)
 	sum, _ := Summarize(tm.r)
 	return strings.Join(versions, " "), sum.Ambiguities
@@ -33,6 +35,7 @@ func TestAmbiguousNameChangesNothing(t *testing.T) { // R53
 		spare    = "rename a x; join s; rename s a; "
 		reused   = "swap a; sync; install; rename old-m_a x; label x replaced-by- role=kiosk; "
 	)
+
 	for name, c := range map[string]struct {
 		story, want string
 		settled     []string // the result of each suggested command; nil if nothing is reported

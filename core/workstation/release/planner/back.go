@@ -42,6 +42,7 @@ func ChooseRollbackTo(r *history.Release, version string, typed history.Selectio
 	if r.LastNamed(version) == nil {
 		return rollback, r.ErrNoVersion(version)
 	}
+
 	rollback = Rollback{Typed: typed, Exact: true}
 	if rollback.From, rollback.For, err = narrowBack(r, typed); err != nil {
 		return rollback, err
@@ -50,6 +51,7 @@ func ChooseRollbackTo(r *history.Release, version string, typed history.Selectio
 		return rollback, fault.New(fault.Refused, "already_back", "%s is already the version for %s", rollback.From.Mark(), typed).
 			WithSteps(remedy.Look("to see the machines", "release", "ls", r.Name))
 	}
+
 	machines := r.MachinesOf(rollback.For)
 	rollback.To = history.Find(r.Versions(), func(v *history.Revision) bool {
 		return v.Version == version && history.IsGood(v) && len(history.Filter(machines, v.Selects)) == len(machines)
@@ -58,9 +60,11 @@ func ChooseRollbackTo(r *history.Release, version string, typed history.Selectio
 		return rollback, fault.New(fault.Refused, "version_not_good", "%s=%s is not a good version for all of %s", r.Name, version, typed).
 			WithSteps(remedy.Look("", "release", "ls", r.Name))
 	}
+
 	if err := r.CheckNotHeld(rollback.To); err != nil {
 		return rollback, err
 	}
+
 	return rollback, r.CheckFiles(rollback.To)
 }
 
@@ -70,10 +74,12 @@ func chooseRollback(r *history.Release, typed *history.Selection) (Rollback, err
 	if err := r.CheckComplete(); err != nil {
 		return Rollback{}, err
 	}
+
 	rollback := Rollback{From: r.Latest()}
 	if errors.Is(rollback.From.Unreadable, history.ErrNoTeamKey) {
 		return rollback, rollback.From.Unreadable
 	}
+
 	var err error
 	hasRing := r.HasRings && rollback.From.Content != nil
 	if typed != nil {
@@ -83,6 +89,7 @@ func chooseRollback(r *history.Release, typed *history.Selection) (Rollback, err
 	} else if hasRing {
 		rollback.For = ringOf(r, cmp.Or(abortedBy(r, rollback.From), rollback.From))
 	}
+
 	var machines []*history.Machine
 	if err == nil && hasRing {
 		machines, err = rollback.For.Choose(r.Machines)
@@ -93,6 +100,7 @@ func chooseRollback(r *history.Release, typed *history.Selection) (Rollback, err
 	if err == nil && !hasRing {
 		rollback.For = rollback.To.Selection()
 	}
+
 	return rollback, err
 }
 
@@ -108,6 +116,7 @@ func ringOf(r *history.Release, v *history.Revision) history.Selection {
 			parts = append(parts, other.Selection().Parts()...)
 		}
 	}
+
 	ring := history.AnyOf(parts)
 	machines, _ := ring.Choose(r.Machines) // SetBody has parsed each part
 	pilots := history.Filter(machines, func(m *history.Machine) bool {
@@ -122,6 +131,7 @@ func ringOf(r *history.Release, v *history.Revision) history.Selection {
 		}
 		return target.Mark().Number > v.Mark().Number
 	})
+
 	return ring.Without(history.NamesOf(pilots))
 }
 
@@ -132,14 +142,17 @@ func narrowBack(r *history.Release, typed history.Selection) (from *history.Revi
 	if err := r.RequireRings("a selection for fleet release back"); err != nil {
 		return nil, typed, err
 	}
+
 	chosen, err := typed.ChooseTyped(r.Machines)
 	if err != nil {
 		return nil, typed, err
 	}
+
 	all := r.Candidates()
 	machines := history.Filter(chosen, func(m *history.Machine) bool { return all.Assign(m).Latest != nil })
 	var parts []history.Selection
 	blamesTarget := blamesTarget(r, machines)
+
 	rolledBack := slices.DeleteFunc(r.Candidates(), func(v *history.Revision) bool { return !isRolledBack(r, v) })
 	for _, m := range machines {
 		leaves := all.Assign(m).Latest
@@ -150,37 +163,45 @@ func narrowBack(r *history.Release, typed history.Selection) (from *history.Revi
 		if leaves.Unreadable != nil {
 			return nil, typed, leaves.Unreadable
 		}
+
 		parts = history.AnyOf(append(parts, leaves.Selection().Parts()...)).Parts()
 		if target := all.Assign(m).Target; target != nil && slices.Contains(rolledBack, leaves) {
 			leaves = target // the machine needed no order in that rollback
 		}
+
 		if has := r.Revision(m.Installed(r.Name).Number); has != nil && has.Number > leaves.Mark().Number {
 			leaves = has
 		} else if keepsLost(r, m, leaves) && !repeatsBack {
 			leaves = lostVersionOf(r, m)
 		}
+
 		if from != nil && leaves.Restores(from) {
 			continue
 		}
+
 		if from != nil && from.Mark() != leaves.Mark() && !from.Restores(leaves) {
 			return nil, typed, fault.Usagef("the machines are at different versions: %s is at %s, and %s is at %s",
 				machines[0].DisplayName(), from.Version, m.DisplayName(), leaves.Version).
 				WithSteps(remedy.Look("select machines that have the same version; to see them", "release", "ls", r.Name))
 		}
+
 		if from != nil && history.IsGood(from) && from.Mark() == leaves.Mark() {
 			continue // prefer the good revision, because aborting only its promotion would leave the version on the pilots
 		}
 		from = leaves
 	}
+
 	if from == nil {
 		if err := checkNoKeeper(r, chosen); err != nil {
 			return nil, typed, err
 		}
 		return nil, typed, fault.New(fault.NotFound, wire.CodeNotFound, "no machine in %s matches %s", r.Name, typed)
 	}
+
 	if len(typed.Names) > 0 {
 		return from, history.Selection{Names: history.NamesOf(machines)}, nil
 	}
+
 	for i, part := range parts {
 		switch {
 		case history.Selection{Selector: part.Selector}.Covers(typed):
@@ -190,6 +211,7 @@ func narrowBack(r *history.Release, typed history.Selection) (from *history.Revi
 		}
 		parts[i].Except = slices.Concat(part.Except, typed.Except)
 	}
+
 	return from, history.AnyOf(parts), nil
 }
 
@@ -204,6 +226,7 @@ func versionBefore(r *history.Release, from *history.Revision, machines []*histo
 				remedy.Fix("for any other version, publish it again with fleet run --release"),
 			)
 	}
+
 	concerns := func(v *history.Revision) bool { return len(machines) == 0 || slices.ContainsFunc(machines, v.Selects) }
 	rollbacks := slices.DeleteFunc(slices.Clone(r.Revisions), func(v *history.Revision) bool { return v.TakesBack == 0 })
 	earlier := slices.DeleteFunc(r.Versions(), func(v *history.Revision) bool {
@@ -212,6 +235,7 @@ func versionBefore(r *history.Release, from *history.Revision, machines []*histo
 		isSameVersion := inForce && v.Version == from.Version
 		return !isEarlierGood || !concerns(v) || takenBack || isSameVersion
 	})
+
 	if isHeld := func(v *history.Revision) bool {
 		return v.Held != nil
 	}; isHeld(from) { // its author's earlier versions are probably held too, so prefer others
@@ -219,11 +243,13 @@ func versionBefore(r *history.Release, from *history.Revision, machines []*histo
 			earlier = trusted
 		}
 	}
+
 	hadVersion := history.Filter(machines, func(m *history.Machine) bool { return history.Candidates(earlier).Assign(m).Target != nil })
 	v := history.Find(earlier, func(v *history.Revision) bool {
 		same := history.Candidates(slices.DeleteFunc(slices.Clone(earlier), func(other *history.Revision) bool { return other.Mark() != v.Mark() }))
 		return v.State == history.Undecided || !slices.ContainsFunc(hadVersion, func(m *history.Machine) bool { return same.Assign(m).Target == nil })
 	})
+
 	switch {
 	case v == nil && len(earlier) > 0:
 		return nil, fault.Usagef("the machines in %s had different previous versions", from.Mark()).
@@ -236,11 +262,13 @@ func versionBefore(r *history.Release, from *history.Revision, machines []*histo
 	case v.State == history.Undecided:
 		return nil, history.UndecidedError(v)
 	}
+
 	if err := r.CheckNotHeld(v); err != nil {
 		return nil, fault.Of(err).WithSteps(
 			remedy.Fix("publish a new version"),
 			remedy.Fix("if you trust that version", "release", "keep", r.Name).AsAdmin(),
 		)
 	}
+
 	return v, r.CheckFiles(v)
 }

@@ -33,19 +33,23 @@ func hintBack(r *history.Release, v *history.Revision) *BackHint {
 	if !history.IsGood(v) || v.Content == nil {
 		return nil
 	}
+
 	ring := ringOf(r, v)
 	machines, _ := ring.Choose(r.Machines) // SetBody has parsed each part
 	typed := new(withoutKeepers(r, typable(r, ring, machines), v))
 	machines, _ = typed.Choose(machines)
+
 	args := append([]string{r.Name}, typed.Args()...)
 	if !r.HasRings || !r.PlaneHasRings {
 		typed = nil
 		args = args[:1]
 	}
+
 	rollback, err := chooseRollback(r, typed)
 	if err != nil || len(machines) == 0 || rollback.From.Mark() != v.Mark() {
 		return nil
 	}
+
 	return &BackHint{From: v.Version, To: rollback.To.Version, Machines: history.NamesOf(machines), Args: args, hasEmpty: hasEmpty(r, machines)}
 }
 
@@ -117,10 +121,12 @@ func checkOneSuspect(r *history.Release, last *history.Revision) error {
 	if !history.IsGood(last) || r.CheckNotHeld(last) != nil {
 		return nil
 	}
+
 	machines, err := Survey(r)
 	if err != nil {
 		return err
 	}
+
 	lastFails := slices.ContainsFunc(machines, func(m MachineState) bool { return m.failsAtTarget() && m.Target.Mark() == last.Mark() })
 	for _, m := range machines {
 		if m.Target == nil || m.Target.TakesBack != 0 {
@@ -131,6 +137,7 @@ func checkOneSuspect(r *history.Release, last *history.Revision) error {
 				WithSteps(rollbackStep(r, m.Target), rollbackStep(r, last))
 		}
 	}
+
 	return nil
 }
 

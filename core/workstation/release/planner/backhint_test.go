@@ -63,12 +63,14 @@ func TestFailingCheckHasRollbackForItsRing(t *testing.T) { // R53
 		if err := addRings(installedRelease(revisions, "pilot"), &sum); err != nil {
 			t.Fatal(err)
 		}
+
 		got := ""
 		for _, m := range sum.Machines {
 			if m.Back != nil {
 				got += m.Back.To + ": " + strings.Join(m.Back.Args, " ")
 			}
 		}
+
 		if got != want {
 			t.Errorf("%s: got %q", revisions, got)
 		}
@@ -106,6 +108,7 @@ func TestRollbackHintOfLatestVersion(t *testing.T) { // R53
 		}
 		return nil
 	}
+
 	ask(t, "publish v1; install; publish v2; install; ", question, stories{
 		"a ring":            {"", "[till -l role=kiosk]"},
 		"an old team":       {"old-team", "[till]"},

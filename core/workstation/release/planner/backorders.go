@@ -46,6 +46,7 @@ func (rollback Rollback) LimitedTo(r *history.Release, machines []*history.Machi
 	if coversRing(r, rollback) {
 		rollback.aborts = rollback.From.Number
 	}
+
 	sparesSome := len(machines) < len(r.MachinesOf(rollback.For))
 	if sparesSome && len(machines) <= wire.MaxAboutNames {
 		rollback.For = rollback.For.LimitedTo(machines)
@@ -54,6 +55,7 @@ func (rollback Rollback) LimitedTo(r *history.Release, machines []*history.Machi
 			rollback.To = own
 		}
 	}
+
 	return rollback
 }
 
@@ -79,10 +81,12 @@ func (rollback Rollback) Complete(r *history.Release, v *history.Revision) *Deli
 	if !history.IsGood(from) { // if the command repeats an unfinished rollback, the new rollback takes its place
 		v.Aborts = cmp.Or(rollback.aborts, from.Aborts)
 	}
+
 	v.TakesBack = max(from.TakesBack, previous.TakesBack)
 	if from.HidesEarlier() && isLeftBy(r, rollback) {
 		v.TakesBack = from.Mark().Number
 	}
+
 	d := NewDelivery(v, history.Filter(r.Machines, r.WithinReach(v, v.Selects)))
 	d.Typed = rollback.Typed
 	d.RenewExpiry(r.Rights.Now)
@@ -126,21 +130,26 @@ func PendingRollback(r *history.Release, typed *history.Selection, to string) *D
 			return nil // another ring may still need its rollback
 		}
 	}
+
 	if !canResendRollback(r, v, to) {
 		return nil
 	}
+
 	d := newCatchUp(v, history.Filter(machines, func(m *history.Machine) bool {
 		o := m.OrderFor(v)
 		waits := o != nil && o.State == wire.OrderWaiting
 		return all.Assign(m).Latest == v && (waits || m.LacksVersion(v))
 	}), r.Rights.Now)
+
 	if typed != nil {
 		d.Typed = *typed
 	}
+
 	d.DropFrozen(r)
 	if len(d.Machines) == 0 {
 		return nil
 	}
+
 	return d
 }
 

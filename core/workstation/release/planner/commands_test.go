@@ -48,11 +48,13 @@ func (tm *team) play(story string) string {
 	commands := map[string]func(command) error{"publish": tm.publish, "promote": tm.promote, "back": tm.back, "retry": tm.retry,
 		"sync": tm.sync, "again": tm.again, "ls": tm.list, "label": tm.label, "rename": tm.rename, "set": tm.setVersion,
 		"swap": tm.swap, "delete": tm.delete, "join": tm.join}
+
 	for line := range strings.SplitSeq(story, ";") {
 		words := strings.Fields(line)
 		if len(words) == 0 {
 			continue
 		}
+
 		c := command{verb: words[0], flags: map[string]string{}}
 		for _, word := range words[1:] {
 			if flag, is := strings.CutPrefix(word, "--"); is {
@@ -62,6 +64,7 @@ func (tm *team) play(story string) string {
 				c.words = append(c.words, word)
 			}
 		}
+
 		tm.log = nil
 		if run := commands[c.verb]; run == nil {
 			tm.changeMachines(c)
@@ -69,6 +72,7 @@ func (tm *team) play(story string) string {
 			tm.logf("error %s", fault.CodeOf(err))
 		}
 	}
+
 	return strings.Join(tm.log, "; ")
 }
 
@@ -78,15 +82,18 @@ func (tm *team) publish(c command) error {
 	draft.Machines.Except = strings.Fields(strings.ReplaceAll(c.flags["except"], ",", " "))
 	draft.Scope = []byte(draft.Machines.String())
 	draft.WindowChosen = c.has("window")
+
 	work := &history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy"}}, Machines: draft.Machines}
 	if c.has("each") {
 		work.Work.Each = "each"
 	}
+
 	key, _ := teamlist.FindKey(r.Rights.Keys, cmp.Or(c.flags["as"], "member"))
 	machines, err := draft.Choose(r, key)
 	if err := cmp.Or(err, new(c.window()).ApplyDaily(&work.Work), draft.CheckMayBringBack(r, key)); err != nil {
 		return err
 	}
+
 	if earlier := draft.earlierPublication(r); earlier != nil && draft.repeats(r, earlier) {
 		repeat, err := PlanRepetition(r, earlier, draft, work, machines, r.Rights.Now)
 		if err == nil {
@@ -95,6 +102,7 @@ func (tm *team) publish(c command) error {
 		}
 		return err
 	}
+
 	v := tm.newRevision(draft.Version, work)
 	d, err := draft.Complete(r, v, machines)
 	if err != nil {
@@ -103,6 +111,7 @@ func (tm *team) publish(c command) error {
 	if c.has("each") {
 		tm.storeSet(v, archivesOf(c.flags["each"]))
 	}
+
 	return tm.storeAndSend(d, c)
 }
 
@@ -111,6 +120,7 @@ func (tm *team) promote(c command) error {
 	if c.has("except") {
 		typed.Except = []string{c.flags["except"]}
 	}
+
 	p, err := ChoosePromotion(tm.r, c.words[0], typed)
 	if err != nil || p.Done {
 		return err
@@ -118,6 +128,7 @@ func (tm *team) promote(c command) error {
 	if p.Doubt != "" {
 		tm.logf("doubt")
 	}
+
 	opts := PromoteOptions{Pacing: func(int, bool) wire.Pacing { return wire.Pacing{} }, Window: new(c.window())}
 	work, err := p.Body(tm.r, opts)
 	return cmp.Or(err, tm.storeAndSend(p.Complete(tm.r, tm.newRevision(p.Version.Version, work), opts), c))
@@ -131,6 +142,7 @@ func (tm *team) back(c command) error {
 		tm.send(d)
 		return err
 	}
+
 	rollback, err := ChooseRollback(r, typed)
 	if c.has("to") {
 		rollback, err = ChooseRollbackTo(r, c.flags["to"], *typed)
@@ -141,6 +153,7 @@ func (tm *team) back(c command) error {
 	if rollback.Doubt(r, new(Preview)) != "" {
 		tm.logf("doubt")
 	}
+
 	method, machines := rollback.Method(r), ToRollBack(r, rollback)
 	if method != Returns {
 		if verdict, ends := rollback.EndsVersion(r); ends {
@@ -149,17 +162,20 @@ func (tm *team) back(c command) error {
 			tm.logf("aborts %s", rollback.From.Version)
 		}
 	}
+
 	if method == Aborts {
 		if len(machines) == 0 {
 			return nil
 		}
 		rollback = rollback.LimitedTo(r, machines)
 	}
+
 	d := rollback.Complete(r, tm.newRevision(rollback.To.Version, rollback.Body()))
 	notes, err := d.ChooseWindow(r, c.window())
 	if len(notes) > 0 {
 		tm.logf("waits")
 	}
+
 	return cmp.Or(err, tm.storeAndSend(d, c))
 }
 
@@ -199,13 +215,16 @@ func (tm *team) again(c command) error {
 	if err != nil {
 		return err
 	}
+
 	for _, m := range machines {
 		req.Only[m.ID] = true
 	}
+
 	if c.has("each") {
 		content, _ := Replace(tm.r, machines, archivesOf(c.flags["each"]))
 		tm.storeReplacement(content)
 	}
+
 	return tm.runSync(req, c)
 }
 
@@ -263,24 +282,30 @@ func (tm *team) list(c command) error {
 			tm.logf("%s: %s %s %s", m.Name, m.Remedy, m.ForeignEntry, obstacle)
 		}
 	}
+
 	if len(c.words) > 0 {
 		return err
 	}
+
 	for _, name := range sum.Outdated {
 		tm.logf("%s: outdated", name)
 	}
+
 	for _, v := range sum.Unsent {
 		tm.logf("%s unsent %v", v.Version, v.Args)
 	}
+
 	for _, halt := range sum.Halts {
 		tm.logf("%s halts %v, back %v", halt.Version, halt.Waiting, cmp.Or(halt.Back, new(BackHint)).Args)
 	}
+
 	if sum.BackArgs != nil {
 		tm.logf("back %v", sum.BackArgs)
 	}
 	if sum.Problem != nil {
 		tm.logf("%s", sum.Problem.Code)
 	}
+
 	return err
 }
 
@@ -331,6 +356,7 @@ func (tm *team) setVersion(c command) error {
 	default:
 		v.State = c.words[1]
 	}
+
 	return nil
 }
 
@@ -339,6 +365,7 @@ func (tm *team) changeMachines(c command) {
 	if len(c.words) == 0 {
 		c.words = history.NamesOf(tm.r.Machines)
 	}
+
 	for _, name := range c.words {
 		switch m := tm.machine(name); c.verb {
 		case "install":

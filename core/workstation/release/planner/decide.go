@@ -101,6 +101,7 @@ func (p *Planner) Decide(m *history.Machine) (decisions []Decision) {
 	if p.isDisputed(m) {
 		return []Decision{{Action: Skipped, Reason: Disputed}}
 	}
+
 	cancelled := map[string]bool{}
 	cancelOutdated := func(m *history.Machine) {
 		for _, o := range m.WaitingFor(p.r.Name) {
@@ -110,6 +111,7 @@ func (p *Planner) Decide(m *history.Machine) (decisions []Decision) {
 			}
 		}
 	}
+
 	cancelOutdated(m)
 	if len(cancelled) > 0 { // an order for an earlier version could now run, and may carry an outdated secret
 		cancelOutdated(m.WithOutdated(func(o wire.OrderRecord) bool { return cancelled[o.ID] }))
@@ -117,10 +119,12 @@ func (p *Planner) Decide(m *history.Machine) (decisions []Decision) {
 	if p.mustForget(m) {
 		decisions = append(decisions, Decision{Action: Leaves, Reason: NotSelected})
 	}
+
 	m = m.WithOutdated(func(o wire.OrderRecord) bool { return cancelled[o.ID] || p.countsAsOutdated(o) })
 	if a := p.all.Assign(m); a.Latest != nil {
 		decisions = append(decisions, p.ordersFor(stateOf(p.r, m, a))...)
 	}
+
 	return decisions
 }
 
@@ -129,6 +133,7 @@ func (p *Planner) ordersFor(m MachineState) (orders []Decision) {
 	if m.Lacks && p.mayOrder(m) && !p.awaitsUnsentRollback(m.Machine) && !p.wouldDowngrade(m) {
 		orders = append(orders, Decision{Action: Installs, Reason: Behind, Version: m.Target})
 	}
+
 	switch v := cmp.Or(m.current(), p.keptMeanwhile(m)); {
 	case v == nil:
 	case m.Has.Number == 0: // v is its former version
@@ -140,12 +145,14 @@ func (p *Planner) ordersFor(m MachineState) (orders []Decision) {
 			orders = append(orders, Decision{Action: action, Reason: reason, Version: v})
 		}
 	}
+
 	if m.Renew && m.Latest.Batch != nil {
 		orders = append(orders, Decision{Action: Installs, Reason: Missed, Version: m.Latest})
 	}
 	if v := p.outdatedHotfix(m); v != nil {
 		orders = append(orders, Decision{Action: Installs, Reason: Hotfix, Version: v})
 	}
+
 	return orders
 }
 
@@ -157,6 +164,7 @@ func (p *Planner) outdatedHotfix(m MachineState) *history.Revision {
 	if !m.frozen || !releasestate.IsOutdated(o) {
 		return nil
 	}
+
 	v := p.r.RevisionOf(*o)
 	if !isHotfix(*o, v, m.Machine) || !overridesFreeze(v, m.Machine) {
 		return nil
@@ -164,6 +172,7 @@ func (p *Planner) outdatedHotfix(m MachineState) *history.Revision {
 	if history.IsGood(v) || (v.State == history.Unproven && v.Batch != nil) {
 		return v
 	}
+
 	return nil
 }
 
@@ -175,6 +184,7 @@ func (p *Planner) keptMeanwhile(m MachineState) *history.Revision {
 	if !isBehind || !m.Report.Rings {
 		return nil
 	}
+
 	hasWindow := m.Labels[releasestate.WindowLabel] != "" || !m.Target.Content.Work.Window.IsZero()
 	waitsForWindow := hasWindow && !p.Window.DailySet // with --window, the repair would start no earlier than the update
 	isNamed := p.Again != nil && p.Again.NamesMachine(m.Machine)
@@ -182,6 +192,7 @@ func (p *Planner) keptMeanwhile(m MachineState) *history.Revision {
 	if !waitsForWindow && !waitsForHealth {
 		return nil
 	}
+
 	v := p.r.GoodVersionOn(m.Machine)
 	if v == nil || !v.Selects(m.Machine) { // the version of a former ring must not get the new ring's secret
 		return nil
@@ -189,6 +200,7 @@ func (p *Planner) keptMeanwhile(m MachineState) *history.Revision {
 	if checkInstallable(p.r, v) != nil {
 		return nil
 	}
+
 	return v
 }
 
@@ -215,5 +227,6 @@ func (p *Planner) decideRepair(m MachineState, installed *history.Revision) (Act
 	case p.Kept[m.Has.Number] && installed.HasCheck() && m.Report.Rings: // an older agent does not track who wrote a check
 		return RenewsCheck, OtherAuthor
 	}
+
 	return Unchanged, ""
 }

@@ -53,11 +53,13 @@ func (tm *team) rename(c command) error {
 			old.Labels[naming.ReplacedLabel] = name
 		}
 	}
+
 	for id, place := range tm.r.Absent {
 		if place == former {
 			tm.r.Absent[id] = name
 		}
 	}
+
 	return nil
 }
 
@@ -104,6 +106,7 @@ func (ref *referee) checkHeldCanBeFreed() {
 			ref.checkHalts()
 			return
 		}
+
 		halt := sum.Halts[0]
 		line := "publish fix" + fmt.Sprint(len(ref.story))
 		if halt.CanSync {
@@ -112,6 +115,7 @@ func (ref *referee) checkHeldCanBeFreed() {
 				ref.askedAgain[name] = true
 			}
 		}
+
 		did := ref.do(line)
 		for _, name := range halt.Waiting {
 			if waitsForHealth(ref.machine(name)) || strings.Contains(did, "error") {
@@ -120,6 +124,7 @@ func (ref *referee) checkHeldCanBeFreed() {
 		}
 		clear(ref.askedAgain)
 	}
+
 	ref.failf("the printed commands should free all machines, but some are still held")
 }
 
@@ -136,6 +141,7 @@ func TestReleasesFollowDevicesInRandomHistories(t *testing.T) { // R53
 			} else {
 				ref.do("own-id; publish v1 a; install")
 			}
+
 			vacant := map[string]bool{} // the names of deleted machines
 			for range 3 + seed%12 {
 				name, other := ref.pick("a", "b", "c", "d"), ref.pick("a", "b", "c", "d", "e")
@@ -154,16 +160,19 @@ func TestReleasesFollowDevicesInRandomHistories(t *testing.T) { // R53
 				default:
 					ref.deleteReplaced()
 				}
+
 				isAmbiguous := ref.r.MachineNamed("a") != nil && !isNamed["a"]
 				had := map[string]bool{}
 				for _, m := range ref.r.Machines {
 					place := cmp.Or(m.Labels[naming.ReplacedLabel], m.Name)
 					had[place] = had[place] || m.Installed("till").Number != 0
 				}
+
 				ref.do("sync; install")
 				if sum, _ := Summarize(ref.r); (sum.Ambiguities != nil) != isAmbiguous {
 					ref.failf("reported %v, want an ambiguity: %v", sum.Ambiguities, isAmbiguous)
 				}
+
 				for _, m := range ref.inService() {
 					want := isNamed[m.Name] != excludes
 					if isAmbiguous && (m.Name == "a" || isNamed[m.Name]) {

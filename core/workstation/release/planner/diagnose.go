@@ -20,14 +20,17 @@ func Diagnose(r *history.Release, sets Sets, sum *Summary) {
 	if sum.Problem != nil {
 		return
 	}
+
 	moves, err := FindMoves(r, Request{}, sets)
 	if err != nil { // a sync fails in the same way
 		sum.setProblem(err)
 		return
 	}
+
 	p := New(r, Request{})
 	p.Moves = moves
 	sum.Outdated = p.outdatedMachines()
+
 	states, _ := Survey(r) // the summary begins with these machines, in this order
 	for i, m := range states {
 		shown := &sum.Machines[i]
@@ -36,10 +39,12 @@ func Diagnose(r *history.Release, sets Sets, sum *Summary) {
 		if canMove {
 			shown.Remedy = cmp.Or(shown.Remedy, RemedySync)
 		}
+
 		if move.Holds && (canMove || !shown.OnItsWay) {
 			shown.ForeignEntry = move.Left
 			shown.Why = "still has the per-machine file " + move.Left
 		}
+
 		needsFrozenVersion := r.InheritedVersion(m.Machine) != "" || (m.frozen && r.FormerVersion(m.Machine).Number != 0)
 		switch {
 		case p.wouldDowngrade(m):
@@ -89,13 +94,16 @@ func obstacle(r *history.Release, sets Sets, m MachineState) error {
 	if m.Target.Entries == 0 {
 		return nil
 	}
+
 	if m.Report.Admission != nil {
 		return fault.New(fault.Refused, CodeUnjoined, "%s has not joined yet", m.DisplayName())
 	}
+
 	entry, err := entryOf(r, sets, m.Target, m.Machine)
 	if err == nil && entry.Archive == nil {
 		return fault.New(fault.NotFound, orderspec.CodeNoEntry, "%s has no per-machine files for %s", r.Name, m.DisplayName())
 	}
+
 	return err
 }
 
@@ -121,10 +129,12 @@ func findUnsent(r *history.Release, machines []MachineState) (list []Unsent) {
 			lacking[v] = append(lacking[v], m.Machine)
 		}
 	}
+
 	for _, v := range r.Revisions {
 		if lacking[v] == nil {
 			continue
 		}
+
 		unsent := Unsent{Version: v.Version}
 		selection := typable(r, v.Selection(), lacking[v]).Args()
 		switch {
@@ -135,8 +145,10 @@ func findUnsent(r *history.Release, machines []MachineState) (list []Unsent) {
 		case v.IsRollback():
 			unsent.Args = append([]string{"release", "back", r.Name}, selection...)
 		}
+
 		list = append(list, unsent)
 	}
+
 	return list
 }
 

@@ -41,6 +41,7 @@ func PatchBases(covered []string, machines []Holding) []string {
 			latest[m.Files] = max(latest[m.Files], m.Number)
 		}
 	}
+
 	bases := slices.SortedFunc(maps.Keys(counts), func(a, b string) int {
 		return cmp.Or(cmp.Compare(counts[b], counts[a]), cmp.Compare(latest[b], latest[a]))
 	})
@@ -94,15 +95,18 @@ func WholeDownloadNotes(size int64, useful []string, machines []Holding) (notes 
 	if size < MinPatched {
 		return nil
 	}
+
 	names := map[string][]string{}
 	for _, m := range machines {
 		if why := m.whyWhole(useful); why != "" {
 			names[why] = append(names[why], m.Machine)
 		}
 	}
+
 	for _, why := range slices.Sorted(maps.Keys(names)) {
 		notes = append(notes, fmt.Sprintf("%s the whole version (%s before compression), because %s: %s",
 			phrase.Count(len(names[why]), "machine downloads", "machines download"), phrase.DecimalSize(size), why, nameset.Text(names[why], 5)))
 	}
+
 	return notes
 }

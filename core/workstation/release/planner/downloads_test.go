@@ -37,11 +37,13 @@ func TestPlanNamesWholeDownloads(t *testing.T) {
 	if len(notes) != len(ends) || !strings.HasPrefix(notes[2], "2 machines download the whole version (65.5 kB") {
 		t.Fatalf("got %q", notes)
 	}
+
 	for i, end := range ends {
 		if !strings.HasSuffix(notes[i], end) {
 			t.Errorf("got %q, want %q", notes[i], end)
 		}
 	}
+
 	if notes := WholeDownloadNotes(MinPatched-1, nil, machines); notes != nil {
 		t.Errorf("a small version has the notes %q", notes)
 	}

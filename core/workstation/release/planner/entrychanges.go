@@ -29,6 +29,7 @@ func (c *EntryChanges) Compare(r *history.Release, sets Sets, present, next Name
 	if present.Name == "" || next.Name == "" || orderspec.SameEntry(present.Archive, next.Archive) || slices.Contains(c.Changed, next.Name) {
 		return
 	}
+
 	c.Changed = append(c.Changed, next.Name)
 	wasRetired := func(source *history.Revision) bool {
 		if source.Entries != source.Number || source.Number >= r.OriginOf(present.Source.Entries) {
@@ -78,6 +79,7 @@ func (p *Preview) AddEntryChanges(r *history.Release, sets Sets, d *Delivery) {
 		}
 		return
 	}
+
 	var changes EntryChanges
 	compare := func(before *history.Revision, name string, m *history.Machine) {
 		if before != nil && before.Entries != v.Entries { // the orders report the errors
@@ -86,9 +88,11 @@ func (p *Preview) AddEntryChanges(r *history.Release, sets Sets, d *Delivery) {
 			changes.Compare(r, sets, present, next)
 		}
 	}
+
 	for _, m := range d.Machines {
 		compare(all.Assign(m).Target, m.Name, m)
 	}
+
 	if hasOwnEach {
 		entries, _ := sets.Entries(v)
 		before := history.Find(all, func(other *history.Revision) bool { return history.IsGood(other) && bytes.Equal(other.Scope, v.Scope) })
@@ -96,6 +100,7 @@ func (p *Preview) AddEntryChanges(r *history.Release, sets Sets, d *Delivery) {
 			compare(before, name, r.MachineNamed(name))
 		}
 	}
+
 	if len(changes.Changed) > 0 {
 		p.Warnings = append(p.Warnings, "these per-machine files would change: "+strings.Join(nameset.Fold(changes.Changed), ", "))
 	}
@@ -119,18 +124,22 @@ func CheckOnlyAdds(r *history.Release, sets Sets, v *history.Revision, differing
 			changed = append(changed, name)
 		}
 	}
+
 	if len(changed) == 0 {
 		return unused, nil
 	}
+
 	sync := []string{"release", "sync", r.Name, "--each", dir}
 	again := slices.Clone(sync)
 	selection := nameset.Fold(changed)
 	if i := slices.IndexFunc(changed, orderspec.IsLabelEntry); i >= 0 { // --again takes one selector; the next run names the rest
 		selection = changed[i : i+1]
 	}
+
 	for _, names := range selection {
 		again = append(again, "--again", names)
 	}
+
 	return nil, fault.New(fault.Refused, CodeDiffers, "the version has different per-machine files for %s", phrase.Names(changed)).
 		WithSteps(
 			remedy.Fix("to replace them first", again...).Then(sync...),
@@ -144,12 +153,14 @@ func SetsToExtend(r *history.Release) ([]*history.Revision, error) {
 	if err := cmp.Or(r.CheckComplete(), r.CheckExists()); err != nil {
 		return nil, err
 	}
+
 	// Skip held versions. They get no orders anyway, and one in another ring must not block adding files to the rest.
 	usable := slices.DeleteFunc(r.InForce(), func(v *history.Revision) bool { return r.CheckNotHeld(v) != nil })
 	versions := slices.DeleteFunc(append([]*history.Revision{r.Latest()}, usable...), func(v *history.Revision) bool { return v.Entries == 0 })
 	if len(versions) == 0 {
 		return nil, ErrNoEntries(r.Latest())
 	}
+
 	for _, v := range versions { // after a rollback, a later set has replaced the version's own
 		for _, source := range r.SetsFor(v, nil) {
 			if source.Entries > v.Entries && !source.NewEntries && r.CheckEntries(source) == nil {
@@ -157,6 +168,7 @@ func SetsToExtend(r *history.Release) ([]*history.Revision, error) {
 			}
 		}
 	}
+
 	return versions, r.CheckNotHeld(versions[0])
 }
 

@@ -55,6 +55,7 @@ func (s entrySearch) use(source *history.Revision) setUse {
 	isHeld := r.CheckEntries(source) != nil
 	isRetired := s.isRetired(source) && !s.keepsOwn(source)
 	isUnusableFallback := isFallback && (isHeld || isPruned)
+
 	isOver := isRetired || isUnusableFallback
 	switch {
 	case m != nil && source.NewEntries && !source.Selects(m):
@@ -71,6 +72,7 @@ func (s entrySearch) use(source *history.Revision) setUse {
 	case isHeld: // a former member may have replaced a leaked secret, so the earlier secret is not safe
 		return stopAtHeldSet
 	}
+
 	return readSet
 }
 
@@ -112,6 +114,7 @@ func FindEntry(r *history.Release, v *history.Revision, name string, m *history.
 		if m != nil && source.NewEntries && source.Content != nil && source.Selects(m) {
 			number = max(number, source.Entries) // even if the file comes from an older set, or every sync would send it again
 		}
+
 		switch s.use(source) {
 		case skipSet:
 		case skipOutOfReach:
@@ -138,6 +141,7 @@ func FindEntry(r *history.Release, v *history.Revision, name string, m *history.
 			missing = cmp.Or(missing, err)
 		}
 	}
+
 	return 0, cmp.Or(missing, r.CheckEntries(v), errNoCurrentEntry(r, name))
 }
 
@@ -183,6 +187,7 @@ func (s entrySearch) preferOwnEntry(sources []*history.Revision) error {
 			break
 		}
 	}
+
 	return nil
 }
 

@@ -20,6 +20,7 @@ func TestWhichSecretMachineGets(t *testing.T) { // R53
 	const promoted = piloted + ";v2 good role=kiosk promotion"
 	const moved = piloted + ";v1 good site=north entries;v2 good role=kiosk promotion"
 	type by = map[int64]string
+
 	for name, c := range map[string]struct {
 		history       string
 		installs, has int64
@@ -67,11 +68,13 @@ func TestWhichSecretMachineGets(t *testing.T) { // R53
 		if c.copiedFrom != 0 {
 			r.Revision(3).CopiedFrom = c.copiedFrom
 		}
+
 		m := r.MachineNamed("stable")
 		m.Report.Has = []wire.MachineRelease{{ReleaseMark: wire.ReleaseMark{Name: r.Name, Number: c.has}}}
 		if c.unknown {
 			m = nil
 		}
+
 		var chosen int64
 		number, err := FindEntry(r, r.Revision(c.installs), "stable", m, func(set *history.Revision, q Query) error {
 			needsLabel := c.copiedFrom != 0 && q.Labels == nil
@@ -81,6 +84,7 @@ func TestWhichSecretMachineGets(t *testing.T) { // R53
 			chosen = set.Entries
 			return nil
 		})
+
 		if got := cmp.Or(historytest.CodeOf(err), fmt.Sprint(chosen, " as ", number)); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}

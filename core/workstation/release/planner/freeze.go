@@ -59,14 +59,17 @@ func (d *Delivery) RecordFrozen(r *history.Release, frozen []*history.Machine) e
 	if d.ChangesVersion() {
 		v.Replaces = r.ReplacedOn(d.Machines)
 	}
+
 	for _, m := range d.Machines {
 		if d.breaksFreeze(r, m) {
 			v.Overrides = append(v.Overrides, m.ID)
 		}
 	}
+
 	for _, m := range frozen {
 		v.Deferred = append(v.Deferred, m.ID)
 	}
+
 	return nil
 }
 
@@ -103,6 +106,7 @@ func (d *Delivery) ChooseWindow(r *history.Release, typed orderspec.Window) (not
 	if typed.DailySet {
 		return nil, typed.ApplyDaily(&d.Content.Work)
 	}
+
 	const advice = "; to start immediately, add --window any"
 	if kept := d.VersionWindow(r); !kept.IsZero() {
 		notes = append(notes, fmt.Sprintf("the orders for %s will wait for its window %s", d.Version.Mark(), kept)+advice)
@@ -110,6 +114,7 @@ func (d *Delivery) ChooseWindow(r *history.Release, typed orderspec.Window) (not
 	if slices.ContainsFunc(d.Machines, func(m *history.Machine) bool { return d.followsLabel(r, m) }) {
 		notes = append(notes, "machines change versions only during their "+releasestate.WindowLabel+advice)
 	}
+
 	return notes, nil
 }
 
@@ -119,10 +124,12 @@ func (p *Preview) AddExceptions(r *history.Release, d *Delivery) {
 	names := func(wanted func(*history.Machine) bool) string {
 		return strings.Join(nameset.Fold(history.NamesOf(history.Filter(d.Machines, wanted))), ", ")
 	}
+
 	mark := d.Version.Mark()
 	if frozen := names(func(m *history.Machine) bool { return d.breaksFreeze(r, m) }); frozen != "" {
 		p.Warnings = append(p.Warnings, fmt.Sprintf("warning: %s overrides the freeze on %s", mark, frozen))
 	}
+
 	exempt := names(func(m *history.Machine) bool {
 		passesFreeze := releasestate.Freezes(m.Labels, r.Name) && !r.IsFrozen(m)
 		return d.ChangesVersion() && r.IsSettingUp(m) && (passesFreeze || m.Labels[releasestate.WindowLabel] != "")
@@ -130,6 +137,7 @@ func (p *Preview) AddExceptions(r *history.Release, d *Delivery) {
 	if exempt != "" {
 		p.Warnings = append(p.Warnings, "labels do not delay the initial setup of "+exempt)
 	}
+
 	overridden := names(func(m *history.Machine) bool {
 		return d.WindowChosen && d.hasLabelWindow(r, m) && releasestate.OverridesWindow(m.Labels, d.Content.Work.Window)
 	})
@@ -139,10 +147,12 @@ func (p *Preview) AddExceptions(r *history.Release, d *Delivery) {
 	if !d.ChangesVersion() || !healthOf(r)[mark.Number].Holds() {
 		return
 	}
+
 	warning := fmt.Sprintf("warning: %s failed its health check, and no machine passes it", mark)
 	if held := names(func(m *history.Machine) bool { return !d.isUrgent(m) && !d.inherited[m.ID] }); held != "" && r.PlaneHasBases {
 		warning += ", so the orders of " + held + " wait; to see what to do, run: fleet"
 	}
+
 	p.Warnings = append(p.Warnings, warning)
 	if heirs := names(func(m *history.Machine) bool { return d.inherited[m.ID] }); heirs != "" {
 		p.Warnings = append(p.Warnings, fmt.Sprintf("%s goes to %s despite its health check, because the replaced hardware ran it", mark, heirs))
@@ -221,6 +231,7 @@ func RejoinSteps(r *history.Release, machines []MachineState) (steps []remedy.St
 	type change struct{ from, to *history.Revision }
 	var changes []change
 	names := map[change][]string{}
+
 	rings := slices.DeleteFunc(r.Candidates(), func(v *history.Revision) bool { return v.Content == nil || v.Selection().NamesOnly() })
 	for _, m := range machines {
 		c := change{m.Target, rings.Assign(m.Machine).Target}
@@ -232,9 +243,11 @@ func RejoinSteps(r *history.Release, machines []MachineState) (steps []remedy.St
 		}
 		names[c] = append(names[c], m.DisplayName())
 	}
+
 	for _, c := range changes {
 		text := fmt.Sprintf("%s stays on %s until the next version; to switch to the same version as the other machines", c.from.Mark(), phrase.Names(names[c]))
 		steps = append(steps, remedy.Fix(text, slices.Concat([]string{"release", "back", r.Name}, nameset.Fold(names[c]), []string{"--to", c.to.Version})...))
 	}
+
 	return steps
 }

@@ -22,10 +22,12 @@ func healthOf(r *history.Release) map[int64]releasestate.Health {
 	for _, number := range r.LeftFailing {
 		all[number] = releasestate.Health{LeftFailing: true}
 	}
+
 	for _, m := range r.Machines {
 		if m.IsRetired() {
 			continue
 		}
+
 		has := m.Installed(r.Name)
 		health := all[has.Number]
 		health.Fails = health.Fails || releasestate.FailsCheck(has)
@@ -37,6 +39,7 @@ func healthOf(r *history.Release) map[int64]releasestate.Health {
 			all[o.Release.Number] = health
 		}
 	}
+
 	return all
 }
 
@@ -68,9 +71,11 @@ func (p *Planner) inherits(m *history.Machine, v *history.Revision) bool {
 	if v == nil || !history.IsGood(v) {
 		return false
 	}
+
 	if o := m.OrderFor(v); o != nil && o.Basis != nil && o.Basis.Inherited { // the old machine may be deleted by now
 		return true
 	}
+
 	ranVersion := func(has wire.MachineRelease) bool { return has.ReleaseMark == v.Mark() }
 	return slices.Contains(p.replaced[m.Name], v.Mark().Number) || slices.ContainsFunc(p.r.Reinstalled[m.ID], ranVersion)
 }
@@ -104,10 +109,12 @@ func findHalts(r *history.Release) (halts []Halt) {
 			}
 		}
 	}
+
 	for _, v := range r.Revisions {
 		if names := waiting[v]; names != nil {
 			halts = append(halts, Halt{v.Version, names, cmp.Or(hintBack(r, v), hintBackByName(r, names...)), r.HasRings && history.IsGood(v)})
 		}
 	}
+
 	return halts
 }

@@ -35,6 +35,7 @@ func TestReplacementPassesOnlyItsHealthHold(t *testing.T) { // R53
 		}
 		return names
 	}
+
 	ask(t, "publish v1; install; ", exempt, stories{
 		"its predecessor ran the version":  {"crash; swap a; sync", "[a]"},
 		"a second swap before it installs": {"crash; swap a; swap a; sync", "[a]"},
@@ -48,6 +49,7 @@ func TestReplacementPassesOnlyItsHealthHold(t *testing.T) { // R53
 		"its next version":               {"swap a; sync; install; publish v2; install b; crash b; expired a; sync", "[]"},
 		"an older plane":                 {"crash; swap a; old-plane; sync", "[]"},
 	})
+
 	stories{
 		"a healthy version needs no note": {"swap a; sync", "a v1"},
 		"the plan explains the exception": {"crash; swap a; sync", "warning: till=v1 failed its health check, and no machine passes it; " +

@@ -141,17 +141,21 @@ func findLostBack(r *history.Release, machines []MachineState) *LostBack {
 			names = append(names, m.DisplayName())
 		}
 	}
+
 	if from == nil {
 		return nil
 	}
+
 	lost := &LostBack{From: from.Version, Machines: names}
 	ring := hintBack(r, from)
 	if ring != nil {
 		lost.Repeats = append(lost.Repeats, ring)
 	}
+
 	if named := hintBackByName(r, names...); named != nil && (ring == nil || !slices.Equal(ring.Machines, names)) {
 		lost.Repeats = append(lost.Repeats, named)
 	}
+
 	return lost
 }
 
@@ -192,15 +196,18 @@ func checkLatestNotLost(r *history.Release, rollback Rollback) error {
 		if has.Number < rollback.From.Number && !slices.Contains(returning, m) {
 			continue
 		}
+
 		same := history.Filter(r.Machines, func(other *history.Machine) bool { return other.Installed(r.Name).Number == has.Number })
 		first := remedy.Fix("to replace the lost version, publish a new version for " + phrase.Names(history.NamesOf(same)))
 		if back := hintBackFromLost(r, same...); back != nil {
 			first = back.Step("to")
 		}
+
 		return fault.Usagef("%s has version %s, which is missing from the depot; specify which machines to roll back",
 			m.DisplayName(), phrase.Clean(has.String())).
 			WithSteps(first, rollbackStep(r, rollback.From))
 	}
+
 	return nil
 }
 

@@ -164,15 +164,18 @@ func Summarize(r *history.Release) (Summary, error) {
 		}
 		problem = cmp.Or(problem, err)
 	}
+
 	for _, m := range keepersOfLost(r) {
 		described := describeKeeper(r, m)
 		sum.Counts.add(described.State)
 		sum.Unselected.add(described.State)
 		sum.Machines = append(sum.Machines, described)
 	}
+
 	if problem != nil {
 		sum.setProblem(problem)
 	}
+
 	return sum, nil
 }
 
@@ -188,14 +191,17 @@ func addRings(r *history.Release, sum *Summary) (problem error) {
 	if err != nil {
 		return err
 	}
+
 	sum.Latest = describeVersion(r, r.Latest())
 	sum.Good = describeVersion(r, r.LastGood())
 	if selection := cmp.Or(sum.Good, sum.Latest).For; selection != nil {
 		sum.For = *selection
 	}
+
 	if back, err := ChooseRollback(r, nil); err == nil {
 		sum.BackTo = back.To.Version
 	}
+
 	sum.LostBack = findLostBack(r, machines)
 	p := New(r, Request{})
 	sum.Outdated = p.outdatedMachines()
@@ -204,17 +210,20 @@ func addRings(r *history.Release, sum *Summary) (problem error) {
 		a.Steps = settlingSteps(r, a)
 		sum.Ambiguities = append(sum.Ambiguities, a)
 	}
+
 	sum.Unsent = findUnsent(r, machines)
 	counts := map[*history.Revision]*Counts{}
 	for _, v := range r.InForce() {
 		counts[v] = new(Counts)
 	}
+
 	backHints := map[*history.Revision]*BackHint{}
 	for _, m := range machines {
 		ring := cmp.Or(m.Target, m.Latest)
 		if counts[ring] == nil {
 			counts[ring] = new(Counts)
 		}
+
 		problem = cmp.Or(problem, r.CheckAfterGaps(ring))
 		counts[ring].add(m.ShownState())
 		sum.Counts.add(m.ShownState())
@@ -224,6 +233,7 @@ func addRings(r *history.Release, sum *Summary) (problem error) {
 		if m.Lost && needsLostEach(r, m.Machine, m.Target) && !described.OnItsWay {
 			sum.LostEach = append(sum.LostEach, m.DisplayName())
 		}
+
 		if m.failsAtTarget() {
 			if _, known := backHints[ring]; !known {
 				backHints[ring] = hintBack(r, ring)
@@ -232,14 +242,17 @@ func addRings(r *history.Release, sum *Summary) (problem error) {
 		} else if m.Lost && m.State == releasestate.Unhealthy {
 			described.Back = hintBackFromLost(r, m.Machine)
 		}
+
 		sum.Machines = append(sum.Machines, described)
 	}
+
 	if i := slices.IndexFunc(sum.Machines, func(m MachineSummary) bool { return m.Remedy == RemedyBack }); i >= 0 {
 		sum.BackArgs = rollbackArgs(r, sum.Machines[i].Name)
 		if sum.BackTo != "" && sum.Latest.State != history.Good && sum.Latest.State != history.Unproven && sum.Machines[i].State == releasestate.Failed {
 			sum.BackArgs = []string{r.Name} // one command for all machines of the bad version
 		}
 	}
+
 	for _, v := range r.Candidates() {
 		if counts[v] != nil {
 			awaited := slices.ContainsFunc(r.Machines, func(m *history.Machine) bool { return releasestate.IsOpen(m.OrderFor(v)) })
@@ -253,10 +266,12 @@ func addRings(r *history.Release, sum *Summary) (problem error) {
 				sum.Held = cmp.Or(sum.Held, err.Error())
 			}
 		}
+
 		if counts[v] != nil || (v == r.Latest() && v.State == history.Unproven) {
 			problem = cmp.Or(problem, r.CheckUsable(v))
 		}
 	}
+
 	return problem
 }
 
@@ -284,6 +299,7 @@ func (p *Planner) remedyFor(m MachineState) string {
 	case m.State == releasestate.Unhealthy:
 		return ""
 	}
+
 	return RemedyBack
 }
 
@@ -308,6 +324,7 @@ func (s MachineState) describe() MachineSummary {
 		OnItsWay: releasestate.IsOpen(s.Order),
 		Why:      s.why(),
 	}
+
 	sum.Lost = s.Lost
 	sum.FailsCheck = s.failsCheck()
 	next := s.Order
@@ -317,6 +334,7 @@ func (s MachineState) describe() MachineSummary {
 	if releasestate.IsOpen(next) && slices.Contains(next.WaitsFor, wire.OrderOutsideWindow) {
 		sum.Windowed = next
 	}
+
 	sum.CheckStopped = s.Has.CheckStopped
 	sum.MachineRef = wire.RefTo(s.ID, s.Name)
 	if s.Target != nil && s.Target.State == history.Good {
@@ -325,6 +343,7 @@ func (s MachineState) describe() MachineSummary {
 	if s.Order != nil {
 		sum.Order = s.Order.ID
 	}
+
 	return sum
 }
 
@@ -332,6 +351,7 @@ func describeVersion(r *history.Release, v *history.Revision) *VersionSummary {
 	if v == nil {
 		return nil
 	}
+
 	sum := &VersionSummary{
 		Version:  v.Version,
 		Number:   v.Mark().Number,
@@ -339,6 +359,7 @@ func describeVersion(r *history.Release, v *history.Revision) *VersionSummary {
 		SignedBy: r.Rights.PersonOf(v.Signer),
 		State:    v.State,
 	}
+
 	sum.Promoted = v.Promotes != 0
 	if v.Content != nil {
 		sum.For = new(v.Selection())
@@ -346,6 +367,7 @@ func describeVersion(r *history.Release, v *history.Revision) *VersionSummary {
 	if v.Batch != nil {
 		sum.Batch = wire.ActorName(v.Batch.Actor, v.Batch.Submitter) + ":" + v.BatchID()
 	}
+
 	return sum
 }
 
@@ -364,6 +386,7 @@ func ConcernsOf(list []Summary, err error) *Concerns {
 	if err != nil {
 		return &Concerns{Error: fault.Of(err).Msg}
 	}
+
 	found := &Concerns{Behind: map[string][]string{}}
 	for _, r := range list {
 		if r.Problem != nil {
@@ -372,8 +395,10 @@ func ConcernsOf(list []Summary, err error) *Concerns {
 			found.Behind[r.Name] = names
 		}
 	}
+
 	if len(found.Behind)+len(found.Stopped) == 0 {
 		return nil
 	}
+
 	return found
 }

@@ -37,6 +37,7 @@ func FindMoves(r *history.Release, req Request, sets Sets) (map[string]Move, err
 	if !r.HasRings || !r.IsComplete() {
 		return moves, nil
 	}
+
 	machines, err := Survey(r)
 	all := r.Candidates()
 	for _, m := range machines {
@@ -51,6 +52,7 @@ func FindMoves(r *history.Release, req Request, sets Sets) (map[string]Move, err
 			moves[m.ID] = move
 		}
 	}
+
 	return moves, err
 }
 
@@ -62,6 +64,7 @@ func findMove(r *history.Release, sets Sets, m MachineState, unfrozen history.As
 	if unfrozen.Latest.State == history.Unproven {
 		next = append(next, unfrozen.Latest)
 	}
+
 	next = slices.DeleteFunc(append(next, unfrozen.Target), func(v *history.Revision) bool { return v == nil || r.CheckNotHeld(v) != nil })
 	versions := append([]*history.Revision{r.Revision(m.Has.Number)}, next...)
 	for _, o := range m.WaitingFor(r.Name) {
@@ -69,6 +72,7 @@ func findMove(r *history.Release, sets Sets, m MachineState, unfrozen history.As
 			versions = append(versions, v)
 		}
 	}
+
 	for i, v := range versions {
 		if move.Left, err = formerEntry(r, sets, v, m.Machine); err != nil {
 			return move, err
@@ -78,6 +82,7 @@ func findMove(r *history.Release, sets Sets, m MachineState, unfrozen history.As
 			break
 		}
 	}
+
 	for _, v := range next {
 		if move.Left == "" || move.Entry.Name != "" {
 			break
@@ -86,6 +91,7 @@ func findMove(r *history.Release, sets Sets, m MachineState, unfrozen history.As
 			return move, err
 		}
 	}
+
 	return move, nil
 }
 
@@ -99,26 +105,31 @@ func formerEntry(r *history.Release, sets Sets, v *history.Revision, m *history.
 	if v == nil || v.Entries == 0 {
 		return "", nil
 	}
+
 	has := m.Installed(r.Name)
 	isNew := has.Number == 0 && len(m.WaitingFor(r.Name)) == 0
 	for _, source := range r.SetsFor(v, m) {
 		if has.Number == v.Mark().Number && !source.NewEntries && source.Entries > max(has.Entry, v.Entries) {
 			continue // the machine has not installed this set
 		}
+
 		isReplacement := source.NewEntries && source.Content != nil
 		replaces := isReplacement && source.Selects(m)
 		isForOthers := isReplacement && !replaces && source.Selection().NamesOnly()
 		if isForOthers && !usesSet(r, m, source.Entries) {
 			continue // saves reading a set for other machines
 		}
+
 		isSealed, err := sets.SealedFor(source, m)
 		if err != nil || isSealed(m.Name) {
 			return "", err
 		}
+
 		entries, err := sets.Entries(source)
 		if err != nil {
 			return "", err
 		}
+
 		isCurrent := false
 		isPending := replaces && source.Entries > has.Entry // not installed yet, so a matching file in this set will replace the old one
 		for name := range entries {
@@ -131,10 +142,12 @@ func formerEntry(r *history.Release, sets Sets, v *history.Revision, m *history.
 			}
 			isCurrent = isCurrent || (isPending && (name == m.Name || m.HasLabel(name)))
 		}
+
 		if isCurrent {
 			break
 		}
 	}
+
 	return "", nil
 }
 
@@ -177,6 +190,7 @@ func (p *Planner) Copies() (copies []Replacement) {
 		copies[i].Machines.Names = append(copies[i].Machines.Names, m.Name)
 		copies[i].Archives[entry.Name] = entry.Archive
 	}
+
 	return copies
 }
 
@@ -209,23 +223,27 @@ func Replace(r *history.Release, machines []MachineState, archives map[string][]
 	for _, m := range machines {
 		c.Machines.Names = append(c.Machines.Names, m.Name)
 	}
+
 	others := r.MachinesOf(history.Selection{Except: c.Machines.Names})
 	all := r.Candidates()
 	for _, name := range slices.Sorted(maps.Keys(archives)) {
 		if !orderspec.IsLabelEntry(name) {
 			continue
 		}
+
 		label := history.Selection{Selector: name}
 		for _, m := range others {
 			if m.HasLabel(name) && all.Assign(m).Latest != nil {
 				label.Except = append(label.Except, m.ID)
 			}
 		}
+
 		if label.Except != nil {
 			partial = append(partial, name)
 		}
 		c.Machines.Or = append(c.Machines.Or, label)
 	}
+
 	return c, partial
 }
 

@@ -112,6 +112,7 @@ func TestSetsThatGetFurtherEntries(t *testing.T) { // R53
 		}
 		return slices.Compact(numbers)
 	}
+
 	ask(t, "publish v1 --each=site=x:x1,site=y:y1,c:c1; install; ", question, stories{
 		"no replacement":              {"again a --each=a:2", "[1]"},
 		"no retired set":              {"publish v2 --each=a:2; install; publish v3; install", "[2]"},
@@ -138,6 +139,7 @@ func TestAgainSaysWhoseEntryChanges(t *testing.T) { // R53
 		}
 		return replaces
 	}
+
 	ask(t, "publish v1 --each=site=x:x1,site=y:y1,c:c1; install; ", question, stories{
 		"an own entry":     {"", "[false true]"},
 		"that of a label":  {"publish v2 --each=site=x:2; install", "[true true]"},
@@ -161,6 +163,7 @@ func TestWhoHasMoved(t *testing.T) { // R53
 		}
 		return left
 	}
+
 	ask(t, "publish v1 --each=site=x:x1,site=y:y1,c:c1; install; ", question, stories{
 		"the entry of a trial":        {"publish v2 --each=site=y:y2; label a site=y", "[site=x y2]"},
 		"or else of the good version": {"publish v2 --each=site=x:x2; label a site=y", "[site=x y1]"},

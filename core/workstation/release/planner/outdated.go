@@ -46,6 +46,7 @@ func (p *Planner) whyOutdated(m *history.Machine, o wire.OrderRecord) Reason {
 	case p.isHeldInVain(m, o):
 		return Inherited
 	}
+
 	return ""
 }
 
@@ -144,17 +145,20 @@ func (p *Planner) isDisputed(m *history.Machine) bool {
 	if slices.ContainsFunc(m.WaitingFor(p.r.Name), releasestate.IsHeldAsOutdated) && p.disputesHold(m, other) {
 		return true
 	}
+
 	hasFormerName := func(o wire.OrderRecord) bool { return hasEntryByName(o) && o.Basis.EntryName != m.Name }
 	isRenamed := p.Moves[m.ID].isRename(m) || slices.ContainsFunc(m.WaitingFor(p.r.Name), hasFormerName)
 	if isRenamed && other.Name != m.Name {
 		return true
 	}
+
 	labels := []string{releasestate.FreezeLabel, releasestate.WindowLabel, p.Moves[m.ID].Left}
 	for _, o := range m.WaitingFor(p.r.Name) {
 		if o.Basis != nil && !hasEntryByName(o) {
 			labels = append(labels, o.Basis.EntryName)
 		}
 	}
+
 	return slices.ContainsFunc(labels, func(label string) bool {
 		key, _, _ := strings.Cut(label, "=")
 		return other.Labels[key] != m.Labels[key]

@@ -28,12 +28,14 @@ func (ref *referee) recheck() {
 			if o.State != wire.OrderWaiting || o.Release.Removes() {
 				return
 			}
+
 			repeats := o.Release.Number == m.Installed("till").Number
 			pending := releasestate.Pending{Version: *o.Release, Basis: o.Basis, Window: o.Window, Repeats: repeats}
 			if pending.ConflictsWith(m.Name, m.Labels) {
 				o.WaitsFor = []string{wire.OrderOutdated}
 				return
 			}
+
 			if !repeats && !o.Basis.Urgent && !o.Basis.Inherited && health[o.Release.Number].Holds() {
 				o.WaitsFor = []string{wire.OrderWaitsHealth}
 			}
@@ -51,6 +53,7 @@ func (ref *referee) trackHealth() map[int64]releasestate.Health {
 			delete(ref.reported, id)
 		}
 	}
+
 	for _, m := range ref.inService() {
 		before, has := ref.reported[m.ID], m.Installed("till")
 		if before.Number != has.Number {
@@ -63,6 +66,7 @@ func (ref *referee) trackHealth() map[int64]releasestate.Health {
 		h := health[has.Number]
 		health[has.Number] = releasestate.Health{Passes: h.Passes || !has.Unhealthy, Fails: h.Fails || has.Unhealthy}
 	}
+
 	ref.r.LeftFailing = nil
 	for number, left := range ref.leftFailing {
 		if left {
@@ -72,6 +76,7 @@ func (ref *referee) trackHealth() map[int64]releasestate.Health {
 		h.LeftFailing = left
 		health[number] = h
 	}
+
 	return health
 }
 

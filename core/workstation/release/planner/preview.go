@@ -77,6 +77,7 @@ func (p *Preview) Changes() []Change {
 		}
 		changes[i].Machines = append(changes[i].Machines, o.Name)
 	}
+
 	slices.SortStableFunc(changes, func(x, y Change) int {
 		return cmp.Or(cmp.Compare(slices.Index(actions, x.Action), slices.Index(actions, y.Action)), nameset.Compare(y.From, x.From))
 	})
@@ -131,6 +132,7 @@ func (p *Preview) unchanged(m *history.Machine) Effect {
 			return Effect{Action: Unchanged, Reason: "already has an order for " + cmp.Or(o.Release.Version, "the removal")}
 		}
 	}
+
 	switch has := m.Installed(p.Version.Name).Version; has {
 	case "":
 		return Effect{Action: Unchanged, Reason: "has no version"}

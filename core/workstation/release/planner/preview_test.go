@@ -13,19 +13,24 @@ func TestSyncAccountsForMachine(t *testing.T) { // R53
 		p := New(tm.r, Request{Only: map[string]bool{"a": true}})
 		p.Moves, _ = FindMoves(tm.r, p.Request, tm)
 		plan, _ := p.Sync()
+
 		preview := &Preview{Version: wire.ReleaseMark{Name: "till"}}
 		for _, c := range plan.Cancellations {
 			preview.AddCancellations(c.Machine, []wire.OrderRecord{c.Order})
 		}
+
 		for _, d := range plan.Deliveries {
 			preview.Add(d.Machines[0], Outcome{Effect: Effect{Action: d.Action()}})
 		}
+
 		p.ExplainRest(preview, plan)
 		for _, change := range preview.Changes() {
 			lines = append(lines, string(change.Action)+":"+change.Reason)
 		}
+
 		return lines
 	}
+
 	ask(t, "publish v1 --each=site=x:x1,site=y:y1,c:c1; install; ", question, stories{
 		"nothing to do":        {"other-order; publish v2; cancelled a; other-order", "[unchanged:keeps v1]"},
 		"an order waits":       {"publish v2", "[unchanged:already has an order for v2]"},

@@ -35,13 +35,16 @@ func ChoosePromotion(r *history.Release, version string, typed *history.Selectio
 	if err := cmp.Or(r.RequireRings("fleet release promote"), r.CheckComplete()); err != nil {
 		return p, err
 	}
+
 	v := findPublication(r, version)
 	if v == nil {
 		return p, r.ErrNoVersion(version)
 	}
+
 	if err := checkPromotable(r, v); err != nil {
 		return p, err
 	}
+
 	var own, earlier []history.Selection
 	for _, other := range r.InForce() {
 		switch {
@@ -53,6 +56,7 @@ func ChoosePromotion(r *history.Release, version string, typed *history.Selectio
 			own = append(own, other.Selection().Parts()...)
 		}
 	}
+
 	p.Version = v
 	switch {
 	case typed != nil:
@@ -69,12 +73,14 @@ func ChoosePromotion(r *history.Release, version string, typed *history.Selectio
 		return p, fault.New(fault.Refused, wire.OrderReplaced, "every machine already has a target version newer than %s", v.Mark()).
 			WithSteps(remedy.Look("", "release", "ls", r.Name))
 	}
+
 	settlesName := typed != nil && isAmbiguous(r, v)
 	p.Done = p.For.IsCoveredBy(own) && !settlesName
 	matches, err := p.For.Matcher()
 	if err != nil || p.Done {
 		return p, err
 	}
+
 	selected := history.Filter(r.Machines, r.WithinReach(v, matches))
 	for _, other := range r.Candidates() {
 		waits := func(m *history.Machine) bool {
@@ -85,18 +91,22 @@ func ChoosePromotion(r *history.Release, version string, typed *history.Selectio
 				WithSteps(remedy.Look("", "order", "wait", other.Submitter+":"+other.BatchID()))
 		}
 	}
+
 	warnings, err := judgePilots(r, v)
 	if err != nil {
 		return p, err
 	}
+
 	p.Machines = r.Lacking(v, selected)
 	if len(p.Machines) == 0 {
 		return p, checkNotOvertaken(r, v, selected)
 	}
+
 	p.Warnings = warnings
 	if rings := describeRings(r, Unfrozen(r, p.Machines, p.Typed)); typed == nil && len(rings) > 1 {
 		p.Doubt = fmt.Sprintf("without a selection, %s would go to %d rings: %s", v.Mark(), len(rings), strings.Join(rings, "; "))
 	}
+
 	return p, nil
 }
 
@@ -106,16 +116,19 @@ func describeRings(r *history.Release, machines []*history.Machine) (rings []str
 	all := r.Candidates()
 	// The machines that have returned from an aborted version still belong to their earlier ring.
 	published := slices.DeleteFunc(r.Candidates(), func(v *history.Revision) bool { return v.Aborts != 0 })
+
 	names := map[*history.Revision][]string{}
 	for _, m := range machines {
 		ring := cmp.Or(published.Assign(m).Target, all.Assign(m).Target)
 		names[ring] = append(names[ring], m.DisplayName())
 	}
+
 	for _, v := range all {
 		if len(names[v]) > 0 {
 			rings = append(rings, v.Version+" on "+phrase.Names(nameset.Fold(names[v])))
 		}
 	}
+
 	return rings
 }
 
@@ -126,18 +139,21 @@ func judgePilots(r *history.Release, v *history.Revision) (warnings []string, _ 
 		has := m.Installed(r.Name)
 		return !m.IsRetired() && has.Number == v.Number && releasestate.FailsCheck(has)
 	}))
+
 	if !healthOf(r)[v.Number].Holds() {
 		if len(failing) > 0 {
 			warnings = append(warnings, fmt.Sprintf("the health check for %s is failing on %s", v.Mark(), phrase.Names(failing)))
 		}
 		return warnings, nil
 	}
+
 	tryByName := "publish the same version to one machine by name with fleet run --release; promote it once that machine is healthy"
 	if len(failing) == 0 {
 		return nil, fault.New(fault.Refused, "version_not_good",
 			"cannot promote %s because its health check was failing on the last machine that had it", v.Mark()).
 			WithSteps(remedy.Fix("if the version was not the cause, " + tryByName))
 	}
+
 	return nil, fault.New(fault.Refused, "version_not_good",
 		"cannot promote %s because its health check is failing on every machine that has it: %s", v.Mark(), phrase.Names(failing)).
 		WithSteps(
@@ -164,6 +180,7 @@ func checkPromotable(r *history.Release, v *history.Revision) error {
 	if err := cmp.Or(r.CheckUsable(v), r.CheckAfterGaps(v)); err != nil {
 		return err
 	}
+
 	why := ""
 	switch {
 	case v.State != history.Good:
@@ -175,6 +192,7 @@ func checkPromotable(r *history.Release, v *history.Revision) error {
 	default:
 		return r.CheckFiles(v)
 	}
+
 	return fault.New(fault.Refused, "version_not_good", "cannot promote %s, because it %s", v.Mark(), why).WithSteps(remedy.Look("", "release", "ls", r.Name))
 }
 

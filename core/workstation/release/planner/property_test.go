@@ -138,6 +138,7 @@ func (ref *referee) checkOrder(d *Delivery, m *history.Machine, o wire.OrderReco
 	ref.checkSecret(m, o)
 	ref.checkFreeze(m, o)
 	ref.checkInherited(d, m, o)
+
 	secret := secretOf(ref.secrets[m.ID+o.ID])
 	for _, later := range ref.published {
 		v, from := ref.r.Revision(later), ref.published[secret]
@@ -146,12 +147,14 @@ func (ref *referee) checkOrder(d *Delivery, m *history.Machine, o wire.OrderReco
 			ref.failf("%s falls back to the retired secret %s", m.Name, secret)
 		}
 	}
+
 	if strings.Contains(ref.story[len(ref.story)-1], "--window") {
 		ref.typedOver[m.ID+o.ID] = m.Labels[releasestate.WindowLabel]
 		if m.Labels[releasestate.WindowLabel] != "" && m.Installed("till").Number != 0 && !strings.Contains(strings.Join(ref.log, ""), "--window overrides") {
 			ref.failf("the window of %s is overridden in silence", m.Name)
 		}
 	}
+
 	ref.checkWindow(m, o)
 	isRollback := slices.ContainsFunc(ref.r.Versions(), func(v *history.Revision) bool {
 		return v.Version == o.Release.Version && v.Number < o.Release.Number
@@ -179,6 +182,7 @@ func (ref *referee) checkSync() {
 	if did := ref.do("sync"); attention == "" && changeInLog.MatchString(did) {
 		ref.failf("nothing needs attention, but a sync does %q", did)
 	}
+
 	ref.checkNothingHeld()
 	ref.checkHalts()
 	for _, m := range ref.r.Machines {
@@ -188,6 +192,7 @@ func (ref *referee) checkSync() {
 			ref.checkWindow(m, o)
 		}
 	}
+
 	// The planner learns only from the plane that it holds a new order. The machine may then need its installed version again.
 	if slices.ContainsFunc(ref.r.Machines, waitsForHealth) {
 		attention = ref.play("ls")
@@ -195,10 +200,12 @@ func (ref *referee) checkSync() {
 			ref.failf("nothing asks for a second sync, which does %q", did)
 		}
 	}
+
 	head := ref.r.Head()
 	if did := ref.play("sync"); changeInLog.MatchString(did) || ref.r.Head() != head {
 		ref.failf("a second sync does %q", did)
 	}
+
 	attention = ref.play("ls")
 	for _, m := range ref.inService() {
 		name := ref.installed[m.ID].Name

@@ -35,9 +35,11 @@ func AddDropped(r *history.Release, plan *Preview, draft Publication) {
 	if len(dropped) == 0 {
 		return
 	}
+
 	for _, m := range dropped {
 		plan.Add(m, Outcome{Effect: Effect{Action: Leaves, Reason: "once " + draft.Version + " is good"}, Outside: true})
 	}
+
 	plan.Warnings = append(plan.Warnings, fmt.Sprintf("once %s is good, these machines will leave %s: %s",
 		draft.Version, r.Name, phrase.Names(history.NamesOf(dropped))))
 	if !draft.Only {
@@ -60,6 +62,7 @@ func takenBackBy(r *history.Release, version string) string {
 			return v.Signer
 		}
 	}
+
 	return ""
 }
 
@@ -82,16 +85,19 @@ func inheritEntries(r *history.Release, v *history.Revision) error {
 	if !r.Exists() {
 		return nil
 	}
+
 	before := r.Versions()[0]
 	if r.HasRings { // the files of a failed or unproven version must not spread to other rings
 		before = cmp.Or(history.Find(r.Versions(), func(other *history.Revision) bool {
 			return other.Entries != 0 && (other.State == history.Good || !other.Rings || bytes.Equal(other.Scope, v.Scope))
 		}), before)
 	}
+
 	v.SetID, v.Content.Work.Each = before.SetID, before.EachName
 	if slices.ContainsFunc(v.Content.Work.Files, func(name orderspec.FileName) bool { return name.String() == string(v.EachName) }) {
 		return fault.Usagef("--file and the per-machine files of %s both use the base name %s", r.Name, string(v.EachName))
 	}
+
 	return r.CheckEntries(before)
 }
 
@@ -118,14 +124,17 @@ func (draft Publication) Complete(r *history.Release, v *history.Revision, machi
 	for _, g := range r.OpenGaps() {
 		v.Lost = append(v.Lost, g.Number)
 	}
+
 	if len(work.Files) > 0 {
 		v.Files = v.Number
 	}
+
 	if work.Each != "" {
 		v.SetID = history.SetID{Entries: v.Number, EachName: work.Each, EntriesBy: v.Signer}
 	} else {
 		err = inheritEntries(r, v)
 	}
+
 	d = NewDelivery(v, machines)
 	d.TakeOptions(draft, work)
 	d.FromDraft = true
@@ -214,5 +223,6 @@ func (draft Publication) checkSame(v *history.Revision, work *history.Body) erro
 			"%s was already published with different scripts, files, options or machines, and versions cannot be changed", v.Mark()).
 			WithSteps(remedy.Fix("publish this as a new version"))
 	}
+
 	return err
 }

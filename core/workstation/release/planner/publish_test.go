@@ -36,6 +36,7 @@ func TestRightsToPublish(t *testing.T) { // R53
 			if test.gap {
 				tm.play("set 2 missing")
 			}
+
 			tm.r.HasRings = !test.noRings
 			key, _ := teamlist.FindKey(tm.r.Rights.Keys, test.key)
 			err := cmp.Or(test.draft.CheckOnly(key), test.draft.CheckGaps(tm.r, key))

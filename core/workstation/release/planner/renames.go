@@ -25,10 +25,12 @@ func RenameWarning(r *history.Release, m *history.Machine, former string) string
 			"warning: %s was published for the name %s, so the next fleet release sync removes it from %s; to keep it, publish it again for the new name",
 			r.Name, former, m.Name)
 	}
+
 	v := r.Candidates().Assign(m).Latest
 	if v == nil || v.Content == nil {
 		return ""
 	}
+
 	for name, id := range v.Content.MachineIDs {
 		if id == m.ID && name != m.Name {
 			return fmt.Sprintf(
@@ -36,5 +38,6 @@ func RenameWarning(r *history.Release, m *history.Machine, former string) string
 				r.Name, name, m.Name)
 		}
 	}
+
 	return ""
 }

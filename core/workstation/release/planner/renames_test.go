@@ -12,6 +12,7 @@ func TestSecretsFollowRandomRenames(t *testing.T) { // R53
 			ref := newReferee(t, seed)
 			each := func() string { return ref.each(0, ref.pick("a b c", "a b c d", "a d site=x site=y")) }
 			ref.do("own-id; publish v0" + each() + "; install")
+
 			free := "d"
 			for i := range 2 + seed%15 {
 				name := ref.r.Machines[ref.dice.IntN(3)].Name
@@ -34,6 +35,7 @@ func TestSecretsFollowRandomRenames(t *testing.T) { // R53
 					ref.do("install")
 				}
 			}
+
 			ref.checkSync()
 		})
 	}
@@ -46,6 +48,7 @@ func TestRenameWarnsInsteadOfRemovingRelease(t *testing.T) { // R53
 	if warning := RenameWarning(tm.r, m, "a"); !strings.Contains(warning, "publish it again") {
 		t.Errorf("got the warning %q", warning)
 	}
+
 	if decisions := New(tm.r, Request{FormerName: "a"}).Decide(m); len(decisions) > 0 {
 		t.Errorf("the rename decides %v", decisions)
 	}

@@ -49,6 +49,7 @@ func PlanRepetition(
 	// A job cannot decrypt the stored version. The job's command line has the same command and files, so use those
 	// instead.
 	isJob := errors.Is(v.Unreadable, history.ErrNoTeamKey)
+
 	var err error
 	if isJob {
 		work.Work.Release, work.Work.Each = new(v.Mark()), v.EachName
@@ -60,6 +61,7 @@ func PlanRepetition(
 	if err != nil {
 		return Repetition{}, err
 	}
+
 	var repeat Repetition
 	lacking := r.Lacking(given, machines)
 	if v.State == history.Good {
@@ -67,6 +69,7 @@ func PlanRepetition(
 	} else {
 		repeat.Delivery = newRound(&v, lacking, v.Batch, now)
 	}
+
 	repeat.TakeOptions(draft, work.Work)
 	repeat.FromDraft = isJob
 	repeat.UploadsOwnFiles = isJob
@@ -75,6 +78,7 @@ func PlanRepetition(
 			return releasestate.IsOpen(m.OrderFor(&v)) && m.OrderFor(&v).Batch == v.BatchID()
 		})
 	}
+
 	return repeat, nil
 }
 

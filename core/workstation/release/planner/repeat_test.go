@@ -32,11 +32,13 @@ func TestVersionThatIsGivenAgainAddsOnlyWhatIsMissing(t *testing.T) { // R53
 			historytest.AddMachine(r, "behind", 1)
 			historytest.AddMachine(r, "failed", 1, "2 refused")
 		}
+
 		typed := *r.Latest().Content
 		typed.Work.Release = nil
 		if c.asJob {
 			r.Latest().Content, r.Latest().Unreadable = nil, history.ErrNoTeamKey
 		}
+
 		window := orderspec.Work{NotBefore: historytest.Now.Add(time.Hour), Until: historytest.Now.Add(2 * time.Hour), Life: time.Minute}
 		typed.Work = window
 		draft := Publication{Options: Options{WithEach: true, ExpiryChosen: true}}
@@ -47,12 +49,14 @@ func TestVersionThatIsGivenAgainAddsOnlyWhatIsMissing(t *testing.T) { // R53
 		if err != nil {
 			continue
 		}
+
 		if describeDelivery(got.Delivery) != c.want || historytest.NamesOf(got.Waiting) != c.waits {
 			t.Errorf("%s: got %q, and waits for %q", name, describeDelivery(got.Delivery), historytest.NamesOf(got.Waiting))
 		}
 		if got.UploadsOwnFiles != c.asJob || got.FromDraft != c.asJob {
 			t.Errorf("%s: uploads files: %v; has them: %v", name, got.UploadsOwnFiles, got.FromDraft)
 		}
+
 		work := got.Content.Work
 		if work.NotBefore != window.NotBefore || work.Until != window.Until || work.Life != window.Life || !got.WithEach || !got.ExpiryChosen {
 			t.Errorf("%s: the orders lack an option of the command line", name)
@@ -91,6 +95,7 @@ func TestRetryOrdersOnlyMachinesThatLackVersion(t *testing.T) {
 		historytest.AddMachine(r, "waiting", 1, "3 waiting")
 		historytest.AddMachine(r, "left", 1)
 		historytest.AddMachine(r, "new", 0)
+
 		v := r.Revision(c.number)
 		v.Batch.About = &wire.BatchAbout{Release: new(v.Mark())}
 		repeats := map[string]bool{"failed": true, "fixed": true, "waiting": true, "left": false}
@@ -139,6 +144,7 @@ func TestVersionNeverChanges(t *testing.T) { // R53
 	v := tm.r.Latest()
 	v.Digest, _ = v.Content.Digest(v)
 	v.DigestWithoutWindow, _ = v.Content.WithoutWindow().Digest(v)
+
 	for name, c := range map[string]struct {
 		scope, code string
 		change      func(*orderspec.Work)

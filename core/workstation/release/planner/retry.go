@@ -32,33 +32,40 @@ func PlanRetry(r *history.Release, live *wire.Batch, repeats map[string]bool, op
 		return nil, fault.Usagef("cannot retry this batch: it reapplies version %s to machines that already have it", mark).
 			WithSteps(remedy.Fix("to retry the failed orders", "release", "sync", mark.Name, "--failed"))
 	}
+
 	if err := r.CheckExists(); err != nil {
 		return nil, err
 	}
 	if err := r.CheckComplete(); err != nil {
 		return nil, err
 	}
+
 	s, err := Survey(r)
 	if err != nil {
 		return nil, err
 	}
+
 	v := history.Find(r.Revisions, func(v *history.Revision) bool { return v.Mark() == mark && strings.HasPrefix(live.ID, v.BatchID()) })
 	concerns := func(m MachineState) bool { return m.Latest == v || m.Target == v }
 	if v == nil || (v != r.Latest() && !slices.ContainsFunc(s, concerns) && !slices.Contains(r.InForce(), v)) {
 		return nil, fault.New(fault.Refused, wire.OrderReplaced, "this batch's version was superseded by %s", r.Mark()).
 			WithSteps(remedy.Fix("", "release", "sync", "--failed", r.Name))
 	}
+
 	if err := cmp.Or(r.CheckNotHeld(v), r.CheckAfterGaps(v)); err != nil {
 		return nil, err
 	}
+
 	machines := history.Filter(r.Lacking(v, r.Machines), func(m *history.Machine) bool {
 		repeat, inBatch := repeats[m.ID]
 		return (repeat || (!inBatch && opts.New)) && v.Selects(m)
 	})
+
 	d := newRound(v, machines, live, now)
 	if len(machines) == 0 {
 		return d, nil
 	}
+
 	d.WithEach = opts.WithEach
 	d.WindowChosen = opts.Window.DailySet
 	d.ExpiryChosen = opts.Window.ExpiresSet

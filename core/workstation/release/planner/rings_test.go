@@ -58,12 +58,14 @@ func TestRollbackConcernsOneRing(t *testing.T) { // R53
 		if c.selector != "" {
 			typed = &history.Selection{Selector: c.selector}
 		}
+
 		rollback, err := ChooseRollback(r, typed)
 		got := historytest.CodeOf(err)
 		if err == nil {
 			machines, _ := rollback.For.Choose(r.Machines)
 			got = rollback.To.Version + " " + historytest.NamesOf(machines)
 		}
+
 		if got != c.want {
 			t.Errorf("%+v: got %q", c, got)
 		}
@@ -75,6 +77,7 @@ func TestEachHiddenRevisionShows(t *testing.T) { // R53
 		r := historytest.WithRings("v4 good role=kiosk", "v5 good ring=beta", "v4 good site=north entries",
 			"v5 failed role=kiosk promotion", "v6 failed role=kiosk")
 		r.Revisions = slices.DeleteFunc(r.Revisions, func(v *history.Revision) bool { return v.Number == hidden })
+
 		complete := func() bool {
 			r.Gaps = r.FindGaps(nil, wire.ReleaseReport{})
 			return r.IsComplete()
@@ -82,19 +85,23 @@ func TestEachHiddenRevisionShows(t *testing.T) { // R53
 		if complete() {
 			t.Errorf("the loss of revision %d does not show", hidden)
 		}
+
 		r.Indexes = []history.IndexDoc{{Header: history.Header{Number: 5}, Kept: []int64{hidden, 5}}}
 		if complete() {
 			t.Errorf("an index that keeps revision %d excuses its loss", hidden)
 		}
+
 		r.Indexes[0].Kept = []int64{5}
 		if !complete() {
 			t.Errorf("revision %d was removed on purpose, and is a gap", hidden)
 		}
+
 		r.Indexes = nil
 		r.Latest().Lost = []int64{hidden}
 		if !complete() {
 			t.Errorf("the confirmed loss of revision %d stops the release", hidden)
 		}
+
 		if _, err := ChooseRollback(r, nil); hidden > 1 && historytest.CodeOf(err) != history.CodeMissing {
 			t.Errorf("the rollback steps over revision %d: %v", hidden, err)
 		}

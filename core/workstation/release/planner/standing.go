@@ -37,6 +37,7 @@ func Survey(r *history.Release) (machines []MachineState, _ error) {
 	if err := checkReadable(all); err != nil {
 		return nil, err
 	}
+
 	noGood := history.Find(all, history.IsGood) == nil
 	for _, m := range r.Machines {
 		a := all.Assign(m)
@@ -50,6 +51,7 @@ func Survey(r *history.Release) (machines []MachineState, _ error) {
 			machines = append(machines, stateOf(r, m, a))
 		}
 	}
+
 	return machines, nil
 }
 
@@ -60,6 +62,7 @@ func stateOf(r *history.Release, m *history.Machine, a history.Assignment) Machi
 	if a.Target != nil {
 		versions.Good = new(a.Target.Mark())
 	}
+
 	lost := keepsLost(r, m, a.Target)
 	if lost {
 		versions.Good = &has.ReleaseMark
@@ -67,12 +70,14 @@ func stateOf(r *history.Release, m *history.Machine, a history.Assignment) Machi
 			versions.Latest = has.ReleaseMark
 		}
 	}
+
 	s := MachineState{m, versions.Of(has, m.Report.Orders), a, has, lost, r.IsFrozen(m)}
 	s.Renew = s.Renew || s.wasDeferred()
 	if s.frozen {
 		s.Lacks = s.Lacks && r.FrozenAt(m) != nil // only a machine with a new ID can be missing the version that it is frozen at
 		s.Renew = false
 	}
+
 	installed := r.Revision(has.Number)
 	repeat := m.RepeatOf(r.Name)
 	switch {
@@ -87,9 +92,11 @@ func stateOf(r *history.Release, m *history.Machine, a history.Assignment) Machi
 		s.State = releasestate.Failed
 		s.Order = repeat
 	}
+
 	if s.isUpToDate() && lacksEntry(r, m) {
 		s.State = releasestate.Behind
 	}
+
 	return s
 }
 
@@ -146,5 +153,6 @@ func (s MachineState) why() string {
 	case s.State == releasestate.Behind:
 		return "no order on its way"
 	}
+
 	return ""
 }

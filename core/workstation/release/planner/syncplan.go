@@ -88,29 +88,35 @@ func (p *Planner) Sync() (plan SyncPlan, _ error) {
 			}
 		}
 	}
+
 	if err := r.CheckComplete(); err != nil || r.Latest() == nil {
 		return plan, err
 	}
 	if !r.Exists() {
 		return planRemoval(r, p.Request, r.Rights.Now)
 	}
+
 	machines, err := Survey(r)
 	if err != nil {
 		return plan, err
 	}
+
 	plan.Concerned = slices.DeleteFunc(machines, func(m MachineState) bool { return !p.Concerns(m.Machine) })
 	for _, m := range plan.Concerned {
 		if p.wouldDowngrade(m) {
 			plan.miss(m.Machine, errDowngrade(r, m))
 		}
 	}
+
 	hasTarget := func(m MachineState) bool { return m.Target != nil }
 	plan.NoGood = len(plan.Concerned) > 0 && len(batches) == 0 && !slices.ContainsFunc(plan.Concerned, hasTarget)
+
 	// An order to leave the release carries the number of the installed version, not a new one, so that the machine can
 	// accept that version again if it rejoins.
 	for _, number := range slices.Sorted(maps.Keys(leaving)) {
 		plan.Deliveries = append(plan.Deliveries, newNotice(wire.ReleaseMark{Name: r.Name, Number: number}, "", "true", leaving[number], r.Rights.Now))
 	}
+
 	err = p.addBatches(&plan, batches)
 	return plan, err
 }
@@ -139,16 +145,19 @@ func (p *Planner) addBatches(plan *SyncPlan, batches map[batchKey][]*history.Mac
 	for _, m := range plan.Concerned {
 		targets[cmp.Or(m.Target, m.Latest)] = true
 	}
+
 	for _, v := range slices.Backward(p.all) {
 		unusable := cmp.Or(p.r.CheckUsable(v), p.r.CheckAfterGaps(v))
 		if len(batches[batchKey{v, catchUpBatch}])+len(batches[batchKey{v, repairBatch}]) > 0 {
 			unusable = checkInstallable(p.r, v)
 		}
+
 		for kind := range batchKinds {
 			group := batches[batchKey{v, kind}]
 			if len(group) > 0 || targets[v] {
 				err = cmp.Or(unusable, err)
 			}
+
 			if len(group) > 0 && unusable == nil {
 				d := batchKey{v, kind}.delivery(group, p.r.Rights.Now)
 				d.Content.Work.Window = cmp.Or(d.Content.Work.Window, typedWindow(v, group))
@@ -163,6 +172,7 @@ func (p *Planner) addBatches(plan *SyncPlan, batches map[batchKey][]*history.Mac
 			}
 		}
 	}
+
 	return err
 }
 
@@ -174,6 +184,7 @@ func (key batchKey) delivery(machines []*history.Machine, now time.Time) *Delive
 	case checkBatch:
 		return newNotice(v.Mark(), v.AuthorKey(), "false", machines, now)
 	}
+
 	d := newCatchUp(v, machines, now)
 	d.dropPacingIfNoneJoined()
 	if key.kind == repairBatch {
@@ -181,6 +192,7 @@ func (key batchKey) delivery(machines []*history.Machine, now time.Time) *Delive
 		d.Content.Env = map[string]wire.Exact{wire.AgainVariable: "1"}
 		maps.Copy(d.Content.Env, v.Content.Env)
 	}
+
 	return d
 }
 
@@ -214,11 +226,13 @@ func (p *Planner) ExplainRest(preview *Preview, plan SyncPlan) {
 			preview.Hints = append(preview.Hints, remedy.Fix("no machine has an order for "+p.r.Name+"="+v.Version+"; to repeat the command", v.Args...))
 		}
 	}
+
 	for _, a := range findAmbiguities(p.r) {
 		if slices.ContainsFunc(a.clash.Machines, p.Concerns) {
 			preview.Hints = append(preview.Hints, remedy.Look(a.Problem+"; to settle it, see", "release", "ls", p.r.Name))
 		}
 	}
+
 	listed := map[string]bool{}
 	for i, o := range preview.Outcomes {
 		listed[o.ID] = true
@@ -226,6 +240,7 @@ func (p *Planner) ExplainRest(preview *Preview, plan SyncPlan) {
 			preview.Outcomes[i].Reason = strings.TrimSuffix("with the per-machine file "+name+", "+o.Reason, ", ")
 		}
 	}
+
 	for _, m := range plan.Concerned {
 		if !listed[m.ID] {
 			preview.Add(m.Machine, Outcome{Effect: cmp.Or(p.whySkipped(m), preview.unchanged(m.Machine))})
@@ -247,6 +262,7 @@ func (p *Planner) whySkipped(m MachineState) Effect {
 	case len(p.withFailed().ordersFor(m)) > 0:
 		return Effect{Action: Skipped, Reason: "its order failed and is retried only by fleet release sync --failed"}
 	}
+
 	return Effect{}
 }
 
@@ -278,10 +294,12 @@ func planRemoval(r *history.Release, opts Request, now time.Time) (plan SyncPlan
 	if len(machines) == 0 {
 		return plan, nil
 	}
+
 	if err := v.CheckPublisher(); err != nil {
 		return plan, fault.Of(err).WithSteps(remedy.Remove("to remove it yourself, with all its versions, files and secrets", "release", "rm", v.Release).
 			Destroying("the release and its health check on all machines"))
 	}
+
 	plan.Deliveries = []*Delivery{newCatchUp(v, machines, now)}
 	return plan, nil
 }

@@ -50,6 +50,7 @@ func TestSyncGivesEachMachineItsVersion(t *testing.T) { // R53
 		historytest.AddMachine(r, "outside", 0)
 		historytest.AddMachine(r, "unused", 0).Report.Admission = &wire.ReleaseAdmission{Expired: true}
 		plan, err := New(r, c.opts).Sync()
+
 		var got []string
 		for _, d := range plan.Deliveries {
 			got = append(got, describeDelivery(d))
@@ -103,18 +104,21 @@ func TestWhenMachineRepeatsItsVersion(t *testing.T) { // R53
 		if c.newEntry {
 			revisions = append(revisions, "v1 good ring=beta entries")
 		}
+
 		r := historytest.WithRings(revisions...)
 		v := r.Revision(1)
 		v.Content.Work.Phases = new(wire.OrderPhases)
 		if !c.noCheck {
 			v.Content.Work.Phases.Verify = new(wire.OrderScript)
 		}
+
 		m := r.MachineNamed("pilot")
 		m.Report.Rings = !c.oldAgent
 		m.Report.Has = []wire.MachineRelease{{ReleaseMark: v.Mark(), CheckStopped: c.checkStopped}}
 		if c.repeat != "" {
 			m.Report.Repeats = []wire.OrderRecord{{State: c.repeat, Release: new(v.Mark())}}
 		}
+
 		plan, err := New(r, c.opts).Sync()
 		got := strings.Repeat("missed", len(plan.Missed))
 		for _, d := range plan.Deliveries {
@@ -148,6 +152,7 @@ func TestRepairDoesNotWaitForWindowOfUpdate(t *testing.T) { // R53
 		m.Report.Has = []wire.MachineRelease{{ReleaseMark: r.Revision(1).Mark()}}
 		opts := Request{Again: new(history.Selection), Only: map[string]bool{m.ID: true}}
 		c.change(r, m, &opts)
+
 		plan, err := New(r, opts).Sync()
 		var got []string
 		for _, d := range plan.Deliveries {

@@ -124,10 +124,12 @@ func (tm *team) storeAndSend(d *Delivery, c command) error {
 	if err := d.RecordFrozen(tm.r, d.DropFrozen(tm.r)); err != nil {
 		return err
 	}
+
 	var preview Preview
 	preview.AddEntryChanges(tm.r, tm, d)
 	tm.log = slices.Concat(tm.log, preview.Warnings, preview.Doubts)
 	tm.r.Revisions = slices.Insert(tm.r.Revisions, 0, v)
+
 	v.State = history.Unproven
 	switch {
 	case !v.HasBatch():
@@ -136,6 +138,7 @@ func (tm *team) storeAndSend(d *Delivery, c command) error {
 		v.Batch = &wire.Batch{ID: v.BatchID(), About: v.Selection().About(v.Mark())}
 		tm.send(d)
 	}
+
 	return nil
 }
 
@@ -146,29 +149,35 @@ func (tm *team) send(d *Delivery) {
 	var preview Preview
 	preview.AddExceptions(r, d)
 	tm.log = slices.Concat(tm.log, preview.Warnings, preview.Doubts)
+
 	for _, m := range d.Machines {
 		o := wire.OrderRecord{State: wire.OrderWaiting, Release: new(v.Mark()), Window: d.Content.Work.Window, Basis: d.Basis(r, m)}
 		o.Batch = v.BatchID()
 		if d.CatchesUp {
 			o.Batch += fmt.Sprint("-", len(tm.secrets))
 		}
+
 		o.ID = o.Batch
 		if d.Continues != nil {
 			o.ID += fmt.Sprint(".r", len(tm.secrets))
 		}
+
 		if label, _ := releasestate.Window(m.Labels); d.TakesLabelWindow(r, m) {
 			o.Window = cmp.Or(label, o.Window)
 		}
+
 		entry, err := tm.seal(v, m, o.Basis)
 		if err != nil {
 			tm.logf("%s %s", m.Name, fault.CodeOf(err))
 			continue
 		}
+
 		tm.secrets[m.ID+o.ID] = entry
 		list := &m.Report.Orders
 		if o.Release.Number == m.Installed(r.Name).Number {
 			list = &m.Report.Repeats
 		}
+
 		*list = append(slices.DeleteFunc(*list, func(old wire.OrderRecord) bool { return old.Release.Number == o.Release.Number }), o)
 		tm.logf("%s %s %s %s", m.Name, cmp.Or(v.Version, "leaves"), secretOf(entry), o.Window)
 		if tm.onOrder != nil {
@@ -210,6 +219,7 @@ func (tm *team) finish(m *history.Machine, exit int) {
 	if len(waiting) == 0 {
 		return
 	}
+
 	last := slices.MaxFunc(waiting, func(x, y wire.OrderRecord) int { return cmp.Compare(x.Release.Number, y.Release.Number) })
 	eachOrder(m, func(o *wire.OrderRecord) {
 		if o.ID == last.ID {
@@ -217,19 +227,23 @@ func (tm *team) finish(m *history.Machine, exit int) {
 			o.ClaimedAt, o.StartedAt = new(wire.Time), new(wire.Time)
 		}
 	})
+
 	if v := tm.r.RevisionOf(last); v != nil && v.State == history.Unproven {
 		v.State = history.Good
 		if exit != 0 {
 			tm.end(v, history.Failed)
 		}
 	}
+
 	if exit != 0 {
 		return
 	}
+
 	has := wire.MachineRelease{ReleaseMark: *last.Release, Entry: m.Installed(tm.r.Name).Entry}
 	if last.Basis != nil {
 		has.Entry = max(has.Entry, last.Basis.Entry)
 	}
+
 	m.Report.Has = slices.DeleteFunc([]wire.MachineRelease{has}, wire.MachineRelease.Removes)
 	m.Report.Orders = slices.DeleteFunc(m.Report.Orders, func(o wire.OrderRecord) bool { return o.Release.Number <= has.Number })
 	m.Report.Repeats = nil

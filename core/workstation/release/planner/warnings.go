@@ -24,6 +24,7 @@ func WindowNotes(r *history.Release, work orderspec.Work, machines []*history.Ma
 		notes = append(notes,
 			"the time of day in --not-before does not apply to machines that come online or join later; to restrict them too, use --window 02:00-04:00")
 	}
+
 	all := r.Candidates()
 	for _, m := range machines {
 		if _, has := m.Labels[releasestate.WindowLabel]; has {
@@ -33,6 +34,7 @@ func WindowNotes(r *history.Release, work orderspec.Work, machines []*history.Ma
 			return append(notes, fmt.Sprintf("%s has --window %s, but these orders have no window", v.Mark(), v.Content.Work.Window))
 		}
 	}
+
 	return notes
 }
 

@@ -16,6 +16,7 @@ func TestWarningsOfPublication(t *testing.T) { // R53
 		}
 		return []int{len(WindowNotes(r, orderspec.Work{}, r.Machines)), len(DowngradeNotes(r, &preview))}
 	}
+
 	ask(t, "", question, stories{
 		"a first version":      {"", "[0 0]"},
 		"a forgotten window":   {"publish v1 --window=sun; install", "[1 0]"},

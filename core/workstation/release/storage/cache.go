@@ -84,6 +84,7 @@ func (c documentCache) match(objects []history.Object, listing map[string]depot.
 			c = nil
 		}
 	}
+
 	valid = documentCache{}
 	for _, o := range objects {
 		if d, known := c[o.Name]; known && d.standsFor(o, listing[o.Name]) {
@@ -93,6 +94,7 @@ func (c documentCache) match(objects []history.Object, listing map[string]depot.
 			lacking = append(lacking, o)
 		}
 	}
+
 	return valid, lacking
 }
 
@@ -108,6 +110,7 @@ func (s *Shelf) fetch(ctx context.Context, releases []*history.Release) error {
 			defer s.saveCache(r.Name) // even after a failure, so that the next command need not download everything again
 		}
 	}
+
 	return s.download(ctx, lacking, func(o history.Object, file teamlist.File) error {
 		signer, err := file.Signer()
 		if err == nil {
@@ -138,6 +141,7 @@ func cachedDocuments[T history.Document](s *Shelf, objects []history.Object, par
 		if !exists || cached.Signer == "" {
 			continue
 		}
+
 		if _, known := parsed[o]; !known {
 			doc, err := parseDocument[T](s.Team.Chain.Identity, o, cached.File, cached.Signer)
 			if err != nil {
@@ -146,8 +150,10 @@ func cachedDocuments[T history.Document](s *Shelf, objects []history.Object, par
 			}
 			parsed[o] = doc
 		}
+
 		docs = append(docs, parsed[o])
 	}
+
 	return docs
 }
 

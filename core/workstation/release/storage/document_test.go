@@ -41,9 +41,11 @@ func TestDocumentCountsOnlyUnderItsOwnName(t *testing.T) { // R53
 	if parsed, valid := history.ParseObject(own.Name); !valid || parsed != own {
 		t.Fatalf("%s is parsed as %+v", own.Name, parsed)
 	}
+
 	if s, err := OpenDocument[history.VersionDoc](testTeam, own, file); err != nil || s.Doc.Version != "v4" {
 		t.Fatalf(`got Doc %v, error %v; want Doc.Version = "v4" and no error`, s.Doc, err)
 	}
+
 	for what, name := range map[string]string{
 		"release": strings.Replace(own.Name, "/till/", "/other/", 1),
 		"number":  strings.Replace(own.Name, ".7.", ".8.", 1),
@@ -55,9 +57,11 @@ func TestDocumentCountsOnlyUnderItsOwnName(t *testing.T) { // R53
 			t.Errorf("the document counts with another %s", what)
 		}
 	}
+
 	if _, err := OpenDocument[history.VersionDoc]("sha256:other", own, file); err == nil {
 		t.Error("the document counts for another team")
 	}
+
 	changed := teamlist.File(strings.Replace(string(file), "v4", "v5", 1))
 	if _, err := OpenDocument[history.VersionDoc](testTeam, own, changed); err == nil {
 		t.Error("a changed document counts")
@@ -68,6 +72,7 @@ func FuzzDocument(f *testing.F) {
 	text, _ := json.Marshal(history.VersionDoc{Header: testHeader, Version: "v4"})
 	f.Add("releases/till/files.7.0", text)
 	f.Add("releases/../version.-1.x.y", []byte(`{"number":"7"}`))
+
 	f.Fuzz(func(t *testing.T, name string, text []byte) {
 		if o, valid := history.ParseObject(name); valid && (o.Number <= 0 || !strings.HasPrefix(name, history.ShelfPrefix+o.Release+"/")) {
 			t.Errorf("%q is parsed as %+v", name, o)

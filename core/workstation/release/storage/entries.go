@@ -63,10 +63,12 @@ func (s *EntrySet) ReadCopies(ctx context.Context) error {
 	if s.copies != nil {
 		return nil
 	}
+
 	docs, err := readDocuments[history.CopiesDoc](ctx, s.shelf, s.acceptedObjects(history.KindCopies))
 	if err != nil {
 		return err
 	}
+
 	s.copies = map[string]*wire.OrderEach{}
 	s.recent = map[string]*wire.OrderEach{}
 	for _, d := range docs {
@@ -78,6 +80,7 @@ func (s *EntrySet) ReadCopies(ctx context.Context) error {
 			maps.Copy(s.recent, d.Doc.Copies)
 		}
 	}
+
 	return nil
 }
 
@@ -86,14 +89,17 @@ func (s *EntrySet) ReadEntries(ctx context.Context) error {
 	if s.ByName != nil {
 		return nil
 	}
+
 	docs, err := readDocuments[history.EntriesDoc](ctx, s.shelf, s.acceptedObjects(history.KindEntries))
 	if err != nil {
 		return err
 	}
+
 	if begun := s.release.Revision(s.Entries); begun != nil && len(docs) < begun.EntryParts {
 		return fault.New(fault.Refused, history.CodeMissing, "the depot is missing per-machine files for %s", begun.Mark()).
 			WithSteps(remedy.Fix("restore the depot, or publish a new version with --each"))
 	}
+
 	slices.SortFunc(docs, func(x, y history.SignedDoc[history.EntriesDoc]) int { return y.Doc.At.Compare(x.Doc.At) })
 	entries := map[string]history.Entry{}
 	for _, d := range docs {
@@ -106,6 +112,7 @@ func (s *EntrySet) ReadEntries(ctx context.Context) error {
 		}
 		maps.Copy(entries, part)
 	}
+
 	s.ByName = entries
 	return nil
 }
@@ -134,10 +141,12 @@ func (s *EntrySet) AddMissing(ctx context.Context, dir batch.EachDir) (changed m
 	if err := s.ReadEntries(ctx); err != nil {
 		return nil, err
 	}
+
 	files, err := os.ReadDir(string(dir))
 	if err != nil {
 		return nil, fault.Usagef("cannot use --each: %w", err)
 	}
+
 	size := 0
 	changed = map[string][]byte{}
 	for _, file := range files {
@@ -145,11 +154,13 @@ func (s *EntrySet) AddMissing(ctx context.Context, dir batch.EachDir) (changed m
 		if !orderspec.IsEntryName(name) || (orderspec.IsStray(name) && s.release.MachineNamed(name) == nil) {
 			continue
 		}
+
 		if orderspec.IsLabelEntry(name) { // without rings, a relabeled machine would not get its new file
 			if err := s.release.RequireRings("the per-machine file " + name); err != nil {
 				return nil, err
 			}
 		}
+
 		archive, err := dir.Archive(name, s.EachName)
 		if err != nil && !s.release.HasMachineFor(name) {
 			s.shelf.Client.Progress.Notef("fleet: skipping %s, which is not a valid machine name: %s", name, err)
@@ -158,9 +169,11 @@ func (s *EntrySet) AddMissing(ctx context.Context, dir batch.EachDir) (changed m
 		if err != nil {
 			return nil, err
 		}
+
 		if size += len(archive); size > maxEntriesBytes {
 			return nil, fault.Usagef("the per-machine files in %s total more than %d MiB", string(dir), maxEntriesBytes>>20)
 		}
+
 		if known, has := s.ByName[name]; !has {
 			s.ByName[name] = history.Entry{Archive: archive, Digest: rand.Text()}
 			s.Added[name] = s.ByName[name]
@@ -168,6 +181,7 @@ func (s *EntrySet) AddMissing(ctx context.Context, dir batch.EachDir) (changed m
 			changed[name] = archive
 		}
 	}
+
 	return changed, nil
 }
 
@@ -177,6 +191,7 @@ func (s *EntrySet) SealedEntry(ctx context.Context, to batch.EachReceiver) (each
 	if err := s.ReadCopies(ctx); err != nil {
 		return nil, "", err
 	}
+
 	name, chosen, err := s.release.ChooseCopy(history.CopySearch{
 		Set:      s.SetID,
 		Name:     to.Name,
@@ -188,6 +203,7 @@ func (s *EntrySet) SealedEntry(ctx context.Context, to batch.EachReceiver) (each
 			return s.ByName, err
 		},
 	})
+
 	switch {
 	case err != nil:
 		return nil, "", err
@@ -196,6 +212,7 @@ func (s *EntrySet) SealedEntry(ctx context.Context, to batch.EachReceiver) (each
 	case chosen == history.AdmissionCopy:
 		return s.recent[copyTag(to.OneTime, name)], name, nil
 	}
+
 	each, err = s.sealCopy(to.AudienceKey, name)
 	return each, name, err
 }
@@ -240,6 +257,7 @@ func (s *EntrySet) Store(ctx context.Context) error {
 			return err
 		}
 	}
+
 	r := s.release
 	for _, part := range inParts(s.Added, func(e history.Entry) int { return len(e.Archive) }) {
 		sealed, err := Seal(s.shelf, part)
@@ -254,6 +272,7 @@ func (s *EntrySet) Store(ctx context.Context) error {
 			return err
 		}
 	}
+
 	clear(s.Added)
 	for _, part := range inParts(s.newCopies, func(e *wire.OrderEach) int { return len(e.Sealed) }) {
 		if err := WriteDocument(ctx, s.shelf, r, history.CopiesDoc{
@@ -264,6 +283,7 @@ func (s *EntrySet) Store(ctx context.Context) error {
 			return err
 		}
 	}
+
 	clear(s.newCopies)
 	return nil
 }

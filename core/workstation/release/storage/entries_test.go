@@ -34,6 +34,7 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 			t.Fatal(err)
 		}
 	}
+
 	teamKey, err := depot.NewKey()
 	must(err)
 	jobKey, err := depot.NewKey()
@@ -45,6 +46,7 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 		Team: &teamdir.View{Chain: &teamdir.ChainView{Identity: testTeam, Key: teamKey.Reader()}}}
 	r := &history.Release{Name: "till"}
 	set := history.SetID{Entries: 7, EachName: "secrets"}
+
 	memberWrites := func(h history.Header, doc any) {
 		text, err := json.Marshal(doc)
 		must(err)
@@ -56,6 +58,7 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 		store.files[o.Name] = file
 		r.Objects = append(r.Objects, o)
 	}
+
 	memberSeals := func(audienceKey order.AudienceKey, digest string) {
 		h := s.Header(history.KindCopies, r.Name, set.Entries)
 		memberWrites(h, history.CopiesDoc{
@@ -64,6 +67,7 @@ func TestJobPassesOnEntryOfAdmissionFor24Days(t *testing.T) { // R53
 			Copies: map[string]*wire.OrderEach{copyTag(audienceKey, "kiosk"): {Name: set.EachName, Digest: digest}},
 		})
 	}
+
 	kiosk := batch.EachReceiver{Name: "kiosk", AudienceKey: order.AudienceKey{Audience: "own"}, OneTime: order.AudienceKey{Audience: "admission"}}
 	jobGets := func(want string) {
 		t.Helper()

@@ -86,6 +86,7 @@ func (s *Shelf) digestFor(r *history.Release, skipped []history.Object) string {
 	h := sha256.New()
 	keys, _ := json.Marshal(r.Rights.Keys) // cannot fail
 	fmt.Fprintln(h, s.Team.Chain.Pin, s.Team.Revision, string(keys))
+
 	var line []byte
 	for _, o := range skipped {
 		item := s.listing[o.Name]
@@ -94,6 +95,7 @@ func (s *Shelf) digestFor(r *history.Release, skipped []history.Object) string {
 		line = binary.AppendVarint(line, item.At.UnixNano())
 		h.Write(line)
 	}
+
 	return fmt.Sprintf("%x", h.Sum(nil))
 }
 
@@ -112,9 +114,11 @@ func (s *Shelf) ReadForListing(ctx context.Context, names []string) ([]*history.
 		s.Memory = newMemory(s.Client)
 		releases, err = s.Read(ctx, names)
 	}
+
 	for _, r := range releases {
 		s.updateExcerpt(r)
 	}
+
 	return releases, err
 }
 
@@ -124,11 +128,13 @@ func (s *Shelf) applyExcerpt(r *history.Release) {
 	if s.excerpts == nil {
 		return
 	}
+
 	e := new(excerpt)
 	path, err := cachePath(s.Client, r.Name+excerptSuffix)
 	if err != nil || !readJSON(path, maxCacheBytes, e) {
 		return
 	}
+
 	var kept []history.Object
 	e.skipped = make([]history.Object, 0, len(r.Objects))
 	for _, o := range r.Objects {
@@ -138,10 +144,12 @@ func (s *Shelf) applyExcerpt(r *history.Release) {
 			kept = append(kept, o)
 		}
 	}
+
 	if e.Digest != s.digestFor(r, e.skipped) {
 		s.removeExcerpt(r.Name)
 		return
 	}
+
 	r.Objects = kept
 	s.cached[r.Name] = e.Documents
 	s.excerpts[r.Name] = e
@@ -153,10 +161,12 @@ func (s *Shelf) updateExcerpt(r *history.Release) {
 	if !r.HasOldDocuments() || len(r.Gaps) > 0 || slices.ContainsFunc(r.Revisions, isUnreadable) {
 		return
 	}
+
 	stays, allowed := r.PlanPruning(history.MostGood, true)
 	if !allowed || !stays.NeedsIndex {
 		return
 	}
+
 	e := &excerpt{Head: r.Head(), Missing: missingNumbers(r), Documents: maps.Clone(s.cached[r.Name])}
 	for _, v := range stays.Documents {
 		e.Kept = append(e.Kept, v.Number)
@@ -164,15 +174,18 @@ func (s *Shelf) updateExcerpt(r *history.Release) {
 			e.Usable = append(e.Usable, v.Number)
 		}
 	}
+
 	if earlier := s.excerpts[r.Name]; earlier != nil {
 		e.skipped = slices.Clone(earlier.skipped)
 	}
+
 	for _, o := range r.Objects {
 		if e.skips(o) {
 			e.skipped = append(e.skipped, o)
 			delete(e.Documents, o.Name)
 		}
 	}
+
 	slices.SortFunc(e.skipped, func(a, b history.Object) int { return strings.Compare(a.Name, b.Name) }) // as in a listing
 	e.Digest = s.digestFor(r, e.skipped)
 	saveJSON(s.Client, r.Name+excerptSuffix, e)

@@ -21,6 +21,7 @@ func TestExcerptFitsOnlyWhileNothingNeedsOldVersions(t *testing.T) { // R53
 			r.Machines[0].Report.Orders = []wire.OrderRecord{{State: state, Release: new(mark(skipped))}}
 		}
 	}
+
 	for name, c := range map[string]struct {
 		change func(*history.Release)
 		want   bool

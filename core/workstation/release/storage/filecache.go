@@ -80,6 +80,7 @@ func (c fileCache) trim(limit int64) {
 			copies = append(copies, info)
 		}
 	}
+
 	slices.SortFunc(copies, func(a, b fs.FileInfo) int { return b.ModTime().Compare(a.ModTime()) })
 	for _, info := range copies {
 		limit -= info.Size()

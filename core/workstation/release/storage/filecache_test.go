@@ -24,6 +24,7 @@ func TestPublisherKeepsItsLatestUploads(t *testing.T) {
 		}
 		os.Chtimes(cache.path(name), time.Time{}, time.Now().Add(-age))
 	}
+
 	for _, c := range []struct {
 		limit int64
 		name  string

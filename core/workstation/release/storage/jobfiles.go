@@ -23,10 +23,12 @@ func (s *Shelf) SealFilesForJobs(r *history.Release, v *history.Revision) ([]byt
 	if len(readers) == 0 {
 		return nil, nil
 	}
+
 	text, err := json.Marshal(v.Content.Files)
 	if err != nil {
 		return nil, err
 	}
+
 	return depot.Seal(slices.Compact(slices.Sorted(slices.Values(readers))), text)
 }
 
@@ -48,15 +50,18 @@ func (s *Shelf) UploadedFiles(r *history.Release, v *history.Revision) *depot.Ke
 	if err != nil || uploader == nil || uploader.Signer != own.Fingerprint {
 		return nil
 	}
+
 	files := s.openOwnFiles(uploader)
 	if files == nil {
 		return nil
 	}
+
 	for piece := range files.MACs {
 		if _, isListed := s.listing[fmt.Sprint(files.Prefix, piece)]; !isListed {
 			return nil
 		}
 	}
+
 	return files
 }
 

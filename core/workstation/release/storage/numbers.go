@@ -39,15 +39,18 @@ func writeNumbers(client *batch.Client, releases []*history.Release) error {
 	if err != nil {
 		return err
 	}
+
 	numbers := maps.Clone(before)
 	for _, r := range releases {
 		if r.Head() != 0 {
 			numbers[r.Name] = r.NumberToRemember(numbers[r.Name])
 		}
 	}
+
 	if maps.Equal(before, numbers) {
 		return nil
 	}
+
 	text, _ := json.Marshal(numbers) // cannot fail
 	return durable.WriteFile(path, text, 0o600)
 }

@@ -24,32 +24,39 @@ func (s *Shelf) Read(ctx context.Context, names []string) ([]*history.Release, e
 	if err != nil {
 		return nil, err
 	}
+
 	remembered, _, err := ReadNumbers(client)
 	if err != nil {
 		return nil, err
 	}
+
 	report, err := client.Results.Releases(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	machines, err := readMachines(client.Plane, report)
 	if err != nil {
 		return nil, err
 	}
+
 	absent, err := readAbsent(client, machines)
 	if err != nil {
 		return nil, err
 	}
+
 	objects, err := s.List(ctx, names...)
 	if err != nil {
 		return nil, err
 	}
+
 	now := time.Now()
 	seen := history.Sightings(remembered, machines, report, now)
 	objects = slices.DeleteFunc(objects, func(o history.Object) bool { return history.IsAhead(o.Number, now) })
 	if len(names) == 0 {
 		names = namesIn(objects, seen)
 	}
+
 	keys := history.NewRights(accepted.Keys, client.Plane.Team().List.Former, history.ListedKeys(accepted), now)
 	var releases []*history.Release
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
@@ -63,19 +70,24 @@ func (s *Shelf) Read(ctx context.Context, names []string) ([]*history.Release, e
 		s.applyExcerpt(r)
 		releases = append(releases, r)
 	}
+
 	if err := s.fetch(ctx, releases); err != nil {
 		return nil, err
 	}
+
 	for _, r := range releases {
 		s.openVersions(r)
 		r.Gaps = slices.DeleteFunc(r.FindGaps(seen, report), s.excerpts[r.Name].explains)
 	}
+
 	if err := judgeReleases(ctx, s, releases); err != nil {
 		return nil, err
 	}
+
 	for _, r := range releases {
 		r.ResolveClashes()
 	}
+
 	slices.SortStableFunc(releases, func(x, y *history.Release) int { return cmp.Compare(x.First(), y.First()) })
 	return releases, nil
 }
@@ -102,12 +114,14 @@ func readMachines(p *localstate.Plane, report wire.ReleaseReport) (machines []*h
 		if entry.ID == "" {
 			continue
 		}
+
 		audienceKey, err := p.Machines().AudienceKey(row.ID)
 		if err != nil {
 			return nil, err
 		}
 		machines = append(machines, &history.Machine{ID: entry.ID, Name: entry.Name, Labels: entry.Labels, Report: row, AudienceKey: audienceKey.Value})
 	}
+
 	slices.SortFunc(machines, func(x, y *history.Machine) int {
 		return cmp.Or(nameset.Compare(x.Name, y.Name), cmp.Compare(x.ID, y.ID))
 	})
@@ -136,9 +150,11 @@ func (s *Shelf) openVersions(r *history.Release) {
 	for _, index := range indexes {
 		r.Indexes = append(r.Indexes, index.Doc)
 	}
+
 	for _, doc := range versions {
 		r.AddRevision(doc)
 	}
+
 	r.DropFalseRemovals()
 	for _, doc := range verdicts {
 		r.AddVerdict(doc)
@@ -153,6 +169,7 @@ func (s *Shelf) openBodies(r *history.Release) {
 	if len(r.Revisions) > history.KeptRevisions && s.hasNoKeys() {
 		noKey = s.noKeyError()
 	}
+
 	for i, v := range slices.Backward(r.Revisions) { // a promotion needs the body of its version
 		v.Base = r.Revision(v.Promotes)
 		if noKey != nil && i >= history.KeptRevisions {

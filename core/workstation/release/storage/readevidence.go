@@ -44,14 +44,17 @@ func judgeReleases(ctx context.Context, s *Shelf, releases []*history.Release) (
 			names = append(names, v.BatchName())
 		}
 	}
+
 	if e.batches, err = e.client.Client.LookUpBatches(ctx, names); err != nil {
 		return err
 	}
+
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(QuestionsAtOnce)
 	for _, r := range releases {
 		group.Go(func() error { return e.judgeWithPlane(ctx, r) })
 	}
+
 	return group.Wait()
 }
 
@@ -84,6 +87,7 @@ func (e *evidenceReader) verifyClaim(ctx context.Context, v *history.Revision) (
 	if v.Claim == nil {
 		return nil
 	}
+
 	doc := v.Claim.Doc
 	proving := v.ProvingOrders(doc.Round)
 	for _, result := range doc.Results[:min(len(doc.Results), history.MaxResults)] {
@@ -94,6 +98,7 @@ func (e *evidenceReader) verifyClaim(ctx context.Context, v *history.Revision) (
 			break
 		}
 	}
+
 	return verified
 }
 
@@ -110,36 +115,43 @@ func (e *evidenceReader) read(ctx context.Context, r *history.Release, v *histor
 	if err != nil || live == nil {
 		return err
 	}
+
 	found.Batch = live
 	if state := r.Judge(v, *found).State; (state != history.Unproven && state != history.Undecided) || live.Counts.Succeeded+live.Counts.Failed == 0 {
 		return nil
 	}
+
 	proving := v.ProvingOrders(live.Round)
 	err = e.client.Results.EachOrder(ctx, wire.OrderFilter{Batch: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
 		found.Failure = found.Failure || (o.Failed() && !releasestate.HasExpired(&o))
 		if !slices.Contains(proving, o.ID) {
 			return nil
 		}
+
 		found.Orders++
 		found.Success = found.Success || o.Succeeded()
 		hasProofs := found.Signed.Successes() >= v.ProofsNeeded()+spareProofs
 		if hasProofs && live.State != wire.BatchFailed {
 			return errEnough
 		}
+
 		neededSuccess := o.Succeeded() && o.Settled() && !hasProofs
 		neededFailure := o.Failed() && found.Signed.Failures() < max(v.FailureLimit(), 1)
 		isNews := neededSuccess || neededFailure
 		if !isNews || o.Exit == nil {
 			return nil
 		}
+
 		if result := (history.SignedResult{Machine: o.Machine, Order: o.ID, Exit: *o.Exit, Proof: o.Proof}); e.isSignedByTeam(ctx, result) {
 			found.Signed.Add(result)
 		}
+
 		return nil
 	})
 	if errors.Is(err, errEnough) {
 		return nil
 	}
+
 	return err
 }
 
@@ -159,12 +171,15 @@ func (e *evidenceReader) verifyResult(ctx context.Context, result history.Signed
 	if !wire.IsMachineID(result.Machine) {
 		return false
 	}
+
 	if entry, _ := p.Entries().Get(result.Machine); entry.ID == "" {
 		return false
 	}
+
 	key, err := p.Machines().Key(result.Machine)
 	if err == nil && key == "" && e.client.OpenAdmitted(ctx, result.Machine) == nil { // it may have joined since, and left its keys at the plane
 		key, err = p.Machines().Key(result.Machine)
 	}
+
 	return err == nil && key != "" && order.Result{Machine: result.Machine, Order: result.Order, Exit: result.Exit}.SignedBy(key, result.Proof)
 }

@@ -28,6 +28,7 @@ func readerOf(t *testing.T, entries string, o wire.OrderRecord) *evidenceReader 
 		json.NewEncoder(w).Encode(wire.Orders{Schema: wire.SchemaOrders, Orders: []wire.OrderRecord{o}})
 	}))
 	t.Cleanup(server.Close)
+
 	roots := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
 	env := map[string]string{"HOME": t.TempDir()}
 	dirs := localstate.DirsOf(func(name string) string { return env[name] })
@@ -35,15 +36,18 @@ func readerOf(t *testing.T, entries string, o wire.OrderRecord) *evidenceReader 
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	stored, _ := filepath.Glob(env["HOME"] + "/.local/state/fleet/planes/*/plane.json")
 	if err := os.WriteFile(filepath.Join(filepath.Dir(stored[0]), "team-machines.json"), []byte(entries), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	client, err := planeclient.New(planeclient.Options{URL: server.URL, RootsPEM: roots})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { client.Close() })
+
 	finder := &batch.Finder{Plane: p, Client: client, Results: batch.NewResults(p, client)}
 	return &evidenceReader{client: &batch.Client{Finder: finder}, proven: map[history.SignedResult]bool{}}
 }
@@ -73,15 +77,18 @@ func TestOnlyResultsSignedByTeamMachinesCount(t *testing.T) { // R53
 		if c.signer != nil {
 			o.Proof, _ = order.Result{Machine: machine, Order: o.ID}.Prove(c.signer, order.Ticket{})
 		}
+
 		e := readerOf(t, c.entries, o)
 		if err := e.client.Plane.Machines().KeepKey(machine, c.known); err != nil {
 			t.Fatal(err)
 		}
+
 		e.batches = map[wire.BatchName]*wire.Batch{v.BatchName(): {ID: v.BatchID(), State: wire.BatchDone, Counts: wire.BatchCounts{Succeeded: 1}}}
 		var found history.Evidence
 		if err := e.read(t.Context(), r, v, &found); err != nil || len(found.Signed) != c.want {
 			t.Errorf("%s: got %d results from the plane, error %v; want %d", name, len(found.Signed), err, c.want)
 		}
+
 		claimed := []history.SignedResult{{Machine: machine, Order: o.ID, Proof: o.Proof}}
 		v.Claim = &history.SignedVerdict{Doc: history.VerdictDoc{State: history.Good, Results: claimed}}
 		if got := e.verifyClaim(t.Context(), v); len(got) != c.want {

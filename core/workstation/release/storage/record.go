@@ -37,24 +37,29 @@ func (s *Shelf) SignVerdict(ctx context.Context, r *history.Release, v *history.
 	if err != nil {
 		return err
 	}
+
 	doc.Header = s.Header(history.KindVerdict, r.Name, v.Number)
 	doc.At = time.Now().UTC()
 	earlier := v.Claim
 	if r.Rights.WasFull(own.Fingerprint) {
 		earlier = v.Verdict
 	}
+
 	if earlier != nil { // its signer's clock may be ahead
 		doc.At = history.Later(doc.At, earlier.Doc.At.Add(time.Millisecond))
 		doc.Round = earlier.Doc.Round
 	}
+
 	if v.Batch != nil {
 		doc.Round = v.Batch.Round
 	} else if v.Claim != nil {
 		doc.Round = max(doc.Round, v.Claim.Doc.Round)
 	}
+
 	if err := WriteDocument(ctx, s, r, doc, fmt.Sprintf("that %s is %s", v.Mark(), doc.State)); err != nil {
 		return err
 	}
+
 	r.AddVerdict(history.SignedDoc[history.VerdictDoc]{Doc: doc, Signer: own.Fingerprint})
 	v.State = doc.State
 	v.VouchedBy = ""

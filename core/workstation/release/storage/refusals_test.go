@@ -76,6 +76,7 @@ func TestJobReadsOnlyFilesOfItsOwnVersion(t *testing.T) { // R53
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s := &Shelf{Team: new(teamdir.View), Client: &batch.Client{Depot: &localstate.Depot{Key: key}}}
 	job := wire.Signer{Fingerprint: "job", OrdersOnly: true, Limits: &wire.SignerLimits{Releases: []string{"till"}}}
 	r := &history.Release{Name: "till", Rights: history.Rights{Keys: []teamlist.Key{{Signer: job}, {Signer: wire.Signer{Fingerprint: "member"}}}}}

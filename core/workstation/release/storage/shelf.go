@@ -52,6 +52,7 @@ func (s *Shelf) List(ctx context.Context, releases ...string) (objects []history
 	if len(releases) == 1 {
 		prefix += releases[0] + "/"
 	}
+
 	items, err := s.Store.List(ctx, prefix)
 	s.listing = make(map[string]depot.ShelfItem, len(items))
 	objects = make([]history.Object, 0, len(items))
@@ -61,6 +62,7 @@ func (s *Shelf) List(ctx context.Context, releases ...string) (objects []history
 			s.listing[o.Name] = item
 		}
 	}
+
 	return objects, localstate.DepotFault(err)
 }
 
@@ -74,11 +76,13 @@ func readDocuments[T history.Document](ctx context.Context, s *Shelf, objects []
 		}
 		return err
 	})
+
 	for _, o := range objects {
 		if doc, valid := opened[o]; valid {
 			docs = append(docs, doc)
 		}
 	}
+
 	return docs, err
 }
 
@@ -114,30 +118,37 @@ func (s *Shelf) WriteText(ctx context.Context, r *history.Release, h history.Hea
 	if err != nil {
 		return err
 	}
+
 	own, err := s.OwnKey(r)
 	if err != nil {
 		return err
 	}
+
 	key := s.Client.Key
 	if touch, _ := key.NeedsTouch(); touch { // OwnKey has reported the error
 		s.Client.Progress.Notef("touch your security key to sign %s", what)
 	}
+
 	file, err := teamlist.Sign(text, key)
 	if err != nil {
 		return err
 	}
+
 	o := h.ObjectOf(file, own.Fingerprint)
 	store := s.Store
 	if o.Kind == history.KindVersion || o.Kind == history.KindEntries {
 		store = depot.SealedUnder(store, string(s.Team.Chain.Pin))
 	}
+
 	if err := store.Put(ctx, room, o.Name, file, time.Time{}); err != nil {
 		return localstate.DepotFault(fmt.Errorf("cannot store %s: %w", what, err))
 	}
+
 	r.Objects = append(r.Objects, o)
 	if cache := s.cached[r.Name]; cache != nil && isCacheable(o) {
 		cache[o.Name] = cachedDocument{File: file, Signer: own.Fingerprint}
 	}
+
 	return nil
 }
 
@@ -146,17 +157,21 @@ func (s *Shelf) Remove(ctx context.Context, r *history.Release, objects []histor
 	if len(objects) == 0 {
 		return nil
 	}
+
 	room, err := s.Room(ctx)
 	if err != nil {
 		return err
 	}
+
 	if err := depot.DeleteMany(ctx, s.Store, room, namesOfObjects(objects)); err != nil {
 		return localstate.DepotFault(err)
 	}
+
 	removed := map[history.Object]bool{}
 	for _, o := range objects {
 		removed[o] = true
 	}
+
 	r.Objects = slices.DeleteFunc(r.Objects, func(o history.Object) bool { return removed[o] })
 	return nil
 }
@@ -181,6 +196,7 @@ func (s *Shelf) OwnKey(r *history.Release) (teamlist.Key, error) {
 	if err != nil {
 		return teamlist.Key{}, err
 	}
+
 	fingerprint := ssh.FingerprintSHA256(public)
 	key, counts := teamlist.FindKey(r.Rights.Keys, fingerprint)
 	if !counts {
@@ -190,6 +206,7 @@ func (s *Shelf) OwnKey(r *history.Release) (teamlist.Key, error) {
 				localstate.PullStep,
 			)
 	}
+
 	return key, nil
 }
 

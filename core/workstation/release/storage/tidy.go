@@ -14,6 +14,7 @@ func (s *Shelf) Tidy(ctx context.Context, r *history.Release, usage *depot.Usage
 	if !r.IsComplete() {
 		return nil
 	}
+
 	err := s.WriteVerdicts(ctx, r)
 	switch {
 	case depot.IsFull(err):
@@ -24,6 +25,7 @@ func (s *Shelf) Tidy(ctx context.Context, r *history.Release, usage *depot.Usage
 	case err != nil:
 		return err
 	}
+
 	return s.RemoveUnneeded(ctx, r, r.GoodToKeep(usage))
 }
 
@@ -33,11 +35,13 @@ func (s *Shelf) RemoveUnneeded(ctx context.Context, r *history.Release, good int
 	if err != nil {
 		return err
 	}
+
 	isMember := history.IsFull(own.Signer)
 	stays, allowed := r.PlanPruning(good, isMember)
 	if !allowed {
 		return nil
 	}
+
 	var oldIndexes []history.Object
 	if stays.NeedsIndex {
 		oldIndexes, err = s.writeIndex(ctx, r, stays.Documents)
@@ -48,10 +52,12 @@ func (s *Shelf) RemoveUnneeded(ctx context.Context, r *history.Release, good int
 	} else if err != nil {
 		return err
 	}
+
 	unneeded := r.Unneeded(stays.WithFiles, stays.Documents)
 	if !isMember {
 		unneeded = slices.DeleteFunc(unneeded, func(o history.Object) bool { return !r.IsWrittenBy(o, own.Fingerprint) })
 	}
+
 	return s.Remove(ctx, r, append(unneeded, oldIndexes...))
 }
 

@@ -65,24 +65,29 @@ func New(n int) (_ *Host, err error) {
 			h.Close()
 		}
 	}()
+
 	// Create the directory directly in /tmp, because the path of a UNIX socket must be short.
 	if h.dir, err = os.MkdirTemp("/tmp", "fc"); err != nil {
 		return nil, fmt.Errorf("cannot create a directory for sockets: %w", err)
 	}
+
 	_, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		return nil, err
 	}
+
 	signer, err := ssh.NewSignerFromKey(key)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := h.ring.Add(agent.AddedKey{PrivateKey: key}); err != nil {
 		return nil, err
 	}
 	if h.agent, err = net.Listen("unix", filepath.Join(h.dir, "agent")); err != nil {
 		return nil, err
 	}
+
 	h.wg.Go(h.sign)
 	for i := range n {
 		one, err := start(fmt.Sprintf("hop-%d", i+1), signer.PublicKey())
@@ -92,6 +97,7 @@ func New(n int) (_ *Host, err error) {
 		h.list = append(h.list, one)
 		h.wg.Go(func() { one.accept(&h.wg) })
 	}
+
 	return h, nil
 }
 
@@ -158,9 +164,11 @@ func (h *Host) await(ctx context.Context, get func() (string, bool)) string {
 		got, ok := get()
 		changed := h.changed
 		h.mu.Unlock()
+
 		if ok {
 			return got
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -249,10 +257,12 @@ func start(id string, who ssh.PublicKey) (*hop, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	signer, err := ssh.NewSignerFromKey(key)
 	if err != nil {
 		return nil, err
 	}
+
 	one := &hop{id: id, key: signer.PublicKey(), conns: map[net.Conn]bool{}}
 	one.config = &ssh.ServerConfig{PublicKeyCallback: func(m ssh.ConnMetadata, k ssh.PublicKey) (*ssh.Permissions, error) {
 		one.mu.Lock()
@@ -263,6 +273,7 @@ func start(id string, who ssh.PublicKey) (*hop, error) {
 		}
 		return nil, nil
 	}}
+
 	one.config.AddHostKey(signer)
 	one.l, err = net.Listen("tcp", "127.0.0.1:0")
 	return one, err
@@ -327,10 +338,12 @@ func (o *hop) serve(c net.Conn) {
 		return
 	}
 	defer conn.Close()
+
 	_ = c.SetDeadline(time.Time{})
 	go ssh.DiscardRequests(requests) // this goroutine ends when the connection closes
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	for ch := range channels {
 		// This is the payload of a request to open a direct-tcpip channel (RFC 4254, section 7.2).
 		var to struct {
@@ -343,22 +356,26 @@ func (o *hop) serve(c net.Conn) {
 			_ = ch.Reject(ssh.UnknownChannelType, "this server only forwards connections")
 			continue
 		}
+
 		wg.Go(func() {
 			far, err := net.DialTimeout("tcp", net.JoinHostPort(to.Host, strconv.Itoa(int(to.Port))), 10*time.Second)
 			if err != nil {
 				_ = ch.Reject(ssh.ConnectionFailed, err.Error())
 				return
 			}
+
 			if !o.keep(far) {
 				_ = ch.Reject(ssh.ConnectionFailed, "the server is shutting down")
 				return
 			}
 			defer o.forget(far)
+
 			near, requests, err := ch.Accept()
 			if err != nil {
 				return
 			}
 			defer near.Close()
+
 			go ssh.DiscardRequests(requests) // this goroutine ends when the channel closes
 			forward(near, far.(*net.TCPConn))
 		})

@@ -25,16 +25,19 @@ func main() {
 func run(args []string, in io.Reader, out io.Writer) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
+
 	var opts loopback.Options
 	if len(args) > 0 {
 		opts.SSHDConfig = fmt.Sprintf(
 			`SetEnv "HOME=%[1]s" "XDG_DATA_HOME=%[1]s/.local/share" "XDG_CONFIG_HOME=%[1]s/.config" "PATH=%[1]s/bin:/usr/bin:/bin:/usr/sbin:/sbin"`, args[0])
 	}
+
 	s, err := loopback.Start(ctx, opts)
 	if err != nil {
 		return err
 	}
 	defer s.Close()
+
 	fmt.Fprintln(out, s.User(), s.Port(), s.KeyPath(), s.HostKey())
 	io.Copy(io.Discard, in)
 	return nil

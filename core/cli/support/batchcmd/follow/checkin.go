@@ -33,16 +33,20 @@ func (s *watching) noteCheckIn(ctx context.Context, m *watched) {
 	if !isShown || s.said["check-in"] || !s.awaitsCheckIn(m) {
 		return
 	}
+
 	s.said["check-in"] = true
 	if !command.IsTerminal(s.Report.Notes().Stderr) {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, checkInWithin)
 	defer cancel()
+
 	row, pollsEvery, err := s.Machines.MachineAndPolling(ctx, m.ID)
 	if err != nil || row.LastCheckAgeS == nil { // a token may be unable to read machines
 		return
 	}
+
 	name := s.Report.Label(m.Machine)
 	if len(s.members) == 1 {
 		s.notef("fleet: waiting for %s to fetch the order (%s)", name, NextCheckIn(row, pollsEvery))

@@ -45,10 +45,12 @@ func TestWatchShowsNextCheckInOnce(t *testing.T) {
 			if tc.isTerminal {
 				c.Stderr = command.NewText(terminal{&screen})
 			}
+
 			w := Watch{Plane: f, Machines: checkedIn{}, Batch: "b", Report: NewReport(factory.CallOf(c), MachinesOf(members), false, false)}
 			if err := w.Run(t.Context(), members); err != nil {
 				t.Error(err)
 			}
+
 			if got := strings.Count(screen.String(), "waiting for m0 to fetch the order (next check-in in 12 s)"); got != tc.want {
 				t.Errorf("%s: the note appears %d times, want %d: %q", tc.name, got, tc.want, screen.String())
 			}

@@ -126,6 +126,7 @@ func (d *Depot) begin(ctx context.Context, machine, id, stream string) (*downloa
 	if err != nil {
 		return nil, err
 	}
+
 	origin := depot.Origin{Machine: machine}
 	if d.Signer != nil {
 		origin.Key, err = d.Signer(machine, record.Batch, id)
@@ -133,11 +134,13 @@ func (d *Depot) begin(ctx context.Context, machine, id, stream string) (*downloa
 			return nil, err
 		}
 	}
+
 	slots := d.Slots(machine, id, record.ExpiresAt.Time)
 	begun := &download{Depot: d, record: record, origin: origin, asked: time.Now(), next: depot.Object{Slot: slots[0], Stream: stream}}
 	if len(slots) > 1 {
 		begun.early = &slots[1]
 	}
+
 	return begun, nil
 }
 
@@ -156,6 +159,7 @@ func (d *download) get(ctx context.Context) ([]byte, error) {
 	if err == nil {
 		d.early = nil
 	}
+
 	return data, err
 }
 
@@ -165,9 +169,11 @@ func (d *Depot) print(ctx context.Context, one *fanout.One, id string, at int64)
 	if err != nil {
 		return err
 	}
+
 	stream.failing = func(err error) {
 		d.noted.Do(func() { one.Notef("fleet: %s; trying again", err) })
 	}
+
 	out := newOutputWriter(one, at)
 	for {
 		body, last, err := stream.read(ctx)
@@ -179,10 +185,12 @@ func (d *Depot) print(ctx context.Context, one *fanout.One, id string, at int64)
 		if err != nil {
 			return err
 		}
+
 		part, err := depot.ParsePart(body)
 		if err != nil {
 			return err
 		}
+
 		if err := out.write(part); err != nil || last {
 			return err
 		}
@@ -231,6 +239,7 @@ func (d *download) read(ctx context.Context) (body []byte, last bool, err error)
 	pauses := backoff.Pauses{First: 25 * time.Millisecond, Limit: 500 * time.Millisecond}
 	began := time.Now()
 	due := began
+
 	// A machine uploads its first output object when the order starts, so if that is missing, the order probably has no
 	// depot. An order with phases is the exception: it may have broken the network before that upload, and its undo
 	// will repair it.
@@ -245,6 +254,7 @@ func (d *download) read(ctx context.Context) (body []byte, last bool, err error)
 			}
 			return body, last, err
 		}
+
 		missing := errors.Is(err, depot.ErrMissing)
 		awaitsOrder = awaitsOrder || !missing // the outage may have delayed the machine too
 		if errors.Is(err, depot.ErrArriving) {
@@ -253,9 +263,11 @@ func (d *download) read(ctx context.Context) (body []byte, last bool, err error)
 		} else if d.orderRuns(ctx) && (awaitsOrder || d.record.Phase != "") {
 			due = time.Now()
 		}
+
 		if !missing && d.failing != nil && ctx.Err() == nil && time.Since(began) >= noteFailureAfter {
 			d.failing(err)
 		}
+
 		switch {
 		case ctx.Err() != nil:
 			return nil, false, ctx.Err()
@@ -269,6 +281,7 @@ func (d *download) read(ctx context.Context) (body []byte, last bool, err error)
 		default:
 			return nil, false, fmt.Errorf("the rest is not in the depot: %w", ErrNotUploaded)
 		}
+
 		if err := pauses.Wait(ctx); err != nil {
 			return nil, false, err
 		}

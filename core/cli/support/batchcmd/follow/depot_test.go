@@ -97,6 +97,7 @@ func TestHostileDepotCanOnlyWithhold(t *testing.T) {
 			s.objects[1] = s.seal(slot, 1, 4, "evil")
 		}
 	}
+
 	for name, c := range map[string]struct {
 		change  func(*shelf)
 		printed string
@@ -132,6 +133,7 @@ func TestUnsignedOutputIsRefusedOnceKeyIsRecorded(t *testing.T) { // R39
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s.recorded = key.Public()
 	var part depot.Part
 	part.Add(false, []byte("one "))

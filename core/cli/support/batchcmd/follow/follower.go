@@ -79,14 +79,17 @@ func (f *Follower) Until(ctx context.Context, enough func(wire.OrderRecord) bool
 				ended(o)
 			}
 		}
+
 		if !open {
 			return nil
 		}
+
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-time.After(f.untilDue()):
 		}
+
 		if err := f.poll(ctx); err != nil {
 			return err
 		}
@@ -121,9 +124,11 @@ func (f *Follower) poll(ctx context.Context) error {
 		f.failures = 0
 		return nil
 	}
+
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
+
 	failure := fault.Of(err)
 	switch failure.Exit {
 	case fault.Unreachable:
@@ -132,12 +137,14 @@ func (f *Follower) poll(ctx context.Context) error {
 	default:
 		return err
 	}
+
 	if f.failures > failuresTolerated {
 		return err
 	}
 	if !f.lost && !f.call.WantsJSON() {
 		f.call.Notef("fleet: %s; trying again", failure.Msg)
 	}
+
 	f.lost = true
 	return nil
 }
@@ -152,6 +159,7 @@ func (f *Follower) refresh(ctx context.Context) error {
 			sample = o
 		}
 	}
+
 	if len(unseen) > askedSingly {
 		filter := f.filter(sample, began)
 		err := f.plane.EachOrder(ctx, filter, func(o wire.OrderRecord, _ int) error {
@@ -164,6 +172,7 @@ func (f *Follower) refresh(ctx context.Context) error {
 			return err
 		}
 	}
+
 	for machine := range unseen { // the list of a batch omits an order that a retry has replaced
 		o, err := f.plane.Order(ctx, machine, f.Order(machine).ID)
 		if err != nil {
@@ -171,6 +180,7 @@ func (f *Follower) refresh(ctx context.Context) error {
 		}
 		f.update(o)
 	}
+
 	f.complete = began
 	return nil
 }
@@ -199,6 +209,7 @@ func (f *Follower) update(o wire.OrderRecord) (stored bool) {
 	if o.EndedAt != nil && o.EndedAt.After(f.latest.Time) {
 		f.latest = *o.EndedAt
 	}
+
 	o.Argv = known.Argv
 	*known = o
 	return true

@@ -91,14 +91,17 @@ func (l *Links) connect(ctx context.Context, one *fanout.One) (agent *reach.Agen
 	case <-ctx.Done():
 		return nil, nil, ctx.Err()
 	}
+
 	if err = l.checkWorthTrying(one); err == nil {
 		agent, err = l.via.AgentOf(sudo.Quietly(ctx), one)
 	}
 	if err == nil {
 		err = awaitReady(ctx, agent, l.needsSSH(one))
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.unreached[one.ID] = err != nil
 	l.reached[one.ID] = l.reached[one.ID] || err == nil
 	switch {
@@ -108,6 +111,7 @@ func (l *Links) connect(ctx context.Context, one *fanout.One) (agent *reach.Agen
 		l.first = agent
 		return agent, func() {}, nil
 	}
+
 	return agent, agent.Close, nil
 }
 
@@ -123,6 +127,7 @@ func (l *Links) checkWorthTrying(one *fanout.One) error {
 	if one.Link == nil || (l.needsSSH(one) && !one.Link.Sudo()) { // each failed sudo can send mail to root
 		return nil
 	}
+
 	p, err := one.Call.Factory.Plane()
 	switch {
 	case err != nil: // opening the link reports it
@@ -135,6 +140,7 @@ func (l *Links) checkWorthTrying(one *fanout.One) error {
 		return fault.New(fault.Unreachable, wire.CodeAuthFailed, "your last SSH login was refused").
 			WithSteps(remedy.Fix("to try again", "sessions", one.Label()))
 	}
+
 	return nil
 }
 
@@ -144,16 +150,20 @@ func awaitReady(ctx context.Context, agent *reach.Agent, isOnlyWay bool) error {
 	if isOnlyWay {
 		limit = onlyWayWithin
 	}
+
 	within, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+
 	err := agent.Ready(within)
 	if err == nil {
 		return nil
 	}
+
 	agent.Close()
 	if ctx.Err() == nil && within.Err() != nil {
 		return fault.New(fault.Unreachable, "unreachable", "SSH did not connect within %v", limit)
 	}
+
 	return err
 }
 
@@ -221,10 +231,12 @@ func (l *Links) print(ctx context.Context, one *fanout.One, order string, from i
 		return from, err
 	}
 	defer release()
+
 	session, err := Session(ctx, agent, order)
 	if err != nil {
 		return from, err
 	}
+
 	exit, at, err := agent.Attach(ctx, session.ID, from, agentclient.Attachment{
 		Machine:        command.Quote(one.Label()),
 		Stdout:         one.Out,
@@ -240,5 +252,6 @@ func (l *Links) print(ctx context.Context, one *fanout.One, order string, from i
 	if err == nil && exit.Error != "" && exit.End == 0 { // older agents do not put a start error in the output
 		one.Notef("fleet: %s", exit.Error)
 	}
+
 	return at, err
 }

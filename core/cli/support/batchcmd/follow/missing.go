@@ -61,6 +61,7 @@ func (s *watching) noteMissingOutput() {
 		}
 		names[m.missing.Code] = append(names[m.missing.Code], s.Report.Label(m.Machine))
 	}
+
 	for _, missing := range firsts {
 		failure := fault.New(fault.Failure, missing.Code, "cannot get all of the output: %s", missing.Message)
 		failure.Hint = missing.Hint

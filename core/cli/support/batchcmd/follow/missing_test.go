@@ -78,6 +78,7 @@ func TestWatchShowsDownload(t *testing.T) {
 				f.orders[0].Download = &d
 			})
 		}
+
 		f.after(time.Hour, func() { f.end(0, 0) })
 		want := "fleet: m0: download 40% of 5.0 MB\n" +
 			"fleet: m0: download 42% of 5.0 MB, stuck: depot_silent (the machine gets no response from the depot)\n"

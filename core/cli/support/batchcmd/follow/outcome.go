@@ -25,11 +25,13 @@ func Exit(o wire.OrderRecord) (int, error) {
 	if o.Code == wire.OrderUnsigned {
 		return 0, unsignedError(o)
 	}
+
 	code := cmp.Or(o.Code, o.State)
 	f := fault.New(fault.Refused, code, "the order %s did not run: it is %s", phrase.OrderName(o), phrase.OrderState(o))
 	if o.State == wire.OrderInterrupted || o.State == wire.OrderDone {
 		f = fault.New(fault.Failure, code, "the order %s is %s, and its exit code is unknown", phrase.OrderName(o), phrase.OrderState(o))
 	}
+
 	return 0, f.WithSteps(refusalSteps(o)...)
 }
 
@@ -112,6 +114,7 @@ func refusalSteps(o wire.OrderRecord) []remedy.Step {
 	case wire.OrderWorkspaceMissing:
 		return []remedy.Step{remedy.Look("to list the workspaces", "workspace", "ls", name)}
 	}
+
 	return nil
 }
 
@@ -176,5 +179,6 @@ func delayWords(reason string) string {
 	case wire.OrderSurvivors:
 		return "the order was cut off, but left processes that the agent cannot kill"
 	}
+
 	return ""
 }

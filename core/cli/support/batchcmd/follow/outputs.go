@@ -34,13 +34,16 @@ func (o Outputs) Print(ctx context.Context, one *fanout.One, order string) error
 	if !o.Links.Reaches(one.Machine) {
 		return o.Depot.print(ctx, one, order, 0)
 	}
+
 	at, err := o.Links.print(ctx, one, order, 0)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
+
 	if depotErr := o.Depot.print(ctx, one, order, at); depotErr != nil {
 		return fmt.Errorf("%w (over SSH: %v)", depotErr, err)
 	}
+
 	return nil
 }
 
@@ -59,12 +62,14 @@ func (w *outputWriter) write(part depot.Part) error {
 		w.one.LostBytes += part.Offset - w.at
 		w.at = part.Offset
 	}
+
 	end := part.Offset
 	for _, piece := range part.Pieces {
 		end += int64(len(piece.Data))
 		if end <= w.at {
 			continue
 		}
+
 		data := piece.Data[int64(len(piece.Data))-(end-w.at):]
 		to := w.one.Out
 		terminal := command.IsTerminal(w.one.Stdout)
@@ -72,6 +77,7 @@ func (w *outputWriter) write(part depot.Part) error {
 			to = w.one.Err
 			terminal = command.IsTerminal(w.one.Stderr)
 		}
+
 		if terminal {
 			data = w.queries.Strip(data)
 		}
@@ -80,5 +86,6 @@ func (w *outputWriter) write(part depot.Part) error {
 		}
 		w.at = end
 	}
+
 	return nil
 }

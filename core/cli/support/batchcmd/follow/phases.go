@@ -35,6 +35,7 @@ func (o Outputs) printAcrossBoots(ctx context.Context, one *fanout.One, order st
 		if unknown != nil || wire.OrderEnded(record.State) {
 			left--
 		}
+
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -42,6 +43,7 @@ func (o Outputs) printAcrossBoots(ctx context.Context, one *fanout.One, order st
 		}
 		at, err = o.Links.print(ctx, one, order, at)
 	}
+
 	return err
 }
 

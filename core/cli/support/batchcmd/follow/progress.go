@@ -22,16 +22,19 @@ func (s *watching) noteDownload(m *watched) {
 	if d == nil || s.json {
 		return
 	}
+
 	now := noted{d.Percent()/10 + 1, d.Stuck}
 	if now == m.download {
 		return
 	}
+
 	m.download = now
 	name := s.Report.Label(m.Machine)
 	words := phrase.DownloadWords(*d)
 	if cause := stuckWords(d.Stuck); cause != "" {
 		words += " (" + cause + ")"
 	}
+
 	if len(s.members) <= followedSingly {
 		s.notef("fleet: %s: %s", name, words)
 	} else if s.firstTime("download " + stuckWords(d.Stuck)) {
@@ -53,5 +56,6 @@ func stuckWords(code string) string {
 	case wire.StuckFailing:
 		return "the depot returns an error to the machine"
 	}
+
 	return ""
 }

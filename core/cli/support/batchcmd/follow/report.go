@@ -75,6 +75,7 @@ func (s *watching) explainDelay(m batch.Member) {
 	if s.json || s.Report.IsSilenced() {
 		return
 	}
+
 	for _, reason := range append([]string{o.Code, o.Awaits}, o.WaitsFor...) {
 		text := delayWords(reason)
 		switch {
@@ -105,6 +106,7 @@ func (s *watching) report(m *watched) {
 		o.Schema = wire.SchemaOrder
 		result.Document = o
 	}
+
 	switch {
 	case m.Err != nil:
 	case isOpen(m.Order) && s.detached && s.Report.Notes().AlwaysLists(): // the submission has succeeded
@@ -127,6 +129,7 @@ func (s *watching) report(m *watched) {
 			result.Words = "ok"
 		}
 	}
+
 	if f := fault.Of(result.Err); f != nil {
 		f.Exit = fault.ExecFailure
 		result.Err = f
@@ -141,13 +144,16 @@ func (s *watching) reportRest() error {
 			s.report(m)
 		}
 	}
+
 	s.noteMissingOutput()
 	if err := s.Report.Conclude(fanout.Ending{Batch: s.Batch, Text: s.printSummary}); err != nil {
 		return err
 	}
+
 	if status := s.exitStatus(); status != 0 {
 		return &command.Exit{Status: status}
 	}
+
 	return nil
 }
 
@@ -163,12 +169,14 @@ func (s *watching) exitStatus() int {
 			return only.Exit
 		}
 	}
+
 	switch sum := s.Report.Counts(); {
 	case sum.Failed+sum.NotBegun > 0:
 		return fault.Partial
 	case sum.Waiting > 0 && !s.detached:
 		return fault.NotYet
 	}
+
 	return 0
 }
 
@@ -179,6 +187,7 @@ func (s *watching) printSummary(c *command.Call, left fanout.Left) error {
 		}
 		left.Waiting = nil
 	}
+
 	submitted := false
 	retryText := "to try again"
 	retriable := len(left.NotBegun) > 0
@@ -189,6 +198,7 @@ func (s *watching) printSummary(c *command.Call, left fanout.Left) error {
 			retryText = "if the problem was on the machines, rerun the same scripts"
 		}
 	}
+
 	if !submitted {
 		if len(s.members) > 0 {
 			c.Notef("the plane did not confirm any of the orders")
@@ -198,28 +208,34 @@ func (s *watching) printSummary(c *command.Call, left fanout.Left) error {
 		}
 		return nil
 	}
+
 	if s.detached && s.Incidental {
 		c.Notef("not waiting for the orders; to see their results: %s", command.Quote("fleet", "order", "wait", s.Batch))
 		return nil
 	}
+
 	if s.detached {
 		_, err := c.Stdout.Println(s.Batch)
 		return err
 	}
+
 	c.Notef("batch %s: %s", s.Batch, left.Counts)
 	if !s.single {
 		left.PrintFailed(c)
 	}
+
 	if len(left.Waiting) > 0 {
 		c.Notef("still waiting: %s", phrase.Names(left.Waiting))
 		c.Notef("to follow them: fleet order wait %s", command.Quote(s.Batch))
 	}
+
 	if retriable && !s.single {
 		c.Notef("%s", remedy.Fix(retryText, "order", "retry", s.Batch).Sentence())
 	}
 	if command.IsTerminal(c.Stderr) && !s.Incidental && !s.Dismisses && slices.ContainsFunc(s.members, isFailedCommand) {
 		c.Notef("%s", DismissHint(s.Batch))
 	}
+
 	return nil
 }
 

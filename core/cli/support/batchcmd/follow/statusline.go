@@ -22,6 +22,7 @@ func (s *watching) showStatus(counts map[string]int) {
 		s.Report.SetCount(statusLine(s.Report.Counts(), counts, elapsed))
 		return
 	}
+
 	only := s.members[0]
 	doing := activity(only.Order)
 	if only.started && only.Order.State == wire.OrderWaiting && only.Order.Download == nil { // the plane hears of the start later
@@ -41,10 +42,12 @@ func statusLine(sum wire.Summary, counts map[string]int, elapsed time.Duration) 
 	if sum.Failed > 0 {
 		parts = append(parts, fmt.Sprintf("%d failed", sum.Failed))
 	}
+
 	for _, doing := range slices.Sorted(maps.Keys(counts)) {
 		total += counts[doing]
 		parts = append(parts, fmt.Sprintf("%d %s", counts[doing], doing))
 	}
+
 	bar := strings.Repeat("#", barWidth*ended/max(total, 1))
 	return fmt.Sprintf("[%-*s] %d/%d  %v  %s", barWidth, bar, ended, total, elapsed.Truncate(time.Second), strings.Join(parts, ", "))
 }

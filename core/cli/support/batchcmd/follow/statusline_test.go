@@ -54,18 +54,21 @@ func watchOne(t *testing.T, isPiped bool) (shown string) {
 			f.orders[0].State = wire.OrderRunning
 			f.orders[0].Phase = wire.PhaseVerify
 		})
+
 		f.after(4*time.Second, func() { f.end(0, 0) })
 		var screen strings.Builder
 		c := &command.Call{Stdout: command.NewText(terminal{&screen}), Stderr: command.NewText(terminal{&screen}), Getenv: func(string) string { return "" }}
 		if isPiped {
 			c.Stdout = command.NewText(io.Discard)
 		}
+
 		w := Watch{Plane: f, Batch: "b", Report: NewReport(factory.CallOf(c), MachinesOf(members), false, false)}
 		if err := w.Run(t.Context(), members); err != nil {
 			t.Error(err)
 		}
 		shown = screen.String()
 	})
+
 	return shown
 }
 

@@ -127,17 +127,20 @@ func (w *Watch) Run(ctx context.Context, members []batch.Member) error {
 	if w.Limit > 0 {
 		defer time.AfterFunc(w.Limit, cancel).Stop()
 	}
+
 	err := s.follow(within)
 	timedOut := within.Err() != nil
 	cancel()
 	s.tasks.Wait()
 	s.Report.Flush()
+
 	switch {
 	case ctx.Err() != nil && err != nil:
 		return batch.Interrupted("batch", w.Batch)
 	case err != nil && !timedOut:
 		return leftRunning(err, w.Batch)
 	}
+
 	return s.reportRest()
 }
 
@@ -157,6 +160,7 @@ func (w *Watch) Detach(members []batch.Member) error {
 func (w *Watch) begin(members []batch.Member) *watching {
 	indexes := w.Report.Indexes()
 	notes := w.Report.Notes()
+
 	// In strict mode, the exit code must not depend on how many machines a selector matches.
 	asBatch := w.AsBatch || notes.AlwaysLists() || (notes.Strict && w.Report.Prefixed())
 	s := &watching{
@@ -169,6 +173,7 @@ func (w *Watch) begin(members []batch.Member) *watching {
 		began:      time.Now(),
 		progressed: time.Now(),
 	}
+
 	var orders []wire.OrderRecord
 	for _, m := range members {
 		s.members = append(s.members, &watched{Member: m, index: indexes[m.ID], pauses: backoff.Pauses{First: 50 * time.Millisecond, Limit: 10 * time.Second}})
@@ -176,6 +181,7 @@ func (w *Watch) begin(members []batch.Member) *watching {
 			orders = append(orders, m.Order)
 		}
 	}
+
 	s.follower = New(notes.Call, w.Plane, orders)
 	return s
 }
@@ -186,6 +192,7 @@ func (s *watching) follow(ctx context.Context) error {
 		if err := s.Report.Broken(); err != nil || done {
 			return err
 		}
+
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -196,6 +203,7 @@ func (s *watching) follow(ctx context.Context) error {
 			}
 		case <-time.After(s.follower.untilDue()):
 		}
+
 		if err := s.follower.poll(ctx); err != nil {
 			return err
 		}
@@ -211,6 +219,7 @@ func (s *watching) step(ctx context.Context) (done bool) {
 		if m.reported {
 			continue
 		}
+
 		if m.Err == nil {
 			m.Order = s.follower.Order(m.ID)
 			if slices.Contains(m.Order.WaitsFor, wire.OrderWaitsPlace) {
@@ -219,6 +228,7 @@ func (s *watching) step(ctx context.Context) (done bool) {
 			s.noteEarlier(m.Member)
 			s.startTask(ctx, m)
 		}
+
 		switch {
 		case m.Err == nil && isOpen(m.Order):
 			patient := s.Patient && m.Order.Awaits == "" // do not wait indefinitely for a machine that already has its result; it may be off for good
@@ -232,14 +242,17 @@ func (s *watching) step(ctx context.Context) (done bool) {
 		case !m.busy && !s.wantsOutput(m):
 			s.report(m)
 		}
+
 		if !m.reported {
 			doing[activity(m.Order)]++
 		}
 	}
+
 	s.showStatus(doing)
 	if proceeds {
 		s.progressed = time.Now()
 	}
+
 	// A pickup may have started an order that the plane showed as stalled, so wait for a poll that began after it.
 	uncertain := anyOpen && s.follower.complete.Before(s.pickedUp)
 	return !proceeds && !uncertain && s.pickUps+s.outputs == 0
@@ -276,9 +289,11 @@ func (s *watching) startOutput(ctx context.Context, m *watched) {
 		s.giveUpOutput(m, s.lastFailure)
 		return
 	}
+
 	if s.outputs == outputsAtOnce {
 		return
 	}
+
 	s.outputs++
 	m.busy = true
 	one, flush := s.Report.One(m.index)
@@ -296,11 +311,13 @@ func (s *watching) wantsPickUp(m *watched) bool {
 	if s.Waker == nil || o.State != wire.OrderWaiting || m.started || m.deaf {
 		return false
 	}
+
 	// When pacing frees one slot, the plane shows every waiting order as ready. If a pickup then starts nothing, the
 	// slot is taken, so wait for a newer poll.
 	if known := s.follower.complete; known.Before(m.wakeFrom) || known.Before(s.declined) {
 		return false
 	}
+
 	free := !slices.ContainsFunc(o.WaitsFor, func(reason string) bool { return reason != wire.OrderWaitsCheck })
 	// The plane may not know yet that a machine is back online or no longer blocked. In a small batch, try once anyway.
 	worthTrying := !m.woken && len(s.members) <= pickUpsAtOnce && machineHolds(o)
@@ -312,17 +329,20 @@ func (s *watching) finishTask(t task) {
 	m.busy = false
 	now := time.Now()
 	s.failedTasks++
+
 	s.lastFailure = t.err
 	if t.err == nil {
 		s.failedTasks = 0
 		s.progressed = now
 		s.follower.pollSooner()
 	}
+
 	if t.pickUp {
 		s.pickUps--
 		s.pickedUp = now
 		m.started = t.started
 		m.deaf = t.err != nil
+
 		m.wakeFrom = now.Add(m.pauses.Next())
 		if t.err == nil && !t.started {
 			s.declined = now
@@ -330,8 +350,10 @@ func (s *watching) finishTask(t task) {
 		if t.unblocked {
 			m.outdatedUntil = now.Add(catchUpWithin)
 		}
+
 		return
 	}
+
 	s.outputs--
 	m.fetched = true
 	m.lostBytes = t.lostBytes

@@ -130,14 +130,17 @@ func (f *fakeFleet) PickUp(_ context.Context, one *fanout.One, _ string) (bool, 
 	if err := f.connect(one.ID); err != nil {
 		return false, err
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	f.pickUps++
 	i := f.index[one.ID]
 	o := &f.orders[i]
 	if o.State != wire.OrderWaiting || f.full() || o.WaitsFor[0] != wire.OrderWaitsCheck {
 		return false, nil
 	}
+
 	o.State = wire.OrderRunning
 	f.after(time.Second, func() { f.end(i, 0) })
 	return true, nil
@@ -169,16 +172,19 @@ func (f *fakeFleet) watch(ctx context.Context, links bool) watchResult {
 		w.Source = f
 		w.Waker = f
 	}
+
 	var members []batch.Member
 	f.change(func() {
 		for _, o := range f.orders {
 			members = append(members, batch.Member{Machine: lookup.Machine{ID: o.Machine, Name: o.MachineName, Link: new(localstate.Link)}, Order: o})
 		}
 	})
+
 	w.Report = NewReport(factory.CallOf(c), MachinesOf(members), true, false)
 	began := time.Now()
 	err := w.Run(ctx, members)
 	r := watchResult{took: time.Since(began)}
+
 	var exit *command.Exit
 	if errors.As(err, &exit) {
 		r.exit = exit.Status
@@ -186,6 +192,7 @@ func (f *fakeFleet) watch(ctx context.Context, links bool) watchResult {
 		r.exit = fault.Of(err).Exit
 		command.PrintError(&errOut, "fleet", fault.Of(err))
 	}
+
 	r.out = out.String()
 	r.errOut = errOut.String()
 	return r
@@ -324,10 +331,12 @@ func TestWatchWaitsForMachinesThatReboot(t *testing.T) {
 			f.end(0, 0)
 			f.orders[0].Awaits = wire.AwaitsBoot
 		})
+
 		f.after(time.Minute, func() {
 			f.end(1, 0)
 			f.end(2, 0)
 		})
+
 		f.after(5*time.Minute, func() { f.orders[0].Awaits = "" })
 		if r := f.watch(t.Context(), false); r.exit != 0 || r.took < 5*time.Minute || !strings.Contains(r.errOut, "to return from a shutdown") {
 			t.Errorf("watch(false): got %+v, want exit 0 after waiting at least 5 minutes for the reboot", r)
@@ -374,10 +383,12 @@ func TestFailureReportPrintsOnlyFailures(t *testing.T) {
 			f := newFakeFleet(wire.OrderWaitsCheck, wire.OrderWaitsCheck, wire.Absent)
 			f.end(0, 0)
 			f.end(1, exit)
+
 			var members []batch.Member
 			for _, o := range f.orders {
 				members = append(members, batch.Member{Machine: lookup.Machine{ID: o.Machine, Name: o.MachineName}, Order: o})
 			}
+
 			var shown bytes.Buffer
 			c := &command.Call{Stdout: command.NewText(&shown), Stderr: command.NewText(&shown), Getenv: func(string) string { return "" }}
 			w := Watch{Plane: f, Batch: "b", Source: f, Report: NewFailureReport(c, MachinesOf(members))}

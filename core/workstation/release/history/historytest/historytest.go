@@ -77,10 +77,12 @@ func Plain(versions ...string) *history.Release {
 		words := append(strings.Fields(text), "member")
 		doc := history.VersionDoc{Header: history.Header{Release: r.Name, Number: int64(i + 1)}, Version: strings.Trim(words[0], "-")}
 		r.AddRevision(history.SignedDoc[history.VersionDoc]{Doc: doc, Signer: words[2]})
+
 		v := r.Revision(doc.Number)
 		if v == nil {
 			continue
 		}
+
 		v.Judgement = history.Judgement{State: words[1], Batch: &wire.Batch{ID: v.BatchID()}}
 		r.SetBody(v, history.Body{
 			Work:     orderspec.Work{Argv: []wire.Exact{"deploy"}},
@@ -88,6 +90,7 @@ func Plain(versions ...string) *history.Release {
 			Machines: history.Selection{Except: []string{"outside"}},
 		})
 	}
+
 	return r
 }
 
@@ -97,6 +100,7 @@ func AddMachine(r *history.Release, name string, has int64, orders ...string) *h
 	if has != 0 {
 		m.Report.Has = []wire.MachineRelease{{ReleaseMark: r.Revision(has).Mark()}}
 	}
+
 	for _, text := range orders {
 		number, state, isOrder := strings.Cut(text, " ")
 		if !isOrder {
@@ -105,6 +109,7 @@ func AddMachine(r *history.Release, name string, has int64, orders ...string) *h
 		v := r.Revision(int64(number[0] - '0'))
 		m.Report.Orders = append(m.Report.Orders, wire.OrderRecord{State: state, Batch: v.BatchID(), Release: new(v.Mark())})
 	}
+
 	r.Machines = append(r.Machines, m)
 	return m
 }
@@ -156,6 +161,7 @@ func WithRings(revisions ...string) *history.Release {
 			Previous: int64(i),
 			Scope:    []byte(words[2]),
 		}
+
 		doc.Only, doc.NewEntries = kind == "only", kind == "entries"
 		if kind == "promotion" {
 			doc.Promotes = r.LastNamed(doc.Version).Number
@@ -163,12 +169,14 @@ func WithRings(revisions ...string) *history.Release {
 		if kind == "entries" || kind == "each" {
 			doc.Entries = doc.Number
 		}
+
 		r.AddRevision(history.SignedDoc[history.VersionDoc]{Doc: doc, Signer: "member"})
 		v := r.Revisions[0]
 		v.Base = r.Revision(v.Promotes)
 		v.Judgement = history.Judgement{State: words[1], Batch: &wire.Batch{ID: v.BatchID()}}
 		r.SetBody(v, history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy"}}, Machines: history.Selection{Selector: words[2]}})
 	}
+
 	r.JudgePromotions()
 	AddMachine(r, "stable", 0).Labels = map[string]string{"role": "kiosk", "site": "north"}
 	AddMachine(r, "pilot", 0).Labels = map[string]string{"role": "kiosk", "ring": "beta"}
