@@ -19,7 +19,7 @@ const StatusFreed = http.StatusGone
 const removeWithin = time.Minute
 
 // ErrCannotFreeFetched means that the built-in depot does not know PathFetched.
-var ErrCannotFreeFetched = errors.New("depotd is too old to free fetched files; update the fleet-plane package on its host")
+var ErrCannotFreeFetched = errors.New("depotd is too old to free fetched files; upgrade the server with fleet setup --upgrade, or its fleet-plane package")
 
 // FetchedRemover deletes fetched files from the built-in depot. It is safe for concurrent use.
 type FetchedRemover struct {

@@ -30,7 +30,8 @@ func freeCommand(via reach.Reach) *command.Command {
 		Summary: "delete a finished batch's fetched files from the depot",
 		Help: `Files from fleet run --fetch stay in the built-in depot for about two weeks, even after you save
 them. This command deletes them now, including those of retried attempts. Save them first with
---to, because fleet does not check that you did. Results and output remain.
+--to, because fleet does not check that you did. Results and output remain, as do files whose
+upload has not started yet.
 
 A limited key can free only its own batches. fleet order ls lists the batches.
 

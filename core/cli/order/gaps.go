@@ -38,7 +38,7 @@ func regularFile(stream io.Writer) fs.FileInfo {
 }
 
 func gapsError() error {
-	return fault.New(fault.Failure, follow.CodeGaps, "the command itself ran, but the saved output is incomplete").
+	return fault.New(fault.Failure, follow.CodeGaps, "the command itself ran, but the saved output may be incomplete").
 		WithSteps(remedy.Fix(follow.GapsHint))
 }
 

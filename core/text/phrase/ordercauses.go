@@ -53,7 +53,8 @@ func WaitStep(o wire.OrderRecord, reason, machine string) remedy.Step {
 		return remedy.Look("nothing is blocking the order; the machine will fetch it after its next check-in")
 	case wire.CodeBusy, wire.CodeWorkspaceBusy:
 		if o.Kind == wire.KindUpdate && o.Alone {
-			return remedy.Look("the update waits for sessions to exit, unless you repeat it with --now; to list them", "sessions", machine, "--running")
+			return remedy.Look("the update waits for sessions to exit, unless you repeat it with --now (needs SSH or a current agent); to list them",
+				"sessions", machine, "--running")
 		}
 		return remedy.Look("other sessions, such as a forgotten shell, must exit first (fleet kill stops one); to list them", "sessions", machine, "--running")
 	case wire.OrderWaitsTurn, wire.OrderWaitsPaused, wire.CodeOrderAlone, wire.OrderWaitsRelease, wire.OrderWaitsSequence:
