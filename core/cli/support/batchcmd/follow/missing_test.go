@@ -88,7 +88,7 @@ func TestWatchShowsDownload(t *testing.T) {
 	})
 }
 
-// gapThen is a Source whose output lacks its first seven bytes, and ends with an error, which can be nil.
+// gapThen is a Source whose output is missing its first seven bytes, and ends with an error, which can be nil.
 type gapThen struct{ err error }
 
 func (gapThen) Reaches(lookup.Machine) bool { return true }
