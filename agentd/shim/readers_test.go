@@ -106,7 +106,11 @@ func TestTerminalGetsModesAndTail(t *testing.T) { // R34
 				s := newFollowedSession(t, dir)
 				request := frame.AttachRequest{Terminal: true, Tail: true}
 				nc, r := s.attachWith(t, request)
-				s.print(t, modes+strings.Repeat(line, 4*maxLag/len(line))+"end")
+
+				// The sender must be blocked on the client before the flood, or it picks a tail from the middle.
+				s.print(t, modes)
+				synctest.Wait()
+				s.print(t, strings.Repeat(line, 4*maxLag/len(line))+"end")
 
 				limit := 2*tailWindow + tailSize
 				if returns {
