@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/depot"
@@ -20,31 +19,19 @@ import (
 // freedFile is an empty file in a slot whose fetched files were freed. It stops a machine that is still uploading them.
 const freedFile = "freed"
 
-var (
-	errFreed    = refusal{depot.StatusFreed, "the fetched files were deleted with fleet order free"}
-	errNotOwner = refusal{http.StatusForbidden, "a limited key may free only the files of its own orders"}
-)
+var errFreed = refusal{depot.StatusFreed, "the fetched files were deleted with fleet order free"}
 
 func (s *Server) deleteFetched(w http.ResponseWriter, r *http.Request) error {
 	slot := r.PathValue("slot")
 	if !isDigest(slot) {
 		return errNotValid
 	}
-	terms, err := s.authorize(r, depot.RemovalOf(slot))
+	terms, by, err := s.authorizeRemoval(r, depot.RemovalOf(slot))
 	if err != nil {
 		return err
 	}
 
-	keys, err := s.knownKeys()
-	if err != nil {
-		return err
-	}
-	owner := ""
-	if isLimited(keys, terms.Signer) {
-		owner = ownerFile(terms.Signer)
-	}
-
-	freed, err := s.store.freeFetched(slot, owner)
+	freed, err := s.store.freeFetched(slot, by)
 	if err != nil {
 		return err
 	}
@@ -55,9 +42,8 @@ func (s *Server) deleteFetched(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-// freeFetched deletes a slot's fetched files, and returns their cost. Unless "owner" is empty, the slot must have that
-// owner file.
-func (s *store) freeFetched(slot, owner string) (freed int64, err error) {
+// freeFetched deletes a slot's fetched files, and returns their cost.
+func (s *store) freeFetched(slot string, by remover) (freed int64, err error) {
 	defer s.lock(slot)()
 
 	dir := filepath.Join(s.slots, slot)
@@ -68,8 +54,8 @@ func (s *store) freeFetched(slot, owner string) (freed int64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	if owner != "" && !slices.Contains(s.ownersOf(slot), owner) {
-		return 0, errNotOwner
+	if err := s.checkRemover(slot, by); err != nil {
+		return 0, err
 	}
 	record, err := s.record(slot)
 	if err != nil {
@@ -105,9 +91,5 @@ func isFetched(object string) bool { return strings.HasPrefix(object, depot.Fetc
 
 // wasFreed reports whether an object belongs to fetched files that a user has freed.
 func (s *store) wasFreed(slot, object string) bool {
-	if !isFetched(object) {
-		return false
-	}
-	_, err := os.Lstat(filepath.Join(s.slots, slot, freedFile))
-	return err == nil
+	return isFetched(object) && s.hasFile(slot, freedFile)
 }

@@ -1,7 +1,9 @@
 package server
 
 import (
+	"errors"
 	"io"
+	"io/fs"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -17,6 +19,7 @@ import (
 
 var (
 	errNoRelay   = refusal{http.StatusForbidden, "relayed connections require a key with full access"}
+	errNotOwner  = refusal{http.StatusForbidden, "a limited key may delete only the files and output of its own orders"}
 	errShareUsed = refusal{http.StatusInsufficientStorage, "a limited key may use only a quarter of the depot's space"}
 )
 
@@ -45,6 +48,8 @@ const (
 	shareDivisor = 4
 	// ownerPrefix begins the name of an empty file in the slot of a limited key. The name of an object contains a dot.
 	ownerPrefix = "owner-"
+	// guestPrefix, followed by the name of an owner file, names an empty file in a slot that another key created.
+	guestPrefix = "guest-"
 )
 
 // shares counts the space of limited keys. Removals do not lower a count, so a key that seems to be at its limit is counted
@@ -121,10 +126,7 @@ func (s *Server) withinShare(fingerprint string, size, limit int64, put func(lim
 // putInSlot stores an object, and returns the answer for the writer.
 func (s *Server) putInSlot(slot, object string, terms depot.Terms, body io.Reader, size int64) error {
 	return s.withinShare(terms.Signer, size, s.store.limitFor(object), func(limited bool) error {
-		if err := s.store.put(slot, object, terms, body, size); err != nil || !limited {
-			return err
-		}
-		return s.store.addOwner(slot, terms.Signer)
+		return s.store.put(slot, object, terms, limited, body, size)
 	})
 }
 
@@ -132,24 +134,59 @@ func ownerFile(fingerprint string) string {
 	return ownerPrefix + strings.ReplaceAll(fingerprint, "/", "_")
 }
 
-// addOwner makes a slot count for a limited key.
-func (s *store) addOwner(slot, fingerprint string) error {
-	defer s.lock(slot)()
-	path := filepath.Join(s.slots, slot, ownerFile(fingerprint))
-	if _, err := os.Lstat(path); err == nil {
+// addOwner makes a slot count for a limited key. The caller holds the slot's lock, and passes the record from before the
+// key's write.
+func (s *store) addOwner(slot, fingerprint string, record slotRecord) error {
+	owner := ownerFile(fingerprint)
+	if s.hasFile(slot, owner) {
 		return nil
 	}
 
-	record, err := s.record(slot)
+	if isGuest := !record.Until.IsZero(); isGuest {
+		if err := os.WriteFile(filepath.Join(s.slots, slot, guestPrefix+owner), nil, 0o600); err != nil {
+			return err
+		}
+	}
+	if err := os.WriteFile(filepath.Join(s.slots, slot, owner), nil, 0o600); err != nil {
+		return err
+	}
+
+	s.owned.add([]string{owner}, record.UsedBytes)
+	return nil
+}
+
+// remover is a key that asks to delete or replace objects. The zero value may remove anything.
+type remover struct {
+	owner string // the ownerFile of a limited key
+}
+
+// authorizeRemoval is authorize for a request that deletes or replaces objects.
+func (s *Server) authorizeRemoval(r *http.Request, slot string) (depot.Terms, remover, error) {
+	terms, err := s.authorize(r, slot)
 	if err != nil {
-		return err
+		return terms, remover{}, err
 	}
 
-	if err := os.WriteFile(path, nil, 0o600); err != nil {
-		return err
+	keys, err := s.knownKeys()
+	if err != nil || !isLimited(keys, terms.Signer) {
+		return terms, remover{}, err
+	}
+	return terms, remover{ownerFile(terms.Signer)}, nil
+}
+
+// checkRemover keeps a limited key to the slots that it created. A valid token does not prove that, because a room yields
+// tokens for any slot. The caller holds the slot's lock.
+func (s *store) checkRemover(slot string, by remover) error {
+	if by.owner == "" {
+		return nil
+	}
+	if _, err := os.Lstat(filepath.Join(s.slots, slot)); errors.Is(err, fs.ErrNotExist) {
+		return nil // a removal is safe to repeat
 	}
 
-	s.owned.add([]string{ownerFile(fingerprint)}, record.UsedBytes)
+	if !s.hasFile(slot, by.owner) || s.hasFile(slot, guestPrefix+by.owner) {
+		return errNotOwner
+	}
 	return nil
 }
 

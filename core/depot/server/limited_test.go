@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/crypto/ssh"
+
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -45,4 +47,69 @@ func TestLimitedKeyGetsNoRelay(t *testing.T) { // R50
 	place, _ := earlier.NewPlace()
 	_, err = f.arrive(place, depot.Person)
 	wantStatus(t, err, http.StatusForbidden)
+}
+
+func TestLimitedKeyRemovesOnlyWhatItStored(t *testing.T) { // R52
+	f := newFixture(t)
+	member := newSigner(t)
+	job := newSigner(t)
+	f.sendNewTeam(member, job)
+
+	removals := map[string]func(by ssh.Signer, slot depot.Slot) error{
+		"delete the slot": func(by ssh.Signer, slot depot.Slot) error {
+			receipt, _ := depot.ReceiptFor(f.reserveAs(by), slot)
+			return f.Free(t.Context(), receipt)
+		},
+		"free the fetched files": func(by ssh.Signer, slot depot.Slot) error {
+			_, err := f.freeAs(by, slot)
+			return err
+		},
+		"replace the output": func(by ssh.Signer, slot depot.Slot) error {
+			grant, err := f.reserveAs(by).Grant(slot)
+			if err != nil {
+				return err
+			}
+			writer := depot.NewWriter(&grant, depot.Route{})
+			defer writer.Close()
+			return writer.ReplaceOutput(t.Context(), slot, []byte("other"))
+		},
+	}
+
+	for _, c := range []struct {
+		name                     string
+		creator, laterWriter, by ssh.Signer
+		want                     bool
+	}{
+		{"a job, in its own slot", job, job, job, true},
+		{"a job, in its own slot that a member wrote to", job, member, job, true},
+		{"a member, in a job's slot", job, job, member, true},
+		{"a job, in a member's slot", member, member, job, false},
+		{"a job, in a member's slot that it wrote to", member, job, job, false},
+	} {
+		for name, remove := range removals {
+			t.Run(c.name+"/"+name, func(t *testing.T) {
+				output, fetched := f.putOrder(f.reserveAs(c.creator))
+				room := f.reserveAs(c.laterWriter)
+				for number := range 3 { // the first exists already
+					must(t, f.put(room, depot.Object{Slot: output.Slot, Stream: depot.Output, Number: number}, "more"))
+				}
+
+				if err := remove(c.by, output.Slot); c.want {
+					must(t, err)
+				} else {
+					wantStatus(t, err, http.StatusForbidden)
+				}
+
+				text, _ := f.Get(t.Context(), output)
+				files, _ := f.Get(t.Context(), fetched)
+				if got := string(text) != "output" || string(files) != "files"; got != c.want {
+					t.Errorf("removed: got %v, want %v", got, c.want)
+				}
+			})
+		}
+	}
+
+	t.Run("a job, in a slot that is gone", func(t *testing.T) {
+		must(t, removals["delete the slot"](job, depot.RandomSlot()))
+	})
 }

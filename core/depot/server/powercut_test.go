@@ -96,7 +96,7 @@ func TestWholeOutputIsFlushedBeforeItsPartsAreRemoved(t *testing.T) { // R39
 
 		// With a file in place of this directory, the replacement stops where it would move the parts.
 		must(t, errors.Join(os.Remove(s.retired.dir), os.WriteFile(s.retired.dir, nil, 0o600)))
-		if s.replaceOutput(filepath.Dir(first.Name()), upload, depot.Cost(7), time.Now()) == nil {
+		if s.replaceOutput(filepath.Dir(first.Name()), upload, depot.Cost(7), time.Now(), remover{}) == nil {
 			t.Fatal("got no error, want an interrupted replacement")
 		}
 		disk.Require(filepath.Join(s.slots, first.Name()))

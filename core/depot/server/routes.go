@@ -50,16 +50,16 @@ func (s *Server) routes() http.Handler {
 	mux.Handle("GET "+depot.PathTeam+"/{id}", s.handle(s.getFormer))          // everybody who knows the team's ID
 	mux.Handle("PUT "+depot.PathObjects+"{name...}", s.handle(s.putObject))   // the holder of the slot's token
 	mux.Handle("GET "+depot.PathObjects+"{name...}", s.handle(s.getObject))   // everybody who knows the name
-	mux.Handle("PUT "+depot.PathOutputs+"{slot}", s.handle(s.putWholeOutput)) // the holder of the slot's token
+	mux.Handle("PUT "+depot.PathOutputs+"{slot}", s.handle(s.putWholeOutput)) // the holder of the slot's token; see checkRemover
 	mux.Handle("GET "+depot.PathUsage, s.handle(s.getUsage))                  // everybody; shares need the team's ID
-	mux.Handle("DELETE "+depot.PathSlots+"{slot}", s.handle(s.deleteSlot))    // the holder of the slot's receipt
+	mux.Handle("DELETE "+depot.PathSlots+"{slot}", s.handle(s.deleteSlot))    // the holder of the slot's receipt; see checkRemover
 	mux.Handle("PUT "+depot.PathUploads+"{name...}", s.uploading(s.inSlot))   // the holder of the slot's token
 	mux.Handle("GET "+depot.PathUploads+"{name...}", s.uploading(s.inSlot))   // the same
 	mux.Handle("POST "+depot.PathRelays, s.handle(s.makeRoom))                // a signer
 	mux.Handle("GET "+depot.PathRelays+"/{place}/{party}", s.handle(s.meet))  // the holder of the party's token
 
 	mux.Handle("POST "+depot.PathFetched, s.handle(s.makeRoom))                  // a signer
-	mux.Handle("DELETE "+depot.PathFetched+"/{slot}", s.handle(s.deleteFetched)) // a signer; if limited, the slot's owner
+	mux.Handle("DELETE "+depot.PathFetched+"/{slot}", s.handle(s.deleteFetched)) // a signer; see checkRemover
 
 	mux.Handle("GET "+depot.PathShelves+"{id}", s.handle(s.listShelf))                    // see checkMayRead
 	mux.Handle("GET "+depot.PathShelves+"{id}/{name...}", s.handle(s.getFromShelf))       // the same

@@ -42,10 +42,10 @@ func (s *Server) deleteSlot(_ http.ResponseWriter, r *http.Request) error {
 	if !objectName.MatchString(slot + "/" + depot.Files + ".0") {
 		return refusal{http.StatusBadRequest, "invalid slot name"}
 	}
-	terms, err := s.authorize(r, depot.RemovalOf(slot))
+	terms, by, err := s.authorizeRemoval(r, depot.RemovalOf(slot))
 	if err != nil {
 		return err
 	}
 	// A slot ends with the room that has created it. The receipt of a room that ends earlier removes nothing.
-	return s.store.removeExpired(slot, terms.Until)
+	return s.store.removeExpired(slot, terms.Until, by)
 }

@@ -79,6 +79,11 @@ func (s *store) record(slot string) (r slotRecord, err error) {
 	return r, err
 }
 
+func (s *store) hasFile(slot, name string) bool {
+	_, err := os.Lstat(filepath.Join(s.slots, slot, name))
+	return err == nil
+}
+
 // open returns an object, errFreed, or an error that wraps fs.ErrNotExist.
 func (s *store) open(slot, object string, now time.Time) (*os.File, error) {
 	record, err := s.record(slot)
@@ -111,10 +116,11 @@ func (s *store) limitFor(object string) int64 {
 	return s.filesLimit()
 }
 
-// put stores an object of exactly "size" bytes, unless it exists.
-func (s *store) put(slot, object string, terms depot.Terms, body io.Reader, size int64) error {
+// put stores an object of exactly "size" bytes, unless it exists. "limited" is true if the signer is a limited key.
+func (s *store) put(slot, object string, terms depot.Terms, limited bool, body io.Reader, size int64) error {
 	cost := depot.Cost(size)
-	return s.receive(body, size, cost, s.limitFor(object), func(upload string) error { return s.commit(slot, object, terms, upload, cost) })
+	commit := func(upload string) error { return s.commit(slot, object, terms, limited, upload, cost) }
+	return s.receive(body, size, cost, s.limitFor(object), commit)
 }
 
 // receive writes exactly "size" bytes to a file, which commit() can move away. Meanwhile they count with their cost.
@@ -146,14 +152,14 @@ func (s *store) receive(body io.Reader, size, cost, limit int64, commit func(upl
 }
 
 // commit moves a complete upload into its slot.
-func (s *store) commit(slot, object string, terms depot.Terms, upload string, cost int64) error {
+func (s *store) commit(slot, object string, terms depot.Terms, limited bool, upload string, cost int64) error {
 	defer s.lock(slot)()
 	if s.wasFreed(slot, object) {
 		return errFreed
 	}
 
 	dir := filepath.Join(s.slots, slot)
-	if _, err := os.Lstat(filepath.Join(dir, object)); err == nil {
+	if s.hasFile(slot, object) {
 		return durable.SyncDir(dir) // the first attempt may have failed at this step
 	}
 
@@ -165,13 +171,21 @@ func (s *store) commit(slot, object string, terms depot.Terms, upload string, co
 		return errSlotFull
 	}
 
-	if record.Until.IsZero() {
-		record.Until = terms.Until
+	isNew := record.Until.IsZero()
+	if isNew {
 		if err := errors.Join(os.MkdirAll(dir, 0o700), durable.SyncDir(s.slots)); err != nil {
 			return err
 		}
 	}
+	if limited {
+		if err := s.addOwner(slot, terms.Signer, record); err != nil {
+			return err
+		}
+	}
 
+	if isNew {
+		record.Until = terms.Until
+	}
 	if err := s.addToRecord(slot, record, cost); err != nil {
 		return err
 	}
@@ -206,15 +220,19 @@ func (s *store) count(owners []string, size int64) {
 func (s *store) sweep(now time.Time) error {
 	entries, last := os.ReadDir(s.slots)
 	for _, e := range entries {
-		if err := s.removeExpired(e.Name(), now); err != nil {
+		if err := s.removeExpired(e.Name(), now, remover{}); err != nil {
 			last = err
 		}
 	}
 	return last
 }
 
-func (s *store) removeExpired(slot string, now time.Time) error {
+func (s *store) removeExpired(slot string, now time.Time, by remover) error {
 	defer s.lock(slot)()
+	if err := s.checkRemover(slot, by); err != nil {
+		return err
+	}
+
 	record, err := s.record(slot)
 	if err != nil || now.Before(record.Until) {
 		return err

@@ -33,7 +33,8 @@ func (s *Server) putWholeOutput(w http.ResponseWriter, r *http.Request) error {
 		return errNotValid
 	}
 
-	if _, err := s.authorize(r, slot); err != nil {
+	_, by, err := s.authorizeRemoval(r, slot)
+	if err != nil {
 		return err
 	}
 
@@ -43,15 +44,19 @@ func (s *Server) putWholeOutput(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	cost := depot.Cost(size)
-	replace := func(upload string) error { return s.store.replaceOutput(slot, upload, cost, s.now()) }
+	replace := func(upload string) error { return s.store.replaceOutput(slot, upload, cost, s.now(), by) }
 	return s.answerFor(s.store.receive(incoming{r.Body, newTransfer(w)}, size, cost, s.store.limit, replace))
 }
 
-func (s *store) replaceOutput(slot, upload string, cost int64, now time.Time) error {
+func (s *store) replaceOutput(slot, upload string, cost int64, now time.Time, by remover) error {
 	defer s.lock(slot)()
+	if err := s.checkRemover(slot, by); err != nil {
+		return err
+	}
+
 	dir := filepath.Join(s.slots, slot)
 	parts, partsCost := outputParts(dir)
-	if _, err := os.Lstat(filepath.Join(dir, replacedFile)); err == nil || cost >= partsCost {
+	if s.hasFile(slot, replacedFile) || cost >= partsCost {
 		return errNotReplaceable
 	}
 
