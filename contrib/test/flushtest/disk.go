@@ -2,6 +2,7 @@ package flushtest
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -13,7 +14,7 @@ import (
 
 // Disk records what has been flushed. It is safe for concurrent use.
 type Disk struct {
-	t *testing.T
+	t testing.TB
 
 	mu      sync.Mutex
 	root    string
@@ -33,7 +34,7 @@ type state struct {
 // Watch selects the directory that the other methods check, and counts its present content as flushed. It returns root.
 func (d *Disk) Watch(root string) string {
 	d.mu.Lock()
-	d.root = root
+	d.root = filepath.Clean(root)
 	d.mu.Unlock()
 
 	d.flushAll()
@@ -51,18 +52,12 @@ func (d *Disk) Check(paths ...string) error {
 // Require fails the test unless the paths exist, and Check accepts them.
 func (d *Disk) Require(paths ...string) {
 	d.t.Helper()
-	for _, path := range paths {
-		if _, err := os.Lstat(path); err != nil {
-			d.t.Error(err)
-		}
-	}
-
-	if err := d.Check(paths...); err != nil {
+	if err := errors.Join(checkExist(paths), d.Check(paths...)); err != nil {
 		d.t.Error(err)
 	}
 }
 
-// RequireBefore fails the test unless the file "marker" appears later, and the paths were flushed by then.
+// RequireBefore fails the test unless the file "marker" appears later, and the paths exist and are flushed by then.
 func (d *Disk) RequireBefore(marker string, paths ...string) {
 	d.t.Helper()
 	d.mu.Lock()
@@ -73,7 +68,7 @@ func (d *Disk) RequireBefore(marker string, paths ...string) {
 	hook := func() {
 		if _, err := os.Lstat(marker); err == nil && !appeared {
 			appeared = true
-			result = d.check(paths)
+			result = errors.Join(checkExist(paths), d.check(paths))
 		}
 	}
 	d.hooks = append(d.hooks, hook)
@@ -88,13 +83,22 @@ func (d *Disk) RequireBefore(marker string, paths ...string) {
 	})
 }
 
+func checkExist(paths []string) error {
+	for _, path := range paths {
+		if _, err := os.Lstat(path); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func (d *Disk) check(paths []string) error {
 	for _, path := range paths {
 		if below, err := filepath.Rel(d.root, path); err != nil || !filepath.IsLocal(below) {
 			return fmt.Errorf("%s is not in the watched directory %q", path, d.root)
 		}
 
-		for name := path; name != d.root; name = filepath.Dir(name) {
+		for name := filepath.Clean(path); name != d.root; name = filepath.Dir(name) {
 			if err := d.checkName(name); err != nil {
 				return err
 			}
@@ -172,11 +176,15 @@ func (d *Disk) record(path string) {
 	}
 
 	now := read(path, info)
-	d.flushed[identify(info, nil)] = now
+	self := identify(info, nil)
+	d.flushed[self] = now
+
+	if !d.pinned[self] {
+		d.pinned[self] = pin(path, 0)
+	}
 	for name, id := range now.entries {
 		if !d.pinned[id] {
-			d.pinned[id] = true
-			pin(filepath.Join(path, name))
+			d.pinned[id] = pin(filepath.Join(path, name), syscall.O_NOFOLLOW)
 		}
 	}
 }

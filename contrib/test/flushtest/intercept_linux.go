@@ -75,5 +75,8 @@ func serve(listener uintptr, disk *Disk) {
 	}
 }
 
-// pin keeps a file's inode number from being reused, until this process exits.
-func pin(path string) { unix.Open(path, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0) }
+// pin keeps a file's inode number from being reused, until this process exits. It reports whether it succeeded.
+func pin(path string, openFlags int) bool {
+	_, err := unix.Open(path, unix.O_PATH|unix.O_CLOEXEC|openFlags, 0)
+	return err == nil
+}

@@ -6,4 +6,4 @@ import "errors"
 
 func intercept(*Disk) error { return errors.ErrUnsupported }
 
-func pin(string) {}
+func pin(string, int) bool { return false }
