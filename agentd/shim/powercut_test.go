@@ -74,15 +74,11 @@ func TestOutputOfPausedOrderIsFlushed(t *testing.T) { // R47
 
 func TestOutputOfRunningPhaseIsFlushed(t *testing.T) { // R47
 	flushtest.Run(t, func(disk *flushtest.Disk) {
-		h := startCarrier(t, disk, "while echo output; do sleep 2; done")
+		h := startCarrier(t, disk, "echo output; exec sleep 600")
 		spool := filepath.Join(h.cfg.Dir, shim.SpoolDir)
-
-		deadline := time.Now().Add(patience)
-		for !shim.Marked(h.cfg.Dir, shim.SpoolDir) || disk.Check(spool) != nil {
-			if time.Now().After(deadline) {
-				t.Fatalf("got %v, want flushed output", disk.Check(spool))
-			}
-			time.Sleep(10 * time.Millisecond)
-		}
+		h.waitFor("the output is flushed", func() bool {
+			segments, _ := os.ReadDir(spool)
+			return len(segments) > 0 && disk.Check(spool) == nil
+		})
 	})
 }

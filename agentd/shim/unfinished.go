@@ -196,7 +196,7 @@ const flushEvery = time.Second
 
 // keepOutput flushes new output of an unfinished session until the channel is closed.
 func (s *session) keepOutput(ended <-chan struct{}) {
-	flushed := s.spool.State().End
+	var flushed int64 // the command is already running, so the spool may contain unflushed output
 	for s.unfinished() {
 		select {
 		case <-ended:
