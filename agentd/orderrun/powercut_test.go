@@ -31,3 +31,30 @@ func TestScriptsAndFilesAreFlushedBeforeCommand(t *testing.T) { // R47, R51
 		disk.Require(dir, h.scriptPath(wire.PhaseUndo), filepath.Join(dir, shim.FilesDir, "site"), dir+"/check/each/site")
 	})
 }
+
+// After a power cut, agentd reports the carrier's result even if the session host never recorded an exit.
+func TestOutputIsFlushedBeforeResult(t *testing.T) { // R39
+	flushtest.Run(t, func(disk *flushtest.Disk) {
+		dir := disk.Watch(t.TempDir())
+		spool := filepath.Join(dir, shim.SpoolDir)
+		if err := errors.Join(
+			os.Mkdir(spool, 0o700),
+			os.WriteFile(filepath.Join(dir, shim.CarryFile), PlanFor(&wire.Order{Phases: &wire.OrderPhases{}}, Setting{}), 0o600),
+			shim.Save(dir, &shim.Config{Script: []byte("#!/missing/interpreter\n"), Argv: []string{"change"}}),
+		); err != nil {
+			t.Fatal(err)
+		}
+
+		output, err := os.Create(spool + "/0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer output.Close()
+
+		disk.RequireBefore(filepath.Join(dir, shim.ResultFile), output.Name())
+		exit := Main(Session{Dir: dir, Stderr: output})
+		if reason, _ := os.ReadFile(output.Name()); exit == 0 || len(reason) == 0 {
+			t.Errorf("got exit code %d and output %q, want a failure and its reason", exit, reason)
+		}
+	})
+}

@@ -1,6 +1,9 @@
 package stopfile
 
 import (
+	"errors"
+	"os"
+	"syscall"
 	"testing"
 
 	"fleet.example/fleet/contrib/test/flushtest"
@@ -19,5 +22,29 @@ func TestLatchIsFlushed(t *testing.T) { // R29
 			t.Fatal(err)
 		}
 		disk.Require(dir)
+	})
+}
+
+func TestLatchOnFullDiskIsFlushed(t *testing.T) { // R29
+	flushtest.Run(t, func(disk *flushtest.Disk) {
+		latch := Latch{lasting: disk.Watch(t.TempDir()) + "/latch"}
+		var usual syscall.Rlimit
+		if err := syscall.Getrlimit(syscall.RLIMIT_FSIZE, &usual); err != nil {
+			t.Fatal(err)
+		}
+
+		// Like a full disk, this limit allows only empty files. No other test runs in this process.
+		if err := syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Max: usual.Max}); err != nil {
+			t.Fatal(err)
+		}
+		err := latch.write(latch.lasting)
+		if err := errors.Join(err, syscall.Setrlimit(syscall.RLIMIT_FSIZE, &usual)); err != nil {
+			t.Fatal(err)
+		}
+
+		if content, _ := os.ReadFile(latch.lasting); len(content) > 0 {
+			t.Errorf("got %q, want an empty latch", content)
+		}
+		disk.Require(latch.lasting)
 	})
 }

@@ -108,3 +108,30 @@ func TestChangedServiceIsFlushed(t *testing.T) { // R6
 		disk.Require(link)
 	})
 }
+
+func TestRemovalOfRecoveryServiceIsFlushed(t *testing.T) { // R6
+	flushtest.Run(t, func(disk *flushtest.Disk) {
+		inst := withTwoVersions(t, &Setup{})
+		inst.Remote.Phase = sdk.PhaseChange
+
+		// The link needs its own directory, because removing the journal flushes the data directory.
+		link := filepath.Join(inst.Dirs.Data, "wants", "recovery")
+		if err := errors.Join(os.Mkdir(filepath.Dir(link), 0o700), os.Symlink("unit", link)); err != nil {
+			t.Fatal(err)
+		}
+		disk.Watch(inst.Dirs.Data)
+
+		change := &serviceChange{inst: inst}
+		change.launch = func(context.Context, string, string) (osservice.Manager, error) {
+			return linkingManager{link: link}, nil
+		}
+		if err := change.closeJournal(t.Context(), &journal{Recovery: &layout{}}); err != nil {
+			t.Fatal(err)
+		}
+
+		if _, err := os.Lstat(link); err == nil {
+			t.Error("the recovery service is still enabled")
+		}
+		disk.Require(inst.Dirs.Data)
+	})
+}
