@@ -43,11 +43,14 @@ func TestRepeatedUploadCompletesFlush(t *testing.T) { // R39
 		f := newFixture(t)
 		o := newObject()
 		slot := filepath.Join(f.server.store.slots, filepath.Dir(o.Name()))
-		must(t, os.Mkdir(slot, 0o700))
+
+		// The sweep at startup removes a slot that has no record.
+		room := f.room(1 << 20)
+		must(t, f.put(room, depot.Object{Slot: o.Slot, Stream: depot.Output, Number: 1}, "two"))
 		disk.Watch(slot)
 		must(t, os.WriteFile(filepath.Join(slot, firstOutput), nil, 0o600))
 
-		must(t, f.put(f.room(1<<20), o, "one"))
+		must(t, f.put(room, o, "one"))
 		disk.Require(slot)
 	})
 }
