@@ -174,17 +174,22 @@ func (s *Server) authorizeRemoval(r *http.Request, slot string) (depot.Terms, re
 	return terms, remover{ownerFile(terms.Signer)}, nil
 }
 
-// checkRemover keeps a limited key to the slots that it created. A valid token does not prove that, because a room yields
-// tokens for any slot. The caller holds the slot's lock.
+// checkRemover lets a limited key remove an order's results only from a slot that it created. A valid token does not
+// prove that: a room yields tokens for any slot, and the whole team can derive an order's slot. The slot of a user's upload
+// needs no check, because its name is secret. The caller holds the slot's lock.
 func (s *store) checkRemover(slot string, by remover) error {
 	if by.owner == "" {
 		return nil
 	}
-	if _, err := os.Lstat(filepath.Join(s.slots, slot)); errors.Is(err, fs.ErrNotExist) {
-		return nil // a removal is safe to repeat
+
+	entries, err := os.ReadDir(filepath.Join(s.slots, slot))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
 	}
 
-	if !s.hasFile(slot, by.owner) || s.hasFile(slot, guestPrefix+by.owner) {
+	hasResults := slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return isOutput(e.Name()) || isFetched(e.Name()) })
+	isCreator := s.hasFile(slot, by.owner) && !s.hasFile(slot, guestPrefix+by.owner)
+	if hasResults && !isCreator {
 		return errNotOwner
 	}
 	return nil

@@ -113,3 +113,22 @@ func TestLimitedKeyRemovesOnlyWhatItStored(t *testing.T) { // R52
 		must(t, removals["delete the slot"](job, depot.RandomSlot()))
 	})
 }
+
+// Colleagues free an upload with the receipt of the key that made it.
+func TestReceiptStillWorksAfterKeyIsLimited(t *testing.T) {
+	f := newFixture(t)
+	key := newSigner(t)
+	f.allow(key)
+	room := f.reserveAs(key)
+	upload := depot.Object{Slot: depot.RandomSlot(), Stream: depot.Files}
+	must(t, f.put(room, upload, "files"))
+	receipt, _ := depot.ReceiptFor(room, upload.Slot)
+
+	f.allow(f.signer)
+	f.sendNewTeam(newSigner(t), key)
+	must(t, f.Free(t.Context(), receipt))
+
+	if used := f.server.store.used.Load(); used != 0 {
+		t.Errorf("the depot uses %d bytes, want 0", used)
+	}
+}

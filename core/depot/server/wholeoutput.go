@@ -78,12 +78,14 @@ func (s *store) replaceOutput(slot, upload string, cost int64, now time.Time, by
 	return s.addToRecord(slot, record, cost-partsCost)
 }
 
+func isOutput(object string) bool { return strings.HasPrefix(object, depot.Output+".") }
+
 // outputParts returns the names of a slot's parts after the first, and the cost of all parts.
 func outputParts(dir string) (later []string, cost int64) {
 	entries, _ := os.ReadDir(dir) // then nothing is replaced
 	for _, e := range entries {
 		info, err := e.Info()
-		if err != nil || !strings.HasPrefix(e.Name(), depot.Output+".") {
+		if err != nil || !isOutput(e.Name()) {
 			continue
 		}
 		cost += depot.Cost(info.Size())
