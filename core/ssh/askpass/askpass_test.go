@@ -30,6 +30,16 @@ func TestUsersOwnDialogIsKept(t *testing.T) {
 	}
 }
 
+func TestNoticeIsIgnored(t *testing.T) {
+	t.Setenv("SSH_ASKPASS_PROMPT", "none")
+	t.Setenv(socketVariable, t.TempDir()+"/missing")
+
+	// Unlike a server's prompt, this one cannot kill the test's parent if Main takes it for a question.
+	if got := Main([]string{"askpass", "Enter PIN for your key on its keypad"}); got != 0 {
+		t.Errorf("got exit code %d, want 0", got)
+	}
+}
+
 func FuzzReadQuestion(f *testing.F) {
 	f.Add(`{"prompt":"(dana@bastion) Code: ","asker":7}`)
 	f.Add(`{"prompt":"` + strings.Repeat("x", maxPrompt+1) + `"}`)
