@@ -327,3 +327,16 @@ func TestUpkeepAtTerminalOrdersMachinesWithoutLink(t *testing.T) {
 		t.Errorf("want an order only for the machine without a link: %s", orders)
 	}
 }
+
+func TestSetupOnlyNotesBlockedDepotPort(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	server := w.freshServer(lab.HostSpec{})
+	w.sh(server, "root", `nft "add table inet f; add chain inet f out { type filter hook output priority 0; }
+add rule inet f out ip daddr `+server.Addr()+` tcp dport 8444 reject with tcp reset"`)
+
+	out := w.sh(server, "root", "cd /root; planed setup --owner dana --url https://"+server.Addr()+" 2>&1")
+	if !strings.Contains(out, "only older agents and workstations need port 8444") || strings.Contains(out, "cannot reach") {
+		t.Errorf("got %q, want a note about older agents, and no warning", out)
+	}
+}
