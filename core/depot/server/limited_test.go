@@ -49,7 +49,7 @@ func TestLimitedKeyGetsNoRelay(t *testing.T) { // R50
 	wantStatus(t, err, http.StatusForbidden)
 }
 
-func TestLimitedKeyRemovesOnlyWhatItStored(t *testing.T) { // R52
+func TestLimitedKeyRemovesOnlyWhatItStored(t *testing.T) { // R39
 	f := newFixture(t)
 	member := newSigner(t)
 	job := newSigner(t)
