@@ -89,3 +89,32 @@ func TestRemovalFromTeamEndsInvitedKey(t *testing.T) { // R46
 		}
 	}
 }
+
+func TestInvitedKeyHasNoRightsOfItsOwnWhileConfined(t *testing.T) { // R49
+	f := newFixture(t)
+	founder := signerfile.Of(f.signer.PublicKey())
+	invite := secret.New("fd_")
+	must(t, os.WriteFile(f.config.Signers, []byte(invitation.AtDepot{Digest: invite.Digest(), ExpiresAt: time.Now().Add(time.Hour)}.Line()), 0o600))
+	must(t, f.AcceptInvitation(t.Context(), invite, founder.Key))
+
+	for i, step := range []struct {
+		name     string
+		limits   *wire.SignerLimits
+		wantFull bool
+	}{
+		{"--until", &wire.SignerLimits{Until: wire.Time{Time: time.Now().Add(time.Hour)}}, true},
+		{"--allow", &wire.SignerLimits{Commands: [][]string{{"uptime"}}}, false},
+		{"--view", &wire.SignerLimits{View: true}, false},
+		{"widened", nil, true},
+	} {
+		founder.Limits = step.limits
+		keys := []wire.Signer{signerfile.Of(newSigner(t).PublicKey()), founder}
+		must(t, f.server.storeList(signerfile.TeamList{Team: "T", Number: int64(i + 1), Keys: keys}, ""))
+
+		lists, err := f.server.teamLists()
+		must(t, err)
+		if err := f.server.maySend(founder.Fingerprint, "another", lists); (err == nil) != step.wantFull {
+			t.Errorf("%s: starting another team: got %v, want allowed = %v", step.name, err, step.wantFull)
+		}
+	}
+}

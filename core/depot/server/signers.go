@@ -66,6 +66,7 @@ func (s *Server) readSigners() ([]byte, error) {
 }
 
 // ownKeys returns the keys that the file of signers has or has invited, without those that one of these teams has removed.
+// An invited key does not count while a team confines it, because the file has no line on which to limit it.
 func (s *Server) ownKeys(lists []signerfile.TeamList) ([]wire.Signer, error) {
 	text, err := s.readSigners()
 	if err != nil {
@@ -80,6 +81,10 @@ func (s *Server) ownKeys(lists []signerfile.TeamList) ([]wire.Signer, error) {
 	invited, err := s.invitedKeys(text)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the signers: %w", err)
+	}
+
+	for _, list := range lists {
+		invited = slices.DeleteFunc(invited, func(key wire.Signer) bool { return hasRight(list.Keys, key.Fingerprint, wire.Signer.Confined) })
 	}
 
 	keys = append(keys, invited...)
