@@ -6,7 +6,7 @@ import (
 )
 
 // InUse returns the revisions that still matter to machines: the versions that they should have now or would get after
-// one rollback, and the revisions that supply their per-machine files.
+// one rollback, the revisions that supply their per-machine files, and older good versions whose health checks still run.
 func (r *Release) InUse() []*Revision {
 	withFiles := r.Needed(FewestGood)
 	for _, m := range r.Machines {
@@ -15,9 +15,17 @@ func (r *Release) InUse() []*Revision {
 		}
 	}
 	sets := r.NeededSets(withFiles)
+
+	installed := map[int64]bool{}
+	for _, m := range r.Machines {
+		installed[m.Installed(r.Name).Number] = true
+	}
+	floor := r.Floor()
+
 	return slices.DeleteFunc(slices.Clone(r.Revisions), func(v *Revision) bool {
 		ownsSet := sets[v.Number] && IsGood(v) && r.Rights.WasFull(v.EntriesBy)
-		return !slices.Contains(withFiles, v) && !v.NewEntries && !ownsSet
+		runsCheck := installed[v.Mark().Number] && v.Mark().Number >= floor && IsGood(v) && v.HasCheck()
+		return !slices.Contains(withFiles, v) && !v.NewEntries && !ownsSet && !runsCheck
 	})
 }
 

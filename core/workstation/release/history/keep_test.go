@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
@@ -30,6 +31,17 @@ func TestRevisionsInUse(t *testing.T) { // R53
 		"of a job":                want("[5 4 2]", edit(1, func(v *history.Revision) { v.EntriesBy = "uploader" })),
 		"of a failed version":     want("[5 4 2]", has(1), state(1, history.Failed)),
 		"replaced ones":           want("[5 4 2]", edit(4, func(v *history.Revision) { v.Entries = 4 })),
+	})
+}
+
+func TestOldVersionIsInUseWhileItsCheckRuns(t *testing.T) { // R53
+	checks := edit(1, func(v *history.Revision) { v.Content.Work.Phases = &wire.OrderPhases{Verify: new(wire.OrderScript)} })
+	question := func(r *history.Release) []int64 { return numbers(r.InUse()) }
+	ask(t, "v1 good role=kiosk;v2 good role=kiosk;v3 good role=kiosk", question, map[string]row{
+		"installed":       want("[3 2 1]", has(1), checks),
+		"replaced":        want("[3 2]", has(3), checks),
+		"without a check": want("[3 2]", has(1)),
+		"failed":          want("[3 2]", has(1), checks, state(1, history.Failed)),
 	})
 }
 
