@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/command/keylimitflags"
@@ -26,6 +28,7 @@ import (
 
 type addOptions struct {
 	team.Addition
+	build      installenv.Build
 	keyFile    string
 	narrowing  keylimitflags.Narrowing
 	on         []string
@@ -36,7 +39,7 @@ type addOptions struct {
 }
 
 func addCommand(b installenv.Build) *command.Command {
-	opts := new(addOptions)
+	opts := &addOptions{build: b}
 	return &command.Command{
 		Name:    "add",
 		Args:    "NAME",
@@ -66,6 +69,9 @@ For an existing member, the flags replace all of the key's permissions. With --k
 change only the limits that you specify, and a new key inherits the limits of the member's other
 keys. fleet prints the permissions before and after. If they would widen, it asks for
 confirmation on a terminal, and warns in a script.
+
+If you restrict a key that could run anything, fleet syncs immediately, and cancels the key's
+waiting orders unless the new limits allow them. Without --invite, a failure is only a warning.
 
 You can omit --key when you use --keep-limits, --admin or --admin=false, create a new --invite,
 or change --until. To change a single key with --keep-limits or --until, pass its fingerprint to
@@ -121,6 +127,15 @@ func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 		return err
 	}
 
+	restricting := restriction{opts, c, p, team.NewlyConfined(p.Team(), opts.Name, &planned.Roster)}
+	restricts := len(restricting.confined) > 0
+	if restricts {
+		releasecmd.RecordVerdicts(ctx, c, opts.sync.OrOrder.SignKey, restricting.confined...)
+	}
+	if err := ctx.Err(); err != nil { // RecordVerdicts only warns, even of an interrupt
+		return err
+	}
+
 	next, err := opts.changeList(ctx, c, p, keys)
 	if err == nil {
 		err = storeOrGoOn(ctx, c, p)
@@ -135,13 +150,26 @@ func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 		c.Notef("fleet: warning: if %s can log in, the plane keeps their previous permissions until an owner reruns this command", opts.Name)
 	}
 
-	if opts.invite == "" {
-		if isNew && !c.WantsJSON() {
-			next += opts.loginAdvice(ctx, c, p)
-		}
-		return printTeam(c, p, next)
+	if restricts {
+		restricting.endWork(ctx)
+		defer restricting.noteRest(ctx)
 	}
 
+	switch {
+	case opts.invite != "":
+		return opts.inviteAndSync(ctx, e, p, keys, planeErr)
+	case restricts:
+		restricting.sendList(ctx)
+		next = strings.TrimSpace(commitFirst(p.Team()))
+	case isNew && !c.WantsJSON():
+		next += opts.loginAdvice(ctx, c, p)
+	}
+	return printTeam(c, p, next)
+}
+
+// inviteAndSync implements --invite. After planeErr it writes no invitation, but still syncs.
+func (opts *addOptions) inviteAndSync(ctx context.Context, e *installenv.Env, p *localstate.Plane, keys []wire.Signer, planeErr error) error {
+	c := e.Call
 	file := &invitationFile{path: opts.invite, member: opts.Name, keys: keys, signKey: opts.sync.OrOrder.SignKey}
 	inviteErr := planeErr
 	if inviteErr == nil {

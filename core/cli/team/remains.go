@@ -55,6 +55,7 @@ func printRemains(out *command.Text, remains team.Remains) {
 		}
 	}
 
+	printRestricted(out, remains.RestrictedKeys)
 	for _, key := range remains.Unexplained {
 		out.Printf("the signer %s is not in the member list, but is accepted by: %s\n", key.Fingerprint, strings.Join(key.Machines, ", "))
 	}
@@ -78,6 +79,15 @@ func printRemains(out *command.Text, remains team.Remains) {
 
 	if slices.ContainsFunc(keys, func(key team.FormerKey) bool { return len(key.Still)+len(key.Maybe) > 0 || key.Depot }) {
 		out.Printf("Absent machines get the member list when they return. If no such order is waiting, or to update the depot, run: fleet team sync\n")
+	}
+}
+
+func printRestricted(out *command.Text, keys []team.RestrictedKey) {
+	for _, key := range keys {
+		out.Printf("%s's restricted key %s still has full access to: %s\n", key.Person, key.Fingerprint, strings.Join(key.Machines, ", "))
+	}
+	if len(keys) > 0 {
+		out.Printf("  offline machines apply the limits when they return; if no such order is waiting, run: fleet team sync\n")
 	}
 }
 

@@ -89,7 +89,7 @@ func (r *keyReplacement) check(ctx context.Context) error {
 // be cancelled: releases, which are signed again, and member list updates, which bring the new key to offline machines.
 func (r *keyReplacement) findWork(ctx context.Context, client *batchcmd.Client) (work leftWork, err error) {
 	keys := []string{r.Old}
-	err = errors.Join(work.findOrders(ctx, client, keys, nil), work.findVersions(ctx, client, keys))
+	err = errors.Join(work.findOrders(ctx, client, client.TeamRecords(client.Depot), keys, nil), work.findVersions(ctx, client, keys))
 	work.waiting = slices.DeleteFunc(work.waiting, func(o wire.OrderRecord) bool { return o.Release != nil || o.Kind == wire.KindSigners })
 	return work, err
 }
@@ -143,11 +143,16 @@ func (r *keyReplacement) sync(ctx context.Context, opts *syncOptions) error {
 	}
 
 	output.text.WriteTo(r.call.Stderr.Raw()) // it is escaped already
-	if exit, is := errors.AsType[*command.Exit](err); is {
-		return fault.New(exit.Status, fault.CodeFailure, "some machines have not accepted the member list")
+	exit, is := errors.AsType[*command.Exit](err)
+	if !is {
+		return err
 	}
 
-	return err
+	failure := fault.New(exit.Status, fault.CodeFailure, "some machines have not accepted the member list")
+	if !r.plane.Team().List.IsFormer(r.Old) {
+		return failure
+	}
+	return failure.WithSteps(remedy.Fix("if the old key is still in authorized_keys, first run", "team", "sync", "--authorized-keys"))
 }
 
 // lockedBuffer collects the output of several goroutines.

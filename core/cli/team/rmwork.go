@@ -16,6 +16,7 @@ import (
 	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/release"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/team"
@@ -36,7 +37,7 @@ func (r *removeOptions) endWork(ctx context.Context, c *factory.Call, keys []str
 	}
 	defer client.Close()
 
-	ordersErr := work.findOrders(ctx, client, keys, r.locked)
+	ordersErr := work.findOrders(ctx, client, client.TeamRecords(client.Depot), keys, r.locked)
 	versionsErr := work.findVersions(ctx, client, keys)
 	cancelErr := work.cancelWaiting(ctx, client)
 	if r.isBrief() {
@@ -52,10 +53,9 @@ func (r *removeOptions) endWork(ctx context.Context, c *factory.Call, keys []str
 	return work, errors.Join(ordersErr, versionsErr, cancelErr, err)
 }
 
-// findOrders finds the unfinished orders whose command one of "keys" wrote, according to the team's records. A running
+// findOrders finds the unfinished orders whose command one of "keys" wrote, according to the team's records. An
 // order without a record counts if one of "persons" submitted it.
-func (w *leftWork) findOrders(ctx context.Context, client *batchcmd.Client, keys, persons []string) error {
-	records := client.TeamRecords(client.Depot)
+func (w *leftWork) findOrders(ctx context.Context, client *batchcmd.Client, records *batch.TeamRecords, keys, persons []string) error {
 	for _, state := range []string{wire.OrderWaiting, wire.OrderClaimed, wire.OrderRunning} {
 		orders, err := client.Results.Orders(ctx, wire.OrderFilter{State: state})
 		if err != nil {
@@ -64,10 +64,12 @@ func (w *leftWork) findOrders(ctx context.Context, client *batchcmd.Client, keys
 
 		records.Recall(ctx, orders)
 		for _, o := range orders {
-			switch author := records.AuthorOf(o); {
-			case slices.Contains(keys, author) && state == wire.OrderWaiting:
+			author := records.AuthorOf(o)
+			isTheirs := slices.Contains(keys, author) || (author == "" && slices.Contains(persons, o.Submitter))
+			switch {
+			case isTheirs && state == wire.OrderWaiting:
 				w.waiting = append(w.waiting, o)
-			case slices.Contains(keys, author), author == "" && state != wire.OrderWaiting && slices.Contains(persons, o.Submitter):
+			case isTheirs:
 				w.running = append(w.running, o)
 			}
 		}
@@ -196,11 +198,15 @@ func (r *removeOptions) keepGood(ctx context.Context, c *factory.Call, work left
 		if r.Distrust {
 			c.Notef("publish a new version of %s for all its machines with fleet run, and use new secrets, because an attacker may know the old ones", name)
 		} else {
-			c.Notef("publish a new version of %s, or if you trust %s's work, run: fleet release keep %[1]s", name, r.Name)
+			noteKeep(c.Call, name, r.Name)
 		}
 	}
 
 	return nil
+}
+
+func noteKeep(c *command.Call, release, author string) {
+	c.Notef("publish a new version of %s, or if you trust %s's work, run: fleet release keep %[1]s", release, author)
 }
 
 // keepVersions re-signs the good versions that "keys" wrote, and returns the versions that still depend on those keys.

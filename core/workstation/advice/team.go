@@ -43,6 +43,9 @@ func (t *Team) MachineWords() (words []string) {
 	for _, key := range t.FormerKeys {
 		words = slices.Concat(words, firstFew(key.Still), firstFew(key.Maybe))
 	}
+	for _, key := range t.RestrictedKeys {
+		words = append(words, firstFew(key.Machines)...)
+	}
 	for _, m := range firstFew(t.NotInTeam) {
 		words = append(words, m.ID, cmp.Or(m.Name, m.ID))
 	}
@@ -84,7 +87,7 @@ func (f *Facts) team() []Item {
 	if f.Team == nil {
 		return nil
 	}
-	items := slices.Concat(f.directory(), f.removals(), f.keys())
+	items := slices.Concat(f.directory(), f.removals(), f.restrictions(), f.keys())
 	if f.Team.ExchangeErr == nil { // otherwise a colleague's change looks like a difference
 		items = append(items, f.differences()...)
 	}
@@ -164,6 +167,25 @@ func (f *Facts) removals() (items []Item) {
 	}
 
 	return items
+}
+
+func (f *Facts) restrictions() []Item {
+	var names []string
+	for _, key := range f.Team.RestrictedKeys {
+		names = append(names, key.Machines...)
+	}
+	if names = sortedOnce(names); len(names) == 0 {
+		return nil
+	}
+
+	steps := []remedy.Step{remedy.Fix("unless the new member list is already queued", "team", "sync").By(f.Caller.member())}
+	for _, name := range names {
+		if _, isAway := f.away(name); isAway {
+			steps = append(steps, remedy.Fix("switch on "+name+"; it applies the limits when it comes back online").By(atMachine))
+			break
+		}
+	}
+	return []Item{about("restricted_key", "still giving a restricted key full access", names, steps...)}
 }
 
 // dropKey returns the steps for machines that may still accept a removed key. It omits the sync if the new member list
@@ -287,6 +309,9 @@ func (f *Facts) differences() (items []Item) {
 	t := f.Team
 	member, admin := f.Caller.member(), f.Caller.admin()
 	for _, key := range firstFew(t.Unexplained) {
+		if slices.ContainsFunc(t.RestrictedKeys, func(r team.RestrictedKey) bool { return r.Fingerprint == key.Fingerprint }) {
+			continue // it has its own item, and needs only a sync
+		}
 		items = append(items, about("unexplained_signer", "with an unexplained signer", key.Machines, f.afterPull(
 			remedy.Accept("if you recognize the key", "team", "sync", "--keep", key.Fingerprint).By(admin),
 			remedy.Remove("otherwise", withNames(firstFew(key.Machines), "team", "sync", "--exact")...).By(member).

@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/teamdir"
@@ -55,6 +56,13 @@ func (m *TeamRecords) AuthorOf(o wire.OrderRecord) string {
 		return found.author()
 	}
 	return ""
+}
+
+// IsWithinLimits reports whether the team's record of an order shows that a key may run its command. It does not judge
+// the machine. Call Recall with the order first.
+func (m *TeamRecords) IsWithinLimits(o wire.OrderRecord, key wire.Signer) bool {
+	found := m.ofOrder(o)
+	return found != nil && order.WithinLimits(key, found.sample()) == nil
 }
 
 // isUnconfined reports whether a key is in the team, and may run anything.

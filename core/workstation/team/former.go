@@ -53,6 +53,8 @@ type Remains struct {
 	OtherSide []string `json:"other_side,omitempty"`
 	// OlderAgents names the machines whose agents are too old to verify a chain of member lists.
 	OlderAgents []string `json:"older_agents,omitempty"`
+	// RestrictedKeys holds the restrictions that some machines have not applied. Open ignores them.
+	RestrictedKeys []RestrictedKey `json:"restricted_keys,omitempty"`
 
 	// LabelDisputes holds the machines whose labels differ between the plane and the team. NotAtPlane holds the team's
 	// machines that the plane does not list. Open ignores both fields.
@@ -108,6 +110,7 @@ func ReportedRemains(ctx context.Context, s Session, client *planeclient.Client)
 		where = confirmed.whereUnconfirmed
 		r = Remains{Unexplained: confirmed.unexplained(), OtherSide: confirmed.otherSide(), OlderAgents: found.older,
 			LabelDisputes: found.disputes, NotInTeam: found.unshared, NotAtPlane: found.missing, Names: names}
+		r.RestrictedKeys = confirmed.openRestrictions()
 		if r.Revived, err = deletedAmong(s, found.extra); err != nil {
 			return r, err
 		}

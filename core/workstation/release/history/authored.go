@@ -13,6 +13,7 @@ import (
 type Authored struct {
 	Version wire.ReleaseMark
 	Good    bool
+	Held    bool               // it, or one of its promotions, is on hold now
 	Did     string             // what the key did to the version, such as "published it"
 	Checks  []string           // the names of the machines that run a check that the key wrote
 	Unbound []string           // like Checks, but these machines keep running the check after the key is removed
@@ -98,6 +99,7 @@ func (r *Release) WorkOf(keys []string) (list []Authored) {
 		for _, revision := range r.Revisions {
 			if revision.Mark() == v.Mark() {
 				work.Did = cmp.Or(work.Did, r.PartOf(revision, keys))
+				work.Held = work.Held || r.CheckNotHeld(revision) != nil
 			} else if r.OverridesEntries(revision, v) && r.ReliesOn(revision, keys) {
 				work.Did = cmp.Or(work.Did, "signed its per-machine files")
 			}

@@ -1,0 +1,139 @@
+package team
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/invocation/factory"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/reach"
+	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/localstate"
+	"fleet.example/fleet/core/workstation/release/history"
+	"fleet.example/fleet/core/workstation/team"
+)
+
+// restriction has the steps that follow when fleet team add confines keys that could run anything (R49). The member list
+// has already changed, so each step only warns if it fails. None writes to standard output.
+type restriction struct {
+	*addOptions
+	call     *factory.Call
+	plane    *localstate.Plane
+	confined []string // fingerprints
+}
+
+// endWork cancels the waiting orders that may exceed the new limits. They carry the old member list, so a returning
+// machine could still run them.
+func (r restriction) endWork(ctx context.Context) {
+	c := r.call
+	work, err := r.cancelOrders(ctx)
+	work.note(c.Call, r.Name)
+
+	var held []string
+	for _, v := range work.versions {
+		held = append(held, v.Version.Name)
+	}
+	for _, name := range slices.Compact(held) {
+		noteKeep(c.Call, name, r.Name)
+	}
+
+	isStillWanted := func(o wire.OrderRecord) bool { return o.Release != nil && !slices.Contains(held, o.Release.Name) }
+	if slices.ContainsFunc(work.waiting, isStillWanted) {
+		c.Notef("to replace the cancelled orders of releases, run: fleet release sync")
+	}
+
+	if err != nil {
+		c.Notef("fleet: warning: cannot find or cancel all of %s's waiting orders: %s", r.Name, command.Paragraph{Text: fault.Of(err).Msg, Indent: "  "})
+		c.Notef("  cancel them with fleet order cancel; to list them: fleet order ls --state waiting")
+	}
+}
+
+// cancelOrders returns the cancelled orders, the running ones and the held versions, even after an error.
+func (r restriction) cancelOrders(ctx context.Context) (work leftWork, err error) {
+	client, err := batchcmd.Open(r.call, reach.OverLinks(), r.sync.OrOrder.SignKey)
+	if err != nil {
+		return work, err
+	}
+	defer client.Close()
+
+	logins, loginsErr := r.logins(ctx, client)
+	records := client.TeamRecords(client.Depot)
+	ordersErr := work.findOrders(ctx, client, records, r.confined, logins)
+	versionsErr := work.findVersions(ctx, client, r.confined)
+
+	isAllowed := func(o wire.OrderRecord) bool { return r.allows(o, records, work.versions) }
+	work.waiting = slices.DeleteFunc(work.waiting, isAllowed)
+	work.running = slices.DeleteFunc(work.running, isAllowed)
+	work.versions = slices.DeleteFunc(work.versions, func(v history.Authored) bool { return !v.Held })
+
+	cancelErr := work.cancelWaiting(ctx, client)
+	return work, errors.Join(loginsErr, ordersErr, versionsErr, cancelErr)
+}
+
+// logins returns the member's users at the plane, to find orders that have no record. It returns none if the member
+// keeps a key that can run anything, because that key may have signed them.
+func (r restriction) logins(ctx context.Context, client *batchcmd.Client) ([]string, error) {
+	if !isConfined(r.plane.Team(), r.Name) {
+		return nil, nil
+	}
+	known, err := client.Client.Persons(ctx)
+	return team.LoginsOf(r.plane.Team(), known.Persons, r.Name), err
+}
+
+// allows reports whether the new limits are known to allow an order.
+func (r restriction) allows(o wire.OrderRecord, records *batch.TeamRecords, versions []history.Authored) bool {
+	audienceKey, _ := r.plane.Machines().AudienceKey(o.Machine) // without it, --on does not match
+	isOfUsableVersion := o.Release != nil &&
+		slices.ContainsFunc(versions, func(v history.Authored) bool { return v.Version == *o.Release && !v.Held })
+
+	return slices.ContainsFunc(r.plane.Team().List.Keys(), func(key teamlist.Key) bool {
+		if !slices.Contains(r.confined, key.Fingerprint) || !key.CountsOn(audienceKey.Value) {
+			return false
+		}
+		return records.IsWithinLimits(o, key.Signer) || (isOfUsableVersion && key.MayPublish(o.Release.Name))
+	})
+}
+
+// sendList is fleet team sync, with its results on standard error.
+func (r restriction) sendList(ctx context.Context) {
+	notes := *r.call.Call
+	notes.JSON = false
+	notes.Stdout = notes.Stderr
+
+	e, err := installenv.New(r.build, factory.CallOf(&notes))
+	if err == nil {
+		err = r.sync.RunOnAll(ctx, e, r.plane)
+		e.Close()
+	}
+	if err == nil || onlyWaits(err) {
+		return
+	}
+
+	if _, isReported := errors.AsType[*command.Exit](err); !isReported {
+		r.call.Notef("fleet: warning: %s", fault.Of(err).Msg)
+	}
+	r.call.Notef("fleet: warning: %s may keep full access until this succeeds: fleet team sync", r.Name)
+}
+
+// noteRest says what access is left. It first waits for reports from the machines that just received the member list, so
+// that the next overview does not list them.
+func (r restriction) noteRest(ctx context.Context) {
+	isExpected := func(key team.RestrictedKey) bool { return slices.ContainsFunc(key.Machines, r.sync.hasGiven) }
+	for end := time.Now().Add(reportsWithin); ; {
+		remains, _ := findRemains(ctx, r.call, r.plane) // the sync has reported an unreachable plane
+		if !slices.ContainsFunc(remains.RestrictedKeys, isExpected) || time.Now().After(end) || !backoff.Sleep(ctx, reportPause) {
+			printRestricted(r.call.Stderr, remains.RestrictedKeys)
+			break
+		}
+	}
+
+	r.call.Notef("The limits do not affect %s's open SSH connections, sudo rules, or lines in authorized_keys that fleet did not write.", r.Name)
+}

@@ -1,0 +1,102 @@
+package team
+
+import (
+	"slices"
+
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+// NewlyConfined returns the fingerprints of a member's keys that can run anything now, but not under the next member
+// list. That includes the keys that they added, which lose all access.
+func NewlyConfined(v *teamdir.View, member string, next *teamlist.Roster) (keys []string) {
+	i := slices.IndexFunc(v.People, func(p teamdir.Person) bool { return p.Name == member })
+	if i < 0 {
+		return nil
+	}
+
+	listed := ListedKeys(next, member)
+	for _, key := range v.People[i].Keys { // an added key follows the key that added it
+		before, _ := teamlist.ParseKey(key.Line) // teamdir has checked the line
+		after, isListed := teamlist.FindKey(listed, key.Fingerprint)
+		lapses := !isListed && slices.Contains(keys, key.AddedWith)
+		if !before.Confined() && (after.Confined() || lapses) {
+			keys = append(keys, key.Fingerprint)
+		}
+	}
+	return keys
+}
+
+// LoginsOf returns the names of a member's users at the plane.
+func LoginsOf(v *teamdir.View, persons []wire.Person, member string) (names []string) {
+	for _, person := range persons {
+		if slices.Contains(membersAt(v, person), member) {
+			names = append(names, person.Name)
+		}
+	}
+	return names
+}
+
+// RestrictedKey is a key that the team has restricted, but that can still run anything on some machines.
+type RestrictedKey struct {
+	Person      string   `json:"person"`
+	Fingerprint string   `json:"fingerprint"`
+	Machines    []string `json:"machines"`
+}
+
+// openRestrictions returns the restrictions that machines have not applied, according to their last reports.
+func (c confirmations) openRestrictions() (open []RestrictedKey) {
+	if c.inForce == nil {
+		return nil
+	}
+
+	for _, key := range c.inForce.Keys {
+		if !key.Confined() {
+			continue
+		}
+		if machines := c.whereUnconfined(key); len(machines) > 0 {
+			open = append(open, RestrictedKey{Person: key.Comment, Fingerprint: key.Fingerprint, Machines: machines})
+		}
+	}
+	return open
+}
+
+// whereUnconfined returns the machines that have not received a key's restriction. It ignores wider rights from fleet
+// signers add, which are deliberate.
+func (c confirmations) whereUnconfined(key teamlist.Key) (machines []string) {
+	predates := map[string]bool{} // by the digest of a member list
+	for id, name := range c.names {
+		report := c.reports[id]
+		i := slices.IndexFunc(report.Signers, func(s wire.ReportedSigner) bool { return s.Fingerprint == key.Fingerprint })
+		if i < 0 || report.Signers[i].Kind == wire.SignerLimited {
+			continue
+		}
+
+		list := ""
+		if report.Team != nil {
+			list = report.Team.List
+		}
+		if _, known := predates[list]; !known {
+			predates[list] = c.predatesRestriction(teamlist.Digest(list), key)
+		}
+		if predates[list] {
+			machines = append(machines, name)
+		}
+	}
+
+	slices.Sort(machines)
+	return machines
+}
+
+// predatesRestriction reports whether the key could once run anything, and this member list does not confine it.
+func (c confirmations) predatesRestriction(digest teamlist.Digest, key teamlist.Key) bool {
+	if list := c.inForce.List(digest); list != nil {
+		if listed, _ := teamlist.FindKey(list.Keys(), key.Fingerprint); listed.Confined() {
+			return false
+		}
+	}
+
+	runsAnything := func(rights wire.Signer) bool { return !rights.Confined() }
+	return slices.ContainsFunc(c.pastRights(key.Fingerprint), runsAnything)
+}
