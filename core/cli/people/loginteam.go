@@ -123,12 +123,15 @@ func (opts *Login) joinTeam(ctx context.Context, c *factory.Call, url string, ac
 // hasBegunReplacement reports whether an earlier, interrupted login already redeemed this fleet team replace-key
 // invitation, so that only removing the old key remains.
 func hasBegunReplacement(c *factory.Call, invite invitation.Invitation) bool {
-	if invite.Replaces == "" {
+	if invite.Replaces == "" || invite.Directory == nil {
 		return false
 	}
 	f := c.Factory
 	p, err := f.Plane()
 	if err != nil || p.Login().KeyReplacedBy(p.Login().Key()) != invite.Replaces {
+		return false
+	}
+	if p.Team() == nil || p.Team().List.Team != invite.Directory.Team { // the same key can be replaced on several servers
 		return false
 	}
 	hasTeamKey := f.Dirs.TeamKeyAdvice(p.Team()) == ""
