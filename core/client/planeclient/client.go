@@ -103,6 +103,7 @@ type Client struct {
 	roots        string           // the value of wire.HeaderRoots
 
 	receipts *receipt.Keeper // can be nil
+	renewal  *Renewal        // can be nil
 
 	signer *signer // signs changes to access rights; nil unless SignWith was called
 	signed string  // the signature for a single request; change() sets it on a copy of the client
@@ -173,6 +174,7 @@ func (c *Client) At(plane string) (*Client, error) {
 func (c *Client) As(token secret.Text) *Client {
 	n := *c
 	n.token = token
+	n.renewal = nil
 	return &n
 }
 
@@ -225,9 +227,9 @@ func request[T any](ctx context.Context, c *Client, method, path string, in any)
 	return answer, err
 }
 
-// open sends a request and returns the successful response with an open body. The caller sets the
+// openOnce sends a request and returns the successful response with an open body. The caller sets the
 // time limit through ctx.
-func (c *Client) open(ctx context.Context, method, path string, in any) (*http.Response, error) {
+func (c *Client) openOnce(ctx context.Context, method, path string, in any) (*http.Response, error) {
 	var body io.Reader
 	if in != nil {
 		b, err := json.Marshal(in)

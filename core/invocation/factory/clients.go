@@ -69,6 +69,9 @@ func (f *Factory) ConnectUnasked() (*localstate.Plane, *planeclient.Client, erro
 	if !f.Identity.HasToken() { // a token may belong to someone else than the login key
 		client.SignWith(f.changeSigner(p))
 	}
+	if !f.Identity.HasToken() && p.Team() != nil && f.Identity.selfLoginKey(p) != nil {
+		client.RenewWith(&f.renewal)
+	}
 
 	return p, client, nil
 }

@@ -44,6 +44,7 @@ type Factory struct {
 	views     teamViews
 	exchanges exchangeState
 	clients   clients
+	renewal   planeclient.Renewal
 
 	// Screen is locked while the user answers a question, so that the output of other machines does not bury it.
 	Screen sync.Mutex
@@ -75,6 +76,7 @@ func New(c *command.Call) *Factory {
 	f.Prompter = prompt.Prompter{Call: c, Screen: &f.Screen}
 	f.matchTerminal = sync.OnceValue(f.Prompter.MatchTerminal)
 	f.questionSocket = sync.OnceValues(f.serveQuestions)
+	f.renewal.LogIn = f.logInAloneAgain
 	f.Sudo = &sudo.Keeper{Person: f.Prompter, Dirs: f.Dirs}
 	return f
 }

@@ -105,6 +105,23 @@ func (f *Factory) logInAlone(p *localstate.Plane, client *planeclient.Client) er
 	return p.Login().SetKeyFile(source.File())
 }
 
+// logInAloneAgain returns a new session for a command whose automatic login ended while it ran.
+func (f *Factory) logInAloneAgain() (secret.Text, error) {
+	p, err := f.Plane()
+	if err != nil {
+		return secret.Text{}, err
+	}
+	client, err := f.planeClient(p)
+	if err != nil {
+		return secret.Text{}, err
+	}
+
+	if err := f.logInAlone(p, client); err != nil {
+		return secret.Text{}, err
+	}
+	return p.Login().Session()
+}
+
 // checkJobKey rejects a full member's key when a job's invitation is set, so that the job cannot act as that member by
 // accident.
 func (who Identity) checkJobKey(v *teamdir.View, fingerprint string) error {
