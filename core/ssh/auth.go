@@ -71,6 +71,7 @@ func (a *auth) close() {
 //   - the configured key files, each through the ssh-agent if the ssh-agent holds the key
 //   - the ssh-agent's other keys, unless IdentitiesOnly is set
 //   - ssh's default key files
+//   - expired certificates
 //
 // As in ssh, a default key that the ssh-agent holds comes before the ssh-agent's other
 // keys. Unusable files are skipped. The only error is fault.ErrReadInterrupted.
@@ -91,7 +92,7 @@ func (a *auth) signers() ([]ssh.Signer, error) {
 	seen, files := map[string]bool{}, map[string]string{}
 	add := func(s ssh.Signer) {
 		k := string(s.PublicKey().Marshal())
-		if !seen[k] && len(out) < maxKeys {
+		if !seen[k] {
 			seen[k] = true
 			out = append(out, s)
 		}
@@ -128,7 +129,9 @@ func (a *auth) signers() ([]ssh.Signer, error) {
 		addFiles()
 	}
 
-	out = a.acceptable(a.withCertificates(out, agentKeys))
+	now := time.Now()
+	out = expiredLast(out, now)[:min(len(out), maxKeys)]
+	out = expiredLast(a.acceptable(a.withCertificates(out, agentKeys)), now)
 	for _, f := range a.config.IdentityFiles {
 		if cert, ok := a.readPublic(f).(*ssh.Certificate); ok && pick(out, cert) == nil {
 			a.skip("the certificate %s has no usable private key: name the key with IdentityFile, or load it into ssh-agent", f)
@@ -139,7 +142,7 @@ func (a *auth) signers() ([]ssh.Signer, error) {
 		return nil, fault.ErrReadInterrupted
 	}
 
-	a.expired = expiryHints(out, time.Now())
+	a.expired = expiryHints(out, now)
 	a.offered = nil
 	for _, s := range out {
 		name := files[string(s.PublicKey().Marshal())]

@@ -136,11 +136,31 @@ func appendNew(keys []ssh.Signer, key ssh.Signer) []ssh.Signer {
 	return append(keys, key)
 }
 
+func hasExpired(key ssh.Signer, now time.Time) bool {
+	end := Expiry(key.PublicKey())
+	return !end.IsZero() && !now.Before(end)
+}
+
+// expiredLast moves expired certificates to the end, so that they do not use up MaxAuthTries. They are still offered,
+// because the local clock may be wrong.
+func expiredLast(keys []ssh.Signer, now time.Time) []ssh.Signer {
+	var valid, expired []ssh.Signer
+	for _, key := range keys {
+		if hasExpired(key, now) {
+			expired = append(expired, key)
+		} else {
+			valid = append(valid, key)
+		}
+	}
+	return append(valid, expired...)
+}
+
 // expiryHints returns a line for each expired certificate among keys.
 func expiryHints(keys []ssh.Signer, now time.Time) []string {
 	var lines []string
 	for _, key := range keys {
-		if end := Expiry(key.PublicKey()); !end.IsZero() && !now.Before(end) {
+		if hasExpired(key, now) {
+			end := Expiry(key.PublicKey())
 			lines = append(lines, fmt.Sprintf("your certificate %q expired at %s (%s ago): renew it, and try again",
 				CertificateOf(key.PublicKey()).KeyId, printable.Time(end), printable.Age(now.Sub(end))))
 		}

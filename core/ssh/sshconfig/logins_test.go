@@ -218,6 +218,16 @@ func TestLoginsAsSSH(t *testing.T) {
 	})
 }
 
+func TestExpiredCertificatesAreOfferedLast(t *testing.T) {
+	l := newLoginLab(t)
+	const setUp = `authorize; for n in $(seq 13); do gen k$n; sign k$n "" 20200101:20200102; agent k$n; ssh-add -qdk k$n.pub; done; agent id`
+	for _, route := range []string{"", "ProxyJump bastion"} {
+		if err := l.logIn(t, l.setUp(t, "ed25519", route, setUp), io.Discard); err != nil {
+			t.Errorf("route %q: got %v, want a login", route, err)
+		}
+	}
+}
+
 func TestRefusedLoginIsExplained(t *testing.T) {
 	l := newLoginLab(t)
 	for _, tt := range []struct{ name, route, setUp, want string }{
