@@ -40,6 +40,7 @@ type auth struct {
 	notef    func(string, ...any)
 	provider string // see sshconfig.Chain.PKCS11Providers
 	jump     bool   // the destination is a jump host
+	waiter   agentWaiter
 
 	connMu sync.Mutex // protects conn and closed; never held during a wait for the ssh-agent
 	conn   net.Conn
@@ -186,7 +187,14 @@ func (a *auth) agentKeys() ([]ssh.Signer, error) {
 		return nil, err
 	}
 
-	return AgentKeys(conn, a.agent, handshakeTimeout)
+	var keys []ssh.Signer
+	if timeout := a.waiter.ask(conn, func() { keys, err = a.agent.Signers() }); timeout != nil {
+		return nil, timeout
+	}
+	for i, key := range keys {
+		keys[i] = queuedKey{key.(ssh.AlgorithmSigner), &a.waiter, conn} // all keys of an agent client have that type
+	}
+	return keys, err
 }
 
 // bindTo names the session for which the ssh-agent is asked to sign. It must be called before signers.
@@ -201,19 +209,7 @@ func (a *auth) bind(conn net.Conn) error {
 	if a.binding == nil {
 		return nil
 	}
-	deadline := time.Now().Add(agentTimeout)
-	conn.SetDeadline(deadline)
-	_, err := a.agent.Extension(sshlogin.BindExtension, a.binding)
-	if err != nil && !time.Now().Before(deadline) {
-		return giveUpOnAgent(conn)
-	}
-	return nil
-}
-
-// giveUpOnAgent closes the connection, so that a late answer is not mistaken for the answer to the next request.
-func giveUpOnAgent(conn net.Conn) error {
-	conn.Close()
-	return fmt.Errorf("no response within %v", agentTimeout)
+	return a.waiter.ask(conn, func() { a.agent.Extension(sshlogin.BindExtension, a.binding) })
 }
 
 func (a *auth) agentConn() (_ net.Conn, err error) {
@@ -235,7 +231,8 @@ func AgentKeys(conn net.Conn, client agent.Agent, signFor time.Duration) ([]ssh.
 	conn.SetDeadline(deadline)
 	keys, err := client.Signers()
 	if err != nil && !time.Now().Before(deadline) {
-		return nil, giveUpOnAgent(conn)
+		conn.Close() // a late response must not pass for the response to the next request
+		return nil, agentSilent(agentTimeout)
 	}
 	conn.SetDeadline(time.Now().Add(signFor))
 	return keys, err
@@ -333,11 +330,20 @@ func (a *auth) file(path string, agentKeys []ssh.Signer) ssh.Signer {
 			hint += "\n" + PublicFileHint(path)
 		}
 		a.encrypted = append(a.encrypted, hint)
+	case isSecurityKeyFile(b):
+		a.skip("%s is a security key: load it into ssh-agent first (%s)", path, AddCommand(runtime.GOOS, path))
 	default:
 		a.skip("cannot use the key %s: %v", path, err)
 	}
 
 	return nil
+}
+
+// isSecurityKeyFile reports whether a private key file refers to a FIDO device.
+func isSecurityKeyFile(text []byte) bool {
+	block, _ := pem.Decode(text)
+	hasType := func(name string) bool { return bytes.Contains(block.Bytes, []byte(name)) }
+	return block != nil && (hasType(ssh.KeyAlgoSKED25519) || hasType(ssh.KeyAlgoSKECDSA256))
 }
 
 // skip records why a key file cannot be used. The reason is shown under -v, and as a

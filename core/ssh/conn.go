@@ -54,6 +54,8 @@ type Params struct {
 	Output io.Writer
 	// provider is the host's PKCS11Provider, for hints.
 	provider string
+	// agents can be nil.
+	agents *AgentQueues
 }
 
 const (
@@ -136,7 +138,7 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 		c.notef = func(string, ...any) {}
 	}
 
-	peer, err := newPeer(p.Config, c.Place, p.Pins, p.IgnorePins, c.notef)
+	peer, err := newPeer(p.Config, c.Place, p.Pins, p.IgnorePins, p.agents, c.notef)
 	if err != nil {
 		return nil, err
 	}
@@ -162,6 +164,9 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 			}
 
 			close(c.keyed)
+			if p.Config.ProxyCommand != "" { // its ssh may have just used the same ssh-agent
+				peer.auth.waiter.queue.advance()
+			}
 			if keyErr = peer.CheckKey(key); keyErr == nil && p.keyOnly {
 				keyErr = keySeen{peer}
 			}
@@ -315,7 +320,7 @@ func (c *Conn) handshake(ctx context.Context, raw net.Conn, conf *ssh.ClientConf
 		case <-ctx.Done():
 			why = context.Cause(ctx)
 		case <-timer.C:
-			if left := proxyLoginOf(c.stream).timeLeft(limit); left > 0 {
+			if left := c.loginTimeLeft(limit); left > 0 {
 				timer.Reset(left)
 				continue
 			}
@@ -330,6 +335,15 @@ func (c *Conn) handshake(ctx context.Context, raw net.Conn, conf *ssh.ClientConf
 	}
 
 	return unreachable(c.Config, why)
+}
+
+// loginTimeLeft returns what remains of a time limit after the waits that do not count toward it.
+func (c *Conn) loginTimeLeft(limit time.Duration) time.Duration {
+	left := proxyLoginOf(c.stream).timeLeft(limit)
+	if c.peer == nil {
+		return left
+	}
+	return max(left, c.peer.auth.waiter.timeLeft(limit))
 }
 
 // explain adds an exit code and a hint to a handshake error.

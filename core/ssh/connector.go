@@ -22,6 +22,8 @@ type Connector struct {
 	Transport func(ctx context.Context, name string, th sdk.TransportHost) (Transport, error)
 	// Refusals keeps a command from repeating a login that a jump host has refused.
 	Refusals CommandRefusals
+	// Agents lets parallel logins wait for each other at an ssh-agent. It can be nil.
+	Agents *AgentQueues
 	// Prompts relays the questions of a proxy command.
 	Prompts ProxyPrompts
 	// Ask asks the person whether a host key is correct. It is nil in non-interactive runs.
@@ -83,10 +85,12 @@ func (k *Connector) Connect(ctx context.Context, host string, flags sshconfig.Fl
 func (k *Connector) ConnectChain(ctx context.Context, chain *sshconfig.Chain, c *Confirmation) (*Conn, error) {
 	route := &Route{Chain: chain, Pins: k.Pins, Launch: k.Transport, Refusals: k.Refusals, JumpKey: k.JumpKey, Notef: k.Notef, Output: k.Output}
 	route.Prompts = k.Prompts
+	route.agents = k.Agents
 	places := PlacesOf(chain)
 	params := Params{Config: chain.Target, Pins: k.Pins, Notef: k.Notef, Chain: places[len(places)-1].Chain,
 		Dial: func(ctx context.Context, _ *sshconfig.Config) (net.Conn, error) { return route.Dial(ctx) }}
 	params.Output = k.Output
+	params.agents = k.Agents
 	params.provider = chain.PKCS11Providers[chain.Target.Alias]
 	if n := len(chain.Args); n > 0 {
 		params.Args = chain.Args[n-1]

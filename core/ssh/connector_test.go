@@ -49,7 +49,7 @@ func TestTrustSaysWhyThereIsNoEvidence(t *testing.T) { // R2
 		"expired for authority": {known, hostkey.ByCertAuthority, expired, "is not valid: it expired at ", "--fingerprint SHA256:"},
 	} {
 		p, err := newPeer(&sshconfig.Config{Alias: "box", HostName: "box", Port: 22, User: "dana", UserKnownHostsFiles: []string{c.file}},
-			hostkey.Server{Name: "box"}, hostkey.OpenStore(dir), false, t.Logf)
+			hostkey.Server{Name: "box"}, hostkey.OpenStore(dir), false, nil, t.Logf)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -68,7 +68,7 @@ func TestTrustSaysWhyThereIsNoEvidence(t *testing.T) { // R2
 func TestUnreadableKnownHostsFileStopsConnection(t *testing.T) { // R2
 	dir := t.TempDir() // a directory can be opened, but not read as a file
 	_, err := newPeer(&sshconfig.Config{Alias: "box", HostName: "box", Port: 22, User: "dana", UserKnownHostsFiles: []string{dir}},
-		hostkey.Server{Name: "box"}, hostkey.OpenStore(t.TempDir()), false, t.Logf)
+		hostkey.Server{Name: "box"}, hostkey.OpenStore(t.TempDir()), false, nil, t.Logf)
 	if f := fault.Of(err); f == nil || f.Exit != fault.HostKey || !strings.Contains(f.Msg, dir) || !strings.Contains(f.Hint, "UserKnownHostsFile") {
 		t.Errorf(`newPeer: got %+v, want a fault with exit fault.HostKey, message containing %q and hint containing "UserKnownHostsFile"`, f, dir)
 	}
@@ -79,7 +79,7 @@ func TestUnreadableKnownHostsFileStopsConnection(t *testing.T) { // R2
 func TestHostKeyAlgorithmsRunWhileKeyIsChecked(t *testing.T) {
 	host, _ := signers(t)
 	p, err := newPeer(&sshconfig.Config{Alias: "box", HostName: "box", Port: 22, User: "dana", HostKeyAlgorithms: []string{ssh.KeyAlgoRSASHA512}},
-		hostkey.Server{Name: "box"}, hostkey.OpenStore(t.TempDir()), false, t.Logf)
+		hostkey.Server{Name: "box"}, hostkey.OpenStore(t.TempDir()), false, nil, t.Logf)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -103,7 +103,7 @@ func TestChangedKeyWithCertificateNeedsNoFingerprint(t *testing.T) { // R2
 		t.Fatal(err)
 	}
 
-	p, err := newPeer(&sshconfig.Config{Alias: "box", HostName: "box", Port: 22, User: "dana"}, place, store, false, t.Logf)
+	p, err := newPeer(&sshconfig.Config{Alias: "box", HostName: "box", Port: 22, User: "dana"}, place, store, false, nil, t.Logf)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -37,8 +37,9 @@ type Peer struct {
 }
 
 // newPeer loads a server's known_hosts lines and, unless ignorePins is set, its pins.
-func newPeer(c *sshconfig.Config, place hostkey.Server, store *hostkey.Store, ignorePins bool, notef func(string, ...any)) (*Peer, error) {
+func newPeer(c *sshconfig.Config, place hostkey.Server, store *hostkey.Store, ignorePins bool, agents *AgentQueues, notef func(string, ...any)) (*Peer, error) {
 	p := &Peer{Config: c, Place: place, store: store, auth: &auth{config: c, notef: notef}}
+	p.auth.waiter.queue = agents.of(c.IdentityAgent)
 	if err := checkPublicKeyAllowed(c); err != nil {
 		return nil, err
 	}

@@ -40,6 +40,8 @@ type Route struct {
 	Decide func(ctx context.Context, seen hostkey.SeenKey) (by string, err error)
 	// search compares the keys of jump hosts with --fingerprint. It can be nil.
 	search *keySearch
+	// agents can be nil.
+	agents *AgentQueues
 	// If Unpinned is true, a key that Decide confirms is accepted only for this connection, and no
 	// pin is stored.
 	Unpinned bool

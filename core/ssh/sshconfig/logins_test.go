@@ -235,6 +235,7 @@ func TestRefusedLoginIsExplained(t *testing.T) {
 		{"expired at bastion", "ProxyJump bastion", `sign id "" 20200101:20200102; file id`, "expired at 2020-01-02"},
 		{"certificate without key", "", `sign id; file id-cert.pub; rm id`, "has no usable private key"},
 		{"encrypted PKCS8", "", `authorize; ssh-keygen -qp -m PKCS8 -N secret -f id; file id`, "ssh-add /"},
+		{"security key", "", `{ head -1 id; printf 'openssh-key-v1\0sk-ssh-ed25519@openssh.com' | base64; tail -1 id; } >sk; chmod 600 sk; file sk`, "ssh-add /"},
 		{"token", "", `cfg "PKCS11Provider /no/token.so"`, "ssh-add -s /no/token.so"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

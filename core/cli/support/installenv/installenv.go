@@ -43,6 +43,7 @@ type Env struct {
 	Catalog   *plugin.Catalog
 	plugins   *plugin.Pool // the running transports and service managers
 	Refusals  ssh.Refusals
+	sshAgents ssh.AgentQueues
 	artifacts atomic.Pointer[addplugins.Composer]
 	Resolver  sshconfig.Resolver
 	Pins      *hostkey.Store
@@ -167,7 +168,7 @@ const ownCommand = "own"
 // new host keys, the caller sets Connector.Ask.
 func (e *Env) Connector() ssh.Connector {
 	return ssh.Connector{Resolver: e.Resolver, Pins: e.Pins, Transport: e.transport, Refusals: e.Refusals.Of(ownCommand),
-		Output: e.Call.Stderr.Lines(), Notef: e.Notef, Prompts: e.proxyPrompts()}
+		Output: e.Call.Stderr.Lines(), Notef: e.Notef, Prompts: e.proxyPrompts(), Agents: &e.sshAgents}
 }
 
 func (e *Env) proxyPrompts() ssh.ProxyPrompts {

@@ -1,0 +1,134 @@
+package ssh
+
+import (
+	"fmt"
+	"io"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+)
+
+// An ssh-agent usually serves one request at a time, so with a key that needs a touch, parallel logins wait behind each
+// other's signatures. That wait must not count toward their time limits. Requests are still sent immediately, and only
+// signatures extend a limit, so a fast agent loses no parallelism and a dead one gains no time.
+
+const (
+	// queueCheckEvery is how often a waiting request looks at the other requests.
+	queueCheckEvery = time.Second
+	// maxAgentWait limits a request that the ssh-agent ignores while it serves others.
+	maxAgentWait = 10 * time.Minute
+)
+
+// AgentQueues tracks the signatures that a process has requested from its ssh-agents. The zero value is ready, and is
+// safe for concurrent use.
+type AgentQueues struct {
+	bySocket sync.Map // of *agentQueue
+}
+
+// of returns the queue of an ssh-agent. If q is nil, that queue is not shared.
+func (q *AgentQueues) of(socket string) *agentQueue {
+	if q == nil {
+		return new(agentQueue)
+	}
+	queue, _ := q.bySocket.LoadOrStore(socket, new(agentQueue))
+	return queue.(*agentQueue)
+}
+
+type agentQueue struct {
+	signing  atomic.Int32              // signatures that have no response yet
+	advanced atomic.Pointer[time.Time] // when the last one got its response
+}
+
+func (q *agentQueue) advance() { q.advanced.Store(new(time.Now())) }
+
+// agentWaiter applies time limits to one login's requests to an ssh-agent.
+type agentWaiter struct {
+	queue  *agentQueue
+	behind atomic.Pointer[time.Time] // when the login last waited behind another one
+}
+
+// ask runs a request that needs no touch.
+func (w *agentWaiter) ask(conn io.Closer, request func()) error {
+	return w.await(conn, agentTimeout, request, func() bool { return w.queue.signing.Load() > 0 })
+}
+
+// sign runs a request for a signature. Other open signatures do not extend its limit, or they would wait for each other.
+func (w *agentWaiter) sign(conn io.Closer, request func()) error {
+	w.queue.signing.Add(1)
+	defer w.queue.signing.Add(-1)
+
+	err := w.await(conn, handshakeTimeout, request, func() bool { return false })
+	if err == nil {
+		w.queue.advance()
+	}
+	return err
+}
+
+// await restarts the limit whenever the queue advances, and does not enforce it while isHeld returns true. After a timeout
+// it closes conn, which must end the request.
+func (w *agentWaiter) await(conn io.Closer, limit time.Duration, request func(), isHeld func() bool) error {
+	began := time.Now()
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		request()
+	}()
+
+	tick := time.NewTicker(queueCheckEvery)
+	defer tick.Stop()
+
+	for since := began; ; {
+		select {
+		case <-done:
+			return nil
+		case <-tick.C:
+		}
+
+		held := isHeld() // read first, because a signature advances the queue before it leaves
+		if last := w.queue.advanced.Load(); last != nil && last.After(since) {
+			since = *last
+			w.behind.Store(last)
+		}
+		if held {
+			w.behind.Store(new(time.Now()))
+		}
+
+		isLate := !held && time.Since(since) >= limit
+		if isLate || time.Since(began) >= maxAgentWait {
+			conn.Close()
+			<-done
+			return agentSilent(limit)
+		}
+	}
+}
+
+func agentSilent(limit time.Duration) error { return fmt.Errorf("no response within %v", limit) }
+
+// timeLeft returns what remains of a time limit that starts again after each wait behind another login.
+func (w *agentWaiter) timeLeft(limit time.Duration) time.Duration {
+	if last := w.behind.Load(); last != nil {
+		return time.Until(last.Add(limit))
+	}
+	return 0
+}
+
+// queuedKey is a key in an ssh-agent that signs through an agentWaiter.
+type queuedKey struct {
+	ssh.AlgorithmSigner
+	waiter *agentWaiter
+	conn   io.Closer
+}
+
+func (k queuedKey) Sign(random io.Reader, data []byte) (*ssh.Signature, error) {
+	return k.SignWithAlgorithm(random, data, "")
+}
+
+func (k queuedKey) SignWithAlgorithm(random io.Reader, data []byte, algorithm string) (signature *ssh.Signature, err error) {
+	request := func() { signature, err = k.AlgorithmSigner.SignWithAlgorithm(random, data, algorithm) }
+	if timeout := k.waiter.sign(k.conn, request); timeout != nil {
+		return nil, timeout
+	}
+	return signature, err
+}

@@ -1,0 +1,78 @@
+package ssh
+
+import (
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// slowAgentConn is a connection to an ssh-agent that serves as many requests at a time as "serving" holds.
+type slowAgentConn struct{ serving, closed chan struct{} }
+
+func (c slowAgentConn) Close() error {
+	close(c.closed)
+	return nil
+}
+
+func (c slowAgentConn) request(takes time.Duration) func() {
+	return func() {
+		select {
+		case c.serving <- struct{}{}:
+		case <-c.closed:
+			return
+		}
+		select {
+		case <-time.After(takes):
+			<-c.serving
+		case <-c.closed: // the agent stays stuck
+		}
+	}
+}
+
+func TestWaitBehindOwnSignaturesDoesNotCount(t *testing.T) { // R32
+	const never = time.Hour
+	for _, tt := range []struct {
+		name           string
+		logins, atOnce int
+		list, sign     time.Duration
+		wantFailed     int32
+		wantWithin     time.Duration
+	}{
+		{"many touches", 40, 1, 0, 2 * time.Second, 0, 80 * time.Second},
+		{"slow touches", 3, 1, 0, 40 * time.Second, 0, 120 * time.Second},
+		{"parallel agent", 40, 40, 0, time.Second, 0, time.Second},
+		{"dead agent", 40, 1, never, 0, 40, agentTimeout},
+		{"nobody touches", 40, 1, 0, never, 40, handshakeTimeout},
+		{"nobody touches a parallel agent", 40, 40, 0, never, 40, handshakeTimeout},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var queues AgentQueues
+				var logins sync.WaitGroup
+				var failed atomic.Int32
+				serving := make(chan struct{}, tt.atOnce)
+				began := time.Now()
+
+				for range tt.logins {
+					logins.Go(func() {
+						w := agentWaiter{queue: queues.of("socket")}
+						conn := slowAgentConn{serving, make(chan struct{})}
+						if w.ask(conn, conn.request(tt.list)) != nil || w.sign(conn, conn.request(tt.sign)) != nil {
+							failed.Add(1)
+						} else if time.Since(began) > handshakeTimeout && w.timeLeft(handshakeTimeout) <= 0 {
+							t.Error("the handshake timed out during the wait")
+						}
+					})
+					synctest.Wait()
+				}
+				logins.Wait()
+
+				if took := time.Since(began); failed.Load() != tt.wantFailed || took > tt.wantWithin+queueCheckEvery {
+					t.Errorf("got %d failures after %v, want %d within %v", failed.Load(), took, tt.wantFailed, tt.wantWithin)
+				}
+			})
+		})
+	}
+}
