@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -102,17 +103,22 @@ Host box
 
 	install := append([]string{"install", "box", "--name", "box", "--fingerprint", w.fingerprint(h)}, config...)
 	exec := []string{"exec", "box", "--", "echo", "arrived"}
+	plain := w.env
+	deadDialog := []string{"DISPLAY=stale", "SSH_ASKPASS=/bin/false"}
 	for _, step := range []struct {
 		name       string
 		args       []string
 		keys, want string
 		wantWrong  int32
+		env        []string
 	}{
-		{"install", install, "right\n", "first-check", 0},
-		{"through the mux", exec, "right\n", "arrived", 0},
-		{"Ctrl-D", exec, "\x04", "got no answer", 0},
-		{"wrong code", exec, "wrong\n", "rejected", 1},
+		{"install", install, "right\n", "first-check", 0, nil},
+		{"through the mux", exec, "right\n", "arrived", 0, nil},
+		{"Ctrl-D", exec, "\x04", "got no answer", 0, nil},
+		{"wrong code", exec, "wrong\n", "rejected", 1, nil},
+		{"dialog cannot open", exec, "right\n", "arrived", 0, deadDialog},
 	} {
+		w.env = slices.Concat(plain, step.env)
 		at := w.atTerminal(append([]string{"--no-mux"}, step.args...)...)
 		io.WriteString(at.keys, "typed ahead\n")
 		w.screen(&at.screen, "typed ahead")
@@ -128,8 +134,11 @@ Host box
 	}
 
 	close(bastion.mayAsk)
-	script := w.run("fleet", exec...)
-	if got := bastion.wrongAnswers.Load(); got != 0 || !strings.Contains(script.err, "ControlMaster auto") {
-		t.Errorf("script: got %d wrong answers, want none and the recipe: %s", got, script)
+	for _, env := range [][]string{deadDialog, nil} {
+		w.env = slices.Concat(plain, env)
+		script := w.run("fleet", exec...)
+		if got := bastion.wrongAnswers.Load(); got != 0 || !strings.Contains(script.err, "ControlMaster auto") {
+			t.Errorf("script with %q: got %d wrong answers, want none and the recipe: %s", env, got, script)
+		}
 	}
 }

@@ -12,13 +12,15 @@ func TestUsersOwnDialogIsKept(t *testing.T) {
 		oldSSH        bool
 		want          string
 	}{
-		{"no dialog", "", false, "SSH_ASKPASS=/opt/./fleet-host"},
-		{"desktop", "DISPLAY=:0 SSH_ASKPASS=/bin/sh", false, "SSH_ASKPASS=/bin/sh"},
-		{"Wayland", "WAYLAND_DISPLAY=w SSH_ASKPASS=/bin/sh", false, "SSH_ASKPASS=/bin/sh"},
-		{"forced", "SSH_ASKPASS_REQUIRE=force SSH_ASKPASS=/bin/sh", false, "SSH_ASKPASS=/bin/sh"},
-		{"dialog is not installed", "DISPLAY=:0 SSH_ASKPASS=/no/dialog", false, "SSH_ASKPASS=/opt/./fleet-host"},
-		{"program that only sudo uses", "SSH_ASKPASS=/bin/sh", false, "SSH_ASKPASS=/opt/./fleet-host"},
+		{"no dialog", "", false, dialogVariable + "="},
+		{"desktop", "DISPLAY=:0 SSH_ASKPASS=/bin/sh", false, dialogVariable + "=/bin/sh"},
+		{"Wayland", "WAYLAND_DISPLAY=w SSH_ASKPASS=/bin/sh", false, dialogVariable + "=/bin/sh"},
+		{"forced", "SSH_ASKPASS_REQUIRE=force SSH_ASKPASS=/bin/sh", false, dialogVariable + "=/bin/sh"},
+		{"dialog is not installed", "DISPLAY=:0 SSH_ASKPASS=/no/dialog", false, dialogVariable + "="},
+		{"program that only sudo uses", "SSH_ASKPASS=/bin/sh", false, dialogVariable + "="},
 		{"never", "DISPLAY=:0 SSH_ASKPASS_REQUIRE=never SSH_ASKPASS=/bin/sh", false, "SSH_ASKPASS_REQUIRE=force"},
+		{"dialog runs through fleet", "DISPLAY=:0 SSH_ASKPASS=/bin/sh", false, "SSH_ASKPASS=/opt/./fleet-host"},
+		{"nested fleet", "DISPLAY=:0 SSH_ASKPASS=/bin/./sh " + socketVariable + "=outer", false, socketVariable + "=outer"},
 		{"old ssh", "", true, "DISPLAY=none"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -2,6 +2,7 @@ package askpass
 
 import (
 	"context"
+	"errors"
 	"io"
 	"os"
 	"os/exec"
@@ -16,6 +17,9 @@ import (
 // socketVariable tells the askpass program where to send its question.
 const socketVariable = "SSH_ASKPASS_FLEET_SOCKET"
 
+// dialogVariable names the user's own askpass program, if there is one.
+const dialogVariable = "SSH_ASKPASS_FLEET_DIALOG"
+
 // marker precedes the file name in SSH_ASKPASS. ssh passes no arguments but the prompt, and a proxy command may run fleet
 // itself, so only the spelling of the program's path tells the two uses apart. Unlike a link, it cannot be deleted
 // while an ssh still needs it.
@@ -28,7 +32,7 @@ var desktopDialogs = []string{
 }
 
 // Environ returns a proxy command's environment, in which ssh sends its questions through program, which calls Main,
-// to the socket. The user's own askpass program or desktop dialog takes precedence. Set needsDisplay for an ssh that
+// to the socket. The user's own askpass program or desktop dialog is tried first. Set needsDisplay for an ssh that
 // does not know SSH_ASKPASS_REQUIRE.
 func Environ(environ []string, program, socket string, needsDisplay bool) []string {
 	env := map[string]string{}
@@ -41,10 +45,17 @@ func Environ(environ []string, program, socket string, needsDisplay bool) []stri
 		environ = append(environ, name+"="+value)
 	}
 
-	if !hasOwnDialog(env) {
-		set("SSH_ASKPASS", filepath.Dir(program)+marker+filepath.Base(program))
+	dialog := ownDialog(env)
+	isNested := strings.Contains(dialog, marker) && env[socketVariable] != ""
+	if isNested { // a proxy command runs this fleet, and the outer fleet answers
+		return environ
+	}
+
+	set("SSH_ASKPASS", filepath.Dir(program)+marker+filepath.Base(program))
+	set(socketVariable, socket)
+	set(dialogVariable, dialog)
+	if dialog == "" {
 		set("SSH_ASKPASS_REQUIRE", "force")
-		set(socketVariable, socket)
 	} else if env["SSH_ASKPASS_REQUIRE"] != "force" {
 		needsDisplay = true // only a recent ssh takes WAYLAND_DISPLAY for a desktop
 	}
@@ -54,25 +65,27 @@ func Environ(environ []string, program, socket string, needsDisplay bool) []stri
 	return environ
 }
 
-// hasOwnDialog reports whether ssh has a way to ask without a terminal.
-func hasOwnDialog(env map[string]string) bool {
+// ownDialog returns the program with which ssh would ask without a terminal, or "".
+func ownDialog(env map[string]string) string {
 	require := strings.ToLower(env["SSH_ASKPASS_REQUIRE"])
 	hasDesktop := env["DISPLAY"] != "" || env["WAYLAND_DISPLAY"] != ""
 	if require == "never" || (require != "force" && !hasDesktop) {
-		return false
+		return ""
 	}
 
 	programs := desktopDialogs
 	if own := env["SSH_ASKPASS"]; own != "" {
 		if !filepath.IsAbs(own) { // ssh finds it with the user's PATH and directory
-			return true
+			return own
 		}
 		programs = []string{own}
 	}
-	return slices.ContainsFunc(programs, func(path string) bool {
-		_, err := exec.LookPath(path)
-		return err == nil
-	})
+	for _, path := range programs {
+		if _, err := exec.LookPath(path); err == nil {
+			return path
+		}
+	}
+	return ""
 }
 
 // IsCall reports whether this process was started as the askpass program of Environ.
@@ -83,14 +96,28 @@ func IsCall(args []string) bool {
 
 // Main is the askpass program. It returns the exit code.
 func Main(args []string) int {
-	switch os.Getenv("SSH_ASKPASS_PROMPT") {
+	q := Question{Prompt: strings.Join(args[1:], " "), Asker: os.Getppid()}
+	kind := os.Getenv("SSH_ASKPASS_PROMPT")
+
+	if program := os.Getenv(dialogVariable); program != "" {
+		dialog := dialogCommand(program, args[1:])
+		if kind == "none" || kind == "confirm" || !q.IsFromServer() {
+			// A failure sends nothing to a server. Become the dialog, because ssh closes a notice with a signal.
+			syscall.Exec(dialog.Path, dialog.Args, dialog.Environ())
+			return 1
+		}
+		if relayDialog(dialog) == nil {
+			return 0
+		}
+	}
+
+	switch kind {
 	case "none": // a notice, such as "touch your key"
 		return 0
 	case "confirm": // ssh never asks for these permissions at a terminal either
 		return 1
 	}
 
-	q := Question{Prompt: strings.Join(args[1:], " "), Asker: os.Getppid()}
 	answer, err := answerOf(q)
 	if err == nil && answer.writeLine(os.Stdout) == nil {
 		return 0
@@ -100,6 +127,37 @@ func Main(args []string) int {
 		killAsker(q.Asker)
 	}
 	return 1
+}
+
+// dialogCommand starts the program through a shell, because ssh also accepts a script without a #! line.
+func dialogCommand(program string, args []string) *exec.Cmd {
+	cmd := exec.Command("/bin/sh", append([]string{"-c", `exec "$0" "$@"`, program}, args...)...)
+	cmd.Env = append(os.Environ(), "SSH_ASKPASS="+program)
+	cmd.Stdin = os.Stdin
+	cmd.Stderr = os.Stderr
+	return cmd
+}
+
+// relayDialog runs a dialog, and prints its answer only if it succeeds. The exit code does not tell a dialog that could
+// not open from one that the user cancelled.
+func relayDialog(dialog *exec.Cmd) error {
+	out, err := dialog.StdoutPipe()
+	if err != nil {
+		return err
+	}
+	if err := dialog.Start(); err != nil {
+		return err
+	}
+
+	answer, readErr := io.ReadAll(io.LimitReader(out, maxMessage))
+	defer clear(answer)
+	out.Close()
+	if err := errors.Join(readErr, dialog.Wait()); err != nil {
+		return err
+	}
+
+	_, err = os.Stdout.Write(answer)
+	return err
 }
 
 func answerOf(q Question) (Answer, error) {
