@@ -71,7 +71,10 @@ func (r Resolver) ask(ctx context.Context, host string, f Flags, show bool) (*an
 
 	args = append(append(append(args, f.Args()...), "--"), host)
 	run := r.run
-	if r.Terminal != nil && seen.mayRunPrograms() {
+	switch {
+	case IsOptional(ctx) && seen.mayRunPrograms():
+		run = r.runOptional
+	case r.Terminal != nil && seen.mayRunPrograms():
 		run = r.runAttended
 	}
 

@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/remote/reach"
+	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/sudo"
 )
@@ -32,6 +33,9 @@ const (
 	// onlyWayWithin replaces connectWithin if SSH is the only way to get the output. It allows for slow networks: a
 	// login over satellite takes six seconds.
 	onlyWayWithin = 20 * time.Second
+	// wakeResolveWithin limits Match exec programs before a pickup. It is longer than connectWithin, because the
+	// alternative is to wait for the machine's next check-in.
+	wakeResolveWithin = 20 * time.Second
 	// answerWithin limits a request to a connected agent. An agent answers a pickup within five seconds.
 	answerWithin = 8 * time.Second
 	// reconnectWithin is how long fleet tries to get the rest of the output after the connection is lost.
@@ -96,7 +100,7 @@ func (l *Links) connect(ctx context.Context, one *fanout.One) (agent *reach.Agen
 		agent, err = l.via.AgentOf(sudo.Quietly(ctx), one)
 	}
 	if err == nil {
-		err = awaitReady(ctx, agent, l.needsSSH(one))
+		err = awaitReady(ctx, agent, l.NeedsSSH(one.Machine))
 	}
 
 	l.mu.Lock()
@@ -119,12 +123,20 @@ func (l *Links) connect(ctx context.Context, one *fanout.One) (agent *reach.Agen
 // login by another command ends this early.
 const refusalCountsFor = 24 * time.Hour
 
-// needsSSH reports whether no depot has the machine's output.
-func (l *Links) needsSSH(one *fanout.One) bool { return l.OnlyWay || l.NoUpload[one.ID] }
+// NeedsSSH implements Waker.
+func (l *Links) NeedsSSH(m lookup.Machine) bool { return l.OnlyWay || l.NoUpload[m.ID] }
+
+// unlessNeeded marks a connection as optional if a depot has the machine's output.
+func (l *Links) unlessNeeded(ctx context.Context, one *fanout.One, resolveWithin time.Duration) context.Context {
+	if l.NeedsSSH(one.Machine) {
+		return ctx
+	}
+	return sshconfig.Optional(ctx, resolveWithin)
+}
 
 // checkWorthTrying returns an error if SSH would probably refuse the login, and the order does not need SSH.
 func (l *Links) checkWorthTrying(one *fanout.One) error {
-	if one.Link == nil || (l.needsSSH(one) && !one.Link.Sudo()) { // each failed sudo can send mail to root
+	if one.Link == nil || (l.NeedsSSH(one.Machine) && !one.Link.Sudo()) { // each failed sudo can send mail to root
 		return nil
 	}
 
@@ -170,7 +182,7 @@ func awaitReady(ctx context.Context, agent *reach.Agent, isOnlyWay bool) error {
 // PickUp tells the machine's agent to ask the plane for orders now, and reports whether the order has started. An older
 // agent refuses the request.
 func (l *Links) PickUp(ctx context.Context, one *fanout.One, order string) (started bool, err error) {
-	agent, release, err := l.connect(ctx, one)
+	agent, release, err := l.connect(l.unlessNeeded(ctx, one, wakeResolveWithin), one)
 	if err != nil {
 		return false, err
 	}
@@ -195,7 +207,7 @@ func (l *Links) Cancel(ctx context.Context, one *fanout.One, order string) error
 
 // Unblocked implements Waker.
 func (l *Links) Unblocked(ctx context.Context, one *fanout.One) bool {
-	agent, release, err := l.connect(ctx, one)
+	agent, release, err := l.connect(l.unlessNeeded(ctx, one, connectWithin), one)
 	if err != nil {
 		return false
 	}
@@ -226,7 +238,7 @@ func Session(ctx context.Context, agent *reach.Agent, order string) (wire.Sessio
 
 // print writes the output of an order from an offset on, and returns the offset up to which it has written.
 func (l *Links) print(ctx context.Context, one *fanout.One, order string, from int64) (at int64, err error) {
-	agent, release, err := l.connect(ctx, one)
+	agent, release, err := l.connect(l.unlessNeeded(ctx, one, connectWithin), one)
 	if err != nil {
 		return from, err
 	}

@@ -19,6 +19,8 @@ import (
 // Waker tells agents to pick up their orders. Its methods are safe for concurrent use.
 type Waker interface {
 	Reaches(m lookup.Machine) bool
+	// NeedsSSH reports whether no depot has the machine's output.
+	NeedsSSH(m lookup.Machine) bool
 	PickUp(ctx context.Context, one *fanout.One, order string) (started bool, err error)
 	// Unblocked reports whether the agent answers, and has no blocker that holds orders.
 	Unblocked(ctx context.Context, one *fanout.One) bool
@@ -82,6 +84,9 @@ type watched struct {
 	deaf     bool      // telling it again is useless
 	wakeFrom time.Time // it is told again only on the basis of a later poll
 	pauses   backoff.Pauses
+	// stopPickUp is nil unless a pickup runs. It began at pickUpBegan.
+	stopPickUp  context.CancelFunc
+	pickUpBegan time.Time
 	// outdatedUntil is set when the agent responds over SSH although the plane shows it as absent or blocked. Until
 	// this time, the watch waits for the plane to catch up.
 	outdatedUntil time.Time
@@ -260,6 +265,8 @@ func (s *watching) step(ctx context.Context) (done bool) {
 
 func (s *watching) startTask(ctx context.Context, m *watched) {
 	switch {
+	case s.isHeldByPickUp(m):
+		m.stopPickUp()
 	case m.busy:
 	case s.wantsOutput(m):
 		s.startOutput(ctx, m)
@@ -269,12 +276,23 @@ func (s *watching) startTask(ctx context.Context, m *watched) {
 		m.woken = true
 		one := fanout.Alone(s.Report.Notes(), m.Machine)
 		order := m.Order
+		ctx, cancel := context.WithCancel(ctx)
+		m.stopPickUp = cancel
+		m.pickUpBegan = time.Now()
 		s.tasks.Go(func() {
+			defer cancel()
 			started, err := s.Waker.PickUp(ctx, one, order.ID)
 			unblocked := err == nil && !started && machineHolds(order) && s.Waker.Unblocked(ctx, one)
 			s.finished <- task{member: m, pickUp: true, started: started, unblocked: unblocked, err: err}
 		})
 	}
+}
+
+// isHeldByPickUp reports whether a slow pickup only delays the result, because the order has started without it and the
+// depot has its output.
+func (s *watching) isHeldByPickUp(m *watched) bool {
+	isSlow := m.stopPickUp != nil && time.Since(m.pickUpBegan) > connectWithin
+	return isSlow && m.Order.State != wire.OrderWaiting && !s.Waker.NeedsSSH(m.Machine)
 }
 
 func (s *watching) wantsOutput(m *watched) bool {
@@ -339,6 +357,7 @@ func (s *watching) finishTask(t task) {
 
 	if t.pickUp {
 		s.pickUps--
+		m.stopPickUp = nil
 		s.pickedUp = now
 		m.started = t.started
 		m.deaf = t.err != nil
