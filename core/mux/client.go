@@ -1,6 +1,7 @@
 package mux
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -191,7 +192,7 @@ func (s *Server) exchange(conn net.Conn, h Hello, route Route) (*Answer, error) 
 			}
 		case len(a.Said) > 0:
 			if s.stderr != nil {
-				s.stderr.Write(a.Said)
+				cmp.Or(h.Stderr, s.stderr).Write(a.Said)
 			}
 		case a.Need:
 			if route == nil {

@@ -74,6 +74,10 @@ type Hello struct {
 
 	// Questions is the socket at which the client answers a proxy command's questions (see package askpass), or "".
 	Questions string `json:"questions,omitempty"`
+	// Banners applies if this request starts a login.
+	Banners sshconfig.Banners `json:"banners,omitempty"`
+	// Stderr, if set, replaces Options.Stderr for this request, so that the output appears under the right machine.
+	Stderr io.Writer `json:"-"`
 
 	// Relay replaces the SSH configuration if the machine is reached at a depot. Key is then the name of its place.
 	Relay *wire.RelayPass `json:"meeting,omitempty"`

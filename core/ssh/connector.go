@@ -1,7 +1,9 @@
 package ssh
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -36,6 +38,8 @@ type Connector struct {
 	// Output receives the standard error of programs that carry the connection, such as a
 	// ProxyCommand, and the banners of logins that stall or fail. It must escape them.
 	Output io.Writer
+	// Banners selects among those banners.
+	Banners sshconfig.Banners
 }
 
 // Confirmation holds the options for confirming new host keys. It applies to the target and to all jump
@@ -83,13 +87,20 @@ func (k *Connector) Connect(ctx context.Context, host string, flags sshconfig.Fl
 
 // ConnectChain is like Connect, but its destination is already resolved.
 func (k *Connector) ConnectChain(ctx context.Context, chain *sshconfig.Chain, c *Confirmation) (*Conn, error) {
-	route := &Route{Chain: chain, Pins: k.Pins, Launch: k.Transport, Refusals: k.Refusals, JumpKey: k.JumpKey, Notef: k.Notef, Output: k.Output}
+	output := &bannerFilter{out: cmp.Or(k.Output, io.Discard), show: k.Banners}
+	conn, err := k.dialChain(ctx, chain, c, output)
+	output.end(err != nil && !errors.Is(err, context.Canceled) && !errors.As(err, new(keySeen)))
+	return conn, err
+}
+
+func (k *Connector) dialChain(ctx context.Context, chain *sshconfig.Chain, c *Confirmation, output io.Writer) (*Conn, error) {
+	route := &Route{Chain: chain, Pins: k.Pins, Launch: k.Transport, Refusals: k.Refusals, JumpKey: k.JumpKey, Notef: k.Notef, Output: output}
 	route.Prompts = k.Prompts
 	route.agents = k.Agents
 	places := PlacesOf(chain)
 	params := Params{Config: chain.Target, Pins: k.Pins, Notef: k.Notef, Chain: places[len(places)-1].Chain,
 		Dial: func(ctx context.Context, _ *sshconfig.Config) (net.Conn, error) { return route.Dial(ctx) }}
-	params.Output = k.Output
+	params.Output = output
 	params.agents = k.Agents
 	params.provider = chain.PKCS11Providers[chain.Target.Alias]
 	if n := len(chain.Args); n > 0 {

@@ -227,6 +227,7 @@ func (e *muxEnv) connectRoute(ctx context.Context, route *sshconfig.Chain, note 
 	connector := e.Connector()
 	connector.Refusals = e.Refusals.Of(server.CommandOf(ctx))
 	connector.Prompts.Ask = server.AskOf(ctx)
+	connector.Banners = server.BannersOf(ctx)
 	connector.Notef, connector.Output = note, printable.Lines(output)
 
 	c, err := connector.ConnectChain(ctx, route, nil)

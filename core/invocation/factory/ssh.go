@@ -3,7 +3,9 @@ package factory
 import (
 	"crypto/rand"
 	"path/filepath"
+	"slices"
 
+	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/ssh/askpass"
 	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/workstation/localstate"
@@ -14,6 +16,20 @@ func (f *Factory) SSHResolver() sshconfig.Resolver {
 	r := localstate.SSHResolver(f.call.Getenv)
 	r.Terminal = f.matchTerminal
 	return r
+}
+
+// Banners says which banners the command shows for a login that it needs.
+func (f *Factory) Banners() sshconfig.Banners {
+	c := f.call
+	isQuiet := slices.ContainsFunc(c.Typed(), func(flag command.TypedFlag) bool { return flag.Name == "quiet" && flag.Value != "false" })
+	onScreen := command.IsTerminal(c.Stderr)
+	switch {
+	case onScreen && !isQuiet:
+		return sshconfig.BannersIfSlow
+	case onScreen, c.HasTerminal(): // the user may be watching through a pipe
+		return sshconfig.BannersIfSlowWithURL
+	}
+	return sshconfig.BannersIfFailed
 }
 
 // MayShowPrompt reports whether the last line of the terminal may be the prompt of a Match exec program.

@@ -245,6 +245,14 @@ func AskOf(ctx context.Context) askpass.Ask {
 	return nil
 }
 
+// BannersOf returns the choice of the command for which Config.Dial was called with ctx.
+func BannersOf(ctx context.Context) sshconfig.Banners {
+	if a, ok := ctx.Value(requesterKey{}).(*requester); ok {
+		return a.hello.Banners
+	}
+	return sshconfig.BannersIfFailed
+}
+
 // dial starts connecting in the background. The caller holds w.mu.
 func (s *Server) dial(w *sharedConn, a *requester) *attempt {
 	ctx, cancel := context.WithTimeout(context.WithValue(context.Background(), requesterKey{}, a), dialTimeout)

@@ -162,8 +162,15 @@ func (s *server) link(ctx context.Context, c *factory.Call, m lookup.Machine) (T
 		Person:    p.Login().Person(),
 		Sudo:      l.Sudo(),
 		Questions: questions,
+		Banners:   c.Factory.Banners(),
 		Updates:   cmdflags.GlobalsOf(c.Call).Updates,
 		Artifacts: c.Getenv("FLEET_ARTIFACT_DIR"),
+	}
+	if sshconfig.IsOptional(ctx) {
+		hello.Banners = sshconfig.BannersNever
+	}
+	if s.behalf == nil {
+		hello.Stderr = c.Stderr.Raw()
 	}
 
 	note := func(err error) { noteOutcome(c, p, *l, err) }

@@ -1,6 +1,7 @@
 package sshlogin
 
 import (
+	"bytes"
 	"strings"
 	"sync"
 	"time"
@@ -11,6 +12,8 @@ const (
 	stallTime = 3 * time.Second
 	// maxBanner is how many bytes of a login's banners are kept.
 	maxBanner = 16 << 10
+	// bannerPrefix precedes the name of the sender.
+	bannerPrefix = "message from "
 )
 
 // Banner holds back a server's banners (RFC 4252, section 5.4) until the login stalls or fails. Most banners are legal
@@ -57,6 +60,11 @@ func (b *Banner) release(show bool) {
 	text := strings.TrimSpace(strings.ReplaceAll(b.held, "\r\n", "\n"))
 	b.held = ""
 	if show && text != "" { // indented, so that no line passes for one of fleet's
-		b.Show("message from " + b.Server + ":\n  " + strings.ReplaceAll(text, "\n", "\n  ") + "\n")
+		b.Show(bannerPrefix + b.Server + ":\n  " + strings.ReplaceAll(text, "\n", "\n  ") + "\n")
 	}
+}
+
+// IsBanner reports whether text has the form in which Banner.Show receives a banner.
+func IsBanner(text []byte) bool {
+	return bytes.HasPrefix(text, []byte(bannerPrefix)) && bytes.Contains(text, []byte(":\n  "))
 }

@@ -168,7 +168,7 @@ const ownCommand = "own"
 // new host keys, the caller sets Connector.Ask.
 func (e *Env) Connector() ssh.Connector {
 	return ssh.Connector{Resolver: e.Resolver, Pins: e.Pins, Transport: e.transport, Refusals: e.Refusals.Of(ownCommand),
-		Output: e.Call.Stderr.Lines(), Notef: e.Notef, Prompts: e.proxyPrompts(), Agents: &e.sshAgents}
+		Output: e.Call.Stderr.Lines(), Notef: e.Notef, Prompts: e.proxyPrompts(), Agents: &e.sshAgents, Banners: e.Call.Factory.Banners()}
 }
 
 func (e *Env) proxyPrompts() ssh.ProxyPrompts {
