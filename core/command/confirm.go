@@ -11,9 +11,15 @@ import (
 
 // Confirm asks a question on the terminal. It returns true only for the answers yes and y.
 func (c *Call) Confirm(ctx context.Context, question string) (bool, error) {
+	answer, err := c.Ask(ctx, question)
+	return answer == "yes" || answer == "y", err
+}
+
+// Ask asks a question on the terminal. It returns the answer in lower case, without surrounding space.
+func (c *Call) Ask(ctx context.Context, question string) (string, error) {
 	release, err := promptlock.Take(ctx, c.Stdin)
 	if err != nil {
-		return false, err
+		return "", err
 	}
 	defer release()
 
@@ -26,9 +32,9 @@ func (c *Call) Confirm(ctx context.Context, question string) (bool, error) {
 
 	select {
 	case a := <-answer:
-		return a == "yes" || a == "y", nil
+		return a, nil
 	case <-ctx.Done():
-		return false, ctx.Err()
+		return "", ctx.Err()
 	}
 }
 

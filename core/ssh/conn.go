@@ -80,6 +80,7 @@ type Conn struct {
 	Key      ssh.PublicKey // the host key or its certificate
 	Pinned   bool          // the key was already pinned
 	Evidence []hostkey.Evidence
+	LoginKey ssh.PublicKey // the user's key or certificate that the server accepted; can be nil
 
 	relay     string // the machine's name if this is a relay, which has no peer and no pins
 	peer      *Peer
@@ -237,6 +238,7 @@ func dial(ctx context.Context, p Params) (*Conn, error) {
 		return nil, err
 	}
 
+	c.LoginKey = login.Accepted()
 	c.start(timed.roundTrip())
 	return c, nil
 }

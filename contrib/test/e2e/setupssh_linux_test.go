@@ -125,12 +125,35 @@ func TestSetupOverSSHContinuesAfterEachStep(t *testing.T) {
 	w.shows("mo", "run", "box", "--", "id", "-un")
 }
 
-// answerSetup starts fleet setup at a terminal, and answers its question. An earlier run must have confirmed the host for sudo.
+func TestSetupChoosesKeyBeforeInstalling(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	h := w.sudoHost(lab.HostSpec{}, "use_pty")
+	w = w.withAskpass(sudoPassword)
+	w.sys("sh", "-c", "mkdir -p "+w.dir+"/home/.ssh; cd "+w.dir+`/home/.ssh; for type in ecdsa ed25519; do ssh-keygen -q -t $type -N '' -f id_$type; done`)
+	login := []string{"-i", w.lab.KeyPath(), "--fingerprint", w.fingerprint(h)}
+	script := append([]string{"setup", "mo@" + h.Addr(), "--yes"}, login...)
+
+	w.fails(2, "--key "+w.lab.KeyPath(), script...)
+	w.sh(h, "root", "test ! -e /var/lib/fleet-setup && test ! -e /usr/local/bin/planed")
+
+	// This run fails before the login, and the next one remembers its key.
+	w.answerSetup("yes", h, append(login, "--keys-dir", "/dev/null/keys")...).ends("so it was left on the host")
+	w.must("fleet", script...)
+	w.sys("rm", "-r", w.dir+"/home/.ssh")
+	w.must("fleet", "login", "https://"+h.Addr())
+}
+
+// answerSetup starts fleet setup at a terminal, and picks the key that logs in, and answers its question.
+// An earlier run must have confirmed the host for sudo.
 func (w *world) answerSetup(answer string, h *lab.Host, flags ...string) *typedShell {
 	w.t.Helper()
 	person := *w
 	person.env = append(slices.Clone(w.env), "SSH_ASKPASS_REQUIRE=force")
 	terminal := person.typing(append([]string{"setup", "mo@" + h.Addr()}, flags...)...)
+	terminal.shows("(" + w.lab.KeyPath() + "), which the host accepted")
+	terminal.shows("Which key (number)? ")
+	fmt.Fprintln(terminal.terminal, 1)
 	terminal.shows("start the plane at https://" + h.Addr())
 	terminal.shows("Set up the server (yes/no)? ")
 	fmt.Fprintln(terminal.terminal, answer)

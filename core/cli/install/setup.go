@@ -20,6 +20,7 @@ import (
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/core/workstation/localstate"
 )
@@ -60,8 +61,10 @@ you in, and creates your team.
 
 Machines store the plane's URL, so prefer a DNS name. Without a terminal, pass --url or --yes.
 
-Your SSH key becomes the team's only key. If your login tool replaces it with each certificate,
-choose a permanent one with --key.
+Your SSH key becomes the team's only key, so it must be personal and permanent. The plan names it.
+If you have several keys, or the host accepted a different one, fleet asks which to use. With --yes
+or without a terminal, it picks the key as fleet login does, or fails before changing anything.
+To choose it yourself, pass --key.
 
 If setup is interrupted, run the same command again. You can still correct --url until you are
 logged in. fleet refuses a host that already has a plane, unless this workstation set it up.
@@ -114,6 +117,7 @@ type setup struct {
 	host     planehost.Host
 	found    planehost.State
 	record   *planehost.Record
+	key      teamKey
 
 	upgradedTo, backup string // see setupDoc
 }
@@ -225,7 +229,7 @@ func (s *setup) prepareServer(ctx context.Context, e *installenv.Env, request in
 	case s.record.LoggedIn:
 		err = s.logInAgain(ctx, e)
 	default:
-		err = s.create(ctx, e, account.Config.HostName)
+		err = s.create(ctx, e, account)
 	}
 	if err != nil {
 		return err
@@ -249,14 +253,19 @@ func (s *setup) inspect(ctx context.Context) (err error) {
 }
 
 // create installs and starts the plane and depot, fetches their keys, logs in and creates the team.
-func (s *setup) create(ctx context.Context, e *installenv.Env, hostName string) error {
+func (s *setup) create(ctx context.Context, e *installenv.Env, account *ssh.Conn) error {
 	programs, err := s.programsToUpload(e)
 	if err != nil {
 		return err
 	}
 
-	if err := s.plan(ctx, hostName, programs); err != nil {
+	if err := s.plan(ctx, account, programs); err != nil {
 		return err
+	}
+	if s.key.picked {
+		if err := s.record.SaveKeyChoice(s.stateDir, s.key.Name()); err != nil {
+			return err
+		}
 	}
 
 	if programs != nil {
@@ -333,7 +342,7 @@ func (s *setup) logIn(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := people.FirstLogin(ctx, s.call, invite, s.keyFile, planehost.RenewInvitation); err != nil {
+	if err := people.FirstLogin(ctx, s.call, invite, s.key.source, planehost.RenewInvitation); err != nil {
 		return err
 	}
 	s.record.LoggedIn = true

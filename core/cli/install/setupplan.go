@@ -17,25 +17,19 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/install/planehost"
-	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/printable"
+	"fleet.example/fleet/core/ssh"
 )
 
 func (s *setup) canAsk() bool { return s.call.Interactive() && !s.call.WantsJSON() }
 
-// plan chooses the URLs, and gets the user's consent. programs is nil if the host has its own.
-func (s *setup) plan(ctx context.Context, hostName string, programs *artifact.Artifact) error {
+// plan chooses the URLs and the key, and gets the user's consent. programs is nil if the host has its own.
+func (s *setup) plan(ctx context.Context, account *ssh.Conn, programs *artifact.Artifact) error {
+	hostName := account.Config.HostName
 	r := s.record
 	agreed := *r
 	if err := r.ChooseURLs(cmp.Or(s.url, s.found.URL), s.depotURL, hostName, s.found.Ports); err != nil {
 		return fault.Usagef("cannot derive a URL from %q", hostName).WithHint("specify one with --url")
-	}
-
-	if *r == agreed {
-		s.say("continuing the setup of %s", r.URL)
-		s.warnOfTemporaryKey()
-		return nil
 	}
 
 	if r.URL != agreed.URL {
@@ -44,7 +38,19 @@ func (s *setup) plan(ctx context.Context, hostName string, programs *artifact.Ar
 		}
 	}
 
+	if err := s.chooseKey(ctx, account, agreed.URL != ""); err != nil {
+		return err
+	}
+
+	if *r == agreed {
+		s.say("continuing the setup of %s", r.URL)
+		s.showKey()
+		s.warnOfTemporaryKey()
+		return nil
+	}
+
 	s.showPlan(programs)
+	s.showKey()
 	s.warnOfTemporaryKey()
 	if !s.canAsk() && !s.agent.yes && s.url == "" {
 		return fault.New(fault.Refused, "not_confirmed", "cannot prompt to confirm the URL %s; nothing was changed", r.URL).
@@ -121,18 +127,6 @@ func (s *setup) showPlan(programs *artifact.Artifact) {
 		s.say("  let the account %s run the agent at all times, as the machine %s", s.host.Facts.User, name)
 	}
 	s.say("Machines store the plane's URL. To use a different one, such as a DNS name, pass --url.")
-}
-
-// warnOfTemporaryKey warns before a key that may be gone tomorrow becomes the only key that machines accept.
-func (s *setup) warnOfTemporaryKey() {
-	expiry := keyring.NewSource("--key", s.keyFile).TemporaryUntil(s.call.Call)
-	if expiry.IsZero() {
-		return
-	}
-
-	s.call.Notef("fleet: warning: your team's only key would be one that exists only in the ssh-agent, with a certificate that expires at %s",
-		printable.Time(expiry))
-	s.call.Notef("If your next certificate comes with a new key, you lose access. Choose a permanent key with --key FILE, or after setup with: fleet team replace-key FILE")
 }
 
 // reachWithin is how long fleet waits for a port of the new server.

@@ -28,10 +28,10 @@ import (
 // offeredTeamDir is the directory in HOME that a login offers for a team.
 const offeredTeamDir = "fleet-team"
 
-// FirstLogin performs all four steps with the invitation from planed setup, without prompting. keyFile is the value of
-// --key, and renew is the command that writes a new invitation on the server.
-func FirstLogin(ctx context.Context, c *factory.Call, invite invitation.Invitation, keyFile, renew string) error {
-	opts := &Login{KeyFile: keyFile, invite: invite, wantsTeam: true, renew: renew}
+// FirstLogin performs all four steps with the invitation from planed setup, without prompting. renew is the command
+// that writes a new invitation on the server.
+func FirstLogin(ctx context.Context, c *factory.Call, invite invitation.Invitation, key *keyring.Source, renew string) error {
+	opts := &Login{key: key, invite: invite, wantsTeam: true, renew: renew}
 	me, err := opts.LogIn(ctx, c, invite.Servers.Plane)
 	if err != nil {
 		return err

@@ -76,6 +76,34 @@ func (r *Record) Save(stateDir string) error {
 	return cmp.Or(durable.SyncDir(stateDir), durable.WriteFile(filepath.Join(stateDir, recordsDir, r.ID+".json"), text, 0o600))
 }
 
+// keyChoice has its own file, because released programs reject unknown fields in a Record.
+type keyChoice struct {
+	Key string `json:"key"`
+}
+
+func (r *Record) keyChoiceFile(stateDir string) string {
+	return filepath.Join(stateDir, recordsDir, r.ID+".key-choice")
+}
+
+// SaveKeyChoice stores the path or fingerprint of the SSH key that the user picked, so that a rerun need not ask.
+func (r *Record) SaveKeyChoice(stateDir, key string) error {
+	text, err := json.Marshal(keyChoice{key})
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Join(stateDir, recordsDir), 0o700); err != nil {
+		return err
+	}
+	return durable.WriteFile(r.keyChoiceFile(stateDir), text, 0o600)
+}
+
+// KeyChoice returns what SaveKeyChoice stored, or "".
+func (r *Record) KeyChoice(stateDir string) (string, error) {
+	var choice keyChoice
+	err := durable.ReadJSON(r.keyChoiceFile(stateDir), &choice)
+	return choice.Key, err
+}
+
 // HasKeysDir reports whether a key has moved to KeysDir, so that the other one must follow it there.
 func (r *Record) HasKeysDir(s State) bool {
 	_, err := os.Stat(filepath.Join(r.KeysDir, rootKey))

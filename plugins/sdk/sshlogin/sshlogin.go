@@ -109,6 +109,14 @@ func (l *Login) Next(c *ssh.ClientAuthContext) (ssh.AuthMethod, error) {
 // SessionID returns the session identifier, for Conn.Binding. It is known when Signers is called.
 func (l *Login) SessionID() []byte { return l.session }
 
+// Accepted returns the key or certificate that completed a successful login, or nil if the server asked for none.
+func (l *Login) Accepted() ssh.PublicKey {
+	if !l.loaded || l.signed < 0 {
+		return nil
+	}
+	return l.keys[l.signed].PublicKey()
+}
+
 // tracked wraps a signer and records the outcome of each signing attempt in the Login. For an RSA key whose signer
 // does not list its algorithms, tracked offers only the SHA-2 algorithms.
 type tracked struct {

@@ -1,0 +1,150 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/keyring"
+	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/text/printable"
+)
+
+// teamKey is the SSH key that becomes the team's only key. It is settled before the server changes.
+type teamKey struct {
+	keyring.Option // zero if the login will create a key
+	source         *keyring.Source
+	picked         bool // at the prompt
+	differs        bool // the host accepted another key
+}
+
+func describeKey(key keyring.Option) string {
+	if key.Fingerprint == "" {
+		return "a new key in ~/.ssh/id_ed25519"
+	}
+	return key.String()
+}
+
+// chooseKey sets s.key. Without a prompt, that is the key that fleet login would use.
+func (s *setup) chooseKey(ctx context.Context, account *ssh.Conn, isRerun bool) error {
+	earlier, err := s.record.KeyChoice(s.stateDir)
+	if err != nil {
+		return err
+	}
+
+	known, _ := s.call.Factory.Dirs.OpenPlane(s.record.URL) // the login reports a damaged plane
+	if known != nil && known.Login().Key() != "" {          // that key has used the invitation
+		earlier = ""
+	}
+
+	chooser := keyring.NewChooser(s.call.Call, account.Config, account.LoginKey)
+	defer chooser.Close()
+
+	named := cmp.Or(s.keyFile, earlier)
+	s.key.source = keyring.NewSource("--key", named)
+	s.key.Option, err = chooser.Resolve(s.key.source, known)
+	if errors.Is(err, keyring.ErrNoKey) { // the login creates one
+		err = nil
+	}
+
+	isSettled := named != "" || (isRerun && err == nil)
+	if !isSettled && s.canAsk() && !s.agent.yes {
+		err = s.offerKeys(ctx, chooser, err)
+	}
+	if err != nil {
+		return s.explainKeyError(err, chooser)
+	}
+
+	s.key.differs = chooser.Accepted() != "" && chooser.Accepted() != s.key.Fingerprint
+	return nil
+}
+
+// offerKeys asks for the key, unless there is only one and the host did not accept another. usualErr says why fleet login
+// would find no key.
+func (s *setup) offerKeys(ctx context.Context, chooser *keyring.Chooser, usualErr error) error {
+	options, err := chooser.All()
+	if err != nil {
+		return err
+	}
+	if usualErr == nil && s.key.Fingerprint == "" {
+		options = append(options, keyring.Option{})
+	}
+	if len(options) == 0 {
+		return usualErr
+	}
+
+	accepted := chooser.Accepted()
+	lacksAccepted := accepted != "" && accepted != options[0].Fingerprint
+	if len(options) == 1 && usualErr == nil && !lacksAccepted {
+		return nil
+	}
+
+	s.say("Your team starts with one SSH key. It must be personal and permanent: if you lose it, you lose access.")
+	s.listKeys(options, accepted)
+	if lacksAccepted {
+		s.say("The host accepted %s. To use that key, set its IdentityAgent under Host fleet.invalid in ~/.ssh/config.", accepted)
+	}
+
+	answer, err := s.call.Ask(ctx, "Which key (number)? ")
+	if err != nil {
+		return err
+	}
+	number, _ := strconv.Atoi(answer)
+	if number < 1 || number > len(options) {
+		return fault.New(fault.Refused, "not_confirmed", "no key was chosen")
+	}
+
+	picked := options[number-1]
+	s.key = teamKey{Option: picked, source: keyring.NewSource("--key", picked.Name()), picked: true}
+	return nil
+}
+
+func (s *setup) listKeys(options []keyring.Option, accepted string) {
+	for i, key := range options {
+		line := describeKey(key)
+		if accepted != "" && key.Fingerprint == accepted {
+			line += ", which the host accepted"
+		}
+		if !key.Expiry.IsZero() {
+			line += ", with an expiring certificate"
+		}
+		s.say("  %d. %s", i+1, line)
+	}
+}
+
+// explainKeyError adds the command with --key.
+func (s *setup) explainKeyError(err error, chooser *keyring.Chooser) error {
+	f := fault.Of(fmt.Errorf("%w; nothing was changed", err))
+	if s.keyFile != "" || f.Exit == fault.Interrupted {
+		return f
+	}
+
+	advice := "specify a personal, permanent key with --key FILE"
+	if options, _ := chooser.All(); len(options) > 0 && options[0].Fingerprint == chooser.Accepted() {
+		advice = "if the key that the host accepted is personal and permanent, run: " +
+			s.call.Again(command.TypedFlag{Name: "key", Value: options[0].Name(), Valued: true})
+	}
+	return f.WithHint("%s", strings.TrimSpace(f.Hint+"\n"+advice))
+}
+
+func (s *setup) showKey() {
+	s.say("Your team's only key will be %s.", describeKey(s.key.Option))
+	if s.key.differs && !s.key.picked && s.keyFile == "" {
+		s.say("The host accepted a different key. To choose the team's key, pass --key.")
+	}
+}
+
+// warnOfTemporaryKey warns before a key that may be gone tomorrow becomes the only key that machines accept.
+func (s *setup) warnOfTemporaryKey() {
+	if s.key.Expiry.IsZero() {
+		return
+	}
+
+	s.call.Notef("fleet: warning: your team's only key has a certificate that expires at %s", printable.Time(s.key.Expiry))
+	s.call.Notef("If your next certificate comes with a new key, you lose access. Choose a permanent key with --key FILE, or after setup with: fleet team replace-key FILE")
+}

@@ -1,0 +1,133 @@
+package keyring
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/crypto/ssh"
+
+	"fleet.example/fleet/core/command"
+	fleetssh "fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/text/textfile"
+	"fleet.example/fleet/core/workstation/localstate"
+)
+
+// Option describes a key that could become a team's first key.
+type Option struct {
+	Fingerprint string
+	File        string    // "" if the key is only in an ssh-agent
+	Expiry      time.Time // of its certificate; zero if it has none that expires
+}
+
+// Name returns a value for --key that selects the key.
+func (o Option) Name() string {
+	if o.File != "" {
+		return o.File
+	}
+	return o.Fingerprint
+}
+
+func (o Option) String() string {
+	if o.File != "" {
+		return o.Fingerprint + " (" + o.File + ")"
+	}
+	return o.Fingerprint + " (ssh-agent)"
+}
+
+// Chooser finds the keys for a first login, after an SSH login to the plane's host. The caller must close it.
+type Chooser struct {
+	keys     *keyring
+	host     *sshconfig.Config
+	accepted ssh.PublicKey
+}
+
+// NewChooser takes the host's configuration, and the key or certificate that it accepted, which can be nil.
+func NewChooser(c *command.Call, host *sshconfig.Config, accepted ssh.PublicKey) *Chooser {
+	return &Chooser{keys: openKeyring(c), host: host, accepted: accepted}
+}
+
+// Close closes the connections to ssh-agents.
+func (c *Chooser) Close() { c.keys.close() }
+
+// Accepted returns the fingerprint of the key that the host accepted, or "".
+func (c *Chooser) Accepted() string {
+	if c.accepted == nil {
+		return ""
+	}
+	if cert := fleetssh.CertificateOf(c.accepted); cert != nil {
+		return ssh.FingerprintSHA256(cert.Key)
+	}
+	return ssh.FingerprintSHA256(c.accepted)
+}
+
+// Resolve returns the key that Source.Open would return. Call it before All, which widens the search.
+func (c *Chooser) Resolve(source *Source, known *localstate.Plane) (Option, error) {
+	key, err := source.openIn(c.keys, known)
+	if err != nil {
+		return Option{}, err
+	}
+	return c.describe(key, source.path), nil
+}
+
+// All returns every key that later commands could sign with, starting with the accepted one. It omits an ssh-agent that
+// is configured only for the host, because those commands do not look there.
+func (c *Chooser) All() (options []Option, _ error) {
+	c.keys.addConfigured()
+	if c.host.IdentityFileSet {
+		c.keys.files = append(c.keys.files, regularFiles(c.host.IdentityFiles)...)
+	}
+
+	all, err := c.keys.usable()
+	for _, key := range all {
+		option := c.describe(key.signer, "")
+		if option.Fingerprint == c.Accepted() {
+			options = slices.Insert(options, 0, option)
+		} else {
+			options = append(options, option)
+		}
+	}
+	return options, err
+}
+
+// describe looks for a key's certificates, and for its file unless that is given.
+func (c *Chooser) describe(key ssh.Signer, file string) Option {
+	o := Option{Fingerprint: ssh.FingerprintSHA256(key.PublicKey()), File: file}
+	for _, path := range regularFiles(c.keys.files) {
+		if source := NewSource("", path); o.File == "" && source.Fingerprint() == o.Fingerprint && certificateIn(path) == nil {
+			o.File = path
+		}
+	}
+
+	o.Expiry = c.keys.expiries[o.Fingerprint]
+	if o.Expiry.IsZero() && o.Fingerprint == c.Accepted() {
+		o.Expiry = fleetssh.Expiry(c.accepted)
+	}
+
+	beside := strings.TrimSuffix(o.File, ".pub") + "-cert.pub"
+	for _, path := range regularFiles(slices.Concat([]string{beside}, c.host.CertificateFiles, c.host.IdentityFiles)) {
+		if cert := certificateIn(path); o.Expiry.IsZero() && cert != nil && ssh.FingerprintSHA256(cert.Key) == o.Fingerprint {
+			o.Expiry = fleetssh.Expiry(cert)
+		}
+	}
+	return o
+}
+
+// regularFiles returns absolute paths. It omits missing files, and pipes, which can be read only once.
+func regularFiles(paths []string) (files []string) {
+	for _, path := range paths {
+		if file := NewSource("", path).File(); file != "" {
+			files = append(files, file)
+		}
+	}
+	return files
+}
+
+// certificateIn returns the certificate in a file, or nil.
+func certificateIn(path string) *ssh.Certificate {
+	text, _ := textfile.ReadFile(path, MaxFile)
+	public, _, _, _, _ := ssh.ParseAuthorizedKey(text)
+	cert, _ := public.(*ssh.Certificate)
+	return cert
+}
