@@ -204,6 +204,14 @@ func (p outages) afterCopies() {
 	p.must("fleet", "cp", tree+"/large", "box:single")
 	p.cut("box")
 	check("single", "large")
+
+	// fleet skips these files, which are unflushed, as after an interrupted copy. The backup rules out syncfs.
+	p.sh(p.h, "dana", "cp -a tree skipped && head -c 8M /dev/zero >backup")
+	p.must("fleet", "cp", "-r", tree+"/.", "box:skipped")
+	p.cut("box")
+	check("skipped/small", "small")
+	check("skipped/large", "large")
+	p.sh(p.h, "dana", "rm -f backup")
 }
 
 func (p outages) afterStop() {

@@ -60,6 +60,7 @@ type attempt struct {
 	inPlace        bool
 	anyTime        bool
 	lookahead      int
+	unwritten      int64  // the receiver is told that this many bytes are waiting for the disk
 	ignoresCase    bool   // the receiver is told that its file system ignores case
 	meanwhile      func() // see changingConn
 }
@@ -111,6 +112,7 @@ func (a attempt) run(t testing.TB) (o outcome) {
 		},
 	})
 
+	r.unwritten = func() int64 { return a.unwritten }
 	if a.ignoresCase {
 		r.names.ignoresCase = func(*os.File) bool { return true }
 	}

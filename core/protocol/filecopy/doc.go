@@ -23,8 +23,8 @@
 //     temporary file after the last block. If this replaces a file, the new file is
 //     flushed to disk before the rename, and gets the old file's mode, owner and
 //     attributes. ReceiveOptions.InPlace gives up this guarantee.
-//   - A finished copy survives a power cut. The receiver flushes once, after the last file and before it reports
-//     the result.
+//   - A finished copy survives a power cut. The receiver flushes after the last file and before it reports the
+//     result (see flush.go).
 //   - An interrupted copy can continue. A large file has one partial file (see partial.go), which is kept unless the disk is
 //     full. The next attempt hashes its blocks, and the sender skips those that match. It therefore does not matter how the
 //     last attempt ended, or whether the source has changed since. An existing file is skipped only by its hash, never by

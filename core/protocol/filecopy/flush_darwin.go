@@ -1,6 +1,7 @@
 package filecopy
 
 import (
+	"math"
 	"os"
 
 	"golang.org/x/sys/unix"
@@ -23,3 +24,12 @@ func flushInOrder(file *os.File) error {
 	}
 	return retry(func() error { return unix.Fsync(int(file.Fd())) }) // not every file system has barriers
 }
+
+// emptyDriveCache completes the earlier calls of flushInOrder on a directory's drive (F_FULLFSYNC).
+func emptyDriveCache(dir *os.File) error { return dir.Sync() }
+
+// startWriting does nothing, because macOS has no such call.
+func startWriting(*os.File) error { return nil }
+
+// unwrittenBytes assumes the worst, because macOS does not report how much data is waiting for its disks.
+func unwrittenBytes() int64 { return math.MaxInt64 }

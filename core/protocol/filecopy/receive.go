@@ -64,6 +64,8 @@ type Receiver struct {
 	wg   sync.WaitGroup // waits for the writers and for the goroutines of the additional lanes
 
 	compression *compression
+	own         ownEntries
+	unwritten   func() int64 // see unwrittenBytes
 
 	// Only the goroutine that calls Run uses these fields.
 	batch   []smallJob      // small files that have not been given to a writer yet
@@ -102,8 +104,10 @@ func NewReceiver(ctx context.Context, conn net.Conn, dst *Destination, o Receive
 	r.main = newLane(ctx, conn, receiving, r.compression, r.o.Pacing)
 	r.settled = sync.NewCond(&r.mu)
 	r.written = fileSystems{}
+	r.own.paths = map[string]bool{".": true}
+	r.unwritten = unwrittenBytes
 	r.names = newCaseGuard()
-	r.dirs[0] = &inDir{fd: dst.dir, path: dst.path, kept: true}
+	r.dirs[0] = &inDir{fd: dst.dir, path: dst.path, kept: true, ownPath: ".", holdsSources: true}
 	return r
 }
 
@@ -376,8 +380,9 @@ func (r *Receiver) trouble(p Problem) {
 	}
 }
 
-// wrote passes an entry to the ReceiveOptions.Written callback.
+// wrote records an entry for the flush, and passes it to the ReceiveOptions.Written callback.
 func (r *Receiver) wrote(d *inDir, name string) {
+	r.own.add(d, name)
 	if r.o.Written != nil {
 		r.o.Written(pathOf(d, name))
 	}

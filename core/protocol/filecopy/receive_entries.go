@@ -27,6 +27,9 @@ type inDir struct {
 	// made caches the result of permit(): the last mode it checked, and whether a file created with that mode keeps
 	// all of the mode's bits.
 	made atomic.Uint32
+
+	ownPath      string // see ownEntries
+	holdsSources bool   // its entries are the sources that the user named
 }
 
 // parent returns the open directory with the given ID, and the name to use for a new entry in it. The top-level
@@ -105,6 +108,10 @@ func (r *Receiver) dir(p []byte) error {
 		if failed == nil && !d.fresh { // only a directory that existed before can be a mount point
 			failed = r.written.add(d.fd)
 		}
+	}
+
+	if d.fd != nil {
+		d.ownPath = r.own.add(up, name)
 	}
 
 	r.mu.Lock()
