@@ -88,7 +88,7 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	if c.Source != nil {
 		var s *filecopy.Sender
 		s = filecopy.NewSender(ctx, conn, c.Source, filecopy.SendOptions{Sum: sum, Trouble: c.Trouble, Progress: c.Progress,
-			Skip: a.Resumes || (a.Skips && a.Exists), Lookahead: a.Lookahead, Codec: c.Codec, Pacing: pacing,
+			Skip: a.Resumes || (a.Skips && a.Exists), Samples: a.Samples, Lookahead: a.Lookahead, Codec: c.Codec, Pacing: pacing,
 			WantsLanes: addLanes(func(lane net.Conn) error { return s.AddLane(lane) })})
 		o.Result, err = s.Run()
 		return o, err

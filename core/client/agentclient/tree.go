@@ -20,6 +20,7 @@ type TreeAnswer struct {
 	// Skips, Compresses and Paces mean that the agent accepted the request's Skip, Compress and Pace.
 	Skips, Compresses, Paces bool
 	Exists                   bool // a receiving agent's destination exists
+	Samples                  bool // see wire.HeaderTreeSamples
 	Lookahead                int  // at most the request's; 0 from an older agent
 }
 
@@ -47,6 +48,7 @@ func (c *Client) Tree(ctx context.Context, req wire.TreeRequest) (net.Conn, Tree
 	a.Skips = req.Skip && resp.Header.Get(wire.HeaderTreeSkip) == "1"
 	a.Compresses = req.Compress && resp.Header.Get(wire.HeaderTreeCompress) == "1"
 	a.Paces = req.Pace && resp.Header.Get(wire.HeaderTreePace) == "1"
+	a.Samples = resp.Header.Get(wire.HeaderTreeSamples) == "1"
 	a.Exists = resp.Header.Get(wire.HeaderTreeExists) == "1"
 	if n, err := strconv.Atoi(resp.Header.Get(wire.HeaderTreeLookahead)); err == nil {
 		a.Lookahead = min(n, req.Lookahead)

@@ -97,7 +97,7 @@ func (a attempt) run(t testing.TB) (o outcome) {
 
 	x, y := ends()
 	var mu sync.Mutex
-	s := NewSender(ctx, x, src, SendOptions{Sum: a.sum, Skip: a.again, Lookahead: a.lookahead})
+	s := NewSender(ctx, x, src, SendOptions{Sum: a.sum, Skip: a.again, Samples: a.anyTime, Lookahead: a.lookahead})
 
 	r := NewReceiver(ctx, y, dst, ReceiveOptions{
 		Sum:         a.sum,

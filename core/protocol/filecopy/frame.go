@@ -36,6 +36,7 @@ const (
 	End     Type = 'E' // u32 file: all its blocks were sent
 	Drop    Type = 'A' // u32 file: it will not be copied
 	Query   Type = 'W' // u32 parent, i64 time, u64 size, name: requests the hash of an existing file (see resume.go)
+	Sampled Type = 'V' // the SHA-256 of a file's samples, and then as Query: requests the hash only if the samples match
 	Same    Type = 'S' // u8 1 if the file was announced, and then as Query: the existing file is correct
 	Over    Type = 'T' // the whole copy was sent
 )
@@ -44,7 +45,7 @@ const (
 const (
 	Go    Type = 'g' // u32 file, u8 verdict, u64 number of blocks that an earlier attempt wrote; answers Large
 	Have  Type = 'h' // u32 file, u64 block, the SHA-256 of each block from this one on; answers Ask
-	Hash  Type = 'w' // the SHA-256 of a file, or nothing; answers Query
+	Hash  Type = 'w' // the SHA-256 of a file, or nothing; answers Query and Sampled
 	Ack   Type = 'k' // u64 files, u64 bytes: how many the receiver has written so far
 	Got   Type = 'r' // u64 bytes: how many the receiver has read from this connection (see pace.go)
 	Yield Type = 'y' // u64 1 or 0: the new value of Pacing.Yields

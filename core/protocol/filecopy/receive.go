@@ -351,8 +351,8 @@ func (r *Receiver) handle(t Type, p []byte) error {
 		return r.large(p)
 	case Ask:
 		return r.ask(p)
-	case Query:
-		return r.query(p)
+	case Query, Sampled:
+		return r.query(t, p)
 	case Same:
 		return r.same(p)
 	case Keep, Hole:

@@ -18,6 +18,7 @@ import (
 //
 // The receiver hashes a file only if its size and time are those in the query. A sender thus learns nothing about other files.
 // With ReceiveOptions.SkipAnyTime, the size is enough, and a skipped file gets the source's time, as a replaced one would.
+// The query for a large file can then include samples. If they differ, neither side hashes the file. Equal samples prove nothing.
 
 // maxQueries is how many queries can be unanswered. It covers the sender's queue, and one item at each of its ends.
 const maxQueries = (maxLookahead + 2) * handful
@@ -44,8 +45,9 @@ type outQuery struct {
 	hash chan []byte
 }
 
-// query asks for the hash of a file. It returns nil unless the copy skips existing files. Only the walk calls it.
-func (s *Sender) query(f queryFrame) *outQuery {
+// query asks for the hash of a file. It returns nil unless the copy skips existing files. `samples` can be nil. Only the
+// walk calls it.
+func (s *Sender) query(f queryFrame, samples []byte) *outQuery {
 	if !s.o.Skip {
 		return nil
 	}
@@ -56,7 +58,11 @@ func (s *Sender) query(f queryFrame) *outQuery {
 	case <-s.ctx.Done():
 	}
 
-	if err := s.main.gather(func(b []byte) []byte { return appendRaw(b, Query, f.payload(nil)) }); err != nil {
+	kind := Query
+	if samples != nil {
+		kind = Sampled
+	}
+	if err := s.main.gather(func(b []byte) []byte { return appendRaw(b, kind, f.payload(samples)) }); err != nil {
 		s.end(err)
 	}
 
@@ -93,11 +99,27 @@ func (s *Sender) awaitHash(q *outQuery) []byte {
 	}
 }
 
-// hasHash reports whether a large file has this hash, and has not changed since it was announced.
-func (o *outFile) hasHash(ctx context.Context, hash []byte) bool {
-	if len(hash) == 0 || o.generated != nil || !bytes.Equal(hashFile(ctx, o.file, o.size), hash) {
+// receiverHas reports whether the receiver has a large file's content, and the file has not changed since it was announced.
+// Both sides hash at the same time.
+func (s *Sender) receiverHas(o *outFile) bool {
+	if o.query == nil || o.generated != nil {
+		s.awaitHash(o.query)
 		return false
 	}
+
+	ctx, cancel := context.WithCancel(s.ctx)
+	defer cancel()
+	own := make(chan []byte, 1)
+	go func() { own <- hashFile(ctx, o.file, o.size) }()
+
+	theirs := s.awaitHash(o.query)
+	if len(theirs) == 0 {
+		cancel()
+	}
+	if hash := <-own; hash == nil || !bytes.Equal(hash, theirs) {
+		return false
+	}
+
 	now, err := statFile(o.file)
 	return err == nil && versionOf(now) == o.was
 }
@@ -108,8 +130,11 @@ func hashFile(ctx context.Context, file *os.File, size int64) []byte {
 	defer smallBuffers.Put(buf)
 	hash := sha256.New()
 	for at := int64(0); at < size; at += MaxSmall {
+		if ctx.Err() != nil {
+			return nil
+		}
 		piece := (*buf)[:min(MaxSmall, size-at)]
-		if _, err := file.ReadAt(piece, at); err != nil || ctx.Err() != nil {
+		if _, err := file.ReadAt(piece, at); err != nil {
 			return nil
 		}
 		hash.Write(piece)
@@ -117,10 +142,38 @@ func hashFile(ctx context.Context, file *os.File, size int64) []byte {
 	return hash.Sum(nil)
 }
 
+// The samples of a file are its start, its end, and evenly spaced pieces in between. These constants are part of the protocol.
+const (
+	sampledFrom    = 2 << 20 // a smaller file is read in about the time of a seek
+	sampleSize     = 16 << 10
+	bytesPerSample = 8 << 20
+	maxSamples     = 16
+)
+
+// hashSamples returns nil if the file is too small to sample, or cannot be read.
+func hashSamples(file *os.File, size int64) []byte {
+	if size < sampledFrom {
+		return nil
+	}
+
+	count := min(2+size/bytesPerSample, maxSamples)
+	step := (size - sampleSize) / (count - 1)
+	sample := make([]byte, sampleSize)
+	hash := sha256.New()
+	for i := range count {
+		if _, err := file.ReadAt(sample, i*step); err != nil {
+			return nil
+		}
+		hash.Write(sample)
+	}
+	return hash.Sum(nil)
+}
+
 // inQuery is a query that waits for its answer. It keeps its directory open.
 type inQuery struct {
 	queryFrame
-	parent *inDir
+	parent  *inDir
+	samples []byte // see hashSamples; can be nil
 }
 
 // locate reads the fields of a query, and finds its directory.
@@ -143,12 +196,22 @@ func (r *Receiver) locate(f *fields) (q inQuery, err error) {
 	return q, nil
 }
 
-// query handles a Query frame. A goroutine answers it, so that a very large file does not stall the connection.
-func (r *Receiver) query(p []byte) error {
-	q, err := r.locate(&fields{p: p})
+// query handles a Query or Sampled frame. A goroutine answers it, so that a very large file does not stall the connection.
+func (r *Receiver) query(t Type, p []byte) error {
+	f := fields{p: p}
+	var samples []byte
+	if t == Sampled {
+		if !r.o.SkipAnyTime { // the sender could test guesses about parts of a file
+			return malformed("unexpected query with samples")
+		}
+		samples = bytes.Clone(f.take(hashLen))
+	}
+
+	q, err := r.locate(&f)
 	if err != nil {
 		return err
 	}
+	q.samples = samples
 
 	if r.queries == nil {
 		r.queries = make(chan *inQuery, maxQueries)
@@ -207,6 +270,10 @@ func (r *Receiver) hashExisting(q inQuery) []byte {
 		return nil
 	}
 	defer file.Close()
+
+	if q.samples != nil && !bytes.Equal(hashSamples(file, q.size), q.samples) {
+		return nil
+	}
 	if q.size > MaxSmall { // do not delay the earlier answers
 		r.main.flush()
 	}

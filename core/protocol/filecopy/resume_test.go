@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -248,5 +250,73 @@ func TestPartialFileOfRunningCopyIsLeftAlone(t *testing.T) {
 	o := a.run(t)
 	if after, err := os.Stat(partial); o.received != nil || err != nil || after.Size() != before.Size() {
 		t.Errorf("want a copy that does not touch the locked file, got %+v, %v", o, err)
+	}
+}
+
+func TestSamplesOnlyRuleOutFiles(t *testing.T) { // R34
+	old := strings.Repeat("o", sampledFrom)
+	edited := func(at int) string { return old[:at] + "x" + old[at+1:] }
+	for _, c := range []struct {
+		name, content       string
+		isHashed, isSkipped bool
+	}{
+		{"unchanged", old, true, true},
+		{"new start", edited(0), false, false},
+		{"new end", edited(len(old) - 1), false, false},
+		{"edit between the samples", edited(sampleSize), true, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			dir := t.TempDir()
+			write(t, dir+"/new", c.content, 0o600)
+			write(t, dir+"/old", old, 0o600)
+			if got := receiverHashes(t, dir+"/new", dir+"/old"); got != c.isHashed {
+				t.Errorf("the receiver hashed its file: got %t, want %t", got, c.isHashed)
+			}
+
+			o := attempt{from: dir + "/new", to: dir + "/old", again: true, anyTime: true}.run(t)
+			got, err := os.ReadFile(dir + "/old")
+			if err != nil || string(got) != c.content || (o.result.Kept > 0) != c.isSkipped {
+				t.Errorf("got %+v (%v), want the new content and skipped=%t", o, err, c.isSkipped)
+			}
+		})
+	}
+}
+
+// receiverHashes reports whether a receiver answers a sender's first query with a hash.
+func receiverHashes(t *testing.T, from, to string) bool {
+	src, srcErr := OpenSource(Local{}, from, false)
+	dst, dstErr := OpenDestination(Local{}, to, "", "")
+	if err := errors.Join(srcErr, dstErr); err != nil {
+		t.Fatal(err)
+	}
+	defer src.Close()
+	defer dst.Close()
+
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	sender, queries := pair(t)
+	defer queries.Close()
+	receiver, answers := pair(t)
+	defer answers.Close()
+
+	wg.Go(func() { NewSender(t.Context(), sender, src, SendOptions{Skip: true, Samples: true}).Run() })
+	wg.Go(func() { NewReceiver(t.Context(), receiver, dst, ReceiveOptions{Skip: true, SkipAnyTime: true}).Run() })
+	wg.Go(func() { io.Copy(answers, queries) })
+
+	for r := NewReader(answers); ; {
+		kind, payload, err := r.Next()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if kind == Hash {
+			return len(payload) > 0
+		}
+	}
+}
+
+func TestDownloadRefusesSamples(t *testing.T) {
+	query := frames(appendRaw(nil, Sampled, queryFrame{size: sampledFrom}.payload(make([]byte, hashLen))))
+	if _, _, err := query.received(t, t.TempDir(), "file", ReceiveOptions{Skip: true}); !errors.Is(err, ErrMalformed) {
+		t.Errorf("got %v, want ErrMalformed", err)
 	}
 }

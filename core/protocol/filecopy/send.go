@@ -36,6 +36,8 @@ type SendOptions struct {
 	Sum Sum // must be the same as the receiver's
 	// Skip leaves out the files that the receiver already has. It requires ReceiveOptions.Skip.
 	Skip bool
+	// Samples lets the receiver recognize most changed files without reading them. It requires ReceiveOptions.SkipAnyTime.
+	Samples bool
 	// Lookahead is the lower of both sides' results of [Lookahead], or 0 if one is unknown. It matters only with Skip.
 	Lookahead int
 	// Codec enables compression. It must be set on both sides or on neither.
@@ -493,7 +495,12 @@ func (s *Sender) regular(d *outDir, name string, st *unix.Stat_t) error {
 	s.open[o.id] = o
 	s.mu.Unlock()
 
-	o.query = s.query(queryFrame{dir: o.largeFrame.dir, mtime: o.mtime, size: o.size, name: name})
+	var samples []byte
+	if s.o.Skip && s.o.Samples && o.generated == nil {
+		samples = hashSamples(o.file, o.size)
+	}
+
+	o.query = s.query(queryFrame{dir: o.largeFrame.dir, mtime: o.mtime, size: o.size, name: name}, samples)
 	if err := s.main.put(o.largeFrame.append); err != nil {
 		o.release()
 		return err

@@ -62,11 +62,11 @@ func (o *outFile) send(s *Sender) error {
 		return context.Cause(s.ctx)
 	}
 
-	existing := s.awaitHash(o.query)
 	if verdict != Send {
+		s.awaitHash(o.query) // keeps the unanswered queries within maxQueries
 		return nil
 	}
-	if o.hasHash(s.ctx, existing) {
+	if s.receiverHas(o) {
 		return s.main.put(func(b []byte) []byte { return appendRaw(appendID(b, Drop, o.id), Same, o.query.payload([]byte{1})) })
 	}
 

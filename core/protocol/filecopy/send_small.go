@@ -31,7 +31,7 @@ func (s *Sender) handOn(d *outDir) error {
 	files := d.found
 	d.found = nil
 	for i, f := range files {
-		files[i].query = s.query(queryFrame{dir: d.id, mtime: mtimeOf(f.st), size: f.st.Size, name: f.name})
+		files[i].query = s.query(queryFrame{dir: d.id, mtime: mtimeOf(f.st), size: f.st.Size, name: f.name}, nil)
 	}
 	return s.put(&smallFiles{outDir: d.use(), files: files})
 }

@@ -40,6 +40,7 @@ const (
 	HeaderTreeSkip     = "Fleet-Tree-Skip"     // it accepts TreeRequest.Skip
 	HeaderTreeCompress = "Fleet-Tree-Compress" // it accepts TreeRequest.Compress
 	HeaderTreePace     = "Fleet-Tree-Pace"     // it accepts TreeRequest.Pace
+	HeaderTreeSamples  = "Fleet-Tree-Samples"  // it accepts TreeRequest.SkipAnyTime, and queries with samples
 	HeaderTreeExists   = "Fleet-Tree-Exists"   // the destination exists, so there may be files to skip
 )
 
