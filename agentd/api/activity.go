@@ -3,7 +3,6 @@ package api
 import (
 	"net/http"
 	"os"
-	"strings"
 	"time"
 
 	"fleet.example/fleet/agentd/activitylog"
@@ -57,17 +56,6 @@ func (s *Server) recordAttach(r *http.Request, id string) {
 	if by, isOrder := s.Sessions.StartedBy(id); !isOrder && by != activitylog.ActorOf(r.Context()) {
 		s.recordOnce(r, wire.Activity{ID: id, Kind: wire.ActivityAttach}, nil)
 	}
-}
-
-// recordCopy records the start of a copy, and returns the function that records its end.
-func (s *Server) recordCopy(r *http.Request, req wire.TreeRequest, path string, written *activitylog.Files) (ended func(copied bool)) {
-	a := operation(wire.ActivityCopy, "to", path)
-	if req.Op == wire.TreeSend {
-		a.Argv[0] = "from"
-	}
-	a.ID = "c_" + strings.TrimPrefix(wire.NewSessionID(), "s_") // all attempts of a copy have the same req.ID
-	s.Sessions.Activity.Add(r.Context(), a)
-	return func(copied bool) { s.Sessions.Activity.EndCopy(a.ID, copied, written) }
 }
 
 func (s *Server) listActivity(w http.ResponseWriter, r *http.Request) error {

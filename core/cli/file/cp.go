@@ -22,7 +22,8 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// A command is split into copies, each with one source and one destination. cptransfer.go runs one such copy.
+// A command is split into copies, each with one source and one destination. cptransfer.go runs one such copy,
+// and cpgroup.go joins several.
 //
 // With several sources, the destination must be an existing directory, and the sources must have different
 // names so that they do not overwrite each other. fleet checks the arguments and the local files before the
@@ -165,9 +166,10 @@ func (p *copyPlan) toSelectedMachine(ctx context.Context, one *fanout.One) (fano
 // copier copies all sources to one destination. It connects once to each machine.
 type copier struct {
 	*copyPlan
-	call     *factory.Call
-	selected lookup.Machine          // the machine for which selectedMachine stands
-	agents   map[string]*reach.Agent // by copyPlace.machine
+	call       *factory.Call
+	selected   lookup.Machine          // the machine for which selectedMachine stands
+	agents     map[string]*reach.Agent // by copyPlace.machine
+	workspaces map[string]string       // the directory of -w with a final slash, likewise
 	// returnsProblem makes a single file's failure an error instead of a printed message, so that the summary can group
 	// the machines that failed in the same way.
 	returnsProblem bool
@@ -196,6 +198,7 @@ func (cp *copier) copyInTime(ctx context.Context) (*wire.Copy, error) {
 func (cp *copier) copyAll(ctx context.Context) (*wire.Copy, error) {
 	began := time.Now()
 	cp.agents = map[string]*reach.Agent{}
+	cp.workspaces = map[string]string{}
 	defer cp.closeAgents()
 
 	var sources []copyEnd
@@ -217,11 +220,20 @@ func (cp *copier) copyAll(ctx context.Context) (*wire.Copy, error) {
 		dst.placement = wire.TreeInside
 	}
 
-	summary := cp.emptySummary()
+	var transfers []*transfer
 	for _, src := range sources {
-		if err := cp.copyOne(ctx, src, dst, summary); err != nil {
+		t := cp.transferOf(src, dst)
+		cp.marks.apply(ctx, t)
+		transfers = append(transfers, t)
+	}
+
+	summary := cp.emptySummary()
+	for len(transfers) > 0 {
+		n := groupSize(transfers)
+		if err := cp.copyGroup(ctx, transfers[:n], summary); err != nil {
 			return nil, err
 		}
+		transfers = transfers[n:]
 	}
 	summary.ElapsedS = time.Since(began).Seconds()
 	return cp.conclude(summary)
@@ -244,8 +256,16 @@ func (cp *copier) open(ctx context.Context, place copyPlace) (copyEnd, error) {
 	if err != nil {
 		return copyEnd{}, err
 	}
-	resolved, err := cp.opts.workspace.Resolve(ctx, agent, place.path)
-	return copyEnd{copyPlace: place, agent: agent, resolved: resolved}, err
+
+	end := copyEnd{copyPlace: place, agent: agent, resolved: place.path}
+	if !cp.opts.workspace.AppliesTo(place.path) {
+		return end, nil
+	}
+	if cp.workspaces[place.machine] == "" {
+		cp.workspaces[place.machine], err = cp.opts.workspace.Resolve(ctx, agent, "")
+	}
+	end.resolved = cp.workspaces[place.machine] + place.path
+	return end, err
 }
 
 // agentOf returns the agent of the machine that the word names, and opens it on first use.
@@ -312,39 +332,57 @@ func (cp *copier) emptySummary() *wire.Copy {
 	return summary
 }
 
-// copyOne copies one source, and adds the result to the summary.
-func (cp *copier) copyOne(ctx context.Context, src, dst copyEnd, summary *wire.Copy) error {
-	running := cp.running.Add(1)
-	defer cp.running.Add(-1)
-
+// transferOf returns a transfer with the command's options.
+func (cp *copier) transferOf(src, dst copyEnd) *transfer {
 	t := newTransfer(cp.call.Call, src, dst, cp.opts.recursive)
-	if src.isLocal() || dst.isLocal() { // between machines, the sender starts before the receiver's limit is known
-		t.lookahead = filecopy.Lookahead(int(running))
-	}
-
 	t.inPlace = cp.opts.inPlace
+	t.hidesProblems = cp.returnsProblem
 	if cp.opts.quiet {
 		t.display.w = nil // as with scp -q
 	}
+	return t
+}
 
-	t.hidesProblems = cp.returnsProblem
-	cp.marks.apply(ctx, t)
-	result, err := t.run(ctx)
+// run runs a transfer with its share of the open files.
+func (cp *copier) run(ctx context.Context, t *transfer) (filecopy.Result, error) {
+	running := cp.running.Add(1)
+	defer cp.running.Add(-1)
+
+	if t.src.isLocal() || t.dst.isLocal() { // between machines, the sender starts before the receiver's limit is known
+		t.lookahead = filecopy.Lookahead(int(running))
+	}
+	return t.run(ctx)
+}
+
+// concernsOneSource reports whether err is a refusal, after which other sources can still be copied.
+func concernsOneSource(err error) bool {
+	f := fault.Of(err)
+	return f != nil && (f.Exit == fault.NotFound || f.Exit == fault.Refused || f.Exit == fault.Usage)
+}
+
+// copyOne copies one source, and adds the result to the summary.
+func (cp *copier) copyOne(ctx context.Context, t *transfer, summary *wire.Copy) error {
+	result, err := cp.run(ctx, t)
 	if err == nil && result.Directories == 0 && t.dst.placement == wire.TreeNamed {
 		t.mark.remove() // only a file was copied, so a directory that appears at DST later is not ours to resume
 	} else if err == nil && t.failed > 0 && result.Files > 0 {
 		t.mark.write(t.dst.placement + endSuffix) // t.begin has reported a mark that cannot be written
 	}
 
-	err = explainPattern(err, src, dst)
+	err = explainPattern(err, t.src, t.dst)
 	if f := fault.Of(err); f != nil {
-		onlyThisSource := f.Exit == fault.NotFound || f.Exit == fault.Refused || f.Exit == fault.Usage
-		if len(cp.sources) == 1 || !onlyThisSource {
+		if len(cp.sources) == 1 || !concernsOneSource(err) {
 			return err
 		}
-		t.addProblem(wire.CopyProblem{Path: wire.Bytes(src.resolved), Code: f.Code, Message: f.Msg})
+		t.addProblem(wire.CopyProblem{Path: wire.Bytes(t.src.resolved), Code: f.Code, Message: f.Msg})
 	}
 
+	t.addTo(summary, result)
+	return nil
+}
+
+// addTo adds a finished transfer to the summary.
+func (t *transfer) addTo(summary *wire.Copy, result filecopy.Result) {
 	summary.Files += result.Files
 	summary.Directories += result.Directories
 	summary.Symlinks += result.Links
@@ -353,7 +391,6 @@ func (cp *copier) copyOne(ctx context.Context, src, dst copyEnd, summary *wire.C
 	summary.Failed += t.failed
 	listed := min(len(t.problems), maxProblems-len(summary.Problems))
 	summary.Problems = append(summary.Problems, t.problems[:listed]...)
-	return nil
 }
 
 // explainPattern adds a hint if a missing source on a machine looks like a pattern, which scp would expand.

@@ -21,7 +21,7 @@ type copyProgress struct {
 	began time.Time
 
 	// The goroutine that draws the progress bar reads these fields.
-	size         atomic.Int64 // total bytes when copying a single file; negative if unknown
+	size         atomic.Int64 // total bytes when copying only files; negative if unknown
 	files, bytes atomic.Int64
 
 	mu    sync.Mutex
@@ -30,7 +30,7 @@ type copyProgress struct {
 }
 
 func newCopyProgress(c *command.Call) *copyProgress {
-	p := &copyProgress{began: time.Now()}
+	p := &copyProgress{}
 	p.size.Store(-1)
 	if command.IsTerminal(c.Stderr) && c.Getenv("TERM") != "dumb" && !cmdflags.GlobalsOf(c).Verbose && !c.WantsJSON() {
 		p.w = c.Stderr.Raw()
@@ -38,7 +38,7 @@ func newCopyProgress(c *command.Call) *copyProgress {
 	return p
 }
 
-// total sets the size of the copy, which is known only if a single file is copied.
+// total sets the size of the copy, which is known only if no directory is copied.
 func (p *copyProgress) total(size int64) { p.size.Store(size) }
 
 // at records how many files and bytes have been copied so far, and updates the display.

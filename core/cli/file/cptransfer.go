@@ -35,7 +35,7 @@ type copyEnd struct {
 // maxProblems limits how many problems the JSON output lists.
 const maxProblems = 1000
 
-// transfer copies one source to one destination, in as many attempts as the connection needs.
+// transfer copies one source or group to one destination, in as many attempts as the connection needs.
 type transfer struct {
 	call      *command.Call
 	src, dst  copyEnd
@@ -49,6 +49,8 @@ type transfer struct {
 	hidesProblems bool
 	// createsTree is true if the receiving agent may be too old to resume, and this command creates the whole destination.
 	createsTree bool
+	// members are the transfers that a group replaces, and nil for a single source. src is then that of the first one.
+	members []*transfer
 
 	mu       sync.Mutex
 	failed   int64
@@ -76,7 +78,9 @@ func newTransferID() string {
 
 // run returns when the copy is complete or refused, or has made no progress for too long.
 func (t *transfer) run(ctx context.Context) (filecopy.Result, error) {
+	t.display.began = time.Now()
 	defer t.display.done()
+
 	switch {
 	case t.src.isLocal():
 		return t.repeat(ctx, t.upload)
@@ -154,7 +158,7 @@ func permanentError(err error) error {
 
 // upload tries once to copy from this workstation to a machine.
 func (t *transfer) upload(ctx context.Context, again bool) (agentclient.CopyOutcome, error) {
-	source, err := filecopy.OpenSource(filecopy.Local{}, t.src.path, t.recursive)
+	source, err := t.openLocalSource()
 	if err != nil {
 		return agentclient.CopyOutcome{}, err
 	}
@@ -173,6 +177,11 @@ func (t *transfer) upload(ctx context.Context, again bool) (agentclient.CopyOutc
 // begin records whether the copy goes into DST or becomes DST, so that retries and reruns write to the same place. Call
 // it before the first write.
 func (t *transfer) begin(placement string) {
+	for _, m := range t.members {
+		m.begin(placement)
+		m.resumes = true // in case an agent refuses a later attempt of the group
+	}
+
 	t.dst.placement = placement
 	if err := t.mark.write(placement); err != nil {
 		cmdflags.Verbosef(t.call, "rerunning the command will not resume this copy: %v", err)
@@ -195,7 +204,7 @@ func (t *transfer) noteNewTree(ctx context.Context, receiver agentclient.TreeAns
 
 // download tries once to copy from a machine to this workstation.
 func (t *transfer) download(ctx context.Context, again bool) (agentclient.CopyOutcome, error) {
-	destination, err := filecopy.OpenDestination(filecopy.Local{}, t.dst.path, t.src.base(), t.dst.placement)
+	destination, err := t.openLocalDestination()
 	if err != nil {
 		return agentclient.CopyOutcome{}, err
 	}
@@ -299,7 +308,7 @@ func splice(ctx context.Context, a, b net.Conn) {
 
 // sendRequest returns the request for the agent at the source.
 func (t *transfer) sendRequest(again bool) wire.TreeRequest {
-	return t.request(t.src, wire.TreeSend, again)
+	return t.grouped(t.request(t.src, wire.TreeSend, again))
 }
 
 // receiveRequest returns the request for the agent at the destination.
@@ -310,7 +319,7 @@ func (t *transfer) receiveRequest(again bool) wire.TreeRequest {
 	}
 	request.Again = again && t.createsTree
 	request.Base = wire.Bytes(t.src.base())
-	return request
+	return t.grouped(request)
 }
 
 func (t *transfer) request(end copyEnd, op string, again bool) wire.TreeRequest {

@@ -20,13 +20,21 @@ type Destination struct {
 	name    string
 	dirOnly bool   // the path ended in a slash, so the copy must be a directory
 	as      string // wire.TreeInside or wire.TreeNamed
+
+	members map[string]bool // the names in a group; nil for a single source
 }
 
 // Exists reports whether the copy may find files that it can skip.
 func (d *Destination) Exists() bool {
-	if d.name == "" {
-		return true
+	for name := range d.members {
+		if _, err := statAt(d.dir, name); err == nil {
+			return true
+		}
 	}
+	if d.name == "" {
+		return d.members == nil
+	}
+
 	_, err := statAt(d.dir, d.name)
 	return err == nil
 }
@@ -37,7 +45,8 @@ func (d *Destination) Close() error { return d.dir.Close() }
 // Within reports whether the destination is inside the source. Copying a directory into
 // itself would never end.
 func (d *Destination) Within(s *Source) bool {
-	if s.file == nil || kindOf(s.st) != unix.S_IFDIR {
+	sources := s.directories()
+	if len(sources) == 0 {
 		return false
 	}
 
@@ -54,8 +63,8 @@ func (d *Destination) Within(s *Source) bool {
 			return false
 		}
 
-		v := version{dev: uint64(st.Dev), ino: st.Ino}
-		if v.dev == uint64(s.st.Dev) && v.ino == s.st.Ino {
+		v := identityOf(st)
+		if sources[v] {
 			return true
 		}
 		if v == last { // the root directory is its own parent

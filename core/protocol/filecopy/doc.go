@@ -7,7 +7,7 @@
 // frame. The sender announces a large file early, so that the receiver's answer has usually arrived before
 // the content must be sent. Blocks of large files can also be sent over additional connections. In the
 // code, each connection is called a lane. frame.go describes the frames, compress.go their compression,
-// and pace.go how a copy yields to other commands.
+// pace.go how a copy yields to other commands, and group.go how several sources share a copy.
 //
 // The package guarantees the following:
 //

@@ -49,6 +49,12 @@ func (f frames) received(t *testing.T, to, base string, o ReceiveOptions) (Resul
 	if err != nil {
 		t.Fatal(err)
 	}
+	return f.receivedAt(t, dst, o)
+}
+
+// receivedAt is like received, and closes the destination.
+func (f frames) receivedAt(t *testing.T, dst *Destination, o ReceiveOptions) (Result, []Problem, error) {
+	t.Helper()
 	defer dst.Close()
 
 	x, y := pair(t)

@@ -74,7 +74,7 @@ func overwriteSmall(d *inDir, name string, f smallFrame) error {
 		return err
 	}
 	if old == nil {
-		return placeNew(d, name, f)
+		return placeSmall(d, name, f)
 	}
 
 	file, _, err := openInPlace(d.fd, name)

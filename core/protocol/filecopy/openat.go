@@ -205,3 +205,6 @@ type version struct {
 func versionOf(st *unix.Stat_t) version {
 	return version{uint64(st.Dev), uint64(st.Ino), st.Size, mtimeOf(st), ctimeOf(st)}
 }
+
+// identityOf returns the part of a file's version that never changes.
+func identityOf(st *unix.Stat_t) version { return version{dev: uint64(st.Dev), ino: st.Ino} }

@@ -43,7 +43,7 @@ func (r *Receiver) parent(id uint32, name string) (*inDir, string, error) {
 		return nil, "", malformed("directory %d is not open", id)
 	}
 	if id != 0 {
-		return d, name, nil
+		return d, name, r.checkMember(d, name)
 	}
 	if r.began {
 		return nil, "", malformed("the sender sent more than one entry for the destination")
@@ -84,7 +84,8 @@ func (r *Receiver) dir(p []byte) error {
 	if err != nil {
 		return err
 	}
-	if !r.o.Recursive {
+	isGroup := f.parent == 0 && r.dst.members != nil
+	if !r.o.Recursive && !isGroup {
 		return malformed("the sender sent a directory instead of a file")
 	}
 
@@ -94,6 +95,11 @@ func (r *Receiver) dir(p []byte) error {
 	}
 
 	d := &inDir{id: f.id, path: pathOf(up, name), mode: f.mode, mtime: f.mtime}
+	if isGroup {
+		d.holdsSources = true
+		d.path = strings.TrimRight(d.path, "/")
+	}
+
 	var failed error
 	switch {
 	case up.fd == nil:
@@ -125,7 +131,7 @@ func (r *Receiver) dir(p []byte) error {
 
 	r.lastDir = f.id
 	r.dirs[f.id] = d
-	if d.fd != nil {
+	if d.fd != nil && !isGroup {
 		r.result.Directories++
 	}
 	r.mu.Unlock()
@@ -357,7 +363,7 @@ func (r *Receiver) placeSmall(j smallJob) error {
 	default:
 		err = placeSmall(j.d, j.name, j.f)
 	}
-	if err == nil && r.o.Resume {
+	if err == nil && (r.o.Resume || j.d.isGroup()) {
 		removePartial(j.d, j.name) // the file was large during an earlier attempt
 	}
 

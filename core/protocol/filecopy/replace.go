@@ -60,7 +60,7 @@ func placeSmall(d *inDir, name string, f smallFrame) error {
 		if err != nil {
 			return err
 		}
-		if old != nil {
+		if old != nil || d.isGroup() { // like a single file, a member gets the security label for its name
 			return replaceSmall(d.fd, name, f, old)
 		}
 	}

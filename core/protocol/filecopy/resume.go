@@ -193,7 +193,7 @@ func (r *Receiver) locate(f *fields) (q inQuery, err error) {
 		return q, malformed("unexpected query in directory %d", q.dir)
 	}
 
-	return q, nil
+	return q, r.checkMember(q.parent, q.name)
 }
 
 // query handles a Query or Sampled frame. A goroutine answers it, so that a very large file does not stall the connection.

@@ -38,7 +38,7 @@ type SendOptions struct {
 	Skip bool
 	// Samples lets the receiver recognize most changed files without reading them. It requires ReceiveOptions.SkipAnyTime.
 	Samples bool
-	// Lookahead is the lower of both sides' results of [Lookahead], or 0 if one is unknown. It matters only with Skip.
+	// Lookahead is the lower of both sides' results of [Lookahead], or 0 if one is unknown. It matters only with Skip or a group.
 	Lookahead int
 	// Codec enables compression. It must be set on both sides or on neither.
 	Codec NewCodec
@@ -86,8 +86,10 @@ func NewSender(ctx context.Context, conn net.Conn, src *Source, o SendOptions) *
 	s := &Sender{o: o, src: src, ctx: ctx, end: end, open: map[uint32]*outFile{}}
 
 	lookahead := minLookahead
-	if o.Skip {
+	if o.Skip || src.group != nil {
 		lookahead = max(minLookahead, min(o.Lookahead, maxLookahead))
+	}
+	if o.Skip {
 		s.queries = make(chan *outQuery, maxQueries)
 	}
 	s.queue = make(chan item, lookahead)
@@ -344,6 +346,8 @@ func (d *outDir) release() {
 func (s *Sender) walk() {
 	var err error
 	switch {
+	case s.src.group != nil:
+		err = s.group(s.src.group)
 	case s.src.file == nil:
 		err = s.main.put(symlinkFrame{mtime: mtimeOf(s.src.st), target: s.src.link}.append)
 	case kindOf(s.src.st) == unix.S_IFDIR:
@@ -466,7 +470,7 @@ func (s *Sender) regular(d *outDir, name string, st *unix.Stat_t) error {
 		return s.handOn(d)
 	}
 
-	o := &outFile{dir: d, name: name, path: s.src.path, file: s.src.file, verdict: make(chan byte, 1), haveAll: make(chan struct{}, 1)}
+	o := &outFile{dir: d, name: name, path: s.src.path, file: s.src.file}
 	if d != nil {
 		var err error
 		o.path = d.path + "/" + name
@@ -476,6 +480,13 @@ func (s *Sender) regular(d *outDir, name string, st *unix.Stat_t) error {
 		d.use()
 	}
 
+	return s.announce(o, st)
+}
+
+// announce announces and queues an open file.
+func (s *Sender) announce(o *outFile, st *unix.Stat_t) error {
+	o.verdict = make(chan byte, 1)
+	o.haveAll = make(chan struct{}, 1)
 	if err := o.describe(st); err != nil {
 		o.release()
 		return s.skip(o.path, err)
@@ -500,7 +511,7 @@ func (s *Sender) regular(d *outDir, name string, st *unix.Stat_t) error {
 		samples = hashSamples(o.file, o.size)
 	}
 
-	o.query = s.query(queryFrame{dir: o.largeFrame.dir, mtime: o.mtime, size: o.size, name: name}, samples)
+	o.query = s.query(queryFrame{dir: o.largeFrame.dir, mtime: o.mtime, size: o.size, name: o.name}, samples)
 	if err := s.main.put(o.largeFrame.append); err != nil {
 		o.release()
 		return err

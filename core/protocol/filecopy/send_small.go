@@ -62,11 +62,19 @@ func (s *Sender) small(d *outDir, f smallFile, buf []byte) error {
 		return s.skip(at, wire.Refuse(wire.CodeChanged, "%s changed while it was read", at))
 	case err != nil:
 		return s.skip(d.path+"/"+f.name, err)
-	case len(existing) > 0 && SHA256.of(content) == [hashLen]byte(existing):
+	}
+
+	f.st = st
+	return s.smallContent(d, f, content, existing)
+}
+
+// smallContent sends a small file, unless its hash is that of the receiver's existing file.
+func (s *Sender) smallContent(d *outDir, f smallFile, content, existing []byte) error {
+	if len(existing) > 0 && SHA256.of(content) == [hashLen]byte(existing) {
 		return s.main.gather(func(b []byte) []byte { return appendRaw(b, Same, f.query.payload([]byte{0})) })
 	}
 
-	return s.main.gather(smallFrame{dir: d.id, mode: permOf(st) & 0o777, mtime: mtimeOf(st), sum: s.o.Sum.of(content), name: f.name, content: content}.append)
+	return s.main.gather(smallFrame{dir: d.id, mode: permOf(f.st) & 0o777, mtime: mtimeOf(f.st), sum: s.o.Sum.of(content), name: f.name, content: content}.append)
 }
 
 // smallBuffers holds buffers for readSmallAt. Each is one byte longer than the largest small file.

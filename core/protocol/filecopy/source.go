@@ -36,20 +36,36 @@ func (Local) OpenFile(name string, flag int, perm fs.FileMode) (*os.File, error)
 // Readlink calls os.Readlink.
 func (Local) Readlink(name string) (string, error) { return os.Readlink(name) }
 
-// Source is what a copy reads: an open file or directory, or a symbolic link.
+// Source is what a copy reads: an open file or directory, a symbolic link, or a group of those.
 type Source struct {
 	path string
 	file *os.File // nil for a symbolic link
 	st   *unix.Stat_t
 	link string // the target of a symbolic link
+
+	group *group // if set, the other fields are empty
 }
 
-// Size returns the size of a regular file in bytes, and -1 for anything else.
+// Size returns the size of a regular file or a group of them in bytes, and -1 for anything else.
 func (s *Source) Size() int64 {
+	if s.group != nil {
+		return s.group.size
+	}
 	if s.file == nil || kindOf(s.st) == unix.S_IFDIR {
 		return -1
 	}
 	return s.st.Size
+}
+
+// directories returns the identity of each top-level directory.
+func (s *Source) directories() map[version]bool {
+	switch {
+	case s.group != nil:
+		return s.group.dirs
+	case kindOf(s.st) == unix.S_IFDIR:
+		return map[version]bool{identityOf(s.st): true}
+	}
+	return nil
 }
 
 // Close closes the file or directory.

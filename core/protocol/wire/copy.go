@@ -14,6 +14,8 @@ const (
 	TreeLane    = "lane" // adds a connection to a copy that already runs
 	// TreeReceiveInPlace is like TreeReceive, but writes into existing files. Older agents refuse it.
 	TreeReceiveInPlace = "receive-in-place"
+	// TreeGrouped copies the sources in TreeRequest.Group. Older agents refuse it.
+	TreeGrouped = "group"
 )
 
 // Values of HeaderTreeAs, in which a receiving agent reports where it writes the files. On a retry, the
@@ -82,6 +84,23 @@ type TreeRequest struct {
 	Yield bool `json:"yield,omitempty"`
 	// Sum selects the checksum algorithm: TreeSumXXH64, or empty for SHA-256.
 	Sum string `json:"sum,omitempty"`
+	// Group is required by TreeGrouped.
+	Group *TreeGroup `json:"group,omitempty"`
+}
+
+// MaxTreeMembers limits TreeGroup.Members.
+const MaxTreeMembers = 4096
+
+// TreeGroup lists several sources that one copy puts into an existing directory.
+type TreeGroup struct {
+	Op      string       `json:"op"` // TreeSend, TreeReceive or TreeReceiveInPlace
+	Members []TreeMember `json:"members"`
+}
+
+// TreeMember is one source of a TreeGroup.
+type TreeMember struct {
+	Name Bytes `json:"name"`           // in the destination directory
+	Path Bytes `json:"path,omitempty"` // only for the sender
 }
 
 // IsTreeID reports whether s has the form of a copy's ID.

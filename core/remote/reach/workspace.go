@@ -37,7 +37,7 @@ func (w WorkspaceFlag) Check() error {
 // Resolve resolves a remote path against the workspace. It does not clean the path, because a trailing "/" or "/." is
 // significant.
 func (w WorkspaceFlag) Resolve(ctx context.Context, agent *Agent, path string) (string, error) {
-	if w.Name == "" || strings.HasPrefix(path, "/") || strings.HasPrefix(path+"/", "~/") {
+	if !w.AppliesTo(path) {
 		return path, nil
 	}
 	workspace, err := agent.Workspace(ctx, w.Name)
@@ -45,6 +45,11 @@ func (w WorkspaceFlag) Resolve(ctx context.Context, agent *Agent, path string) (
 		return "", err
 	}
 	return workspace.Path + "/" + path, nil
+}
+
+// AppliesTo reports whether a path is relative to the workspace.
+func (w WorkspaceFlag) AppliesTo(path string) bool {
+	return w.Name != "" && !strings.HasPrefix(path, "/") && !strings.HasPrefix(path+"/", "~/")
 }
 
 // ShowPrepare returns a context that makes fleet copy the output of a workspace's prepare script to stderr in

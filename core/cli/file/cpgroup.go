@@ -1,0 +1,88 @@
+package file
+
+import (
+	"context"
+	"strings"
+
+	"fleet.example/fleet/core/protocol/filecopy"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Each transfer costs several round trips, so consecutive sources share one wherever that gives the same result. If an
+// agent refuses a group, for example because it is too old, fleet copies the members one by one.
+
+// groupSize returns how many of the leading transfers can run as one. The result is at least 1.
+func groupSize(transfers []*transfer) int {
+	first := transfers[0]
+	names := map[string]bool{}
+	for i, t := range transfers {
+		name := strings.ToLower(t.src.base())
+		mayOverwriteAnother := name == "." || names[name] // the later source must win
+		isAlike := t.src.machine == first.src.machine && t.resumes == first.resumes
+		if mayOverwriteAnother || !isAlike || i == wire.MaxTreeMembers {
+			return max(i, 1)
+		}
+		names[name] = true
+	}
+	return len(transfers)
+}
+
+// copyGroup runs transfers together if it can, and adds their results to the summary.
+func (cp *copier) copyGroup(ctx context.Context, members []*transfer, summary *wire.Copy) error {
+	if len(members) > 1 {
+		group := cp.transferOf(members[0].src, members[0].dst)
+		group.members = members
+		group.resumes = members[0].resumes
+
+		result, err := cp.run(ctx, group)
+		if !concernsOneSource(err) {
+			group.addTo(summary, result)
+			return err
+		}
+	}
+
+	for _, t := range members {
+		if err := cp.copyOne(ctx, t, summary); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// memberList describes a group's members for one side. A receiver does not learn where they come from.
+func (t *transfer) memberList(op string) []wire.TreeMember {
+	list := make([]wire.TreeMember, len(t.members))
+	for i, m := range t.members {
+		list[i].Name = wire.Bytes(m.src.base())
+		if op == wire.TreeSend {
+			list[i].Path = wire.Bytes(m.src.resolved)
+		}
+	}
+	return list
+}
+
+// grouped turns a request into one for all members, if the transfer has any.
+func (t *transfer) grouped(request wire.TreeRequest) wire.TreeRequest {
+	if t.members != nil {
+		request.Group = &wire.TreeGroup{Op: request.Op, Members: t.memberList(request.Op)}
+		request.Op = wire.TreeGrouped
+	}
+	return request
+}
+
+func (t *transfer) openLocalSource() (*filecopy.Source, error) {
+	open := func(path string) (*filecopy.Source, error) {
+		return filecopy.OpenSource(filecopy.Local{}, path, t.recursive)
+	}
+	if t.members == nil {
+		return open(t.src.path)
+	}
+	return filecopy.OpenGroup(t.memberList(wire.TreeSend), open)
+}
+
+func (t *transfer) openLocalDestination() (*filecopy.Destination, error) {
+	if t.members == nil {
+		return filecopy.OpenDestination(filecopy.Local{}, t.dst.path, t.src.base(), t.dst.placement)
+	}
+	return filecopy.OpenGroupDestination(filecopy.Local{}, t.dst.path, t.memberList(wire.TreeReceive))
+}
