@@ -5,6 +5,7 @@ package e2e
 import (
 	"errors"
 	"io"
+	"regexp"
 	"strings"
 
 	"fleet.example/fleet/core/protocol/wire"
@@ -75,7 +76,7 @@ func (b devBox) discardsBlindKeys() {
 
 	b.ssh.Stall() // the connection survives, so the key arrives as it would with ssh
 	io.WriteString(window.terminal, "\n")
-	window.shows(`connection lost (no answer for 8s), waiting; Ctrl-\ detaches`)
+	window.shows(`connection lost (no answer); keys are waiting; Ctrl-\ detaches`)
 	io.WriteString(window.terminal, "\x03") // must not leave the session, where it only erases an empty line
 	ask("1")
 	b.ssh.Flow()
@@ -96,6 +97,27 @@ func (b devBox) discardsBlindKeys() {
 	})
 	window.answers("never", "answer 2 is [never]")
 	window.ends("")
+}
+
+// dropsCtrlCOnDetach presses Ctrl-C at "connection lost", and detaches. The shared connection then recovers (R34).
+func (b devBox) dropsCtrlCOnDetach() {
+	window := b.typing("exec", "-t", "--name", "job", "box", "--", "sh", "-c", "echo begun; cat >typed")
+	window.shows("begun")
+
+	b.ssh.Stall()
+	io.WriteString(window.terminal, "before\n")
+	window.shows("keys are waiting")
+	io.WriteString(window.terminal, "during\n\x03\x1c")
+	window.shows("your Ctrl-C was not sent")
+	window.ends("to reattach")
+	b.ssh.Flow()
+
+	b.awaitFile("typed", "before\n")
+	b.shell("echo after | fleet attach --detach box job", "")
+	b.awaitFile("typed", "before\nafter\n")
+
+	b.shell(regexp.MustCompile(`fleet kill box \w+`).FindString(window.screen.String()), "")
+	b.waitForSession("the end", func(s wire.Session) bool { return s.Name == "job" && s.Exit != nil })
 }
 
 // discardsKeysTypedAtDepot types Enter while attach still waits for the machine.

@@ -63,6 +63,7 @@ func TestSessionCanBeLeftAndResumed(t *testing.T) { // R34, R50
 	run("detached queries", devBox.standsInForTerminal)
 	run("piped keys", devBox.takesPipedKeys)
 	run("blind keys", devBox.discardsBlindKeys)
+	run("waiting Ctrl-C", devBox.dropsCtrlCOnDetach)
 	run("vim across stalls", devBox.typesLikeSSHWithTmux)
 	run("replaced connection", devBox.keepsKeysOfReplacedConnection)
 	run("copy beside a shell", devBox.copiesBesideShell)

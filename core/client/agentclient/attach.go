@@ -330,6 +330,8 @@ func (f *follower) attach() []byte {
 // follow copies the session's output from s to the attachment's writers, reconnecting as needed.
 func (c *Client) follow(ctx context.Context, s *Stream, id string, f *follower) (*frame.ExitStatus, int64, error) {
 	defer f.input.stop()
+	defer f.input.noteDroppedKeys()
+
 	for {
 		begun, at := time.Now(), f.at
 		exit, err := f.serve(ctx, s)
@@ -353,7 +355,7 @@ func (c *Client) follow(ctx context.Context, s *Stream, id string, f *follower) 
 		}
 
 		f.connected(false)
-		f.notice("connection lost (" + err.Error() + "), reconnecting")
+		f.noticeOutage("connection lost (" + err.Error() + "), reconnecting")
 		useless := !f.use || (f.at == at && time.Since(begun) < usefulAfter)
 		switch {
 		case !useless:
@@ -408,7 +410,7 @@ func (c *Client) reopen(ctx context.Context, id string, f *follower) (*Stream, e
 
 		if why := err.Error(); why != said && ctx.Err() == nil {
 			said = why
-			f.notice("not reconnected yet: " + why)
+			f.noticeOutage("not reconnected yet: " + why)
 		}
 
 		if err := f.back.pauses.Wait(ctx); err != nil {
@@ -421,6 +423,14 @@ func (f *follower) notice(text string) {
 	if f.Notice != nil {
 		f.Notice(text)
 	}
+}
+
+// noticeOutage mentions the waiting keys first, because a status line cuts off the end of a long text.
+func (f *follower) noticeOutage(text string) {
+	if f.previous.onlyStalled() {
+		text = keysWait + "; " + text
+	}
+	f.notice(text)
 }
 
 // finalError is an error that a new connection would not fix.

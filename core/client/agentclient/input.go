@@ -44,23 +44,27 @@ func (u *uplink) run(sent int64) error {
 		}
 	}
 
+	u.f.input.sent.Store(sent)
 	eofSent := false
 	heartbeat := time.NewTicker(frame.Heartbeat)
 	defer heartbeat.Stop()
 
 	for {
-		u.f.input.sent.Store(sent)
 		chunk, eof, more := u.f.input.from(sent)
-		buf = buf[:0]
-		switch {
-		case len(chunk) > 0:
+		if len(chunk) > 0 {
 			if err := u.keys.noteKey(); err != nil {
 				return err
 			}
+		}
+
+		buf = buf[:0]
+		maySend := !u.f.input.isStalled()
+		switch {
+		case maySend && len(chunk) > 0:
 			buf = frame.AppendData(buf, frame.Stdin, sent, chunk)
 			sent += int64(len(chunk))
 			buf = u.small(buf) // interleave control frames, so that a long input does not delay them
-		case eof && !eofSent:
+		case maySend && eof && !eofSent:
 			buf = u.appendEndOfInput(buf, sent)
 			eofSent = true
 		default:
@@ -90,6 +94,7 @@ func (u *uplink) run(sent int64) error {
 		if _, err := u.s.Write(buf); err != nil {
 			return err
 		}
+		u.f.input.sent.Store(sent)
 	}
 }
 
@@ -177,13 +182,14 @@ func (b *sendBuffer) setWindow(announced int) {
 	b.window = min(max(announced, frame.Window), frame.MaxWindow)
 }
 
-// unsentFrame returns the next Stdin frame, or nil. The session host drops a duplicate.
+// unsentFrame returns the next Stdin frame, or nil, and counts it as sent. The session host drops a duplicate.
 func (b *sendBuffer) unsentFrame() []byte {
 	sent := b.sent.Load()
 	chunk, _, _ := b.from(sent)
-	if len(chunk) == 0 {
+	if len(chunk) == 0 || b.isStalled() {
 		return nil
 	}
+	b.sent.Store(sent + int64(len(chunk)))
 	return frame.AppendData(nil, frame.Stdin, sent, chunk)
 }
 

@@ -10,13 +10,15 @@ import (
 	"fleet.example/fleet/core/text/ansi"
 )
 
-// The client discards keys only after an outage (R34):
+// The client discards keys only because of an outage (R34):
 //
 //   - A connection that survives delivers every key, in order. So does one that fleet itself replaces after a silence shorter
 //     than frame.MaxStall.
 //   - After any other outage, the undelivered keys reach the program only if the user missed no output but their echo.
+//   - While a connection is reported as lost, keys stay in the client, and leaving the session drops them. A shared connection
+//     outlives the client, and would otherwise deliver them after the user has left.
 //   - Once a key is discarded, so are the following ones, until the user has seen a notice and the current screen, and has
-//     paused. Ctrl-C and the terminal's own reports are never discarded.
+//     paused. Ctrl-C and the terminal's own reports are exempt.
 //
 // After a reconnect, the client holds the undelivered keys until the screen is current, and releaseKeys decides on all of
 // them together.
@@ -32,6 +34,8 @@ type Keyboard struct {
 	// Stalled, if set, is called before a silent connection is reported as lost. Keys still arrive if the silence ends by
 	// this wall-clock time.
 	Stalled func(until time.Time)
+	// DroppedCtrlC, if set, is called if the client leaves while a Ctrl-C is waiting for the connection.
+	DroppedCtrlC func()
 }
 
 // endedConn holds the wall-clock times of a connection that has ended.
@@ -75,6 +79,7 @@ type keyGuard struct {
 	acked  []byte      // the input just before sendBuffer.base
 	views  []inputView // for the unacknowledged keys
 
+	stalled    bool // the current connection is reported as lost
 	held       bool
 	heldFrom   int64 // the offset of the first undelivered key
 	discarding bool
@@ -170,7 +175,38 @@ func (b *sendBuffer) hold(from int64) {
 	defer b.mu.Unlock()
 	b.held = b.keyboard != nil
 	b.heldFrom = from
+	b.stalled = false
 	b.stopPause()
+}
+
+// setStalled stops or resumes sending keys on the current connection.
+func (b *sendBuffer) setStalled(stalled bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.stalled = stalled
+	b.signal()
+}
+
+func (b *sendBuffer) isStalled() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.stalled
+}
+
+// noteDroppedKeys is called when the client leaves.
+func (b *sendBuffer) noteDroppedKeys() {
+	if b.keyboard == nil || b.keyboard.DroppedCtrlC == nil {
+		return
+	}
+
+	b.mu.Lock()
+	sent := min(max(b.sent.Load()-b.base, 0), int64(len(b.buf)))
+	hasCtrlC := ansi.HasKey(b.buf[sent:], ansi.Control('c'))
+	b.mu.Unlock()
+
+	if hasCtrlC {
+		b.keyboard.DroppedCtrlC()
+	}
 }
 
 func (b *sendBuffer) stopPause() {

@@ -2,7 +2,6 @@ package agentclient
 
 import (
 	"errors"
-	"fmt"
 	"sync"
 	"time"
 
@@ -23,6 +22,9 @@ const (
 	pingProbe     = "probe"
 	pingInputSent = "input"
 )
+
+// keysWait is part of each notice about a stall.
+const keysWait = "keys are waiting"
 
 type keyState int
 
@@ -70,6 +72,7 @@ func (w *keyWatch) noteFrame() {
 	defer w.mu.Unlock()
 
 	if w.state == lost {
+		w.f.input.setStalled(false)
 		w.f.connected(true)
 		w.f.Keyboard.Recovered()
 	}
@@ -173,9 +176,10 @@ func (w *keyWatch) escalate(buf []byte) []byte {
 		return frame.Append(buf, frame.Ping, []byte(pingProbe))
 	case probed:
 		w.state = lost
+		w.f.input.setStalled(true)
 		w.f.Keyboard.noteStall(w.silentSince)
 		w.f.connected(false)
-		w.f.notice(fmt.Sprintf("connection lost (no answer for %s), waiting", lostAfter))
+		w.f.notice("connection lost (no answer); " + keysWait)
 	}
 
 	return buf

@@ -10,6 +10,7 @@ import (
 	"os/signal"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -101,6 +102,7 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 
 	local.Connected = func(bool) { status.connected(nil) }
 	restoreTerminal := func() {}
+	var droppedCtrlC atomic.Bool
 	switch {
 	case !command.IsTerminal(c.Stdin):
 	case streams.Pty:
@@ -114,6 +116,7 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 			announce = shown.announce
 		}
 		local.Keyboard = guardKeys(agent, shown, announce)
+		local.Keyboard.DroppedCtrlC = func() { droppedCtrlC.Store(true) }
 
 		var err error
 		if restoreTerminal, err = terminal(c.Call, &local, streams.DetachKey, shown, disconnect); err != nil {
@@ -154,6 +157,10 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 	}
 	missed.summarize()
 	if err != nil {
+		if droppedCtrlC.Load() && ctx.Err() != nil && !streams.HangUp {
+			agent.One.Notef("\nfleet: your Ctrl-C was not sent; to end the session, run: %s",
+				command.Quote("fleet", "kill", agent.Target.Name(), *streams.Session))
+		}
 		return explainFailure(agent, streams, err, context.Cause(ctx))
 	}
 	if err := missed.check(exit); err != nil && !local.Watched {

@@ -152,6 +152,18 @@ func WithoutKeys(input []byte) (kept []byte) {
 	return kept
 }
 
+// HasKey reports whether a terminal's input contains a key.
+func HasKey(input []byte, want Key) bool {
+	for len(input) > 0 {
+		key, size := firstKey(input)
+		if key == want {
+			return true
+		}
+		input = input[size:]
+	}
+	return false
+}
+
 // firstKey decodes the start of the input. It treats the bytes of an incomplete sequence as separate keys.
 func firstKey(input []byte) (key Key, size int) {
 	if len(input) < 3 || input[0] != Escape {
