@@ -32,6 +32,7 @@ import (
 	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/frame"
 	"fleet.example/fleet/core/system/durable"
 )
 
@@ -195,8 +196,7 @@ func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 	switch life := stateOf(dir); {
 	case life == shim.Alive:
 		if info, err := m.query(ctx, r); err == nil {
-			s.State, s.PID, s.Clients, s.LostBytes = info.State, info.PID, info.Clients, info.Lost
-			s.SessionStatus = info.SessionStatus
+			applyInfo(s, info)
 		}
 	case starting:
 		s.State = wire.SessionStarting
@@ -211,6 +211,19 @@ func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 	}
 
 	return s
+}
+
+// applyInfo adds a session host's answer to a running session. An exited session always has an exit code, so that of an
+// older session host counts as running until its exit record is written.
+func applyInfo(s *wire.Session, info *frame.InfoAnswer) {
+	s.PID = info.PID
+	s.Clients = info.Clients
+	s.LostBytes = info.Lost
+	s.SessionStatus = info.SessionStatus
+	if info.Exit != nil {
+		s.State = wire.SessionExited
+		s.Exit = info.Exit
+	}
 }
 
 // Running returns the number of sessions whose session host is or may be alive. It leaves out relays.

@@ -18,6 +18,7 @@ import (
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
 // newManager returns a manager whose session hosts run a shell script. The script has the
@@ -187,5 +188,23 @@ func TestLateSessionHostKeepsItsSession(t *testing.T) { // R34
 
 	if id, err := m.Create(t.Context(), req); id != req.ID || err != nil {
 		t.Errorf("Create: got %q, error %v; want id %v and no error", id, err, req.ID)
+	}
+}
+
+func TestExitedSessionHasExitCode(t *testing.T) {
+	for _, c := range []struct {
+		name string
+		info frame.InfoAnswer
+		want string
+	}{
+		{"running", frame.InfoAnswer{State: wire.SessionRunning}, wire.SessionRunning},
+		{"exited", frame.InfoAnswer{State: wire.SessionExited, Exit: &wire.SessionExit{Code: 3}}, wire.SessionExited},
+		{"older session host", frame.InfoAnswer{State: wire.SessionExited}, wire.SessionRunning},
+	} {
+		s := wire.Session{State: wire.SessionRunning}
+		applyInfo(&s, &c.info)
+		if s.State != c.want || s.Exit != c.info.Exit {
+			t.Errorf("%s: got %s with exit %v, want %s with %v", c.name, s.State, s.Exit, c.want, c.info.Exit)
+		}
 	}
 }

@@ -204,6 +204,8 @@ type InfoAnswer struct {
 	End     int64  `json:"end"`     // the offset after the newest output
 	Lost    int64  `json:"lost"`    // how much output was deleted, in bytes
 	wire.SessionStatus
+	// Exit is set once the command has exited. Older session hosts omit it.
+	Exit *wire.SessionExit `json:"exit,omitempty"`
 }
 
 // ErrorDetail is the payload of Error.
