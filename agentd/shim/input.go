@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"sync"
 	"time"
 
@@ -47,7 +48,14 @@ type inputItem struct {
 	data []byte
 	size int // how many of the writer's bytes this item stands for
 	eof  bool
+
+	bulk *bulkBuffer // holds the data if it is from bulkBuffers
 }
+
+// A bulkBuffer collects several frames of piped input for one write. Reusing it avoids a garbage collection every few frames.
+type bulkBuffer [4 * frame.MaxData]byte
+
+var bulkBuffers = sync.Pool{New: func() any { return new(bulkBuffer) }}
 
 func newInput(w io.WriteCloser, tty bool) *input {
 	return &input{w: w, tty: tty, wake: make(chan struct{}, 1), done: make(chan struct{}), writers: map[string]*writer{}}
@@ -141,8 +149,12 @@ func (in *input) offer(w *writer, c *conn, offset int64, data []byte, eof bool) 
 		return nil
 	}
 
-	if len(data) > 0 {
+	switch {
+	case len(data) == 0:
+	case in.tty:
 		in.queue = append(in.queue, inputItem{from: w, data: w.replies.filter(data), size: len(data)})
+	default:
+		in.queuePiped(w, data)
 	}
 
 	if eof && !w.ended { // queue EOF only once, although a client that reconnects sends it again
@@ -156,6 +168,25 @@ func (in *input) offer(w *writer, c *conn, offset int64, data []byte, eof bool) 
 	}
 
 	return nil
+}
+
+// queuePiped queues a copy of input for a command without a terminal. The caller holds the mutex.
+func (in *input) queuePiped(w *writer, data []byte) {
+	if n := len(in.queue); n > 0 {
+		if last := &in.queue[n-1]; last.from == w && len(data) <= cap(last.data)-len(last.data) {
+			last.data = append(last.data, data...)
+			last.size += len(data)
+			return
+		}
+	}
+
+	item := inputItem{from: w, size: len(data)}
+	if len(data) >= frame.MaxData/4 {
+		item.bulk = bulkBuffers.Get().(*bulkBuffer)
+		item.data = item.bulk[:0]
+	}
+	item.data = append(item.data, data...)
+	in.queue = append(in.queue, item)
 }
 
 // inject queues input of the session host itself, unless too much of it is unread.
@@ -175,6 +206,12 @@ func (in *input) inject(from *writer, text string) {
 
 // run writes the queued input to the command until close() is called.
 func (in *input) run() {
+	enlarge := sync.OnceFunc(func() {
+		if pipe, ok := in.w.(*os.File); ok {
+			enlargePipe(pipe, 2*len(bulkBuffer{}))
+		}
+	})
+
 	for {
 		in.mu.Lock()
 		var next inputItem
@@ -204,6 +241,11 @@ func (in *input) run() {
 		}
 
 		_, err := in.w.Write(next.data)
+		if next.bulk != nil {
+			bulkBuffers.Put(next.bulk)
+			enlarge()
+		}
+
 		in.mu.Lock()
 		next.from.taken += int64(next.size)
 		next.from.conn.acknowledge(next.from.taken)

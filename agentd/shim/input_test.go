@@ -137,3 +137,44 @@ func TestOldWritersAreForgottenForNewOnes(t *testing.T) {
 		t.Error("the wrong writer was forgotten")
 	}
 }
+
+func TestPipedInputKeepsOrderAndOwner(t *testing.T) {
+	w := new(recordingWriter)
+	in := newInput(w, false)
+	var want []byte
+	send := func(name string, size int, eof bool) {
+		c := newTestConn()
+		data := bytes.Repeat([]byte{byte(len(want) % 251)}, size)
+		want = append(want, data...)
+		from, at, err := in.claim(name, c)
+		if err == nil {
+			err = in.offer(from, c, at, data, eof)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		clear(data) // the connection reuses its buffer
+	}
+
+	for _, name := range []string{"one", "two", "one"} {
+		for _, size := range []int{1, frame.MaxData, 7, frame.MaxData, frame.MaxData, frame.MaxData} {
+			send(name, size, false)
+		}
+	}
+	send("one", 1, true)
+
+	queued := map[*writer]int64{}
+	for _, item := range in.queue {
+		queued[item.from] += int64(item.size)
+	}
+	for name, from := range in.writers {
+		if queued[from] != from.received {
+			t.Errorf("%s: %d bytes would be acknowledged, want %d", name, queued[from], from.received)
+		}
+	}
+
+	in.run()
+	if w.b.String() != string(want) {
+		t.Errorf("got %d bytes that differ from the %d that were sent", w.b.Len(), len(want))
+	}
+}

@@ -83,8 +83,12 @@ func (c *conn) setAway(away bool) {
 
 // noteFocusReport remembers a window's own report, so that a reconnect does not claim the focus for a background window.
 func (s *session) noteFocusReport(input []byte) {
+	if s.terminal == nil {
+		return
+	}
+
 	in, out := bytes.LastIndex(input, []byte(ansi.FocusIn)), bytes.LastIndex(input, []byte(ansi.FocusOut))
-	if s.terminal != nil && in != out {
+	if in != out {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.standIn.lostFocus = out > in

@@ -5,12 +5,17 @@ import (
 	"errors"
 	"io"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire/frame"
 )
+
+// maxBatch limits the input in one read or write, in bytes. A session host can leave a quarter of frame.Window
+// unacknowledged, and a batch must fit beside that.
+const maxBatch = frame.Window / 2
 
 // uplink sends input, signals, terminal sizes and acknowledgements on one connection.
 type uplink struct {
@@ -50,28 +55,26 @@ func (u *uplink) run(sent int64) error {
 	defer heartbeat.Stop()
 
 	for {
-		chunk, eof, more := u.f.input.from(sent)
-		if len(chunk) > 0 {
+		next := u.f.input.from(sent, buf)
+		if next.size > 0 {
 			if err := u.keys.noteKey(); err != nil {
 				return err
 			}
 		}
 
 		buf = buf[:0]
-		maySend := !u.f.input.isStalled()
 		switch {
-		case maySend && len(chunk) > 0:
-			buf = frame.AppendData(buf, frame.Stdin, sent, chunk)
-			sent += int64(len(chunk))
-			buf = u.small(buf) // interleave control frames, so that a long input does not delay them
-		case maySend && eof && !eofSent:
+		case next.size > 0 && !next.stalled:
+			sent += next.size
+			buf = u.small(next.frames) // interleave control frames, so that a long input does not delay them
+		case next.eof && !next.stalled && !eofSent:
 			buf = u.appendEndOfInput(buf, sent)
 			eofSent = true
 		default:
 			select {
 			case <-u.done:
 				return nil
-			case <-more:
+			case <-next.changed:
 				continue
 			case <-heartbeat.C:
 				buf = frame.AppendOffset(buf, frame.Ack, 0) // has no other effect
@@ -160,6 +163,7 @@ type sendBuffer struct {
 	skip    int64 // bytes that fill() must drop, because the session host already has them
 	base    int64 // offset of buf[0]
 	buf     []byte
+	space   []byte // empty; buf moves back to its start when it reaches the end
 	eof     bool
 	stopped bool
 	changed chan struct{} // closed and replaced after every change
@@ -182,15 +186,15 @@ func (b *sendBuffer) setWindow(announced int) {
 	b.window = min(max(announced, frame.Window), frame.MaxWindow)
 }
 
-// unsentFrame returns the next Stdin frame, or nil, and counts it as sent. The session host drops a duplicate.
-func (b *sendBuffer) unsentFrame() []byte {
+// unsentFrames returns the next Stdin frames, or nil, and counts them as sent. The session host drops a duplicate.
+func (b *sendBuffer) unsentFrames() []byte {
 	sent := b.sent.Load()
-	chunk, _, _ := b.from(sent)
-	if len(chunk) == 0 || b.isStalled() {
+	next := b.from(sent, nil)
+	if next.stalled {
 		return nil
 	}
-	b.sent.Store(sent + int64(len(chunk)))
-	return frame.AppendData(nil, frame.Stdin, sent, chunk)
+	b.sent.Store(sent + next.size)
+	return next.frames
 }
 
 // fill copies r into the buffer. It pauses while a window of input is unacknowledged.
@@ -218,12 +222,16 @@ func (b *sendBuffer) fill(r io.Reader) {
 			input = b.admitKeys(input)
 		}
 
-		b.buf = append(b.buf, input...)
+		b.queue(input)
 		b.eof = err != nil && !errors.Is(err, ErrDetached)
 		b.signal()
 		b.mu.Unlock()
 		if err != nil {
 			return
+		}
+
+		if n == len(p) && n < maxBatch {
+			p = make([]byte, maxBatch)
 		}
 
 		// Yield so that the sending goroutine runs immediately. Otherwise each keystroke is delayed until the
@@ -232,18 +240,42 @@ func (b *sendBuffer) fill(r io.Reader) {
 	}
 }
 
-// from returns a chunk of the input that begins at offset, whether the input has ended, and a
-// channel that is closed after the next change.
-func (b *sendBuffer) from(offset int64) (chunk []byte, eof bool, more <-chan struct{}) {
+// queue appends input to b.buf, and reuses the space of acknowledged input. The caller holds the mutex.
+func (b *sendBuffer) queue(input []byte) {
+	if size := len(b.buf) + len(input); size > cap(b.buf) {
+		if cap(b.space) < 2*size {
+			b.space = make([]byte, 0, 3*size)
+		}
+		b.buf = append(b.space, b.buf...)
+	}
+	b.buf = append(b.buf, input...)
+}
+
+// unsent is the input from some offset on.
+type unsent struct {
+	frames  []byte
+	size    int64           // of the input in the frames; at most maxBatch
+	eof     bool            // no input will be added to the buffer
+	stalled bool            // nothing may be sent yet
+	changed <-chan struct{} // closed after the next change
+}
+
+// from returns the input that begins at offset. It overwrites buf with the frames.
+func (b *sendBuffer) from(offset int64, buf []byte) unsent {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.held {
-		return nil, false, b.changed
+
+	next := unsent{frames: buf[:0], eof: b.eof && !b.held, stalled: b.stalled, changed: b.changed}
+	at := offset - b.base
+	if b.held || at < 0 || at >= int64(len(b.buf)) {
+		return next
 	}
-	if at := offset - b.base; at >= 0 && at < int64(len(b.buf)) {
-		chunk = append([]byte(nil), b.buf[at:min(at+frame.MaxData, int64(len(b.buf)))]...)
+
+	for data := range slices.Chunk(b.buf[at:min(at+maxBatch, int64(len(b.buf)))], frame.MaxData) {
+		next.frames = frame.AppendData(next.frames, frame.Stdin, offset+next.size, data)
+		next.size += int64(len(data))
 	}
-	return chunk, b.eof, b.changed
+	return next
 }
 
 // forgotten reports whether the input at offset `taken` has already been discarded from the buffer.

@@ -187,12 +187,6 @@ func (b *sendBuffer) setStalled(stalled bool) {
 	b.signal()
 }
 
-func (b *sendBuffer) isStalled() bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.stalled
-}
-
 // noteDroppedKeys is called when the client leaves.
 func (b *sendBuffer) noteDroppedKeys() {
 	if b.keyboard == nil || b.keyboard.DroppedCtrlC == nil {

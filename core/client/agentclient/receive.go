@@ -22,7 +22,7 @@ func (f *follower) serve(ctx context.Context, s *Stream) (*frame.ExitStatus, err
 	stop := context.AfterFunc(ctx, func() {
 		var last []byte
 		if errors.Is(context.Cause(ctx), ErrDetached) {
-			last = f.input.unsentFrame() // the keys just before the detach key
+			last = f.input.unsentFrames() // the keys just before the detach key
 		}
 		s.closeWith(appendLeave(last))
 	})

@@ -125,9 +125,10 @@ type attempt struct {
 
 	reading sync.Mutex // held while standard input is read
 	read    int64      // how many bytes of standard input were read
-	input   []byte     // recent standard input; at least the last keptInput bytes are kept
+	input   []byte     // the last keptInput bytes of standard input, as a ring: byte N is at N % keptInput
 
 	sending sync.Mutex
+	frame   []byte           // the buffer of send
 	frames  atomic.Int64     // the number of frames received so far
 	caught  atomic.Int32     // the last signal that was caught
 	early   []syscall.Signal // signals caught before the Begin frame arrived
@@ -212,33 +213,6 @@ func (a *attempt) rejoin() []string {
 	return slices.Insert(slices.Clone(a.args), slices.Index(a.args, "--"), "--"+RejoinFlag, state)
 }
 
-// handInput writes a.input to an unlinked file. It returns a descriptor that fleet-host inherits, or 0
-// if there is no input or the file cannot be written.
-func (a *attempt) handInput() int {
-	if len(a.input) == 0 {
-		return 0
-	}
-
-	path := clipath.SocketDir(os.Getenv, os.Getuid()) + "/input-" + a.session
-	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return 0
-	}
-	defer f.Close()
-
-	os.Remove(path)
-	if _, err := f.Write(a.input); err != nil {
-		return 0
-	}
-
-	fd, err := syscall.Dup(int(f.Fd())) // unlike f, the copy stays open across exec
-	if err != nil {
-		return 0
-	}
-
-	return fd
-}
-
 // ask sends the command to the mux, together with the writing end of a pipe for the output.
 func (a *attempt) ask(built int64) error {
 	dir, err := os.Getwd()
@@ -301,7 +275,8 @@ func (a *attempt) examineStreams() (s Streams) {
 func (a *attempt) send(kind byte, n int64, p []byte) error {
 	a.sending.Lock()
 	defer a.sending.Unlock()
-	_, err := a.socket.Write(append(AppendFrame(nil, kind, n), p...))
+	a.frame = append(AppendFrame(a.frame[:0], kind, n), p...)
+	_, err := a.socket.Write(a.frame)
 	return err
 }
 
@@ -496,39 +471,4 @@ func (a *attempt) unwritten() (exit int, err error) {
 	}
 	a.stderr.WriteString("fleet: write /dev/stdout: " + a.failed.Error() + "\n")
 	return failure, nil
-}
-
-// feed sends standard input to the mux, which requests each piece by writing one byte to the socket.
-// Waiting for input cannot be interrupted, so this goroutine may run until the process exits.
-func (a *attempt) feed() {
-	a.socket.patient()
-	buf := make([]byte, MaxInput)
-	for {
-		if _, err := a.socket.Read(buf[:1]); err != nil {
-			return
-		}
-
-		for !stdin.Await(int(a.stdin.Fd()), time.Hour) {
-		}
-
-		a.reading.Lock()
-		n, err := a.stdin.Read(buf) // an error is treated as end of input, which is sent as an empty frame
-		if err != nil && a.streams&StdinTerminal != 0 && (err != io.EOF || width(int(a.stdin.Fd())) == 0) {
-			a.reading.Unlock()
-			a.send(Signal, int64(syscall.SIGHUP), nil) // the window was closed, and nobody has ended the input
-			return
-		}
-
-		a.read += int64(n)
-		if len(a.input) >= 2*keptInput {
-			a.input = append(a.input[:0], a.input[len(a.input)-keptInput:]...)
-		}
-
-		a.input = append(a.input, buf[:n]...)
-		a.reading.Unlock()
-
-		if a.send(Input, int64(n), buf[:n]) != nil {
-			return
-		}
-	}
 }

@@ -17,7 +17,10 @@ func move(from, to int, n int64) (int64, error) {
 	return syscall.Splice(from, nil, to, nil, int(min(n, 1<<20)), 0)
 }
 
-// enlarge sets a pipe's capacity to n bytes. It ignores errors, because a small pipe is only slower.
+// enlarge raises a pipe's capacity to n bytes. It ignores errors, because a small pipe is only slower.
 func enlarge(pipe, n int) {
-	syscall.Syscall(syscall.SYS_FCNTL, uintptr(pipe), syscall.F_SETPIPE_SZ, uintptr(n))
+	size, _, errno := syscall.Syscall(syscall.SYS_FCNTL, uintptr(pipe), syscall.F_GETPIPE_SZ, 0)
+	if errno == 0 && int(size) < n {
+		syscall.Syscall(syscall.SYS_FCNTL, uintptr(pipe), syscall.F_SETPIPE_SZ, uintptr(n))
+	}
 }

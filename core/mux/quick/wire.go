@@ -46,7 +46,7 @@ const (
 )
 
 // MaxInput is the maximum payload of an Input frame, in bytes.
-const MaxInput = 64 << 10
+const MaxInput = 128 << 10
 
 // frameSize is the size of a frame header in bytes.
 const frameSize = 9

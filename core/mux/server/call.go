@@ -45,6 +45,7 @@ type Call struct {
 	ready  chan struct{} // closed when the client has sent quick.Go
 	gone   chan struct{} // closed when the client has disconnected
 	input  chan []byte   // the input that the client has sent
+	spent  chan []byte   // a buffer whose input the command has read
 
 	mu     sync.Mutex // held while something is written to the pipe
 	begun  bool
@@ -87,7 +88,7 @@ func (s *Server) call(ctx context.Context, h mux.Hello, conn net.Conn) {
 	defer cancel()
 
 	c := &Call{Request: req, id: rand.Text(), server: s, ctx: ctx, conn: conn, pipe: pipe, ready: make(chan struct{}), gone: make(chan struct{}),
-		input: make(chan []byte, 1), frame: make([]byte, frameRoom, frameRoom+4096)}
+		input: make(chan []byte, 1), spent: make(chan []byte, 1), frame: make([]byte, frameRoom, frameRoom+4096)}
 	end := context.AfterFunc(ctx, func() { pipe.Close() }) // unblocks a write if the client has stopped reading
 	defer end()
 
@@ -142,7 +143,7 @@ func (c *Call) read() {
 		case kind == quick.Failed:
 			c.unwritten(syscall.Errno(n))
 		case kind == quick.Input && n <= quick.MaxInput:
-			p := make([]byte, n)
+			p := c.inputBuffer(int(n))
 			if _, err := io.ReadFull(c.conn, p); err != nil {
 				return
 			}
@@ -154,6 +155,16 @@ func (c *Call) read() {
 		default:
 			return
 		}
+	}
+}
+
+// inputBuffer returns n bytes of space, from the previous input if possible.
+func (c *Call) inputBuffer(n int) []byte {
+	select {
+	case p := <-c.spent:
+		return slices.Grow(p[:0], n)[:n]
+	default:
+		return make([]byte, n)
 	}
 }
 
@@ -396,7 +407,8 @@ func (c *Call) Input() io.Reader { return &input{call: c} }
 
 type input struct {
 	call *Call
-	left []byte
+	last []byte // the latest input
+	left []byte // its unread part
 	end  bool
 }
 
@@ -406,12 +418,19 @@ func (i *input) Read(p []byte) (int, error) {
 		if !c.Begun() {
 			return 0, errNotBegun
 		}
+
+		select {
+		case c.spent <- i.last:
+			i.last = nil
+		default:
+		}
 		if _, err := c.conn.Write([]byte{quick.Input}); err != nil {
 			return 0, agentclient.ErrDetached // not io.EOF, because the command must not take this for the end of its input
 		}
 
 		select {
-		case i.left = <-c.input:
+		case i.last = <-c.input:
+			i.left = i.last
 			i.end = len(i.left) == 0
 		case <-c.gone:
 			return 0, agentclient.ErrDetached
