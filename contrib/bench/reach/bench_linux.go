@@ -13,6 +13,9 @@
 //   - gigabyte: only the large file, without added delay
 //   - copybytes: the bytes that copies send, compared with rsync -z
 //   - recopy: copies of a large tree over an existing one on a slow link, compared with rsync -az
+//   - sources: a copy with 100 source arguments, compared with rsync
+//   - image: an upload over a changed file of the same size, compared with rsync
+//   - pipe: tar through fleet exec -i, compared with ssh
 //   - watches: reports of changed files
 //   - sessions: session starts, memory of session hosts, keystrokes and output
 //   - distance: returning to a session, Ctrl-C, input and forwards at a round trip of 100 ms
@@ -81,6 +84,7 @@ func run(ctx context.Context, bin, part string, size manySize, tree recopiedTree
 	}{{"warm", warm}, {"connect", connect}, {"trips", trips}, {"jumps", jumps}, {"many", size.measure}, {"sudo", size.throughSudo},
 		{"links", links}, {"copies", copies}, {"gigabyte", gigabyte}, {"copybytes",
 			copyBytes}, {"watches", watches}, {"sessions", sessions}, {"distance", distance},
+		{"sources", manySources}, {"image", changedImage}, {"pipe", pipedInput},
 		{"recopy", tree.measure}, {"sharing", sharing}, {"upload", upload}, {"throughput", throughput}, {"orders", orders}, {"meetings", relays}} {
 		if part != "" && part != p.name {
 			continue
