@@ -210,6 +210,10 @@ func (j *job) sendOutput(ctx context.Context) (more bool, err error) {
 		return false, err // the session host may just have deleted old output
 	}
 
+	if next.Last {
+		j.sendTrailer(ctx)
+	}
+
 	size, err := j.put(ctx, t.object(depot.Output, next.Number), part.Body(), next.Last)
 	if err != nil {
 		return false, err
@@ -262,10 +266,8 @@ func (j *job) put(ctx context.Context, o depot.Object, body []byte, last bool) (
 	if err != nil {
 		return 0, err
 	}
-	if j.storage == nil {
-		j.storage = j.Dial(&j.ticket.Depot.DepotGrant, j.stuck)
-	}
 
+	j.connect()
 	if kept || len(data) <= depot.SmallObject {
 		err = j.storage.Put(ctx, o, data)
 	} else {
@@ -276,6 +278,12 @@ func (j *job) put(ctx context.Context, o depot.Object, body []byte, last bool) (
 	}
 
 	return int64(max(len(data), len(body))), err
+}
+
+func (j *job) connect() {
+	if j.storage == nil {
+		j.storage = j.Dial(&j.ticket.Depot.DepotGrant, j.stuck)
+	}
 }
 
 func (j *job) hangUp() {

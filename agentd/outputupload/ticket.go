@@ -59,12 +59,15 @@ func (t *Ticket) object(stream string, number int) depot.Object {
 	return depot.Object{Slot: depot.SlotOf(t.Audience, t.Machine, t.Order, t.ExpiresAt), Stream: stream, Number: number}
 }
 
+// isFull reports whether the depot has room only for the end of the output.
+func (t *Ticket) isFull() bool { return t.UsedBytes >= depot.OutputLimit-depot.OutputReserve }
+
 // fix chooses the range of the next object from the output that the session has, which is [oldest, end). It reports
 // whether there is an object to send. The first object is sent even if it is empty, to show that more will come.
 func (t *Ticket) fix(oldest, end int64, ended bool) bool {
 	next := t.Next
 	counted := t.Depot.Puts != nil // the order has only depot.OutputPuts objects
-	if t.UsedBytes >= depot.OutputLimit-depot.OutputReserve || (counted && next.Number >= depot.OutputPuts-1) {
+	if t.isFull() || (counted && next.Number >= depot.OutputPuts-1) {
 		if !ended {
 			return false
 		}

@@ -73,6 +73,9 @@ func (s *session) writeOutput(stream byte, framed []byte) error {
 
 		s.lastOutput.Store(time.Now().UnixNano())
 		for _, rec := range recs[:n] {
+			if stream == outputspool.Stdout {
+				s.stdoutBytes.Add(int64(len(rec) - outputspool.Room))
+			}
 			for _, q := range s.terminal.scan(rec[outputspool.Room:]) {
 				s.answer(q)
 			}

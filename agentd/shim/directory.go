@@ -66,6 +66,7 @@ type Exit struct {
 	End  int64 `json:"end"` // length of the whole output in bytes
 	Lost int64 `json:"lost"`
 	wire.SessionExit
+	StdoutBytes *int64 `json:"stdout_bytes,omitempty"` // see frame.ExitStatus
 }
 
 // ReadExit reads the exit record of the session in dir. If there is none, the error wraps

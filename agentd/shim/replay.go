@@ -39,7 +39,7 @@ func replay(nc net.Conn, r *frame.Reader, id, dir string) (last []byte, err erro
 
 	exit := frame.ExitStatus{Gone: true}
 	if e, err := ReadExit(dir); err == nil {
-		exit = frame.ExitStatus{End: e.End, SessionExit: e.SessionExit}
+		exit = frame.ExitStatus{End: e.End, SessionExit: e.SessionExit, StdoutBytes: e.StdoutBytes}
 	}
 
 	exit.Shutdown = endedByShutdown(dir, "", exit)

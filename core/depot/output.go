@@ -77,3 +77,7 @@ func ParsePart(body []byte) (Part, error) {
 
 	return part, nil
 }
+
+// Trailer returns the body of the optional object after an output's last part. It states the size of the standard output, so
+// that a reader can tell whether the gaps are only in standard error. Older readers stop at the last part.
+func Trailer(stdoutBytes int64) []byte { return binary.AppendUvarint(nil, uint64(stdoutBytes)) }

@@ -57,7 +57,7 @@ func (r outputReader) withDepot(ctx context.Context, c *factory.Call, finder *ba
 	one.Err = noticing{one.Err, &printed}
 
 	err = r.addOutputHint(outputs.Print(ctx, one, o.ID), one, o.ID)
-	if err == nil && one.LostBytes > 0 && needsWholeOutput(c.Call) {
+	if err == nil && one.LostBytes > 0 && !one.StdoutComplete && needsWholeOutput(c.Call) {
 		return true, gapsError()
 	}
 

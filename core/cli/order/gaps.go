@@ -49,7 +49,7 @@ func checkSavedOutput(c *command.Call, report *fanout.Report) error {
 	}
 
 	for _, result := range report.Results() {
-		if missing := result.OutputMissing; missing != nil && missing.LostBytes > 0 {
+		if missing := result.OutputMissing; missing != nil && missing.LostBytes > 0 && !missing.StdoutComplete {
 			return gapsError()
 		}
 	}

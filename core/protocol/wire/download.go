@@ -33,4 +33,6 @@ type MissingOutput struct {
 	Hint    string `json:"hint"`
 	// LostBytes is the total size of the gaps in the output that fleet did get.
 	LostBytes int64 `json:"lost_bytes,omitempty"`
+	// StdoutComplete means that the gaps are known to be only in standard error.
+	StdoutComplete bool `json:"-"`
 }

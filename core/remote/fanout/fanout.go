@@ -105,6 +105,9 @@ type One struct {
 	Cause *ExitCause
 	// LostBytes counts the gaps in an order's output. The goroutine that writes to Out and Err adds to it.
 	LostBytes int64
+	// StdoutBytes likewise counts an order's standard output. StdoutComplete means that the machine has confirmed that count.
+	StdoutBytes    int64
+	StdoutComplete bool
 }
 
 // ExitCause explains an exit code.

@@ -222,6 +222,9 @@ type ExitStatus struct {
 	Gone bool `json:"gone,omitempty"`
 	// Shutdown is true if a shutdown of the machine has ended the command, whose exit code can still be 0.
 	Shutdown bool `json:"shutdown,omitempty"`
+	// StdoutBytes is how much of End is standard output. It is nil from an older session host, or if the session has
+	// continued after a reboot.
+	StdoutBytes *int64 `json:"stdout_bytes,omitempty"`
 }
 
 // ErrMalformed is wrapped by every error about invalid bytes from the peer.

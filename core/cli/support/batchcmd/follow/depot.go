@@ -1,6 +1,7 @@
 package follow
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -191,10 +192,24 @@ func (d *Depot) print(ctx context.Context, one *fanout.One, id string, at int64)
 			return err
 		}
 
-		if err := out.write(part); err != nil || last {
+		if err := out.write(part); err != nil {
 			return err
 		}
+		if last {
+			one.StdoutComplete = one.LostBytes > 0 && stream.confirmsStdout(ctx, one.StdoutBytes)
+			return nil
+		}
 	}
+}
+
+// confirmsStdout reports whether the last part is followed by a depot.Trailer with this size.
+func (d *download) confirmsStdout(ctx context.Context, size int64) bool {
+	data, err := d.Storage.Get(ctx, d.next)
+	if err != nil {
+		return false
+	}
+	body, _, err := d.next.OpenFrom(d.origin, d.Key, data)
+	return err == nil && bytes.Equal(body, depot.Trailer(size))
 }
 
 // readWhole returns the complete output if the machine has merged its parts into one object. That can happen midway

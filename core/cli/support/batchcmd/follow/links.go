@@ -251,7 +251,7 @@ func (l *Links) print(ctx context.Context, one *fanout.One, order string, from i
 
 	exit, at, err := agent.Attach(ctx, session.ID, from, agentclient.Attachment{
 		Machine:        command.Quote(one.Label()),
-		Stdout:         one.Out,
+		Stdout:         countedStdout{one},
 		Stderr:         one.Err,
 		Terminal:       command.IsTerminal(one.Stdout),
 		StderrTerminal: command.IsTerminal(one.Stderr),
@@ -261,6 +261,7 @@ func (l *Links) print(ctx context.Context, one *fanout.One, order string, from i
 			one.LostBytes += to - from
 		},
 	})
+	one.StdoutComplete = err == nil && exit.StdoutBytes != nil && *exit.StdoutBytes == one.StdoutBytes
 	if err == nil && exit.Error != "" && exit.End == 0 { // older agents do not put a start error in the output
 		one.Notef("fleet: %s", exit.Error)
 	}

@@ -3,6 +3,7 @@ package follow
 import (
 	"context"
 	"fmt"
+	"io"
 
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
@@ -47,6 +48,15 @@ func (o Outputs) Print(ctx context.Context, one *fanout.One, order string) error
 	return nil
 }
 
+// countedStdout writes to One.Out, and adds to One.StdoutBytes.
+type countedStdout struct{ one *fanout.One }
+
+func (c countedStdout) Write(p []byte) (int, error) {
+	n, err := c.one.Out.Write(p)
+	c.one.StdoutBytes += int64(n)
+	return n, err
+}
+
 // outputWriter writes each byte of an order's output once, and says where some are missing.
 type outputWriter struct {
 	one     *fanout.One
@@ -71,7 +81,7 @@ func (w *outputWriter) write(part depot.Part) error {
 		}
 
 		data := piece.Data[int64(len(piece.Data))-(end-w.at):]
-		to := w.one.Out
+		var to io.Writer = countedStdout{w.one}
 		terminal := command.IsTerminal(w.one.Stdout)
 		if piece.Stderr {
 			to = w.one.Err

@@ -102,6 +102,9 @@ func (s *watching) report(m *watched) {
 	m.reported = true
 	result := fanout.Result{Err: m.Err, Quiet: m.Named}
 	result.OutputMissing = WithGaps(m.missing, m.lostBytes)
+	if result.OutputMissing != nil {
+		result.OutputMissing.StdoutComplete = m.hasStdout
+	}
 	if o := m.Order; o.ID != "" {
 		o.Schema = wire.SchemaOrder
 		result.Document = o

@@ -78,6 +78,7 @@ type watched struct {
 	reported  bool
 	missing   *wire.MissingOutput // why fleet has given up on the output
 	lostBytes int64               // see fanout.One.LostBytes
+	hasStdout bool                // see fanout.One.StdoutComplete
 	download  noted               // the last note about the download
 
 	woken    bool      // the agent was told to pick up at least once
@@ -99,6 +100,7 @@ type task struct {
 	started   bool
 	unblocked bool
 	lostBytes int64
+	hasStdout bool
 	err       error
 }
 
@@ -319,7 +321,7 @@ func (s *watching) startOutput(ctx context.Context, m *watched) {
 	order := m.Order.ID
 	s.tasks.Go(func() {
 		err := s.Source.Print(ctx, one, order)
-		s.finished <- task{member: m, lostBytes: one.LostBytes, err: errors.Join(err, flush())}
+		s.finished <- task{member: m, lostBytes: one.LostBytes, hasStdout: one.StdoutComplete, err: errors.Join(err, flush())}
 	})
 }
 
@@ -376,6 +378,7 @@ func (s *watching) finishTask(t task) {
 	s.outputs--
 	m.fetched = true
 	m.lostBytes = t.lostBytes
+	m.hasStdout = t.hasStdout
 	if t.err != nil && s.Report.Broken() == nil {
 		s.giveUpOutput(m, t.err)
 	}
