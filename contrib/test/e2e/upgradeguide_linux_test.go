@@ -52,6 +52,7 @@ func TestUpgradeGuideWorksOnFleetInUse(t *testing.T) { // R4, R42
 
 	updateAll := fromGuide("fleet update --all --or-order --canary 1", "--test-stay-up", "1s")
 	w.fails(fault.Partial, "1 not begun", updateAll...) // box is the canary, and its shell defers the update
+	w.fails(fault.Partial, "run: fleet "+strings.Join(updateAll, " ")+" --now", updateAll...)
 
 	w.must("fleet", fromGuide("fleet update box --now")...)
 	w.runs("box", version)
@@ -68,7 +69,10 @@ func TestUpgradeGuideWorksOnFleetInUse(t *testing.T) { // R4, R42
 	w.runs("desk", version)
 
 	w.openIdleShell("desk")
-	w.with(w.repacked("900.0.0"), func() { w.must("fleet", deskNow...) })
+	updateNow := fromGuide("fleet update --all --or-order --canary 1 --now", "--test-stay-up", "1s")
+	w.with(w.repacked("900.0.0"), func() { w.fails(fault.Partial, "stopped and disabled", updateNow...) })
+	w.runs("box", "900.0.0")
+	w.sh(h, "dana", shellIsRunning)
 	w.runs("desk", "900.0.0")
 	w.sh(h, "erin", shellIsRunning)
 

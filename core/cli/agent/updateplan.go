@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 
 	"fleet.example/fleet/core/cli/support/agentmaint"
 	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/addplugins"
 	"fleet.example/fleet/core/install/artifact"
@@ -113,7 +115,25 @@ func (p *updatePlan) words(m lookup.Machine) string {
 }
 
 func (p *updatePlan) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
-	return p.installer.Do(ctx, one, "updated", p.opts.update)
+	outcome, err := p.installer.Do(ctx, one, "updated", p.opts.update)
+	if f := fault.Of(err); f != nil && f.Code == wire.CodeDeferred {
+		err = f.WithHint("%s", withTypedCommand(p.env.Call.Call, f.Hint))
+	}
+	return outcome, err
+}
+
+// plainUpdate matches the commands that the installer suggests for a deferred update.
+var plainUpdate = regexp.MustCompile(`fleet update \S+( --now| --wait)+`)
+
+// withTypedCommand makes a hint's commands repeat the user's machines and flags, so that following it keeps --canary.
+func withTypedCommand(c *command.Call, hint string) string {
+	return plainUpdate.ReplaceAllStringFunc(hint, func(plain string) string {
+		var added []command.TypedFlag
+		for _, name := range strings.Split(plain, " --")[1:] {
+			added = append(added, command.TypedFlag{Name: name})
+		}
+		return c.Again(added...)
+	})
 }
 
 // Preview says what a dry run would do to a machine, in words and for JSON.
