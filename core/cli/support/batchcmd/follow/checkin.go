@@ -15,7 +15,7 @@ type Machines interface {
 	MachineAndPolling(ctx context.Context, id string) (wire.Machine, time.Duration, error)
 }
 
-// checkInWithin limits the request for a machine's record, which delays the watch.
+// checkInWithin limits a request that only explains a wait, because it delays the watch.
 const checkInWithin = 2 * time.Second
 
 // NextCheckIn says when a machine will learn of a new order. The machine must have checked in before.

@@ -242,6 +242,7 @@ func (s *watching) step(ctx context.Context) (done bool) {
 			mayBeStale := machineHolds(m.Order) && time.Now().Before(m.outdatedUntil)
 			proceeds = proceeds || patient || !Stalled(m.Order) || mayBeStale
 			s.explainDelay(m.Member)
+			s.noteBatchAhead(ctx, m)
 			s.noteCheckIn(ctx, m)
 			s.notePhase(m)
 			s.noteDownload(m)

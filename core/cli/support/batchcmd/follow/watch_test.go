@@ -30,6 +30,7 @@ type fakeFleet struct {
 
 	mu      sync.Mutex
 	orders  []wire.OrderRecord
+	others  []wire.OrderRecord // of other batches
 	index   map[string]int
 	down    bool
 	records int // how many records the plane has sent
@@ -107,7 +108,7 @@ func (f *fakeFleet) EachOrder(_ context.Context, filter wire.OrderFilter, each f
 	if f.down {
 		return errDown
 	}
-	for _, o := range f.orders {
+	for _, o := range slices.Concat(f.orders, f.others) {
 		if filter.EndedSince.IsZero() || o.EndedAt != nil && !o.EndedAt.Before(filter.EndedSince.Time) {
 			each(f.view(o), 0)
 		}

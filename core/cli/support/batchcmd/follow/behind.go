@@ -1,0 +1,52 @@
+package follow
+
+import (
+	"context"
+	"slices"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
+)
+
+// noteBatchAhead names the paced batch that an order waits behind, because the machine itself looks idle. It asks the plane
+// once per watch.
+func (s *watching) noteBatchAhead(ctx context.Context, m *watched) {
+	own := m.Order
+	isBehind := waitsForAny(own, wire.OrderWaitsTurn, wire.OrderWaitsPaused)
+	if s.json || s.Report.IsSilenced() || !isBehind || !s.firstTime("batch ahead") {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, checkInWithin)
+	defer cancel()
+
+	ahead := ""
+	err := s.Plane.EachOrder(ctx, wire.OrderFilter{Machine: m.ID, State: wire.OrderWaiting}, func(o wire.OrderRecord, _ int) error {
+		if isPacedAhead(o, own) {
+			ahead = o.Submitter + ":" + o.Batch
+		}
+		return nil
+	})
+	if err != nil || ahead == "" { // a token may be unable to list the orders of others
+		return
+	}
+
+	s.notef("fleet: %s: the paced batch %s comes first, and has not reached this machine yet; to see it: %s",
+		s.Report.Label(m.Machine), ahead, command.Quote("fleet", "order", "show", ahead))
+	if isPlainCommand := own.Kind == wire.KindRun && !own.Alone; isPlainCommand {
+		s.notef("fleet: if your command cannot wait, cancel it with %s, and run it there with --repair",
+			command.Quote("fleet", "order", "cancel", phrase.OrderName(own)))
+	}
+}
+
+// isPacedAhead reports whether o is an earlier order that is waiting for other machines in its batch.
+func isPacedAhead(o, own wire.OrderRecord) bool {
+	isEarlier := o.ID != own.ID && !o.SubmittedAt.After(own.SubmittedAt.Time)
+	isDue := !waitsForAny(o, wire.OrderNotBefore, wire.OrderOutsideWindow)
+	return isEarlier && isDue && waitsForAny(o, wire.OrderWaitsCanary, wire.OrderWaitsPlace, wire.OrderWaitsSilent)
+}
+
+func waitsForAny(o wire.OrderRecord, reasons ...string) bool {
+	return slices.ContainsFunc(o.WaitsFor, func(reason string) bool { return slices.Contains(reasons, reason) })
+}
