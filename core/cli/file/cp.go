@@ -73,12 +73,16 @@ transferred.`,
 		Min: 2, Max: -1,
 		Flags: command.JSONFlags(true).With(
 			opts.workspace.Flag(),
-			command.Bool(&opts.recursive, "r", "copy directories with all their contents").Alias("recursive"),
+			recursiveFlag(&opts.recursive),
 			inPlaceFlag(&opts.inPlace),
 			command.Duration(&opts.timeout, "timeout", 0, "give up on a machine after `D`; 0 means no limit"),
 		).With(cpSpec.Flags().With(fanout.QuietFlag(&opts.quiet)).For(fanout.ManyMachines)...),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runCp(ctx, c, via, opts) }),
 	}
+}
+
+func recursiveFlag(to *bool) command.Flag {
+	return command.Bool(to, "r", "copy directories with all their contents").Alias("recursive")
 }
 
 func runCp(ctx context.Context, c *factory.Call, via reach.Reach, opts cpOptions) error {
@@ -99,6 +103,12 @@ func runCp(ctx context.Context, c *factory.Call, via reach.Reach, opts cpOptions
 	selection, err := cpSpec.ParseSelector(c.Call, set, argsFor)
 	if err != nil {
 		return err
+	}
+
+	if selection != nil {
+		if err := checkSelectedSources(c.Call); err != nil {
+			return err
+		}
 	}
 
 	sources, dst, err := copyArguments(args, selection != nil, opts.recursive)

@@ -3,6 +3,7 @@ package file
 import (
 	"cmp"
 	"path"
+	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/command"
@@ -54,7 +55,7 @@ func copyArguments(args []string, bySelector, recursive bool) (sources []copyPla
 	sourceWords := args[:len(args)-1]
 	dst = parsePlace(args[len(args)-1])
 	if bySelector {
-		if dst, err = selectedDestination(sourceWords, dst); err != nil {
+		if dst, err = selectedDestination(dst); err != nil {
 			return nil, dst, err
 		}
 	}
@@ -76,16 +77,36 @@ func copyArguments(args []string, bySelector, recursive bool) (sources []copyPla
 	return sources, dst, nil
 }
 
-// selectedDestination checks that DST, and no source, has the form :PATH. It returns DST as a place on
-// selectedMachine.
-func selectedDestination(sourceWords []string, dst copyPlace) (copyPlace, error) {
-	for _, word := range sourceWords {
-		if strings.HasPrefix(word, ":") {
-			return dst, fault.Usagef("cannot copy from %q: a selector can choose only destination machines", word).
-				WithHint("name one machine as the source: %s", command.Quote("MACHINE"+word))
-		}
+// checkSelectedSources returns an error if a source has the form :PATH, although a selector chooses only destinations.
+func checkSelectedSources(c *command.Call) error {
+	last := len(c.Args) - 1
+	sources := slices.DeleteFunc(slices.Clone(c.Args[:last]), func(word string) bool { return !strings.HasPrefix(word, ":") })
+	if len(sources) == 0 {
+		return nil
 	}
 
+	hint := "name one machine as the source: " + command.Quote("MACHINE"+sources[0])
+	if dst := c.Args[last]; parsePlace(dst).isLocal() && !strings.HasPrefix(dst, ":") {
+		hint = "to save each machine's files in its own subdirectory, run: " + fetchCommand(c, sources, dst) + "\nor " + hint
+	}
+	return fault.Usagef("cannot copy from %q: a selector can choose only destination machines", sources[0]).WithHint("%s", hint)
+}
+
+// fetchCommand returns the fleet run command that downloads the sources from the selected machines.
+func fetchCommand(c *command.Call, sources []string, dir string) string {
+	cpOnly := command.Flags{inPlaceFlag(new(bool)), recursiveFlag(new(bool))}
+	flags := slices.DeleteFunc(c.Typed(), func(f command.TypedFlag) bool { return cpOnly.Has(f.Name) })
+
+	words := c.Line(nil, flags)
+	words[1] = "run"
+	for _, word := range sources {
+		words = append(words, "--fetch", cmp.Or(word[1:], "."))
+	}
+	return command.Quote(append(words, "--to", dir)...)
+}
+
+// selectedDestination checks that DST has the form :PATH. It returns DST as a place on selectedMachine.
+func selectedDestination(dst copyPlace) (copyPlace, error) {
 	path, ok := strings.CutPrefix(dst.word, ":")
 	if !ok {
 		return dst, fault.Usagef("with a selector, DST must be :PATH, not %q", dst.word).
