@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"regexp"
 	"strings"
 
 	"fleet.example/fleet/contrib/test/lab"
@@ -27,8 +28,14 @@ func (w *world) followsDailyGuides(h *lab.Host, names []string) {
 	w.typesSection(w.guide("scripts"), introduction)
 	w.typesSection(w.guide("rotation"), "Credentials")
 
-	examples := w.sectionCommands(readMatching(w.t, "../../../docs/reference/agent-api.md"), "Examples")
-	w.wantSequence(w.must("fleet", "exec", "box", "--", "sh", "-euc", examples), `"state":"running"`, `"code":0`, "Linux\n", "NAME=")
+	api := readMatching(w.t, "../../../docs/reference/agent-api.md")
+	examples := w.sectionCommands(api, "Examples") + "\n" + w.sectionCommands(api, "Streams")
+	w.wantSequence(w.must("fleet", "exec", "box", "--", "sh", "-euc", examples), `"state":"running"`, `"code":0`, "Linux\n", "NAME=",
+		"port 8080\n", "HELLO, STREAM\nexit code 0\n")
+	for _, name := range regexp.MustCompile("[(]`([^`]+)`[)]").FindAllStringSubmatch(api, -1) {
+		w.must("fleet", "help", "schema", name[1])
+	}
+
 	w.savesDumpWithGap()
 }
 
