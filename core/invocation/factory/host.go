@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/invocation/cmdflags"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/workstation/localstate"
+	"fleet.example/fleet/core/workstation/lookup"
 )
 
 // HostArgument is a resolved HOST argument.
@@ -37,13 +37,13 @@ func FindHost(ctx context.Context, c *Call, word string, flags sshconfig.Flags) 
 		return typed, nil // without a plane, there are no links
 	}
 
-	links, err := p.Links().All()
-	if err != nil {
-		return typed, err
+	stored, ambiguous := lookup.Stored(p, word)
+	if ambiguous != nil && fault.CodeOf(ambiguous) != "ambiguous" {
+		return typed, ambiguous
 	}
 
-	l, found, ambiguous := localstate.FindLink(links, word, true)
-	if !found && ambiguous == nil {
+	l := stored.Link
+	if l == nil && ambiguous == nil {
 		return typed, nil
 	}
 
@@ -72,7 +72,7 @@ func FindHost(ctx context.Context, c *Call, word string, flags sshconfig.Flags) 
 // machine. It returns all other errors unchanged. fleet only suggests the machine instead of using it, because a
 // machine can choose its own name.
 func ExplainHost(c *Call, word string, err error) error {
-	if lookup, ok := errors.AsType[*net.DNSError](err); !ok || lookup.Name != word {
+	if dns, ok := errors.AsType[*net.DNSError](err); !ok || dns.Name != word {
 		return err
 	}
 

@@ -35,20 +35,14 @@ func NoteFullName(c *command.Call, word string, m lookup.Machine) {
 }
 
 func findLinked(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
-	p, err := fetchUnlessLinked(c.Factory, word)
-	if err != nil {
+	p, stored, err := fetchUnlessLinked(c.Factory, word)
+	switch {
+	case err != nil:
 		return lookup.Machine{}, err
-	}
-
-	l, found, err := p.Links().Find(word, true)
-	if err != nil {
-		return lookup.Machine{}, err
-	}
-	if found && l.Machine != word {
-		return ofLink(l), checkRecorded(ctx, c, l)
-	}
-	if found {
-		return ofLink(l), nil
+	case stored.Link != nil && stored.ID == word:
+		return stored, nil
+	case stored.Link != nil:
+		return stored, checkRecorded(ctx, c, *stored.Link)
 	}
 
 	l, found, several := p.Links().Find(word, lookup.IsExact(ctx))
@@ -72,7 +66,7 @@ func findLinked(ctx context.Context, c *factory.Call, word string) (lookup.Machi
 	case several != nil && f.Exit == fault.NotFound:
 		return lookup.Machine{}, several
 	case found && f.Exit == fault.NotFound:
-		return ofLink(l), nil
+		return lookup.OfLink(l), nil
 	case begins:
 		return lookup.Machine{}, unsure(word, l, several, err)
 	case f.Exit == fault.NotFound || f.Exit == fault.Usage:
@@ -101,27 +95,20 @@ func unsure(word string, l localstate.Link, several, err error) error {
 	}
 	f := fault.Of(err)
 	return fault.New(f.Exit, f.Code, "%[1]q may be short for %[2]s, but fleet cannot ask the plane whether another machine is named %[1]q: %[3]s",
-		word, ofLink(l).Label(), f.Msg).WithHint("use the full name: %s", ofLink(l).Label())
-}
-
-func ofLink(l localstate.Link) lookup.Machine {
-	return lookup.Machine{ID: l.Machine, Name: l.Name, Link: &l}
+		word, lookup.OfLink(l).Label(), f.Msg).WithHint("use the full name: %s", lookup.OfLink(l).Label())
 }
 
 // LinkedExactly is like Linked, but for commands that cannot be undone. It requires a full name or ID. Names are
 // checked with the plane, because the locally stored name may be outdated.
 func LinkedExactly(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
-	p, err := fetchUnlessLinked(c.Factory, word)
+	p, stored, err := fetchUnlessLinked(c.Factory, word)
 	if err != nil {
 		return lookup.Machine{}, err
 	}
 
-	l, found, err := p.Links().Find(word, true)
-	if err != nil {
-		return lookup.Machine{}, err
-	}
-	if found && l.Machine == word {
-		return ofLink(l), nil
+	found := stored.Link != nil
+	if found && stored.ID == word {
+		return stored, nil
 	}
 
 	_, client, err := c.Factory.Connect()
@@ -134,13 +121,13 @@ func LinkedExactly(ctx context.Context, c *factory.Call, word string) (lookup.Ma
 
 	m, err := lookup.AtPlane(ctx, client, word, true)
 	switch f := fault.Of(err); {
-	case found && err == nil && m.ID != l.Machine:
+	case found && err == nil && m.ID != stored.ID:
 		// The linked machine was renamed, and another machine has its old name.
 		return lookup.Machine{}, fault.New(fault.Usage, "ambiguous",
-			"%q is ambiguous: the plane uses this name for machine %s, but this workstation uses it for machine %s", word, m.ID, l.Machine).
+			"%q is ambiguous: the plane uses this name for machine %s, but this workstation uses it for machine %s", word, m.ID, stored.ID).
 			WithHint("use the ID")
 	case found && (err == nil || f.Exit == fault.NotFound):
-		return ofLink(l), nil
+		return stored, nil
 	case found:
 		return lookup.Machine{}, err
 	case err == nil:
@@ -166,12 +153,13 @@ func withLink(p *localstate.Plane, m wire.Machine) lookup.Machine {
 	return out
 }
 
-// fetchUnlessLinked returns the plane. If the machine has no link, it first asks the depot whether a colleague has made one.
-func fetchUnlessLinked(f *factory.Factory, machine string) (*localstate.Plane, error) {
-	p, err := f.Plane()
-	if err != nil || !p.Team().Mode().InDepot() || p.Links().Has(machine) {
-		return p, err
+// fetchUnlessLinked is like Factory.FindStored. If the machine has no link, it asks the depot whether a colleague has
+// made one.
+func fetchUnlessLinked(f *factory.Factory, word string) (*localstate.Plane, lookup.Machine, error) {
+	p, m, err := f.FindStored(word)
+	if p == nil || m.Link != nil || !p.Team().Mode().InDepot() {
+		return p, m, err
 	}
 	f.FetchTeam()
-	return f.Plane()
+	return f.FindStored(word)
 }

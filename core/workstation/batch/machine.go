@@ -53,16 +53,16 @@ func machineForOrders(ctx context.Context, p *localstate.Plane, client *planecli
 // reassign a name to another machine. FindMachine therefore returns an error if this workstation knows the machine by
 // another name.
 func (f *Finder) FindMachine(ctx context.Context, word string) (lookup.Machine, error) {
-	l, found, err := f.Plane.Links().Find(word, true)
+	stored, err := lookup.Stored(f.Plane, word)
 	if err != nil {
 		return lookup.Machine{}, err
 	}
 
-	if found {
-		if word != l.Machine {
-			err = lookup.CheckLinkName(ctx, f.Plane, f.Client, l)
+	if stored.Link != nil {
+		if word != stored.ID {
+			err = lookup.CheckLinkName(ctx, f.Plane, f.Client, *stored.Link)
 		}
-		return lookup.Machine{ID: l.Machine, Name: l.Name, Link: &l}, err
+		return stored, err
 	}
 
 	m, err := machineForOrders(ctx, f.Plane, f.Client, word)

@@ -22,7 +22,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -88,16 +87,13 @@ type opener struct {
 
 // find is a fanout.Find. It trusts the plane's names no further than an order does.
 func (m *opener) find(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
-	p, err := c.Factory.Plane()
-	if err != nil || !m.wantsRelay(ctx, c, lookup.Machine{}) {
+	if !m.wantsRelay(ctx, c, lookup.Machine{}) {
 		return m.links.Find(ctx, c, word)
 	}
 
-	if _, linked, _ := p.Links().Find(word, true); !linked {
-		named := slices.DeleteFunc(p.Relays().All(), func(k *localstate.Relay) bool { return k.Machine != word && k.Pass.Name != word })
-		if len(named) == 1 {
-			return lookup.Machine{ID: named[0].Machine, Name: named[0].Pass.Name}, nil
-		}
+	_, stored, _ := c.Factory.FindStored(word) // Find reports the error
+	if stored.ID != "" && stored.Link == nil {
+		return stored, nil
 	}
 
 	machine, err := m.links.Find(ctx, c, word)
