@@ -299,6 +299,13 @@ func (c *Call) Context() context.Context {
 	return c.ctx
 }
 
+// WithContext returns a copy of the call that has another context.
+func (c *Call) WithContext(ctx context.Context) *Call {
+	bound := *c
+	bound.ctx = ctx
+	return &bound
+}
+
 // Input returns standard input as a reader whose reads fail when the command is interrupted.
 func (c *Call) Input() io.Reader { return textfile.Until(c.Context(), c.Stdin) }
 

@@ -159,7 +159,7 @@ func runLs(ctx context.Context, c *factory.Call, opts lsOptions) error {
 	case opts.counts:
 		return printCounts(ctx, c.Call, layout.columns, source)
 	case opts.ansible():
-		return printInventory(ctx, c.Call, plane, source)
+		return printInventory(ctx, c, plane, source)
 	case opts.csv():
 		return printCSV(ctx, c.Call, layout, source)
 	case opts.watch:

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"fleet.example/fleet/core/cli/support/scriptfile"
@@ -134,6 +135,11 @@ func (opts *execOptions) check(c *command.Call, many bool) error {
 }
 
 func runExec(ctx context.Context, c *factory.Call, via reach.Reach, opts execOptions) error {
+	if point, machine, found := strings.Cut(opts.rejoin, "/"); found { // see quick.RejoinFlag
+		opts.rejoin = point
+		c.Args = []string{machine}
+	}
+
 	spec := execSpec
 	spec.Streams = !opts.detach
 	selection, err := spec.Parse(c.Call)

@@ -40,7 +40,7 @@ func newRemoteCommand(agent *reach.Agent, request wire.SessionRequest, sshAgent 
 // startDetached starts the session without attaching to it. The outcome is the session ID.
 func (r *remoteCommand) startDetached(ctx context.Context) (fanout.Outcome, error) {
 	if r.behalf != nil {
-		if _, err := reach.Begin(ctx, r.behalf, r.agent.Client, &r.request); err != nil {
+		if _, err := reach.Begin(ctx, r.behalf, r.agent, &r.request); err != nil {
 			return fanout.Outcome{}, err
 		}
 	}
@@ -98,7 +98,7 @@ func (r *remoteCommand) transfer(ctx context.Context, local agentclient.Attachme
 	sessionCtx := ctx
 	if r.behalf != nil {
 		var err error
-		if sessionCtx, err = reach.Begin(ctx, r.behalf, r.agent.Client, &r.request); err != nil {
+		if sessionCtx, err = reach.Begin(ctx, r.behalf, r.agent, &r.request); err != nil {
 			return nil, err
 		}
 		reportToClient(r.behalf, &local)

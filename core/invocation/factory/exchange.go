@@ -18,8 +18,9 @@ import (
 
 // exchangeState remembers how the command has exchanged the team's directory with the depot.
 type exchangeState struct {
-	requested  atomic.Bool // FetchTeam was called
-	linkFailed atomic.Bool
+	requested    atomic.Bool // FetchTeam was called
+	checkedNames atomic.Bool // CheckNames was called
+	linkFailed   atomic.Bool
 
 	mu     sync.Mutex
 	edited *localstate.Plane // whose directory the command may have changed
@@ -81,7 +82,13 @@ func (f *Factory) exchange(ctx context.Context, p *localstate.Plane) error {
 	if time.Since(f.exchanges.downAt) < downFor && !p.Changes().Has(localstate.DepotChange) {
 		return f.exchanges.failed
 	}
+
+	began := time.Now()
 	f.exchanges.failed = team.Exchange(ctx, f.ownSession(p))
+	if f.exchanges.failed == nil && p.Membership().FollowsDepot() {
+		f.Dirs.NameCheck(p.Team()).Pass(began)
+	}
+
 	f.exchanges.downAt = time.Time{}
 	if errors.Is(f.exchanges.failed, depot.ErrUnreachable) {
 		f.exchanges.downAt = time.Now()

@@ -4,7 +4,7 @@
 //
 //   - Who is acting is decided once, before the command runs. A job with an invitation never gets the account's state.
 //   - There are two ways to open the plane. Plane returns its local state, and Connect adds the authenticated client.
-//   - Neither contacts the depot. The team's directory travels only in the methods of exchange.go.
+//   - Neither contacts the depot. The team's directory travels only in the methods of exchange.go and names.go.
 //   - The command has one client for the plane, and one for each built-in depot. The Factory closes them.
 //
 // The package must not know what a command does.

@@ -38,6 +38,9 @@ func FindHost(ctx context.Context, c *Call, word string, flags sshconfig.Flags) 
 	}
 
 	stored, ambiguous := lookup.Stored(p, word)
+	if stored.Link != nil && c.Factory.MustCheckNames(p) {
+		_, stored, ambiguous = c.Factory.FindStored(word)
+	}
 	if ambiguous != nil && fault.CodeOf(ambiguous) != "ambiguous" {
 		return typed, ambiguous
 	}

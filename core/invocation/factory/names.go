@@ -1,16 +1,176 @@
 package factory
 
 import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// FindStored opens the plane and calls lookup.Stored. It returns the plane even if the name is ambiguous.
+// A name means what the team's directory said at most localstate.NamesFreshFor ago (R56). Most commands fetch the
+// directory before they start. The others must also work while the depot is down, so they make the short check in this
+// file, unless another command or the mux has just made it.
+
+const (
+	// nameCheckGrace is how long a silent depot may delay a command that is otherwise ready.
+	nameCheckGrace = time.Second
+	// nameCheckLimit limits the whole check. It applies once the depot has responded, for example with changes.
+	nameCheckLimit = 10 * time.Second
+)
+
+// FindStored opens the plane and calls lookup.Stored, with up-to-date names. It returns the plane even if the name is
+// ambiguous.
 func (f *Factory) FindStored(word string) (*localstate.Plane, lookup.Machine, error) {
 	p, err := f.Plane()
 	if err != nil {
 		return nil, lookup.Machine{}, err
 	}
+
 	m, err := lookup.Stored(p, word)
+	reliesOnName := m.ID != "" && m.ID != word
+	if reliesOnName && f.MustCheckNames(p) {
+		f.CheckNames(p, nil)
+		return f.FindStored(word)
+	}
+
 	return p, m, err
+}
+
+// MustCheckNames reports whether the command must call CheckNames before it relies on a stored name.
+func (f *Factory) MustCheckNames(p *localstate.Plane) bool {
+	hasAsked := f.exchanges.requested.Load() || f.exchanges.checkedNames.Load()
+	return !hasAsked && p.Membership().FollowsDepot() && f.Dirs.NameCheck(p.Team()).IsDue()
+}
+
+// CheckNames downloads colleagues' changes. Open the plane again to see them. If the check fails, the command continues
+// with the stored names.
+//
+// "dial" can be nil. Otherwise it starts connecting to a machine, and returns a channel that is closed when that ends.
+// Until then, waiting for the depot costs nothing.
+func (f *Factory) CheckNames(p *localstate.Plane, dial func() <-chan struct{}) {
+	defer f.exchanges.checkedNames.Store(true)
+
+	v := p.Team()
+	err := awaitCheck(f.call.Context(), dial, func(ctx context.Context, responded func()) error {
+		err := f.pull(ctx, p, v, responded)
+		if now, _ := f.view(v.Dir); err == nil && now.Mode().InDepot() && *now.Settings.Depot != *v.Settings.Depot {
+			v = now // the team has moved to another depot
+			return f.pull(ctx, p, v, responded)
+		}
+		return err
+	})
+	if err == nil || f.call.Context().Err() != nil {
+		return
+	}
+
+	f.Dirs.NameCheck(v).Fail(time.Now())
+	if command.IsTerminal(f.call.Stderr) {
+		f.call.Notef("fleet: using the machine names stored on this workstation: %s", fault.Of(err).Msg)
+	}
+}
+
+var errSlowDepot = errors.New("the depot did not respond in time")
+
+// awaitCheck runs a check beside a dial. It cancels the check nameCheckGrace after the dial, unless the check has called
+// responded() by then.
+func awaitCheck(ctx context.Context, dial func() <-chan struct{}, check func(ctx context.Context, responded func()) error) error {
+	ctx, cancel := context.WithTimeout(ctx, nameCheckLimit)
+	defer cancel()
+
+	silent, responded := context.WithCancel(ctx)
+	var err error
+	var checking sync.WaitGroup
+	checking.Go(func() {
+		defer responded()
+		if err = check(ctx, responded); err != nil && ctx.Err() != nil {
+			err = errSlowDepot
+		}
+	})
+
+	if dial != nil {
+		select {
+		case <-dial():
+		case <-silent.Done():
+		}
+	}
+
+	select {
+	case <-time.After(nameCheckGrace):
+		cancel()
+	case <-silent.Done():
+	}
+
+	checking.Wait()
+	return err
+}
+
+// pull calls team.Pull, and makes the command read the directory again if it may have changed.
+func (f *Factory) pull(ctx context.Context, p *localstate.Plane, v *teamdir.View, responded func()) error {
+	key := keyring.Key{Call: f.call.WithContext(ctx), Plane: p, Source: f.Identity.depotKey(p)}
+	s := team.Session{Dirs: f.Dirs, DepotClient: f.DepotClient, Key: &touchlessKey{key, responded}}
+	err := team.Pull(ctx, s, v, responded)
+
+	f.views.mu.Lock()
+	defer f.views.mu.Unlock()
+	delete(f.views.byDir, v.Dir) // even without a download, because another command may have made it first
+	return err
+}
+
+var errNeedsSignature = errors.New("the depot needs a new signature from your key; to sign, run: fleet team status")
+
+// touchlessKey renews the depot's pass, which a job that runs only fleet exec would otherwise lose after
+// depot.PassLife. It refuses to use a security key.
+type touchlessKey struct {
+	keyring.Key
+	onUse func()
+}
+
+func (k *touchlessKey) Sign(message []byte, namespace string) ([]byte, error) {
+	k.onUse()
+	if touch, err := k.NeedsTouch(); touch || err != nil {
+		return nil, errNeedsSignature
+	}
+	return k.Key.Sign(message, namespace)
+}
+
+// noKey signs nothing, because a background process must not make an ssh-agent ask for confirmation.
+type noKey struct{ keyring.Key }
+
+func (*noKey) Sign([]byte, string) ([]byte, error) { return nil, errNeedsSignature }
+
+// RefreshNames makes the check in advance for the team of a plane, so that commands need not. The mux calls it
+// repeatedly. After a failure, the next command makes its own check.
+func (f *Factory) RefreshNames(ctx context.Context, planeURL string) error {
+	dir, err := f.namedTeam()
+	if err != nil {
+		return err
+	}
+
+	p, err := f.Dirs.OpenPlane(planeURL)
+	if err != nil {
+		return err
+	}
+
+	choice, err := p.Membership().Choice()
+	if dir = cmp.Or(dir, choice.Dir); err != nil || dir == "" {
+		return err
+	}
+
+	v, err := f.Dirs.TeamAt(dir)
+	if err != nil || !v.Mode().InDepot() {
+		return err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, nameCheckLimit)
+	defer cancel()
+	return team.Pull(ctx, team.Session{Dirs: f.Dirs, DepotClient: f.DepotClient, Key: new(noKey)}, v, func() {})
 }

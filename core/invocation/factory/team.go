@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -44,10 +45,17 @@ func (f *Factory) view(dir string) (*teamdir.View, error) {
 		if err := team.Read(f.call.Context(), f.Dirs, dir, cmp.Or(f.globals.TeamPin, f.globals.TeamAdmin)); err != nil {
 			return nil, err
 		}
+
+		before := v
 		if v, err = f.Dirs.TeamAt(dir); err != nil {
 			return nil, err
 		}
-		NoteTeamProblems(f.call.Call, v)
+
+		// A name check changes the directory unasked, and must not make a quiet job repeat old problems.
+		isOld := before.Mode().InDepot() && v != nil && slices.Equal(before.Problems, v.Problems)
+		if !isOld {
+			NoteTeamProblems(f.call.Call, v)
+		}
 	}
 
 	if v == nil {

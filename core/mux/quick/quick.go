@@ -116,6 +116,7 @@ type attempt struct {
 	widen                 func()
 
 	session  string
+	machine  string // its ID, once the mux has sent it
 	streams  Streams
 	begun    atomic.Bool
 	at       int64         // the offset of the next byte of the session's output
@@ -184,7 +185,7 @@ func (a *attempt) run(built int64) (exit int, done bool, goOn []string) {
 // The value is SESSION@OFFSET:SIGNAL:INPUT:FILE. SESSION is the ID of a session that may have started. OFFSET
 // is where its output continues. SIGNAL is the number of a signal that may not have reached the command, or 0.
 // INPUT is how many bytes of standard input were read. FILE is the descriptor of an open file that holds the
-// tail of that input, or 0.
+// tail of that input, or 0. A slash and the machine's ID can follow, because the name may have moved since (R56).
 const RejoinFlag = "rejoin"
 
 // isExec reports whether the command is `fleet exec`. Of the commands that the mux runs, only exec starts a
@@ -210,6 +211,10 @@ func (a *attempt) rejoin() []string {
 
 	state := a.session + "@" + strconv.FormatInt(a.at, 10) + ":" + strconv.Itoa(int(sig)) +
 		":" + strconv.FormatInt(a.read, 10) + ":" + strconv.Itoa(a.handInput())
+	if a.machine != "" {
+		state += "/" + a.machine
+	}
+
 	return slices.Insert(slices.Clone(a.args), slices.Index(a.args, "--"), "--"+RejoinFlag, state)
 }
 
@@ -374,6 +379,8 @@ func (a *attempt) follow() (exit int, err error) {
 			err = a.write(kind, n, buf)
 		case IfInput:
 			err = a.warnOfInput(n, buf)
+		case Machine:
+			err = a.readMachine(n, buf)
 		case Gap:
 			a.at += n
 		case Exit:
@@ -388,6 +395,18 @@ func (a *attempt) follow() (exit int, err error) {
 			return 0, err
 		}
 	}
+}
+
+// readMachine handles a Machine frame of n bytes.
+func (a *attempt) readMachine(n int64, buf []byte) error {
+	if n > int64(len(buf)) {
+		return errFrame
+	}
+	if _, err := io.ReadFull(a.pipe, buf[:n]); err != nil {
+		return err
+	}
+	a.machine = string(buf[:n])
+	return nil
 }
 
 // warnOfInput handles an IfInput frame of n bytes.

@@ -34,6 +34,8 @@ const (
 	Exit   = 'x' // the exit code
 	// IfInput is like Notice, but fleet prints the message only if input waits on its standard input, and only once.
 	IfInput = 'w'
+	// Machine is followed by the ID of the session's machine. The integer is its length.
+	Machine = 'm'
 )
 
 // These are the frame kinds that fleet sends over the socket. Each frame also carries an integer, whose

@@ -307,6 +307,12 @@ func (c *Call) Gap(n int64) {
 // Flush is called or maxCollected is reached.
 func (c *Call) Writer(kind byte) io.Writer { return writer{c, kind} }
 
+// SetMachine tells the client which machine the command has resolved. Call it before Begin.
+func (c *Call) SetMachine(id string) error {
+	_, err := io.WriteString(c.Writer(quick.Machine), id)
+	return err
+}
+
 // IfInput returns a writer for quick.IfInput.
 func (c *Call) IfInput() io.Writer { return c.Writer(quick.IfInput) }
 

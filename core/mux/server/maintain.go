@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 )
 
@@ -12,6 +13,8 @@ const (
 	minSleep = 10 * time.Second
 	// aliveTimeout is how long a connection has to respond when it is tested after a suspend.
 	aliveTimeout = 10 * time.Second
+	// refreshEvery leaves a refresh three seconds before the names are too old to use (R56).
+	refreshEvery = 7 * time.Second
 )
 
 // maintain runs the server's periodic housekeeping. It closes connections that are idle or whose pins have
@@ -50,6 +53,45 @@ func (s *Server) maintain(ctx context.Context) {
 			s.checkConn(w, slept)
 		}
 	}
+}
+
+// keepNamesFresh calls Config.RefreshNames until ctx ends.
+func (s *Server) keepNamesFresh(ctx context.Context) {
+	tick := time.NewTicker(refreshEvery)
+	defer tick.Stop()
+
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+
+		var refreshing sync.WaitGroup
+		for plane := range s.connectedPlanes() {
+			refreshing.Go(func() { s.RefreshNames(ctx, plane) })
+		}
+		refreshing.Wait()
+	}
+}
+
+func (s *Server) connectedPlanes() map[string]bool {
+	s.mu.Lock()
+	conns := s.list()
+	s.mu.Unlock()
+
+	planes := map[string]bool{}
+	for _, w := range conns {
+		w.mu.Lock()
+		if w.live() != nil {
+			for key := range w.agents {
+				planes[key.plane] = true
+			}
+		}
+		w.mu.Unlock()
+	}
+
+	return planes
 }
 
 func (s *Server) checkConn(w *sharedConn, slept bool) {

@@ -75,6 +75,9 @@ type Config struct {
 	Upkeep func(ctx context.Context, m Upkept)
 	// Matched is called in the background each time a machine's identity is verified (R5). It can be nil.
 	Matched func(h mux.Hello, id wire.Identity)
+	// RefreshNames is called in the background every refreshEvery, for each plane to whose machines a connection is
+	// open. It can be nil.
+	RefreshNames func(ctx context.Context, plane string)
 	// Outcome is called with the result of every dial. It can be nil.
 	Outcome func(h mux.Hello, err error)
 
@@ -140,6 +143,10 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	defer stop()
 
 	s.wg.Go(func() { s.maintain(ctx) })
+	if s.RefreshNames != nil {
+		s.wg.Go(func() { s.keepNamesFresh(ctx) })
+	}
+
 	slots := make(chan struct{}, maxClients)
 	var err error
 	for {

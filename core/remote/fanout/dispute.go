@@ -30,6 +30,10 @@ func Undisputed(ctx context.Context, c *factory.Call, client *planeclient.Client
 		return m, err
 	}
 
+	if stored, _ := lookup.Stored(p, word); stored.Link != nil && stored.ID != m.ID {
+		c.Factory.FetchTeam() // a colleague may have moved the name; the planes of one command share their links
+	}
+
 	return m, lookup.CheckPlaneName(ctx, p, client, word, m)
 }
 

@@ -168,7 +168,8 @@ var withoutSSH = map[string]string{
 func NoDestination(c *factory.Call, m lookup.Machine) error {
 	name := command.Quote(m.Label())
 	hint := "fleet host link " + name + " HOST"
-	if p, err := c.Factory.Plane(); err == nil && p.Membership().AwaitsConfirmation(m.ID) {
+	p, err := c.Factory.Plane()
+	if err == nil && p.Membership().AwaitsConfirmation(m.ID) {
 		hint = "the team's link runs a program on this workstation; to review and confirm it, run: fleet team allow " + name
 	} else if err == nil && p.Team() != nil && !p.Membership().FollowsDepot() {
 		hint = phrase.PullHint + "\n" + hint
@@ -181,7 +182,12 @@ func NoDestination(c *factory.Call, m lookup.Machine) error {
 		}
 	}
 
-	return fault.New(fault.NotFound, codeNoDestination, "no SSH destination is known for %s", m.Label()).WithHint("%s", hint)
+	f := fault.New(fault.NotFound, codeNoDestination, "no SSH destination is known for %s", m.Label()).WithHint("%s", hint)
+	if err == nil && m.Unjoined {
+		return lookup.NamePredecessors(p, m.Name, f)
+	}
+
+	return f
 }
 
 const codeNoDestination = "no_destination"

@@ -58,7 +58,7 @@ func findLinked(ctx context.Context, c *factory.Call, word string) (lookup.Machi
 	m, err := lookup.AtPlane(ctx, client, word, begins)
 	switch f := fault.Of(err); {
 	case err == nil:
-		return withLink(p, m), nil
+		return fromPlane(p, word, m)
 	case ctx.Err() != nil:
 		return lookup.Machine{}, ctx.Err()
 	case errors.Is(err, lookup.ErrRetired):
@@ -84,8 +84,9 @@ func unlinked(word string, p *localstate.Plane, err error) error {
 		names[i] = l.Name
 	}
 	f := fault.Of(err)
-	return fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %s: %w", printable.Line(word), f).
+	f = fault.New(fault.NotFound, "no_destination", "no SSH destination is known for %s: %w", printable.Line(word), f).
 		WithHint("%s", lookup.DidYouMean(word, names, f.Hint))
+	return lookup.NamePredecessors(p, word, f)
 }
 
 // unsure returns the error for an abbreviated machine name that could not be checked with the plane.
@@ -131,7 +132,7 @@ func LinkedExactly(ctx context.Context, c *factory.Call, word string) (lookup.Ma
 	case found:
 		return lookup.Machine{}, err
 	case err == nil:
-		return withLink(p, m), nil
+		return fromPlane(p, word, m)
 	case ctx.Err() != nil:
 		return lookup.Machine{}, ctx.Err()
 	case f.Code == wire.CodeNotFound:
@@ -143,14 +144,15 @@ func LinkedExactly(ctx context.Context, c *factory.Call, word string) (lookup.Ma
 	return lookup.Machine{}, unlinked(word, p, err)
 }
 
-// withLink combines a machine record with the machine's link, if there is one. It uses the name from the
+// fromPlane combines the plane's record for "word" with the machine's link, if there is one. It uses the name from the
 // record, because the link's name may be outdated.
-func withLink(p *localstate.Plane, m wire.Machine) lookup.Machine {
-	out := lookup.Machine{ID: m.ID, Name: m.Name}
+func fromPlane(p *localstate.Plane, word string, m wire.Machine) (lookup.Machine, error) {
+	out := lookup.Machine{ID: m.ID, Name: m.Name, Unjoined: m.Admission != nil}
 	if l, found, _ := p.Links().Get(m.ID); found { // the caller has read the links
 		out.Link = &l
+		return out, lookup.CheckSignedName(p, word, m.ID)
 	}
-	return out
+	return out, nil
 }
 
 // fetchUnlessLinked is like Factory.FindStored. If the machine has no link, it asks the depot whether a colleague has

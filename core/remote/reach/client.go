@@ -6,7 +6,6 @@ import (
 	"os"
 	"strings"
 
-	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/mux/quick"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -18,6 +17,8 @@ type Behalf interface {
 	Connector
 	// Connected reports whether the mux has an open SSH connection to the host with this alias.
 	Connected(alias string) bool
+	// SetMachine passes the machine's ID to the client, before Begin.
+	SetMachine(id string) error
 	// Begin is called just before the session starts. "input" says whether the command reads standard input.
 	// Begin returns the session's ID and context. If the client cannot write the output, the context is
 	// canceled with agentclient.ErrOutput as its cause.
@@ -39,10 +40,14 @@ type Behalf interface {
 }
 
 // Begin connects to the agent, and then tells the client process that the session starts now.
-func Begin(ctx context.Context, b Behalf, a *agentclient.Client, req *wire.SessionRequest) (context.Context, error) {
+func Begin(ctx context.Context, b Behalf, a *Agent, req *wire.SessionRequest) (context.Context, error) {
 	if err := a.Ready(ctx); err != nil {
 		return nil, err
 	}
+	if err := b.SetMachine(a.Target.ID()); err != nil {
+		return nil, err
+	}
+
 	session, within, err := b.Begin(ctx, req.Stdin)
 	req.ID = session
 	return within, err

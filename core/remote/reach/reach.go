@@ -26,7 +26,7 @@ import (
 // OverLinks returns a Reach that connects to machines using the links stored on this computer.
 func OverLinks() Reach {
 	s := &server{resolver: (*factory.Factory).SSHResolver}
-	return Reach{Find: fanout.Linked, Open: s.link, OpenRelay: s.meet}
+	return Reach{Find: fanout.Linked, CheckName: s.checkName, Open: s.link, OpenRelay: s.meet}
 }
 
 // server is a reference-counted handle to the mux, shared by all of a command's targets.
@@ -35,6 +35,7 @@ type server struct {
 	resolving sync.Once
 	shared    sshconfig.Resolver // see server.resolverFor
 	behalf    Behalf             // set only when the mux itself runs the command for a client
+	early     atomic.Pointer[earlyLink]
 
 	mu    sync.Mutex
 	host  *mux.Server
@@ -112,11 +113,30 @@ func (s *server) leave() error {
 }
 
 // link returns a Target that reaches m through the SSH destination stored for it.
-func (s *server) link(ctx context.Context, c *factory.Call, m lookup.Machine) (Target, error) {
+func (s *server) link(ctx context.Context, c *factory.Call, m lookup.Machine) (_ Target, err error) {
 	if m.Link == nil {
 		return nil, fanout.NoDestination(c, m)
 	}
 
+	var t *linked
+	if early := s.takeEarly(m.Link); early != nil {
+		t, err = early.target, early.err
+	} else {
+		t, err = s.newLinked(ctx, c, m)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	if m.Link.Sudo() && s.behalf == nil && !sudo.IsQuiet(ctx) {
+		t.passSudo(ctx)
+	}
+
+	return t, nil
+}
+
+// newLinked resolves the route to a machine that has a link. It does not connect yet.
+func (s *server) newLinked(ctx context.Context, c *factory.Call, m lookup.Machine) (*linked, error) {
 	p, err := c.Factory.Plane()
 	if err != nil {
 		return nil, err
@@ -175,10 +195,6 @@ func (s *server) link(ctx context.Context, c *factory.Call, m lookup.Machine) (T
 
 	note := func(err error) { noteOutcome(c, p, *l, err) }
 	t := &linked{call: c, note: note, server: s, host: host, m: m, stderr: c.Stderr, route: route, resolver: s.resolverFor(c), hello: hello}
-	if l.Sudo() && s.behalf == nil && !sudo.IsQuiet(ctx) {
-		t.passSudo(ctx)
-	}
-
 	return t, nil
 }
 
@@ -222,6 +238,7 @@ type linked struct {
 	note     func(error)       // records the outcome of a request over a link; nil at a relay
 	call     *factory.Call     // nil at a relay
 	mayAsk   bool              // see passSudo
+	early    atomic.Pointer[earlyStream]
 
 	mu    sync.Mutex
 	ahead net.Conn    // an unused stream that Token opened, kept for the next Dial
@@ -403,6 +420,8 @@ func (t *linked) ConnState(ctx context.Context) wire.ConnState {
 }
 
 func (t *linked) Close() error {
+	t.early.Swap(nil).discard()
+
 	t.mu.Lock()
 	if t.ahead != nil {
 		t.ahead.Close()
@@ -420,5 +439,5 @@ func ForClient(b Behalf, p sshconfig.Person) Reach {
 		r.Person = &p
 		return r
 	}}
-	return Reach{Find: fanout.Linked, Open: s.link, OpenRelay: s.meet, Behalf: b}
+	return Reach{Find: fanout.Linked, CheckName: s.checkName, Open: s.link, OpenRelay: s.meet, Behalf: b}
 }

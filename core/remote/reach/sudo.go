@@ -66,7 +66,7 @@ func (t *linked) request(ctx context.Context, h mux.Hello) (conn net.Conn, a *mu
 	try := func(password *wire.SudoPassword) (err error) {
 		h.Password = password
 		attempt, finish := t.limitLogin(ctx)
-		conn, a, err = t.host.Do(attempt, h, func() *sshconfig.Chain { return t.route })
+		conn, a, err = t.send(attempt, h)
 		return finish(err)
 	}
 

@@ -40,6 +40,9 @@ func AnnouncedWait(t Target) bool {
 type Reach struct {
 	// Find resolves a MACHINE argument.
 	Find fanout.Find
+	// CheckName, if set, makes Find's check with the depot in advance, and connects meanwhile. Call it only if the command
+	// is about to use the link of this one machine.
+	CheckName func(ctx context.Context, c *factory.Call, word string) error
 	// FindMany, if set, implements Select. It also decides which machines need a relay.
 	FindMany func(ctx context.Context, c *factory.Call, selection *fanout.Selection) ([]lookup.Machine, error)
 	// Open prepares the connection to the agent of one machine.

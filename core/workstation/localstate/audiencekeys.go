@@ -54,6 +54,17 @@ func (s Machines) AudienceKey(machine string) (a AudienceKey, err error) {
 	return a, err
 }
 
+// Name returns the name that the team or this workstation last gave a machine, or "". It does not look at links.
+func (s Machines) Name(machine string) (string, error) {
+	entry, err := s.plane.Entries().Get(machine)
+	if entry.Name != "" && !s.plane.Changes().Has(TeamChange{Kind: ChangeName, Subject: machine}) {
+		return entry.Name, nil
+	}
+
+	own, ownErr := s.AudienceKey(machine)
+	return own.Name, cmp.Or(err, ownErr)
+}
+
 // FindWithAudienceKey looks up a machine by its exact name or ID, among those that have a local AudienceKey record or a team
 // entry. It sets only the Machine and Name fields of the result.
 func (s Machines) FindWithAudienceKey(word string) (l Link, found bool, err error) {

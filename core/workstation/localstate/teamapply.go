@@ -148,6 +148,11 @@ func (a *application) applyLink(links map[string]Link, m teamdir.Machine, person
 	was := a.before[m.ID]
 	local, linked := links[m.ID]
 	if a.unsaved[m.ID] {
+		// A job may never be able to save its link, which must still follow a colleague's rename.
+		if linked && m.Name != "" && local.Name == was.Name {
+			local.Name = m.Name
+			links[m.ID] = local
+		}
 		return was.Imported
 	}
 

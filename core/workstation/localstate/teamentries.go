@@ -74,12 +74,25 @@ func (e TeamEntry) GivenLabels() map[string]string {
 // CodeNameTaken means that another machine has the name.
 const CodeNameTaken = "name_taken"
 
-// CheckNameIsFree returns an error if the team has another machine with this name. It skips a machine that this workstation
-// is renaming or deleting.
+// CheckNameIsFree returns an error if the team has another machine with this name.
 func (s Entries) CheckNameIsFree(machine, name string) error {
+	holders, err := s.Named(name)
+	for _, id := range holders {
+		if id != machine {
+			return fault.New(fault.Refused, CodeNameTaken, "machine %s in the team is already named %s", id, name).
+				WithSteps(remedy.Remove("names must be unique within a team, so choose another; if that machine no longer exists, run", "delete", id).
+					Destroying("the machine's labels, waiting orders and access"))
+		}
+	}
+	return err
+}
+
+// Named returns the IDs of the team's machines that have this name. It skips a machine that this workstation is
+// renaming or deleting.
+func (s Entries) Named(name string) (ids []string, _ error) {
 	shared, err := s.sharedMachines()
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	s.plane.team.mu.Lock()
@@ -93,15 +106,13 @@ func (s Entries) CheckNameIsFree(machine, name string) error {
 	}
 
 	for _, id := range s.plane.team.byName[name] {
-		if id != machine && !s.plane.Changes().Has(TeamChange{Kind: ChangeName, Subject: id}) &&
-			!s.plane.Changes().Has(TeamChange{Kind: ChangeDeleted, Subject: id}) {
-			return fault.New(fault.Refused, CodeNameTaken, "machine %s in the team is already named %s", id, name).
-				WithSteps(remedy.Remove("names must be unique within a team, so choose another; if that machine no longer exists, run", "delete", id).
-					Destroying("the machine's labels, waiting orders and access"))
+		isRenamed := s.plane.Changes().Has(TeamChange{Kind: ChangeName, Subject: id})
+		if !isRenamed && !s.plane.Changes().Has(TeamChange{Kind: ChangeDeleted, Subject: id}) {
+			ids = append(ids, id)
 		}
 	}
 
-	return nil
+	return ids, nil
 }
 
 // SignedLabels returns the labels in the team's entries, by machine ID. It omits the machines that have none. The caller

@@ -19,6 +19,8 @@ type Machine struct {
 	LeftOut error
 	// Relayed means that the command will use a relayed connection, because the machine has no link.
 	Relayed bool
+	// Unjoined means that the machine was looked up by name, and has not used its admission yet.
+	Unjoined bool
 }
 
 // Label returns the machine's printable name, or its ID if it has no name.

@@ -1,11 +1,22 @@
 package lookup
 
 import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// Stored resolves a full name or ID to a machine that has a link or a stored relay. It contacts no server. If there
-// is no such machine, the result has no ID.
+// Stored resolves a full name or ID to a machine that has a link or a stored relay (R56). It contacts no server. If
+// there is no such machine, the result has no ID.
+//
+// Links are renamed whenever the team's directory changes. A relay keeps the name that it was opened under, which
+// counts only until another machine takes it.
 func Stored(p *localstate.Plane, word string) (Machine, error) {
 	l, found, err := p.Links().Find(word, true)
 	if err != nil {
@@ -15,20 +26,89 @@ func Stored(p *localstate.Plane, word string) (Machine, error) {
 		return OfLink(l), nil
 	}
 
-	var named []Machine
+	var current, former []Machine
 	for _, relay := range p.Relays().All() {
-		if relay.Machine == word || relay.Pass.Name == word {
-			named = append(named, Machine{ID: relay.Machine, Name: relay.Pass.Name})
+		name, err := p.Machines().Name(relay.Machine)
+		if err != nil {
+			return Machine{}, err
+		}
+
+		switch word {
+		case relay.Machine, name:
+			current = append(current, Machine{ID: relay.Machine, Name: cmp.Or(name, relay.Pass.Name)})
+		case relay.Pass.Name:
+			former = append(former, Machine{ID: relay.Machine, Name: word})
 		}
 	}
-	if len(named) != 1 {
-		return Machine{}, nil
+
+	switch {
+	case len(current) == 1:
+		return current[0], nil
+	case len(current) == 0 && len(former) == 1 && !isTaken(p, word):
+		return former[0], nil
 	}
 
-	return named[0], nil
+	return Machine{}, nil
+}
+
+func isTaken(p *localstate.Plane, name string) bool {
+	_, found, err := p.Machines().FindWithAudienceKey(name)
+	return found || err != nil
 }
 
 // OfLink returns the machine that a link leads to.
 func OfLink(l localstate.Link) Machine {
 	return Machine{ID: l.Machine, Name: l.Name, Link: &l}
+}
+
+// CheckSignedName returns an error if the plane resolved "word" to the machine atPlane, but the team's directory gives
+// that name to another. It does nothing for a team that uses git, whose directory may simply be out of date.
+func CheckSignedName(p *localstate.Plane, word, atPlane string) error {
+	if !p.Membership().FollowsDepot() {
+		return nil
+	}
+
+	holders, err := p.Entries().Named(word)
+	if err != nil || len(holders) == 0 || slices.Contains(holders, atPlane) {
+		return err
+	}
+
+	return disputed(p, word, localstate.Dispute{Linked: holders[0], AtPlane: atPlane})
+}
+
+// predecessors returns the current names of the machines that were replaced by the one with this name. It is meant for
+// hints, so it ignores unreadable state.
+func predecessors(p *localstate.Plane, name string) (names []string) {
+	entries, _ := p.Entries().All()
+	for _, e := range entries {
+		if name != "" && e.Labels[naming.ReplacedLabel] == name {
+			names = append(names, cmp.Or(e.Name, e.ID))
+		}
+	}
+
+	links, _ := p.Links().All()
+	for _, relay := range p.Relays().All() {
+		current, _ := p.Machines().Name(relay.Machine)
+		links = append(links, localstate.Link{Machine: relay.Machine, Name: current})
+	}
+	for _, l := range links { // without a team, only the name shows the replacement
+		if l.Name == naming.ReplacedPrefix(l.Machine)+name {
+			names = append(names, l.Name)
+		}
+	}
+
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// NamePredecessors extends an error about an unreachable machine, in case the user meant a machine that it replaced.
+func NamePredecessors(p *localstate.Plane, name string, f *fault.Error) *fault.Error {
+	var hint strings.Builder
+	for _, old := range predecessors(p, name) {
+		fmt.Fprintf(&hint, "the old %s is now named %s\n", printable.Line(name), printable.Line(old))
+	}
+	if hint.Len() == 0 {
+		return f
+	}
+	return f.WithHint("%s", strings.TrimSpace(hint.String()+f.Hint))
 }

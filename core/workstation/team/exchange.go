@@ -37,12 +37,10 @@ func openMirror(s Session, team, dir string, at depot.Location) (*mirror, error)
 
 	m := &mirror{Mirror: teamdir.Mirror{Dir: dir, Ledger: filepath.Join(state, localstate.TeamLedgerFile), Outbox: outboxIn(state)}}
 	m.Keys = func() ([]*depot.Key, error) {
-		computer, err := s.Dirs.DepotKey()
-		if err != nil || s.Plane == nil {
-			return []*depot.Key{computer}, err
+		if s.Plane == nil {
+			return directoryKeys(s.Dirs, nil)
 		}
-		teamKeys, err := s.Dirs.TeamKeys(s.Plane.Team())
-		return append(teamKeys, computer), err
+		return directoryKeys(s.Dirs, s.Plane.Team())
 	}
 
 	if m.Invitation, err = s.Dirs.InvitationKey(team); err != nil {

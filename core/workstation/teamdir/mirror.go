@@ -142,6 +142,12 @@ func (m *Mirror) IsCurrent(ctx context.Context, v *View) (bool, error) {
 	return err == nil && len(packs) == 0 && !m.last.Restarted && m.DepotList() == v.Chain.Pin, err
 }
 
+// IsBehind reports whether Fetch would download anything. It is as cheap as IsCurrent.
+func (m *Mirror) IsBehind(ctx context.Context) (bool, error) {
+	packs, err := m.readPage(ctx, m.Cursor())
+	return len(packs) > 0, err
+}
+
 // Settle records that the depot and this view of the directory are in sync.
 func (m *Mirror) Settle(ctx context.Context, v *View) error {
 	return m.withLedger(ctx, func(l *ledger) error {

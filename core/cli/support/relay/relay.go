@@ -70,6 +70,8 @@ type opener struct {
 	// findMany sets these fields of a selection's situation before the work begins. The streams of a selected machine
 	// are never terminals, so its own call cannot tell.
 	few, interactive bool
+	// dialsLater is true for a list or a dry run, which must not connect while they resolve a name.
+	dialsLater bool
 
 	mu     sync.Mutex // held while the command asks for relays
 	client *batchcmd.Client
@@ -87,6 +89,12 @@ type opener struct {
 
 // find is a fanout.Find. It trusts the plane's names no further than an order does.
 func (m *opener) find(ctx context.Context, c *factory.Call, word string) (lookup.Machine, error) {
+	if m.links.CheckName != nil && !m.dialsLater && !cmdflags.RelayOptionsOf(c.Call).ViaDepot {
+		if err := m.links.CheckName(ctx, c, word); err != nil {
+			return lookup.Machine{}, err
+		}
+	}
+
 	if !m.wantsRelay(ctx, c, lookup.Machine{}) {
 		return m.links.Find(ctx, c, word)
 	}
@@ -328,7 +336,7 @@ func (m *opener) announceWait(ctx context.Context, c *command.Call, machine look
 		return nil // a token may lack the scope; the order then shows the same
 	}
 	if row.Presence != wire.Present {
-		return errAway(machine, row.Presence)
+		return lookup.NamePredecessors(m.client.Plane, machine.Name, fault.Of(errAway(machine, row.Presence)))
 	}
 	if !command.IsTerminal(c.Stderr) || row.LastCheckAgeS == nil {
 		return nil

@@ -24,6 +24,7 @@ const (
 
 // findMany implements reach.Reach.FindMany. It offers to log in if the links are not enough.
 func (m *opener) findMany(ctx context.Context, c *factory.Call, selection *fanout.Selection) ([]lookup.Machine, error) {
+	m.dialsLater = selection.Many() || selection.DryRun
 	machines, err := selection.Machines(ctx, c, m.findWithLogin)
 	needsPlane := err != nil || slices.ContainsFunc(machines, func(m lookup.Machine) bool { return m.Link == nil })
 	if selection.LoginExpired && needsPlane && canOfferLogin(c) && confirmLogin(ctx, c.Call) {

@@ -1,0 +1,65 @@
+package localstate
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"os"
+	"path/filepath"
+	"time"
+
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+const (
+	// NamesFreshFor is how long commands rely on the stored names after the depot has confirmed them (R56).
+	NamesFreshFor = 10 * time.Second
+	// nameCheckPause is how long commands skip the check after it has failed.
+	nameCheckPause = time.Minute
+)
+
+// NameCheck records when this workstation last asked the depot for changes to the team's directory. The times are the
+// modification times of two empty files. Losing one only costs a request, so they are not flushed, and errors are
+// ignored.
+type NameCheck struct{ passed, failed string }
+
+// NameCheck returns the record for a team whose directory is in the depot. Each depot has its own, because a depot that
+// the team has left never reports another change.
+func (d Dirs) NameCheck(v *teamdir.View) NameCheck {
+	teams, err := d.stateFile(TeamsDir)
+	if err != nil {
+		return NameCheck{}
+	}
+
+	sum := sha256.Sum256([]byte(v.Settings.Depot.URL))
+	prefix := filepath.Join(teams, v.List.Team, "name-check-"+hex.EncodeToString(sum[:8]))
+	return NameCheck{passed: prefix + ".passed", failed: prefix + ".failed"}
+}
+
+// IsDue reports whether a command must ask the depot before it relies on a name.
+func (c NameCheck) IsDue() bool {
+	return !touchedWithin(c.passed, NamesFreshFor) && !touchedWithin(c.failed, nameCheckPause)
+}
+
+// Pass records that this workstation has every change that the depot had at the given time.
+func (c NameCheck) Pass(at time.Time) {
+	touch(c.passed, at)
+	os.Remove(c.failed)
+}
+
+// Fail records that a command has given up on the check.
+func (c NameCheck) Fail(at time.Time) { touch(c.failed, at) }
+
+func touchedWithin(path string, limit time.Duration) bool {
+	info, err := os.Stat(path)
+	if err != nil {
+		return false
+	}
+	age := time.Since(info.ModTime())
+	return age >= 0 && age < limit // the age is negative if the clock was set back
+}
+
+func touch(path string, at time.Time) {
+	if os.Chtimes(path, at, at) != nil && os.WriteFile(path, nil, 0o600) == nil {
+		os.Chtimes(path, at, at)
+	}
+}

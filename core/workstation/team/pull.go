@@ -1,0 +1,50 @@
+package team
+
+import (
+	"context"
+	"time"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/workstation/localstate"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+// Pull downloads colleagues' changes into the directory of v, which must be in the depot. Unlike Exchange, it uploads
+// and accepts nothing: the next reader of the directory verifies the new files. It does not use s.Plane.
+//
+// If the depot has changes, Pull calls isBehind before it downloads them.
+func Pull(ctx context.Context, s Session, v *teamdir.View, isBehind func()) error {
+	began := time.Now()
+	m, err := openMirror(s, v.List.Team, v.Dir, v.Settings.Depot.Place())
+	if err != nil {
+		return err
+	}
+	defer m.Close()
+
+	if !localstate.Exists(m.Ledger) { // this workstation works from a checkout
+		return nil
+	}
+
+	m.Keys = func() ([]*depot.Key, error) { return directoryKeys(s.Dirs, v) }
+	behind, err := m.IsBehind(ctx)
+	if err == nil && behind {
+		isBehind()
+		err = m.Fetch(ctx)
+	}
+	if err != nil {
+		return exchangeFault(err)
+	}
+
+	s.Dirs.NameCheck(v).Pass(began)
+	return nil
+}
+
+// directoryKeys returns the private keys that may decrypt the depot's copy of the directory. v can be nil.
+func directoryKeys(dirs localstate.Dirs, v *teamdir.View) ([]*depot.Key, error) {
+	computer, err := dirs.DepotKey()
+	if err != nil {
+		return nil, err
+	}
+	teamKeys, err := dirs.TeamKeys(v)
+	return append(teamKeys, computer), err
+}
