@@ -64,6 +64,12 @@ func newReplacer(c *factory.Call, p *localstate.Plane, client *planeclient.Clien
 func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options, notef func(string, ...any)) (err error) {
 	for _, old := range planeops.Namesakes(ctx, r.client, r.links, m.ID, m.Name) {
 		replace := r.precedes(old, m, o)
+		if !replace && o.Replace && o.Host != "" {
+			notef("%s", old.Advice())
+			r.explainMove(m, old.Machine, o, notef)
+			continue
+		}
+
 		if replace && r.ask != nil {
 			if replace, err = r.ask(ctx, old.String()+".", "Delete that machine at the plane and replace it with the new one"); err != nil {
 				return err
@@ -135,22 +141,48 @@ func (r replacer) precedes(old planeops.Namesake, m wire.Machine, o install.Opti
 	return inTeam && takesIdleName
 }
 
-// inherit gives a reinstalled machine the labels of the old one, except those that it has or that the command gives. It comes
-// before the deletion, so that a repeated command still finds the labels.
-func (r replacer) inherit(ctx context.Context, m, old wire.Machine, given map[string]string, notef func(string, ...any)) error {
-	labels, err := inheritedLabels(r.plane, old, m.Name, notef)
-	if err != nil {
-		return err
+// explainMove prints the commands that do what --replace would have done. fleet cannot tell whether a machine that runs on
+// another host is still needed.
+func (r replacer) explainMove(m, old wire.Machine, o install.Options, notef func(string, ...any)) {
+	labels, err := r.missingLabels(m, old, o.Labels, func(string, ...any) {})
+	if err != nil { // the plane and this workstation disagree about the old machine's name
+		return
 	}
 
+	notef("--replace did not replace %s; to delete it and put the new machine in its place, run:", old.ID)
+	if len(labels) > 0 {
+		label := []string{"fleet", "label", m.ID, "--no-releases"} // per-machine files need the name first
+		for _, key := range slices.Sorted(maps.Keys(labels)) {
+			label = append(label, key+"="+labels[key])
+		}
+		notef("  %s", command.Quote(label...))
+	}
+
+	rename := []string{"fleet", "rename", m.ID, m.Name}
+	if !getsReleases(o) || r.catchUp.Skip {
+		rename = append(rename, "--no-releases")
+	}
+	notef("  %s", command.Quote("fleet", "delete", old.ID))
+	notef("  %s", command.Quote(rename...))
+}
+
+// missingLabels returns the old machine's labels, except those that m has with another value or that the command gives.
+func (r replacer) missingLabels(m, old wire.Machine, given map[string]string, notef func(string, ...any)) (map[string]string, error) {
+	labels, err := inheritedLabels(r.plane, old, m.Name, notef)
 	maps.DeleteFunc(labels, func(key, value string) bool {
 		own, has := m.Labels[key]
 		_, isGiven := given[key]
 		return isGiven || (has && own != value)
 	})
+	return labels, err
+}
 
-	if len(labels) == 0 {
-		return nil
+// inherit gives a reinstalled machine its missingLabels. It comes before the deletion, so that a repeated command still
+// finds the labels.
+func (r replacer) inherit(ctx context.Context, m, old wire.Machine, given map[string]string, notef func(string, ...any)) error {
+	labels, err := r.missingLabels(m, old, given, notef)
+	if err != nil || len(labels) == 0 {
+		return err
 	}
 
 	request := wire.LabelRequest{Set: labels}

@@ -89,7 +89,7 @@ func (f *Facts) team() []Item {
 	}
 	items := slices.Concat(f.directory(), f.removals(), f.restrictions(), f.keys())
 	if f.Team.ExchangeErr == nil { // otherwise a colleague's change looks like a difference
-		items = append(items, f.differences()...)
+		items = slices.Concat(items, f.differences(), f.contestedNames())
 	}
 	return items
 }

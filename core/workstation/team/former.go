@@ -65,6 +65,9 @@ type Remains struct {
 	// NotInTeam holds the machines that a member owns at the plane but that have no entry in the team, for example
 	// after an interrupted admission.
 	NotInTeam []wire.MachinePlace `json:"-"`
+	// Contested maps each name that several of the team's machines claim to their IDs. Those whose entries have the name
+	// come first.
+	Contested map[string][]string `json:"-"`
 	// Revived holds the IDs of deleted machines that reappeared when the plane was restored from a backup.
 	Revived []string `json:"revived,omitempty"`
 }
@@ -109,7 +112,7 @@ func ReportedRemains(ctx context.Context, s Session, client *planeclient.Client)
 
 		where = confirmed.whereUnconfirmed
 		r = Remains{Unexplained: confirmed.unexplained(), OtherSide: confirmed.otherSide(), OlderAgents: found.older,
-			LabelDisputes: found.disputes, NotInTeam: found.unshared, NotAtPlane: found.missing, Names: names}
+			LabelDisputes: found.disputes, NotInTeam: found.unshared, NotAtPlane: found.missing, Names: names, Contested: found.claims}
 		r.RestrictedKeys = confirmed.openRestrictions()
 		if r.Revived, err = deletedAmong(s, found.extra); err != nil {
 			return r, err
@@ -172,12 +175,13 @@ type census struct {
 	older    []string          // the machines whose agents cannot verify a chain of member lists
 	disputes []LabelDispute
 	unshared []wire.MachinePlace
-	missing  []string // the IDs that only the team has
-	extra    []string // the IDs that only the plane has
+	missing  []string            // the IDs that only the team has
+	extra    []string            // the IDs that only the plane has
+	claims   map[string][]string // see Remains.Contested
 }
 
 func takeCensus(ctx context.Context, p *localstate.Plane, client *planeclient.Client) (census, error) {
-	found := census{names: map[string]string{}}
+	found := census{names: map[string]string{}, claims: map[string][]string{}}
 	_, err := client.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error {
 		if _, repeated := found.names[m.ID]; repeated {
 			return nil
@@ -200,6 +204,12 @@ func takeCensus(ctx context.Context, p *localstate.Plane, client *planeclient.Cl
 			found.disputes = append(found.disputes, NewLabelDispute(entry, m.Labels))
 		}
 
+		if entry.Name != "" {
+			found.claims[entry.Name] = slices.Insert(found.claims[entry.Name], 0, entry.ID)
+		} else if entry.ID != "" { // the team refused the name if another machine had it
+			found.claims[name] = append(found.claims[name], entry.ID)
+		}
+
 		return err
 	})
 	if err != nil {
@@ -214,6 +224,7 @@ func takeCensus(ctx context.Context, p *localstate.Plane, client *planeclient.Cl
 		}
 	}
 
+	maps.DeleteFunc(found.claims, func(_ string, ids []string) bool { return len(ids) < 2 })
 	slices.Sort(found.older)
 	slices.Sort(found.missing)
 	return found, err
