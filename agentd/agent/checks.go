@@ -103,6 +103,7 @@ func (a *Agent) body() wire.CheckBody {
 	b.Facts = a.facts.Last() // after the capacity: to the plane, a capacity without facts means that there are none
 	b.Releases = ReportReleases(a.releases, a.health)
 	b.FormerReleases = a.releases.Former()
+	b.FormerID = a.releases.FormerID()
 	b.Plugins = a.plugins[:min(len(a.plugins), wire.MaxPlugins)]
 	b.Readiness, b.Own = a.probes.Snapshot()
 	signers := a.signers.Load()

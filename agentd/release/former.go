@@ -68,6 +68,7 @@ func (k *Keeper) ForgetFormer(machine string) bool {
 	defer k.mu.Unlock()
 
 	k.former = note.Sessions
+	k.formerID.Store(&note.Machine)
 	before := len(k.doc.Current)
 	for name, v := range k.doc.Current {
 		if slices.Contains(note.Sessions, v.Session) {
@@ -91,6 +92,14 @@ func (k *Keeper) Former() []wire.MachineRelease {
 		return *forgotten
 	}
 	return nil
+}
+
+// FormerID returns wire.CheckBody.FormerID. It never waits for the disk.
+func (k *Keeper) FormerID() string {
+	if id := k.formerID.Load(); id != nil && len(k.Former()) > 0 {
+		return *id
+	}
+	return ""
 }
 
 func (k *Keeper) publishFormer() {

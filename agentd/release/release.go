@@ -91,6 +91,7 @@ type Keeper struct {
 
 	current   atomic.Pointer[[]Version]
 	forgotten atomic.Pointer[[]wire.MachineRelease] // see Former
+	formerID  atomic.Pointer[string]
 
 	mu       sync.Mutex
 	doc      document        // its maps are nil until the file has been read

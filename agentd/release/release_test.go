@@ -152,6 +152,9 @@ func TestNewIDForgetsOnlyVersionsWithPerMachineFiles(t *testing.T) { // R51
 	if got := k.Former(); len(got) != 1 || got[0].Number != 5 {
 		t.Errorf("got the former versions %v, want number 5", got)
 	}
+	if got := k.FormerID(); got != "m_a" {
+		t.Errorf("got the former ID %q, want m_a", got)
+	}
 
 	wantReleases("with the new customer's earlier version", "m_b", 1, installSecret(3))
 	if got := k.Former(); len(got) != 0 {

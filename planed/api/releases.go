@@ -36,6 +36,7 @@ func (a *API) releases(c *call) error {
 			entry.Admission = &wire.ReleaseAdmission{ExpiresAt: m.Admission.ExpiresAt, Expired: m.Admission.Expired}
 		}
 		entry.Former = r.Told.Former
+		entry.FormerID = r.Told.FormerID
 		entry.Orders = order.ViewLacked(orders[m.ID], &m, now, opened)
 		entry.Repeats = order.ViewRepeats(orders[m.ID], &m, now, opened)
 		entry.Rings = slices.Contains(r.Told.Answers, wire.FeatureRings)

@@ -125,7 +125,7 @@ func (r *Row) RecordCheck(c CheckIn, body *wire.CheckBody) Heard {
 // bodyFormat is mixed into every BodyDigest. Increment it whenever Row.copyReport starts to read another field.
 // Otherwise, an updated plane would skip a body that it had seen before the update, and miss that field.
 // A new feature of agents changes the value by itself.
-var bodyFormat = byte(15 + len(wire.AgentFeatures))
+var bodyFormat = byte(16 + len(wire.AgentFeatures))
 
 func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 	t, now := &r.Told, c.At.UTC()
@@ -162,6 +162,10 @@ func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 	t.tellSigners(b)
 	t.Releases = releases(b.Releases)
 	t.Former = releases(b.FormerReleases)
+	t.FormerID = ""
+	if wire.IsMachineID(b.FormerID) {
+		t.FormerID = b.FormerID
+	}
 	t.Plugins = plugins(b.Plugins)
 	if b.Facts != nil || b.Capacity != nil { // agentd collects both together, and an agent that knows no facts sends only its capacity
 		t.Facts = facts(b.Facts)

@@ -143,6 +143,7 @@ type Told struct {
 	Facts       map[string]string     `json:"facts,omitempty"`
 	Releases    []wire.MachineRelease `json:"releases,omitempty"`
 	Former      []wire.MachineRelease `json:"former_releases,omitempty"`
+	FormerID    string                `json:"former_id,omitempty"`
 	Interval    OwnInterval           `json:"interval_min,omitempty"` // from the plane's answer to the last check
 	BehindSince time.Time             `json:"behind_since,omitzero"`  // see NoteBehind
 	NoMTLSSince time.Time             `json:"no_mtls_since,omitzero"` // see noteUnreachable

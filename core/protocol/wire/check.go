@@ -173,6 +173,8 @@ type CheckBody struct {
 	// FormerReleases has the versions that the device forgot when it got a new ID, until it installs those releases again (R51).
 	// Only their marks are set.
 	FormerReleases []MachineRelease `json:"former_releases,omitempty"`
+	// FormerID is the device's previous machine ID. It is set only with FormerReleases.
+	FormerID string `json:"former_id,omitempty"`
 	// Plugins has the plugins of vendors that the running agent has, sorted by name.
 	Plugins []MachinePlugin `json:"plugins,omitempty"`
 }

@@ -295,6 +295,8 @@ type ReleaseMachine struct {
 	Has      []MachineRelease `json:"has,omitempty"`
 	// Former is the machine's CheckBody.FormerReleases.
 	Former []MachineRelease `json:"former,omitempty"`
+	// FormerID is the machine's CheckBody.FormerID. Older agents and planes omit it.
+	FormerID string `json:"former_id,omitempty"`
 	// Orders has, for each version of a release that the machine does not have yet, its latest order. It omits replaced
 	// orders, those up to one that has succeeded, and those of another person who may not cancel the machine's orders.
 	Orders []OrderRecord `json:"orders,omitempty"`

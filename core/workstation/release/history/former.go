@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
 )
 
 // A device that gets a new ID forgets the versions that came with a per-machine file (R51), but still runs their software.
@@ -21,10 +22,10 @@ func (m *Machine) Forgotten(release string) wire.ReleaseMark {
 }
 
 // FormerVersion is like Machine.Forgotten, but returns no version for a device that has a new job: it replaces a frozen
-// machine, or its version is known not to select it any more, as after a move to another customer's ring.
+// machine, it was reused, or its version is known not to select it any more, as after a move to another customer's ring.
 func (r *Release) FormerVersion(m *Machine) wire.ReleaseMark {
 	former := m.Forgotten(r.Name)
-	if former.Number == 0 || m.replacesFrozen() {
+	if former.Number == 0 || m.replacesFrozen() || r.isReused(m, former) {
 		return wire.ReleaseMark{}
 	}
 
@@ -35,6 +36,33 @@ func (r *Release) FormerVersion(m *Machine) wire.ReleaseMark {
 		return wire.ReleaseMark{}
 	}
 	return former
+}
+
+// isReused reports whether a device comes from another team, or has returned under another name.
+func (r *Release) isReused(m *Machine, former wire.ReleaseMark) bool {
+	if m.Report.FormerID == "" { // the agent or the plane is too old to report it
+		return false
+	}
+
+	place, isOurs := r.placeOf(m.Report.FormerID)
+	if !isOurs {
+		return true
+	}
+
+	// A version that is newer than all known ones was lost in a restore, and catching up would downgrade it.
+	isLost := Find(r.Revisions, func(v *Revision) bool { return v.Mark().Number >= former.Number }) == nil
+	return m.Name != "" && m.Name != place && !isLost
+}
+
+// placeOf is like Release.Absent, for any machine of the team.
+func (r *Release) placeOf(id string) (name string, found bool) {
+	for _, m := range r.Machines {
+		if m.ID == id {
+			return cmp.Or(m.Labels[naming.ReplacedLabel], m.Name), true
+		}
+	}
+	name, found = r.Absent[id]
+	return name, found
 }
 
 // VersionOn returns the version whose software the machine runs: the installed one, or else its FormerVersion.
