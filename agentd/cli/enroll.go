@@ -108,6 +108,7 @@ type enrollDoc struct {
 	Owner     string     `json:"owner,omitempty"`
 	Manager   string     `json:"service_manager,omitempty"`
 	Checked   bool       `json:"checked"`
+	Changed   bool       `json:"changed"`              // false if the machine was already set up this way
 	UpdatedTo string     `json:"updated_to,omitempty"` // the new version, if an installed agent was updated
 }
 
@@ -209,6 +210,8 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 	}
 	defer e.lock.release()
 
+	before := e.snapshot(ctx)
+
 	// If the machine is already enrolled, update its agent before changing anything else, so that a failed
 	// update leaves the version and the keys as they were.
 	if machine != "" {
@@ -249,7 +252,8 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 
 	stops := e.surviveLogout(ctx)
 	defer e.warnOfLogout(stops) // it must be the last thing on the screen
-	return e.printResult()
+	e.doc.Changed = machine == "" || e.snapshot(ctx) != before
+	return e.printResult(machine != "")
 }
 
 // setRelays stores --meetings.
@@ -261,27 +265,6 @@ func (e *enrolling) setRelays() error {
 	case "on":
 		return durable.Remove(file)
 	}
-	return nil
-}
-
-// printResult prints the result and the person's next steps.
-func (e *enrolling) printResult() error {
-	e.doc.Status, e.doc.Checked = "enrolled", true
-	if e.WantsJSON() {
-		return e.Print(e.doc)
-	}
-
-	words := "enrolled"
-	if e.doc.UpdatedTo != "" {
-		words = "updated to " + e.doc.UpdatedTo
-	}
-
-	e.Stdout.Printf("%s  %s, running and checked in (%s)\n", e.doc.Machine, words, e.doc.Manager)
-	e.Notef("agentd is installed at %s", filepath.Join(e.dirs.Data, agentpath.CurrentLink, artifact.Agent))
-	if audienceKey, err := e.orderAudienceKey(); err == nil && !e.audienceKeySent {
-		e.Notef("before you send the first order to this machine, run this command on your workstation: fleet host audience %s %s", e.doc.Machine, audienceKey)
-	}
-
 	return nil
 }
 
@@ -381,7 +364,7 @@ func (e *enrolling) ensureAdmitted(ctx context.Context, roots string, signers []
 	e.doc.Machine = got.credential.Machine
 	e.doc.Name = got.name
 	e.doc.Owner = got.owner
-	e.audienceKeySent = got.signer != "" || e.opts.image != ""
+	e.audienceKeySent = got.signer != ""
 	return e.proxy.apply(ctx, e.Notef)
 }
 
