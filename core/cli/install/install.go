@@ -36,6 +36,7 @@ type installOptions struct {
 	replace        bool
 	sudo           bool
 	yes            bool
+	quiet          bool
 	catchUp        releasecmd.CatchUp
 
 	// document, unless it is nil, gets the JSON document of a single install in place of standard output.
@@ -97,6 +98,7 @@ fleet help hosts explains --hosts, --sudo, --signers, --proxy and --listen.`,
 				command.Bool(&opts.replace, "replace",
 					"move the machine from another plane to this one; after a reinstall, delete the old machine with the same name"),
 				command.Bool(&opts.yes, "yes", "do not prompt; replace a machine only with --replace; allow sending your sudo password to the hosts"),
+				command.Bool(&opts.quiet, "quiet", "print only warnings and failures; --json and --jsonl still print").Alias("q"),
 			},
 			opts.catchUp.Flags().For("releases"), opts.hostsFlags().For("many hosts")),
 		Run: factory.Run(installenv.With(b, opts.run)),
@@ -129,6 +131,8 @@ func (opts *installOptions) run(ctx context.Context, e *installenv.Env, c *facto
 	if err := opts.check(c.Call); err != nil {
 		return err
 	}
+
+	opts.catchUp.Quiet = opts.quiet
 	defer opts.catchUp.Leave(ctx, c, reach.OverLinks())
 
 	if opts.hostsFile != "" || len(c.Args) > 1 {
@@ -200,6 +204,8 @@ func (opts *installOptions) check(c *command.Call) error {
 	}
 
 	switch {
+	case opts.quiet && opts.pace.DryRun:
+		return fault.Usagef("cannot use --quiet with --dry-run")
 	case opts.hostsFile == "" && opts.host == "":
 		return fault.Usagef("HOST or --hosts is missing").WithHint("usage: %s", c.Usage)
 	case opts.serviceManager != "" && wire.CheckName(opts.serviceManager) != nil:
@@ -270,6 +276,9 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 		return err
 	}
 	progress := installenv.ShowProgress(c.Call, installer)
+	if opts.quiet {
+		progress.Silence()
+	}
 	if !loggedIn {
 		installer.Plane = &byCode{client: client, call: c.Call, pause: progress.Done}
 	}
@@ -299,7 +308,7 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 		return suggestAdmit(err, doc, o.Name)
 	}
 
-	if !c.WantsJSON() {
+	if !c.WantsJSON() && !opts.quiet {
 		c.Stdout.Printf("%s  %s  %s\n", doc.Machine.ID, doc.Machine.Name, doc.Machine.Presence)
 	}
 	defer func() { err = cmp.Or(err, checkLogout(c.Call, doc)) }()

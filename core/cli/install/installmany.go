@@ -24,7 +24,9 @@ import (
 )
 
 // manyHosts tells package fanout how to run fleet install --hosts.
-var manyHosts = fanout.Spec{Does: "install", Previews: true}
+func (opts *installOptions) manyHosts() fanout.Spec {
+	return fanout.Spec{Does: "install", Previews: true, Quiet: opts.quiet}
+}
 
 // hostsRun holds the state of one `fleet install --hosts` run.
 //
@@ -83,7 +85,7 @@ func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, 
 		notePlugins(e)
 	}
 
-	return manyHosts.Over(ctx, e.Call.Call, pace, list, func(ctx context.Context, at *fanout.One) (fanout.Outcome, error) {
+	return opts.manyHosts().Over(ctx, e.Call.Call, pace, list, func(ctx context.Context, at *fanout.One) (fanout.Outcome, error) {
 		if pace.DryRun {
 			return r.preview(ctx, at, todo[at.Name])
 		}
@@ -94,7 +96,7 @@ func (opts *installOptions) installMany(ctx context.Context, e *installenv.Env, 
 // installOneAsList is installOne with the output and the exit codes of installMany.
 func (opts *installOptions) installOneAsList(ctx context.Context, e *installenv.Env, o install.Options) error {
 	host := []lookup.Machine{{Name: o.Host}}
-	return manyHosts.Over(ctx, e.Call.Call, opts.pace, host, func(ctx context.Context, at *fanout.One) (what fanout.Outcome, err error) {
+	return opts.manyHosts().Over(ctx, e.Call.Call, opts.pace, host, func(ctx context.Context, at *fanout.One) (what fanout.Outcome, err error) {
 		opts.document = func(doc *wire.Install) {
 			what.Document = doc
 			if doc != nil && doc.Machine != nil {

@@ -51,7 +51,11 @@ func (s Spec) Over(ctx context.Context, c *command.Call, pace Pace, machines []l
 	if err := pace.check(false); err != nil {
 		return err
 	}
-	sel := &Selection{Pace: pace, Spec: s, many: true, strict: c.Strict}
+	sel := &Selection{Pace: pace, Spec: s, many: true, strict: c.Strict, Quiet: s.Quiet}
+	if s.Quiet {
+		return sel.Each(ctx, factory.CallOf(c), machines, do, func([]Done) error { return nil })
+	}
+
 	call := *c
 	call.JSONLines = c.JSONLines || (!c.JSON && !command.IsTerminal(c.Stdout))
 	return sel.Each(ctx, factory.CallOf(&call), machines, do, nil)

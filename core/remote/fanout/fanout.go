@@ -91,6 +91,8 @@ type Spec struct {
 	Untried func(error) bool
 	// FailureExit, if not 0, replaces the exit code of failures, as in command.Command.
 	FailureExit int
+	// Quiet makes Over print only failures, unless the user asked for JSON.
+	Quiet bool
 }
 
 // One holds a command's state for a single machine. If several machines are selected, each line written

@@ -54,6 +54,9 @@ func moves(w any, term string, verbose bool) bool {
 	return command.IsTerminal(w) && term != "dumb" && !verbose
 }
 
+// Silence hides the steps. Call it before the first one.
+func (p *progress) Silence() { p.quiet = true }
+
 func (p *progress) step(s wire.Step) {
 	if p.quiet {
 		return

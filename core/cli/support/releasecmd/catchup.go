@@ -33,6 +33,8 @@ type CatchUp struct {
 	Labels *wire.LabelRequest
 	// FormerName is set if the command renamed the machine.
 	FormerName string
+	// Quiet makes Leave omit the orders that it has queued.
+	Quiet bool
 	// DryRun makes Leave only report what it would do once Labels is applied.
 	DryRun bool
 	// AwaitJoin, if set, waits for the machines' first check-in. Until then, the plane reports their agents as too old.
@@ -96,7 +98,7 @@ func (o *CatchUp) Leave(ctx context.Context, c *factory.Call, via reach.Reach) {
 		keepWithEach(steps)
 	}
 
-	NoteSteps(c.Call, steps, Noting{Withheld: true, DryRun: o.DryRun})
+	NoteSteps(c.Call, steps, Noting{Withheld: true, DryRun: o.DryRun, Quiet: o.Quiet})
 	if err != nil {
 		command.PrintError(c.Stderr.Messages(), "fleet", fault.Of(err))
 	}
@@ -195,6 +197,7 @@ func (o *CatchUp) addChanges(plan *planner.Preview) {
 
 // Noting says how NoteSteps describes the steps.
 type Noting struct {
+	Quiet    bool // omit the orders that were queued
 	DryRun   bool
 	Withheld bool // also name the machines whose secrets are withheld
 }
@@ -219,7 +222,7 @@ func NoteSteps(c *command.Call, steps []release.Step, how Noting) {
 			c.Notef("would cancel the waiting orders for %s that no longer apply to %s", s.Release, phrase.Names(s.Cancelled))
 		case len(s.Cancelled) > 0:
 			c.Notef("cancelled the waiting orders for %s that no longer apply to %s", s.Release, phrase.Names(s.Cancelled))
-		case len(s.Machines) == 0:
+		case len(s.Machines) == 0, how.Quiet:
 		case how.DryRun:
 			c.Notef("would queue %s for %s", what, phrase.Names(s.Machines))
 		default:
