@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // joinWithin is how long Join tries to reach the plane. At a first boot, the network can come up late.
@@ -80,18 +81,20 @@ func finalRefusal(failure error, file *join.Admission) error {
 		return nil
 	}
 
+	rebuilt := "if you rebuilt this host: " + printable.Shell("fleet", "admit", file.Name, "--replace")
 	switch {
 	case r.Code == wire.CodeBehind:
 		return fault.New(fault.Refused, "admission_used", "the admission of %s was already used", file.Name).
-			WithHint("each machine needs its own file from fleet admit; if you do not recognize the machine that used this one, run: fleet delete %s",
-				file.Machine)
+			WithHint("each machine needs its own file from fleet admit; if you do not recognize the machine that used this one, run: fleet delete %s\n%s",
+				file.Machine, rebuilt)
 	case r.Code == wire.CodeRevoked:
 		return fault.New(fault.Refused, "admission_deleted", "the admission of %s was deleted", file.Name).
 			WithHint("create a new admission file with fleet admit")
 	case r.Code == wire.CodeUnauthorized:
 		return fault.New(fault.Refused, "admission_refused",
 			"the plane refused the admission of %s: it has expired, was used, or has an outdated gate token", file.Name).
-			WithHint("the file's expiry time is %s; run fleet show %s to see its state", file.ExpiresAt.Local().Format(time.DateTime), file.Machine)
+			WithHint("the file's expiry time is %s; run fleet show %s to see its state\n%s",
+				file.ExpiresAt.Local().Format(time.DateTime), file.Machine, rebuilt)
 	case r.Status == http.StatusConflict:
 		return fault.New(fault.Refused, "admission_refused", "cannot join as %s: this installation is already registered as another machine", file.Name).
 			WithHint("delete that record; if this machine is a copy of that one, build the disk image without the agent's data directory")

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -210,6 +211,7 @@ func describeMachine(c *factory.Call, m wire.Machine) error {
 	}
 	if phrase.UsedOldGeneration(m) {
 		cred += "; since the last check-in, someone used an older generation of the credential"
+		cred += "; if you rebuilt this host: " + command.Quote("fleet", "admit", cmp.Or(m.Name, "NAME"), "--replace")
 	}
 
 	row("credential", "%s", cred)

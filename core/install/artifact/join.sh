@@ -24,6 +24,17 @@ damaged() { fail 9 "$0 is incomplete or damaged; copy the file again, and compar
 contains() { case " $1 " in *" $2 "*) ;; *) return 1 ;; esac; }
 payload() { LC_ALL=C tail -n "+$((lines + 1))" <"$0"; }
 
+# in_chroot compares our root directory with that of process 1, which only root can inspect. A bind mount of the same
+# directory differs only in its view of the mount table.
+# shellcheck disable=SC3013 # all of Linux's shells have -ef
+in_chroot() {
+  { [ "$(uname -s)" = Linux ] && [ "$(id -u)" = 0 ]; } || return 1
+  [ -e /proc/self ] || return 0
+  [ -e /proc/1/root/. ] || return 1
+  [ / -ef /proc/1/root/. ] || return 0
+  [ /proc/self/ns/mnt -ef /proc/1/ns/mnt ] && [ "$(head -n 1 /proc/self/mountinfo)" != "$(head -n 1 /proc/1/mountinfo)" ]
+}
+
 usage() {
   cat <<END
 Usage: sh $0 [--at-boot [--serial-command COMMAND]] [flags of agentd enroll]
@@ -113,6 +124,9 @@ done
 if [ -n "$at_boot" ]; then
   sh "$dir/firstboot.sh" install "$0" --plane "$plane" "$@"
   exit
+fi
+if [ -z "$help" ] && in_chroot; then
+  echo "fleet-join: warning: this is a chroot, so the agent may not start after a reboot; in an OS installer or a disk image, add --at-boot" >&2
 fi
 [ ! -e "$dir/admission" ] || set -- --admission "$dir/admission" "$@" # firstboot.sh finds the file itself
 trap : INT # agentd decides the exit code, because Ctrl-C at its sudo prompt skips only that step

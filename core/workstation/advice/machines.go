@@ -164,6 +164,10 @@ func (f *Facts) absent(m subject) (steps []remedy.Step) {
 		steps = append(steps, remedy.Fix("if it is reachable over SSH", "start", m.arg).By(m.who))
 	}
 
+	if phrase.UsedOldGeneration(m.Machine) { // a spent admission contains the first generation
+		steps = append(steps, readmission(m))
+	}
+
 	days := furtherSilence
 	if age := m.LastCheckAgeS; age != nil {
 		days += int(*age / (24 * 60 * 60))
@@ -177,12 +181,18 @@ func (f *Facts) absent(m subject) (steps []remedy.Step) {
 		deletion(m.arg, m.id, m.who))
 }
 
+func readmission(m subject) remedy.Step {
+	return remedy.Remove("if you rebuilt this host", "admit", word(cmp.Or(m.Name, "NAME")), "--replace").By(m.who).
+		Destroying("the old machine's name and labels, which pass to the new admission")
+}
+
 func (f *Facts) behind(m subject) []remedy.Step {
 	remove := deletion(m.arg, m.id, m.who)
 	remove.Text = "otherwise, delete it before you reinstall it"
 	return []remedy.Step{
 		remedy.Fix("if the rejected host is a copy, shut it down and start the original").By(atMachine),
 		remedy.Fix("if " + m.arg + "'s disk was rolled back, restore the newest copy of the agent's data directory").By(atMachine),
+		readmission(m),
 		remove}
 }
 

@@ -262,7 +262,8 @@ func (c *Client) ReceiverOf(m lookup.Machine, audienceKey order.AudienceKey, wit
 	if !withEach && audienceKey == oneTime.AudienceKey {
 		to.Unjoined = fault.New(fault.Refused, orderspec.CodeWithheld,
 			"no order was created because anyone with the admission file could read the --each file").
-			WithSteps(remedy.Fix("wait until the machine has joined, or accept the risk with --with-each"))
+			WithSteps(remedy.Fix("wait until the machine has joined, or accept the risk with --with-each"),
+				remedy.Fix("to send its releases once it has joined", "release", "sync"))
 	}
 
 	return to, err
