@@ -51,6 +51,7 @@ import (
 	"fleet.example/fleet/agentd/login"
 	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/agentd/outputupload"
+	"fleet.example/fleet/agentd/proxywatch"
 	"fleet.example/fleet/agentd/readiness"
 	"fleet.example/fleet/agentd/release"
 	"fleet.example/fleet/agentd/session"
@@ -137,6 +138,7 @@ type Agent struct {
 	unwritable     atomic.Pointer[wire.Blocker] // set while the data directory is read-only or over quota
 	loopErr        atomic.Pointer[string]
 	proxy          atomic.Pointer[proxyState]
+	proxyWatch     proxywatch.Watcher
 	proxySource    *proxy.Source
 	signers        atomic.Pointer[signerReport] // never nil after setUp
 	readingSigners sync.Mutex                   // keeps an earlier report from replacing a later one
@@ -228,6 +230,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	wg.Go(func() { a.runOrders(rctx, tried) })
 	wg.Go(func() { a.uploads.Run(rctx) })
 	wg.Go(func() { a.depotWatch.Run(rctx) })
+	wg.Go(func() { a.proxyWatch.Run(rctx) })
 
 	wg.Go(func() { a.keepGuard(rctx, restartedInPlace) })
 	defer func() {
@@ -412,6 +415,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 	a.uploads = &outputupload.Uploader{Sessions: a.sessions, Dial: a.dialDepot, Paused: a.latched.Load, Key: a.signingKey, PlaneNow: a.planeNow, Log: a.Log}
 	a.uploads.Init()
 	a.setUpDepotWatch()
+	a.setUpProxyWatch()
 	a.sessions.Delegated = a.underSystemd("user") || a.underSystemd("system")
 	a.sessions.Activity = activitylog.In(a.Dirs.Data, a.Log)
 	a.sessions.Halted = a.haltsOrders
@@ -503,7 +507,9 @@ func (a *Agent) findings() []wire.Blocker {
 		out = append(out, *b)
 	}
 
-	if b := a.depotWatch.Warning(); b != nil {
+	if a.proxyWatch.IsRejected() {
+		out = append(out, *depotwatch.RejectedCredentials())
+	} else if b := a.depotWatch.Warning(); b != nil {
 		out = append(out, *b)
 	}
 	if e := a.sockErr.Load(); e != nil {

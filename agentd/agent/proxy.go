@@ -1,8 +1,11 @@
 package agent
 
 import (
+	"context"
+	"errors"
 	"os"
 
+	"fleet.example/fleet/agentd/check"
 	"fleet.example/fleet/core/client/proxy"
 )
 
@@ -31,4 +34,20 @@ func newProxySource(data string) *proxy.Source {
 func (a *Agent) usesProxy() bool {
 	p, _ := a.store.Plane()
 	return p != nil && a.proxy.Load().UsedFor(p.URL)
+}
+
+func (a *Agent) setUpProxyWatch() {
+	w := &a.proxyWatch
+	w.Data = a.Dirs.Data
+	w.Log = a.Log
+	w.Current = func() (proxy.Setting, bool) { return a.proxy.Load().Setting, a.usesProxy() }
+	w.Changed = func() { a.probes.Recheck() }
+	w.Adopted = a.Reload
+	w.Reach = func(ctx context.Context, via proxy.Setting) error {
+		if a.latched.Load() {
+			return errors.New("the agent is stopped")
+		}
+		return check.Reach(ctx, a.store, a.certs, via)
+	}
+	w.Init()
 }

@@ -46,6 +46,7 @@ func (a *Agent) Reach(ctx context.Context, to wire.OrderReach) error {
 
 	a.keepFiles() // a start repairs damaged files too
 	if err := a.reachInNewProcess(ctx); err != nil {
+		a.proxyWatch.Suspect() // check-ins may still succeed, through a tunnel that is already open
 		return err
 	}
 

@@ -383,6 +383,7 @@ func (a *Agent) Reload() {
 
 	a.keepFiles()
 	a.loadProxy()
+	a.proxyWatch.Reset()
 	a.store.Reload()
 	if a.releases.ForgetFormer(a.store.Machine()) {
 		a.health.Refresh()
@@ -394,6 +395,15 @@ func (a *Agent) Reload() {
 	if l := a.loop.Load(); l != nil {
 		l.Reload()
 	}
+}
+
+// Refresh rereads the signers and the next proxy setting, and then triggers a check. Unlike Reload, it keeps the
+// connection to the plane, which a proxy with a new password would not let the agent reopen.
+func (a *Agent) Refresh() {
+	a.keepFiles()
+	a.proxyWatch.Reset()
+	a.probes.Recheck()
+	a.checkSoon()
 }
 
 // staysWhenStopped reports whether agentd must stay alive but idle after a stop, because its service manager

@@ -50,7 +50,10 @@ func (w watchedWriter) Put(ctx context.Context, o depot.Object, data []byte) err
 func (a *Agent) setUpDepotWatch() {
 	a.depotWatch.Probe = func(ctx context.Context, at depot.Location) error { return reachDepot(ctx, at, a.depotRoute()) }
 	a.depotWatch.CheckedInSince = a.checkedInSince
-	a.depotWatch.Changed = func() { a.probes.Recheck() }
+	a.depotWatch.Changed = func() {
+		a.probes.Recheck()
+		a.proxyWatch.Failed()
+	}
 	a.depotWatch.Init()
 }
 

@@ -76,6 +76,8 @@ type Agent interface {
 	// Reach returns nil if the plane or the depot has answered a new process: see wire.PathOrderReach.
 	Reach(ctx context.Context, to wire.OrderReach) error
 	Reload()
+	// Refresh is like Reload for changes that do not affect the connection to the plane, which stays open.
+	Refresh()
 }
 
 // Server serves both sockets and the loopback port.

@@ -39,6 +39,7 @@ func (*fakeAgent) Probe(context.Context) error                  { return nil }
 func (*fakeAgent) Reach(context.Context, wire.OrderReach) error { return nil }
 func (*fakeAgent) CancelOrder(string, time.Time) error          { return nil }
 func (*fakeAgent) PickUpOrders(context.Context, string) string  { return "" }
+func (*fakeAgent) Refresh()                                     {}
 func (*fakeAgent) Reload()                                      {}
 
 func newTestServer(t testing.TB) (*Server, *fakeAgent) {

@@ -192,8 +192,12 @@ func (s *Server) reachAfresh(w http.ResponseWriter, r *http.Request) error {
 	return s.answerStatus(w, nil)
 }
 
-func (s *Server) reload(w http.ResponseWriter, _ *http.Request) error {
-	s.Agent.Reload()
+func (s *Server) reload(w http.ResponseWriter, r *http.Request) error {
+	if r.URL.RequestURI() == wire.PathRefresh {
+		s.Agent.Refresh()
+	} else {
+		s.Agent.Reload()
+	}
 	return s.answerStatus(w, nil)
 }
 

@@ -61,6 +61,8 @@ type Loop struct {
 	// Accepted, if it is not nil, is called with the plane's answer to each accepted check. It must
 	// not block.
 	Accepted func(*wire.CheckAnswer)
+	// Failed, if it is not nil, is called after each check that fails. It must not block.
+	Failed func()
 	// Worked, if it is not nil, is called after the work that follows a check, which reads and may change the
 	// credential files. It may use the disk.
 	Worked func()
@@ -428,6 +430,10 @@ func (l *Loop) check(ctx context.Context, a auth) {
 		wait = l.refusedCertificate(a, err, now)
 	default:
 		wait = l.refusal(a.cred, err, now)
+	}
+
+	if err != nil && l.Failed != nil {
+		l.Failed()
 	}
 
 	l.noteClock(err)

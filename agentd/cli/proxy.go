@@ -21,6 +21,7 @@ import (
 type proxySetOptions struct {
 	proxy proxyflag.Options
 	force bool
+	next  bool
 }
 
 func proxyCommand() *command.Command {
@@ -29,7 +30,7 @@ func proxyCommand() *command.Command {
 		Sub: []*command.Command{
 			{Name: "show", Summary: "print the stored proxy, without its password", Flags: command.JSONFlags(false), Run: inDirs(showProxy)},
 			{Name: "set", Summary: "test a proxy, save it, and start using it immediately",
-				Flags: command.JSONFlags(false).With(set.proxy.Flags()...).With(proxyflag.Force(&set.force)), Run: inDirs(set.run)},
+				Flags: command.JSONFlags(false).With(set.proxy.Flags()...).With(proxyflag.Force(&set.force), proxyflag.Next(&set.next)), Run: inDirs(set.run)},
 			{Name: "detect", Summary: "save the proxy from this login's environment, unless a user chose another setting", Run: inDirs(detectProxy)},
 		}}
 }
@@ -37,7 +38,13 @@ func proxyCommand() *command.Command {
 func showProxy(_ context.Context, c *command.Call, d agentpath.Dirs) error {
 	s, err := proxy.Load(d.Data)
 	doc := proxyDoc(s, d)
-	return c.Show(doc, err, func() error {
+
+	next, nextErr := proxy.LoadNext(d.Data)
+	if next != nil {
+		doc.Next = cmp.Or(next.Address(), proxy.Off)
+	}
+
+	return c.Show(doc, cmp.Or(err, nextErr), func() error {
 		_, err := c.Stdout.Println(doc.Words())
 		return err
 	})
@@ -59,9 +66,17 @@ func (opts *proxySetOptions) run(ctx context.Context, c *command.Call, d agentpa
 	if err := refuseLostChange(ctx, d); err != nil {
 		return err
 	}
-	if err := planProxy(ctx, c, d, choice).store(ctx, opts.force); err != nil {
+
+	plan := planProxy(ctx, c, d, choice)
+	if opts.next {
+		err = plan.prepare(ctx)
+	} else {
+		err = plan.store(ctx, opts.force)
+	}
+	if err != nil {
 		return err
 	}
+
 	return showProxy(ctx, c, d)
 }
 
@@ -162,10 +177,28 @@ func (p proxyPlan) store(ctx context.Context, force bool) error {
 		}
 	}
 
+	if p.asked { // first, so that the agent cannot replace the new setting with the prepared one
+		if err := proxy.ClearNext(p.dirs.Data); err != nil {
+			return err
+		}
+	}
 	if err := p.next.Store(p.dirs.Data); err != nil {
 		return err
 	}
 
 	newLocal(p.dirs.Runtime).call(ctx, "POST", wire.PathReload, nil, nil) // if the agent is down, it reads the file when it starts
+	return nil
+}
+
+// prepare stores the new setting for package proxywatch. It cannot be tested, because it may not work yet.
+func (p proxyPlan) prepare(ctx context.Context) error {
+	if err := p.next.Check(); err != nil {
+		return err
+	}
+	if err := p.next.StoreNext(p.dirs.Data); err != nil {
+		return err
+	}
+
+	newLocal(p.dirs.Runtime).call(ctx, "POST", wire.PathRefresh, nil, nil) // the current setting may be broken already
 	return nil
 }

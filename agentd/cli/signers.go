@@ -159,5 +159,5 @@ func reportSigners(ctx context.Context, c *command.Call, d agentpath.Dirs) error
 // announceSigners makes the agent report its signers to the plane at once. An agent that does not run reports them
 // when it starts.
 func announceSigners(ctx context.Context, d agentpath.Dirs) {
-	newLocal(d.Runtime).call(ctx, "POST", wire.PathReload, nil, nil)
+	newLocal(d.Runtime).call(ctx, "POST", wire.PathRefresh, nil, nil)
 }

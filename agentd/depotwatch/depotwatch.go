@@ -158,15 +158,21 @@ func (w *Watcher) followOutage(ctx context.Context) {
 	}
 }
 
+const consequence = ", so output, file transfers and shells cannot get through"
+
+// RejectedCredentials returns the warning for a proxy that wants another user or password.
+func RejectedCredentials() *wire.Blocker {
+	return &wire.Blocker{
+		Code:     wire.CodeDepotBlocked,
+		Severity: wire.SeverityWarn,
+		Detail:   "the machine's proxy rejects its credentials" + consequence,
+		Remedy:   "check-ins may stop soon too; put the proxy's URL with the new password in FILE, and run: fleet proxy set MACHINE --or-order --repair --proxy-file FILE",
+	}
+}
+
 func warningFor(at depot.Location, err error) *wire.Blocker {
-	const consequence = ", so output, file transfers and shells cannot get through"
 	if depot.ProxyRejectsCredentials(err) {
-		return &wire.Blocker{
-			Code:     wire.CodeDepotBlocked,
-			Severity: wire.SeverityWarn,
-			Detail:   "the machine's proxy rejects its credentials" + consequence,
-			Remedy:   "check-ins may stop soon too; put the proxy's URL with the new password in FILE, and run: fleet proxy set MACHINE --or-order --repair --proxy-file FILE",
-		}
+		return RejectedCredentials()
 	}
 
 	port := "443"

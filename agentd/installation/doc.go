@@ -13,6 +13,7 @@
 //   - `signers`: keys whose signatures the machine accepts for orders, a new URL and new roots.
 //   - `receipt`: lets the plane notice that its store has gone back in time.
 //   - `proxy.json`: the proxy, with its password.
+//   - `proxy-next.json`: the proxy that takes over when that one stops working.
 //   - `team-chain`: the signed member lists of the machine's team, and the keys that members have added.
 //   - `team-list`: the number and the former keys of the latest member list of each team.
 //   - `removed-signers`: when each key was last removed or narrowed, so that an older order cannot undo that.

@@ -10,6 +10,7 @@ import (
 
 	"fleet.example/fleet/contrib/test/fakeproxy"
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestMachineSurvivesNetworkChanges(t *testing.T) {
@@ -27,6 +28,7 @@ func TestMachineSurvivesNetworkChanges(t *testing.T) {
 	via := fakeproxy.Start(t, "http", w.lab.PlaneAddr())
 	w.relaysThroughServiceProxy(h, via)
 	w.repairsProxyPassword(via)
+	w.preparesProxyPassword(h, via)
 }
 
 func (w *world) relaysThroughServiceProxy(h *lab.Host, via *fakeproxy.Proxy) {
@@ -62,6 +64,37 @@ func (w *world) repairsProxyPassword(via *fakeproxy.Proxy) {
 		w.t.Errorf("the earlier change ran after the repair: %s", said.String())
 	}
 	w.must("fleet", "order", "wait", "menu")
+}
+
+// preparesProxyPassword sends changes through the last open tunnel, and then restarts the agent with only the next
+// setting to rely on.
+func (w *world) preparesProxyPassword(h *lab.Host, via *fakeproxy.Proxy) {
+	set := func(url string, flags ...string) {
+		args := append([]string{"proxy", "set", "kiosk", "--or-order", "--proxy-file", "-"}, flags...)
+		if r := w.input(url, "fleet", args...); r.exit != 0 {
+			w.t.Fatalf("got %s, want exit 0", r)
+		}
+	}
+	const agentd = dataGlob + "/current/agentd"
+
+	w.awaitCheck("kiosk")
+	spring := via.ChangePassword("spring")
+	summer := strings.Replace(spring, "spring", "summer", 1)
+	_, colleague := w.newKey("mo")
+	w.sh(h, "dana", "echo "+quote(colleague)+" | "+agentd+" signers add")
+	w.sh(h, "dana", "echo "+quote(summer)+" | "+agentd+" proxy set --next --proxy-file - | grep 'next setting'")
+	w.awaitCheck("kiosk")
+	w.showsSoon("rejects its credentials", "show", "kiosk")
+
+	set(spring, "--repair")
+	w.nothing(h, "dana", agentd+" proxy show | grep 'next setting'")
+	w.awaitNoBlocker("kiosk", wire.CodeDepotBlocked)
+
+	set(summer, "--next")
+	via.ChangePassword("summer")
+	w.sh(h, "root", "systemctl restart user@$(id -u dana)")
+	w.nothing(h, "dana", "grep -L summer "+dataGlob+"/proxy.json")
+	w.prints("back", "run", "kiosk", "--", "echo", "back")
 }
 
 func TestMachineWorksBehindNarrowPath(t *testing.T) {

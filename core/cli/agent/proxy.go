@@ -10,6 +10,8 @@ import (
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/client/proxy/proxyflag"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/install"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
@@ -55,6 +57,7 @@ func runProxyShow(ctx context.Context, e *installenv.Env, c *factory.Call) error
 type proxySetOptions struct {
 	proxy   proxyflag.Options
 	force   bool
+	next    bool
 	repair  bool
 	orOrder agentmaint.Options
 }
@@ -69,18 +72,27 @@ func proxySetCommand(b installenv.Build) *command.Command {
 		Help: `Each machine tests the new setting first, and keeps the old one if the plane does not respond.
 The agent switches to the new setting immediately. Sessions continue.
 
+For an announced change, add --next. The agent tries that setting when the current proxy rejects
+its credentials or is unreachable, and switches if it reaches the plane. Setting a proxy without
+--next clears it.
+
 An order waits for earlier orders, because one of them may install the new proxy. If the old
 setting no longer works, add --repair. The change then runs at the next check-in, even beside a
 stuck download, and cancels the proxy changes that are still waiting.
 
 ` + agentmaint.Help,
-		Max:   -1,
-		Flags: slices.Concat(command.JSONFlags(true), opts.proxy.Flags().With(proxyflag.Force(&opts.force), repair), proxySpec.Flags(), opts.orOrder.Flags()),
-		Run:   factory.Run(installenv.With(b, opts.run)),
+		Max: -1,
+		Flags: slices.Concat(command.JSONFlags(true), opts.proxy.Flags().With(proxyflag.Force(&opts.force), proxyflag.Next(&opts.next), repair),
+			proxySpec.Flags(), opts.orOrder.Flags()),
+		Run: factory.Run(installenv.With(b, opts.run)),
 	}
 }
 
 func (opts *proxySetOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
+	if opts.next && opts.repair {
+		return fault.Usagef("cannot use --next with --repair")
+	}
+
 	choice, err := opts.proxy.Read(c.Call, true)
 	if err != nil {
 		return err
@@ -89,6 +101,10 @@ func (opts *proxySetOptions) run(ctx context.Context, e *installenv.Env, c *fact
 	if opts.force {
 		args = append(args, "--force")
 	}
+	if opts.next {
+		args = append(args, "--next")
+	}
+
 	sel, err := opts.orOrder.Parse(c.Call, proxySpec)
 	if err != nil {
 		return err
@@ -98,12 +114,12 @@ func (opts *proxySetOptions) run(ctx context.Context, e *installenv.Env, c *fact
 		return err
 	}
 
-	change := proxyCall{installer: installer, args: args, input: input}
+	change := proxyCall{installer: installer, args: args, input: input, next: opts.next}
 	opts.orOrder.Batch = newProxyBatchID()
 	if opts.repair {
 		change.repair = newProxyRepair(c, opts.orOrder.Batch)
 		defer change.repair.close()
-	} else {
+	} else if !opts.next {
 		opts.orOrder.TurnHint = "if that work is stuck on the old proxy, run this command again with --repair"
 	}
 	return opts.orOrder.Run(ctx, c, sel, change)
@@ -114,10 +130,15 @@ type proxyCall struct {
 	installer *install.Env
 	args      []string
 	input     []byte
+	next      bool
 	repair    *proxyRepair // nil without --repair
 }
 
 func (p proxyCall) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
+	if p.next && !slices.Contains(agent.Answers, wire.FeatureNextProxy) { // an older plane does not pass the feature on
+		return agentmaint.Order{}, tooold.Agent("", "for --next").WithHint("upgrade the server first, then the agent with fleet update")
+	}
+
 	order := agentmaint.AgentdOrder(p.args...)
 	order.Input = p.input
 	if p.repair == nil {

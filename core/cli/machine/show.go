@@ -225,8 +225,10 @@ func describeMachine(c *factory.Call, m wire.Machine) error {
 	if at := m.Agent.CheckURL; at != "" {
 		row("checks", "sent to %s, according to the machine", at)
 	}
-	if m.Agent.Proxy {
+	if m.Agent.Proxy && c.Factory.HostOf(m.ID) != "" {
 		row("proxy", "in use; for its address, run: fleet proxy show %s", m.ID)
+	} else if m.Agent.Proxy { // that command needs SSH
+		row("proxy", "in use")
 	}
 	if n := m.Orders; n.Waiting+n.Running > 0 {
 		row("orders", "%d waiting, %d running", n.Waiting, n.Running)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 
 	"fleet.example/fleet/core/secret"
@@ -14,6 +15,9 @@ import (
 // File names the file in the agent's data directory that holds the proxy setting.
 const File = "proxy.json"
 
+// nextFile holds the setting that takes over when the current one stops working.
+const nextFile = "proxy-next.json"
+
 type file struct {
 	URL     string `json:"url"`
 	NoProxy string `json:"no_proxy"`
@@ -21,8 +25,13 @@ type file struct {
 }
 
 // Load reads the proxy setting from the agent's data directory. It returns nil if none is stored.
-func Load(data string) (*Setting, error) {
-	b, err := durable.ReadPrivate(filepath.Join(data, File), 16*MaxText)
+func Load(data string) (*Setting, error) { return load(data, File) }
+
+// LoadNext is like Load for the setting of StoreNext.
+func LoadNext(data string) (*Setting, error) { return load(data, nextFile) }
+
+func load(data, name string) (*Setting, error) {
+	b, err := durable.ReadPrivate(filepath.Join(data, name), 16*MaxText)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -34,17 +43,41 @@ func Load(data string) (*Setting, error) {
 	err = json.Unmarshal(b, &f)
 	s := &Setting{secret.Of(f.URL), f.NoProxy, f.Chosen}
 	if err != nil || s.Check() != nil {
-		return nil, fmt.Errorf("cannot read the proxy setting: %s is damaged", File)
+		return nil, fmt.Errorf("cannot read the proxy setting: %s is damaged", name)
 	}
 
 	return s, nil
 }
 
 // Store writes the proxy setting to the agent's data directory, replacing any previous one.
-func (s Setting) Store(data string) error {
+func (s Setting) Store(data string) error { return s.store(data, File) }
+
+// StoreNext is like Store, but only prepares the setting for AdoptNext.
+func (s Setting) StoreNext(data string) error { return s.store(data, nextFile) }
+
+// ClearNext removes the setting of StoreNext, if there is one.
+func ClearNext(data string) error { return durable.Remove(filepath.Join(data, nextFile)) }
+
+// AdoptNext atomically makes s the current setting, unless it is no longer the next one.
+func (s Setting) AdoptNext(data string) error {
+	next, err := LoadNext(data)
+	if err != nil {
+		return err
+	}
+	if next == nil || next.URL.Digest() != s.URL.Digest() || next.NoProxy != s.NoProxy {
+		return errors.New("the next proxy setting has changed")
+	}
+
+	if err := os.Rename(filepath.Join(data, nextFile), filepath.Join(data, File)); err != nil {
+		return err
+	}
+	return durable.SyncDir(data)
+}
+
+func (s Setting) store(data, name string) error {
 	b, err := json.Marshal(file{s.URL.Reveal(), s.NoProxy, s.Chosen})
 	if err == nil {
-		err = durable.WriteFile(filepath.Join(data, File), append(b, '\n'), 0o600)
+		err = durable.WriteFile(filepath.Join(data, name), append(b, '\n'), 0o600)
 	}
 	if err != nil {
 		return fmt.Errorf("cannot store the proxy setting: %w", err)

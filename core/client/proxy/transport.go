@@ -105,9 +105,14 @@ func handshake(ctx context.Context, conn net.Conn, name, planeRoots string) (net
 // refusal is the error for a rejected CONNECT request. Its value is the proxy's HTTP status code.
 type refusal int
 
+// wantsCredentials includes status 401, which tinyproxy sends for a wrong password.
+func (r refusal) wantsCredentials() bool {
+	return r == http.StatusProxyAuthRequired || r == http.StatusUnauthorized
+}
+
 func (r refusal) Error() string {
-	if r == http.StatusProxyAuthRequired {
-		return "the proxy requires a valid user and password (status 407)"
+	if r.wantsCredentials() {
+		return fmt.Sprintf("the proxy requires a valid user and password (status %d)", int(r))
 	}
 	return fmt.Sprintf("the proxy did not connect to the server (status %d)", int(r))
 }
@@ -124,8 +129,12 @@ func Forbids(err error) bool {
 // RejectsCredentials reports whether err says that the proxy wants a different user or password.
 func RejectsCredentials(err error) bool {
 	if r, ok := errors.AsType[refusal](err); ok {
-		return r == http.StatusProxyAuthRequired
+		return r.wantsCredentials()
 	}
+	if failure, ok := errors.AsType[connectError](err); ok {
+		return failure.rejectsCredentials
+	}
+
 	op, ok := errors.AsType[*net.OpError](err)
 	return ok && strings.HasPrefix(op.Op, "socks") && strings.Contains(op.Err.Error(), "authentication")
 }
@@ -160,5 +169,19 @@ func Failure(err error) error {
 		why = "timed out waiting for a response"
 	}
 
-	return errors.New("cannot connect to the proxy: " + why)
+	return connectError{why, RejectsCredentials(err)}
+}
+
+// connectError is a failure to connect or log in to the proxy.
+type connectError struct {
+	why                string
+	rejectsCredentials bool
+}
+
+func (e connectError) Error() string { return "cannot connect to the proxy: " + e.why }
+
+// IsUnusable reports whether a result of Failure says that the proxy is unreachable or rejects its credentials. It is
+// false if an HTTP proxy works, but does not connect to the server.
+func IsUnusable(err error) bool {
+	return RejectsCredentials(err) || errors.Is(err, errSilent) || errors.As(err, new(connectError))
 }

@@ -21,6 +21,8 @@ const (
 
 	PathTokens = "/v1/tokens" // POST TokenMint; served only on the agent's second socket, mint.sock
 	PathReload = "/v1/reload" // reads the credential files again; served only on mint.sock
+	// PathRefresh is PathReload without reconnecting to the plane. Older agents ignore the parameter.
+	PathRefresh = PathReload + "?reconnect=false"
 )
 
 // HeaderAfter is a response header for PathLogs. It confirms that the agent applied the "after" query

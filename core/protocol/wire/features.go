@@ -51,6 +51,8 @@ const (
 	// FeatureUpdateNow means that an agent has agentd update --now, or that a plane keeps other orders away from an update
 	// without Order.Alone.
 	FeatureUpdateNow = "update_now"
+	// FeatureNextProxy means that an agent has agentd proxy set --next.
+	FeatureNextProxy = "next_proxy"
 )
 
 // featureUse says which programs of this version have a feature, and how they negotiate it.
@@ -94,6 +96,7 @@ var features = []struct {
 	{FeatureBases, inPlane | inAllReplicas},
 	{FeatureSwaps, inPlane | inAllReplicas},
 	{FeatureUpdateNow, inAgent | inPlane | inAllReplicas},
+	{FeatureNextProxy, inAgent},
 }
 
 // These lists come from the table. Nobody may change them.

@@ -10,10 +10,19 @@ type Proxy struct {
 	URL     string `json:"url"`      // the proxy's URL without user and password; empty for a direct connection
 	NoProxy string `json:"no_proxy"` // the hosts that the machine reaches directly
 	Used    bool   `json:"used"`     // requests for the plane's URL go through the proxy
+	// Next is like URL for the setting of proxy set --next, with "off" for a direct connection.
+	Next string `json:"next,omitempty"`
 }
 
 // Words describes the setting in one line.
 func (p Proxy) Words() string {
+	if p.Next != "" {
+		return p.currentWords() + "; next setting: " + p.Next
+	}
+	return p.currentWords()
+}
+
+func (p Proxy) currentWords() string {
 	switch {
 	case !p.Stored:
 		return "no proxy is stored"

@@ -39,6 +39,11 @@ func Force(into *bool) command.Flag {
 	return command.Bool(into, "force", "store the setting even if the plane does not respond")
 }
 
+// Next returns the --next flag.
+func Next(into *bool) command.Flag {
+	return command.Bool(into, "next", "store the setting untested, and switch to it when the current one stops working")
+}
+
 // Read parses the proxy flags. If "required" is true, it is an error to omit them.
 func (o *Options) Read(c *command.Call, required bool) (choice proxy.Choice, err error) {
 	text := o.url

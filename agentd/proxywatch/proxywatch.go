@@ -1,0 +1,137 @@
+// Package proxywatch notices that a machine's proxy setting has stopped working, and switches to a prepared one.
+//
+// # Invariants
+//
+//   - The watcher tries the next setting only after a new connection has shown that the current proxy is unreachable or
+//     rejects its credentials. On a machine without a proxy, any failure to reach the plane counts.
+//   - It adopts the next setting only after reaching the plane with it.
+//   - It sends nothing until it is told of a failure, and then backs off. It never touches the check-ins' connection,
+//     which may be the last one that the proxy accepted.
+package proxywatch
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/core/client/proxy"
+)
+
+// The pause between tests doubles within these limits. A proxy may lock an account after too many failed logins.
+const (
+	shortestPause = 15 * time.Second
+	longestPause  = 30 * time.Minute
+)
+
+// Watcher tests the proxy settings. After Init, it is safe for concurrent use, and only Run blocks.
+type Watcher struct {
+	Data string // the agent's data directory
+	// Current returns the setting in use, and whether it sends the plane's requests through a proxy.
+	Current func() (_ proxy.Setting, usesProxy bool)
+	// Reach opens a new connection to the plane. It must have its own deadline.
+	Reach func(context.Context, proxy.Setting) error
+	// Changed is called when the result of IsRejected changes, and Adopted when the next setting has become the stored one.
+	Changed, Adopted func()
+	Log              hclog.Logger
+
+	failed, reset     chan struct{}
+	suspect, rejected atomic.Bool
+}
+
+// Init must be called before any other method.
+func (w *Watcher) Init() {
+	w.failed = make(chan struct{}, 1)
+	w.reset = make(chan struct{}, 1)
+}
+
+// IsRejected reports whether the proxy rejected its credentials in the last test.
+func (w *Watcher) IsRejected() bool { return w.rejected.Load() }
+
+// Failed reports a failure that the user hears about anyway. It leads to a test only if there is a next setting.
+func (w *Watcher) Failed() { signal(w.failed) }
+
+// Suspect is like Failed, but also leads to a test without a next setting.
+func (w *Watcher) Suspect() {
+	w.suspect.Store(true)
+	signal(w.failed)
+}
+
+// Reset is like Failed, and skips the current pause. Call it when either setting may have changed.
+func (w *Watcher) Reset() { signal(w.reset) }
+
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// Run makes the tests until ctx ends.
+func (w *Watcher) Run(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-w.failed:
+		case <-w.reset:
+		}
+
+		for pause, again := shortestPause, true; again; pause = min(2*pause, longestPause) {
+			if again = w.test(ctx); !again {
+				pause = shortestPause // a failure that is not the proxy's fault must not cause a stream of tests
+			}
+
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(pause):
+			case <-w.reset:
+				again = true
+			}
+		}
+	}
+}
+
+// test reports whether another test is needed.
+func (w *Watcher) test(ctx context.Context) (again bool) {
+	next, err := proxy.LoadNext(w.Data)
+	if err != nil {
+		w.Log.Warn("the next proxy setting is ignored", "error", err)
+	}
+
+	current, usesProxy := w.Current()
+	isSuspect := w.suspect.Swap(false) && usesProxy
+	if next == nil && !isSuspect && !w.IsRejected() {
+		return false
+	}
+
+	err = w.Reach(ctx, current)
+	isBroken := proxy.IsUnusable(err) || (err != nil && !usesProxy)
+	if isBroken && next != nil && w.adopt(ctx, *next) {
+		err = nil
+	}
+
+	rejected := proxy.RejectsCredentials(err)
+	if w.rejected.Swap(rejected) != rejected {
+		w.Changed()
+	}
+
+	return rejected || (err != nil && next != nil)
+}
+
+func (w *Watcher) adopt(ctx context.Context, next proxy.Setting) bool {
+	err := w.Reach(ctx, next)
+	if err == nil {
+		err = next.AdoptNext(w.Data)
+	}
+	if err != nil {
+		w.Log.Warn("cannot switch to the next proxy setting", "error", err)
+		return false
+	}
+
+	w.Log.Info("switched to the next proxy setting")
+	w.Adopted()
+	return true
+}

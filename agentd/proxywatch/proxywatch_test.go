@@ -1,0 +1,90 @@
+package proxywatch
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/core/client/proxy"
+	"fleet.example/fleet/core/secret"
+)
+
+// status returns the error for a proxy's response to CONNECT.
+func status(code int) error {
+	transport := proxy.Setting{URL: secret.Of("http://127.0.0.1:1")}.Apply(new(http.Transport), "")
+	return proxy.Failure(transport.OnProxyConnectResponse(context.Background(), nil, nil, &http.Response{StatusCode: code}))
+}
+
+func TestWatcherSwitchesOnlyFromBrokenToWorkingSetting(t *testing.T) {
+	down := proxy.Failure(&net.OpError{Op: "proxyconnect", Err: syscall.ECONNREFUSED})
+	socksLogin := proxy.Failure(&net.OpError{Op: "socks connect", Err: errors.New("username/password authentication failed")})
+	type outcome struct {
+		current, next     int // connections in an hour
+		adopted, rejected bool
+	}
+
+	for _, c := range []struct {
+		name                    string
+		current, next           error
+		noNext, direct, suspect bool
+		want                    outcome
+	}{
+		{name: "the proxy works", want: outcome{current: 1}},
+		{name: "new password", current: status(407), want: outcome{1, 1, true, false}},
+		{name: "new password at tinyproxy", current: status(401), want: outcome{1, 1, true, false}},
+		{name: "retired proxy", current: down, want: outcome{1, 1, true, false}},
+		{name: "first proxy", direct: true, current: syscall.ECONNREFUSED, want: outcome{1, 1, true, false}},
+		{name: "the plane is down", current: status(503), want: outcome{current: 8}},
+		{name: "the plane is forbidden", current: status(403), want: outcome{current: 8}},
+		{name: "mistyped next password", current: status(407), next: status(407), want: outcome{8, 8, false, true}},
+		{name: "offline", current: down, next: down, want: outcome{8, 8, false, false}},
+		{name: "failed check-in without a next setting", noNext: true, current: status(407)},
+		{name: "failed verification", noNext: true, suspect: true, current: status(407), want: outcome{current: 8, rejected: true}},
+		{name: "failed verification with SOCKS", noNext: true, suspect: true, current: socksLogin, want: outcome{current: 8, rejected: true}},
+		{name: "verification that broke the network", noNext: true, suspect: true, current: down, want: outcome{current: 1}},
+		{name: "failed verification without a proxy", noNext: true, suspect: true, direct: true, current: syscall.ECONNREFUSED},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var got outcome
+				w := &Watcher{Data: t.TempDir(), Log: hclog.NewNullLogger(), Changed: func() {}, Adopted: func() { got.adopted = true }}
+				w.Current = func() (proxy.Setting, bool) { return proxy.Setting{}, !c.direct }
+				w.Reach = func(_ context.Context, s proxy.Setting) error {
+					if s.Chosen {
+						got.next++
+						return c.next
+					}
+					got.current++
+					return c.current
+				}
+				w.Init()
+
+				if !c.noNext {
+					if err := (proxy.Setting{Chosen: true}).StoreNext(w.Data); err != nil {
+						t.Fatal(err)
+					}
+				}
+				w.Failed()
+				if c.suspect {
+					w.Suspect()
+				}
+
+				ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+				defer cancel()
+				w.Run(ctx)
+
+				got.rejected = w.IsRejected()
+				if stored, _ := proxy.Load(w.Data); got != c.want || (stored != nil) != c.want.adopted {
+					t.Errorf("got %+v and the stored setting %v, want %+v", got, stored, c.want)
+				}
+			})
+		})
+	}
+}
