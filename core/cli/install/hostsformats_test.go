@@ -109,8 +109,10 @@ ignoring these inventory variables: ansible_password
 	}
 
 	const static = `{"all": {"children": {"web": {"hosts": {"web1": {"ansible_host": "10.0.0.5"}}}}}}`
-	if got, want := hostsIn(t, "hosts.json", []byte(static)), "10.0.0.5 web1 group.web=yes\n"; got != want {
-		t.Errorf("a static JSON inventory: got %q, want %q", got, want)
+	for _, name := range []string{"hosts.json", "HOSTS.JSON"} {
+		if got, want := hostsIn(t, name, []byte(static)), "10.0.0.5 web1 group.web=yes\n"; got != want {
+			t.Errorf("the static inventory %s: got %q, want %q", name, got, want)
+		}
 	}
 }
 

@@ -62,15 +62,15 @@ func readInventory(ctx context.Context, c *command.Call, base install.Options, f
 			WithHint("convert it on a host that has Ansible, and pass the result to fleet: ansible-inventory -i FILE --list >hosts.json")
 	}
 
-	text, err := runAnsible(ctx, c, program, "--list", "--inventory="+file)
+	text, err := runAnsible(ctx, c, acceptExtension(file), program, "--list", "--inventory="+file)
 	if err != nil {
 		return nil, fault.Usagef("ansible-inventory cannot read %s: %s", file, err)
 	}
 
 	config := filepath.Join(filepath.Dir(program), "ansible-config")
-	settings, err := runAnsible(ctx, c, config, "dump", "--only-changed", "--type=all")
+	settings, err := runAnsible(ctx, c, nil, config, "dump", "--only-changed", "--type=all")
 	if err != nil { // Ansible before 2.12 has no --type
-		settings, err = runAnsible(ctx, c, config, "dump", "--only-changed")
+		settings, err = runAnsible(ctx, c, nil, config, "dump", "--only-changed")
 	}
 	if err != nil {
 		return nil, fault.Usagef("cannot determine which account Ansible uses, because ansible-config failed: %s", err)
@@ -79,8 +79,18 @@ func readInventory(ctx context.Context, c *command.Call, base install.Options, f
 	return parseInventory(c, base, text, parseAnsibleDefaults(settings))
 }
 
+// acceptExtension returns the environment in which Ansible reads a file such as HOSTS.JSON. By default, it accepts these
+// extensions only in lower case.
+func acceptExtension(file string) []string {
+	ext := filepath.Ext(file)
+	if lower := strings.ToLower(ext); lower != ext && slices.Contains([]string{".json", ".yaml", ".yml"}, lower) {
+		return []string{"ANSIBLE_INVENTORY_PLUGIN_EXTS=" + ext}
+	}
+	return nil
+}
+
 // runAnsible returns the output of one of Ansible's programs.
-func runAnsible(ctx context.Context, c *command.Call, program string, args ...string) ([]byte, error) {
+func runAnsible(ctx context.Context, c *command.Call, env []string, program string, args ...string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, inventoryWithin)
 	defer cancel()
 
@@ -88,6 +98,7 @@ func runAnsible(ctx context.Context, c *command.Call, program string, args ...st
 	// Otherwise Ansible only warns about a source that it cannot parse, and lists the rest.
 	cmd.Env = append(cmd.Environ(), "ANSIBLE_INVENTORY_ANY_UNPARSED_IS_FAILED=true", "ANSIBLE_NOCOLOR=true", "PAGER=cat", "ANSIBLE_PAGER=cat")
 	cmd.Env = append(cmd.Env, "LC_ALL="+utf8Locale()) // Ansible refuses to start with any other encoding
+	cmd.Env = append(cmd.Env, env...)
 	cmd.Stderr = c.Stderr.Lines()
 	cmd.WaitDelay = time.Second
 
