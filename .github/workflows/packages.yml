@@ -61,6 +61,7 @@ jobs:
           ssh-keygen -q -Y sign -n fleet-packages -f "$RUNNER_TEMP/key" SHA256SUMS
         env:
           FLEET_RELEASE_KEY: ${{ secrets.FLEET_RELEASE_KEY }}
-      - run: gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes dist/*
+      - run: gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes --prerelease="$PRERELEASE" dist/*
         env:
+          PRERELEASE: ${{ contains(github.ref_name, '-') }} # as in v1.0.0-rc1
           GH_TOKEN: ${{ github.token }}
