@@ -39,16 +39,9 @@ func TestUpgradeGuideWorksOnFleetInUse(t *testing.T) { // R4, R42
 		}
 		return slices.Concat(strings.Fields(line)[1:], more)
 	}
-	deskNow := []string{"update", "desk", "--or-order", "--now"}
 	version := strings.Fields(w.must("planed", "version"))[1]
 
-	if released.Latest == released.Tenth { // the last release without --now
-		w.fails(fault.Refused, "the plane is too old for --now", deskNow...)
-	}
 	w.shows("upgraded the server", append(setup, "--upgrade")...)
-	if released.Latest == released.Tenth {
-		w.fails(fault.Refused, "the agent is too old for --now", deskNow...)
-	}
 
 	updateAll := fromGuide("fleet update --all --or-order --canary 1", "--test-stay-up", "1s")
 	w.fails(fault.Partial, "1 not begun", updateAll...) // box is the canary, and its shell defers the update

@@ -34,6 +34,7 @@ var All = []Release{
 	{Commit: "4ec64fa6cede404c89e7c433f57d65c34d7380dd", Version: "0.1.0-2562-g4ec64fa6"},
 	{Commit: "67bbeeeb12c6f1ba1b540d63d7cd8cfd0a6e23cf", Version: "0.1.0-2740-g67bbeeeb"},
 	{Commit: "86920207332713fbe10bad874e2d624d43a08a12", Version: "0.1.0-2906-g869202073"},
+	{Commit: "63276ca7dd365a8dfae4889e41a55f93de7c53c3", Version: "0.1.0-2994-g63276ca7d"},
 }
 
 var (
@@ -57,6 +58,8 @@ var (
 	Ninth = All[8]
 	// Tenth adds former releases and depot ports.
 	Tenth = All[9]
+	// Eleventh adds slot markers.
+	Eleventh = All[10]
 	// Latest is the release from which most people upgrade.
 	Latest = All[len(All)-1]
 )
