@@ -18,7 +18,8 @@
 //     the machine does not list it in its next claim. The machine's journal makes sure that the
 //     order runs only once (R38).
 //   - An order whose start the machine has reported is never handed out again, because a disk can forget the journal.
-//     If the machine does not list such an order, it ends as interrupted, with wire.OrderForgotten. An order with phases
+//     If the machine does not list such an order, the plane asks for its result. If the machine has none, or its agent is
+//     too old to answer, the order ends as interrupted, with wire.OrderForgotten. An order with phases
 //     is in the journal across boots, and is therefore listed. Only the machine can take its report back.
 //   - The plane can be wrong about how an order ended, for example after a restore from a backup. A
 //     report from the machine then corrects the outcome (see Order.final).

@@ -294,7 +294,12 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 	}
 
 	state, code := r.State, ""
+	answersRecall := state == wire.OrderRefused && r.Claim == 0 && (r.Code == wire.OrderJournalLost || r.Code == wire.OrderNotRun)
 	switch {
+	case answersRecall && o.State == wire.OrderRunning:
+		state, code = wire.OrderInterrupted, wire.OrderForgotten
+	case answersRecall && o.Code == wire.OrderForgotten:
+		return false, nil // a duplicate
 	case state == wire.OrderRefused && r.Code == wire.OrderJournalLost && o.MayHaveRun():
 		return false, nil // the machine does not know either
 	case state == wire.OrderRefused && r.Code == wire.OrderNotRun && o.StartedAt.IsZero():

@@ -135,6 +135,8 @@ func (s *Ledger) tidy(t *tx, e *order.Entry, c order.Claim, now time.Time) (chan
 	switch {
 	case e.Expired(now):
 		events = o.Expire(now)
+	case o.State == wire.OrderRunning && c.Lacks(e) && c.Recalls:
+		return false, nil // see recallRunning
 	case o.State == wire.OrderRunning && c.Lacks(e):
 		events = o.End(wire.OrderForgotten, "plane", now)
 	case e.Closed && (lost || !e.Claimed):
@@ -187,6 +189,13 @@ func (s *Ledger) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c o
 		return err
 	}
 
+	if out.Recalls, err = t.recallRunning(queue, c); err != nil {
+		return err
+	}
+	for _, asked := range out.Recalls { // an order that has started is never handed out again
+		c.Have = append(slices.Clip(c.Have), asked.ID)
+	}
+
 	for _, e := range order.Remember(queue, c, req.At) {
 		t.putTerms(e.Number, e.Terms)
 	}
@@ -221,10 +230,12 @@ func (s *Ledger) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c o
 		return err
 	}
 
-	var dropped bool
-	if out.Recalls, dropped, err = t.recalls(r.ID, c); err != nil {
+	voided, dropped, err := t.recalls(r.ID, c)
+	if err != nil {
 		return err
 	}
+	out.Recalls = append(out.Recalls, voided...)
+	out.Recalls = out.Recalls[:min(len(out.Recalls), wire.MaxRecalls)]
 
 	out.NeedsReceipt = dropped
 	if !changed && !acknowledged && !dropped {

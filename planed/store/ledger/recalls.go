@@ -53,7 +53,7 @@ func (t *tx) recalls(machine string, c order.Claim) (asked []wire.OrderRecall, d
 	for _, o := range orders {
 		if c.Recalls && o.MayHaveRun() {
 			open[o.Number] = true
-			asked = append(asked, wire.OrderRecall{ID: o.ID, SubmittedAt: wire.Time{Time: o.SubmittedAt}, ExpiresAt: wire.Time{Time: o.ExpiresAt}})
+			asked = append(asked, recallOf(o))
 		}
 	}
 
@@ -64,4 +64,29 @@ func (t *tx) recalls(machine string, c order.Claim) (asked []wire.OrderRecall, d
 	}
 
 	return asked, len(asked) < len(numbers), err
+}
+
+// recallRunning returns a question for each running order that the claim does not list. The machine may have finished it,
+// and a rollback of the store may have lost the result. The order stays running until the machine answers, so that its batch
+// does not fail meanwhile. If the agent cannot answer, tidy has already ended the order.
+func (t *tx) recallRunning(queue []order.Entry, c order.Claim) (asked []wire.OrderRecall, _ error) {
+	for i := range queue {
+		if !c.Lacks(&queue[i]) {
+			continue
+		}
+
+		o, err := orderAt(t, SeqKey(queue[i].Number))
+		if err != nil {
+			return nil, err
+		}
+		if o.State == wire.OrderRunning {
+			asked = append(asked, recallOf(o))
+		}
+	}
+
+	return asked, nil
+}
+
+func recallOf(o *order.Order) wire.OrderRecall {
+	return wire.OrderRecall{ID: o.ID, SubmittedAt: wire.Time{Time: o.SubmittedAt}, ExpiresAt: wire.Time{Time: o.ExpiresAt}}
 }

@@ -53,6 +53,7 @@ func runBatches(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"InteractiveBatchInvitesLonger", interactiveBatchInvitesLonger},
 		{"SmallBatchInvitesMachine", smallBatchInvitesMachine},
 		{"MachineThatWaitsLongOnlyChecks", machineThatWaitsLongOnlyChecks},
+		{"MachineIsAskedBeforeRunningOrderIsForgotten", machineIsAskedBeforeRunningOrderIsForgotten},
 		{"CancelledOrderCausesOneClaim", cancelledOrderCausesOneClaim},
 		{"OrderOutsideItsWindowIsOutOfTheWay", orderOutsideItsWindowIsOutOfTheWay},
 		{"OrderForLaterIsAnnouncedInItsLastMinute", orderForLaterIsAnnouncedInItsLastMinute},

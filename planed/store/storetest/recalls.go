@@ -81,3 +81,41 @@ func cancelledOrderCausesOneClaim(t *testing.T, f Fixture) { // R45, R55
 
 	clean(t, r.s)
 }
+
+func machineIsAskedBeforeRunningOrderIsForgotten(t *testing.T, f Fixture) { // R38, R55
+	r := newRollout(t, f, 3, wire.Pacing{})
+	for i, c := range []struct {
+		answer wire.OrderReport
+		want   string
+	}{
+		{wire.OrderReport{State: wire.OrderDone, Exit: new(0)}, "done "},
+		{wire.OrderReport{State: wire.OrderRefused, Code: wire.OrderJournalLost}, "interrupted forgotten"},
+		{wire.OrderReport{State: wire.OrderRefused, Code: wire.OrderNotRun}, "interrupted forgotten"},
+	} {
+		b := r.boxes[i]
+		is := func(want string) {
+			t.Helper()
+			o := r.orders(store.OrderFilter{Machine: b.ID}, Owner)[0]
+			if got := o.State + " " + o.Code; got != want {
+				t.Errorf("machine %d: the order is %q, want %q", i, got, want)
+			}
+		}
+		r.single(b, "job", Owner, func(*wire.OrderSubmission) {})
+		r.gets(b, "job")
+		r.report(b, "job", &wire.OrderReport{State: wire.OrderRunning})
+
+		for range 2 { // the plane's first response is lost
+			if offer := r.offer(b, order.Claim{Idle: true, Recalls: true}); offer.Order != nil || len(offer.Recalls) != 1 {
+				t.Fatalf("machine %d gets %+v, want only a question", i, offer)
+			}
+			is("running ")
+		}
+
+		for range 2 {
+			r.report(b, "job", &c.answer)
+			is(c.want)
+		}
+	}
+
+	clean(t, r.s)
+}
