@@ -347,6 +347,10 @@ func printLosses(r *restore.Report, line func(subject, format string, args ...an
 				l.Machine, l.Name, l.Why)
 		}
 
+		for _, words := range describeUnfinished(p.Unfinished) {
+			line("lost order", "%s", words)
+		}
+
 		for _, u := range p.Undone {
 			line("undone", "%s", describeUndone(u))
 		}

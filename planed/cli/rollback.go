@@ -1,9 +1,12 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
+	"slices"
+	"strings"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
@@ -29,9 +32,9 @@ As planed restore does, this replays the lost removals, locks and cancellations 
 the audit log, and requests undone rotations again. By default, it uses the file that
 serve --audit-sink set aside on this host.
 
-It then cancels the held orders, and invalidates all sessions and
-invitations. The plane can keep running. If you find a more complete log later, run the command
-again with --replay-audit.`,
+It then cancels the held orders, lists the lost orders that never ended, and invalidates all
+sessions and invitations. The plane can keep running. If you find a more complete log later, run
+the command again with --replay-audit.`,
 		Flags: append(command.JSONFlags(false), dataFlag(),
 			command.String(&opts.replayAudit, "replay-audit", "", "read the audit log from before the rollback from `FILE`"),
 			command.Bool(&opts.acceptLostDeletions, "accept-lost-deletions", "recover without a copy of the audit log")),
@@ -75,4 +78,25 @@ func printRecovered(out *command.Text, r *restore.Report) error {
 	}
 
 	return flush()
+}
+
+// describeUnfinished returns a line for each batch. Machines that may have run it get a separate line.
+func describeUnfinished(orders []restore.UnfinishedOrder) (lines []string) {
+	type group struct{ batch, submitter, advice string }
+	machines := map[group][]string{}
+	for _, o := range orders {
+		g := group{o.Batch, o.Submitter, "it was still waiting at the end of the log; submit it again if it is needed"}
+		if o.Claimed {
+			g.advice = "it may have run, so check before you submit it again"
+		}
+		machines[g] = append(machines[g], cmp.Or(o.Name, o.Machine))
+	}
+
+	for g, names := range machines {
+		slices.Sort(names)
+		lines = append(lines, fmt.Sprintf("%s by %s, for %s: %s", g.batch, g.submitter, strings.Join(names, ", "), g.advice))
+	}
+
+	slices.Sort(lines)
+	return lines
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"slices"
 	"sort"
@@ -215,6 +216,9 @@ func replayInPlace(ctx context.Context, st store.Store, lost []wire.AuditEntry, 
 			return fmt.Errorf("cannot replay audit entry %d: %w", e.Seq, err)
 		}
 	}
+
+	wasResubmitted := func(subject string, _ *UnfinishedOrder) bool { return later[change{"order.submit", subject}] }
+	maps.DeleteFunc(p.unfinished, wasResubmitted)
 
 	last := lost[len(lost)-1]
 	r.Replayed.Entries = len(lost) - done

@@ -75,6 +75,8 @@ type replay struct {
 	materials map[string]*rotation.State
 	order     []string
 	removed   map[string]bool // names of removed persons; later entries with such a name are about somebody else
+
+	unfinished map[string]*UnfinishedOrder // by subjectOf
 }
 
 // newReplay returns a replay that fills in r.Replayed.
@@ -88,12 +90,16 @@ func newReplay(st target, r *Report) *replay {
 		Lost:       []Lost{},
 		NotApplied: []NotApplied{},
 	}
-	return &replay{st: st, out: r.Replayed, machines: map[string]*fate{}, materials: map[string]*rotation.State{}, removed: map[string]bool{}}
+	return &replay{st: st, out: r.Replayed, machines: map[string]*fate{}, materials: map[string]*rotation.State{}, removed: map[string]bool{},
+		unfinished: map[string]*UnfinishedOrder{}}
 }
 
 // finish follows the last entry.
 func (p *replay) finish(ctx context.Context, now time.Time) error {
 	if err := p.revive(ctx, now); err != nil {
+		return err
+	}
+	if err := p.listUnfinished(ctx); err != nil {
 		return err
 	}
 	return p.name(ctx)
@@ -116,6 +122,7 @@ func (p *replay) apply(ctx context.Context, e wire.AuditEntry) error {
 	kind, name, _ := strings.Cut(e.Subject, ":")
 	switch {
 	case kind == "machine":
+		p.trackOrder(e, name)
 		return p.machine(ctx, e, name, by)
 	case kind == "material":
 		return p.material(ctx, e, name)

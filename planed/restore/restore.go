@@ -106,6 +106,8 @@ type Replayed struct {
 	Lost       []Lost         `json:"lost"`             // machines that may be unable to reconnect
 	NotApplied []NotApplied   `json:"not_applied"`      // changes that could not be replayed and need manual review
 	Undone     []Undone       `json:"undone,omitempty"` // rotations whose retired values can be valid again
+	// Unfinished lists the orders that were submitted after the backup, and whose end is not in the log.
+	Unfinished []UnfinishedOrder `json:"unfinished_orders,omitempty"`
 }
 
 // Lost is a machine that the restored plane may no longer recognize.

@@ -1,0 +1,55 @@
+package restore
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// UnfinishedOrder is an order that only the audit log knows. The log does not contain its command, so only its submitter can
+// repeat it.
+type UnfinishedOrder struct {
+	Machine   string `json:"machine"`
+	Name      string `json:"name"` // empty if the machine is newer than the backup
+	Batch     string `json:"batch"`
+	Submitter string `json:"submitter"`
+	Claimed   bool   `json:"claimed"` // the machine received it, so it may have run
+}
+
+// trackOrder updates p.unfinished for an audit entry about a machine.
+func (p *replay) trackOrder(e wire.AuditEntry, machine string) {
+	key := subjectOf(e)
+	switch {
+	case e.Action == "order.submit" && e.Detail["kind"] != wire.RelayVerb:
+		batch := cmp.Or(e.Detail["batch"], e.Detail["order"])
+		p.unfinished[key] = &UnfinishedOrder{Machine: machine, Batch: batch, Submitter: e.Detail["submitter"]}
+	case e.Action == "order.claim" && p.unfinished[key] != nil:
+		p.unfinished[key].Claimed = true
+	case e.Action == "order.end":
+		delete(p.unfinished, key)
+	}
+}
+
+// listUnfinished adds the unfinished orders to the report, except for those of deleted machines.
+func (p *replay) listUnfinished(ctx context.Context) error {
+	for _, key := range slices.Sorted(maps.Keys(p.unfinished)) {
+		o := *p.unfinished[key]
+		if f := p.machines[o.Machine]; f != nil && f.deleted {
+			continue
+		}
+
+		r, err := p.st.Machine(ctx, o.Machine)
+		if err := p.unknown(err); err != nil {
+			return err
+		}
+		if r != nil {
+			o.Name = r.Name
+		}
+		p.out.Unfinished = append(p.out.Unfinished, o)
+	}
+
+	return nil
+}
