@@ -102,7 +102,7 @@ type Made struct {
 // Init creates the data directory of a plane, or finishes an interrupted
 // initialization.
 func Init(ctx context.Context, o Options) (Made, error) {
-	if err := os.MkdirAll(o.Dir, 0o700); err != nil {
+	if err := durable.MkdirAll(o.Dir, 0o700); err != nil {
 		return Made{}, fmt.Errorf("cannot create the data directory: %w", err)
 	}
 

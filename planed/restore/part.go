@@ -158,7 +158,7 @@ func Plane(ctx context.Context, part io.Reader, o PlaneOptions) (*Report, error)
 
 // lockUnpacking waits for a run that has outlived a killed planed setup.
 func lockUnpacking(ctx context.Context, dir string) (release func(), err error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := durable.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
 

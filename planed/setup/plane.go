@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"os/user"
 	"strconv"
@@ -16,6 +15,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/ca"
 	"fleet.example/fleet/planed/datadir"
@@ -125,7 +125,7 @@ func (s *server) makePlaneDir(ctx context.Context) (*syscall.Credential, error) 
 	if err != nil {
 		return nil, err
 	}
-	if err := os.Mkdir(PlaneDir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := durable.MkdirAll(PlaneDir, 0o700); err != nil {
 		return nil, err
 	}
 	return account, os.Chown(PlaneDir, int(account.Uid), int(account.Gid))

@@ -59,7 +59,7 @@ func TestShelfIsFlushedBeforeResponse(t *testing.T) {
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		f := newFixture(t)
 		f.stop()
-		f.config.Data = disk.Watch(t.TempDir())
+		f.config.Data = filepath.Join(disk.Watch(t.TempDir()), "new", "depot")
 		f.start()
 		disk.Require(f.server.shelves.dir, f.server.store.slots, filepath.Join(f.config.Data, identityFile))
 

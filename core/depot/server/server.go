@@ -18,6 +18,7 @@ import (
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/restoremark"
+	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/filelock"
 )
 
@@ -88,7 +89,7 @@ func Open(c Config) (*Server, error) {
 }
 
 func lockDirectory(dir string) (*os.File, error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := durable.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
 

@@ -127,6 +127,29 @@ func SyncDir(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
+// MkdirAll is like os.MkdirAll, but also flushes the parent of each directory that it creates. It skips a parent that
+// the account may write but not read, which cannot be opened for a flush.
+func MkdirAll(dir string, mode fs.FileMode) error {
+	var parents []string
+	for path := filepath.Clean(dir); path != filepath.Dir(path); path = filepath.Dir(path) {
+		if _, err := os.Stat(path); err == nil {
+			break
+		}
+		parents = append(parents, filepath.Dir(path))
+	}
+
+	if err := os.MkdirAll(dir, mode); err != nil {
+		return err
+	}
+
+	for _, parent := range parents {
+		if err := SyncDir(parent); err != nil && !errors.Is(err, fs.ErrPermission) {
+			return err
+		}
+	}
+	return nil
+}
+
 // CreateTemp creates a temporary file with mode 0600. If a crash leaves the file behind, Sweep or SweepFile
 // removes it.
 func CreateTemp(dir, name string) (*os.File, error) { return os.CreateTemp(dir, "."+name+tempMark+"*") }
