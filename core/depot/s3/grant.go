@@ -1,20 +1,23 @@
 package s3
 
 import (
-	"context"
+	"crypto/sha256"
 	"encoding/base64"
 	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"path"
 	"time"
 
+	"github.com/minio/minio-go/v7/pkg/s3utils"
 	"github.com/minio/minio-go/v7/pkg/signer"
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/protocol/wire"
 )
+
+// dateLayout is the format of X-Amz-Date.
+const dateLayout = "20060102T150405Z"
 
 type reservation struct {
 	bucket *Bucket
@@ -67,7 +70,7 @@ func (r *reservation) form(slot depot.Slot, signedAt time.Time) (wire.DepotGrant
 		"bucket":           b.place.Bucket,
 		"x-amz-algorithm":  "AWS4-HMAC-SHA256",
 		"x-amz-credential": signer.GetCredential(b.keys.id, b.place.Region, signedAt, signer.ServiceTypeS3),
-		"x-amz-date":       signedAt.Format("20060102T150405Z"),
+		"x-amz-date":       signedAt.Format(dateLayout),
 	}
 
 	if token := b.keys.token.Reveal(); token != "" {
@@ -95,45 +98,43 @@ func (r *reservation) form(slot depot.Slot, signedAt time.Time) (wire.DepotGrant
 	return grant, nil
 }
 
-var errSecondPassed = errors.New("cannot sign all of an order's upload URLs within one second")
-
 // puts returns a presigned PUT for each object that the streams can have.
-func (r *reservation) puts(slot depot.Slot, streams []string) (grant wire.DepotGrant, err error) {
-	grant = r.grant()
-	for range 20 {
-		if grant.Puts, err = r.signPuts(slot, streams); !errors.Is(err, errSecondPassed) {
-			break
-		}
-	}
-	return grant, err
-}
-
-// signPuts needs all URLs to have the same query, which contains the time of signing.
-func (r *reservation) signPuts(slot depot.Slot, streams []string) (*wire.DepotPuts, error) {
+func (r *reservation) puts(slot depot.Slot, streams []string) (wire.DepotGrant, error) {
 	b := r.bucket
 	puts := &wire.DepotPuts{Path: "/" + b.place.Bucket + "/" + b.prefix(), Signatures: map[string][]byte{}}
-	life := r.life()
+
+	sample, err := b.presign(depot.Object{Slot: slot, Stream: depot.Output}, r.life())
+	if err != nil {
+		return wire.DepotGrant{}, err
+	}
+	query := sample.Query()
+	query.Del(depot.SignatureParameter)
+	signedAt, err := time.Parse(dateLayout, query.Get("X-Amz-Date"))
+	if err != nil {
+		return wire.DepotGrant{}, err
+	}
+	puts.Query = s3utils.QueryEncode(query)
+
 	for _, stream := range streams {
 		for number := range depot.PutsOf(stream) {
 			o := depot.Object{Slot: slot, Stream: stream, Number: number}
-			objectURL, err := b.signer.PresignedPutObject(context.Background(), b.place.Bucket, b.prefix()+o.Name(), life)
-			if err != nil {
-				return nil, fmt.Errorf("cannot sign a request for bucket %s: %w", b.place.Bucket, err)
-			}
-
-			query := objectURL.Query()
-			signature, _ := hex.DecodeString(query.Get(depot.SignatureParameter))
-			query.Del(depot.SignatureParameter)
-
-			shared := query.Encode()
-			if puts.Query != "" && puts.Query != shared {
-				return nil, errSecondPassed
-			}
-
-			puts.Query = shared
+			signature := b.signPut(sample.Host, puts.Path+o.Name(), puts.Query, signedAt)
 			puts.Signatures[stream] = append(puts.Signatures[stream], signature...)
 		}
 	}
 
-	return puts, nil
+	grant := r.grant()
+	grant.Puts = puts
+	return grant, nil
+}
+
+// signPut returns the AWS Signature Version 4 of a presigned PUT. A grant's URLs share one query, which contains the time
+// of signing, whereas the library reads the clock for each URL. Its function for POST policies signs any text.
+func (b *Bucket) signPut(host, path, query string, signedAt time.Time) []byte {
+	request := fmt.Appendf(nil, "PUT\n%s\n%s\nhost:%s\n\nhost\nUNSIGNED-PAYLOAD", s3utils.EncodePath(path), query, host)
+	scope := signedAt.Format("20060102") + "/" + b.place.Region + "/s3/aws4_request"
+	text := fmt.Sprintf("AWS4-HMAC-SHA256\n%s\n%s\n%x", signedAt.Format(dateLayout), scope, sha256.Sum256(request))
+
+	signature, _ := hex.DecodeString(signer.PostPresignSignatureV4(text, signedAt, b.keys.secret.Reveal(), b.place.Region))
+	return signature
 }

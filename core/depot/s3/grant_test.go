@@ -1,0 +1,41 @@
+package s3
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet.example/fleet/core/depot"
+)
+
+func TestPutsMatchLibrarysSignatures(t *testing.T) {
+	env := map[string]string{"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret", "AWS_SESSION_TOKEN": "a+b/c= ~"}
+	for _, endpoint := range []string{"https://localhost", "https://127.0.0.1:443", "https://[::1]:9000"} {
+		synctest.Test(t, func(t *testing.T) { // the clock stands still, and signing sends no request
+			place := depot.Location{URL: endpoint, Bucket: "bucket", Prefix: "a/b", Region: "eu-central-1"}
+			b, err := Open(place, depot.Route{}, func(name string) string { return env[name] })
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer b.Close()
+
+			room := &reservation{b, time.Now().Add(time.Hour)}
+			o := depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output, Number: depot.OutputPuts - 1}
+			grant, err := room.puts(o.Slot, []string{o.Stream})
+			if err != nil {
+				t.Fatal(err)
+			}
+			want, err := b.signer.PresignedPutObject(t.Context(), place.Bucket, b.prefix()+o.Name(), room.life())
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			got := fmt.Sprintf("%x", grant.Puts.Signatures[o.Stream][o.Number*sha256.Size:])
+			if got != want.Query().Get(depot.SignatureParameter) {
+				t.Errorf("got the signature %s for %s, want %s", got, grant.Puts.Query, want)
+			}
+		})
+	}
+}
