@@ -34,6 +34,17 @@ type Share struct {
 	Key  string `json:"key"`            // its fingerprint
 	Name string `json:"name,omitempty"` // of its holder; the depot leaves it empty
 	Space
+	// DiskLimitBytes is set if the disk allows less than LimitBytes. It is separate so that IsCrowded ignores it: on a small
+	// disk, a publisher keeps its spare versions until an upload is refused.
+	DiskLimitBytes int64 `json:"disk_limit_bytes,omitempty"`
+}
+
+// Effective returns the share with the limit that the depot enforces.
+func (s Share) Effective() Space {
+	if s.DiskLimitBytes > 0 {
+		s.LimitBytes = s.DiskLimitBytes
+	}
+	return s.Space
 }
 
 // Space is the whole depot, or a share of it.

@@ -125,7 +125,7 @@ func printDepot(c *factory.Call, doc depotDoc) error {
 	if u := doc.Usage; u != nil {
 		c.Stdout.Printf("used    %s\n", describeSpace(u.Space))
 		for _, share := range u.Shares {
-			c.Stdout.Printf("share   %s: %s\n", share.Name, describeSpace(share.Space))
+			c.Stdout.Printf("share   %s: %s\n", share.Name, describeSpace(share.Effective()))
 		}
 	}
 

@@ -15,6 +15,7 @@
 //     it does not have, but no object is without an end or outside the limits.
 //   - Files, also fetched ones, never take the last tenth of the depot. Only the holder of a receipt removes a slot early.
 //     A signer who knows a slot's name can free its fetched files. A limited key must also own the slot.
+//   - Files and output leave part of the disk free, and a limited key gets at most half of what it can hold (see capacity.go).
 //   - A slot for a relayed connection joins a holder of the user's token with a holder of the machine's, and nobody else. It exists
 //     only in memory, so the tokens open it again after a restart. Its streams are cut when the room's key or time has ended.
 //   - Only a key in the file of signers or in its team's member list writes to a shelf, whose objects count like files.

@@ -20,7 +20,7 @@ import (
 var (
 	errNoRelay   = refusal{http.StatusForbidden, "relayed connections require a key with full access"}
 	errNotOwner  = refusal{http.StatusForbidden, "a limited key may delete only the files and output of its own orders"}
-	errShareUsed = refusal{http.StatusInsufficientStorage, "a limited key may use only a quarter of the depot's space"}
+	errShareUsed = refusal{http.StatusInsufficientStorage, "a limited key may use only a quarter of the depot's space, and half of what its disk can hold"}
 )
 
 func hasRight(keys []wire.Signer, fingerprint string, may func(wire.Signer) bool) bool {
@@ -44,8 +44,6 @@ func mayPut(keys []wire.Signer, fingerprint, name string) bool {
 }
 
 const (
-	// shareDivisor says which part of the depot one limited key may fill.
-	shareDivisor = 4
 	// ownerPrefix begins the name of an empty file in the slot of a limited key. The name of an object contains a dot.
 	ownerPrefix = "owner-"
 	// guestPrefix, followed by the name of an owner file, names an empty file in a slot that another key created.
@@ -102,7 +100,7 @@ func (s *share) reserve(cost, limit int64, count func() int64) (settle func(), e
 	}, nil
 }
 
-// withinShare calls put() unless that would take a limited key beyond its part of the limit. It returns the answer for the
+// withinShare calls put() unless that would take a limited key beyond "limit" bytes. It returns the answer for the
 // writer.
 func (s *Server) withinShare(fingerprint string, size, limit int64, put func(limited bool) error) error {
 	keys, err := s.knownKeys()
@@ -113,7 +111,7 @@ func (s *Server) withinShare(fingerprint string, size, limit int64, put func(lim
 	limited := isLimited(keys, fingerprint)
 	if limited {
 		count := func() int64 { return s.usedBy(fingerprint) }
-		settle, err := s.shares.of(fingerprint).reserve(depot.Cost(size), limit/shareDivisor, count)
+		settle, err := s.shares.of(fingerprint).reserve(depot.Cost(size), limit, count)
 		if err != nil {
 			return err
 		}
@@ -125,7 +123,7 @@ func (s *Server) withinShare(fingerprint string, size, limit int64, put func(lim
 
 // putInSlot stores an object, and returns the answer for the writer.
 func (s *Server) putInSlot(slot, object string, terms depot.Terms, body io.Reader, size int64) error {
-	return s.withinShare(terms.Signer, size, s.store.limitFor(object), func(limited bool) error {
+	return s.withinShare(terms.Signer, size, s.store.limitsInSlot(object).share, func(limited bool) error {
 		return s.store.put(slot, object, terms, limited, body, size)
 	})
 }

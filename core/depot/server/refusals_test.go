@@ -122,7 +122,7 @@ func TestLimitedKeyGetsQuarterOfSpace(t *testing.T) { // R52
 	f, job := newFixture(t), newSigner(t)
 	f.sendNewTeam(newSigner(t), job)
 	for size, want := range map[int64]error{1 << 20: nil, 1<<20 + 1: errShareUsed} {
-		err := f.server.withinShare(ssh.FingerprintSHA256(job.PublicKey()), size, 4<<20, func(bool) error { return nil })
+		err := f.server.withinShare(ssh.FingerprintSHA256(job.PublicKey()), size, 1<<20, func(bool) error { return nil })
 		if !errors.Is(err, want) {
 			t.Errorf("%d bytes: got %v, want %v", size, err, want)
 		}

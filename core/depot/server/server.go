@@ -167,7 +167,8 @@ func (s *Server) sweepUntilDone(ctx context.Context) {
 	for {
 		s.uploads.sweep()
 		s.store.retired.sweep(s.now())
-		if err := s.store.reserve.refill(); err != nil {
+		free, _ := s.store.diskFree(s.store.slots)
+		if err := s.store.reserve.refill(free); err != nil {
 			s.log.Warn("cannot set space aside for a full disk", "error", err)
 		}
 

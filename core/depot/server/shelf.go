@@ -142,7 +142,8 @@ func (s *Server) onShelf(r *http.Request) (destination, error) {
 			}
 			l.Size = size
 			l.At = s.now().UTC()
-			return s.withinShare(l.Signer, size, s.store.filesLimit(), func(bool) error { return s.shelves.put(l, body) })
+			limits := s.store.limitsOnShelf(r.PathValue("name"), size)
+			return s.withinShare(l.Signer, size, limits.share, func(bool) error { return s.shelves.putWithin(limits.depot, l, body) })
 		},
 	}, nil
 }

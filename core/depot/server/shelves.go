@@ -166,12 +166,7 @@ func (s *shelves) open(path string, now time.Time) (*os.File, *io.SectionReader,
 	return file, io.NewSectionReader(file, info.Size()-size, size), nil
 }
 
-// put stores an object of exactly l.Size bytes, unless it exists.
-func (s *shelves) put(l label, body io.Reader) error {
-	return s.putWithin(s.store.filesLimit(), l, body)
-}
-
-// putWithin is like put, and lets the depot fill up to "limit" bytes.
+// putWithin stores an object of exactly l.Size bytes, unless it exists. It lets the depot fill up to "limit" bytes.
 func (s *shelves) putWithin(limit int64, l label, body io.Reader) error {
 	line, err := json.Marshal(l)
 	if err != nil {

@@ -26,12 +26,7 @@ func (s *Server) sharesOf(team *chainedTeam) (shares []depot.Share, _ error) {
 		if !key.Confined() || key.ViewsOnly() || !isLimited(keys, key.Fingerprint) {
 			continue
 		}
-		space := depot.Space{
-			UsedBytes:       s.usedBy(key.Fingerprint),
-			LimitBytes:      s.store.limit / shareDivisor,
-			FilesLimitBytes: s.store.filesLimit() / shareDivisor,
-		}
-		shares = append(shares, depot.Share{Key: key.Fingerprint, Space: space})
+		shares = append(shares, s.store.shareOf(key.Fingerprint, s.usedBy(key.Fingerprint)))
 	}
 
 	return shares, err

@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -23,6 +22,8 @@ type store struct {
 	slots, incoming string
 	limit           int64
 	used            atomic.Int64 // by all slots and shelves, and by the uploads in progress
+	arriving        atomic.Int64 // the part of "used" that is in progress
+	diskFree        func(dir string) (free int64, known bool)
 	reserve         reserve
 	owned           ownedBytes
 	retired         retiredParts
@@ -46,6 +47,7 @@ var (
 
 func openStore(dir string, limit int64) (*store, error) {
 	s := &store{slots: filepath.Join(dir, "slots"), incoming: filepath.Join(dir, "incoming"), limit: limit, seed: maphash.MakeSeed()}
+	s.diskFree = diskFree
 	s.reserve.file = filepath.Join(dir, "reserve")
 	s.owned.byOwner = map[string]int64{}
 	s.retired.dir = s.incoming
@@ -105,22 +107,11 @@ func (s *store) open(slot, object string, now time.Time) (*os.File, error) {
 	return file, err
 }
 
-// filesLimit is how full the depot can be for files. The last tenth is for output.
-func (s *store) filesLimit() int64 { return s.limit - s.limit/10 }
-
-// limitFor returns how full the depot can be with this object in it.
-func (s *store) limitFor(object string) int64 {
-	if strings.HasPrefix(object, depot.Output) {
-		return s.limit
-	}
-	return s.filesLimit()
-}
-
 // put stores an object of exactly "size" bytes, unless it exists. "limited" is true if the signer is a limited key.
 func (s *store) put(slot, object string, terms depot.Terms, limited bool, body io.Reader, size int64) error {
 	cost := depot.Cost(size)
 	commit := func(upload string) error { return s.commit(slot, object, terms, limited, upload, cost) }
-	return s.receive(body, size, cost, s.limitFor(object), commit)
+	return s.receive(body, size, cost, s.limitsInSlot(object).depot, commit)
 }
 
 // receive writes exactly "size" bytes to a file, which commit() can move away. Meanwhile they count with their cost.
@@ -128,6 +119,9 @@ func (s *store) receive(body io.Reader, size, cost, limit int64, commit func(upl
 	if size <= maxFromReserve && s.reserve.isOpen() {
 		limit = s.limit + reserveBytes
 	}
+
+	s.arriving.Add(cost)
+	defer s.arriving.Add(-cost)
 	defer s.used.Add(-cost)
 
 	if s.used.Add(cost) > limit {

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/alertkind"
 	"fleet.example/fleet/core/protocol/wire"
@@ -187,8 +188,15 @@ func (f *Facts) depotSpace() (items []Item) {
 	}
 
 	for _, share := range f.Usage.Shares {
-		if share.Percent() >= FullDepot {
-			add(fmt.Sprintf("%s has filled %d%% of its share of the depot, and can send no files from 90%% on", share.Name, share.Percent()), raise)
+		percent := share.Effective().Percent()
+		summary := fmt.Sprintf("%s has filled %d%% of its share of the depot, and can send no files from 90%% on", share.Name, percent)
+		refusesFiles := share.UsedBytes+depot.MaxObject > share.FilesLimitBytes
+		switch {
+		case percent < FullDepot:
+		case share.DiskLimitBytes == 0:
+			add(summary, raise)
+		case refusesFiles, share.Percent() >= FullDepot: // until then, a publisher's spare versions may fill a small share
+			add(summary, "free space on its disk")
 		}
 	}
 

@@ -80,7 +80,7 @@ func (c *Client) ownSpaces(ctx context.Context) []depot.Space {
 	spaces := []depot.Space{usage.Space}
 	for _, share := range usage.Shares {
 		if own, err := c.Key.PublicKey(); err == nil && share.Key == ssh.FingerprintSHA256(own) {
-			spaces = append(spaces, share.Space)
+			spaces = append(spaces, share.Effective())
 		}
 	}
 	return spaces

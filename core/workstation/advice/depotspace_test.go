@@ -1,0 +1,18 @@
+package advice
+
+import (
+	"testing"
+
+	"fleet.example/fleet/core/depot"
+)
+
+func TestSmallShareNeedsAttentionOnceItRefusesFiles(t *testing.T) {
+	const mib = 1 << 20
+	for used, want := range map[int64]int{0: 0, 800: 0, 897: 1} {
+		share := depot.Share{Space: depot.Space{UsedBytes: used * mib, LimitBytes: 2560 * mib, FilesLimitBytes: 900 * mib}, DiskLimitBytes: 1000 * mib}
+		f := Facts{Usage: &depot.Usage{Space: depot.Space{UsedBytes: used * mib, LimitBytes: 2000 * mib}, Shares: []depot.Share{share}}}
+		if got := f.depotSpace(); len(got) != want {
+			t.Errorf("%d MiB: got %+v, want %d items", used, got, want)
+		}
+	}
+}
