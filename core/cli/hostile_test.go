@@ -156,6 +156,7 @@ var hostileLines = map[string]string{
 	"release promote": "",
 	"release get":     "",
 	"depot use":       "",
+	"depot copy-from": "",
 	"depot show":      "",
 	"depot forget":    "",
 	"depot serve":     "",

@@ -162,7 +162,8 @@ func (r *bulkRead) readNamed(ctx context.Context, shelf Shelf, name string) (err
 	return nil
 }
 
-// DeleteMany is Shelf.Delete for each name in turn, until one fails. The built-in depot needs one request.
+// DeleteMany is Shelf.Delete for each name in turn, until one fails. The built-in depot needs one request. It skips the
+// objects that the key may not delete, and then responds with status 403.
 func DeleteMany(ctx context.Context, shelf Shelf, room Reservation, names []string) error {
 	if builtIn, is := shelf.(builtInShelf); is {
 		if err := builtIn.deleteTogether(ctx, room, names); !missing(err) {

@@ -32,7 +32,7 @@ and other commands to a machine without a link: see --or-depot.
 Run fleet depot serve on a server, then run the command it prints on your workstation. An
 S3-compatible bucket also works: see fleet help depot use.`,
 		Replaceable: true,
-		Sub:         []*command.Command{useCommand(b), showCommand(), forgetCommand(), serve},
+		Sub:         []*command.Command{useCommand(b), showCommand(), copyFromCommand(), forgetCommand(), serve},
 	}
 }
 

@@ -1,11 +1,8 @@
 package depot
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"regexp"
-	"strings"
 	"time"
 
 	"fleet.example/fleet/core/cli/support/batchcmd"
@@ -17,12 +14,14 @@ import (
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/localstate"
+	"fleet.example/fleet/core/workstation/team"
 )
 
 type useOptions struct {
-	url, pin, signKey string
-	endpoint, region  string
-	forRelays         bool
+	placeOptions
+	signKey   string
+	noCopy    bool
+	forRelays bool
 }
 
 func useCommand(b installenv.Build) *command.Command {
@@ -35,6 +34,10 @@ func useCommand(b installenv.Build) *command.Command {
 later orders from this workstation upload their output there. The test does not check whether
 your machines can reach the depot.
 
+When an administrator changes the team's depot, fleet first copies the releases and batch records.
+If you interrupt the copy, the team keeps its depot, and a rerun continues. If the copy fails,
+fleet switches anyway, and prints the fleet depot copy-from command that finishes it.
+
 The built-in depot requires --pin, and must know your login key. For a bucket, every command
 reads AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the AWS profile. fleet does not store
 these credentials, and machines never receive the secret key. fleet detects whether the bucket
@@ -46,60 +49,13 @@ differ.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.url},
-		Flags: append(command.JSONFlags(false),
-			command.String(&opts.pin, "pin", "", "accept only the certificate with this `PIN`, which fleet depot serve prints"),
-			command.String(&opts.endpoint, "endpoint", "", "the https:// `URL` of the S3 server (default: AWS_ENDPOINT_URL, the profile's endpoint, or AWS)"),
-			command.String(&opts.region, "region", "", "the bucket's `REGION` (default: AWS_REGION, the profile's region, or us-east-1)"),
+		Flags: command.JSONFlags(false).With(opts.flags()...).With(
+			command.Bool(&opts.noCopy, "no-copy", "do not copy the releases, as when you leave a compromised depot"),
 			command.Bool(&opts.forRelays, "for-meetings", "on this workstation, use this built-in depot only for relayed connections, alongside a bucket"),
 			command.String(&opts.signKey, "sign-key", "", "sign with the SSH key in `FILE` instead of your login key"),
 		),
 		Run: factory.Run(installenv.With(b, opts.run)),
 	}
-}
-
-func (opts *useOptions) place(getenv func(string) string) (place depot.Location, err error) {
-	if bucket, isBucket := strings.CutPrefix(opts.url, "s3://"); isBucket {
-		return opts.bucket(bucket, getenv)
-	}
-	if opts.endpoint != "" || opts.region != "" {
-		return place, fault.Usagef("--endpoint and --region need s3://BUCKET")
-	}
-	if place.URL, err = depot.ParseURL(opts.url); err != nil {
-		return place, fault.Usagef("%w", err)
-	}
-
-	if place.Pin, err = depot.ParsePin(opts.pin); err != nil {
-		return place, fault.Usagef("cannot use --pin: %w", err).WithHint("fleet depot serve prints the pin when it starts")
-	}
-
-	return place, nil
-}
-
-// bucket returns the depot location for BUCKET[/PREFIX].
-func (opts *useOptions) bucket(name string, getenv func(string) string) (place depot.Location, err error) {
-	place.Bucket, place.Prefix, _ = strings.Cut(strings.TrimSuffix(name, "/"), "/")
-	place.Region = cmp.Or(opts.region, s3.Region(getenv))
-	plain, _ := regexp.MatchString(`^[\w-][\w.-]*(/[\w-][\w.-]*)*/?$`, name)
-	if !plain {
-		return place, fault.Usagef("the bucket name and each part of the prefix may contain only letters, digits, '.', '_' and '-'")
-	}
-
-	if place.URL, err = depot.ParseURL(cmp.Or(opts.endpoint, s3.Endpoint(getenv), "https://s3.amazonaws.com")); err != nil {
-		if opts.endpoint == "" {
-			return place, fault.Usagef("cannot use the endpoint from AWS_ENDPOINT_URL or the AWS profile: %w", err).
-				WithHint("specify another endpoint with --endpoint")
-		}
-		return place, fault.Usagef("cannot use --endpoint: %w", err)
-	}
-
-	if opts.pin == "" {
-		return place, nil
-	}
-	if place.Pin, err = depot.ParsePin(opts.pin); err != nil {
-		return place, fault.Usagef("cannot use --pin: %w", err)
-	}
-
-	return place, nil
 }
 
 func (opts *useOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
@@ -129,7 +85,7 @@ func (opts *useOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	if err := testDepot(ctx, c, d, key); err != nil {
 		return localstate.DepotFault(err)
 	}
-	if err := choose(c, plane, place); err != nil {
+	if err := opts.switchTo(ctx, &move{call: c, plane: plane, key: key, to: place}); err != nil {
 		return err
 	}
 
@@ -140,6 +96,53 @@ func (opts *useOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	}
 
 	return printDepot(c, depotDoc{Location: place, Uploads: d.Uploads()})
+}
+
+// switchTo selects m.to. If that moves the team, it brings the releases along.
+func (opts *useOptions) switchTo(ctx context.Context, m *move) error {
+	c := m.call
+	from, err := m.previousDepot()
+	if err != nil {
+		return err
+	}
+	if from == nil || isSameDepot(*from, m.to) || !m.mayMoveTeam() {
+		return choose(c, m.plane, m.to)
+	}
+	m.from = *from
+
+	var copyErr error
+	if m.plane.Team().Mode().InDepot() && m.to.Bucket == "" {
+		// Once the new depot has the team's directory, it serves the copies only to members. The exchange also shows
+		// whether a colleague has already moved the team.
+		copyErr = team.ExchangeAt(ctx, factory.TeamSession(c, m.plane, opts.signKey), m.to)
+		if now, _ := m.previousDepot(); now != nil && *now == m.to {
+			return choose(c, m.plane, m.to)
+		}
+	}
+
+	copies := m.plane.Team().Mode().HasChain() && !opts.noCopy // releases require a chain
+	if copies && copyErr == nil {
+		copyErr = m.copy(ctx)
+	}
+	if ctx.Err() != nil {
+		c.Notef("fleet: the depot was not changed; to continue, run the command again")
+		return ctx.Err()
+	}
+
+	if err := choose(c, m.plane, m.to); err != nil {
+		return err
+	}
+	m.share(ctx)
+
+	if copies && copyErr == nil { // a colleague may have published meanwhile
+		copyErr = m.copy(ctx)
+	}
+	if copies && copyErr != nil {
+		m.warnOfUncopied(copyErr)
+	}
+
+	m.noteWhatStays()
+	return ctx.Err()
 }
 
 // choose stores the choice for this workstation, and for the plane's team if it has one.

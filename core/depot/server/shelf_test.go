@@ -119,6 +119,23 @@ func TestOnlyItsTeamWritesToShelf(t *testing.T) { // R52
 	}
 }
 
+func TestJobPrunesPastObjectsThatMemberCopied(t *testing.T) { // R53
+	f := newFixture(t)
+	job := newSigner(t)
+	shelf := f.Shelf(f.sendNewTeam(newSigner(t), job))
+	ofJob, err := f.Reserve(t.Context(), need(job, wire.NamespaceRoom, time.Hour, 1))
+	must(t, err)
+
+	const copied, own = "releases/till/1", "releases/till/2"
+	must(t, shelf.Put(t.Context(), f.room(1), copied, []byte("x"), time.Time{}))
+	must(t, shelf.Put(t.Context(), ofJob, own, []byte("x"), time.Time{}))
+
+	wantStatus(t, depot.DeleteMany(t.Context(), shelf, ofJob, []string{copied, own}), http.StatusForbidden)
+	if items, err := shelf.List(t.Context(), ""); len(items) != 1 || items[0].Name != copied {
+		t.Errorf("got %v, %v; want only the member's copy", items, err)
+	}
+}
+
 func TestDepotWithoutShelvesIsNamed(t *testing.T) {
 	room := newFixture(t).room(1)
 	old := httptest.NewTLSServer(http.NotFoundHandler())

@@ -3,6 +3,7 @@ package server
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -214,14 +215,19 @@ func (s *shelves) remove(path string, allowed func(label) bool) error {
 	return s.removeAll([]string{path}, allowed)
 }
 
-// removeAll is remove for each path in turn, until one fails. It flushes the directory once.
-func (s *shelves) removeAll(paths []string, allowed func(label) bool) (err error) {
+// removeAll is remove for each path in turn. It continues after errNotOwn, because a job cannot tell which of its objects a
+// member has copied from another depot. It stops at any other failure, and flushes the directory once.
+func (s *shelves) removeAll(paths []string, allowed func(label) bool) error {
+	var refused error
 	for _, path := range paths {
-		if err = s.unlink(path, allowed); err != nil {
-			break
+		switch err := s.unlink(path, allowed); {
+		case errors.Is(err, errNotOwn):
+			refused = err
+		case err != nil:
+			return errors.Join(err, durable.SyncDir(s.dir))
 		}
 	}
-	return errors.Join(err, durable.SyncDir(s.dir))
+	return cmp.Or(durable.SyncDir(s.dir), refused)
 }
 
 func (s *shelves) unlink(path string, allowed func(label) bool) error {

@@ -134,6 +134,22 @@ func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 	return m, nil
 }
 
+// RecordExpiry returns when a batch record in the depot expires. If the key cannot read the record, it returns an upper
+// bound.
+func RecordExpiry(v *teamdir.View, key *depot.Key, item depot.ShelfItem, file []byte) time.Time {
+	latest := item.At.Add(depot.MaxRoomLife + recordKeptFor)
+	opened, err := key.Open(file)
+	if err != nil {
+		return latest
+	}
+
+	record, err := parseRecord(v, opened)
+	if err != nil || record.ExpiresAt.After(latest) {
+		return latest
+	}
+	return record.ExpiresAt.Add(recordKeptFor)
+}
+
 // sample rebuilds an order from the record's command, so that it can be compared with the evidence that a machine
 // reports. Variable values and input are placeholders.
 func (m *teamRecord) sample() *wire.Order {

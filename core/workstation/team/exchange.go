@@ -25,6 +25,7 @@ import (
 type mirror struct {
 	teamdir.Mirror
 	depot.BuiltIn
+	at depot.Location
 }
 
 // openMirror prepares to sync a team's directory with the depot, but does not connect yet. If the session has no plane,
@@ -50,6 +51,7 @@ func openMirror(s Session, team, dir string, at depot.Location) (*mirror, error)
 		return nil, err
 	}
 
+	m.at = at
 	m.Client = s.DepotClient(at)
 	m.Remote = m.BuiltIn
 	return m, nil

@@ -75,11 +75,14 @@ func (m *mirror) tendKeyBackup(ctx context.Context, s Session) {
 	var err error
 	switch facts.action() {
 	case storeBackup:
+		if m.at != depotOf(v) { // the team is moving, and the printed command must name the depot that has the backup
+			return
+		}
 		if err = m.storeKeyBackup(ctx, s); err == nil && !facts.exists {
 			explainKeyBackup(s)
 		}
 	case withdrawBackup:
-		if err = m.clearKeyBackups(ctx, s, ""); err == nil {
+		if err = m.clearKeyBackups(ctx, s, ""); err == nil && m.at == depotOf(v) { // otherwise the team has left this depot
 			s.Notef("fleet: the depot no longer keeps a backup of the team's key for your SSH key; the other administrator can invite your next workstation")
 		}
 	case markDeclined:

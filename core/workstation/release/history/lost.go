@@ -216,8 +216,11 @@ func (r *Release) GapError(g Gap) *fault.Error {
 	}
 
 	return fault.New(fault.Refused, CodeMissing, "the depot is missing %s, which is known to %s", r.nameOf(g), g.KnownBy).
-		WithSteps(steps...)
+		WithSteps(changedDepotStep).AddSteps(steps...)
 }
+
+// changedDepotStep precedes the steps that give up a missing version.
+var changedDepotStep = remedy.Look("if the team changed its depot, copy the releases from the previous one; see", "help", "depot", "copy-from")
 
 // AcceptGapStep returns the hint to run fleet release sync --accept-gap, which closes all gaps.
 func (r *Release) AcceptGapStep() remedy.Step {
@@ -234,7 +237,7 @@ func (r *Release) AskMember(missing error) error {
 			members = append(members, key.Comment)
 		}
 	}
-	return fault.Of(missing).WithSteps(r.AcceptGapStep().By("a member with full access (" + phrase.Names(members) + ")"))
+	return fault.Of(missing).WithSteps(changedDepotStep, r.AcceptGapStep().By("a member with full access ("+phrase.Names(members)+")"))
 }
 
 // NumberToRemember returns the revision number that this workstation should store as the latest that it has seen.

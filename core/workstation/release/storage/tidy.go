@@ -2,6 +2,7 @@ package storage
 
 import (
 	"context"
+	"net/http"
 	"slices"
 
 	"fleet.example/fleet/core/depot"
@@ -58,7 +59,14 @@ func (s *Shelf) RemoveUnneeded(ctx context.Context, r *history.Release, good int
 		unneeded = slices.DeleteFunc(unneeded, func(o history.Object) bool { return !r.IsWrittenBy(o, own.Fingerprint) })
 	}
 
-	return s.Remove(ctx, r, append(unneeded, oldIndexes...))
+	err = s.Remove(ctx, r, append(unneeded, oldIndexes...))
+	if _, isBuiltIn := s.Client.Depot.BuiltIn(); isBuiltIn && !isMember && depot.HasStatus(err, http.StatusForbidden) {
+		// A member has copied some of the job's objects from another depot, so only a member can prune them.
+		s.Client.Progress.Verbosef("cannot remove all old versions of %s: %v", r.Name, err)
+		return nil
+	}
+
+	return err
 }
 
 // PruneIfDue prunes a release that has many old revisions. It runs as a side effect of a member's other commands, so it

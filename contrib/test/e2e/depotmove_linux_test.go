@@ -1,0 +1,71 @@
+//go:build integration
+
+package e2e
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/lab"
+)
+
+// publishesPrices publishes two versions to the kiosk. Each installs its file and the kiosk's secret in ~/has.
+func (w *world) publishesPrices() {
+	script := w.saveScript("install.sh", `cat "$FLEET_FILES/prices.txt" "$FLEET_EACH" >~/has`)
+	w.sys("mkdir", w.dir+"/secrets")
+	w.saveScript("secrets/kiosk", "pepper")
+	for _, version := range []string{"v1", "v2"} {
+		w.must("fleet", "run", "kiosk", "--release", "prices="+version, "--script", script,
+			"--file", w.saveScript("prices.txt", version+" "), "--each", w.dir+"/secrets")
+	}
+	w.sys("rm", "-r", w.dir+"/secrets", w.dir+"/prices.txt")
+}
+
+func (w *world) rollsPricesBack(kiosk *lab.Host, account string) {
+	w.must("fleet", "release", "back", "prices")
+	if got := w.sh(kiosk, account, "cat ~/has"); !strings.Contains(got, "v1 pepper") {
+		w.t.Errorf("the kiosk has %q, want v1 with its secret", got)
+	}
+}
+
+func TestReleaseMovesToBucketAndRollsBack(t *testing.T) { // R53
+	t.Parallel()
+	weed := needSeaweedFS(t)
+	w := newWorld(t)
+	bucket := w.startS3(weed)
+	w.env = append(w.env, "AWS_ACCESS_KEY_ID="+s3AccessKey, "AWS_SECRET_ACCESS_KEY="+s3SecretKey)
+	useBucket := func(prefix string, flags ...string) []string {
+		return append([]string{"depot", "use", fmt.Sprint("s3://bucket/", prefix), "--endpoint", bucket.URL, "--pin", bucket.Pin}, flags...)
+	}
+
+	useBuiltIn, stop := w.startDepot()
+	w.must("fleet", useBuiltIn...)
+	w.must("fleet", "team", "init", w.dir+"/team")
+	kiosk := w.hostWithoutLink("kiosk")
+	w.publishesPrices()
+
+	w.shows("copied releases: prices\nwaiting orders\ncannot relay\nthrough git", useBucket("fleet")...)
+	stop()
+	w.rollsPricesBack(kiosk, "dana")
+
+	// The way back copies the rollback.
+	_, stop = w.startDepot()
+	w.shows("copied releases: prices", useBuiltIn...)
+
+	// A depot that is down does not prevent a move, and the hint works as printed.
+	stop()
+	moved := w.run("fleet", useBucket("second")...)
+	hint := regexp.MustCompile(`depot copy-from .*`).FindString(moved.err)
+	if moved.exit != 0 || hint == "" || !strings.Contains(moved.err, "may be missing: prices") {
+		t.Fatalf("want a warning with the release and a command, got %s", moved)
+	}
+	w.fails(9, "changed its depot", "release", "back", "prices")
+	w.startDepot()
+	w.shows("copied releases: prices", strings.Fields(hint)...)
+	w.must("fleet", "release", "get", "prices", w.dir+"/got")
+
+	w.must("fleet", useBucket("third", "--no-copy")...)
+	w.fails(9, "changed its depot", "release", "back", "prices")
+}

@@ -1,0 +1,118 @@
+package depot
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/cli/support/teamautosave"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/invocation/factory"
+	"fleet.example/fleet/core/protocol/teamlist"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/localstate"
+	"fleet.example/fleet/core/workstation/release/storage"
+)
+
+// copyWithin is how long the reservation for a copy lasts.
+const copyWithin = 24 * time.Hour
+
+// move is a change from one depot to another.
+type move struct {
+	call     *factory.Call
+	plane    *localstate.Plane
+	key      batch.Key
+	from, to depot.Location
+	copied   storage.Copied // the result of the latest copy
+}
+
+// previousDepot returns the team's depot, or else the user's, or nil.
+func (m *move) previousDepot() (*depot.Location, error) {
+	if v := m.plane.Team(); v != nil && v.Settings != nil && v.Settings.Depot != nil {
+		return new(v.Settings.Depot.Place()), nil
+	}
+	return m.call.Factory.Dirs.Depot()
+}
+
+// mayMoveTeam is false for a member who can only follow an administrator's choice.
+func (m *move) mayMoveTeam() bool {
+	v := m.plane.Team()
+	if !v.Mode().HasChain() {
+		return true
+	}
+	own, _ := teamlist.FindKey(v.List.Keys(), m.plane.Login().Key())
+	return own.Admin
+}
+
+// share saves the choice for the team, and tells both depots. teamautosave.Around retries and reports a failure.
+func (m *move) share(ctx context.Context) {
+	if m.plane.Team() == nil || teamautosave.SaveNow(ctx, m.call, m.plane) != nil {
+		return
+	}
+	if saved, err := m.call.Factory.Plane(); err == nil {
+		m.call.Factory.Fetch(saved)
+	}
+}
+
+// copy copies the releases and batch records that m.to is missing.
+func (m *move) copy(ctx context.Context) error {
+	from, err := m.call.Factory.DepotAt(m.from)
+	if err != nil {
+		return err
+	}
+	defer from.Close()
+
+	to, err := m.call.Factory.DepotAt(m.to)
+	if err != nil {
+		return err
+	}
+	defer to.Close()
+
+	v := m.plane.Team()
+	bar := &progressBar{call: m.call.Call}
+	m.copied, err = storage.Copy{
+		From: from.Shelf(string(v.Chain.Identity)),
+		To:   to.Shelf(string(v.Chain.Identity)),
+		Reserve: func() (depot.Reservation, error) {
+			need := depot.Need{Until: time.Now().Add(copyWithin), LimitBytes: depot.MaxObject}
+			return batch.Reserve(ctx, batchcmd.Printer(m.call.Call), to, m.key, need)
+		},
+		RecordExpiry: func(item depot.ShelfItem, file []byte) time.Time { return batch.RecordExpiry(v, from.Key, item, file) },
+		Progress:     bar.show,
+	}.Run(ctx)
+	bar.erase()
+
+	if len(m.copied.Releases) > 0 {
+		m.call.Notef("copied releases: %s", strings.Join(m.copied.Releases, ", "))
+	}
+	return localstate.DepotFault(err)
+}
+
+func (m *move) warnOfUncopied(cause error) {
+	c := m.call
+	c.Notef("fleet: warning: cannot copy all releases and batch records: %s", fault.Of(cause).Msg)
+
+	releases := m.copied.Unfinished
+	if !m.copied.Listed {
+		known, _, _ := storage.ReadNumbers(&batch.Client{Finder: &batch.Finder{Plane: m.plane}, Dirs: c.Factory.Dirs})
+		releases = slices.Sorted(maps.Keys(known))
+	}
+	if len(releases) > 0 {
+		c.Notef("fleet: releases that the new depot may be missing: %s", strings.Join(releases, ", "))
+	}
+
+	c.Notef("hint: to finish the copy later, run: fleet depot copy-from %s", command.Quote(argsFor(m.from)...))
+}
+
+func (m *move) noteWhatStays() {
+	m.call.Notef("fleet: output and fetched files stay in the previous depot; waiting orders still use it, so keep it until they finish")
+	if m.to.Bucket != "" && m.from.Bucket == "" {
+		m.call.Notef("fleet: a bucket cannot relay connections, and keeps no backup for fleet team recover")
+		m.call.Notef("hint: to keep relaying through the previous depot, run: fleet depot use %s --for-meetings", command.Quote(argsFor(m.from)...))
+	}
+}

@@ -1,0 +1,37 @@
+package depot
+
+import (
+	"github.com/vbauerster/mpb/v8"
+	"github.com/vbauerster/mpb/v8/decor"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/cmdflags"
+)
+
+// progressBar shows a copy's progress on a terminal.
+type progressBar struct {
+	call  *command.Call
+	shown *mpb.Progress
+	bar   *mpb.Bar
+}
+
+func (p *progressBar) show(copied, total int64) {
+	c := p.call
+	if !command.IsTerminal(c.Stderr) || c.Getenv("TERM") == "dumb" || cmdflags.GlobalsOf(c).Verbose || c.WantsJSON() {
+		return
+	}
+
+	if p.shown == nil {
+		p.shown = mpb.New(mpb.WithOutput(c.Stderr.Raw()))
+		p.bar = p.shown.New(total, mpb.BarStyle().Padding(" "), mpb.BarWidth(36), mpb.BarRemoveOnComplete(),
+			mpb.PrependDecorators(decor.Name("copying")), mpb.AppendDecorators(decor.CountersKibiByte("% .1f / % .1f")))
+	}
+	p.bar.SetCurrent(copied)
+}
+
+func (p *progressBar) erase() {
+	if p.shown != nil {
+		p.bar.Abort(true)
+		p.shown.Wait()
+	}
+}

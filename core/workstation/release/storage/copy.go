@@ -1,0 +1,175 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/workstation/release/history"
+)
+
+// copiesAtOnce limits the objects that a Copy holds in memory.
+const copiesAtOnce = 8
+
+// Copy copies a team's releases and batch records to another depot. It only adds objects, so it is safe to interrupt
+// and repeat. It stores a version after its files, so an unfinished copy shows as a gap. Readers verify the objects, as
+// they do in any depot.
+type Copy struct {
+	From, To depot.Shelf
+	// Reserve returns a reservation in the destination. It is called only if there is something to copy.
+	Reserve func() (depot.Reservation, error)
+	// RecordExpiry returns when a batch record expires, which a listing does not say.
+	RecordExpiry func(item depot.ShelfItem, file []byte) time.Time
+	// Progress is called after each object, but never concurrently. The sizes are in bytes.
+	Progress func(copied, total int64)
+}
+
+// Copied is the result of a Copy, including a failed one.
+type Copied struct {
+	Listed     bool     // the source has listed its objects
+	Releases   []string // the releases that the copy completed
+	Unfinished []string // the releases that the destination may still be missing
+}
+
+// copying is the state of one Copy.Run.
+type copying struct {
+	Copy
+	room depot.Reservation
+
+	mu            sync.Mutex
+	left          map[string]int // the number of objects to copy, by release
+	copied, total int64
+}
+
+// Run copies the objects that the destination is missing.
+func (c Copy) Run(ctx context.Context) (Copied, error) {
+	items, err := c.From.List(ctx, "")
+	if err != nil {
+		return Copied{}, fmt.Errorf("cannot read the previous depot: %w", err)
+	}
+
+	present, err := c.To.List(ctx, "")
+	run := &copying{Copy: c, left: map[string]int{}}
+	stages := run.plan(items, present)
+	if err == nil {
+		err = run.copyStages(ctx, stages)
+	}
+
+	result := Copied{Listed: true}
+	for _, release := range slices.Sorted(maps.Keys(run.left)) {
+		if run.left[release] == 0 {
+			result.Releases = append(result.Releases, release)
+		} else {
+			result.Unfinished = append(result.Unfinished, release)
+		}
+	}
+
+	return result, err
+}
+
+// plan returns the missing objects in stages, each of which must finish before the next. It skips temporary patches.
+func (c *copying) plan(items, present []depot.ShelfItem) [][]depot.ShelfItem {
+	isPresent := map[string]bool{}
+	for _, item := range present {
+		isPresent[item.Name] = true
+	}
+
+	const parts, versions, records = 0, 1, 2
+	stages := make([][]depot.ShelfItem, records)
+	earlier := map[string]int{}
+	slices.SortStableFunc(items, func(a, b depot.ShelfItem) int { return a.At.Compare(b.At) })
+
+	for _, item := range items {
+		o, inRelease := history.ParseObject(item.Name)
+		stage := parts
+		switch {
+		case isPresent[item.Name]:
+			continue
+		case strings.HasPrefix(item.Name, depot.ShelfRecords): // a batch's oldest record counts, so keep their sequence
+			stage = records + earlier[depot.ShelfDir(item.Name)]
+			earlier[depot.ShelfDir(item.Name)]++
+		case !inRelease:
+			continue
+		case o.Kind == history.KindVersion:
+			stage = versions
+		}
+
+		if stage == len(stages) {
+			stages = append(stages, nil)
+		}
+		stages[stage] = append(stages[stage], item)
+		c.total += item.Size
+		if inRelease {
+			c.left[o.Release]++
+		}
+	}
+
+	return stages
+}
+
+func (c *copying) copyStages(ctx context.Context, stages [][]depot.ShelfItem) (err error) {
+	if c.total == 0 {
+		return nil
+	}
+	if c.room, err = c.Reserve(); err != nil {
+		return err
+	}
+
+	for _, stage := range stages {
+		group, ctx := errgroup.WithContext(ctx)
+		group.SetLimit(copiesAtOnce)
+		for _, item := range stage {
+			group.Go(func() error {
+				err := c.copyObject(ctx, item)
+				if err == nil {
+					c.count(item)
+				}
+				return err
+			})
+		}
+		if err := group.Wait(); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func (c *copying) copyObject(ctx context.Context, item depot.ShelfItem) error {
+	data, err := c.From.Get(ctx, item.Name)
+	if errors.Is(err, depot.ErrMissing) { // it was pruned or expired after the listing
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("cannot read the previous depot: %w", err)
+	}
+
+	var until time.Time
+	if strings.HasPrefix(item.Name, depot.ShelfRecords) {
+		until = c.RecordExpiry(item, data)
+		if until.Before(time.Now()) { // a bucket removes records late
+			return nil
+		}
+	}
+
+	return c.To.Put(ctx, c.room, item.Name, data, until)
+}
+
+func (c *copying) count(item depot.ShelfItem) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if o, inRelease := history.ParseObject(item.Name); inRelease {
+		c.left[o.Release]--
+	}
+	c.copied += item.Size
+	c.Progress(c.copied, c.total)
+}
