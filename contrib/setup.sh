@@ -18,7 +18,7 @@ accounts='fish tcsh zsh mksh busybox-static dropbear-bin tinysshd cron sudo rsyn
 judges='curl jq python3 libplist-utils prometheus chromium ansible-core tmux vim' # plistutil, promtool, a browser and ansible-inventory; tmux and vim compare screens
 packaging='rpm man-db bash-completion lintian rpmlint libarchive-tools' # the tests of packages and manual pages
 database='postgresql libfaketime'           # contrib/test/pgtest, and a database with a wrong clock
-neighbours='nginx libnginx-mod-stream caddy pgbouncer monitoring-plugins-basic' # what stands in front of a plane and of its database, and health checks
+neighbours='nginx libnginx-mod-stream caddy haproxy pgbouncer monitoring-plugins-basic' # what stands in front of a plane and of its database, and health checks
 linters='shellcheck gcc libc6-dev'          # the race detector and PKCS #11 need a C compiler
 
 root=no

@@ -35,6 +35,8 @@ The depot listens on port 8444 of the plane's host. If the plane uses port 443, 
 reach 8444 use 443 for the depot too. If --depot-url has a second host name and the plane's port,
 setup configures nginx's stream module to route by name. A moved depot keeps its former port open.
 
+On a replica that joined an existing plane, setup starts only planed, unless you pass --depot-url.
+
 It is safe to run the command again. It keeps all data, and restarts a service only to change its
 settings or to replace a program that setup copied. If that fails or is interrupted, setup restores
 a running server's previous programs and settings.
@@ -142,7 +144,9 @@ func noteNextSteps(c *command.Call, result *setup.Result, inviteFile string) {
 	if result.RecoveryKey != "" {
 		c.Notef("Move %s off this host, into a password manager. Backups cannot be decrypted without it.", result.RecoveryKey)
 	}
-	c.Notef("Copy the backup to another computer every day: scp %s new.backup && mv new.backup latest.backup", command.Quote(result.LatestBackup))
+	if result.LatestBackup != "" {
+		c.Notef("Copy the backup to another computer every day: scp %s new.backup && mv new.backup latest.backup", command.Quote(result.LatestBackup))
+	}
 	if result.Invited {
 		c.Notef("Copy the invitation to your workstation, then run: fleet login --invite-file %s", command.Quote(filepath.Base(inviteFile)))
 	}

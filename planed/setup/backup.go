@@ -40,6 +40,8 @@ type savedServer struct {
 	Files    []hostFile      `json:"files"`
 	// Lacks has the paths that the options name, and that the backup does not have. An older planed ignores it.
 	Lacks []string `json:"lacks,omitempty"`
+	// DSNFile is the path of the connection string, if the backup omits one. An older planed ignores it.
+	DSNFile string `json:"dsn_file,omitempty"`
 }
 
 const savedFormat = 1
@@ -133,6 +135,9 @@ func Backup(ctx context.Context, say func(subject, format string, args ...any)) 
 	}
 	defer unlock()
 
+	if isJoinedReplica() {
+		return "", errOnReplica("back up the server", "sudo planed backup --server")
+	}
 	if !exists(recipientFile) {
 		return "", fault.New(fault.NotFound, wire.CodeNotFound, "this host has no recovery key for its backups").WithHint("sudo planed setup")
 	}
@@ -225,6 +230,14 @@ func (s *server) saveHost(ctx context.Context, w *backup.Writer, plane *syscall.
 		s.Say("backup", "does not include %s, which the options refer to; keep your own copy", path)
 	}
 
+	dsnFile, _ := datadir.DSNFile(PlaneDir) // the plane reports a damaged record
+	if isLoadedCredential(dsnFile) {
+		dsnFile = ""
+	}
+	if dsnFile != "" {
+		s.Say("backup", "includes the database's contents, but not the connection string in %s; keep your own copy", dsnFile)
+	}
+
 	settings, err := saveHostFiles(ctx, w, files.ofRoot, nil)
 	if err != nil {
 		return err
@@ -240,7 +253,7 @@ func (s *server) saveHost(ctx context.Context, w *backup.Writer, plane *syscall.
 	}
 
 	programs := map[unit]string{planeUnit: planeUnit.program(ctx), depotUnit: depotUnit.program(ctx)}
-	text, err := json.Marshal(savedServer{savedFormat, now.UTC(), s.plane, s.want.depot, programs, slices.Concat(settings, named), files.lacking})
+	text, err := json.Marshal(savedServer{savedFormat, now.UTC(), s.plane, s.want.depot, programs, slices.Concat(settings, named), files.lacking, dsnFile})
 	if err != nil {
 		return err
 	}

@@ -50,7 +50,7 @@ type Result struct {
 	Ports   []string
 	// RecoveryKey is the path of that key, if it is still on the host.
 	RecoveryKey  string
-	LatestBackup string          // as an argument of scp
+	LatestBackup string          // as an argument of scp; empty on a joined replica
 	Restored     *restore.Report // nil after Run
 	// Doubts has an error for each URL that does not lead from this host to its server.
 	Doubts []error
@@ -81,6 +81,10 @@ func Run(ctx context.Context, o Options) (*Result, error) {
 	defer unlock()
 
 	s := &server{Options: o, sources: map[unit]string{}}
+	if isJoinedReplica() && o.DepotURL == "" {
+		return s.setUpReplica(ctx)
+	}
+
 	err = runSteps(ctx, s.checkNoRestore, s.readLayout, s.checkUnits, s.checkURL, s.checkPorts, s.checkInviteFile, s.checkRecoveryKeyFile, s.checkNotifier,
 		s.undoable(s.installPrograms, s.createPlane, s.leaveNginx, s.turnOnAudit, s.startPlane, s.startDepot, s.startNginx),
 		s.undoable(s.configureNotifier))

@@ -110,7 +110,8 @@ func (w *world) checkUpgrade(server *lab.Host, setup func(...string) []string) {
 	w.shows("the server already runs "+result.UpgradedTo, setup("--upgrade")...)
 }
 
-func (w *world) checkOnlyPort443(server, kiosk *lab.Host) { // R50
+// joinThroughPort443 blocks the kiosk's other ports, and adds it to the server's plane.
+func (w *world) joinThroughPort443(server, kiosk *lab.Host) {
 	w.sh(kiosk, "root",
 		`nft 'add table inet wall; add chain inet wall out { type filter hook output priority 0; }; add rule inet wall out tcp dport != 443 drop'`)
 	w.must("fleet", "artifact", "bundle", "--out", w.dir+"/join.sh")
@@ -125,6 +126,10 @@ func (w *world) checkOnlyPort443(server, kiosk *lab.Host) { // R50
 systemctl daemon-reload && systemctl restart planed`)
 	w.sh(kiosk, "root", "sh /root/join.sh --admission /root/kiosk.admission")
 	w.must("fleet", "wait", "kiosk", "--for", "ready", "--timeout", longTimeout)
+}
+
+func (w *world) checkOnlyPort443(server, kiosk *lab.Host) { // R50
+	w.joinThroughPort443(server, kiosk)
 	w.shows("tea 3", "run", "kiosk", "--release", "prices=v1", "--file", w.saveScript("prices.txt", "tea 3"), "--", "cat", "prices.txt")
 
 	shell := w.typing("shell", "kiosk")

@@ -1,0 +1,98 @@
+//go:build integration
+
+package e2e
+
+import (
+	"fmt"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/pgtest"
+)
+
+// forwardToServer takes the server's address. The lab has no DNS, so the load balancer's address stands for the plane's
+// name, which at first leads only to the server.
+const forwardToServer = `printf 'listen name\n bind :443,:8444\n server only %s\n' >/etc/haproxy/haproxy.cfg && systemctl restart haproxy`
+
+func TestDefaultServerGrowsToTwoReplicas(t *testing.T) { // R50
+	t.Parallel()
+	if _, err := exec.LookPath("haproxy"); err != nil {
+		t.Skip("HAProxy is not installed; contrib/setup.sh test installs it")
+	}
+
+	w := newWorld(t)
+	kiosk := w.host(lab.HostSpec{Name: "kiosk", NetAdmin: true})
+	balancer := w.host(lab.HostSpec{Name: "balancer", From: []string{"kiosk"}})
+	first := w.freshServer(lab.HostSpec{From: []string{"balancer"}})
+	second := w.host(lab.HostSpec{Name: "second", From: []string{"balancer"}})
+
+	w.sh(balancer, "root", fmt.Sprintf(forwardToServer, first.Addr()))
+	w.setup(first, 0, "", "--url https://"+balancer.Addr())
+	laptop, invite := w.freshLaptop(first)
+	laptop.must("fleet", "login", "--invite-file", invite, "--new-team", laptop.dir+"/team")
+	laptop.joinThroughPort443(first, kiosk)
+	laptop.publishesPrices()
+
+	alert := w.pastesReplicaRecipe(first, second, balancer)
+	w.sh(balancer, "root", alert)
+	w.sh(second, "root", "! systemctl is-active depotd && planed backup --server 2>&1 | grep 'host that runs the depot'")
+	w.setup(second, 9, "host that runs the depot", "--new-invitation")
+	w.sh(first, "root", `set -e; cd /home/dana
+planed backup --server 2>&1 | grep postgres.dsn
+planed setup --restore /var/backups/fleet-server/latest.backup --unpack restored | grep postgres.dsn`)
+
+	laptop.rollsPricesBack(kiosk, "root")
+
+	// Now only the replica without a depot answers on port 443.
+	w.sh(first, "root", "systemctl stop planed")
+	laptop.shows("v1 pepper", "exec", "-n", "--or-depot", "kiosk", "--", "cat", "/root/has")
+	w.setup(first, 0, "as the service depotd", "")
+
+	w.sh(second, "root", "systemctl stop planed")
+	w.sh(balancer, "root", "! "+alert)
+	laptop.shows("v1 pepper", "run", "kiosk", "--", "cat", "/root/has")
+}
+
+// pastesReplicaRecipe follows docs/guides/plane.md, and returns its command that checks the second replica.
+func (w *world) pastesReplicaRecipe(first, second, balancer *lab.Host) (alert string) {
+	page := readMatching(w.t, "../../../docs/guides/plane.md")
+	addresses := strings.NewReplacer("10.0.0.1", first.Addr(), "10.0.0.2", second.Addr())
+	paste := func(h *lab.Host, heading string) {
+		for _, script := range w.sectionRuns(page, heading) {
+			w.t.Log(w.sh(h, "root", "set -e; cd /root\n"+script))
+		}
+	}
+	put := func(h *lab.Host, from, to string) {
+		if err := h.Put("root", from, to, 0o755); err != nil {
+			w.t.Fatal(err)
+		}
+	}
+
+	database := pgtest.NewDatabase(w.t)
+	address := w.lab.PlaneAddr() + ":15432"
+	proxy, err := pgtest.StartBalancer(address, database.Server.Addr)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.t.Cleanup(proxy.Close)
+
+	w.sh(first, "root", "umask 077; cd /var/lib/fleet; echo "+quote(database.DSN(address))+" >postgres.dsn; chown fleet postgres.dsn")
+	w.sh(first, "root", w.sectionBlocks(page, "Move to PostgreSQL")[1])
+	paste(first, "1. Prepare the first server")
+
+	const options = "/etc/systemd/system/planed.service.d"
+	w.sh(second, "root", "mkdir -p "+options)
+	put(second, first.Root()+options+"/override.conf", options+"/override.conf")
+	put(second, w.bin+"/planed", "/usr/local/bin/planed")
+	put(second, first.Root()+"/root/replica.tar", "/root/replica.tar")
+	paste(second, "2. Start the second replica")
+
+	config := addresses.Replace(readMatching(w.t, "../../proxy/haproxy.cfg"))
+	put(balancer, w.saveScript("haproxy.cfg", config), "/root/haproxy.cfg")
+	w.sh(balancer, "root", "rm -f /etc/init.d/haproxy") // a lab host has no runlevels, so systemctl cannot enable this script
+	paste(balancer, "3. Start the load balancer")
+
+	return addresses.Replace(w.sectionCommands(page, "Operate the replicas"))
+}

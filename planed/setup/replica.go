@@ -1,0 +1,49 @@
+package setup
+
+import (
+	"context"
+	"path/filepath"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/planed/datadir"
+)
+
+// isJoinedReplica reports whether this host runs only a replica of a plane that was created elsewhere. The host that
+// created the plane keeps its plane.db after the move to PostgreSQL.
+func isJoinedReplica() bool {
+	has := func(name string) bool { return exists(filepath.Join(PlaneDir, name)) }
+	return has(datadir.FileReplicaKey) && !has(datadir.FileStore) && !exists(depotSettings)
+}
+
+// errOnReplica refuses work that needs the depot.
+func errOnReplica(what, command string) error {
+	return fault.New(fault.Refused, wire.CodeConflict, "cannot %s on a replica that has no depot", what).
+		WithHint("on the host that runs the depot, run: %s", command)
+}
+
+// setUpReplica is Run for a joined replica. A depot here would be a second, empty one under the team's URL. Invitations
+// and backups include the depot, so they stay on its host too.
+func (s *server) setUpReplica(ctx context.Context) (*Result, error) {
+	switch {
+	case s.NewInvitation:
+		return nil, errOnReplica("write an invitation", "sudo planed setup --new-invitation")
+	case s.NewRecoveryKey:
+		return nil, errOnReplica("write a recovery key", "sudo planed setup --new-recovery-key")
+	}
+
+	if err := runSteps(ctx, s.checkNoRestore, s.readLayout); err != nil {
+		return nil, err
+	}
+	s.want.depot = ""
+
+	err := runSteps(ctx, s.checkUnits, s.checkURL, s.checkPorts, s.checkNotifier,
+		s.undoable(s.installPrograms, s.turnOnAudit, s.startPlane),
+		s.undoable(s.configureNotifier))
+	if err != nil {
+		return nil, err
+	}
+
+	s.Say("replica", "this host runs no depot and makes no backups; to start a separate, empty depot here, pass --depot-url")
+	return &Result{Plane: s.plane, Ports: []string{portOf(s.want.plane)}}, ctx.Err()
+}
