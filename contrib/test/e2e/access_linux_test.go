@@ -111,6 +111,20 @@ func (w *world) collectsEachDaysFile(h *lab.Host) {
 	pull.fails(3, "files were deleted", "order", "output", "data-1", "--to", w.dir+"/again")
 	pull.says("no fetched files", "order", "free", "data-late")
 
+	// An offline machine neither keeps the other's file in the depot, nor causes a second download.
+	w.must("fleet", "label", "fen", "site=moor")
+	w.must("fleet", "stop", "fen")
+	w.sh(h, "root", "echo day 5 >/srv/data/5.csv; chmod a+r /srv/data/5.csv")
+	pull.collects("5")
+	w.wantFile("data/moor/5.csv", "day 5\n")
+	pull.says("no fetched files", "order", "free", "moor/data-5")
+	if r := pull.runScript("sh collect.sh 5"); !strings.Contains(r.out, "data-5 is incomplete") || strings.Contains(r.out+r.err, "deleted") {
+		w.t.Errorf("want the day to stay pending without another download, got %s", r)
+	}
+	pull.must("fleet", "order", "cancel", "data-5")
+	w.must("fleet", "start", "fen")
+	w.must("fleet", "label", "fen", "site-")
+
 	w.sh(h, "root", "echo today >/srv/data/today.csv; chmod a+r /srv/data/today.csv")
 	pull.runsCIRecipes()
 

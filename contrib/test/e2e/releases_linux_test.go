@@ -63,6 +63,9 @@ func (w *world) followsReleasesGuide(depotDir string) {
 		return nil
 	})
 	s.wantTill("kiosk-3", "v4", "v5", "v4")
+	if kept := strings.Fields(w.sh(s.near, "kiosk-3", "ls -d ~/till/version.*")); len(kept) != 2 {
+		w.t.Errorf("deploy.sh kept %v, want the current and the previous version", kept)
+	}
 	w.wantNowhere("secret of", w.dir+"/plane", depotDir)
 }
 
@@ -73,6 +76,8 @@ func (w *world) openShops() *shops {
 	}
 
 	s := &shops{world: w, mo: w.newComputer("mo"), ci: w.newComputer("ci"), page: string(page)}
+	const activate = `ln -sfn "$new" current`
+	s.page = strings.Replace(s.page, activate, `cat "$new/till" >>installed; `+activate, 1) // for wantTill, because the script prunes
 	s.near = w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "kiosk-1"}, {Name: "kiosk-3"}, {Name: "office"}}})
 	s.far = w.host(lab.HostSpec{Name: "far", Accounts: []lab.Account{{Name: "kiosk-2"}}})
 	w.must("fleet", "team", "init", w.dir+"/team")
@@ -166,7 +171,7 @@ func (s *shops) wantTill(name string, versions ...string) {
 	want := slices.Concat(slices.Sorted(slices.Values(versions)), []string{"now", versions[len(versions)-1], "secret", "of", name})
 	s.poll("the program of "+name, func() error {
 		got := s.sh(s.hostOf(name), name,
-			`cd ~/till && { sed -n 's/^# //p' version.*/till | sort; echo now; sed -n 's/^# //p' current/till; cat current/secret; }; true`)
+			`cd ~/till && { sed -n 's/^# //p' installed | sort; echo now; sed -n 's/^# //p' current/till; cat current/secret; }; true`)
 		if !slices.Equal(strings.Fields(got), want) {
 			return fmt.Errorf("want %q, got %q", want, got)
 		}
