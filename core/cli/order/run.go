@@ -64,7 +64,8 @@ command's exit code, except that 8 becomes 3 if a selector chose the machine. Se
 help strict.
 
 Output over 64 MiB can have gaps, so use --fetch or fleet exec for a dump. In strict mode, a gap
-is an error if you redirect one machine's output, without standard error, to a file.
+is an error if you redirect one machine's output, without standard error, to a file, unless the
+machine confirms that only standard error is incomplete.
 
 --jsonl prints output and results in the same format as fleet exec. --json prints one document,
 with up to 1 MiB each of "stdout" and "stderr" per machine. An unfinished order has the status
