@@ -40,6 +40,11 @@ var nameMoves = []struct {
 }{
 	{"rename", "second", func(w *namesWorld) {
 		w.must("fleet", "rename", "db", "previous")
+		w.askAll(func(u nameUser, r result) {
+			if !u.isOwner && r.out != "first\n" {
+				w.t.Errorf("%s, while the old name is free: got %s, want the renamed machine", u.name, r)
+			}
+		})
 		w.must("fleet", "rename", "next", "db")
 	}},
 	{"delete and reuse", "first", func(w *namesWorld) {

@@ -124,7 +124,7 @@ func runMux(ctx context.Context, b installenv.Build, c *factory.Call, shared str
 		}
 
 		conf.Upkeep = newAutoUpdater(e).attend
-		conf.RefreshNames = func(ctx context.Context, plane string) { c.Factory.RefreshNames(ctx, plane) }
+		conf.RefreshNames = c.Factory.RefreshNames
 		conf.Idle, conf.Retire = muxIdle, func() bool { return removeSocket(path, own) }
 		conf.Reachable = func() bool {
 			st, err := os.Lstat(path)

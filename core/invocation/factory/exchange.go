@@ -20,6 +20,7 @@ import (
 type exchangeState struct {
 	requested    atomic.Bool // FetchTeam was called
 	checkedNames atomic.Bool // CheckNames was called
+	readStale    atomic.Bool // the check was due when the command read the directory
 	linkFailed   atomic.Bool
 
 	mu     sync.Mutex
@@ -87,6 +88,7 @@ func (f *Factory) exchange(ctx context.Context, p *localstate.Plane) error {
 	f.exchanges.failed = team.Exchange(ctx, f.ownSession(p))
 	if f.exchanges.failed == nil && p.Membership().FollowsDepot() {
 		f.Dirs.NameCheck(p.Team()).Pass(began)
+		p.Links().ForgetFormerNames() // the next exchange tries again
 	}
 
 	f.exchanges.downAt = time.Time{}

@@ -23,6 +23,8 @@ import (
 const (
 	// nameCheckGrace is how long a silent depot may delay a command that is otherwise ready.
 	nameCheckGrace = time.Second
+	// nameCheckAlone replaces it for a command that cannot connect meanwhile. It allows for a satellite link.
+	nameCheckAlone = 3 * time.Second
 	// nameCheckLimit limits the whole check. It applies once the depot has responded, for example with changes.
 	nameCheckLimit = 10 * time.Second
 )
@@ -48,7 +50,10 @@ func (f *Factory) FindStored(word string) (*localstate.Plane, lookup.Machine, er
 // MustCheckNames reports whether the command must call CheckNames before it relies on a stored name.
 func (f *Factory) MustCheckNames(p *localstate.Plane) bool {
 	hasAsked := f.exchanges.requested.Load() || f.exchanges.checkedNames.Load()
-	return !hasAsked && p.Membership().FollowsDepot() && f.Dirs.NameCheck(p.Team()).IsDue()
+	if hasAsked || !p.Membership().FollowsDepot() {
+		return false
+	}
+	return f.exchanges.readStale.Load() || f.Dirs.NameCheck(p.Team()).IsDue()
 }
 
 // CheckNames downloads colleagues' changes. Open the plane again to see them. If the check fails, the command continues
@@ -96,7 +101,9 @@ func awaitCheck(ctx context.Context, dial func() <-chan struct{}, check func(ctx
 		}
 	})
 
+	grace := nameCheckAlone
 	if dial != nil {
+		grace = nameCheckGrace
 		select {
 		case <-dial():
 		case <-silent.Done():
@@ -104,7 +111,7 @@ func awaitCheck(ctx context.Context, dial func() <-chan struct{}, check func(ctx
 	}
 
 	select {
-	case <-time.After(nameCheckGrace):
+	case <-time.After(grace):
 		cancel()
 	case <-silent.Done():
 	}

@@ -41,6 +41,10 @@ func (f *Factory) view(dir string) (*teamdir.View, error) {
 		return nil, err
 	}
 
+	if v.Mode().InDepot() && f.Dirs.NameCheck(v).IsDue() { // another command's check must not vouch for this view later
+		f.exchanges.readStale.Store(true)
+	}
+
 	if f.isUnconfirmed(v) || v.Stamp != teamdir.Stamp(dir) {
 		if err := team.Read(f.call.Context(), f.Dirs, dir, cmp.Or(f.globals.TeamPin, f.globals.TeamAdmin)); err != nil {
 			return nil, err

@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"slices"
-	"sync"
 	"time"
 )
 
@@ -15,6 +14,8 @@ const (
 	aliveTimeout = 10 * time.Second
 	// refreshEvery leaves a refresh three seconds before the names are too old to use (R56).
 	refreshEvery = 7 * time.Second
+	// refreshPause follows a failed refresh, which may have downloaded changes in vain.
+	refreshPause = time.Minute
 )
 
 // maintain runs the server's periodic housekeeping. It closes connections that are idle or whose pins have
@@ -60,6 +61,7 @@ func (s *Server) keepNamesFresh(ctx context.Context) {
 	tick := time.NewTicker(refreshEvery)
 	defer tick.Stop()
 
+	failedAt := map[string]time.Time{}
 	for {
 		select {
 		case <-ctx.Done():
@@ -67,11 +69,11 @@ func (s *Server) keepNamesFresh(ctx context.Context) {
 		case <-tick.C:
 		}
 
-		var refreshing sync.WaitGroup
 		for plane := range s.connectedPlanes() {
-			refreshing.Go(func() { s.RefreshNames(ctx, plane) })
+			if time.Since(failedAt[plane]) >= refreshPause && s.RefreshNames(ctx, plane) != nil {
+				failedAt[plane] = time.Now()
+			}
 		}
-		refreshing.Wait()
 	}
 }
 

@@ -77,7 +77,7 @@ type Config struct {
 	Matched func(h mux.Hello, id wire.Identity)
 	// RefreshNames is called in the background every refreshEvery, for each plane to whose machines a connection is
 	// open. It can be nil.
-	RefreshNames func(ctx context.Context, plane string)
+	RefreshNames func(ctx context.Context, plane string) error
 	// Outcome is called with the result of every dial. It can be nil.
 	Outcome func(h mux.Hello, err error)
 

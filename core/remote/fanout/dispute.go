@@ -31,7 +31,7 @@ func Undisputed(ctx context.Context, c *factory.Call, client *planeclient.Client
 	}
 
 	if stored, _ := lookup.Stored(p, word); stored.Link != nil && stored.ID != m.ID {
-		c.Factory.FetchTeam() // a colleague may have moved the name; the planes of one command share their links
+		c.Factory.FetchTeam() // a colleague may have moved the name; p sees the fetched links
 	}
 
 	return m, lookup.CheckPlaneName(ctx, p, client, word, m)

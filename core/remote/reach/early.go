@@ -41,17 +41,24 @@ func (s *server) checkName(ctx context.Context, c *factory.Call, word string) er
 	}
 
 	before, _ := lookup.Stored(p, word)
-	if before.Link == nil || before.ID == word {
+	if before.ID == "" || before.ID == word {
 		return nil
 	}
 	if s.behalf != nil {
 		return errNamesUnchecked
 	}
 
+	mayRelay := p.Relays().Get(before.ID) != nil // for example because the host refuses the user's login
+	if before.Link == nil || mayRelay {
+		return nil
+	}
+
 	early := &earlyLink{link: *before.Link}
 	c.Factory.CheckNames(p, func() <-chan struct{} {
 		if early.target, early.err = s.newLinked(ctx, c, before); early.err != nil {
-			return nil // the command is about to fail, unless the name has moved
+			failed := make(chan struct{})
+			close(failed)
+			return failed
 		}
 		return early.target.dialEarly(ctx)
 	})

@@ -20,6 +20,7 @@
 //   - `planes/ID/session`: token of the login session (secret).
 //   - `planes/ID/retired-sessions`: tokens of earlier login sessions that `fleet logout` must revoke (secret).
 //   - `planes/ID/disputed-names.json`: names that mean different machines in a link and at the plane.
+//   - `planes/ID/former-names.json`: names that links had before a colleague renamed their machines.
 //   - `planes/ID/login-key`: path of the key file of the last login.
 //   - `planes/ID/replaced-key`: the old and new key of an unfinished `fleet team replace-key`.
 //   - `planes/ID/urls.json`: the plane's URLs that the user typed or signed.

@@ -90,6 +90,9 @@ func (s Entries) applyMachines(ctx context.Context, choice TeamChoice, machines 
 		a.unsaved[change.Subject] = a.unsaved[change.Subject] || !slices.Contains([]string{ChangeAudienceKey, ChangeKey, ChangeLabel}, change.Kind)
 	}
 
+	if err := s.plane.Links().keepFormerNames(machines); err != nil {
+		return err
+	}
 	if err := s.plane.Links().updateLinks(ctx, func(links map[string]Link) { a.applyLinks(links, machines) }); err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -119,5 +120,37 @@ func TestTeamsTransportNeedsConfirmationOfItsOptions(t *testing.T) { // R46
 	}
 	if links, _ := p.Links().All(); len(links) != 0 {
 		t.Errorf("an unconfirmed option is used: %+v", links)
+	}
+}
+
+func TestLinkKeepsFormerNameUntilItIsTaken(t *testing.T) { // R56
+	for _, c := range []struct {
+		name          string
+		other         teamdir.Machine
+		labels        map[string]string
+		unsaved, want bool
+	}{
+		{name: "free", want: true},
+		{name: "free, with an unsaved link", unsaved: true, want: true},
+		{name: "of a machine that was deleted earlier", other: teamdir.Machine{Name: "web", Deleted: true}, want: true},
+		{name: "taken", other: teamdir.Machine{Name: "web"}},
+		{name: "replaced", labels: map[string]string{naming.ReplacedLabel: "web"}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			p := newPlaneWithTeam(t)
+			entry := entryAt("a")
+			p.wantAfter([]teamdir.Machine{entry}, "ops@a")
+			if c.unsaved {
+				p.Changes().Note(TeamChange{Kind: ChangeLink, Subject: teamMachineID})
+			}
+
+			entry.Name = "shop"
+			entry.Labels = c.labels
+			c.other.ID = "m_other"
+			p.wantAfter([]teamdir.Machine{entry, c.other}, "ops@a")
+			if _, got := p.Links().FormerlyNamed("web"); got != c.want || !p.Links().Has("shop") {
+				t.Errorf("former name: got %v, want %v; new name: got %v", got, c.want, p.Links().Has("shop"))
+			}
+		})
 	}
 }

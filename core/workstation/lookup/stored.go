@@ -15,14 +15,18 @@ import (
 // Stored resolves a full name or ID to a machine that has a link or a stored relay (R56). It contacts no server. If
 // there is no such machine, the result has no ID.
 //
-// Links are renamed whenever the team's directory changes. A relay keeps the name that it was opened under, which
-// counts only until another machine takes it.
+// Links are renamed whenever the team's directory changes. A link's former name, or the name that a relay was opened
+// under, counts only until another machine takes it.
 func Stored(p *localstate.Plane, word string) (Machine, error) {
 	l, found, err := p.Links().Find(word, true)
 	if err != nil {
 		return Machine{}, err
 	}
 	if found {
+		return OfLink(l), nil
+	}
+
+	if l, found := p.Links().FormerlyNamed(word); found && p.Membership().FollowsDepot() && !isTaken(p, word) {
 		return OfLink(l), nil
 	}
 
