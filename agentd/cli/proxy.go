@@ -68,6 +68,7 @@ func (opts *proxySetOptions) run(ctx context.Context, c *command.Call, d agentpa
 	}
 
 	plan := planProxy(ctx, c, d, choice)
+	plan.clearsNext = c.Getenv(proxy.InstallingVariable) == ""
 	if opts.next {
 		err = plan.prepare(ctx)
 	} else {
@@ -92,6 +93,8 @@ type proxyPlan struct {
 	stored *proxy.Setting // the setting on disk, or nil
 	next   *proxy.Setting // the new setting, or nil if nothing changes
 	asked  bool           // the new setting was given explicitly, not detected
+	// clearsNext drops the setting of --next. An install must not do that, because scripts repeat it.
+	clearsNext bool
 }
 
 func planProxy(ctx context.Context, c *command.Call, d agentpath.Dirs, choice proxy.Choice) proxyPlan {
@@ -101,7 +104,8 @@ func planProxy(ctx context.Context, c *command.Call, d agentpath.Dirs, choice pr
 		env[k] = v
 	}
 	stored, _ := proxy.Load(d.Data) // treat a damaged file as missing; the running agent reports the damage
-	return proxyPlan{d, stored, choice.Resolve(proxy.FromEnv(func(k string) string { return env[k] }), stored), !choice.Value.Empty()}
+	next := choice.Resolve(proxy.FromEnv(func(k string) string { return env[k] }), stored)
+	return proxyPlan{dirs: d, stored: stored, next: next, asked: !choice.Value.Empty()}
 }
 
 // setting returns the proxy setting that will apply once the plan is carried out.
@@ -177,7 +181,7 @@ func (p proxyPlan) store(ctx context.Context, force bool) error {
 		}
 	}
 
-	if p.asked { // first, so that the agent cannot replace the new setting with the prepared one
+	if p.clearsNext { // first, so that the agent cannot replace the new setting with the prepared one
 		if err := proxy.ClearNext(p.dirs.Data); err != nil {
 			return err
 		}

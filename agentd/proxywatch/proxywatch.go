@@ -68,7 +68,7 @@ func signal(c chan struct{}) {
 	}
 }
 
-// Run makes the tests until ctx ends.
+// Run tests the settings until ctx ends.
 func (w *Watcher) Run(ctx context.Context) {
 	for {
 		select {
@@ -111,14 +111,15 @@ func (w *Watcher) test(ctx context.Context) (again bool) {
 	isBroken := proxy.IsUnusable(err) || (err != nil && !usesProxy)
 	if isBroken && next != nil && w.adopt(ctx, *next) {
 		err = nil
+		isBroken = false
 	}
 
-	rejected := proxy.RejectsCredentials(err)
+	rejected := proxy.RejectsCredentials(err) || (w.IsRejected() && proxy.IsUnusable(err)) // a timeout proves nothing
 	if w.rejected.Swap(rejected) != rejected {
 		w.Changed()
 	}
 
-	return rejected || (err != nil && next != nil)
+	return rejected || (isBroken && next != nil)
 }
 
 func (w *Watcher) adopt(ctx context.Context, next proxy.Setting) bool {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"strings"
 
+	"fleet.example/fleet/core/client/proxy"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/install/steps"
@@ -36,6 +37,7 @@ func (op *installer) credentialAndProxy(ctx context.Context) (bool, string, erro
 	script := hostshell.Script{Args: append([]string{op.inst.Dirs.Data, op.version}, args...), Body: `
 data=$1 version=$2
 shift 2
+export ` + proxy.InstallingVariable + `=1
 exec "$data/versions/$version/agentd" "$@" --data "$data"`}
 
 	res, err := op.inst.Remote.Script(ctx, withSecret(script, in))

@@ -91,6 +91,7 @@ func (w *world) preparesProxyPassword(h *lab.Host, via *fakeproxy.Proxy) {
 	w.awaitNoBlocker("kiosk", wire.CodeDepotBlocked)
 
 	set(summer, "--next")
+	w.install(h, "dana", "kiosk", "--proxy-file", w.saveScript("proxy.url", spring)) // a repeated install keeps it
 	via.ChangePassword("summer")
 	w.sh(h, "root", "systemctl restart user@$(id -u dana)")
 	w.nothing(h, "dana", "grep -L summer "+dataGlob+"/proxy.json")

@@ -73,8 +73,8 @@ func proxySetCommand(b installenv.Build) *command.Command {
 The agent switches to the new setting immediately. Sessions continue.
 
 For an announced change, add --next. The agent tries that setting when the current proxy rejects
-its credentials or is unreachable, and switches if it reaches the plane. Setting a proxy without
---next clears it.
+its credentials or is unreachable, and switches if it reaches the plane. Without --next, this
+command clears it.
 
 An order waits for earlier orders, because one of them may install the new proxy. If the old
 setting no longer works, add --repair. The change then runs at the next check-in, even beside a

@@ -37,6 +37,9 @@ func (c Choice) Resolve(login Setting, stored *Setting) *Setting {
 	return &s
 }
 
+// InstallingVariable is set when fleet install runs Choice.Command. Unlike a flag, it does not disturb an older agentd.
+const InstallingVariable = "FLEET_INSTALLING"
+
 // Command returns the arguments and standard input for the agentd command that applies the choice.
 func (c Choice) Command() (args []string, stdin []byte) {
 	if c.Value.Empty() {
