@@ -108,6 +108,17 @@ func (w *world) checkUpgrade(server *lab.Host, setup func(...string) []string) {
 	runs(result.UpgradedTo)
 	w.sh(server, "root", "test -s "+quote(result.Backup))
 	w.shows("the server already runs "+result.UpgradedTo, setup("--upgrade")...)
+
+	// This is how docs/guides/upgrading.md downgrades the server.
+	for _, name := range []string{"planed", "depotd"} {
+		if err := server.Put("dana", released.Latest.Need(w.t).Bin+"/"+name, name, 0o755); err != nil {
+			w.t.Fatal(err)
+		}
+	}
+	w.sh(server, "dana", "cd && sudo planed backup --server && sudo ./planed setup")
+	runs(released.Latest.Version)
+	w.shows("1 member", "team", "status")
+	w.shows("upgraded the server", setup("--upgrade")...)
 }
 
 // joinThroughPort443 blocks the kiosk's other ports, and adds it to the server's plane.
