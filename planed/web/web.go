@@ -421,7 +421,13 @@ func (p *Pages) signIn(w http.ResponseWriter, r *http.Request) {
 
 	session := secret.New("fw_")
 	now := p.Now()
-	who, err := p.Store.SpendLink(r.Context(), secret.Of(r.PostFormValue("link")).Digest(), session.Digest(), now, now.Add(Life))
+	link := secret.Of(r.PostFormValue("link")).Digest()
+	if _, err := p.Store.LinkOwner(r.Context(), link, now); err != nil { // its key may have expired since the button was shown
+		p.refuseLink(w, err)
+		return
+	}
+
+	who, err := p.Store.SpendLink(r.Context(), link, session.Digest(), now, now.Add(Life))
 	if err != nil {
 		p.refuseLink(w, err)
 		return
