@@ -70,7 +70,7 @@ func (f storedTeam) expect(status int, method, target, pass string, body []byte)
 	return w.Body.String()
 }
 
-func signedBody[T depot.PassRequest | depot.TeamRequest](t *testing.T, by ssh.Signer, namespace string, request T) []byte {
+func signedBody[T depot.PassRequest | depot.TeamRequest | depot.RoomRequest](t *testing.T, by ssh.Signer, namespace string, request T) []byte {
 	text, err := json.Marshal(request)
 	must(t, err)
 	signature, err := artifact.Sign(text, by, namespace)

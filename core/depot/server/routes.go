@@ -42,6 +42,16 @@ var (
 
 func (s *Server) routes() http.Handler {
 	mux := http.NewServeMux()
+	s.addRoutes(mux)
+	return mux
+}
+
+type router interface {
+	Handle(pattern string, handler http.Handler)
+}
+
+// addRoutes registers all routes. Each needs a row in permissions_test.go, which says exactly who may call it.
+func (s *Server) addRoutes(mux router) {
 	mux.Handle("POST "+depot.PathRooms, s.handle(s.makeRoom))                 // a signer
 	mux.Handle("POST "+depot.PathSigners, s.handle(s.acceptInvitation))       // the holder of an invitation
 	mux.Handle("PUT "+depot.PathTeam, s.handle(s.putTeam))                    // a signer with all rights
@@ -78,7 +88,6 @@ func (s *Server) routes() http.Handler {
 
 	mux.Handle("POST "+depot.PathRestore, s.handle(s.claimRestore)) // the holder of the restore's invitation
 	mux.Handle("DELETE "+depot.PathRestore, s.handle(s.endRestore)) // the same
-	return mux
 }
 
 func (s *Server) handle(serve func(http.ResponseWriter, *http.Request) error) http.HandlerFunc {
