@@ -144,7 +144,7 @@ func TestSetupChoosesKeyBeforeInstalling(t *testing.T) {
 	w.must("fleet", "login", "https://"+h.Addr())
 }
 
-// answerSetup starts fleet setup at a terminal, and picks the key that logs in, and answers its question.
+// answerSetup starts fleet setup at a terminal, picks the key that logs in, and answers its question.
 // An earlier run must have confirmed the host for sudo.
 func (w *world) answerSetup(answer string, h *lab.Host, flags ...string) *typedShell {
 	w.t.Helper()

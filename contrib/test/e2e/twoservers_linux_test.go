@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"strings"
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
@@ -11,6 +12,7 @@ import (
 func TestOneLaptopWorksWithTwoServers(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
+	w.install(w.host(lab.HostSpec{Name: "box"}), "dana", "box")
 	use, _ := w.startDepot()
 	w.must("fleet", use...)
 	w.must("fleet", "team", "init", w.dir+"/home/fleet-team")
@@ -28,4 +30,24 @@ func TestOneLaptopWorksWithTwoServers(t *testing.T) {
 		w.shows("1 member", "--plane", host, "team", "status")
 	}
 	w.fails(2, "planes known to this workstation", "--plane", "nowhere", "ls")
+	w.replacesKeyOnBothServers(w.url, "https://"+server.Addr())
+}
+
+// replacesKeyOnBothServers moves to a new laptop. A machine of the first server has the old key in authorized_keys.
+func (w *world) replacesKeyOnBothServers(first, second string) {
+	laptop := w.newComputer("new")
+	invite := func(plane, file string) (login []string) {
+		w.must("fleet", "--plane", plane, "team", "replace-key", laptop.key+".pub", "--invite", file)
+		return []string{"login", "--key", laptop.key, "--invite-file", file}
+	}
+	toFirst := invite(first, w.dir+"/first.invite")
+	toSecond := invite(second, w.dir+"/second.invite")
+
+	if r := laptop.run("fleet", toFirst...); r.exit == 0 || !strings.Contains(r.err, "first run: fleet team sync --authorized-keys") {
+		w.t.Fatalf("want an unfinished replacement, with its fix: %s", r)
+	}
+	laptop.says("logged in to "+second, toSecond...)
+
+	laptop.must("fleet", "--plane", first, "team", "sync", "--authorized-keys")
+	laptop.fails(8, "now uses the new key", "--plane", first, "team", "replace-key", laptop.key) // the depot's signers file is left
 }
