@@ -102,8 +102,10 @@ func (r restriction) allows(o wire.OrderRecord, records *batch.TeamRecords, vers
 	})
 }
 
-// sendList is fleet team sync, with its results on standard error.
+// sendList is fleet team sync, with its results on standard error. It does not wait for machines without SSH, which may
+// not check in for minutes. Their order precedes any that the key submits later.
 func (r restriction) sendList(ctx context.Context) {
+	r.sync.OrOrder.Detach = true
 	notes := *r.call.Call
 	notes.JSON = false
 	notes.Stdout = notes.Stderr

@@ -87,7 +87,7 @@ func printRestricted(out *command.Text, keys []team.RestrictedKey) {
 		out.Printf("%s's restricted key %s still has full access to: %s\n", key.Person, key.Fingerprint, strings.Join(key.Machines, ", "))
 	}
 	if len(keys) > 0 {
-		out.Printf("  offline machines apply the limits when they return; if no such order is waiting, run: fleet team sync\n")
+		out.Printf("  machines apply the limits at their next check-in; if the member list is not queued for them, run: fleet team sync\n")
 	}
 }
 
