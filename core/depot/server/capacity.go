@@ -28,7 +28,8 @@ func (s *store) capacity() int64 {
 	if !known {
 		return math.MaxInt64
 	}
-	return s.used.Load() - s.arriving.Load() + free
+	unwritten := max(s.arriving.Load()-s.spooled.Load(), 0)
+	return s.used.Load() - unwritten + free
 }
 
 // limits says how full the depot and a limited key's share can be with an object in them, in bytes.

@@ -70,3 +70,12 @@ func TestSmallerShareTriggersNoPruning(t *testing.T) {
 		t.Errorf("got %+v, want a share that is 80%% full but not crowded", share)
 	}
 }
+
+func TestUploadInProgressDoesNotLowerCapacity(t *testing.T) {
+	s := storeOnDisk(t, 80, 40)
+	s.arriving.Store(80 * mib)
+	s.spooled.Store(60 * mib)
+	if got := s.capacity(); got != 100*mib {
+		t.Errorf("got %d bytes, want 100 MiB", got)
+	}
+}

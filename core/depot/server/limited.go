@@ -20,7 +20,7 @@ import (
 var (
 	errNoRelay   = refusal{http.StatusForbidden, "relayed connections require a key with full access"}
 	errNotOwner  = refusal{http.StatusForbidden, "a limited key may delete only the files and output of its own orders"}
-	errShareUsed = refusal{http.StatusInsufficientStorage, "a limited key may use only a quarter of the depot's space, and half of what its disk can hold"}
+	errShareUsed = refusal{http.StatusInsufficientStorage, "a limited key may use at most a quarter of the depot's limit or half of its disk capacity, whichever is less"}
 )
 
 func hasRight(keys []wire.Signer, fingerprint string, may func(wire.Signer) bool) bool {

@@ -23,6 +23,7 @@ type store struct {
 	limit           int64
 	used            atomic.Int64 // by all slots and shelves, and by the uploads in progress
 	arriving        atomic.Int64 // the part of "used" that is in progress
+	spooled         atomic.Int64 // the part of "arriving" that resumable uploads have already written
 	diskFree        func(dir string) (free int64, known bool)
 	reserve         reserve
 	owned           ownedBytes

@@ -165,7 +165,14 @@ func (s *Server) putUpload(w http.ResponseWriter, r *http.Request, locate locato
 	if err != nil {
 		return err
 	}
-	defer func() { s.uploads.release(u, err != nil) }()
+
+	object := &spool{size: u.size + r.ContentLength, turn: &s.uploads.copying}
+	s.store.spooled.Add(u.size)
+	defer func() {
+		object.endTurn()
+		s.store.spooled.Add(-u.size)
+		s.uploads.release(u, err != nil && !object.isSpent)
+	}()
 
 	if r.Header.Get(depot.HeaderOffset) != strconv.FormatInt(u.size, 10) { // the writer asks again
 		return refusal{http.StatusServiceUnavailable, fmt.Sprintf("the upload must resume at byte %d", u.size)}
@@ -180,14 +187,21 @@ func (s *Server) putUpload(w http.ResponseWriter, r *http.Request, locate locato
 	}
 	defer file.Close()
 
-	rest := io.TeeReader(incoming{r.Body, t}, &appender{uploads: s.uploads, upload: u, file: file, client: w, signed: time.Now()})
-	return to.store(io.MultiReader(io.NewSectionReader(file, 0, u.size), rest), u.size+r.ContentLength)
+	rest := &appender{uploads: s.uploads, upload: u, spooled: &s.store.spooled, file: file, client: w, signed: time.Now()}
+	object.file = file
+	object.receive = func() error {
+		_, err := io.CopyN(rest, incoming{r.Body, t}, r.ContentLength)
+		return err
+	}
+
+	return to.store(object, object.size)
 }
 
 // appender adds bytes to an upload, and shows the client that they arrive.
 type appender struct {
 	uploads *uploads
 	upload  *upload
+	spooled *atomic.Int64
 	file    *os.File
 	client  http.ResponseWriter
 	signed  time.Time
@@ -196,6 +210,7 @@ type appender struct {
 func (a *appender) Write(p []byte) (int, error) {
 	n, err := a.file.WriteAt(p, a.upload.size)
 	a.uploads.grow(a.upload, n)
+	a.spooled.Add(int64(n))
 	if time.Since(a.signed) >= signEvery {
 		a.signed = time.Now()
 		a.client.WriteHeader(http.StatusProcessing)

@@ -26,6 +26,8 @@ type uploads struct {
 	limit int64 // of the uploads that no request holds, in bytes
 	now   func() time.Time
 
+	copying sync.Mutex // see spool
+
 	mu     sync.Mutex
 	bySlot map[string]*upload
 }
