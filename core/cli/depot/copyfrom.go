@@ -69,7 +69,7 @@ func (opts *copyFromOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 	if len(m.copied.Releases) == 0 {
-		c.Notef("%s has no release that the current depot is missing", opts.url)
+		c.Notef("no releases to copy from %s", opts.url)
 	}
 
 	return nil

@@ -3,6 +3,7 @@ package depot
 import (
 	"context"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -82,6 +83,7 @@ func (m *move) copy(ctx context.Context) error {
 			need := depot.Need{Until: time.Now().Add(copyWithin), LimitBytes: depot.MaxObject}
 			return batch.Reserve(ctx, batchcmd.Printer(m.call.Call), to, m.key, need)
 		},
+		FreeBytes:    func() int64 { return freeBytes(ctx, to) },
 		RecordExpiry: func(item depot.ShelfItem, file []byte) time.Time { return batch.RecordExpiry(v, from.Key, item, file) },
 		Progress:     bar.show,
 	}.Run(ctx)
@@ -91,6 +93,16 @@ func (m *move) copy(ctx context.Context) error {
 		m.call.Notef("copied releases: %s", strings.Join(m.copied.Releases, ", "))
 	}
 	return localstate.DepotFault(err)
+}
+
+// freeBytes implements storage.Copy.FreeBytes.
+func freeBytes(ctx context.Context, d *localstate.Depot) int64 {
+	if builtIn, isBuiltIn := d.BuiltIn(); isBuiltIn {
+		if usage, err := builtIn.Usage(ctx, ""); err == nil {
+			return max(usage.FilesLimitBytes-usage.UsedBytes, 0)
+		}
+	}
+	return math.MaxInt64
 }
 
 func (m *move) warnOfUncopied(cause error) {
@@ -106,13 +118,31 @@ func (m *move) warnOfUncopied(cause error) {
 		c.Notef("fleet: releases that the new depot may be missing: %s", strings.Join(releases, ", "))
 	}
 
-	c.Notef("hint: to finish the copy later, run: fleet depot copy-from %s", command.Quote(argsFor(m.from)...))
+	c.Notef("hint: to finish the copy later, run: %s", m.copyCommand())
 }
 
-func (m *move) noteWhatStays() {
-	m.call.Notef("fleet: output and fetched files stay in the previous depot; waiting orders still use it, so keep it until they finish")
-	if m.to.Bucket != "" && m.from.Bucket == "" {
-		m.call.Notef("fleet: a bucket cannot relay connections, and keeps no backup for fleet team recover")
-		m.call.Notef("hint: to keep relaying through the previous depot, run: fleet depot use %s --for-meetings", command.Quote(argsFor(m.from)...))
+func (m *move) copyCommand() string {
+	return "fleet depot copy-from " + command.Quote(argsFor(m.from)...)
+}
+
+// advice returns the notes that follow a move. It never recommends an abandoned depot, which is dead or may be compromised.
+func (m *move) advice(isAbandoned, usedGit bool) []string {
+	notes := []string{"fleet: output and fetched files stay in the previous depot; waiting orders still use it"}
+	losesRelays := m.to.Bucket != "" && m.from.Bucket == ""
+	if losesRelays {
+		notes = append(notes, "fleet: a bucket cannot relay connections, and keeps no backup for fleet team recover")
 	}
+	if isAbandoned {
+		return notes
+	}
+
+	notes[0] += ", so keep it until they finish"
+	if losesRelays {
+		notes = append(notes, "hint: to keep relaying through the previous depot, run: fleet depot use "+command.Quote(argsFor(m.from)...)+" --for-meetings")
+	}
+	if usedGit {
+		notes = append(notes, "hint: colleagues and jobs publish to the previous depot until they pull; after they all have, run: "+m.copyCommand())
+	}
+
+	return notes
 }

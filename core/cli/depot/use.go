@@ -35,8 +35,9 @@ later orders from this workstation upload their output there. The test does not 
 your machines can reach the depot.
 
 When an administrator changes the team's depot, fleet first copies the releases and batch records.
-If you interrupt the copy, the team keeps its depot, and a rerun continues. If the copy fails,
-fleet switches anyway, and prints the fleet depot copy-from command that finishes it.
+If you interrupt it before the switch, a rerun continues. If the copy fails, fleet switches anyway,
+and prints the fleet depot copy-from command that finishes it. To follow a move that another
+administrator has made, pass --no-copy.
 
 The built-in depot requires --pin, and must know your login key. For a bucket, every command
 reads AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the AWS profile. fleet does not store
@@ -105,13 +106,23 @@ func (opts *useOptions) switchTo(ctx context.Context, m *move) error {
 	if err != nil {
 		return err
 	}
-	if from == nil || isSameDepot(*from, m.to) || !m.mayMoveTeam() {
+	if from == nil || !m.mayMoveTeam() {
 		return choose(c, m.plane, m.to)
 	}
 	m.from = *from
 
+	mode := m.plane.Team().Mode()
+	copies := mode.HasChain() && !opts.noCopy // releases require a chain
+	if isSameDepot(m.from, m.to) {
+		if copies && m.from.URL != m.to.URL {
+			c.Notef("hint: the pin is unchanged, so fleet copies nothing; if the previous depot has newer releases, run: %s", m.copyCommand())
+		}
+		return choose(c, m.plane, m.to)
+	}
+
+	usedGit := mode.HasChain() && !mode.InDepot()
 	var copyErr error
-	if m.plane.Team().Mode().InDepot() && m.to.Bucket == "" {
+	if mode.InDepot() && m.to.Bucket == "" {
 		// Once the new depot has the team's directory, it serves the copies only to members. The exchange also shows
 		// whether a colleague has already moved the team.
 		copyErr = team.ExchangeAt(ctx, factory.TeamSession(c, m.plane, opts.signKey), m.to)
@@ -120,7 +131,6 @@ func (opts *useOptions) switchTo(ctx context.Context, m *move) error {
 		}
 	}
 
-	copies := m.plane.Team().Mode().HasChain() && !opts.noCopy // releases require a chain
 	if copies && copyErr == nil {
 		copyErr = m.copy(ctx)
 	}
@@ -141,7 +151,11 @@ func (opts *useOptions) switchTo(ctx context.Context, m *move) error {
 		m.warnOfUncopied(copyErr)
 	}
 
-	m.noteWhatStays()
+	isAbandoned := opts.noCopy || errors.Is(copyErr, depot.ErrUnreachable)
+	for _, note := range m.advice(isAbandoned, usedGit) {
+		c.Notef("%s", note)
+	}
+
 	return ctx.Err()
 }
 

@@ -191,7 +191,7 @@ func (f *Factory) StoreAgain(ctx context.Context, p *localstate.Plane) error {
 // AnnounceMove uploads the team's new depot setting to its previous depot, because colleagues still fetch from there.
 func (f *Factory) AnnounceMove(ctx context.Context, p *localstate.Plane, from depot.Location) {
 	if err := team.ExchangeAt(ctx, f.ownSession(p), from); err != nil {
-		f.call.Notef("fleet: cannot notify your colleagues through the previous depot, so each of them must also run this command: %s", fault.Of(err).Msg)
+		f.call.Notef("fleet: cannot notify your colleagues through the previous depot, so each of them must also run this command, with --no-copy: %s", fault.Of(err).Msg)
 	}
 	f.call.Notef("fleet: each job needs a new invitation; to create one: fleet team add NAME --invite FILE")
 	if !p.Team().Mode().InDepot() {

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
@@ -26,6 +29,8 @@ type Copy struct {
 	From, To depot.Shelf
 	// Reserve returns a reservation in the destination. It is called only if there is something to copy.
 	Reserve func() (depot.Reservation, error)
+	// FreeBytes returns the space that the destination has left for files, or math.MaxInt64 if that is unknown.
+	FreeBytes func() int64
 	// RecordExpiry returns when a batch record expires, which a listing does not say.
 	RecordExpiry func(item depot.ShelfItem, file []byte) time.Time
 	// Progress is called after each object, but never concurrently. The sizes are in bytes.
@@ -49,7 +54,19 @@ type copying struct {
 	copied, total int64
 }
 
-// Run copies the objects that the destination is missing.
+// stages are groups of objects, each of which must be stored before the next.
+type stages [][]depot.ShelfItem
+
+func (s stages) with(stage int, item depot.ShelfItem) stages {
+	for len(s) <= stage {
+		s = append(s, nil)
+	}
+	s[stage] = append(s[stage], item)
+	return s
+}
+
+// Run copies the objects that the destination is missing. If a release fails, Run continues with the others, and returns
+// the first error.
 func (c Copy) Run(ctx context.Context) (Copied, error) {
 	items, err := c.From.List(ctx, "")
 	if err != nil {
@@ -58,9 +75,9 @@ func (c Copy) Run(ctx context.Context) (Copied, error) {
 
 	present, err := c.To.List(ctx, "")
 	run := &copying{Copy: c, left: map[string]int{}}
-	stages := run.plan(items, present)
+	releases, records := run.plan(items, present)
 	if err == nil {
-		err = run.copyStages(ctx, stages)
+		err = run.copyAll(ctx, releases, records)
 	}
 
 	result := Copied{Listed: true}
@@ -75,47 +92,44 @@ func (c Copy) Run(ctx context.Context) (Copied, error) {
 	return result, err
 }
 
-// plan returns the missing objects in stages, each of which must finish before the next. It skips temporary patches.
-func (c *copying) plan(items, present []depot.ShelfItem) [][]depot.ShelfItem {
+// plan returns the missing objects. It skips temporary patches.
+func (c *copying) plan(items, present []depot.ShelfItem) (releases map[string]stages, records stages) {
 	isPresent := map[string]bool{}
 	for _, item := range present {
 		isPresent[item.Name] = true
 	}
 
-	const parts, versions, records = 0, 1, 2
-	stages := make([][]depot.ShelfItem, records)
+	const parts, versions = 0, 1
+	releases = map[string]stages{}
 	earlier := map[string]int{}
 	slices.SortStableFunc(items, func(a, b depot.ShelfItem) int { return a.At.Compare(b.At) })
 
 	for _, item := range items {
 		o, inRelease := history.ParseObject(item.Name)
-		stage := parts
 		switch {
 		case isPresent[item.Name]:
 			continue
 		case strings.HasPrefix(item.Name, depot.ShelfRecords): // a batch's oldest record counts, so keep their sequence
-			stage = records + earlier[depot.ShelfDir(item.Name)]
+			records = records.with(earlier[depot.ShelfDir(item.Name)], item)
 			earlier[depot.ShelfDir(item.Name)]++
 		case !inRelease:
 			continue
 		case o.Kind == history.KindVersion:
-			stage = versions
+			releases[o.Release] = releases[o.Release].with(versions, item)
+		default:
+			releases[o.Release] = releases[o.Release].with(parts, item)
 		}
 
-		if stage == len(stages) {
-			stages = append(stages, nil)
-		}
-		stages[stage] = append(stages[stage], item)
 		c.total += item.Size
 		if inRelease {
 			c.left[o.Release]++
 		}
 	}
 
-	return stages
+	return releases, records
 }
 
-func (c *copying) copyStages(ctx context.Context, stages [][]depot.ShelfItem) (err error) {
+func (c *copying) copyAll(ctx context.Context, releases map[string]stages, records stages) (err error) {
 	if c.total == 0 {
 		return nil
 	}
@@ -123,7 +137,36 @@ func (c *copying) copyStages(ctx context.Context, stages [][]depot.ShelfItem) (e
 		return err
 	}
 
-	for _, stage := range stages {
+	var first error
+	for _, name := range slices.Sorted(maps.Keys(releases)) {
+		err := c.copyRelease(ctx, name, releases[name])
+		if errors.Is(err, depot.ErrUnreachable) || ctx.Err() != nil { // the others would fail too
+			return cmp.Or(err, ctx.Err())
+		}
+		first = cmp.Or(first, err)
+	}
+
+	return cmp.Or(first, c.copyStages(ctx, records))
+}
+
+// copyRelease refuses a release that does not fit, because nothing would prune the files of a partial copy.
+func (c *copying) copyRelease(ctx context.Context, name string, objects stages) error {
+	var size int64
+	for _, item := range slices.Concat(objects...) {
+		size += depot.Cost(item.Size)
+	}
+
+	if free := c.FreeBytes(); size > free {
+		return fault.New(fault.Refused, "depot_refused", "release %s needs %s, but the new depot has only %s left",
+			name, printable.Size(size), printable.Size(free)).
+			WithHint("the depot's operator can free disk space or raise --max-gib")
+	}
+
+	return c.copyStages(ctx, objects)
+}
+
+func (c *copying) copyStages(ctx context.Context, objects stages) error {
+	for _, stage := range objects {
 		group, ctx := errgroup.WithContext(ctx)
 		group.SetLimit(copiesAtOnce)
 		for _, item := range stage {

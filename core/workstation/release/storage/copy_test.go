@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"math"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -55,6 +57,7 @@ func TestCopyContinuesAndSkipsTemporaryObjects(t *testing.T) { // R53
 		From:         from,
 		To:           to,
 		Reserve:      func() (depot.Reservation, error) { return nil, nil },
+		FreeBytes:    func() int64 { return math.MaxInt64 },
 		RecordExpiry: func(item depot.ShelfItem, _ []byte) time.Time { return from.until[item.Name] },
 		Progress:     func(_, _ int64) {},
 	}
@@ -70,5 +73,33 @@ func TestCopyContinuesAndSkipsTemporaryObjects(t *testing.T) { // R53
 	}
 	if !maps.Equal(to.until, want) || to.puts != len(want) {
 		t.Errorf("got %v after %d uploads, want each of %v once", to.until, to.puts, want)
+	}
+}
+
+func TestOneReleaseDoesNotBlockCopyOfOthers(t *testing.T) { // R53
+	for name, c := range map[string]struct {
+		refused   string
+		free      int64
+		wantError string
+		wantPuts  int
+	}{
+		"failed object": {"releases/app/files.1.0", math.MaxInt64, "full", 3},
+		"small depot":   {"", 2 * depot.Cost(1), "app needs", 2},
+	} {
+		to := &namesShelf{until: map[string]time.Time{}, refused: c.refused}
+		got, err := Copy{
+			From: &namesShelf{until: map[string]time.Time{
+				"releases/app/version.1.a.b": {}, "releases/app/files.1.0": {}, "releases/app/files.1.1": {},
+				"releases/till/version.1.a.b": {}, "releases/till/files.1.0": {},
+			}},
+			To:        to,
+			Reserve:   func() (depot.Reservation, error) { return nil, nil },
+			FreeBytes: func() int64 { return c.free },
+			Progress:  func(_, _ int64) {},
+		}.Run(t.Context())
+
+		if err == nil || !strings.Contains(err.Error(), c.wantError) || !slices.Equal(got.Releases, []string{"till"}) || to.puts != c.wantPuts {
+			t.Errorf("%s: got %+v and %v after %d uploads, want only till to be copied", name, got, err, to.puts)
+		}
 	}
 }
