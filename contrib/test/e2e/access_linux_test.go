@@ -121,6 +121,7 @@ func (w *world) collectsEachDaysFile(h *lab.Host) {
 	if r := pull.runScript("sh collect.sh 5"); !strings.Contains(r.out, "data-5 is incomplete") || strings.Contains(r.out+r.err, "deleted") {
 		w.t.Errorf("want the day to stay pending without another download, got %s", r)
 	}
+	w.wantFile("pending/data-5", "") // a write would postpone the day's expiry
 	pull.must("fleet", "order", "cancel", "data-5")
 	w.must("fleet", "start", "fen")
 	w.must("fleet", "label", "fen", "site-")
