@@ -32,7 +32,7 @@ As planed restore does, this replays the lost removals, locks and cancellations 
 the audit log, and requests undone rotations again. By default, it uses the file that
 serve --audit-sink set aside on this host.
 
-It then cancels the held orders, lists the lost orders that never ended, and invalidates all
+It then cancels the held orders, lists the lost, unfinished orders, and invalidates all
 sessions and invitations. The plane can keep running. If you find a more complete log later, run
 the command again with --replay-audit.`,
 		Flags: append(command.JSONFlags(false), dataFlag(),

@@ -10,7 +10,7 @@ import (
 )
 
 // isJoinedReplica reports whether this host runs only a replica of a plane that was created elsewhere. The host that
-// created the plane keeps its plane.db after the move to PostgreSQL.
+// created the plane has a depot or its old plane.db. Without either, it is no different from the other replicas.
 func isJoinedReplica() bool {
 	has := func(name string) bool { return exists(filepath.Join(PlaneDir, name)) }
 	return has(datadir.FileReplicaKey) && !has(datadir.FileStore) && !exists(depotSettings)

@@ -144,7 +144,7 @@ func (r *restoration) open(ctx context.Context) (err error) {
 		r.Say("backup", "does not include %s, which the options refer to; the server may not start until you put it there", path)
 	}
 	if r.saved.DSNFile != "" {
-		r.Say("backup", "does not include the connection string in %s; the restored store is a file, so stop the other replicas until you move it to an empty database", r.saved.DSNFile)
+		r.Say("backup", "does not include the connection string in %s; the restored plane does not use PostgreSQL, so stop the other replicas, then migrate it to an empty database", r.saved.DSNFile)
 	}
 
 	return nil

@@ -17,7 +17,7 @@ type Installation struct {
 	DepotURL                     string
 
 	planed   string // its path
-	source   string // what installed the programs: "setup", a package manager, or "" if that is unknown
+	source   string // what installed the programs: "setup", a package manager, or "" if unknown; "replica" on a joined replica
 	stopped  bool   // a service is not running, as after a power cut during an upgrade
 	disabled bool   // an administrator has stopped and disabled a service, as on the old host after a move
 	exposed  string // a part of the upload directory's path that another account can change
@@ -26,6 +26,10 @@ type Installation struct {
 // installationScript prints lines of a name and a value. $1 is the path of planed.
 const installationScript = exposedFunctions + `
 "$1" version
+if [ -e /var/lib/fleet/replica.key ] && [ ! -e /var/lib/fleet/plane.db ] && [ ! -e /etc/fleet-depot/settings ]; then
+  echo source replica
+  exit
+fi
 "${1%/*}/depotd" version
 sed -n 's/^URL=/depot-url /p' /etc/fleet-depot/settings 2>/dev/null || :
 from_setup() { grep -qs '^# Written by planed setup' "$(systemctl show --value --property FragmentPath "$1")"; }
@@ -86,6 +90,9 @@ func (in Installation) CheckReplaceable() error {
 				WithHint("if it should run, first run on the server: sudo systemctl enable --now planed depotd")
 		}
 		return nil
+	case "replica":
+		return fault.New(fault.Refused, wire.CodeConflict, "the server is a replica that has no depot, so fleet cannot back it up or upgrade it").
+			WithHint("upgrade the first server; then install the new planed on this replica, and run there: sudo planed setup")
 	case "apt":
 		return errPackaged(in.source, "fleet-plane_*.deb")
 	case "dnf", "zypper":

@@ -17,6 +17,7 @@ func TestWhichServersCanBeUpgraded(t *testing.T) {
 		"development build":  {"dev", "dev", "setup", "", "cannot tell"},
 		"deb":                {"1.0.0", "1.0.0", "apt", "", "sudo apt install ./fleet-plane_*.deb"},
 		"rpm":                {"1.0.0", "1.0.0", "dnf", "", "sudo dnf install ./fleet-plane-*.rpm"},
+		"joined replica":     {"1.0.0", "", "replica", "", "run there: sudo planed setup"},
 		"make install":       {"1.0.0", "1.0.0", "", "", "the way they were installed"},
 		"writable directory": {"1.0.0", "1.0.0", "setup", "/usr/local/lib", "writable by a non-root account"},
 	} {
