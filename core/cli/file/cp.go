@@ -179,7 +179,7 @@ type copier struct {
 	call       *factory.Call
 	selected   lookup.Machine          // the machine for which selectedMachine stands
 	agents     map[string]*reach.Agent // by copyPlace.machine
-	workspaces map[string]string       // the directory of -w with a final slash, likewise
+	workspaces map[string]string       // the directory of -w with a trailing slash, by machine
 	// returnsProblem makes a single file's failure an error instead of a printed message, so that the summary can group
 	// the machines that failed in the same way.
 	returnsProblem bool

@@ -53,6 +53,33 @@ type ownEntries struct {
 	mu      sync.Mutex
 	paths   map[string]bool // relative to Destination.dir
 	inTrees int             // how many of them are below the sources that the user named
+	// held keeps a group's files open, because a consumer may move them long before the group ends.
+	held map[string]*os.File
+}
+
+// hold opens a member, if it is a regular file and descriptors are plentiful. The caller holds e.mu.
+func (e *ownEntries) hold(dir *os.File, name string) {
+	const concurrentCopies = 4
+	if len(e.held) >= Lookahead(concurrentCopies) {
+		return
+	}
+	if file, _, err := openRegularAt(dir, name); err == nil {
+		e.held[name] = file
+	}
+}
+
+func (e *ownEntries) close() {
+	for _, file := range e.held {
+		file.Close()
+	}
+}
+
+// with passes an entry to use().
+func (e *ownEntries) with(root *os.File, at string, use func(*os.File) error) error {
+	if file := e.held[at]; file != nil {
+		return use(file)
+	}
+	return withEntry(root, at, use)
 }
 
 // add records an entry, and returns its path. Once the copy is too large, it returns "".
@@ -67,6 +94,9 @@ func (e *ownEntries) add(parent *inDir, name string) string {
 	at := path.Join(parent.ownPath, name)
 	if !e.paths[at] && !parent.holdsSources {
 		e.inTrees++
+	}
+	if !e.paths[at] && parent.isGroup() {
+		e.hold(parent.fd, name)
 	}
 	e.paths[at] = true
 	return at
@@ -85,7 +115,7 @@ var errCannotReopen = errors.New("cannot reopen a copied file")
 func (e *ownEntries) flush(root *os.File) error {
 	paths := slices.Sorted(maps.Keys(e.paths))
 	for _, at := range paths {
-		if err := withEntry(root, at, startWriting); err != nil {
+		if err := e.with(root, at, startWriting); err != nil {
 			return err
 		}
 	}
@@ -95,7 +125,7 @@ func (e *ownEntries) flush(root *os.File) error {
 	for n := range flushers {
 		wg.Go(func() {
 			for i := n; i < len(paths) && errs[n] == nil; i += flushers {
-				errs[n] = unlessUnsupported(withEntry(root, paths[i], flushInOrder))
+				errs[n] = unlessUnsupported(e.with(root, paths[i], flushInOrder))
 			}
 		})
 	}
@@ -147,7 +177,8 @@ func (r *Receiver) flush() error {
 	}
 
 	finish := flushFileSystem
-	if r.own.areCheaper(r.unwritten) {
+	ofOthers := func() int64 { return r.unwritten(r.written) - r.dirtied }
+	if r.own.areCheaper(ofOthers) {
 		if err := r.own.flush(r.dst.dir); err == nil {
 			finish = emptyDriveCache
 		} else if err != errCannotReopen {

@@ -32,4 +32,4 @@ func emptyDriveCache(dir *os.File) error { return dir.Sync() }
 func startWriting(*os.File) error { return nil }
 
 // unwrittenBytes assumes the worst, because macOS does not report how much data is waiting for its disks.
-func unwrittenBytes() int64 { return math.MaxInt64 }
+func unwrittenBytes(fileSystems) int64 { return math.MaxInt64 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"path"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -23,8 +24,36 @@ func startWriting(file *os.File) error {
 	return nil
 }
 
-// unwrittenBytes returns how much data is waiting for any of the system's disks, or math.MaxInt64 if that is unknown.
-func unwrittenBytes() (total int64) {
+// unwrittenBytes estimates how much data is waiting to be written to the file systems. Only ext4 has a figure of its own, which
+// omits overwritten blocks.
+func unwrittenBytes(written fileSystems) (total int64) {
+	for device, dir := range written {
+		blocks, ok := delayedBlocks("/sys", device)
+		st, err := statFile(dir)
+		if !ok || err != nil {
+			return unwrittenAnywhere()
+		}
+		total += blocks * int64(st.Blksize)
+	}
+	return total
+}
+
+// delayedBlocks returns how many new blocks are waiting for an ext4 file system.
+func delayedBlocks(sysfs string, device uint64) (blocks int64, ok bool) {
+	target, err := os.Readlink(fmt.Sprintf("%s/dev/block/%d:%d", sysfs, unix.Major(device), unix.Minor(device)))
+	if err != nil {
+		return 0, false
+	}
+
+	text, err := os.ReadFile(path.Join(sysfs, "fs/ext4", path.Base(target), "delayed_allocation_blocks"))
+	if err == nil {
+		_, err = fmt.Sscan(string(text), &blocks)
+	}
+	return blocks, err == nil
+}
+
+// unwrittenAnywhere returns how much data is waiting for any of the system's disks, or math.MaxInt64 if that is unknown.
+func unwrittenAnywhere() (total int64) {
 	info, _ := os.ReadFile("/proc/meminfo") // without it, the fields are missing
 	for _, field := range []string{"\nDirty:", "\nWriteback:"} {
 		_, value, _ := strings.Cut(string(info), field)

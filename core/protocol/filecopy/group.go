@@ -138,8 +138,13 @@ func (s *Sender) group(g *group) error {
 func (s *Sender) member(d *outDir, name string, src *Source) error {
 	switch kindOf(src.st) {
 	case unix.S_IFLNK:
-		return s.main.put(symlinkFrame{dir: d.id, mtime: mtimeOf(src.st), name: name, target: src.link}.append)
+		link := symlinkFrame{dir: d.id, mtime: mtimeOf(src.st), name: name, target: src.link}
+		return s.put(inTurn(func() error { return s.main.gather(link.append) }))
 	case unix.S_IFDIR:
+		if err := s.drain(); err != nil { // the walk sends directories and their links ahead of the queue
+			src.Close()
+			return err
+		}
 		return s.directory(&outDir{fd: src.file, path: src.path}, d.id, name, src.st, 0)
 	}
 

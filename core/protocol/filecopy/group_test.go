@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
+	"sync"
 	"testing"
 
 	"fleet.example/fleet/contrib/test/flushtest"
@@ -92,4 +94,106 @@ func TestGroupOfFilesNeverFlushesFileSystem(t *testing.T) {
 			t.Error("the copy flushed another program's file")
 		}
 	})
+}
+
+func TestConsumedMemberDoesNotFlushFileSystem(t *testing.T) {
+	flushtest.Run(t, func(disk *flushtest.Disk) {
+		dir := disk.Watch(t.TempDir())
+		write(t, dir+"/backup", "other data", 0o600)
+
+		consume := ReceiveOptions{Written: func(path string) { os.Rename(path, path+".taken") }}
+		sent := frames{}.dir(1, 0, "").small(1, "0", "job").small(1, "1", "job").up(1).over()
+		if _, _, err := sent.receivedAt(t, groupDestination(t, dir, 2), consume); err != nil {
+			t.Fatal(err)
+		}
+
+		disk.Require(dir+"/0.taken", dir+"/1.taken")
+		if disk.Check(dir+"/backup") == nil {
+			t.Error("the copy flushed another program's file")
+		}
+	})
+}
+
+func TestMemberNeverFollowsIncompleteFile(t *testing.T) {
+	incomplete := func() frames { return appendID(frames{}.dir(1, 0, "").large(1, 1, "0", 1), End, 1) }
+	for name, sent := range map[string]frames{
+		"small file": incomplete().small(1, "1", "x"),
+		"large file": appendID(incomplete().large(2, 1, "1", 1).block(2, 0, "x"), End, 2),
+		"link":       incomplete().link(1, "1", "0"),
+		"directory":  incomplete().dir(2, 1, "1"),
+	} {
+		dir := t.TempDir()
+		_, _, err := sent.receivedAt(t, groupDestination(t, dir, 2), ReceiveOptions{Recursive: true})
+		if written, _ := os.ReadDir(dir); err == nil || len(written) > 0 {
+			t.Errorf("%s: got %v and the entries %v, want an error and none", name, err, written)
+		}
+	}
+}
+
+func TestMembersAppearInOrder(t *testing.T) {
+	for name, kinds := range map[string]string{
+		"small files":       strings.Repeat("small ", 40),
+		"in place":          strings.Repeat("small ", 40),
+		"link after tree":   "tree link",
+		"marker after data": "large small large large link",
+		"trees":             "large tree tree small tree",
+	} {
+		t.Run(name, func(t *testing.T) {
+			from, to := t.TempDir(), t.TempDir()
+			members := numberedMembers(len(strings.Fields(kinds)))
+			for i, kind := range strings.Fields(kinds) {
+				members[i].Path = wire.Bytes(fmt.Sprint(from, "/", i))
+				createMember(t, string(members[i].Path), kind)
+			}
+
+			src, err := OpenGroup(members, func(path string) (*Source, error) { return OpenSource(Local{}, path, true) })
+			if err != nil {
+				t.Fatal(err)
+			}
+			dst := groupDestination(t, to, len(members))
+			defer dst.Close()
+
+			checkNext := func(path string) {
+				var i int
+				fmt.Sscanf(strings.TrimPrefix(path, to), "/%d", &i)
+				if _, err := os.Lstat(fmt.Sprint(to, "/", i+1)); err == nil {
+					t.Errorf("member %d appeared before %s", i+1, path)
+				}
+			}
+
+			x, y := pair(t)
+			s := NewSender(t.Context(), x, src, SendOptions{Skip: true})
+			r := NewReceiver(t.Context(), y, dst, ReceiveOptions{Recursive: true, Skip: true, InPlace: name == "in place", Written: checkNext})
+			x, y = pair(t)
+			if err := errors.Join(s.AddLane(x), r.AddLane(y)); err != nil {
+				t.Fatal(err)
+			}
+
+			var wg sync.WaitGroup
+			wg.Go(func() { s.Run() })
+			_, err = r.Run()
+			wg.Wait()
+			if written, _ := os.ReadDir(to); err != nil || len(written) != len(members) {
+				t.Errorf("got %v and %d of %d members", err, len(written), len(members))
+			}
+		})
+	}
+}
+
+func createMember(t *testing.T, path, kind string) {
+	t.Helper()
+	switch kind {
+	case "small":
+		write(t, path, "x", 0o600)
+	case "large":
+		write(t, path, strings.Repeat("x", 4*BlockSize), 0o600)
+	case "tree":
+		for i := range 40 {
+			writeDated(t, fmt.Sprint(path, "/", i))
+		}
+	case "link":
+		if err := os.Symlink("0", path); err != nil {
+			t.Fatal(err)
+		}
+	}
 }

@@ -67,14 +67,18 @@ func (f *inFile) openExisting() error {
 	return err
 }
 
-// overwriteSmall writes a small file into the existing one, or creates it.
-func overwriteSmall(d *inDir, name string, f smallFrame) error {
+// overwriteSmall writes a small file into the existing one, or creates it. It first waits for turn().
+func overwriteSmall(d *inDir, name string, f smallFrame, turn func() error) error {
+	if err := turn(); err != nil {
+		return err
+	}
+
 	old, err := replaceable(d.fd, name)
 	if err != nil {
 		return err
 	}
 	if old == nil {
-		return placeSmall(d, name, f)
+		return placeSmall(d, name, f, nil)
 	}
 
 	file, _, err := openInPlace(d.fd, name)

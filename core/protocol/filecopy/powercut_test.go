@@ -27,6 +27,8 @@ func TestCopyIsFlushed(t *testing.T) {
 		{name: "small tree", files: maxSmallTree - 1, unwritten: backup},
 		{name: "skipped tree", files: 3, unwritten: backup, areLeftOver: true},
 		{name: "large tree", files: maxSmallTree, unwritten: backup, flushesOthers: true},
+		{name: "own data does not count", files: 3, unwritten: 4 * flushCost, flushesOthers: true},
+		{name: "skipped data is not subtracted", files: 3, unwritten: 4 * flushCost, areLeftOver: true},
 		{name: "idle disk", files: 3, flushesOthers: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"os"
 	"sync"
 	"time"
 
@@ -65,7 +66,7 @@ type Receiver struct {
 
 	compression *compression
 	own         ownEntries
-	unwritten   func() int64 // see unwrittenBytes
+	unwritten   func(fileSystems) int64 // see unwrittenBytes
 
 	// Only the goroutine that calls Run uses these fields.
 	batch   []smallJob      // small files that have not been given to a writer yet
@@ -75,6 +76,9 @@ type Receiver struct {
 	frames  chan []byte     // free buffers for Block frames
 	written fileSystems     // the file systems to flush at the end
 	names   *caseGuard
+
+	placing   sync.WaitGroup // counts the batches that the writers have not finished
+	lastSmall chan struct{}  // smallJob.done of the previous member, or nil if that was not a small file
 
 	mu       sync.Mutex
 	settled  *sync.Cond // broadcast when any count below decreases, or when the copy fails
@@ -89,6 +93,7 @@ type Receiver struct {
 	fatal    error // why this side ended the copy
 	result   Result
 	bytes    int64 // number of bytes written so far
+	dirtied  int64 // bytes of finished files that this attempt wrote, rather than skipped
 	pending  int   // number of small files and directories that are not finished
 	writing  int   // number of blocks that are being written, from all lanes
 	acked    time.Time
@@ -105,6 +110,7 @@ func NewReceiver(ctx context.Context, conn net.Conn, dst *Destination, o Receive
 	r.settled = sync.NewCond(&r.mu)
 	r.written = fileSystems{}
 	r.own.paths = map[string]bool{".": true}
+	r.own.held = map[string]*os.File{}
 	r.unwritten = unwrittenBytes
 	r.names = newCaseGuard()
 	r.dirs[0] = &inDir{fd: dst.dir, path: dst.path, kept: true, ownPath: ".", holdsSources: true}
@@ -222,6 +228,7 @@ func (r *Receiver) Run() (Result, error) {
 
 	r.tidy()
 	r.written.close()
+	r.own.close()
 	return r.result, err
 }
 
@@ -311,11 +318,7 @@ func (r *Receiver) finish() error {
 		return nil // no entry has arrived, and the sender has already reported why
 	}
 
-	stop := context.AfterFunc(r.ctx, func() {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.settled.Broadcast()
-	})
+	stop := context.AfterFunc(r.ctx, r.wake)
 	defer stop()
 
 	for len(r.files) > 0 || r.pending > 0 {
@@ -333,6 +336,13 @@ func (r *Receiver) finish() error {
 	}
 
 	return nil
+}
+
+// wake makes the waiters on r.settled notice that the context has ended.
+func (r *Receiver) wake() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.settled.Broadcast()
 }
 
 func (r *Receiver) handle(t Type, p []byte) error {

@@ -90,6 +90,9 @@ func (r *Receiver) dir(p []byte) error {
 	}
 
 	up, name, err := r.parent(f.parent, f.name)
+	if err == nil {
+		err = r.awaitTurn(up)
+	}
 	if err != nil {
 		return err
 	}
@@ -168,7 +171,11 @@ func (r *Receiver) makeDir(up *os.File, name string, mode uint32) (_ *os.File, k
 	if r.o.Resume { // if the mode matches, assume that an earlier attempt created the directory
 		st, err := statFile(fd)
 		if perm := permOf(st) & 0o777; err == nil && (perm == mode || perm == mode|0o700) {
-			return fd, false, permitDir(fd, mode|0o700)
+			err := permitDir(fd, mode|0o700)
+			if errors.Is(err, unix.EPERM) { // it belongs to another user
+				return fd, true, nil
+			}
+			return fd, false, err
 		}
 	}
 
@@ -254,6 +261,9 @@ func (r *Receiver) symlink(p []byte) error {
 	if err == nil {
 		err = r.notFile(d)
 	}
+	if err == nil {
+		err = r.awaitTurn(d)
+	}
 	if err != nil || d.fd == nil {
 		return err
 	}
@@ -283,6 +293,9 @@ func (r *Receiver) small(p []byte) error {
 	if err == nil {
 		err = r.notFile(d)
 	}
+	if err == nil && r.lastSmall == nil {
+		err = r.awaitTurn(d)
+	}
 	if err != nil || d.fd == nil {
 		return err
 	}
@@ -300,7 +313,14 @@ func (r *Receiver) small(p []byte) error {
 	r.pending++
 	r.mu.Unlock()
 
-	if r.batch = append(r.batch, smallJob{d, name, f, buf}); len(r.batch) >= smallAtOnce {
+	job := smallJob{d: d, name: name, f: f, buf: buf}
+	if d.isGroup() {
+		job.previous = r.lastSmall
+		job.done = make(chan struct{})
+		r.lastSmall = job.done
+	}
+
+	if r.batch = append(r.batch, job); len(r.batch) >= smallAtOnce || d.isGroup() {
 		r.placeBatch()
 	}
 
@@ -322,12 +342,17 @@ func (r *Receiver) placeBatch() {
 						if err := r.placeSmall(j); err != nil {
 							r.lost(err)
 						}
+						if j.done != nil {
+							close(j.done)
+						}
 					}
+					r.placing.Done()
 				}
 			})
 		}
 	}
 
+	r.placing.Add(1)
 	r.work <- r.batch
 	r.batch = nil
 }
@@ -350,18 +375,22 @@ type smallJob struct {
 	name string
 	f    smallFrame
 	buf  *[]byte // holds the content; belongs to bytePool
+
+	previous, done chan struct{} // closed when the previous member and this one are finished; see awaitSmall
 }
 
 // placeSmall writes a small file and adds it to the result.
 func (r *Receiver) placeSmall(j smallJob) error {
+	turn := func() error { return r.awaitSmall(j.previous) }
+
 	var err error
 	switch {
 	case r.o.Sum.of(j.f.content) != j.f.sum:
 		err = wire.Refuse(wire.CodeDamaged, "%s: the content was damaged during the transfer", pathOf(j.d, j.name))
 	case r.o.InPlace:
-		err = overwriteSmall(j.d, j.name, j.f)
+		err = overwriteSmall(j.d, j.name, j.f, turn)
 	default:
-		err = placeSmall(j.d, j.name, j.f)
+		err = placeSmall(j.d, j.name, j.f, turn)
 	}
 	if err == nil && (r.o.Resume || j.d.isGroup()) {
 		removePartial(j.d, j.name) // the file was large during an earlier attempt
@@ -369,7 +398,10 @@ func (r *Receiver) placeSmall(j smallJob) error {
 
 	size := int64(len(j.f.content))
 	bytePool.Put(j.buf)
-	if err != nil {
+	if err != nil && turn() != nil { // a failed member waits too, or the next one could overtake earlier ones
+		err = nil
+		size = -1
+	} else if err != nil {
 		err = r.fail(pathOf(j.d, j.name), r.suggestInPlace(j.d, j.name, err))
 		size = -1
 	} else {
@@ -381,6 +413,7 @@ func (r *Receiver) placeSmall(j smallJob) error {
 		r.result.Files++
 		r.result.Bytes += size
 		r.bytes += size
+		r.dirtied += size
 	}
 	r.pending--
 	ready := r.leaves(j.d)

@@ -432,10 +432,15 @@ func (r *Receiver) ended(t Type, p []byte) error {
 
 	r.mu.Lock()
 	f, err := r.file(id)
+	r.mu.Unlock()
+	if err == nil {
+		err = r.awaitTurn(f.dir)
+	}
 	if err != nil {
-		r.mu.Unlock()
 		return err
 	}
+
+	r.mu.Lock()
 	f.ended = true
 	f.dropped = f.dropped || t == Drop
 	settle := f.settles(r)
@@ -465,6 +470,9 @@ func (r *Receiver) settle(f *inFile) error {
 		f.leave()
 		err = r.suggestInPlace(f.dir, f.to, err)
 	}
+	if wire.DiskFull(err) { // before the next member can take its turn
+		r.giveUp(refusal(err, pathOf(f.dir, f.to)))
+	}
 
 	if !f.dropped || (f.inPlace && f.written > 0) {
 		r.wrote(f.dir, f.to)
@@ -476,6 +484,7 @@ func (r *Receiver) settle(f *inFile) error {
 		r.result.Files++
 		r.result.Bytes += f.size
 		r.result.Kept += f.kept
+		r.dirtied += f.written
 	}
 	d := f.dir
 	ready := r.leaves(d)
@@ -507,7 +516,7 @@ func (f *inFile) place() error {
 		return err
 	}
 
-	if err := place(f.dir.fd, f.file, f.tmp, f.to, f.mode, f.mtime, old); err != nil {
+	if err := place(f.dir.fd, f.file, f.tmp, f.to, f.mode, f.mtime, old, nil); err != nil {
 		return err
 	}
 

@@ -53,21 +53,21 @@ func placeSymlink(dir *os.File, name, target string, mtime int64) error {
 	return nil
 }
 
-// placeSmall creates or replaces a small file.
-func placeSmall(d *inDir, name string, f smallFrame) error {
+// placeSmall creates or replaces a small file. See place for turn().
+func placeSmall(d *inDir, name string, f smallFrame, turn func() error) error {
 	if !d.fresh {
 		old, err := replaceable(d.fd, name)
 		if err != nil {
 			return err
 		}
 		if old != nil || d.isGroup() { // like a single file, a member gets the security label for its name
-			return replaceSmall(d.fd, name, f, old)
+			return replaceSmall(d.fd, name, f, old, turn)
 		}
 	}
 	return placeNew(d, name, f)
 }
 
-func replaceSmall(dir *os.File, name string, f smallFrame, old *unix.Stat_t) error {
+func replaceSmall(dir *os.File, name string, f smallFrame, old *unix.Stat_t, turn func() error) error {
 	tmp := randomName()
 	file, err := openAt(dir, tmp, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL, 0o600)
 	if err != nil {
@@ -75,7 +75,7 @@ func replaceSmall(dir *os.File, name string, f smallFrame, old *unix.Stat_t) err
 	}
 
 	if _, err = file.Write(f.content); err == nil {
-		err = place(dir, file, tmp, name, f.mode, f.mtime, old)
+		err = place(dir, file, tmp, name, f.mode, f.mtime, old, turn)
 	}
 	if err != nil {
 		file.Close()
@@ -141,7 +141,8 @@ func (d *inDir) permit(fd int, mode uint32) error {
 // place sets a temporary file's mode and modification time, closes it, and renames it into place. When it
 // overwrites a file (`old` is not nil), it preserves that file's mode, owner and attributes. In that case it
 // also syncs before the rename, so that a crash cannot lose both the old and the new content.
-func place(dir, file *os.File, tmp, name string, mode uint32, mtime int64, old *unix.Stat_t) error {
+// If turn() is not nil, the rename waits for it to succeed.
+func place(dir, file *os.File, tmp, name string, mode uint32, mtime int64, old *unix.Stat_t, turn func() error) error {
 	if old != nil {
 		mode = permOf(old)
 		if err := own(file, old); err != nil {
@@ -176,6 +177,12 @@ func place(dir, file *os.File, tmp, name string, mode uint32, mtime int64, old *
 
 	if err := file.Close(); err != nil {
 		return err
+	}
+
+	if turn != nil {
+		if err := turn(); err != nil {
+			return err
+		}
 	}
 
 	return renameAt(dir, tmp, name)

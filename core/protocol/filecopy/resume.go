@@ -288,6 +288,9 @@ func (r *Receiver) same(p []byte) error {
 	if err != nil || q.parent.fd == nil {
 		return err
 	}
+	if err := r.awaitTurn(q.parent); err != nil { // a marker may change only its time
+		return err
+	}
 	if !wasAnnounced {
 		if err := r.names.admit(q.parent, q.name); err != nil {
 			return r.fail(pathOf(q.parent, q.name), err)

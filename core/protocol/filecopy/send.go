@@ -148,8 +148,10 @@ func (s *Sender) Run() (Result, error) {
 	})
 
 	for it := range s.items() {
-		if err := it.send(s); err != nil {
-			s.end(err)
+		if s.ctx.Err() == nil { // nothing may follow an item that was cut short
+			if err := it.send(s); err != nil {
+				s.end(err)
+			}
 		}
 		it.release()
 	}
