@@ -34,8 +34,9 @@ type Keyboard struct {
 	// Stalled, if set, is called before a silent connection is reported as lost. Keys still arrive if the silence ends by
 	// this wall-clock time.
 	Stalled func(until time.Time)
-	// DroppedCtrlC, if set, is called if the client leaves while a Ctrl-C is waiting for the connection.
-	DroppedCtrlC func()
+	// PendingCtrlC, if set, is called if the client leaves while a Ctrl-C is waiting for the connection. wasSent means
+	// that one was sent before the stall was noticed, and may still arrive.
+	PendingCtrlC func(wasSent bool)
 }
 
 // endedConn holds the wall-clock times of a connection that has ended.
@@ -189,17 +190,19 @@ func (b *sendBuffer) setStalled(stalled bool) {
 
 // noteDroppedKeys is called when the client leaves.
 func (b *sendBuffer) noteDroppedKeys() {
-	if b.keyboard == nil || b.keyboard.DroppedCtrlC == nil {
+	if b.keyboard == nil || b.keyboard.PendingCtrlC == nil {
 		return
 	}
 
 	b.mu.Lock()
 	sent := min(max(b.sent.Load()-b.base, 0), int64(len(b.buf)))
-	hasCtrlC := ansi.HasKey(b.buf[sent:], ansi.Control('c'))
+	isWaiting := ansi.HasKey(b.buf[sent:], ansi.Control('c'))
+	wasSent := ansi.HasKey(b.buf[:sent], ansi.Control('c'))
+	isPending := isWaiting || (wasSent && b.stalled)
 	b.mu.Unlock()
 
-	if hasCtrlC {
-		b.keyboard.DroppedCtrlC()
+	if isPending {
+		b.keyboard.PendingCtrlC(wasSent)
 	}
 }
 

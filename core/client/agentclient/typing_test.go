@@ -39,3 +39,27 @@ func TestKeyAfterSleepNeedsNewConnection(t *testing.T) { // R34
 		})
 	}
 }
+
+func TestLeavingReportsPendingCtrlC(t *testing.T) {
+	for _, c := range []struct {
+		name, sent, waiting        string
+		stalled, reported, wasSent bool
+	}{
+		{name: "waiting", sent: "x", waiting: "\x03", stalled: true, reported: true},
+		{name: "sent before the notice", sent: "\x03", stalled: true, reported: true, wasSent: true},
+		{name: "both", sent: "\x03", waiting: "\x03", stalled: true, reported: true, wasSent: true},
+		{name: "healthy connection", sent: "\x03"},
+	} {
+		var reported, wasSent bool
+		b := newSendBuffer()
+		b.keyboard = &Keyboard{PendingCtrlC: func(sent bool) { reported, wasSent = true, sent }}
+		b.buf = []byte(c.sent + c.waiting)
+		b.sent.Store(int64(len(c.sent)))
+		b.setStalled(c.stalled)
+
+		b.noteDroppedKeys()
+		if reported != c.reported || wasSent != c.wasSent {
+			t.Errorf("%s: got reported=%t, wasSent=%t", c.name, reported, wasSent)
+		}
+	}
+}

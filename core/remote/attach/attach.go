@@ -102,7 +102,7 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 
 	local.Connected = func(bool) { status.connected(nil) }
 	restoreTerminal := func() {}
-	var droppedCtrlC atomic.Bool
+	var droppedCtrlC, sentCtrlC atomic.Bool
 	switch {
 	case !command.IsTerminal(c.Stdin):
 	case streams.Pty:
@@ -116,7 +116,10 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 			announce = shown.announce
 		}
 		local.Keyboard = guardKeys(agent, shown, announce)
-		local.Keyboard.DroppedCtrlC = func() { droppedCtrlC.Store(true) }
+		local.Keyboard.PendingCtrlC = func(wasSent bool) {
+			sentCtrlC.Store(wasSent)
+			droppedCtrlC.Store(!wasSent)
+		}
 
 		var err error
 		if restoreTerminal, err = terminal(c.Call, &local, streams.DetachKey, shown, disconnect); err != nil {
@@ -157,7 +160,11 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 	}
 	missed.summarize()
 	if err != nil {
-		if droppedCtrlC.Load() && ctx.Err() != nil && !streams.HangUp {
+		hasDetached := ctx.Err() != nil && !streams.HangUp
+		if sentCtrlC.Load() && hasDetached {
+			agent.One.Notef("\nfleet: a Ctrl-C was already sent, and may still reach the session")
+		}
+		if droppedCtrlC.Load() && hasDetached {
 			agent.One.Notef("\nfleet: your Ctrl-C was not sent; to end the session, run: %s",
 				command.Quote("fleet", "kill", agent.Target.Name(), *streams.Session))
 		}
