@@ -30,7 +30,7 @@ func FailureOf(m lookup.Machine, err error) Failure {
 
 // CausesOn returns Causes that print on a command's standard error.
 func CausesOn(c *command.Call) *Causes {
-	return &Causes{Print: func(text []byte) { c.Stderr.Messages().Write(text) }}
+	return &Causes{args: c.Args, Print: func(text []byte) { c.Stderr.Messages().Write(text) }}
 }
 
 // gatherFor is how long a failure waits for others with the same cause.
@@ -43,6 +43,8 @@ const gatherFor = 2 * time.Second
 type Causes struct {
 	// Print writes whole lines. It must not call a method of Causes.
 	Print func(text []byte)
+
+	args []string // of the command, which a hint may repeat
 
 	mu    sync.Mutex
 	byKey map[string]*cause
@@ -59,7 +61,12 @@ func (c *Causes) Add(f Failure) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	key := f.generalize(f.Message + "\n" + f.Hint)
+	hint := f.Hint
+	if len(c.args) > 1 { // each machine's name has a different place in this list
+		hint = strings.ReplaceAll(hint, command.Quote(c.args...), "<arguments>")
+	}
+
+	key := f.generalize(f.Message + "\n" + hint)
 	if c.byKey[key] == nil {
 		if c.byKey == nil {
 			c.byKey = map[string]*cause{}

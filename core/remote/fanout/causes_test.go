@@ -130,3 +130,15 @@ func TestInterruptNamesTheMachinesThatGoOn(t *testing.T) {
 		}
 	})
 }
+
+func TestHintWithAllMachinesIsOneCause(t *testing.T) {
+	messages := 0
+	causes := Causes{args: []string{"a", "b", "c"}, Print: func([]byte) { messages++ }}
+	for _, name := range causes.args {
+		causes.Add(Failure{Label: name, Message: "deferred", Hint: "fleet sessions " + name + "\nfleet update a b c --now"})
+	}
+	causes.Flush()
+	if messages != 1 {
+		t.Errorf("got %d messages, want 1", messages)
+	}
+}

@@ -115,6 +115,7 @@ func NewReport(c *factory.Call, machines []lookup.Machine, layout Layout) *Repor
 		groups:    new(Groups),
 	}
 
+	r.causes.args = c.Args
 	r.causes.Print = func(text []byte) { r.stderr().Write(text) }
 	for _, m := range machines {
 		r.namesakes[m.Name]++
