@@ -32,6 +32,7 @@ type machine struct {
 	finished bool
 	answer   error // Put returns it after it has stored the object
 	parts    []depot.Part
+	trailer  []byte
 	complete bool
 	sent     map[string]bool // the different bytes that Put has got
 	dials    []bool          // whether each one was for a stuck upload
@@ -110,6 +111,11 @@ func (m *machine) Put(_ context.Context, o depot.Object, data []byte) error {
 
 	m.sent[string(data)] = true
 	body, last, err := o.Open(m.key, data)
+	if err == nil && last && o.Number == len(m.parts)+1 {
+		m.trailer = body
+		return m.answer
+	}
+
 	part, partErr := depot.ParsePart(body)
 	if err != nil || partErr != nil || o.Number > len(m.parts) {
 		m.t.Errorf("object %d after %d: %v, %v", o.Number, len(m.parts), err, partErr)
