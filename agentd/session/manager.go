@@ -213,8 +213,8 @@ func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 	return s
 }
 
-// applyInfo adds a session host's answer to a running session. An exited session always has an exit code, so that of an
-// older session host counts as running until its exit record is written.
+// applyInfo adds a session host's answer to a running session. An exited session always has an exit code, so a session
+// with an older host counts as running until its exit record is written.
 func applyInfo(s *wire.Session, info *frame.InfoAnswer) {
 	s.PID = info.PID
 	s.Clients = info.Clients

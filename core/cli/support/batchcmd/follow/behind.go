@@ -35,8 +35,8 @@ func (s *watching) noteBatchAhead(ctx context.Context, m *watched) {
 	s.notef("fleet: %s: the paced batch %s comes first, and has not reached this machine yet; to see it: %s",
 		s.Report.Label(m.Machine), ahead, command.Quote("fleet", "order", "show", ahead))
 	if isPlainCommand := own.Kind == wire.KindRun && !own.Alone; isPlainCommand {
-		s.notef("fleet: if your command cannot wait, cancel it with %s, and run it there with --repair",
-			command.Quote("fleet", "order", "cancel", phrase.OrderName(own)))
+		s.notef("fleet: if your command cannot wait, cancel it with %s, and rerun it on %s with --repair",
+			command.Quote("fleet", "order", "cancel", phrase.OrderName(own)), s.Report.Label(m.Machine))
 	}
 }
 
