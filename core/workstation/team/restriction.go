@@ -65,22 +65,22 @@ func (c confirmations) openRestrictions() (open []RestrictedKey) {
 // whereUnconfined returns the machines that have not received a key's restriction. It ignores wider rights from fleet
 // signers add, which are deliberate.
 func (c confirmations) whereUnconfined(key teamlist.Key) (machines []string) {
-	predates := map[string]bool{} // by the digest of a member list
+	predates := map[reportedKey]bool{}
 	for id, name := range c.names {
 		report := c.reports[id]
 		i := slices.IndexFunc(report.Signers, func(s wire.ReportedSigner) bool { return s.Fingerprint == key.Fingerprint })
-		if i < 0 || report.Signers[i].Kind == wire.SignerLimited {
+		if i < 0 {
 			continue
 		}
 
-		list := ""
+		reported := reportedKey{kind: report.Signers[i].Kind}
 		if report.Team != nil {
-			list = report.Team.List
+			reported.list = teamlist.Digest(report.Team.List)
 		}
-		if _, known := predates[list]; !known {
-			predates[list] = c.predatesRestriction(teamlist.Digest(list), key)
+		if _, known := predates[reported]; !known {
+			predates[reported] = c.predatesRestriction(reported, key)
 		}
-		if predates[list] {
+		if predates[reported] {
 			machines = append(machines, name)
 		}
 	}
@@ -89,12 +89,21 @@ func (c confirmations) whereUnconfined(key teamlist.Key) (machines []string) {
 	return machines
 }
 
-// predatesRestriction reports whether the key could once run anything, and this member list does not confine it.
-func (c confirmations) predatesRestriction(digest teamlist.Digest, key teamlist.Key) bool {
-	if list := c.inForce.List(digest); list != nil {
-		if listed, _ := teamlist.FindKey(list.Keys(), key.Fingerprint); listed.Confined() {
-			return false
+// reportedKey is what a machine's report says about a key.
+type reportedKey struct {
+	kind wire.SignerKind
+	list teamlist.Digest // the machine's member list
+}
+
+// predatesRestriction reports whether the key could once run anything, and the reported member list does not confine it.
+func (c confirmations) predatesRestriction(reported reportedKey, key teamlist.Key) bool {
+	if list := c.inForce.List(reported.list); list != nil {
+		if listed, _ := teamlist.FindKey(list.Keys(), key.Fingerprint); listed.Limits != nil {
+			return !listed.Confined() // a key with only --until is reported as limited, but runs anything
 		}
+	}
+	if reported.kind == wire.SignerLimited {
+		return false
 	}
 
 	runsAnything := func(rights wire.Signer) bool { return !rights.Confined() }

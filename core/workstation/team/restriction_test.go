@@ -43,8 +43,9 @@ func TestOpenRestrictions(t *testing.T) { // R49
 			{Name: "ci", Keys: []string{keyLineOf("ci", onlyID)}},
 		}}
 	}
-	inForce := chainOf(t, roster(""), roster(onlyID))
+	inForce := chainOf(t, roster(""), roster(`expiry-time="20990101000000Z"`), roster(onlyID))
 	before := &wire.TeamReport{List: string(inForce.Lists()[0].Digest)}
+	until := &wire.TeamReport{List: string(inForce.Lists()[1].Digest)}
 	after := &wire.TeamReport{List: string(inForce.Head.Digest)}
 
 	for _, tt := range []struct {
@@ -55,6 +56,9 @@ func TestOpenRestrictions(t *testing.T) { // R49
 	}{
 		{"earlier list", "joe", wire.SignerFull, before, 1},
 		{"unknown list", "joe", wire.SignerFull, nil, 1},
+		{"earlier list with only --until", "joe", wire.SignerLimited, until, 1},
+		{"limited, with an unknown list", "joe", wire.SignerLimited, nil, 0},
+		{"narrowed with signers add", "joe", wire.SignerLimited, before, 0},
 		{"applied", "joe", wire.SignerLimited, after, 0},
 		{"widened with signers add", "joe", wire.SignerFull, after, 0},
 		{"always limited", "ci", wire.SignerFull, nil, 0},
