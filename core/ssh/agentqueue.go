@@ -12,7 +12,8 @@ import (
 
 // An ssh-agent usually serves one request at a time, so with a key that needs a touch, parallel logins wait behind each
 // other's signatures. That wait must not count toward their time limits. Requests are still sent immediately, and only
-// signatures extend a limit, so a fast agent loses no parallelism and a dead one gains no time.
+// successful signatures extend a limit, so a fast agent loses no parallelism and a dead one gains no time. A ProxyCommand
+// that reaches its host counts as a signature, because its ssh may have used the same agent.
 
 const (
 	// queueCheckEvery is how often a waiting request looks at the other requests.
@@ -38,7 +39,7 @@ func (q *AgentQueues) of(socket string) *agentQueue {
 
 type agentQueue struct {
 	signing  atomic.Int32              // signatures that have no response yet
-	advanced atomic.Pointer[time.Time] // when the last one got its response
+	advanced atomic.Pointer[time.Time] // when the last one succeeded
 }
 
 func (q *agentQueue) advance() { q.advanced.Store(new(time.Now())) }
@@ -55,11 +56,14 @@ func (w *agentWaiter) ask(conn io.Closer, request func()) error {
 }
 
 // sign runs a request for a signature. Other open signatures do not extend its limit, or they would wait for each other.
-func (w *agentWaiter) sign(conn io.Closer, request func()) error {
+func (w *agentWaiter) sign(conn io.Closer, request func() error) error {
 	w.queue.signing.Add(1)
 	defer w.queue.signing.Add(-1)
 
-	err := w.await(conn, handshakeTimeout, request, func() bool { return false })
+	var err error
+	if timeout := w.await(conn, handshakeTimeout, func() { err = request() }, func() bool { return false }); timeout != nil {
+		return timeout
+	}
 	if err == nil {
 		w.queue.advance()
 	}
@@ -126,9 +130,9 @@ func (k queuedKey) Sign(random io.Reader, data []byte) (*ssh.Signature, error) {
 }
 
 func (k queuedKey) SignWithAlgorithm(random io.Reader, data []byte, algorithm string) (signature *ssh.Signature, err error) {
-	request := func() { signature, err = k.AlgorithmSigner.SignWithAlgorithm(random, data, algorithm) }
-	if timeout := k.waiter.sign(k.conn, request); timeout != nil {
-		return nil, timeout
-	}
+	err = k.waiter.sign(k.conn, func() (err error) {
+		signature, err = k.AlgorithmSigner.SignWithAlgorithm(random, data, algorithm)
+		return err
+	})
 	return signature, err
 }

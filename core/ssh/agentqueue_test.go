@@ -1,6 +1,7 @@
 package ssh
 
 import (
+	"errors"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -33,6 +34,7 @@ func (c slowAgentConn) request(takes time.Duration) func() {
 
 func TestWaitBehindOwnSignaturesDoesNotCount(t *testing.T) { // R32
 	const never = time.Hour
+	const untilRefusal = 25 * time.Second
 	for _, tt := range []struct {
 		name           string
 		logins, atOnce int
@@ -45,6 +47,7 @@ func TestWaitBehindOwnSignaturesDoesNotCount(t *testing.T) { // R32
 		{"parallel agent", 40, 40, 0, time.Second, 0, time.Second},
 		{"dead agent", 40, 1, never, 0, 40, agentTimeout},
 		{"nobody touches", 40, 1, 0, never, 40, handshakeTimeout},
+		{"the token gives up on each request", 16, 1, 0, untilRefusal, 16, handshakeTimeout + 2*untilRefusal},
 		{"nobody touches a parallel agent", 40, 40, 0, never, 40, handshakeTimeout},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -59,7 +62,15 @@ func TestWaitBehindOwnSignaturesDoesNotCount(t *testing.T) { // R32
 					logins.Go(func() {
 						w := agentWaiter{queue: queues.of("socket")}
 						conn := slowAgentConn{serving, make(chan struct{})}
-						if w.ask(conn, conn.request(tt.list)) != nil || w.sign(conn, conn.request(tt.sign)) != nil {
+						sign := func() error {
+							conn.request(tt.sign)()
+							if tt.sign == untilRefusal {
+								return errors.New("no touch")
+							}
+							return nil
+						}
+
+						if w.ask(conn, conn.request(tt.list)) != nil || w.sign(conn, sign) != nil {
 							failed.Add(1)
 						} else if time.Since(began) > handshakeTimeout && w.timeLeft(handshakeTimeout) <= 0 {
 							t.Error("the handshake timed out during the wait")
