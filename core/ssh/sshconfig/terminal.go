@@ -43,6 +43,8 @@ type Terminal struct {
 	slow      atomic.Bool   // see MayShowPrompt
 	others    chan struct{} // closed when the first ssh has ended, or has used its head start without asking
 	letOthers func()
+
+	optional optionalGate
 }
 
 // NewTerminal returns the Terminal of a command that runs in the foreground. hold keeps the command's other prompts
@@ -50,6 +52,7 @@ type Terminal struct {
 func NewTerminal(output io.Writer, hold func(context.Context) (release func(), err error)) *Terminal {
 	t := &Terminal{output: output, hold: hold, turn: make(chan struct{}, 1), others: make(chan struct{})}
 	t.letOthers = sync.OnceFunc(func() { close(t.others) })
+	t.optional.opened = make(chan struct{})
 	return t
 }
 

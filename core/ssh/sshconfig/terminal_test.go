@@ -61,7 +61,7 @@ func TestOptionalConnectionDoesNotWaitAtTerminal(t *testing.T) {
 	terminal := NewTerminal(t.Output(), func(context.Context) (func(), error) { return func() {}, nil })
 	r := Resolver{Getenv: os.Getenv, Terminal: func() *Terminal { return terminal }}
 	_, err := r.Resolve(Optional(t.Context(), 100*time.Millisecond), "web", Flags{ConfigFile: "config"})
-	if want := "did not finish within 100ms"; err == nil || !strings.Contains(err.Error(), want) {
+	if want := "did not finish within 100ms"; !errors.Is(err, ErrGaveUp) || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v, want %q", err, want)
 	}
 }
