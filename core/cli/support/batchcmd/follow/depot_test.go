@@ -78,15 +78,20 @@ func (s *shelf) Order(context.Context, string, string) (wire.OrderRecord, error)
 	return record, nil
 }
 
-func (s *shelf) print(from int64) (printed string, err error) {
-	var out strings.Builder
+func (s *shelf) reader() *Depot {
 	address := func(string) (localstate.AudienceKey, error) {
 		return localstate.AudienceKey{Value: s.audience + "." + s.key.Reader()}, nil
 	}
 	d := &Depot{Storage: s, Key: s.key, Plane: s, AudienceKey: address}
 	d.Signer = func(_, _, _ string) (machinekey.Public, error) { return s.recorded, nil }
+	return d
+}
+
+func (s *shelf) print(from int64) (printed string, err error) {
+	var out strings.Builder
 	call := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(&out), Getenv: func(string) string { return "" }}
-	err = d.print(s.t.Context(), fanout.Alone(factory.CallOf(call), lookup.Machine{ID: "m"}), "o", from)
+	one := fanout.Alone(factory.CallOf(call), lookup.Machine{ID: "m"})
+	err = s.reader().print(s.t.Context(), newOutputWriter(one, from), "o")
 	return out.String(), err
 }
 

@@ -57,6 +57,7 @@ type Links struct {
 	mu        sync.Mutex
 	unreached map[string]bool // the last attempt has failed
 	reached   map[string]bool // any attempt has succeeded
+	gaveUp    map[string]bool // an attempt has failed only because it was optional
 	// first is the first agent that was reached. It stays open so that a private mux, which serves only this command,
 	// keeps its connections between requests.
 	first *reach.Agent
@@ -64,7 +65,13 @@ type Links struct {
 
 // NewLinks returns a Links that connects with via.
 func NewLinks(via reach.Reach) *Links {
-	return &Links{via: via, connecting: make(chan struct{}, fanout.DefaultParallel), unreached: map[string]bool{}, reached: map[string]bool{}}
+	return &Links{
+		via:        via,
+		connecting: make(chan struct{}, fanout.DefaultParallel),
+		unreached:  map[string]bool{},
+		reached:    map[string]bool{},
+		gaveUp:     map[string]bool{},
+	}
 }
 
 // Close releases the connections. No other method may be running.
@@ -87,6 +94,19 @@ func (l *Links) hasReached(machine string) bool {
 	return l.reached[machine]
 }
 
+func (l *Links) gaveUpOn(machine string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.gaveUp[machine]
+}
+
+// isStalled reports whether Match exec programs seem to hang for every machine.
+func (l *Links) isStalled() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.gaveUp) > 0 && l.first == nil
+}
+
 // connect returns the machine's agent, and the function that releases it.
 func (l *Links) connect(ctx context.Context, one *fanout.One) (agent *reach.Agent, release func(), err error) {
 	select {
@@ -96,7 +116,9 @@ func (l *Links) connect(ctx context.Context, one *fanout.One) (agent *reach.Agen
 		return nil, nil, ctx.Err()
 	}
 
-	if err = l.checkWorthTrying(one); err == nil {
+	if sshconfig.IsOptional(ctx) && l.isStalled() {
+		err = sshconfig.ErrGaveUp
+	} else if err = l.checkWorthTrying(one); err == nil {
 		agent, err = l.via.AgentOf(sudo.Quietly(ctx), one)
 	}
 	if err == nil {
@@ -105,6 +127,10 @@ func (l *Links) connect(ctx context.Context, one *fanout.One) (agent *reach.Agen
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
+	if errors.Is(err, sshconfig.ErrGaveUp) {
+		l.gaveUp[one.ID] = true
+	}
 
 	l.unreached[one.ID] = err != nil
 	l.reached[one.ID] = l.reached[one.ID] || err == nil
@@ -238,7 +264,7 @@ func Session(ctx context.Context, agent *reach.Agent, order string) (wire.Sessio
 
 // print writes the output of an order from an offset on, and returns the offset up to which it has written.
 func (l *Links) print(ctx context.Context, one *fanout.One, order string, from int64) (at int64, err error) {
-	agent, release, err := l.connect(l.unlessNeeded(ctx, one, connectWithin), one)
+	agent, release, err := l.connect(ctx, one)
 	if err != nil {
 		return from, err
 	}
