@@ -137,10 +137,14 @@ func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	}
 
 	next, err := opts.changeList(ctx, c, p, keys)
-	if err == nil {
-		err = storeOrGoOn(ctx, c, p)
-	}
 	if err != nil {
+		return err
+	}
+	if err := storeOrGoOn(ctx, c, p); err != nil {
+		if restricts {
+			restricting.warnOfOrders(err)
+			restricting.warnOfUnsentList()
+		}
 		return err
 	}
 

@@ -15,13 +15,14 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/reach"
 	"fleet.example/fleet/core/system/backoff"
+	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// restriction has the steps that follow when fleet team add confines keys that could run anything (R49). The member list
+// restriction runs the steps that follow when fleet team add confines keys that could run anything (R49). The member list
 // has already changed, so each step only warns if it fails. None writes to standard output.
 type restriction struct {
 	*addOptions
@@ -47,13 +48,22 @@ func (r restriction) endWork(ctx context.Context) {
 
 	isStillWanted := func(o wire.OrderRecord) bool { return o.Release != nil && !slices.Contains(held, o.Release.Name) }
 	if slices.ContainsFunc(work.waiting, isStillWanted) {
-		c.Notef("to replace the cancelled orders of releases, run: fleet release sync")
+		c.Notef("to replace the cancelled release orders, run: fleet release sync")
 	}
 
 	if err != nil {
-		c.Notef("fleet: warning: cannot find or cancel all of %s's waiting orders: %s", r.Name, command.Paragraph{Text: fault.Of(err).Msg, Indent: "  "})
-		c.Notef("  cancel them with fleet order cancel; to list them: fleet order ls --state waiting")
+		r.warnOfOrders(err)
 	}
+}
+
+func (r restriction) warnOfOrders(err error) {
+	r.call.Notef("fleet: warning: cannot find or cancel all of %s's waiting orders: %s", r.Name, command.Paragraph{Text: fault.Of(err).Msg, Indent: "  "})
+	r.call.Notef("  rerunning this command does not cancel them, so use fleet order cancel; to list them: fleet order ls --state waiting")
+}
+
+func (r restriction) warnOfUnsentList() {
+	r.call.Notef("fleet: warning: %s may keep full access until this succeeds: fleet team sync", r.Name)
+	r.call.Notef("  that also resends any member list changes that %s had queued", r.Name)
 }
 
 // cancelOrders returns the cancelled orders, the running ones and the held versions, even after an error.
@@ -67,6 +77,11 @@ func (r restriction) cancelOrders(ctx context.Context) (work leftWork, err error
 	logins, loginsErr := r.logins(ctx, client)
 	records := client.TeamRecords(client.Depot)
 	ordersErr := work.findOrders(ctx, client, records, r.confined, logins)
+
+	var unattributed []wire.OrderRecord
+	if !isConfined(r.plane.Team(), r.Name) { // the member's other key may have signed them
+		unattributed = work.dropUnattributed(records.AuthorOf)
+	}
 	versionsErr := work.findVersions(ctx, client, r.confined)
 
 	isAllowed := func(o wire.OrderRecord) bool { return r.allows(o, records, work.versions) }
@@ -74,16 +89,34 @@ func (r restriction) cancelOrders(ctx context.Context) (work leftWork, err error
 	work.running = slices.DeleteFunc(work.running, isAllowed)
 	work.versions = slices.DeleteFunc(work.versions, func(v history.Authored) bool { return !v.Held })
 
+	for _, o := range unattributed {
+		isSame := func(other wire.OrderRecord) bool { return other.Machine == o.Machine && other.ID == o.ID }
+		if !slices.ContainsFunc(work.waiting, isSame) && !isAllowed(o) {
+			r.call.Notef("fleet: warning: cannot tell which of %s's keys signed a waiting order; to cancel it: fleet order cancel %s",
+				r.Name, command.Quote(phrase.OrderName(o)))
+		}
+	}
+
 	cancelErr := work.cancelWaiting(ctx, client)
 	return work, errors.Join(loginsErr, ordersErr, versionsErr, cancelErr)
 }
 
-// logins returns the member's users at the plane, to find orders that have no record. It returns none if the member
-// keeps a key that can run anything, because that key may have signed them.
-func (r restriction) logins(ctx context.Context, client *batchcmd.Client) ([]string, error) {
-	if !isConfined(r.plane.Team(), r.Name) {
-		return nil, nil
+// dropUnattributed removes the orders that have no known author, and returns the waiting ones among them.
+func (w *leftWork) dropUnattributed(authorOf func(wire.OrderRecord) string) (waiting []wire.OrderRecord) {
+	isUnattributed := func(o wire.OrderRecord) bool { return authorOf(o) == "" }
+	for _, o := range w.waiting {
+		if isUnattributed(o) {
+			waiting = append(waiting, o)
+		}
 	}
+
+	w.waiting = slices.DeleteFunc(w.waiting, isUnattributed)
+	w.running = slices.DeleteFunc(w.running, isUnattributed)
+	return waiting
+}
+
+// logins returns the member's users at the plane, to find orders that have no record.
+func (r restriction) logins(ctx context.Context, client *batchcmd.Client) ([]string, error) {
 	known, err := client.Client.Persons(ctx)
 	return team.LoginsOf(r.plane.Team(), known.Persons, r.Name), err
 }
@@ -122,7 +155,7 @@ func (r restriction) sendList(ctx context.Context) {
 	if _, isReported := errors.AsType[*command.Exit](err); !isReported {
 		r.call.Notef("fleet: warning: %s", fault.Of(err).Msg)
 	}
-	r.call.Notef("fleet: warning: %s may keep full access until this succeeds: fleet team sync", r.Name)
+	r.warnOfUnsentList()
 }
 
 // noteRest says what access is left. It first waits for reports from the machines that just received the member list, so

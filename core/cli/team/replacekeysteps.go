@@ -152,7 +152,9 @@ func (r *keyReplacement) sync(ctx context.Context, opts *syncOptions) error {
 	if !r.plane.Team().List.IsFormer(r.Old) {
 		return failure
 	}
-	return failure.WithSteps(remedy.Fix("if the old key is still in authorized_keys, first run", "team", "sync", "--authorized-keys"))
+	return failure.WithSteps(remedy.Fix(
+		"if the old key is still in authorized_keys, and members should get SSH logins from now on, first run", "team", "sync", "--authorized-keys",
+	))
 }
 
 // lockedBuffer collects the output of several goroutines.

@@ -77,7 +77,7 @@ func (w *leftWork) findOrders(ctx context.Context, client *batchcmd.Client, reco
 
 	if records.Failed() {
 		client.Call.Notef(
-			"without the batch records, fleet cannot cancel a colleague's retry of the removed member's orders; only older agents would still run it")
+			"without the batch records, fleet cannot cancel a colleague's retry of this member's orders; only older agents would still run it")
 	}
 
 	return nil
