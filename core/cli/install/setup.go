@@ -262,7 +262,7 @@ func (s *setup) create(ctx context.Context, e *installenv.Env, account *ssh.Conn
 	if err := s.plan(ctx, account, programs); err != nil {
 		return err
 	}
-	if s.key.picked {
+	if s.key.picked || s.key.overrides {
 		if err := s.record.SaveKeyChoice(s.stateDir, s.key.Name()); err != nil {
 			return err
 		}

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/keyring"
 	"fleet.example/fleet/core/ssh"
+	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/text/printable"
 )
 
@@ -19,8 +20,10 @@ import (
 type teamKey struct {
 	keyring.Option // zero if the login will create a key
 	source         *keyring.Source
-	picked         bool // at the prompt
-	differs        bool // the host accepted another key
+	picked         bool   // at the prompt
+	differs        bool   // the host accepted another key
+	overrides      bool   // --key replaces the key that an earlier run picked
+	agentAdvice    string // see hostAgentAdvice
 }
 
 func describeKey(key keyring.Option) string {
@@ -57,9 +60,11 @@ func (s *setup) chooseKey(ctx context.Context, account *ssh.Conn, isRerun bool) 
 		err = s.offerKeys(ctx, chooser, err)
 	}
 	if err != nil {
-		return s.explainKeyError(err, chooser)
+		return s.explainKeyError(err, chooser, account.Config)
 	}
 
+	s.key.overrides = s.keyFile != "" && earlier != ""
+	s.key.agentAdvice = hostAgentAdvice(account.Config)
 	s.key.differs = chooser.Accepted() != "" && chooser.Accepted() != s.key.Fingerprint
 	return nil
 }
@@ -88,6 +93,7 @@ func (s *setup) offerKeys(ctx context.Context, chooser *keyring.Chooser, usualEr
 	s.listKeys(options, accepted)
 	if lacksAccepted {
 		s.say("The host accepted %s. To use that key, set its IdentityAgent under Host fleet.invalid in ~/.ssh/config.", accepted)
+		s.say("Then press Enter to cancel, and run setup again.")
 	}
 
 	answer, err := s.call.Ask(ctx, "Which key (number)? ")
@@ -118,7 +124,7 @@ func (s *setup) listKeys(options []keyring.Option, accepted string) {
 }
 
 // explainKeyError adds the command with --key.
-func (s *setup) explainKeyError(err error, chooser *keyring.Chooser) error {
+func (s *setup) explainKeyError(err error, chooser *keyring.Chooser, host *sshconfig.Config) error {
 	f := fault.Of(fmt.Errorf("%w; nothing was changed", err))
 	if s.keyFile != "" || f.Exit == fault.Interrupted {
 		return f
@@ -128,14 +134,28 @@ func (s *setup) explainKeyError(err error, chooser *keyring.Chooser) error {
 	if options, _ := chooser.All(); len(options) > 0 && options[0].Fingerprint == chooser.Accepted() {
 		advice = "if the key that the host accepted is personal and permanent, run: " +
 			s.call.Again(command.TypedFlag{Name: "key", Value: options[0].Name(), Valued: true})
+	} else if chooser.Accepted() != "" {
+		advice += "\n" + hostAgentAdvice(host)
 	}
 	return f.WithHint("%s", strings.TrimSpace(f.Hint+"\n"+advice))
+}
+
+// hostAgentAdvice says how to make --key find a key in the host's IdentityAgent, or returns "" if the host has none.
+// It does not check whether that is necessary, because doing so could make a password manager prompt in a script.
+func hostAgentAdvice(host *sshconfig.Config) string {
+	if !host.IdentityAgentSet || host.IdentityAgent == "" {
+		return ""
+	}
+	return "if IdentityAgent is set only for this host, also set it under Host fleet.invalid in ~/.ssh/config, so that --key finds its keys"
 }
 
 func (s *setup) showKey() {
 	s.say("Your team's only key will be %s.", describeKey(s.key.Option))
 	if s.key.differs && !s.key.picked && s.keyFile == "" {
 		s.say("The host accepted a different key. To choose the team's key, pass --key.")
+		if s.key.agentAdvice != "" {
+			s.say("Note: %s.", s.key.agentAdvice)
+		}
 	}
 }
 
@@ -145,6 +165,6 @@ func (s *setup) warnOfTemporaryKey() {
 		return
 	}
 
-	s.call.Notef("fleet: warning: your team's only key has a certificate that expires at %s", printable.Time(s.key.Expiry))
+	s.call.Notef("fleet: warning: the chosen key has a certificate that expires at %s", printable.Time(s.key.Expiry))
 	s.call.Notef("If your next certificate comes with a new key, you lose access. Choose a permanent key with --key FILE, or after setup with: fleet team replace-key FILE")
 }
