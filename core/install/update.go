@@ -19,13 +19,17 @@ import (
 // identifies the machine by its credential file, and restarts agentd through the service manager.
 func (e *Env) Update(ctx context.Context, l sshlink.Link) (*wire.Install, error) {
 	m := e.newLinked(l)
-	doc := m.progress.Doc
 	disconnect, err := m.connect(ctx, openToChange)
 	if err != nil {
-		return doc, err
+		return m.progress.Doc, err
 	}
 	defer disconnect()
 
+	return e.updateConnected(ctx, m)
+}
+
+func (e *Env) updateConnected(ctx context.Context, m *linked) (*wire.Install, error) {
+	doc := m.progress.Doc
 	update := steps.RequestedUpdate
 	if _, err := m.match(ctx); err != nil {
 		if _, down := m.inst.Status(ctx); down == nil || !m.matchesWhileDown(ctx, err) {

@@ -134,6 +134,10 @@ func (l Local) update(ctx context.Context, p *Progress, art *artifact.Artifact) 
 	}
 	defer inst.StopManager()
 
+	return l.updateLocked(ctx, p, inst, art)
+}
+
+func (l Local) updateLocked(ctx context.Context, p *Progress, inst *Installation, art *artifact.Artifact) error {
 	// A 64-bit ARM kernel runs both arm and arm64, so the platform of this program is also valid.
 	platform := art.Manifest.OS + "/" + art.Manifest.Arch
 	if platform != inst.Facts.String() && platform != runtime.GOOS+"/"+runtime.GOARCH {
