@@ -225,17 +225,7 @@ func renewAuthority(ctx context.Context, c *command.Call, opts renewOptions) err
 // "force", it only prints that error.
 func checkNobodyIsCutOff(ctx context.Context, c *command.Call, force bool) error {
 	err := maintain(c, func(_ string, _ datadir.Plane, m admin.Maintenance) error {
-		behind, err := m.BehindOnRoots(ctx)
-		if err != nil {
-			return fmt.Errorf("cannot determine which machines still use a previous root: %w", err)
-		}
-		if behind.Count == 0 {
-			return nil
-		}
-		return fault.New(fault.Refused, "machines_behind",
-			"cannot renew: these machines may still use a previous root certificate and would lose access: %s", behind).
-			WithHint("wait until they are back online, or delete them; if an online machine does not switch, fleet show explains why\n" +
-				"with --force, you must run fleet install again for each machine that still uses a previous root")
+		return refuseMachinesBehind(ctx, m)
 	})
 	if err != nil && force {
 		c.Notef("%s", err)
@@ -243,4 +233,18 @@ func checkNobodyIsCutOff(ctx context.Context, c *command.Call, force bool) error
 	}
 
 	return err
+}
+
+func refuseMachinesBehind(ctx context.Context, m admin.Maintenance) error {
+	behind, err := m.BehindOnRoots(ctx)
+	if err != nil {
+		return fmt.Errorf("cannot determine which machines still use a previous root: %w", err)
+	}
+	if behind.Count == 0 {
+		return nil
+	}
+	return fault.New(fault.Refused, "machines_behind",
+		"cannot renew: these machines may still use a previous root certificate and would lose access: %s", behind).
+		WithHint("wait until they are back online, or delete them; if an online machine does not switch, fleet show explains why\n" +
+			"with --force, you must run fleet install again for each machine that still uses a previous root")
 }
