@@ -1,6 +1,8 @@
 package batch
 
 import (
+	"reflect"
+	"slices"
 	"testing"
 
 	"fleet.example/fleet/core/client/planeclient"
@@ -71,6 +73,39 @@ func TestWhatOlderProgramsGet(t *testing.T) {
 
 		if got != c.want {
 			t.Errorf("%s: got %s, want %s", name, got, c.want)
+		}
+	}
+}
+
+// An older agent rejects an order with an unknown field, so each new field of Work needs a row in featureNeeds.
+func TestFeatureNeedsCoverEveryFieldOfWork(t *testing.T) {
+	knownSinceBatches := []string{
+		"Argv", "Script", "Workspace", "Dir", "TimeoutS", "Replaces", "Alone", "InTurn", "Repair", "NotBefore",
+		"Files", "FilesSHA256", "Fetch", "Until", "Life",
+	}
+
+	for field := range reflect.TypeFor[orderspec.Work]().Fields() {
+		var work orderspec.Work
+		setExample(t, reflect.ValueOf(&work).Elem().FieldByIndex(field.Index))
+		hasRow := slices.ContainsFunc(featureNeeds, func(need featureNeed) bool { return need.usedBy(&work) })
+		if want := !slices.Contains(knownSinceBatches, field.Name); hasRow != want {
+			t.Errorf("Work.%s has a row in featureNeeds: got %t, want %t", field.Name, hasRow, want)
+		}
+	}
+}
+
+func TestFeatureNeedsCoverEveryOrderFeature(t *testing.T) {
+	checked := []string{wire.FeatureBatches, wire.FeatureDepotPuts, wire.FeatureRelays} // these have their own checks
+	for _, need := range featureNeeds {
+		checked = append(checked, need.feature)
+		if !slices.Contains(wire.OrderFeatures, need.feature) {
+			t.Errorf("the row for %s has no effect, because %q is not in wire.OrderFeatures", need.flags, need.feature)
+		}
+	}
+
+	for _, feature := range wire.OrderFeatures {
+		if !slices.Contains(checked, feature) {
+			t.Errorf("featureNeeds has no row for %q", feature)
 		}
 	}
 }
