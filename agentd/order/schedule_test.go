@@ -267,8 +267,8 @@ func (p *hostilePlane) collect() {
 	case 0:
 		o.Machine = otherMachine
 	case 1:
+		o.Argv = []wire.Exact{"forged"} // valid except for its signature
 		text, _ := o.Text()
-		text[len(text)/2] ^= 1
 		sealed, _ = json.Marshal(sealedOrder{o.Recipient, text, text})
 	case 2:
 		o.Replaces = "nightly"

@@ -597,6 +597,7 @@ func TestOrderGoesOnAfterPowerCutAtAnyMoment(t *testing.T) { // R38, R47
 	for _, good := range []bool{true, false} {
 		cutIn := map[string]bool{}
 		for at, reached := 1, true; reached; at++ {
+			reached = false // end the loop if -failfast or -run skips the subtest
 			onKiosk(t, fmt.Sprint("good=", good, "/", at), func(t *testing.T, k *kiosk) {
 				k.phases.Reboot = true
 				k.phases.SoakS = 10
