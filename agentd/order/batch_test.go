@@ -286,3 +286,26 @@ func TestOnlyRepairsStartBesideOrderWithPhases(t *testing.T) { // R47
 		b.expect(b.hand("fix", repair), "fix running")
 	})
 }
+
+func TestOrderStartsOnlyInWindowOfMachinesZone(t *testing.T) { // R37
+	onBench(t, func(b bench) { // at midnight UTC
+		b.r.Zone = func() *time.Location { return time.FixedZone("", 9*60*60) }
+		b.expect(b.hand("night", func(o *wire.Order) { o.Window = "23:00-01:00" }), "night waiting "+wire.OrderOutsideWindow)
+		b.expect(b.hand("morning", func(o *wire.Order) { o.Window = "08:00-10:00" }), "morning running")
+	})
+}
+
+// A session tells a second request, which also ends the undo, from a repeated one by its time.
+func TestStopDeliveredTwiceKeepsItsTime(t *testing.T) { // R43
+	onBench(t, func(b bench) {
+		b.hand("a", ordinary)
+		stop, signedAt := b.signStop(thisMachine, "a"), b.now
+		for range 2 {
+			b.now = b.now.Add(time.Second)
+			b.expect(b.stop(stop), "receipt a")
+			if got := b.sessionOf("a").stoppedAt; !got.Equal(signedAt) {
+				t.Errorf("the session got a request from %s, want %s", got, signedAt)
+			}
+		}
+	})
+}

@@ -51,6 +51,7 @@ type session struct {
 	state     string
 	exit      int
 	cutOff    string
+	stoppedAt time.Time
 	survivors bool
 	phase     string
 }
@@ -179,7 +180,7 @@ func (w *world) Look(id string) Outcome {
 }
 
 // Stop marks the session. The test decides when it ends.
-func (w *world) Stop(_ context.Context, id string, _ time.Time) error {
+func (w *world) Stop(_ context.Context, id string, at time.Time) error {
 	w.op()
 	s := w.sessions[id]
 	if s == nil {
@@ -188,7 +189,7 @@ func (w *world) Stop(_ context.Context, id string, _ time.Time) error {
 	if !w.stopSigned[s.order] {
 		w.fail("order %s was ended, but nobody signed a stop for it", s.order)
 	}
-	s.cutOff = wire.OrderStopped
+	s.cutOff, s.stoppedAt = wire.OrderStopped, at
 	return nil
 }
 

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"golang.org/x/crypto/ssh"
@@ -131,6 +132,21 @@ func TestPerMachineFileAddsOnlyItsOwnName(t *testing.T) {
 		e := &entry{Name: "site", Archive: archiveOf(t, c.entries)}
 		if err := e.unpack(t.TempDir(), files); (err == nil) != (name == "allowed") {
 			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
+
+func TestFailedDownloadDoesNotCountAsArrival(t *testing.T) { // R39
+	h := &host{plan: plan{Files: new(wire.OrderFiles), Phases: new(wire.OrderPhases)}}
+	h.Dir = t.TempDir()
+	objects := filepath.Join(h.Dir, objectsDir) // a file in its place makes the download fail
+	if err := errors.Join(os.MkdirAll(filepath.Dir(objects), 0o700), os.WriteFile(objects, nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+
+	for attempt := range 2 {
+		if err := h.bring(t.Context()); !errors.Is(err, syscall.ENOTDIR) {
+			t.Errorf("attempt %d: got %v, want the download's error", attempt, err)
 		}
 	}
 }

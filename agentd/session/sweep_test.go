@@ -137,10 +137,16 @@ func TestSkippedOutputOutlastsReadOutput(t *testing.T) { // R34
 	m := &Manager{Dir: t.TempDir(), Run: t.TempDir()}
 	id := wire.NewSessionID()
 	dir, err := m.makeDirIn(m.Dir, record{ID: id})
-	if err := errors.Join(err, shim.Mark(dir, shim.TailFile)); err != nil {
+	if err != nil {
 		t.Fatal(err)
 	}
+	if got := m.examine(id, time.Now()).rank; got != unread {
+		t.Errorf("before any output is read, the rank is %d", got)
+	}
 
+	if err := shim.Mark(dir, shim.TailFile); err != nil {
+		t.Fatal(err)
+	}
 	if got := m.examine(id, time.Now()).rank; got <= unread || got >= read || m.isUnread(id) {
 		t.Errorf("after the tail, the rank is %d, and unread is %t", got, m.isUnread(id))
 	}
@@ -168,5 +174,27 @@ func TestAgeOfCrashedSessionCountsFromItsEnd(t *testing.T) { // R34
 	m.sweep(time.Now().Add(keepAge+time.Hour), -1)
 	if _, err := os.Stat(dir); err == nil {
 		t.Error("the session stays for more than a week")
+	}
+}
+
+func TestSweepKeepsOldSessionThatMayBeNeeded(t *testing.T) { // R34, R39
+	for name, prepare := range map[string]func(dir string) error{
+		"ended":           func(string) error { return nil },
+		"pending upload":  func(dir string) error { return shim.Mark(dir, shim.UploadFile) },
+		"unreadable lock": func(dir string) error { return os.Mkdir(filepath.Join(dir, shim.LockFile), 0o700) },
+	} {
+		m := &Manager{Dir: t.TempDir(), Run: t.TempDir()}
+		dir, err := m.makeDirIn(m.Dir, record{ID: wire.NewSessionID()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(shim.Mark(dir, endRecordedFile), prepare(dir)); err != nil {
+			t.Fatal(err)
+		}
+
+		m.sweep(time.Now().Add(2*keepAge), -1)
+		if _, err := os.Stat(dir); os.IsNotExist(err) != (name == "ended") {
+			t.Errorf("%s: got deleted %t", name, err != nil)
+		}
 	}
 }

@@ -3,8 +3,11 @@ package install
 import (
 	"testing"
 
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/localstate"
+	"fleet.example/fleet/core/workstation/localstate/statetest"
 )
 
 func TestBegunApprovalEndsOnlyItsOwnHold(t *testing.T) { // R7
@@ -37,6 +40,22 @@ func TestCorrectedArgumentsRepeatNoApproval(t *testing.T) { // R7
 	} {
 		if repeats(b, test.name, test.labels, test.replace) != test.want {
 			t.Errorf("wrong result for %+v", test)
+		}
+	}
+}
+
+func TestApprovedCopyCannotTakeIDOfKnownMachine(t *testing.T) { // R7
+	p, known := statetest.InTeam(t), wire.NewMachineID()
+	if err := p.Machines().KeepAudienceKey(known, localstate.AudienceKey{Name: "vault", Value: "audience.key"}); err != nil {
+		t.Fatal(err)
+	}
+
+	for id, want := range map[string]string{wire.NewMachineID(): "", known: "machine_known"} {
+		for _, begun := range []*localstate.Approval{nil, {Name: "kiosk"}} {
+			err := checkAdmitted(p, choice{imageCopy: imageCopy{begun: begun}}, wire.AdmitAnswer{Machine: id, Status: wire.AdmitNew})
+			if fault.CodeOf(err) != want {
+				t.Errorf("resumed %t: got %v, want code %q", begun != nil, err, want)
+			}
 		}
 	}
 }

@@ -1,9 +1,15 @@
 package workspace
 
 import (
+	"context"
+	"net"
 	"testing"
 
+	"fleet.example/fleet/core/client/agentclient"
+	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/reach"
+	"fleet.example/fleet/core/secret"
 )
 
 func TestUnsavedWorkIsNamed(t *testing.T) {
@@ -13,6 +19,30 @@ func TestUnsavedWorkIsNamed(t *testing.T) {
 	} {
 		if got := describeUnsaved(checkout); got != want {
 			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+// noAgent is a connection to an agent that is down.
+type noAgent struct{}
+
+func (noAgent) Dial(context.Context) (net.Conn, error)           { return nil, net.ErrClosed }
+func (noAgent) Token(context.Context, bool) (secret.Text, error) { return secret.Of(""), net.ErrClosed }
+
+func TestScriptDiscardsWorkOnlyOnRequest(t *testing.T) { // R34
+	agent := &reach.Agent{Client: agentclient.New(noAgent{})}
+	for _, c := range []struct {
+		name            string
+		yes, json, want bool
+	}{
+		{name: "web"},
+		{name: "web", json: true},
+		{name: "web", yes: true, want: true},
+		{name: "web@kept", want: true},
+	} {
+		got, err := mayDiscard(t.Context(), &command.Call{JSON: c.json}, agent, rmOptions{name: c.name, yes: c.yes})
+		if got != c.want || err != nil {
+			t.Errorf("%+v: got %t, error %v", c, got, err)
 		}
 	}
 }

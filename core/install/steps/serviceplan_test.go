@@ -78,6 +78,8 @@ func TestLimitsOfServiceStep(t *testing.T) { // R4, R40
 		name, scope, owner, unit string
 		uid, sessions            int
 		remote, kills, keeps     bool
+		edited                   []string
+		overwrite                bool
 	}{
 		{name: "user service", scope: agentpath.User, uid: 7},
 		{name: "root's service", scope: agentpath.System, owner: "root"},
@@ -88,9 +90,12 @@ func TestLimitsOfServiceStep(t *testing.T) { // R4, R40
 		{name: "renamed on the machine", scope: agentpath.User, uid: 7, unit: "new"},
 		{name: "sessions survive", scope: agentpath.User, uid: 7, sessions: 1},
 		{name: "sessions would die", scope: agentpath.User, uid: 7, sessions: 1, kills: true, keeps: true},
+		{name: "edited file", scope: agentpath.User, uid: 7, edited: []string{"/unit"}, keeps: true},
+		{name: "--overwrite-service-files", scope: agentpath.User, uid: 7, edited: []string{"/unit"}, overwrite: true},
 	} {
 		change := &serviceChange{inst: &Installation{Scope: c.scope, Facts: &hostshell.Facts{UID: c.uid}}, remote: c.remote, sparesSessions: !c.kills,
 			next: layout{Files: []sdk.File{{Owner: c.owner}}, Record: wire.ServiceRecord{Unit: c.unit}}}
+		change.edited, change.req.Overwrite = c.edited, c.overwrite
 		if why := change.limit(c.sessions); (why != nil) != c.keeps {
 			t.Errorf("%s: got %+v", c.name, why)
 		}

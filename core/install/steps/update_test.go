@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -144,5 +145,45 @@ func TestOverwriteHintFollowsOnlyFailedStart(t *testing.T) {
 		if !strings.HasPrefix(hint, "the real remedy") || strings.Contains(hint, "--overwrite-service-files") != c.suggests {
 			t.Errorf("%+v: got the hint %q", c, hint)
 		}
+	}
+}
+
+func TestLateUpdateOrderDoesNotDowngrade(t *testing.T) { // R4
+	art := &artifact.Artifact{ID: "new", Manifest: &artifact.Manifest{OS: runtime.GOOS, Arch: runtime.GOARCH, Version: "2.0.0"}}
+	for _, c := range []struct {
+		runs        string
+		noDowngrade bool
+		want        string
+	}{
+		{"3.0.0", true, "downgrade"},
+		{"3.0.0", false, wire.CodeDeferred}, // the last check before the upload
+		{"1.0.0", true, wire.CodeDeferred},
+	} {
+		l := Local{NoDowngrade: c.noDowngrade, Report: func(wire.Step) {}, Notef: t.Logf}
+		p := l.newProgress()
+		inst := p.env.NewInstallation(localConnection{}, &hostshell.Facts{}, agentpath.User, agentpath.Dirs{Data: t.TempDir()})
+		inst.Record = new(wire.ServiceRecord)
+		inst.Conn = toAgent{Connection: inst.Conn, agent: busy{status: wire.AgentStatus{Version: c.runs, Sessions: 1}}}
+
+		if err := l.updateLocked(t.Context(), p, inst, art); fault.CodeOf(err) != c.want {
+			t.Errorf("%+v: got %v", c, err)
+		}
+	}
+}
+
+func TestNewServiceFilesRequireCheckIn(t *testing.T) { // R4
+	before := wire.AgentStatus{PID: 1, StartedAt: wire.TimeOf(time.Now())}
+	for name, after := range map[string]wire.AgentStatus{
+		"checked in":      {PID: 2, LastCheck: &wire.LastCheck{OK: true}},
+		"not restarted":   {PID: 1, LastCheck: &wire.LastCheck{OK: true}},
+		"no check-in":     {PID: 2},
+		"failed check-in": {PID: 2, LastCheck: new(wire.LastCheck)},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			inst := new(Setup).NewInstallation(toAgent{agent: busy{status: after}}, &hostshell.Facts{}, agentpath.User, agentpath.Dirs{})
+			if err := inst.awaitRestart(t.Context(), before); (err == nil) != (name == "checked in") {
+				t.Errorf("%s: got %v", name, err)
+			}
+		})
 	}
 }

@@ -3,9 +3,18 @@ package factory
 import (
 	"context"
 	"errors"
+	"net/http"
+	"net/http/httptest"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/cmdflags"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/workstation/localstate"
+	"fleet.example/fleet/core/workstation/localstate/statetest"
 )
 
 func TestNameCheckDelaysCommandOnlyBriefly(t *testing.T) { // R56
@@ -51,5 +60,36 @@ func TestNameCheckDelaysCommandOnlyBriefly(t *testing.T) { // R56
 				}
 			})
 		})
+	}
+}
+
+func TestOnlyStoredNameTriggersCheck(t *testing.T) { // R56
+	depot := httptest.NewTLSServer(http.NotFoundHandler())
+	defer depot.Close()
+
+	link := localstate.Link{Machine: wire.NewMachineID(), Name: "web", Host: "web.example"}
+	for word, want := range map[string]bool{"web": true, link.Machine: false, "unknown": false} {
+		env := map[string]string{"HOME": t.TempDir()}
+		p := statetest.InDepotTeam(t, env["HOME"], depot.URL)
+		find := func(ctx context.Context, c *Call) error {
+			f, v := c.Factory, p.Team()
+			err := errors.Join(p.Links().Save(ctx, link), f.ChooseTeam(p, v, func(choice *localstate.TeamChoice) { choice.Dir = v.Dir }))
+			if err != nil {
+				return err
+			}
+
+			_, _, err = f.FindStored(word) // after a check, this fails because the team's directory is empty
+			if got := f.exchanges.checkedNames.Load(); got != want {
+				t.Errorf("%s: got checked %t, error %v", word, got, err)
+			}
+			return nil
+		}
+
+		var out strings.Builder
+		app := command.App{Name: "fleet", Flags: cmdflags.CommonFlags(), Commands: []*command.Command{{Name: "exec", Run: Run(find)}}}
+		streams := command.IO{Stdout: &out, Stderr: &out, Getenv: func(name string) string { return env[name] }}
+		if exit := app.Main([]string{"fleet", "exec"}, streams); exit != 0 {
+			t.Errorf("%s: exit %d: %s", word, exit, &out)
+		}
 	}
 }

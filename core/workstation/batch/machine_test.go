@@ -6,10 +6,12 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/workstation/localstate"
+	"fleet.example/fleet/core/workstation/localstate/statetest"
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
@@ -58,6 +60,21 @@ func TestRetryRequiresSignersAccessToMachines(t *testing.T) { // R52
 		rights := signerRights{key: &wire.Signer{}, outside: outside}
 		if err := rights.confine(job, time.Now()); (err == nil) != (outside == nil) {
 			t.Errorf("no access to %v: got %v", outside, err)
+		}
+	}
+}
+
+func TestPerMachineFileRequiresUniqueName(t *testing.T) { // R48
+	for otherName, want := range map[string]string{"db": "", "web": localstate.CodeNameTaken} {
+		id := wire.NewMachineID()
+		p := statetest.InTeam(t, wire.Machine{ID: id, Name: "web"}, wire.Machine{ID: wire.NewMachineID(), Name: otherName})
+		if err := p.Machines().KeepAudienceKey(id, localstate.AudienceKey{Name: "web"}); err != nil {
+			t.Fatal(err)
+		}
+
+		c := &Client{Finder: &Finder{Plane: p}}
+		if _, err := c.ReceiverOf(lookup.Machine{ID: id, Name: "web"}, order.AudienceKey{}, true); fault.CodeOf(err) != want {
+			t.Errorf("beside %s: got %v, want code %q", otherName, err, want)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/localstate"
+	"fleet.example/fleet/core/workstation/localstate/statetest"
 )
 
 func TestRelayIsFoundByCurrentName(t *testing.T) { // R56
@@ -48,5 +49,20 @@ func TestRelayIsFoundByCurrentName(t *testing.T) { // R56
 				t.Errorf("got %q and %v, want %q", got.ID, err, c.want)
 			}
 		})
+	}
+}
+
+func TestPlaneCannotRedirectSignedName(t *testing.T) { // R56
+	web, other := wire.Machine{ID: wire.NewMachineID(), Name: "web"}, wire.NewMachineID()
+	inDepot := statetest.InDepotTeam(t, t.TempDir(), "https://depot.example", web)
+	for name, err := range map[string]error{
+		"redirected":           CheckSignedName(inDepot, "web", other),
+		"same machine":         CheckSignedName(inDepot, "web", web.ID),
+		"unsigned name":        CheckSignedName(inDepot, "db", other),
+		"team without a depot": CheckSignedName(statetest.InTeam(t, web), "web", other),
+	} {
+		if (err != nil) != (name == "redirected") {
+			t.Errorf("%s: got %v", name, err)
+		}
 	}
 }

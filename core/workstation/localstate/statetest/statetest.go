@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
@@ -21,8 +22,36 @@ import (
 // InTeam returns a workstation whose team has a chain, and has signed the names and labels of these machines.
 func InTeam(t testing.TB, signed ...wire.Machine) *localstate.Plane {
 	t.Helper()
-	env := map[string]string{"HOME": t.TempDir()}
-	dirs := localstate.DirsOf(func(name string) string { return env[name] })
+	return inTeamAt(t, t.TempDir(), signed)
+}
+
+// InDepotTeam is like InTeam, for a workstation in the directory "home" that gets the team's directory from a depot.
+func InDepotTeam(t testing.TB, home, depotURL string, signed ...wire.Machine) *localstate.Plane {
+	t.Helper()
+	p := inTeamAt(t, home, signed)
+	view := p.Team()
+	view.Dir = t.TempDir()
+	view.Chain.Carrier = teamlist.CarrierDepot
+	view.Settings = &teamdir.Settings{Depot: &teamdir.Depot{URL: depotURL}}
+
+	state, err := dirsIn(home).TeamState(view.List.Team)
+	if err == nil {
+		err = os.WriteFile(filepath.Join(state, localstate.TeamLedgerFile), []byte("{}"), 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	return p
+}
+
+func dirsIn(home string) localstate.Dirs {
+	return localstate.DirsOf(func(name string) string { return map[string]string{"HOME": home}[name] })
+}
+
+func inTeamAt(t testing.TB, home string, signed []wire.Machine) *localstate.Plane {
+	t.Helper()
+	dirs := dirsIn(home)
 	p, err := dirs.SaveLogin(t.Context(), "https://p.example", "", "SHA256:x", wire.LoginAnswer{Token: "fs_x", Person: "dana"})
 	if err != nil {
 		t.Fatal(err)
@@ -40,7 +69,7 @@ func InTeam(t testing.TB, signed ...wire.Machine) *localstate.Plane {
 
 	view := &teamdir.View{Chain: new(teamdir.ChainView)}
 	view.List.Team = rand.Text()
-	stored, _ := filepath.Glob(env["HOME"] + "/.local/state/fleet/planes/*/plane.json")
+	stored, _ := filepath.Glob(home + "/.local/state/fleet/planes/*/plane.json")
 	dir := filepath.Dir(stored[0])
 	text, err := json.Marshal(entries)
 	err = errors.Join(

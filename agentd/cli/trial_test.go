@@ -1,0 +1,59 @@
+package cli
+
+import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/hashicorp/go-hclog"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
+)
+
+// agentOnTrial reports a status. After a restart, it runs the version "old".
+type agentOnTrial struct{ status wire.AgentStatus }
+
+func (a *agentOnTrial) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.URL.Path == wire.PathRestart {
+		a.status.Artifact = "old"
+	}
+	w := httptest.NewRecorder()
+	err := json.NewEncoder(w).Encode(a.status)
+	return w.Result(), err
+}
+
+func TestVersionBecomesCurrentOnlyAfterCheckIn(t *testing.T) { // R4
+	next := strings.Repeat("a", 64)
+	for name, c := range map[string]struct {
+		last *wire.LastCheck
+		want string
+	}{
+		"checked in":      {&wire.LastCheck{OK: true}, next},
+		"failed check-in": {new(wire.LastCheck), "old"},
+		"no check-in":     {nil, "old"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			dirs := agentpath.Dirs{Data: t.TempDir()}
+			if err := settle(dirs.Data, "old"); err != nil {
+				t.Fatal(err)
+			}
+
+			a := &agentOnTrial{wire.AgentStatus{Artifact: next, LastCheck: c.last}}
+			o := &overseer{dirs: dirs, artifact: next, log: hclog.NewNullLogger(), mint: &local{http: &http.Client{Transport: a}}}
+			if err := o.run(t.Context(), trialWithin); err != nil {
+				t.Fatal(err)
+			}
+
+			current, _ := os.Readlink(filepath.Join(dirs.Data, agentpath.CurrentLink))
+			if filepath.Base(current) != c.want || a.status.Artifact != c.want {
+				t.Errorf("%s: %s is current and %s runs, want %s", name, current, a.status.Artifact, c.want)
+			}
+		})
+	}
+}
