@@ -287,12 +287,12 @@ func (a *API) orderSupport(c *call, req wire.OrderSupportRequest) error {
 		}
 
 		for _, id := range part {
-			if r := rows[id]; r != nil && r.Told.Facts[wire.FactUTCOffset] != "" {
-				offset := r.Told.Facts[wire.FactUTCOffset]
+			if r := rows[id]; r != nil && r.Reported.Facts[wire.FactUTCOffset] != "" {
+				offset := r.Reported.Facts[wire.FactUTCOffset]
 				out.UTCOffsets[offset] = append(out.UTCOffsets[offset], id)
 			}
 			for _, feature := range wire.OrderFeatures {
-				if r := rows[id]; r == nil || !slices.Contains(r.Told.Answers, feature) {
+				if r := rows[id]; r == nil || !slices.Contains(r.Reported.Answers, feature) {
 					lacking[feature] = append(lacking[feature], id)
 				}
 			}

@@ -177,7 +177,7 @@ func TestLockNamesMachinesThatAcceptTheKey(t *testing.T) { // R37
 		t.Fatalf("check: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
 
-	if got := w.row(w.id).Told.Signers; !slices.Equal(got, []string{key}) {
+	if got := w.row(w.id).Reported.Signers; !slices.Equal(got, []string{key}) {
 		t.Errorf("the plane stored the signers %q", got)
 	}
 
@@ -210,7 +210,7 @@ func TestUpdatedPlaneReadsNewFieldsOfKnownBody(t *testing.T) {
 
 	must(t, err)
 	w.check(w.id, w.key, "instance=a; seq=2", body)
-	if len(w.row(w.id).Told.Signers) != 1 {
+	if len(w.row(w.id).Reported.Signers) != 1 {
 		t.Error("the plane did not read the signers")
 	}
 }

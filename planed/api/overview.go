@@ -126,7 +126,7 @@ func (a *API) addSessions(ctx context.Context, _ machine.By, doc *wire.Overview)
 	found, err := a.Store.FindMachines(ctx, selection, wire.MachinePlace{}, wire.MaxMachineSessions)
 	for _, place := range found {
 		if row, err := a.Store.Machine(ctx, place.ID); err == nil { // it may have been deleted just now
-			doc.Sessions = append(doc.Sessions, wire.MachineSessions{Name: place.Name, ID: place.ID, Counts: wire.SessionCountsOf(row.Told.Facts)})
+			doc.Sessions = append(doc.Sessions, wire.MachineSessions{Name: place.Name, ID: place.ID, Counts: wire.SessionCountsOf(row.Reported.Facts)})
 		}
 	}
 	return err

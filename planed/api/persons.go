@@ -196,7 +196,7 @@ func (a *API) leftWith(c *call, person string, keys []string, out *wire.PersonCh
 			out.Machines++
 		}
 
-		for _, key := range r.Told.Signers {
+		for _, key := range r.Reported.Signers {
 			switch {
 			case !slices.Contains(keys, key):
 			case len(out.SignerOn) == maxSignerOn:

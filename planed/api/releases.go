@@ -35,11 +35,11 @@ func (a *API) releases(c *call) error {
 		if m.Admission != nil {
 			entry.Admission = &wire.ReleaseAdmission{ExpiresAt: m.Admission.ExpiresAt, Expired: m.Admission.Expired}
 		}
-		entry.Former = r.Told.Former
-		entry.FormerID = r.Told.FormerID
+		entry.Former = r.Reported.Former
+		entry.FormerID = r.Reported.FormerID
 		entry.Orders = order.ViewLacked(orders[m.ID], &m, now, opened)
 		entry.Repeats = order.ViewRepeats(orders[m.ID], &m, now, opened)
-		entry.Rings = slices.Contains(r.Told.Answers, wire.FeatureRings)
+		entry.Rings = slices.Contains(r.Reported.Answers, wire.FeatureRings)
 		report.Machines = append(report.Machines, entry)
 		return nil
 	})

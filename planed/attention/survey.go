@@ -76,7 +76,7 @@ func (s Survey) concern(ctx context.Context, lists store.Lists, kind string, cou
 	sel := s.selection(Candidates(kind))
 	if kind == wire.ConcernDown {
 		down, err := matching(ctx, lists, sel, func(r *machine.Row) bool {
-			return Down(r.Told.Reason) && Grace(r, s.Now) == 0 && r.Told.BehindSince.IsZero() && r.Told.NoMTLSSince.IsZero()
+			return Down(r.Reported.Reason) && Grace(r, s.Now) == 0 && r.Reported.BehindSince.IsZero() && r.Reported.NoMTLSSince.IsZero()
 		})
 		return concernOf(kind, down, len(down), names), err
 	}

@@ -14,7 +14,7 @@ var start = time.Unix(1000, 0)
 
 func reportWith(version string, blockers ...wire.Blocker) Report {
 	releases := []wire.MachineRelease{{ReleaseMark: wire.ReleaseMark{Name: "app", Version: version}}}
-	return ReportOf(&machine.Row{Told: machine.Told{Releases: releases, Blockers: blockers}})
+	return ReportOf(&machine.Row{Reported: machine.Reported{Releases: releases, Blockers: blockers}})
 }
 
 func TestBadLinkDisplacesOnlyAbsences(t *testing.T) {

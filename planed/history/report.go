@@ -24,13 +24,13 @@ type Report struct {
 
 // ReportOf returns a copy of what the machine has last reported.
 func ReportOf(row *machine.Row) Report {
-	r := Report{agent: row.Told.Version, releases: map[string]string{}, periods: map[string]string{}}
-	for _, release := range row.Told.Releases {
+	r := Report{agent: row.Reported.Version, releases: map[string]string{}, periods: map[string]string{}}
+	for _, release := range row.Reported.Releases {
 		r.releases[release.Name] = release.Version
 	}
 
 	add := func(kind, detail string) { r.periods[kind] = strings.TrimPrefix(r.periods[kind]+"; "+detail, "; ") }
-	for _, b := range row.Told.Blockers {
+	for _, b := range row.Reported.Blockers {
 		switch {
 		case b.Code == wire.CodeHealthFailing:
 			add(wire.EventUnhealthy, cmp.Or(strings.TrimPrefix(b.Detail, "the health check "), b.Code))

@@ -9,14 +9,14 @@ import (
 // allBlockers returns the reported blockers, and those that only the plane knows. The latter are warnings, because
 // readiness is what the machine last reported.
 func (r *Row) allBlockers() []wire.Blocker {
-	all := append([]wire.Blocker{}, r.Told.Blockers...)
-	if since := r.Told.BehindSince; !since.IsZero() {
+	all := append([]wire.Blocker{}, r.Reported.Blockers...)
+	if since := r.Reported.BehindSince; !since.IsZero() {
 		all = append(all, wire.Blocker{Code: wire.ConcernBehind, Severity: wire.SeverityWarn, Since: wire.TimeOf(since),
 			Detail: "a host is using an outdated credential for this machine; its disk was restored or copied",
 			Remedy: "restore the newer credential files in the agent's data directory, or delete the machine and install it again"})
 	}
 
-	if since := r.Told.NoMTLSSince; !since.IsZero() {
+	if since := r.Reported.NoMTLSSince; !since.IsZero() {
 		all = append(all, wire.Blocker{Code: wire.ConcernMTLS, Severity: wire.SeverityWarn, Since: wire.TimeOf(since),
 			Detail: "the machine reached the plane's main port, but cannot connect to the port for mutual TLS",
 			Remedy: "open that port in the firewall, or run fleet rotate MACHINE --kind bearer"})
@@ -37,7 +37,7 @@ func (r *Row) BlockerCodes() (codes []string) {
 	for _, b := range r.allBlockers() {
 		codes = append(codes, b.Code)
 	}
-	if wire.SessionCountsOf(r.Told.Facts) != (wire.SessionCounts{}) {
+	if wire.SessionCountsOf(r.Reported.Facts) != (wire.SessionCounts{}) {
 		codes = append(codes, TermSessions)
 	}
 	return codes

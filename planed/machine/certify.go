@@ -90,10 +90,10 @@ func (r *Row) stageSwitch(c Certification) (did Rotated, ev []audit.Event, err e
 // noteUnreachable records that the machine cannot reach the listener for mutual TLS. As with NoteBehind, the blocker exists only
 // while the machine is absent, and the next accepted check-in erases the fact.
 func (r *Row) noteUnreachable(now time.Time) (changed bool) {
-	if !r.Credential.Keys.Mtls || !r.Told.NoMTLSSince.IsZero() {
+	if !r.Credential.Keys.Mtls || !r.Reported.NoMTLSSince.IsZero() {
 		return false
 	}
-	r.Told.NoMTLSSince = now.UTC()
-	r.Told.Digest = BodyDigest{} // the next accepted check-in must reach RecordCheck
+	r.Reported.NoMTLSSince = now.UTC()
+	r.Reported.Digest = BodyDigest{} // the next accepted check-in must reach RecordCheck
 	return true
 }

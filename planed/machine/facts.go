@@ -61,9 +61,9 @@ func isKernelRelease(s string) bool {
 // then forgets the digest of the last body, because the row no longer matches that body.
 func (r *Row) RecordFacts(reported map[string]string) bool {
 	heard := facts(reported)
-	if heard == nil || maps.Equal(heard, r.Told.Facts) {
+	if heard == nil || maps.Equal(heard, r.Reported.Facts) {
 		return false
 	}
-	r.Told.Facts, r.Told.Digest = heard, BodyDigest{}
+	r.Reported.Facts, r.Reported.Digest = heard, BodyDigest{}
 	return true
 }

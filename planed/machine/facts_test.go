@@ -46,12 +46,12 @@ func TestFactsOutlastRestartButNotRollback(t *testing.T) { // R44
 	var r Row
 	r.copyReport(CheckIn{}, &wire.CheckBody{Capacity: &wire.Capacity{}, Facts: map[string]string{"app": "1"}})
 	r.copyReport(CheckIn{}, &wire.CheckBody{})
-	if r.Told.Facts["app"] != "1" {
+	if r.Reported.Facts["app"] != "1" {
 		t.Error("the first check after a restart removed the facts")
 	}
 	r.copyReport(CheckIn{}, &wire.CheckBody{Capacity: &wire.Capacity{}})
-	if r.Told.Facts != nil {
-		t.Errorf("an agent that reports no facts has %v", r.Told.Facts)
+	if r.Reported.Facts != nil {
+		t.Errorf("an agent that reports no facts has %v", r.Reported.Facts)
 	}
 }
 
@@ -60,8 +60,8 @@ func TestUninstalledAgentLeavesNoBlocker(t *testing.T) {
 	for reason, want := range map[string]int{wire.ReasonReboot: 1, wire.ReasonUninstall: 0} {
 		var r Row
 		r.copyReport(CheckIn{}, &wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidStopping, Reason: &reason}, Readiness: drained})
-		if len(r.Told.Blockers) != want {
-			t.Errorf("%s: got %v", reason, r.Told.Blockers)
+		if len(r.Reported.Blockers) != want {
+			t.Errorf("%s: got %v", reason, r.Reported.Blockers)
 		}
 	}
 }

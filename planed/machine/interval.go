@@ -9,12 +9,12 @@ import (
 
 // OwnInterval is a machine's own check interval in minutes, or 0 if it has none.
 //
-// Invariant: Told.Interval is the own interval in the plane's latest answer to the machine, and presence depends
+// Invariant: Reported.Interval is the own interval in the plane's latest answer to the machine, and presence depends
 // on it, never on the label. Only a check copies the label there. A change of the label therefore makes no present
 // machine absent and no absent machine present. If the answer to that check is lost, the machine tries again within
 // seconds.
 //
-// A planed that does not know Told.Interval drops it when it writes the row. The machine can then look absent until
+// A planed that does not know Reported.Interval drops it when it writes the row. The machine can then look absent until
 // its next check, and has the plane's interval until the body of its check changes.
 type OwnInterval uint8
 
@@ -38,8 +38,8 @@ func (r *Row) wantedInterval() OwnInterval {
 // check then reaches RecordCheck, instead of being answered without the row.
 func (r *Row) setLabels(labels map[string]string) {
 	r.Labels = labels
-	if r.wantedInterval() != r.Told.Interval {
-		r.Told.Digest = BodyDigest{}
+	if r.wantedInterval() != r.Reported.Interval {
+		r.Reported.Digest = BodyDigest{}
 	}
 }
 

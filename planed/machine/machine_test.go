@@ -115,8 +115,8 @@ func TestLifecycleIsStoppedOnlyAfterCheckThatSaysSo(t *testing.T) { // R12
 	odd := "whatever\x1b[2J"
 	stop.Lifecycle.Reason = &odd
 	hear(t, r, d, 4, t0.Add(50*time.Hour), stop)
-	if r.Told.Reason != wire.ReasonSignal {
-		t.Errorf("Told.Reason = %v, want wire.ReasonSignal", r.Told.Reason)
+	if r.Reported.Reason != wire.ReasonSignal {
+		t.Errorf("Reported.Reason = %v, want wire.ReasonSignal", r.Reported.Reason)
 	}
 }
 
@@ -184,12 +184,12 @@ func TestReportedTextIsCleaned(t *testing.T) { // R13, R18
 	b.Version = strings.Repeat("9", 1000)
 	b.Boot = "fe80::1%eth0"
 	hear(t, r, d, 1, t0, b)
-	if len(r.Told.Blockers) != maxBlockers || len(r.Told.Version) != maxWord || r.Told.Boot != "[address]" {
-		t.Errorf(`got %d, %d, Told.Boot %q; want len(r.Told.Blockers) = %v, len(r.Told.Version) = %v and Told.Boot = "[address]"`,
-			len(r.Told.Blockers), len(r.Told.Version), r.Told.Boot, maxBlockers, maxWord)
+	if len(r.Reported.Blockers) != maxBlockers || len(r.Reported.Version) != maxWord || r.Reported.Boot != "[address]" {
+		t.Errorf(`got %d, %d, Reported.Boot %q; want len(r.Reported.Blockers) = %v, len(r.Reported.Version) = %v and Reported.Boot = "[address]"`,
+			len(r.Reported.Blockers), len(r.Reported.Version), r.Reported.Boot, maxBlockers, maxWord)
 	}
 
-	x := r.Told.Blockers[0]
+	x := r.Reported.Blockers[0]
 	if x.Code != "odd_code_" || strings.ContainsAny(x.Detail, "\x1b\n") || len([]rune(x.Detail)) > maxText ||
 		strings.Contains(x.Remedy, "192.0.2.9") || x.Severity != wire.SeverityBlock {
 		t.Errorf("blocker: got %+v, want a cleaned code, detail and remedy, with severity block", x)
@@ -227,7 +227,7 @@ func TestTombstoneDropsReportedData(t *testing.T) { // R23
 	if _, err := r.Delete(By{Actor: "person:dana", Owner: true}, t0); err != nil {
 		t.Fatal(err)
 	}
-	if r.Labels != nil || r.Told.Version != "" || len(r.Told.Blockers) != 0 || !r.Installation.IsZero() || r.Gone() == nil {
+	if r.Labels != nil || r.Reported.Version != "" || len(r.Reported.Blockers) != 0 || !r.Installation.IsZero() || r.Gone() == nil {
 		t.Errorf("tombstone: got %+v, want no labels or reported data", r)
 	}
 }

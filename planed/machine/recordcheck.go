@@ -87,30 +87,30 @@ func (r *Row) RecordCheck(c CheckIn, body *wire.CheckBody) Heard {
 		return h
 	}
 
-	same := r.Told.Instance == c.Mark.Instance && r.Told.Digest == c.Digest && r.Told.Said != ""
-	if r.Told.Instance != c.Mark.Instance {
-		r.Told.Stale = !r.Told.ProbedAt.IsZero() // after agentd restarts, the machine is not ready until it probes again (R15)
+	same := r.Reported.Instance == c.Mark.Instance && r.Reported.Digest == c.Digest && r.Reported.Said != ""
+	if r.Reported.Instance != c.Mark.Instance {
+		r.Reported.Stale = !r.Reported.ProbedAt.IsZero() // after agentd restarts, the machine is not ready until it probes again (R15)
 	}
 
-	r.Told.Instance, r.Told.Seq = c.Mark.Instance, c.Mark.Seq
+	r.Reported.Instance, r.Reported.Seq = c.Mark.Instance, c.Mark.Seq
 	r.LastCheck = c.At
 	if r.Gate != c.Gate {
 		r.Gate, h.Changed = c.Gate, true
 	}
 
-	if wanted := r.wantedInterval(); r.Told.Interval != wanted {
-		r.Told.Interval, h.Changed = wanted, true
+	if wanted := r.wantedInterval(); r.Reported.Interval != wanted {
+		r.Reported.Interval, h.Changed = wanted, true
 	}
 	if same {
 		return h
 	}
 
 	h.Changed = true
-	r.Told.Digest = c.Digest
-	r.Told.BehindSince = time.Time{}
-	r.Told.NoMTLSSince = time.Time{}
+	r.Reported.Digest = c.Digest
+	r.Reported.BehindSince = time.Time{}
+	r.Reported.NoMTLSSince = time.Time{}
 	r.Versions = versionsOf(body.Have)
-	before := r.Told
+	before := r.Reported
 	r.copyReport(c, body)
 
 	h.Events = append(h.Events, r.changesSince(&before, c.At)...)
@@ -128,7 +128,7 @@ func (r *Row) RecordCheck(c CheckIn, body *wire.CheckBody) Heard {
 var bodyFormat = byte(16 + len(wire.AgentFeatures))
 
 func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
-	t, now := &r.Told, c.At.UTC()
+	t, now := &r.Reported, c.At.UTC()
 	said, reason := wire.SaidRunning, ""
 	if b.Lifecycle.State == wire.SaidStopping {
 		said = wire.SaidStopping

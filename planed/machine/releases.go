@@ -22,17 +22,17 @@ func releases(reported []wire.MachineRelease) (kept []wire.MachineRelease) {
 // RecordReleases is like RecordFacts for wire.OrderReport.Releases.
 func (r *Row) RecordReleases(reported []wire.MachineRelease) bool {
 	heard := releases(reported)
-	if reported == nil || slices.Equal(heard, r.Told.Releases) {
+	if reported == nil || slices.Equal(heard, r.Reported.Releases) {
 		return false
 	}
-	r.Told.Releases, r.Told.Digest = heard, BodyDigest{}
+	r.Reported.Releases, r.Reported.Digest = heard, BodyDigest{}
 	return true
 }
 
 // VersionOnDisk returns the number of the machine's version of a release, or else of the version that it had under a former
 // ID. It returns 0 if there is neither.
 func (r *Row) VersionOnDisk(release string) int64 {
-	for _, v := range slices.Concat(r.Told.Releases, r.Told.Former) {
+	for _, v := range slices.Concat(r.Reported.Releases, r.Reported.Former) {
 		if v.Name == release {
 			return v.Number
 		}

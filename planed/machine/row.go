@@ -51,7 +51,7 @@ type Row struct {
 	StagedAt     time.Time // when the next credential generation was staged; zero if none is pending
 	RevivedAt    time.Time // see Revive; zero once the machine has rotated again
 	CertifiedTo  time.Time // when the latest certificate expires; zero without mutual TLS
-	Told         Told
+	Reported     Reported
 	Asked        Asked
 	LastCheck    time.Time // zero before the first check. Saved with a delay, so a crash can lose the latest value
 	BehindAt     time.Time // when a superseded secret was last presented. Only in memory, so a restart forgets it
@@ -120,10 +120,10 @@ type Uses struct {
 	Last  time.Time // zero if the version has not been used
 }
 
-// Told is what the machine last reported about itself. Stores persist it as JSON, and the API returns the embedded
+// Reported is what the machine last reported about itself. Stores persist it as JSON, and the API returns the embedded
 // wire types unchanged. To add a field, you therefore only need to edit core/protocol/wire and Row.copyReport, and to increment
 // bodyFormat.
-type Told struct {
+type Reported struct {
 	Instance string     `json:"instance,omitempty"` // identifies one run of agentd
 	Seq      uint64     `json:"seq,omitempty"`      // sequence number of the last check that changed the row; resets when agentd restarts
 	Digest   BodyDigest `json:"body,omitzero"`
@@ -303,11 +303,11 @@ func (r *Row) adorn(a Admission) {
 		r.setLabels(maps.Clone(a.Labels))
 	}
 	if a.Scope != "" {
-		r.Told.Scope = a.Scope
+		r.Reported.Scope = a.Scope
 	}
 
 	if a.ServiceManager != "" {
-		r.Told.ServiceManager = a.ServiceManager
+		r.Reported.ServiceManager = a.ServiceManager
 	}
 }
 
@@ -410,7 +410,7 @@ func (r *Row) Delete(by By, now time.Time) ([]audit.Event, error) {
 	r.Deleted = &Deleted{At: now, By: by.Actor}
 	r.Installation = secret.Digest{}
 	r.Advance = Advance{}
-	r.Labels, r.Told, r.Asked, r.StagedAt, r.CloneSuspected = nil, Told{}, Asked{}, time.Time{}, false
+	r.Labels, r.Reported, r.Asked, r.StagedAt, r.CloneSuspected = nil, Reported{}, Asked{}, time.Time{}, false
 	r.RevivedAt = time.Time{}
 	r.Gate = 0
 	r.GateUses = Uses{}

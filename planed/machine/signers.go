@@ -15,7 +15,7 @@ const maxAuditedSigners = 16
 
 // tellSigners stores the signers of a check. A machine that cannot say which keys it accepts may still accept those that
 // it reported before, so they stay.
-func (t *Told) tellSigners(b *wire.CheckBody) {
+func (t *Reported) tellSigners(b *wire.CheckBody) {
 	reported := validFingerprints(b.Signers)
 	if len(reported) == 0 && !knowsSigners(b) {
 		if t.SignerKinds != nil || b.SignerKinds != nil {
@@ -73,7 +73,7 @@ func kindsOf(keys []string, reported *wire.SignerKinds) *wire.SignerKinds {
 
 // ReportedSigners returns what the machine last said about its signers, without the age.
 func (r *Row) ReportedSigners() *wire.MachineSigners {
-	t := &r.Told
+	t := &r.Reported
 	report := &wire.MachineSigners{Signers: []wire.ReportedSigner{}}
 	for _, key := range t.Signers {
 		report.Signers = append(report.Signers, wire.ReportedSigner{Fingerprint: key, Kind: t.SignerKinds.Of(key)})
@@ -92,21 +92,21 @@ func (r *Row) ReportedSigners() *wire.MachineSigners {
 }
 
 // changesSince returns the audit events for a changed version and changed signers. The first check changes neither.
-func (r *Row) changesSince(before *Told, now time.Time) (events []audit.Event) {
+func (r *Row) changesSince(before *Reported, now time.Time) (events []audit.Event) {
 	if before.Said == "" {
 		return nil
 	}
-	if from, to := before.Version, r.Told.Version; from != to && from != "" && to != "" {
+	if from, to := before.Version, r.Reported.Version; from != to && from != "" && to != "" {
 		events = append(events, r.event(now, r.actor(), "machine.update", map[string]string{"from": from, "to": to}))
 	}
-	if detail := signerChanges(before, &r.Told); len(detail) > 0 {
+	if detail := signerChanges(before, &r.Reported); len(detail) > 0 {
 		events = append(events, r.event(now, r.actor(), "machine.signers", detail))
 	}
 	return events
 }
 
 // signerChanges names the keys that were added, were removed, or have another kind.
-func signerChanges(before, after *Told) map[string]string {
+func signerChanges(before, after *Reported) map[string]string {
 	changes := map[string][]string{}
 	for _, key := range after.Signers {
 		was, is := before.SignerKinds.Of(key), after.SignerKinds.Of(key)

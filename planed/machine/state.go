@@ -24,16 +24,16 @@ const (
 
 // Traits returns the traits of the row.
 func (r *Row) Traits() (t Traits) {
-	if r.Told.Said == wire.SaidStopping {
+	if r.Reported.Said == wire.SaidStopping {
 		t |= saidStopping
-	} else if r.Told.Said != "" {
+	} else if r.Reported.Said != "" {
 		t |= saidRunning
 	}
 
-	if slices.ContainsFunc(r.Told.Blockers, func(b wire.Blocker) bool { return b.Severity == wire.SeverityBlock }) {
+	if slices.ContainsFunc(r.Reported.Blockers, func(b wire.Blocker) bool { return b.Severity == wire.SeverityBlock }) {
 		t |= hasBlocker
 	}
-	if !r.Told.ProbedAt.IsZero() && !r.Told.Stale {
+	if !r.Reported.ProbedAt.IsZero() && !r.Reported.Stale {
 		t |= probed
 	}
 	if r.CloneSuspected {

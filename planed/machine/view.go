@@ -8,7 +8,7 @@ import (
 
 // View returns what the API shows about the machine.
 func (r *Row) View(p Policy, e Epoch, now time.Time) wire.Machine {
-	p = p.For(r.Told.Interval)
+	p = p.For(r.Reported.Interval)
 	m := wire.Machine{
 		Schema:    wire.SchemaMachine,
 		ID:        r.ID,
@@ -26,12 +26,12 @@ func (r *Row) View(p Policy, e Epoch, now time.Time) wire.Machine {
 			BehindAt:    wire.TimeOf(r.BehindAt),
 			BarredAt:    wire.TimeOf(r.BarredAt),
 		},
-		Agent:    r.Told.MachineAgent,
+		Agent:    r.Reported.MachineAgent,
 		Orders:   wire.MachineOrders{Waiting: r.Waiting, Running: r.Claimed},
 		Requests: wire.MachineRequests{Logs: wire.TimeOf(r.Asked.Logs), Rotate: wire.TimeOf(r.Asked.Rotate), Probe: wire.TimeOf(r.Asked.Probe)},
-		Capacity: r.Told.Capacity,
-		Facts:    r.Told.Facts,
-		Releases: r.Told.Releases,
+		Capacity: r.Reported.Capacity,
+		Facts:    r.Reported.Facts,
+		Releases: r.Reported.Releases,
 	}
 
 	if r.Credential.Keys.Mtls {
@@ -55,7 +55,7 @@ func (r *Row) View(p Policy, e Epoch, now time.Time) wire.Machine {
 	m.Presence, absentSince = p.Presence(r.LastCheck, now, e)
 	state := r.Traits().State(m.Presence)
 	m.Lifecycle = r.lifecycle(state.Lifecycle, absentSince)
-	m.Readiness = wire.MachineReadiness{State: state.Readiness, Blockers: r.blockers(m.Presence), At: wire.TimeOf(r.Told.ProbedAt)}
+	m.Readiness = wire.MachineReadiness{State: state.Readiness, Blockers: r.blockers(m.Presence), At: wire.TimeOf(r.Reported.ProbedAt)}
 	m.CloneSuspected, m.Accepting = state.CloneSuspected, state.Accepting
 	return m
 }
@@ -66,10 +66,10 @@ func (r *Row) lifecycle(state string, absentSince time.Time) wire.MachineLifecyc
 		return l
 	}
 
-	l.Said, l.Since = new(r.Told.Said), wire.TimeOf(r.Told.Since)
+	l.Said, l.Since = new(r.Reported.Said), wire.TimeOf(r.Reported.Since)
 	switch {
-	case state == wire.LifecycleStopped && r.Told.Reason != "":
-		l.Reason = new(r.Told.Reason)
+	case state == wire.LifecycleStopped && r.Reported.Reason != "":
+		l.Reason = new(r.Reported.Reason)
 	case state == wire.LifecycleUnknown:
 		l.Since = wire.TimeOf(absentSince)
 	}

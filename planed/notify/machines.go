@@ -261,7 +261,7 @@ func (n *Notifier) ripen(ctx context.Context, c condition, s *scheduled, now tim
 // Presence is not enough, because it outlasts the last check by the whole presence limit. The machine must have checked
 // after the settling time, and must not have missed a check since.
 func (n *Notifier) untilSettled(row *machine.Row, noticed, now time.Time) time.Duration {
-	policy := n.Policy.For(row.Told.Interval)
+	policy := n.Policy.For(row.Reported.Interval)
 	settled := noticed.Add(policy.Silence() * 3 / 2)
 	if row.LastCheck.Before(settled) || now.Sub(row.LastCheck) > policy.Longest()+2*policy.MinGap() {
 		return max(settled.Sub(now), policy.MinGap()/2)

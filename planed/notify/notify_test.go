@@ -151,7 +151,7 @@ func (p *plane) Machine(_ context.Context, id string) (*machine.Row, error) {
 		return nil, &store.GoneError{Deleted: &wire.Deleted{Machine: id}}
 	}
 
-	told := machine.Told{Interval: p.own, Blockers: []wire.Blocker{{Code: "disk_floor"}, {Code: "clock_skew", Severity: wire.SeverityWarn}}}
+	told := machine.Reported{Interval: p.own, Blockers: []wire.Blocker{{Code: "disk_floor"}, {Code: "clock_skew", Severity: wire.SeverityWarn}}}
 	told.Releases = p.has
 	told.Facts = map[string]string{wire.FactSessionsWaiting: strconv.Itoa(p.sessions.Waiting), wire.FactSessionsUnread: strconv.Itoa(p.sessions.Unread)}
 	told.Facts[wire.FactSessionNotices] = strconv.Itoa(p.sessionNotices)
@@ -168,7 +168,7 @@ func (p *plane) Machine(_ context.Context, id string) (*machine.Row, error) {
 		told.Said, told.Reason = wire.SaidStopping, p.reason
 	}
 
-	return &machine.Row{ID: id, Labels: p.labels[id], LastCheck: cmp.Or(p.last[id], time.Now()), Told: told}, nil
+	return &machine.Row{ID: id, Labels: p.labels[id], LastCheck: cmp.Or(p.last[id], time.Now()), Reported: told}, nil
 }
 
 func (p *plane) Epoch() machine.Epoch { return machine.Epoch{} }

@@ -41,7 +41,7 @@ func (o *Order) OutdatedOn(r *machine.Row) bool {
 		return true
 	}
 	mark := o.Terms.Release
-	return mark != nil && !o.LacksFiles && slices.ContainsFunc(r.Told.Releases, func(has wire.MachineRelease) bool {
+	return mark != nil && !o.LacksFiles && slices.ContainsFunc(r.Reported.Releases, func(has wire.MachineRelease) bool {
 		return has.Name == mark.Name && (has.Number > mark.Number || (has.Number == mark.Number && !o.Terms.Repeats))
 	})
 }

@@ -40,7 +40,7 @@ type Return struct {
 
 // bootOf returns an ID for the machine's current boot. If the machine reports none, each start of its agent counts as a
 // boot.
-func bootOf(r *machine.Row) string { return cmp.Or(r.Told.Boot, r.Told.Instance) }
+func bootOf(r *machine.Row) string { return cmp.Or(r.Reported.Boot, r.Reported.Instance) }
 
 // Expect sets o.Terms.Return when the machine reports a result. b is nil if the order has no batch. Call it before
 // Batch.Note.
@@ -51,7 +51,7 @@ func (o *Order) Expect(report *wire.OrderReport, r *machine.Row, b *Batch, gap t
 	}
 	// An agent without wire.FeatureBatches does not report that it is being uninstalled, so the plane would wait
 	// forever for such a canary.
-	watched := slices.Contains(r.Told.Answers, wire.FeatureBatches)
+	watched := slices.Contains(r.Reported.Answers, wire.FeatureBatches)
 	isCanary := b != nil && b.inCanaries()
 	if watched && isCanary && o.Succeeded() && gap > 0 {
 		o.Terms.Return.UpAt = o.EndedAt.Add(CanaryWatch(gap))
@@ -61,13 +61,13 @@ func (o *Order) Expect(report *wire.OrderReport, r *machine.Row, b *Batch, gap t
 // Awaits returns what the plane is still waiting for after an order that ended at this time: wire.AwaitsBoot,
 // wire.AwaitsCheck, or "" if the machine has returned. It waits for nothing if the agent was uninstalled.
 func (w Return) Awaits(r *machine.Row, ended time.Time) string {
-	stopped := r.Told.Said == wire.SaidStopping
+	stopped := r.Reported.Said == wire.SaidStopping
 	switch {
-	case stopped && r.Told.Reason == wire.ReasonUninstall:
-	case stopped && r.Told.Reason != wire.ReasonReboot && w.Optional:
+	case stopped && r.Reported.Reason == wire.ReasonUninstall:
+	case stopped && r.Reported.Reason != wire.ReasonReboot && w.Optional:
 	case w.Shutdown && bootOf(r) == w.Boot && r.LastCheck.Sub(ended) < calledOffAfter:
 		return wire.AwaitsBoot
-	case r.LastCheck.Before(w.UpAt), stopped && r.Told.Since.Before(w.UpAt.Add(slowShutdown)):
+	case r.LastCheck.Before(w.UpAt), stopped && r.Reported.Since.Before(w.UpAt.Add(slowShutdown)):
 		return wire.AwaitsCheck
 	}
 	return ""

@@ -175,7 +175,7 @@ func TestFormat2StoreSupportsRotation(t *testing.T) { // R26
 	}
 }
 
-// The JSON field names in a record are part of format 4. Some of them come from types in core/protocol/wire that machine.Told
+// The JSON field names in a record are part of format 4. Some of them come from types in core/protocol/wire that machine.Reported
 // uses. A change to those types must not make data in old files unreadable.
 func TestFormat4RecordKeepsReports(t *testing.T) {
 	r, _, err := ledger.DecodeMachine("m_aaaaaaaaaaaaaaaaaaaaaaaaaa",
@@ -189,7 +189,7 @@ func TestFormat4RecordKeepsReports(t *testing.T) {
 	}
 
 	at := func(minute, ns int) time.Time { return time.Date(2026, 1, 2, 3, minute, 0, ns, time.UTC) }
-	want := machine.Told{
+	want := machine.Reported{
 		Instance:     "a",
 		Seq:          9,
 		Digest:       machine.BodyDigest{1},
@@ -203,8 +203,8 @@ func TestFormat4RecordKeepsReports(t *testing.T) {
 		},
 		ProbedAt: at(12, 0),
 	}
-	if !reflect.DeepEqual(r.Told, want) || r.Versions != (machine.Versions{URL: 2, Trust: 1}) {
-		t.Errorf("decoded record: got Told %+v, Versions %+v; want the stored report, with URL version 2 and trust version 1", r.Told, r.Versions)
+	if !reflect.DeepEqual(r.Reported, want) || r.Versions != (machine.Versions{URL: 2, Trust: 1}) {
+		t.Errorf("decoded record: got Told %+v, Versions %+v; want the stored report, with URL version 2 and trust version 1", r.Reported, r.Versions)
 	}
 }
 

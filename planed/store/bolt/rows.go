@@ -103,7 +103,7 @@ func (s *Store) warm(r *machine.Row, index uint32) {
 	if h == nil {
 		h = sh.add(k)
 		h.index = index
-		h.Sequence.Late(r.Told.Instance, r.Told.Seq)
+		h.Sequence.Late(r.Reported.Instance, r.Reported.Seq)
 	}
 	h.Warm(r)
 }

@@ -52,7 +52,7 @@ func (x *Index) Put(r *machine.Row, slot uint32) {
 		i := slices.IndexFunc(b.entries, func(e entry) bool { return e.slot == slot })
 		x.terms.release(b.termsOf(i))
 		if r.Deleted == nil && string(b.name(i)) == r.Name && slices.Equal(b.termsOf(i), terms) {
-			b.entries[i].traits, b.entries[i].interval = r.Traits(), r.Told.Interval
+			b.entries[i].traits, b.entries[i].interval = r.Traits(), r.Reported.Interval
 			return
 		}
 		x.home[slot] = nil
@@ -67,7 +67,7 @@ func (x *Index) Put(r *machine.Row, slot uint32) {
 }
 
 func (x *Index) insert(r *machine.Row, slot uint32, terms []term) {
-	e := entry{slot: slot, traits: r.Traits(), interval: r.Told.Interval, hasBlockers: len(r.BlockerCodes()) > 0}
+	e := entry{slot: slot, traits: r.Traits(), interval: r.Reported.Interval, hasBlockers: len(r.BlockerCodes()) > 0}
 	copy(e.id[:], r.ID)
 	if x.filling {
 		x.append(e, r.Name, terms)

@@ -37,9 +37,9 @@ func randomRow(r *rand.Rand, id string) *machine.Row {
 		Deleted:        seldom(r, &machine.Deleted{}),
 	}
 
-	row.Told = machine.Told{Said: pick(r, "", wire.SaidRunning, wire.SaidStopping), ProbedAt: pick(r, time.Time{}, now),
+	row.Reported = machine.Reported{Said: pick(r, "", wire.SaidRunning, wire.SaidStopping), ProbedAt: pick(r, time.Time{}, now),
 		Blockers: seldom(r, []wire.Blocker{{Code: "disk"}}, []wire.Blocker{{Code: "disk", Severity: wire.SeverityBlock}, {Code: "disk"}})}
-	row.Told.Version = pick(r, "", "1", "2")
+	row.Reported.Version = pick(r, "", "1", "2")
 	return row
 }
 
@@ -82,7 +82,7 @@ func TestIndexAgreesWithRows(t *testing.T) {
 			if q.Selects(row, q.Epoch) {
 				want = append(want, wire.MachinePlace{Name: row.Name, ID: row.ID})
 				counts.Add(row.Traits().State(row.View(q.Policy, q.Epoch, now).Presence), 1)
-				blocked += min(1, len(row.Told.Blockers))
+				blocked += min(1, len(row.Reported.Blockers))
 			}
 		}
 

@@ -33,7 +33,7 @@ type meaning struct {
 
 // acquireAll appends the terms of a row in ascending order, and increments their reference counts.
 func (d *dictionary) acquireAll(terms []term, r *machine.Row) []term {
-	terms = append(terms, d.number(keyOwner, r.Owner), d.number(keyVersion, r.Told.Version))
+	terms = append(terms, d.number(keyOwner, r.Owner), d.number(keyVersion, r.Reported.Version))
 	for key, value := range r.Labels {
 		terms = append(terms, d.number(key, value))
 	}

@@ -95,7 +95,7 @@ func pollsForPlace(t Reader, machine string, queue []order.Entry, c order.Claim,
 		return false, nil
 	}
 	rows, err := t.Machines([]string{machine})
-	return rows[machine] != nil && rows[machine].Told.Interval == 0, err
+	return rows[machine] != nil && rows[machine].Reported.Interval == 0, err
 }
 
 // nextClaim returns how long the machine should wait before it asks again.
@@ -200,7 +200,7 @@ func (s *Ledger) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c o
 		t.putTerms(e.Number, e.Terms)
 	}
 
-	if slices.Contains(r.Told.Answers, wire.FeatureBatches) { // another agent would never acknowledge a stop
+	if slices.Contains(r.Reported.Answers, wire.FeatureBatches) { // another agent would never acknowledge a stop
 		out.Stops = pendingStops(t, r.ID, queue)
 	}
 
@@ -379,7 +379,7 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 		}
 
 		if !o.Ended() {
-			out.Interval = max(req.Interval, r.Told.Interval.Duration())
+			out.Interval = max(req.Interval, r.Reported.Interval.Duration())
 			t.renew(o, req.At, out.Interval)
 		}
 
@@ -409,12 +409,12 @@ func (t *tx) recordResult(machine string, report *wire.OrderReport, now time.Tim
 	}
 
 	before := history.ReportOf(r)
-	versions := r.Told.Releases
+	versions := r.Reported.Releases
 	newFacts := r.RecordFacts(report.Facts)
 	if r.RecordReleases(report.Releases) || newFacts {
 		t.PutMachine(r)
 		t.recordReport(r, before, now)
-		t.indexHealth(r.ID, versions, r.Told.Releases)
+		t.indexHealth(r.ID, versions, r.Reported.Releases)
 	}
 
 	return nil

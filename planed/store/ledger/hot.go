@@ -39,10 +39,10 @@ type Hot struct {
 // Warm updates h from a committed row.
 func (h *Hot) Warm(r *machine.Row) {
 	h.Credential = r.Credential
-	h.body = r.Told.Digest
-	h.interval = r.Told.Interval
-	h.instance = padded(r.Told.Instance)
-	h.said = r.Told.Said != ""
+	h.body = r.Reported.Digest
+	h.interval = r.Reported.Interval
+	h.instance = padded(r.Reported.Instance)
+	h.said = r.Reported.Said != ""
 	if h.two && !r.CloneSuspected {
 		h.lines = machine.Lines{}
 	}

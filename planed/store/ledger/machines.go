@@ -34,10 +34,10 @@ func (s *Ledger) CheckRow(ctx context.Context, c store.CheckIn, screened store.C
 		check := c.CheckIn
 		check.Late = t.Late(r.ID, c.Mark)
 		before := history.ReportOf(r)
-		versions := r.Told.Releases
+		versions := r.Reported.Releases
 		heard := r.RecordCheck(check, body)
 		did = store.CheckInResult{Standing: heard.Standing, Generation: r.Credential.Generation, Asked: r.Asked, Toward: r.Credential.Keys.Toward,
-			Versions: r.Versions, Orders: screened.Orders, Interval: r.Told.Interval, Forgot: r.Told.Forgot}
+			Versions: r.Versions, Orders: screened.Orders, Interval: r.Reported.Interval, Forgot: r.Reported.Forgot}
 		if !accepted(heard.Standing) {
 			return did, nil
 		}
@@ -45,7 +45,7 @@ func (s *Ledger) CheckRow(ctx context.Context, c store.CheckIn, screened store.C
 		if heard.Changed {
 			t.PutMachine(r)
 			t.recordReport(r, before, c.At)
-			t.indexHealth(r.ID, versions, r.Told.Releases)
+			t.indexHealth(r.ID, versions, r.Reported.Releases)
 		}
 
 		if !check.Late {
@@ -267,7 +267,7 @@ func (s *Ledger) Edit(ctx context.Context, id string, ch store.Change) (*machine
 
 		name := r.Name
 		installation := r.Installation
-		versions := r.Told.Releases
+		versions := r.Reported.Releases
 		wasReplaced := isReplaced(r)
 
 		events, err := ch.Apply(r)

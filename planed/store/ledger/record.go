@@ -35,7 +35,7 @@ type record struct {
 	Advance      machine.Advance   `json:"advance,omitzero"`
 	Installation hexDigest         `json:"installation,omitzero"`
 	Credential   credential        `json:"credential"`
-	Told         machine.Told      `json:"told,omitzero"`
+	Reported     machine.Reported  `json:"told,omitzero"`
 	Logs         time.Time         `json:"logs,omitzero"`
 	Rotate       time.Time         `json:"rotate,omitzero"`
 	Probe        time.Time         `json:"probe,omitzero"`
@@ -78,8 +78,8 @@ func EncodeMachine(r *machine.Row, index uint32) []byte {
 			Mtls: k.Mtls, Toward: uint8(k.Toward), Key: hexDigest(k.Key), NextKey: hexDigest(k.Next), PastKey: hexDigest(k.Past),
 			CertifiedTo: r.CertifiedTo.UTC(), RevivedAt: r.RevivedAt.UTC(),
 		},
-		Told: r.Told,
-		Logs: r.Asked.Logs, Rotate: r.Asked.Rotate, Probe: r.Asked.Probe, LogLines: r.Asked.LogLines,
+		Reported: r.Reported,
+		Logs:     r.Asked.Logs, Rotate: r.Asked.Rotate, Probe: r.Asked.Probe, LogLines: r.Asked.LogLines,
 		Clone: r.CloneSuspected, Gate: r.Gate, Versions: r.Versions,
 	}
 
@@ -113,7 +113,7 @@ func DecodeMachine(id string, b []byte) (*machine.Row, uint32, error) {
 				Next: secret.Digest(rec.Credential.NextKey), Past: secret.Digest(rec.Credential.PastKey)},
 		},
 		IssuedAt: rec.Credential.IssuedAt, StagedAt: rec.Credential.StagedAt, CertifiedTo: rec.Credential.CertifiedTo, RevivedAt: rec.Credential.RevivedAt,
-		Told:           rec.Told,
+		Reported:       rec.Reported,
 		Asked:          machine.Asked{Logs: rec.Logs, Rotate: rec.Rotate, Probe: rec.Probe, LogLines: rec.LogLines},
 		CloneSuspected: rec.Clone, Gate: rec.Gate, Versions: rec.Versions,
 	}

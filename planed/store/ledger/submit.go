@@ -222,7 +222,7 @@ func (n *submission) yields(holder *order.Order, r *machine.Row) (bool, error) {
 	}
 
 	var signs order.Signs
-	for _, fingerprint := range r.Told.Signers {
+	for _, fingerprint := range r.Reported.Signers {
 		key, _, err := get[keyRecord](n.t, Keys, fingerprint)
 		if err != nil {
 			return false, err

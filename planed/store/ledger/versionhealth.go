@@ -150,7 +150,7 @@ func hasWitness(t Reader, mark wire.ReleaseMark, fails bool) (bool, error) {
 
 		rows, err := t.Machines(ids)
 		for _, r := range rows {
-			if r.Deleted == nil && !isReplaced(r) && slices.ContainsFunc(r.Told.Releases, agrees) {
+			if r.Deleted == nil && !isReplaced(r) && slices.ContainsFunc(r.Reported.Releases, agrees) {
 				return true, nil
 			}
 		}

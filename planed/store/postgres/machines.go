@@ -58,14 +58,14 @@ func machineValues(r *machine.Row) args {
 		deleted = micros(r.Deleted.At)
 	}
 
-	return args{[]byte(r.ID), h.Summary(), []byte(r.Name), []byte(r.Owner), []byte(r.Told.Version), labels, slices.CompactFunc(blockers, bytes.Equal),
+	return args{[]byte(r.ID), h.Summary(), []byte(r.Name), []byte(r.Owner), []byte(r.Reported.Version), labels, slices.CompactFunc(blockers, bytes.Equal),
 		int64(r.Traits()), deleted, r.Gate, r.Versions.URL, r.Versions.Trust, h.Rotate * 1000, h.Staged * 1000, h.Until * 1000, ledger.EncodeMachine(r, 0)}
 }
 
 // seenValues returns the values to insert into seenTable for a new machine.
 func seenValues(r *machine.Row, heard int64) args {
 	var h ledger.Hot
-	h.Sequence.Late(r.Told.Instance, r.Told.Seq)
+	h.Sequence.Late(r.Reported.Instance, r.Reported.Seq)
 	return args{[]byte(r.ID), heard, h.Pulse()}
 }
 

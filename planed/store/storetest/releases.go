@@ -121,7 +121,7 @@ func sleeperRunsOnlyLatestVersion(t *testing.T, f Fixture) { // R51
 	r.gets(asleep, "")
 	r.wasReplaced(asleep, "till2")
 	r.lacks(asleep)
-	if got := row(t, r.s, asleep.ID).Told.Releases; !slices.Equal(got, has) {
+	if got := row(t, r.s, asleep.ID).Reported.Releases; !slices.Equal(got, has) {
 		t.Errorf("after the result, the machine has %v", got)
 	}
 }

@@ -13,7 +13,7 @@ func shortChecks(t *testing.T, f Fixture) { // R45
 	s := f.Open(t)
 	b := newBox(t, s, Owner)
 	b.send(t, s, b.Secret, Base)
-	stored := row(t, s, b.ID).Told.Digest
+	stored := row(t, s, b.ID).Reported.Digest
 
 	send := func(start []byte, at time.Time) store.CheckInResult {
 		b.Seq++
@@ -34,8 +34,8 @@ func shortChecks(t *testing.T, f Fixture) { // R45
 		t.Error("the store accepts a short check for another body")
 	}
 
-	if r := row(t, s, b.ID); !r.LastCheck.Equal(accepted) || r.Told.Digest != stored {
-		t.Errorf("the last check was at %s, want %s; the digest is %x, want %x", r.LastCheck, accepted, r.Told.Digest, stored)
+	if r := row(t, s, b.ID); !r.LastCheck.Equal(accepted) || r.Reported.Digest != stored {
+		t.Errorf("the last check was at %s, want %s; the digest is %x, want %x", r.LastCheck, accepted, r.Reported.Digest, stored)
 	}
 }
 
@@ -47,12 +47,12 @@ func resultBringsFacts(t *testing.T, f Fixture) { // R18, R45
 	r.single(b, "deploy", Owner, nil)
 	r.gets(b, "deploy")
 	r.report(b, "deploy", &wire.OrderReport{State: wire.OrderDone, Exit: new(0), Facts: map[string]string{"till": "2", "peer": "192.0.2.7"}})
-	if got := row(t, r.s, b.ID).Told.Facts; got["till"] != "2" || got["peer"] != "[address]" {
+	if got := row(t, r.s, b.ID).Reported.Facts; got["till"] != "2" || got["peer"] != "[address]" {
 		t.Errorf("after the result, the facts are %v", got)
 	}
 
 	b.send(t, r.s, b.Secret, r.now.Add(time.Minute)) // the same body as before, as after a change that was taken back
-	if got := row(t, r.s, b.ID).Told.Facts; got["till"] != "1" {
+	if got := row(t, r.s, b.ID).Reported.Facts; got["till"] != "1" {
 		t.Errorf("after the next check, the facts are %v", got)
 	}
 }

@@ -205,7 +205,7 @@ func life(t *testing.T, f Fixture) { // R23
 		}
 	}
 
-	if r := row(t, s, b.ID); !r.LastCheck.Equal(at.Add(2*time.Second)) || r.Told.Said != wire.SaidRunning {
+	if r := row(t, s, b.ID); !r.LastCheck.Equal(at.Add(2*time.Second)) || r.Reported.Said != wire.SaidRunning {
 		t.Fatalf("%+v", r)
 	}
 	if out := b.send(t, s, secret.New("fm_"), at); out.Standing != machinecred.Unknown {
@@ -344,19 +344,19 @@ func sequence(t *testing.T, f Fixture) { // R12
 	say(1, Running(), 1)
 	say(2, Running(), 2)
 	say(5, Running(), 5) // a plain check, so its sequence number is only in memory
-	if r := say(3, Stopping(wire.ReasonPerson), 6); r.Told.Said != wire.SaidRunning || !r.LastCheck.Equal(at(5)) {
+	if r := say(3, Stopping(wire.ReasonPerson), 6); r.Reported.Said != wire.SaidRunning || !r.LastCheck.Equal(at(5)) {
 		t.Fatalf("a late check changed something: %+v", r)
 	}
 
-	if r := say(6, Stopping(wire.ReasonPerson), 7); r.Told.Said != wire.SaidStopping || r.Told.Reason != wire.ReasonPerson {
+	if r := say(6, Stopping(wire.ReasonPerson), 7); r.Reported.Said != wire.SaidStopping || r.Reported.Reason != wire.ReasonPerson {
 		t.Fatalf("%+v", r)
 	}
-	if r := say(4, Running(), 8); r.Told.Said != wire.SaidStopping {
+	if r := say(4, Running(), 8); r.Reported.Said != wire.SaidStopping {
 		t.Fatalf("%+v", r)
 	}
 
 	b.Instance = "b"
-	if r := say(1, Running(), 9); r.Told.Said != wire.SaidRunning || !r.LastCheck.Equal(at(9)) {
+	if r := say(1, Running(), 9); r.Reported.Said != wire.SaidRunning || !r.LastCheck.Equal(at(9)) {
 		t.Fatalf("%+v", r)
 	}
 }
