@@ -169,14 +169,14 @@ func eachBatchNamed(t Reader, f store.BatchFilter, visit func(k, v []byte) error
 // viewBatch also returns the batches that need catchUp. The view counts no order if the batch is gone.
 func (s *Ledger) viewBatch(ctx context.Context, number uint64, by machine.By, now time.Time) (v wire.Batch, stale []uint64, err error) {
 	err = s.backend.View(ctx, func(t Reader) error {
-		book := s.readBook(t)
-		b, err := book.batch(number)
+		cache := s.newBatchCache(t)
+		b, err := cache.batch(number)
 		if b == nil {
 			return err
 		}
-		tally, err := book.tally(b, by, now)
+		tally, err := cache.tally(b, by, now)
 		v = b.View(tally, by)
-		stale = book.stale()
+		stale = cache.stale()
 		return err
 	})
 
@@ -200,8 +200,8 @@ func (s *Ledger) catchUp(ctx context.Context, number uint64, now time.Time) erro
 	var unnoted []uint64
 	var outdated, closed bool
 	err := s.backend.View(ctx, func(t Reader) error {
-		book := s.readBook(t)
-		b, err := book.batch(number)
+		cache := s.newBatchCache(t)
+		b, err := cache.batch(number)
 		if b == nil {
 			return err
 		}
@@ -217,8 +217,8 @@ func (s *Ledger) catchUp(ctx context.Context, number uint64, now time.Time) erro
 			}
 		}
 
-		err = book.review(b, now)
-		outdated = book.changed[number]
+		err = cache.review(b, now)
+		outdated = cache.changed[number]
 		closed = b.Closed != ""
 		return err
 	})
@@ -244,12 +244,12 @@ func (s *Ledger) catchUp(ctx context.Context, number uint64, now time.Time) erro
 
 // noteOrders reviews a batch, and tells it about those of the orders that it has missed.
 func (s *Ledger) noteOrders(t *tx, batch uint64, numbers []uint64, now time.Time) error {
-	b, err := s.bookOf(t).batch(batch)
+	b, err := s.batchCacheOf(t).batch(batch)
 	if b == nil {
 		return err
 	}
 
-	if err := t.book.review(b, now); err != nil {
+	if err := t.cache.review(b, now); err != nil {
 		return err
 	}
 
@@ -300,7 +300,7 @@ func (s *Ledger) endWaiting(ctx context.Context, batch uint64, now time.Time, en
 }
 
 func (s *Ledger) endGroup(t *tx, batch uint64, group []*order.Order, now time.Time, end func(*order.Batch, *order.Order) []audit.Event) (ended int, err error) {
-	b, err := s.bookOf(t).batch(batch)
+	b, err := s.batchCacheOf(t).batch(batch)
 	if b == nil {
 		return 0, err
 	}
@@ -386,7 +386,7 @@ func (s *Ledger) CancelBatch(ctx context.Context, submitter, id string, by machi
 
 // closeBatch returns a batch, and closes it if the person may see all of it.
 func (s *Ledger) closeBatch(t *tx, submitter, id string, by machine.By, now time.Time) (*order.Batch, error) {
-	b, err := s.bookOf(t).named(submitter, id)
+	b, err := s.batchCacheOf(t).named(submitter, id)
 	switch {
 	case err != nil:
 		return nil, err
@@ -398,7 +398,7 @@ func (s *Ledger) closeBatch(t *tx, submitter, id string, by machine.By, now time
 
 	events := b.Cancel(by, now)
 	if len(events) > 0 {
-		t.book.changed[b.Number] = true
+		t.cache.changed[b.Number] = true
 	}
 
 	return b, t.Append(events...)

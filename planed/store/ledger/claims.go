@@ -50,7 +50,7 @@ func accepted(s machinecred.Standing) bool { return s == machinecred.Current || 
 // emptyClaim answers a claim that gets nothing and changes nothing: it returns when the machine should ask again. For
 // any other claim, it returns 0.
 func (s *Ledger) emptyClaim(t Reader, req store.MachineRequest, c order.Claim) (time.Duration, error) {
-	b := s.readBook(t)
+	b := s.newBatchCache(t)
 	queue, err := b.pacedQueue(req.Machine, req.At)
 	if err != nil {
 		return 0, err
@@ -63,7 +63,7 @@ func (s *Ledger) emptyClaim(t Reader, req store.MachineRequest, c order.Claim) (
 }
 
 // claimHasWork reports whether a claim would get or change something.
-func (b *book) claimHasWork(machine string, queue []order.Entry, c order.Claim, now time.Time) (bool, error) {
+func (b *batchCache) claimHasWork(machine string, queue []order.Entry, c order.Claim, now time.Time) (bool, error) {
 	asked, err := recalled(b, machine)
 	hasChores := len(asked) > 0 || len(b.stale()) > 0
 	work := hasChores || order.Next(queue, c, now) >= 0 || len(order.Remember(queue, c, now)) > 0 ||
@@ -74,7 +74,7 @@ func (b *book) claimHasWork(machine string, queue []order.Entry, c order.Claim, 
 // ShouldClaim implements store.Orders.
 func (s *Ledger) ShouldClaim(ctx context.Context, machine string, now time.Time) (bool, error) {
 	return Result(ctx, s.backend.ViewMachine, func(t Reader) (bool, error) {
-		b := s.readBook(t)
+		b := s.newBatchCache(t)
 		queue, err := b.pacedQueue(machine, now)
 		if err != nil {
 			return false, err
@@ -125,7 +125,7 @@ func (s *Ledger) tidy(t *tx, e *order.Entry, c order.Claim, now time.Time) (chan
 		return false, err
 	}
 
-	b, err := s.bookOf(t).batch(o.Terms.BatchNumber)
+	b, err := s.batchCacheOf(t).batch(o.Terms.BatchNumber)
 	if err != nil {
 		return false, err
 	}
@@ -156,7 +156,7 @@ func (s *Ledger) tidy(t *tx, e *order.Entry, c order.Claim, now time.Time) (chan
 
 // tidyQueue returns the machine's queue after tidy has run for its orders.
 func (s *Ledger) tidyQueue(t *tx, req store.MachineRequest, c order.Claim) (queue []order.Entry, changed bool, err error) {
-	if queue, err = s.bookOf(t).pacedQueue(req.Machine, req.At); err != nil {
+	if queue, err = s.batchCacheOf(t).pacedQueue(req.Machine, req.At); err != nil {
 		return nil, false, err
 	}
 
@@ -172,7 +172,7 @@ func (s *Ledger) tidyQueue(t *tx, req store.MachineRequest, c order.Claim) (queu
 	}
 
 	if changed {
-		queue, err = t.book.pacedQueue(req.Machine, req.At)
+		queue, err = t.cache.pacedQueue(req.Machine, req.At)
 	}
 
 	return queue, changed, err
@@ -432,7 +432,7 @@ func (s *Ledger) applyReport(t *tx, o *order.Order, report *wire.OrderReport, r 
 		return false, nil
 	}
 
-	b, err := s.bookOf(t).batch(o.Terms.BatchNumber)
+	b, err := s.batchCacheOf(t).batch(o.Terms.BatchNumber)
 	if err != nil {
 		return false, err
 	}

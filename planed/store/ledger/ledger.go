@@ -126,8 +126,8 @@ func New(b Backend) *Ledger { return &Ledger{backend: b, used: map[string]tokenU
 // tx is the transaction for one attempt at an operation.
 type tx struct {
 	Tx
-	refund bool  // see doPaid
-	book   *book // nil until the operation needs a batch: see Ledger.bookOf
+	refund bool        // see doPaid
+	cache  *batchCache // nil until the operation needs a batch: see Ledger.batchCacheOf
 }
 
 // errEnough ends a scan early.
@@ -169,10 +169,10 @@ func transact[T any](ctx context.Context, s *Ledger, in func(context.Context, fu
 	out, err := Result(ctx, in, func(raw Tx) (out outcome, err error) {
 		t := &tx{Tx: raw}
 		out.value, err = run(t)
-		if err != nil || t.book == nil {
+		if err != nil || t.cache == nil {
 			return out, err
 		}
-		out.failed = t.book.failed
+		out.failed = t.cache.failed
 		return out, s.putBatches(t)
 	})
 

@@ -143,8 +143,8 @@ func (s *Ledger) CancelOrder(ctx context.Context, machine, id, code string, by m
 			return nil, store.ErrNotFound
 		}
 
-		// Use the book of a snapshot, because a refused cancel must not write.
-		if err := s.readBook(t).recall([]*order.Order{o}, now); err != nil {
+		// Use the cache of a snapshot, because a refused cancel must not write.
+		if err := s.newBatchCache(t).recall([]*order.Order{o}, now); err != nil {
 			return nil, err
 		}
 

@@ -65,7 +65,7 @@ func (s *Ledger) findOrders(ctx context.Context, f store.OrderFilter, by machine
 			if err != nil {
 				return err
 			}
-			b := s.readBook(t)
+			b := s.newBatchCache(t)
 			err = b.describe(page, f.Now)
 			stale = append(stale, b.stale()...)
 			return err

@@ -95,7 +95,7 @@ func (s *Ledger) dropOrphan(t *tx, number uint64) error {
 	t.Delete(OrderStops, openKey(terms.Machine, number))
 	t.Delete(Recalls, openKey(terms.Machine, number))
 
-	b, err := s.bookOf(t).batch(terms.BatchNumber)
+	b, err := s.batchCacheOf(t).batch(terms.BatchNumber)
 	if b == nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func (s *Ledger) dropOrphan(t *tx, number uint64) error {
 	}
 
 	b.Forget(number, terms, current)
-	t.book.changed[b.Number] = true
+	t.cache.changed[b.Number] = true
 	return nil
 }
 

@@ -232,7 +232,7 @@ func (t *tx) putTerms(number uint64, terms order.Terms) {
 // putOrder writes an order whose state or owner has changed, and the events of that change. It tells the order's batch.
 // If the order has ended, putOrder deletes the encrypted text.
 func (s *Ledger) putOrder(t *tx, o *order.Order, events ...audit.Event) error {
-	ofBatch, err := s.bookOf(t).note(o)
+	ofBatch, err := s.batchCacheOf(t).note(o)
 	if err != nil {
 		return err
 	}

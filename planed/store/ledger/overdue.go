@@ -82,5 +82,5 @@ func (s *Ledger) overdueOn(t Reader, machines []string, by machine.By, now time.
 		}
 	}
 
-	return overdue, s.readBook(t).describe(overdue, now)
+	return overdue, s.newBatchCache(t).describe(overdue, now)
 }

@@ -133,7 +133,7 @@ func (t *tx) judgeRelease(b *order.Batch) error {
 // stopCatchingUp cancels the batches that hand out the version of a closed batch, which is no longer good.
 func (s *Ledger) stopCatchingUp(ctx context.Context, number uint64, now time.Time) error {
 	followers, err := view(ctx, s, func(t Reader) (numbers []uint64, err error) {
-		closed, err := s.readBook(t).batch(number)
+		closed, err := s.newBatchCache(t).batch(number)
 		if closed == nil || !closed.Revokes() {
 			return nil, err
 		}
@@ -154,11 +154,11 @@ func (s *Ledger) stopCatchingUp(ctx context.Context, number uint64, now time.Tim
 
 	for _, follower := range followers {
 		stopped := s.do(ctx, func(t *tx) error {
-			b, err := s.bookOf(t).batch(follower)
+			b, err := s.batchCacheOf(t).batch(follower)
 			if b == nil {
 				return err
 			}
-			t.book.changed[follower] = true
+			t.cache.changed[follower] = true
 			return t.Append(b.Cancel(machine.By{Actor: "plane"}, now)...)
 		})
 		_, emptied := s.emptyBatch(ctx, follower, now)
@@ -220,8 +220,8 @@ func (n *submission) storeVersion(o *order.Order, events []audit.Event) error {
 		return err
 	}
 
-	t.book.rows[o.Machine] = n.rows[o.Machine] // saves a query for each order
-	queue, err := t.book.pacedQueue(o.Machine, n.now)
+	t.cache.rows[o.Machine] = n.rows[o.Machine] // saves a query for each order
+	queue, err := t.cache.pacedQueue(o.Machine, n.now)
 	if err != nil {
 		return err
 	}
@@ -304,8 +304,8 @@ func (s *Ledger) findReleases(ctx context.Context, by machine.By, now time.Time)
 		}
 
 		found.Orders = latestOfVersions(orders, by)
-		book := s.readBook(t)
-		if err := book.describe(found.Orders, now); err != nil {
+		cache := s.newBatchCache(t)
+		if err := cache.describe(found.Orders, now); err != nil {
 			return err
 		}
 
@@ -313,11 +313,11 @@ func (s *Ledger) findReleases(ctx context.Context, by machine.By, now time.Time)
 		found.LeftFailing = map[string][]int64{}
 		err = each(t, Releases, func(_ string, r order.Release) error {
 			found.Releases = append(found.Releases, r)
-			batch, err := book.batch(r.Batch)
+			batch, err := cache.batch(r.Batch)
 			if batch == nil {
 				return err
 			}
-			err = book.review(batch, now) // its last canary may have returned
+			err = cache.review(batch, now) // its last canary may have returned
 			found.Closed[r.Latest.Release.Name] = batch.Closed != ""
 			return err
 		})
@@ -328,7 +328,7 @@ func (s *Ledger) findReleases(ctx context.Context, by machine.By, now time.Time)
 			}
 		}
 
-		stale = book.stale()
+		stale = cache.stale()
 		return err
 	})
 

@@ -47,7 +47,7 @@ func (s *Ledger) StopOrders(ctx context.Context, stops []wire.SealedStop, by mac
 			}
 		}
 
-		return results, s.bookOf(t).recall(orders, now)
+		return results, s.batchCacheOf(t).recall(orders, now)
 	})
 }
 

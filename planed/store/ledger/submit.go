@@ -69,7 +69,7 @@ func (s *Ledger) submit(ctx context.Context, sub *wire.BatchSubmission, anyPacin
 			t.SetCounter(Orders, n.last)
 		}
 
-		return results, t.book.describe(orders, now)
+		return results, t.cache.describe(orders, now)
 	})
 }
 
@@ -82,8 +82,8 @@ func (n *submission) begin(by machine.By, anyPacing bool) (err error) {
 		return err
 	}
 
-	book := n.ledger.bookOf(n.t)
-	if n.batch, err = book.named(cmp.Or(n.Submitter, by.Person), n.ID); err != nil {
+	cache := n.ledger.batchCacheOf(n.t)
+	if n.batch, err = cache.named(cmp.Or(n.Submitter, by.Person), n.ID); err != nil {
 		return err
 	}
 
@@ -102,7 +102,7 @@ func (n *submission) begin(by machine.By, anyPacing bool) (err error) {
 	if err := n.batch.Accepts(n.BatchSubmission); err != nil {
 		return err
 	}
-	if err := book.review(n.batch, n.now); err != nil {
+	if err := cache.review(n.batch, n.now); err != nil {
 		return err
 	}
 
@@ -314,7 +314,7 @@ func (n *submission) store(o *order.Order, sealed []byte) error {
 	number := SeqKey(o.Number)
 	if n.batch.Number == 0 {
 		n.batch.Number = o.Number
-		t.book.batches[o.Number] = n.batch
+		t.cache.batches[o.Number] = n.batch
 		t.Put(BatchIDs, batchKey(o.Submitter, n.ID), number)
 		t.PrefetchPrefixes(BatchOrders, [][]byte{number})
 		if err := t.putAbout(n.batch, n.About); err != nil {

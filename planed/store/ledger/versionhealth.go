@@ -106,7 +106,7 @@ func (t *tx) trackDepartures(before, after []wire.MachineRelease) {
 }
 
 // heldForHealth returns releasestate.Health.Holds for a version.
-func (b *book) heldForHealth(mark wire.ReleaseMark) (held bool, err error) {
+func (b *batchCache) heldForHealth(mark wire.ReleaseMark) (held bool, err error) {
 	if held, known := b.unhealthy[mark]; known {
 		return held, nil
 	}

@@ -17,10 +17,10 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// book holds the batches that one operation uses, so that each is read, reviewed and written once. In a transaction,
+// batchCache holds the batches that one operation uses, so that each is read, reviewed and written once. In a transaction,
 // transact writes the changed batches at the end. In a snapshot, the changes only make the result correct, and
-// book.stale names the batches that a transaction should update.
-type book struct {
+// batchCache.stale names the batches that a transaction should update.
+type batchCache struct {
 	Reader
 	opened   time.Time                // see order.Order.Silent
 	put      func(*order.Order) error // takes note of an order that a planed without batches has changed
@@ -36,9 +36,9 @@ type book struct {
 	rows      map[string]*machine.Row   // see loadRows
 }
 
-// readBook returns the book for a snapshot.
-func (s *Ledger) readBook(t Reader) *book {
-	b := &book{Reader: t, opened: s.backend.Epoch().Opened, batches: map[uint64]*order.Batch{},
+// newBatchCache returns the cache for a snapshot.
+func (s *Ledger) newBatchCache(t Reader) *batchCache {
+	b := &batchCache{Reader: t, opened: s.backend.Epoch().Opened, batches: map[uint64]*order.Batch{},
 		reviewed: map[uint64]bool{}, changed: map[uint64]bool{}, leftover: map[uint64]bool{}, unhealthy: map[wire.ReleaseMark]bool{},
 		rows: map[string]*machine.Row{}}
 	b.put = func(o *order.Order) error {
@@ -48,17 +48,17 @@ func (s *Ledger) readBook(t Reader) *book {
 	return b
 }
 
-// bookOf returns the book of a transaction.
-func (s *Ledger) bookOf(t *tx) *book {
-	if t.book == nil {
-		t.book = s.readBook(t.Tx)
-		t.book.put = func(o *order.Order) error { return s.putOrder(t, o) }
+// batchCacheOf returns the cache of a transaction.
+func (s *Ledger) batchCacheOf(t *tx) *batchCache {
+	if t.cache == nil {
+		t.cache = s.newBatchCache(t.Tx)
+		t.cache.put = func(o *order.Order) error { return s.putOrder(t, o) }
 	}
-	return t.book
+	return t.cache
 }
 
-// stale returns the batches whose records, or whose orders, are behind what the book knows.
-func (b *book) stale() []uint64 {
+// stale returns the batches whose records, or whose orders, are behind what the cache knows.
+func (b *batchCache) stale() []uint64 {
 	return slices.AppendSeq(slices.Collect(maps.Keys(b.changed)), maps.Keys(b.leftover))
 }
 
@@ -78,7 +78,7 @@ func decodeBatch(number, v []byte) (*order.Batch, error) {
 }
 
 // batch returns nil if there is no such batch.
-func (b *book) batch(number uint64) (batch *order.Batch, err error) {
+func (b *batchCache) batch(number uint64) (batch *order.Batch, err error) {
 	batch, known := b.batches[number]
 	if known || number == 0 {
 		return batch, nil
@@ -93,7 +93,7 @@ func (b *book) batch(number uint64) (batch *order.Batch, err error) {
 }
 
 // named returns a person's batch with this ID, or nil.
-func (b *book) named(submitter, id string) (*order.Batch, error) {
+func (b *batchCache) named(submitter, id string) (*order.Batch, error) {
 	number := b.Get(BatchIDs, batchKey(submitter, id))
 	if len(number) != 8 {
 		return nil, nil
@@ -115,7 +115,7 @@ func currentOrder(t Reader, batch uint64, machine string) (*order.Order, error) 
 }
 
 // note tells an order's batch that the order has changed.
-func (b *book) note(o *order.Order) ([]audit.Event, error) {
+func (b *batchCache) note(o *order.Order) ([]audit.Event, error) {
 	batch, err := b.batch(o.Terms.BatchNumber)
 	if batch == nil {
 		return nil, err
@@ -134,7 +134,7 @@ func (b *book) note(o *order.Order) ([]audit.Event, error) {
 
 // review compares the orders in flight with their records, and finds out which machines are silent. Batch.Gate is
 // correct only afterwards.
-func (b *book) review(batch *order.Batch, now time.Time) error {
+func (b *batchCache) review(batch *order.Batch, now time.Time) error {
 	if b.reviewed[batch.Number] {
 		return nil
 	}
@@ -173,7 +173,7 @@ func (b *book) review(batch *order.Batch, now time.Time) error {
 }
 
 // observe compares the holds of a batch with the rows of their machines.
-func (b *book) observe(batch *order.Batch, now time.Time) error {
+func (b *batchCache) observe(batch *order.Batch, now time.Time) error {
 	var machines []string
 	for _, h := range batch.Holds {
 		machines = append(machines, h.Machine)
@@ -198,7 +198,7 @@ func (b *book) observe(batch *order.Batch, now time.Time) error {
 }
 
 // pacedQueue returns a machine's queue, with what the batches say about each order.
-func (b *book) pacedQueue(machine string, now time.Time) ([]order.Entry, error) {
+func (b *batchCache) pacedQueue(machine string, now time.Time) ([]order.Entry, error) {
 	queue, err := QueueOf(b, machine)
 	if err != nil {
 		return nil, err
@@ -262,8 +262,8 @@ func (b *book) pacedQueue(machine string, now time.Time) ([]order.Entry, error) 
 	return queue, nil
 }
 
-// loadRows reads the rows that the book does not have yet, in one query.
-func (b *book) loadRows(machines ...string) error {
+// loadRows reads the rows that the cache does not have yet, in one query.
+func (b *batchCache) loadRows(machines ...string) error {
 	missing := slices.DeleteFunc(slices.Clone(machines), func(id string) bool { return b.rows[id] != nil })
 	if len(missing) == 0 {
 		return nil
@@ -274,7 +274,7 @@ func (b *book) loadRows(machines ...string) error {
 }
 
 // recall fills in what order.Order.Silent needs.
-func (b *book) recall(orders []*order.Order, now time.Time) error {
+func (b *batchCache) recall(orders []*order.Order, now time.Time) error {
 	if err := b.findAwaited(orders); err != nil {
 		return err
 	}
@@ -307,7 +307,7 @@ func (b *book) recall(orders []*order.Order, now time.Time) error {
 }
 
 // findAwaited sets Order.Awaits.
-func (b *book) findAwaited(orders []*order.Order) error {
+func (b *batchCache) findAwaited(orders []*order.Order) error {
 	expected := slices.DeleteFunc(slices.Clone(orders), func(o *order.Order) bool { return o.Terms.Return == order.Return{} })
 	rows, err := b.Machines(machinesOf(expected))
 	for _, o := range expected {
@@ -320,7 +320,7 @@ func (b *book) findAwaited(orders []*order.Order) error {
 
 // describe fills in what a view of these orders needs besides their records: when their machines last reported, and for
 // what they wait.
-func (b *book) describe(orders []*order.Order, now time.Time) error {
+func (b *batchCache) describe(orders []*order.Order, now time.Time) error {
 	if err := b.recall(orders, now); err != nil {
 		return err
 	}
@@ -366,7 +366,7 @@ func members(t Reader, batch uint64) ([]*order.Order, error) {
 }
 
 // tally counts the current orders of a batch that a person may see.
-func (b *book) tally(batch *order.Batch, by machine.By, now time.Time) (order.Tally, error) {
+func (b *batchCache) tally(batch *order.Batch, by machine.By, now time.Time) (order.Tally, error) {
 	tally := order.NewTally()
 	if err := b.review(batch, now); err != nil {
 		return tally, err
@@ -396,16 +396,16 @@ func (b *book) tally(batch *order.Batch, by machine.By, now time.Time) (order.Ta
 // putBatches writes the batches that a transaction has changed. It records the result of a batch whose last order has
 // ended, and deletes a batch whose last order is gone.
 func (s *Ledger) putBatches(t *tx) error {
-	for _, number := range slices.Sorted(maps.Keys(t.book.changed)) {
-		b := t.book.batches[number]
+	for _, number := range slices.Sorted(maps.Keys(t.cache.changed)) {
+		b := t.cache.batches[number]
 		if b.Machines == 0 {
 			t.dropBatch(b)
 			continue
 		}
 
 		if b.Open == 0 && b.Result == nil {
-			now := order.Later(t.book.now, b.SubmittedAt)
-			tally, err := t.book.tally(b, machine.By{Owner: true}, now)
+			now := order.Later(t.cache.now, b.SubmittedAt)
+			tally, err := t.cache.tally(b, machine.By{Owner: true}, now)
 			if err != nil {
 				return err
 			}
@@ -418,7 +418,7 @@ func (s *Ledger) putBatches(t *tx) error {
 		t.Put(Batches, SeqKey(number), mustJSON(b))
 	}
 
-	return t.Append(t.book.events...)
+	return t.Append(t.cache.events...)
 }
 
 func (t *tx) dropBatch(b *order.Batch) {
