@@ -140,7 +140,7 @@ func (s *orderSessions) startSession(ctx context.Context, o *wire.Order, id stri
 		Timeout: timeout,
 		Alone:   o.Alone,
 		Repair:  o.Repair,
-		Upload:  outputupload.TicketFor(o),
+		Upload:  outputupload.CheckpointFor(o),
 		Carry:   orderrun.PlanFor(o, setting),
 		Phased:  o.Phases != nil,
 		Begin:   func() error { return begin(req) },

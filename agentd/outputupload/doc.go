@@ -4,13 +4,13 @@
 //
 //  1. An upload changes nothing else. It reads the session's files, and shares no lock and no connection with the check-ins
 //     or with the runner of orders. The command never waits for it.
-//  2. All state of an upload is its Ticket, a file in the session's directory. The file exists before the command starts,
+//  2. All state of an upload is its Checkpoint, a file in the session's directory. The file exists before the command starts,
 //     and is removed when the depot has the last object, or when the upload can never succeed.
-//  3. The ticket names the range of the next object before the first attempt to send it. After a crash or a lost
+//  3. The checkpoint names the range of the next object before the first attempt to send it. After a crash or a lost
 //     answer, the same number is therefore sent with the same range (see package depot). The encrypted object of a slow
-//     upload is kept beside the ticket, but only so that the upload can continue at the byte.
+//     upload is kept beside the checkpoint, but only so that the upload can continue at the byte.
 //
-// If the disk refuses the ticket, the upload goes on from memory. A crash can then make the reader miss some output,
+// If the disk refuses the checkpoint, the upload goes on from memory. A crash can then make the reader miss some output,
 // and the reader says so.
 //
 // The package must know neither the plane nor how sessions are created.

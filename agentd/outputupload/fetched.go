@@ -16,7 +16,7 @@ import (
 
 // sendFetched sends the next piece of the archive that package orderrun has left. It reports whether more follow.
 func (j *job) sendFetched(ctx context.Context) (more bool, err error) {
-	t := &j.ticket
+	t := &j.checkpoint
 	piece, last, err := readPiece(filepath.Join(j.dir, shim.FetchedFile), t.NextFetched)
 	if errors.Is(err, fs.ErrNotExist) && t.NextFetched == 0 {
 		last = true
@@ -31,7 +31,7 @@ func (j *job) sendFetched(ctx context.Context) (more bool, err error) {
 	}
 
 	t.NextFetched++
-	j.keepTicket()
+	j.saveCheckpoint()
 	return true, nil
 }
 

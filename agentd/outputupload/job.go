@@ -42,17 +42,17 @@ type job struct {
 	session, dir string
 	wake         chan struct{}
 
-	ticket  Ticket
-	ended   bool    // the session's output is complete
-	stuck   bool    // the retries have reached their longest pause
-	storage Storage // nil until it is needed, and after a failure
+	checkpoint Checkpoint
+	ended      bool    // the session's output is complete
+	stuck      bool    // the retries have reached their longest pause
+	storage    Storage // nil until it is needed, and after a failure
 }
 
-func (j *job) ticketPath() string { return filepath.Join(j.dir, shim.UploadFile) }
+func (j *job) checkpointPath() string { return filepath.Join(j.dir, shim.UploadFile) }
 
 func (j *job) run(ctx context.Context) {
 	defer j.hangUp()
-	if err := durable.ReadJSON(j.ticketPath(), &j.ticket); err != nil || j.ticket.Order == "" {
+	if err := durable.ReadJSON(j.checkpointPath(), &j.checkpoint); err != nil || j.checkpoint.Order == "" {
 		j.Log.Warn("cannot read the state of an upload", "session", j.session, "error", err)
 		return
 	}
@@ -62,10 +62,10 @@ func (j *job) run(ctx context.Context) {
 		return
 	}
 	if err != nil {
-		j.Log.Warn("the output of an order stays on this machine", "order", j.ticket.Order, "session", j.session, "error", err)
+		j.Log.Warn("the output of an order stays on this machine", "order", j.checkpoint.Order, "session", j.session, "error", err)
 	}
 
-	// The ticket goes first. Without its archive, it would tell the depot that nothing was packed.
+	// The checkpoint goes first. Without its archive, it would tell the depot that nothing was packed.
 	for _, name := range []string{shim.UploadFile, shim.FetchedFile, shim.SealedFile} {
 		if err := os.Remove(filepath.Join(j.dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			j.Log.Warn("cannot remove the state of an upload", "session", j.session, "error", err)
@@ -86,9 +86,9 @@ func (j *job) upload(ctx context.Context) error {
 			return err
 		}
 
-		before := j.ticket.Next.Number + j.ticket.NextFetched
+		before := j.checkpoint.Next.Number + j.checkpoint.NextFetched
 		err := j.sendAvailable(ctx)
-		if j.ticket.Next.Number+j.ticket.NextFetched > before || depot.Progressed(err) {
+		if j.checkpoint.Next.Number+j.checkpoint.NextFetched > before || depot.Progressed(err) {
 			retries.Reset()
 		}
 
@@ -100,10 +100,10 @@ func (j *job) upload(ctx context.Context) error {
 			retries.Reset()
 			pause = min(max(time.Since(began)/j.lookDivisor(), shortestLook), longestLook)
 			continue
-		case j.PlaneNow().After(j.ticket.Depot.Until.Time):
+		case j.PlaneNow().After(j.checkpoint.Depot.Until.Time):
 			return fmt.Errorf("%w: %w", errDeadline, err)
 		case !failing:
-			j.Log.Warn("cannot upload the output of an order; trying again", "order", j.ticket.Order, "error", err)
+			j.Log.Warn("cannot upload the output of an order; trying again", "order", j.checkpoint.Order, "error", err)
 		}
 		// After a silence, keep the writer, which is more patient on its next attempt.
 		if !errors.Is(err, depot.ErrSilent) || silences == maxSilences {
@@ -121,7 +121,7 @@ func (j *job) upload(ctx context.Context) error {
 
 // lookDivisor makes the looks rarer for an order that has a fixed number of objects.
 func (j *job) lookDivisor() time.Duration {
-	if j.ticket.Depot.Puts != nil {
+	if j.checkpoint.Depot.Puts != nil {
 		return 4
 	}
 	return 20
@@ -174,10 +174,10 @@ func (j *job) sendNext(ctx context.Context) (more bool, err error) {
 		return false, ctx.Err()
 	}
 
-	if _, err := os.Lstat(j.ticketPath()); errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Lstat(j.checkpointPath()); errors.Is(err, fs.ErrNotExist) {
 		return false, errRemoved
 	}
-	if j.ticket.OutputSent {
+	if j.checkpoint.OutputSent {
 		return j.sendFetched(ctx)
 	}
 
@@ -193,7 +193,7 @@ func (j *job) sendOutput(ctx context.Context) (more bool, err error) {
 		return false, err
 	}
 
-	t := &j.ticket
+	t := &j.checkpoint
 	if !t.Next.Fixed {
 		if state := stored.State(); !t.fix(state.Oldest, state.End, j.ended) {
 			return false, nil
@@ -201,7 +201,7 @@ func (j *job) sendOutput(ctx context.Context) (more bool, err error) {
 		if shim.Unfinished(j.dir) { // after a power cut, other output must not get the offsets that the depot has
 			shim.FlushOutput(j.dir)
 		}
-		j.keepTicket()
+		j.saveCheckpoint()
 	}
 
 	next := t.Next
@@ -230,9 +230,9 @@ func (j *job) sendOutput(ctx context.Context) (more bool, err error) {
 	return j.ended || next.To-next.From == depot.MaxPart, nil
 }
 
-func (j *job) keepTicket() {
-	err := durable.WriteFile(j.ticketPath(), j.ticket.encode(), 0o600)
-	if err == nil && j.ticket.Next.Number == 0 {
+func (j *job) saveCheckpoint() {
+	err := durable.WriteFile(j.checkpointPath(), j.checkpoint.encode(), 0o600)
+	if err == nil && j.checkpoint.Next.Number == 0 {
 		err = durable.SyncDir(filepath.Dir(j.dir))
 	}
 	if err != nil {
@@ -282,7 +282,7 @@ func (j *job) put(ctx context.Context, o depot.Object, body []byte, last bool) (
 
 func (j *job) connect() {
 	if j.storage == nil {
-		j.storage = j.Dial(&j.ticket.Depot.DepotGrant, j.stuck)
+		j.storage = j.Dial(&j.checkpoint.Depot.DepotGrant, j.stuck)
 	}
 }
 

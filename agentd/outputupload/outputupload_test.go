@@ -54,8 +54,8 @@ func newMachine(t *testing.T, usedBytes int64) *machine {
 	must(t, err)
 
 	d := &wire.OrderDepot{Readers: []string{m.key.Reader()}, DepotGrant: wire.DepotGrant{Until: wire.HashedTime{Time: time.Now().Add(time.Hour)}}}
-	ticket := Ticket{Order: "o", Depot: *d, UsedBytes: usedBytes}
-	must(t, os.WriteFile(filepath.Join(m.dir, shim.UploadFile), ticket.encode(), 0o600))
+	checkpoint := Checkpoint{Order: "o", Depot: *d, UsedBytes: usedBytes}
+	must(t, os.WriteFile(filepath.Join(m.dir, shim.UploadFile), checkpoint.encode(), 0o600))
 
 	m.start()
 	t.Cleanup(func() {

@@ -17,7 +17,7 @@ func TestUploadFlushesItsPosition(t *testing.T) { // R39, R47
 		unfinished bool
 		want       string
 	}{
-		{"ticket", false, shim.UploadFile},
+		{"checkpoint", false, shim.UploadFile},
 		{"output that continues after a reboot", true, shim.SpoolDir},
 	} {
 		t.Run(c.name, func(t *testing.T) {

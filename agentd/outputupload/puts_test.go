@@ -12,7 +12,7 @@ func TestOutputEndsWithinPresignedObjects(t *testing.T) {
 		perLook int64
 		whole   bool
 	}{"a line at each look": {80, true}, "20 MiB": {20 << 20 / 1000, true}, "too much": {1 << 20, false}} {
-		var ticket Ticket
+		var ticket Checkpoint
 		ticket.Depot.Puts = new(wire.DepotPuts)
 		var end, sent int64
 		for look := 1; !ticket.Next.Last; look++ {

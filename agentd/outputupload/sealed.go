@@ -22,12 +22,12 @@ func (j *job) seal(o depot.Object, body []byte, last bool) (data []byte, kept bo
 	if data, err := durable.ReadPrivate(j.sealedPath(), depot.MaxObject); err == nil && o.Authentic(data) {
 		return data, true, nil
 	}
-	data, err = o.SealAs(j.signer(), j.ticket.Depot.Readers, body, last)
+	data, err = o.SealAs(j.signer(), j.checkpoint.Depot.Readers, body, last)
 	return data, false, err
 }
 
 func (j *job) signer() depot.Signer {
-	by := depot.Signer{Machine: j.ticket.Machine}
+	by := depot.Signer{Machine: j.checkpoint.Machine}
 	if j.Key != nil {
 		by.Key = j.Key()
 	}

@@ -10,7 +10,7 @@ import (
 // sendTrailer sends depot.Trailer for an output that is long enough to have gaps. It precedes the last part, so that a reader
 // never waits for it. After a failure, the reader assumes that standard output is incomplete.
 func (j *job) sendTrailer(ctx context.Context) {
-	t := &j.ticket
+	t := &j.checkpoint
 	exit, err := shim.ReadExit(j.dir)
 	if err != nil || exit.StdoutBytes == nil || j.Paused() {
 		return

@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Sessions gives access to the sessions that have a ticket. Its methods are safe for concurrent use.
+// Sessions gives access to the sessions that have a checkpoint. Its methods are safe for concurrent use.
 type Sessions interface {
 	// Uploads returns the directories of these sessions by their IDs.
 	Uploads() map[string]string
@@ -64,14 +64,14 @@ func notify(c chan struct{}) {
 	}
 }
 
-// Run uploads until the context ends. It does nothing while there is no ticket.
+// Run uploads until the context ends. It does nothing while there is no checkpoint.
 func (u *Uploader) Run(ctx context.Context) {
 	var working sync.WaitGroup
 	defer working.Wait()
 
 	jobs := map[string]*job{}
 	for {
-		// A job stays in the map as long as its ticket exists, so one that has given up does not start again.
+		// A job stays in the map as long as its checkpoint exists, so one that has given up does not start again.
 		current := map[string]*job{}
 		for id, dir := range u.Sessions.Uploads() {
 			j := jobs[id]

@@ -13,7 +13,7 @@ const maxWhole = 64 << 10
 // replaceParts sends a short output again as one object, after its last part. Each part has its own keys and signature,
 // and takes a block of the depot's disk. After a failure, the parts stay.
 func (j *job) replaceParts(ctx context.Context, stored *outputspool.Stored) {
-	t := &j.ticket
+	t := &j.checkpoint
 	size := t.Next.To
 	builtIn := t.Depot.Token != ""
 	savesHalf := depot.Cost(size) <= (t.UsedBytes+depot.Cost(0))/2
@@ -34,8 +34,8 @@ func (j *job) sendWhole(ctx context.Context, stored *outputspool.Stored, size in
 	if err != nil {
 		return err
 	}
-	first := j.ticket.object(depot.Output, 0)
-	data, err := first.SealAs(j.signer(), j.ticket.Depot.Readers, whole.Body(), true)
+	first := j.checkpoint.object(depot.Output, 0)
+	data, err := first.SealAs(j.signer(), j.checkpoint.Depot.Readers, whole.Body(), true)
 	if err != nil {
 		return err
 	}

@@ -92,7 +92,7 @@ func (b *boot) startSession(id string, s *session, begin func() error) error {
 	}
 
 	b.noteTrouble(os.Mkdir(s.dir, 0o700))
-	if ticket := outputupload.TicketFor(s.order); ticket != nil {
+	if ticket := outputupload.CheckpointFor(s.order); ticket != nil {
 		b.noteTrouble(os.WriteFile(filepath.Join(s.dir, shim.UploadFile), ticket, 0o600))
 	}
 

@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Ticket is the state of one order's upload.
-type Ticket struct {
+// Checkpoint is the state of one order's upload.
+type Checkpoint struct {
 	Order     string          `json:"order"`
 	Machine   string          `json:"machine"`
 	Audience  string          `json:"audience"`
@@ -24,8 +24,8 @@ type Ticket struct {
 	NextFetched int  `json:"next_fetched,omitempty"`
 }
 
-// Format implements fmt.Formatter, because a ticket contains secrets.
-func (Ticket) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[ticket]") }
+// Format implements fmt.Formatter, because a checkpoint contains secrets.
+func (Checkpoint) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[checkpoint]") }
 
 // span is the range of output in one object.
 type span struct {
@@ -37,17 +37,17 @@ type span struct {
 	Last  bool  `json:"last,omitempty"`
 }
 
-// TicketFor returns the content of the ticket's file for an order, or nil if the order has no depot.
-func TicketFor(o *wire.Order) []byte {
+// CheckpointFor returns the content of the checkpoint's file for an order, or nil if the order has no depot.
+func CheckpointFor(o *wire.Order) []byte {
 	if o.Depot == nil {
 		return nil
 	}
-	t := Ticket{Order: o.ID, Machine: o.Machine, Audience: o.Audience, ExpiresAt: o.ExpiresAt.Time, Depot: *o.Depot}
+	t := Checkpoint{Order: o.ID, Machine: o.Machine, Audience: o.Audience, ExpiresAt: o.ExpiresAt.Time, Depot: *o.Depot}
 	t.Depot.Files = nil
 	return t.encode()
 }
 
-func (t *Ticket) encode() []byte {
+func (t *Checkpoint) encode() []byte {
 	text, err := json.Marshal(t)
 	if err != nil {
 		panic(err) // cannot happen: the times come from JSON
@@ -55,16 +55,16 @@ func (t *Ticket) encode() []byte {
 	return text
 }
 
-func (t *Ticket) object(stream string, number int) depot.Object {
+func (t *Checkpoint) object(stream string, number int) depot.Object {
 	return depot.Object{Slot: depot.SlotOf(t.Audience, t.Machine, t.Order, t.ExpiresAt), Stream: stream, Number: number}
 }
 
 // isFull reports whether the depot has room only for the end of the output.
-func (t *Ticket) isFull() bool { return t.UsedBytes >= depot.OutputLimit-depot.OutputReserve }
+func (t *Checkpoint) isFull() bool { return t.UsedBytes >= depot.OutputLimit-depot.OutputReserve }
 
 // fix chooses the range of the next object from the output that the session has, which is [oldest, end). It reports
 // whether there is an object to send. The first object is sent even if it is empty, to show that more will come.
-func (t *Ticket) fix(oldest, end int64, ended bool) bool {
+func (t *Checkpoint) fix(oldest, end int64, ended bool) bool {
 	next := t.Next
 	counted := t.Depot.Puts != nil // the order has only depot.OutputPuts objects
 	if t.isFull() || (counted && next.Number >= depot.OutputPuts-1) {
