@@ -15,7 +15,7 @@ import (
 const (
 	// PathUsage says how full the depot is (GET, answered with Usage). The parameter "team" asks for that team's shares.
 	PathUsage = "/v1/usage"
-	// PathSlots, followed by a slot's name, removes the slot (DELETE, with the token of its Receipt).
+	// PathSlots, followed by a slot's name, removes the slot (DELETE, with its DeleteToken).
 	PathSlots = "/v1/slots/"
 )
 
@@ -76,27 +76,27 @@ func (b BuiltIn) Usage(ctx context.Context, team string) (u Usage, err error) {
 	return u, err
 }
 
-// Receipt is the right to remove a slot. It stays on the person's computer. The token that writes to a slot does not
+// DeleteToken is the right to remove a slot. It stays on the person's computer. The token that writes to a slot does not
 // remove it, so a machine can neither take back its output nor renew its limit.
-type Receipt struct {
+type DeleteToken struct {
 	Slot  string
 	Token secret.Text
 }
 
-// RemovalOf returns what stands for the name of a slot in the token of its Receipt.
+// RemovalOf returns what stands for the name of a slot in its DeleteToken.
 func RemovalOf(slot string) string { return "remove " + slot }
 
-// ReceiptFor returns the receipt for a slot. Only the built-in depot gives one.
-func ReceiptFor(room Reservation, slot Slot) (r Receipt, given bool) {
+// DeleteTokenFor returns the delete token for a slot. Only the built-in depot gives one.
+func DeleteTokenFor(room Reservation, slot Slot) (r DeleteToken, given bool) {
 	builtIn, given := room.(*builtInRoom)
 	if !given {
 		return r, false
 	}
-	return Receipt{slot.name, builtIn.room.token(RemovalOf(slot.name))}, true
+	return DeleteToken{slot.name, builtIn.room.token(RemovalOf(slot.name))}, true
 }
 
 // Free removes a slot. It is safe to repeat.
-func (b BuiltIn) Free(ctx context.Context, r Receipt) error {
+func (b BuiltIn) Free(ctx context.Context, r DeleteToken) error {
 	header := http.Header{"Authorization": {"Bearer " + r.Token.Reveal()}}
 	_, err := b.manage(ctx, request{method: http.MethodDelete, path: PathSlots + r.Slot, header: header, limit: maxText})
 	return err

@@ -57,8 +57,8 @@ func TestLimitedKeyRemovesOnlyWhatItStored(t *testing.T) { // R39
 
 	removals := map[string]func(by ssh.Signer, slot depot.Slot) error{
 		"delete the slot": func(by ssh.Signer, slot depot.Slot) error {
-			receipt, _ := depot.ReceiptFor(f.reserveAs(by), slot)
-			return f.Free(t.Context(), receipt)
+			deletion, _ := depot.DeleteTokenFor(f.reserveAs(by), slot)
+			return f.Free(t.Context(), deletion)
 		},
 		"free the fetched files": func(by ssh.Signer, slot depot.Slot) error {
 			_, err := f.freeAs(by, slot)
@@ -114,19 +114,19 @@ func TestLimitedKeyRemovesOnlyWhatItStored(t *testing.T) { // R39
 	})
 }
 
-// Colleagues free an upload with the receipt of the key that made it.
-func TestReceiptStillWorksAfterKeyIsLimited(t *testing.T) {
+// Colleagues free an upload with the delete token of the key that made it.
+func TestDeleteTokenStillWorksAfterKeyIsLimited(t *testing.T) {
 	f := newFixture(t)
 	key := newSigner(t)
 	f.allow(key)
 	room := f.reserveAs(key)
 	upload := depot.Object{Slot: depot.RandomSlot(), Stream: depot.Files}
 	must(t, f.put(room, upload, "files"))
-	receipt, _ := depot.ReceiptFor(room, upload.Slot)
+	deletion, _ := depot.DeleteTokenFor(room, upload.Slot)
 
 	f.allow(f.signer)
 	f.sendNewTeam(newSigner(t), key)
-	must(t, f.Free(t.Context(), receipt))
+	must(t, f.Free(t.Context(), deletion))
 
 	if used := f.server.store.used.Load(); used != 0 {
 		t.Errorf("the depot uses %d bytes, want 0", used)

@@ -62,7 +62,7 @@ func (s *Server) addRoutes(mux router) {
 	mux.Handle("GET "+depot.PathObjects+"{name...}", s.handle(s.getObject))   // everybody who knows the name
 	mux.Handle("PUT "+depot.PathOutputs+"{slot}", s.handle(s.putWholeOutput)) // the holder of the slot's token; see checkRemover
 	mux.Handle("GET "+depot.PathUsage, s.handle(s.getUsage))                  // everybody; shares need the team's ID
-	mux.Handle("DELETE "+depot.PathSlots+"{slot}", s.handle(s.deleteSlot))    // the holder of the slot's receipt; see checkRemover
+	mux.Handle("DELETE "+depot.PathSlots+"{slot}", s.handle(s.deleteSlot))    // the holder of the slot's delete token; see checkRemover
 	mux.Handle("PUT "+depot.PathUploads+"{name...}", s.uploading(s.inSlot))   // the holder of the slot's token
 	mux.Handle("GET "+depot.PathUploads+"{name...}", s.uploading(s.inSlot))   // the same
 	mux.Handle("POST "+depot.PathRelays, s.handle(s.makeRoom))                // a signer

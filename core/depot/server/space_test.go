@@ -11,20 +11,20 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-func TestOnlyReceiptFreesSlot(t *testing.T) {
+func TestOnlyDeleteTokenFreesSlot(t *testing.T) {
 	f := newFixture(t)
 	room := f.room(1 << 20)
 	o, other := newObject(), newObject()
 	must(t, f.put(room, o, "data"))
 	must(t, f.put(room, other, "data"))
-	receipt, _ := depot.ReceiptFor(room, o.Slot)
-	otherReceipt, _ := depot.ReceiptFor(room, other.Slot)
+	deletion, _ := depot.DeleteTokenFor(room, o.Slot)
+	otherDeletion, _ := depot.DeleteTokenFor(room, other.Slot)
 	grant, err := room.Grant(o.Slot)
 	must(t, err)
-	wantStatus(t, f.Free(t.Context(), depot.Receipt{Slot: receipt.Slot, Token: secret.Of(grant.Token)}), http.StatusForbidden)
-	wantStatus(t, f.Free(t.Context(), depot.Receipt{Slot: receipt.Slot, Token: otherReceipt.Token}), http.StatusForbidden)
+	wantStatus(t, f.Free(t.Context(), depot.DeleteToken{Slot: deletion.Slot, Token: secret.Of(grant.Token)}), http.StatusForbidden)
+	wantStatus(t, f.Free(t.Context(), depot.DeleteToken{Slot: deletion.Slot, Token: otherDeletion.Token}), http.StatusForbidden)
 	for range 2 {
-		must(t, f.Free(t.Context(), receipt))
+		must(t, f.Free(t.Context(), deletion))
 	}
 
 	if _, err := f.Get(t.Context(), o); !errors.Is(err, depot.ErrMissing) {

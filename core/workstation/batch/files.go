@@ -109,9 +109,9 @@ type recordingRoom struct {
 }
 
 func (r recordingRoom) Grant(slot depot.Slot, streams ...string) (wire.DepotGrant, error) {
-	if receipt, given := depot.ReceiptFor(r.Reservation, slot); given {
-		r.upload.Slot = receipt.Slot
-		r.upload.Token = receipt.Token.Reveal()
+	if deletion, given := depot.DeleteTokenFor(r.Reservation, slot); given {
+		r.upload.Slot = deletion.Slot
+		r.upload.Token = deletion.Token.Reveal()
 		r.store.keepUpload(r.upload) // settleUploads reports a failure
 	}
 	return r.Reservation.Grant(slot, streams...)

@@ -23,7 +23,7 @@ import (
 //   - Orders refer only to complete uploads, so an incomplete one can always be freed.
 //   - A complete upload is freed only if the plane returns the whole batch, and all its orders have ended.
 //
-// Under that last condition, a colleague can also free the files, using the receipt in the team's record.
+// Under that last condition, a colleague can also free the files, using the delete token in the team's record.
 //
 // If anything is unclear or fails, the files stay until they expire.
 
@@ -157,7 +157,7 @@ func (f *Finder) freeRecorded(ctx context.Context, shared *TeamRecords, b wire.B
 		if !stored(m) || len(orders) < len(m.Machines) { // the caller may see only a part of the batch
 			continue
 		}
-		if err := builtIn.Free(ctx, depot.Receipt{Slot: m.Upload.Slot, Token: secret.Of(m.Upload.Token)}); err != nil {
+		if err := builtIn.Free(ctx, depot.DeleteToken{Slot: m.Upload.Slot, Token: secret.Of(m.Upload.Token)}); err != nil {
 			return freed, err
 		}
 		freed++
@@ -283,7 +283,7 @@ func freeUpload(ctx context.Context, store *Store, d depot.BuiltIn, u *Upload) e
 			return err
 		}
 	}
-	if err := d.Free(ctx, depot.Receipt{Slot: u.Slot, Token: secret.Of(u.Token)}); err != nil {
+	if err := d.Free(ctx, depot.DeleteToken{Slot: u.Slot, Token: secret.Of(u.Token)}); err != nil {
 		return err
 	}
 	return store.dropUpload(u)

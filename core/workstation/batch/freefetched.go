@@ -47,7 +47,7 @@ func (f *Finder) FinishedAttempts(ctx context.Context, found *Found) ([]wire.Ord
 }
 
 // FetchedRemover asks the built-in depot for the right to delete fetched files. It signs a new request instead of
-// using a stored receipt, so that it also works for a job that starts with an empty home directory.
+// using a stored delete token, so that it also works for a job that starts with an empty home directory.
 func (c *Client) FetchedRemover(ctx context.Context) (depot.FetchedRemover, error) {
 	builtIn, isBuiltIn := c.Depot.BuiltIn()
 	if !isBuiltIn {

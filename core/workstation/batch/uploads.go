@@ -27,7 +27,7 @@ type Upload struct {
 	Machines  int       `json:"machines,omitempty"`
 	Depot     string    `json:"depot"` // see localstate.Depot.Name
 	Until     time.Time `json:"until"` // when the URLs expire
-	// Slot and Token form the depot.Receipt that is needed to delete the files. They are empty for an S3 bucket.
+	// Slot and Token form the depot.DeleteToken that is needed to delete the files. They are empty for an S3 bucket.
 	Slot  string           `json:"slot,omitempty"`
 	Token string           `json:"token,omitempty"`
 	Files *wire.OrderFiles `json:"files,omitempty"` // nil until the upload is complete
