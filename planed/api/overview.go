@@ -47,14 +47,14 @@ func (a *API) gather(ctx context.Context, by machine.By, parts ...func(context.C
 	return doc, nil
 }
 
-func (a *API) survey(by machine.By) attention.Survey {
-	return attention.Survey{Orders: a.Store, Policy: a.Policy, By: by, Now: a.Now()}
+func (a *API) finder(by machine.By) attention.Finder {
+	return attention.Finder{Orders: a.Store, Policy: a.Policy, By: by, Now: a.Now()}
 }
 
 func (a *API) addMachines(ctx context.Context, by machine.By, doc *wire.Overview) error {
-	survey := a.survey(by)
+	finder := a.finder(by)
 	all := a.selection()
-	all.Now = survey.Now
+	all.Now = finder.Now
 
 	census, err := a.Store.Census(ctx, all, "")
 	if err != nil {
@@ -62,7 +62,7 @@ func (a *API) addMachines(ctx context.Context, by machine.By, doc *wire.Overview
 	}
 
 	doc.Machines = wire.MachineCounts(census.Counts)
-	if doc.Concerns, err = survey.Concerns(ctx, a.Store, census, wire.OverviewNames); err != nil {
+	if doc.Concerns, err = finder.Concerns(ctx, a.Store, census, wire.OverviewNames); err != nil {
 		return err
 	}
 
@@ -86,13 +86,13 @@ func (a *API) addMachines(ctx context.Context, by machine.By, doc *wire.Overview
 }
 
 func (a *API) addOrders(ctx context.Context, by machine.By, doc *wire.Overview) error {
-	survey := a.survey(by)
+	finder := a.finder(by)
 	var err error
-	doc.FailedOrders, doc.FailedBatches, err = survey.FailedBatches(ctx, a.Store)
+	doc.FailedOrders, doc.FailedBatches, err = finder.FailedBatches(ctx, a.Store)
 	if err != nil {
 		return err
 	}
-	doc.PausedBatches, err = survey.PausedBatches(ctx)
+	doc.PausedBatches, err = finder.PausedBatches(ctx)
 	return err
 }
 

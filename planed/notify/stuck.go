@@ -21,13 +21,13 @@ func (n *Notifier) findStuck(ctx context.Context) error {
 		return nil
 	}
 
-	survey := attention.Survey{Orders: n.Store, Policy: n.Policy, By: asOwner, Now: now}
-	machines, err := survey.Stuck(ctx)
+	finder := attention.Finder{Orders: n.Store, Policy: n.Policy, By: asOwner, Now: now}
+	machines, err := finder.Stuck(ctx)
 	if err != nil {
 		return err
 	}
 
-	batches, err := survey.PausedBatches(ctx)
+	batches, err := finder.PausedBatches(ctx)
 	if err != nil {
 		return err
 	}

@@ -74,8 +74,8 @@ func (p *Pages) overview(r *http.Request, v visitor) (_ any, err error) {
 	}
 
 	out.Counts = census.Counts
-	survey := attention.Survey{Orders: p.Store, Policy: p.Policy, By: v.by(), Now: all.Now}
-	if err := p.addConcerns(ctx, out, survey, census); err != nil {
+	finder := attention.Finder{Orders: p.Store, Policy: p.Policy, By: v.by(), Now: all.Now}
+	if err := p.addConcerns(ctx, out, finder, census); err != nil {
 		return nil, err
 	}
 
@@ -84,7 +84,7 @@ func (p *Pages) overview(r *http.Request, v visitor) (_ any, err error) {
 	}
 
 	var failed []*order.Order
-	err = survey.EachFailure(ctx, func(o *order.Order) {
+	err = finder.EachFailure(ctx, func(o *order.Order) {
 		out.FailedCount++
 		if len(failed) < wire.MaxPage {
 			failed = append(failed, o)
@@ -94,8 +94,8 @@ func (p *Pages) overview(r *http.Request, v visitor) (_ any, err error) {
 		return nil, err
 	}
 
-	out.Failed = p.groupFailures(ctx, failed, survey.Now)
-	paused, err := survey.PausedBatches(ctx)
+	out.Failed = p.groupFailures(ctx, failed, finder.Now)
+	paused, err := finder.PausedBatches(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -166,8 +166,8 @@ func (p *Pages) serverProblems(ctx context.Context, v visitor) (all []alertkind.
 	return all, err
 }
 
-func (p *Pages) addConcerns(ctx context.Context, out *overviewPage, survey attention.Survey, census store.Census) error {
-	concerns, err := survey.Concerns(ctx, p.Store, census, cardRows)
+func (p *Pages) addConcerns(ctx context.Context, out *overviewPage, finder attention.Finder, census store.Census) error {
+	concerns, err := finder.Concerns(ctx, p.Store, census, cardRows)
 	if err != nil {
 		return err
 	}

@@ -122,7 +122,7 @@ func printOverview(ctx context.Context, c *factory.Call, isGreeting bool) error 
 		return err
 	}
 
-	s := &survey{call: c, plane: plane, client: client}
+	s := &overviewReader{call: c, plane: plane, client: client}
 	if err := s.gather(ctx, isGreeting); err != nil {
 		return err
 	}

@@ -29,8 +29,8 @@ const (
 	releasesWithin = time.Minute
 )
 
-// survey gathers the facts for the overview.
-type survey struct {
+// overviewReader gathers the facts for the overview.
+type overviewReader struct {
 	advice.Facts
 	depotWithin time.Duration // 0 means usageWithin
 
@@ -41,11 +41,11 @@ type survey struct {
 	lacksUsage bool // the built-in depot has not said how full it is
 }
 
-func (s *survey) session() team.Session { return factory.TeamSession(s.call, s.plane, "") }
+func (s *overviewReader) session() team.Session { return factory.TeamSession(s.call, s.plane, "") }
 
 // gather gives the plane only greetWithin for its first answer to a greeting. The other parts have their own time, so that a
 // slow line causes no false alarm.
-func (s *survey) gather(ctx context.Context, isGreeting bool) error {
+func (s *overviewReader) gather(ctx context.Context, isGreeting bool) error {
 	first := ctx
 	if isGreeting {
 		var cancel context.CancelFunc
@@ -86,7 +86,7 @@ func (s *survey) gather(ctx context.Context, isGreeting bool) error {
 	return ctx.Err()
 }
 
-func (s *survey) readCaller(ctx context.Context) error {
+func (s *overviewReader) readCaller(ctx context.Context) error {
 	me, err := s.client.Whoami(ctx)
 	if err != nil {
 		return err
@@ -96,7 +96,7 @@ func (s *survey) readCaller(ctx context.Context) error {
 	return nil
 }
 
-func (s *survey) askPlane(ctx context.Context) (err error) {
+func (s *overviewReader) askPlane(ctx context.Context) (err error) {
 	s.Overview, err = s.client.Overview(ctx)
 	if fault.CodeOf(err) == wire.CodeNotFound {
 		s.call.Notef("this plane is too old for a full overview, so orders and rotations are not counted")
@@ -116,7 +116,7 @@ func overviewOfList(ctx context.Context, p *planeclient.Client) (wire.Overview, 
 	return doc, err
 }
 
-func (s *survey) readTeam(ctx context.Context) error {
+func (s *overviewReader) readTeam(ctx context.Context) error {
 	v := s.plane.Team()
 	if v == nil {
 		s.LacksTeam = team.MachinesHaveTeam(ctx, s.client)
@@ -161,7 +161,7 @@ func (s *survey) readTeam(ctx context.Context) error {
 }
 
 // readMachines ignores errors, because the steps then name machines by their IDs and lead to fleet show.
-func (s *survey) readMachines(ctx context.Context) {
+func (s *overviewReader) readMachines(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, partWithin)
 	defer cancel()
 
@@ -198,14 +198,14 @@ func (s *survey) readMachines(ctx context.Context) {
 }
 
 // readOrders adds a machine's open orders in one state, or with "" in all states.
-func (s *survey) readOrders(ctx context.Context, machine, state string) {
+func (s *overviewReader) readOrders(ctx context.Context, machine, state string) {
 	orders, _ := batch.NewResults(s.plane, s.client).Orders(ctx, wire.OrderFilter{Machine: machine, State: state})
 	open := slices.DeleteFunc(orders, func(o wire.OrderRecord) bool { return wire.OrderEnded(o.State) })
 	s.OpenOrders[machine] = append(s.OpenOrders[machine], open...)
 }
 
 // readSecrets reads the tokens that expire and the rotations that wait, as far as the caller may.
-func (s *survey) readSecrets(ctx context.Context) {
+func (s *overviewReader) readSecrets(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, partWithin)
 	defer cancel()
 
@@ -222,7 +222,7 @@ func (s *survey) readSecrets(ctx context.Context) {
 	}
 }
 
-func (s *survey) readDepot(ctx context.Context) {
+func (s *overviewReader) readDepot(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(s.depotWithin, usageWithin))
 	defer cancel()
 	place, _ := s.call.Factory.DepotPlace() // a command that needs the depot reports bad settings
@@ -233,7 +233,7 @@ func (s *survey) readDepot(ctx context.Context) {
 	s.lacksUsage = s.HasDepot && place.Bucket == "" && s.Usage == nil
 }
 
-func (s *survey) readReleases(ctx context.Context) {
+func (s *overviewReader) readReleases(ctx context.Context) {
 	within := partWithin
 	if s.plane.Team().Mode().InDepot() && s.call.Factory.ExchangeError() == nil { // the depot has just answered
 		within = releasesWithin
@@ -243,7 +243,7 @@ func (s *survey) readReleases(ctx context.Context) {
 	s.Releases, s.ReleasesErr = releasecmd.ListIfAny(ctx, s.call, s.plane)
 }
 
-func (s *survey) readImages(ctx context.Context) {
+func (s *overviewReader) readImages(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, partWithin)
 	defer cancel()
 
@@ -262,7 +262,7 @@ func (s *survey) readImages(ctx context.Context) {
 }
 
 // noteUnread keeps the overview from claiming more than it has seen.
-func (s *survey) noteUnread(what string) {
+func (s *overviewReader) noteUnread(what string) {
 	if !s.call.WantsJSON() {
 		s.call.Notef("fleet: cannot determine %s", what)
 	}

@@ -146,7 +146,7 @@ func TestFetchedArchiveKeepsToItsLimits(t *testing.T) {
 	}
 }
 
-func TestSurveyNamesWhatDoesNotTravel(t *testing.T) {
+func TestMeasureNamesWhatDoesNotTravel(t *testing.T) {
 	t.Chdir(t.TempDir())
 	must(t, errors.Join(os.MkdirAll("app/tmp", 0o700), os.Chmod("app/tmp", os.ModeSticky|0o700),
 		os.WriteFile("app/a", nil, 0o600), os.Link("app/a", "app/b"),

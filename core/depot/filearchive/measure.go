@@ -22,8 +22,8 @@ const (
 	LosesTarget       Loss = "links that point outside the directory are sent without their targets"
 )
 
-// Survey describes what Packer.Add would pack.
-type Survey struct {
+// Measurement describes what Packer.Add would pack.
+type Measurement struct {
 	Bytes  int64
 	Losses map[Loss][]string // the paths
 
@@ -31,18 +31,18 @@ type Survey struct {
 	linked  map[[2]uint64]bool // the device and inode of each file with several names
 }
 
-// Measure surveys these paths, without reading the files. The error wraps ErrTooLarge if they exceed the limits of an archive.
-func Measure(paths []string) (Survey, error) {
-	s := Survey{Losses: map[Loss][]string{}, linked: map[[2]uint64]bool{}}
+// Measure examines these paths, without reading the files. The error wraps ErrTooLarge if they exceed the limits of an archive.
+func Measure(paths []string) (Measurement, error) {
+	s := Measurement{Losses: map[Loss][]string{}, linked: map[[2]uint64]bool{}}
 	for _, path := range paths {
 		if err := s.addTree(path); err != nil {
-			return Survey{}, fmt.Errorf("%s: %w", path, err)
+			return Measurement{}, fmt.Errorf("%s: %w", path, err)
 		}
 	}
 	return s, nil
 }
 
-func (s *Survey) addTree(top string) error {
+func (s *Measurement) addTree(top string) error {
 	root, err := filepath.EvalSymlinks(top)
 	if err != nil {
 		return err
@@ -70,7 +70,7 @@ func (s *Survey) addTree(top string) error {
 	})
 }
 
-func (s *Survey) lossesOf(path, below string, info fs.FileInfo) (losses []Loss) {
+func (s *Measurement) lossesOf(path, below string, info fs.FileInfo) (losses []Loss) {
 	if info.Mode()&(fs.ModeSetuid|fs.ModeSetgid|fs.ModeSticky) != 0 {
 		losses = append(losses, LosesMode)
 	}

@@ -35,14 +35,14 @@ func (c *Client) DepotUsage(ctx context.Context) *depot.Usage {
 // prepareSpace deletes the files of finished batches. It finds those through the team's records, because a CI job in a
 // fresh container has no local ones.
 func (c *Client) prepareSpace(ctx context.Context, job *Job) error {
-	survey, err := filearchive.Measure(job.Files.Paths())
-	size := survey.Bytes
+	measured, err := filearchive.Measure(job.Files.Paths())
+	size := measured.Bytes
 	if errors.Is(err, filearchive.ErrTooLarge) {
 		return fault.Usagef("cannot use --file %w; nothing was uploaded", err)
 	}
 
-	for _, loss := range slices.Sorted(maps.Keys(survey.Losses)) {
-		c.Progress.Notef("fleet: warning: with --file, %s: %s", loss, phrase.Names(survey.Losses[loss]))
+	for _, loss := range slices.Sorted(maps.Keys(measured.Losses)) {
+		c.Progress.Notef("fleet: warning: with --file, %s: %s", loss, phrase.Names(measured.Losses[loss]))
 	}
 
 	smallVersion := job.Work.Release != nil && size <= depot.FilesPiece // checking the space would take as long as the upload

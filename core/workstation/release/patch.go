@@ -47,9 +47,9 @@ func (s *sender) planDownloads(r *history.Release, ready *prepared) downloads {
 	var target depot.KeptFiles
 	if v.Content.Files != nil {
 		target = *v.Content.Files
-	} else if survey, err := filearchive.Measure(s.draftFiles.Paths()); err == nil {
+	} else if measured, err := filearchive.Measure(s.draftFiles.Paths()); err == nil {
 		target.SHA256 = v.Content.Work.FilesSHA256
-		target.SizeBytes = survey.Bytes
+		target.SizeBytes = measured.Bytes
 	}
 
 	useful := append([]string{target.SHA256}, basesOf(v.Content.Patches())...)

@@ -39,7 +39,7 @@ func openFile(path string, readOnly bool) (*bbolt.DB, error) {
 }
 
 // closedFile validates a file that no process has open for writing. It reports damage as a *store.DamagedError.
-func (s *survey) closedFile(path string) error {
+func (s *pageCheck) closedFile(path string) error {
 	if st, err := os.Stat(path); err == nil && st.Size() == 0 { // bbolt would treat an empty file as a new store
 		return &store.DamagedError{Path: path, Problem: "it is empty"}
 	}
@@ -52,7 +52,7 @@ func (s *survey) closedFile(path string) error {
 }
 
 // fileOf validates the file of an open database. It reports damage as a *store.DamagedError.
-func (s *survey) fileOf(db *bbolt.DB) error {
+func (s *pageCheck) fileOf(db *bbolt.DB) error {
 	f, err := os.Open(db.Path())
 	if err != nil {
 		return err
@@ -97,7 +97,7 @@ func Salvage(path string, w io.Writer) (store.Remains, error) {
 // hash chain that ends with that entry.
 func chains(path string, r *store.Remains, f func(entry []byte)) error {
 	var head wire.AuditHead
-	s := survey{
+	s := pageCheck{
 		gap: func(bucket string) { r.LostEnd = r.LostEnd || bucket == string(bucketAudit) },
 		record: func(bucket string, _, value []byte) {
 			if bucket != string(bucketAudit) {

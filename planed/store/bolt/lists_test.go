@@ -49,7 +49,7 @@ func TestVerifyFindsLostPage(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	pages := survey{file: bytes.NewReader(file), pageSize: uint64(os.Getpagesize())}
+	pages := pageCheck{file: bytes.NewReader(file), pageSize: uint64(os.Getpagesize())}
 	freeCount := file[u64(pages.newestMeta()[32:])*pages.pageSize+10:]
 	binary.NativeEndian.PutUint16(freeCount, uint16(u16(freeCount)-1))
 	if err := os.WriteFile(path, file, 0o600); err != nil {

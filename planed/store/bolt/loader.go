@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
-// loader loads the machines into memory while the file is being validated (see the survey type), so that the
+// loader loads the machines into memory while the file is being validated (see the pageCheck type), so that the
 // file is read only once at startup. Several goroutines decode the rows. The result is valid only if the file is
 // undamaged and no other process writes to it before the store takes its exclusive lock.
 type loader struct {
@@ -28,7 +28,7 @@ type loader struct {
 	err   error // the first error from decoding a row
 }
 
-// rowBatch holds copies of records, because the buffers passed to survey.record are reused.
+// rowBatch holds copies of records, because the buffers passed to pageCheck.record are reused.
 type rowBatch struct {
 	ids  []string
 	ends []int // the offset in "data" at which each record ends
@@ -51,7 +51,7 @@ func (l *loader) read() (err error) {
 	}
 
 	b := <-empty
-	pass := survey{inFileOrder: !s.opts.Unloaded, record: func(bucket string, key, value []byte) {
+	pass := pageCheck{inFileOrder: !s.opts.Unloaded, record: func(bucket string, key, value []byte) {
 		if s.times.noteRecord(bucket, value); bucket != string(bucketMachine) {
 			return
 		}

@@ -56,10 +56,10 @@ func (s *Store) Verify(ctx context.Context) ([]string, error) {
 	}
 
 	var unreadable error
-	surveyPages := func(*tx) error {
+	checkPages := func(*tx) error {
 		problems, more = nil, 0
 		// bbolt's own consistency check finds the same faults, but needs far more memory for each page.
-		var pages survey
+		var pages pageCheck
 		if unreadable = pages.fileOf(s.db); unreadable != nil {
 			return nil
 		}
@@ -74,8 +74,8 @@ func (s *Store) Verify(ctx context.Context) ([]string, error) {
 	}
 
 	if s.db.IsReadOnly() {
-		surveyPages(nil)
-	} else if err := s.submit(ctx, surveyPages); err != nil { // the file must not change during validation
+		checkPages(nil)
+	} else if err := s.submit(ctx, checkPages); err != nil { // the file must not change during validation
 		return nil, err
 	}
 

@@ -22,7 +22,7 @@ var ErrFenced = errors.New("the store has moved from this file to PostgreSQL")
 
 // FenceOf returns a file's fence token, or "" if the file is not fenced.
 func FenceOf(path string) (token string, err error) {
-	if err := new(survey).closedFile(path); err != nil {
+	if err := new(pageCheck).closedFile(path); err != nil {
 		return "", err
 	}
 	db, err := openFile(path, true)

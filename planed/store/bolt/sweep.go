@@ -8,7 +8,7 @@ import (
 	"slices"
 )
 
-// postponed describes a leaf page that survey.sweep will read later. The leaves of a tree are spread over the
+// postponed describes a leaf page that pageCheck.sweep will read later. The leaves of a tree are spread over the
 // whole file, so reading them in key order would cost one disk seek per leaf.
 type postponed struct {
 	id             uint64
@@ -16,9 +16,9 @@ type postponed struct {
 	floor, ceiling []byte // the keys must be in [floor, ceiling); the last leaf has no ceiling
 }
 
-// postpone tries to queue a child of a branch page for survey.sweep to read later, and reports whether it did.
+// postpone tries to queue a child of a branch page for pageCheck.sweep to read later, and reports whether it did.
 // t.floor must hold the child's key.
-func (s *survey) postpone(t *subtree, id uint64, depth int) bool {
+func (s *pageCheck) postpone(t *subtree, id uint64, depth int) bool {
 	if !s.inFileOrder || t.name == "" {
 		return false
 	}
@@ -38,7 +38,7 @@ func (s *survey) postpone(t *subtree, id uint64, depth int) bool {
 }
 
 // sweep reads the postponed leaves in order of their file offsets.
-func (s *survey) sweep() {
+func (s *pageCheck) sweep() {
 	slices.SortFunc(s.later, func(a, b *postponed) int { return cmp.Compare(a.id, b.id) })
 	s.inFileOrder, s.file = false, &readAhead{file: s.file}
 	var t subtree

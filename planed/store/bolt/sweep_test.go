@@ -54,7 +54,7 @@ func TestSweepFindsSameRecordsAndDamageWithFewSeeks(t *testing.T) {
 	file := scattered(t, records)
 	read := func(inFileOrder bool) (found, back int, damaged bool) {
 		r := &seeks{Reader: bytes.NewReader(file)}
-		s := survey{file: r, size: uint64(len(file)), pageSize: 4096, inFileOrder: inFileOrder, record: func(string, []byte, []byte) { found++ }}
+		s := pageCheck{file: r, size: uint64(len(file)), pageSize: 4096, inFileOrder: inFileOrder, record: func(string, []byte, []byte) { found++ }}
 		s.run()
 		return found, r.back, s.problem != ""
 	}

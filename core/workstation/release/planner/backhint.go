@@ -122,7 +122,7 @@ func checkOneSuspect(r *history.Release, last *history.Revision) error {
 		return nil
 	}
 
-	machines, err := Survey(r)
+	machines, err := MachineStates(r)
 	if err != nil {
 		return err
 	}

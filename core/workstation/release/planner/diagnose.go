@@ -31,7 +31,7 @@ func Diagnose(r *history.Release, sets Sets, sum *Summary) {
 	p.Moves = moves
 	sum.Outdated = p.outdatedMachines()
 
-	states, _ := Survey(r) // the summary begins with these machines, in this order
+	states, _ := MachineStates(r) // the summary begins with these machines, in this order
 	for i, m := range states {
 		shown := &sum.Machines[i]
 		move := moves[m.ID]

@@ -110,7 +110,7 @@ func TestWaitingRollbackGetsAnotherWindow(t *testing.T) { // R53
 
 func TestHintEndsHotfix(t *testing.T) { // R53
 	question := func(tm *team) int {
-		machines, _ := Survey(tm.r)
+		machines, _ := MachineStates(tm.r)
 		return len(RejoinSteps(tm.r, machines))
 	}
 	ask(t, "publish v1; install; publish fix a; install; ", question, stories{

@@ -187,7 +187,7 @@ func (s *Summary) setProblem(err error) {
 // addRings adds the release's versions, rings and machines to a summary. If it returns a problem, such as a held
 // version, it has still filled in as much as it could.
 func addRings(r *history.Release, sum *Summary) (problem error) {
-	machines, err := Survey(r)
+	machines, err := MachineStates(r)
 	if err != nil {
 		return err
 	}

@@ -38,7 +38,7 @@ func FindMoves(r *history.Release, req Request, sets Sets) (map[string]Move, err
 		return moves, nil
 	}
 
-	machines, err := Survey(r)
+	machines, err := MachineStates(r)
 	all := r.Candidates()
 	for _, m := range machines {
 		if !req.Concerns(m.Machine) {

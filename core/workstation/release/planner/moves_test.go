@@ -132,7 +132,7 @@ func TestMemberSealsForNextVersionOfJob(t *testing.T) { // R53
 
 func TestAgainSaysWhoseEntryChanges(t *testing.T) { // R53
 	question := func(tm *team) (replaces []bool) {
-		machines, _ := Survey(tm.r)
+		machines, _ := MachineStates(tm.r)
 		for _, name := range []string{"site=x", "c"} {
 			next := NamedEntry{Name: name, Archive: archivesOf("c:new")["c"]}
 			replaces = append(replaces, new(EntryChanges).Replaces(tm.r, tm, machines[2], next))

@@ -40,7 +40,7 @@ func PlanRetry(r *history.Release, live *wire.Batch, repeats map[string]bool, op
 		return nil, err
 	}
 
-	s, err := Survey(r)
+	s, err := MachineStates(r)
 	if err != nil {
 		return nil, err
 	}

@@ -25,14 +25,14 @@ type MachineState struct {
 	frozen bool
 }
 
-// Survey returns the state of the machines that the release selects. The release must have a version.
+// MachineStates returns the state of the machines that the release selects. The release must have a version.
 //
-// If no good or undecided version selects a machine, there is nothing to keep it at, so Survey normally omits it. It still
+// If no good or undecided version selects a machine, there is nothing to keep it at, so MachineStates normally omits it. It still
 // includes the machine in two cases:
 //   - The machine's latest version is unproven, or the release has no good version at all. Without rings, that version must
 //     also be the release's latest.
 //   - The release has rings, and the machine has some version installed.
-func Survey(r *history.Release) (machines []MachineState, _ error) {
+func MachineStates(r *history.Release) (machines []MachineState, _ error) {
 	all := r.Candidates()
 	if err := checkReadable(all); err != nil {
 		return nil, err

@@ -96,7 +96,7 @@ func (p *Planner) Sync() (plan SyncPlan, _ error) {
 		return planRemoval(r, p.Request, r.Rights.Now)
 	}
 
-	machines, err := Survey(r)
+	machines, err := MachineStates(r)
 	if err != nil {
 		return plan, err
 	}

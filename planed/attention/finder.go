@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// Orders is the part of the plane's store that Survey.Stuck, EachFailure and PausedBatches read.
+// Orders is the part of the plane's store that Finder.Stuck, EachFailure and PausedBatches read.
 type Orders interface {
 	Epoch() machine.Epoch
 	Orders(ctx context.Context, f store.OrderFilter, by machine.By) ([]*order.Order, uint64, error)
@@ -22,22 +22,22 @@ type Orders interface {
 	Batches(ctx context.Context, f store.BatchFilter, by machine.By) ([]wire.Batch, error)
 }
 
-// Survey finds what needs attention at one moment. It considers only the orders and batches that By may see.
-type Survey struct {
+// Finder finds what needs attention at one moment. It considers only the orders and batches that By may see.
+type Finder struct {
 	Orders Orders
 	Policy machine.Policy
 	By     machine.By
 	Now    time.Time
 }
 
-func (s Survey) selection(sel store.Selection) store.Selection {
+func (s Finder) selection(sel store.Selection) store.Selection {
 	sel.Policy, sel.Now = s.Policy, s.Now
 	return sel
 }
 
 // Concerns returns each kind of concern that a machine has, with up to "names" machines. The result is never nil. The
 // census must count all machines.
-func (s Survey) Concerns(ctx context.Context, lists store.Lists, census store.Census, names int) ([]wire.Concern, error) {
+func (s Finder) Concerns(ctx context.Context, lists store.Lists, census store.Census, names int) ([]wire.Concern, error) {
 	inState := map[string]int{wire.ConcernSilent: census.Silent, wire.ConcernDown: census.Stopped, wire.ConcernBlocked: census.Blocked,
 		wire.ConcernClone: census.Clones, wire.ConcernNever: census.Never}
 	concerns := []wire.Concern{}
@@ -72,7 +72,7 @@ func concernOf(kind string, places []wire.MachinePlace, count, names int) wire.C
 }
 
 // concern reads the rows of only those machines that may have an excuse.
-func (s Survey) concern(ctx context.Context, lists store.Lists, kind string, count, names int) (wire.Concern, error) {
+func (s Finder) concern(ctx context.Context, lists store.Lists, kind string, count, names int) (wire.Concern, error) {
 	sel := s.selection(Candidates(kind))
 	if kind == wire.ConcernDown {
 		down, err := matching(ctx, lists, sel, func(r *machine.Row) bool {
@@ -111,7 +111,7 @@ func (s Survey) concern(ctx context.Context, lists store.Lists, kind string, cou
 }
 
 // findSleepers adds the selected machines that are within their allowed silence to the set.
-func (s Survey) findSleepers(ctx context.Context, lists store.Lists, sel store.Selection, set map[wire.MachinePlace]bool) error {
+func (s Finder) findSleepers(ctx context.Context, lists store.Lists, sel store.Selection, set map[wire.MachinePlace]bool) error {
 	const prefix = naming.SilenceLabel + "="
 	labels, err := lists.Labels(ctx, prefix, store.MaxGroups)
 	if err != nil {
@@ -148,7 +148,7 @@ func matching(ctx context.Context, lists store.Lists, sel store.Selection, test 
 }
 
 // Stuck returns the machines that are present, but whose orders do not proceed, sorted by name.
-func (s Survey) Stuck(ctx context.Context) ([]wire.MachinePlace, error) {
+func (s Finder) Stuck(ctx context.Context) ([]wire.MachinePlace, error) {
 	stuck := map[wire.MachinePlace]bool{}
 	err := s.Orders.OverdueOrders(ctx, s.selection(store.Selection{Presence: wire.Present}), s.By, func(o *order.Order, r *machine.Row) {
 		if m := r.View(s.Policy, s.Orders.Epoch(), s.Now); o.Stuck(&m, s.Now) {
@@ -159,7 +159,7 @@ func (s Survey) Stuck(ctx context.Context) ([]wire.MachinePlace, error) {
 }
 
 // EachFailure calls visit() for each failed order that needs attention, the latest first.
-func (s Survey) EachFailure(ctx context.Context, visit func(*order.Order)) error {
+func (s Finder) EachFailure(ctx context.Context, visit func(*order.Order)) error {
 	filter := store.OrderFilter{Unresolved: true, Limit: wire.MaxPage, Now: s.Now}
 	for {
 		page, next, err := s.Orders.Orders(ctx, filter, s.By)
@@ -179,7 +179,7 @@ type Rows interface {
 }
 
 // FailedBatches returns wire.Overview.FailedOrders and FailedBatches.
-func (s Survey) FailedBatches(ctx context.Context, from Rows) (orders int, batches []wire.FailedBatch, _ error) {
+func (s Finder) FailedBatches(ctx context.Context, from Rows) (orders int, batches []wire.FailedBatch, _ error) {
 	var machines []string
 	err := s.EachFailure(ctx, func(o *order.Order) {
 		orders++
@@ -239,6 +239,6 @@ func (s Survey) FailedBatches(ctx context.Context, from Rows) (orders int, batch
 }
 
 // PausedBatches returns the batches that wait for silent machines, the latest first.
-func (s Survey) PausedBatches(ctx context.Context) ([]wire.Batch, error) {
+func (s Finder) PausedBatches(ctx context.Context) ([]wire.Batch, error) {
 	return s.Orders.Batches(ctx, store.BatchFilter{Paused: true, Limit: wire.MaxPausedBatches, Now: s.Now}, s.By)
 }

@@ -26,19 +26,19 @@ const (
 	maxDepth     = 64 // recursion limit, far above the depth of any valid tree
 )
 
-// A survey validates the structure of a bbolt file by reading its pages directly.
+// A pageCheck validates the structure of a bbolt file by reading its pages directly.
 //
 // bbolt maps its file into memory and trusts every page number and offset in it. A short file ends
 // the process with SIGBUS, a bad page with a panic, and a cycle of pages with a stack overflow, which
-// no program can recover from. So bbolt gets a file only after a survey has shown that
+// no program can recover from. So bbolt gets a file only after a pageCheck has shown that
 //
 //   - every page of the tree is in the file, and every element is in its page,
 //   - no page is used twice, or is both used and free,
 //   - the keys of each bucket ascend.
 //
-// Pages have no checksums, so a survey does not notice a changed value. The file must not change
-// during a survey.
-type survey struct {
+// Pages have no checksums, so a pageCheck does not notice a changed value. The file must not change
+// during a pageCheck.
+type pageCheck struct {
 	file           io.ReaderAt
 	size, pageSize uint64 // in bytes
 	// The "record" callback runs for each readable value, and "gap" for each unreadable part. Either can be nil.
@@ -66,13 +66,13 @@ type subtree struct {
 	open      *postponed // the leaf most recently queued for sweep; the next branch key is its upper bound
 }
 
-func (s *survey) found(format string, args ...any) {
+func (s *pageCheck) found(format string, args ...any) {
 	if s.problem == "" {
 		s.problem = fmt.Sprintf(format, args...)
 	}
 }
 
-func (s *survey) run() {
+func (s *pageCheck) run() {
 	meta := s.newestMeta()
 	if meta == nil {
 		s.found("its header is unreadable")
@@ -95,7 +95,7 @@ func (s *survey) run() {
 
 // newestMeta returns the meta page that bbolt uses, without the page header. One unreadable meta page
 // does not count as damage, because a crash can leave one.
-func (s *survey) newestMeta() (newest []byte) {
+func (s *pageCheck) newestMeta() (newest []byte) {
 	for n := range uint64(2) {
 		b := make([]byte, headerSize+metaSize)
 		_, err := s.file.ReadAt(b, int64(n*s.pageSize))
@@ -112,7 +112,7 @@ func (s *survey) newestMeta() (newest []byte) {
 }
 
 // take marks a page as used. It returns false if the page does not exist or is used already.
-func (s *survey) take(id uint64) bool {
+func (s *pageCheck) take(id uint64) bool {
 	if id < 2 || id >= uint64(len(s.taken)) || s.taken[id] {
 		return false
 	}
@@ -121,7 +121,7 @@ func (s *survey) take(id uint64) bool {
 }
 
 // page reads a page and its overflow pages, and marks them as used. It returns nil if that fails.
-func (s *survey) page(id uint64, depth int) []byte {
+func (s *pageCheck) page(id uint64, depth int) []byte {
 	if depth >= maxDepth {
 		return nil
 	}
@@ -145,7 +145,7 @@ func (s *survey) page(id uint64, depth int) []byte {
 	return b
 }
 
-func (s *survey) takeFree(page []byte) bool {
+func (s *pageCheck) takeFree(page []byte) bool {
 	if page == nil || u16(page[8:]) != freelistPage {
 		return false
 	}
@@ -165,13 +165,13 @@ func (s *survey) takeFree(page []byte) bool {
 }
 
 // walk reads a page and all pages below it. It continues after damage.
-func (s *survey) walk(t *subtree, id uint64, depth int) {
+func (s *pageCheck) walk(t *subtree, id uint64, depth int) {
 	if page := s.page(id, depth); !s.branch(t, page, depth) && !s.leaf(t, page, depth) {
 		s.lost(t, fmt.Sprintf("page %d", id))
 	}
 }
 
-func (s *survey) lost(t *subtree, part string) {
+func (s *pageCheck) lost(t *subtree, part string) {
 	if t.name != "" {
 		part += fmt.Sprintf(" of the table %.40q", t.name)
 	}
@@ -191,7 +191,7 @@ func elements(page []byte, kind uint64) (count uint64, ok bool) {
 	return count, (1+count)*headerSize <= uint64(len(page))
 }
 
-func (s *survey) branch(t *subtree, page []byte, depth int) bool {
+func (s *pageCheck) branch(t *subtree, page []byte, depth int) bool {
 	count, ok := elements(page, branchPage)
 	for i := uint64(1); ok && i <= count; i++ {
 		e := page[i*headerSize:]
@@ -208,7 +208,7 @@ func (s *survey) branch(t *subtree, page []byte, depth int) bool {
 	return ok && count > 0
 }
 
-func (s *survey) leaf(t *subtree, page []byte, depth int) bool {
+func (s *pageCheck) leaf(t *subtree, page []byte, depth int) bool {
 	count, ok := elements(page, leafPage)
 	t.leafDepth = cmp.Or(t.leafDepth, depth)
 	for i := uint64(1); ok && i <= count; i++ {
@@ -236,7 +236,7 @@ func (s *survey) leaf(t *subtree, page []byte, depth int) bool {
 
 // bucket reads a bucket. A small bucket is stored inline: its root page number is 0, and its only leaf follows
 // the header.
-func (s *survey) bucket(t *subtree, value []byte, depth int) {
+func (s *pageCheck) bucket(t *subtree, value []byte, depth int) {
 	switch {
 	case len(value) < headerSize || depth >= maxDepth:
 		s.lost(t, "the header")
