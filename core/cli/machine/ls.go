@@ -154,12 +154,19 @@ func runLs(ctx context.Context, c *factory.Call, opts lsOptions) error {
 		return err
 	}
 
+	if opts.ansible() && c.Factory.MustCheckNames(plane) { // an inventory uses the signed names
+		c.Factory.CheckNames(plane, nil)
+		if plane, err = c.Factory.Plane(); err != nil {
+			return err
+		}
+	}
+
 	source := sourceOf(client, filter, words)
 	switch {
 	case opts.counts:
 		return printCounts(ctx, c.Call, layout.columns, source)
 	case opts.ansible():
-		return printInventory(ctx, c, plane, source)
+		return printInventory(ctx, c.Call, plane, source)
 	case opts.csv():
 		return printCSV(ctx, c.Call, layout, source)
 	case opts.watch:

@@ -9,7 +9,6 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
-	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/localstate"
@@ -18,14 +17,7 @@ import (
 
 // printInventory prints the machines as an inventory for Ansible, in its INI format. Each label becomes a group.
 // Facts do not, because a machine could then put itself into a group that gets secrets.
-func printInventory(ctx context.Context, c *factory.Call, p *localstate.Plane, source machineSource) (err error) {
-	if c.Factory.MustCheckNames(p) {
-		c.Factory.CheckNames(p, nil)
-		if p, err = c.Factory.Plane(); err != nil {
-			return err
-		}
-	}
-
+func printInventory(ctx context.Context, c *command.Call, p *localstate.Plane, source machineSource) error {
 	var selector string
 	if filtered, is := source.(filteredMachines); is && p.Team().Mode().HasChain() {
 		selector = filtered.filter.Selector
@@ -44,12 +36,12 @@ func printInventory(ctx context.Context, c *factory.Call, p *localstate.Plane, s
 	}
 
 	if p.Team().Mode().HasChain() {
-		if err := useEntries(c.Call, p, list.Machines); err != nil {
+		if err := useEntries(c, p, list.Machines); err != nil {
 			return err
 		}
 	}
 
-	return writeInventory(c.Call, slices.DeleteFunc(list.Machines, func(m wire.Machine) bool { return !matches(m.Labels) }))
+	return writeInventory(c, slices.DeleteFunc(list.Machines, func(m wire.Machine) bool { return !matches(m.Labels) }))
 }
 
 // useEntries gives the machines the names and labels of their entries, so that the plane chooses no play (R48). As for
