@@ -15,6 +15,7 @@ import (
 
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/release/history"
 )
@@ -159,7 +160,7 @@ func (c *copying) copyRelease(ctx context.Context, name string, objects stages) 
 	if free := c.FreeBytes(); size > free {
 		return fault.New(fault.Refused, "depot_refused", "release %s needs %s, but the new depot has only %s left",
 			name, printable.Size(size), printable.Size(free)).
-			WithHint("the depot's operator can free disk space or raise --max-gib")
+			WithSteps(remedy.Fix("the depot's operator can free disk space or raise --max-gib"))
 	}
 
 	return c.copyStages(ctx, objects)
