@@ -31,7 +31,9 @@ func Undisputed(ctx context.Context, c *factory.Call, client *planeclient.Client
 	}
 
 	if stored, _ := lookup.Stored(p, word); stored.Link != nil && stored.ID != m.ID {
-		c.Factory.FetchTeam() // a colleague may have moved the name; p sees the fetched links
+		if p, _, err = c.Factory.FindStored(word); err != nil { // a colleague may have moved the name
+			return m, err
+		}
 	}
 
 	return m, lookup.CheckPlaneName(ctx, p, client, word, m)
