@@ -24,8 +24,8 @@ func (f *Facts) contestedNames() (items []Item) {
 			Machines: ids,
 			Steps: f.afterPull(
 				remedy.Fix("if you need both", "rename", other, "NAME").WithPlaceholder().By(who),
-				remedy.Remove("if "+other+" is the successor, give it the labels that it needs, then", "delete", holder).
-					Then("rename", other, word(name)).By(who).
+				remedy.Remove("if "+other+" is the successor, give it the labels that it needs, and rename it to "+word(name)+" after you run",
+					"delete", holder).By(who).
 					Destroying("the old machine's labels, events, waiting orders and access")),
 		})
 	}
