@@ -10,7 +10,7 @@
 //     answer, the same number is therefore sent with the same range (see package depot). The encrypted object of a slow
 //     upload is kept beside the checkpoint, but only so that the upload can continue at the byte.
 //
-// If the disk refuses the checkpoint, the upload goes on from memory. A crash can then make the reader miss some output,
+// If the checkpoint cannot be saved, the upload continues from memory. A crash can then make the reader miss some output,
 // and the reader says so.
 //
 // The package must know neither the plane nor how sessions are created.
