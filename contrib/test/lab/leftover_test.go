@@ -167,6 +167,41 @@ func TestCloseLeavesNothing(t *testing.T) {
 	}
 }
 
+// A process of the lab can exit after it was listed, and another test's process can get its ID.
+func TestCloseSparesProcessWithReusedID(t *testing.T) {
+	lab.Need(t)
+	bystander := exec.Command("cat")
+	input, err := bystander.StdinPipe()
+	must(t, err)
+	must(t, bystander.Start())
+
+	// The list of the lab's processes passes through sort.
+	tools := t.TempDir()
+	script := fmt.Sprintf("#!/bin/sh\ngrep . && echo %d | tee %s/listed\n", bystander.Process.Pid, tools)
+	must(t, os.WriteFile(tools+"/sort", []byte(script), 0o755))
+	path := os.Getenv("PATH")
+	t.Setenv("PATH", tools+":"+path)
+	l := newLab(t)
+	t.Setenv("PATH", path)
+
+	newHost(t, l, lab.HostSpec{Name: "one"})
+	unified, _ := filepath.Glob("/sys/fs/cgroup/fleetlab-*/cgroup.kill")
+	hybrid, _ := filepath.Glob("/sys/fs/cgroup/unified/fleetlab-*/cgroup.kill")
+	must(t, l.Close())
+	input.Close()
+	ended := bystander.Wait()
+
+	if len(unified)+len(hybrid) == 0 {
+		t.Skip("this machine has no cgroup.kill")
+	}
+	if _, err := os.Stat(tools + "/listed"); err != nil {
+		t.Fatalf("the ID was never listed: %v", err)
+	}
+	if ended != nil {
+		t.Errorf("the process outside the lab ended with: %v", ended)
+	}
+}
+
 // ownerEnv is an environment variable. If it is set, the test binary starts a lab and keeps it
 // until the process is killed. The value is the path of a file that the test binary writes when
 // the lab is up.

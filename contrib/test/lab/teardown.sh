@@ -32,10 +32,18 @@ groups | while read -r group; do
 	find "$group" -name freezer.state 2>/dev/null | while read -r f; do echo THAWED >"$f"; done
 done
 
+# A listed process can exit, and its ID can pass to a process outside the lab. Killing by ID is
+# therefore only for machines without cgroup.kill, which needs cgroup v2 and Linux 5.14.
+kill_file=$(groups | while read -r group; do ls "$group/cgroup.kill"; done | head -n 1)
+
 tries=0
 while pids=$(members) && [ -n "$pids" ] && [ $tries -lt 100 ]; do
-	# shellcheck disable=SC2086 # one argument for each process
-	kill -9 $pids 2>/dev/null
+	if [ -n "$kill_file" ]; then
+		echo 1 >"$kill_file"
+	else
+		# shellcheck disable=SC2086 # one argument for each process
+		kill -9 $pids
+	fi
 	tries=$((tries + 1))
 	sleep 0.05
 done
