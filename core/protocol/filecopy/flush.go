@@ -41,8 +41,8 @@ func (s fileSystems) close() {
 const (
 	// maxSmallTree is the largest number of files and directories in a tree that is flushed entry by entry.
 	maxSmallTree = 256
-	// flushCost is about how many bytes a disk can write in the time that flushing one more entry takes.
-	flushCost = 128 << 10
+	// flushCost is about how many bytes a disk with slow flushes can write in the time that flushing one more entry takes.
+	flushCost = 1 << 20
 	// flushers stays below the number of threads that the agent reserves for work at a task limit.
 	flushers = 6
 )

@@ -1,7 +1,6 @@
 package filecopy
 
 import (
-	"math"
 	"os"
 
 	"golang.org/x/sys/unix"
@@ -31,5 +30,5 @@ func emptyDriveCache(dir *os.File) error { return dir.Sync() }
 // startWriting does nothing, because macOS has no such call.
 func startWriting(*os.File) error { return nil }
 
-// unwrittenBytes assumes the worst, because macOS does not report how much data is waiting for its disks.
-func unwrittenBytes(fileSystems) int64 { return math.MaxInt64 }
+// unwrittenBytes returns 0, because macOS does not report how much data is waiting for its disks.
+func unwrittenBytes(fileSystems) int64 { return 0 }

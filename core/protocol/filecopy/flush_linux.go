@@ -2,10 +2,8 @@ package filecopy
 
 import (
 	"fmt"
-	"math"
 	"os"
 	"path"
-	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -24,16 +22,15 @@ func startWriting(file *os.File) error {
 	return nil
 }
 
-// unwrittenBytes estimates how much data is waiting to be written to the file systems. Only ext4 has a figure of its own, which
-// omits overwritten blocks.
+// unwrittenBytes returns how much data is known to be waiting for the file systems. Only ext4 reports that, and it omits
+// overwritten blocks. The system-wide figure would let a busy disk slow down a copy to an idle one.
 func unwrittenBytes(written fileSystems) (total int64) {
 	for device, dir := range written {
 		blocks, ok := delayedBlocks("/sys", device)
 		st, err := statFile(dir)
-		if !ok || err != nil {
-			return unwrittenAnywhere()
+		if ok && err == nil {
+			total += blocks * int64(st.Blksize)
 		}
-		total += blocks * int64(st.Blksize)
 	}
 	return total
 }
@@ -50,18 +47,4 @@ func delayedBlocks(sysfs string, device uint64) (blocks int64, ok bool) {
 		_, err = fmt.Sscan(string(text), &blocks)
 	}
 	return blocks, err == nil
-}
-
-// unwrittenAnywhere returns how much data is waiting for any of the system's disks, or math.MaxInt64 if that is unknown.
-func unwrittenAnywhere() (total int64) {
-	info, _ := os.ReadFile("/proc/meminfo") // without it, the fields are missing
-	for _, field := range []string{"\nDirty:", "\nWriteback:"} {
-		_, value, _ := strings.Cut(string(info), field)
-		var kib int64
-		if _, err := fmt.Sscan(value, &kib); err != nil {
-			return math.MaxInt64
-		}
-		total += kib << 10
-	}
-	return total
 }

@@ -32,3 +32,17 @@ func TestDelayedBlocksAreCountedPerDisk(t *testing.T) {
 		}
 	}
 }
+
+func TestOtherDisksDoNotCountAsUnwritten(t *testing.T) {
+	dir, err := os.Open(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer dir.Close()
+	write(t, dir.Name()+"/backup", "other data", 0o600)
+
+	const noBlockDevice = 0
+	if got := unwrittenBytes(fileSystems{noBlockDevice: dir}); got != 0 {
+		t.Errorf("got %d bytes, want 0", got)
+	}
+}

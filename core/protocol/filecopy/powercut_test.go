@@ -14,7 +14,7 @@ import (
 )
 
 func TestCopyIsFlushed(t *testing.T) {
-	const backup = 200 << 20
+	const backup = maxSmallTree*flushCost + 1<<20
 	for _, c := range []struct {
 		name, source  string
 		files         int // in the tree's subdirectory
@@ -29,6 +29,7 @@ func TestCopyIsFlushed(t *testing.T) {
 		{name: "large tree", files: maxSmallTree, unwritten: backup, flushesOthers: true},
 		{name: "own data does not count", files: 3, unwritten: 4 * flushCost, flushesOthers: true},
 		{name: "skipped data is not subtracted", files: 3, unwritten: 4 * flushCost, areLeftOver: true},
+		{name: "little other data", files: 30, unwritten: 8 << 20, flushesOthers: true},
 		{name: "idle disk", files: 3, flushesOthers: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
