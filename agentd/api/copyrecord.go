@@ -1,73 +1,105 @@
 package api
 
 import (
-	"net/http"
+	"context"
 	"strings"
+	"sync"
 
 	"fleet.example/fleet/agentd/activitylog"
 	"fleet.example/fleet/core/protocol/filecopy"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// copyRecord holds a copy's entries in the activity record, one for each source.
+// copyRecord holds a copy's entries in the activity record, one for each source that the copy has reached. It is safe for
+// concurrent use.
 type copyRecord struct {
-	log     *activitylog.Record
-	entries map[string]*copyEntry // by the member's name, or "" for a single source
-	dir     string                // a group's destination, with a final slash
+	ctx       context.Context // identifies the person
+	log       *activitylog.Record
+	direction string
+	paths     map[string]string // by the member's name, or "" for a single source
+	dir       string            // a group's destination, with a final slash
+
+	mu   sync.Mutex
+	open map[string]*copyEntry // by the same keys as paths
 }
 
 type copyEntry struct {
 	id      string
-	refused bool
 	written activitylog.Files
 }
 
-// recordCopy records the start of a copy. For a single source that was refused, both ends can be nil.
-func (s *Server) recordCopy(r *http.Request, req wire.TreeRequest, src *filecopy.Source, dst *filecopy.Destination) *copyRecord {
-	record := &copyRecord{log: s.Sessions.Activity, entries: map[string]*copyEntry{}}
-	direction := "to"
+// recordCopy records the start of a single source, or prepares to record a group's members. dst can be nil.
+func recordCopy(ctx context.Context, log *activitylog.Record, req wire.TreeRequest, dst *filecopy.Destination) *copyRecord {
+	c := &copyRecord{ctx: ctx, log: log, direction: "to", paths: map[string]string{}, open: map[string]*copyEntry{}}
 	if req.Op == wire.TreeSend {
-		direction = "from"
-	}
-
-	add := func(name wire.Bytes, path string) {
-		a := operation(wire.ActivityCopy, direction, path)
-		a.ID = "c_" + strings.TrimPrefix(wire.NewSessionID(), "s_") // all attempts of a copy have the same req.ID
-		record.log.Add(r.Context(), a)
-		record.entries[string(name)] = &copyEntry{id: a.ID, refused: src != nil && src.Refused(name)}
+		c.direction = "from"
 	}
 
 	switch {
 	case req.Group == nil && dst == nil:
-		add("", string(req.Path))
+		c.paths[""] = string(req.Path)
 	case req.Group == nil:
-		add("", dst.Path())
+		c.paths[""] = dst.Path()
 	case dst == nil:
 		for _, m := range req.Group.Members {
-			add(m.Name, string(m.Path))
+			c.paths[string(m.Name)] = string(m.Path)
 		}
 	default:
-		record.dir = dst.MemberPath("")
+		c.dir = dst.MemberPath("")
 		for _, m := range req.Group.Members {
-			add(m.Name, dst.MemberPath(string(m.Name)))
+			c.paths[string(m.Name)] = dst.MemberPath(string(m.Name))
 		}
 	}
-	return record
+
+	if req.Group == nil {
+		c.update("", filecopy.MemberBegun)
+	}
+	return c
 }
 
-// wrote lists a path under its source. It is safe for concurrent use.
+// entry returns a source's open entry, and starts one if necessary. The caller holds c.mu.
+func (c *copyRecord) entry(name string) *copyEntry {
+	if c.open[name] == nil {
+		a := operation(wire.ActivityCopy, c.direction, c.paths[name])
+		a.ID = "c_" + strings.TrimPrefix(wire.NewSessionID(), "s_") // all attempts of a copy have the same req.ID
+		c.log.Add(c.ctx, a)
+		c.open[name] = &copyEntry{id: a.ID}
+	}
+	return c.open[name]
+}
+
+// update records a source's new state.
+func (c *copyRecord) update(name string, state filecopy.MemberState) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	entry := c.entry(name)
+	if state != filecopy.MemberBegun {
+		c.log.EndCopy(entry.id, state == filecopy.MemberFinished, &entry.written)
+		delete(c.open, name)
+	}
+}
+
+// wrote lists a path under its source, even if the client has written it out of turn.
 func (c *copyRecord) wrote(path string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
 	name := ""
 	if c.dir != "" {
 		name, _, _ = strings.Cut(strings.TrimPrefix(path, c.dir), "/")
 	}
-	if entry := c.entries[name]; entry != nil { // an overlong path may have lost the name
-		entry.written.Add(path)
+	if _, ok := c.paths[name]; ok { // an overlong path may have lost the name
+		c.entry(name).written.Add(path)
 	}
 }
 
+// end gives the copy's result to the sources that have none yet.
 func (c *copyRecord) end(copied bool) {
-	for _, entry := range c.entries {
-		c.log.EndCopy(entry.id, copied && !entry.refused, &entry.written)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	for _, entry := range c.open {
+		c.log.EndCopy(entry.id, copied, &entry.written)
 	}
 }

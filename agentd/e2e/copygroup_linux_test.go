@@ -76,6 +76,8 @@ func TestGroupedCopyEqualsSeparateCopies(t *testing.T) {
 		{"directory in the way", "", "@x/taken @x/a box:DIR/to/", 3, 1},
 		{"download", "box:", "-r " + files + " @x/tree @y/dirlink DIR/to", 0, 1},
 		{"bad sources", "box:", "@none @x/tree @x/a @y/pipe DIR/to", 3, 1},
+		{"errors on both sides of a download", "box:", "@x/taken @none @x/a @y/pipe DIR/to/", 3, 1},
+		{"errors on both machines", "box:", "@x/taken @none @x/a @y/pipe other:DIR/to/", 3, 2},
 		{"no good source", "box:", "@none @neither DIR/to", 3, 1},
 		{"between machines", "box:", "-r " + files + " @x/tree other:DIR/to", 0, 2},
 		{"into itself", "box:", "-r @x/a @to other:DIR/to/taken", 3, 0},

@@ -20,9 +20,8 @@ const maxReadEarly = 16 << 10
 type group struct {
 	members []wire.TreeMember
 	open    func(path string) (*Source, error)
-	refused map[wire.Bytes]bool // by name
-	dirs    map[version]bool    // see identityOf
-	size    int64               // see Source.Size
+	dirs    map[version]bool // see identityOf
+	size    int64            // see Source.Size
 }
 
 func checkMembers(members []wire.TreeMember) error {
@@ -47,14 +46,13 @@ func OpenGroup(members []wire.TreeMember, open func(path string) (*Source, error
 		return nil, err
 	}
 
-	g := &group{members: members, open: open, refused: map[wire.Bytes]bool{}, dirs: map[version]bool{}}
+	g := &group{members: members, open: open, dirs: map[version]bool{}}
 	for _, m := range members {
 		src, err := open(string(m.Path))
 		if err != nil {
 			if e := refusal(err, string(m.Path)); e.Code == wire.CodeInternal {
 				return nil, wire.Refuse(wire.CodeBadRequest, "cannot copy the group: %s", e.Msg)
 			}
-			g.refused[m.Name] = true
 			continue
 		}
 
@@ -70,9 +68,6 @@ func OpenGroup(members []wire.TreeMember, open func(path string) (*Source, error
 	}
 	return &Source{group: g}, nil
 }
-
-// Refused reports whether OpenGroup could not open the member with this name.
-func (s *Source) Refused(name wire.Bytes) bool { return s.group != nil && s.group.refused[name] }
 
 // OpenGroupDestination opens the existing directory that receives a group.
 func OpenGroupDestination(t Files, at string, members []wire.TreeMember) (*Destination, error) {
@@ -122,7 +117,7 @@ func (s *Sender) group(g *group) error {
 
 		src, err := g.open(string(m.Path))
 		if err != nil {
-			err = s.skip(string(m.Path), err)
+			err = s.refuse(m, err)
 		} else {
 			err = s.member(d, string(m.Name), src)
 		}
@@ -134,8 +129,24 @@ func (s *Sender) group(g *group) error {
 	return s.put(&leaving{d.use()})
 }
 
+// refuse queues the report that a member cannot be opened.
+func (s *Sender) refuse(m wire.TreeMember, reason error) error {
+	return s.put(inTurn(func() error {
+		if err := s.passTurn(""); err != nil {
+			return err
+		}
+		s.o.Member.report(string(m.Name), MemberRefused)
+		return s.skip(string(m.Path), reason)
+	}))
+}
+
 // member sends one member, and takes ownership of its source.
 func (s *Sender) member(d *outDir, name string, src *Source) error {
+	if err := s.put(inTurn(func() error { return s.passTurn(name) })); err != nil {
+		src.Close()
+		return err
+	}
+
 	switch kindOf(src.st) {
 	case unix.S_IFLNK:
 		link := symlinkFrame{dir: d.id, mtime: mtimeOf(src.st), name: name, target: src.link}

@@ -43,6 +43,8 @@ func TestGroupAcceptsOnlyRequestedEntries(t *testing.T) {
 		{"query", appendRaw(group(), Query, queryFrame{dir: 1, name: "other"}.payload(nil)), true},
 		{"directory without -r", group().dir(2, 1, "0"), false},
 		{"link without -r", group().link(1, "0", "x"), false},
+		{"turn", appendRaw(group(), Turn, []byte("other")), true},
+		{"more turns than members", appendRaw(appendRaw(group(), Turn, nil), Turn, nil), true},
 		{"second group", group().dir(2, 0, ""), true},
 	} {
 		t.Run(c.name, func(t *testing.T) {

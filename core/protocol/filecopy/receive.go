@@ -53,6 +53,7 @@ type ReceiveOptions struct {
 	// WantsLanes is called once, when the sender announces the first file that is large enough to
 	// be copied faster over additional connections (see AddLane).
 	WantsLanes func()
+	Member     MemberFunc
 }
 
 // Receiver receives one copy.
@@ -77,8 +78,9 @@ type Receiver struct {
 	written fileSystems     // the file systems to flush at the end
 	names   *caseGuard
 
-	placing   sync.WaitGroup // counts the batches that the writers have not finished
-	lastSmall chan struct{}  // smallJob.done of the previous member, or nil if that was not a small file
+	placing   sync.WaitGroup // counts the unfinished batches, and the turns that wait for them
+	lastSmall chan struct{}  // closed when the previous member is finished, or nil if that was not a small file
+	turns     int            // number of Turn frames so far
 
 	mu       sync.Mutex
 	settled  *sync.Cond // broadcast when any count below decreases, or when the copy fails
@@ -97,6 +99,9 @@ type Receiver struct {
 	pending  int   // number of small files and directories that are not finished
 	writing  int   // number of blocks that are being written, from all lanes
 	acked    time.Time
+
+	current       string           // the member whose turn it is, or ""
+	earlyFailures map[string]error // see failInTurn
 }
 
 // NewReceiver returns a Receiver for the sender at the other end of the connection. The copy ends
@@ -112,6 +117,7 @@ func NewReceiver(ctx context.Context, conn net.Conn, dst *Destination, o Receive
 	r.own.paths = map[string]bool{".": true}
 	r.own.held = map[string]*os.File{}
 	r.unwritten = unwrittenBytes
+	r.earlyFailures = map[string]error{}
 	r.names = newCaseGuard()
 	r.dirs[0] = &inDir{fd: dst.dir, path: dst.path, kept: true, ownPath: ".", holdsSources: true}
 	return r
@@ -284,6 +290,7 @@ func (r *Receiver) receive() error {
 
 		if t == Over {
 			r.placeBatch()
+			r.placing.Wait()
 			return r.finishAndFlush()
 		}
 
@@ -363,6 +370,8 @@ func (r *Receiver) handle(t Type, p []byte) error {
 		return r.ask(p)
 	case Query, Sampled:
 		return r.query(t, p)
+	case Turn:
+		return r.turn(string(p))
 	case Same:
 		return r.same(p)
 	case Keep, Hole:

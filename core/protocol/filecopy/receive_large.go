@@ -91,7 +91,7 @@ func (r *Receiver) large(p []byte) error {
 		if err := r.verdict(f.id, Refused, 0); err != nil {
 			return err
 		}
-		return r.fail(pathOf(d, name), r.suggestInPlace(d, name, err))
+		return r.failInTurn(d, name, r.suggestInPlace(d, name, err))
 	}
 
 	r.mu.Lock()
@@ -473,6 +473,9 @@ func (r *Receiver) settle(f *inFile) error {
 	if wire.DiskFull(err) { // before the next member can take its turn
 		r.giveUp(refusal(err, pathOf(f.dir, f.to)))
 	}
+	if err != nil {
+		err = r.fail(pathOf(f.dir, f.to), err)
+	}
 
 	if !f.dropped || (f.inPlace && f.written > 0) {
 		r.wrote(f.dir, f.to)
@@ -480,7 +483,7 @@ func (r *Receiver) settle(f *inFile) error {
 
 	r.mu.Lock()
 	delete(r.files, f.id)
-	if err == nil && !f.dropped {
+	if !f.dropped {
 		r.result.Files++
 		r.result.Bytes += f.size
 		r.result.Kept += f.kept
@@ -490,9 +493,7 @@ func (r *Receiver) settle(f *inFile) error {
 	ready := r.leaves(d)
 	r.mu.Unlock()
 	if err != nil {
-		if err := r.fail(pathOf(d, f.to), err); err != nil {
-			return err
-		}
+		return err
 	}
 
 	if ready {

@@ -52,6 +52,7 @@ type SendOptions struct {
 	// WantsLanes is called once, when Run announces the first file that is large enough to be
 	// copied faster over additional connections (see AddLane).
 	WantsLanes func()
+	Member     MemberFunc
 }
 
 // Sender sends one copy.
@@ -71,11 +72,13 @@ type Sender struct {
 	awaiting atomic.Bool    // Run is waiting for the answer to a query
 	lastDir  uint32         // the highest directory number so far
 	lastFile uint32
-	wanted   bool // WantsLanes was called
+	wanted   bool   // WantsLanes was called
+	current  string // the member that Run is sending, or ""
 
 	mu     sync.Mutex
 	lanes  []*lane             // the first one is the main lane
 	open   map[uint32]*outFile // announced large files, by number
+	turns  []outTurn           // unanswered, in order
 	result *Result             // nil until the receiver has sent its result
 }
 
@@ -272,6 +275,8 @@ func (s *Sender) hear(t Type, p []byte) error {
 		return nil
 	case Hash:
 		return s.takeHash(p)
+	case Taken:
+		return s.taken()
 	case Trouble:
 		var problem Problem
 		if len(p) > maxDoc || json.Unmarshal(p, &problem) != nil {
@@ -301,6 +306,10 @@ func (s *Sender) tell(p Problem) {
 
 // skip reports to both sides that the file or directory at path is not sent, and why.
 func (s *Sender) skip(path string, err error) error {
+	if err := s.awaitTaken(); err != nil {
+		return err
+	}
+
 	p := problem(path, err)
 	s.tell(p)
 	return s.main.put(func(b []byte) []byte { return appendJSON(b, Trouble, p) })
@@ -491,7 +500,7 @@ func (s *Sender) announce(o *outFile, st *unix.Stat_t) error {
 	o.haveAll = make(chan struct{}, 1)
 	if err := o.describe(st); err != nil {
 		o.release()
-		return s.skip(o.path, err)
+		return s.put(inTurn(func() error { return s.skip(o.path, err) }))
 	}
 
 	select {

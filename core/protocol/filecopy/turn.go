@@ -8,6 +8,92 @@ import (
 // A member of a group appears only after all earlier members have arrived or been reported as failed, so a marker or link can
 // follow its data. The sender finishes the members in order, and the receiver waits for its writers between them. Consecutive
 // small members are written concurrently, and only their renames wait.
+//
+// The sender starts each member with a Turn frame, which the receiver answers once the previous member is finished. Both sides
+// thus know how far an interrupted copy got. The sender waits for the answer only before it reports a problem, so that problems
+// are in the members' order too.
+
+// MemberState says how far a member has got.
+type MemberState int
+
+// The states of a member. The last member stays in MemberBegun, and the result of Run applies to it.
+const (
+	MemberBegun    MemberState = iota
+	MemberFinished             // it has arrived, except for any reported problems
+	MemberRefused              // the sender cannot open it, so it never begins; only the sender reports this
+)
+
+// MemberFunc is called with each new state of a group's members. It can be nil. Several goroutines call it.
+type MemberFunc func(name string, state MemberState)
+
+func (f MemberFunc) report(name string, state MemberState) {
+	if f != nil && name != "" {
+		f(name, state)
+	}
+}
+
+// turn handles a Turn frame.
+func (r *Receiver) turn(name string) error {
+	r.turns++
+	if r.turns > len(r.dst.members) || (name != "" && !r.dst.members[name]) {
+		return malformed("unexpected turn of %q", name)
+	}
+
+	if r.lastSmall == nil {
+		if err := r.awaitMembers(); err != nil {
+			return err
+		}
+		return r.takeTurn(name)
+	}
+
+	previous, done := r.lastSmall, make(chan struct{})
+	r.lastSmall = done
+	r.placing.Add(1)
+	r.wg.Go(func() {
+		defer r.placing.Done()
+		defer close(done)
+
+		if r.awaitSmall(previous) != nil {
+			return
+		}
+		if err := r.takeTurn(name); err != nil {
+			r.lost(err)
+		}
+	})
+	return nil
+}
+
+// takeTurn moves on from a finished member to the named one.
+func (r *Receiver) takeTurn(name string) error {
+	r.mu.Lock()
+	previous, failure := r.current, r.earlyFailures[name]
+	r.current = name
+	r.mu.Unlock()
+
+	r.o.Member.report(previous, MemberFinished)
+	r.o.Member.report(name, MemberBegun)
+
+	err := r.main.put(func(b []byte) []byte { return appendRaw(b, Taken, nil) })
+	if err != nil || failure == nil {
+		return err
+	}
+	return r.fail(r.dst.MemberPath(name), failure)
+}
+
+// failInTurn is like fail, but postpones the report for a member that was announced before its turn.
+func (r *Receiver) failInTurn(d *inDir, name string, err error) error {
+	r.mu.Lock()
+	isEarly := d.isGroup() && name != r.current
+	if isEarly {
+		r.earlyFailures[name] = err
+	}
+	r.mu.Unlock()
+
+	if isEarly {
+		return nil
+	}
+	return r.fail(pathOf(d, name), err)
+}
 
 // errAbandoned means that an earlier member has ended the copy.
 var errAbandoned = errors.New("the copy has failed")
@@ -17,6 +103,11 @@ func (r *Receiver) awaitTurn(d *inDir) error {
 	if !d.isGroup() {
 		return nil
 	}
+	return r.awaitMembers()
+}
+
+// awaitMembers waits for all members that the sender has finished.
+func (r *Receiver) awaitMembers() error {
 	r.lastSmall = nil
 	r.placeBatch()
 	r.placing.Wait()
@@ -85,4 +176,59 @@ func (s *Sender) drain() error {
 	case <-s.ctx.Done():
 	}
 	return context.Cause(s.ctx)
+}
+
+// outTurn is a Turn frame that awaits its answer.
+type outTurn struct {
+	previous string
+	taken    chan struct{}
+}
+
+// passTurn ends the current member, and begins the named one, if any. Only items call it.
+func (s *Sender) passTurn(name string) error {
+	if name == s.current { // consecutive refusals share one round trip
+		return nil
+	}
+
+	s.mu.Lock()
+	s.turns = append(s.turns, outTurn{s.current, make(chan struct{})})
+	s.mu.Unlock()
+
+	s.current = name
+	s.o.Member.report(name, MemberBegun)
+	return s.main.gather(func(b []byte) []byte { return appendRaw(b, Turn, []byte(name)) })
+}
+
+// taken handles a Taken frame.
+func (s *Sender) taken() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if len(s.turns) == 0 {
+		return malformed("the receiver confirmed a member that was not sent")
+	}
+
+	s.o.Member.report(s.turns[0].previous, MemberFinished)
+	close(s.turns[0].taken)
+	s.turns = s.turns[1:]
+	return nil
+}
+
+// awaitTaken waits until the receiver has finished all members before the current one.
+func (s *Sender) awaitTaken() error {
+	s.mu.Lock()
+	turns := s.turns
+	s.mu.Unlock()
+
+	if len(turns) == 0 {
+		return nil
+	}
+
+	s.main.flush()
+	select {
+	case <-turns[len(turns)-1].taken:
+		return nil
+	case <-s.ctx.Done():
+		return context.Cause(s.ctx)
+	}
 }

@@ -1,0 +1,48 @@
+package api
+
+import (
+	"bytes"
+	"encoding/json"
+	"maps"
+	"os"
+	"testing"
+
+	"fleet.example/fleet/agentd/activitylog"
+	"fleet.example/fleet/core/protocol/filecopy"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+func TestInterruptedGroupRecordsEachMembersResult(t *testing.T) {
+	group := &wire.TreeGroup{}
+	for _, name := range []wire.Bytes{"arrived", "missing", "interrupted", "unsent"} {
+		group.Members = append(group.Members, wire.TreeMember{Name: name, Path: "/" + name})
+	}
+
+	log := &activitylog.Record{Path: t.TempDir() + "/activity"}
+	record := recordCopy(t.Context(), log, wire.TreeRequest{Op: wire.TreeSend, Group: group}, nil)
+	record.update("arrived", filecopy.MemberBegun)
+	record.update("missing", filecopy.MemberRefused)
+	record.update("interrupted", filecopy.MemberBegun)
+	record.update("arrived", filecopy.MemberFinished)
+	record.end(false)
+
+	lines, err := os.ReadFile(log.Path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	paths, got := map[string]string{}, map[string]string{}
+	for line := range bytes.Lines(lines) {
+		var a wire.Activity
+		if err := json.Unmarshal(line, &a); err != nil {
+			t.Fatal(err)
+		}
+		if a.Argv != nil {
+			paths[a.ID] = a.Argv[1]
+		}
+		got[paths[a.ID]] += a.Result
+	}
+
+	if want := map[string]string{"/arrived": "ok", "/missing": "failed", "/interrupted": "failed"}; !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}

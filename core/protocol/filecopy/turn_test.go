@@ -1,0 +1,126 @@
+package filecopy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// groupOf opens both ends of a group. See createMember for the kinds; after "blocked-", a directory is in the member's way.
+func groupOf(t *testing.T, kinds string) (*Source, *Destination) {
+	t.Helper()
+	from, to := t.TempDir(), t.TempDir()
+	members := numberedMembers(len(strings.Fields(kinds)))
+	for i, kind := range strings.Fields(kinds) {
+		kind, isBlocked := strings.CutPrefix(kind, "blocked-")
+		members[i].Path = wire.Bytes(fmt.Sprint(from, "/", i))
+		createMember(t, string(members[i].Path), kind)
+		if isBlocked {
+			writeDated(t, fmt.Sprint(to, "/", i, "/file"))
+		}
+	}
+
+	src, err := OpenGroup(members, func(path string) (*Source, error) { return OpenSource(Local{}, path, true) })
+	if err != nil {
+		t.Fatal(err)
+	}
+	dst := groupDestination(t, to, len(members))
+	t.Cleanup(func() { dst.Close() })
+	return src, dst
+}
+
+func runBoth(s *Sender, r *Receiver) error {
+	var sent error
+	var wg sync.WaitGroup
+	wg.Go(func() { _, sent = s.Run() })
+	_, received := r.Run()
+	wg.Wait()
+	return errors.Join(sent, received)
+}
+
+// memberLog collects what one side reports.
+type memberLog struct {
+	mu       sync.Mutex
+	problems []string
+	states   [MemberRefused + 1]string // the names that have reached each state
+}
+
+func (l *memberLog) trouble(p Problem) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.problems = append(l.problems, path.Base(string(p.Path)))
+}
+
+func (l *memberLog) member(name string, state MemberState) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.states[state] += name
+}
+
+func TestProblemsAreInOrderOfMembers(t *testing.T) {
+	src, dst := groupOf(t, "missing blocked-small missing missing small blocked-small blocked-large missing blocked-small blocked-large")
+	var sender, receiver memberLog
+	x, y := pair(t)
+	err := runBoth(NewSender(t.Context(), x, src, SendOptions{Trouble: sender.trouble}),
+		NewReceiver(t.Context(), y, dst, ReceiveOptions{Trouble: receiver.trouble}))
+
+	want := strings.Fields("0 1 2 3 5 6 7 8 9")
+	if err != nil || !slices.Equal(sender.problems, want) || !slices.Equal(receiver.problems, want) {
+		t.Errorf("got %v from the sender, %v from the receiver and the error %v; want %v", sender.problems, receiver.problems, err, want)
+	}
+}
+
+// stuckConn stops reading after a number of bytes, until the context ends.
+type stuckConn struct {
+	net.Conn
+	ctx  context.Context
+	left int
+}
+
+func (c *stuckConn) Read(p []byte) (int, error) {
+	if c.left <= 0 {
+		<-c.ctx.Done()
+	}
+	n, err := c.Conn.Read(p)
+	c.left -= n
+	return n, err
+}
+
+func TestInterruptedGroupReportsHowFarItGot(t *testing.T) {
+	src, dst := groupOf(t, "small missing tree link large small large")
+	if err := os.WriteFile(string(src.group.members[4].Path), make([]byte, 6*laneBuffer), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+
+	var sender, receiver memberLog
+	interruptAfterLink := func(name string, state MemberState) {
+		sender.member(name, state)
+		if name == "3" && state == MemberFinished {
+			interrupt()
+		}
+	}
+
+	x, y := net.Pipe()
+	err := runBoth(NewSender(ctx, x, src, SendOptions{Member: interruptAfterLink}),
+		NewReceiver(ctx, &stuckConn{y, ctx, BlockSize}, dst, ReceiveOptions{Recursive: true, Member: receiver.member}))
+
+	want := [...]string{MemberBegun: "0234", MemberFinished: "023", MemberRefused: "1"}
+	if err == nil || sender.states != want {
+		t.Errorf("sender: got %q and the error %v, want %q and an error", sender.states, err, want)
+	}
+	want[MemberRefused] = ""
+	if receiver.states != want {
+		t.Errorf("receiver: got %q, want %q", receiver.states, want)
+	}
+}
