@@ -79,6 +79,9 @@ func pass(from, to *lane, look func(Type, []byte) error) error {
 			continue
 		}
 
+		if t == Turn {
+			to.turns.Add(1)
+		}
 		if err := to.put(func(b []byte) []byte { return appendRaw(b, t, p) }); err != nil {
 			return err
 		}

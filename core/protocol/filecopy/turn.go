@@ -3,6 +3,7 @@ package filecopy
 import (
 	"context"
 	"errors"
+	"time"
 )
 
 // A member of a group appears only after all earlier members have arrived or been reported as failed, so a marker or link can
@@ -195,6 +196,7 @@ func (s *Sender) passTurn(name string) error {
 	s.mu.Unlock()
 
 	s.current = name
+	s.main.turns.Add(1)
 	s.o.Member.report(name, MemberBegun)
 	return s.main.gather(func(b []byte) []byte { return appendRaw(b, Turn, []byte(name)) })
 }
@@ -230,5 +232,24 @@ func (s *Sender) awaitTaken() error {
 		return nil
 	case <-s.ctx.Done():
 		return context.Cause(s.ctx)
+	}
+}
+
+// allowForFlush is called for each incoming frame. A receiver reads nothing while it flushes a member, which can take minutes.
+// Until it answers the next Turn, its keepalives therefore restart the write timeout.
+func (l *lane) allowForFlush(t Type) {
+	if t == Taken {
+		l.turns.Add(-1)
+	}
+	if t != Noop || l.turns.Load() <= 0 {
+		return
+	}
+
+	l.conn.SetWriteDeadline(time.Now().Add(2 * stallTimeout))
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.window != nil {
+		l.window.advancedAt = time.Now()
 	}
 }

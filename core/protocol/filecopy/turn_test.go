@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -122,5 +124,36 @@ func TestInterruptedGroupReportsHowFarItGot(t *testing.T) {
 	want[MemberRefused] = ""
 	if receiver.states != want {
 		t.Errorf("receiver: got %q, want %q", receiver.states, want)
+	}
+}
+
+func TestNextMemberWaitsForSlowFlush(t *testing.T) {
+	for _, c := range []struct {
+		name            string
+		yields, relayed bool
+	}{
+		{name: "direct"},
+		{name: "yielding", yields: true},
+		{name: "relayed", relayed: true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			src, dst := groupOf(t, "large large")
+			ctx, cancel := context.WithTimeout(t.Context(), 20*stallTimeout)
+			defer cancel()
+
+			x, y := net.Pipe()
+			if c.relayed {
+				to, receiver := net.Pipe()
+				go Relay(ctx, y, to, RelayOptions{Pacing: NewPacing(c.yields)})
+				y = receiver
+			}
+
+			flushSlowly := func(string) { time.Sleep(5 * stallTimeout) }
+			err := runBoth(NewSender(ctx, x, src, SendOptions{Pacing: NewPacing(c.yields)}),
+				NewReceiver(ctx, y, dst, ReceiveOptions{Pacing: NewPacing(c.yields), Written: flushSlowly}))
+			if err != nil {
+				t.Errorf("%s: got %v", c.name, err)
+			}
+		})
 	}
 }
