@@ -40,6 +40,16 @@ func (q *AgentQueues) of(socket string) *agentQueue {
 type agentQueue struct {
 	signing  atomic.Int32              // signatures that have no response yet
 	advanced atomic.Pointer[time.Time] // when the last one succeeded
+	refused  atomic.Pointer[time.Time] // when the last one failed
+}
+
+// isBusy reports whether the ssh-agent is signing, or has had no time to serve the requests behind a refused signature.
+func (q *agentQueue) isBusy() bool {
+	if q.signing.Load() > 0 {
+		return true
+	}
+	last := q.refused.Load()
+	return last != nil && time.Since(*last) < queueCheckEvery
 }
 
 func (q *agentQueue) advance() { q.advanced.Store(new(time.Now())) }
@@ -52,7 +62,7 @@ type agentWaiter struct {
 
 // ask runs a request that needs no touch.
 func (w *agentWaiter) ask(conn io.Closer, request func()) error {
-	return w.await(conn, agentTimeout, request, func() bool { return w.queue.signing.Load() > 0 })
+	return w.await(conn, agentTimeout, request, w.queue.isBusy)
 }
 
 // sign runs a request for a signature. Other open signatures do not extend its limit, or they would wait for each other.
@@ -66,6 +76,8 @@ func (w *agentWaiter) sign(conn io.Closer, request func() error) error {
 	}
 	if err == nil {
 		w.queue.advance()
+	} else {
+		w.queue.refused.Store(new(time.Now()))
 	}
 	return err
 }

@@ -87,3 +87,21 @@ func TestWaitBehindOwnSignaturesDoesNotCount(t *testing.T) { // R32
 		})
 	}
 }
+
+func TestRequestBehindRefusedSignatureIsServed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		queue := new(agentQueue)
+		conn := slowAgentConn{make(chan struct{}, 1), make(chan struct{})}
+		first, second := agentWaiter{queue: queue}, agentWaiter{queue: queue}
+
+		go first.sign(conn, func() error {
+			conn.request(2*agentTimeout - time.Millisecond)() // ends just before the second login checks its limit
+			return errors.New("no touch")
+		})
+		synctest.Wait()
+
+		if err := second.ask(conn, conn.request(queueCheckEvery/2)); err != nil {
+			t.Errorf("got %v, want a response", err)
+		}
+	})
+}
