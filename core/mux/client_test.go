@@ -29,3 +29,20 @@ func TestFrozenServerIsReported(t *testing.T) {
 		t.Errorf(`Call: got %v, want an error with hint containing "--no-mux"`, err)
 	}
 }
+
+func TestBannerGoesToItsOwnRequest(t *testing.T) {
+	client, server := net.Pipe()
+	defer client.Close()
+	go func() {
+		defer server.Close()
+		ReadMessage(server, new(Hello))
+		WriteMessage(server, Answer{Said: []byte("banner")})
+		WriteMessage(server, Answer{})
+	}()
+
+	var first, own strings.Builder // the first machine has opened the mux
+	_, err := (&Server{stderr: &first}).exchange(client, Hello{Stderr: &own}, nil)
+	if err != nil || own.String() != "banner" || first.Len() > 0 {
+		t.Errorf("got %q, and %q for the first machine (%v); want the banner only for this one", &own, &first, err)
+	}
+}
