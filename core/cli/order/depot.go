@@ -25,8 +25,9 @@ type outputReader struct {
 
 func (r outputReader) outputs(finder *batch.Finder) follow.Outputs {
 	links := follow.NewLinks(r.via)
+	links.Depot = follow.NewDepot(r.depot, finder)
 	links.OnlyWay = r.depot == nil
-	return follow.Outputs{Plane: finder.Results, Links: links, Depot: follow.NewDepot(r.depot, finder)}
+	return follow.Outputs{Plane: finder.Results, Links: links, Depot: links.Depot}
 }
 
 // withDepot prints the output of one order over SSH or from the depot. It reports whether that settles the matter.

@@ -71,14 +71,20 @@ func (r Resolver) ask(ctx context.Context, host string, f Flags, show bool) (*an
 
 	args = append(append(append(args, f.Args()...), "--"), host)
 	run := r.run
-	switch {
-	case IsOptional(ctx) && seen.mayRunPrograms():
-		run = r.runOptional
-	case r.Terminal != nil && seen.mayRunPrograms():
+	if r.Terminal != nil && seen.mayRunPrograms() {
 		run = r.runAttended
 	}
 
-	text, words, err := run(ctx, program, args, host)
+	whileNeeded, stop := ctx, func() {}
+	if seen.mayRunPrograms() {
+		whileNeeded, stop = untilNotNeeded(ctx)
+	}
+
+	text, words, err := run(whileNeeded, program, args, host)
+	stop()
+	if err != nil && isAbandoned(whileNeeded) {
+		return nil, ErrNotNeeded
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -215,8 +221,18 @@ func (r Resolver) runAttended(ctx context.Context, program string, args []string
 // runUnattended uses a separate process group, so that fleet can kill ssh together with any Match exec programs.
 func runUnattended(cmd *exec.Cmd, _ *limited) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.Cancel = func() error { return killGroup(cmd) }
 	return cmd.Run()
+}
+
+// stopSSH ends an ssh whose context is done.
+func stopSSH(ctx context.Context, cmd *exec.Cmd) error {
+	switch hasOwnGroup := cmd.SysProcAttr != nil; {
+	case isAbandoned(ctx):
+		return terminateTree(cmd.Process.Pid)
+	case hasOwnGroup:
+		return killGroup(cmd)
+	}
+	return cmd.Process.Kill()
 }
 
 func killGroup(cmd *exec.Cmd) error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
@@ -241,6 +257,7 @@ func (q query) run(ctx context.Context, limit time.Duration, run runner) (out, w
 	if q.person != nil {
 		cmd.Env, cmd.Dir = q.person.Environ, q.person.Dir
 	}
+	cmd.Cancel = func() error { return stopSSH(ctx, cmd) }
 	cmd.WaitDelay = time.Second
 	stdout, stderr := &limited{left: maxAnswer, full: cancel}, &limited{left: maxAnswer}
 	cmd.Stdout, cmd.Stderr = stdout, stderr

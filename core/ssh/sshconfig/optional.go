@@ -3,92 +3,92 @@ package sshconfig
 import (
 	"context"
 	"errors"
-	"fmt"
+	"io"
+	"os"
 	"os/exec"
 	"sync"
-	"sync/atomic"
-	"time"
+
+	"golang.org/x/sys/unix"
 )
 
-// ErrGaveUp means that a connection failed only because it was optional. No login was attempted.
-var ErrGaveUp = errors.New("gave up on Match exec")
+// ErrNotNeeded means that a Match exec program was stopped, because the command got its result without the connection.
+var ErrNotNeeded = errors.New("stopped waiting for Match exec")
 
 type optionalKey struct{}
 
-// Optional returns a context for a connection that the command can do without. Its Match exec programs do not get the
-// user's terminal, and are killed after resolveWithin.
-func Optional(ctx context.Context, resolveWithin time.Duration) context.Context {
-	return context.WithValue(ctx, optionalKey{}, resolveWithin)
+// Optional returns a context for a connection that the command may be able to do without. Its Match exec programs run as
+// usual, alongside awaitResult, and are stopped if that returns true. awaitResult must return when its context ends.
+func Optional(ctx context.Context, awaitResult func(context.Context) bool) context.Context {
+	return context.WithValue(ctx, optionalKey{}, awaitResult)
 }
 
 // IsOptional reports whether ctx comes from Optional.
 func IsOptional(ctx context.Context) bool { return ctx.Value(optionalKey{}) != nil }
 
-// runOptional is like run, for a context from Optional.
-func (r Resolver) runOptional(ctx context.Context, program string, args []string, host string) (out, words string, err error) {
-	q := query{r.Person, program, args, host}
-	limit := ctx.Value(optionalKey{}).(time.Duration)
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-
-	if r.Terminal != nil && r.Terminal() != nil {
-		out, words, err = r.Terminal().optional.run(ctx, q, limit, runHidden) // the user must not see a prompt that nobody reads
-	} else {
-		out, words, err = q.run(ctx, limit, runUnattended)
+// untilNotNeeded returns a context that ends when an optional connection becomes unnecessary. The caller must call stop.
+func untilNotNeeded(ctx context.Context) (_ context.Context, stop func()) {
+	awaitResult, ok := ctx.Value(optionalKey{}).(func(context.Context) bool)
+	if !ok {
+		return ctx, func() {}
 	}
 
-	if wasCutShort(ctx, err) {
-		err = fmt.Errorf("%w: %w", ErrGaveUp, err)
-	}
-	return out, words, err
-}
-
-func wasCutShort(ctx context.Context, err error) bool {
-	return err != nil && (ctx.Err() != nil || errors.Is(err, errAsks))
-}
-
-// optionalGate gives a command's first optional query a head start, so that one sign-on serves all hosts.
-type optionalGate struct {
-	begun      atomic.Bool
-	once       sync.Once
-	opened     chan struct{}
-	unanswered bool // the first program asked something, and was killed; set before opened is closed
-}
-
-func (g *optionalGate) open(unanswered bool) {
-	g.once.Do(func() {
-		g.unanswered = unanswered
-		close(g.opened)
+	ctx, cancel := context.WithCancelCause(ctx)
+	var waiter sync.WaitGroup
+	waiter.Go(func() {
+		if awaitResult(ctx) {
+			cancel(ErrNotNeeded)
+		}
 	})
+
+	return ctx, func() {
+		cancel(nil)
+		waiter.Wait()
+	}
 }
 
-func (g *optionalGate) run(ctx context.Context, q query, limit time.Duration, run runner) (out, words string, err error) {
-	if g.begun.CompareAndSwap(false, true) {
-		out, words, err = q.run(ctx, limit, g.withHeadStart(run))
-		g.open(wasCutShort(ctx, err))
-		return out, words, err
-	}
+func isAbandoned(ctx context.Context) bool { return errors.Is(context.Cause(ctx), ErrNotNeeded) }
 
-	select {
-	case <-g.opened:
-	case <-ctx.Done():
-		return "", "", ctx.Err()
+// terminateTree sends SIGTERM to a process and its descendants, which may share fleet's process group. It spares those
+// that have started their own session, such as a browser.
+func terminateTree(pid int) error {
+	session, _ := unix.Getsid(pid)
+	children := childrenOf(pid) // first, because they get a new parent when this one exits
+	err := unix.Kill(pid, unix.SIGTERM)
+
+	for _, child := range children {
+		if its, err := unix.Getsid(child); err == nil && its == session {
+			terminateTree(child)
+		}
 	}
-	if g.unanswered {
-		return "", "", errAsks
-	}
-	return q.run(ctx, limit, run)
+	return err
 }
 
-// withHeadStart opens the gate early, unless the program has printed a URL or a prompt.
-func (g *optionalGate) withHeadStart(run runner) runner {
-	return func(cmd *exec.Cmd, stderr *limited) error {
-		timer := time.AfterFunc(headStart, func() {
-			if !looksLikeQuestion(programOutput(stderr.String())) {
-				g.open(false)
-			}
-		})
-		defer timer.Stop()
-		return run(cmd, stderr)
+// saveModes returns a function that cleans up the terminal after cmd was cancelled. If a program had changed the modes,
+// it restores them and discards pending input, so that half a password does not reach the shell.
+func saveModes(terminal io.Writer, cmd *exec.Cmd) (restore func()) {
+	tty, ok := terminal.(*os.File)
+	if !ok {
+		return func() {}
+	}
+	fd := int(tty.Fd())
+	saved, err := unix.IoctlGetTermios(fd, getModes)
+	if err != nil {
+		return func() {}
+	}
+
+	changed := false
+	cancel := cmd.Cancel
+	cmd.Cancel = func() error { // look before the signal, because a program may restore the modes but leave the input
+		now, err := unix.IoctlGetTermios(fd, getModes)
+		changed = err == nil && *now != *saved
+		return cancel()
+	}
+
+	return func() {
+		foreground, err := unix.IoctlGetInt(fd, unix.TIOCGPGRP)
+		inBackground := err == nil && foreground != unix.Getpgrp() // the modes are then the shell's
+		if changed && !inBackground {
+			unix.IoctlSetTermios(fd, flushAndSetModes, saved)
+		}
 	}
 }

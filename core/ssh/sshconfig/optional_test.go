@@ -1,54 +1,55 @@
 package sshconfig
 
 import (
+	"bufio"
 	"context"
+	"errors"
 	"io"
-	"os/exec"
-	"sync"
+	"os"
 	"testing"
-	"testing/synctest"
-	"time"
+
+	"github.com/creack/pty"
+	"golang.org/x/sys/unix"
 )
 
-func TestFirstOptionalQueryHasHeadStart(t *testing.T) {
-	const url = "visit https://login.invalid\n"
-	for _, tt := range []struct {
-		name, prints string
-		takes        time.Duration
-		wantSecondAt time.Duration // 0 for never
-	}{
-		{"sign-on", url, 10 * time.Second, 10 * time.Second},
-		{"unanswered sign-on", url, time.Minute, 0},
-		{"one host's probe hangs", "", time.Minute, headStart},
-		{"quick program", "", time.Millisecond, time.Millisecond},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				gate := &NewTerminal(io.Discard, nil).optional
-				began := time.Now()
-				ctx, cancel := context.WithTimeout(t.Context(), askTimeout)
-				defer cancel()
+func TestAbandonedPromptLeavesNothingBehind(t *testing.T) {
+	needSSH(t)
+	t.Chdir(t.TempDir())
+	master, tty, err := pty.Open()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer master.Close()
+	defer tty.Close()
 
-				var first sync.WaitGroup
-				defer first.Wait()
-				first.Go(func() {
-					gate.run(ctx, query{}, askTimeout, func(_ *exec.Cmd, stderr *limited) error {
-						io.WriteString(stderr, tt.prints)
-						<-time.After(tt.takes)
-						return nil
-					})
-				})
-				synctest.Wait()
+	// The FIFO stays open for as long as the program lives.
+	unix.Mkfifo("alive", 0o600)
+	os.WriteFile("program", []byte(`exec 3>alive; stty -echo <$1; printf Password: >&2; sleep 60; echo survived >&3`), 0o600)
+	os.WriteFile("config", []byte("Match exec \"sh program "+tty.Name()+"\"\nUser matched\n"), 0o600)
+	lastWords := make(chan []byte, 1)
+	go func() {
+		text, _ := os.ReadFile("alive")
+		lastWords <- text
+	}()
 
-				var got time.Duration
-				gate.run(t.Context(), query{}, askTimeout, func(*exec.Cmd, *limited) error {
-					got = time.Since(began)
-					return nil
-				})
-				if got != tt.wantSecondAt {
-					t.Errorf("the second program started after %v, want %v", got, tt.wantSecondAt)
-				}
-			})
-		})
+	ctx := Optional(t.Context(), func(context.Context) bool {
+		if got, _ := bufio.NewReader(master).ReadString(':'); got != "Password:" {
+			t.Errorf("got %q, want the prompt", got)
+		}
+		go io.Copy(io.Discard, master) // this goroutine ends when the terminal is closed
+		return true
+	})
+
+	terminal := NewTerminal(tty, func(context.Context) (func(), error) { return func() {}, nil })
+	r := Resolver{Getenv: os.Getenv, Terminal: func() *Terminal { return terminal }}
+	if _, err := r.Resolve(ctx, "web", Flags{ConfigFile: "config"}); !errors.Is(err, ErrNotNeeded) {
+		t.Fatalf("got %v, want %v", err, ErrNotNeeded)
+	}
+
+	if got := <-lastWords; len(got) > 0 {
+		t.Error("the program outlived ssh")
+	}
+	if modes, err := unix.IoctlGetTermios(int(tty.Fd()), getModes); err != nil || modes.Lflag&unix.ECHO == 0 {
+		t.Errorf("got modes %+v (%v), want echo", modes, err)
 	}
 }

@@ -43,8 +43,6 @@ type Terminal struct {
 	slow      atomic.Bool   // see MayShowPrompt
 	others    chan struct{} // closed when the first ssh has ended, or has used its head start without asking
 	letOthers func()
-
-	optional optionalGate
 }
 
 // NewTerminal returns the Terminal of a command that runs in the foreground. hold keeps the command's other prompts
@@ -52,7 +50,6 @@ type Terminal struct {
 func NewTerminal(output io.Writer, hold func(context.Context) (release func(), err error)) *Terminal {
 	t := &Terminal{output: output, hold: hold, turn: make(chan struct{}, 1), others: make(chan struct{})}
 	t.letOthers = sync.OnceFunc(func() { close(t.others) })
-	t.optional.opened = make(chan struct{})
 	return t
 }
 
@@ -122,6 +119,7 @@ func (t *Terminal) runVisible(ctx context.Context, cmd *exec.Cmd, stderr *limite
 		fmt.Fprintf(t.output, "fleet: still waiting for ssh -G %s, which runs your Match exec programs\n", printable.Line(host))
 	})
 
+	restoreModes := saveModes(t.output, cmd)
 	defer t.slow.Store(false)
 	err := watch(cmd, func(running time.Duration) {
 		t.slow.Store(running >= headStart)
@@ -147,6 +145,13 @@ func (t *Terminal) runVisible(ctx context.Context, cmd *exec.Cmd, stderr *limite
 		show()
 	}
 
+	if err != nil && isAbandoned(ctx) {
+		restoreModes()
+		if t.slow.Load() { // the cursor may be behind a prompt
+			fmt.Fprintf(t.output, "\nfleet: stopped Match exec for %s, because the result arrived without SSH\n", printable.Line(host))
+		}
+	}
+
 	return err
 }
 
@@ -164,7 +169,6 @@ func runHidden(cmd *exec.Cmd, stderr *limited) error {
 	cmd.Path = "/bin/sh"
 	cmd.Stdin = tty
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
-	cmd.Cancel = func() error { return killGroup(cmd) }
 
 	screen := &limited{left: maxAnswer}
 	go io.Copy(screen, master) // this goroutine ends when the terminal is closed

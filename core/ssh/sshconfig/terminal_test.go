@@ -53,19 +53,6 @@ func TestMatchExecOfManyHostsAtTerminal(t *testing.T) {
 	}
 }
 
-func TestOptionalConnectionDoesNotWaitAtTerminal(t *testing.T) {
-	needSSH(t)
-	t.Chdir(t.TempDir())
-	os.WriteFile("config", []byte("Match exec \"sleep 60\"\nUser matched\n"), 0o600)
-
-	terminal := NewTerminal(t.Output(), func(context.Context) (func(), error) { return func() {}, nil })
-	r := Resolver{Getenv: os.Getenv, Terminal: func() *Terminal { return terminal }}
-	_, err := r.Resolve(Optional(t.Context(), 100*time.Millisecond), "web", Flags{ConfigFile: "config"})
-	if want := "did not finish within 100ms"; !errors.Is(err, ErrGaveUp) || !strings.Contains(err.Error(), want) {
-		t.Errorf("got %v, want %q", err, want)
-	}
-}
-
 func TestQuestionAtHiddenTerminalIsNoticed(t *testing.T) {
 	q := query{program: "/bin/sh", args: []string{"-c", "printf 'Code: ' >/dev/tty; read code </dev/tty"}}
 	if _, _, err := q.run(t.Context(), time.Minute, runHidden); !errors.Is(err, errAsks) {

@@ -111,6 +111,7 @@ func (o *Client) Follow(ctx context.Context, report *fanout.Report, name string,
 	}
 
 	links := follow.NewLinks(o.via)
+	links.Depot = uploaded
 	links.OnlyWay = uploaded == nil
 	if uploaded != nil {
 		links.NoUpload = uploaded.Skip

@@ -60,5 +60,5 @@ func (s *watching) awaitsCheckIn(m *watched) bool {
 	o := m.Order
 	canWake := s.Waker != nil && !m.deaf && s.Waker.Reaches(m.Machine)
 	isHeld := slices.ContainsFunc(o.WaitsFor, func(reason string) bool { return reason != wire.OrderWaitsCheck })
-	return o.State == wire.OrderWaiting && o.Download == nil && !m.started && !isHeld && !canWake
+	return o.State == wire.OrderWaiting && o.Download == nil && !m.started && !m.ended && !isHeld && !canWake
 }

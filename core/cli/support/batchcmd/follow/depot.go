@@ -15,6 +15,7 @@ import (
 	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/localstate"
@@ -163,9 +164,8 @@ func (d *download) get(ctx context.Context) ([]byte, error) {
 	return data, err
 }
 
-// print writes the output from out's offset on, until the command ends.
-func (d *Depot) print(ctx context.Context, out *outputWriter, id string) error {
-	one := out.one
+// print writes the output from an offset on, until the command ends.
+func (d *Depot) print(ctx context.Context, one *fanout.One, id string, at int64) error {
 	stream, err := d.begin(ctx, one.ID, id, depot.Output)
 	if err != nil {
 		return err
@@ -175,6 +175,7 @@ func (d *Depot) print(ctx context.Context, out *outputWriter, id string) error {
 		d.noted.Do(func() { one.Notef("fleet: %s; trying again", err) })
 	}
 
+	out := newOutputWriter(one, at)
 	for {
 		body, last, err := stream.read(ctx)
 		if errors.Is(err, ErrNotUploaded) && stream.next.Number > 0 {

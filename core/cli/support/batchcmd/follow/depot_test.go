@@ -91,7 +91,7 @@ func (s *shelf) print(from int64) (printed string, err error) {
 	var out strings.Builder
 	call := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(&out), Getenv: func(string) string { return "" }}
 	one := fanout.Alone(factory.CallOf(call), lookup.Machine{ID: "m"})
-	err = s.reader().print(s.t.Context(), newOutputWriter(one, from), "o")
+	err = s.reader().print(s.t.Context(), one, "o", from)
 	return out.String(), err
 }
 

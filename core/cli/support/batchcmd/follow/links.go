@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"fleet.example/fleet/core/client/agentclient"
@@ -14,7 +15,6 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/remote/reach"
-	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/sudo"
 )
@@ -33,9 +33,6 @@ const (
 	// onlyWayWithin replaces connectWithin if SSH is the only way to get the output. It allows for slow networks: a
 	// login over satellite takes six seconds.
 	onlyWayWithin = 20 * time.Second
-	// wakeResolveWithin limits Match exec programs before a pickup. It is longer than connectWithin, because the
-	// alternative is to wait for the machine's next check-in.
-	wakeResolveWithin = 20 * time.Second
 	// answerWithin limits a request to a connected agent. An agent answers a pickup within five seconds.
 	answerWithin = 8 * time.Second
 	// reconnectWithin is how long fleet tries to get the rest of the output after the connection is lost.
@@ -50,14 +47,16 @@ type Links struct {
 	// NoUpload holds the IDs of the machines that do not upload their output to the depot. It must be set before the
 	// first use.
 	NoUpload map[string]bool
+	// Depot, if set before the first use, ends the wait for a Match exec program once it has the order's result.
+	Depot *Depot
 
 	via        reach.Reach
 	connecting chan struct{} // limits the connections that are being opened
+	abandoned  atomic.Bool   // the depot was faster than a Match exec program
 
 	mu        sync.Mutex
 	unreached map[string]bool // the last attempt has failed
 	reached   map[string]bool // any attempt has succeeded
-	gaveUp    map[string]bool // an attempt has failed only because it was optional
 	// first is the first agent that was reached. It stays open so that a private mux, which serves only this command,
 	// keeps its connections between requests.
 	first *reach.Agent
@@ -65,13 +64,7 @@ type Links struct {
 
 // NewLinks returns a Links that connects with via.
 func NewLinks(via reach.Reach) *Links {
-	return &Links{
-		via:        via,
-		connecting: make(chan struct{}, fanout.DefaultParallel),
-		unreached:  map[string]bool{},
-		reached:    map[string]bool{},
-		gaveUp:     map[string]bool{},
-	}
+	return &Links{via: via, connecting: make(chan struct{}, fanout.DefaultParallel), unreached: map[string]bool{}, reached: map[string]bool{}}
 }
 
 // Close releases the connections. No other method may be running.
@@ -94,19 +87,6 @@ func (l *Links) hasReached(machine string) bool {
 	return l.reached[machine]
 }
 
-func (l *Links) gaveUpOn(machine string) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.gaveUp[machine]
-}
-
-// isStalled reports whether Match exec programs seem to hang for every machine.
-func (l *Links) isStalled() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return len(l.gaveUp) > 0 && l.first == nil
-}
-
 // connect returns the machine's agent, and the function that releases it.
 func (l *Links) connect(ctx context.Context, one *fanout.One) (agent *reach.Agent, release func(), err error) {
 	select {
@@ -116,21 +96,15 @@ func (l *Links) connect(ctx context.Context, one *fanout.One) (agent *reach.Agen
 		return nil, nil, ctx.Err()
 	}
 
-	if sshconfig.IsOptional(ctx) && l.isStalled() {
-		err = sshconfig.ErrGaveUp
-	} else if err = l.checkWorthTrying(one); err == nil {
+	if err = l.checkWorthTrying(one); err == nil {
 		agent, err = l.via.AgentOf(sudo.Quietly(ctx), one)
 	}
 	if err == nil {
-		err = awaitReady(ctx, agent, l.NeedsSSH(one.Machine))
+		err = awaitReady(ctx, agent, l.needsSSH(one))
 	}
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-
-	if errors.Is(err, sshconfig.ErrGaveUp) {
-		l.gaveUp[one.ID] = true
-	}
 
 	l.unreached[one.ID] = err != nil
 	l.reached[one.ID] = l.reached[one.ID] || err == nil
@@ -149,20 +123,12 @@ func (l *Links) connect(ctx context.Context, one *fanout.One) (agent *reach.Agen
 // login by another command ends this early.
 const refusalCountsFor = 24 * time.Hour
 
-// NeedsSSH implements Waker.
-func (l *Links) NeedsSSH(m lookup.Machine) bool { return l.OnlyWay || l.NoUpload[m.ID] }
-
-// unlessNeeded marks a connection as optional if a depot has the machine's output.
-func (l *Links) unlessNeeded(ctx context.Context, one *fanout.One, resolveWithin time.Duration) context.Context {
-	if l.NeedsSSH(one.Machine) {
-		return ctx
-	}
-	return sshconfig.Optional(ctx, resolveWithin)
-}
+// needsSSH reports whether no depot has the machine's output.
+func (l *Links) needsSSH(one *fanout.One) bool { return l.OnlyWay || l.NoUpload[one.ID] }
 
 // checkWorthTrying returns an error if SSH would probably refuse the login, and the order does not need SSH.
 func (l *Links) checkWorthTrying(one *fanout.One) error {
-	if one.Link == nil || (l.NeedsSSH(one.Machine) && !one.Link.Sudo()) { // each failed sudo can send mail to root
+	if one.Link == nil || (l.needsSSH(one) && !one.Link.Sudo()) { // each failed sudo can send mail to root
 		return nil
 	}
 
@@ -208,7 +174,7 @@ func awaitReady(ctx context.Context, agent *reach.Agent, isOnlyWay bool) error {
 // PickUp tells the machine's agent to ask the plane for orders now, and reports whether the order has started. An older
 // agent refuses the request.
 func (l *Links) PickUp(ctx context.Context, one *fanout.One, order string) (started bool, err error) {
-	agent, release, err := l.connect(l.unlessNeeded(ctx, one, wakeResolveWithin), one)
+	agent, release, err := l.connect(l.optional(ctx, one, order), one)
 	if err != nil {
 		return false, err
 	}
@@ -232,8 +198,8 @@ func (l *Links) Cancel(ctx context.Context, one *fanout.One, order string) error
 }
 
 // Unblocked implements Waker.
-func (l *Links) Unblocked(ctx context.Context, one *fanout.One) bool {
-	agent, release, err := l.connect(l.unlessNeeded(ctx, one, connectWithin), one)
+func (l *Links) Unblocked(ctx context.Context, one *fanout.One, order string) bool {
+	agent, release, err := l.connect(l.optional(ctx, one, order), one)
 	if err != nil {
 		return false
 	}

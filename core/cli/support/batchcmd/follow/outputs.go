@@ -32,33 +32,19 @@ func (o Outputs) Print(ctx context.Context, one *fanout.One, order string) error
 	if !o.Depot.Reaches(one.Machine) {
 		return o.printAcrossBoots(ctx, one, order)
 	}
-	if !o.Links.Reaches(one.Machine) {
-		return o.printFromDepot(ctx, one, order, 0)
+	if !o.Links.Reaches(one.Machine) || o.Links.canSkip(ctx, one, order) {
+		return o.Depot.print(ctx, one, order, 0)
 	}
 
-	at, err := o.Links.print(o.Links.unlessNeeded(ctx, one, connectWithin), one, order, 0)
+	at, err := o.Links.print(o.Links.optional(ctx, one, order), one, order, 0)
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
 
-	if depotErr := o.printFromDepot(ctx, one, order, at); depotErr != nil {
+	if depotErr := o.Depot.print(ctx, one, order, at); depotErr != nil {
 		return fmt.Errorf("%w (over SSH: %v)", depotErr, err)
 	}
 
-	return nil
-}
-
-// printFromDepot falls back to SSH if fleet gave up on that only because it counted on the depot.
-func (o Outputs) printFromDepot(ctx context.Context, one *fanout.One, order string, from int64) error {
-	out := newOutputWriter(one, from)
-	err := o.Depot.print(ctx, out, order)
-	if err == nil || ctx.Err() != nil || !o.Links.gaveUpOn(one.ID) {
-		return err
-	}
-
-	if _, sshErr := o.Links.print(ctx, one, order, out.at); sshErr != nil {
-		return fmt.Errorf("%w (retry over SSH: %v)", err, sshErr)
-	}
 	return nil
 }
 

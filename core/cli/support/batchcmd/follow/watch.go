@@ -11,6 +11,7 @@ import (
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
+	"fleet.example/fleet/core/ssh/sshconfig"
 	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/lookup"
@@ -19,11 +20,9 @@ import (
 // Waker tells agents to pick up their orders. Its methods are safe for concurrent use.
 type Waker interface {
 	Reaches(m lookup.Machine) bool
-	// NeedsSSH reports whether no depot has the machine's output.
-	NeedsSSH(m lookup.Machine) bool
 	PickUp(ctx context.Context, one *fanout.One, order string) (started bool, err error)
 	// Unblocked reports whether the agent answers, and has no blocker that holds orders.
-	Unblocked(ctx context.Context, one *fanout.One) bool
+	Unblocked(ctx context.Context, one *fanout.One, order string) bool
 }
 
 // Watch follows the orders of a batch, and reports each result as it arrives, after that machine's output.
@@ -74,6 +73,7 @@ type watched struct {
 	index     int  // in the report
 	busy      bool // a task runs
 	started   bool // the agent has said that the order runs; the plane may not know it yet
+	ended     bool // the last task saw the order end; the watch may not have polled since
 	fetched   bool // the output was printed, or fleet has given up on it
 	reported  bool
 	missing   *wire.MissingOutput // why fleet has given up on the output
@@ -85,9 +85,6 @@ type watched struct {
 	deaf     bool      // telling it again is useless
 	wakeFrom time.Time // it is told again only on the basis of a later poll
 	pauses   backoff.Pauses
-	// stopPickUp is nil unless a pickup runs. It began at pickUpBegan.
-	stopPickUp  context.CancelFunc
-	pickUpBegan time.Time
 	// outdatedUntil is set when the agent responds over SSH although the plane shows it as absent or blocked. Until
 	// this time, the watch waits for the plane to catch up.
 	outdatedUntil time.Time
@@ -268,8 +265,6 @@ func (s *watching) step(ctx context.Context) (done bool) {
 
 func (s *watching) startTask(ctx context.Context, m *watched) {
 	switch {
-	case s.isHeldByPickUp(m):
-		m.stopPickUp()
 	case m.busy:
 	case s.wantsOutput(m):
 		s.startOutput(ctx, m)
@@ -279,23 +274,12 @@ func (s *watching) startTask(ctx context.Context, m *watched) {
 		m.woken = true
 		one := fanout.Alone(s.Report.Notes(), m.Machine)
 		order := m.Order
-		ctx, cancel := context.WithCancel(ctx)
-		m.stopPickUp = cancel
-		m.pickUpBegan = time.Now()
 		s.tasks.Go(func() {
-			defer cancel()
 			started, err := s.Waker.PickUp(ctx, one, order.ID)
-			unblocked := err == nil && !started && machineHolds(order) && s.Waker.Unblocked(ctx, one)
+			unblocked := err == nil && !started && machineHolds(order) && s.Waker.Unblocked(ctx, one, order.ID)
 			s.finished <- task{member: m, pickUp: true, started: started, unblocked: unblocked, err: err}
 		})
 	}
-}
-
-// isHeldByPickUp reports whether a slow pickup only delays the result, because the order has started without it and the
-// depot has its output.
-func (s *watching) isHeldByPickUp(m *watched) bool {
-	isSlow := m.stopPickUp != nil && time.Since(m.pickUpBegan) > connectWithin
-	return isSlow && m.Order.State != wire.OrderWaiting && !s.Waker.NeedsSSH(m.Machine)
 }
 
 func (s *watching) wantsOutput(m *watched) bool {
@@ -352,7 +336,8 @@ func (s *watching) finishTask(t task) {
 	s.failedTasks++
 
 	s.lastFailure = t.err
-	if t.err == nil {
+	m.ended = errors.Is(t.err, sshconfig.ErrNotNeeded)
+	if t.err == nil || m.ended {
 		s.failedTasks = 0
 		s.progressed = now
 		s.follower.pollSooner()
@@ -360,7 +345,6 @@ func (s *watching) finishTask(t task) {
 
 	if t.pickUp {
 		s.pickUps--
-		m.stopPickUp = nil
 		s.pickedUp = now
 		m.started = t.started
 		m.deaf = t.err != nil

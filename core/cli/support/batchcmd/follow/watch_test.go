@@ -17,7 +17,6 @@ import (
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/fanout"
-	"fleet.example/fleet/core/system/backoff"
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
@@ -37,9 +36,6 @@ type fakeFleet struct {
 	pickUps int
 	noSSH   bool // connections time out
 	failed  map[string]bool
-
-	resolveTime time.Duration // of a pickup
-	noDepot     bool
 }
 
 func newFakeFleet(reasons ...string) *fakeFleet {
@@ -131,12 +127,7 @@ func (f *fakeFleet) connect(machine string) error {
 	return errors.New("timed out")
 }
 
-func (f *fakeFleet) NeedsSSH(lookup.Machine) bool { return f.noDepot }
-
-func (f *fakeFleet) PickUp(ctx context.Context, one *fanout.One, _ string) (bool, error) {
-	if f.resolveTime > 0 && !backoff.Sleep(ctx, f.resolveTime) {
-		return false, ctx.Err()
-	}
+func (f *fakeFleet) PickUp(_ context.Context, one *fanout.One, _ string) (bool, error) {
 	if err := f.connect(one.ID); err != nil {
 		return false, err
 	}
@@ -156,7 +147,9 @@ func (f *fakeFleet) PickUp(ctx context.Context, one *fanout.One, _ string) (bool
 	return true, nil
 }
 
-func (f *fakeFleet) Unblocked(_ context.Context, one *fanout.One) bool { return one.ID == "m0" }
+func (f *fakeFleet) Unblocked(_ context.Context, one *fanout.One, _ string) bool {
+	return one.ID == "m0"
+}
 
 func (f *fakeFleet) Print(_ context.Context, one *fanout.One, _ string) error {
 	if err := f.connect(one.ID); err != nil {
@@ -224,22 +217,6 @@ func TestWatchLeavesStalledOrders(t *testing.T) {
 			t.Errorf("%+v", r)
 		}
 	})
-}
-
-func TestSlowPickUpDoesNotHoldResultInDepot(t *testing.T) {
-	for _, noDepot := range []bool{false, true} {
-		synctest.Test(t, func(t *testing.T) {
-			f := newFakeFleet(present(1)...)
-			f.resolveTime = wakeResolveWithin
-			f.noDepot = noDepot
-			f.after(time.Second, func() { f.end(0, 0) })
-
-			r := f.watch(t.Context(), true)
-			if waited := r.took > 2*connectWithin; waited != noDepot || !strings.Contains(r.out, "hello") {
-				t.Errorf("got %+v, want the output, and waited = %v", r, noDepot)
-			}
-		})
-	}
 }
 
 func TestWatchExitCodes(t *testing.T) {

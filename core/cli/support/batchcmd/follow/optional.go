@@ -1,0 +1,87 @@
+package follow
+
+import (
+	"context"
+	"time"
+
+	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
+	"fleet.example/fleet/core/ssh/sshconfig"
+	"fleet.example/fleet/core/system/backoff"
+)
+
+// fleet abandons a Match exec program only when SSH could add nothing to the result, so it never needs a second attempt.
+
+// resultEvery is how often fleet looks for an order's result while a Match exec program runs.
+const resultEvery = time.Second
+
+// optional marks a connection as optional if the depot may get the order's output.
+func (l *Links) optional(ctx context.Context, one *fanout.One, order string) context.Context {
+	if !l.Depot.Reaches(one.Machine) {
+		return ctx
+	}
+	return sshconfig.Optional(ctx, func(ctx context.Context) bool { return l.awaitResult(ctx, one.ID, order) })
+}
+
+// awaitResult waits until the order's result is available without SSH. It returns false if ctx ends first, or if the
+// output in the depot has a gap.
+func (l *Links) awaitResult(ctx context.Context, machine, order string) bool {
+	for backoff.Sleep(ctx, resultEvery) {
+		switch whole, err := l.Depot.hasWhole(ctx, machine, order); {
+		case whole:
+			l.abandoned.Store(true)
+			return true
+		case err == nil:
+			return false
+		}
+	}
+	return false
+}
+
+// canSkip reports whether the depot has the result, after it was faster than another machine's Match exec program.
+// Otherwise a batch would start and stop the program for each machine.
+func (l *Links) canSkip(ctx context.Context, one *fanout.One, order string) bool {
+	if !l.abandoned.Load() {
+		return false
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, resultEvery)
+	defer cancel()
+	whole, _ := l.Depot.hasWhole(ctx, one.ID, order)
+	return whole
+}
+
+// hasWhole reports whether the depot has all output of an order, without gaps. It returns an error if that is not known
+// yet.
+func (d *Depot) hasWhole(ctx context.Context, machine, id string) (bool, error) {
+	stream, err := d.begin(ctx, machine, id, depot.Output)
+	switch {
+	case err != nil:
+		return false, err
+	case !wire.OrderEnded(stream.record.State):
+		return false, ErrNotUploaded
+	case stream.record.StartedAt == nil: // there is no output
+		return true, nil
+	}
+
+	for end := int64(0); ; {
+		body, last, err := stream.read(ctx)
+		if err != nil {
+			return false, err
+		}
+
+		part, err := depot.ParsePart(body)
+		if err != nil || part.Offset > end {
+			return false, nil
+		}
+		if last {
+			return true, nil
+		}
+
+		end = part.Offset
+		for _, piece := range part.Pieces {
+			end += int64(len(piece.Data))
+		}
+	}
+}
