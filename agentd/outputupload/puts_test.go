@@ -12,22 +12,22 @@ func TestOutputEndsWithinPresignedObjects(t *testing.T) {
 		perLook int64
 		whole   bool
 	}{"a line at each look": {80, true}, "20 MiB": {20 << 20 / 1000, true}, "too much": {1 << 20, false}} {
-		var ticket Checkpoint
-		ticket.Depot.Puts = new(wire.DepotPuts)
+		var checkpoint Checkpoint
+		checkpoint.Depot.Puts = new(wire.DepotPuts)
 		var end, sent int64
-		for look := 1; !ticket.Next.Last; look++ {
+		for look := 1; !checkpoint.Next.Last; look++ {
 			end = int64(min(look, 1000)) * c.perLook
-			if !ticket.fix(0, end, look >= 1000) {
+			if !checkpoint.fix(0, end, look >= 1000) {
 				continue
 			}
-			next := ticket.Next
+			next := checkpoint.Next
 			sent += next.To - next.From
 			if !next.Last {
-				ticket.Next = span{Number: next.Number + 1, From: next.To}
+				checkpoint.Next = span{Number: next.Number + 1, From: next.To}
 			}
 		}
 
-		if last := ticket.Next; last.Number >= depot.OutputPuts || last.To != end || (sent == end) != c.whole {
+		if last := checkpoint.Next; last.Number >= depot.OutputPuts || last.To != end || (sent == end) != c.whole {
 			t.Errorf("%s: sent %d of %d bytes, and ended with %+v", name, sent, end, last)
 		}
 	}
