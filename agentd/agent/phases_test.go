@@ -7,11 +7,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/hashicorp/go-hclog"
 
 	"fleet.example/fleet/agentd/check"
 	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/agentd/hostshutdown"
+	"fleet.example/fleet/agentd/order"
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
@@ -51,5 +54,51 @@ func TestNewProcessDecidesWhetherPlaneIsReachable(t *testing.T) { // R47
 		if err := a.Reach(t.Context(), wire.OrderReach{}); (err == nil) != want {
 			t.Errorf("exit %d: got %v", exit, err)
 		}
+	}
+}
+
+func TestDrainDoesNotDelayInterruptedUndo(t *testing.T) { // R47
+	synctest.Test(t, func(t *testing.T) {
+		s := sessionsWithoutHost(t)
+		dir := filepath.Join(s.sessions.Dir, wire.NewSessionID())
+		j, _, err := order.Open(order.Disk(filepath.Join(s.data, agentpath.OrdersFile)))
+		err = errors.Join(err, shim.Save(dir, new(shim.Config)), os.WriteFile(filepath.Join(dir, shim.PhaseFile), []byte(`{"phase":"undo"}`), 0o600))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		resumed := false
+		s.sessions.Halted = func() bool { // the last check before a session host starts
+			resumed = true
+			return true
+		}
+
+		a := &Agent{sessions: s.sessions}
+		a.draining.Store(true)
+		a.continueOrders(j)
+		synctest.Wait()
+		if !resumed {
+			t.Error("the drained agent did not resume the undo")
+		}
+	})
+}
+
+func TestRebootThatWouldStrandMachineIsRefused(t *testing.T) { // R47
+	t.Setenv("PATH", t.TempDir()) // never run the real sudo
+	s := sessionsWithoutHost(t)
+	s.rebootStrands = func() bool { return true }
+
+	o := &wire.Order{Argv: []wire.Exact{"true"}, Phases: &wire.OrderPhases{Reboot: true}}
+	err := s.start(t.Context(), o, wire.NewSessionID(), func() error {
+		t.Error("the order started")
+		return errors.ErrUnsupported
+	})
+
+	want := wire.CodeNotAtBoot
+	if hostshutdown.CanReboot(t.Context()) != nil {
+		want = wire.OrderCannotReboot
+	}
+	if refusalCode(err) != want {
+		t.Errorf("got %v, want code %q", err, want)
 	}
 }

@@ -149,14 +149,28 @@ func TestSignedByAcceptsOnlyListedKeyForSamePurpose(t *testing.T) { // R37
 	}
 }
 
+func relayUntil(until time.Time) func(*wire.Order) {
+	return func(o *wire.Order) {
+		o.Argv, o.Repair = []wire.Exact{wire.RelayVerb}, true
+		place := wire.RelayPlace{URL: "https://depot.example", Pin: "pin", Name: "name", Token: "token"}
+		o.Relay = &wire.OrderRelay{Place: place, Key: "key", Authority: make([]byte, 32), Until: wire.HashedTime{Time: until}}
+	}
+}
+
+func TestRelayStartsOnDrainedMachine(t *testing.T) { // R50
+	onBench(t, func(b bench) {
+		b.r.Holds = func() string { return wire.CodeDraining }
+		b.hand("relay", relayUntil(b.now.Add(time.Hour)))
+		if b.sessionOf("relay") == nil {
+			t.Error("the relay did not start")
+		}
+	})
+}
+
 func TestRelayRequiresFullAccess(t *testing.T) { // R50
 	onBench(t, func(b bench) {
 		until := b.now.Add(time.Hour)
-		relay := func(o *wire.Order) {
-			o.Argv, o.Repair = []wire.Exact{wire.RelayVerb}, true
-			place := wire.RelayPlace{URL: "https://depot.example", Pin: "pin", Name: "name", Token: "token"}
-			o.Relay = &wire.OrderRelay{Place: place, Key: "key", Authority: make([]byte, 32), Until: wire.HashedTime{Time: until}}
-		}
+		relay := relayUntil(until)
 
 		off := false
 		b.r.RelaysOff = func() bool { return off }

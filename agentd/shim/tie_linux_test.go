@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
 // startTied runs a script in a session with Config.Tied set. The script's descriptor 4 writes to the returned pipe.
@@ -51,5 +52,15 @@ func TestBackgroundProcessOutlivesTiedCommand(t *testing.T) {
 	h.cmd.Wait()
 	if out, err := io.ReadAll(pipe); string(out) != "alive\n" {
 		t.Errorf("got %q, %v", out, err)
+	}
+}
+
+func TestKillReachesOtherProcessGroups(t *testing.T) { // R34
+	h, pipe := startTied(t, `setsid sh -c 'echo >&4; exec sleep 100' & wait`)
+	if kind, p := h.ask(frame.Signal, "KILL"); kind != frame.Done {
+		t.Fatalf("got frame %c, %s; want frame.Done", kind, p)
+	}
+	if _, err := io.ReadAll(pipe); err != nil {
+		t.Errorf("a process of the command still runs: %v", err)
 	}
 }
