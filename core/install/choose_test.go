@@ -79,3 +79,20 @@ func TestUpdateRemovesPluginOnlyOnRequest(t *testing.T) { // R4
 		}
 	}
 }
+
+func TestAutomaticUpdateChangesNoPlugin(t *testing.T) { // R4
+	for name, c := range map[string]struct {
+		machine, workstation []string
+		want                 string
+	}{
+		"no plugins":      {},
+		"missing plugin":  {machine: []string{"fleet-probe-a"}, want: artifact.CodePluginKept},
+		"different build": {machine: []string{"fleet-probe-a"}, workstation: []string{"fleet-probe-a"}, want: artifact.CodePluginKept},
+	} {
+		op := installerOver(t, "1.0.0", c.machine...)
+		op.env.Artifacts, _ = stockOf(t, op.inst.Facts, "2.0.0", c.workstation...)
+		if _, err := op.env.withSamePlugins(t.Context(), op.inst); fault.CodeOf(err) != c.want {
+			t.Errorf("%s: got %v, want code %q", name, err, c.want)
+		}
+	}
+}

@@ -25,7 +25,7 @@ import (
 )
 
 // stockOf returns a signed artifact for the host, and its ID.
-func stockOf(t *testing.T, host *hostshell.Facts, version string) (*addplugins.Composer, string) {
+func stockOf(t *testing.T, host *hostshell.Facts, version string, plugins ...string) (*addplugins.Composer, string) {
 	key, err := ssh.NewSignerFromKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
 	if err != nil {
 		t.Fatal(err)
@@ -34,6 +34,9 @@ func stockOf(t *testing.T, host *hostshell.Facts, version string) (*addplugins.C
 	build := artifact.Build{OS: host.GOOS, Arch: host.GOARCH, Version: version, Out: t.TempDir(), Files: map[string][]byte{}}
 	for _, name := range []string{artifact.Agent, artifact.Shim, artifact.Probes, artifact.Plugins, artifact.Lock} {
 		build.Files[name] = []byte("{}")
+	}
+	for _, name := range plugins {
+		build.Files[name] = []byte(version)
 	}
 
 	id, err := build.Write(key)

@@ -59,3 +59,17 @@ func TestApprovedCopyCannotTakeIDOfKnownMachine(t *testing.T) { // R7
 		}
 	}
 }
+
+func TestCodeApprovesNoCopyOfRetiredImage(t *testing.T) { // R7
+	for retired, want := range map[bool]string{false: "", true: "image_retired"} {
+		one := imageCopy{retired: retired, begun: &localstate.Approval{Name: "kiosk"}} // resuming needs no plane
+		a := &approval{approveOptions: &approveOptions{code: one.Code().Short}}
+		a.identity.name = "kiosk"
+		a.catchUp.WithEach = true
+
+		err := a.chooseByCode(t.Context(), waitingCopies{copies: []imageCopy{one}})
+		if fault.CodeOf(err) != want || (len(a.choices) == 0) != retired {
+			t.Errorf("retired %t: got %d choices, error %v", retired, len(a.choices), err)
+		}
+	}
+}

@@ -43,3 +43,17 @@ func TestDisabledServiceIsNotRepaired(t *testing.T) { // R4, R29
 		}
 	}
 }
+
+func TestNewServiceFilesKeepServiceDisabled(t *testing.T) { // R29
+	for _, enabled := range []bool{true, false} {
+		c := &serviceChange{inst: withTwoVersions(t, &Setup{Verbosef: t.Logf})}
+		c.launch = func(context.Context, string, string) (osservice.Manager, error) {
+			return stoppedService{enabled: enabled}, nil
+		}
+
+		c.keepDisabled(t.Context())
+		if c.next.Disabled == enabled || c.old.Disabled == enabled {
+			t.Errorf("enabled %t: disabled is %t after the change, and %t after its undo", enabled, c.next.Disabled, c.old.Disabled)
+		}
+	}
+}

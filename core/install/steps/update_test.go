@@ -187,3 +187,21 @@ func TestNewServiceFilesRequireCheckIn(t *testing.T) { // R4
 		})
 	}
 }
+
+func TestPruneKeepsVersionsThatMayBeNeeded(t *testing.T) { // R4
+	for sessions, keepsOlder := range []bool{false, true} {
+		inst := withTwoVersions(t, &Setup{Verbosef: t.Logf})
+		inst.Conn = toAgent{Connection: inst.Conn, agent: busy{status: wire.AgentStatus{Sessions: sessions}}}
+		versions := filepath.Join(inst.Dirs.Data, agentpath.VersionsDir)
+		if err := errors.Join(os.Mkdir(filepath.Join(versions, "older"), 0o700), inst.SetCurrent(t.Context(), "new")); err != nil {
+			t.Fatal(err)
+		}
+
+		inst.Prune(t.Context())
+		for id, kept := range map[string]bool{"new": true, "old": true, "older": keepsOlder} {
+			if _, err := os.Stat(filepath.Join(versions, id)); (err == nil) != kept {
+				t.Errorf("%d sessions, version %q: got error %v, want kept = %t", sessions, id, err, kept)
+			}
+		}
+	}
+}
