@@ -63,3 +63,19 @@ func TestLeavingReportsPendingCtrlC(t *testing.T) {
 		}
 	}
 }
+
+func TestKeysWaitWhileConnectionIsLost(t *testing.T) { // R34
+	f := newFollower(Attachment{Keyboard: &Keyboard{Recovered: func() {}}}, 0)
+	w := newKeyWatch(f)
+	w.state = probed
+
+	w.escalate(nil)
+	if !f.input.stalled {
+		t.Error("keys are still sent after a probe got no response")
+	}
+
+	w.noteFrame()
+	if f.input.stalled {
+		t.Error("keys still wait after the connection recovered")
+	}
+}
