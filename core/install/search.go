@@ -7,7 +7,6 @@ import (
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/steps"
-	"fleet.example/fleet/core/ssh"
 	"fleet.example/fleet/core/ssh/sshlink"
 	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
@@ -115,7 +114,7 @@ func (s *search) orphan(ctx context.Context, onlyScope string) (*steps.Installat
 // an installation even if the OS machine ID or XDG_DATA_HOME has changed since the install (see
 // agentpath.Survey.Own). `linked` lists the data directories from stored links. `wanted`, if set, is the data
 // directory to prefer among several user-scope installations.
-func placesOf(ctx context.Context, c *ssh.Conn, f *hostshell.Facts, wanted string, linked ...string) (steps.Sites, error) {
+func placesOf(ctx context.Context, c hostshell.Runner, f *hostshell.Facts, wanted string, linked ...string) (steps.Sites, error) {
 	s := steps.Sites{Dirs: map[string]agentpath.Dirs{}}
 	host := steps.HostOf(f)
 	facts := agentpath.Facts{Scope: agentpath.User, OS: f.GOOS, Account: f.User, UID: f.UID, Home: f.Home,

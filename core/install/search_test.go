@@ -12,7 +12,6 @@ import (
 )
 
 func TestInstallationIsFoundAfterMachineIDChanges(t *testing.T) { // R6
-	conn := machineOnLoopback(t).inst.Conn.(sshConnection).current()
 	for lastHost, want := range map[string]bool{"box": true, "neighbor": false} {
 		facts := &hostshell.Facts{GOOS: "linux", User: "app", UID: 1000, Home: t.TempDir(), HostName: "box", MachineID: strings.Repeat("b", 32)}
 		last := agentpath.Host{Digest: agentpath.MachineDigest(strings.Repeat("a", 32)), Name: lastHost}
@@ -26,7 +25,7 @@ func TestInstallationIsFoundAfterMachineIDChanges(t *testing.T) { // R6
 			t.Fatal(err)
 		}
 
-		sites, err := placesOf(t.Context(), conn, facts, "")
+		sites, err := placesOf(t.Context(), hostshell.Local{}, facts, "")
 		if got := sites.Dirs[agentpath.User].Data; err != nil || (got == data) != want {
 			t.Errorf("%s last ran the agent in %s: got %s, error %v", lastHost, data, got, err)
 		}
