@@ -67,6 +67,10 @@ func TestNameMeansItsNewMachine(t *testing.T) { // R56
 				w.wantAccount("after "+row.name, row.to)
 			}
 
+			if w.overSSH {
+				w.relinks()
+			}
+
 			w.stopDepot()
 			w.stopPlane()
 			for _, u := range w.users {
@@ -168,6 +172,21 @@ func (w *namesWorld) movesToNewHost() {
 	if got := w.show("db").Labels; got["env"] != "prod" {
 		w.t.Errorf("got the labels %v, want those of the old machine", got)
 	}
+}
+
+// relinks gives db a link that colleagues must approve. Only a full sync takes their previous link away.
+func (w *namesWorld) relinks() {
+	way := append(w.dest(w.host, "fourth"), "-o", "ProxyCommand=bash -c 'exec 3<>/dev/tcp/%h/%p; cat <&0 >&3 & cat <&3; kill $!'")
+	w.must("fleet", append([]string{"trust", "--fingerprint", w.fingerprint(w.host)}, way...)...)
+	w.must("fleet", append([]string{"host", "link", "db"}, way...)...)
+	w.wantAccount("after a new link", "fourth")
+
+	mo := w.users[2]
+	mo.must("fleet", "team", "status")
+	if r := mo.run("fleet", "exec", "-n", "db", "--", "whoami"); !strings.Contains(r.err, "fleet team allow db") {
+		w.t.Errorf("after a sync: got %s, want a request to approve the link", r)
+	}
+	mo.must("fleet", "team", "allow", "db", "--yes")
 }
 
 func (w *namesWorld) wantAccount(when, want string) {

@@ -33,7 +33,7 @@ func Read(ctx context.Context, dirs localstate.Dirs, dir, pin string) error {
 	}
 
 	if known != nil {
-		_, err := Accept(ctx, dirs, known.List.Team, dir, pin)
+		_, err := accept(ctx, dirs, known.List.Team, dir, pin, isOnlyPulled(dirs, known))
 		return err
 	}
 
@@ -75,6 +75,10 @@ var errChained = errors.New("the team already uses chained member lists")
 // what the user trusts: a member list's pin, an administrator's fingerprint, or "". A fingerprint is used only if the
 // team is new to this workstation.
 func Accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string) (*teamdir.Accepted, error) {
+	return accept(ctx, dirs, id, dir, pin, false)
+}
+
+func accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string, keepsLinks bool) (*teamdir.Accepted, error) {
 	state, err := dirs.TeamState(id)
 	if err != nil {
 		return nil, err
@@ -115,7 +119,7 @@ func Accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string) (*te
 		}
 
 		accepted = *next
-		return writeDerived(dirs, state, next)
+		return writeDerived(dirs, state, next, keepsLinks)
 	}
 
 	chainFile := filepath.Join(state, localstate.ChainPrefix+acceptedFile)
@@ -157,11 +161,19 @@ func unconfirmedTeam(dir, pin string) error {
 
 // writeDerived writes the state files that other commands read. It writes the view last, because commands take an
 // up-to-date stamp in the view to mean that all the files are current.
-func writeDerived(dirs localstate.Dirs, state string, a *teamdir.Accepted) error {
-	if err := writeState(state, hostkey.TeamPinsFile, teamPins(a.Live())); err != nil {
+func writeDerived(dirs localstate.Dirs, state string, a *teamdir.Accepted, keepsLinks bool) error {
+	view, machines := a.View, a.All()
+	if keepsLinks {
+		before, _ := dirs.TeamMachines(&view) // if the file is damaged, the new links replace it
+		if keepLinks(machines, before) {
+			view.Revision += "-kept-links" // so that the next exchange applies the entries again
+		}
+	}
+
+	if err := writeState(state, hostkey.TeamPinsFile, teamPins(machines)); err != nil {
 		return err
 	}
-	if err := writeState(state, localstate.TeamFile(&a.View, localstate.TeamMachinesFile), a.All()); err != nil {
+	if err := writeState(state, localstate.TeamFile(&a.View, localstate.TeamMachinesFile), machines); err != nil {
 		return err
 	}
 
@@ -171,7 +183,7 @@ func writeDerived(dirs localstate.Dirs, state string, a *teamdir.Accepted) error
 		}
 	}
 
-	return writeState(state, localstate.TeamFile(&a.View, localstate.TeamViewFile), a.View)
+	return writeState(state, localstate.TeamFile(&a.View, localstate.TeamViewFile), view)
 }
 
 func writeChain(dirs localstate.Dirs, state string, a *teamdir.Accepted) error {
@@ -191,14 +203,14 @@ func writeState[T any](dir, name string, value T) error {
 	return durable.WriteFile(filepath.Join(dir, name), text, 0o600)
 }
 
-// teamPins returns the host key pins of all machines, without duplicates.
+// teamPins returns the host key pins of all machines that are not deleted, without duplicates.
 func teamPins(machines []teamdir.Machine) []hostkey.Entry {
 	var entries []hostkey.Entry
 	seen := map[teamdir.Pin]bool{}
 	for _, m := range machines {
 		for _, pin := range m.Pins {
 			key, _, _, _, err := ssh.ParseAuthorizedKey([]byte(pin.Key))
-			if err != nil || seen[pin] { // a removed pin has no key
+			if err != nil || seen[pin] || m.Deleted { // a removed pin has no key
 				continue
 			}
 			seen[pin] = true

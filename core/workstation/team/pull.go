@@ -2,6 +2,8 @@ package team
 
 import (
 	"context"
+	"path/filepath"
+	"reflect"
 	"time"
 
 	"fleet.example/fleet/core/depot"
@@ -37,6 +39,30 @@ func Pull(ctx context.Context, s Session, v *teamdir.View, isBehind func()) erro
 
 	s.Dirs.NameCheck(v).Pass(began)
 	return nil
+}
+
+// isOnlyPulled reports whether the directory has downloaded files that no Exchange has handled yet.
+func isOnlyPulled(dirs localstate.Dirs, v *teamdir.View) bool {
+	state, err := dirs.TeamState(v.List.Team)
+	m := teamdir.Mirror{Ledger: filepath.Join(state, localstate.TeamLedgerFile)}
+	return err == nil && v.Mode().InDepot() && m.IsUnsettled()
+}
+
+// keepLinks gives the machines back the links that they had before, with their pins, and reports whether any differed.
+// Nobody asks for a Pull, so it must not take a working route from a job: the new one may need approval or another login.
+func keepLinks(machines, before []teamdir.Machine) (kept bool) {
+	byID := map[string]teamdir.Machine{}
+	for _, m := range before {
+		byID[m.ID] = m
+	}
+
+	for i, m := range machines {
+		if was := byID[m.ID]; was.Link != nil && !m.Deleted && !reflect.DeepEqual(was.Link, m.Link) {
+			machines[i].Link, machines[i].Pins = was.Link, was.Pins
+			kept = true
+		}
+	}
+	return kept
 }
 
 // directoryKeys returns the private keys that may decrypt the depot's copy of the directory. v can be nil.

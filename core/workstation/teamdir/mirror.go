@@ -159,6 +159,12 @@ func (m *Mirror) Settle(ctx context.Context, v *View) error {
 	})
 }
 
+// IsUnsettled reports whether Fetch has run since the last Settle.
+func (m *Mirror) IsUnsettled() bool {
+	l := m.readLedger()
+	return l.Cursor != "" && l.Settled == ""
+}
+
 // Rewind makes the next Fetch download everything again, which reveals any files that the depot has lost.
 func (m *Mirror) Rewind(ctx context.Context) error {
 	return m.withLedger(ctx, func(l *ledger) error {
