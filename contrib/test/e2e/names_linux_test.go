@@ -5,6 +5,7 @@ package e2e
 import (
 	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -68,6 +69,7 @@ func TestNameMeansItsNewMachine(t *testing.T) { // R56
 			}
 
 			if w.overSSH {
+				w.execsReadOnly()
 				w.relinks()
 			}
 
@@ -171,6 +173,22 @@ func (w *namesWorld) movesToNewHost() {
 	}
 	if got := w.show("db").Labels; got["env"] != "prod" {
 		w.t.Errorf("got the labels %v, want those of the old machine", got)
+	}
+}
+
+// execsReadOnly runs a command that cannot store the change that its user's mux has downloaded.
+func (w *namesWorld) execsReadOnly() {
+	mo := w.users[3]
+	mo.must("fleet", "exec", "-n", "db", "--", "true") // the mux refreshes only while it has a connection
+	w.must("fleet", "label", "db", "rack=2")
+	mo.awaitRefresh(time.Now())
+
+	cmd := mo.cmd(w.t.Context(), "fleet", "cp", "/etc/hostname", "db:")
+	const readOnly = `mount --bind -o ro "$HOME/.local" "$HOME/.local" && exec "$@"`
+	sandboxed := exec.CommandContext(w.t.Context(), "unshare", append([]string{"-m", "sh", "-c", readOnly, "sh", cmd.Path}, cmd.Args[1:]...)...)
+	sandboxed.Env = cmd.Env
+	if out, err := sandboxed.CombinedOutput(); err != nil {
+		w.t.Errorf("with read-only state: got %v: %s", err, out)
 	}
 }
 

@@ -21,6 +21,7 @@ type exchangeState struct {
 	requested    atomic.Bool // FetchTeam was called
 	checkedNames atomic.Bool // CheckNames was called
 	readStale    atomic.Bool // the check was due when the command read the directory
+	notedNames   atomic.Bool // the user knows that the names may be out of date
 	linkFailed   atomic.Bool
 
 	mu     sync.Mutex

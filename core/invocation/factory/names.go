@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"io/fs"
 	"sync"
+	"syscall"
 	"time"
 
 	"fleet.example/fleet/core/command"
@@ -78,9 +80,25 @@ func (f *Factory) CheckNames(p *localstate.Plane, dial func() <-chan struct{}) {
 	}
 
 	f.Dirs.NameCheck(v).Fail(time.Now())
-	if command.IsTerminal(f.call.Stderr) {
-		f.call.Notef("fleet: using the machine names stored on this workstation: %s", fault.Of(err).Msg)
+	f.noteStoredNames(err)
+}
+
+func (f *Factory) noteStoredNames(cause error) {
+	if command.IsTerminal(f.call.Stderr) && !f.exchanges.notedNames.Swap(true) {
+		f.call.Notef("fleet: using the machine names stored on this workstation: %s", fault.Of(cause).Msg)
 	}
+}
+
+// orStoredNames returns err, unless it means that the state is read-only or full. A check downloads changes unasked, so a
+// command that cannot store them continues as if the depot were down.
+func (f *Factory) orStoredNames(v *teamdir.View, err error) error {
+	isReadOnly := errors.Is(err, syscall.EROFS) || errors.Is(err, fs.ErrPermission)
+	isFull := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+	if v.Mode().InDepot() && (isReadOnly || isFull) {
+		f.noteStoredNames(err)
+		return nil
+	}
+	return err
 }
 
 var errSlowDepot = errors.New("the depot did not respond in time")

@@ -65,7 +65,7 @@ func (f *Factory) open(selection localstate.Selection) (*localstate.Plane, error
 		return p, err
 	}
 
-	return p, p.Membership().Apply(f.call.Context(), f.Dirs, v)
+	return p, f.orStoredNames(v, p.Membership().Apply(f.call.Context(), f.Dirs, v))
 }
 
 // namedTeam returns the directory that a job's invitation or --team names, or "".
@@ -109,7 +109,7 @@ func (f *Factory) openWithNamedTeam(selection localstate.Selection, dir string) 
 		return p, err
 	}
 
-	return p, p.Membership().Apply(f.call.Context(), f.Dirs, v)
+	return p, f.orStoredNames(v, p.Membership().Apply(f.call.Context(), f.Dirs, v))
 }
 
 // noteMove tells the user if the team's directory names a different URL or root for the plane, which means that a

@@ -46,7 +46,11 @@ func (f *Factory) view(dir string) (*teamdir.View, error) {
 	}
 
 	if f.isUnconfirmed(v) || v.Stamp != teamdir.Stamp(dir) {
-		if err := team.Read(f.call.Context(), f.Dirs, dir, cmp.Or(f.globals.TeamPin, f.globals.TeamAdmin)); err != nil {
+		err := team.Read(f.call.Context(), f.Dirs, dir, cmp.Or(f.globals.TeamPin, f.globals.TeamAdmin))
+		if !f.isUnconfirmed(v) {
+			err = f.orStoredNames(v, err)
+		}
+		if err != nil {
 			return nil, err
 		}
 

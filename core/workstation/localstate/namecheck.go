@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
@@ -35,9 +37,11 @@ func (d Dirs) NameCheck(v *teamdir.View) NameCheck {
 	return NameCheck{passed: prefix + ".passed", failed: prefix + ".failed"}
 }
 
-// IsDue reports whether a command must ask the depot before it relies on a name.
+// IsDue reports whether a command must ask the depot before it relies on a name. With read-only state, it could store
+// neither the answer nor a failure, so it does not ask.
 func (c NameCheck) IsDue() bool {
-	return !touchedWithin(c.passed, NamesFreshFor) && !touchedWithin(c.failed, nameCheckPause)
+	isRecent := touchedWithin(c.passed, NamesFreshFor) || touchedWithin(c.failed, nameCheckPause)
+	return !isRecent && unix.Access(filepath.Dir(c.passed), unix.W_OK) == nil
 }
 
 // Pass records that this workstation has every change that the depot had at the given time.

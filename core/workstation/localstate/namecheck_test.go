@@ -1,6 +1,8 @@
 package localstate
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,6 +21,7 @@ func TestNameCheckIsDue(t *testing.T) { // R56
 		{"the clock was set back", func(n NameCheck) { n.Pass(ago(-5)) }, true},
 		{"failed 59 s ago", func(n NameCheck) { n.Fail(ago(59)) }, false},
 		{"failed 60 s ago", func(n NameCheck) { n.Fail(ago(60)) }, true},
+		{"cannot be recorded", func(n NameCheck) { os.Remove(filepath.Dir(n.passed)) }, false},
 		{"the depot came back", func(n NameCheck) { n.Fail(ago(30)); n.Pass(ago(20)) }, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
