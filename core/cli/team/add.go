@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/cli/support/installenv"
-	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/cli/support/teamautosave"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/command/keylimitflags"
@@ -127,12 +126,12 @@ func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 		return err
 	}
 
-	restricting := restriction{opts, c, p, team.NewlyConfined(p.Team(), opts.Name, &planned.Roster)}
+	restricting := restriction{addOptions: opts, call: c, plane: p, confined: team.NewlyConfined(p.Team(), opts.Name, &planned.Roster)}
 	restricts := len(restricting.confined) > 0
 	if restricts {
-		releasecmd.RecordVerdicts(ctx, c, opts.sync.OrOrder.SignKey, restricting.confined...)
+		restricting.recordVerdicts(ctx)
 	}
-	if err := ctx.Err(); err != nil { // RecordVerdicts only warns, even of an interrupt
+	if err := ctx.Err(); err != nil { // recordVerdicts only warns, even of an interrupt
 		return err
 	}
 

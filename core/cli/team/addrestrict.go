@@ -8,7 +8,9 @@ import (
 
 	"fleet.example/fleet/core/cli/support/batchcmd"
 	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/releasecmd"
 	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/teamlist"
@@ -29,6 +31,23 @@ type restriction struct {
 	call     *factory.Call
 	plane    *localstate.Plane
 	confined []string // fingerprints
+	// depotIsDown skips the steps that read the depot, because the keys keep full access while those wait.
+	depotIsDown bool
+}
+
+// recordVerdicts must run before the member list changes.
+func (r *restriction) recordVerdicts(ctx context.Context) {
+	f := r.call.Factory
+	if place, _ := f.DepotPlace(); place != nil && place.Bucket == "" {
+		_, err := f.DepotUsageAt(ctx, *place) // a small request with a short deadline
+		r.depotIsDown = errors.Is(err, depot.ErrUnreachable) && ctx.Err() == nil
+	}
+
+	if r.depotIsDown {
+		r.call.Notef("fleet: warning: without the depot, fleet cannot tell which orders and versions %s wrote; when it is back, check: fleet release ls", r.Name)
+		return
+	}
+	releasecmd.RecordVerdicts(ctx, r.call, r.sync.OrOrder.SignKey, r.confined...)
 }
 
 // endWork cancels the waiting orders that may exceed the new limits. They carry the old member list, so a returning
@@ -75,14 +94,21 @@ func (r restriction) cancelOrders(ctx context.Context) (work leftWork, err error
 	defer client.Close()
 
 	logins, loginsErr := r.logins(ctx, client)
-	records := client.TeamRecords(client.Depot)
+	var records *batch.TeamRecords
+	if !r.depotIsDown {
+		records = client.TeamRecords(client.Depot)
+	}
 	ordersErr := work.findOrders(ctx, client, records, r.confined, logins)
 
 	var unattributed []wire.OrderRecord
 	if !isConfined(r.plane.Team(), r.Name) { // the member's other key may have signed them
 		unattributed = work.dropUnattributed(records.AuthorOf)
 	}
-	versionsErr := work.findVersions(ctx, client, r.confined)
+
+	var versionsErr error
+	if !r.depotIsDown {
+		versionsErr = work.findVersions(ctx, client, r.confined)
+	}
 
 	isAllowed := func(o wire.OrderRecord) bool { return r.allows(o, records, work.versions) }
 	work.waiting = slices.DeleteFunc(work.waiting, isAllowed)
