@@ -131,6 +131,10 @@ func (opts *useOptions) switchTo(ctx context.Context, m *move) error {
 		}
 	}
 
+	triedPrevious := !m.plane.Changes().Has(localstate.DepotChange)
+	if err := c.Factory.ExchangeError(); triedPrevious && errors.Is(err, depot.ErrUnreachable) {
+		copyErr = err // do not wait for it again
+	}
 	if copies && copyErr == nil {
 		copyErr = m.copy(ctx)
 	}
