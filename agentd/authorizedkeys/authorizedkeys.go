@@ -37,10 +37,16 @@ func Path(home string) string { return filepath.Join(home, ".ssh", "authorized_k
 // Wanted returns the list for Sync. It asks for no new block if people reach the agent in "data" through sudo, because
 // the block would let them log in as root.
 func Wanted(data string, list signerfile.TeamList) signerfile.TeamList {
-	if _, err := os.Lstat(filepath.Join(data, agentpath.SudoFile)); err == nil {
+	if UsesSudo(data) {
 		list.AuthorizedKeys = false
 	}
 	return list
+}
+
+// UsesSudo reports whether users reach the agent in "data" through sudo.
+func UsesSudo(data string) bool {
+	_, err := os.Lstat(filepath.Join(data, agentpath.SudoFile))
+	return err == nil
 }
 
 // Result says what Sync found and did.

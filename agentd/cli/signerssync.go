@@ -103,9 +103,13 @@ func syncLogins(data, path string, list signerfile.TeamList) (changed bool, err 
 		return err
 	})
 	if err == nil && len(result.Former) > 0 {
+		hint := "remove the key from that file, or let fleet do it: fleet team sync --authorized-keys"
+		if authorizedkeys.UsesSudo(data) {
+			hint = "remove the key from that file yourself; fleet does not edit it on a machine installed with --sudo"
+		}
 		err = fault.New(fault.Refused, "former_key_logs_in",
 			"the signers now match the team, but %s still allows a removed key to log in: %s", path, strings.Join(result.Former, ", ")).
-			WithHint("remove the key from that file, or let fleet do it: fleet team sync --authorized-keys")
+			WithHint("%s", hint)
 	}
 	return result.Changed, err
 }

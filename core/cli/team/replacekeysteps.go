@@ -152,9 +152,10 @@ func (r *keyReplacement) sync(ctx context.Context, opts *syncOptions) error {
 	if !r.plane.Team().List.IsFormer(r.Old) {
 		return failure
 	}
-	return failure.WithSteps(remedy.Fix(
-		"if the old key is still in authorized_keys, and members should get SSH logins from now on, first run", "team", "sync", "--authorized-keys",
-	))
+	return failure.WithSteps(
+		remedy.Fix("if the old key is still in authorized_keys, and members should get SSH logins from now on, first run", "team", "sync", "--authorized-keys"),
+		remedy.Fix("otherwise, and on a machine installed with --sudo, remove the key from that file yourself"),
+	)
 }
 
 // lockedBuffer collects the output of several goroutines.
