@@ -412,7 +412,9 @@ func (r *Receiver) wrote(d *inDir, name string) {
 // because no other file could be written either.
 func (r *Receiver) fail(path string, err error) error {
 	if wire.DiskFull(err) {
-		return refusal(err, path)
+		full := refusal(err, path)
+		r.giveUp(full) // before the next member can take its turn
+		return full
 	}
 	p := problem(path, err)
 	r.trouble(p)

@@ -301,7 +301,7 @@ func (r *Receiver) small(p []byte) error {
 	}
 
 	if err := r.names.admit(d, name); err != nil {
-		return r.fail(pathOf(d, name), err)
+		return r.failInTurn(d, name, err)
 	}
 
 	buf := bytePool.Get().(*[]byte)

@@ -470,9 +470,6 @@ func (r *Receiver) settle(f *inFile) error {
 		f.leave()
 		err = r.suggestInPlace(f.dir, f.to, err)
 	}
-	if wire.DiskFull(err) { // before the next member can take its turn
-		r.giveUp(refusal(err, pathOf(f.dir, f.to)))
-	}
 	if err != nil {
 		err = r.fail(pathOf(f.dir, f.to), err)
 	}

@@ -75,10 +75,10 @@ func (r *Receiver) takeTurn(name string) error {
 	r.o.Member.report(name, MemberBegun)
 
 	err := r.main.put(func(b []byte) []byte { return appendRaw(b, Taken, nil) })
-	if err != nil || failure == nil {
-		return err
+	if failure != nil {
+		return r.fail(r.dst.MemberPath(name), failure)
 	}
-	return r.fail(r.dst.MemberPath(name), failure)
+	return err
 }
 
 // failInTurn is like fail, but postpones the report for a member that was announced before its turn.
@@ -119,10 +119,10 @@ func (r *Receiver) awaitMembers() error {
 
 	for r.fatal == nil && r.ctx.Err() == nil {
 		f := r.unsettled()
-		if f == nil {
+		if f == nil && r.pending == 0 { // a directory is closed after its last file
 			return nil
 		}
-		if len(r.lanes) == 0 && r.writing == 0 && f.bad == nil {
+		if f != nil && len(r.lanes) == 0 && r.writing == 0 && f.bad == nil {
 			return malformed("the sender did not send all blocks of a file")
 		}
 		r.settled.Wait()
