@@ -393,6 +393,7 @@ func (cp *copier) copyOne(ctx context.Context, t *transfer, summary *wire.Copy) 
 
 // addTo adds a finished transfer to the summary.
 func (t *transfer) addTo(summary *wire.Copy, result filecopy.Result) {
+	result.Add(t.omitted)
 	summary.Files += result.Files
 	summary.Directories += result.Directories
 	summary.Symlinks += result.Links

@@ -2,6 +2,7 @@ package file
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"fleet.example/fleet/core/protocol/filecopy"
@@ -39,6 +40,10 @@ func (cp *copier) copyGroup(ctx context.Context, members []*transfer, summary *w
 			group.addTo(summary, result)
 			return err
 		}
+
+		group.rewind()
+		group.addTo(summary, filecopy.Result{})
+		members = group.members
 	}
 
 	for _, t := range members {
@@ -47,6 +52,28 @@ func (cp *copier) copyGroup(ctx context.Context, members []*transfer, summary *w
 		}
 	}
 	return nil
+}
+
+func (t *transfer) setCheckpoint(c filecopy.Checkpoint) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.checkpoint = c
+}
+
+// omitFlushed removes the members before the checkpoint, and keeps their totals. The caller holds t.mu.
+func (t *transfer) omitFlushed() {
+	c := t.checkpoint
+	t.checkpoint = filecopy.Checkpoint{}
+
+	next := slices.IndexFunc(t.members, func(m *transfer) bool { return m.src.base() == c.Next })
+	problemsWereReported := c.Problems <= t.failed-t.omittedProblems
+	if next <= 0 || !problemsWereReported {
+		return
+	}
+
+	t.members = t.members[next:]
+	t.omitted.Add(c.Totals)
+	t.omittedProblems += c.Problems
 }
 
 // memberList describes a group's members for one side. A receiver does not learn where they come from.

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/core/protocol/filecopy"
 	"fleet.example/fleet/core/protocol/wire"
 )
 
@@ -35,5 +36,37 @@ func TestGroupSize(t *testing.T) {
 				t.Errorf("got %d, want %d", got, c.want)
 			}
 		})
+	}
+}
+
+func TestRewindKeepsWhatWasFlushed(t *testing.T) {
+	group := &transfer{}
+	for _, name := range []string{"a", "b", "c", "d", "e"} {
+		group.members = append(group.members, &transfer{src: copyEnd{copyPlace: copyPlace{path: name}, resolved: name}})
+	}
+
+	for _, attempt := range []struct {
+		name, next string
+		problems   int64
+		members    int
+		kept       int64 // files, and also problems
+	}{
+		{"no checkpoint", "", 0, 5, 0},
+		{"unknown member", "other", 1, 5, 0},
+		{"first checkpoint", "c", 1, 3, 1},
+		{"omitted member", "b", 1, 3, 1},
+		{"unreported problems", "e", 3, 3, 1},
+		{"second checkpoint", "e", 1, 1, 2},
+	} {
+		group.failed += 2
+		group.problems = append(group.problems, wire.CopyProblem{}, wire.CopyProblem{})
+		group.setCheckpoint(filecopy.Checkpoint{Next: attempt.next, Totals: filecopy.Result{Files: 1}, Problems: attempt.problems})
+		group.rewind()
+
+		var got wire.Copy
+		group.addTo(&got, filecopy.Result{})
+		if len(group.members) != attempt.members || got.Files != attempt.kept || got.Failed != attempt.kept || len(got.Problems) != int(attempt.kept) {
+			t.Errorf("%s: got %d members and %+v", attempt.name, len(group.members), got)
+		}
 	}
 }

@@ -58,6 +58,10 @@ type transfer struct {
 	printed  map[wire.CopyProblem]bool // problems already printed, so that a retry does not repeat them
 	reached  int64                     // the progress of this attempt: copied files plus copied bytes
 	furthest int64                     // the highest value of "reached" in any earlier attempt
+
+	checkpoint      filecopy.Checkpoint // the latest one of this attempt
+	omitted         filecopy.Result     // the totals of the members that earlier attempts have flushed
+	omittedProblems int64               // how many problems those members had
 }
 
 func newTransfer(c *command.Call, src, dst copyEnd, recursive bool) *transfer {
@@ -105,7 +109,7 @@ func (t *transfer) repeat(ctx context.Context, attempt copyAttempt) (filecopy.Re
 	useless := 0
 	pauses := backoff.Pauses{First: 200 * time.Millisecond, Limit: 5 * time.Second}
 	for again := false; ; again = true {
-		t.resetCounters()
+		t.rewind()
 		outcome, err := attempt(ctx, again)
 		switch {
 		case err == nil:
@@ -164,8 +168,12 @@ func (t *transfer) upload(ctx context.Context, again bool) (agentclient.CopyOutc
 	}
 	defer source.Close()
 
-	t.display.total(source.Size())
+	if size := source.Size(); size >= 0 {
+		t.display.total(t.omitted.Bytes + size)
+	}
+
 	upload := agentclient.Copy{Request: t.receiveRequest(again), Source: source, Codec: zstdcodec.New, Trouble: t.addProblem, Progress: t.setProgress}
+	upload.Flushed = t.setCheckpoint
 	upload.Accepted = func(a agentclient.TreeAnswer) {
 		t.begin(a.As)
 		t.noteNewTree(ctx, a, again)
@@ -211,6 +219,7 @@ func (t *transfer) download(ctx context.Context, again bool) (agentclient.CopyOu
 	defer destination.Close()
 	download := agentclient.Copy{Request: t.sendRequest(again), Destination: destination, InPlace: t.inPlace, Trouble: t.addProblem, Progress: t.setProgress}
 	download.Codec = zstdcodec.New
+	download.Flushed = t.setCheckpoint
 	download.Accepted = func(agentclient.TreeAnswer) { t.begin(destination.As()) }
 	return download.Run(ctx, t.src.agent.Client)
 }
@@ -237,6 +246,7 @@ func (t *transfer) relay(ctx context.Context, again bool) (agentclient.CopyOutco
 	}
 
 	var meter agentclient.CopyMeter
+	options.Flushed = t.setCheckpoint
 	options.Trouble = t.addProblem
 	options.Progress = meter.Before(t.setProgress)
 	options.WantsLanes = func() {
@@ -335,13 +345,15 @@ func (t *transfer) request(end copyEnd, op string, again bool) wire.TreeRequest 
 	}
 }
 
-// resetCounters forgets the progress and the problems of the last attempt.
-func (t *transfer) resetCounters() {
+// rewind forgets the last attempt's progress and problems, except for those before its checkpoint.
+func (t *transfer) rewind() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
+	t.omitFlushed()
 	t.reached = 0
-	t.failed = 0
-	t.problems = t.problems[:0]
+	t.failed = t.omittedProblems
+	t.problems = t.problems[:min(t.failed, maxProblems)]
 }
 
 // recordFurthest reports whether the last attempt got further than all earlier ones.
@@ -378,6 +390,8 @@ func (t *transfer) note(text string) {
 
 func (t *transfer) setProgress(files, bytes int64) {
 	t.mu.Lock()
+	files += t.omitted.Files
+	bytes += t.omitted.Bytes
 	t.reached = files + bytes
 	t.mu.Unlock()
 	t.display.at(files, bytes)

@@ -29,6 +29,7 @@ type Copy struct {
 	// files and bytes written so far. Both functions must be safe for concurrent use.
 	Trouble  func(filecopy.Problem)
 	Progress func(files, bytes int64)
+	Flushed  filecopy.CheckpointFunc
 }
 
 // CopyOutcome is the result of Copy.Run.
@@ -89,7 +90,7 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 		var s *filecopy.Sender
 		s = filecopy.NewSender(ctx, conn, c.Source, filecopy.SendOptions{Sum: sum, Trouble: c.Trouble, Progress: c.Progress,
 			Skip: a.Resumes || (a.Skips && a.Exists), Samples: a.Samples, Lookahead: a.Lookahead, Codec: c.Codec, Pacing: pacing,
-			WantsLanes: addLanes(func(lane net.Conn) error { return s.AddLane(lane) })})
+			Flushed: c.Flushed, WantsLanes: addLanes(func(lane net.Conn) error { return s.AddLane(lane) })})
 		o.Result, err = s.Run()
 		return o, err
 	}
@@ -97,7 +98,7 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	var r *filecopy.Receiver
 	r = filecopy.NewReceiver(ctx, conn, c.Destination, filecopy.ReceiveOptions{Sum: sum, Recursive: req.Recursive, Resume: req.Resume,
 		Skip: a.Skips, Codec: c.Codec, Pacing: pacing, AwaitsSender: true, InPlace: c.InPlace, Trouble: c.Trouble, Progress: c.Progress,
-		WantsLanes: addLanes(func(lane net.Conn) error { return r.AddLane(lane) })})
+		Flushed: c.Flushed, WantsLanes: addLanes(func(lane net.Conn) error { return r.AddLane(lane) })})
 	o.Result, err = r.Run()
 	return o, err
 }

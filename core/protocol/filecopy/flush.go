@@ -2,6 +2,7 @@ package filecopy
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"maps"
 	"os"
@@ -50,82 +51,144 @@ const (
 // ownEntries lists the files and directories of a copy. It includes skipped files, which an interrupted copy may have left
 // unflushed. It is safe for concurrent use.
 type ownEntries struct {
-	mu      sync.Mutex
+	mu       sync.Mutex
+	current  entryBatch
+	finished entryBatch // of the members that await a checkpoint
+	holding  int        // number of held files, including those of a batch that is being flushed
+}
+
+// entryBatch is a set of entries that are flushed together.
+type entryBatch struct {
 	paths   map[string]bool // relative to Destination.dir
 	inTrees int             // how many of them are below the sources that the user named
-	// held keeps a group's files open, because a consumer may move them long before the group ends.
+	// held keeps a group's files open, because a consumer may move them before they are flushed.
 	held map[string]*os.File
+}
+
+func newEntryBatch() entryBatch {
+	return entryBatch{paths: map[string]bool{".": true}, held: map[string]*os.File{}}
+}
+
+// finishMember moves the current entries to the finished ones.
+func (e *ownEntries) finishMember() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+
+	e.finished.inTrees += e.current.inTrees
+	if e.finished.inTrees <= maxSmallTree {
+		maps.Copy(e.finished.paths, e.current.paths)
+	}
+	maps.Copy(e.finished.held, e.current.held)
+	e.current = newEntryBatch()
+}
+
+// takeFinished removes and returns the finished entries. The caller must release them.
+func (e *ownEntries) takeFinished() entryBatch {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+
+	batch := e.finished
+	e.finished = newEntryBatch()
+	return batch
 }
 
 // hold opens a member, if it is a regular file and descriptors are plentiful. The caller holds e.mu.
 func (e *ownEntries) hold(dir *os.File, name string) {
 	const concurrentCopies = 4
-	if len(e.held) >= Lookahead(concurrentCopies) {
+	if e.holding >= Lookahead(concurrentCopies) || e.finished.held[name] != nil {
 		return
 	}
 	if file, _, err := openRegularAt(dir, name); err == nil {
-		e.held[name] = file
+		e.current.held[name] = file
+		e.holding++
 	}
+}
+
+// release closes a batch's held files.
+func (e *ownEntries) release(batch entryBatch) {
+	for _, file := range batch.held {
+		file.Close()
+	}
+
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.holding -= len(batch.held)
 }
 
 func (e *ownEntries) close() {
-	for _, file := range e.held {
-		file.Close()
-	}
+	e.release(e.current)
+	e.release(e.finished)
 }
 
 // with passes an entry to use().
-func (e *ownEntries) with(root *os.File, at string, use func(*os.File) error) error {
+func (e *entryBatch) with(root *os.File, at string, use func(*os.File) error) error {
 	if file := e.held[at]; file != nil {
 		return use(file)
 	}
 	return withEntry(root, at, use)
 }
 
-// add records an entry, and returns its path. Once the copy is too large, it returns "".
+// add records an entry, and returns its path. Once the source is too large, it returns "".
 func (e *ownEntries) add(parent *inDir, name string) string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	if e.inTrees > maxSmallTree {
+	if e.current.inTrees > maxSmallTree {
 		return ""
 	}
 
 	at := path.Join(parent.ownPath, name)
-	if !e.paths[at] && !parent.holdsSources {
-		e.inTrees++
+	if !e.current.paths[at] && !parent.holdsSources {
+		e.current.inTrees++
 	}
-	if !e.paths[at] && parent.isGroup() {
+	if !e.current.paths[at] && parent.isGroup() {
 		e.hold(parent.fd, name)
 	}
-	e.paths[at] = true
+	e.current.paths[at] = true
 	return at
 }
 
 // areCheaper reports whether to flush the entries rather than their file systems. Files that the user named never wait
 // for other programs.
-func (e *ownEntries) areCheaper(unwritten func() int64) bool {
+func (e *entryBatch) areCheaper(unwritten func() int64) bool {
 	return e.inTrees == 0 || (e.inTrees <= maxSmallTree && unwritten() >= int64(e.inTrees)*flushCost)
 }
 
 // errCannotReopen means that an entry is unreadable, or that another program has moved it.
 var errCannotReopen = errors.New("cannot reopen a copied file")
 
-// flush flushes the entries below root, several at a time so that they share the disk's flushes.
-func (e *ownEntries) flush(root *os.File) error {
-	paths := slices.Sorted(maps.Keys(e.paths))
-	for _, at := range paths {
+// flush flushes the entries below root, several at a time so that they share the disk's flushes. It leaves threads for the
+// writers until writersIdle is closed.
+func (e *entryBatch) flush(root *os.File, writersIdle <-chan struct{}) error {
+	paths := make(chan string, len(e.paths))
+	for _, at := range slices.Sorted(maps.Keys(e.paths)) {
 		if err := e.with(root, at, startWriting); err != nil {
 			return err
 		}
+		paths <- at
 	}
+	close(paths)
+
+	ending, end := context.WithCancel(context.Background())
+	defer end()
 
 	var errs [flushers]error
 	var wg sync.WaitGroup
 	for n := range flushers {
 		wg.Go(func() {
-			for i := n; i < len(paths) && errs[n] == nil; i += flushers {
-				errs[n] = unlessUnsupported(e.with(root, paths[i], flushInOrder))
+			defer end()
+			if n < smallWriters {
+				select {
+				case <-writersIdle:
+				case <-ending.Done():
+					return
+				}
+			}
+
+			for at := range paths {
+				if errs[n] = unlessUnsupported(e.with(root, at, flushInOrder)); errs[n] != nil {
+					return
+				}
 			}
 		})
 	}
@@ -168,6 +231,7 @@ func withEntry(dir *os.File, at string, use func(*os.File) error) error {
 
 // flush writes the finished copy to disk.
 func (r *Receiver) flush() error {
+	r.awaitCheckpoints()
 	if !r.began {
 		return nil
 	}
@@ -176,17 +240,22 @@ func (r *Receiver) flush() error {
 		return err
 	}
 
+	return r.flushBatch(r.own.current, r.written, r.dirtied)
+}
+
+// flushBatch writes entries to disk. The copy has written `dirtied` bytes to them.
+func (r *Receiver) flushBatch(batch entryBatch, written fileSystems, dirtied int64) error {
 	finish := flushFileSystem
-	ofOthers := func() int64 { return r.unwritten(r.written) - r.dirtied }
-	if r.own.areCheaper(ofOthers) {
-		if err := r.own.flush(r.dst.dir); err == nil {
+	ofOthers := func() int64 { return r.unwritten(written) - dirtied }
+	if batch.areCheaper(ofOthers) {
+		if err := batch.flush(r.dst.dir, r.writersIdle); err == nil {
 			finish = emptyDriveCache
 		} else if err != errCannotReopen {
 			return err
 		}
 	}
 
-	for _, dir := range r.written {
+	for _, dir := range written {
 		if err := unlessUnsupported(finish(dir)); err != nil {
 			return err
 		}

@@ -44,14 +44,15 @@ const (
 
 // The receiver sends these frames.
 const (
-	Go    Type = 'g' // u32 file, u8 verdict, u64 number of blocks that an earlier attempt wrote; answers Large
-	Have  Type = 'h' // u32 file, u64 block, the SHA-256 of each block from this one on; answers Ask
-	Hash  Type = 'w' // the SHA-256 of a file, or nothing; answers Query and Sampled
-	Ack   Type = 'k' // u64 files, u64 bytes: how many the receiver has written so far
-	Got   Type = 'r' // u64 bytes: how many the receiver has read from this connection (see pace.go)
-	Yield Type = 'y' // u64 1 or 0: the new value of Pacing.Yields
-	Taken Type = 'm' // no payload: the previous member has arrived, or its problems were reported; answers Turn
-	Done  Type = 'd' // JSON Result; the last frame
+	Go      Type = 'g' // u32 file, u8 verdict, u64 number of blocks that an earlier attempt wrote; answers Large
+	Have    Type = 'h' // u32 file, u64 block, the SHA-256 of each block from this one on; answers Ask
+	Hash    Type = 'w' // the SHA-256 of a file, or nothing; answers Query and Sampled
+	Ack     Type = 'k' // u64 files, u64 bytes: how many the receiver has written so far
+	Got     Type = 'r' // u64 bytes: how many the receiver has read from this connection (see pace.go)
+	Yield   Type = 'y' // u64 1 or 0: the new value of Pacing.Yields
+	Taken   Type = 'm' // no payload: the previous member has arrived, or its problems were reported; answers Turn
+	Flushed Type = 'f' // u64 each: files, directories, links, bytes, kept bytes, problems; then a name (see Checkpoint)
+	Done    Type = 'd' // JSON Result; the last frame
 )
 
 // Both sides send these frames.

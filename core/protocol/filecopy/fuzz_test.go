@@ -13,6 +13,7 @@ import (
 func FuzzFrames(f *testing.F) {
 	all := frames(nil).dir(1, 0, "").small(1, "a", "x").link(1, "l", "..").large(1, 1, "big", 300000).block(1, 0, "x").up(1).over()
 	f.Add([]byte(all))
+	f.Add(Checkpoint{Next: "a", Problems: 1}.append(nil))
 	f.Add(appendRange(appendRange(appendRange(nil, Hole, 1, 1, 2), Ask, 1, 0, 0), Keep, 1, 0, 1))
 	f.Add(appendAck(appendHave(appendGo(appendID(nil, End, 1), 1, Send, 2), 1, 0, make([]byte, hashLen)), 1, 2))
 
@@ -57,6 +58,10 @@ func FuzzFrames(f *testing.F) {
 					t.Errorf("%d bytes", l.size)
 				}
 				name, dir, back = l.name, l.dir, l.append(nil)
+			case Flushed:
+				var c Checkpoint
+				c, err = parseCheckpoint(p)
+				name, dir, back = c.Next, 1, c.append(nil)
 			case Ask, Keep, Hole:
 				_, first, count, err := parseRange(typ, p)
 				if err == nil && (first < 0 || count < 0) {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"io"
 	"net"
-	"os"
 	"sync"
 	"time"
 
@@ -54,6 +53,7 @@ type ReceiveOptions struct {
 	// be copied faster over additional connections (see AddLane).
 	WantsLanes func()
 	Member     MemberFunc
+	Flushed    CheckpointFunc
 }
 
 // Receiver receives one copy.
@@ -68,6 +68,9 @@ type Receiver struct {
 	compression *compression
 	own         ownEntries
 	unwritten   func(fileSystems) int64 // see unwrittenBytes
+	flushing    sync.WaitGroup          // waits for flushCheckpoints
+	writersIdle chan struct{}           // closed by awaitCheckpoints
+	idleOnce    sync.Once
 
 	// Only the goroutine that calls Run uses these fields.
 	batch   []smallJob      // small files that have not been given to a writer yet
@@ -95,13 +98,16 @@ type Receiver struct {
 	fatal    error // why this side ended the copy
 	result   Result
 	bytes    int64 // number of bytes written so far
-	dirtied  int64 // bytes of finished files that this attempt wrote, rather than skipped
+	dirtied  int64 // bytes of finished files that were written, rather than skipped, since the last checkpoint
 	pending  int   // number of small files and directories that are not finished
 	writing  int   // number of blocks that are being written, from all lanes
 	acked    time.Time
 
 	current       string           // the member whose turn it is, or ""
 	earlyFailures map[string]error // see failInTurn
+	problems      int64            // number of problems so far, on both sides
+	due           dueCheckpoint
+	isFlushing    bool // flushCheckpoints is running, or has failed
 }
 
 // NewReceiver returns a Receiver for the sender at the other end of the connection. The copy ends
@@ -114,8 +120,9 @@ func NewReceiver(ctx context.Context, conn net.Conn, dst *Destination, o Receive
 	r.main = newLane(ctx, conn, receiving, r.compression, r.o.Pacing)
 	r.settled = sync.NewCond(&r.mu)
 	r.written = fileSystems{}
-	r.own.paths = map[string]bool{".": true}
-	r.own.held = map[string]*os.File{}
+	r.own.current = newEntryBatch()
+	r.own.finished = newEntryBatch()
+	r.writersIdle = make(chan struct{})
 	r.unwritten = unwrittenBytes
 	r.earlyFailures = map[string]error{}
 	r.names = newCaseGuard()
@@ -228,6 +235,7 @@ func (r *Receiver) Run() (Result, error) {
 	r.main.close()
 	r.end(io.ErrClosedPipe)
 	r.wg.Wait()
+	r.awaitCheckpoints()
 	for _, l := range lanes {
 		l.close()
 	}
@@ -392,8 +400,12 @@ func (r *Receiver) handle(t Type, p []byte) error {
 	return malformed("unknown frame %q", byte(t))
 }
 
-// trouble passes a problem to the ReceiveOptions.Trouble callback.
+// trouble counts a problem, and passes it to the ReceiveOptions.Trouble callback.
 func (r *Receiver) trouble(p Problem) {
+	r.mu.Lock()
+	r.problems++
+	r.mu.Unlock()
+
 	if r.o.Trouble != nil {
 		r.o.Trouble(p)
 	}

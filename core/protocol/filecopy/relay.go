@@ -16,6 +16,7 @@ type RelayOptions struct {
 	// WantsLanes is called once, when the sender announces the first file that is large enough to
 	// be copied faster over additional connections.
 	WantsLanes func()
+	Flushed    CheckpointFunc
 	// Codec must be set if both machines have agreed on compression.
 	Codec NewCodec
 	// Pacing must be set if both machines have agreed on pacing.
@@ -117,6 +118,8 @@ func (y *relaying) fromReceiver(t Type, p []byte) error {
 	switch t {
 	case Trouble:
 		return y.trouble(p)
+	case Flushed:
+		return y.o.Flushed.hear(p)
 	case Ack:
 		f := fields{p: p}
 		files, bytes := f.count(), f.count()

@@ -20,6 +20,15 @@ type Result struct {
 	Error *wire.ErrorDetail `json:"error,omitempty"`
 }
 
+// Add adds the totals of another copy.
+func (r *Result) Add(other Result) {
+	r.Files += other.Files
+	r.Directories += other.Directories
+	r.Links += other.Links
+	r.Bytes += other.Bytes
+	r.Kept += other.Kept
+}
+
 // failure returns Error as a Go error. It drops the hint, because the remote receiver wrote it and a person
 // could mistake it for fleet's own advice.
 func (r *Result) failure() error {

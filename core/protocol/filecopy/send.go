@@ -53,6 +53,7 @@ type SendOptions struct {
 	// copied faster over additional connections (see AddLane).
 	WantsLanes func()
 	Member     MemberFunc
+	Flushed    CheckpointFunc
 }
 
 // Sender sends one copy.
@@ -275,6 +276,8 @@ func (s *Sender) hear(t Type, p []byte) error {
 		return nil
 	case Hash:
 		return s.takeHash(p)
+	case Flushed:
+		return s.o.Flushed.hear(p)
 	case Taken:
 		return s.taken()
 	case Trouble:

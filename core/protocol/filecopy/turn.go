@@ -3,6 +3,7 @@ package filecopy
 import (
 	"context"
 	"errors"
+	"maps"
 	"time"
 )
 
@@ -40,11 +41,16 @@ func (r *Receiver) turn(name string) error {
 		return malformed("unexpected turn of %q", name)
 	}
 
+	if err := r.written.add(r.dst.dir); err != nil {
+		return refusal(err, r.dst.path)
+	}
+	written := maps.Clone(r.written)
+
 	if r.lastSmall == nil {
 		if err := r.awaitMembers(); err != nil {
 			return err
 		}
-		return r.takeTurn(name)
+		return r.takeTurn(name, written)
 	}
 
 	previous, done := r.lastSmall, make(chan struct{})
@@ -57,7 +63,7 @@ func (r *Receiver) turn(name string) error {
 		if r.awaitSmall(previous) != nil {
 			return
 		}
-		if err := r.takeTurn(name); err != nil {
+		if err := r.takeTurn(name, written); err != nil {
 			r.lost(err)
 		}
 	})
@@ -65,10 +71,13 @@ func (r *Receiver) turn(name string) error {
 }
 
 // takeTurn moves on from a finished member to the named one.
-func (r *Receiver) takeTurn(name string) error {
+func (r *Receiver) takeTurn(name string, written fileSystems) error {
 	r.mu.Lock()
 	previous, failure := r.current, r.earlyFailures[name]
 	r.current = name
+	if name != "" && r.result != (Result{}) {
+		r.queueCheckpoint(written)
+	}
 	r.mu.Unlock()
 
 	r.o.Member.report(previous, MemberFinished)

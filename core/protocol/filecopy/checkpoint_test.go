@@ -1,0 +1,40 @@
+package filecopy
+
+import (
+	"fmt"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/flushtest"
+)
+
+func TestCheckpointIncludesOnlyFlushedMembers(t *testing.T) {
+	flushtest.Run(t, func(disk *flushtest.Disk) {
+		dir := t.TempDir()
+		writeDated(t, dir+"/1/in-the-way")
+		writeDated(t, dir+"/4/in-the-way")
+		disk.Watch(dir)
+
+		turn := func(f frames, name string) frames { return appendRaw(f, Turn, []byte(name)) }
+		sent := turn(frames{}.dir(1, 0, ""), "0").small(1, "0", "a")
+		sent = turn(sent, "1").small(1, "1", "blocked")
+		sent = turn(sent, "2").dir(2, 1, "2").small(2, "file", "bc").up(2)
+		sent = turn(sent, "3").small(1, "3", "def")
+		sent = turn(sent, "4").small(1, "4", "blocked")
+
+		var last Checkpoint
+		check := func(c Checkpoint) {
+			last = c
+			for i := 0; fmt.Sprint(i) < c.Next; i++ {
+				if err := disk.Check(fmt.Sprint(dir, "/", i)); err != nil {
+					t.Errorf("before member %s: %v", c.Next, err)
+				}
+			}
+		}
+		_, _, err := sent.receivedAt(t, groupDestination(t, dir, 5), ReceiveOptions{Recursive: true, Flushed: check})
+
+		want := Checkpoint{Next: "4", Totals: Result{Files: 3, Directories: 1, Bytes: 6}, Problems: 1}
+		if err == nil || last != want {
+			t.Errorf("got %+v and the error %v, want %+v and an interrupted copy", last, err, want)
+		}
+	})
+}
