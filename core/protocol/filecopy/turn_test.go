@@ -148,7 +148,11 @@ func TestNextMemberWaitsForSlowFlush(t *testing.T) {
 				y = receiver
 			}
 
-			flushSlowly := func(string) { time.Sleep(5 * stallTimeout) }
+			flushSlowly := func(name string) {
+				if path.Base(name) == "0" {
+					time.Sleep(5 * stallTimeout)
+				}
+			}
 			err := runBoth(NewSender(ctx, x, src, SendOptions{Pacing: NewPacing(c.yields)}),
 				NewReceiver(ctx, y, dst, ReceiveOptions{Pacing: NewPacing(c.yields), Written: flushSlowly}))
 			if err != nil {
