@@ -37,17 +37,27 @@ type restriction struct {
 
 // recordVerdicts must run before the member list changes.
 func (r *restriction) recordVerdicts(ctx context.Context) {
-	f := r.call.Factory
-	if place, _ := f.DepotPlace(); place != nil && place.Bucket == "" {
-		_, err := f.DepotUsageAt(ctx, *place) // a small request with a short deadline
-		r.depotIsDown = errors.Is(err, depot.ErrUnreachable) && ctx.Err() == nil
-	}
-
+	r.depotIsDown = isDepotDown(ctx, r.call.Factory)
 	if r.depotIsDown {
 		r.call.Notef("fleet: warning: without the depot, fleet cannot tell which orders and versions %s wrote; when it is back, check: fleet release ls", r.Name)
 		return
 	}
 	releasecmd.RecordVerdicts(ctx, r.call, r.sync.OrOrder.SignKey, r.confined...)
+}
+
+// isDepotDown reports whether two requests have failed to reach a built-in depot. One failure may be a brief stall.
+func isDepotDown(ctx context.Context, f *factory.Factory) bool {
+	place, _ := f.DepotPlace()
+	if place == nil || place.Bucket != "" {
+		return false
+	}
+
+	probeFails := func() bool {
+		_, err := f.DepotUsageAt(ctx, *place) // a small request with a short deadline
+		return errors.Is(err, depot.ErrUnreachable) && ctx.Err() == nil
+	}
+	failedOnce := errors.Is(f.ExchangeError(), depot.ErrUnreachable) || probeFails()
+	return failedOnce && probeFails()
 }
 
 // endWork cancels the waiting orders that may exceed the new limits. They carry the old member list, so a returning
