@@ -86,7 +86,8 @@ func (r *Receiver) flushCheckpoints() {
 		err := r.flushBatch(batch, due.written, due.dirtied)
 		r.own.release(batch)
 		if err != nil {
-			r.giveUp(refusal(err, r.dst.path))
+			r.flushErr = refusal(err, r.dst.path)
+			r.giveUp(r.flushErr)
 			return // isFlushing stays set, because any later checkpoint would include this batch
 		}
 

@@ -1,10 +1,12 @@
 package filecopy
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 
 	"fleet.example/fleet/contrib/test/flushtest"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestCheckpointIncludesOnlyFlushedMembers(t *testing.T) {
@@ -37,4 +39,29 @@ func TestCheckpointIncludesOnlyFlushedMembers(t *testing.T) {
 			t.Errorf("got %+v and the error %v, want %+v and an interrupted copy", last, err, want)
 		}
 	})
+}
+
+// The kernel reports a failed flush only once, so a retry would succeed without the data.
+func TestFailedFlushOutranksLostConnection(t *testing.T) {
+	x, y := pair(t)
+	lose := func(name string, state MemberState) {
+		if name == "1" && state == MemberBegun {
+			x.Close()
+		}
+	}
+	r := NewReceiver(t.Context(), y, groupDestination(t, t.TempDir(), 2), ReceiveOptions{Recursive: true, Member: lose})
+	r.unwritten = func(written fileSystems) int64 {
+		<-r.writersIdle // Run has noticed the loss
+		written.close()
+		return 0
+	}
+
+	first := frames(appendRaw(frames{}.dir(1, 0, ""), Turn, []byte("0"))).dir(2, 1, "0").small(2, "file", "a").up(2)
+	if _, err := x.Write(appendRaw(first, Turn, []byte("1"))); err != nil {
+		t.Fatal(err)
+	}
+
+	if _, err := r.Run(); !errors.As(err, new(*wire.Refusal)) {
+		t.Errorf("got %v, want the error of the flush", err)
+	}
 }

@@ -1,6 +1,7 @@
 package filecopy
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -69,6 +70,7 @@ type Receiver struct {
 	own         ownEntries
 	unwritten   func(fileSystems) int64 // see unwrittenBytes
 	flushing    sync.WaitGroup          // waits for flushCheckpoints
+	flushErr    error                   // why it failed; read only after awaitCheckpoints
 	writersIdle chan struct{}           // closed by awaitCheckpoints
 	idleOnce    sync.Once
 
@@ -243,7 +245,7 @@ func (r *Receiver) Run() (Result, error) {
 	r.tidy()
 	r.written.close()
 	r.own.close()
-	return r.result, err
+	return r.result, cmp.Or(r.flushErr, err) // a retry would not notice a failed flush
 }
 
 // awaitHangUp waits up to resultDelay for the sender to close the connection.
