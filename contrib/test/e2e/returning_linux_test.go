@@ -171,6 +171,7 @@ func (b devBox) renewsRelayAndLogin() {
 	again.shows("so fleet cannot ask box to connect to the depot")
 	b.startPlane()
 	again.answers("four", "line 4 is four")
+	again.leaves() // or it would renew the relays that later tests crash
 }
 
 func (b devBox) reportsReboot() {
