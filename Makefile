@@ -161,6 +161,7 @@ EMULATED = TestArm.*UnderEmulation
 PACKAGED = TestPackagesInstallUpgradeAndRemove
 
 test-releases: export FLEET_RELEASES = all
+test-releases: export TIMEOUT ?= 3h
 test-releases: artifacts ## make test-all with every release, every platform and the linters of packages
 	$(MAKE) --no-print-directory test-all TESTFLAGS="-skip='$(EMULATED)|$(PACKAGED)'"
 	$(GOTEST) $(INTEGRATION) -run '$(EMULATED)' ./contrib/test/e2e
