@@ -22,6 +22,8 @@ type spoolDialer struct {
 	cliTarget
 	broken  context.Context
 	consume func() // empties the spool, and ends "broken"
+
+	losesConfirmation bool // the connection breaks just before the client receives it
 }
 
 func (d *spoolDialer) Dial(ctx context.Context) (net.Conn, error) {
@@ -57,6 +59,10 @@ func (c *spoolConn) Read(p []byte) (int, error) {
 	c.interfere(c.read)
 	n, err := c.Conn.Read(p)
 	c.read = append(c.read, p[:n]...)
+
+	if _, rest, found := bytes.Cut(c.read, []byte(checkpointEnd)); found && c.d.losesConfirmation {
+		n = max(0, n-len(rest)-1)
+	}
 	return n, err
 }
 
@@ -72,10 +78,15 @@ func TestReconnectedCopyOmitsFlushedSources(t *testing.T) {
 	m, _, _ := installed(t)
 	m.start()
 
-	for _, c := range []struct{ name, from, to string }{
-		{"upload", "", "box:"},
-		{"download", "box:", ""},
-		{"between machines", "box:", "other:"},
+	for _, c := range []struct {
+		name, from, to    string
+		losesConfirmation bool
+	}{
+		{"upload", "", "box:", false},
+		{"unconfirmed upload", "", "box:", true},
+		{"download", "box:", "", false},
+		{"between machines", "box:", "other:", false},
+		{"unconfirmed between machines", "box:", "other:", true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -95,7 +106,7 @@ func TestReconnectedCopyOmitsFlushedSources(t *testing.T) {
 			})
 
 			args := strings.ReplaceAll("cp -r --json @job @early @tree @link @large @late ", "@", c.from+dir+"/") + c.to + dir + "/spool"
-			out, errOut, exit := m.fleetOver(&spoolDialer{cliTarget{m}, broken, consume}, "", strings.Fields(args)...)
+			out, errOut, exit := m.fleetOver(&spoolDialer{cliTarget{m}, broken, consume, c.losesConfirmation}, "", strings.Fields(args)...)
 
 			var doc wire.Copy
 			if err := json.NewDecoder(strings.NewReader(out)).Decode(&doc); err != nil || exit != 3 {

@@ -2,9 +2,11 @@ package file
 
 import (
 	"fmt"
+	"io"
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/protocol/filecopy"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -67,6 +69,26 @@ func TestRewindKeepsWhatWasFlushed(t *testing.T) {
 		group.addTo(&got, filecopy.Result{})
 		if len(group.members) != attempt.members || got.Files != attempt.kept || got.Failed != attempt.kept || len(got.Problems) != int(attempt.kept) {
 			t.Errorf("%s: got %d members and %+v", attempt.name, len(group.members), got)
+		}
+	}
+}
+
+func TestRetryWaitsForCheckpoint(t *testing.T) {
+	refusal := func(code string) error { return agentclient.Refusal(wire.ErrorDetail{Code: code}) }
+
+	for _, c := range []struct {
+		name            string
+		err             error
+		starts, givesUp bool
+	}{
+		{"still disconnected", io.ErrUnexpectedEOF, false, false},
+		{"still flushing", refusal(wire.CodeBusy), false, false},
+		{"older agent", refusal(wire.CodeBadRequest), true, false},
+		{"no permission", refusal(wire.CodeForbidden), false, true},
+	} {
+		err := checkpointError(c.err)
+		if (err == nil) != c.starts || (permanentError(err) != nil) != c.givesUp {
+			t.Errorf("%s: got %v", c.name, err)
 		}
 	}
 }

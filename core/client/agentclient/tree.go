@@ -8,6 +8,7 @@ import (
 	"strconv"
 
 	"fleet.example/fleet/core/client/compat"
+	"fleet.example/fleet/core/protocol/filecopy"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/socket"
 )
@@ -55,6 +56,22 @@ func (c *Client) Tree(ctx context.Context, req wire.TreeRequest) (net.Conn, Tree
 	}
 
 	return conn, a, nil
+}
+
+// Checkpoint ends the agent's attempt to receive a group, and returns its last checkpoint, which can be empty.
+func (c *Client) Checkpoint(ctx context.Context, id string) (filecopy.Checkpoint, error) {
+	req := wire.TreeRequest{Op: wire.TreeCheckpoint, ID: id}
+	resp, err := c.upgrade(ctx, http.MethodPost, wire.PathTree, req, upgradeTo{protocol: wire.UpgradeTree})
+	if err != nil {
+		return filecopy.Checkpoint{}, err
+	}
+	resp.Body.Close()
+
+	encoded := resp.Header.Get(wire.HeaderTreeCheckpoint)
+	if encoded == "" {
+		return filecopy.Checkpoint{}, nil
+	}
+	return filecopy.DecodeCheckpoint(encoded)
 }
 
 // Refusal converts error details from the agent to an error with the matching exit code.

@@ -1,5 +1,7 @@
 package filecopy
 
+import "encoding/hex"
+
 // A retry must not resend a member that a consumer has moved away, but it must resend one that a power cut has destroyed. The
 // receiver therefore flushes finished members in the background, and only then reports them. Members that finish during one
 // flush share the next.
@@ -29,12 +31,26 @@ func (f CheckpointFunc) hear(p []byte) error {
 	return err
 }
 
-func (c Checkpoint) append(b []byte) []byte {
+// Encode returns the checkpoint as the value of an HTTP header.
+func (c Checkpoint) Encode() string { return hex.EncodeToString(c.payload()) }
+
+// DecodeCheckpoint is the inverse of Encode.
+func DecodeCheckpoint(s string) (Checkpoint, error) {
+	p, err := hex.DecodeString(s)
+	if err != nil {
+		return Checkpoint{}, malformed("the checkpoint is not hexadecimal")
+	}
+	return parseCheckpoint(p)
+}
+
+func (c Checkpoint) append(b []byte) []byte { return appendRaw(b, Flushed, c.payload()) }
+
+func (c Checkpoint) payload() []byte {
 	var p []byte
 	for _, n := range []int64{c.Totals.Files, c.Totals.Directories, c.Totals.Links, c.Totals.Bytes, c.Totals.Kept, c.Problems} {
 		p = u64(p, uint64(n))
 	}
-	return appendRaw(b, Flushed, append(p, c.Next...))
+	return append(p, c.Next...)
 }
 
 func parseCheckpoint(p []byte) (c Checkpoint, err error) {
@@ -70,7 +86,7 @@ func (r *Receiver) queueCheckpoint(written fileSystems) {
 }
 
 // flushCheckpoints flushes and reports checkpoints until none is due. It continues after a lost connection, because the
-// receiver of a download is the side that retries.
+// retry starts from the last one.
 func (r *Receiver) flushCheckpoints() {
 	for {
 		r.mu.Lock()

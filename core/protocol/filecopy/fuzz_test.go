@@ -88,3 +88,18 @@ func FuzzFrames(f *testing.F) {
 		}
 	})
 }
+
+func FuzzDecodeCheckpoint(f *testing.F) {
+	f.Add(Checkpoint{Next: "a\r\n", Totals: Result{Files: 2}, Problems: 1}.Encode())
+	f.Add("not hexadecimal")
+
+	f.Fuzz(func(t *testing.T, in string) {
+		c, err := DecodeCheckpoint(in)
+		if err != nil && !errors.Is(err, ErrMalformed) {
+			t.Errorf("got %v, want ErrMalformed", err)
+		}
+		if err == nil && !strings.EqualFold(c.Encode(), in) {
+			t.Errorf("%q decodes to %+v", in, c)
+		}
+	})
+}

@@ -16,6 +16,8 @@ const (
 	TreeReceiveInPlace = "receive-in-place"
 	// TreeGrouped copies the sources in TreeRequest.Group. Older agents refuse it.
 	TreeGrouped = "group"
+	// TreeCheckpoint ends the current attempt to receive a group, and asks how far it got. See HeaderTreeCheckpoint.
+	TreeCheckpoint = "checkpoint"
 )
 
 // Values of HeaderTreeAs, in which a receiving agent reports where it writes the files. On a retry, the
@@ -48,6 +50,9 @@ const (
 
 // HeaderTreeLookahead is the agent's counterpart of TreeRequest.Lookahead.
 const HeaderTreeLookahead = "Fleet-Tree-Lookahead"
+
+// HeaderTreeCheckpoint holds an encoded filecopy.Checkpoint. It is absent if the agent has none.
+const HeaderTreeCheckpoint = "Fleet-Tree-Checkpoint"
 
 // TreeRequest asks an agent to send or receive its part of a copy.
 type TreeRequest struct {

@@ -1,0 +1,65 @@
+package api
+
+import (
+	"net/http"
+	"slices"
+	"sync"
+
+	"fleet.example/fleet/core/protocol/filecopy"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// maxCheckpoints limits how many copies the agent remembers.
+const maxCheckpoints = 256
+
+// checkpoints remembers how far the latest attempt of each recent group got, for clients that lost the connection first.
+// It includes finished copies, because their result can be lost too.
+type checkpoints struct {
+	mu     sync.Mutex
+	recent []keyedCheckpoint // oldest first
+}
+
+type keyedCheckpoint struct {
+	key string // see copyKey
+	filecopy.Checkpoint
+}
+
+// set replaces a copy's checkpoint. An empty checkpoint removes it.
+func (c *checkpoints) set(key string, checkpoint filecopy.Checkpoint) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	c.recent = slices.DeleteFunc(c.recent, func(k keyedCheckpoint) bool { return k.key == key })
+	if checkpoint.Next != "" {
+		c.recent = append(c.recent, keyedCheckpoint{key, checkpoint})
+	}
+	if len(c.recent) > maxCheckpoints {
+		c.recent = slices.Delete(c.recent, 0, 1)
+	}
+}
+
+func (c *checkpoints) get(key string) filecopy.Checkpoint {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	for _, k := range c.recent {
+		if k.key == key {
+			return k.Checkpoint
+		}
+	}
+	return filecopy.Checkpoint{}
+}
+
+// checkpoint serves wire.TreeCheckpoint.
+func (s *Server) checkpoint(w http.ResponseWriter, key string) error {
+	n, err := s.copies.begin(key, func() {}) // waits for the previous attempt's last flush
+	if err != nil {
+		return refuse(http.StatusTooManyRequests, wire.CodeBusy, err.Error())
+	}
+	defer s.copies.finish(key, n)
+
+	if conn, err := upgraded(w, treeAnswer{checkpoint: s.copies.checkpoints.get(key)}); err == nil {
+		conn.Close()
+	}
+	return nil
+}
