@@ -17,6 +17,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -209,11 +210,15 @@ func TestDepotInS3Bucket(t *testing.T) { // R39
 	w.wantNowhere("confidential", w.dir+"/plane", w.dir+"/s3")
 }
 
-// withoutPost returns a stand-in for a store that has no POST policies. It passes all other requests on.
-func (w *world) withoutPost(place depot.Location) depot.Location {
+// withoutPost returns a stand-in for a store that has no POST policies. It passes all other requests on, unless it is stalled.
+func (w *world) withoutPost(place depot.Location, stalled *atomic.Bool) depot.Location {
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "https", Host: strings.TrimPrefix(place.URL, "https://")})
 	proxy.Transport = &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(answer http.ResponseWriter, r *http.Request) {
+		if stalled.Load() {
+			<-w.t.Context().Done()
+			return
+		}
 		if r.Method == http.MethodPost {
 			http.Error(answer, "<Error><Code>NotImplemented</Code></Error>", http.StatusNotImplemented)
 			return
@@ -240,7 +245,8 @@ func TestDepotInBucketThatRefusesPost(t *testing.T) { // R39
 	t.Parallel()
 	weed := needSeaweedFS(t)
 	w := newWorld(t)
-	place := w.withoutPost(w.startS3(weed))
+	var stalled atomic.Bool
+	place := w.withoutPost(w.startS3(weed), &stalled)
 	h := w.hostWithoutLink("kiosk")
 	w.env = append(w.env, "AWS_ACCESS_KEY_ID="+s3AccessKey, "AWS_SECRET_ACCESS_KEY="+s3SecretKey)
 	w.fails(9, "NoSuchBucket", "depot", "use", "s3://typo", "--endpoint", place.URL, "--pin", place.Pin)
@@ -252,6 +258,23 @@ func TestDepotInBucketThatRefusesPost(t *testing.T) { // R39
 	w.must("fleet", "run", "kiosk", "--id", "carry", "--file", w.saveScript("data", "content\n"), "--fetch", "data", "--", "true")
 	w.must("fleet", "order", "output", "carry", "--to", w.dir+"/fetched")
 	w.wantFile("fetched/kiosk/data", "content\n")
+
+	t.Run("restriction skips only a stalled bucket", func(t *testing.T) { // R49
+		w := w.as(t)
+		w.must("fleet", "team", "init", w.dir+"/team", "--git")
+
+		for _, name := range []string{"working", "stalled"} {
+			key := w.dir + "/" + name
+			w.sys("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key)
+			w.must("fleet", "team", "add", name, "--key", key+".pub")
+
+			stalled.Store(name == "stalled")
+			got := w.run("fleet", "team", "add", name, "--key", key+".pub", "--view")
+			if skipped := strings.Contains(got.err, "without the depot"); got.exit != 0 || skipped != stalled.Load() {
+				t.Errorf("%s bucket: got %s", name, got)
+			}
+		}
+	})
 }
 
 func TestGuideWithoutSSHWorksWithS3(t *testing.T) { // R4, R39

@@ -45,15 +45,24 @@ func (r *restriction) recordVerdicts(ctx context.Context) {
 	releasecmd.RecordVerdicts(ctx, r.call, r.sync.OrOrder.SignKey, r.confined...)
 }
 
-// isDepotDown reports whether two requests have failed to reach a built-in depot. One failure may be a brief stall.
+// isDepotDown reports whether two requests have failed to reach the depot. One failure may be a brief stall.
 func isDepotDown(ctx context.Context, f *factory.Factory) bool {
 	place, _ := f.DepotPlace()
-	if place == nil || place.Bucket != "" {
+	if place == nil {
 		return false
 	}
 
+	d, err := f.DepotAt(*place)
+	if err != nil {
+		return false // the next step reports it
+	}
+	defer d.Close()
+
 	probeFails := func() bool {
-		_, err := f.DepotUsageAt(ctx, *place) // a small request with a short deadline
+		probe, cancel := context.WithTimeout(ctx, depot.ReserveWithin)
+		defer cancel()
+
+		_, err := d.Get(probe, depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output})
 		return errors.Is(err, depot.ErrUnreachable) && ctx.Err() == nil
 	}
 	failedOnce := errors.Is(f.ExchangeError(), depot.ErrUnreachable) || probeFails()
