@@ -14,18 +14,18 @@ import (
 
 func TestArm64UnderEmulation(t *testing.T) { // R3
 	tier.BeforeRelease(t)
-	t.Parallel()
 	testUnderEmulation(t, "arm64", "qemu-aarch64", "aarch64")
 }
 
 func TestArmUnderEmulation(t *testing.T) { // R3
 	tier.BeforeRelease(t)
-	t.Parallel()
 	testUnderEmulation(t, "arm", "qemu-arm", "armv7l")
 }
 
 // testUnderEmulation installs the programs of another architecture, runs a session and an order, and updates them.
 // `hardware` is what uname -m prints on such a machine. The programs share their compiled packages with make artifacts.
+//
+// Callers must not run in parallel. Emulating a plugin's P-521 keys takes much of the ten seconds that it has to start.
 func testUnderEmulation(t *testing.T, goarch, emulator, hardware string) {
 	needs(t, emulator+"-static")
 	w := newWorld(t)
