@@ -25,7 +25,7 @@ func TestArmUnderEmulation(t *testing.T) { // R3
 // testUnderEmulation installs the programs of another architecture, runs a session and an order, and updates them.
 // `hardware` is what uname -m prints on such a machine. The programs share their compiled packages with make artifacts.
 //
-// Callers must not run in parallel. Emulating a plugin's P-521 keys takes much of the ten seconds that it has to start.
+// Callers must not run in parallel. Under emulation, P-521 operations use much of a plugin's ten-second start deadline.
 func testUnderEmulation(t *testing.T, goarch, emulator, hardware string) {
 	needs(t, emulator+"-static")
 	w := newWorld(t)
