@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/diskspace"
 	"fleet.example/fleet/plugins/sdk/floor"
 )
 
@@ -155,6 +156,7 @@ func System(dir string) (c wire.Capacity, err error) {
 	if c.MemoryBytes, err = freeMemory(); err != nil {
 		return c, err
 	}
-	c.DiskBytes, err = freeDisk(dir)
+	disk, err := diskspace.Of(dir)
+	c.DiskBytes = disk.FreeBytes
 	return c, err
 }

@@ -27,9 +27,3 @@ func freeMemory() (int64, error) {
 	total, err := unix.SysctlUint64("hw.memsize")
 	return int64(total/100) * int64(percent), err
 }
-
-func freeDisk(dir string) (int64, error) {
-	var st unix.Statfs_t
-	err := unix.Statfs(dir, &st)
-	return int64(st.Bavail) * int64(st.Bsize), err
-}

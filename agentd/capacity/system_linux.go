@@ -2,7 +2,6 @@ package capacity
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"strconv"
 
@@ -36,10 +35,4 @@ func freeMemory() (int64, error) {
 
 	kib, err := strconv.ParseUint(string(bytes.TrimSpace(number)), 10, 53)
 	return int64(kib) << 10, err
-}
-
-func freeDisk(dir string) (int64, error) {
-	var st unix.Statfs_t
-	err := unix.Statfs(dir, &st)
-	return int64(st.Bavail) * int64(cmp.Or(st.Frsize, st.Bsize)), err
 }

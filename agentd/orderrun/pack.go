@@ -8,22 +8,17 @@ import (
 	"os"
 	"path/filepath"
 
-	"golang.org/x/sys/unix"
-
 	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/core/depot/filearchive"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/diskspace"
 )
 
 // fits returns an error unless a directory's file system has space for "size" bytes, and for as many again up to 256 MiB.
 func fits(dir string, size int64) error {
-	var st unix.Statfs_t
-	if unix.Statfs(dir, &st) != nil || st.Blocks == 0 { // a file system without a limit reports no blocks
-		return nil
-	}
-	free := int64(uint64(st.Bavail) * uint64(st.Bsize))
-	if needed := size + min(size, 256<<20); free < needed {
-		return fmt.Errorf("the agent's disk has %d MiB free, and %d MiB are needed", free>>20, needed>>20+1)
+	disk, _ := diskspace.Of(dir) // an unknown disk has no limit
+	if needed := size + min(size, 256<<20); disk.HasFewerBytes(needed) {
+		return fmt.Errorf("the agent's disk has %d MiB free, and %d MiB are needed", disk.FreeBytes>>20, needed>>20+1)
 	}
 	return nil
 }

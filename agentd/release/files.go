@@ -8,10 +8,10 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"syscall"
 
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/core/system/diskspace"
 	"fleet.example/fleet/core/system/rmtree"
 	"fleet.example/fleet/plugins/sdk/floor"
 )
@@ -115,11 +115,11 @@ func (f Files) keepOnly(exists func(release string) bool) {
 }
 
 func (f Files) freeBytes() int64 {
-	var disk syscall.Statfs_t
-	if syscall.Statfs(filepath.Dir(f.dir), &disk) != nil || disk.Blocks == 0 { // a file system without a limit reports no blocks
+	disk, _ := diskspace.Of(filepath.Dir(f.dir))
+	if disk.TotalBytes == 0 { // unknown, or without a limit
 		return maxKeptBytes + LowDisk
 	}
-	return int64(disk.Bavail) * int64(disk.Bsize)
+	return disk.FreeBytes
 }
 
 // HasRoom reports whether the disk can keep a further archive of this size, beside its unpacked files.

@@ -22,10 +22,9 @@ import (
 	"strconv"
 	"strings"
 
-	"golang.org/x/sys/unix"
-
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/core/system/diskspace"
 	"fleet.example/fleet/core/system/durable"
 )
 
@@ -82,13 +81,10 @@ func isSlot(entry fs.DirEntry) bool {
 	return entry.Type().IsRegular() && strings.HasPrefix(entry.Name(), slotPrefix)
 }
 
-// hasRoom reports whether the disk can spare a slot. A file system without a limit reports a total of zero.
+// hasRoom reports whether the disk can spare a slot.
 func hasRoom(dir string) bool {
-	var st unix.Statfs_t
-	if unix.Statfs(dir, &st) != nil {
-		return false
-	}
-	return (st.Blocks == 0 || st.Bavail*uint64(st.Bsize) >= spareBytes) && (st.Files == 0 || st.Ffree >= spareInodes)
+	disk, err := diskspace.Of(dir)
+	return err == nil && !disk.HasFewerBytes(spareBytes) && !disk.HasFewerInodes(spareInodes)
 }
 
 func addSlot(dir, name string) error {

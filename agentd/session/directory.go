@@ -10,11 +10,10 @@ import (
 	"runtime"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"fleet.example/fleet/agentd/installation"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/core/system/diskspace"
 	"fleet.example/fleet/core/system/rmtree"
 )
 
@@ -136,16 +135,10 @@ func (m *Manager) makeDirInReserve(r record) (dir string, ok bool) {
 	return dir, err == nil
 }
 
-// nearlyFull reports whether a file system has too little space for a session. A file system without a limit
-// reports zero total blocks or inodes.
+// nearlyFull reports whether a file system has too little space for a session.
 func nearlyFull(dir string) bool {
-	var st unix.Statfs_t
-	if unix.Statfs(dir, &st) != nil {
-		return false
-	}
-	fewBytes := st.Blocks > 0 && st.Bavail*uint64(st.Bsize) < neededBytes
-	fewInodes := st.Files > 0 && st.Ffree < neededInodes
-	return fewBytes || fewInodes
+	disk, _ := diskspace.Of(dir) // an unknown disk has no limit
+	return disk.HasFewerBytes(neededBytes) || disk.HasFewerInodes(neededInodes)
 }
 
 func (m *Manager) makeDirIn(parent string, r record) (string, error) {

@@ -9,9 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"fleet.example/fleet/agentd/shim"
+	"fleet.example/fleet/core/system/diskspace"
 	"fleet.example/fleet/core/system/rmtree"
 )
 
@@ -25,11 +24,11 @@ func (m *Manager) Sweep(now time.Time) { m.sweep(now, freeBytes(m.Dir)) }
 
 // freeBytes returns how many bytes the account can still write, or -1 if that is unknown.
 func freeBytes(dir string) int64 {
-	var st unix.Statfs_t
-	if unix.Statfs(dir, &st) != nil || st.Blocks == 0 { // a file system without a limit reports no blocks
+	disk, _ := diskspace.Of(dir)
+	if disk.TotalBytes == 0 {
 		return -1
 	}
-	return int64(uint64(st.Bavail) * uint64(st.Bsize))
+	return disk.FreeBytes
 }
 
 // sizeLimit returns how many bytes ended sessions are allowed to use: `most`, or less if the file

@@ -10,9 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/diskspace"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/rmtree"
 	"fleet.example/fleet/plugins/sdk/floor"
@@ -184,11 +183,8 @@ func (m *Manager) sweepKept(ctx context.Context, now time.Time, diskOf func(path
 type disk struct{ free, total uint64 }
 
 func diskOf(path string) disk {
-	var st unix.Statfs_t
-	if unix.Statfs(path, &st) != nil {
-		return disk{}
-	}
-	return disk{free: st.Bavail * uint64(st.Bsize), total: st.Blocks * uint64(st.Bsize)}
+	d, _ := diskspace.Of(path)
+	return disk{free: uint64(d.FreeBytes), total: uint64(d.TotalBytes)}
 }
 
 // keepsFor returns how long work stays on this disk. The limits are those of the blocker disk_floor, except on a small disk.

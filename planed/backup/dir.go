@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"fleet.example/fleet/core/system/diskspace"
 	"fleet.example/fleet/core/system/durable"
 )
 
@@ -34,9 +35,8 @@ type Dir struct {
 
 // FreeBytes returns how much every account can still write to the file system of a path.
 func FreeBytes(path string) (int64, error) {
-	var st syscall.Statfs_t
-	err := syscall.Statfs(path, &st)
-	return int64(st.Bavail) * int64(st.Bsize), err
+	disk, err := diskspace.Of(path)
+	return disk.FreeBytes, err
 }
 
 // Add stores what write() writes, removes old backups, and returns the new one's path. Everybody may read it, so that copying it

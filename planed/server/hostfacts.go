@@ -3,9 +3,9 @@ package server
 import (
 	"slices"
 	"strings"
-	"syscall"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/diskspace"
 	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/attention"
 	"fleet.example/fleet/planed/datadir"
@@ -36,16 +36,16 @@ func (s *Server) lastBackup() *wire.BackupState {
 
 // lowDisk returns nil for a replica, which cannot see the disk of its database.
 func (s *Server) lowDisk() *wire.LowDisk {
-	var disk syscall.Statfs_t
-	if s.replica != nil || syscall.Statfs(s.opts.Dir, &disk) != nil || disk.Blocks == 0 {
+	disk, _ := diskspace.Of(s.opts.Dir)
+	if s.replica != nil || disk.TotalBytes == 0 {
 		return nil
 	}
-	free := int64(disk.Bavail) * int64(disk.Bsize)
+
 	auditLog := s.store.Stats().AuditBytes
-	if !attention.DiskIsLow(free, int64(disk.Blocks)*int64(disk.Bsize), auditLog) {
+	if !attention.DiskIsLow(disk.FreeBytes, disk.TotalBytes, auditLog) {
 		return nil
 	}
-	return &wire.LowDisk{FreeBytes: free, AuditBytes: auditLog}
+	return &wire.LowDisk{FreeBytes: disk.FreeBytes, AuditBytes: auditLog}
 }
 
 // cannotNotify also asks the other replicas, because only one of them sends.

@@ -3,9 +3,9 @@ package server
 import (
 	"math"
 	"strings"
-	"syscall"
 
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/system/diskspace"
 )
 
 const (
@@ -17,9 +17,8 @@ const (
 
 // diskFree returns the bytes that a directory's disk has left.
 func diskFree(dir string) (free int64, known bool) {
-	var disk syscall.Statfs_t
-	err := syscall.Statfs(dir, &disk)
-	return int64(disk.Bavail) * int64(disk.Bsize), err == nil && disk.Blocks > 0
+	disk, _ := diskspace.Of(dir)
+	return disk.FreeBytes, disk.TotalBytes > 0
 }
 
 // capacity returns the bytes that the depot has stored, plus those that its disk has left. Other programs change it.

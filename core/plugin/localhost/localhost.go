@@ -25,6 +25,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fleet.example/fleet/core/system/diskspace"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -110,19 +111,19 @@ func (h *Host) Facts(context.Context) (sdk.Facts, error) { return h.F, nil }
 // Statfs describes the file system that contains p. If p does not exist, Statfs uses the nearest existing parent
 // directory.
 func (h *Host) Statfs(_ context.Context, p string) (sdk.FSStat, error) {
-	var st unix.Statfs_t
 	for {
-		err := unix.Statfs(h.at(p), &st)
+		d, err := diskspace.Of(h.at(p))
 		if err == nil {
-			break
+			return sdk.FSStat{
+				BytesTotal: uint64(d.TotalBytes), BytesFree: uint64(d.FreeBytes),
+				FilesTotal: uint64(d.TotalInodes), FilesFree: uint64(d.FreeInodes), ReadOnly: d.ReadOnly,
+			}, nil
 		}
 		if !errors.Is(err, unix.ENOENT) || p == "/" {
 			return sdk.FSStat{}, &fs.PathError{Op: "statfs", Path: p, Err: err}
 		}
 		p = path.Dir(p)
 	}
-
-	return fsStat(&st), nil
 }
 
 // Run runs a program in its own process group, and kills the group when the context
