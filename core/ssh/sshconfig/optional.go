@@ -3,10 +3,8 @@ package sshconfig
 import (
 	"context"
 	"errors"
-	"io"
-	"os"
-	"os/exec"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 )
@@ -25,17 +23,19 @@ func Optional(ctx context.Context, awaitResult func(context.Context) bool) conte
 // IsOptional reports whether ctx comes from Optional.
 func IsOptional(ctx context.Context) bool { return ctx.Value(optionalKey{}) != nil }
 
-// untilNotNeeded returns a context that ends when an optional connection becomes unnecessary. The caller must call stop.
+// untilNotNeeded returns a context that ends when an optional connection becomes unnecessary, unless a program is asking
+// for a secret: the user would type the rest of it into the shell. The caller must call stop.
 func untilNotNeeded(ctx context.Context) (_ context.Context, stop func()) {
 	awaitResult, ok := ctx.Value(optionalKey{}).(func(context.Context) bool)
 	if !ok {
 		return ctx, func() {}
 	}
 
-	ctx, cancel := context.WithCancelCause(ctx)
+	var modes atomic.Pointer[modeWatch]
+	ctx, cancel := context.WithCancelCause(context.WithValue(ctx, modesKey{}, &modes))
 	var waiter sync.WaitGroup
 	waiter.Go(func() {
-		if awaitResult(ctx) {
+		if awaitResult(ctx) && !modes.Load().asksForSecret() {
 			cancel(ErrNotNeeded)
 		}
 	})
@@ -61,34 +61,4 @@ func terminateTree(pid int) error {
 		}
 	}
 	return err
-}
-
-// saveModes returns a function that cleans up the terminal after cmd was cancelled. If a program had changed the modes,
-// it restores them and discards pending input, so that half a password does not reach the shell.
-func saveModes(terminal io.Writer, cmd *exec.Cmd) (restore func()) {
-	tty, ok := terminal.(*os.File)
-	if !ok {
-		return func() {}
-	}
-	fd := int(tty.Fd())
-	saved, err := unix.IoctlGetTermios(fd, getModes)
-	if err != nil {
-		return func() {}
-	}
-
-	changed := false
-	cancel := cmd.Cancel
-	cmd.Cancel = func() error { // look before the signal, because a program may restore the modes but leave the input
-		now, err := unix.IoctlGetTermios(fd, getModes)
-		changed = err == nil && *now != *saved
-		return cancel()
-	}
-
-	return func() {
-		foreground, err := unix.IoctlGetInt(fd, unix.TIOCGPGRP)
-		inBackground := err == nil && foreground != unix.Getpgrp() // the modes are then the shell's
-		if changed && !inBackground {
-			unix.IoctlSetTermios(fd, flushAndSetModes, saved)
-		}
-	}
 }

@@ -119,9 +119,10 @@ func (t *Terminal) runVisible(ctx context.Context, cmd *exec.Cmd, stderr *limite
 		fmt.Fprintf(t.output, "fleet: still waiting for ssh -G %s, which runs your Match exec programs\n", printable.Line(host))
 	})
 
-	restoreModes := saveModes(t.output, cmd)
+	modes := watchModes(ctx, t.output)
 	defer t.slow.Store(false)
 	err := watch(cmd, func(running time.Duration) {
+		modes.look()
 		t.slow.Store(running >= headStart)
 		asks := looksLikeQuestion(programOutput(stderr.String()))
 		if !asks && running >= headStart {
@@ -145,11 +146,11 @@ func (t *Terminal) runVisible(ctx context.Context, cmd *exec.Cmd, stderr *limite
 		show()
 	}
 
-	if err != nil && isAbandoned(ctx) {
-		restoreModes()
-		if t.slow.Load() { // the cursor may be behind a prompt
-			fmt.Fprintf(t.output, "\nfleet: stopped Match exec for %s, because the result arrived without SSH\n", printable.Line(host))
-		}
+	if wasKilled := cmd.ProcessState != nil && !cmd.ProcessState.Exited(); wasKilled {
+		modes.restore()
+	}
+	if err != nil && isAbandoned(ctx) && t.slow.Load() { // the cursor may be behind a prompt
+		fmt.Fprintf(t.output, "\nfleet: stopped Match exec for %s, because the result arrived without SSH\n", printable.Line(host))
 	}
 
 	return err
