@@ -20,6 +20,7 @@ type Disk struct {
 	root    string
 	flushed map[fileID]state
 	pinned  map[fileID]bool
+	flushes int
 	hooks   []func() // called before each flush takes effect, with mu held
 }
 
@@ -81,6 +82,19 @@ func (d *Disk) RequireBefore(marker string, paths ...string) {
 			d.t.Errorf("when %s appears: %v", marker, result)
 		}
 	})
+}
+
+// Count returns the number of flushes, of any file, that happen while run() runs.
+func (d *Disk) Count(run func()) int {
+	d.mu.Lock()
+	before := d.flushes
+	d.mu.Unlock()
+
+	run()
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.flushes - before
 }
 
 func checkExist(paths []string) error {
@@ -148,6 +162,7 @@ func (d *Disk) checkContent(path string) error {
 func (d *Disk) flush(path string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.flushes++
 	d.runHooks()
 	d.record(path)
 }
@@ -156,6 +171,7 @@ func (d *Disk) flush(path string) {
 func (d *Disk) flushAll() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.flushes++
 	d.runHooks()
 	filepath.WalkDir(d.root, func(path string, _ fs.DirEntry, _ error) error {
 		d.record(path)

@@ -38,13 +38,28 @@ func ReadJSON(path string, v any) error {
 	return nil
 }
 
-// lockWait is how long an update waits for another process to release the lock.
-const lockWait = 10 * time.Second
-
 // UpdateJSON reads the file into v, calls change(), and writes v back. It holds a lock that all
-// fleet processes use for this file. If change() returns an error, nothing is written.
+// fleet processes use for this file, and waits ten seconds for it. If change() returns an error, nothing is written.
 func UpdateJSON(ctx context.Context, path string, v any, change func() error) error {
-	unlock, err := lock(ctx, path+".lock")
+	return update(ctx, path, v, change, 10*time.Second, WriteFile)
+}
+
+// UpdateShared is UpdateJSON for a change that parallel commands all make. The first one writes the file, which can
+// take long on a busy disk. The others wait up to a minute, and write nothing if the file already has their result.
+func UpdateShared(ctx context.Context, path string, v any, change func() error) error {
+	return update(ctx, path, v, change, time.Minute, WriteIfChanged)
+}
+
+// WriteIfChanged is WriteFile for a private file, except that it leaves the file alone if it already has this content.
+func WriteIfChanged(path string, data []byte, mode fs.FileMode) error {
+	if old, err := ReadPrivate(path, int64(len(data))); err == nil && bytes.Equal(old, data) {
+		return nil
+	}
+	return WriteFile(path, data, mode)
+}
+
+func update(ctx context.Context, path string, v any, change func() error, wait time.Duration, write func(string, []byte, fs.FileMode) error) error {
+	unlock, err := lock(ctx, path+".lock", wait)
 	if err != nil {
 		return err
 	}
@@ -62,20 +77,20 @@ func UpdateJSON(ctx context.Context, path string, v any, change func() error) er
 		return err
 	}
 
-	if err := WriteFile(path, append(b, '\n'), 0o600); err != nil {
+	if err := write(path, append(b, '\n'), 0o600); err != nil {
 		return fmt.Errorf("cannot write state: %w", err)
 	}
 
 	return nil
 }
 
-func lock(ctx context.Context, path string) (unlock func(), err error) {
+func lock(ctx context.Context, path string, wait time.Duration) (unlock func(), err error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR|syscall.O_NOFOLLOW, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("cannot lock state: %w", err)
 	}
 
-	err = filelock.Wait(ctx, f, lockWait, 5*time.Millisecond)
+	err = filelock.Wait(ctx, f, wait, 5*time.Millisecond)
 	if err == nil {
 		return func() { f.Close() }, nil
 	}

@@ -108,7 +108,16 @@ func (s Membership) Apply(ctx context.Context, d Dirs, v *teamdir.View) error {
 		return err
 	}
 
-	return s.plane.update(ctx, teamChoiceFile, &choice, func() error {
+	if s.plane.noState != nil {
+		return s.plane.noState
+	}
+
+	choice = TeamChoice{}
+	return durable.UpdateShared(ctx, s.plane.file(teamChoiceFile), &choice, func() error {
+		if choice.Applied == v.Revision { // by another command, while this one waited for the lock
+			return nil
+		}
+
 		choice.Team = v.List.Team
 		choice.Applied = v.Revision
 		choice.Unconfirmed = nil

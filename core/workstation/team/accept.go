@@ -33,7 +33,7 @@ func Read(ctx context.Context, dirs localstate.Dirs, dir, pin string) error {
 	}
 
 	if known != nil {
-		_, err := accept(ctx, dirs, known.List.Team, dir, pin, isOnlyPulled(dirs, known))
+		_, err := accept(ctx, dirs, known.List.Team, dir, pin, known)
 		return err
 	}
 
@@ -75,10 +75,18 @@ var errChained = errors.New("the team already uses chained member lists")
 // what the user trusts: a member list's pin, an administrator's fingerprint, or "". A fingerprint is used only if the
 // team is new to this workstation.
 func Accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string) (*teamdir.Accepted, error) {
-	return accept(ctx, dirs, id, dir, pin, false)
+	return accept(ctx, dirs, id, dir, pin, nil)
 }
 
-func accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string, keepsLinks bool) (*teamdir.Accepted, error) {
+// isRead reports whether the stored view describes the directory as it is now, and satisfies the pin.
+func isRead(dirs localstate.Dirs, dir, pin string) bool {
+	v, _ := dirs.TeamAt(dir) // reading the directory replaces a damaged view
+	return v != nil && v.Stamp == teamdir.Stamp(dir) && (!teamlist.Digest(pin).Valid() || pin == v.Anchor)
+}
+
+// accept implements Accept. If the caller only wants to bring a view up to date, it passes that view as "outdated", and
+// gets no usable result.
+func accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string, outdated *teamdir.View) (*teamdir.Accepted, error) {
 	state, err := dirs.TeamState(id)
 	if err != nil {
 		return nil, err
@@ -86,6 +94,10 @@ func accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string, keep
 
 	var accepted teamdir.Accepted
 	follow := func(chained bool) error {
+		if outdated != nil && isRead(dirs, dir, pin) { // by another command, while this one waited for the lock
+			return nil
+		}
+
 		if accepted.View.ListDigest == "" || teamlist.Digest(pin).Valid() {
 			accepted.View.Anchor = pin
 		}
@@ -119,12 +131,12 @@ func accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string, keep
 		}
 
 		accepted = *next
-		return writeDerived(dirs, state, next, keepsLinks)
+		return writeDerived(dirs, state, next, outdated != nil && isOnlyPulled(dirs, outdated))
 	}
 
 	chainFile := filepath.Join(state, localstate.ChainPrefix+acceptedFile)
 	if !localstate.Exists(chainFile) {
-		err := durable.UpdateJSON(ctx, filepath.Join(state, acceptedFile), &accepted, func() error { return follow(false) })
+		err := durable.UpdateShared(ctx, filepath.Join(state, acceptedFile), &accepted, func() error { return follow(false) })
 		if err != errChained {
 			return &accepted, err
 		}
@@ -132,7 +144,7 @@ func accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string, keep
 
 	upgraded := accepted
 	accepted = teamdir.Accepted{}
-	err = durable.UpdateJSON(ctx, chainFile, &accepted, func() error {
+	err = durable.UpdateShared(ctx, chainFile, &accepted, func() error {
 		if !accepted.View.Mode().HasChain() {
 			accepted = upgraded
 		}
@@ -188,7 +200,7 @@ func writeDerived(dirs localstate.Dirs, state string, a *teamdir.Accepted, keeps
 
 func writeChain(dirs localstate.Dirs, state string, a *teamdir.Accepted) error {
 	if given := a.Chain.Given; given != nil {
-		if err := durable.WriteFile(filepath.Join(state, localstate.TeamGivenFile), given.Update("").Format(), 0o600); err != nil {
+		if err := durable.WriteIfChanged(filepath.Join(state, localstate.TeamGivenFile), given.Update("").Format(), 0o600); err != nil {
 			return err
 		}
 	}
@@ -200,7 +212,7 @@ func writeState[T any](dir, name string, value T) error {
 	if err != nil {
 		return err
 	}
-	return durable.WriteFile(filepath.Join(dir, name), text, 0o600)
+	return durable.WriteIfChanged(filepath.Join(dir, name), text, 0o600)
 }
 
 // teamPins returns the host key pins of all machines that are not deleted, without duplicates.

@@ -94,7 +94,7 @@ func (m *Mirror) save(l *ledger) error {
 	if err != nil {
 		return err
 	}
-	return durable.WriteFile(m.Ledger, text, 0o600)
+	return durable.WriteIfChanged(m.Ledger, text, 0o600)
 }
 
 // recordedFile reads a file from the directory. It returns nil if the file is missing or does not match its digest in

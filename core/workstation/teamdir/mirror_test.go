@@ -219,3 +219,20 @@ func FuzzUnpack(f *testing.F) {
 		}
 	})
 }
+
+func TestRepeatedFetchLeavesLedgerAlone(t *testing.T) { // R56
+	dana, ada, mo := newTeam(t)
+	dana.moveTo(startDepot(dana), ada, mo)
+	dana.edit(web, renaming("changed"))
+	must(t, dana.exchange())
+
+	fetch := func() os.FileInfo {
+		must(t, ada.mirror.Fetch(t.Context()))
+		info, err := os.Stat(ada.mirror.Ledger)
+		must(t, err)
+		return info
+	}
+	if !os.SameFile(fetch(), fetch()) {
+		t.Error("a job that waited for another's download wrote the ledger again")
+	}
+}
