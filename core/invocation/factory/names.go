@@ -23,10 +23,9 @@ import (
 // file, unless another command or the mux has just made it.
 
 const (
-	// nameCheckGrace is how long a silent depot may delay a command that is otherwise ready.
-	nameCheckGrace = time.Second
-	// nameCheckAlone replaces it for a command that cannot connect meanwhile. It allows for a satellite link.
-	nameCheckAlone = 3 * time.Second
+	// nameCheckGrace is how long a silent depot may delay a command that is otherwise ready. A check takes three round
+	// trips, so this allows for a satellite link.
+	nameCheckGrace = 3 * time.Second
 	// nameCheckLimit limits the whole check. It applies once the depot has responded, for example with changes.
 	nameCheckLimit = 10 * time.Second
 )
@@ -119,9 +118,7 @@ func awaitCheck(ctx context.Context, dial func() <-chan struct{}, check func(ctx
 		}
 	})
 
-	grace := nameCheckAlone
 	if dial != nil {
-		grace = nameCheckGrace
 		select {
 		case <-dial():
 		case <-silent.Done():
@@ -129,7 +126,7 @@ func awaitCheck(ctx context.Context, dial func() <-chan struct{}, check func(ctx
 	}
 
 	select {
-	case <-time.After(grace):
+	case <-time.After(nameCheckGrace):
 		cancel()
 	case <-silent.Done():
 	}

@@ -29,7 +29,8 @@ func TestNameCheckDelaysCommandOnlyBriefly(t *testing.T) { // R56
 	}{
 		{name: "faster than the dial", dial: 3 * second, responds: never, ends: 2 * second, wantWait: 2 * second},
 		{name: "slightly slower than the dial", dial: 3 * second, responds: never, ends: 7 * second / 2, wantWait: 7 * second / 2},
-		{name: "silent depot", dial: 3 * second, responds: never, ends: never, want: errSlowDepot, wantWait: 4 * second},
+		{name: "silent depot", dial: 3 * second, responds: never, ends: never, want: errSlowDepot, wantWait: 6 * second},
+		{name: "satellite link", dial: time.Millisecond, responds: never, ends: 3 * 800 * time.Millisecond, wantWait: 2400 * time.Millisecond},
 		{name: "silent depot without a dial", responds: never, ends: never, want: errSlowDepot, wantWait: 3 * second},
 		{name: "stopped depot", dial: second, responds: never, result: refused, want: refused},
 		{name: "changes take longer", responds: second / 2, ends: 5 * second, wantWait: 5 * second},
