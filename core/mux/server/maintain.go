@@ -16,6 +16,8 @@ const (
 	refreshEvery = 7 * time.Second
 	// refreshPause follows a failed refresh, which may have downloaded changes in vain.
 	refreshPause = time.Minute
+	// refreshFor is how long refreshes continue after a command starts. A shell that stays open needs none.
+	refreshFor = 10 * time.Minute
 )
 
 // maintain runs the server's periodic housekeeping. It closes connections that are idle or whose pins have
@@ -67,6 +69,13 @@ func (s *Server) keepNamesFresh(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
+		}
+
+		s.mu.Lock()
+		isIdle := time.Since(s.lastStarted) > refreshFor
+		s.mu.Unlock()
+		if isIdle {
+			continue
 		}
 
 		for plane := range s.connectedPlanes() {

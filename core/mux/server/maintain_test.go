@@ -1,9 +1,13 @@
 package server
 
 import (
+	"context"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"fleet.example/fleet/core/ssh"
 )
 
 func TestSleepIsDetectedByWallClock(t *testing.T) { // R32
@@ -49,4 +53,30 @@ func TestOnlyIdleConnectionIsDropped(t *testing.T) {
 			t.Errorf("%s: got dropped %t", name, dropped)
 		}
 	}
+}
+
+func TestNamesAreRefreshedOnlyAfterCommand(t *testing.T) { // R56
+	synctest.Test(t, func(t *testing.T) {
+		open := &sharedConn{conn: new(ssh.Conn), agents: map[agentKey]*agent{{plane: "p"}: nil}}
+		s := &Server{conns: map[string]*sharedConn{"web": open}}
+		var refreshes atomic.Int64
+		s.RefreshNames = func(context.Context, string) error {
+			refreshes.Add(1)
+			return nil
+		}
+		go s.keepNamesFresh(t.Context())
+
+		for _, step := range []struct {
+			name      string
+			clients   int
+			refreshes bool
+		}{{"a shell opens", 1, true}, {"it stays open", 0, false}, {"a command starts", 1, true}, {"it ends", -1, false}} {
+			s.enter(step.clients)
+			time.Sleep(refreshFor)
+			synctest.Wait()
+			if n := refreshes.Swap(0); (n >= int64(refreshFor/refreshEvery)) != step.refreshes || (n > 0) != step.refreshes {
+				t.Errorf("%s: got %d refreshes", step.name, n)
+			}
+		}
+	})
 }

@@ -118,6 +118,7 @@ type Server struct {
 	conns         map[string]*sharedConn
 	clients       int
 	lastUsed      time.Time
+	lastStarted   time.Time // when a client last arrived
 	retired       bool
 	stop          context.CancelFunc
 	closeListener func() error
@@ -245,6 +246,9 @@ func (s *Server) enter(n int) {
 	defer s.mu.Unlock()
 	s.clients += n
 	s.lastUsed = time.Now()
+	if n > 0 {
+		s.lastStarted = s.lastUsed
+	}
 	if s.retired && s.clients == 0 {
 		s.markDrained()
 	}
