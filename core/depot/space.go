@@ -27,6 +27,8 @@ type Usage struct {
 	Space
 	// Shares has the limited keys of one team that can write. Released depots omit it.
 	Shares []Share `json:"shares,omitempty"`
+	// LowOnInodes means that the disk will soon refuse new files, however many bytes it has left.
+	LowOnInodes bool `json:"low_on_inodes,omitempty"`
 }
 
 // Share says how full the part of one limited key is.
@@ -34,7 +36,7 @@ type Share struct {
 	Key  string `json:"key"`            // its fingerprint
 	Name string `json:"name,omitempty"` // of its holder; the depot leaves it empty
 	Space
-	// DiskLimitBytes is set if the disk allows less than LimitBytes. It is separate so that IsCrowded ignores it: on a small
+	// DiskLimitBytes is set if the disk leaves less than LimitBytes for files. It is separate so that IsCrowded ignores it: on a small
 	// disk, a publisher keeps its spare versions until an upload is refused.
 	DiskLimitBytes int64 `json:"disk_limit_bytes,omitempty"`
 }

@@ -42,10 +42,11 @@ func (s *Server) lowDisk() *wire.LowDisk {
 	}
 
 	auditLog := s.store.Stats().AuditBytes
-	if !attention.DiskIsLow(disk.FreeBytes, disk.TotalBytes, auditLog) {
+	fewBytes := attention.DiskIsLow(disk.FreeBytes, disk.TotalBytes, auditLog)
+	if !fewBytes && !disk.IsLowOnInodes() {
 		return nil
 	}
-	return &wire.LowDisk{FreeBytes: disk.FreeBytes, AuditBytes: auditLog}
+	return &wire.LowDisk{FreeBytes: disk.FreeBytes, AuditBytes: auditLog, OnlyInodes: !fewBytes}
 }
 
 // cannotNotify also asks the other replicas, because only one of them sends.

@@ -124,6 +124,9 @@ func printDepot(c *factory.Call, doc depotDoc) error {
 
 	if u := doc.Usage; u != nil {
 		c.Stdout.Printf("used    %s\n", describeSpace(u.Space))
+		if u.LowOnInodes {
+			c.Stdout.Printf("disk    running out of inodes\n")
+		}
 		for _, share := range u.Shares {
 			c.Stdout.Printf("share   %s: %s\n", share.Name, describeSpace(share.Effective()))
 		}

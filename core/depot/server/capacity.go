@@ -1,7 +1,9 @@
 package server
 
 import (
+	"cmp"
 	"math"
+	"net/http"
 	"strings"
 
 	"fleet.example/fleet/core/depot"
@@ -11,79 +13,120 @@ import (
 const (
 	// maxHeadroom limits the free space that files leave for other programs on the disk, such as the plane.
 	maxHeadroom = 256 << 20
+	// maxSpareInodes limits the inodes that files and output leave for them.
+	maxSpareInodes = 10_000
 	// shareDivisor says which part of the configured limit one limited key may fill.
 	shareDivisor = 4
 )
 
-// diskFree returns the bytes that a directory's disk has left.
-func diskFree(dir string) (free int64, known bool) {
-	disk, _ := diskspace.Of(dir)
-	return disk.FreeBytes, disk.TotalBytes > 0
-}
+// The refusals name the limit that was reached, because each has its own remedy.
+var (
+	errMaxGiB      = insufficientStorage("the depot is full: it has reached its --max-gib")
+	errNoBytes     = insufficientStorage("the depot is full: its disk is running out of space")
+	errNoInodes    = insufficientStorage("the depot is full: its disk is running out of inodes")
+	errShareOfMax  = insufficientStorage("a limited key may use at most a quarter of the depot's --max-gib")
+	errShareOfDisk = insufficientStorage("a limited key may use at most half of the depot's disk")
+	errShareOfRoom = insufficientStorage("a limited key's files may use at most half of the space that other programs leave on the depot's disk")
+)
+
+func insufficientStorage(text string) refusal { return refusal{http.StatusInsufficientStorage, text} }
 
 // capacity returns the bytes that the depot has stored, plus those that its disk has left. Other programs change it.
-func (s *store) capacity() int64 {
-	free, known := s.diskFree(s.slots)
-	if !known {
+func (s *store) capacity(disk diskspace.Disk) int64 {
+	if disk.TotalBytes == 0 {
 		return math.MaxInt64
 	}
 	unwritten := max(s.arriving.Load()-s.spooled.Load(), 0)
-	return s.used.Load() - unwritten + free
+	return s.used.Load() - unwritten + disk.FreeBytes
 }
 
-// limits says how full the depot and a limited key's share can be with an object in them, in bytes.
-type limits struct{ depot, share int64 }
+// quota is a number of bytes, and the refusal for an object that would exceed it.
+type quota struct {
+	bytes   int64
+	refusal refusal
+}
+
+func smaller(a, b quota) quota {
+	if b.bytes < a.bytes {
+		return b
+	}
+	return a
+}
+
+// limits says how full the depot and a limited key's share can be with an object in them.
+type limits struct{ depot, share quota }
 
 // forFiles returns the part of a limit that files can use. The last tenth is for output.
 func forFiles(limit int64) int64 { return limit - limit/10 }
 
 func headroom(capacity int64) int64 { return min(capacity/10, maxHeadroom) }
 
-func (s *store) outputLimits() limits {
-	capacity := s.capacity()
+// halfOf does not depend on what other programs store, so their logs cannot silence a job.
+func halfOf(disk diskspace.Disk) quota {
+	return quota{cmp.Or(disk.TotalBytes, math.MaxInt64) / 2, errShareOfDisk}
+}
+
+func (s *store) outputLimits(disk diskspace.Disk) limits {
+	capacity := s.capacity(disk)
 	return limits{
-		depot: min(s.limit, capacity-headroom(capacity)/2),
-		share: min(s.limit/shareDivisor, capacity/2),
+		depot: smaller(quota{s.limit, errMaxGiB}, quota{capacity - headroom(capacity)/2, errNoBytes}),
+		share: smaller(quota{s.limit / shareDivisor, errShareOfMax}, halfOf(disk)),
 	}
 }
 
-func (s *store) filesLimits() limits {
-	capacity := s.capacity()
+func (s *store) filesLimits(disk diskspace.Disk) limits {
+	capacity := s.capacity(disk)
 	return limits{
-		depot: min(forFiles(s.limit), capacity-headroom(capacity)),
-		share: min(forFiles(s.limit)/shareDivisor, forFiles(capacity/2)),
+		depot: smaller(quota{forFiles(s.limit), errMaxGiB}, quota{capacity - headroom(capacity), errNoBytes}),
+		share: smaller(quota{forFiles(s.limit) / shareDivisor, errShareOfMax}, quota{forFiles(capacity / 2), errShareOfRoom}),
 	}
 }
 
-func (s *store) limitsInSlot(object string) limits {
-	if strings.HasPrefix(object, depot.Output) {
-		return s.outputLimits()
-	}
-	return s.filesLimits()
-}
-
-// limitsOnShelf lets a small batch record use the headroom, because the commands that free space write one too.
-func (s *store) limitsOnShelf(name string, size int64) limits {
-	l := s.filesLimits()
-	if strings.HasPrefix(name, depot.ShelfRecords) && size <= maxFromReserve {
-		l.depot = forFiles(s.limit)
+// sparingInodes refuses everything while few inodes are left. Bytes do not stand for inodes: a one-line result takes three.
+func (l limits) sparingInodes(disk diskspace.Disk) limits {
+	if disk.HasFewerInodes(min(disk.TotalInodes/20, maxSpareInodes)) {
+		l.depot = quota{0, errNoInodes}
 	}
 	return l
 }
 
-func (s *store) usage() depot.Space {
-	return depot.Space{
-		UsedBytes:       s.used.Load(),
-		LimitBytes:      max(min(s.limit, s.capacity()), 1),
-		FilesLimitBytes: s.filesLimits().depot,
+func (s *store) limitsInSlot(object string) limits {
+	disk := s.disk()
+	if strings.HasPrefix(object, depot.Output) {
+		return s.outputLimits(disk).sparingInodes(disk)
 	}
+	return s.filesLimits(disk).sparingInodes(disk)
+}
+
+// limitsOnShelf lets a small batch record use the headroom, because the commands that free space write one too.
+func (s *store) limitsOnShelf(name string, size int64) limits {
+	disk := s.disk()
+	if strings.HasPrefix(name, depot.ShelfRecords) && size <= maxFromReserve {
+		return limits{
+			depot: quota{forFiles(s.limit), errMaxGiB},
+			share: smaller(quota{forFiles(s.limit) / shareDivisor, errShareOfMax}, halfOf(disk)),
+		}
+	}
+	return s.filesLimits(disk).sparingInodes(disk)
+}
+
+func (s *store) usage() depot.Usage {
+	disk := s.disk()
+	usage := depot.Usage{Space: depot.Space{
+		UsedBytes:       s.used.Load(),
+		LimitBytes:      max(min(s.limit, s.capacity(disk)), 1),
+		FilesLimitBytes: s.filesLimits(disk).depot.bytes,
+	}}
+	usage.LowOnInodes = disk.IsLowOnInodes()
+	return usage
 }
 
 // shareOf describes the share of a limited key that uses this many bytes.
 func (s *store) shareOf(fingerprint string, used int64) depot.Share {
-	space := depot.Space{UsedBytes: used, LimitBytes: s.limit / shareDivisor, FilesLimitBytes: s.filesLimits().share}
+	disk := s.disk()
+	space := depot.Space{UsedBytes: used, LimitBytes: s.limit / shareDivisor, FilesLimitBytes: s.filesLimits(disk).share.bytes}
 	share := depot.Share{Key: fingerprint, Space: space}
-	if limit := s.outputLimits().share; limit < space.LimitBytes {
+	if limit := s.capacity(disk) / 2; limit < space.LimitBytes {
 		share.DiskLimitBytes = max(limit, 1)
 	}
 	return share

@@ -6,36 +6,44 @@ import (
 	"testing"
 
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/system/diskspace"
 )
 
 const mib = 1 << 20
 
-// storeOnDisk returns a store with a limit of 10,000 MiB. The sizes are in MiB, and a negative "free" is unknown.
-func storeOnDisk(t *testing.T, used, free int64) *store {
+// storeOnDisk returns a store with a limit of 10,000 MiB. The sizes are in MiB, and a total of zero is unknown.
+func storeOnDisk(t *testing.T, used, free, total int64) *store {
 	s, err := openStore(t.TempDir(), 10_000*mib)
 	must(t, err)
 	s.used.Store(used * mib)
-	s.diskFree = func(string) (int64, bool) { return free * mib, free >= 0 }
+	s.disk = func() diskspace.Disk { return diskspace.Disk{FreeBytes: free * mib, TotalBytes: total * mib} }
 	return s
 }
 
 func TestLimitsFollowDisk(t *testing.T) { // R53
+	ofMax := func(depot, share int64) limits { return limits{quota{depot, errMaxGiB}, quota{share, errShareOfMax}} }
+	smallFiles := limits{quota{90, errNoBytes}, quota{45, errShareOfRoom}}
 	for _, c := range []struct {
-		name          string
-		used, free    int64
-		files, output limits
+		name              string
+		used, free, total int64
+		files, output     limits
+		recordShare       quota
 	}{
-		{"large disk", 0, 50_000, limits{9000, 2250}, limits{10_000, 2500}},
-		{"unknown disk", 0, -1, limits{9000, 2250}, limits{10_000, 2500}},
-		{"largest headroom", 1000, 5000, limits{5744, 2250}, limits{5872, 2500}},
-		{"small disk", 20, 80, limits{90, 45}, limits{95, 50}},
-		{"full disk", 100, 0, limits{90, 45}, limits{95, 50}},
+		{"large disk", 0, 50_000, 60_000, ofMax(9000, 2250), ofMax(10_000, 2500), quota{2250, errShareOfMax}},
+		{"unknown disk", 0, 0, 0, ofMax(9000, 2250), ofMax(10_000, 2500), quota{2250, errShareOfMax}},
+		{"largest headroom", 1000, 5000, 6000, limits{quota{5744, errNoBytes}, quota{2250, errShareOfMax}},
+			limits{quota{5872, errNoBytes}, quota{2500, errShareOfMax}}, quota{2250, errShareOfMax}},
+		{"small disk", 20, 80, 100, smallFiles, limits{quota{95, errNoBytes}, quota{50, errShareOfDisk}}, quota{50, errShareOfDisk}},
+		{"full disk", 100, 0, 100, smallFiles, limits{quota{95, errNoBytes}, quota{50, errShareOfDisk}}, quota{50, errShareOfDisk}},
+		{"logs have grown", 60, 40, 1000, smallFiles, limits{quota{95, errNoBytes}, quota{500, errShareOfDisk}}, quota{500, errShareOfDisk}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s := storeOnDisk(t, c.used, c.free)
+			s := storeOnDisk(t, c.used, c.free, c.total)
 			check := func(what string, got, want limits) {
-				if got != (limits{want.depot * mib, want.share * mib}) {
-					t.Errorf("%s: got %+v bytes, want %+v MiB", what, got, want)
+				want.depot.bytes *= mib
+				want.share.bytes *= mib
+				if got != want {
+					t.Errorf("%s: got %+v, want %+v", what, got, want)
 				}
 			}
 
@@ -43,20 +51,55 @@ func TestLimitsFollowDisk(t *testing.T) { // R53
 			check("files", s.limitsInSlot(depot.Files+".0"), c.files)
 			check("release", s.limitsOnShelf("releases/till/version", 1), c.files)
 			check("large record", s.limitsOnShelf("batches/1", maxFromReserve+1), c.files)
-			check("small record", s.limitsOnShelf("batches/1", maxFromReserve), limits{9000, c.files.share})
+			check("small record", s.limitsOnShelf("batches/1", maxFromReserve), limits{quota{9000, errMaxGiB}, c.recordShare})
+		})
+	}
+}
+
+func TestDepotWarnsBeforeItSparesInodes(t *testing.T) { // R53
+	for _, c := range []struct {
+		name           string
+		free, total    int64
+		warns, refuses bool
+	}{
+		{"no inodes reported", 0, 0, false, false},
+		{"largefile disk with few files", 150, 160, false, false},
+		{"a twentieth left", 500, 10_000, true, false},
+		{"less than a twentieth left", 499, 10_000, true, true},
+		{"large disk", maxSpareInodes, 1e8, true, false},
+		{"large disk at its end", maxSpareInodes - 1, 1e8, true, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			s := storeOnDisk(t, 0, 0, 0)
+			s.disk = func() diskspace.Disk { return diskspace.Disk{FreeInodes: c.free, TotalInodes: c.total} }
+			if got := s.usage(); got.LowOnInodes != c.warns || got.Percent() != 0 {
+				t.Errorf("got %+v, want the warning: %t", got, c.warns)
+			}
+
+			refuses := func(l limits) bool {
+				return s.receive(bytes.NewReader([]byte{0}), 1, depot.Cost(1), l.depot, func(string) error { return nil }) == errNoInodes
+			}
+			for _, l := range []limits{s.limitsInSlot(firstOutput), s.limitsInSlot(depot.Files + ".0"), s.limitsOnShelf("releases/till/version", 1)} {
+				if refuses(l) != c.refuses {
+					t.Errorf("got %+v, want a refusal: %t", l, c.refuses)
+				}
+			}
+			if refuses(s.limitsOnShelf("batches/1", 1)) {
+				t.Error("a small record was refused")
+			}
 		})
 	}
 }
 
 func TestConcurrentUploadsLeaveHeadroom(t *testing.T) {
-	s := storeOnDisk(t, 85, 15)
+	s := storeOnDisk(t, 85, 15, 100)
 	upload := func(meanwhile func(string) error) error {
-		return s.receive(bytes.NewReader([]byte{0}), 1, 3*mib, s.filesLimits().depot, meanwhile)
+		return s.receive(bytes.NewReader([]byte{0}), 1, 3*mib, s.filesLimits(s.disk()).depot, meanwhile)
 	}
 	second := func(string) error { return upload(func(string) error { return nil }) }
 
 	must(t, second(""))
-	if err := upload(second); !errors.Is(err, errDepotFull) {
+	if err := upload(second); !errors.Is(err, errNoBytes) {
 		t.Errorf("got %v, want a full depot", err)
 	}
 
@@ -65,17 +108,17 @@ func TestConcurrentUploadsLeaveHeadroom(t *testing.T) {
 }
 
 func TestSmallerShareTriggersNoPruning(t *testing.T) {
-	share := storeOnDisk(t, 40, 60).shareOf("job", 40*mib)
+	share := storeOnDisk(t, 40, 60, 100).shareOf("job", 40*mib)
 	if share.IsCrowded() || share.Effective().Percent() != 80 {
 		t.Errorf("got %+v, want a share that is 80%% full but not crowded", share)
 	}
 }
 
 func TestUploadInProgressDoesNotLowerCapacity(t *testing.T) {
-	s := storeOnDisk(t, 80, 40)
+	s := storeOnDisk(t, 80, 40, 120)
 	s.arriving.Store(80 * mib)
 	s.spooled.Store(60 * mib)
-	if got := s.capacity(); got != 100*mib {
+	if got := s.capacity(s.disk()); got != 100*mib {
 		t.Errorf("got %d bytes, want 100 MiB", got)
 	}
 }

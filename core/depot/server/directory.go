@@ -214,7 +214,7 @@ func (s *Server) appendPack(team *chainedTeam, signer string, pack *depot.Pack) 
 func (s *Server) keep(l label, content []byte) error {
 	l.Size = int64(len(content))
 	l.At = s.now().UTC()
-	return s.answerFor(s.shelves.putWithin(s.store.limit, l, bytes.NewReader(content)))
+	return s.answerFor(s.shelves.putWithin(quota{s.store.limit, errMaxGiB}, l, bytes.NewReader(content)))
 }
 
 func (s *Server) replaceEnvelope(team *chainedTeam, signer string, e depot.Envelope) error {

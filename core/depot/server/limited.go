@@ -18,9 +18,8 @@ import (
 // This file has what a limited key may do at the depot. A key can be in several lists, and the widest entry counts.
 
 var (
-	errNoRelay   = refusal{http.StatusForbidden, "relayed connections require a key with full access"}
-	errNotOwner  = refusal{http.StatusForbidden, "a limited key may delete only the files and output of its own orders"}
-	errShareUsed = refusal{http.StatusInsufficientStorage, "a limited key may use at most a quarter of the depot's limit or half of its disk capacity, whichever is less"}
+	errNoRelay  = refusal{http.StatusForbidden, "relayed connections require a key with full access"}
+	errNotOwner = refusal{http.StatusForbidden, "a limited key may delete only the files and output of its own orders"}
 )
 
 func hasRight(keys []wire.Signer, fingerprint string, may func(wire.Signer) bool) bool {
@@ -76,19 +75,19 @@ func (s *shares) of(key string) *share {
 	return s.byKey[key]
 }
 
-// reserve returns errShareUsed, or the function to call when the object has been stored or refused.
-func (s *share) reserve(cost, limit int64, count func() int64) (settle func(), err error) {
+// reserve returns the limit's refusal, or the function to call when the object has been stored or refused.
+func (s *share) reserve(cost int64, limit quota, count func() int64) (settle func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	fits := func() bool { return s.stored+s.arriving+cost <= limit }
+	fits := func() bool { return s.stored+s.arriving+cost <= limit.bytes }
 	if !s.counted || !fits() {
 		s.stored = count()
 		s.counted = true
 	}
 
 	if !fits() {
-		return nil, errShareUsed
+		return nil, limit.refusal
 	}
 
 	s.arriving += cost
@@ -100,9 +99,9 @@ func (s *share) reserve(cost, limit int64, count func() int64) (settle func(), e
 	}, nil
 }
 
-// withinShare calls put() unless that would take a limited key beyond "limit" bytes. It returns the answer for the
+// withinShare calls put() unless that would take a limited key beyond its limit. It returns the answer for the
 // writer.
-func (s *Server) withinShare(fingerprint string, size, limit int64, put func(limited bool) error) error {
+func (s *Server) withinShare(fingerprint string, size int64, limit quota, put func(limited bool) error) error {
 	keys, err := s.knownKeys()
 	if err != nil {
 		return err

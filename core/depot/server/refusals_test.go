@@ -121,8 +121,8 @@ func TestRemovedTeamStorageStaysPrivate(t *testing.T) { // R46
 func TestLimitedKeyGetsQuarterOfSpace(t *testing.T) { // R52
 	f, job := newFixture(t), newSigner(t)
 	f.sendNewTeam(newSigner(t), job)
-	for size, want := range map[int64]error{1 << 20: nil, 1<<20 + 1: errShareUsed} {
-		err := f.server.withinShare(ssh.FingerprintSHA256(job.PublicKey()), size, 1<<20, func(bool) error { return nil })
+	for size, want := range map[int64]error{1 << 20: nil, 1<<20 + 1: errShareOfMax} {
+		err := f.server.withinShare(ssh.FingerprintSHA256(job.PublicKey()), size, quota{1 << 20, errShareOfMax}, func(bool) error { return nil })
 		if !errors.Is(err, want) {
 			t.Errorf("%d bytes: got %v, want %v", size, err, want)
 		}

@@ -140,7 +140,7 @@ func (s *Server) makeRoom(w http.ResponseWriter, r *http.Request) error {
 	case request.Urgent && hasRight(keys, signer, func(key wire.Signer) bool { return key.Kind() == wire.SignerFull }):
 		s.store.reserve.open()
 	case r.URL.Path == depot.PathRooms && s.store.used.Load()+depot.MaxPart > s.store.limit:
-		return refusal{http.StatusInsufficientStorage, errDepotFull.Error()}
+		return errMaxGiB
 	}
 
 	s.log.Info("made room", "signer", signer, "until", request.Until)
@@ -168,12 +168,18 @@ func (s *Server) putObject(w http.ResponseWriter, r *http.Request) error {
 
 // answerFor returns the answer for the writer of an object that was stored with this result.
 func (s *Server) answerFor(err error) error {
-	switch {
-	case errors.Is(err, errSlotFull):
+	if errors.Is(err, errSlotFull) {
 		return refusal{http.StatusRequestEntityTooLarge, err.Error()}
-	case errors.Is(err, errDepotFull), wire.DiskFull(err):
+	}
+
+	if wire.DiskFull(err) {
+		err = errNoBytes
+		if s.store.disk().HasFewerInodes(1) {
+			err = errNoInodes
+		}
+	}
+	if refused, ok := errors.AsType[refusal](err); ok && refused.status == http.StatusInsufficientStorage {
 		s.log.Warn("cannot store an object", "error", err)
-		return refusal{http.StatusInsufficientStorage, errDepotFull.Error()}
 	}
 	return err
 }

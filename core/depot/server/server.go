@@ -167,8 +167,7 @@ func (s *Server) sweepUntilDone(ctx context.Context) {
 	for {
 		s.uploads.sweep()
 		s.store.retired.sweep(s.now())
-		free, _ := s.store.diskFree(s.store.slots)
-		if err := s.store.reserve.refill(free); err != nil {
+		if err := s.store.reserve.refill(s.store.disk().FreeBytes); err != nil {
 			s.log.Warn("cannot set space aside for a full disk", "error", err)
 		}
 

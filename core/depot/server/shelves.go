@@ -167,8 +167,8 @@ func (s *shelves) open(path string, now time.Time) (*os.File, *io.SectionReader,
 	return file, io.NewSectionReader(file, info.Size()-size, size), nil
 }
 
-// putWithin stores an object of exactly l.Size bytes, unless it exists. It lets the depot fill up to "limit" bytes.
-func (s *shelves) putWithin(limit int64, l label, body io.Reader) error {
+// putWithin stores an object of exactly l.Size bytes, unless it exists. It lets the depot fill up to the limit.
+func (s *shelves) putWithin(limit quota, l label, body io.Reader) error {
 	line, err := json.Marshal(l)
 	if err != nil {
 		return err

@@ -8,7 +8,7 @@ import (
 )
 
 func (s *Server) getUsage(w http.ResponseWriter, r *http.Request) error {
-	usage := depot.Usage{Space: s.store.usage()}
+	usage := s.store.usage()
 	teams, err := s.chainedTeams()
 	if team := teams[r.URL.Query().Get("team")]; team != nil {
 		usage.Shares, err = s.sharesOf(team)

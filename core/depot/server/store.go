@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/depot"
+	"fleet.example/fleet/core/system/diskspace"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/system/rmtree"
 )
@@ -24,7 +25,7 @@ type store struct {
 	used            atomic.Int64 // by all slots and shelves, and by the uploads in progress
 	arriving        atomic.Int64 // the part of "used" that is in progress
 	spooled         atomic.Int64 // the part of "arriving" that resumable uploads have already written
-	diskFree        func(dir string) (free int64, known bool)
+	disk            func() diskspace.Disk
 	reserve         reserve
 	owned           ownedBytes
 	retired         retiredParts
@@ -41,14 +42,14 @@ type slotRecord struct {
 	UsedBytes int64     `json:"used_bytes"`
 }
 
-var (
-	errDepotFull = errors.New("the depot is full")
-	errSlotFull  = errors.New("the order has used up its reserved storage")
-)
+var errSlotFull = errors.New("the order has used up its reserved storage")
 
 func openStore(dir string, limit int64) (*store, error) {
 	s := &store{slots: filepath.Join(dir, "slots"), incoming: filepath.Join(dir, "incoming"), limit: limit, seed: maphash.MakeSeed()}
-	s.diskFree = diskFree
+	s.disk = func() diskspace.Disk {
+		disk, _ := diskspace.Of(s.slots) // an unknown disk sets no limit
+		return disk
+	}
 	s.reserve.file = filepath.Join(dir, "reserve")
 	s.owned.byOwner = map[string]int64{}
 	s.retired.dir = s.incoming
@@ -116,17 +117,17 @@ func (s *store) put(slot, object string, terms depot.Terms, limited bool, body i
 }
 
 // receive writes exactly "size" bytes to a file, which commit() can move away. Meanwhile they count with their cost.
-func (s *store) receive(body io.Reader, size, cost, limit int64, commit func(upload string) error) error {
+func (s *store) receive(body io.Reader, size, cost int64, limit quota, commit func(upload string) error) error {
 	if size <= maxFromReserve && s.reserve.isOpen() {
-		limit = s.limit + reserveBytes
+		limit = quota{s.limit + reserveBytes, errMaxGiB}
 	}
 
 	s.arriving.Add(cost)
 	defer s.arriving.Add(-cost)
 	defer s.used.Add(-cost)
 
-	if s.used.Add(cost) > limit {
-		return errDepotFull
+	if s.used.Add(cost) > limit.bytes {
+		return limit.refusal
 	}
 
 	file, err := os.CreateTemp(s.incoming, "")

@@ -90,6 +90,10 @@ func lowDisk(doc *wire.Overview, now time.Time) []Problem {
 	if disk == nil {
 		return nil
 	}
+	if disk.OnlyInodes {
+		return one("the server's disk is running out of inodes", OnPlaneHost(remedy.Fixes, "delete files or enlarge the disk", ""))
+	}
+
 	export := "/var/lib/fleet/audit-" + now.UTC().Format("20060102-1504") + ".jsonl"
 	before := now.UTC().AddDate(0, 0, -30).Format(time.DateOnly)
 	prune := fmt.Sprintf("%[1]saudit export %[2]s && %[1]saudit prune --before %[3]s --exported %[2]s", AsPlane, export, before)

@@ -154,6 +154,8 @@ type ExpiringKey struct {
 type LowDisk struct {
 	FreeBytes  int64 `json:"free_bytes"`
 	AuditBytes int64 `json:"audit_bytes"` // the size of the audit log in the store
+	// OnlyInodes means that the disk has enough free bytes, but is running out of inodes.
+	OnlyInodes bool `json:"only_inodes,omitempty"`
 }
 
 // Concern names the machines that need attention for one reason.

@@ -16,3 +16,10 @@ func TestSmallShareNeedsAttentionOnceItRefusesFiles(t *testing.T) {
 		}
 	}
 }
+
+func TestFewInodesNeedAttentionInEmptyDepot(t *testing.T) {
+	f := Facts{Usage: &depot.Usage{Space: depot.Space{LimitBytes: 1 << 30}, LowOnInodes: true}}
+	if got := f.depotSpace(); len(got) != 1 {
+		t.Errorf("got %+v, want one item", got)
+	}
+}

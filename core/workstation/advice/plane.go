@@ -187,6 +187,11 @@ func (f *Facts) depotSpace() (items []Item) {
 		add(fmt.Sprintf("the depot is %d%% full", f.Usage.Percent()), "free space on its disk, or "+raise)
 	}
 
+	if f.Usage.LowOnInodes {
+		items = append(items, item("depot_full", "the depot's disk is running out of inodes",
+			remedy.Fix("delete other programs' files there, or enlarge the disk").By(atDepot)))
+	}
+
 	for _, share := range f.Usage.Shares {
 		percent := share.Effective().Percent()
 		summary := fmt.Sprintf("%s has filled %d%% of its share of the depot, and can send no files from 90%% on", share.Name, percent)

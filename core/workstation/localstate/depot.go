@@ -186,7 +186,7 @@ func DepotFault(err error) error {
 
 const fullDepotHint = `to see what is using the space, run: fleet depot show
 fleet order free deletes fetched files that you have saved; see: fleet help order free
-the depot's operator can raise --max-gib`
+for more space, ask the depot's operator`
 
 // DepotAccess holds the client and credentials that OpenDepot needs from the running command.
 type DepotAccess struct {
