@@ -142,11 +142,13 @@ func (d *Depot) Close() {
 func DepotUsage(ctx context.Context, d depot.BuiltIn, team *teamdir.View) (depot.Usage, error) {
 	if !team.Mode().HasChain() {
 		usage, err := d.Usage(ctx, "")
-		return depot.Usage{Space: usage.Space}, err
+		usage.Shares = nil
+		return usage, err
 	}
 
 	reported, err := d.Usage(ctx, team.List.Team)
-	usage := depot.Usage{Space: reported.Space}
+	usage := reported
+	usage.Shares = nil
 	for _, share := range reported.Shares {
 		if holder, _ := team.Holder(share.Key); holder != nil {
 			share.Name = holder.Name
