@@ -35,6 +35,7 @@ var All = []Release{
 	{Commit: "67bbeeeb12c6f1ba1b540d63d7cd8cfd0a6e23cf", Version: "0.1.0-2740-g67bbeeeb"},
 	{Commit: "86920207332713fbe10bad874e2d624d43a08a12", Version: "0.1.0-2906-g869202073"},
 	{Commit: "63276ca7dd365a8dfae4889e41a55f93de7c53c3", Version: "0.1.0-2994-g63276ca7d"},
+	{Commit: "1580ed5894b2ae54fa4da5a257ecd1e7bd02ec21", Version: "0.1.0-3115-g1580ed589"},
 }
 
 var (
@@ -60,6 +61,8 @@ var (
 	Tenth = All[9]
 	// Eleventh adds slot markers.
 	Eleventh = All[10]
+	// Twelfth adds name checks, former names, next proxies and setup keys.
+	Twelfth = All[11]
 	// Latest is the release from which most people upgrade.
 	Latest = All[len(All)-1]
 )
