@@ -1,10 +1,24 @@
 package command
 
 import (
-	"net/url"
+	"cmp"
+	"regexp"
 	"slices"
 	"strings"
+	"sync"
+
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/text/printable"
 )
+
+// This file builds every hint that repeats the user's command.
+//
+// The invariant: parsed by sh, a printed command has the user's words and flags, apart from the changes that the caller
+// names. If no such line can be printed, the hint describes the changes and contains no command. That is the case for
+// control characters, which are escaped on the way to the terminal, and for secrets, because hints end up in logs.
+
+// SameCommand starts the description that Again returns in place of a command.
+const SameCommand = "the same command"
 
 // TypedFlag is a flag as it stands on the command line.
 type TypedFlag struct {
@@ -27,61 +41,124 @@ func (c *Call) Typed() []TypedFlag {
 	return all
 }
 
-// Without returns the command line's words with the named flag removed.
-func (c *Call) Without(flag string) []string {
-	return c.Line(c.Args, slices.DeleteFunc(c.Typed(), func(f TypedFlag) bool { return f.Name == flag }))
-}
-
-// Again returns the command line for a hint, with further flags. See Repeat.
-func (c *Call) Again(more ...TypedFlag) string {
-	replaced := func(f TypedFlag) bool {
-		return slices.ContainsFunc(more, func(m TypedFlag) bool { return m.Name == f.Name })
+// Again returns the user's command line with the changes, quoted for the shell, or else a description such as "the same
+// command, with --yes". Print the result on one line, and do not add words to it.
+func (c *Call) Again(changes ...Change) string {
+	if c.line == nil {
+		return SameCommand
 	}
-	return c.Repeat(c.Args, append(slices.DeleteFunc(c.Typed(), replaced), more...))
-}
 
-// Repeat is Line, quoted for a hint. It hides the values of variables, which may be secrets, because hints end up in logs.
-func (c *Call) Repeat(args []string, flags []TypedFlag) string {
-	flags = slices.Clone(flags)
-	for i, f := range flags {
-		if f.SetsVariable() {
-			name, _, _ := strings.Cut(f.Value, "=")
-			flags[i].Value = name + "=…"
-		} else if u, err := url.Parse(f.Value); err == nil && u.User != nil {
-			flags[i].Value = u.Redacted() // a proxy's password
-		}
-	}
-	return Quote(c.Line(args, flags)...)
-}
-
-// SetsVariable reports whether the flag is --env NAME=VALUE.
-func (f TypedFlag) SetsVariable() bool { return f.Name == "env" && strings.Contains(f.Value, "=") }
-
-// Line returns the words of this command with other arguments and flags.
-func (c *Call) Line(args []string, flags []TypedFlag) []string {
-	words := []string{c.app}
+	line := &draft{of: c.line, args: c.Args, rest: c.Rest, flags: c.Typed()}
 	for _, cmd := range c.line.path {
-		words = append(words, cmd.Name)
+		line.path = append(line.path, cmd.Name)
+	}
+	line.flags = slices.DeleteFunc(line.flags, func(f TypedFlag) bool { return c.line.flags.lookup(f.Name).internal })
+
+	// A change may derive its words from the user's, and hide a control character by quoting it. So check both.
+	typedIsSafe := canPrint(line.flagWords(), slices.Concat(line.args, line.rest))
+	for _, change := range changes {
+		change(line)
 	}
 
-	words = append(words, args...)
-	for _, f := range flags {
-		switch {
-		case !f.Valued:
-			words = append(words, dashed(f.Name))
-		case c.line.flags.lookup(f.Name).kind == boolFlag: // a separate value would be parsed as an argument
-			words = append(words, "--"+f.Name+"="+f.Value)
-		default:
-			words = append(words, dashed(f.Name), f.Value)
+	words, parses := line.words()
+	if !typedIsSafe || !parses || line.incomplete || !canPrint(line.flagWords(), slices.Concat(line.args, line.rest)) {
+		return strings.Join(slices.Concat([]string{SameCommand}, line.described, line.describedLast), ", ")
+	}
+	return line.prefix + Quote(append([]string{c.app}, words...)...)
+}
+
+// corrected is Again for a command line that does not parse. The parts are its words, in the corrected order.
+func (a *App) corrected(change string, parts ...[]string) string {
+	words := slices.Concat(parts...)
+	if !canPrint(words, nil) {
+		return SameCommand + ", " + change
+	}
+	return Quote(append([]string{a.Name}, words...)...)
+}
+
+// draft is a command line that Again is changing.
+type draft struct {
+	of               *invocation
+	prefix           string // quoted for the shell
+	path, args, rest []string
+	flags            []TypedFlag
+	compact          bool // see Compact
+	incomplete       bool // see Unsupported
+
+	described, describedLast []string // the changes in words
+}
+
+// words returns the words after the program's name. It reports false if the parser would misread an argument.
+func (d *draft) words() (words []string, parses bool) {
+	looksLikeFlag := func(word string) bool { return strings.HasPrefix(word, "-") && word != "-" }
+	looksLikeVerb := len(d.args) > 0 && find(d.of.leaf.Verbs, d.args[0]) != nil
+	if looksLikeVerb || slices.ContainsFunc(d.args, looksLikeFlag) {
+		return slices.Concat(d.path, d.flagWords(), []string{"--"}, d.args, d.rest), d.of.leaf.Rest != RestRequired
+	}
+
+	words = slices.Concat(d.path, d.args, d.flagWords())
+	if d.compact {
+		words = slices.Concat(d.path, d.flagWords(), d.args)
+	}
+	if len(d.rest) > 0 {
+		words = append(append(words, "--"), d.rest...)
+	}
+	return words, true
+}
+
+func (d *draft) flagWords() (words []string) {
+	for _, f := range d.flags {
+		name := f.Name
+		declared := d.of.flags.lookup(name) // nil for a flag of another command
+		if declared != nil && declared.kind == boolFlag && f.Valued {
+			if len(name) == 1 { // only a long name takes "="
+				name = cmp.Or(declared.alias, declared.unlisted)
+			}
+			words = append(words, "--"+name+"="+f.Value) // a separate value would be parsed as an argument
+			continue
+		}
+
+		if d.compact && declared != nil && len(declared.alias) == 1 {
+			name = declared.alias
+		}
+		words = append(words, dashed(name))
+		if f.Valued {
+			words = append(words, f.Value)
 		}
 	}
-
-	if len(c.Rest) > 0 {
-		words = append(append(words, "--"), c.Rest...)
-	}
-
 	return words
 }
 
-// Has reports whether one of the flags has this name or alias.
-func (flags Flags) Has(name string) bool { return flags.has(name) }
+// remove deletes the named flags, and returns those that were present.
+func (d *draft) remove(names ...string) (removed []string) {
+	d.flags = slices.DeleteFunc(d.flags, func(f TypedFlag) bool {
+		matches := slices.Contains(names, f.Name)
+		if matches && !slices.Contains(removed, dashed(f.Name)) {
+			removed = append(removed, dashed(f.Name))
+		}
+		return matches
+	})
+	return removed
+}
+
+var password = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`://[^/@:]*:.*@|(?i:password=)`) })
+
+// canPrint reports whether the words reach the shell unchanged, and contain no known kind of secret. "flags" has the
+// words that may be fleet's own flags.
+func canPrint(flags, others []string) bool {
+	for i, word := range flags {
+		name, value, joined := strings.Cut(word, "=")
+		if !joined && i+1 < len(flags) {
+			value = flags[i+1]
+		}
+		setsVariable := name == "--env" && strings.Contains(value, "=")
+		logsInToProxy := name == "--proxy" && strings.Contains(value, "@") // the URL may have no scheme
+		if setsVariable || logsInToProxy {
+			return false
+		}
+	}
+
+	return !slices.ContainsFunc(slices.Concat(flags, others), func(word string) bool {
+		return printable.Line(word) != word || secret.IsIn(word) || password().MatchString(word)
+	})
+}

@@ -149,3 +149,11 @@ func (c *Call) IsStandalone() bool {
 
 // Mux returns the command's field Mux.
 func (c *Call) Mux() Mux { return c.line.leaf.Mux }
+
+// Name returns the command's full name, such as "team add".
+func (c *Call) Name() string {
+	if c.line == nil {
+		return ""
+	}
+	return fullName(c.line.path)
+}

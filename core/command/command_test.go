@@ -24,7 +24,6 @@ type got struct {
 	S                 string
 	B, C              bool
 	D                 time.Duration
-	Again             []string // the same command line, as hints print it
 }
 
 func run(t *testing.T, args ...string) (g *got, exit int, out, errOut string) {
@@ -37,7 +36,7 @@ func run(t *testing.T, args ...string) (g *got, exit int, out, errOut string) {
 	)
 
 	action := func(_ context.Context, c *Call) error {
-		g = &got{c.Args, c.Rest, slice, str, boolB, boolC, dur, c.Without("")[1:]}
+		g = &got{c.Args, c.Rest, slice, str, boolB, boolC, dur}
 		if c.Arg(0) == "fail" {
 			return fault.New(fault.NotFound, "not_found", "no such thing").WithHint("look elsewhere")
 		}
@@ -97,19 +96,8 @@ func TestFlagsWorkAnywhereAndKeepCommas(t *testing.T) {
 			t.Errorf("%s: exit %d: %s", c.line, exit, e)
 			continue
 		}
-		g.Again = nil
 		if d := cmp.Diff(c.want, *g, cmp.Transformer("nil", func(s []string) string { return fmt.Sprint(s) })); d != "" {
 			t.Errorf(`%s: Diff: got %s, want ""`, c.line, d)
-		}
-	}
-}
-
-func TestCommandLineCanBeRepeated(t *testing.T) {
-	for _, line := range []string{"--plane p do a b --str x", "do a -b -s x", "do a --bool=false -c", "do --dur 3d a", "one a"} {
-		g, _, _, _ := run(t, strings.Fields(line)...)
-		again, exit, _, errOut := run(t, g.Again...)
-		if exit != 0 || !cmp.Equal(g, again) {
-			t.Errorf("%s: %v, exit code %d, %s", line, g.Again, exit, errOut)
 		}
 	}
 }

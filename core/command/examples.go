@@ -55,7 +55,7 @@ func (a *App) CheckExamples(ctx context.Context) error {
 			for _, args := range a.callsIn(example) {
 				inv, err := a.checkLine(ctx, args)
 				if err != nil {
-					problems = append(problems, fmt.Errorf("%s: %w", a.line(args), err))
+					problems = append(problems, fmt.Errorf("%s %s: %w", a.Name, Quote(args...), err))
 				}
 				called = called || slices.Contains(inv.path, path[len(path)-1])
 			}

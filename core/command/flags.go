@@ -21,6 +21,7 @@ type Flag struct {
 	inTopic     bool     // see Flags.InTopic
 	kind        flagKind
 	hidden      bool
+	internal    bool
 	required    bool
 	keepSpace   bool
 	onInStrict  bool
@@ -137,6 +138,12 @@ func (f Flag) Hidden() Flag {
 	return f
 }
 
+// Internal hides a flag that the program adds to its own command line, and keeps it out of hints.
+func (f Flag) Internal() Flag {
+	f.internal = true
+	return f.Hidden()
+}
+
 // Required makes it a usage error to omit the flag.
 func (f Flag) Required() Flag {
 	f.required = true
@@ -231,6 +238,9 @@ func (list Flags) Names() []string {
 	}
 	return names
 }
+
+// Has reports whether one of the flags has this name or alias.
+func (list Flags) Has(name string) bool { return list.has(name) }
 
 func (list Flags) has(name string) bool { return list.lookup(name) != nil }
 

@@ -143,9 +143,10 @@ func (a *App) resolveInto(inv *invocation, line []string) (*invocation, error) {
 				continue
 			}
 			at := len(line) - len(args)
-			hint := a.line(line[:at], []string{"--"}, program(args))
+			hint := a.corrected("with -- before the command to run", line[:at], []string{"--"}, program(args))
 			if inv.leaf.Program.Has("script") && isLocalFile(word) {
-				hint = "to send the local file and run it: " + a.line(line[:at], scriptFlag(args)) + "\nif the machine already has it: " + hint
+				sending := a.corrected("with --script before the file, and -- after it", line[:at], scriptFlag(args))
+				hint = "to send the local file and run it: " + sending + "\nif the machine already has it: " + hint
 			}
 			return inv, fault.Usagef("`--` is missing before the command to run").WithHint("%s", hint)
 		default:
@@ -244,16 +245,11 @@ func (a *App) earlyFlag(line, args []string, table []*Command) error {
 		if used, err := trial.flag(args); err == nil && used == n && end > n {
 			name, _, _ := strings.Cut(args[0], "=")
 			return fault.Usagef("%s must come after the command", printable.Line(name)).
-				WithHint("%s", a.line(line[:len(line)-len(args)], args[n:end], args[:n], args[end:]))
+				WithHint("%s", a.corrected("with "+Quote(name)+" after the command's name", line[:len(line)-len(args)], args[n:end], args[:n], args[end:]))
 		}
 	}
 
 	return nil
-}
-
-// line returns the program's name followed by the given words, quoted for the shell.
-func (a *App) line(parts ...[]string) string {
-	return a.Name + " " + Quote(slices.Concat(parts...)...)
 }
 
 // Quote joins words into a command line for a POSIX shell, as printable.Shell does.

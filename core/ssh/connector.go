@@ -12,7 +12,6 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/ssh/hostkey"
 	"fleet.example/fleet/core/ssh/sshconfig"
-	"fleet.example/fleet/core/system/hostshell"
 	"fleet.example/fleet/plugins/sdk"
 )
 
@@ -53,19 +52,19 @@ type Confirmation struct {
 	// If Replace is true, the target's pin is ignored, because the person is about to replace it.
 	// The keys of jump hosts are still compared with their pins.
 	Replace bool
-	// Command is the current command line. Hints suggest running it again with --fingerprint. If it is empty,
-	// hints suggest `fleet trust` instead.
-	Command []string
+	// Command returns the current command line with another --fingerprint. If it is nil, hints suggest `fleet trust`
+	// instead.
+	Command func(fingerprint string) string
 
 	keyOnly bool // only fetch the host key, without logging in (see Connector.HostKey)
 }
 
 // confirms returns the command with which the person can confirm a host key.
 func (c *Confirmation) confirms(seen hostkey.SeenKey) string {
-	if len(c.Command) == 0 {
+	if c.Command == nil {
 		return trustCommand(seen)
 	}
-	return hostshell.CommandLine(c.Command) + " " + seen.Flag()
+	return c.Command(seen.FlagValue())
 }
 
 // Connect resolves a destination and dials it. Before fleet logs in to a jump host, the jump host's key must be

@@ -128,9 +128,9 @@ var plainUpdate = regexp.MustCompile(`fleet update \S+( --now| --wait)+`)
 // withTypedCommand makes a hint's commands repeat the user's machines and flags, so that following it keeps --canary.
 func withTypedCommand(c *command.Call, hint string) string {
 	return plainUpdate.ReplaceAllStringFunc(hint, func(plain string) string {
-		var added []command.TypedFlag
+		var added []command.Change
 		for _, name := range strings.Split(plain, " --")[1:] {
-			added = append(added, command.TypedFlag{Name: name})
+			added = append(added, command.With(name))
 		}
 		return c.Again(added...)
 	})

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/filecopy"
+	"fleet.example/fleet/core/remote/fanout"
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
@@ -94,15 +95,15 @@ func checkSelectedSources(c *command.Call) error {
 
 // fetchCommand returns the fleet run command that downloads the sources from the selected machines.
 func fetchCommand(c *command.Call, sources []string, dir string) string {
-	cpOnly := command.Flags{inPlaceFlag(new(bool)), recursiveFlag(new(bool))}
-	flags := slices.DeleteFunc(c.Typed(), func(f command.TypedFlag) bool { return cpOnly.Has(f.Name) })
-
-	words := c.Line(nil, flags)
-	words[1] = "run"
-	for _, word := range sources {
-		words = append(words, "--fetch", cmp.Or(word[1:], "."))
+	changes := []command.Change{
+		fanout.AsRun(),
+		command.WithArgs("without SRC and DST", nil),
+		command.Without(command.Flags{inPlaceFlag(new(bool)), recursiveFlag(new(bool))}.Names()...),
 	}
-	return command.Quote(append(words, "--to", dir)...)
+	for _, word := range sources {
+		changes = append(changes, command.WithAnother("fetch", cmp.Or(word[1:], ".")))
+	}
+	return c.Again(append(changes, command.WithValue("to", dir))...)
 }
 
 // selectedDestination checks that DST has the form :PATH. It returns DST as a place on selectedMachine.

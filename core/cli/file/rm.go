@@ -51,11 +51,7 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 
 	err = agent.Remove(ctx, path, opts.match.etag, opts.recursive)
 	if f := fault.Of(err); f != nil && f.Code == wire.CodeNotEmpty {
-		args := []string{opts.path.word}
-		if workspace := opts.path.workspace; workspace.Set {
-			args = []string{"-w", workspace.Name, opts.path.word}
-		}
-		return f.WithHint("to remove the directory with all its contents, run: fleet file rm -r %s", command.Quote(args...))
+		return f.WithHint("to remove the directory with all its contents, run: %s", c.Again(command.WithFirst("r"), command.Compact()))
 	}
 
 	return err

@@ -34,16 +34,8 @@ func (opts *admitOptions) file(name string) string {
 
 // renewal returns the commands that replace a machine's expired file, and keep its labels.
 func (opts *admitOptions) renewal(c *command.Call, name string) string {
-	admit := []string{"fleet", "admit", name, "--replace"}
-	if !opts.writesScripts() {
-		admit = append(admit, "--out", opts.out)
-	}
-	for _, f := range c.Typed() {
-		if f.Name == "expires" || opts.scriptFlags().Has(f.Name) {
-			admit = append(admit, "--"+f.Name, f.Value)
-		}
-	}
-	return command.Quote("rm", "-f", opts.file(name)) + " && " + command.Quote(admit...)
+	return c.Again(command.After(command.Quote("rm", "-f", opts.file(name))+" &&"),
+		command.WithArgs("only for "+name, []string{name}), command.WithFirst("replace"), command.Without("skip-existing"))
 }
 
 // scriptFlags returns the flags that apply only to join scripts.
@@ -64,18 +56,10 @@ func (opts *admitOptions) checkKindOfFile(c *command.Call, names []string) error
 		return fault.Usagef("cannot use %s with --out: an admission file contains no agent", scriptFlag)
 	case opts.writesScripts() && len(names) > maxJoinScripts:
 		return fault.Usagef("cannot write more than %d join scripts at a time, because each contains the agent", maxJoinScripts).
-			WithHint("write small admission files, which share one bundle: %s", c.Repeat(c.Args, opts.flagsForAdmissionFiles(c)))
+			WithHint("write small admission files, which share one bundle: %s",
+				c.Again(command.Without(opts.scriptFlags().Names()...), command.WithValue("out", "admissions")))
 	}
 	return nil
-}
-
-func (opts *admitOptions) flagsForAdmissionFiles(c *command.Call) (flags []command.TypedFlag) {
-	for _, f := range c.Typed() {
-		if !opts.scriptFlags().Has(f.Name) {
-			flags = append(flags, f)
-		}
-	}
-	return append(flags, command.TypedFlag{Name: "out", Value: "admissions", Valued: true})
 }
 
 // prepareFiles does what can fail before any machine is admitted.

@@ -363,7 +363,7 @@ func readHosts(ctx context.Context, c *command.Call, o install.Options, file str
 	switch {
 	case file != "-" && isProgram(file, saved):
 		return nil, fault.Usagef("the hosts file is a program, and fleet does not run it").
-			WithHint("%s | %s", command.Quote("ansible-inventory", "-i", file, "--list"), c.Again(command.TypedFlag{Name: "hosts", Value: "-", Valued: true}))
+			WithHint("%s", c.Again(command.After(command.Quote("ansible-inventory", "-i", file, "--list")+" |"), command.WithValue("hosts", "-")))
 	case isStaticJSON(text):
 		return readInventory(ctx, c, o, file)
 	case bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")):

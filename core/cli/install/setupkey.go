@@ -133,7 +133,7 @@ func (s *setup) explainKeyError(err error, chooser *keyring.Chooser, host *sshco
 	advice := "specify a personal, permanent key with --key FILE"
 	if options, _ := chooser.All(); len(options) > 0 && options[0].Fingerprint == chooser.Accepted() {
 		advice = "if the key that the host accepted is personal and permanent, run: " +
-			s.call.Again(command.TypedFlag{Name: "key", Value: options[0].Name(), Valued: true})
+			s.call.Again(command.WithValue("key", options[0].Name()))
 	} else if chooser.Accepted() != "" {
 		advice += "\n" + hostAgentAdvice(host)
 	}

@@ -61,7 +61,7 @@ func (s *setup) plan(ctx context.Context, account *ssh.Conn, programs *artifact.
 }
 
 func (s *setup) againWith(url string) string {
-	return s.call.Again(command.TypedFlag{Name: "url", Value: url, Valued: true})
+	return s.call.Again(command.WithValue("url", url))
 }
 
 // checkFormerPlane refuses a URL at which this workstation knows an earlier plane, as after a reinstall of the host.

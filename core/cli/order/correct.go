@@ -20,15 +20,17 @@ func adviseCorrectedRun(c *command.Call, selection *fanout.Selection, report *fa
 		return
 	}
 
-	id := command.TypedFlag{Name: "id", Value: wire.NextCorrection(batch), Valued: true}
-	line := selection.LineFor(c, left, id)
+	changes := []command.Change{command.WithValue("id", wire.NextCorrection(batch))}
+	if cancel := cancelFirst(report, batch); cancel != "" {
+		changes = append(changes, command.After(strings.TrimSpace(cancel)))
+	}
+	line := selection.LineFor(c, left, changes...)
 	if line == "" {
 		adviseCorrection(c, report, batch)
 		return
 	}
 
-	c.Notef("if you change a script: %s%s", cancelFirst(report, batch), line)
-	fanout.NoteHiddenVariables(c)
+	c.Notef("if you change a script: %s", line)
 }
 
 // adviseCorrection is for a command that does not know the command line of the batch.

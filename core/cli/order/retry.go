@@ -107,7 +107,7 @@ func runRetry(ctx context.Context, c *factory.Call, via reach.Reach, opts *retry
 	}
 
 	named.WithCancelled = opts.cancelled
-	defer noteCancelled(c.Call, named, opts.order)
+	defer noteCancelled(c.Call, named)
 
 	if about := named.Batch().About; about != nil && about.Release != nil {
 		return retryRelease(ctx, c.Call, o, named, values, opts)
@@ -175,9 +175,9 @@ func noteRetried(c *command.Call, members []batch.Member) {
 }
 
 // noteCancelled says how to repeat the cancelled orders that a retry leaves out.
-func noteCancelled(c *command.Call, named *batch.Named, word string) {
+func noteCancelled(c *command.Call, named *batch.Named) {
 	if named.LeavesOutCancelled() {
-		c.Notef("fleet: to retry the orders that a user cancelled: %s", command.Quote("fleet", "order", "retry", word, "--cancelled"))
+		c.Notef("fleet: to retry the orders that a user cancelled: %s", c.Again(command.With("cancelled")))
 	}
 }
 
@@ -185,7 +185,8 @@ func noteCancelled(c *command.Call, named *batch.Named, word string) {
 func noteUnsure(c *command.Call, retry *batch.Retry) {
 	if len(retry.Unsure) > 0 {
 		c.Notef("fleet: skipped, because the order may have run before the plane was restored: %s", phrase.Names(retry.Unsure))
+		one := retry.Unsure[0] + "/" + retry.Request.Batch
 		c.Notef("fleet: try again after they check in, or retry the order on one of them with: %s",
-			command.Quote("fleet", "order", "retry", retry.Unsure[0]+"/"+retry.Request.Batch))
+			c.Again(command.WithArgs("only for "+command.Quote(one), []string{one}), command.Without("new")))
 	}
 }

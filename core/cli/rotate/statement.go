@@ -84,17 +84,17 @@ func (s *signedMover) checkReported(st *wire.Statement, now time.Time) error {
 	}
 
 	var unknown []string
-	again := s.call.Without("") // the whole command line
+	var also []command.Change
 	for _, u := range st.Planes {
 		if !slices.Contains(known.Known, u) && !slices.Contains(confirmed, u) && u != st.URL {
 			unknown = append(unknown, u)
-			again = append(again, "--also", u)
+			also = append(also, command.WithAnother("also", u))
 		}
 	}
 
 	if len(unknown) > 0 {
 		return fault.New(fault.Refused, "plane_url_unknown", "the plane reports URLs that fleet does not know: %s", phrase.Clean(strings.Join(unknown, ", "))).
-			WithHint("if they all belong to your plane, run %s", command.Quote(again...))
+			WithHint("if they all belong to your plane, run %s", s.call.Again(also...))
 	}
 
 	return nil

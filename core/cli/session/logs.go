@@ -246,7 +246,7 @@ func showUploaded(ctx context.Context, one *fanout.One, plane *planeclient.Clien
 		if m.Requests.Logs != nil {
 			f = fault.New(fault.NotYet, "not_yet", "%s has not uploaded its log yet: %s", one.Label(), planeops.WhenAnswered(m))
 		}
-		err = f.WithHint("fleet logs %s --request --wait", command.Quote(one.Label()))
+		err = f.WithHint("%s", one.Again(fanout.OnlyFor(one.Label()), command.Without("uploaded"), command.With("request"), command.With("wait")))
 	}
 	if err != nil {
 		return fanout.Outcome{}, err

@@ -116,7 +116,7 @@ func (opts *addKeyOptions) inviteComputer(ctx context.Context, c *factory.Call, 
 		file.explain(c.Call)
 	case c.WantsJSON():
 	case v.Mode().InDepot():
-		c.Notef("The new workstation needs an invitation: fleet team add-key %s --invite %s", command.Quote(opts.file), team.NewInviteFile("laptop"))
+		c.Notef("The new workstation needs an invitation: %s", c.Again(command.WithValue("invite", team.NewInviteFile("laptop"))))
 	default:
 		c.Notef("Commit the directory. On the new workstation, run this in a checkout:\n  fleet team use . %s", v.Confirmation())
 	}

@@ -278,7 +278,7 @@ func noteExitError(agent *reach.Agent, exit *frame.ExitStatus) {
 
 	withShell := ""
 	if exit.Code == noProgram && len(one.Rest) == 1 && strings.ContainsAny(one.Rest[0], " \t\n|&;<>()$`*?~") {
-		withShell = "fleet exec " + command.Quote(machine) + " -- sh -c " + command.Quote(one.Rest[0])
+		withShell = one.Again(fanout.OnlyFor(machine), command.WithRest("with sh -c after --", "sh", "-c", one.Rest[0]))
 	}
 
 	if one.Cause != nil && exit.Code != 0 {

@@ -12,7 +12,8 @@ func suggestProfile(c *command.Call, failure string) {
 	if len(c.Rest) == 0 || strings.Contains(c.Rest[0], "/") || !strings.HasPrefix(failure, c.Rest[0]+": ") {
 		return
 	}
-	inShell := *c
-	inShell.Rest = []string{"sh", "-c", `exec "$SHELL" -lic "$0"`, command.Quote(c.Rest...)}
-	c.Notef("hint: as with ssh, commands do not load your shell's profile, which may add ~/.local/bin or nvm to PATH; to load it:\n      %s", inShell.Again())
+	const loadProfile = `exec "$SHELL" -lic "$0"`
+	inShell := command.WithRest("with sh -c '"+loadProfile+"' after --, and the command to run as one word",
+		"sh", "-c", loadProfile, command.Quote(c.Rest...))
+	c.Notef("hint: as with ssh, commands do not load your shell's profile, which may add ~/.local/bin or nvm to PATH; to load it:\n      %s", c.Again(inShell))
 }

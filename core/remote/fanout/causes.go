@@ -139,7 +139,7 @@ const hintedMachines = 3
 func hintLines(failures []Failure) (lines []string) {
 	for i, f := range failures {
 		for line := range strings.Lines(f.Hint) {
-			switch line = oneLine(line); {
+			switch line = printable.Line(strings.TrimSpace(line)); { // spaces may be part of a quoted word
 			case slices.Contains(lines, line):
 			case i >= hintedMachines:
 				return append(lines, "and the same for the other machines")

@@ -29,15 +29,10 @@ import (
 	"context"
 	"errors"
 	"io"
-	"slices"
-	"strings"
 
 	"fleet.example/fleet/core/command"
-	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
-	"fleet.example/fleet/core/text/nameset"
-	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
@@ -145,85 +140,6 @@ type Outcome struct {
 
 // Do performs the command on one machine.
 type Do func(ctx context.Context, o *One) (Outcome, error)
-
-const orOrder = "add --or-order"
-
-var orOrderFlag = command.TypedFlag{Name: "or-order"}
-
-// withoutSSH maps command names to hints on how to do the same without SSH access.
-var withoutSSH = map[string]string{
-	"exec":        "fleet run MACHINE -- CMD",
-	"cp":          "fleet run sends and fetches files; see fleet help files",
-	"logs":        "fleet logs MACHINE --request --wait",
-	"update":      orOrder,
-	"rollback":    orOrder,
-	"restart":     orOrder,
-	"uninstall":   orOrder,
-	"signers add": orOrder,
-	"signers rm":  orOrder,
-	"proxy set":   orOrder,
-	"start":       "run agentd start on the machine",
-	"stop":        "run agentd stop on the machine",
-}
-
-// NoDestination returns the error that command c reports when a machine has no link.
-func NoDestination(c *factory.Call, m lookup.Machine) error {
-	name := command.Quote(m.Label())
-	hint := "fleet host link " + name + " HOST"
-	p, err := c.Factory.Plane()
-	if err == nil && p.Membership().AwaitsConfirmation(m.ID) {
-		hint = "the team's link runs a program on this workstation; to review and confirm it, run: fleet team allow " + name
-	} else if err == nil && p.Team() != nil && !p.Membership().FollowsDepot() {
-		hint = phrase.PullHint + "\n" + hint
-	}
-
-	if instead := withoutSSHHint(c.Call, name); instead != "" {
-		hint += "\nwithout SSH: " + instead
-		if instead == orOrder && slices.Equal(c.Args, []string{m.Label()}) { // the summary has the line for several machines
-			hint += ": " + c.Again(orOrderFlag)
-		}
-	}
-
-	f := fault.New(fault.NotFound, codeNoDestination, "no SSH destination is known for %s", m.Label()).WithHint("%s", hint)
-	if err == nil && m.Unjoined {
-		return lookup.NamePredecessors(p, m.Name, f)
-	}
-
-	return f
-}
-
-const codeNoDestination = "no_destination"
-
-// withoutSSHHint returns what does the work of command c on machines without a link, or "".
-func withoutSSHHint(c *command.Call, machines string) string {
-	_, usage, _ := strings.Cut(c.Usage, " ")
-	for words, instead := range withoutSSH {
-		if strings.HasPrefix(usage+" ", words+" ") {
-			instead = fault.ForMachine(instead, machines)
-			for _, flag := range c.Typed() {
-				if start, takesCommand := strings.CutSuffix(instead, "-- CMD"); takesCommand && flag.Name == "script" {
-					return start + command.Quote(append([]string{"--script", flag.Value, "--"}, c.Rest...)...)
-				}
-			}
-			if start, takesCommand := strings.CutSuffix(instead, "CMD"); takesCommand && len(c.Rest) > 0 {
-				return start + command.Quote(c.Rest...)
-			}
-			return instead
-		}
-	}
-
-	return ""
-}
-
-// RunInstead returns the fleet run command that does the work of command c on these machines, or else where to read
-// about it.
-func RunInstead(c *command.Call, labels []string) string {
-	instead := withoutSSHHint(c, command.Quote(strings.Join(nameset.Fold(labels), ",")))
-	if !strings.HasPrefix(instead, "fleet ") || len(instead) > maxRepeat {
-		return "see fleet help run"
-	}
-	return instead
-}
 
 // ExitOutcome converts the result of a command that has printed its output, including its exit code, to a
 // fanout.Outcome.

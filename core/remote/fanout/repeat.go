@@ -11,17 +11,20 @@ import (
 // maxRepeat limits the list of machines in a suggested command, in bytes.
 const maxRepeat = 4096
 
-// LineFor returns the command line for other machines, or "" if there is none.
-func (s *Selection) LineFor(c *command.Call, labels []string, more ...command.TypedFlag) string {
+// LineFor returns the command line for other machines, as command.Call.Again does, or "" if there is none.
+func (s *Selection) LineFor(c *command.Call, labels []string, more ...command.Change) string {
 	set := strings.Join(nameset.Fold(labels), ",")
 	if s.argsFor == nil || set == "" || len(set) > maxRepeat {
 		return ""
 	}
-	selectors := Selectors()
-	flags := slices.DeleteFunc(c.Typed(), func(f command.TypedFlag) bool {
-		return selectors.Has(f.Name) || slices.ContainsFunc(more, func(m command.TypedFlag) bool { return m.Name == f.Name })
-	})
-	return c.Repeat(s.argsFor(set), append(flags, more...))
+	return c.Again(append([]command.Change{onlyFor(set, s.argsFor(set))}, more...)...)
+}
+
+// OnlyFor replaces the user's selection with a set of machines, in a command that has no other arguments.
+func OnlyFor(set string) command.Change { return onlyFor(set, []string{set}) }
+
+func onlyFor(set string, args []string) command.Change {
+	return command.WithArgs("only for "+command.Quote(set), args, Selectors().Names()...)
 }
 
 // adviseRepeat says how to run the command again on the machines that are left to do.
@@ -30,9 +33,9 @@ func (s *Selection) adviseRepeat(c *command.Call, left Left) {
 		c.Notef("--reachable skips machines without a link")
 	}
 
-	var more []command.TypedFlag
-	if left.Unlinked && withoutSSHHint(c, "") == orOrder { // the same command would fail again
-		more = append(more, orOrderFlag)
+	var more []command.Change
+	if left.Unlinked && withoutSSH[c.Name()] == orOrder { // the same command would fail again
+		more = append(more, command.With(orOrderFlag))
 	}
 
 	line := s.LineFor(c, slices.Concat(left.Failed, left.NotBegun), more...)
@@ -41,12 +44,4 @@ func (s *Selection) adviseRepeat(c *command.Call, left Left) {
 	}
 
 	c.Notef("to retry on these machines: %s", line)
-	NoteHiddenVariables(c)
-}
-
-// NoteHiddenVariables follows a line of LineFor.
-func NoteHiddenVariables(c *command.Call) {
-	if slices.ContainsFunc(c.Typed(), command.TypedFlag.SetsVariable) {
-		c.Notef("replace each … in --env with its value first")
-	}
 }

@@ -146,7 +146,7 @@ func (s Spec) parse(c *command.Call, args []string) (*Selection, error) {
 		return nil, fault.Usagef("use MACHINE arguments or a selector, not both")
 	case s.Destructive && unnamed && !o.yes && !o.DryRun:
 		return nil, fault.Usagef("a selector needs --yes, because this command cannot be undone").
-			WithHint("to list the selected machines: %s\nto proceed: %s", c.Again(command.TypedFlag{Name: "dry-run"}), c.Again(command.TypedFlag{Name: "yes"}))
+			WithHint("to list the selected machines: %s\nto proceed: %s", c.Again(command.With("dry-run")), c.Again(command.With("yes")))
 	case sel.words.Input:
 		err = checkInputIsFree(c)
 	}
@@ -369,7 +369,7 @@ func (s *Selection) withoutUnlinked(c *command.Call, machines []lookup.Machine) 
 	}
 
 	c.Notef("skipped machines without a link: %s", Counted(left))
-	if instead := withoutSSHHint(c, command.Quote(nameset.Text(left, len(left)))); instead != "" && len(instead) < maxRepeat {
+	if instead := withoutSSHHint(c, nameset.Text(left, len(left))); instead != "" && len(instead) < maxRepeat {
 		c.Notef("without SSH: %s", instead)
 	}
 

@@ -30,12 +30,15 @@ type SeenKey struct {
 }
 
 // Flag returns the --fingerprint argument that confirms the key.
-func (k SeenKey) Flag() string {
+func (k SeenKey) Flag() string { return "--fingerprint " + k.FlagValue() }
+
+// FlagValue returns the value of that flag.
+func (k SeenKey) FlagValue() string {
 	f := ssh.FingerprintSHA256(Plain(k.Key))
 	if k.Jump {
 		f = k.Names[0] + "=" + f
 	}
-	return "--fingerprint " + f
+	return f
 }
 
 // PublicFile returns the path at which sshd stores this type of public host key by default.

@@ -54,7 +54,10 @@ func (d *Destination) Check(c *command.Call, hosts ...string) error {
 // Confirmation returns what --fingerprint and --trust confirm.
 func (d *Destination) Confirmation(c *command.Call) (ssh.Confirmation, error) {
 	fingerprints, err := hostkey.ParseFingerprints(d.Fingerprints)
-	return ssh.Confirmation{Fingerprints: fingerprints, Trust: d.trust, Command: c.Without(trustFlag)}, err
+	again := func(fingerprint string) string {
+		return c.Again(command.Without(trustFlag), command.WithAnother("fingerprint", fingerprint))
+	}
+	return ssh.Confirmation{Fingerprints: fingerprints, Trust: d.trust, Command: again}, err
 }
 
 // Find interprets a HOST argument, which can be the name of a machine.

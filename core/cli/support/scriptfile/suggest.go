@@ -31,10 +31,8 @@ func Suggest(c *command.Call, err error) error {
 		return err
 	}
 
-	again := *c
-	again.Rest = words[1:]
-	c.Notef("hint: %s is on this workstation, and fleet did not copy it; to send it and run it:\n      %s",
-		words[0], again.Again(command.TypedFlag{Name: "script", Value: words[0], Valued: true}))
+	again := c.Again(command.WithValue("script", words[0]), command.WithRest("with only the script's arguments after --", words[1:]...))
+	c.Notef("hint: %s is on this workstation, and fleet did not copy it; to send it and run it:\n      %s", words[0], again)
 	return err
 }
 

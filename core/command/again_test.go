@@ -1,0 +1,51 @@
+package command
+
+import (
+	"context"
+	"io"
+	"strings"
+	"testing"
+)
+
+// core/cli tests Again with all of fleet's commands and flags, and with sh.
+func TestAgain(t *testing.T) {
+	for _, row := range []struct {
+		line    string
+		changes []Change
+		want    string
+	}{
+		{"--plane p rm a -w x", nil, "t rm a --plane p --workspace x"},
+		{"rm a -w x", []Change{WithFirst("r"), Compact()}, "t rm -r -w x a"},
+		{"rm a --recursive=false", nil, "t rm a --recursive=false"},
+		{"rm -w x -- -a", []Change{With("r")}, "t rm --workspace x -r -- -a"},
+		{"rm -- verb", nil, "t rm -- verb"},
+		{"rm a -w x", []Change{WithValue("workspace", "y z")}, "t rm a --workspace 'y z'"},
+		{"rm a -w x", []Change{WithAnother("workspace", "y")}, "t rm a --workspace x --workspace y"},
+		{"rm a -r", []Change{Without("r"), After("sudo"), As("ls")}, "sudo t ls a"},
+		{"rm a", []Change{Unsupported("r")}, "t rm a"},
+		{"rm a -r", []Change{After("sudo"), As("ls"), Unsupported("r")}, "the same command, with ls instead of rm, without -r, preceded by: sudo"},
+		{"rm a", []Change{WithValue("plane", "https://u:secret@h")}, "the same command, with --plane"},
+		{"rm ssh://dana@host:22", nil, "t rm ssh://dana@host:22"},
+		{"exec a -- x", []Change{WithArgs("only for -b", []string{"-b"})}, "the same command, only for -b"},
+		{"exec a -- x\ty", []Change{WithRest("quoted", Quote("x\ty"))}, "the same command, quoted"},
+		{"exec a -- docker --env A=b", nil, "t exec a -- docker --env A=b"},
+	} {
+		t.Run(row.line, func(t *testing.T) {
+			var got string
+			again := func(_ context.Context, c *Call) error {
+				got = c.Again(row.changes...)
+				return nil
+			}
+			app := &App{Name: "t", Flags: Flags{String(new(string), "plane", "", "")}, Commands: []*Command{
+				{Name: "exec", Max: 1, Rest: RestRequired, Run: again},
+				{Name: "rm", Max: 1, Run: again, Verbs: []*Command{{Name: "verb"}}, Flags: Flags{
+					Bool(new(bool), "r", "").Alias("recursive"), String(new(string), "workspace", "", "").Alias("w")}},
+			}}
+
+			app.Main(strings.Split("t "+row.line, " "), IO{Stdout: io.Discard, Stderr: io.Discard})
+			if got != row.want {
+				t.Errorf("got %q, want %q", got, row.want)
+			}
+		})
+	}
+}

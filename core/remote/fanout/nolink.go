@@ -1,0 +1,92 @@
+package fanout
+
+import (
+	"slices"
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/invocation/factory"
+	"fleet.example/fleet/core/text/nameset"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/lookup"
+)
+
+const (
+	orOrderFlag = "or-order"
+	orOrder     = "add --" + orOrderFlag
+)
+
+// withoutSSH maps command names to hints on how to do the same without SSH access. withoutSSHHint adds exec and logs.
+var withoutSSH = map[string]string{
+	"cp":          "fleet run sends and fetches files; see fleet help files",
+	"update":      orOrder,
+	"rollback":    orOrder,
+	"restart":     orOrder,
+	"uninstall":   orOrder,
+	"signers add": orOrder,
+	"signers rm":  orOrder,
+	"proxy set":   orOrder,
+	"start":       "run agentd start on the machine",
+	"stop":        "run agentd stop on the machine",
+}
+
+// NoDestination returns the error that command c reports when a machine has no link.
+func NoDestination(c *factory.Call, m lookup.Machine) error {
+	name := command.Quote(m.Label())
+	hint := "fleet host link " + name + " HOST"
+	p, err := c.Factory.Plane()
+	if err == nil && p.Membership().AwaitsConfirmation(m.ID) {
+		hint = "the team's link runs a program on this workstation; to review and confirm it, run: fleet team allow " + name
+	} else if err == nil && p.Team() != nil && !p.Membership().FollowsDepot() {
+		hint = phrase.PullHint + "\n" + hint
+	}
+
+	if instead := withoutSSHHint(c.Call, m.Label()); instead != "" {
+		hint += "\nwithout SSH: " + instead
+		if instead == orOrder && slices.Equal(c.Args, []string{m.Label()}) { // the summary has the line for several machines
+			hint += ": " + c.Again(command.With(orOrderFlag))
+		}
+	}
+
+	f := fault.New(fault.NotFound, codeNoDestination, "no SSH destination is known for %s", m.Label()).WithHint("%s", hint)
+	if err == nil && m.Unjoined {
+		return lookup.NamePredecessors(p, m.Name, f)
+	}
+
+	return f
+}
+
+const codeNoDestination = "no_destination"
+
+// withoutSSHHint returns what does the work of command c on a set of machines without a link, or "".
+func withoutSSHHint(c *command.Call, set string) string {
+	switch c.Name() {
+	case "exec":
+		return c.Again(OnlyFor(set), command.Without("reachable"), AsRun())
+	case "logs":
+		return c.Again(OnlyFor(set), command.Without("reachable", "or-depot", "via-depot"), command.Unsupported("f"),
+			command.With("request"), command.With("wait"))
+	}
+	return withoutSSH[c.Name()]
+}
+
+// AsRun turns fleet exec or fleet cp into fleet run. All flags carry over, except those that are named here.
+func AsRun() command.Change {
+	return command.Changes(
+		command.As("run"),
+		command.Without("or-depot", "via-depot", "detach-key"), // an order needs no connection
+		command.Unsupported("t", "forward-agent", "name", "reachable"),
+	)
+}
+
+// RunInstead returns the fleet run command that does the work of command c on these machines, or else where to read
+// about it.
+func RunInstead(c *command.Call, labels []string) string {
+	instead := withoutSSHHint(c, strings.Join(nameset.Fold(labels), ","))
+	isCommand := strings.HasPrefix(instead, "fleet ") || strings.HasPrefix(instead, command.SameCommand)
+	if !isCommand || len(instead) > maxRepeat {
+		return "see fleet help run"
+	}
+	return instead
+}
