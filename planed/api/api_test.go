@@ -196,6 +196,8 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 		"POST /v1/enrollments/deny":                    persons,
 		"POST /v1/enroll/image":                        {"any secret"}, // it is the future credential
 		"GET /v1/enrollments/images":                   persons,
+		"POST /v1/enroll/again":                        {"*"},
+		"GET /v1/enrollments/again":                    {"owner"},
 		"POST /v1/web/links":                           persons,
 		"POST /v1/login/challenge":                     {"*"},
 		"POST /v1/login":                               {"*"},

@@ -96,6 +96,14 @@ func (a *API) admit(c *call, req wire.AdmitRequest) error {
 		return err
 	}
 
+	again, err := a.formerIdentity(req.Again)
+	if err != nil {
+		return err
+	}
+	if again != nil && req.ExpiresS != 0 {
+		return bad("cannot use again with expires_s")
+	}
+
 	by, err := a.touched(c, req.Touch, wire.AdmitSubject(inst.Hex(), cred.Hex()))
 	if err != nil {
 		return err
@@ -103,7 +111,7 @@ func (a *API) admit(c *call, req wire.AdmitRequest) error {
 
 	did, err := a.Store.Admit(c.ctx(), machine.Admission{
 		By: by, Installation: inst, Credential: cred, Name: req.Name, Labels: req.Labels,
-		Scope: req.Scope, ServiceManager: req.ServiceManager, ExpiresAt: expires, JoinToken: joinToken,
+		Scope: req.Scope, ServiceManager: req.ServiceManager, ExpiresAt: expires, JoinToken: joinToken, Again: again,
 	}, a.Now())
 	if err != nil {
 		return err

@@ -71,6 +71,7 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 	case errors.Is(err, rotation.ErrNone), errors.Is(err, rotation.ErrNarrowing), errors.Is(err, rotation.ErrNothing), errors.Is(err, rotation.ErrTooMany),
 		errors.Is(err, rotation.ErrOther), errors.Is(err, rotation.ErrUnsigned), errors.As(err, new(*rotation.VersionError)),
 		errors.Is(err, store.ErrKeyTaken), errors.Is(err, store.ErrTooManyKeys), errors.Is(err, store.ErrExists), errors.Is(err, machine.ErrOtherRecord),
+		errors.Is(err, machine.ErrJoined),
 		errors.Is(err, machinecred.ErrGeneration), errors.Is(err, machinecred.ErrReused), errors.Is(err, machinecred.ErrSuperseded):
 		return http.StatusConflict, detail(wire.CodeConflict)
 	case errors.Is(err, rotation.ErrDrill), errors.Is(err, rotation.ErrRotation):

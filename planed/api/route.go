@@ -72,6 +72,8 @@ var Routes = []Route{
 	{"POST", wire.PathEnrollPoll, Enrolling, nil, tinyBody, (*API).poll},
 	{"POST", wire.PathEnrollImage, Enrolling, nil, enrollBody, (*API).enrollImage},
 	{"GET", wire.PathImageRequests, Person, nil, 0, (*API).imageRequests},
+	{"POST", wire.PathEnrollAgain, Public, nil, tinyBody, (*API).enrollAgain},
+	{"GET", wire.PathReadmissions, Person, nil, 0, (*API).readmissions},
 	{"GET", wire.PathJoinTokens, Scoped, readScope, 0, (*API).joinTokens},
 	{"POST", wire.PathJoinTokens, Person, nil, smallBody, body((*API).addImageToken)},
 	{"DELETE", wire.PathJoinTokens + "/{digest}", Person, nil, smallBody, (*API).endImageToken},

@@ -45,6 +45,12 @@
 // request. A user approves it by admitting its credential, so the approval waits in the machine's record, and does not expire.
 // The copy then rotates that credential. A second device with the same keys is told that they are taken.
 //
+// # Machines that a restore has forgotten
+//
+// Such a machine repeats a wire.Readmission (R57). Anybody can send one, even without the gate token, so a store keeps these
+// requests in a second Table, where they evict only each other. Each credential has its own place there, so that a copy of
+// the disk cannot replace the original's request.
+//
 // # What the answer to a code reveals
 //
 // A request that was approved, denied or replaced, or that expired, is no longer in
@@ -107,8 +113,10 @@ type Request struct {
 	Report            wire.EnrollReport
 	SealedAudienceKey []byte // opaque to the plane; nil if the machine shows no long code
 	SealedRequest     []byte // opaque to the plane; nil unless the machine is a copy of an image
-	At                time.Time
-	ExpiresAt         time.Time
+	// Readmission is set if the machine asks for its former ID. Installation then only identifies the request.
+	Readmission *wire.Readmission
+	At          time.Time
+	ExpiresAt   time.Time
 	// From identifies the network of the request. It is a keyed digest that only
 	// shows whether two requests come from the same network. It is kept in memory
 	// only (R18).

@@ -252,8 +252,9 @@ type Admission struct {
 	Labels         map[string]string
 	Scope          string
 	ServiceManager string
-	ExpiresAt      time.Time     // set for an admission in advance
-	JoinToken      secret.Digest // can be set for such an admission; only a new machine gets it
+	ExpiresAt      time.Time       // set for an admission in advance
+	JoinToken      secret.Digest   // can be set for such an admission; only a new machine gets it
+	Again          *FormerIdentity // set if a restore has forgotten the machine
 }
 
 // New returns the row of a new machine.

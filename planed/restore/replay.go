@@ -273,7 +273,7 @@ func (p *replay) name(ctx context.Context) error {
 
 		switch {
 		case r == nil:
-			lost.Why = "it was admitted after the backup"
+			lost.Why = "it was admitted after the backup (in a team, run fleet admit " + id + " --again)"
 		case f.admitted:
 			lost.Why = "it was admitted again after the backup"
 		case f.promoted > known:

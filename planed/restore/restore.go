@@ -11,7 +11,7 @@
 // Machines may have rotated their credentials since the backup. Each machine keeps its current and previous
 // credentials on disk, so it can still reconnect after one rotation. If the next generation was already staged
 // in the backup, the machine can reconnect after two. Machines that rotated more often may be unable to
-// reconnect, and machines admitted after the backup never can. Such machines must be installed again. The audit
+// reconnect, and machines admitted after the backup cannot until a user admits them again (R57). The audit
 // log shows which ones they are.
 //
 // The backup also accepts the secrets that later rotations retired. The replay marks each such rotation in the store,

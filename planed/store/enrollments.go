@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/enroll"
 	"fleet.example/fleet/planed/machine"
@@ -80,6 +81,8 @@ type Enrollments interface {
 	Poll(ctx context.Context, poll secret.Digest, now time.Time) (Polled, error)
 	// ImageRequests returns the requests with a SealedRequest that have not expired, without those that a person has admitted.
 	ImageRequests(ctx context.Context, now time.Time) ([]enroll.Request, error)
+	// Readmissions returns the Readmission of each request that has one and has not expired.
+	Readmissions(ctx context.Context, now time.Time) ([]wire.Readmission, error)
 	// AdmittedAs returns the machine that a person has admitted with this installation and credential, if any.
 	AdmittedAs(ctx context.Context, installation, credential secret.Digest) (Polled, error)
 }

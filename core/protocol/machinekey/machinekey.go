@@ -29,11 +29,12 @@ type Purpose string
 
 // The statements of a machine.
 const (
-	Result      Purpose = "fleet-machine-result@v1"  // how an order has ended
-	Object      Purpose = "fleet-machine-object@v1"  // a piece of output or of fetched files
-	AudienceKey Purpose = "fleet-machine-address@v1" // a renewed encryption key
-	Keys        Purpose = "fleet-machine-keys@v1"    // the machine's own keys, signed with the one-time key of its admission
-	Signers     Purpose = "fleet-machine-signers@v1" // the keys that the machine accepts
+	Result      Purpose = "fleet-machine-result@v1"      // how an order has ended
+	Object      Purpose = "fleet-machine-object@v1"      // a piece of output or of fetched files
+	AudienceKey Purpose = "fleet-machine-address@v1"     // a renewed encryption key
+	Keys        Purpose = "fleet-machine-keys@v1"        // the machine's own keys, signed with the one-time key of its admission
+	Signers     Purpose = "fleet-machine-signers@v1"     // the keys that the machine accepts
+	Readmission Purpose = "fleet-machine-readmission@v1" // a request to a plane that has forgotten the machine
 )
 
 // MaxSignature limits a signature, in bytes.

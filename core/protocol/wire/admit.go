@@ -18,6 +18,8 @@ type AdmitRequest struct {
 	ExpiresS float64 `json:"expires_s,omitempty"`
 	// JoinTokenDigest is the SHA-256 of a join token for an admission in advance. Older planes refuse the field.
 	JoinTokenDigest string `json:"join_token_digest,omitempty"`
+	// Again recreates a machine under its former ID. Older planes refuse the field.
+	Again *FormerIdentity `json:"again,omitempty"`
 }
 
 // MaxAdmissionLife is the longest time for which a machine can be admitted in advance.

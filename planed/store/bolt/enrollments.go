@@ -7,6 +7,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/enroll"
 	"fleet.example/fleet/planed/store"
@@ -18,13 +19,14 @@ import (
 type waiting struct {
 	mu      sync.Mutex
 	pending enroll.Table
-	dirty   bool // there are requests that Flush has not written yet
+	again   enroll.Table // requests for readmission; machines repeat them, so they are never saved
+	dirty   bool         // there are requests that Flush has not written yet
 }
 
 func (w *waiting) load(t *bbolt.Tx) error {
 	return t.Bucket(bucketEnrollment).ForEach(func(k, v []byte) error {
 		r, err := ledger.DecodeRequest(k, v)
-		if err == nil {
+		if err == nil && r.Readmission == nil { // a move from PostgreSQL copies those too
 			w.pending.Add(r)
 		}
 		return err
@@ -64,14 +66,34 @@ func (s *Store) Enroll(_ context.Context, code secret.Digest, r enroll.Request) 
 	w := &s.waiting
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.pending.Code(code) != nil {
+
+	table := &w.pending
+	if r.Readmission != nil {
+		table = &w.again
+	}
+	if table.Code(code) != nil {
 		return store.ErrExists
 	}
-	if !w.pending.Add(&enroll.Waiting{Request: r, Code: code, Heard: r.At}) {
+	if !table.Add(&enroll.Waiting{Request: r, Code: code, Heard: r.At}) {
 		return store.ErrFull
 	}
-	w.dirty = w.dirty || r.SealedRequest == nil // a copy of an image repeats its request, which must not keep the disk busy
+
+	isRepeated := r.SealedRequest != nil || r.Readmission != nil // such requests must not keep the disk busy
+	w.dirty = w.dirty || !isRepeated
 	return nil
+}
+
+// Readmissions implements store.Enrollments.
+func (s *Store) Readmissions(_ context.Context, now time.Time) (requests []wire.Readmission, _ error) {
+	w := &s.waiting
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for r := range w.again.All() {
+		if r.Waits(now) {
+			requests = append(requests, *r.Readmission)
+		}
+	}
+	return requests, nil
 }
 
 // ImageRequests implements store.Enrollments.
@@ -148,4 +170,5 @@ func (w *waiting) expire(now time.Time) {
 		w.dirty = w.dirty || !r.Waits(now)
 	}
 	w.pending.Expire(now)
+	w.again.Expire(now)
 }

@@ -24,6 +24,7 @@ type enrollmentRecord struct {
 	Report            wire.EnrollReport `json:"report"`
 	SealedAudienceKey []byte            `json:"sealed_address,omitempty"`
 	SealedRequest     []byte            `json:"sealed_request,omitempty"`
+	Readmission       *wire.Readmission `json:"readmission,omitempty"`
 	At                time.Time         `json:"at"`
 	ExpiresAt         time.Time         `json:"expires_at"`
 }
@@ -32,7 +33,7 @@ type enrollmentRecord struct {
 func EncodeRequest(r enroll.Request) []byte {
 	return mustJSON(enrollmentRecord{Installation: hexDigest(r.Installation), Credential: hexDigest(r.Credential),
 		Poll: hexDigest(r.Poll), Report: r.Report, SealedAudienceKey: r.SealedAudienceKey,
-		SealedRequest: r.SealedRequest, At: r.At.UTC(), ExpiresAt: r.ExpiresAt.UTC()})
+		SealedRequest: r.SealedRequest, Readmission: r.Readmission, At: r.At.UTC(), ExpiresAt: r.ExpiresAt.UTC()})
 }
 
 // DecodeRequest reads what EncodeRequest wrote. key is the digest of the code, in hexadecimal.
@@ -47,7 +48,7 @@ func DecodeRequest(key, value []byte) (*enroll.Waiting, error) {
 	}
 	return &enroll.Waiting{Code: code, Heard: r.At, Request: enroll.Request{Installation: secret.Digest(r.Installation),
 		Credential: secret.Digest(r.Credential), Poll: secret.Digest(r.Poll), Report: r.Report, SealedAudienceKey: r.SealedAudienceKey,
-		SealedRequest: r.SealedRequest, At: r.At, ExpiresAt: r.ExpiresAt}}, nil
+		SealedRequest: r.SealedRequest, Readmission: r.Readmission, At: r.At, ExpiresAt: r.ExpiresAt}}, nil
 }
 
 type enrolledRecord struct {

@@ -213,6 +213,10 @@ func (s *Ledger) admit(t *tx, a machine.Admission, now time.Time) (out store.Adm
 		return out, err
 	}
 
+	if a.Again != nil {
+		return t.recreate(a, now)
+	}
+
 	inst := []byte(a.Installation.Hex())
 	if id := t.Get(Installations, inst); id != nil {
 		r, err := t.Machine(string(id))
@@ -244,6 +248,47 @@ func (s *Ledger) admit(t *tx, a machine.Admission, now time.Time) (out store.Adm
 	out = store.Admitted{Row: r, Outcome: machinecred.Made}
 	t.AddMachine(r)
 	return out, t.Append(events...)
+}
+
+// recreate admits a machine under its former ID (R57).
+func (t *tx) recreate(a machine.Admission, now time.Time) (out store.Admitted, err error) {
+	if !a.By.ManagesAll() {
+		return out, notYours("only an operator or owner can admit a machine again")
+	}
+
+	var before machine.Row
+	was, err := t.Machine(a.Again.ID)
+	switch {
+	case errors.Is(err, store.ErrNotFound):
+		was = nil
+	case err != nil:
+		return out, err
+	case was.Deleted != nil:
+		return out, &store.GoneError{Deleted: was.Gone()}
+	default:
+		before = *was
+	}
+
+	installation := []byte(a.Installation.Hex())
+	if id := t.Get(Installations, installation); id != nil && string(id) != a.Again.ID {
+		return out, fmt.Errorf("%w, %s", machine.ErrOtherRecord, id)
+	}
+
+	r, events, err := machine.Recreate(was, a, now)
+	if err != nil {
+		return out, err
+	}
+
+	if was == nil {
+		t.AddMachine(r)
+	} else {
+		t.Delete(Installations, []byte(before.Installation.Hex()))
+		t.Put(Installations, installation, []byte(r.ID))
+		t.PutMachine(r)
+		t.retireName(before.Name, r)
+	}
+
+	return store.Admitted{Row: r, Outcome: machinecred.Made}, t.Append(events...)
 }
 
 // Edit applies a person's change to one row.

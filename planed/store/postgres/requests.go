@@ -3,18 +3,31 @@ package postgres
 import (
 	"context"
 	"crypto/rand"
+	"slices"
 	"sync"
 	"time"
 
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/planed/enroll"
 	"fleet.example/fleet/planed/store"
 	"fleet.example/fleet/planed/store/ledger"
 )
 
+// The request table holds two queues (see package enroll). In a request for readmission, the "installation" column has a
+// prefix before its 64 digits. Unlike a new table, that lets older replicas keep running.
+const (
+	readmissionPrefix = "again "
+	isReadmission     = "(length(installation) > 64)"
+)
+
 // requestValues returns the values to insert into requestTable.
 func requestValues(w *enroll.Waiting) args {
-	return args{[]byte(w.Code.Hex()), []byte(w.Installation.Hex()), []byte(w.Poll.Hex()), w.From[:], micros(w.Heard), micros(w.ExpiresAt),
+	installation := w.Installation.Hex()
+	if w.Readmission != nil {
+		installation = readmissionPrefix + installation
+	}
+	return args{[]byte(w.Code.Hex()), []byte(installation), []byte(w.Poll.Hex()), w.From[:], micros(w.Heard), micros(w.ExpiresAt),
 		ledger.EncodeRequest(w.Request)}
 }
 
@@ -57,17 +70,22 @@ func (s *Store) enrollAll(ctx context.Context, group []*job[*enroll.Waiting]) er
 	return s.run(ctx, writing, func(t *tx) error {
 		t.exec(`SELECT set_config('synchronous_commit', 'off', true)`)
 		t.exec(setCounter, ledger.Requests, 0) // lock this row, so that only one replica adds requests at a time
-		var n int64
-		t.query(`SELECT count(*) FROM request`, nil, args{&n}, nil)
+		var pending, again int64
+		t.query(`SELECT count(*) FILTER (WHERE NOT `+isReadmission+`), count(*) FILTER (WHERE `+isReadmission+`) FROM request`,
+			nil, args{&pending, &again}, nil)
 		t.exec(byIndex)
 		for _, j := range group {
-			j.err = t.enroll(j.work, &n)
+			n := &pending
+			if j.work.Readmission != nil {
+				n = &again
+			}
+			j.err = t.enroll(j.work, n)
 		}
 		return nil
 	})
 }
 
-// enroll adds a request to the table, and updates the row count in *n.
+// enroll adds a request to the table, and updates the length of its queue in *n.
 func (t *tx) enroll(w *enroll.Waiting, n *int64) error {
 	values := requestValues(w)
 	if t.count(`SELECT 1 FROM request WHERE code = $1`, values[0]) > 0 {
@@ -94,7 +112,8 @@ func (t *tx) relieve(w *enroll.Waiting) int64 {
 	var heard, expires int64
 	var looked bool
 
-	t.query(`SELECT code, network, heard, expires, looked FROM request ORDER BY code`, nil, args{&code, &network, &heard, &expires, &looked}, func() error {
+	const queue = `SELECT code, network, heard, expires, looked FROM request WHERE ` + isReadmission + ` = $1 ORDER BY code`
+	t.query(queue, args{w.Readmission != nil}, args{&code, &network, &heard, &expires, &looked}, func() error {
 		d, err := secret.ParseDigest(string(code))
 		old := &enroll.Waiting{Code: d, Heard: timeOf(heard), Looked: looked, Request: enroll.Request{Installation: d, Poll: d, ExpiresAt: timeOf(expires)}}
 		copy(old.From[:], network)
@@ -140,23 +159,39 @@ func (s *Store) Poll(ctx context.Context, poll secret.Digest, now time.Time) (st
 
 // ImageRequests implements store.Enrollments.
 func (s *Store) ImageRequests(ctx context.Context, now time.Time) ([]enroll.Request, error) {
-	var requests []enroll.Request
+	requests, err := s.queue(ctx, false, now)
+	if err != nil {
+		return nil, err
+	}
+	return s.WithoutAdmitted(ctx, slices.DeleteFunc(requests, func(r enroll.Request) bool { return r.SealedRequest == nil }))
+}
+
+// Readmissions implements store.Enrollments.
+func (s *Store) Readmissions(ctx context.Context, now time.Time) (readmissions []wire.Readmission, _ error) {
+	requests, err := s.queue(ctx, true, now)
+	for _, r := range requests {
+		if r.Readmission != nil {
+			readmissions = append(readmissions, *r.Readmission)
+		}
+	}
+	return readmissions, err
+}
+
+// queue returns the unexpired requests for readmission, or those for approval.
+func (s *Store) queue(ctx context.Context, readmissions bool, now time.Time) (requests []enroll.Request, _ error) {
+	const query = `SELECT code, record FROM request WHERE expires > $1 AND ` + isReadmission + ` = $2`
 	err := s.run(ctx, reading, func(t *tx) error {
 		requests = nil
 		var code, record []byte
-		return t.query(`SELECT code, record FROM request WHERE expires > $1`, args{micros(now)}, args{&code, &record}, func() error {
+		return t.query(query, args{micros(now), readmissions}, args{&code, &record}, func() error {
 			w, err := ledger.DecodeRequest(code, record)
-			if err == nil && w.SealedRequest != nil {
+			if err == nil {
 				requests = append(requests, w.Request)
 			}
 			return err
 		})
 	})
-	if err != nil {
-		return nil, err
-	}
-
-	return s.WithoutAdmitted(ctx, requests)
+	return requests, err
 }
 
 func (t *tx) Waiting(code secret.Digest, now time.Time) (w *enroll.Waiting) {

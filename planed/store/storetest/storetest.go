@@ -80,6 +80,8 @@ func Run(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"RecoveredOwnerIsAlone", recoveryEvictsThieves},
 		{"ApprovalIsCollectedOnce", enrollments},
 		{"CopyOfImageWaitsUntilAdmitted", imageRequests},
+		{"ReadmissionsHaveTheirOwnQueue", readmissionQueue},
+		{"OnlyForgottenMachineIsRecreated", recreation},
 		{"WrongCodesOfPersonAreLimited", guesses},
 		{"FloodRemovesNoOtherWaitingMachine", floods},
 		{"OutdatedCredentialMarksOnlyAbsentMachine", behindMarksOnlyAbsent},

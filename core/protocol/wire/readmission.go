@@ -1,0 +1,41 @@
+package wire
+
+import "time"
+
+// Paths for a machine that a restored plane has forgotten (R57).
+const (
+	// PathEnrollAgain takes a Readmission, with the credential that it names as the bearer token, and returns a
+	// ReadmissionAnswer.
+	PathEnrollAgain = "/v1/enroll/again"
+	// PathReadmissions returns Readmissions. A user grants one of them with AdmitRequest.Again.
+	PathReadmissions = "/v1/enrollments/again"
+)
+
+// ReadmissionLife is how long a Readmission is valid. A machine repeats it only after a check-in, so this exceeds MaxInterval.
+const ReadmissionLife = 2 * time.Hour
+
+// FormerIdentity is what a plane needs, besides the digests of an AdmitRequest, to recreate a machine.
+type FormerIdentity struct {
+	Machine    string `json:"machine"`
+	Generation int64  `json:"generation"`           // of the credential
+	KeyDigest  string `json:"key_digest,omitempty"` // SHA-256 of the SubjectPublicKeyInfo, if the machine uses mutual TLS
+}
+
+// Readmission is a machine's request to get its ID back. The plane cannot verify it.
+type Readmission struct {
+	FormerIdentity
+	InstallationDigest string `json:"installation_digest"` // as in AdmitRequest
+	CredentialDigest   string `json:"credential_digest"`
+	ExpiresAt          Time   `json:"expires_at"`
+	Signature          []byte `json:"signature"` // see join.SignReadmission
+}
+
+// ReadmissionAnswer is the same for every request. A machine learns of its admission by checking in.
+type ReadmissionAnswer struct {
+	PlaneTime time.Time `json:"plane_time"`
+}
+
+// Readmissions answers GET /v1/enrollments/again.
+type Readmissions struct {
+	Requests []Readmission `json:"requests"`
+}

@@ -1,0 +1,94 @@
+package api
+
+import (
+	"crypto/ed25519"
+	"math"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/enroll"
+	"fleet.example/fleet/planed/machine"
+)
+
+// enrollAgain handles POST /v1/enroll/again (R57). It admits nothing and reads no machine, so its response reveals nothing.
+//
+// It needs no gate token. The restore may have brought back an older one, which a forgotten machine cannot fetch.
+func (a *API) enrollAgain(c *call) error {
+	var req wire.Readmission
+	if err := decodeLenient(c.body, &req); err != nil {
+		return err
+	}
+	if err := a.checkReadmission(c, req); err != nil {
+		return err
+	}
+
+	now := a.Now()
+	unknown := secret.New("").Digest() // no code and no poll secret finds the request
+	r := enroll.Request{Installation: secret.Of(req.Machine + " " + req.CredentialDigest).Digest(), Poll: unknown, Readmission: &req,
+		At: now, ExpiresAt: now.Add(wire.ReadmissionLife)}
+	if a.hasGateToken(c) { // all other callers count as one network, so a flood from them evicts their own requests first
+		r.From = a.failures.Network(c.r.RemoteAddr)
+	}
+
+	return c.answerOr(wire.ReadmissionAnswer{PlaneTime: now.UTC()}, a.Store.Enroll(c.ctx(), unknown, r))
+}
+
+// hasGateToken reports whether the caller would pass the gate.
+func (a *API) hasGateToken(c *call) bool {
+	if a.Gate == nil {
+		return true
+	}
+	_, ok := a.Gate.Judge(c.r.Header.Get(wire.HeaderGate))
+	return ok
+}
+
+// checkReadmission limits every field. It requires the secret, so that someone who has read a request cannot replace it.
+func (a *API) checkReadmission(c *call, req wire.Readmission) error {
+	if _, err := a.formerIdentity(&req.FormerIdentity); err != nil {
+		return err
+	}
+	if _, err := digest("installation_digest", req.InstallationDigest); err != nil {
+		return err
+	}
+
+	id, credential := machineBearer(c.r)
+	switch year := req.ExpiresAt.UTC().Year(); {
+	case id != req.Machine || credential.Hex() != req.CredentialDigest:
+		return bad("machine and credential_digest must match the bearer token")
+	case len(req.Signature) != ed25519.SignatureSize:
+		return bad("signature must be %d bytes long", ed25519.SignatureSize)
+	case year < 1970 || year > 9999:
+		return bad("expires_at is out of range")
+	}
+	return nil
+}
+
+// readmissions handles GET /v1/enrollments/again.
+func (a *API) readmissions(c *call) error {
+	if !c.by().ManagesAll() {
+		return errForbidden
+	}
+	requests, err := a.Store.Readmissions(c.ctx(), a.Now())
+	return c.answerOr(wire.Readmissions{Requests: append([]wire.Readmission{}, requests...)}, err)
+}
+
+// formerIdentity validates f, which can be nil. If the plane no longer has mutual TLS, the machine gets its bearer token back.
+func (a *API) formerIdentity(f *wire.FormerIdentity) (_ *machine.FormerIdentity, err error) {
+	switch {
+	case f == nil:
+		return nil, nil
+	case !wire.IsMachineID(f.Machine):
+		return nil, bad("%.64q is not a machine ID", f.Machine)
+	case f.Generation < 1 || f.Generation > math.MaxInt32:
+		return nil, bad("generation must be from 1 to %d", math.MaxInt32)
+	}
+
+	identity := &machine.FormerIdentity{ID: f.Machine, Generation: f.Generation}
+	if f.KeyDigest != "" {
+		identity.Key, err = digest("key_digest", f.KeyDigest)
+	}
+	if a.MTLSURL == "" {
+		identity.Key = secret.Digest{}
+	}
+	return identity, err
+}

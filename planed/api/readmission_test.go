@@ -1,0 +1,87 @@
+package api
+
+import (
+	"crypto/ed25519"
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/machine"
+)
+
+func (w *world) askAgain(id string, credential secret.Text, change func(*wire.Readmission)) *httptest.ResponseRecorder {
+	req := wire.Readmission{FormerIdentity: wire.FormerIdentity{Machine: id, Generation: 2}, CredentialDigest: credential.Digest().Hex(),
+		InstallationDigest: secret.Of("disk").Digest().Hex(), ExpiresAt: wire.Time{Time: w.clock.Now()}, Signature: make([]byte, ed25519.SignatureSize)}
+	if change != nil {
+		change(&req)
+	}
+	body, err := json.Marshal(req)
+	must(w.t, err)
+	return w.do("POST", wire.PathEnrollAgain, id+"."+credential.Reveal(), string(body))
+}
+
+func TestReadmissionsGetSameAnswerWithoutGateToken(t *testing.T) { // R22, R57
+	w, _, _ := gatedWorld(t)
+	w.do("DELETE", wire.PathMachines+"/"+w.mine, w.creds["owner"], "")
+	forgotten := wire.NewMachineID()
+	own := secret.New("fm_")
+
+	want := w.askAgain(forgotten, own, nil).Body.String()
+	for name, rec := range map[string]*httptest.ResponseRecorder{
+		"repeated":           w.askAgain(forgotten, own, nil),
+		"a copy of the disk": w.askAgain(forgotten, secret.New("fm_"), nil),
+		"joined":             w.askAgain(w.id, w.key, nil),
+		"deleted":            w.askAgain(w.mine, own, nil),
+	} {
+		if rec.Code != http.StatusOK || rec.Body.String() != want {
+			t.Errorf("%s: got %d %s, want %s", name, rec.Code, rec.Body, want)
+		}
+	}
+
+	var list wire.Readmissions
+	must(t, json.Unmarshal(w.do("GET", wire.PathReadmissions, w.creds["owner"], "").Body.Bytes(), &list))
+	if len(list.Requests) != 4 {
+		t.Errorf("got %d requests, want one for each of the four pairs of ID and credential", len(list.Requests))
+	}
+}
+
+func TestMalformedReadmissionIsRefused(t *testing.T) { // R57
+	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	for name, change := range map[string]func(*wire.Readmission){
+		"another's credential": func(r *wire.Readmission) { r.CredentialDigest = secret.New("").Digest().Hex() },
+		"another ID":           func(r *wire.Readmission) { r.Machine = wire.NewMachineID() },
+		"no generation":        func(r *wire.Readmission) { r.Generation = 0 },
+		"no installation":      func(r *wire.Readmission) { r.InstallationDigest = "" },
+		"bad key":              func(r *wire.Readmission) { r.KeyDigest = "x" },
+		"long signature":       func(r *wire.Readmission) { r.Signature = append(r.Signature, 0) },
+		"no expiry":            func(r *wire.Readmission) { r.ExpiresAt = wire.Time{} },
+	} {
+		if rec := w.askAgain(wire.NewMachineID(), secret.New("fm_"), change); rec.Code != http.StatusBadRequest {
+			t.Errorf("%s: got %d %s, want status 400", name, rec.Code, rec.Body)
+		}
+	}
+}
+
+func TestReadmittedMachineKeepsMutualTLSIfPlaneHasIt(t *testing.T) { // R27, R57
+	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	for listener, want := range map[string]int{"https://plane.example:9443": http.StatusUnauthorized, "": http.StatusOK} {
+		w.api.MTLSURL = listener
+		credential := secret.New("fm_")
+		again := &wire.FormerIdentity{Machine: wire.NewMachineID(), Generation: 3, KeyDigest: secret.New("").Digest().Hex()}
+		body, err := json.Marshal(wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: credential.Digest().Hex(), Again: again})
+		must(t, err)
+
+		for _, status := range []int{http.StatusOK, http.StatusConflict} {
+			if rec := w.do("POST", wire.PathMachines, w.creds["owner"], string(body)); rec.Code != status {
+				t.Fatalf("got %d %s, want status %d", rec.Code, rec.Body, status)
+			}
+		}
+		if rec := w.check(again.Machine, credential, "instance=a; seq=1", `{"lifecycle":{"state":"running"}}`); rec.Code != want {
+			t.Errorf("with the listener %q, the bearer token gets %d, want %d", listener, rec.Code, want)
+		}
+	}
+}

@@ -1,0 +1,49 @@
+package machine
+
+import (
+	"errors"
+	"maps"
+	"time"
+
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/audit"
+	"fleet.example/fleet/planed/machinecred"
+)
+
+// FormerIdentity is the identity of a machine that joined after the backup from which the plane was restored.
+type FormerIdentity struct {
+	ID         string
+	Generation int64
+	Key        secret.Digest // of the key for mutual TLS; zero for a bearer token
+}
+
+// ErrJoined means that Recreate would replace a machine's credential.
+var ErrJoined = errors.New("the plane already has a machine with this ID")
+
+// Recreate returns the row for a.Again (R57). "was" is the row with that ID, or nil. The caller must check that the user
+// manages all machines, and that no other row has the installation.
+func Recreate(was *Row, a Admission, now time.Time) (*Row, []audit.Event, error) {
+	r := was
+	switch {
+	case was == nil:
+		r = &Row{ID: a.Again.ID, Owner: a.By.Person, AdmittedAt: now}
+	case !was.Advance.Unused(): // also true of a tombstone
+		return nil, nil, ErrJoined
+	}
+
+	r.Installation = a.Installation
+	r.Credential = machinecred.Row{Generation: a.Again.Generation, Current: a.Credential, Proven: true}
+	r.Credential.Keys = machinecred.Keys{Mtls: !a.Again.Key.IsZero(), Key: a.Again.Key}
+	r.IssuedAt = now
+	r.StagedAt = time.Time{}
+	r.Advance = Advance{}
+	r.Asked = Asked{}
+
+	if a.Name != "" {
+		r.Name, r.NamedBy = a.Name, NamedByPerson
+	}
+	r.setLabels(maps.Clone(a.Labels))
+
+	detail := map[string]string{"owner": r.Owner, "name": r.Name, "again": "true", "generation": itoa(a.Again.Generation)}
+	return r, r.events(now, a.By.Actor, "machine.admit", detail), nil
+}
