@@ -50,7 +50,7 @@ func (a *Agent) startChecks() *checks {
 	c := &checks{receipts: receipts, cancel: cancel, done: make(chan struct{}), loop: &check.Loop{
 		Store: a.store, Body: a.body, Log: a.Log, Changed: func() { a.probes.Recheck() },
 		Skewed: a.probes.Soon, Clock: clock.New(clock.Machine()), Accepted: a.checkAccepted,
-		Worked: worked, DiskForgets: a.diskForgets, Failed: a.proxyWatch.Failed,
+		Worked: worked, DiskForgets: a.diskForgets, Failed: a.proxyWatch.Failed, SignReadmission: a.signReadmission,
 		Dial: func(p credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
 			return asWitness(plane.New(p, gate, a.proxy.Load().Setting))
 		},

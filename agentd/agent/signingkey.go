@@ -7,7 +7,9 @@ import (
 	"path/filepath"
 	"strings"
 
+	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/machinekey"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/durable"
@@ -71,4 +73,20 @@ func (a *Agent) publicKey() string {
 		return string(key.Public())
 	}
 	return ""
+}
+
+// signReadmission implements check.Loop.SignReadmission.
+func (a *Agent) signReadmission(planeURL string, req *wire.Readmission) error {
+	key, err := SigningKey(a.Dirs.Data)
+	if err != nil {
+		return err
+	}
+	installation, err := durable.ReadPrivate(filepath.Join(a.Dirs.Data, agentpath.InstallationFile), 256)
+	if err != nil {
+		return fmt.Errorf("cannot read the installation ID: %w", err)
+	}
+
+	req.InstallationDigest = secret.Of(string(installation)).Digest().Hex()
+	req.Signature, err = join.SignReadmission(key, planeURL, *req)
+	return err
 }

@@ -52,6 +52,7 @@ func (l *Loop) unauthorized() (deleted bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.unauthorizedCheck = true
+	l.readmission.refusals++
 	poke(l.work)
 	return l.deleted
 }

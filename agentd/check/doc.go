@@ -81,6 +81,8 @@
 //     TLS does not respond. The machine then renews at least every 16 checks.
 //   - `url` (certificate): the port of the listener for mutual TLS. The host is that of a plane URL that a user
 //     confirmed (R27).
+//   - `plane_time` (readmission): as for a check-in. It also dates the next request, because a device without NTP must not need
+//     a visit. A plane can thus obtain a postdated request, but only for the credential that it is sent anyway (R57).
 //   - `revoked` (refusal): the machine stops checking in. It takes two such answers, one minute apart. The machine asks
 //     again once a day for 30 days (R22).
 //   - `Fleet-Receipt` (any): nothing. The machine stores these 64 characters, at most every five minutes, and sends them back.

@@ -69,6 +69,8 @@ type Loop struct {
 	// DiskForgets, if it is not nil, reports whether the next boot will undo changes to the credential files. The loop
 	// then follows no request to rotate or to move, which would lock the machine out. It must not block.
 	DiskForgets func() bool
+	// SignReadmission, if it is not nil, adds the installation's digest and the signature to a request. It may use the disk.
+	SignReadmission func(planeURL string, req *wire.Readmission) error
 	// MutualTLS is nil if the machine can use only bearer tokens.
 	MutualTLS *MutualTLS
 	Log       hclog.Logger
@@ -118,6 +120,7 @@ type Loop struct {
 	answered          credential.Credential // credential that the last accepted check presented
 	unauthorizedCheck bool                  // a check was refused, possibly because of the gate token
 	deleted           bool                  // a request for the gate token revealed that this machine was deleted
+	readmission       readmission
 	workerPlane       Plane
 	stopped           bool // the machine was deleted: no checks until askAgain
 	returned          bool // the plane accepted a check although this machine is marked as deleted
@@ -419,6 +422,7 @@ func (l *Loop) check(ctx context.Context, a auth) {
 
 		l.mu.Lock()
 		l.answered, l.wantGate, l.want, l.unauthorizedCheck, l.deleted = a.cred, answer.Want[wire.MaterialGate], answer.Want, false, false
+		l.readmission = readmission{}
 		l.returned = l.returned || l.Store.Status().Revoked
 		l.mu.Unlock()
 

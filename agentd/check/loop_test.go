@@ -28,6 +28,8 @@ type fake struct {
 	closed int
 	answer func(n int, c credential.Credential) (*wire.CheckAnswer, error)
 	hang   time.Duration
+
+	readmissions []wire.Readmission
 }
 
 func (f *fake) Check(ctx context.Context, c credential.Credential, m wire.CheckHeader, body []byte) (*wire.CheckAnswer, error) {
@@ -102,7 +104,8 @@ func within(t *testing.T, answer func(int, credential.Credential) (*wire.CheckAn
 	synctest.Test(t, func(t *testing.T) {
 		p := &fake{answer: answer}
 		l := &Loop{Store: s, Body: func() wire.CheckBody { return wire.CheckBody{Name: "box"} }, Log: hclog.NewNullLogger(),
-			Dial: func(credential.Plane, *wire.CredentialGate) (Plane, error) { return p, nil }}
+			Dial:            func(credential.Plane, *wire.CredentialGate) (Plane, error) { return p, nil },
+			SignReadmission: func(string, *wire.Readmission) error { return nil }}
 		initSteady(l)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})

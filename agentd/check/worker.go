@@ -100,6 +100,7 @@ func (l *Loop) worker(ctx context.Context) {
 		if client != nil {
 			l.advanceGate(ctx, client)
 			l.advancePlane(ctx, client)
+			l.askForReadmission(ctx, client)
 			wctx, cancel := context.WithTimeout(ctx, workBudget)
 			moved, err := l.advance(wctx, client, requests)
 			cancel()

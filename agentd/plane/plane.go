@@ -285,6 +285,18 @@ func (c *Client) Certify(ctx context.Context, cred credential.Credential, req wi
 	return &answer, nil
 }
 
+// AskAgain asks a plane that has forgotten this machine to admit it again, and returns the plane's time.
+func (c *Client) AskAgain(ctx context.Context, cred credential.Credential, req wire.Readmission) (time.Time, error) {
+	body, err := json.Marshal(req)
+	if err != nil {
+		return time.Time{}, err
+	}
+
+	var answer wire.ReadmissionAnswer
+	err = c.post(ctx, wire.PathEnrollAgain, cred, "", body, &answer)
+	return answer.PlaneTime, err
+}
+
 // Reach tests the connection with a request that changes nothing.
 func (c *Client) Reach(ctx context.Context) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.base+wire.PathHealthz, nil)

@@ -1,0 +1,106 @@
+package check
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/agentd/credential"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/backoff"
+)
+
+const (
+	// readmitAfter is the number of unauthorized check-ins after which the machine asks for readmission. After the first, it
+	// tries all its credentials, which is enough if it joined before the backup.
+	readmitAfter = 2
+	// maxReadmitPause limits how long a restart of the plane hides the request.
+	maxReadmitPause = 10 * time.Minute
+)
+
+// Readmitter is the part of a plane client that asks for readmission.
+type Readmitter interface {
+	AskAgain(ctx context.Context, cred credential.Credential, req wire.Readmission) (planeTime time.Time, err error)
+}
+
+// readmission paces the requests of a machine that the plane may have forgotten (R57). An accepted check-in resets it.
+type readmission struct {
+	refusals int
+	asked    int
+	due      time.Duration // compared with Clock.Elapsed
+}
+
+// isDue reports whether to send a request now, and if so schedules the next one.
+func (r *readmission) isDue(elapsed time.Duration) bool {
+	if r.refusals < readmitAfter || elapsed < r.due {
+		return false
+	}
+	r.due = elapsed + backoff.Doubled(baseFloor, r.asked, maxReadmitPause)
+	r.asked++
+	return true
+}
+
+// askForReadmission is called by the worker. The request always names the newest credential and the current key, whichever
+// the check-ins are trying, because two different requests would look like two devices.
+func (l *Loop) askForReadmission(ctx context.Context, client Plane) {
+	via, ok := client.(Readmitter)
+	p, _ := l.Store.Plane()
+	candidates := l.Store.Candidates()
+	if !ok || l.SignReadmission == nil || p == nil || len(candidates) == 0 {
+		return
+	}
+
+	l.mu.Lock()
+	isDue := !l.deleted && l.readmission.isDue(l.Clock.Elapsed())
+	isFirst := l.readmission.asked == 1
+	l.mu.Unlock()
+	if !isDue {
+		return
+	}
+
+	cred := slices.MaxFunc(candidates, func(a, b credential.Credential) int { return cmp.Compare(a.Generation, b.Generation) })
+	req := wire.Readmission{
+		FormerIdentity:   wire.FormerIdentity{Machine: cred.Machine, Generation: cred.Generation, KeyDigest: l.currentKeyDigest()},
+		CredentialDigest: cred.Secret.Digest().Hex(),
+		ExpiresAt:        wire.Time{Time: l.planeNow().Add(wire.ReadmissionLife)},
+	}
+
+	err := l.SignReadmission(p.URL, &req)
+	if err == nil {
+		err = l.sendReadmission(ctx, via, cred, req)
+	}
+
+	switch {
+	case !isFirst || ctx.Err() != nil:
+	case err != nil:
+		l.Log.Warn("cannot ask the plane to admit this machine again", "error", err)
+	default:
+		l.Log.Info("asking the plane to admit this machine again; if the plane was restored, run fleet admit NAME --again")
+	}
+}
+
+// sendReadmission notes the plane's time, so that the next request is valid even if the machine's clock is wrong.
+func (l *Loop) sendReadmission(ctx context.Context, via Readmitter, cred credential.Credential, req wire.Readmission) error {
+	began := time.Now()
+	planeTime, err := via.AskAgain(ctx, cred, req)
+	if err != nil {
+		return err
+	}
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.noteOffset(planeTime, l.Now(), time.Since(began))
+	return nil
+}
+
+// currentKeyDigest returns "" unless the machine uses mutual TLS.
+func (l *Loop) currentKeyDigest() string {
+	if l.MutualTLS == nil {
+		return ""
+	}
+	if key := l.MutualTLS.Certs.Current(); key != nil {
+		return key.KeyID()
+	}
+	return ""
+}
