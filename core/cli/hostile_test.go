@@ -49,7 +49,7 @@ var hostileLines = map[string]string{
 	"logout":           "logout",
 	"whoami":           "whoami",
 	"web":              "web",
-	"admit":            "admit box --out $OUT|admit box --replace --out $OUT",
+	"admit":            "admit box --out $OUT|admit box --replace --out $OUT|admit box --again",
 	"approve":          "approve abcd-efgh --yes|approve abcd-efgh --yes --name box --replace|approve --waiting",
 	"deny":             "deny abcd-efgh",
 	"update":           "update " + evilID,

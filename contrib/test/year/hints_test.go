@@ -204,6 +204,8 @@ func (s *sitting) conditionHolds(item advice.Item, step remedy.Step) bool {
 	switch {
 	case strings.Contains(step.Command, "fleet.silence="):
 		return len(machines) > 0 && !machines[0].isOn() && s.oneIn(3)
+	case strings.HasSuffix(step.Command, " --again"): // the story's machines do not ask
+		return false
 	case strings.HasPrefix(step.Command, "fleet delete"):
 		return len(machines) == 0 || item.Kind == "not_at_plane"
 	case strings.HasPrefix(step.Command, "fleet release promote"):

@@ -22,6 +22,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"fleet.example/fleet/contrib/test/port"
+	"fleet.example/fleet/core/protocol/join"
 	"fleet.example/fleet/core/protocol/machinekey"
 	"fleet.example/fleet/core/protocol/order"
 	"fleet.example/fleet/core/protocol/wire"
@@ -129,6 +130,31 @@ func (p *plane) addKiosk(ctx context.Context, getenv func(string) string, name s
 	return errors.Join(state.Machines().KeepAudienceKey(id, localstate.AudienceKey{Name: name, Value: k.audienceKey.String()}),
 		state.Machines().KeepKey(id, k.signing.Public()),
 		p.check(ctx, name, k.checkBody()))
+}
+
+// cmdAsks is the script command `asks MACHINE [copy]`. The kiosk, or a copy with another credential, asks to be admitted again.
+func cmdAsks(ts *testscript.TestScript, neg bool, args []string) {
+	do(ts, neg, func(ctx context.Context) (err error) {
+		p := current(ts)
+		m := p.machines[args[0]]
+		if len(args) > 1 {
+			own := m.secret
+			defer func() { m.secret = own }()
+			m.secret = secret.New("fm_")
+		}
+
+		req := wire.Readmission{FormerIdentity: wire.FormerIdentity{Machine: m.id, Generation: 1}, CredentialDigest: m.secret.Digest().Hex(),
+			InstallationDigest: secret.Of(args[0]).Digest().Hex(), ExpiresAt: wire.Time{Time: time.Now().Add(wire.ReadmissionLife)}}
+		if req.Signature, err = join.SignReadmission(m.kiosk.signing, p.url, req); err != nil {
+			return err
+		}
+
+		body, err := json.Marshal(req)
+		if err == nil {
+			_, err = p.ask(ctx, args[0], wire.PathEnrollAgain, string(body))
+		}
+		return err
+	})
 }
 
 // cmdInstalls is the script command `installs MACHINE NAME=VERSION [EXIT|unsigned|expired]`. The machine must get an order for

@@ -96,6 +96,7 @@ func runScripts(t *testing.T, dir string) {
 			"noorder":   cmdNoOrder,
 			"depot":     cmdDepot,
 			"kiosk":     cmdKiosk,
+			"asks":      cmdAsks,
 			"installs":  cmdInstalls,
 			"unhealthy": cmdUnhealthy,
 			"off":       cmdOff,

@@ -35,13 +35,22 @@ type admitOptions struct {
 	expires      time.Duration
 	replace      bool
 	skipExisting bool
+	again        bool
 	catchUp      releasecmd.CatchUp
 
-	bundle artifact.Bundle // set by prepareFiles, for join scripts
+	newMachineFlags command.Flags   // the flags that --again refuses
+	bundle          artifact.Bundle // set by prepareFiles, for join scripts
 }
 
 func admitCommand(b installenv.Build) *command.Command {
 	opts := new(admitOptions)
+	opts.newMachineFlags = command.Flags{
+		opts.identity.labelFlag(),
+		command.String(&opts.out, "out", "", "write small admission files to `DIR`, instead of join scripts").SetOnCommandLine(&opts.outTyped),
+		command.Duration(&opts.expires, "expires", 24*time.Hour, "the files expire after `D`, at most 90 days"),
+		command.Bool(&opts.replace, "replace", "replace the existing machine with the same name"),
+	}.With(opts.scriptFlags()...).With(opts.catchUp.Flags()...)
+
 	return &command.Command{
 		Name:    "admit",
 		Args:    "NAME…",
@@ -63,18 +72,17 @@ team, or in a team that has not been upgraded, send the first order from this wo
 
 ` + releasecmd.CatchUpHelp + `
 
+` + againHelp + `
+
 fleet ls shows unused admissions, and fleet delete revokes one. A program named fleet-admit on
 your PATH replaces this command.`,
 		Min:         1,
 		Max:         -1,
 		Replaceable: true,
-		Flags: command.JSONFlags(false).With(
-			opts.identity.labelFlag(),
-			command.String(&opts.out, "out", "", "write small admission files to `DIR`, instead of join scripts").SetOnCommandLine(&opts.outTyped),
-			command.Duration(&opts.expires, "expires", 24*time.Hour, "the files expire after `D`, at most 90 days"),
+		Flags: command.JSONFlags(false).With(opts.newMachineFlags...).With(
 			command.Bool(&opts.skipExisting, "skip-existing", "skip names that are already admitted, so that the command is safe to rerun"),
-			command.Bool(&opts.replace, "replace", "replace the existing machine with the same name"),
-		).With(opts.scriptFlags()...).With(opts.catchUp.Flags()...),
+			command.Bool(&opts.again, "again", "bring back machines that a restored plane has forgotten"),
+		),
 		Run: factory.Run(installenv.With(b, opts.run)),
 	}
 }
@@ -201,6 +209,9 @@ func (opts *admitOptions) run(ctx context.Context, e *installenv.Env, c *factory
 		return err
 	}
 
+	if opts.again {
+		return opts.admitAgain(ctx, c, names)
+	}
 	if err := opts.check(c.Call, names); err != nil {
 		return err
 	}

@@ -55,7 +55,7 @@ func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, label
 
 	switch {
 	case !replace && len(taken) == 0:
-		return newcomer{name: name, labels: labels}, cmp.Or(checkNaming(name, labels), plane.Plane.Entries().CheckNameIsFree("", name))
+		return newcomer{name: name, labels: labels}, cmp.Or(checkNaming(name, labels), checkFreeInTeam(plane.Plane, name))
 	case !replace && taken[0].Admission != nil && taken[0].Admission.Expired:
 		return newcomer{}, fault.New(fault.Refused, localstate.CodeNameTaken, "%s", taken[0]).
 			WithHint("its admission has expired; add --replace, which keeps its labels")
@@ -90,6 +90,17 @@ func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, label
 	moved := slices.DeleteFunc(slices.Sorted(maps.Keys(inherited)), isSetting)
 	maps.Copy(inherited, labels)
 	return newcomer{name, inherited, taken[0].ID, moved}, checkNaming(name, inherited)
+}
+
+// checkFreeInTeam checks a name that no machine has at the plane. If the team has it, a restore may have lost that machine.
+func checkFreeInTeam(p *localstate.Plane, name string) error {
+	err := p.Entries().CheckNameIsFree("", name)
+	if fault.CodeOf(err) != localstate.CodeNameTaken {
+		return err
+	}
+	taken := fault.Of(err)
+	steps := taken.Steps()
+	return taken.WithSteps(team.ReadmitStep(name)).AddSteps(steps...)
 }
 
 // setAside returns the machine that an interrupted replacement has renamed, and that still has its labels.

@@ -20,6 +20,7 @@ import (
 	"fleet.example/fleet/core/protocol/invitation"
 	"fleet.example/fleet/core/protocol/signerfile"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
@@ -323,7 +324,16 @@ func noteRaise(c *command.Call, raised *wire.RaisedPerson) {
 func noteLeftovers(c *command.Call, left team.Leftovers, backupAt time.Time) {
 	c.Notef("The backup is from %s. Some later changes cannot be replayed from the team's workstations:", printable.Time(backupAt))
 	for _, m := range left.Forgotten {
-		c.Notef("  %s joined after the backup, and must join again; first run: fleet delete %s", m.Label(), m.ID)
+		_, isReplaced := m.Labels[naming.ReplacedLabel]
+		switch {
+		case isReplaced:
+			c.Notef("  %s joined after the backup, and was replaced; to remove it, run: fleet delete %s", m.Label(), m.ID)
+		case m.Key == "":
+			c.Notef("  %s was admitted after the backup, and the team has no key for it; unless a colleague's workstation has one, "+
+				"it must join again after: fleet delete %s", m.Label(), m.ID)
+		default:
+			c.Notef("  %s joined after the backup; to bring it back, run: %s", m.Label(), team.ReadmitStep(m.Label()).Command)
+		}
 	}
 
 	for _, name := range left.Images {

@@ -68,6 +68,6 @@ func printDisputes(c *command.Call, found team.Remains) {
 		c.Stdout.Printf("  %s: if the entry is right: %s\n", d.Name, d.AcceptEntry())
 	}
 	for _, id := range found.NotAtPlane {
-		c.Stdout.Printf("  a machine is missing at the plane; if it was deleted: fleet delete %s\n", id)
+		c.Stdout.Printf("  a machine is missing at the plane; after a restore: fleet admit %s --again; if it was deleted: fleet delete %[1]s\n", id)
 	}
 }

@@ -97,6 +97,15 @@ func (c *Client) ImageRequests(ctx context.Context) (a wire.ImageRequests, err e
 	return a, withoutImages(err)
 }
 
+// Readmissions returns the requests of machines that ask for their former IDs. The plane has not verified them.
+func (c *Client) Readmissions(ctx context.Context) ([]wire.Readmission, error) {
+	list, err := request[wire.Readmissions](ctx, c, "GET", wire.PathReadmissions, nil)
+	if fault.CodeOf(err) == wire.CodeNotFound {
+		return nil, tooold.Plane("to admit a machine again")
+	}
+	return list.Requests, err
+}
+
 func withoutImages(err error) error {
 	if err != nil && fault.Of(err).Code == wire.CodeNotFound {
 		return tooold.Plane("for disk images")

@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/release/planner"
+	"fleet.example/fleet/core/workstation/team"
 )
 
 // Concerns returns the machines that need attention. For an older plane, it derives them from the counts.
@@ -124,6 +125,10 @@ func (f *Facts) stepsFor(c wire.Concern) []remedy.Step {
 		remove := deletion(m.arg, m.id, m.who)
 		remove.Text = "the agent of " + m.arg + " is uninstalled"
 		return []remedy.Step{remove}
+	}
+
+	if f.Team != nil && slices.Contains(f.Team.Forgotten, m.ID) { // the plane has only its admission
+		return []remedy.Step{team.ReadmitStep(m.id).By(f.Caller.manager(""))}
 	}
 
 	explainsAbsence := slices.Contains([]string{wire.ConcernSilent, wire.ConcernDown, wire.ConcernBehind, wire.ConcernMTLS, wire.ConcernRevived}, c.Kind)

@@ -353,10 +353,13 @@ func (f *Facts) differences() (items []Item) {
 	}
 
 	if names := t.namesNotAtPlane(); len(names) > 0 {
-		it := about("not_at_plane", "in the team, but not at the plane", names, f.afterPull(
-			remedy.Look("orders cannot reach "+names[0]+", so it still accepts its current keys, including removed ones"),
-			remedy.Remove("if it was deleted, or before it joins again",
-				"delete", word(t.NotAtPlane[0])).By(member).Destroying("its name and labels in the team"))...)
+		steps := []remedy.Step{remedy.Look("orders cannot reach " + names[0] + ", so it still accepts its current keys, including removed ones")}
+		if len(t.Forgotten) > 0 {
+			steps = append(steps, team.ReadmitStep(firstFew(t.Forgotten)...).By(f.Caller.manager("")))
+		}
+		steps = append(steps, remedy.Remove("if it was deleted, or must join as a new machine", "delete", word(t.NotAtPlane[0])).By(member).
+			Destroying("its name, labels and key in the team, so that it cannot come back"))
+		it := about("not_at_plane", "in the team, but not at the plane", names, f.afterPull(steps...)...)
 		it.Machines = t.NotAtPlane
 		items = append(items, it)
 	}

@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
 	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/teamdir"
@@ -62,6 +63,8 @@ type Remains struct {
 	NotAtPlane    []string       `json:"not_at_plane,omitempty"` // IDs
 	// Names maps machine IDs to the names that appear in FormerKeys.
 	Names map[string]string `json:"-"`
+	// Forgotten holds the IDs in NotAtPlane that fleet admit --again may bring back.
+	Forgotten []string `json:"-"`
 	// NotInTeam holds the machines that a member owns at the plane but that have no entry in the team, for example
 	// after an interrupted admission.
 	NotInTeam []wire.MachinePlace `json:"-"`
@@ -112,7 +115,8 @@ func ReportedRemains(ctx context.Context, s Session, client *planeclient.Client)
 
 		where = confirmed.whereUnconfirmed
 		r = Remains{Unexplained: confirmed.unexplained(), OtherSide: confirmed.otherSide(), OlderAgents: found.older,
-			LabelDisputes: found.disputes, NotInTeam: found.unshared, NotAtPlane: found.missing, Names: names, Contested: found.claims}
+			LabelDisputes: found.disputes, NotInTeam: found.unshared, NotAtPlane: found.missing, Forgotten: found.forgotten,
+			Names: names, Contested: found.claims}
 		r.RestrictedKeys = confirmed.openRestrictions()
 		if r.Revived, err = deletedAmong(s, found.extra); err != nil {
 			return r, err
@@ -171,13 +175,14 @@ func CanRemain(v *teamdir.View) bool {
 
 // census is the result of comparing the plane's machines with the team's entries.
 type census struct {
-	names    map[string]string // every machine at the plane or in the team, by ID
-	older    []string          // the machines whose agents cannot verify a chain of member lists
-	disputes []LabelDispute
-	unshared []wire.MachinePlace
-	missing  []string            // the IDs that only the team has
-	extra    []string            // the IDs that only the plane has
-	claims   map[string][]string // see Remains.Contested
+	names     map[string]string // every machine at the plane or in the team, by ID
+	older     []string          // the machines whose agents cannot verify a chain of member lists
+	disputes  []LabelDispute
+	unshared  []wire.MachinePlace
+	missing   []string            // the IDs that only the team has, or knows to have joined
+	forgotten []string            // see Remains.Forgotten
+	extra     []string            // the IDs that only the plane has
+	claims    map[string][]string // see Remains.Contested
 }
 
 func takeCensus(ctx context.Context, p *localstate.Plane, client *planeclient.Client) (census, error) {
@@ -194,6 +199,10 @@ func takeCensus(ctx context.Context, p *localstate.Plane, client *planeclient.Cl
 		}
 
 		entry, err := p.Entries().Get(strings.Clone(m.ID))
+		if m.Admission != nil && canAskAgain(p, entry) { // it used the admission after the backup
+			found.missing = append(found.missing, entry.ID)
+			found.forgotten = append(found.forgotten, entry.ID)
+		}
 		if entry.ID == "" && p.Team().List.Member(m.Owner) != nil {
 			found.unshared = append(found.unshared, wire.MachinePlace{Name: strings.Clone(m.Name), ID: strings.Clone(m.ID)})
 		}
@@ -221,13 +230,24 @@ func takeCensus(ctx context.Context, p *localstate.Plane, client *planeclient.Cl
 		if _, known := found.names[m.ID]; !known {
 			found.names[m.ID] = cmp.Or(m.Name, m.ID)
 			found.missing = append(found.missing, m.ID)
+			if canAskAgain(p, m) {
+				found.forgotten = append(found.forgotten, m.ID)
+			}
 		}
 	}
 
 	maps.DeleteFunc(found.claims, func(_ string, ids []string) bool { return len(ids) < 2 })
 	slices.Sort(found.older)
 	slices.Sort(found.missing)
+	slices.Sort(found.forgotten)
 	return found, err
+}
+
+// canAskAgain reports whether to suggest fleet admit --again for an entry that has no joined machine at the plane.
+func canAskAgain(p *localstate.Plane, entry localstate.TeamEntry) bool {
+	key, _ := p.Machines().Key(entry.ID) // on an error, there is no suggestion
+	_, isReplaced := entry.Labels[naming.ReplacedLabel]
+	return key != "" && !isReplaced
 }
 
 // WithDepot adds to "keys" the removed keys that the team's built-in depot may still accept.

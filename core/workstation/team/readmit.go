@@ -1,0 +1,151 @@
+package team
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet.example/fleet/core/client/planeclient"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/workstation/localstate"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+// CodeNotAsking means that the plane has no valid request from a machine that is to be admitted again.
+const CodeNotAsking = "not_asking"
+
+// clockTolerance is how far the plane's clock, which dates a request, may be ahead of this workstation's.
+const clockTolerance = time.Hour
+
+// Readmitter decides which device gets the ID of a machine that a restored plane has forgotten (R57). It trusts only the
+// team's entries. Its methods do no I/O.
+type Readmitter struct {
+	PlaneURL string
+	Entries  []teamdir.Machine       // including deleted ones
+	Unsaved  []localstate.TeamChange // which may delete or replace a machine
+	Requests []wire.Readmission      // from the plane, and unverified
+	Now      time.Time
+}
+
+// Entry returns the entry with this name or ID, if the team still wants that machine and can recognize it.
+func (r Readmitter) Entry(word string) (teamdir.Machine, error) {
+	var found []teamdir.Machine
+	wasDeleted := false
+	for _, m := range r.Entries {
+		switch {
+		case m.ID != word && m.Name != word:
+		case m.Deleted:
+			wasDeleted = true
+		default:
+			found = append(found, m)
+		}
+	}
+
+	switch {
+	case len(found) == 0 && wasDeleted:
+		return teamdir.Machine{}, fault.New(fault.Refused, wire.CodeDeleted, "%s was deleted from the team, so it can join only as a new machine", word)
+	case len(found) == 0:
+		return teamdir.Machine{}, fault.New(fault.NotFound, wire.CodeNotFound, "the team has no machine %s", word).
+			WithSteps(remedy.Fix("if a colleague added it after the backup, ask them to run", "login").Then("overview"))
+	case len(found) > 1:
+		return teamdir.Machine{}, fault.New(fault.Refused, "ambiguous", "%d machines in the team are named %s", len(found), word).
+			WithHint("use an ID, such as %s or %s", found[0].ID, found[1].ID)
+	}
+
+	return found[0], r.checkEntry(found[0])
+}
+
+func (r Readmitter) checkEntry(m teamdir.Machine) error {
+	_, hasSuccessor := m.Labels[naming.ReplacedLabel]
+	isSetAside := strings.HasPrefix(m.Name, naming.ReplacedPrefix(m.ID)) || m.Name == "old-"+m.ID // the label comes later
+	switch {
+	case slices.ContainsFunc(r.Unsaved, func(c localstate.TeamChange) bool { return c.Subject == m.ID }):
+		return fault.New(fault.Refused, wire.CodeConflict, "this workstation has an unsaved change to %s", m.Label()).
+			WithSteps(remedy.Fix("first run", "team", "save"))
+	case hasSuccessor || isSetAside:
+		return fault.New(fault.Refused, wire.CodeConflict, "%s was replaced by another machine", m.Label())
+	case m.Key == "" || m.Key == m.JoinKey: // anyone with the admission file has the one-time key
+		return fault.New(fault.Refused, "not_joined", "the team has not recorded the signing key of %s, so fleet cannot recognize it", m.Label()).
+			WithSteps(
+				remedy.Fix("if a colleague has used the machine, ask them to run", "login").Then("overview"),
+				remedy.Remove("otherwise, add it as a new machine after running", "delete", m.ID).Destroying("its name and labels in the team"),
+			)
+	}
+	return nil
+}
+
+// Request returns the admission for an entry that Entry returned, if exactly one device has asked with the entry's key.
+func (r Readmitter) Request(m teamdir.Machine) (wire.AdmitRequest, error) {
+	var valid []wire.Readmission
+	unverified := false
+	for _, req := range r.Requests {
+		left := req.ExpiresAt.Sub(r.Now)
+		switch {
+		case req.Machine != m.ID:
+		case join.VerifyReadmission(m.Key, r.PlaneURL, req) != nil:
+			unverified = true
+		case left > 0 && left <= wire.ReadmissionLife+clockTolerance:
+			valid = append(valid, req)
+		}
+	}
+
+	if len(valid) == 0 {
+		return wire.AdmitRequest{}, errNotAsking(m, unverified)
+	}
+
+	req := valid[0]
+	differs := func(other wire.Readmission) bool {
+		return other.CredentialDigest != req.CredentialDigest || other.InstallationDigest != req.InstallationDigest ||
+			other.FormerIdentity != req.FormerIdentity
+	}
+	if slices.ContainsFunc(valid, differs) {
+		return wire.AdmitRequest{}, fault.New(fault.Refused, wire.CodeConflict,
+			"two devices with different credentials ask to be %s, so one has a copy of its disk", m.Label()).
+			WithHint("shut down the copy, and try again once its request has expired, after %.0f hours", wire.ReadmissionLife.Hours())
+	}
+
+	return wire.AdmitRequest{InstallationDigest: req.InstallationDigest, CredentialDigest: req.CredentialDigest, Again: &req.FormerIdentity,
+		Name: m.Name, Labels: localstate.TeamEntry{Labels: m.Labels}.GivenLabels()}, nil
+}
+
+// errNotAsking cannot tell an old agent from an absent one, because only the plane knew the agent's version.
+func errNotAsking(m teamdir.Machine, unverified bool) error {
+	problem := "it is offline, or its agent is too old for --again"
+	if unverified {
+		problem = "the only request for its ID was signed with another key, or for another plane URL"
+	}
+	return fault.New(fault.NotYet, CodeNotAsking, "%s has not asked to be admitted again: %s", m.Label(), problem).
+		WithSteps(
+			remedy.Fix("a running machine asks within ten minutes, or two check-in intervals; then run", "admit", m.Label(), "--again"),
+			remedy.Remove("if its agent is too old, reinstall it after running", "delete", m.ID).Destroying("the key that --again needs"),
+		)
+}
+
+// ReadmitStep returns the step that brings back forgotten machines. It must come before a step that deletes them, which
+// destroys their keys in the team's entries.
+func ReadmitStep(names ...string) remedy.Step {
+	return remedy.Fix("if it joined after the backup that you restored", slices.Concat([]string{"admit"}, names, []string{"--again"})...)
+}
+
+// MembersLoggedOut returns the full members who have no session. A restore ends all sessions, so their workstations may
+// have deletions that the restored depot is missing.
+func MembersLoggedOut(ctx context.Context, v *teamdir.View, client *planeclient.Client) (names []string, _ error) {
+	persons, err := client.Persons(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, member := range v.People {
+		mayDelete := slices.ContainsFunc(member.Keys, func(key teamdir.Key) bool { return !key.Limited })
+		if person := personOf(member, persons.Persons); mayDelete && (person == nil || person.Sessions == 0) {
+			names = append(names, member.Name)
+		}
+	}
+
+	return names, nil
+}

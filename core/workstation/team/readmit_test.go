@@ -1,0 +1,108 @@
+package team
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/join"
+	"fleet.example/fleet/core/protocol/machinekey"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/core/text/naming"
+	"fleet.example/fleet/core/workstation/localstate"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+func TestOnlyEntrysOwnKeyIsReadmitted(t *testing.T) { // R57
+	const url = "https://plane.example"
+	now := time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC)
+	id := wire.NewMachineID()
+	otherID := wire.NewMachineID()
+	own, _ := machinekey.Derive(secret.New(""), "own")
+	oneTime, _ := machinekey.Derive(secret.New(""), "one-time")
+
+	request := wire.Readmission{FormerIdentity: wire.FormerIdentity{Machine: id, Generation: 2}, CredentialDigest: "credential",
+		InstallationDigest: "installation", ExpiresAt: wire.Time{Time: now.Add(wire.ReadmissionLife)}}
+	signed := func(key *machinekey.Key, url string, change func(*wire.Readmission)) wire.Readmission {
+		req := request
+		change(&req)
+		req.Signature, _ = join.SignReadmission(key, url, req)
+		return req
+	}
+	same := func(*wire.Readmission) {}
+	otherCredential := func(r *wire.Readmission) { r.CredentialDigest = "other" }
+	expired := func(r *wire.Readmission) { r.ExpiresAt.Time = now }
+
+	only := func(req wire.Readmission) func(*Readmitter) {
+		return func(r *Readmitter) { r.Requests = []wire.Readmission{req} }
+	}
+	also := func(req wire.Readmission) func(*Readmitter) {
+		return func(r *Readmitter) { r.Requests = append([]wire.Readmission{req}, r.Requests...) }
+	}
+
+	for _, c := range []struct {
+		name   string
+		change func(*Readmitter)
+		want   string // part of the error
+	}{
+		{"own key", func(*Readmitter) {}, ""},
+		{"repeated request", also(signed(own, url, same)), ""},
+		{"forged rival", also(signed(oneTime, url, otherCredential)), ""},
+		{"expired rival", also(signed(own, url, func(r *wire.Readmission) { otherCredential(r); expired(r) })), ""},
+		{"deleted namesake", func(r *Readmitter) {
+			r.Entries = append(r.Entries, teamdir.Machine{ID: otherID, Name: "kiosk", Deleted: true})
+		}, ""},
+
+		{"no entry", func(r *Readmitter) { r.Entries = nil }, "has no machine"},
+		{"namesake", func(r *Readmitter) { r.Entries = append(r.Entries, teamdir.Machine{ID: otherID, Name: "kiosk"}) }, "2 machines"},
+		{"deleted", func(r *Readmitter) { r.Entries[0].Deleted = true }, "was deleted"},
+		{"unsaved deletion", func(r *Readmitter) {
+			r.Unsaved = []localstate.TeamChange{{Kind: localstate.ChangeDeleted, Subject: id}}
+		}, "unsaved"},
+		{"replaced", func(r *Readmitter) { r.Entries[0].Labels[naming.ReplacedLabel] = "spare" }, "was replaced"},
+		{"half replaced", func(r *Readmitter) { r.Entries[0].Name = naming.ReplacedPrefix(id) + "kiosk" }, "was replaced"},
+		{"only a join key", func(r *Readmitter) { r.Entries[0].Key = ""; only(signed(oneTime, url, same))(r) }, "not recorded"},
+		{"join key as key", func(r *Readmitter) { r.Entries[0].Key = oneTime.Public(); only(signed(oneTime, url, same))(r) }, "not recorded"},
+
+		{"no request", func(r *Readmitter) { r.Requests = nil }, "too old"},
+		{"signed by the join key", only(signed(oneTime, url, same)), "another key"},
+		{"another plane", only(signed(own, "https://other.example", same)), "another plane"},
+		{"another machine", only(signed(own, url, func(r *wire.Readmission) { r.Machine = otherID })), "has not asked"},
+		{"expired", only(signed(own, url, expired)), "has not asked"},
+		{"far future", only(signed(own, url, func(r *wire.Readmission) { r.ExpiresAt.Time = now.AddDate(0, 0, 1) })), "has not asked"},
+		{"altered ID", func(r *Readmitter) { r.Requests[0].Machine = otherID; r.Entries[0].ID = otherID }, "another key"},
+		{"altered credential", func(r *Readmitter) { otherCredential(&r.Requests[0]) }, "another key"},
+		{"altered installation", func(r *Readmitter) { r.Requests[0].InstallationDigest = "other" }, "another key"},
+		{"altered generation", func(r *Readmitter) { r.Requests[0].Generation++ }, "another key"},
+		{"altered TLS key", func(r *Readmitter) { r.Requests[0].KeyDigest = "other" }, "another key"},
+		{"altered expiry", func(r *Readmitter) { r.Requests[0].ExpiresAt.Time = now.Add(time.Minute) }, "another key"},
+		{"two credentials", also(signed(own, url, otherCredential)), "two devices"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			r := Readmitter{PlaneURL: url, Now: now, Requests: []wire.Readmission{signed(own, url, same)},
+				Entries: []teamdir.Machine{{ID: id, Name: "kiosk", Key: own.Public(), JoinKey: oneTime.Public(), Labels: map[string]string{"site": "north"}}}}
+			c.change(&r)
+
+			word := "kiosk"
+			if len(r.Entries) == 1 {
+				word = r.Entries[0].Name
+			}
+
+			var got wire.AdmitRequest
+			entry, err := r.Entry(word)
+			if err == nil {
+				got, err = r.Request(entry)
+			}
+
+			switch {
+			case c.want != "" && (err == nil || !strings.Contains(fault.Of(err).Msg, c.want)):
+				t.Errorf("got %v, want an error with %q", err, c.want)
+			case c.want != "":
+			case err != nil || *got.Again != request.FormerIdentity || got.CredentialDigest != "credential" || got.Labels["site"] != "north":
+				t.Errorf("got %+v and %v, want the machine's own request", got, err)
+			}
+		})
+	}
+}
