@@ -40,5 +40,16 @@
 // If the disk refuses the state, the script does not start and no reboot is requested, because the next carrier would
 // repeat them. Everything else goes on from memory, so a script that fills the disk is still undone.
 //
+// # Details of the phases
+//
+//   - The plane is reached from a new process, which reads the DNS settings, trust store, proxy and agent files again.
+//   - Of the soak's output, only that of a failed attempt is kept, up to the last 64 KiB of each stream.
+//   - A time limit kills the processes of its own script, but not those that an earlier phase left behind.
+//   - After the undo of a release that has no previous health check, verification only reaches the plane.
+//   - An order that expires, or whose key becomes invalid, before its command starts ends with ExitNotRun.
+//   - If something keeps killing the carrier, agentd resumes the order ten times, and then marks it interrupted.
+//   - Mounts or other accounts' files that an order leaves behind raise files_left. Uninstalling by order then fails until
+//     root runs agentd clean.
+//
 // The package must know neither how the plane is reached nor how sessions are created.
 package orderrun

@@ -81,5 +81,13 @@
 // checks in from its old boot after 20 minutes, the shutdown was cancelled. In a batch without pacing, a machine that
 // powers off is not awaited.
 //
+// The machines of a SmallBatch poll after they claim an order, and again after they finish it. The pause starts at 2 seconds,
+// and grows to 5 for a user at a terminal, or to 12 for a script or a command with --no-input.
+//
+// # Taken IDs
+//
+// An ID is unique on each machine, so another user could submit it first just to block it. If the machine does not trust
+// that user's key, the plane therefore cancels their order with wire.OrderIDTaken, and accepts the new one.
+//
 // The package must not know HTTP, stores, or what is in an order.
 package order
