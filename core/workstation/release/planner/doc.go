@@ -51,4 +51,10 @@
 //  2. Freezes and windows apply, except during a machine's initial setup. The preview lists each override (freeze.go).
 //  3. If a version's health check fails on every machine that has it, its orders wait. The exceptions are urgent orders,
 //     repairs, and orders for the replacement of a machine that ran the version (health.go).
+//
+// A device that is admitted again and has a window reinstalls its former version immediately, to get its new per-machine file,
+// and updates during the window (former.go). If the depot no longer has that version, it keeps the old file until then.
+//
+// Patches are built for at least 64 KiB of files, from the three most common versions on the target machines (PatchBases).
+// More are built later if a returning machine needs one.
 package planner
