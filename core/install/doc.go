@@ -29,4 +29,7 @@
 //
 // The package knows nothing about command lines and terminals, or about how plugins are
 // found and started. Env provides these.
+//
+// Installing or joining enables systemd lingering if polkit or sudo allows it. At a terminal, a join script or a single-host
+// install prompts for the sudo password, except with --yes or --json. Otherwise it prints the command to run.
 package install
