@@ -76,4 +76,8 @@
 //
 // ID derives from the machine ID that the operating system has at the first install. If XDG_DATA_HOME changes, fleet
 // finds the installation in the default place, through its systemd unit, or through the user's link.
+//
+// If the OS machine ID changes, all commands find the installation by the host name. If that changes too, and the home is
+// local and has one installation, the service still starts the agent. `fleet install` then finds the installation while
+// the agent runs, or through the user's link.
 package installation

@@ -20,6 +20,10 @@
 //     belongs to a shell on the machine that ends with the SSH connection. When this shell has
 //     ended, the lock is free.
 //
+// An uninstall also finishes a removal that a user began by deleting the agent's directory: it removes the leftover
+// service and the machine's record. If the plane still gets check-ins, the agent may run on another host, so it removes
+// nothing (agent_elsewhere).
+//
 // The secret is sent only on the standard input of SSH (R1).
 //
 // The state of a command has three parts: a connection, an installation and an operation. Package steps has the first
