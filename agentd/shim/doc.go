@@ -38,7 +38,7 @@
 //     ignore these files.
 //   - A command starts in a cgroup of its own below the unit's (`CLONE_INTO_CGROUP`), so that `cgroup.kill` reaches
 //     processes below `sudo`. agentd and the session hosts stay in the unit's cgroup. No controller is enabled there,
-//     or systemd could not start the unit again while sessions run. A systemd scope would cost up to 20 ms per session.
+//     or systemd could not start the unit again while sessions run. A systemd scope would slow the start of each session.
 //   - fleet treats any SIGTERM to a session host as the start of a shutdown. If the command ends in the next 90
 //     seconds, its code is `shutdown`.
 //

@@ -1,6 +1,11 @@
 // Package storage reads releases from the depot and the plane, and signs and stores their documents. It must not decide
 // what a machine gets.
 //
+// However long the history, loading the releases takes four requests: the plane's report, the depot's listing, any
+// uncached documents, and the batches that can still affect a version's state. If a version's results are inconclusive,
+// fleet also fetches its orders. It reads the per-machine files in use to detect a renamed or relabeled machine that holds
+// an old secret.
+//
 // # Format
 //
 // Everything is on the team's depot.Shelf, below releases/NAME/. A document is JSON with an SSH signature, as in a team's
