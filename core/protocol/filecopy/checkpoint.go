@@ -72,9 +72,9 @@ type dueCheckpoint struct {
 }
 
 // queueCheckpoint schedules a flush of all members before the current one. The caller holds r.mu.
-func (r *Receiver) queueCheckpoint(written fileSystems) {
+func (r *Receiver) queueCheckpoint(next string, written fileSystems) {
 	r.own.finishMember()
-	r.due.Checkpoint = Checkpoint{Next: r.current, Totals: r.result, Problems: r.problems}
+	r.due.Checkpoint = Checkpoint{Next: next, Totals: r.result, Problems: r.problems}
 	r.due.written = written
 	r.due.dirtied += r.dirtied
 	r.dirtied = 0

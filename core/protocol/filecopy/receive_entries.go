@@ -293,7 +293,7 @@ func (r *Receiver) small(p []byte) error {
 	if err == nil {
 		err = r.notFile(d)
 	}
-	if err == nil && r.lastSmall == nil {
+	if err == nil && !r.turns.followsSmall() {
 		err = r.awaitTurn(d)
 	}
 	if err != nil || d.fd == nil {
@@ -315,9 +315,7 @@ func (r *Receiver) small(p []byte) error {
 
 	job := smallJob{d: d, name: name, f: f, buf: buf}
 	if d.isGroup() {
-		job.previous = r.lastSmall
-		job.done = make(chan struct{})
-		r.lastSmall = job.done
+		job.previous, job.done = r.turns.join()
 	}
 
 	if r.batch = append(r.batch, job); len(r.batch) >= smallAtOnce || d.isGroup() {
@@ -346,13 +344,13 @@ func (r *Receiver) placeBatch() {
 							close(j.done)
 						}
 					}
-					r.placing.Done()
+					r.turns.placing.Done()
 				}
 			})
 		}
 	}
 
-	r.placing.Add(1)
+	r.turns.placing.Add(1)
 	r.work <- r.batch
 	r.batch = nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"sync"
 	"time"
 )
 
@@ -34,10 +35,65 @@ func (f MemberFunc) report(name string, state MemberState) {
 	}
 }
 
+// turns is the receiver's position in a group. Consecutive small members and the Turn frames between them form a chain, in
+// which each link waits for the previous one.
+type turns struct {
+	placing sync.WaitGroup // counts the unfinished batches of small files, and the Turn frames that wait for them
+
+	// Only the goroutine that calls Receiver.Run uses these fields.
+	count int           // number of Turn frames so far
+	last  chan struct{} // closed when the chain's last link is finished; nil if there is no chain
+
+	mu        sync.Mutex
+	current   string           // the member whose turn it is, or ""
+	postponed map[string]error // the failures of members whose turn has not come
+}
+
+// followsSmall reports whether the previous member was a small file, which may not be finished yet.
+func (t *turns) followsSmall() bool { return t.last != nil }
+
+// join adds a link to the chain. The caller waits for `previous`, unless it is nil, and closes `done` when it is finished.
+func (t *turns) join() (previous, done chan struct{}) {
+	previous = t.last
+	t.last = make(chan struct{})
+	return previous, t.last
+}
+
+// endChain waits for all links.
+func (t *turns) endChain() {
+	t.last = nil
+	t.placing.Wait()
+}
+
+// begin makes a member the current one. It returns the previous member, and the new one's postponed failure.
+func (t *turns) begin(name string) (previous string, failure error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	previous = t.current
+	t.current = name
+	return previous, t.postponed[name]
+}
+
+// postpone keeps a member's failure for its turn. It returns false if that turn has already begun.
+func (t *turns) postpone(name string, failure error) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if name == t.current {
+		return false
+	}
+	if t.postponed == nil {
+		t.postponed = map[string]error{}
+	}
+	t.postponed[name] = failure
+	return true
+}
+
 // turn handles a Turn frame.
 func (r *Receiver) turn(name string) error {
-	r.turns++
-	if r.turns > len(r.dst.members) || (name != "" && !r.dst.members[name]) {
+	r.turns.count++
+	if r.turns.count > len(r.dst.members) || (name != "" && !r.dst.members[name]) {
 		return malformed("unexpected turn of %q", name)
 	}
 
@@ -46,18 +102,17 @@ func (r *Receiver) turn(name string) error {
 	}
 	written := maps.Clone(r.written)
 
-	if r.lastSmall == nil {
+	if !r.turns.followsSmall() {
 		if err := r.awaitMembers(); err != nil {
 			return err
 		}
 		return r.takeTurn(name, written)
 	}
 
-	previous, done := r.lastSmall, make(chan struct{})
-	r.lastSmall = done
-	r.placing.Add(1)
+	previous, done := r.turns.join()
+	r.turns.placing.Add(1)
 	r.wg.Go(func() {
-		defer r.placing.Done()
+		defer r.turns.placing.Done()
 		defer close(done)
 
 		if r.awaitSmall(previous) != nil {
@@ -73,10 +128,9 @@ func (r *Receiver) turn(name string) error {
 // takeTurn moves on from a finished member to the named one.
 func (r *Receiver) takeTurn(name string, written fileSystems) error {
 	r.mu.Lock()
-	previous, failure := r.current, r.earlyFailures[name]
-	r.current = name
+	previous, failure := r.turns.begin(name)
 	if name != "" && r.result != (Result{}) {
-		r.queueCheckpoint(written)
+		r.queueCheckpoint(name, written)
 	}
 	r.mu.Unlock()
 
@@ -92,14 +146,7 @@ func (r *Receiver) takeTurn(name string, written fileSystems) error {
 
 // failInTurn is like fail, but postpones the report for a member that was announced before its turn.
 func (r *Receiver) failInTurn(d *inDir, name string, err error) error {
-	r.mu.Lock()
-	isEarly := d.isGroup() && name != r.current
-	if isEarly {
-		r.earlyFailures[name] = err
-	}
-	r.mu.Unlock()
-
-	if isEarly {
+	if d.isGroup() && r.turns.postpone(name, err) {
 		return nil
 	}
 	return r.fail(pathOf(d, name), err)
@@ -118,9 +165,8 @@ func (r *Receiver) awaitTurn(d *inDir) error {
 
 // awaitMembers waits for all members that the sender has finished.
 func (r *Receiver) awaitMembers() error {
-	r.lastSmall = nil
 	r.placeBatch()
-	r.placing.Wait()
+	r.turns.endChain()
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
