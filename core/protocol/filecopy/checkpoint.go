@@ -1,6 +1,10 @@
 package filecopy
 
-import "encoding/hex"
+import (
+	"encoding/hex"
+	"sync"
+	"sync/atomic"
+)
 
 // A retry must not resend a member that a consumer has moved away, but it must resend one that a power cut has destroyed. The
 // receiver therefore flushes finished members in the background, and only then reports them. Members that finish during one
@@ -71,49 +75,106 @@ type dueCheckpoint struct {
 	dirtied int64
 }
 
-// queueCheckpoint schedules a flush of all members before the current one. The caller holds r.mu.
-func (r *Receiver) queueCheckpoint(next string, written fileSystems) {
-	r.own.finishMember()
-	r.due.Checkpoint = Checkpoint{Next: next, Totals: r.result, Problems: r.problems}
-	r.due.written = written
-	r.due.dirtied += r.dirtied
-	r.dirtied = 0
+// checkpoints flushes what a receiver has written: finished members in the background, and the rest at the end. It is safe
+// for concurrent use.
+type checkpoints struct {
+	dst       *Destination
+	flushed   func(Checkpoint)
+	failed    func(error)             // called if a background flush fails
+	unwritten func(fileSystems) int64 // see unwrittenBytes
 
-	if !r.isFlushing {
-		r.isFlushing = true
-		r.flushing.Go(r.flushCheckpoints)
+	own     ownEntries
+	dirtied atomic.Int64 // bytes of finished files that were written, rather than skipped, since the last checkpoint
+
+	flushing    sync.WaitGroup // waits for flushDue
+	writersIdle chan struct{}  // closed by wait
+	idleOnce    sync.Once
+
+	mu         sync.Mutex
+	due        dueCheckpoint
+	isFlushing bool  // flushDue is running, or has failed
+	err        error // see failure
+}
+
+func newCheckpoints(dst *Destination, flushed func(Checkpoint), failed func(error)) *checkpoints {
+	c := &checkpoints{dst: dst, flushed: flushed, failed: failed, unwritten: unwrittenBytes, writersIdle: make(chan struct{})}
+	c.own.current = newEntryBatch()
+	c.own.finished = newEntryBatch()
+	return c
+}
+
+// queue schedules a flush of everything that was written so far.
+func (c *checkpoints) queue(checkpoint Checkpoint, written fileSystems) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	c.own.finishMember()
+	c.due.Checkpoint = checkpoint
+	c.due.written = written
+	c.due.dirtied += c.dirtied.Swap(0)
+
+	if !c.isFlushing {
+		c.isFlushing = true
+		c.flushing.Go(c.flushDue)
 	}
 }
 
-// flushCheckpoints flushes and reports checkpoints until none is due. It continues after a lost connection, because the
-// retry starts from the last one.
-func (r *Receiver) flushCheckpoints() {
+// flushDue flushes and reports checkpoints until none is due. It continues after a lost connection, because the retry
+// starts from the last one.
+func (c *checkpoints) flushDue() {
 	for {
-		r.mu.Lock()
-		due, batch := r.due, r.own.takeFinished()
-		r.due = dueCheckpoint{}
-		r.isFlushing = due.Next != ""
-		r.mu.Unlock()
+		c.mu.Lock()
+		due, batch := c.due, c.own.takeFinished()
+		c.due = dueCheckpoint{}
+		c.isFlushing = due.Next != ""
+		c.mu.Unlock()
 
 		if due.Next == "" {
 			return
 		}
 
-		err := r.flushBatch(batch, due.written, due.dirtied)
-		r.own.release(batch)
+		err := c.flushBatch(batch, due.written, due.dirtied)
+		c.own.release(batch)
 		if err != nil {
-			r.flushErr = refusal(err, r.dst.path)
-			r.giveUp(r.flushErr)
+			c.failed(c.recordFailure(refusal(err, c.dst.path)))
 			return // isFlushing stays set, because any later checkpoint would include this batch
 		}
 
-		r.o.Flushed.report(due.Checkpoint)
-		r.main.put(due.append) // the lane's other users report an error
+		c.flushed(due.Checkpoint)
 	}
 }
 
-// awaitCheckpoints waits for the background flush. Call it only after the last write.
-func (r *Receiver) awaitCheckpoints() {
-	r.idleOnce.Do(func() { close(r.writersIdle) })
-	r.flushing.Wait()
+// wait waits for the background flush. Call it only after the last write.
+func (c *checkpoints) wait() {
+	c.idleOnce.Do(func() { close(c.writersIdle) })
+	c.flushing.Wait()
+}
+
+// flushRest flushes the entries that no checkpoint includes. Call it after wait.
+func (c *checkpoints) flushRest(written fileSystems) error {
+	return c.flushBatch(c.own.current, written, c.dirtied.Load())
+}
+
+// recordFailure keeps the first error for failure, and returns its argument.
+func (c *checkpoints) recordFailure(err error) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if c.err == nil {
+		c.err = err
+	}
+	return err
+}
+
+// failure returns why a flush has failed, or nil.
+func (c *checkpoints) failure() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.err
+}
+
+// reportCheckpoint tells both sides that a checkpoint is on the disk.
+func (r *Receiver) reportCheckpoint(c Checkpoint) {
+	r.o.Flushed.report(c)
+	r.main.put(c.append) // the lane's other users report an error
 }

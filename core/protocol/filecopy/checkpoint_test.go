@@ -50,8 +50,8 @@ func TestFailedFlushOutranksLostConnection(t *testing.T) {
 		}
 	}
 	r := NewReceiver(t.Context(), y, groupDestination(t, t.TempDir(), 2), ReceiveOptions{Recursive: true, Member: lose})
-	r.unwritten = func(written fileSystems) int64 {
-		<-r.writersIdle // Run has noticed the loss
+	r.checkpoints.unwritten = func(written fileSystems) int64 {
+		<-r.checkpoints.writersIdle // Run has noticed the loss
 		written.close()
 		return 0
 	}

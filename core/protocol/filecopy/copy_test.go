@@ -112,7 +112,7 @@ func (a attempt) run(t testing.TB) (o outcome) {
 		},
 	})
 
-	r.unwritten = func(fileSystems) int64 { return a.unwritten }
+	r.checkpoints.unwritten = func(fileSystems) int64 { return a.unwritten }
 	if a.ignoresCase {
 		r.names.ignoresCase = func(*os.File) bool { return true }
 	}

@@ -231,7 +231,7 @@ func withEntry(dir *os.File, at string, use func(*os.File) error) error {
 
 // flush writes the finished copy to disk.
 func (r *Receiver) flush() error {
-	r.awaitCheckpoints()
+	r.checkpoints.wait()
 	if !r.began {
 		return nil
 	}
@@ -240,15 +240,15 @@ func (r *Receiver) flush() error {
 		return err
 	}
 
-	return r.flushBatch(r.own.current, r.written, r.dirtied)
+	return r.checkpoints.flushRest(r.written)
 }
 
 // flushBatch writes entries to disk. The copy has written `dirtied` bytes to them.
-func (r *Receiver) flushBatch(batch entryBatch, written fileSystems, dirtied int64) error {
+func (c *checkpoints) flushBatch(batch entryBatch, written fileSystems, dirtied int64) error {
 	finish := flushFileSystem
-	ofOthers := func() int64 { return r.unwritten(written) - dirtied }
+	ofOthers := func() int64 { return c.unwritten(written) - dirtied }
 	if batch.areCheaper(ofOthers) {
-		if err := batch.flush(r.dst.dir, r.writersIdle); err == nil {
+		if err := batch.flush(c.dst.dir, c.writersIdle); err == nil {
 			finish = emptyDriveCache
 		} else if err != errCannotReopen {
 			return err

@@ -120,7 +120,7 @@ func (r *Receiver) dir(p []byte) error {
 	}
 
 	if d.fd != nil {
-		d.ownPath = r.own.add(up, name)
+		d.ownPath = r.checkpoints.own.add(up, name)
 	}
 
 	r.mu.Lock()
@@ -411,7 +411,7 @@ func (r *Receiver) placeSmall(j smallJob) error {
 		r.result.Files++
 		r.result.Bytes += size
 		r.bytes += size
-		r.dirtied += size
+		r.checkpoints.dirtied.Add(size)
 	}
 	r.pending--
 	ready := r.leaves(j.d)

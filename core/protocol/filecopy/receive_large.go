@@ -484,7 +484,7 @@ func (r *Receiver) settle(f *inFile) error {
 		r.result.Files++
 		r.result.Bytes += f.size
 		r.result.Kept += f.kept
-		r.dirtied += f.written
+		r.checkpoints.dirtied.Add(f.written)
 	}
 	d := f.dir
 	ready := r.leaves(d)

@@ -303,7 +303,7 @@ func (r *Receiver) same(p []byte) error {
 		}
 	}
 
-	r.own.add(q.parent, q.name)
+	r.checkpoints.own.add(q.parent, q.name)
 	r.countSkipped(q.size)
 	return r.ack()
 }

@@ -130,7 +130,7 @@ func (r *Receiver) takeTurn(name string, written fileSystems) error {
 	r.mu.Lock()
 	previous, failure := r.turns.begin(name)
 	if name != "" && r.result != (Result{}) {
-		r.queueCheckpoint(name, written)
+		r.checkpoints.queue(Checkpoint{Next: name, Totals: r.result, Problems: r.problems}, written)
 	}
 	r.mu.Unlock()
 
