@@ -21,7 +21,8 @@ type Disk struct {
 	flushed map[fileID]state
 	pinned  map[fileID]bool
 	flushes int
-	hooks   []func() // called before each flush takes effect, with mu held
+	hooks   []func()                        // called before each flush takes effect, with mu held
+	answer  func(path string) syscall.Errno // see Answer
 }
 
 type fileID struct{ device, inode uint64 }
@@ -40,6 +41,14 @@ func (d *Disk) Watch(root string) string {
 
 	d.flushAll()
 	return root
+}
+
+// Answer makes each later flush return answer(), which is 0 for success, instead of recording it. `path` names the flushed
+// descriptor. The function runs outside any synctest bubble.
+func (d *Disk) Answer(answer func(path string) syscall.Errno) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.answer = answer
 }
 
 // Check returns an error if a power cut now would change anything at or below the paths. For a path that does not

@@ -10,6 +10,7 @@ package flushtest
 import (
 	"bytes"
 	"errors"
+	"flag"
 	"os"
 	"os/exec"
 	"regexp"
@@ -49,7 +50,17 @@ func runInChild(t *testing.T) {
 	}
 
 	pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(t.Name()), "/", "$/^") + "$"
-	child := exec.CommandContext(t.Context(), program, "-test.run="+pattern, "-test.v", "-test.timeout=5m")
+	args := []string{"-test.run=" + pattern, "-test.v"}
+	if _, isLimited := t.Deadline(); isLimited {
+		args = append(args, "-test.timeout=5m")
+	}
+	flag.Visit(func(f *flag.Flag) {
+		if !strings.HasPrefix(f.Name, "test.") {
+			args = append(args, "-"+f.Name+"="+f.Value.String())
+		}
+	})
+
+	child := exec.CommandContext(t.Context(), program, args...)
 	child.Env = append(os.Environ(), childEnv+"=1", "GORACE=atexit_sleep_ms=0")
 	out, err := child.CombinedOutput()
 

@@ -3,6 +3,7 @@ package flushtest
 import (
 	"errors"
 	"fmt"
+	"os"
 	"runtime"
 	"unsafe"
 
@@ -19,10 +20,12 @@ type notification struct {
 	args [6]uint64
 }
 
-// response is struct seccomp_notif_resp. With only an ID, the system call succeeds without reaching the real disk.
+// response is struct seccomp_notif_resp. The system call never reaches the real disk.
 type response struct {
-	id uint64
-	_  [2]uint64
+	id    uint64
+	_     uint64
+	errno int32 // negated
+	_     uint32
 }
 
 // intercept sends the flushes of this process and its descendants to the disk, until this process exits.
@@ -56,19 +59,28 @@ func serve(listener uintptr, disk *Disk) {
 	for {
 		var n notification
 		_, _, errno := unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_RECV, uintptr(unsafe.Pointer(&n)))
+		r := response{id: n.id}
+		descriptor := fmt.Sprintf("/proc/%d/fd/%d", n.pid, int32(n.args[0]))
+
+		disk.mu.Lock()
+		answer := disk.answer
+		disk.mu.Unlock()
+
 		switch {
 		case errno == unix.EINTR, errno == unix.ENOENT: // a signal interrupted this thread, or the caller
 			continue
 		case errno != 0:
 			panic(fmt.Errorf("cannot receive a flush: %w", errno))
+		case answer != nil:
+			path, _ := os.Readlink(descriptor) // sync(2) has none
+			r.errno = -int32(answer(path))
 		case n.call == unix.SYS_SYNC, n.call == unix.SYS_SYNCFS:
 			disk.flushAll()
 		default:
-			disk.flush(fmt.Sprintf("/proc/%d/fd/%d", n.pid, int32(n.args[0])))
+			disk.flush(descriptor)
 		}
 
 		// Any other error means that the caller was interrupted, and will repeat its call.
-		r := response{id: n.id}
 		for errno = unix.EINTR; errno == unix.EINTR; {
 			_, _, errno = unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_SEND, uintptr(unsafe.Pointer(&r)))
 		}
