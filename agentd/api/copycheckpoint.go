@@ -13,7 +13,7 @@ import (
 const maxCheckpoints = 256
 
 // checkpoints remembers how far the latest attempt of each recent group got, for clients that lost the connection first.
-// It includes finished copies, because their result can be lost too.
+// It includes finished copies, because their result can be lost too. It also remembers any copy whose flush has failed.
 type checkpoints struct {
 	mu     sync.Mutex
 	recent []keyedCheckpoint // oldest first
@@ -22,32 +22,42 @@ type checkpoints struct {
 type keyedCheckpoint struct {
 	key string // see copyKey
 	filecopy.Checkpoint
+	flushErr error
 }
 
 // set replaces a copy's checkpoint. An empty checkpoint removes it.
 func (c *checkpoints) set(key string, checkpoint filecopy.Checkpoint) {
+	c.put(keyedCheckpoint{key: key, Checkpoint: checkpoint})
+}
+
+// fail records that a copy must not be retried. See filecopy.Receiver.FlushError.
+func (c *checkpoints) fail(key string, flushErr error) {
+	c.put(keyedCheckpoint{key: key, flushErr: flushErr})
+}
+
+func (c *checkpoints) put(latest keyedCheckpoint) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	c.recent = slices.DeleteFunc(c.recent, func(k keyedCheckpoint) bool { return k.key == key })
-	if checkpoint.Next != "" {
-		c.recent = append(c.recent, keyedCheckpoint{key, checkpoint})
+	c.recent = slices.DeleteFunc(c.recent, func(k keyedCheckpoint) bool { return k.key == latest.key })
+	if latest.Next != "" || latest.flushErr != nil {
+		c.recent = append(c.recent, latest)
 	}
 	if len(c.recent) > maxCheckpoints {
 		c.recent = slices.Delete(c.recent, 0, 1)
 	}
 }
 
-func (c *checkpoints) get(key string) filecopy.Checkpoint {
+func (c *checkpoints) get(key string) keyedCheckpoint {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	for _, k := range c.recent {
 		if k.key == key {
-			return k.Checkpoint
+			return k
 		}
 	}
-	return filecopy.Checkpoint{}
+	return keyedCheckpoint{}
 }
 
 // checkpoint serves wire.TreeCheckpoint.
@@ -58,7 +68,7 @@ func (s *Server) checkpoint(w http.ResponseWriter, key string) error {
 	}
 	defer s.copies.finish(key, n)
 
-	if conn, err := upgraded(w, treeAnswer{checkpoint: s.copies.checkpoints.get(key)}); err == nil {
+	if conn, err := upgraded(w, treeAnswer{checkpoint: s.copies.checkpoints.get(key).Checkpoint}); err == nil {
 		conn.Close()
 	}
 	return nil

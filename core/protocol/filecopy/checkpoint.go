@@ -4,6 +4,8 @@ import (
 	"encoding/hex"
 	"sync"
 	"sync/atomic"
+
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // A retry must not resend a member that a consumer has moved away, but it must resend one that a power cut has destroyed. The
@@ -136,7 +138,7 @@ func (c *checkpoints) flushDue() {
 		err := c.flushBatch(batch, due.written, due.dirtied)
 		c.own.release(batch)
 		if err != nil {
-			c.failed(c.recordFailure(refusal(err, c.dst.path)))
+			c.failed(c.recordFailure(err, c.dst.path))
 			return // isFlushing stays set, because any later checkpoint would include this batch
 		}
 
@@ -155,15 +157,21 @@ func (c *checkpoints) flushRest(written fileSystems) error {
 	return c.flushBatch(c.own.current, written, c.dirtied.Load())
 }
 
-// recordFailure keeps the first error for failure, and returns its argument.
-func (c *checkpoints) recordFailure(err error) error {
+// recordFailure returns the error to report for a failed flush, and keeps the first one. Even for EROFS, its code is never one
+// that tells the client to go on with other sources.
+func (c *checkpoints) recordFailure(cause error, path string) error {
+	failure := refusal(cause, "cannot flush "+path)
+	if failure.Code != wire.CodeDiskFull {
+		failure.Code = wire.CodeInternal
+	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	if c.err == nil {
-		c.err = err
+		c.err = failure
 	}
-	return err
+	return failure
 }
 
 // failure returns why a flush has failed, or nil.

@@ -101,5 +101,13 @@ func overwriteSmall(d *inDir, name string, f smallFrame, turn func() error) erro
 // file that is mounted from another file system.
 func finishInPlace(dir, file *os.File, name string, mtime int64) error {
 	setTimeAt(dir, name, mtime) // ignore the error: only the owner may set the time
-	return errors.Join(unlessUnsupported(flushInOrder(file)), file.Close())
+	if err := errors.Join(unlessUnsupported(flushInOrder(file)), file.Close()); err != nil {
+		return &inPlaceFlushError{err}
+	}
+	return nil
 }
+
+// inPlaceFlushError means that a file has its new content in memory, but perhaps not on the disk.
+type inPlaceFlushError struct{ cause error }
+
+func (e *inPlaceFlushError) Error() string { return e.cause.Error() }
