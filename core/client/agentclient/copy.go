@@ -15,7 +15,7 @@ import (
 // Copy is one attempt to copy between this computer and a machine. Source is set if this
 // computer sends, and Destination if it receives. Run does not close them.
 type Copy struct {
-	// Request is the request to the agent. Run sets its Sum, Skip, SkipAnyTime, Compress, Pace and Yield.
+	// Request is the request to the agent. Run sets its Sum, Skip, SkipAnyTime, Compress, Revise, Pace and Yield.
 	Request     wire.TreeRequest
 	Source      *filecopy.Source
 	Destination *filecopy.Destination
@@ -51,6 +51,7 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	req.Skip = c.Source != nil || c.Destination.Exists() // for a new destination, hashes would only cost round trips
 	req.SkipAnyTime = c.Source != nil
 	req.Compress = c.Codec != nil
+	req.Revise = true
 	places := []CopyPlace{{client, req.ID}}
 	req.Pace = true
 	req.Yield = SharesConnection(ctx, places)
@@ -90,7 +91,7 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 		var s *filecopy.Sender
 		s = filecopy.NewSender(ctx, conn, c.Source, filecopy.SendOptions{Sum: sum, Trouble: c.Trouble, Progress: c.Progress,
 			Skip: a.Resumes || (a.Skips && a.Exists), Samples: a.Samples, Lookahead: a.Lookahead, Codec: c.Codec, Pacing: pacing,
-			Flushed: c.Flushed, WantsLanes: addLanes(func(lane net.Conn) error { return s.AddLane(lane) })})
+			Revise: a.Revises, Flushed: c.Flushed, WantsLanes: addLanes(func(lane net.Conn) error { return s.AddLane(lane) })})
 		o.Result, err = s.Run()
 		return o, err
 	}

@@ -18,11 +18,12 @@ type TreeAnswer struct {
 	As      string // where a receiving agent puts the copy: wire.TreeInside or wire.TreeNamed; empty if the agent sends
 	Sum     string // the agent's checksum algorithm, as in wire.TreeRequest
 	Resumes bool   // the request has asked to resume, and the agent supports that
-	// Skips, Compresses and Paces mean that the agent accepted the request's Skip, Compress and Pace.
-	Skips, Compresses, Paces bool
-	Exists                   bool // a receiving agent's destination exists
-	Samples                  bool // see wire.HeaderTreeSamples
-	Lookahead                int  // at most the request's; 0 from an older agent
+	// Skips, Compresses, Paces and Revises mean that the agent accepted the request's Skip, Compress, Pace and Revise.
+	Skips, Compresses, Paces, Revises bool
+
+	Exists    bool // a receiving agent's destination exists
+	Samples   bool // see wire.HeaderTreeSamples
+	Lookahead int  // at most the request's; 0 from an older agent
 }
 
 // Tree opens a connection for a copy. ctx limits only the time to connect. Canceling it later does not
@@ -49,6 +50,7 @@ func (c *Client) Tree(ctx context.Context, req wire.TreeRequest) (net.Conn, Tree
 	a.Skips = req.Skip && resp.Header.Get(wire.HeaderTreeSkip) == "1"
 	a.Compresses = req.Compress && resp.Header.Get(wire.HeaderTreeCompress) == "1"
 	a.Paces = req.Pace && resp.Header.Get(wire.HeaderTreePace) == "1"
+	a.Revises = req.Revise && resp.Header.Get(wire.HeaderTreeRevise) == "1"
 	a.Samples = resp.Header.Get(wire.HeaderTreeSamples) == "1"
 	a.Exists = resp.Header.Get(wire.HeaderTreeExists) == "1"
 	if n, err := strconv.Atoi(resp.Header.Get(wire.HeaderTreeLookahead)); err == nil {

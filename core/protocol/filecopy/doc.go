@@ -24,19 +24,30 @@
 //     flushed to disk before the rename, and gets the old file's mode, owner and
 //     attributes. ReceiveOptions.InPlace gives up this guarantee.
 //   - A finished copy survives a power cut. The receiver flushes after the last file and before it reports the
-//     result (see flush.go).
+//     result (see flush.go). A failed flush ends the copy, and its retries (see Receiver.FlushError).
 //   - An interrupted copy can continue. A large file has one partial file (see partial.go), which is kept unless the disk is
 //     full. The next attempt hashes its blocks, and the sender skips those that match. It therefore does not matter how the
 //     last attempt ended, or whether the source has changed since. An existing file is skipped only by its hash, never by
 //     its size and time alone (see resume.go).
 //   - Opening a file never blocks, and the package opens no devices. It checks the
 //     type first, and opens only regular files and directories, with O_NONBLOCK.
-//   - The sender skips and reports a file that changes while it is being read. Of a file that only grows, it sends
-//     what was there at the start (see live.go).
+//   - A delivered file equals its source at one moment, or is a prefix of such a state that is no shorter than the source
+//     was at its turn, which is when the sender starts to read it. The sender reports any other file (see live.go).
 //   - No entry replaces another entry of the same copy because the destination ignores case (see caseGuard).
 //   - Memory use does not depend on the size of the tree. The sender reads directories
 //     in pieces, and limits how far it reads ahead (see lookahead.go). The receiver limits
 //     how many files and directories the sender can keep open.
+//
+// These choices affect only speed:
+//
+//   - Files that the user names are flushed one by one, so that they do not wait for other programs' writes. A tree flushes
+//     its whole file system, which is faster on an idle disk, and so does a copy whose files another program has moved.
+//     A small tree is flushed entry by entry if ext4 reports enough unwritten data of other programs (see areCheaper).
+//     Other file systems report no such figure.
+//   - Both sides hash an existing file of equal size, unless a few samples already differ. A file with other hard links or
+//     mostly holes is sent again instead of getting a new time (see maySetTime).
+//   - Compression is on for the first 8 MiB, and then while the link is slower than the compressor. Random-looking data is
+//     not compressed.
 //
 // The package knows nothing about HTTP, tokens, machines or terminals.
 package filecopy

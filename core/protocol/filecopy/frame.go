@@ -29,6 +29,7 @@ const (
 	Symlink Type = 'L' // u32 parent, i64 time, u16 length of the name, name, target
 	Small   Type = 'F' // u32 parent, u32 mode, i64 time, sum, u16 length of the name, name, content
 	Large   Type = 'Q' // u32 file, u32 parent, u32 mode, i64 time, u64 size, u8 1 if it has holes, name
+	Revise  Type = 'U' // as Large: the file has changed since then, and this is its mode, time and size (see live.go)
 	Ask     Type = 'R' // u32 file, u64 block: requests the hashes of the receiver's existing blocks, from this one on
 	Block   Type = 'B' // u32 file, u64 block, sum, content
 	Keep    Type = 'K' // u32 file, u64 block, u64 count: the receiver's existing blocks are correct
@@ -200,7 +201,7 @@ func (f smallFrame) append(b []byte) []byte {
 	return finish(append(append(b, f.name...), f.content...), at)
 }
 
-// largeFrame is the payload of Large.
+// largeFrame is the payload of Large and Revise.
 type largeFrame struct {
 	id, dir uint32
 	mode    uint32
@@ -210,9 +211,11 @@ type largeFrame struct {
 	name    string
 }
 
-func (f largeFrame) append(b []byte) []byte {
+func (f largeFrame) append(b []byte) []byte { return f.appendAs(b, Large) }
+
+func (f largeFrame) appendAs(b []byte, t Type) []byte {
 	at := len(b)
-	b = u64(u64(u32(u32(u32(begin(b, Large), f.id), f.dir), f.mode), uint64(f.mtime)), uint64(f.size))
+	b = u64(u64(u32(u32(u32(begin(b, t), f.id), f.dir), f.mode), uint64(f.mtime)), uint64(f.size))
 	sparse := byte(0)
 	if f.sparse {
 		sparse = 1

@@ -52,12 +52,12 @@ func FuzzFrames(f *testing.F) {
 					t.Errorf("%d bytes", len(s.content))
 				}
 				name, dir, back = s.name, s.dir, s.append(nil)
-			case Large:
+			case Large, Revise:
 				var l largeFrame
 				if l, err = parseLarge(p); err == nil && (l.size < 0 || blocks(l.size) < 0) {
 					t.Errorf("%d bytes", l.size)
 				}
-				name, dir, back = l.name, l.dir, l.append(nil)
+				name, dir, back = l.name, l.dir, l.appendAs(nil, typ)
 			case Flushed:
 				var c Checkpoint
 				c, err = parseCheckpoint(p)

@@ -2,6 +2,8 @@ package filecopy
 
 import (
 	"context"
+	"errors"
+	"os"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -12,9 +14,6 @@ import (
 // A group is several sources, its members, that share the round trips of one copy. It is sent as directory 1, which stands for
 // the destination directory. The sender opens each member as it would a single source. The receiver knows the members' names in
 // advance, and lets the sender write or ask about no other entry of that directory.
-
-// maxReadEarly is the size up to which a member waits in the sender's queue in memory. A larger one is announced.
-const maxReadEarly = 16 << 10
 
 // group is the part of a Source that has several members.
 type group struct {
@@ -115,13 +114,7 @@ func (s *Sender) group(g *group) error {
 			return context.Cause(s.ctx)
 		}
 
-		src, err := g.open(string(m.Path))
-		if err != nil {
-			err = s.refuse(m, err)
-		} else {
-			err = s.member(d, string(m.Name), src)
-		}
-		if err != nil {
+		if err := s.member(d, m); err != nil {
 			return err
 		}
 	}
@@ -129,69 +122,113 @@ func (s *Sender) group(g *group) error {
 	return s.put(&leaving{d.use()})
 }
 
-// refuse queues the report that a member cannot be opened.
-func (s *Sender) refuse(m wire.TreeMember, reason error) error {
-	return s.put(inTurn(func() error {
-		if err := s.passTurn(""); err != nil {
-			return err
+// member queues one member. It looks at the source early only to save round trips.
+func (s *Sender) member(d *outDir, m wire.TreeMember) error {
+	name, open := string(m.Name), s.src.group.open
+	path := string(m.Path)
+
+	src, err := open(path)
+	if err != nil || src.file == nil {
+		return s.put(&lateMember{d.use(), name, path, nil})
+	}
+
+	isDir := kindOf(src.st) == unix.S_IFDIR
+	if !isDir && (src.st.Size <= MaxSmall || !s.o.Revise) {
+		query := s.query(queryFrame{dir: d.id, mtime: mtimeOf(src.st), size: src.st.Size, name: name}, s.samples(src.file, src.st))
+		src.Close()
+		return s.put(&lateMember{d.use(), name, path, query})
+	}
+
+	err = s.put(inTurn(func() error { return s.passTurn(name) }))
+	if err == nil && isDir {
+		err = s.drain() // the walk sends directories and their links ahead of the queue
+	}
+	if err != nil {
+		src.Close()
+		return err
+	}
+	if isDir {
+		return s.directory(&outDir{fd: src.file, path: src.path}, d.id, name, src.st, 0)
+	}
+
+	reopen := func() (*os.File, error) {
+		now, err := open(path)
+		if err == nil && kindOf(now.st) != unix.S_IFREG {
+			now.Close()
+			err = errNotRegular
 		}
-		s.o.Member.report(string(m.Name), MemberRefused)
-		return s.skip(string(m.Path), reason)
-	}))
+		if err != nil {
+			return nil, err
+		}
+		return now.file, nil
+	}
+	return s.announce(&outFile{dir: d.use(), name: name, path: src.path, file: src.file, reopen: reopen}, src.st)
 }
 
-// member sends one member, and takes ownership of its source.
-func (s *Sender) member(d *outDir, name string, src *Source) error {
-	if err := s.put(inTurn(func() error { return s.passTurn(name) })); err != nil {
-		src.Close()
+// lateMember is an item for a member that is opened at its turn, so that an old checksum file cannot follow new data.
+type lateMember struct {
+	*outDir
+	name, path string
+	query      *outQuery
+}
+
+func (m *lateMember) send(s *Sender) error {
+	s.awaitHash(m.query) // the turn begins after this wait
+	src, err := s.src.group.open(m.path)
+	if err != nil {
+		return s.refuse(m, err)
+	}
+	defer src.Close()
+
+	if err := s.passTurn(m.name); err != nil {
 		return err
 	}
 
 	switch kindOf(src.st) {
 	case unix.S_IFLNK:
-		link := symlinkFrame{dir: d.id, mtime: mtimeOf(src.st), name: name, target: src.link}
-		return s.put(inTurn(func() error { return s.main.gather(link.append) }))
+		return s.main.gather(symlinkFrame{dir: m.id, mtime: mtimeOf(src.st), name: m.name, target: src.link}.append)
 	case unix.S_IFDIR:
-		if err := s.drain(); err != nil { // the walk sends directories and their links ahead of the queue
-			src.Close()
-			return err
+		return s.skip(src.path, errChanged)
+	}
+	return m.sendFile(s, src)
+}
+
+// sendFile sends a regular file, in one frame if it fits.
+func (m *lateMember) sendFile(s *Sender, src *Source) error {
+	o := &outFile{dir: m.outDir, name: m.name, path: src.path, file: src.file, query: m.query}
+	if err := o.describe(src.st); err != nil {
+		return s.skip(o.path, err)
+	}
+	if o.size > MaxSmall {
+		return s.sendUnannounced(o)
+	}
+
+	buf := smallBuffers.Get().(*[]byte)
+	defer smallBuffers.Put(buf)
+
+	content, st, err := o.readSmall(*buf)
+	if errors.Is(err, errNotSmall) {
+		if st, err = statFile(o.file); err == nil {
+			o.setStat(st)
+			return s.sendUnannounced(o)
 		}
-		return s.directory(&outDir{fd: src.file, path: src.path}, d.id, name, src.st, 0)
+	}
+	if err != nil {
+		return s.skip(o.path, err)
 	}
 
-	content, isRead := src.readEarly()
-	if !isRead {
-		return s.announce(&outFile{dir: d.use(), name: name, path: src.path, file: src.file}, src.st)
+	var existing []byte
+	if o.generated == nil { // as for a single source, so an empty marker is always replaced
+		existing = s.awaitHash(m.query)
 	}
-	src.Close()
-
-	query := s.query(queryFrame{dir: d.id, mtime: mtimeOf(src.st), size: src.st.Size, name: name}, nil)
-	return s.put(&smallMember{d.use(), smallFile{name: name, st: src.st, query: query}, content})
+	return s.smallContent(m.outDir, smallFile{name: m.name, st: st, query: m.query}, content, existing)
 }
 
-// readEarly returns the content of a regular file, provided that it is small, unchanged, and as long as stat says.
-func (s *Source) readEarly() (content []byte, ok bool) {
-	if s.st.Size > maxReadEarly || s.st.Size == 0 { // reading a file in /proc can consume its content
-		return nil, false
+// refuse reports that a member cannot be opened.
+func (s *Sender) refuse(m *lateMember, reason error) error {
+	if err := s.passTurn(""); err != nil {
+		return err
 	}
-
-	buf := make([]byte, s.st.Size+1)
-	n, err := readAll(int(s.file.Fd()), buf, s.st.Size)
-	if err != nil || int64(n) != s.st.Size {
-		return nil, false
-	}
-
-	now, err := statFile(s.file)
-	return buf[:n], err == nil && versionOf(now) == versionOf(s.st)
-}
-
-// smallMember is an item for a file that readEarly has read.
-type smallMember struct {
-	*outDir
-	file    smallFile
-	content []byte
-}
-
-func (m *smallMember) send(s *Sender) error {
-	return s.smallContent(m.outDir, m.file, m.content, s.awaitHash(m.file.query))
+	s.o.Member.report(m.name, MemberRefused)
+	return s.skip(m.path, reason)
 }

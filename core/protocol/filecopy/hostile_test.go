@@ -36,6 +36,12 @@ func (f frames) large(id, dir uint32, name string, size int64) frames {
 	return largeFrame{id: id, dir: dir, mode: 0o644, name: name, size: size}.append(f)
 }
 
+func (f frames) revise(id uint32, size int64) frames {
+	return largeFrame{id: id, mode: 0o644, size: size}.appendAs(f, Revise)
+}
+
+func (f frames) turn(name string) frames { return appendRaw(f, Turn, []byte(name)) }
+
 func (f frames) block(id uint32, index int64, content string) frames {
 	return appendBlock(f, id, index, sha256.Sum256([]byte(content)), []byte(content))
 }
@@ -105,6 +111,9 @@ func TestHostileSenderCannotLeaveDestination(t *testing.T) {
 		"kept unseen":    append(frames(nil).large(1, 0, "", 1), appendRange(nil, Keep, 1, 0, 1)...),
 		"asked for none": append(frames(nil).large(1, 0, "", 1), appendRange(nil, Ask, 1, 0, 0)...),
 		"long hole":      append(frames(nil).large(1, 0, "", 1), appendRange(nil, Hole, 1, 0, 1<<62)...),
+		"revised unseen": frames(nil).revise(1, 1),
+		"revised late":   frames(appendRange(frames(nil).large(1, 0, "", 2*BlockSize), Hole, 1, 0, 2)).revise(1, 1),
+		"beyond revised": frames(nil).large(1, 0, "", 2*BlockSize).revise(1, 1).block(1, 1, "x"),
 		"many open":      manyOpen(),
 		"endless":        frames(nil).large(1, 0, "", 1<<62),
 		"unknown":        appendRaw(nil, '?', nil),

@@ -63,7 +63,8 @@ func (f *inFile) openExisting() error {
 	file, size, err := openInPlace(f.dir.fd, f.to)
 	f.file = file
 	f.inPlace = true
-	f.there = blocks(min(size, f.size))
+	f.existing = blocks(size)
+	f.there = min(f.existing, f.count)
 	return err
 }
 

@@ -16,10 +16,14 @@ import (
 
 // This file handles files whose size, as stat reports it, does not describe their content.
 //
+// A large file is announced long before its turn. At its turn, the sender opens it again, and sends a Revise frame if it has
+// changed. That frame needs no answer, and keeps the partial file. Without it, a database that was rewritten in the meantime
+// would pass for a log, and be cut to its old length.
+//
 // The kernel generates the files in /proc and /sys while they are read. Their size is 0 or one page, and they use no
 // blocks. The sender reads such a file to its end before it announces the size.
 //
-// A log grows while it is read. The sender sends as many bytes as there were at the start, and then reads them a second
+// A log grows while it is read. The sender sends as many bytes as there were at its turn, and then reads them a second
 // time. All first reads precede all second reads, so equal results show that the file began with exactly these bytes at
 // one moment. A file that is rewritten while it grows fails this comparison.
 
@@ -64,6 +68,63 @@ func readGenerated(file *os.File, at string) ([]byte, error) {
 	return nil, wire.Refuse(wire.CodeTooLarge, "%s does not report a size, and its content is too long (limit %d bytes)", at, maxGenerated)
 }
 
+// revise brings an announced file up to date at its turn. It reports whether the file has changed.
+func (s *Sender) revise(o *outFile) (changed bool, err error) {
+	if !s.o.Revise {
+		return false, nil
+	}
+
+	if o.reopen != nil {
+		if file, err := o.reopen(); err == nil { // if the name is gone, the open file is the source's last state
+			o.file.Close()
+			o.file = file
+		}
+	}
+
+	st, err := statFile(o.file)
+	if err != nil || versionOf(st) == versionOf(o.st) {
+		return false, err
+	}
+
+	announced := o.size
+	if err := o.describe(st); err != nil {
+		return true, err
+	}
+	if o.size != announced {
+		o.anyLaneBelow = min(announced, o.size) / BlockSize
+	}
+	o.there = min(o.there, blocks(o.size))
+
+	return true, s.main.put(func(b []byte) []byte { return o.appendAs(b, Revise) })
+}
+
+// revise handles a Revise frame. Blocks that fit both sizes may already have arrived on other lanes.
+func (r *Receiver) revise(p []byte) error {
+	now, err := parseLarge(p)
+	if err != nil {
+		return err
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	f, err := r.file(now.id)
+	if err != nil {
+		return err
+	}
+	if blocks(now.size) < f.next {
+		return malformed("file %d is shorter than the blocks that have arrived", now.id)
+	}
+
+	f.mode = now.mode
+	f.mtime = now.mtime
+	f.size = now.size
+	f.sparse = now.sparse
+	f.count = blocks(now.size)
+	f.there = min(max(f.there, f.existing), f.count)
+	return nil
+}
+
 // blockDigest combines the checksums of a file's blocks, in any order. It is safe for concurrent use.
 type blockDigest struct {
 	seed  maphash.Seed
@@ -77,14 +138,13 @@ func (d *blockDigest) add(index int64, sum [hashLen]byte) {
 // verify returns an error unless the blocks that were sent are the start of the file as it was at one moment.
 func (s *Sender) verify(o *outFile) error {
 	now, err := statFile(o.file)
-	if err != nil || o.generated != nil || versionOf(now) == o.was {
+	if err != nil || o.generated != nil || versionOf(now) == versionOf(o.st) {
 		return err
 	}
 
-	changed := wire.Refuse(wire.CodeChanged, "%s changed while it was read", o.path)
-	onlyRenamed := now.Size == o.was.size && mtimeOf(now) == o.was.mtime // as by logrotate
-	if now.Size <= o.was.size && !onlyRenamed {
-		return changed
+	onlyRenamed := now.Size == o.st.Size && mtimeOf(now) == mtimeOf(o.st) // as by logrotate
+	if now.Size <= o.st.Size && !onlyRenamed {
+		return errChanged
 	}
 
 	second := blockDigest{seed: o.sent.seed}
@@ -100,7 +160,7 @@ func (s *Sender) verify(o *outFile) error {
 		return nil
 	})
 	if err == nil && second.total.Load() != o.sent.total.Load() {
-		return changed
+		return errChanged
 	}
 
 	return err

@@ -58,16 +58,20 @@ func openRegularAt(dir *os.File, name string) (*os.File, *unix.Stat_t, error) {
 	return file, st, nil
 }
 
-// readSmallAt reads a whole regular file. `was` is the file's earlier stat result. The buffer must be at least
-// one byte larger than the file, so that growth is noticed. System calls are most of the cost of copying many
-// small files, so this function makes as few as possible. Using os.File would add three system calls.
+// readSmallAt opens a file for readSmall. System calls are most of the cost of copying many small files, so these
+// functions make as few as possible. Using os.File would add three system calls.
 func readSmallAt(dir *os.File, name string, was *unix.Stat_t, buf []byte) (content []byte, st *unix.Stat_t, err error) {
 	fd, err := openFD(dir, name, unix.O_RDONLY|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, nil, err
 	}
 	defer unix.Close(fd)
+	return readSmall(fd, was, buf)
+}
 
+// readSmall reads a whole regular file. `was` is the file's earlier stat result. The buffer must be one byte larger than
+// MaxSmall, so that growth is noticed. The error is errNotSmall if the file has outgrown it.
+func readSmall(fd int, was *unix.Stat_t, buf []byte) (content []byte, st *unix.Stat_t, err error) {
 	for attempt := range 2 { // retry once, in case the file has changed since the sender found it
 		n, err := readAll(fd, buf, was.Size)
 		var now unix.Stat_t
@@ -81,12 +85,16 @@ func readSmallAt(dir *os.File, name string, was *unix.Stat_t, buf []byte) (conte
 			return nil, nil, err
 		}
 
+		if now.Size > MaxSmall {
+			return nil, nil, errNotSmall
+		}
+
 		// Compare the metadata before and after the read to detect a concurrent write.
 		if versionOf(&now) == versionOf(was) && int64(n) == now.Size {
 			return buf[:n], &now, nil
 		}
 
-		grew := now.Ino == was.Ino && now.Size > was.Size && was.Size <= min(int64(n), MaxSmall)
+		grew := now.Ino == was.Ino && now.Size > was.Size && was.Size <= int64(n)
 		if attempt > 0 && grew && stillBeginsWith(fd, buf[:was.Size]) {
 			return buf[:was.Size], was, nil
 		}
@@ -124,6 +132,8 @@ func writeAll(fd int, content []byte) error {
 }
 
 var errChanged = errors.New("changed while it was read")
+
+var errNotSmall = errors.New("is too large for one frame")
 
 var errNotRegular = errors.New("is no longer a regular file")
 

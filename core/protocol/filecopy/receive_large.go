@@ -28,23 +28,24 @@ const (
 // inFile is a large file that is being received.
 type inFile struct {
 	largeFrame
-	dir     *inDir
-	to      string // the final name
-	tmp     string // the temporary name
-	inPlace bool   // the file is the existing one, and there is no temporary file
-	file    *os.File
-	lock    *os.File        // a second descriptor of a partial file, which keeps it locked until it is renamed or removed
-	count   int64           // number of blocks
-	there   int64           // number of blocks already on disk from an earlier attempt
-	hashed  int64           // hashes were sent for all existing blocks below this index
-	next    int64           // all blocks below this index are finished
-	ahead   map[int64]int64 // finished ranges beyond `next`: first block → count
-	written int64           // bytes that this attempt has written
-	kept    int64           // bytes that an earlier attempt had written
-	busy    int             // number of blocks that are being written now
-	ended   bool            // the sender has sent End or Drop
-	bad     error           // why the file cannot be written
-	dropped bool            // the sender has sent Drop, or the file failed
+	dir      *inDir
+	to       string // the final name
+	tmp      string // the temporary name
+	inPlace  bool   // the file is the existing one, and there is no temporary file
+	file     *os.File
+	lock     *os.File        // a second descriptor of a partial file, which keeps it locked until it is renamed or removed
+	count    int64           // number of blocks
+	there    int64           // number of blocks already on disk from an earlier attempt
+	existing int64           // number of blocks of a file that is written in place, including those beyond its new size
+	hashed   int64           // hashes were sent for all existing blocks below this index
+	next     int64           // all blocks below this index are finished
+	ahead    map[int64]int64 // finished ranges beyond `next`: first block → count
+	written  int64           // bytes that this attempt has written
+	kept     int64           // bytes that an earlier attempt had written
+	busy     int             // number of blocks that are being written now
+	ended    bool            // the sender has sent End or Drop
+	bad      error           // why the file cannot be written
+	dropped  bool            // the sender has sent Drop, or the file failed
 }
 
 // large handles a Large frame.
@@ -178,6 +179,7 @@ type blockJob struct {
 	f     *inFile
 	index int64
 	sum   [hashLen]byte
+	holes bool   // all-zero pages need not be written
 	data  []byte // the content of the block; a subslice of `frame`
 	frame []byte // the payload of the Block frame
 }
@@ -205,7 +207,7 @@ func (r *Receiver) expect(p []byte) (j blockJob, err error) {
 
 	f.busy++
 	r.writing++
-	return blockJob{f: f, index: index, sum: sum, data: data, frame: p}, nil
+	return blockJob{f: f, index: index, sum: sum, holes: f.sparse && index >= f.there, data: data, frame: p}, nil
 }
 
 // block handles a Block frame from an additional connection. It writes the block at once.
@@ -272,7 +274,7 @@ func (r *Receiver) write(j blockJob) error {
 	if r.o.Sum.of(j.data) != j.sum {
 		err = wire.Refuse(wire.CodeDamaged, "%s: the content was damaged during the transfer", pathOf(f.dir, f.to))
 	} else {
-		err = f.write(j.index, j.data)
+		err = f.write(j.index, j.data, j.holes)
 	}
 
 	r.mu.Lock()
@@ -304,9 +306,8 @@ func (r *Receiver) write(j blockJob) error {
 
 // write writes one block. If the source file is sparse, all-zero pages are skipped to keep the copy sparse. A
 // block that may hold data from an earlier attempt is always written in full.
-func (f *inFile) write(index int64, data []byte) error {
+func (f *inFile) write(index int64, data []byte, holes bool) error {
 	at := index * BlockSize
-	holes := f.sparse && index >= f.there
 	for len(data) > 0 {
 		n := min(writeAtOnce, len(data))
 		if holes {

@@ -37,6 +37,9 @@ func (r *Result) failure() error {
 
 // refusal converts a file error to a wire.Refusal whose message names the path `at`.
 func refusal(err error, at string) *wire.Refusal {
+	if errors.Is(err, errChanged) {
+		return wire.Refuse(wire.CodeChanged, "%s %s", at, errChanged)
+	}
 	if errors.Is(err, errNotRegular) {
 		return wire.Refuse(wire.CodeNotAFile, "%s: %s", at, errNotRegular)
 	}

@@ -42,7 +42,8 @@ func parseQuery(f *fields) (queryFrame, error) {
 // outQuery is a query that was sent.
 type outQuery struct {
 	queryFrame
-	hash chan []byte
+	answered chan struct{} // closed once `hash` is set
+	hash     []byte
 }
 
 // query asks for the hash of a file. It returns nil unless the copy skips existing files. `samples` can be nil. Only the
@@ -52,7 +53,7 @@ func (s *Sender) query(f queryFrame, samples []byte) *outQuery {
 		return nil
 	}
 
-	q := &outQuery{f, make(chan []byte, 1)}
+	q := &outQuery{queryFrame: f, answered: make(chan struct{})}
 	select {
 	case s.queries <- q:
 	case <-s.ctx.Done():
@@ -69,13 +70,22 @@ func (s *Sender) query(f queryFrame, samples []byte) *outQuery {
 	return q
 }
 
+// samples returns the samples for a query, or nil.
+func (s *Sender) samples(file *os.File, st *unix.Stat_t) []byte {
+	if !s.o.Skip || !s.o.Samples {
+		return nil
+	}
+	return hashSamples(file, st.Size)
+}
+
 // takeHash handles a Hash frame.
 func (s *Sender) takeHash(p []byte) error {
 	if len(s.queries) == 0 || (len(p) != 0 && len(p) != hashLen) {
 		return malformed("the receiver sent a hash that is invalid, or was not requested")
 	}
 	q := <-s.queries
-	q.hash <- bytes.Clone(p)
+	q.hash = bytes.Clone(p)
+	close(q.answered)
 	return nil
 }
 
@@ -85,15 +95,19 @@ func (s *Sender) awaitHash(q *outQuery) []byte {
 		return nil
 	}
 
-	if len(q.hash) == 0 {
-		s.awaiting.Store(true)
-		defer s.awaiting.Store(false)
-		s.main.flush()
+	select {
+	case <-q.answered:
+		return q.hash
+	default:
 	}
 
+	s.awaiting.Store(true)
+	defer s.awaiting.Store(false)
+	s.main.flush()
+
 	select {
-	case hash := <-q.hash:
-		return hash
+	case <-q.answered:
+		return q.hash
 	case <-s.ctx.Done():
 		return nil
 	}
@@ -121,7 +135,7 @@ func (s *Sender) receiverHas(o *outFile) bool {
 	}
 
 	now, err := statFile(o.file)
-	return err == nil && versionOf(now) == o.was
+	return err == nil && versionOf(now) == versionOf(o.st)
 }
 
 // hashFile returns nil if it cannot read `size` bytes.

@@ -38,6 +38,9 @@ type SendOptions struct {
 	Skip bool
 	// Samples lets the receiver recognize most changed files without reading them. It requires ReceiveOptions.SkipAnyTime.
 	Samples bool
+	// Revise means that the receiver accepts Revise frames. Otherwise, each large member costs a round trip, and a large file in a
+	// tree can be cut to the size that it had before its turn.
+	Revise bool
 	// Lookahead is the lower of both sides' results of [Lookahead], or 0 if one is unknown. It matters only with Skip or a group.
 	Lookahead int
 	// Codec enables compression. It must be set on both sides or on neither.
@@ -72,9 +75,11 @@ type Sender struct {
 	queries  chan *outQuery // the unanswered queries, in order
 	awaiting atomic.Bool    // Run is waiting for the answer to a query
 	lastDir  uint32         // the highest directory number so far
-	lastFile uint32
-	wanted   bool   // WantsLanes was called
-	current  string // the member that Run is sending, or ""
+	current  string         // the member that Run is sending, or ""
+
+	numbering chan struct{} // a lock for the next two fields, which keeps the announcements in the order of their numbers
+	lastFile  uint32
+	wanted    bool // WantsLanes was called
 
 	mu     sync.Mutex
 	lanes  []*lane             // the first one is the main lane
@@ -96,6 +101,7 @@ func NewSender(ctx context.Context, conn net.Conn, src *Source, o SendOptions) *
 	if o.Skip {
 		s.queries = make(chan *outQuery, maxQueries)
 	}
+	s.numbering = make(chan struct{}, 1)
 	s.queue = make(chan item, lookahead)
 	s.large = make(chan struct{}, min(lookahead/4, maxAnnounced))
 
@@ -491,6 +497,10 @@ func (s *Sender) regular(d *outDir, name string, st *unix.Stat_t) error {
 		if o.file, st, err = openRegularAt(d.fd, name); err != nil {
 			return s.skip(o.path, err)
 		}
+		o.reopen = func() (*os.File, error) {
+			file, _, err := openRegularAt(d.fd, name)
+			return file, err
+		}
 		d.use()
 	}
 
@@ -499,8 +509,6 @@ func (s *Sender) regular(d *outDir, name string, st *unix.Stat_t) error {
 
 // announce announces and queues an open file.
 func (s *Sender) announce(o *outFile, st *unix.Stat_t) error {
-	o.verdict = make(chan byte, 1)
-	o.haveAll = make(chan struct{}, 1)
 	if err := o.describe(st); err != nil {
 		o.release()
 		return s.put(inTurn(func() error { return s.skip(o.path, err) }))
@@ -513,27 +521,10 @@ func (s *Sender) announce(o *outFile, st *unix.Stat_t) error {
 		return context.Cause(s.ctx)
 	}
 
-	s.lastFile++
-	o.id = s.lastFile
-
-	s.mu.Lock()
-	s.open[o.id] = o
-	s.mu.Unlock()
-
-	var samples []byte
-	if s.o.Skip && s.o.Samples && o.generated == nil {
-		samples = hashSamples(o.file, o.size)
-	}
-
-	o.query = s.query(queryFrame{dir: o.largeFrame.dir, mtime: o.mtime, size: o.size, name: o.name}, samples)
-	if err := s.main.put(o.largeFrame.append); err != nil {
+	o.query = s.query(queryFrame{dir: o.largeFrame.dir, mtime: o.mtime, size: o.size, name: o.name}, s.samples(o.file, o.st))
+	if err := s.register(o); err != nil {
 		o.release()
 		return err
-	}
-
-	if !s.wanted && o.size >= lanesFrom && s.o.WantsLanes != nil {
-		s.wanted = true
-		s.o.WantsLanes()
 	}
 
 	return s.put(o)

@@ -6,12 +6,11 @@ import (
 	"crypto/sha256"
 	"hash/maphash"
 	"io"
+	"math"
 	"os"
 	"sync"
 
 	"golang.org/x/sys/unix"
-
-	"fleet.example/fleet/core/protocol/wire"
 )
 
 // outFile is a large file that was announced to the receiver.
@@ -21,7 +20,11 @@ type outFile struct {
 	path string
 	name string
 	file *os.File
-	was  version // the file's version before it was read
+	st   *unix.Stat_t // from before the file was read
+	// reopen opens the file that now has the source's name. It is nil if the file was opened at its turn.
+	reopen func() (*os.File, error)
+	// anyLaneBelow is the first block that must not overtake a Revise frame, and therefore uses the main lane.
+	anyLaneBelow int64
 
 	generated *bytes.Reader // the content of a generated file; nil for other files
 	sent      blockDigest   // of the blocks that were read
@@ -47,11 +50,23 @@ func (o *outFile) release() {
 
 // send waits for the receiver's answer and sends the content.
 func (o *outFile) send(s *Sender) error {
+	defer func() { <-s.large }()
+	return s.sendAnnounced(o)
+}
+
+// sendUnannounced announces and sends a described file whose turn has come, which costs a round trip.
+func (s *Sender) sendUnannounced(o *outFile) error {
+	if err := s.register(o); err != nil {
+		return err
+	}
+	return s.sendAnnounced(o)
+}
+
+func (s *Sender) sendAnnounced(o *outFile) error {
 	defer func() {
 		s.mu.Lock()
 		delete(s.open, o.id)
 		s.mu.Unlock()
-		<-s.large
 	}()
 
 	var verdict byte
@@ -66,11 +81,23 @@ func (o *outFile) send(s *Sender) error {
 		s.awaitHash(o.query) // keeps the unanswered queries within maxQueries
 		return nil
 	}
-	if s.receiverHas(o) {
+
+	// The file's turn begins after these waits, which can be long.
+	isSame := s.receiverHas(o)
+	if !isSame && o.there > 0 {
+		if err := s.fetch(s.ctx, o, 0); err != nil {
+			return err
+		}
+	}
+
+	changed, err := s.revise(o)
+	if err == nil && isSame && !changed {
 		return s.main.put(func(b []byte) []byte { return appendRaw(appendID(b, Drop, o.id), Same, o.query.payload([]byte{1})) })
 	}
 
-	err := s.content(o)
+	if err == nil {
+		err = s.content(o)
+	}
 	if err == nil {
 		err = s.verify(o)
 	}
@@ -174,7 +201,12 @@ func (s *Sender) work(o *outFile, j job, buf []byte) error {
 		return s.main.put(func(b []byte) []byte { return appendRange(b, Keep, o.id, j.index, 1) })
 	}
 
-	err = s.least().put(func(b []byte) []byte { return appendBlock(b, o.id, j.index, sum, data) })
+	via := s.main
+	if j.index < o.anyLaneBelow {
+		via = s.least()
+	}
+
+	err = via.put(func(b []byte) []byte { return appendBlock(b, o.id, j.index, sum, data) })
 	if err != nil { // the connection failed, so the copy ends
 		s.end(err)
 	}
@@ -195,20 +227,24 @@ func (o *outFile) read(index int64, buf []byte) ([]byte, error) {
 	case n == len(data):
 		return data, nil
 	case err == io.EOF || err == nil:
-		return nil, wire.Refuse(wire.CodeChanged, "%s changed while it was read", o.path)
+		return nil, errChanged
 	}
 
 	return nil, err
 }
 
-// describe fills in the frame that announces the file.
-func (o *outFile) describe(st *unix.Stat_t) error {
-	o.was = versionOf(st)
-	o.sent.seed = maphash.MakeSeed()
-	o.largeFrame = largeFrame{mode: permOf(st) & 0o777, mtime: mtimeOf(st), size: st.Size, sparse: st.Blocks*512 < st.Size, name: o.name}
-	if o.dir != nil {
-		o.largeFrame.dir = o.dir.id
+// readSmall returns the content of a described file that fits into one frame. See the function of the same name.
+func (o *outFile) readSmall(buf []byte) ([]byte, *unix.Stat_t, error) {
+	if o.generated == nil {
+		return readSmall(int(o.file.Fd()), o.st, buf)
 	}
+	_, err := io.ReadFull(o.generated, buf[:o.size])
+	return buf[:o.size], o.st, err
+}
+
+// describe fills in the frame that announces the file, and reads a generated file.
+func (o *outFile) describe(st *unix.Stat_t) error {
+	o.setStat(st)
 	if !mayBeGenerated(st) {
 		return nil
 	}
@@ -218,9 +254,55 @@ func (o *outFile) describe(st *unix.Stat_t) error {
 		return err
 	}
 
+	now, err := statFile(o.file)
+	if err != nil {
+		return err
+	}
+	if now.Size != st.Size { // an ordinary file, which was being written
+		o.setStat(now)
+		return nil
+	}
+
 	o.generated = bytes.NewReader(content)
 	o.size = int64(len(content))
 	o.sparse = false
+	return nil
+}
+
+func (o *outFile) setStat(st *unix.Stat_t) {
+	o.st = st
+	o.generated = nil
+	o.largeFrame = largeFrame{id: o.id, mode: permOf(st) & 0o777, mtime: mtimeOf(st), size: st.Size, sparse: st.Blocks*512 < st.Size, name: o.name}
+	if o.dir != nil {
+		o.largeFrame.dir = o.dir.id
+	}
+}
+
+// register gives a described file its number, and announces it. The walk and Run both call it.
+func (s *Sender) register(o *outFile) error {
+	o.verdict = make(chan byte, 1)
+	o.haveAll = make(chan struct{}, 1)
+	o.sent.seed = maphash.MakeSeed()
+	o.anyLaneBelow = math.MaxInt64
+
+	s.numbering <- struct{}{}
+	defer func() { <-s.numbering }()
+
+	s.lastFile++
+	o.id = s.lastFile
+
+	s.mu.Lock()
+	s.open[o.id] = o
+	s.mu.Unlock()
+
+	if err := s.main.put(o.largeFrame.append); err != nil {
+		return err
+	}
+
+	if !s.wanted && o.size >= lanesFrom && s.o.WantsLanes != nil {
+		s.wanted = true
+		s.o.WantsLanes()
+	}
 	return nil
 }
 

@@ -6,8 +6,6 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
-
-	"fleet.example/fleet/core/protocol/wire"
 )
 
 // smallFile is a file that fits into one frame.
@@ -54,13 +52,13 @@ func (f *smallFiles) send(s *Sender) error {
 func (s *Sender) small(d *outDir, f smallFile, buf []byte) error {
 	existing := s.awaitHash(f.query)
 	content, st, err := readSmallAt(d.fd, f.name, f.st, buf)
-	switch {
-	case errors.Is(err, unix.ENOENT):
+	if errors.Is(err, errNotSmall) {
+		return s.outgrown(d, f.name)
+	}
+	if errors.Is(err, unix.ENOENT) {
 		return nil
-	case errors.Is(err, errChanged):
-		at := d.path + "/" + f.name
-		return s.skip(at, wire.Refuse(wire.CodeChanged, "%s changed while it was read", at))
-	case err != nil:
+	}
+	if err != nil {
 		return s.skip(d.path+"/"+f.name, err)
 	}
 
@@ -68,9 +66,23 @@ func (s *Sender) small(d *outDir, f smallFile, buf []byte) error {
 	return s.smallContent(d, f, content, existing)
 }
 
+// outgrown sends a file of a tree that has become large since the walk found it.
+func (s *Sender) outgrown(d *outDir, name string) error {
+	o := &outFile{dir: d, name: name, path: d.path + "/" + name}
+	file, st, err := openRegularAt(d.fd, name)
+	if err != nil {
+		return s.skip(o.path, err)
+	}
+	defer file.Close()
+
+	o.file = file
+	o.setStat(st)
+	return s.sendUnannounced(o)
+}
+
 // smallContent sends a small file, unless its hash is that of the receiver's existing file.
 func (s *Sender) smallContent(d *outDir, f smallFile, content, existing []byte) error {
-	if len(existing) > 0 && SHA256.of(content) == [hashLen]byte(existing) {
+	if len(existing) > 0 && f.query.mtime == mtimeOf(f.st) && SHA256.of(content) == [hashLen]byte(existing) {
 		return s.main.gather(func(b []byte) []byte { return appendRaw(b, Same, f.query.payload([]byte{0})) })
 	}
 

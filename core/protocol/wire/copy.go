@@ -16,6 +16,9 @@ const (
 	TreeReceiveInPlace = "receive-in-place"
 	// TreeGrouped copies the sources in TreeRequest.Group. Older agents refuse it.
 	TreeGrouped = "group"
+	// TreeSendInTurn is TreeSend for TreeGroup.Op. Agents up to 1580ed589 refuse it, because they can cut a member to the size
+	// that it had before its turn.
+	TreeSendInTurn = "send-in-turn"
 	// TreeCheckpoint ends the current attempt to receive a group, and asks how far it got. See HeaderTreeCheckpoint.
 	TreeCheckpoint = "checkpoint"
 )
@@ -44,6 +47,7 @@ const (
 	HeaderTreeSkip     = "Fleet-Tree-Skip"     // it accepts TreeRequest.Skip
 	HeaderTreeCompress = "Fleet-Tree-Compress" // it accepts TreeRequest.Compress
 	HeaderTreePace     = "Fleet-Tree-Pace"     // it accepts TreeRequest.Pace
+	HeaderTreeRevise   = "Fleet-Tree-Revise"   // it accepts TreeRequest.Revise
 	HeaderTreeSamples  = "Fleet-Tree-Samples"  // it accepts TreeRequest.SkipAnyTime, and queries with samples
 	HeaderTreeExists   = "Fleet-Tree-Exists"   // the destination exists, so there may be files to skip
 )
@@ -87,6 +91,8 @@ type TreeRequest struct {
 	// it does so from the start.
 	Pace  bool `json:"pace,omitempty"`
 	Yield bool `json:"yield,omitempty"`
+	// Revise lets the sender announce a file again if it changes before its turn, if the agent confirms it with HeaderTreeRevise.
+	Revise bool `json:"revise,omitempty"`
 	// Sum selects the checksum algorithm: TreeSumXXH64, or empty for SHA-256.
 	Sum string `json:"sum,omitempty"`
 	// Group is required by TreeGrouped.
@@ -98,7 +104,7 @@ const MaxTreeMembers = 4096
 
 // TreeGroup lists several sources that one copy puts into an existing directory.
 type TreeGroup struct {
-	Op      string       `json:"op"` // TreeSend, TreeReceive or TreeReceiveInPlace
+	Op      string       `json:"op"` // TreeSend, TreeSendInTurn, TreeReceive or TreeReceiveInPlace
 	Members []TreeMember `json:"members"`
 }
 

@@ -1,0 +1,158 @@
+package filecopy
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// distantConn delays each write, so a receiver's answers take that long, and a sender's frames can be overtaken.
+type distantConn struct {
+	net.Conn
+	delay time.Duration
+}
+
+func (c distantConn) Write(p []byte) (int, error) {
+	time.Sleep(c.delay)
+	return c.Conn.Write(p)
+}
+
+// changedCopy copies a tree that changes after its files were announced, and before their turns. It needs a synctest bubble.
+type changedCopy struct {
+	from, to string
+	change   func()
+	inPlace  bool
+	cut      int64 // see attempt.cut
+	hasLane  bool  // an additional connection overtakes the main one
+}
+
+func (c changedCopy) run(t *testing.T) error {
+	t.Helper()
+	src, err := OpenSource(Local{}, c.from, true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer src.Close()
+
+	dst, err := OpenDestination(Local{}, c.to, ".", "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer dst.Close()
+
+	x, y := net.Pipe()
+	if c.cut > 0 {
+		left := new(atomic.Int64)
+		left.Store(c.cut)
+		x = &cutConn{x, left}
+	}
+	if c.hasLane {
+		x = distantConn{x, time.Second}
+	}
+
+	s := NewSender(t.Context(), x, src, SendOptions{Revise: true, Trouble: func(p Problem) { t.Errorf("got the problem %+v", p) }})
+	r := NewReceiver(t.Context(), distantConn{y, time.Second}, dst, ReceiveOptions{Recursive: true, InPlace: c.inPlace})
+	r.names.ignoresCase = func(*os.File) bool { return true }
+	if c.hasLane {
+		x, y := net.Pipe()
+		if err := errors.Join(s.AddLane(x), r.AddLane(y)); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	time.AfterFunc(time.Second/2, c.change)
+	return runBoth(s, r)
+}
+
+func appendTo(t *testing.T, path, text string) {
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND, 0)
+	if err == nil {
+		_, err = file.WriteString(text)
+	}
+	if err := errors.Join(err, file.Close()); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestFileThatChangesBeforeItsTurnArrivesWhole(t *testing.T) { // R34
+	const announced = 6*BlockSize + 1
+	for _, c := range []struct {
+		name          string
+		size, hole    int64
+		inPlace, lane bool
+	}{
+		{name: "longer, with a lane", size: 12 * BlockSize, lane: true},
+		{name: "shorter, with a lane", size: 4*BlockSize + 1, lane: true},
+		{name: "empty"},
+		{name: "a new hole over old content", size: 1, hole: 10 * BlockSize, inPlace: true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				from, to := t.TempDir(), t.TempDir()
+				write(t, from+"/db", strings.Repeat("a", announced), 0o600)
+				write(t, to+"/db", strings.Repeat("o", 12*BlockSize), 0o600)
+
+				commit := func() {
+					write(t, from+"/db", strings.Repeat("b", int(c.size)), 0o600)
+					if err := os.Truncate(from+"/db", c.size+c.hole); err != nil {
+						t.Error(err)
+					}
+				}
+				if err := (changedCopy{from: from, to: to, change: commit, inPlace: c.inPlace, hasLane: c.lane}).run(t); err != nil {
+					t.Fatal(err)
+				}
+				if d := difference(t, from, to); d != "" {
+					t.Error(d)
+				}
+			})
+		})
+	}
+}
+
+func TestGrowingLogsShareRoundTrips(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const logs = minLookahead / 4
+		from, to := t.TempDir(), t.TempDir()
+		for i := range logs {
+			write(t, fmt.Sprint(from, "/", i), strings.Repeat("x", MaxSmall+1), 0o600)
+		}
+
+		grow := func() {
+			for i := range logs {
+				appendTo(t, fmt.Sprint(from, "/", i), "more")
+			}
+		}
+		began := time.Now()
+		err := changedCopy{from: from, to: to, change: grow}.run(t)
+
+		if trips := time.Since(began) / time.Second; err != nil || trips > 5 {
+			t.Errorf("got %d round trips and the error %v, want at most 5", trips, err)
+		}
+		if d := difference(t, from, to); d != "" {
+			t.Error(d)
+		}
+	})
+}
+
+func TestGrowingLogFinishesOnFlakyLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		from, to := t.TempDir(), t.TempDir()
+		write(t, from+"/log", strings.Repeat("x", 4*worthKeeping), 0o600)
+		flaky := changedCopy{from: from, to: to, cut: 2 * worthKeeping, change: func() { appendTo(t, from+"/log", "more") }}
+
+		for range 4 {
+			if flaky.run(t) == nil {
+				break
+			}
+		}
+		if d := difference(t, from, to); d != "" {
+			t.Error(d)
+		}
+	})
+}
