@@ -145,3 +145,33 @@ func TestWindowIsMissedOnlyIfTheMachineHeldTheOrder(t *testing.T) {
 		}
 	}
 }
+
+func TestRepairPassesLaterVersionOnlyUntilThatIsDue(t *testing.T) { // R51
+	for name, c := range map[string]struct {
+		hour    int
+		repairs bool
+		want    string // "" for no order
+	}{
+		"a repair outside the window":    {hour: 12, repairs: true, want: "v1"},
+		"a repair in the window":         {hour: 3, repairs: true, want: "v2"},
+		"a new version that is outdated": {hour: 12},
+	} {
+		now := time.Date(2027, 1, 1, c.hour, 0, 0, 0, time.UTC)
+		var queue []Entry
+		for i, version := range []string{"v1", "v2"} {
+			terms := Terms{HadRelease: true, Rank: RankManager, Release: &wire.ReleaseMark{Name: "app", Version: version, Number: int64(i + 1)}}
+			queue = append(queue, Entry{Number: uint64(i + 1), ID: version, ExpiresAt: now.Add(time.Hour), Terms: terms})
+		}
+
+		queue[0].Terms.Repeats = c.repairs
+		queue[1].Terms.Window = Window{Daily: "02:00-04:00", Known: true}
+		Arrange(queue, now)
+		got := ""
+		if i := Next(queue, Claim{Idle: true}, now); i >= 0 {
+			got = queue[i].ID
+		}
+		if got != c.want {
+			t.Errorf("%s: the machine gets the order %q, want %q", name, got, c.want)
+		}
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -219,6 +220,17 @@ func TestCommandThatMayHaveStartedIsRejoined(t *testing.T) {
 	}
 }
 
+func TestCommandIsRejoinedOnItsMachineWhateverNameMeansNow(t *testing.T) { // R56
+	c := served(t, func(h *host) {
+		h.expect(Go, 0)
+		h.say(Begin)
+		h.send(Machine, "m_old")
+	})
+	if want := id + "@0:0:0:0/m_old"; c.done || !slices.Contains(c.goOn, want) {
+		t.Errorf("got %+v, want to rejoin %s", c, want)
+	}
+}
+
 func TestCommandIsRejoinedAtLastWrittenByte(t *testing.T) {
 	for name, c := range map[string]struct {
 		serve func(*host)
@@ -271,6 +283,12 @@ func TestReadingCommandRunsAgainOnlyWithoutOutput(t *testing.T) {
 // fleet reads standard input only when the mux asks for it. If the mux ends, fleet tells fleet-host how many
 // bytes it has already read.
 func TestInputIsReadOnlyOnRequest(t *testing.T) {
+	runtimeDir := t.TempDir()
+	t.Setenv("XDG_RUNTIME_DIR", runtimeDir)
+	if err := errors.Join(os.Chmod(runtimeDir, 0o700), os.Mkdir(runtimeDir+"/fleet", 0o700)); err != nil {
+		t.Fatal(err)
+	}
+
 	in, err := os.CreateTemp(t.TempDir(), "")
 	if err != nil {
 		t.Fatal(err)
