@@ -4,9 +4,12 @@ package e2e
 
 import (
 	"fmt"
+	"net"
+	"os"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
 )
@@ -28,6 +31,25 @@ func (w *world) rollsPricesBack(kiosk *lab.Host, account string) {
 	if got := w.sh(kiosk, account, "cat ~/has"); !strings.Contains(got, "v1 pepper") {
 		w.t.Errorf("the kiosk has %q, want v1 with its secret", got)
 	}
+}
+
+// interruptsCopy presses Ctrl-C while fleet depot use waits for the built-in depot, which must be stopped.
+func (w *world) interruptsCopy(use []string) {
+	frozen, err := net.Listen("tcp", w.lab.PlaneAddr()+":8444")
+	w.check(err)
+	defer frozen.Close()
+	w.check(frozen.(*net.TCPListener).SetDeadline(time.Now().Add(pollLimit)))
+
+	var says lockedBuffer
+	cmd := w.cmd(w.t.Context(), "fleet", use...)
+	cmd.Stderr = &says
+	w.check(cmd.Start())
+
+	conn, err := frozen.Accept()
+	w.check(err)
+	defer conn.Close()
+	w.check(cmd.Process.Signal(os.Interrupt))
+	w.interrupted("depot use", cmd, says.String, "the depot was not changed")
 }
 
 func TestReleaseMovesToBucketAndRollsBack(t *testing.T) { // R53
@@ -56,6 +78,7 @@ func TestReleaseMovesToBucketAndRollsBack(t *testing.T) { // R53
 
 	// A depot that is down does not prevent a move, and the hint works as printed.
 	stop()
+	w.interruptsCopy(useBucket("second"))
 	moved := w.run("fleet", useBucket("second")...)
 	hint := regexp.MustCompile(`depot copy-from .*`).FindString(moved.err)
 	if moved.exit != 0 || hint == "" || !strings.Contains(moved.err, "may be missing: prices") {

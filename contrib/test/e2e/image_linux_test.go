@@ -394,8 +394,15 @@ func TestImageWithOpenRC(t *testing.T) { // R7, R29
 	w.check(h.Put("root", w.dir+"/fleet-join.sh", "/opt/fleet-join.sh", 0o600))
 
 	// The chroot has no /proc and no /run, like that of a tool that builds images.
-	w.sh(h, "root",
-		`unshare -m sh -ec 'mount --bind / /mnt; mount --rbind /dev /mnt/dev; chroot /mnt sh /opt/fleet-join.sh --at-boot --serial-command "echo SN-1"'`)
+	const inChroot = `unshare -m sh -ec 'mount --bind / /mnt; mount --rbind /dev /mnt/dev; chroot /mnt "$@"' sh `
+	for prefix, warns := range map[string]bool{inChroot: true, "": false} {
+		out := w.sh(h, "root", prefix+"sh /opt/fleet-join.sh --stop-here 2>&1; true") // agentd refuses the flag
+		if !strings.Contains(out, "stop-here") || strings.Contains(out, "this is a chroot") != warns {
+			t.Errorf("without --at-boot: got %q, want the warning: %t", out, warns)
+		}
+	}
+
+	w.sh(h, "root", inChroot+`sh /opt/fleet-join.sh --at-boot --serial-command "echo SN-1"`)
 	w.check(h.PowerCut(t.Context()))
 	w.check(h.Start(t.Context()))
 	w.approves(w.awaitWaiting("SN-1")[0])

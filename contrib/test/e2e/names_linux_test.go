@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -63,13 +64,21 @@ func TestNameMeansItsNewMachine(t *testing.T) { // R56
 			t.Parallel()
 			w := newNamesWorld(t, route == "ssh")
 			w.wantAccount("at first", "first")
-			for _, row := range nameMoves {
-				row.move(w)
-				w.wantAccount("after "+row.name, row.to)
+			for i, row := range nameMoves {
+				move := func() {
+					row.move(w)
+					w.wantAccount("after "+row.name, row.to)
+				}
+				if i == 0 && w.overSSH {
+					w.reconnectsAfter(move)
+				} else {
+					move()
+				}
 			}
 
 			if w.overSSH {
-				w.execsReadOnly()
+				w.execsWithState("rack=2", readOnlyState)
+				w.execsWithState("rack=3", fullState)
 				w.relinks()
 			}
 
@@ -176,19 +185,47 @@ func (w *namesWorld) movesToNewHost() {
 	}
 }
 
-// execsReadOnly runs a command that cannot store the change that its user's mux has downloaded.
-func (w *namesWorld) execsReadOnly() {
+// reconnectsAfter breaks the connections of running commands once their workstations know that db has moved.
+func (w *namesWorld) reconnectsAfter(move func()) {
+	var commands []*exec.Cmd
+	for _, u := range w.users[2:4] {
+		out := new(lockedBuffer)
+		cmd := u.cmd(w.t.Context(), "fleet", "exec", "-n", "db", "--", "sh", "-c", "echo started; until [ -e moved ]; do sleep 0.5; done; whoami")
+		cmd.Stdout = out
+		w.check(cmd.Start())
+		w.screen(out, "started")
+		commands = append(commands, cmd)
+	}
+
+	move()
+	w.sh(w.host, "root", "kill $(pgrep -u first -x 'sshd(-session)?'); touch ~first/moved")
+	for _, cmd := range commands {
+		err := cmd.Wait()
+		if out := fmt.Sprint(cmd.Stdout); err != nil || out != "started\nfirst\n" {
+			w.t.Errorf("after a reconnect: got %q (%v), want the rest from the old machine", out, err)
+		}
+	}
+}
+
+// These scripts change the state directory, $dir, in a mount namespace.
+const (
+	readOnlyState = `mount --bind -o ro "$dir" "$dir"`
+	fullState     = `cd "$dir"; mount -t tmpfs -o size=64m,mode=700 full "$dir"; cp -a . "$dir"; cd; cat /dev/zero >"$dir/filler" || true`
+)
+
+// execsWithState runs a command that cannot store the change that its user's mux has downloaded.
+func (w *namesWorld) execsWithState(label, prepare string) {
 	mo := w.users[3]
 	mo.must("fleet", "exec", "-n", "db", "--", "true") // the mux refreshes only while it has a connection
-	w.must("fleet", "label", "db", "rack=2")
+	w.must("fleet", "label", "db", label)
 	mo.awaitRefresh(time.Now())
 
 	cmd := mo.cmd(w.t.Context(), "fleet", "cp", "/etc/hostname", "db:")
-	const readOnly = `mount --bind -o ro "$HOME/.local" "$HOME/.local" && exec "$@"`
-	sandboxed := exec.CommandContext(w.t.Context(), "unshare", append([]string{"-m", "sh", "-c", readOnly, "sh", cmd.Path}, cmd.Args[1:]...)...)
+	script := `dir=$HOME/.local; ` + prepare + `; exec "$@"`
+	sandboxed := exec.CommandContext(w.t.Context(), "unshare", append([]string{"-m", "sh", "-ec", script, "sh", cmd.Path}, cmd.Args[1:]...)...)
 	sandboxed.Env = cmd.Env
 	if out, err := sandboxed.CombinedOutput(); err != nil {
-		w.t.Errorf("with read-only state: got %v: %s", err, out)
+		w.t.Errorf("after %s: got %v: %s", prepare, err, out)
 	}
 }
 
@@ -235,7 +272,7 @@ func (w *namesWorld) askAll(check func(nameUser, result)) {
 
 		args := []string{"--strict", "exec", "-n", "--or-depot", "db", "--", "whoami"}
 		r := u.run("fleet", args...)
-		if len(u.teamState("name-check-*.failed")) > 0 { // on a busy computer, the depot can take over a second
+		if len(u.teamState("name-check-*.failed")) > 0 { // on a busy computer, the depot can take over three seconds
 			u.ageNames()
 			r = u.run("fleet", args...)
 		}
