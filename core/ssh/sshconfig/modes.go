@@ -21,7 +21,8 @@ type modeWatch struct {
 // modesKey is the context key of the *atomic.Pointer[modeWatch] that untilNotNeeded consults.
 type modesKey struct{}
 
-// watchModes saves the terminal's modes.
+// watchModes saves the terminal's modes. It returns nil if echo is off, because the modes are then those of another
+// prompt or of a pager, and must not outlast it.
 func watchModes(ctx context.Context, terminal io.Writer) *modeWatch {
 	tty, ok := terminal.(*os.File)
 	if !ok {
@@ -29,7 +30,7 @@ func watchModes(ctx context.Context, terminal io.Writer) *modeWatch {
 	}
 	fd := int(tty.Fd())
 	saved, err := unix.IoctlGetTermios(fd, getModes)
-	if err != nil {
+	if err != nil || saved.Lflag&unix.ECHO == 0 {
 		return nil
 	}
 
@@ -51,7 +52,7 @@ func (w *modeWatch) look() {
 	}
 
 	w.changed.Store(true)
-	if w.saved.Lflag&^now.Lflag&unix.ECHO != 0 {
+	if now.Lflag&unix.ECHO == 0 {
 		w.turnedEchoOff.Store(true)
 	}
 }
