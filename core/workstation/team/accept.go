@@ -78,10 +78,12 @@ func Accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string) (*te
 	return accept(ctx, dirs, id, dir, pin, nil)
 }
 
-// isRead reports whether the stored view describes the directory as it is now, and satisfies the pin.
-func isRead(dirs localstate.Dirs, dir, pin string) bool {
+// isRead reports whether the stored state describes the directory as it is now, and satisfies the pin. A crash can leave
+// the view newer than "stored".
+func isRead(dirs localstate.Dirs, dir, pin string, stored *teamdir.Accepted) bool {
 	v, _ := dirs.TeamAt(dir) // reading the directory replaces a damaged view
-	return v != nil && v.Stamp == teamdir.Stamp(dir) && (!teamlist.Digest(pin).Valid() || pin == v.Anchor)
+	isCurrent := v != nil && v.Stamp == stored.View.Stamp && v.Stamp == teamdir.Stamp(dir)
+	return isCurrent && (!teamlist.Digest(pin).Valid() || pin == v.Anchor)
 }
 
 // accept implements Accept. If the caller only wants to bring a view up to date, it passes that view as "outdated", and
@@ -94,7 +96,7 @@ func accept(ctx context.Context, dirs localstate.Dirs, id, dir, pin string, outd
 
 	var accepted teamdir.Accepted
 	follow := func(chained bool) error {
-		if outdated != nil && isRead(dirs, dir, pin) { // by another command, while this one waited for the lock
+		if outdated != nil && isRead(dirs, dir, pin, &accepted) { // by another command, while this one waited for the lock
 			return nil
 		}
 
