@@ -41,7 +41,7 @@ type Share struct {
 	DiskLimitBytes int64 `json:"disk_limit_bytes,omitempty"`
 }
 
-// Effective returns the share with the limit that the depot enforces.
+// Effective returns the share with the limit that applies to files. Output may exceed it.
 func (s Share) Effective() Space {
 	if s.DiskLimitBytes > 0 {
 		s.LimitBytes = s.DiskLimitBytes

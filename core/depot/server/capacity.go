@@ -82,32 +82,34 @@ func (s *store) filesLimits(disk diskspace.Disk) limits {
 	}
 }
 
-// sparingInodes refuses everything while few inodes are left. Bytes do not stand for inodes: a one-line result takes three.
-func (l limits) sparingInodes(disk diskspace.Disk) limits {
+// sparingInodes returns a quota of zero while few inodes are left. Bytes do not stand for inodes: a one-line result takes three.
+func (q quota) sparingInodes(disk diskspace.Disk) quota {
 	if disk.HasFewerInodes(min(disk.TotalInodes/20, maxSpareInodes)) {
-		l.depot = quota{0, errNoInodes}
+		return quota{0, errNoInodes}
 	}
-	return l
+	return q
 }
 
 func (s *store) limitsInSlot(object string) limits {
 	disk := s.disk()
+	l := s.filesLimits(disk)
 	if strings.HasPrefix(object, depot.Output) {
-		return s.outputLimits(disk).sparingInodes(disk)
+		l = s.outputLimits(disk)
 	}
-	return s.filesLimits(disk).sparingInodes(disk)
+	l.depot = l.depot.sparingInodes(disk)
+	return l
 }
 
-// limitsOnShelf lets a small batch record use the headroom, because the commands that free space write one too.
+// limitsOnShelf lets a small batch record use the headroom, because the commands that free space write one too. A
+// limited key gets none of the spare inodes, or it could prevent its own removal.
 func (s *store) limitsOnShelf(name string, size int64) limits {
-	disk := s.disk()
-	if strings.HasPrefix(name, depot.ShelfRecords) && size <= maxFromReserve {
-		return limits{
-			depot: quota{forFiles(s.limit), errMaxGiB},
-			share: smaller(quota{forFiles(s.limit) / shareDivisor, errShareOfMax}, halfOf(disk)),
-		}
+	if !strings.HasPrefix(name, depot.ShelfRecords) || size > maxFromReserve {
+		return s.limitsInSlot(depot.Files)
 	}
-	return s.filesLimits(disk).sparingInodes(disk)
+
+	disk := s.disk()
+	share := smaller(quota{forFiles(s.limit) / shareDivisor, errShareOfMax}, halfOf(disk))
+	return limits{depot: quota{forFiles(s.limit), errMaxGiB}, share: share.sparingInodes(disk)}
 }
 
 func (s *store) usage() depot.Usage {

@@ -84,8 +84,8 @@ func TestDepotWarnsBeforeItSparesInodes(t *testing.T) { // R53
 					t.Errorf("got %+v, want a refusal: %t", l, c.refuses)
 				}
 			}
-			if refuses(s.limitsOnShelf("batches/1", 1)) {
-				t.Error("a small record was refused")
+			if record := s.limitsOnShelf("batches/1", 1); refuses(record) || (record.share.bytes == 0) != c.refuses {
+				t.Errorf("got %+v for a small record, want only a limited key's to be refused", record)
 			}
 		})
 	}

@@ -172,14 +172,16 @@ func (s *Server) answerFor(err error) error {
 		return refusal{http.StatusRequestEntityTooLarge, err.Error()}
 	}
 
-	if wire.DiskFull(err) {
-		err = errNoBytes
-		if s.store.disk().HasFewerInodes(1) {
-			err = errNoInodes
-		}
-	}
-	if refused, ok := errors.AsType[refusal](err); ok && refused.status == http.StatusInsufficientStorage {
+	refused, _ := errors.AsType[refusal](err)
+	if wire.DiskFull(err) || refused.status == http.StatusInsufficientStorage {
 		s.log.Warn("cannot store an object", "error", err)
+	}
+
+	switch {
+	case wire.DiskFull(err) && s.store.disk().HasFewerInodes(1):
+		return errNoInodes
+	case wire.DiskFull(err):
+		return errNoBytes
 	}
 	return err
 }
