@@ -26,7 +26,7 @@ jobs:
           check-latest: true
           cache: false # a signed build trusts no cache
       - run: make test
-      - run: make release
+      - run: make release VERSION="$GITHUB_REF_NAME" # git describe may choose a candidate's tag on the same commit
         env:
           FLEET_RELEASE_KEY: ${{ secrets.FLEET_RELEASE_KEY }}
           DOWNLOAD_URL: ${{ github.server_url }}/${{ github.repository }}/releases/download/${{ github.ref_name }}
