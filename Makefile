@@ -41,7 +41,7 @@ SIGNER    = -ldflags '$(LDFLAGS) -X "main.artifactSigner=$(shell cut -d" " -f1,2
 # agentd speaks only HTTP/1.1, so it leaves out the code for HTTP/2.
 NO_HTTP2 := nethttpomithttp2
 
-.PHONY: help build planed-pkcs11 artifacts demo recording test test-all test-releases test-portable test-32bit cover lint docs vulncheck bench load fuzz packages release install uninstall clean
+.PHONY: help build planed-pkcs11 artifacts demo-packages demo recording test test-all test-releases test-portable test-32bit cover lint docs vulncheck bench load fuzz packages release install uninstall clean
 
 help: ## list the targets
 	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
@@ -115,9 +115,10 @@ install: $(if $(SUDO_USER),,artifacts) ## install fleet and planed below PREFIX 
 uninstall: ## remove what make install has put below PREFIX
 	contrib/pack/uninstall.sh "$(DESTDIR)$(PREFIX)"
 
-demo: ## show the main job: as root on Linux on two hosts of its own, otherwise on this account
+demo-packages:
 	@contrib/setup.sh demo
-	@$(MAKE) --no-print-directory artifact-$(NATIVE)
+
+demo: demo-packages artifact-$(NATIVE) ## show the main job: as root on Linux on two hosts of its own, otherwise on this account
 	$(BUILD) -o .cache/demo/ ./contrib/demo/terminal ./contrib/test/lab/cmd/loopback $(if $(filter linux-%,$(NATIVE)),./contrib/test/lab/cmd/lab)
 	contrib/demo/demo.sh $(DEMO_PIPE)
 
@@ -135,12 +136,12 @@ $(TESTING): export RAPID_SEED ?= 1
 $(TESTING): export TMPDIR := $(if $(filter darwin-%,$(NATIVE)),/private/tmp,$(if $(filter tmpfs,$(shell stat -f -c %T "$${TMPDIR:-/tmp}")),/var/tmp,$(or $(TMPDIR),/tmp)))
 # gotestsum lists the failed and the skipped tests at the end, and records each test's time in .cache.
 # Many tests mostly wait, so more run at once than there are cores.
-GOTEST      = $(GO) tool -modfile=.ci/tools.mod gotestsum --format-hide-empty-pkg --jsonfile-timing-events .cache/$@.json -- -p 4 -parallel 5
+GOTEST      = $(GO) tool -modfile=.ci/tools.mod gotestsum --format-hide-empty-pkg --jsonfile-timing-events .cache/$@$(1).json -- -p 4 -parallel 5
 INTEGRATION = -tags $(TAGS),integration -count=1 -timeout $(or $(TIMEOUT),80m)
 
 test: artifact-$(NATIVE) ## run the fast suite and a smoke test of the real programs; RACE=1 adds the race detector
 	$(if $(RACE),CGO_ENABLED=1) $(GOTEST) $(if $(RACE),-race) $(or $(PACKAGES),./...)
-	$(GOTEST) $(INTEGRATION) -run '^TestSmoke' ./core/cli/clitest ./contrib/demo
+	$(call GOTEST,-smoke) $(INTEGRATION) -run '^TestSmoke' ./core/cli/clitest ./contrib/demo
 	@$(if $(filter linux-%,$(NATIVE)),,contrib/test/linuxonly.sh)
 
 ifeq ($(RACE),programs)
