@@ -102,13 +102,6 @@ func (w imageWorld) flash(name, serial string) *lab.Host {
 	return h
 }
 
-func (w imageWorld) check(err error) {
-	w.t.Helper()
-	if err != nil {
-		w.t.Fatal(err)
-	}
-}
-
 func (w imageWorld) boot(h *lab.Host) *lab.Host {
 	w.t.Helper()
 	w.check(h.Reboot(w.t.Context()))

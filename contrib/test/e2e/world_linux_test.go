@@ -216,6 +216,13 @@ func (w *world) endPlane(sig syscall.Signal) {
 	w.plane = nil
 }
 
+func (w *world) check(err error) {
+	w.t.Helper()
+	if err != nil {
+		w.t.Fatal(err)
+	}
+}
+
 func (w *world) poll(what string, f func() error) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.t.Context()), pollLimit)
