@@ -26,12 +26,12 @@ type Host interface {
 	// not exist, Statfs describes the file system of its nearest existing parent.
 	Statfs(ctx context.Context, path string) (FSStat, error)
 
-	// Run runs a program and waits for it. It uses no shell, and the environment is
-	// that of a fresh login. A nonzero exit code is a result and not an error. An
-	// error means that the program did not run, or that its exit code is unknown.
+	// Run runs a program without a shell, and waits for it. A nonzero exit code is a result and not an error. An
+	// error means that the program did not run, or that its exit code is unknown. In PhaseUnconfirmed and
+	// PhaseExamine, Run accepts only the commands in Description.Commands, never as root and never with input.
 	//
-	// In PhaseUnconfirmed and PhaseExamine, Run accepts only the commands in
-	// Description.Commands, never as root and never with input.
+	// Name your own programs by absolute path, because the environment varies. Over SSH, it is that of an SSH command.
+	// On the machine itself, it has only HOME, USER, LOGNAME, LC_ALL=C and the PATH of the agent's service.
 	Run(ctx context.Context, c Command) (Result, error)
 
 	// ReadFile reads at most `limit` bytes from the start of a file. A limit of 0 means DefaultRead, and limits
@@ -145,7 +145,7 @@ type FSStat struct {
 // Command is a program for Host.Run.
 type Command struct {
 	Argv   []string // the program and its arguments; a program without an absolute path must be in PATH
-	AsRoot bool     // run as root, with sudo if necessary; Host.Run returns ErrDenied if sudo needs a password
+	AsRoot bool     // run as root, or fail with ErrDenied; uses passwordless sudo over SSH, but an installed probe never gets sudo
 	Stdin  []byte   // standard input, at most MaxStdin bytes; never a secret
 	Limit  int      // size limit for each output stream, in bytes; see ClampRead
 }

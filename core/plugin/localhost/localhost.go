@@ -196,7 +196,7 @@ func (h *Host) lookPath(name string) (string, error) {
 	return "", fmt.Errorf("no program %s: %w", name, fs.ErrNotExist)
 }
 
-// environ returns an environment like that of a fresh login shell, with LC_ALL=C.
+// environ returns a minimal environment, with this process's PATH and LC_ALL=C.
 func (h *Host) environ() []string {
 	env := []string{"HOME=" + h.F.Home, "USER=" + h.F.User, "LOGNAME=" + h.F.User, "LC_ALL=C"}
 	p := h.Path
