@@ -126,7 +126,7 @@ fleet delete spare`)
 	if err := c.site.Put("erin", c.office.Root()+"/home/dana/adm/kiosk.admission", "admission", 0o600); err != nil {
 		t.Fatal(err)
 	}
-	c.sh(c.site, "root", "loginctl enable-linger erin")
+	c.sh(c.site, "root", "loginctl enable-linger erin; mkdir /etc/acme")
 	c.atKiosk("dana", "sh /opt/fleet-join.sh --admission admission --service-manager acme")
 	c.bothHave("", "1.0.0")
 	c.colleagueWithoutPluginsChangesNothing()

@@ -1,6 +1,6 @@
-// Command fleet-probe-acme is a template for a vendor's plugin. This probe reports a
-// blocker while Acme's licence file is missing or empty. Copy and rename the directory, and
-// change what the probe checks.
+// Command fleet-probe-acme is a template for a vendor's plugin. On machines that have /etc/acme, this
+// probe reports a blocker while Acme's licence file is missing or empty. Copy and rename the directory,
+// and change what the probe checks.
 //
 //	go build -o fleet-probe-acme .
 //	./fleet-probe-acme describe
@@ -20,7 +20,10 @@ import (
 	"fleet.example/fleet/plugins/sdk"
 )
 
-const licence = "/etc/acme/licence"
+const (
+	product = "/etc/acme" // exists only on machines that run Acme's product
+	licence = product + "/licence"
+)
 
 func main() {
 	sdk.ServeProbe(sdk.Description{
@@ -40,6 +43,11 @@ func (probe) Codes() []string { return []string{"acme.licence_missing"} }
 // Probe returns all current findings. A code that is missing in the result counts as
 // resolved, so Probe must return an error if it cannot check.
 func (probe) Probe(ctx context.Context, h sdk.Host) ([]sdk.Finding, error) {
+	// Every machine gets every probe, so stay silent on those that have nothing to do with Acme.
+	if ours, err := sdk.Exists(ctx, h, product); !ours {
+		return nil, err
+	}
+
 	info, err := h.Stat(ctx, licence)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
