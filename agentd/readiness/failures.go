@@ -22,6 +22,7 @@ type failures struct {
 	errors  map[string]string // by the name of the probe
 	unknown bool              // one of them has no earlier result
 	runs    int               // how many runs in a row have had a failure
+	asked   bool              // a user requested the last run
 }
 
 // note records the failures of a run, and logs those that are new.
@@ -44,12 +45,12 @@ func (f *failures) note(log hclog.Logger, errors map[string]string, unknown bool
 }
 
 // blockers returns the blocker probe_failed, or nothing. The machine must not look ready while a probe has never
-// returned a result (R15). Otherwise the blocker only warns, and not before the second failure, because a probe can
-// miss its deadline on a busy machine.
+// returned a result (R15). Otherwise the blocker only warns. A probe can miss its deadline on a busy machine, so a
+// first failure shows only if a user requested the run.
 func (f *failures) blockers() []wire.Blocker {
 	severity := wire.SeverityBlock
 	if !f.unknown {
-		if f.runs < 2 {
+		if f.runs == 0 || f.runs == 1 && !f.asked {
 			return nil
 		}
 		severity = wire.SeverityWarn

@@ -67,6 +67,7 @@ type Keeper struct {
 	soon      chan struct{}
 	looking   sync.Mutex
 	numbersAt time.Time                 // when byProbe was last replaced; used only by Run's goroutine
+	asked     bool                      // a caller of Now waits for this run; likewise
 	logged    string                    // the last output that logOutput logged, without its numbers; likewise
 	stored    map[string][]wire.Blocker // the content of storedFile; likewise
 
@@ -95,6 +96,7 @@ func (k *Keeper) schedule(ctx context.Context, probe func(context.Context)) {
 	retries := backoff.Pauses{First: firstRetry, Limit: Every}
 	var done chan struct{}
 	for {
+		k.asked = done != nil
 		probe(ctx)
 		if ctx.Err() != nil {
 			return
@@ -216,6 +218,7 @@ func (k *Keeper) probe(ctx context.Context) {
 	}
 
 	k.failures.note(k.Log, failed, unknown)
+	k.failures.asked = k.asked
 	k.probed = true
 	holding := vendorBlocks(k.byProbe)
 	k.mu.Unlock()

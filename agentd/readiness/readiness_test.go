@@ -1,10 +1,12 @@
 package readiness
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/hashicorp/go-hclog"
@@ -131,6 +133,25 @@ func TestFailedProbeKeepsItsLastResult(t *testing.T) { // R30
 	k.probe(t.Context())
 	if got := codes(k); len(got) != 0 || *changed != 3 {
 		t.Fatalf("%v, %d changes", got, *changed)
+	}
+}
+
+func TestRequestedRunShowsFirstFailure(t *testing.T) { // R15
+	k, _, write := keeper(t, clean)
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { k.Run(ctx) })
+	defer running.Wait()
+	defer cancel()
+
+	if err := k.Now(ctx); err != nil || len(codes(k)) != 0 {
+		t.Fatalf("a working probe: got %v, %v", codes(k), err)
+	}
+
+	write(`echo '{"schema":"fleet.findings/v1","probes":[{"name":"host","ok":false,"error":"too slow"}]}'`)
+	err := k.Now(ctx)
+	if got, _ := k.Blockers(); err != nil || len(got) != 1 || got[0].Blocks() || got[0].Detail != "the probe host failed: too slow" {
+		t.Errorf("got %+v, %v; want a warning that names the probe", got, err)
 	}
 }
 
