@@ -111,6 +111,7 @@ func run(o options, version string, builtIn BuiltIn, stdout, stderr io.Writer) e
 	c.Version = version
 	c.KeepDir = filepath.Join(o.data, plugin.KeptDirName)
 	c.Log = hclog.New(&hclog.LoggerOptions{Name: "agentd-probes", Level: hclog.Info, Output: stderr, DisableTime: true})
+	c.Stderr = plugin.StderrLog{Data: o.data}
 
 	doc, err := Findings(ctx, c, builtIn, &localhost.Host{F: facts}, o.each)
 	if err != nil {

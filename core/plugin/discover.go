@@ -3,6 +3,7 @@ package plugin
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -40,7 +41,9 @@ type Catalog struct {
 	KeepDir string
 	Version string // version of the program that hosts the plugins
 	Log     hclog.Logger
-	Limits  Limits
+	// Stderr receives the lines that plugins write to os.Stderr, which never go to Log. It can be nil.
+	Stderr io.Writer
+	Limits Limits
 
 	public bool // true if InstallDir and PersonLock are shared by all users
 

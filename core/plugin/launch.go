@@ -122,6 +122,7 @@ func (c *Catalog) launch(ctx context.Context, f Found, register func(*grpc.Serve
 		AllowedProtocols: []plugin.Protocol{plugin.ProtocolGRPC},
 		StartTimeout:     max(time.Until(deadline), time.Millisecond),
 		Stderr:           p.tail,
+		SyncStderr:       &stderrLines{log: c.Stderr, name: filepath.Base(f.Path)},
 		Logger:           withoutCleanExits{pluginLog(c.log(), f)},
 		UnixSocketConfig: &plugin.UnixSocketConfig{TempDir: dir.path},
 		GRPCDialOptions: []grpc.DialOption{

@@ -115,6 +115,8 @@ func (p probe) Probe(ctx context.Context, h sdk.Host) ([]sdk.Finding, error) {
 	case "call-kill":
 		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 		forever()
+	case "call-chatty":
+		fmt.Fprint(os.Stderr, "\x1b[2Jpassword\n", strings.Repeat("chatter\n", 10_000))
 	case "call-unlisted":
 		return []sdk.Finding{{Code: "bad.other", Detail: "x", Remedy: "y"}}, nil
 	case "call-escape":

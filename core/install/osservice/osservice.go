@@ -191,6 +191,7 @@ func catalog(program, data, version string, level hclog.Level, log io.Writer) *p
 	c := plugin.ForMachine(program, RunBase(data))
 	c.Version = version
 	c.Log = hclog.New(&hclog.LoggerOptions{Name: "service", Level: level, Output: log})
+	c.Stderr = plugin.StderrLog{Data: data}
 	return c
 }
 

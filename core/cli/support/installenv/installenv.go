@@ -94,6 +94,9 @@ func New(b Build, c *factory.Call) (*Env, error) {
 
 	e.Catalog = plugin.ForPerson(plugin.Environment{Getenv: c.Getenv, Executable: self, StateDir: e.stateDir, RunBase: run})
 	e.Catalog.Version, e.Catalog.Log = b.Version, log
+	if cmdflags.GlobalsOf(c.Call).Verbose {
+		e.Catalog.Stderr = c.Stderr.Lines()
+	}
 	e.plugins = &plugin.Pool{Catalog: e.Catalog}
 	return e, nil
 }

@@ -1,0 +1,80 @@
+package plugin
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"fleet.example/fleet/core/system/agentpath"
+	"fleet.example/fleet/core/text/printable"
+)
+
+const (
+	// maxStderr limits how much of one plugin process's os.Stderr is logged, in bytes.
+	maxStderr = 16 << 10
+	// stderrFile is the name of a StderrLog's file.
+	stderrFile = "plugins.log"
+	// maxStderrFile is the size in bytes at which that file starts over.
+	maxStderrFile = 1 << 20
+)
+
+// stderrLines logs what one plugin process writes to os.Stderr, with the plugin's name on each line. It is not safe for
+// concurrent use. Writes never fail, so that a broken log cannot disturb the plugin.
+type stderrLines struct {
+	log  io.Writer // nil discards the output
+	name string
+	seen int // bytes
+}
+
+func (s *stderrLines) Write(b []byte) (int, error) {
+	if s.log == nil || s.seen > maxStderr {
+		return len(b), nil
+	}
+
+	for line := range strings.Lines(string(b[:min(len(b), maxStderr-s.seen)])) {
+		fmt.Fprintf(s.log, "%s: %s\n", s.name, printable.Line(strings.TrimSuffix(line, "\n")))
+	}
+	if s.seen += len(b); s.seen > maxStderr {
+		fmt.Fprintf(s.log, "%s: further output is discarded (limit %d bytes)\n", s.name, maxStderr)
+	}
+
+	return len(b), nil
+}
+
+// StderrLog is the Catalog.Stderr of a machine. It appends lines to log/plugins.log in the data directory. That file is
+// separate from the agent's log, which the plane can request, because a plugin's libraries may print secrets.
+type StderrLog struct{ Data string }
+
+// Write appends one line, with the time.
+func (l StderrLog) Write(line []byte) (int, error) {
+	dir, err := os.OpenRoot(filepath.Join(l.Data, agentpath.LogDir))
+	if err != nil {
+		return 0, err
+	}
+	defer dir.Close()
+
+	// Root can run plugins for another account's installation, and must not write where that account can plant links.
+	if info, err := dir.Stat("."); err != nil || int(info.Sys().(*syscall.Stat_t).Uid) != os.Geteuid() {
+		return 0, os.ErrPermission
+	}
+
+	flags := os.O_WRONLY | os.O_CREATE | os.O_APPEND
+	if info, err := dir.Stat(stderrFile); err == nil && info.Size() >= maxStderrFile {
+		flags |= os.O_TRUNC
+	}
+
+	f, err := dir.OpenFile(stderrFile, flags, 0o600)
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close()
+
+	if _, err := fmt.Fprintf(f, "%s %s", time.Now().UTC().Format(time.RFC3339), line); err != nil {
+		return 0, err
+	}
+	return len(line), nil
+}
