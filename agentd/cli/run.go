@@ -32,6 +32,9 @@ import (
 // spareThreads lets a newly started agent check in and stop a job that has taken all of the account's tasks.
 const spareThreads = 8
 
+// exitSignalled is the exit code that shells report after SIGTERM. The guard does not count it as a crash.
+const exitSignalled = 128 + int(syscall.SIGTERM)
+
 type runOptions struct {
 	listen string
 }
@@ -115,6 +118,9 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 	switch {
 	case err == nil:
 		crashguard.NoteExit(d.Data)
+		if rec != nil && rec.Manager == "launchd" && !stopfile.Stop(d).Present() {
+			return &command.Exit{Status: exitSignalled} // launchd restarts the agent only after a nonzero exit (R29)
+		}
 	case errors.Is(err, agent.ErrHandoff):
 		crashguard.ForgetCrashes(d.Data)
 		// The restarted agentd must start with the same umask.

@@ -5,6 +5,7 @@ package e2e
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -202,6 +203,30 @@ func TestStoppedAgentThatStaysUpSendsNoChecks(t *testing.T) { // R29
 	p.Await(t, "a check after start", func(s seen) bool { return isCheck(s) && isFromLaterRun(last)(s) })
 	if s := m.status(); s.State != "running" || s.Latched {
 		t.Fatalf(`status: got %+v, want State = "running" and Latched = false`, s)
+	}
+}
+
+func TestSignalMakesLaunchdRestartAgent(t *testing.T) { // R29
+	t.Parallel()
+	m, _, _ := installed(t)
+	b, _ := json.Marshal(wire.ServiceRecord{Schema: wire.SchemaService, Manager: "launchd"})
+	if err := errors.Join(os.WriteFile(m.data+"/service.json", b, 0o600), os.Symlink("run", m.data+"/guard.started")); err != nil {
+		t.Fatal(err)
+	}
+
+	m.start()
+	m.status()
+	if exit := m.terminate(); exit != 143 {
+		t.Errorf("after a signal: got exit code %d, want 143", exit)
+	}
+	if _, err := os.Lstat(m.data + "/guard.started"); err == nil {
+		t.Error("the guard would count the exit as a crash")
+	}
+
+	m.start()
+	m.must("", "stop")
+	if exit := m.waitExit(); exit != 0 {
+		t.Errorf("after agentd stop: got exit code %d, want 0", exit)
 	}
 }
 

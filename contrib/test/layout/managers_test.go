@@ -20,6 +20,7 @@ var mayNameManager = map[string]string{
 	"agentd/agent/groups.go":              "systemd delegates a cgroup, and renews the groups of a system service",
 	"agentd/cli/enroll.go":                "only systemd's user manager keeps /run/user",
 	"agentd/cli/otherhost.go":             "systemd would restart the agent of another host",
+	"agentd/cli/run.go":                   "launchd would not restart an agent that exits with code 0",
 	"agentd/proberunner/proberunner.go":   "old service records lack their needs",
 	"agentd/hostshutdown/boot.go":         "asks whether the machine boots, and whether it has made a soft reboot",
 	"agentd/hostshutdown/reboot.go":       "reboots in spite of an inhibitor",
