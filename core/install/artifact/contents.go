@@ -174,7 +174,8 @@ func (c Contents) CheckKept(next Contents, manager string, allowed Losses) error
 		switch {
 		case to.Name == "" && p.Name == "service-"+manager:
 			return fault.New(fault.Refused, CodePluginKept, "this would remove plugin %s, which manages the agent's service, from the machine", p).
-				WithHint("install the plugin on your workstation, including a build for the machine (fleet help plugin install); to change the service manager, uninstall the machine")
+				WithHint("install the plugin on your workstation, including a build for the machine (fleet help plugin install); " +
+					"to change the service manager, run fleet install with --service-manager")
 		case to.Name == "" && !slices.Contains(allowed.Remove, p.Name):
 			return fault.New(fault.Refused, CodePluginKept, "this would remove plugin %s from the machine", p).
 				WithHint("install the plugin on your workstation, including a build for the machine (fleet help plugin install), or update with --remove-plugin %s", p.Name)

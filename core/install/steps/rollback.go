@@ -3,10 +3,13 @@ package steps
 import (
 	"cmp"
 	"context"
+	"path"
+	"strings"
 
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/system/hostshell"
 )
 
@@ -47,6 +50,10 @@ func ReturnToPrevious(ctx context.Context, change VersionChange) (id string, err
 		return "", err
 	}
 
+	// A rollback is often an emergency, so a version that cannot be read only goes without the warning.
+	left, leftErr := inst.ReadStored(ctx, path.Join(inst.Dirs.Data, agentpath.VersionsDir, inst.Found.Current))
+	restored, restoredErr := inst.ReadStored(ctx, path.Join(inst.Dirs.Data, agentpath.VersionsDir, previous.SHA256))
+
 	change.Progress.Doc.Artifact = &previous
 	change.From = inst.Found.Current
 	change.To = previous.SHA256
@@ -59,12 +66,45 @@ func ReturnToPrevious(ctx context.Context, change VersionChange) (id string, err
 		return change.To, err
 	}
 
+	if leftErr == nil && restoredErr == nil {
+		inst.warnOfPluginChanges(left.Contents, restored.Contents)
+	}
+
 	// The user wants to leave the current version, so a failure here does not return to it.
 	if _, err := change.applyService(ctx, change.To, change.From); err != nil {
 		inst.env.warn("%v", err)
 	}
 
 	return change.To, nil
+}
+
+// warnOfPluginChanges names the plugins that a rollback has changed, and the way back.
+func (inst *Installation) warnOfPluginChanges(left, restored artifact.Contents) {
+	var changes []string
+	for _, p := range left.Plugins {
+		switch now := restored.Plugin(p.Name); {
+		case now.Name == "" && p.Name == "service-"+inst.ManagerName():
+			changes = append(changes, "removed "+p.String()+", which manages the agent's service")
+		case now.Name == "":
+			changes = append(changes, "removed "+p.String())
+		case now.SHA256 != p.SHA256:
+			changes = append(changes, "replaced "+p.String()+" with "+now.String())
+		}
+	}
+	for _, p := range restored.Plugins {
+		if !left.Has(p.Name) {
+			changes = append(changes, "added "+p.String())
+		}
+	}
+	if len(changes) == 0 {
+		return
+	}
+
+	undo := "agentd rollback"
+	if wire.IsMachineID(inst.Machine) {
+		undo = "fleet rollback " + inst.Machine
+	}
+	inst.env.warn("the rollback changed plugins: %s; to undo it, run: %s", strings.Join(changes, "; "), undo)
 }
 
 // previousScript prints the content hash of the previous version in the data directory $1.
