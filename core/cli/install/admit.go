@@ -251,6 +251,7 @@ func (opts *admitOptions) run(ctx context.Context, e *installenv.Env, c *factory
 
 	doc := admissionsDoc{Schema: schemaAdmissions}
 	doc.Admissions, err = opts.admitAll(ctx, plane, newcomers)
+	warnOfLostPlugins(e, newcomers[:len(doc.Admissions)])
 	var machines []lookup.Machine
 	for _, did := range doc.Admissions {
 		machines = append(machines, lookup.Machine{ID: did.Machine, Name: did.Name})

@@ -130,6 +130,7 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 		if n, err = newcomerFor(ctx, plane, n.name, labels, true); err != nil {
 			return err
 		}
+		n.noteOldPlugins(c.Notef)
 	}
 
 	if !c.WantsJSON() {

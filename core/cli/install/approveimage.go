@@ -210,7 +210,7 @@ func (a *approval) choose(ctx context.Context, one imageCopy, name string, liste
 
 	if b := one.begun; b != nil {
 		if repeats(b, name, labels, a.replace) { // skip the name check, because the interrupted run may have admitted it
-			a.choices = append(a.choices, choice{one, newcomer{b.Name, b.Labels, b.Replaces, b.Moved}})
+			a.choices = append(a.choices, choice{one, newcomer{name: b.Name, labels: b.Labels, old: b.Replaces, moved: b.Moved}})
 			return nil
 		}
 		if err := a.checkNotAdmitted(ctx, b); err != nil {
@@ -220,6 +220,7 @@ func (a *approval) choose(ctx context.Context, one imageCopy, name string, liste
 
 	n, err := newcomerFor(ctx, a.plane, name, labels, a.replace)
 	if err == nil {
+		n.noteOldPlugins(a.plane.Call.Notef)
 		a.choices = append(a.choices, choice{one, n})
 	}
 

@@ -36,6 +36,8 @@ type newcomer struct {
 	labels map[string]string
 	old    string   // the ID of the machine that it replaces, or ""
 	moved  []string // the keys of the labels that the old machine loses
+
+	oldAgent wire.MachineAgent // as the old machine last reported it
 }
 
 func (n newcomer) describe() string {
@@ -89,7 +91,7 @@ func newcomerFor(ctx context.Context, plane keyring.Admitter, name string, label
 
 	moved := slices.DeleteFunc(slices.Sorted(maps.Keys(inherited)), isSetting)
 	maps.Copy(inherited, labels)
-	return newcomer{name, inherited, taken[0].ID, moved}, checkNaming(name, inherited)
+	return newcomer{name, inherited, taken[0].ID, moved, taken[0].Agent}, checkNaming(name, inherited)
 }
 
 // checkFreeInTeam checks a name that no machine has at the plane. If the team has it, a restore may have lost that machine.

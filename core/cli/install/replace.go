@@ -14,6 +14,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/install/artifact"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/phrase"
@@ -67,6 +68,7 @@ func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options,
 		if !replace && o.Replace && o.Host != "" {
 			notef("%s", old.Advice())
 			r.explainMove(m, old.Machine, o, notef)
+			lostPlugins(old.Agent, artifact.ContentsOf(m.Agent)).warn(notef, m.ID)
 			continue
 		}
 
@@ -92,6 +94,7 @@ func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options,
 		r.beforeDelete(ctx)
 		r.catchUp.NoteReinstall(m.ID, old.Machine)
 		if o.Host != "" {
+			lostPlugins(old.Agent, artifact.ContentsOf(m.Agent)).warn(notef, m.Name)
 			if err := r.inherit(ctx, m, old.Machine, o.Labels, notef); err != nil {
 				return fmt.Errorf("%s is admitted, but fleet cannot give it the labels of %s: %w", m.ID, old.ID, err)
 			}

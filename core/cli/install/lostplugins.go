@@ -1,0 +1,81 @@
+package install
+
+import (
+	"maps"
+	"slices"
+
+	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/install/artifact"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
+)
+
+// pluginLoss describes the plugins that a replacement lacks, compared with the old machine. It is the zero value if there
+// are none. The old machine's list comes from the plane, so it can cause a warning but no refusal.
+type pluginLoss struct {
+	plugins string
+	manager string // the old machine's service manager, if its plugin is among them
+}
+
+func lostPlugins(old wire.MachineAgent, next artifact.Contents) (loss pluginLoss) {
+	missing := slices.DeleteFunc(artifact.ContentsOf(old).Plugins, func(p wire.MachinePlugin) bool { return next.Has(p.Name) })
+	loss.plugins = wire.PluginList(missing)
+	if (artifact.Contents{Plugins: missing}).Has("service-" + old.ServiceManager) {
+		loss.manager = old.ServiceManager
+	}
+	return loss
+}
+
+// warn prints the loss and its fix, for the new machines with these names.
+func (l pluginLoss) warn(notef func(string, ...any), names ...string) {
+	if l.plugins == "" {
+		return
+	}
+
+	machine := "MACHINE"
+	if len(names) == 1 {
+		machine = command.Quote(names[0])
+	}
+
+	notef("warning: the replacement for %s lacks plugins that the old machine had: %s", fanout.Counted(names), l.plugins)
+	notef("add them to this workstation with fleet plugin install, and once the machine has joined, run: fleet update %s --or-order", machine)
+	if l.manager != "" {
+		notef("the old agent ran under %[1]s, so the new one may not start after a reboot; install it with --service-manager %[1]s", l.manager)
+	}
+}
+
+// warnOfLostPlugins compares the machines that admit replaces with the plugins of this workstation, which go into its
+// join scripts and bundles.
+func warnOfLostPlugins(e *installenv.Env, newcomers []newcomer) {
+	names := map[pluginLoss][]string{}
+	for _, n := range newcomers {
+		if len(n.oldAgent.Plugins) > 0 {
+			loss := lostPlugins(n.oldAgent, contentsFor(e, n.oldAgent))
+			names[loss] = append(names[loss], n.name)
+		}
+	}
+
+	byName := func(a, b pluginLoss) int { return slices.Compare(names[a], names[b]) }
+	for _, loss := range slices.SortedFunc(maps.Keys(names), byName) {
+		loss.warn(e.Call.Notef, names[loss]...)
+	}
+}
+
+// contentsFor returns what this workstation would install on the agent's platform. That is nothing if it cannot install there.
+func contentsFor(e *installenv.Env, agent wire.MachineAgent) artifact.Contents {
+	artifacts, err := e.Artifacts()
+	if err != nil || !slices.Contains(artifact.Processors(agent.OS), agent.Arch) {
+		return artifact.Contents{}
+	}
+	recipe, _ := artifacts.WithAll(agent.OS, agent.Arch)
+	return recipe.Contents
+}
+
+// noteOldPlugins is for approve, which cannot know the plugins of a machine that has not checked in.
+func (n newcomer) noteOldPlugins(notef func(string, ...any)) {
+	if plugins := artifact.ContentsOf(n.oldAgent).Plugins; len(plugins) > 0 {
+		notef("the old %s had the plugins %s; once the new one has joined, check that it has them too: fleet show %s",
+			n.name, wire.PluginList(plugins), command.Quote(n.name))
+	}
+}
