@@ -147,6 +147,10 @@ func (s *Source) signer(inAgents []candidate) (ssh.Signer, error) {
 			WithHint("preserve the key file's line breaks, or encode the file with base64")
 	}
 
+	if foreign := fleetssh.ForeignKeyIn(text); foreign != nil { // planes and machines could not verify its signatures
+		return nil, fmt.Errorf("cannot sign with %s: the key type %.64q is not supported; use an Ed25519, ECDSA or RSA key", s.path, foreign.Type())
+	}
+
 	load := "load this key into ssh-agent first: " + fleetssh.AddCommand(runtime.GOOS, s.path)
 	switch public := publicKeyIn(text); {
 	case errors.As(err, new(*ssh.PassphraseMissingError)):

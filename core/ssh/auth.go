@@ -314,6 +314,7 @@ func (a *auth) file(path string, agentKeys []ssh.Signer) ssh.Signer {
 	}
 
 	s, err := ParsePrivateKey(b)
+	foreign := ForeignKeyIn(b)
 	var needs *ssh.PassphraseMissingError
 	switch {
 	case err == nil:
@@ -332,6 +333,12 @@ func (a *auth) file(path string, agentKeys []ssh.Signer) ssh.Signer {
 		a.encrypted = append(a.encrypted, hint)
 	case isSecurityKeyFile(b):
 		a.skip("%s is a security key: load it into ssh-agent first (%s)", path, AddCommand(runtime.GOOS, path))
+	case foreign != nil:
+		if s := pick(agentKeys, foreign); s != nil {
+			return s
+		}
+		a.skip("%s has the key type %.64q, which fleet can use only through ssh-agent: load it first (%s)",
+			path, foreign.Type(), AddCommand(runtime.GOOS, strings.TrimSuffix(path, ".pub")))
 	default:
 		a.skip("cannot use the key %s: %v", path, err)
 	}

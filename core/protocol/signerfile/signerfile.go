@@ -60,6 +60,9 @@ func parse(text []byte, strict bool) (keys []wire.Signer, warnings []string, err
 
 		key, comment, options, _, err := ssh.ParseAuthorizedKey(line)
 		if err != nil {
+			if name := unknownKeyType(line); name != "" {
+				return nil, nil, fmt.Errorf("line %d: the key type %.64q is not supported; use an Ed25519, ECDSA or RSA key", n+1, name)
+			}
 			return nil, nil, fmt.Errorf("line %d is not a public key", n+1)
 		}
 		if strict && CountKeys(comment) > 0 {
@@ -189,4 +192,19 @@ func Names(keys []wire.Signer) string {
 		}
 	}
 	return strings.Join(names, ", ")
+}
+
+// unknownKeyType returns the type of the key in a line if fleet does not implement it, or else "".
+func unknownKeyType(line []byte) string {
+	words := strings.Fields(string(line))
+	for i := 1; i < len(words); i++ {
+		blob, _ := base64.StdEncoding.DecodeString(words[i])
+		if !bytes.HasPrefix(blob, ssh.Marshal(struct{ Type string }{words[i-1]})) {
+			continue
+		}
+		if _, err := ssh.ParsePublicKey(blob); err != nil && strings.Contains(err.Error(), "unknown key algorithm") {
+			return words[i-1]
+		}
+	}
+	return ""
 }

@@ -108,3 +108,16 @@ func TestLikelyMistakeRefusesListButStoredListOpens(t *testing.T) { // R37
 		}
 	}
 }
+
+func TestUnsupportedKeyTypeIsNamed(t *testing.T) {
+	const foreign = "ssh-mldsa44 AAAAC3NzaC1tbGRzYTQ0AAAAAA== kim"
+	for line, want := range map[string]string{
+		foreign:                  `key type "ssh-mldsa44"`,
+		"orders-only " + foreign: `key type "ssh-mldsa44"`,
+		key[:len(key)-8]:         "is not a public key",
+	} {
+		if _, _, err := Read([]byte(line)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %s", line, err, want)
+		}
+	}
+}
