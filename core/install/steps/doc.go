@@ -8,5 +8,21 @@
 //   - An operation is what the user asked for. It calls the methods of the installation in order, and records its
 //     steps in a Progress.
 //
+// # Service files
+//
+// A power failure during a change of the service files could leave a service that does not start. Until the change is
+// complete, the old plugin therefore registers a second service, fleet-recovery, which restores the old files after a
+// crash or at the next boot. If the guard rolls the agent back, the previous version restores its own files when it starts.
+//
+// The machine keeps the old files, and reports service_outdated, in these cases:
+//
+//   - An administrator edited a file that the new version changes.
+//   - A system service runs as a non-root account. Root does not trust a plugin that this account can replace.
+//   - The change came by order, and no recovery service can start at boot, as with plain without cron.
+//   - A file's directory is read-only.
+//   - A restart would kill running sessions, because the plugin does not set SparesSessions.
+//
+// It does not warn if only fleet's header comment or the task limit differs.
+//
 // Every machine carries this package, so it must not know SSH, the plane's client, or the state of a workstation.
 package steps
