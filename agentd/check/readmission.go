@@ -50,6 +50,9 @@ func (l *Loop) askForReadmission(ctx context.Context, client Plane) {
 	if !ok || l.SignReadmission == nil || p == nil || len(candidates) == 0 {
 		return
 	}
+	if l.Store.Status().Revoked { // the machine remembers its deletion, even if the plane does not
+		return
+	}
 
 	l.mu.Lock()
 	isDue := !l.deleted && l.readmission.isDue(l.Clock.Elapsed())
@@ -63,7 +66,7 @@ func (l *Loop) askForReadmission(ctx context.Context, client Plane) {
 	req := wire.Readmission{
 		FormerIdentity:   wire.FormerIdentity{Machine: cred.Machine, Generation: cred.Generation, KeyDigest: l.currentKeyDigest()},
 		CredentialDigest: cred.Secret.Digest().Hex(),
-		ExpiresAt:        wire.Time{Time: l.planeNow().Add(wire.ReadmissionLife)},
+		ExpiresAt:        wire.ReadmissionExpiry(l.planeNow()),
 	}
 
 	err := l.SignReadmission(p.URL, &req)

@@ -39,6 +39,15 @@ func TestOnlyUnauthorizedMachineAsksForReadmission(t *testing.T) { // R57
 		})
 	}
 
+	within(t, refuse(plane.Refusal{Code: wire.CodeRevoked, Machine: "self"}), func(_ *Loop, p *fake) {
+		time.Sleep(10 * time.Minute)
+		p.set(refuse(plane.Refusal{Code: wire.CodeUnauthorized}))
+		time.Sleep(50 * time.Hour)
+		if got := p.takeReadmissions(); len(got) > 0 {
+			t.Errorf("got %d requests from a deleted machine, want none", len(got))
+		}
+	})
+
 	within(t, refuse(plane.Refusal{Code: wire.CodeUnauthorized}), func(_ *Loop, p *fake) {
 		if got := p.takeReadmissions(); len(got) > 0 {
 			t.Errorf("got %d requests after one refusal, want none", len(got))

@@ -40,7 +40,7 @@ var operations = map[string]operation{
 	"POST " + wire.PathEnrollPoll:        op("pollEnrollment", "Ask whether a person has decided", nil, wire.EnrollPollAnswer{}),
 	"POST " + wire.PathEnrollImage:       op("enrollImage", "Ask for approval as a copy of an image", wire.ImageRequest{}, wire.EnrollPollAnswer{}),
 	"GET " + wire.PathImageRequests:      op("listImageRequests", "List the sealed requests of the copies that wait", nil, wire.ImageRequests{}),
-	"POST " + wire.PathEnrollAgain:       op("enrollAgain", "Ask a restored plane for a former ID, with the machine's bearer token", wire.Readmission{}, wire.ReadmissionAnswer{}),
+	"POST " + wire.PathEnrollAgain:       op("enrollAgain", "Ask a restored plane for a former ID", wire.Readmission{}, wire.ReadmissionAnswer{}),
 	"GET " + wire.PathReadmissions:       op("listReadmissions", "List the unverified requests for former IDs", nil, wire.Readmissions{}),
 	"POST " + wire.PathEnrollmentLook:    op("showEnrollment", "Show the machine that waits with a code", wire.CodeRequest{}, wire.Enrollment{}),
 	"POST " + wire.PathEnrollmentApprove: op("approve", "Approve a waiting machine", wire.CodeRequest{}, wire.Enrolled{}),

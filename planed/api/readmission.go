@@ -2,6 +2,7 @@ package api
 
 import (
 	"crypto/ed25519"
+	"encoding/json"
 	"math"
 
 	"fleet.example/fleet/core/protocol/wire"
@@ -18,14 +19,19 @@ func (a *API) enrollAgain(c *call) error {
 	if err := decodeLenient(c.body, &req); err != nil {
 		return err
 	}
-	if err := a.checkReadmission(c, req); err != nil {
+	if err := a.checkReadmission(req); err != nil {
+		return err
+	}
+
+	whole, err := json.Marshal(req)
+	if err != nil {
 		return err
 	}
 
 	now := a.Now()
 	unknown := secret.New("").Digest() // no code and no poll secret finds the request
-	r := enroll.Request{Installation: secret.Of(req.Machine + " " + req.CredentialDigest).Digest(), Poll: unknown, Readmission: &req,
-		At: now, ExpiresAt: now.Add(wire.ReadmissionLife)}
+	r := enroll.Request{Installation: secret.Of(string(whole)).Digest(), Poll: unknown, Readmission: &req,
+		At: now, ExpiresAt: now.Add(min(max(req.ExpiresAt.Sub(now), 0), wire.ReadmissionLife))}
 	if a.hasGateToken(c) { // all other callers count as one network, so a flood from them evicts their own requests first
 		r.From = a.failures.Network(c.r.RemoteAddr)
 	}
@@ -42,19 +48,19 @@ func (a *API) hasGateToken(c *call) bool {
 	return ok
 }
 
-// checkReadmission limits every field. It requires the secret, so that someone who has read a request cannot replace it.
-func (a *API) checkReadmission(c *call, req wire.Readmission) error {
+// checkReadmission limits every field.
+func (a *API) checkReadmission(req wire.Readmission) error {
 	if _, err := a.formerIdentity(&req.FormerIdentity); err != nil {
 		return err
 	}
 	if _, err := digest("installation_digest", req.InstallationDigest); err != nil {
 		return err
 	}
+	if _, err := digest("credential_digest", req.CredentialDigest); err != nil {
+		return err
+	}
 
-	id, credential := machineBearer(c.r)
 	switch year := req.ExpiresAt.UTC().Year(); {
-	case id != req.Machine || credential.Hex() != req.CredentialDigest:
-		return bad("machine and credential_digest must match the bearer token")
 	case len(req.Signature) != ed25519.SignatureSize:
 		return bad("signature must be %d bytes long", ed25519.SignatureSize)
 	case year < 1970 || year > 9999:
@@ -65,11 +71,11 @@ func (a *API) checkReadmission(c *call, req wire.Readmission) error {
 
 // readmissions handles GET /v1/enrollments/again.
 func (a *API) readmissions(c *call) error {
-	if !c.by().ManagesAll() {
+	if !c.who.By(c.with).ManagesAll() {
 		return errForbidden
 	}
 	requests, err := a.Store.Readmissions(c.ctx(), a.Now())
-	return c.answerOr(wire.Readmissions{Requests: append([]wire.Readmission{}, requests...)}, err)
+	return c.answerOr(wire.Readmissions{Requests: append([]wire.Readmission{}, requests...), Crowded: len(requests) >= enroll.Relieved}, err)
 }
 
 // formerIdentity validates f, which can be nil. If the plane no longer has mutual TLS, the machine gets its bearer token back.

@@ -10,12 +10,13 @@ import (
 
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
+	"fleet.example/fleet/planed/enroll"
 	"fleet.example/fleet/planed/machine"
 )
 
 func (w *world) askAgain(id string, credential secret.Text, change func(*wire.Readmission)) *httptest.ResponseRecorder {
 	req := wire.Readmission{FormerIdentity: wire.FormerIdentity{Machine: id, Generation: 2}, CredentialDigest: credential.Digest().Hex(),
-		InstallationDigest: secret.Of("disk").Digest().Hex(), ExpiresAt: wire.Time{Time: w.clock.Now()}, Signature: make([]byte, ed25519.SignatureSize)}
+		InstallationDigest: secret.Of("disk").Digest().Hex(), ExpiresAt: wire.ReadmissionExpiry(w.clock.Now()), Signature: make([]byte, ed25519.SignatureSize)}
 	if change != nil {
 		change(&req)
 	}
@@ -34,6 +35,8 @@ func TestReadmissionsGetSameAnswerWithoutGateToken(t *testing.T) { // R22, R57
 	for name, rec := range map[string]*httptest.ResponseRecorder{
 		"repeated":           w.askAgain(forgotten, own, nil),
 		"a copy of the disk": w.askAgain(forgotten, secret.New("fm_"), nil),
+		"another signature":  w.askAgain(forgotten, own, func(r *wire.Readmission) { r.Signature[0]++ }),
+		"another TLS key":    w.askAgain(forgotten, own, func(r *wire.Readmission) { r.KeyDigest = own.Digest().Hex() }),
 		"joined":             w.askAgain(w.id, w.key, nil),
 		"deleted":            w.askAgain(w.mine, own, nil),
 	} {
@@ -44,21 +47,32 @@ func TestReadmissionsGetSameAnswerWithoutGateToken(t *testing.T) { // R22, R57
 
 	var list wire.Readmissions
 	must(t, json.Unmarshal(w.do("GET", wire.PathReadmissions, w.creds["owner"], "").Body.Bytes(), &list))
-	if len(list.Requests) != 4 {
-		t.Errorf("got %d requests, want one for each of the four pairs of ID and credential", len(list.Requests))
+	if len(list.Requests) != 6 || list.Crowded {
+		t.Errorf("got %+v, want 6 requests, because only an identical one may replace another", list)
+	}
+
+	for range enroll.MaxPending {
+		unknown := secret.New("").Digest()
+		must(t, w.store.Enroll(t.Context(), unknown, enroll.Request{Installation: unknown, Poll: unknown, Readmission: &list.Requests[0],
+			At: w.clock.Now(), ExpiresAt: w.clock.Now().Add(time.Hour)}))
+	}
+
+	must(t, json.Unmarshal(w.do("GET", wire.PathReadmissions, w.creds["owner"], "").Body.Bytes(), &list))
+	if !list.Crowded {
+		t.Error("the plane does not report its evictions")
 	}
 }
 
 func TestMalformedReadmissionIsRefused(t *testing.T) { // R57
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	for name, change := range map[string]func(*wire.Readmission){
-		"another's credential": func(r *wire.Readmission) { r.CredentialDigest = secret.New("").Digest().Hex() },
-		"another ID":           func(r *wire.Readmission) { r.Machine = wire.NewMachineID() },
-		"no generation":        func(r *wire.Readmission) { r.Generation = 0 },
-		"no installation":      func(r *wire.Readmission) { r.InstallationDigest = "" },
-		"bad key":              func(r *wire.Readmission) { r.KeyDigest = "x" },
-		"long signature":       func(r *wire.Readmission) { r.Signature = append(r.Signature, 0) },
-		"no expiry":            func(r *wire.Readmission) { r.ExpiresAt = wire.Time{} },
+		"no credential":   func(r *wire.Readmission) { r.CredentialDigest = "" },
+		"bad ID":          func(r *wire.Readmission) { r.Machine = "kiosk" },
+		"no generation":   func(r *wire.Readmission) { r.Generation = 0 },
+		"no installation": func(r *wire.Readmission) { r.InstallationDigest = "" },
+		"bad key":         func(r *wire.Readmission) { r.KeyDigest = "x" },
+		"long signature":  func(r *wire.Readmission) { r.Signature = append(r.Signature, 0) },
+		"no expiry":       func(r *wire.Readmission) { r.ExpiresAt = wire.Time{} },
 	} {
 		if rec := w.askAgain(wire.NewMachineID(), secret.New("fm_"), change); rec.Code != http.StatusBadRequest {
 			t.Errorf("%s: got %d %s, want status 400", name, rec.Code, rec.Body)

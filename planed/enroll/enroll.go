@@ -48,8 +48,8 @@
 // # Machines that a restore has forgotten
 //
 // Such a machine repeats a wire.Readmission (R57). Anybody can send one, even without the gate token, so a store keeps these
-// requests in a second Table, where they evict only each other. Each credential has its own place there, so that a copy of
-// the disk cannot replace the original's request.
+// requests in a second Table, where they evict only each other. Only an identical request replaces one there, because the plane
+// cannot verify signatures: a copy of the disk could otherwise erase the original's request, and ask alone.
 //
 // # What the answer to a code reveals
 //
@@ -73,7 +73,8 @@ import (
 const (
 	Life       = 10 * time.Minute
 	MaxPending = 4096
-	MaxWrong   = 20 // how many wrong codes one person can enter within Window
+	Relieved   = MaxPending - MaxPending/16 // how many requests remain after an eviction
+	MaxWrong   = 20                         // how many wrong codes one person can enter within Window
 	Window     = time.Hour
 	// PollEvery is the time between two polls of a waiting machine.
 	PollEvery = 5 * time.Second

@@ -94,7 +94,7 @@ func (t *Table) relieve(now time.Time) {
 
 	slices.SortStableFunc(all, func(a, b *Waiting) int { return cmp.Compare(rank[b], rank[a]) })
 	for _, w := range all {
-		if len(t.polls) <= MaxPending-MaxPending/16 {
+		if len(t.polls) <= Relieved {
 			return
 		}
 		if !w.Looked {

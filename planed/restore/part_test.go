@@ -163,8 +163,12 @@ func TestRestoreReplaysRemovalsFromIntactLog(t *testing.T) { // R23, R54
 	}
 	_, err = st.DeleteToken(ctx, "ci", local, now)
 	must(t, err)
-	_, err = st.Edit(ctx, admitted.Row.ID, store.Change{By: local, At: now, Delete: true})
+	late, err := st.Admit(ctx, machine.Admission{By: machine.By{Person: "kept"}, Installation: secret.Digest{3}, Credential: secret.Digest{4}}, now)
 	must(t, err)
+	for _, id := range []string{admitted.Row.ID, late.Row.ID} {
+		_, err = st.Edit(ctx, id, store.Change{By: local, At: now, Delete: true})
+		must(t, err)
+	}
 	page, err := st.Audit(ctx, store.AuditFilter{Limit: 100})
 	must(t, err)
 	var log strings.Builder
@@ -204,6 +208,12 @@ func TestRestoreReplaysRemovalsFromIntactLog(t *testing.T) { // R23, R54
 	}
 	if restored.CountMachines() != 0 {
 		t.Error("the deleted machine is back")
+	}
+	if _, err := restored.Machine(ctx, late.Row.ID); !errors.As(err, new(*store.GoneError)) { // R57
+		t.Errorf("got %v for a machine that was admitted and deleted after the backup, want its tombstone", err)
+	}
+	if problems, err := restored.Verify(ctx); err != nil || len(problems) > 0 {
+		t.Errorf("the store is inconsistent: %v, %v", problems, err)
 	}
 }
 

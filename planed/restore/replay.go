@@ -170,10 +170,24 @@ func (p *replay) machine(ctx context.Context, e wire.AuditEntry, id string, by m
 		if err == nil {
 			p.out.Deleted = append(p.out.Deleted, id)
 		}
+		if errors.Is(err, store.ErrNotFound) {
+			return p.addTombstone(ctx, id, by, e.At.Time)
+		}
 		return p.unknown(err)
 	}
 
 	return nil
+}
+
+// addTombstone keeps a machine that was admitted and deleted after the backup from being admitted again (R57). A tombstone
+// is a deleted row, so it first creates one whose credential nobody has.
+func (p *replay) addTombstone(ctx context.Context, id string, by machine.By, at time.Time) error {
+	_, err := p.st.Admit(ctx, machine.Admission{By: by, Installation: secret.New("").Digest(), Credential: secret.New("").Digest(),
+		Again: &machine.FormerIdentity{ID: id, Generation: 1}}, at)
+	if err == nil {
+		_, err = p.st.Edit(ctx, id, store.Change{By: by, At: at, Delete: true})
+	}
+	return err
 }
 
 // unknown ignores the errors for a machine that is missing from the backup or already deleted, since there is

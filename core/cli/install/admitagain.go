@@ -47,7 +47,7 @@ func (opts *admitOptions) admitAgain(ctx context.Context, c *factory.Call, names
 		req, err := readmissionOf(ctx, client, readmitter, name)
 		switch {
 		case errors.Is(err, errAtPlane) && opts.skipExisting:
-			c.Notef("skipped %s, which is already admitted", name)
+			c.Notef("skipped %s, which is already admitted; if that device is still unauthorized, another one has its ID", name)
 		case err != nil:
 			failures = append(failures, err)
 		case !slices.ContainsFunc(requests, func(r wire.AdmitRequest) bool { return r.Again.Machine == req.Again.Machine }):
@@ -59,11 +59,22 @@ func (opts *admitOptions) admitAgain(ctx context.Context, c *factory.Call, names
 		return err
 	}
 
+	if len(requests) > 0 && c.Interactive() { // a colleague may have deleted a machine during the prompt
+		c.Factory.Fetch(p)
+		if readmitter, err = newReadmitter(ctx, c, client); err != nil {
+			return err
+		}
+	}
+
 	plane := keyring.Admitter{Client: client, Call: c.Call, Plane: p}
 	doc := admissionsDoc{Schema: schemaAdmissions, Admissions: []admissionDoc{}}
 	for _, req := range requests {
 		id := req.Again.Machine
-		if _, err := plane.Admit(ctx, req); err != nil {
+		_, err := readmitter.Entry(id)
+		if err == nil {
+			_, err = plane.Admit(ctx, req)
+		}
+		if err != nil {
 			failures = append(failures, fmt.Errorf("cannot admit %s again: %w", phrase.MachineName(req.Name, id), err))
 			continue
 		}
@@ -119,7 +130,11 @@ func newReadmitter(ctx context.Context, c *factory.Call, client *planeclient.Cli
 		return r, err
 	}
 
-	r.Requests, err = client.Readmissions(ctx)
+	list, err := client.Readmissions(ctx)
+	if list.Crowded { // a refusal would let any stranger keep all machines out
+		c.Notef("fleet: warning: the plane is flooded with requests, so it may have dropped a machine's own request and kept a copy's")
+	}
+	r.Requests = list.Requests
 	return r, err
 }
 
@@ -162,7 +177,7 @@ func confirmReadmissions(ctx context.Context, c *factory.Call, p *localstate.Pla
 
 	c.Notef("A copy of a machine's disk has that key too, and can ask in its place.")
 	switch {
-	case !p.Team().Mode().InDepot():
+	case !p.Membership().FollowsDepot():
 		c.Notef("fleet knows only the deletions in %s, so pull it first.", p.Team().Dir)
 	case len(p.Team().People) > 1:
 		c.Notef("If a colleague deleted one of them after the backup, you may find out only after they run: fleet login && fleet")

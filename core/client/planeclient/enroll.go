@@ -98,12 +98,12 @@ func (c *Client) ImageRequests(ctx context.Context) (a wire.ImageRequests, err e
 }
 
 // Readmissions returns the requests of machines that ask for their former IDs. The plane has not verified them.
-func (c *Client) Readmissions(ctx context.Context) ([]wire.Readmission, error) {
+func (c *Client) Readmissions(ctx context.Context) (wire.Readmissions, error) {
 	list, err := request[wire.Readmissions](ctx, c, "GET", wire.PathReadmissions, nil)
 	if fault.CodeOf(err) == wire.CodeNotFound {
-		return nil, tooold.Plane("to admit a machine again")
+		return list, tooold.Plane("to admit a machine again")
 	}
-	return list.Requests, err
+	return list, err
 }
 
 func withoutImages(err error) error {

@@ -4,15 +4,20 @@ import "time"
 
 // Paths for a machine that a restored plane has forgotten (R57).
 const (
-	// PathEnrollAgain takes a Readmission, with the credential that it names as the bearer token, and returns a
-	// ReadmissionAnswer.
+	// PathEnrollAgain takes a Readmission, and returns a ReadmissionAnswer.
 	PathEnrollAgain = "/v1/enroll/again"
 	// PathReadmissions returns Readmissions. A user grants one of them with AdmitRequest.Again.
 	PathReadmissions = "/v1/enrollments/again"
 )
 
-// ReadmissionLife is how long a Readmission is valid. A machine repeats it only after a check-in, so this exceeds MaxInterval.
-const ReadmissionLife = 2 * time.Hour
+// ReadmissionLife is how long a Readmission is valid at most.
+const ReadmissionLife = 3 * time.Hour
+
+// ReadmissionExpiry returns the expiry for a new request. It is rounded, so that repeated requests are identical and take
+// few places in the plane's queue. A machine repeats a request only after a check-in, so what remains exceeds MaxInterval.
+func ReadmissionExpiry(now time.Time) Time {
+	return Time{Time: now.Add(ReadmissionLife).Truncate(time.Hour)}
+}
 
 // FormerIdentity is what a plane needs, besides the digests of an AdmitRequest, to recreate a machine.
 type FormerIdentity struct {
@@ -38,4 +43,5 @@ type ReadmissionAnswer struct {
 // Readmissions answers GET /v1/enrollments/again.
 type Readmissions struct {
 	Requests []Readmission `json:"requests"`
+	Crowded  bool          `json:"crowded,omitempty"` // the queue is so full that the plane may have evicted requests
 }

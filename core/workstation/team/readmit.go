@@ -2,6 +2,7 @@ package team
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -54,7 +55,7 @@ func (r Readmitter) Entry(word string) (teamdir.Machine, error) {
 			WithSteps(remedy.Fix("if a colleague added it after the backup, ask them to run", "login").Then("overview"))
 	case len(found) > 1:
 		return teamdir.Machine{}, fault.New(fault.Refused, "ambiguous", "%d machines in the team are named %s", len(found), word).
-			WithHint("use an ID, such as %s or %s", found[0].ID, found[1].ID)
+			WithSteps(remedy.Fix("use an ID, such as " + found[0].ID + " or " + found[1].ID))
 	}
 
 	return found[0], r.checkEntry(found[0])
@@ -106,7 +107,7 @@ func (r Readmitter) Request(m teamdir.Machine) (wire.AdmitRequest, error) {
 	if slices.ContainsFunc(valid, differs) {
 		return wire.AdmitRequest{}, fault.New(fault.Refused, wire.CodeConflict,
 			"two devices with different credentials ask to be %s, so one has a copy of its disk", m.Label()).
-			WithHint("shut down the copy, and try again once its request has expired, after %.0f hours", wire.ReadmissionLife.Hours())
+			WithSteps(remedy.Fix(fmt.Sprintf("shut down the copy, and try again once its request has expired, within %.0f hours", wire.ReadmissionLife.Hours())))
 	}
 
 	return wire.AdmitRequest{InstallationDigest: req.InstallationDigest, CredentialDigest: req.CredentialDigest, Again: &req.FormerIdentity,

@@ -57,9 +57,13 @@ func (n *networks) forget() {
 }
 
 // Enroll implements store.Enrollments. Requests are unauthenticated, so a replica writes at most 400 requests
-// per second, over one connection and without the ledger lock.
+// for approval per second, and 200 for readmission, each over one connection and without the ledger lock.
 func (s *Store) Enroll(ctx context.Context, code secret.Digest, r enroll.Request) error {
-	return s.requests.do(ctx, &enroll.Waiting{Request: r, Code: code, Heard: r.At})
+	queue := s.requests
+	if r.Readmission != nil {
+		queue = s.again
+	}
+	return queue.do(ctx, &enroll.Waiting{Request: r, Code: code, Heard: r.At})
 }
 
 func (s *Store) enrollAll(ctx context.Context, group []*job[*enroll.Waiting]) error {
