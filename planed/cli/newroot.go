@@ -40,7 +40,7 @@ func newRootCommand() *command.Command {
 
 			file := opts.rootKeyOut
 			if file == "" {
-				file = filepath.Join(dir, "root.next.key")
+				file = filepath.Join(dir, datadir.FileNextRootKey)
 			}
 
 			if file, err = filepath.Abs(file); err != nil {

@@ -350,27 +350,21 @@ func Open(dir string) (Plane, error) {
 	return p, err
 }
 
-// KeyError reports that the intermediate's private key cannot be opened.
-type KeyError struct{ Err error }
+// IntermediateError reports that the intermediate's certificate or key is lost, damaged or mismatched.
+type IntermediateError struct{ Err error }
 
-func (e *KeyError) Error() string {
-	return "cannot open the intermediate certificate's key: " + e.Err.Error()
-}
-func (e *KeyError) Unwrap() error { return e.Err }
+func (e *IntermediateError) Error() string { return e.Err.Error() }
+func (e *IntermediateError) Unwrap() error { return e.Err }
 
-// Authority loads the plane's certificate authority. If only the intermediate's private key cannot be opened,
-// it returns both a *KeyError and a Server without a key, so that the caller can still renew the intermediate.
+// Authority loads the plane's certificate authority. If only the intermediate is unusable, it returns both an
+// *IntermediateError and a Server without Intermediate and Key, so that the caller can still renew it.
 func Authority(dir string, p Plane) (*ca.Server, error) {
 	root, err := readCert(dir, FileRootCert)
 	if err != nil {
 		return nil, err
 	}
 
-	inter, err := readCert(dir, fileIntermediate)
-	if err != nil {
-		return nil, err
-	}
-
+	inter, interErr := readCert(dir, fileIntermediate)
 	next, cross, err := coming(dir)
 	if err != nil {
 		return nil, err
@@ -380,33 +374,27 @@ func Authority(dir string, p Plane) (*ca.Server, error) {
 	// new certificates are still in the *.next.pem files.
 	if ca.Pin(root) != p.CAPin && next != nil && ca.Pin(next) == p.CAPin {
 		root, next = next, nil
-		if inter.CheckSignatureFrom(root) != nil && len(cross) > 0 {
+		if interErr == nil && inter.CheckSignatureFrom(root) != nil {
 			i := slices.IndexFunc(cross, func(c *x509.Certificate) bool { return c.CheckSignatureFrom(root) == nil })
 			if i >= 0 {
 				inter, cross[i] = cross[i], inter
 			}
 		}
 	}
+	if ca.Pin(root) != p.CAPin {
+		return nil, fmt.Errorf("root certificate %s does not match the pin in %s", filepath.Join(dir, FileRootCert), FilePlane)
+	}
 
 	file := filepath.Join(dir, fileIntermediateKey)
-	key, lost := keystore.Open(context.Background(), file)
-	if lost == nil && !owns(key, inter) {
+	key, keyErr := keystore.Open(context.Background(), file)
+	if keyErr == nil && (interErr != nil || !owns(key, inter)) {
 		c, err := finish(dir, root, key)
 		if err != nil {
 			return nil, fmt.Errorf("cannot finish an interrupted renewal: %w", err)
 		}
 		if c != nil {
-			inter = c
+			inter, interErr = c, nil
 		}
-	}
-
-	switch {
-	case ca.Pin(root) != p.CAPin:
-		return nil, fmt.Errorf("root certificate %s does not match the pin in %s", filepath.Join(dir, FileRootCert), FilePlane)
-	case inter.CheckSignatureFrom(root) != nil:
-		return nil, fmt.Errorf("the certificate %s was not issued by the root %s", filepath.Join(dir, fileIntermediate), FileRootCert)
-	case lost == nil && !owns(key, inter):
-		return nil, fmt.Errorf("the key in %s does not belong to the certificate %s", file, fileIntermediate)
 	}
 
 	more, err := moreRoots(filepath.Join(dir, FileRoots))
@@ -416,12 +404,25 @@ func Authority(dir string, p Plane) (*ca.Server, error) {
 	if next != nil {
 		more = append(more, next)
 	}
-	if lost != nil {
-		return &ca.Server{Root: root, Intermediate: inter, URL: p.URL, Now: time.Now, Roots: more, TrustDomain: p.TrustDomain}, &KeyError{lost}
+
+	a := &ca.Server{Root: root, URL: p.URL, Now: time.Now, Roots: more, TrustDomain: p.TrustDomain}
+	if keyErr != nil {
+		return a, &IntermediateError{fmt.Errorf("cannot open the intermediate certificate's key: %w", keyErr)}
 	}
 
-	cross = slices.DeleteFunc(cross, func(c *x509.Certificate) bool { return !owns(key, c) || c.Equal(inter) })
-	return &ca.Server{Root: root, Intermediate: inter, Key: key, URL: p.URL, Now: time.Now, Roots: more, Cross: cross, TrustDomain: p.TrustDomain}, nil
+	a.Cross = slices.DeleteFunc(cross, func(c *x509.Certificate) bool { return !owns(key, c) || c.Equal(inter) })
+	switch {
+	case interErr != nil:
+		return a, &IntermediateError{interErr}
+	case inter.CheckSignatureFrom(root) != nil:
+		return a, &IntermediateError{fmt.Errorf("the certificate %s was not issued by the root %s", filepath.Join(dir, fileIntermediate), FileRootCert)}
+	case !owns(key, inter):
+		return a, &IntermediateError{fmt.Errorf("the key in %s does not belong to the certificate %s", file, fileIntermediate)}
+	}
+
+	a.Intermediate = inter
+	a.Key = key
+	return a, nil
 }
 
 // moreRoots reads the roots that are trusted in addition to the one in use.

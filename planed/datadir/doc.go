@@ -16,10 +16,9 @@
 //   - `root.pem`: the root certificate that machines and users trust. If it is lost, restore a copy. With another
 //     root, machines and users reject the plane.
 //   - `root.key`: the root's private key. `--root-key-out` writes it elsewhere. If it is lost, the plane runs, but the
-//     intermediate cannot be renewed. Make a new root with `planed ca new-root`. Keep this key off the host.
+//     intermediate cannot be renewed. Make a new root with `planed ca new-root` before it expires. Keep this key off the host.
 //   - `intermediate.pem`, `intermediate.key`: the certificate that issues all others, and its key or a `pkcs11:` URI.
-//     If it is lost, the plane does not start. `planed ca renew` replaces a lost key. Restore a copy of a lost
-//     certificate.
+//     If it is lost, the plane does not start. `planed ca renew` replaces both.
 //   - `root.next.pem`, `intermediate.next.pem`, `intermediate.former.pem`, `roots.pem`: certificates that are needed
 //     while the root is replaced. If it is lost, restore a copy, or start the rotation again.
 //   - `presented`: whether machines have seen the plane's own certificate. If it is lost, with `--tls-cert`, older

@@ -88,6 +88,25 @@ func (r *Renewal) Use(dir string) error {
 	return durable.Rename(filepath.Join(dir, staged), filepath.Join(dir, fileIntermediate))
 }
 
+// NextRootKey returns the key of the next root if it is in the data directory, and otherwise nil.
+func NextRootKey(ctx context.Context, dir string, next *x509.Certificate) crypto.Signer {
+	key, err := keystore.Open(ctx, filepath.Join(dir, FileNextRootKey))
+	if err != nil || !owns(key, next) {
+		return nil
+	}
+	return key
+}
+
+// KeepNextRoot has the next root certify the new intermediate too, so that its rotation can continue. Call it before Use,
+// and only if the old intermediate no longer works.
+func (r *Renewal) KeepNextRoot(dir string, next *x509.Certificate, key crypto.Signer, now time.Time) error {
+	cross, err := ca.Cross(r.Certificate, next, key, now)
+	if err != nil {
+		return err
+	}
+	return durable.WriteFile(filepath.Join(dir, nextIntermediate), ca.EncodeCert(cross), 0o644)
+}
+
 // finish completes an interrupted renewal of the intermediate CA by installing the staged certificate. It
 // returns nil if no certificate is staged, or if the staged one does not match the given key and root.
 func finish(dir string, root *x509.Certificate, key crypto.Signer) (*x509.Certificate, error) {

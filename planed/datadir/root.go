@@ -23,6 +23,9 @@ const (
 	nextRoot           = "root.next.pem"
 	nextIntermediate   = "intermediate.next.pem"
 	formerIntermediate = "intermediate.former.pem" // the intermediate's certificates from former roots, newest first
+
+	// FileNextRootKey is the default place for the next root's key.
+	FileNextRootKey = "root.next.key"
 )
 
 func readCert(dir, name string) (*x509.Certificate, error) {

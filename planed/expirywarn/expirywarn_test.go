@@ -45,7 +45,7 @@ func TestSoon(t *testing.T) {
 	want := []string{
 		"the certificate of the pages expired on 2029-12-31",
 		"the token ci expires on 2030-01-04",
-		"the plane's intermediate expires on 2030-03-02",
+		"the plane's intermediate expires on 2030-03-02; a lost root.key can be replaced only before then",
 	}
 	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %q, %v", got, err)

@@ -94,6 +94,9 @@ func behindOnRoots(ctx context.Context, st store.Store) (admin.Machines, error) 
 	if err != nil || roots.Given().IsZero() { // without a statement, no machine was sent to another root
 		return admin.Machines{}, err
 	}
+	if roots.Running() && signedconfig.HoldsOwnRoot(roots, roots.Target()) { // any machine may have just moved to the pending root
+		return machinesWhere(ctx, st, func(*machine.Row) bool { return true })
+	}
 	return machinesWhere(ctx, st, func(r *machine.Row) bool { return r.Holds(wire.MaterialTrust) != roots.Target() })
 }
 

@@ -34,7 +34,8 @@ refuses to run while a machine is missing.
 against their system roots. --to PIN switches them back.
 
 --abort signs the old root again. After the rotation, other users must log in again with the new
-pin; in a team, fleet team use does this. If --timeout expires first, the exit code is 8.`,
+pin; in a team, fleet team use does this. A job that keeps its state between runs needs a new
+invitation before the next planed ca renew. If --timeout expires first, the exit code is 8.`,
 		Flags: command.JSONFlags(true).With(opts.flags("`PIN` of the new root, sha256:HEX, a file with its certificate, or system")...),
 		Max:   -1,
 		Run:   factory.Run(func(ctx context.Context, c *factory.Call) error { return runCA(ctx, c, opts) }),

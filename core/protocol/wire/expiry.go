@@ -49,5 +49,9 @@ func (e Expiry) Summary() string {
 		verb = " expired on "
 	}
 
-	return what + verb + e.ExpiresAt.UTC().Format(time.DateOnly)
+	summary := what + verb + e.ExpiresAt.UTC().Format(time.DateOnly)
+	if e.Kind == ExpiryIntermediate && !e.Expired { // afterward, no machine can connect to receive a new root
+		summary += "; a lost root.key can be replaced only before then"
+	}
+	return summary
 }

@@ -57,8 +57,11 @@ func (f *Facts) renewal(e wire.Expiry) []remedy.Step {
 	case wire.ExpiryToken:
 		return f.tokenRenewal(e.Name)
 	case wire.ExpiryIntermediate:
-		return []remedy.Step{alertkind.OnPlaneHost(remedy.Fixes, "in a directory that contains root.key, which the fleet account must be able to read",
-			alertkind.AsPlane+"ca renew --root-key root.key && systemctl reload planed")}
+		return []remedy.Step{
+			alertkind.OnPlaneHost(remedy.Fixes, "in a directory that contains root.key, which the fleet account must be able to read",
+				alertkind.AsPlane+"ca renew --root-key root.key && systemctl reload planed"),
+			remedy.Look("if root.key is lost, replace the root first; see", "help", "rotate", "ca"),
+		}
 	case wire.ExpiryRoot:
 		return []remedy.Step{
 			alertkind.OnPlaneHost(remedy.Fixes, "create a new root certificate and distribute it to the machines", ""),
