@@ -95,12 +95,15 @@ func (b *Bucket) expires(ctx context.Context, key string) bool {
 
 func (b *Bucket) errRuleCoversShelf() error {
 	return fault.New(fault.Refused, "depot_refused", "a lifecycle rule on bucket %s will delete the team's data in %s", b.place.Bucket, b.kept()).
-		WithHint("limit the rule to the prefix %s, including the slash: %s", b.prefix(), b.wantedRule())
+		WithHint("limit the rule to the prefix %s, including the slash: %s", b.prefix(), b.wantedRules())
 }
 
-// wantedRule returns the rule that deletes old output and no release, as the AWS CLI takes it.
-func (b *Bucket) wantedRule() string {
-	return fmt.Sprintf(`{"ID":"fleet","Status":"Enabled","Filter":{"Prefix":%q},"Expiration":{"Days":%d}}`, b.prefix(), expireDays)
+// wantedRules returns the rules that delete old output and no release, as the AWS CLI takes them.
+//
+// Backblaze B2 accepts Days and ExpiredObjectDeleteMarker only as a pair with the same prefix, and S3 refuses both in one rule.
+func (b *Bucket) wantedRules() string {
+	return fmt.Sprintf(`{"ID":"fleet","Status":"Enabled","Filter":{"Prefix":%[1]q},"Expiration":{"Days":%[2]d}},`+
+		`{"ID":"fleet-markers","Status":"Enabled","Filter":{"Prefix":%[1]q},"Expiration":{"ExpiredObjectDeleteMarker":true}}`, b.prefix(), expireDays)
 }
 
 // LifecycleAdvice returns what a person should change about the bucket's lifecycle rules. It is empty if they are right.
@@ -116,15 +119,15 @@ func (b *Bucket) LifecycleAdvice(ctx context.Context) (advice []string) {
 	switch {
 	case b.place.Prefix == "":
 	case err != nil:
-		advice = append(advice, fmt.Sprintf("cannot read the bucket's lifecycle rules: %s; make sure that no rule covers %s, and that this rule exists: %s",
-			err, b.kept(), b.wantedRule()))
+		advice = append(advice, fmt.Sprintf("cannot read the bucket's lifecycle rules: %s; make sure that no rule covers %s, and that these rules exist: %s",
+			err, b.kept(), b.wantedRules()))
 	case !b.expires(ctx, b.prefix()):
-		advice = append(advice, "old output is never deleted; add this lifecycle rule to the bucket: "+b.wantedRule())
+		advice = append(advice, "old output is never deleted; add these lifecycle rules to the bucket: "+b.wantedRules())
 	}
 
 	for _, r := range rules {
 		if harm := b.harmOf(r); harm != "" {
-			advice = append(advice, fmt.Sprintf("a lifecycle rule on the bucket %s; replace it with: %s", harm, b.wantedRule()))
+			advice = append(advice, fmt.Sprintf("a lifecycle rule on the bucket %s; replace it with: %s", harm, b.wantedRules()))
 		}
 	}
 
@@ -154,8 +157,9 @@ func (b *Bucket) harmOf(r lifecycleRule) string {
 }
 
 // lackingVersionRules returns the rules that a versioned bucket needs besides its own. They delete no current object.
+// They leave delete markers, because B2 would remove those only with a rule that also expires the releases.
 func lackingVersionRules(rules []lifecycleRule, prefixes []string) (lacking []string) {
-	const format = `{"ID":%q,"Status":"Enabled","Filter":{"Prefix":%q},"NoncurrentVersionExpiration":{"NoncurrentDays":7},"Expiration":{"ExpiredObjectDeleteMarker":true}}`
+	const format = `{"ID":%q,"Status":"Enabled","Filter":{"Prefix":%q},"NoncurrentVersionExpiration":{"NoncurrentDays":7}}`
 	for _, prefix := range prefixes {
 		if !slices.ContainsFunc(rules, func(r lifecycleRule) bool { return r.NoncurrentDays > 0 && r.coversAll(prefix) }) {
 			lacking = append(lacking, fmt.Sprintf(format, prefix+"versions", prefix))

@@ -1,8 +1,10 @@
 package s3
 
 import (
+	"encoding/json"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -76,6 +78,33 @@ func TestAdviceNamesHarmfulRulesAndVersioning(t *testing.T) {
 		if !strings.Contains(advice, c.want) || (advice == "") != (c.want == "") {
 			t.Errorf("%+v: got %q", c, advice)
 		}
+	}
+}
+
+func TestAdvisedRulesSuitS3AndB2(t *testing.T) {
+	b := openBehindTLS(t, http.NotFoundHandler(), "bucket")
+	text := "[" + b.wantedRules() + "," + strings.Join(lackingVersionRules(nil, []string{b.prefix(), b.kept()}), ",") + "]"
+	var rules []struct {
+		Filter     struct{ Prefix string }
+		Expiration struct {
+			Days                      int
+			ExpiredObjectDeleteMarker bool
+		}
+	}
+	must(t, json.Unmarshal([]byte(text), &rules))
+
+	var expiring, unmarking []string
+	for _, r := range rules {
+		if r.Expiration.Days > 0 {
+			expiring = append(expiring, r.Filter.Prefix)
+		}
+		if r.Expiration.Days == 0 && r.Expiration.ExpiredObjectDeleteMarker {
+			unmarking = append(unmarking, r.Filter.Prefix)
+		}
+	}
+
+	if want := []string{b.prefix()}; !slices.Equal(expiring, want) || !slices.Equal(unmarking, want) {
+		t.Errorf("got Days for %v and separate marker rules for %v, want both only for %v", expiring, unmarking, want)
 	}
 }
 
