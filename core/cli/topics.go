@@ -121,6 +121,7 @@ queued at the plane. All other commands stop.`},
 	order.FilesTopic,
 	order.RolloutsTopic,
 	install.HostsTopic,
+	install.RestoreTopic,
 	agent.UpdatesTopic,
 }
 

@@ -117,7 +117,9 @@ func TestSetupOverSSHContinuesAfterEachStep(t *testing.T) {
 	w.sys("sh", "-c", move)
 	agreed := w.answerSetup("yes", h, append(login, "--url", url+":9443")...)
 	agreed.shows("your team is in")
-	agreed.ends("The server is ready")
+	agreed.shows("The server is ready")
+	agreed.shows("latest.backup new.backup")
+	agreed.ends("--webhook-file")
 	if err := agreed.cmd.Wait(); err != nil {
 		w.t.Fatal(err)
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"net"
 	"os/signal"
 	"path/filepath"
 	"slices"
@@ -26,6 +27,9 @@ import (
 )
 
 const schemaSetup = "fleet.setup/v1"
+
+// latestBackup is where planed setup puts the nightly backup.
+const latestBackup = "/var/backups/fleet-server/latest.backup"
 
 // setupDoc is the output of fleet setup.
 type setupDoc struct {
@@ -118,6 +122,7 @@ type setup struct {
 	found    planehost.State
 	record   *planehost.Record
 	key      teamKey
+	isFirst  bool // this run has created the team
 
 	upgradedTo, backup string // see setupDoc
 }
@@ -175,6 +180,12 @@ func (opts *setupOptions) setUp(ctx context.Context, e *installenv.Env, c *facto
 	}
 
 	s.say("\nThe server is ready. Copy the keys in %s into a password manager: you cannot restore a backup without them.", result.KeysDir)
+	if s.isFirst {
+		host, _ := planehost.SplitURL(result.URL)
+		s.say("Copy the backup to another computer every day: scp %s new.backup && mv new.backup latest.backup",
+			command.Quote(net.JoinHostPort(host, latestBackup))) // scp also needs brackets around IPv6
+		s.say("To be notified of problems, run this on the server: sudo planed setup --webhook-file FILE (or --mail-to ADDRESS)")
+	}
 	for _, line := range next {
 		s.say("%s", line)
 	}
@@ -346,6 +357,7 @@ func (s *setup) logIn(ctx context.Context) error {
 		return err
 	}
 	s.record.LoggedIn = true
+	s.isFirst = true
 	return s.record.Save(s.stateDir)
 }
 

@@ -28,3 +28,14 @@ from the account's login environment. Use fleet proxy to change it later.
 With --listen, programs on the machine that cannot use a UNIX socket can reach the agent through
 a loopback port. Each request needs a token, which you create with agentd token on the machine.
 The agent refuses requests from browsers.`}
+
+// RestoreTopic is fleet help restore.
+var RestoreTopic = command.Topic{Name: "restore", Summary: "how to restore the server, or replace its stolen keys", Text: `
+Copy the latest backup and fleet-recovery.key to a new host with the old host's name. Then run:
+
+  sudo planed setup --restore latest.backup   on that host
+  fleet login --invite-file fleet.invite      on an administrator's workstation
+  fleet admit NAME --again                    for machines newer than the backup
+
+The guide docs/guides/backup.md has the details, and the steps to take if root.key or
+fleet-recovery.key is stolen. Packages install it under /usr/share/doc/fleet.`}

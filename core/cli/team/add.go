@@ -117,6 +117,7 @@ func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	}
 
 	isNew := p.Team().List.Member(opts.Name) == nil
+	wasAdmin := isAdmin(p.Team(), opts.Name)
 	change := team.CompareRights(opts.Name, &p.Team().List.Roster, &planned.Roster)
 	if err := opts.printRights(c, p, change); err != nil {
 		return err
@@ -145,6 +146,10 @@ func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 			restricting.warnOfUnsentList()
 		}
 		return err
+	}
+
+	if is := isAdmin(p.Team(), opts.Name); is != wasAdmin && !c.WantsJSON() {
+		noteServerKeys(c.Call, opts.Name, is)
 	}
 
 	planeErr := opts.updatePlane(ctx, c, p, change)

@@ -127,6 +127,7 @@ func runRemove(ctx context.Context, e *installenv.Env, c *factory.Call, opts *re
 	}
 
 	wasConfined := isConfined(p.Team(), opts.Name)
+	wasAdmin := isAdmin(p.Team(), opts.Name)
 	entries, _ := p.Entries().All() // ignore errors, which must not block a removal; fleet later reports labels that differ
 
 	// RemoveFromList reports the error of NextList.
@@ -169,6 +170,10 @@ func runRemove(ctx context.Context, e *installenv.Env, c *factory.Call, opts *re
 	}
 
 	noteLeft(c.Call, p.Team(), opts, wasConfined)
+	if wasAdmin {
+		noteServerKeys(opts.toDo(c.Call), opts.Name, false)
+	}
+
 	var waits *command.Exit
 	if errors.As(syncErr, &waits) && waits.Status == fault.NotYet && reportErr == nil {
 		syncErr = nil // "remaining" decides whether the offline machines matter

@@ -125,7 +125,7 @@ func (r *removeOptions) noteRemains(c *command.Call, remains team.Remains) {
 	if len(lacking) > 0 {
 		lacking = slices.Compact(slices.Sorted(slices.Values(lacking)))
 		c.Notef("These machines may still accept the keys: %s", strings.Join(shortNames(lacking), ", "))
-		c.Notef("  Absent machines get the member list when they return. To check: fleet team status")
+		c.Notef("  Absent machines get the list when they return. To check: fleet team status")
 		c.Notef("  If such a machine has no waiting order, run: fleet team sync")
 	}
 

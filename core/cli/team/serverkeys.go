@@ -1,0 +1,20 @@
+package team
+
+import (
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+func isAdmin(v *teamdir.View, name string) bool {
+	member := v.List.Member(name)
+	return member != nil && member.Admin
+}
+
+// noteServerKeys reminds the user of the two keys that the team neither shares nor revokes, when an administrator comes or goes.
+func noteServerKeys(c *command.Call, name string, isAdded bool) {
+	if isAdded {
+		c.Notef("To restore the server, %s also needs fleet-recovery.key and root.key. fleet does not share them, so use your password manager.", name)
+		return
+	}
+	c.Notef("If %s had root.key or fleet-recovery.key, replace both: fleet help restore", name)
+}
