@@ -20,6 +20,7 @@ var oneTimeBlocks = map[string]string{
 	"fleet team add ":                 "fleet never overwrites an invitation",
 	"fleet token add ":                "fleet never overwrites a token",
 	"fleet uninstall ":                "the machine is gone",
+	"planed setup --restore ":         "the host already runs the plane",
 	"ssh-keygen -q ":                  "ssh-keygen asks before it overwrites a key",
 }
 

@@ -16,7 +16,7 @@ import (
 // name, which at first leads only to the server.
 const forwardToServer = `printf 'listen name\n bind :443,:8444\n server only %s\n' >/etc/haproxy/haproxy.cfg && systemctl restart haproxy`
 
-func TestDefaultServerGrowsToTwoReplicas(t *testing.T) { // R50
+func TestDefaultServerGrowsToTwoReplicasAndLosesFirst(t *testing.T) { // R50
 	t.Parallel()
 	if _, err := exec.LookPath("haproxy"); err != nil {
 		t.Skip("HAProxy is not installed; contrib/setup.sh test installs it")
@@ -50,9 +50,43 @@ planed setup --restore /var/backups/fleet-server/latest.backup --unpack restored
 	laptop.shows("v1 pepper", "exec", "-n", "--or-depot", "kiosk", "--", "cat", "/root/has")
 	w.setup(first, 0, "as the service depotd", "")
 
+	// This machine is newer than the backup, so only the database knows it.
+	w.sh(first, "root", "planed backup --server && cp /var/backups/fleet-server/latest.backup /home/dana/fleet-recovery.key /root")
+	laptop.install(balancer, "dana", "late")
+	laptop.must("fleet", "wait", "late", "--for", "ready", "--timeout", longTimeout)
+	w.pastesRecipeForFirstServer(first, second, balancer)
+	laptop.shows("the server is already open", "login", "--invite-file", w.saveScript("restored.invite", w.sh(first, "root", "cat /root/fleet.invite")))
+
+	// Now only the new first server answers.
 	w.sh(second, "root", "systemctl stop planed")
 	w.sh(balancer, "root", "! "+alert)
 	laptop.shows("v1 pepper", "run", "kiosk", "--", "cat", "/root/has")
+	laptop.shows("dana", "run", "late", "--", "id", "-un")
+	laptop.must("fleet", "release", "get", "prices", laptop.dir+"/got")
+	w.sh(first, "root", "planed backup --server")
+	if overview := laptop.must("fleet", "overview", "--json"); strings.Contains(overview, "rollback") {
+		t.Errorf("got %s, want no rollback", overview)
+	}
+}
+
+// pastesRecipeForFirstServer empties the first server, which then stands for a new host, and follows docs/guides/plane.md.
+func (w *world) pastesRecipeForFirstServer(first, second, balancer *lab.Host) {
+	page := readMatching(w.t, "../../../docs/guides/plane.md")
+	blocks := w.sectionBlocks(page, "Replace the first server")
+	paste := func(h *lab.Host, script string) { w.t.Log(w.sh(h, "root", "set -e; cd /root\n"+script)) }
+
+	paste(first, "rm replica.tar; "+strings.Replace(emptyServer, "rm -r ", "rm -rf ", 1))
+	paste(balancer, blocks[0])
+
+	_, pack, _ := strings.Cut(w.sectionCommands(page, "1. Prepare the first server"), "systemctl restart planed\n")
+	paste(second, pack)
+	if err := first.Put("root", second.Root()+"/root/replica.tar", "/root/replica.tar", 0o600); err != nil {
+		w.t.Fatal(err)
+	}
+
+	paste(first, blocks[1])
+	paste(first, w.sectionCommands(page, "2. Start the second replica"))
+	paste(balancer, w.sectionCommands(page, "3. Start the load balancer"))
 }
 
 // pastesReplicaRecipe follows docs/guides/plane.md, and returns its command that checks the second replica.

@@ -42,12 +42,12 @@ test -z "$(find /var/lib/fleet /etc/planed ! -user fleet)"; test -e /var/log/fle
 for word in $(grep ^depot /home/dana/fleet.invite | cut -d' ' -f2); do if grep -rF -e "$word" /var/lib/fleet; then exit 1; fi; done`
 )
 
-// TestServerComesBackFromItsBackup follows docs/guides/backup.md (R54).
+// TestServerComesBackFromItsBackup follows docs/guides/backup.md (R54, R57).
 func TestServerComesBackFromItsBackup(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	kiosk := w.host(lab.HostSpec{Name: "kiosk"})
-	late := w.host(lab.HostSpec{Name: "late"})
+	kiosk := w.host(lab.HostSpec{Name: "kiosk", Accounts: []lab.Account{{Name: "dana"}, {Name: "sam"}}})
+	late := w.host(lab.HostSpec{Name: "late", NetAdmin: true})
 	server := w.freshServer(lab.HostSpec{From: []string{"kiosk", "late"}})
 	url := "--url https://" + server.Addr()
 	w.setup(server, 0, "/home/dana/fleet-recovery.key\nscp ", url)
@@ -75,7 +75,10 @@ planed restore --data files/plane --accept-lost-deletions files/plane/store.db`)
 
 	mo.must("fleet", "team", "status")
 	dana.run("fleet", "team", "rm", "mo") // its exit code depends on the time of the next check
-	dana.install(late, "dana", "late")
+	dana.joinBehindFirewall(late, "late")
+	dana.shows("root", "run", "late", "--", "id", "-un")
+	dana.install(kiosk, "sam", "sold")
+	dana.must("fleet", "delete", "sold")
 	w.sh(server, "root", emptyServer)
 	w.setup(server, 9, "", "--restore cut.backup")
 	w.setup(server, 9, "--recovery-key", "--restore latest.backup --recovery-key old.key")
@@ -93,10 +96,20 @@ planed restore --data files/plane --accept-lost-deletions files/plane/store.db`)
 	_, invite = w.freshLaptop(server)
 	mo.fails(9, "server_restored", "login", "--json")
 	mo.awaitLaterList(invite)
-	dana.shows("fleet delete", "login", "--invite-file", invite)
-	dana.shows("", "delete", "late")
-	dana.install(late, "dana", "late")
+	dana.shows("fleet admit late --again", "login", "--invite-file", invite)
+
+	// Of the two machines that the backup does not have, the deleted one stays out (R57).
+	w.poll("the machine's request", func() error {
+		if r := dana.run("fleet", "admit", "late", "--again"); r.exit != 0 {
+			return errors.New(r.String())
+		}
+		return nil
+	})
 	dana.must("fleet", "wait", "late", "--for", "ready", "--timeout", longTimeout)
+	dana.shows("root", "run", "late", "--", "id", "-un")
+	dana.fails(9, "was deleted", "admit", "sold", "--again")
+	dana.fails(5, "", "show", "sold")
+
 	mo.fails(4, "", "login")
 	dana.must("fleet", "release", "get", "prices", dana.dir+"/got")
 	dana.shows("tea 4", "run", "kiosk", "--release", "prices=v2", "--file", dana.saveScript("prices.txt", "tea 4"), "--", "cat", "prices.txt")

@@ -123,20 +123,25 @@ func (w *world) checkUpgrade(server *lab.Host, setup func(...string) []string) {
 
 // joinThroughPort443 blocks the kiosk's other ports, and adds it to the server's plane.
 func (w *world) joinThroughPort443(server, kiosk *lab.Host) {
-	w.sh(kiosk, "root",
-		`nft 'add table inet wall; add chain inet wall out { type filter hook output priority 0; }; add rule inet wall out tcp dport != 443 drop'`)
-	w.must("fleet", "artifact", "bundle", "--out", w.dir+"/join.sh")
-	w.must("fleet", "admit", "kiosk", "--out", w.dir+"/admissions")
-	for _, file := range []string{"join.sh", "admissions/kiosk.admission"} {
-		if err := kiosk.Put("root", w.dir+"/"+file, "/root/"+strings.TrimPrefix(file, "admissions/"), 0o600); err != nil {
-			w.t.Fatal(err)
-		}
-	}
 	// This is how docs/guides/plane.md changes an option.
 	w.sh(server, "root", `printf '[Service]\nEnvironment=PLANED_CHECK_INTERVAL=10s\n' >/etc/systemd/system/planed.service.d/override.conf
 systemctl daemon-reload && systemctl restart planed`)
-	w.sh(kiosk, "root", "sh /root/join.sh --admission /root/kiosk.admission")
-	w.must("fleet", "wait", "kiosk", "--for", "ready", "--timeout", longTimeout)
+	w.joinBehindFirewall(kiosk, "kiosk")
+}
+
+// joinBehindFirewall blocks all of a host's outbound ports but 443, and admits it with a file.
+func (w *world) joinBehindFirewall(h *lab.Host, name string) {
+	w.sh(h, "root",
+		`nft 'add table inet wall; add chain inet wall out { type filter hook output priority 0; }; add rule inet wall out tcp dport != 443 drop'`)
+	w.must("fleet", "artifact", "bundle", "--out", w.dir+"/join.sh")
+	w.must("fleet", "admit", name, "--out", w.dir+"/admissions")
+	for _, file := range []string{"join.sh", "admissions/" + name + ".admission"} {
+		if err := h.Put("root", w.dir+"/"+file, "/root/"+strings.TrimPrefix(file, "admissions/"), 0o600); err != nil {
+			w.t.Fatal(err)
+		}
+	}
+	w.sh(h, "root", "sh /root/join.sh --admission /root/"+name+".admission")
+	w.must("fleet", "wait", name, "--for", "ready", "--timeout", longTimeout)
 }
 
 func (w *world) checkOnlyPort443(server, kiosk *lab.Host) { // R50
