@@ -41,6 +41,29 @@ test "$(ls .local/state/fleet/planes/*/meetings | grep -c m_)" = 1
 for n in 1 2 3 4 5 6 7 8; do fleet admit away$n --out . >/dev/null 2>&1; done
 list; grep 'desk .* night' listed; grep '2 ok, 9 failed' listed`
 
+// nextMorning ends the login and the relay to desk.
+const nextMorning = `systemctl --user stop desk-forward; fleet mux stop; rm -rf .local/state/fleet/planes/*/meetings
+sed -i 's/\("session_expires": *"\)..../\12001/' .local/state/fleet/planes/*/plane.json
+if fleet rsh --or-depot desk true 2>said; then exit 1; fi; grep 'has expired' said`
+
+// staysLoggedIn follows the guide with a key that only the ssh-agent can use.
+func (r *guideReader) staysLoggedIn(onLaptop func(string) string) {
+	onLaptop("fleet exec --or-depot desk --detach --name web -- systemd-socket-activate -l 127.0.0.1:3000 -a --inetd echo desk")
+	onLaptop("ssh-keygen -q -p -N secret -f .ssh/id_ed25519")
+	r.repeatsOn(r.laptop, "dana", "export SSH_AUTH_SOCK=~/agent\n", "box", "Stay logged in")
+
+	onLaptop(nextMorning + "; systemctl --user start desk-forward")
+	r.poll("the forward of the user unit", func() error {
+		if seen := r.sh(r.laptop, "dana", "bash -c 'head -n 1 </dev/tcp/127.0.0.1/3001' || journalctl --user -n 5"); seen != "desk\n" {
+			return errors.New(seen)
+		}
+		return nil
+	})
+
+	onLaptop(nextMorning + "; ssh desk uname -n | grep -x desk")
+	onLaptop("ssh-keygen -q -p -P secret -N '' -f .ssh/id_ed25519; fleet kill --or-depot desk web")
+}
+
 func TestBoxGuideWorks(t *testing.T) {
 	t.Parallel()
 	r := newGuideReader(t)
@@ -100,6 +123,7 @@ fleet uninstall box 2>&1 | grep 'fleet workspace ls box '`)
 		t.Errorf("the ProxyCommand is not silent: %s", said)
 	}
 	onLaptop(`ssh desk 'test -n "$LANG" && systemctl --user show-environment'`)
+	r.staysLoggedIn(onLaptop)
 	onLaptop(overviewAtTerminal)
 	onLaptop(strings.Replace(first[1], " box ", " desk --via-depot --root /home/dana ", 1))
 	onLaptop("echo get fix/long-job | sftp -b - desk; echo new | ssh desk 'cat >fix/new'")
