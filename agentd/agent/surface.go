@@ -173,7 +173,8 @@ func (a *Agent) guardSockets(ctx context.Context) {
 // Identity returns the response to GET /v1/identity.
 func (a *Agent) Identity() wire.Identity {
 	st := a.store.Status()
-	id := wire.Identity{Schema: wire.SchemaIdentity, Machine: st.Machine, Account: a.Account.Name, UID: a.Account.UID,
+	id := wire.Identity{Schema: wire.SchemaIdentity, ForwardsToHosts: true,
+		Machine: st.Machine, Account: a.Account.Name, UID: a.Account.UID,
 		Host: a.host, Plane: st.Plane, Credential: st.State, Generation: st.Generation,
 		OrderAudience: OrderAudience(a.Dirs.Data), OrderRecipient: a.orderRecipient(), Version: a.Version}
 	id.SigningKey = a.publicKey() // after the recipient, which is known only once the key is

@@ -14,7 +14,7 @@
 //   - A forward may connect to a UNIX socket in the workspace or to a loopback port. The socket cannot be
 //     replaced between the check and the connection. Ports are allowed because every account on the machine can
 //     reach them anyway. Other UNIX sockets are refused, because the token would otherwise give access to all
-//     of the account's sockets.
+//     of the account's sockets. So are other hosts.
 //   - The limit applies to the API only. A command has the full rights of the account.
 //
 // When agentd restarts in place, the new program inherits the listening sockets, their queues, and all

@@ -25,9 +25,9 @@ const (
 	maxForwards = 512
 )
 
-// forward connects the client to a loopback port or UNIX socket on this machine, never to another host. It
-// connects with the account's permissions. If the token is limited to a workspace, the socket must be inside
-// that workspace.
+// forward connects the client to a loopback port or UNIX socket on this machine, or to another host. It connects with
+// the account's permissions. If the token is limited to a workspace, the socket must be inside that workspace, and other
+// hosts are refused (R33).
 func (s *Server) forward(w http.ResponseWriter, r *http.Request) error {
 	done, err := s.beginForward(w, r)
 	if err != nil {
@@ -41,7 +41,7 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	to := r.URL.Query().Get("to")
-	far, err := dialTarget(r.Context(), f, to)
+	far, err := dialTarget(r.Context(), f, scopeOf(r), to)
 	release()
 
 	s.recordOnce(r, operation(wire.ActivityForward, "to", to), err)
@@ -85,9 +85,9 @@ func switchProtocol(w http.ResponseWriter, protocol, header string, serve func(n
 	return nil
 }
 
-var errTarget = errors.New("not a port or a socket path")
+var errTarget = errors.New("not a port, HOST:PORT or a socket path")
 
-func dialTarget(ctx context.Context, f *files.Files, to string) (net.Conn, error) {
+func dialTarget(ctx context.Context, f *files.Files, scope, to string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
 	defer cancel()
 
@@ -99,6 +99,13 @@ func dialTarget(ctx context.Context, f *files.Files, to string) (net.Conn, error
 		}
 		defer release()
 		return d.DialContext(ctx, "unix", at)
+	}
+
+	if host, port, ok := wire.ForwardHost(to); ok {
+		if scope != "" {
+			return nil, &wire.Refusal{Code: wire.CodeForbidden, Msg: "a token that is limited to a workspace cannot forward to another host"}
+		}
+		return d.DialContext(ctx, "tcp", net.JoinHostPort(host, port))
 	}
 
 	port, err := strconv.ParseUint(to, 10, 16)
@@ -121,7 +128,10 @@ func targetError(to string, err error) error {
 		return err
 	}
 
+	_, _, isOtherHost := wire.ForwardHost(to)
 	switch {
+	case isOtherHost:
+		return refuse(http.StatusBadGateway, wire.CodeNoListener, fmt.Sprintf("the machine cannot reach %s: %v", to, err))
 	case errors.Is(err, errTarget):
 		return refuse(http.StatusBadRequest, wire.CodeBadRequest, fmt.Sprintf("cannot forward to %.64q: %v", to, err))
 	case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, fs.ErrNotExist):

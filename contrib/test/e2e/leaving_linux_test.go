@@ -67,6 +67,7 @@ func TestSessionCanBeLeftAndResumed(t *testing.T) { // R34, R50
 	run("vim across stalls", devBox.typesLikeSSHWithTmux)
 	run("replaced connection", devBox.keepsKeysOfReplacedConnection)
 	run("copy beside a shell", devBox.copiesBesideShell)
+	b.forwardsToThirdHost()
 	b.renewsRelayAndLogin() // not a subtest, because its plane must keep running
 
 	w.sh(b.h, "dana", "chmod 500 "+dataGlob+"/sessions") // a session then keeps only 4 MiB

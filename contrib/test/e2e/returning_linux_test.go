@@ -6,6 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
 	"os/exec"
 	"regexp"
 	"slices"
@@ -128,6 +131,45 @@ func (b devBox) crashRelay() {
 	relay := b.waitForSession("the meeting", func(s wire.Session) bool { return s.Order != "" && s.PID != 0 })
 	b.sh(b.h, "dana", fmt.Sprintf("kill -9 $(cat %s/sessions/%s/lock)", dataGlob, relay.ID))
 	b.nothing(b.h, "dana", fmt.Sprintf("ps -o comm= -p %d", relay.PID))
+}
+
+// forwardsToThirdHost reaches a web server by a name that only the machine can resolve.
+func (b devBox) forwardsToThirdHost() {
+	listener, err := net.Listen("tcp", b.lab.PlaneAddr()+":0")
+	b.check(err)
+	printer := &httptest.Server{Listener: listener, Config: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		io.WriteString(w, r.RemoteAddr)
+	})}}
+	printer.Start()
+	defer printer.Close()
+
+	target := fmt.Sprint("plane:", listener.Addr().(*net.TCPAddr).Port)
+	for _, route := range []struct {
+		args       []string
+		disconnect func()
+	}{
+		{[]string{"forward"}, func() { b.sh(b.h, "root", "kill $(pgrep -u dana -x 'sshd(-session)?')") }},
+		{[]string{"forward", "--via-depot"}, b.crashRelay},
+	} {
+		forward := b.typing(append(route.args, "box", "0:"+target)...)
+		forward.shows(" -> box:" + target)
+		address := regexp.MustCompile(`127\.0\.0\.1:\d+`).FindString(forward.screen.String())
+		fetch := func() error {
+			from, err := exec.Command("curl", "-sm30", "--noproxy", "*", "http://"+address).Output()
+			if !strings.HasPrefix(string(from), b.lab.RouterAddr()+":") {
+				return fmt.Errorf("got a request from %q (%v): %q", from, err, forward.screen.String())
+			}
+			return nil
+		}
+
+		b.poll("the printer", fetch)
+		route.disconnect()
+		b.poll("the printer after a reconnect", fetch)
+		forward.cmd.Process.Kill()
+	}
+	if activity := b.must("fleet", "sessions", "box", "--since", "1h"); strings.Count(activity, "to "+target) != 2 {
+		b.t.Errorf("got the activity record %s, want the host for each route", activity)
+	}
 }
 
 func (w *world) expireLogin() {

@@ -13,6 +13,7 @@ import (
 	"fleet.example/fleet/core/client/agentclient"
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/tooold"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/remote/attach"
@@ -37,15 +38,18 @@ func forwardCommand(via reach.Reach) *command.Command {
 		Name:    "forward",
 		Args:    "MACHINE [[BIND:]PORT:]TARGET…",
 		Summary: "forward a local port to a machine, or a machine's port to this workstation",
-		Help: `TARGET is a TCP port on the machine's loopback interface, the path of a UNIX socket on the
-machine, or the word agent. PORT is the local port; 0 picks a free port, which fleet prints.
+		Help: `TARGET is a TCP port on the machine's loopback interface, HOST:HOSTPORT as with ssh -L, the path
+of a UNIX socket on the machine, or the word agent. PORT is the local port; 0 picks a free one.
 Without PORT, both ports are the same. BIND is a local loopback address, 127.0.0.1 by default.
 Any user on this workstation can connect to the port.
 
   8080                                    the same port on both sides
   0:8080                                  any free local port
+  8080:printer:80                         a host that the machine can reach
   5432:/run/postgresql/.s.PGSQL.5432      from a port to a socket
   0:agent                                 the agent's API; see below
+
+The machine resolves HOST; put an IPv6 address in brackets. sshd's PermitOpen does not apply.
 
 The forward runs until you interrupt it. If the connection to the machine drops, open
 connections through the port drop too, but new ones reach the machine again. On a terminal,
@@ -104,6 +108,16 @@ func runForward(ctx context.Context, c *factory.Call, via reach.Reach, opts forw
 		return err
 	}
 	defer agent.Close()
+
+	if slices.ContainsFunc(plan.local, forwardSpec.isToOtherHost) {
+		identity, err := agent.Client.Identity(ctx)
+		if err != nil {
+			return err
+		}
+		if !identity.ForwardsToHosts {
+			return tooold.Agent(agent.One.Label(), "to forward to another host")
+		}
+	}
 
 	if opts.session != "" {
 		session, err := findSession(ctx, agent, opts.session)

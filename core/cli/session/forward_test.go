@@ -2,6 +2,7 @@ package session
 
 import (
 	"net"
+	"strings"
 	"testing"
 
 	"fleet.example/fleet/core/fault"
@@ -16,6 +17,11 @@ func TestParseForward(t *testing.T) {
 		"localhost:0:8080":        {"127.0.0.1", 0, "8080"},
 		"9000:localhost:80":       {"127.0.0.1", 9000, "80"},
 		"[::1]:9000:127.0.0.1:80": {"::1", 9000, "80"},
+		"1:example.org:80":        {"127.0.0.1", 1, "example.org:80"},
+		"[::1]:0:app_db_1:5432":   {"::1", 0, "app_db_1:5432"},
+		"1:192.0.2.1:80":          {"127.0.0.1", 1, "192.0.2.1:80"},
+		"1:[fe80::1%eth0]:80":     {"127.0.0.1", 1, "[fe80::1%eth0]:80"},
+		"0:/run/a:80":             {"127.0.0.1", 0, "/run/a:80"},
 		"[::1]:0:8080":            {"::1", 0, "8080"},
 		"0:/run/a:b.sock":         {"127.0.0.1", 0, "/run/a:b.sock"},
 		"5432:~/s.sock":           {"127.0.0.1", 5432, "~/s.sock"},
@@ -27,7 +33,8 @@ func TestParseForward(t *testing.T) {
 	}
 
 	for _, word := range []string{"", ":", "0", "x", "70000", "-1", "+80", "/run/x.sock",
-		"~/x", "1:0", "1:x", "1:2:3", "1:example.org:80", "0.0.0.0:1:2", "*:1:2",
+		"~/x", "1:0", "1:x", "1:2:3", "0.0.0.0:1:db:2", "db:80", "1:db:0", "1:db:65536", "1::80",
+		"1:2001:db8::1:80", "1:[db]:80", "1:[::1:80", "1:a b:80", "1:[fe80::1%\x1b]:80", "1:" + strings.Repeat("a", 254) + ":80", "0.0.0.0:1:2", "*:1:2",
 		"192.0.2.1:1:2", "[::]:1:2", "[::1]:x:2", "[::1:1:2", "localhost:1", "1:localhost:0",
 		"1:localhost:", "1:localhost:/x", "example.org:1:2", "1:../x", ":1:2", "127.0.0.1:+1:2"} {
 		if got, err := parseForward(word); err == nil {
@@ -39,7 +46,7 @@ func TestParseForward(t *testing.T) {
 }
 
 func FuzzForward(f *testing.F) {
-	for _, s := range []string{"8080", "[::1]:0:/x", "localhost:1:2", "127.1.1.1:1:~/x"} {
+	for _, s := range []string{"8080", "[::1]:0:/x", "localhost:1:2", "127.1.1.1:1:~/x", "1:db:2", "1:[::2]:3"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, word string) {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/agentpath"
 	"fleet.example/fleet/core/text/printable"
 )
@@ -15,13 +16,19 @@ import (
 type forwardSpec struct {
 	bind   string // a loopback address
 	port   uint16 // the local port, or 0 for any free port
-	target string // a port or socket on the machine, or agentTarget
+	target string // a port or socket on the machine, HOST:PORT, or agentTarget
+}
+
+// isToOtherHost reports whether the target is HOST:PORT, which an older agent refuses.
+func (s forwardSpec) isToOtherHost() bool {
+	_, _, ok := wire.ForwardHost(s.target)
+	return ok
 }
 
 func parseForward(word string) (forwardSpec, error) {
 	bad := func(why string) (forwardSpec, error) {
 		return forwardSpec{}, fault.Usagef("cannot forward %q: %s", printable.Line(word), why).
-			WithHint("examples: 8080, 0:8080, 5432:/run/db.sock, 0:agent")
+			WithHint("examples: 8080, 0:8080, 8080:printer:80, 5432:/run/db.sock, 0:agent")
 	}
 
 	s := forwardSpec{bind: "127.0.0.1"}
@@ -42,6 +49,10 @@ func parseForward(word string) (forwardSpec, error) {
 		}
 		s.port, s.target = n, rest
 		return s, nil
+	}
+
+	if host, port, ok := wire.ForwardHost(rest); ok && !isLocalHost(host) {
+		return bad("a host must be preceded by a local PORT, as in " + port + ":" + rest)
 	}
 
 	first, after, ok := strings.Cut(rest, ":")
@@ -72,13 +83,11 @@ func parseForward(word string) (forwardSpec, error) {
 		s.port, rest = n, target
 	}
 
-	if host, port, _ := strings.Cut(rest, ":"); isLocalHost(host) { // as in ssh -L
-		if _, isPort := number(port); isPort {
-			rest = port
-		}
-	}
-
-	if !isTarget(rest) {
+	host, port, hasHost := wire.ForwardHost(rest)
+	switch {
+	case hasHost && isLocalHost(host): // older agents and workspace tokens accept a bare port
+		rest = port
+	case !hasHost && !isTarget(rest):
 		return bad(notTarget(rest))
 	}
 
@@ -91,17 +100,13 @@ func isLocalHost(host string) bool { return host == "localhost" || host == "127.
 
 // notTarget returns the reason why a word is not a valid TARGET.
 func notTarget(t string) string {
-	host, port, ok := strings.Cut(t, ":")
-	_, err := strconv.ParseUint(port, 10, 64)
 	_, notNumber := strconv.ParseUint(t, 10, 64)
 	switch {
 	case t == "":
 		return "TARGET is missing"
 	case notNumber == nil:
 		return "TARGET must be a port from 1 to 65535, not " + t
-	case ok && host != "" && err == nil:
-		return fmt.Sprintf("TARGET is always on the machine itself, so omit the host %q", host)
 	}
 
-	return fmt.Sprintf("TARGET %q is invalid: it must be a port, the path of a UNIX socket, or the word agent", t)
+	return fmt.Sprintf("TARGET %q is invalid: it must be a port, HOST:PORT, the path of a UNIX socket, or the word agent", t)
 }

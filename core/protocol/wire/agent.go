@@ -78,6 +78,8 @@ type Identity struct {
 	// OrderRecipient is not, the agent signs nothing.
 	SigningKey string `json:"signing_key,omitempty"`
 	Version    string `json:"version"` // the version of agentd
+	// ForwardsToHosts means that PathForward accepts a target of the form HOST:PORT.
+	ForwardsToHosts bool `json:"forwards_to_hosts,omitempty"`
 }
 
 // IdentityRow identifies the machine's record, as confirmed by the plane in the last successful check.
