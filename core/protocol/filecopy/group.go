@@ -196,7 +196,17 @@ func (m *lateMember) send(s *Sender) error {
 // sendFile sends a regular file, in one frame if it fits.
 func (m *lateMember) sendFile(s *Sender, src *Source) error {
 	o := &outFile{dir: m.outDir, name: m.name, path: src.path, file: src.file, query: m.query}
-	if err := o.describe(src.st); err != nil {
+	st := src.st
+	if !s.o.Revise && st.Size > MaxSmall { // the announced size is final, and the receiver may still be busy for minutes
+		if err := s.awaitTaken(); err != nil {
+			return err
+		}
+		if now, err := statFile(o.file); err == nil {
+			st = now
+		}
+	}
+
+	if err := o.describe(st); err != nil {
 		return s.skip(o.path, err)
 	}
 	if o.size > MaxSmall {

@@ -16,9 +16,11 @@ import (
 
 // This file handles files whose size, as stat reports it, does not describe their content.
 //
-// A large file is announced long before its turn. At its turn, the sender opens it again, and sends a Revise frame if it has
+// A large file is announced long before its turn. At its turn, the sender looks at it again, and sends a Revise frame if it has
 // changed. That frame needs no answer, and keeps the partial file. Without it, a database that was rewritten in the meantime
 // would pass for a log, and be cut to its old length.
+//
+// A named source is also opened again, because its order is promised. In a tree, that would lose a log that was rotated.
 //
 // The kernel generates the files in /proc and /sys while they are read. Their size is 0 or one page, and they use no
 // blocks. The sender reads such a file to its end before it announces the size.
@@ -121,7 +123,7 @@ func (r *Receiver) revise(p []byte) error {
 	f.size = now.size
 	f.sparse = now.sparse
 	f.count = blocks(now.size)
-	f.there = min(max(f.there, f.existing), f.count)
+	f.there = min(f.there, f.count) // as at the sender, which expects hashes up to here
 	return nil
 }
 

@@ -109,6 +109,9 @@ func (r *Receiver) large(p []byte) error {
 	return r.verdict(f.id, Send, in.there)
 }
 
+// oldBlocks returns how many blocks may contain earlier data, which a hole must overwrite.
+func (f *inFile) oldBlocks() int64 { return max(f.there, f.existing) }
+
 // verdict answers a Large frame.
 func (r *Receiver) verdict(id uint32, v byte, there int64) error {
 	return r.main.put(func(b []byte) []byte { return appendGo(b, id, v, there) })
@@ -207,7 +210,7 @@ func (r *Receiver) expect(p []byte) (j blockJob, err error) {
 
 	f.busy++
 	r.writing++
-	return blockJob{f: f, index: index, sum: sum, holes: f.sparse && index >= f.there, data: data, frame: p}, nil
+	return blockJob{f: f, index: index, sum: sum, holes: f.sparse && index >= f.oldBlocks(), data: data, frame: p}, nil
 }
 
 // block handles a Block frame from an additional connection. It writes the block at once.
@@ -377,7 +380,7 @@ func (r *Receiver) span(t Type, p []byte) error {
 		return err
 	}
 
-	there := f.there
+	there := f.oldBlocks()
 	r.mu.Unlock()
 
 	if t == Hole { // an earlier attempt may have left data in these blocks, so overwrite it with zeros

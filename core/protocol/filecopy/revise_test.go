@@ -156,3 +156,22 @@ func TestGrowingLogFinishesOnFlakyLink(t *testing.T) {
 		}
 	})
 }
+
+func TestRotatedLogArrivesWithItsContent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		from, to := t.TempDir(), t.TempDir()
+		lines := strings.Repeat("x", MaxSmall+1)
+		write(t, from+"/log", lines, 0o600)
+		rotate := func() {
+			if err := os.Rename(from+"/log", from+"/log.1"); err != nil {
+				t.Error(err)
+			}
+			write(t, from+"/log", "", 0o600)
+		}
+
+		err := changedCopy{from: from, to: to, change: rotate}.run(t)
+		if got, _ := os.ReadFile(to + "/log"); err != nil || string(got) != lines {
+			t.Errorf("got %d bytes and the error %v, want the log as it was before the rotation", len(got), err)
+		}
+	})
+}

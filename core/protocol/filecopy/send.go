@@ -497,10 +497,6 @@ func (s *Sender) regular(d *outDir, name string, st *unix.Stat_t) error {
 		if o.file, st, err = openRegularAt(d.fd, name); err != nil {
 			return s.skip(o.path, err)
 		}
-		o.reopen = func() (*os.File, error) {
-			file, _, err := openRegularAt(d.fd, name)
-			return file, err
-		}
 		d.use()
 	}
 
