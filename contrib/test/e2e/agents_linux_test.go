@@ -5,6 +5,7 @@ package e2e
 import (
 	"errors"
 	"io"
+	"os/exec"
 	"regexp"
 	"strings"
 
@@ -140,4 +141,34 @@ func (b devBox) discardsKeysTypedAtDepot() {
 	window.shows("Push?")
 	window.answers("no", "the answer is [no]")
 	window.ends("")
+}
+
+// keepsKeysFromRedirectedAttach saves a job's output at a terminal, and stops that with Ctrl-C.
+func (b devBox) keepsKeysFromRedirectedAttach() {
+	b.must("fleet", "exec", "-t", "--detach", "--name", "build", "box", "--", "sh", "-c", "echo building; exec cat")
+	save := func(flag string) *typedShell {
+		script := `"$0" attach box build ` + flag + ` | sed -u 's/^/piped: /'`
+		window := b.typingInto(exec.CommandContext(b.t.Context(), "sh", "-c", "trap : INT; "+script, b.bin+"/fleet"))
+		window.shows("piped: building")
+		return window
+	}
+
+	window := save("")
+	window.shows("keys are not sent")
+	io.WriteString(window.terminal, "blind\n\x03")
+	window.ends("to reattach")
+
+	window = save("-i")
+	window.answers("wanted", "piped: wanted")
+	if screen := window.screen.String(); strings.Contains(screen, "blind") {
+		b.t.Errorf("the session got keys without -i: %q", screen)
+	}
+
+	// The name no longer leads to this session.
+	id := b.show("box").ID
+	b.must("fleet", "rename", "box", "former")
+	io.WriteString(window.terminal, "\x1c")
+	window.ends("to reattach: fleet attach " + id + " build")
+	b.must("fleet", "rename", "former", "box")
+	b.must("fleet", "kill", "box", "build")
 }

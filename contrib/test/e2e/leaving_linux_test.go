@@ -62,6 +62,7 @@ func TestSessionCanBeLeftAndResumed(t *testing.T) { // R34, R50
 	run("transcript", devBox.showsTranscript)
 	run("detached queries", devBox.standsInForTerminal)
 	run("piped keys", devBox.takesPipedKeys)
+	run("redirected output", devBox.keepsKeysFromRedirectedAttach)
 	run("blind keys", devBox.discardsBlindKeys)
 	run("waiting Ctrl-C", devBox.dropsCtrlCOnDetach)
 	run("vim across stalls", devBox.typesLikeSSHWithTmux)

@@ -38,9 +38,10 @@ A terminal shows the last 2,000 lines as the program left them. --text prints th
 text and exits. A pipe, a file or --from gets the exact bytes, of which the machine keeps the last
 64 MiB. The machine keeps finished sessions for a week.
 
-At a terminal, or with -i, fleet passes your input to the session. To detach, press Ctrl-\ or close
-the window; neither sends input to the program. Enter followed by ~. also detaches, but the program
-receives the Enter. --detach sends standard input and exits. To stop the session, use fleet kill.
+fleet passes your input to the session if both input and output are a terminal, or with -i. To
+detach, press Ctrl-\ or close the window; neither sends input to the program. Enter followed by ~.
+also detaches, but the program receives the Enter. --detach sends standard input and exits. To stop
+the session, use fleet kill.
 
 At a terminal, fleet reconnects until you stop it. In a script, it gives up after two minutes.`,
 		Min: 1, Max: 2,
@@ -134,10 +135,19 @@ func sendInput(ctx context.Context, agent *reach.Agent, session string) error {
 func attachTo(ctx context.Context, agent *reach.Agent, session *wire.Session, opts attachOptions) error {
 	opts.session = session.ID
 	running := !sessionEnded(*session)
+
+	// Keys go only where the user can see their effect. Otherwise the terminal stays in its normal mode, so that Ctrl-C
+	// stops fleet, and a pager gets its keys.
+	hasKeyboard := command.IsTerminal(agent.One.Stdin)
+	keepsKeys := hasKeyboard && !opts.input && !command.IsTerminal(agent.One.Stdout)
+	if running && keepsKeys {
+		agent.One.Notef("fleet: output is redirected, so keys are not sent to the session (add -i to send them); stop with Ctrl-C")
+	}
+
 	streams := attach.Streams{
 		Session:    &opts.session,
-		Input:      running && (opts.input || command.IsTerminal(agent.One.Stdin)),
-		Pty:        running && session.PTY,
+		Input:      running && (opts.input || hasKeyboard) && !keepsKeys,
+		Pty:        running && session.PTY && !keepsKeys,
 		HadPTY:     session.PTY,
 		SSHAgent:   opts.sshAgent.forward,
 		Complete:   opts.fromSet && opts.from >= 0,

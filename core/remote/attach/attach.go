@@ -166,7 +166,7 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 		}
 		if droppedCtrlC.Load() && hasDetached {
 			agent.One.Notef("\nfleet: your Ctrl-C was not sent; to end the session, run: %s",
-				command.Quote("fleet", "kill", agent.Target.Name(), *streams.Session))
+				command.Quote("fleet", "kill", agent.CurrentName(), *streams.Session))
 		}
 		return explainFailure(agent, streams, err, context.Cause(ctx))
 	}
@@ -232,15 +232,15 @@ func explainFailure(agent *reach.Agent, streams Streams, err, cause error) error
 	case errors.Is(err, agentclient.ErrInterrupted), errors.Is(err, agentclient.ErrNotBegun), errors.Is(err, agentclient.ErrUnknown):
 		return fault.New(fault.Interrupted, fault.CodeCanceled, "%w", err)
 	case errors.Is(cause, agentclient.ErrDetached):
-		agent.One.Notef("\nfleet: %s\nto reattach: %s", cause, returnCommand(machine, streams))
+		agent.One.Notef("\nfleet: %s\nto reattach: %s", cause, returnCommand(agent.CurrentName(), streams))
 		return nil
 	case cause != nil:
 		return fault.New(fault.Interrupted, fault.CodeCanceled, "interrupted; the session is still running").
-			WithHint("to reattach, run: %s", returnCommand(machine, streams))
+			WithHint("to reattach, run: %s", returnCommand(agent.CurrentName(), streams))
 	}
 
 	if f := fault.Of(err); f.Code == agentclient.CodeInputLost {
-		return f.WithHint("the session is still running; to see its output, run: fleet attach %s %s", command.Quote(machine), *streams.Session)
+		return f.WithHint("the session is still running; to see its output, run: fleet attach %s %s", command.Quote(agent.CurrentName()), *streams.Session)
 	}
 
 	return err

@@ -1,6 +1,7 @@
 package reach
 
 import (
+	"cmp"
 	"context"
 
 	"fleet.example/fleet/core/client/agentclient"
@@ -90,4 +91,26 @@ func (a *Agent) Attend(p Person) {
 	if t, canRenew := a.Target.(interface{ Attend(Person) }); canRenew {
 		t.Attend(p)
 	}
+}
+
+// CurrentName returns the word that selects this machine now: its name, or its ID if the name has moved while the
+// command ran. It reads only this workstation's state, so that leaving a session never waits for the network.
+func (a *Agent) CurrentName() string {
+	name, id := a.Target.Name(), a.One.ID
+	fresh := factory.New(a.One.WithContext(context.WithoutCancel(a.One.Context()))) // the command's factory caches names
+	defer fresh.Close()
+
+	p, err := fresh.Plane()
+	if err != nil || id == "" {
+		return cmp.Or(name, id)
+	}
+
+	holder, _ := lookup.Stored(p, name)
+	own, _ := lookup.Stored(p, id)
+	isTaken := holder.ID != "" && holder.ID != id
+	isRenamed := own.Name != "" && own.Name != name
+	if name == "" || isTaken || isRenamed {
+		return id
+	}
+	return name
 }
