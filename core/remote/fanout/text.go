@@ -24,6 +24,9 @@ type textResult struct {
 }
 
 func (r *Report) printResults(c *command.Call, doc wire.Results) error {
+	if c.Strict {
+		r.warnOfCutOutput(c, doc.Results)
+	}
 	if !c.Strict || !r.layout.Streams {
 		return c.Print(doc)
 	}
@@ -34,6 +37,20 @@ func (r *Report) printResults(c *command.Call, doc wire.Results) error {
 		list[i].Stderr, list[i].StderrB64 = asText(string(result.Stderr))
 	}
 	return c.Print(textResults{Results: doc, List: list})
+}
+
+// warnOfCutOutput is for scripts that do not read output_cut. The results are in the order of the rows.
+func (r *Report) warnOfCutOutput(c *command.Call, results []wire.Result) {
+	var cut []string
+	for i, result := range results {
+		if result.OutputCut {
+			cut = append(cut, r.Label(r.rows[i].machine))
+		}
+	}
+	if len(cut) > 0 {
+		c.Notef("fleet: warning: the output of %s is incomplete, because --json keeps at most %d MiB per stream and %d MiB in total; use --jsonl",
+			Counted(cut), maxCollected>>20, maxCollectedTotal>>20)
+	}
 }
 
 // asText replaces invalid UTF-8 with U+FFFD. "exact" is nil if nothing was replaced.

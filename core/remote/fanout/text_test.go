@@ -1,6 +1,8 @@
 package fanout
 
 import (
+	"bytes"
+	"io"
 	"strings"
 	"testing"
 
@@ -57,6 +59,29 @@ func TestTimeLimitIsBrokenOnlyByDefault(t *testing.T) {
 	} {
 		if got := tc.selection.isBroken(tc.result); got != tc.want {
 			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}
+
+func TestStrictJSONWarnsOfCutOutput(t *testing.T) {
+	for _, row := range []struct {
+		strict, warns bool
+		size          int
+	}{{true, true, maxCollected + 1}, {true, false, maxCollected}, {false, false, maxCollected + 1}} {
+		var notes strings.Builder
+		call := &command.Call{JSON: true, Strict: row.strict, Stdout: command.NewText(io.Discard), Stderr: command.NewText(&notes),
+			Getenv: func(string) string { return "" }}
+		report := NewReport(factory.CallOf(call), []lookup.Machine{{ID: "m_b", Name: "web"}, {ID: "m_a", Name: "db"}}, Layout{Streams: true})
+		one, flush := report.One(0)
+		one.Out.Write(bytes.Repeat([]byte("x"), row.size))
+		flush()
+		report.Add(0, Result{})
+		report.Add(1, Result{})
+
+		err := report.Conclude(Ending{})
+		warned := strings.Contains(notes.String(), "output of "+one.Name+" is incomplete") && strings.Contains(notes.String(), "--jsonl")
+		if err != nil || warned != row.warns {
+			t.Errorf("%+v: got %q, %v", row, notes.String(), err)
 		}
 	}
 }
