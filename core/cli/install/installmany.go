@@ -25,7 +25,7 @@ import (
 
 // manyHosts tells package fanout how to run fleet install --hosts.
 func (opts *installOptions) manyHosts() fanout.Spec {
-	return fanout.Spec{Does: "install", Previews: true, Quiet: opts.quiet}
+	return fanout.Spec{Does: "install", Previews: true, ChangesTeam: true, Quiet: opts.quiet}
 }
 
 // hostsRun holds the state of one `fleet install --hosts` run.

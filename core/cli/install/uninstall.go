@@ -30,7 +30,7 @@ type uninstallOptions struct {
 	orOrder        agentmaint.Options
 }
 
-var uninstallSpec = fanout.Spec{Does: "uninstall", Linked: true, Destructive: true}
+var uninstallSpec = fanout.Spec{Does: "uninstall", Linked: true, Destructive: true, ChangesTeam: true}
 
 func uninstallCommand(b installenv.Build) *command.Command {
 	opts := new(uninstallOptions)

@@ -25,7 +25,7 @@ import (
 // batches.
 const deleteSingly = 100
 
-var deleteSpec = fanout.Spec{Does: "delete", Destructive: true}
+var deleteSpec = fanout.Spec{Does: "delete", Destructive: true, ChangesTeam: true}
 
 func deleteCommand() *command.Command {
 	return &command.Command{

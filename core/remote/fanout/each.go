@@ -3,6 +3,8 @@ package fanout
 import (
 	"context"
 	"errors"
+	"os"
+	"os/signal"
 	"slices"
 	"syscall"
 
@@ -23,6 +25,12 @@ type Done struct {
 // Each calls do() for each machine and prints one result line per machine. If "table" is not nil, the
 // successful results are instead passed to table() at the end.
 func (s *Selection) Each(ctx context.Context, c *factory.Call, machines []lookup.Machine, do Do, table func([]Done) error) error {
+	if s.Spec.ChangesTeam {
+		closed := make(chan os.Signal, 1)
+		signal.Notify(closed, syscall.SIGPIPE)
+		c.AtEnd(func() { signal.Stop(closed) })
+	}
+
 	if s.DryRun && !s.Spec.Previews {
 		do, table = s.wouldDo, nil
 	}
@@ -120,6 +128,8 @@ func (s *Selection) single(ctx context.Context, c *factory.Call, m lookup.Machin
 	}
 
 	switch {
+	case errors.Is(printed, syscall.EPIPE) && err == nil:
+		return &command.Exit{Status: 128 + int(syscall.SIGPIPE)}
 	case printed != nil:
 		return printed
 	case err != nil:

@@ -86,6 +86,9 @@ type Spec struct {
 	Untried func(error) bool
 	// FailureExit, if not 0, replaces the exit code of failures, as in command.Command.
 	FailureExit int
+	// ChangesTeam means that the work queues changes for the team, which are signed when the command ends. A reader that
+	// closes the output, as head(1) does, then neither kills the command nor stops the work.
+	ChangesTeam bool
 	// Quiet makes Over print only failures, unless the user asked for JSON.
 	Quiet bool
 }

@@ -39,7 +39,9 @@ func (r *run) run(ctx context.Context, order []int) {
 	within, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	r.report.onBroken = cancel
+	if !r.sel.Spec.ChangesTeam {
+		r.report.onBroken = cancel
+	}
 	if r.sel.Spec.Cheap {
 		r.pacer.onStop = cancel
 	}
