@@ -42,7 +42,8 @@ old key. With --old and --invite, you replace a colleague's key immediately, and
 author of its good versions.
 
 fleet changes nothing while a version signed with the old key is rolling out. It lists the old
-key's other waiting orders, then cancels them. The exit codes are the same as for fleet team rm.`,
+key's other waiting orders, then cancels them. Sessions that the old key started over a relayed
+connection end too. The exit codes are the same as for fleet team rm.`,
 		Min:        1,
 		Max:        1,
 		Positional: []*string{&opts.file},

@@ -82,6 +82,38 @@ func (r *keyReplacement) check(ctx context.Context) error {
 		r.call.Notef("fleet: warning: these waiting orders will be cancelled with the old key: %s", phrase.Names(lost))
 	}
 
+	return r.warnOfRelayedSessions()
+}
+
+// warnOfRelayedSessions names the machines whose sessions may depend on the old key. A machine ends the work of a removed
+// key, which includes the sessions of its relayed connections, but not those that began over SSH.
+func (r *keyReplacement) warnOfRelayedSessions() error {
+	entries, err := r.plane.Entries().All()
+	if err != nil {
+		return err
+	}
+	links, err := r.plane.Links().All()
+	if err != nil {
+		return err
+	}
+
+	isLinked := map[string]bool{}
+	for _, link := range links {
+		isLinked[link.Machine] = true
+	}
+
+	var unlinked []string
+	for _, entry := range entries {
+		if !isLinked[entry.ID] {
+			unlinked = append(unlinked, phrase.MachineName(entry.Name, entry.ID))
+		}
+	}
+
+	if len(unlinked) > 0 {
+		slices.Sort(unlinked)
+		r.call.Notef("fleet: warning: sessions that the old key started on machines without a link will be terminated: %s", phrase.Names(unlinked))
+		r.call.Notef("fleet: to see them: fleet sessions --all --running --or-depot")
+	}
 	return nil
 }
 

@@ -389,8 +389,12 @@ func (c *Client) follow(ctx context.Context, s *Stream, id string, f *follower) 
 }
 
 func (f *follower) connectionLost(id string, err error) error {
+	state := "is still running"
+	if exit := fault.Of(err).Exit; LoginRefused(err) || exit == fault.Refused || exit == fault.NeedPerson {
+		state = "may have ended" // a machine terminates the relayed sessions of a key that was removed or replaced
+	}
 	return fault.New(fault.Unreachable, "connection_lost", "lost the connection to session %s: %w", id, err).
-		WithHint("the session is still running; to see the rest of its output, run: fleet attach %s %s", cmp.Or(f.Machine, "MACHINE"), id)
+		WithHint("the session %s; to see the rest of its output, run: fleet attach %s %s", state, cmp.Or(f.Machine, "MACHINE"), id)
 }
 
 // reopen reconnects to the session, retrying until the deadline. It notifies the user whenever the cause of
