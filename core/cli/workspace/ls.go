@@ -121,7 +121,7 @@ func noteAllKept(c *command.Call, done []fanout.Done) {
 	for _, d := range done {
 		for _, kept := range d.Document.(*wire.Workspaces).Kept {
 			c.Notef("\nThe removed workspace %s on %s has unsaved work, and uses %s.", kept.Name, d.Label(), sizeCell(kept.Usage))
-			noteKept(c, d.Label(), kept)
+			noteKept(c, d.Label(), kept, c.Getenv("SSH_AUTH_SOCK") != "")
 		}
 	}
 }

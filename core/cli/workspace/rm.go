@@ -89,7 +89,7 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 	if kept := removed.Kept; kept != nil {
 		c.Notef("Workspace %s was removed, but had work that exists nowhere else:", opts.name)
 		noteUnsaved(c.Call, removed.Unsaved)
-		noteKept(c.Call, agent.One.Label(), *kept)
+		noteKept(c.Call, agent.One.Label(), *kept, agent.SSHSession().Agent != "")
 	}
 
 	return nil
@@ -185,9 +185,14 @@ func noteUnsaved(c *command.Call, checkouts []wire.UnsavedCheckout) {
 }
 
 // noteKept says where the files of a removed workspace are, and how to save or delete them.
-func noteKept(c *command.Call, machine string, kept wire.KeptWorkspace) {
+func noteKept(c *command.Call, machine string, kept wire.KeptWorkspace, hasSSHAgent bool) {
+	shell := []string{"fleet", "shell", machine, "--dir", kept.Path}
+	if hasSSHAgent { // git push needs it, but -A fails without one
+		shell = append(shell, "-A")
+	}
+
 	c.Notef("Its files are kept until %s, or until disk space runs low, in %s", kept.Until.Shown(), kept.Path)
-	c.Notef("To push or move them: %s", command.Quote("fleet", "shell", machine, "--dir", kept.Path))
+	c.Notef("To push or move them: %s", command.Quote(shell...))
 	c.Notef("To delete them now: %s", command.Quote("fleet", "workspace", "rm", machine, kept.Name))
 }
 

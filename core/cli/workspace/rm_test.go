@@ -3,6 +3,7 @@ package workspace
 import (
 	"context"
 	"net"
+	"strings"
 	"testing"
 
 	"fleet.example/fleet/core/client/agentclient"
@@ -43,6 +44,16 @@ func TestScriptDiscardsWorkOnlyOnRequest(t *testing.T) { // R34
 		got, err := mayDiscard(t.Context(), &command.Call{JSON: c.json}, agent, rmOptions{name: c.name, yes: c.yes})
 		if got != c.want || err != nil {
 			t.Errorf("%+v: got %t, error %v", c, got, err)
+		}
+	}
+}
+
+func TestHintToPushForwardsSSHAgent(t *testing.T) {
+	for hasSSHAgent, want := range map[bool]string{true: "--dir kept -A\n", false: "--dir kept\n"} {
+		var said strings.Builder
+		noteKept(&command.Call{Stderr: command.NewText(&said)}, "box", wire.KeptWorkspace{Path: "kept"}, hasSSHAgent)
+		if !strings.Contains(said.String(), "fleet shell box "+want) {
+			t.Errorf("got %q, want %q", said.String(), want)
 		}
 	}
 }
