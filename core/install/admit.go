@@ -39,6 +39,13 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 		return false, "", err
 	}
 
+	if len(op.opts.StatementSigners) == 0 && op.env.CheckTeam != nil {
+		// A repair of an admitted machine leaves its signers alone.
+		if err := op.env.CheckTeam(ctx); err != nil && op.mayBeAdmittedAnew(ctx, was) {
+			return false, "", err
+		}
+	}
+
 	fresh := secret.New("fm_")
 	request := wire.AdmitRequest{
 		InstallationDigest: op.inst.Id.Digest().Hex(), CredentialDigest: fresh.Digest().Hex(),
@@ -83,6 +90,15 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 	}
 
 	return true, a.Machine + " (already admitted)", op.refuseClone(ctx)
+}
+
+// mayBeAdmittedAnew reports false if the installation belongs to a machine that this plane knows.
+func (op *installer) mayBeAdmittedAnew(ctx context.Context, was steps.Admission) bool {
+	if !op.inst.Found.Credential || was.Machine == "" {
+		return true
+	}
+	_, err := op.env.Plane.Machine(ctx, was.Machine)
+	return err != nil
 }
 
 // ExplainToken says how a script can admit machines, if the plane has refused an automation token. whoami can be nil.

@@ -43,6 +43,8 @@ type Env struct {
 	PersonKey string
 	// Team returns the list of the person's team. It is nil without a team. A machine that an install admits gets these signers.
 	Team func() (*signerfile.TeamList, error)
+	// CheckTeam returns an error if that list is too old to give to a machine. It can be nil.
+	CheckTeam func(context.Context) error
 
 	ssh.Connector
 	// SudoWithPassword calls BecomeRoot with the person's password.

@@ -163,7 +163,7 @@ func TestMergeFetchesSideThatWasNeverPushed(t *testing.T) { // R49
 	t.Parallel()
 	w := newWorld(t)
 	dana, ada := &computer{world: w, key: w.lab.KeyPath(), checkout: w.dir + "/home/team"}, w.newComputer("ada")
-	team := &chainedTeam{t: t, dana: dana, kiosk: console{w, w.host(lab.HostSpec{Name: "web"}), "dana", dataGlob}}
+	team := &chainedTeam{t: t, dana: dana, kiosk: console{w, w.host(lab.HostSpec{Name: "web", Accounts: []lab.Account{{Name: "dana"}, {Name: "erin"}}}), "dana", dataGlob}}
 	dana.git("init", "-q", "--bare", dana.dir+"/team.git")
 	dana.clone()
 	dana.must("fleet", "team", "init", dana.checkout)
@@ -182,7 +182,7 @@ func TestMergeFetchesSideThatWasNeverPushed(t *testing.T) { // R49
 	ada.must("fleet", "team", "sync")
 	dana.showsSoon("or are in another team: web", "team", "status")
 	dana.fails(9, "team_list_older", "artifact", "bundle", "--image", "kiosk", "--arch", runtime.GOARCH, "--out", dana.dir+"/image.sh", "--json") // R46
-	dana.must("fleet", "team", "add", "kim", "--key", byDana+".pub")
+	dana.fails(0, "this change forks the list", "team", "add", "kim", "--key", byDana+".pub")
 	dana.fails(9, "a different branch of\n  the team's forked member list", "team", "sync", "web")
 	dana.prints("runs", "run", "web", "--", "echo", "runs")
 
@@ -201,4 +201,15 @@ func TestMergeFetchesSideThatWasNeverPushed(t *testing.T) { // R49
 	if !team.accepts(byAda) || !team.accepts(byDana) {
 		t.Error("the machine lacks a key of the joined list")
 	}
+
+	// Ada has not pulled the removal, so she must not give the key to a new machine (R46). She can still repair an old one.
+	dana.must("fleet", "team", "rm", "zed")
+	ada.poll("the refusal", func() error {
+		if r := ada.run("fleet", "artifact", "bundle", "--arch", runtime.GOARCH, "--out", ada.dir+"/stale.sh"); !strings.Contains(r.err, "removes or restricts") {
+			return fmt.Errorf("got %s", r)
+		}
+		return nil
+	})
+	ada.fails(9, "removes or restricts", ada.installArgs(team.kiosk.h, "erin", "db")...)
+	ada.must("fleet", ada.installArgs(team.kiosk.h, "dana", "web")...)
 }

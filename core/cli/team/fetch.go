@@ -3,9 +3,12 @@ package team
 import (
 	"context"
 	"slices"
+	"time"
 
 	"fleet.example/fleet/core/cli/support/agentmaint"
 	"fleet.example/fleet/core/cli/support/installenv"
+	"fleet.example/fleet/core/cli/support/teamautosave"
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/protocol/teamlist"
 	"fleet.example/fleet/core/protocol/wire"
@@ -16,6 +19,9 @@ import (
 // maxAsked limits how many machines fetchLists connects to. The plane reports which machines have other member lists,
 // and could name them all.
 const maxAsked = 16
+
+// forkCheckWithin is how long a silent depot or plane may delay a change to the member list.
+const forkCheckWithin = 3 * time.Second
 
 // fetchLists downloads the member lists that the built-in depot or a linked machine has and this workstation is
 // missing, and adds the valid ones to the team's directory. If the depot or a machine does not respond, it only prints
@@ -123,4 +129,25 @@ func (f *fetch) fromMachines(ctx context.Context) error {
 	}
 
 	return nil
+}
+
+// confirmFork warns if a git checkout is missing a member list that the depot or a machine has, and asks at a terminal.
+// Any list that the caller signs then forks the team's.
+func confirmFork(ctx context.Context, c *factory.Call, p *localstate.Plane, yes bool) error {
+	if p.Membership().FollowsDepot() || !p.Team().Mode().HasChain() {
+		return nil
+	}
+	_, client, err := c.Factory.ConnectUnasked()
+	if err != nil {
+		return nil // the member list can change without a login
+	}
+
+	asking, cancel := context.WithTimeout(ctx, forkCheckWithin)
+	defer cancel()
+	if fault.CodeOf(teamautosave.CheckMaySeal(asking, c, p, client)) != "team_list_older" {
+		return nil
+	}
+
+	c.Notef("fleet: warning: your checkout is missing a newer member list, so this change forks the list; pull first, or run fleet team merge afterward")
+	return c.Agree(ctx, yes, "Continue (yes/no)? ")
 }

@@ -118,3 +118,66 @@ func (s Lists) laterListAt(party string) *fault.Error {
 		"%s has a member list that this workstation does not have, so fleet will not encrypt anything for the team", party).
 		WithSteps(PullStep).AddSteps(ifLost...)
 }
+
+// CheckNoneDropped returns an error if a newer member list is known to remove or restrict a key that ForMachines would
+// give to a new machine (R46). It is for a team that uses git, whose checkout may be out of date.
+//
+// builtIn is nil if the team has no built-in depot, and client is nil without a login. If the depot is down, nothing is known.
+func (s Lists) CheckNoneDropped(ctx context.Context, client *planeclient.Client, builtIn *depot.BuiltIn) error {
+	inForce, err := s.InForce()
+	if inForce == nil || s.plane.Membership().FollowsDepot() {
+		return err
+	}
+
+	v := s.plane.Team()
+	if builtIn != nil {
+		if state, err := builtIn.TeamState(ctx, v.List.Team); err != nil || !s.lacksList(inForce, state.List) {
+			return nil
+		}
+		former, _ := builtIn.FormerKeys(ctx, v.List.Team)
+		for _, key := range inForce.Signers() {
+			if slices.Contains(former, key.Fingerprint) {
+				return errDropped("the depot", key)
+			}
+		}
+	}
+
+	shared, err := s.plane.Entries().sharedMachines()
+	if err != nil || client == nil || len(shared) == 0 {
+		return err
+	}
+
+	// The depot does not name restricted keys, or removed keys that its own file of signers still accepts.
+	reports, _ := client.SignersAhead(ctx, slices.Sorted(maps.Keys(shared)), v.List.Number)
+	for id, report := range reports {
+		if report.Incomplete || !s.HasUnknown(inForce, id, report) || report.Team.Number <= v.List.Number {
+			continue
+		}
+		for _, key := range inForce.Signers() {
+			// A key that its owner added may only have yet to reach the machine.
+			if isListed(inForce, key) && key.Kind() == wire.SignerFull && !mayBeFull(report, key) {
+				return errDropped(cmp.Or(shared[id].Name, id), key)
+			}
+		}
+	}
+
+	return nil
+}
+
+func isListed(inForce *teamlist.InForce, key wire.Signer) bool {
+	_, found := teamlist.FindKey(inForce.Head.Keys(), key.Fingerprint)
+	return found
+}
+
+func mayBeFull(report wire.MachineSigners, key wire.Signer) bool {
+	return slices.ContainsFunc(report.Signers, func(r wire.ReportedSigner) bool {
+		return r.Fingerprint == key.Fingerprint && (r.Kind == wire.SignerFull || r.Kind == wire.SignerUnstated)
+	})
+}
+
+func errDropped(party string, key wire.Signer) error {
+	return fault.New(fault.Refused, "team_list_older",
+		"%s has a newer member list that removes or restricts the key %s (%s), which a new machine would trust", party, key.Fingerprint, key.Comment).
+		WithSteps(remedy.Fix("pull the team's directory, and run the command again"),
+			remedy.Fix("if nobody has pushed that list, fetch it with", "team", "merge"))
+}

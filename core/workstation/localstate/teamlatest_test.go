@@ -75,3 +75,71 @@ func TestNothingIsEncryptedUnderOutdatedList(t *testing.T) { // R46
 		}
 	}
 }
+
+func TestNewMachineGetsNoDroppedKey(t *testing.T) { // R46
+	key, _ := machinekey.Derive(secret.Of("seed"), "one")
+	inForce, id := firstListInForce(t), wire.NewMachineID()
+	first, later := inForce.Head.Digest, teamlist.File("later").Digest()
+	dana := inForce.Signers()[0].Fingerprint
+
+	for _, row := range []struct {
+		name      string
+		atDepot   teamlist.Digest // "" if the depot is down
+		noDepot   bool
+		former    string
+		onMachine wire.SignerKind // dana's key in the machine's later list, or "" if it is gone
+		refuses   bool
+	}{
+		{name: "removed at the depot", atDepot: later, former: dana, onMachine: wire.SignerFull, refuses: true},
+		{name: "restricted", atDepot: later, onMachine: wire.SignerLimited, refuses: true},
+		{name: "removed on a machine", noDepot: true, refuses: true},
+		{name: "later list only adds", atDepot: later, former: "SHA256:other", onMachine: wire.SignerFull},
+		{name: "machine does not tell kinds", noDepot: true, onMachine: wire.SignerUnstated},
+		{name: "depot is not ahead", atDepot: first, former: dana},
+		{name: "depot is down"},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			report := wire.MachineSigners{Team: &wire.TeamReport{Identity: string(first), List: string(later), Number: 2}}
+			if row.onMachine != "" {
+				report.Signers = []wire.ReportedSigner{{Fingerprint: dana, Kind: row.onMachine}}
+			}
+			report.Team.Signature, _ = key.Sign(machinekey.Signers, id, report.Statement())
+
+			server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				switch {
+				case !strings.HasPrefix(r.URL.Path, depot.PathTeam):
+					w.Header().Set("Content-Type", "application/json")
+					found := wire.ResolvedWord{Word: id, Machine: wire.Machine{ID: id}, Signers: &report}
+					json.NewEncoder(w).Encode(wire.Resolved{Schema: wire.SchemaResolved, Found: []wire.ResolvedWord{found}})
+				case row.atDepot == "":
+					w.WriteHeader(http.StatusNotFound)
+				case strings.HasSuffix(r.URL.Path, "/list"):
+					json.NewEncoder(w).Encode(depot.TeamState{List: string(row.atDepot)})
+				default:
+					w.Write([]byte(row.former))
+				}
+			}))
+			defer server.Close()
+
+			roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
+			client, err := planeclient.New(planeclient.Options{URL: server.URL, RootsPEM: string(roots)})
+			if err != nil {
+				t.Fatal(err)
+			}
+			var builtIn *depot.BuiltIn
+			if !row.noDepot {
+				builtIn = &depot.BuiltIn{Client: depot.NewClient(server.URL, depot.PinOf(server.Certificate()), depot.Route{})}
+			}
+
+			p := &Plane{dir: t.TempDir()}
+			p.team.view = &teamdir.View{Chain: &teamdir.ChainView{Identity: first, Pin: first}}
+			p.team.view.List.Number = 1
+			p.team.view.List.Team = "team"
+			p.team.shared = map[string]sharedMachine{id: {Key: key.Public()}}
+			p.team.inForce = inForce
+			if err := p.Lists().CheckNoneDropped(t.Context(), client, builtIn); (err != nil) != row.refuses {
+				t.Errorf("got %v, want a refusal: %t", err, row.refuses)
+			}
+		})
+	}
+}

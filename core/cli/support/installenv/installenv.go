@@ -51,6 +51,8 @@ type Env struct {
 	SignKey string
 	// SudoHosts has the hosts without links that the command reaches through sudo.
 	SudoHosts []sudo.Host
+
+	teamCheck teamCheck
 }
 
 // With returns the Run function for a command that needs the user's directories. If the first argument turns out
@@ -227,6 +229,7 @@ func (e *Env) Installer(p *localstate.Plane, client *planeclient.Client) (*insta
 		in.PersonKey = p.Login().PublicKey()
 		if p.Team() != nil {
 			in.Team = p.Lists().ForMachines
+			in.CheckTeam = func(ctx context.Context) error { return e.checkTeam(ctx, p) }
 		}
 	}
 

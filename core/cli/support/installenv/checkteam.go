@@ -1,0 +1,42 @@
+package installenv
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"fleet.example/fleet/core/workstation/localstate"
+	"fleet.example/fleet/core/workstation/team"
+)
+
+// teamCheckWithin is how long a silent depot or plane may delay a new machine.
+const teamCheckWithin = 5 * time.Second
+
+// teamCheck is the result of checkTeam, which all hosts of a command share.
+type teamCheck struct {
+	once sync.Once
+	err  error
+}
+
+// checkTeam keeps an outdated git checkout from giving a removed member access to a new machine.
+func (e *Env) checkTeam(ctx context.Context, p *localstate.Plane) error {
+	e.teamCheck.once.Do(func() {
+		if p.Membership().FollowsDepot() {
+			return
+		}
+
+		ctx, cancel := context.WithTimeout(ctx, teamCheckWithin)
+		defer cancel()
+
+		builtIn := team.BuiltInDepot(e.Call.Factory.DepotClient, p.Team())
+		if builtIn != nil {
+			defer builtIn.Close()
+		}
+		_, client, err := e.Call.Factory.ConnectUnasked()
+		if err != nil {
+			client = nil
+		}
+		e.teamCheck.err = p.Lists().CheckNoneDropped(ctx, client, builtIn)
+	})
+	return e.teamCheck.err
+}
