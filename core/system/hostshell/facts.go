@@ -181,8 +181,11 @@ func parseFacts(out string, before, after time.Time) (*Facts, error) {
 				f.ClockOffset = time.Unix(s, 5e8).Sub(mid)
 			}
 		case "names":
-			if w := strings.Fields(v); len(w) == 3 {
-				f.System, f.HostName, f.Hardware = w[0], w[1], w[2]
+			// The host's name is in the middle, and can contain spaces or be empty.
+			if first, last := strings.Index(v, " "), strings.LastIndex(v, " "); first < last {
+				f.System = v[:first]
+				f.HostName = v[first+1 : last]
+				f.Hardware = v[last+1:]
 			}
 		case "elfclass":
 			userland32 = strings.TrimSpace(v) == "1" // ELFCLASS32

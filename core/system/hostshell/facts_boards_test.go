@@ -42,3 +42,12 @@ func TestFileSystemWithoutInodesIsNotFull(t *testing.T) {
 		}
 	}
 }
+
+func TestHostNameCanHaveSpaces(t *testing.T) {
+	for _, name := range []string{"pi", "Dana's Mac mini", "two  spaces", ""} {
+		f, err := parseFacts("names=Linux "+name+" x86_64\nid=uid=1000(pi)\nhome=/home/pi\n", time.Now(), time.Now())
+		if err != nil || f.HostName != name || f.GOOS != "linux" || f.GOARCH != "amd64" {
+			t.Errorf("%q: got %+v, %v", name, f, err)
+		}
+	}
+}
