@@ -104,6 +104,10 @@ func runEvents(ctx context.Context, c *factory.Call, opts eventsOptions) error {
 	}
 
 	if c.WantsJSON() {
+		for i, e := range doc.Events {
+			doc.Events[i].MachineID = &e.Machine
+			doc.Events[i].MachineName = &e.Name
+		}
 		return c.Print(doc)
 	}
 	if opts.output == "csv" {

@@ -51,6 +51,9 @@ type Event struct {
 	EndedAt *Time  `json:"ended_at"` // null for a change, and while a period lasts
 	// DurationS is the length of a period so far, in seconds. It is null for a change.
 	DurationS *int64 `json:"duration_s"`
+	// MachineID and MachineName equal Machine and Name. Only fleet sets them (see MachineRef).
+	MachineID   *string `json:"machine_id,omitempty"`
+	MachineName *string `json:"machine_name,omitempty"`
 }
 
 // Ongoing reports whether the event is a period that has not ended.
