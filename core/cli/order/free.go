@@ -94,7 +94,7 @@ func (f freeing) freeMachine(ctx context.Context, one *fanout.One) (fanout.Outco
 
 	var total int64
 	for _, o := range attempts {
-		for _, slot := range f.uploads.Slots(one.ID, o.ID, o.ExpiresAt.Time) {
+		for _, slot := range f.uploads.Slots(ctx, one.ID, o.ID, o.ExpiresAt.Time) {
 			freed, err := f.remover.Remove(ctx, slot)
 			if err != nil {
 				return fanout.Outcome{}, localstate.DepotFault(err)

@@ -40,6 +40,8 @@ type Depot struct {
 	// OneTime returns the one-time keys of a machine's admission, to which orders were addressed before it joined. The
 	// function can be nil.
 	OneTime func(machine string) (join.Keys, error)
+	// OpenAdmitted stores the keys that an admitted machine has left at the plane. The function can be nil.
+	OpenAdmitted func(ctx context.Context, machine string) error
 	// Skip has the IDs of the machines that are known to upload nothing.
 	Skip map[string]bool
 	// Expected is true if the orders of all machines not in Skip are known to use this depot. fleet then waits for
@@ -55,7 +57,7 @@ func NewDepot(d *localstate.Depot, f *batch.Finder) *Depot {
 		return nil
 	}
 	return &Depot{Storage: d, Key: d.Key, KeyAdvice: d.KeyAdvice, Plane: f.Results, AudienceKey: f.Plane.Machines().AudienceKey, Signer: f.Store.OrderSigner,
-		OneTime: f.Plane.Admissions().OneTimeKeys, Skip: map[string]bool{}}
+		OneTime: f.Plane.Admissions().OneTimeKeys, OpenAdmitted: f.OpenAdmitted, Skip: map[string]bool{}}
 }
 
 const (
@@ -102,7 +104,12 @@ func (d *Depot) Reaches(m lookup.Machine) bool { return d.address(m.ID).Audience
 // admission's one-time key, if it has one.
 //
 // A slot's name depends on the plane only through the expiry time. If the plane lies about that, the slot is simply empty.
-func (d *Depot) Slots(machine, id string, expiresAt time.Time) []depot.Slot {
+func (d *Depot) Slots(ctx context.Context, machine, id string, expiresAt time.Time) []depot.Slot {
+	// A job that is the first to use an admitted machine learns its key, but cannot record it for the team.
+	if known, _ := d.AudienceKey(machine); known.Value == "" && d.OpenAdmitted != nil {
+		_ = d.OpenAdmitted(ctx, machine) // the one-time key's slot may still have the output
+	}
+
 	slots := []depot.Slot{depot.SlotOf(d.address(machine).Audience, machine, id, expiresAt)}
 	if oneTime := d.oneTime(machine); oneTime.Audience != "" {
 		slots = append(slots, depot.SlotOf(oneTime.Audience, machine, id, expiresAt))
@@ -128,6 +135,7 @@ func (d *Depot) begin(ctx context.Context, machine, id, stream string) (*downloa
 		return nil, err
 	}
 
+	slots := d.Slots(ctx, machine, id, record.ExpiresAt.Time) // first, because it may learn the signing key too
 	origin := depot.Origin{Machine: machine}
 	if d.Signer != nil {
 		origin.Key, err = d.Signer(machine, record.Batch, id)
@@ -136,7 +144,6 @@ func (d *Depot) begin(ctx context.Context, machine, id, stream string) (*downloa
 		}
 	}
 
-	slots := d.Slots(machine, id, record.ExpiresAt.Time)
 	begun := &download{Depot: d, record: record, origin: origin, asked: time.Now(), next: depot.Object{Slot: slots[0], Stream: stream}}
 	if len(slots) > 1 {
 		begun.early = &slots[1]
