@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"os"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -25,13 +26,14 @@ func (w *world) newJob(name string, limits ...string) *computer {
 func TestLimitedKeysHaveOnlyWhatTheyWereGiven(t *testing.T) { // R37, R46
 	t.Parallel()
 	w := newWorld(t)
-	h := w.host(lab.HostSpec{})
+	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}, {Name: "erin"}}})
 	w.install(h, "dana", "moor")
 	w.install(w.host(lab.HostSpec{Name: "fen"}), "dana", "fen")
 	use, _ := w.startDepot()
 	w.must("fleet", use...)
 	w.must("fleet", "team", "init", w.dir+"/team")
 	w.must("fleet", "label", "moor", "site=moor")
+	w.readsOutputOfJobOnNewDevice(h)
 	w.collectsEachDaysFile(h)
 
 	soon := time.Now().AddDate(0, 0, 7).Format(time.DateOnly)
@@ -88,6 +90,16 @@ func (w *world) endsAndKeepsWorkOfJob() {
 	}
 }
 
+// readsOutputOfJobOnNewDevice lets a job be the first to use an admitted device, so that only the job learns its key.
+func (w *world) readsOutputOfJobOnNewDevice(h *lab.Host) {
+	job := w.newJob("report", "--allow", "echo sales")
+	w.must("fleet", "artifact", "bundle", "--arch", runtime.GOARCH, "--out", w.dir+"/fleet-join.sh")
+	w.joinWithoutSSH(h, "erin", "kiosk")
+	job.says("sales", "run", "kiosk", "--id", "first", "--", "echo", "sales")
+	w.shows("sales", "order", "output", "report:first")
+	w.must("fleet", "delete", "kiosk")
+}
+
 // collectsEachDaysFile runs the script of docs/guides/scripts.md for a machine that is away for three days.
 func (w *world) collectsEachDaysFile(h *lab.Host) {
 	w.sh(h, "root", "mkdir -p /srv/data; cd /srv/data; for day in 1 2 3 4; do echo day $day >$day.csv; done; ln -s /etc/passwd out; chmod -R a+rX .")
@@ -110,6 +122,15 @@ func (w *world) collectsEachDaysFile(h *lab.Host) {
 
 	pull.fails(3, "files were deleted", "order", "output", "data-1", "--to", w.dir+"/again")
 	pull.says("no fetched files", "order", "free", "data-late")
+
+	// A night on which the plane was down leaves a pending day without a batch. A successful night prints nothing.
+	w.sh(h, "root", "cd /srv/data; for day in outage next quiet; do echo day $day >$day.csv; done; chmod a+r *.csv")
+	pull.runScript("touch pending/data-outage; sh -e collect.sh next")
+	w.wantFile("data/moor/outage.csv", "day outage\n")
+	if r := pull.runScript("sh -e collect.sh quiet"); r != (result{}) {
+		w.t.Errorf("cron would send mail: %s", r)
+	}
+	w.wantFile("data/moor/quiet.csv", "day quiet\n")
 
 	// An offline machine neither keeps the other's file in the depot, nor causes a second download.
 	w.must("fleet", "label", "fen", "site=moor")

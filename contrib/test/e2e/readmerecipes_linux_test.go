@@ -110,8 +110,9 @@ func (r *guideReader) followsScriptRecipes() {
 
 	steps := r.sectionBlocks(r.guide("scripts"), "Run a script every night")
 	r.wants("dana", "ssh-keygen -q -t ed25519 -N '' -f backup; echo 'echo saved' >backup.sh\n"+steps[0])
-	night := "batch=$(FLEET_SIGN_KEY=~/backup FLEET_INVITE_FILE=~/backup.invite " + steps[1] + ")\n"
-	r.wants("dana", night+night+"fleet order wait $batch; fleet order output $batch", "box: saved")
+	night := "FLEET_SIGN_KEY=~/backup FLEET_INVITE_FILE=~/backup.invite " + strings.TrimSpace(steps[1])
+	r.wants("dana", "mail=$( ("+night+") 2>&1); echo \"mail: [$mail]\"", "mail: []")
+	r.wants("dana", "batch=$("+strings.TrimSuffix(night, ">/dev/null")+")\nfleet order wait $batch; fleet order output $batch", "box: saved")
 
 	check := r.script("monitoring", "Watch the team, releases and the depot")
 	r.wants("dana", "fleet logout\n"+check+"\n"+check, "FLEET OK")

@@ -114,7 +114,7 @@ func getsReleases(o install.Options) bool { return !o.Sudo || !o.Replace }
 
 // announceRoot names the keys whose orders will run as root, and asks at a terminal. "keys" are those of --signers.
 func (opts *installOptions) announceRoot(ctx context.Context, c *command.Call, p *localstate.Plane, keys []wire.Signer) error {
-	if opts.quiet && opts.yes && !opts.replace { // with --replace, the note about releases is a warning
+	if opts.quiet && (opts.yes || !c.Interactive()) && !opts.replace { // with --replace, the note about releases is a warning
 		return nil
 	}
 

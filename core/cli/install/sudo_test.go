@@ -3,11 +3,13 @@ package install
 import (
 	"io"
 	"slices"
+	"strings"
 	"testing"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/install"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
@@ -55,6 +57,16 @@ func TestInventoryUsesSudoOnlyWhenAsked(t *testing.T) {
 		hosts, err := parseInventory(&command.Call{Stderr: command.NewText(io.Discard)}, install.Options{Sudo: c.flag}, []byte(text), ansibleDefaults{})
 		if (err != nil) != c.refused || (err == nil && hosts[0].Sudo != c.sudo) {
 			t.Errorf("%+v: got %+v: %v", c, hosts, err)
+		}
+	}
+}
+
+func TestQuietRootInstallIsSilentInScripts(t *testing.T) {
+	for _, opts := range []*installOptions{{quiet: true}, {}} {
+		var said strings.Builder
+		err := opts.announceRoot(t.Context(), &command.Call{Stderr: command.NewText(&said)}, nil, []wire.Signer{{Comment: "dana"}})
+		if err != nil || (said.Len() == 0) != opts.quiet {
+			t.Errorf("quiet %t: got %q, %v", opts.quiet, said.String(), err)
 		}
 	}
 }
