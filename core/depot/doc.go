@@ -60,6 +60,39 @@
 //     can read it. The files of a batch are not compressed.
 //   - Presigned PUT makes each order about 3 KiB larger, or 27 KiB with files to fetch. A POST policy needs 1 KiB.
 //   - In a relayed connection, the depot allows five minutes for one wait, and two minutes of silence on a joined stream.
+//   - A submission to the built-in depot costs one more SSH signature, for its Room. Buckets and reading need none.
+//   - Live output is delayed by 5% of the order's run time, and is sent every 30 seconds after ten minutes. With presigned
+//     PUT the delay is 25%, and after 40 objects output is sent in pieces of 1 MiB.
+//   - fleet waits for output while the order runs, even if the depot is down. It then waits 15 seconds, or as long as the
+//     built-in depot is receiving it. A machine gives up an upload a week after the order's expiry time.
+//   - An interrupted upload to a bucket resends at most 4 MiB.
+//
+// # Files
+//
+//   - Sent files lose setuid, setgid and sticky bits, capabilities and hard links, with a warning, and ignore the machine's
+//     umask. They stay on the machine while the order runs. An order with files is not submitted while the depot is down.
+//   - Fetched files can be 100 directories deep. The machine keeps their archive until it is uploaded. Packing counts
+//     toward the order's timeout, but transfers do not.
+//   - Cancelling a running order stops its download and deletes the files. Nothing is packed or uploaded afterward.
+//   - Neither the plane nor the depot knows an upload's batch. fleet deletes uploads when it sees a batch finish, before its
+//     next upload, and in fleet depot show.
+//
+// # Buckets
+//
+// Credentials come from the environment, then from the profile's keys, SSO login or credential_process, and then from
+// aws configure export-credentials. Files, regions and endpoints follow the AWS tools' variables. An order with files
+// leaves a seventh of a session token's remaining time for the transfer: with seven hours left, it expires in six. A later
+// --expires is refused, and so is a token with an unknown expiry.
+//
+// # When fleet relays without --or-depot
+//
+//   - For one machine without a link, a logged-in user needs only a controlling terminal. With a token, a job's key or
+//     --strict, standard input and standard error must be terminals.
+//   - For a selection, both must be terminals. With a token, a job's key or --strict, only fleet sessions without --since
+//     relays, to at most ten machines.
+//   - With JSON output, fleet cannot ask about more than ten connections, so those machines fail.
+//   - The fallback after a refused SSH login needs both terminals and one machine, or at most ten for fleet sessions.
+//   - A drained machine accepts the connection but refuses new sessions, so fleet undrain and fleet kill work.
 //
 // The package must know neither the plane nor SSH, and must not link a library for any kind of storage, because agentd
 // links it.

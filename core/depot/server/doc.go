@@ -27,5 +27,11 @@
 //   - After Restore, the depot takes the output of machines, and serves only the keys that bring it up to date (package restoremark).
 //   - An expired object is not returned, even if it is still on disk.
 //
+// # Disk space
+//
+// Files leave a tenth of the available space free, up to 256 MiB, and a twentieth of the inodes, up to 10,000. Output may
+// use half of the spare space. Team changes and members' small batch records may use all of it. Finishing an upload
+// briefly takes up to 8 MiB more. A limited key's share has the same warning and reserve for output as the whole depot.
+//
 // The package must know nothing about the plane, machines or orders, and has no key that opens an object.
 package server
