@@ -24,6 +24,24 @@
 //     token can admit at most 10,000 machines at once, even if the plane has so many machines that other changes have a
 //     higher limit.
 //
+// # Overload
+//
+// Each process serves 512 machine requests at a time, 1,024 logins and enrollments, and 1,024 requests from users and
+// tokens. Further requests get 503 with Retry-After. An overloaded plane cannot tell whose check-ins it rejected, so it
+// waits ten times longer before marking a machine absent. /healthz still returns 200, to avoid shifting load onto other
+// replicas.
+//
+// On each listener, 1,024 machines may wait for a TLS handshake, for 5 seconds. The plane closes the others, because a 503
+// would require the handshake. It recognizes other clients by ALPN, and does not queue them behind machines. Above 2 ×
+// --keep-connections + 4,096 connections it closes the oldest, but spares those of users, up to a sixteenth of the limit.
+//
+// Pacing counts offline machines too, because they may return.
+//
+// # Unauthenticated callers
+//
+// Every invalid credential gets the same response. The plane keeps 4,096 pending join requests, and then drops one from the
+// busiest network for each new one, so only an attacker behind the same NAT can push out a machine's request.
+//
 // The package must not know how the store keeps its data, and must not use
 // commands, files or sockets.
 package api

@@ -15,5 +15,13 @@
 //     a backup nor make one that the recovery key opens.
 //   - A backup gets its name only when it is complete and on the disk. The latest one is never removed to make room.
 //
+// # Disk space
+//
+// After a year with 500 busy machines, a backup peaks at about 50 GB: 18 GB for the store and its temporary copy, 20 GB for
+// seven backups and the new one (each with 20 builds of 50 MB), and 11 GB for the depot at its default limit.
+//
+// plane.db never shrinks, but reuses the space that pruning frees. If a tenth of the file is unused, the backup compacts
+// its copy, which needs room for a second temporary copy.
+//
 // The package must not know what the files mean, or anything of services and accounts.
 package backup

@@ -30,5 +30,22 @@
 // After `planed restore`, the database has no shared files. Start a replica with up-to-date files first. After a
 // restore or a move back to `plane.db`, `--notify` reports the current states again.
 //
+// # Rollbacks
+//
+// Replicas and the --audit-sink file remember their latest audit entry. Agents and workstations keep a receipt, which the
+// plane verifies with receipt.key, or on PostgreSQL with a key that the replicas share. A machine gets a fresh receipt when
+// one of its orders is cancelled. A witness must have seen a lost entry, so a sink on the snapshot's own disk reveals
+// nothing. A sink with lost entries is preserved as FILE.before-restore.N.
+//
+// New orders are never held. planed recover-rollback replays the lost removals, locks, rotations and cancellations, keeps
+// the changes made since the rollback, and closes the held orders with plane_restored.
+//
+// # Status
+//
+// planed status shows a replica as serving, waiting for the database, stopped, or silent after 30 seconds without a report.
+// It also reports replicas whose --require-touch or --gate-token-file differ. planed audit prune keeps the entries that a
+// listed replica has not copied to its sink. Wrong approval codes are counted across replicas. The file `presented`, which
+// records whether machines have seen the plane's own certificate, is not shared.
+//
 // The package must not know about HTTP or any particular store implementation.
 package replica

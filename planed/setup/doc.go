@@ -17,6 +17,28 @@
 //   - Restore changes nothing until the whole backup is verified. It disables the services while it changes their data, and Run
 //     refuses the host for as long. A repeated Restore starts again, and removes nothing that is not from a backup.
 //
+// # Files on the host
+//
+// Missing units go to /usr/local/lib/systemd/system. Installing the package later replaces them and the copied programs.
+// Setup creates no gate token. While it undoes a change after Ctrl-C, SIGTERM or a closed terminal, it ignores further
+// interrupts.
+//
+// With nginx, the plane and the depot listen on 127.0.0.1:7443 and :7444, and nginx routes by host name. Setup writes
+// /etc/nginx/modules-enabled/90-fleet.conf. If that directory is missing, it writes /etc/nginx/fleet.conf and prints the
+// include line. Each machine keeps a connection open, so setup raises nginx's open file limit without a restart, and saves
+// it in /etc/systemd/system/nginx.service.d/10-fleet.conf. The user's own worker_rlimit_nofile takes precedence.
+//
+// On a PostgreSQL host with neither plane.db nor a depot, setup configures only a replica, and schedules no backups.
+//
+// # Writable directories
+//
+// The plane's service can write only under /var/lib/fleet and /var/log/fleet. If an option needs another directory, planed
+// prints the line to add to the unit.
+//
+// # Files in a backup
+//
+// A backup includes the files named in the plane's flags, environment variables and LoadCredential= settings.
+//
 // The package must not link the depot's code. It knows the depot as an administrator does: by its unit, its settings, its
 // file of signers and its certificate.
 package setup

@@ -45,4 +45,11 @@
 //     if the first `planed migrate` is interrupted while it creates the tables.
 //   - CockroachDB allows `COPY`, which `planed migrate` uses, only for the role `admin`.
 //   - YugabyteDB needs `yb_enable_read_committed_isolation=true`, and a colocated database for quick lists.
+//
+// # Outages
+//
+// Machines can retry a 503 safely: an order ID is stored only once, and a 503 is not a failed login. An approval, however,
+// is delivered only once. If a replica hangs in a transaction, writes wait a few seconds until the server aborts it. A
+// server that stopped because it cannot write its log needs free space and a restart. Four connections outside the pool are
+// reserved for check-ins, heartbeats and changes. The tests in contrib/test/replicas simulate these failures.
 package postgres
