@@ -63,4 +63,10 @@
 // another machine are ignored.
 //
 // The check-in loop calls only methods that do not use the disk (R17).
+//
+// # At the plane
+//
+// The plane refuses to start without the mutual TLS listener while machines depend on it. fleet show reports any use of the
+// bearer token other than a request for a certificate. Switching back to a bearer token issues a new one, and the old one
+// stays revoked. Certificates omit serverAuth so that no machine can act as a server under the plane's CA.
 package certificate

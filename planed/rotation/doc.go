@@ -88,5 +88,23 @@
 // If two users start a rotation at the same time, only one rotation starts, and
 // both control it. The audit log shows who excluded a machine.
 //
+// # What users see
+//
+// The plane keeps its own copy of the active gate tokens, in gate.pool or PostgreSQL. After an old file is deployed, it
+// logs the next unused version number, and reports gate_reverted for a day, or until a reload or restart with a correct
+// file. During prove, it counts uses of the old value by machine, or by path for unknown callers.
+//
+// A machine accepts a new URL only in a statement from one of its signers that names its current URL and has a higher
+// sequence number than the last. The limits on an outage after an abort assume a running machine that can reach the old
+// URL, and an interval of at least 30 seconds.
+//
+// The overview lists an outdated image until it is rebuilt or retired, and an outdated admission until its machine is
+// deleted. An image without a join token is recorded only in the team directory. fleet rotate ca --status lists the tokens
+// that still use an old root.
+//
+// After a restore with --replay-audit, the plane reports credential_revived for an undone change of a credential or its
+// kind. It reports rotation_undone for the gate token, even if the rotation was still running, unless the files contain
+// only the latest token. It does the same for the URL and the root if the data directory is as old as the backup.
+//
 // The package must not depend on HTTP, or know what a value is used for.
 package rotation

@@ -25,4 +25,9 @@
 //
 // This package must not depend on the command line, and opens no SSH connections itself. It prints only through a Printer.
 // Package batchcmd creates a Client for a command, and package follow waits for the results.
+//
+// # Expiry warnings
+//
+// Outside a team, fleet learns a job's --until date from the machines' reports. It checks the first 100 machines, and 16
+// keys on each.
 package batch
