@@ -34,4 +34,9 @@
 //     own key a signer while the machine waits. The machine's screen therefore warns against it.
 //
 // The package knows neither planes, SSH nor the file system.
+//
+// # Learning a signing key
+//
+// A workstation can also learn a machine's signing key from the result of its next order. The order contains a secret that
+// the plane cannot read, and the machine uses it to prove that the key is its own.
 package join

@@ -13,6 +13,15 @@
 // This package connects them, and has no rule of its own. It checks the planner's orders, and returns a Plan that accounts for
 // each machine. A dry run ends there. Applying the plan signs, stores and submits (send.go, newversion.go, syncrun.go).
 //
+// # What the plane can distort
+//
+// The plane cannot read orders, so each submitter tells it the release and version. Machines read them from the signed
+// order instead. A false claim by a user with the role member affects only that user's orders and machines, and the
+// releases page. If a machine lies about its version, fleet release stops and names the machine to delete.
+//
+// A version is recorded as good only from the machines' signed results. After --detach, that happens in a later command,
+// and a compromised plane can withhold the results until then.
+//
 // The package must not know command lines. Package releasecmd connects it to them.
 //
 // # Invariants (R53)
