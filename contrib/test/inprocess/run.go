@@ -2,6 +2,7 @@ package inprocess
 
 import (
 	"bytes"
+	"os"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -22,10 +23,12 @@ func (p *Plane) RunOnFakeClock(args ...string) (out, errOut string, exit int) {
 	p.t.Helper()
 	p.Config.SetKeepAlivesEnabled(false) // the clock stands still while a connection is open
 	app := cli.App(p.Getenv, installenv.Build{Version: "1.2.3"})
-	app.Signals = false // os/signal does not work inside synctest
+	app.Signals = false
+	noSignals := func(chan<- os.Signal, ...os.Signal) func() { return func() {} } // os/signal does not work inside synctest
 	var o, e bytes.Buffer
 	synctest.Test(p.t, func(*testing.T) {
-		exit = app.Main(append([]string{"fleet"}, args...), command.IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: p.Getenv})
+		std := command.IO{Stdin: strings.NewReader(""), Stdout: &o, Stderr: &e, Getenv: p.Getenv, Notify: noSignals}
+		exit = app.Main(append([]string{"fleet"}, args...), std)
 	})
 	return o.String(), e.String(), exit
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"os"
-	"os/signal"
 	"slices"
 	"syscall"
 
@@ -26,9 +25,7 @@ type Done struct {
 // successful results are instead passed to table() at the end.
 func (s *Selection) Each(ctx context.Context, c *factory.Call, machines []lookup.Machine, do Do, table func([]Done) error) error {
 	if s.Spec.ChangesTeam {
-		closed := make(chan os.Signal, 1)
-		signal.Notify(closed, syscall.SIGPIPE)
-		c.AtEnd(func() { signal.Stop(closed) })
+		c.AtEnd(c.Signals(make(chan os.Signal, 1), syscall.SIGPIPE)) // a closed output must not prevent the signature
 	}
 
 	if s.DryRun && !s.Spec.Previews {
