@@ -59,7 +59,7 @@ func (opts *admitOptions) admitAgain(ctx context.Context, c *factory.Call, names
 		return err
 	}
 
-	if len(requests) > 0 && c.Interactive() { // a colleague may have deleted a machine during the prompt
+	if len(requests) > 0 && c.Interactive() { // during the prompt, a colleague may have deleted a machine, or a copy may have asked
 		c.Factory.Fetch(p)
 		if readmitter, err = newReadmitter(ctx, c, client); err != nil {
 			return err
@@ -70,11 +70,7 @@ func (opts *admitOptions) admitAgain(ctx context.Context, c *factory.Call, names
 	doc := admissionsDoc{Schema: schemaAdmissions, Admissions: []admissionDoc{}}
 	for _, req := range requests {
 		id := req.Again.Machine
-		_, err := readmitter.Entry(id)
-		if err == nil {
-			_, err = plane.Admit(ctx, req)
-		}
-		if err != nil {
+		if err := readmit(ctx, plane, readmitter, id); err != nil {
 			failures = append(failures, fmt.Errorf("cannot admit %s again: %w", phrase.MachineName(req.Name, id), err))
 			continue
 		}
@@ -92,6 +88,19 @@ func (opts *admitOptions) admitAgain(ctx context.Context, c *factory.Call, names
 		return lastFailure(c.Call, failures)
 	}
 	return c.Show(doc, nil, func() error { return nil })
+}
+
+// readmit decides by what the readmitter knows now, not by what the user saw before the prompt.
+func readmit(ctx context.Context, plane keyring.Admitter, r team.Readmitter, id string) error {
+	entry, err := r.Entry(id)
+	if err != nil {
+		return err
+	}
+	req, err := r.Request(entry)
+	if err == nil {
+		_, err = plane.Admit(ctx, req)
+	}
+	return err
 }
 
 // lastFailure prints all failures but the one that it returns.
