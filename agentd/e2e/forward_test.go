@@ -251,7 +251,8 @@ func TestForwardToInvalidTargetFails(t *testing.T) {
 		"":                             wire.CodeBadRequest,
 		"0":                            wire.CodeBadRequest,
 		"99999":                        wire.CodeBadRequest,
-		l.Addr().String():              wire.CodeBadRequest,
+		"localhost:0":                  wire.CodeBadRequest,
+		outgoing.LocalAddr().String():  wire.CodeNoListener,
 		"@abstract":                    wire.CodeBadRequest,
 	} {
 		conn, err := c.Forward(ctx(t), to)

@@ -1,15 +1,15 @@
 package wire
 
 const (
-	// PathForward connects the client to a TCP port or UNIX socket on the machine. The query parameter "to"
-	// gives the port number or socket path.
+	// PathForward connects the client to a TCP port or UNIX socket on the machine, or to another host. The query
+	// parameter "to" gives the port number, the socket path or HOST:PORT.
 	PathForward = "/v1/forward"
 
 	// UpgradeForward is the protocol after the HTTP Upgrade. It carries the forwarded connection's raw bytes,
 	// and supports half-close.
 	UpgradeForward = "fleet-forward/1"
 
-	// CodeNoListener means that nothing listens at the port or socket.
+	// CodeNoListener means that nothing listens at the port or socket, or that the host is unreachable.
 	CodeNoListener = "no_listener"
 )
 
