@@ -88,6 +88,11 @@
 // If two users start a rotation at the same time, only one rotation starts, and
 // both control it. The audit log shows who excluded a machine.
 //
+// # Limits on a compromised plane (R26)
+//
+//   - fleet never signs a version number above the minutes since 1970, or a URL that the user has not used, specified or
+//     signed. A compromised plane therefore cannot exhaust version numbers or move another plane's machines.
+//
 // # What users see
 //
 // The plane keeps its own copy of the active gate tokens, in gate.pool or PostgreSQL. After an old file is deployed, it

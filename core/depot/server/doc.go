@@ -27,6 +27,11 @@
 //   - After Restore, the depot takes the output of machines, and serves only the keys that bring it up to date (package restoremark).
 //   - An expired object is not returned, even if it is still on disk.
 //
+// # Unknown callers (R19)
+//
+//   - The depot spools large bodies to disk until their signatures are verified, up to 16 MiB in total. At most 96
+//     unknown callers stay connected beyond three seconds. At either limit, the oldest is disconnected.
+//
 // # Disk space
 //
 // Files leave a tenth of the available space free, up to 256 MiB, and a twentieth of the inodes, up to 10,000. Output may

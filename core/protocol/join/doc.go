@@ -18,6 +18,21 @@
 // The copies of a disk image share one secret (ImageKey). It proves only that a Request comes from that image, and so it
 // carries no signer: a copy takes its signers from the team's chain.
 //
+// # Codes, files and images (R7)
+//
+//   - The short code has 40 random bits, lasts 10 minutes, and only identifies the request. It never appears in a URL or
+//     QR code. Expired, denied, used and unknown codes get identical responses and timing.
+//   - The machine generates its own secret and sends only the digest. It collects the approval once, using a 256-bit
+//     secret that only it knows. If fleet install shows the code, the workstation generates the secret and delivers it as
+//     in R1.
+//   - The long code adds 100 bits to the short one. A mistyped long code admits nothing.
+//   - The machine accepts a one-time key until 31 days after the admission expires, and only while it has its original
+//     journal.
+//   - If several copies of an image have identical keys and hardware, the approved one joins with a secret generated
+//     after approval. The others generate new keys and ask again.
+//   - An image pins the team's chain of member lists. fleet approve, fleet admit and every later order deliver the
+//     current list.
+//
 // # Where it could break
 //
 //   - Someone who has an image can claim any serial number. With the plane, they can also read the requests of the other

@@ -3,5 +3,16 @@
 // Leaving does nothing to the program (R34): neither the detach key nor a closed window sends input or ends it. A pipe or a
 // file gets all output from its first byte on, or the command fails. Only a terminal skips output, and says so.
 //
+// # Typed keys (R34)
+//
+//   - A stall loses no keys, even if fleet replaces the connection after less than 30 seconds of silence. During that
+//     time, Ctrl-C waits for the session instead of leaving it. Keys typed ahead of an attach also arrive, except during
+//     an announced wait for a relay.
+//   - After a close, a reset, a longer silence or sleep, fleet sends waiting keys only if the user missed no output but
+//     their echo. The program then receives a prefix of the typed keys until the user has seen a notice and the current
+//     screen, and has paused. Ctrl-C is exempt.
+//   - In a terminal session, keys typed while fleet reports a lost connection stay on the workstation until it recovers.
+//     Leaving the session drops them. If they include Ctrl-C, fleet says so.
+//
 // The package must not know how the session is created, or how its machine is reached.
 package attach

@@ -32,6 +32,14 @@
 //	any limit         no limit                                GainMember
 //	no --admin        --admin                                 GainAdmin
 //
+// # Restricting a key (R49)
+//
+//   - When fleet team add confines a key that could run anything, it cancels the key's waiting orders unless the limits
+//     are known to allow them, and then sends the list. It warns if either step fails. A rerun repeats neither, even if
+//     the first run was killed.
+//   - If the member keeps another full key, fleet team add only lists their waiting orders that have no batch record. It
+//     also trusts the key's own records of what its orders run, so use fleet team rm for a key that you distrust.
+//
 // # The other decisions
 //
 // These files contain the decisions, and have table tests. The other files read, sign and send.
