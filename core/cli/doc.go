@@ -6,4 +6,16 @@
 // below core/workstation make the decisions.
 //
 // The tests of a command lie beside it. The tests here are about all commands at once.
+//
+// # Details that the manual omits
+//
+//   - If a user types a command that would ignore pending input, fleet asks whether to continue. For one machine, it asks
+//     only about a redirected file.
+//   - If exec's --timeout expires while the connection is down, fleet spends up to ten more seconds trying to kill the
+//     command.
+//   - After an interrupted cp, the activity record shows finished sources as ok and those in transit as failed, and has
+//     no entry for unsent ones. A download is finished once the receiver has confirmed it, and a finished source may
+//     still await its flush.
+//   - If the plane ends a job's login during a command, for example because the key has too many, the job logs in again,
+//     once.
 package cli

@@ -14,5 +14,17 @@
 //   - In a terminal session, keys typed while fleet reports a lost connection stay on the workstation until it recovers.
 //     Leaving the session drops them. If they include Ctrl-C, fleet says so.
 //
+// # Detaching and redrawing
+//
+//   - Detach keys work only if the input is a terminal, and not inside a bracketed paste. They are also recognized in
+//     kitty's keyboard protocol and modifyOtherKeys. Detaching resets the terminal's modes.
+//   - Before a transcript is shown, the window's earlier text moves into its scrollback. A terminal that missed more than
+//     128 KiB while it was disconnected gets the whole transcript again.
+//   - A full-screen program is made to redraw by briefly shrinking the window by one row. After a lost connection this
+//     happens whatever is running, so less -X can print some lines twice.
+//   - Terminal queries and clipboard commands are stripped from old output, except with --from. The terminal would answer
+//     them again, and the answers would arrive as typed text.
+//   - attach --detach sends no Ctrl-D to a terminal session after its input, so a shell stays open.
+//
 // The package must not know how the session is created, or how its machine is reached.
 package attach
