@@ -5,6 +5,18 @@
 // Package teamdir defines the files, and package localstate stores this workstation's state. This package must not depend
 // on the command line: it never prompts, defines no flags, and prints only through a Printer.
 //
+// # Syncing and stale names
+//
+//   - The sync that follows a restriction sends the whole member list, including earlier changes. While the depot is
+//     down, fleet cannot tell what the member's waiting orders run, so it cancels them all, or only lists them if the
+//     member keeps a full key.
+//   - A command fetches colleagues' changes when it starts, and uploads its own when it finishes. To stay fast, ls, exec
+//     and similar commands fetch only if a link is missing or a name may have moved.
+//   - To notice a moved name, a command asks the depot while it connects. For ten minutes afterward, shared connections
+//     ask in the background instead. A name that the plane was seen to use for another machine is refused as ambiguous.
+//   - A link cannot be shared if, for example, its ProxyCommand names a file in the user's home directory. fleet warns
+//     about that.
+//
 // # What a key may do
 //
 // roleOf gives each key one role. Machines and the depot enforce the same rights with package teamlist.
