@@ -44,4 +44,12 @@
 //
 // The package must not know how the store keeps its data, and must not use
 // commands, files or sockets.
+//
+// # Bulk requests
+//
+//   - GET /v1/names and /v1/labels return up to 1,000 completions.
+//   - POST /v1/resolve returns the machines for up to 10,000 names or IDs. With "signers": true, ?list_above=N keeps
+//     those with a later member list.
+//   - POST /v1/deletions deletes up to 256 machines by ID, and lists the deleted ones.
+//   - POST /v1/batch-lookup returns up to 4,000 batches by submitter and ID.
 package api
