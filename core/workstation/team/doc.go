@@ -14,6 +14,9 @@
 //     and similar commands fetch only if a link is missing or a name may have moved.
 //   - To notice a moved name, a command asks the depot while it connects. For ten minutes afterward, shared connections
 //     ask in the background instead. A name that the plane was seen to use for another machine is refused as ambiguous.
+//   - If the depot does not answer, fleet says so only at a terminal, and asks again a minute later. The depot's monthly
+//     signature is automatic except with a security key, so an ssh-agent may ask the user to confirm it.
+//   - Without a team, a stored name lasts until fleet host link runs, or until the relayed connection ends.
 //   - A link cannot be shared if, for example, its ProxyCommand names a file in the user's home directory. fleet warns
 //     about that.
 //
