@@ -103,11 +103,12 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 	local.Connected = func(bool) { status.connected(nil) }
 	restoreTerminal := func() {}
 	var droppedCtrlC, sentCtrlC atomic.Bool
+	// A pipe may lead to the terminal, as tee does, and the terminal would then answer the program's queries.
+	mayAnswer := streams.FromOldest && !isFile(agent.One.Out)
 	switch {
 	case !command.IsTerminal(c.Stdin):
 	case streams.Pty:
-		// A pipe may lead to the terminal, as tee does, and the terminal would then answer old queries.
-		local.Terminal = local.Terminal || (streams.FromOldest && !isFile(agent.One.Out))
+		local.Terminal = local.Terminal || mayAnswer
 		local.Notice = func(text string) { // a terminal in raw mode needs \r\n
 			c.Stderr.Printf("fleet: %s: %s\r\n", agent.Target.Name(), text)
 		}
@@ -125,6 +126,8 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 		if restoreTerminal, err = terminal(c.Call, &local, streams.DetachKey, shown, disconnect); err != nil {
 			return err
 		}
+	case streams.HadPTY && mayAnswer && !local.Terminal:
+		local.Stdout = &withoutQueries{w: local.Stdout}
 	case streams.Input:
 		local.Keyboard = guardKeys(agent, shown, agent.NoteConnection)
 		input := &terminalInput{terminal: c.Stdin, leave: disconnect}
@@ -174,6 +177,20 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 		return err
 	}
 	return ExplainExit(agent, exit)
+}
+
+// withoutQueries strips new terminal queries as well as old ones. It is for a terminal whose input does not go to the
+// session, so that its answers would reach the local shell.
+type withoutQueries struct {
+	w      io.Writer
+	filter agentclient.QueryFilter
+}
+
+func (q *withoutQueries) Write(p []byte) (int, error) {
+	if _, err := q.w.Write(q.filter.Strip(p)); err != nil {
+		return 0, err
+	}
+	return len(p), nil
 }
 
 func isFile(w io.Writer) bool {

@@ -2,7 +2,9 @@ package attach
 
 import (
 	"context"
+	"io"
 	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -27,7 +29,7 @@ func (named) Name() string { return "web-1" }
 
 func TestShellSyntaxWithoutShellGetsHint(t *testing.T) {
 	for word, want := range map[string]string{
-		"ls | wc -l": "fleet: web-1: no such program\nhint: fleet runs the command without a shell; to use one:\n      fleet exec web-1 -- sh -c 'ls | wc -l'\n",
+		"ls | wc -l": "fleet: web-1: no such program\nhint: fleet runs the command without a shell; to use one:\n      fleet exec web-1 --dir app -- sh -c 'ls | wc -l'\n",
 		"lss":        "fleet: web-1: no such program\n",
 	} {
 		exit, said := execEndingWith(word, frame.ExitStatus{SessionExit: wire.SessionExit{Code: 127, Error: "no such program"}})
@@ -51,8 +53,9 @@ func TestShutdownIsNotSuccess(t *testing.T) {
 
 // execEndingWith returns the exit code and the standard error of a command whose session ends with this status.
 func execEndingWith(word string, status frame.ExitStatus) (int, string) {
+	flags := command.Flags{command.String(new(string), "dir", "", "run in `DIR`")}
 	app := &command.App{Name: "fleet", Commands: []*command.Command{
-		{Name: "exec", Max: 1, Rest: command.RestRequired, Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
+		{Name: "exec", Max: 1, Rest: command.RestRequired, Flags: flags, Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
 			return Run(ctx, &reach.Agent{Target: named{}, One: fanout.Alone(c, lookup.Machine{})},
 				Streams{}, func(context.Context, agentclient.Attachment) (*frame.ExitStatus, error) {
 					return &status, nil
@@ -61,9 +64,58 @@ func execEndingWith(word string, status frame.ExitStatus) (int, string) {
 	}}
 
 	var errOut strings.Builder
-	exit := app.Main([]string{"fleet", "exec", "web-1", "--", word},
+	exit := app.Main([]string{"fleet", "exec", "web-1", "--dir", "app", "--", word},
 		command.IO{Stdin: strings.NewReader(""), Stdout: &strings.Builder{}, Stderr: &errOut, Getenv: os.Getenv})
 	return exit, errOut.String()
+}
+
+// keyboardOnly is a terminal that fleet can neither read nor put in raw mode.
+type keyboardOnly struct{ io.Reader }
+
+func (keyboardOnly) TerminalWidth() int { return 80 }
+
+func TestQueriesReachNoTerminalThatKeepsItsKeys(t *testing.T) {
+	const output = "a\x1b[6n\x1b[1mb"
+	for _, row := range []struct {
+		name    string
+		stdin   io.Reader
+		streams Streams
+		toFile  bool
+		want    string
+	}{
+		{"pipe", keyboardOnly{}, Streams{HadPTY: true, FromOldest: true}, false, "a\x1b[1mb"},
+		{"file", keyboardOnly{}, Streams{HadPTY: true, FromOldest: true}, true, output},
+		{"--from", keyboardOnly{}, Streams{HadPTY: true}, false, output},
+		{"session without a terminal", keyboardOnly{}, Streams{FromOldest: true}, false, output},
+		{"script", strings.NewReader(""), Streams{HadPTY: true, FromOldest: true}, false, output},
+	} {
+		t.Run(row.name, func(t *testing.T) {
+			transfer := func(_ context.Context, local agentclient.Attachment) (*frame.ExitStatus, error) {
+				_, err := io.WriteString(local.Stdout, output)
+				return new(frame.ExitStatus), err
+			}
+			app := &command.App{Name: "fleet", Commands: []*command.Command{
+				{Name: "attach", Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
+					return Run(ctx, &reach.Agent{Target: named{}, One: fanout.Alone(c, lookup.Machine{})}, row.streams, transfer)
+				})},
+			}}
+
+			log, err := os.Create(filepath.Join(t.TempDir(), "log"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer log.Close()
+			std := command.IO{Stdin: row.stdin, Stdout: log, Stderr: io.Discard, Getenv: os.Getenv}
+			if !row.toFile {
+				std.Stdout = struct{ io.Writer }{log}
+			}
+
+			exit := app.Main([]string{"fleet", "attach"}, std)
+			if got, _ := os.ReadFile(log.Name()); exit != 0 || string(got) != row.want {
+				t.Errorf("exit %d with %q, want %q", exit, got, row.want)
+			}
+		})
+	}
 }
 
 // timeout(1) sends its signal to the process and then to its process group, so fleet gets the
