@@ -24,7 +24,7 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-var labelSpec = fanout.Spec{Does: "label", Trailing: isLabelChange, ChangesTeam: true}
+var labelSpec = fanout.Spec{Does: "label", Trailing: isLabelChange, ChangesTeam: true, OutlivesReader: true}
 
 func isLabelChange(arg string) bool {
 	return strings.Contains(arg, "=") || (arg != "-" && strings.HasSuffix(arg, "-"))

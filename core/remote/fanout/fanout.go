@@ -87,8 +87,10 @@ type Spec struct {
 	// FailureExit, if not 0, replaces the exit code of failures, as in command.Command.
 	FailureExit int
 	// ChangesTeam means that the work queues changes for the team, which are signed when the command ends. A reader that
-	// closes the output, as head(1) does, then neither kills the command nor stops the work.
+	// closes the output, as head(1) does, then stops the work without killing the command.
 	ChangesTeam bool
+	// OutlivesReader, with ChangesTeam, continues the work on all machines after the output is closed.
+	OutlivesReader bool
 	// Quiet makes Over print only failures, unless the user asked for JSON.
 	Quiet bool
 }

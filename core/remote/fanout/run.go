@@ -39,7 +39,7 @@ func (r *run) run(ctx context.Context, order []int) {
 	within, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	if !r.sel.Spec.ChangesTeam {
+	if !r.sel.Spec.OutlivesReader {
 		r.report.onBroken = cancel
 	}
 	if r.sel.Spec.Cheap {
