@@ -139,7 +139,7 @@ func confirmFork(ctx context.Context, c *factory.Call, p *localstate.Plane, yes 
 	}
 	_, client, err := c.Factory.ConnectUnasked()
 	if err != nil {
-		return nil // the member list can change without a login
+		client = nil // the member list can change without a login, and the depot answers without one
 	}
 
 	asking, cancel := context.WithTimeout(ctx, forkCheckWithin)

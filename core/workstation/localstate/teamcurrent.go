@@ -34,7 +34,7 @@ func (s Lists) CheckNotWithheld(ctx context.Context, client *planeclient.Client)
 // missing. That list may have removed someone who knows the team's current key, so the caller must then not encrypt
 // anything for the team (R46).
 //
-// If the depot or the plane is unreachable, that part of the check is skipped. d can be nil.
+// If the depot or the plane is unreachable, that part of the check is skipped. client and d can be nil.
 func (s Lists) CheckLatest(ctx context.Context, client *planeclient.Client, d *Depot, machines []string) error {
 	inForce, err := s.InForce()
 	if inForce == nil {
@@ -48,7 +48,10 @@ func (s Lists) CheckLatest(ctx context.Context, client *planeclient.Client, d *D
 		asking.Go(func() { atDepot, _ = builtIn.TeamState(ctx, v.List.Team) })
 	}
 
-	reports, _ := client.SignersAhead(ctx, machines, v.List.Number)
+	var reports map[string]wire.MachineSigners
+	if client != nil {
+		reports, _ = client.SignersAhead(ctx, machines, v.List.Number)
+	}
 	asking.Wait()
 	if s.lacksList(inForce, atDepot.List) {
 		return s.laterListAt("the depot")
