@@ -79,7 +79,7 @@ func (opts *allowOptions) confirm(ctx context.Context, c *command.Call) error {
 		return nil
 	}
 	if !c.Interactive() {
-		return fault.Usagef("cannot prompt for confirmation").WithSteps(remedy.Fix("to allow these commands").WithLine(c.Again(command.With("yes"))))
+		return fault.Usagef("cannot prompt for confirmation").WithSteps(repeating(remedy.Fix("to allow these commands"), c.Again(command.With("yes"))))
 	}
 	agreed, err := c.Confirm(ctx, "Run these programs when you connect (yes/no)? ")
 	if err != nil || agreed {

@@ -206,7 +206,7 @@ func unfinished(err error, again string) error {
 	if err == nil || onlyWaits(err) {
 		return err
 	}
-	return fault.Of(fmt.Errorf("the replacement is incomplete, so keep both keys: %w", err)).AddSteps(remedy.Fix("to continue").WithLine(again))
+	return fault.Of(fmt.Errorf("the replacement is incomplete, so keep both keys: %w", err)).AddSteps(repeating(remedy.Fix("to continue"), again))
 }
 
 // onlyWaits reports whether err only means that some machines are offline and have yet to receive the change.

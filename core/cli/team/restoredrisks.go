@@ -49,7 +49,7 @@ func (r *restoredServer) accepting(more risk, text string) remedy.Step {
 	for _, earlier := range r.accepted {
 		value += string(earlier) + ","
 	}
-	return remedy.Accept(text).WithLine(r.call.Again(command.WithValue("accept-risk", value+string(more))))
+	return repeating(remedy.Accept(text), r.call.Again(command.WithValue("accept-risk", value+string(more))))
 }
 
 // isDropped reports whether the machines accept none of a member's keys any more.

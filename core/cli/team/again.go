@@ -1,0 +1,18 @@
+package team
+
+import (
+	"strings"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/fault/remedy"
+)
+
+// repeating gives a step the result of command.Call.Again. A description goes into the step's text, because scripts
+// run the step's command.
+func repeating(step remedy.Step, again string) remedy.Step {
+	if strings.HasPrefix(again, command.SameCommand) {
+		step.Text += ": " + again
+		return step
+	}
+	return step.WithLine(again)
+}
