@@ -198,7 +198,7 @@ func awaitLog(ctx context.Context, one *fanout.One, plane *planeclient.Client, m
 	asked := m.Requests.Logs
 	name := command.Quote(one.Label())
 	lost := fault.New(fault.Failure, "request_lost", "the plane has no pending log request and no new log for %s", one.Label()).
-		WithHint("fleet logs %s --request --wait", name)
+		WithHint("%s", one.Again(fanout.OnlyFor(one.Label())))
 	if asked == nil {
 		return log, lost
 	}
@@ -246,7 +246,7 @@ func showUploaded(ctx context.Context, one *fanout.One, plane *planeclient.Clien
 		if m.Requests.Logs != nil {
 			f = fault.New(fault.NotYet, "not_yet", "%s has not uploaded its log yet: %s", one.Label(), planeops.WhenAnswered(m))
 		}
-		err = f.WithHint("%s", one.Again(fanout.OnlyFor(one.Label()), command.Without("uploaded"), command.With("request"), command.With("wait")))
+		err = f.WithHint("%s", one.Again(fanout.OnlyFor(one.Label()), command.Without("uploaded"), fanout.AsLogRequest(one.Call.Call)))
 	}
 	if err != nil {
 		return fanout.Outcome{}, err

@@ -1,9 +1,11 @@
 package session_test
 
 import (
+	"strings"
 	"testing"
 
 	"fleet.example/fleet/contrib/test/inprocess"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 func TestOutputWithPlaneMatchesGoldenFiles(t *testing.T) {
@@ -37,4 +39,13 @@ func TestOutputWithAgentsMatchesGoldenFiles(t *testing.T) {
 		"forward-help":              "forward --help",
 		"forward-others":            "forward web-1 0.0.0.0:1:80",
 	})
+}
+
+func TestHintForLostLogRequestKeepsFlags(t *testing.T) {
+	plane := inprocess.NewPlane(t) // it stores no request for a log
+	plane.Machines[0].Agent.Answers = []string{wire.RequestLogs}
+	line := "logs web-1 --plane " + plane.URL + " -n 7 --request --wait --timeout 9s"
+	if _, said, _ := plane.Run(strings.Fields(line)...); !strings.HasSuffix(said, "hint: fleet "+line+"\n") {
+		t.Error(said)
+	}
 }

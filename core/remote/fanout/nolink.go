@@ -2,11 +2,13 @@ package fanout
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/invocation/factory"
+	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/nameset"
 	"fleet.example/fleet/core/text/phrase"
 	"fleet.example/fleet/core/workstation/lookup"
@@ -65,10 +67,20 @@ func withoutSSHHint(c *command.Call, set string) string {
 	case "exec":
 		return c.Again(OnlyFor(set), command.Without("reachable"), AsRun())
 	case "logs":
-		return c.Again(OnlyFor(set), command.Without("reachable", "or-depot", "via-depot"), command.Unsupported("f"),
-			command.With("request"), command.With("wait"))
+		return c.Again(OnlyFor(set), command.Without("reachable", "or-depot", "via-depot"), AsLogRequest(c))
 	}
 	return withoutSSH[c.Name()]
+}
+
+// AsLogRequest turns the fleet logs command c into one that waits for the machine to upload its log.
+func AsLogRequest(c *command.Call) command.Change {
+	unsupported := []string{"f"}
+	for _, flag := range c.Typed() {
+		if lines, _ := strconv.Atoi(flag.Value); flag.Name == "n" && (lines < 1 || lines > wire.MaxLogLines) {
+			unsupported = append(unsupported, "n")
+		}
+	}
+	return command.Changes(command.Unsupported(unsupported...), command.With("request"), command.With("wait"))
 }
 
 // AsRun turns fleet exec or fleet cp into fleet run. All flags carry over, except those that are named here.
