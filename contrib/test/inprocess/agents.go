@@ -145,6 +145,11 @@ func NewAgents(t *testing.T) *Agents {
 		}
 	})
 
+	mux.HandleFunc("DELETE "+wire.PathFiles+"{path...}", func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusConflict)
+		json.NewEncoder(w).Encode(wire.Error{Error: wire.ErrorDetail{Code: wire.CodeNotEmpty, Message: "the directory is not empty"}})
+	})
+
 	mux.HandleFunc("GET "+wire.PathWatch, func(w http.ResponseWriter, r *http.Request) {
 		enc := json.NewEncoder(w)
 		for i, ev := range []wire.WatchEvent{

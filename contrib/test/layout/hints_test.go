@@ -58,7 +58,7 @@ var (
 		`(team add|--key|--invite|person add|token add|admit|image build|--name|--release|rename \S+|token rm|image retire|team rm) NAME|` +
 			`(team init|team forget|--each|=VERSION|init --data|export --data) DIR|(install|link \S+|--host) HOST`)
 	// filledLater has the sources whose word MACHINE passes through fault.ForMachine or command.App.Guesses.
-	filledLater = []string{"agentd/", "plugins/", "core/cli/guesses.go", "core/workstation/batch/each.go", "core/remote/fanout/fanout.go",
+	filledLater = []string{"agentd/", "plugins/", "core/cli/guesses.go", "core/workstation/batch/each.go",
 		"core/install/steps/serviceplan.go", "core/install/steps/servicerecovery.go", "core/install/servicestate/", "planed/machine/blockers.go"}
 )
 

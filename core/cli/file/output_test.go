@@ -1,6 +1,7 @@
 package file_test
 
 import (
+	"strings"
 	"testing"
 
 	"fleet.example/fleet/contrib/test/inprocess"
@@ -22,4 +23,12 @@ func TestOutputWithAgentsMatchesGoldenFiles(t *testing.T) {
 		"cp-help":         "cp --help",
 		"cp-here":         "cp a ./b:c",
 	})
+}
+
+func TestHintToRemoveDirectoryKeepsFlags(t *testing.T) {
+	agents := inprocess.NewAgents(t)
+	_, said, _ := agents.Run("file", "rm", "--if-match", "0a1b", "--plane", agents.URL, "web-1:x")
+	if want := "fleet file rm -r --if-match 0a1b --plane " + agents.URL + " web-1:x\n"; !strings.HasSuffix(said, want) {
+		t.Errorf("got %q, want the hint %q", said, want)
+	}
 }
