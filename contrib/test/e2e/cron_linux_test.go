@@ -22,8 +22,8 @@ func (w *world) guideCrontab() string {
 	}
 	_, table, _ := strings.Cut(string(page), "```crontab\n")
 	table, _, _ = strings.Cut(table, "```")
-	if strings.Contains(table, "FLEET_TOKEN_FILE") {
-		w.t.Error("the crontab gives its token to the user's other jobs too")
+	if strings.Contains(table, "\nFLEET_") {
+		w.t.Error("the crontab gives its settings to the user's other jobs too")
 	}
 	table = strings.NewReplacer("https://fleet.example.org", w.url, "sha256:747e…", w.pin, "30d", "0s").Replace(table)
 	return regexp.MustCompile(`(?m)^(?:[0-9*]+ +){5}(.*)$`).ReplaceAllString(table, "@reboot $1; echo $$? >>exits")
