@@ -63,7 +63,7 @@ func TestForwardNamesBusyListener(t *testing.T) {
 		{late, strconv.Itoa(l.Addr().(*net.TCPAddr).Port), "is not accepting connections"},
 		{t.Context(), filepath.Join(dir, "none"), "nothing is listening"},
 	} {
-		far, err := dialTarget(x.ctx, f, x.to)
+		far, err := dialTarget(x.ctx, f, "", x.to)
 		if err == nil {
 			far.Close()
 			t.Fatalf("%s accepted the connection", x.to)

@@ -12,6 +12,7 @@ import (
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/core/plugin/lock"
 	"fleet.example/fleet/plugins/sdk"
+	"fleet.example/fleet/plugins/sdk/sdktest"
 )
 
 func stateOf(t *testing.T, c *plugin.Catalog, path string) plugin.PathDoc {
@@ -217,7 +218,9 @@ func TestInstallLocksPluginAndRemoveUnlocksIt(t *testing.T) { // R40
 		t.Fatal(err)
 	}
 
-	if found, err := run.Probe(within(t, 30*time.Second), here(t)); err != nil || len(found) != 1 {
+	unlicensed := sdktest.NewHost()
+	unlicensed.Files["/etc/acme"] = ""
+	if found, err := run.Probe(within(t, 30*time.Second), unlicensed); err != nil || len(found) != 1 {
 		t.Errorf("Probe: got found %v, error %v; want 1 entry in found and no error", found, err)
 	}
 
