@@ -111,8 +111,8 @@ func (r *keyReplacement) warnOfRelayedSessions() error {
 
 	if len(unlinked) > 0 {
 		slices.Sort(unlinked)
-		r.call.Notef("fleet: warning: sessions that the old key started on machines without a link will be terminated: %s", phrase.Names(unlinked))
-		r.call.Notef("fleet: to see them: fleet sessions --all --running --or-depot")
+		r.call.Notef("fleet: warning: sessions that the old key started on machines without a link will be terminated: %s; "+
+			"to see them: fleet sessions --all --running --or-depot", phrase.Names(unlinked))
 	}
 	return nil
 }
