@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/lab/wan"
 )
 
 // publishesPrices publishes two versions to the kiosk. Each installs its file and the kiosk's secret in ~/has.
@@ -33,9 +34,9 @@ func (w *world) rollsPricesBack(kiosk *lab.Host, account string) {
 	}
 }
 
-// interruptsCopy presses Ctrl-C while fleet depot use waits for the built-in depot, which must be stopped.
-func (w *world) interruptsCopy(use []string) {
-	frozen, err := net.Listen("tcp", w.lab.PlaneAddr()+":8444")
+// interruptsCopy presses Ctrl-C while fleet depot use waits for the previous depot, whose address must be free.
+func (w *world) interruptsCopy(previous string, use []string) {
+	frozen, err := net.Listen("tcp", previous)
 	w.check(err)
 	defer frozen.Close()
 	w.check(frozen.(*net.TCPListener).SetDeadline(time.Now().Add(pollLimit)))
@@ -58,8 +59,16 @@ func TestReleaseMovesToBucketAndRollsBack(t *testing.T) { // R53
 	w := newWorld(t)
 	bucket := w.startS3(weed)
 	w.env = append(w.env, "AWS_ACCESS_KEY_ID="+s3AccessKey, "AWS_SECRET_ACCESS_KEY="+s3SecretKey)
+	front := w.lab.PlaneAddr() + ":8445"
+	connectBucket := func() *wan.Proxy {
+		proxy, err := wan.Listen(t.Context(), front, strings.TrimPrefix(bucket.URL, "https://"), wan.Profile{})
+		w.check(err)
+		t.Cleanup(func() { proxy.Close() })
+		return proxy
+	}
+	proxy := connectBucket()
 	useBucket := func(prefix string, flags ...string) []string {
-		return append([]string{"depot", "use", fmt.Sprint("s3://bucket/", prefix), "--endpoint", bucket.URL, "--pin", bucket.Pin}, flags...)
+		return append([]string{"depot", "use", fmt.Sprint("s3://bucket/", prefix), "--endpoint", "https://" + front, "--pin", bucket.Pin}, flags...)
 	}
 
 	useBuiltIn, stop := w.startDepot()
@@ -72,13 +81,15 @@ func TestReleaseMovesToBucketAndRollsBack(t *testing.T) { // R53
 	stop()
 	w.rollsPricesBack(kiosk, "dana")
 
-	// The way back copies the rollback.
+	// The way back copies the rollback, even after an interrupted attempt.
 	_, stop = w.startDepot()
+	proxy.Close()
+	w.interruptsCopy(front, useBuiltIn)
+	connectBucket()
 	w.shows("copied releases: prices", useBuiltIn...)
 
 	// A depot that is down does not prevent a move, and the hint works as printed.
 	stop()
-	w.interruptsCopy(useBucket("second"))
 	moved := w.run("fleet", useBucket("second")...)
 	hint := regexp.MustCompile(`depot copy-from .*`).FindString(moved.err)
 	if moved.exit != 0 || hint == "" || !strings.Contains(moved.err, "may be missing: prices") {
