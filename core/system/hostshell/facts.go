@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 
 	"fleet.example/fleet/core/fault"
 )
@@ -182,7 +183,8 @@ func parseFacts(out string, before, after time.Time) (*Facts, error) {
 			}
 		case "names":
 			// The host's name is in the middle, and can contain spaces or be empty.
-			if first, last := strings.Index(v, " "), strings.LastIndex(v, " "); first < last {
+			first, last := strings.Index(v, " "), strings.LastIndex(v, " ")
+			if first < last && isHardwareName(v[last+1:]) {
 				f.System = v[:first]
 				f.HostName = v[first+1 : last]
 				f.Hardware = v[last+1:]
@@ -317,3 +319,11 @@ func (f *Facts) Supported() error {
 
 // String returns the platform as OS/ARCH.
 func (f *Facts) String() string { return fmt.Sprintf("%s/%s", f.GOOS, f.GOARCH) }
+
+// isHardwareName reports whether a word can be the output of uname -m, such as x86_64 or 9000/800.
+func isHardwareName(word string) bool {
+	isOdd := func(r rune) bool {
+		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("_-./,", r)
+	}
+	return !strings.ContainsFunc(word, isOdd)
+}
