@@ -358,7 +358,7 @@ func TestInstallThroughProxyCommand(t *testing.T) { // R2, R41
 	} {
 		timeout := "ConnectTimeout=3600" // if fleet does not notice the failure, the command counts as hung
 		if what == "says nothing" {
-			timeout = "ConnectTimeout=2"
+			timeout = "ConnectTimeout=15" // includes the start of the plugin, which takes seconds on a busy computer
 		}
 		w.fails(7, c.words, "test", "dana@"+box.Addr(), "-i", w.lab.KeyPath(), "-o", timeout, "-o", "ProxyCommand="+c.command)
 	}
