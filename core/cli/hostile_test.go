@@ -449,7 +449,7 @@ func runHostile(t *testing.T, name, line, flag string, refuses bool) string {
 	}
 
 	_, closed, _ = net.SplitHostPort(closed)
-	dir := t.TempDir()
+	dir := port.SocketDir(t)
 	getenv := func(k string) string { return map[string]string{"HOME": dir, "XDG_RUNTIME_DIR": dir}[k] }
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: plane.Certificate().Raw})
 	private, public := clitest.KeyPair(t)

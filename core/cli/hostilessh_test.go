@@ -106,6 +106,9 @@ func TestNoCommandPrintsControlCharactersOfHosts(t *testing.T) {
 	defer plane.Close()
 
 	dir := t.TempDir()
+	if err := os.Chmod(dir, 0o700); err != nil { // or fleet uses the real runtime directory
+		t.Fatal(err)
+	}
 	getenv := func(k string) string {
 		return map[string]string{"HOME": dir, "XDG_RUNTIME_DIR": dir, "PATH": os.Getenv("PATH")}[k]
 	}

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/core/cli/clitest"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/workstation/localstate"
@@ -20,8 +21,9 @@ import (
 // Plane is a plane with fixed data, and a computer that is logged in there.
 type Plane struct {
 	*httptest.Server
-	Home string // the home directory of the computer
-	t    *testing.T
+	Home    string // the home directory of the computer
+	t       *testing.T
+	sockets string
 
 	sync.Mutex // held during each request
 	Machines   []wire.Machine
@@ -42,7 +44,8 @@ const IDGone = "m_dddddddddddddddddddddddddd"
 // NewPlane starts a plane with the samples of package clitest. It ends with the test.
 func NewPlane(t *testing.T) *Plane {
 	t.Helper()
-	p := &Plane{t: t, Home: t.TempDir(), Machines: clitest.Machines(), Audit: clitest.AuditChain(3), Refuse: map[string]int{},
+	p := &Plane{t: t, Home: t.TempDir(), sockets: port.SocketDir(t),
+		Machines: clitest.Machines(), Audit: clitest.AuditChain(3), Refuse: map[string]int{},
 		deleted: map[string]wire.Deleted{IDGone: {
 			Machine:       IDGone,
 			Name:          "old",
@@ -131,7 +134,9 @@ func NewPlane(t *testing.T) *Plane {
 }
 
 // Getenv returns a variable of the computer.
-func (p *Plane) Getenv(k string) string { return map[string]string{"HOME": p.Home}[k] }
+func (p *Plane) Getenv(k string) string {
+	return map[string]string{"HOME": p.Home, "XDG_RUNTIME_DIR": p.sockets}[k]
+}
 
 // Dirs returns the directories of the computer.
 func (p *Plane) Dirs() localstate.Dirs { return localstate.DirsOf(p.Getenv) }

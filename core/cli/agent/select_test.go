@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
@@ -22,8 +23,8 @@ import (
 // listing starts a fake plane that does nothing but list three machines. The first two have a link.
 func listing(t *testing.T) (run func(args ...string) (out, errOut string, exit int), asked *[]string) {
 	t.Helper()
-	home := t.TempDir()
-	getenv := func(k string) string { return map[string]string{"HOME": home}[k] }
+	home := port.SocketDir(t)
+	getenv := func(k string) string { return map[string]string{"HOME": home, "XDG_RUNTIME_DIR": home}[k] }
 
 	var rows []wire.Machine
 	for _, c := range "abc" {

@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/cli/support/installenv"
@@ -44,11 +45,12 @@ func TestVendorPluginIsDescribedWithLimits(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	sockets := port.SocketDir(t)
 	var out, errOut bytes.Buffer
 	exit := cli.Main([]string{"fleet-host", "artifact", "build", in, "--os", runtime.GOOS, "--arch", runtime.GOARCH, "--as", "1", "--out", t.TempDir(),
 		"--sign-key", signKey(t, home), "--with", probe},
 		command.IO{Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Getenv: func(k string) string {
-			return map[string]string{"HOME": home, "XDG_RUNTIME_DIR": home}[k]
+			return map[string]string{"HOME": home, "XDG_RUNTIME_DIR": sockets}[k]
 		}}, installenv.Build{Version: "1"})
 	if exit != 1 || !strings.Contains(errOut.String(), "printed an invalid description") {
 		t.Errorf("exit %d: %s%s", exit, out.String(), errOut.String())

@@ -33,7 +33,7 @@ type joinPlane struct {
 }
 
 func newJoinPlane(t *testing.T) *joinPlane {
-	p := &joinPlane{t: t, mux: http.NewServeMux(), home: t.TempDir()}
+	p := &joinPlane{t: t, mux: http.NewServeMux(), home: port.SocketDir(t)}
 	p.answer("GET "+wire.PathMachines, http.StatusOK, wire.Machines{Schema: wire.SchemaMachines})
 	srv := httptest.NewTLSServer(p.mux)
 	t.Cleanup(srv.Close)
@@ -52,7 +52,9 @@ func newJoinPlane(t *testing.T) *joinPlane {
 	return p
 }
 
-func (p *joinPlane) getenv(name string) string { return map[string]string{"HOME": p.home}[name] }
+func (p *joinPlane) getenv(name string) string {
+	return map[string]string{"HOME": p.home, "XDG_RUNTIME_DIR": p.home}[name]
+}
 
 func (p *joinPlane) answer(pattern string, status int, document any) {
 	p.mux.HandleFunc(pattern, func(w http.ResponseWriter, _ *http.Request) {

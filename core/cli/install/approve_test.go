@@ -20,6 +20,7 @@ import (
 	"golang.org/x/crypto/ssh"
 	sshagent "golang.org/x/crypto/ssh/agent"
 
+	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/cli/support/installenv"
 	"fleet.example/fleet/core/command"
@@ -129,7 +130,7 @@ func TestApproveSignsRequiredTouch(t *testing.T) {
 	srv := httptest.NewTLSServer(mux)
 	t.Cleanup(srv.Close)
 
-	variables := map[string]string{"HOME": dir, "SSH_AUTH_SOCK": dir + "/a"}
+	variables := map[string]string{"HOME": dir, "XDG_RUNTIME_DIR": port.SocketDir(t), "SSH_AUTH_SOCK": dir + "/a"}
 	getenv := func(k string) string { return variables[k] }
 	roots := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: srv.Certificate().Raw})
 	p, err := localstate.DirsOf(getenv).SaveLogin(t.Context(), srv.URL, string(roots), "SHA256:other", wire.LoginAnswer{

@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/cli/clitest"
@@ -57,7 +58,8 @@ func newOrderWorld(t *testing.T) *orderWorld {
 	}
 
 	dir := t.TempDir()
-	w := &orderWorld{t: t, key: key, env: map[string]string{"HOME": dir}, keyFile: dir + "/key", audience: strings.Repeat("a1", 32),
+	w := &orderWorld{t: t, key: key, env: map[string]string{"HOME": dir, "XDG_RUNTIME_DIR": port.SocketDir(t)},
+		keyFile: dir + "/key", audience: strings.Repeat("a1", 32),
 		laptop: wire.Machine{ID: "m_" + strings.Repeat("a", 26), Name: "laptop"}, server: wire.Machine{ID: "m_" + strings.Repeat("b", 26), Name: "server"}}
 	answer := func(out http.ResponseWriter, v any) {
 		out.Header().Set("Content-Type", "application/json")

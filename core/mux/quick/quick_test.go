@@ -432,7 +432,7 @@ func TestSignalBeforeBeginEndsProcess(t *testing.T) {
 // signalled returns a command that runs only this test, in its own process.
 func signalled(t *testing.T) *exec.Cmd {
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$", "-test.timeout=1m")
-	cmd.Env = append(os.Environ(), "QUICK_TEST_SIGNALLED=1")
+	cmd.Env = append(os.Environ(), "QUICK_TEST_SIGNALLED=1", "TMPDIR="+port.SocketDir(t)) // a killed process cannot clean up
 	return cmd
 }
 
