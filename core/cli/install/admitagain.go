@@ -82,7 +82,7 @@ func (opts *admitOptions) admitAgain(ctx context.Context, c *factory.Call, names
 	}
 
 	if len(doc.Admissions) > 0 {
-		c.Notef("Each machine returns at its next check-in. To see which keys and releases it has missed, then run: fleet")
+		c.Notef("Each machine returns at its next check-in. After that, to see which keys and releases it has missed, run: fleet")
 	}
 	if len(failures) > 0 {
 		return lastFailure(c.Call, failures)

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/remote/fanout"
 )
 
-// pluginLoss describes the plugins that a replacement lacks, compared with the old machine. It is the zero value if there
+// pluginLoss describes the plugins that the old machine had and its replacement is missing. It is the zero value if there
 // are none. The old machine's list comes from the plane, so it can cause a warning but no refusal.
 type pluginLoss struct {
 	plugins string
@@ -38,7 +38,7 @@ func (l pluginLoss) warn(notef func(string, ...any), names ...string) {
 		machine = command.Quote(names[0])
 	}
 
-	notef("warning: the replacement for %s lacks plugins that the old machine had: %s", fanout.Counted(names), l.plugins)
+	notef("warning: the replacement for %s is missing plugins that the old machine had: %s", fanout.Counted(names), l.plugins)
 	notef("add them to this workstation with fleet plugin install, and once the machine has joined, run: fleet update %s --or-order", machine)
 	if l.manager != "" {
 		notef("the old agent ran under %[1]s, so the new one may not start after a reboot; install it with --service-manager %[1]s", l.manager)

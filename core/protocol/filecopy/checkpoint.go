@@ -158,7 +158,7 @@ func (c *checkpoints) flushRest(written fileSystems) error {
 }
 
 // recordFailure returns the error to report for a failed flush, and keeps the first one. Even for EROFS, its code is never one
-// that tells the client to go on with other sources.
+// that tells the client to continue with other sources.
 func (c *checkpoints) recordFailure(cause error, path string) error {
 	failure := refusal(cause, "cannot flush "+path)
 	if failure.Code != wire.CodeDiskFull {
