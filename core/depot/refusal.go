@@ -56,8 +56,12 @@ func missing(err error) bool {
 	return refused && refusal.Status == http.StatusNotFound && !strings.HasPrefix(refusal.Text, "NoSuchBucket")
 }
 
-// IsFull reports whether the depot has refused something for lack of space.
+// ReasonFewInodes is the text of a refusal that protects the disk's spare inodes.
+const ReasonFewInodes = "the depot's disk is running out of inodes"
+
+// IsFull reports whether the depot has refused something for lack of space. Callers then prune releases, so
+// ReasonFewInodes does not count: pruning frees too few inodes to be worth the lost versions.
 func IsFull(err error) bool {
 	refusal, refused := errors.AsType[*Refusal](err)
-	return refused && refusal.Status == http.StatusInsufficientStorage
+	return refused && refusal.Status == http.StatusInsufficientStorage && refusal.Text != ReasonFewInodes
 }

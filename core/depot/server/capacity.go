@@ -23,7 +23,8 @@ const (
 var (
 	errMaxGiB      = insufficientStorage("the depot is full: it has reached its --max-gib")
 	errNoBytes     = insufficientStorage("the depot is full: its disk is running out of space")
-	errNoInodes    = insufficientStorage("the depot is full: its disk is running out of inodes")
+	errNoInodes    = insufficientStorage("the depot is full: its disk has no inodes left")
+	errFewInodes   = insufficientStorage(depot.ReasonFewInodes)
 	errShareOfMax  = insufficientStorage("a limited key may use at most a quarter of the depot's --max-gib")
 	errShareOfDisk = insufficientStorage("a limited key may use at most half of the depot's disk")
 	errShareOfRoom = insufficientStorage("a limited key's files may use at most half of the space that other programs leave on the depot's disk")
@@ -85,7 +86,7 @@ func (s *store) filesLimits(disk diskspace.Disk) limits {
 // sparingInodes returns a quota of zero while few inodes are left. Bytes do not stand for inodes: a one-line result takes three.
 func (q quota) sparingInodes(disk diskspace.Disk) quota {
 	if disk.HasFewerInodes(min(disk.TotalInodes/20, maxSpareInodes)) {
-		return quota{0, errNoInodes}
+		return quota{0, errFewInodes}
 	}
 	return q
 }
@@ -103,13 +104,14 @@ func (s *store) limitsInSlot(object string) limits {
 // limitsOnShelf lets a small batch record use the headroom, because the commands that free space write one too. A
 // limited key gets none of the spare inodes, or it could prevent its own removal.
 func (s *store) limitsOnShelf(name string, size int64) limits {
-	if !strings.HasPrefix(name, depot.ShelfRecords) || size > maxFromReserve {
-		return s.limitsInSlot(depot.Files)
-	}
-
 	disk := s.disk()
-	share := smaller(quota{forFiles(s.limit) / shareDivisor, errShareOfMax}, halfOf(disk))
-	return limits{depot: quota{forFiles(s.limit), errMaxGiB}, share: share.sparingInodes(disk)}
+	l := s.filesLimits(disk)
+	if strings.HasPrefix(name, depot.ShelfRecords) && size <= maxFromReserve {
+		l.depot = quota{forFiles(s.limit), errMaxGiB}
+		l.share = smaller(quota{forFiles(s.limit) / shareDivisor, errShareOfMax}, halfOf(disk))
+	}
+	l.share = l.share.sparingInodes(disk)
+	return l
 }
 
 func (s *store) usage() depot.Usage {

@@ -77,15 +77,17 @@ func TestDepotWarnsBeforeItSparesInodes(t *testing.T) { // R53
 			}
 
 			refuses := func(l limits) bool {
-				return s.receive(bytes.NewReader([]byte{0}), 1, depot.Cost(1), l.depot, func(string) error { return nil }) == errNoInodes
+				return s.receive(bytes.NewReader([]byte{0}), 1, depot.Cost(1), l.depot, func(string) error { return nil }) == errFewInodes
 			}
-			for _, l := range []limits{s.limitsInSlot(firstOutput), s.limitsInSlot(depot.Files + ".0"), s.limitsOnShelf("releases/till/version", 1)} {
+			for _, l := range []limits{s.limitsInSlot(firstOutput), s.limitsInSlot(depot.Files + ".0")} {
 				if refuses(l) != c.refuses {
 					t.Errorf("got %+v, want a refusal: %t", l, c.refuses)
 				}
 			}
-			if record := s.limitsOnShelf("batches/1", 1); refuses(record) || (record.share.bytes == 0) != c.refuses {
-				t.Errorf("got %+v for a small record, want only a limited key's to be refused", record)
+			for _, name := range []string{"batches/1", "releases/till/version"} {
+				if l := s.limitsOnShelf(name, 1); refuses(l) || (l.share.bytes == 0) != c.refuses {
+					t.Errorf("got %+v for %s, want only a limited key to be refused", l, name)
+				}
 			}
 		})
 	}
@@ -120,5 +122,16 @@ func TestUploadInProgressDoesNotLowerCapacity(t *testing.T) {
 	s.spooled.Store(60 * mib)
 	if got := s.capacity(s.disk()); got != 100*mib {
 		t.Errorf("got %d bytes, want 100 MiB", got)
+	}
+}
+
+func TestSpareInodesAreNoReasonToPrune(t *testing.T) {
+	isFull := func(r refusal) bool { return depot.IsFull(&depot.Refusal{Status: r.status, Text: r.text}) }
+	spared := quota{}.sparingInodes(diskspace.Disk{FreeInodes: 400, TotalInodes: 10_000})
+	if isFull(spared.refusal) {
+		t.Error("a depot with 400 free inodes counts as full")
+	}
+	if !isFull(errNoInodes) {
+		t.Error("a depot without free inodes does not count as full")
 	}
 }
