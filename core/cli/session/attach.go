@@ -139,8 +139,8 @@ func attachTo(ctx context.Context, agent *reach.Agent, session *wire.Session, op
 	// Keys go only where the user can see their effect. Otherwise the terminal stays in its normal mode, so that Ctrl-C
 	// stops fleet, and a pager gets its keys.
 	hasKeyboard := command.IsTerminal(agent.One.Stdin)
-	keepsKeys := hasKeyboard && !opts.input && !command.IsTerminal(agent.One.Stdout)
-	if running && keepsKeys {
+	keepsKeys := running && hasKeyboard && !opts.input && !command.IsTerminal(agent.One.Stdout)
+	if keepsKeys {
 		agent.One.Notef("fleet: output is redirected, so keys are not sent to the session (add -i to send them); stop with Ctrl-C")
 	}
 
@@ -149,6 +149,7 @@ func attachTo(ctx context.Context, agent *reach.Agent, session *wire.Session, op
 		Input:      running && (opts.input || hasKeyboard) && !keepsKeys,
 		Pty:        running && session.PTY && !keepsKeys,
 		HadPTY:     session.PTY,
+		KeepsKeys:  keepsKeys,
 		SSHAgent:   opts.sshAgent.forward,
 		Complete:   opts.fromSet && opts.from >= 0,
 		FromOldest: !opts.fromSet,

@@ -37,6 +37,8 @@ type Streams struct {
 	Signals  bool    // pass the first interrupt to the command
 	SSHAgent bool    // the person gave -A, which the command for returning to the session repeats
 	HangUp   bool    // the session ends with this process, so there is no way to return to it
+	// KeepsKeys says that the session is running, but does not get the terminal's input.
+	KeepsKeys bool
 	// Complete says that even a terminal must get all output.
 	Complete bool
 	// FromOldest says that the output begins with the oldest byte that the machine still has, so a missing start is no error.
@@ -126,7 +128,7 @@ func Run(parent context.Context, agent *reach.Agent, streams Streams, transfer T
 		if restoreTerminal, err = terminal(c.Call, &local, streams.DetachKey, shown, disconnect); err != nil {
 			return err
 		}
-	case streams.HadPTY && mayAnswer && !local.Terminal:
+	case streams.KeepsKeys && streams.HadPTY && mayAnswer:
 		local.Stdout = &withoutQueries{w: local.Stdout}
 	case streams.Input:
 		local.Keyboard = guardKeys(agent, shown, agent.NoteConnection)

@@ -83,10 +83,11 @@ func TestQueriesReachNoTerminalThatKeepsItsKeys(t *testing.T) {
 		toFile  bool
 		want    string
 	}{
-		{"pipe", keyboardOnly{}, Streams{HadPTY: true, FromOldest: true}, false, "a\x1b[1mb"},
-		{"file", keyboardOnly{}, Streams{HadPTY: true, FromOldest: true}, true, output},
-		{"--from", keyboardOnly{}, Streams{HadPTY: true}, false, output},
-		{"session without a terminal", keyboardOnly{}, Streams{FromOldest: true}, false, output},
+		{"pipe", keyboardOnly{}, Streams{KeepsKeys: true, HadPTY: true, FromOldest: true}, false, "a\x1b[1mb"},
+		{"file", keyboardOnly{}, Streams{KeepsKeys: true, HadPTY: true, FromOldest: true}, true, output},
+		{"--from", keyboardOnly{}, Streams{KeepsKeys: true, HadPTY: true}, false, output},
+		{"session without a terminal", keyboardOnly{}, Streams{KeepsKeys: true, FromOldest: true}, false, output},
+		{"finished session", keyboardOnly{}, Streams{HadPTY: true, FromOldest: true}, false, output},
 		{"script", strings.NewReader(""), Streams{HadPTY: true, FromOldest: true}, false, output},
 	} {
 		t.Run(row.name, func(t *testing.T) {
