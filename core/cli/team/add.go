@@ -83,7 +83,7 @@ or change --until. To change a single key with --keep-limits or --until, pass it
 			command.Bool(&opts.Admin, "admin", "let the member sign the member list").SetAnywhere(&opts.AdminSet),
 			command.String(&opts.invite, "invite", "", "also sync, and write an invitation to the new private `FILE`"),
 			command.Bool(&opts.keepLimits, "keep-limits", "change only the specified limits, and keep the member's other limits"),
-			command.Bool(&opts.yes, "yes", "do not prompt for confirmation"),
+			command.Bool(&opts.yes, "yes", "widen permissions without prompting"),
 			keyring.Flag(&opts.sync.OrOrder.SignKey),
 		).With(opts.limitFlags().For("limits")...),
 		Run: factory.Run(installenv.With(b, opts.run)),
@@ -128,9 +128,7 @@ func (opts *addOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	}
 
 	if !reflect.DeepEqual(planned, p.Team().List) {
-		if err := confirmFork(ctx, c, p, opts.yes); err != nil {
-			return err
-		}
+		warnOfFork(ctx, c, p)
 	}
 
 	restricting := restriction{addOptions: opts, call: c, plane: p, confined: team.NewlyConfined(p.Team(), opts.Name, &planned.Roster)}

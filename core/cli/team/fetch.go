@@ -131,11 +131,11 @@ func (f *fetch) fromMachines(ctx context.Context) error {
 	return nil
 }
 
-// confirmFork warns if a git checkout is missing a member list that the depot or a machine has, and asks at a terminal.
+// warnOfFork warns if a git checkout is missing a member list that the depot or a machine has.
 // Any list that the caller signs then forks the team's.
-func confirmFork(ctx context.Context, c *factory.Call, p *localstate.Plane, yes bool) error {
+func warnOfFork(ctx context.Context, c *factory.Call, p *localstate.Plane) {
 	if p.Membership().FollowsDepot() || !p.Team().Mode().HasChain() {
-		return nil
+		return
 	}
 	_, client, err := c.Factory.ConnectUnasked()
 	if err != nil {
@@ -145,9 +145,8 @@ func confirmFork(ctx context.Context, c *factory.Call, p *localstate.Plane, yes 
 	asking, cancel := context.WithTimeout(ctx, forkCheckWithin)
 	defer cancel()
 	if fault.CodeOf(teamautosave.CheckMaySeal(asking, c, p, client)) != "team_list_older" {
-		return nil
+		return
 	}
 
 	c.Notef("fleet: warning: your checkout is missing a newer member list, so this change forks the list; pull first, or run fleet team merge afterward")
-	return c.Agree(ctx, yes, "Continue (yes/no)? ")
 }
