@@ -141,7 +141,11 @@ func (d *draft) remove(names ...string) (removed []string) {
 	return removed
 }
 
-var password = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`://[^/@:]*:.*@|(?i:password=)`) })
+// password matches a password in a URL or a setting, even one with spaces or slashes. It skips a URL with a port and a
+// path if every later "@" starts a word, as in "curl http://host:8080/x -d @body".
+var password = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`://[^/@:]*:(\D.*|\d+[^\d/].*|.*\S)?@|(?i:password=.)`)
+})
 
 // canPrint reports whether the words reach the shell unchanged, and contain no known kind of secret. "flags" has the
 // words that may be fleet's own flags.

@@ -49,3 +49,27 @@ func TestAgain(t *testing.T) {
 		})
 	}
 }
+
+func TestOnlyPossiblePasswordsAreWithheld(t *testing.T) {
+	for _, row := range []struct {
+		word string
+		want bool
+	}{
+		{"curl http://localhost:8080/x -d @body", true},
+		{"password=", true},
+		{"PGPASSWORD=x", false},
+		{"host=db password= hushed", false},
+		{"https://token:@host", false},
+		{"https://dana:8080@host", false},
+		{"https://dana:8080/x@host", false},
+		{"https://dana:two words@host", false},
+		{"https://dana:hushed @host", false},
+		{"curl http://localhost:8080/x -d @body -x dana:hushed@proxy", false},
+	} {
+		t.Run(row.word, func(t *testing.T) {
+			if got := canPrint(nil, []string{row.word}); got != row.want {
+				t.Errorf("canPrint = %t, want %t", got, row.want)
+			}
+		})
+	}
+}
