@@ -39,9 +39,9 @@ func (op *installer) admit(ctx context.Context) (bool, string, error) {
 		return false, "", err
 	}
 
-	if len(op.opts.StatementSigners) == 0 && op.env.CheckTeam != nil {
-		// A repair of an admitted machine leaves its signers alone.
-		if err := op.env.CheckTeam(ctx); err != nil && op.mayBeAdmittedAnew(ctx, was) {
+	// A repair of an admitted machine leaves its signers alone, so it need not wait for the depot.
+	if len(op.opts.StatementSigners) == 0 && op.env.CheckTeam != nil && op.mayBeAdmittedAnew(ctx, was) {
+		if err := op.env.CheckTeam(ctx); err != nil {
 			return false, "", err
 		}
 	}
