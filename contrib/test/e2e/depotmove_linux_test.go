@@ -36,8 +36,11 @@ func (w *world) rollsPricesBack(kiosk *lab.Host, account string) {
 
 // interruptsCopy presses Ctrl-C while fleet depot use waits for the previous depot, whose address must be free.
 func (w *world) interruptsCopy(previous string, use []string) {
-	frozen, err := net.Listen("tcp", previous)
-	w.check(err)
+	var frozen net.Listener
+	w.poll("a free port", func() (err error) { // a child that another test is starting can still hold the closed listener
+		frozen, err = net.Listen("tcp", previous)
+		return err
+	})
 	defer frozen.Close()
 	w.check(frozen.(*net.TCPListener).SetDeadline(time.Now().Add(pollLimit)))
 
@@ -60,9 +63,11 @@ func TestReleaseMovesToBucketAndRollsBack(t *testing.T) { // R53
 	bucket := w.startS3(weed)
 	w.env = append(w.env, "AWS_ACCESS_KEY_ID="+s3AccessKey, "AWS_SECRET_ACCESS_KEY="+s3SecretKey)
 	front := w.lab.PlaneAddr() + ":8445"
-	connectBucket := func() *wan.Proxy {
-		proxy, err := wan.Listen(t.Context(), front, strings.TrimPrefix(bucket.URL, "https://"), wan.Profile{})
-		w.check(err)
+	connectBucket := func() (proxy *wan.Proxy) {
+		w.poll("a free port", func() (err error) { // see interruptsCopy
+			proxy, err = wan.Listen(t.Context(), front, strings.TrimPrefix(bucket.URL, "https://"), wan.Profile{})
+			return err
+		})
 		t.Cleanup(func() { proxy.Close() })
 		return proxy
 	}
