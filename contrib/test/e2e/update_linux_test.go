@@ -23,45 +23,6 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// signedBuild is a copy of the built artifact with another agentd. It is signed with a key that
-// the operator trusts.
-type signedBuild struct {
-	dir string // value for FLEET_ARTIFACT_DIR
-	id  string
-}
-
-// otherArtifact builds and signs an artifact whose agentd is the program at the given path.
-func (w *world) otherArtifact(name, agentd string) signedBuild {
-	w.t.Helper()
-	key := filepath.Join(w.dir, "artifact-key")
-	if _, err := os.Stat(key); err != nil {
-		w.sys("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key)
-		w.must("fleet", "artifact", "trust", key+".pub")
-	}
-	return w.otherArtifactBy(name, agentd, key)
-}
-
-func (w *world) otherArtifactBy(name, agentd, key string) signedBuild {
-	w.t.Helper()
-	in := filepath.Join(w.dir, name+"-programs")
-	if err := os.Mkdir(in, 0o755); err != nil {
-		w.t.Fatal(err)
-	}
-
-	w.sys("tar", "-xzf", filepath.Join(bin, "artifacts", "fleet-agent-linux-"+runtime.GOARCH+".tar.gz"), "-C", in)
-	w.sys("install", "-m", "755", agentd, filepath.Join(in, "agentd"))
-	out := filepath.Join(w.dir, name)
-	answer := w.must("fleet", "artifact", "build", in, "--os", "linux", "--arch", runtime.GOARCH, "--as", name,
-		"--sign-key", key, "--out", out, "--json")
-
-	var built struct{ ID string }
-	if err := json.Unmarshal([]byte(answer), &built); err != nil || built.ID == "" {
-		w.t.Fatalf("want an artifact with an ID, got %s: %v", answer, err)
-	}
-
-	return signedBuild{out, built.ID}
-}
-
 // agentdVersion builds agentd with the given version.
 func (w *world) agentdVersion(version string) string {
 	w.t.Helper()
