@@ -218,8 +218,16 @@ func TestPackagesInstallUpgradeAndRemove(t *testing.T) {
 	tier.NotWithRace(t, "cross-compiling")
 	t.Parallel()
 	s := newStation(t)
-	artifacts := s.make("packages", "COMPRESSION=none", "CLI_PLATFORMS=darwin-arm64", "DIST="+s.h.Root()+"/root/dist")
-	s.checkMacArchive()
+	otherPlatforms := ""
+	if tier.IsBeforeRelease() {
+		otherPlatforms = "darwin-arm64"
+	}
+
+	artifacts := s.make("packages", "COMPRESSION=none", "CLI_PLATFORMS="+otherPlatforms, "DIST="+s.h.Root()+"/root/dist")
+	t.Run("archive for macOS", func(t *testing.T) {
+		tier.BeforeRelease(t)
+		(&station{world: s.world.as(t), h: s.h}).checkMacArchive()
+	})
 	t.Run("linters", func(t *testing.T) {
 		tier.BeforeRelease(t)
 		(&station{world: s.world.as(t), h: s.h}).checkLinters()

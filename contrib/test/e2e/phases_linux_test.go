@@ -178,20 +178,16 @@ ran() { echo $1 >>~/ran; sync ~/ran ~; }
 
 func TestPowerCutInEveryPhase(t *testing.T) { // R38, R47
 	t.Parallel()
-	for _, layout := range []lab.Layout{lab.OneDisk, lab.SeparateDisks} {
-		t.Run(string(layout), func(t *testing.T) {
-			t.Parallel()
-			lab.NeedPowerCuts(t)
-			w := newWorld(t)
-			p := outages{w, w.host(lab.HostSpec{Layout: layout})}
-			w.install(p.h, "dana", "kiosk")
-			w.allowSudo(p.h)
-			// The power cut comes in place of the reboot.
-			w.sh(p.h, "root", `rm /sbin/reboot; printf '#!/bin/sh\ntouch /tmp/at-reboot\n' >/sbin/reboot; chmod 755 /sbin/reboot`)
-			p.inChangeThatWorks(w.withoutSSH("kiosk"))
-			p.inChangeThatIsUndone()
-		})
-	}
+	onEachLayout(t, func(t *testing.T, layout lab.Layout) {
+		w := newWorld(t)
+		p := outages{w, w.host(lab.HostSpec{Layout: layout})}
+		w.install(p.h, "dana", "kiosk")
+		w.allowSudo(p.h)
+		// The power cut comes in place of the reboot.
+		w.sh(p.h, "root", `rm /sbin/reboot; printf '#!/bin/sh\ntouch /tmp/at-reboot\n' >/sbin/reboot; chmod 755 /sbin/reboot`)
+		p.inChangeThatWorks(w.withoutSSH("kiosk"))
+		p.inChangeThatIsUndone()
+	})
 }
 
 // cutAt cuts the power when a script has reached this place, and the plane shows the phase.

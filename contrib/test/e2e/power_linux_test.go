@@ -15,32 +15,44 @@ import (
 	"testing"
 
 	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/contrib/test/tier"
 )
+
+// onEachLayout runs a test of power cuts on separate disks, which reveal more missing flushes than one disk does. Before a
+// release, it runs the test on one disk too.
+func onEachLayout(t *testing.T, test func(*testing.T, lab.Layout)) {
+	for _, layout := range []lab.Layout{lab.OneDisk, lab.SeparateDisks} {
+		t.Run(string(layout), func(t *testing.T) {
+			if layout == lab.OneDisk {
+				tier.BeforeRelease(t)
+			}
+			t.Parallel()
+			lab.NeedPowerCuts(t)
+			test(t, layout)
+		})
+	}
+}
 
 // TestPowerCutLosesNothingThatWasReported cuts the power right after each command. It waits for the machine without an
 // SSH login, which would start the user manager and hide a lost linger file.
 func TestPowerCutLosesNothingThatWasReported(t *testing.T) { // R6
 	t.Parallel()
-	for _, layout := range []lab.Layout{lab.OneDisk, lab.SeparateDisks} {
-		t.Run(string(layout), func(t *testing.T) {
-			t.Parallel()
-			lab.NeedPowerCuts(t)
-			w := newWorld(t)
-			accounts := []lab.Account{{Name: "dana", NoLinger: true}, {Name: "erin", NoLinger: true}}
-			p := outages{w, w.host(lab.HostSpec{Layout: layout, Accounts: accounts})}
-			p.sh(p.h, "root", "echo 'dana ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/dana")
-			p.afterUnflushedWrite()
-			p.afterInstall()
-			p.afterUpdate()
-			p.afterRotation()
-			p.afterSigners()
-			p.afterOrder()
-			p.afterCopies()
-			p.afterStop()
-			p.afterEnroll()
-			p.afterUninstall()
-		})
-	}
+	onEachLayout(t, func(t *testing.T, layout lab.Layout) {
+		w := newWorld(t)
+		accounts := []lab.Account{{Name: "dana", NoLinger: true}, {Name: "erin", NoLinger: true}}
+		p := outages{w, w.host(lab.HostSpec{Layout: layout, Accounts: accounts})}
+		p.sh(p.h, "root", "echo 'dana ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/dana")
+		p.afterUnflushedWrite()
+		p.afterInstall()
+		p.afterUpdate()
+		p.afterRotation()
+		p.afterSigners()
+		p.afterOrder()
+		p.afterCopies()
+		p.afterStop()
+		p.afterEnroll()
+		p.afterUninstall()
+	})
 }
 
 func TestPlaneAndDepotSurvivePowerCut(t *testing.T) { // R39, R55

@@ -36,10 +36,13 @@ func NeedLinux(t testing.TB) {
 // make test-all runs another.
 func BeforeRelease(t testing.TB) {
 	t.Helper()
-	if os.Getenv("FLEET_RELEASES") != "all" {
+	if !IsBeforeRelease() {
 		t.Skip("left to make test-releases")
 	}
 }
+
+// IsBeforeRelease reports whether make test-releases is running the tests.
+func IsBeforeRelease() bool { return os.Getenv("FLEET_RELEASES") == "all" }
 
 // NotWithRace skips a test under RACE=programs, whose programs are large, slow and dynamically linked.
 func NotWithRace(t testing.TB, need string) {
