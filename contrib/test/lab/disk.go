@@ -167,6 +167,9 @@ func (h *Host) writeSystem() error {
 		}
 	}
 
+	if err := h.maskUnused(); err != nil {
+		return err
+	}
 	if err := h.makeCronSpool(); err != nil {
 		return err
 	}

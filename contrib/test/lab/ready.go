@@ -136,6 +136,20 @@ func (h *Host) answers(ctx context.Context, boots int) error {
 		return errors.New("logins are disabled, because /run/nologin exists")
 	}
 
+	for _, a := range h.spec.Accounts {
+		if h.spec.NoSystemd {
+			break
+		}
+		bus := fmt.Sprintf("/proc/%d/root/run/user/%d/bus", pid, a.UID)
+		if h.spec.Debian13 { // its accounts have no message bus
+			bus = fmt.Sprintf("/proc/%d/root/run/user/%d/systemd/private", pid, a.UID)
+		}
+		if _, err := os.Lstat(bus); err != nil && !a.NoLinger {
+			return fmt.Errorf("account %s has no service manager yet", a.Name)
+		}
+	}
+
+	// This comes last, because the kernel scans its whole table of connections for it.
 	ports, err := listeningPorts(pid, h.Addr())
 	if err != nil {
 		return err
@@ -152,20 +166,6 @@ func (h *Host) answers(ctx context.Context, boots int) error {
 		return fmt.Errorf("nothing listens on %s", h.Addr())
 	}
 
-	port := ports[0]
-	for _, a := range h.spec.Accounts {
-		if h.spec.NoSystemd {
-			break
-		}
-		bus := fmt.Sprintf("/proc/%d/root/run/user/%d/bus", pid, a.UID)
-		if h.spec.Debian13 { // its accounts have no message bus
-			bus = fmt.Sprintf("/proc/%d/root/run/user/%d/systemd/private", pid, a.UID)
-		}
-		if _, err := os.Lstat(bus); err != nil && !a.NoLinger {
-			return fmt.Errorf("account %s has no service manager yet", a.Name)
-		}
-	}
-
 	if h.spec.Hidden {
 		return nil
 	}
@@ -174,7 +174,7 @@ func (h *Host) answers(ctx context.Context, boots int) error {
 	defer cancel()
 
 	var dialer net.Dialer
-	conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(h.Addr(), strconv.Itoa(port)))
+	conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(h.Addr(), strconv.Itoa(ports[0])))
 	if err != nil {
 		return err
 	}
