@@ -148,5 +148,5 @@ func warnOfFork(ctx context.Context, c *factory.Call, p *localstate.Plane) {
 		return
 	}
 
-	c.Notef("fleet: warning: your checkout is missing a newer member list, so this change forks the list; pull first, or run fleet team merge afterward")
+	c.Notef("fleet: warning: your checkout is missing a newer member list, so this change forks the list; pull, and then run fleet team merge")
 }
