@@ -104,14 +104,13 @@ func (s *store) limitsInSlot(object string) limits {
 // limitsOnShelf lets a small batch record use the headroom, because the commands that free space write one too. A
 // limited key gets none of the spare inodes, or it could prevent its own removal.
 func (s *store) limitsOnShelf(name string, size int64) limits {
-	disk := s.disk()
-	l := s.filesLimits(disk)
-	if strings.HasPrefix(name, depot.ShelfRecords) && size <= maxFromReserve {
-		l.depot = quota{forFiles(s.limit), errMaxGiB}
-		l.share = smaller(quota{forFiles(s.limit) / shareDivisor, errShareOfMax}, halfOf(disk))
+	if !strings.HasPrefix(name, depot.ShelfRecords) || size > maxFromReserve {
+		return s.limitsInSlot(depot.Files)
 	}
-	l.share = l.share.sparingInodes(disk)
-	return l
+
+	disk := s.disk()
+	share := smaller(quota{forFiles(s.limit) / shareDivisor, errShareOfMax}, halfOf(disk))
+	return limits{depot: quota{forFiles(s.limit), errMaxGiB}, share: share.sparingInodes(disk)}
 }
 
 func (s *store) usage() depot.Usage {

@@ -79,15 +79,13 @@ func TestDepotWarnsBeforeItSparesInodes(t *testing.T) { // R53
 			refuses := func(l limits) bool {
 				return s.receive(bytes.NewReader([]byte{0}), 1, depot.Cost(1), l.depot, func(string) error { return nil }) == errFewInodes
 			}
-			for _, l := range []limits{s.limitsInSlot(firstOutput), s.limitsInSlot(depot.Files + ".0")} {
+			for _, l := range []limits{s.limitsInSlot(firstOutput), s.limitsInSlot(depot.Files + ".0"), s.limitsOnShelf("releases/till/version", 1)} {
 				if refuses(l) != c.refuses {
 					t.Errorf("got %+v, want a refusal: %t", l, c.refuses)
 				}
 			}
-			for _, name := range []string{"batches/1", "releases/till/version"} {
-				if l := s.limitsOnShelf(name, 1); refuses(l) || (l.share.bytes == 0) != c.refuses {
-					t.Errorf("got %+v for %s, want only a limited key to be refused", l, name)
-				}
+			if record := s.limitsOnShelf("batches/1", 1); refuses(record) || (record.share.bytes == 0) != c.refuses {
+				t.Errorf("got %+v for a small record, want only a limited key's to be refused", record)
 			}
 		})
 	}
