@@ -105,7 +105,9 @@ func (s *store) limitsInSlot(object string) limits {
 // limited key gets none of the spare inodes, or it could prevent its own removal.
 func (s *store) limitsOnShelf(name string, size int64) limits {
 	if !strings.HasPrefix(name, depot.ShelfRecords) || size > maxFromReserve {
-		return s.limitsInSlot(depot.Files)
+		l := s.limitsInSlot(depot.Files)
+		l.share = l.share.sparingInodes(s.disk()) // an open reserve lifts the depot's quota
+		return l
 	}
 
 	disk := s.disk()

@@ -84,6 +84,9 @@ func TestDepotWarnsBeforeItSparesInodes(t *testing.T) { // R53
 					t.Errorf("got %+v, want a refusal: %t", l, c.refuses)
 				}
 			}
+			if l := s.limitsOnShelf("releases/till/version", 1); (l.share.bytes == 0) != c.refuses {
+				t.Errorf("got %+v for a release, want an empty share: %t", l, c.refuses)
+			}
 			if record := s.limitsOnShelf("batches/1", 1); refuses(record) || (record.share.bytes == 0) != c.refuses {
 				t.Errorf("got %+v for a small record, want only a limited key's to be refused", record)
 			}
