@@ -36,7 +36,7 @@ session, or asks which one you want.
 
 A terminal shows the last 2,000 lines as the program left them. --text prints those lines as plain
 text and exits. A pipe, a file or --from gets the exact bytes, of which the machine keeps the last
-64 MiB. If you pipe a running session's output at a terminal, terminal queries are removed.
+64 MiB. In an interactive shell, a pipe does not get a running session's terminal queries.
 The machine keeps finished sessions for a week.
 
 fleet passes your input to the session if both input and output are a terminal, or with -i. To

@@ -23,7 +23,8 @@
 //   - A full-screen program is made to redraw by briefly shrinking the window by one row. After a lost connection this
 //     happens whatever is running, so less -X can print some lines twice.
 //   - Terminal queries and clipboard commands are stripped from old output, except with --from, for a file, or for a pipe
-//     from a finished session. The terminal would answer them again, and the answers would arrive as typed text.
+//     if the session has finished or input is not a terminal. The terminal would answer them again, and the answers
+//     would arrive as typed text.
 //   - attach --detach sends no Ctrl-D to a terminal session after its input, so a shell stays open.
 //
 // The package must not know how the session is created, or how its machine is reached.
