@@ -236,6 +236,8 @@ func TestPackagesInstallUpgradeAndRemove(t *testing.T) {
 	s.as("root", fmt.Sprintf(`cd dist
 sha256sum -c SHA256SUMS
 ssh-keygen -Y check-novalidate -n fleet-packages -s SHA256SUMS.sig <SHA256SUMS
+archive=$(ls fleet-*-linux-*.tar.gz | grep -v ^fleet-plane)
+grep -F -A1 "/$archive" fleet.rb | grep "$(sha256sum <$archive | cut -c-64)"
 mkdir /opt/fleet
 for archive in *-linux-*.tar.gz; do tar -xf $archive -C /opt/fleet --strip-components 1; done
 /opt/fleet/bin/planed version

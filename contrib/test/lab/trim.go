@@ -8,7 +8,7 @@ import (
 )
 
 // unused lists the parts of systemd that no test needs, as patterns below /usr/lib/systemd. They serve hardware, consoles,
-// desktops and the kernel command line. systemd would run each generator at every boot and every reload.
+// desktops, SysV scripts and the kernel command line. systemd would run each generator at every boot and every reload.
 var unused = []string{
 	"system-generators/systemd-*setup-generator",
 	"system-generators/systemd-debug-generator",
