@@ -57,7 +57,7 @@
 //   - After a failed upload, a machine pauses from a second to five minutes. At a submission, fleet waits 5 seconds for
 //     the depot.
 //   - Machines compress each object of output and of fetched files from 4 KiB on, if that saves a tenth and all readers
-//     can read it. The files of a batch are not compressed.
+//     can read it. fleet does the same with the files of a batch or a release.
 //   - Presigned PUT makes each order about 3 KiB larger, or 27 KiB with files to fetch. A POST policy needs 1 KiB.
 //   - In a relayed connection, the depot allows five minutes for one wait, and two minutes of silence on a joined stream.
 //   - A submission to the built-in depot costs one more SSH signature, for its Room. Buckets and reading need none.
