@@ -112,7 +112,7 @@ func CheckSize(size teamlist.Size, was, next *teamlist.Roster) (warning string, 
 		return "the team has " + usage + "; once a limit is reached, you can only remove or restrict keys", nil
 	}
 
-	hint := "to start a new team, run fleet team forget --keep-machines, fleet team init with a new directory, and fleet team sync --take-over"
+	hint := "to start a new team, run fleet team forget --keep-machines, fleet team init with a new directory, fleet team add for each member, and fleet team sync --take-over"
 	if size.RosterBytes > teamlist.MaxRosterBytes {
 		hint = "remove members with fleet team rm, or replace RSA keys with Ed25519 keys"
 	}
