@@ -91,9 +91,9 @@ func (f *modelFile) allows(content []byte, turn int) bool {
 	return false
 }
 
-// isWholeRotatedFile reports whether a tree delivered the file that it had listed, although another has taken its name.
+// isWholeRotatedFile reports whether the copy delivered the file that it had opened, although another has taken its name.
 func (f *modelFile) isWholeRotatedFile(content []byte) bool {
-	return strings.Contains(f.path, "/") && slices.ContainsFunc(f.replaced, func(last []byte) bool { return bytes.Equal(last, content) })
+	return slices.ContainsFunc(f.replaced, func(last []byte) bool { return bytes.Equal(last, content) })
 }
 
 // modelEvent happens when the stream, counted over all attempts, reaches an offset.

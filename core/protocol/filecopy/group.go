@@ -3,7 +3,6 @@ package filecopy
 import (
 	"context"
 	"errors"
-	"os"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -38,7 +37,7 @@ func checkMembers(members []wire.TreeMember) error {
 	return nil
 }
 
-// OpenGroup returns a source for several members, each of which open() opens when its turn comes. The copy reports and skips
+// OpenGroup returns a source for several members, which it opens with open(). The copy reports and skips
 // a member that is missing, unreadable or of the wrong type. Any other error refuses the whole group.
 func OpenGroup(members []wire.TreeMember, open func(path string) (*Source, error)) (*Source, error) {
 	if err := checkMembers(members); err != nil {
@@ -122,88 +121,58 @@ func (s *Sender) group(g *group) error {
 	return s.put(&leaving{d.use()})
 }
 
-// member queues one member. It looks at the source early only to save round trips.
+// member opens and queues one member. A file stays open until its turn, so that a rotation of logs cannot swap it for another.
 func (s *Sender) member(d *outDir, m wire.TreeMember) error {
-	name, open := string(m.Name), s.src.group.open
-	path := string(m.Path)
-
-	src, err := open(path)
-	if err != nil || src.file == nil {
-		return s.put(&lateMember{d.use(), name, path, nil})
+	src, err := s.src.group.open(string(m.Path))
+	if err != nil {
+		return s.put(inTurn(func() error { return s.refuse(m, err) }))
 	}
 
-	isDir := kindOf(src.st) == unix.S_IFDIR
-	if !isDir && (src.st.Size <= MaxSmall || !s.o.Revise) {
+	name, kind := string(m.Name), kindOf(src.st)
+	if kind == unix.S_IFREG && (src.st.Size <= MaxSmall || !s.o.Revise) {
 		query := s.query(queryFrame{dir: d.id, mtime: mtimeOf(src.st), size: src.st.Size, name: name}, s.samples(src.file, src.st))
-		src.Close()
-		return s.put(&lateMember{d.use(), name, path, query})
+		return s.put(unannounced{&outFile{dir: d.use(), name: name, path: src.path, file: src.file, query: query}})
 	}
 
 	err = s.put(inTurn(func() error { return s.passTurn(name) }))
-	if err == nil && isDir {
+	if err == nil && kind == unix.S_IFDIR {
 		err = s.drain() // the walk sends directories and their links ahead of the queue
 	}
 	if err != nil {
 		src.Close()
 		return err
 	}
-	if isDir {
+
+	switch kind {
+	case unix.S_IFLNK:
+		link := symlinkFrame{dir: d.id, mtime: mtimeOf(src.st), name: name, target: src.link}
+		return s.put(inTurn(func() error { return s.main.gather(link.append) }))
+	case unix.S_IFDIR:
 		return s.directory(&outDir{fd: src.file, path: src.path}, d.id, name, src.st, 0)
 	}
-
-	reopen := func() (*os.File, error) {
-		now, err := open(path)
-		if err == nil && kindOf(now.st) != unix.S_IFREG {
-			now.Close()
-			err = errNotRegular
-		}
-		if err != nil {
-			return nil, err
-		}
-		return now.file, nil
-	}
-	return s.announce(&outFile{dir: d.use(), name: name, path: src.path, file: src.file, reopen: reopen}, src.st)
+	return s.announce(&outFile{dir: d.use(), name: name, path: src.path, file: src.file}, src.st)
 }
 
-// lateMember is an item for a member that is opened at its turn, so that an old checksum file cannot follow new data.
-type lateMember struct {
-	*outDir
-	name, path string
-	query      *outQuery
-}
+// unannounced is an item for a member whose size the receiver learns only at its turn.
+type unannounced struct{ *outFile }
 
-func (m *lateMember) send(s *Sender) error {
-	s.awaitHash(m.query) // the turn begins after this wait
-	src, err := s.src.group.open(m.path)
-	if err != nil {
-		return s.refuse(m, err)
-	}
-	defer src.Close()
-
-	if err := s.passTurn(m.name); err != nil {
+// send sends the file, in one frame if it fits.
+func (m unannounced) send(s *Sender) error {
+	o := m.outFile
+	existing := s.awaitHash(o.query) // the turn begins after this wait
+	if err := s.passTurn(o.name); err != nil {
 		return err
 	}
 
-	switch kindOf(src.st) {
-	case unix.S_IFLNK:
-		return s.main.gather(symlinkFrame{dir: m.id, mtime: mtimeOf(src.st), name: m.name, target: src.link}.append)
-	case unix.S_IFDIR:
-		return s.skip(src.path, errChanged)
-	}
-	return m.sendFile(s, src)
-}
-
-// sendFile sends a regular file, in one frame if it fits.
-func (m *lateMember) sendFile(s *Sender, src *Source) error {
-	o := &outFile{dir: m.outDir, name: m.name, path: src.path, file: src.file, query: m.query}
-	st := src.st
-	if !s.o.Revise && st.Size > MaxSmall { // the announced size is final, and the receiver may still be busy for minutes
+	st, err := statFile(o.file)
+	if err == nil && !s.o.Revise && st.Size > MaxSmall { // the announced size is final, and the receiver may still be busy for minutes
 		if err := s.awaitTaken(); err != nil {
 			return err
 		}
-		if now, err := statFile(o.file); err == nil {
-			st = now
-		}
+		st, err = statFile(o.file)
+	}
+	if err != nil {
+		return s.skip(o.path, err)
 	}
 
 	if err := o.describe(st); err != nil {
@@ -227,18 +196,17 @@ func (m *lateMember) sendFile(s *Sender, src *Source) error {
 		return s.skip(o.path, err)
 	}
 
-	var existing []byte
-	if o.generated == nil { // as for a single source, so an empty marker is always replaced
-		existing = s.awaitHash(m.query)
+	if o.generated != nil { // as for a single source, so an empty marker is always replaced
+		existing = nil
 	}
-	return s.smallContent(m.outDir, smallFile{name: m.name, st: st, query: m.query}, content, existing)
+	return s.smallContent(o.dir, smallFile{name: o.name, st: st, query: o.query}, content, existing)
 }
 
 // refuse reports that a member cannot be opened.
-func (s *Sender) refuse(m *lateMember, reason error) error {
+func (s *Sender) refuse(m wire.TreeMember, reason error) error {
 	if err := s.passTurn(""); err != nil {
 		return err
 	}
-	s.o.Member.report(m.name, MemberRefused)
-	return s.skip(m.path, reason)
+	s.o.Member.report(string(m.Name), MemberRefused)
+	return s.skip(string(m.Path), reason)
 }

@@ -20,8 +20,6 @@ import (
 // changed. That frame needs no answer, and keeps the partial file. Without it, a database that was rewritten in the meantime
 // would pass for a log, and be cut to its old length.
 //
-// A named source is also opened again, because its order is promised. In a tree, that would lose a log that was rotated.
-//
 // The kernel generates the files in /proc and /sys while they are read. Their size is 0 or one page, and they use no
 // blocks. The sender reads such a file to its end before it announces the size.
 //
@@ -74,13 +72,6 @@ func readGenerated(file *os.File, at string) ([]byte, error) {
 func (s *Sender) revise(o *outFile) (changed bool, err error) {
 	if !s.o.Revise {
 		return false, nil
-	}
-
-	if o.reopen != nil {
-		if file, err := o.reopen(); err == nil { // if the name is gone, the open file is the source's last state
-			o.file.Close()
-			o.file = file
-		}
 	}
 
 	st, err := statFile(o.file)

@@ -4,7 +4,7 @@ import "syscall"
 
 // The lookahead is how many items the sender's walk may queue. An item is a large file, the end of a directory, or a group of
 // small files. A copy that skips existing files gets through at most that many items per round trip. However, each item can
-// keep a directory open on both sides, so they use the lower of their two limits.
+// keep a file or directory open on both sides, so they use the lower of their two limits.
 const (
 	// minLookahead also applies if the other side states no limit.
 	minLookahead = 64

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // distantConn delays each write, so a receiver's answers take that long, and a sender's frames can be overtaken.
@@ -174,4 +176,66 @@ func TestRotatedLogArrivesWithItsContent(t *testing.T) {
 			t.Errorf("got %d bytes and the error %v, want the log as it was before the rotation", len(got), err)
 		}
 	})
+}
+
+func TestMemberIsOpenedEarlyAndReadAtItsTurn(t *testing.T) { // R34
+	for _, c := range []struct {
+		name   string
+		change func(path string, content []byte) error
+		want   string
+	}{
+		{"rewritten", func(path string, content []byte) error { return os.WriteFile(path, content, 0o600) }, "newer"},
+		{"removed", func(path string, _ []byte) error { return os.Remove(path) }, "old"},
+		{"rotated", func(path string, content []byte) error {
+			return errors.Join(os.Rename(path, path+".1"), os.WriteFile(path, content, 0o600))
+		}, "old"},
+	} {
+		for _, revise := range []bool{true, false} {
+			t.Run(fmt.Sprintf("%s, revise=%t", c.name, revise), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					from, to := t.TempDir(), t.TempDir()
+					repeats := []int{MaxSmall, 1, MaxSmall} // data, its checksum, and more data
+					members := numberedMembers(len(repeats))
+					for i, n := range repeats {
+						members[i].Path = wire.Bytes(fmt.Sprint(from, "/", i))
+						write(t, string(members[i].Path), strings.Repeat("old", n), 0o600)
+					}
+
+					time.AfterFunc(time.Second/2, func() {
+						for i, n := range repeats {
+							if err := c.change(string(members[i].Path), []byte(strings.Repeat("newer", n))); err != nil {
+								t.Error(err)
+							}
+						}
+					})
+					copyDistantGroup(t, members, to, revise)
+
+					for i, n := range repeats {
+						got, _ := os.ReadFile(fmt.Sprint(to, "/", i))
+						if string(got) != strings.Repeat(c.want, n) {
+							t.Errorf("member %d has %d bytes that begin with %.3q, want the %s file", i, len(got), got, c.want)
+						}
+					}
+				})
+			})
+		}
+	}
+}
+
+// copyDistantGroup copies members to a receiver whose answers take a second, so no turn begins before then.
+func copyDistantGroup(t *testing.T, members []wire.TreeMember, to string, revise bool) {
+	t.Helper()
+	src, err := OpenGroup(members, func(path string) (*Source, error) { return OpenSource(Local{}, path, false) })
+	if err != nil {
+		t.Fatal(err)
+	}
+	dst := groupDestination(t, to, len(members))
+	defer dst.Close()
+
+	x, y := net.Pipe()
+	s := NewSender(t.Context(), x, src, SendOptions{Skip: true, Revise: revise, Trouble: func(p Problem) { t.Errorf("got the problem %+v", p) }})
+	r := NewReceiver(t.Context(), distantConn{y, time.Second}, dst, ReceiveOptions{Skip: true})
+	if err := runBoth(s, r); err != nil {
+		t.Fatal(err)
+	}
 }

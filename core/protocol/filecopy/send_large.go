@@ -21,8 +21,6 @@ type outFile struct {
 	name string
 	file *os.File
 	st   *unix.Stat_t // from before the file was read
-	// reopen opens the file that now has the source's name. It is nil if the file was opened at its turn.
-	reopen func() (*os.File, error)
 	// anyLaneBelow is the first block that must not overtake a Revise frame, and therefore uses the main lane.
 	anyLaneBelow int64
 
