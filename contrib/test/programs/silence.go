@@ -9,6 +9,6 @@ const (
 	ShortSilence = 2 * time.Second
 )
 
-// SilenceVariable returns the entry for the environment of planed that sets --test-silence. Released programs would
+// SilenceVariable returns the entry for the environment of planed that sets --test-silence. Older releases would
 // refuse the flag, and ignore the variable.
 func SilenceVariable(limit time.Duration) string { return "PLANED_TEST_SILENCE=" + limit.String() }
