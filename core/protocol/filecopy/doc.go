@@ -33,6 +33,7 @@
 //     type first, and opens only regular files and directories, with O_NONBLOCK.
 //   - A delivered file equals its source at one moment, or is a prefix of such a state that is no shorter than the source
 //     was at its turn, which is when the sender starts to read it. The sender reports any other file (see live.go).
+//     The source is the file that the sender opened, even if another has since taken its name.
 //   - No entry replaces another entry of the same copy because the destination ignores case (see caseGuard).
 //   - Memory use does not depend on the size of the tree. The sender reads directories
 //     in pieces, and limits how far it reads ahead (see lookahead.go). The receiver limits

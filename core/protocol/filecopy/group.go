@@ -121,11 +121,18 @@ func (s *Sender) group(g *group) error {
 	return s.put(&leaving{d.use()})
 }
 
-// member opens and queues one member. A file stays open until its turn, so that a rotation of logs cannot swap it for another.
+// member opens and queues one member. A file stays open until its turn, so that log rotation cannot swap it for another.
 func (s *Sender) member(d *outDir, m wire.TreeMember) error {
 	src, err := s.src.group.open(string(m.Path))
 	if err != nil {
 		return s.put(inTurn(func() error { return s.refuse(m, err) }))
+	}
+
+	if src.file != nil && descriptorsAreScarce(src.file) {
+		if err := s.drain(); err != nil {
+			src.Close()
+			return err
+		}
 	}
 
 	name, kind := string(m.Name), kindOf(src.st)

@@ -18,7 +18,7 @@ import (
 //
 // A large file is announced long before its turn. At its turn, the sender looks at it again, and sends a Revise frame if it has
 // changed. That frame needs no answer, and keeps the partial file. Without it, a database that was rewritten in the meantime
-// would pass for a log, and be cut to its old length.
+// would pass for a log, and be cut to its old length. The file is not opened again, because that would lose a rotated log.
 //
 // The kernel generates the files in /proc and /sys while they are read. Their size is 0 or one page, and they use no
 // blocks. The sender reads such a file to its end before it announces the size.

@@ -1,10 +1,13 @@
 package filecopy
 
-import "syscall"
+import (
+	"os"
+	"syscall"
+)
 
-// The lookahead is how many items the sender's walk may queue. An item is a large file, the end of a directory, or a group of
-// small files. A copy that skips existing files gets through at most that many items per round trip. However, each item can
-// keep a file or directory open on both sides, so they use the lower of their two limits.
+// The lookahead is how many items the sender's walk may queue. An item is a named source, a large file, the end of a directory, or
+// several small files. A copy that skips existing files gets through at most that many items per round trip. However, each item
+// can keep a descriptor open on both sides, so they use the lower of their two limits.
 const (
 	// minLookahead also applies if the other side states no limit.
 	minLookahead = 64
@@ -22,8 +25,16 @@ func Lookahead(running int) int {
 	return lookaheadWithin(descriptors.Cur, running)
 }
 
-// lookaheadWithin gives the nth copy 1/(16n) of the descriptors. Even 1,000 such shares add up to less than half.
+// lookaheadWithin gives the nth copy 1/(16n) of the descriptors, but at least minLookahead.
+// Without that minimum, even 1,000 shares would add up to less than half.
 func lookaheadWithin(descriptors uint64, running int) int {
 	share := descriptors / 16 / uint64(max(running, 1))
 	return int(max(minLookahead, min(share, maxLookahead)))
+}
+
+// descriptorsAreScarce reports whether the process is using half of its descriptors. It needs a file that was just opened,
+// which has the lowest number that was free.
+func descriptorsAreScarce(newest *os.File) bool {
+	var descriptors syscall.Rlimit
+	return syscall.Getrlimit(syscall.RLIMIT_NOFILE, &descriptors) == nil && uint64(newest.Fd()) >= descriptors.Cur/2
 }

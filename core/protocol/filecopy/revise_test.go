@@ -7,6 +7,7 @@ import (
 	"os"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -222,6 +223,28 @@ func TestMemberIsOpenedEarlyAndReadAtItsTurn(t *testing.T) { // R34
 	}
 }
 
+func TestGroupWorksWithFewDescriptors(t *testing.T) {
+	const limit = 256 // half of it is enough for the receiver, which shares this process
+	from, to := t.TempDir(), t.TempDir()
+	members := numberedMembers(limit)
+	for i := range members {
+		members[i].Path = wire.Bytes(fmt.Sprint(from, "/", i))
+		write(t, string(members[i].Path), "x", 0o600)
+	}
+
+	var was syscall.Rlimit
+	err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &was)
+	if err := errors.Join(err, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: limit, Max: was.Max})); err != nil {
+		t.Fatal(err)
+	}
+	defer syscall.Setrlimit(syscall.RLIMIT_NOFILE, &was)
+
+	synctest.Test(t, func(t *testing.T) { copyDistantGroup(t, members, to, true) })
+	if written, err := os.ReadDir(to); len(written) != len(members) {
+		t.Errorf("got %d of %d members and the error %v", len(written), len(members), err)
+	}
+}
+
 // copyDistantGroup copies members to a receiver whose answers take a second, so no turn begins before then.
 func copyDistantGroup(t *testing.T, members []wire.TreeMember, to string, revise bool) {
 	t.Helper()
@@ -233,7 +256,8 @@ func copyDistantGroup(t *testing.T, members []wire.TreeMember, to string, revise
 	defer dst.Close()
 
 	x, y := net.Pipe()
-	s := NewSender(t.Context(), x, src, SendOptions{Skip: true, Revise: revise, Trouble: func(p Problem) { t.Errorf("got the problem %+v", p) }})
+	fail := func(p Problem) { t.Errorf("got the problem %+v", p) }
+	s := NewSender(t.Context(), x, src, SendOptions{Skip: true, Revise: revise, Lookahead: maxLookahead, Trouble: fail})
 	r := NewReceiver(t.Context(), distantConn{y, time.Second}, dst, ReceiveOptions{Skip: true})
 	if err := runBoth(s, r); err != nil {
 		t.Fatal(err)

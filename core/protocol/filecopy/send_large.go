@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// outFile is a large file that was announced to the receiver.
+// outFile is an open file to send: a named source, or a large file of a tree.
 type outFile struct {
 	largeFrame
 	dir  *outDir // the parent directory; nil when copying a single file
