@@ -52,6 +52,7 @@ func TestCrontabOfGuideMailsOnlyWhatNeedsPerson(t *testing.T) { // R26
 	w.install(h, "erin", "asleep")
 	w.awaitRotated(h, "dana")
 	w.must("fleet", "stop", "asleep")
+	w.must("fleet", "wait", "asleep", "--for", "absent", "--timeout", longTimeout)
 	w.must("fleet", "admit", "later", "--out", w.dir+"/admissions")
 	w.sys("cp", "-aT", w.bin, h.Root()+"/opt/fleet")
 	w.sh(h, "root", `chmod a+rX /opt/fleet; ln -s /opt/fleet/fleet /usr/local/bin/; rm -f /usr/sbin/sendmail

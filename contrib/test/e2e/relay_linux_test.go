@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/creack/pty"
 
@@ -313,8 +314,10 @@ func (w *world) endsShellOfRemovedMember(h *lab.Host) {
 	shell.ends("no relayed connection to kiosk")
 }
 
-// withdrawsAtInterrupt freezes the machine, which then stays present for a minute.
+// withdrawsAtInterrupt freezes the machine, which must stay present for fleet to try a relay.
 func (w *world) withdrawsAtInterrupt(h *lab.Host) {
+	w.setSilence(time.Hour)
+	w.awaitCheck("kiosk")
 	if err := h.Suspend(); err != nil {
 		w.t.Fatal(err)
 	}
