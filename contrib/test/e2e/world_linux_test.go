@@ -150,7 +150,7 @@ func newWorldIn(t *testing.T, binDir string, l *lab.Lab, addr string) *world {
 	w.env = []string{"HOME=" + dir + "/home", "PATH=" + binDir + ":/usr/bin:/bin:/usr/sbin:/sbin", "FLEET_NO_INPUT=1",
 		"FLEET_NO_MUX=1",           // otherwise, commands at a terminal would start a mux; startMux removes this variable
 		"GORACE=atexit_sleep_ms=0", // with RACE=programs, each command would otherwise take a second longer
-		"LANG=C.UTF-8"}
+		"XDG_RUNTIME_DIR=" + dir, "LANG=C.UTF-8"}
 
 	if err := os.MkdirAll(dir+"/home", 0o700); err != nil {
 		t.Fatal(err)

@@ -27,7 +27,8 @@ func TestFirstReleaseRefusesLogWithRemovedEntries(t *testing.T) {
 	run := func(bin, home, name string, args ...string) (string, int) {
 		t.Helper()
 		cmd := exec.CommandContext(t.Context(), filepath.Join(bin, name), args...)
-		cmd.Env = append(os.Environ(), "HOME="+filepath.Join(dir, home), "FLEET_NO_INPUT=1", "FLEET_NO_MUX=1")
+		cmd.Env = []string{"HOME=" + filepath.Join(dir, home), "XDG_RUNTIME_DIR=" + port.SocketDir(t), "PATH=" + os.Getenv("PATH"),
+			"FLEET_NO_INPUT=1", "FLEET_NO_MUX=1"}
 		out, err := cmd.CombinedOutput()
 		if cmd.ProcessState == nil {
 			t.Fatalf("the command: got %v, want cmd.ProcessState set", err)

@@ -56,7 +56,7 @@ func crawl(t *testing.T, program string) map[string]page {
 	pages := map[string]page{}
 	help := func(words ...string) ([]byte, error) {
 		cmd := exec.Command(program, append([]string{"help"}, words...)...)
-		cmd.Env = append(os.Environ(), "HOME="+t.TempDir(), "PATH=") // the help lists the programs fleet-NAME on PATH
+		cmd.Env = []string{"HOME=" + t.TempDir(), "PATH="} // the help lists the programs fleet-NAME on PATH
 		return cmd.Output()
 	}
 

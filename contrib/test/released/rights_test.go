@@ -41,7 +41,7 @@ func (w *workstation) getenv(k string) string { return map[string]string{"HOME":
 func (w *workstation) run(program string, args ...string) (out string, exit int) {
 	w.t.Helper()
 	cmd := exec.CommandContext(w.t.Context(), program, args...)
-	cmd.Env = []string{"HOME=" + w.home, "PATH=/usr/bin:/bin"}
+	cmd.Env = []string{"HOME=" + w.home, "XDG_RUNTIME_DIR=" + port.SocketDir(w.t), "PATH=/usr/bin:/bin"}
 	b, err := cmd.CombinedOutput()
 	if err != nil && cmd.ProcessState == nil {
 		w.t.Fatalf("starting the command: got %v, want it to run", err)

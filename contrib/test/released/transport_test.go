@@ -22,6 +22,7 @@ func TestReleasedMuxRefusesChosenTransport(t *testing.T) {
 	for _, name := range []string{"HOME", "XDG_STATE_HOME", "XDG_CACHE_HOME", "XDG_CONFIG_HOME", "XDG_DATA_HOME"} {
 		t.Setenv(name, t.TempDir())
 	}
+	t.Setenv("XDG_RUNTIME_DIR", port.SocketDir(t))
 
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()

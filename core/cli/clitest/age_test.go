@@ -245,7 +245,7 @@ func (a *agedTeam) fleet(line string) agedResult {
 	cmd := exec.Command(bin("fleet-host"), strings.Fields("--no-mux "+line)...)
 	cmd.Dir = a.dir
 
-	cmd.Env = []string{"PATH=" + binaries, "HOME=" + a.dir + "/home"}
+	cmd.Env = []string{"PATH=" + binaries, "HOME=" + a.dir + "/home", "XDG_RUNTIME_DIR=" + port.SocketDir(a)}
 	if strings.Contains(line, "--release till=") {
 		cmd.Env = append(cmd.Env, "HOME="+a.TempDir(), "FLEET_SIGN_KEY=ci.key", "FLEET_INVITE_FILE=ci.invite")
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/contrib/test/programs"
 )
 
@@ -77,6 +78,7 @@ func runScripts(t *testing.T, dir string) {
 		Setup: func(e *testscript.Env) error {
 			e.Setenv("PATH", binaries+string(os.PathListSeparator)+path)
 			e.Setenv("HOME", filepath.Join(e.WorkDir, "home"))
+			e.Setenv("XDG_RUNTIME_DIR", port.SocketDir(t))
 			e.Setenv("BIN", binaries)
 			e.Setenv("SAYING", withSayingHost)
 			e.Setenv("TERM", "xterm")

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/contrib/test/programs"
 	"fleet.example/fleet/core/cli"
 	"fleet.example/fleet/core/cli/support/installenv"
@@ -99,7 +100,7 @@ func (u strictUser) run(t *testing.T, line string) strictAnswer {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), bin("fleet"), strings.Fields(line)...)
 	cmd.Dir = u.home
-	cmd.Env = []string{"HOME=" + u.home, "PATH=" + u.path, "FLEET_STRICT=1", "FLEET_NO_MUX=1"}
+	cmd.Env = []string{"HOME=" + u.home, "XDG_RUNTIME_DIR=" + port.SocketDir(t), "PATH=" + u.path, "FLEET_STRICT=1", "FLEET_NO_MUX=1"}
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	stdout, _ := cmd.Output()
