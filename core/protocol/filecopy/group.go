@@ -129,7 +129,7 @@ func (s *Sender) member(d *outDir, m wire.TreeMember) error {
 	}
 
 	if src.file != nil && descriptorsAreScarce(src.file) {
-		if err := s.drain(); err != nil {
+		if err := s.drain(); err != nil { // sending the queued members closes their files
 			src.Close()
 			return err
 		}

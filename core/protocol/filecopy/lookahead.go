@@ -32,8 +32,8 @@ func lookaheadWithin(descriptors uint64, running int) int {
 	return int(max(minLookahead, min(share, maxLookahead)))
 }
 
-// descriptorsAreScarce reports whether the process is using half of its descriptors. It needs a file that was just opened,
-// which has the lowest number that was free.
+// descriptorsAreScarce reports whether the process is using at least half of its descriptors. It needs a file that was just
+// opened, which has the lowest number that was free.
 func descriptorsAreScarce(newest *os.File) bool {
 	var descriptors syscall.Rlimit
 	return syscall.Getrlimit(syscall.RLIMIT_NOFILE, &descriptors) == nil && uint64(newest.Fd()) >= descriptors.Cur/2
