@@ -26,10 +26,11 @@ esac
 dir=$(mktemp -d /tmp/fleet-demo-XXXXXX) # a short path, because it holds sockets
 trap 'rm -rf "$dir"' EXIT
 agent_dir=${DEMO_HOME:-$HOME}/.local/share/fleet-agent
-account_env=(-u XDG_STATE_HOME -u XDG_CONFIG_HOME -u XDG_DATA_HOME -u FLEET_VIA_DEPOT "HOME=${DEMO_HOME:-$HOME}" "PATH=${DEMO_HOME:+$DEMO_HOME/bin:}$PATH")
+account_env=(-u XDG_STATE_HOME -u XDG_CONFIG_HOME -u XDG_DATA_HOME -u XDG_RUNTIME_DIR -u FLEET_VIA_DEPOT
+  "HOME=${DEMO_HOME:-$HOME}" "PATH=${DEMO_HOME:+$DEMO_HOME/bin:}$PATH")
 if [ -n "${XDG_RUNTIME_DIR:-}" ]; then account_env+=("XDG_RUNTIME_DIR=$XDG_RUNTIME_DIR"); fi
-export HOME=$dir/home XDG_STATE_HOME=$dir/state XDG_CONFIG_HOME=$dir/config XDG_DATA_HOME=$dir/data PATH=$bin:$PATH
-unset XDG_RUNTIME_DIR SSH_AUTH_SOCK FLEET_PLANE FLEET_TOKEN_FILE FLEET_ARTIFACT_DIR FLEET_NO_MUX FLEET_NO_INPUT
+export HOME=$dir/home XDG_STATE_HOME=$dir/state XDG_CONFIG_HOME=$dir/config XDG_DATA_HOME=$dir/data XDG_RUNTIME_DIR=$dir PATH=$bin:$PATH
+unset SSH_AUTH_SOCK FLEET_PLANE FLEET_TOKEN_FILE FLEET_ARTIFACT_DIR FLEET_NO_MUX FLEET_NO_INPUT
 mkdir -m 700 "$HOME" "$XDG_STATE_HOME"
 plane_pid='' depot_pid='' lab_up='' loop_pid='' installed='' restore_linger='' no_sshd=''
 
