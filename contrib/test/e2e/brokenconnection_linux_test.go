@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"io"
 	"net"
 	"os/exec"
 	"strings"
@@ -155,15 +154,11 @@ func TestCommandSurvivesNATReset(t *testing.T) { // R32, R34
 	proxy.SetProfile(wan.Profile{})
 	w.installLockIsFree(h, "dana")
 	w.must("fleet", install...)
+	w.sh(h, "dana", "mkfifo ~/gate")
 	w.startMux()
 
 	var out, errOut lockedBuffer
-	c := w.cmd(t.Context(), "fleet", "exec", "box", "--", "sh", "-c", "echo one; read line; echo two; sleep 1; echo three")
-	in, err := c.StdinPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-
+	c := w.cmd(t.Context(), "fleet", "exec", "box", "--", "sh", "-c", "echo one; cat gate; sleep 1; echo three")
 	c.Stdout, c.Stderr = &out, &errOut
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
@@ -181,13 +176,10 @@ func TestCommandSurvivesNATReset(t *testing.T) { // R32, R34
 	w.poll("output", said(&out, "one\n"))
 	proxy.Forget()
 	begin := time.Now()
-	if _, err := io.WriteString(in, "go\n"); err != nil { // this connection loses the data, and fleet sends it again over a new one
-		t.Fatal(err)
-	}
+	w.sh(h, "dana", "echo two >~/gate") // this connection loses the output, and fleet gets it over a new one
 
 	w.poll("a message about the lost connection", said(&errOut, "connection lost"))
 	t.Logf("noticed after %v", time.Since(begin))
-	in.Close()
 	if err := c.Wait(); err != nil || out.String() != "one\ntwo\nthree\n" {
 		t.Errorf("want the lines one, two and three, got %q: %v: %s", out.String(), err, errOut.String())
 	}
@@ -195,12 +187,15 @@ func TestCommandSurvivesNATReset(t *testing.T) { // R32, R34
 	// fleet also resends a signal over a new connection, without waiting for a keepalive to detect the loss.
 	for _, how := range []string{"--no-mux", "--no-mux=false"} {
 		var out lockedBuffer
-		c := w.cmd(t.Context(), "fleet", "exec", how, "box", "--", "sh", "-c", "echo go; exec sleep 20")
+		c := w.cmd(t.Context(), "fleet", "exec", how, "box", "--", "sh", "-c", "echo ready; cat gate; exec sleep 20")
 		c.Stdout, c.Stderr = &out, &out
 		if err := c.Start(); err != nil {
 			t.Fatal(err)
 		}
 
+		// More packets can follow the first output. If one arrived after the signal, fleet would take it for the answer.
+		w.poll("output", said(&out, "ready\n"))
+		w.sh(h, "dana", "echo go >~/gate")
 		w.poll("output", said(&out, "go\n"))
 		proxy.Forget()
 		c.Process.Signal(syscall.SIGTERM)
