@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet.example/fleet/contrib/test/port"
 	"fleet.example/fleet/contrib/test/released"
 	"fleet.example/fleet/core/plugin"
 	"fleet.example/fleet/plugins/sdk"
@@ -18,6 +19,7 @@ import (
 // The transports of the second release stand for those that vendors have built with its SDK.
 func TestReleasedTransportGetsProcessForEachConnection(t *testing.T) {
 	pool := &plugin.Pool{Catalog: plugin.ForMachine(released.Second.Need(t).Fleet(), "")}
+	pool.Catalog.RunBase = port.SocketDir(t)
 	pool.Catalog.Limits.Start = time.Minute
 	defer pool.Close()
 
