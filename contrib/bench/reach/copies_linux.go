@@ -139,8 +139,9 @@ func (c copier) small(name string, n int, rtt time.Duration) error {
 		return c.do("ssh", "-F", c.file, "box", "sync")
 	}
 
+	// Only fleet cp flushes its copy, so each line ends with sync, which covers the lab's hosts too.
 	shell := func(name, script string) line {
-		return line{name, func() error { return c.do("sh", "-c", fmt.Sprintf("N=%d; %s", copies, script)) }}
+		return line{name, func() error { return c.do("sh", "-c", fmt.Sprintf("N=%d; %s && sync", copies, script)) }}
 	}
 	if err := c.clean(); err != nil {
 		return err
