@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/stdio"
 )
 
 // Source provides the entries for a sink.
@@ -49,8 +50,9 @@ type Sink struct {
 // current end of the log.
 func OpenSink(target string, head wire.AuditHead) (*Sink, error) {
 	if target == "-" || target == "/dev/stdout" {
+		stdout := stdio.Of(os.Stdout)
 		write := func(line []byte) error {
-			_, err := os.Stdout.Write(line)
+			_, err := stdout.Write(line)
 			return err
 		}
 		return &Sink{last: wire.AuditEntry{Seq: head.Seq}, write: write, close: func() error { return nil }}, nil

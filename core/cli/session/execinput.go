@@ -8,6 +8,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/system/stdio"
 	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/batch"
 )
@@ -24,7 +25,7 @@ func sharedInput(c *command.Call) ([]byte, error) {
 	}
 
 	input, err := io.ReadAll(io.LimitReader(c.Input(), maxSharedInput+1))
-	if err != nil {
+	if err != nil && !stdio.IsEnd(err) {
 		return nil, fmt.Errorf("cannot read standard input: %w", err)
 	}
 	if len(input) > maxSharedInput {

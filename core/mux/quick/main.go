@@ -5,6 +5,7 @@ import (
 	"syscall"
 
 	"fleet.example/fleet/core/system/clipath"
+	"fleet.example/fleet/core/system/stdio"
 )
 
 // Main runs the command through the mux if possible (see Try). Otherwise it replaces this process with
@@ -33,7 +34,7 @@ func Main(args []string, version string, widen func()) int {
 
 	// Handle `fleet version` only after locating fleet-host, so that it fails on an incomplete installation.
 	if askVersion {
-		if _, err := os.Stdout.WriteString("fleet " + version + "\n"); err == nil {
+		if _, err := stdio.Of(os.Stdout).WriteString("fleet " + version + "\n"); err == nil {
 			return 0
 		}
 	}
@@ -43,9 +44,9 @@ func Main(args []string, version string, widen func()) int {
 }
 
 func fail(what, hint string) (exit int) {
-	os.Stderr.WriteString("fleet: " + what + "\n")
+	stdio.Of(os.Stderr).WriteString("fleet: " + what + "\n")
 	if hint != "" {
-		os.Stderr.WriteString("hint: " + hint + "\n")
+		stdio.Of(os.Stderr).WriteString("hint: " + hint + "\n")
 	}
 	return failure
 }

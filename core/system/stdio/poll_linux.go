@@ -1,12 +1,10 @@
-package stdin
+package stdio
 
 import (
 	"syscall"
 	"time"
 	"unsafe"
 )
-
-const countUnread = syscall.TIOCINQ // FIONREAD
 
 func poll(p *pollfd, within time.Duration) {
 	limit := syscall.NsecToTimespec(int64(within))

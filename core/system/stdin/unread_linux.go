@@ -1,0 +1,5 @@
+package stdin
+
+import "syscall"
+
+const countUnread = syscall.TIOCINQ // FIONREAD
