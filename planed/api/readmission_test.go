@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"testing"
 	"time"
 
@@ -97,5 +98,23 @@ func TestReadmittedMachineKeepsMutualTLSIfPlaneHasIt(t *testing.T) { // R27, R57
 		if rec := w.check(again.Machine, credential, "instance=a; seq=1", `{"lifecycle":{"state":"running"}}`); rec.Code != want {
 			t.Errorf("with the listener %q, the bearer token gets %d, want %d", listener, rec.Code, want)
 		}
+	}
+}
+
+func TestReadmittedMachineIsNotReportedAsNew(t *testing.T) { // R57
+	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
+	again := &wire.FormerIdentity{Machine: wire.NewMachineID(), Generation: 1}
+	body, err := json.Marshal(wire.AdmitRequest{InstallationDigest: secret.New("").Digest().Hex(), CredentialDigest: secret.New("").Digest().Hex(), Again: again})
+	must(t, err)
+	w.do("POST", wire.PathMachines, w.creds["owner"], string(body))
+
+	var report wire.ReleaseReport
+	must(t, json.Unmarshal(w.do("GET", wire.PathReleases, w.creds["owner"], "").Body.Bytes(), &report))
+	i := slices.IndexFunc(report.Machines, func(m wire.ReleaseMachine) bool { return m.ID == again.Machine })
+	if i < 0 {
+		t.Fatalf("the report lacks the machine: %+v", report)
+	}
+	if at := report.Machines[i].AdmittedAt; !at.Equal(time.Unix(0, 0)) {
+		t.Errorf("got the admission time %v, want the Unix epoch, which is older than every release", at)
 	}
 }
