@@ -79,7 +79,8 @@ func (l *Loop) askForReadmission(ctx context.Context, client Plane) {
 	case err != nil:
 		l.Log.Warn("cannot ask the plane to admit this machine again", "error", err)
 	default:
-		l.Log.Info("asking the plane to admit this machine again; if the plane was restored, run fleet admit NAME --again")
+		l.Log.Info("asking the plane to admit this machine again; if the plane was restored from a backup without this machine, " +
+			"run fleet admit --again; if its credential was rotated twice since the backup, delete it and add it as a new machine")
 	}
 }
 

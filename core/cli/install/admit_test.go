@@ -117,6 +117,12 @@ func TestAdmitRefusesIDOfKnownMachine(t *testing.T) { // R37
 	}
 }
 
+func TestAdmitPrintsDocumentAfterFailure(t *testing.T) {
+	p := newJoinPlane(t)
+	p.answer("POST "+wire.PathMachines, http.StatusOK, wire.AdmitAnswer{Machine: wire.NewMachineID(), Generation: 1, Status: wire.AdmitNew})
+	p.fleet(9, `"name": "vault"`, "admit", "vault", "kiosk", "--out", p.home, "--json") // the second machine gets the same ID
+}
+
 func TestWaysToAddMachinePointToAdmit(t *testing.T) {
 	p := newJoinPlane(t)
 	p.fleet(0, "\n  admit ", "help")

@@ -106,3 +106,46 @@ func TestOnlyEntrysOwnKeyIsReadmitted(t *testing.T) { // R57
 		})
 	}
 }
+
+func TestForgottenMachines(t *testing.T) { // R57
+	const url = "https://plane.example"
+	now := time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC)
+	id := wire.NewMachineID()
+	own, _ := machinekey.Derive(secret.New(""), "own")
+	request := wire.Readmission{FormerIdentity: wire.FormerIdentity{Machine: id, Generation: 3}, ExpiresAt: wire.Time{Time: now.Add(time.Minute)}}
+	request.Signature, _ = join.SignReadmission(own, url, request)
+
+	recorded := teamdir.Machine{ID: id, Key: own.Public()}
+	admission := &wire.Machine{Admission: new(wire.MachineAdmission)}
+	joined := func(presence string, generation int64) *wire.Machine {
+		return &wire.Machine{Presence: presence, Credential: wire.MachineCredential{Generation: generation}}
+	}
+
+	for _, c := range []struct {
+		name  string
+		entry teamdir.Machine
+		row   *wire.Machine
+		want  bool
+	}{
+		{"not at the plane", recorded, nil, true},
+		{"not at the plane, and without a key", teamdir.Machine{ID: id}, nil, true},
+		{"deleted", teamdir.Machine{ID: id, Key: own.Public(), Deleted: true}, nil, false},
+		{"replaced", teamdir.Machine{ID: id, Key: own.Public(), Labels: map[string]string{naming.ReplacedLabel: "spare"}}, nil, false},
+		{"used its admission after the backup", recorded, admission, true},
+		{"has not used its admission", teamdir.Machine{ID: id}, admission, false},
+		{"rotated twice", recorded, joined(wire.Absent, 1), true},
+		{"absent", recorded, joined(wire.Absent, 3), false},
+		{"present while a copy asks", recorded, joined(wire.Present, 1), false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			rows := map[string]wire.Machine{}
+			if c.row != nil {
+				rows[id] = *c.row
+			}
+			r := Readmitter{PlaneURL: url, Entries: []teamdir.Machine{c.entry}, Requests: []wire.Readmission{request}, Now: now}
+			if got := len(r.Forgotten(rows)) == 1; got != c.want {
+				t.Errorf("forgotten: got %v, want %v", got, c.want)
+			}
+		})
+	}
+}

@@ -1,0 +1,102 @@
+package install
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/fault/remedy"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/team"
+	"fleet.example/fleet/core/workstation/teamdir"
+)
+
+const (
+	// requestTimeout covers the two refused check-ins after which a machine asks to be admitted again.
+	requestTimeout      = 90 * time.Second
+	requestPollInterval = 2 * time.Second
+)
+
+// addForgotten implements --again without names. It adds all of the team's machines that the plane has forgotten, after
+// waiting for their requests.
+func (plan *readmissionPlan) addForgotten(ctx context.Context) error {
+	forgotten, err := plan.findForgotten(ctx)
+	if err != nil {
+		return err
+	}
+	if len(forgotten) == 0 {
+		plan.call.Notef("the plane already has all of the team's machines")
+		return nil
+	}
+
+	var ids []string
+	plan.call.Notef("The plane has forgotten %s:", phrase.Count(len(forgotten), "machine", "machines"))
+	for _, m := range forgotten {
+		plan.call.Notef("  %s  %s", m.ID, m.Name)
+		ids = append(ids, m.ID)
+	}
+
+	if silent := plan.readmitter.NotAsking(forgotten); len(silent) > 0 {
+		plan.call.Notef("waiting up to %.0f seconds for %s to ask", requestTimeout.Seconds(), phrase.Count(len(silent), "machine", "machines"))
+		if err := awaitRequests(ctx, plan.readmitter, silent, plan.client.Readmissions); err != nil {
+			return err
+		}
+		if err := plan.refresh(ctx); err != nil {
+			return err
+		}
+	}
+
+	if err := plan.add(ctx, ids); err != nil {
+		return err
+	}
+
+	if silent := plan.readmitter.NotAsking(forgotten); len(silent) > 1 { // a whole site may be offline
+		plan.failures = append(slices.DeleteFunc(plan.failures, isNotAsking), errManyNotAsking(silent))
+	}
+	return nil
+}
+
+func (plan *readmissionPlan) findForgotten(ctx context.Context) ([]teamdir.Machine, error) {
+	rows := map[string]wire.Machine{}
+	_, err := plan.client.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error {
+		rows[m.ID] = m
+		return nil
+	})
+	return plan.readmitter.Forgotten(rows), err
+}
+
+// awaitRequests returns when all the machines have asked, or after requestTimeout.
+func awaitRequests(ctx context.Context, r team.Readmitter, machines []teamdir.Machine, fetch func(context.Context) (wire.Readmissions, error)) error {
+	deadline := time.Now().Add(requestTimeout)
+	for len(machines) > 0 && time.Now().Before(deadline) {
+		select {
+		case <-time.After(requestPollInterval):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+
+		list, err := fetch(ctx)
+		if err != nil {
+			return err
+		}
+		r.Requests = list.Requests
+		r.Now = time.Now()
+		machines = r.NotAsking(machines)
+	}
+
+	return nil
+}
+
+func errManyNotAsking(machines []teamdir.Machine) error {
+	var names []string
+	for _, m := range machines {
+		names = append(names, m.Label())
+	}
+	return fault.New(fault.NotYet, team.CodeNotAsking, "%d machines have not asked to be admitted again: %s", len(names), phrase.Names(names)).
+		WithSteps(
+			remedy.Fix("a running machine asks within ten minutes, or two check-in intervals; then run", "admit", "--again"),
+			remedy.Fix("for the details of one machine, run", "admit", names[0], "--again"),
+		)
+}
