@@ -79,7 +79,8 @@ func Quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + 
 func CommandLine(words []string) string {
 	out := make([]string, len(words))
 	for i, w := range words {
-		if out[i] = w; w == "" || strings.ContainsFunc(w, func(r rune) bool {
+		expands := len(w) > 1 && w[0] == '=' // zsh turns =ls into /bin/ls
+		if out[i] = w; w == "" || expands || strings.ContainsFunc(w, func(r rune) bool {
 			letter := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z')
 			digit := r >= '0' && r <= '9'
 			return !letter && !digit && !strings.ContainsRune("@%+=:,./-_", r)
