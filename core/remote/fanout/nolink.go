@@ -37,6 +37,10 @@ var withoutSSH = map[string]string{
 func NoDestination(c *factory.Call, m lookup.Machine) error {
 	name := command.Quote(m.Label())
 	hint := "fleet host link " + name + " HOST"
+	if c.Name() == "proxy show" { // a machine behind a proxy often has no SSH at all
+		hint = "to show the proxy without SSH: " + command.Quote("fleet", "run", m.Label(), "--", "sh", "-c", `"$FLEET_AGENTD" proxy show`)
+	}
+
 	p, err := c.Factory.Plane()
 	if err == nil && p.Membership().AwaitsConfirmation(m.ID) {
 		hint = "the team's link runs a program on this workstation; to review and confirm it, run: fleet team allow " + name
