@@ -101,7 +101,7 @@ func checkPublicKeyAllowed(c *sshconfig.Config) error {
 	default:
 		return nil
 	}
-	return fault.New(fault.Unreachable, "auth_method", "cannot log in to %s: %s, but fleet logs in only with public keys", c, why).
+	return fault.New(fault.Unreachable, "auth_method", "cannot log in to %s: %s, but fleet uses only public keys", c, why).
 		WithHint("allow publickey for this host in the ssh configuration, or add -o PubkeyAuthentication=yes -o PreferredAuthentications=publickey")
 }
 

@@ -128,7 +128,7 @@ func runDelete(ctx context.Context, c *factory.Call) error {
 	case selection.DryRun:
 		c.Notef("deleting a machine also deletes its history; to save it, use fleet events -o csv")
 	case slices.ContainsFunc(deleted, hasJoined):
-		c.Notef("the history was deleted too, so fleet events no longer lists it")
+		c.Notef("the history was deleted too, including the events")
 	}
 
 	return cmp.Or(unlinkErr, deleteErr)

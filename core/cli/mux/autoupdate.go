@@ -104,7 +104,11 @@ func (u *autoUpdater) attend(ctx context.Context, m server.Upkept) {
 			return
 		case code == artifact.CodePluginKept:
 			up.State = wire.UpdateSkipped
-			m.Say(up, fmt.Sprintf("%s was not automatically updated to %s: %s", name, up.To, up.Detail))
+			notice := fmt.Sprintf("%s was not automatically updated to %s: %s", name, up.To, up.Detail)
+			if fault.Of(err).Hint == updateManually {
+				notice += "; " + updateManually + " " + command.Quote(link.Name)
+			}
+			m.Say(up, notice)
 			return
 		default:
 			up.State = wire.UpdateFailed
@@ -152,6 +156,9 @@ func (u *autoUpdater) artifacts(in *install.Env, m server.Upkept, dirs []string)
 	return &addplugins.Composer{Dirs: dirs, Signers: in.Signers, Catalog: u.Catalog, Key: key, Notef: u.Notef}
 }
 
+// updateManually is the hint if an update needs the user.
+const updateManually = "run fleet update"
+
 // key returns the user's key if it signs without a touch. It asks the ssh-agent of the connection, because the
 // ssh-agent with which the mux has started may be gone.
 func (u *autoUpdater) key(m server.Upkept) (ssh.Signer, func(), error) {
@@ -176,7 +183,7 @@ func (u *autoUpdater) key(m server.Upkept) (ssh.Signer, func(), error) {
 	if keyring.NeedsTouch(key) {
 		release()
 		return nil, nil, fault.New(fault.Refused, artifact.CodePluginKept,
-			"cannot update automatically: signing requires touching your security key; run fleet update")
+			"cannot update automatically: signing requires touching your security key").WithHint(updateManually)
 	}
 
 	return key, release, nil

@@ -172,6 +172,9 @@ func (doc teamDoc) print(c *factory.Call, p *localstate.Plane) error {
 
 	for _, problem := range doc.Ignored {
 		c.Stdout.Printf("ignored: %s\n", problem)
+		if hint := teamdir.ProblemHint(problem); hint != "" && len(doc.Fork) == 0 { // printChain explains a fork
+			c.Stdout.Printf("  %s\n", hint)
+		}
 	}
 
 	switch {

@@ -86,6 +86,9 @@ func NoteTeamProblems(c *command.Call, v *teamdir.View) {
 		return
 	}
 	c.Notef("fleet: ignoring a change in %s: %s", v.Dir, v.Problems[0])
+	if hint := teamdir.ProblemHint(v.Problems[0]); hint != "" {
+		c.Notef("hint: %s", hint)
+	}
 	if len(v.Problems) > 1 {
 		c.Notef("fleet: fleet team status shows %d more", len(v.Problems)-1)
 	}

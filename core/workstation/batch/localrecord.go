@@ -88,6 +88,6 @@ func (p *Plan) writeRecord(r *pendingRecord) {
 		write = p.by.Store.dropRecord
 	}
 	if err := write(r.LocalRecord); err != nil {
-		p.by.Progress.Notef("fleet: cannot save this batch's command, so fleet order show will not display it and fleet order retry cannot repeat it: %s", err)
+		p.by.Progress.Notef("fleet: cannot save this batch's command, so you cannot view or retry it later: %s", err)
 	}
 }

@@ -23,7 +23,7 @@ type Login struct{ plane *Plane }
 func (p *Plane) Login() Login { return Login{p} }
 
 // LimitedKeyHint explains why a limited key cannot connect to a machine.
-const LimitedKeyHint = "your key is limited and works only with fleet run; to see what it allows: fleet team status"
+const LimitedKeyHint = "your key is limited and works only with the run command; to see what it allows: fleet team status"
 
 // HasLimitedKey reports whether the key of the last login is a limited key of the team.
 func (s Login) HasLimitedKey() bool {

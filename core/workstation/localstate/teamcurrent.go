@@ -108,7 +108,7 @@ func (s Lists) laterListAt(party string) *fault.Error {
 	ifLost := []remedy.Step{
 		remedy.Fix("if the list was lost in a restore, an administrator must run", "login", "--invite-file", "fleet.invite"),
 		remedy.Fix("otherwise, to fetch the list (without the new team key that a removal creates)", "team", "merge"),
-		remedy.Look("fleet team sync --take-over replaces only the other branch of a fork, never a newer version of your member list"),
+		remedy.Look("--take-over replaces only the other branch of a fork, never a newer version of your member list"),
 	}
 
 	if s.plane.Membership().FollowsDepot() {

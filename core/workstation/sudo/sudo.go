@@ -100,7 +100,7 @@ func (k *Keeper) Answer(ctx context.Context, r Request) error {
 	}
 	if errors.Is(err, ErrNobody) {
 		return fault.New(fault.Unreachable, wire.CodeSudoPassword, "sudo at %s needs your password, but fleet cannot prompt for it now", r.Host.Login).
-			WithHint("commands such as fleet exec prompt when they start, on a terminal or through SSH_ASKPASS")
+			WithHint("commands such as exec prompt when they start, on a terminal or through SSH_ASKPASS")
 	}
 
 	return err

@@ -202,7 +202,7 @@ func (r *reader) readChain(start *teamlist.Signed, lists named) error {
 	case v.Behind:
 		r.refuse(ListsDir, fmt.Errorf("it is missing member list %d, which this workstation has already accepted", head.Number))
 	case len(v.Chain.Sides) > 0:
-		r.refuse(ListsDir, errors.New("the member list has forked; see fleet team status"))
+		r.refuse(ListsDir, errors.New(forkProblem))
 	}
 
 	present := map[teamlist.Digest]bool{}

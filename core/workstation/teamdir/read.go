@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"maps"
 	"slices"
+	"strings"
 
 	"golang.org/x/crypto/ssh"
 
@@ -77,6 +78,24 @@ func readWithout(dir string, previous *Accepted, skips func(acceptedChange) bool
 	machines, err := json.Marshal(r.next.Machines)
 	r.next.View.Revision = digestOf(machines)
 	return r.next, err
+}
+
+// The problems that have a hint. ProblemHint finds them by their text, because older versions of fleet reject unknown
+// fields in the stored View.
+const (
+	forkProblem   = "the member list has forked"
+	lapsedProblem = "its signer has left the team, but this workstation keeps a removal that it contains"
+)
+
+// ProblemHint says what to do about an element of View.Problems. It returns "" if there is no specific advice.
+func ProblemHint(problem string) string {
+	switch {
+	case strings.Contains(problem, lapsedProblem):
+		return "to sign the removal for the team, run: fleet team save"
+	case problem == ListsDir+": "+forkProblem:
+		return "to resolve the fork, see: fleet team status"
+	}
+	return ""
 }
 
 func (r *reader) refuse(name string, why error) {

@@ -70,9 +70,7 @@ func (a *Accepted) lapsedParts() []part {
 
 func (r *reader) noteLapsed() {
 	for _, p := range r.next.lapsedParts() {
-		why := fmt.Errorf(
-			"its signer has left the team, but this workstation keeps a removal that it contains (%s); to sign the removal for the team, run: fleet team save",
-			r.next.describe([]part{p})[0])
+		why := fmt.Errorf("%s (%s)", lapsedProblem, r.next.describe([]part{p})[0])
 		r.refuse(r.next.Chain.parts[p].name, why)
 	}
 }
