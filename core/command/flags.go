@@ -25,6 +25,7 @@ type Flag struct {
 	required    bool
 	keepSpace   bool
 	onInStrict  bool
+	readsInput  bool
 
 	store             func(values *cli.Context)
 	set, given, typed *bool
@@ -247,4 +248,10 @@ func (list Flags) has(name string) bool { return list.lookup(name) != nil }
 // shown returns the flags that appear in the help.
 func (list Flags) shown() Flags {
 	return slices.DeleteFunc(slices.Clone(list), func(f Flag) bool { return f.hidden })
+}
+
+// ReadsInput marks a boolean flag that makes the command read standard input (see Call.Again).
+func (f Flag) ReadsInput() Flag {
+	f.readsInput = true
+	return f
 }

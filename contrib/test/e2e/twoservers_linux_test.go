@@ -29,6 +29,7 @@ func TestOneLaptopWorksWithTwoServers(t *testing.T) {
 		w.shows(host, "--plane", host, "depot", "show")
 		w.shows("1 member", "--plane", host, "team", "status")
 	}
+	w.fails(5, "fleet --plane "+w.url+" ls", "--plane", w.lab.PlaneAddr(), "show", "nothing") // R58
 	w.fails(2, "planes known to this workstation", "--plane", "nowhere", "ls")
 	w.replacesKeyOnBothServers(w.url, "https://"+server.Addr())
 }

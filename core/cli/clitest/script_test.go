@@ -70,9 +70,14 @@ func TestScripts(t *testing.T) { runScripts(t, "testdata/script") }
 func TestSmokeScripts(t *testing.T) { runScripts(t, "testdata/smoke") }
 
 func runScripts(t *testing.T, dir string) {
+	params := scriptParams(t)
+	params.Dir = dir
+	testscript.Run(t, params)
+}
+
+func scriptParams(t *testing.T) testscript.Params {
 	path := programs.PathWithoutFleet(t)
-	testscript.Run(t, testscript.Params{
-		Dir:                 dir,
+	return testscript.Params{
 		RequireUniqueNames:  true,
 		RequireExplicitExec: true,
 		Setup: func(e *testscript.Env) error {
@@ -110,7 +115,7 @@ func runScripts(t *testing.T, dir string) {
 			"terminal":  cmdTerminal,
 			"fits":      cmdFits,
 		},
-	})
+	}
 }
 
 // cmdNow is the script command `now VARIABLE`. It sets the variable to the present time.

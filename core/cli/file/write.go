@@ -34,6 +34,7 @@ func writeCommand(via reach.Reach) *command.Command {
 			"either the input or the file is not a JSON object, nothing changes. A file created by merge-json is private. Missing " +
 			"directories are created, and are private if the file is.",
 		Min: 1, Max: 1,
+		ReadsInput: true,
 		Positional: []*string{&opts.path.word},
 		Flags: command.JSONFlags(false).With(
 			command.String(&opts.mode, "mode", "", "set the octal `MODE`").SetAnywhere(&opts.modeSet),

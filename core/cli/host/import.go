@@ -33,6 +33,7 @@ func importCommand() *command.Command {
 		Summary:    "import links from an exported document, keeping existing links",
 		Help:       "Import links only from users you trust, because a link's SSH options can run programs. The document contains no host keys; pin them with fleet trust.",
 		Max:        1,
+		ReadsInput: true,
 		Positional: []*string{&opts.file},
 		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runImport(ctx, c, opts) }),
 	})

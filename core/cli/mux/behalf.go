@@ -37,6 +37,7 @@ func (r *commands) run(ctx context.Context, c *server.Call) int {
 	}
 	std := command.IO{Stdin: c.Input(), Stdout: c.Writer(quick.Stdout), Stderr: c.Writer(quick.Notice), Getenv: c.Getenv, Notify: c.Notify, Dir: c.Dir}
 	std.HasTerminal = func() bool { return c.ClientStreams()&quick.HasTerminal != 0 }
+	std.RelaysTerminal = c.ClientStreams()&quick.StdinTerminal != 0
 	return r.runFor(r.planes.With(ctx), c, sshconfig.Person{Environ: c.Environ, Dir: c.Dir}, c.Args, std)
 }
 

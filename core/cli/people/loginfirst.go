@@ -32,6 +32,7 @@ const offeredTeamDir = "fleet-team"
 // that writes a new invitation on the server.
 func FirstLogin(ctx context.Context, c *factory.Call, invite invitation.Invitation, key *keyring.Source, renew string) error {
 	opts := &Login{key: key, invite: invite, wantsTeam: true, renew: renew}
+	c.Factory.SelectPlane(invite.Servers.Plane)
 	me, err := opts.LogIn(ctx, c, invite.Servers.Plane)
 	if err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/invocation/factory"
 	"fleet.example/fleet/core/remote/reach"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/release"
 )
 
@@ -51,7 +52,7 @@ func runKeep(ctx context.Context, c *command.Call, book *release.Book, opts *cha
 	result := r.Name + " is not held"
 	if len(reasons) > 0 {
 		for _, reason := range reasons {
-			c.Notef("%s", reason)
+			c.Notef("%s", printable.Verbatim(reason))
 		}
 
 		if err := c.Agree(ctx, opts.yes, fmt.Sprintf("Keep %s, and sign it with your key (yes/no)? ", r.Name)); err != nil {

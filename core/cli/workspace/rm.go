@@ -83,7 +83,7 @@ func runRm(ctx context.Context, c *factory.Call, via reach.Reach, opts rmOptions
 
 	if removed.Cleanup != "" {
 		reason := removed.Cleanup + "\n" + strings.TrimSpace(removed.Tail)
-		c.Notef("fleet: the cleanup script failed: %s", command.Paragraph{Text: reason, Indent: "  "})
+		c.Notef("fleet: the cleanup script failed: %s", command.Paragraph{Text: reason, Indent: "  ", Verbatim: true})
 	}
 
 	if kept := removed.Kept; kept != nil {
@@ -180,7 +180,7 @@ func confirmLoss(ctx context.Context, c *command.Call, agent *reach.Agent, opts 
 
 func noteUnsaved(c *command.Call, checkouts []wire.UnsavedCheckout) {
 	for _, checkout := range checkouts {
-		c.Notef("  %s: %s", checkout.Path, command.Paragraph{Text: describeUnsaved(checkout), Indent: "    "})
+		c.Notef("  %s: %s", checkout.Path, command.Paragraph{Text: describeUnsaved(checkout), Indent: "    ", Verbatim: true})
 	}
 }
 

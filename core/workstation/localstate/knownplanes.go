@@ -29,6 +29,30 @@ func (d Dirs) KnownPlanes() (urls []string) {
 	return slices.Compact(urls)
 }
 
+// KnowsOtherPlane reports whether this workstation has used a plane other than the one at this URL. A plane's former
+// URLs are not other planes. With an empty URL, it reports whether the workstation has used two planes.
+func (d Dirs) KnowsOtherPlane(url string) bool {
+	known := d.KnownPlanes()
+	if url == "" && len(known) > 0 {
+		url = known[0]
+	}
+
+	hasURL := func(plane, url string) bool {
+		if !slices.Contains(known, plane) { // OpenPlane would create its directory
+			return false
+		}
+		p, err := d.OpenPlane(plane)
+		if err != nil {
+			return false
+		}
+		urls, _ := p.URLs() // without them, a former URL counts as another plane
+		return slices.Contains(urls.Known, url)
+	}
+	return slices.ContainsFunc(known, func(other string) bool {
+		return other != url && !hasURL(url, other) && !hasURL(other, url)
+	})
+}
+
 // ResolvePlane returns the URL of the only known plane with this host name, or with this host and port. It returns any
 // other word unchanged.
 func (d Dirs) ResolvePlane(word string) string {

@@ -75,6 +75,20 @@ type machineRow struct {
 
 // encode appends a row and a line break to the text.
 func (l *LongList[T]) encode(row any) error {
+	start := l.text.Len()
+	if err := l.encodeUnscoped(row); err != nil {
+		return err
+	}
+
+	scoped := l.call.Stdout.ScopedJSON(l.text.Bytes()[start:])
+	if len(scoped) != l.text.Len()-start {
+		l.text.Truncate(start)
+		l.text.Write(scoped)
+	}
+	return nil
+}
+
+func (l *LongList[T]) encodeUnscoped(row any) error {
 	m, isMachine := row.(*wire.Machine)
 	if !isMachine {
 		return l.enc.Encode(row)

@@ -1,0 +1,87 @@
+package command
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// mention is one of the program's commands in a text.
+type mention struct {
+	at int // the offset just after the program's name
+	// words follow the name up to "--", a separator or the next mention. They may include the rest of a sentence.
+	words []string
+}
+
+func (m mention) hasFlag(name string) bool {
+	return slices.ContainsFunc(m.words, func(word string) bool {
+		return word == dashed(name) || strings.HasPrefix(word, dashed(name)+"=")
+	})
+}
+
+// textToken matches a line break, the gap between two columns, or a word. A word includes its quoted parts, as written
+// by Quote or %q. A quote that follows a letter is an apostrophe.
+var textToken = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`\n|  +|(?:\\.|\B'[^'\n]*'|\B"(?:[^"\\\n]|\\.)*"|\S)+`)
+})
+
+const punctuation = ",.:;)"
+
+var conjunctions = []string{"and", "or", "then", "with"}
+
+// mentions finds the program's commands in a hint. It skips quoted words, usage lines, the words after "--", and a
+// command's arguments, because a machine can have the program's name.
+func (a *App) mentions(text string) (found []mention) {
+	var (
+		inMention bool // a mention began after the last separator
+		inCommand bool // its clause has not ended yet
+		skipping  bool // until the next separator
+	)
+
+	spans := textToken().FindAllStringIndex(text, -1)
+	token := func(i int) string { return text[spans[i][0]:spans[i][1]] }
+	for i := range spans {
+		word := token(i)
+		isName := word == "("+a.Name || (word == a.Name && !inCommand)
+		switch {
+		case skipping:
+		case word == "usage:", word == "--" && inMention:
+			skipping = true
+		case isName && i+1 < len(spans) && a.startsCommand(strings.TrimRight(token(i+1), punctuation)):
+			found = append(found, mention{at: spans[i][1]})
+			inMention, inCommand = true, true
+		case inMention:
+			last := &found[len(found)-1]
+			last.words = append(last.words, strings.TrimRight(word, punctuation))
+			inCommand = inCommand && !endsClause(word)
+		}
+
+		if isSeparator(word) {
+			inMention, inCommand, skipping = false, false, false
+		}
+	}
+
+	return found
+}
+
+// startsCommand reports whether a word can follow the program's name on a command line.
+func (a *App) startsCommand(word string) bool {
+	if strings.HasPrefix(word, "-") {
+		name, _, _ := strings.Cut(strings.TrimLeft(word, "-"), "=")
+		return a.Flags.lookup(name) != nil
+	}
+	return word == "help" || find(a.Commands, word) != nil || a.Aliases[word] != nil
+}
+
+// endsClause reports whether a sentence continues after this word, so that the next word is no argument.
+func endsClause(word string) bool {
+	isDirectory := word == "." || word == ".."
+	hasPunctuation := strings.TrimRight(word, punctuation) != word && !isDirectory
+	return hasPunctuation || strings.HasPrefix(word, " ") || slices.Contains(conjunctions, word)
+}
+
+// isSeparator reports whether a word ends any command. Quote never produces one.
+func isSeparator(word string) bool {
+	return word == "\n" || word == "&&" || word == "||" || word == "|" || strings.HasSuffix(word, ";")
+}

@@ -1,0 +1,74 @@
+package factory
+
+import (
+	"slices"
+	"strings"
+	"sync"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/cmdflags"
+	"fleet.example/fleet/core/workstation/localstate"
+)
+
+// Scope makes suggested commands name their plane and team, if the account knows another plane (R58). They name even
+// the default plane, because the next login changes it. They never name a token, an invitation or a pin.
+func Scope() *command.Scope { return &command.Scope{Flags: scopeFlags, Exempt: needsNoPlane} }
+
+// needsNoPlane reports whether a command chooses its own plane, or uses none.
+func needsNoPlane(words []string) bool {
+	switch words[0] {
+	case "completion", "login", "mux", "plugin", "version":
+		return true
+	case "setup":
+		return !slices.ContainsFunc(words, func(word string) bool { return word == "--restore" || strings.HasPrefix(word, "--restore=") })
+	case "team":
+		return len(words) > 1 && (words[1] == "use" || words[1] == "recover")
+	}
+	return false
+}
+
+func scopeFlags(c *command.Call) []command.TypedFlag {
+	if f, hasFactory := c.Resources.(*Factory); hasFactory {
+		return (*f.scope.Load())()
+	}
+	return flagsFor(c, cmdflags.GlobalsOf(c).Plane) // the command line is invalid
+}
+
+// setScope records which plane the command uses. The flags are computed once, because a list can have a hint in each row.
+func (f *Factory) setScope(plane string) {
+	f.scope.Store(new(sync.OnceValue(func() []command.TypedFlag { return flagsFor(f.call.Call, plane) })))
+}
+
+// unknownPlane stands for a plane that fleet cannot name. A command with it fails, and so does not use the default.
+const unknownPlane = "URL"
+
+// flagsFor returns the flags that select a plane, given as a URL or a host name, or as "" if the user named none.
+func flagsFor(c *command.Call, plane string) (flags []command.TypedFlag) {
+	account := localstate.DirsOf(c.Getenv) // even for a job, because a user pastes the command
+	globals := cmdflags.GlobalsOf(c)
+	isJob := c.Getenv(InviteVariable) != ""
+	if plane == "" && globals.Team == "" && !isJob {
+		if p, err := account.OpenPlane(""); err == nil {
+			plane = p.URL()
+		}
+	}
+
+	url, err := localstate.NormalURL(account.ResolvePlane(plane))
+	if !account.KnowsOtherPlane(url) {
+		return nil
+	}
+
+	switch teamNamesPlane := plane == "" && globals.Team != ""; {
+	case err == nil:
+		flags = append(flags, command.TypedFlag{Name: cmdflags.PlaneFlag, Value: url})
+	case !teamNamesPlane:
+		flags = append(flags, command.TypedFlag{Name: cmdflags.PlaneFlag, Value: unknownPlane})
+	}
+
+	if globals.TeamGiven && globals.Team != "" {
+		if dir, err := cmdflags.TeamDir(c, globals.Team); err == nil {
+			flags = append(flags, command.TypedFlag{Name: "team", Value: dir})
+		}
+	}
+	return flags
+}
