@@ -2,6 +2,7 @@ package s3
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -13,11 +14,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/lifecycle"
 
 	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/depot"
@@ -154,10 +157,9 @@ func (s *server) check(want Uploads, others ...Uploads) {
 func TestMinIOTakesFormsAndPuts(t *testing.T) {
 	s := needServer(t, "MinIO", "minio")
 	s.start("server", "--quiet", "--address", s.address, "data")
-	admin, err := minio.New(s.address, &minio.Options{Creds: credentials.NewStaticV4(accessKey, secretKey, ""), Region: "us-east-1", MaxRetries: 1})
-	must(t, err)
-	s.await(func() error { return admin.MakeBucket(t.Context(), "bucket", minio.MakeBucketOptions{}) })
+	s.await(func() error { return s.admin().MakeBucket(t.Context(), "bucket", minio.MakeBucketOptions{}) })
 	s.check(Forms, Puts)
+	s.followsLifecycleAdvice()
 }
 
 func TestGarageGetsPutsBecauseItRefusesOldForms(t *testing.T) {
@@ -185,6 +187,41 @@ api_bind_addr = %q
 	s.run("layout", "apply", "--version", "1")
 	s.run("bucket", "create", "bucket")
 	s.run("key", "import", "--yes", accessKey, secretKey)
-	s.run("bucket", "allow", "--read", "--write", "--key", accessKey, "bucket")
+	s.run("bucket", "allow", "--read", "--write", "--owner", "--key", accessKey, "bucket")
 	s.check(PutsOrForm, Forms)
+	s.followsLifecycleAdvice()
+}
+
+// followsLifecycleAdvice adds the rules that fleet prints for a new bucket, after which fleet must have no more advice.
+func (s *server) followsLifecycleAdvice() {
+	t := s.t
+	advice := strings.Join(s.open("bucket").LifecycleAdvice(t.Context()), "\n")
+	_, printed, _ := strings.Cut(advice, "{")
+	var rules []struct {
+		ID, Status string
+		Filter     struct{ Prefix string }
+		Expiration struct {
+			Days                      lifecycle.ExpirationDays
+			ExpiredObjectDeleteMarker lifecycle.ExpireDeleteMarker
+		}
+	}
+	must(t, json.Unmarshal([]byte("[{"+printed+"]"), &rules))
+
+	config := lifecycle.NewConfiguration()
+	for _, r := range rules {
+		expiration := lifecycle.Expiration{Days: r.Expiration.Days, DeleteMarker: r.Expiration.ExpiredObjectDeleteMarker}
+		filter := lifecycle.Filter{Prefix: r.Filter.Prefix}
+		config.Rules = append(config.Rules, lifecycle.Rule{ID: r.ID, Status: r.Status, RuleFilter: filter, Expiration: expiration})
+	}
+	must(t, s.admin().SetBucketLifecycle(t.Context(), "bucket", config))
+
+	if left := s.open("bucket").LifecycleAdvice(t.Context()); len(left) > 0 {
+		t.Errorf("got the advice %q after following %q", left, advice)
+	}
+}
+
+func (s *server) admin() *minio.Client {
+	client, err := minio.New(s.address, &minio.Options{Creds: credentials.NewStaticV4(accessKey, secretKey, ""), Region: "us-east-1", MaxRetries: 1})
+	must(s.t, err)
+	return client
 }
