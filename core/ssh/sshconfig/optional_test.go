@@ -4,11 +4,16 @@ import (
 	"bufio"
 	"context"
 	"errors"
+	"fmt"
+	"io"
 	"os"
+	"os/exec"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/creack/pty"
 	"golang.org/x/sys/unix"
@@ -91,6 +96,70 @@ func TestResultStopsOnlyProgramThatAsksForNoSecret(t *testing.T) {
 				t.Errorf("the program read %q, want %q", got, want)
 			}
 		})
+	}
+}
+
+func TestProgramIsStoppedTenSecondsAfterItsLastPassword(t *testing.T) {
+	_, tty, before := openTerminal(t, false)
+	setEcho := func(on bool) {
+		modes := before
+		if !on {
+			modes.Lflag &^= unix.ECHO
+		}
+		if err := unix.IoctlSetTermios(int(tty.Fd()), flushAndSetModes, &modes); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	synctest.Test(t, func(t *testing.T) {
+		result := make(chan bool)
+		ctx, stop := untilNotNeeded(Optional(t.Context(), func(context.Context) bool { return <-result }))
+		defer stop()
+		watchModes(ctx, tty)
+		setEcho(false)
+		result <- true
+
+		for _, step := range []struct {
+			name    string
+			echo    bool
+			lasts   time.Duration
+			stopped bool
+		}{
+			{"a slow first attempt", false, time.Minute, false},
+			{"the pause after a wrong password", true, 9 * time.Second, false},
+			{"the second attempt", false, time.Second, false},
+			{"a hang", true, 11 * time.Second, true},
+		} {
+			setEcho(step.echo)
+			time.Sleep(step.lasts)
+			synctest.Wait()
+			if got := isAbandoned(ctx); got != step.stopped {
+				t.Fatalf("after %s: got stopped = %t, want %t", step.name, got, step.stopped)
+			}
+		}
+	})
+}
+
+func TestBackgroundCommandWaitsForNoPassword(t *testing.T) {
+	if os.Getenv("TEST_AS_JOB") != "" {
+		w := &modeWatch{fd: int(os.Stdout.Fd())}
+		w.echoOffAt.Store(new(time.Now().Add(time.Hour)))
+		fmt.Println("waits:", w.asksForSecret())
+		return
+	}
+
+	for script, want := range map[string]string{`"$0" "$1"; exit`: "waits: true", `"$0" "$1" & wait`: "waits: false"} {
+		shell := exec.CommandContext(t.Context(), "sh", "-mc", script, os.Args[0], "-test.run=^"+t.Name()+"$")
+		shell.Env = append(os.Environ(), "TEST_AS_JOB=1")
+		master, err := pty.Start(shell)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		screen, _ := io.ReadAll(master) // Linux reports the end as an error
+		if err := errors.Join(shell.Wait(), master.Close()); err != nil || !strings.Contains(string(screen), want) {
+			t.Errorf("%s: got %q and the error %v, want %q", script, screen, err, want)
+		}
 	}
 }
 
