@@ -138,6 +138,11 @@ func (s *Sender) receiverHas(o *outFile) bool {
 	return err == nil && versionOf(now) == versionOf(o.st)
 }
 
+// same tells the receiver that it already has a file that was not announced.
+func (s *Sender) same(q *outQuery) error {
+	return s.main.gather(func(b []byte) []byte { return appendRaw(b, Same, q.payload([]byte{0})) })
+}
+
 // hashFile returns nil if it cannot read `size` bytes.
 func hashFile(ctx context.Context, file *os.File, size int64) []byte {
 	buf := smallBuffers.Get().(*[]byte)
