@@ -183,3 +183,24 @@ func TestTooManyChecksCauseAWarning(t *testing.T) {
 		}
 	})
 }
+
+func TestLinkIsFollowedAtItsTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMachine(t, "program=ok")
+		for name, target := range map[string]string{"to-program": "program", "to-directory": "/", "to-text": "/etc/passwd"} {
+			if err := os.Symlink(target, filepath.Join(m.Dir, name)); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		m.after(10 * time.Minute)
+		var got []string
+		for _, r := range m.Results() {
+			got = append(got, fmt.Sprint(r.Name, " ", r.State, " ", r.At != nil))
+		}
+		want := []string{"program ok true", "to-directory skipped false", "to-program ok true", "to-text skipped false"}
+		if !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
+}
