@@ -36,6 +36,7 @@ var All = []Release{
 	{Commit: "86920207332713fbe10bad874e2d624d43a08a12", Version: "0.1.0-2906-g869202073"},
 	{Commit: "63276ca7dd365a8dfae4889e41a55f93de7c53c3", Version: "0.1.0-2994-g63276ca7d"},
 	{Commit: "1580ed5894b2ae54fa4da5a257ecd1e7bd02ec21", Version: "0.1.0-3115-g1580ed589"},
+	{Commit: "9467dc212c22ba800f5d317ea3de8001e04a7172", Version: "0.1.0-3281-g9467dc212"},
 }
 
 var (
@@ -63,6 +64,8 @@ var (
 	Eleventh = All[10]
 	// Twelfth adds name checks, former names, next proxies and setup keys.
 	Twelfth = All[11]
+	// Thirteenth adds readmission requests.
+	Thirteenth = All[12]
 	// Latest is the release from which most people upgrade.
 	Latest = All[len(All)-1]
 )
