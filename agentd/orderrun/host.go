@@ -95,14 +95,28 @@ func (h *host) command(step string) ([]string, *cannotStart) {
 	return argv, nil
 }
 
+func (h *host) checkInterpreter(step string) error {
+	if _, failure := h.command(step); failure != nil {
+		return failure
+	}
+	return nil
+}
+
+// timeLimit returns the order's time limit, or 0.
+func (h *host) timeLimit() time.Duration {
+	return time.Duration(h.config.TimeoutS * float64(time.Second))
+}
+
 func (h *host) prepare(ctx context.Context) error {
 	for step, s := range h.scripts() {
 		if len(s.content) == 0 {
 			continue
 		}
 		// The change may install the interpreter of its verification. The undo must work without the change.
-		if _, err := h.command(step); err != nil && step != wire.PhaseVerify {
-			return fmt.Errorf("cannot start a script: %w", err)
+		if step != wire.PhaseVerify {
+			if err := unlessHung(ctx, h.timeLimit(), func() error { return h.checkInterpreter(step) }); err != nil {
+				return fmt.Errorf("cannot start a script: %w", err)
+			}
 		}
 		path := h.scriptPath(step)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, s.content, 0o700)); err != nil {
@@ -191,7 +205,20 @@ func (h *host) process(step string) (*exec.Cmd, error) {
 }
 
 func (h *host) runInto(ctx context.Context, name string, limit time.Duration, stdout, stderr io.Writer) shim.Result {
-	cmd, err := h.process(name)
+	began := time.Now()
+	var cmd *exec.Cmd
+	err := unlessHung(ctx, limit, func() (err error) {
+		if cmd, err = h.process(name); err == nil {
+			shim.AwaitFileSystems(cmd)
+		}
+		return err
+	})
+	if errors.Is(err, shim.ErrNoResponse) {
+		if ctx.Err() == nil { // otherwise, the caller says why the step has ended
+			h.say("%v", err)
+		}
+		return h.cutOffBeforeStart(ctx)
+	}
 	if err != nil {
 		h.say("%v", err)
 		return shim.Result{Exit: (&cannotStart{err}).exit(), Unstarted: true}
@@ -209,7 +236,9 @@ func (h *host) runInto(ctx context.Context, name string, limit time.Duration, st
 	}
 
 	step := h.step(name)
-	step.Timeout = limit
+	if limit > 0 {
+		step.Timeout = max(limit-time.Since(began), time.Millisecond)
+	}
 	return step.Run(ctx, h.shim, cmd)
 }
 

@@ -123,10 +123,14 @@ func (c *conductor) untilStopped() (_ context.Context, release func()) {
 	if c.undoing() {
 		tolerated = 1
 	}
+	return untilMoreStops(c.machine, tolerated)
+}
 
+// untilMoreStops returns a context that ends when there are more requests to stop than `tolerated`.
+func untilMoreStops(m machine, tolerated int) (_ context.Context, release func()) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	look := func() {
-		if len(c.machine.stops()) > tolerated {
+		if len(m.stops()) > tolerated {
 			cancel(errStopped)
 		}
 	}
@@ -214,6 +218,10 @@ func (c *conductor) notRun(ctx context.Context, code string, why error) {
 		c.result.Exit = failure.exit()
 		c.result.Phase = wire.PhaseScript
 	}
+	if errors.Is(why, shim.ErrNoResponse) {
+		c.result.Exit = wire.ExitCutOff
+		c.result.Code = wire.OrderTimedOut
+	}
 	if ctx.Err() != nil {
 		why = errStopped
 		c.result.Exit = wire.ExitCutOff
@@ -268,7 +276,7 @@ func (c *conductor) script(ctx context.Context) {
 
 	switch {
 	case r.Unstarted:
-		c.result = &shim.Result{Exit: r.Exit, Phase: c.Phase}
+		c.result = &shim.Result{Exit: r.Exit, Code: r.Code, Phase: c.Phase}
 	case r.Exit != 0:
 		c.fail(ctx, r.Exit, stepError("the script", r))
 	default:

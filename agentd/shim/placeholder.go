@@ -1,0 +1,140 @@
+package shim
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"time"
+
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// Time limits and signals need a process, but a command's program or directory may be on a network share that responds late
+// or never. The session host then starts a placeholder as the command's process. The placeholder waits on a pipe for the result
+// of the lookup, and then becomes the command. It must not look for itself: on Linux, no signal ends a lookup that is queued
+// behind another one of the same name.
+
+const (
+	// placeholderArg is the flag that makes agentd-shim a placeholder.
+	placeholderArg = "--placeholder"
+	// placeholderFD is the pipe on which a placeholder reads its launchPlan.
+	placeholderFD = 3
+	// placeholderDelay is how long a lookup can take without a placeholder. It is no deadline: automounts and sleeping disks are slow.
+	placeholderDelay = time.Second
+	// stopPollInterval is how often the session host checks whether an order was cancelled before its carrier could start.
+	stopPollInterval = 200 * time.Millisecond
+)
+
+// launchPlan tells a placeholder what to execute, or how to fail.
+type launchPlan struct {
+	Dir     wire.Exact        `json:"dir"`
+	Path    wire.Exact        `json:"path"`
+	Argv    byteStrings       `json:"argv"`
+	Failure *wire.SessionExit `json:"failure,omitempty"`
+}
+
+// startPlaceholder starts the process of a command whose lookup is still pending.
+func startPlaceholder(c *Config, pending <-chan lookup) (*command, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return nil, err
+	}
+
+	theirs, ours, err := os.Pipe()
+	if err != nil {
+		return nil, err
+	}
+	defer theirs.Close()
+
+	atRoot := *c
+	atRoot.Cwd = "/"
+	cmd, err := launchInCgroup(&atRoot, self, []string{self, placeholderArg}, theirs)
+	if err != nil {
+		ours.Close()
+		return nil, err
+	}
+	cmd.wasDelayed = true
+
+	go func(c Config) { // if this hangs, the session host exits after the session
+		defer ours.Close()
+		json.NewEncoder(ours).Encode(awaitPlan(&c, pending)) // ignore the error: a signal may have ended the placeholder
+	}(Config{Dir: c.Dir, Cwd: c.Cwd, Carrier: c.Carrier, TimeoutS: c.TimeoutS})
+	return cmd, nil
+}
+
+func awaitPlan(c *Config, pending <-chan lookup) launchPlan {
+	if c.Carrier == "" {
+		return planOf(c, <-pending)
+	}
+
+	found, cause := awaitForCarrier(c, pending)
+	plan := planOf(c, found)
+	if cause != "" {
+		plan.Failure.Code = wire.ExitCutOff
+	}
+	if plan.Failure != nil { // without a result, agentd would start another carrier
+		Result{Exit: plan.Failure.Code, Code: cause}.Write(filepath.Join(c.Dir, ResultFile))
+	}
+	return plan
+}
+
+func planOf(c *Config, found lookup) launchPlan {
+	if found.err != nil {
+		return launchPlan{Failure: new(startFailure(found.err))}
+	}
+	return launchPlan{Dir: wire.Exact(c.Cwd), Path: wire.Exact(found.path), Argv: found.argv}
+}
+
+// ErrNoResponse means that a command was cut off before it could start.
+var ErrNoResponse = errors.New("the file system of the program or working directory did not respond")
+
+// awaitForCarrier applies the order's time limit and stop requests, as the carrier will once it runs: a carrier's job gets
+// neither (see Unfinished). If one of them ends the wait, awaitForCarrier returns ErrNoResponse and the cause.
+func awaitForCarrier(c *Config, pending <-chan lookup) (_ lookup, cause string) {
+	var limit <-chan time.Time
+	if c.TimeoutS > 0 {
+		limit = time.After(time.Duration(c.TimeoutS * float64(time.Second)))
+	}
+
+	for {
+		select {
+		case found := <-pending:
+			return found, ""
+		case <-limit:
+			return lookup{err: ErrNoResponse}, wire.OrderTimedOut
+		case <-time.After(stopPollInterval):
+		}
+		if stops := ReadStops(c.Dir); len(stops) > 0 {
+			return lookup{err: ErrNoResponse}, stops[0]
+		}
+	}
+}
+
+// placeholderMain is the process of a placeholder. It returns only on failure.
+func placeholderMain() (exit int) {
+	pipe := os.NewFile(placeholderFD, "plan")
+	var plan launchPlan
+	err := json.NewDecoder(io.LimitReader(pipe, maxConfig)).Decode(&plan)
+	pipe.Close()
+
+	switch {
+	case err != nil:
+		plan.Failure = new(startFailure(fmt.Errorf("the session host exited before the command could start: %w", err)))
+	case plan.Failure == nil:
+		plan.Failure = new(startFailure(plan.execute()))
+	}
+
+	fmt.Fprintln(os.Stderr, "fleet:", plan.Failure.Error)
+	return plan.Failure.Code
+}
+
+// execute returns only on failure.
+func (p launchPlan) execute() error {
+	if err := os.Chdir(string(p.Dir)); err != nil {
+		return err
+	}
+	return StartLikeShell(string(p.Path), p.Argv, Exec)
+}

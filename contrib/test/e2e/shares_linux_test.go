@@ -1,0 +1,166 @@
+//go:build integration
+
+package e2e
+
+import (
+	"errors"
+	"os"
+	"strings"
+	"testing"
+
+	"fleet.example/fleet/contrib/test/lab"
+	"fleet.example/fleet/core/protocol/wire"
+)
+
+// mountShare mounts /srv/store at /mnt/share as an SMB share with file_mode=0777: anyone may write, but root owns every
+// file, so the kernel refuses chmod and utimes. While the unit is stopped by a signal, the mount hangs like a dead NFS server's.
+const mountShare = `mkdir -p /srv/store /mnt/share; [ -e /dev/fuse ] || mknod /dev/fuse c 10 229
+systemd-run --unit share bindfs -f --force-user=root --force-group=root --perms=a+rwx -o attr_timeout=0,entry_timeout=0 /srv/store /mnt/share`
+
+// share is a world whose machine "box" has the mount of mountShare.
+type share struct {
+	*world
+	h *lab.Host
+}
+
+func TestSharesWorkAsWithSSH(t *testing.T) { // R34, R43
+	t.Parallel()
+	w := newWorld(t)
+	h := w.host(lab.HostSpec{})
+	w.install(h, "dana", "box")
+	use, _ := w.startDepot()
+	w.must("fleet", use...)
+
+	w.sh(h, "root", mountShare)
+	w.nothing(h, "root", "grep -q /mnt/share /proc/mounts || echo not mounted")
+	w.sh(h, "root", `mkdir /srv/store/app; printf '#!/bin/sh\necho "$1 in $(pwd)"\n' >/srv/store/app/job; cp /bin/sh /srv/store/app/sh
+printf '#!/mnt/share/app/sh\n' >/srv/needs-share; chmod 755 /srv/store/app/* /srv/needs-share`)
+
+	t.Run("no modes", func(t *testing.T) { share{w.as(t), h}.takesCopies() })
+	t.Run("setgid", func(t *testing.T) { share{w.as(t), h}.passesGroupOn() })
+	t.Run("slow", func(t *testing.T) { share{w.as(t), h}.startsCommandsLate() })
+	t.Run("dead", func(t *testing.T) { share{w.as(t), h}.endsCommands() })
+}
+
+func (s share) hang()   { s.sh(s.h, "root", "systemctl kill -s STOP share") }
+func (s share) resume() { s.sh(s.h, "root", "systemctl kill -s CONT share") }
+
+func (s share) wantOnHost(account, script, want string) {
+	s.t.Helper()
+	if got := strings.Join(strings.Fields(s.sh(s.h, account, script)), " "); got != want {
+		s.t.Errorf("%s: got %q, want %q", script, got, want)
+	}
+}
+
+// source creates a directory with a small and a large file, and returns its path.
+func (s share) source(name string, dirMode, fileMode os.FileMode) string {
+	dir := s.dir + "/" + name
+	s.check(os.MkdirAll(dir+"/sub", 0o700))
+	for file, size := range map[string]int{"/sub/small": 1, "/large": 2 << 20} {
+		s.check(errors.Join(os.WriteFile(dir+file, []byte(strings.Repeat("x", size)), 0o600), os.Chmod(dir+file, fileMode)))
+	}
+	s.check(errors.Join(os.Chmod(dir+"/sub", dirMode), os.Chmod(dir, dirMode)))
+	return dir
+}
+
+func (s share) takesCopies() {
+	public := s.source("public", 0o555, 0o444)
+	for range 2 {
+		s.must("fleet", "cp", "-r", public, "box:/mnt/share/")
+		s.must("fleet", "file", "write", "box:/mnt/share/made/list")
+	}
+
+	private := s.source("private", 0o700, 0o600)
+	for _, source := range []string{private, private, private + "/large", private + "/sub/small"} {
+		if r := s.run("fleet", "cp", "-r", source, "box:/mnt/share/"); r.exit == 0 || !strings.Contains(r.err, "would give it 0777") {
+			s.t.Errorf("%s: want a refusal with its reason, got %s", source, r)
+		}
+	}
+	s.fails(9, "needs mode 0600", "file", "write", "--mode", "600", "box:/mnt/share/key")
+
+	s.wantOnHost("root", "cd /srv/store; find . -mindepth 1 -name app -prune -o -print | sort",
+		"./made ./made/list ./public ./public/large ./public/sub ./public/sub/small")
+}
+
+func (s share) passesGroupOn() {
+	s.sh(s.h, "root", "install -d -o dana -g www-data -m 2750 /srv/www")
+	site := s.source("site", 0o770, 0o640)
+	s.must("fleet", "cp", "-r", site, "box:/srv/www/")
+
+	s.check(os.WriteFile(site+"/sub/second-deploy", nil, 0o640))
+	s.must("fleet", "cp", "-r", site, "box:/srv/www/")
+	s.must("fleet", "file", "write", "box:/srv/www/made/deep/file")
+
+	s.wantOnHost("root", "find /srv/www ! -group www-data -o -type d ! -perm -2000", "")
+	s.wantOnHost("root", "cd /srv/www; stat -c %a site/sub site/large site/sub/second-deploy", "2770 640 640")
+}
+
+func (s share) startsCommandsLate() {
+	file := s.saveScript("data", "x")
+	for _, c := range []struct {
+		args []string
+		exit int
+		want string
+	}{
+		{[]string{"exec", "--dir", "/mnt/share/app", "box", "--", "./job", "a b"}, 0, "a b in /mnt/share/app"},
+		{[]string{"run", "--dir", "/mnt/share/app", "box", "--file", file, "--", "./job", "a b"}, 0, "a b in /mnt/share/app"},
+		{[]string{"exec", "box", "--", "/mnt/share/typo"}, 127, "/mnt/share/typo"},
+	} {
+		s.hang()
+		ended := make(chan result)
+		go func() { ended <- s.run("fleet", c.args...) }()
+		s.nothing(s.h, "root", "pgrep -f 'shim --placeholde[r]' >/dev/null || echo no placeholder")
+		s.resume()
+
+		if r := <-ended; r.exit != c.exit || !strings.Contains(r.out+r.err, c.want) {
+			s.t.Errorf("%q: want exit %d and %q, got %s", c.args, c.exit, c.want, r)
+		}
+	}
+}
+
+func (s share) endsCommands() {
+	s.hang()
+	defer s.resume()
+
+	ok := s.saveScript("ok.sh", "true")
+	onShare := s.saveScript("shared.sh", "#!/mnt/share/app/sh\n")
+	for name, args := range map[string][]string{
+		"program":               {"--", "/mnt/share/app/job"},
+		"interpreter":           {"--", "/srv/needs-share"},
+		"directory":             {"--dir", "/mnt/share/app", "--", "true"},
+		"directory with a file": {"--dir", "/mnt/share/app", "--file", ok, "--", "true"},
+		"program with a file":   {"--file", ok, "--", "/mnt/share/app/job"},
+		"program with an undo":  {"--undo", ok, "--", "/mnt/share/app/job"},
+		"script with an undo":   {"--undo", ok, "--script", onShare},
+	} {
+		r := s.run("fleet", append([]string{"run", "box", "--timeout", "2s"}, args...)...)
+		if r.exit == 0 || !strings.Contains(r.err, wire.OrderTimedOut) {
+			s.t.Errorf("%s: want the order to time out, got %s", name, r)
+		}
+	}
+
+	for id, args := range map[string][]string{
+		"filed":  {"--dir", "/mnt/share/app", "--file", ok, "--", "true"},
+		"phased": {"--undo", ok, "--", "/mnt/share/app/job"},
+	} {
+		s.must("fleet", append([]string{"run", "box", "--detach", "--id", id}, args...)...)
+		s.awaitOrderLine(id, wire.OrderRunning)
+		s.must("fleet", "order", "cancel", "--running", id)
+		s.must("fleet", "run", "box", "--", "true") // it waits behind the cancelled order
+	}
+
+	s.must("fleet", "exec", "box", "--", "sh", "-c", `mkdir -p "$FLEET_CHECKS"; cd "$FLEET_CHECKS"
+ln -s /mnt/share/app/job a-shared; printf '#!/bin/sh\ntouch ~/checked\n' >b-local; chmod +x b-local`)
+	s.must("fleet", "probe", "box") // it does not wait long for the first check
+	s.nothing(s.h, "dana", "[ -e checked ] || echo the local check has not run")
+	s.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
+}
+
+func (s share) awaitOrderLine(id, state string) {
+	s.poll("the order "+id+" to be "+state, func() error {
+		if out := s.must("fleet", "order", "ls", "--batch", id); !strings.Contains(out, state) {
+			return errors.New(out)
+		}
+		return nil
+	})
+}
