@@ -45,7 +45,7 @@
 //   - `session-notices.json`: which waiting or unread sessions were counted, and their total.
 //   - `workspaces/`: workspaces, with everything in them.
 //   - `log/agentd.log`, `log/agentd.log.1`: agentd's own log, 1 MiB each.
-//   - `log/plugins.log`: what plugins write to os.Stderr, up to 1 MiB.
+//   - `log/plugins.log`: what plugins write to standard error, up to 1 MiB.
 //   - `log/service.log`: the output of the service, if the service manager has no log of its own.
 //   - `restarting` (in the runtime directory): agentd has exited in order to restart.
 //   - `login.json`: the variables and limits for orders.

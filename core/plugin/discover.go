@@ -41,7 +41,7 @@ type Catalog struct {
 	KeepDir string
 	Version string // version of the program that hosts the plugins
 	Log     hclog.Logger
-	// Stderr receives the lines that plugins write to os.Stderr, which never go to Log. It can be nil.
+	// Stderr receives the lines that plugins write to os.Stderr or with package log. They may hold secrets. It can be nil.
 	Stderr io.Writer
 	Limits Limits
 

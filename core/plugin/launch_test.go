@@ -181,19 +181,31 @@ func TestFailedCallGivesOneClearError(t *testing.T) { // R41
 	}
 }
 
+// probeBad runs the misbehaving probe once, and ends its process.
+func probeBad(t *testing.T, c *plugin.Catalog, way string) ([]sdk.Finding, error) {
+	t.Helper()
+	withBad(t, c, way)
+	p, err := c.LaunchProbe(within(t, 30*time.Second), "bad-"+way)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.Close()
+	return p.Probe(within(t, 30*time.Second), here(t))
+}
+
 func TestInvalidFindingsCauseError(t *testing.T) { // R15
-	for _, way := range []string{"call-unlisted", "call-escape"} {
-		c, d := home(t)
-		withBad(t, c, way)
-		p, err := c.LaunchProbe(within(t, 30*time.Second), "bad-"+way)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if found, err := p.Probe(within(t, 30*time.Second), here(t)); err == nil {
-			t.Errorf("%s: Probe: got %v, want an error", way, found)
-		}
-		p.Close()
-		nothingLeft(t, d)
+	c, d := home(t)
+	if found, err := probeBad(t, c, "call-unlisted"); err == nil {
+		t.Errorf("got %v, want an error", found)
+	}
+	nothingLeft(t, d)
+}
+
+func TestFindingWithBadTextStillBlocks(t *testing.T) { // R15
+	c, _ := home(t)
+	want := sdk.Finding{Code: "bad.thing", Severity: sdk.SeverityBlock, Detail: "\uFFFD[2Jx\uFFFD …", Remedy: "y"}
+	if found, err := probeBad(t, c, "call-escape"); err != nil || len(found) != 1 || found[0] != want {
+		t.Errorf("got %q, error %v; want %q", found, err, want)
 	}
 }
 

@@ -54,6 +54,27 @@ func TestStderrIsLoggedApartAndLimited(t *testing.T) {
 	}
 }
 
+func TestLastWordsReachOnlyTheLocalLog(t *testing.T) {
+	c, _ := home(t)
+	local, agentLog := &programs.Output{}, &programs.Output{}
+	c.Stderr = local
+	c.Log = hclog.New(&hclog.LoggerOptions{Output: agentLog, Level: hclog.Info})
+
+	_, err := probeBad(t, c, "call-exit")
+	if err == nil || !strings.HasSuffix(err.Error(), `licence expired"`) {
+		t.Errorf("got %v, want an error that quotes the last line before the debug record", err)
+	}
+
+	for text, isLocal := range map[string]bool{"licence expired": true, "password": true, "leaving": false} {
+		if strings.Contains(local.String(), text) != isLocal {
+			t.Errorf("want %q in the local log: %v; got:\n%s", text, isLocal, local)
+		}
+		if strings.Contains(agentLog.String(), text) {
+			t.Errorf("the agent's log has %q:\n%s", text, agentLog)
+		}
+	}
+}
+
 func TestFullStderrLogStartsOver(t *testing.T) {
 	log := plugin.StderrLog{Data: t.TempDir()}
 	file := filepath.Join(log.Data, "log", "plugins.log")

@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"log"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -115,12 +116,17 @@ func (p probe) Probe(ctx context.Context, h sdk.Host) ([]sdk.Finding, error) {
 	case "call-kill":
 		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 		forever()
+	case "call-exit":
+		log.Print("licence expired")
+		sdk.Logger().Debug("leaving")
+		fmt.Fprintln(os.Stderr, "[ERROR] password")
+		os.Exit(1)
 	case "call-chatty":
 		fmt.Fprint(os.Stderr, "\x1b[2Jpassword\n", strings.Repeat("chatter\n", 10_000))
 	case "call-unlisted":
 		return []sdk.Finding{{Code: "bad.other", Detail: "x", Remedy: "y"}}, nil
 	case "call-escape":
-		return []sdk.Finding{{Code: "bad.thing", Detail: "\x1b[2Jx", Remedy: "y"}}, nil
+		return []sdk.Finding{{Code: "bad.thing", Severity: sdk.SeverityBlock, Detail: "\x1b[2Jx\xff\nmore", Remedy: "y"}}, nil
 	case "call-undescribed":
 		_, err := h.Run(ctx, sdk.Command{Argv: []string{"id"}})
 		return nil, err
