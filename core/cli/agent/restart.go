@@ -23,7 +23,7 @@ type restartOptions struct {
 var restartSpec = fanout.Spec{Does: "restart", Acts: true, Linked: true}
 
 func restartCommand(via reach.Reach) *command.Command {
-	opts := &restartOptions{via: via, orOrder: agentmaint.Options{Find: via.Find}}
+	opts := &restartOptions{via: via, orOrder: agentmaint.Options{Find: via.Find, SkipsUnjoined: true}}
 	return &command.Command{
 		Name:    "restart",
 		Args:    "MACHINE…|SELECTOR",

@@ -21,7 +21,7 @@ type rollbackOptions struct {
 }
 
 func rollbackCommand(b installenv.Build) *command.Command {
-	opts := new(rollbackOptions)
+	opts := &rollbackOptions{orOrder: agentmaint.Options{SkipsUnjoined: true}}
 	return &command.Command{
 		Name:    "rollback",
 		Args:    "MACHINE…|SELECTOR",
