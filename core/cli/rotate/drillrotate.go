@@ -53,7 +53,7 @@ func runDrillRotate(ctx context.Context, c *factory.Call, opts drillRotateOption
 	}
 	r, err = watchRotation(ctx, c.Call, client, r, opts.timeout+drillBack, gateMover{})
 	if err != nil {
-		return explainTimeout(c.Call, r, err)
+		return explainUnfinished(c.Call, r, err)
 	}
 
 	if err := showRotation(c.Call, r); err != nil {

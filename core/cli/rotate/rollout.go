@@ -143,14 +143,14 @@ func runRollout(ctx context.Context, c *command.Call, client *planeclient.Client
 		return err
 	}
 	if err := m.record(context.WithoutCancel(ctx), r); err != nil {
-		return err
+		return withDocument(c, r, err)
 	}
 	r, err = watchRotation(ctx, c, client, r, opts.timeout, m)
 	if err != nil {
-		return explainTimeout(c, r, err)
+		return explainUnfinished(c, r, err)
 	}
 	if err := m.record(ctx, r); err != nil {
-		return err
+		return withDocument(c, r, err)
 	}
 	m.observe(ctx, r)
 
@@ -303,10 +303,18 @@ func watchRotation(
 	}
 }
 
-// explainTimeout shows the state of a rotation that did not end before --timeout.
-func explainTimeout(c *command.Call, r wire.MaterialRotation, err error) error {
+// withDocument prints a rotation's last known state as JSON, and returns the error that ends the command (R59).
+func withDocument(c *command.Call, r wire.MaterialRotation, err error) error {
+	if c.WantsJSON() {
+		c.Print(r) // a failed write must not hide err
+	}
+	return err
+}
+
+// explainUnfinished shows the state of a rotation that fleet has stopped watching because of err.
+func explainUnfinished(c *command.Call, r wire.MaterialRotation, err error) error {
 	if !errors.Is(err, errTimedOut) {
-		return err
+		return withDocument(c, r, err)
 	}
 	if err := showRotation(c, r); err != nil {
 		return err
