@@ -63,6 +63,11 @@ func TestStrictModeOnHost(t *testing.T) {
 		}
 	})
 
+	t.Run("unusual streams lose nothing", func(t *testing.T) {
+		unusualStreamsLoseNothing(t, w, "--no-mux")
+		unusualStreamsLoseNothing(t, w, "--no-mux=false")
+	})
+
 	t.Run("one machine gives a list with strings", func(t *testing.T) {
 		r := w.fails(3, "", "exec", "box", "--json", "--", "sh", "-c", `printf 'J\374rgen'; exit 8`)
 		var doc struct {

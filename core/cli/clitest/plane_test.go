@@ -39,6 +39,7 @@ type plane struct {
 	pin                   string
 	dir, url, addr, roots string
 
+	flags    []string // more flags for planed serve
 	token    secret.Text
 	cmd      *exec.Cmd
 	exited   chan struct{}
@@ -104,6 +105,7 @@ func (p *plane) start(ctx context.Context, interval string) error {
 
 	p.log = &bytes.Buffer{}
 	p.cmd = exec.Command(bin("planed"), "serve", "--data", p.dir, "--listen", p.addr, "--test-floor", "500ms", "--check-interval", interval)
+	p.cmd.Args = append(p.cmd.Args, p.flags...)
 	p.cmd.Stderr = p.log
 	if err := p.cmd.Start(); err != nil {
 		return err

@@ -53,8 +53,11 @@ func (opts *dismissOptions) run(ctx context.Context, c *factory.Call) error {
 	}
 
 	sum := wire.Dismissed{Schema: wire.SchemaDismissed}
-	for _, d := range dismissals {
+	for i, d := range dismissals {
 		did, err := finder.Client.DismissOrders(ctx, d)
+		if err != nil && i > 0 && c.WantsJSON() {
+			return cmp.Or(err, c.Print(sum))
+		}
 		if err != nil {
 			return err
 		}

@@ -1,6 +1,7 @@
 package release
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -71,6 +72,9 @@ func runRemove(ctx context.Context, c *command.Call, book *release.Book, opts *c
 	}
 
 	sent, err := book.Remove(ctx, r)
+	if err != nil && sent.Batch != "" && c.WantsJSON() { // the removal is published
+		return cmp.Or(err, c.Print(newChangeDoc(sent.Version)))
+	}
 	if err != nil {
 		return err
 	}

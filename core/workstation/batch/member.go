@@ -20,6 +20,8 @@ type Member struct {
 	NoUpload bool
 	// Earlier is true if this command resubmitted an order that had already started.
 	Earlier bool
+
+	responseLost bool
 }
 
 // MayHaveRun returns the error for an order whose outcome is unknown because the plane was restored from a backup.

@@ -1,0 +1,88 @@
+package follow
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/invocation/factory"
+	"fleet.example/fleet/core/protocol/wire"
+	"fleet.example/fleet/core/remote/fanout"
+	"fleet.example/fleet/core/workstation/batch"
+	"fleet.example/fleet/core/workstation/lookup"
+)
+
+// endless is a Source that prints a line, and then waits for more.
+type endless struct{}
+
+func (endless) Reaches(lookup.Machine) bool { return true }
+
+func (endless) Print(ctx context.Context, one *fanout.One, _ string) error {
+	fmt.Fprintln(one.Out, "half")
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+// abandoned returns the document that a watch of the batch "b" prints before end() fails.
+func abandoned(t *testing.T, members []batch.Member, end func(*Watch) error) (doc wire.Results) {
+	t.Helper()
+	var out bytes.Buffer
+	c := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(io.Discard), Getenv: func(string) string { return "" }}
+	c.JSON = true
+
+	if end(&Watch{Batch: "b", Report: NewReport(factory.CallOf(c), MachinesOf(members), true, false)}) == nil {
+		t.Error("got no error")
+	}
+	if err := json.Unmarshal(out.Bytes(), &doc); err != nil || len(doc.Results) != len(members) {
+		t.Fatalf("got %s, error %v; want one document with a result for each machine", &out, err)
+	}
+	return doc
+}
+
+func TestInterruptMarksPartialOutput(t *testing.T) { // R59
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeFleet(present(1)...)
+		f.end(0, 0)
+		members := []batch.Member{{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]}}
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		doc := abandoned(t, members, func(w *Watch) error {
+			w.Plane = f
+			w.Source = endless{}
+			return w.Run(ctx, members)
+		})
+
+		if got := doc.Results[0]; doc.Batch != "b" || got.OutputMissing == nil || got.Stdout != "half\n" {
+			t.Errorf("got %+v, want the batch, the output so far, and output_missing", doc)
+		}
+	})
+}
+
+func TestInterruptNamesOnlySubmittedBatch(t *testing.T) { // R59
+	unsent := batch.Member{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Err: context.Canceled}
+	queued := batch.Member{Machine: lookup.Machine{ID: "m1", Name: "m1"}, Order: wire.OrderRecord{ID: "b", Machine: "m1", State: wire.OrderWaiting}}
+
+	for _, c := range []struct {
+		name    string
+		members []batch.Member
+		batch   string
+		waiting int
+	}{
+		{"nothing was sent", []batch.Member{unsent}, "", 0},
+		{"a part was sent", []batch.Member{unsent, queued}, "b", 1},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			doc := abandoned(t, c.members, func(w *Watch) error { return w.Abandon(c.members, context.Canceled) })
+			if doc.Batch != c.batch || doc.Waiting != c.waiting || doc.Results[0].Status != wire.StatusNotBegun {
+				t.Errorf("got %+v, want batch %q, %d waiting, and m0 not begun", doc, c.batch, c.waiting)
+			}
+		})
+	}
+}
