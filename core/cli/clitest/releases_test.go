@@ -165,12 +165,20 @@ func cmdInstalls(ts *testscript.TestScript, neg bool, args []string) {
 		if err != nil {
 			return err
 		}
-		if o.Release.String() != args[1] {
-			return fmt.Errorf("the order is for %s", o.Release)
+		if o.Release == nil || o.Release.String() != args[1] {
+			return fmt.Errorf("the order is for %v", o.Release)
 		}
 		entry, err := current(ts).machines[args[0]].kiosk.readEntry(o.Each)
 		text, _ := json.Marshal(o)
 		return errors.Join(err, os.WriteFile(ts.MkAbs(args[0]+".order"), text, 0o600), os.WriteFile(ts.MkAbs(args[0]+".each"), entry, 0o600))
+	})
+}
+
+// cmdSucceeds is the script command `succeeds MACHINE`. The kiosk signs a success for its next order, and uploads nothing.
+func cmdSucceeds(ts *testscript.TestScript, neg bool, args []string) {
+	do(ts, neg, func(ctx context.Context) error {
+		_, err := current(ts).install(ctx, args[0], "")
+		return err
 	})
 }
 
@@ -245,7 +253,7 @@ func (p *plane) install(ctx context.Context, name, result string) (*wire.Order, 
 	report := wire.OrderReport{State: wire.OrderDone, Claim: offer.Claim, Exit: &exit}
 	if result == "expired" {
 		report = wire.OrderReport{State: wire.OrderRefused, Code: wire.OrderExpiredCode, Claim: offer.Claim}
-	} else if exit == 0 {
+	} else if exit == 0 && o.Release != nil {
 		report.Releases = m.kiosk.keep(*o.Release, o.Each.Number())
 	}
 
@@ -271,8 +279,8 @@ func (k *kiosk) open(sealed []byte) (*wire.Order, order.Ticket, error) {
 	}
 
 	o, err := wire.ParseOrder(text)
-	if err != nil || o.Release == nil {
-		return nil, order.Ticket{}, fmt.Errorf("want the order of a release, got %s: %w", text, err)
+	if err != nil {
+		return nil, order.Ticket{}, fmt.Errorf("cannot parse the order %s: %w", text, err)
 	}
 
 	ticket, err := k.audienceKey.Ticket(o, content)

@@ -105,6 +105,7 @@ func scriptParams(t *testing.T) testscript.Params {
 			"kiosk":     cmdKiosk,
 			"asks":      cmdAsks,
 			"installs":  cmdInstalls,
+			"succeeds":  cmdSucceeds,
 			"unhealthy": cmdUnhealthy,
 			"off":       cmdOff,
 			"mode":      cmdMode,

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -85,4 +86,18 @@ func TestInterruptNamesOnlySubmittedBatch(t *testing.T) { // R59
 			}
 		})
 	}
+}
+
+func TestJSONWatchReportsOutageOfPlane(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeFleet(present(1)...)
+		f.down = true
+		var notes bytes.Buffer
+		c := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(&notes)}
+		c.JSON = true
+
+		if err := New(c, f, f.orders).poll(t.Context()); err != nil || !strings.Contains(notes.String(), "trying again") {
+			t.Errorf("got %q, error %v; want a note", &notes, err)
+		}
+	})
 }
