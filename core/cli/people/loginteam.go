@@ -50,6 +50,7 @@ func (k chosenKey) Sign(message []byte, namespace string) ([]byte, error) {
 
 // confirmInvitedTeam fetches and accepts the team of the invitation. The team's settings name the plane and its root.
 func (opts *Login) confirmInvitedTeam(ctx context.Context, c *factory.Call) (*teamdir.Accepted, error) {
+	c.Factory.AwaitPlane()
 	dirs := c.Factory.Dirs
 	id := opts.invite.Directory.Team
 	if opts.newTeam != "" {

@@ -53,6 +53,7 @@ If the team has another administrator, ask them for an invitation instead.`,
 
 func (opts *recoverOptions) run(ctx context.Context, c *factory.Call) error {
 	f := c.Factory
+	f.AwaitPlane()
 	recovery, v, err := opts.fetch(ctx, c)
 	if err != nil {
 		return err

@@ -42,6 +42,14 @@ func (f *Factory) setScope(plane string) {
 // unknownPlane stands for a plane that fleet cannot name. A command with it fails, and so does not use the default.
 const unknownPlane = "URL"
 
+// AwaitPlane is for a command that learns its plane from a team or an invitation. Until it selects that plane, its hints
+// do not name the previous default.
+func (f *Factory) AwaitPlane() {
+	if !f.globals.PlaneGiven || f.globals.Plane == "" {
+		f.setScope(unknownPlane)
+	}
+}
+
 // flagsFor returns the flags that select a plane, given as a URL or a host name, or as "" if the user named none.
 func flagsFor(c *command.Call, plane string) (flags []command.TypedFlag) {
 	account := localstate.DirsOf(c.Getenv) // even for a job, because a user pastes the command
