@@ -54,7 +54,7 @@ func showMux(c *command.Call, m *wire.Mux) error {
 
 	for _, w := range m.Connections {
 		for _, u := range w.Updates {
-			c.Notef("%s: %s", u.Machine, updateWords(u))
+			c.Notef("%s: %s", u.Machine, printable.Verbatim(updateWords(u))) // the machine may belong to any plane
 		}
 	}
 
