@@ -321,11 +321,15 @@ func TestUpkeepAtTerminalOrdersMachinesWithoutLink(t *testing.T) {
 
 	w.fails(5, "add --or-order", "restart", "kiosk")
 	ends(5, "no SSH destination", "restart", "kiosk", "--or-order=false")
-	ends(5, "no SSH destination", "proxy", "show", "kiosk")
+	ends(5, `fleet run kiosk -- sh -c '"$FLEET_AGENTD" proxy show'`, "proxy", "show", "kiosk")
 	ends(3, "1 failed", "restart", "kiosk", "box")
 	if orders := w.must("fleet", "order", "ls", "--jsonl"); !strings.Contains(orders, `"kiosk"`) || strings.Contains(orders, `"box"`) {
 		t.Errorf("want an order only for the machine without a link: %s", orders)
 	}
+
+	use, _ := w.startDepot() // for the order's output
+	w.must("fleet", use...)
+	w.shows("no proxy is stored", "run", "kiosk", "--", "sh", "-c", `"$FLEET_AGENTD" proxy show`)
 }
 
 func TestSetupOnlyNotesBlockedDepotPort(t *testing.T) {

@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -29,9 +30,18 @@ func TestOneLaptopWorksWithTwoServers(t *testing.T) {
 		w.shows(host, "--plane", host, "depot", "show")
 		w.shows("1 member", "--plane", host, "team", "status")
 	}
-	w.fails(5, "fleet --plane "+w.url+" ls", "--plane", w.lab.PlaneAddr(), "show", "nothing") // R58
 	w.fails(2, "planes known to this workstation", "--plane", "nowhere", "ls")
+	w.hintsKeepThePlane()
 	w.replacesKeyOnBothServers(w.url, "https://"+server.Addr())
+}
+
+// hintsKeepThePlane pastes a hint about the world's own plane, which is not the default (R58).
+func (w *world) hintsKeepThePlane() {
+	needs(w.t, "rsync")
+	w.fails(5, "fleet --plane "+w.url+" ls", "--plane", w.lab.PlaneAddr(), "show", "nothing")
+	w.must("fleet", "--plane", w.url, "exec", "box", "--", "touch", "a.txt")
+	paste := `cd "$1" && FLEET_PLANE=$2 fleet cp 'box:*.txt' . 2>&1 | grep '^ *rsync' | sh -e && test -e a.txt`
+	w.sys("env", slices.Concat(w.env, []string{"sh", "-c", paste, "sh", w.t.TempDir(), w.url})...)
 }
 
 // replacesKeyOnBothServers moves to a new laptop. A machine of the first server has the old key in authorized_keys.

@@ -1,0 +1,28 @@
+package batch
+
+import (
+	"fmt"
+	"testing"
+
+	"fleet.example/fleet/core/fault"
+)
+
+type lastNote struct {
+	Printer
+	text string
+}
+
+func (n *lastNote) Notef(format string, args ...any) { n.text = fmt.Sprintf(format, args...) }
+
+// Notef would print a line break in an argument as a backslash and an n.
+func TestNoteAboutWithheldSecretsHasOneLine(t *testing.T) {
+	kiosk := new(Addressee)
+	kiosk.Name = "kiosk"
+	kiosk.Err = fault.Usagef("skipped").WithHint("one\ntwo")
+
+	var note lastNote
+	noteWithheld(&note, []*Addressee{kiosk})
+	if want := "fleet: kiosk: skipped; one; two"; note.text != want {
+		t.Errorf("got %q, want %q", note.text, want)
+	}
+}
