@@ -16,6 +16,7 @@ import (
 	"github.com/klauspost/compress/gzip"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/recoverykey"
 	"fleet.example/fleet/core/system/tarfiles"
 )
 
@@ -38,7 +39,7 @@ type Writer struct {
 	digest     digester
 }
 
-// NewWriter begins a backup for a RecoveryKey.Recipient.
+// NewWriter begins a backup for a recoverykey.Key.Recipient.
 func NewWriter(w io.Writer, recipient string) (*Writer, error) {
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	to, err := age.ParseX25519Recipient(recipient)
@@ -86,10 +87,10 @@ type Archive struct {
 }
 
 // Open verifies a backup against the key's pin.
-func Open(file io.ReaderAt, size int64, key RecoveryKey) (*Archive, error) {
+func Open(file io.ReaderAt, size int64, key recoverykey.Key) (*Archive, error) {
 	identity, err := age.ParseX25519Identity(key.Private.Reveal())
 	if err != nil {
-		return nil, errNoKey
+		return nil, recoverykey.ErrInvalid
 	}
 	if !IsServerBackup(file) {
 		return nil, fault.New(fault.Refused, "backup_unusable", "it is not a server backup").

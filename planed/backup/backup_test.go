@@ -19,6 +19,7 @@ import (
 	"filippo.io/age"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/recoverykey"
 	"fleet.example/fleet/core/system/tarfiles"
 	"fleet.example/fleet/planed/ca"
 )
@@ -37,7 +38,7 @@ func newAuthority() *ca.Server {
 	return a
 }
 
-func newBackup(t testing.TB, a *ca.Server, key RecoveryKey, content string) *bytes.Reader {
+func newBackup(t testing.TB, a *ca.Server, key recoverykey.Key, content string) *bytes.Reader {
 	var file bytes.Buffer
 	w := must(NewWriter(&file, key.Recipient))
 	err := errors.Join(w.Add("plane/ab", []byte(content)), w.Finish(func(digest string) ([]byte, error) { return Sign(a, digest) }))
@@ -47,18 +48,18 @@ func newBackup(t testing.TB, a *ca.Server, key RecoveryKey, content string) *byt
 	return bytes.NewReader(file.Bytes())
 }
 
-func decrypt(key RecoveryKey, file io.Reader) io.Reader {
+func decrypt(key recoverykey.Key, file io.Reader) io.Reader {
 	return must(age.Decrypt(file, must(age.ParseX25519Identity(key.Private.Reveal()))))
 }
 
 // plainBackup returns the tar archive in a backup. Older versions encrypt that archive without compressing it.
-func plainBackup(t testing.TB, a *ca.Server, key RecoveryKey) []byte {
+func plainBackup(t testing.TB, a *ca.Server, key recoverykey.Key) []byte {
 	return must(io.ReadAll(must(gzip.NewReader(decrypt(key, newBackup(t, a, key, "the content"))))))
 }
 
 func TestBackupIsCompressed(t *testing.T) {
 	a := newAuthority()
-	key := must(NewRecoveryKey(ca.Pin(a.Root)))
+	key := must(recoverykey.New(ca.Pin(a.Root)))
 	content := strings.Repeat("an audit entry\n", 100_000)
 	file := newBackup(t, a, key, content)
 	if file.Size() > int64(len(content)/10) {
@@ -73,7 +74,7 @@ func TestBackupIsCompressed(t *testing.T) {
 	}
 }
 
-func encrypt(key RecoveryKey, plain []byte) []byte {
+func encrypt(key recoverykey.Key, plain []byte) []byte {
 	var file bytes.Buffer
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	w := must(age.Encrypt(&file, must(age.ParseX25519Recipient(key.Recipient))))
@@ -91,7 +92,7 @@ func entry(h tar.Header) []byte {
 
 func TestOpenAcceptsOnlyWhatThePlaneHasSigned(t *testing.T) {
 	ours, other := newAuthority(), newAuthority()
-	key := must(NewRecoveryKey(ca.Pin(ours.Root)))
+	key := must(recoverykey.New(ca.Pin(ours.Root)))
 	plain := plainBackup(t, ours, key)
 	good := encrypt(key, plain)
 	added := entry(tar.Header{Name: "host/etc/cron.d/x"})
@@ -111,7 +112,7 @@ func TestOpenAcceptsOnlyWhatThePlaneHasSigned(t *testing.T) {
 		"whole":         {good, ""},
 		"empty":         {nil, "backup_unusable"},
 		"cut short":     {good[:len(good)-1], "backup_altered"},
-		"other key":     {encrypt(must(NewRecoveryKey("")), plain), "other_recovery_key"},
+		"other key":     {encrypt(must(recoverykey.New("")), plain), "other_recovery_key"},
 		"other plane":   {encrypt(key, plainBackup(t, other, key)), "other_root"},
 		"borrowed root": {encrypt(key, borrowed.Bytes()), "backup_altered"},
 		"other content": {encrypt(key, bytes.Replace(plain, []byte("the content"), []byte("bad content"), 1)), "backup_altered"},
@@ -131,7 +132,7 @@ func TestPartCannotLeaveItsDirectory(t *testing.T) {
 		{Name: "../host/etc/x"}, {Name: "/etc/x"}, {Name: "a/../../x"}, {Name: "."},
 		{Name: "x", Typeflag: tar.TypeSymlink, Linkname: "/etc"}, {Name: "x", Typeflag: tar.TypeLink, Linkname: "y"}, {Name: "x", Typeflag: tar.TypeFifo},
 	} {
-		w := must(NewWriter(io.Discard, must(NewRecoveryKey("")).Recipient))
+		w := must(NewWriter(io.Discard, must(recoverykey.New("")).Recipient))
 		if w.AddPart("plane", bytes.NewReader(entry(h))) == nil {
 			t.Errorf("took %+v", h)
 		}
@@ -140,31 +141,13 @@ func TestPartCannotLeaveItsDirectory(t *testing.T) {
 
 func FuzzOpen(f *testing.F) {
 	a := newAuthority()
-	key := must(NewRecoveryKey(ca.Pin(a.Root)))
+	key := must(recoverykey.New(ca.Pin(a.Root)))
 	f.Add(plainBackup(f, a, key))
 	f.Add(must(io.ReadAll(decrypt(key, newBackup(f, a, key, "the content")))))
 	f.Fuzz(func(t *testing.T, plain []byte) {
 		file := encrypt(key, plain)
 		if archive, err := Open(bytes.NewReader(file), int64(len(file)), key); err == nil && string(must(archive.Read("plane/ab", 100))) != "the content" {
 			t.Error("opened other content")
-		}
-	})
-}
-
-func TestRecoveryKeySurvivesPasswordManager(t *testing.T) {
-	key := must(NewRecoveryKey("sha256:00"))
-	for _, lineEnd := range []string{"\n", "\r\n", " "} {
-		if got, err := ParseRecoveryKey([]byte("\ufeff" + strings.ReplaceAll(key.Text().Reveal(), "\n", lineEnd))); got != key {
-			t.Errorf("%q: ParseRecoveryKey: got %v, want %v", lineEnd, err, key)
-		}
-	}
-}
-
-func FuzzParseRecoveryKey(f *testing.F) {
-	f.Add([]byte(must(NewRecoveryKey("sha256:00")).Text().Reveal()))
-	f.Fuzz(func(t *testing.T, text []byte) {
-		if key, err := ParseRecoveryKey(text); err == nil {
-			must(NewWriter(io.Discard, key.Recipient))
 		}
 	})
 }

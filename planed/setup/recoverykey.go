@@ -9,10 +9,10 @@ import (
 	"strings"
 
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/recoverykey"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/system/durable"
 	"fleet.example/fleet/core/text/textfile"
-	"fleet.example/fleet/planed/backup"
 )
 
 const (
@@ -32,7 +32,7 @@ func readRecipient() (r recipient, err error) {
 	return r, err
 }
 
-func keepRecipient(key backup.RecoveryKey) error {
+func keepRecipient(key recoverykey.Key) error {
 	text, err := json.Marshal(recipient{key.Recipient, key.Pin})
 	if err != nil {
 		return err
@@ -47,10 +47,10 @@ func putBackupSetting(path string, text []byte) error {
 	return durable.WriteFile(path, text, 0o600)
 }
 
-func readRecoveryKey(path string) (key backup.RecoveryKey, err error) {
-	text, err := textfile.ReadFile(path, backup.MaxKeyFile)
+func readRecoveryKey(path string) (key recoverykey.Key, err error) {
+	text, err := textfile.ReadFile(path, recoverykey.MaxFile)
 	if err == nil {
-		key, err = backup.ParseRecoveryKey(text)
+		key, err = recoverykey.Parse(text)
 	}
 	if err != nil {
 		return key, fault.Of(fmt.Errorf("cannot read the recovery key %s: %w", path, err)).
@@ -62,7 +62,7 @@ func readRecoveryKey(path string) (key backup.RecoveryKey, err error) {
 func (s *server) needsRecoveryKey() bool { return s.NewRecoveryKey || !exists(recipientFile) }
 
 // leftRecoveryKey returns the key that an interrupted first run has written.
-func (s *server) leftRecoveryKey() (key backup.RecoveryKey, found bool) {
+func (s *server) leftRecoveryKey() (key recoverykey.Key, found bool) {
 	info, err := os.Lstat(s.RecoveryKey)
 	trustedOwner := err == nil && (ownerOf(info).Uid == 0 || int(ownerOf(info).Uid) == s.InviteUID)
 	if !trustedOwner || s.NewRecoveryKey || info.Mode() != 0o600 {
@@ -98,7 +98,7 @@ func (s *server) checkRecoveryKeyFile(context.Context) error {
 func (s *server) writeRecoveryKey() (err error) {
 	key, found := s.leftRecoveryKey()
 	if !found {
-		if key, err = backup.NewRecoveryKey(s.plane.CAPin); err != nil {
+		if key, err = recoverykey.New(s.plane.CAPin); err != nil {
 			return err
 		}
 		if err := durable.CreateFile(s.RecoveryKey, []byte(key.Text().Reveal()+"\n"), 0o600); err != nil {

@@ -13,6 +13,7 @@ import (
 
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/protocol/recoverykey"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/secret"
 	"fleet.example/fleet/core/system/durable"
@@ -41,7 +42,7 @@ type RestoreOptions struct {
 type restoration struct {
 	*server
 	RestoreOptions
-	key     backup.RecoveryKey
+	key     recoverykey.Key
 	file    *os.File
 	archive *backup.Archive
 	saved   savedServer
@@ -150,7 +151,7 @@ func (r *restoration) open(ctx context.Context) (err error) {
 	return nil
 }
 
-func (r *restoration) verify(key backup.RecoveryKey) error {
+func (r *restoration) verify(key recoverykey.Key) error {
 	info, err := r.file.Stat()
 	if err != nil {
 		return err

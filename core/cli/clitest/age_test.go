@@ -22,6 +22,7 @@ import (
 	"fleet.example/fleet/contrib/test/badlink"
 	"fleet.example/fleet/contrib/test/port"
 	depotd "fleet.example/fleet/core/depot/server"
+	"fleet.example/fleet/core/protocol/recoverykey"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/planed/admin"
 	"fleet.example/fleet/planed/backup"
@@ -292,7 +293,7 @@ func (a *agedTeam) sizes() (s serverSizes) {
 
 // backUp returns the size of one part of a server's backup, before and after it is compressed.
 func (a *agedTeam) backUp(save func(io.Writer) error) (plain, compressed float64) {
-	key, err := backup.NewRecoveryKey(a.plane.pin)
+	key, err := recoverykey.New(a.plane.pin)
 	a.check(err)
 	w, err := backup.NewWriter((*megabytes)(&compressed), key.Recipient)
 	a.check(err)

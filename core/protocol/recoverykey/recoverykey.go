@@ -1,4 +1,7 @@
-package backup
+// Package recoverykey reads and writes fleet-recovery.key, the age key that opens a server's backups.
+//
+// The package must not know the format of a backup.
+package recoverykey
 
 import (
 	"errors"
@@ -11,38 +14,39 @@ import (
 	"fleet.example/fleet/core/text/textfile"
 )
 
-// MaxKeyFile is the maximum size of a recovery key's file, in bytes.
-const MaxKeyFile = 4096
+// MaxFile is the maximum size of a recovery key's file, in bytes.
+const MaxFile = 4096
 
-// RecoveryKey opens the backups of one server.
-type RecoveryKey struct {
+// Key opens the backups of one server.
+type Key struct {
 	// Pin is the plane's pin when the key was made. It is empty if the file has lost its comments.
 	Pin       string
 	Recipient string // the public key
 	Private   secret.Text
 }
 
-// NewRecoveryKey returns a key for the plane with this pin.
-func NewRecoveryKey(pin string) (RecoveryKey, error) {
+// New returns a key for the plane with this pin.
+func New(pin string) (Key, error) {
 	//lint:ignore SA1019 released programs accept only X25519 keys
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
-		return RecoveryKey{}, err
+		return Key{}, err
 	}
-	return RecoveryKey{pin, identity.Recipient().String(), secret.Of(identity.String())}, nil
+	return Key{pin, identity.Recipient().String(), secret.Of(identity.String())}, nil
 }
 
 // Text returns the key's file without its last line break. The program age reads it too.
-func (k RecoveryKey) Text() secret.Text {
+func (k Key) Text() secret.Text {
 	return secret.Of(fmt.Sprintf("# The recovery key for planed setup --restore. Keep it off the server.\n# ca-pin %s\n%s", k.Pin, k.Private.Reveal()))
 }
 
-var errNoKey = errors.New("it is truncated or is not a recovery key")
+// ErrInvalid is the error of Parse.
+var ErrInvalid = errors.New("it is truncated or is not a recovery key")
 
-// ParseRecoveryKey ignores line breaks, which a password manager can change. Its errors never quote the input.
-func ParseRecoveryKey(text []byte) (k RecoveryKey, err error) {
-	if len(text) > MaxKeyFile {
-		return k, errNoKey
+// Parse ignores line breaks, which a password manager can change. Its errors never quote the input.
+func Parse(text []byte) (k Key, err error) {
+	if len(text) > MaxFile {
+		return k, ErrInvalid
 	}
 
 	for word := range strings.FieldsSeq(string(textfile.Decode(text))) {
@@ -55,7 +59,7 @@ func ParseRecoveryKey(text []byte) (k RecoveryKey, err error) {
 	}
 
 	if k.Private.Empty() {
-		return RecoveryKey{}, errNoKey
+		return Key{}, ErrInvalid
 	}
 
 	return k, nil
