@@ -21,20 +21,21 @@ import (
 func backupCommand() *command.Command {
 	var whole bool
 	return &command.Command{
-		Name: "backup", Args: "FILE|--server", Summary: "back up the store to FILE, or the whole server", Max: 1,
+		Name: "backup", Args: "FILE|--server [FILE]", Summary: "back up the store to FILE, or the whole server", Max: 1,
 		Help: `With --server, run as root, this makes the same backup that planed setup schedules every night:
-it writes one encrypted file for planed setup --restore and prints its path.
+it writes one encrypted file for planed setup --restore and prints its path. With FILE, it writes
+that file instead, and leaves the nightly backups alone.
 
-FILE must not exist yet. It is created with mode 0600, and its checksum is written to
-FILE.sha256 in sha256sum format. If FILE is a directory, the backup is written to a new
-timestamped file in it. If FILE is -, the backup goes to standard output; this needs space
-for one copy of the store in the data directory.
+Without --server, FILE has only the store, which planed restore puts back, and none of the
+certificates and keys in the data directory. Its checksum is written to FILE.sha256 in sha256sum
+format. If FILE is a directory, the backup is written to a new timestamped file in it. If FILE
+is -, the backup goes to standard output; this needs space for one copy of the store in the data
+directory.
 
-FILE does not include the certificates and keys in the data directory. A plane cannot
-use it directly: planed restore turns it into a store.`,
+FILE must not exist yet, and is created with mode 0600.`,
 		Flags: command.Flags{dataFlag(), command.Bool(&whole, "server", "back up the plane and the depot into "+setup.BackupDir)},
 		Run: func(ctx context.Context, c *command.Call) error {
-			if whole == (len(c.Args) == 1) {
+			if !whole && len(c.Args) == 0 {
 				return fault.Usagef("specify either FILE or --server").WithHint("usage: %s", c.Usage)
 			}
 			if whole {

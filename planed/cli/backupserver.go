@@ -21,10 +21,22 @@ func runServerBackup(ctx context.Context, c *command.Call) error {
 	if dir := givenDataDir(c); dir != "" && dir != setup.PlaneDir {
 		return fault.Usagef("--server requires a plane created by planed setup in %s", setup.PlaneDir)
 	}
-	path, err := setup.Backup(ctx, func(_, format string, args ...any) { c.Notef("planed: %s", fmt.Sprintf(format, args...)) })
+
+	say := func(_, format string, args ...any) { c.Notef("planed: %s", fmt.Sprintf(format, args...)) }
+	path := c.Arg(0)
+	var err error
+	switch {
+	case len(c.Args) == 0:
+		path, err = setup.Backup(ctx, say)
+	case path == "" || path == "-":
+		err = fault.Usagef("with --server, FILE must be the name of a new file")
+	default:
+		err = createFile(path, "write the backup", func(f *os.File) error { return setup.WriteBackup(ctx, f, say) })
+	}
 	if err != nil {
 		return err
 	}
+
 	_, err = c.Stdout.Printf("%s\n", path)
 	return err
 }

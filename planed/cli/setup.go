@@ -145,7 +145,11 @@ func noteNextSteps(c *command.Call, result *setup.Result, inviteFile string) {
 		c.Notef("Move %s off this host, into a password manager. Backups cannot be decrypted without it.", result.RecoveryKey)
 	}
 	if result.LatestBackup != "" {
-		c.Notef("Copy the backup to another computer every day: scp %s new.backup && mv new.backup latest.backup", command.Quote(result.LatestBackup))
+		source := result.LatestBackup
+		if account := c.Getenv("SUDO_USER"); account != "" {
+			source = account + "@" + source
+		}
+		c.Notef("Copy the backup to another computer every day: scp %s new.backup && mv new.backup latest.backup", command.Quote(source))
 	}
 	if result.Invited {
 		c.Notef("Copy the invitation to your workstation, then run: fleet login --invite-file %s", command.Quote(filepath.Base(inviteFile)))
