@@ -59,6 +59,10 @@ func Recover(ctx context.Context, st store.Store, from Recovery, now time.Time) 
 		}
 	}
 
+	if err := skipLostVersions(ctx, st, now); err != nil {
+		return nil, err
+	}
+
 	voided, err := st.ResolveRollback(ctx, timeline.Epoch, actor, now)
 	if errors.Is(err, store.ErrChanged) {
 		return nil, fault.New(fault.Refused, wire.CodeConflict, "the store was rolled back again").WithHint("run this command again")

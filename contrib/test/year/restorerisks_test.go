@@ -125,5 +125,8 @@ func TestReplacedRootReturnsOnlyWithConsent(t *testing.T) {
 		w.exits(fault.Refused, mo, reopen+" --json", "other_root")
 		w.tellColleagues(mo, w.exits(0, mo, reopen+" --accept-risk other-root,absent-machines").screen)
 		w.exits(0, dana, "fleet ls")
+
+		w.rotateRoot(mo) // the machines trust only the lost root until then
+		w.exits(0, mo, "fleet wait --all --for present --timeout 1m")
 	})
 }
