@@ -38,6 +38,14 @@ func (k *Key) NeedsTouch() (bool, error) {
 	return NeedsTouch(k.Signer), nil
 }
 
+// SignsSilently finds the key, and reports whether it certainly signs without a prompt or a touch. That is not known of a key
+// in an ssh-agent, which may ask for confirmation.
+func (k *Key) SignsSilently() bool {
+	touch, err := k.NeedsTouch()
+	_, isInAgent := k.Signer.(agentKey)
+	return err == nil && !touch && !isInAgent
+}
+
 // PublicKey finds the key, and returns its public key.
 func (k *Key) PublicKey() (ssh.PublicKey, error) {
 	if _, err := k.NeedsTouch(); err != nil {

@@ -1,0 +1,55 @@
+package machine
+
+import (
+	"context"
+
+	"fleet.example/fleet/core/cli/support/batchcmd"
+	"fleet.example/fleet/core/fault"
+	"fleet.example/fleet/core/invocation/factory"
+	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/batch"
+)
+
+// recordMachineKeys queues the keys of machines that have used their admissions, because only those keys bring them back after a
+// restore (R57). fleet signs the queue when the command ends. If the user would notice that, it only suggests the command.
+func (s *overviewReader) recordMachineKeys(ctx context.Context) {
+	login := s.plane.Login()
+	if s.Team == nil || len(s.Team.Unrecorded) == 0 || !s.call.Factory.ActsAsUser() || login.HasLimitedKey() {
+		return
+	}
+
+	if !s.canSaveSilently() {
+		var names []string
+		for _, id := range s.Team.Unrecorded {
+			names = append(names, s.Team.Names[id])
+		}
+		s.call.Notef("So that %s can return after a restore, run: fleet team save", phrase.Names(names))
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, partWithin) // the next overview continues
+	defer cancel()
+
+	finder := batch.NewFinder(s.plane, s.client, batchcmd.Printer(s.call.Call))
+	for _, id := range s.Team.Unrecorded {
+		err := finder.OpenAdmitted(ctx, id)
+		if ctx.Err() != nil {
+			return
+		}
+		if err != nil {
+			s.call.Notef("fleet: cannot record the keys of %s: %s", s.Team.Names[id], fault.Of(err).Msg)
+		}
+	}
+}
+
+// canSaveSilently reports whether a change reaches the team without a commit or a prompt, and takes no other change with it.
+func (s *overviewReader) canSaveSilently() bool {
+	t := s.Team
+	if !s.plane.Membership().FollowsDepot() || t.ExchangeErr != nil || t.Forked || t.Unsaved > 0 {
+		return false
+	}
+
+	key := factory.SigningKey(s.call, s.plane, "")
+	defer key.Close()
+	return key.SignsSilently()
+}
