@@ -50,7 +50,7 @@ func TestServerComesBackFromItsBackup(t *testing.T) {
 	late := w.host(lab.HostSpec{Name: "late", NetAdmin: true})
 	server := w.freshServer(lab.HostSpec{From: []string{"kiosk", "late"}})
 	url := "--url https://" + server.Addr()
-	w.setup(server, 0, "/home/dana/fleet-recovery.key\nscp ", url)
+	w.setup(server, 0, "/home/dana/fleet-recovery.key\nscp dana@", url)
 	w.sh(server, "root", giveOptions)
 	dana, invite := w.freshLaptop(server)
 	dana.must("fleet", "login", "--invite-file", invite, "--new-team", dana.dir+"/team")
@@ -96,7 +96,7 @@ planed restore --data files/plane --accept-lost-deletions files/plane/store.db`)
 	_, invite = w.freshLaptop(server)
 	mo.fails(9, "server_restored", "login", "--json")
 	mo.awaitLaterList(invite)
-	dana.shows("fleet admit late --again", "login", "--invite-file", invite)
+	dana.shows("late joined after the backup\nfleet admit --again", "login", "--invite-file", invite)
 
 	// Of the two machines that the backup does not have, the deleted one stays out (R57).
 	w.poll("the machine's request", func() error {

@@ -31,11 +31,12 @@ The agent refuses requests from browsers.`}
 
 // RestoreTopic is fleet help restore.
 var RestoreTopic = command.Topic{Name: "restore", Summary: "how to restore the server, or replace its stolen keys", Text: `
-Copy the latest backup and fleet-recovery.key to a new host with the old host's name. Then run:
+Point the server's name at a new host. On an administrator's workstation, run:
 
-  sudo planed setup --restore latest.backup   on that host
-  fleet login --invite-file fleet.invite      on an administrator's workstation
-  fleet admit NAME --again                    for machines newer than the backup
+  fleet setup USER@HOST --restore FILE   with the latest backup
+  fleet admit --again                    for machines newer than the backup
 
-The guide docs/guides/backup.md has the details, and the steps to take if root.key or
-fleet-recovery.key is stolen. Packages install it under /usr/share/doc/fleet.`}
+If you have no backup, restore first.backup, which is beside the keys in ~/fleet-keys.
+
+The guide docs/guides/backup.md has the details, and the steps to take if those keys are stolen.
+Packages install it under /usr/share/doc/fleet.`}

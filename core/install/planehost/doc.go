@@ -11,6 +11,9 @@
 //   - Root runs a program only if no other account can change it, or a directory above it.
 //   - A key is deleted on the host only after its copy is flushed to this workstation's disk. No key here is ever replaced.
 //   - No secret passes through sudo, which may log its input and output. The user's account gets the files, and reads them.
+//   - A restore never replaces an open plane. It stores the backup's pin here first, and planed verifies the backup against it.
+//   - The host records which backup it has restored, because a repeated restore forgets which machines have checked in.
+//   - The root key never returns to a host. The recovery key is there only in memory, while planed restores the backup.
 //
 // The package knows planed only as an administrator does, and knows nothing of flags, questions or logins.
 package planehost

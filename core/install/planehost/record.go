@@ -24,7 +24,7 @@ type Record struct {
 	ID       string `json:"id"`
 	URL      string `json:"url"`
 	DepotURL string `json:"depot_url"`
-	Pin      string `json:"ca_pin"`    // "" until planed setup has succeeded
+	Pin      string `json:"ca_pin"`    // "" until planed setup has succeeded, or a restore begins
 	KeysDir  string `json:"keys_dir"`  // "" until keys are about to move there
 	LoggedIn bool   `json:"logged_in"` // the login has its depot and its team, so planed setup never runs again
 }
@@ -74,6 +74,30 @@ func (r *Record) Save(stateDir string) error {
 		return err
 	}
 	return cmp.Or(durable.SyncDir(stateDir), durable.WriteFile(filepath.Join(stateDir, recordsDir, r.ID+".json"), text, 0o600))
+}
+
+// KeysDirs returns the directories in which this workstation's setups of a plane have kept its keys. The plane's URL or its
+// root may have changed since, so it first returns those with a matching pin, and then those with a matching URL.
+func KeysDirs(stateDir, url string, isItsPin func(string) bool) []string {
+	var byPin, byURL []string
+	entries, _ := os.ReadDir(filepath.Join(stateDir, recordsDir)) // without records, the user must name the directory
+	for _, entry := range entries {
+		var r Record
+		err := durable.ReadJSON(filepath.Join(stateDir, recordsDir, entry.Name()), &r)
+		switch {
+		case err != nil || !r.LoggedIn:
+		case isItsPin(r.Pin):
+			byPin = append(byPin, r.KeysDir)
+		case r.URL == url:
+			byURL = append(byURL, r.KeysDir)
+		}
+	}
+	return append(byPin, byURL...)
+}
+
+// InviteFile returns the path at which a restore keeps its invitation until the server is open.
+func (r *Record) InviteFile(stateDir string) string {
+	return filepath.Join(stateDir, recordsDir, r.ID+".invite")
 }
 
 // keyChoice has its own file, because released programs reject unknown fields in a Record.
