@@ -1,13 +1,17 @@
 package shim
 
 import (
+	"bytes"
+	"compress/flate"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"fleet.example/fleet/agentd/outputspool"
+	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
 // recording is the output of a terminal session, without a program.
@@ -117,6 +121,42 @@ func BenchmarkLongestTranscript(b *testing.B) {
 			r.print(output, false)
 			for b.Loop() {
 				r.transcript().Repaint()
+			}
+		})
+	}
+}
+
+func TestLongTranscriptIsCompressedForClientsThatAsk(t *testing.T) {
+	var listing []byte
+	for i := range 4000 {
+		listing = fmt.Appendf(listing, "-rw-r--r-- 1 root root %6d Mar %2d /usr/share/doc/package-%d/copyright\r\n", i*7919%100_000, i%28, i)
+	}
+
+	for _, c := range []struct {
+		name           string
+		text           []byte
+		asks, deflated bool
+	}{
+		{"long", listing, true, true},
+		{"short", listing[:minDeflated], true, false},
+		{"older client", listing, false, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			frames, skip := newRecording(t).transcript().appendFrames(nil, 0, c.text, c.asks)
+			var got []byte
+			r := frame.NewReader(bytes.NewReader(frames))
+			for kind, p, _ := r.Next(); kind == frame.Transcript; kind, p, _ = r.Next() {
+				got = append(got, p...)
+			}
+
+			if c.deflated {
+				if len(got) > len(c.text)/4 {
+					t.Errorf("got %d bytes for %d, want at most a quarter", len(got), len(c.text))
+				}
+				got, _ = io.ReadAll(flate.NewReader(bytes.NewReader(got)))
+			}
+			if skip.Deflated != c.deflated || !bytes.Equal(got, c.text) {
+				t.Errorf("got %+v and %d bytes, want deflated = %t and the same %d bytes", skip, len(got), c.deflated, len(c.text))
 			}
 		})
 	}
