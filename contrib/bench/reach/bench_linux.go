@@ -21,6 +21,10 @@
 //   - distance: returning to a session, Ctrl-C, input and forwards at a round trip of 100 ms
 //   - sharing: keystrokes during a copy, and a copy beside an idle shell
 //   - upload: fleet run --file to a distant depot, compared with curl
+//   - download: a machine's download of such a file, compared with curl
+//   - relayed: output, forwards and copies through a relay, compared with ssh and scp through a TCP proxy
+//   - cipher: the CPU time of a relay on a processor without AES instructions, compared with sshd
+//   - scrollback: the bytes that fleet attach receives after a file listing, compared with tmux
 //   - throughput: fleet run --file through a nearby depot to a machine
 //   - orders: fleet run on one machine
 //
@@ -85,7 +89,8 @@ func run(ctx context.Context, bin, part string, size manySize, tree recopiedTree
 		{"links", links}, {"copies", copies}, {"gigabyte", gigabyte}, {"copybytes",
 			copyBytes}, {"watches", watches}, {"sessions", sessions}, {"distance", distance},
 		{"sources", manySources}, {"image", changedImage}, {"pipe", pipedInput},
-		{"recopy", tree.measure}, {"sharing", sharing}, {"upload", upload}, {"throughput", throughput}, {"orders", orders}, {"meetings", relays}} {
+		{"recopy", tree.measure}, {"sharing", sharing}, {"upload", upload}, {"throughput", throughput}, {"orders", orders}, {"meetings", relays},
+		{"download", download}, {"relayed", relayedStreams}, {"cipher", relayCipher}, {"scrollback", scrollback}} {
 		if part != "" && part != p.name {
 			continue
 		}
@@ -168,6 +173,7 @@ type bench struct {
 	lab      *lab.Lab
 	dir, bin string
 	planed   *exec.Cmd
+	login    string   // a line for the /etc/environment of a farBox
 	pace     []string // the flags of planed that set the check interval
 }
 

@@ -26,6 +26,7 @@ const (
 // farBox is the machine "box" behind a slow link. Both fleet and ssh have an open connection to it.
 type farBox struct {
 	*bench
+	host *lab.Host
 	link *wan.Proxy
 	file string // the configuration of ssh
 }
@@ -41,7 +42,11 @@ func onFarBox(ctx context.Context, b *bench, measures ...func(farBox) error) err
 		return err
 	}
 
-	f := farBox{bench: b}
+	if out, err := h.Exec(ctx, "root", "sh", "-c", `echo "$0" >>/etc/environment`, b.login); err != nil {
+		return fmt.Errorf("%w: %s", err, out)
+	}
+
+	f := farBox{bench: b, host: h}
 	if f.link, err = wan.Listen(ctx, "127.0.0.1:0", net.JoinHostPort(h.Addr(), "22"), wan.Profile{}); err != nil {
 		return err
 	}
@@ -112,8 +117,17 @@ func (p *typist) await(text string) error {
 	return nil
 }
 
+// scrollback measures the return to a session whose output is ordinary text.
+func scrollback(ctx context.Context, b *bench) error {
+	return onFarBox(ctx, b, func(f farBox) error { return f.returnsAfter("a file listing", "find /usr -ls | head -n 20000") })
+}
+
 func (f farBox) returns() error {
-	err := f.script(`job='head -c 75000000 /dev/urandom | base64 -w 2000; echo latest-line; echo >>printed; exec cat'
+	return f.returnsAfter("100 MB", "head -c 75000000 /dev/urandom | base64 -w 2000")
+}
+
+func (f farBox) returnsAfter(output, job string) error {
+	err := f.script(`job='` + job + `; echo latest-line; echo >>printed; exec cat'
 fleet exec -t --detach --name job box -- sh -c "$job"
 $ssh box "tmux new -d '$job'"'; touch printed; until [ $(wc -l <printed) = 2 ]; do sleep 1; done'`)
 	if err != nil {
@@ -123,7 +137,7 @@ $ssh box "tmux new -d '$job'"'; touch printed; until [ $(wc -l <printed) = 2 ]; 
 	for _, command := range []string{"$ssh -t box tmux attach", "fleet attach box job"} {
 		before := f.link.Forwarded(wan.Down)
 		attach := func() error { return f.inWindow(command, func(p *typist) error { return p.await("latest-line") }) }
-		if err := turns(farRounds, line{command + ", after 100 MB", attach}); err != nil {
+		if err := turns(farRounds, line{command + ", after " + output, attach}); err != nil {
 			return err
 		}
 		fmt.Printf("  %d kB each\n", (f.link.Forwarded(wan.Down)-before)/farRounds/1000)

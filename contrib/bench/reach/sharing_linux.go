@@ -22,7 +22,7 @@ func sharedLink(roundTrip time.Duration, perSecond int) wan.Profile {
 // sharing measures how a shell and a copy affect each other.
 func sharing(ctx context.Context, b *bench) error {
 	relayed := func(f farBox) error { return f.withDepot(ctx, f.echoesAtDepot) }
-	return onFarBox(ctx, b, farBox.echoesOverSSH, relayed, farBox.copiesBesideShell)
+	return onFarBox(ctx, b, farBox.echoesOverSSH, farBox.echoesBehindOneQueue, relayed, farBox.copiesBesideShell)
 }
 
 // upload measures fleet run --file at a distance.
@@ -74,6 +74,17 @@ func (f farBox) echoesOverSSH() error {
 		f.echoesDuring("$ssh -t box", "scp -F config -o ControlPath=none part box:first"),
 		f.echoesDuring("fleet shell box", "fleet cp part box:second"),
 		f.echoesDuring("fleet shell box", "fleet cp box:second second"))
+}
+
+// echoesBehindOneQueue uses a router that buffers 128 kB for all connections together.
+func (f farBox) echoesBehindOneQueue() error {
+	fmt.Println("-- with one queue")
+	defer fmt.Println("--")
+
+	f.link.SetProfile(wan.Profile{Delay: oneWay, UpBytes: thinBytes, DownBytes: thinBytes, Queue: 500 * time.Millisecond})
+	return errors.Join(
+		f.echoesDuring("$ssh -t box", "scp -F config -o ControlPath=none part box:queued-by-scp"),
+		f.echoesDuring("fleet shell box", "fleet cp part box:queued-by-fleet"))
 }
 
 func (f farBox) echoesAtDepot(link *wan.Proxy) error {

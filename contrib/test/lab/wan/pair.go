@@ -12,9 +12,10 @@ const chunkSize = 16 << 10
 
 // chunk is the result of one read, and the earliest time for its delivery.
 type chunk struct {
-	data []byte
-	due  time.Time
-	end  bool // the sender closed its sending direction
+	data  []byte
+	due   time.Time
+	end   bool // the sender closed its sending direction
+	paced bool // `due` includes the bandwidth limit
 }
 
 // limit says after how many bytes a connection stops, and how.
@@ -87,14 +88,21 @@ func (c *pair) read(d Direction, queue chan<- chunk) {
 
 		c.proxy.mu.Lock()
 		delay := c.proxy.profile.Delay
+		longest := c.proxy.profile.Queue
 		c.proxy.mu.Unlock()
 
 		if n > 0 {
+			sent := time.Now()
+			if longest > 0 {
+				sent = c.proxy.occupy(d, c.cost(d, n))
+			}
+
 			select {
-			case queue <- chunk{data: buf[:n], due: time.Now().Add(delay)}:
+			case queue <- chunk{data: buf[:n], due: sent.Add(delay), paced: longest > 0}:
 			case <-c.done:
 				return
 			}
+			c.until(sent.Add(-longest))
 		}
 		if err == nil {
 			continue
@@ -153,7 +161,9 @@ func (c *pair) write(d Direction, queue <-chan chunk) {
 			c.drainAndReset(to)
 			return
 		}
-		free = c.proxy.occupy(d, c.cost(d, len(data)))
+		if !ch.paced {
+			free = c.proxy.occupy(d, c.cost(d, len(data)))
+		}
 	}
 }
 
@@ -197,7 +207,7 @@ func (x *Proxy) occupy(d Direction, cost time.Duration) time.Time {
 	const timerSlack = 5 * time.Millisecond // late timers must not lower the rate
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if !x.profile.Shared {
+	if !x.profile.Shared && x.profile.Queue == 0 {
 		return time.Now().Add(cost)
 	}
 	x.free[d] = time.Now().Add(max(time.Until(x.free[d]), -timerSlack) + cost)

@@ -25,6 +25,9 @@ type Profile struct {
 	UpBytes, DownBytes int
 	// Shared makes all connections share those limits. They take turns, as behind a router with fair queueing.
 	Shared bool
+	// Queue makes all connections share those limits and one queue, as behind most routers. A sender pauses while the queue is
+	// longer than this. It replaces Shared.
+	Queue time.Duration
 	// DialTimeout limits the time to connect to the target. The default is 10 s.
 	DialTimeout time.Duration
 	// Settle is how long the server must send nothing before a swallowed answer counts as
@@ -55,6 +58,7 @@ type Proxy struct {
 	limits    [2]limit // for new connections, by direction
 	swallow   *Swallow
 	refuse    bool
+	accepted  int
 	forwarded [2]int64
 	free      [2]time.Time // when a shared link has sent all chunks so far
 }
@@ -276,6 +280,7 @@ func (x *Proxy) serve(client *net.TCPConn) {
 	c.server = server.(*net.TCPConn)
 	x.mu.Lock()
 	x.conns[c] = true
+	x.accepted++
 	x.mu.Unlock()
 	defer func() {
 		x.mu.Lock()
@@ -306,3 +311,10 @@ func (x *Proxy) serve(client *net.TCPConn) {
 }
 
 func isEOF(err error) bool { return errors.Is(err, io.EOF) }
+
+// Accepted returns how many connections the proxy has forwarded so far.
+func (x *Proxy) Accepted() int {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.accepted
+}
