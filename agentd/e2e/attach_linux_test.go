@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -201,4 +202,44 @@ func TestAttachRepeatsNoTerminalQueryAndLeavesCleanLine(t *testing.T) { // R34
 	if code := <-exit; code != 0 {
 		t.Errorf("exit code %d", code)
 	}
+}
+
+func TestCompressedScrollbackIsWholeAfterRestartAndExit(t *testing.T) { // R34
+	t.Parallel()
+	m, _, _ := installed(t)
+	m.start()
+
+	const lines = 900
+	var want strings.Builder
+	for i := range lines {
+		fmt.Fprintf(&want, "line %d of a listing that is long enough to be compressed\n", i+1)
+	}
+	script := fmt.Sprintf("seq -f 'line %%g of a listing that is long enough to be compressed' %d; read _", lines)
+	s, err := m.client().Create(ctx(t), wire.SessionRequest{PTY: &wire.PTY{Term: "xterm", Rows: 24, Cols: 80}, Argv: []string{"sh", "-c", script}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	hasAllLines := func() bool {
+		text, isWhole, err := m.client().Text(ctx(t), s.ID)
+		return err == nil && isWhole && string(text) == want.String()
+	}
+	m.waitFor("the text from the session host", hasAllLines)
+
+	m.kill()
+	m.start()
+	var shown output
+	ended := make(chan error, 1)
+	go func() {
+		_, _, err := m.client().Attach(ctx(t), s.ID, 0, agentclient.Attachment{Stdout: &shown, Terminal: true, Skipped: func(_, _ int64) {}})
+		ended <- err
+	}()
+	m.waitFor("the scrollback in a terminal", func() bool {
+		return strings.Contains(strings.ReplaceAll(shown.String(), "\r", ""), want.String())
+	})
+
+	_, err = m.client().Signal(ctx(t), s.ID, "KILL")
+	if err := errors.Join(err, <-ended); err != nil {
+		t.Fatal(err)
+	}
+	m.waitFor("the text of the ended session", hasAllLines)
 }

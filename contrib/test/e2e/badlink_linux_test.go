@@ -4,7 +4,9 @@ package e2e
 
 import (
 	"crypto/rand"
+	"crypto/sha256"
 	"errors"
+	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -85,6 +87,33 @@ func TestFilesCrossBrokenLink(t *testing.T) { // R39
 	})
 	w.must("fleet", "order", "cancel", "--running", "long")
 	w.fails(3, "could not pack any files", "order", "output", "long", "--to", w.dir+"/long")
+}
+
+// Unless the computer is very busy, the machine fetches these files over several connections.
+func TestLargeFilesSurviveResetsAndRestart(t *testing.T) { // R39
+	t.Parallel()
+	w, h := newWorldWithSharedHost(t)
+	w.install(h, "dana", "kiosk")
+	link := w.depotBehindLink()
+	const size = 30_000_000
+	firmware := make([]byte, size)
+	rand.Read(firmware)
+
+	w.must("fleet", "drain", "kiosk")
+	w.must("fleet", "run", "kiosk", "--id", "update", "--detach", "--file", w.saveScript("firmware", string(firmware)), "--", "sha256sum", "firmware")
+	link.Set(badlink.Faults{OutageAfter: size / 3})
+	w.must("fleet", "undrain", "kiosk")
+	w.awaitState("update", `stuck: depot_unreachable`)
+
+	w.must("fleet", "restart", "kiosk")
+	link.Set(badlink.Faults{ResetAfter: 3_000_000})
+	w.must("fleet", "order", "wait", "update", "--timeout", longTimeout)
+	if _, down := link.Bytes(); down > size*5/6 {
+		t.Errorf("the last two thirds of the download took %d bytes", down)
+	}
+	if got, want := w.must("fleet", "order", "output", "update"), fmt.Sprintf("%x", sha256.Sum256(firmware)); !strings.Contains(got, want) {
+		t.Errorf("got %q, want the hash %s", got, want)
+	}
 }
 
 // The plane and the depot are released ones throughout.

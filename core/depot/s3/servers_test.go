@@ -25,6 +25,7 @@ import (
 	"fleet.example/fleet/contrib/test/tier"
 	"fleet.example/fleet/core/depot"
 	"fleet.example/fleet/core/depot/shelftest"
+	"fleet.example/fleet/core/protocol/wire"
 )
 
 // server is a real S3 server on loopback. contrib/test/e2e runs SeaweedFS.
@@ -132,10 +133,7 @@ func (s *server) check(want Uploads, others ...Uploads) {
 		b.Uploads = uploads
 		room, err := b.reserve(t.Context(), depot.Need{Until: time.Now().Add(2 * longestLife)})
 		must(t, err)
-		files, err := depot.SendFiles(t.Context(), room, depot.Route{}, bytes.NewReader(make([]byte, depot.FilesPiece+1)), false)
-		must(t, err)
-		_, err = b.Follow(t.Context(), files.Index)
-		must(t, err)
+		s.carriesFiles(b, room)
 
 		last := depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output, Number: depot.OutputPuts - 1}
 		grant, err := room.Grant(last.Slot, depot.Output)
@@ -151,6 +149,25 @@ func (s *server) check(want Uploads, others ...Uploads) {
 		if _, err := b.Get(t.Context(), other); refusal == nil || !errors.Is(err, depot.ErrMissing) {
 			t.Errorf("%s: a machine has written to another slot: %v, %v", uploads, refusal, err)
 		}
+	}
+}
+
+// carriesFiles uses enough objects for the receiver to fetch some ahead.
+func (s *server) carriesFiles(b *Bucket, room depot.Reservation) {
+	t := s.t
+	archive := make([]byte, 2*depot.FilesPiece+1)
+	files, err := depot.SendFiles(t.Context(), room, depot.Route{}, bytes.NewReader(archive), false)
+	must(t, err)
+
+	dir, ignore := t.TempDir(), func(wire.OrderDownload) {}
+	offer, err := b.ReceiveOffer(t.Context(), files, dir, ignore)
+	must(t, err)
+	received, err := b.Receive(t.Context(), offer, dir, ignore)
+	must(t, err)
+	defer received.Close()
+
+	if got, err := io.ReadAll(received); err != nil || !bytes.Equal(got, archive) {
+		t.Errorf("got %d bytes and the error %v, want the archive", len(got), err)
 	}
 }
 
