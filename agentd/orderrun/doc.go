@@ -44,7 +44,8 @@
 //
 //   - The plane is reached from a new process, which reads the DNS settings, trust store, proxy and agent files again.
 //   - Of the soak's output, only that of a failed attempt is kept, up to the last 64 KiB of each stream.
-//   - The time limit and a request to stop also end a wait for a dead network share. The step then counts as not started.
+//   - A request to stop also ends a wait for a dead network share, and so does the time limit, which applies to each wait
+//     before the command separately. The step then counts as not started.
 //   - A time limit kills the processes of its own script, but not those that an earlier phase left behind.
 //   - After the undo of a release that has no previous health check, verification only reaches the plane.
 //   - An order that expires, or whose key becomes invalid, before its command starts ends with ExitNotRun.

@@ -213,14 +213,11 @@ func (h *host) runInto(ctx context.Context, name string, limit time.Duration, st
 		}
 		return err
 	})
-	if errors.Is(err, shim.ErrNoResponse) {
-		if ctx.Err() == nil { // otherwise, the caller says why the step has ended
-			h.say("%v", err)
-		}
-		return h.cutOffBeforeStart(ctx)
-	}
 	if err != nil {
 		h.say("%v", err)
+		if errors.Is(err, shim.ErrNoResponse) {
+			return h.cutOffBeforeStart(ctx)
+		}
 		return shim.Result{Exit: (&cannotStart{err}).exit(), Unstarted: true}
 	}
 

@@ -219,7 +219,6 @@ func (c *conductor) notRun(ctx context.Context, code string, why error) {
 		c.result.Phase = wire.PhaseScript
 	}
 	if errors.Is(why, shim.ErrNoResponse) {
-		c.result.Exit = wire.ExitCutOff
 		c.result.Code = wire.OrderTimedOut
 	}
 	if ctx.Err() != nil {

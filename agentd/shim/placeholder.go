@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/signal"
 	"path/filepath"
+	"syscall"
 	"time"
 
 	"fleet.example/fleet/core/protocol/wire"
@@ -51,7 +53,12 @@ func startPlaceholder(c *Config, pending <-chan lookup) (*command, error) {
 
 	atRoot := *c
 	atRoot.Cwd = "/"
-	cmd, err := launchInCgroup(&atRoot, self, []string{self, placeholderArg}, theirs)
+	argv := []string{self, placeholderArg}
+	if c.Carrier != "" {
+		argv = append(argv, c.Dir)
+	}
+
+	cmd, err := launchInCgroup(&atRoot, self, argv, theirs)
 	if err != nil {
 		ours.Close()
 		return nil, err
@@ -73,7 +80,7 @@ func awaitPlan(c *Config, pending <-chan lookup) launchPlan {
 	found, cause := awaitForCarrier(c, pending)
 	plan := planOf(c, found)
 	if cause != "" {
-		plan.Failure.Code = wire.ExitCutOff
+		plan.Failure.Code = ExitBeforeStart(cause)
 	}
 	if plan.Failure != nil { // without a result, agentd would start another carrier
 		Result{Exit: plan.Failure.Code, Code: cause}.Write(filepath.Join(c.Dir, ResultFile))
@@ -89,7 +96,16 @@ func planOf(c *Config, found lookup) launchPlan {
 }
 
 // ErrNoResponse means that a command was cut off before it could start.
-var ErrNoResponse = errors.New("the file system of the program or working directory did not respond")
+var ErrNoResponse = errors.New("a file system that the order needs did not respond")
+
+// ExitBeforeStart returns the exit code of an order that ended with ErrNoResponse. A timeout then says nothing about the
+// order's script, and must not count against a release's version.
+func ExitBeforeStart(cause string) int {
+	if cause == wire.OrderTimedOut {
+		return wire.ExitNotRun
+	}
+	return wire.ExitCutOff
+}
 
 // awaitForCarrier applies the order's time limit and stop requests, as the carrier will once it runs: a carrier's job gets
 // neither (see Unfinished). If one of them ends the wait, awaitForCarrier returns ErrNoResponse and the cause.
@@ -113,8 +129,13 @@ func awaitForCarrier(c *Config, pending <-chan lookup) (_ lookup, cause string) 
 	}
 }
 
-// placeholderMain is the process of a placeholder. It returns only on failure.
-func placeholderMain() (exit int) {
+// placeholderMain is the process of a placeholder. That of a carrier has the session's directory as its argument. It returns
+// only on failure.
+func placeholderMain(args []string) (exit int) {
+	if len(args) > 0 {
+		go stopOnInterrupt(args[0])
+	}
+
 	pipe := os.NewFile(placeholderFD, "plan")
 	var plan launchPlan
 	err := json.NewDecoder(io.LimitReader(pipe, maxConfig)).Decode(&plan)
@@ -129,6 +150,16 @@ func placeholderMain() (exit int) {
 
 	fmt.Fprintln(os.Stderr, "fleet:", plan.Failure.Error)
 	return plan.Failure.Code
+}
+
+// stopOnInterrupt turns an attached client's interrupt into a request to stop, as a carrier does. If the placeholder just
+// exited, agentd would start another carrier. The goroutine ends with the process.
+func stopOnInterrupt(dir string) {
+	interrupts := make(chan os.Signal, 1)
+	signal.Notify(interrupts, syscall.SIGINT, syscall.SIGQUIT)
+	for range interrupts {
+		RecordStop(dir, wire.OrderKilled, time.Now())
+	}
 }
 
 // execute returns only on failure.

@@ -21,7 +21,7 @@ func TestOrderThatWaitsForItsDirectoryCanEnd(t *testing.T) { // R43
 	}{
 		{name: "no limit"},
 		{name: "within the limit", timeoutS: 3601},
-		{name: "past the limit", timeoutS: 3599, want: &Result{Exit: wire.ExitCutOff, Code: wire.OrderTimedOut}},
+		{name: "past the limit", timeoutS: 3599, want: &Result{Exit: wire.ExitNotRun, Code: wire.OrderTimedOut}},
 		{name: "cancelled", stop: wire.OrderStopped, want: &Result{Exit: wire.ExitCutOff, Code: wire.OrderStopped}},
 		{name: "killed", stop: wire.OrderKilled, want: &Result{Exit: wire.ExitCutOff, Code: wire.OrderKilled}},
 		{name: "missing", err: fs.ErrNotExist, want: &Result{Exit: 127}},

@@ -3,11 +3,14 @@
 package e2e
 
 import (
+	"context"
 	"errors"
 	"os"
+	"os/exec"
 	"strings"
 	"testing"
 
+	"fleet.example/fleet/agentd/shim"
 	"fleet.example/fleet/contrib/test/lab"
 	"fleet.example/fleet/core/protocol/wire"
 )
@@ -77,9 +80,11 @@ func (s share) takesCopies() {
 		}
 	}
 	s.fails(9, "needs mode 0600", "file", "write", "--mode", "600", "box:/mnt/share/key")
+	s.fails(9, "pass --mode 0777", "file", "write", "--mode", "644", "box:/mnt/share/made/accepted")
+	s.must("fleet", "file", "write", "--mode", "0777", "box:/mnt/share/made/accepted")
 
 	s.wantOnHost("root", "cd /srv/store; find . -mindepth 1 -name app -prune -o -print | sort",
-		"./made ./made/list ./public ./public/large ./public/sub ./public/sub/small")
+		"./made ./made/accepted ./made/list ./public ./public/large ./public/sub ./public/sub/small")
 }
 
 func (s share) passesGroupOn() {
@@ -107,22 +112,50 @@ func (s share) startsCommandsLate() {
 		{[]string{"exec", "box", "--", "/mnt/share/typo"}, 127, "/mnt/share/typo"},
 	} {
 		s.hang()
-		ended := make(chan result)
-		go func() { ended <- s.run("fleet", c.args...) }()
-		s.nothing(s.h, "root", "pgrep -f 'shim --placeholde[r]' >/dev/null || echo no placeholder")
+		fleet, output := s.startHung(c.args...)
 		s.resume()
 
-		if r := <-ended; r.exit != c.exit || !strings.Contains(r.out+r.err, c.want) {
-			s.t.Errorf("%q: want exit %d and %q, got %s", c.args, c.exit, c.want, r)
+		fleet.Wait()
+		if exit := fleet.ProcessState.ExitCode(); exit != c.exit || !strings.Contains(output.String(), c.want) {
+			s.t.Errorf("%q: got exit %d and %q, want %d and %q", c.args, exit, output, c.exit, c.want)
 		}
 	}
+}
+
+// placeholders matches the processes that stand in for commands that wait for the share.
+const placeholders = "'shim --placeholde[r]'"
+
+// startHung starts fleet, and returns when its command waits for the share.
+func (s share) startHung(args ...string) (*exec.Cmd, *lockedBuffer) {
+	ctx, cancel := context.WithTimeout(s.t.Context(), hangAfter)
+	s.t.Cleanup(cancel)
+
+	fleet, output := s.cmd(ctx, "fleet", args...), new(lockedBuffer)
+	fleet.Stdout = output
+	fleet.Stderr = output
+	s.check(fleet.Start())
+	s.nothing(s.h, "root", "pgrep -f "+placeholders+" >/dev/null || echo no placeholder")
+	return fleet, output
 }
 
 func (s share) endsCommands() {
 	s.hang()
 	defer s.resume()
 
+	fleet, _ := s.startHung("exec", "--name", "hung", "box", "--", "/mnt/share/app/job")
+	s.must("fleet", "exec", "box", "--", "true")
+	s.must("fleet", "kill", "box", "hung")
+	if fleet.Wait(); fleet.ProcessState.ExitCode() != 143 {
+		s.t.Errorf("got %v after a kill, want exit 143", fleet.ProcessState)
+	}
+
 	ok := s.saveScript("ok.sh", "true")
+	fleet, output := s.startHung("run", "box", "--dir", "/mnt/share/app", "--file", ok, "--", "true")
+	s.sh(s.h, "root", "kill -INT $(pgrep -f "+placeholders+")") // as an attached client does
+	if fleet.Wait(); !strings.Contains(output.String(), wire.OrderKilled) {
+		s.t.Errorf("got %q after an interrupt, want a killed order", output)
+	}
+
 	onShare := s.saveScript("shared.sh", "#!/mnt/share/app/sh\n")
 	for name, args := range map[string][]string{
 		"program":               {"--", "/mnt/share/app/job"},
@@ -148,6 +181,11 @@ func (s share) endsCommands() {
 		s.must("fleet", "order", "cancel", "--running", id)
 		s.must("fleet", "run", "box", "--", "true") // it waits behind the cancelled order
 	}
+
+	s.must("fleet", "run", "box", "--detach", "--id", "fetching", "--undo", ok, "--fetch", "/mnt/share/log", "--", "true")
+	s.nothing(s.h, "dana", "ls ~/.local/share/fleet-agent/*/sessions/*/"+shim.PackingFile+" >/dev/null || echo not packing")
+	s.must("fleet", "order", "cancel", "--running", "fetching")
+	s.must("fleet", "run", "box", "--", "true")
 
 	s.must("fleet", "exec", "box", "--", "sh", "-c", `mkdir -p "$FLEET_CHECKS"; cd "$FLEET_CHECKS"
 ln -s /mnt/share/app/job a-shared; printf '#!/bin/sh\ntouch ~/checked\n' >b-local; chmod +x b-local`)

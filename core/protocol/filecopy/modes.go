@@ -38,7 +38,7 @@ func setNewMode(fd int, mode uint32) error {
 	if fixed == nil {
 		return err
 	}
-	if gained := *fixed &^ mode; gained&(unix.S_IRGRP|unix.S_IROTH) != 0 {
+	if durable.AddsReaders(mode, *fixed) {
 		return exposedError{want: mode, got: *fixed}
 	}
 	return nil

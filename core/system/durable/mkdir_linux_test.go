@@ -8,10 +8,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestMakeDirIgnoresUmaskOnlyBelowSetgid(t *testing.T) {
+func needUnshare(t *testing.T) {
 	if !withoutUmask(func() {}) {
 		t.Skip("this system forbids unshare")
 	}
+}
+
+func TestMakeDirIgnoresUmaskOnlyBelowSetgid(t *testing.T) {
+	needUnshare(t)
 	defer unix.Umask(unix.Umask(0o077))
 
 	for belowSetgid, want := range map[bool]fs.FileMode{true: 0o775, false: 0o700} {
@@ -37,6 +41,7 @@ func TestMakeDirIgnoresUmaskOnlyBelowSetgid(t *testing.T) {
 }
 
 func TestUmaskThreadsAreReused(t *testing.T) {
+	needUnshare(t)
 	threads := map[int]bool{}
 	for range 20 {
 		withoutUmask(func() { threads[unix.Gettid()] = true })

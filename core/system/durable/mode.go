@@ -29,3 +29,6 @@ func Mode(p uint32) fs.FileMode {
 	}
 	return m
 }
+
+// AddsReaders reports whether the permission bits `got` let the group or others read a file, although `want` does not.
+func AddsReaders(want, got uint32) bool { return got&^want&0o044 != 0 }
