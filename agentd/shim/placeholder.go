@@ -133,7 +133,7 @@ func awaitForCarrier(c *Config, pending <-chan lookup) (_ lookup, cause string) 
 // only on failure.
 func placeholderMain(args []string) (exit int) {
 	if len(args) > 0 {
-		go stopOnInterrupt(args[0])
+		stopOnInterrupt(args[0])
 	}
 
 	pipe := os.NewFile(placeholderFD, "plan")
@@ -157,9 +157,11 @@ func placeholderMain(args []string) (exit int) {
 func stopOnInterrupt(dir string) {
 	interrupts := make(chan os.Signal, 1)
 	signal.Notify(interrupts, syscall.SIGINT, syscall.SIGQUIT)
-	for range interrupts {
-		RecordStop(dir, wire.OrderKilled, time.Now())
-	}
+	go func() {
+		for range interrupts {
+			RecordStop(dir, wire.OrderKilled, time.Now())
+		}
+	}()
 }
 
 // execute returns only on failure.

@@ -151,6 +151,7 @@ func (s share) endsCommands() {
 
 	ok := s.saveScript("ok.sh", "true")
 	fleet, output := s.startHung("run", "box", "--dir", "/mnt/share/app", "--file", ok, "--", "true")
+	s.nothing(s.h, "root", "grep -qs pipe /proc/$(pgrep -f "+placeholders+")/task/*/wchan || echo the placeholder is still starting")
 	s.sh(s.h, "root", "kill -INT $(pgrep -f "+placeholders+")") // as an attached client does
 	if fleet.Wait(); !strings.Contains(output.String(), wire.OrderKilled) {
 		s.t.Errorf("got %q after an interrupt, want a killed order", output)
