@@ -48,3 +48,22 @@ func TestConfinedSocketsAndWatchesStayInside(t *testing.T) { // R33
 		t.Errorf("directory as socket: got %v", err)
 	}
 }
+
+func TestConfinedStatFollowsNoLinkOut(t *testing.T) { // R33
+	_, dir := newFiles(t)
+	if err := errors.Join(os.Mkdir(dir+"/site", 0o700), os.Symlink("..", dir+"/site/out"), os.Symlink(".", dir+"/site/in")); err != nil {
+		t.Fatal(err)
+	}
+
+	tree, err := Confine(dir + "/site")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer tree.Close()
+
+	for name, want := range map[string]bool{"in": true, "out": false} {
+		if _, err := tree.Stat(dir + "/site/" + name); (err == nil) != want {
+			t.Errorf("%s: got the error %v, want allowed = %t", name, err, want)
+		}
+	}
+}

@@ -125,6 +125,20 @@ func TestOrdersOfClosedBatchEndAfterCrash(t *testing.T) {
 	}
 }
 
+func TestEndedOrderOfPacedBatchLosesItsCiphertext(t *testing.T) { // R39
+	p := newPacedStore(t, wire.Pacing{Canary: 1})
+	if _, err := p.ReportOrder(t.Context(), p.boxes[0].Request(), "up", &wire.OrderReport{State: wire.OrderDone, Exit: new(0)}); err != nil {
+		t.Fatal(err)
+	}
+
+	p.db.View(func(t *bbolt.Tx) error {
+		if got := t.Bucket([]byte(ledger.HiddenOrders)).Stats().KeyN; got != 2 {
+			p.t.Errorf("got %d encrypted orders, want the two that are waiting", got)
+		}
+		return nil
+	})
+}
+
 func TestOldBatchLeavesNoRecord(t *testing.T) {
 	p := newPacedStore(t, wire.Pacing{Canary: 1})
 	ctx, first := t.Context(), p.boxes[0]
