@@ -30,3 +30,20 @@ func TestEachGuaranteeIsCitedByCodeAndTests(t *testing.T) {
 		}
 	}
 }
+
+func TestEachTestInGuaranteesExists(t *testing.T) {
+	declared, err := exec.Command("git", "-C", "../../..", "grep", "-hoE", `^func (Test|Fuzz)\w+`, "--", "*_test.go").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	cited := regexp.MustCompile("`((?:Test|Fuzz)\\w+)").FindAllStringSubmatch(readPage(t, manualDir+"/internals/guarantees.md"), -1)
+	if len(cited) < 150 {
+		t.Fatalf("only %d tests were found", len(cited))
+	}
+	for _, name := range cited {
+		if !strings.Contains(string(declared), "func "+name[1]+"\n") {
+			t.Errorf("guarantees.md cites %s, which does not exist", name[1])
+		}
+	}
+}
