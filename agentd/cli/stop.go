@@ -196,7 +196,9 @@ func serviceStartCommand(ctx context.Context, d agentpath.Dirs) []string {
 	cmd.WaitDelay = time.Second
 	out, err := cmd.Output()
 
-	var outcome struct{ Start []string }
+	var outcome struct {
+		Start []string `json:"Start"`
+	}
 	if err != nil || json.Unmarshal(out, &outcome) != nil {
 		return nil
 	}

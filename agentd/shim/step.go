@@ -29,12 +29,12 @@ const resultFD = 4
 // agentd-shim at its root. A time limit or a stop therefore ends all processes of the step, and none that an earlier
 // step has left running.
 type Step struct {
-	Dir     string        // the session's directory
-	Name    string        // the name of the step's Result in PhasesDir
-	Cgroup  string        // the session's cgroup, or ""
-	Timeout time.Duration // 0 means no limit
+	Dir     string        `json:"Dir"`     // the session's directory
+	Name    string        `json:"Name"`    // the name of the step's Result in PhasesDir
+	Cgroup  string        `json:"Cgroup"`  // the session's cgroup, or ""
+	Timeout time.Duration `json:"Timeout"` // 0 means no limit
 	// Repeatable means that the step can run again freely. Its result is not recorded, so it writes nothing to the disk.
-	Repeatable bool
+	Repeatable bool `json:"Repeatable"`
 }
 
 func (s Step) resultPath() string { return filepath.Join(s.Dir, PhasesDir, s.Name+".result") }

@@ -26,14 +26,14 @@ const (
 
 // Replica is one replica's report on its progress in a rotation.
 type Replica struct {
-	ID       string
-	Kind     string
-	Versions []int64 // accepted versions
-	Run      time.Time
-	Step     string
-	Proved   bool // the replica has verified that it rejects the retired value
-	Erased   bool // the replica's files contain only the target version
-	At       time.Time
+	ID       string    `json:"ID"`
+	Kind     string    `json:"Kind"`
+	Versions []int64   `json:"Versions"` // accepted versions
+	Run      time.Time `json:"Run"`
+	Step     string    `json:"Step"`
+	Proved   bool      `json:"Proved"` // the replica has verified that it rejects the retired value
+	Erased   bool      `json:"Erased"` // the replica's files contain only the target version
+	At       time.Time `json:"At"`
 }
 
 // Tally counts machines by the version that they presented last.

@@ -83,8 +83,8 @@ const rootCopyDir = "/var/lib/fleet-agent-service"
 
 // rootCopy is a layout that was in use, and the state that described it.
 type rootCopy struct {
-	Layout layout
-	State  servicestate.State
+	Layout layout             `json:"Layout"`
+	State  servicestate.State `json:"State"`
 }
 
 func (inst *Installation) rootCopyFile() string {

@@ -22,12 +22,12 @@ import (
 
 // layout is one way to register a service: a plugin, and the files that it renders.
 type layout struct {
-	Version string // the version that has the plugin
-	Spec    sdk.Spec
-	Record  wire.ServiceRecord
-	Files   []sdk.File
+	Version string             `json:"Version"` // the version that has the plugin
+	Spec    sdk.Spec           `json:"Spec"`
+	Record  wire.ServiceRecord `json:"Record"`
+	Files   []sdk.File         `json:"Files"`
 	// Disabled means that the service must not start at boot.
-	Disabled bool `json:",omitempty"`
+	Disabled bool `json:"Disabled,omitempty"`
 }
 
 // serviceChange is one run of the service step.

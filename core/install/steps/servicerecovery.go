@@ -27,10 +27,11 @@ const maxJournal = 8 << 20
 // journal is the content of servicestate.JournalFile. It is written before the recovery service is registered, and
 // removed after that service, so whatever an interruption leaves can be found.
 type journal struct {
-	Old, Next layout
-	State     servicestate.State // before the change
-	Recovery  *layout            // nil if there is no recovery service
-	Changing  bool               // the agent's service may be neither the old one nor a proven new one
+	Old      layout             `json:"Old"`
+	Next     layout             `json:"Next"`
+	State    servicestate.State `json:"State"`    // before the change
+	Recovery *layout            `json:"Recovery"` // nil if there is no recovery service
+	Changing bool               `json:"Changing"` // the agent's service may be neither the old one nor a proven new one
 
 	unprotected error // why no recovery service is running, or nil
 }

@@ -11,6 +11,7 @@ import (
 func TestDocumentsKeepTheirFields(t *testing.T) {
 	golden.Documents(t, map[string]any{
 		"activities":        wire.Activities{Schema: wire.SchemaActivities},
+		"machine_filter":    wire.MachineFilter{}, // in signed batch records
 		"activity":          wire.Activity{Schema: wire.SchemaActivity},
 		"agent":             wire.AgentStatus{Schema: wire.SchemaAgent},
 		"agent-facts":       wire.AgentFacts{Schema: wire.SchemaAgentFacts},

@@ -167,24 +167,25 @@ type GateRefused struct {
 // By default, the answer lists all selected machines, sorted by ID. With the "limit" parameter (1 to
 // MaxPage), it is one page, sorted by name and ID. Pass Machines.Next as "after" to get the next page.
 type MachineFilter struct {
-	Match        string // an ID or name; treated as a prefix if nothing matches exactly
-	Selector     string // conditions on labels, in the format of SplitSelector
-	Presence     string // one of the constants Present, Absent and Never
-	Lifecycle    string // a value of MachineLifecycle.State
-	Blocker      string // the code of a blocker; selects the machines that have this blocker
-	AgentVersion string // a version of agentd; selects the machines that run it
+	Match        string `json:"Match"`        // an ID or name; treated as a prefix if nothing matches exactly
+	Selector     string `json:"Selector"`     // conditions on labels, in the format of SplitSelector
+	Presence     string `json:"Presence"`     // one of the constants Present, Absent and Never
+	Lifecycle    string `json:"Lifecycle"`    // a value of MachineLifecycle.State
+	Blocker      string `json:"Blocker"`      // the code of a blocker; selects the machines that have this blocker
+	AgentVersion string `json:"AgentVersion"` // a version of agentd; selects the machines that run it
 	// Older planes reject the parameters for the fields below, and also "limit". The client then filters the list
 	// itself.
-	Owner     string // a person's name
-	Readiness string // a value of MachineReadiness.State
-	Accepting *bool  // the value of Machine.Accepting
+	Owner     string `json:"Owner"`     // a person's name
+	Readiness string `json:"Readiness"` // a value of MachineReadiness.State
+	Accepting *bool  `json:"Accepting"` // the value of Machine.Accepting
 	// Facts holds conditions in the format of ParseFactConditions. It is no query parameter: the client applies it.
-	Facts string
+	Facts string `json:"Facts"`
 	// Releases does the same for releases, in the format of ParseReleaseConditions.
-	Releases string
+	Releases string `json:"Releases"`
 	// Names, if set, selects only these machines, and Except leaves machines out. Both hold names, IDs and patterns,
 	// separated by spaces. The client applies them.
-	Names, Except string
+	Names  string `json:"Names"`
+	Except string `json:"Except"`
 }
 
 // RenameRequest is the body of POST /v1/machines/{id}/rename.

@@ -14,53 +14,53 @@ import (
 // Tokens, variables and ~ are expanded. An algorithm list is nil unless the person configured it. The list
 // modifiers "+", "-" and "^" have already been applied.
 type Config struct {
-	Alias    string // the host as the person gave it
-	HostName string
-	User     string
-	Port     int
+	Alias    string `json:"Alias"` // the host as the person gave it
+	HostName string `json:"HostName"`
+	User     string `json:"User"`
+	Port     int    `json:"Port"`
 
 	// Options for authentication.
-	IdentityFiles            []string // in ssh's order; empty if the person removed the defaults
-	IdentityFileSet          bool     // the person configured IdentityFile
-	MissingIdentities        []string `json:",omitempty"` // files given with -i that do not exist; ssh ignores them
-	CertificateFiles         []string
-	IdentitiesOnly           bool
-	IdentityAgent            string // socket path, or "" for none
-	IdentityAgentSet         bool   // the person configured IdentityAgent
-	PreferredAuthentications []string
+	IdentityFiles            []string `json:"IdentityFiles"`               // in ssh's order; empty if the person removed the defaults
+	IdentityFileSet          bool     `json:"IdentityFileSet"`             // the person configured IdentityFile
+	MissingIdentities        []string `json:"MissingIdentities,omitempty"` // files given with -i that do not exist; ssh ignores them
+	CertificateFiles         []string `json:"CertificateFiles"`
+	IdentitiesOnly           bool     `json:"IdentitiesOnly"`
+	IdentityAgent            string   `json:"IdentityAgent"`    // socket path, or "" for none
+	IdentityAgentSet         bool     `json:"IdentityAgentSet"` // the person configured IdentityAgent
+	PreferredAuthentications []string `json:"PreferredAuthentications"`
 	// NoPubkeyAuthentication is true for `PubkeyAuthentication no`.
-	NoPubkeyAuthentication   bool
-	PubkeyAcceptedAlgorithms []string
-	RequiredRSASize          int // in bits; 0 means the default
+	NoPubkeyAuthentication   bool     `json:"NoPubkeyAuthentication"`
+	PubkeyAcceptedAlgorithms []string `json:"PubkeyAcceptedAlgorithms"`
+	RequiredRSASize          int      `json:"RequiredRSASize"` // in bits; 0 means the default
 
 	// Options for host keys.
-	HostKeyAlias          string
-	HostKeyAlgorithms     []string
-	CASignatureAlgorithms []string
-	UserKnownHostsFiles   []string
-	GlobalKnownHostsFiles []string
-	RevokedHostKeys       []string // files that hold public keys or a key revocation list
+	HostKeyAlias          string   `json:"HostKeyAlias"`
+	HostKeyAlgorithms     []string `json:"HostKeyAlgorithms"`
+	CASignatureAlgorithms []string `json:"CASignatureAlgorithms"`
+	UserKnownHostsFiles   []string `json:"UserKnownHostsFiles"`
+	GlobalKnownHostsFiles []string `json:"GlobalKnownHostsFiles"`
+	RevokedHostKeys       []string `json:"RevokedHostKeys"` // files that hold public keys or a key revocation list
 
 	// Options for the connection.
-	ProxyJump     string // as the person wrote it; see Chain
-	ProxyCommand  string // a command line for the person's shell, with tokens expanded
-	ProxyFD       bool   // the option ProxyUseFdpass
-	AddressFamily string // any | inet | inet6
-	BindAddress   string
-	BindInterface string
-	TCPKeepAlive  bool
+	ProxyJump     string `json:"ProxyJump"`     // as the person wrote it; see Chain
+	ProxyCommand  string `json:"ProxyCommand"`  // a command line for the person's shell, with tokens expanded
+	ProxyFD       bool   `json:"ProxyFD"`       // the option ProxyUseFdpass
+	AddressFamily string `json:"AddressFamily"` // any | inet | inet6
+	BindAddress   string `json:"BindAddress"`
+	BindInterface string `json:"BindInterface"`
+	TCPKeepAlive  bool   `json:"TCPKeepAlive"`
 	// Transport is the same for all hops of a Chain. It is nil if the SSH configuration decides.
-	Transport *Transport `json:",omitempty"`
+	Transport *Transport `json:"Transport,omitempty"`
 
 	// Options for the SSH protocol.
-	KexAlgorithms []string
-	Ciphers       []string
-	MACs          []string
-	RekeyLimit    uint64 // in bytes; 0 means the cipher's default
+	KexAlgorithms []string `json:"KexAlgorithms"`
+	Ciphers       []string `json:"Ciphers"`
+	MACs          []string `json:"MACs"`
+	RekeyLimit    uint64   `json:"RekeyLimit"` // in bytes; 0 means the cipher's default
 
-	ConnectTimeout      time.Duration // 0 if not configured
-	ServerAliveInterval time.Duration // 0 if disabled or not configured
-	ServerAliveCountMax int
+	ConnectTimeout      time.Duration `json:"ConnectTimeout"`      // 0 if not configured
+	ServerAliveInterval time.Duration `json:"ServerAliveInterval"` // 0 if disabled or not configured
+	ServerAliveCountMax int           `json:"ServerAliveCountMax"`
 
 	dump     dump
 	defaults dump

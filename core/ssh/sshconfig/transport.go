@@ -31,8 +31,8 @@ const (
 // logins are shared, and a fleet-host that does not know the field computes another digest and refuses the request. A link
 // stores it among its flags, and a fleet that does not know these flags refuses to use that link.
 type Transport struct {
-	Name    string
-	Options map[string]string `json:",omitempty"`
+	Name    string            `json:"Name"`
+	Options map[string]string `json:"Options,omitempty"`
 }
 
 // Pairs returns the options as KEY=VALUE, sorted by key.
