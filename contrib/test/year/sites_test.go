@@ -147,7 +147,7 @@ func TestJobPatchesOnlyItsOwnFiles(t *testing.T) { // R53
 func TestReplacementGetsFrozenVersion(t *testing.T) { // R53
 	playStory(t, func(w *world, dana, _ *person) {
 		m, kept := w.machines[0], w.latest(logger)
-		w.exits(0, dana, "fleet label "+m.name+" fleet.freeze=all", "ignores fleet.freeze")
+		w.exits(0, dana, "fleet label "+m.name+" fleet.freeze=all")
 		w.publish(dana, logger, allLoggers, "")
 		w.exits(0, dana, w.publication(dana, w.draft(tide, allLoggers)), m.name+": frozen at no version")
 		w.flash(m)

@@ -13,7 +13,6 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/lookup"
-	"fleet.example/fleet/core/workstation/release/planner"
 )
 
 const ownLabelsHelp = `fleet.window=sun.0200-0400 sets the machine's maintenance window, in its local time. It applies
@@ -33,24 +32,10 @@ func checkOwnLabels(c *command.Call, plane *localstate.Plane, req wire.LabelRequ
 			if err := plane.Team().Mode().RequireUpgraded("the label " + key); err != nil {
 				return err
 			}
-			noteFirstUse(c, plane, key)
 		}
 		naming.WarnOfUnknownLabel(key, c.Notef)
 	}
 	return nil
-}
-
-// noteFirstUse warns of older command lines, unless a machine of the team has the label already.
-func noteFirstUse(c *command.Call, plane *localstate.Plane, key string) {
-	entries, _ := plane.Entries().All() // after a failure, the note only appears once more
-	if slices.ContainsFunc(entries, func(e localstate.TeamEntry) bool { return e.Labels[key] != "" }) {
-		return
-	}
-	mistake := "ignores " + key
-	if key == releasestate.FreezeLabel {
-		mistake += ", and can remove a frozen version from the depot"
-	}
-	c.Notef("fleet: %s", planner.OlderProgramsNote(mistake))
 }
 
 // noteOpenOrders lists the orders that the change cannot stop, and those that the plane now holds.

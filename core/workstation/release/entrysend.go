@@ -160,10 +160,3 @@ func (s *sender) sealFor(ctx context.Context, source batch.EachSource, machines 
 
 	return nil
 }
-
-// noteLabelEntries prints planner.LabelEntryNotes. The directory can be "".
-func (s *sender) noteLabelEntries(ctx context.Context, r *history.Release, dir batch.EachDir) {
-	for _, note := range planner.LabelEntryNotes(r, s.setsOf(ctx, r), dir.Names()) {
-		s.client.Progress.Notef("fleet: %s", note)
-	}
-}

@@ -57,7 +57,6 @@ func (s *sender) planRevision(ctx context.Context, r *history.Release, d *planne
 
 	plan := &Plan{Preview: planner.Preview{Version: d.Version.Mark(), For: d.Content.Machines}}
 	plan.addBatch(r, ready)
-	plan.Warnings = append(plan.Warnings, planner.SelectorNotes(r, d.Version)...)
 	plan.AddEntryChanges(r, s.setsOf(ctx, r), d)
 	plan.apply = func(ctx context.Context) (Sent, error) { return s.publish(ctx, r, ready) }
 	return plan, nil

@@ -70,10 +70,6 @@ func (b *Book) Sync(ctx context.Context, opts Sync) ([]Step, error) {
 		}
 	}
 
-	if opts.Each != "" {
-		b.sender.noteLabelEntries(ctx, releases[0], opts.Each)
-	}
-
 	if opts.Again != nil {
 		if err := b.prepareAgain(ctx, releases[0], &opts); err != nil {
 			return nil, err

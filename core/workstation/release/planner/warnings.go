@@ -1,11 +1,7 @@
 package planner
 
 import (
-	"errors"
 	"fmt"
-	"maps"
-	"regexp"
-	"slices"
 
 	"fleet.example/fleet/core/protocol/releasestate"
 	"fleet.example/fleet/core/text/nameset"
@@ -51,45 +47,4 @@ func DowngradeNotes(r *history.Release, p *Preview) (notes []string) {
 		}
 	}
 	return notes
-}
-
-// OlderProgramsNote returns the note that fleet prints when a release first uses a feature that older versions of fleet
-// handle incorrectly. "mistake" says what they do.
-func OlderProgramsNote(mistake string) string {
-	return "fleet up to 0.1.0-2108 " + mistake + "; make sure that all colleagues and jobs use a newer fleet"
-}
-
-// SelectorNotes returns an OlderProgramsNote if a new revision is the first in its release whose selector has a label
-// without a value, such as -l gpu.
-func SelectorNotes(r *history.Release, v *history.Revision) []string {
-	mayHaveOne := func(v *history.Revision) bool {
-		return v.Content == nil || slices.ContainsFunc(v.Selection().Parts(), func(part history.Selection) bool {
-			return bareKey.MatchString(valueList.ReplaceAllString(part.Selector, "="))
-		})
-	}
-	if !mayHaveOne(v) || slices.ContainsFunc(r.Revisions, mayHaveOne) {
-		return nil
-	}
-	return []string{OlderProgramsNote("misreports a version whose selector has a label without a value")}
-}
-
-var (
-	valueList = regexp.MustCompile(`\([^)]*\)`)
-	bareKey   = regexp.MustCompile(`(^|,)[^=,]+(,|$)`)
-)
-
-// LabelEntryNotes returns an OlderProgramsNote if "names" includes a per-machine file named after a label, and the
-// release has had none before.
-func LabelEntryNotes(r *history.Release, sets Sets, names []string) []string {
-	mayHaveOne := func(v *history.Revision) bool {
-		if v.Entries != v.Number {
-			return false
-		}
-		entries, err := sets.Entries(v)
-		return errors.Is(err, history.ErrNoTeamKey) || slices.ContainsFunc(slices.Collect(maps.Keys(entries)), orderspec.IsLabelEntry)
-	}
-	if !slices.ContainsFunc(names, orderspec.IsLabelEntry) || slices.ContainsFunc(r.Revisions, mayHaveOne) {
-		return nil
-	}
-	return []string{OlderProgramsNote("cannot find per-machine files that are named after a label, and misreports their machines")}
 }
