@@ -81,13 +81,18 @@ func runCancel(ctx context.Context, c *factory.Call, via reach.Reach, opts *canc
 		return cancelOrder(ctx, c, via, o.Finder, found.Orders[0])
 	}
 
-	if err := o.CancelWaiting(ctx, found); err != nil {
-		return err
+	var after *batch.Found
+	confirmed, err := o.CancelWaiting(ctx, found)
+	if err == nil {
+		after, err = o.Find(ctx, opts.order)
 	}
-	after, err := o.Find(ctx, opts.order)
 	if err != nil {
+		if confirmed != nil && c.WantsJSON() { // R59
+			return cmp.Or(err, printCancellation(c.Call, batch.NewCancellation(found, confirmed), o.Finder))
+		}
 		return err
 	}
+
 	after.AsBatch = opts.asBatch
 	defer cancelOverSSH(ctx, c, via, o.Finder, after.Orders)
 	if b := found.Batch; b != nil && (!found.Single() || b.Counts.All == 1) {

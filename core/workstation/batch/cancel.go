@@ -2,6 +2,8 @@ package batch
 
 import (
 	"context"
+	"slices"
+	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 
@@ -126,20 +128,35 @@ func IsConflict(err error) bool { return err != nil && fault.Of(err).Code == wir
 
 // CancelWaiting cancels the orders that no machine has claimed yet. It is not an error if a machine claims its order in
 // the meantime.
-func (f *Finder) CancelWaiting(ctx context.Context, found *Found) error {
+//
+// It returns a copy of "found" with the cancellations that the plane has confirmed, even after an error. The copy is nil
+// if the plane has confirmed no request.
+func (f *Finder) CancelWaiting(ctx context.Context, found *Found) (*Found, error) {
+	confirmed := *found
+	confirmed.Orders = slices.Clone(found.Orders)
 	if found.Batch != nil && !found.Single() {
-		_, err := f.Client.CancelBatch(ctx, found.Batch.Submitter, found.Batch.ID)
-		return err
+		answer, err := f.Client.CancelBatch(ctx, found.Batch.Submitter, found.Batch.ID)
+		if err != nil {
+			return nil, err
+		}
+		markCancelled(confirmed.Orders, answer.Cancelled)
+		return &confirmed, nil
 	}
 
+	var changed atomic.Bool
 	var group errgroup.Group
 	group.SetLimit(parallelRequests)
-	for _, o := range found.Orders {
+	for i, o := range found.Orders {
 		if o.State != wire.OrderWaiting {
 			continue
 		}
 		group.Go(func() error {
-			_, err := f.Results.CancelOrder(ctx, o.Machine, o.ID)
+			cancelled, err := f.Results.CancelOrder(ctx, o.Machine, o.ID)
+			if err == nil {
+				cancelled.Argv = o.Argv
+				confirmed.Orders[i] = cancelled
+				changed.Store(true)
+			}
 			if IsConflict(err) {
 				return nil
 			}
@@ -147,5 +164,26 @@ func (f *Finder) CancelWaiting(ctx context.Context, found *Found) error {
 		})
 	}
 
-	return group.Wait()
+	err := group.Wait()
+	if !changed.Load() {
+		return nil, err
+	}
+	return &confirmed, err
+}
+
+// markCancelled marks the waiting orders as cancelled if the plane has cancelled that many. Otherwise a machine has
+// claimed its order in the meantime, and the count does not say which.
+func markCancelled(orders []wire.OrderRecord, count int) {
+	var waiting []int
+	for i, o := range orders {
+		if o.State == wire.OrderWaiting {
+			waiting = append(waiting, i)
+		}
+	}
+
+	if len(waiting) == count {
+		for _, i := range waiting {
+			orders[i].State = wire.OrderCancelled
+		}
+	}
 }
