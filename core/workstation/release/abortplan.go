@@ -4,9 +4,12 @@ import (
 	"context"
 	"slices"
 
+	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/workstation/batch"
 	"fleet.example/fleet/core/workstation/batch/orderspec"
+	"fleet.example/fleet/core/workstation/lookup"
 	"fleet.example/fleet/core/workstation/release/history"
 	"fleet.example/fleet/core/workstation/release/planner"
 )
@@ -45,7 +48,7 @@ func (b *Book) planAbort(ctx context.Context, r *history.Release, rollback plann
 		return more.Apply(ctx)
 	}
 
-	return plan, nil
+	return plan.listingOnError(r.MachinesOf(rollback.For)), nil
 }
 
 // planAbortAndReturn stops the bad version's rollout as planAbort does, but sends orders to all the selected machines.
@@ -63,7 +66,24 @@ func (b *Book) planAbortAndReturn(ctx context.Context, r *history.Release, rollb
 		return publish(ctx)
 	}
 
-	return plan, nil
+	return plan.listingOnError(r.MachinesOf(rollback.For)), nil
+}
+
+// listingOnError makes Apply return the machines as not begun if it fails before it has sent their orders. The rollout
+// may have been stopped by then, so the command owes a document (R59).
+func (p *Plan) listingOnError(machines []*history.Machine) *Plan {
+	apply := p.apply
+	p.apply = func(ctx context.Context) (Sent, error) {
+		sent, err := apply(ctx)
+		if err != nil && len(sent.Members) == 0 {
+			notBegun := fault.New(fault.NotYet, wire.StatusNotBegun, "not begun: %s", fault.Of(err).Msg)
+			for _, m := range machines {
+				sent.Members = append(sent.Members, batch.Member{Machine: lookup.Machine{ID: m.ID, Name: m.DisplayName()}, Err: notBegun})
+			}
+		}
+		return sent, err
+	}
+	return p
 }
 
 // planReturnOf is planReturn for some of the rollback's machines.
