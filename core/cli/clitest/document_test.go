@@ -49,12 +49,19 @@ var documentCases = map[string][]documentCase{
 		before: []string{"run k1 k2 --detach --id o@ -- true @", "order cancel o@"},
 		line:   "order retry o@ --cancelled --wait", waits: true,
 	}},
+	"order cancel": {
+		{before: []string{"run k1 k2 --detach --id o@ -- true @"}, line: "order cancel o@"},
+		{before: []string{"run k1 --detach --id o@ -- true @"}, line: "order cancel o@ --running"},
+	},
 	"order dismiss": {{before: []string{"run k1 --detach --id o@ -- true @"}, line: "order dismiss o@ o@"}},
 
 	"release promote": {{before: withRelease, line: "release promote r@=v1 k1", waits: true}},
 	"release back": {{
 		before: slices.Concat(withRelease, []string{"run a@ --release r@=v2 --detach -- true", "installs a@"}),
 		line:   "release back r@ --yes", waits: true,
+	}, {
+		before: slices.Concat(withRelease, []string{"run a@ --release r@=v2 --detach -- true"}), // the rollout is under way
+		line:   "release back r@ --yes",
 	}},
 	"release sync": {{before: withRelease, line: "release sync r@ --again a@ --yes"}},
 	"release rm":   {{before: withRelease, line: "release rm r@ --yes"}},
@@ -91,7 +98,7 @@ var exemptCommands = map[string][]string{
 		"__manual", "__complete",
 	},
 	"makes one change in one request": {
-		"logout", "web", "approve", "deny", "rename", "order cancel", "kill", "file write", "file rm", "workspace clean",
+		"logout", "web", "approve", "deny", "rename", "kill", "file write", "file rm", "workspace clean",
 		"workspace rm", "person add", "person role", "person lock", "person unlock", "person rm", "person key add",
 		"person key rm", "token add", "token rm", "mux start", "mux stop",
 	},
@@ -103,10 +110,11 @@ var exemptCommands = map[string][]string{
 		"host import", "depot use", "depot copy-from", "depot forget", "depot serve", "artifact build", "artifact bundle",
 		"artifact retire", "artifact trust", "mux serve",
 	},
-	// R59 applies to these too. They print through fanout.Report, and update shares its orders' code with restart.
-	"needs a host, an artifact or fetched files to change anything": {
-		"install", "update", "exec", "cp", "stop", "start", "drain", "undrain", "order free",
+	// R59 applies to the rest, and names them as untested.
+	"changes only a host or the depot, so the plane has no answer to hold back": {
+		"exec", "cp", "stop", "start", "drain", "undrain", "order free",
 	},
+	"needs a signed artifact": {"install", "update"},
 }
 
 // commandPaths returns the names of all commands that can run, such as "order submit".
