@@ -3,6 +3,7 @@ package follow
 import (
 	"context"
 	"errors"
+
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/phrase"
@@ -12,7 +13,21 @@ import (
 // Abandon ends a command that was interrupted before it could follow its orders. It prints the batch's JSON, and
 // returns cause.
 func (w *Watch) Abandon(members []batch.Member, cause error) error {
-	return w.begin(members).abandon(cause)
+	s := w.begin(members)
+	for _, m := range s.members {
+		if m.hasUnfetchedOutput() { // the batch was submitted before
+			m.missing = abandonedOutput(m.Order)
+		}
+	}
+	return s.abandon(cause)
+}
+
+func abandonedOutput(o wire.OrderRecord) *wire.MissingOutput {
+	return &wire.MissingOutput{
+		Code:    fault.CodeCanceled,
+		Message: "fleet stopped before it had all of the output",
+		Hint:    outputStep(phrase.OrderName(o)).Sentence(),
+	}
 }
 
 // abandon prints the JSON of a batch that fleet has stopped following, and returns cause. The orders continue, so a
@@ -40,11 +55,7 @@ func (s *watching) abandon(cause error) error {
 		}
 
 		if s.wantsOutput(m) {
-			m.missing = &wire.MissingOutput{
-				Code:    fault.CodeCanceled,
-				Message: "fleet stopped before it had all of the output",
-				Hint:    outputStep(phrase.OrderName(m.Order)).Sentence(),
-			}
+			m.missing = abandonedOutput(m.Order)
 		}
 		s.report(m)
 	}

@@ -66,6 +66,20 @@ func TestInterruptMarksPartialOutput(t *testing.T) { // R59
 	})
 }
 
+func TestInterruptedResubmissionMarksMissingOutput(t *testing.T) { // R59
+	f := newFakeFleet(present(1)...)
+	f.end(0, 0)
+	members := []batch.Member{
+		{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]},
+		{Machine: lookup.Machine{ID: "m1", Name: "m1"}, Order: wire.OrderRecord{ID: "b", Machine: "m1", State: wire.OrderWaiting}},
+	}
+
+	doc := abandoned(t, members, func(w *Watch) error { return w.Abandon(members, context.Canceled) })
+	if doc.Results[0].OutputMissing == nil || doc.Results[1].OutputMissing != nil {
+		t.Errorf("got %+v, want output_missing only for the finished order", doc)
+	}
+}
+
 func TestInterruptNamesOnlySubmittedBatch(t *testing.T) { // R59
 	unsent := batch.Member{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Err: context.Canceled}
 	queued := batch.Member{Machine: lookup.Machine{ID: "m1", Name: "m1"}, Order: wire.OrderRecord{ID: "b", Machine: "m1", State: wire.OrderWaiting}}
