@@ -16,6 +16,7 @@ func TestOutputWithPlaneMatchesGoldenFiles(t *testing.T) {
 		"rotate-many":              "rotate --all",
 		"rotate-many-json":         "rotate web-1 " + clitest.IDNew + " --json",
 		"rotate-young":             "rotate web-1 --older-than 30d",
+		"rotate-young-json":        "rotate web-1 --older-than 30d --json",
 		"rotate-old-jsonl":         "rotate -l env=prod --older-than 12h --jsonl",
 		"rotate-timeout":           "rotate web-w --wait --timeout 10ms",
 		"rotate-timeout-json":      "rotate web-w --wait --timeout 10ms --json",

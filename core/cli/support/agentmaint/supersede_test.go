@@ -1,0 +1,28 @@
+package agentmaint
+
+import (
+	"context"
+	"testing"
+
+	"fleet.example/fleet/core/workstation/batch"
+)
+
+type supersedingChange struct {
+	Change
+	superseded bool
+}
+
+func (c *supersedingChange) Supersede(context.Context, []batch.Member) { c.superseded = true }
+
+func TestInterruptKeepsEarlierOrders(t *testing.T) {
+	interrupted, cancel := context.WithCancel(t.Context())
+	cancel()
+
+	for ctx, want := range map[context.Context]bool{t.Context(): true, interrupted: false} {
+		change := new(supersedingChange)
+		(&orOrder{change: change}).supersede(ctx, nil)
+		if change.superseded != want {
+			t.Errorf("with the error %v: superseded is %v, want %v", ctx.Err(), change.superseded, want)
+		}
+	}
+}
