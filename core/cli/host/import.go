@@ -28,14 +28,14 @@ type importOptions struct {
 func importCommand() *command.Command {
 	var opts importOptions
 	return command.WithDone(&command.Command{
-		Name:       "import",
-		Args:       "[FILE|-]",
-		Summary:    "import links from an exported document, keeping existing links",
-		Help:       "Import links only from users you trust, because a link's SSH options can run programs. The document contains no host keys; pin them with fleet trust.",
-		Max:        1,
-		ReadsInput: true,
-		Positional: []*string{&opts.file},
-		Run:        factory.Run(func(ctx context.Context, c *factory.Call) error { return runImport(ctx, c, opts) }),
+		Name:            "import",
+		Args:            "[FILE|-]",
+		Summary:         "import links from an exported document, keeping existing links",
+		Help:            "Import links only from users you trust, because a link's SSH options can run programs. The document contains no host keys; pin them with fleet trust.",
+		Max:             1,
+		DefaultsToInput: true,
+		Positional:      []*string{&opts.file},
+		Run:             factory.Run(func(ctx context.Context, c *factory.Call) error { return runImport(ctx, c, opts) }),
 	})
 }
 
