@@ -84,3 +84,14 @@ func TestWatchPrintsChanges(t *testing.T) {
 		clitest.Golden(t, "watch-jsonl", out.String())
 	})
 }
+
+func TestWatchAddsNoPlaneToRows(t *testing.T) { // R58
+	layout := listLayout{columns: []column{{name: "fact.job", value: func(*wire.Machine) string { return "fleet ls" }}}}
+	got := clitest.PrintedWithPlane(func(c *command.Call) error {
+		c.Notef("fleet ls")
+		return printChange(c, layout, wire.Machine{})
+	})
+	if want := "fleet --plane A ls\nfleet ls\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

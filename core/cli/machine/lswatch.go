@@ -10,6 +10,7 @@ import (
 	"fleet.example/fleet/core/command"
 	"fleet.example/fleet/core/protocol/wire"
 	"fleet.example/fleet/core/text/phrase"
+	"fleet.example/fleet/core/text/printable"
 )
 
 // watchMachines shows the list until the context ends. If the plane does not answer, watchMachines
@@ -86,7 +87,7 @@ func printChange(c *command.Call, layout listLayout, m wire.Machine) error {
 		fields = columnTexts(layout.columns, &m)
 	}
 
-	_, err := c.Stdout.Printf("%s\n", strings.Join(fields, "  "))
+	_, err := c.Stdout.Printf("%s\n", printable.Verbatim(strings.Join(fields, "  ")))
 	return err
 }
 

@@ -9,6 +9,7 @@ import (
 	"fleet.example/fleet/core/fault"
 	"fleet.example/fleet/core/fault/remedy"
 	"fleet.example/fleet/core/invocation/factory"
+	"fleet.example/fleet/core/text/printable"
 	"fleet.example/fleet/core/workstation/localstate"
 	"fleet.example/fleet/core/workstation/team"
 	"fleet.example/fleet/core/workstation/teamdir"
@@ -54,7 +55,7 @@ func (opts *allowOptions) run(ctx context.Context, c *factory.Call) error {
 	var commands []string
 	for _, m := range waiting {
 		if len(c.Args) == 0 || slices.Contains(c.Args, m.Name) || slices.Contains(c.Args, m.ID) {
-			c.Notef("%s: %s", m.Label(), m.Link.Choices())
+			noteChoices(c.Call, m.Label(), m.Link.Choices())
 			commands = append(commands, m.Link.Choices())
 		}
 	}
@@ -72,6 +73,11 @@ func (opts *allowOptions) run(ctx context.Context, c *factory.Call) error {
 	}
 
 	return printTeam(c, p, "")
+}
+
+// noteChoices shows exactly what a link would run.
+func noteChoices(c *command.Call, machine, choices string) {
+	c.Notef("%s: %s", machine, printable.Verbatim(choices))
 }
 
 func (opts *allowOptions) confirm(ctx context.Context, c *command.Call) error {
