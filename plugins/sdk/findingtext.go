@@ -19,8 +19,8 @@ const (
 // validText replaces invalid UTF-8, which protobuf refuses to send.
 func validText(s string) string { return strings.ToValidUTF8(s, string(unicode.ReplacementChar)) }
 
-// firstLine shortens a finding's text to one printable line. It never joins lines or splits words, because a remedy
-// could then become a different command.
+// firstLine shortens a finding's text to one printable line. It never joins lines, because a remedy could then become
+// a different command. A long line may be cut within a word, and ends with cutMark.
 func firstLine(s string) string {
 	if printable(s, maxFindingText) {
 		return s

@@ -29,7 +29,7 @@ func (r *guideReader) followsReadme() {
 	r.wants("dana", pipeline, `{"name":"box","presence":"present"}`)
 
 	r.types("rotation", "Rotate from cron")
-	r.wants("dana", regexp.MustCompile(`fleet .*rotator.token .*`).FindString(readme))
+	r.wants("dana", regexp.MustCompile(`FLEET_PLANE=.*rotator.token .*`).FindString(readme))
 
 	// The Finder leaves these files behind. All later recipes must work in spite of them.
 	r.wants("dana", `find .local/state/fleet fleet-team -type d -exec sh -c 'echo Bud1 >"$0/.DS_Store"' {} \;`)
