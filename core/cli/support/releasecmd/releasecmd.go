@@ -99,6 +99,6 @@ func AcceptLoss(ctx context.Context, c *factory.Call, signKey string, backupAt t
 		return book.AcceptLoss(ctx, backupAt)
 	})
 	if err != nil {
-		c.Notef("fleet: warning: cannot update the releases: %s; to see what to do next, run: fleet", err)
+		c.Notef("fleet: warning: cannot update the releases: %s; to see what to do next, run: fleet overview", err)
 	}
 }

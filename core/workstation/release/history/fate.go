@@ -46,7 +46,7 @@ func (r *Release) FateOf(mark wire.ReleaseMark, v *Revision) string {
 
 	switch {
 	case slices.ContainsFunc(r.fallbacksOf(v), func(earlier *Revision) bool { return !IsGood(earlier) || r.CheckAfterGaps(earlier) != nil }):
-		return fmt.Sprintf("%s %s, and an earlier version is lost or undecided; a member with full access can see the next step with: fleet",
+		return fmt.Sprintf("%s %s, and an earlier version is lost or undecided; a member with full access can see the next step with: fleet overview",
 			what, StateWords(v.State))
 	case v.Batch != nil && v.Batch.Counts.Succeeded > 0:
 		return fmt.Sprintf("%s %s, but some machines have it; to roll them back to %s: fleet release back %s", what, StateWords(v.State), fallback, r.Name)

@@ -150,7 +150,7 @@ func (p *Preview) AddExceptions(r *history.Release, d *Delivery) {
 
 	warning := fmt.Sprintf("warning: %s failed its health check, and no machine passes it", mark)
 	if held := names(func(m *history.Machine) bool { return !d.isUrgent(m) && !d.inherited[m.ID] }); held != "" && r.PlaneHasBases {
-		warning += ", so the orders of " + held + " wait; to see what to do, run: fleet"
+		warning += ", so the orders of " + held + " wait; to see what to do, run: fleet overview"
 	}
 
 	p.Warnings = append(p.Warnings, warning)
