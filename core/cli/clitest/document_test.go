@@ -27,6 +27,7 @@ type documentCase struct {
 	before []string // commands of fleet, `kiosk NAME…` or `installs NAME`
 	line   string
 	waits  bool // the command polls until it is stopped
+	long   bool // it sends too many requests to try them all
 }
 
 // withRelease installs the release r@ on a new machine.
@@ -61,7 +62,7 @@ var documentCases = map[string][]documentCase{
 		line:   "release back r@ --yes", waits: true,
 	}, {
 		before: slices.Concat(withRelease, []string{"run a@ --release r@=v2 --detach -- true"}), // the rollout is under way
-		line:   "release back r@ --yes",
+		line:   "release back r@ --yes", long: true,
 	}},
 	"release sync": {{before: withRelease, line: "release sync r@ --again a@ --yes"}},
 	"release rm":   {{before: withRelease, line: "release rm r@ --yes"}},
@@ -208,7 +209,7 @@ func (d *documentTeam) sweep(c documentCase, refuses bool) {
 		polls = 1
 	}
 
-	for at := 1; !c.waits || at <= polls; at++ {
+	for at := 1; (!c.waits && !c.long) || at <= polls; at++ {
 		d.runs++
 		numbered := strings.NewReplacer("@", strconv.Itoa(d.runs)).Replace
 		for _, line := range c.before {
