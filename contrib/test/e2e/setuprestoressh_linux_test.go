@@ -115,12 +115,14 @@ func TestFirstBackupBringsTeamBack(t *testing.T) {
 	w.sh(shop, "root", "kill -CONT "+stolenAgent)
 
 	dana.fails(9, "--restore "+first, setup()...)
-	dana.fails(9, "truncated", setup("--restore", w.saveScript("cut.backup", readMatching(t, first)[:2000]))...)
+	cut := w.saveScript("cut.backup", readMatching(t, first)[:2000])
+	dana.fails(9, "truncated", setup("--restore", cut)...)
 	dana.interruptRestore(server, setup("--restore", first))
 	dana.fails(9, "the backup has no machines", setup("--restore", first)...)
 	mo.fails(9, "server_restored", "login", "--json")
 	dana.fails(9, "unfinished restore", setup()...)
-	dana.shows("The server is back", setup("--restore", first, "--accept-risk", "absent-machines")...)
+	dana.fails(9, "another backup was already restored", setup("--restore", cut)...)
+	dana.shows("--new-recovery-key\nThe server is back", setup("--restore", first, "--accept-risk", "absent-machines")...)
 	w.nothing(server, "root", findSecrets)
 
 	ira.fails(4, "", "login")
@@ -279,8 +281,11 @@ func TestGitTeamRestoresServerOverSSH(t *testing.T) {
 	dana.fails(7, "the backup is restored", restore(spare)...)
 	w.sh(server, "root", "systemctl start planed")
 	dana.showsSoon("till", "ls")
-	dana.fails(9, "the restored server stays closed", restore(spare)...)
-	w.sh(spare, "root", "test -e /var/lib/fleet/restored.json && test -e /var/lib/fleet-depot/restored.json")
+	const staysClosed = " still leads to a running server on another host; the restored server stays closed"
+	dana.fails(9, ":8444"+staysClosed, restore(spare)...)
+	w.sh(spare, "root", "rm /var/lib/fleet-depot/restored.json") // as if only the depot had been reopened
+	dana.fails(9, server.Addr()+staysClosed, restore(spare)...)
+	w.sh(spare, "root", "test -e /var/lib/fleet/restored.json")
 
 	// A machine reveals the removal that dana has not pulled.
 	w.sh(server, "root", loseServer)

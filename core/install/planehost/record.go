@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -80,12 +81,8 @@ func (r *Record) Save(stateDir string) error {
 // root may have changed since, so it first returns those with a matching pin, and then those with a matching URL.
 func KeysDirs(stateDir, url string, isItsPin func(string) bool) []string {
 	var byPin, byURL []string
-	entries, _ := os.ReadDir(filepath.Join(stateDir, recordsDir)) // without records, the user must name the directory
-	for _, entry := range entries {
-		var r Record
-		err := durable.ReadJSON(filepath.Join(stateDir, recordsDir, entry.Name()), &r)
+	for _, r := range finishedSetups(stateDir) {
 		switch {
-		case err != nil || !r.LoggedIn:
 		case isItsPin(r.Pin):
 			byPin = append(byPin, r.KeysDir)
 		case r.URL == url:
@@ -93,6 +90,23 @@ func KeysDirs(stateDir, url string, isItsPin func(string) bool) []string {
 		}
 	}
 	return append(byPin, byURL...)
+}
+
+// WasSetUp reports whether this workstation has set up or restored a plane with this URL and pin.
+func WasSetUp(stateDir, url, pin string) bool {
+	return slices.ContainsFunc(finishedSetups(stateDir), func(r Record) bool { return r.URL == url && r.Pin == pin })
+}
+
+// finishedSetups skips unreadable records, because flags can supply what they contain.
+func finishedSetups(stateDir string) (records []Record) {
+	entries, _ := os.ReadDir(filepath.Join(stateDir, recordsDir))
+	for _, entry := range entries {
+		var r Record
+		if err := durable.ReadJSON(filepath.Join(stateDir, recordsDir, entry.Name()), &r); err == nil && r.LoggedIn {
+			records = append(records, r)
+		}
+	}
+	return records
 }
 
 // InviteFile returns the path at which a restore keeps its invitation until the server is open.

@@ -1,0 +1,42 @@
+package install
+
+import (
+	"testing"
+
+	"fleet.example/fleet/core/command"
+	"fleet.example/fleet/core/install/planehost"
+	"fleet.example/fleet/core/invocation/factory"
+	"fleet.example/fleet/core/protocol/recoverykey"
+	"fleet.example/fleet/core/workstation/localstate/statetest"
+)
+
+func TestRecoveryKeyAloneDoesNotChooseRoot(t *testing.T) { // R54
+	const keyPin = "sha256:aa"
+	plane := statetest.InTeam(t) // it has a public certificate
+	for _, c := range []struct {
+		name   string
+		record planehost.Record
+		want   string
+	}{
+		{"this workstation set the plane up", planehost.Record{URL: plane.URL(), Pin: keyPin, LoggedIn: true}, keyPin},
+		{"the key names another root", planehost.Record{URL: plane.URL(), Pin: "sha256:bb", LoggedIn: true}, ""},
+		{"the key is another plane's", planehost.Record{URL: "https://other.example", Pin: keyPin, LoggedIn: true}, ""},
+		{"an earlier attempt failed", planehost.Record{URL: plane.URL(), Pin: keyPin}, ""},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			s := &setup{
+				call:     &factory.Call{Call: &command.Call{Getenv: func(string) string { return "" }}},
+				stateDir: t.TempDir(),
+				source:   &restoreSource{plane: plane, key: recoverykey.Key{Pin: keyPin}},
+			}
+			c.record.ID = "setup"
+			if err := c.record.Save(s.stateDir); err != nil {
+				t.Fatal(err)
+			}
+
+			if got, err := s.backupPin(t.Context()); got != c.want || (err != nil) != (c.want == "") {
+				t.Errorf("got %q and %v, want %q", got, err, c.want)
+			}
+		})
+	}
+}
