@@ -99,7 +99,7 @@ func (l *Loop) askPreviousPlane(ctx context.Context) (moved bool, err error) {
 	defer each.close()
 
 	each.onlyIfRejected = true
-	return l.Store.SeekPlane(ctx, each, l.tryPlane)
+	return l.Store.SeekAtPrevious(ctx, each, l.tryPlane)
 }
 
 // likely returns the certificate that the plane has last accepted, or else the one that the machine would present. It

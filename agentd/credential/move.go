@@ -54,7 +54,8 @@ import (
 //
 // If the current plane does not answer, the machine asks the plane in plane.previous for newer statements, and
 // for nothing else. A person can therefore undo the change even after the new URL has stopped working. A server
-// at the old URL can only distribute signed statements.
+// at the old URL can only distribute signed statements. If the previous plane distributes a third root, it was restored from
+// a backup, and it stays in plane.previous. The same backup can then be restored again, until the original time limit.
 //
 // Unless the machine uses mutual TLS, it presents its bearer token to the previous plane. This is risky in two
 // cases. If the machine trusts the system's roots, the old domain may change hands, and its new owner can get a
@@ -224,7 +225,7 @@ func (s *Store) AdvancePlane(ctx context.Context, f Fetcher, c Credential, want 
 			return false, err
 		}
 
-		return s.move(ctx, m, try)
+		return s.move(ctx, m, try, currentPlane)
 	}
 
 	if !skipped {
@@ -236,6 +237,23 @@ func (s *Store) AdvancePlane(ctx context.Context, f Fetcher, c Credential, want 
 
 // SeekPlane asks a plane for a newer signed statement and applies it. It tries each credential in turn.
 func (s *Store) SeekPlane(ctx context.Context, f Fetcher, try Try) (moved bool, err error) {
+	return s.seekAt(ctx, f, try, currentPlane)
+}
+
+// SeekAtPrevious is like SeekPlane, for a Fetcher that asks the previous plane.
+func (s *Store) SeekAtPrevious(ctx context.Context, f Fetcher, try Try) (moved bool, err error) {
+	return s.seekAt(ctx, f, try, previousPlane)
+}
+
+// source says which plane distributed a statement.
+type source int
+
+const (
+	currentPlane source = iota
+	previousPlane
+)
+
+func (s *Store) seekAt(ctx context.Context, f Fetcher, try Try, from source) (moved bool, err error) {
 	if moved, err = s.resumeMove(ctx, try); moved || err != nil {
 		return moved, err
 	}
@@ -250,7 +268,7 @@ func (s *Store) SeekPlane(ctx context.Context, f Fetcher, try Try) (moved bool, 
 			return false, err
 		}
 		if m != nil { // earlier failures delay nothing, because the machine is cut off until a trial succeeds
-			return s.move(ctx, m, try)
+			return s.move(ctx, m, try, from)
 		}
 	}
 
@@ -305,13 +323,13 @@ func (s *Store) credentials() (out []Credential) {
 
 // move saves a signed statement to plane.next and tests the new configuration. It commits the change if the
 // test succeeds, and discards it otherwise.
-func (s *Store) move(ctx context.Context, m *wire.Material, try Try) (moved bool, err error) {
+func (s *Store) move(ctx context.Context, m *wire.Material, try Try, from source) (moved bool, err error) {
 	loaded, next, err := s.stageStatement(m)
 	if err != nil {
 		s.backOff(m.Kind)
 		return false, s.refusedStatement(fmt.Errorf("cannot accept version %d of the signed %s statement: %w", m.Version, m.Kind, err))
 	}
-	return s.decide(ctx, loaded, next, m, try)
+	return s.decide(ctx, loaded, next, m, try, from)
 }
 
 // resumeMove continues with a statement that was staged before a crash.
@@ -338,7 +356,7 @@ func (s *Store) resumeMove(ctx context.Context, try Try) (moved bool, err error)
 		if err = json.Unmarshal(b, &m); err == nil {
 			var next Plane
 			if next, err = s.apply(*p, &m); err == nil {
-				return s.decide(ctx, *p, next, &m, try)
+				return s.decide(ctx, *p, next, &m, try, currentPlane)
 			}
 		}
 	}
@@ -379,7 +397,7 @@ func (s *Store) stageStatement(m *wire.Material) (loaded, next Plane, err error)
 
 // decide tests the configuration from the staged statement. It commits the change if the test succeeds, and
 // discards it otherwise.
-func (s *Store) decide(ctx context.Context, loaded, next Plane, m *wire.Material, try Try) (moved bool, err error) {
+func (s *Store) decide(ctx context.Context, loaded, next Plane, m *wire.Material, try Try, from source) (moved bool, err error) {
 	if next.URL != loaded.URL || next.RootsPEM != loaded.RootsPEM {
 		if err := try(ctx, next, m); err != nil {
 			if ctx.Err() != nil {
@@ -391,7 +409,7 @@ func (s *Store) decide(ctx context.Context, loaded, next Plane, m *wire.Material
 		}
 	}
 
-	if err := s.keep(loaded, m); err != nil {
+	if err := s.keep(loaded, m, from); err != nil {
 		return false, s.refusedStatement(fmt.Errorf("cannot store version %d of the signed %s statement: %w", m.Version, m.Kind, err))
 	}
 
@@ -400,7 +418,7 @@ func (s *Store) decide(ctx context.Context, loaded, next Plane, m *wire.Material
 }
 
 // keep writes a successfully tested configuration to plane.json.
-func (s *Store) keep(loaded Plane, m *wire.Material) error {
+func (s *Store) keep(loaded Plane, m *wire.Material, from source) error {
 	s.io.Lock()
 	defer s.io.Unlock()
 
@@ -421,8 +439,11 @@ func (s *Store) keep(loaded Plane, m *wire.Material) error {
 		return err
 	}
 
-	at, other := time.Now(), loaded.URL != next.URL || loaded.RootsPEM != next.RootsPEM
-	if other {
+	at := time.Now()
+	differs := loaded.URL != next.URL || loaded.RootsPEM != next.RootsPEM
+	repeatsLostRotation := from == previousPlane && m.Kind == wire.MaterialTrust && s.isThirdRoot(next)
+	replacesPrevious := differs && !repeatsLostRotation
+	if replacesPrevious {
 		b, err := json.Marshal(formerFile{planeFile(loaded), at})
 		if err != nil {
 			return err
@@ -445,12 +466,18 @@ func (s *Store) keep(loaded Plane, m *wire.Material) error {
 	}
 
 	s.mu.Lock()
-	if other {
+	if replacesPrevious {
 		s.former, s.replacedAt = &loaded, at
 	}
 	s.plane = &next
 	s.mu.Unlock()
 	return s.unstage()
+}
+
+// isThirdRoot reports whether a configuration has the previous plane's URL, but other roots.
+func (s *Store) isThirdRoot(next Plane) bool {
+	previous := s.Previous()
+	return previous != nil && previous.URL == next.URL && previous.RootsPEM != next.RootsPEM
 }
 
 // drop removes a staged statement.

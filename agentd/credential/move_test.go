@@ -224,7 +224,7 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 				})
 
 			if name == "older" { // the plane cannot ask for version 0, so the test calls s.move directly
-				moved, err = s.move(t.Context(), m, works)
+				moved, err = s.move(t.Context(), m, works, currentPlane)
 			}
 			if moved || err == nil || s.Status().Refused == "" || d.now[PlaneFile].data != before || d.now[nextPlaneFile] != nil {
 				t.Fatalf("moved %t, error %v, %q, plane.json %s", moved, err, s.Status().Refused, d.now[PlaneFile].data)
@@ -250,7 +250,7 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 			t.Fatalf("AdvancePlane: got moved %v, error %v; want moved = false and artifact.ErrUntrusted", moved, err)
 		}
 		setSigners(d)
-		if moved, err := s.move(t.Context(), sign(good), works); moved || !errors.Is(err, errNoSigners) {
+		if moved, err := s.move(t.Context(), sign(good), works, currentPlane); moved || !errors.Is(err, errNoSigners) {
 			t.Fatalf("move: got moved %v, error %v; want moved = false and errNoSigners", moved, err)
 		}
 	})
@@ -258,11 +258,11 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 	t.Run("replayed", func(t *testing.T) {
 		s, _ := movable(t, dana)
 		for _, st := range []wire.Statement{good, movedTo(3, placeA, placeA, placeB)} {
-			if moved, err := s.move(t.Context(), sign(st), works); !moved || err != nil {
+			if moved, err := s.move(t.Context(), sign(st), works, currentPlane); !moved || err != nil {
 				t.Fatalf("move: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
 		}
-		if moved, err := s.move(t.Context(), sign(good), works); moved || !errors.Is(err, errOlder) {
+		if moved, err := s.move(t.Context(), sign(good), works, currentPlane); moved || !errors.Is(err, errOlder) {
 			t.Fatalf("move: got moved %v, error %v; want moved = false and errOlder", moved, err)
 		}
 	})
@@ -337,12 +337,12 @@ func TestTrustInPreviousPlaneEndsWithSystemRoots(t *testing.T) { // R26
 		for _, own := range []bool{false, true} {
 			s, d := movable(t, dana)
 			if own {
-				if _, err := s.move(t.Context(), signed(t, dana, wire.NamespaceMaterial, trusting(2, roots, placeA)), works); err != nil {
+				if _, err := s.move(t.Context(), signed(t, dana, wire.NamespaceMaterial, trusting(2, roots, placeA)), works, currentPlane); err != nil {
 					t.Fatal(err)
 				}
 			}
 
-			if moved, err := s.move(t.Context(), signed(t, dana, wire.NamespaceMaterial, movedTo(2, placeB, placeA)), works); !moved || err != nil {
+			if moved, err := s.move(t.Context(), signed(t, dana, wire.NamespaceMaterial, movedTo(2, placeB, placeA)), works, currentPlane); !moved || err != nil {
 				t.Fatalf("move: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
 
@@ -367,7 +367,7 @@ func TestTrustInReplacedRootEnds(t *testing.T) { // R26
 	synctest.Test(t, func(t *testing.T) {
 		s, d := movable(t, dana)
 		for i, root := range roots {
-			if moved, err := s.move(t.Context(), signed(t, dana, wire.NamespaceMaterial, trusting(int64(2+i), root, placeA)), works); !moved || err != nil {
+			if moved, err := s.move(t.Context(), signed(t, dana, wire.NamespaceMaterial, trusting(int64(2+i), root, placeA)), works, currentPlane); !moved || err != nil {
 				t.Fatalf("move: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
 		}

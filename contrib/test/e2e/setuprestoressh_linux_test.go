@@ -307,7 +307,7 @@ func TestGitTeamRestoresServerOverSSH(t *testing.T) {
 	dana.shows("The server is back", append(restore(server), "--plane", server.Addr())...)
 }
 
-// TestRestoreFromBeforeMoves restores a backup after the depot has moved and the root was replaced.
+// TestRestoreFromBeforeMoves restores the same backup twice, after the depot has moved and the root was replaced.
 func TestRestoreFromBeforeMoves(t *testing.T) {
 	tier.BeforeRelease(t)
 	t.Parallel()
@@ -330,11 +330,13 @@ func TestRestoreFromBeforeMoves(t *testing.T) {
 	}
 	rotateRoot()
 
-	w.sh(server, "root", loseServer)
-	_, oldPin, _ := strings.Cut(dana.fails(9, "repeat the rotation", restore...).err, "--ca-pin ")
-	withPin := append(slices.Clone(restore), "--ca-pin", strings.Fields(oldPin)[0], "--accept-risk")
-	dana.fails(9, "does not trust", append(withPin, "absent-machines")...)
-	dana.shows("The server is back", append(withPin, "absent-machines,other-root")...)
-	rotateRoot()
-	dana.shows("dana", "run", "till", "--", "id", "-un")
+	for range 2 {
+		w.sh(server, "root", loseServer)
+		_, oldPin, _ := strings.Cut(dana.fails(9, "repeat the rotation", restore...).err, "--ca-pin ")
+		withPin := append(slices.Clone(restore), "--ca-pin", strings.Fields(oldPin)[0], "--accept-risk")
+		dana.fails(9, "does not trust", append(withPin, "absent-machines")...)
+		dana.shows("The server is back", append(withPin, "absent-machines,other-root")...)
+		rotateRoot()
+		dana.shows("dana", "run", "till", "--", "id", "-un")
+	}
 }
