@@ -31,6 +31,7 @@ func FuzzParse(f *testing.F) {
 		if err != nil {
 			return
 		}
+		//lint:ignore SA1019 released programs accept only X25519 keys
 		if _, err := age.ParseX25519Recipient(key.Recipient); err != nil {
 			t.Errorf("got the recipient %q: %v", key.Recipient, err)
 		}
