@@ -304,7 +304,7 @@ type ReleaseMachine struct {
 	Repeats []OrderRecord `json:"repeats,omitempty"`
 	// Rings means that the agent has FeatureRings.
 	Rings bool `json:"rings,omitempty"`
-	// AdmittedAt is zero if the plane lacks FeatureBases. It is the Unix epoch for a machine that was admitted again after a restore.
+	// AdmittedAt is zero if the plane does not have FeatureBases. It is the Unix epoch for a machine that was admitted again after a restore.
 	AdmittedAt Time `json:"admitted_at,omitzero"`
 	// Admission is set until a machine that was admitted in advance has joined.
 	Admission *ReleaseAdmission `json:"admission,omitempty"`
