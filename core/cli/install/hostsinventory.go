@@ -40,7 +40,10 @@ func isInventory(text []byte) bool {
 // isStaticJSON reports whether a text is a YAML inventory in JSON syntax. Its hosts and children are objects, whereas
 // ansible-inventory --list prints arrays.
 func isStaticJSON(text []byte) bool {
-	var groups map[string]struct{ Hosts, Children json.RawMessage }
+	var groups map[string]struct {
+		Hosts    json.RawMessage `json:"hosts"`
+		Children json.RawMessage `json:"children"`
+	}
 	if json.Unmarshal(text, &groups) != nil {
 		return false
 	}

@@ -233,8 +233,10 @@ func askAWS(getenv func(string) string) (keys, error) {
 // parseExported parses the format of credential_process.
 func parseExported(text []byte) (keys, error) {
 	var doc struct {
-		AccessKeyID, SecretAccessKey, SessionToken string
-		Expiration                                 time.Time
+		AccessKeyID     string    `json:"AccessKeyId"`
+		SecretAccessKey string    `json:"SecretAccessKey"`
+		SessionToken    string    `json:"SessionToken"`
+		Expiration      time.Time `json:"Expiration"`
 	}
 	err := json.Unmarshal(text, &doc)
 	k := keysOf(doc.AccessKeyID, doc.SecretAccessKey, doc.SessionToken, doc.Expiration)

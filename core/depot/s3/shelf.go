@@ -103,13 +103,13 @@ func hasStatus(err error, status int) bool {
 // listing is an answer to ListObjectsV2.
 type listing struct {
 	XMLName               xml.Name `xml:"ListBucketResult"`
-	IsTruncated           bool
-	NextContinuationToken string
+	IsTruncated           bool     `xml:"IsTruncated"`
+	NextContinuationToken string   `xml:"NextContinuationToken"`
 	Contents              []struct {
-		Key          string
-		Size         int64
-		LastModified time.Time
-	}
+		Key          string    `xml:"Key"`
+		Size         int64     `xml:"Size"`
+		LastModified time.Time `xml:"LastModified"`
+	} `xml:"Contents"`
 }
 
 func (s shelf) list(ctx context.Context, query url.Values) (page listing, err error) {

@@ -68,9 +68,12 @@ func ParseContents(manifest, lock []byte) Contents {
 func lockedPlugins(lock []byte) (plugins []wire.MachinePlugin) {
 	var file struct {
 		Plugins []struct {
-			File, SHA256 string
-			Description  struct{ Version string }
-		}
+			File        string `json:"file"`
+			SHA256      string `json:"sha256"`
+			Description struct {
+				Version string `json:"version"`
+			} `json:"description"`
+		} `json:"plugins"`
 	}
 	if len(lock) > MaxLock || json.Unmarshal(lock, &file) != nil || len(file.Plugins) > maxFiles {
 		return nil

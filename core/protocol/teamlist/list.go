@@ -108,8 +108,8 @@ func (r *Roster) IsFormer(fingerprint string) bool {
 // Key is a key that counts in a team. Its comment is the name of its member.
 type Key struct {
 	wire.Signer
-	Admin     bool   // it may sign the next list
-	AddedWith string // the fingerprint of the key that added it; empty for a key of the list
+	Admin     bool   `json:"Admin"`     // it may sign the next list
+	AddedWith string `json:"AddedWith"` // the fingerprint of the key that added it; empty for a key of the list
 }
 
 // Line returns the key as a line of Member.Keys.

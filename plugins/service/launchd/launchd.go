@@ -43,24 +43,24 @@ type Manager struct{}
 
 // job is a property list as described in launchd.plist(5).
 type job struct {
-	Label                  string
-	ProgramArguments       []string
-	UserName               string `plist:"UserName,omitempty"`
-	RunAtLoad              bool
-	KeepAlive              keepAlive
-	ThrottleInterval       int
-	AbandonProcessGroup    bool
-	ProcessType            string
-	ExitTimeOut            int
-	StandardOutPath        string   `plist:"StandardOutPath,omitempty"`
-	StandardErrorPath      string   `plist:"StandardErrorPath,omitempty"`
-	LimitLoadToSessionType []string `plist:"LimitLoadToSessionType,omitempty"`
+	Label                  string    `plist:"Label"`
+	ProgramArguments       []string  `plist:"ProgramArguments"`
+	UserName               string    `plist:"UserName,omitempty"`
+	RunAtLoad              bool      `plist:"RunAtLoad"`
+	KeepAlive              keepAlive `plist:"KeepAlive"`
+	ThrottleInterval       int       `plist:"ThrottleInterval"`
+	AbandonProcessGroup    bool      `plist:"AbandonProcessGroup"`
+	ProcessType            string    `plist:"ProcessType"`
+	ExitTimeOut            int       `plist:"ExitTimeOut"`
+	StandardOutPath        string    `plist:"StandardOutPath,omitempty"`
+	StandardErrorPath      string    `plist:"StandardErrorPath,omitempty"`
+	LimitLoadToSessionType []string  `plist:"LimitLoadToSessionType,omitempty"`
 	// MaterializeDatalessFiles lets sessions read files that iCloud has evicted, as logins through Apple's sshd can.
-	MaterializeDatalessFiles bool
+	MaterializeDatalessFiles bool `plist:"MaterializeDatalessFiles"`
 }
 
 type keepAlive struct {
-	SuccessfulExit bool
+	SuccessfulExit bool `plist:"SuccessfulExit"`
 }
 
 // Label returns the label under which launchd knows the service.
