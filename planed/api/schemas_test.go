@@ -20,6 +20,14 @@ type schemas openapi3.Schemas
 // optionalInRequests has the fields for which the plane has a default.
 var optionalInRequests = []string{"EventsRequest.machines", "EventsRequest.since"}
 
+// schemaName returns the name that generated clients know. It must stay when the Go type is renamed.
+func schemaName(t reflect.Type) string {
+	if t == reflect.TypeFor[wire.MachinePlace]() {
+		return "MachinePlace"
+	}
+	return t.Name()
+}
+
 func (all schemas) of(t reflect.Type) *openapi3.SchemaRef {
 	switch reflect.New(t).Interface().(type) {
 	case *time.Time, *wire.Time, *wire.HashedTime, *wire.TimeText:
@@ -64,8 +72,8 @@ func (all schemas) of(t reflect.Type) *openapi3.SchemaRef {
 		return s.NewRef()
 	}
 
-	all[t.Name()] = s.NewRef()
-	return openapi3.NewSchemaRef("#/components/schemas/"+t.Name(), s)
+	all[schemaName(t)] = s.NewRef()
+	return openapi3.NewSchemaRef("#/components/schemas/"+schemaName(t), s)
 }
 
 func (all schemas) addFields(s *openapi3.Schema, t reflect.Type) {
