@@ -95,9 +95,6 @@ func bindAll(names *types.Tuple, values []ast.Expr, bind func(name string, value
 
 func TestEveryCodeIsInTheTable(t *testing.T) {
 	missing := codesInSource(t)
-	if len(missing) < 300 {
-		t.Errorf("only %d codes were found", len(missing))
-	}
 
 	previous := ""
 	for _, code := range helpcodes.Codes() {
@@ -105,6 +102,11 @@ func TestEveryCodeIsInTheTable(t *testing.T) {
 			t.Errorf("the line of %s is incomplete, or not in alphabetical order", code.Name)
 		}
 		previous = code.Name
+
+		// This fails if a renamed identifier no longer matches holdsCode, and would hide new codes too.
+		if _, isFound := missing[code.Name]; !isFound {
+			t.Errorf("no identifier that matches holdsCode gets the code %s", code.Name)
+		}
 		delete(missing, code.Name)
 	}
 
