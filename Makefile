@@ -41,7 +41,7 @@ SIGNER    = -ldflags '$(LDFLAGS) -X "main.artifactSigner=$(shell cut -d" " -f1,2
 # agentd speaks only HTTP/1.1, so it leaves out the code for HTTP/2.
 NO_HTTP2 := nethttpomithttp2
 
-.PHONY: help build planed-pkcs11 artifacts demo-packages demo recording test test-all test-releases test-portable test-32bit cover lint docs vulncheck bench load fuzz packages release install uninstall clean
+.PHONY: help build planed-pkcs11 artifacts demo-packages demo recording test test-dir test-all test-releases test-portable test-32bit cover lint docs vulncheck bench load fuzz packages release install uninstall clean
 
 help: ## list the targets
 	@sed -n 's/^\([a-z0-9-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
@@ -127,7 +127,7 @@ recording: ## run the demo as root, and record the shell and the rollout for the
 	@$(MAKE) --no-print-directory demo DEMO_PIPE='2>&1 | .cache/demo/record docs/demo.svg'
 
 # With the flags of BUILD, the linters, the tests and the programs share their compiled packages.
-TESTING := test test-all test-releases test-portable test-32bit lint docs
+TESTING := test test-dir test-all test-releases test-portable test-32bit lint docs
 $(TESTING): export GOFLAGS = '-toolexec=env GOGC=400' -trimpath -buildvcs=false -tags=$(TAGS) -gcflags=all=-dwarf=false -ldflags=-s -vet=off
 $(TESTING): export FLEET_BIN = $(CURDIR)/$(BIN)
 # A commit always gets the same random cases. With RAPID_SEED=0, as with a plain go test, each run tries new ones.
@@ -143,6 +143,9 @@ test: artifact-$(NATIVE) ## run the fast suite and a smoke test of the real prog
 	$(if $(RACE),CGO_ENABLED=1) $(GOTEST) $(if $(RACE),-race) $(or $(PACKAGES),./...)
 	$(call GOTEST,-smoke) $(INTEGRATION) -run '^TestSmoke' ./core/cli/clitest ./contrib/demo
 	@$(if $(filter linux-%,$(NATIVE)),,contrib/test/linuxonly.sh)
+
+test-dir: ## run the tests that guard one directory: DIR=core/cli/team
+	@contrib/test/dir.sh '$(DIR)' $(GOTEST)
 
 ifeq ($(RACE),programs)
 test-all:
