@@ -11,6 +11,7 @@
 //   - links: commands among few and many links
 //   - copies: copies of large and small files
 //   - gigabyte: only the large file, without added delay
+//   - smallfiles: only the small files, without added delay
 //   - copybytes: the bytes that copies send, compared with rsync -z
 //   - recopy: copies of a large tree over an existing one on a slow link, compared with rsync -az
 //   - sources: a copy with 100 source arguments, compared with rsync
@@ -86,8 +87,8 @@ func run(ctx context.Context, bin, part string, size manySize, tree recopiedTree
 		name string
 		do   func(context.Context, *bench) error
 	}{{"warm", warm}, {"connect", connect}, {"trips", trips}, {"jumps", jumps}, {"many", size.measure}, {"sudo", size.throughSudo},
-		{"links", links}, {"copies", copies}, {"gigabyte", gigabyte}, {"copybytes",
-			copyBytes}, {"watches", watches}, {"sessions", sessions}, {"distance", distance},
+		{"links", links}, {"copies", copies}, {"gigabyte", gigabyte}, {"smallfiles", smallCopies},
+		{"copybytes", copyBytes}, {"watches", watches}, {"sessions", sessions}, {"distance", distance},
 		{"sources", manySources}, {"image", changedImage}, {"pipe", pipedInput},
 		{"recopy", tree.measure}, {"sharing", sharing}, {"upload", upload}, {"throughput", throughput}, {"orders", orders}, {"meetings", relays},
 		{"download", download}, {"relayed", relayedStreams}, {"cipher", relayCipher}, {"scrollback", scrollback}} {

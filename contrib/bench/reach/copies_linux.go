@@ -34,6 +34,15 @@ func gigabyte(ctx context.Context, b *bench) error {
 	})
 }
 
+func smallCopies(ctx context.Context, b *bench) error {
+	return withCopier(ctx, b, func(c copier, _ *wan.Proxy) error {
+		if err := c.make(); err != nil {
+			return err
+		}
+		return c.small("many", smallFiles, 0)
+	})
+}
+
 // withCopier installs a host behind a proxy, opens the connections of fleet and ssh to it, and calls measure.
 func withCopier(ctx context.Context, b *bench, measure func(copier, *wan.Proxy) error) (err error) {
 	h, err := b.lab.Host(ctx, lab.HostSpec{Name: "box", Accounts: []lab.Account{{Name: "dana", HomeBytes: 4 << 30}}})
