@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -105,7 +106,8 @@ func TestHostileSenderCannotLeaveDestination(t *testing.T) {
 		"never closed":   frames(nil).dir(1, 0, "").over(),
 		"unannounced":    frames(nil).block(1, 0, "x"),
 		"beyond":         frames(nil).large(1, 0, "", 1).block(1, 1, "x"),
-		"twice":          frames(nil).large(1, 0, "", BlockSize+1).block(1, 1, "x").block(1, 1, "x"),
+		"twice":          frames(nil).large(1, 0, "", BlockSize+1).block(1, 1, "x").block(1, 1, "x").over(),
+		"hole twice":     appendRange(appendRange(frames(nil).large(1, 0, "", BlockSize+1), Hole, 1, 1, 1), Hole, 1, 1, 1),
 		"too much":       frames(nil).large(1, 0, "", 1).block(1, 0, "xy"),
 		"not all":        append(frames(nil).large(1, 0, "", 1), frames(appendID(nil, End, 1)).over()...),
 		"kept unseen":    append(frames(nil).large(1, 0, "", 1), appendRange(nil, Keep, 1, 0, 1)...),
@@ -129,19 +131,35 @@ func TestHostileSenderCannotLeaveDestination(t *testing.T) {
 			if err := os.Mkdir(dir+"/to", 0o700); err != nil {
 				t.Fatal(err)
 			}
-			_, _, err := bad.received(t, dir+"/to", "", ReceiveOptions{Recursive: true})
-			if err == nil {
-				t.Error("the frames were accepted")
+
+			// A single file needs a name at the destination, or the receiver refuses it before it reads the next frame.
+			base := ""
+			if len(bad) > 0 && (Type(bad[0]) == Small || Type(bad[0]) == Large) {
+				base = "file"
+			}
+
+			_, _, err := bad.received(t, dir+"/to", base, ReceiveOptions{Recursive: true})
+			if want := hostileError(name); !errors.Is(err, want) {
+				t.Errorf("got %v, want %v", err, want)
 			}
 			intact(t, dir)
 		})
 	}
 }
 
+// hostileError returns the error that the named case must cause. A stream that ends early fails even if all its
+// frames are accepted, so only the cases that test an early end may report one.
+func hostileError(name string) error {
+	if name == "truncated" || name == "nothing" {
+		return io.ErrUnexpectedEOF
+	}
+	return ErrMalformed
+}
+
 func manyOpen() frames {
 	f := frames(nil).dir(1, 0, "")
 	for i := range uint32(maxFiles + 1) {
-		f = f.large(i+1, 1, string(rune('a'+i)), 1)
+		f = f.large(i+1, 1, strconv.Itoa(int(i)), 1)
 	}
 	return f
 }
@@ -311,8 +329,8 @@ func TestInvalidFramesOfReceiverEndTheCopy(t *testing.T) {
 				io.Copy(io.Discard, y)
 			})
 
-			if _, err := s.Run(); err == nil {
-				t.Error("the frames were accepted")
+			if _, err := s.Run(); !errors.Is(err, hostileError(name)) {
+				t.Errorf("got %v, want %v", err, hostileError(name))
 			}
 			wg.Wait()
 		})
