@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http/httptest"
+	"strings"
 	"testing"
 	"time"
 
@@ -45,24 +46,26 @@ func TestStatementRequiresOwnersSignature(t *testing.T) { // R26
 	for name, c := range map[string]struct {
 		by              ssh.Signer
 		namespace, kind string
+		refusal         string
 	}{
-		"valid":         {owner, wire.NamespaceMaterial, wire.MaterialURL},
-		"member":        {member, wire.NamespaceMaterial, wire.MaterialURL},
-		"new key":       {young, wire.NamespaceMaterial, wire.MaterialURL},
-		"unknown key":   {newSoftKey(t), wire.NamespaceMaterial, wire.MaterialURL},
-		"other purpose": {owner, wire.NamespaceLogin, wire.MaterialURL},
-		"other setting": {owner, wire.NamespaceMaterial, wire.MaterialTrust},
+		"valid":         {owner, wire.NamespaceMaterial, wire.MaterialURL, ""},
+		"member":        {member, wire.NamespaceMaterial, wire.MaterialURL, "who is not an owner"},
+		"new key":       {young, wire.NamespaceMaterial, wire.MaterialURL, "added less than an hour ago"},
+		"unknown key":   {newSoftKey(t), wire.NamespaceMaterial, wire.MaterialURL, "does not belong to any user"},
+		"other purpose": {owner, wire.NamespaceLogin, wire.MaterialURL, "the signature is not valid"},
+		"other setting": {owner, wire.NamespaceMaterial, wire.MaterialTrust, "it is for the " + wire.MaterialURL + " setting"},
 	} {
 		signature, err := artifact.Sign(text, c.by, c.namespace)
 		must(t, err)
 		_, err = w.api.signing(caller, c.kind, wire.RotationRequest{Action: wire.RotationAbort, Statement: string(text), Signature: string(signature)})
-		if (err == nil) != (name == "valid") {
-			t.Errorf("%s: got %v", name, err)
+		if (err == nil) != (c.refusal == "") || (err != nil && !strings.Contains(err.Error(), c.refusal)) {
+			t.Errorf("%s: got %v, want the refusal %q", name, err, c.refusal)
 		}
 	}
 
-	if _, err := w.api.signing(caller, wire.MaterialURL, wire.RotationRequest{Action: wire.RotationStart}); err == nil {
-		t.Error("a move starts without a statement")
+	_, err = w.api.signing(caller, wire.MaterialURL, wire.RotationRequest{Action: wire.RotationStart})
+	if err == nil || !strings.Contains(err.Error(), "requires a signed statement") {
+		t.Errorf("starting a move without a statement: got %v, want a refusal that asks for one", err)
 	}
 }
 

@@ -99,8 +99,8 @@ func TestForeignCertificatesAreRefused(t *testing.T) { // R13, R27
 		}
 	}
 
-	if _, err := m.http.Get(mtls + wire.PathHealthz); err == nil {
-		t.Error("the listener answers without a certificate")
+	if _, err := m.http.Get(mtls + wire.PathHealthz); err == nil || !strings.Contains(err.Error(), "remote error: tls: certificate required") {
+		t.Errorf("request without a certificate: got %v, want a TLS alert that requires one", err)
 	}
 
 	// Only the certificate identifies the machine. Headers and the body do not.

@@ -186,8 +186,8 @@ func restoreAndReplay(t *testing.T, p *plane) {
 		t.Error("a locked person logs in:", err)
 	}
 
-	if _, err := p.login(newKey(t), waiting.Invitation); err == nil {
-		t.Error("an old invitation is still valid")
+	if _, err := p.login(newKey(t), waiting.Invitation); err == nil || fault.Of(err).Exit != fault.NeedPerson {
+		t.Errorf("login with an old invitation: got %v, want exit fault.NeedPerson", err)
 	}
 }
 
@@ -263,8 +263,8 @@ func TestRestoreNamesCommandAgainstStolenOwnerKey(t *testing.T) {
 
 	mustPlaned(t, recovery...)
 	p.start()
-	if _, err := p.login(stolen, ""); err == nil {
-		t.Error("the stolen key works")
+	if _, err := p.login(stolen, ""); err == nil || fault.Of(err).Exit != fault.NeedPerson {
+		t.Errorf("login with the stolen key: got %v, want exit fault.NeedPerson", err)
 	}
 }
 
@@ -304,8 +304,8 @@ func TestRestoreKeepsRemovedPersonOutAfterNameIsReused(t *testing.T) { // R23
 	p.term()
 	mustPlaned(t, "restore", "--data", p.dir, backup, "--replay-audit", log)
 	p.start()
-	if _, err := p.login(removed, ""); err == nil {
-		t.Error("the removed person logs in")
+	if _, err := p.login(removed, ""); err == nil || fault.Of(err).Exit != fault.NeedPerson {
+		t.Errorf("login of the removed user: got %v, want exit fault.NeedPerson", err)
 	}
 }
 

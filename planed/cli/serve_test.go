@@ -105,8 +105,8 @@ func TestPlanePresentsPinnedRootAndRequiresTLS13(t *testing.T) {
 		t.Errorf("presented: got %v, want 3 entries and chain[2] = %v", chain, p.pin)
 	}
 	_, err := tls.Dial("tcp", "127.0.0.1"+p.url[strings.LastIndex(p.url, ":"):], &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12})
-	if err == nil {
-		t.Error("TLS 1.2 was spoken")
+	if err == nil || !strings.Contains(err.Error(), "protocol version not supported") {
+		t.Errorf("TLS 1.2: got %v, want a TLS alert about the version", err)
 	}
 }
 

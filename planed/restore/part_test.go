@@ -203,8 +203,8 @@ func TestRestoreReplaysRemovalsFromIntactLog(t *testing.T) { // R23, R54
 		}
 	}
 
-	if _, err := restored.Principal(ctx, token, now); err == nil {
-		t.Error("the deleted token works")
+	if _, err := restored.Principal(ctx, token, now); !errors.Is(err, store.ErrNotFound) {
+		t.Errorf("the deleted token: got %v, want %v", err, store.ErrNotFound)
 	}
 	if restored.CountMachines() != 0 {
 		t.Error("the deleted machine is back")

@@ -415,6 +415,9 @@ func TestLinkWorksOnceAndExpires(t *testing.T) {
 
 	at, _ := url.Parse(s.srv.URL)
 	b.signIn("dana")
+	if len(b.jar.Cookies(at)) == 0 {
+		t.Fatal("signing in set no cookie")
+	}
 	for _, c := range b.jar.Cookies(at) {
 		if _, err := s.store.Principal(t.Context(), secret.Of(c.Value).Digest(), s.clock.Now()); err == nil {
 			t.Error("a browser's session opens the API")

@@ -297,8 +297,8 @@ func TestVerifyPinAcceptsOnlyPinnedRoot(t *testing.T) {
 	}
 
 	chain := []*x509.Certificate{leaf.Leaf, mallory.Intermediate, authority.Root}
-	if _, err := pinned(chain, sha256.Sum256(authority.Root.RawSubjectPublicKeyInfo), "127.0.0.1"); err == nil {
-		t.Error("a leaf of another CA was accepted")
+	if _, err := pinned(chain, sha256.Sum256(authority.Root.RawSubjectPublicKeyInfo), "127.0.0.1"); !errors.As(err, new(x509.UnknownAuthorityError)) {
+		t.Errorf("a leaf of another CA: got %v, want an unknown authority", err)
 	}
 
 	// The chain is valid, but for another host.
@@ -308,8 +308,8 @@ func TestVerifyPinAcceptsOnlyPinnedRoot(t *testing.T) {
 	}
 
 	chain = []*x509.Certificate{good.Leaf, authority.Intermediate, authority.Root}
-	if _, err := pinned(chain, sha256.Sum256(authority.Root.RawSubjectPublicKeyInfo), "plane.example"); err == nil {
-		t.Error("the certificate of another host was accepted")
+	if _, err := pinned(chain, sha256.Sum256(authority.Root.RawSubjectPublicKeyInfo), "plane.example"); !errors.As(err, new(x509.HostnameError)) {
+		t.Errorf("the certificate of another host: got %v, want a host name mismatch", err)
 	}
 }
 

@@ -82,8 +82,8 @@ func operatorManagesMachines(t *testing.T, s store.Store, dana, ola machine.By) 
 	}
 
 	tokenOf(t, s, dana)
-	if _, err := s.DeleteToken(ctx, "ci", ola, Base); err == nil {
-		t.Error("an operator has deleted an owner's token")
+	if _, err := s.DeleteToken(ctx, "ci", ola, Base); !errors.Is(err, machine.ErrNotYours) {
+		t.Errorf("an operator deletes an owner's token: got %v, want %v", err, machine.ErrNotYours)
 	}
 
 	for _, c := range []store.PersonChange{
