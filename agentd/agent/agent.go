@@ -114,7 +114,7 @@ type Agent struct {
 
 	store          *credential.Store
 	certs          *certificate.Store
-	loop           atomic.Pointer[check.Loop]
+	checkInLoop    atomic.Pointer[check.Loop]
 	probes         *readiness.Keeper
 	capacity       *capacity.Reader
 	facts          *facts.Reader
@@ -241,7 +241,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 		a.Children, a.Groups = a.sessions.Children(), a.groups.AtStart
 	}()
 
-	checks := a.startChecks()
+	checkIns := a.startCheckIns()
 	a.notify(daemon.SdNotifyReady)
 	a.Log.Info("agentd is running", "version", a.Version, "machine", a.store.Machine(), "pid", os.Getpid())
 	// Do not notify the service manager of a stop during a restart. It would kill this process, which the
@@ -261,7 +261,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 		case <-ctx.Done():
 			next = action{kind: actionStop, reason: wire.ReasonSignal}
 		case <-pings:
-			a.body() // takes the locks that a check needs, so that a deadlock on one of them stops the heartbeat
+			a.checkInBody() // takes the locks that a check-in needs, so that a deadlock on one of them stops the heartbeat
 			continue
 		case <-recheck.C:
 			if a.replaced() {
@@ -278,7 +278,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 			a.probes.Recheck()
 			stopfile.Stop(a.Dirs).Persist()
 			stopfile.Drain(a.Dirs).Persist()
-			if checks == nil && !a.staysWhenStopped() && stopfile.Stop(a.Dirs).Present() {
+			if checkIns == nil && !a.staysWhenStopped() && stopfile.Stop(a.Dirs).Present() {
 				return nil // the latch is on disk now, so the service manager will not restart agentd
 			}
 
@@ -299,32 +299,32 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 		switch next.kind {
 		case actionLeave:
 			a.pauseOrders()
-			checks.end() // send no final check, because it could use the credential of the new installation
+			checkIns.end() // send no final check-in, because it could use the credential of the new installation
 			return errReplaced
 		case actionStart:
 			if a.latched.Swap(false) {
-				checks = a.startChecks()
+				checkIns = a.startCheckIns()
 				a.stopIfLatched() // a person may have stopped the agent again since the start request
 			}
 			continue
 		case actionStop:
 			a.pauseOrders()
-			checks.stop(a.Log, next.reason)
-			checks = nil
+			checkIns.stop(a.Log, next.reason)
+			checkIns = nil
 			if next.reason == wire.ReasonPerson && !next.signal && a.staysWhenStopped() {
 				a.Log.Info("the agent is stopped and sends no checks; its process keeps running, because otherwise the service manager would restart it")
 				continue
 			}
 
 			if next.reason == wire.ReasonPerson && !next.signal && len(a.actions) > 0 && !stopfile.Stop(a.Dirs).Present() {
-				continue // a person has started the agent again during the final check
+				continue // a person has started the agent again during the final check-in
 			}
 
 			a.Log.Info("agentd is exiting", "reason", next.reason)
 			return nil
 		case actionRestart:
 			a.pauseOrders()
-			checks.stop(a.Log, next.reason)
+			checkIns.stop(a.Log, next.reason)
 			a.Trial = next.trial
 			a.Log.Info("agentd is restarting", "reason", next.reason)
 			return ErrHandoff
@@ -370,7 +370,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 	a.loadProxy()
 
 	a.store = credential.Open(credential.Dir(a.Dirs.Data))
-	a.readSigners() // for the first check; findings reports an error
+	a.readSigners() // for the first check-in; findings reports an error
 	a.certs = certificate.Open(credential.Dir(a.Dirs.Data), a.store.Machine)
 	a.tokens = &token.Set{}
 
@@ -424,7 +424,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 	a.sessions.Resume()
 
 	a.probes = &readiness.Keeper{Program: filepath.Join(a.programs, "agentd-probes"), Data: a.Dirs.Data,
-		Env: a.Account.Environ(a.Getenv), Own: a.findings, Log: a.Log, Changed: a.checkSoon,
+		Env: a.Account.Environ(a.Getenv), Own: a.findings, Log: a.Log, Changed: a.checkInSoon,
 		Facts: func() {
 			a.AwaitsGroups(ctx, true)
 			a.capacity.Read()
@@ -466,7 +466,7 @@ func (a *Agent) findings() []wire.Blocker {
 			"restore the newer credential file from a backup of the data directory, or delete the machine and install it again")
 	}
 
-	if l := a.loop.Load(); l != nil {
+	if l := a.checkInLoop.Load(); l != nil {
 		if off := l.ClockProblem(); off != "" {
 			_, err := os.Stat("/run/systemd/system") // see sd_booted(3)
 			add(wire.CodeClockSkew, wire.SeverityBlock, off, timesync.Remedy(runtime.GOOS, err == nil))

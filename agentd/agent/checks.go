@@ -19,16 +19,16 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// checks is a running check loop.
-type checks struct {
+// checkInLoop is a running check-in loop.
+type checkInLoop struct {
 	loop     *check.Loop
 	receipts *receipt.Keeper
 	cancel   context.CancelFunc
 	done     chan struct{}
 }
 
-// startChecks starts the check loop, unless the agent is stopped.
-func (a *Agent) startChecks() *checks {
+// startCheckIns starts the check-in loop, unless the agent is stopped.
+func (a *Agent) startCheckIns() *checkInLoop {
 	if a.latched.Load() {
 		return nil
 	}
@@ -47,9 +47,9 @@ func (a *Agent) startChecks() *checks {
 		a.keepChangedFiles()
 	}
 
-	c := &checks{receipts: receipts, cancel: cancel, done: make(chan struct{}), loop: &check.Loop{
-		Store: a.store, Body: a.body, Log: a.Log, Changed: func() { a.probes.Recheck() },
-		Skewed: a.probes.Soon, Clock: clock.New(clock.Machine()), Accepted: a.checkAccepted,
+	c := &checkInLoop{receipts: receipts, cancel: cancel, done: make(chan struct{}), loop: &check.Loop{
+		Store: a.store, Body: a.checkInBody, Log: a.Log, Changed: func() { a.probes.Recheck() },
+		Skewed: a.probes.Soon, Clock: clock.New(clock.Machine()), Accepted: a.onCheckInAccepted,
 		Worked: worked, DiskForgets: a.diskForgets, Failed: a.proxyWatch.Failed, SignReadmission: a.signReadmission,
 		Dial: func(p credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
 			return asWitness(plane.New(p, gate, a.proxy.Load().Setting))
@@ -62,8 +62,8 @@ func (a *Agent) startChecks() *checks {
 		}}
 
 	c.loop.Init()
-	a.loop.Store(c.loop)
-	go func() { // checks.stop waits for this goroutine
+	a.checkInLoop.Store(c.loop)
+	go func() { // stopAndReport waits for this goroutine
 		defer close(c.done)
 		c.loop.Run(ctx)
 	}()
@@ -71,16 +71,16 @@ func (a *Agent) startChecks() *checks {
 	return c
 }
 
-// end stops the loop without sending a final check.
-func (c *checks) end() {
+// end stops the loop without sending a final check-in.
+func (c *checkInLoop) end() {
 	if c != nil {
 		c.cancel()
 		<-c.done
 	}
 }
 
-// stop ends the loop and sends a final check, which tells the plane why agentd is stopping.
-func (c *checks) stop(log hclog.Logger, reason string) {
+// stop ends the loop and sends a final check-in, which tells the plane why agentd is stopping.
+func (c *checkInLoop) stop(log hclog.Logger, reason string) {
 	if c == nil {
 		return
 	}
@@ -91,12 +91,12 @@ func (c *checks) stop(log hclog.Logger, reason string) {
 	c.receipts.Save()
 }
 
-// body returns the content of a check. It reads only memory, never the disk (R17).
-func (a *Agent) body() wire.CheckBody {
+// checkInBody returns the content of a check-in. It reads only memory, never the disk (R17).
+func (a *Agent) checkInBody() wire.CheckBody {
 	b := wire.CheckBody{Boot: hostshutdown.BootID(), Boots: a.boots, Name: a.host, Version: a.Version, OS: runtime.GOOS, Arch: runtime.GOARCH,
 		Scope: a.record.Scope, ServiceManager: a.record.Manager, Answers: wire.AgentFeatures, Proxy: a.usesProxy()}
 
-	// Read the acknowledgements (Echo) before the probe results. Otherwise a check could acknowledge a probe
+	// Read the acknowledgements (Echo) before the probe results. Otherwise a check-in could acknowledge a probe
 	// request but carry results from before that request.
 	b.Echo.Probe, b.Echo.Logs = a.probeRequests.echo.Load(), a.logRequests.echo.Load()
 	b.Capacity = a.capacity.Last()
@@ -120,23 +120,23 @@ func (a *Agent) body() wire.CheckBody {
 	return b
 }
 
-// checkSoon schedules a check for as soon as the minimum time between checks has passed (R10).
-func (a *Agent) checkSoon() {
-	if l := a.loop.Load(); l != nil {
+// checkInSoon schedules a check-in for as soon as the minimum time between check-ins has passed (R10).
+func (a *Agent) checkInSoon() {
+	if l := a.checkInLoop.Load(); l != nil {
 		l.Kick()
 	}
 }
 
-// checkAccepted hands the plane's log and probe requests to their goroutines, and tells the order runner
+// onCheckInAccepted hands the plane's log and probe requests to their goroutines, and tells the order runner
 // whether orders are waiting. It does not block.
-func (a *Agent) checkAccepted(answer *wire.CheckAnswer) {
+func (a *Agent) onCheckInAccepted(answer *wire.CheckAnswer) {
 	if answer.DiskForgot && !a.forgot.Swap(true) {
 		a.probes.Soon()
 	}
 	a.logRequests.offer(answer.Requests.Logs, answer.Requests.LogLines)
 	a.probeRequests.offer(answer.Requests.Probe, 0)
 	if r := a.orders.Load(); r != nil {
-		r.Checked(answer.OrdersWaiting)
+		r.OnCheckIn(answer.OrdersWaiting)
 	}
 }
 
@@ -146,7 +146,7 @@ func (a *Agent) measure() (wire.Capacity, error) {
 	before := a.facts.Last()
 	a.facts.Read()
 	if after := a.facts.Last(); wire.SessionCountsOf(after) != wire.SessionCountsOf(before) || wire.SessionNoticesOf(after) != wire.SessionNoticesOf(before) {
-		a.checkSoon()
+		a.checkInSoon()
 	}
 
 	c, err := capacity.System(a.Dirs.Data)

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/system/agentpath"
 )
 
-func TestFirstCheckReportsSigners(t *testing.T) {
+func TestFirstCheckInReportsSigners(t *testing.T) {
 	a := &Agent{Log: hclog.NewNullLogger(), Getenv: func(string) string { return "" }}
 	a.Dirs.Data, a.Dirs.Runtime = t.TempDir(), t.TempDir()
 	key := "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA dana\n"
@@ -23,7 +23,7 @@ func TestFirstCheckReportsSigners(t *testing.T) {
 	}
 	defer a.sessions.Close()
 
-	if b := a.body(); len(b.Signers) != 1 || b.SignerKinds.Incomplete {
+	if b := a.checkInBody(); len(b.Signers) != 1 || b.SignerKinds.Incomplete {
 		t.Errorf("want a complete report with one key, got %v and %+v", b.Signers, b.SignerKinds)
 	}
 }

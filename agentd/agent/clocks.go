@@ -8,7 +8,7 @@ import (
 
 // planeTime returns the present by the plane's clock, if the plane has answered.
 func (a *Agent) planeTime() (now time.Time, known bool) {
-	if l := a.loop.Load(); l != nil {
+	if l := a.checkInLoop.Load(); l != nil {
 		return l.PlaneNow()
 	}
 	return time.Time{}, false

@@ -45,7 +45,7 @@ func TestStoppedAgentDoesNotCheckIn(t *testing.T) { // R29
 	a.certs = certificate.Open(credential.Dir(a.Dirs.Data), a.store.Machine)
 	for _, latched := range []bool{false, true} {
 		a.latched.Store(latched)
-		c := a.startChecks()
+		c := a.startCheckIns()
 		c.end()
 		if (c == nil) != latched {
 			t.Errorf("latched %t: got a loop %t", latched, c != nil)

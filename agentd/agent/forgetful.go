@@ -14,7 +14,7 @@ import (
 
 // The mounts show in advance that a boot will undo the changes to the data directory. Where they do not, the plane is
 // the witness: such a directory gives each boot the same number. agentd looks itself and not in a probe, because the
-// answer to its first check can already ask for a rotation.
+// answer to its first check-in can already ask for a rotation.
 
 // countBoot records this boot, and returns wire.CheckBody.Boots.
 func countBoot(data, boot string) int64 {

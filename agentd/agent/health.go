@@ -27,7 +27,7 @@ func (a *Agent) setUpHealth() {
 		Paused: a.latched.Load,
 		Changed: func() {
 			a.probes.Recheck()
-			a.checkSoon() // Recheck compares only codes, and all checks have the same
+			a.checkInSoon() // Recheck compares only codes, and all checks have the same
 		},
 		Log: a.Log,
 	}

@@ -22,7 +22,7 @@ const (
 // heartbeat decides whether the agent is hung (R29).
 //
 // The invariant: a heartbeat is missed only if the main loop does not answer although the disk does. A restart cannot
-// help an agent that waits for its disk, and would end the checks that report the machine as present (R17). The
+// help an agent that waits for its disk, and would end the check-ins that report the machine as present (R17). The
 // heartbeat counts rounds and reads no clock, so a suspend of any length costs at most one round.
 type heartbeat struct {
 	every time.Duration

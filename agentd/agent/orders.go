@@ -38,7 +38,7 @@ func (a *Agent) runOrders(ctx context.Context, tried func()) {
 	sessions := &orderSessions{sessions: a.sessions, workspaces: a.workspaces, uploads: a.uploads, route: a.depotRoute, data: a.Dirs.Data,
 		planeNow: a.planeNow, releases: a.releases, checks: releaseChecks{a}, settle: a.settleReleases, depotUses: newDepotOrders(&a.depotWatch)}
 	r := &order.Runner{Journal: j, Sessions: sessions, Dial: a.dialForOrders, Holds: a.holdsOrders,
-		Now: time.Now, Log: a.Log, ShutdownPending: func() bool { return hostshutdown.Pending(time.Now()) }, Check: a.checkSoon, DiskForgets: a.diskForgets,
+		Now: time.Now, Log: a.Log, ShutdownPending: func() bool { return hostshutdown.Pending(time.Now()) }, CheckIn: a.checkInSoon, DiskForgets: a.diskForgets,
 		SigningKey: a.signingKey}
 	r.Gate = NewGate(a.Dirs.Data, j, a.store.Machine, func() time.Time { return a.clocks().Earliest() })
 	r.Gate.Lists = a.teamLists(ctx)
@@ -128,9 +128,9 @@ func (a *Agent) setOrdersError(err error) {
 	}
 }
 
-// dialForOrders returns the client for requests about orders, which uses the connection of the checks.
+// dialForOrders returns the client for requests about orders, which uses the connection of the check-ins.
 func (a *Agent) dialForOrders() (order.Plane, error) {
-	c, cred, err := a.loop.Load().Share()
+	c, cred, err := a.checkInLoop.Load().Share()
 	if err != nil {
 		return nil, err
 	}
@@ -141,20 +141,20 @@ func (a *Agent) dialForOrders() (order.Plane, error) {
 	return withFacts{plane.Orders{Client: client, Credential: cred}, a}, nil
 }
 
-// pauseOrders suspends all requests about orders until the plane accepts another check.
+// pauseOrders suspends all requests about orders until the plane accepts another check-in.
 func (a *Agent) pauseOrders() {
 	if r := a.orders.Load(); r != nil {
 		r.Pause()
 	}
 }
 
-// signerReport is what a check says about the signers. The plane uses it to name the machines that still accept a key.
+// signerReport is what a check-in says about the signers. The plane uses it to name the machines that still accept a key.
 type signerReport struct {
 	fingerprints []string
 	kinds        *wire.SignerKinds
 }
 
-// readSigners refreshes the report about the signers, and schedules a check if it has changed.
+// readSigners refreshes the report about the signers, and schedules a check-in if it has changed.
 func (a *Agent) readSigners() error {
 	a.readingSigners.Lock()
 	defer a.readingSigners.Unlock()
@@ -164,7 +164,7 @@ func (a *Agent) readSigners() error {
 	if old != nil && !reflect.DeepEqual(old, report) {
 		a.endUntrustedSessions()
 		a.health.Refresh() // a check ends with its author
-		a.checkSoon()
+		a.checkInSoon()
 	}
 	return err
 }

@@ -109,7 +109,7 @@ func contextSignedBy(t *testing.T, by wire.Signer) (ctx context.Context) {
 		r.Gate = &order.Gate{Key: one, Own: orderformat.AudienceKey{Audience: o.Audience, EncryptionKey: o.Recipient}}
 		r.Gate.Machine = func() string { return o.Machine }
 		r.Gate.Signature = func(string, []byte, []byte) (wire.Signer, error) { return by, nil }
-		r.Checked(true)
+		r.OnCheckIn(true)
 		go r.Run(t.Context())
 		ctx = context.WithoutCancel(<-one.started)
 		synctest.Wait()

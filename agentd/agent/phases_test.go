@@ -49,7 +49,7 @@ func TestNewProcessDecidesWhetherPlaneIsReachable(t *testing.T) { // R47
 		a.store = credential.Open(credential.Dir(a.Dirs.Data))
 		l := &check.Loop{Store: a.store}
 		l.Init()
-		a.loop.Store(l)
+		a.checkInLoop.Store(l)
 		writeAgent(t, a.programs, exit)
 		if err := a.Reach(t.Context(), wire.OrderReach{}); (err == nil) != want {
 			t.Errorf("exit %d: got %v", exit, err)

@@ -29,7 +29,7 @@ const (
 func (a *Agent) writeFacts() {
 	defer debug.FreeOSMemory() // agentd is idle most of the time
 	facts := wire.AgentFacts{Schema: wire.SchemaAgentFacts, CredentialError: cmp.Or(a.store.Status().Problem, a.certs.Status().Problem)}
-	if l := a.loop.Load(); l != nil {
+	if l := a.checkInLoop.Load(); l != nil {
 		if off := l.Offset(); off != nil {
 			facts.ClockOffsetMS = new(float64(off.Microseconds()) / 1000)
 		}

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/client/proxy"
 )
 
-// proxyState is the proxy setting in use. It is in memory, because a check must not wait for the disk
+// proxyState is the proxy setting in use. It is in memory, because a check-in must not wait for the disk
 // (R17).
 type proxyState struct {
 	proxy.Setting

@@ -36,7 +36,7 @@ const (
 
 // Reach implements api.Agent.
 func (a *Agent) Reach(ctx context.Context, to wire.OrderReach) error {
-	loop := a.loop.Load()
+	loop := a.checkInLoop.Load()
 	if loop == nil || a.latched.Load() {
 		return errors.New("the agent is stopped")
 	}
@@ -56,7 +56,7 @@ func (a *Agent) Reach(ctx context.Context, to wire.OrderReach) error {
 	r := a.orders.Load()
 	paused := r != nil && !r.Report(ctx)
 	if last := loop.Status(); paused || (last != nil && !last.OK) {
-		a.checkSoon() // the way is open again, but failed checks have made the pause long
+		a.checkInSoon() // the way is open again, but failed check-ins have made the pause long
 	}
 
 	return nil

@@ -18,7 +18,7 @@ func (a *Agent) setUpReleases() {
 		Dir:  filepath.Join(a.Dirs.Data, agentpath.ReleaseChecksDir),
 		Changed: func() {
 			a.health.Refresh()
-			a.checkSoon()
+			a.checkInSoon()
 		},
 	}
 

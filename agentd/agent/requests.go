@@ -19,8 +19,8 @@ import (
 
 // answerer handles one kind of request from the plane (R16).
 //
-// The check loop only passes the request on, so disk access, probes and uploads never delay a check (R17). The
-// plane repeats an open request in its response to every check. If a request is dropped, fails or is
+// The check-in loop only passes the request on, so disk access, probes and uploads never delay a check-in (R17). The
+// plane repeats an open request in its response to every check-in. If a request is dropped, fails or is
 // interrupted by a restart, it simply arrives again.
 type answerer struct {
 	next chan request
@@ -35,7 +35,7 @@ type request struct {
 func newAnswerer() *answerer { return &answerer{next: make(chan request, 1)} }
 
 // offer replaces the pending request with the one whose timestamp is `at`. If `at` is nil, the plane has no open
-// request, and offer only drops the pending one. Only the check loop calls offer, so the channel send never blocks.
+// request, and offer only drops the pending one. Only the check-in loop calls offer, so the channel send never blocks.
 func (w *answerer) offer(at *time.Time, lines int) {
 	select {
 	case <-w.next:
@@ -61,7 +61,7 @@ func (w *answerer) run(ctx context.Context, answer func(request)) {
 }
 
 // The plane can trigger at most `probesPerWindow` probe runs in each `probeWindow`. Further requests wait. A
-// compromised plane could otherwise make the machine run its probes after every check.
+// compromised plane could otherwise make the machine run its probes after every check-in.
 const (
 	probesPerWindow = 5
 	probeWindow     = 5 * time.Minute
@@ -78,7 +78,7 @@ func (a *Agent) answerProbes(ctx context.Context) {
 		ran[oldest], oldest = time.Now(), (oldest+1)%len(ran)
 		if a.probeNow(ctx) == nil {
 			a.probeRequests.echo.Store(&r.at)
-			a.checkSoon()
+			a.checkInSoon()
 		}
 	})
 }
@@ -133,7 +133,7 @@ func (a *Agent) uploadLog(ctx context.Context, request time.Time, lines []byte) 
 	}
 
 	packed, truncated := logtext.Pack(logfile.WithoutPaths(lines))
-	c, cred, err := a.loop.Load().Connect()
+	c, cred, err := a.checkInLoop.Load().Connect()
 	if err != nil {
 		return err
 	}

@@ -73,7 +73,7 @@ func TestUploadedLogHasNoPaths(t *testing.T) { // R39
 		synctest.Wait()
 
 		a := new(Agent)
-		a.loop.Store(l)
+		a.checkInLoop.Store(l)
 		if err := a.uploadLog(t.Context(), time.Now(), []byte("open /home/dana: denied\n")); err != nil {
 			t.Fatal(err)
 		}

@@ -29,7 +29,7 @@ func (p withFacts) ReportOrder(ctx context.Context, id string, r wire.OrderRepor
 		releases, _ := json.Marshal(r.Releases)
 		if len(facts)+len(releases) > wire.MaxReportedFacts {
 			r.Facts = nil
-			p.agent.checkSoon()
+			p.agent.checkInSoon()
 		}
 	}
 

@@ -102,7 +102,7 @@ type repairs struct {
 func (a *Agent) keepFiles() (damaged []string) {
 	result, err := Repair(a.Dirs.Data)
 	a.noteRepairs(result.Repaired, err)
-	if a.store.TakeRestored() { // from the copy in memory, if a check has noticed the damage first
+	if a.store.TakeRestored() { // from the copy in memory, if a check-in has noticed the damage first
 		a.noteRepairs([]string{credential.CurrentFile}, nil)
 	}
 
@@ -110,7 +110,7 @@ func (a *Agent) keepFiles() (damaged []string) {
 		a.loadProxy()
 		a.store.Reload()
 		a.certs.Reload()
-		if l := a.loop.Load(); l != nil {
+		if l := a.checkInLoop.Load(); l != nil {
 			l.Reload()
 		}
 	}

@@ -181,8 +181,8 @@ func (a *Agent) Identity() wire.Identity {
 	if st.Record != nil {
 		row := &wire.IdentityRow{Machine: st.Record.Machine, ConfirmedAt: wire.Time{Time: st.Record.At}, AgeS: time.Since(st.Record.At).Seconds()}
 		row.FirstCheck = !a.latched.Load() // the socket can open before the loop exists
-		if l := a.loop.Load(); l != nil {
-			row.FirstCheck = l.Starting() // before Fresh, because the check can end in between
+		if l := a.checkInLoop.Load(); l != nil {
+			row.FirstCheck = l.Starting() // before Fresh, because the check-in can end in between
 			row.Fresh = l.Fresh()
 			if age, ok := l.Answered(); ok {
 				row.AgeS = age.Seconds()
@@ -225,7 +225,7 @@ func (a *Agent) Status() wire.AgentStatus {
 
 	s.Blockers, s.Probed = a.probes.Blockers()
 	s.FailedProbes = a.probes.FailedProbes()
-	if l := a.loop.Load(); l != nil {
+	if l := a.checkInLoop.Load(); l != nil {
 		s.LastCheck = l.Status()
 	}
 
@@ -296,7 +296,7 @@ func (a *Agent) reason() string {
 	return wire.ReasonSignal
 }
 
-// Start removes the latch and starts the checks again.
+// Start removes the latch and starts the check-ins again.
 func (a *Agent) Start() error {
 	if err := stopfile.Stop(a.Dirs).Clear(); err != nil {
 		return err
@@ -311,17 +311,17 @@ func (a *Agent) Restart() error {
 	return nil
 }
 
-// Trial is a new version to try. agentd rolls back to the old version unless the plane answers a check from the
+// Trial is a new version to try. agentd rolls back to the old version unless the plane answers a check-in from the
 // new one in time.
 type Trial struct {
 	Artifact string
-	Within   time.Duration // time limit for the first answered check; 0 means the default
+	Within   time.Duration // time limit for the first answered check-in; 0 means the default
 }
 
 var artifactID = regexp.MustCompile(`^[0-9a-f]{64}$`)
 
 // Update makes agentd re-execute itself as another installed version. The `current` symlink keeps pointing to
-// the old version until the plane has answered a check from the new one.
+// the old version until the plane has answered a check-in from the new one.
 func (a *Agent) Update(artifact string, within time.Duration) error {
 	if !artifactID.MatchString(artifact) {
 		return errors.New("the version must be 64 hexadecimal digits")
@@ -369,13 +369,13 @@ func (a *Agent) Drain(on bool) error {
 // Draining reports whether the machine refuses new sessions.
 func (a *Agent) Draining() bool { return a.draining.Load() }
 
-// Probe runs the probes and waits for them. It then triggers a check to send the results to the plane.
+// Probe runs the probes and waits for them. It then triggers a check-in to send the results to the plane.
 func (a *Agent) Probe(ctx context.Context) error {
-	defer a.checkSoon()
+	defer a.checkInSoon()
 	return a.probeNow(ctx)
 }
 
-// Reload rereads the credential files and the proxy setting, and then triggers a check.
+// Reload rereads the credential files and the proxy setting, and then triggers a check-in.
 func (a *Agent) Reload() {
 	if a.replaced() {
 		a.send(action{kind: actionLeave})
@@ -393,18 +393,18 @@ func (a *Agent) Reload() {
 	a.certs.Reload()
 	a.Log.Info("the credential files were read again", "machine", a.store.Machine())
 	a.probes.Recheck()
-	if l := a.loop.Load(); l != nil {
+	if l := a.checkInLoop.Load(); l != nil {
 		l.Reload()
 	}
 }
 
-// Refresh rereads the signers and the next proxy setting, and then triggers a check. Unlike Reload, it keeps the
+// Refresh rereads the signers and the next proxy setting, and then triggers a check-in. Unlike Reload, it keeps the
 // connection to the plane, which a proxy with a new password would not let the agent reopen.
 func (a *Agent) Refresh() {
 	a.keepFiles()
 	a.proxyWatch.Reset()
 	a.probes.Recheck()
-	a.checkSoon()
+	a.checkInSoon()
 }
 
 // staysWhenStopped reports whether agentd must stay alive but idle after a stop, because its service manager

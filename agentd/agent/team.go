@@ -53,7 +53,7 @@ func (a *Agent) teamLists(ctx context.Context) func([]byte, func() bool) error {
 	}
 }
 
-// ReportSigners returns what a check says about the signers in a data directory. In a team, it adds the list and signs
+// ReportSigners returns what a check-in says about the signers in a data directory. In a team, it adds the list and signs
 // both (R49). With an error, the report is incomplete. signingKey can return nil.
 func ReportSigners(data, home, machine string, signingKey func() *machinekey.Key) ([]string, *wire.SignerKinds, error) {
 	keys, unreadable := signers.List(data)

@@ -58,7 +58,7 @@ func (a *Agent) setUpDepotWatch() {
 }
 
 func (a *Agent) checkedInSince(t time.Time) bool {
-	loop := a.loop.Load()
+	loop := a.checkInLoop.Load()
 	if loop == nil || a.latched.Load() {
 		return false
 	}

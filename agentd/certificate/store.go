@@ -176,7 +176,7 @@ func (s *Store) Tried(h *KeyPair) {
 	s.tried = h
 }
 
-// Refused records that a connection using h failed. If h is the staged key, checks stop using it until a test
+// Refused records that a connection using h failed. If h is the staged key, check-ins stop using it until a test
 // connection succeeds. If `handshake` is true, the server refused h during the TLS handshake, so h needs a new
 // certificate.
 func (s *Store) Refused(h *KeyPair, handshake bool) {

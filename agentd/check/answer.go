@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// awaitCertificate is called instead of a check when the machine has no valid certificate to
-// present. It makes the worker request one, and the worker then triggers the check.
+// awaitCertificate is called instead of a check-in when the machine has no valid certificate to
+// present. It makes the worker request one, and the worker then triggers the check-in.
 func (l *Loop) awaitCertificate() {
 	poke(l.work)
 	l.url = l.home
@@ -45,19 +45,19 @@ func (l *Loop) noteClock(err error) {
 	}
 }
 
-// unauthorized records that the plane refused a check with wire.CodeUnauthorized. It reports whether an earlier
+// unauthorized records that the plane refused a check-in with wire.CodeUnauthorized. It reports whether an earlier
 // request for the gate token revealed that this machine was deleted. A machine with an outdated gate token can learn
-// of its deletion in no other way, because all its checks fail as unauthorized.
+// of its deletion in no other way, because all its check-ins fail as unauthorized.
 func (l *Loop) unauthorized() (deleted bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.unauthorizedCheck = true
+	l.unauthorizedCheckIn = true
 	l.readmission.refusals++
 	poke(l.work)
 	return l.deleted
 }
 
-// refusal is called after a failed check. It returns the time until the next check.
+// refusal is called after a failed check-in. It returns the time until the next check-in.
 func (l *Loop) refusal(cred credential.Credential, err error, now time.Time) time.Duration {
 	var r *plane.Refusal
 	if !errors.As(err, &r) {
@@ -78,8 +78,8 @@ func (l *Loop) refusal(cred credential.Credential, err error, now time.Time) tim
 		} else if now.Sub(l.revokedAt) >= l.pace.doubt() {
 			l.Log.Error("this machine was deleted; no more checks until a person installs it again", "machine", cred.Machine)
 			if !l.Store.Status().Revoked {
-				// The plane normally refuses this final check too. But if the deletion was reported by mistake, the
-				// check gets through and tells people why the machine has gone silent (R11).
+				// The plane normally refuses this final check-in too. But if the deletion was reported by mistake, the
+				// check-in gets through and tells people why the machine has gone silent (R11).
 				l.Last(wire.ReasonRevoked)
 			}
 
@@ -92,9 +92,9 @@ func (l *Loop) refusal(cred credential.Credential, err error, now time.Time) tim
 			return idleWait
 		}
 
-		// Schedule the check that confirms the deletion. It must come at least l.pace.doubt() after this answer. The
-		// caller measures the returned wait from the start of this check, so add the duration of this check. The
-		// duration is clamped, in case the clock was set during the check.
+		// Schedule the check-in that confirms the deletion. It must come at least l.pace.doubt() after this answer. The
+		// caller measures the returned wait from the start of this check-in, so add the duration of this check-in. The
+		// duration is clamped, in case the clock was set during the check-in.
 		return min(max(now.Sub(l.started), 0), l.pace.doubt()) + max(l.pace.floor, l.pace.doubt()+l.pace.doubt()/20)
 	case r.Code == wire.CodeBehind:
 		l.revokedAt = time.Time{}
@@ -102,7 +102,7 @@ func (l *Loop) refusal(cred credential.Credential, err error, now time.Time) tim
 		soon := l.tryOther(auth{cred: cred})
 		poke(l.work)
 		if soon || !l.Store.Newest(cred) {
-			return l.pace.floor // check again soon, because another credential is likely to work
+			return l.pace.floor // check in again soon, because another credential is likely to work
 		}
 		return l.pace.refused()
 	case r.Code == wire.CodeUnauthorized:
@@ -149,14 +149,14 @@ func (l *Loop) noteOffset(at, now time.Time, took time.Duration) {
 	}
 
 	// Rate-limit the Skewed callback to one call per skewedGap. A skipped call leaves reportedOffset unchanged,
-	// so the next check tries again.
+	// so the next check-in tries again.
 	if since := elapsed - l.skewedElapsed; l.reportedOffset == 0 || l.clockSet || since < 0 || since >= skewedGap {
 		l.reportedOffset, l.skewedElapsed, l.clockSet = off, elapsed, false
 		l.Skewed()
 	}
 }
 
-// report records the result of a check, and logs it if it differs from the previous result.
+// report records the result of a check-in, and logs it if it differs from the previous result.
 func (l *Loop) report(err error, now time.Time, wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -17,7 +17,7 @@ import (
 )
 
 // paced returns the answer function for a fake plane. Its answers carry the given interval, minimum gap between
-// checks, and test floor (the lower minimum gap for test labs), all in seconds.
+// check-ins, and test floor (the lower minimum gap for test labs), all in seconds.
 func paced(interval, gap, testFloor float64) func(int, credential.Credential) (*wire.CheckAnswer, error) {
 	return func(_ int, c credential.Credential) (*wire.CheckAnswer, error) {
 		return &wire.CheckAnswer{
@@ -63,7 +63,7 @@ func TestPlaneCannotSilenceMachine(t *testing.T) { // R9
 }
 
 func TestPlaneCannotMakeMachineSpin(t *testing.T) { // R9
-	// Only a plane in a test lab sends a test floor, which allows faster checks. The first answers have none, so the
+	// Only a plane in a test lab sends a test floor, which allows faster check-ins. The first answers have none, so the
 	// machine knows that it is not in a lab, and ignores the test floor in later answers.
 	within(t, ok(30), func(l *Loop, p *fake) {
 		time.Sleep(time.Minute)
@@ -75,7 +75,7 @@ func TestPlaneCannotMakeMachineSpin(t *testing.T) { // R9
 		}
 	})
 
-	// Even in a test lab, checks are at least 100 ms apart.
+	// Even in a test lab, check-ins are at least 100 ms apart.
 	within(t, paced(0.001, 0.001, 0.001), func(l *Loop, p *fake) {
 		time.Sleep(time.Minute)
 		if n := len(p.times()); n < 300 || n > 601 {
@@ -120,7 +120,7 @@ func TestMachineReturnsAfterFalseDeletion(t *testing.T) { // R22
 		}
 	})
 
-	// While the plane does not answer, a deleted machine makes only a few checks a day.
+	// While the plane does not answer, a deleted machine makes only a few check-ins a day.
 	within(t, gone, func(l *Loop, p *fake) {
 		time.Sleep(time.Hour)
 		p.set(refuse(plane.Refusal{Message: "out"}))
@@ -132,9 +132,9 @@ func TestMachineReturnsAfterFalseDeletion(t *testing.T) { // R22
 	})
 }
 
-func TestSecondCheckConfirmsDeletionAfterSlowAnswer(t *testing.T) { // R22
+func TestSecondCheckInConfirmsDeletionAfterSlowAnswer(t *testing.T) { // R22
 	gone := refuse(plane.Refusal{Code: wire.CodeRevoked, Status: 410, Machine: "self"})
-	checks := func(firstTakes time.Duration) (n int) {
+	checkIns := func(firstTakes time.Duration) (n int) {
 		within(t, func(i int, c credential.Credential) (*wire.CheckAnswer, error) {
 			if i == 1 {
 				time.Sleep(firstTakes)
@@ -147,7 +147,7 @@ func TestSecondCheckConfirmsDeletionAfterSlowAnswer(t *testing.T) { // R22
 		return n
 	}
 
-	if quick, slow := checks(0), checks(20*time.Second); slow != quick {
+	if quick, slow := checkIns(0), checkIns(20*time.Second); slow != quick {
 		t.Errorf("%d checks after a slow answer, but %d after a quick one", slow, quick)
 	}
 }
@@ -196,11 +196,11 @@ func TestMachineReturnsAfterFalsePlaneTime(t *testing.T) { // R27
 			time.Sleep(2 * time.Minute)
 			r.look(func() { r.lie = lie })
 			time.Sleep(time.Hour)
-			r.look(func() { r.lie, r.checks = 0, 0 })
+			r.look(func() { r.lie, r.checkIns = 0, 0 })
 			time.Sleep(5 * time.Minute)
 			r.look(func() {
-				if !r.mtls || r.checks < 5 {
-					t.Errorf("%v: %d checks in the five minutes after the plane was honest again", lie, r.checks)
+				if !r.mtls || r.checkIns < 5 {
+					t.Errorf("%v: %d checks in the five minutes after the plane was honest again", lie, r.checkIns)
 				}
 			})
 		})

@@ -44,7 +44,7 @@ func listener(named string, planes ...*credential.Plane) string {
 }
 
 // newKey creates a key (or reuses the staged one), gets a certificate for it, and tests the connection before
-// any check relies on the key.
+// any check-in relies on the key.
 func (l *Loop) newKey(ctx context.Context, through Plane, request time.Time) (moved bool, err error) {
 	r := l.MutualTLS
 	h, err := r.Certs.Stage(request)
@@ -75,7 +75,7 @@ func (l *Loop) newKey(ctx context.Context, through Plane, request time.Time) (mo
 
 	if err := c.Reach(ctx); err != nil {
 		// Use %s, not %w: a wrapped plane.ClockError would raise the clock_skew blocker. That would be wrong, because
-		// checks do not use this certificate yet and still work.
+		// check-ins do not use this certificate yet and still work.
 		err = fmt.Errorf("cannot use the client certificate at %s: %s", at, err)
 		l.setProblem(err.Error())
 		return false, err
@@ -174,8 +174,8 @@ func (l *Loop) certifyAt(ctx context.Context, through Plane, cred credential.Cre
 		conflict := no.Status == http.StatusConflict
 		switch {
 		case refusesCredential(err), conflict && h.Same(r.Certs.Current()):
-			// The plane refused either the key or the bearer token. The next check uses the same token, and so shows
-			// which of the two was refused. If the plane refuses that check too, the machine tries its other
+			// The plane refused either the key or the bearer token. The next check-in uses the same token, and so shows
+			// which of the two was refused. If the plane refuses that check-in too, the machine tries its other
 			// credentials.
 			l.mu.Lock()
 			r.certificateRefused = true
@@ -194,7 +194,7 @@ func (l *Loop) certifyAt(ctx context.Context, through Plane, cred credential.Cre
 	}
 
 	// Refresh the clock offset. With a stale offset, the machine could consider the new certificate expired and
-	// stop sending checks.
+	// stop sending check-ins.
 	l.mu.Lock()
 	l.noteOffset(a.IssuedAt, l.Now(), time.Since(began))
 	r.switchOffer = nil

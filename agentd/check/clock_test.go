@@ -41,7 +41,7 @@ func (h *host) source() clock.Source {
 	}
 }
 
-// change waits until the check loop is idle, and then calls f with h.mu held.
+// change waits until the check-in loop is idle, and then calls f with h.mu held.
 func (h *host) change(f func()) {
 	synctest.Wait()
 	h.mu.Lock()
@@ -73,7 +73,7 @@ func onHost(t *testing.T, p *fake, f func(h *host, l *Loop)) {
 	})
 }
 
-func TestCheckAfterWakeWaitsForClockUpToLimit(t *testing.T) { // R10, R17, R27
+func TestCheckInAfterWakeWaitsForClockUpToLimit(t *testing.T) { // R10, R17, R27
 	p := &fake{answer: ok(3600)}
 	onHost(t, p, func(h *host, _ *Loop) {
 		time.Sleep(time.Minute)
@@ -84,12 +84,12 @@ func TestCheckAfterWakeWaitsForClockUpToLimit(t *testing.T) { // R10, R17, R27
 		}
 
 		h.change(func() { h.ahead = -3 * time.Second; h.synced = true })
-		time.Sleep(5 * time.Second) // long enough for the loop to notice the clock step and make the check
+		time.Sleep(5 * time.Second) // long enough for the loop to notice the clock step and make the check-in
 		if n := len(p.times()); n != 2 {
 			t.Errorf("%d checks although the clock is right", n)
 		}
 
-		// If the clock is never synchronized, the check waits only for 20 seconds.
+		// If the clock is never synchronized, the check-in waits only for 20 seconds.
 		h.change(func() { h.asleep += time.Hour; h.synced = false })
 		time.Sleep(wakeEvery + 22*time.Second)
 		if n := len(p.times()); n != 3 {
@@ -98,7 +98,7 @@ func TestCheckAfterWakeWaitsForClockUpToLimit(t *testing.T) { // R10, R17, R27
 	})
 }
 
-func TestSleepBetweenTwoReadingsIsNoticedBeforeCheck(t *testing.T) { // R27
+func TestSleepBetweenTwoReadingsIsNoticedBeforeCheckIn(t *testing.T) { // R27
 	for before := 1; before <= 2; before++ {
 		p := &fake{answer: ok(3600)}
 		onHost(t, p, func(h *host, _ *Loop) {
@@ -119,7 +119,7 @@ func TestSleepBetweenTwoReadingsIsNoticedBeforeCheck(t *testing.T) { // R27
 	}
 }
 
-func TestLastCheckDoesNotWaitForClock(t *testing.T) { // R11, R27
+func TestLastCheckInDoesNotWaitForClock(t *testing.T) { // R11, R27
 	p := &fake{answer: ok(3600)}
 	onHost(t, p, func(h *host, l *Loop) {
 		h.change(func() { h.asleep = time.Hour; h.synced = false })
@@ -171,7 +171,7 @@ func TestClockStepDoesNotMakeConfirmationFresh(t *testing.T) {
 	})
 }
 
-func TestClockStepDoesNotChangeAgeOfLastCheck(t *testing.T) {
+func TestClockStepDoesNotChangeAgeOfLastCheckIn(t *testing.T) {
 	for _, step := range []time.Duration{87600 * time.Hour, -87600 * time.Hour} {
 		onHost(t, &fake{answer: ok(60)}, func(h *host, l *Loop) {
 			time.Sleep(5 * time.Second)
@@ -184,7 +184,7 @@ func TestClockStepDoesNotChangeAgeOfLastCheck(t *testing.T) {
 }
 
 // The loop must limit its calls of Skewed, because each call makes agentd run the probes, which takes much more work
-// than a check.
+// than a check-in.
 func TestFalsePlaneTimeRunsProbesAtMostOnceAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := 0

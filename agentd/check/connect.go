@@ -14,8 +14,8 @@ import (
 
 var errNotAccepted = errors.New("the plane has not accepted a check-in yet")
 
-// Connect returns a new plane client and the credential that the last accepted check presented. The client has
-// connections of its own, so its requests do not delay a check (R17). The caller must close the client.
+// Connect returns a new plane client and the credential that the last accepted check-in presented. The client has
+// connections of its own, so its requests do not delay a check-in (R17). The caller must close the client.
 func (l *Loop) Connect() (Plane, credential.Credential, error) {
 	l.mu.Lock()
 	cred, stopped := l.answered, l.stopped
@@ -28,8 +28,8 @@ func (l *Loop) Connect() (Plane, credential.Credential, error) {
 	return c, cred, err
 }
 
-// Share is like Connect, but returns the client that sends the checks, so that a short request pays for no handshake
-// (R45). That client opens a further connection for a check that would have to wait. The caller must not close it.
+// Share is like Connect, but returns the client that sends the check-ins, so that a short request pays for no handshake
+// (R45). That client opens a further connection for a check-in that would have to wait. The caller must not close it.
 func (l *Loop) Share() (Plane, credential.Credential, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -55,7 +55,7 @@ func (l *Loop) connect(p *credential.Plane, gate *wire.CredentialGate) (Plane, e
 	return l.Dial(*p, gate)
 }
 
-// Reach opens a new connection the way that the checks of a new agent would take. It returns nil after any answer, also a
+// Reach opens a new connection the way that the check-ins of a new agent would take. It returns nil after any answer, also a
 // refusal: the server has then shown the plane's certificate, so the way is open.
 func Reach(ctx context.Context, store *credential.Store, certs *certificate.Store, via proxy.Setting) (err error) {
 	p, gate := store.Plane()

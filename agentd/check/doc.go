@@ -1,4 +1,4 @@
-// Package check reports the machine's state to the plane in a single loop of short outbound HTTPS requests,
+// Package checkin reports the machine's state to the plane in a single loop of short outbound HTTPS requests,
 // called check-ins (R9).
 //
 // # The loop never waits for a disk
@@ -78,7 +78,7 @@
 //   - `chain` (certificate): the client certificate. It must be for the machine's own key. The machine uses it for 48
 //     hours at most, whatever the certificate says.
 //   - `switch_requested_at` (certificate): as `requests.rotate` for a bearer token. It counts only while the listener for mutual
-//     TLS does not respond. The machine then renews at least every 16 checks.
+//     TLS does not respond. The machine then renews at least every 16 check-ins.
 //   - `url` (certificate): the port of the listener for mutual TLS. The host is that of a plane URL that a user
 //     confirmed (R27).
 //   - `plane_time` (readmission): as for a check-in. It also dates the next request, because a device without NTP must not need

@@ -18,11 +18,11 @@ import (
 
 // gatedFake is an in-memory plane that requires a gate token.
 type gatedFake struct {
-	mu      sync.Mutex
-	accepts []wire.CredentialGate // valid gate tokens; machines should use the first one
-	deleted bool
-	checks  []int64 // the gate token versions that the checks presented
-	refused int
+	mu       sync.Mutex
+	accepts  []wire.CredentialGate // valid gate tokens; machines should use the first one
+	deleted  bool
+	checkIns []int64 // the gate token versions that the check-ins presented
+	refused  int
 }
 
 // gatedClient is a client of a gatedFake.
@@ -40,7 +40,7 @@ func (f *gatedFake) passes(g *wire.CredentialGate) bool {
 	return false
 }
 
-func (w gatedClient) Check(_ context.Context, c credential.Credential, _ wire.CheckHeader, _ []byte) (*wire.CheckAnswer, error) {
+func (w gatedClient) CheckIn(_ context.Context, c credential.Credential, _ wire.CheckHeader, _ []byte) (*wire.CheckAnswer, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
@@ -49,7 +49,7 @@ func (w gatedClient) Check(_ context.Context, c credential.Credential, _ wire.Ch
 		version = w.gate.Version
 	}
 
-	w.checks = append(w.checks, version)
+	w.checkIns = append(w.checkIns, version)
 	if !w.passes(w.gate) {
 		w.refused++
 		return nil, &plane.Refusal{Status: http.StatusUnauthorized, Code: wire.CodeUnauthorized}
@@ -84,10 +84,10 @@ func (gatedClient) Rotate(context.Context, credential.Credential, wire.RotateReq
 }
 func (gatedClient) Close() {}
 
-func (f *gatedFake) seen() (checks []int64, refused int) {
+func (f *gatedFake) seen() (checkIns []int64, refused int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return append(checks, f.checks...), f.refused
+	return append(checkIns, f.checkIns...), f.refused
 }
 
 func (f *gatedFake) accept(all ...wire.CredentialGate) {
@@ -123,8 +123,8 @@ func throughGate(t *testing.T, p *gatedFake, held *wire.CredentialGate, f func(l
 	})
 }
 
-// No check is refused during a rotation, and no additional check is made.
-func TestGateRotationCausesNoRefusedCheck(t *testing.T) { // R9, R26
+// No check-in is refused during a rotation, and no additional check-in is made.
+func TestGateRotationCausesNoRefusedCheckIn(t *testing.T) { // R9, R26
 	one, two := aToken(1), aToken(2)
 	p := &gatedFake{accepts: []wire.CredentialGate{one}}
 	throughGate(t, p, &one, func(l *Loop) {
@@ -132,9 +132,9 @@ func TestGateRotationCausesNoRefusedCheck(t *testing.T) { // R9, R26
 		p.accept(two, one)
 		time.Sleep(2 * time.Minute)
 
-		checks, refused := p.seen()
-		if refused != 0 || checks[len(checks)-1] != 2 || len(checks) < 6 || len(checks) > 8 || l.Store.Status().Gate != 2 {
-			t.Errorf("%v, %d refused", checks, refused)
+		checkIns, refused := p.seen()
+		if refused != 0 || checkIns[len(checkIns)-1] != 2 || len(checkIns) < 6 || len(checkIns) > 8 || l.Store.Status().Gate != 2 {
+			t.Errorf("%v, %d refused", checkIns, refused)
 		}
 
 		p.accept(two)
@@ -154,9 +154,9 @@ func TestMachineWithOldGateTokenRecoversAfterOneRefusal(t *testing.T) { // R26
 			p := &gatedFake{accepts: []wire.CredentialGate{aToken(4)}}
 			throughGate(t, p, held, func(l *Loop) {
 				time.Sleep(12 * time.Second)
-				checks, refused := p.seen()
-				if refused != 1 || len(checks) != 2 || checks[1] != 4 || l.Status() == nil || !l.Status().OK {
-					t.Errorf("%v, %d refused", checks, refused)
+				checkIns, refused := p.seen()
+				if refused != 1 || len(checkIns) != 2 || checkIns[1] != 4 || l.Status() == nil || !l.Status().OK {
+					t.Errorf("%v, %d refused", checkIns, refused)
 				}
 			})
 		})
@@ -179,10 +179,10 @@ func TestDeletedMachineWithOldGateTokenStops(t *testing.T) { // R22, R26
 			t.Error("the machine did not stop")
 		}
 
-		checks, _ := p.seen()
+		checkIns, _ := p.seen()
 		time.Sleep(23 * time.Hour) // the machine asks again only after a day
-		if now, _ := p.seen(); len(now) != len(checks) {
-			t.Errorf("%d checks after the machine had stopped", len(now)-len(checks))
+		if now, _ := p.seen(); len(now) != len(checkIns) {
+			t.Errorf("%d checks after the machine had stopped", len(now)-len(checkIns))
 		}
 	})
 }

@@ -68,7 +68,7 @@ func (h *hostile) err(machine string) error {
 	return r
 }
 
-func (h *hostile) check(s side, c credential.Credential) (*wire.CheckAnswer, error) {
+func (h *hostile) checkIn(s side, c credential.Credential) (*wire.CheckAnswer, error) {
 	known := !h.keyUsed && (c.Secret.Digest() == s.secret || slices.Contains(h.rotated, c.Secret.Digest()))
 	if s.source != nil {
 		cert := s.source()
@@ -129,7 +129,7 @@ func (h *hostile) certify(s side, c credential.Credential, req wire.CertificateR
 	}, err
 }
 
-// A hostile plane cannot lock a machine out for good. Once the plane is honest again, it accepts the machine's checks
+// A hostile plane cannot lock a machine out for good. Once the plane is honest again, it accepts the machine's check-ins
 // within 12 hours. If the hostile plane reported the machine as deleted, this takes about a day.
 func TestMachineReturnsAfterAnyHostileAnswers(t *testing.T) { // R9, R22, R27
 	tier.Slow(t)
@@ -149,7 +149,7 @@ func TestMachineReturnsAfterAnyHostileAnswers(t *testing.T) { // R9, R22, R27
 			r.look(func() { r.hostile = &hostile{Rand: mathrand.New(mathrand.NewPCG(seed, 0)), once: once} })
 			time.Sleep(3 * time.Hour)
 			deleted := l.Store.Status().Revoked
-			r.look(func() { r.hostile, r.checks = nil, 0 })
+			r.look(func() { r.hostile, r.checkIns = nil, 0 })
 
 			within := 12 * time.Hour
 			if deleted {
@@ -158,9 +158,9 @@ func TestMachineReturnsAfterAnyHostileAnswers(t *testing.T) { // R9, R22, R27
 
 			time.Sleep(within)
 			r.look(func() {
-				if r.checks < 10 || time.Since(r.last) > time.Minute {
+				if r.checkIns < 10 || time.Since(r.last) > time.Minute {
 					t.Errorf("seed %d: %d checks in %v after the plane was honest again, the last one %v ago; deleted: %t, mutual TLS: %t; %+v",
-						seed, r.checks, within, time.Since(r.last), deleted, r.mtls, l.Status())
+						seed, r.checkIns, within, time.Since(r.last), deleted, r.mtls, l.Status())
 				}
 			})
 		})

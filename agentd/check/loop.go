@@ -30,26 +30,26 @@ const (
 	askAgainEvery  = 24 * time.Hour
 	askAgainWithin = 15 * time.Minute
 	askAgainFor    = 30 * 24 * time.Hour
-	lastBudget     = 5 * time.Second // time limit for the last check before agentd stops
+	lastBudget     = 5 * time.Second // time limit for the last check-in before agentd stops
 	workBudget     = time.Minute
-	// firstWithin is how long the first check counts as under way. A loop without a credential never makes one.
+	// firstWithin is how long the first check-in counts as under way. A loop without a credential never makes one.
 	firstWithin = time.Minute
 )
 
 // Plane is a client for the plane.
 type Plane interface {
-	Check(ctx context.Context, cred credential.Credential, mark wire.CheckHeader, body []byte) (*wire.CheckAnswer, error)
+	CheckIn(ctx context.Context, cred credential.Credential, mark wire.CheckHeader, body []byte) (*wire.CheckAnswer, error)
 	credential.Rotator
 	Close()
 }
 
-// Loop is the check loop of one run of agentd.
+// Loop is the check-in loop of one run of agentd.
 type Loop struct {
 	Store *credential.Store
 	// Dial returns a client for the given plane URL, trust roots and gate token. The loop calls it again after
 	// Reload.
 	Dial func(credential.Plane, *wire.CredentialGate) (Plane, error)
-	// Body returns the content of a check. It must not access the disk.
+	// Body returns the content of a check-in. It must not access the disk.
 	Body func() wire.CheckBody
 	// Changed is called whenever a blocker may need to be raised or cleared: when the credential's state, the
 	// result of the last credential write, ClockProblem or CertificateProblem changes.
@@ -58,12 +58,12 @@ type Loop struct {
 	// previous call (or from zero, at first). Calls are at least `skewedGap` apart, unless the machine's clock
 	// was set in between. Skewed must not block.
 	Skewed func()
-	// Accepted, if it is not nil, is called with the plane's answer to each accepted check. It must
+	// Accepted, if it is not nil, is called with the plane's answer to each accepted check-in. It must
 	// not block.
 	Accepted func(*wire.CheckAnswer)
-	// Failed, if it is not nil, is called after each check that fails. It must not block.
+	// Failed, if it is not nil, is called after each check-in that fails. It must not block.
 	Failed func()
-	// Worked, if it is not nil, is called after the work that follows a check, which reads and may change the
+	// Worked, if it is not nil, is called after the work that follows a check-in, which reads and may change the
 	// credential files. It may use the disk.
 	Worked func()
 	// DiskForgets, if it is not nil, reports whether the next boot will undo changes to the credential files. The loop
@@ -91,39 +91,39 @@ type Loop struct {
 	client    Plane
 	gate      int64  // gate token version that l.client presents
 	home      string // plane URL that l.client uses
-	url       string // the URL to which the last check was sent
+	url       string // the URL to which the last check-in was sent
 	pace      pace
 	due       time.Time
-	started   time.Time // when the last check began
+	started   time.Time // when the last check-in began
 	revokedAt time.Time // when the plane first answered `revoked`
 	askAgain  time.Time // when a deleted machine next asks the plane to confirm the deletion
 
-	mu                sync.Mutex
-	last              wire.LastCheck
-	lastElapsed       time.Duration // Clock.Elapsed at the last check; setting the clock does not change it
-	initElapsed       time.Duration // Clock.Elapsed at Init
-	lastOK            time.Time
-	okElapsed         time.Duration // Clock.Elapsed at the last accepted check
-	clockProblem      string        // the result of ClockProblem
-	offset            *time.Duration
-	planeTime         time.Time     // the plane's clock at its last answer
-	planeElapsed      time.Duration // Clock.Elapsed at that answer
-	reportedOffset    time.Duration // the offset when Skewed was last called
-	skewedElapsed     time.Duration // Clock.Elapsed when Skewed was last called
-	clockSet          bool          // the machine's clock has been set since Skewed was last called
-	requests          wire.Requests
-	wantGate          int64                 // version of the gate token that the plane wants machines to use
-	want              map[string]int64      // for each kind of material, the version that the plane wants machines to use
-	unanswered        int                   // checks in a row without an answer
-	askPrevious       bool                  // the worker must ask the previous plane for newer signed statements
-	seekStatement     bool                  // a check was refused, so the worker must look for a newer signed statement
-	answered          credential.Credential // credential that the last accepted check presented
-	unauthorizedCheck bool                  // a check was refused, possibly because of the gate token
-	deleted           bool                  // a request for the gate token revealed that this machine was deleted
-	readmission       readmission
-	workerPlane       Plane
-	stopped           bool // the machine was deleted: no checks until askAgain
-	returned          bool // the plane accepted a check although this machine is marked as deleted
+	mu                  sync.Mutex
+	last                wire.LastCheck
+	lastElapsed         time.Duration // Clock.Elapsed at the last check-in; setting the clock does not change it
+	initElapsed         time.Duration // Clock.Elapsed at Init
+	lastOK              time.Time
+	okElapsed           time.Duration // Clock.Elapsed at the last accepted check-in
+	clockProblem        string        // the result of ClockProblem
+	offset              *time.Duration
+	planeTime           time.Time     // the plane's clock at its last answer
+	planeElapsed        time.Duration // Clock.Elapsed at that answer
+	reportedOffset      time.Duration // the offset when Skewed was last called
+	skewedElapsed       time.Duration // Clock.Elapsed when Skewed was last called
+	clockSet            bool          // the machine's clock has been set since Skewed was last called
+	requests            wire.Requests
+	wantGate            int64                 // version of the gate token that the plane wants machines to use
+	want                map[string]int64      // for each kind of material, the version that the plane wants machines to use
+	unanswered          int                   // check-ins in a row without an answer
+	askPrevious         bool                  // the worker must ask the previous plane for newer signed statements
+	seekStatement       bool                  // a check-in was refused, so the worker must look for a newer signed statement
+	answered            credential.Credential // credential that the last accepted check-in presented
+	unauthorizedCheckIn bool                  // a check-in was refused, possibly because of the gate token
+	deleted             bool                  // a request for the gate token revealed that this machine was deleted
+	readmission         readmission
+	workerPlane         Plane
+	stopped             bool // the machine was deleted: no check-ins until askAgain
+	returned            bool // the plane accepted a check-in although this machine is marked as deleted
 }
 
 // Init prepares the loop. It must be called before any other method.
@@ -157,7 +157,7 @@ func stripMonotonic(now func() time.Time) func() time.Time {
 	return func() time.Time { return now().Round(0) }
 }
 
-// Kick requests a check as soon as the minimum time between checks has passed (R10).
+// Kick requests a check-in as soon as the minimum time between check-ins has passed (R10).
 func (l *Loop) Kick() { poke(l.kick) }
 
 // Reload tells the loop that Store and MutualTLS.Certs have reread their files.
@@ -170,7 +170,7 @@ func poke(ch chan struct{}) {
 	}
 }
 
-// Status returns the result of the last check, or nil before the first one.
+// Status returns the result of the last check-in, or nil before the first one.
 func (l *Loop) Status() *wire.LastCheck {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -183,7 +183,7 @@ func (l *Loop) Status() *wire.LastCheck {
 	return &last
 }
 
-// Answered returns how long ago the plane last accepted a check. ok is false if it has accepted none since agentd
+// Answered returns how long ago the plane last accepted a check-in. ok is false if it has accepted none since agentd
 // started. Setting the clock does not change the result.
 func (l *Loop) Answered() (age time.Duration, ok bool) {
 	l.mu.Lock()
@@ -191,14 +191,14 @@ func (l *Loop) Answered() (age time.Duration, ok bool) {
 	return max(0, l.Clock.Elapsed()-l.okElapsed), !l.lastOK.IsZero()
 }
 
-// Starting reports whether the first check has no result yet.
+// Starting reports whether the first check-in has no result yet.
 func (l *Loop) Starting() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.last.At.IsZero() && l.Clock.Elapsed()-l.initElapsed < firstWithin
 }
 
-// Fresh reports whether the plane has accepted a check within the last two intervals plus 20 seconds.
+// Fresh reports whether the plane has accepted a check-in within the last two intervals plus 20 seconds.
 func (l *Loop) Fresh() bool {
 	age, ok := l.Answered()
 	l.mu.Lock()
@@ -230,7 +230,7 @@ func (l *Loop) PlaneNow() (now time.Time, known bool) {
 	return l.planeTime.Add(l.Clock.Elapsed() - l.planeElapsed), l.offset != nil
 }
 
-// Run makes checks until the context ends.
+// Run makes check-ins until the context ends.
 func (l *Loop) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -255,22 +255,22 @@ func (l *Loop) Run(ctx context.Context) {
 		}
 
 		if a, ok := l.choose(cred); ok {
-			l.check(ctx, a)
+			l.checkIn(ctx, a)
 		} else {
 			l.awaitCertificate()
 		}
 	}
 }
 
-// await returns true when a check is due, and false when the context ended.
+// await returns true when a check-in is due, and false when the context ended.
 func (l *Loop) await(ctx context.Context) bool {
 	for {
-		// Read the time before calling Look. Otherwise, if the machine slept right after Look, the next check would
+		// Read the time before calling Look. Otherwise, if the machine slept right after Look, the next check-in would
 		// start without waiting for the clock to be synchronized.
 		now := l.Now()
-		// Compare the clocks before every wait, in case the wall clock was set during the last check. A check takes
+		// Compare the clocks before every wait, in case the wall clock was set during the last check-in. A check-in takes
 		// up to 30 seconds, and a machine often sets its clock soon after booting. If the clock was set back,
-		// l.started is in the future, and the next check would wait until then.
+		// l.started is in the future, and the next check-in would wait until then.
 		if c := l.Clock.Look(); c.Matters() {
 			l.Log.Info("the machine slept or its clock was set", "slept", c.Slept.Round(time.Second), "stepped", c.Stepped.Round(time.Second))
 			if l.client != nil {
@@ -329,8 +329,8 @@ func (l *Loop) begin() {
 	l.askAgain = l.Now().Add(askAgainFirst)
 }
 
-// doubtDeletion lets a deleted machine resume its checks at l.askAgain, because the plane may have reported the
-// deletion by mistake. The checks stop again if the plane does not answer in time.
+// doubtDeletion lets a deleted machine resume its check-ins at l.askAgain, because the plane may have reported the
+// deletion by mistake. The check-ins stop again if the plane does not answer in time.
 func (l *Loop) doubtDeletion() {
 	st, now := l.Store.Status(), l.Now()
 	l.mu.Lock()
@@ -395,7 +395,7 @@ func (l *Loop) ready() (credential.Credential, bool) {
 	return l.Store.Present()
 }
 
-func (l *Loop) check(ctx context.Context, a auth) {
+func (l *Loop) checkIn(ctx context.Context, a auth) {
 	l.started = l.Now()
 	began := time.Now()
 	l.seq++
@@ -403,7 +403,7 @@ func (l *Loop) check(ctx context.Context, a auth) {
 
 	client, err := l.clientFor(a)
 	if err == nil {
-		answer, err = client.Check(ctx, a.cred, l.header(), l.body(a, wire.Lifecycle{State: wire.SaidRunning}))
+		answer, err = client.CheckIn(ctx, a.cred, l.header(), l.body(a, wire.Lifecycle{State: wire.SaidRunning}))
 	}
 	if ctx.Err() != nil {
 		return
@@ -421,7 +421,7 @@ func (l *Loop) check(ctx context.Context, a auth) {
 		l.note(answer, now, time.Since(began))
 
 		l.mu.Lock()
-		l.answered, l.wantGate, l.want, l.unauthorizedCheck, l.deleted = a.cred, answer.Want[wire.MaterialGate], answer.Want, false, false
+		l.answered, l.wantGate, l.want, l.unauthorizedCheckIn, l.deleted = a.cred, answer.Want[wire.MaterialGate], answer.Want, false, false
 		l.readmission = readmission{}
 		l.returned = l.returned || l.Store.Status().Revoked
 		l.mu.Unlock()
@@ -457,10 +457,10 @@ func (l *Loop) header() wire.CheckHeader {
 const offsetMatters = 5 * time.Second
 
 // skewedGap is the minimum time between calls to Skewed. Without it, a compromised plane could make the machine
-// run its probes after every check.
+// run its probes after every check-in.
 const skewedGap = time.Minute
 
-// body returns the body of a check, at most wire.MaxCheckBody bytes long. If the presented secret or key was
+// body returns the body of a check-in, at most wire.MaxCheckBody bytes long. If the presented secret or key was
 // created for a rotation request, the body echoes that request (R16). The plane ignores an echo that matches
 // none of its requests.
 func (l *Loop) body(a auth, life wire.Lifecycle) []byte {
@@ -497,7 +497,7 @@ func clip(s string) string {
 	return s[:strings.LastIndexByte(s[:wire.MaxBlockerText-len(mark)], ' ')+1] + mark
 }
 
-// Last sends the final check before agentd stops, without waiting for the minimum time between checks (R10,
+// Last sends the final check-in before agentd stops, without waiting for the minimum time between check-ins (R10,
 // R11). It uses its own short deadline, because the agent's context is already cancelled. Call it only from Run
 // or after Run has returned.
 func (l *Loop) Last(reason string) error {
@@ -521,9 +521,9 @@ func (l *Loop) Last(reason string) error {
 
 	for {
 		l.seq++
-		_, err = client.Check(ctx, a.cred, l.header(), l.body(a, wire.Lifecycle{State: wire.SaidStopping, Reason: &reason}))
+		_, err = client.CheckIn(ctx, a.cred, l.header(), l.body(a, wire.Lifecycle{State: wire.SaidStopping, Reason: &reason}))
 		// The plane may rate-limit a machine that has restarted many times (R9). If so, wait and resend this
-		// check, because no later check would report the stop.
+		// check-in, because no later check-in would report the stop.
 		var r *plane.Refusal
 		if end, _ := ctx.Deadline(); !errors.As(err, &r) || r.RetryAfter <= 0 || time.Until(end) <= r.RetryAfter {
 			return err

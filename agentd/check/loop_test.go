@@ -32,7 +32,7 @@ type fake struct {
 	readmissions []wire.Readmission
 }
 
-func (f *fake) Check(ctx context.Context, c credential.Credential, m wire.CheckHeader, body []byte) (*wire.CheckAnswer, error) {
+func (f *fake) CheckIn(ctx context.Context, c credential.Credential, m wire.CheckHeader, body []byte) (*wire.CheckAnswer, error) {
 	f.mu.Lock()
 	f.at = append(f.at, time.Now())
 	var b wire.CheckBody
@@ -148,7 +148,7 @@ func TestPlaneSetsInterval(t *testing.T) { // R9
 	})
 }
 
-func TestChecksRespectFloor(t *testing.T) { // R9, R10
+func TestCheckInsRespectFloor(t *testing.T) { // R9, R10
 	within(t, ok(1), func(l *Loop, p *fake) { // the plane's interval of 1 s is below the floor
 		for range 1000 {
 			time.Sleep(100 * time.Millisecond)
@@ -173,7 +173,7 @@ func TestChecksRespectFloor(t *testing.T) { // R9, R10
 	})
 }
 
-func TestKickCausesImmediateCheck(t *testing.T) { // R10
+func TestKickCausesImmediateCheckIn(t *testing.T) { // R10
 	within(t, ok(300), func(l *Loop, p *fake) {
 		time.Sleep(30 * time.Second)
 		l.Kick()
@@ -184,7 +184,7 @@ func TestKickCausesImmediateCheck(t *testing.T) { // R10
 	})
 }
 
-func TestChecksSpreadAfterOutage(t *testing.T) { // R19, R22
+func TestCheckInsSpreadAfterOutage(t *testing.T) { // R19, R22
 	after := map[time.Duration]bool{}
 	for range 20 {
 		within(t, ok(60), func(l *Loop, p *fake) {
@@ -253,14 +253,14 @@ func TestRetryAfterIsRespectedAndSpread(t *testing.T) { // R19
 	})
 }
 
-func TestChecksEndAfterTwoRevokedAnswersAMinuteApart(t *testing.T) { // R22
+func TestCheckInsEndAfterTwoRevokedAnswersAMinuteApart(t *testing.T) { // R22
 	within(t, refuse(plane.Refusal{Code: wire.CodeRevoked, Status: 410, Machine: "self"}), func(l *Loop, p *fake) {
 		l.Kick()
 		time.Sleep(30 * time.Second)
 		l.Kick() // a second `revoked` answer within a minute has no effect
 		time.Sleep(24 * time.Hour)
 		at := p.times()
-		at = at[:len(at)-1] // the last check only reports the stop (R11)
+		at = at[:len(at)-1] // the last check-in only reports the stop (R11)
 		if len(at) > 4 {
 			t.Fatalf("%d checks of a deleted machine", len(at))
 		}
@@ -317,7 +317,7 @@ func TestRefusalKeepsCredentialAndInterval(t *testing.T) { // R20, R22
 	}
 }
 
-func TestLastCheckHasOwnDeadlineAndIgnoresFloor(t *testing.T) { // R10, R11
+func TestLastCheckInHasOwnDeadlineAndIgnoresFloor(t *testing.T) { // R10, R11
 	within(t, ok(60), func(l *Loop, p *fake) {
 		p.mu.Lock()
 		p.hang = time.Hour
@@ -342,7 +342,7 @@ func TestLastCheckHasOwnDeadlineAndIgnoresFloor(t *testing.T) { // R10, R11
 	})
 }
 
-func TestClockStepCausesCheck(t *testing.T) {
+func TestClockStepCausesCheckIn(t *testing.T) {
 	dir := t.TempDir()
 	s := credential.Open(credential.Dir(dir))
 	if _, err := s.Install(&wire.Credential{Schema: wire.SchemaCredential, Machine: wire.NewMachineID(), Generation: 7,
@@ -387,7 +387,7 @@ func TestClockStepCausesCheck(t *testing.T) {
 	})
 }
 
-func TestClockStepDuringCheckDelaysNoCheck(t *testing.T) {
+func TestClockStepDuringCheckInDelaysNoCheckIn(t *testing.T) {
 	for name, by := range map[string]time.Duration{
 		"an hour back": -time.Hour,
 		"years back":   -5 * 365 * 24 * time.Hour,
@@ -405,7 +405,7 @@ func TestClockStepDuringCheckDelaysNoCheck(t *testing.T) {
 				var jumped atomic.Int64
 				p := &fake{hang: 20 * time.Second}
 				p.answer = func(n int, c credential.Credential) (*wire.CheckAnswer, error) {
-					jumped.Store(int64(by)) // the clock is set while the first check waits for its answer
+					jumped.Store(int64(by)) // the clock is set while the first check-in waits for its answer
 					return ok(60)(n, c)
 				}
 
@@ -428,7 +428,7 @@ func TestClockStepDuringCheckDelaysNoCheck(t *testing.T) {
 	}
 }
 
-func TestCheckBodySizeIsLimited(t *testing.T) {
+func TestCheckInBodySizeIsLimited(t *testing.T) {
 	within(t, ok(60), func(l *Loop, p *fake) {
 		var many []wire.Blocker
 		for range 1000 {

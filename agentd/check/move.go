@@ -11,15 +11,15 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// askPreviousAfter is the number of consecutive unanswered checks after which the machine looks for newer
+// askPreviousAfter is the number of consecutive unanswered check-ins after which the machine looks for newer
 // signed statements at the plane's previous URL. It looks again each time the count doubles, but at least once in
-// askPreviousEvery checks, so that a long outage does not delay the return.
+// askPreviousEvery check-ins, so that a long outage does not delay the return.
 const (
 	askPreviousAfter = 3
 	askPreviousEvery = 12
 )
 
-// countUnanswered counts checks that the plane did not answer. Any answer, even a refusal, resets the count.
+// countUnanswered counts check-ins that the plane did not answer. Any answer, even a refusal, resets the count.
 func (l *Loop) countUnanswered(err error) {
 	var r *plane.Refusal
 	l.mu.Lock()
@@ -150,7 +150,7 @@ func (l *Loop) tryCredential(ctx context.Context, client Plane, cred credential.
 	}
 
 	got, want, err := f.Material(ctx, cred, m.Kind, m.Version)
-	// After a refused check, a machine with a certificate does not know which of its credentials the plane accepts.
+	// After a refused check-in, a machine with a certificate does not know which of its credentials the plane accepts.
 	if h := l.likely(); h != nil && errors.As(err, new(*plane.Refusal)) {
 		return l.certifyAt(ctx, client, cred, h, url)
 	}

@@ -31,7 +31,7 @@ type MutualPlane interface {
 // certificate explains how a machine gets a key and a certificate, and how it goes
 // back to a bearer token.
 //
-// A check presents the client certificate if the machine has a usable one. If the plane refuses it, the machine
+// A check-in presents the client certificate if the machine has a usable one. If the plane refuses it, the machine
 // tries the next key, the current key and the bearer token in turn. The plane always accepts one of these
 // three, even if an answer was lost. An expired certificate is not presented. Renewing it needs the disk, so
 // the worker does that.
@@ -44,17 +44,17 @@ type MutualTLS struct {
 	presented atomic.Pointer[tls.Certificate] // the certificate that the next request presents
 
 	// Only Run's goroutine uses these fields.
-	next       candidate // the key or token to use in the next check
-	refusals   int       // number of refused checks in a row
-	unanswered int       // checks in a row that got no answer
+	next       candidate // the key or token to use in the next check-in
+	refusals   int       // number of refused check-ins in a row
+	unanswered int       // check-ins in a row that got no answer
 	client     MutualPlane
 	address    string
 
 	// Guarded by the loop's mu.
-	by                 *auth        // what the last accepted check presented; nil after a refusal
+	by                 *auth        // what the last accepted check-in presented; nil after a refusal
 	renew              bool         // request a new certificate, even if the current one is valid
 	renewEarlier       bool         // when renewing, use an earlier key instead of the current one
-	unreachable        bool         // the last two or more checks got no answer from the listener
+	unreachable        bool         // the last two or more check-ins got no answer from the listener
 	switchOffer        *switchOffer // set by the last renewal
 	certificateRefused bool         // the plane refused the last certificate request
 	toBearer           bool         // present the next-generation bearer token
@@ -83,12 +83,12 @@ func (l *Loop) setProblem(problem string) {
 	}
 }
 
-// candidate selects the key or token that the next check presents. After a lost answer, the machine does not
+// candidate selects the key or token that the next check-in presents. After a lost answer, the machine does not
 // know which of them the plane accepts, so it tries each in turn.
 type candidate int
 
 const (
-	newest candidate = iota // the newest credential that has worked; this is the default until the plane refuses a check
+	newest candidate = iota // the newest credential that has worked; this is the default until the plane refuses a check-in
 	nextKey
 	currentKey
 	bearerToken
@@ -105,7 +105,7 @@ func (l *Loop) candidateOf(a auth) candidate {
 	}
 }
 
-// cert returns the key and certificate for the next check, or nil if the check presents the bearer
+// cert returns the key and certificate for the next check-in, or nil if the check-in presents the bearer
 // token.
 func (r *MutualTLS) cert() *certificate.KeyPair {
 	switch next := r.Certs.Next(); {
@@ -120,7 +120,7 @@ func (r *MutualTLS) cert() *certificate.KeyPair {
 	}
 }
 
-// auth is what a check authenticates with: a client certificate or, if cert is nil,
+// auth is what a check-in authenticates with: a client certificate or, if cert is nil,
 // the bearer token in cred.
 type auth struct {
 	cred credential.Credential
@@ -145,7 +145,7 @@ func (l *Loop) planeNow() time.Time {
 	return l.Now()
 }
 
-// choose returns the certificate or token for the next check. It returns false if the machine must first get a
+// choose returns the certificate or token for the next check-in. It returns false if the machine must first get a
 // new certificate.
 func (l *Loop) choose(cred credential.Credential) (auth, bool) {
 	r := l.MutualTLS
@@ -210,7 +210,7 @@ func (r *MutualTLS) close() {
 	}
 }
 
-// known returns the certificate that the last accepted check presented, or nil.
+// known returns the certificate that the last accepted check-in presented, or nil.
 func (l *Loop) known() *certificate.KeyPair {
 	if l.MutualTLS == nil {
 		return nil
@@ -223,7 +223,7 @@ func (l *Loop) known() *certificate.KeyPair {
 	return nil
 }
 
-// accepted records that the plane accepted a check with the given certificate or bearer token. `generation` is
+// accepted records that the plane accepted a check-in with the given certificate or bearer token. `generation` is
 // the bearer token's current generation, according to the plane.
 func (l *Loop) accepted(a auth, generation int64, now time.Time) {
 	if a.cert == nil {
@@ -250,7 +250,7 @@ func (l *Loop) accepted(a auth, generation int64, now time.Time) {
 }
 
 // tryOther records that the plane refused the given certificate or bearer token, and selects the
-// next candidate. It returns true if the next check should follow at once instead of after an
+// next candidate. It returns true if the next check-in should follow at once instead of after an
 // interval. The usual cause of a refusal is a lost answer, and then the next candidate works.
 func (l *Loop) tryOther(a auth) (soon bool) {
 	r := l.MutualTLS
@@ -276,9 +276,9 @@ func (l *Loop) tryOther(a auth) (soon bool) {
 	return r.refusals <= 2
 }
 
-// bearerUnanswered records that a check with the bearer token got no answer. The plane may still have received that
-// check, in which case it no longer accepts the client certificate. To find out, the machine presents the certificate
-// in the next check.
+// bearerUnanswered records that a check-in with the bearer token got no answer. The plane may still have received that
+// check-in, in which case it no longer accepts the client certificate. To find out, the machine presents the certificate
+// in the next check-in.
 func (l *Loop) bearerUnanswered() {
 	if l.MutualTLS == nil {
 		return
@@ -288,11 +288,11 @@ func (l *Loop) bearerUnanswered() {
 	l.MutualTLS.toBearer, l.MutualTLS.certificateRefused = false, false
 }
 
-// renewEvery is the most unanswered checks between two renewals.
+// renewEvery is the most unanswered check-ins between two renewals.
 const renewEvery = 16
 
-// refusedCertificate is called after a failed check that presented a certificate. It returns the
-// time until the next check.
+// refusedCertificate is called after a failed check-in that presented a certificate. It returns the
+// time until the next check-in.
 func (l *Loop) refusedCertificate(a auth, err error, now time.Time) time.Duration {
 	r := l.MutualTLS
 	var no *plane.Refusal
@@ -351,7 +351,7 @@ func (l *Loop) renewSoon() {
 	poke(l.work)
 }
 
-// advance is called by the worker. It continues a rotation after an accepted check,
+// advance is called by the worker. It continues a rotation after an accepted check-in,
 // and requests a certificate after a refusal.
 func (l *Loop) advance(ctx context.Context, client Plane, req wire.Requests) (moved bool, err error) {
 	r := l.MutualTLS
@@ -385,7 +385,7 @@ func (l *Loop) advance(ctx context.Context, client Plane, req wire.Requests) (mo
 	return moved || switched, err
 }
 
-// afterBearer runs after the plane has accepted a check with the bearer token. Any mutual TLS key is invalid
+// afterBearer runs after the plane has accepted a check-in with the bearer token. Any mutual TLS key is invalid
 // from then on, so afterBearer retires it. If a person asked for mutual TLS, afterBearer creates a new key.
 func (l *Loop) afterBearer(ctx context.Context, client Plane, req wire.Requests) (moved bool, err error) {
 	certs := l.MutualTLS.Certs
@@ -417,7 +417,7 @@ func (l *Loop) afterBearer(ctx context.Context, client Plane, req wire.Requests)
 	return l.newKey(ctx, client, *req.Rotate)
 }
 
-// afterCertificate runs after the plane has accepted a check that presented a certificate. It continues any
+// afterCertificate runs after the plane has accepted a check-in that presented a certificate. It continues any
 // rotation of the key or the bearer token.
 func (l *Loop) afterCertificate(ctx context.Context, client, mutual Plane, keyPair *certificate.KeyPair, req wire.Requests) (moved bool, err error) {
 	certs := l.MutualTLS.Certs

@@ -42,19 +42,19 @@ type row struct {
 	kind          string
 	life          time.Duration
 	down          bool // the mutual TLS listener is down
-	loseMove      bool // lose the answer of the next check that changes the credential
+	loseMove      bool // lose the answer of the next check-in that changes the credential
 	expiredAlerts int
 	url           string        // the URL that the plane names for its mutual TLS listener
 	dialed        []string      // the URLs at which the machine presented a certificate
-	interval      float64       // seconds between two checks
-	claims        int64         // if not 0, answers to checks report this generation instead of the real one
+	interval      float64       // seconds between two check-ins
+	claims        int64         // if not 0, answers to check-ins report this generation instead of the real one
 	lie           time.Duration // offset of the plane's clock; it is added to all times in the plane's answers
 	hostile       *hostile      // if set, it answers in place of the plane
 
-	checks, refused, missed int // number of accepted, refused and unanswered checks
-	last                    time.Time
-	widest                  time.Duration
-	issuer                  *ecdsa.PrivateKey
+	checkIns, refused, missed int // number of accepted, refused and unanswered check-ins
+	last                      time.Time
+	widest                    time.Duration
+	issuer                    *ecdsa.PrivateKey
 }
 
 // side is a client of one of the two listeners.
@@ -86,12 +86,12 @@ func (s side) holder() ([]byte, error) {
 	return c.Leaf.RawSubjectPublicKeyInfo, nil
 }
 
-func (s side) Check(_ context.Context, c credential.Credential, _ wire.CheckHeader, body []byte) (*wire.CheckAnswer, error) {
+func (s side) CheckIn(_ context.Context, c credential.Credential, _ wire.CheckHeader, body []byte) (*wire.CheckAnswer, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	if s.hostile != nil {
-		return s.hostile.check(s, c)
+		return s.hostile.checkIn(s, c)
 	}
 
 	was := struct {
@@ -104,7 +104,7 @@ func (s side) Check(_ context.Context, c credential.Credential, _ wire.CheckHead
 	var no *plane.Refusal
 	switch {
 	case err == nil:
-		s.checks++
+		s.checkIns++
 		now := time.Now()
 		if !s.last.IsZero() {
 			s.widest = max(s.widest, now.Sub(s.last))
@@ -252,7 +252,7 @@ func (r *row) ask(kind string) {
 }
 
 // waitDay waits until the plane has accepted the machine's credential for a day. Meanwhile, the plane
-// asks for only one check per hour, to keep the test fast.
+// asks for only one check-in per hour, to keep the test fast.
 func (r *row) waitDay() {
 	r.look(func() { r.interval = 3600 })
 	time.Sleep(25 * time.Hour)
@@ -311,7 +311,7 @@ func withMTLS(t *testing.T, f func(r *row, l *Loop, restart func() *Loop)) {
 	})
 }
 
-func TestNoCheckIsMissedWhileCredentialKindChanges(t *testing.T) { // R9, R20, R27
+func TestNoCheckInIsMissedWhileCredentialKindChanges(t *testing.T) { // R9, R20, R27
 	withMTLS(t, func(r *row, l *Loop, _ func() *Loop) {
 		time.Sleep(time.Minute)
 		r.ask(wire.KindMTLS)
@@ -351,7 +351,7 @@ func TestNoCheckIsMissedWhileCredentialKindChanges(t *testing.T) { // R9, R20, R
 
 // If the mutual TLS listener is unreachable, the machine keeps its bearer token and reports the
 // problem. It changes to mutual TLS when the listener is reachable.
-func TestNoCheckIsMissedWhileMTLSListenerIsUnreachable(t *testing.T) { // R17, R27
+func TestNoCheckInIsMissedWhileMTLSListenerIsUnreachable(t *testing.T) { // R17, R27
 	withMTLS(t, func(r *row, l *Loop, _ func() *Loop) {
 		r.look(func() { r.down = true })
 		r.ask(wire.KindMTLS)
@@ -389,10 +389,10 @@ func TestMachineWithExpiredCertificateRecovers(t *testing.T) { // R27
 			r.ask(wire.KindMTLS)
 			time.Sleep(2 * time.Minute)
 			r.look(func() { r.down = true })
-			time.Sleep(9 * time.Hour) // the plane answers neither checks nor renewals during this time
+			time.Sleep(9 * time.Hour) // the plane answers neither check-ins nor renewals during this time
 
 			r.look(func() {
-				r.down, r.checks, r.refused = false, 0, 0
+				r.down, r.checkIns, r.refused = false, 0, 0
 				if clock == "frozen" { // the certificate has expired by the plane's clock, but not by the machine's clock
 					r.life = -time.Minute
 				}
@@ -403,15 +403,15 @@ func TestMachineWithExpiredCertificateRecovers(t *testing.T) { // R27
 			r.look(func() { r.life = 8 * time.Hour })
 			time.Sleep(5 * time.Minute)
 			r.look(func() {
-				if r.checks < 5 || !r.mtls || time.Since(r.last) > time.Minute {
-					t.Errorf("%s: %d checks since, %d refused", clock, r.checks, r.refused)
+				if r.checkIns < 5 || !r.mtls || time.Since(r.last) > time.Minute {
+					t.Errorf("%s: %d checks since, %d refused", clock, r.checkIns, r.refused)
 				}
 			})
 		})
 	}
 }
 
-// The plane accepted the first check with a new credential and changed the machine record, but the
+// The plane accepted the first check-in with a new credential and changed the machine record, but the
 // answer was lost.
 func TestLostAnswerKeepsIdentity(t *testing.T) { // R20, R27
 	withMTLS(t, func(r *row, l *Loop, restart func() *Loop) {

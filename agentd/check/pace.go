@@ -10,24 +10,24 @@ import (
 )
 
 const (
-	// baseFloor is the minimum time between two checks (R9).
+	// baseFloor is the minimum time between two check-ins (R9).
 	baseFloor       = 10 * time.Second
 	defaultInterval = 30 * time.Second
-	// maxFloor is the highest value that the plane can set for the minimum time between checks.
+	// maxFloor is the highest value that the plane can set for the minimum time between check-ins.
 	maxFloor = 15 * time.Minute
-	// minTestFloor is the shortest time between checks that a plane in a test lab can allow.
+	// minTestFloor is the shortest time between check-ins that a plane in a test lab can allow.
 	minTestFloor = 100 * time.Millisecond
-	// revokedGap is the minimum time between a `revoked` answer and the second one that confirms it. The checks
+	// revokedGap is the minimum time between a `revoked` answer and the second one that confirms it. The check-ins
 	// stop only after that confirmation (R22).
 	revokedGap = time.Minute
-	labGap     = 6 // in a test lab, labGap times the minimum time between checks replaces revokedGap
+	labGap     = 6 // in a test lab, labGap times the minimum time between check-ins replaces revokedGap
 )
 
-// pace decides when the next check is due. It holds the interval from the last
-// answer and the number of failed checks since then.
+// pace decides when the next check-in is due. It holds the interval from the last
+// answer and the number of failed check-ins since then.
 type pace struct {
 	interval  time.Duration
-	told      time.Duration // the check interval that the plane last requested; 0 before its first answer
+	told      time.Duration // the check-in interval that the plane last requested; 0 before its first answer
 	floor     time.Duration
 	testFloor time.Duration
 	failures  int
@@ -40,10 +40,10 @@ func newPace() pace {
 	return pace{interval: defaultInterval, floor: baseFloor, rand: rand.Float64}
 }
 
-// answered records the plane's answer and returns the time until the next check. If `lab` is true (a test lab), the
-// plane may lower the minimum time between checks. After an outage, the start of agentd, or a large increase in the
+// answered records the plane's answer and returns the time until the next check-in. If `lab` is true (a test lab), the
+// plane may lower the minimum time between check-ins. After an outage, the start of agentd, or a large increase in the
 // interval, the wait is a random fraction of the interval. These events can affect many machines at once, and the
-// random wait keeps their checks from arriving together (R19).
+// random wait keeps their check-ins from arriving together (R19).
 func (p *pace) answered(a *wire.CheckAnswer, lab bool) time.Duration {
 	p.testFloor = 0
 	least := baseFloor
@@ -58,11 +58,11 @@ func (p *pace) answered(a *wire.CheckAnswer, lab bool) time.Duration {
 		p.interval = seconds(a.IntervalS)
 	}
 
-	p.interval = min(max(p.interval, p.floor), wire.MaxInterval)
+	p.interval = min(max(p.interval, p.floor), wire.MaxCheckInInterval)
 	grown := p.testFloor == 0 && p.interval > p.told*5/4
 
 	// If Kick cut a random wait short, choose a random wait again. Machines that boot together finish their
-	// probes and call Kick at the same time, so their checks are still in step.
+	// probes and call Kick at the same time, so their check-ins are still in step.
 	p.scattered = p.failures > 0 || grown || (p.scattered && p.kicked)
 	p.failures, p.kicked, p.told = 0, false, p.interval
 	if p.scattered {
@@ -94,7 +94,7 @@ func (p *pace) refused() time.Duration {
 	return max(p.floor, p.spread(p.interval*9/10, p.interval*11/10))
 }
 
-// doubt returns the time between a first `revoked` answer and the check that must confirm it.
+// doubt returns the time between a first `revoked` answer and the check-in that must confirm it.
 func (p *pace) doubt() time.Duration {
 	if p.testFloor > 0 {
 		return labGap * p.testFloor
@@ -102,7 +102,7 @@ func (p *pace) doubt() time.Duration {
 	return revokedGap
 }
 
-// settle returns how long a check may wait for the clock to be synchronized.
+// settle returns how long a check-in may wait for the clock to be synchronized.
 func (p *pace) settle() time.Duration {
 	if p.testFloor > 0 {
 		return min(clock.Settle, labGap*p.testFloor)

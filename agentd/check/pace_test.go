@@ -7,14 +7,14 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// initSteady initializes l so that the wait before its second check is a normal interval, not a random part of one.
-// Tests then know when that check is due.
+// initSteady initializes l so that the wait before its second check-in is a normal interval, not a random part of one.
+// Tests then know when that check-in is due.
 func initSteady(l *Loop) {
 	l.Init()
-	l.pace.told = wire.MaxInterval
+	l.pace.told = wire.MaxCheckInInterval
 }
 
-func TestChecksSpreadAfterStartAndLongerInterval(t *testing.T) { // R19
+func TestCheckInsSpreadAfterStartAndLongerInterval(t *testing.T) { // R19
 	p := newPace()
 	p.rand = func() float64 { return 0.5 }
 	for _, step := range []struct {

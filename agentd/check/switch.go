@@ -17,7 +17,7 @@ type switchOffer struct {
 	requestedAt time.Time
 }
 
-// switchByRenewal stages a new token through the main port, and makes the next check present it. If that check is lost, a later
+// switchByRenewal stages a new token through the main port, and makes the next check-in present it. If that check-in is lost, a later
 // renewal brings the request again.
 func (l *Loop) switchByRenewal(ctx context.Context, client Plane) (moved bool, err error) {
 	r := l.MutualTLS

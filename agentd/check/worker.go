@@ -8,7 +8,7 @@ import (
 	"fleet.example/fleet/agentd/plane"
 )
 
-// advanceGate continues a rotation of the gate token after an accepted check. After a refused check, it finds out
+// advanceGate continues a rotation of the gate token after an accepted check-in. After a refused check-in, it finds out
 // whether an outdated gate token caused the refusal.
 func (l *Loop) advanceGate(ctx context.Context, client Plane) {
 	l.mu.Lock()
@@ -20,8 +20,8 @@ func (l *Loop) advanceGate(ctx context.Context, client Plane) {
 	}
 
 	l.mu.Lock()
-	cred, want, unauthorizedCheck := l.answered, l.wantGate, l.unauthorizedCheck
-	l.unauthorizedCheck = false
+	cred, want, unauthorizedCheckIn := l.answered, l.wantGate, l.unauthorizedCheckIn
+	l.unauthorizedCheckIn = false
 	l.mu.Unlock()
 
 	ctx, cancel := context.WithTimeout(ctx, workBudget)
@@ -31,10 +31,10 @@ func (l *Loop) advanceGate(ctx context.Context, client Plane) {
 	var err error
 
 	l.mu.Lock()
-	l.seekStatement = unauthorizedCheck
+	l.seekStatement = unauthorizedCheckIn
 	l.mu.Unlock()
 
-	if unauthorizedCheck {
+	if unauthorizedCheckIn {
 		p, _ := l.Store.Plane()
 		each := l.fallbackAt(p, client)
 		defer each.close()
@@ -45,14 +45,14 @@ func (l *Loop) advanceGate(ctx context.Context, client Plane) {
 	} else {
 		moved, err = l.Store.AdvanceGate(ctx, f, cred, want)
 	}
-	if err != nil && ctx.Err() == nil && !unauthorizedCheck {
+	if err != nil && ctx.Err() == nil && !unauthorizedCheckIn {
 		l.Log.Warn("cannot switch to the gate token that the plane wants", "wanted", want, "error", err)
 	}
 
 	if moved {
 		l.Log.Info("the machine now uses another version of the gate token", "version", l.Store.Status().Gate)
 		poke(l.redial)
-		if unauthorizedCheck {
+		if unauthorizedCheckIn {
 			l.Kick()
 		}
 	}
@@ -60,7 +60,7 @@ func (l *Loop) advanceGate(ctx context.Context, client Plane) {
 
 func (l *Loop) diskForgets() bool { return l.DiskForgets != nil && l.DiskForgets() }
 
-// worker does the follow-up work after each check: anything that needs the disk or another request.
+// worker does the follow-up work after each check-in: anything that needs the disk or another request.
 func (l *Loop) worker(ctx context.Context) {
 	said, problem := "", ""
 	state := l.Store.Status()
@@ -107,7 +107,7 @@ func (l *Loop) worker(ctx context.Context) {
 			if l.Worked != nil {
 				l.Worked()
 			}
-			// A machine without a valid certificate makes no checks, so only its certificate request can reveal
+			// A machine without a valid certificate makes no check-ins, so only its certificate request can reveal
 			// a wrong clock.
 			if errors.As(err, new(*plane.ClockError)) {
 				l.noteClock(err)

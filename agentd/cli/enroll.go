@@ -426,7 +426,7 @@ func (e *enrolling) register(ctx context.Context, version string, more ...string
 	return stdout.Bytes(), strings.TrimSpace(stderr.String()), err
 }
 
-// startService registers the service and waits for the first check.
+// startService registers the service and waits for the first check-in.
 func (e *enrolling) startService(ctx context.Context) error {
 	out, said, err := e.register(ctx, agentpath.CurrentLink)
 	if err != nil {
@@ -463,15 +463,15 @@ func (e *enrolling) startService(ctx context.Context) error {
 			WithHint("%s start", command.Quote(filepath.Join(e.dirs.Data, agentpath.CurrentLink, artifact.Agent)))
 	}
 
-	return e.firstCheck(ctx)
+	return e.awaitFirstCheckIn(ctx)
 }
 
-// firstCheckWait is how long an enrollment waits for the first accepted check.
-const firstCheckWait = 45 * time.Second
+// firstCheckInTimeout is how long an enrollment waits for the first accepted check-in.
+const firstCheckInTimeout = 45 * time.Second
 
-// firstCheck waits until the running agent reports an accepted check.
-func (e *enrolling) firstCheck(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, firstCheckWait)
+// awaitFirstCheckIn waits until the running agent reports an accepted check-in.
+func (e *enrolling) awaitFirstCheckIn(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, firstCheckInTimeout)
 	defer cancel()
 
 	agentd := newLocal(e.dirs.Runtime)

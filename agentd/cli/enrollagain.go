@@ -56,7 +56,7 @@ func (e *enrolling) goneFromPlane(ctx context.Context, machine, roots string) (b
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 
-	// A check from a second process would make the plane suspect a cloned machine, so send a read-only
+	// A check-in from a second process would make the plane suspect a cloned machine, so send a read-only
 	// request instead.
 	_, _, err = client.Material(ctx, cred, wire.MaterialURL, 1)
 	var r *plane.Refusal

@@ -11,7 +11,7 @@ import (
 
 const fetchGateWithin = 15 * time.Second
 
-// installCredential stores a new credential. A join token opens no check, so the machine drops it and fetches the gate
+// installCredential stores a new credential. A join token opens no check-in, so the machine drops it and fetches the gate
 // token. That request can be the first use of the credential, which must therefore be on the disk before.
 func (e *enrolling) installCredential(ctx context.Context, creds *credential.Store, doc *wire.Credential, replace bool) error {
 	hadJoinToken := doc.Gate != nil && wire.IsJoinToken(doc.Gate.Value)
@@ -32,6 +32,6 @@ func (e *enrolling) installCredential(ctx context.Context, creds *credential.Sto
 	ctx, cancel := context.WithTimeout(ctx, fetchGateWithin)
 	defer cancel()
 
-	creds.SeekGate(ctx, client) // after a failure, the agent does the same when the plane has refused its first check
+	creds.SeekGate(ctx, client) // after a failure, the agent does the same when the plane has refused its first check-in
 	return nil
 }

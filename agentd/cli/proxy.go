@@ -151,7 +151,7 @@ func (p proxyPlan) apply(ctx context.Context, notef func(string, ...any)) error 
 		notef("ignoring HTTPS_PROXY from the login environment: %s", err)
 		if p.stored == nil {
 			// The service may inherit the same unusable HTTPS_PROXY, so store an explicit "no proxy" setting.
-			// If a direct connection fails too, the first check reports the error.
+			// If a direct connection fails too, the first check-in reports the error.
 			proxyPlan{dirs: p.dirs, next: &proxy.Setting{}}.store(ctx, false)
 		}
 	}

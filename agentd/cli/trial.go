@@ -27,14 +27,14 @@ import (
 // An update is provisional until the new version has checked in with the plane.
 //
 // The running agent execs the new version while the `current` symlink still points to the old one. A separate
-// process, the overseer, runs the old version and waits until the plane has answered a check from the new one.
+// process, the overseer, runs the old version and waits until the plane has answered a check-in from the new one.
 // Only then does the overseer switch `current`. A crash or power cut before that point therefore brings back
 // the old version, which is known to work. If the new version runs but never checks in, the overseer rolls
 // back, even if no person is connected (R4). The program that requested the update may safely take the same
 // steps concurrently.
 
 const (
-	// trialWithin is the time limit for a new version's first successful check.
+	// trialWithin is the time limit for a new version's first successful check-in.
 	trialWithin = 90 * time.Second
 	// leaveWithin is how long the overseer waits for a failed version to exit. After that, the overseer kills the
 	// process, and the service manager starts the version that `current` names.

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// Advance continues a rotation after an accepted check. It promotes credential.next if the plane accepted it,
+// Advance continues a rotation after an accepted check-in. It promotes credential.next if the plane accepted it,
 // and starts or repeats a rotation if one is needed. `request` is the timestamp of the plane's rotation
 // request, or nil. The first generation is always replaced, because its secret was sent over the network (R1).
 // `moved` reports whether the machine must now present a different credential.
@@ -64,7 +64,7 @@ func (s *Store) advance(ctx context.Context, r Rotator, acc *Credential, request
 	for i := range slots {
 		if s.loaded[i].is(target) {
 			s.cursor = i
-			s.accepted = nil // nothing more to do until the plane accepts the next check
+			s.accepted = nil // nothing more to do until the plane accepts the next check-in
 			return true, nil
 		}
 	}

@@ -14,7 +14,7 @@ import (
 // renamed to `gate`. The disk therefore always holds the version that was accepted last. If the disk is full,
 // the machine keeps that version and reports the problem.
 //
-// If the plane refuses a check, the machine cannot know whether the gate token or
+// If the plane refuses a check-in, the machine cannot know whether the gate token or
 // the credential is wrong. It then fetches the gate token. This request needs the
 // credential but no gate token, so its answer tells which of the two is wrong.
 
@@ -101,7 +101,7 @@ func (g *gates) adopt(disk gates) {
 	*g = disk
 }
 
-// GateAccepted records that the plane accepted a check with this version of the gate token.
+// GateAccepted records that the plane accepted a check-in with this version of the gate token.
 func (s *Store) GateAccepted(version int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -112,7 +112,7 @@ func (s *Store) GateAccepted(version int64) {
 	}
 }
 
-// AdvanceGate continues a gate token rotation after an accepted check. If the plane has accepted a new version,
+// AdvanceGate continues a gate token rotation after an accepted check-in. If the plane has accepted a new version,
 // AdvanceGate renames `gate.next` to `gate`. If the plane wants another version, AdvanceGate fetches it.
 // `moved` reports whether the machine must now present a different version.
 func (s *Store) AdvanceGate(ctx context.Context, f Fetcher, c Credential, want int64) (moved bool, err error) {
@@ -140,14 +140,14 @@ func (s *Store) AdvanceGate(ctx context.Context, f Fetcher, c Credential, want i
 	s.mu.Unlock()
 
 	m, _, err := f.Material(ctx, c, wire.MaterialGate, want)
-	if err != nil || m == nil { // m is nil if the plane's version has changed again; the next check reports it
+	if err != nil || m == nil { // m is nil if the plane's version has changed again; the next check-in reports it
 		return false, err
 	}
 
 	return s.stageGate(m)
 }
 
-// SeekGate finds out whether a check was refused because of the gate token. It requests the gate token with
+// SeekGate finds out whether a check-in was refused because of the gate token. It requests the gate token with
 // each credential in turn, starting with the one in use, until a request succeeds. From then on, the machine
 // presents that credential. `moved` reports whether the machine must present another gate token.
 func (s *Store) SeekGate(ctx context.Context, f Fetcher) (moved bool, err error) {
@@ -186,7 +186,7 @@ func (s *Store) SeekGate(ctx context.Context, f Fetcher) (moved bool, err error)
 	}
 
 	if last != nil {
-		// All requests failed, so the gate token may still be the cause of the refused check. If the machine has both
+		// All requests failed, so the gate token may still be the cause of the refused check-in. If the machine has both
 		// a current and a new gate token, switch to the one that it did not present last.
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -288,7 +288,7 @@ func (s *Store) keepGate() error {
 }
 
 // dropNext removes gate.next after the plane has withdrawn that version. The caller must first wait
-// until the plane has accepted a check with the old version again.
+// until the plane has accepted a check-in with the old version again.
 func (s *Store) dropNext() error {
 	s.io.Lock()
 	defer s.io.Unlock()

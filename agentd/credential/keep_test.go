@@ -34,7 +34,7 @@ func rotatedOnce(t *testing.T) (*disk, *Store, *server) {
 	return d, s, p
 }
 
-// once makes one check, and advances the store if the plane accepted it.
+// once makes one check-in, and advances the store if the plane accepted it.
 func once(t *testing.T, s *Store, p *server, request *time.Time) {
 	t.Helper()
 	c, ok := s.Present()
@@ -141,7 +141,7 @@ func TestDeletedCredentialIsWrittenBack(t *testing.T) { // R21
 			d, s, p := rotatedOnce(t)
 			asked := time.Unix(1, 0)
 			if name == NextFile {
-				once(t, s, p, &asked) // the new secret is staged, and the next check presents it
+				once(t, s, p, &asked) // the new secret is staged, and the next check-in presents it
 			}
 
 			want := s.Status().Generation

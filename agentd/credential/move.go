@@ -42,7 +42,7 @@ import (
 //     the signed bytes, and the statement is verified again whenever it is read.
 //     After a crash, plane.next is missing or complete, and plane.json is unchanged.
 //  2. The new configuration is tried once, over a separate connection. The plane
-//     there must recognize this machine's credential. Checks still use the old
+//     there must recognize this machine's credential. Check-ins still use the old
 //     configuration.
 //  3. If the trial fails, plane.next is removed and nothing has changed. If the plane still
 //     distributes the statement, the machine fetches and tries it again, less and less often.
@@ -105,12 +105,12 @@ func (p *Plane) has(st *wire.Statement) bool {
 // moves tracks the attempts to apply signed statements. It is guarded by Store.mu.
 type moves struct {
 	failures map[string]int // consecutive failed attempts, by statement kind
-	skip     map[string]int // checks to wait before the next attempt, by statement kind
+	skip     map[string]int // check-ins to wait before the next attempt, by statement kind
 	problem  string         // why the last statement was not accepted
 	staged   bool           // plane.next may exist
 }
 
-// maxFailures caps the exponential backoff, so that a failed statement is retried after at most 63 checks.
+// maxFailures caps the exponential backoff, so that a failed statement is retried after at most 63 check-ins.
 const maxFailures = 6
 
 // These errors reject a signed statement before its URL or roots are tested.
@@ -200,7 +200,7 @@ func checkRoots(text string) error {
 	}
 }
 
-// AdvancePlane applies a newer statement after an accepted check. `want` maps each kind of material to the
+// AdvancePlane applies a newer statement after an accepted check-in. `want` maps each kind of material to the
 // version that the plane wants this machine to use. `moved` reports whether plane.json changed.
 func (s *Store) AdvancePlane(ctx context.Context, f Fetcher, c Credential, want map[string]int64, try Try) (moved bool, err error) {
 	if moved, err = s.resumeMove(ctx, try); moved || err != nil {
@@ -535,8 +535,8 @@ func (s *Store) resetBackoff(kind string) {
 	delete(s.moves.failures, kind)
 }
 
-// backOff records a failed trial. Statements of this kind are then skipped for 1 check after the first failure,
-// 3 checks after the second, 7 after the third, and so on.
+// backOff records a failed trial. Statements of this kind are then skipped for 1 check-in after the first failure,
+// 3 check-ins after the second, 7 after the third, and so on.
 func (s *Store) backOff(kind string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

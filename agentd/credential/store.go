@@ -299,7 +299,7 @@ func (s *Store) Present() (Credential, bool) {
 	return Credential{}, false
 }
 
-// Lab reports whether the machine is in a test lab, where the plane may allow more frequent checks (R9).
+// Lab reports whether the machine is in a test lab, where the plane may allow more frequent check-ins (R9).
 // `testFloor` says whether the plane's latest answer allowed them. Lab returns true only if every answer since
 // the install did, so a compromised plane cannot switch an ordinary machine to lab mode.
 func (s *Store) Lab(testFloor bool) bool {

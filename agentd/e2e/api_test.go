@@ -27,7 +27,7 @@ func TestNoSecretInArgvEnvironmentOrLog(t *testing.T) { // R1, R31, R39
 	t.Parallel()
 	m, p, doc := installed(t)
 	m.start()
-	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 })
+	p.Await(t, "generation 2", func(s seen) bool { return isCheckIn(s) && s.Generation == 2 })
 
 	tok, err := m.Token(ctx(t), false)
 	if err != nil {
@@ -130,7 +130,7 @@ func TestEveryPathWithoutTokenGetsSame401(t *testing.T) { // R31
 	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
-	p.Await(t, "a check", isCheck)
+	p.Await(t, "a check", isCheckIn)
 
 	get := func(path, tok string) (int, string) {
 		tr := &http.Transport{DisableKeepAlives: true, DialContext: m.dialHTTP}
@@ -198,7 +198,7 @@ func TestLogsCanBeReadAndFollowed(t *testing.T) {
 	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
-	p.Await(t, "a check", isCheck)
+	p.Await(t, "a check", isCheckIn)
 	c := m.client()
 	var tail bytes.Buffer
 	m.waitFor("log lines", func() bool {
@@ -239,7 +239,7 @@ func TestBridgeRelaysToSocket(t *testing.T) { // R32
 	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
-	p.Await(t, "a check", isCheck)
+	p.Await(t, "a check", isCheckIn)
 	out := m.must("POST /v1/tokens HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: 0\r\n\r\n", "bridge", "--mint")
 	if !strings.HasPrefix(out, "HTTP/1.1 200") || !strings.Contains(out, `"token":"fa_`) {
 		t.Fatalf(`got output %q, want text starting with "HTTP/1.1 200" and containing '"token":"fa_'`, out)

@@ -288,7 +288,7 @@ func TestRestartStopAndStartCommands(t *testing.T) { // R29
 	}
 
 	m.start()
-	p.Await(t, "a check", isCheck)
+	p.Await(t, "a check", isCheckIn)
 	if _, errOut, exit := m.fleet("", "restart", "box"); exit != 0 || !strings.Contains(errOut, "box: running") {
 		t.Fatalf(`fleet restart box: got exit %v, stderr %q; want exit 0 and stderr containing "box: running"`, exit, errOut)
 	}

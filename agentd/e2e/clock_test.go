@@ -35,7 +35,7 @@ func TestClockOffByOneDayOnlyCausesWarning(t *testing.T) { // R22, R27, R30
 			m.install(doc)
 			m.withProbes()
 			m.start()
-			p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 })
+			p.Await(t, "generation 2", func(s seen) bool { return isCheckIn(s) && s.Generation == 2 })
 
 			skewed := func(s seen) bool {
 				if s.Body.Readiness == nil {
@@ -56,7 +56,7 @@ func TestClockOffByOneDayOnlyCausesWarning(t *testing.T) { // R22, R27, R30
 
 			p.Await(t, "more checks", func(seen) bool { return len(p.Seen()) >= n+5 })
 			for _, s := range p.Seen()[n:] {
-				if isCheck(s) && (s.Status != 200 || s.Generation != 2) { // a slow claim can still have the old credential
+				if isCheckIn(s) && (s.Status != 200 || s.Generation != 2) { // a slow claim can still have the old credential
 					t.Errorf("check-in: got %+v, want status 200 and generation 2", s)
 				}
 			}

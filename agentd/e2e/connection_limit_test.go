@@ -41,7 +41,7 @@ func TestTooManyConnectionsAreRefusedWithError(t *testing.T) { // R31
 	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
-	p.Await(t, "a check", isCheck)
+	p.Await(t, "a check", isCheckIn)
 	socket, tok := m.run+"/agent.sock", strings.TrimSpace(m.must("", "token"))
 	const most = 1024
 	held := openIdleConns(t, "unix", socket, most)
@@ -88,7 +88,7 @@ func TestSlowClientsWithoutTokenDoNotBlockLoopbackPort(t *testing.T) { // R24
 	m, p, _ := installed(t)
 	os.WriteFile(m.data+"/listen", []byte("127.0.0.1:0\n"), 0o600)
 	m.start()
-	p.Await(t, "a check", isCheck)
+	p.Await(t, "a check", isCheckIn)
 	var port string
 	m.waitForStatus("the loopback port", func(s wire.AgentStatus) bool { port = s.Listen; return port != "" })
 	checkBesideSlowClients(t, port, strings.TrimSpace(m.must("", "token")), 1100)

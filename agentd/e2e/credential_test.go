@@ -20,12 +20,12 @@ import (
 
 type seen = fakeplane.Seen
 
-func TestInstalledSecretIsReplacedAfterFirstCheck(t *testing.T) { // R1, R20
+func TestInstalledSecretIsReplacedAfterFirstCheckIn(t *testing.T) { // R1, R20
 	t.Parallel()
 	m, p, doc := installed(t)
 	m.probeWith("while kill -0 $PPID; do sleep 0.1; done") // the probes never finish
 	m.start()
-	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 })
+	p.Await(t, "generation 2", func(s seen) bool { return isCheckIn(s) && s.Generation == 2 })
 	m.waitFor("the promotion on disk", func() bool {
 		b, _ := os.ReadFile(m.data + "/credential")
 		_, err := os.Stat(m.data + "/credential.next")
@@ -38,7 +38,7 @@ func TestInstalledSecretIsReplacedAfterFirstCheck(t *testing.T) { // R1, R20
 
 	var first seen
 	for _, s := range p.Seen() {
-		if s.Path == wire.PathCheck {
+		if s.Path == wire.PathCheckIn {
 			first = s
 			break
 		}
@@ -65,7 +65,7 @@ func TestRequestedRotationHappensOnce(t *testing.T) { // R16
 	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
-	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 })
+	p.Await(t, "generation 2", func(s seen) bool { return isCheckIn(s) && s.Generation == 2 })
 	want := time.Now().UTC().Truncate(time.Millisecond)
 
 	p.Lock()
@@ -88,7 +88,7 @@ func TestRequestedRotationHappensOnce(t *testing.T) { // R16
 	}
 }
 
-func TestDeletedMachineStopsCheckingUntilReinstalled(t *testing.T) { // R22, R23
+func TestDeletedMachineStopsCheckingInUntilReinstalled(t *testing.T) { // R22, R23
 	t.Parallel()
 	m, p, _ := installed(t)
 
@@ -97,7 +97,7 @@ func TestDeletedMachineStopsCheckingUntilReinstalled(t *testing.T) { // R22, R23
 	p.Unlock()
 
 	m.start()
-	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 })
+	p.Await(t, "generation 2", func(s seen) bool { return isCheckIn(s) && s.Generation == 2 })
 
 	p.Lock()
 	p.Deleted = true
@@ -110,7 +110,7 @@ func TestDeletedMachineStopsCheckingUntilReinstalled(t *testing.T) { // R22, R23
 
 	var refused []seen
 	for _, s := range p.Seen() {
-		if s.Status == http.StatusGone && s.Path == wire.PathCheck && s.Body.Lifecycle.State == wire.SaidRunning {
+		if s.Status == http.StatusGone && s.Path == wire.PathCheckIn && s.Body.Lifecycle.State == wire.SaidRunning {
 			refused = append(refused, s)
 		}
 	}
@@ -135,7 +135,7 @@ func TestDeletedMachineStopsCheckingUntilReinstalled(t *testing.T) { // R22, R23
 
 	p2, doc2 := fakeplane.Start(t)
 	m.install(doc2)
-	p2.Await(t, "a check of the new machine", isCheck)
+	p2.Await(t, "a check of the new machine", isCheckIn)
 	m.waitForStatus("the new machine", func(s wire.AgentStatus) bool { return s.State == "running" && s.Machine == doc2.Machine })
 }
 
@@ -143,7 +143,7 @@ func TestBadResponsesDoNotChangeCredential(t *testing.T) { // R22
 	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
-	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 })
+	p.Await(t, "generation 2", func(s seen) bool { return isCheckIn(s) && s.Generation == 2 })
 
 	for name, answer := range map[string]func(w http.ResponseWriter, r *http.Request) bool{
 		"captive portal": func(w http.ResponseWriter, _ *http.Request) bool {
@@ -203,7 +203,7 @@ func TestBadResponsesDoNotChangeCredential(t *testing.T) { // R22
 		n = p.Count()
 		p.Unlock()
 
-		p.Await(t, "a check after "+name, func(seen) bool { return slices.ContainsFunc(p.Seen()[n:], isCheck) })
+		p.Await(t, "a check after "+name, func(seen) bool { return slices.ContainsFunc(p.Seen()[n:], isCheckIn) })
 		if after, _ := os.ReadFile(m.data + "/credential"); !bytes.Equal(before, after) || !m.running() {
 			t.Fatalf("%s: the credential changed, or agentd exited", name)
 		}
@@ -214,7 +214,7 @@ func TestAgentRecoversFromLostResponses(t *testing.T) { // R19, R22
 	t.Parallel()
 	m, p, doc := installed(t)
 	m.start()
-	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 })
+	p.Await(t, "generation 2", func(s seen) bool { return isCheckIn(s) && s.Generation == 2 })
 
 	p.Lock()
 	p.LoseAnswers = true
@@ -249,7 +249,7 @@ func TestDamagedCredentialIsReportedAndKept(t *testing.T) { // R21
 	}
 
 	m.install(doc) // the running agent uses the credential immediately
-	p.Await(t, "a check", isCheck)
+	p.Await(t, "a check", isCheckIn)
 	if b, err := os.ReadFile(m.data + "/credential.damaged"); err != nil || !bytes.HasPrefix(b, []byte("{")) {
 		t.Fatal("the damaged file was not kept", err)
 	}
@@ -259,7 +259,7 @@ func TestInstallNeverReplacesAWorkingCredential(t *testing.T) { // R6
 	t.Parallel()
 	m, p, doc := installed(t)
 	m.start()
-	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 })
+	p.Await(t, "generation 2", func(s seen) bool { return isCheckIn(s) && s.Generation == 2 })
 	m.waitFor("the promotion on disk", func() bool { _, err := os.Stat(m.data + "/credential.next"); return os.IsNotExist(err) })
 	m.waitFor("the row on disk", func() bool { _, err := os.Stat(m.data + "/row.json"); return err == nil })
 	m.install(doc) // installing the same credential again changes nothing

@@ -48,8 +48,8 @@ func (m *machine) store(name, content string) {
 	}
 }
 
-// startAndCheck starts agentd, and waits until it has checked in and has each of the blockers.
-func (m *machine) startAndCheck(codes ...string) wire.AgentStatus {
+// startAndAwaitCheckIn starts agentd, and waits until it has checked in and has each of the blockers.
+func (m *machine) startAndAwaitCheckIn(codes ...string) wire.AgentStatus {
 	m.t.Helper()
 	m.start()
 	return m.waitForStatus("a check and the blockers "+strings.Join(codes, ", "), func(s wire.AgentStatus) bool {
@@ -77,7 +77,7 @@ func TestAgentStartsWithDamagedHostFile(t *testing.T) { // R20
 	}
 
 	m.data = perHost
-	m.startAndCheck()
+	m.startAndAwaitCheckIn()
 	m.waitFor("the copy", func() bool { return m.stored("host.copy") != "" })
 	m.kill()
 	m.store("shared", "")
@@ -85,7 +85,7 @@ func TestAgentStartsWithDamagedHostFile(t *testing.T) { // R20
 	want := m.stored("host")
 	for how := range damage.Kinds {
 		m.damage("host", how)
-		m.startAndCheck("file_repaired")
+		m.startAndAwaitCheckIn("file_repaired")
 		m.kill()
 		if got := m.stored("host"); got != want {
 			t.Errorf("%s: the file says %q, want %q", how, got, want)
@@ -107,13 +107,13 @@ func TestDamagedSettingsAreRepairedUnlessMissing(t *testing.T) { // R20
 			m.store(name, content)
 		}
 
-		m.startAndCheck()
+		m.startAndAwaitCheckIn()
 		m.kill()
 		for name := range files {
 			m.damage(name, how)
 		}
 
-		m.startAndCheck()
+		m.startAndAwaitCheckIn()
 		for name, want := range files {
 			if how == "missing" {
 				want = ""
@@ -131,12 +131,12 @@ func TestServiceScriptIsRepairedUnlessServiceHasChanged(t *testing.T) { // R20
 	for _, name := range []string{"service/fleet-agent.sh", "service/fleet-agent.run"} {
 		m, _, _ := installed(t)
 		m.store(name, script)
-		m.startAndCheck()
+		m.startAndAwaitCheckIn()
 		m.kill()
 
 		for how := range damage.Kinds {
 			m.damage(name, how)
-			m.startAndCheck("file_repaired")
+			m.startAndAwaitCheckIn("file_repaired")
 			m.kill()
 			if got := m.stored(name); got != script {
 				t.Fatalf("%s, %s: it says %q", name, how, got)
@@ -145,7 +145,7 @@ func TestServiceScriptIsRepairedUnlessServiceHasChanged(t *testing.T) { // R20
 
 		m.damage(name, "missing")
 		m.store("service.json", `{"schema":"`+wire.SchemaService+`","manager":"another"}`)
-		m.startAndCheck()
+		m.startAndAwaitCheckIn()
 		if m.stored(name) != "" {
 			t.Errorf("%s is back, although it belongs to a former service", name)
 		}
@@ -158,10 +158,10 @@ func TestDamagedArtifactSignersAreReportedAndNotRestored(t *testing.T) { // R3, 
 		m, _, _ := installed(t)
 		keys := string(ssh.MarshalAuthorizedKey(newSigner(t).PublicKey()))
 		m.store("artifact-signers", keys)
-		m.startAndCheck()
+		m.startAndAwaitCheckIn()
 		m.kill()
 		m.damage("artifact-signers", how)
-		s := m.startAndCheck("artifact_signers_damaged")
+		s := m.startAndAwaitCheckIn("artifact_signers_damaged")
 		if m.stored("artifact-signers") == keys || reports(s, "signers_damaged") {
 			t.Errorf("the list is back, or it blocks the machine: %+v", s.Blockers)
 		}
@@ -175,7 +175,7 @@ func TestLatchesHoldUnlessMissing(t *testing.T) { // R29
 		holds := how != "missing"
 		m.store("drain", "drained by a person\n")
 		m.damage("drain", how)
-		if s := m.startAndCheck(); s.Draining != holds {
+		if s := m.startAndAwaitCheckIn(); s.Draining != holds {
 			t.Errorf("draining is %v", s.Draining)
 		}
 		m.kill()
@@ -183,7 +183,7 @@ func TestLatchesHoldUnlessMissing(t *testing.T) { // R29
 		m.store("latch", "stopped by a person\n")
 		m.damage("latch", how)
 		if !holds {
-			m.startAndCheck()
+			m.startAndAwaitCheckIn()
 			return
 		}
 		if _, words, exit := m.agentd("", "run"); exit != 0 || !strings.Contains(words, "a user stopped") {
@@ -196,7 +196,7 @@ func TestRunningAgentWritesDamagedJournalAgain(t *testing.T) { // R38
 	t.Parallel()
 	eachDamage(t, func(t *testing.T, how string) {
 		m, _, _ := installed(t)
-		m.startAndCheck()
+		m.startAndAwaitCheckIn()
 		client := m.client()
 		m.waitFor("the journal", func() bool {
 			id, err := client.Identity(ctx(t))
@@ -222,7 +222,7 @@ func TestRunningAgentWritesDamagedJournalAgain(t *testing.T) { // R38
 func TestJournalOfRemovedInstallationStaysAway(t *testing.T) { // R39
 	t.Parallel()
 	m, _, _ := installed(t)
-	m.startAndCheck()
+	m.startAndAwaitCheckIn()
 	m.waitFor("the journal", func() bool { return m.stored("orders.note") != "" })
 
 	unlock, err := credential.Dir(m.data).Lock()

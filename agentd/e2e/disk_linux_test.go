@@ -108,7 +108,7 @@ func TestFullDiskIsReportedUntilItHasSpace(t *testing.T) { // R21, R29, R30
 
 	m.start()
 	free()
-	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 })
+	p.Await(t, "generation 2", func(s seen) bool { return isCheckIn(s) && s.Generation == 2 })
 	m.waitFor("the blocker to go", func() bool {
 		return len(m.status().Blockers) == 0 || !strings.Contains(fmt.Sprint(m.status().Blockers), "credential_unwritable")
 	})
@@ -120,7 +120,7 @@ func TestOutputLargerThanDiskArrivesWithoutLoss(t *testing.T) { // R34
 	p, doc := fakeplane.Start(t)
 	m.install(doc)
 	m.start()
-	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 })
+	p.Await(t, "generation 2", func(s seen) bool { return isCheckIn(s) && s.Generation == 2 })
 
 	got := &output{}
 	// The output is larger than the disk, and smaller than the spool's limit.

@@ -9,10 +9,10 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-func TestIdentitySaysThatFirstCheckIsUnderWay(t *testing.T) { // R5
+func TestIdentitySaysThatFirstCheckInIsUnderWay(t *testing.T) { // R5
 	t.Parallel()
 	m, p, _ := installed(t)
-	m.startAndCheck()
+	m.startAndAwaitCheckIn()
 	m.waitFor("the machine's record", func() bool { return m.stored("row.json") != "" })
 	m.kill()
 
@@ -22,9 +22,9 @@ func TestIdentitySaysThatFirstCheckIsUnderWay(t *testing.T) { // R5
 	m.start()
 	client := m.client()
 	id, err := client.Identity(ctx(t))
-	checkEnded := m.status().LastCheck != nil // on a slow computer, it can time out
+	checkInEnded := m.status().LastCheck != nil // on a slow computer, it can time out
 	release()
-	if err != nil || id.Row.Fresh || !id.Row.FirstCheck && !checkEnded {
+	if err != nil || id.Row.Fresh || !id.Row.FirstCheck && !checkInEnded {
 		t.Fatalf("got %+v, error %v; want a stale record with the first check-in under way", id, err)
 	}
 

@@ -23,7 +23,7 @@ func TestForwardToAgentNeedsCallersToken(t *testing.T) { // R24, R31
 	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
-	p.Await(t, "a check", isCheck)
+	p.Await(t, "a check", isCheckIn)
 	echo := serveReversed(t, "tcp4", "127.0.0.1:0").Addr().(*net.TCPAddr).Port
 
 	for name, stdin := range map[string]string{"no token": "", "an empty token": "\n", "a short token": strings.Repeat("x", 31) + "\n",

@@ -25,19 +25,19 @@ import (
 )
 
 // A plane that was taken over asks the machine to use mutual TLS at another host, with a
-// certificate that is valid for a century. The machine still sends its checks to the plane's own
+// certificate that is valid for a century. The machine still sends its check-ins to the plane's own
 // host, and reports the URL that it uses.
-func TestHostilePlaneCannotRedirectChecks(t *testing.T) { // R27
+func TestHostilePlaneCannotRedirectCheckIns(t *testing.T) { // R27
 	t.Parallel()
 	m, p, doc := installed(t)
-	var checks atomic.Int64
+	var checkIns atomic.Int64
 
 	mutual := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != wire.PathCheck {
+		if r.URL.Path != wire.PathCheckIn {
 			return // this request only tests the connection
 		}
 
-		checks.Add(1)
+		checkIns.Add(1)
 		json.NewEncoder(w).Encode(wire.CheckAnswer{
 			Machine:    doc.Machine,
 			Generation: 2,
@@ -101,7 +101,7 @@ func TestHostilePlaneCannotRedirectChecks(t *testing.T) { // R27
 
 	m.start()
 	s := m.waitForStatus("checks over mutual TLS", func(s wire.AgentStatus) bool {
-		return checks.Load() > 1 && s.CredentialKind == wire.KindMTLS && s.LastCheck != nil && s.LastCheck.OK
+		return checkIns.Load() > 1 && s.CredentialKind == wire.KindMTLS && s.LastCheck != nil && s.LastCheck.OK
 	})
 	if s.LastCheck.URL != mutual.URL || s.ExpiresAt == nil || s.ExpiresAt.After(now.Add(49*time.Hour)) {
 		t.Errorf("checks go to %s until %v, want %s for two days at most", s.LastCheck.URL, s.ExpiresAt, mutual.URL)

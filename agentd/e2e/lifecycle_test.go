@@ -23,12 +23,12 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// lastCheck returns the check that an agent has sent last in its only run. That is not always the last request of the
+// lastCheckIn returns the check-in that an agent has sent last in its only run. That is not always the last request of the
 // plane, because one that the agent has cancelled can be recorded at any later time.
-func lastCheck(t *testing.T, p *fakeplane.Plane) (last seen) {
+func lastCheckIn(t *testing.T, p *fakeplane.Plane) (last seen) {
 	t.Helper()
 	for _, s := range p.Seen() {
-		if s.Path == wire.PathCheck && s.Mark.Seq > last.Mark.Seq {
+		if s.Path == wire.PathCheckIn && s.Mark.Seq > last.Mark.Seq {
 			last = s
 		}
 	}
@@ -38,9 +38,9 @@ func lastCheck(t *testing.T, p *fakeplane.Plane) (last seen) {
 	return last
 }
 
-// isFromLaterRun matches the checks of every run of agentd except the first, which has sent `first`.
+// isFromLaterRun matches the check-ins of every run of agentd except the first, which has sent `first`.
 func isFromLaterRun(first seen) func(seen) bool {
-	return func(s seen) bool { return s.Path == wire.PathCheck && s.Mark.Instance != first.Mark.Instance }
+	return func(s seen) bool { return s.Path == wire.PathCheckIn && s.Mark.Instance != first.Mark.Instance }
 }
 
 func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
@@ -78,7 +78,7 @@ func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
 		t.Fatalf("status: got %s, want stopped and latched", out)
 	}
 
-	last := lastCheck(t, p)
+	last := lastCheckIn(t, p)
 	if r := last.Body.Lifecycle.Reason; last.Body.Lifecycle.State != wire.SaidStopping || r == nil || *r != wire.ReasonPerson {
 		t.Fatalf("the last check says %+v", last.Body.Lifecycle)
 	}
@@ -103,7 +103,7 @@ func TestOnlyStartRemovesLatch(t *testing.T) { // R11, R12, R29
 		defer proc.Kill()
 	}
 
-	p.Await(t, "a check after start", func(s seen) bool { return isCheck(s) && isFromLaterRun(last)(s) })
+	p.Await(t, "a check after start", func(s seen) bool { return isCheckIn(s) && isFromLaterRun(last)(s) })
 	if one, err := m.client().Session(ctx(t), s.ID); err != nil || one.State != wire.SessionRunning { // R34
 		t.Fatalf("Session: got one %+v, error %v; want one.State = wire.SessionRunning and no error", one, err)
 	}
@@ -177,7 +177,7 @@ func TestStartUnlessStoppedKeepsLatch(t *testing.T) { // R29
 	}
 }
 
-func TestStoppedAgentThatStaysUpSendsNoChecks(t *testing.T) { // R29
+func TestStoppedAgentThatStaysUpSendsNoCheckIns(t *testing.T) { // R29
 	t.Parallel()
 	m, p, _ := installed(t)
 	b, _ := json.Marshal(wire.ServiceRecord{Schema: wire.SchemaService, Manager: "respawn", StayWhenStopped: true})
@@ -200,7 +200,7 @@ func TestStoppedAgentThatStaysUpSendsNoChecks(t *testing.T) { // R29
 	}
 
 	m.must("", "start")
-	p.Await(t, "a check after start", func(s seen) bool { return isCheck(s) && isFromLaterRun(last)(s) })
+	p.Await(t, "a check after start", func(s seen) bool { return isCheckIn(s) && isFromLaterRun(last)(s) })
 	if s := m.status(); s.State != "running" || s.Latched {
 		t.Fatalf(`status: got %+v, want State = "running" and Latched = false`, s)
 	}
@@ -230,7 +230,7 @@ func TestSignalMakesLaunchdRestartAgent(t *testing.T) { // R29
 	}
 }
 
-func TestLastCheckContainsReasonOfStop(t *testing.T) { // R11
+func TestLastCheckInContainsReasonOfStop(t *testing.T) { // R11
 	t.Parallel()
 	for _, reason := range []string{wire.ReasonUpdate, wire.ReasonSignal} {
 		m, p, _ := installed(t)
@@ -245,7 +245,7 @@ func TestLastCheckContainsReasonOfStop(t *testing.T) { // R11
 		if exit := m.terminate(); exit != 0 {
 			t.Fatalf("exit %d", exit)
 		}
-		if l := lastCheck(t, p).Body.Lifecycle; l.Reason == nil || *l.Reason != reason {
+		if l := lastCheckIn(t, p).Body.Lifecycle; l.Reason == nil || *l.Reason != reason {
 			t.Fatalf("%+v, want %s", l, reason)
 		}
 	}
@@ -269,7 +269,7 @@ func TestRestartKeepsProcessAndSessions(t *testing.T) { // R29, R34
 	p.Await(t, "the restart", func(s seen) bool {
 		return s.Body.Lifecycle.Reason != nil && *s.Body.Lifecycle.Reason == wire.ReasonRestart
 	})
-	p.Await(t, "a check of another instance", func(s seen) bool { return isCheck(s) && s.Mark.Instance != first.Mark.Instance })
+	p.Await(t, "a check of another instance", func(s seen) bool { return isCheckIn(s) && s.Mark.Instance != first.Mark.Instance })
 	if !m.running() {
 		t.Fatal("the process ended")
 	}
@@ -285,7 +285,7 @@ func TestSecondAgentIsRefused(t *testing.T) {
 	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
-	p.Await(t, "a check", isCheck)
+	p.Await(t, "a check", isCheckIn)
 	_, errOut, exit := m.agentd("", "run")
 	if exit != 9 || !strings.Contains(errOut, "another agentd") {
 		t.Fatalf("exit %d: %s", exit, errOut)
@@ -362,7 +362,7 @@ func TestConnectionsSucceedDuringRestart(t *testing.T) { // R4, R29
 		t.Fatal(err)
 	}
 	m.start()
-	p.Await(t, "a check", isCheck)
+	p.Await(t, "a check", isCheckIn)
 	var port string
 	m.waitForStatus("the loopback port", func(s wire.AgentStatus) bool { port = s.Listen; return port != "" })
 

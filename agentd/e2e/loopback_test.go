@@ -21,7 +21,7 @@ func TestLoopbackPortNeedsToken(t *testing.T) { // R24, R31
 	m, p, _ := installed(t)
 	os.WriteFile(m.data+"/listen", []byte("127.0.0.1:0\n"), 0o600)
 	m.start()
-	p.Await(t, "a check", isCheck)
+	p.Await(t, "a check", isCheckIn)
 	var port string
 	m.waitForStatus("the loopback port", func(s wire.AgentStatus) bool { port = s.Listen; return port != "" })
 	checkTokenRequired(t, port, strings.TrimSpace(m.must("", "token")))
@@ -122,7 +122,7 @@ func TestAgentRefusesOtherListenAddresses(t *testing.T) {
 	// A bad address in the configuration file does not stop the agent, and is not used.
 	os.WriteFile(m.data+"/listen", []byte("0.0.0.0:0\n"), 0o600)
 	m.start()
-	p.Await(t, "a check", isCheck)
+	p.Await(t, "a check", isCheckIn)
 
 	m.waitForStatus("the finding", func(s wire.AgentStatus) bool {
 		for _, b := range s.Blockers {

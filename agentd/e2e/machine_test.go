@@ -330,9 +330,9 @@ func installed(t testing.TB) (*machine, *fakeplane.Plane, wire.Credential) {
 	return m, p, doc
 }
 
-func isCheck(s fakeplane.Seen) bool { return s.Path == wire.PathCheck && s.Status == 200 }
+func isCheckIn(s fakeplane.Seen) bool { return s.Path == wire.PathCheckIn && s.Status == 200 }
 
-// isRotated reports whether s is a check after the first rotation. Tests wait for such a check before they restart
-// agentd. If agentd restarts in the middle of that rotation, the plane may refuse the new secret, and the next check
+// isRotated reports whether s is a check-in after the first rotation. Tests wait for such a check-in before they restart
+// agentd. If agentd restarts in the middle of that rotation, the plane may refuse the new secret, and the next check-in
 // then comes only 30 seconds later.
-func isRotated(s fakeplane.Seen) bool { return isCheck(s) && s.Generation == 2 }
+func isRotated(s fakeplane.Seen) bool { return isCheckIn(s) && s.Generation == 2 }

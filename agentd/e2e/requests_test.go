@@ -27,13 +27,13 @@ func askForLog(p *fakeplane.Plane) {
 	p.Requests.Logs = &now
 }
 
-// nextChecks waits for n more checks, and returns them.
-func nextChecks(t testing.TB, p *fakeplane.Plane, n int) (checks []seen) {
+// nextCheckIns waits for n more check-ins, and returns them.
+func nextCheckIns(t testing.TB, p *fakeplane.Plane, n int) (checkIns []seen) {
 	t.Helper()
-	for after := time.Now(); len(checks) < n; after = checks[len(checks)-1].At {
-		checks = append(checks, p.Await(t, "another check", func(s seen) bool { return isCheck(s) && s.At.After(after) }))
+	for after := time.Now(); len(checkIns) < n; after = checkIns[len(checkIns)-1].At {
+		checkIns = append(checkIns, p.Await(t, "another check", func(s seen) bool { return isCheckIn(s) && s.At.After(after) }))
 	}
-	return checks
+	return checkIns
 }
 
 // The first upload of the log fails, and agentd is killed during the second one. After the third one succeeds, agentd
@@ -70,7 +70,7 @@ func TestLogIsUploadedOnce(t *testing.T) { // R16
 	askForLog(p)
 	m.start()
 	m.waitFor("the second upload", func() bool { return attempts.Load() == 2 })
-	nextChecks(t, p, 2) // R17
+	nextCheckIns(t, p, 2) // R17
 	p.Await(t, "generation 2", isRotated)
 
 	run := ""
@@ -80,7 +80,7 @@ func TestLogIsUploadedOnce(t *testing.T) { // R16
 		run = p.Await(t, "the echo of a new run", func(s seen) bool { return s.Body.Echo.Logs != nil && s.Mark.Instance != run }).Mark.Instance
 	}
 
-	nextChecks(t, p, 2)
+	nextCheckIns(t, p, 2)
 	if got, _ := text.Load().(string); attempts.Load() != 3 || !strings.Contains(got, "agentd is running") {
 		t.Fatalf("%d attempts: %s", attempts.Load(), got)
 	}
@@ -105,12 +105,12 @@ func hangLog(m *machine, p *fakeplane.Plane) {
 	})
 }
 
-func TestChecksGoOnWhileLogHangs(t *testing.T) { // R17
+func TestCheckInsGoOnWhileLogHangs(t *testing.T) { // R17
 	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
 	hangLog(m, p)
-	nextChecks(t, p, 3)
+	nextCheckIns(t, p, 3)
 	if exit := m.terminate(); exit != 0 {
 		t.Fatalf("exit code %d", exit)
 	}
@@ -125,7 +125,7 @@ func TestHandoffAndDeletionHaveTheirReasons(t *testing.T) { // R11
 	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
-	p.Await(t, "generation 2", func(s seen) bool { return isCheck(s) && s.Generation == 2 }) // a restart before this would delay the next check
+	p.Await(t, "generation 2", func(s seen) bool { return isCheckIn(s) && s.Generation == 2 }) // a restart before this would delay the next check-in
 	for _, err := range []error{os.Remove(m.data + "/current"), os.Symlink(bin, m.data+"/current")} {
 		if err != nil {
 			t.Fatal(err)
@@ -137,7 +137,7 @@ func TestHandoffAndDeletionHaveTheirReasons(t *testing.T) { // R11
 	}
 
 	awaitReason(t, p, wire.ReasonHandoff)
-	nextChecks(t, p, 1)
+	nextCheckIns(t, p, 1)
 
 	p.Lock()
 	p.Deleted = true
@@ -145,9 +145,9 @@ func TestHandoffAndDeletionHaveTheirReasons(t *testing.T) { // R11
 	awaitReason(t, p, wire.ReasonRevoked)
 }
 
-// BenchmarkChecksWithSlowDisk measures the time between two checks, first with a working disk, and
+// BenchmarkCheckInsWithSlowDisk measures the time between two check-ins, first with a working disk, and
 // then while the read for a requested log hangs.
-func BenchmarkChecksWithSlowDisk(b *testing.B) {
+func BenchmarkCheckInsWithSlowDisk(b *testing.B) {
 	for _, disk := range []string{"works", "hangs"} {
 		b.Run(disk, func(b *testing.B) {
 			m, p := benchMachine(b)
@@ -156,9 +156,9 @@ func BenchmarkChecksWithSlowDisk(b *testing.B) {
 			}
 
 			var gaps []float64
-			last := nextChecks(b, p, 5)[4]
+			last := nextCheckIns(b, p, 5)[4]
 			for b.Loop() {
-				next := nextChecks(b, p, 1)[0]
+				next := nextCheckIns(b, p, 1)[0]
 				gaps, last = append(gaps, 1000*next.At.Sub(last.At).Seconds()), next
 			}
 
@@ -168,20 +168,20 @@ func BenchmarkChecksWithSlowDisk(b *testing.B) {
 	}
 }
 
-// BenchmarkIdleCheckBodies counts the checks whose body equals that of the previous check. The benchmark makes the
-// agent measure the host's capacity before each check, as the agent does by itself with the default interval.
+// BenchmarkIdleCheckInBodies counts the check-ins whose body equals that of the previous check-in. The benchmark makes the
+// agent measure the host's capacity before each check-in, as the agent does by itself with the default interval.
 // FLEET_BENCH_INTERVAL sets the time between two measurements.
-func BenchmarkIdleCheckBodies(b *testing.B) {
+func BenchmarkIdleCheckInBodies(b *testing.B) {
 	m, p := benchMachine(b)
 	interval, _ := time.ParseDuration(os.Getenv("FLEET_BENCH_INTERVAL"))
-	c, last, same := m.client(), nextChecks(b, p, 5)[4], 0
+	c, last, same := m.client(), nextCheckIns(b, p, 5)[4], 0
 	for b.Loop() {
 		time.Sleep(interval)
 		if _, err := c.Probe(b.Context()); err != nil {
 			b.Fatal(err)
 		}
 
-		next := nextChecks(b, p, 1)[0]
+		next := nextCheckIns(b, p, 1)[0]
 		if next.Body.Capacity == nil {
 			b.Fatal("the check has no capacity")
 		}

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-func TestStartDuringLastCheckIsNotLost(t *testing.T) { // R29
+func TestStartDuringLastCheckInIsNotLost(t *testing.T) { // R29
 	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
@@ -29,5 +29,5 @@ func TestStartDuringLastCheckIsNotLost(t *testing.T) { // R29
 
 	m.fleet("", "stop", "box")
 	stop := p.Await(t, "the last check", func(s fakeplane.Seen) bool { return s.Body.Lifecycle.State == wire.SaidStopping })
-	p.Await(t, "a check after the start", func(s fakeplane.Seen) bool { return isCheck(s) && s.At.After(stop.At) })
+	p.Await(t, "a check after the start", func(s fakeplane.Seen) bool { return isCheckIn(s) && s.At.After(stop.At) })
 }

@@ -53,7 +53,7 @@ func (m *machine) waitForLink(link, want string) {
 
 // writeHeld records that a version must not be installed automatically. fleet does this before an
 // update, because the version has not proved yet that it works. agentd removes the record after the
-// first successful check.
+// first successful check-in.
 func (m *machine) writeHeld(id string) {
 	m.t.Helper()
 	if err := os.WriteFile(m.data+"/held", []byte(id+"\n"), 0o600); err != nil {
@@ -67,7 +67,7 @@ func (m *machine) readHeld() string {
 }
 
 // The machine accepts the new version by itself. No workstation is involved.
-func TestUpdateIsAcceptedAfterFirstCheck(t *testing.T) { // R4, R29
+func TestUpdateIsAcceptedAfterFirstCheckIn(t *testing.T) { // R4, R29
 	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
@@ -93,7 +93,7 @@ func TestUpdateIsAcceptedAfterFirstCheck(t *testing.T) { // R4, R29
 	}
 	m.waitForStatus("the session's end", func(s wire.AgentStatus) bool { return s.Sessions == 0 })
 
-	// Before the first successful check, the previous version remains current, and a reboot
+	// Before the first successful check-in, the previous version remains current, and a reboot
 	// would start it.
 	var silent atomic.Bool
 	silent.Store(true)
@@ -117,7 +117,7 @@ func TestUpdateIsAcceptedAfterFirstCheck(t *testing.T) { // R4, R29
 	}
 
 	silent.Store(false)
-	m.cmd.Process.Signal(syscall.SIGHUP) // SIGHUP makes agentd send a check immediately
+	m.cmd.Process.Signal(syscall.SIGHUP) // SIGHUP makes agentd send a check-in immediately
 	m.waitForLink("current", "versions/"+next)
 	m.waitForLink("previous", "v")
 	m.waitFor("the end of the hold", func() bool { return m.readHeld() == "" })
@@ -126,7 +126,7 @@ func TestUpdateIsAcceptedAfterFirstCheck(t *testing.T) { // R4, R29
 	}
 }
 
-func TestUpdateWithoutCheckIsRolledBack(t *testing.T) { // R4
+func TestUpdateWithoutCheckInIsRolledBack(t *testing.T) { // R4
 	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
@@ -134,20 +134,20 @@ func TestUpdateWithoutCheckIsRolledBack(t *testing.T) { // R4
 	mute := m.addVersion("b", "")
 	m.writeHeld(mute)
 
-	// Until the agent has logged the rollback, the plane answers only the checks of the old
+	// Until the agent has logged the rollback, the plane answers only the check-ins of the old
 	// version.
 	before := m.status()
 	rolledBack := func() bool { return strings.Contains(read(t, m.data+"/log/agentd.log"), "has not checked in") }
 	var known string
 	for _, s := range p.Seen() {
-		if isCheck(s) {
+		if isCheckIn(s) {
 			known = s.Mark.Instance
 		}
 	}
 
 	p.Lock()
 	p.Answer = func(w http.ResponseWriter, r *http.Request) bool {
-		mark, err := wire.ParseCheckHeader(r.Header.Get(wire.HeaderCheck))
+		mark, err := wire.ParseCheckHeader(r.Header.Get(wire.HeaderCheckIn))
 		if err != nil || mark.Instance == known || rolledBack() {
 			return false
 		}
@@ -173,7 +173,7 @@ func TestUpdateThatDoesNotRunIsRolledBack(t *testing.T) { // R4
 	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
-	p.Await(t, "a check", isCheck)
+	p.Await(t, "a check", isCheckIn)
 
 	for digit, program := range map[string]string{"d": "#!/bin/sh\nexit 1\n", "e": "not an executable format", "f": "#!/bin/sh\nexec sleep 1000\n"} {
 		id := m.addVersion(digit, program)
@@ -209,7 +209,7 @@ func TestOverseerEndsWhenAgentExitsDuringTrial(t *testing.T) { // R4
 	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()
-	p.Await(t, "a check", isCheck)
+	p.Await(t, "a check", isCheckIn)
 
 	id := m.addVersion("d", "#!/bin/sh\nexit 0\n")
 	if _, err := m.client().Update(ctx(t), wire.UpdateRequest{Artifact: id, WithinS: 600}); err != nil {

@@ -22,7 +22,7 @@ import (
 const joinWithin = 5 * time.Minute
 
 // Join uses an admission file. It creates the machine's own secret, and stages it as generation 2 with the credential
-// from the file. That credential is never installed, and the first check makes it outdated. Until that check, Join can
+// from the file. That credential is never installed, and the first check-in makes it outdated. Until that check-in, Join can
 // be repeated. Request.Report and Request.Show are not used.
 func Join(ctx context.Context, p *plane.Client, file *join.Admission, r Request) (*wire.Credential, error) {
 	sealed, err := file.SealAudienceKey(r.AudienceKey)

@@ -28,7 +28,7 @@ func onBench(t *testing.T, test func(b bench)) {
 // offer lets the plane answer the next claim with this offer. It returns the requests that follow.
 func (b bench) offer(offer wire.OrderOffer) []string {
 	b.plane.queue = append(b.plane.queue, offer)
-	b.r.Checked(true)
+	b.r.OnCheckIn(true)
 	synctest.Wait()
 	return b.plane.take()
 }
@@ -217,7 +217,7 @@ func TestStopEndsPreparation(t *testing.T) {
 func TestMachineAsksSoonOnlyWhileInvited(t *testing.T) {
 	onBench(t, func(b bench) {
 		b.plane.nextS = 0.001
-		b.r.Checked(true)
+		b.r.OnCheckIn(true)
 		time.Sleep(9 * time.Second)
 		synctest.Wait()
 		if said := b.plane.take(); len(said) != 5 {
@@ -238,7 +238,7 @@ func TestMachineAsksSoonOnlyWhileInvited(t *testing.T) {
 
 func TestPickUpReturnsSessionOfOrder(t *testing.T) {
 	onBench(t, func(b bench) {
-		b.r.Checked(false)
+		b.r.OnCheckIn(false)
 		synctest.Wait()
 		b.plane.queue = []wire.OrderOffer{{ID: "a", Sealed: b.sign(b.newOrder("a", time.Hour))}}
 		began := time.Now()
@@ -262,16 +262,16 @@ func TestResultSaysWhetherShutdownIsPending(t *testing.T) {
 	}
 }
 
-func TestCanaryChecksWhenPlaneAsks(t *testing.T) {
+func TestCanaryChecksInWhenPlaneAsks(t *testing.T) {
 	onBench(t, func(b bench) {
-		checked := make(chan time.Time, 1)
-		b.r.Check = func() { checked <- time.Now() }
+		checkedIn := make(chan time.Time, 1)
+		b.r.CheckIn = func() { checkedIn <- time.Now() }
 		b.plane.checkInS = 15
 		b.hand("a", ordinary)
 		b.sessionOf("a").state = wire.SessionExited
 		b.settle()
 		ended := time.Now()
-		if after := (<-checked).Sub(ended); after != 15*time.Second {
+		if after := (<-checkedIn).Sub(ended); after != 15*time.Second {
 			t.Errorf("the machine checks after %s", after)
 		}
 	})

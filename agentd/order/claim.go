@@ -117,7 +117,7 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 		return nil
 	}
 
-	r.announced.Store(false) // clear it before the request, so that a check can set it again during the request
+	r.announced.Store(false) // clear it before the request, so that a check-in can set it again during the request
 	request := wire.OrderClaim{
 		Have:    b.have,
 		Busy:    slices.Sorted(maps.Keys(b.workspaces)),
@@ -171,7 +171,7 @@ func askAfter(offer *wire.OrderOffer) time.Duration {
 	case wire.IsOrderID(offer.ID): // the plane may ignore the report about this order, and offer it again
 		return within(offer.NextS, minAskAfter, maxAskAfter)
 	}
-	return never // an idle machine does not poll; a check says when orders are waiting
+	return never // an idle machine does not poll; a check-in says when orders are waiting
 }
 
 // accept starts an order that the plane has handed out, or queues a report that says why the order cannot

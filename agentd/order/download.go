@@ -7,7 +7,7 @@ import (
 )
 
 // downloadGap is the shortest time between two reports of progress, for all orders together. The plane charges for
-// them, and the machine needs the rest of its credit for checks.
+// them, and the machine needs the rest of its credit for check-ins.
 const downloadGap = 5 * time.Second
 
 // noteDownload makes the runner report a running order again when its download has changed.

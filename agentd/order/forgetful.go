@@ -36,7 +36,7 @@ func (r *Runner) announceStart(ctx context.Context, n Name, remembered bool) err
 	if r.confirmStart(limited, n) || remembered {
 		return nil
 	}
-	return waits(wire.OrderWaitsCheck)
+	return waits(wire.OrderWaitsCheckIn)
 }
 
 // confirmStart reports whether the plane has recorded the start. After a failure, the runner's loop repeats the report.

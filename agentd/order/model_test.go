@@ -58,7 +58,7 @@ type session struct {
 
 type plane interface {
 	Plane
-	checked() (announced bool)
+	checkedIn() (announced bool)
 }
 
 // crash is the value of the panic that simulates a crash of agentd.
@@ -283,9 +283,9 @@ func (w *world) boot() {
 	w.r.init()
 }
 
-// check simulates an accepted check, and lets the runner do everything that is due after it. If agentd
-// crashes meanwhile, check starts it again.
-func (w *world) check() {
+// checkIn simulates an accepted check-in, and lets the runner do everything that is due after it. If agentd
+// crashes meanwhile, checkIn starts it again.
+func (w *world) checkIn() {
 	defer func() {
 		if p := recover(); p != nil {
 			if _, ok := p.(crash); !ok {
@@ -295,7 +295,7 @@ func (w *world) check() {
 		}
 	}()
 
-	w.r.Checked(w.plane.checked())
+	w.r.OnCheckIn(w.plane.checkedIn())
 	for len(w.r.wake) > 0 {
 		<-w.r.wake
 		w.r.step(context.Background())

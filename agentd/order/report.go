@@ -70,8 +70,8 @@ func (r *Runner) reportResult(ctx context.Context, p Plane, n Name, e Entry) err
 		return err
 	}
 	r.Journal.Confirm(n, true) // if the write fails and agentd restarts, agentd reports the result again
-	if err == nil && lease.CheckInS > 0 && r.Check != nil {
-		r.checkAfter(within(lease.CheckInS, 0, minAskAfter))
+	if err == nil && lease.CheckInS > 0 && r.CheckIn != nil {
+		r.checkInAfter(within(lease.CheckInS, 0, minAskAfter))
 	}
 	return nil
 }
@@ -90,14 +90,14 @@ func (r *Runner) prove(n Name, e Entry) wire.ResultProof {
 	return proof
 }
 
-// checkAfter schedules a check in place of the one that it has scheduled before.
-func (r *Runner) checkAfter(d time.Duration) {
+// checkInAfter schedules a check-in in place of the one that it has scheduled before.
+func (r *Runner) checkInAfter(d time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.checkTimer != nil {
-		r.checkTimer.Stop()
+	if r.checkInTimer != nil {
+		r.checkInTimer.Stop()
 	}
-	r.checkTimer = time.AfterFunc(d, r.Check)
+	r.checkInTimer = time.AfterFunc(d, r.CheckIn)
 }
 
 // reportRunning reports the start of an order, or renews its claim.

@@ -21,7 +21,7 @@ func (p outdated) ClaimOrder(context.Context, wire.OrderClaim) (*wire.OrderOffer
 	return nil, errors.New(wire.CodeBehind)
 }
 
-func TestClaimWithReplacedCredentialDoesNotWaitForAnotherCheck(t *testing.T) { // R19
+func TestClaimWithReplacedCredentialDoesNotWaitForAnotherCheckIn(t *testing.T) { // R19
 	synctest.Test(t, func(t *testing.T) {
 		w, p, hands := running(t)
 		hands("a")
@@ -35,9 +35,9 @@ func TestClaimWithReplacedCredentialDoesNotWaitForAnotherCheck(t *testing.T) { /
 			return p, nil
 		}
 
-		w.r.Checked(true)
+		w.r.OnCheckIn(true)
 		synctest.Wait()
-		w.r.Checked(true) // the first check with the new credential
+		w.r.OnCheckIn(true) // the first check-in with the new credential
 		close(old.arrives)
 		synctest.Wait()
 		if said := p.take(); !slices.Contains(said, "a running") {

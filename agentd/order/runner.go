@@ -21,7 +21,7 @@ const (
 	maxRunning = 4
 	// maxRepairs is how many orders with wire.Order.Repair can run in addition.
 	maxRepairs = 4
-	// maxClaims limits the number of claims after one check, in case the plane keeps sending orders that do
+	// maxClaims limits the number of claims after one check-in, in case the plane keeps sending orders that do
 	// not start.
 	maxClaims = 64
 	// lookEvery is the interval at which the runner polls the sessions of running orders.
@@ -85,8 +85,8 @@ var ErrUnclear = errors.New("cannot tell whether the session exists")
 
 // Runner claims orders, starts them and reports how they ended.
 //
-// After a failed request, it sends nothing until the plane has accepted the machine's next check. Machines
-// spread out their checks after a plane outage, so this rule spreads out their order requests too (R19).
+// After a failed request, it sends nothing until the plane has accepted the machine's next check-in. Machines
+// spread out their check-ins after a plane outage, so this rule spreads out their order requests too (R19).
 type Runner struct {
 	Journal  *Journal
 	Gate     *Gate
@@ -110,10 +110,10 @@ type Runner struct {
 	JournalLostAt time.Time
 	// DiskForgets reports whether the next boot will undo the changes to the journal. It can be nil.
 	DiskForgets func() bool
-	// ShutdownPending reports whether the machine is shutting down, or will soon. Check makes the machine check in, and
+	// ShutdownPending reports whether the machine is shutting down, or will soon. CheckIn makes the machine check in, and
 	// must not block. Both can be nil.
 	ShutdownPending func() bool
-	Check           func()
+	CheckIn         func()
 
 	once   sync.Once
 	wake   chan struct{}
@@ -121,10 +121,10 @@ type Runner struct {
 	began  time.Time
 	spawn  func(func()) // runs a function in the background
 
-	// The next three fields are atomic because the Checked method sets them and must not block. It cannot take
+	// The next three fields are atomic because the OnCheckIn method sets them and must not block. It cannot take
 	// mu, which is held while the journal is written to disk.
-	checks    atomic.Uint64 // the number of accepted checks
-	reached   atomic.Bool   // the plane has accepted a check since the last failed request began
+	checkIns  atomic.Uint64 // the number of accepted check-ins
+	reached   atomic.Bool   // the plane has accepted a check-in since the last failed request began
 	announced atomic.Bool   // the plane may have an order for this machine
 
 	mu            sync.Mutex
@@ -139,7 +139,7 @@ type Runner struct {
 	toldHolds     string               // wire.OrderClaim.Holds of the last claim
 	toldShift     time.Duration        // likewise for DayShiftS
 	deafPlane     compat.DeafPlane
-	checkTimer    *time.Timer // calls Check; nil until the plane has asked for that
+	checkInTimer  *time.Timer // calls CheckIn; nil until the plane has asked for that
 	steps         stepCount
 	logged        map[string]string // for each log message, the error that was logged last
 }
@@ -177,19 +177,19 @@ func (r *Runner) init() {
 	})
 }
 
-// Checked must be called after every accepted check. `announced` is the value of
-// wire.CheckAnswer.OrdersWaiting. Checked never blocks (R17).
-func (r *Runner) Checked(announced bool) {
+// OnCheckIn must be called after every accepted check-in. `announced` is the value of
+// wire.CheckAnswer.OrdersWaiting. It never blocks (R17).
+func (r *Runner) OnCheckIn(announced bool) {
 	r.init()
 	if announced {
 		r.announced.Store(true)
 	}
-	r.checks.Add(1)
+	r.checkIns.Add(1)
 	r.reached.Store(true)
 	r.poke()
 }
 
-// Pause suspends the runner's requests until the plane accepts another check (see Runner.Checked).
+// Pause suspends the runner's requests until the plane accepts another check-in (see Runner.OnCheckIn).
 func (r *Runner) Pause() { r.reached.Store(false) }
 
 // SessionEnded makes the runner look at its sessions now. It never blocks.
@@ -223,7 +223,7 @@ func (r *Runner) Run(ctx context.Context) {
 	}
 }
 
-// nextStep returns a channel that fires when the runner has something to do by itself, or nil if only a check or a
+// nextStep returns a channel that fires when the runner has something to do by itself, or nil if only a check-in or a
 // person can give it work.
 func (r *Runner) nextStep(running bool) <-chan time.Time {
 	if running {
@@ -245,7 +245,7 @@ func (r *Runner) step(ctx context.Context) (running bool) {
 		return running
 	}
 
-	checks := r.checks.Load()
+	checkIns := r.checkIns.Load()
 	p, err := r.Dial()
 	if err == nil {
 		err = r.exchange(ctx, p)
@@ -256,9 +256,9 @@ func (r *Runner) step(ctx context.Context) (running bool) {
 	if err != nil {
 		r.reached.Store(false)
 		r.announced.Store(true) // the lost answer may have contained an order
-		// A check that has overtaken the request counts as the next one. It may be the very cause of the failure, if it
+		// A check-in that has overtaken the request counts as the next one. It may be the very cause of the failure, if it
 		// was the first with a new credential.
-		if r.checks.Load() != checks {
+		if r.checkIns.Load() != checkIns {
 			r.reached.Store(true)
 		}
 	}

@@ -124,7 +124,7 @@ func TestRunnerRunsFourOrdersAtOnce(t *testing.T) { // R38
 			t.Errorf("before an accepted check, it sends %q", said)
 		}
 
-		w.r.Checked(true)
+		w.r.OnCheckIn(true)
 		synctest.Wait()
 		if got := p.take(); len(w.sessions) != 4 || !slices.Contains(got, "claim have 3") {
 			t.Fatalf("%d sessions run; requests: %q", len(w.sessions), got)
@@ -144,14 +144,14 @@ func TestRunnerRunsFourOrdersAtOnce(t *testing.T) { // R38
 	})
 }
 
-// The runner holds Runner.mu and Journal.mu while it writes to the journal, which can take a long time. Checked and
+// The runner holds Runner.mu and Journal.mu while it writes to the journal, which can take a long time. OnCheckIn and
 // Pause must not wait for these locks.
-func TestCheckDoesNotWaitForJournal(t *testing.T) { // R17
+func TestCheckInDoesNotWaitForJournal(t *testing.T) { // R17
 	w := newWorld(t, 0)
 	w.boot()
 	w.r.mu.Lock()
 	w.r.Journal.mu.Lock()
-	w.r.Checked(true)
+	w.r.OnCheckIn(true)
 	w.r.Pause()
 }
 
@@ -159,7 +159,7 @@ func TestRunnerRenewsClaims(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, p, hands := running(t)
 		hands("a")
-		w.r.Checked(true)
+		w.r.OnCheckIn(true)
 		time.Sleep(101 * time.Second)
 		synctest.Wait()
 		if got := p.take(); !slices.Equal(got[len(got)-1:], []string{"renew a"}) {
@@ -168,11 +168,11 @@ func TestRunnerRenewsClaims(t *testing.T) {
 	})
 }
 
-func TestRunnerReportsAgainAfterNextCheck(t *testing.T) { // R19, R38
+func TestRunnerReportsAgainAfterNextCheckIn(t *testing.T) { // R19, R38
 	synctest.Test(t, func(t *testing.T) {
 		w, p, hands := running(t)
 		hands("a")
-		w.r.Checked(true)
+		w.r.OnCheckIn(true)
 		synctest.Wait()
 		p.take()
 		p.fails = true
@@ -188,13 +188,13 @@ func TestRunnerReportsAgainAfterNextCheck(t *testing.T) { // R19, R38
 		}
 
 		p.fails = false
-		w.r.Checked(false)
+		w.r.OnCheckIn(false)
 		synctest.Wait()
 		if got := p.take(); len(got) == 0 || got[0] != "a done" {
 			t.Errorf("after the next check: %q", got)
 		}
 
-		w.r.Checked(false)
+		w.r.OnCheckIn(false)
 		synctest.Wait()
 		if got := p.take(); slices.Contains(got, "a done") {
 			t.Errorf("a confirmed order is reported again: %q", got)
@@ -233,7 +233,7 @@ func TestFailedStartIsReportedBeforeNextClaim(t *testing.T) { // R38
 	pending := func() {}
 	w.r.spawn = func(start func()) { pending(); pending = sync.OnceFunc(start) }
 	w.r.Sessions = noWorkspace{w}
-	w.r.Checked(true)
+	w.r.OnCheckIn(true)
 	if err := w.r.exchange(t.Context(), slowReports{p, func() { pending() }}); err != nil {
 		t.Fatal(err)
 	}
@@ -258,7 +258,7 @@ func TestOrderFetchedInTimeStartsAfterLongPreparation(t *testing.T) {
 		synctest.Wait()
 		w.r.Sessions = slowStart{w}
 		hands("a") // expires in an hour
-		w.r.Checked(true)
+		w.r.OnCheckIn(true)
 		synctest.Wait()
 		if said := p.take(); !slices.Contains(said, "a running") {
 			t.Errorf("requests: %q", said)

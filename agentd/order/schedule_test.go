@@ -59,7 +59,7 @@ func (p *honestPlane) queue() (queue []order.Entry) {
 	return queue
 }
 
-func (p *honestPlane) checked() bool { return order.Waiting(p.queue()) }
+func (p *honestPlane) checkedIn() bool { return order.Waiting(p.queue()) }
 
 // send delivers a request, delays it, or loses it or its answer.
 func (p *honestPlane) send(request func()) error {
@@ -170,7 +170,7 @@ func TestEveryOrderEndsInOneState(t *testing.T) { // R38
 			case 4, 5:
 				w.disturb()
 			default:
-				w.check()
+				w.checkIn()
 			}
 		}
 
@@ -180,7 +180,7 @@ func TestEveryOrderEndsInOneState(t *testing.T) { // R38
 			w.now = w.now.Add(time.Minute) // the plane waits a little before it hands out an order again
 			w.r.askAt = time.Time{}
 			w.endSessions(100)
-			w.check()
+			w.checkIn()
 		}
 
 		p.agree()
@@ -222,7 +222,7 @@ type hostilePlane struct {
 	stops  []wire.SealedStop
 }
 
-func (p *hostilePlane) checked() bool { return true }
+func (p *hostilePlane) checkedIn() bool { return true }
 
 func (p *hostilePlane) ClaimOrder(context.Context, wire.OrderClaim) (*wire.OrderOffer, error) {
 	p.op()
@@ -311,7 +311,7 @@ func TestHostilePlaneCannotRepeatOrForge(t *testing.T) { // R37, R38
 					w.ahead = w.planeAhead
 				}
 				w.note("for one check, the clock is ahead by %v, and the plane's by %v", w.ahead, w.planeAhead)
-				w.check()
+				w.checkIn()
 				w.ahead, w.planeAhead = 0, 0
 			case 5:
 				if w.chance(20) {
@@ -320,7 +320,7 @@ func TestHostilePlaneCannotRepeatOrForge(t *testing.T) { // R37, R38
 					w.boot()
 				}
 			default:
-				w.check()
+				w.checkIn()
 			}
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"fleet.example/fleet/agentd/clock"
 )
 
-// firstCheckWithin is how long the carrier waits for agentd's first check after a boot.
+// firstCheckWithin is how long the carrier waits for agentd's first check-in after a boot.
 const firstCheckWithin = clock.Settle + 10*time.Second
 
 // clockLag implements machine. It is 0 if agentd does not run, or does not reach the plane.

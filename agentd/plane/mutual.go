@@ -9,7 +9,7 @@ import (
 
 // mutualTransport gives each client certificate its own pool of connections.
 //
-// Invariant: a request presents the certificate that source() returned when the request began. The check loop
+// Invariant: a request presents the certificate that source() returned when the request began. The check-in loop
 // relies on this to learn which key the plane accepts (R27). Closing the idle connections of a shared pool is
 // not enough, because a busy connection returns to the pool later, with the old certificate.
 type mutualTransport struct {

@@ -32,7 +32,7 @@ func numberedCertificate(t *testing.T, serial int64) *tls.Certificate {
 	return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
 }
 
-// The certificate changes while a slow request occupies a connection. No later check may use that connection.
+// The certificate changes while a slow request occupies a connection. No later check-in may use that connection.
 func TestBusyConnectionIsNotReusedAfterCertificateChanges(t *testing.T) { // R20, R27
 	arrived := make(chan chan struct{}, 1)
 	var connections atomic.Int64
@@ -62,14 +62,14 @@ func TestBusyConnectionIsNotReusedAfterCertificateChanges(t *testing.T) { // R20
 	}
 	t.Cleanup(c.Close)
 
-	// start sends a check and returns when the check has reached the server. The returned function finish lets the
+	// start sends a check-in and returns when the check-in has reached the server. The returned function finish lets the
 	// server answer.
 	start := func(want int64) (finish func()) {
 		var answer *wire.CheckAnswer
 		done := make(chan error, 1)
 		go func() {
 			var err error
-			answer, err = c.Check(t.Context(), credential.Credential{}, mark, nil)
+			answer, err = c.CheckIn(t.Context(), credential.Credential{}, mark, nil)
 			done <- err
 		}()
 

@@ -54,7 +54,7 @@ func (o Orders) send(ctx context.Context, path, id string, body, into any) error
 	var reused atomic.Bool
 	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(c httptrace.GotConnInfo) { reused.Store(c.Reused) }})
 	err := o.post(traced, path, o.Credential, "", b, into)
-	// A NAT may have forgotten the kept connection, and the next check can be an hour away.
+	// A NAT may have forgotten the kept connection, and the next check-in can be an hour away.
 	if errors.As(err, new(*networkError)) && reused.Load() && ctx.Err() == nil {
 		return o.post(ctx, path, o.Credential, "", b, into)
 	}

@@ -57,7 +57,7 @@ type Client struct {
 	short  shortForm
 
 	// Receipts, if set before the first request, makes the machine a witness of rollbacks. Every request presents the
-	// receipt, except a short check on an open connection (R45).
+	// receipt, except a short check-in on an open connection (R45).
 	Receipts *receipt.Keeper
 }
 
@@ -102,7 +102,7 @@ func transport(p credential.Plane, via proxy.Setting) (*http.Transport, error) {
 		ResponseHeaderTimeout:  answerTimeout,
 		MaxIdleConns:           2,
 		MaxIdleConnsPerHost:    1,
-		MaxConnsPerHost:        3, // a check, the work that follows it, and a request about orders
+		MaxConnsPerHost:        3, // a check-in, the work that follows it, and a request about orders
 		MaxResponseHeaderBytes: 16 << 10,
 		WriteBufferSize:        2 << 10,
 		ReadBufferSize:         2 << 10,
@@ -132,7 +132,7 @@ func (c deadlineConn) Write(b []byte) (int, error) {
 }
 
 func dial(ctx context.Context, network, addr string) (net.Conn, error) {
-	// Send no TCP keepalive probes. They would wake up a laptop, and the next check notices a dead
+	// Send no TCP keepalive probes. They would wake up a laptop, and the next check-in notices a dead
 	// connection anyway.
 	d := net.Dialer{Timeout: connectTimeout, KeepAliveConfig: net.KeepAliveConfig{Enable: false}, KeepAlive: -1}
 	c, err := dialer.Or(&d)(ctx, network, addr)
@@ -178,21 +178,21 @@ func (r *Refusal) Error() string {
 // Behind reports whether the credential was replaced by a newer one.
 func (r *Refusal) Behind() bool { return r.Code == wire.CodeBehind }
 
-// Check sends one check.
-func (c *Client) Check(ctx context.Context, cred credential.Credential, mark wire.CheckHeader, body []byte) (*wire.CheckAnswer, error) {
-	answer, err := c.sendCheck(ctx, cred, mark, body)
+// CheckIn sends one check-in.
+func (c *Client) CheckIn(ctx context.Context, cred credential.Credential, mark wire.CheckHeader, body []byte) (*wire.CheckAnswer, error) {
+	answer, err := c.sendCheckIn(ctx, cred, mark, body)
 	if err != nil {
 		return nil, err
 	}
-	if err := checkAnswer(&answer, cred.Machine); err != nil {
+	if err := validateAnswer(&answer, cred.Machine); err != nil {
 		return nil, err
 	}
 	return &answer, nil
 }
 
-// checkAnswer validates the plane's response to a check. It returns an error if the response is for another
+// validateAnswer validates the plane's response to a check-in. It returns an error if the response is for another
 // machine. A malformed interval, request or `Mark` field is merely cleared, because the machine can work without it.
-func checkAnswer(a *wire.CheckAnswer, machine string) error {
+func validateAnswer(a *wire.CheckAnswer, machine string) error {
 	if a.Machine != machine {
 		return &Refusal{Status: http.StatusOK, Message: "the response is for another machine"}
 	}
@@ -211,8 +211,8 @@ func checkAnswer(a *wire.CheckAnswer, machine string) error {
 		}
 	}
 
-	// The machine repeats a.Mark in a header of its next check. With a malformed mark, net/http
-	// might refuse to send that check.
+	// The machine repeats a.Mark in a header of its next check-in. With a malformed mark, net/http
+	// might refuse to send that check-in.
 	if h, err := wire.ParseCheckHeader("instance=x; seq=1; mark=" + a.Mark); err != nil || h.Mark != a.Mark {
 		a.Mark = ""
 	}
@@ -278,7 +278,7 @@ func (c *Client) Certify(ctx context.Context, cred credential.Credential, req wi
 		return nil, &Refusal{Status: http.StatusOK, Message: "the response is for another machine"}
 	}
 
-	if _, err := json.Marshal(answer.SwitchRequestedAt); err != nil { // as in checkAnswer
+	if _, err := json.Marshal(answer.SwitchRequestedAt); err != nil { // as in validateAnswer
 		answer.SwitchRequestedAt = time.Time{}
 	}
 
@@ -333,7 +333,7 @@ func (c *Client) do(ctx context.Context, method, path string, cred credential.Cr
 	req.Header.Set("User-Agent", "fleet-agent")
 	c.Receipts.Present(req.Header)
 	if mark != "" {
-		req.Header.Set(wire.HeaderCheck, mark)
+		req.Header.Set(wire.HeaderCheckIn, mark)
 	}
 
 	client, limit := *c.http, wire.MaxAnswer

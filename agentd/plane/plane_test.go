@@ -41,7 +41,7 @@ var mark = wire.CheckHeader{Instance: "x", Seq: 1, Clock: time.Unix(0, 0)}
 
 func TestOnlyThePlanesRootsAreTrusted(t *testing.T) { // R22
 	p, doc := fakeplane.Start(t)
-	if _, err := connect(t, p).Check(t.Context(), cred(doc), mark, []byte("{}")); err != nil {
+	if _, err := connect(t, p).CheckIn(t.Context(), cred(doc), mark, []byte("{}")); err != nil {
 		t.Fatal(err)
 	}
 
@@ -52,7 +52,7 @@ func TestOnlyThePlanesRootsAreTrusted(t *testing.T) { // R22
 	}
 
 	n := len(p.Seen())
-	_, err = c.Check(t.Context(), cred(doc), mark, []byte("{}"))
+	_, err = c.CheckIn(t.Context(), cred(doc), mark, []byte("{}"))
 	if err == nil || !strings.Contains(err.Error(), "not issued by the plane's CA") || len(p.Seen()) != n {
 		t.Fatalf("err = %v", err)
 	}
@@ -65,7 +65,7 @@ func TestOnlyThePlanesRootsAreTrusted(t *testing.T) { // R22
 		t.Fatal(err)
 	}
 
-	if _, err := c.Check(t.Context(), cred(doc), mark, []byte("{}")); err == nil {
+	if _, err := c.CheckIn(t.Context(), cred(doc), mark, []byte("{}")); err == nil {
 		t.Fatal("a server without TLS was accepted")
 	}
 }
@@ -74,7 +74,7 @@ func TestClosedKeptConnectionIsReplacedAtOnce(t *testing.T) { // R17, R19
 	p, doc := fakeplane.Start(t)
 	c := connect(t, p)
 	for range 3 {
-		if _, err := c.Check(t.Context(), cred(doc), mark, []byte("{}")); err != nil {
+		if _, err := c.CheckIn(t.Context(), cred(doc), mark, []byte("{}")); err != nil {
 			t.Fatal(err)
 		}
 		p.CloseConnections()
@@ -97,7 +97,7 @@ func TestRequestToSilentServerEndsAtDeadline(t *testing.T) { // R17
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 
-	if _, err := c.Check(ctx, cred(doc), mark, []byte("{}")); !errors.Is(err, context.DeadlineExceeded) ||
+	if _, err := c.CheckIn(ctx, cred(doc), mark, []byte("{}")); !errors.Is(err, context.DeadlineExceeded) ||
 		!strings.HasSuffix(err.Error(), "did not respond in time") {
 		t.Fatalf("err = %v", err)
 	}
@@ -116,7 +116,7 @@ func TestNetworkErrorsNameThePlane(t *testing.T) {
 	}
 
 	want := "cannot reach the plane at " + addr + ": connection refused"
-	if _, err := c.Check(t.Context(), cred(doc), mark, []byte("{}")); err == nil || err.Error() != want {
+	if _, err := c.CheckIn(t.Context(), cred(doc), mark, []byte("{}")); err == nil || err.Error() != want {
 		t.Errorf("%v, want %s", err, want)
 	}
 }
@@ -129,14 +129,14 @@ func TestRequestContainsGateToken(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.Check(t.Context(), cred(doc), mark, []byte("{}")); err != nil || got != "fg_x" {
+	if _, err := c.CheckIn(t.Context(), cred(doc), mark, []byte("{}")); err != nil || got != "fg_x" {
 		t.Fatalf(`Check: got %q, error %v; want "fg_x" and no error`, got, err)
 	}
 }
 
 // The time package parses the zone +24:00, but cannot encode it. If the plane's answer requests an action with such a
 // time, the client must ignore that request: the machine stores the time of a rotation request, and repeats the time
-// of every request in its checks.
+// of every request in its check-ins.
 func TestRequestWithUnusableTimeIsIgnored(t *testing.T) { // R16
 	p, doc := fakeplane.Start(t)
 	p.Answer = func(w http.ResponseWriter, r *http.Request) bool {
@@ -144,15 +144,15 @@ func TestRequestWithUnusableTimeIsIgnored(t *testing.T) { // R16
 		io.WriteString(w, `{"machine":"`+doc.Machine+`","requests":{"rotate":`+at+`,"logs":`+at+`,"probe":`+at+`}}`)
 		return true
 	}
-	a, err := connect(t, p).Check(t.Context(), cred(doc), mark, []byte("{}"))
+	a, err := connect(t, p).CheckIn(t.Context(), cred(doc), mark, []byte("{}"))
 	if err != nil || a.Requests != (wire.Requests{}) {
 		t.Errorf("Check: got %+v, error %v; want no requests and no error", a, err)
 	}
 }
 
-// The machine echoes CheckAnswer.Mark in a header of its next check. If the client kept one of the marks below,
-// net/http would refuse to send that check.
-func TestHostileMarkDoesNotPreventNextCheck(t *testing.T) { // R28
+// The machine echoes CheckAnswer.Mark in a header of its next check-in. If the client kept one of the marks below,
+// net/http would refuse to send that check-in.
+func TestHostileMarkDoesNotPreventNextCheckIn(t *testing.T) { // R28
 	p, doc := fakeplane.Start(t)
 	c := connect(t, p)
 	for _, hostile := range []string{"a; x=\n", "a;clock=\x1b[2J", strings.Repeat("a", 33), "é"} {
@@ -161,14 +161,14 @@ func TestHostileMarkDoesNotPreventNextCheck(t *testing.T) { // R28
 			return true
 		}
 
-		a, err := c.Check(t.Context(), cred(doc), mark, []byte("{}"))
+		a, err := c.CheckIn(t.Context(), cred(doc), mark, []byte("{}"))
 		if err != nil {
 			t.Fatal(err)
 		}
 
 		next := mark
 		next.Mark = a.Mark
-		if _, err := c.Check(t.Context(), cred(doc), next, []byte("{}")); err != nil || a.Mark != "" {
+		if _, err := c.CheckIn(t.Context(), cred(doc), next, []byte("{}")); err != nil || a.Mark != "" {
 			t.Errorf("after the mark %q: %v", hostile, err)
 		}
 	}
@@ -198,7 +198,7 @@ func TestRedirectIsNotFollowed(t *testing.T) { // R26
 	}
 	defer c.Close()
 
-	if _, err := c.Check(t.Context(), cred(doc), mark, []byte("{}")); err == nil || len(p.Seen()) != 1 || len(elsewhere.Seen()) != 0 {
+	if _, err := c.CheckIn(t.Context(), cred(doc), mark, []byte("{}")); err == nil || len(p.Seen()) != 1 || len(elsewhere.Seen()) != 0 {
 		t.Errorf("%v, %d requests elsewhere", err, len(elsewhere.Seen()))
 	}
 }
@@ -240,7 +240,7 @@ func TestProxyGetsNoSecret(t *testing.T) { // R26
 	defer c.Close()
 
 	c.http.Transport.(*http.Transport).Proxy = http.ProxyURL(at)
-	if _, err := c.Check(t.Context(), cred(doc), mark, []byte("{}")); err != nil {
+	if _, err := c.CheckIn(t.Context(), cred(doc), mark, []byte("{}")); err != nil {
 		t.Fatal(err)
 	}
 
@@ -280,7 +280,7 @@ func TestClockErrorNeedsThePlanesCertificate(t *testing.T) { // R22, R27
 		"ahead by fifteen days": {-15 * 24 * time.Hour, "this machine's clock is at least 24h0m"},
 	} {
 		p, doc := fakeplane.StartAt(t, v.ahead)
-		_, err := connect(t, p).Check(t.Context(), cred(doc), mark, []byte("{}"))
+		_, err := connect(t, p).CheckIn(t.Context(), cred(doc), mark, []byte("{}"))
 		var off *ClockError
 		if !errors.As(err, &off) || !strings.Contains(err.Error(), v.words) || (off.Off < 0) != (v.ahead > 0) {
 			t.Errorf("%s: certificate outside its validity: got %v, want a clock error with the right direction", name, err)
@@ -292,7 +292,7 @@ func TestClockErrorNeedsThePlanesCertificate(t *testing.T) { // R22, R27
 			t.Fatal(err)
 		}
 
-		if _, err = c.Check(t.Context(), cred(doc), mark, []byte("{}")); err == nil || errors.As(err, &off) || !strings.Contains(err.Error(), "not the plane") {
+		if _, err = c.CheckIn(t.Context(), cred(doc), mark, []byte("{}")); err == nil || errors.As(err, &off) || !strings.Contains(err.Error(), "not the plane") {
 			t.Errorf("%s, of another root: %v", name, err)
 		}
 
@@ -301,7 +301,7 @@ func TestClockErrorNeedsThePlanesCertificate(t *testing.T) { // R22, R27
 			t.Fatal(err)
 		}
 
-		if _, err = c.Check(t.Context(), cred(doc), mark, []byte("{}")); err == nil || errors.As(err, &off) {
+		if _, err = c.CheckIn(t.Context(), cred(doc), mark, []byte("{}")); err == nil || errors.As(err, &off) {
 			t.Errorf("%s, under another name: %v", name, err)
 		}
 		if len(p.Seen()) > 0 {
@@ -321,7 +321,7 @@ func TestInspectedConnectionNamesIssuer(t *testing.T) {
 	}
 
 	const want = `(issuer: "O=Acme Co"); if the network uses TLS inspection`
-	if _, err = c.Check(t.Context(), cred(doc), mark, []byte("{}")); err == nil || !strings.Contains(err.Error(), want) {
+	if _, err = c.CheckIn(t.Context(), cred(doc), mark, []byte("{}")); err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v, want %s", err, want)
 	}
 }
@@ -329,7 +329,7 @@ func TestInspectedConnectionNamesIssuer(t *testing.T) {
 func TestRefusedTunnelLeavesOpenConnection(t *testing.T) {
 	p, doc := fakeplane.Start(t)
 	c := connect(t, p)
-	if _, err := c.Check(t.Context(), cred(doc), mark, []byte("{}")); err != nil {
+	if _, err := c.CheckIn(t.Context(), cred(doc), mark, []byte("{}")); err != nil {
 		t.Fatal(err)
 	}
 
@@ -344,7 +344,7 @@ func TestRefusedTunnelLeavesOpenConnection(t *testing.T) {
 
 	reused := false
 	trace := &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) { reused = info.Reused }}
-	if _, err := c.Check(httptrace.WithClientTrace(t.Context(), trace), cred(doc), mark, []byte("{}")); err != nil || !reused {
+	if _, err := c.CheckIn(httptrace.WithClientTrace(t.Context(), trace), cred(doc), mark, []byte("{}")); err != nil || !reused {
 		t.Errorf("got error %v and reused %t, want a check-in on the open connection", err, reused)
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-func TestOnlyNewConnectionAddsReceiptToShortCheck(t *testing.T) { // R45
+func TestOnlyNewConnectionAddsReceiptToShortCheckIn(t *testing.T) { // R45
 	const machine = "m_1234"
 	issued := strings.Repeat("r", wire.ReceiptLen)
 	presented := make(chan string, 10)
@@ -34,7 +34,7 @@ func TestOnlyNewConnectionAddsReceiptToShortCheck(t *testing.T) { // R45
 
 	check := func(when string, want ...string) {
 		t.Helper()
-		if _, err := client.Check(t.Context(), credential.Credential{Machine: machine}, wire.CheckHeader{Instance: "a", Seq: 1}, nil); err != nil {
+		if _, err := client.CheckIn(t.Context(), credential.Credential{Machine: machine}, wire.CheckHeader{Instance: "a", Seq: 1}, nil); err != nil {
 			t.Fatal(err)
 		}
 

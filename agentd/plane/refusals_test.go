@@ -40,7 +40,7 @@ func TestResponseMustMatchRequest(t *testing.T) { // R20, R22, R26, R27
 	} {
 		client := (&cannedPlane{status: http.StatusOK, body: strings.Replace(valid, c.from, c.to, 1)}).client()
 		errs := map[string]error{}
-		_, errs["check"] = client.Check(t.Context(), own, mark, []byte("{}"))
+		_, errs["check"] = client.CheckIn(t.Context(), own, mark, []byte("{}"))
 		_, errs["certify"] = client.Certify(t.Context(), own, wire.CertificateRequest{})
 		_, _, errs["material"] = client.Material(t.Context(), own, "gate", 3)
 		errs["rotate"] = client.Rotate(t.Context(), own, wire.RotateRequest{Generation: 2, Join: new(wire.Joining)})
@@ -65,12 +65,12 @@ func TestRefusalCountsOnlyWithItsStatus(t *testing.T) { // R22
 	}
 }
 
-func TestCheckWithCertificateOmitsBearerToken(t *testing.T) { // R27
+func TestCheckInWithCertificateOmitsBearerToken(t *testing.T) { // R27
 	for _, mutual := range []bool{false, true} {
 		p := &cannedPlane{status: http.StatusOK, body: `{"machine": "m_1"}`}
 		client := p.client()
 		client.mutual = mutual
-		_, err := client.Check(t.Context(), credential.Credential{Machine: "m_1"}, mark, []byte("{}"))
+		_, err := client.CheckIn(t.Context(), credential.Credential{Machine: "m_1"}, mark, []byte("{}"))
 		if err != nil || (p.bearer == "") != mutual {
 			t.Errorf("mutual %t: sent %q, error %v", mutual, p.bearer, err)
 		}

@@ -12,25 +12,25 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// fullAfterFailure is how many checks are sent in full after a short one has failed. A replica or a proxy that
-// refuses the short form therefore costs one more request for this many checks.
+// fullAfterFailure is how many check-ins are sent in full after a short one has failed. A replica or a proxy that
+// refuses the short form therefore costs one more request for this many check-ins.
 const fullAfterFailure = 10
 
-// errSendFull means that the plane needs the full check.
+// errSendFull means that the plane needs the full check-in.
 var errSendFull = errors.New("the plane requested a full check-in")
 
-// shortForm decides which checks are sent as a wire.ShortCheck (R45). A wrong decision costs one request, because
+// shortForm decides which check-ins are sent as a wire.ShortCheck (R45). A wrong decision costs one request, because
 // the plane compares the digest itself.
 type shortForm struct {
 	isOpen atomic.Bool // the last response left its connection open
 
 	mu      sync.Mutex
-	offered bool             // the last check was accepted, by a plane that knows the short form
-	body    wire.ShortDigest // of that check
-	pause   int              // how many more checks are sent in full
+	offered bool             // the last check-in was accepted, by a plane that knows the short form
+	body    wire.ShortDigest // of that check-in
+	pause   int              // how many more check-ins are sent in full
 }
 
-// use reports whether to try the short form for a check with this body.
+// use reports whether to try the short form for a check-in with this body.
 func (s *shortForm) use(body wire.ShortDigest) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -47,16 +47,16 @@ func (s *shortForm) failed() {
 	s.pause = fullAfterFailure
 }
 
-// ended records the outcome of a check in either form.
+// ended records the outcome of a check-in in either form.
 func (s *shortForm) ended(body wire.ShortDigest, offered bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.body, s.offered = body, offered
 }
 
-// sendCheck sends a check in the short form if it can. It sends the full check at once if the short one gets an
+// sendCheckIn sends a check-in in the short form if it can. It sends the full check-in at once if the short one gets an
 // answer that neither accepts it, nor judges the credential, nor asks the machine to wait.
-func (c *Client) sendCheck(ctx context.Context, cred credential.Credential, mark wire.CheckHeader, body []byte) (answer wire.CheckAnswer, err error) {
+func (c *Client) sendCheckIn(ctx context.Context, cred credential.Credential, mark wire.CheckHeader, body []byte) (answer wire.CheckAnswer, err error) {
 	digest := wire.DigestShort(body)
 	defer func() { c.short.ended(digest, err == nil && answer.Short) }()
 
@@ -76,14 +76,14 @@ func (c *Client) sendCheck(ctx context.Context, cred credential.Credential, mark
 
 	mark.Short = true
 	answer = wire.CheckAnswer{}
-	err = c.post(ctx, wire.PathCheck, cred, mark.String(), body, &answer)
+	err = c.post(ctx, wire.PathCheckIn, cred, mark.String(), body, &answer)
 	return answer, err
 }
 
-func (c *Client) sendShort(ctx context.Context, cred credential.Credential, check wire.ShortCheck) (answer wire.CheckAnswer, err error) {
+func (c *Client) sendShort(ctx context.Context, cred credential.Credential, checkIn wire.ShortCheck) (answer wire.CheckAnswer, err error) {
 	var reconnected atomic.Bool
 	trace := &httptrace.ClientTrace{GotConn: func(conn httptrace.GotConnInfo) { reconnected.Store(!conn.Reused) }}
-	req, err := c.request(httptrace.WithClientTrace(ctx, trace), http.MethodPost, wire.PathCheck, cred, check.Bytes())
+	req, err := c.request(httptrace.WithClientTrace(ctx, trace), http.MethodPost, wire.PathCheckIn, cred, checkIn.Bytes())
 	if err != nil {
 		return answer, err
 	}
@@ -99,14 +99,14 @@ func (c *Client) sendShort(ctx context.Context, cred credential.Credential, chec
 		return answer, err
 	}
 	if expectsOpen && reconnected.Load() && c.Receipts != nil {
-		c.Reach(ctx) // presents the receipt, because the plane may have restarted from a snapshot; the check counts either way
+		c.Reach(ctx) // presents the receipt, because the plane may have restarted from a snapshot; the check-in counts either way
 	}
 
 	switch got.status {
 	case http.StatusResetContent:
 		return answer, errSendFull
 	case http.StatusNoContent:
-		answer, err = wire.ParseShortAnswer(got.header.Get(wire.HeaderCheck), cred.Machine)
+		answer, err = wire.ParseShortAnswer(got.header.Get(wire.HeaderCheckIn), cred.Machine)
 		if err != nil {
 			return answer, &Refusal{Status: got.status, Message: err.Error()}
 		}

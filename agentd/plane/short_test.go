@@ -12,10 +12,10 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// formPlane accepts every full check, and records the form of each request as F or s.
+// formPlane accepts every full check-in, and records the form of each request as F or s.
 type formPlane struct {
 	offers bool
-	status int    // of the answer to a short check; 0 loses the connection
+	status int    // of the answer to a short check-in; 0 loses the connection
 	header string // of that answer
 	body   string
 	forms  string
@@ -23,7 +23,7 @@ type formPlane struct {
 
 func (p *formPlane) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
-	if r.Header.Get(wire.HeaderCheck) != "" {
+	if r.Header.Get(wire.HeaderCheckIn) != "" {
 		p.forms += "F"
 		io.WriteString(w, map[bool]string{false: `{"machine":"m_abcd"}`, true: `{"machine":"m_abcd","short":true}`}[p.offers])
 		return w.Result(), nil
@@ -34,18 +34,18 @@ func (p *formPlane) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, errors.New("the connection is lost")
 	}
 
-	w.Header().Set(wire.HeaderCheck, p.header)
+	w.Header().Set(wire.HeaderCheckIn, p.header)
 	w.WriteHeader(p.status)
 	io.WriteString(w, p.body)
 	return w.Result(), nil
 }
 
-func TestShortCheckFallsBackToFullOne(t *testing.T) { // R45
+func TestShortCheckInFallsBackToFullOne(t *testing.T) { // R45
 	const noNews = "abcd 1 mark 0 30 10"
 	for name, c := range map[string]struct {
 		plane  formPlane
-		bodies string // one letter for each check
-		want   string // the requests of each check, and ! if it failed
+		bodies string // one letter for each check-in
+		want   string // the requests of each check-in, and ! if it failed
 	}{
 		"plane without the short form": {formPlane{}, "aaa", "F F F"},
 		"changed body":                 {formPlane{offers: true, status: 204, header: noNews}, "aaabba", "F s s F s F"},
@@ -62,7 +62,7 @@ func TestShortCheckFallsBackToFullOne(t *testing.T) { // R45
 		t.Run(name, func(t *testing.T) {
 			client := Over(&c.plane, credential.Plane{URL: "https://plane.example"}, nil)
 			for _, body := range []byte(c.bodies) {
-				if _, err := client.Check(t.Context(), credential.Credential{Machine: "m_abcd"}, mark, []byte{body}); err != nil {
+				if _, err := client.CheckIn(t.Context(), credential.Credential{Machine: "m_abcd"}, mark, []byte{body}); err != nil {
 					c.plane.forms += "!"
 				}
 				c.plane.forms += " "

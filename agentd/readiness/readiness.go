@@ -42,7 +42,7 @@ const (
 	firstRetry = 15 * time.Second
 	// numbersFor limits how often a blocker is updated when only a number in its text, such as the free bytes,
 	// has changed. The limit applies to scheduled probe runs. Without it, an idle machine with a warning would
-	// send a different check body after every run.
+	// send a different check-in body after every run.
 	numbersFor = 30 * time.Minute
 	deadline   = time.Minute
 	maxOutput  = 1 << 20
@@ -294,7 +294,7 @@ func (k *Keeper) settle() {
 	}
 }
 
-// Snapshot returns the blockers to report in a check. Once the probes have run, r is complete and `own` is nil.
+// Snapshot returns the blockers to report in a check-in. Once the probes have run, r is complete and `own` is nil.
 // Until then the report is partial: r has only the blockers that agentd itself detects (nil if there are none),
 // and `own` lists every blocker code that agentd has raised since it started. The plane then updates only the
 // listed codes. See wire.CheckBody.

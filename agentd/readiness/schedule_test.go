@@ -36,7 +36,7 @@ func TestBlockedMachineIsProbedSoon(t *testing.T) { // R30
 	})
 }
 
-func TestNewNumbersAloneDoNotChangeCheck(t *testing.T) {
+func TestNewNumbersAloneDoNotChangeCheckIn(t *testing.T) {
 	k, _, write := keeper(t, clean)
 	reports := func(found, want string) {
 		t.Helper()

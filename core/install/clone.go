@@ -24,7 +24,7 @@ func (op *installer) formerLink() (l sshlink.Link, same bool, err error) {
 	return l, leadsTo(l, op.conn.Destination()), err
 }
 
-// refuseClone returns an error if the host looks like a clone of the admitted machine. The plane needs several checks
+// refuseClone returns an error if the host looks like a clone of the admitted machine. The plane needs several check-ins
 // to detect a clone, so refuseClone also uses a heuristic: the plane reports the machine as running, but this install
 // has a different SSH destination, OS machine ID and name.
 func (op *installer) refuseClone(ctx context.Context) error {

@@ -70,7 +70,7 @@ func (e *Env) Install(ctx context.Context, o Options) (*wire.Install, error) {
 		{Name: "verify", Do: op.verify},
 		{Name: "credential", Do: op.credentialAndProxy},
 		{Name: "service", Do: op.service},
-		{Name: "first-check", Do: op.firstCheck},
+		{Name: "first-check", Do: op.awaitFirstCheckIn},
 		{Name: "match", Do: op.match},
 	} {
 		if err := p.Step(ctx, s.Name, s.Do); err != nil {
@@ -159,14 +159,14 @@ func (op *installer) keepFormer(why *fault.Error) string {
 	return fmt.Sprintf("%s; run fleet update to install version %s", why.Msg, op.art.Manifest.Version)
 }
 
-// firstCheck waits until the plane has confirmed agentd's machine record.
-func (op *installer) firstCheck(ctx context.Context) (bool, string, error) {
-	id, err := op.inst.AwaitCheck(ctx, time.Time{})
+// awaitFirstCheckIn waits until the plane has confirmed agentd's machine record.
+func (op *installer) awaitFirstCheckIn(ctx context.Context) (bool, string, error) {
+	id, err := op.inst.AwaitCheckIn(ctx, time.Time{})
 	if err != nil {
 		return false, "", err
 	}
 
-	// Even without a trial, the check can come from the former version, if the guard has returned to it.
+	// Even without a trial, the check-in can come from the former version, if the guard has returned to it.
 	if op.trial || op.former != "" {
 		if err := op.inst.MakeCurrent(ctx, op.version); err != nil {
 			return false, "", err
@@ -223,11 +223,11 @@ func (op *installer) match(ctx context.Context) (bool, string, error) {
 	return false, detail, op.env.Links.Save(ctx, l)
 }
 
-// presentWithin limits the wait for a check that is late.
+// presentWithin limits the wait for a late check-in.
 const presentWithin = 15 * time.Second
 
-// awaitPresent returns the plane's record of the machine. If the machine has become absent since its first check,
-// awaitPresent waits up to presentWithin for the next check. If none arrives, the record shows the machine as absent.
+// awaitPresent returns the plane's record of the machine. If the machine has become absent since its first check-in,
+// awaitPresent waits up to presentWithin for the next check-in. If none arrives, the record shows the machine as absent.
 func awaitPresent(ctx context.Context, plane Plane, machine string) (wire.Machine, error) {
 	for end := time.Now().Add(presentWithin); ; {
 		row, err := plane.Machine(ctx, machine)

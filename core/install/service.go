@@ -159,13 +159,13 @@ func (op *installer) startTrial(ctx context.Context, s *osservice.Service, renam
 		if err := s.Manager.Start(ctx, s.Host, s.Spec); err != nil {
 			return "", err
 		}
-		if _, err := inst.AwaitCheck(ctx, time.Time{}); err != nil {
+		if _, err := inst.AwaitCheckIn(ctx, time.Time{}); err != nil {
 			return "", err
 		}
 	}
 
 	// Exclude the new version from automatic updates, in case it fails. The exclusion is removed once that
-	// version completes a check.
+	// version completes a check-in.
 	inst.SetSkipped(ctx, op.version)
 	err = inst.Try(ctx, op.version, inst.RequireIdle)
 	if steps.HasCode(err, wire.CodeDeferred) {

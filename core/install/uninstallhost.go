@@ -174,8 +174,8 @@ func (op *hostUninstaller) whyRecordStays(ctx context.Context, was steps.Admissi
 	}
 
 	id, _, err := op.inst.AskAgent(ctx)
-	checks := err == nil && id.Row != nil && id.Row.Fresh
-	if row.CloneSuspected || (Running(row) && !checks) {
+	checksIn := err == nil && id.Row != nil && id.Row.Fresh
+	if row.CloneSuspected || (Running(row) && !checksIn) {
 		return "a copy of this machine appears to be running on another host; if there is no copy, run: fleet delete " + was.Machine
 	}
 

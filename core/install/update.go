@@ -15,7 +15,7 @@ import (
 )
 
 // Update installs the workstation's agent and plugins on a machine. The old version is kept for Rollback, and is
-// restored automatically if the new version fails to complete a check. If agentd does not answer, Update
+// restored automatically if the new version fails to complete a check-in. If agentd does not answer, Update
 // identifies the machine by its credential file, and restarts agentd through the service manager.
 func (e *Env) Update(ctx context.Context, l sshlink.Link) (*wire.Install, error) {
 	m := e.newLinked(l)

@@ -6,13 +6,13 @@ import (
 )
 
 const (
-	// announceWithin is how long a check waits for the store's word on a machine's queue (R17).
+	// announceWithin is how long a check-in waits for the store's word on a machine's queue (R17).
 	announceWithin = time.Second
-	// maxQueueReads limits how many checks read a queue at once.
+	// maxQueueReads limits how many check-ins read a queue at once.
 	maxQueueReads = 64
 )
 
-// announcesOrder reports whether the answer to a check should make a machine with waiting orders claim. If the store does
+// announcesOrder reports whether the answer to a check-in should make a machine with waiting orders claim. If the store does
 // not tell in time, it returns true, because a needless claim costs only a request.
 func (a *API) announcesOrder(ctx context.Context, machine string, now time.Time) bool {
 	select {
@@ -25,7 +25,7 @@ func (a *API) announcesOrder(ctx context.Context, machine string, now time.Time)
 	defer cancel()
 
 	answer := make(chan bool, 1)
-	// A read of plane.db cannot be interrupted, so it can outlast the check. Closing the store waits for it.
+	// A read of plane.db cannot be interrupted, so it can outlast the check-in. Closing the store waits for it.
 	go func() {
 		announces := true
 		defer func() {

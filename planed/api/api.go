@@ -67,9 +67,9 @@ type Config struct {
 	// Keep reports whether to keep the connection alive after a response. If it is nil, connections are always
 	// kept alive.
 	Keep func() bool
-	// NextCheckIn, if set, gets the context of a check and the interval of a machine that has its own.
+	// NextCheckIn, if set, gets the context of a check-in and the interval of a machine that has its own.
 	NextCheckIn func(context.Context, time.Duration)
-	// Refused, if set, is called when the plane rejects a machine's check because it is overloaded.
+	// Refused, if set, is called when the plane rejects a machine's check-in because it is overloaded.
 	Refused func()
 	// Member represents this process among the plane's replicas. It is nil if the store does not support
 	// replicas.
@@ -97,9 +97,9 @@ type API struct {
 	bodies   bodies
 	quota    quota
 	slots    slots
-	ownURL   func(string) bool // a.isOwnURL, cached to avoid allocating a method value on every check
+	ownURL   func(string) bool // a.isOwnURL, cached to avoid allocating a method value on every check-in
 
-	queueReads chan struct{} // has an element for each check that reads a queue
+	queueReads chan struct{} // has an element for each check-in that reads a queue
 }
 
 // New returns an API.
@@ -173,7 +173,7 @@ type call struct {
 	receipts     *rollback.Watch // set if the caller's receipt was judged, so that it may get a new one
 	freshReceipt bool            // the new receipt must cover the latest change
 
-	made []byte // buffer for the answer to a check
+	made []byte // buffer for the answer to a check-in
 }
 
 // release returns the call to the pool, unless its buffer is unusually large.
@@ -253,7 +253,7 @@ func (a *API) serve(rt *Route) http.Handler {
 		a.metrics.refusals.WithLabelValues(detail.Code).Inc()
 
 		setRetryAfter(w, status, err)
-		if status == http.StatusServiceUnavailable && lostCheck(rt, c, err) {
+		if status == http.StatusServiceUnavailable && isLostCheckIn(rt, c, err) {
 			a.Refused()
 		}
 

@@ -161,8 +161,8 @@ func (w *world) do(method, path, bearer, body string, header ...string) *httptes
 	return rec
 }
 
-func (w *world) check(id string, k secret.Text, mark, body string) *httptest.ResponseRecorder {
-	return w.do("POST", wire.PathCheck, id+"."+k.Reveal(), body, wire.HeaderCheck, mark)
+func (w *world) checkIn(id string, k secret.Text, mark, body string) *httptest.ResponseRecorder {
+	return w.do("POST", wire.PathCheckIn, id+"."+k.Reveal(), body, wire.HeaderCheckIn, mark)
 }
 
 // Every route is tried with every kind of principal. A principal is allowed to call
@@ -289,7 +289,7 @@ func TestRoutesAllowOnlyListedPrincipals(t *testing.T) { // R8
 			must(t, err)
 			path := strings.NewReplacer("rotations/{kind}", "rotations/gate", "{id}", w.id, "{machine}",
 				w.id, "{name}", "read", "{submitter}", "owner", "{fingerprint}", "SHA256:x").Replace(rt.Path)
-			rec := w.do(rt.Method, path, w.creds[kind], bodies[name], wire.HeaderCheck, "instance=a; seq=1")
+			rec := w.do(rt.Method, path, w.creds[kind], bodies[name], wire.HeaderCheckIn, "instance=a; seq=1")
 			got := rec.Code != http.StatusUnauthorized && rec.Code != http.StatusForbidden
 
 			want := false
@@ -333,13 +333,13 @@ func TestTokensCannotCreateAnything(t *testing.T) { // R8
 
 func TestUnknownCredentialsGetSame401(t *testing.T) { // R22, R24
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
-	mark := []string{wire.HeaderCheck, "instance=a; seq=1"}
+	mark := []string{wire.HeaderCheckIn, "instance=a; seq=1"}
 	want := `{"error":{"code":"unauthorized"}}` + "\n"
 	for _, bearer := range []string{
 		"", ".", w.id, w.id + ".", w.id + ".wrong", wire.NewMachineID() + "." + w.key.Reveal(),
 		w.mine + "." + w.key.Reveal(), w.creds["owner"], "m_." + w.key.Reveal(), strings.Repeat("x", 600),
 	} {
-		for _, path := range []string{wire.PathCheck, wire.PathRotate} {
+		for _, path := range []string{wire.PathCheckIn, wire.PathRotate} {
 			body := `{"lifecycle":{"state":"running"},"generation":2,"digest":"` + secret.New("").Digest().Hex() + `"}`
 			rec := w.do("POST", path, bearer, body, mark...)
 			if rec.Code != http.StatusUnauthorized || rec.Body.String() != want {
@@ -371,7 +371,7 @@ func TestBodyCannotChangeOtherMachine(t *testing.T) { // R13
 	digest := secret.New("fm_").Digest().Hex()
 	body := `{"machine":"` + w.mine + `","id":"` + w.mine + `","name":"` + w.mine +
 		`","owner":"member","lifecycle":{"state":"stopping","reason":"person"},"generation":2,"digest":"` + digest + `","installation_digest":"` + digest + `"}`
-	if rec := w.check(w.id, w.key, "instance=a; seq=1; machine="+w.mine, body); rec.Code != http.StatusOK || !strings.Contains(rec.Body.String(), w.id) {
+	if rec := w.checkIn(w.id, w.key, "instance=a; seq=1; machine="+w.mine, body); rec.Code != http.StatusOK || !strings.Contains(rec.Body.String(), w.id) {
 		t.Fatalf("check: got status %v, body %v; want status 200 and body containing %q", rec.Code, rec.Body, w.id)
 	}
 
@@ -472,17 +472,17 @@ func TestBadInputIsExplained(t *testing.T) {
 	}
 
 	// A newer agentd can send fields that this plane does not know.
-	if rec := w.check(w.id, w.key, "instance=a; seq=1; later=1", `{"lifecycle":{"state":"running"},"later":1}`); rec.Code != 200 {
+	if rec := w.checkIn(w.id, w.key, "instance=a; seq=1; later=1", `{"lifecycle":{"state":"running"},"later":1}`); rec.Code != 200 {
 		t.Errorf("check: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
 
 	for _, bad := range []struct{ mark, body string }{{"", "{}"}, {"instance=a", "{}"}, {"instance=a; seq=2", `{}{}`}, {"instance=a; seq=2", "<html>"}} {
-		if rec := w.check(w.id, w.key, bad.mark, bad.body); rec.Code != 400 {
+		if rec := w.checkIn(w.id, w.key, bad.mark, bad.body); rec.Code != 400 {
 			t.Errorf("%q %q: check: got status %d, body %s; want status 400", bad.mark, bad.body, rec.Code, rec.Body)
 		}
 	}
 
-	if rec := w.check(w.id, w.key, "instance=a; seq=3", strings.Repeat("x", wire.MaxCheckBody+1)); rec.Code != 413 {
+	if rec := w.checkIn(w.id, w.key, "instance=a; seq=3", strings.Repeat("x", wire.MaxCheckBody+1)); rec.Code != 413 {
 		t.Errorf("check: got status %v, want 413", rec.Code)
 	}
 }
@@ -493,7 +493,7 @@ func TestOverloadGetsRetryAfter(t *testing.T) { // R19
 	w.api.Refused = func() { refused++ }
 	w.api.running[machineClass].Store(w.api.width(machineClass))
 
-	rec := w.check(w.id, w.key, "instance=a; seq=1", "{}")
+	rec := w.checkIn(w.id, w.key, "instance=a; seq=1", "{}")
 	if rec.Code != http.StatusServiceUnavailable || rec.Header().Get("Retry-After") == "" {
 		t.Fatalf("check: got status %v, %v; want status 503 with Retry-After", rec.Code, rec.Header())
 	}
@@ -512,14 +512,14 @@ func TestOverloadGetsRetryAfter(t *testing.T) { // R19
 	}
 
 	w.api.running[machineClass].Store(0)
-	if rec := w.check(w.id, w.key, "instance=a; seq=1", "{}"); rec.Code != 200 {
+	if rec := w.checkIn(w.id, w.key, "instance=a; seq=1", "{}"); rec.Code != 200 {
 		t.Errorf("check: got status %v, want 200", rec.Code)
 	}
 }
 
-func TestCheckAnswerContainsTestFloor(t *testing.T) { // R9
+func TestCheckInAnswerContainsTestFloor(t *testing.T) { // R9
 	w := newWorld(t, machine.Policy{Interval: 2 * time.Second, TestFloor: 500 * time.Millisecond})
-	rec := w.check(w.id, w.key, "instance=a; seq=1", "{}")
+	rec := w.checkIn(w.id, w.key, "instance=a; seq=1", "{}")
 	var a wire.CheckAnswer
 	must(t, json.Unmarshal(rec.Body.Bytes(), &a))
 	if a.TestFloorS != 0.5 || a.MinGapS != 0.5 || a.IntervalS != 2 {
@@ -529,7 +529,7 @@ func TestCheckAnswerContainsTestFloor(t *testing.T) { // R9
 
 // The plane builds the answer without an encoder. The answer must equal the encoded
 // wire type.
-func TestCheckAnswerMatchesWireType(t *testing.T) {
+func TestCheckInAnswerMatchesWireType(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 45 * time.Second, TestFloor: time.Second})
 	for _, kind := range []string{"", "logs", "rotate", "probe"} {
 		if kind != "" {
@@ -538,7 +538,7 @@ func TestCheckAnswerMatchesWireType(t *testing.T) {
 			}
 		}
 
-		rec := w.check(w.id, w.key, "instance=a; seq=1", `{}`)
+		rec := w.checkIn(w.id, w.key, "instance=a; seq=1", `{}`)
 		d := json.NewDecoder(bytes.NewReader(rec.Body.Bytes()))
 		d.DisallowUnknownFields()
 		var a wire.CheckAnswer
@@ -562,12 +562,12 @@ func TestCheckAnswerMatchesWireType(t *testing.T) {
 
 func TestDocumentsMatchGoldenFiles(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
-	w.check(w.id, w.key, "instance=a; seq=1",
+	w.checkIn(w.id, w.key, "instance=a; seq=1",
 		`{"boot":"b","name":"web-1.example","version":"1.4.0","os":"linux","arch":"amd64","scope":"user","service_manager":"systemd","lifecycle":{"state":"running","reason":null},"readiness":{"blockers":[{"code":"linger_disabled","detail":"sessions end at logout","remedy":"loginctl enable-linger"},{"code":"clock_skew","severity":"warn"}]}}`)
 	w.do("POST", wire.PathMachines+"/"+w.id+"/labels", w.creds["owner"], `{"set":{"env":"prod"}}`)
 	w.clock.Advance(4200 * time.Millisecond)
 	gone, k := w.admit("owner")
-	w.check(gone, k, "instance=a; seq=1", "{}")
+	w.checkIn(gone, k, "instance=a; seq=1", "{}")
 	w.do("DELETE", wire.PathMachines+"/"+gone, w.creds["owner"], "")
 
 	for name, path := range map[string]string{
@@ -606,7 +606,7 @@ func maskHashes(s string) string {
 
 func TestMetricsContainNoNames(t *testing.T) { // R18
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
-	w.check(w.id, w.key, "instance=a; seq=1", `{"name":"webserver"}`)
+	w.checkIn(w.id, w.key, "instance=a; seq=1", `{"name":"webserver"}`)
 	w.do("GET", wire.PathMachines+"/"+w.id, w.creds["owner"], "")
 	rec := httptest.NewRecorder()
 	w.api.MetricsHandler().ServeHTTP(rec, httptest.NewRequest("GET", "/metrics", nil))
@@ -641,7 +641,7 @@ func TestCheckURLOfPlaneStaysReadable(t *testing.T) { // R18
 		{"https://192.0.2.7:8443", "https://[address]"},
 	} {
 		mark := "instance=a; seq=" + strconv.Itoa(i+1)
-		if r := w.check(w.id, w.key, mark, `{"lifecycle":{"state":"running"},"check_url":"`+c.reported+`"}`); r.Code != 200 {
+		if r := w.checkIn(w.id, w.key, mark, `{"lifecycle":{"state":"running"},"check_url":"`+c.reported+`"}`); r.Code != 200 {
 			t.Fatalf("check: got Code %v, Body %v; want Code = 200", r.Code, r.Body)
 		}
 		var m wire.Machine

@@ -47,7 +47,7 @@ func TestRoutesReadNoMoreThanMaxBody(t *testing.T) {
 				body := &endless{}
 				r := httptest.NewRequest(rt.Method, w.target(rt), body)
 				r.ContentLength = said
-				r.Header.Set(wire.HeaderCheck, "instance=a; seq=1")
+				r.Header.Set(wire.HeaderCheckIn, "instance=a; seq=1")
 				if c := w.creds[who]; c != "" {
 					r.Header.Set("Authorization", "Bearer "+c)
 				}
@@ -103,7 +103,7 @@ func TestHeadersAndBodyCannotClaimIdentity(t *testing.T) { // R13, R27
 				w.mine, w.mine, w.mine, digest)
 		}
 
-		headers := append(claims(w.mine, "owner"), wire.HeaderCheck, "instance=a; seq=1; machine="+w.mine)
+		headers := append(claims(w.mine, "owner"), wire.HeaderCheckIn, "instance=a; seq=1; machine="+w.mine)
 		before := w.row(w.mine)
 		if rec := w.do(rt.Method, w.target(rt), "", body, headers...); rec.Code != http.StatusUnauthorized &&
 			(!rt.Who.own() || rec.Code != http.StatusBadRequest) {
@@ -244,7 +244,7 @@ func TestWrongSecretsGetSameAnswer(t *testing.T) { // R22, R24
 		"a person's session":            w.creds["owner"],
 		"a token":                       w.creds["token:all"],
 	} {
-		rec := w.do("POST", wire.PathCheck, bearer, `{}`, wire.HeaderCheck, "instance=a; seq=1")
+		rec := w.do("POST", wire.PathCheckIn, bearer, `{}`, wire.HeaderCheckIn, "instance=a; seq=1")
 		answers[fmt.Sprint(rec.Code, rec.Header(), rec.Body)] = name
 	}
 

@@ -31,18 +31,18 @@ func answer[T any](w *world, who, method, path string, body any) (out T) {
 	return out
 }
 
-// checkAsNewAgent sends a check from an agent that knows batches, with these blockers in JSON.
-func (w *world) checkAsNewAgent(blockers string) {
+// checkInAsNewAgent sends a check-in from an agent that knows batches, with these blockers in JSON.
+func (w *world) checkInAsNewAgent(blockers string) {
 	w.t.Helper()
 	body := `{"name":"web","lifecycle":{"state":"running"},"answers":["batches"],"readiness":{"blockers":[` + blockers + `]}}`
-	if rec := w.check(w.id, w.key, "instance=a; seq="+strconv.FormatInt(w.clock.Now().Unix(), 10), body); rec.Code != http.StatusOK {
+	if rec := w.checkIn(w.id, w.key, "instance=a; seq="+strconv.FormatInt(w.clock.Now().Unix(), 10), body); rec.Code != http.StatusOK {
 		w.t.Fatalf("check: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
 }
 
 func TestBatchIsSubmittedReadStoppedAndCancelled(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
-	w.checkAsNewAgent("")
+	w.checkInAsNewAgent("")
 	unknown := wire.NewMachineID()
 	support := answer[wire.OrderSupport](w, "token:order", "POST", wire.PathOrderSupport, wire.OrderSupportRequest{Machines: []string{w.id, w.mine, unknown}})
 	if !slices.Equal(support.Older, []string{w.mine, unknown}) {
@@ -52,7 +52,7 @@ func TestBatchIsSubmittedReadStoppedAndCancelled(t *testing.T) {
 	sub := w.batchFor("up", w.id, unknown, w.mine)
 	sub.Pacing.Canary = 1
 	results := answer[wire.BatchSubmitted](w, "token:order", "POST", wire.PathBatches, sub).Results
-	if !slices.Equal(results[0].Order.WaitsFor, []string{wire.OrderWaitsCheck}) ||
+	if !slices.Equal(results[0].Order.WaitsFor, []string{wire.OrderWaitsCheckIn}) ||
 		results[1].Error.Code != wire.CodeNotFound || results[2].Order.Machine != w.mine {
 		t.Errorf("%+v, %+v, %+v", results[0].Order, results[1].Error, results[2].Order)
 	}
@@ -153,7 +153,7 @@ func TestOverviewNamesMachinesWithStuckOrders(t *testing.T) {
 	stuck := func(who, blockers string, want int) {
 		t.Helper()
 		w.clock.Advance(time.Second)
-		w.checkAsNewAgent(blockers)
+		w.checkInAsNewAgent(blockers)
 		doc := answer[wire.Overview](w, who, "GET", wire.PathOverview, nil)
 		if doc.StuckOrders != want || len(doc.Stuck) != want || want > 0 && doc.Stuck[0].ID != w.id {
 			t.Errorf("%d machines are stuck, want %d: %+v", doc.StuckOrders, want, doc.Stuck)

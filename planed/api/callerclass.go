@@ -42,11 +42,11 @@ func (a *API) width(class callerClass) int64 {
 	return int64(a.MaxConcurrent)
 }
 
-// lostCheck reports whether a request that failed with status 503 may have made a machine miss a check. This
-// includes certificate requests, because some machines need a new certificate before they can check. It
+// isLostCheckIn reports whether a request that failed with status 503 may have made a machine miss a check-in. This
+// includes certificate requests, because some machines need a new certificate before they can check in. It
 // excludes failures that a client can cause by disconnecting or sending slowly.
-func lostCheck(rt *Route, c *call, err error) bool {
-	isCheckIn := rt.Path == wire.PathCheck || rt.Path == wire.PathCertificate
+func isLostCheckIn(rt *Route, c *call, err error) bool {
+	isCheckIn := rt.Path == wire.PathCheckIn || rt.Path == wire.PathCertificate
 	return isCheckIn && (c.machine || err == errCutOff) && c.ctx().Err() == nil
 }
 

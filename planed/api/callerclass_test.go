@@ -18,14 +18,14 @@ func TestStrangersDoNotCountAsRefusedMachines(t *testing.T) { // R19
 	if gated := a.classOf(rt, c); open != machineClass || gated != publicClass {
 		t.Errorf("a request without a gate token has class %d on an open plane, and %d on a gated one", open, gated)
 	}
-	if lostCheck(rt, c, errShed) {
+	if isLostCheckIn(rt, c, errShed) {
 		t.Error("an abandoned body counts")
 	}
 
-	if c.machine = true; !lostCheck(rt, c, errShed) {
+	if c.machine = true; !isLostCheckIn(rt, c, errShed) {
 		t.Error("a full class does not count")
 	}
-	if hangUp(); lostCheck(rt, c, errShed) {
+	if hangUp(); isLostCheckIn(rt, c, errShed) {
 		t.Error("a caller that hung up counts")
 	}
 }

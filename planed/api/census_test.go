@@ -11,11 +11,11 @@ import (
 )
 
 func TestMetricsCountMachinesByPresenceStateAndBlocker(t *testing.T) {
-	w := newWorld(t, machine.Policy{Interval: 30 * time.Second}) // its two machines never check
+	w := newWorld(t, machine.Policy{Interval: 30 * time.Second}) // its two machines never check in
 	report := func(machines int, body string) {
 		for range machines {
 			id, key := w.admit("owner")
-			if rec := w.check(id, key, "instance=a; seq=1", body); rec.Code != http.StatusOK {
+			if rec := w.checkIn(id, key, "instance=a; seq=1", body); rec.Code != http.StatusOK {
 				t.Fatalf("check: got status %v, body %v; want status 200", rec.Code, rec.Body)
 			}
 		}

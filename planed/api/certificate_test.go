@@ -77,9 +77,9 @@ func TestMachineMovesOnlyToRequestedCredentialKind(t *testing.T) { // R16, R27
 		return m
 	}
 
-	check := func(body string) (int, wire.CheckAnswer) {
+	checkIn := func(body string) (int, wire.CheckAnswer) {
 		t.Helper()
-		rec := w.do("POST", wire.PathCheck, w.creds["machine"], body, wire.HeaderCheck, "instance=a; seq=1")
+		rec := w.do("POST", wire.PathCheckIn, w.creds["machine"], body, wire.HeaderCheckIn, "instance=a; seq=1")
 		var a wire.CheckAnswer
 		json.Unmarshal(rec.Body.Bytes(), &a)
 		return rec.Code, a
@@ -90,7 +90,7 @@ func TestMachineMovesOnlyToRequestedCredentialKind(t *testing.T) { // R16, R27
 		return w.do("POST", wire.PathCertificate, w.creds["machine"], string(body)).Code
 	}
 
-	check(`{"lifecycle":{"state":"running"}}`)
+	checkIn(`{"lifecycle":{"state":"running"}}`)
 	if code := certify(); code != http.StatusUnauthorized {
 		t.Errorf("without a request to move, certifying a key gets %d", code)
 	}
@@ -107,13 +107,13 @@ func TestMachineMovesOnlyToRequestedCredentialKind(t *testing.T) { // R16, R27
 		t.Error("a request to rotate did not join the request to move")
 	}
 
-	_, a := check(`{"lifecycle":{"state":"running"},"name":"b"}`)
+	_, a := checkIn(`{"lifecycle":{"state":"running"},"name":"b"}`)
 	if a.Requests.RotateKind != wire.KindMTLS || a.Requests.Rotate == nil {
 		t.Fatalf("check: got %+v, want Requests.RotateKind = wire.KindMTLS and Requests.Rotate set", a.Requests)
 	}
 
 	echo, _ := json.Marshal(wire.CheckBody{Lifecycle: wire.Lifecycle{State: "running"}, Echo: wire.Requests{Rotate: a.Requests.Rotate}})
-	if _, a = check(string(echo)); a.Requests.Rotate == nil {
+	if _, a = checkIn(string(echo)); a.Requests.Rotate == nil {
 		t.Error("a check with the bearer secret cleared the request to move")
 	}
 
@@ -166,7 +166,7 @@ func TestMetricsCountCertificatesByExpiry(t *testing.T) {
 		t.Fatalf("Certify: got did %v, error %v; want did.Standing = %v and no error", did, err, machinecred.Current)
 	}
 
-	if did, err := w.store.Check(t.Context(), store.CheckIn{
+	if did, err := w.store.CheckIn(t.Context(), store.CheckIn{
 		Machine: w.id,
 		CheckIn: machine.CheckIn{Presented: machine.Proof{Digest: key, Key: true}, At: w.clock.Now(),
 			Mark: wire.CheckHeader{Instance: "a", Seq: 1}},

@@ -51,24 +51,24 @@ func verified(s *tls.ConnectionState) *x509.Certificate {
 	return s.VerifiedChains[0][0]
 }
 
-// check handles POST /v1/check, which makes up nearly all of the traffic. It skips decoding if the body is
-// unchanged since the machine's last check, and builds the answer without an encoder.
-func (a *API) check(c *call) error {
-	check, err := readCheck(c)
+// handleCheckIn handles POST /v1/check, which makes up nearly all of the traffic. It skips decoding if the body is
+// unchanged since the machine's last check-in, and builds the answer without an encoder.
+func (a *API) handleCheckIn(c *call) error {
+	checkIn, err := readCheckIn(c)
 	if err != nil {
 		return err
 	}
 
 	id, by := a.caller(c.r)
 	now := a.Now()
-	check.Presented, check.At = by, now
-	check.Given, check.OwnURL = newMark(), a.ownURL
-	check.Gate, check.Retiring = c.gate.Version, c.gate.Retiring
-	check.Wanted.URL, check.Spared.URL = a.now(wire.MaterialURL).Counted()
-	check.Wanted.Trust, check.Spared.Trust = a.now(wire.MaterialTrust).Counted()
+	checkIn.Presented, checkIn.At = by, now
+	checkIn.Given, checkIn.OwnURL = newMark(), a.ownURL
+	checkIn.Gate, checkIn.Retiring = c.gate.Version, c.gate.Retiring
+	checkIn.Wanted.URL, checkIn.Spared.URL = a.now(wire.MaterialURL).Counted()
+	checkIn.Wanted.Trust, checkIn.Spared.Trust = a.now(wire.MaterialTrust).Counted()
 
-	did, err := a.Store.Check(c.ctx(), store.CheckIn{
-		Machine: id, Gap: a.Policy.MinGap(), CheckIn: check,
+	did, err := a.Store.CheckIn(c.ctx(), store.CheckIn{
+		Machine: id, Gap: a.Policy.MinGap(), CheckIn: checkIn,
 		Body: func() (*wire.CheckBody, error) {
 			var b wire.CheckBody
 			return &b, decodeLenient(c.body, &b)
@@ -78,7 +78,7 @@ func (a *API) check(c *call) error {
 	c.told = did.Standing == machinecred.Current || did.Standing == machinecred.Next || did.Standing == machinecred.Behind
 	if err != nil {
 		if !errors.As(err, new(*store.LimitError)) {
-			a.metrics.checkFailed.Inc()
+			a.metrics.checkInsFailed.Inc()
 		}
 		return err
 	}
@@ -88,7 +88,7 @@ func (a *API) check(c *call) error {
 		return nil
 	}
 
-	a.metrics.checks[did.Standing].Inc()
+	a.metrics.checkIns[did.Standing].Inc()
 	switch did.Standing {
 	case machinecred.Current:
 	case machinecred.Next:
@@ -97,7 +97,7 @@ func (a *API) check(c *call) error {
 		return a.verdict(c, did.Standing, id)
 	}
 
-	a.metrics.skewed(check.Mark.Clock, now)
+	a.metrics.skewed(checkIn.Mark.Clock, now)
 	c.giveReceipt()
 
 	did.Orders = did.Orders && a.announcesOrder(c.ctx(), id, now)
@@ -107,9 +107,9 @@ func (a *API) check(c *call) error {
 		a.NextCheckIn(c.ctx(), interval)
 	}
 
-	if check.Short && !a.hasNews(c, &did) {
+	if checkIn.Short && !a.hasNews(c, &did) {
 		pace := wire.ShortPace(interval, a.Policy.MinGap(), a.Policy.TestFloor)
-		answerShort(c, wire.ShortAnswer{Machine: id, Generation: did.Generation, Mark: check.GivenMark(), PlaneTime: now, Pace: pace})
+		answerShort(c, wire.ShortAnswer{Machine: id, Generation: did.Generation, Mark: checkIn.GivenMark(), PlaneTime: now, Pace: pace})
 		return nil
 	}
 
@@ -119,7 +119,7 @@ func (a *API) check(c *call) error {
 	b = strconv.AppendInt(b, did.Generation, 10)
 	b = appendPace(b, a.Policy, interval)
 	b = append(b, `,"mark":"`...)
-	b = append(b, check.GivenMark()...)
+	b = append(b, checkIn.GivenMark()...)
 	b = append(b, `","plane_time":"`...)
 	b = now.UTC().AppendFormat(b, "2006-01-02T15:04:05.000Z")
 
@@ -135,7 +135,7 @@ func (a *API) check(c *call) error {
 	if did.Forgot {
 		b = append(b, `,"disk_forgot":true`...)
 	}
-	if check.Mark.Short {
+	if checkIn.Mark.Short {
 		b = append(b, `,"short":true`...)
 	}
 
@@ -167,9 +167,9 @@ func (a *API) verdict(c *call, s machinecred.Standing, id string) error {
 	return standing(s, id)
 }
 
-// readCheck reads what a check in either form says about itself.
-func readCheck(c *call) (machine.CheckIn, error) {
-	marks := c.r.Header[wire.HeaderCheck]
+// readCheckIn reads what a check-in of either form says about itself.
+func readCheckIn(c *call) (machine.CheckIn, error) {
+	marks := c.r.Header[wire.HeaderCheckIn]
 	if len(marks) == 0 {
 		if short, err := wire.ParseShortCheck(c.body); err == nil {
 			return machine.CheckIn{Mark: short.Header, Digest: machine.DigestOfShort(short.Body), Short: true}, nil
@@ -177,7 +177,7 @@ func readCheck(c *call) (machine.CheckIn, error) {
 	}
 
 	if len(marks) != 1 {
-		return machine.CheckIn{}, bad("the request must have exactly one %s header", wire.HeaderCheck)
+		return machine.CheckIn{}, bad("the request must have exactly one %s header", wire.HeaderCheckIn)
 	}
 
 	mark, err := wire.ParseCheckHeader(marks[0])
@@ -188,7 +188,7 @@ func readCheck(c *call) (machine.CheckIn, error) {
 	return machine.CheckIn{Mark: mark, Digest: machine.DigestBody(c.body)}, nil
 }
 
-// hasNews reports whether the answer to a check has anything that a wire.ShortAnswer cannot hold.
+// hasNews reports whether the answer to a check-in has anything that a wire.ShortAnswer cannot hold.
 func (a *API) hasNews(c *call, did *store.CheckInResult) bool {
 	return did.Orders || did.Forgot || did.Asked != (machine.Asked{}) || len(a.appendWants(c.made[:0], c.gate.Version, did.Versions)) > 0
 }
@@ -196,7 +196,7 @@ func (a *API) hasNews(c *call, did *store.CheckInResult) bool {
 func answerShort(c *call, answer wire.ShortAnswer) {
 	c.made = answer.Append(c.made[:0])
 	h := c.w.Header()
-	h[wire.HeaderCheck] = []string{string(c.made)}
+	h[wire.HeaderCheckIn] = []string{string(c.made)}
 	h["Date"] = nil // net/http then sends none
 	c.w.WriteHeader(http.StatusNoContent)
 }

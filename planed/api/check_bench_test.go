@@ -41,33 +41,33 @@ func (b readOnce) Read(p []byte) (int, error) {
 
 func (b readOnce) Close() error { return nil }
 
-// BenchmarkPlainCheck measures the handler without net/http and TLS.
+// BenchmarkPlainCheckIn measures the handler without net/http and TLS.
 // contrib/bench/planebench measures complete requests.
-func BenchmarkPlainCheck(b *testing.B) {
-	b.Run("open", func(b *testing.B) { benchmarkCheck(b, nil, "", 0, false) })
-	b.Run("short", func(b *testing.B) { benchmarkCheck(b, nil, "", 0, true) })
-	b.Run("100000 waiting orders", func(b *testing.B) { benchmarkCheck(b, nil, "", 100_000, false) })
+func BenchmarkPlainCheckIn(b *testing.B) {
+	b.Run("open", func(b *testing.B) { benchmarkCheckIn(b, nil, "", 0, false) })
+	b.Run("short", func(b *testing.B) { benchmarkCheckIn(b, nil, "", 0, true) })
+	b.Run("100000 waiting orders", func(b *testing.B) { benchmarkCheckIn(b, nil, "", 100_000, false) })
 	b.Run("gated", func(b *testing.B) {
 		_, g, old, _ := twoTokens(b)
-		benchmarkCheck(b, g, old, 0, false)
+		benchmarkCheckIn(b, g, old, 0, false)
 	})
 }
 
-// BenchmarkAuthenticate measures how long it takes to authenticate a check. The gate token is compared with two
+// BenchmarkAuthenticate measures how long it takes to authenticate a check-in. The gate token is compared with two
 // digests, and the credential with all digests in the machine's row.
 func BenchmarkAuthenticate(b *testing.B) {
 	_, g, old, _ := twoTokens(b)
 	a := &API{Config: Config{Gate: g}}
 	s := secret.New("fm_")
 	row := machinecred.Make(s.Digest())
-	req := httptest.NewRequest("POST", wire.PathCheck, nil)
+	req := httptest.NewRequest("POST", wire.PathCheckIn, nil)
 	req.Header.Set("Authorization", "Bearer "+wire.NewMachineID()+"."+s.Reveal())
 	req.Header.Set(wire.HeaderGate, old)
 
 	c := &call{r: req}
 	b.ReportAllocs()
 	for b.Loop() {
-		if passed, _ := a.pass(&Route{Path: wire.PathCheck}, c); !passed {
+		if passed, _ := a.pass(&Route{Path: wire.PathCheckIn}, c); !passed {
 			b.Fatal("the gate is closed")
 		}
 		_, presented := machineBearer(c.r)
@@ -109,7 +109,7 @@ func leaveOrders(b *testing.B, st *bolt.Store, id string, n int) {
 	wg.Wait()
 }
 
-func benchmarkCheck(b *testing.B, g *gatetoken.Gate, token string, orders int, short bool) {
+func benchmarkCheckIn(b *testing.B, g *gatetoken.Gate, token string, orders int, short bool) {
 	st, err := bolt.Open(filepath.Join(b.TempDir(), "db"), bolt.Options{Create: true})
 	if err != nil {
 		b.Fatal(err)
@@ -138,7 +138,7 @@ func benchmarkCheck(b *testing.B, g *gatetoken.Gate, token string, orders int, s
 
 	leaveOrders(b, st, did.Row.ID, orders)
 	body := []byte(`{"name":"box","version":"1.0.0","os":"linux","arch":"amd64","lifecycle":{"state":"running","reason":null},"readiness":{"blockers":[]}}`)
-	req := httptest.NewRequest("POST", wire.PathCheck, nil)
+	req := httptest.NewRequest("POST", wire.PathCheckIn, nil)
 	req.Header.Set("Authorization", "Bearer "+did.Row.ID+"."+s.Reveal())
 	if token != "" {
 		req.Header.Set(wire.HeaderGate, token)
@@ -147,7 +147,7 @@ func benchmarkCheck(b *testing.B, g *gatetoken.Gate, token string, orders int, s
 	var seq uint64
 	send := func(w http.ResponseWriter) {
 		seq++
-		req.Header[wire.HeaderCheck] = []string{fmt.Sprintf("instance=a; seq=%d; mark=abcdefghijklmnop; clock=2026-01-02T03:04:05.123456789Z", seq)}
+		req.Header[wire.HeaderCheckIn] = []string{fmt.Sprintf("instance=a; seq=%d; mark=abcdefghijklmnop; clock=2026-01-02T03:04:05.123456789Z", seq)}
 		req.Body = readOnce{bytes.NewReader(body)}
 		req.ContentLength = int64(len(body))
 		h.ServeHTTP(w, req)
@@ -159,12 +159,12 @@ func benchmarkCheck(b *testing.B, g *gatetoken.Gate, token string, orders int, s
 	}
 
 	if short {
-		delete(req.Header, wire.HeaderCheck)
-		check := wire.ShortCheck{Header: wire.CheckHeader{Instance: "a", Mark: "abcdefgh", Clock: time.Now()}, Body: wire.DigestShort(body)}
+		delete(req.Header, wire.HeaderCheckIn)
+		checkIn := wire.ShortCheck{Header: wire.CheckHeader{Instance: "a", Mark: "abcdefgh", Clock: time.Now()}, Body: wire.DigestShort(body)}
 		send = func(w http.ResponseWriter) {
 			seq++
-			check.Header.Seq = seq
-			line := check.Bytes()
+			checkIn.Header.Seq = seq
+			line := checkIn.Bytes()
 			req.Body, req.ContentLength = readOnce{bytes.NewReader(line)}, int64(len(line))
 			h.ServeHTTP(w, req)
 		}

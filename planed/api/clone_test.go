@@ -19,7 +19,7 @@ func TestCloneGetsNoOrdersAfterThreeAlternations(t *testing.T) { // R28
 			host := i % 2
 			header := wire.CheckHeader{Instance: "host" + strconv.Itoa(host), Seq: uint64(i + 1), Mark: marks[host]}
 			var response wire.CheckAnswer
-			must(t, json.Unmarshal(w.check(w.id, w.key, header.String(), "{}").Body.Bytes(), &response))
+			must(t, json.Unmarshal(w.checkIn(w.id, w.key, header.String(), "{}").Body.Bytes(), &response))
 			marks[host] = response.Mark
 			w.clock.Advance(time.Minute)
 		}

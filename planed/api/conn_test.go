@@ -84,13 +84,13 @@ func TestListSetsNoDeadlineOnConnection(t *testing.T) {
 func TestConnectionClosesAfterRequestWithTwoLengths(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	addr, _ := w.served()
-	for _, path := range []string{wire.PathCheck, wire.PathRotate, "/none"} {
+	for _, path := range []string{wire.PathCheckIn, wire.PathRotate, "/none"} {
 		c, err := net.Dial("tcp", addr)
 		must(t, err)
 		defer c.Close()
 
 		must(t, c.SetDeadline(time.Now().Add(20*time.Second)))
-		_, err = io.WriteString(c, "POST "+path+" HTTP/1.1\r\nHost: x\r\n"+wire.HeaderCheck+": instance=x; seq=1; clock=2026-01-02T03:04:05Z\r\n"+
+		_, err = io.WriteString(c, "POST "+path+" HTTP/1.1\r\nHost: x\r\n"+wire.HeaderCheckIn+": instance=x; seq=1; clock=2026-01-02T03:04:05Z\r\n"+
 			"Content-Length: 4\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\nGET "+wire.PathHealthz+" HTTP/1.1\r\nHost: x\r\n\r\n")
 		must(t, err)
 		r := bufio.NewReader(c)

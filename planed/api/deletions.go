@@ -20,7 +20,7 @@ func (a *API) removeMany(c *call, req wire.DeletionsRequest) error {
 		return &limitedError{wait, "rate limit exceeded: too many changes from this login session, key or user"}
 	}
 
-	// Run only one bulk deletion at a time, to leave room for checks in the store's queue.
+	// Run only one bulk deletion at a time, to leave room for check-ins in the store's queue.
 	leave, err := a.slots.enter(c.ctx(), []share{{wire.PathDeletions, 1}})
 	if err != nil {
 		return err

@@ -1,6 +1,6 @@
 // Package api is the HTTP interface of the plane. One table lists the routes and who is allowed to
 // call them. One place authenticates and limits requests, and one place turns errors into answers.
-// Check-ins are nearly all of the traffic, so check.go avoids all unnecessary work.
+// Check-ins are nearly all of the traffic, so checkin.go avoids all unnecessary work.
 //
 // The caller is identified by the presented secret or certificate, never by the content of a request (R13).
 // Every route that admits or deletes machines, or adds users or tokens, requires a logged-in user (R8).

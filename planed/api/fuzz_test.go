@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-func FuzzCheck(f *testing.F) {
+func FuzzCheckIn(f *testing.F) {
 	f.Add("instance=a; seq=1; mark=b; clock=2026-01-02T03:04:05Z", `{"name":"box","lifecycle":{"state":"running"},"readiness":{"blockers":[{"code":"x"}]}}`)
 	f.Add("instance=a; seq=18446744073709551615", `{"readiness":null,"echo":{"logs":"2026-01-02T03:04:05Z"}}`)
 	f.Add(";;=", "[")
@@ -21,11 +21,11 @@ func FuzzCheck(f *testing.F) {
 			return
 		}
 
-		if rec := w.check(w.id, w.key, "instance=a; seq=1; mark=b; clock=2026-01-02T03:04:05Z", `{"name":"box"}`); rec.Code != http.StatusOK {
+		if rec := w.checkIn(w.id, w.key, "instance=a; seq=1; mark=b; clock=2026-01-02T03:04:05Z", `{"name":"box"}`); rec.Code != http.StatusOK {
 			t.Fatalf("first check-in: %d %s", rec.Code, rec.Body)
 		}
 
-		rec := w.check(w.id, w.key, mark, body)
+		rec := w.checkIn(w.id, w.key, mark, body)
 		switch rec.Code {
 		case http.StatusOK, http.StatusBadRequest, http.StatusRequestEntityTooLarge:
 		default:

@@ -47,13 +47,13 @@ func (a *API) retiring(rt *Route, c *call) {
 }
 
 // usedBy attributes a use of the retiring gate token to a machine. Handlers that require a gate token call it
-// after they verify the machine's credential. The check handler is the exception, because Store.Check records
+// after they verify the machine's credential. The check-in handler is the exception, because Store.CheckIn records
 // the use itself.
 func (a *API) usedBy(c *call, id string, s machinecred.Standing) {
 	if (!c.gate.Retiring && !c.old) || s == machinecred.Unknown || s == machinecred.Revoked {
 		return
 	}
-	// Do not record a use of the retiring URL here. That is recorded when one of the machine's checks reports the
+	// Do not record a use of the retiring URL here. That is recorded when one of the machine's check-ins reports the
 	// URL.
 	c.told = true
 	if c.gate.Retiring {
@@ -140,10 +140,10 @@ func (a *API) handedOut(kind string) wire.Material {
 
 // Present is a self-test that reports whether the plane refuses a gate token or host name. "value" is the gate token,
 // or empty if the plane has none. Leave "host" empty to test only the token. Present sends the public listener's
-// handler a check that is malformed on purpose: it lacks the Fleet-Check header. Status 400 therefore means that the
+// handler a check-in that is malformed on purpose: it lacks the Fleet-Check header. Status 400 therefore means that the
 // token and the host name were accepted, and status 401 that one of them was refused.
 func Present(ctx context.Context, handler http.Handler, value, host string) (refused bool, err error) {
-	r, err := http.NewRequestWithContext(context.WithValue(ctx, proof{}, true), http.MethodPost, wire.PathCheck, bytes.NewReader(nil))
+	r, err := http.NewRequestWithContext(context.WithValue(ctx, proof{}, true), http.MethodPost, wire.PathCheckIn, bytes.NewReader(nil))
 	if err != nil {
 		return false, err
 	}

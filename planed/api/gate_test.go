@@ -79,7 +79,7 @@ func gatedWorld(t *testing.T) (w *world, e *rotation.Engine, old string) {
 var running = `{"lifecycle":{"state":"running"}}`
 
 func (w *world) through(token, bearer string, seq string) *httptest.ResponseRecorder {
-	return w.do("POST", wire.PathCheck, bearer, running, wire.HeaderCheck, "instance=a; seq="+seq, wire.HeaderGate, token)
+	return w.do("POST", wire.PathCheckIn, bearer, running, wire.HeaderCheckIn, "instance=a; seq="+seq, wire.HeaderGate, token)
 }
 
 // The endpoints for machines require a gate token, except those that a machine needs in order to return after a long
@@ -95,7 +95,7 @@ func TestMachineRoutesRequireGateToken(t *testing.T) { // R22, R26
 			bearer = w.creds["machine"]
 		}
 
-		rec := w.do(rt.Method, path, bearer, "", wire.HeaderCheck, "instance=a; seq=1")
+		rec := w.do(rt.Method, path, bearer, "", wire.HeaderCheckIn, "instance=a; seq=1")
 		if !rt.Who.gated() {
 			if rt.Who == Machine || rt.Who == Enrolling {
 				t.Errorf("%s %s is not behind the gate", rt.Method, rt.Path)
@@ -126,7 +126,7 @@ func TestMachineRoutesRequireGateToken(t *testing.T) { // R22, R26
 
 	// A request with two gate headers must be refused, because a proxy may have checked only
 	// one.
-	r := httptest.NewRequest("POST", wire.PathCheck, strings.NewReader(running))
+	r := httptest.NewRequest("POST", wire.PathCheckIn, strings.NewReader(running))
 	r.Header[wire.HeaderGate] = []string{old, old}
 	rec := httptest.NewRecorder()
 	if w.h.ServeHTTP(rec, r); rec.Code != http.StatusUnauthorized {
@@ -255,7 +255,7 @@ func TestRotationWaitsForStragglersUntilExcluded(t *testing.T) { // R26
 	if doc.Step != wire.StepRoll || doc.Machines != (wire.RotationMachines{All: 2, Moved: 1}) || doc.Uses.Count != 4 {
 		t.Fatalf("status: got %+v, want a roll with 1 of 2 machines moved and 4 uses", doc)
 	}
-	if len(doc.Stragglers) != 2 || doc.Stragglers[0].Machine != mine || doc.Stragglers[1].Endpoint != wire.PathCheck || doc.Stragglers[1].Uses != 2 {
+	if len(doc.Stragglers) != 2 || doc.Stragglers[0].Machine != mine || doc.Stragglers[1].Endpoint != wire.PathCheckIn || doc.Stragglers[1].Uses != 2 {
 		t.Fatalf("stragglers: got %+v, want the member's machine and 2 uses of the check-in route", doc.Stragglers)
 	}
 
@@ -273,7 +273,7 @@ func TestRotationWaitsForStragglersUntilExcluded(t *testing.T) { // R26
 		t.Fatalf("rotation: got %+v, want the prove step", w.status())
 	}
 
-	w.rotation(wire.RotationLeave, wire.PathCheck)
+	w.rotation(wire.RotationLeave, wire.PathCheckIn)
 	if e.Pass(t.Context()); w.status().State != wire.RotationDone {
 		t.Fatalf("rotation: got %+v, want it done", w.status())
 	}

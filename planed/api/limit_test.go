@@ -29,7 +29,7 @@ func (r *rotator) rotate() (status int, after string) {
 	rec := r.do("POST", wire.PathRotate, r.id+"."+r.secret.Reveal(), fmt.Sprintf(`{"generation":%d,"digest":%q}`, r.generation+1, next.Digest().Hex()))
 	if rec.Code == http.StatusOK {
 		r.seq++
-		rec = r.check(r.id, next, fmt.Sprintf("instance=a; seq=%d", r.seq), `{}`)
+		rec = r.checkIn(r.id, next, fmt.Sprintf("instance=a; seq=%d", r.seq), `{}`)
 	}
 	if rec.Code == http.StatusOK {
 		r.secret, r.generation = next, r.generation+1
@@ -66,10 +66,10 @@ func TestMachineCannotRotateFasterThanOncePerInterval(t *testing.T) {
 		t.Errorf("%d audit entries in an hour, %d requests were refused", n, limited)
 	}
 
-	if row, err := w.store.Machine(t.Context(), w.id); err != nil || w.clock.Now().Sub(row.LastCheck) > time.Minute {
-		t.Errorf("the last check was at %s, now it is %s: %v", row.LastCheck, w.clock.Now(), err)
+	if row, err := w.store.Machine(t.Context(), w.id); err != nil || w.clock.Now().Sub(row.LastCheckIn) > time.Minute {
+		t.Errorf("the last check was at %s, now it is %s: %v", row.LastCheckIn, w.clock.Now(), err)
 	}
-	if rec := w.do("POST", wire.PathCheck, w.mine+".x", "", wire.HeaderCheck, "instance=a; seq=1"); rec.Code != http.StatusUnauthorized {
+	if rec := w.do("POST", wire.PathCheckIn, w.mine+".x", "", wire.HeaderCheckIn, "instance=a; seq=1"); rec.Code != http.StatusUnauthorized {
 		t.Errorf("a stranger gets %d", rec.Code)
 	}
 }
@@ -80,7 +80,7 @@ func TestStrangersCannotUseUpTheCreditOfAMachine(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	wrong := w.id + "." + secret.New("fm_").Reveal()
 	for i := range 200 {
-		w.do("POST", wire.PathCheck, wrong, `{}`, wire.HeaderCheck, fmt.Sprintf("instance=x%d; seq=1", i))
+		w.do("POST", wire.PathCheckIn, wrong, `{}`, wire.HeaderCheckIn, fmt.Sprintf("instance=x%d; seq=1", i))
 		w.do("POST", wire.PathRotate, wrong, `{"generation":2,"digest":"`+secret.New("").Digest().Hex()+`"}`)
 		w.do("GET", wire.PathMaterial+"/gate/1", wrong, "")
 	}
@@ -93,12 +93,12 @@ func TestStrangersCannotUseUpTheCreditOfAMachine(t *testing.T) {
 	}
 }
 
-// A check with the same body as the previous one changes no row, so it does not count toward the machine's rate
+// A check-in with the same body as the previous one changes no row, so it does not count toward the machine's rate
 // limit.
-func TestPlainChecksAreNotLimited(t *testing.T) {
+func TestPlainCheckInsAreNotLimited(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	for i := range 500 {
-		if rec := w.check(w.id, w.key, fmt.Sprintf("instance=a; seq=%d", i+1), `{}`); rec.Code != http.StatusOK {
+		if rec := w.checkIn(w.id, w.key, fmt.Sprintf("instance=a; seq=%d", i+1), `{}`); rec.Code != http.StatusOK {
 			t.Fatalf("check %d: %d %s", i, rec.Code, rec.Body)
 		}
 	}

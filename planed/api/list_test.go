@@ -110,7 +110,7 @@ func TestPlaneFindsMachinesWithLaterList(t *testing.T) { // R46
 	w := listWorld(t, 3, nil)
 	body, err := json.Marshal(wire.CheckBody{Lifecycle: wire.Lifecycle{State: "running"}, SignerKinds: &wire.SignerKinds{Team: &wire.TeamReport{Number: 5}}})
 	must(t, err)
-	w.check(w.id, w.key, "instance=a; seq=1", string(body))
+	w.checkIn(w.id, w.key, "instance=a; seq=1", string(body))
 
 	for _, word := range []string{w.id, "*"} {
 		for above, want := range map[string]int{"4": 1, "5": 0} {

@@ -19,18 +19,18 @@ import (
 // metrics are the counters of the plane. No label contains a machine, a person or
 // an address.
 type metrics struct {
-	registry    *prometheus.Registry
-	checks      [machinecred.Barred + 1]prometheus.Counter // number of checks, indexed by machinecred.Standing
-	checkFailed prometheus.Counter
-	staged      prometheus.Counter
-	confirmed   prometheus.Counter
-	shed        prometheus.Counter
-	unknown     prometheus.Counter
-	requests    *prometheus.CounterVec
-	refusals    *prometheus.CounterVec
-	ahead       prometheus.Observer // skew of machine clocks that are ahead
-	behind      prometheus.Observer
-	gateRefused prometheus.Counter
+	registry       *prometheus.Registry
+	checkIns       [machinecred.Barred + 1]prometheus.Counter // number of check-ins, indexed by machinecred.Standing
+	checkInsFailed prometheus.Counter
+	staged         prometheus.Counter
+	confirmed      prometheus.Counter
+	shed           prometheus.Counter
+	unknown        prometheus.Counter
+	requests       *prometheus.CounterVec
+	refusals       *prometheus.CounterVec
+	ahead          prometheus.Observer // skew of machine clocks that are ahead
+	behind         prometheus.Observer
+	gateRefused    prometheus.Counter
 	// Requests that still use the old gate token during a rotation, from machines and from unknown callers.
 	retiringMachine, retiringUnknown prometheus.Counter
 
@@ -48,16 +48,16 @@ var codes = []string{wire.CodeUnauthorized, wire.CodeBehind, wire.CodeRevoked, w
 
 func newMetrics(st store.Store, p machine.Policy, certificateLife time.Duration, now func() time.Time) *metrics {
 	m := &metrics{registry: prometheus.NewRegistry()}
-	checks := prometheus.NewCounterVec(prometheus.CounterOpts{
+	checkIns := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "fleet_checks_total", Help: "Check-ins, by the status of the presented credential, such as current, next or unauthorized."}, []string{"standing"})
 	for s, name := range map[machinecred.Standing]string{
 		machinecred.Unknown: "unauthorized", machinecred.Current: "current", machinecred.Next: "next",
 		machinecred.Behind: "behind", machinecred.Revoked: "revoked", machinecred.Barred: "barred",
 	} {
-		m.checks[s] = checks.WithLabelValues(name)
+		m.checkIns[s] = checkIns.WithLabelValues(name)
 	}
 
-	m.checkFailed = prometheus.NewCounter(prometheus.CounterOpts{
+	m.checkInsFailed = prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "fleet_checks_failed_total", Help: "Check-ins that failed because of an error in the plane."})
 	rotations := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "fleet_rotations_total",
@@ -108,7 +108,7 @@ func newMetrics(st store.Store, p machine.Policy, certificateLife time.Duration,
 
 	m.uploads.stored, m.uploads.ignored, m.uploads.refused = uploads.WithLabelValues(
 		"stored"), uploads.WithLabelValues("ignored"), uploads.WithLabelValues("refused")
-	m.registry.MustRegister(orders, uploads, &openOrders{st}, checks, m.checkFailed, rotations, certificates, &pending{st, p},
+	m.registry.MustRegister(orders, uploads, &openOrders{st}, checkIns, m.checkInsFailed, rotations, certificates, &pending{st, p},
 		&expiries{st, certificateLife, now}, &census{st, p, now}, m.shed, m.requests, m.refusals, skew, m.gateRefused, retiring,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), &stats{st, now})
 	return m
@@ -347,7 +347,7 @@ func (c routeCounters) refused(status int) prometheus.Counter {
 	return c.vec.WithLabelValues(c.route, strconv.Itoa(status))
 }
 
-// skewed records the difference between a machine's clock and the plane's. It ignores checks that report no
+// skewed records the difference between a machine's clock and the plane's. It ignores check-ins that report no
 // time.
 func (m *metrics) skewed(machine, now time.Time) {
 	if machine.IsZero() {

@@ -22,14 +22,14 @@ func TestRefusalsAreCountedByCode(t *testing.T) { // R22
 	}
 
 	mark := "instance=a; seq=1"
-	w.check(w.id, secret.New("fm_"), mark, `{}`)                                         // unauthorized
-	w.check("m_aaaaaaaaaaaaaaaaaaaaaaaaaa", w.key, mark, `{}`)                           // unauthorized
-	w.check(w.id, w.key, "no mark", `{}`)                                                // bad_request
+	w.checkIn(w.id, secret.New("fm_"), mark, `{}`)                                       // unauthorized
+	w.checkIn("m_aaaaaaaaaaaaaaaaaaaaaaaaaa", w.key, mark, `{}`)                         // unauthorized
+	w.checkIn(w.id, w.key, "no mark", `{}`)                                              // bad_request
 	w.do("POST", wire.PathRotate, w.creds["machine"], strings.Repeat(" ", smallBody+1))  // too_large
 	w.do("GET", "/v1/nothing", "", "")                                                   // not_found
 	w.do("POST", wire.PathPersons, w.creds["member"], `{"name":"mo","role":"member"}`)   // forbidden
 	w.do("DELETE", wire.PathMachines+"/"+w.id, w.creds["owner"], "")                     // accepted
-	w.check(w.id, w.key, mark, `{}`)                                                     // revoked
+	w.checkIn(w.id, w.key, mark, `{}`)                                                   // revoked
 	w.do("GET", wire.PathMachines+"/"+w.id, w.creds["owner"], "")                        // deleted
 	w.do("GET", wire.PathMachines+"/m_bbbbbbbbbbbbbbbbbbbbbbbbbb", w.creds["owner"], "") // not_found
 	w.clock.Advance(rightschange.Recent)
@@ -57,19 +57,19 @@ func TestRefusalsAreCountedByCode(t *testing.T) { // R22
 	}
 }
 
-func TestClockSkewIsMeasuredForAcceptedChecks(t *testing.T) { // R18, R27
+func TestClockSkewIsMeasuredForAcceptedCheckIns(t *testing.T) { // R18, R27
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	at := func(off time.Duration) string {
 		return wire.CheckHeader{Instance: "a", Seq: 1, Clock: w.clock.Now().Add(off)}.String()
 	}
 	for _, off := range []time.Duration{0, 10 * time.Minute, -10 * time.Minute, 24 * time.Hour, -24 * time.Hour, 87600 * time.Hour, -87600 * time.Hour} {
-		if rec := w.check(w.id, w.key, at(off), `{}`); rec.Code != http.StatusOK {
+		if rec := w.checkIn(w.id, w.key, at(off), `{}`); rec.Code != http.StatusOK {
 			t.Fatalf("%v: check: got status %d, want status 200", off, rec.Code)
 		}
 	}
 
-	w.check(w.id, w.key, "instance=a; seq=2", `{}`)     // this check does not report a clock
-	w.check(w.id, secret.New("fm_"), at(time.Hour), "") // unknown secret
+	w.checkIn(w.id, w.key, "instance=a; seq=2", `{}`)     // this check-in does not report a clock
+	w.checkIn(w.id, secret.New("fm_"), at(time.Hour), "") // unknown secret
 	out := w.metrics()
 	for _, want := range []string{
 		`fleet_clock_skew_seconds_bucket{way="ahead",le="0.1"} 1`, `fleet_clock_skew_seconds_bucket{way="ahead",le="600"} 2`,

@@ -95,20 +95,20 @@ func (o operation) describe(rt Route, types schemas) *openapi3.Operation {
 	}
 
 	out.AddResponse(http.StatusOK, openapi3.NewResponse().WithDescription("Success.").WithContent(types.content(o.answer)))
-	if rt.Path == wire.PathCheck {
-		describeShortCheck(out)
+	if rt.Path == wire.PathCheckIn {
+		describeShortCheckIn(out)
 	}
 
 	out.Responses.Set("default", &openapi3.ResponseRef{Ref: "#/components/responses/Error"})
 	return out
 }
 
-func describeShortCheck(out *openapi3.Operation) {
+func describeShortCheckIn(out *openapi3.Operation) {
 	out.Description = "A request without Fleet-Check is a short check. Its body is `RUN N MARK TIME DIGEST`: N and TIME (Unix milliseconds) in base 36, " +
 		"and the first 6 bytes of the SHA-256 of the full body in base64url. Send it only after an answer with `short`."
 	out.RequestBody.Value.Content["text/plain"] = openapi3.NewMediaType()
 	noNews := openapi3.NewResponse().WithDescription("The short check is accepted, and the plane has no news.")
-	noNews.Headers = openapi3.Headers{wire.HeaderCheck: {Value: &openapi3.Header{Parameter: openapi3.Parameter{
+	noNews.Headers = openapi3.Headers{wire.HeaderCheckIn: {Value: &openapi3.Header{Parameter: openapi3.Parameter{
 		Description: "`MACHINE GENERATION MARK TIME INTERVAL MIN_GAP [TEST_FLOOR]`: the last 4 characters of the machine's ID, " +
 			"GENERATION and TIME (Unix milliseconds) in base 36, and the last three in seconds.",
 		Schema: openapi3.NewStringSchema().NewRef()}}}}
@@ -176,7 +176,7 @@ var strictDocument = sync.OnceValues(func() (*openapi3.T, error) {
 func matchOpenAPI(t testing.TB, r *http.Request, body string, rec *httptest.ResponseRecorder) {
 	t.Helper()
 	route := r.Pattern
-	if route == "" { // a check does not go through the router
+	if route == "" { // a check-in does not go through the router
 		route = r.Method + " " + r.URL.Path
 	}
 

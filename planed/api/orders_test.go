@@ -44,7 +44,7 @@ func (w *world) as(who, method, path string, body, out any) int {
 func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	announced := func() bool {
-		rec := w.check(w.id, w.key, "instance=a; seq=1", `{"lifecycle":{"state":"running"}}`)
+		rec := w.checkIn(w.id, w.key, "instance=a; seq=1", `{"lifecycle":{"state":"running"}}`)
 		if rec.Code != http.StatusOK {
 			t.Fatalf("check: got status %v, body %v; want status 200", rec.Code, rec.Body)
 		}
@@ -172,7 +172,7 @@ func TestLockNamesMachinesThatAcceptTheKey(t *testing.T) { // R37
 	})
 
 	must(t, err)
-	if rec := w.check(w.id, w.key, "instance=a; seq=1",
+	if rec := w.checkIn(w.id, w.key, "instance=a; seq=1",
 		`{"lifecycle":{"state":"running"},"signers":["`+key+`","SHA256:x","nonsense"]}`); rec.Code != http.StatusOK {
 		t.Fatalf("check: got status %v, body %v; want status 200", rec.Code, rec.Body)
 	}
@@ -196,20 +196,20 @@ func TestLockNamesMachinesThatAcceptTheKey(t *testing.T) { // R37
 	}
 }
 
-// A machine has sent the same body in every check since before the plane was updated. The updated plane must parse
+// A machine has sent the same body in every check-in since before the plane was updated. The updated plane must parse
 // this body again, because it reads fields that the older plane ignored.
 func TestUpdatedPlaneReadsNewFieldsOfKnownBody(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	body := `{"lifecycle":{"state":"running"},"signers":["SHA256:` + base64.RawStdEncoding.EncodeToString(make([]byte, 32)) + `"]}`
 	sum := sha256.Sum256([]byte(body))
-	_, err := w.store.Check(t.Context(), store.CheckIn{Machine: w.id, CheckIn: machine.CheckIn{Presented: machine.Bearer(w.key.Digest()),
+	_, err := w.store.CheckIn(t.Context(), store.CheckIn{Machine: w.id, CheckIn: machine.CheckIn{Presented: machine.Bearer(w.key.Digest()),
 		Mark: wire.CheckHeader{Instance: "a", Seq: 1}, Digest: [16]byte(sum[:16]), At: w.clock.Now()}, // an older planed computes the digest without bodyFormat
 		Body: func() (*wire.CheckBody, error) {
 			return &wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidRunning}}, nil
 		}})
 
 	must(t, err)
-	w.check(w.id, w.key, "instance=a; seq=2", body)
+	w.checkIn(w.id, w.key, "instance=a; seq=2", body)
 	if len(w.row(w.id).Reported.Signers) != 1 {
 		t.Error("the plane did not read the signers")
 	}

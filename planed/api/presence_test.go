@@ -24,9 +24,9 @@ func TestOutageKeepsPresence(t *testing.T) { // R9, R19
 		}
 	}
 	running := `{"lifecycle":{"state":"running"}}`
-	w.check(silent, silentKey, "instance=b; seq=1", running)
+	w.checkIn(silent, silentKey, "instance=b; seq=1", running)
 	w.clock.Advance(policy.Silence() + time.Second)
-	w.check(w.id, w.key, "instance=a; seq=1", running)
+	w.checkIn(w.id, w.key, "instance=a; seq=1", running)
 	expect("before the outage", w.id, wire.Present, wire.LifecycleRunning)
 	expect("before the outage", silent, wire.Absent, wire.LifecycleUnknown) // R12
 

@@ -95,7 +95,7 @@ func TestReadmittedMachineKeepsMutualTLSIfPlaneHasIt(t *testing.T) { // R27, R57
 				t.Fatalf("got %d %s, want status %d", rec.Code, rec.Body, status)
 			}
 		}
-		if rec := w.check(again.Machine, credential, "instance=a; seq=1", `{"lifecycle":{"state":"running"}}`); rec.Code != want {
+		if rec := w.checkIn(again.Machine, credential, "instance=a; seq=1", `{"lifecycle":{"state":"running"}}`); rec.Code != want {
 			t.Errorf("with the listener %q, the bearer token gets %d, want %d", listener, rec.Code, want)
 		}
 	}

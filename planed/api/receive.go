@@ -26,7 +26,7 @@ import (
 //   - All incomplete bodies share one budget (see the bodies type).
 
 // largeBody is the body size above which the plane verifies a machine's credential before reading the body. A
-// check's body is usually much smaller, and reading it is cheaper than the extra lookup.
+// check-in's body is usually much smaller, and reading it is cheaper than the extra lookup.
 const largeBody = 4 << 10
 
 // receive authenticates the caller as far as the headers allow, and then reads the body.
@@ -54,8 +54,8 @@ func (a *API) receive(rt *Route, c *call) error {
 
 	if (rt.Who == Machine || rt.Who == Sleeper) && (c.r.ContentLength > largeBody || c.r.ContentLength < 0) {
 		if id, by := a.caller(c.r); !a.Store.Known(id, by) {
-			if rt.Path == wire.PathCheck {
-				a.metrics.checks[machinecred.Unknown].Inc()
+			if rt.Path == wire.PathCheckIn {
+				a.metrics.checkIns[machinecred.Unknown].Inc()
 			}
 			return errUnauthorized
 		}

@@ -35,7 +35,7 @@ func headersOnly(t *testing.T, addr, method, path, bearer string, length int64) 
 
 	must(t, c.SetDeadline(time.Now().Add(20*time.Second)))
 	_, err = fmt.Fprintf(c, "%s %s HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer %s\r\n%s: instance=x; seq=1\r\nContent-Length: %d\r\n\r\n",
-		method, path, bearer, wire.HeaderCheck, length)
+		method, path, bearer, wire.HeaderCheckIn, length)
 	must(t, err)
 
 	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
@@ -72,15 +72,15 @@ func TestStrangersAreRefusedBeforeTheirBodyIsRead(t *testing.T) {
 }
 
 // A deleted machine learns that it was deleted, even if its check is large. // R22
-func TestLargeCheckOfDeletedMachineIsAnsweredWithRevoked(t *testing.T) {
+func TestLargeCheckInOfDeletedMachineIsAnsweredWithRevoked(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	body := `{"lifecycle":{"state":"running"},"boot":"` + strings.Repeat("x", 2*largeBody) + `"}`
-	if rec := w.check(w.id, w.key, "instance=a; seq=1", body); rec.Code != http.StatusOK {
+	if rec := w.checkIn(w.id, w.key, "instance=a; seq=1", body); rec.Code != http.StatusOK {
 		t.Fatalf("check: got status %d, body %s; want status 200", rec.Code, rec.Body)
 	}
 	_, err := w.store.Edit(t.Context(), w.id, store.Change{By: machine.By{Actor: "person:owner", Owner: true}, At: w.clock.Now(), Delete: true})
 	must(t, err)
-	if rec := w.check(w.id, w.key, "instance=a; seq=2", body); rec.Code != http.StatusGone {
+	if rec := w.checkIn(w.id, w.key, "instance=a; seq=2", body); rec.Code != http.StatusGone {
 		t.Errorf("check: got status %d, body %s; want status 410", rec.Code, rec.Body)
 	}
 }

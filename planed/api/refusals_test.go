@@ -128,7 +128,7 @@ func TestRestoredPlaneServesOnlyMachinesAndInvitedKey(t *testing.T) { // R54
 	answer[wire.RestoreState](w, "nobody", "POST", wire.PathRestore, wire.RestoreClaim{Invite: invite.Reveal(), PublicKey: authorized(invited), Name: "dana"})
 
 	session := w.sessionOf(invited)
-	w.expect("machine", w.check(w.id, w.key, "instance=a; seq=1", "{}"), http.StatusOK)
+	w.expect("machine", w.checkIn(w.id, w.key, "instance=a; seq=1", "{}"), http.StatusOK)
 	w.expect("user of the backup", w.do("POST", wire.PathLogin, "", w.loginRequest(former)), http.StatusConflict)
 	for _, path := range []string{wire.PathOrders, wire.PathBatches, wire.PathTokens, wire.PathWebLinks} {
 		w.expect(path, w.do("POST", path, session, ""), http.StatusConflict)
@@ -140,12 +140,12 @@ func TestRestoredPlaneServesOnlyMachinesAndInvitedKey(t *testing.T) { // R54
 
 func TestDeletedMachineIsRevokedOnEveryRoute(t *testing.T) { // R22, R23
 	w := newWorld(t, machine.Policy{Interval: time.Minute})
-	w.check(w.id, w.key, "instance=a; seq=1", "{}")
+	w.checkIn(w.id, w.key, "instance=a; seq=1", "{}")
 	w.expect("deletion", w.do("DELETE", wire.PathMachines+"/"+w.id, w.creds["owner"], ""), http.StatusOK)
 	body := fmt.Sprintf(`{"generation":2,"digest":%q,"state":"running","csr":%q}`, secret.New("").Digest().Hex(), aRequest(t))
 	for bearer, status := range map[string]int{w.creds["machine"]: http.StatusGone, w.id + ".wrong": http.StatusUnauthorized} {
-		for _, path := range []string{wire.PathCheck, wire.PathRotate, wire.PathCertificate, wire.PathOrderClaim, wire.PathOrderRenew, wire.PathOrderState} {
-			w.expect(path, w.do("POST", strings.Replace(path, "{id}", "job", 1), bearer, body, wire.HeaderCheck, "instance=a; seq=2"), status)
+		for _, path := range []string{wire.PathCheckIn, wire.PathRotate, wire.PathCertificate, wire.PathOrderClaim, wire.PathOrderRenew, wire.PathOrderState} {
+			w.expect(path, w.do("POST", strings.Replace(path, "{id}", "job", 1), bearer, body, wire.HeaderCheckIn, "instance=a; seq=2"), status)
 		}
 		w.expect("shared settings", w.do("GET", wire.PathMaterial+"/gate/1", bearer, ""), status)
 	}
@@ -157,7 +157,7 @@ type failingStore struct {
 	err error
 }
 
-func (s failingStore) Check(context.Context, store.CheckIn) (store.CheckInResult, error) {
+func (s failingStore) CheckIn(context.Context, store.CheckIn) (store.CheckInResult, error) {
 	return store.CheckInResult{}, s.err
 }
 
@@ -169,7 +169,7 @@ func TestStoreErrorIsNoRejection(t *testing.T) { // R22
 	w := newWorld(t, machine.Policy{Interval: time.Minute})
 	for _, err := range []error{store.ErrStorage, store.ErrBusy, store.ErrClosed, store.ErrFull, context.DeadlineExceeded} {
 		w.api.Store = failingStore{w.store, err}
-		for _, rec := range []*httptest.ResponseRecorder{w.check(w.id, w.key, "instance=a; seq=1", "{}"), w.do("GET", wire.PathWhoami, w.creds["owner"], "")} {
+		for _, rec := range []*httptest.ResponseRecorder{w.checkIn(w.id, w.key, "instance=a; seq=1", "{}"), w.do("GET", wire.PathWhoami, w.creds["owner"], "")} {
 			if rec.Code != http.StatusServiceUnavailable || rec.Header().Get("Retry-After") == "" {
 				t.Errorf("%v: got %d %v, want 503 with Retry-After", err, rec.Code, rec.Header())
 			}
@@ -179,7 +179,7 @@ func TestStoreErrorIsNoRejection(t *testing.T) { // R22
 
 func TestOnlyCurrentCertificateIdentifiesMTLSMachine(t *testing.T) { // R27
 	w := newWorld(t, machine.Policy{Interval: time.Minute})
-	w.check(w.id, w.key, "instance=a; seq=1", "{}")
+	w.checkIn(w.id, w.key, "instance=a; seq=1", "{}")
 	answer[wire.Machine](w, "owner", "POST", wire.PathMachines+"/"+w.id+"/requests", wire.AskRequest{Kind: "rotate", CredentialKind: wire.KindMTLS})
 	own := wire.CertificateRequest{CSR: aRequest(t)}
 	leaf, err := ca.DecodeCert([]byte(answer[wire.CertificateAnswer](w, "machine", "POST", wire.PathCertificate, own).Chain))
@@ -192,7 +192,7 @@ func TestOnlyCurrentCertificateIdentifiesMTLSMachine(t *testing.T) { // R27
 		w.clock.Advance(time.Minute)
 		r := httptest.NewRequest("POST", path, strings.NewReader(fmt.Sprintf(`{"csr":%q}`, aRequest(t))))
 		r.Header.Set("Authorization", "Bearer "+w.creds["machine"])
-		r.Header.Set(wire.HeaderCheck, "instance=a; seq=2")
+		r.Header.Set(wire.HeaderCheckIn, "instance=a; seq=2")
 		r.TLS = state
 		rec := httptest.NewRecorder()
 		w.h.ServeHTTP(rec, r)
@@ -210,7 +210,7 @@ func TestOnlyCurrentCertificateIdentifiesMTLSMachine(t *testing.T) { // R27
 
 	_, otherMachine, err := anAuthority(t).Machine(key, w.mine, w.clock.Now(), leaf.NotAfter)
 	must(t, err)
-	for _, path := range []string{wire.PathCheck, wire.PathCertificate} {
+	for _, path := range []string{wire.PathCheckIn, wire.PathCertificate} {
 		w.expect(path, send(path, verifiedAs(leaf)), http.StatusOK)
 		for name, state := range map[string]*tls.ConnectionState{
 			"token alone":   nil,
@@ -234,14 +234,14 @@ func TestReceiptRevealsLostChange(t *testing.T) { // R55
 	}
 
 	receiptFor := func(who, path, body string) string {
-		rec := current.do("POST", path, current.creds[who], body, wire.HeaderCheck, "instance=a; seq=1", wire.HeaderReceipt, wire.NoReceipt)
+		rec := current.do("POST", path, current.creds[who], body, wire.HeaderCheckIn, "instance=a; seq=1", wire.HeaderReceipt, wire.NoReceipt)
 		return rec.Header().Get(wire.HeaderReceipt)
 	}
 	if receiptFor("nobody", wire.PathChallenge, "") != "" {
 		t.Error("an unknown caller gets a receipt")
 	}
 
-	before := receiptFor("machine", wire.PathCheck, "{}")
+	before := receiptFor("machine", wire.PathCheckIn, "{}")
 	after := receiptFor("owner", wire.PathMachines+"/"+current.id+"/rename", `{"name":"web"}`)
 	if before == "" || after == before {
 		t.Errorf("got receipts %q and %q, want a new one after a change", before, after)

@@ -110,7 +110,7 @@ func (a *API) explain(err error) (int, wire.ErrorDetail) {
 	case errors.Is(err, store.ErrRefused), errors.Is(err, store.ErrSessionEnded), errors.Is(err, login.ErrNonce), errors.Is(err, login.ErrSignature):
 		return errUnauthorized.status, errUnauthorized.detail
 	case errors.Is(err, store.ErrStorage):
-		if now := a.Now().Unix(); a.logged.Swap(now) != now { // log once a second at most: in an outage, every check fails
+		if now := a.Now().Unix(); a.logged.Swap(now) != now { // log once a second at most: in an outage, every check-in fails
 			a.Log.Error("cannot write the store", "error", err.Error())
 		}
 		return http.StatusServiceUnavailable, wire.ErrorDetail{Code: wire.CodeBusy, Message: "the plane cannot write to its store",

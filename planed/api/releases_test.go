@@ -66,7 +66,7 @@ func TestReportHasVersionsAndOrdersThatMachinesLack(t *testing.T) { // R51
 	publish("token:order", "v1", now, w.id, w.mine)
 	expect("member", "[till=v1]; [] till-v1 waiting; [] till-v1 waiting")
 	body := fmt.Sprintf(`{"releases":[{"name":"till","version":"v1","number":%d},{"name":"No name","version":"v1","number":1}]}`, now.UnixMilli())
-	w.check(w.id, w.key, "instance=a; seq=1", body)
+	w.checkIn(w.id, w.key, "instance=a; seq=1", body)
 	expect("owner", "[till=v1]; [till=v1]; [] till-v1 waiting")
 
 	publish("member", "v2", now.Add(time.Minute), w.id)
@@ -136,7 +136,7 @@ func benchmarkReleaseReport(b *testing.B, s storetest.Importer, machines int) {
 	var ids []string
 	for _, box := range boxes {
 		ids = append(ids, box.ID)
-		_, err := s.Check(ctx, store.CheckIn{Machine: box.ID, Body: func() (*wire.CheckBody, error) { return &wire.CheckBody{Releases: versions}, nil },
+		_, err := s.CheckIn(ctx, store.CheckIn{Machine: box.ID, Body: func() (*wire.CheckBody, error) { return &wire.CheckBody{Releases: versions}, nil },
 			CheckIn: machine.CheckIn{Presented: box.Request().Presented, Mark: wire.CheckHeader{Instance: "i", Seq: 1}, Digest: [16]byte{1}, At: now}})
 		must(b, err)
 	}

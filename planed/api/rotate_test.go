@@ -17,7 +17,7 @@ import (
 // The test follows a credential rotation through the API and the metrics.
 func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
-	w.check(w.id, w.key, "instance=a; seq=1", `{}`)
+	w.checkIn(w.id, w.key, "instance=a; seq=1", `{}`)
 	tok := secret.New("ft_") // valid for longer than this test needs
 
 	must(t, w.store.CreateToken(t.Context(), store.Token{
@@ -67,7 +67,7 @@ func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
 		t.Fatal("a second request does not join the first")
 	}
 
-	if rec := w.check(w.id, w.key, "instance=a; seq=2", `{}`); !strings.Contains(rec.Body.String(), `"rotate":"`+value+`"`) {
+	if rec := w.checkIn(w.id, w.key, "instance=a; seq=2", `{}`); !strings.Contains(rec.Body.String(), `"rotate":"`+value+`"`) {
 		t.Fatalf("check: got %v, want the rotation request in the response", rec.Body)
 	}
 
@@ -89,17 +89,17 @@ func TestMachineRotatesCredentialOnRequest(t *testing.T) { // R16, R20
 	metrics(`fleet_rotations_total{step="staged"} 1`, `fleet_rotations_total{step="confirmed"} 0`,
 		`fleet_rotations_pending{state="requested"} 1`, `fleet_rotations_pending{state="staged"} 1`, `fleet_rotations_pending{state="stuck"} 0`)
 	w.clock.Advance(time.Hour)
-	w.check(w.id, w.key, "instance=a; seq=3", `{}`)
+	w.checkIn(w.id, w.key, "instance=a; seq=3", `{}`)
 	metrics(`fleet_rotations_pending{state="stuck"} 1`)
 
-	// The check that first uses the new secret also echoes the request to rotate.
-	rec := w.check(w.id, next, "instance=a; seq=4", `{"echo":{"rotate":"`+value+`"}}`)
+	// The check-in that first uses the new secret also echoes the request to rotate.
+	rec := w.checkIn(w.id, next, "instance=a; seq=4", `{"echo":{"rotate":"`+value+`"}}`)
 	if rec.Code != 200 || strings.Contains(rec.Body.String(), `"requests"`) || !strings.Contains(rec.Body.String(), `"generation":2`) {
 		t.Fatalf(`check: got status %v, body %v; want status 200, body without '"requests"' and body containing '"generation":2'`, rec.Code, rec.Body)
 	}
 	metrics(`fleet_rotations_total{step="staged"} 1`, `fleet_rotations_total{step="confirmed"} 1`,
 		`fleet_rotations_pending{state="requested"} 0`, `fleet_rotations_pending{state="staged"} 0`, `fleet_rotations_pending{state="stuck"} 0`)
-	if rec := w.check(w.id, w.key, "instance=b; seq=1", `{}`); rec.Code != 409 {
+	if rec := w.checkIn(w.id, w.key, "instance=b; seq=1", `{}`); rec.Code != 409 {
 		t.Fatal("a superseded secret:", rec.Code, rec.Body)
 	}
 	show := w.do("GET", wire.PathMachines+"/"+w.id, w.creds["owner"], "")

@@ -279,7 +279,7 @@ func (a *API) stragglers(ctx context.Context, doc *wire.MaterialRotation, s rota
 	full := errors.New("enough")
 	err := a.Store.EachMachine(ctx, func(r *machine.Row) error {
 		used := r.UsesOf(doc.Kind).Last
-		usesBoth := used.After(recent) && used.After(r.LastCheck)
+		usesBoth := used.After(recent) && used.After(r.LastCheckIn)
 		if s.Moved(r.Holds(doc.Kind)) && !usesBoth {
 			return nil
 		}

@@ -60,7 +60,7 @@ var Routes = []Route{
 	{"GET", wire.PathHealthz, Public, nil, 0, (*API).healthz},
 	{"GET", wire.PathVersion, Public, nil, 0, (*API).version},
 
-	{"POST", wire.PathCheck, Machine, nil, wire.MaxCheckBody, (*API).check},
+	{"POST", wire.PathCheckIn, Machine, nil, wire.MaxCheckBody, (*API).handleCheckIn},
 	{"POST", wire.PathRotate, Machine, nil, smallBody, (*API).rotate},
 	{"POST", wire.PathLogUpload, Machine, nil, wire.MaxLog, (*API).uploadLog},
 	{"GET", wire.PathMaterial + "/{kind}/{version}", Sleeper, nil, 0, (*API).material},
@@ -158,7 +158,7 @@ func (a *API) MachineHandler() http.Handler {
 func (a *API) handler(serves func(*Route) bool, pages map[string]http.Handler) http.Handler {
 	mux := http.NewServeMux()
 	compress, _ := gzhttp.NewWrapper(gzhttp.CompressionLevel(listCompression), gzhttp.EnableZstd(false)) // the options are valid
-	var check http.Handler
+	var checkIn http.Handler
 	for i := range Routes {
 		rt := &Routes[i]
 		if !serves(rt) {
@@ -171,8 +171,8 @@ func (a *API) handler(serves func(*Route) bool, pages map[string]http.Handler) h
 		}
 
 		mux.Handle(rt.Method+" "+rt.Path, h)
-		if rt.Path == wire.PathCheck {
-			check = h
+		if rt.Path == wire.PathCheckIn {
+			checkIn = h
 		}
 	}
 
@@ -195,9 +195,9 @@ func (a *API) handler(serves func(*Route) bool, pages map[string]http.Handler) h
 		if len(r.TransferEncoding) > 0 {
 			w.Header()["Connection"] = closeHeader
 		}
-		// Fast path: nearly all requests are machine checks, so handle them without a route lookup.
-		if r.Method == http.MethodPost && r.URL.Path == wire.PathCheck {
-			check.ServeHTTP(w, r)
+		// Fast path: nearly all requests are machine check-ins, so handle them without a route lookup.
+		if r.Method == http.MethodPost && r.URL.Path == wire.PathCheckIn {
+			checkIn.ServeHTTP(w, r)
 			return
 		}
 		mux.ServeHTTP(w, r)

@@ -25,7 +25,7 @@ func newShortSender(w *world) *shortSender {
 }
 
 func (s *shortSender) full() {
-	rec := s.w.check(s.w.id, s.w.key, s.header.String(), running)
+	rec := s.w.checkIn(s.w.id, s.w.key, s.header.String(), running)
 	var a wire.CheckAnswer
 	if json.Unmarshal(rec.Body.Bytes(), &a) != nil || !a.Short {
 		s.w.t.Fatalf("the full check got %d: %s", rec.Code, rec.Body)
@@ -37,9 +37,9 @@ func (s *shortSender) short(body string) *httptest.ResponseRecorder {
 	s.w.clock.Advance(30 * time.Second)
 	s.header.Seq++
 	s.header.Clock = s.w.clock.Now()
-	check := wire.ShortCheck{Header: s.header, Body: wire.DigestShort([]byte(body))}
-	rec := s.w.do("POST", wire.PathCheck, s.w.id+"."+s.w.key.Reveal(), string(check.Bytes()))
-	if a, err := wire.ParseShortAnswer(rec.Header().Get(wire.HeaderCheck), s.w.id); err == nil {
+	checkIn := wire.ShortCheck{Header: s.header, Body: wire.DigestShort([]byte(body))}
+	rec := s.w.do("POST", wire.PathCheckIn, s.w.id+"."+s.w.key.Reveal(), string(checkIn.Bytes()))
+	if a, err := wire.ParseShortAnswer(rec.Header().Get(wire.HeaderCheckIn), s.w.id); err == nil {
 		s.header.Mark = a.Mark
 	}
 	return rec
@@ -52,11 +52,11 @@ func (s *shortSender) machine() (m wire.Machine) {
 
 var thirtySeconds = machine.Policy{Interval: 30 * time.Second}
 
-func TestShortCheckCountsAsCheck(t *testing.T) { // R9, R45
+func TestShortCheckInCountsAsCheckIn(t *testing.T) { // R9, R45
 	w := newWorld(t, thirtySeconds)
 	s := newShortSender(w)
 	rec := s.short(running)
-	a, err := wire.ParseShortAnswer(rec.Header().Get(wire.HeaderCheck), w.id)
+	a, err := wire.ParseShortAnswer(rec.Header().Get(wire.HeaderCheckIn), w.id)
 	if rec.Code != http.StatusNoContent || err != nil || a.Generation != 1 || a.IntervalS != 30 || a.MinGapS != 10 || !a.PlaneTime.Equal(w.clock.Now()) {
 		t.Fatalf("status %d, answer %+v: %v", rec.Code, a, err)
 	}
@@ -65,7 +65,7 @@ func TestShortCheckCountsAsCheck(t *testing.T) { // R9, R45
 	}
 }
 
-func TestShortCheckGetsNews(t *testing.T) { // R16, R45
+func TestShortCheckInGetsNews(t *testing.T) { // R16, R45
 	w := newWorld(t, thirtySeconds)
 	s := newShortSender(w)
 	w.do("POST", wire.PathMachines+"/"+w.id+"/requests", w.creds["owner"], `{"kind":"rotate"}`)
@@ -74,7 +74,7 @@ func TestShortCheckGetsNews(t *testing.T) { // R16, R45
 	}
 }
 
-func TestPlaneAsksForFullCheck(t *testing.T) { // R45
+func TestPlaneAsksForFullCheckIn(t *testing.T) { // R45
 	s := newShortSender(newWorld(t, thirtySeconds))
 	if rec := s.short("{}"); rec.Code != http.StatusResetContent {
 		t.Errorf("another body: status %d", rec.Code)
@@ -85,7 +85,7 @@ func TestPlaneAsksForFullCheck(t *testing.T) { // R45
 	}
 }
 
-func TestShortCheckNeedsCredential(t *testing.T) { // R13, R45
+func TestShortCheckInNeedsCredential(t *testing.T) { // R13, R45
 	w := newWorld(t, thirtySeconds)
 	s := newShortSender(w)
 	_, w.key = w.admit("owner")
@@ -94,7 +94,7 @@ func TestShortCheckNeedsCredential(t *testing.T) { // R13, R45
 	}
 }
 
-func TestShortChecksRevealClone(t *testing.T) { // R28, R45
+func TestShortCheckInsRevealClone(t *testing.T) { // R28, R45
 	first := newShortSender(newWorld(t, thirtySeconds))
 	second := *first // a copy of the machine's memory
 	for range 5 {
@@ -112,7 +112,7 @@ func TestShortChecksRevealClone(t *testing.T) { // R28, R45
 
 func TestShortFormIsOfferedOnlyOnRequest(t *testing.T) { // R45
 	w := newWorld(t, thirtySeconds)
-	if rec := w.check(w.id, w.key, "instance=a; seq=1", running); rec.Code != http.StatusOK || strings.Contains(rec.Body.String(), "short") {
+	if rec := w.checkIn(w.id, w.key, "instance=a; seq=1", running); rec.Code != http.StatusOK || strings.Contains(rec.Body.String(), "short") {
 		t.Errorf("status %d: %s", rec.Code, rec.Body)
 	}
 }

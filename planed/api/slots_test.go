@@ -54,7 +54,7 @@ func TestSlowReadersOfOnePersonBlockNobodyElse(t *testing.T) { // R19
 		}
 
 		synctest.Wait()
-		if rec := w.check(w.id, w.key, "instance=a; seq=1", "{}"); rec.Code != http.StatusOK {
+		if rec := w.checkIn(w.id, w.key, "instance=a; seq=1", "{}"); rec.Code != http.StatusOK {
 			t.Errorf("the check of a machine gets %d", rec.Code)
 		}
 

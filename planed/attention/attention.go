@@ -41,7 +41,7 @@ func DiskIsLow(free, total, auditLog int64) bool {
 // label, which an older planed accepts.
 func Grace(r *machine.Row, now time.Time) time.Duration {
 	allowed, _ := naming.AllowedSilence(r.Labels)
-	return max(0, allowed-max(0, now.Sub(r.LastCheck)))
+	return max(0, allowed-max(0, now.Sub(r.LastCheckIn)))
 }
 
 // Down reports whether an agent that has stopped for this reason should have started again.

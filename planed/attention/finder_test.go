@@ -64,10 +64,10 @@ func TestOnlyUnexcusedMachinesNeedAttention(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		check := machine.CheckIn{Presented: machine.Bearer(key), Mark: wire.CheckHeader{Instance: "i", Seq: 1}, Digest: [16]byte{1}, At: m.at}
-		if _, err := s.Check(ctx, store.CheckIn{
+		checkIn := machine.CheckIn{Presented: machine.Bearer(key), Mark: wire.CheckHeader{Instance: "i", Seq: 1}, Digest: [16]byte{1}, At: m.at}
+		if _, err := s.CheckIn(ctx, store.CheckIn{
 			Machine: admitted.Row.ID,
-			CheckIn: check,
+			CheckIn: checkIn,
 			Body:    func() (*wire.CheckBody, error) { return &m.body, nil },
 		}); err != nil {
 			t.Fatal(err)

@@ -30,7 +30,7 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// DefaultRate is the default target, in checks per second.
+// DefaultRate is the default target, in check-ins per second.
 const DefaultRate = 1000
 
 // stepFor is the timeout for updating the stored record.
@@ -46,10 +46,10 @@ type Fleet interface {
 // Update may run the callback several times, and may skip the write if nothing changed.
 type Update func(ctx context.Context, change func(old []byte) ([]byte, error)) error
 
-// Pacer computes the check interval and publishes it in Policy.Live.
+// Pacer computes the check-in interval and publishes it in Policy.Live.
 type Pacer struct {
 	Policy machine.Policy
-	Rate   int           // target checks per second across all replicas; 0 disables growth
+	Rate   int           // target check-ins per second across all replicas; 0 disables growth
 	Most   time.Duration // upper limit for the growth of the interval
 	Fleet  Fleet
 	Update Update
@@ -59,7 +59,7 @@ type Pacer struct {
 	refused atomic.Bool
 	last    record    // the record as of the last call to Step
 	unsaved bool      // the last step could not update the stored record
-	owed    bool      // the plane has rejected a check, but has not saved that fact yet
+	owed    bool      // the plane has rejected a check-in, but has not saved that fact yet
 	stepped time.Time // when Step last ran
 }
 
@@ -67,7 +67,7 @@ type Pacer struct {
 // use.
 func (p *Pacer) Refused() { p.refused.Store(true) }
 
-// wanted returns the check interval for n machines. The interval grows in multiples of Policy.MinGap, so that
+// wanted returns the check-in interval for n machines. The interval grows in multiples of Policy.MinGap, so that
 // it does not change with every new machine.
 func (p *Pacer) wanted(n int) time.Duration {
 	if p.Rate == 0 || float64(n) <= float64(p.Rate)*p.Policy.Interval.Seconds() {
@@ -92,7 +92,7 @@ func (p *Pacer) Run(ctx context.Context) {
 	}
 }
 
-// Step recomputes the check interval, saves it and publishes it in Policy.Live. Call it once before the plane
+// Step recomputes the check-in interval, saves it and publishes it in Policy.Live. Call it once before the plane
 // starts serving requests.
 func (p *Pacer) Step(ctx context.Context) {
 	limited, cancel := context.WithTimeout(ctx, stepFor)

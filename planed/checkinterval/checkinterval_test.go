@@ -57,7 +57,7 @@ func (w *world) restart(down time.Duration, rates ...int) {
 	w.epoch = machine.Epoch{Alive: w.now, Opened: w.now.Add(down)}
 	w.now, w.planes = w.epoch.Opened, nil
 	for _, rate := range rates {
-		p := &Pacer{Policy: machine.Policy{Interval: 30 * time.Second, Live: new(atomic.Pointer[machine.Pace])}, Rate: rate, Most: wire.MaxInterval,
+		p := &Pacer{Policy: machine.Policy{Interval: 30 * time.Second, Live: new(atomic.Pointer[machine.Pace])}, Rate: rate, Most: wire.MaxCheckInInterval,
 			Fleet: w, Update: w.update, Now: func() time.Time { return w.now }, Log: hclog.NewNullLogger()}
 		p.Step(w.Context())
 		w.planes = append(w.planes, p)
@@ -72,7 +72,7 @@ func (w *world) pass(d time.Duration) {
 	}
 }
 
-// want checks on each plane the presence of a machine whose last check was at the given time. It checks both
+// want checks on each plane the presence of a machine whose last check-in was at the given time. It checks both
 // computations: the one for a single machine and the one for lists.
 func (w *world) want(last time.Time, want string) {
 	w.Helper()

@@ -13,8 +13,8 @@ import (
 const (
 	maxRecord = 64 << 10 // bytes
 	// maxSpared limits how long an overloaded plane delays marking machines absent, as a multiple of the normal
-	// timeout. Without this limit, rejecting one check a minute would hide dead machines forever. A live machine
-	// attempts at least 15 checks before the limit is reached.
+	// timeout. Without this limit, rejecting one check-in a minute would hide dead machines forever. A live machine
+	// attempts at least 15 check-ins before the limit is reached.
 	maxSpared = 10
 )
 
@@ -28,7 +28,7 @@ type record struct {
 	Down time.Duration `json:"down_ns,omitzero"`
 }
 
-// sent is a check interval that the plane has sent and that machines may still be using.
+// sent is a check-in interval that the plane has sent and that machines may still be using.
 type sent struct {
 	Interval time.Duration `json:"interval_ns"`
 	// Ended is when a replica stopped sending this interval. Any other replica that still sends the interval
@@ -64,7 +64,7 @@ func (r record) pace(interval time.Duration) *machine.Pace {
 	return &machine.Pace{Interval: interval, Longest: r.longest(), Lapsed: r.Lapsed, Spared: r.Spared}
 }
 
-// present returns the cutoff for presence under r: machines that last checked before the cutoff are absent.
+// present returns the cutoff for presence under r: machines that last checked in before the cutoff are absent.
 func (r record) present(f facts) machine.Cutoff {
 	f.policy.Live = new(atomic.Pointer[machine.Pace])
 	f.policy.Live.Store(r.pace(f.interval))
@@ -89,7 +89,7 @@ func (r record) after(f facts) record {
 	r.forgetFuture(f.now.Add(f.policy.MinGap() + time.Minute))
 
 	// When the plane starts, give machines the same grace period as after overload. They then stay present even
-	// if the plane stops again before their next check.
+	// if the plane stops again before their next check-in.
 	if f.epoch.Opened.After(r.Opened) {
 		if up := later(f.epoch.Alive, later(f.stepped, r.Spared.At)); !up.IsZero() {
 			r.Down += max(0, f.epoch.Opened.Sub(up))
@@ -115,11 +115,11 @@ func (r record) after(f facts) record {
 			continue
 		}
 		if s.Ended.IsZero() {
-			s = sent{min(s.Interval, wire.MaxInterval), f.now} // machines cap the interval at wire.MaxInterval
+			s = sent{min(s.Interval, wire.MaxCheckInInterval), f.now} // machines cap the interval at wire.MaxCheckInInterval
 		}
 
 		since := s.Ended
-		if r.Spared.Check.Before(s.Ended) { // a machine whose checks were rejected may still use the old interval
+		if r.Spared.Check.Before(s.Ended) { // a machine whose check-ins were rejected may still use the old interval
 			since = later(since, r.Spared.At)
 		}
 

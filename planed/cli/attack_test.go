@@ -67,7 +67,7 @@ func TestHTTP2IsDisabled(t *testing.T) { // R19
 		}
 	}
 
-	b.mustCheck(running)
+	b.mustCheckIn(running)
 }
 
 // frame is an HTTP/2 frame (RFC 9113, 4.1).
@@ -93,7 +93,7 @@ func TestSlowSendersDoNotBlockOthers(t *testing.T) { // R19
 		"POST /v1/check HTTP/1.1\r\nHost: localhost\r\nContent-Length: 65536\r\n\r\n{",
 		"POST /v1/check HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n1\r\n{\r\n",
 		fmt.Sprintf("POST /v1/check HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer %s.%s\r\n%s: instance=z; seq=1\r\nContent-Length: 10\r\n\r\n{",
-			b.id, b.secret.Reveal(), wire.HeaderCheck),
+			b.id, b.secret.Reveal(), wire.HeaderCheckIn),
 	}
 
 	var held []net.Conn
@@ -123,12 +123,12 @@ func TestSlowSendersDoNotBlockOthers(t *testing.T) { // R19
 
 		held[i] = c
 		if i%50 == 0 {
-			b.mustCheck(running)
+			b.mustCheckIn(running)
 		}
 	}
 
 	for range 20 {
-		b.mustCheck(running)
+		b.mustCheckIn(running)
 	}
 
 	if m, err := owner.Machine(t.Context(), b.id); err != nil || m.Presence != wire.Present {

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// If two machines share one identity, the plane suspects a clone after at most three checks from each, and the
+// If two machines share one identity, the plane suspects a clone after at most three check-ins from each, and the
 // suspicion survives a restart of the plane. After a credential rotation, only one of the machines keeps the
 // identity, and the other is refused.
 func TestCloneIsSuspectedUntilRotation(t *testing.T) { // R28
@@ -38,12 +38,12 @@ func TestCloneIsSuspectedUntilRotation(t *testing.T) { // R28
 	}
 
 	for range 4 {
-		first.mustCheck(running)
+		first.mustCheckIn(running)
 	}
 
 	first.instance, first.seq, first.mark = "i2", 0, "" // agentd restarts
 	for range 3 {
-		first.mustCheck(running)
+		first.mustCheckIn(running)
 	}
 
 	if suspected() {
@@ -54,8 +54,8 @@ func TestCloneIsSuspectedUntilRotation(t *testing.T) { // R28
 	copied.instance, copied.seq, copied.mark = "i3", 0, ""
 	n := 0
 	for ; n < 3 && !suspected(); n++ {
-		copied.mustCheck(running)
-		first.mustCheck(running)
+		copied.mustCheckIn(running)
+		first.mustCheckIn(running)
 	}
 
 	if !suspected() {
@@ -89,12 +89,12 @@ func TestCloneIsSuspectedUntilRotation(t *testing.T) { // R28
 		t.Error("a clone is still suspected after the rotation")
 	}
 
-	if status, _, e := copied.check(running); status != http.StatusConflict || e.Error.Code != wire.CodeBehind {
+	if status, _, e := copied.checkIn(running); status != http.StatusConflict || e.Error.Code != wire.CodeBehind {
 		t.Error("the clone is not refused:", status, e)
 	}
 
 	for range 4 {
-		first.mustCheck(running)
+		first.mustCheckIn(running)
 	}
 
 	if suspected() {
@@ -103,18 +103,18 @@ func TestCloneIsSuspectedUntilRotation(t *testing.T) { // R28
 }
 
 // A machine that was reverted to a snapshot of its memory repeats old sequence
-// numbers. The plane must still accept its checks.
+// numbers. The plane must still accept its check-ins.
 func TestRevertedMachineStaysPresent(t *testing.T) { // R28
 	t.Parallel()
 	p := newPlane(t)
 	owner := p.owner()
 	b := p.newBox()
 	b.admit(owner, "web")
-	b.mustCheck(running)
+	b.mustCheckIn(running)
 
 	snapshot := *b
 	for range 50 {
-		b.mustCheck(running)
+		b.mustCheckIn(running)
 	}
 
 	last := func() wire.Machine {
@@ -131,14 +131,14 @@ func TestRevertedMachineStaysPresent(t *testing.T) { // R28
 	for !time.Now().Truncate(time.Millisecond).After(before.LastCheck.Time) { // wait for the next millisecond, because the API truncates times
 	}
 
-	b.mustCheck(running)
-	b.mustCheck(running)
+	b.mustCheckIn(running)
+	b.mustCheckIn(running)
 	if m := last(); !m.LastCheck.After(before.LastCheck.Time) || m.CloneSuspected {
 		t.Fatalf("%v, then %v; suspected: %v", before.LastCheck, m.LastCheck, m.CloneSuspected)
 	}
 
 	stopping := `{"name":"box","lifecycle":{"state":"stopping","reason":"person"},"readiness":{"blockers":[]}}`
-	b.mustCheck(stopping)
+	b.mustCheckIn(stopping)
 	if m := last(); m.Lifecycle.State != wire.LifecycleStopped {
 		t.Errorf("the check changed nothing: %+v", m.Lifecycle)
 	}

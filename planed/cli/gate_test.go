@@ -29,11 +29,11 @@ func valueOf(t *testing.T, file string) wire.CredentialGate {
 	return g
 }
 
-// knock sends a check that has a gate token but no other headers, and returns the HTTP status. The check is
+// knock sends a check-in that has a gate token but no other headers, and returns the HTTP status. The check-in is
 // malformed, so 400 means that the gate accepted the token. 401 means that the gate refused it.
 func (p *plane) knock(token string) int {
 	p.t.Helper()
-	req, err := http.NewRequestWithContext(p.t.Context(), http.MethodPost, p.url+wire.PathCheck, strings.NewReader("{}"))
+	req, err := http.NewRequestWithContext(p.t.Context(), http.MethodPost, p.url+wire.PathCheckIn, strings.NewReader("{}"))
 	if err != nil {
 		p.t.Fatal(err)
 	}

@@ -112,7 +112,7 @@ func TestInvalidInvitationsGetSameAnswer(t *testing.T) { // R8
 	}
 }
 
-func TestUnknownFieldsAreIgnoredOnlyInChecks(t *testing.T) {
+func TestUnknownFieldsAreIgnoredOnlyInCheckIns(t *testing.T) {
 	t.Parallel()
 	p := newPlane(t)
 	key := newKey(t)
@@ -125,7 +125,7 @@ func TestUnknownFieldsAreIgnoredOnlyInChecks(t *testing.T) {
 	b.admit(owner, "web")
 	later := strings.Replace(running, `{"name"`, `{"later":{"a":[1,{"b":null}]},"name"`, 1)
 	later = strings.Replace(later, `"blockers":[]`, `"later":true,"blockers":[{"code":"x_y","severity":"block","detail":"d","remedy":"r","later":1}]`, 1)
-	b.mustCheck(later)
+	b.mustCheckIn(later)
 
 	m, err := owner.Machine(t.Context(), b.id)
 	if err != nil || m.Lifecycle.State != wire.LifecycleRunning || len(m.Readiness.Blockers) != 1 {
@@ -186,7 +186,7 @@ func TestIncompleteAndLargeBodiesAreRefused(t *testing.T) {
 	owner := p.owner()
 	b := p.newBox()
 	b.admit(owner, "web")
-	b.mustCheck(running)
+	b.mustCheckIn(running)
 
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM([]byte(p.roots))
@@ -212,7 +212,7 @@ func TestIncompleteAndLargeBodiesAreRefused(t *testing.T) {
 		_ = conn.SetDeadline(time.Now().Add(20 * time.Second))
 		b.seq++
 		fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer %s.%s\r\n%s: %s\r\n%s\r\n",
-			wire.PathCheck, b.id, b.secret.Reveal(), wire.HeaderCheck, wire.CheckHeader{Instance: b.instance, Seq: b.seq, Clock: time.Now()}, v.head)
+			wire.PathCheckIn, b.id, b.secret.Reveal(), wire.HeaderCheckIn, wire.CheckHeader{Instance: b.instance, Seq: b.seq, Clock: time.Now()}, v.head)
 		io.WriteString(conn, v.body) // ignore the error: the plane can refuse the request before it has read everything
 		if v.status == "" {
 			_ = conn.CloseWrite()
@@ -223,7 +223,7 @@ func TestIncompleteAndLargeBodiesAreRefused(t *testing.T) {
 		if v.status == "" && err == nil && !strings.Contains(line, " 400 ") || v.status != "" && !strings.Contains(line, " "+v.status+" ") {
 			t.Errorf("%s: response: got line %q, error %v; want the status of this case", name, line, err)
 		}
-		b.mustCheck(running)
+		b.mustCheckIn(running)
 	}
 
 	if m, err := owner.Machine(t.Context(), b.id); err != nil || m.Presence != wire.Present || m.Lifecycle.State != wire.LifecycleRunning {

@@ -49,7 +49,7 @@ func (p *plane) mtlsBox(c *planeclient.Client, mtls, name string) *mtlsBox {
 	p.t.Helper()
 	m := &mtlsBox{box: p.newBox(), mtls: mtls, key: ecKey(p.t)}
 	m.admit(c, name)
-	m.mustCheck(running)
+	m.mustCheckIn(running)
 	if _, err := c.AskToRotate(p.t.Context(), m.id, 0, wire.KindMTLS); err != nil {
 		p.t.Fatal(err)
 	}
@@ -57,7 +57,7 @@ func (p *plane) mtlsBox(c *planeclient.Client, mtls, name string) *mtlsBox {
 	if status, body := m.certify(m.key, nil); status != http.StatusOK {
 		p.t.Fatalf("certify: %d %s", status, body)
 	}
-	if status, body := m.over(m.cert, wire.PathCheck, running); status != http.StatusOK {
+	if status, body := m.over(m.cert, wire.PathCheckIn, running); status != http.StatusOK {
 		p.t.Fatalf("check: %d %s", status, body)
 	}
 
@@ -158,7 +158,7 @@ func (m *mtlsBox) send(via *http.Client, path, body, auth string) (int, []byte, 
 	}
 
 	m.seq++
-	req.Header.Set(wire.HeaderCheck, wire.CheckHeader{Instance: m.instance, Seq: m.seq, Clock: time.Now()}.String())
+	req.Header.Set(wire.HeaderCheckIn, wire.CheckHeader{Instance: m.instance, Seq: m.seq, Clock: time.Now()}.String())
 	resp, err := via.Do(req)
 	if err != nil {
 		return 0, nil, err

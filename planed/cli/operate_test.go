@@ -38,7 +38,7 @@ func killRounds(t *testing.T) int {
 	return n
 }
 
-// killed simulates a machine that keeps sending checks while the test kills the plane. Its fields hold what a real
+// killed simulates a machine that keeps sending check-ins while the test kills the plane. Its fields hold what a real
 // machine would store on disk.
 type killed struct {
 	*box
@@ -47,7 +47,7 @@ type killed struct {
 	answered      int64 // the highest generation that the plane confirmed
 }
 
-// try sends a check with the next secret, and falls back to the current one if that is refused, as an agent does. It
+// try sends a check-in with the next secret, and falls back to the current one if that is refused, as an agent does. It
 // returns the HTTP status.
 func (k *killed) try() (int, error) {
 	for _, s := range []secret.Text{k.next, k.current} {
@@ -55,7 +55,7 @@ func (k *killed) try() (int, error) {
 			continue
 		}
 
-		status, out, err := k.post(wire.PathCheck, s, running)
+		status, out, err := k.post(wire.PathCheckIn, s, running)
 		if err != nil {
 			return 0, err
 		}
@@ -146,7 +146,7 @@ func TestKilledPlaneKeepsAnsweredChanges(t *testing.T) { // R6, R20, R23
 			select {
 			case <-answered:
 			case <-failed:
-				t.FailNow() // all machines have stopped checking because of errors
+				t.FailNow() // all machines have stopped checking in because of errors
 			}
 		}
 
@@ -204,7 +204,7 @@ func TestSIGTERMFinishesRequests(t *testing.T) {
 	owner := p.owner()
 	b := p.newBox()
 	b.admit(owner, "")
-	b.mustCheck(running)
+	b.mustCheckIn(running)
 
 	var wg sync.WaitGroup
 	answered := make(chan string, 512)
@@ -337,7 +337,7 @@ func TestMaintenanceOfRunningAndStoppedPlane(t *testing.T) {
 	owner := p.owner()
 	b := p.newBox()
 	b.admit(owner, "web")
-	b.mustCheck(running)
+	b.mustCheckIn(running)
 
 	out, errOut, exit := planed(t, "status", "--data", p.dir, "--json")
 	var st struct {
@@ -415,10 +415,10 @@ func TestFilesAndLogContainNoAddress(t *testing.T) { // R18
 	dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}}
 	b.http.Transport.(*http.Transport).DialContext = dialer.DialContext
 	b.admit(owner, "")
-	b.mustCheck(`{"name":"` + from + `","boot":"` + from + `","version":"` + from +
+	b.mustCheckIn(`{"name":"` + from + `","boot":"` + from + `","version":"` + from +
 		`","lifecycle":{"state":"running"},"readiness":{"blockers":[{"code":"no_route","detail":"cannot reach ` +
 		from + `:22","remedy":"ping ` + from + `"}]}}`)
-	b.check("<html>")
+	b.checkIn("<html>")
 	if status, _, err := b.post(wire.PathLogin, secret.New("x"), `{"nonce":"x"}`); err != nil || status == http.StatusOK {
 		t.Fatalf("request to PathLogin: got status %v, error %v; want status other than 200 and no error", status, err)
 	}

@@ -288,7 +288,7 @@ func (b *box) post(path string, s secret.Text, body string) (int, []byte, error)
 
 	req.Header.Set("Authorization", "Bearer "+b.id+"."+s.Reveal())
 	b.seq++
-	req.Header.Set(wire.HeaderCheck, wire.CheckHeader{Instance: b.instance, Seq: b.seq, Mark: b.mark, Clock: time.Now()}.String())
+	req.Header.Set(wire.HeaderCheckIn, wire.CheckHeader{Instance: b.instance, Seq: b.seq, Mark: b.mark, Clock: time.Now()}.String())
 	if b.receipt != "" {
 		req.Header.Set(wire.HeaderReceipt, b.receipt)
 	}
@@ -307,10 +307,10 @@ func (b *box) post(path string, s secret.Text, body string) (int, []byte, error)
 
 const running = `{"name":"box","version":"1.0.0","os":"linux","arch":"amd64","lifecycle":{"state":"running","reason":null},"readiness":{"blockers":[]}}`
 
-// check sends a check and decodes the answer.
-func (b *box) check(body string) (int, wire.CheckAnswer, wire.Error) {
+// checkIn sends a check-in and decodes the answer.
+func (b *box) checkIn(body string) (int, wire.CheckAnswer, wire.Error) {
 	b.p.t.Helper()
-	status, out, err := b.post(wire.PathCheck, b.secret, body)
+	status, out, err := b.post(wire.PathCheckIn, b.secret, body)
 	if err != nil {
 		b.p.t.Fatal(err)
 	}
@@ -330,9 +330,9 @@ func (b *box) check(body string) (int, wire.CheckAnswer, wire.Error) {
 	return status, a, e
 }
 
-func (b *box) mustCheck(body string) wire.CheckAnswer {
+func (b *box) mustCheckIn(body string) wire.CheckAnswer {
 	b.p.t.Helper()
-	status, a, e := b.check(body)
+	status, a, e := b.checkIn(body)
 	if status != http.StatusOK {
 		b.p.t.Fatalf("check: %d %+v", status, e)
 	}

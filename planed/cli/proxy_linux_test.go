@@ -119,7 +119,7 @@ func (p *proxied) logIn() (key string) {
 	return key
 }
 
-// use logs in, admits a machine, sends its checks, and moves the plane to the proxy's second port.
+// use logs in, admits a machine, sends its check-ins, and moves the plane to the proxy's second port.
 func (p *proxied) use() {
 	key := p.logIn()
 	sessions, _ := filepath.Glob(filepath.Join(p.work, ".local/state/fleet/planes/*/session"))
@@ -128,7 +128,7 @@ func (p *proxied) use() {
 	}
 	box := p.newBox()
 	box.admit(p.client(secret.Of(strings.TrimSpace(fileText(p.t, sessions[0])))), "web")
-	box.mustCheck(running)
+	box.mustCheckIn(running)
 	p.run(p.fleet, "delete", "web", "--yes")
 	p.run(p.fleet, "rotate", "url", "--to", "https://localhost:"+p.second, "--key", key, "--timeout", "2m")
 }

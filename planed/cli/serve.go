@@ -105,7 +105,7 @@ func (opts *serveOptions) flags() command.Flags {
 		command.Bool(&opts.metricsRemote, "metrics-remote", "allow any address in --metrics-listen, and disable profiling"),
 	}
 
-	checks := command.Flags{
+	checkIns := command.Flags{
 		command.Duration(&opts.checkInterval, "check-interval", 30*time.Second, "machines check in every `D`").SetAnywhere(&opts.checkIntervalSet),
 		command.Int(&opts.checkRate, "check-rate", checkinterval.DefaultRate,
 			"lengthen the check-in interval to keep the plane under `N` check-ins per second; the interval is fixed if N is 0, or if --check-interval is given without this flag").
@@ -142,7 +142,7 @@ func (opts *serveOptions) flags() command.Flags {
 			"a machine stays present for at least `D` after a check-in (default: twelve times --test-floor)"),
 	}
 
-	return slices.Concat(general, checks.For("checks"), certificates.For("certificates"), replicas.For("replicas"), labs.For("test labs"))
+	return slices.Concat(general, checkIns.For("checks"), certificates.For("certificates"), replicas.For("replicas"), labs.For("test labs"))
 }
 
 // serverOptions checks the options of planed serve, and converts them to those of the server.
@@ -174,9 +174,9 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 	}
 
 	if opts.checkRateSet || !opts.checkIntervalSet {
-		o.CheckRate = opts.checkRate
+		o.CheckInRate = opts.checkRate
 	}
-	if o.CheckRate < 0 {
+	if o.CheckInRate < 0 {
 		return nil, fault.Usagef("--check-rate must not be negative")
 	}
 	if o.GateSecondary != "" && o.GateFile == "" {

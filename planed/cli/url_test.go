@@ -119,7 +119,7 @@ func TestNextStatementIsAboveVersionsOfMachines(t *testing.T) { // R26
 		b := p.newBox()
 		b.admit(c, name)
 		body := `{"lifecycle":{"state":"running","reason":null},"readiness":null,"have":{"url":` + have + `}}`
-		if status, _, err := b.post(wire.PathCheck, b.secret, body); err != nil || status != http.StatusOK {
+		if status, _, err := b.post(wire.PathCheckIn, b.secret, body); err != nil || status != http.StatusOK {
 			t.Fatalf("request to PathCheck: got status %v, error %v; want status 200 and no error", status, err)
 		}
 	}
@@ -185,7 +185,7 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 		p.start()
 	}
 
-	check := func(url string, have int64) (int, wire.CheckAnswer) {
+	checkIn := func(url string, have int64) (int, wire.CheckAnswer) {
 		t.Helper()
 		p.url = url
 		defer func() { p.url = old }()
@@ -195,7 +195,7 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 			body = `{"lifecycle":{"state":"running","reason":null},"readiness":null,"have":{"url":2}}`
 		}
 
-		status, answer, err := b.post(wire.PathCheck, b.secret, body)
+		status, answer, err := b.post(wire.PathCheckIn, b.secret, body)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -210,7 +210,7 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 		return status, a
 	}
 
-	if status, a := check(old, 0); status != http.StatusOK || len(a.Want) != 0 {
+	if status, a := checkIn(old, 0); status != http.StatusOK || len(a.Want) != 0 {
 		t.Fatalf("check(old, 0): got status %v, %+v; want status 200 and empty Want", status, a)
 	}
 
@@ -224,7 +224,7 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 		t.Fatalf("state: got %+v, want Step = wire.StepWiden and Waiting containing %q", r, to)
 	}
 
-	if _, a := check(old, 0); a.Want[wire.MaterialURL] != 0 {
+	if _, a := checkIn(old, 0); a.Want[wire.MaterialURL] != 0 {
 		t.Fatal("machines are sent to a URL that no person has reached")
 	}
 
@@ -237,20 +237,20 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 	})
 
 	again()
-	if status, a := check(old, 0); status != http.StatusOK || a.Want[wire.MaterialURL] != 2 {
+	if status, a := checkIn(old, 0); status != http.StatusOK || a.Want[wire.MaterialURL] != 2 {
 		t.Fatalf("check(old, 0): got status %v, %+v; want status 200 and a.Want[wire.MaterialURL] = 2", status, a)
 	}
 
 	if r := state(); len(r.Stragglers) != 1 || r.Stragglers[0].Name != "box" || r.Stragglers[0].Version != 0 {
 		t.Fatalf(`state: got %+v, want 1 entry in Stragglers, r.Stragglers[0].Name = "box" and r.Stragglers[0].Version = 0`, r)
 	}
-	if status, a := check(to, 2); status != http.StatusOK || a.Want[wire.MaterialURL] != 0 {
+	if status, a := checkIn(to, 2); status != http.StatusOK || a.Want[wire.MaterialURL] != 0 {
 		t.Fatalf("check(to, 2): got status %v, %+v; want status 200 and a.Want[wire.MaterialURL] = 0", status, a)
 	}
 
-	p.until("the step is prove", func() bool { check(to, 2); return state().Step != wire.StepRoll })
+	p.until("the step is prove", func() bool { checkIn(to, 2); return state().Step != wire.StepRoll })
 	again()
-	p.until("the rotation is done", func() bool { check(to, 2); return state().State == wire.RotationDone })
+	p.until("the rotation is done", func() bool { checkIn(to, 2); return state().State == wire.RotationDone })
 	again()
 	if r := state(); r.Version != 2 || r.Value != to || len(r.Planes) != 2 {
 		t.Fatalf("state: got %+v, want Version = 2, Value = %v and 2 Planes", r, to)
@@ -258,7 +258,7 @@ func TestURLRotationSurvivesKillAtEveryStep(t *testing.T) { // R26
 
 	// A machine that slept through the rotation is refused at the old URL, but can still fetch the new URL from
 	// there.
-	if status, _ := check(old, 0); status != http.StatusUnauthorized {
+	if status, _ := checkIn(old, 0); status != http.StatusUnauthorized {
 		t.Fatalf("check(old, 0): got status %v, want status 401", status)
 	}
 

@@ -18,7 +18,7 @@ import (
 // It serves the planed of 1edeeb83.
 var HiddenRetryAt = time.Date(9000, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// HasReadSigners reports whether an agent that sends no wire.SignerKinds has read its signers. Until then, its checks
+// HasReadSigners reports whether an agent that sends no wire.SignerKinds has read its signers. Until then, its check-ins
 // omit them as if there were none.
 //
 // It serves the agents of d764ad5 and 1edeeb83.

@@ -77,10 +77,10 @@ func (l *Log) end(kind string, at int64) {
 
 // Presence is an observation of one machine.
 type Presence struct {
-	Machine   string
-	Absent    bool
-	LastCheck time.Time
-	Reason    string // why its agent has stopped, or ""
+	Machine     string
+	Absent      bool
+	LastCheckIn time.Time
+	Reason      string // why its agent has stopped, or ""
 }
 
 // AbsentSince returns the start of the open absence, or the zero time.
@@ -91,9 +91,9 @@ func (l *Log) AbsentSince() time.Time {
 	return time.Time{}
 }
 
-// RecordPresence begins or ends an absence. Only another check ends one.
+// RecordPresence begins or ends an absence. Only another check-in ends one.
 func (l *Log) RecordPresence(p Presence) {
-	at := p.LastCheck.Unix()
+	at := p.LastCheckIn.Unix()
 	if l.AbsentSince().Unix() == at {
 		return
 	}

@@ -21,7 +21,7 @@ func TestBadLinkDisplacesOnlyAbsences(t *testing.T) {
 	var l Log
 	l.RecordReport(reportWith("1"), reportWith("2"), start)
 	for i := range 2 * Limit {
-		l.RecordPresence(Presence{Absent: i%2 == 0, LastCheck: start.Add(time.Duration(i) * time.Hour)})
+		l.RecordPresence(Presence{Absent: i%2 == 0, LastCheckIn: start.Add(time.Duration(i) * time.Hour)})
 	}
 	if len(l.Entries) != Limit || l.Entries[0].Detail != "app=2, was 1" || l.Dropped != start.Add(time.Hour).Unix() {
 		t.Errorf("%d entries, the first is %v, dropped until %d", len(l.Entries), l.Entries[0], l.Dropped)

@@ -49,7 +49,7 @@ func (r Report) Differs(later Report) bool {
 	return r.agentChanges(later) || r.agentFails(later) || !maps.Equal(r.releases, later.releases) || !maps.Equal(r.periods, later.periods)
 }
 
-// agentChanges is false for a machine's first check.
+// agentChanges is false for a machine's first check-in.
 func (r Report) agentChanges(later Report) bool { return r.agent != "" && r.agent != later.agent }
 
 func (r Report) agentFails(later Report) bool {

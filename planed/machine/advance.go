@@ -12,7 +12,7 @@ import (
 
 // Advance is the state of a machine that a person admitted in advance. Stores persist it as JSON.
 //
-// The invariant: at most one installation ever checks with an admission, and only before it expires. While the admission
+// The invariant: at most one installation ever checks in with an admission, and only before it expires. While the admission
 // is unused, the row accepts generation 1, which is in the file, for Row.Join only. Join stages a secret of the machine,
 // together with its installation and its sealed audience and key. A later Join replaces all three, so a machine can start over
 // after a crash. The first use of the staged secret ends the admission, and makes generation 1 outdated.
@@ -24,7 +24,7 @@ type Advance struct {
 	SealedAudienceKey []byte    `json:"sealed_address,omitempty"`
 }
 
-// Unused reports whether the machine was admitted in advance and has not checked yet.
+// Unused reports whether the machine was admitted in advance and has not checked in yet.
 func (a Advance) Unused() bool { return !a.ExpiresAt.IsZero() }
 
 func (a Advance) expired(now time.Time) bool { return a.Unused() && !now.Before(a.ExpiresAt) }

@@ -25,7 +25,7 @@ type Wish struct {
 	CredentialKind machinecred.Kind
 }
 
-// Ask records a request for the machine to pick up at its next check (R16). If a pending request of the same
+// Ask records a request for the machine to pick up at its next check-in (R16). If a pending request of the same
 // kind already covers the new one, Ask keeps the pending request. Otherwise, Ask replaces it.
 func (r *Row) Ask(by By, w Wish, now time.Time) ([]audit.Event, error) {
 	if err := r.manages(by); err != nil {

@@ -94,6 +94,6 @@ func (r *Row) noteUnreachable(now time.Time) (changed bool) {
 		return false
 	}
 	r.Reported.NoMTLSSince = now.UTC()
-	r.Reported.Digest = BodyDigest{} // the next accepted check-in must reach RecordCheck
+	r.Reported.Digest = BodyDigest{} // the next accepted check-in must reach RecordCheckIn
 	return true
 }

@@ -7,19 +7,19 @@ import (
 	"fleet.example/fleet/core/text/naming"
 )
 
-// OwnInterval is a machine's own check interval in minutes, or 0 if it has none.
+// OwnInterval is a machine's own check-in interval in minutes, or 0 if it has none.
 //
 // Invariant: Reported.Interval is the own interval in the plane's latest answer to the machine, and presence depends
-// on it, never on the label. Only a check copies the label there. A change of the label therefore makes no present
-// machine absent and no absent machine present. If the answer to that check is lost, the machine tries again within
+// on it, never on the label. Only a check-in copies the label there. A change of the label therefore makes no present
+// machine absent and no absent machine present. If the answer to that check-in is lost, the machine tries again within
 // seconds.
 //
 // A planed that does not know Reported.Interval drops it when it writes the row. The machine can then look absent until
-// its next check, and has the plane's interval until the body of its check changes.
+// its next check-in, and has the plane's interval until the body of its check-in changes.
 type OwnInterval uint8
 
 // MaxOwnInterval is the highest OwnInterval.
-const MaxOwnInterval = OwnInterval(wire.MaxInterval / time.Minute)
+const MaxOwnInterval = OwnInterval(wire.MaxCheckInInterval / time.Minute)
 
 // Duration returns the interval, or 0 if the machine has none.
 func (o OwnInterval) Duration() time.Duration { return time.Duration(o) * time.Minute }
@@ -35,7 +35,7 @@ func (r *Row) wantedInterval() OwnInterval {
 }
 
 // setLabels replaces the labels. If they choose another interval, it forgets the digest of the last body. The next
-// check then reaches RecordCheck, instead of being answered without the row.
+// check-in then reaches RecordCheckIn, instead of being answered without the row.
 func (r *Row) setLabels(labels map[string]string) {
 	r.Labels = labels
 	if r.wantedInterval() != r.Reported.Interval {

@@ -28,7 +28,7 @@ func TestOwnLimitHoldsWhenPlaneChangesItsPace(t *testing.T) { // R9, R19
 	for name, c := range map[string]struct {
 		pace            Pace
 		epoch           Epoch
-		present, absent int // minutes since the last check
+		present, absent int // minutes since the last check-in
 	}{
 		"steady":       {present: 20, absent: 21},
 		"limit raised": {pace: Pace{Longest: time.Hour, Lapsed: Cutoff{Check: ago(12), At: ago(10)}}, present: 30, absent: 31},

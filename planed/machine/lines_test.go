@@ -21,8 +21,8 @@ func (w *world) next(what string) string {
 	return what + strconv.Itoa(w.n)
 }
 
-// check sends one check of the agent a. If lost is true, the answer does not arrive.
-func (w *world) check(a *agent, lost bool) bool {
+// checkIn sends one check-in of the agent a. If lost is true, the answer does not arrive.
+func (w *world) checkIn(a *agent, lost bool) bool {
 	given := w.next("m")
 	two := w.lines.Heard(a.run, a.mark, []byte(given))
 	if !lost {
@@ -32,8 +32,8 @@ func (w *world) check(a *agent, lost bool) bool {
 }
 
 // One machine can lose answers, restart, and either be reverted to a snapshot or send delayed
-// checks. This must not look like two machines. The test does not combine a snapshot and a delayed
-// check around one restart, because this causes the false alarm that the comment of Lines
+// check-ins. This must not look like two machines. The test does not combine a snapshot and a delayed
+// check-in around one restart, because this causes the false alarm that the comment of Lines
 // describes.
 func TestOneMachineIsNotSuspectedAsClone(t *testing.T) { // R28
 	rapid.Check(t, func(t *rapid.T) {
@@ -50,16 +50,16 @@ func TestOneMachineIsNotSuspectedAsClone(t *testing.T) { // R28
 		for range rapid.IntRange(1, 60).Draw(t, "steps") {
 			switch rapid.SampledFrom(steps).Draw(t, "step") {
 			case "check":
-				if w.check(&a, false) {
+				if w.checkIn(&a, false) {
 					t.Fatal("a clone was suspected after a check")
 				}
 			case "lost":
-				if w.check(&a, true) {
+				if w.checkIn(&a, true) {
 					t.Fatal("a clone was suspected after a lost answer")
 				}
 			case "restart":
 				a = agent{run: w.next("r")}
-				if w.check(&a, false) {
+				if w.checkIn(&a, false) {
 					t.Fatal("a clone was suspected after a restart")
 				}
 			case "snapshot":
@@ -70,7 +70,7 @@ func TestOneMachineIsNotSuspectedAsClone(t *testing.T) { // R28
 				held := a
 				late = &held
 			case "arrive":
-				if late != nil && w.check(late, true) {
+				if late != nil && w.checkIn(late, true) {
 					t.Fatal("a clone was suspected after a late check")
 				}
 				late = nil
@@ -80,12 +80,12 @@ func TestOneMachineIsNotSuspectedAsClone(t *testing.T) { // R28
 }
 
 // The clone has a copy of the disk, and sometimes of the memory too.
-func TestCloneIsDetectedWithinThreeChecks(t *testing.T) { // R28
+func TestCloneIsDetectedWithinThreeCheckIns(t *testing.T) { // R28
 	rapid.Check(t, func(t *rapid.T) {
 		w := &world{}
 		a := agent{run: w.next("r")}
 		for range rapid.IntRange(1, 10).Draw(t, "checks before") {
-			w.check(&a, rapid.IntRange(0, 9).Draw(t, "lost") == 0)
+			w.checkIn(&a, rapid.IntRange(0, 9).Draw(t, "lost") == 0)
 		}
 
 		b := a
@@ -99,7 +99,7 @@ func TestCloneIsDetectedWithinThreeChecks(t *testing.T) { // R28
 		}
 
 		for range 3 {
-			if w.check(first, false) || w.check(second, false) {
+			if w.checkIn(first, false) || w.checkIn(second, false) {
 				return
 			}
 		}
@@ -107,15 +107,15 @@ func TestCloneIsDetectedWithinThreeChecks(t *testing.T) { // R28
 	})
 }
 
-func TestSequenceDistinguishesLateCheckFromSnapshot(t *testing.T) { // R12, R28
+func TestSequenceDistinguishesLateCheckInFromSnapshot(t *testing.T) { // R12, R28
 	var s Sequence
 	for i, c := range []struct {
 		run  string
 		seq  uint64
 		late bool
 	}{
-		{"a", 8, false}, {"a", 9, false}, {"a", 7, true}, {"a", 10, false}, // check 7 was delayed
-		{"a", 3, true}, {"a", 3, true}, {"a", 4, false}, {"a", 4, false}, {"a", 5, false}, // reverted to a snapshot; each check arrives twice
+		{"a", 8, false}, {"a", 9, false}, {"a", 7, true}, {"a", 10, false}, // check-in 7 was delayed
+		{"a", 3, true}, {"a", 3, true}, {"a", 4, false}, {"a", 4, false}, {"a", 5, false}, // reverted to a snapshot; each check-in arrives twice
 		{"b", 1, false}, {"b", 2, false}, // a restart
 	} {
 		if got := s.Late(c.run, c.seq); got != c.late {

@@ -21,10 +21,10 @@ func newRow(t *testing.T) (*Row, secret.Digest) {
 	return r, d
 }
 
-// hear sends a check with a unique digest of its body.
+// hear sends a check-in with a unique digest of its body.
 func hear(t *testing.T, r *Row, d secret.Digest, seq uint64, at time.Time, b wire.CheckBody) Heard {
 	t.Helper()
-	return r.RecordCheck(CheckIn{Presented: Bearer(d), Mark: wire.CheckHeader{Instance: "a", Seq: seq}, Digest: [16]byte{byte(seq), 1}, At: at}, &b)
+	return r.RecordCheckIn(CheckIn{Presented: Bearer(d), Mark: wire.CheckHeader{Instance: "a", Seq: seq}, Digest: [16]byte{byte(seq), 1}, At: at}, &b)
 }
 
 func body(said string, blockers ...wire.Blocker) wire.CheckBody {
@@ -78,7 +78,7 @@ func TestOutageOfPlaneMakesNoMachineAbsent(t *testing.T) { // R9, R19
 	}
 }
 
-func TestLifecycleIsStoppedOnlyAfterCheckThatSaysSo(t *testing.T) { // R12
+func TestLifecycleIsStoppedOnlyAfterCheckInThatSaysSo(t *testing.T) { // R12
 	p, e := Policy{Interval: 30 * time.Second}, Epoch{Opened: t0.Add(-time.Hour)}
 	r, d := newRow(t)
 	state := func(now time.Time) string { return r.View(p, e, now).Lifecycle.State }
@@ -120,7 +120,7 @@ func TestLifecycleIsStoppedOnlyAfterCheckThatSaysSo(t *testing.T) { // R12
 	}
 }
 
-func TestCheckWithoutReadinessKeepsBlockers(t *testing.T) { // R15
+func TestCheckInWithoutReadinessKeepsBlockers(t *testing.T) { // R15
 	p, e := Policy{Interval: 30 * time.Second}, Epoch{Opened: t0}
 	r, d := newRow(t)
 	hear(t, r, d, 1, t0, wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidRunning}})

@@ -6,13 +6,13 @@ import "time"
 // certificate. Without it, a single machine could fill the disk by rotating its credential in a loop.
 //
 // Every such request has a price. A machine pays from its credit, which is restored evenly over time (the
-// generic cell rate algorithm). The unit is Policy.MinGap/4, so the limit scales with the faster checks in test
+// generic cell rate algorithm). The unit is Policy.MinGap/4, so the limit scales with the faster check-ins in test
 // labs. With the normal MinGap of 10 seconds:
 //
-//   - A machine whose readiness changes before every check spends credit half as fast as it regains it.
-//   - A rotation costs 30 seconds' worth of credit: the machine stages a secret and then uses it in a check.
+//   - A machine whose readiness changes before every check-in spends credit half as fast as it regains it.
+//   - A rotation costs 30 seconds' worth of credit: the machine stages a secret and then uses it in a check-in.
 //     Both write to the audit log.
-//   - The full credit is worth two minutes. That covers an install (check, rotate, fetch material, check
+//   - The full credit is worth two minutes. That covers an install (check-in, rotate, fetch material, check-in
 //     again), with room for more restarts and rotations right afterwards.
 //
 // The zero Meter has its full credit.
@@ -27,12 +27,12 @@ const (
 	PriceRead       Price = 1 // for a request that fetches material, or repeats a rotation whose answer was lost
 	PriceWrite      Price = 2 // for a request that changes the machine's row, or gets a certificate
 	PriceCredential Price = 5 // for a request that stages a secret or key, and again for the first use of that secret or key
-	PriceUpload     Price = 8 // for a log upload, which has a separate Meter so that it cannot starve checks
+	PriceUpload     Price = 8 // for a log upload, which has a separate Meter so that it cannot starve check-ins
 	credit          Price = 48
 )
 
 // Take charges the machine for a request. If the credit is too low, Take changes nothing and
-// returns how long the machine must wait. gap is the minimum time between two checks. If it is
+// returns how long the machine must wait. gap is the minimum time between two check-ins. If it is
 // 0, there is no limit.
 func (m *Meter) Take(p Price, gap time.Duration, now time.Time) (wait time.Duration) {
 	if gap <= 0 {

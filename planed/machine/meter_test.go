@@ -34,8 +34,8 @@ func TestMeterLimitsLastingRate(t *testing.T) {
 	}
 }
 
-// The test simulates the busiest honest machine. Its readiness changes before every check, and a person asks it to
-// rotate as often as possible, which is at every second check.
+// The test simulates the busiest honest machine. Its readiness changes before every check-in, and a person asks it to
+// rotate as often as possible, which is at every second check-in.
 func TestMeterNeverLimitsMachineThatKeepsTheFloor(t *testing.T) {
 	const gap = 10 * time.Second
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)

@@ -2,23 +2,23 @@ package machine
 
 import "time"
 
-// Pace holds the current check interval and the adjustments that keep machines' presence accurate under
+// Pace holds the current check-in interval and the adjustments that keep machines' presence accurate under
 // changing load. A checkinterval.Pacer recomputes it while the plane runs. A published Pace is immutable.
 type Pace struct {
 	Interval time.Duration // the interval that this plane sends to machines
 	Longest  time.Duration // the longest interval that a machine may still be using
 	// Lapsed prevents absent machines from appearing present again when the timeout (Policy.Silence) is raised.
-	// Lapsed.At is when the timeout was raised. Machines that last checked before Lapsed.Check had already
+	// Lapsed.At is when the timeout was raised. Machines that last checked in before Lapsed.Check had already
 	// timed out.
 	Lapsed Cutoff
-	// Spared keeps machines present while an overloaded plane refuses their checks. It applies to machines that
-	// last checked at or after Spared.Check. Their silence is measured from Spared.At, the time of the latest
+	// Spared keeps machines present while an overloaded plane refuses their check-ins. It applies to machines that
+	// last checked in at or after Spared.Check. Their silence is measured from Spared.At, the time of the latest
 	// refusal.
 	Spared Cutoff
 }
 
 // Cutoff holds the two times that define Pace.Lapsed or Pace.Spared. At is when the adjustment of presence was made.
-// Check is compared with a machine's last check, to decide whether the adjustment applies to that machine. The zero
+// Check is compared with a machine's last check-in, to decide whether the adjustment applies to that machine. The zero
 // value has no effect.
 type Cutoff struct {
 	Check time.Time `json:"check"`
@@ -27,7 +27,7 @@ type Cutoff struct {
 
 // adjust applies p.Lapsed and p.Spared to "end", the time at which a machine would otherwise become absent.
 func (p *Pace) adjust(end, last, now time.Time, silence time.Duration) time.Time {
-	// Ignore p.Lapsed if it lies in the future. The clock was then set back, and even new checks would look too
+	// Ignore p.Lapsed if it lies in the future. The clock was then set back, and even new check-ins would look too
 	// old.
 	if last.Before(p.Lapsed.Check) && now.After(p.Lapsed.At) {
 		if end.After(p.Lapsed.At) {
@@ -58,7 +58,7 @@ func (p Policy) Current() time.Duration {
 }
 
 // Longest returns the longest interval that a machine may still be using. It exceeds Current after the
-// interval has shrunk, because a machine learns the new interval only at its next check.
+// interval has shrunk, because a machine learns the new interval only at its next check-in.
 func (p Policy) Longest() time.Duration {
 	if pace := p.pace(); pace != nil {
 		return pace.Longest

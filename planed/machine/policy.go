@@ -8,14 +8,14 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Floor is the minimum time between two checks of one machine (R9).
+// Floor is the minimum time between two check-ins of one machine (R9).
 const Floor = 10 * time.Second
 
-// Policy determines how often machines check, and after how much silence they count as absent.
+// Policy determines how often machines check in, and after how much silence they count as absent.
 type Policy struct {
 	Interval  time.Duration // the configured interval; Current returns the effective one
 	TestFloor time.Duration // replaces Floor in test labs; otherwise zero
-	// TestSilence replaces the lower limit of Silence in test labs; otherwise zero. Machines of a lab check often, but
+	// TestSilence replaces the lower limit of Silence in test labs; otherwise zero. Machines of a lab check in often, but
 	// a busy computer can delay them for many intervals.
 	TestSilence time.Duration
 	// Live holds the current interval, and is shared by all copies of the policy. If Live is nil, the interval
@@ -24,7 +24,7 @@ type Policy struct {
 	own  *Pace // replaces Live in the policy for one machine (see For)
 }
 
-// MinGap is the minimum time between two checks. The plane sends it to the
+// MinGap is the minimum time between two check-ins. The plane sends it to the
 // machines.
 func (p Policy) MinGap() time.Duration {
 	if p.TestFloor > 0 {
@@ -33,8 +33,8 @@ func (p Policy) MinGap() time.Duration {
 	return Floor
 }
 
-// Silence is how long a machine stays present after its last check. It allows for
-// two lost checks and a slow one, and is at least two minutes (R9).
+// Silence is how long a machine stays present after its last check-in. It allows for
+// two lost check-ins and a slow one, and is at least two minutes (R9).
 func (p Policy) Silence() time.Duration { return p.SilenceAt(p.Longest()) }
 
 // SilenceAt returns the value of Silence for the given interval.
@@ -44,7 +44,7 @@ func (p Policy) SilenceAt(interval time.Duration) time.Duration {
 }
 
 // Flat returns how long a rotation waits after the last use of the old version before rejecting that version.
-// The wait is long enough for every running machine to check, even if one check is lost.
+// The wait is long enough for every running machine to check in, even if one check-in is lost.
 func (p Policy) Flat() time.Duration { return 2*p.Longest() + p.MinGap() }
 
 // Epoch describes the plane's most recent downtime. Opened is when the store was opened. Alive is the last time
@@ -73,11 +73,11 @@ func (e Epoch) afterParts(seen time.Time, wall, ran time.Duration) Epoch {
 	return Epoch{Opened: seen.Add(wall), Alive: seen.Add(ran)}
 }
 
-// heardUntil returns the time at which a machine's absence timeout starts, normally its last check. If the
+// heardUntil returns the time at which a machine's absence timeout starts, normally its last check-in. If the
 // machine was present when the plane went down, the timeout starts when the plane came back, so that an outage
 // does not mark machines absent (R19).
 func (p Policy) heardUntil(last, now time.Time, e Epoch) time.Time {
-	// A last check far in the future means that the clock was set back. One that is only slightly ahead comes
+	// A last check-in far in the future means that the clock was set back. One that is only slightly ahead comes
 	// from a concurrent request.
 	future := last.After(now.Add(p.Silence()))
 	switch {
@@ -107,8 +107,8 @@ func (p Policy) Presence(last, now time.Time, e Epoch) (word string, absentSince
 	return wire.Present, time.Time{}
 }
 
-// Stuck reports whether a machine keeps checking without completing its credential rotation. "since" is when
-// the rotation was requested or staged, and "heard" is the time of the last check. Time since that check is
+// Stuck reports whether a machine keeps checking in without completing its credential rotation. "since" is when
+// the rotation was requested or staged, and "heard" is the time of the last check-in. Time since that check-in is
 // ignored, so going offline does not make a rotation stuck.
 func (p Policy) Stuck(since, heard time.Time) bool {
 	return !since.IsZero() && heard.Sub(since) > p.Silence()

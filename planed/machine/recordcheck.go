@@ -12,15 +12,15 @@ import (
 	"fleet.example/fleet/planed/machinecred"
 )
 
-// Limits for the text that is stored from the body of a check. Longer text is cut
-// off. The check is still accepted, because the text is only for display.
+// Limits for the text that is stored from the body of a check-in. Longer text is cut
+// off. The check-in is still accepted, because the text is only for display.
 const (
 	maxBlockers = wire.MaxBlockers
 	maxWord     = 64
 	maxText     = wire.MaxBlockerText
 )
 
-// CheckIn is one check as the plane received it.
+// CheckIn is one check-in as the plane received it.
 type CheckIn struct {
 	Presented Proof
 	Mark      wire.CheckHeader
@@ -29,7 +29,7 @@ type CheckIn struct {
 	At        time.Time
 	// Short is true for a wire.ShortCheck. Only the start of Digest is then known, and only the start of Given is sent.
 	Short bool
-	// Two is true if two machines appear to share this identity (see Lines). Late is true if the check arrived
+	// Two is true if two machines appear to share this identity (see Lines). Late is true if the check-in arrived
 	// after a newer one from the same agentd process (see Sequence). The store sets both fields.
 	Two, Late bool
 	// Gate is the version of the presented gate token, 0 for none. Retiring is true if the
@@ -37,16 +37,16 @@ type CheckIn struct {
 	Gate     int64
 	Retiring bool
 	// Wanted holds the versions that machines should have during a rotation of the URL or trust roots. It is 0 at
-	// other times. If a check reports a different version, that counts as a use of the old version. Spared is set
+	// other times. If a check-in reports a different version, that counts as a use of the old version. Spared is set
 	// only during a rollback, and holds the version that is being rolled back. A machine with a lower version needs
-	// no update, so its checks do not count as uses.
+	// no update, so its check-ins do not count as uses.
 	Wanted, Spared Versions
 	// OwnURL reports whether a URL belongs to the plane. The plane removes network addresses from reported text
 	// (R18), except in such URLs. If OwnURL is nil, the plane removes all addresses.
 	OwnURL func(url string) bool
 }
 
-// HasBody reports whether the check's body is the one with this digest.
+// HasBody reports whether the check-in's body is the one with this digest.
 func (c *CheckIn) HasBody(digest BodyDigest) bool {
 	if c.Short {
 		return wire.ShortDigest(c.Digest[:]) == wire.ShortDigest(digest[:])
@@ -62,16 +62,16 @@ func (c *CheckIn) GivenMark() []byte {
 	return c.Given[:]
 }
 
-// Heard is the result of RecordCheck.
+// Heard is the result of RecordCheckIn.
 type Heard struct {
 	Standing machinecred.Standing
 	Changed  bool // the row must be written
 	Events   []audit.Event
 }
 
-// RecordCheck applies a check to the row. If the check arrived out of order, RecordCheck records only the use of the
+// RecordCheckIn applies a check-in to the row. If the check-in arrived out of order, RecordCheckIn records only the use of the
 // credential and any evidence of a clone (R12).
-func (r *Row) RecordCheck(c CheckIn, body *wire.CheckBody) Heard {
+func (r *Row) RecordCheckIn(c CheckIn, body *wire.CheckBody) Heard {
 	standing, events, changed := r.Use(c.Presented, c.At)
 	h := Heard{Standing: standing, Events: events, Changed: changed}
 	if standing != machinecred.Current && standing != machinecred.Next {
@@ -93,7 +93,7 @@ func (r *Row) RecordCheck(c CheckIn, body *wire.CheckBody) Heard {
 	}
 
 	r.Reported.Instance, r.Reported.Seq = c.Mark.Instance, c.Mark.Seq
-	r.LastCheck = c.At
+	r.LastCheckIn = c.At
 	if r.Gate != c.Gate {
 		r.Gate, h.Changed = c.Gate, true
 	}
@@ -189,7 +189,7 @@ func (r *Row) copyReport(c CheckIn, b *wire.CheckBody) {
 		t.ProbedAt, t.Stale = now, false
 	}
 
-	if reason == wire.ReasonUninstall { // the agent drains itself first, and no later check could clear a blocker
+	if reason == wire.ReasonUninstall { // the agent drains itself first, and no later check-in could clear a blocker
 		t.Blockers = nil
 	}
 }

@@ -53,7 +53,7 @@ type Row struct {
 	CertifiedTo  time.Time // when the latest certificate expires; zero without mutual TLS
 	Reported     Reported
 	Asked        Asked
-	LastCheck    time.Time // zero before the first check. Saved with a delay, so a crash can lose the latest value
+	LastCheckIn  time.Time // zero before the first check-in. Saved with a delay, so a crash can lose the latest value
 	BehindAt     time.Time // when a superseded secret was last presented. Only in memory, so a restart forgets it
 	BarredAt     time.Time // when the machine last sent its secret although it must use mutual TLS. Not persisted
 	// CloneSuspected is true if two machines seem to share this identity. A credential rotation or readmission
@@ -80,7 +80,7 @@ type Versions struct {
 // maxReportedVersion is the highest URL or trust-root version that a machine may report.
 const maxReportedVersion = 1<<31 - 1
 
-// versionsOf extracts the URL and trust-root versions from the version map in a check.
+// versionsOf extracts the URL and trust-root versions from the version map in a check-in.
 func versionsOf(have map[string]int64) Versions {
 	bound := func(v int64) int64 {
 		if v < 0 || v > maxReportedVersion {
@@ -113,7 +113,7 @@ func (r *Row) UsesOf(kind string) Uses {
 	return r.GateUses
 }
 
-// Uses counts how often a machine has used the version that a rotation is replacing. Like LastCheck, it is
+// Uses counts how often a machine has used the version that a rotation is replacing. Like LastCheckIn, it is
 // persisted with a delay.
 type Uses struct {
 	Count int64
@@ -125,7 +125,7 @@ type Uses struct {
 // bodyFormat.
 type Reported struct {
 	Instance string     `json:"instance,omitempty"` // identifies one run of agentd
-	Seq      uint64     `json:"seq,omitempty"`      // sequence number of the last check that changed the row; resets when agentd restarts
+	Seq      uint64     `json:"seq,omitempty"`      // sequence number of the last check-in that changed the row; resets when agentd restarts
 	Digest   BodyDigest `json:"body,omitzero"`
 	Said     string     `json:"said,omitempty"` // "" (never), wire.SaidRunning or wire.SaidStopping
 	Reason   string     `json:"reason,omitempty"`
@@ -135,7 +135,7 @@ type Reported struct {
 	Forgot   bool       `json:"forgot,omitempty"` // see wire.CheckAnswer.DiskForgot
 	wire.MachineAgent
 	Blockers    []wire.Blocker        `json:"blockers,omitempty"`
-	ProbedAt    time.Time             `json:"probed_at,omitzero"`     // zero until a check reports readiness
+	ProbedAt    time.Time             `json:"probed_at,omitzero"`     // zero until a check-in reports readiness
 	Signers     []string              `json:"signers,omitempty"`      // fingerprints of the keys whose orders the machine accepts
 	SignerKinds *wire.SignerKinds     `json:"signer_kinds,omitempty"` // nil if the agent does not tell them
 	Stale       bool                  `json:"stale,omitempty"`        // agentd has restarted since ProbedAt
@@ -144,23 +144,23 @@ type Reported struct {
 	Releases    []wire.MachineRelease `json:"releases,omitempty"`
 	Former      []wire.MachineRelease `json:"former_releases,omitempty"`
 	FormerID    string                `json:"former_id,omitempty"`
-	Interval    OwnInterval           `json:"interval_min,omitempty"` // from the plane's answer to the last check
+	Interval    OwnInterval           `json:"interval_min,omitempty"` // from the plane's answer to the last check-in
 	BehindSince time.Time             `json:"behind_since,omitzero"`  // see NoteBehind
 	NoMTLSSince time.Time             `json:"no_mtls_since,omitzero"` // see noteUnreachable
 }
 
-// BodyDigest is the digest of a check's body. If it is the same as in the last
-// check, the body does not need to be decoded.
+// BodyDigest is the digest of a check-in's body. If it is the same as in the last
+// check-in, the body does not need to be decoded.
 type BodyDigest [16]byte
 
-// DigestBody returns the digest of a check's body.
+// DigestBody returns the digest of a check-in's body.
 func DigestBody(body []byte) BodyDigest {
 	sum := sha256.Sum256(body)
 	sum[0] ^= bodyFormat
 	return BodyDigest(sum[:16])
 }
 
-// DigestOfShort returns the start of the digest of the body that a short check names. The rest is zero.
+// DigestOfShort returns the start of the digest of the body that a short check-in names. The rest is zero.
 func DigestOfShort(short wire.ShortDigest) (d BodyDigest) {
 	copy(d[:], short[:])
 	d[0] ^= bodyFormat
@@ -423,7 +423,7 @@ func (r *Row) Delete(by By, now time.Time) ([]audit.Event, error) {
 }
 
 // Rotate stages the next generation at the machine's own request. It first records the use of the presented
-// secret or certificate. As in a check, presenting a staged generation makes that generation current.
+// secret or certificate. As in a check-in, presenting a staged generation makes that generation current.
 func (r *Row) Rotate(by Proof, generation int64, digest secret.Digest, now time.Time) (did Rotated, ev []audit.Event, err error) {
 	s, ev, used := r.Use(by, now)
 	did.Standing = s
@@ -552,6 +552,6 @@ func (r *Row) Gone() *wire.Deleted {
 		Name:          r.Name,
 		At:            wire.Time{Time: r.Deleted.At},
 		By:            r.Deleted.By,
-		LastPresented: wire.TimeOf(r.LastCheck),
+		LastPresented: wire.TimeOf(r.LastCheckIn),
 	}
 }

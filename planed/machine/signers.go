@@ -13,7 +13,7 @@ import (
 // maxAuditedSigners is how many keys one detail of an audit entry names.
 const maxAuditedSigners = 16
 
-// tellSigners stores the signers of a check. A machine that cannot say which keys it accepts may still accept those that
+// tellSigners stores the signers of a check-in. A machine that cannot say which keys it accepts may still accept those that
 // it reported before, so they stay.
 func (t *Reported) tellSigners(b *wire.CheckBody) {
 	reported := validFingerprints(b.Signers)
@@ -36,7 +36,7 @@ func (t *Reported) tellSigners(b *wire.CheckBody) {
 	}
 }
 
-// knowsSigners reports whether a check without signers means that the machine has none.
+// knowsSigners reports whether a check-in without signers means that the machine has none.
 func knowsSigners(b *wire.CheckBody) bool {
 	if b.SignerKinds != nil {
 		return !b.SignerKinds.Incomplete
@@ -91,7 +91,7 @@ func (r *Row) ReportedSigners() *wire.MachineSigners {
 	return report
 }
 
-// changesSince returns the audit events for a changed version and changed signers. The first check changes neither.
+// changesSince returns the audit events for a changed version and changed signers. The first check-in changes neither.
 func (r *Row) changesSince(before *Reported, now time.Time) (events []audit.Event) {
 	if before.Said == "" {
 		return nil

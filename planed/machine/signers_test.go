@@ -33,15 +33,15 @@ func TestChangesOfSignersAndVersionAreAudited(t *testing.T) {
 		{name: "removed", version: "2", kinds: &wire.SignerKinds{Limited: []string{"text"}},
 			events: "machine.signers map[removed:a, b]", report: "[] false"},
 	} {
-		check := body(wire.SaidRunning)
-		check.Version = step.version
-		check.Signers, check.SignerKinds = step.signers, step.kinds
+		body := body(wire.SaidRunning)
+		body.Version = step.version
+		body.Signers, body.SignerKinds = step.signers, step.kinds
 		if step.unprobed {
-			check.Readiness = nil
+			body.Readiness = nil
 		}
 
 		events := ""
-		for _, e := range hear(t, r, credential, uint64(i+1), t0, check).Events {
+		for _, e := range hear(t, r, credential, uint64(i+1), t0, body).Events {
 			if e.Action == "machine.update" || e.Action == "machine.signers" {
 				events += short.Replace(fmt.Sprint(e.Action, " ", e.Detail))
 			}

@@ -71,9 +71,9 @@ func (t Traits) State(presence string) State {
 	return s
 }
 
-// PresentSince returns a cutoff time, in whole microseconds: a machine is present if its last check is at or after
+// PresentSince returns a cutoff time, in whole microseconds: a machine is present if its last check-in is at or after
 // the cutoff. This saves a store from calling Presence for every machine. The store must still call Presence for a
-// machine whose last check is dated in the future.
+// machine whose last check-in is dated in the future.
 func (p Policy) PresentSince(now time.Time, e Epoch) time.Time {
 	return time.UnixMicro(int64(sort.Search(int(now.UnixMicro()), func(micros int) bool {
 		presence, _ := p.Presence(time.UnixMicro(int64(micros)), now, e)

@@ -15,7 +15,7 @@ func (r *Row) View(p Policy, e Epoch, now time.Time) wire.Machine {
 		Name:      r.Name,
 		Owner:     r.Owner,
 		Labels:    r.Labels,
-		LastCheck: wire.TimeOf(r.LastCheck),
+		LastCheck: wire.TimeOf(r.LastCheckIn),
 		IntervalS: p.Current().Seconds(),
 		Credential: wire.MachineCredential{
 			Kind:        wire.KindBearer,
@@ -47,12 +47,12 @@ func (r *Row) View(p Policy, e Epoch, now time.Time) wire.Machine {
 	}
 
 	if m.LastCheck != nil {
-		age := max(0, now.Sub(r.LastCheck).Round(time.Millisecond).Seconds())
+		age := max(0, now.Sub(r.LastCheckIn).Round(time.Millisecond).Seconds())
 		m.LastCheckAgeS = &age
 	}
 
 	var absentSince time.Time
-	m.Presence, absentSince = p.Presence(r.LastCheck, now, e)
+	m.Presence, absentSince = p.Presence(r.LastCheckIn, now, e)
 	state := r.Traits().State(m.Presence)
 	m.Lifecycle = r.lifecycle(state.Lifecycle, absentSince)
 	m.Readiness = wire.MachineReadiness{State: state.Readiness, Blockers: r.blockers(m.Presence), At: wire.TimeOf(r.Reported.ProbedAt)}

@@ -19,8 +19,8 @@ import (
 // The first machine with a cause is reported without delay. Further ones wait for a quiet period, and are then reported
 // together. The period doubles while the cause keeps spreading.
 //
-// Absences can also be foreseen. Machines that go silent at the same moment become absent over one check interval. When the
-// first of them is absent, the others have already missed a check, so the Notifier waits for them. Each wait has a limit, so a
+// Absences can also be foreseen. Machines that go silent at the same moment become absent over one check-in interval. When the
+// first of them is absent, the others have already missed a check-in, so the Notifier waits for them. Each wait has a limit, so a
 // fleet in which machines always come and go is still reported.
 //
 // Without Config.Grouped, there is no quiet period, and only waves of absences and returns are grouped.
@@ -134,7 +134,7 @@ func (n *Notifier) startQuiet(why cause, now time.Time) {
 	n.quiet[why] = quiet{now.Add(length), length}
 }
 
-// lookAhead is the time within which machines that went silent together all become absent. A machine that checks
+// lookAhead is the time within which machines that went silent together all become absent. A machine that checks in
 // regularly is still present after this time.
 func (n *Notifier) lookAhead() time.Duration { return n.Policy.Longest() + n.Policy.MinGap() }
 

@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// kiosks adds machines that check regularly.
+// kiosks adds machines that check in regularly.
 func (p *plane) kiosks(n int) (ids []string) {
 	for i := range n {
 		ids = append(ids, fmt.Sprintf("k%03d", i))
@@ -24,7 +24,7 @@ func (p *plane) kiosks(n int) (ids []string) {
 	return ids
 }
 
-// silence stops the checks of machines. Their last checks are spread over the past interval.
+// silence stops the check-ins of machines. Their last check-ins are spread over the past interval.
 func (p *plane) silence(ids ...string) {
 	p.locked(func() {
 		for i, id := range ids {
@@ -33,7 +33,7 @@ func (p *plane) silence(ids ...string) {
 	})
 }
 
-// resume starts the checks of machines again, one after the other.
+// resume starts the check-ins of machines again, one after the other.
 func (p *plane) resume(over time.Duration, ids ...string) {
 	for _, id := range ids {
 		p.locked(func() { delete(p.last, id) })

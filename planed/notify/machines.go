@@ -58,7 +58,7 @@ type condition struct {
 func (n *Notifier) settling(kind trouble, begins bool) time.Duration {
 	switch {
 	case !begins:
-		// A single check keeps a machine present for Policy.Silence. Wait longer than that, so that one check alone
+		// A single check-in keeps a machine present for Policy.Silence. Wait longer than that, so that one check-in alone
 		// does not count as the end of an absence.
 		return n.Policy.Silence() * 3 / 2
 	case kind == blocked:
@@ -258,12 +258,12 @@ func (n *Notifier) ripen(ctx context.Context, c condition, s *scheduled, now tim
 }
 
 // untilSettled returns how long to wait before a machine that is present again can count as returned, or 0 if it does.
-// Presence is not enough, because it outlasts the last check by the whole presence limit. The machine must have checked
-// after the settling time, and must not have missed a check since.
+// Presence is not enough, because it outlasts the last check-in by the whole presence limit. The machine must have checked in
+// after the settling time, and must not have missed a check-in since.
 func (n *Notifier) untilSettled(row *machine.Row, noticed, now time.Time) time.Duration {
 	policy := n.Policy.For(row.Reported.Interval)
 	settled := noticed.Add(policy.Silence() * 3 / 2)
-	if row.LastCheck.Before(settled) || now.Sub(row.LastCheck) > policy.Longest()+2*policy.MinGap() {
+	if row.LastCheckIn.Before(settled) || now.Sub(row.LastCheckIn) > policy.Longest()+2*policy.MinGap() {
 		return max(settled.Sub(now), policy.MinGap()/2)
 	}
 	return 0

@@ -38,7 +38,7 @@ type plane struct {
 	accepted   []*wire.Notification
 	tried      []*wire.Notification // including the rejected ones
 	own        machine.OwnInterval  // of every machine
-	last       map[string]time.Time // the last check of each machine that has stopped checking
+	last       map[string]time.Time // the last check-in of each machine that has stopped checking in
 	labels     map[string]map[string]string
 	offline    bool // all sending fails
 	attempts   int
@@ -168,7 +168,7 @@ func (p *plane) Machine(_ context.Context, id string) (*machine.Row, error) {
 		told.Said, told.Reason = wire.SaidStopping, p.reason
 	}
 
-	return &machine.Row{ID: id, Labels: p.labels[id], LastCheck: cmp.Or(p.last[id], time.Now()), Reported: told}, nil
+	return &machine.Row{ID: id, Labels: p.labels[id], LastCheckIn: cmp.Or(p.last[id], time.Now()), Reported: told}, nil
 }
 
 func (p *plane) Epoch() machine.Epoch { return machine.Epoch{} }
@@ -200,7 +200,7 @@ func (p *plane) AuditHead(context.Context) (wire.AuditHead, error) {
 	return wire.AuditHead{Seq: uint64(len(p.orders))}, nil
 }
 
-func TestOneCheckOfMachineWithOwnIntervalIsNoReturn(t *testing.T) { // R9
+func TestOneCheckInOfMachineWithOwnIntervalIsNoReturn(t *testing.T) { // R9
 	withPlane(t, func(p *plane) {
 		p.locked(func() { p.own = 10 })
 		p.set("web", absent)
@@ -215,7 +215,7 @@ func TestFlappingMachineIsReportedOnce(t *testing.T) {
 	withPlane(t, func(p *plane) {
 		p.set("web", absent)
 		p.expect(10*time.Second, "web is absent")
-		for range 20 { // a single check gets through every three minutes
+		for range 20 { // a single check-in gets through every three minutes
 			p.set("web", 0)
 			p.expect(2 * time.Minute)
 			p.set("web", absent)

@@ -16,7 +16,7 @@ func (p *plane) OverdueOrders(_ context.Context, _ store.Selection, _ machine.By
 	defer p.mu.Unlock()
 	for id, t := range p.trouble {
 		if t&stuck != 0 {
-			f(&order.Order{State: wire.OrderRunning, Code: wire.OrderSurvivors}, &machine.Row{ID: id, LastCheck: time.Now()})
+			f(&order.Order{State: wire.OrderRunning, Code: wire.OrderSurvivors}, &machine.Row{ID: id, LastCheckIn: time.Now()})
 		}
 	}
 	return nil

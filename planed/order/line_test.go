@@ -9,13 +9,13 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// simulate plays a batch whose machines ask after each check and when Lines tells them to. It returns when the last
-// order has ended, and how many claims were invited. The first checks are spread over "spread".
+// simulate plays a batch whose machines ask after each check-in and when Lines tells them to. It returns when the last
+// order has ended, and how many claims were invited. The first check-ins are spread over "spread".
 func simulate(machines, parallel int, work, spread time.Duration) (took time.Duration, invited int) {
 	const interval, tick = 30 * time.Second, 50 * time.Millisecond
 	type box struct {
-		number     uint64
-		check, ask time.Duration
+		number       uint64
+		checkIn, ask time.Duration
 	}
 
 	random := rand.New(rand.NewPCG(1, 2))
@@ -31,8 +31,8 @@ func simulate(machines, parallel int, work, spread time.Duration) (took time.Dur
 		ends = slices.DeleteFunc(ends, func(end time.Duration) bool { return end <= took })
 		waiting = slices.DeleteFunc(waiting, func(b *box) bool {
 			switch {
-			case took >= b.check:
-				b.check += interval
+			case took >= b.checkIn:
+				b.checkIn += interval
 			case took >= b.ask:
 				invited++
 			default:
@@ -61,7 +61,7 @@ func TestLineLeavesNoPlaceIdleAtBoundedCost(t *testing.T) {
 	}{
 		{12, 2, time.Second, 30 * time.Second},
 		{200, 10, time.Second, 30 * time.Second},
-		{200, 10, time.Second, time.Millisecond}, // all machines check at the same moment
+		{200, 10, time.Second, time.Millisecond}, // all machines check in at the same moment
 		{200, 10, 20 * time.Second, 30 * time.Second},
 		{200, 1, time.Second, 30 * time.Second},
 		{2000, 50, time.Second, 30 * time.Second},

@@ -89,7 +89,7 @@ func (m *model) report(faults bool, id string, r wire.OrderReport) bool {
 	return m.request(faults, func() { m.find(id).Report(&r, m.now) })
 }
 
-// exchange does what agentd does after a check: it reports the states of its orders, and claims and
+// exchange does what agentd does after a check-in: it reports the states of its orders, and claims and
 // starts the next one.
 func (m *model) exchange(faults bool) {
 	exit := 0

@@ -191,9 +191,9 @@ func (o *Order) Grace(interval time.Duration) time.Duration {
 	return 0
 }
 
-// checksPerRenewal is how many check-ins pass between renewals during a soak. It keeps renewals well below half of an
+// checkInsPerRenewal is how many check-ins pass between renewals during a soak. It keeps renewals well below half of an
 // idle machine's traffic (R45).
-const checksPerRenewal = 6
+const checkInsPerRenewal = 6
 
 // Renewal returns how often a machine with this check-in interval should renew its claim during a soak, and 0 in other
 // phases (wire.OrderLease.RenewS). A soak can take a day, so frequent renewals would undo the savings of a long
@@ -202,7 +202,7 @@ func (o *Order) Renewal(interval time.Duration) time.Duration {
 	if o.Terms.Phase != wire.PhaseSoak {
 		return 0
 	}
-	return max(Lease/3, checksPerRenewal*interval)
+	return max(Lease/3, checkInsPerRenewal*interval)
 }
 
 // Claim records that the order was delivered to its machine. Only the first delivery is audited, because a

@@ -191,7 +191,7 @@ func TestNextOrder(t *testing.T) { // R38
 	}
 }
 
-func TestCheckAnnouncesOrdersThatCanStart(t *testing.T) {
+func TestCheckInAnnouncesOrdersThatCanStart(t *testing.T) {
 	for words, want := range map[string]bool{
 		"plain":         true,
 		"alone":         true,

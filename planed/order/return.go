@@ -59,16 +59,16 @@ func (o *Order) Expect(report *wire.OrderReport, r *machine.Row, b *Batch, gap t
 }
 
 // Awaits returns what the plane is still waiting for after an order that ended at this time: wire.AwaitsBoot,
-// wire.AwaitsCheck, or "" if the machine has returned. It waits for nothing if the agent was uninstalled.
+// wire.AwaitsCheckIn, or "" if the machine has returned. It waits for nothing if the agent was uninstalled.
 func (w Return) Awaits(r *machine.Row, ended time.Time) string {
 	stopped := r.Reported.Said == wire.SaidStopping
 	switch {
 	case stopped && r.Reported.Reason == wire.ReasonUninstall:
 	case stopped && r.Reported.Reason != wire.ReasonReboot && w.Optional:
-	case w.Shutdown && bootOf(r) == w.Boot && r.LastCheck.Sub(ended) < calledOffAfter:
+	case w.Shutdown && bootOf(r) == w.Boot && r.LastCheckIn.Sub(ended) < calledOffAfter:
 		return wire.AwaitsBoot
-	case r.LastCheck.Before(w.UpAt), stopped && r.Reported.Since.Before(w.UpAt.Add(slowShutdown)):
-		return wire.AwaitsCheck
+	case r.LastCheckIn.Before(w.UpAt), stopped && r.Reported.Since.Before(w.UpAt.Add(slowShutdown)):
+		return wire.AwaitsCheckIn
 	}
 	return ""
 }

@@ -100,7 +100,7 @@ type Engine struct {
 	Store    Store
 	Material SharedSetting
 	Replica  string               // this replica's ID
-	Flat     func() time.Duration // how long the old version must go unused before it is rejected; exceeds the longest check interval
+	Flat     func() time.Duration // how long the old version must go unused before it is rejected; exceeds the longest check-in interval
 	Pause    time.Duration        // delay between calls to Pass while a rotation is running
 	Log      hclog.Logger
 	Now      func() time.Time

@@ -220,7 +220,7 @@ func TestDrillReportsUnknownCallers(t *testing.T) { // R26
 	st.tally = Tally{All: 1, Behind: 1}
 	e.Pass(t.Context())
 	now = now.Add(time.Minute)
-	st.callers = []Caller{{Path: wire.PathEnroll, Uses: 1, Last: now.Add(-time.Second)}, {Path: wire.PathCheck, Uses: 1, Last: now.Add(-time.Hour)}}
+	st.callers = []Caller{{Path: wire.PathEnroll, Uses: 1, Last: now.Add(-time.Second)}, {Path: wire.PathCheckIn, Uses: 1, Last: now.Add(-time.Hour)}}
 	e.Pass(t.Context())
 	if r := st.state.Run; !r.Back || len(r.Missed) != 2 || r.Missed[0] != "m_a" || r.Missed[1] != wire.PathEnroll {
 		t.Fatalf("drill: got %+v, want a rollback that names m_a and the enrollment route", r)

@@ -52,7 +52,7 @@ func TestReplayFindsRevivedValues(t *testing.T) { // R26
 
 		s.settleUndone()
 		redoes := test.revived && test.kind == wire.MaterialGate
-		if s.Revived() != test.revived || s.needsRedo() != redoes || s.Left(wire.PathCheck) != redoes {
+		if s.Revived() != test.revived || s.needsRedo() != redoes || s.Left(wire.PathCheckIn) != redoes {
 			t.Errorf("%s: revived is %v, and needsRedo is %v", name, s.Revived(), s.needsRedo())
 		}
 		if s.High < 2 {

@@ -16,8 +16,8 @@ import (
 // guard closes connections that stay in one state for too long. For example, the
 // client sends no first request, a request or an answer is transferred too slowly,
 // or a kept connection gets no further request. The time-outs of net/http would set
-// four deadlines for every check. Each deadline is a runtime timer, and together they add about 5% to
-// the cost of a check. Instead, guard works in rounds, and a connection stores the number of the
+// four deadlines for every check-in. Each deadline is a runtime timer, and together they add about 5% to
+// the cost of a check-in. Instead, guard works in rounds, and a connection stores the number of the
 // current round whenever its state changes. Every few seconds, a round visits all connections. A limit
 // is therefore exceeded by at most two rounds, even if a clock jumps.
 //
@@ -41,7 +41,7 @@ import (
 type guard struct {
 	limits limits
 	most   int    // limit on the total weight of all connections, or 0 for no limit
-	shed   func() // optional; called when closing a connection may have aborted a check
+	shed   func() // optional; called when closing a connection may have aborted a check-in
 	rounds atomic.Int64
 	mu     sync.Mutex
 	conns  map[*guarded]struct{}
@@ -53,7 +53,7 @@ type limits struct {
 	first  time.Duration // from accept to the end of the first request's headers, including the handshake
 	active time.Duration // from the end of a request's headers, or from the latest write, until the answer is complete
 	idle   time.Duration // between an answer and the end of the next request's headers
-	// interval, if not nil, returns the check interval. Idle connections stay open for at least twice that long.
+	// interval, if not nil, returns the check-in interval. Idle connections stay open for at least twice that long.
 	interval func() time.Duration
 }
 
@@ -268,7 +268,7 @@ func withConnection(ctx context.Context, c net.Conn) context.Context {
 }
 
 // nextCheckIn keeps the connection of a request open for a machine with its own interval. With a new connection for
-// each check, a longer interval could cost the machine more bytes than the default.
+// each check-in, a longer interval could cost the machine more bytes than the default.
 func nextCheckIn(ctx context.Context, interval time.Duration) {
 	if d, ok := ctx.Value(connectionKey{}).(*guarded); ok {
 		d.own.Store(int64(interval))

@@ -15,7 +15,7 @@ import (
 // handshakes limits concurrent TLS handshakes, so that a wave of reconnecting machines does not delay
 // everything else (R19).
 //
-// A handshake costs several times as much as a check, and the plane cannot answer 503 until the handshake is
+// A handshake costs several times as much as a check-in, and the plane cannot answer 503 until the handshake is
 // done. Each handshake therefore waits for a slot. If the queue is full, the plane closes the connection, and
 // the machine backs off as in an outage. A slot is held from the client's hello until the plane begins to
 // write its reply. That span includes no network I/O, so a slow client cannot tie up a slot.

@@ -23,7 +23,7 @@ type Options struct {
 	MetricsListen   string
 	MetricsRemote   bool // other hosts can reach MetricsListen
 	Policy          machine.Policy
-	CheckRate       int // target checks per second; 0 keeps the interval fixed
+	CheckInRate     int // target check-ins per second; 0 keeps the interval fixed
 	CertFile        string
 	KeyFile         string
 	PagesURL        string // a second URL for browsers, or ""

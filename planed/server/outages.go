@@ -135,13 +135,13 @@ func (r *outageRecorder) recordMachines(ctx context.Context, group []wire.Machin
 
 	var seen []history.Presence
 	err := r.store.ReadMachines(ctx, store.Selection{}, group, func(row *machine.Row) error {
-		presence, _ := r.policy.For(row.Reported.Interval).Presence(row.LastCheck, time.Now(), r.store.Epoch())
-		isRecorded := recorded[row.ID].Unix() == row.LastCheck.Unix()
+		presence, _ := r.policy.For(row.Reported.Interval).Presence(row.LastCheckIn, time.Now(), r.store.Epoch())
+		isRecorded := recorded[row.ID].Unix() == row.LastCheckIn.Unix()
 		if isRecorded || presence == wire.Absent {
-			r.absent[row.ID] = row.LastCheck
+			r.absent[row.ID] = row.LastCheckIn
 		}
 		if !isRecorded {
-			seen = append(seen, history.Presence{Machine: row.ID, Absent: presence == wire.Absent, LastCheck: row.LastCheck, Reason: row.Reported.Reason})
+			seen = append(seen, history.Presence{Machine: row.ID, Absent: presence == wire.Absent, LastCheckIn: row.LastCheckIn, Reason: row.Reported.Reason})
 		}
 		return nil
 	})

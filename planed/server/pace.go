@@ -16,17 +16,17 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// openPacer makes the check interval in Options.Policy adapt to the size of the fleet. It must run before the
+// openPacer makes the check-in interval in Options.Policy adapt to the size of the fleet. It must run before the
 // policy is copied.
 func (s *Server) openPacer() {
 	o := s.opts
 	o.Policy.Live = new(atomic.Pointer[machine.Pace])
-	s.pacer = &checkinterval.Pacer{Policy: o.Policy, Rate: o.CheckRate, Most: wire.MaxInterval, Fleet: s.store, Now: time.Now, Log: o.Log,
+	s.pacer = &checkinterval.Pacer{Policy: o.Policy, Rate: o.CheckInRate, Most: wire.MaxCheckInInterval, Fleet: s.store, Now: time.Now, Log: o.Log,
 		Update: checkinterval.File(filepath.Join(o.Dir, datadir.FilePace))}
 	if s.replica != nil {
 		s.pacer.Update = sharedPace(s.replica.Board, s.pacer.Update)
 	}
-	if o.MTLSListen != "" { // cap the interval, because machines renew their certificates only after a check
+	if o.MTLSListen != "" { // cap the interval, because machines renew their certificates only after a check-in
 		s.pacer.Most = min(s.pacer.Most, o.CertificateLife/4)
 	}
 	s.pacer.Step(context.Background())

@@ -112,7 +112,7 @@ func (s *Server) describe() admin.Replica {
 		Settings: map[string]string{
 			"check-interval": o.Policy.Interval.String(), "test-floor": o.Policy.TestFloor.String(), "certificate-life": o.CertificateLife.String(),
 			"mtls-url": cmp.Or(o.MTLSURL, given[false]), "gate-token-file": given[o.GateFile != ""], "tls-cert": given[o.CertFile != ""],
-			"check-rate": fmt.Sprint(o.CheckRate), "require-touch": given[o.RequireTouch], "notify": given[o.Notify != ""],
+			"check-rate": fmt.Sprint(o.CheckInRate), "require-touch": given[o.RequireTouch], "notify": given[o.Notify != ""],
 		}}
 
 	for _, e := range s.engines {

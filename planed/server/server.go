@@ -336,7 +336,7 @@ func (s *Server) attach(l net.Listener, serve func() error) {
 	s.listeners, s.serving = append(s.listeners, l), append(s.serving, serve)
 }
 
-// http1 allows only HTTP/1.1. A check is a single request, so multiplexing would not help. HTTP/2 also uses
+// http1 allows only HTTP/1.1. A check-in is a single request, so multiplexing would not help. HTTP/2 also uses
 // more memory per idle connection, and would let stream floods bypass the connection guard. Setting NextProtos
 // in the TLS configuration is not enough, because net/http adds its own.
 func http1() *http.Protocols {
@@ -386,7 +386,7 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 	if o.Policy.TestFloor > 0 {
 		o.Log.Warn("the minimum time between checks is lowered, which is for test labs only", "test_floor", o.Policy.TestFloor.String())
 	}
-	if o.Policy.Interval > wire.MaxInterval {
+	if o.Policy.Interval > wire.MaxCheckInInterval {
 		o.Log.Warn("the check interval is longer than an hour; machines will check once an hour anyway", "interval", o.Policy.Interval.String())
 	}
 

@@ -45,7 +45,7 @@ type addresses struct {
 	url      string           // the URL that the plane gives to people and new machines
 	own      []string         // all URLs, the one in plane.json first
 	byNumber map[int64]string // URL of each version in use
-	refused  []string         // checks that are sent to these hosts are refused
+	refused  []string         // check-ins that are sent to these hosts are refused
 	retiring string           // host of the retiring URL
 	coming   string           // host of the new URL, which an owner must test before machines are sent there
 	// abandoned is the target URL of an aborted rotation. Some machines may still use it, so later statements
@@ -171,7 +171,7 @@ func made(store States, kind string, version int64) (rotation.Holding, error) {
 	return signing.Holding, err
 }
 
-// Apply implements rotation.SharedSetting. It makes the plane reject checks sent to URLs that have been retired in
+// Apply implements rotation.SharedSetting. It makes the plane reject check-ins sent to URLs that have been retired in
 // s.
 func (u *URL) Apply(s rotation.State) (versions []int64) {
 	u.mu.Lock()

@@ -51,7 +51,7 @@ type Selection struct {
 // Selects reports whether a row matches the selection. It is the reference implementation: an index must give
 // the same result.
 func (s *Selection) Selects(r *machine.Row, e machine.Epoch) bool {
-	presence, _ := s.Policy.For(r.Reported.Interval).Presence(r.LastCheck, s.Now, e)
+	presence, _ := s.Policy.For(r.Reported.Interval).Presence(r.LastCheckIn, s.Now, e)
 	return r.Deleted == nil && allows(s.Name, r.Name) && strings.HasPrefix(r.Name, s.NamePrefix) &&
 		(strings.HasPrefix(r.Name, s.Prefix) || strings.HasPrefix(r.ID, s.Prefix)) &&
 		allows(s.Owner, r.Owner) && s.Labels.Match(r.Labels) && allows(s.AgentVersion, r.Reported.Version) &&

@@ -79,7 +79,7 @@ type OrderReported struct {
 	Standing machinecred.Standing // if it is neither Current nor Next, the report was refused
 	Order    *order.Order         // nil if there is no such order
 	Changed  bool                 // the report changed the state
-	Interval time.Duration        // the time between the checks of the machine
+	Interval time.Duration        // the time between the check-ins of the machine
 }
 
 // OrderCounts holds the totals for unfinished orders.
@@ -143,7 +143,7 @@ type Orders interface {
 	ClaimOrder(ctx context.Context, r MachineRequest, c order.Claim) (OrderOffer, error)
 	// PollsEvery returns how often an invited machine asks for orders, and order.Every for any other. It only reads.
 	PollsEvery(ctx context.Context, machine string, now time.Time) (time.Duration, error)
-	// ShouldClaim reports whether a check that has found Checked.Orders should announce an order: a claim would get or change
+	// ShouldClaim reports whether a check-in that has found CheckInResult.Orders should announce an order: a claim would get or change
 	// something, or the machine would be told to ask again within a minute. It only reads.
 	ShouldClaim(ctx context.Context, machine string, now time.Time) (bool, error)
 	// ReportOrder applies a report. A nil report only confirms that the machine still holds the order.

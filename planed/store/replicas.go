@@ -20,7 +20,7 @@ type Record struct {
 // Replicas is the part of a store through which the replicas of a plane work together. Its records hold only
 // runtime state, so backups do not contain them. A store that only one process can open keeps them in memory.
 type Replicas interface {
-	// Ping returns an error if the store cannot record checks because its database is unreachable or read-only.
+	// Ping returns an error if the store cannot record check-ins because its database is unreachable or read-only.
 	Ping(ctx context.Context) error
 	// Shared returns the records whose names start with prefix, in no particular order. It does not set their
 	// Expires field.
@@ -34,7 +34,7 @@ type Replicas interface {
 type urgent struct{}
 
 // Urgent returns a context whose store calls do not wait for slow list queries. Use it only for the few small
-// calls that a replica needs in order to answer checks.
+// calls that a replica needs in order to answer check-ins.
 func Urgent(ctx context.Context) context.Context { return context.WithValue(ctx, urgent{}, true) }
 
 // IsUrgent reports whether Urgent has marked the context.

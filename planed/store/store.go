@@ -26,7 +26,7 @@
 //
 // # Limits
 //
-// Check, Rotate, Certify, Material, ClaimOrder and ReportOrder limit what one machine can make the plane write
+// CheckIn, Rotate, Certify, Material, ClaimOrder and ReportOrder limit what one machine can make the plane write
 // or issue (machine.Meter). Above the limit, they return a *LimitError. Only requests with an accepted
 // credential are charged, so nobody else can exhaust a machine's rate limit.
 package store
@@ -92,7 +92,7 @@ type GoneError struct{ Deleted *wire.Deleted }
 
 func (e *GoneError) Error() string { return "machine " + e.Deleted.Machine + " was deleted" }
 
-// CheckIn is one check from a machine. The Body function decodes the request body. It is called at most once, and
+// CheckIn is one check-in from a machine. The Body function decodes the request body. It is called at most once, and
 // only if the body could change the row.
 type CheckIn struct {
 	Machine string
@@ -101,7 +101,7 @@ type CheckIn struct {
 	Body func() (*wire.CheckBody, error)
 }
 
-// Checked contains the values that the plane needs to answer a check.
+// CheckInResult contains the values that the plane needs to answer a check-in.
 type CheckInResult struct {
 	Standing   machinecred.Standing
 	Generation int64 // current generation
@@ -110,8 +110,8 @@ type CheckInResult struct {
 	Versions   machine.Versions    // the versions of signed material that the machine reported
 	Orders     bool                // an order is waiting, and the machine may be able to start it
 	Interval   machine.OwnInterval // the machine's own interval, if it has one
-	Forgot     bool                // see wire.CheckAnswer.DiskForgot; certain to be set only if the check changes the row
-	NeedFull   bool                // the check is short and would change the row, so the store has ignored it
+	Forgot     bool                // see wire.CheckAnswer.DiskForgot; certain to be set only if the check-in changes the row
+	NeedFull   bool                // the check-in is short and would change the row, so the store has ignored it
 }
 
 // Rotation is a request to stage the next credential of a machine.
@@ -146,9 +146,9 @@ type Admitted struct {
 
 // Machines is the part of a store that handles machines.
 type Machines interface {
-	// Check authenticates and records a check. A rejected credential is not an error: the result then has a
+	// CheckIn authenticates and records a check-in. A rejected credential is not an error: the result then has a
 	// Standing other than Current or Next. An error from c.Body is returned unchanged.
-	Check(ctx context.Context, c CheckIn) (CheckInResult, error)
+	CheckIn(ctx context.Context, c CheckIn) (CheckInResult, error)
 	// Known reports whether "by" is a current or former credential of the machine, without reading the disk. The
 	// API uses it only to decide whether to read a large request. Methods that change data verify the credential
 	// again.
@@ -193,7 +193,7 @@ type Certificates struct {
 type Rotations struct {
 	Requested int // machines that were asked to rotate and have not done so yet
 	Staged    int // machines whose next generation is staged, but was never used
-	Stuck     int // machines that keep sending checks but do not finish their rotation
+	Stuck     int // machines that keep sending check-ins but do not finish their rotation
 }
 
 // Change is a person's change to one machine. Exactly one of Rename, Label, Ask, Revive, Transfer and Delete

@@ -75,7 +75,7 @@ func newPlane(t testing.TB, machines int) Options {
 
 	must(t, s.Import(ctx, nil, events))
 	id := rows[0].ID
-	_, err = s.Check(ctx, store.CheckIn{Machine: id, CheckIn: machine.CheckIn{Presented: machine.Bearer(key), At: now},
+	_, err = s.CheckIn(ctx, store.CheckIn{Machine: id, CheckIn: machine.CheckIn{Presented: machine.Bearer(key), At: now},
 		Body: func() (*wire.CheckBody, error) { return new(storetest.Running("disk_floor")), nil }})
 	must(t, err)
 	_, err = s.Edit(ctx, rows[1].ID, store.Change{By: by, At: now, Delete: true})

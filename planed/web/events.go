@@ -39,7 +39,7 @@ func (p *Pages) withHistory(ctx context.Context, row *machine.Row) (*machinePage
 	out := &machinePage{Machine: row.View(p.Policy, p.Store.Epoch(), now), More: len(doc.Events) > pageRows}
 	events := slices.DeleteFunc(doc.Events, func(e wire.Event) bool { return e.Machine == "" && e.At.Before(row.AdmittedAt) })
 	isRecorded := func(end time.Time) bool {
-		if doc.RecordedSince == nil || row.LastCheck.IsZero() {
+		if doc.RecordedSince == nil || row.LastCheckIn.IsZero() {
 			return false
 		}
 		return end.After(doc.RecordedSince.Time) && end.After(row.AdmittedAt) && end.Add(-oneDay).After(doc.Dropped[row.ID].Time)

@@ -41,8 +41,8 @@ func TestHistoryAndProblemsFitScreensInChromium(t *testing.T) {
 	s.clock.Advance(25 * oneDay)
 	s.running("kiosk-at-the-station", "shop", wire.Blocker{Code: wire.CodeHealthFailing, Severity: wire.SeverityWarn, Detail: "the health check app=2.0 fails"})
 	must(t, s.store.RecordStart(t.Context(), machine.Epoch{Alive: ago(20), Opened: ago(20).Add(time.Hour)}, ago(25)))
-	must(t, s.store.RecordPresence(t.Context(), []history.Presence{{Machine: away, Absent: true, LastCheck: ago(9)},
-		{Machine: away, LastCheck: ago(8)}, {Machine: away, Absent: true, LastCheck: ago(2), Reason: wire.ReasonSignal}}))
+	must(t, s.store.RecordPresence(t.Context(), []history.Presence{{Machine: away, Absent: true, LastCheckIn: ago(9)},
+		{Machine: away, LastCheckIn: ago(8)}, {Machine: away, Absent: true, LastCheckIn: ago(2), Reason: wire.ReasonSignal}}))
 	s.clock.Advance(5 * time.Minute)
 
 	b := s.chromium()

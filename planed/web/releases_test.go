@@ -65,7 +65,7 @@ func (s *site) shops(n int) map[string]string {
 		Releases:  []wire.MachineRelease{{ReleaseMark: mark, Unhealthy: true}},
 	}
 
-	_, err = s.store.Check(ctx, store.CheckIn{Machine: batch.Orders[6].Machine, Body: func() (*wire.CheckBody, error) { return body, nil },
+	_, err = s.store.CheckIn(ctx, store.CheckIn{Machine: batch.Orders[6].Machine, Body: func() (*wire.CheckBody, error) { return body, nil },
 		CheckIn: machine.CheckIn{
 			Presented: machine.Bearer(secret.Of(name(6)).Digest()),
 			Mark:      wire.CheckHeader{Instance: "i", Seq: 2},

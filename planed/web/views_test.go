@@ -33,7 +33,7 @@ func (s *site) admit(name, env string) string {
 	return m.Row.ID
 }
 
-// running adds a machine that has just checked.
+// running adds a machine that has just checked in.
 func (s *site) running(name, env string, blockers ...wire.Blocker) string {
 	s.t.Helper()
 	id := s.admit(name, env)
@@ -43,7 +43,7 @@ func (s *site) running(name, env string, blockers ...wire.Blocker) string {
 	}
 
 	must(s.t, json.Unmarshal([]byte(`{"version":"1.0.0","os":"linux","arch":"amd64","facts":{"app":"<script>"},"lifecycle":{"state":"running"}}`), body))
-	_, err := s.store.Check(s.t.Context(), store.CheckIn{Machine: id, Body: func() (*wire.CheckBody, error) { return body, nil },
+	_, err := s.store.CheckIn(s.t.Context(), store.CheckIn{Machine: id, Body: func() (*wire.CheckBody, error) { return body, nil },
 		CheckIn: machine.CheckIn{
 			Presented: machine.Bearer(secret.Of(name).Digest()),
 			Mark:      wire.CheckHeader{Instance: "i", Seq: 1},

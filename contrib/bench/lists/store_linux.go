@@ -17,7 +17,7 @@ import (
 
 func nameOf(i int) string { return fmt.Sprintf("node-%07d", i) }
 
-// fill adds n machines that have each sent one check. It writes the database keys in ascending order, which is much
+// fill adds n machines that have each sent one check-in. It writes the database keys in ascending order, which is much
 // quicker. The machine names are in random order.
 func fill(path string, n int) (err error) {
 	st, err := bolt.Open(path, bolt.Options{Offline: true, Unloaded: true})
@@ -72,7 +72,7 @@ func newMachine(id string, i, n int) (*machine.Row, []audit.Event) {
 		body.Readiness.Blockers = []wire.Blocker{{Code: "disk_floor", Detail: "1 % of the disk is free", Remedy: "remove files"}}
 	}
 
-	heard := r.RecordCheck(machine.CheckIn{
+	heard := r.RecordCheckIn(machine.CheckIn{
 		Presented: machine.Bearer(key),
 		Mark:      wire.CheckHeader{Instance: "bench", Seq: 1},
 		Digest:    machine.DigestBody(nil),

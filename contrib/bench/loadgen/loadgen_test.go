@@ -21,7 +21,7 @@ import (
 )
 
 // small runs a scenario with twelve machines, and returns the saved report. A wrong machine state in the report does
-// not fail the test, because on a busy computer the checks can really be late.
+// not fail the test, because on a busy computer the check-ins can really be late.
 func small(t *testing.T, planed string, s scenario, flags ...string) (r report) {
 	out := t.TempDir()
 	o, err := parse(append(append(strings.Fields("-machines 12 -interval 600ms -rate 12 -mtls 0.25 -work 0.25 -outage 5s -delay 20ms -logins 5"),

@@ -13,15 +13,15 @@ import (
 
 const samplesPerInterval = 10
 
-// sample holds the measurements for one tenth of a check interval.
+// sample holds the measurements for one tenth of a check-in interval.
 type sample struct {
 	AtS     float64 `json:"at_s"` // end of the sample, in seconds since the measurement began
 	LengthS float64 `json:"length_s"`
 
 	Answered   int     `json:"answered"`
 	Busy       int     `json:"busy"`       // checks that got 503 or 429
-	Unanswered int     `json:"unanswered"` // checks whose connection failed
-	P50Ms      float64 `json:"p50_ms"`     // median latency of answered checks, including handshakes
+	Unanswered int     `json:"unanswered"` // check-ins whose connection failed
+	P50Ms      float64 `json:"p50_ms"`     // median latency of answered check-ins, including handshakes
 	P99Ms      float64 `json:"p99_ms"`
 
 	Commands       int     `json:"commands"` // successful commands run by simulated people
@@ -35,7 +35,7 @@ type sample struct {
 	Tables        map[string]int64 `json:"table_bytes,omitempty"` // table sizes including indexes; read once per interval
 
 	Wrong   wrong  `json:"wrong"`
-	Refusal string `json:"refusal,omitempty"` // the error of the last refused check
+	Refusal string `json:"refusal,omitempty"` // the error of the last refused check-in
 }
 
 // rate returns the checks that machines attempted per second.
@@ -52,19 +52,19 @@ type wrong struct {
 
 // meter collects the current sample. It is safe for concurrent use.
 type meter struct {
-	mu               sync.Mutex
-	now              sample
-	checks, commands []time.Duration
+	mu                 sync.Mutex
+	now                sample
+	checkIns, commands []time.Duration
 }
 
-func (m *meter) checked(took time.Duration, err error) {
+func (m *meter) recordCheckIn(took time.Duration, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
 	var refusal *agent.Refusal
 	switch {
 	case err == nil:
-		m.checks = append(m.checks, took)
+		m.checkIns = append(m.checkIns, took)
 	case !errors.As(err, &refusal):
 		m.now.Unanswered++
 	case refusal.Code == wire.CodeBusy:
@@ -95,10 +95,10 @@ func (m *meter) saw(absent, clones int) {
 // take returns the current sample and begins the next one.
 func (m *meter) take() sample {
 	m.mu.Lock()
-	s, checks, commands := m.now, m.checks, m.commands
-	m.now, m.checks, m.commands = sample{}, nil, nil
+	s, checkIns, commands := m.now, m.checkIns, m.commands
+	m.now, m.checkIns, m.commands = sample{}, nil, nil
 	m.mu.Unlock()
-	s.Answered, s.P50Ms, s.P99Ms = len(checks), swarm.Percentile(checks, 50), swarm.Percentile(checks, 99)
+	s.Answered, s.P50Ms, s.P99Ms = len(checkIns), swarm.Percentile(checkIns, 50), swarm.Percentile(checkIns, 99)
 	s.Commands, s.CommandP99Ms = len(commands), swarm.Percentile(commands, 99)
 	return s
 }

@@ -12,7 +12,7 @@ import (
 	"strings"
 )
 
-// report is the result of a scenario. Rates are attempted checks per second.
+// report is the result of a scenario. Rates are attempted check-ins per second.
 type report struct {
 	Scenario  string  `json:"scenario"`
 	Machines  int     `json:"machines"`
@@ -38,13 +38,13 @@ type report struct {
 func (r *report) whole() []sample { return r.Samples[:len(r.Samples)-1] }
 
 func (r *report) summarize() {
-	var checks float64
+	var checkIns float64
 	var later []float64
 	for _, s := range r.whole() {
 		r.PeakRate = max(r.PeakRate, s.rate())
 		if s.AtS <= r.EventS {
-			checks += s.rate() * s.LengthS
-			r.SteadyRate = checks / s.AtS
+			checkIns += s.rate() * s.LengthS
+			r.SteadyRate = checkIns / s.AtS
 		} else if s.AtS > r.EventEndS+r.IntervalS {
 			later = append(later, s.rate())
 		}

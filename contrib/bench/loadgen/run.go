@@ -54,7 +54,7 @@ func play(ctx context.Context, o options, s scenario, progress io.Writer) (_ *re
 		return nil, err
 	}
 
-	if r.swarm, err = swarm.Start(r.site.plane, swarm.Options{Connections: 256, Over: r.interval, Checked: r.meter.checked}); err != nil {
+	if r.swarm, err = swarm.Start(r.site.plane, swarm.Options{Connections: 256, Over: r.interval, OnCheckIn: r.meter.recordCheckIn}); err != nil {
 		return nil, err
 	}
 	defer r.swarm.Stop()

@@ -64,13 +64,13 @@ type result struct {
 	Orders        bool    `json:"orders"` // one order waits for each machine
 	Connections   int     `json:"connections"`
 	NoopMicros    float64 `json:"noop_cpu_us,omitzero"`  // CPU time of a request to the no-op handler; median of the rounds
-	CheckMicros   float64 `json:"check_cpu_us,omitzero"` // CPU time of a check; median of the rounds
-	Ratio         float64 `json:"ratio,omitzero"`        // CPU time of a check divided by that of a no-op request; median of the rounds
+	CheckMicros   float64 `json:"check_cpu_us,omitzero"` // CPU time of a check-in; median of the rounds
+	Ratio         float64 `json:"ratio,omitzero"`        // CPU time of a check-in divided by that of a no-op request; median of the rounds
 	ChecksPerS    float64 `json:"checks_per_s,omitzero"`
 	EmptyRSS      int64   `json:"empty_rss_anon_bytes"`
 	FullRSS       int64   `json:"full_rss_anon_bytes"`
 	BytesPerOne   float64 `json:"rss_anon_bytes_per_machine"`
-	FirstChecksPS float64 `json:"first_checks_per_s"` // planed writes the first check of each machine to disk
+	FirstChecksPS float64 `json:"first_checks_per_s"` // planed writes the first check-in of each machine to disk
 	StoreBytes    int64   `json:"store_bytes"`
 
 	New      *comparison `json:"new_connections,omitempty"`
@@ -131,7 +131,7 @@ func serveNoop(addr, cert, key string) {
 type credential struct {
 	id     string
 	secret secret.Text
-	mark   *atomic.Value // the mark in the plane's last answer to a check, as a string
+	mark   *atomic.Value // the mark in the plane's last answer to a check-in, as a string
 }
 
 func bench(o options) (*result, error) {
@@ -152,7 +152,7 @@ func bench(o options) (*result, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := empty.checks(conns, nil, time.Second); err != nil {
+	if err := empty.sendCheckIns(conns, nil, time.Second); err != nil {
 		return nil, err
 	}
 	r.EmptyRSS = settle(empty.pid())
@@ -200,7 +200,7 @@ func bench(o options) (*result, error) {
 	return r, err
 }
 
-// target is a server process, and the machines that send checks to it.
+// target is a server process, and the machines that send check-ins to it.
 type target struct {
 	cmd   *exec.Cmd
 	addr  string
@@ -250,7 +250,7 @@ func startPlane(planed, dir string, machines int, orders bool, db *pgtest.Databa
 		return t, err
 	}
 
-	// The first check of each machine rewrites the machine's row. Send these first checks before migrating to
+	// The first check-in of each machine rewrites the machine's row. Send these first check-ins before migrating to
 	// PostgreSQL, because bbolt handles them faster.
 	err = t.each(256)
 	t.stop()
@@ -324,8 +324,8 @@ func (t *target) dial() (*conn, error) {
 	return &conn{c: c, r: bufio.NewReader(c)}, nil
 }
 
-// check sends one check and reads the response, with as little work as possible.
-func (c *conn) check(t *target, cred credential) (status int, err error) {
+// checkIn sends one check-in and reads the response, with as little work as possible.
+func (c *conn) checkIn(t *target, cred credential) (status int, err error) {
 	c.c.SetDeadline(time.Now().Add(30 * time.Second))
 	last, _ := cred.mark.Load().(string)
 	mark := wire.CheckHeader{Instance: "bench", Seq: t.seq.Add(1), Mark: last, Clock: time.Now()}
@@ -375,12 +375,12 @@ func (c *conn) check(t *target, cred credential) (status int, err error) {
 	return status, err
 }
 
-// t.each sends one check for every machine over the given number of connections.
+// t.each sends one check-in for every machine over the given number of connections.
 func (t *target) each(conns int) error {
 	var next atomic.Int64
 	return t.parallel(conns, func(c *conn) error {
 		for i := next.Add(1) - 1; i < int64(len(t.creds)); i = next.Add(1) - 1 {
-			if status, err := c.check(t, t.creds[i]); err != nil || status != http.StatusOK {
+			if status, err := c.checkIn(t, t.creds[i]); err != nil || status != http.StatusOK {
 				return fmt.Errorf("a check failed with status %d: %v", status, err)
 			}
 		}
@@ -388,9 +388,9 @@ func (t *target) each(conns int) error {
 	})
 }
 
-// t.checks sends checks for the given time. If creds is empty, the checks come from a machine
+// sendCheckIns sends check-ins for the given time. If creds is empty, they come from a machine
 // that the plane does not know.
-func (t *target) checks(conns int, creds []credential, d time.Duration) error {
+func (t *target) sendCheckIns(conns int, creds []credential, d time.Duration) error {
 	if len(creds) == 0 {
 		creds = []credential{{wire.NewMachineID(), secret.New("fm_"), new(atomic.Value)}}
 	}
@@ -399,7 +399,7 @@ func (t *target) checks(conns int, creds []credential, d time.Duration) error {
 	var next atomic.Int64
 	return t.parallel(conns, func(c *conn) error {
 		for time.Now().Before(end) {
-			if _, err := c.check(t, creds[int(next.Add(1))%len(creds)]); err != nil {
+			if _, err := c.checkIn(t, creds[int(next.Add(1))%len(creds)]); err != nil {
 				return err
 			}
 			t.done.Add(1)

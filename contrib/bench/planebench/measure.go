@@ -113,8 +113,8 @@ func measure(t *target, l load) (side, error) {
 	return side{float64((t.cpu() - before).Microseconds()) / n, n / length.Seconds(), swarm.Percentile(all, 99)}, err
 }
 
-// next sends the check of the next machine. It treats a refusal as an error, because a refusal costs less than an
-// accepted check and would distort the result.
+// next sends the check-in of the next machine. It treats a refusal as an error, because a refusal costs less than an
+// accepted check-in and would distort the result.
 func (t *target) next(c *conn, fresh bool) (err error) {
 	if fresh {
 		if c, err = t.dial(); err != nil {
@@ -122,7 +122,7 @@ func (t *target) next(c *conn, fresh bool) (err error) {
 		}
 		defer c.c.Close()
 	}
-	status, err := c.check(t, t.creds[int(t.done.Add(1))%len(t.creds)])
+	status, err := c.checkIn(t, t.creds[int(t.done.Add(1))%len(t.creds)])
 	if err == nil && status != http.StatusOK {
 		err = fmt.Errorf("a check failed with status %d", status)
 	}
@@ -168,7 +168,7 @@ func comparePostgres(o options, dir string, bolt *target) (*onPostgres, error) {
 		return nil, err
 	}
 
-	// Finish the work that the migration has left, so that it is not charged to the checks.
+	// Finish the work that the migration has left, so that it is not charged to the check-ins.
 	if _, err := db.SQL("VACUUM ANALYZE"); err != nil {
 		return nil, err
 	}
@@ -185,8 +185,8 @@ func comparePostgres(o options, dir string, bolt *target) (*onPostgres, error) {
 	}
 
 	after, err := rowsWritten(db)
-	checks, boltChecks := float64(t.done.Load()-done), float64(bolt.done.Load()-boltDone)
-	return &onPostgres{c, float64(t.cpu()-cpu) / checks / (float64(bolt.cpu()-boltCPU) / boltChecks), (after - before) / checks}, err
+	checkIns, boltCheckIns := float64(t.done.Load()-done), float64(bolt.done.Load()-boltDone)
+	return &onPostgres{c, float64(t.cpu()-cpu) / checkIns / (float64(bolt.cpu()-boltCPU) / boltCheckIns), (after - before) / checkIns}, err
 }
 
 func rowsWritten(db pgtest.Database) (float64, error) {

@@ -175,7 +175,7 @@ type bench struct {
 	dir, bin string
 	planed   *exec.Cmd
 	login    string   // a line for the /etc/environment of a farBox
-	pace     []string // the flags of planed that set the check interval
+	pace     []string // the flags of planed that set the check-in interval
 }
 
 func (b *bench) line(name, program string, args ...string) line {

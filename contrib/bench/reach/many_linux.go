@@ -70,7 +70,7 @@ func (size manySize) boot(ctx context.Context, b *bench) (*crowd, error) {
 		return nil, err
 	}
 
-	b.pace = nil // at the default interval, the agents' checks hardly disturb the measurements
+	b.pace = nil // at the default interval, the agents' check-ins hardly disturb the measurements
 	if err := b.plane(ctx); err != nil {
 		return nil, err
 	}

@@ -19,7 +19,7 @@ func orders(ctx context.Context, b *bench) error {
 		return err
 	}
 
-	// With the default interval, no check helps the order along.
+	// With the default interval, no check-in helps the order along.
 	b.pace = nil
 	if err := b.plane(ctx); err != nil {
 		return err

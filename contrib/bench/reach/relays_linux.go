@@ -154,7 +154,7 @@ func (b *bench) compareRelay(ctx context.Context, file string, rtt time.Duration
 		b.line("scp of 1 GiB through the tunnel", "scp", "-F", file, b.dir+"/large", "peer:large"))
 }
 
-// sinceClaim measures from the moment at which the machine fetches its order, as it does after a check.
+// sinceClaim measures from the moment at which the machine fetches its order, as it does after a check-in.
 func (b *bench) sinceClaim(forget func() error, command []string, at string) error {
 	if err := errors.Join(forget(), b.do("fleet", command...)); err != nil {
 		return err

@@ -27,8 +27,8 @@ type result struct {
 	RotatedS    float64 `json:"rotated_s"` // seconds until `fleet rotate --wait` ended
 	Exit        int     `json:"exit"`
 	NotPresent  int     `json:"not_present"`      // largest number of machines that were absent at the same time
-	WidestGapS  float64 `json:"widest_gap_s"`     // longest time between two answered checks of one machine
-	FailedCheck int64   `json:"failed_checks"`    // number of checks that got an error or no response
+	WidestGapS  float64 `json:"widest_gap_s"`     // longest time between two answered check-ins of one machine
+	FailedCheck int64   `json:"failed_checks"`    // number of check-ins that got an error or no response
 	PlaneCPUS   float64 `json:"plane_cpu_s"`      // user and system time of planed during the rotation
 	StoreBytes  int64   `json:"store_bytes"`      // size of the plane's store after the rotation
 	Generation  int64   `json:"least_generation"` // lowest generation after the rotation; 3 is expected
@@ -119,7 +119,7 @@ func measure(ctx context.Context, n, connections int, interval time.Duration) (*
 		}
 	}
 
-	time.Sleep(interval / 2) // wait until the checks are spread over the interval
+	time.Sleep(interval / 2) // wait until the check-ins are spread over the interval
 
 	r := &result{Schema: "fleet.rotatebench/v1", Machines: n, IntervalS: interval.Seconds()}
 	s.Mark()

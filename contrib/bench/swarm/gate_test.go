@@ -61,9 +61,9 @@ func token(t *testing.T, file string) wire.CredentialGate {
 	return g
 }
 
-// checkWithGate sends a check with a gate token and no credential, and returns the status. If the plane accepts the
-// gate token, it answers 400, because the request lacks the check header.
-func checkWithGate(t *testing.T, p *Plane, gate string) int {
+// checkInWithGate sends a check-in with a gate token and no credential, and returns the status. If the plane accepts the
+// gate token, it answers 400, because the request lacks the check-in header.
+func checkInWithGate(t *testing.T, p *Plane, gate string) int {
 	t.Helper()
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(p.Roots))
@@ -71,7 +71,7 @@ func checkWithGate(t *testing.T, p *Plane, gate string) int {
 	tr := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}
 	defer tr.CloseIdleConnections()
 
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, p.URL+wire.PathCheck, strings.NewReader("{}"))
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, p.URL+wire.PathCheckIn, strings.NewReader("{}"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,9 +112,9 @@ func ended(t *testing.T, client *planeclient.Client, limit time.Duration) wire.M
 	}
 }
 
-// TestGateRotationLosesNoCheck rotates the gate token of many machines. All of them get the
-// new token, no check fails meanwhile, and the old token is refused in the end.
-func TestGateRotationLosesNoCheck(t *testing.T) { // R26
+// TestGateRotationLosesNoCheckIn rotates the gate token of many machines. All of them get the
+// new token, no check-in fails meanwhile, and the old token is refused in the end.
+func TestGateRotationLosesNoCheckIn(t *testing.T) { // R26
 	n := swarmSize(t)
 	interval := 5 * time.Second
 	p, file := gated(t, n, interval)
@@ -165,10 +165,10 @@ func TestGateRotationLosesNoCheck(t *testing.T) { // R26
 	if _, err := os.Stat(file + ".secondary"); !os.IsNotExist(err) {
 		t.Errorf("the secondary file still exists: %v", err)
 	}
-	if got := checkWithGate(t, p, old.Value); got != http.StatusUnauthorized {
+	if got := checkInWithGate(t, p, old.Value); got != http.StatusUnauthorized {
 		t.Errorf("the retired token gets status %d", got)
 	}
-	if got := checkWithGate(t, p, now.Value); got != http.StatusBadRequest {
+	if got := checkInWithGate(t, p, now.Value); got != http.StatusBadRequest {
 		t.Errorf("the new token gets status %d", got)
 	}
 }
@@ -252,10 +252,10 @@ func TestGateRotationSurvivesKilledPlane(t *testing.T) { // R26
 		}
 	}
 
-	if got := checkWithGate(t, p, old.Value); got != http.StatusUnauthorized {
+	if got := checkInWithGate(t, p, old.Value); got != http.StatusUnauthorized {
 		t.Errorf("the retired token gets status %d", got)
 	}
-	if got := checkWithGate(t, p, token(t, file).Value); got != http.StatusBadRequest {
+	if got := checkInWithGate(t, p, token(t, file).Value); got != http.StatusBadRequest {
 		t.Errorf("the new token gets status %d", got)
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"fleet.example/fleet/planed/datadir"
 )
 
-// A machine that was given a long check interval may still be waiting for its next check when the plane restarts.
+// A machine that was given a long check-in interval may still be waiting for its next check-in when the plane restarts.
 // Every planed that starts later must therefore remember the long interval, even if its own interval is shorter.
 func TestLongIntervalIsRememberedAndShared(t *testing.T) { // R9
 	ctx, dir := t.Context(), t.TempDir()
@@ -54,7 +54,7 @@ func TestLongIntervalIsRememberedAndShared(t *testing.T) { // R9
 	id := p.machines[0].Machine
 	serves(p, id, 600)
 
-	// At this interval, the checks exceed the default check rate. But the plane never lengthens an explicit interval.
+	// At this interval, the check-ins exceed the default check-in rate. But the plane never lengthens an explicit interval.
 	p.flags = []string{"--check-interval", "200ms", "--test-floor", "100ms"}
 	serves(p, id, 0.2)
 

@@ -282,7 +282,7 @@ func BenchmarkSubmitBatch(b *testing.B) {
 }
 
 // BenchmarkPacedBatch measures fleet run with a command of one second, from the start of the program to its end. The
-// plane has the default interval, and SSH reaches no machine. The machines start within one second, so that their checks
+// plane has the default interval, and SSH reaches no machine. The machines start within one second, so that their check-ins
 // come in bursts. The goal is one interval, plus the work and two seconds for each step.
 func BenchmarkPacedBatch(b *testing.B) {
 	const interval, work = 30 * time.Second, time.Second

@@ -67,10 +67,10 @@ func (s *Swarm) newRunner(ctx context.Context, m *Machine, loop *check.Loop) *or
 			}
 			return countedOrders{agent.Orders{Client: plane.(*counted).Client, Credential: cred}, s}, nil
 		},
-		Holds: func() string { return "" },
-		Check: loop.Kick,
-		Now:   time.Now,
-		Log:   hclog.NewNullLogger(),
+		Holds:   func() string { return "" },
+		CheckIn: loop.Kick,
+		Now:     time.Now,
+		Log:     hclog.NewNullLogger(),
 	}
 
 	r.Sessions = &sessions{ctx: ctx, swarm: s, machine: m, ended: r.SessionEnded}

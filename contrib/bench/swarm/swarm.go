@@ -28,10 +28,10 @@ type Machine struct {
 	Store *credential.Store
 	Certs *certificate.Store
 
-	heard  atomic.Int64 // time of the last answered check, in Unix nanoseconds
-	widest atomic.Int64 // longest time between two answered checks since Swarm.Mark, in nanoseconds
+	heard  atomic.Int64 // time of the last answered check-in, in Unix nanoseconds
+	widest atomic.Int64 // longest time between two answered check-ins since Swarm.Mark, in nanoseconds
 
-	client atomic.Pointer[agent.Client] // the client of the last check
+	client atomic.Pointer[agent.Client] // the client of the last check-in
 	work   work
 	orders orderState
 
@@ -48,14 +48,14 @@ type Swarm struct {
 	// Claims counts the requests for an order, if the swarm has Options.Orders.
 	Claims atomic.Int64
 
-	options   Options
-	checks    chan struct{} // contains one element for each running check
-	sharing   chan struct{} // replaces "checks" while the machines share connections
-	separate  atomic.Bool
-	transport *http.Transport
-	ctx       context.Context // ends when the swarm stops
-	stop      context.CancelFunc
-	wg        sync.WaitGroup
+	options      Options
+	checkInSlots chan struct{} // contains one element for each running check-in
+	sharing      chan struct{} // replaces checkInSlots while the machines share connections
+	separate     atomic.Bool
+	transport    *http.Transport
+	ctx          context.Context // ends when the swarm stops
+	stop         context.CancelFunc
+	wg           sync.WaitGroup
 }
 
 // Options describe a swarm.
@@ -64,14 +64,14 @@ type Options struct {
 	Connections int
 	// Over is the period over which the starts of the machines are spread.
 	Over time.Duration
-	// Checked, if not nil, is called after each check, by many goroutines at once.
-	Checked func(took time.Duration, err error)
+	// OnCheckIn, if not nil, is called after each check-in, by many goroutines at once.
+	OnCheckIn func(took time.Duration, err error)
 	// Orders is optional. Without it, a machine reports every order as done without decrypting it.
 	Orders *Orders
 }
 
-// maxChecks limits the concurrent checks of a swarm, because each needs a file descriptor.
-const maxChecks = 3000
+// maxCheckIns limits the concurrent check-ins of a swarm, because each needs a file descriptor.
+const maxCheckIns = 3000
 
 // Run starts the machines of p, evenly spread over a period. They share the given number of
 // connections.
@@ -87,9 +87,9 @@ func Start(p *Plane, o Options) (*Swarm, error) {
 	}
 
 	s := &Swarm{
-		options: o,
-		checks:  make(chan struct{}, maxChecks),
-		sharing: make(chan struct{}, o.Connections),
+		options:      o,
+		checkInSlots: make(chan struct{}, maxCheckIns),
+		sharing:      make(chan struct{}, o.Connections),
 		transport: &http.Transport{TLSClientConfig: planecert.Config(p.URL, p.Roots, roots),
 			MaxConnsPerHost: o.Connections, MaxIdleConnsPerHost: o.Connections, MaxIdleConns: o.Connections, ResponseHeaderTimeout: 15 * time.Second,
 			TLSHandshakeTimeout: 10 * time.Second, DisableCompression: true},
@@ -148,7 +148,7 @@ func (s *Swarm) SwitchOn(m *Machine) {
 	})
 }
 
-// SwitchOff stops a machine that has been started, without a last check.
+// SwitchOff stops a machine that has been started, without a last check-in.
 func (m *Machine) SwitchOff() { (*m.switchOff.Load())() }
 
 // run is one run of a machine's agent.
@@ -177,7 +177,7 @@ func (s *Swarm) run(ctx context.Context, m *Machine) {
 	var orders sync.WaitGroup
 	if s.options.Orders != nil {
 		runner := s.newRunner(ctx, m, loop)
-		loop.Accepted = func(a *wire.CheckAnswer) { runner.Checked(a.OrdersWaiting) }
+		loop.Accepted = func(a *wire.CheckAnswer) { runner.OnCheckIn(a.OrdersWaiting) }
 		orders.Go(func() { runner.Run(ctx) })
 	}
 
@@ -189,7 +189,7 @@ func (s *Swarm) run(ctx context.Context, m *Machine) {
 	}
 }
 
-// Stop stops all machines without a last check, as a power cut does.
+// Stop stops all machines without a last check-in, as a power cut does.
 func (s *Swarm) Stop() {
 	s.stop()
 	s.wg.Wait()
@@ -203,7 +203,7 @@ func (s *Swarm) Mark() {
 	}
 }
 
-// Widest returns the longest time that a machine has waited for an answered check since
+// Widest returns the longest time that a machine has waited for an answered check-in since
 // Mark.
 func (s *Swarm) Widest() time.Duration {
 	var most int64
@@ -213,28 +213,28 @@ func (s *Swarm) Widest() time.Duration {
 	return time.Duration(most)
 }
 
-// counted is the client of one machine. It also counts the checks.
+// counted is the client of one machine. It also counts the check-ins.
 type counted struct {
 	*agent.Client
 	s *Swarm
 	m *Machine
 }
 
-func (c *counted) Check(ctx context.Context, cred credential.Credential, mark wire.CheckHeader, body []byte) (*wire.CheckAnswer, error) {
+func (c *counted) CheckIn(ctx context.Context, cred credential.Credential, mark wire.CheckHeader, body []byte) (*wire.CheckAnswer, error) {
 	began := time.Now()
 	c.m.client.Store(c.Client)
 
-	// Wait for a free slot here, before the check's deadline begins. Otherwise, checks would time out while they wait
+	// Wait for a free slot here, before the check-in's deadline begins. Otherwise, check-ins would time out while they wait
 	// for a shared connection, and each time-out would cost a new handshake.
 	turns := c.s.sharing
 	if c.s.separate.Load() {
-		turns = c.s.checks
+		turns = c.s.checkInSlots
 	}
 
 	turns <- struct{}{}
-	a, err := c.Client.Check(ctx, cred, mark, body)
+	a, err := c.Client.CheckIn(ctx, cred, mark, body)
 	<-turns
-	if f := c.s.options.Checked; f != nil && ctx.Err() == nil {
+	if f := c.s.options.OnCheckIn; f != nil && ctx.Err() == nil {
 		f(time.Since(began), err)
 	}
 	if err != nil {

@@ -66,7 +66,7 @@ func TestRotationSurvivesKilledPlane(t *testing.T) { // R16, R20, R21
 	rotated := func(m wire.Machine) bool {
 		return m.Presence == wire.Present && m.Requests.Rotate == nil && !m.Credential.NextPending && m.Credential.Generation > 1
 	}
-	await(t, client, n, rotated) // wait for the first checks, because their responses contain the short interval of this test
+	await(t, client, n, rotated) // wait for the first check-ins, because their responses contain the short interval of this test
 	began := time.Now()
 
 	asked := make([]int64, n)

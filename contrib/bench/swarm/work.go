@@ -16,7 +16,7 @@ import (
 // decrypts nor runs an order.
 type work struct {
 	sync.Mutex          // held while the machine works
-	again      bool     // a request has failed, so the machine asks again after the next check
+	again      bool     // a request has failed, so the machine asks again after the next check-in
 	done       []string // orders whose result the plane has accepted
 }
 
@@ -25,7 +25,7 @@ var packedLog = sync.OnceValue(func() []byte {
 	return packed
 })
 
-// accepted starts the work that the answer to a check asks for.
+// accepted starts the work that the answer to a check-in asks for.
 func (s *Swarm) accepted(ctx context.Context, m *Machine, loop *check.Loop, a *wire.CheckAnswer) {
 	w := &m.work
 	if !w.TryLock() {

@@ -98,10 +98,10 @@ func TestJoinWithAdmission(t *testing.T) { // R1, R7, R37
 // declinesToDelete answers the question about a present machine that has no link.
 func (w *world) declinesToDelete(name string) {
 	w.t.Helper()
-	w.awaitCheck(name)
+	w.awaitCheckIn(name)
 	a := w.atTerminal("delete", name)
 	w.screen(&a.screen, "Delete (yes/no)?")
 	io.WriteString(a.keys, "no\n")
 	w.screen(&a.screen, "nothing was deleted")
-	w.awaitCheck(name)
+	w.awaitCheckIn(name)
 }

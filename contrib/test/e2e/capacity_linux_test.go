@@ -38,7 +38,7 @@ func TestMachineReportsCapacityAndAnswersRequests(t *testing.T) { // R16, R30, R
 		return nil
 	})
 	wide := regexp.MustCompile(`box .* dana +[1-9]\d* +[\d.]+( +[1-9][\d.]*[MGT]iB){2} .* dana +dana@`)
-	w.poll("the capacity in the list", func() error { // a machine whose check is late does not accept work
+	w.poll("the capacity in the list", func() error { // a machine whose check-in is late does not accept work
 		if r := w.run("fleet", "ls", "-o", "wide", "--accepting"); r.exit != 0 || !wide.MatchString(r.out) {
 			return fmt.Errorf("want %s, got %s", wide, r)
 		}

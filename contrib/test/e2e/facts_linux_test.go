@@ -66,7 +66,7 @@ func TestFactsArriveWithResult(t *testing.T) {
 	w, h := newWorldWithSharedHost(t)
 	w.install(h, "dana", "shop")
 	w.must("fleet", "wait", "shop", "--for", "ready", "--timeout", longTimeout)
-	w.must("fleet", "label", "shop", "fleet.interval=10m") // no check brings the facts
+	w.must("fleet", "label", "shop", "fleet.interval=10m") // no check-in brings the facts
 
 	w.poll("the long interval", func() error {
 		if m := w.show("shop"); m.IntervalS != 600 {

@@ -30,14 +30,14 @@ func (w *world) token(file string) wire.CredentialGate {
 	return g
 }
 
-// checkWithGate sends a check with a gate token and no credential, and returns the HTTP
+// checkInWithGate sends a check-in with a gate token and no credential, and returns the HTTP
 // status.
-func (w *world) checkWithGate(token string) int {
+func (w *world) checkInWithGate(token string) int {
 	w.t.Helper()
 	tr := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}} // the test needs only the status, so it does not verify the server
 	defer tr.CloseIdleConnections()
 
-	req, err := http.NewRequestWithContext(w.t.Context(), http.MethodPost, w.url+wire.PathCheck, strings.NewReader("{}"))
+	req, err := http.NewRequestWithContext(w.t.Context(), http.MethodPost, w.url+wire.PathCheckIn, strings.NewReader("{}"))
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -87,7 +87,7 @@ func TestGateRotation(t *testing.T) { // R26
 	w.install(asleep, "dana", "asleep")
 	holds("asleep", asleep, 1) // the install included the gate token
 	first := w.token(file)
-	if got := w.checkWithGate("fg_thatisnotthetoken"); got != http.StatusUnauthorized {
+	if got := w.checkInWithGate("fg_thatisnotthetoken"); got != http.StatusUnauthorized {
 		t.Errorf("a check with a wrong gate token gets status %d", got)
 	}
 
@@ -96,7 +96,7 @@ func TestGateRotation(t *testing.T) { // R26
 	}
 
 	w.must("fleet", "admit", "unheard", "--out", w.dir+"/admissions")
-	w.checkWithGate("fg_thatisnotthetoken")
+	w.checkInWithGate("fg_thatisnotthetoken")
 	w.fails(0, "wrong gate token", "ls")
 	w.must("fleet", "delete", "unheard")
 
@@ -121,17 +121,17 @@ func TestGateRotation(t *testing.T) { // R26
 	}
 
 	w.poll("the plane to name the only straggler", status)
-	if a, b := w.checkWithGate(first.Value), w.checkWithGate(w.token(file+".secondary").Value); a != http.StatusBadRequest || b != http.StatusBadRequest {
+	if a, b := w.checkInWithGate(first.Value), w.checkInWithGate(w.token(file+".secondary").Value); a != http.StatusBadRequest || b != http.StatusBadRequest {
 		t.Errorf("both versions must be accepted, got status %d and %d", a, b)
 	}
 
 	w.must("fleet", "rotate", "gate", "--resume", "--leave", "asleep", "--timeout", longTimeout)
 	holds("awake", awake, 2)
-	if now := w.token(file); now.Version != 2 || now.Value == first.Value || w.checkWithGate(now.Value) != http.StatusBadRequest {
+	if now := w.token(file); now.Version != 2 || now.Value == first.Value || w.checkInWithGate(now.Value) != http.StatusBadRequest {
 		t.Errorf("the plane's file holds version %d", now.Version)
 	}
 
-	if got := w.checkWithGate(first.Value); got != http.StatusUnauthorized {
+	if got := w.checkInWithGate(first.Value); got != http.StatusUnauthorized {
 		t.Errorf("a check with the retired gate token gets status %d", got)
 	}
 	w.must("fleet", "exec", "awake", "--", "true")

@@ -83,7 +83,7 @@ func (w imageWorld) approves(args ...string) string {
 	return said
 }
 
-// gaveUpOnCopy reports whether fleet approve has ended before the first check of a copy. It may do so after 45 seconds.
+// gaveUpOnCopy reports whether fleet approve has ended before the first check-in of a copy. It may do so after 45 seconds.
 func (w *world) gaveUpOnCopy(said string, began time.Time) bool {
 	w.t.Helper()
 	gaveUp := strings.Contains(said, "joins when it is back")
@@ -399,7 +399,7 @@ func TestImageWithOpenRC(t *testing.T) { // R7, R29
 	w.check(h.PowerCut(t.Context()))
 	w.check(h.Start(t.Context()))
 	w.approves(w.awaitWaiting("SN-1")[0])
-	if agent := w.awaitCheck("SN-1").Agent; agent.ServiceManager != "openrc" {
+	if agent := w.awaitCheckIn("SN-1").Agent; agent.ServiceManager != "openrc" {
 		t.Errorf("want the service manager openrc, got %+v", agent)
 	}
 

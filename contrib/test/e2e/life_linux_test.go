@@ -38,7 +38,7 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 		t.Errorf("want the label, and a systemd service in user scope, got %+v", m)
 	}
 
-	// R1: the secret from the install is replaced after the first check.
+	// R1: the secret from the install is replaced after the first check-in.
 	w.poll("generation 2", func() error {
 		if g := w.show("box").Credential.Generation; g != 2 {
 			return fmt.Errorf("generation %d", g)
@@ -389,7 +389,7 @@ func TestLifeOfAMachine(t *testing.T) { // R5, R6, R12, R29
 		}
 
 		w.setSilence(programs.Silence)
-		w.awaitCheck("box")
+		w.awaitCheckIn("box")
 	})
 
 	t.Run("uninstall leaves no files and refuses to delete work unasked", func(t *testing.T) {
@@ -577,7 +577,7 @@ func TestPlaneOutageInterruptsNothing(t *testing.T) { // R5, R19
 	w.fails(7, "", "ls")
 	w.startPlane()
 	w.present("box")
-	w.awaitCheck("box")
+	w.awaitCheckIn("box")
 }
 
 // TestClosedOutputEndsCommand closes the pipe that exec writes to, as head does.

@@ -184,7 +184,7 @@ func TestCommandsOnManyMachines(t *testing.T) {
 		both("stopped", "stop", "--all")
 		both("(present|absent)  stopped  ", "wait", "--all", "--for", "stopped", "--timeout", longTimeout)
 		both("running", "start", "--lifecycle", "stopped")
-		both("present  running  ready", "wait", "--all", "--for", "ready", "--timeout", longTimeout) // a machine can be present before its new agent checks
+		both("present  running  ready", "wait", "--all", "--for", "ready", "--timeout", longTimeout) // a machine can be present before its new agent checks in
 		both("present  running  ", "wait", "--all", "--for", "present", "--timeout", longTimeout)
 		both("labelled", "label", "--all", "tier=front")
 		both("s_", "exec", "--all", "--detach", "--", "true")

@@ -76,7 +76,7 @@ func TestMoveBetweenBearerAndMTLS(t *testing.T) { // R5, R27, R34
 		t.Errorf("want a finished move to mutual TLS, got %+v", doc)
 	}
 
-	up := w.awaitCheck("box")
+	up := w.awaitCheckIn("box")
 	if up.Credential.Kind != wire.KindMTLS || up.Credential.ExpiresAt == nil {
 		t.Errorf("want a present machine with a certificate, got %+v", up)
 	}

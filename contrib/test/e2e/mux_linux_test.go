@@ -149,7 +149,7 @@ func TestCommandsShareOneConnection(t *testing.T) { // R5, R31, R32
 		t.Errorf(`want the output "again", got %s`, r)
 	}
 	w.must("fleet", "stop", "box")
-	w.poll("the stopped agent to refuse commands", func() error { // the agent runs commands until its last check has ended
+	w.poll("the stopped agent to refuse commands", func() error { // the agent runs commands until its last check-in has ended
 		if r := w.run("fleet", "exec", "box", "--", "true"); r.exit != 255 || !strings.Contains(r.err, "stopped") {
 			return fmt.Errorf("%s", r)
 		}

@@ -77,13 +77,13 @@ func (w *world) preparesProxyPassword(h *lab.Host, via *fakeproxy.Proxy) {
 	}
 	const agentd = dataGlob + "/current/agentd"
 
-	w.awaitCheck("kiosk")
+	w.awaitCheckIn("kiosk")
 	spring := via.ChangePassword("spring")
 	summer := strings.Replace(spring, "spring", "summer", 1)
 	_, colleague := w.newKey("mo")
 	w.sh(h, "dana", "echo "+quote(colleague)+" | "+agentd+" signers add")
 	w.sh(h, "dana", "echo "+quote(summer)+" | "+agentd+" proxy set --next --proxy-file - | grep 'next setting'")
-	w.awaitCheck("kiosk")
+	w.awaitCheckIn("kiosk")
 	w.showsSoon("rejects its credentials", "show", "kiosk")
 
 	set(spring, "--repair")

@@ -95,7 +95,7 @@ func TestUpkeepUsesSSHOrElseAnOrder(t *testing.T) { // R4, R37
 	w.must("fleet", "plugin", "install", w.dir+"/fleet-probe-bad-call-crash")
 	w.fails(1, "the update broke probe-bad-call-crash", "update", "far", "--or-order", "--canary", "1", "--test-stay-up", "1s")
 	w.must("fleet", "plugin", "rm", "bad-call-crash")
-	w.awaitCheck("far") // until then, the plane may still list the plugin
+	w.awaitCheckIn("far") // until then, the plane may still list the plugin
 
 	w.with(next, func() {
 		if out := w.must("fleet", "update", "far", "--or-order", "--dry-run", "--jsonl"); !strings.Contains(out, `"to":"900.0.0"`) {

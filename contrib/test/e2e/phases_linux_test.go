@@ -73,7 +73,7 @@ func TestChangeThatCutsNetworkIsUndone(t *testing.T) { // R47
 		t.Errorf("the plane has %+v", o)
 	}
 
-	w.awaitCheck("kiosk")
+	w.awaitCheckIn("kiosk")
 	direct := w.saveScript("direct.sh", `"$FLEET_AGENTD" proxy set --proxy off`)
 	w.fails(1, "undone, because the machine did not reach the plane", "run", "kiosk", "--undo", direct, "--within", "15s", "--",
 		"sh", "-c", `"$FLEET_AGENTD" proxy set --force --proxy http://127.0.0.1:1`)
@@ -297,7 +297,7 @@ func TestPhasesBesideReleasedPrograms(t *testing.T) { // R42, R47
 	before.stopPlane()
 	now.startPlane()
 	t.Cleanup(now.stopPlane)
-	now.awaitCheck("box")
+	now.awaitCheckIn("box")
 	now.fails(9, "--reboot requires a newer agent on box", "run", "box", "--soak", "1s", "--", "true")
 	now.must("fleet", "update", "box")
 	now.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
@@ -321,7 +321,7 @@ func TestPhasesBesideReleasedPrograms(t *testing.T) { // R42, R47
 	t.Log("a script can update the agent")
 	console{&now, h, "dana", dataGlob}.gets("next.sh", now.repacked("900.0.0"))
 	update := now.saveScript("update.sh", `"$FLEET_AGENTD" update --signed-by "$1" next.sh`)
-	now.awaitCheck("box")
+	now.awaitCheckIn("box")
 	now.must("fleet", "run", "box", "--script", update, "--undo", back, "--soak", "1s", "--", now.readFile("artifact-key.pub"))
 	now.runs("box", "900.0.0")
 }

@@ -87,7 +87,7 @@ func TestPlaneAndDepotSurvivePowerCut(t *testing.T) { // R39, R55
 		t.Errorf("got the output %q, want %q", out, "kept\n")
 	}
 
-	w.awaitCheck("kiosk")
+	w.awaitCheckIn("kiosk")
 	if r := w.run("fleet"); !strings.Contains(r.out, "1 machine") || strings.Contains(r.out+r.err, "recover-rollback") {
 		t.Errorf("got %s, want an overview without a rollback", r)
 	}
@@ -112,7 +112,7 @@ type outages struct {
 	h *lab.Host
 }
 
-// cut cuts the power, boots the host, and waits for a check of each machine.
+// cut cuts the power, boots the host, and waits for a check-in of each machine.
 func (p outages) cut(machines ...string) {
 	p.t.Helper()
 	ctx, cancel := context.WithTimeout(p.t.Context(), hangAfter)
@@ -126,7 +126,7 @@ func (p outages) cut(machines ...string) {
 	}
 
 	for _, name := range machines {
-		p.awaitCheck(name)
+		p.awaitCheckIn(name)
 	}
 }
 

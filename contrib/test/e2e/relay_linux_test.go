@@ -317,7 +317,7 @@ func (w *world) endsShellOfRemovedMember(h *lab.Host) {
 // withdrawsAtInterrupt freezes the machine, which must stay present for fleet to try a relay.
 func (w *world) withdrawsAtInterrupt(h *lab.Host) {
 	w.setSilence(time.Hour)
-	w.awaitCheck("kiosk")
+	w.awaitCheckIn("kiosk")
 	if err := h.Suspend(); err != nil {
 		w.t.Fatal(err)
 	}

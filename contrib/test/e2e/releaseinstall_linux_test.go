@@ -44,5 +44,5 @@ func TestInstallLeavesReleases(t *testing.T) { // R53
 			return nil
 		})
 	}
-	w.showsSoon("(no order on its way): spared\n", "release", "ls") // a check can be older than the result before it
+	w.showsSoon("(no order on its way): spared\n", "release", "ls") // a check-in can be older than the result before it
 }

@@ -127,7 +127,7 @@ func TestRunWorksWithReleasedPrograms(t *testing.T) {
 	before.stopPlane()
 	now.startPlane()
 	t.Cleanup(now.stopPlane)
-	now.awaitCheck("box")
+	now.awaitCheckIn("box")
 	use, _ := now.startDepot() // a released agent would refuse an order that names it
 	now.must("fleet", use...)
 	now.fails(9, "--fetch requires a newer agent on box", "run", "box", "--fetch", "log", "--", "true")

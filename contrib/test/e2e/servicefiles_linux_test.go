@@ -155,7 +155,7 @@ func TestRunitTemplateOverSSH(t *testing.T) { // R4, R29, R40
 	t.Log("the agent returns after a crash, and stays stopped after a boot")
 	w.sh(h, "root", "kill -ABRT $(cat /etc/sv/fleet-agent-dana/supervise/pid)")
 	w.nothing(h, "root", "readlink /var/lib/fleet-agent/dana/guard.crashes >/dev/null || echo not counted")
-	w.awaitCheck("box")
+	w.awaitCheckIn("box")
 	w.must("fleet", "stop", "box")
 	w.powerCycle(h)
 	w.nothing(h, "dana", "pgrep -u dana -x sleep >/dev/null || echo the script does not wait; pgrep -ax agentd")

@@ -198,7 +198,7 @@ func TestTaskLimitReachesReleasedAgents(t *testing.T) { // R4
 				t.Fatalf("want an update without a warning, got %s", r)
 			}
 			w.must("fleet", "probe", "box")
-			w.awaitCheck("box")
+			w.awaitCheckIn("box")
 			if b, warns := w.blockerOf("box", wire.CodeServiceOutdated); warns {
 				t.Errorf("want no warning, got %+v", b)
 			}

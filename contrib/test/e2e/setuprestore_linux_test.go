@@ -74,7 +74,7 @@ planed restore --data files/plane --accept-lost-deletions files/plane/store.db`)
 	w.setup(server, 9, "systemctl stop planed", "--restore latest.backup")
 
 	mo.must("fleet", "team", "status")
-	dana.run("fleet", "team", "rm", "mo") // its exit code depends on the time of the next check
+	dana.run("fleet", "team", "rm", "mo") // its exit code depends on the time of the next check-in
 	dana.joinBehindFirewall(late, "late")
 	dana.shows("root", "run", "late", "--", "id", "-un")
 	dana.install(kiosk, "sam", "sold")
@@ -154,7 +154,7 @@ func TestRestoreOutlivesTheOnlyCurrentComputer(t *testing.T) {
 	dana.must("fleet", "wait", "kiosk", "--for", "ready", "--timeout", longTimeout)
 	w.sh(server, "root", "planed backup --server && cp /var/backups/fleet-server/latest.backup /home/dana")
 	dana.must("fleet", "team", "add", "ira", "--admin=false")
-	dana.run("fleet", "team", "rm", "ira") // its exit code depends on the time of the next check
+	dana.run("fleet", "team", "rm", "ira") // its exit code depends on the time of the next check-in
 	w.sh(server, "root", emptyServer)
 	w.setup(server, 0, "", "--restore latest.backup")
 

@@ -190,7 +190,7 @@ func (s share) endsCommands() {
 
 	s.must("fleet", "exec", "box", "--", "sh", "-c", `mkdir -p "$FLEET_CHECKS"; cd "$FLEET_CHECKS"
 ln -s /mnt/share/app/job a-shared; printf '#!/bin/sh\ntouch ~/checked\n' >b-local; chmod +x b-local`)
-	s.must("fleet", "probe", "box") // it does not wait long for the first check
+	s.must("fleet", "probe", "box") // it does not wait long for the first check-in
 	s.nothing(s.h, "dana", "[ -e checked ] || echo the local check has not run")
 	s.must("fleet", "wait", "box", "--for", "ready", "--timeout", longTimeout)
 }

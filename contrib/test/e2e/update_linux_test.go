@@ -130,7 +130,7 @@ func TestUpdateAndRollback(t *testing.T) { // R3, R4, R29, R34
 		t.Errorf("after the rollback the session's output is %q", got)
 	}
 
-	// If the new version never sends a check, the machine returns to the former version. Later
+	// If the new version never sends a check-in, the machine returns to the former version. Later
 	// rollbacks do not select the failed version.
 	w.with(bad, func() { w.fails(1, "was rolled back to the previous version", "update", "box") })
 	w.runs("box", was)
@@ -258,7 +258,7 @@ func TestMachineRecoversFromInterruptedUpdate(t *testing.T) { // R4, R29
 		t.Errorf("after a rollback the new version still runs, or current names %s, not %s", current(), former)
 	}
 
-	// This request gives the new version ten seconds to send a check. After that, the machine
+	// This request gives the new version ten seconds to send a check-in. After that, the machine
 	// returns to the former version without help from fleet.
 	w.sh(h, "dana", `body='{"artifact":"`+mute.id+`","within_s":10}'
 agentd=$(echo `+dataGlob+`/current/agentd)
@@ -274,7 +274,7 @@ printf 'POST /v1/update HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer %s\r\nConte
 		t.Errorf("the file held contains %q", held)
 	}
 
-	// If an install brings a version that cannot send checks, the machine returns to the former
+	// If an install brings a version that cannot send check-ins, the machine returns to the former
 	// version.
 	w.with(mute, func() { w.fails(1, "was rolled back to the previous version", w.installArgs(h, "dana", "box")...) })
 	w.runs("box", was)
@@ -282,7 +282,7 @@ printf 'POST /v1/update HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer %s\r\nConte
 		t.Errorf("after an install of a version that does not check in, current names %s, not %s", now, former)
 	}
 
-	// The machine also undoes a rollback if the older version cannot send a check. To cause that,
+	// The machine also undoes a rollback if the older version cannot send a check-in. To cause that,
 	// the test stops the plane during the rollback.
 	w.with(w.otherArtifact("v2-next", w.agentdVersion("v2-next")), func() { w.must("fleet", "update", "box") })
 	w.stopPlane()

@@ -25,7 +25,7 @@ func TestFirewallThatLoadsLateInBootIsUndone(t *testing.T) { // R47
 	back := w.saveScript("back.sh", `sudo systemctl disable -q firewall; sudo nft delete table inet f; true`)
 	w.fails(1, "undone, because", "run", "kiosk", "--reboot", "--undo", back, "--within", "60s", "--soak", "1s", "--",
 		"sudo", "systemctl", "enable", "-q", "firewall")
-	w.awaitCheck("kiosk")
+	w.awaitCheckIn("kiosk")
 }
 
 func TestRebootWaitsForProgramThatBlocksShutdowns(t *testing.T) { // R47

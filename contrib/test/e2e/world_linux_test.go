@@ -419,9 +419,9 @@ func (w *world) present(name string) wire.Machine {
 	return m
 }
 
-// awaitCheck waits for the machine's next check, and returns its record. A machine stays present through a reboot, so
+// awaitCheckIn waits for the machine's next check-in, and returns its record. A machine stays present through a reboot, so
 // its presence does not show that it has returned.
-func (w *world) awaitCheck(name string) (m wire.Machine) {
+func (w *world) awaitCheckIn(name string) (m wire.Machine) {
 	w.t.Helper()
 	since := time.Now()
 	w.poll("a check of "+name, func() error {

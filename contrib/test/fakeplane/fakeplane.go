@@ -55,7 +55,7 @@ type Plane struct {
 	TestFloorS float64
 	Requests   wire.Requests
 	Deleted    bool
-	// OrdersWaiting is sent in every answer to a check.
+	// OrdersWaiting is sent in every answer to a check-in.
 	OrdersWaiting bool
 	// Answer, if set, is called first for every request. If it returns true, it has written the
 	// response, and the plane does not handle the request.
@@ -165,7 +165,7 @@ func (p *Plane) serve(w http.ResponseWriter, r *http.Request) {
 	b, _ := io.ReadAll(io.LimitReader(r.Body, 1<<20))
 	p.Lock()
 	s := Seen{At: time.Now(), Path: r.URL.Path}
-	s.Mark, _ = wire.ParseCheckHeader(r.Header.Get(wire.HeaderCheck))
+	s.Mark, _ = wire.ParseCheckHeader(r.Header.Get(wire.HeaderCheckIn))
 	json.Unmarshal(b, &s.Body)
 	answer := p.Answer
 	p.Unlock()
@@ -245,7 +245,7 @@ func (p *Plane) answer(w http.ResponseWriter, r *http.Request, body []byte) (gen
 		Refuse(w, http.StatusConflict, wire.CodeBehind, "")
 	case generation == 0:
 		Refuse(w, http.StatusUnauthorized, wire.CodeUnauthorized, "")
-	case r.URL.Path == wire.PathCheck:
+	case r.URL.Path == wire.PathCheckIn:
 		p.promote(generation)
 		p.marks++
 		b, _ := json.Marshal(wire.CheckAnswer{

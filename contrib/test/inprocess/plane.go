@@ -264,7 +264,7 @@ func (p *Plane) ask(w http.ResponseWriter, r *http.Request) {
 	clitest.AnswerJSON(w, *m)
 }
 
-// hear simulates the next check of a machine. If the machine is present and was asked to rotate, it
+// hear simulates the next check-in of a machine. If the machine is present and was asked to rotate, it
 // rotates.
 func (p *Plane) hear(i int) {
 	m := &p.Machines[i]

@@ -54,13 +54,13 @@ func (g *moveRun) returnsInTime(b *box) bool {
 	began := time.Now()
 	time.Sleep(limit)
 	synctest.Wait()
-	if g.row(b.id).LastCheck.Before(began) || g.refuses(g.planeOf(b.disk.images()[0])) {
+	if g.row(b.id).LastCheckIn.Before(began) || g.refuses(g.planeOf(b.disk.images()[0])) {
 		g.r.Fatalf("%s is still cut off after %s; the URL %s is gone: %t", b.id, limit, p.URL, gone)
 	}
 	return true
 }
 
-// TestAbortCutsMachineOffOnlyBriefly aborts each move between a machine's switch and its next check, which random schedules
+// TestAbortCutsMachineOffOnlyBriefly aborts each move between a machine's switch and its next check-in, which random schedules
 // seldom do. One of the URLs, or both, then fail for a while, so that the machine backs off.
 func TestAbortCutsMachineOffOnlyBriefly(t *testing.T) { // R26
 	base := memory(t)
@@ -84,11 +84,11 @@ func runAbort(r *rapid.T, w *world) {
 			}
 			g.owners()
 			g.pass()
-			time.Sleep(5 * time.Second) // less than the time between two checks
+			time.Sleep(5 * time.Second) // less than the time between two check-ins
 		}
 	}
 
-	runUntil("the first check", func() bool { return !g.row(b.id).LastCheck.IsZero() })
+	runUntil("the first check", func() bool { return !g.row(b.id).LastCheckIn.IsZero() })
 	g.move(aborted)
 	runUntil("the switch", func() bool { return b.agents[0].store.Status().Plane == aborted })
 	b.killAll()

@@ -154,7 +154,7 @@ func (g *rotating) repeat(steps int, before, holds func(), own actions) {
 		"plane killed": func(*rapid.T) { g.must(g.plane.kill()) },
 		"hangup":       func(*rapid.T) { g.must(g.plane.engine.Reload(context.Background())) },
 		"bad network": func(r *rapid.T) {
-			// The network does not delay messages here, because a delayed check from an earlier run of agentd would
+			// The network does not delay messages here, because a delayed check-in from an earlier run of agentd would
 			// look as if the machine had been restored from a snapshot.
 			bad := []fate{deliver, dropRequest, dropAnswer, hang}
 			g.spoil(rapid.SliceOfN(rapid.SampledFrom(bad), 1, 8).Draw(r, "fates"))

@@ -137,7 +137,7 @@ func (p *plane) openGate() error {
 // countRefused counts a check that was refused because of the gate token, if the machine
 // has no accepted token on its disk.
 func (n *network) countRefused(m message, status int) {
-	if m.path != wire.PathCheck || status != http.StatusUnauthorized {
+	if m.path != wire.PathCheckIn || status != http.StatusUnauthorized {
 		return
 	}
 	if _, ok := n.plane.gate.Judge(m.header.Get(wire.HeaderGate)); ok {
@@ -269,7 +269,7 @@ func (g *gateRun) settle() {
 	for _, b := range w.boxes {
 		st := b.agents[0].store.Status()
 		row := w.row(b.id)
-		if st.Gate != s.Version || st.Problem != "" || row.Gate != s.Version || time.Since(row.LastCheck) > time.Minute {
+		if st.Gate != s.Version || st.Problem != "" || row.Gate != s.Version || time.Since(row.LastCheckIn) > time.Minute {
 			g.r.Fatalf("%s holds version %d and presented %d, the plane has %d: %+v", b.id, st.Gate, row.Gate, s.Version, st)
 		}
 		if left := files(b.disk); slices.Contains(left, "gate.next") {

@@ -125,8 +125,8 @@ func TestMachineReturnsAfterPlaneForgotRotations(t *testing.T) { // R21
 		}
 
 		time.Sleep(5 * time.Minute)
-		if r := w.row(b.id); r.Credential.Generation != 2 || time.Since(r.LastCheck) > time.Minute {
-			t.Errorf("the machine did not return: generation %d, last check %v ago", r.Credential.Generation, time.Since(r.LastCheck))
+		if r := w.row(b.id); r.Credential.Generation != 2 || time.Since(r.LastCheckIn) > time.Minute {
+			t.Errorf("the machine did not return: generation %d, last check %v ago", r.Credential.Generation, time.Since(r.LastCheckIn))
 		}
 	})
 }
@@ -258,7 +258,7 @@ func settle(r *rapid.T, w *world) {
 			r.Fatalf("%s does not reconnect: %+v, the plane has generation %d", b.id, st, row.Credential.Generation)
 		case !row.Asked.Rotate.IsZero() || !row.Credential.Next.IsZero() || row.Credential.Generation < 2:
 			r.Fatalf("%s does not finish its rotation: %+v", b.id, row)
-		case time.Since(row.LastCheck) > time.Minute:
+		case time.Since(row.LastCheckIn) > time.Minute:
 			r.Fatalf("%s sends no checks", b.id)
 		}
 

@@ -256,7 +256,7 @@ func runMove(r *rapid.T, w *world) {
 }
 
 // settle ends all faults. Then the move must end, and every machine, including the excluded
-// ones, must send its checks to the plane's URL.
+// ones, must send its check-ins to the plane's URL.
 func (g *moveRun) settle() {
 	w := g.world
 	s := g.rotating.settle(g.owners, g.holds)
@@ -264,8 +264,8 @@ func (g *moveRun) settle() {
 	for _, b := range w.boxes {
 		row, st := w.row(b.id), b.agents[0].store.Status()
 		p := g.planeOf(b.disk.images()[0])
-		if p.URL != at || time.Since(row.LastCheck) > time.Minute || st.Refused != "" {
-			g.r.Fatalf("%s uses the URL %s, and the plane's URL is %s; last check %s ago, %+v", b.id, p.URL, at, time.Since(row.LastCheck), st)
+		if p.URL != at || time.Since(row.LastCheckIn) > time.Minute || st.Refused != "" {
+			g.r.Fatalf("%s uses the URL %s, and the plane's URL is %s; last check %s ago, %+v", b.id, p.URL, at, time.Since(row.LastCheckIn), st)
 		}
 		if !s.Signed.IsZero() && (p.URLVersion != s.Version || row.Versions.URL != s.Version) {
 			g.r.Fatalf("%s has version %d of the URL and reported %d, the plane has %d", b.id, p.URLVersion, row.Versions.URL, s.Version)
@@ -276,7 +276,7 @@ func (g *moveRun) settle() {
 	}
 
 	for _, url := range places {
-		status := w.plane.deliver(message{"POST", wire.PathCheck, http.Header{}, nil, hostOf(url)}).StatusCode
+		status := w.plane.deliver(message{"POST", wire.PathCheckIn, http.Header{}, nil, hostOf(url)}).StatusCode
 		if _, refused := w.plane.place.Judge(hostOf(url)); refused != (status == http.StatusUnauthorized) || url == at && refused {
 			g.r.Fatalf("a check at %s gets status %d, and the plane's URL is %s", url, status, at)
 		}

@@ -48,8 +48,8 @@ type network struct {
 	plane *plane
 	fates []fate // how the next requests are treated; all later ones are delivered
 	late  []message
-	heard map[string]message // the last answered check of each machine
-	// refused counts the checks of each machine that the plane refused because of the gate
+	heard map[string]message // the last answered check-in of each machine
+	// refused counts the check-ins of each machine that the plane refused because of the gate
 	// token, while the machine had no accepted token on its disk.
 	refused map[string]int
 	disks   map[string]*disk
@@ -90,12 +90,12 @@ func (n *network) release(i int) message {
 	return m
 }
 
-// n.overhear stores the last answered check of each machine. w.thief() repeats these checks with
+// n.overhear stores the last answered check-in of each machine. w.thief() repeats these check-ins with
 // old secrets.
 func (n *network) overhear(m message) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if id, _, ok := strings.Cut(strings.TrimPrefix(m.header.Get("Authorization"), "Bearer "), "."); ok && m.path == wire.PathCheck {
+	if id, _, ok := strings.Cut(strings.TrimPrefix(m.header.Get("Authorization"), "Bearer "), "."); ok && m.path == wire.PathCheckIn {
 		n.heard[id] = m
 	}
 }
@@ -145,7 +145,7 @@ func (c conn) RoundTrip(r *http.Request) (*http.Response, error) {
 	return answer, nil
 }
 
-// agentProcess is the part of agentd that manages the credential: the check loop, the client and
+// agentProcess is the part of agentd that manages the credential: the check-in loop, the client and
 // the files.
 type agentProcess struct {
 	process *process
@@ -241,7 +241,7 @@ func (w *world) start(b *box) {
 	b.agents = append(b.agents, a)
 }
 
-// a.end ends the process. If last is true, the process first sends its last check, as after a
+// a.end ends the process. If last is true, the process first sends its last check-in, as after a
 // signal. Otherwise it is killed.
 func (a *agentProcess) end(last bool) {
 	if !last {
@@ -432,12 +432,12 @@ func (w *world) dead(rows map[string]*machine.Row) map[string][]known {
 
 // w.thief checks the second invariant: the plane accepts no secret of an earlier generation or
 // of a deleted machine. It sends each of these secrets to every route. It also sends each in a
-// copy of the machine's last check, which the plane could mistake for a plain check.
+// copy of the machine's last check-in, which the plane could mistake for a plain check-in.
 func (w *world) thief(rows map[string]*machine.Row, rotates bool) error {
 	for id, of := range w.dead(rows) {
 		for _, k := range of {
-			fresh := http.Header{wire.HeaderCheck: {"instance=thief; seq=1"}}
-			tries := []message{{"POST", wire.PathCheck, fresh, []byte("{}"), ""}}
+			fresh := http.Header{wire.HeaderCheckIn: {"instance=thief; seq=1"}}
+			tries := []message{{"POST", wire.PathCheckIn, fresh, []byte("{}"), ""}}
 			if rotates {
 				tries = append(tries, message{"POST", wire.PathRotate, fresh,
 					fmt.Appendf(nil, `{"generation":%d,"digest":"%s"}`, k.generation+1, secret.New("fm_").Digest().Hex()), ""})

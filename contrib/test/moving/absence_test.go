@@ -73,8 +73,8 @@ func (w *world) logs(text string) {
 	})
 }
 
-// checksAgain waits until the plane accepts a check that the machine has begun after the call.
-func (a *agent) checksAgain() {
+// checksInAgain waits until the plane accepts a check that the machine has begun after the call.
+func (a *agent) checksInAgain() {
 	a.w.t.Helper()
 	for range 2 {
 		before := a.w.show(a.name).LastCheck
@@ -102,7 +102,7 @@ func TestPublicCertificateAndBack(t *testing.T) { // R26
 	a.takes(w.key)
 	w.fails(9, "--tls-cert", "rotate", "ca", "--to", "system", "--key", w.key)
 	w.restart(append(withoutPublic, public...)...)
-	a.checksAgain()
+	a.checksInAgain()
 	w.logs("fleet rotate ca --to system")
 	w.must("fleet", "rotate", "ca", "--to", "system", "--key", w.key, "--timeout", "2m")
 	a.trusts(2, wire.SystemRoots)
@@ -111,13 +111,13 @@ func TestPublicCertificateAndBack(t *testing.T) { // R26
 	w.restart(withoutPublic...)
 	w.logs("not_known_to_have_the_root=box")
 	w.restart(append(withoutPublic, w.publicCertificate()...)...)
-	a.checksAgain()
+	a.checksInAgain()
 
 	w.must("fleet", "rotate", "ca", "--to", w.pin, "--key", w.key, "--timeout", "2m")
 	w.fleetTrusts(own)
 	w.restart(withoutPublic...)
 	a.trusts(3, own)
-	a.checksAgain()
+	a.checksInAgain()
 }
 
 func TestPublicCertificateKeepsReleasedAgents(t *testing.T) { // R26
@@ -126,7 +126,7 @@ func TestPublicCertificateKeepsReleasedAgents(t *testing.T) { // R26
 		w := newWorldOf(t, "planed", release.Need(t).Agentd())
 		a := w.agent("box", readFile(t, w.data+"/root.pem"))
 		w.restart(append(w.args, w.publicCertificate()...)...)
-		a.checksAgain()
+		a.checksInAgain()
 	})
 }
 
@@ -157,7 +157,7 @@ func TestInstallerReplacesOnlyARootThatFails(t *testing.T) { // R26
 	w.must("planed", "ca", "renew", "--data", w.data, "--root-key", key, "--force")
 	w.restart(w.args...)
 	repoint(current, current)
-	a.checksAgain()
+	a.checksInAgain()
 	repoint(old, current)
 }
 

@@ -26,7 +26,7 @@ func defaultWorld(b *testing.B) *world {
 }
 
 // BenchmarkOrderStart measures the longest time until the command of an order runs. It submits each
-// order right after a check, which is the worst moment. One iteration takes a minute.
+// order right after a check-in, which is the worst moment. One iteration takes a minute.
 func BenchmarkOrderStart(b *testing.B) {
 	w := defaultWorld(b)
 	w.agentd = withoutBlockers(b, bin)
@@ -34,10 +34,10 @@ func BenchmarkOrderStart(b *testing.B) {
 	w.must("fleet", "host", "audience", "box", w.must(w.agentd, "id", "--audience", "--data", a.data, "--runtime", a.run))
 	w.must("fleet", "wait", "box", "--for", "ready")
 
-	var afterCheck, afterSubmit time.Duration
+	var afterCheckIn, afterSubmit time.Duration
 	for b.Loop() {
-		// When an order ends, the machine asks for the next one without waiting for a check. To avoid this shortcut,
-		// wait for a new check before submitting the next order.
+		// When an order ends, the machine asks for the next one without waiting for a check-in. To avoid this shortcut,
+		// wait for a new check-in before submitting the next order.
 		last := w.show("box").LastCheck.Time
 		w.poll("the next check", func() error {
 			if w.show("box").LastCheck.Equal(last) {
@@ -55,12 +55,12 @@ func BenchmarkOrderStart(b *testing.B) {
 			return err
 		})
 
-		afterCheck = max(afterCheck, st.ModTime().Sub(w.show("box").LastCheck.Time))
+		afterCheckIn = max(afterCheckIn, st.ModTime().Sub(w.show("box").LastCheck.Time))
 		afterSubmit = max(afterSubmit, st.ModTime().Sub(submitted))
 	}
 
 	b.ReportMetric(0, "ns/op")
-	b.ReportMetric(float64(afterCheck.Milliseconds()), "max-ms-after-check")
+	b.ReportMetric(float64(afterCheckIn.Milliseconds()), "max-ms-after-check")
 	b.ReportMetric(afterSubmit.Seconds(), "max-s-after-submit")
 }
 

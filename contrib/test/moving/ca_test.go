@@ -53,7 +53,7 @@ func (a *agent) trusts(version int64, roots string) {
 }
 
 // awaitRootsConfirmed waits until the plane knows that every machine has the latest roots. A machine stores them first,
-// and reports them with a later check. Until then, planed ca renew refuses.
+// and reports them with a later check-in. Until then, planed ca renew refuses.
 func (w *world) awaitRootsConfirmed() {
 	w.t.Helper()
 	plane := must(admin.Dial(w.data, datadir.FileSocket))

@@ -39,10 +39,10 @@ func (a *agent) blocked(codes ...string) (found wire.Blocker) {
 	return found
 }
 
-// ready waits until the machine has made a check since the call, and has no blocker.
+// ready waits until the machine has made a check-in since the call, and has no blocker.
 func (a *agent) ready() {
 	a.w.t.Helper()
-	a.checksAgain()
+	a.checksInAgain()
 	a.w.poll(a.name+" to be ready", func() error {
 		if r := a.w.show(a.name).Readiness; r.State != wire.Ready {
 			return errorf("%+v", r)
@@ -161,7 +161,7 @@ func TestCopyDoesNotUndoWhatAReleasedAgentDid(t *testing.T) { // R20
 				}
 				return nil
 			})
-			a.checksAgain()
+			a.checksInAgain()
 			a.stop()
 		}
 

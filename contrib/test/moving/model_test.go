@@ -184,7 +184,7 @@ func TestMachinesReturnAfterAnyRotations(t *testing.T) { // R26, R27
 	for _, a := range m.machines {
 		a.at(url.Value, url.Version)
 		a.trusts(roots.Version, roots.Value)
-		a.checksAgain()
+		a.checksInAgain()
 	}
 
 	w.awaitRootsConfirmed()

@@ -19,13 +19,13 @@ import (
 )
 
 const (
-	checksPerMonth = 30 * 24 * 60 * 2
-	// checkBudget is what a check can cost, in bytes, if a month is to cost 50 MB.
-	checkBudget = 50e6 / checksPerMonth
+	checkInsPerMonth = 30 * 24 * 60 * 2
+	// checkInBudget is what a check-in can cost, in bytes, if a month is to cost 50 MB.
+	checkInBudget = 50e6 / checkInsPerMonth
 )
 
 // BenchmarkIdleTraffic counts the IP bytes that idle machines send and receive at the default interval. One iteration
-// is one check of each machine. The mean includes the checks whose body changed, so it needs an idle computer.
+// is one check-in of each machine. The mean includes the check-ins whose body changed, so it needs an idle computer.
 func BenchmarkIdleTraffic(b *testing.B) {
 	old := released.Second.Need(b)
 	agentd := withoutBlockers(b, bin)
@@ -37,7 +37,7 @@ func BenchmarkIdleTraffic(b *testing.B) {
 		"released":  newWorldOf(b, old.Planed(), withoutBlockers(b, old.AgentDir)),
 	} {
 		a := w.agent("box", readFile(b, w.data+"/root.pem"))
-		a.stop() // an agent that sees the plane restart sends full checks for a while
+		a.stop() // an agent that sees the plane restart sends full check-ins for a while
 		paced := slices.Index(w.args, "--check-interval")
 		w.args = slices.Delete(w.args, paced, paced+4)
 		meters[name] = w.meter(5 * time.Second)
@@ -45,7 +45,7 @@ func BenchmarkIdleTraffic(b *testing.B) {
 	}
 
 	for _, m := range meters {
-		m.next(b) // the first check opens the connection
+		m.next(b) // the first check-in opens the connection
 		m.next(b) // the second one reports the first run of the probes
 	}
 
@@ -64,7 +64,7 @@ func BenchmarkIdleTraffic(b *testing.B) {
 		}
 		b.Log(name, all)
 		b.ReportMetric(float64(slices.Min(all)), name+"-least-B/check")
-		b.ReportMetric(float64(sum)/float64(len(all))*checksPerMonth/1e6, name+"-MB/month")
+		b.ReportMetric(float64(sum)/float64(len(all))*checkInsPerMonth/1e6, name+"-MB/month")
 	}
 }
 
@@ -107,23 +107,23 @@ func BenchmarkWaitingTraffic(b *testing.B) {
 	}
 }
 
-func TestIdleCheckFitsBudget(t *testing.T) { // R45
+func TestIdleCheckInFitsBudget(t *testing.T) { // R45
 	t.Parallel()
 	w := newWorldOf(t, "planed", withoutBlockers(t, bin), "--gate-token-file", gateFile(t))
 	w.agent("box", readFile(t, w.data+"/root.pem"))
 	m := w.meter(500 * time.Millisecond)
-	m.awaitShortCheck(w)
-	w.must("fleet", "rotate", "box", "--wait", "--timeout", "2m") // news reaches a machine that sends short checks
+	m.awaitShortCheckIn(w)
+	w.must("fleet", "rotate", "box", "--wait", "--timeout", "2m") // news reaches a machine that sends short check-ins
 }
 
-func TestShortChecksSurviveRollbackOfPlane(t *testing.T) { // R45
+func TestShortCheckInsSurviveRollbackOfPlane(t *testing.T) { // R45
 	t.Parallel()
 	old := released.Second.Need(t)
 	w := newWorldOf(t, old.Planed(), withoutBlockers(t, bin))
 	w.agent("box", readFile(t, w.data+"/root.pem"))
 	w.planed = "planed"
 	m := w.meter(500 * time.Millisecond)
-	m.awaitShortCheck(w)
+	m.awaitShortCheckIn(w)
 
 	w.plane.end(syscall.SIGTERM)
 	w.planed = old.Planed()
@@ -147,13 +147,13 @@ func gateFile(t testing.TB) string {
 // as on a link with IPv4, TCP timestamps and an MTU of 1,500 bytes. Each connection has two sockets here, and only
 // one of them sees the keep-alives of either end, so the meter takes the higher count.
 type meter struct {
-	quiet time.Duration // a silence of this length separates two checks
-	costs chan int      // the bytes from the start of one check to the start of the next
+	quiet time.Duration // a silence of this length separates two check-ins
+	costs chan int      // the bytes from the start of one check-in to the start of the next
 
 	mu     sync.Mutex
 	open   map[*net.TCPConn]*net.TCPConn // the plane's side by the machine's side
 	closed int                           // bytes of the connections that have ended
-	before int                           // all bytes before the latest check
+	before int                           // all bytes before the latest check-in
 	active time.Time
 }
 
@@ -241,7 +241,7 @@ func (w toPlane) Write(b []byte) (int, error) {
 }
 
 // noteActivity reports the cost of the previous check if a new one starts. The machine's side has then received the
-// start of the new check already, which evens out from one check to the next.
+// start of the new check-in already, which evens out from one check-in to the next.
 func (m *meter) noteActivity() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -288,11 +288,11 @@ func (m *meter) next(t testing.TB) int {
 	}
 }
 
-// awaitShortCheck waits for two checks in a row that fit the budget.
-func (m *meter) awaitShortCheck(w *world) {
+// awaitShortCheckIn waits for two checks in a row that fit the budget.
+func (m *meter) awaitShortCheckIn(w *world) {
 	w.t.Helper()
 	w.poll("a short check", func() error {
-		if cost := max(m.next(w.t), m.next(w.t)); float64(cost) > checkBudget {
+		if cost := max(m.next(w.t), m.next(w.t)); float64(cost) > checkInBudget {
 			return errorf("a check costs %d bytes", cost)
 		}
 		return nil

@@ -13,12 +13,12 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// postCheck sends an empty check to a URL without verifying the server, and returns the
+// postCheckIn sends an empty check-in to a URL without verifying the server, and returns the
 // status.
-func postCheck(t *testing.T, url string) int {
+func postCheckIn(t *testing.T, url string) int {
 	t.Helper()
 	tr := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}
-	resp, err := (&http.Client{Transport: tr}).Post(url+wire.PathCheck, "application/json", nil)
+	resp, err := (&http.Client{Transport: tr}).Post(url+wire.PathCheckIn, "application/json", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +90,7 @@ func TestURLRotation(t *testing.T) { // R26
 	if p := deaf.plane(); p.URL != old || p.URLVersion != 0 {
 		t.Fatalf("want the old URL, because the machine has no signers, got %+v", p)
 	}
-	if postCheck(t, old) == http.StatusUnauthorized {
+	if postCheckIn(t, old) == http.StatusUnauthorized {
 		t.Error("the old URL refuses checks before the narrow step")
 	}
 
@@ -113,10 +113,10 @@ func TestURLRotation(t *testing.T) { // R26
 		t.Errorf("fleet still uses the old URL: %s", out)
 	}
 
-	if got := postCheck(t, old); got != http.StatusUnauthorized {
+	if got := postCheckIn(t, old); got != http.StatusUnauthorized {
 		t.Errorf("a check at the old URL gets status %d", got)
 	}
-	if got := postCheck(t, to); got != http.StatusBadRequest {
+	if got := postCheckIn(t, to); got != http.StatusBadRequest {
 		t.Errorf("a check at the new URL gets status %d", got)
 	}
 

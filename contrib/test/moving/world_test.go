@@ -349,7 +349,7 @@ func (a *agent) start() {
 	})
 }
 
-// a.stop kills agentd, so that it sends no last check.
+// a.stop kills agentd, so that it sends no last check-in.
 func (a *agent) stop() {
 	if a.process != nil {
 		a.process.end(syscall.SIGKILL)

@@ -2,7 +2,7 @@ package programs
 
 import "time"
 
-// Silence is how long the planes of tests count a machine as present after a check. It is so long that a busy computer
+// Silence is how long the planes of tests count a machine as present after a check-in. It is so long that a busy computer
 // makes no machine absent. A test that needs an absent machine asks for ShortSilence.
 const (
 	Silence      = time.Minute

@@ -44,7 +44,7 @@ var (
 	First = All[0]
 	// Second adds orders, pruning of the audit log (plane.db format 5) and replicas (PostgreSQL schema 1).
 	Second = All[1]
-	// Third adds batches, teams, depots, admission files, bundles, limited keys, short checks and the guard.
+	// Third adds batches, teams, depots, admission files, bundles, limited keys, short check-ins and the guard.
 	Third = All[2]
 	// Fourth adds chains of lists, shelves with releases and records, images, invitations, relays and orders with phases.
 	Fourth = All[3]

@@ -49,11 +49,11 @@ func TestOutageOfDatabaseMakesNoMachineAbsent(t *testing.T) { // R19
 			w := newWorld(t, pgtest.NewServer(t, pgtest.Options{}), patient)
 			tr := w.startTraffic()
 			quiet := w.admit("quiet")
-			checked := time.Now()
+			checkedInAt := time.Now()
 			outage.begin(w)
 			w.a.answers(503)
 			w.a.shows("waits for the database")
-			w.await("a long outage", func() bool { return time.Since(checked) > silence+time.Second })
+			w.await("a long outage", func() bool { return time.Since(checkedInAt) > silence+time.Second })
 
 			ended := time.Now()
 			outage.end(w)
@@ -69,20 +69,22 @@ func TestOutageOfDatabaseMakesNoMachineAbsent(t *testing.T) { // R19
 	}
 }
 
-// In this test, machines send no checks during the outage, as if a balancer had dropped all replicas. The plane
-// therefore refuses no check, and must notice the outage in another way.
+// In this test, machines send no check-ins during the outage, as if a balancer had dropped all replicas. The plane
+// therefore refuses no check-in, and must notice the outage in another way.
 func TestLossOfSynchronousStandbyMakesNoMachineAbsent(t *testing.T) { // R19
 	slow(t)
 	w := newWorld(t, pgtest.NewServer(t, pgtest.Options{}), patient)
 	quiet := w.admit("quiet")
-	checked := time.Now()
+	checkedInAt := time.Now()
 	w.sql("ALTER SYSTEM SET synchronous_standby_names = 'away'; SELECT pg_reload_conf();")
 	for _, r := range w.all {
 		r.answers(503)
 	}
 
 	refusing := time.Now()
-	w.await("a long outage", func() bool { return time.Since(checked) > silence+time.Second && time.Since(refusing) > 3*time.Second })
+	w.await("a long outage", func() bool {
+		return time.Since(checkedInAt) > silence+time.Second && time.Since(refusing) > 3*time.Second
+	})
 	ended := time.Now()
 	w.sql("ALTER SYSTEM RESET synchronous_standby_names; SELECT pg_reload_conf();")
 
@@ -141,7 +143,7 @@ func TestFailoverToStandbyThatWasBehindIsNoticedAndReplayed(t *testing.T) {
 	w.admit("newer")
 
 	for _, r := range w.all {
-		w.expect(200, r.url, old.check())
+		w.expect(200, r.url, old.checkIn())
 		w.await(r.name+" to list the machines of the standby", func() bool {
 			return len(get[wire.Machines](w, r.url, w.owner.asks("GET "+wire.PathMachines, nil)).Machines) == 4
 		})
@@ -153,7 +155,7 @@ func TestFailoverToStandbyThatWasBehindIsNoticedAndReplayed(t *testing.T) {
 		t.Errorf("the report does not name the machine that was admitted in the lost time:\n%s", out)
 	}
 
-	w.expect(410, w.b.url, stolen.check())
+	w.expect(410, w.b.url, stolen.checkIn())
 	w.a.end(syscall.SIGTERM)
 	w.a.start()
 	if w.a.status().RolledBack {

@@ -87,7 +87,7 @@ func (w *mixed) newRules() {
 		"window": func(o *wire.OrderSubmission) { o.NotBefore.Time = time.Now().Add(-time.Minute) },
 	} {
 		m := w.submit(id, 1, wire.Pacing{}, change)[0]
-		if !get[wire.CheckAnswer](w.world, w.old, m.check()).OrdersWaiting {
+		if !get[wire.CheckAnswer](w.world, w.old, m.checkIn()).OrdersWaiting {
 			w.t.Errorf("the released replica does not announce the order %s", id)
 		}
 		w.offers(w.old, m, "")

@@ -166,7 +166,7 @@ func (w *world) admit(name string) *machine {
 		w.t.Fatal("the machine got no gate token")
 	}
 	m := &machine{id: a.Machine, secret: s.Reveal(), gate: a.Gate.Value}
-	w.expect(200, w.url, m.check())
+	w.expect(200, w.url, m.checkIn())
 	return m
 }
 
@@ -174,10 +174,10 @@ func (m *machine) asks(path string, body any) request {
 	return request{path: path, bearer: m.id + "." + m.secret, body: body, header: map[string]string{wire.HeaderGate: m.gate}}
 }
 
-func (m *machine) check() request {
+func (m *machine) checkIn() request {
 	m.seq++
-	r := m.asks("POST "+wire.PathCheck, `{"lifecycle":{"state":"running"},"readiness":{"blockers":[]}}`)
-	r.header[wire.HeaderCheck] = fmt.Sprint("instance=a; seq=", m.seq)
+	r := m.asks("POST "+wire.PathCheckIn, `{"lifecycle":{"state":"running"},"readiness":{"blockers":[]}}`)
+	r.header[wire.HeaderCheckIn] = fmt.Sprint("instance=a; seq=", m.seq)
 	return r
 }
 
@@ -203,18 +203,18 @@ type traffic struct {
 	running sync.WaitGroup
 }
 
-// patient is the flag for planed that makes a machine stay present for the time `silence` after its last check.
+// patient is the flag for planed that makes a machine stay present for the time `silence` after its last check-in.
 const silence, patient = 20 * time.Second, "--check-interval=10s"
 
 func (w *world) startTraffic() *traffic {
 	tr := &traffic{w: w}
 	w.t.Cleanup(tr.running.Wait)
 
-	var heard sync.Map // machine ID → time at which the machine sent its last accepted check
+	var heard sync.Map // machine ID → time at which the machine sent its last accepted check-in
 	for i := range 2 {
 		m := w.admit(fmt.Sprint("box", i))
 		tr.repeat(func() {
-			sent, r := time.Now(), m.check()
+			sent, r := time.Now(), m.checkIn()
 			// Pad the body of the second machine, because the plane authenticates large requests in a different code
 			// path.
 			r.body = r.body.(string) + strings.Repeat(" ", i*5000)

@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// TestRollingUpgradeFromRelease replaces the replicas of a released plane one by one, while machines check, orders
+// TestRollingUpgradeFromRelease replaces the replicas of a released plane one by one, while machines check in, orders
 // run and people log in. Both versions serve side by side on the database that the release has created.
 func TestRollingUpgradeFromRelease(t *testing.T) { // R23, R38
 	slow(t)
@@ -38,7 +38,7 @@ func testRollingUpgradeFromRelease(t *testing.T, release released.Release) {
 	// The balancer chooses the replicas for the traffic, so this machine asks each version directly.
 	m := w.admit("direct")
 	for _, r := range w.all {
-		w.expect(200, r.url, m.check())
+		w.expect(200, r.url, m.checkIn())
 	}
 
 	w.b.replace(now)
@@ -58,7 +58,7 @@ func TestSignaturesOfResultsWaitForLastReplica(t *testing.T) { // R48
 	m := w.admit("direct")
 	w.a.replace(bin + "/planed")
 	w.a.shows("b: serving, version " + released.Third.Version)
-	w.expect(200, w.a.url, m.check())
+	w.expect(200, w.a.url, m.checkIn())
 	if w.a.showsProofs(m, "mixed") {
 		t.Error("a computer would refuse the results that the released replicas take")
 	}

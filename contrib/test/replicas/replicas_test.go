@@ -36,26 +36,26 @@ func TestChangesHoldOnAllReplicasAtOnce(t *testing.T) { // R23, R25
 		}
 	}
 	m := w.admit("box")
-	everywhere(200, m.check)
+	everywhere(200, m.checkIn)
 
 	w.expect(200, w.a.url, w.owner.asks("POST "+wire.PathMachines+"/"+m.id+"/requests", wire.AskRequest{Kind: wire.RequestLogs}))
 	for _, r := range []*replica{w.c, w.b} {
-		if get[wire.CheckAnswer](w, r.url, m.check()).Requests.Logs == nil {
+		if get[wire.CheckAnswer](w, r.url, m.checkIn()).Requests.Logs == nil {
 			t.Errorf("%s does not ask for the log", r.name)
 		}
 	}
 
 	next := secret.New("fm_")
 	w.expect(200, w.b.url, m.asks("POST "+wire.PathRotate, wire.RotateRequest{Generation: 2, Digest: next.Digest().Hex()}))
-	everywhere(200, m.check)
+	everywhere(200, m.checkIn)
 	old := *m
 	m.secret = next.Reveal()
-	w.expect(200, w.a.url, m.check())
-	everywhere(409, old.check)
-	everywhere(200, m.check)
+	w.expect(200, w.a.url, m.checkIn())
+	everywhere(409, old.checkIn)
+	everywhere(200, m.checkIn)
 
 	w.expect(200, w.a.url, w.owner.asks("DELETE "+wire.PathMachines+"/"+m.id, nil))
-	everywhere(410, m.check)
+	everywhere(410, m.checkIn)
 
 	mo := w.newPerson("mo", "")
 	whoami := func() request { return mo.asks("GET "+wire.PathWhoami, nil) }

@@ -63,20 +63,20 @@ func TestWideningWaitsForEachLiveReplica(t *testing.T) { // R26
 
 	old := *m
 	m.fetchGate(w.b, 2)
-	w.expect(200, w.b.url, m.check())
+	w.expect(200, w.b.url, m.checkIn())
 	w.gateReaches(wire.RotationDone)
 	w.a.shows("c: silent")
 
 	w.c.network.Hang() // c resumes without its database, so it cannot learn what it missed
 	w.c.process.Signal(syscall.SIGCONT)
 	for _, box := range []*machine{m, &old} {
-		if a := w.once(w.c.url, box.check()); !a.later() {
+		if a := w.once(w.c.url, box.checkIn()); !a.later() {
 			t.Errorf("a replica with outdated knowledge answers %d", a.status)
 		}
 	}
 	w.c.network.Heal()
-	w.expect(200, w.c.url, m.check())
-	w.expect(401, w.c.url, old.check())
+	w.expect(200, w.c.url, m.checkIn())
+	w.expect(401, w.c.url, old.checkIn())
 	w.agree("gate", read(w.a.dir+"/gate"))
 }
 
@@ -91,7 +91,7 @@ func TestOutdatedGateFileChangesNothing(t *testing.T) { // R26
 		w.write(w.c.dir+"/gate", first)
 		w.ok(os.RemoveAll(w.c.dir + "/gate.secondary"))
 		w.c.start()
-		w.expect(200, w.c.url, m.check())
+		w.expect(200, w.c.url, m.checkIn())
 	}
 
 	w.steerGate(wire.RotationStart)
@@ -99,12 +99,12 @@ func TestOutdatedGateFileChangesNothing(t *testing.T) { // R26
 	m.fetchGate(w.b, 2)
 	redeploy()
 	w.gateReaches(wire.StepRoll)
-	w.expect(200, w.c.url, straggler.check())
+	w.expect(200, w.c.url, straggler.checkIn())
 	straggler.fetchGate(w.c, 2)
-	w.expect(200, w.a.url, straggler.check())
+	w.expect(200, w.a.url, straggler.checkIn())
 	w.gateReaches(wire.RotationDone)
 	redeploy()
-	w.expect(401, w.c.url, old.check())
+	w.expect(401, w.c.url, old.checkIn())
 	w.agree("gate", read(w.a.dir+"/gate"))
 
 	w.steerGate(wire.RotationStart)
@@ -120,13 +120,13 @@ func TestOutdatedGateFileChangesNothing(t *testing.T) { // R26
 		w.ok(os.Rename(w.dir+"/new", w.b.dir+"/"+file))
 		w.b.process.Signal(syscall.SIGHUP)
 		m.gate = strings.Fields(line)[1]
-		w.await("b to accept the token", func() bool { return w.once(w.b.url, m.check()).status == 200 })
-		w.expect(200, w.a.url, m.check())
-		w.expect(200, w.c.url, m.check())
+		w.await("b to accept the token", func() bool { return w.once(w.b.url, m.checkIn()).status == 200 })
+		w.expect(200, w.a.url, m.checkIn())
+		w.expect(200, w.c.url, m.checkIn())
 		return line
 	}
 	first = install("gate", "7") // replace the token at once, as after a leak
-	w.expect(401, w.a.url, old.check())
+	w.expect(401, w.a.url, old.checkIn())
 	w.agree("gate", first)
 
 	second := install("gate.secondary", "8") // a rotation by hand

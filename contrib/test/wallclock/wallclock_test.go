@@ -384,7 +384,7 @@ func TestResumeFromSnapshotReportsClock(t *testing.T) { // R22, R27
 }
 
 // TestWrongPlaneClockLosesNoMachine sets a wrong clock at the plane. Machines report the
-// difference, and continue to check and rotate.
+// difference, and continue to check in and rotate.
 func TestWrongPlaneClockLosesNoMachine(t *testing.T) { // R19, R22, R27
 	for name, off := range map[string]time.Duration{"10 minutes ahead": 10 * time.Minute, "10 minutes behind": -10 * time.Minute} {
 		t.Run(name, func(t *testing.T) {

@@ -62,8 +62,8 @@ func runAgent(ctx context.Context, d *device) (err error) {
 		return err
 	}
 
-	b.loop = &check.Loop{Store: b.store, Body: b.checkBody, Log: noLog, Changed: func() {}, Skewed: func() {},
-		Accepted: func(a *wire.CheckAnswer) { b.runner.Checked(a.OrdersWaiting) },
+	b.loop = &check.Loop{Store: b.store, Body: b.checkInBody, Log: noLog, Changed: func() {}, Skewed: func() {},
+		Accepted: func(a *wire.CheckAnswer) { b.runner.OnCheckIn(a.OrdersWaiting) },
 		Dial: func(p credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
 			return plane.New(p, gate, proxy.Setting{})
 		}}
@@ -106,7 +106,7 @@ func (b *boot) openOrders() error {
 	b.runner = &order.Runner{Journal: journal, Gate: gate, Sessions: b, Dial: b.dialForOrders, Signers: b.readableSigners,
 		Now: time.Now, Log: noLog,
 		Holds:      func() string { return "" },
-		Check:      func() { b.loop.Kick() },
+		CheckIn:    func() { b.loop.Kick() },
 		SigningKey: func() *machinekey.Key { return b.key }}
 
 	return nil
@@ -117,7 +117,7 @@ func (b *boot) reportSoon() {
 	b.loop.Kick()
 }
 
-func (b *boot) checkBody() wire.CheckBody {
+func (b *boot) checkInBody() wire.CheckBody {
 	body := *b.signers.Load()
 	body.Name = "localhost"
 	body.Version = programVersion

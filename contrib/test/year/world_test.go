@@ -130,7 +130,7 @@ func (w *world) wait(d time.Duration) {
 	synctest.Wait()
 }
 
-// rest is long enough for a machine to check twice, and to run its orders.
+// rest is long enough for a machine to check in twice, and to run its orders.
 func (w *world) rest() { w.wait(75 * time.Second) }
 
 // passDays ends after a nightly backup, when the plane has noticed which machines are off.

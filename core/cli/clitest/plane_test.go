@@ -57,11 +57,11 @@ type machine struct {
 	kiosk   *kiosk // nil unless it reads orders
 }
 
-// steady and quick are check intervals. With steady, machines stay present during a script. With
+// steady and quick are check-in intervals. With steady, machines stay present during a script. With
 // quick, they are absent after 6 s.
 const steady, quick = "10m", "500ms"
 
-// newPlane creates and starts a plane with the check interval `steady`.
+// newPlane creates and starts a plane with the check-in interval `steady`.
 func newPlane(ctx context.Context, dir string) (*plane, error) {
 	addr, err := port.Reserve()
 	if err != nil {
@@ -97,7 +97,7 @@ func newPlane(ctx context.Context, dir string) (*plane, error) {
 }
 
 func (p *plane) start(ctx context.Context, interval string) error {
-	// Make the plane forget its previous, longer check interval. Otherwise, it would still count silent machines as
+	// Make the plane forget its previous, longer check-in interval. Otherwise, it would still count silent machines as
 	// present (R9).
 	if interval == quick {
 		os.Remove(p.dir + "/pace.json")
@@ -231,9 +231,9 @@ func (p *plane) link(ctx context.Context, getenv func(string) string, name, host
 		Last: "ok", At: wire.TimeTextOf(time.Now())})
 }
 
-// check sends one check with the given body for the machine.
-func (p *plane) check(ctx context.Context, name, body string) error {
-	_, err := p.ask(ctx, name, wire.PathCheck, body)
+// checkIn sends one check-in with the given body for the machine.
+func (p *plane) checkIn(ctx context.Context, name, body string) error {
+	_, err := p.ask(ctx, name, wire.PathCheckIn, body)
 	return err
 }
 
@@ -253,7 +253,7 @@ func (p *plane) ask(ctx context.Context, name, path, body string) ([]byte, error
 
 	m.seq++
 	req.Header.Set("Authorization", "Bearer "+m.id+"."+m.secret.Reveal())
-	req.Header.Set(wire.HeaderCheck, wire.CheckHeader{Instance: "i1", Seq: m.seq, Clock: time.Now()}.String())
+	req.Header.Set(wire.HeaderCheckIn, wire.CheckHeader{Instance: "i1", Seq: m.seq, Clock: time.Now()}.String())
 
 	resp, err := (&http.Client{Transport: tr, Timeout: 20 * time.Second}).Do(req)
 	if err != nil {

@@ -129,7 +129,7 @@ func (p *plane) addKiosk(ctx context.Context, getenv func(string) string, name s
 
 	return errors.Join(state.Machines().KeepAudienceKey(id, localstate.AudienceKey{Name: name, Value: k.audienceKey.String()}),
 		state.Machines().KeepKey(id, k.signing.Public()),
-		p.check(ctx, name, k.checkBody()))
+		p.checkIn(ctx, name, k.checkBody()))
 }
 
 // cmdAsks is the script command `asks MACHINE [copy]`. The kiosk, or a copy with another credential, asks to be admitted again.
@@ -192,7 +192,7 @@ func cmdUnhealthy(ts *testscript.TestScript, neg bool, args []string) {
 			k.releases[i].Unhealthy = len(args) == 1
 			k.releases[i].CheckStopped = len(args) > 1
 		}
-		return p.check(ctx, args[0], k.checkBody())
+		return p.checkIn(ctx, args[0], k.checkBody())
 	})
 }
 
@@ -201,7 +201,7 @@ func cmdOff(ts *testscript.TestScript, neg bool, args []string) {
 	for _, name := range args {
 		do(ts, neg, func(ctx context.Context) error {
 			p := current(ts)
-			return p.check(ctx, name, strings.Replace(p.machines[name].kiosk.checkBody(), wire.SaidRunning, wire.SaidStopping, 1))
+			return p.checkIn(ctx, name, strings.Replace(p.machines[name].kiosk.checkBody(), wire.SaidRunning, wire.SaidStopping, 1))
 		})
 	}
 }

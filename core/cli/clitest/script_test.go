@@ -95,7 +95,7 @@ func scriptParams(t *testing.T) testscript.Params {
 			"machine":   cmdMachine,
 			"person":    cmdPerson,
 			"link":      cmdLink,
-			"check":     cmdCheck,
+			"check":     cmdCheckIn,
 			"order":     cmdOrder,
 			"falsemark": cmdFalseMark,
 			"report":    cmdReport,
@@ -151,7 +151,7 @@ func current(ts *testscript.TestScript) *plane {
 
 // cmdPlane is the script command `plane new|stop|start|quick`. `plane new` creates a plane, logs dana in, and sets
 // $PLANE to its URL, $PIN to its pin and $PLANE_DIR to its data directory. `plane start` starts that plane again with
-// the check interval `steady`, and `plane quick` with the interval `quick`.
+// the check-in interval `steady`, and `plane quick` with the interval `quick`.
 func cmdPlane(ts *testscript.TestScript, neg bool, args []string) {
 	do(ts, neg, func(ctx context.Context) error {
 		switch strings.Join(args, " ") {
@@ -212,10 +212,10 @@ func cmdLink(ts *testscript.TestScript, neg bool, args []string) {
 	do(ts, neg, func(ctx context.Context) error { return current(ts).link(ctx, ts.Getenv, args[0], args[1]) })
 }
 
-// cmdCheck is the script command `check NAME FILE`. It sends the content of the file as a check of
+// cmdCheckIn is the script command `check NAME FILE`. It sends the content of the file as a check-in of
 // the machine.
-func cmdCheck(ts *testscript.TestScript, neg bool, args []string) {
-	do(ts, neg, func(ctx context.Context) error { return current(ts).check(ctx, args[0], ts.ReadFile(args[1])) })
+func cmdCheckIn(ts *testscript.TestScript, neg bool, args []string) {
+	do(ts, neg, func(ctx context.Context) error { return current(ts).checkIn(ctx, args[0], ts.ReadFile(args[1])) })
 }
 
 // cmdUntil is the script command `until PATTERN PROGRAM [ARG…]`. It is like exec followed by stdout PATTERN, but

@@ -157,7 +157,7 @@ func (u strictUser) addMachines(t *testing.T, stem string) {
 			t.Fatal(err)
 		}
 		stopping := strings.Replace(new(kiosk).checkBody(), wire.SaidRunning, wire.SaidStopping, 1)
-		if err := u.plane.check(t.Context(), stem+"-"+name, stopping); err != nil {
+		if err := u.plane.checkIn(t.Context(), stem+"-"+name, stopping); err != nil {
 			t.Fatal(err)
 		}
 		if u.run(t, fmt.Sprintf("label %s-%s size=%[1]s-%[3]s", stem, name, size)).exit != 0 {

@@ -168,7 +168,7 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 		m := wire.Machine{ID: did.Machine, Name: cmp.Or(did.Name, waits.Report.Host), Owner: did.Owner}
 		old := newReplacer(factory.CallOf(c), p, plane.Client, asker(c, opts.yes, func() {}), &opts.catchUp)
 		err = cmp.Or(old.settle(ctx, m, install.Options{Name: n.name}, c.Notef), err)
-		opts.catchUp.AwaitJoin = func(ctx context.Context) { awaitFirstCheck(ctx, plane, m) }
+		opts.catchUp.AwaitJoin = func(ctx context.Context) { awaitFirstCheckIn(ctx, plane, m) }
 		sendListAndReleases(ctx, plane, &opts.catchUp, []lookup.Machine{{ID: m.ID, Name: did.Name}})
 	}
 
@@ -229,13 +229,13 @@ func showWaiting(c *command.Call, w wire.Enrollment) {
 	c.Notef("  requested %s, valid until %s", w.RequestedAt.Local().Format(time.DateTime), w.ExpiresAt.Shown())
 }
 
-// firstCheckWait is how long fleet waits for an approved machine's first check-in. It allows for the installation on a
+// firstCheckInTimeout is how long fleet waits for an approved machine's first check-in. It allows for the installation on a
 // slow machine.
-const firstCheckWait = 2 * time.Minute
+const firstCheckInTimeout = 2 * time.Minute
 
-func awaitFirstCheck(ctx context.Context, plane keyring.Admitter, m wire.Machine) {
+func awaitFirstCheckIn(ctx context.Context, plane keyring.Admitter, m wire.Machine) {
 	plane.Call.Notef("waiting for %s to check in before sending its releases", m.Name)
-	ctx, cancel := context.WithTimeout(ctx, firstCheckWait)
+	ctx, cancel := context.WithTimeout(ctx, firstCheckInTimeout)
 	defer cancel()
 	for ; ctx.Err() == nil; pause(ctx, time.Second) {
 		if now, err := plane.Machine(ctx, m.ID); err == nil && now.Presence != wire.Never {

@@ -301,7 +301,7 @@ func (a *approval) admitAll(ctx context.Context) (err error) {
 		}
 	}
 
-	a.awaitChecks(ctx)
+	a.awaitCheckIns(ctx)
 	return err
 }
 
@@ -374,8 +374,8 @@ func checkAdmitted(p *localstate.Plane, one choice, answer wire.AdmitAnswer) err
 	return refuseKnown(p, answer.Machine)
 }
 
-// awaitChecks waits for the admitted machines to check in, and sets CheckedIn for those that do so in time.
-func (a *approval) awaitChecks(ctx context.Context) {
+// awaitCheckIns waits for the admitted machines to check in, and sets CheckedIn for those that do so in time.
+func (a *approval) awaitCheckIns(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, arrivalWait)
 	defer cancel()
 

@@ -41,7 +41,7 @@ func TestLongListIsSortedThroughFile(t *testing.T) {
 	}
 }
 
-func TestSortByAgePutsOldestCheckFirst(t *testing.T) {
+func TestSortByAgePutsOldestCheckInFirst(t *testing.T) {
 	at := func(s int64) *wire.Time { return &wire.Time{Time: time.Unix(s, 0)} }
 	list := []wire.Machine{{Name: "a"}, {Name: "b", LastCheck: at(2)}, {Name: "c", LastCheck: at(1)}}
 	listLayout{key: sortKeys["age"]}.sort(list)
@@ -58,7 +58,7 @@ func TestWatchPrintsChanges(t *testing.T) {
 			steps++
 			list := clitest.Machines()
 			switch steps {
-			case 2: // only the age of the last check changed
+			case 2: // only the age of the last check-in changed
 				list[0].LastCheckAgeS = new(6.2)
 			case 3:
 				return wire.Machines{}, fault.New(fault.Unreachable, "plane_unreachable", "no plane")

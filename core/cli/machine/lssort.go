@@ -29,8 +29,8 @@ var sortKeys = map[string]sortKey{
 	"load":        byCapacity(func(c *wire.Capacity) float64 { return -c.Load / float64(max(1, c.CPUs)) }),
 }
 
-// byAge puts the oldest check first. It uses the time of the check rather than its age, because each page of a long
-// list computes the ages at a different moment. A machine that has never checked comes last.
+// byAge puts the oldest check-in first. It uses the time of the check-in rather than its age, because each page of a long
+// list computes the ages at a different moment. A machine that has never checked in comes last.
 func byAge(m *wire.Machine) float64 {
 	if m.LastCheck == nil {
 		return math.Inf(-1)

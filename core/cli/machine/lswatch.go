@@ -27,7 +27,7 @@ func watchMachines(ctx context.Context, c *command.Call, layout listLayout, fetc
 }
 
 // watchLines returns a function that prints each machine that has changed or left the list. The comparison
-// ignores the time of the last check.
+// ignores the time of the last check-in.
 func watchLines(c *command.Call, layout listLayout) func([]wire.Machine) error {
 	before := map[string]wire.Machine{}
 	return func(list []wire.Machine) error {

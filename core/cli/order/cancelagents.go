@@ -48,7 +48,7 @@ func stopRunning(ctx context.Context, c *factory.Call, via reach.Reach, client *
 	return err
 }
 
-// wakeAll tells the agents that SSH reaches to fetch their stops now. The others get them after their next check.
+// wakeAll tells the agents that SSH reaches to fetch their stops now. The others get them after their next check-in.
 func wakeAll(ctx context.Context, c *factory.Call, via reach.Reach, machines []lookup.Machine) {
 	links := follow.NewLinks(via)
 	defer links.Close()

@@ -83,7 +83,7 @@ type Options struct {
 	Proxy *proxy.Setting
 	// Receipts, if set, makes the client a witness of rollbacks. Close saves the latest receipt.
 	Receipts *receipt.Keeper
-	// Joining is set by a machine that asks to join. It verifies the plane as its checks will: see package planecert. Do not
+	// Joining is set by a machine that asks to join. It verifies the plane as its check-ins will: see package planecert. Do not
 	// use it with shared connections or with Client.At.
 	Joining bool
 }

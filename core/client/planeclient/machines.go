@@ -64,7 +64,7 @@ func (c *Client) Label(ctx context.Context, id string, r wire.LabelRequest) (wir
 	return c.askMachine(ctx, "POST", id, "/labels", r)
 }
 
-// Ask queues a request for a machine. The plane delivers it at the machine's next check. `kind` is one of the
+// Ask queues a request for a machine. The plane delivers it at the machine's next check-in. `kind` is one of the
 // wire.Request constants.
 func (c *Client) Ask(ctx context.Context, id, kind string) (wire.Machine, error) {
 	return c.askMachine(ctx, "POST", id, "/requests", wire.AskRequest{Kind: kind})

@@ -27,7 +27,7 @@ type Agent interface {
 	// Announce tells agentd why the service manager is about to stop it.
 	Announce(ctx context.Context, reason string) error
 	// Update makes agentd restart as the version with the given content hash. That version becomes current
-	// once it completes a check. The error code is CodeNotFound if agentd is too old for this call, and
+	// once it completes a check-in. The error code is CodeNotFound if agentd is too old for this call, and
 	// CodeDeferred if running sessions prevent the update.
 	Update(ctx context.Context, id string, besideSessions bool) error
 	Close() error
@@ -73,8 +73,8 @@ func (inst *Installation) RunsVersion(ctx context.Context, id string) bool {
 	return err != nil || st.Artifact == "" || st.Artifact == id
 }
 
-// checkTimeout limits the wait for the first check.
-const checkTimeout = 45 * time.Second
+// checkInTimeout limits the wait for the first check-in.
+const checkInTimeout = 45 * time.Second
 
 // lostAfter is how long agentd may keep reporting that it has no working credential before the install fails.
 const lostAfter = 3 * time.Second
@@ -84,9 +84,9 @@ func agentPauses() backoff.Pauses {
 	return backoff.Pauses{First: 20 * time.Millisecond, Limit: time.Second}
 }
 
-// AwaitCheck waits until agentd reports a successful check that is no older than "after".
-func (inst *Installation) AwaitCheck(ctx context.Context, after time.Time) (wire.Identity, error) {
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+// AwaitCheckIn waits until agentd reports a successful check-in that is no older than "after".
+func (inst *Installation) AwaitCheckIn(ctx context.Context, after time.Time) (wire.Identity, error) {
+	ctx, cancel := context.WithTimeout(ctx, checkInTimeout)
 	defer cancel()
 
 	var last error
@@ -116,7 +116,7 @@ func (inst *Installation) AwaitCheck(ctx context.Context, after time.Time) (wire
 			return id, fault.New(fault.Refused, wire.CodeRevoked, "the machine was deleted from the plane").
 				WithHint("to admit it again, run: %s", inst.InstallCommand())
 		// Ignore a confirmation that is older than the "after" argument. It may predate this install, so it does not
-		// prove that checks work now (R5).
+		// prove that check-ins work now (R5).
 		case id.Row != nil && id.Row.Fresh && !id.Row.ConfirmedAt.Before(after):
 			return id, nil
 		default:

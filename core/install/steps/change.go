@@ -16,14 +16,14 @@ type VersionChange struct {
 	From      string // the version to return to if the change fails, or ""
 	To        string
 	AgentDown bool // agentd does not answer, so the service manager has to restart it
-	// checked means that the new version has completed a check, so any failure is that it did not keep running.
-	checked bool
+	// checkedIn means that the new version has completed a check-in, so any failure is that it did not keep running.
+	checkedIn bool
 }
 
 // The steps that start the agent.
 const (
-	stepRestart    = "restart"
-	stepFirstCheck = "first-check"
+	stepRestart      = "restart"
+	stepFirstCheckIn = "first-check"
 )
 
 // checkMayChange returns an error if an update or rollback must leave the machine alone.
@@ -51,11 +51,11 @@ func (c VersionChange) restart(ctx context.Context, become func(context.Context)
 		return err
 	}
 
-	return c.Progress.Require(ctx, stepFirstCheck, func(ctx context.Context) error {
-		if _, err := c.Inst.AwaitCheck(ctx, begin); err != nil {
+	return c.Progress.Require(ctx, stepFirstCheckIn, func(ctx context.Context) error {
+		if _, err := c.Inst.AwaitCheckIn(ctx, begin); err != nil {
 			return err
 		}
-		if c.To != "" && !c.Inst.RunsVersion(ctx, c.To) { // it has crashed, and the check came from the former version
+		if c.To != "" && !c.Inst.RunsVersion(ctx, c.To) { // it has crashed, and the check-in came from the former version
 			return errVersionEnded(c.To)
 		}
 		return nil
@@ -81,7 +81,7 @@ func (c VersionChange) finish(ctx context.Context, restartErr error) error {
 	return nil
 }
 
-// Undo returns to the former version after the new one has failed to complete a check, or to keep running. It
+// Undo returns to the former version after the new one has failed to complete a check-in, or to keep running. It
 // also restores the edits that this change overwrote.
 func (c VersionChange) Undo(ctx context.Context, why error) error {
 	if ctx.Err() != nil {
@@ -100,7 +100,7 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 		if err := c.Inst.SetCurrent(ctx, c.From); err != nil {
 			return false, "", err
 		}
-		if c.checked || HasCode(why, codeVersionEnded) {
+		if c.checkedIn || HasCode(why, codeVersionEnded) {
 			c.Inst.noteReturn(ctx, c.To, c.From)
 		}
 
@@ -127,9 +127,9 @@ func (c VersionChange) Undo(ctx context.Context, why error) error {
 			}
 		}
 
-		_, err = c.Inst.AwaitCheck(ctx, begin)
+		_, err = c.Inst.AwaitCheckIn(ctx, begin)
 		if HasCode(err, "no_check") {
-			// The former version cannot complete a check either, so the new version may not be at fault. Allow
+			// The former version cannot complete a check-in either, so the new version may not be at fault. Allow
 			// automatic updates to try the new version again.
 			c.Inst.SetSkipped(ctx, c.Inst.Found.Skipped)
 		}

@@ -112,7 +112,7 @@ func withLocalHint(err error) error {
 
 // Update updates the installation to a verified artifact, like Env.Update. If agentd is down, there is
 // no trial run: the new version becomes current at once, as in an install. Update then rolls back
-// unless the plane answers a check from the new version.
+// unless the plane answers a check-in from the new version.
 func (l Local) Update(ctx context.Context, a *artifact.Artifact) (*wire.Install, error) {
 	p := l.newProgress()
 	return p.Doc, withLocalHint(l.update(ctx, p, a))

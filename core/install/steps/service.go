@@ -247,7 +247,7 @@ func (c VersionChange) restoreEdits(ctx context.Context) {
 // SuggestOverwrite adds a hint to a failed update if the agent did not start, and one of its service files is edited.
 func (inst *Installation) SuggestOverwrite(ctx context.Context, p *Progress, failure error) error {
 	isFailedStart := func(s wire.Step) bool {
-		return s.Status == wire.StepFailed && (s.Name == stepRestart || s.Name == stepFirstCheck)
+		return s.Status == wire.StepFailed && (s.Name == stepRestart || s.Name == stepFirstCheckIn)
 	}
 	if inst.env.OverwriteServiceFiles || !slices.ContainsFunc(p.Doc.Steps, isFailedStart) {
 		return failure

@@ -316,7 +316,7 @@ func (c *serviceChange) activate(ctx context.Context, s *osservice.Service, l la
 
 // awaitRestart waits until a process other than the one that reported `before` has checked in.
 func (inst *Installation) awaitRestart(ctx context.Context, before wire.AgentStatus) error {
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	ctx, cancel := context.WithTimeout(ctx, checkInTimeout)
 	defer cancel()
 
 	why := "the agent does not respond"

@@ -137,7 +137,7 @@ func (op *updater) placeVersion(ctx context.Context) error {
 		return err
 	}
 
-	// Exclude the new version from automatic updates until it has completed a check. If this process dies before
+	// Exclude the new version from automatic updates until it has completed a check-in. If this process dies before
 	// then, automatic updates will not retry the version.
 	if !op.sameVersion {
 		if err := op.hold(ctx, op.art.ID); err != nil {
@@ -167,7 +167,7 @@ func (op *updater) verify(ctx context.Context) (bool, string, error) {
 	return false, "signed by " + op.art.SignedBy, op.inst.Unpack(ctx, op.art)
 }
 
-// switchVersion restarts agentd as the new version, and returns to the former one if no check succeeds, or if
+// switchVersion restarts agentd as the new version, and returns to the former one if no check-in succeeds, or if
 // it does not stay up.
 func (op *updater) switchVersion(ctx context.Context) error {
 	inst := op.inst
@@ -191,13 +191,13 @@ func (op *updater) switchVersion(ctx context.Context) error {
 		return err
 	}
 
-	change.checked = err == nil || op.passedTrial(ctx)
+	change.checkedIn = err == nil || op.passedTrial(ctx)
 	if err := change.finish(ctx, err); err != nil {
 		return err
 	}
 
 	if _, err := change.applyService(ctx, change.To, ""); err != nil {
-		change.checked = false // the program works, so the machine has nothing to warn about
+		change.checkedIn = false // the program works, so the machine has nothing to warn about
 		return change.Undo(ctx, err)
 	}
 
@@ -221,7 +221,7 @@ func (op *updater) try(ctx context.Context) error {
 }
 
 // passedTrial reports whether the machine has made the new version current by itself. It does so after that version's
-// first check, which this process misses if the version hangs right afterwards.
+// first check-in, which this process misses if the version hangs right afterwards.
 func (op *updater) passedTrial(ctx context.Context) bool {
 	return !op.agentDown && op.inst.Found.Current != op.art.ID && op.inst.isCurrent(ctx, op.art.ID)
 }

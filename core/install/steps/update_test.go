@@ -21,23 +21,25 @@ import (
 	"fleet.example/fleet/core/system/hostshell"
 )
 
-// unchecked is an agent whose checks the updater never sees. It answers only while the version "old" is current.
-type unchecked struct {
+// agentWithoutCheckIn is an agent whose check-ins the updater never sees. It answers only while the version "old" is current.
+type agentWithoutCheckIn struct {
 	busy
 	data string
 	// trial is what the machine does by itself when it is asked to try a version.
 	trial func() error
 }
 
-func (u unchecked) Status(context.Context) (wire.AgentStatus, error) {
+func (u agentWithoutCheckIn) Status(context.Context) (wire.AgentStatus, error) {
 	if to, _ := os.Readlink(filepath.Join(u.data, agentpath.CurrentLink)); to != "versions/old" {
 		return wire.AgentStatus{}, errors.New("no answer")
 	}
 	return wire.AgentStatus{Artifact: "old", StartedAt: wire.TimeOf(time.Now())}, nil
 }
 
-func (unchecked) Identity(context.Context) (wire.Identity, error) { return wire.Identity{}, nil }
-func (u unchecked) Update(context.Context, string, bool) error    { return u.trial() }
+func (agentWithoutCheckIn) Identity(context.Context) (wire.Identity, error) {
+	return wire.Identity{}, nil
+}
+func (u agentWithoutCheckIn) Update(context.Context, string, bool) error { return u.trial() }
 
 // withTwoVersions returns an installation on this computer that runs the version "old", and also has "new".
 func withTwoVersions(t *testing.T, env *Setup) *Installation {
@@ -73,7 +75,7 @@ func TestOnlyVersionThatPassedItsTrialLeavesWarning(t *testing.T) { // R4
 				return nil
 			}
 
-			inst.Conn = toAgent{Connection: inst.Conn, agent: unchecked{data: inst.Dirs.Data, trial: trial}}
+			inst.Conn = toAgent{Connection: inst.Conn, agent: agentWithoutCheckIn{data: inst.Dirs.Data, trial: trial}}
 			err := RequestedUpdate(env.NewProgress(""), inst, &artifact.Artifact{ID: "new"}).switchVersion(t.Context())
 			if !HasCode(err, "rolled_back") {
 				t.Fatalf("passes=%v: got %v, want a rollback", passes, err)
@@ -100,7 +102,7 @@ func TestRepairReturnsOnlyFromUnprovenVersion(t *testing.T) { // R4
 			}
 
 			inst.Found.Current, inst.Found.previous, inst.Found.Skipped = "new", "old", c.skipped
-			inst.Conn = toAgent{Connection: inst.Conn, agent: unchecked{data: inst.Dirs.Data}}
+			inst.Conn = toAgent{Connection: inst.Conn, agent: agentWithoutCheckIn{data: inst.Dirs.Data}}
 			op := RepairingUpdate(env.NewProgress(""), inst, &artifact.Artifact{ID: "new"})
 			op.sameVersion = op.hasVersion(t.Context())
 			if op.switchVersion(t.Context()) == nil {
@@ -125,12 +127,12 @@ func TestOverwriteHintFollowsOnlyFailedStart(t *testing.T) {
 		{"upload", "edited", false},
 		{"verify", "edited", false},
 		{stepRestart, "edited", true},
-		{stepFirstCheck, "edited", true},
+		{stepFirstCheckIn, "edited", true},
 		{stepRestart, "written", false},
 	} {
 		env := &Setup{Report: func(wire.Step) {}, Notice: func(string, ...any) {}, Verbosef: t.Logf}
 		inst := withTwoVersions(t, env)
-		inst.Conn = toAgent{Connection: inst.Conn, agent: unchecked{}} // it never responds
+		inst.Conn = toAgent{Connection: inst.Conn, agent: agentWithoutCheckIn{}} // it never responds
 		file := filepath.Join(inst.Dirs.Data, "unit")
 		state := servicestate.State{Written: []servicestate.Written{servicestate.Of(file, []byte("written"))}}
 		if err := errors.Join(os.WriteFile(file, []byte(c.onDisk), 0o600), inst.writeServiceState(t.Context(), state)); err != nil {

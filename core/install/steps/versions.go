@@ -82,7 +82,7 @@ func (inst *Installation) SetSkipped(ctx context.Context, id string) error {
 }
 
 // Try makes agentd restart as another version for a trial run. It fails while sessions run. agentd keeps the
-// `current` symlink on the former version until the new one completes a check. After a crash, a power failure or a
+// `current` symlink on the former version until the new one completes a check-in. After a crash, a power failure or a
 // lost connection, the machine therefore runs a version that is known to work.
 //
 // If agentd is too old for trial runs, try asks requireIdle() and then switches without a trial.
@@ -114,8 +114,8 @@ func (inst *Installation) switchWithoutTrial(ctx context.Context, id string) err
 	return inst.restartInto(ctx, restart)
 }
 
-// MakeCurrent makes the new version current after a successful check. It first verifies that the new version is still
-// running, because after a crash the former version takes over and may have sent that check.
+// MakeCurrent makes the new version current after a successful check-in. It first verifies that the new version is still
+// running, because after a crash the former version takes over and may have sent that check-in.
 func (inst *Installation) MakeCurrent(ctx context.Context, id string) error {
 	if !inst.RunsVersion(ctx, id) {
 		return errVersionEnded(id)

@@ -40,7 +40,7 @@ func TestClientGetsNoOutdatedWarning(t *testing.T) {
 	})
 }
 
-func TestNoWarningDuringFirstCheck(t *testing.T) { // R5
+func TestNoWarningDuringFirstCheckIn(t *testing.T) { // R5
 	machine := wire.NewMachineID()
 	g := &agent{server: new(Server), machine: machine}
 	for _, first := range []bool{true, false} {
@@ -52,7 +52,7 @@ func TestNoWarningDuringFirstCheck(t *testing.T) { // R5
 	}
 }
 
-func TestIdentityFromFirstCheckIsCheckedAgain(t *testing.T) { // R5
+func TestIdentityFromFirstCheckInIsCheckedAgain(t *testing.T) { // R5
 	synctest.Test(t, func(t *testing.T) {
 		g := &agent{server: new(Server), token: secret.Of("token"), early: true, matched: time.Now()}
 		time.Sleep(2 * warningHolds)

@@ -13,7 +13,7 @@ type AdmitRequest struct {
 	Scope              string            `json:"scope,omitempty"`           // user | system
 	ServiceManager     string            `json:"service_manager,omitempty"` // a plugin's name, such as systemd
 	Touch              *Touch            `json:"touch,omitempty"`           // proof that the person touched a security key, if the plane requires it
-	// ExpiresS admits the machine in advance. It must join (see Joining) and check within this time, which is at most
+	// ExpiresS admits the machine in advance. It must join (see Joining) and check in within this time, which is at most
 	// MaxAdmissionLife. Older planes refuse the field.
 	ExpiresS float64 `json:"expires_s,omitempty"`
 	// JoinTokenDigest is the SHA-256 of a join token for an admission in advance. Older planes refuse the field.

@@ -43,7 +43,7 @@ const (
 )
 
 // States of the machine's credential. The agent derives them from the plane's answers to its last
-// checks.
+// check-ins.
 const (
 	CredentialOK           = "ok"
 	CredentialUnproven     = "unproven"     // the plane has not accepted the credential yet
@@ -67,7 +67,7 @@ type Identity struct {
 	Plane      string       `json:"plane"`      // the plane's URL
 	Credential string       `json:"credential"` // one of the Credential constants
 	Generation int64        `json:"generation"`
-	Row        *IdentityRow `json:"row"` // null until a check has succeeded
+	Row        *IdentityRow `json:"row"` // null until a check-in has succeeded
 	// OrderAudience is the value that an order must have in its "audience" field for this machine to accept it
 	// (R37).
 	OrderAudience string `json:"order_audience"`
@@ -82,13 +82,13 @@ type Identity struct {
 	ForwardsToHosts bool `json:"forwards_to_hosts,omitempty"`
 }
 
-// IdentityRow identifies the machine's record, as confirmed by the plane in the last successful check.
+// IdentityRow identifies the machine's record, as confirmed by the plane in the last successful check-in.
 type IdentityRow struct {
 	Machine     string  `json:"machine"`
 	ConfirmedAt Time    `json:"confirmed_at"`
 	AgeS        float64 `json:"age_s"` // the time since ConfirmedAt
-	Fresh       bool    `json:"fresh"` // AgeS is at most two check intervals plus 20 seconds
-	// FirstCheck is true while the agent's first check since its start is under way. Fresh then says nothing about the plane.
+	Fresh       bool    `json:"fresh"` // AgeS is at most two check-in intervals plus 20 seconds
+	// FirstCheck is true while the agent's first check-in since its start is under way. Fresh then says nothing about the plane.
 	FirstCheck bool `json:"first_check,omitempty"`
 }
 
@@ -112,7 +112,7 @@ type AgentStatus struct {
 	CredentialKind string `json:"credential_kind"` // KindBearer or KindMTLS
 	ExpiresAt      *Time  `json:"expires_at"`      // when the client certificate expires; null if there is none
 
-	LastCheck *LastCheck `json:"last_check"` // null if agentd has sent no check since it started
+	LastCheck *LastCheck `json:"last_check"` // null if agentd has sent no check-in since it started
 	// PlaneTime is the present by the plane's clock. It is omitted until the plane has answered.
 	PlaneTime *Time     `json:"plane_time,omitempty"`
 	Blockers  []Blocker `json:"blockers"`
@@ -144,16 +144,16 @@ func (s *AgentStatus) RestartedSince(before *AgentStatus) bool {
 	return s.StartedAt != nil && before.StartedAt != nil && !s.StartedAt.Equal(before.StartedAt.Time)
 }
 
-// LastCheck is the result of the agent's most recent check with the plane.
+// LastCheck is the result of the agent's most recent check-in with the plane.
 type LastCheck struct {
 	At        Time    `json:"at"`
 	AgeS      float64 `json:"age_s"` // the time since At, unaffected by changes to the wall clock
 	OK        bool    `json:"ok"`
 	Error     string  `json:"error,omitempty"` // contains no secret
-	URL       string  `json:"url,omitempty"`   // the URL that the check was sent to (the plane's main or mutual TLS address)
-	NextInS   float64 `json:"next_in_s"`       // the time from At to the next check
-	IntervalS float64 `json:"interval_s"`      // the interval at which the machine sends checks
-	OKAt      *Time   `json:"ok_at"`           // when a check last succeeded
+	URL       string  `json:"url,omitempty"`   // the URL that the check-in was sent to (the plane's main or mutual TLS address)
+	NextInS   float64 `json:"next_in_s"`       // the time from At to the next check-in
+	IntervalS float64 `json:"interval_s"`      // the interval at which the machine sends check-ins
+	OKAt      *Time   `json:"ok_at"`           // when a check-in last succeeded
 }
 
 // TokenMint is the body of POST /v1/tokens, which creates an API token. The agent serves this path only on mint.sock.
@@ -178,10 +178,10 @@ type StopRequest struct {
 }
 
 // UpdateRequest is the body of POST /v1/update. The agent switches to another installed version. It rolls back
-// if the new version cannot complete a check with the plane.
+// if the new version cannot complete a check-in with the plane.
 type UpdateRequest struct {
 	Artifact string `json:"artifact"` // content hash of the version
-	// WithinS is how long the new version has to complete a check before the agent rolls back. 0 selects the
+	// WithinS is how long the new version has to complete a check-in before the agent rolls back. 0 selects the
 	// agent's default.
 	WithinS float64 `json:"within_s,omitempty"`
 	// BesideSessions allows the update even while sessions run. fleet sets it for a rollback, and for --now.

@@ -28,7 +28,7 @@ const CodeServiceOutdated = "service_outdated"
 // every refusal for that reason.
 const CodeDiskForgets = "disk_forgets"
 
-// Limits on the blockers in one check, so that they fit into MaxCheckBody. Both the machine and the plane
+// Limits on the blockers in one check-in, so that they fit into MaxCheckBody. Both the machine and the plane
 // enforce them.
 const (
 	MaxBlockers = 64
@@ -43,7 +43,7 @@ type Blocker struct {
 	Severity string `json:"severity"` // SeverityBlock or SeverityWarn; empty means SeverityBlock
 	Detail   string `json:"detail"`   // a human-readable description of the problem
 	Remedy   string `json:"remedy"`   // what a person can do about it
-	// Since is when the blocker appeared. It is null in a check and in the output of
+	// Since is when the blocker appeared. It is null in a check-in and in the output of
 	// agentd-probes, because the plane and agentd each record this time themselves.
 	Since *Time `json:"since"`
 }

@@ -8,28 +8,28 @@ import (
 )
 
 const (
-	PathCheck = "/v1/check"
+	PathCheckIn = "/v1/check"
 
-	HeaderCheck = "Fleet-Check"  // contains a CheckHeader
-	HeaderGate  = "X-Fleet-Gate" // contains the gate token
+	HeaderCheckIn = "Fleet-Check"  // contains a CheckHeader
+	HeaderGate    = "X-Fleet-Gate" // contains the gate token
 )
 
-// MaxCheckBody limits the body of a check, in bytes.
+// MaxCheckBody limits the body of a check-in, in bytes.
 const MaxCheckBody = 64 << 10
 
-// MaxInterval is the longest check interval that a machine accepts from the plane (R9).
-const MaxInterval = time.Hour
+// MaxCheckInInterval is the longest check-in interval that a machine accepts from the plane (R9).
+const MaxCheckInInterval = time.Hour
 
 // MaxAnswer limits every answer that a machine reads from the plane, in bytes.
 const MaxAnswer = 256 << 10
 
-// CheckHeader is the content of the Fleet-Check header. It holds the values that differ on every check. The
+// CheckHeader is the content of the Fleet-Check header. It holds the values that differ on every check-in. The
 // body then usually stays the same, and the plane can skip decoding it.
 type CheckHeader struct {
 	Instance string    // identifies one run of agentd: 1 to 32 characters of [a-z0-9]
-	Seq      uint64    // the number of this check since agentd started, from 1
+	Seq      uint64    // the number of this check-in since agentd started, from 1
 	Mark     string    // the last CheckAnswer.Mark that the machine received, if any (R28)
-	Clock    time.Time // the machine's wall clock when it sent the check
+	Clock    time.Time // the machine's wall clock when it sent the check-in
 	Short    bool      // the machine knows the short form (see ShortCheck)
 }
 
@@ -119,7 +119,7 @@ func lowerAlnum(s string, max int) bool {
 // Values of Lifecycle.State.
 const (
 	SaidRunning  = "running"
-	SaidStopping = "stopping" // sent in the last check before agentd exits
+	SaidStopping = "stopping" // sent in the last check-in before agentd exits
 )
 
 // Values of Lifecycle.Reason: why agentd stops (R11).
@@ -145,7 +145,7 @@ type CheckBody struct {
 	Arch           string          `json:"arch,omitempty"`            // as in GOARCH
 	Scope          string          `json:"scope,omitempty"`           // user | system
 	ServiceManager string          `json:"service_manager,omitempty"` // a plugin's name, such as systemd
-	CheckURL       string          `json:"check_url,omitempty"`       // the URL that this check is sent to (the plane's main or mutual TLS address)
+	CheckURL       string          `json:"check_url,omitempty"`       // the URL that this check-in is sent to (the plane's main or mutual TLS address)
 	Lifecycle      Lifecycle       `json:"lifecycle"`
 	Readiness      *CheckReadiness `json:"readiness"` // before the first probe run: null, or only agentd's own blockers (R15)
 	// The "own" field is set only before the first probe run, when Readiness is incomplete. It lists the code of
@@ -180,7 +180,7 @@ type CheckBody struct {
 }
 
 // Capacity describes a machine's resources and load. Values are rounded, so that an idle machine sends the
-// same body with every check.
+// same body with every check-in.
 type Capacity struct {
 	CPUs        int     `json:"cpus"`
 	Load        float64 `json:"load"`              // the five-minute load average
@@ -223,15 +223,15 @@ type Requests struct {
 // CheckAnswer is the plane's response to POST /v1/check.
 type CheckAnswer struct {
 	Machine       string           `json:"machine"`
-	Generation    int64            `json:"generation"`               // the credential generation that authenticated this check
-	IntervalS     float64          `json:"interval_s"`               // the interval at which the machine should send checks; at most MaxInterval
-	MinGapS       float64          `json:"min_gap_s"`                // the minimum time between two checks
-	TestFloorS    float64          `json:"test_floor_s,omitempty"`   // in test labs only: allows less than 10 seconds between checks
+	Generation    int64            `json:"generation"`               // the credential generation that authenticated this check-in
+	IntervalS     float64          `json:"interval_s"`               // the interval at which the machine should send check-ins; at most MaxCheckInInterval
+	MinGapS       float64          `json:"min_gap_s"`                // the minimum time between two check-ins
+	TestFloorS    float64          `json:"test_floor_s,omitempty"`   // in test labs only: allows less than 10 seconds between check-ins
 	Mark          string           `json:"mark"`                     // the machine echoes this value in its next CheckHeader.Mark
 	PlaneTime     time.Time        `json:"plane_time"`               // the plane's clock
 	Requests      Requests         `json:"requests,omitzero"`        // the requests that the machine has yet to answer
 	Want          map[string]int64 `json:"want,omitempty"`           // the material versions that the machine should fetch, by kind
 	OrdersWaiting bool             `json:"orders_waiting,omitempty"` // tells the machine to try to claim a waiting order
 	DiskForgot    bool             `json:"disk_forgot,omitempty"`    // this boot and the one before it have reported the same CheckBody.Boots; not repeated in every answer
-	Short         bool             `json:"short,omitempty"`          // the plane knows the short form; set only if the check said that the machine does
+	Short         bool             `json:"short,omitempty"`          // the plane knows the short form; set only if the check-in said that the machine does
 }

@@ -13,7 +13,7 @@ const SchemaEvents = "fleet.events/v1"
 
 // Values of Event.Kind. The first four are periods.
 const (
-	EventAbsent    = "absent" // from the last check until the return
+	EventAbsent    = "absent" // from the last check-in until the return
 	EventUnhealthy = "unhealthy"
 	EventBlocked   = "blocked"
 	EventPlaneDown = "plane_down"

@@ -16,7 +16,7 @@ func IsJoinToken(value string) bool {
 }
 
 // JoinGate returns a join token in the form of a gate token. An agent that knows no join tokens presents it all the same,
-// and fetches the gate token when the plane has refused its first check.
+// and fetches the gate token when the plane has refused its first check-in.
 func JoinGate(token string) *CredentialGate { return &CredentialGate{Version: 1, Value: token} }
 
 // ImageTokenRequest is the body of POST /v1/join-tokens.

@@ -14,19 +14,19 @@ const (
 	SchemaDeleted     = "fleet.deleted/v1"
 )
 
-// Values of Machine.Presence. They depend only on the age of the last check (R9).
+// Values of Machine.Presence. They depend only on the age of the last check-in (R9).
 const (
 	Present = "present"
 	Absent  = "absent"
-	Never   = "never" // the machine has never sent a check
+	Never   = "never" // the machine has never sent a check-in
 )
 
 // Values of MachineLifecycle.State (R12).
 const (
 	LifecycleRunning = "running"
-	LifecycleStopped = "stopped" // agentd announced a stop in its last check
-	LifecycleUnknown = "unknown" // the machine stopped sending checks without announcing a stop
-	LifecycleNever   = "never"   // the machine has never sent a check
+	LifecycleStopped = "stopped" // agentd announced a stop in its last check-in
+	LifecycleUnknown = "unknown" // the machine stopped sending check-ins without announcing a stop
+	LifecycleNever   = "never"   // the machine has never sent a check-in
 )
 
 // Values of MachineReadiness.State.
@@ -46,8 +46,8 @@ type Machine struct {
 	Labels            map[string]string `json:"labels"`
 	Presence          string            `json:"presence"`
 	LastCheck         *Time             `json:"last_check"`
-	LastCheckAgeS     *float64          `json:"last_check_age_s"` // measured by the plane's clock; null before the first check
-	IntervalS         float64           `json:"interval_s"`       // the interval at which the machine sends checks
+	LastCheckAgeS     *float64          `json:"last_check_age_s"` // measured by the plane's clock; null before the first check-in
+	IntervalS         float64           `json:"interval_s"`       // the interval at which the machine sends check-ins
 	Lifecycle         MachineLifecycle  `json:"lifecycle"`
 	Readiness         MachineReadiness  `json:"readiness"`
 	Accepting         bool              `json:"accepting"` // present, running, ready, and not suspected to be a clone
@@ -58,16 +58,16 @@ type Machine struct {
 	Orders            MachineOrders     `json:"orders"`
 	Requests          MachineRequests   `json:"requests"`
 	CloneSuspected    bool              `json:"clone_suspected"`    // two machines seem to share this identity (R28)
-	Capacity          *Capacity         `json:"capacity,omitempty"` // omitted if the last check did not report it
+	Capacity          *Capacity         `json:"capacity,omitempty"` // omitted if the last check-in did not report it
 	Facts             map[string]string `json:"facts,omitempty"`    // what the machine said about itself; nobody has verified it (R44)
 	Releases          []MachineRelease  `json:"releases,omitempty"` // the versions that the machine says it has, sorted by name
 }
 
 // MachineLifecycle describes agentd on the machine. The plane derives State from the machine's last
-// report, and from whether the machine still sends checks.
+// report, and from whether the machine still sends check-ins.
 type MachineLifecycle struct {
 	State  string  `json:"state"`
-	Said   *string `json:"said"`   // the state that agentd last reported (SaidRunning or SaidStopping); null before the first check
+	Said   *string `json:"said"`   // the state that agentd last reported (SaidRunning or SaidStopping); null before the first check-in
 	Reason *string `json:"reason"` // why agentd stopped (a Reason constant); null if it has not stopped or gave no reason
 	Since  *Time   `json:"since"`  // when the machine entered its current State
 }
@@ -108,7 +108,7 @@ type MachineAgent struct {
 	Arch           string `json:"arch"`            // as in GOARCH
 	Scope          string `json:"scope"`           // user | system
 	ServiceManager string `json:"service_manager"` // a plugin's name, such as systemd
-	// CheckURL is the URL that the machine sends checks to: the plane's main or mutual TLS address.
+	// CheckURL is the URL that the machine sends check-ins to: the plane's main or mutual TLS address.
 	CheckURL string   `json:"check_url,omitempty"`
 	Answers  []string `json:"answers,omitempty"` // what the agent can do; see AgentFeatures
 	Proxy    bool     `json:"proxy,omitempty"`   // the machine reaches the plane through a proxy
@@ -208,7 +208,7 @@ type TransferRequest struct {
 
 // AskRequest is the body of POST /v1/machines/{id}/requests. With it, a person asks a machine to
 // rotate its credential, to send its log or to run its probes. The machine gets the request in the
-// answer to its next check.
+// answer to its next check-in.
 type AskRequest struct {
 	Kind string `json:"kind"` // one of the Request constants
 	// Lines is the number of log lines to request, at most MaxLogLines. 0 means DefaultLogLines. It applies

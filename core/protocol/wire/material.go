@@ -119,7 +119,7 @@ type MaterialRotation struct {
 // RotationMachines shows how many machines have switched versions. Deleted machines are excluded.
 type RotationMachines struct {
 	All   int `json:"all"`
-	Moved int `json:"moved"` // machines whose last check used the target version
+	Moved int `json:"moved"` // machines whose last check-in used the target version
 	Left  int `json:"left"`  // machines that have not switched, but that the rotation was told not to wait for
 }
 

@@ -132,14 +132,14 @@ const (
 // Values of OrderRecord.WaitsFor. Other possible values are the codes of blockers, and the
 // constants CodeWorkspaceBusy, Absent, Never and LifecycleStopped.
 const (
-	OrderWaitsClone  = "clone_suspected" // two machines seem to share one identity, so neither gets orders (R28)
-	OrderWaitsTurn   = "earlier_order"   // an earlier order on the same machine must finish first
-	OrderWaitsCanary = "batch_canary"    // the canaries of the batch have not succeeded yet
-	OrderWaitsPlace  = "batch_parallel"  // all places of the batch are occupied
-	OrderWaitsSilent = "batch_paused"    // see BatchPaused
-	OrderWaitsPaused = "earlier_paused"  // an earlier order on the same machine waits for its paused batch
-	OrderWaitsBoot   = "rebooting"       // the machine has begun a reboot within the last ten minutes; replaces LifecycleStopped
-	OrderWaitsCheck  = "next_check"      // nothing holds the order back, and the machine has yet to ask for it
+	OrderWaitsClone   = "clone_suspected" // two machines seem to share one identity, so neither gets orders (R28)
+	OrderWaitsTurn    = "earlier_order"   // an earlier order on the same machine must finish first
+	OrderWaitsCanary  = "batch_canary"    // the canaries of the batch have not succeeded yet
+	OrderWaitsPlace   = "batch_parallel"  // all places of the batch are occupied
+	OrderWaitsSilent  = "batch_paused"    // see BatchPaused
+	OrderWaitsPaused  = "earlier_paused"  // an earlier order on the same machine waits for its paused batch
+	OrderWaitsBoot    = "rebooting"       // the machine has begun a reboot within the last ten minutes; replaces LifecycleStopped
+	OrderWaitsCheckIn = "next_check"      // nothing holds the order back, and the machine has yet to ask for it
 )
 
 // CodeClockSkew is the warning of a machine whose clock differs from the plane's. It is also the reason why an order waits
@@ -234,7 +234,7 @@ type OrderRecord struct {
 	Downloaded *OrderDownload `json:"downloaded,omitempty"`
 	// ShutdownPending means that the machine was about to shut down when it reported the result.
 	ShutdownPending bool `json:"shutdown_pending,omitempty"`
-	// Awaits is AwaitsBoot or AwaitsCheck if the order has ended, and the plane has yet to see that the machine is well.
+	// Awaits is AwaitsBoot or AwaitsCheckIn if the order has ended, and the plane has yet to see that the machine is well.
 	Awaits string `json:"awaits,omitempty"`
 	// Kind and Release are those of the BatchAbout of the order's batch.
 	Kind    string       `json:"kind,omitempty"`
@@ -267,8 +267,8 @@ const (
 
 // Values of OrderRecord.Awaits.
 const (
-	AwaitsBoot  = "boot"  // a shutdown was pending, and the machine has not checked in from a new boot
-	AwaitsCheck = "check" // the order is a canary, and the machine has not shown that it still runs
+	AwaitsBoot    = "boot"  // a shutdown was pending, and the machine has not checked in from a new boot
+	AwaitsCheckIn = "check" // the order is a canary, and the machine has not shown that it still runs
 )
 
 // Settled reports whether the order has ended, and the plane awaits nothing more from its machine.
@@ -408,7 +408,7 @@ type OrderLease struct {
 	LeaseS float64 `json:"lease_s"` // seconds until the plane marks the order as silent, unless the claim is renewed; 0 if no more reports are expected
 	// RenewS, if not 0, is the number of seconds until the next renewal. Otherwise a machine renews after a third of LeaseS.
 	RenewS float64 `json:"renew_s,omitempty"`
-	// CheckInS, if not 0, asks for one more check after this many seconds. It answers the result of a canary.
+	// CheckInS, if not 0, asks for one more check-in after this many seconds. It answers the result of a canary.
 	CheckInS float64 `json:"check_in_s,omitempty"`
 }
 

@@ -25,8 +25,8 @@ const SchemaAgentFacts = "fleet.agent-facts/v1"
 // agentd knows. agentd brings it up to date before each run of the probes.
 type AgentFacts struct {
 	Schema string `json:"schema"`
-	// ClockOffsetMS is the plane's clock minus the machine's clock, as of the last answered check. It is null
-	// until a check has been answered.
+	// ClockOffsetMS is the plane's clock minus the machine's clock, as of the last answered check-in. It is null
+	// until a check-in has been answered.
 	ClockOffsetMS *float64 `json:"clock_offset_ms"`
 	// CredentialError holds the error, if any, from writing the credential to disk.
 	CredentialError string `json:"credential_error,omitempty"`

@@ -14,7 +14,7 @@ const (
 const ReadmissionLife = 3 * time.Hour
 
 // ReadmissionExpiry returns the expiry for a new request. It is rounded, so that repeated requests are identical and take
-// few places in the plane's queue. A machine repeats a request only after a check-in, so what remains exceeds MaxInterval.
+// few places in the plane's queue. A machine repeats a request only after a check-in, so what remains exceeds MaxCheckInInterval.
 func ReadmissionExpiry(now time.Time) Time {
 	return Time{Time: now.Add(ReadmissionLife).Truncate(time.Hour)}
 }

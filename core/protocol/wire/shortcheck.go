@@ -9,18 +9,18 @@ import (
 	"time"
 )
 
-// ShortCheck is the short form of a check whose body has not changed (R45). It is the body of a POST /v1/check
+// ShortCheck is the short form of a check-in whose body has not changed (R45). It is the body of a POST /v1/check
 // without the header Fleet-Check: "INSTANCE SEQ MARK CLOCK DIGEST". SEQ and CLOCK are in base 36, and CLOCK counts
 // Unix milliseconds.
 //
-// Invariant: a short check has the effect of the full check that it stands for, or it has no effect on the
-// machine's record. If it has none, the machine sends the full check at once. This could break in four places:
+// Invariant: a short check-in has the effect of the full check-in that it stands for, or it has no effect on the
+// machine's record. If it has none, the machine sends the full check-in at once. This could break in four places:
 //
-//   - The plane holds another body than the machine assumes, for example after a restore. The check therefore
+//   - The plane holds another body than the machine assumes, for example after a restore. The check-in therefore
 //     names its body by a digest, and the plane answers 205 if it holds another one.
-//   - The check must change the record, for example because it reveals a clone. The plane answers 205 and
-//     remembers nothing, so that the full check reveals the same.
-//   - A plane or replica does not know the short form. It refuses a check without the header Fleet-Check before it
+//   - The check-in must change the record, for example because it reveals a clone. The plane answers 205 and
+//     remembers nothing, so that the full check-in reveals the same.
+//   - A plane or replica does not know the short form. It refuses a check-in without the header Fleet-Check before it
 //     looks at the record.
 //   - The machine misses news. A ShortAnswer depends on no earlier answer, and a plane with news sends a CheckAnswer.
 type ShortCheck struct {
@@ -28,10 +28,10 @@ type ShortCheck struct {
 	Body   ShortDigest
 }
 
-// ShortDigest is the start of the SHA-256 of a check's body. It only tells the bodies of one machine apart.
+// ShortDigest is the start of the SHA-256 of a check-in's body. It only tells the bodies of one machine apart.
 type ShortDigest [6]byte
 
-// DigestShort returns the ShortDigest of a check's body.
+// DigestShort returns the ShortDigest of a check-in's body.
 func DigestShort(body []byte) ShortDigest {
 	sum := sha256.Sum256(body)
 	return ShortDigest(sum[:])

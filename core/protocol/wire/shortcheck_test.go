@@ -7,10 +7,10 @@ import (
 
 func TestShortFormsKeepTheirText(t *testing.T) { // R45
 	at := time.Date(2026, 1, 2, 3, 4, 5, 6e6, time.UTC)
-	check := ShortCheck{CheckHeader{Instance: "run", Seq: 37, Mark: "abcdefgh", Clock: at, Short: true}, DigestShort([]byte("{}"))}
-	const checkText = "run 11 abcdefgh mjwaid1q RBNvo1Wz"
-	parsed, err := ParseShortCheck([]byte(checkText))
-	if got := string(check.Bytes()); got != checkText || parsed != check || err != nil {
+	checkIn := ShortCheck{CheckHeader{Instance: "run", Seq: 37, Mark: "abcdefgh", Clock: at, Short: true}, DigestShort([]byte("{}"))}
+	const checkInText = "run 11 abcdefgh mjwaid1q RBNvo1Wz"
+	parsed, err := ParseShortCheck([]byte(checkInText))
+	if got := string(checkIn.Bytes()); got != checkInText || parsed != checkIn || err != nil {
 		t.Errorf("the check is written as %q and parsed as %+v: %v", got, parsed, err)
 	}
 

@@ -200,9 +200,9 @@ func (k *SignerKinds) Of(fingerprint string) SignerKind {
 // MachineSigners is what a machine last told the plane about its signers. Nobody has verified it.
 type MachineSigners struct {
 	Signers []ReportedSigner `json:"signers"`
-	// Incomplete means that the machine may accept other keys too. That is also so before its first check.
+	// Incomplete means that the machine may accept other keys too. That is also so before its first check-in.
 	Incomplete bool        `json:"incomplete,omitempty"`
-	AgeS       *float64    `json:"age_s"` // the age of the machine's last check by the plane's clock; null before the first
+	AgeS       *float64    `json:"age_s"` // the age of the machine's last check-in by the plane's clock; null before the first
 	Team       *TeamReport `json:"team,omitempty"`
 	// Until is SignerKinds.Until. It serves only for warnings.
 	Until map[string]Time `json:"until,omitempty"`

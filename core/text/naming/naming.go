@@ -23,7 +23,7 @@ const MaxLabels = 64
 // ErrTooManyLabels is the error for a change that would give a machine more than MaxLabels labels.
 var ErrTooManyLabels = errors.New("a machine can have at most 64 labels")
 
-// IntervalLabel is the key of the label that chooses a longer check interval for a machine (R9). The prefix keeps a
+// IntervalLabel is the key of the label that chooses a longer check-in interval for a machine (R9). The prefix keeps a
 // label that means something else from slowing a machine down.
 const IntervalLabel = "fleet.interval"
 
@@ -93,7 +93,7 @@ func CheckLabels(labels map[string]string) error {
 // ParseInterval parses the value of IntervalLabel. It returns 0 with an error.
 func ParseInterval(value string) (time.Duration, error) {
 	d, err := time.ParseDuration(value)
-	if err != nil || d < time.Minute || d > wire.MaxInterval || d%time.Minute != 0 {
+	if err != nil || d < time.Minute || d > wire.MaxCheckInInterval || d%time.Minute != 0 {
 		return 0, fmt.Errorf("label %s: the value must be whole minutes from 1m to 1h, not %.64q", IntervalLabel, value)
 	}
 	return d, nil

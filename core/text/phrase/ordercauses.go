@@ -49,7 +49,7 @@ func failedPhase(o wire.OrderRecord) string {
 func WaitStep(o wire.OrderRecord, reason, machine string) remedy.Step {
 	itsBatch := o.Submitter + ":" + cmp.Or(o.Batch, o.ID)
 	switch reason {
-	case wire.OrderWaitsCheck:
+	case wire.OrderWaitsCheckIn:
 		return remedy.Look("nothing is blocking the order; the machine will fetch it after its next check-in")
 	case wire.CodeBusy, wire.CodeWorkspaceBusy:
 		if o.Kind == wire.KindUpdate && o.Alone {

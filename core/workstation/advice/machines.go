@@ -56,7 +56,7 @@ var concernSteps = map[string]func(*Facts, subject) []remedy.Step{
 	wire.ConcernRevived: (*Facts).revivedCredential,
 	wire.ConcernSilent:  (*Facts).absent,
 	wire.ConcernDown:    (*Facts).absent,
-	wire.ConcernNever:   (*Facts).neverChecked,
+	wire.ConcernNever:   (*Facts).neverCheckedInSteps,
 	wire.ConcernBlocked: (*Facts).blocked,
 	wire.ConcernClone:   (*Facts).cloned,
 	wire.ConcernVersion: (*Facts).failedUpdate,
@@ -222,7 +222,7 @@ func (f *Facts) revivedCredential(m subject) []remedy.Step {
 	return []remedy.Step{remedy.Fix("start " + m.arg + "; its credential is rotated when it checks in").By(atMachine), remove}
 }
 
-func (f *Facts) neverChecked(m subject) []remedy.Step {
+func (f *Facts) neverCheckedInSteps(m subject) []remedy.Step {
 	remove := remedy.Remove("if "+m.arg+" will not join", "delete", m.id).By(m.who).Destroying("its labels, waiting orders and permission to join")
 	_, isReplaced := m.Labels[naming.ReplacedLabel]
 	switch {

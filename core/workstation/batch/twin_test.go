@@ -55,7 +55,7 @@ func TestOnlyOrdersThatCanRunOverlap(t *testing.T) {
 		"running, with --replaces": {order: wire.OrderRecord{State: wire.OrderRunning}, replaces: "job", want: true},
 		"silent":                   {order: wire.OrderRecord{State: wire.OrderRunning, Silent: true}},
 		"done":                     {order: wire.OrderRecord{State: wire.OrderDone}},
-		"not back yet":             {order: wire.OrderRecord{State: wire.OrderDone, Awaits: wire.AwaitsCheck}, want: true},
+		"not back yet":             {order: wire.OrderRecord{State: wire.OrderDone, Awaits: wire.AwaitsCheckIn}, want: true},
 		"tonight":                  {order: waits(wire.OrderOutsideWindow), want: true},
 		"tonight, with --replaces": {order: waits(wire.OrderOutsideWindow), replaces: "job"},
 		"a sleeping laptop":        {order: waits(wire.Absent)},

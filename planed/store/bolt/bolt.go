@@ -37,7 +37,7 @@ const formatPruned = 5
 var (
 	bucketMeta       = []byte("meta")
 	bucketMachine    = []byte("machine")   // ID → record
-	bucketSeen       = []byte("seen")      // page number → times of last checks
+	bucketSeen       = []byte("seen")      // page number → times of last check-ins
 	bucketAudit      = []byte("audit")     // sequence number → wire.AuditEntry
 	bucketEnrollment = []byte("enrolment") // digest of the code → request for approval
 	bucketUses       = []byte("uses")      // material kind + page number or API path → uses of the retiring version
@@ -60,7 +60,7 @@ type Options struct {
 	Create bool // create the file if it does not exist
 	// Offline opens the store for maintenance while the plane is stopped. The store then does not update the time
 	// when the plane was last running. Otherwise, the next start would not see the downtime as an outage, and would
-	// report the machines as absent because they sent no checks during it.
+	// report the machines as absent because they sent no check-ins during it.
 	Offline    bool
 	FlushEvery time.Duration // 0 means 5 s
 	// TombstonesFor is how long a tombstone is kept after its credential was last
@@ -104,7 +104,7 @@ type Store struct {
 	next uint32
 	free []uint32
 
-	// pages is copy-on-write: only the writer replaces it, and checks read it
+	// pages is copy-on-write: only the writer replaces it, and check-ins read it
 	// without a lock.
 	pages atomic.Pointer[[]*page]
 
@@ -340,7 +340,7 @@ func (t *tx) allocate() (index uint32) {
 	return index
 }
 
-// grow extends s.pages, which holds the last-check times, to cover all row indexes below "next".
+// grow extends s.pages, which holds the last check-in times, to cover all row indexes below "next".
 func (s *Store) grow(next uint32) {
 	pages := *s.pages.Load()
 	for uint32(len(pages))*perPage < next {
@@ -394,7 +394,7 @@ func (s *Store) flushLoop(ctx context.Context, opened time.Time) {
 }
 
 // pausedAfter returns how long the process must have stood still to count as paused. A stopped process, a frozen container
-// and a paused virtual machine hear no checks, although both clocks can keep running.
+// and a paused virtual machine hear no check-ins, although both clocks can keep running.
 func (s *Store) pausedAfter() time.Duration { return max(10*time.Second, 2*s.opts.FlushEvery) }
 
 // noticePauses calls Epoch regularly until ctx ends, so that a gap between two calls shows a pause or a jump of the
@@ -420,7 +420,7 @@ func (s *Store) noticePauses(ctx context.Context) {
 // aliveEvery is how often an idle plane records that it is still running.
 const aliveEvery = 30 * time.Second
 
-// Flush saves the last-check times that are buffered in memory, and records that the plane is still running.
+// Flush saves the last check-in times that are buffered in memory, and records that the plane is still running.
 func (s *Store) Flush(ctx context.Context) error {
 	if s.opts.Offline {
 		return nil
@@ -433,7 +433,7 @@ func (s *Store) flushTimes(ctx context.Context) error {
 		now := s.opts.Now()
 		idle := true
 		for n, p := range *s.pages.Load() {
-			// Clear the dirty flag before reading the page, so that a concurrent check marks the page dirty
+			// Clear the dirty flag before reading the page, so that a concurrent check-in marks the page dirty
 			// again.
 			if !p.dirty.Swap(false) {
 				continue

@@ -150,7 +150,7 @@ func TestTombstoneExpiresAfterLastUse(t *testing.T) { // R23
 		}
 
 		present := func() machinecred.Standing {
-			out, err := s.Check(t.Context(), store.CheckIn{
+			out, err := s.CheckIn(t.Context(), store.CheckIn{
 				Machine: a.Row.ID,
 				CheckIn: machine.CheckIn{Presented: machine.Bearer(sec.Digest()), At: time.Now()},
 			})
@@ -213,7 +213,7 @@ func TestExpiredTokenIsForgotten(t *testing.T) {
 	})
 }
 
-func TestPlainCheckWritesNothing(t *testing.T) { // R17
+func TestPlainCheckInWritesNothing(t *testing.T) { // R17
 	s := open(t, filepath.Join(t.TempDir(), "db"), Options{Create: true, FlushEvery: time.Hour})
 	sec := secret.New("fm_")
 	a, err := s.Admit(t.Context(), machine.Admission{By: storetest.Owner, Installation: secret.New("").Digest(), Credential: sec.Digest()}, time.Now())
@@ -222,18 +222,18 @@ func TestPlainCheckWritesNothing(t *testing.T) { // R17
 	}
 
 	decoded := 0
-	check := func(seq uint64) {
+	checkIn := func(seq uint64) {
 		t.Helper()
 		b := storetest.Running()
 		c := store.CheckIn{Machine: a.Row.ID, CheckIn: machine.CheckIn{Presented: machine.Bearer(sec.Digest()), Digest: [16]byte{1}, At: time.Now()}}
 		c.Mark.Instance, c.Mark.Seq = "a", seq
 		c.Body = func() (*wire.CheckBody, error) { decoded++; return &b, nil }
-		if out, err := s.Check(t.Context(), c); err != nil || out.Standing != machinecred.Current {
+		if out, err := s.CheckIn(t.Context(), c); err != nil || out.Standing != machinecred.Current {
 			t.Fatalf("Check: got output %v, error %v; want out.Standing = %v and no error", out, err, machinecred.Current)
 		}
 	}
 
-	check(1)
+	checkIn(1)
 	stats := s.db.Stats()
 	before := stats.TxStats.GetWrite()
 
@@ -242,7 +242,7 @@ func TestPlainCheckWritesNothing(t *testing.T) { // R17
 	go s.do(t.Context(), func(*tx) error { close(held); <-release; return nil })
 	<-held
 	for n := uint64(2); n < 100; n++ {
-		check(n)
+		checkIn(n)
 	}
 
 	close(release)
@@ -252,8 +252,8 @@ func TestPlainCheckWritesNothing(t *testing.T) { // R17
 	}
 }
 
-// Nearly all requests are plain checks, so they must be cheap.
-func TestPlainCheckAllocatesNothing(t *testing.T) {
+// Nearly all requests are plain check-ins, so they must be cheap.
+func TestPlainCheckInAllocatesNothing(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "plane.db"), Options{Create: true})
 	cred := secret.New("fm_")
 	did, err := s.Admit(t.Context(), machine.Admission{
@@ -269,17 +269,17 @@ func TestPlainCheckAllocatesNothing(t *testing.T) {
 	decode := func() (*wire.CheckBody, error) { return &body, nil }
 	seq := uint64(0)
 
-	check := func() {
+	checkIn := func() {
 		seq++
-		c, err := s.Check(t.Context(), store.CheckIn{Machine: did.Row.ID, Body: decode,
+		c, err := s.CheckIn(t.Context(), store.CheckIn{Machine: did.Row.ID, Body: decode,
 			CheckIn: machine.CheckIn{Presented: machine.Bearer(cred.Digest()), Mark: wire.CheckHeader{Instance: "a", Seq: seq}, At: storetest.Base}})
 		if err != nil || c.Standing != machinecred.Current {
 			t.Fatalf("Check: got Standing %v, error %v; want Standing = %v and no error", c.Standing, err, machinecred.Current)
 		}
 	}
 
-	check()
-	if n := testing.AllocsPerRun(100, check); n > 0 {
+	checkIn()
+	if n := testing.AllocsPerRun(100, checkIn); n > 0 {
 		t.Errorf("a plain check allocates %v times", n)
 	}
 }

@@ -15,7 +15,7 @@ import (
 
 func (s *Store) query(sel store.Selection) index.Query {
 	// The page always exists, because the writer creates it before it indexes the machine.
-	return index.Query{Selection: sel, Epoch: s.Epoch(), LastCheck: func(slot uint32) int64 {
+	return index.Query{Selection: sel, Epoch: s.Epoch(), LastCheckIn: func(slot uint32) int64 {
 		return (*s.pages.Load())[slot/perPage].at[slot%perPage].Load()
 	}}
 }

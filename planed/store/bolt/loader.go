@@ -22,7 +22,7 @@ type loader struct {
 	mu sync.Mutex
 	// pages holds one time per machine. While the rows are loaded, this is a placeholder: the issue time of the
 	// machine's credential, or 0 if the credential was never used. The finish method replaces it with the time of the
-	// last check.
+	// last check-in.
 	pages []*page
 	used  slotSet
 	err   error // the first error from decoding a row
@@ -129,7 +129,7 @@ func (l *loader) unchanged(t *bbolt.Tx) error {
 	return nil
 }
 
-// finish adds the times of the last checks, and finds the free slots.
+// finish adds the times of the last check-ins, and finds the free slots.
 func (l *loader) finish(t *bbolt.Tx) error {
 	s := l.store
 	var stored *page
@@ -145,7 +145,7 @@ func (l *loader) finish(t *bbolt.Tx) error {
 		case seen != 0:
 			at.Store(seen)
 		case at.Load() != 0:
-			// The machine has checked, but the time was lost in a crash. Estimate it as the later of the
+			// The machine has checked in, but the time was lost in a crash. Estimate it as the later of the
 			// credential's issue time and the time when the plane was last known to be running.
 			at.Store(max(at.Load(), s.epochs.now.Alive.UnixMicro()))
 		}

@@ -15,29 +15,29 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
-// Check authenticates and records a check.
-func (s *Store) Check(ctx context.Context, c store.CheckIn) (store.CheckInResult, error) {
-	out, done, err := s.checkInMemory(&c)
+// CheckIn authenticates and records a check-in.
+func (s *Store) CheckIn(ctx context.Context, c store.CheckIn) (store.CheckInResult, error) {
+	out, done, err := s.tryCheckInFastPath(&c)
 	if done {
 		return out, err
 	}
-	return s.CheckRow(ctx, c, out)
+	return s.ApplyCheckIn(ctx, c, out)
 }
 
-// checkInMemory is the fast path for checks that do not modify the machine's row. It bypasses Visit to avoid
+// tryCheckInFastPath is the fast path for check-ins that do not modify the machine's row. It bypasses Visit to avoid
 // allocating.
-func (s *Store) checkInMemory(c *store.CheckIn) (store.CheckInResult, bool, error) {
+func (s *Store) tryCheckInFastPath(c *store.CheckIn) (store.CheckInResult, bool, error) {
 	sh, h := s.hot(c.Machine)
 	defer sh.mu.Unlock()
 	if h == nil {
 		return store.CheckInResult{Standing: c.Presented.Judge(&machinecred.Nobody)}, true, nil
 	}
-	out, trace, done, err := h.Check(c)
+	out, trace, done, err := h.CheckIn(c)
 	s.note(h.index, trace, c.At)
 	return out, done, err
 }
 
-// note records, in memory, when the machine checked and whether it used a value that is being rotated out.
+// note records, in memory, when the machine checked in and whether it used a value that is being rotated out.
 func (s *Store) note(index uint32, trace ledger.Trace, at time.Time) {
 	if trace.Heard {
 		s.heard(index, at)
@@ -63,7 +63,7 @@ func (s *Store) Known(id string, by machine.Proof) bool {
 
 // recall fills in the fields of r that are kept in memory instead of in the stored record.
 func (s *Store) recall(r *machine.Row, index uint32) {
-	r.LastCheck = s.lastHeard(index)
+	r.LastCheckIn = s.lastHeard(index)
 	r.GateUses, r.URLUses, r.TrustUses = s.uses[0].of(index), s.uses[1].of(index), s.uses[2].of(index)
 	sh, h := s.hot(r.ID)
 	defer sh.mu.Unlock()

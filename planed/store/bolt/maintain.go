@@ -186,7 +186,7 @@ func (s *Store) prune(ctx context.Context, now time.Time) {
 		}
 		for _, id := range gone {
 			t.del(bucketMachine, []byte(id))
-			// Leave the row's index unused until the store is reopened, because an in-flight check could still
+			// Leave the row's index unused until the store is reopened, because an in-flight check-in could still
 			// write its timestamp at that index.
 			t.after = append(t.after, func() { s.cool(id); s.tombstones.Add(-1) })
 		}

@@ -132,7 +132,7 @@ func Build(ctx context.Context, path, token string, from ledger.Dump) (err error
 // builder holds the state that Build carries from one transaction to the next.
 type builder struct {
 	tx
-	seen []byte // the page of last-check times that is being filled
+	seen []byte // the page of last check-in times that is being filled
 }
 
 func (b *builder) add(item ledger.Item) error {

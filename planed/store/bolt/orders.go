@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
-// orders is the in-memory state for all orders. The per-machine part that checks need is in ledger.Hot.
+// orders is the in-memory state for all orders. The per-machine part that check-ins need is in ledger.Hot.
 type orders struct {
 	mu      sync.Mutex
 	renewed map[uint64]time.Time // order number → when the machine last confirmed that it holds the order

@@ -17,7 +17,7 @@ type sharedRecords struct {
 	byName map[string]store.Record
 }
 
-// Ping implements store.Replicas. It never fails: checks are recorded in memory even if the disk is full.
+// Ping implements store.Replicas. It never fails: check-ins are recorded in memory even if the disk is full.
 func (s *Store) Ping(context.Context) error { return nil }
 
 // Shared implements store.Replicas.

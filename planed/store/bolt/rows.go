@@ -178,10 +178,10 @@ func (s *Store) cool(id string) {
 	}
 }
 
-// perPage is how many check times fit on one page of the file, leaving room for the headers.
+// perPage is how many check-in times fit on one page of the file, leaving room for the headers.
 const perPage = 448
 
-// page holds the times of last checks in microseconds since 1970; 0 means never.
+// page holds the times of last check-ins in microseconds since 1970; 0 means never.
 type page struct {
 	dirty atomic.Bool
 	at    [perPage]atomic.Int64
@@ -189,7 +189,7 @@ type page struct {
 
 func (p *page) set(slot uint16, t time.Time) {
 	p.at[slot].Store(t.UnixMicro())
-	// Set the flag only if it is clear. Writing it on every check would take the cache line away from the other
+	// Set the flag only if it is clear. Writing it on every check-in would take the cache line away from the other
 	// cores.
 	if !p.dirty.Load() {
 		p.dirty.Store(true)
@@ -218,12 +218,12 @@ func (p *page) decode(b []byte) {
 	}
 }
 
-// heard records the time of a check.
+// heard records the time of a check-in.
 func (s *Store) heard(index uint32, t time.Time) {
 	(*s.pages.Load())[index/perPage].set(uint16(index%perPage), t)
 }
 
-// lastHeard is the time of the last check, zero if there was none.
+// lastHeard is the time of the last check-in, zero if there was none.
 func (s *Store) lastHeard(index uint32) time.Time {
 	pages := *s.pages.Load()
 	if n := int(index / perPage); n < len(pages) {

@@ -238,7 +238,7 @@ func (u *uses) flush(t *tx) (some bool, err error) {
 
 // reset clears all usage counts when a different version starts to retire. It can also drop a use that is
 // recorded just after the commit. That is harmless: either the use was of the previous version, or the
-// machine's next check records it again.
+// machine's next check-in records it again.
 func (u *uses) reset(t *tx) error {
 	var keys [][]byte
 	err := t.Bucket(bucketUses).ForEach(func(k, _ []byte) error {

@@ -20,7 +20,7 @@ const (
 	gatherMax = 256
 	queueMax  = 1024
 	// waitFor is how long a request waits for its commit. Without this timeout, a hung disk would fill all of
-	// the server's request slots, and the plane could no longer answer plain checks.
+	// the server's request slots, and the plane could no longer answer plain check-ins.
 	waitFor = 10 * time.Second
 )
 

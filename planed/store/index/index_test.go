@@ -32,7 +32,7 @@ func randomRow(r *rand.Rand, id string) *machine.Row {
 		Name:           pick(r, "", "web", fmt.Sprint("web", r.IntN(900)), fmt.Sprint("m", r.IntN(900)), fmt.Sprint("web-with-a-long-name", r.IntN(900))),
 		Owner:          pick(r, "dana", "mo"),
 		Labels:         map[string]string{pick(r, "env", "tier"): pick(r, "", "prod"), "rack": fmt.Sprint(r.IntN(3000))},
-		LastCheck:      pick(r, time.Time{}, now.Add(time.Duration(r.IntN(30)-20)*30*time.Second)),
+		LastCheckIn:    pick(r, time.Time{}, now.Add(time.Duration(r.IntN(30)-20)*30*time.Second)),
 		CloneSuspected: seldom(r, true),
 		Deleted:        seldom(r, &machine.Deleted{}),
 	}
@@ -72,7 +72,7 @@ func TestIndexAgreesWithRows(t *testing.T) {
 			x.Put(rows[slot], uint32(slot))
 		}
 
-		q := Query{Selection: randomSelection(r), LastCheck: func(slot uint32) int64 { return max(0, rows[slot].LastCheck.UnixMicro()) },
+		q := Query{Selection: randomSelection(r), LastCheckIn: func(slot uint32) int64 { return max(0, rows[slot].LastCheckIn.UnixMicro()) },
 			Epoch: machine.Epoch{Opened: now.Add(-pick(r, time.Minute, time.Hour)), Alive: pick(r, time.Time{}, now.Add(-5*time.Minute), now.Add(time.Hour))}}
 		var want []wire.MachinePlace
 		var counts store.Counts
@@ -128,7 +128,7 @@ func TestSearchFindsUnchangedMachinesWhileOthersChange(t *testing.T) {
 		}
 	})
 
-	q := Query{Selection: store.Selection{Owner: "ola"}, LastCheck: func(uint32) int64 { return 0 }}
+	q := Query{Selection: store.Selection{Owner: "ola"}, LastCheckIn: func(uint32) int64 { return 0 }}
 	for range 50 {
 		if c, err := x.Census(t.Context(), q, ""); err != nil || c.All != stable {
 			t.Fatalf(`Census(q, ""): got All %v, error %v; want All = %v and no error`, c.All, err, stable)
@@ -146,7 +146,7 @@ func BenchmarkMillion(b *testing.B) {
 	}
 
 	var x Index
-	checks := slices.Repeat([]int64{now.UnixMicro()}, n)
+	checkIns := slices.Repeat([]int64{now.UnixMicro()}, n)
 	before := heap()
 	for slot, i := range rand.Perm(n) {
 		x.Put(&machine.Row{ID: wire.NewMachineID(), Name: fmt.Sprintf("node-%07d", i),
@@ -154,7 +154,7 @@ func BenchmarkMillion(b *testing.B) {
 	}
 
 	size := heap() - before
-	q := Query{Selection: store.Selection{Now: now}, LastCheck: func(slot uint32) int64 { return checks[slot] }}
+	q := Query{Selection: store.Selection{Now: now}, LastCheckIn: func(slot uint32) int64 { return checkIns[slot] }}
 	for name, run := range map[string]func(){
 		"census": func() { x.Census(b.Context(), q, "") },
 		"groups": func() { x.Census(b.Context(), q, "lot") },

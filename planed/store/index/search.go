@@ -12,12 +12,12 @@ import (
 )
 
 // Query is a selection plus the data needed to compute presence. The index does not contain the times of
-// checks, because a plain check must not wait for the index lock.
+// check-ins, because a plain check-in must not wait for the index lock.
 type Query struct {
 	store.Selection
 	Epoch machine.Epoch
-	// LastCheck returns the time of a machine's last check in microseconds since 1970, or 0.
-	LastCheck func(slot uint32) int64
+	// LastCheckIn returns the time of a machine's last check-in in microseconds since 1970, or 0.
+	LastCheckIn func(slot uint32) int64
 }
 
 // Indexes into the presences array.
@@ -44,7 +44,7 @@ type search struct {
 	must, not  []term // required and forbidden terms; valid only while the lock is held
 	prepared   bool   // whether prepare has set the fields below
 	selected   byState[bool]
-	since, now int64 // a machine whose last check is between these times is present
+	since, now int64 // a machine whose last check-in is between these times is present
 }
 
 // run calls s.visit for each selected entry after the given place.
@@ -129,11 +129,11 @@ func (s *search) block(b *block, i int) bool {
 		}
 	}
 
-	// The last-check times are scattered in memory. Reading them in a separate loop lets the processor fetch
+	// The last check-in times are scattered in memory. Reading them in a separate loop lets the processor fetch
 	// many at once.
 	var last [maxBlock]int64
 	for n, i := range candidates {
-		last[n] = s.LastCheck(b.entries[i].slot)
+		last[n] = s.LastCheckIn(b.entries[i].slot)
 	}
 
 	for n, i := range candidates {

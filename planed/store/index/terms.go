@@ -19,7 +19,7 @@ const (
 )
 
 // dictionary holds the terms that are in use. It drops unused terms, because a machine can report a new version
-// or blocker with every check.
+// or blocker with every check-in.
 type dictionary struct {
 	numbers  map[string]map[string]term // by key and value
 	meanings []meaning                  // by term

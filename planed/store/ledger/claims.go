@@ -88,7 +88,7 @@ func (s *Ledger) ShouldClaim(ctx context.Context, machine string, now time.Time)
 	})
 }
 
-// pollsForPlace reports whether the machine should ask for a place between its checks. A machine with an interval of its
+// pollsForPlace reports whether the machine should ask for a place between its check-ins. A machine with an interval of its
 // own never does, because a person has chosen to spare its link.
 func pollsForPlace(t Reader, machine string, queue []order.Entry, c order.Claim, now time.Time) (bool, error) {
 	if !order.AwaitsPlace(queue, c, now) {
@@ -387,7 +387,7 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 	})
 }
 
-// renew records that a machine with this time between its checks still has the order.
+// renew records that a machine with this time between its check-ins still has the order.
 func (t *tx) renew(o *order.Order, now time.Time, interval time.Duration) {
 	at := now.Add(o.Grace(interval))
 	t.Renew(o.Number, at)

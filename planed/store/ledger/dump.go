@@ -27,7 +27,7 @@ const (
 type Item struct {
 	Table      Table
 	Key, Value []byte
-	Heard      int64 // for a machine: its last check in microseconds since 1970, or 0
+	Heard      int64 // for a machine: its last check-in in microseconds since 1970, or 0
 }
 
 // Dump calls f for every record in a consistent snapshot of a store. It visits Facts, Audit, Machines, Requests

@@ -18,7 +18,7 @@ const (
 	enoughEvents = 2000
 )
 
-// historyOf treats a damaged record as empty, because the history must never make a check fail.
+// historyOf treats a damaged record as empty, because the history must never make a check-in fail.
 func historyOf(t Reader, key string) history.Log {
 	log, _, _ := get[history.Log](t, Histories, key)
 	return log
@@ -131,7 +131,7 @@ func (s *Ledger) Events(ctx context.Context, ids []string, since, now time.Time)
 func addHistory(doc *wire.Events, r *machine.Row, log history.Log, since, now time.Time) {
 	present := history.ReportOf(r)
 	log.DropStale(present)
-	log.OpenMissing(present, r.LastCheck)
+	log.OpenMissing(present, r.LastCheckIn)
 	doc.Events = append(doc.Events, log.Events(wire.MachinePlace{Name: r.Name, ID: r.ID}, since, now)...)
 	if log.Dropped > max(0, since.Unix()) {
 		doc.Dropped[r.ID] = wire.Time{Time: time.Unix(log.Dropped, 0)}

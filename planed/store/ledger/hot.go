@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// Hot holds the parts of a row that a plain check needs. It takes about 300 bytes and contains no pointers, so
+// Hot holds the parts of a row that a plain check-in needs. It takes about 300 bytes and contains no pointers, so
 // that a hundred thousand of them cost the garbage collector nothing. The zero value accepts no credential.
 type Hot struct {
 	Credential machinecred.Row
@@ -77,20 +77,20 @@ var Kinds = []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust}
 
 // Trace describes what a store must record about a request, besides its time. A crash may lose this data.
 type Trace struct {
-	Heard bool    // the request updates the time of the machine's last check
+	Heard bool    // the request updates the time of the machine's last check-in
 	Used  [3]bool // the machine used the retiring version of a material; indexed like Kinds
 }
 
-// recordCheck fills in the trace for a check that was accepted and arrived in order.
-func (t *Trace) recordCheck(versions machine.Versions, c *machine.CheckIn) {
+// recordCheckIn fills in the trace for a check-in that was accepted and arrived in order.
+func (t *Trace) recordCheckIn(versions machine.Versions, c *machine.CheckIn) {
 	t.Heard = true
 	t.Used[1] = c.Wanted.URL != 0 && versions.URL != c.Wanted.URL && versions.URL >= c.Spared.URL
 	t.Used[2] = c.Wanted.Trust != 0 && versions.Trust != c.Wanted.Trust && versions.Trust >= c.Spared.Trust
 }
 
-// Check answers the checks that change no row: plain, short and refused ones. For any other check, "done" is
-// false, and the caller must pass c to Ledger.CheckRow.
-func (h *Hot) Check(c *store.CheckIn) (out store.CheckInResult, trace Trace, done bool, err error) {
+// CheckIn answers the check-ins that change no row: plain, short and refused ones. For any other check-in, "done" is
+// false, and the caller must pass c to Ledger.ApplyCheckIn.
+func (h *Hot) CheckIn(c *store.CheckIn) (out store.CheckInResult, trace Trace, done bool, err error) {
 	out = store.CheckInResult{
 		Standing:   c.Presented.Judge(&h.Credential),
 		Generation: h.Credential.Generation,
@@ -111,7 +111,7 @@ func (h *Hot) Check(c *store.CheckIn) (out store.CheckInResult, trace Trace, don
 	plain := out.Standing == machinecred.Current && h.Credential.Proven && !c.Two &&
 		h.said && h.instance == padded(c.Mark.Instance) && c.HasBody(h.body) && h.gate == c.Gate
 	if c.Short && !plain {
-		// Leave h.lines as it is. Otherwise, the full check would look like a repetition and reveal no clone.
+		// Leave h.lines as it is. Otherwise, the full check-in would look like a repetition and reveal no clone.
 		out.NeedFull = true
 		return out, trace, true, nil
 	}
@@ -119,13 +119,13 @@ func (h *Hot) Check(c *store.CheckIn) (out store.CheckInResult, trace Trace, don
 	h.lines = lines
 	if !plain {
 		err = h.pay(machine.PriceWrite, out.Standing, c.Gap, c.At)
-		trace.Heard = err != nil // a machine whose check is refused by the rate limit still counts as present
+		trace.Heard = err != nil // a machine whose check-in is refused by the rate limit still counts as present
 		return out, trace, err != nil, err
 	}
 
 	out.Versions = machine.Versions{URL: int64(h.url), Trust: int64(h.trust)}
 	if !h.Sequence.Late(c.Mark.Instance, c.Mark.Seq) {
-		trace.recordCheck(out.Versions, &c.CheckIn)
+		trace.recordCheckIn(out.Versions, &c.CheckIn)
 	}
 
 	return out, trace, true, nil
@@ -139,7 +139,7 @@ func (h *Hot) refused(standing machinecred.Standing, at time.Time) Trace {
 	case machinecred.Barred:
 		h.barred = milli(at)
 	}
-	// Record a deleted machine's check too, so that its tombstone does not expire while it still sends checks.
+	// Record a deleted machine's check-in too, so that its tombstone does not expire while it still sends check-ins.
 	return Trace{Heard: standing == machinecred.Revoked}
 }
 

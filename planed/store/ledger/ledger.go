@@ -83,7 +83,7 @@ type Tx interface {
 	// AddMachine writes the row of a new machine, and its record in Installations.
 	AddMachine(r *machine.Row)
 	// PutMachine, Late and Note must be called for the row that Reader.Machine returned most recently. Late
-	// reports whether a check arrived out of order (see machine.Sequence).
+	// reports whether a check-in arrived out of order (see machine.Sequence).
 	PutMachine(r *machine.Row)
 	Late(id string, mark wire.CheckHeader) bool
 	Note(id string, trace Trace, at time.Time)

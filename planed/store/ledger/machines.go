@@ -17,9 +17,9 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// CheckRow applies a check that Hot.Check could not answer. It verifies the credential again, against the row
-// (R25). The argument "screened" is the result of Hot.Check.
-func (s *Ledger) CheckRow(ctx context.Context, c store.CheckIn, screened store.CheckInResult) (store.CheckInResult, error) {
+// ApplyCheckIn applies a check-in that Hot.CheckIn could not answer. It verifies the credential again, against the row
+// (R25). The argument "screened" is the result of Hot.CheckIn.
+func (s *Ledger) ApplyCheckIn(ctx context.Context, c store.CheckIn, screened store.CheckInResult) (store.CheckInResult, error) {
 	body, err := c.Body()
 	if err != nil {
 		return screened, err
@@ -31,11 +31,11 @@ func (s *Ledger) CheckRow(ctx context.Context, c store.CheckIn, screened store.C
 			return did, err
 		}
 
-		check := c.CheckIn
-		check.Late = t.Late(r.ID, c.Mark)
+		checkIn := c.CheckIn
+		checkIn.Late = t.Late(r.ID, c.Mark)
 		before := history.ReportOf(r)
 		versions := r.Reported.Releases
-		heard := r.RecordCheck(check, body)
+		heard := r.RecordCheckIn(checkIn, body)
 		did = store.CheckInResult{Standing: heard.Standing, Generation: r.Credential.Generation, Asked: r.Asked, Toward: r.Credential.Keys.Toward,
 			Versions: r.Versions, Orders: screened.Orders, Interval: r.Reported.Interval, Forgot: r.Reported.Forgot}
 		if !accepted(heard.Standing) {
@@ -48,16 +48,16 @@ func (s *Ledger) CheckRow(ctx context.Context, c store.CheckIn, screened store.C
 			t.indexHealth(r.ID, versions, r.Reported.Releases)
 		}
 
-		if !check.Late {
+		if !checkIn.Late {
 			var trace Trace
-			trace.recordCheck(r.Versions, &check)
+			trace.recordCheckIn(r.Versions, &checkIn)
 			t.Note(r.ID, trace, c.At)
 		}
 
 		return did, t.Append(heard.Events...)
 	})
 	if errors.Is(err, store.ErrStorage) || errors.Is(err, store.ErrBusy) {
-		// The transaction failed, but still try to record the time of the check. Otherwise the machine would look
+		// The transaction failed, but still try to record the time of the check-in. Otherwise the machine would look
 		// absent because of a fault in the plane (R19).
 		s.backend.Visit(ctx, c.Machine, c.At, func(*Hot) Trace { return Trace{Heard: true} })
 	}

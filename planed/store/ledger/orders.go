@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// Queued summarizes a machine's order queue, so that the store can answer a check without reading the queue.
+// Queued summarizes a machine's order queue, so that the store can answer a check-in without reading the queue.
 type Queued struct {
 	Waiting, Claimed uint16
 	Announce         bool // see order.Waiting

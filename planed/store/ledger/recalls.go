@@ -9,7 +9,7 @@ import (
 )
 
 // A restore ends every unfinished order, although some have run since the backup. The table Recalls lists them until
-// their machines have answered. A machine's checks announce its records there like waiting orders.
+// their machines have answered. A machine's check-ins announce its records there like waiting orders.
 
 // needsWitness reports whether a rollback of the store would revive an ended order without its machine's knowledge. Such an order
 // is listed in Recalls too. That causes one claim, which drops the record and gives the machine a fresh receipt (R55).

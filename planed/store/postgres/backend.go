@@ -152,7 +152,7 @@ func (t *tx) write(sql string, in ...any) error {
 }
 
 // Note queues writes that record which retiring material the machine used. It does not write the time of the
-// check, because Store.Check has already done so.
+// check-in, because Store.CheckIn has already done so.
 func (t *tx) Note(id string, trace ledger.Trace, at time.Time) {
 	t.notes = append(t.notes, note{id, trace, at})
 }

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// The plane is up while any replica can record checks. Each such replica writes a heartbeat to the "epoch"
+// The plane is up while any replica can record check-ins. Each such replica writes a heartbeat to the "epoch"
 // table. A gap of more than outageAfter between two heartbeats is an outage, and begins a new machine.Epoch
 // (R19).
 //
@@ -37,7 +37,7 @@ type status struct {
 	sized               time.Time // when stats.SizeBytes was read
 }
 
-// outcome is the result of the most recent attempt to write a heartbeat, record checks or commit.
+// outcome is the result of the most recent attempt to write a heartbeat, record check-ins or commit.
 type outcome struct {
 	err error
 	at  time.Time
@@ -80,7 +80,7 @@ type epochRow struct{ beat, alive, opened, down int64 }
 // reopened returns a copy of e that records an outage ending now.
 func (e epochRow) reopened(now time.Time, silence time.Duration) epochRow {
 	if up := e.alive - e.opened; e.opened != 0 && up < silence.Microseconds() {
-		// The plane was up too briefly for every machine to send a check, so merge this outage with the previous
+		// The plane was up too briefly for every machine to send a check-in, so merge this outage with the previous
 		// one.
 		e.down += max(0, up)
 	} else {
@@ -120,7 +120,7 @@ func (s *Store) beat(ctx context.Context) error {
 		s.evict(ctx)
 	}
 
-	err := s.run(ctx, checking, func(t *tx) error {
+	err := s.run(ctx, checkInMode, func(t *tx) error {
 		learned := time.Now()
 		e, clock := t.readEpoch()
 		now := s.opts.Now()
@@ -129,7 +129,7 @@ func (s *Store) beat(ctx context.Context) error {
 		}
 
 		e.alive = micros(now)
-		if !deaf { // the plane counts as up only if a replica can record checks
+		if !deaf { // the plane counts as up only if a replica can record check-ins
 			// The UPDATE below changes nothing if another replica wrote a heartbeat first, unless this replica's
 			// clock has jumped. The other replica has already recorded any outage.
 			t.limit()
@@ -153,7 +153,7 @@ func (s *Store) beat(ctx context.Context) error {
 	return err
 }
 
-// SetPolicy tells the store how long machines need to resume their checks after an outage. The default is two
+// SetPolicy tells the store how long machines need to resume their check-ins after an outage. The default is two
 // minutes.
 func (s *Store) SetPolicy(p machine.Policy) {
 	s.status.Lock()
@@ -161,7 +161,7 @@ func (s *Store) SetPolicy(p machine.Policy) {
 	s.status.policy = p
 }
 
-// SetServing gives the store a function that reports whether this replica answers checks. While it returns false,
+// SetServing gives the store a function that reports whether this replica answers check-ins. While it returns false,
 // the replica writes no heartbeat. The function must not block.
 func (s *Store) SetServing(serving func() bool) {
 	s.status.Lock()
@@ -182,7 +182,7 @@ func (s *Store) Epoch() machine.Epoch {
 	return machine.Epoch{Opened: timeOf(e.opened), Alive: timeOf(e.down)}
 }
 
-// Ping implements store.Replicas. It returns an error if the last heartbeat failed, or if recording checks has
+// Ping implements store.Replicas. It returns an error if the last heartbeat failed, or if recording check-ins has
 // just failed. It does no I/O.
 func (s *Store) Ping(context.Context) error {
 	s.status.Lock()

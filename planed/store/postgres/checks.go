@@ -33,14 +33,14 @@ func (b backend) Visit(_ context.Context, id string, at time.Time, f func(*ledge
 	return b.visits.do(context.Background(), &visit{note{id: id, at: at}, f})
 }
 
-// Check authenticates and records a check.
-func (s *Store) Check(ctx context.Context, c store.CheckIn) (out store.CheckInResult, err error) {
+// CheckIn authenticates and records a check-in.
+func (s *Store) CheckIn(ctx context.Context, c store.CheckIn) (out store.CheckInResult, err error) {
 	var done bool
 	var refusal error
 	err = backend{s}.Visit(ctx, c.Machine, c.At, func(h *ledger.Hot) (trace ledger.Trace) {
-		if out, trace, done, refusal = h.Check(&c); !done {
-			// Record the time of the check here rather than in CheckRow. Writing it there would lock a row that other
-			// checks need until CheckRow commits, and that commit can wait a long time for a standby server.
+		if out, trace, done, refusal = h.CheckIn(&c); !done {
+			// Record the time of the check-in here rather than in ApplyCheckIn. Writing it there would lock a row that other
+			// check-ins need until ApplyCheckIn commits, and that commit can wait a long time for a standby server.
 			trace.Heard = !h.Sequence.Late(c.Mark.Instance, c.Mark.Seq)
 		}
 		return trace
@@ -49,7 +49,7 @@ func (s *Store) Check(ctx context.Context, c store.CheckIn) (out store.CheckInRe
 		return out, cmp.Or(err, refusal)
 	}
 
-	return s.CheckRow(ctx, c, out)
+	return s.ApplyCheckIn(ctx, c, out)
 }
 
 // Known implements store.Machines. If the database fails, Known returns true, so that nobody is refused wrongly.
@@ -67,7 +67,7 @@ func (s *Store) visitAll(ctx context.Context, group []*job[*visit]) error {
 	slices.SortStableFunc(group, func(a, b *job[*visit]) int { return strings.Compare(a.work.id, b.work.id) })
 	for n := 0; n < attempts && len(group) > 0; n++ {
 		var lost map[string]bool
-		err := s.run(ctx, checking, func(t *tx) (err error) {
+		err := s.run(ctx, checkInMode, func(t *tx) (err error) {
 			lost, err = t.visit(group)
 			return err
 		})

@@ -37,26 +37,26 @@ func admit(t testing.TB, s *Store, n int) (boxes []*box) {
 	for range n {
 		b := &box{id: wire.NewMachineID(), run: "a", key: secret.New("").Digest()}
 		r, _ := machine.New(b.id, machine.Admission{By: storetest.Owner, Installation: b.key, Credential: b.key, Name: b.id[2:]}, time.Now())
-		r.RecordCheck(machine.CheckIn{Presented: machine.Bearer(b.key), Mark: wire.CheckHeader{Instance: b.run}}, new(storetest.Running()))
+		r.RecordCheckIn(machine.CheckIn{Presented: machine.Bearer(b.key), Mark: wire.CheckHeader{Instance: b.run}}, new(storetest.Running()))
 		rows, boxes = append(rows, r), append(boxes, b)
 	}
 	must(t, s.Import(t.Context(), rows, nil))
 	return boxes
 }
 
-func (b *box) check(s *Store, at time.Time) (machinecred.Standing, error) {
+func (b *box) checkIn(s *Store, at time.Time) (machinecred.Standing, error) {
 	b.seq++
 	c := machine.CheckIn{Presented: machine.Bearer(b.key), Mark: wire.CheckHeader{Instance: b.run, Seq: b.seq, Mark: b.mark}, Digest: [16]byte{b.body}, At: at}
 	rand.Read(c.Given[:])
 	b.mark = string(c.Given[:])
-	did, err := s.Check(context.Background(), store.CheckIn{Machine: b.id, Gap: b.gap, CheckIn: c,
+	did, err := s.CheckIn(context.Background(), store.CheckIn{Machine: b.id, Gap: b.gap, CheckIn: c,
 		Body: func() (*wire.CheckBody, error) { return new(storetest.Running()), nil }})
 	return did.Standing, err
 }
 
 func (b *box) want(t testing.TB, s *Store, want machinecred.Standing) {
 	t.Helper()
-	if got, err := b.check(s, s.opts.Now()); err != nil || got != want {
+	if got, err := b.checkIn(s, s.opts.Now()); err != nil || got != want {
 		t.Errorf("standing %d, %v, want %d", got, err, want)
 	}
 }
@@ -73,7 +73,7 @@ func twoReplicas(t *testing.T) [2]*Store {
 	return [2]*Store{open(t, dsn, Options{}), open(t, dsn, Options{})}
 }
 
-func TestChecksCanAlternateBetweenReplicas(t *testing.T) { // R12, R28
+func TestCheckInsCanAlternateBetweenReplicas(t *testing.T) { // R12, R28
 	s := twoReplicas(t)
 	b := admit(t, s[0], 1)[0]
 	for i := range 6 {
@@ -81,7 +81,7 @@ func TestChecksCanAlternateBetweenReplicas(t *testing.T) { // R12, R28
 	}
 
 	before, late := b.row(t, s[0]), *b
-	// Replay an old sequence number to s[0]. It must recognize the check as late, although the newest check went to
+	// Replay an old sequence number to s[0]. It must recognize the check-in as late, although the newest check-in went to
 	// s[1].
 	late.seq, late.body = 4, 9
 	if late.want(t, s[0], machinecred.Current); before.CloneSuspected || !reflect.DeepEqual(before, b.row(t, s[1])) {
@@ -139,7 +139,7 @@ func TestChangeWithoutLockDoesNotUndoDeletion(t *testing.T) { // R25
 	b.want(t, s[0], machinecred.Revoked)
 }
 
-func TestPlainCheckWritesOneRowAndStrangerNone(t *testing.T) {
+func TestPlainCheckInWritesOneRowAndUnauthenticatedNone(t *testing.T) {
 	db := pgtest.NewDatabase(t)
 	s := open(t, db.DSN(), Options{})
 	b := admit(t, s, 1)[0]
@@ -170,7 +170,7 @@ func TestOnlyOutageOfWholePlaneStopsSilence(t *testing.T) { // R19
 	want := func(presence string) {
 		t.Helper()
 		n, err := s.Census(t.Context(), store.Selection{Presence: presence, Policy: policy, Now: clock.Now()}, "")
-		if got, _ := policy.Presence(b.row(t, s).LastCheck, clock.Now(), s.Epoch()); got != presence || n.All != 1 {
+		if got, _ := policy.Presence(b.row(t, s).LastCheckIn, clock.Now(), s.Epoch()); got != presence || n.All != 1 {
 			t.Fatalf("the machine is %s, want %s; the census selects %d, %v", got, presence, n.All, err)
 		}
 	}
@@ -180,7 +180,7 @@ func TestOnlyOutageOfWholePlaneStopsSilence(t *testing.T) { // R19
 	outage(time.Hour)
 	want(wire.Present)
 
-	// Between two outages, the plane runs for less than one interval. The machine's next check may not have been due
+	// Between two outages, the plane runs for less than one interval. The machine's next check-in may not have been due
 	// in that time, so the machine stays present.
 	clock.Advance(3 * time.Minute)
 	sql(t, db, fmt.Sprint("UPDATE epoch SET alive = ", micros(clock.Now())))

@@ -26,14 +26,14 @@ const (
 
 // mode holds the transaction, timeout and pool options for Store.run.
 type mode struct {
-	begin     string        // the BEGIN statement; if empty, each round trip is its own transaction
-	limit     time.Duration // timeout for one round trip; 0 means answerFor
-	idle      time.Duration // how long the server waits for the next statement; 0 means 2 s
-	checks    bool          // use the Store.checks pool
-	machine   bool          // the work serves a request from a machine
-	lock      bool          // take the ledger lock
-	unguarded bool          // skip the initial check of the "plane" table (see tx.start)
-	once      bool          // do not run again after a conflict
+	begin          string        // the BEGIN statement; if empty, each round trip is its own transaction
+	limit          time.Duration // timeout for one round trip; 0 means answerFor
+	idle           time.Duration // how long the server waits for the next statement; 0 means 2 s
+	useCheckInPool bool          // use Store.checkInPool
+	machine        bool          // the work serves a request from a machine
+	lock           bool          // take the ledger lock
+	unguarded      bool          // skip the initial check of the "plane" table (see tx.start)
+	once           bool          // do not run again after a conflict
 }
 
 const (
@@ -42,14 +42,14 @@ const (
 )
 
 var (
-	reading   = mode{}
-	checking  = mode{checks: true}
-	unguarded = mode{unguarded: true}
-	viewing   = mode{begin: beginRead, idle: answerFor, once: true}
-	scanning  = mode{begin: beginRead, limit: 30 * time.Second, idle: answerFor, once: true}
-	dumping   = mode{begin: beginRead, limit: time.Hour, idle: 5 * time.Minute, once: true}
-	writing   = mode{begin: beginWrite}
-	locking   = mode{begin: beginWrite, lock: true}
+	reading     = mode{}
+	checkInMode = mode{useCheckInPool: true}
+	unguarded   = mode{unguarded: true}
+	viewing     = mode{begin: beginRead, idle: answerFor, once: true}
+	scanning    = mode{begin: beginRead, limit: 30 * time.Second, idle: answerFor, once: true}
+	dumping     = mode{begin: beginRead, limit: time.Hour, idle: 5 * time.Minute, once: true}
+	writing     = mode{begin: beginWrite}
+	locking     = mode{begin: beginWrite, lock: true}
 )
 
 // args holds a statement's parameters, or the pointers that its result columns are scanned into.
@@ -111,9 +111,9 @@ func (s *Store) poolFor(ctx context.Context, m mode) (*pgxpool.Pool, chan struct
 	switch {
 	case m.lock:
 		return s.writer, nil
-	// An urgent call also uses the pool for checks, unless it has its own timeout, which marks it as a slow query.
-	case m.checks || (store.IsUrgent(ctx) && m.limit == 0):
-		return s.checks, nil
+	// An urgent call also uses the pool for check-ins, unless it has its own timeout, which marks it as a slow query.
+	case m.useCheckInPool || (store.IsUrgent(ctx) && m.limit == 0):
+		return s.checkInPool, nil
 	case m.machine:
 		return s.pool, s.forMachines
 	case m.limit > answerFor:
@@ -157,7 +157,7 @@ func (s *Store) withConn(ctx context.Context, m mode, f func(*tx) error) error {
 		// Close the connection ourselves. The pool would wait for the server before it frees the connection's slot.
 		c.Hijack().PgConn().Conn().Close()
 		s.pool.Reset()
-		s.checks.Reset()
+		s.checkInPool.Reset()
 		s.writer.Reset()
 	} else if !c.Conn().IsClosed() && c.Conn().PgConn().TxStatus() != 'I' {
 		ctx, cancel := context.WithTimeout(ctx, answerFor)
@@ -303,7 +303,7 @@ func (s *Store) exec(ctx context.Context, sql string, in ...any) (n int64, err e
 // The server's timeouts do not cover that case. evict ignores errors, because some databases lack the SQL
 // functions that it needs.
 func (s *Store) evict(ctx context.Context) {
-	s.run(ctx, mode{checks: true, unguarded: true}, func(t *tx) error {
+	s.run(ctx, mode{useCheckInPool: true, unguarded: true}, func(t *tx) error {
 		return t.exec(`SELECT pg_terminate_backend(pid) FROM pg_stat_activity
 			WHERE datname = current_database() AND usename = current_user AND application_name = current_setting('application_name')
 			AND backend_xid IS NOT NULL AND state = 'active' AND wait_event_type = 'Client' AND state_change < now() - interval '3 seconds'`)

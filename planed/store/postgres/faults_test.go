@@ -64,7 +64,7 @@ func TestConnectionCanBreakAtEveryMessage(t *testing.T) { // R38
 
 	work := func(id string) error {
 		b.body++
-		if standing, err := b.check(s, time.Now()); err != nil || standing != machinecred.Current {
+		if standing, err := b.checkIn(s, time.Now()); err != nil || standing != machinecred.Current {
 			return cmp.Or(err, errors.New("the machine was refused"))
 		}
 		if _, err := s.Machine(t.Context(), b.id); err != nil {
@@ -136,14 +136,14 @@ func TestOutdatedStandbyRefusesNobody(t *testing.T) { // R19
 	proxy.Heal()
 
 	for range 3 {
-		_, check := b.check(s, time.Now())
+		_, checkInErr := b.checkIn(s, time.Now())
 		_, read := s.Machine(t.Context(), b.id)
 		_, session := s.Principal(t.Context(), b.key, time.Now())
 		_, poll := s.Poll(t.Context(), b.key, time.Now())
 		_, tally := s.Tally(t.Context(), wire.MaterialGate, func(int64) bool { return true }, nil)
-		if !unavailable(check) || !unavailable(read) || !unavailable(session) || !unavailable(poll) ||
+		if !unavailable(checkInErr) || !unavailable(read) || !unavailable(session) || !unavailable(poll) ||
 			!s.Known(b.id, machine.Bearer(b.key)) || !unavailable(tally) {
-			t.Fatal(check, read, session, poll, tally)
+			t.Fatal(checkInErr, read, session, poll, tally)
 		}
 	}
 
@@ -181,7 +181,7 @@ func TestMigrationsRunOnceAndNameOldestPlaned(t *testing.T) {
 	if _, err := Open(t.Context(), secret.Of(dsn), Options{patient: true}); !errors.As(err, new(*store.NewerError)) || unavailable(err) {
 		t.Errorf("a planed that is too old starts: %v", err)
 	}
-	if _, err := b.check(old, time.Now()); !unavailable(err) {
+	if _, err := b.checkIn(old, time.Now()); !unavailable(err) {
 		t.Errorf("a planed that is too old keeps deciding: %v", err)
 	}
 }
@@ -203,7 +203,7 @@ func TestVerifyFindsAlteredRows(t *testing.T) {
 	}
 }
 
-func TestTombstoneStaysWhileItsMachineChecks(t *testing.T) { // R23
+func TestTombstoneStaysWhileItsMachineChecksIn(t *testing.T) { // R23
 	s, now := open(t, pgtest.NewDatabase(t).DSN(), Options{}), time.Now()
 	boxes := admit(t, s, 3)
 	for _, b := range boxes[:2] {
@@ -211,7 +211,7 @@ func TestTombstoneStaysWhileItsMachineChecks(t *testing.T) { // R23
 		must(t, err)
 	}
 
-	boxes[0].check(s, now.Add(2*time.Hour))
+	boxes[0].checkIn(s, now.Add(2*time.Hour))
 	s.expire(t.Context(), now.Add(ledger.TombstonesFor+time.Hour))
 	for i, want := range []machinecred.Standing{machinecred.Revoked, machinecred.Unknown, machinecred.Current} {
 		boxes[i].want(t, s, want)
@@ -222,7 +222,7 @@ func TestTombstoneStaysWhileItsMachineChecks(t *testing.T) { // R23
 	}
 }
 
-func TestCommitThatWaitsForStandbyStopsNoPlainCheck(t *testing.T) { // R19
+func TestCommitThatWaitsForStandbyStopsNoPlainCheckIn(t *testing.T) { // R19
 	db := pgtest.NewServer(t, pgtest.Options{})
 	s := open(t, db.DSN(), Options{})
 	b := admit(t, s, 1)[0]
@@ -238,7 +238,7 @@ func TestCommitThatWaitsForStandbyStopsNoPlainCheck(t *testing.T) { // R19
 	var wg sync.WaitGroup
 	defer wg.Wait()
 
-	wg.Go(func() { changed.check(s, time.Now()) })
+	wg.Go(func() { changed.checkIn(s, time.Now()) })
 	repeat(t, func() error {
 		if sql(t, db, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE 'UPDATE machine%'") == "0" {
 			return store.ErrBusy
@@ -298,7 +298,7 @@ func TestReplicaThatDoesNotServeWritesNoHeartbeat(t *testing.T) { // R19
 func TestCallerThatGivesUpClosesNoOtherConnection(t *testing.T) {
 	s := open(t, pgtest.NewDatabase(t).DSN(), Options{Offline: true})
 	process := func() (pid int) {
-		must(t, s.run(t.Context(), checking, func(x *tx) error { return x.query(`SELECT pg_backend_pid()`, nil, args{&pid}, nil) }))
+		must(t, s.run(t.Context(), checkInMode, func(x *tx) error { return x.query(`SELECT pg_backend_pid()`, nil, args{&pid}, nil) }))
 		return pid
 	}
 

@@ -59,17 +59,17 @@ func (q *search) state() string {
 		fmt.Sprintf(presence, q.number(common[0]), q.number(common[1]), q.number(common[2])))
 }
 
-// cutoffs returns three times. Under the policy p, a machine is present if its last check is between the first two,
+// cutoffs returns three times. Under the policy p, a machine is present if its last check-in is between the first two,
 // or not before the third.
 func (q *search) cutoffs(p machine.Policy) [3]int64 {
-	// first returns the earliest check time in [from, to) that would make a machine present.
+	// first returns the earliest check-in time in [from, to) that would make a machine present.
 	first := func(from, to int64) int64 {
 		return from + int64(sort.Search(int(to-from), func(n int) bool {
 			presence, _ := p.Presence(time.UnixMicro(from+int64(n)), q.Now, q.epoch)
 			return presence == wire.Present
 		}))
 	}
-	// If the clock was set back, check times can lie far in the future. Compute a separate cutoff for those times.
+	// If the clock was set back, check-in times can lie far in the future. Compute a separate cutoff for those times.
 	future := max(0, q.Now.Add(p.Silence()).UnixMicro())
 	return [3]int64{first(0, future), future, first(future+1, 1<<60)}
 }

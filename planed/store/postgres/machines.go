@@ -98,7 +98,7 @@ func (t *tx) machines(where string, in ...any) (rows []*machine.Row, err error) 
 		}
 
 		m.Recall(r)
-		r.LastCheck = timeOf(heard)
+		r.LastCheckIn = timeOf(heard)
 		for i, u := range []*machine.Uses{&r.GateUses, &r.URLUses, &r.TrustUses} {
 			if uses[i] != nil {
 				*u = machine.Uses{Count: uses[i][0], Last: timeOf(uses[i][1])}

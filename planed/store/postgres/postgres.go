@@ -32,7 +32,7 @@ type Options struct {
 	Clock *clockjump.Guard
 
 	patient    bool          // allow a minute for a connection, for each statement, and between two statements
-	gatherFor  time.Duration // how long to collect checks or approval requests into one batch; 0 means 20 ms
+	gatherFor  time.Duration // how long to collect check-ins or approval requests into one batch; 0 means 20 ms
 	migrations []string      // nil means the embedded ones
 }
 
@@ -47,11 +47,11 @@ func (o *Options) allow(d time.Duration) time.Duration {
 // Store is a store.Store in a PostgreSQL database.
 type Store struct {
 	*ledger.Ledger
-	opts   Options
-	pool   *pgxpool.Pool
-	checks *pgxpool.Pool // for checks and heartbeats, so that slow queries cannot make machines look absent
-	writer *pgxpool.Pool // for changes under the ledger lock
-	moving bool          // the store belongs to a Database, so it works in any State
+	opts        Options
+	pool        *pgxpool.Pool
+	checkInPool *pgxpool.Pool // for check-ins and heartbeats, so that slow queries cannot make machines look absent
+	writer      *pgxpool.Pool // for changes under the ledger lock
+	moving      bool          // the store belongs to a Database, so it works in any State
 
 	login atomic.Pointer[pgconn.Config] // set by Relogin
 
@@ -105,7 +105,7 @@ func connect(dsn secret.Text, opts Options) (*Store, error) {
 		return pool
 	}
 
-	s.pool, s.checks, s.writer = sized(c.MaxConns), sized(3), sized(1)
+	s.pool, s.checkInPool, s.writer = sized(c.MaxConns), sized(3), sized(1)
 	share := max(1, (c.MaxConns-1)/2)
 	s.forMachines, s.forScans = make(chan struct{}, share), make(chan struct{}, share)
 	return s, nil
@@ -206,7 +206,7 @@ func (s *Store) disconnect() {
 		s.stop()
 		s.workers.Wait()
 		s.pool.Close()
-		s.checks.Close()
+		s.checkInPool.Close()
 		s.writer.Close()
 	})
 }

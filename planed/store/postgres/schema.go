@@ -50,7 +50,7 @@ func (s *Store) migrate(ctx context.Context, create bool) error {
 
 		tried = has
 		last = s.run(ctx, mode{begin: beginWrite, limit: 10 * time.Minute, idle: answerFor, unguarded: true}, func(t *tx) error {
-			// Use a short timeout, because all checks are blocked while a migration waits for a table lock.
+			// Use a short timeout, because all check-ins are blocked while a migration waits for a table lock.
 			if has > 0 {
 				t.exec(`SELECT set_config('lock_timeout', '3000', true)`)
 				if t.count(`SELECT 1 FROM plane WHERE version = $1 FOR UPDATE`, has) == 0 {

@@ -72,7 +72,7 @@ func admissionWorksOnce(t *testing.T, f Fixture) { // R7
 	}
 
 	first.join(t, s, b, Base, machinecred.Behind)
-	b.Instance = "b" // a new run of the agent takes the check to the row
+	b.Instance = "b" // a new run of the agent takes the check-in to the row
 	if out := b.send(t, s, second.own, Base.Add(2*time.Hour)); out.Standing != machinecred.Current {
 		t.Fatalf("a used admission has expired: %+v", out)
 	}

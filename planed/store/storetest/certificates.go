@@ -27,10 +27,10 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	key, thiefs := secret.Of("key").Digest(), secret.Of("thief's").Digest()
 	seq := uint64(0)
 
-	check := func(by machine.Proof) machinecred.Standing {
+	checkIn := func(by machine.Proof) machinecred.Standing {
 		t.Helper()
 		seq++
-		did, err := s.Check(ctx, store.CheckIn{
+		did, err := s.CheckIn(ctx, store.CheckIn{
 			Machine: id,
 			CheckIn: machine.CheckIn{Presented: by, Mark: wire.CheckHeader{Instance: "i", Seq: seq}, At: Base.Add(time.Minute)},
 			Body: func() (*wire.CheckBody, error) {
@@ -76,7 +76,7 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	}
 	cert := machine.Proof{Digest: key, Key: true}
 
-	is("the bearer", check(machine.Bearer(one)), machinecred.Current)
+	is("the bearer", checkIn(machine.Bearer(one)), machinecred.Current)
 	is("a first key that no person asked for", certify(one, secret.Digest{}, key), machinecred.Barred)
 	is("an unknown machine", func() machinecred.Standing {
 		did, err := s.Certify(ctx, store.Certification{Machine: "m_aaaaaaaaaaaaaaaaaaaaaaaaaa", Certification: machine.Certification{Bearer: one, Key: key}})
@@ -89,15 +89,15 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	ask(machinecred.MutualTLS)
 	is("the first key", certify(one, secret.Digest{}, key), machinecred.Current)
 	crash()
-	is("the bearer secret, before the key is used", check(machine.Bearer(one)), machinecred.Current)
+	is("the bearer secret, before the key is used", checkIn(machine.Bearer(one)), machinecred.Current)
 	if n, err := s.Certificates(Base, nil); err != nil || n.Machines != 0 {
 		t.Errorf("%d machines use certificates, want 0", n.Machines)
 	}
 
-	is("the key's first use", check(cert), machinecred.Next)
+	is("the key's first use", checkIn(cert), machinecred.Next)
 	crash()
-	is("the key", check(cert), machinecred.Current)
-	is("the bearer", check(machine.Bearer(one)), machinecred.Barred)
+	is("the key", checkIn(cert), machinecred.Current)
+	is("the bearer", checkIn(machine.Bearer(one)), machinecred.Barred)
 	is("a renewal", certify(one, secret.Digest{}, key), machinecred.Current)
 	is("a thief's key", certify(one, secret.Digest{}, thiefs), machinecred.Barred)
 	if n, err := s.Certificates(Base, []time.Duration{time.Hour, 9 * time.Hour}); err != nil ||
@@ -124,14 +124,14 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 		t.Error(did, err)
 	}
 
-	is("the next bearer secret, before a switch to bearer is requested", check(machine.Bearer(two)), machinecred.Barred)
+	is("the next bearer secret, before a switch to bearer is requested", checkIn(machine.Bearer(two)), machinecred.Barred)
 	ask(machinecred.Bearer)
-	is("the key, before the next generation is used", check(cert), machinecred.Current)
-	is("the old generation", check(machine.Bearer(one)), machinecred.Barred)
-	is("the next generation", check(machine.Bearer(two)), machinecred.Next)
+	is("the key, before the next generation is used", checkIn(cert), machinecred.Current)
+	is("the old generation", checkIn(machine.Bearer(one)), machinecred.Barred)
+	is("the next generation", checkIn(machine.Bearer(two)), machinecred.Next)
 	crash()
-	is("the next generation", check(machine.Bearer(two)), machinecred.Current)
-	is("the old key", check(cert), machinecred.Behind)
+	is("the next generation", checkIn(machine.Bearer(two)), machinecred.Current)
+	is("the old key", checkIn(cert), machinecred.Behind)
 	if n, err := s.Certificates(Base, nil); err != nil || n.Machines != 0 {
 		t.Errorf("%d machines use certificates, want 0", n.Machines)
 	}
@@ -146,14 +146,14 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 
 	again := machine.Proof{Digest: thiefs, Key: true}
 	is("another key", certify(two, secret.Digest{}, thiefs), machinecred.Current)
-	is("the new key's first use", check(again), machinecred.Next)
+	is("the new key's first use", checkIn(again), machinecred.Next)
 	if _, err := s.Edit(ctx, id, store.Change{By: Owner, At: Base, Delete: true}); err != nil {
 		t.Fatal(err)
 	}
 
 	crash()
-	is("the key of a machine that was deleted", check(again), machinecred.Revoked)
-	is("its bearer", check(machine.Bearer(two)), machinecred.Revoked)
+	is("the key of a machine that was deleted", checkIn(again), machinecred.Revoked)
+	is("its bearer", checkIn(machine.Bearer(two)), machinecred.Revoked)
 	is("a certificate request from a deleted machine", certify(two, thiefs, thiefs), machinecred.Revoked)
 	if problems, err := s.Verify(ctx); err != nil || len(problems) > 0 {
 		t.Error(problems, err)

@@ -174,7 +174,7 @@ func enrollments(t *testing.T, f Fixture) { // R7
 
 	// Approval must fail for a machine that has already used its credential, and the request must stay pending
 	// (R23).
-	if c, err := s.Check(ctx, store.CheckIn{
+	if c, err := s.CheckIn(ctx, store.CheckIn{
 		Machine: did.Row.ID,
 		CheckIn: machine.CheckIn{Presented: machine.Bearer(a.cred.Digest()), Mark: wire.CheckHeader{Instance: "i", Seq: 1}, At: Base},
 		Body:    func() (*wire.CheckBody, error) { b := Running(); return &b, nil },

@@ -16,7 +16,7 @@ func ownInterval(t *testing.T, f Fixture) { // R9
 	policy := machine.Policy{Interval: 30 * time.Second}
 	at := func(minutes int) time.Time { return Base.Add(time.Hour + time.Duration(minutes)*time.Minute) }
 	label := func(change store.LabelChange) { mustEdit(t, s, b.ID, store.Change{Label: &change}) }
-	check := func(minutes int, want machine.OwnInterval) {
+	checkIn := func(minutes int, want machine.OwnInterval) {
 		t.Helper()
 		if got := b.send(t, s, b.Secret, at(minutes)).Interval; got != want {
 			t.Errorf("minute %d: the machine is told %d minutes, want %d", minutes, got, want)
@@ -32,17 +32,17 @@ func ownInterval(t *testing.T, f Fixture) { // R9
 		}
 	}
 
-	check(0, 0)
+	checkIn(0, 0)
 	label(store.LabelChange{Set: map[string]string{naming.IntervalLabel: "10m"}})
 	expect(3, wire.Absent) // the machine does not know its new interval yet
-	check(4, 10)
-	check(14, 10)
+	checkIn(4, 10)
+	checkIn(14, 10)
 	expect(34, wire.Present)
 	expect(35, wire.Absent)
 
 	label(store.LabelChange{Set: map[string]string{naming.IntervalLabel: "2m"}})
 	expect(34, wire.Present)
-	check(40, 2)
+	checkIn(40, 2)
 	expect(45, wire.Absent)
 
 	label(store.LabelChange{Remove: []string{naming.IntervalLabel}})
@@ -51,6 +51,6 @@ func ownInterval(t *testing.T, f Fixture) { // R9
 	}
 	s = f.Open(t)
 	expect(44, wire.Present)
-	check(50, 0)
+	checkIn(50, 0)
 	expect(53, wire.Absent)
 }

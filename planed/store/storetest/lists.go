@@ -45,12 +45,12 @@ func selected(t *testing.T, s store.Store, sel store.Selection) string {
 
 func selectionFollowsChanges(t *testing.T, f Fixture) {
 	s, now := f.Open(t), Base.Add(time.Hour)
-	add := func(by machine.By, name, env string, checked time.Time, blockers ...string) *Box {
+	add := func(by machine.By, name, env string, lastCheckIn time.Time, blockers ...string) *Box {
 		b := newBox(t, s, by)
 		mustEdit(t, s, b.ID, store.Change{Label: &store.LabelChange{Set: map[string]string{"env": env}}})
 		b.Body = Running(blockers...)
 		b.Body.Name, b.Body.Version = name, "v-"+env
-		b.send(t, s, b.Secret, checked)
+		b.send(t, s, b.Secret, lastCheckIn)
 		return b
 	}
 	add(Owner, "web", "prod", now)

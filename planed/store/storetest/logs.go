@@ -46,7 +46,7 @@ func uploads(t *testing.T, f Fixture) { // R16
 
 	f.Crash(t, s)
 	s = f.Open(t)
-	for range 2 { // the second check is a plain one
+	for range 2 { // the second check-in is a plain one
 		if got := b.send(t, s, b.Secret, Base).Asked; !got.Logs.Equal(second.Logs) || got.LogLines != 500 {
 			t.Fatal(got)
 		}
@@ -84,7 +84,7 @@ func uploadLimit(t *testing.T, f Fixture) { // R17
 		}
 	}
 
-	did, err := s.Check(t.Context(), store.CheckIn{Machine: b.ID, Gap: machine.Floor,
+	did, err := s.CheckIn(t.Context(), store.CheckIn{Machine: b.ID, Gap: machine.Floor,
 		CheckIn: machine.CheckIn{Presented: machine.Bearer(b.Secret.Digest()), Mark: wire.CheckHeader{Instance: "a", Seq: 1}, At: Base},
 		Body:    func() (*wire.CheckBody, error) { return &b.Body, nil }})
 	if err != nil || did.Asked.Logs.IsZero() {

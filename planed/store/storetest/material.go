@@ -21,7 +21,7 @@ func holding(target int64) func(int64) bool { return func(v int64) bool { return
 func gated(t *testing.T, s store.Store, b *Box, version int64, retiring bool, at time.Time) {
 	t.Helper()
 	b.Seq++
-	did, err := s.Check(t.Context(), store.CheckIn{Machine: b.ID,
+	did, err := s.CheckIn(t.Context(), store.CheckIn{Machine: b.ID,
 		CheckIn: machine.CheckIn{
 			Presented: machine.Bearer(b.Secret.Digest()),
 			Mark:      wire.CheckHeader{Instance: b.Instance, Seq: b.Seq},
@@ -62,8 +62,8 @@ func rollTo(t *testing.T, s store.Store) {
 	})
 }
 
-// gateUses tests that, before Check returns, the store has durably recorded which version of the gate token the
-// machine presented. The use counts for the retiring version become durable only at the next flush, like check times.
+// gateUses tests that, before CheckIn returns, the store has durably recorded which version of the gate token the
+// machine presented. The use counts for the retiring version become durable only at the next flush, like check-in times.
 func gateUses(t *testing.T, f Fixture) { // R26
 	s := f.Open(t)
 	moved, behind, deleted := newBox(t, s, Owner), newBox(t, s, Owner), newBox(t, s, Owner)
@@ -180,7 +180,7 @@ func steering(t *testing.T, f Fixture) { // R26
 	}
 
 	if _, err := s.Steer(t.Context(), wire.MaterialGate, session, func(st *engine.State) ([]audit.Event, error) {
-		return st.Leave(Owner.Actor, []string{wire.PathCheck}, Base)
+		return st.Leave(Owner.Actor, []string{wire.PathCheckIn}, Base)
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -189,7 +189,7 @@ func steering(t *testing.T, f Fixture) { // R26
 	s = f.Open(t)
 	st, err = s.RotationState(t.Context(), wire.MaterialGate)
 	if err != nil || !st.Running() || st.Target() != 2 || st.Retiring() != 1 ||
-		!st.Left(wire.PathCheck) || !st.Accepts(2, two.Digest) || st.Accepts(2, one.Digest) ||
+		!st.Left(wire.PathCheckIn) || !st.Accepts(2, two.Digest) || st.Accepts(2, one.Digest) ||
 		!st.Run.StartedAt.Equal(Base) || st.Run.By != Owner.Actor {
 		t.Fatalf("%+v, %+v, %v", st, st.Run, err)
 	}

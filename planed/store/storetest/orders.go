@@ -164,7 +164,7 @@ func ordersNeedCredential(t *testing.T, f Fixture) { // R13, R20
 		t.Errorf("a report from the wrong machine was not ignored: %v, %v", did.Order, err)
 	}
 
-	// Claiming an order with the next secret promotes that secret, just as a check does.
+	// Claiming an order with the next secret promotes that secret, just as a check-in does.
 	next := secret.New("fm_")
 	if _, err := s.Rotate(t.Context(), store.Rotation{
 		Machine:    b.ID,

@@ -18,7 +18,7 @@ import (
 
 func inTurn(o *wire.OrderSubmission) { o.InTurn = true }
 
-// tell sends a check from an agent that knows batches and accepts these signers.
+// tell sends a check-in from an agent that knows batches and accepts these signers.
 func (r *rollout) tell(b *Box, signers ...string) store.CheckInResult {
 	r.Helper()
 	b.Body = Running()

@@ -10,18 +10,18 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// startedRollout is like newRollout. Its machines have checked from the boot "first", and machine 0 has its order.
+// startedRollout is like newRollout. Its machines have checked in from the boot "first", and machine 0 has its order.
 func startedRollout(t *testing.T, f Fixture, machines int, pacing wire.Pacing) (*rollout, []*Box) {
 	r := newRollout(t, f, machines, pacing)
 	for _, b := range r.boxes {
-		r.checks(b, "first", Running())
+		r.checksIn(b, "first", Running())
 	}
 	r.submit(0, r.boxes...)
 	r.gets(r.boxes[0], "up")
 	return r, r.boxes
 }
 
-func (r *rollout) checks(b *Box, boot string, body wire.CheckBody) store.CheckInResult {
+func (r *rollout) checksIn(b *Box, boot string, body wire.CheckBody) store.CheckInResult {
 	r.Helper()
 	b.Body = body
 	b.Body.Boot = boot
@@ -29,7 +29,7 @@ func (r *rollout) checks(b *Box, boot string, body wire.CheckBody) store.CheckIn
 	return b.send(r.T, r.s, b.Secret, r.now)
 }
 
-// ends reports a result to a plane with the usual gap between checks.
+// ends reports a result to a plane with the usual gap between check-ins.
 func (r *rollout) ends(b *Box, code int, shutdown bool) {
 	r.Helper()
 	req := b.request(r.now)
@@ -69,13 +69,13 @@ func rebootingMachineKeepsItsPlace(t *testing.T, f Fixture) {
 	r.awaits(b[0], wire.AwaitsBoot, false)
 	r.now = r.now.Add(time.Minute)
 	b[0].Instance = "restarted"
-	r.checks(b[0], "first", Running()) // the agent has restarted, but not the machine
+	r.checksIn(b[0], "first", Running()) // the agent has restarted, but not the machine
 	f.Crash(t, r.s)
 
 	r.s = f.Open(t)
 	r.gets(b[1], "")
 	r.waits(b[1], "up", wire.OrderWaitsPlace)
-	r.checks(b[0], "second", Running())
+	r.checksIn(b[0], "second", Running())
 	r.awaits(b[0], "", false)
 	r.gets(b[1], "up")
 	r.ends(b[1], 0, false)
@@ -104,7 +104,7 @@ func machineThatStaysDownPausesBatch(t *testing.T, f Fixture) {
 		t.Errorf("want one machine that has its result and is silent, got %+v", counts)
 	}
 
-	r.checks(b[0], "second", Running())
+	r.checksIn(b[0], "second", Running())
 	if r.paused() != 0 {
 		t.Error("the batch is still listed as paused")
 	}
@@ -123,10 +123,10 @@ func cancelledShutdownFreesPlace(t *testing.T, f Fixture) {
 	r, b := startedRollout(t, f, 2, wire.Pacing{MaxFailed: 1})
 	r.ends(b[0], 0, true)
 	r.now = r.now.Add(15 * time.Minute)
-	r.checks(b[0], "first", Running())
+	r.checksIn(b[0], "first", Running())
 	r.gets(b[1], "")
 	r.now = r.now.Add(5 * time.Minute)
-	r.checks(b[0], "first", Running())
+	r.checksIn(b[0], "first", Running())
 	r.gets(b[1], "up")
 }
 
@@ -135,8 +135,8 @@ func withoutPacingOnlyRebootIsAwaited(t *testing.T, f Fixture) {
 	r.ends(b[0], 0, true)
 	r.gets(b[1], "up")
 	r.ends(b[1], 0, true)
-	r.checks(b[0], "first", Stopping(wire.ReasonReboot))
-	r.checks(b[1], "first", Stopping(wire.ReasonSignal))
+	r.checksIn(b[0], "first", Stopping(wire.ReasonReboot))
+	r.checksIn(b[1], "first", Stopping(wire.ReasonSignal))
 	r.awaits(b[0], wire.AwaitsBoot, false)
 	r.awaits(b[1], "", false)
 }
@@ -145,20 +145,20 @@ func canaryMustStillRun(t *testing.T, f Fixture) {
 	r, b := startedRollout(t, f, 3, wire.Pacing{Canary: 1})
 	r.ends(b[0], 0, false)
 	r.now = r.now.Add(14 * time.Second)
-	r.checks(b[0], "first", Running())
+	r.checksIn(b[0], "first", Running())
 	r.now = r.now.Add(2 * time.Second)
 	r.gets(b[1], "")
-	r.checks(b[0], "first", Stopping(wire.ReasonSignal))
+	r.checksIn(b[0], "first", Stopping(wire.ReasonSignal))
 	r.gets(b[1], "")
 	r.waits(b[1], "up", wire.OrderWaitsCanary)
-	r.awaits(b[0], wire.AwaitsCheck, false)
+	r.awaits(b[0], wire.AwaitsCheckIn, false)
 	r.longAfter()
 	r.is(wire.BatchPaused, "done:1 waiting:2")
-	r.checks(b[0], "second", Running())
+	r.checksIn(b[0], "second", Running())
 	r.gets(b[1], "up")
 	r.ends(b[1], 0, false)
 	r.awaits(b[1], "", false) // it is no canary
-	r.checks(b[0], "second", Stopping(wire.ReasonSignal))
+	r.checksIn(b[0], "second", Stopping(wire.ReasonSignal))
 	r.awaits(b[0], "", false) // a later shutdown has nothing to do with the order
 	r.gets(b[2], "up")
 }
@@ -171,7 +171,7 @@ func uninstalledCanaryCounts(t *testing.T, f Fixture) {
 	r.ends(b[0], 0, false)
 	r.ends(b[1], 0, false)
 	r.gets(b[2], "")
-	r.checks(b[0], "first", Stopping(wire.ReasonUninstall))
+	r.checksIn(b[0], "first", Stopping(wire.ReasonUninstall))
 	r.gets(b[2], "up")
 }
 

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-func shortChecks(t *testing.T, f Fixture) { // R45
+func shortCheckIns(t *testing.T, f Fixture) { // R45
 	s := f.Open(t)
 	b := newBox(t, s, Owner)
 	b.send(t, s, b.Secret, Base)
@@ -19,7 +19,7 @@ func shortChecks(t *testing.T, f Fixture) { // R45
 		b.Seq++
 		c := machine.CheckIn{Presented: machine.Bearer(b.Secret.Digest()), Mark: wire.CheckHeader{Instance: b.Instance, Seq: b.Seq}, At: at, Short: true}
 		copy(c.Digest[:], start)
-		out, err := s.Check(t.Context(), store.CheckIn{Machine: b.ID, CheckIn: c})
+		out, err := s.CheckIn(t.Context(), store.CheckIn{Machine: b.ID, CheckIn: c})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -34,8 +34,8 @@ func shortChecks(t *testing.T, f Fixture) { // R45
 		t.Error("the store accepts a short check for another body")
 	}
 
-	if r := row(t, s, b.ID); !r.LastCheck.Equal(accepted) || r.Reported.Digest != stored {
-		t.Errorf("the last check was at %s, want %s; the digest is %x, want %x", r.LastCheck, accepted, r.Reported.Digest, stored)
+	if r := row(t, s, b.ID); !r.LastCheckIn.Equal(accepted) || r.Reported.Digest != stored {
+		t.Errorf("the last check was at %s, want %s; the digest is %x, want %x", r.LastCheckIn, accepted, r.Reported.Digest, stored)
 	}
 }
 

@@ -49,7 +49,7 @@ func Run(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"ParallelAdmissionsCreateOneMachine", admissionRace},
 		{"LateCheckChangesNothing", sequence},
 		{"PresenceFollowsOwnInterval", ownInterval},
-		{"ShortCheckCountsOnlyWithStoredBody", shortChecks},
+		{"ShortCheckCountsOnlyWithStoredBody", shortCheckIns},
 		{"ResultBringsFacts", resultBringsFacts},
 		{"OnlyOwnersChangeMachine", ownership},
 		{"FirstUseOfNextSecretPromotesIt", rotation},
@@ -64,7 +64,7 @@ func Run(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"LaterRequestToProbeReplacesOpenOne", probeRequests},
 		{"NameComesFromFirstUsableHostName", names},
 		{"ReopenedStoreHasAllChanges", reopen},
-		{"MachineStaysPresentIfCrashLosesFirstCheck", firstCheckLost},
+		{"MachineStaysPresentIfCrashLosesFirstCheck", firstCheckInLost},
 		{"Persons", persons},
 		{"JoinTokens", joinTokens},
 		{"KeyOrigins", keyOrigins},
@@ -122,7 +122,7 @@ type Box struct {
 	Body     wire.CheckBody
 }
 
-// Running returns the check body that a running machine sends.
+// Running returns the check-in body that a running machine sends.
 func Running(blockers ...string) wire.CheckBody {
 	b := wire.CheckBody{Name: "box", Lifecycle: wire.Lifecycle{State: wire.SaidRunning}, Readiness: &wire.CheckReadiness{}}
 	for _, code := range blockers {
@@ -131,7 +131,7 @@ func Running(blockers ...string) wire.CheckBody {
 	return b
 }
 
-// Stopping returns the check body that a stopping machine sends.
+// Stopping returns the check-in body that a stopping machine sends.
 func Stopping(reason string) wire.CheckBody {
 	return wire.CheckBody{Lifecycle: wire.Lifecycle{State: wire.SaidStopping, Reason: &reason}}
 }
@@ -170,7 +170,7 @@ func (b *Box) send(t *testing.T, s store.Store, sec secret.Text, at time.Time) s
 func (b *Box) raw(t *testing.T, s store.Store, sec secret.Text, seq uint64, at time.Time) (store.CheckInResult, error) {
 	t.Helper()
 	digest := secret.Of(fmt.Sprintf("%+v %v", b.Body, b.Body.Readiness)).Digest()
-	return s.Check(t.Context(), store.CheckIn{
+	return s.CheckIn(t.Context(), store.CheckIn{
 		Machine: b.ID,
 		CheckIn: machine.CheckIn{
 			Presented: machine.Bearer(sec.Digest()),
@@ -196,7 +196,7 @@ func life(t *testing.T, f Fixture) { // R23
 	defer s.Close()
 
 	b := newBox(t, s, Owner)
-	if r := row(t, s, b.ID); !r.LastCheck.IsZero() || r.Owner != "dana" {
+	if r := row(t, s, b.ID); !r.LastCheckIn.IsZero() || r.Owner != "dana" {
 		t.Fatalf("%+v", r)
 	}
 
@@ -207,7 +207,7 @@ func life(t *testing.T, f Fixture) { // R23
 		}
 	}
 
-	if r := row(t, s, b.ID); !r.LastCheck.Equal(at.Add(2*time.Second)) || r.Reported.Said != wire.SaidRunning {
+	if r := row(t, s, b.ID); !r.LastCheckIn.Equal(at.Add(2*time.Second)) || r.Reported.Said != wire.SaidRunning {
 		t.Fatalf("%+v", r)
 	}
 	if out := b.send(t, s, secret.New("fm_"), at); out.Standing != machinecred.Unknown {
@@ -345,8 +345,8 @@ func sequence(t *testing.T, f Fixture) { // R12
 
 	say(1, Running(), 1)
 	say(2, Running(), 2)
-	say(5, Running(), 5) // a plain check, so its sequence number is only in memory
-	if r := say(3, Stopping(wire.ReasonPerson), 6); r.Reported.Said != wire.SaidRunning || !r.LastCheck.Equal(at(5)) {
+	say(5, Running(), 5) // a plain check-in, so its sequence number is only in memory
+	if r := say(3, Stopping(wire.ReasonPerson), 6); r.Reported.Said != wire.SaidRunning || !r.LastCheckIn.Equal(at(5)) {
 		t.Fatalf("a late check changed something: %+v", r)
 	}
 
@@ -358,7 +358,7 @@ func sequence(t *testing.T, f Fixture) { // R12
 	}
 
 	b.Instance = "b"
-	if r := say(1, Running(), 9); r.Reported.Said != wire.SaidRunning || !r.LastCheck.Equal(at(9)) {
+	if r := say(1, Running(), 9); r.Reported.Said != wire.SaidRunning || !r.LastCheckIn.Equal(at(9)) {
 		t.Fatalf("%+v", r)
 	}
 }
@@ -419,9 +419,9 @@ func names(t *testing.T, f Fixture) { // R14
 	}
 }
 
-// firstCheckLost tests that a machine stays present if a crash loses its first
-// check.
-func firstCheckLost(t *testing.T, f Fixture) { // R19
+// firstCheckInLost tests that a machine stays present if a crash loses its first
+// check-in.
+func firstCheckInLost(t *testing.T, f Fixture) { // R19
 	s := f.Open(t)
 	b := admitBox(t, s, Owner, Base.Add(-time.Hour))
 	if err := s.Flush(t.Context()); err != nil {
@@ -434,8 +434,8 @@ func firstCheckLost(t *testing.T, f Fixture) { // R19
 	defer s.Close()
 
 	p := machine.Policy{Interval: time.Minute}
-	if word, _ := p.Presence(row(t, s, b.ID).LastCheck, Base.Add(2*time.Second), s.Epoch()); word != wire.Present {
-		t.Errorf("after an outage of the plane, the machine is %s, want present: last check %v, %+v", word, row(t, s, b.ID).LastCheck, s.Epoch())
+	if word, _ := p.Presence(row(t, s, b.ID).LastCheckIn, Base.Add(2*time.Second), s.Epoch()); word != wire.Present {
+		t.Errorf("after an outage of the plane, the machine is %s, want present: last check %v, %+v", word, row(t, s, b.ID).LastCheckIn, s.Epoch())
 	}
 }
 
@@ -576,7 +576,7 @@ func manyAtOnce(t *testing.T, f Fixture) {
 	wg.Wait()
 	got := map[string]time.Time{}
 	err := s.EachMachine(t.Context(), func(r *machine.Row) error {
-		got[r.ID] = r.LastCheck
+		got[r.ID] = r.LastCheckIn
 		return nil
 	})
 	if err != nil || len(got) != n {

@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// wantAnnounced checks whether the answer to a check would announce an order.
+// wantAnnounced check-ins whether the answer to a check-in would announce an order.
 func (r *rollout) wantAnnounced(b *Box, want bool) {
 	r.Helper()
 	should, err := r.s.ShouldClaim(r.Context(), b.ID, r.now)
@@ -28,7 +28,7 @@ func (r *rollout) wantPolls(b *Box, want bool) {
 	}
 }
 
-func machineThatWaitsLongOnlyChecks(t *testing.T, f Fixture) { // R45
+func machineThatWaitsLongOnlyChecksIn(t *testing.T, f Fixture) { // R45
 	r := newRollout(t, f, 4, wire.Pacing{Parallel: 1})
 	b := r.boxes
 	r.submit(0, b...)
@@ -92,7 +92,7 @@ func orderOutsideItsWindowIsOutOfTheWay(t *testing.T, f Fixture) { // R45
 	r.gets(b, "night") // the machine has moved to UTC
 }
 
-func blockedMachineOnlyChecks(t *testing.T, f Fixture) { // R43, R45
+func blockedMachineOnlyChecksIn(t *testing.T, f Fixture) { // R43, R45
 	r := newRollout(t, f, 1, wire.Pacing{})
 	b := r.boxes[0]
 	r.single(b, "plain", Owner, nil)

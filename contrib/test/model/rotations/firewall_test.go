@@ -43,7 +43,7 @@ func TestBlockedMutualTLSPortHasWayBack(t *testing.T) { // R27
 		"if check-ins with the new token are lost": func(w *world, m *machine) {
 			lost := 0
 			w.network.setFirewall(func(r *http.Request, isMutual bool) bool {
-				if r.URL.Path == wire.PathCheck && strings.Contains(r.Header.Get("Authorization"), m.id) && !isMutual {
+				if r.URL.Path == wire.PathCheckIn && strings.Contains(r.Header.Get("Authorization"), m.id) && !isMutual {
 					lost++
 					return lost <= 2
 				}

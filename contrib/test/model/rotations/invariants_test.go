@@ -202,7 +202,7 @@ func (w *world) checkSecrets(o overview) {
 
 // acceptsGate sends a malformed check-in, which gets status 400 if it passes the gate.
 func (w *world) acceptsGate(ctx context.Context, at credential.Plane, g *gateToken) bool {
-	_, err := w.network.agentClient(at, &g.CredentialGate, nil).Check(ctx, credential.Credential{}, wire.CheckHeader{}, nil)
+	_, err := w.network.agentClient(at, &g.CredentialGate, nil).CheckIn(ctx, credential.Credential{}, wire.CheckHeader{}, nil)
 	return w.statusOf(err) != http.StatusUnauthorized
 }
 

@@ -208,7 +208,7 @@ func (w *world) leaveFlags() (flags string) {
 		}
 	}
 	if flags != "" {
-		flags += " --leave " + wire.PathCheck
+		flags += " --leave " + wire.PathCheckIn
 	}
 	return flags + " --timeout 2m"
 }

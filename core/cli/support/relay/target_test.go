@@ -59,12 +59,12 @@ func TestWaitEndsOnlyIfMachineIsAway(t *testing.T) {
 		planeErr error
 		says     string // "" if the command keeps waiting
 	}{
-		{name: "next check-in", order: waiting(wire.OrderWaitsCheck)},
+		{name: "next check-in", order: waiting(wire.OrderWaitsCheckIn)},
 		{name: "plane is down", planeErr: errPlaneDown},
 		{name: "plane forgot an open relay", planeErr: fault.New(fault.NotFound, wire.CodeNotFound, "no such order")},
 		{name: "absent", order: waiting(wire.Absent), says: "kiosk is absent"},
 		{name: "never checked in", order: waiting(wire.Never), says: "kiosk has never checked in"},
-		{name: "stopped", order: waiting(wire.OrderWaitsCheck, wire.LifecycleStopped), says: "kiosk is stopped"},
+		{name: "stopped", order: waiting(wire.OrderWaitsCheckIn, wire.LifecycleStopped), says: "kiosk is stopped"},
 	} {
 		err := kioskTarget().reasonToGiveUp(tc.order, tc.planeErr, false)
 		if (err == nil) != (tc.says == "") || !strings.Contains(fmt.Sprint(err), tc.says) {

@@ -20,7 +20,7 @@ func TestWatchNamesPacedBatchAhead(t *testing.T) {
 		{"paced", []string{wire.OrderWaitsPlace}, time.Minute, wire.KindRun, 1, 1},
 		{"canary", []string{wire.OrderWaitsCanary}, time.Minute, wire.KindRun, 1, 1},
 		{"an update has no --repair", []string{wire.OrderWaitsPlace}, time.Minute, wire.KindUpdate, 1, 0},
-		{"not paced", []string{wire.OrderWaitsCheck}, time.Minute, wire.KindRun, 0, 0},
+		{"not paced", []string{wire.OrderWaitsCheckIn}, time.Minute, wire.KindRun, 0, 0},
 		{"scheduled", []string{wire.OrderNotBefore, wire.OrderWaitsCanary}, time.Minute, wire.KindRun, 0, 0},
 		{"later", []string{wire.OrderWaitsPlace}, -time.Minute, wire.KindRun, 0, 0},
 	} {

@@ -59,6 +59,6 @@ func (s *watching) noteCheckIn(ctx context.Context, m *watched) {
 func (s *watching) awaitsCheckIn(m *watched) bool {
 	o := m.Order
 	canWake := s.Waker != nil && !m.deaf && s.Waker.Reaches(m.Machine)
-	isHeld := slices.ContainsFunc(o.WaitsFor, func(reason string) bool { return reason != wire.OrderWaitsCheck })
+	isHeld := slices.ContainsFunc(o.WaitsFor, func(reason string) bool { return reason != wire.OrderWaitsCheckIn })
 	return o.State == wire.OrderWaiting && o.Download == nil && !m.started && !m.ended && !isHeld && !canWake
 }

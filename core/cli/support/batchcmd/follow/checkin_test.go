@@ -31,9 +31,9 @@ func TestWatchShowsNextCheckInOnce(t *testing.T) {
 		isTerminal, json bool
 		want             int
 	}{
-		{name: "terminal", waitsFor: wire.OrderWaitsCheck, isTerminal: true, want: 1},
-		{name: "script", waitsFor: wire.OrderWaitsCheck},
-		{name: "JSON", waitsFor: wire.OrderWaitsCheck, isTerminal: true, json: true},
+		{name: "terminal", waitsFor: wire.OrderWaitsCheckIn, isTerminal: true, want: 1},
+		{name: "script", waitsFor: wire.OrderWaitsCheckIn},
+		{name: "JSON", waitsFor: wire.OrderWaitsCheckIn, isTerminal: true, json: true},
 		{name: "behind another order", waitsFor: wire.OrderWaitsTurn, isTerminal: true},
 	} {
 		synctest.Test(t, func(t *testing.T) {

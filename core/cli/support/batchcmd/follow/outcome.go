@@ -148,7 +148,7 @@ func machineHolds(o wire.OrderRecord) bool {
 // endsByItself reports whether a reason for waiting ends by itself, as other work proceeds.
 func endsByItself(reason string) bool {
 	switch reason {
-	case wire.OrderWaitsCheck, wire.OrderWaitsTurn, wire.OrderWaitsCanary, wire.OrderWaitsPlace,
+	case wire.OrderWaitsCheckIn, wire.OrderWaitsTurn, wire.OrderWaitsCanary, wire.OrderWaitsPlace,
 		wire.CodeBusy, wire.CodeOrderAlone, wire.CodeWorkspaceBusy, wire.OrderNotProbed, wire.OrderShuttingDown, wire.OrderWaitsBoot:
 		return true
 	}
@@ -170,7 +170,7 @@ func delayWords(reason string) string {
 		return "waiting for other work to finish"
 	case wire.AwaitsBoot, wire.OrderWaitsBoot, wire.OrderShuttingDown:
 		return "waiting for the machine to return from a shutdown"
-	case wire.AwaitsCheck:
+	case wire.AwaitsCheckIn:
 		return "waiting for the canary's next check-in to confirm that it is still online"
 	case wire.CodeClockSkew:
 		return "the machine's clock is wrong; fleet show prints the command to set it"

@@ -48,7 +48,7 @@ func (terminal) TerminalWidth() int { return 80 }
 // watchOne returns what a terminal gets while fleet follows one named machine, which verifies from its second second on.
 func watchOne(t *testing.T, isPiped bool) (shown string) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFakeFleet(wire.OrderWaitsCheck)
+		f := newFakeFleet(wire.OrderWaitsCheckIn)
 		members := []batch.Member{{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]}}
 		f.after(time.Second, func() {
 			f.orders[0].State = wire.OrderRunning
