@@ -70,7 +70,7 @@
 //     claim. The machine starts nothing.
 //   - `next_s`, `lease_s` (claim): when the machine asks for orders again (`next_s`), and how often it reports about
 //     running orders (`lease_s`). The machine asks again after 2 seconds to 1 hour. The plane asks for less than a
-//     minute only while the machine waits for its place or turn in a batch, and for two minutes after a batch of at
+//     minute only while the machine waits for its slot or turn in a batch, and for two minutes after a batch of at
 //     most ten machines. It reports at intervals of 1 second to 1 hour.
 //   - `renew_s` (report): when the machine reports about a running order again, within 1 second to 6 hours.
 //   - `check_in_s` (result): when a canary sends one more check-in. One check-in for each result, within a minute and

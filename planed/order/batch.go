@@ -31,7 +31,7 @@ const (
 	// The machine's claims are then at most InteractiveGap apart.
 	InteractiveFor = 10 * time.Minute
 	InteractiveGap = 5 * time.Second
-	// QuickStep is how long a batch's waiting machines keep polling for a place after the last one was taken.
+	// QuickStep is how long a batch's waiting machines keep polling for a slot after the last one was taken.
 	QuickStep = time.Minute
 )
 
@@ -61,11 +61,11 @@ type Batch struct {
 	ClosedBy string    `json:"closed_by,omitempty"` // the actor, as in the audit log
 
 	// The next five fields are kept only for a paced batch. The counts begin at 0 in each round.
-	ClaimedOrders []Place `json:"flight,omitempty"`
-	Holds         []Hold  `json:"holds,omitempty"`
-	Succeeded     int     `json:"succeeded,omitempty"`
-	Failed        int     `json:"failed,omitempty"`
-	Slow          bool    `json:"slow,omitempty"` // some orders have succeeded, and none within QuickStep
+	ClaimedOrders []Slot `json:"flight,omitempty"`
+	Holds         []Hold `json:"holds,omitempty"`
+	Succeeded     int    `json:"succeeded,omitempty"`
+	Failed        int    `json:"failed,omitempty"`
+	Slow          bool   `json:"slow,omitempty"` // some orders have succeeded, and none within QuickStep
 
 	Kind string `json:"kind,omitempty"` // see wire.BatchAbout
 	// The next six fields are kept only for a release. The first three repeat those of the batch's wire.BatchAbout.
@@ -80,9 +80,9 @@ type Batch struct {
 	Result *Result `json:"result,omitempty"` // nil while Open is not 0
 }
 
-// Place is a slot in a paced batch, taken by an order that its machine has claimed. For example, --parallel 10 allows
-// ten places. The times are in Unix milliseconds.
-type Place struct {
+// Slot is one unit of a paced batch's concurrency, taken by an order that its machine has claimed. For example, --parallel 10 allows
+// ten slots. The times are in Unix milliseconds.
+type Slot struct {
 	Number uint64 `json:"n"`
 	Heard  int64  `json:"heard"` // the machine was not silent at this time
 	// SilentAt is when the plane found the machine silent, or 0. Order.Silent is false for a while after the plane
@@ -121,10 +121,10 @@ func (b *Batch) SeesAll(by machine.By) bool { return by.ManagesAll() || b.Submit
 // Small reports whether the batch is small enough that its machines are told to poll again soon. See SmallBatch.
 func (b *Batch) Small() bool { return b.Size <= SmallBatch }
 
-// FreesPlaceSoon reports whether a place is likely to become free within QuickStep, so that waiting machines should
-// keep polling. Otherwise they learn of a free place at a regular check-in, so that a long wait causes no extra traffic
+// FreesSlotSoon reports whether a slot is likely to become free within QuickStep, so that waiting machines should
+// keep polling. Otherwise they learn of a free slot at a regular check-in, so that a long wait causes no extra traffic
 // (R45).
-func (b *Batch) FreesPlaceSoon(now time.Time) bool {
+func (b *Batch) FreesSlotSoon(now time.Time) bool {
 	last := b.SubmittedAt
 	for _, p := range b.ClaimedOrders {
 		last = Later(last, time.UnixMilli(p.Heard))
@@ -195,11 +195,11 @@ func (b *Batch) paces() bool {
 	return b.Pacing.Parallel > 0 || b.Pacing.MaxFailed > 0 || b.inCanaries()
 }
 
-func (b *Batch) place(number uint64) int {
-	return slices.IndexFunc(b.ClaimedOrders, func(p Place) bool { return p.Number == number })
+func (b *Batch) slotIndex(number uint64) int {
+	return slices.IndexFunc(b.ClaimedOrders, func(p Slot) bool { return p.Number == number })
 }
 
-// Note updates the batch's counts and places, and o.Terms.Open. Call it once after each change to an order's state or
+// Note updates the batch's counts and slots, and o.Terms.Open. Call it once after each change to an order's state or
 // owner.
 func (b *Batch) Note(o *Order, now time.Time) []audit.Event {
 	switch {
@@ -216,10 +216,10 @@ func (b *Batch) Note(o *Order, now time.Time) []audit.Event {
 		b.Owners = append(b.Owners, o.Owner)
 	}
 
-	i := b.place(o.Number)
+	i := b.slotIndex(o.Number)
 	if o.WithMachine() {
 		if i < 0 && b.paces() {
-			b.ClaimedOrders = append(b.ClaimedOrders, Place{Number: o.Number, Heard: Later(o.ClaimedAt, o.StartedAt).UnixMilli()})
+			b.ClaimedOrders = append(b.ClaimedOrders, Slot{Number: o.Number, Heard: Later(o.ClaimedAt, o.StartedAt).UnixMilli()})
 		}
 		return nil
 	}
@@ -252,9 +252,9 @@ func (b *Batch) Forget(number uint64, terms Terms, current bool) {
 	}
 }
 
-// free frees the place of an order without counting a result.
+// free frees the slot of an order without counting a result.
 func (b *Batch) free(number uint64) {
-	b.ClaimedOrders = slices.DeleteFunc(b.ClaimedOrders, func(p Place) bool { return p.Number == number })
+	b.ClaimedOrders = slices.DeleteFunc(b.ClaimedOrders, func(p Slot) bool { return p.Number == number })
 	b.Holds = slices.DeleteFunc(b.Holds, func(h Hold) bool { return h.Number == number })
 }
 
@@ -321,7 +321,7 @@ func (b *Batch) Overdue(now time.Time) (numbers []uint64) {
 	return numbers
 }
 
-func (p Place) overdue(now time.Time) bool {
+func (p Slot) overdue(now time.Time) bool {
 	return p.SilentAt != 0 || now.Sub(time.UnixMilli(p.Heard)) > Lease
 }
 
@@ -351,7 +351,7 @@ func (b *Batch) Listen(renewed func(number uint64) time.Time, now, opened time.T
 
 // Silent reports whether Listen or Observe has found the machine of this order silent.
 func (b *Batch) Silent(number uint64) bool {
-	i := b.place(number)
+	i := b.slotIndex(number)
 	return (i >= 0 && b.ClaimedOrders[i].SilentAt != 0) ||
 		slices.ContainsFunc(b.Holds, func(h Hold) bool { return h.Number == number && h.SilentAt != 0 })
 }
@@ -385,9 +385,9 @@ func (b *Batch) Gate() string {
 	case proven < pacing.Canary && proven+occupied >= pacing.Canary:
 		return wire.OrderWaitsCanary
 	case pacing.Parallel > 0 && occupied >= pacing.Parallel:
-		return wire.OrderWaitsPlace
+		return wire.OrderWaitsSlot
 	case pacing.Parallel == 0 && pacing.MaxFailed > 0 && occupied+silent+b.Failed >= max(pacing.Canary, pacing.MaxFailed+proven):
-		return wire.OrderWaitsPlace
+		return wire.OrderWaitsSlot
 	}
 
 	return ""

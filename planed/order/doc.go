@@ -4,7 +4,7 @@
 //
 // # Terms
 //
-// A claim is a machine's request for its next order. A place is one of the slots that a batch's pacing allows, as with
+// A claim is a machine's request for its next order. A slot lets one order run under a batch's pacing, as with
 // --parallel. A round is one attempt at a batch, and each retry starts a new one. A machine is silent if it has claimed
 // an order and stopped reporting on it (see Order.Silent).
 //
@@ -27,15 +27,15 @@
 // # Invariants of a batch (R42)
 //
 //   - A waiting order is handed out only if its batch is not closed and Batch.Gate is empty. The same transaction adds
-//     the order to Batch.ClaimedOrders, so two claims cannot take one place.
+//     the order to Batch.ClaimedOrders, so two claims cannot take one slot.
 //   - An order leaves Batch.ClaimedOrders only when its record says that the machine does not have it. Its result is counted
 //     in the same step, and therefore once.
-//   - Silence frees a place and can pause a batch, but never closes it. A machine that reports again has its place
+//   - Silence frees a slot and can pause a batch, but never closes it. A machine that reports again has its slot
 //     back, so more orders than Pacing.Parallel can run for a while. No order is handed out during that time.
-//   - A machine that must return after its order (see Return) keeps its place in Batch.Holds, and its success opens no
+//   - A machine that must return after its order (see Return) keeps its slot in Batch.Holds, and its success opens no
 //     gate until then. Only the machine's row says whether it has returned, so a check-in knows nothing about batches, and
 //     it does not matter which replica or which version of the agent the check-in comes from.
-//   - Lines only says when a machine asks. It never decides who gets a place, so losing it costs only time.
+//   - Lines only says when a machine asks. It never decides who gets a slot, so losing it costs only time.
 //   - Closing a batch is one write. Its waiting orders are cancelled afterwards, in several transactions. If a crash
 //     interrupts that, the next claim of each machine, the next read of the batch or the hourly cleanup does the rest.
 //
@@ -67,11 +67,11 @@
 // Such a planed drops Batch.Holds and Terms.Return when it rewrites a record. A result is included in Batch.Succeeded or
 // Batch.Failed immediately, so the batch then continues as if the machine had returned, and no result is lost or counted twice.
 //
-// # Asking for a place
+// # Asking for a slot
 //
-// While Batch.FreesPlaceSoon is true, a machine that waits for a place asks again when the plane tells it to. Every
-// two seconds, as many machines ask as the batch has places, but at least 10 and at most 100 for each replica. A free
-// place is therefore soon taken, however large the batch is.
+// While Batch.FreesSlotSoon is true, a machine that waits for a slot asks again when the plane tells it to. Every
+// two seconds, as many machines ask as the batch has slots, but at least 10 and at most 100 for each replica. A free
+// slot is therefore soon taken, however large the batch is.
 //
 // At other times, and with an interval of its own, a waiting machine only checks in. The response announces an order only if
 // a claim would get or change something, so waiting costs the machine nothing (R45). An announcement too many is

@@ -9,28 +9,28 @@ import (
 )
 
 const (
-	// maxSeats limits Batch.Seats, and therefore how often one batch's machines poll the plane.
-	maxSeats = 100
-	// lineDepth is how many machines can be in line for each seat. It keeps the longest wait under a minute, because an
+	// maxPollers limits Batch.Pollers, and therefore how often one batch's machines poll the plane.
+	maxPollers = 100
+	// lineDepth is how many machines can be on the wait list for each poller. It keeps the longest wait under a minute, because an
 	// agent takes a longer wait to mean that it should stop polling.
 	lineDepth = 25
 )
 
-// Seats returns how many of the batch's waiting machines should poll in each period of Soon: as many as the batch has
-// places, but at least SmallBatch and at most maxSeats.
-func (b *Batch) Seats() int {
-	places := b.Pacing.Parallel
-	if places == 0 {
-		places = max(b.Pacing.Canary, b.Pacing.MaxFailed+b.Succeeded)
+// Pollers returns how many of the batch's waiting machines should poll in each period of Soon: as many as the batch has
+// slots, but at least SmallBatch and at most maxPollers.
+func (b *Batch) Pollers() int {
+	slots := b.Pacing.Parallel
+	if slots == 0 {
+		slots = max(b.Pacing.Canary, b.Pacing.MaxFailed+b.Succeeded)
 	}
-	return min(max(places, SmallBatch), maxSeats)
+	return min(max(slots, SmallBatch), maxPollers)
 }
 
-// Lines spreads out the polling of machines that are waiting for a place in a paced batch, so that the plane gets about
-// Batch.Seats claims per Soon, however many machines wait. For example, with 10 seats, the 100th machine in line is
+// Lines spreads out the polling of machines that are waiting for a slot in a paced batch, so that the plane gets about
+// Batch.Pollers claims per Soon, however many machines wait. For example, with 10 pollers, the 100th machine in line is
 // told to wait for 10 times Soon. A machine joins the line by polling, so an absent one delays nobody.
 //
-// A position in line is only advice on timing, and gives no right to a place. Each replica keeps its own lines in
+// A position in line is only advice on timing, and gives no right to a slot. Each replica keeps its own lines in
 // memory. The zero value is ready to use, and is safe for concurrent use.
 type Lines struct {
 	mu    sync.Mutex
@@ -38,7 +38,7 @@ type Lines struct {
 	swept time.Time
 }
 
-// Join puts a machine in line if one of its orders is waiting only for a place that should be free soon, and returns
+// Join puts a machine in line if one of its orders is waiting only for a slot that should be free soon, and returns
 // how long it should wait before polling again. It returns Every if there is no such order, or if the line is full.
 func (l *Lines) Join(queue []Entry, c Claim, now time.Time) time.Duration {
 	if e := nextInLine(queue, c, now); e != nil {
@@ -47,12 +47,12 @@ func (l *Lines) Join(queue []Entry, c Claim, now time.Time) time.Duration {
 	return Every
 }
 
-// nextInLine returns the first order that is waiting only for a place, in a batch that should free one soon, or nil.
+// nextInLine returns the first order that is waiting only for a slot, in a batch that should free one soon, or nil.
 func nextInLine(queue []Entry, c Claim, now time.Time) *Entry {
 	for i := range queue {
 		e := &queue[i]
-		paced := e.Gate == wire.OrderWaitsCanary || e.Gate == wire.OrderWaitsPlace
-		if paced && e.FreesPlaceSoon && e.ready(c, now) && !behind(queue, e, now) {
+		paced := e.Gate == wire.OrderWaitsCanary || e.Gate == wire.OrderWaitsSlot
+		if paced && e.FreesSlotSoon && e.ready(c, now) && !behind(queue, e, now) {
 			return e
 		}
 	}
@@ -71,11 +71,11 @@ func (l *Lines) join(e *Entry, now time.Time) time.Duration {
 	}
 
 	delete(line, e.Number)
-	if len(line) >= lineDepth*e.Seats {
+	if len(line) >= lineDepth*e.Pollers {
 		return Every
 	}
 
-	wait := max(Soon, Soon*time.Duration(len(line)+1)/time.Duration(e.Seats))
+	wait := max(Soon, Soon*time.Duration(len(line)+1)/time.Duration(e.Pollers))
 	line[e.Number] = now.Add(wait)
 	return wait
 }

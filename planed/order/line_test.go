@@ -26,7 +26,7 @@ func simulate(machines, parallel int, work, spread time.Duration) (took time.Dur
 
 	var lines Lines
 	var ends []time.Duration
-	seats := (&Batch{Pacing: wire.Pacing{Parallel: parallel}}).Seats()
+	pollers := (&Batch{Pacing: wire.Pacing{Parallel: parallel}}).Pollers()
 	for ; len(waiting)+len(ends) > 0; took += tick {
 		ends = slices.DeleteFunc(ends, func(end time.Duration) bool { return end <= took })
 		waiting = slices.DeleteFunc(waiting, func(b *box) bool {
@@ -45,7 +45,7 @@ func simulate(machines, parallel int, work, spread time.Duration) (took time.Dur
 				return true
 			}
 
-			queue := []Entry{{Number: b.number, Gate: wire.OrderWaitsPlace, FreesPlaceSoon: true, Seats: seats, ExpiresAt: now.Add(time.Hour)}}
+			queue := []Entry{{Number: b.number, Gate: wire.OrderWaitsSlot, FreesSlotSoon: true, Pollers: pollers, ExpiresAt: now.Add(time.Hour)}}
 			b.ask = took + lines.Join(queue, Claim{}, now.Add(took))
 			return false
 		})
@@ -54,7 +54,7 @@ func simulate(machines, parallel int, work, spread time.Duration) (took time.Dur
 	return took, invited
 }
 
-func TestLineLeavesNoPlaceIdleAtBoundedCost(t *testing.T) {
+func TestWaitListLeavesNoSlotIdleAtBoundedCost(t *testing.T) {
 	for _, c := range []struct {
 		machines, parallel int
 		work, spread       time.Duration
@@ -80,15 +80,15 @@ func TestLineLeavesNoPlaceIdleAtBoundedCost(t *testing.T) {
 func TestLineForgetsMachinesThatStopAsking(t *testing.T) {
 	var lines Lines
 	join := func(number uint64, gate string, at time.Time) time.Duration {
-		return lines.Join([]Entry{{Number: number, Gate: gate, FreesPlaceSoon: true, Seats: SmallBatch, ExpiresAt: now.Add(time.Hour)}}, Claim{}, at)
+		return lines.Join([]Entry{{Number: number, Gate: gate, FreesSlotSoon: true, Pollers: SmallBatch, ExpiresAt: now.Add(time.Hour)}}, Claim{}, at)
 	}
 	for number := range uint64(lineDepth * SmallBatch) {
-		if wait := join(number, wire.OrderWaitsPlace, now); wait >= time.Minute {
+		if wait := join(number, wire.OrderWaitsSlot, now); wait >= time.Minute {
 			t.Fatalf("machine %d must wait for %s", number, wait)
 		}
 	}
 
-	if wait := join(999, wire.OrderWaitsPlace, now); wait != Every {
+	if wait := join(999, wire.OrderWaitsSlot, now); wait != Every {
 		t.Errorf("a full line invites a machine after %s", wait)
 	}
 	if wait := join(999, wire.OrderWaitsCanary, now.Add(time.Minute)); wait != Soon {

@@ -245,9 +245,9 @@ func LikelyClaim(queue []Entry) Claim {
 	return c
 }
 
-// AwaitsPlace reports whether the machine should keep polling between check-ins, because one of its orders may soon get
-// a place.
-func AwaitsPlace(queue []Entry, c Claim, now time.Time) bool {
+// AwaitsSlot reports whether the machine should keep polling between check-ins, because one of its orders may soon get
+// a slot.
+func AwaitsSlot(queue []Entry, c Claim, now time.Time) bool {
 	return Invites(queue, c, now) || nextInLine(queue, c, now) != nil
 }
 
@@ -269,7 +269,7 @@ func RetryIn(queue []Entry, now time.Time) time.Duration {
 func Invites(queue []Entry, c Claim, now time.Time) bool {
 	for i := range queue {
 		e := &queue[i]
-		if !e.Small || !e.FreesPlaceSoon || !e.ready(c, now) {
+		if !e.Small || !e.FreesSlotSoon || !e.ready(c, now) {
 			continue
 		}
 		if e.Gate != "" || (e.Terms.InTurn && behind(queue, e, now)) {

@@ -29,7 +29,7 @@ func ruledQueue(list string) []Entry {
 		}
 
 		e.Small = slices.Contains(words, "small")
-		e.FreesPlaceSoon = !slices.Contains(words, "slow")
+		e.FreesSlotSoon = !slices.Contains(words, "slow")
 		if slices.Contains(words, "tonight") {
 			e.Terms.NotBefore = now.Add(time.Minute)
 		}

@@ -176,7 +176,7 @@ func (o *Order) Silent(now, opened time.Time) bool {
 
 // Grace returns how much longer than Lease the machine may go without reporting before it counts as silent. An order
 // can reboot the machine, or cut its network until wire.DefaultWithin has passed and the undo has run, and it must keep
-// its place in the batch meanwhile. The store adds the result to the time of each renewal, so that this also works on a
+// its slot in the batch meanwhile. The store adds the result to the time of each renewal, so that this also works on a
 // replica that does not know about phases.
 //
 // "interval" is the time between the machine's check-ins. If a renewal fails, the machine repeats it after the next

@@ -26,7 +26,7 @@ const (
 // less in tests. "gap" is machine.Policy.MinGap.
 func CanaryWatch(gap time.Duration) time.Duration { return gap * 3 / 2 }
 
-// Return says what a machine must do after its order ends, before it frees its place in the batch: come back from a
+// Return says what a machine must do after its order ends, before it frees its slot in the batch: come back from a
 // reboot, or stay up for a while. This stops the rollout of a change that reports success and then kills the machine.
 // The zero value requires nothing.
 type Return struct {
@@ -73,7 +73,7 @@ func (w Return) Awaits(r *machine.Row, ended time.Time) string {
 	return ""
 }
 
-// Hold keeps an order's place in the batch after the order has ended, until its machine has returned. See Return.
+// Hold keeps an order's slot in the batch after the order has ended, until its machine has returned. See Return.
 type Hold struct {
 	Number  uint64    `json:"n"`
 	Machine string    `json:"machine"`
@@ -82,7 +82,7 @@ type Hold struct {
 	// Succeeded and Failed say which count of the batch includes the result. Neither does if it is from an earlier round.
 	Succeeded bool  `json:"succeeded,omitempty"`
 	Failed    bool  `json:"failed,omitempty"`
-	SilentAt  int64 `json:"silent_at,omitempty"` // as in Place
+	SilentAt  int64 `json:"silent_at,omitempty"` // as in Slot
 }
 
 // proven returns how many orders have succeeded on machines that have returned.
@@ -99,7 +99,7 @@ func (b *Batch) proven() int {
 // inCanaries reports whether the batch still waits for canaries.
 func (b *Batch) inCanaries() bool { return b.proven() < b.Pacing.Canary }
 
-// Observe frees the places of the machines that have returned, and finds those that are silent. A machine that was
+// Observe frees the slots of the machines that have returned, and finds those that are silent. A machine that was
 // deleted before it returned has failed. "rows" has the machines of b.Holds, and "opened" is as in Order.Silent.
 func (b *Batch) Observe(rows map[string]*machine.Row, now, opened time.Time) (changed bool, events []audit.Event) {
 	gone := func(h Hold) bool { return rows[h.Machine] == nil || rows[h.Machine].Deleted != nil }

@@ -232,7 +232,7 @@ func (o *Order) Stuck(m *wire.Machine, now time.Time) bool {
 	if o.State == wire.OrderRunning {
 		return true
 	}
-	planned := []string{wire.OrderWaitsCheckIn, wire.OrderWaitsCanary, wire.OrderWaitsPlace,
+	planned := []string{wire.OrderWaitsCheckIn, wire.OrderWaitsCanary, wire.OrderWaitsSlot,
 		wire.OrderWaitsSilent, wire.OrderWaitsRelease, wire.OrderWaitsSequence,
 		wire.OrderWaitsHealth, wire.OrderOutdated, wire.OrderWaitsRollback}
 	return !slices.ContainsFunc(o.waitsFor(m, now), func(code string) bool { return slices.Contains(planned, code) })

@@ -12,7 +12,7 @@ const missedWindows = 3
 // Window is an order's daily window, with what the plane knows about its machine's local time.
 //
 // The machine enforces the window. The plane only holds the order until then, so that it blocks no later order, takes
-// no place in its batch, and causes no traffic. Each claim includes the machine's local time, and the machine sends a
+// no slot in its batch, and causes no traffic. Each claim includes the machine's local time, and the machine sends a
 // claim whenever its offset changes. Until the first claim, the window counts as closed, and the plane asks for a claim
 // at each check-in.
 type Window struct {

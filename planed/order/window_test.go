@@ -115,7 +115,7 @@ func TestWindowIsMissedOnlyIfTheMachineHeldTheOrder(t *testing.T) {
 		"a session that ended too late": {claims: map[int]Claim{3: session, 5: idle}, want: true},
 		"a session that ended in time":  {claims: map[int]Claim{2: session, 3: idle}},
 		"a session outside the window":  {claims: map[int]Claim{1: session, 5: session}},
-		"no slot":                       {claims: map[int]Claim{3: session}, gate: wire.OrderWaitsPlace},
+		"no slot":                       {claims: map[int]Claim{3: session}, gate: wire.OrderWaitsSlot},
 		"a canary":                      {claims: map[int]Claim{3: fullDisk}, gate: wire.OrderWaitsCanary},
 		"an earlier release":            {claims: map[int]Claim{3: {Holds: wire.CodeOrderAlone}}, running: &Terms{Release: &wire.ReleaseMark{}}},
 	} {

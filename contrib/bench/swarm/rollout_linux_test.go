@@ -208,7 +208,7 @@ func TestRolloutKeepsItsPaceAndReachesSleepers(t *testing.T) {
 	const n, away, parallel = 20, 4, 3
 	var mu sync.Mutex
 	running, most := 0, 0
-	full := make(chan struct{}) // the first orders after the canary end only when all places are occupied
+	full := make(chan struct{}) // the first orders after the canary end only when all slots are occupied
 	fill := sync.OnceFunc(func() { close(full) })
 	runs := map[string]int{}
 
@@ -315,7 +315,7 @@ func BenchmarkPacedBatch(b *testing.B) {
 	}
 }
 
-// BenchmarkNextStep measures the longest time between the end of one order and the start of the next, in a batch with one place.
+// BenchmarkNextStep measures the longest time between the end of one order and the start of the next, in a batch with one slot.
 // The plane has the default interval.
 func BenchmarkNextStep(b *testing.B) {
 	for _, work := range []time.Duration{40 * time.Second, 70 * time.Second} {

@@ -43,7 +43,7 @@ func (w *world) orderThat(batch, what string, is func(wire.OrderRecord) bool) (f
 	return found
 }
 
-func TestRebootKeepsItsPlaceOnHosts(t *testing.T) { // R42
+func TestRebootKeepsItsSlotOnHosts(t *testing.T) { // R42
 	t.Parallel()
 	w := newWorld(t)
 	hosts := map[string]*lab.Host{}
@@ -65,7 +65,7 @@ func TestRebootKeepsItsPlaceOnHosts(t *testing.T) { // R42
 		patched <- w.run("fleet", "run", "--all", "--id", "patch", "--parallel", "50%", "--", "sudo", "systemctl", "reboot")
 	}()
 	first := w.orderThat("patch", "awaits a boot", awaitsBoot)
-	second := w.orderThat("patch", "waits for its place", waitsFor(wire.OrderWaitsPlace))
+	second := w.orderThat("patch", "waits for its place", waitsFor(wire.OrderWaitsSlot))
 	w.releaseShutdown(hosts[first.MachineName])
 	w.orderThat("patch", "awaits the second boot", func(o wire.OrderRecord) bool { return o.Machine == second.Machine && awaitsBoot(o) })
 	select {

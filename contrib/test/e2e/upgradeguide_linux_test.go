@@ -93,7 +93,7 @@ func (w *world) setUpAndMove(server *lab.Host) (setup []string) {
 	w.must("fleet", append(setup, "--yes")...)
 
 	serve := func(flags string) {
-		flags += " --test-floor 10s --test-silence 3h" // a stopped agent stays present, and so keeps its place in a rollout
+		flags += " --test-floor 10s --test-silence 3h" // a stopped agent stays present, and so keeps its slot in a rollout
 		w.sh(server, "root", `cat >/etc/systemd/system/planed.service.d/override.conf <<END
 [Service]
 ExecStart=

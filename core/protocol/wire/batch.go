@@ -36,18 +36,18 @@ const (
 // Pacing limits how quickly the plane hands out the orders of a batch. A field that is 0 sets no limit. The machines
 // do not know the pacing, so a plane that was taken over can ignore it.
 //
-// An order occupies a place from its claim until it ends, its machine gives it back, or its machine goes silent. An
+// An order occupies a slot from its claim until it ends, its machine gives it back, or its machine goes silent. An
 // order that is refused, interrupted, or done with an exit code other than 0 has failed. A silent one counts as failed
-// until its machine reports: it can pause the batch, but does not end it. An order that has ended keeps its place, and
+// until its machine reports: it can pause the batch, but does not end it. An order that has ended keeps its slot, and
 // is no success yet, while OrderRecord.Awaits is set.
 type Pacing struct {
 	// Canary is the number of orders that must succeed before any other one is handed out. A failure among them ends
 	// the batch.
 	Canary int `json:"canary,omitempty"`
-	// Parallel is the number of places.
+	// Parallel is the number of slots.
 	Parallel int `json:"parallel,omitempty"`
 	// MaxFailed is the number of failures that ends the batch. If Parallel is 0, the batch starts with MaxFailed
-	// places and gets one more for each success, so that a command that always fails runs only MaxFailed times.
+	// slots and gets one more for each success, so that a command that always fails runs only MaxFailed times.
 	// The canaries can always run at the same time.
 	MaxFailed int `json:"max_failed,omitempty"`
 }

@@ -135,7 +135,7 @@ const (
 	OrderWaitsClone   = "clone_suspected" // two machines seem to share one identity, so neither gets orders (R28)
 	OrderWaitsTurn    = "earlier_order"   // an earlier order on the same machine must finish first
 	OrderWaitsCanary  = "batch_canary"    // the canaries of the batch have not succeeded yet
-	OrderWaitsPlace   = "batch_parallel"  // all places of the batch are occupied
+	OrderWaitsSlot    = "batch_parallel"  // all slots of the batch are occupied
 	OrderWaitsSilent  = "batch_paused"    // see BatchPaused
 	OrderWaitsPaused  = "earlier_paused"  // an earlier order on the same machine waits for its paused batch
 	OrderWaitsBoot    = "rebooting"       // the machine has begun a reboot within the last ten minutes; replaces LifecycleStopped

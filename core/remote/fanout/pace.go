@@ -28,9 +28,9 @@ type pacer struct {
 // noLimit is the value of Pace.Parallel that starts all machines at once.
 const noLimit = math.MaxInt
 
-// awaitPlace waits until a further machine may start. It returns false if none may start any more.
-func (p *pacer) awaitPlace() bool {
-	for p.running > 0 && (len(p.ended) > 0 || !p.hasPlace()) {
+// awaitSlot waits until a further machine may start. It returns false if none may start any more.
+func (p *pacer) awaitSlot() bool {
+	for p.running > 0 && (len(p.ended) > 0 || !p.hasSlot()) {
 		p.receive()
 	}
 	return !p.stopped()
@@ -65,7 +65,7 @@ func (p *pacer) receive() {
 	}
 }
 
-func (p *pacer) hasPlace() bool {
+func (p *pacer) hasSlot() bool {
 	if p.succeeded < p.Canary && p.succeeded+p.running >= p.Canary {
 		return false
 	}

@@ -56,7 +56,7 @@ func (r *run) run(ctx context.Context, order []int) {
 		switch {
 		case r.returnsUnreached && r.report.rows[i].machine.Link == nil:
 			r.handBack(i)
-		case r.pacer.awaitPlace() && ctx.Err() == nil && within.Err() == nil:
+		case r.pacer.awaitSlot() && ctx.Err() == nil && within.Err() == nil:
 			r.pacer.start(func() verdict { return r.work(ctx, within, i) })
 		default:
 			r.notBegun(i)

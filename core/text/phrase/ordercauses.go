@@ -59,7 +59,7 @@ func WaitStep(o wire.OrderRecord, reason, machine string) remedy.Step {
 		return remedy.Look("other sessions, such as a forgotten shell, must exit first (fleet kill stops one); to list them", "sessions", machine, "--running")
 	case wire.OrderWaitsTurn, wire.OrderWaitsPaused, wire.CodeOrderAlone, wire.OrderWaitsRelease, wire.OrderWaitsSequence:
 		return remedy.Look("another order must finish first; to see it", "order", "ls", "--machine", machine)
-	case wire.OrderWaitsCanary, wire.OrderWaitsPlace:
+	case wire.OrderWaitsCanary, wire.OrderWaitsSlot:
 		return remedy.Look("other machines in the batch must finish first; to see them", "order", "show", itsBatch)
 	case wire.OrderWaitsSilent:
 		return remedy.Look("the batch is paused, because a machine went silent during its order; to see how to go on", "order", "show", itsBatch)

@@ -244,9 +244,9 @@ func (b *batchCache) pacedQueue(machine string, now time.Time) ([]order.Entry, e
 		}
 
 		e.Small = batch.Small()
-		e.FreesPlaceSoon = batch.FreesPlaceSoon(now)
+		e.FreesSlotSoon = batch.FreesSlotSoon(now)
 		e.Merit = batch.Merit()
-		e.Seats = batch.Seats()
+		e.Pollers = batch.Pollers()
 
 		e.Closed = batch.Closed != ""
 		switch {

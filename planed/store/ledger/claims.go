@@ -84,14 +84,14 @@ func (s *Ledger) ShouldClaim(ctx context.Context, machine string, now time.Time)
 		if work || err != nil || order.RetryIn(queue, now) < time.Minute { // the answer to the claim names the exact time
 			return true, err
 		}
-		return pollsForPlace(t, machine, queue, c, now)
+		return pollsForSlot(t, machine, queue, c, now)
 	})
 }
 
-// pollsForPlace reports whether the machine should ask for a place between its check-ins. A machine with an interval of its
+// pollsForSlot reports whether the machine should ask for a batch slot between its check-ins. A machine with an interval of its
 // own never does, because a person has chosen to spare its link.
-func pollsForPlace(t Reader, machine string, queue []order.Entry, c order.Claim, now time.Time) (bool, error) {
-	if !order.AwaitsPlace(queue, c, now) {
+func pollsForSlot(t Reader, machine string, queue []order.Entry, c order.Claim, now time.Time) (bool, error) {
+	if !order.AwaitsSlot(queue, c, now) {
 		return false, nil
 	}
 	rows, err := t.Machines([]string{machine})
@@ -100,7 +100,7 @@ func pollsForPlace(t Reader, machine string, queue []order.Entry, c order.Claim,
 
 // nextClaim returns how long the machine should wait before it asks again.
 func (s *Ledger) nextClaim(t Reader, queue []order.Entry, req store.MachineRequest, c order.Claim) (time.Duration, error) {
-	polls, err := pollsForPlace(t, req.Machine, queue, c, req.At)
+	polls, err := pollsForSlot(t, req.Machine, queue, c, req.At)
 	if err != nil || (polls && order.Invites(queue, c, req.At)) {
 		return order.Soon, err
 	}
@@ -146,7 +146,7 @@ func (s *Ledger) tidy(t *tx, e *order.Entry, c order.Claim, now time.Time) (chan
 	case lost && o.Terms.Stop != "":
 		events = o.Withdraw(wire.OrderStopped, "plane", now)
 	case lost && (c.Refuses(e) || (b != nil && b.Silent(o.Number))):
-		o.TakeBack() // the order has lost its place, or must not keep it while the machine cannot start it
+		o.TakeBack() // the order has lost its slot, or must not keep it while the machine cannot start it
 	case e.Hidden || !e.Terms.NeedsBatches:
 		return false, nil
 	}

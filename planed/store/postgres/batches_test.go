@@ -79,7 +79,7 @@ func TestEmptyClaimNeedsNoLedgerLock(t *testing.T) {
 	must(t, err)
 }
 
-func TestReplicasShareThePlaces(t *testing.T) {
+func TestReplicasShareBatchSlots(t *testing.T) {
 	dsn := pgtest.NewDatabase(t).DSN()
 	replicas := []*Store{open(t, dsn, Options{Now: atBase}), open(t, dsn, Options{Now: atBase})}
 	boxes := storetest.ManyBoxes(t, replicas[0], 40)

@@ -27,10 +27,10 @@ func runBatches(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"LaterUpdateResolvesFailure", laterUpdateResolvesFailure},
 		{"FailedCanaryEndsBatchUntilRetry", failedCanaryEndsBatchUntilRetry},
 		{"SilentMachinePausesBatch", silentMachinePausesBatch},
-		{"RebootingMachineKeepsItsPlace", rebootingMachineKeepsItsPlace},
+		{"RebootingMachineKeepsItsPlace", rebootingMachineKeepsItsSlot},
 		{"MachineThatStaysDownPausesBatch", machineThatStaysDownPausesBatch},
-		{"FailedMachineKeepsItsPlaceWhileItReboots", failedMachineKeepsItsPlaceWhileItReboots},
-		{"CancelledShutdownFreesPlace", cancelledShutdownFreesPlace},
+		{"FailedMachineKeepsItsPlaceWhileItReboots", failedMachineKeepsItsSlotWhileItReboots},
+		{"CancelledShutdownFreesPlace", cancelledShutdownFreesSlot},
 		{"WithoutPacingOnlyRebootIsAwaited", withoutPacingOnlyRebootIsAwaited},
 		{"StartedOrderIsNeverHandedOutAgain", startedOrderIsNeverHandedOutAgain},
 		{"RepeatedBootCountShowsForgetfulDisk", repeatedBootCountShowsForgetfulDisk},
@@ -41,10 +41,10 @@ func runBatches(t *testing.T, fresh func(t *testing.T) Fixture) {
 		{"DeletedCanaryFailsBatch", deletedCanaryFailsBatch},
 		{"RetryExcusesMachineThatStaysDown", retryExcusesMachineThatStaysDown},
 		{"PhaseOnlyAdvances", phaseOnlyAdvances},
-		{"OrderWithPhasesKeepsItsPlaceForTenMinutes", orderWithPhasesKeepsItsPlaceForTenMinutes},
+		{"OrderWithPhasesKeepsItsPlaceForTenMinutes", orderWithPhasesKeepsItsSlotForTenMinutes},
 		{"SoakIsRenewedAtMachinesOwnPace", soakIsRenewedAtMachinesOwnPace},
 		{"UndoneOrderFailsBatch", undoneOrderFailsBatch},
-		{"ParallelClaimsShareThePlaces", parallelClaimsShareThePlaces},
+		{"ParallelClaimsShareThePlaces", parallelClaimsShareTheSlots},
 		{"RepeatedSubmissionChangesNothing", repeatedSubmissionChangesNothing},
 		{"BatchIsCancelledAsFarAsCallerSeesIt", batchIsCancelledAsFarAsCallerSeesIt},
 		{"OrdersRunInTurn", ordersRunInTurn},
@@ -249,7 +249,7 @@ func canariesGoFirst(t *testing.T, f Fixture) {
 	}
 
 	r.gets(b[5], "")
-	r.waits(b[5], "up", wire.OrderWaitsPlace)
+	r.waits(b[5], "up", wire.OrderWaitsSlot)
 	r.report(b[2], "up", &wire.OrderReport{State: wire.OrderWaiting, Code: "disk_floor"})
 	r.gets(b[5], "up")
 	r.exits(b[3], "up", 7)
@@ -343,7 +343,7 @@ func silentMachinePausesBatch(t *testing.T, f Fixture) {
 	clean(t, r.s)
 }
 
-func parallelClaimsShareThePlaces(t *testing.T, f Fixture) {
+func parallelClaimsShareTheSlots(t *testing.T, f Fixture) {
 	r := newRollout(t, f, 24, wire.Pacing{Parallel: 3})
 	r.submit(0, r.boxes...)
 	var claims sync.WaitGroup

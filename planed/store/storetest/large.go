@@ -115,9 +115,9 @@ func BenchmarkBatch(b *testing.B, s Importer) {
 		}
 	})
 
-	const places = 100
-	id := submit(b, wire.Pacing{Parallel: places})
-	for _, box := range boxes[:places] {
+	const slots = 100
+	id := submit(b, wire.Pacing{Parallel: slots})
+	for _, box := range boxes[:slots] {
 		check(b, errorOf(s.ClaimOrder(ctx, box.Request(), order.Claim{})))
 	}
 	repeat := func(name string, f func() error) {
@@ -127,7 +127,7 @@ func BenchmarkBatch(b *testing.B, s Importer) {
 			}
 		})
 	}
-	repeat("EmptyClaim", func() error { return errorOf(s.ClaimOrder(ctx, boxes[places].Request(), order.Claim{})) })
+	repeat("EmptyClaim", func() error { return errorOf(s.ClaimOrder(ctx, boxes[slots].Request(), order.Claim{})) })
 	repeat("Read", func() error { return errorOf(s.Batch(ctx, Owner.Person, id, Owner, Base)) })
 	repeat("ListPage", func() error {
 		_, _, err := s.Orders(ctx, store.OrderFilter{Batch: id, Limit: 500, Now: Base}, Owner)

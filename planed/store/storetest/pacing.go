@@ -59,13 +59,13 @@ func (m *pacingModel) open() bool {
 	}
 
 	p := m.pacing
-	places := p.Parallel
-	if places == 0 {
-		places = max(p.Canary, p.MaxFailed+m.succeeded) - failures
+	slots := p.Parallel
+	if slots == 0 {
+		slots = max(p.Canary, p.MaxFailed+m.succeeded) - failures
 	}
 
 	canaries := m.succeeded >= p.Canary || (failures == 0 && m.succeeded+running < p.Canary)
-	return m.closed == "" && running < places && canaries && (p.MaxFailed == 0 || failures < p.MaxFailed)
+	return m.closed == "" && running < slots && canaries && (p.MaxFailed == 0 || failures < p.MaxFailed)
 }
 
 func (m *pacingModel) close(state string) {

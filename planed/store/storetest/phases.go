@@ -43,7 +43,7 @@ func phaseOnlyAdvances(t *testing.T, f Fixture) {
 	clean(t, r.s)
 }
 
-func orderWithPhasesKeepsItsPlaceForTenMinutes(t *testing.T, f Fixture) { // R42, R47
+func orderWithPhasesKeepsItsSlotForTenMinutes(t *testing.T, f Fixture) { // R42, R47
 	r := newRollout(t, f, 2, wire.Pacing{Parallel: 1})
 	b := r.boxes
 	r.submit(0, b...)
@@ -51,7 +51,7 @@ func orderWithPhasesKeepsItsPlaceForTenMinutes(t *testing.T, f Fixture) { // R42
 	r.report(b[0], "up", &wire.OrderReport{State: wire.OrderRunning, Phase: wire.PhaseReboot})
 	r.now = r.now.Add(10 * time.Minute)
 	r.gets(b[1], "")
-	r.waits(b[1], "up", wire.OrderWaitsPlace)
+	r.waits(b[1], "up", wire.OrderWaitsSlot)
 	r.now = r.now.Add(time.Second)
 	r.gets(b[1], "up")
 	clean(t, r.s)

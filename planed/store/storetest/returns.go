@@ -62,7 +62,7 @@ func (r *rollout) longAfter() {
 	r.now = order.Later(r.now, r.s.Epoch().Opened).Add(order.ReturnWithin + time.Second)
 }
 
-func rebootingMachineKeepsItsPlace(t *testing.T, f Fixture) {
+func rebootingMachineKeepsItsSlot(t *testing.T, f Fixture) {
 	r, b := startedRollout(t, f, 3, wire.Pacing{Parallel: 1})
 	r.ends(b[0], 0, true)
 	r.gets(b[1], "")
@@ -74,7 +74,7 @@ func rebootingMachineKeepsItsPlace(t *testing.T, f Fixture) {
 
 	r.s = f.Open(t)
 	r.gets(b[1], "")
-	r.waits(b[1], "up", wire.OrderWaitsPlace)
+	r.waits(b[1], "up", wire.OrderWaitsSlot)
 	r.checksIn(b[0], "second", Running())
 	r.awaits(b[0], "", false)
 	r.gets(b[1], "up")
@@ -111,7 +111,7 @@ func machineThatStaysDownPausesBatch(t *testing.T, f Fixture) {
 	r.gets(b[1], "up")
 }
 
-func failedMachineKeepsItsPlaceWhileItReboots(t *testing.T, f Fixture) {
+func failedMachineKeepsItsSlotWhileItReboots(t *testing.T, f Fixture) {
 	r, b := startedRollout(t, f, 2, wire.Pacing{Parallel: 1, MaxFailed: 2})
 	r.ends(b[0], 1, true)
 	r.gets(b[1], "")
@@ -119,7 +119,7 @@ func failedMachineKeepsItsPlaceWhileItReboots(t *testing.T, f Fixture) {
 	r.gets(b[1], "up") // the failure and the silence of one machine count once
 }
 
-func cancelledShutdownFreesPlace(t *testing.T, f Fixture) {
+func cancelledShutdownFreesSlot(t *testing.T, f Fixture) {
 	r, b := startedRollout(t, f, 2, wire.Pacing{MaxFailed: 1})
 	r.ends(b[0], 0, true)
 	r.now = r.now.Add(15 * time.Minute)

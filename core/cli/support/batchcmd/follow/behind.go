@@ -44,7 +44,7 @@ func (s *watching) noteBatchAhead(ctx context.Context, m *watched) {
 func isPacedAhead(o, own wire.OrderRecord) bool {
 	isEarlier := o.ID != own.ID && !o.SubmittedAt.After(own.SubmittedAt.Time)
 	isDue := !waitsForAny(o, wire.OrderNotBefore, wire.OrderOutsideWindow)
-	return isEarlier && isDue && waitsForAny(o, wire.OrderWaitsCanary, wire.OrderWaitsPlace, wire.OrderWaitsSilent)
+	return isEarlier && isDue && waitsForAny(o, wire.OrderWaitsCanary, wire.OrderWaitsSlot, wire.OrderWaitsSilent)
 }
 
 func waitsForAny(o wire.OrderRecord, reasons ...string) bool {

@@ -17,12 +17,12 @@ func TestWatchNamesPacedBatchAhead(t *testing.T) {
 		ownKind       string
 		names, repair int
 	}{
-		{"paced", []string{wire.OrderWaitsPlace}, time.Minute, wire.KindRun, 1, 1},
+		{"paced", []string{wire.OrderWaitsSlot}, time.Minute, wire.KindRun, 1, 1},
 		{"canary", []string{wire.OrderWaitsCanary}, time.Minute, wire.KindRun, 1, 1},
-		{"an update has no --repair", []string{wire.OrderWaitsPlace}, time.Minute, wire.KindUpdate, 1, 0},
+		{"an update has no --repair", []string{wire.OrderWaitsSlot}, time.Minute, wire.KindUpdate, 1, 0},
 		{"not paced", []string{wire.OrderWaitsCheckIn}, time.Minute, wire.KindRun, 0, 0},
 		{"scheduled", []string{wire.OrderNotBefore, wire.OrderWaitsCanary}, time.Minute, wire.KindRun, 0, 0},
-		{"later", []string{wire.OrderWaitsPlace}, -time.Minute, wire.KindRun, 0, 0},
+		{"later", []string{wire.OrderWaitsSlot}, -time.Minute, wire.KindRun, 0, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

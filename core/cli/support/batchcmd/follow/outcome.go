@@ -148,7 +148,7 @@ func machineHolds(o wire.OrderRecord) bool {
 // endsByItself reports whether a reason for waiting ends by itself, as other work proceeds.
 func endsByItself(reason string) bool {
 	switch reason {
-	case wire.OrderWaitsCheckIn, wire.OrderWaitsTurn, wire.OrderWaitsCanary, wire.OrderWaitsPlace,
+	case wire.OrderWaitsCheckIn, wire.OrderWaitsTurn, wire.OrderWaitsCanary, wire.OrderWaitsSlot,
 		wire.CodeBusy, wire.CodeOrderAlone, wire.CodeWorkspaceBusy, wire.OrderNotProbed, wire.OrderShuttingDown, wire.OrderWaitsBoot:
 		return true
 	}
@@ -160,7 +160,7 @@ func delayWords(reason string) string {
 	switch reason {
 	case wire.OrderWaitsCanary:
 		return "the other machines are waiting for the canaries to succeed"
-	case wire.OrderWaitsPlace:
+	case wire.OrderWaitsSlot:
 		return "the other machines are waiting for their turn; see fleet help rollouts"
 	case wire.OrderWaitsTurn:
 		return "waiting for an earlier order"
