@@ -148,13 +148,13 @@ func (l *Listener) Accept() (net.Conn, error) {
 			continue
 		}
 
-		place := l.takeSlot()
-		if place == nil {
+		slot := l.takeSlot()
+		if slot == nil {
 			l.giveBack(c)
 			return nil, net.ErrClosed
 		}
 
-		out := &slotConn{stream: s, listener: l, slot: place}
+		out := &slotConn{stream: s, listener: l, slot: slot}
 		l.mu.Lock()
 		l.open[out] = struct{}{}
 		l.mu.Unlock()

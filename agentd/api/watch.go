@@ -23,13 +23,13 @@ func (s *Server) watch(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	place, err := f.OpenForWatch(q.Get("path"))
+	target, err := f.OpenForWatch(q.Get("path"))
 	release()
 	if err != nil {
 		return err
 	}
 
-	reader, err := s.Watches.Open(watch.Target{Dir: place.Dir, Path: place.Path, Name: place.Name, Real: !f.Confined(), Scope: scopeOf(r),
+	reader, err := s.Watches.Open(watch.Target{Dir: target.Dir, Path: target.Path, Name: target.Name, Real: !f.Confined(), Scope: scopeOf(r),
 		Shallow: q.Has("shallow"), Initial: q.Has("initial")}, q.Get("from"))
 	if err != nil {
 		return err

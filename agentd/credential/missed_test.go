@@ -13,21 +13,21 @@ func TestRootsThatWereMissedAtThePreviousURLAreAccepted(t *testing.T) { // R26
 	s, _ := movable(t, dana)
 	c, _ := s.Present()
 
-	plane := statements{wire.MaterialURL: signed(t, dana, wire.NamespaceMaterial, movedTo(2, placeB, placeA))}
+	plane := statements{wire.MaterialURL: signed(t, dana, wire.NamespaceMaterial, movedTo(2, urlB, urlA))}
 	if moved, err := s.AdvancePlane(t.Context(), plane, c, wants(wire.MaterialURL, 2), works); !moved {
 		t.Fatalf("AdvancePlane: got %v, want moved = true", err)
 	}
 
 	p, _ := s.Plane()
-	missed := signed(t, dana, wire.NamespaceMaterial, trusting(2, rootPEM(t, true), placeA))
+	missed := signed(t, dana, wire.NamespaceMaterial, trusting(2, rootPEM(t, true), urlA))
 	if _, err := s.apply(*p, missed); err != nil {
 		t.Error("the roots that were signed before the move are refused:", err)
 	}
 
 	for name, st := range map[string]wire.Statement{
-		"roots for another URL":            trusting(2, rootPEM(t, true), placeC),
-		"system roots for another URL":     trusting(2, wire.SystemRoots, placeC),
-		"a new URL for the previous plane": movedTo(3, placeC, placeA),
+		"roots for another URL":            trusting(2, rootPEM(t, true), urlC),
+		"system roots for another URL":     trusting(2, wire.SystemRoots, urlC),
+		"a new URL for the previous plane": movedTo(3, urlC, urlA),
 	} {
 		if _, err := s.apply(*p, signed(t, dana, wire.NamespaceMaterial, st)); !errors.Is(err, errOther) {
 			t.Errorf("%s: apply: got %v, want errOther", name, err)

@@ -97,9 +97,9 @@ func (h statements) Material(_ context.Context, _ Credential, kind string, versi
 }
 
 const (
-	placeA = "https://plane.example"
-	placeB = "https://b.example"
-	placeC = "https://c.example:8443"
+	urlA = "https://plane.example"
+	urlB = "https://b.example"
+	urlC = "https://c.example:8443"
 )
 
 // movable returns a machine that accepts a statement if one of the given keys signed it.
@@ -134,11 +134,11 @@ func wants(kind string, version int64) map[string]int64 { return map[string]int6
 func TestNewMachineDropsRetiredRoot(t *testing.T) { // R26
 	dana, retired, current := signer(t), rootPEM(t, true), rootPEM(t, true)
 	s, _ := movable(t, dana)
-	installed := Plane{URL: placeB, RootsPEM: retired + current}
-	if p, err := s.apply(installed, signed(t, dana, wire.NamespaceMaterial, trusting(2, current, placeA))); err != nil || p.RootsPEM != current {
+	installed := Plane{URL: urlB, RootsPEM: retired + current}
+	if p, err := s.apply(installed, signed(t, dana, wire.NamespaceMaterial, trusting(2, current, urlA))); err != nil || p.RootsPEM != current {
 		t.Errorf("apply: got %+v, error %v; want RootsPEM = %v and no error", p, err, current)
 	}
-	if _, err := s.apply(installed, signed(t, dana, wire.NamespaceMaterial, trusting(2, current+rootPEM(t, true), placeA))); err != errOther {
+	if _, err := s.apply(installed, signed(t, dana, wire.NamespaceMaterial, trusting(2, current+rootPEM(t, true), urlA))); err != errOther {
 		t.Errorf("a statement for another URL adds a root: %v", err)
 	}
 }
@@ -149,8 +149,8 @@ func TestSignedStatementsChangePlane(t *testing.T) { // R26, R37
 	roots := rootPEM(t, true)
 	c, _ := s.Present()
 
-	plane := statements{wire.MaterialURL: signed(t, dana, wire.NamespaceMaterial, movedTo(2, placeB, placeC, placeA)),
-		wire.MaterialTrust: signed(t, dana, wire.NamespaceMaterial, trusting(2, roots, placeA, placeB))}
+	plane := statements{wire.MaterialURL: signed(t, dana, wire.NamespaceMaterial, movedTo(2, urlB, urlC, urlA)),
+		wire.MaterialTrust: signed(t, dana, wire.NamespaceMaterial, trusting(2, roots, urlA, urlB))}
 	for _, kind := range []string{wire.MaterialURL, wire.MaterialTrust} {
 		moved, err := s.AdvancePlane(t.Context(), plane, c, wants(kind, 2), works)
 		if !moved || err != nil {
@@ -159,7 +159,7 @@ func TestSignedStatementsChangePlane(t *testing.T) { // R26, R37
 	}
 
 	p, _ := s.Plane()
-	if *p != (Plane{placeB, roots, 2, 2}) || s.Status().Have[wire.MaterialTrust] != 2 || s.Previous().URL != placeB || s.Previous().TrustVersion != 0 {
+	if *p != (Plane{urlB, roots, 2, 2}) || s.Status().Have[wire.MaterialTrust] != 2 || s.Previous().URL != urlB || s.Previous().TrustVersion != 0 {
 		t.Fatalf("%+v, before %+v", p, s.Previous())
 	}
 
@@ -170,7 +170,7 @@ func TestSignedStatementsChangePlane(t *testing.T) { // R26, R37
 
 	// If a newer statement names the URL that is already in use, the machine accepts the statement without testing
 	// the URL.
-	plane[wire.MaterialURL] = signed(t, dana, wire.NamespaceMaterial, movedTo(3, placeB, placeB))
+	plane[wire.MaterialURL] = signed(t, dana, wire.NamespaceMaterial, movedTo(3, urlB, urlB))
 	if moved, err := s.AdvancePlane(t.Context(), plane, c, wants(wire.MaterialURL, 3), nil); !moved || err != nil {
 		t.Fatalf("AdvancePlane: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
@@ -181,7 +181,7 @@ func TestSignedStatementsChangePlane(t *testing.T) { // R26, R37
 func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 	dana, gone := signer(t), signer(t)
 	roots := rootPEM(t, true)
-	good := movedTo(2, placeB, placeA)
+	good := movedTo(2, urlB, urlA)
 	sign := func(st wire.Statement) *wire.Material { return signed(t, dana, wire.NamespaceMaterial, st) }
 	altered := sign(good)
 	altered.Value = strings.Replace(altered.Value, "b.example", "c.example", 1)
@@ -195,17 +195,17 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 		"login's namespace":    signed(t, dana, wire.NamespaceLogin, good),
 		"artifact's":           signed(t, dana, wire.NamespaceArtifact, good),
 		"order's":              signed(t, dana, wire.NamespaceOrder, good),
-		"another plane's":      sign(movedTo(2, placeB, placeC)),
-		"older":                sign(movedTo(0, placeB, placeA)),
+		"another plane's":      sign(movedTo(2, urlB, urlC)),
+		"older":                sign(movedTo(0, urlB, urlA)),
 		"first":                {Schema: wire.SchemaMaterial, Kind: wire.MaterialURL, Version: 2},
-		"plain http":           sign(movedTo(2, "http://b.example", placeA)),
-		"path":                 sign(movedTo(2, placeB+"/x", placeA)),
-		"person in it":         sign(movedTo(2, "https://dana@b.example", placeA)),
-		"other spelling":       sign(movedTo(2, "https://B.example:443", placeA)),
-		"no certificate":       sign(trusting(2, "words", placeA)),
-		"torn certificate":     sign(trusting(2, strings.Replace(roots, "M", "A", 3), placeA)),
-		"no authority's":       sign(trusting(2, rootPEM(t, false), placeA)),
-		"a key beside":         sign(trusting(2, roots+"-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n", placeA)),
+		"plain http":           sign(movedTo(2, "http://b.example", urlA)),
+		"path":                 sign(movedTo(2, urlB+"/x", urlA)),
+		"person in it":         sign(movedTo(2, "https://dana@b.example", urlA)),
+		"other spelling":       sign(movedTo(2, "https://B.example:443", urlA)),
+		"no certificate":       sign(trusting(2, "words", urlA)),
+		"torn certificate":     sign(trusting(2, strings.Replace(roots, "M", "A", 3), urlA)),
+		"no authority's":       sign(trusting(2, rootPEM(t, false), urlA)),
+		"a key beside":         sign(trusting(2, roots+"-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n", urlA)),
 		"altered":              altered,
 		"renumbered":           renumbered,
 		"recast":               recast,
@@ -257,7 +257,7 @@ func TestInvalidStatementsChangeNothing(t *testing.T) { // R26, R37
 
 	t.Run("replayed", func(t *testing.T) {
 		s, _ := movable(t, dana)
-		for _, st := range []wire.Statement{good, movedTo(3, placeA, placeA, placeB)} {
+		for _, st := range []wire.Statement{good, movedTo(3, urlA, urlA, urlB)} {
 			if moved, err := s.move(t.Context(), sign(st), works, currentPlane); !moved || err != nil {
 				t.Fatalf("move: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
@@ -276,7 +276,7 @@ func TestUnreachableNewPlaneIsRolledBack(t *testing.T) { // R26
 	s, d := movable(t, dana)
 	c, _ := s.Present()
 	before := d.now[PlaneFile].data
-	plane := statements{wire.MaterialURL: signed(t, dana, wire.NamespaceMaterial, movedTo(2, placeB, placeA))}
+	plane := statements{wire.MaterialURL: signed(t, dana, wire.NamespaceMaterial, movedTo(2, urlB, urlA))}
 	dead := errors.New("connection refused")
 
 	tried := 0
@@ -306,8 +306,8 @@ func TestUnreachableNewPlaneIsRolledBack(t *testing.T) { // R26
 	}
 
 	// The new plane does not answer any more, and the previous one distributes a newer statement.
-	plane[wire.MaterialURL] = signed(t, dana, wire.NamespaceMaterial, movedTo(3, placeA, placeA, placeB))
-	if s.Previous().URL != placeA {
+	plane[wire.MaterialURL] = signed(t, dana, wire.NamespaceMaterial, movedTo(3, urlA, urlA, urlB))
+	if s.Previous().URL != urlA {
 		t.Fatalf("previous plane: got %+v, want the first URL", s.Previous())
 	}
 
@@ -319,7 +319,7 @@ func TestUnreachableNewPlaneIsRolledBack(t *testing.T) { // R26
 	if moved, err := s.SeekPlane(t.Context(), plane, works); !moved || err != nil {
 		t.Fatalf("SeekPlane: got moved %v, error %v; want moved = true and no error", moved, err)
 	}
-	if p, _ := s.Plane(); *p != (Plane{placeA, "system", 3, 0}) {
+	if p, _ := s.Plane(); *p != (Plane{urlA, "system", 3, 0}) {
 		t.Fatalf("Plane: got %+v, want the first URL with system roots at version 3", p)
 	}
 	if moved, err := s.SeekPlane(t.Context(), plane, works); moved || err != nil {
@@ -337,12 +337,12 @@ func TestTrustInPreviousPlaneEndsWithSystemRoots(t *testing.T) { // R26
 		for _, own := range []bool{false, true} {
 			s, d := movable(t, dana)
 			if own {
-				if _, err := s.move(t.Context(), signed(t, dana, wire.NamespaceMaterial, trusting(2, roots, placeA)), works, currentPlane); err != nil {
+				if _, err := s.move(t.Context(), signed(t, dana, wire.NamespaceMaterial, trusting(2, roots, urlA)), works, currentPlane); err != nil {
 					t.Fatal(err)
 				}
 			}
 
-			if moved, err := s.move(t.Context(), signed(t, dana, wire.NamespaceMaterial, movedTo(2, placeB, placeA)), works, currentPlane); !moved || err != nil {
+			if moved, err := s.move(t.Context(), signed(t, dana, wire.NamespaceMaterial, movedTo(2, urlB, urlA)), works, currentPlane); !moved || err != nil {
 				t.Fatalf("move: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
 
@@ -367,7 +367,7 @@ func TestTrustInReplacedRootEnds(t *testing.T) { // R26
 	synctest.Test(t, func(t *testing.T) {
 		s, d := movable(t, dana)
 		for i, root := range roots {
-			if moved, err := s.move(t.Context(), signed(t, dana, wire.NamespaceMaterial, trusting(int64(2+i), root, placeA)), works, currentPlane); !moved || err != nil {
+			if moved, err := s.move(t.Context(), signed(t, dana, wire.NamespaceMaterial, trusting(int64(2+i), root, urlA)), works, currentPlane); !moved || err != nil {
 				t.Fatalf("move: got moved %v, error %v; want moved = true and no error", moved, err)
 			}
 		}
@@ -391,7 +391,7 @@ func TestTrustInReplacedRootEnds(t *testing.T) { // R26
 func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 	dana, mallory := signer(t), signer(t)
 	roots := []string{"system", rootPEM(t, true), rootPEM(t, true)}
-	places := []string{placeA, placeB, placeC}
+	urls := []string{urlA, urlB, urlC}
 
 	rapid.Check(t, func(r *rapid.T) {
 		s, d := movable(t, dana)
@@ -403,7 +403,7 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 
 		rightful := map[string]bool{} // the statements that the machine is allowed to try
 		said := map[string]map[int64]string{wire.MaterialURL: {}, wire.MaterialTrust: {}}
-		alive := map[string]bool{placeA: true, placeB: true, placeC: true}
+		alive := map[string]bool{urlA: true, urlB: true, urlC: true}
 		vouch := map[string]bool{roots[0]: true, roots[1]: true, roots[2]: true}
 		version := int64(1)
 		plane := statements{}
@@ -477,9 +477,9 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 			"statement": func(r *rapid.T) {
 				version++
 				kind := rapid.SampledFrom(signedKinds).Draw(r, "kind")
-				st := movedTo(version, rapid.SampledFrom(places).Draw(r, "to"), places...)
+				st := movedTo(version, rapid.SampledFrom(urls).Draw(r, "to"), urls...)
 				if kind == wire.MaterialTrust {
-					st = trusting(version, rapid.SampledFrom(roots[1:]).Draw(r, "roots"), places...)
+					st = trusting(version, rapid.SampledFrom(roots[1:]).Draw(r, "roots"), urls...)
 				}
 
 				by, namespace := dana, wire.NamespaceMaterial
@@ -519,7 +519,7 @@ func TestPlaneOnDiskAlwaysWorked(t *testing.T) { // R21, R26
 				run(func() error { _, err := s.SeekPlane(context.Background(), plane, try); return err })
 			},
 			"place": func(r *rapid.T) {
-				u := rapid.SampledFrom(places).Draw(r, "place")
+				u := rapid.SampledFrom(urls).Draw(r, "place")
 				alive[u] = !alive[u]
 				v := rapid.SampledFrom(roots).Draw(r, "vouches")
 				vouch[v] = !vouch[v]
@@ -536,14 +536,14 @@ func FuzzApply(f *testing.F) {
 	dana := signer(f)
 	s, _ := movable(f, dana)
 	p, _ := s.Plane()
-	good := signed(f, dana, wire.NamespaceMaterial, movedTo(2, placeB, placeA))
+	good := signed(f, dana, wire.NamespaceMaterial, movedTo(2, urlB, urlA))
 	f.Add(good.Value, good.Signature, good.Kind, good.Version)
 	f.Add("{}", "", "trust", int64(1))
 
 	f.Fuzz(func(t *testing.T, value, signature, kind string, version int64) {
 		m := &wire.Material{Kind: kind, Version: version, Value: value, Signature: signature}
 		next, err := s.apply(*p, m)
-		if err == nil && (value != good.Value || next != (Plane{placeB, "system", 2, 0})) {
+		if err == nil && (value != good.Value || next != (Plane{urlB, "system", 2, 0})) {
 			t.Errorf("%q was accepted and led to %+v", value, next)
 		}
 		if _, e := wire.ParseStatement([]byte(value)); e == nil && !json.Valid([]byte(value)) {

@@ -26,7 +26,7 @@ func TestRestoredPlaneStaysPreviousUntilItsOriginalLimit(t *testing.T) { // R26
 			synctest.Test(t, func(t *testing.T) {
 				s, d := movable(t, dana)
 				rotate := func(version int64, roots string, from source) {
-					plane := statements{wire.MaterialTrust: signed(t, dana, wire.NamespaceMaterial, trusting(version, roots, placeA))}
+					plane := statements{wire.MaterialTrust: signed(t, dana, wire.NamespaceMaterial, trusting(version, roots, urlA))}
 					if moved, err := s.seekAt(t.Context(), plane, works, from); !moved {
 						t.Fatalf("version %d was not applied: %v", version, err)
 					}

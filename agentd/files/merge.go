@@ -114,7 +114,7 @@ func parseObject(b []byte) ([]member, error) {
 	}
 
 	var members []member
-	place := map[string]int{}
+	indexByKey := map[string]int{}
 	for d.More() {
 		t, err := d.Token()
 		if err != nil {
@@ -127,12 +127,12 @@ func parseObject(b []byte) ([]member, error) {
 			return nil, err
 		}
 
-		if i, twice := place[key]; twice {
+		if i, twice := indexByKey[key]; twice {
 			members[i].value = v
 			continue
 		}
 
-		place[key] = len(members)
+		indexByKey[key] = len(members)
 		members = append(members, member{key, v})
 	}
 
@@ -142,14 +142,14 @@ func parseObject(b []byte) ([]member, error) {
 // mergeMembers returns a JSON object in which the members of `over` override those of `there`. Existing keys
 // keep their order, and new keys are appended.
 func mergeMembers(there, over []member) []byte {
-	place := map[string]int{}
+	indexByKey := map[string]int{}
 	all := append([]member(nil), there...)
 	for i, m := range all {
-		place[m.key] = i
+		indexByKey[m.key] = i
 	}
 
 	for _, m := range over {
-		if i, ok := place[m.key]; ok {
+		if i, ok := indexByKey[m.key]; ok {
 			all[i].value = m.value
 			continue
 		}

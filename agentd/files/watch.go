@@ -41,16 +41,16 @@ func (f *Files) OpenForWatch(p string) (*WatchTarget, error) {
 		}
 	}
 
-	place := &WatchTarget{Path: at}
+	target := &WatchTarget{Path: at}
 	if !st.IsDir() {
-		place.Path, place.Name = parentDir(at), path.Base(at)
+		target.Path, target.Name = parentDir(at), path.Base(at)
 	}
 
-	if place.Dir, err = f.Tree.OpenFile(place.Path, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NONBLOCK, 0); err != nil {
-		return nil, refusal(err, place.Path)
+	if target.Dir, err = f.Tree.OpenFile(target.Path, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NONBLOCK, 0); err != nil {
+		return nil, refusal(err, target.Path)
 	}
 
-	return place, nil
+	return target, nil
 }
 
 // Confined reports whether f is restricted to certain directories. If so, the caller must not open files

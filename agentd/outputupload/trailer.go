@@ -18,8 +18,8 @@ func (j *job) sendTrailer(ctx context.Context) {
 
 	trailer := t.object(depot.Output, t.Next.Number+1)
 	mayHaveGaps := exit.Lost > 0 || t.isFull()
-	hasPlace := t.Depot.Puts == nil || trailer.Number < depot.OutputPuts
-	if !mayHaveGaps || !hasPlace {
+	hasSlot := t.Depot.Puts == nil || trailer.Number < depot.OutputPuts
+	if !mayHaveGaps || !hasSlot {
 		return
 	}
 

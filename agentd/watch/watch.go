@@ -45,8 +45,8 @@ type Target struct {
 
 // same reports whether a client that requests the target o is allowed to resume a watch of t.
 func (t *Target) same(o *Target) bool {
-	samePlace := t.Scope == o.Scope && t.Path == o.Path && t.Name == o.Name
-	return samePlace && t.Shallow == o.Shallow && t.Initial == o.Initial
+	samePath := t.Scope == o.Scope && t.Path == o.Path && t.Name == o.Name
+	return samePath && t.Shallow == o.Shallow && t.Initial == o.Initial
 }
 
 // overflow is the error that ends a scan because changes may have been lost. A new scan follows.

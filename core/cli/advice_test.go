@@ -24,7 +24,7 @@ const troubledID = "m_aaaaaaaaaaaaaaaaaaaaaaaaaa"
 
 // everythingWrong returns facts with every kind of item.
 func everythingWrong(caller advice.Caller, host string) *advice.Facts {
-	box, names := []wire.MachinePlace{{Name: "box", ID: troubledID}}, []string{"box"}
+	box, names := []wire.MachineSortKey{{Name: "box", ID: troubledID}}, []string{"box"}
 	m := wire.Machine{ID: troubledID, Name: "box", Owner: "dana", Presence: wire.Present}
 	m.Readiness.Blockers = []wire.Blocker{{Code: "disk_floor", Remedy: "fleet run MACHINE --repair -- rm big"}}
 
@@ -165,7 +165,7 @@ func TestAdviceRestsOnNoOldCopyOfTeam(t *testing.T) {
 func TestPlaneCannotWidenCommandOfAdvice(t *testing.T) {
 	for _, name := range []string{"--all", "*", "a,b"} {
 		f := &advice.Facts{Caller: adviceAdmin, Machines: map[string]wire.Machine{name: {ID: troubledID}}}
-		f.Overview.Concerns = []wire.Concern{{Kind: wire.ConcernSilent, Count: 1, First: []wire.MachinePlace{{Name: name, ID: troubledID}}}}
+		f.Overview.Concerns = []wire.Concern{{Kind: wire.ConcernSilent, Count: 1, First: []wire.MachineSortKey{{Name: name, ID: troubledID}}}}
 		for _, s := range f.Items()[0].Steps {
 			if strings.Contains(s.Command, name) {
 				t.Error(s.Command)

@@ -58,17 +58,17 @@ func withIndex(ctx context.Context, room Reservation, route Route, files wire.Or
 	}
 
 	files.IndexSHA256 = sha256Hex(data)
-	place := Object{RandomSlot(), Index, 0} // an object never changes, so each index needs a slot of its own
-	if files.Index, err = room.ObjectURL(place); err != nil {
+	object := Object{RandomSlot(), Index, 0} // an object never changes, so each index needs a slot of its own
+	if files.Index, err = room.ObjectURL(object); err != nil {
 		return nil, err
 	}
 
-	grant, err := room.Grant(place.Slot, Index)
+	grant, err := room.Grant(object.Slot, Index)
 	if err != nil {
 		return nil, err
 	}
 
 	writer := writerIn(room, &grant, route)
 	defer writer.Close()
-	return &files, persist(ctx, personPatience, func() error { return writer.Put(ctx, place, data) })
+	return &files, persist(ctx, personPatience, func() error { return writer.Put(ctx, object, data) })
 }

@@ -29,7 +29,7 @@ const (
 // Cost returns how many bytes of its slot's limit an object of this size uses.
 func Cost(size int64) int64 { return max(size, minCost) }
 
-// Slot is the place of one order of one machine.
+// Slot holds the objects of one order of one machine.
 type Slot struct {
 	name string
 	key  secret.Text

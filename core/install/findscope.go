@@ -38,16 +38,16 @@ true`
 // findScope returns the scope in which the linked machine is installed, or "" if the account has no installation.
 // If l.Machine is empty, the account must have at most one installation. A non-empty `scope` argument
 // restricts the search to that scope.
-func findScope(ctx context.Context, c *ssh.Conn, places map[string]agentpath.Dirs, l sshlink.Link, scope string) (string, error) {
-	all, err := listInstalled(ctx, c, places)
+func findScope(ctx context.Context, c *ssh.Conn, dirsByScope map[string]agentpath.Dirs, l sshlink.Link, scope string) (string, error) {
+	all, err := listInstalled(ctx, c, dirsByScope)
 	if err != nil {
 		return "", err
 	}
 	return choose(slices.DeleteFunc(all, func(in installed) bool { return scope != "" && in.scope != scope }), l)
 }
 
-func listInstalled(ctx context.Context, c *ssh.Conn, places map[string]agentpath.Dirs) ([]installed, error) {
-	b, err := c.RunOK(ctx, hostshell.Script{Args: []string{places[agentpath.System].Data, places[agentpath.User].Data}, Body: locateScript})
+func listInstalled(ctx context.Context, c *ssh.Conn, dirsByScope map[string]agentpath.Dirs) ([]installed, error) {
+	b, err := c.RunOK(ctx, hostshell.Script{Args: []string{dirsByScope[agentpath.System].Data, dirsByScope[agentpath.User].Data}, Body: locateScript})
 	return parseInstalled(string(b)), err
 }
 

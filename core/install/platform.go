@@ -92,7 +92,7 @@ func (op *installer) platform(ctx context.Context) (bool, string, error) {
 		return false, "", err
 	}
 
-	all, err := listInstalled(ctx, op.conn.Conn, host.places.Dirs)
+	all, err := listInstalled(ctx, op.conn.Conn, host.sites.Dirs)
 	if err != nil {
 		return false, "", err
 	}
@@ -128,8 +128,8 @@ func (op *installer) platform(ctx context.Context) (bool, string, error) {
 		}
 	}
 
-	note, err := inst.JoinHome(ctx, host.places.Others)
-	if len(all) == 1 && all[0].scope != inst.Scope && host.places.Rival == "" {
+	note, err := inst.JoinHome(ctx, host.sites.Others)
+	if len(all) == 1 && all[0].scope != inst.Scope && host.sites.Rival == "" {
 		note += fmt.Sprintf("; the account's installation in %s scope remains as a separate machine; to remove it, run: %s",
 			all[0].scope, inst.UninstallCommand(all[0].scope, all[0].machine))
 	}
@@ -167,7 +167,7 @@ func (op *installer) chooseInstallation(ctx context.Context, host *search, all [
 		return nil, err
 	}
 
-	dirs, err := host.places.In(scope)
+	dirs, err := host.sites.In(scope)
 	if err != nil {
 		return nil, err
 	}

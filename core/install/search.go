@@ -14,11 +14,11 @@ import (
 
 // search finds an account's installations on a host that is reached over SSH.
 type search struct {
-	env    *Env
-	conn   sshConnection
-	facts  *hostshell.Facts
-	places steps.Sites
-	link   sshlink.Link // the machine that is wanted; empty if any will do
+	env   *Env
+	conn  sshConnection
+	facts *hostshell.Facts
+	sites steps.Sites
+	link  sshlink.Link // the machine that is wanted; empty if any will do
 }
 
 // newSearch collects the facts about the host, and computes where its installations can be.
@@ -32,7 +32,7 @@ func (e *Env) newSearch(ctx context.Context, conn sshConnection, link sshlink.Li
 	if err != nil {
 		return nil, err
 	}
-	s.places, err = placesOf(ctx, conn.current(), facts, link.DataDir, linked...)
+	s.sites, err = findSites(ctx, conn.current(), facts, link.DataDir, linked...)
 	return s, err
 }
 
@@ -66,7 +66,7 @@ func (s *search) existing(ctx context.Context, onlyScope string) (*steps.Install
 		onlyScope = agentpath.System
 	}
 
-	scope, err := findScope(ctx, s.conn.current(), s.places.Dirs, s.link, onlyScope)
+	scope, err := findScope(ctx, s.conn.current(), s.sites.Dirs, s.link, onlyScope)
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +79,7 @@ func (s *search) existing(ctx context.Context, onlyScope string) (*steps.Install
 		return nil, err
 	}
 
-	dirs, err := s.places.In(scope)
+	dirs, err := s.sites.In(scope)
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +95,7 @@ func (s *search) orphan(ctx context.Context, onlyScope string) (*steps.Installat
 			continue
 		}
 
-		inst := s.env.NewInstallation(s.conn, s.facts, scope, s.places.Dirs[scope])
+		inst := s.env.NewInstallation(s.conn, s.facts, scope, s.sites.Dirs[scope])
 		record, err := inst.RecoverRecord(ctx)
 		if err != nil {
 			return nil, err
@@ -110,11 +110,11 @@ func (s *search) orphan(ctx context.Context, onlyScope string) (*steps.Installat
 	return nil, nil
 }
 
-// placesOf finds the account's installation directories without changing anything on the host. It recognizes
+// findSites finds the account's installation directories without changing anything on the host. It recognizes
 // an installation even if the OS machine ID or XDG_DATA_HOME has changed since the install (see
 // agentpath.Survey.Own). `linked` lists the data directories from stored links. `wanted`, if set, is the data
 // directory to prefer among several user-scope installations.
-func placesOf(ctx context.Context, c hostshell.Runner, f *hostshell.Facts, wanted string, linked ...string) (steps.Sites, error) {
+func findSites(ctx context.Context, c hostshell.Runner, f *hostshell.Facts, wanted string, linked ...string) (steps.Sites, error) {
 	s := steps.Sites{Dirs: map[string]agentpath.Dirs{}}
 	host := steps.HostOf(f)
 	facts := agentpath.Facts{Scope: agentpath.User, OS: f.GOOS, Account: f.User, UID: f.UID, Home: f.Home,

@@ -51,12 +51,12 @@ func (e *Env) Test(ctx context.Context, hostArg string, flags sshconfig.Flags, b
 	}
 
 	h.Scope = sdk.Scope(scope)
-	places, err := placesOf(ctx, conn, facts, "")
+	sites, err := findSites(ctx, conn, facts, "")
 	if err != nil {
 		return doc, err
 	}
 
-	dirs, err := places.In(scope)
+	dirs, err := sites.In(scope)
 	if err != nil {
 		t.failed("home", time.Now(), err)
 	}

@@ -96,12 +96,12 @@ func (t *Tryout) platform(ctx context.Context, scope string) (bool, string, erro
 }
 
 func (t *Tryout) useScope(ctx context.Context, facts *hostshell.Facts, scope string) error {
-	places, err := placesOf(ctx, t.conn.Conn, facts, "")
+	sites, err := findSites(ctx, t.conn.Conn, facts, "")
 	if err != nil {
 		return err
 	}
-	t.inst = t.env.NewInstallation(t.conn, facts, scope, t.places(facts, scope))
-	t.inst.Remote.DataDir = places.Dirs[scope].Data // a plugin sees the data directory of a real installation
+	t.inst = t.env.NewInstallation(t.conn, facts, scope, t.dirsFor(facts, scope))
+	t.inst.Remote.DataDir = sites.Dirs[scope].Data // a plugin sees the data directory of a real installation
 	return nil
 }
 
@@ -130,9 +130,9 @@ func (t *Tryout) FitScope(ctx context.Context, m osservice.Manager) error {
 	})
 }
 
-// places returns the directories of a tryout. Their names are short, because the length of a
+// dirsFor returns the directories of a tryout. Their names are short, because the length of a
 // socket's path is limited.
-func (t *Tryout) places(f *hostshell.Facts, scope string) agentpath.Dirs {
+func (t *Tryout) dirsFor(f *hostshell.Facts, scope string) agentpath.Dirs {
 	if scope == agentpath.System && f.GOOS == "darwin" { // a Mac has no /run
 		return agentpath.Dirs{Data: "/var/lib/" + t.name, Runtime: "/var/lib/" + t.name + "/" + t.name}
 	}

@@ -25,7 +25,7 @@ func (c *Conn) noteHostKeys(in <-chan *ssh.Request) <-chan *ssh.Request {
 			if r.Type == hostKeysRequest {
 				for _, k := range announcedKeys(r.Payload) {
 					if string(k.Marshal()) != string(hostkey.Plain(c.Key).Marshal()) {
-						c.notef("%s announces an additional host key: %s; it is not pinned", c.Place, hostkey.Describe(k))
+						c.notef("%s announces an additional host key: %s; it is not pinned", c.HostKeyID, hostkey.Describe(k))
 					}
 				}
 			}

@@ -75,12 +75,12 @@ const (
 // Conn is an SSH connection to one account on one host. Its methods can be called from several
 // goroutines.
 type Conn struct {
-	Config   *sshconfig.Config
-	Place    hostkey.Server
-	Key      ssh.PublicKey // the host key or its certificate
-	Pinned   bool          // the key was already pinned
-	Evidence []hostkey.Evidence
-	LoginKey ssh.PublicKey // the user's key or certificate that the server accepted; can be nil
+	Config    *sshconfig.Config
+	HostKeyID hostkey.Server
+	Key       ssh.PublicKey // the host key or its certificate
+	Pinned    bool          // the key was already pinned
+	Evidence  []hostkey.Evidence
+	LoginKey  ssh.PublicKey // the user's key or certificate that the server accepted; can be nil
 
 	relay     string // the machine's name if this is a relay, which has no peer and no pins
 	peer      *Peer
@@ -132,14 +132,14 @@ func Dial(ctx context.Context, p Params) (c *Conn, err error) {
 }
 
 func dial(ctx context.Context, p Params) (*Conn, error) {
-	c := &Conn{Config: p.Config, Place: hostkey.Server{Name: p.Config.HostKeyName(), Chain: p.Chain}, params: p, pins: p.Pins, notef: p.Notef,
+	c := &Conn{Config: p.Config, HostKeyID: hostkey.Server{Name: p.Config.HostKeyName(), Chain: p.Chain}, params: p, pins: p.Pins, notef: p.Notef,
 		siblings: make(chan struct{}, maxSiblings), sessions: sessions{changed: make(chan struct{}, 1)},
 		keyed: make(chan struct{}), closed: make(chan struct{})}
 	if c.notef == nil {
 		c.notef = func(string, ...any) {}
 	}
 
-	peer, err := newPeer(p.Config, c.Place, p.Pins, p.IgnorePins, p.agents, c.notef)
+	peer, err := newPeer(p.Config, c.HostKeyID, p.Pins, p.IgnorePins, p.agents, c.notef)
 	if err != nil {
 		return nil, err
 	}
@@ -467,11 +467,11 @@ func (c *Conn) endWith(ctx context.Context) (ended func()) {
 
 // StillPinned reads the pins again and reports whether the host key is still pinned.
 func (c *Conn) StillPinned() bool {
-	pins, err := c.pins.Pins(c.Place)
+	pins, err := c.pins.Pins(c.HostKeyID)
 	if err != nil {
 		return false
 	}
-	ok, err := hostkey.Check(c.Place, pins, c.Key)
+	ok, err := hostkey.Check(c.HostKeyID, pins, c.Key)
 	return ok && err == nil
 }
 
@@ -501,7 +501,7 @@ func unconfirmedKey(k hostkey.SeenKey) error { return unconfirmed(k, trustComman
 // unconfirmed returns the error for a host key that is not confirmed. The hint contains the given
 // command, which confirms the key.
 func unconfirmed(k hostkey.SeenKey, confirm string) *fault.Error {
-	server := k.Place.String()
+	server := k.HostKeyID.String()
 	if k.Jump {
 		server = "jump host " + server
 	}

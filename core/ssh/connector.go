@@ -96,8 +96,8 @@ func (k *Connector) dialChain(ctx context.Context, chain *sshconfig.Chain, c *Co
 	route := &Route{Chain: chain, Pins: k.Pins, Launch: k.Transport, Refusals: k.Refusals, JumpKey: k.JumpKey, Notef: k.Notef, Output: output}
 	route.Prompts = k.Prompts
 	route.agents = k.Agents
-	places := PlacesOf(chain)
-	params := Params{Config: chain.Target, Pins: k.Pins, Notef: k.Notef, Chain: places[len(places)-1].Chain,
+	hostKeyIDs := HostKeyIDs(chain)
+	params := Params{Config: chain.Target, Pins: k.Pins, Notef: k.Notef, Chain: hostKeyIDs[len(hostKeyIDs)-1].Chain,
 		Dial: func(ctx context.Context, _ *sshconfig.Config) (net.Conn, error) { return route.Dial(ctx) }}
 	params.Output = output
 	params.agents = k.Agents
@@ -164,7 +164,7 @@ func (k *Connector) Decide(ctx context.Context, seen hostkey.SeenKey, c Confirma
 		if yes {
 			return hostkey.ByPrompt, nil
 		}
-		return "", fault.New(fault.HostKey, "host_key_unknown", "host key of %s was not confirmed", seen.Place)
+		return "", fault.New(fault.HostKey, "host_key_unknown", "host key of %s was not confirmed", seen.HostKeyID)
 	}
 
 	f := unconfirmed(seen, c.confirms(seen))
@@ -188,7 +188,7 @@ func byEvidence(seen hostkey.SeenKey, c Confirmation) (string, error) {
 	for _, ev := range seen.Evidence {
 		if ev.Kind == hostkey.EvidenceOther {
 			return "", fault.New(fault.HostKey, "host_key_changed", "host key changed: %s: expected %s got %s (%s:%d)",
-				seen.Place, ev.Expected, hostkey.Describe(seen.Key), ev.File, ev.Line)
+				seen.HostKeyID, ev.Expected, hostkey.Describe(seen.Key), ev.File, ev.Line)
 		}
 	}
 
@@ -206,5 +206,5 @@ func byEvidence(seen hostkey.SeenKey, c Confirmation) (string, error) {
 	}
 
 	return "", fault.New(fault.HostKey, "host_key_unknown", "host key unknown: %s: got %s, and --trust %s does not confirm it: %s",
-		seen.Place, hostkey.Describe(seen.Key), trust, why).WithHint("%s", hint)
+		seen.HostKeyID, hostkey.Describe(seen.Key), trust, why).WithHint("%s", hint)
 }

@@ -98,12 +98,12 @@ func TestHostKeyAlgorithmsRunWhileKeyIsChecked(t *testing.T) {
 
 func TestChangedKeyWithCertificateNeedsNoFingerprint(t *testing.T) { // R2
 	old, _ := signers(t)
-	store, place := hostkey.OpenStore(t.TempDir()), hostkey.Server{Name: "box"}
-	if err := store.Set(t.Context(), place, old.PublicKey(), hostkey.ByCertAuthority); err != nil {
+	store, hostKeyID := hostkey.OpenStore(t.TempDir()), hostkey.Server{Name: "box"}
+	if err := store.Set(t.Context(), hostKeyID, old.PublicKey(), hostkey.ByCertAuthority); err != nil {
 		t.Fatal(err)
 	}
 
-	p, err := newPeer(&sshconfig.Config{Alias: "box", HostName: "box", Port: 22, User: "dana"}, place, store, false, nil, t.Logf)
+	p, err := newPeer(&sshconfig.Config{Alias: "box", HostName: "box", Port: 22, User: "dana"}, hostKeyID, store, false, nil, t.Logf)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -25,7 +25,7 @@ func (l lent) Close() error { return os.Remove(l.dir) }
 // often the transport has asked for the keys, which it does once for each login.
 func sharingWorld(t *testing.T, jump, target *loopback.Server) (*world, *atomic.Int32) {
 	w := newWorld(t, jump, target)
-	if err := w.pins.Set(t.Context(), fleetssh.PlacesOf(w.route.Chain)[0], key(t, jump), hostkey.ByPrompt); err != nil {
+	if err := w.pins.Set(t.Context(), fleetssh.HostKeyIDs(w.route.Chain)[0], key(t, jump), hostkey.ByPrompt); err != nil {
 		t.Fatal(err)
 	}
 	transport, logins := &proxyjump.Transport{}, new(atomic.Int32)
@@ -58,7 +58,7 @@ func TestLoginIsSharedOnlyWithSamePinsAndKeys(t *testing.T) { // R2
 	}
 
 	conf.IdentityFiles = []string{jump.KeyPath()}
-	if err := w.pins.Set(t.Context(), fleetssh.PlacesOf(w.route.Chain)[0], key(t, target), hostkey.ByPrompt); err != nil {
+	if err := w.pins.Set(t.Context(), fleetssh.HostKeyIDs(w.route.Chain)[0], key(t, target), hostkey.ByPrompt); err != nil {
 		t.Fatal(err)
 	}
 

@@ -61,13 +61,13 @@ func (s *keySearch) dial(ctx context.Context, connect func() (*Conn, error)) (*C
 
 // ruledOut returns the host key algorithms that have already been tried without a match. If the result is not
 // empty, fleet offers all remaining algorithms, even to a server with a pin.
-func (s *keySearch) ruledOut(place hostkey.Server, pinned bool) []string {
+func (s *keySearch) ruledOut(hostKeyID hostkey.Server, pinned bool) []string {
 	if s == nil {
 		return nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if at := s.servers[place]; !at.found || !pinned {
+	if at := s.servers[hostKeyID]; !at.found || !pinned {
 		return slices.Clone(at.tried)
 	}
 	return nil
@@ -82,7 +82,7 @@ func (s *keySearch) check(seen hostkey.SeenKey, pinned bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	at := s.servers[seen.Place]
+	at := s.servers[seen.HostKeyID]
 	_, err := hostkey.CompareFingerprints(s.given, seen)
 	switch algorithms := hostkey.AlgorithmsOfKey(seen.Key); {
 	case at.usePin && pinned:
@@ -91,7 +91,7 @@ func (s *keySearch) check(seen hostkey.SeenKey, pinned bool) error {
 		return err
 	case err != nil:
 		at.tried = append(at.tried, algorithms...)
-		s.again, s.searching = true, cmp.Or(s.searching, &seen.Place)
+		s.again, s.searching = true, cmp.Or(s.searching, &seen.HostKeyID)
 	case pinned && len(at.tried) > 0:
 		at.found, at.usePin = true, true
 		s.again, s.searching, err = true, nil, errors.New("fleet must reconnect and verify the pinned host key before it logs in")
@@ -99,7 +99,7 @@ func (s *keySearch) check(seen hostkey.SeenKey, pinned bool) error {
 		at.found, s.searching = true, nil
 	}
 
-	s.servers[seen.Place] = at
+	s.servers[seen.HostKeyID] = at
 	return err
 }
 
@@ -118,8 +118,8 @@ func (j *jumpReports) add(seen hostkey.SeenKey, by string, err error) {
 	switch {
 	case err != nil:
 		j.refused = cmp.Or(j.refused, &seen)
-	case !slices.Contains(j.accepted, seen.Place):
-		j.accepted, j.refused = append(j.accepted, seen.Place), nil
+	case !slices.Contains(j.accepted, seen.HostKeyID):
+		j.accepted, j.refused = append(j.accepted, seen.HostKeyID), nil
 		j.report(seen, by, nil)
 	}
 }

@@ -21,13 +21,13 @@ import (
 // before Confirm, which pins the key that was checked last. HostKeyAlgorithms, Keys and Close are safe for
 // concurrent use, because a transport plugin can trigger them at any time. The other methods are not.
 type Peer struct {
-	Config   *sshconfig.Config
-	Place    hostkey.Server
-	Args     []string // the arguments that select this server in a `fleet trust` command
-	Jump     bool     // the server is a jump host
-	Key      ssh.PublicKey
-	Pinned   bool
-	Evidence []hostkey.Evidence
+	Config    *sshconfig.Config
+	HostKeyID hostkey.Server
+	Args      []string // the arguments that select this server in a `fleet trust` command
+	Jump      bool     // the server is a jump host
+	Key       ssh.PublicKey
+	Pinned    bool
+	Evidence  []hostkey.Evidence
 
 	search *keySearch // nil if the person gave no fingerprint
 	store  *hostkey.Store
@@ -37,8 +37,8 @@ type Peer struct {
 }
 
 // newPeer loads a server's known_hosts lines and, unless ignorePins is set, its pins.
-func newPeer(c *sshconfig.Config, place hostkey.Server, store *hostkey.Store, ignorePins bool, agents *AgentQueues, notef func(string, ...any)) (*Peer, error) {
-	p := &Peer{Config: c, Place: place, store: store, auth: &auth{config: c, notef: notef}}
+func newPeer(c *sshconfig.Config, hostKeyID hostkey.Server, store *hostkey.Store, ignorePins bool, agents *AgentQueues, notef func(string, ...any)) (*Peer, error) {
+	p := &Peer{Config: c, HostKeyID: hostKeyID, store: store, auth: &auth{config: c, notef: notef}}
 	p.auth.waiter.queue = agents.of(c.IdentityAgent)
 	if err := checkPublicKeyAllowed(c); err != nil {
 		return nil, err
@@ -46,12 +46,12 @@ func newPeer(c *sshconfig.Config, place hostkey.Server, store *hostkey.Store, ig
 
 	var err error
 	if !ignorePins {
-		if p.pins, err = store.Pins(place); err != nil {
+		if p.pins, err = store.Pins(hostKeyID); err != nil {
 			return nil, err
 		}
 	}
 
-	if p.known, err = hostkey.ReadKnownHosts(c.KnownHosts(), place.Name); err != nil {
+	if p.known, err = hostkey.ReadKnownHosts(c.KnownHosts(), hostKeyID.Name); err != nil {
 		return nil, err
 	}
 
@@ -72,7 +72,7 @@ func (p *Peer) HostKeyAlgorithms() ([]string, error) {
 		}
 	}
 
-	if tried := p.search.ruledOut(p.Place, len(p.pins) > 0); len(tried) > 0 {
+	if tried := p.search.ruledOut(p.HostKeyID, len(p.pins) > 0); len(tried) > 0 {
 		rest := slices.DeleteFunc(hostkey.AlgorithmsWithoutPin(configured, p.known), func(a string) bool { return slices.Contains(tried, a) })
 		if len(rest) == 0 {
 			return nil, errors.New("no other type of host key is allowed")
@@ -119,10 +119,10 @@ func (p *Peer) pinnedTypes() string {
 // "text" is the SSH library's error message.
 func (p *Peer) noCommonAlgorithm(text string) error {
 	if len(p.pins) == 0 {
-		return fault.New(fault.HostKey, "host_key_type", "%s has no host key of a type that HostKeyAlgorithms allows: %s", p.Place, text).
+		return fault.New(fault.HostKey, "host_key_type", "%s has no host key of a type that HostKeyAlgorithms allows: %s", p.HostKeyID, text).
 			WithHint("add one of the server's host key types to HostKeyAlgorithms")
 	}
-	return fault.New(fault.HostKey, "host_key_type", "%s no longer has a host key of the pinned type %s: %s", p.Place, p.pinnedTypes(), text).
+	return fault.New(fault.HostKey, "host_key_type", "%s no longer has a host key of the pinned type %s: %s", p.HostKeyID, p.pinnedTypes(), text).
 		WithHint("%s", p.pinAgain())
 }
 
@@ -139,7 +139,7 @@ func (p *Peer) CheckKey(key ssh.PublicKey) error {
 		return err
 	}
 
-	evidence, err := hostkey.FindEvidence(p.known, p.Place.Name, key, time.Now())
+	evidence, err := hostkey.FindEvidence(p.known, p.HostKeyID.Name, key, time.Now())
 	if err != nil {
 		return err
 	}
@@ -152,7 +152,7 @@ func (p *Peer) CheckKey(key ssh.PublicKey) error {
 		return err
 	}
 
-	p.Pinned, err = hostkey.Check(p.Place, p.pins, key)
+	p.Pinned, err = hostkey.Check(p.HostKeyID, p.pins, key)
 	if f := fault.Of(err); f != nil {
 		return f.WithHint("%s", p.pinAgain())
 	}
@@ -192,7 +192,7 @@ func (p *Peer) Close() { p.auth.close() }
 
 // SeenKey returns the key that CheckKey was called with.
 func (p *Peer) SeenKey() hostkey.SeenKey {
-	return hostkey.SeenKey{Place: p.Place, Key: p.Key, Evidence: p.Evidence, KnownHosts: p.Config.KnownHosts(),
+	return hostkey.SeenKey{HostKeyID: p.HostKeyID, Key: p.Key, Evidence: p.Evidence, KnownHosts: p.Config.KnownHosts(),
 		Host: p.Config.String(), Names: namesOf(p.Config), Jump: p.Jump, Args: p.Args, Unchanged: p.isUnchanged()}
 }
 
@@ -200,13 +200,13 @@ func (p *Peer) isUnchanged() bool {
 	if p.store == nil || p.Key == nil {
 		return false
 	}
-	pins, err := p.store.Pins(p.Place)
-	return err == nil && len(pins) == 0 && p.store.PinnedOnOtherRoute(p.Place, p.Key)
+	pins, err := p.store.Pins(p.HostKeyID)
+	return err == nil && len(pins) == 0 && p.store.PinnedOnOtherRoute(p.HostKeyID, p.Key)
 }
 
 // Confirm pins the key. The pin also records how the person confirmed the key (see hostkey.Pin.By).
 func (p *Peer) Confirm(ctx context.Context, by string) error {
-	return p.store.Set(ctx, p.Place, hostkey.Plain(p.Key), by)
+	return p.store.Set(ctx, p.HostKeyID, hostkey.Plain(p.Key), by)
 }
 
 // namesOf returns the names that can identify a host in HOP=SHA256:…. These are its alias, host key name and
@@ -236,10 +236,10 @@ const viaCommand = "ProxyCommand"
 // be another machine than the same address in this network. As for a ProxyCommand, the options are not recorded.
 const viaTransport = "transport:"
 
-// PlacesOf returns the Place under which each host in a chain is pinned. The hosts are in the order in which fleet
+// HostKeyIDs returns the ID under which each host in a chain is pinned. The hosts are in the order in which fleet
 // connects to them, so the target comes last.
-func PlacesOf(c *sshconfig.Chain) []hostkey.Server {
-	var places []hostkey.Server
+func HostKeyIDs(c *sshconfig.Chain) []hostkey.Server {
+	var hostKeyIDs []hostkey.Server
 	var before []string
 	if t := c.Target.Transport; t != nil && !t.IsOwn() {
 		before = append(before, viaTransport+t.Name)
@@ -249,9 +249,9 @@ func PlacesOf(c *sshconfig.Chain) []hostkey.Server {
 	}
 
 	for _, hop := range c.Hops() {
-		places = append(places, hostkey.Server{Name: hop.HostKeyName(), Chain: strings.Join(before, ",")})
+		hostKeyIDs = append(hostKeyIDs, hostkey.Server{Name: hop.HostKeyName(), Chain: strings.Join(before, ",")})
 		before = append(before, hop.HostKeyName())
 	}
 
-	return places
+	return hostKeyIDs
 }

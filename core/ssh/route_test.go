@@ -157,14 +157,14 @@ func key(t *testing.T, s *loopback.Server) ssh.PublicKey {
 func TestNoLoginToUnconfirmedJumpHost(t *testing.T) { // R2
 	first, second, target := sshServer(t, ""), sshServer(t, ""), sshServer(t, "")
 	w := newWorld(t, first, second, target)
-	places := fleetssh.PlacesOf(w.route.Chain)
-	if err := w.pins.Set(t.Context(), places[0], key(t, first), hostkey.ByPrompt); err != nil {
+	hostKeyIDs := fleetssh.HostKeyIDs(w.route.Chain)
+	if err := w.pins.Set(t.Context(), hostKeyIDs[0], key(t, first), hostkey.ByPrompt); err != nil {
 		t.Fatal(err)
 	}
 
 	_, err := w.dial()
 	f := fault.Of(err)
-	if f == nil || f.Exit != fault.HostKey || f.Code != "host_key_unknown" || !strings.Contains(f.Msg, "jump host "+places[1].String()) ||
+	if f == nil || f.Exit != fault.HostKey || f.Code != "host_key_unknown" || !strings.Contains(f.Msg, "jump host "+hostKeyIDs[1].String()) ||
 		!strings.Contains(f.Hint, "fleet trust h2 -J h1 --fingerprint SHA256:") {
 		t.Fatalf("%v", err)
 	}
@@ -203,7 +203,7 @@ func TestJumpHostsArePinnedPerChain(t *testing.T) { // R2
 	}
 
 	w.route.Decide = func(_ context.Context, m hostkey.SeenKey) (string, error) {
-		t.Errorf("fleet asked again about the pinned key of %s", m.Place)
+		t.Errorf("fleet asked again about the pinned key of %s", m.HostKeyID)
 		return "", nil
 	}
 	w.must()
@@ -223,7 +223,7 @@ func TestChangedJumpHostKeyStopsDial(t *testing.T) { // R2
 	first, target := sshServer(t, ""), sshServer(t, "")
 	w := newWorld(t, first, target)
 	w.yes()
-	if err := w.pins.Set(t.Context(), fleetssh.PlacesOf(w.route.Chain)[0], key(t, target), hostkey.ByPrompt); err != nil {
+	if err := w.pins.Set(t.Context(), fleetssh.HostKeyIDs(w.route.Chain)[0], key(t, target), hostkey.ByPrompt); err != nil {
 		t.Fatal(err)
 	}
 
@@ -260,7 +260,7 @@ func TestOtherKeyTypeOnJumpHostIsAccepted(t *testing.T) { // R2
 	for _, pinned := range []ssh.PublicKey{ecdsa, key(t, first)} {
 		w := newWorld(t, first, first)
 		w.route.Chain.Target.User = "another" // the same server is jump host and target; another user avoids a loop
-		if err := w.pins.Set(t.Context(), fleetssh.PlacesOf(w.route.Chain)[0], pinned, hostkey.ByPrompt); err != nil {
+		if err := w.pins.Set(t.Context(), fleetssh.HostKeyIDs(w.route.Chain)[0], pinned, hostkey.ByPrompt); err != nil {
 			t.Fatal(err)
 		}
 		w.must()
@@ -287,10 +287,10 @@ func TestKnownHostsEvidenceForJumpHost(t *testing.T) { // R2
 	}
 
 	first, target := sshServer(t, "HostKey "+host+"\nHostCertificate "+host+"-cert.pub"), sshServer(t, "")
-	place := fmt.Sprintf("[127.0.0.1]:%d", first.Port())
+	hostPort := fmt.Sprintf("[127.0.0.1]:%d", first.Port())
 	for line, want := range map[string]string{
-		"@cert-authority " + place + " " + string(pub): hostkey.EvidenceAuthority,
-		place + " " + target.HostKey():                 hostkey.EvidenceOther,
+		"@cert-authority " + hostPort + " " + string(pub): hostkey.EvidenceAuthority,
+		hostPort + " " + target.HostKey():                 hostkey.EvidenceOther,
 	} {
 		w := newWorld(t, first, target)
 		if err := os.WriteFile(w.known, []byte(line+"\n"), 0o600); err != nil {
@@ -481,9 +481,9 @@ func TestJumpHostBehindProxyCommand(t *testing.T) {
 		t.Errorf("the person saw %q", w.said.String())
 	}
 
-	places := fleetssh.PlacesOf(w.route.Chain)
-	if places[0].Chain != "ProxyCommand" || places[1].Chain != "ProxyCommand,"+places[0].Name {
-		t.Errorf("PlacesOf: got %+v, want chains that start with ProxyCommand", places)
+	hostKeyIDs := fleetssh.HostKeyIDs(w.route.Chain)
+	if hostKeyIDs[0].Chain != "ProxyCommand" || hostKeyIDs[1].Chain != "ProxyCommand,"+hostKeyIDs[0].Name {
+		t.Errorf("PlacesOf: got %+v, want chains that start with ProxyCommand", hostKeyIDs)
 	}
 }
 

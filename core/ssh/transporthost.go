@@ -74,9 +74,9 @@ func (h *hop) key() ssh.PublicKey {
 
 func newTransportHost(r *Route) (*transportHost, error) {
 	h := &transportHost{route: r, proxy: &proxyLogin{route: r}, hops: map[string]*hop{}, lost: make(chan struct{})}
-	places := PlacesOf(r.Chain)
+	hostKeyIDs := HostKeyIDs(r.Chain)
 	for i, c := range r.Chain.Jumps {
-		p, err := newPeer(c, places[i], r.Pins, false, r.agents, r.Notef)
+		p, err := newPeer(c, hostKeyIDs[i], r.Pins, false, r.agents, r.Notef)
 		if err != nil {
 			return nil, err
 		}

@@ -60,10 +60,10 @@ type Config struct {
 	MaxConcurrent int
 	// Gate protects the machine endpoints. If it is nil, they need no gate token.
 	Gate *gatetoken.Gate
-	// Place and Trust supply the plane's current URL and trust roots, which a rotation can change. If Place is
+	// SignedURL and Trust supply the plane's current URL and trust roots, which a rotation can change. If SignedURL is
 	// nil, the URL is fixed at Config.URL. If Trust is nil, the roots are fixed.
-	Place *signedconfig.URL
-	Trust *signedconfig.Trust
+	SignedURL *signedconfig.URL
+	Trust     *signedconfig.Trust
 	// Keep reports whether to keep the connection alive after a response. If it is nil, connections are always
 	// kept alive.
 	Keep func() bool
@@ -218,7 +218,7 @@ func (a *API) serve(rt *Route) http.Handler {
 		if err == nil && rt.Who.gated() && a.Gate != nil {
 			passed, err = a.pass(rt, c)
 		}
-		if err == nil && rt.Who.gated() && (!passed || (a.Place != nil && !a.rightPlace(c))) {
+		if err == nil && rt.Who.gated() && (!passed || (a.SignedURL != nil && !a.isAcceptedHost(c))) {
 			counters.refused(http.StatusUnauthorized).Inc()
 			abandonBody(w, r)
 			writeError(w, http.StatusUnauthorized, errUnauthorized.detail)

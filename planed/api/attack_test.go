@@ -175,9 +175,9 @@ func TestHostileNamesAreRefused(t *testing.T) {
 				body = "{}"
 			}
 
-			for _, place := range []string{"{id}", "{name}", "{fingerprint}", "{kind}"} {
-				if strings.Contains(rt.Path, place) {
-					path := w.target(Route{Path: strings.Replace(rt.Path, place, url.PathEscape(name), 1)})
+			for _, placeholder := range []string{"{id}", "{name}", "{fingerprint}", "{kind}"} {
+				if strings.Contains(rt.Path, placeholder) {
+					path := w.target(Route{Path: strings.Replace(rt.Path, placeholder, url.PathEscape(name), 1)})
 					ask(rt.Method, path, body)
 				}
 			}

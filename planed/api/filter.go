@@ -17,7 +17,7 @@ type filter struct {
 	store.Selection
 	match string
 	limit int // page size, or 0 for the whole list
-	after wire.MachinePlace
+	after wire.MachineSortKey
 }
 
 // parseQuery copies each parameter to its field. An unknown parameter is an error, because ignoring
@@ -72,7 +72,7 @@ func (f *filter) parsePage(limit, after string) (err error) {
 	}
 
 	var ok bool
-	if f.after, ok = wire.ParseMachinePlace(after); !ok && after != "" {
+	if f.after, ok = wire.ParseMachineSortKey(after); !ok && after != "" {
 		return errors.New(`"after" must be the value of "next" from the previous page`)
 	}
 

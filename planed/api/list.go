@@ -39,7 +39,7 @@ var errPageFull = errors.New("the page is full")
 
 // page sends one page of machines, sorted by name.
 func (a *API) page(c *call, f filter, head wire.Machines) error {
-	places, err := a.Store.FindMachines(c.ctx(), f.Selection, f.after, f.limit+1)
+	keys, err := a.Store.FindMachines(c.ctx(), f.Selection, f.after, f.limit+1)
 	if err != nil {
 		return err
 	}
@@ -47,11 +47,11 @@ func (a *API) page(c *call, f filter, head wire.Machines) error {
 	head.Paged = true
 	epoch := a.Store.Epoch()
 	return a.streamList(c, head, func(l *list) error {
-		end := min(len(places), f.limit)
+		end := min(len(keys), f.limit)
 		var m wire.Machine
-		err := a.Store.ReadMachines(c.ctx(), f.Selection, places[:end], func(r *machine.Row) error {
+		err := a.Store.ReadMachines(c.ctx(), f.Selection, keys[:end], func(r *machine.Row) error {
 			if l.size >= pageBytes {
-				end = slices.IndexFunc(places, func(p wire.MachinePlace) bool { return p.ID == r.ID })
+				end = slices.IndexFunc(keys, func(p wire.MachineSortKey) bool { return p.ID == r.ID })
 				return errPageFull
 			}
 			m = r.View(a.Policy, epoch, f.Now)
@@ -61,8 +61,8 @@ func (a *API) page(c *call, f filter, head wire.Machines) error {
 			return err
 		}
 
-		if end < len(places) {
-			l.next = places[max(1, end)-1].String()
+		if end < len(keys) {
+			l.next = keys[max(1, end)-1].String()
 		}
 
 		return nil
@@ -72,12 +72,12 @@ func (a *API) page(c *call, f filter, head wire.Machines) error {
 // maxSorted is the maximum number of machine IDs that one request may sort in memory.
 const maxSorted = 10_000
 
-func byID(p, q wire.MachinePlace) int { return strings.Compare(p.ID, q.ID) }
+func byID(p, q wire.MachineSortKey) int { return strings.Compare(p.ID, q.ID) }
 
 // listByID sends all selected machines in one answer, ordered by ID. If there are too many to sort, it scans
 // all rows instead, since the store keeps them in ID order.
 func (a *API) listByID(c *call, sel store.Selection, head wire.Machines) error {
-	places, err := a.Store.FindMachines(c.ctx(), sel, wire.MachinePlace{}, maxSorted)
+	keys, err := a.Store.FindMachines(c.ctx(), sel, wire.MachineSortKey{}, maxSorted)
 	if err != nil {
 		return err
 	}
@@ -91,11 +91,11 @@ func (a *API) listByID(c *call, sel store.Selection, head wire.Machines) error {
 			return add(r.View(a.Policy, epoch, current.Now))
 		}
 
-		if len(places) == maxSorted {
+		if len(keys) == maxSorted {
 			return a.Store.EachMachine(c.ctx(), send)
 		}
 
-		slices.SortFunc(places, byID)
-		return a.Store.ReadMachines(c.ctx(), store.Selection{}, places, send)
+		slices.SortFunc(keys, byID)
+		return a.Store.ReadMachines(c.ctx(), store.Selection{}, keys, send)
 	})
 }

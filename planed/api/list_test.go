@@ -51,18 +51,18 @@ func TestPagesContainEachMachineOnce(t *testing.T) {
 
 	w := listWorld(t, 500, large)
 	for limit, wantPages := range map[int]int{100: 6, 251: 2, 1000: 2} { // with the limit 1000, pageBytes ends the first page
-		var places []wire.MachinePlace
+		var keys []wire.MachineSortKey
 		pages := 0
 		for after := ""; pages == 0 || after != ""; pages++ {
 			doc := fetch[wire.Machines](w, "GET", fmt.Sprintf("/v1/machines?limit=%d&after=%s", limit, after), "")
 			for _, m := range doc.Machines {
-				places = append(places, wire.MachinePlace{Name: m.Name, ID: m.ID})
+				keys = append(keys, wire.MachineSortKey{Name: m.Name, ID: m.ID})
 			}
 			after = doc.Next
 		}
 
-		if pages != wantPages || len(places) != 502 || !slices.IsSortedFunc(places, wire.MachinePlace.Compare) || len(slices.Compact(places)) != 502 {
-			t.Errorf("limit %d: %d machines in %d pages", limit, len(places), pages)
+		if pages != wantPages || len(keys) != 502 || !slices.IsSortedFunc(keys, wire.MachineSortKey.Compare) || len(slices.Compact(keys)) != 502 {
+			t.Errorf("limit %d: %d machines in %d pages", limit, len(keys), pages)
 		}
 	}
 }

@@ -31,18 +31,18 @@ func (a *API) match(c *call, f filter, doc *wire.Machines) error {
 	}
 
 	sel := f.Selection
-	places, retired, err := a.named(c.ctx(), &sel, f.match, true, maxCandidates)
+	keys, retired, err := a.named(c.ctx(), &sel, f.match, true, maxCandidates)
 	doc.Retired = retired
 
 	switch {
 	case err != nil:
 		return err
-	case len(places) == 0:
+	case len(keys) == 0:
 		doc.Similar = wire.SimilarNames(f.match, func(name string) bool {
-			found, _ := a.Store.FindMachines(c.ctx(), store.Selection{Name: name}, wire.MachinePlace{}, 1) // on error, just omit the suggestion
+			found, _ := a.Store.FindMachines(c.ctx(), store.Selection{Name: name}, wire.MachineSortKey{}, 1) // on error, just omit the suggestion
 			return len(found) > 0
 		})
-	case len(places) == maxCandidates:
+	case len(keys) == maxCandidates:
 		census, err := a.Store.Census(c.ctx(), sel, "")
 		if err != nil {
 			return err
@@ -50,8 +50,8 @@ func (a *API) match(c *call, f filter, doc *wire.Machines) error {
 		doc.More = max(0, census.All-maxCandidates)
 	}
 
-	slices.SortFunc(places, byID)
-	return a.Store.ReadMachines(c.ctx(), sel, places, func(r *machine.Row) error {
+	slices.SortFunc(keys, byID)
+	return a.Store.ReadMachines(c.ctx(), sel, keys, func(r *machine.Row) error {
 		doc.Machines = append(doc.Machines, a.view(r))
 		return nil
 	})
@@ -60,11 +60,11 @@ func (a *API) match(c *call, f filter, doc *wire.Machines) error {
 // named finds the machines with the given name. If there are none and orPrefix is true, it searches by prefix
 // instead. A retired name is never a prefix, because a job that still uses it would act on another machine. On return,
 // sel contains the name or prefix filter of the last search.
-func (a *API) named(ctx context.Context, sel *store.Selection, word string, orPrefix bool, limit int) (places []wire.MachinePlace, retired bool, err error) {
+func (a *API) named(ctx context.Context, sel *store.Selection, word string, orPrefix bool, limit int) (keys []wire.MachineSortKey, retired bool, err error) {
 	sel.Name = word
-	places, err = a.Store.FindMachines(ctx, *sel, wire.MachinePlace{}, limit)
-	if err != nil || len(places) > 0 || !orPrefix {
-		return places, false, err
+	keys, err = a.Store.FindMachines(ctx, *sel, wire.MachineSortKey{}, limit)
+	if err != nil || len(keys) > 0 || !orPrefix {
+		return keys, false, err
 	}
 
 	retired, err = a.Store.IsRetired(ctx, word)
@@ -73,8 +73,8 @@ func (a *API) named(ctx context.Context, sel *store.Selection, word string, orPr
 	}
 
 	sel.Name, sel.Prefix = "", word
-	places, err = a.Store.FindMachines(ctx, *sel, wire.MachinePlace{}, limit)
-	return places, false, err
+	keys, err = a.Store.FindMachines(ctx, *sel, wire.MachineSortKey{}, limit)
+	return keys, false, err
 }
 
 // resolveBody is the body size limit for POST /v1/resolve. It fits wire.MaxResolve names of maximum length.
@@ -89,13 +89,13 @@ func (a *API) resolve(c *call, req wire.ResolveRequest) error {
 
 	above := c.r.URL.Query().Get("list_above")
 	if above != "" && slices.Equal(req.Words, []string{"*"}) {
-		all, err := a.Store.FindMachines(c.ctx(), store.Selection{}, wire.MachinePlace{}, math.MaxInt)
+		all, err := a.Store.FindMachines(c.ctx(), store.Selection{}, wire.MachineSortKey{}, math.MaxInt)
 		if err != nil {
 			return err
 		}
 		req.Words = nil
-		for _, place := range all {
-			req.Words = append(req.Words, place.ID)
+		for _, key := range all {
+			req.Words = append(req.Words, key.ID)
 		}
 	}
 
@@ -113,12 +113,12 @@ func (a *API) resolve(c *call, req wire.ResolveRequest) error {
 	return a.stream(c, wire.Resolved{Schema: wire.SchemaResolved, Found: []wire.ResolvedWord{}}, func(add func(any) error) (err error) {
 		for _, word := range req.Words {
 			var sel store.Selection
-			places := []wire.MachinePlace{{ID: word}}
+			keys := []wire.MachineSortKey{{ID: word}}
 			if !wire.IsMachineID(word) {
-				places, _, err = a.named(c.ctx(), &sel, word, !wire.CanStartMachineID(word), 2)
+				keys, _, err = a.named(c.ctx(), &sel, word, !wire.CanStartMachineID(word), 2)
 			}
-			if err == nil && len(places) == 1 {
-				err = a.Store.ReadMachines(c.ctx(), sel, places, func(r *machine.Row) error {
+			if err == nil && len(keys) == 1 {
+				err = a.Store.ReadMachines(c.ctx(), sel, keys, func(r *machine.Row) error {
 					found := wire.ResolvedWord{Word: word, Machine: a.view(r)}
 					if req.Signers {
 						found.Signers = r.ReportedSigners()
@@ -143,8 +143,8 @@ func (a *API) resolve(c *call, req wire.ResolveRequest) error {
 func (a *API) names(c *call) error {
 	return c.answerWords(func(ctx context.Context, prefix string, limit int) (names []string, err error) {
 		// Start at "-" to skip unnamed machines: it sorts after the empty name and before all others.
-		places, err := a.Store.FindMachines(ctx, store.Selection{NamePrefix: prefix}, wire.MachinePlace{Name: "-"}, limit)
-		for _, p := range places {
+		keys, err := a.Store.FindMachines(ctx, store.Selection{NamePrefix: prefix}, wire.MachineSortKey{Name: "-"}, limit)
+		for _, p := range keys {
 			names = append(names, p.Name)
 		}
 		return names, err

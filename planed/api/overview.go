@@ -81,7 +81,7 @@ func (a *API) addMachines(ctx context.Context, by machine.By, doc *wire.Overview
 
 	// Like its count, this list includes the machines that are allowed to be silent.
 	all.Lifecycle = wire.LifecycleUnknown
-	doc.Silent, err = a.Store.FindMachines(ctx, all, wire.MachinePlace{}, min(census.Silent, wire.OverviewNames))
+	doc.Silent, err = a.Store.FindMachines(ctx, all, wire.MachineSortKey{}, min(census.Silent, wire.OverviewNames))
 	return err
 }
 
@@ -123,10 +123,10 @@ func (a *API) addSessions(ctx context.Context, _ machine.By, doc *wire.Overview)
 	selection := a.selection()
 	selection.Blocker = machine.TermSessions
 	selection.Presence = wire.Present
-	found, err := a.Store.FindMachines(ctx, selection, wire.MachinePlace{}, wire.MaxMachineSessions)
-	for _, place := range found {
-		if row, err := a.Store.Machine(ctx, place.ID); err == nil { // it may have been deleted just now
-			doc.Sessions = append(doc.Sessions, wire.MachineSessions{Name: place.Name, ID: place.ID, Counts: wire.SessionCountsOf(row.Reported.Facts)})
+	found, err := a.Store.FindMachines(ctx, selection, wire.MachineSortKey{}, wire.MaxMachineSessions)
+	for _, key := range found {
+		if row, err := a.Store.Machine(ctx, key.ID); err == nil { // it may have been deleted just now
+			doc.Sessions = append(doc.Sessions, wire.MachineSessions{Name: key.Name, ID: key.ID, Counts: wire.SessionCountsOf(row.Reported.Facts)})
 		}
 	}
 	return err

@@ -33,7 +33,7 @@ func (a *API) upToDate(rt *Route, c *call) error {
 		return nil
 	}
 
-	_, refused := a.Place.Judge(c.r.Host)
+	_, refused := a.SignedURL.Judge(c.r.Host)
 	if h := c.r.Header[wire.HeaderGate]; a.Gate != nil && len(h) == 1 && !refused {
 		_, ok := a.Gate.Judge(h[0])
 		refused = !ok && !wire.IsJoinToken(h[0]) // no replica caches join tokens

@@ -22,7 +22,7 @@ var optionalInRequests = []string{"EventsRequest.machines", "EventsRequest.since
 
 // schemaName returns the name that generated clients know. It must stay when the Go type is renamed.
 func schemaName(t reflect.Type) string {
-	if t == reflect.TypeFor[wire.MachinePlace]() {
+	if t == reflect.TypeFor[wire.MachineSortKey]() {
 		return "MachinePlace"
 	}
 	return t.Name()

@@ -20,18 +20,18 @@ import (
 
 // url returns the current URL of the plane.
 func (a *API) url() string {
-	if a.Place == nil {
+	if a.SignedURL == nil {
 		return a.URL
 	}
-	return a.Place.Current()
+	return a.SignedURL.Current()
 }
 
 // ownURLs returns the current, former and upcoming URLs of the plane.
 func (a *API) ownURLs() []string {
-	if a.Place == nil {
+	if a.SignedURL == nil {
 		return []string{a.URL}
 	}
-	return a.Place.Own()
+	return a.SignedURL.Own()
 }
 
 // isOwnURL reports whether a URL belongs to this plane. Machines that use mutual TLS may use any of the plane's
@@ -56,17 +56,17 @@ func (a *API) isOwnURL(at string) bool {
 // now returns the current state of the signed material of the given kind (URL or trust roots), or nil.
 func (a *API) now(kind string) *signedconfig.Now {
 	switch {
-	case kind == wire.MaterialURL && a.Place != nil:
-		return a.Place.Now()
+	case kind == wire.MaterialURL && a.SignedURL != nil:
+		return a.SignedURL.Now()
 	case kind == wire.MaterialTrust && a.Trust != nil:
 		return a.Trust.Now()
 	}
 	return nil
 }
 
-// rightPlace reports whether the request was sent to a URL that the plane accepts.
-func (a *API) rightPlace(c *call) bool {
-	retiring, refused := a.Place.Judge(c.r.Host)
+// isAcceptedHost reports whether the request was sent to a URL that the plane accepts.
+func (a *API) isAcceptedHost(c *call) bool {
+	retiring, refused := a.SignedURL.Judge(c.r.Host)
 	c.old = retiring && !refused && c.r.Context().Value(proof{}) == nil
 	return !refused
 }
@@ -145,7 +145,7 @@ func (a *API) signing(c *call, kind string, req wire.RotationRequest) (*rotation
 
 func (a *API) fits(s rotation.State, st *wire.Statement) error {
 	if st.Kind == wire.MaterialURL {
-		return a.Place.Check(st)
+		return a.SignedURL.Check(st)
 	}
 	return a.Trust.Check(s, st)
 }
@@ -189,7 +189,7 @@ func (a *API) signedView(doc *wire.MaterialRotation, s rotation.State, reported 
 // ends.
 func (a *API) inUse(kind string, s rotation.State) string {
 	if kind == wire.MaterialURL {
-		return a.Place.InUse()
+		return a.SignedURL.InUse()
 	}
 	return a.Trust.InUse(s)
 }

@@ -67,8 +67,8 @@ func (s Finder) Concerns(ctx context.Context, lists store.Lists, census store.Ce
 	return concerns, err
 }
 
-func concernOf(kind string, places []wire.MachinePlace, count, names int) wire.Concern {
-	return wire.Concern{Kind: kind, Count: count, First: places[:min(len(places), names)]}
+func concernOf(kind string, keys []wire.MachineSortKey, count, names int) wire.Concern {
+	return wire.Concern{Kind: kind, Count: count, First: keys[:min(len(keys), names)]}
 }
 
 // concern reads the rows of only those machines that may have an excuse.
@@ -86,7 +86,7 @@ func (s Finder) concern(ctx context.Context, lists store.Lists, kind string, cou
 		return concernOf(kind, cutOff, len(cutOff), names), err
 	}
 
-	excused := map[wire.MachinePlace]bool{}
+	excused := map[wire.MachineSortKey]bool{}
 	if kind == wire.ConcernSilent {
 		if err := s.findSleepers(ctx, lists, sel, excused); err != nil {
 			return wire.Concern{}, err
@@ -95,23 +95,23 @@ func (s Finder) concern(ctx context.Context, lists store.Lists, kind string, cou
 		for _, code := range machine.CausesOfAbsence { // these machines have a concern of their own
 			explained := sel
 			explained.Blocker = code
-			places, err := lists.FindMachines(ctx, explained, wire.MachinePlace{}, math.MaxInt)
+			keys, err := lists.FindMachines(ctx, explained, wire.MachineSortKey{}, math.MaxInt)
 			if err != nil {
 				return wire.Concern{}, err
 			}
-			for _, place := range places {
-				excused[place] = true
+			for _, key := range keys {
+				excused[key] = true
 			}
 		}
 	}
 
-	first, err := lists.FindMachines(ctx, sel, wire.MachinePlace{}, names+len(excused))
-	first = slices.DeleteFunc(first, func(p wire.MachinePlace) bool { return excused[p] })
+	first, err := lists.FindMachines(ctx, sel, wire.MachineSortKey{}, names+len(excused))
+	first = slices.DeleteFunc(first, func(p wire.MachineSortKey) bool { return excused[p] })
 	return concernOf(kind, first, count-len(excused), names), err
 }
 
 // findSleepers adds the selected machines that are within their allowed silence to the set.
-func (s Finder) findSleepers(ctx context.Context, lists store.Lists, sel store.Selection, set map[wire.MachinePlace]bool) error {
+func (s Finder) findSleepers(ctx context.Context, lists store.Lists, sel store.Selection, set map[wire.MachineSortKey]bool) error {
 	const prefix = naming.SilenceLabel + "="
 	labels, err := lists.Labels(ctx, prefix, store.MaxGroups)
 	if err != nil {
@@ -124,8 +124,8 @@ func (s Finder) findSleepers(ctx context.Context, lists store.Lists, sel store.S
 		if err != nil {
 			return err
 		}
-		for _, place := range asleep {
-			set[place] = true
+		for _, key := range asleep {
+			set[key] = true
 		}
 	}
 
@@ -133,14 +133,14 @@ func (s Finder) findSleepers(ctx context.Context, lists store.Lists, sel store.S
 }
 
 // matching returns the selected machines whose rows pass a test, sorted by name.
-func matching(ctx context.Context, lists store.Lists, sel store.Selection, test func(*machine.Row) bool) (found []wire.MachinePlace, err error) {
-	places, err := lists.FindMachines(ctx, sel, wire.MachinePlace{}, math.MaxInt)
+func matching(ctx context.Context, lists store.Lists, sel store.Selection, test func(*machine.Row) bool) (found []wire.MachineSortKey, err error) {
+	keys, err := lists.FindMachines(ctx, sel, wire.MachineSortKey{}, math.MaxInt)
 	if err != nil {
 		return nil, err
 	}
-	err = lists.ReadMachines(ctx, sel, places, func(r *machine.Row) error {
+	err = lists.ReadMachines(ctx, sel, keys, func(r *machine.Row) error {
 		if test(r) {
-			found = append(found, wire.MachinePlace{Name: r.Name, ID: r.ID})
+			found = append(found, wire.MachineSortKey{Name: r.Name, ID: r.ID})
 		}
 		return nil
 	})
@@ -148,14 +148,14 @@ func matching(ctx context.Context, lists store.Lists, sel store.Selection, test 
 }
 
 // Stuck returns the machines that are present, but whose orders do not proceed, sorted by name.
-func (s Finder) Stuck(ctx context.Context) ([]wire.MachinePlace, error) {
-	stuck := map[wire.MachinePlace]bool{}
+func (s Finder) Stuck(ctx context.Context) ([]wire.MachineSortKey, error) {
+	stuck := map[wire.MachineSortKey]bool{}
 	err := s.Orders.OverdueOrders(ctx, s.selection(store.Selection{Presence: wire.Present}), s.By, func(o *order.Order, r *machine.Row) {
 		if m := r.View(s.Policy, s.Orders.Epoch(), s.Now); o.Stuck(&m, s.Now) {
-			stuck[wire.MachinePlace{Name: m.Name, ID: m.ID}] = true
+			stuck[wire.MachineSortKey{Name: m.Name, ID: m.ID}] = true
 		}
 	})
-	return slices.SortedFunc(maps.Keys(stuck), wire.MachinePlace.Compare), err
+	return slices.SortedFunc(maps.Keys(stuck), wire.MachineSortKey.Compare), err
 }
 
 // EachFailure calls visit() for each failed order that needs attention, the latest first.
@@ -217,7 +217,7 @@ func (s Finder) FailedBatches(ctx context.Context, from Rows) (orders int, batch
 		}
 
 		if len(b.First) < wire.OverviewNames {
-			b.First = append(b.First, wire.MachinePlace{ID: o.Machine})
+			b.First = append(b.First, wire.MachineSortKey{ID: o.Machine})
 			machines = append(machines, o.Machine)
 		}
 	})
@@ -227,12 +227,12 @@ func (s Finder) FailedBatches(ctx context.Context, from Rows) (orders int, batch
 
 	rows, err := from.MachinesByID(ctx, machines)
 	for _, b := range batches {
-		for i, place := range b.First {
-			if r := rows[place.ID]; r != nil {
+		for i, key := range b.First {
+			if r := rows[key.ID]; r != nil {
 				b.First[i].Name = r.Name
 			}
 		}
-		slices.SortFunc(b.First, wire.MachinePlace.Compare)
+		slices.SortFunc(b.First, wire.MachineSortKey.Compare)
 	}
 
 	return orders, batches, err

@@ -128,7 +128,7 @@ func (l *Log) RecordStart(outage machine.Epoch, now time.Time) {
 }
 
 // Events returns the entries that have not ended before "since".
-func (l *Log) Events(of wire.MachinePlace, since, now time.Time) (events []wire.Event) {
+func (l *Log) Events(of wire.MachineSortKey, since, now time.Time) (events []wire.Event) {
 	for _, e := range l.Entries {
 		event := wire.Event{At: wire.Time{Time: time.Unix(e.At, 0)}, Machine: of.ID, Name: of.Name, Kind: e.Kind, Detail: e.Detail}
 		switch {

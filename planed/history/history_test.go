@@ -33,7 +33,7 @@ func TestPeriodWhoseEndWasMissedIsDropped(t *testing.T) {
 	failing := reportWith("1", wire.Blocker{Code: wire.CodeHealthFailing})
 	l.RecordReport(reportWith("1"), failing, start)
 	l.RecordReport(reportWith("1"), failing, start.Add(time.Hour))
-	if got := l.Events(wire.MachinePlace{}, start, start.Add(3*time.Hour)); len(got) != 1 || got[0].Duration() != "2h00m" {
+	if got := l.Events(wire.MachineSortKey{}, start, start.Add(3*time.Hour)); len(got) != 1 || got[0].Duration() != "2h00m" {
 		t.Errorf("got %+v", got)
 	}
 }

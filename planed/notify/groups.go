@@ -142,7 +142,7 @@ func (n *Notifier) lookAhead() time.Duration { return n.Policy.Longest() + n.Pol
 func (n *Notifier) countLate(ctx context.Context, now time.Time) (int, error) {
 	var counts [2]int
 	for i, at := range []time.Time{now, now.Add(n.lookAhead())} {
-		found, err := n.Store.FindMachines(ctx, store.Selection{Presence: wire.Absent, Policy: n.Policy, Now: at}, wire.MachinePlace{}, math.MaxInt)
+		found, err := n.Store.FindMachines(ctx, store.Selection{Presence: wire.Absent, Policy: n.Policy, Now: at}, wire.MachineSortKey{}, math.MaxInt)
 		if err != nil {
 			return 0, err
 		}
@@ -156,22 +156,22 @@ func (n *Notifier) countLate(ctx context.Context, now time.Time) (int, error) {
 func (n *Notifier) queueGroup(ctx context.Context, why cause, g *group, now time.Time) error {
 	machines := &wire.MachineGroup{Count: len(g.ripe), Cause: why.detail}
 	if why.kind == absent && why.begins && len(g.ripe) >= minWave {
-		present, err := n.Store.FindMachines(ctx, store.Selection{Presence: wire.Present, Policy: n.Policy, Now: now}, wire.MachinePlace{}, 1)
+		present, err := n.Store.FindMachines(ctx, store.Selection{Presence: wire.Present, Policy: n.Policy, Now: now}, wire.MachineSortKey{}, 1)
 		if err != nil {
 			return err
 		}
 		machines.CutOff = len(present) == 0
 	}
 
-	var all []wire.MachinePlace
+	var all []wire.MachineSortKey
 	var ids []string
 	for _, c := range g.ripe {
 		ids = append(ids, c.machine)
-		all = append(all, wire.MachinePlace{Name: n.waiting[c].name, ID: c.machine})
+		all = append(all, wire.MachineSortKey{Name: n.waiting[c].name, ID: c.machine})
 		n.markReported(c)
 	}
 
-	slices.SortFunc(all, wire.MachinePlace.Compare)
+	slices.SortFunc(all, wire.MachineSortKey.Compare)
 	machines.First = slices.Clone(all[:min(len(all), wire.MaxGroupNames)])
 	event, predicate := why.describe()
 	summary := fmt.Sprintf("%d machines %s: %s", len(all), predicate, examples(all, len(all)))
@@ -214,7 +214,7 @@ func (why cause) describe() (event, predicate string) {
 }
 
 // examples names a few of a group's machines, and counts the rest.
-func examples(first []wire.MachinePlace, total int) string {
+func examples(first []wire.MachineSortKey, total int) string {
 	var names []string
 	for _, m := range first[:min(len(first), 3)] {
 		names = append(names, cmp.Or(m.Name, m.ID))

@@ -77,7 +77,7 @@ func (n *Notifier) compare(ctx context.Context, now time.Time) error {
 
 	for kind, sel := range kinds {
 		sel.Policy, sel.Now = n.Policy, now
-		found, err := n.Store.FindMachines(ctx, sel, wire.MachinePlace{}, math.MaxInt)
+		found, err := n.Store.FindMachines(ctx, sel, wire.MachineSortKey{}, math.MaxInt)
 		if err != nil {
 			return err
 		}

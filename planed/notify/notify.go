@@ -48,7 +48,7 @@ import (
 
 // Store is the part of the plane's store that a Notifier reads.
 type Store interface {
-	FindMachines(ctx context.Context, sel store.Selection, after wire.MachinePlace, limit int) ([]wire.MachinePlace, error)
+	FindMachines(ctx context.Context, sel store.Selection, after wire.MachineSortKey, limit int) ([]wire.MachineSortKey, error)
 	Machine(ctx context.Context, id string) (*machine.Row, error)
 	attention.Orders
 	Batch(ctx context.Context, submitter, id string, by machine.By, now time.Time) (wire.Batch, error)
@@ -93,7 +93,7 @@ type Notifier struct {
 	problemsRead time.Time                  // when reportProblems last looked
 	unsettled    map[string]time.Time       // since when a problem has differed from state.Problems, by the same key
 	stuckRead    time.Time                  // when findStuck last looked
-	stuck        []wire.MachinePlace        // the machines that it found
+	stuck        []wire.MachineSortKey      // the machines that it found
 	batches      map[batchName]*failedBatch // the batches that were read in this round
 	unchecked    []string                   // the machines that reportChecks looks at next
 	quiet        map[cause]quiet

@@ -120,12 +120,12 @@ func (p *plane) send(_ context.Context, doc *wire.Notification) error {
 	return nil
 }
 
-func (p *plane) FindMachines(_ context.Context, sel store.Selection, _ wire.MachinePlace, _ int) (found []wire.MachinePlace, _ error) {
+func (p *plane) FindMachines(_ context.Context, sel store.Selection, _ wire.MachineSortKey, _ int) (found []wire.MachineSortKey, _ error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
 	if sel.Blocker == machine.TermSessions && p.sessions != (wire.SessionCounts{}) {
-		return []wire.MachinePlace{{ID: "web"}}, nil
+		return []wire.MachineSortKey{{ID: "web"}}, nil
 	}
 
 	for id, t := range p.trouble {
@@ -136,7 +136,7 @@ func (p *plane) FindMachines(_ context.Context, sel store.Selection, _ wire.Mach
 			t&depotBlocked != 0 && sel.Blocker == wire.CodeDepotBlocked
 		if warned || t&absent == 0 && sel.Presence == wire.Present || t&absent != 0 && sel.Presence == wire.Absent ||
 			t&blocked != 0 && sel.Readiness == wire.Blocked || t&cloned != 0 && sel.CloneSuspected {
-			found = append(found, wire.MachinePlace{ID: id})
+			found = append(found, wire.MachineSortKey{ID: id})
 		}
 	}
 

@@ -83,7 +83,7 @@ func (p *plane) checkBeliefs() {
 	rejected := map[condition]int{}
 	for _, doc := range p.tried {
 		isAccepted := slices.Contains(p.accepted, doc)
-		machines := []wire.MachinePlace{{ID: doc.Machine.ID}}
+		machines := []wire.MachineSortKey{{ID: doc.Machine.ID}}
 		if doc.Group != nil {
 			machines = doc.Group.First
 		}

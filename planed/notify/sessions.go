@@ -19,7 +19,7 @@ const sessionsEvery = 6
 func (n *Notifier) reportSessions(ctx context.Context) error {
 	now := time.Now()
 	selection := store.Selection{Blocker: machine.TermSessions, Policy: n.Policy, Now: now}
-	found, err := n.Store.FindMachines(ctx, selection, wire.MachinePlace{}, math.MaxInt)
+	found, err := n.Store.FindMachines(ctx, selection, wire.MachineSortKey{}, math.MaxInt)
 	if err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ func (s *Server) Status(ctx context.Context) (admin.Status, error) {
 
 	o := s.opts
 	out := admin.Status{
-		Schema: admin.SchemaStatus, URL: s.place.Current(), Version: o.Version, PID: os.Getpid(),
+		Schema: admin.SchemaStatus, URL: s.url.Current(), Version: o.Version, PID: os.Getpid(),
 		StartedAt: wire.Time{Time: s.started},
 		IntervalS: o.Policy.Current().Seconds(), MinGapS: o.Policy.MinGap().Seconds(), TestFloorS: o.Policy.TestFloor.Seconds(),
 		Machines: st.Machines, Tombstones: st.Tombstones, Persons: st.Persons, Tokens: st.Tokens,

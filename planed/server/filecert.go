@@ -138,13 +138,13 @@ func (s *Server) openPagesCertificate() error {
 // its own certificate wins, because machines can trust no other.
 func (s *Server) asksForPages(hello *tls.ClientHelloInfo) bool {
 	named := func(url string) bool { return strings.EqualFold(wire.HostOf(url), hello.ServerName) }
-	return s.pagesCert != nil && named(s.opts.PagesURL) && !slices.ContainsFunc(s.place.Own(), named)
+	return s.pagesCert != nil && named(s.opts.PagesURL) && !slices.ContainsFunc(s.url.Own(), named)
 }
 
 // pageOrigins returns the URLs from which the pages accept forms.
 func (s *Server) pageOrigins() []string {
 	if s.opts.PagesURL == "" {
-		return s.place.Own()
+		return s.url.Own()
 	}
-	return append(slices.Clone(s.place.Own()), s.opts.PagesURL)
+	return append(slices.Clone(s.url.Own()), s.opts.PagesURL)
 }

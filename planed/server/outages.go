@@ -97,7 +97,7 @@ func (r *outageRecorder) recordPlane(ctx context.Context) error {
 }
 
 // findChanges returns the machines whose presence may differ from their history.
-func (r *outageRecorder) findChanges(ctx context.Context) (changed []wire.MachinePlace, err error) {
+func (r *outageRecorder) findChanges(ctx context.Context) (changed []wire.MachineSortKey, err error) {
 	isFirst := r.absent == nil // a machine can have returned and left again while nobody recorded
 	if isFirst {
 		if r.absent, err = r.store.OpenAbsences(ctx); err != nil {
@@ -105,7 +105,7 @@ func (r *outageRecorder) findChanges(ctx context.Context) (changed []wire.Machin
 		}
 	}
 
-	absent, err := r.store.FindMachines(ctx, store.Selection{Presence: wire.Absent, Policy: r.policy, Now: time.Now()}, wire.MachinePlace{}, math.MaxInt)
+	absent, err := r.store.FindMachines(ctx, store.Selection{Presence: wire.Absent, Policy: r.policy, Now: time.Now()}, wire.MachineSortKey{}, math.MaxInt)
 	if err != nil {
 		return nil, err
 	}
@@ -119,14 +119,14 @@ func (r *outageRecorder) findChanges(ctx context.Context) (changed []wire.Machin
 	}
 
 	for id := range returned {
-		changed = append(changed, wire.MachinePlace{ID: id})
+		changed = append(changed, wire.MachineSortKey{ID: id})
 	}
 
 	return changed, nil
 }
 
 // recordMachines leaves r.absent invalid if it fails.
-func (r *outageRecorder) recordMachines(ctx context.Context, group []wire.MachinePlace) error {
+func (r *outageRecorder) recordMachines(ctx context.Context, group []wire.MachineSortKey) error {
 	recorded := map[string]time.Time{}
 	for _, m := range group {
 		recorded[m.ID] = r.absent[m.ID]

@@ -52,7 +52,7 @@ func (s *Server) openReplica() error {
 func (s *Server) readSharedFiles() {
 	p, err := datadir.Load(s.opts.Dir)
 	if err == nil {
-		s.place.Hold(p)
+		s.url.Hold(p)
 		err = s.authority.load()
 	}
 	if err != nil {

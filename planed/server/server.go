@@ -73,7 +73,7 @@ type Server struct {
 	guard      *guard
 	gate       *gatetoken.Gate  // nil without --gate-token-file
 	gateEngine *rotation.Engine // nil if gate is nil
-	place      *signedconfig.URL
+	url        *signedconfig.URL
 	trust      *signedconfig.Trust
 	engines    []*rotation.Engine // one for each kind of material that can be rotated
 	replica    *asReplica         // nil unless the store is PostgreSQL
@@ -188,7 +188,7 @@ func Start(o *Options) (_ *Server, err error) {
 
 	if o.Notify != "" {
 		s.notifier, err = notify.Open(context.Background(), notify.Config{Store: s.store, Policy: o.Policy, File: filepath.Join(o.Dir, datadir.FileNotified),
-			URL: s.place.Current, Send: notify.Program(o.Notify).Send, Log: o.Log, Duty: duty, Expiry: s.expiry,
+			URL: s.url.Current, Send: notify.Program(o.Notify).Send, Log: o.Log, Duty: duty, Expiry: s.expiry,
 			Grouped: o.NotifyGroup, HasDatabase: ready,
 			Overview: func(ctx context.Context) (wire.Overview, error) { return s.api.NotifierOverview(ctx) }})
 		if err != nil {
@@ -197,7 +197,7 @@ func Start(o *Options) (_ *Server, err error) {
 	}
 
 	s.api = api.New(api.Config{
-		Gate: s.gate, Place: s.place, Trust: s.trust, Member: member,
+		Gate: s.gate, SignedURL: s.url, Trust: s.trust, Member: member,
 		Store: s.store, URL: o.Plane.URL, Policy: o.Policy, Version: o.Version, Log: o.Log, Now: time.Now, RequireTouch: o.RequireTouch,
 		Certificates: s.authority, MTLSURL: o.MTLSURL, CertificateLife: o.CertificateLife,
 		Pages: web.New(web.Config{
@@ -505,7 +505,7 @@ func (s *Server) reload() {
 
 	s.reloadEngines()
 	if f, ok := s.certs.(*fileCert); ok {
-		f.reload(s.place.Current())
+		f.reload(s.url.Current())
 	}
 	if s.pagesCert != nil {
 		s.pagesCert.reload(s.opts.PagesURL)

@@ -33,7 +33,7 @@ func TestStartEnablesChecksInAPI(t *testing.T) { // R26, R54, R55
 		"certificate life": a.CertificateLife == time.Hour,
 		"restore lock":     errors.Is(a.Restored.Check(""), restoremark.ErrRestored),
 		"receipts":         a.Rollback != nil && len(a.Rollback.Key) >= 16,
-		"URL":              a.Place != nil,
+		"URL":              a.SignedURL != nil,
 		"roots":            a.Trust != nil,
 	} {
 		if !enabled {
@@ -94,7 +94,7 @@ func TestMoveRequiresStatementForThisPlane(t *testing.T) { // R26
 	o := newPlane(t)
 	s := startServer(t, o)
 	for plane, want := range map[string]bool{o.Plane.URL: true, "https://other.example": false} {
-		if err := s.place.Check(&wire.Statement{Planes: []string{plane}, URL: "https://new.example"}); (err == nil) != want {
+		if err := s.url.Check(&wire.Statement{Planes: []string{plane}, URL: "https://new.example"}); (err == nil) != want {
 			t.Errorf("%s: got %v", plane, err)
 		}
 	}

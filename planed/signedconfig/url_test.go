@@ -24,13 +24,13 @@ func (s *states) RotationState(context.Context, string) (rotation.State, error) 
 var t0 = time.Unix(1700000000, 0).UTC()
 
 const (
-	placeA = "https://a.example"
-	placeB = "https://b.example:8443"
+	urlA = "https://a.example"
+	urlB = "https://b.example:8443"
 )
 
 func statement(t *testing.T, version int64, url string) *rotation.Signing {
 	t.Helper()
-	b, err := json.Marshal(wire.Statement{Schema: wire.SchemaStatement, Kind: wire.MaterialURL, Version: version, Planes: []string{placeA, placeB}, URL: url,
+	b, err := json.Marshal(wire.Statement{Schema: wire.SchemaStatement, Kind: wire.MaterialURL, Version: version, Planes: []string{urlA, urlB}, URL: url,
 		SignedAt: wire.HashedTime{Time: t0}})
 	if err != nil {
 		t.Fatal(err)
@@ -45,7 +45,7 @@ func statement(t *testing.T, version int64, url string) *rotation.Signing {
 func initDir(t *testing.T) (string, datadir.Plane) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "plane")
-	made, err := datadir.Init(t.Context(), datadir.Options{Dir: dir, URL: placeA, Owner: "dana", Now: time.Now()})
+	made, err := datadir.Init(t.Context(), datadir.Options{Dir: dir, URL: urlA, Owner: "dana", Now: time.Now()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -92,7 +92,7 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 		if v := u.Apply(st.s); !slices.Equal(v, []int64{1}) {
 			t.Fatalf("Apply: got %v, want [1]", v)
 		}
-		if _, err := st.s.Start(rotation.Begin{Signing: statement(t, 2, placeB)}, t0); err != nil {
+		if _, err := st.s.Start(rotation.Begin{Signing: statement(t, 2, urlB)}, t0); err != nil {
 			t.Fatal(err)
 		}
 
@@ -119,13 +119,13 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 		judge("a.example", true, false)
 		judge("a.example:443", true, false)
 		judge("b.example:8443", false, false)
-		if v, ok := u.Now().Want(0); !ok || v != 2 || u.Current() != placeB {
+		if v, ok := u.Now().Want(0); !ok || v != 2 || u.Current() != urlB {
 			t.Fatalf("Want(0): got %v, %v; want version 2 at the new URL", v, u.Current())
 		}
 
 		from, to, version := "a.example", "b.example:8443", int64(2)
 		if back {
-			if _, err := st.s.Abort("person:dana", statement(t, 3, placeA), t0); err != nil {
+			if _, err := st.s.Abort("person:dana", statement(t, 3, urlA), t0); err != nil {
 				t.Fatal(err)
 			}
 			from, to, version = to, from, 3
@@ -188,7 +188,7 @@ func TestProveFailsDuringOutage(t *testing.T) { // R26
 	dir, _ := initDir(t)
 	st := &states{rotation.State{Kind: wire.MaterialURL}}
 	u := start(t, dir, st)
-	if _, err := st.s.Start(rotation.Begin{Signing: statement(t, 2, placeB)}, t0); err != nil {
+	if _, err := st.s.Start(rotation.Begin{Signing: statement(t, 2, urlB)}, t0); err != nil {
 		t.Fatal(err)
 	}
 
@@ -216,12 +216,12 @@ func TestManuallyChangedURLIsUsed(t *testing.T) { // R26
 	dir, _ := initDir(t)
 	st := &states{rotation.State{Kind: wire.MaterialURL}}
 	start(t, dir, st)
-	if _, err := datadir.Update(dir, func(p *datadir.Plane) { p.URL = placeB }); err != nil {
+	if _, err := datadir.Update(dir, func(p *datadir.Plane) { p.URL = urlB }); err != nil {
 		t.Fatal(err)
 	}
 
 	u := start(t, dir, st)
-	if st.s.Version != 2 || u.Current() != placeB {
+	if st.s.Version != 2 || u.Current() != urlB {
 		t.Fatalf("start(dir, st): got %+v, want version 2 at the new URL", st.s)
 	}
 

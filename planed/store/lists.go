@@ -17,10 +17,10 @@ type Lists interface {
 	// FindMachines returns up to limit selected machines, sorted by name and ID. For the first page, "after" is
 	// zero. For later pages, it is the last result of the previous page. A machine that is renamed between
 	// calls can appear twice or not at all.
-	FindMachines(ctx context.Context, sel Selection, after wire.MachinePlace, limit int) ([]wire.MachinePlace, error)
-	// ReadMachines calls f for each machine in places, in order. It skips machines that no longer match sel. No
+	FindMachines(ctx context.Context, sel Selection, after wire.MachineSortKey, limit int) ([]wire.MachineSortKey, error)
+	// ReadMachines calls f for each machine in keys, in order. It skips machines that no longer match sel. No
 	// transaction or lock is held while f runs.
-	ReadMachines(ctx context.Context, sel Selection, places []wire.MachinePlace, f func(*machine.Row) error) error
+	ReadMachines(ctx context.Context, sel Selection, keys []wire.MachineSortKey, f func(*machine.Row) error) error
 	// Census counts the selected machines. If label is not empty, it also counts them for each
 	// value of this label.
 	Census(ctx context.Context, sel Selection, label string) (Census, error)

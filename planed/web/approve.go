@@ -171,6 +171,6 @@ func nameAndLabels(r *http.Request) (name string, labels map[string]string, err 
 
 // nameIsTaken reports whether another machine has the same name.
 func (p *Pages) nameIsTaken(r *http.Request, row *machine.Row) bool {
-	found, _ := p.Store.FindMachines(r.Context(), p.selection(store.Selection{Name: row.Name}), wire.MachinePlace{}, 2)
+	found, _ := p.Store.FindMachines(r.Context(), p.selection(store.Selection{Name: row.Name}), wire.MachineSortKey{}, 2)
 	return row.Name != "" && len(found) > 1
 }

@@ -16,12 +16,12 @@ import (
 func (s *site) rollout(names ...string) {
 	s.t.Helper()
 	ctx, now := s.t.Context(), s.clock.Now()
-	places, err := s.store.FindMachines(ctx, store.Selection{}, wire.MachinePlace{}, 100)
+	sortKeys, err := s.store.FindMachines(ctx, store.Selection{}, wire.MachineSortKey{}, 100)
 	must(s.t, err)
 	ids := map[string]string{}
 
-	batch := &wire.BatchSubmission{ID: "release-42", Size: len(places), Pacing: wire.Pacing{Canary: 2, Parallel: 1, MaxFailed: 3}}
-	for _, m := range places {
+	batch := &wire.BatchSubmission{ID: "release-42", Size: len(sortKeys), Pacing: wire.Pacing{Canary: 2, Parallel: 1, MaxFailed: 3}}
+	for _, m := range sortKeys {
 		ids[m.Name] = m.ID
 		batch.Orders = append(batch.Orders, wire.OrderSubmission{
 			Machine:   m.ID,

@@ -81,20 +81,20 @@ func (p *Pages) selection(sel store.Selection) store.Selection {
 }
 
 // find returns at most limit machines. If there are more, next is the cursor for the following page.
-func (p *Pages) find(ctx context.Context, sel store.Selection, after wire.MachinePlace, limit int) (all []wire.Machine, next string, err error) {
-	places, err := p.Store.FindMachines(ctx, p.selection(sel), after, limit+1)
+func (p *Pages) find(ctx context.Context, sel store.Selection, after wire.MachineSortKey, limit int) (all []wire.Machine, next string, err error) {
+	sortKeys, err := p.Store.FindMachines(ctx, p.selection(sel), after, limit+1)
 	if err != nil {
 		return nil, "", err
 	}
-	if len(places) > limit {
-		places, next = places[:limit], places[limit-1].String()
+	if len(sortKeys) > limit {
+		sortKeys, next = sortKeys[:limit], sortKeys[limit-1].String()
 	}
-	all, err = p.read(ctx, sel, places)
+	all, err = p.read(ctx, sel, sortKeys)
 	return all, next, err
 }
 
-func (p *Pages) read(ctx context.Context, sel store.Selection, places []wire.MachinePlace) (all []wire.Machine, err error) {
-	err = p.Store.ReadMachines(ctx, p.selection(sel), places, func(r *machine.Row) error {
+func (p *Pages) read(ctx context.Context, sel store.Selection, sortKeys []wire.MachineSortKey) (all []wire.Machine, err error) {
+	err = p.Store.ReadMachines(ctx, p.selection(sel), sortKeys, func(r *machine.Row) error {
 		all = append(all, r.View(p.Policy, p.Store.Epoch(), p.Now()))
 		return nil
 	})
@@ -118,7 +118,7 @@ func (p *Pages) machines(r *http.Request, _ visitor) (_ any, err error) {
 		return out, badAddress("state")
 	}
 
-	after, ok := wire.ParseMachinePlace(field("after"))
+	after, ok := wire.ParseMachineSortKey(field("after"))
 	if !ok && field("after") != "" {
 		return out, badAddress("position")
 	}

@@ -31,7 +31,7 @@ type overviewPage struct {
 	Stragglers  map[string][]wire.Machine // by the kind of material
 	Failed      []failureGroup
 	FailedCount int
-	Stuck       []wire.MachinePlace
+	Stuck       []wire.MachineSortKey
 	Paused      []shownBatch
 	Expiring    []wire.Expiry
 	By          string   // the label key to group by
@@ -48,7 +48,7 @@ type card struct {
 
 func (p *Pages) card(ctx context.Context, title string, count int, sel store.Selection, query url.Values) (c card, err error) {
 	c = card{Title: title, Link: "/machines?" + query.Encode(), Count: count}
-	c.Machines, _, err = p.find(ctx, sel, wire.MachinePlace{}, cardRows)
+	c.Machines, _, err = p.find(ctx, sel, wire.MachineSortKey{}, cardRows)
 	return c, err
 }
 
@@ -204,15 +204,15 @@ func (p *Pages) stragglers(ctx context.Context) (map[string][]wire.Machine, erro
 			return nil, err
 		}
 
-		var places []wire.MachinePlace
+		var sortKeys []wire.MachineSortKey
 		for _, id := range slices.DeleteFunc(ids, s.Left) {
-			places = append(places, wire.MachinePlace{ID: id})
+			sortKeys = append(sortKeys, wire.MachineSortKey{ID: id})
 		}
 
-		if len(places) == 0 {
+		if len(sortKeys) == 0 {
 			continue
 		}
-		if all[kind], err = p.read(ctx, store.Selection{}, places[:min(len(places), cardRows)]); err != nil {
+		if all[kind], err = p.read(ctx, store.Selection{}, sortKeys[:min(len(sortKeys), cardRows)]); err != nil {
 			return nil, err
 		}
 	}

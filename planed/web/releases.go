@@ -48,7 +48,7 @@ func (g standingGroup) More() int { return g.Count - len(g.Machines) }
 
 // releaseMachine is one machine of a standingGroup.
 type releaseMachine struct {
-	wire.MachinePlace
+	wire.MachineSortKey
 	Has    string // the version, or ""
 	Absent bool
 	Order  *wire.OrderRecord // see releasestate.Machine
@@ -181,8 +181,8 @@ func (r *shownRelease) add(m *wire.Machine, orders []wire.OrderRecord) {
 		g.Absent++
 	}
 
-	shown := releaseMachine{wire.MachinePlace{Name: m.Name, ID: m.ID}, has.Version, absent, stands.Order}
-	at, _ := slices.BinarySearchFunc(g.Machines, shown, func(a, b releaseMachine) int { return a.Compare(b.MachinePlace) })
+	shown := releaseMachine{wire.MachineSortKey{Name: m.Name, ID: m.ID}, has.Version, absent, stands.Order}
+	at, _ := slices.BinarySearchFunc(g.Machines, shown, func(a, b releaseMachine) int { return a.Compare(b.MachineSortKey) })
 	g.Machines = slices.Insert(g.Machines, at, shown)
 	g.Machines = g.Machines[:min(len(g.Machines), pageRows)]
 }

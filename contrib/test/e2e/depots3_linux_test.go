@@ -54,9 +54,9 @@ func newWorldWithBucket(t *testing.T) *world {
 	t.Helper()
 	weed := needSeaweedFS(t)
 	w := newWorld(t)
-	place := w.startS3(weed)
+	location := w.startS3(weed)
 	w.env = append(w.env, "AWS_ACCESS_KEY_ID="+s3AccessKey, "AWS_SECRET_ACCESS_KEY="+s3SecretKey)
-	w.must("fleet", "depot", "use", "s3://bucket/fleet", "--endpoint", place.URL, "--pin", place.Pin)
+	w.must("fleet", "depot", "use", "s3://bucket/fleet", "--endpoint", location.URL, "--pin", location.Pin)
 	return w
 }
 
@@ -127,9 +127,9 @@ func (w *world) startS3(weed string) depot.Location {
 	return depot.Location{URL: "https://" + address, Pin: depot.PinOf(certificate.Leaf), Bucket: "bucket", Prefix: "fleet", Region: "us-east-1"}
 }
 
-func openBucket(t *testing.T, place depot.Location) *s3.Bucket {
+func openBucket(t *testing.T, location depot.Location) *s3.Bucket {
 	variables := map[string]string{"AWS_ACCESS_KEY_ID": s3AccessKey, "AWS_SECRET_ACCESS_KEY": s3SecretKey}
-	bucket, err := s3.Open(place, depot.Route{}, func(name string) string { return variables[name] })
+	bucket, err := s3.Open(location, depot.Route{}, func(name string) string { return variables[name] })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -137,8 +137,8 @@ func openBucket(t *testing.T, place depot.Location) *s3.Bucket {
 	return bucket
 }
 
-func checkShelf(t *testing.T, place depot.Location) {
-	bucket := openBucket(t, place)
+func checkShelf(t *testing.T, location depot.Location) {
+	bucket := openBucket(t, location)
 	room, err := bucket.Reserve(t.Context(), depot.Need{Until: time.Now().Add(time.Hour)})
 	if err != nil {
 		t.Fatal(err)
@@ -147,8 +147,8 @@ func checkShelf(t *testing.T, place depot.Location) {
 }
 
 // checkPolicy checks that the server enforces the limits of a grant.
-func checkPolicy(t *testing.T, place depot.Location) {
-	bucket := openBucket(t, place)
+func checkPolicy(t *testing.T, location depot.Location) {
+	bucket := openBucket(t, location)
 	own := depot.RandomSlot()
 	for name, c := range map[string]struct {
 		life    time.Duration
@@ -184,17 +184,17 @@ func TestDepotInS3Bucket(t *testing.T) { // R39
 	t.Parallel()
 	weed := needSeaweedFS(t)
 	w := newWorld(t)
-	place := w.startS3(weed)
+	location := w.startS3(weed)
 	h := w.hostWithoutLink("kiosk")
-	use := []string{"depot", "use", "s3://bucket/fleet", "--endpoint", place.URL, "--pin", place.Pin}
+	use := []string{"depot", "use", "s3://bucket/fleet", "--endpoint", location.URL, "--pin", location.Pin}
 	w.fails(1, "no credentials for S3", use...)
 	w.env = append(w.env, "AWS_SHARED_CREDENTIALS_FILE="+w.saveScript("keys", "[default]\naws_access_key_id="+s3AccessKey+"\naws_secret_access_key=wrong\n"))
 	w.fails(9, "SignatureDoesNotMatch", use...)
 	w.env = append(w.env, "AWS_ACCESS_KEY_ID="+s3AccessKey, "AWS_SECRET_ACCESS_KEY="+s3SecretKey)
 	w.must("fleet", use...)
 
-	t.Run("policy", func(t *testing.T) { checkPolicy(t, place) })
-	t.Run("shelf", func(t *testing.T) { checkShelf(t, place) })
+	t.Run("policy", func(t *testing.T) { checkPolicy(t, location) })
+	t.Run("shelf", func(t *testing.T) { checkShelf(t, location) })
 	t.Run("follow", func(t *testing.T) { w.as(t).followsThroughDepot(h) })
 	t.Run("files", func(t *testing.T) { w.as(t).carriesFiles() })
 	t.Run("order ends before its links", func(t *testing.T) {
@@ -211,8 +211,8 @@ func TestDepotInS3Bucket(t *testing.T) { // R39
 }
 
 // withoutPost returns a stand-in for a store that has no POST policies. It passes all other requests on, unless it is stalled.
-func (w *world) withoutPost(place depot.Location, stalled *atomic.Bool) depot.Location {
-	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "https", Host: strings.TrimPrefix(place.URL, "https://")})
+func (w *world) withoutPost(location depot.Location, stalled *atomic.Bool) depot.Location {
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "https", Host: strings.TrimPrefix(location.URL, "https://")})
 	proxy.Transport = &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(answer http.ResponseWriter, r *http.Request) {
 		if stalled.Load() {
@@ -236,9 +236,9 @@ func (w *world) withoutPost(place depot.Location, stalled *atomic.Bool) depot.Lo
 	server.StartTLS()
 	w.t.Cleanup(server.Close)
 
-	place.URL = server.URL
-	place.Pin = depot.PinOf(server.Certificate())
-	return place
+	location.URL = server.URL
+	location.Pin = depot.PinOf(server.Certificate())
+	return location
 }
 
 func TestDepotInBucketThatRefusesPost(t *testing.T) { // R39
@@ -246,11 +246,11 @@ func TestDepotInBucketThatRefusesPost(t *testing.T) { // R39
 	weed := needSeaweedFS(t)
 	w := newWorld(t)
 	var stalled atomic.Bool
-	place := w.withoutPost(w.startS3(weed), &stalled)
+	location := w.withoutPost(w.startS3(weed), &stalled)
 	h := w.hostWithoutLink("kiosk")
 	w.env = append(w.env, "AWS_ACCESS_KEY_ID="+s3AccessKey, "AWS_SECRET_ACCESS_KEY="+s3SecretKey)
-	w.fails(9, "NoSuchBucket", "depot", "use", "s3://typo", "--endpoint", place.URL, "--pin", place.Pin)
-	if out := w.must("fleet", "depot", "use", "s3://bucket/fleet", "--endpoint", place.URL, "--pin", place.Pin); !strings.Contains(out, "presigned PUT") {
+	w.fails(9, "NoSuchBucket", "depot", "use", "s3://typo", "--endpoint", location.URL, "--pin", location.Pin)
+	if out := w.must("fleet", "depot", "use", "s3://bucket/fleet", "--endpoint", location.URL, "--pin", location.Pin); !strings.Contains(out, "presigned PUT") {
 		t.Errorf("want uploads by PUT, got %q", out)
 	}
 

@@ -70,7 +70,7 @@ func TestAbortCutsMachineOffOnlyBriefly(t *testing.T) { // R26
 
 func runAbort(r *rapid.T, w *world) {
 	g, b := newMoveRun(r, w), w.boxes[0]
-	old, aborted := places[0], places[1]
+	old, aborted := planeURLs[0], planeURLs[1]
 	shut := func(doors map[string]bool) {
 		w.net.mu.Lock()
 		defer w.net.mu.Unlock()

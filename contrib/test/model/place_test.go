@@ -45,24 +45,24 @@ var dana = func() ssh.Signer {
 	return s
 }()
 
-var places = []string{"https://plane.example", "https://b.example", "https://c.example:8443"}
+var planeURLs = []string{"https://plane.example", "https://b.example", "https://c.example:8443"}
 
 func hostOf(url string) string { return strings.TrimPrefix(url, "https://") }
 
-// dyingPlace simulates a crash of the rotation engine before and after each step.
-type dyingPlace struct {
+// dyingURL simulates a crash of the rotation engine before and after each step.
+type dyingURL struct {
 	*signedconfig.URL
 	m *mortal
 }
 
-func (d dyingPlace) Make(version int64) (rotation.Holding, error) {
+func (d dyingURL) Make(version int64) (rotation.Holding, error) {
 	if d.m.dies() {
 		return rotation.Holding{}, errDead
 	}
 	return d.URL.Make(version)
 }
 
-func (d dyingPlace) Prove(ctx context.Context, retired int64) error {
+func (d dyingURL) Prove(ctx context.Context, retired int64) error {
 	err := d.URL.Prove(ctx, retired)
 	if d.m.dies() {
 		return errDead
@@ -70,7 +70,7 @@ func (d dyingPlace) Prove(ctx context.Context, retired int64) error {
 	return err
 }
 
-func (d dyingPlace) Erase(keep int64) error {
+func (d dyingURL) Erase(keep int64) error {
 	if d.m.dies() {
 		return errDead
 	}
@@ -81,16 +81,16 @@ func (d dyingPlace) Erase(keep int64) error {
 	return err
 }
 
-// openPlace opens the plane's URL and its rotation engine, as planed does when it starts.
-func (p *plane) openPlace() error {
+// openURL opens the plane's URL and its rotation engine, as planed does when it starts.
+func (p *plane) openURL() error {
 	p.mortal = mortal{}
 	file, err := datadir.Load(p.dir)
 	if err != nil {
 		return err
 	}
 
-	p.place = signedconfig.NewURL(p.dir, file, p.store)
-	p.place.Present = func(ctx context.Context, host string) (bool, error) {
+	p.urlSetting = signedconfig.NewURL(p.dir, file, p.store)
+	p.urlSetting.Present = func(ctx context.Context, host string) (bool, error) {
 		p.mu.Lock()
 		h := p.handler
 		p.mu.Unlock()
@@ -98,13 +98,13 @@ func (p *plane) openPlace() error {
 	}
 
 	p.engine = &rotation.Engine{Kind: wire.MaterialURL, Store: dyingStore{p.store, &p.mortal}, Replica: "plane", Flat: gatePolicy.Flat,
-		Log: hclog.NewNullLogger(), Now: time.Now, Material: dyingPlace{p.place, &p.mortal}}
+		Log: hclog.NewNullLogger(), Now: time.Now, Material: dyingURL{p.urlSetting, &p.mortal}}
 	p.engine.Init()
 	return p.engine.Reload(context.Background())
 }
 
 func newMovingWorld(dir string, boxes int) (*world, error) {
-	b, err := json.Marshal(datadir.Plane{Schema: "fleet.plane-file/v1", URL: places[0], Owner: "dana"})
+	b, err := json.Marshal(datadir.Plane{Schema: "fleet.plane-file/v1", URL: planeURLs[0], Owner: "dana"})
 	if err == nil {
 		err = os.WriteFile(filepath.Join(dir, datadir.FilePlane), b, 0o600)
 	}
@@ -145,7 +145,7 @@ type moveRun struct {
 // sign returns a statement, signed by dana, that names the plane's URL and the version of the URL.
 func (g *moveRun) sign(version int64, url string) *rotation.Signing {
 	g.r.Helper()
-	b, err := json.Marshal(wire.Statement{Schema: wire.SchemaStatement, Kind: wire.MaterialURL, Version: version, Planes: g.plane.place.Own(), URL: url,
+	b, err := json.Marshal(wire.Statement{Schema: wire.SchemaStatement, Kind: wire.MaterialURL, Version: version, Planes: g.plane.urlSetting.Own(), URL: url,
 		SignedAt: wire.HashedTime{Time: time.Now()}})
 	g.must(err)
 	sig, err := artifact.Sign(b, dana, wire.NamespaceMaterial)
@@ -157,21 +157,21 @@ func (g *moveRun) sign(version int64, url string) *rotation.Signing {
 
 // g.before returns the URL that the plane had before the rotation and has again after an abort.
 func (g *moveRun) before(s rotation.State) string {
-	i := slices.IndexFunc(g.plane.place.Own(), func(url string) bool {
+	i := slices.IndexFunc(g.plane.urlSetting.Own(), func(url string) bool {
 		return s.Run != nil && secret.Digest(sha256.Sum256([]byte(url))) == s.Run.FromDigest
 	})
 	if i < 0 {
 		return ""
 	}
-	return g.plane.place.Own()[i]
+	return g.plane.urlSetting.Own()[i]
 }
 
 // g.owners simulates a request from the plane's owner to every reachable URL. Such a request proves to the plane that
 // the URL works.
 func (g *moveRun) owners() {
-	for _, url := range places {
+	for _, url := range planeURLs {
 		if !g.net.shutDoor(hostOf(url)) {
-			g.plane.place.Heard(hostOf(url))
+			g.plane.urlSetting.Heard(hostOf(url))
 		}
 	}
 }
@@ -188,7 +188,7 @@ func (g *moveRun) planeOf(image map[string]*inode) (p wire.CredentialPlane) {
 }
 
 func (g *moveRun) refuses(p wire.CredentialPlane) bool {
-	_, refused := g.plane.place.Judge(hostOf(p.URL))
+	_, refused := g.plane.urlSetting.Judge(hostOf(p.URL))
 	return refused
 }
 
@@ -218,7 +218,7 @@ func (g *moveRun) abort() {
 }
 
 func (g *moveRun) move(to string) {
-	if s := g.state(); !s.Running() && to != g.plane.place.Own()[0] {
+	if s := g.state(); !s.Running() && to != g.plane.urlSetting.Own()[0] {
 		b := rotation.Begin{By: "person:dana", Signing: g.sign(s.High+1, to)}
 		g.steer(func(s *rotation.State) ([]audit.Event, error) { return s.Start(b, time.Now()) })
 	}
@@ -239,10 +239,10 @@ func newMoveRun(r *rapid.T, w *world) *moveRun {
 func runMove(r *rapid.T, w *world) {
 	g := newMoveRun(r, w)
 	g.repeat(24, g.owners, g.holds, actions{
-		"move":  func(r *rapid.T) { g.move(rapid.SampledFrom(places).Draw(r, "to")) },
+		"move":  func(r *rapid.T) { g.move(rapid.SampledFrom(planeURLs).Draw(r, "to")) },
 		"abort": func(*rapid.T) { g.abort() },
 		"a URL becomes reachable or unreachable": func(r *rapid.T) {
-			host := hostOf(rapid.SampledFrom(places).Draw(r, "place"))
+			host := hostOf(rapid.SampledFrom(planeURLs).Draw(r, "place"))
 			w.net.mu.Lock()
 			w.net.doors[host] = !w.net.doors[host]
 			w.net.mu.Unlock()
@@ -260,7 +260,7 @@ func runMove(r *rapid.T, w *world) {
 func (g *moveRun) settle() {
 	w := g.world
 	s := g.rotating.settle(g.owners, g.holds)
-	at := w.plane.place.Current()
+	at := w.plane.urlSetting.Current()
 	for _, b := range w.boxes {
 		row, st := w.row(b.id), b.agents[0].store.Status()
 		p := g.planeOf(b.disk.images()[0])
@@ -275,9 +275,9 @@ func (g *moveRun) settle() {
 		}
 	}
 
-	for _, url := range places {
+	for _, url := range planeURLs {
 		status := w.plane.deliver(message{"POST", wire.PathCheckIn, http.Header{}, nil, hostOf(url)}).StatusCode
-		if _, refused := w.plane.place.Judge(hostOf(url)); refused != (status == http.StatusUnauthorized) || url == at && refused {
+		if _, refused := w.plane.urlSetting.Judge(hostOf(url)); refused != (status == http.StatusUnauthorized) || url == at && refused {
 			g.r.Fatalf("a check at %s gets status %d, and the plane's URL is %s", url, status, at)
 		}
 	}

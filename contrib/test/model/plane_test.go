@@ -45,9 +45,9 @@ type plane struct {
 	engine   *rotation.Engine
 	mortal   mortal
 
-	// moves and place are set in tests that change the plane's URL (place_test.go).
-	moves bool
-	place *signedconfig.URL
+	// moves and urlSetting are set in tests that change the plane's URL (url_test.go).
+	moves      bool
+	urlSetting *signedconfig.URL
 }
 
 func newPlane(dir string) (*plane, error) {
@@ -81,12 +81,12 @@ func (p *plane) open(create bool) error {
 	}
 
 	if p.moves {
-		if err := p.openPlace(); err != nil {
+		if err := p.openURL(); err != nil {
 			return err
 		}
 	}
 
-	a := api.New(api.Config{Gate: p.gate, Place: p.place, Store: st, URL: "https://plane.example", Policy: machine.Policy{Interval: 30 * time.Second},
+	a := api.New(api.Config{Gate: p.gate, SignedURL: p.urlSetting, Store: st, URL: "https://plane.example", Policy: machine.Policy{Interval: 30 * time.Second},
 		Version: "1", Log: hclog.NewNullLogger(), Now: time.Now})
 	if p.engine != nil {
 		a.Rotate(p.engine)

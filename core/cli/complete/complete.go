@@ -29,9 +29,9 @@ func Values(ctx context.Context, call *command.Call, s command.Slot) (found []co
 	case s.Flag == "selector", s.Flag == "label", argument && s.Command == "label" && hasMachines(c.Call):
 		return completeLabels(ctx, c, s.Word), false
 	case argument && s.Command == "cp":
-		return completeCopyPlace(ctx, c, s.Word)
+		return completeCopyArg(ctx, c, s.Word)
 	case s.Takes("MACHINE:PATH"):
-		return completePlace(ctx, c, s.Word), false
+		return completeRemotePath(ctx, c, s.Word), false
 	case s.Takes("MACHINE", "MACHINES", "USER@MACHINE"):
 		return slices.DeleteFunc(completeMachines(ctx, c, s.Word, ""), func(m command.Candidate) bool { return slices.Contains(c.Args, m.Word) }), false
 	case s.Takes("ORDER"), s.Flag == "batch":
@@ -127,20 +127,20 @@ func completeLabels(ctx context.Context, c *factory.Call, word string) (found []
 	return found
 }
 
-// completePlace completes MACHINE:PATH.
-func completePlace(ctx context.Context, c *factory.Call, word string) []command.Candidate {
+// completeRemotePath completes MACHINE:PATH.
+func completeRemotePath(ctx context.Context, c *factory.Call, word string) []command.Candidate {
 	if machine, path, ok := strings.Cut(word, ":"); ok {
 		return completePaths(ctx, c, machine, machine+":", path)
 	}
 	return completeMachines(ctx, c, word, ":")
 }
 
-// completeCopyPlace completes an argument of fleet cp, which is MACHINE:PATH or a local path. Local paths are
-// normally left to the shell. If the word could also be the start of a machine name, completeCopyPlace returns
+// completeCopyArg completes an argument of fleet cp, which is MACHINE:PATH or a local path. Local paths are
+// normally left to the shell. If the word could also be the start of a machine name, completeCopyArg returns
 // both the matching machines and the matching files.
-func completeCopyPlace(ctx context.Context, c *factory.Call, word string) (found []command.Candidate, files bool) {
+func completeCopyArg(ctx context.Context, c *factory.Call, word string) (found []command.Candidate, files bool) {
 	if file.MachineOfPath(word) != "" {
-		return completePlace(ctx, c, word), false
+		return completeRemotePath(ctx, c, word), false
 	}
 	if strings.Contains(word, "/") {
 		return nil, true

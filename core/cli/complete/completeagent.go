@@ -65,9 +65,9 @@ const (
 func completePaths(ctx context.Context, c *factory.Call, machine, lead, typed string) (found []command.Candidate) {
 	dir, start := path.Split(typed)
 	lead += dir
-	var place reach.WorkDir
-	c.Bind(place.Flags())
-	workspace := place.Workspace
+	var workDir reach.WorkDir
+	c.Bind(workDir.Flags())
+	workspace := workDir.Workspace
 
 	reach.IfConnected(ctx, c, machine, func(a *agentclient.Client) {
 		if workspace != "" && !path.IsAbs(dir) && !strings.HasPrefix(dir, "~/") {

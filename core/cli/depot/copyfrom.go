@@ -12,7 +12,7 @@ import (
 )
 
 type copyFromOptions struct {
-	placeOptions
+	locationOptions
 	signKey string
 }
 
@@ -38,7 +38,7 @@ removed after the move can reappear; remove it again with fleet release rm.`,
 }
 
 func (opts *copyFromOptions) run(ctx context.Context, c *factory.Call) error {
-	from, err := opts.place(c.Getenv)
+	from, err := opts.location(c.Getenv)
 	if err != nil {
 		return err
 	}
@@ -51,7 +51,7 @@ func (opts *copyFromOptions) run(ctx context.Context, c *factory.Call) error {
 		return err
 	}
 
-	to, err := c.Factory.DepotPlace()
+	to, err := c.Factory.DepotLocation()
 	switch {
 	case err != nil:
 		return err

@@ -13,8 +13,8 @@ import (
 // UseInvited sets up the depot that an invitation names: it registers the login key there, tests the depot and selects
 // it. If the team already uses a different depot, it keeps that one and returns false.
 func UseInvited(ctx context.Context, c *factory.Call, plane *localstate.Plane, invited *invitation.Servers) (chosen bool, err error) {
-	place := depot.Location{URL: invited.Depot, Pin: invited.DepotPin}
-	d, err := c.Factory.DepotAt(place)
+	location := depot.Location{URL: invited.Depot, Pin: invited.DepotPin}
+	d, err := c.Factory.DepotAt(location)
 	if err != nil {
 		return false, err
 	}
@@ -36,8 +36,8 @@ func UseInvited(ctx context.Context, c *factory.Call, plane *localstate.Plane, i
 		return false, err
 	}
 	if v := plane.Team(); v != nil && v.Settings != nil && v.Settings.Depot != nil {
-		return v.Settings.Depot.Place() == place, nil
+		return v.Settings.Depot.Location() == location, nil
 	}
 
-	return true, choose(c, plane, place)
+	return true, choose(c, plane, location)
 }

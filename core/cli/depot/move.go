@@ -35,7 +35,7 @@ type move struct {
 // previousDepot returns the team's depot, or else the user's, or nil.
 func (m *move) previousDepot() (*depot.Location, error) {
 	if v := m.plane.Team(); v != nil && v.Settings != nil && v.Settings.Depot != nil {
-		return new(v.Settings.Depot.Place()), nil
+		return new(v.Settings.Depot.Location()), nil
 	}
 	return m.call.Factory.Dirs.Depot()
 }

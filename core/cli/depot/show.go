@@ -53,16 +53,16 @@ depot, run fleet depot use again.`,
 }
 
 func runShow(ctx context.Context, c *factory.Call) error {
-	place, err := c.Factory.DepotPlace()
+	location, err := c.Factory.DepotLocation()
 	if err != nil {
 		return err
 	}
-	if place == nil {
+	if location == nil {
 		return fault.New(fault.NotFound, wire.CodeNotFound, "no depot is configured").WithHint("fleet help depot")
 	}
 
-	doc := depotDoc{Location: *place}
-	if place.Bucket == "" {
+	doc := depotDoc{Location: *location}
+	if location.Bucket == "" {
 		if err := doc.addUsage(ctx, c); err != nil {
 			c.Notef("fleet: cannot get the depot's usage: %s", err)
 		}

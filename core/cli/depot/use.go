@@ -18,7 +18,7 @@ import (
 )
 
 type useOptions struct {
-	placeOptions
+	locationOptions
 	signKey   string
 	noCopy    bool
 	forRelays bool
@@ -60,7 +60,7 @@ differ.`,
 }
 
 func (opts *useOptions) run(ctx context.Context, e *installenv.Env, c *factory.Call) error {
-	place, err := opts.place(c.Getenv)
+	location, err := opts.location(c.Getenv)
 	if err != nil {
 		return err
 	}
@@ -74,10 +74,10 @@ func (opts *useOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	defer key.Close()
 
 	if opts.forRelays {
-		return useForRelays(ctx, c, place, key)
+		return useForRelays(ctx, c, location, key)
 	}
 
-	d, err := c.Factory.DepotAt(place)
+	d, err := c.Factory.DepotAt(location)
 	if err != nil {
 		return err
 	}
@@ -86,7 +86,7 @@ func (opts *useOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 	if err := testDepot(ctx, c, d, key); err != nil {
 		return localstate.DepotFault(err)
 	}
-	if err := opts.switchTo(ctx, &move{call: c, plane: plane, key: key, to: place}); err != nil {
+	if err := opts.switchTo(ctx, &move{call: c, plane: plane, key: key, to: location}); err != nil {
 		return err
 	}
 
@@ -96,7 +96,7 @@ func (opts *useOptions) run(ctx context.Context, e *installenv.Env, c *factory.C
 		}
 	}
 
-	return printDepot(c, depotDoc{Location: place, Uploads: d.Uploads()})
+	return printDepot(c, depotDoc{Location: location, Uploads: d.Uploads()})
 }
 
 // switchTo selects m.to. If that moves the team, it brings the releases along.
@@ -164,24 +164,24 @@ func (opts *useOptions) switchTo(ctx context.Context, m *move) error {
 }
 
 // choose stores the choice for this workstation, and for the plane's team if it has one.
-func choose(c *factory.Call, plane *localstate.Plane, place depot.Location) error {
-	if err := c.Factory.Dirs.KeepDepot(place); err != nil {
+func choose(c *factory.Call, plane *localstate.Plane, location depot.Location) error {
+	if err := c.Factory.Dirs.KeepDepot(location); err != nil {
 		return err
 	}
 	return plane.Changes().Note(localstate.DepotChange)
 }
 
-func useForRelays(ctx context.Context, c *factory.Call, place depot.Location, key batch.Key) error {
-	if place.Bucket != "" {
+func useForRelays(ctx context.Context, c *factory.Call, location depot.Location, key batch.Key) error {
+	if location.Bucket != "" {
 		return fault.Usagef("--for-meetings needs a built-in depot, because a bucket cannot relay live connections")
 	}
-	if _, err := batch.ReserveRelays(ctx, batchcmd.Printer(c.Call), c.Factory.DepotClient(place), key, time.Now().Add(2*time.Hour)); err != nil {
+	if _, err := batch.ReserveRelays(ctx, batchcmd.Printer(c.Call), c.Factory.DepotClient(location), key, time.Now().Add(2*time.Hour)); err != nil {
 		return err
 	}
-	if err := c.Factory.Dirs.KeepRelayDepot(&place); err != nil {
+	if err := c.Factory.Dirs.KeepRelayDepot(&location); err != nil {
 		return err
 	}
-	return printDepot(c, depotDoc{Location: place})
+	return printDepot(c, depotDoc{Location: location})
 }
 
 // testDepot checks a depot end to end: it reserves storage as a submission does, uploads an object as a machine does,

@@ -32,7 +32,7 @@ func TestGroupSize(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			var transfers []*transfer
 			for word := range strings.FieldsSeq(c.sources) {
-				transfers = append(transfers, &transfer{src: copyEnd{copyPlace: parsePlace(word)}, resumes: word == "unfinished"})
+				transfers = append(transfers, &transfer{src: copyEnd{copyArg: parseCopyArg(word)}, resumes: word == "unfinished"})
 			}
 			if got := groupSize(transfers); got != c.want {
 				t.Errorf("got %d, want %d", got, c.want)
@@ -44,7 +44,7 @@ func TestGroupSize(t *testing.T) {
 func TestRewindKeepsWhatWasFlushed(t *testing.T) {
 	group := &transfer{}
 	for _, name := range []string{"a", "b", "c", "d", "e"} {
-		group.members = append(group.members, &transfer{src: copyEnd{copyPlace: copyPlace{path: name}, resolved: name}})
+		group.members = append(group.members, &transfer{src: copyEnd{copyArg: copyArg{path: name}, resolved: name}})
 	}
 
 	for _, attempt := range []struct {

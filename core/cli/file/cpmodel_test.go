@@ -297,9 +297,9 @@ func (m *copyModel) run() (*wire.Copy, error) {
 
 	end := func(path string, isLocal bool) copyEnd {
 		if isLocal {
-			return copyEnd{copyPlace: parsePlace(path), resolved: path}
+			return copyEnd{copyArg: parseCopyArg(path), resolved: path}
 		}
-		return copyEnd{copyPlace: parsePlace("box:" + path), resolved: path, agent: agent}
+		return copyEnd{copyArg: parseCopyArg("box:" + path), resolved: path, agent: agent}
 	}
 	dst := end(m.to, m.route == "download")
 	dst.placement = wire.TreeInside
@@ -309,7 +309,7 @@ func (m *copyModel) run() (*wire.Copy, error) {
 	var transfers []*transfer
 	for _, source := range m.sources {
 		src := end(m.from+"/"+source, m.route == "upload")
-		cp.sources = append(cp.sources, src.copyPlace)
+		cp.sources = append(cp.sources, src.copyArg)
 		transfers = append(transfers, cp.transferOf(src, dst))
 	}
 

@@ -13,35 +13,35 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// copyPlace is a SRC or DST argument of fleet cp.
-type copyPlace struct {
+// copyArg is a SRC or DST argument of fleet cp.
+type copyArg struct {
 	word    string // the argument as the user typed it
 	machine string // "" for a local path
 	path    string
 }
 
-// selectedMachine is a placeholder in copyPlace.machine that stands for each machine matched by a selector. It
+// selectedMachine is a placeholder in copyArg.machine that stands for each machine matched by a selector. It
 // cannot collide with a real machine name.
 const selectedMachine = "*"
 
-// parsePlace distinguishes MACHINE:PATH from a local path, as scp does.
-func parsePlace(word string) copyPlace {
+// parseCopyArg distinguishes MACHINE:PATH from a local path, as scp does.
+func parseCopyArg(word string) copyArg {
 	colon := strings.IndexByte(word, ':')
 	slash := strings.IndexByte(word, '/')
 	if colon <= 0 || (slash >= 0 && slash < colon) {
-		return copyPlace{word: word, path: word}
+		return copyArg{word: word, path: word}
 	}
-	return copyPlace{word: word, machine: word[:colon], path: word[colon+1:]}
+	return copyArg{word: word, machine: word[:colon], path: word[colon+1:]}
 }
 
 // MachineOfPath returns the machine of an argument MACHINE:PATH, and "" for a local path.
-func MachineOfPath(word string) string { return parsePlace(word).machine }
+func MachineOfPath(word string) string { return parseCopyArg(word).machine }
 
-func (p copyPlace) isLocal() bool { return p.machine == "" }
+func (p copyArg) isLocal() bool { return p.machine == "" }
 
 // base returns the last element of the path, or "." if only the directory's contents are to be copied. The
 // result depends only on the command line, so a machine cannot influence it.
-func (p copyPlace) base() string {
+func (p copyArg) base() string {
 	trimmed := strings.TrimRight(p.path, "/")
 	last := path.Base(trimmed) // "." for an empty path
 	isHome := !p.isLocal() && trimmed == "~"
@@ -52,9 +52,9 @@ func (p copyPlace) base() string {
 }
 
 // copyArguments parses and checks SRC… and DST. It does not contact any machine.
-func copyArguments(args []string, bySelector, recursive bool) (sources []copyPlace, dst copyPlace, err error) {
+func copyArguments(args []string, bySelector, recursive bool) (sources []copyArg, dst copyArg, err error) {
 	sourceWords := args[:len(args)-1]
-	dst = parsePlace(args[len(args)-1])
+	dst = parseCopyArg(args[len(args)-1])
 	if bySelector {
 		if dst, err = selectedDestination(dst); err != nil {
 			return nil, dst, err
@@ -63,8 +63,8 @@ func copyArguments(args []string, bySelector, recursive bool) (sources []copyPla
 
 	byName := map[string]string{}
 	for _, word := range sourceWords {
-		src := parsePlace(word)
-		if err := checkPlaces(src, dst, recursive); err != nil {
+		src := parseCopyArg(word)
+		if err := checkCopyArgs(src, dst, recursive); err != nil {
 			return nil, dst, err
 		}
 		name := src.base()
@@ -87,7 +87,7 @@ func checkSelectedSources(c *command.Call) error {
 	}
 
 	hint := "name one machine as the source: " + command.Quote("MACHINE"+sources[0])
-	if dst := c.Args[last]; parsePlace(dst).isLocal() && !strings.HasPrefix(dst, ":") {
+	if dst := c.Args[last]; parseCopyArg(dst).isLocal() && !strings.HasPrefix(dst, ":") {
 		hint = "to save each machine's files in its own subdirectory, run: " + fetchCommand(c, sources, dst) + "\nor " + hint
 	}
 	return fault.Usagef("cannot copy from %q: a selector can choose only destination machines", sources[0]).WithHint("%s", hint)
@@ -106,19 +106,19 @@ func fetchCommand(c *command.Call, sources []string, dir string) string {
 	return c.Again(append(changes, command.WithValue("to", dir))...)
 }
 
-// selectedDestination checks that DST has the form :PATH. It returns DST as a place on selectedMachine.
-func selectedDestination(dst copyPlace) (copyPlace, error) {
+// selectedDestination checks that DST has the form :PATH. It returns DST as a path on selectedMachine.
+func selectedDestination(dst copyArg) (copyArg, error) {
 	path, ok := strings.CutPrefix(dst.word, ":")
 	if !ok {
 		return dst, fault.Usagef("with a selector, DST must be :PATH, not %q", dst.word).
 			WithHint("to copy to this path on each selected machine, use %s", command.Quote(":"+dst.path))
 	}
 
-	return copyPlace{word: dst.word, machine: selectedMachine, path: path}, nil
+	return copyArg{word: dst.word, machine: selectedMachine, path: path}, nil
 }
 
-// checkPlaces checks the arguments and the local files before fleet connects to a machine.
-func checkPlaces(src, dst copyPlace, recursive bool) error {
+// checkCopyArgs checks the arguments and the local files before fleet connects to a machine.
+func checkCopyArgs(src, dst copyArg, recursive bool) error {
 	if src.isLocal() && dst.isLocal() {
 		return fault.Usagef("neither %q nor %q is on a machine", src.word, dst.word).WithHint("write MACHINE:PATH for a file on a machine")
 	}
@@ -144,7 +144,7 @@ func checkPlaces(src, dst copyPlace, recursive bool) error {
 	return nil
 }
 
-func (p copyPlace) checkForm() error {
+func (p copyArg) checkForm() error {
 	switch {
 	case p.isLocal() && p.path == "":
 		return fault.Usagef("a path is empty")

@@ -148,7 +148,7 @@ func (opts *approveOptions) approveCode(ctx context.Context, plane keyring.Admit
 	}
 
 	var did wire.Enrolled
-	_, err = n.takePlace(ctx, plane, func() (string, error) {
+	_, err = n.admitAndReplace(ctx, plane, func() (string, error) {
 		did, err = sendApproval(ctx, plane, wire.CodeRequest{Code: code.Short, Name: n.name, Labels: n.labels, SealedSigner: shared.sealedSigner})
 		return did.Machine, err
 	})

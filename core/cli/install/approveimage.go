@@ -276,7 +276,7 @@ func (a *approval) admitAll(ctx context.Context) (err error) {
 	var machines []lookup.Machine
 	var codes []string
 	for _, one := range a.choices {
-		id, failure := one.takePlace(ctx, a.plane, func() (string, error) { return a.admit(ctx, one) })
+		id, failure := one.admitAndReplace(ctx, a.plane, func() (string, error) { return a.admit(ctx, one) })
 		if a.from != "" && one.isStuck(failure) {
 			one.obstacle = fault.Of(failure).Msg
 			a.doc.Blocked = append(a.doc.Blocked, one.doc())

@@ -179,11 +179,11 @@ func inheritFrozenVersions(labels map[string]string, old wire.Machine, notef fun
 	}
 }
 
-// takePlace admits the new machine by calling "admit", which returns its ID, and retires the machine that it replaces.
+// admitAndReplace admits the new machine by calling "admit", which returns its ID, and retires the machine that it replaces.
 //
 // It renames the old machine first, so that a user without permission fails before anything is admitted, and restores
 // the name if "admit" fails. The old machine loses its labels only after the new one has them.
-func (n newcomer) takePlace(ctx context.Context, plane keyring.Admitter, admit func() (string, error)) (string, error) {
+func (n newcomer) admitAndReplace(ctx context.Context, plane keyring.Admitter, admit func() (string, error)) (string, error) {
 	if n.old == "" {
 		return admit()
 	}

@@ -67,7 +67,7 @@ func (opts *installOptions) planSudo(ctx context.Context, e *installenv.Env, p *
 	return moves, opts.announceRoot(ctx, e.Call.Call, p, hosts[0].StatementSigners)
 }
 
-func serverOf(route *sshconfig.Chain) hostkey.Server { return ssh.PlacesOf(route)[len(route.Jumps)] }
+func serverOf(route *sshconfig.Chain) hostkey.Server { return ssh.HostKeyIDs(route)[len(route.Jumps)] }
 
 // predecessor returns the machine that an install moves to root, or nil. "links" lead to the same server, and "user" logs in
 // there. It returns an error if a forgotten flag would give the server a second machine.

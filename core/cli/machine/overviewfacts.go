@@ -225,12 +225,12 @@ func (s *overviewReader) readSecrets(ctx context.Context) {
 func (s *overviewReader) readDepot(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(s.depotWithin, usageWithin))
 	defer cancel()
-	place, _ := s.call.Factory.DepotPlace() // a command that needs the depot reports bad settings
-	s.HasDepot = place != nil
+	location, _ := s.call.Factory.DepotLocation() // a command that needs the depot reports bad settings
+	s.HasDepot = location != nil
 	relays, _ := s.call.Factory.RelayDepot()
 	s.CanRelay = relays != nil
 	s.Usage = s.call.Factory.DepotUsage(ctx)
-	s.lacksUsage = s.HasDepot && place.Bucket == "" && s.Usage == nil
+	s.lacksUsage = s.HasDepot && location.Bucket == "" && s.Usage == nil
 }
 
 func (s *overviewReader) readReleases(ctx context.Context) {

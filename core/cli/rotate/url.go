@@ -56,7 +56,7 @@ func runURL(ctx context.Context, c *factory.Call, opts signedOptions) error {
 
 	warnOfJoinFiles(ctx, c, plane, client, wire.MaterialURL, opts.rolloutOptions)
 	formerURL := plane.URL()
-	place, _ := c.Factory.DepotPlace() // commands that need the depot report the error
+	location, _ := c.Factory.DepotLocation() // commands that need the depot report the error
 
 	quiet := silenced(c, opts.quiet)
 	mover := &signedMover{material: wire.MaterialURL, newValue: url, opts: opts, call: quiet, plane: plane, client: client}
@@ -64,24 +64,24 @@ func runURL(ctx context.Context, c *factory.Call, opts signedOptions) error {
 		return err
 	}
 
-	if moved := depotURLAfterMove(place, formerURL, mover.movedTo); moved != "" {
-		c.Notef("the depot is still at %s; before you retire that name, move the depot too:", place.URL)
+	if moved := depotURLAfterMove(location, formerURL, mover.movedTo); moved != "" {
+		c.Notef("the depot is still at %s; before you retire that name, move the depot too:", location.URL)
 		c.Notef("  1. on the server: %s", command.Quote("sudo", "planed", "setup", "--depot-url", moved))
 		c.Notef("     (if you run depotd yourself, change its --url instead)")
-		c.Notef("  2. on this workstation: %s", command.Quote("fleet", "depot", "use", moved, "--pin", place.Pin))
+		c.Notef("  2. on this workstation: %s", command.Quote("fleet", "depot", "use", moved, "--pin", location.Pin))
 		c.Notef("  3. have colleagues run fleet and follow its hint, give jobs new invitations, and let earlier orders finish")
 	}
 	return nil
 }
 
 // depotURLAfterMove returns the URL with which a built-in depot would follow the plane to its new host name. It returns "" if
-// the depot does not depend on the former name. place can be nil, and "to" is empty if the plane has not moved.
-func depotURLAfterMove(place *depot.Location, from, to string) string {
-	if place == nil || place.Bucket != "" || to == "" {
+// the depot does not depend on the former name. location can be nil, and "to" is empty if the plane has not moved.
+func depotURLAfterMove(location *depot.Location, from, to string) string {
+	if location == nil || location.Bucket != "" || to == "" {
 		return ""
 	}
 
-	depotHost, port := planehost.SplitURL(place.URL)
+	depotHost, port := planehost.SplitURL(location.URL)
 	formerHost, _ := planehost.SplitURL(from)
 	host, _ := planehost.SplitURL(to)
 	if depotHost != formerHost || host == formerHost {

@@ -10,7 +10,7 @@ func TestOnlyDepotAtFormerNameMustMove(t *testing.T) {
 	beside := &depot.Location{URL: "https://old.example:8444"}
 	for _, c := range []struct {
 		name     string
-		place    *depot.Location
+		location *depot.Location
 		to, want string
 	}{
 		{"a new name", beside, "https://new.example", "https://new.example:8444"},
@@ -22,7 +22,7 @@ func TestOnlyDepotAtFormerNameMustMove(t *testing.T) {
 		{"no depot", nil, "https://new.example", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if got := depotURLAfterMove(c.place, "https://old.example", c.to); got != c.want {
+			if got := depotURLAfterMove(c.location, "https://old.example", c.to); got != c.want {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
 		})

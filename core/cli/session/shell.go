@@ -19,7 +19,7 @@ type shellOptions struct {
 	sshAgent  sshAgentFlag
 	name      nameFlag
 	detachKey attach.DetachKey
-	place     reach.WorkDir
+	workDir   reach.WorkDir
 }
 
 func shellCommand(via reach.Reach) *command.Command {
@@ -37,13 +37,13 @@ func shellCommand(via reach.Reach) *command.Command {
 			opts.sshAgent.flag(),
 			opts.detachKey.Flag(),
 			command.JSONErrorsFlag(),
-		}.With(opts.place.Flags()...),
+		}.With(opts.workDir.Flags()...),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error { return runShell(ctx, c, via, opts) }),
 	}
 }
 
 func runShell(ctx context.Context, c *factory.Call, via reach.Reach, opts shellOptions) error {
-	if err := cmp.Or(opts.place.Check(), opts.name.check(), opts.detachKey.Check()); err != nil {
+	if err := cmp.Or(opts.workDir.Check(), opts.name.check(), opts.detachKey.Check()); err != nil {
 		return err
 	}
 
@@ -71,7 +71,7 @@ func startOrReturn(ctx context.Context, c *command.Call, agent *reach.Agent, opt
 		shell.succeed(ctx, namesake)
 	case !shell.terminal: // a script would type into whatever runs there
 		return errNameTaken(agent, namesake)
-	case opts.place.Workspace != "" && opts.place.Workspace != namesake.Workspace:
+	case opts.workDir.Workspace != "" && opts.workDir.Workspace != namesake.Workspace:
 		return errNameTaken(agent, namesake)
 	default:
 		return attachTo(ctx, agent, namesake, attachOptions{sshAgent: opts.sshAgent, detachKey: opts.detachKey})
@@ -101,12 +101,12 @@ func (s *loginShell) succeed(ctx context.Context, previous *wire.Session) {
 	one := s.agent.One
 	one.Notef("fleet: a reboot or crash ended the previous session %s; to read its output: %s",
 		previous.Name, command.Quote("fleet", "attach", "--text", one.Label(), previous.ID))
-	if previous.Workspace == "" || s.opts.place != (reach.WorkDir{}) {
+	if previous.Workspace == "" || s.opts.workDir != (reach.WorkDir{}) {
 		return
 	}
 
 	if _, err := s.agent.Workspace(ctx, previous.Workspace); err == nil { // it may have been removed since
-		s.opts.place.Workspace = previous.Workspace
+		s.opts.workDir.Workspace = previous.Workspace
 		one.Notef("fleet: starting a new shell in its workspace, %s", previous.Workspace)
 	}
 }
@@ -119,8 +119,8 @@ func (s *loginShell) transfer(ctx context.Context, local agentclient.Attachment)
 		Name:      s.opts.name.value,
 		Shell:     true,
 		Env:       sessionEnv(s.agent, nil, s.terminal),
-		Workspace: s.opts.place.Workspace,
-		Dir:       s.opts.place.Dir,
+		Workspace: s.opts.workDir.Workspace,
+		Dir:       s.opts.workDir.Dir,
 	}
 
 	if s.terminal {

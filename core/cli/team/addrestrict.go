@@ -47,12 +47,12 @@ func (r *restriction) recordVerdicts(ctx context.Context) {
 
 // isDepotDown reports whether two requests have failed to reach the depot. One failure may be a brief stall.
 func isDepotDown(ctx context.Context, f *factory.Factory) bool {
-	place, _ := f.DepotPlace()
-	if place == nil {
+	location, _ := f.DepotLocation()
+	if location == nil {
 		return false
 	}
 
-	d, err := f.DepotAt(*place)
+	d, err := f.DepotAt(*location)
 	if err != nil {
 		return false // the next step reports it
 	}

@@ -95,7 +95,7 @@ func (opts *forgetOptions) run(ctx context.Context, c *factory.Call) error {
 	}
 
 	if opts.keepMachines && v != nil && v.Settings != nil && v.Settings.Depot != nil {
-		if err := c.Factory.Dirs.KeepDepot(v.Settings.Depot.Place()); err != nil {
+		if err := c.Factory.Dirs.KeepDepot(v.Settings.Depot.Location()); err != nil {
 			return err
 		}
 	}

@@ -121,7 +121,7 @@ func (opts *recoverOptions) fetch(ctx context.Context, c *factory.Call) (*team.R
 func (opts *recoverOptions) depot(f *factory.Factory) (at depot.Location, err error) {
 	findPin := remedy.Look("on the server, journalctl -u depotd shows the depot's URL and pin")
 	if opts.url == "" {
-		chosen, err := f.DepotPlace()
+		chosen, err := f.DepotLocation()
 		if err != nil {
 			return at, err
 		}

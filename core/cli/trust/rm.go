@@ -55,25 +55,25 @@ func (opts *removeOptions) run(ctx context.Context, e *installenv.Env, c *factor
 		return err
 	}
 
-	place, err := placeOf(ctx, e, h)
+	hostKeyID, err := hostKeyIDOf(ctx, e, h)
 	if err != nil {
 		return err
 	}
 
-	return removePin(ctx, e, place)
+	return removePin(ctx, e, hostKeyID)
 }
 
 // removePin removes the user's pin. It fails if a team's pin keeps the same key trusted.
-func removePin(ctx context.Context, e *installenv.Env, place hostkey.Server) error {
+func removePin(ctx context.Context, e *installenv.Env, hostKeyID hostkey.Server) error {
 	p, planeErr := e.Call.Factory.Plane() // this also brings the team's pins up to date
-	own, ownErr := e.Pins.OwnPins(place)
-	shared, sharedErr := e.Pins.TeamPins(place)
+	own, ownErr := e.Pins.OwnPins(hostKeyID)
+	shared, sharedErr := e.Pins.TeamPins(hostKeyID)
 	if err := cmp.Or(ownErr, sharedErr); err != nil {
 		return err
 	}
 
 	if len(own) > 0 || len(shared) == 0 {
-		if err := e.Pins.Remove(ctx, place); err != nil || len(shared) == 0 {
+		if err := e.Pins.Remove(ctx, hostKeyID); err != nil || len(shared) == 0 {
 			return err
 		}
 	}
@@ -84,7 +84,7 @@ func removePin(ctx context.Context, e *installenv.Env, place hostkey.Server) err
 	}
 
 	if planeErr == nil && p.Team() != nil {
-		if err := p.Changes().Note(pinChange(place)); err != nil {
+		if err := p.Changes().Note(pinChange(hostKeyID)); err != nil {
 			return err
 		}
 		if err := team.Save(ctx, factory.TeamSession(e.Call, p, "")); err != nil {
@@ -92,10 +92,10 @@ func removePin(ctx context.Context, e *installenv.Env, place hostkey.Server) err
 		}
 	}
 
-	if shared, err := e.Pins.TeamPins(place); err != nil || len(shared) == 0 {
+	if shared, err := e.Pins.TeamPins(hostKeyID); err != nil || len(shared) == 0 {
 		return err
 	}
 
-	return fault.New(fault.Refused, "team_pin", "the key of %s was pinned by a team that this command is not using", place).
+	return fault.New(fault.Refused, "team_pin", "the key of %s was pinned by a team that this command is not using", hostKeyID).
 		WithHint("rerun the command with --team DIR, or leave that team with fleet team forget")
 }

@@ -90,14 +90,14 @@ type trustDoc struct {
 	Pins   []hostkey.Entry `json:"pins"`
 }
 
-// placeOf returns the lookup key for a destination's pinned host key.
-func placeOf(ctx context.Context, e *installenv.Env, h factory.HostArgument) (hostkey.Server, error) {
+// hostKeyIDOf returns the lookup key for a destination's pinned host key.
+func hostKeyIDOf(ctx context.Context, e *installenv.Env, h factory.HostArgument) (hostkey.Server, error) {
 	chain, err := e.Resolver.Chain(ctx, h.Destination, h.Flags)
 	if err != nil {
 		return hostkey.Server{}, err
 	}
-	places := ssh.PlacesOf(chain)
-	return places[len(places)-1], nil
+	hostKeyIDs := ssh.HostKeyIDs(chain)
+	return hostKeyIDs[len(hostKeyIDs)-1], nil
 }
 
 func trustHost(ctx context.Context, e *installenv.Env, h factory.HostArgument, by ssh.Confirmation) error {
@@ -108,12 +108,12 @@ func trustHost(ctx context.Context, e *installenv.Env, h factory.HostArgument, b
 
 	// Ignore any existing pin for the target, because the user is about to confirm its current key. Jump hosts
 	// must still match their pins.
-	place, err := placeOf(ctx, e, h)
+	hostKeyID, err := hostKeyIDOf(ctx, e, h)
 	if err != nil {
 		return err
 	}
 
-	old, err := e.Pins.OwnPins(place)
+	old, err := e.Pins.OwnPins(hostKeyID)
 	if err != nil {
 		return err
 	}
@@ -121,7 +121,7 @@ func trustHost(ctx context.Context, e *installenv.Env, h factory.HostArgument, b
 	by.Replace = true
 	connector.JumpKey = func(m hostkey.SeenKey, how string, err error) {
 		if err == nil && how != "" && !e.Call.WantsJSON() {
-			e.Call.Stdout.Printf("pinned: %s %s\n", m.Place, hostkey.Describe(m.Key))
+			e.Call.Stdout.Printf("pinned: %s %s\n", m.HostKeyID, hostkey.Describe(m.Key))
 		}
 	}
 
@@ -130,17 +130,17 @@ func trustHost(ctx context.Context, e *installenv.Env, h factory.HostArgument, b
 		return err
 	}
 
-	if ok, err := hostkey.Check(place, old, peer.Key); ok && err == nil {
+	if ok, err := hostkey.Check(hostKeyID, old, peer.Key); ok && err == nil {
 		return trusted(e, peer, "already pinned")
 	}
 
 	seen := peer.SeenKey()
-	pins, err := e.Pins.Pins(place)
+	pins, err := e.Pins.Pins(hostKeyID)
 	if err != nil {
 		return err
 	}
 
-	if _, differs := hostkey.Check(place, pins, peer.Key); differs != nil {
+	if _, differs := hostkey.Check(hostKeyID, pins, peer.Key); differs != nil {
 		seen.Replaces = pins
 	}
 
@@ -157,22 +157,22 @@ func trustHost(ctx context.Context, e *installenv.Env, h factory.HostArgument, b
 }
 
 func trusted(e *installenv.Env, peer *ssh.Peer, what string) error {
-	if err := e.Call.Factory.NoteForTeam(pinChange(peer.Place)); err != nil {
+	if err := e.Call.Factory.NoteForTeam(pinChange(peer.HostKeyID)); err != nil {
 		return err
 	}
 
 	if e.Call.WantsJSON() {
-		pins, err := e.Pins.OwnPins(peer.Place)
+		pins, err := e.Pins.OwnPins(peer.HostKeyID)
 		if err != nil {
 			return err
 		}
-		return e.Call.Print(trustDoc{wire.SchemaTrust, []hostkey.Entry{{Name: peer.Place.Name, Chain: peer.Place.Chain, Keys: pins}}})
+		return e.Call.Print(trustDoc{wire.SchemaTrust, []hostkey.Entry{{Name: peer.HostKeyID.Name, Chain: peer.HostKeyID.Chain, Keys: pins}}})
 	}
 
-	e.Call.Stdout.Printf("%s: %s %s\n", what, peer.Place, hostkey.Describe(peer.Key))
+	e.Call.Stdout.Printf("%s: %s %s\n", what, peer.HostKeyID, hostkey.Describe(peer.Key))
 	return nil
 }
 
-func pinChange(place hostkey.Server) localstate.TeamChange {
-	return localstate.TeamChange{Kind: localstate.ChangePin, Subject: place.String()}
+func pinChange(hostKeyID hostkey.Server) localstate.TeamChange {
+	return localstate.TeamChange{Kind: localstate.ChangePin, Subject: hostKeyID.String()}
 }

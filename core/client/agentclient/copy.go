@@ -52,9 +52,9 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	req.SkipAnyTime = c.Source != nil
 	req.Compress = c.Codec != nil
 	req.Revise = true
-	places := []CopyPlace{{client, req.ID}}
+	endpoints := []CopyEndpoint{{client, req.ID}}
 	req.Pace = true
-	req.Yield = SharesConnection(ctx, places)
+	req.Yield = SharesConnection(ctx, endpoints)
 
 	conn, a, err := client.Tree(ctx, req)
 	if err != nil {
@@ -74,7 +74,7 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	var pacing *filecopy.Pacing
 	if a.Paces {
 		pacing = filecopy.NewPacing(req.Yield)
-		wg.Go(func() { YieldWhileShared(ctx, places, pacing) })
+		wg.Go(func() { YieldWhileShared(ctx, endpoints, pacing) })
 	}
 
 	var meter CopyMeter
@@ -82,7 +82,7 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	addLanes := func(add func(net.Conn) error) func() {
 		return func() {
 			wg.Go(func() {
-				WidenCopy(ctx, places, &meter, func(lanes []net.Conn) error { return add(lanes[0]) })
+				WidenCopy(ctx, endpoints, &meter, func(lanes []net.Conn) error { return add(lanes[0]) })
 			})
 		}
 	}
@@ -104,8 +104,8 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 	return o, err
 }
 
-// CopyPlace identifies the agent at one end of a copy.
-type CopyPlace struct {
+// CopyEndpoint identifies the agent at one end of a copy.
+type CopyEndpoint struct {
 	Client *Client
 	ID     string // the ID of the copy, as in wire.TreeRequest
 }
@@ -114,18 +114,18 @@ type CopyPlace struct {
 const sharingCheck = 500 * time.Millisecond
 
 // SharesConnection reports whether another command uses the connection to either end of a copy.
-func SharesConnection(ctx context.Context, places []CopyPlace) bool {
+func SharesConnection(ctx context.Context, endpoints []CopyEndpoint) bool {
 	shares := false
-	for _, p := range places { // asking also tells the mux that this command can yield, so ask at both ends
+	for _, p := range endpoints { // asking also tells the mux that this command can yield, so ask at both ends
 		shares = StateOf(ctx, p.Client.dialer).Shared || shares
 	}
 	return shares
 }
 
 // YieldWhileShared keeps pacing.Yields up to date until the context ends.
-func YieldWhileShared(ctx context.Context, places []CopyPlace, pacing *filecopy.Pacing) {
+func YieldWhileShared(ctx context.Context, endpoints []CopyEndpoint, pacing *filecopy.Pacing) {
 	for backoff.Sleep(ctx, sharingCheck) {
-		pacing.Yields.Store(SharesConnection(ctx, places))
+		pacing.Yields.Store(SharesConnection(ctx, endpoints))
 	}
 }
 
@@ -171,11 +171,11 @@ func (m *CopyMeter) awaitFullWindows(ctx context.Context, connections int, rtt t
 }
 
 // WidenCopy opens parallel connections ("lanes") while the windows of SSH limit a copy. If the link limits it, lanes would only
-// lengthen the queue in which keystrokes wait. For each lane, WidenCopy dials every agent in `places` and passes the
+// lengthen the queue in which keystrokes wait. For each lane, WidenCopy dials every agent in `endpoints` and passes the
 // connections to add(). The caller must end the context with the copy.
-func WidenCopy(ctx context.Context, places []CopyPlace, meter *CopyMeter, add func([]net.Conn) error) {
+func WidenCopy(ctx context.Context, endpoints []CopyEndpoint, meter *CopyMeter, add func([]net.Conn) error) {
 	var rtt time.Duration
-	for _, p := range places {
+	for _, p := range endpoints {
 		rtt = max(rtt, time.Duration(p.Client.roundTrip.Load())) // from before the copy has filled any queue
 	}
 
@@ -184,17 +184,17 @@ func WidenCopy(ctx context.Context, places []CopyPlace, meter *CopyMeter, add fu
 		if rtt < step.from || !meter.awaitFullWindows(ctx, connections, rtt) {
 			return
 		}
-		openLanes(ctx, places, step.lanes, add)
+		openLanes(ctx, endpoints, step.lanes, add)
 		connections += step.lanes
 	}
 }
 
-func openLanes(ctx context.Context, places []CopyPlace, n int, add func([]net.Conn) error) {
+func openLanes(ctx context.Context, endpoints []CopyEndpoint, n int, add func([]net.Conn) error) {
 	var wg sync.WaitGroup
 	for range n {
 		wg.Go(func() {
 			var lanes []net.Conn
-			for _, p := range places {
+			for _, p := range endpoints {
 				conn, _, err := p.Client.Tree(ctx, wire.TreeRequest{Op: wire.TreeLane, ID: p.ID})
 				if err != nil { // the copy continues with fewer connections
 					break
@@ -202,7 +202,7 @@ func openLanes(ctx context.Context, places []CopyPlace, n int, add func([]net.Co
 				lanes = append(lanes, conn)
 			}
 
-			if len(lanes) < len(places) || add(lanes) != nil {
+			if len(lanes) < len(endpoints) || add(lanes) != nil {
 				for _, l := range lanes {
 					l.Close()
 				}

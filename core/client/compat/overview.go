@@ -6,13 +6,13 @@ import "fleet.example/fleet/core/protocol/wire"
 //
 // It serves the plane of d764ad5, which has no route for the overview.
 func CountInOverview(doc *wire.Overview, m wire.Machine) {
-	count := func(applies bool, n *int, first *[]wire.MachinePlace) {
+	count := func(applies bool, n *int, first *[]wire.MachineSortKey) {
 		if !applies {
 			return
 		}
 		*n++
 		if first != nil && *n <= wire.OverviewNames {
-			*first = append(*first, wire.MachinePlace{Name: m.Name, ID: m.ID})
+			*first = append(*first, wire.MachineSortKey{Name: m.Name, ID: m.ID})
 		}
 	}
 

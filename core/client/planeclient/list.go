@@ -32,11 +32,11 @@ func (c *Client) Machines(ctx context.Context, f wire.MachineFilter) (wire.Machi
 }
 
 // NamesAndIDs returns only the names and IDs of the machines that the filter selects.
-func (c *Client) NamesAndIDs(ctx context.Context, f wire.MachineFilter) (all []wire.MachinePlace, err error) {
+func (c *Client) NamesAndIDs(ctx context.Context, f wire.MachineFilter) (all []wire.MachineSortKey, err error) {
 	memory := 0
 	_, err = c.EachMachine(ctx, f, func(m wire.Machine, _ int) error {
 		memory += 128 + len(m.Name)
-		all = append(all, wire.MachinePlace{
+		all = append(all, wire.MachineSortKey{
 			Name: strings.Clone(m.Name),
 			ID:   strings.Clone(m.ID),
 		}) // clone the strings, so that they do not keep the whole JSON row in memory
@@ -50,7 +50,7 @@ const selectFewer = "select fewer machines, for example with --selector"
 // SortMachines sorts machines by name and then by ID.
 func SortMachines(m []wire.Machine) {
 	slices.SortFunc(m, func(a, b wire.Machine) int {
-		return wire.MachinePlace{Name: a.Name, ID: a.ID}.Compare(wire.MachinePlace{Name: b.Name, ID: b.ID})
+		return wire.MachineSortKey{Name: a.Name, ID: a.ID}.Compare(wire.MachineSortKey{Name: b.Name, ID: b.ID})
 	})
 }
 
@@ -127,14 +127,14 @@ func (c *Client) eachPage(ctx context.Context, f wire.MachineFilter, each func(*
 		page = c.fetchPage(ctx, f, basic, listFor, each) // an older plane refuses unknown parameters
 	}
 
-	var after wire.MachinePlace
+	var after wire.MachineSortKey
 	for left := listFor; page.err == nil; ahead.Wait() {
 		current := page
 		if current.Next == "" {
 			return each(current)
 		}
 
-		next, ok := wire.ParseMachinePlace(current.Next)
+		next, ok := wire.ParseMachineSortKey(current.Next)
 		if !ok || next.Compare(after) <= 0 {
 			return fault.New(fault.Unreachable, "not_a_plane", "the plane %s sent pages that are not in ascending order", c.url)
 		}

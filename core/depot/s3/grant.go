@@ -58,7 +58,7 @@ func FormOf(room depot.Reservation, slot depot.Slot) (grant wire.DepotGrant, acc
 }
 
 func (r *reservation) grant() wire.DepotGrant {
-	return wire.DepotGrant{URL: r.bucket.origin, Pin: r.bucket.place.Pin, Until: wire.HashedTime{Time: r.until}}
+	return wire.DepotGrant{URL: r.bucket.origin, Pin: r.bucket.location.Pin, Until: wire.HashedTime{Time: r.until}}
 }
 
 // form returns a POST policy for all objects of a slot. The library's own policy cannot have another time of signing
@@ -67,9 +67,9 @@ func (r *reservation) form(slot depot.Slot, signedAt time.Time) (wire.DepotGrant
 	b := r.bucket
 	signedAt = signedAt.UTC()
 	fields := map[string]string{
-		"bucket":           b.place.Bucket,
+		"bucket":           b.location.Bucket,
 		"x-amz-algorithm":  "AWS4-HMAC-SHA256",
-		"x-amz-credential": signer.GetCredential(b.keys.id, b.place.Region, signedAt, signer.ServiceTypeS3),
+		"x-amz-credential": signer.GetCredential(b.keys.id, b.location.Region, signedAt, signer.ServiceTypeS3),
 		"x-amz-date":       signedAt.Format(dateLayout),
 	}
 
@@ -92,16 +92,16 @@ func (r *reservation) form(slot depot.Slot, signedAt time.Time) (wire.DepotGrant
 	}
 
 	fields["policy"] = base64.StdEncoding.EncodeToString(policy)
-	fields["x-amz-signature"] = signer.PostPresignSignatureV4(fields["policy"], signedAt, b.keys.secret.Reveal(), b.place.Region)
+	fields["x-amz-signature"] = signer.PostPresignSignatureV4(fields["policy"], signedAt, b.keys.secret.Reveal(), b.location.Region)
 	grant := r.grant()
-	grant.Form = &wire.DepotForm{Path: "/" + b.place.Bucket + "/", Prefix: b.prefix(), Fields: fields}
+	grant.Form = &wire.DepotForm{Path: "/" + b.location.Bucket + "/", Prefix: b.prefix(), Fields: fields}
 	return grant, nil
 }
 
 // puts returns a presigned PUT for each object that the streams can have.
 func (r *reservation) puts(slot depot.Slot, streams []string) (wire.DepotGrant, error) {
 	b := r.bucket
-	puts := &wire.DepotPuts{Path: "/" + b.place.Bucket + "/" + b.prefix(), Signatures: map[string][]byte{}}
+	puts := &wire.DepotPuts{Path: "/" + b.location.Bucket + "/" + b.prefix(), Signatures: map[string][]byte{}}
 
 	sample, err := b.presign(depot.Object{Slot: slot, Stream: depot.Output}, r.life())
 	if err != nil {
@@ -132,9 +132,9 @@ func (r *reservation) puts(slot depot.Slot, streams []string) (wire.DepotGrant, 
 // of signing, whereas the library reads the clock for each URL. Its function for POST policies signs any text.
 func (b *Bucket) signPut(host, path, query string, signedAt time.Time) []byte {
 	request := fmt.Appendf(nil, "PUT\n%s\n%s\nhost:%s\n\nhost\nUNSIGNED-PAYLOAD", s3utils.EncodePath(path), query, host)
-	scope := signedAt.Format("20060102") + "/" + b.place.Region + "/s3/aws4_request"
+	scope := signedAt.Format("20060102") + "/" + b.location.Region + "/s3/aws4_request"
 	text := fmt.Sprintf("AWS4-HMAC-SHA256\n%s\n%s\n%x", signedAt.Format(dateLayout), scope, sha256.Sum256(request))
 
-	signature, _ := hex.DecodeString(signer.PostPresignSignatureV4(text, signedAt, b.keys.secret.Reveal(), b.place.Region))
+	signature, _ := hex.DecodeString(signer.PostPresignSignatureV4(text, signedAt, b.keys.secret.Reveal(), b.location.Region))
 	return signature
 }

@@ -14,8 +14,8 @@ func TestPutsMatchLibrarysSignatures(t *testing.T) {
 	env := map[string]string{"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret", "AWS_SESSION_TOKEN": "a+b/c= ~"}
 	for _, endpoint := range []string{"https://localhost", "https://127.0.0.1:443", "https://[::1]:9000"} {
 		synctest.Test(t, func(t *testing.T) { // the clock stands still, and signing sends no request
-			place := depot.Location{URL: endpoint, Bucket: "bucket", Prefix: "a/b", Region: "eu-central-1"}
-			b, err := Open(place, depot.Route{}, func(name string) string { return env[name] })
+			location := depot.Location{URL: endpoint, Bucket: "bucket", Prefix: "a/b", Region: "eu-central-1"}
+			b, err := Open(location, depot.Route{}, func(name string) string { return env[name] })
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -27,7 +27,7 @@ func TestPutsMatchLibrarysSignatures(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			want, err := b.signer.PresignedPutObject(t.Context(), place.Bucket, b.prefix()+o.Name(), room.life())
+			want, err := b.signer.PresignedPutObject(t.Context(), location.Bucket, b.prefix()+o.Name(), room.life())
 			if err != nil {
 				t.Fatal(err)
 			}

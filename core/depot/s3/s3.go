@@ -36,34 +36,34 @@ type Bucket struct {
 	// Uploads says which grants the bucket gets. The caller sets it to the result of Probe before the first use.
 	Uploads Uploads
 
-	place  depot.Location
-	route  depot.Route
-	keys   keys
-	signer *minio.Client
-	origin string // the library chooses the host of a region at AWS
+	location depot.Location
+	route    depot.Route
+	keys     keys
+	signer   *minio.Client
+	origin   string // the library chooses the host of a region at AWS
 
 	readRules sync.Once
 	rules     []lifecycleRule
 	rulesErr  error
 }
 
-// Open returns the bucket at a place. It does not connect to it yet.
-func Open(place depot.Location, route depot.Route, getenv func(string) string) (*Bucket, error) {
+// Open returns the bucket at a location. It does not connect to it yet.
+func Open(location depot.Location, route depot.Route, getenv func(string) string) (*Bucket, error) {
 	keys, err := findKeys(getenv)
 	if err != nil {
 		return nil, err
 	}
 
-	b := &Bucket{place: place, route: route, keys: keys}
+	b := &Bucket{location: location, route: route, keys: keys}
 	// With a region, the library signs without a request.
-	b.signer, err = minio.New(strings.TrimPrefix(place.URL, "https://"), &minio.Options{
+	b.signer, err = minio.New(strings.TrimPrefix(location.URL, "https://"), &minio.Options{
 		Creds:        credentials.NewStaticV4(keys.id, keys.secret.Reveal(), keys.token.Reveal()),
 		Secure:       true,
-		Region:       place.Region,
+		Region:       location.Region,
 		BucketLookup: minio.BucketLookupPath,
 	})
 	if err != nil {
-		return nil, fmt.Errorf("cannot use the endpoint %s: %w", place.URL, err)
+		return nil, fmt.Errorf("cannot use the endpoint %s: %w", location.URL, err)
 	}
 
 	sample, err := b.presign(depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output}, time.Minute)
@@ -72,22 +72,22 @@ func Open(place depot.Location, route depot.Route, getenv func(string) string) (
 	}
 
 	b.origin = "https://" + sample.Host
-	b.Client = depot.NewClient(b.origin, place.Pin, route)
+	b.Client = depot.NewClient(b.origin, location.Pin, route)
 	return b, nil
 }
 
 // prefix returns what precedes the name of each object in its key.
 func (b *Bucket) prefix() string {
-	if b.place.Prefix == "" {
+	if b.location.Prefix == "" {
 		return ""
 	}
-	return b.place.Prefix + "/"
+	return b.location.Prefix + "/"
 }
 
 func (b *Bucket) presign(o depot.Object, life time.Duration) (*url.URL, error) {
-	objectURL, err := b.signer.PresignedGetObject(context.Background(), b.place.Bucket, b.prefix()+o.Name(), life, nil)
+	objectURL, err := b.signer.PresignedGetObject(context.Background(), b.location.Bucket, b.prefix()+o.Name(), life, nil)
 	if err != nil {
-		return nil, fmt.Errorf("cannot sign a request for bucket %s: %w", b.place.Bucket, err)
+		return nil, fmt.Errorf("cannot sign a request for bucket %s: %w", b.location.Bucket, err)
 	}
 	return objectURL, nil
 }

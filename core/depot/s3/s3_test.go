@@ -35,8 +35,8 @@ func openBehindTLS(t testing.TB, handler http.Handler, name string, more ...stri
 	for i := 0; i < len(more); i += 2 {
 		variables[more[i]] = more[i+1]
 	}
-	place := depot.Location{URL: server.URL, Pin: depot.PinOf(server.Certificate()), Bucket: name, Prefix: "fleet", Region: "us-east-1"}
-	b, err := Open(place, depot.Route{}, func(name string) string { return variables[name] })
+	location := depot.Location{URL: server.URL, Pin: depot.PinOf(server.Certificate()), Bucket: name, Prefix: "fleet", Region: "us-east-1"}
+	b, err := Open(location, depot.Route{}, func(name string) string { return variables[name] })
 	must(t, err)
 	t.Cleanup(b.Close)
 	return b

@@ -43,18 +43,18 @@ func (b *Bucket) Shelf(team string) depot.Shelf {
 
 // kept returns the prefix of all shelves.
 func (b *Bucket) kept() string {
-	if b.place.Prefix == "" {
+	if b.location.Prefix == "" {
 		return "kept/"
 	}
-	return b.place.Prefix + "-kept/"
+	return b.location.Prefix + "-kept/"
 }
 
 // sign returns the URL for a request.
 func (s shelf) sign(method, key string, life time.Duration, query url.Values, header http.Header) (string, error) {
 	b := s.bucket
-	objectURL, err := b.signer.PresignHeader(context.Background(), method, b.place.Bucket, key, life, query, header)
+	objectURL, err := b.signer.PresignHeader(context.Background(), method, b.location.Bucket, key, life, query, header)
 	if err != nil {
-		return "", fmt.Errorf("cannot sign a request for bucket %s: %w", b.place.Bucket, err)
+		return "", fmt.Errorf("cannot sign a request for bucket %s: %w", b.location.Bucket, err)
 	}
 	return objectURL.RequestURI(), nil
 }
@@ -78,11 +78,11 @@ func (s shelf) signRequest(method, key string, query url.Values) (string, error)
 		return s.sign(method, key, time.Hour, query, nil)
 	}
 	b := s.bucket
-	request, err := http.NewRequest(method, b.origin+"/"+b.place.Bucket+"/?"+query.Encode(), nil)
+	request, err := http.NewRequest(method, b.origin+"/"+b.location.Bucket+"/?"+query.Encode(), nil)
 	if err != nil {
 		return "", err
 	}
-	signed := signer.PreSignV4(*request, b.keys.id, b.keys.secret.Reveal(), b.keys.token.Reveal(), b.place.Region, int64(time.Hour.Seconds()))
+	signed := signer.PreSignV4(*request, b.keys.id, b.keys.secret.Reveal(), b.keys.token.Reveal(), b.location.Region, int64(time.Hour.Seconds()))
 	return signed.URL.RequestURI(), nil
 }
 
@@ -92,7 +92,7 @@ func (s shelf) explain(err error) error {
 		return err
 	}
 	return fault.New(fault.Refused, "depot_refused", "%w", err).
-		WithHint("the credentials need s3:ListBucket, and s3:GetObject, s3:PutObject and s3:DeleteObject for %s/%s*", s.bucket.place.Bucket, s.bucket.kept())
+		WithHint("the credentials need s3:ListBucket, and s3:GetObject, s3:PutObject and s3:DeleteObject for %s/%s*", s.bucket.location.Bucket, s.bucket.kept())
 }
 
 func hasStatus(err error, status int) bool {
@@ -192,11 +192,11 @@ func (s shelf) Put(ctx context.Context, _ depot.Reservation, name string, data [
 		return err
 	}
 
-	place := s.bucket.place
-	if until.IsZero() && place.Prefix == "" {
+	location := s.bucket.location
+	if until.IsZero() && location.Prefix == "" {
 		return fault.New(fault.Refused, "depot_refused",
-			"the depot uses the whole bucket %s, so its lifecycle rule would delete data that the team needs to keep", place.Bucket).
-			WithHint("choose the bucket again with a prefix, such as s3://%s/fleet, and limit the rule to fleet/", place.Bucket)
+			"the depot uses the whole bucket %s, so its lifecycle rule would delete data that the team needs to keep", location.Bucket).
+			WithHint("choose the bucket again with a prefix, such as s3://%s/fleet, and limit the rule to fleet/", location.Bucket)
 	}
 
 	if !until.IsZero() {

@@ -97,7 +97,7 @@ func TestShelfRefusesToKeepWhatLifecycleRuleRemoves(t *testing.T) {
 		"whole bucket":        {"", "", "choose the bucket again with a prefix"},
 	} {
 		b := openBehindTLS(t, &listingStore{objects: map[string]http.Header{}, expires: c.rule}, "bucket")
-		b.place.Prefix = c.prefix
+		b.location.Prefix = c.prefix
 		for range 2 { // the second attempt finds the object of the first one
 			err := b.Shelf("team").Put(t.Context(), nil, "version", []byte("x"), time.Time{})
 			if (err == nil) != (c.hint == "") || err != nil && !strings.Contains(fault.Of(err).Hint, c.hint) {

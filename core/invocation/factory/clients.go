@@ -150,12 +150,12 @@ func (f *Factory) changeSigner(p *localstate.Plane) planeclient.Sign {
 }
 
 // DepotClient returns the command's client for a built-in depot. Closing the result has no effect.
-func (f *Factory) DepotClient(place depot.Location) *depot.Client {
+func (f *Factory) DepotClient(location depot.Location) *depot.Client {
 	f.clients.mu.Lock()
 	defer f.clients.mu.Unlock()
-	at := server{place.URL, place.Pin}
+	at := server{location.URL, location.Pin}
 	if f.clients.depots[at] == nil {
-		f.clients.depots[at] = depot.NewClient(place.URL, place.Pin, depot.Route{Proxy: proxy.FromEnv(f.call.Getenv)})
+		f.clients.depots[at] = depot.NewClient(location.URL, location.Pin, depot.Route{Proxy: proxy.FromEnv(f.call.Getenv)})
 	}
 	return f.clients.depots[at].Borrow()
 }

@@ -13,13 +13,13 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// DepotPlace returns the team's depot, or else the one that the user chose, or nil. If the user's choice is still
+// DepotLocation returns the team's depot, or else the one that the user chose, or nil. If the user's choice is still
 // waiting to be saved to the team, it takes precedence.
-func (f *Factory) DepotPlace() (*depot.Location, error) {
+func (f *Factory) DepotLocation() (*depot.Location, error) {
 	p, err := f.optionalPlane()
 	if err == nil && p.Team() != nil && !p.Changes().Has(localstate.DepotChange) {
 		if s := p.Team().Settings; s != nil && s.Depot != nil {
-			return new(s.Depot.Place()), nil
+			return new(s.Depot.Location()), nil
 		}
 	}
 	return f.Dirs.Depot()
@@ -27,9 +27,9 @@ func (f *Factory) DepotPlace() (*depot.Location, error) {
 
 // ChosenDepot returns a connection to the chosen depot, or nil. Orders work without a depot, so a failure is only a note.
 func (f *Factory) ChosenDepot() (d *localstate.Depot) {
-	place, err := f.DepotPlace()
-	if err == nil && place != nil {
-		d, err = f.DepotAt(*place)
+	location, err := f.DepotLocation()
+	if err == nil && location != nil {
+		d, err = f.DepotAt(*location)
 	}
 	if err != nil {
 		f.call.Notef("fleet: cannot use the depot: %s", err)
@@ -39,11 +39,11 @@ func (f *Factory) ChosenDepot() (d *localstate.Depot) {
 
 // DepotUsage returns how full the chosen depot is. It returns nil for a bucket, and if the depot does not say.
 func (f *Factory) DepotUsage(ctx context.Context) *depot.Usage {
-	place, err := f.DepotPlace()
-	if err != nil || place == nil || place.Bucket != "" {
+	location, err := f.DepotLocation()
+	if err != nil || location == nil || location.Bucket != "" {
 		return nil
 	}
-	usage, err := f.DepotUsageAt(ctx, *place)
+	usage, err := f.DepotUsageAt(ctx, *location)
 	if err != nil {
 		cmdflags.Verbosef(f.call.Call, "cannot get the depot's usage: %v", err)
 		return nil
@@ -52,25 +52,25 @@ func (f *Factory) DepotUsage(ctx context.Context) *depot.Usage {
 }
 
 // DepotUsageAt asks a built-in depot how full it is, with the shares of the team's limited keys.
-func (f *Factory) DepotUsageAt(ctx context.Context, place depot.Location) (depot.Usage, error) {
+func (f *Factory) DepotUsageAt(ctx context.Context, location depot.Location) (depot.Usage, error) {
 	var team *teamdir.View
 	if p, err := f.optionalPlane(); err == nil {
 		team = p.Team()
 	}
-	return localstate.DepotUsage(ctx, depot.BuiltIn{Client: f.DepotClient(place)}, team)
+	return localstate.DepotUsage(ctx, depot.BuiltIn{Client: f.DepotClient(location)}, team)
 }
 
 // DepotAt returns a depot with this workstation's keys for it. The caller must close it. It does not connect yet.
-func (f *Factory) DepotAt(place depot.Location) (*localstate.Depot, error) {
+func (f *Factory) DepotAt(location depot.Location) (*localstate.Depot, error) {
 	var access localstate.DepotAccess
-	if place.Bucket == "" {
-		access.Client = f.DepotClient(place)
+	if location.Bucket == "" {
+		access.Client = f.DepotClient(location)
 	}
 	if p, err := f.optionalPlane(); err == nil { // a depot also works without a plane
 		access.Team = p.Team()
 		access.SignPass = func(message []byte) ([]byte, error) { return f.signPass(p, message) }
 	}
-	return localstate.OpenDepot(f.Dirs, place, access)
+	return localstate.OpenDepot(f.Dirs, location, access)
 }
 
 // signPass signs the request for a depot pass. If the caller has only a token and no key, it reports missing permission
@@ -89,13 +89,13 @@ func (f *Factory) signPass(p *localstate.Plane, message []byte) ([]byte, error) 
 // RelayDepot returns the depot for relayed connections. That is the chosen depot if it is built in, or else the
 // separate relay depot. If there is none, it returns the S3 bucket, which cannot relay, or nil.
 func (f *Factory) RelayDepot() (*depot.Location, error) {
-	place, err := f.DepotPlace()
+	location, err := f.DepotLocation()
 	if err != nil {
 		return nil, err
 	}
-	if place != nil && place.Bucket == "" {
-		return place, nil
+	if location != nil && location.Bucket == "" {
+		return location, nil
 	}
 	beside, err := f.Dirs.RelayDepot()
-	return cmp.Or(beside, place), err
+	return cmp.Or(beside, location), err
 }

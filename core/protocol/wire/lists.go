@@ -31,25 +31,25 @@ const (
 	MaxResolve = 10_000 // maximum names per ResolveRequest
 )
 
-// MachinePlace is the position of a machine in a list that is sorted by name and ID. The zero value
+// MachineSortKey is the position of a machine in a list that is sorted by name and ID. The zero value
 // comes before all machines.
-type MachinePlace struct {
+type MachineSortKey struct {
 	Name string `json:"name"`
 	ID   string `json:"id"`
 }
 
-// Compare returns a negative number if p comes before q, and 0 if they are equal.
-func (p MachinePlace) Compare(q MachinePlace) int {
-	return cmp.Or(strings.Compare(p.Name, q.Name), strings.Compare(p.ID, q.ID))
+// Compare returns a negative number if k comes before other, and 0 if they are equal.
+func (k MachineSortKey) Compare(other MachineSortKey) int {
+	return cmp.Or(strings.Compare(k.Name, other.Name), strings.Compare(k.ID, other.ID))
 }
 
 // String returns NAME/ID.
-func (p MachinePlace) String() string { return p.Name + "/" + p.ID }
+func (k MachineSortKey) String() string { return k.Name + "/" + k.ID }
 
-// ParseMachinePlace reads the result of MachinePlace.String.
-func ParseMachinePlace(s string) (p MachinePlace, ok bool) {
-	p.Name, p.ID, _ = strings.Cut(s, "/")
-	return p, IsMachineID(p.ID) && (p.Name == "" || checkWord(p.Name) == nil)
+// ParseMachineSortKey reads the result of MachineSortKey.String.
+func ParseMachineSortKey(s string) (key MachineSortKey, ok bool) {
+	key.Name, key.ID, _ = strings.Cut(s, "/")
+	return key, IsMachineID(key.ID) && (key.Name == "" || checkWord(key.Name) == nil)
 }
 
 // CanStartMachineID reports whether s could be a partly typed machine ID. It checks only the "m_" prefix.
@@ -106,18 +106,18 @@ type Overview struct {
 	// PausedBatches has up to MaxPausedBatches batches that the caller may see and that wait for silent machines.
 	PausedBatches []Batch `json:"paused_batches,omitempty"`
 	// These lists name up to OverviewNames machines in each state.
-	Silent  []MachinePlace `json:"silent,omitempty"`
-	Blocked []MachinePlace `json:"blocked,omitempty"`
-	Clones  []MachinePlace `json:"clone_suspected,omitempty"`
-	Never   []MachinePlace `json:"never,omitempty"`
+	Silent  []MachineSortKey `json:"silent,omitempty"`
+	Blocked []MachineSortKey `json:"blocked,omitempty"`
+	Clones  []MachineSortKey `json:"clone_suspected,omitempty"`
+	Never   []MachineSortKey `json:"never,omitempty"`
 	// FailedOrders counts the orders that OrderFilter.Unresolved selects for the caller. FailedBatches describes the latest
 	// OverviewNames of their batches. A plane without FeatureDismissals counts the failures of one day, and names no batch.
 	FailedOrders  int           `json:"failed_orders"`
 	FailedBatches []FailedBatch `json:"failed_batches,omitempty"`
 	// StuckOrders is the number of machines that are present, but whose orders do not proceed: one has survivors, or
 	// one has waited for StuckAfter because of a blocker or of another order. Stuck names up to OverviewNames of them.
-	StuckOrders int            `json:"stuck_orders,omitempty"`
-	Stuck       []MachinePlace `json:"stuck,omitempty"`
+	StuckOrders int              `json:"stuck_orders,omitempty"`
+	Stuck       []MachineSortKey `json:"stuck,omitempty"`
 	// Stragglers holds, for each kind of material being rotated, how many machines the rotation is waiting for.
 	// Machines listed in MaterialRotation.Leave are not counted.
 	Stragglers  map[string]int `json:"stragglers,omitempty"`
@@ -160,9 +160,9 @@ type LowDisk struct {
 
 // Concern names the machines that need attention for one reason.
 type Concern struct {
-	Kind  string         `json:"kind"`
-	Count int            `json:"count"`
-	First []MachinePlace `json:"first"` // the first few machines by name
+	Kind  string           `json:"kind"`
+	Count int              `json:"count"`
+	First []MachineSortKey `json:"first"` // the first few machines by name
 }
 
 // Values of Concern.Kind. A machine within the silence that its label allows has neither of the first two.

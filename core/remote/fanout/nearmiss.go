@@ -197,13 +197,13 @@ func (s *Selection) checkSpelling(ctx context.Context, c *command.Call, client *
 func (s *Selection) acceptsUnknown() bool { return s.IgnoreMissing && !s.Spec.Destructive }
 
 // checkPatterns returns an error for a MACHINE pattern that matches nothing in the list.
-func (s *Selection) checkPatterns(ctx context.Context, client *planeclient.Client, list []wire.MachinePlace) error {
+func (s *Selection) checkPatterns(ctx context.Context, client *planeclient.Client, list []wire.MachineSortKey) error {
 	if s.bySelector() || (s.IgnoreMissing && s.Spec.Destructive) {
 		return nil
 	}
 
 	for _, pattern := range s.words.Patterns {
-		if slices.ContainsFunc(list, func(m wire.MachinePlace) bool { return nameset.Match(pattern, m.Name) }) {
+		if slices.ContainsFunc(list, func(m wire.MachineSortKey) bool { return nameset.Match(pattern, m.Name) }) {
 			continue
 		}
 

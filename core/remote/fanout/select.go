@@ -283,7 +283,7 @@ func (s *Selection) listedByPlane(ctx context.Context, c *factory.Call, filter *
 
 	wide := *filter
 	wide.Except = "" // withoutExceptions checks them
-	list, leftOut, err := s.places(ctx, p, client, wide)
+	list, leftOut, err := s.matchingMachines(ctx, p, client, wide)
 	if err != nil {
 		return nil, err
 	}
@@ -298,7 +298,7 @@ func (s *Selection) listedByPlane(ctx context.Context, c *factory.Call, filter *
 		return nil, err
 	}
 
-	if p.Team().Mode().InDepot() && slices.ContainsFunc(list, func(m wire.MachinePlace) bool { return !p.Links().Has(m.ID) }) {
+	if p.Team().Mode().InDepot() && slices.ContainsFunc(list, func(m wire.MachineSortKey) bool { return !p.Links().Has(m.ID) }) {
 		c.Factory.FetchTeam() // the planes of one command share their links
 	}
 
@@ -385,13 +385,13 @@ func (s *Selection) ReportNone(ctx context.Context, c *factory.Call) error {
 	return s.each(ctx, c, nil, nil, nil)
 }
 
-// places returns the machines that a filter selects, and by ID why some of them must be left out.
-func (s *Selection) places(
+// matchingMachines returns the machines that a filter selects, and by ID why some of them must be left out.
+func (s *Selection) matchingMachines(
 	ctx context.Context, p *localstate.Plane, client *planeclient.Client, f wire.MachineFilter,
-) ([]wire.MachinePlace, map[string]error, error) {
+) ([]wire.MachineSortKey, map[string]error, error) {
 	if s.Spec.ReadsOnly {
 		list, err := client.NamesAndIDs(ctx, f)
 		return list, nil, err
 	}
-	return lookup.CheckedPlaces(ctx, p, client, f)
+	return lookup.CheckedMatches(ctx, p, client, f)
 }

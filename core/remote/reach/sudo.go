@@ -24,8 +24,8 @@ func SudoHost(c *factory.Call, route *sshconfig.Chain) (sudo.Host, error) {
 	if err != nil {
 		return host, err
 	}
-	places := ssh.PlacesOf(route)
-	pins, err := hostkey.OpenStore(state).Pins(places[len(places)-1])
+	hostKeyIDs := ssh.HostKeyIDs(route)
+	pins, err := hostkey.OpenStore(state).Pins(hostKeyIDs[len(hostKeyIDs)-1])
 	if len(pins) > 0 {
 		host.Key = pins[0].Fingerprint
 	}

@@ -32,26 +32,26 @@ func newKey(t testing.TB) (ssh.PublicKey, ssh.Signer) {
 
 func store(t *testing.T) *Store { return OpenStore(t.TempDir()) }
 
-func TestPinsBelongToOnePlace(t *testing.T) { // R2
+func TestPinsBelongToOneServer(t *testing.T) { // R2
 	s := store(t)
 	a, _ := newKey(t)
 	b, _ := newKey(t)
 
-	place, other := Server{Name: "box"}, Server{Name: "box", Chain: "bastion"}
-	if err := s.Set(t.Context(), place, a, ByFingerprint); err != nil {
+	hostKeyID, other := Server{Name: "box"}, Server{Name: "box", Chain: "bastion"}
+	if err := s.Set(t.Context(), hostKeyID, a, ByFingerprint); err != nil {
 		t.Fatal(err)
 	}
 
-	pins, err := s.Pins(place)
+	pins, err := s.Pins(hostKeyID)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	if ok, err := Check(place, pins, a); !ok || err != nil {
+	if ok, err := Check(hostKeyID, pins, a); !ok || err != nil {
 		t.Fatalf("Check: got %v, error %v; want ok = true and no error", ok, err)
 	}
 
-	_, err = Check(place, pins, b)
+	_, err = Check(hostKeyID, pins, b)
 	if f := fault.Of(err); f == nil || f.Exit != fault.HostKey ||
 		!strings.Contains(f.Msg, "host key changed: box: expected ssh-ed25519 "+ssh.FingerprintSHA256(a)+" got ssh-ed25519 "+ssh.FingerprintSHA256(b)) {
 		t.Fatal(err)
@@ -67,10 +67,10 @@ func TestPinsBelongToOnePlace(t *testing.T) { // R2
 		t.Fatalf("Remove: got %v, want exit fault.NotFound", err)
 	}
 
-	if err := s.Remove(t.Context(), place); err != nil {
+	if err := s.Remove(t.Context(), hostKeyID); err != nil {
 		t.Fatal(err)
 	}
-	if ok, err := Check(place, nil, a); ok || err != nil {
+	if ok, err := Check(hostKeyID, nil, a); ok || err != nil {
 		t.Fatal("an unpinned key was taken for pinned", err)
 	}
 }

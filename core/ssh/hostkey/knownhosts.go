@@ -270,7 +270,7 @@ func checkHostCert(cert *ssh.Certificate, name string, now time.Time) error {
 // WhyNoEvidence explains why the known_hosts files contain no evidence of the given kind for the key. The kind
 // is EvidenceKnown or EvidenceAuthority.
 func (k SeenKey) WhyNoEvidence(kind string, now time.Time) (string, error) {
-	lines, err := ReadKnownHosts(k.KnownHosts, k.Place.Name)
+	lines, err := ReadKnownHosts(k.KnownHosts, k.HostKeyID.Name)
 	if err != nil {
 		return "", err
 	}
@@ -290,7 +290,7 @@ func (k SeenKey) WhyNoEvidence(kind string, now time.Time) (string, error) {
 			continue
 		}
 
-		if err := checkHostCert(cert, k.Place.Name, now); err != nil {
+		if err := checkHostCert(cert, k.HostKeyID.Name, now); err != nil {
 			reasons = append(reasons, fmt.Sprintf("the host's certificate from the authority in %s is not valid: %s", at, err))
 		} else if kind == EvidenceKnown {
 			reasons = append(reasons, fmt.Sprintf("%s lists the authority that signed the host's certificate, not the host's own key", at))

@@ -125,9 +125,9 @@ func TestLineWithoutPortIsEvidenceForSameKey(t *testing.T) {
 func TestFingerprintAppliesToNamedHost(t *testing.T) { // R2
 	k, _ := newKey(t)
 	const fp = "SHA256:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"
-	jump := SeenKey{Place: Server{Name: "[j]:2222"}, Key: k, Names: []string{"bastion", "[j]:2222", "j"}, Jump: true}
+	jump := SeenKey{HostKeyID: Server{Name: "[j]:2222"}, Key: k, Names: []string{"bastion", "[j]:2222", "j"}, Jump: true}
 
-	target := SeenKey{Place: Server{Name: "box"}, Key: k, Names: []string{"box"}}
+	target := SeenKey{HostKeyID: Server{Name: "box"}, Key: k, Names: []string{"box"}}
 	for arg, want := range map[string][2]bool{
 		fp: {false, true}, "bastion=" + fp: {true, false}, "[j]:2222=" + fp + "=": {true, false}, "BOX=" + fp: {false, true}, "x=" + fp: {false, false},
 	} {

@@ -10,9 +10,9 @@ import (
 
 // SeenKey is the host key that a server presented, and what fleet knows about it.
 type SeenKey struct {
-	Place    Server
-	Key      ssh.PublicKey
-	Evidence []Evidence
+	HostKeyID Server
+	Key       ssh.PublicKey
+	Evidence  []Evidence
 	// KnownHosts are the known_hosts files that were searched for evidence.
 	KnownHosts []string
 	// Host is the server as user@host:port, for messages.
@@ -108,7 +108,7 @@ func CompareFingerprints(given []Fingerprint, k SeenKey) (bool, error) {
 
 	if len(expected) > 0 {
 		return false, fault.New(fault.HostKey, "host_key_mismatch", "host key of %s does not match --fingerprint: expected %s got %s",
-			k.Place, strings.Join(expected, " or "), Describe(k.Key)).
+			k.HostKeyID, strings.Join(expected, " or "), Describe(k.Key)).
 			WithHint("compare the fingerprints with the output of this command on the host:\nssh-keygen -lf %s", PublicFile(k.Key))
 	}
 

@@ -29,7 +29,7 @@ func (s *Store) teamFiles() []string {
 	return files
 }
 
-// teamEntries returns the pins of all teams. A place can have several entries.
+// teamEntries returns the pins of all teams. A server can have several entries.
 func (s *Store) teamEntries() ([]Entry, error) {
 	var all []Entry
 	for _, file := range s.teamFiles() {

@@ -15,11 +15,11 @@ import (
 func TestTeamPinCountsUnlessDisputed(t *testing.T) { // R2, R32
 	shared, _ := newKey(t)
 	other, _ := newKey(t)
-	place := Server{Name: "box"}
+	hostKeyID := Server{Name: "box"}
 	for name, own := range map[string]ssh.PublicKey{"none": nil, "same": shared, "other": other} {
 		s := store(t)
 		if own != nil {
-			if err := s.Set(t.Context(), place, own, ByPrompt); err != nil {
+			if err := s.Set(t.Context(), hostKeyID, own, ByPrompt); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -30,9 +30,9 @@ func TestTeamPinCountsUnlessDisputed(t *testing.T) { // R2, R32
 			t.Fatal(err)
 		}
 
-		pins, err := s.Pins(place)
+		pins, err := s.Pins(hostKeyID)
 		disputed := name == "other"
-		if pinned, _ := Check(place, pins, shared); pinned == disputed || (fault.CodeOf(err) == "host_key_disputed") != disputed {
+		if pinned, _ := Check(hostKeyID, pins, shared); pinned == disputed || (fault.CodeOf(err) == "host_key_disputed") != disputed {
 			t.Errorf("%s: got pinned %t, error %v", name, pinned, err)
 		}
 		if s.Stamp() == before {

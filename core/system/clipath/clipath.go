@@ -20,16 +20,16 @@ var SystemRoot string
 // starts beside exe, the running executable. If exe is in PREFIX/bin, PREFIX/lib/fleet comes next.
 func ProgramDirs(exe string) []string {
 	own := path.Dir(resolved(exe))
-	places := []string{own}
+	dirs := []string{own}
 	if path.Base(own) == "bin" {
-		places = append(places, path.Join(own, "../lib/fleet"))
+		dirs = append(dirs, path.Join(own, "../lib/fleet"))
 	}
 	for _, dir := range []string{SystemRoot + "/usr/lib/fleet", SystemRoot + "/usr/libexec/fleet"} {
-		if !slices.Contains(places, dir) {
-			places = append(places, dir)
+		if !slices.Contains(dirs, dir) {
+			dirs = append(dirs, dir)
 		}
 	}
-	return places
+	return dirs
 }
 
 // FindProgram looks for one of fleet's helper programs in ProgramDirs. If the program is missing, "searched" lists the

@@ -59,9 +59,9 @@ func (s system) mountOf(path string) mount {
 	device := s.deviceOf(path)
 	for line := range strings.Lines(s.mounts) {
 		before, after, _ := strings.Cut(line, " - ")
-		place, system := strings.Fields(before), strings.Fields(after)
-		if len(place) >= 5 && len(system) == 3 && place[2] == device {
-			return mount{point: place[4], kind: system[0], source: system[1], options: system[2]}
+		fields, system := strings.Fields(before), strings.Fields(after)
+		if len(fields) >= 5 && len(system) == 3 && fields[2] == device {
+			return mount{point: fields[4], kind: system[0], source: system[1], options: system[2]}
 		}
 	}
 	return mount{}

@@ -72,15 +72,15 @@ func splitNumber(name string) (stem, string) {
 func Fold(names []string) []string {
 	names = slices.Compact(slices.SortedFunc(slices.Values(names), Compare))
 	var words []string
-	place := map[stem]int{} // in words
+	indexByStem := map[stem]int{} // in words
 
 	numbers := map[stem][]string{}
 	for _, name := range names {
 		s, number := splitNumber(name)
-		if _, seen := place[s]; number == "" || !seen {
+		if _, seen := indexByStem[s]; number == "" || !seen {
 			words = append(words, name)
 			if number != "" {
-				place[s] = len(words) - 1
+				indexByStem[s] = len(words) - 1
 			}
 		}
 		if number != "" {
@@ -90,7 +90,7 @@ func Fold(names []string) []string {
 
 	for s, all := range numbers {
 		if len(all) > 1 {
-			words[place[s]] = s.before + "[" + ranges(all) + "]" + s.after
+			words[indexByStem[s]] = s.before + "[" + ranges(all) + "]" + s.after
 		}
 	}
 

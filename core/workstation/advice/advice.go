@@ -80,8 +80,8 @@ func someNames(names []string, count int) string {
 
 func firstFew[T any](all []T) []T { return all[:min(len(all), wire.OverviewNames)] }
 
-func namesOf(places []wire.MachinePlace) (names []string) {
-	for _, p := range firstFew(places) {
+func namesOf(machines []wire.MachineSortKey) (names []string) {
+	for _, p := range firstFew(machines) {
 		names = append(names, cmp.Or(p.Name, p.ID))
 	}
 	return names

@@ -39,10 +39,10 @@ type subject struct {
 	host string // its SSH destination, or ""
 }
 
-func (f *Facts) subjectAt(place wire.MachinePlace) subject {
-	m := subject{Machine: f.Machines[place.ID], arg: word(place.ID), id: word(place.ID), host: f.Hosts[place.ID]}
-	if f.Machines[place.Name].ID == place.ID {
-		m.arg = word(place.Name)
+func (f *Facts) subjectAt(machine wire.MachineSortKey) subject {
+	m := subject{Machine: f.Machines[machine.ID], arg: word(machine.ID), id: word(machine.ID), host: f.Hosts[machine.ID]}
+	if f.Machines[machine.Name].ID == machine.ID {
+		m.arg = word(machine.Name)
 	}
 	m.who = f.Caller.manager(m.Owner)
 	return m
@@ -93,13 +93,13 @@ func (f *Facts) machines() (items []Item) {
 // opposed to failing. Otherwise it returns "".
 func (f *Facts) stoppedChecks(c wire.Concern) string {
 	var warnings, stopped int
-	for _, place := range c.First {
-		for _, b := range f.Machines[place.ID].Readiness.Blockers {
+	for _, machine := range c.First {
+		for _, b := range f.Machines[machine.ID].Readiness.Blockers {
 			if b.Code == wire.CodeHealthFailing {
 				warnings++
 			}
 		}
-		for _, r := range f.Machines[place.ID].Releases {
+		for _, r := range f.Machines[machine.ID].Releases {
 			if r.CheckStopped {
 				stopped++
 			}
@@ -119,7 +119,7 @@ func (f *Facts) stoppedChecks(c wire.Concern) string {
 // stepsFor returns the steps for one of the machines with a problem. It prefers one that is online, because no command
 // can reach the others.
 func (f *Facts) stepsFor(c wire.Concern) []remedy.Step {
-	i := slices.IndexFunc(c.First, func(p wire.MachinePlace) bool { return f.Machines[p.ID].Presence == wire.Present })
+	i := slices.IndexFunc(c.First, func(p wire.MachineSortKey) bool { return f.Machines[p.ID].Presence == wire.Present })
 	m := f.subjectAt(c.First[max(i, 0)])
 	if reason := m.Lifecycle.Reason; reason != nil && *reason == wire.ReasonUninstall { // an older plane keeps its last blockers
 		remove := deletion(m.arg, m.id, m.who)

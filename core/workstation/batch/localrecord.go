@@ -76,7 +76,7 @@ func (r *pendingRecord) splitMachines(hasOrder func(*Addressee) bool) {
 		if hasOrder(a) {
 			r.Machines = append(r.Machines, a.ID)
 		} else {
-			r.Missed = append(r.Missed, wire.MachinePlace{Name: a.Name, ID: a.ID})
+			r.Missed = append(r.Missed, wire.MachineSortKey{Name: a.Name, ID: a.ID})
 		}
 	}
 }

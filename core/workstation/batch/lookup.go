@@ -125,9 +125,9 @@ func (f *Finder) Find(ctx context.Context, word string) (*Found, error) {
 
 // Machines returns the machine of each order, with its link.
 func (f *Finder) Machines(orders []wire.OrderRecord) ([]lookup.Machine, error) {
-	machines := make([]wire.MachinePlace, len(orders))
+	machines := make([]wire.MachineSortKey, len(orders))
 	for i, o := range orders {
-		machines[i] = wire.MachinePlace{Name: o.MachineName, ID: o.Machine}
+		machines[i] = wire.MachineSortKey{Name: o.MachineName, ID: o.Machine}
 	}
 	return lookup.WithLinks(f.Plane, machines)
 }

@@ -189,7 +189,7 @@ func (c *Client) readMatching(ctx context.Context, records []*source) (selectors
 
 // repeatJob builds the job that runs a record's command again on these machines. A machine that had no order in that
 // record must also match the selector by the team's signed labels, not just the plane's.
-func (c *Client) repeatJob(from *source, machines []wire.MachinePlace, opts RetryOptions, now time.Time) (job Job, err error) {
+func (c *Client) repeatJob(from *source, machines []wire.MachineSortKey, opts RetryOptions, now time.Time) (job Job, err error) {
 	job = Job{FirstOrder: from.FirstOrder, Work: from.Work, Files: from.files, Values: opts.Values, ExpiryChosen: opts.Window.ExpiresSet}
 	job.WindowChosen = opts.Window.DailySet
 	if err := opts.Values.Match(from.Submission); err != nil {

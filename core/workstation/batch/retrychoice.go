@@ -78,7 +78,7 @@ type source struct {
 	team    *teamRecord     // nil for a local record
 	ordered map[string]bool // Submission.Machines
 	// matching has the machines that match Submission.Filter now. It is empty unless the retry adds new machines.
-	matching []wire.MachinePlace
+	matching []wire.MachineSortKey
 }
 
 func newSource(s *Submission, files LocalFiles, team *teamRecord) *source {
@@ -131,16 +131,16 @@ func (s sources) ofOrder(o wire.OrderRecord) *source {
 
 // retryChoice is the result of chooseRetry.
 type retryChoice struct {
-	machines map[*source][]wire.MachinePlace // sorted; no machine is there twice
-	members  map[string]bool                 // the machines that are in the batch
-	unsure   []string                        // the names of the machines on which the order may have run, sorted
+	machines map[*source][]wire.MachineSortKey // sorted; no machine is there twice
+	members  map[string]bool                   // the machines that are in the batch
+	unsure   []string                          // the names of the machines on which the order may have run, sorted
 }
 
 // chooseRetry picks the machines for the next round: those whose orders need a retry, those that were selected but
 // never got an order, and with --new, those that now match a selector. If several records list a machine, the latest
 // one provides its command.
 func chooseRetry(n *Named, records sources) (retryChoice, error) {
-	choice := retryChoice{machines: map[*source][]wire.MachinePlace{}, members: map[string]bool{}}
+	choice := retryChoice{machines: map[*source][]wire.MachineSortKey{}, members: map[string]bool{}}
 	for _, o := range n.whole.Orders {
 		choice.members[o.Machine] = true
 	}
@@ -160,12 +160,12 @@ func chooseRetry(n *Named, records sources) (retryChoice, error) {
 		if from == nil {
 			return choice, errNotRecorded(n.Batch(), "the order "+phrase.OrderName(o))
 		}
-		choice.machines[from] = append(choice.machines[from], wire.MachinePlace{Name: o.MachineName, ID: o.Machine})
+		choice.machines[from] = append(choice.machines[from], wire.MachineSortKey{Name: o.MachineName, ID: o.Machine})
 	}
 
 	choice.addOutsiders(records.all(), isWhole)
 	for _, machines := range choice.machines {
-		slices.SortFunc(machines, wire.MachinePlace.Compare)
+		slices.SortFunc(machines, wire.MachineSortKey.Compare)
 	}
 
 	slices.SortFunc(choice.unsure, nameset.Compare)
@@ -176,7 +176,7 @@ func chooseRetry(n *Named, records sources) (retryChoice, error) {
 // earlier round selected but could not send an order. It then adds those that newly match a record's selector.
 func (choice *retryChoice) addOutsiders(records []*source, withMissed bool) {
 	taken := maps.Clone(choice.members)
-	add := func(from *source, machines []wire.MachinePlace) {
+	add := func(from *source, machines []wire.MachineSortKey) {
 		for _, m := range machines {
 			if !taken[m.ID] {
 				taken[m.ID] = true

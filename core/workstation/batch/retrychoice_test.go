@@ -90,10 +90,10 @@ func TestWhichRecordRetryUses(t *testing.T) { // R52
 	otherRound := localSource("other", "a")
 	otherRound.Order = "o.r1"
 	missing := localSource("missing", "a")
-	missing.Missed = []wire.MachinePlace{{ID: "b"}}
+	missing.Missed = []wire.MachineSortKey{{ID: "b"}}
 	selecting := func(name string) *source {
 		from := localSource(name)
-		from.matching = []wire.MachinePlace{{ID: "a"}, {ID: "b"}, {ID: "c"}}
+		from.matching = []wire.MachineSortKey{{ID: "a"}, {ID: "b"}, {ID: "c"}}
 		return from
 	}
 

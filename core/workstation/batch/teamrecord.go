@@ -56,7 +56,7 @@ const schemaRecord = "fleet.batch-record/v1"
 
 // selectedMachine is a machine that the job selected, whether or not it got an order.
 type selectedMachine struct {
-	wire.MachinePlace
+	wire.MachineSortKey
 	Digest string `json:"digest,omitempty"` // see order.Ticket; empty if the machine got no order
 }
 
@@ -124,7 +124,7 @@ func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 	m.Machines, m.Missed = nil, nil
 	for _, selected := range m.Selected {
 		if selected.Digest == "" {
-			m.Missed = append(m.Missed, selected.MachinePlace)
+			m.Missed = append(m.Missed, selected.MachineSortKey)
 		} else {
 			m.Machines = append(m.Machines, selected.ID)
 			m.digests[selected.ID] = selected.Digest

@@ -21,7 +21,7 @@ var recordExpiry = time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC)
 
 // signedRecord returns the decrypted file of a record from the key with this seed, and the key's fingerprint.
 func signedRecord(t testing.TB, seed byte, change func(*teamRecord)) (opened []byte, fingerprint string) {
-	m := &teamRecord{Schema: schemaRecord, Team: "identity", ExpiresAt: recordExpiry, Selected: []selectedMachine{{wire.MachinePlace{ID: "m1"}, "digest"}}}
+	m := &teamRecord{Schema: schemaRecord, Team: "identity", ExpiresAt: recordExpiry, Selected: []selectedMachine{{wire.MachineSortKey{ID: "m1"}, "digest"}}}
 	m.Batch, m.Order = "b", "o"
 	m.Work.Argv = []wire.Exact{"true"}
 	change(m)

@@ -95,7 +95,7 @@ func (p *Plan) teamRecordOf(job *Job, sample *wire.Order, now time.Time) (*teamR
 			continue
 		}
 
-		selected := selectedMachine{MachinePlace: wire.MachinePlace{Name: a.Name, ID: a.ID}}
+		selected := selectedMachine{MachineSortKey: wire.MachineSortKey{Name: a.Name, ID: a.ID}}
 		if a.order != nil {
 			ticket, err := a.audienceKey.Ticket(a.order, nil)
 			if err != nil {

@@ -32,7 +32,7 @@ func TestJobRepeatsOnlyTheSameCommand(t *testing.T) {
 	} {
 		job := Job{Work: orderspec.Work{Script: []byte("true")}, Machines: []lookup.Machine{{ID: "db1"}, {ID: "db2"}, {ID: "db3"}}}
 		job.Attach(build("v1"))
-		earlier := Submission{Work: job.Work, Machines: []string{"db1", "db2"}, Missed: []wire.MachinePlace{{ID: "db3"}}}
+		earlier := Submission{Work: job.Work, Machines: []string{"db1", "db2"}, Missed: []wire.MachineSortKey{{ID: "db3"}}}
 		earlier.Work.FilesSHA256, _ = FilesDigest(job.Files)
 		c.change(&job)
 		if got := job.repeats(&earlier) && job.hasFilesOf(&earlier); got != c.want {

@@ -24,8 +24,8 @@ type Submission struct {
 	Order      string `json:"order"`
 	// Machines holds the IDs of the machines whose orders the plane accepted, or may have accepted. Missed lists the
 	// selected machines that got no order.
-	Machines []string            `json:"machines"`
-	Missed   []wire.MachinePlace `json:"missed,omitempty"`
+	Machines []string              `json:"machines"`
+	Missed   []wire.MachineSortKey `json:"missed,omitempty"`
 	// Filter selected the machines. It is empty for --all, and nil if the user named them.
 	Filter *wire.MachineFilter `json:"filter,omitempty"`
 	Work   orderspec.Work      `json:"work"`

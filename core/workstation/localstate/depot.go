@@ -37,20 +37,20 @@ func (d Dirs) Depot() (*depot.Location, error) {
 	if errors.Is(err, errNoState) {
 		return nil, nil
 	}
-	var place *depot.Location
+	var location *depot.Location
 	if err == nil {
-		err = durable.ReadJSON(path, &place)
+		err = durable.ReadJSON(path, &location)
 	}
-	return place, err
+	return location, err
 }
 
 // KeepDepot stores the choice of a depot.
-func (d Dirs) KeepDepot(place depot.Location) error {
+func (d Dirs) KeepDepot(location depot.Location) error {
 	path, err := d.stateFile(depotFile)
 	if err != nil {
 		return err
 	}
-	return writeJSON(path, place)
+	return writeJSON(path, location)
 }
 
 // ForgetDepot forgets which depot the user chose. It keeps the workstation's key, so that old output is still readable
@@ -104,14 +104,14 @@ type Depot struct {
 	// key, or if there is no team key.
 	KeyAdvice string
 
-	place  depot.Location
-	client *depot.Client
-	pass   *depot.Pass // nil without a team
+	location depot.Location
+	client   *depot.Client
+	pass     *depot.Pass // nil without a team
 }
 
 // Name identifies the depot in local records.
 func (d *Depot) Name() string {
-	return strings.Join([]string{d.place.URL, d.place.Pin, d.place.Bucket, d.place.Prefix}, " ")
+	return strings.Join([]string{d.location.URL, d.location.Pin, d.location.Bucket, d.location.Prefix}, " ")
 }
 
 // BuiltIn returns the client for the built-in depot. It returns false if d is nil or an S3 bucket.
@@ -198,26 +198,26 @@ type DepotAccess struct {
 }
 
 // OpenDepot returns a connection to a depot, which the caller must close. It does not connect yet.
-func OpenDepot(dirs Dirs, place depot.Location, access DepotAccess) (*Depot, error) {
+func OpenDepot(dirs Dirs, location depot.Location, access DepotAccess) (*Depot, error) {
 	key, err := dirs.DepotKey()
 	if err != nil {
 		return nil, err
 	}
 
-	d := &Depot{Route: depot.Route{Proxy: proxy.FromEnv(dirs.Getenv)}, Key: key, place: place}
+	d := &Depot{Route: depot.Route{Proxy: proxy.FromEnv(dirs.Getenv)}, Key: key, location: location}
 	if access.Team.Mode().HasChain() {
 		if err := d.addTeam(dirs, access.Team, access.SignPass); err != nil {
 			return nil, err
 		}
 	}
 
-	if place.Bucket == "" {
+	if location.Bucket == "" {
 		d.client = access.Client
 		d.Storage = depot.BuiltIn{Client: d.client, Pass: d.pass}
 		return d, nil
 	}
 
-	bucket, err := s3.Open(place, d.Route, dirs.Getenv)
+	bucket, err := s3.Open(location, d.Route, dirs.Getenv)
 	if err != nil {
 		return nil, err
 	}

@@ -93,16 +93,16 @@ func (s Relays) Lock(ctx context.Context) (unlock func(), err error) {
 const relayDepotFile = "meeting-depot.json"
 
 // KeepRelayDepot stores which built-in depot relays connections when the main depot is an S3 bucket, which cannot
-// relay. A nil place removes the setting.
-func (d Dirs) KeepRelayDepot(place *depot.Location) error {
+// relay. A nil location removes the setting.
+func (d Dirs) KeepRelayDepot(location *depot.Location) error {
 	path, err := d.stateFile(relayDepotFile)
 	if err != nil {
 		return err
 	}
-	if place == nil {
+	if location == nil {
 		return durable.Remove(path)
 	}
-	return writeJSON(path, place)
+	return writeJSON(path, location)
 }
 
 // RelayDepot returns the depot that KeepRelayDepot stored, or nil.

@@ -44,17 +44,17 @@ func (s Entries) Get(machine string) (TeamEntry, error) {
 	return TeamEntry{machine, m.Name, m.Labels}, err
 }
 
-// DeletedPlaces returns, by the ID of each deleted machine, the name under which another machine takes its place: the name of its
+// SuccessorNames returns, by the ID of each deleted machine, the name under which another machine takes its place: the name of its
 // replacement, or else its own last name. v is the plane's team.
-func (d Dirs) DeletedPlaces(v *teamdir.View) (map[string]string, error) {
+func (d Dirs) SuccessorNames(v *teamdir.View) (map[string]string, error) {
 	machines, err := d.TeamMachines(v)
-	places := map[string]string{}
+	names := map[string]string{}
 	for _, m := range machines {
 		if m.Deleted { // an older fleet stores no label, but the name still shows a replacement
-			places[m.ID] = cmp.Or(m.Labels[naming.ReplacedLabel], strings.TrimPrefix(m.Name, naming.ReplacedPrefix(m.ID)))
+			names[m.ID] = cmp.Or(m.Labels[naming.ReplacedLabel], strings.TrimPrefix(m.Name, naming.ReplacedPrefix(m.ID)))
 		}
 	}
-	return places, err
+	return names, err
 }
 
 // HasOwnName reports whether the machine chose its own name, and no user has confirmed it yet.

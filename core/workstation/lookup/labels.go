@@ -43,12 +43,12 @@ func labelWord(labels map[string]string, key string) string {
 	return "no label " + key
 }
 
-// CheckedPlaces returns the machines that match a filter by either copy of their labels, the plane's or the signed one.
+// CheckedMatches returns the machines that match a filter by either copy of their labels, the plane's or the signed one.
 // If the copies differ in a label that the selector uses, leftOut holds an error under that machine's ID, and the
 // caller must skip it.
-func CheckedPlaces(
+func CheckedMatches(
 	ctx context.Context, p *localstate.Plane, client *planeclient.Client, f wire.MachineFilter,
-) (list []wire.MachinePlace, leftOut map[string]error, err error) {
+) (list []wire.MachineSortKey, leftOut map[string]error, err error) {
 	signed, err := p.Entries().SignedLabels()
 	if err != nil {
 		return nil, nil, err
@@ -65,14 +65,14 @@ func CheckedPlaces(
 	}
 
 	if f == (wire.MachineFilter{Selector: f.Selector}) {
-		list, leftOut, err = comparePlaces(ctx, client, f, selector, signed)
+		list, leftOut, err = compareMatches(ctx, client, f, selector, signed)
 		if err != nil || hasAllSigned(ctx, client, list, selector, signed) {
 			return list, leftOut, err
 		}
 	}
 
 	f.Selector = "" // the plane could also hide a machine behind a false label
-	return comparePlaces(ctx, client, f, selector, signed)
+	return compareMatches(ctx, client, f, selector, signed)
 }
 
 // hasAllSigned reports whether "list" includes every machine whose signed labels match the selector, apart from those
@@ -80,7 +80,7 @@ func CheckedPlaces(
 func hasAllSigned(
 	ctx context.Context,
 	client *planeclient.Client,
-	list []wire.MachinePlace,
+	list []wire.MachineSortKey,
 	selector wire.LabelSelector,
 	signed map[string]map[string]string,
 ) bool {
@@ -100,14 +100,14 @@ func hasAllSigned(
 	return err == nil && len(existing) == 0
 }
 
-// comparePlaces is CheckedPlaces for the machines that the plane lists for f.
-func comparePlaces(
+// compareMatches is CheckedMatches for the machines that the plane lists for f.
+func compareMatches(
 	ctx context.Context,
 	client *planeclient.Client,
 	f wire.MachineFilter,
 	selector wire.LabelSelector,
 	signed map[string]map[string]string,
-) (list []wire.MachinePlace, leftOut map[string]error, err error) {
+) (list []wire.MachineSortKey, leftOut map[string]error, err error) {
 	leftOut = map[string]error{}
 	_, err = client.EachMachine(ctx, f, func(m wire.Machine, _ int) error {
 		own := signed[m.ID]
@@ -118,10 +118,10 @@ func comparePlaces(
 			return fault.Usagef("the selector matches more than %d machines", maxChecked)
 		}
 
-		place := wire.MachinePlace{Name: strings.Clone(m.Name), ID: strings.Clone(m.ID)} // clone, so that the strings do not keep the whole row in memory
-		list = append(list, place)
+		sortKey := wire.MachineSortKey{Name: strings.Clone(m.Name), ID: strings.Clone(m.ID)} // clone, so that the strings do not keep the whole row in memory
+		list = append(list, sortKey)
 		if err := dispute(selector, m, own); err != nil {
-			leftOut[place.ID] = err
+			leftOut[sortKey.ID] = err
 		}
 
 		return nil
@@ -130,11 +130,11 @@ func comparePlaces(
 	return list, leftOut, err
 }
 
-// maxChecked limits the result of CheckedPlaces.
+// maxChecked limits the result of CheckedMatches.
 const maxChecked = 1 << 20
 
 // LeaveOutUnmatched sets Machine.LeftOut on each machine whose signed labels do not match the selector. Use it for
-// machines that the plane selected earlier, without the check in CheckedPlaces.
+// machines that the plane selected earlier, without the check in CheckedMatches.
 func LeaveOutUnmatched(p *localstate.Plane, text string, machines []*Machine) error {
 	signed, err := p.Entries().SignedLabels()
 	if err != nil || len(signed) == 0 {

@@ -44,7 +44,7 @@ func IDs(machines []Machine) []string {
 }
 
 // WithLinks returns the machines together with the links that this workstation has for them.
-func WithLinks(p *localstate.Plane, rows []wire.MachinePlace) ([]Machine, error) {
+func WithLinks(p *localstate.Plane, rows []wire.MachineSortKey) ([]Machine, error) {
 	links, err := p.Links().All()
 	if err != nil {
 		return nil, err

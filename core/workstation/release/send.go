@@ -56,9 +56,9 @@ func (s *sender) entriesOf(r *history.Release, v *history.Revision) *storage.Ent
 }
 
 func (s *sender) withLinks(machines []*history.Machine) ([]lookup.Machine, error) {
-	named := make([]wire.MachinePlace, len(machines))
+	named := make([]wire.MachineSortKey, len(machines))
 	for i, m := range machines {
-		named[i] = wire.MachinePlace{Name: m.DisplayName(), ID: m.ID}
+		named[i] = wire.MachineSortKey{Name: m.DisplayName(), ID: m.ID}
 	}
 	return lookup.WithLinks(s.client.Plane, named)
 }

@@ -118,9 +118,9 @@ func (a *Access) addReplacements(key wire.Signer, machines []teamdir.Machine) {
 		return
 	}
 
-	places := placesOf(key, machines)
+	inScope := scopedMachineNames(key, machines)
 	for _, m := range machines {
-		if slices.Contains(places, m.Name) && !key.CountsOn(m.AudienceKey) {
+		if slices.Contains(inScope, m.Name) && !key.CountsOn(m.AudienceKey) {
 			a.Replacements = append(a.Replacements, m.Label())
 		}
 	}
@@ -130,8 +130,8 @@ func (a *Access) addReplacements(key wire.Signer, machines []teamdir.Machine) {
 	}
 }
 
-// placesOf returns the names of the machines that a key has access to, or of their replacements.
-func placesOf(key wire.Signer, machines []teamdir.Machine) (names []string) {
+// scopedMachineNames returns the names of the machines that a key has access to, or of their replacements.
+func scopedMachineNames(key wire.Signer, machines []teamdir.Machine) (names []string) {
 	for _, m := range machines {
 		if !m.Deleted && key.CountsOn(m.AudienceKey) {
 			names = append(names, cmp.Or(m.Labels[naming.ReplacedLabel], m.Label()))
@@ -142,7 +142,7 @@ func placesOf(key wire.Signer, machines []teamdir.Machine) (names []string) {
 
 // RegrantCommand returns the command that moves the access of a key with --on from replaced machines to their replacements.
 func RegrantCommand(member string, key wire.Signer, machines []teamdir.Machine) string {
-	on := cmp.Or(key.Limits.Selector, strings.Join(nameset.Fold(placesOf(key, machines)), ","))
+	on := cmp.Or(key.Limits.Selector, strings.Join(nameset.Fold(scopedMachineNames(key, machines)), ","))
 	return printable.Shell("fleet", "team", "add", member, "--key", key.Fingerprint, "--keep-limits", "--on", on)
 }
 

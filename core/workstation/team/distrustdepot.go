@@ -73,7 +73,7 @@ func depotOf(v *teamdir.View) depot.Location {
 	if v.Settings == nil || v.Settings.Depot == nil {
 		return depot.Location{}
 	}
-	return v.Settings.Depot.Place()
+	return v.Settings.Depot.Location()
 }
 
 // earliestDepot returns the team's depot in the oldest state that this workstation remembers (see teamdir.Arrivals),

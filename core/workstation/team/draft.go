@@ -200,13 +200,13 @@ func (d *draft) setLink(ctx context.Context, m *teamdir.Machine, l localstate.Li
 
 	m.Link = shared
 	m.Pins = nil
-	for _, place := range ssh.PlacesOf(route) {
-		own, ownErr := d.pins.OwnPins(place)
-		teams, teamsErr := d.pins.TeamPins(place)
+	for _, hostKeyID := range ssh.HostKeyIDs(route) {
+		own, ownErr := d.pins.OwnPins(hostKeyID)
+		teams, teamsErr := d.pins.TeamPins(hostKeyID)
 		if err := cmp.Or(ownErr, teamsErr); err != nil {
 			return err
 		}
-		m.Pins = append(m.Pins, teamdir.Pin{Host: place.Name, Via: place.Chain, Key: keyLine(append(own, teams...))})
+		m.Pins = append(m.Pins, teamdir.Pin{Host: hostKeyID.Name, Via: hostKeyID.Chain, Key: keyLine(append(own, teams...))})
 	}
 
 	return nil

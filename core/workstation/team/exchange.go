@@ -94,7 +94,7 @@ func Exchange(ctx context.Context, s Session) error {
 		return nil
 	}
 
-	at := v.Settings.Depot.Place()
+	at := v.Settings.Depot.Location()
 	// If the user just ran fleet depot use, sync with the new depot, because the old one may no longer exist.
 	if chosen, _ := s.Dirs.Depot(); chosen != nil && chosen.Bucket == "" && s.Plane.Changes().Has(localstate.DepotChange) {
 		at = *chosen
@@ -102,7 +102,7 @@ func Exchange(ctx context.Context, s Session) error {
 
 	err := ExchangeAt(ctx, s, at)
 	if now := s.Plane.Team(); now.Mode().InDepot() && *now.Settings.Depot != *v.Settings.Depot { // the exchange showed that the team has moved to another depot
-		return ExchangeAt(ctx, s, now.Settings.Depot.Place())
+		return ExchangeAt(ctx, s, now.Settings.Depot.Location())
 	}
 
 	return err
@@ -116,7 +116,7 @@ func ExchangeAll(ctx context.Context, s Session) error {
 	}
 
 	v := s.Plane.Team()
-	m, err := openMirror(s, v.List.Team, v.Dir, v.Settings.Depot.Place())
+	m, err := openMirror(s, v.List.Team, v.Dir, v.Settings.Depot.Location())
 	if err != nil {
 		return err
 	}

@@ -86,7 +86,7 @@ func InviteCommand(member string) string {
 	return printable.Shell("fleet", "team", "add", member, "--invite", NewInviteFile(member))
 }
 
-func placeOf(d *invitation.Directory) depot.Location {
+func depotLocationOf(d *invitation.Directory) depot.Location {
 	return depot.Location{URL: d.Depot, Pin: d.DepotPin}
 }
 
@@ -97,7 +97,7 @@ func FetchInvited(ctx context.Context, s Session, invited invitation.Invitation,
 		return err
 	}
 
-	m, err := openMirror(s, invited.Directory.Team, dir, placeOf(invited.Directory))
+	m, err := openMirror(s, invited.Directory.Team, dir, depotLocationOf(invited.Directory))
 	if err != nil {
 		return err
 	}
@@ -135,7 +135,7 @@ func Redeem(ctx context.Context, s Session, invited invitation.Invitation) error
 		return err
 	}
 
-	m, err := openMirror(s, v.List.Team, v.Dir, placeOf(invited.Directory))
+	m, err := openMirror(s, v.List.Team, v.Dir, depotLocationOf(invited.Directory))
 	if err != nil {
 		return err
 	}

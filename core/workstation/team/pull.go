@@ -17,7 +17,7 @@ import (
 // If the depot has changes, Pull calls isBehind before it downloads them.
 func Pull(ctx context.Context, s Session, v *teamdir.View, isBehind func()) error {
 	began := time.Now()
-	m, err := openMirror(s, v.List.Team, v.Dir, v.Settings.Depot.Place())
+	m, err := openMirror(s, v.List.Team, v.Dir, v.Settings.Depot.Location())
 	if err != nil {
 		return err
 	}

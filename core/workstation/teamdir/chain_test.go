@@ -393,7 +393,7 @@ func TestUpgradeFromOlderListUndoesNoRemoval(t *testing.T) { // R46
 	}
 }
 
-func TestLinkWithUnusualPlaceNeedsConfirmation(t *testing.T) { // R46
+func TestLinkWithUnusualDirNeedsConfirmation(t *testing.T) { // R46
 	usual := Link{
 		Host:       "h",
 		Account:    "bob",

@@ -65,8 +65,8 @@ type Depot struct {
 	Region string `toml:"region,omitempty" json:"region,omitempty"`
 }
 
-// Place converts d to a depot.Location.
-func (d Depot) Place() depot.Location { return depot.Location(d) }
+// Location converts d to a depot.Location.
+func (d Depot) Location() depot.Location { return depot.Location(d) }
 
 // Addition is an extra SSH key, or a workstation's public age key, that a member adds for themselves and signs.
 type Addition struct {

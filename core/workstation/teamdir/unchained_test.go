@@ -282,7 +282,7 @@ func TestCheckoutWithOtherLineEndsIsValid(t *testing.T) {
 	}
 }
 
-func TestWriterRefusesUnsafeLinksAndPlaces(t *testing.T) {
+func TestWriterRefusesUnsafeLinksAndPaths(t *testing.T) {
 	f := newFixture(t)
 	for _, host := range []string{"-oProxyCommand=id", "a$(id)", "a b", "a\n", ""} {
 		if err := f.as(f.dana).machine(machine(web, host)); err == nil {

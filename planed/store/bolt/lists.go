@@ -21,7 +21,7 @@ func (s *Store) query(sel store.Selection) index.Query {
 }
 
 // FindMachines implements store.Lists.
-func (s *Store) FindMachines(ctx context.Context, sel store.Selection, after wire.MachinePlace, limit int) ([]wire.MachinePlace, error) {
+func (s *Store) FindMachines(ctx context.Context, sel store.Selection, after wire.MachineSortKey, limit int) ([]wire.MachineSortKey, error) {
 	return s.listed.Find(ctx, s.query(sel), after, limit)
 }
 
@@ -36,9 +36,9 @@ func (s *Store) Labels(_ context.Context, prefix string, limit int) ([]string, e
 }
 
 // ReadMachines implements store.Lists.
-func (s *Store) ReadMachines(ctx context.Context, sel store.Selection, places []wire.MachinePlace, f func(*machine.Row) error) error {
+func (s *Store) ReadMachines(ctx context.Context, sel store.Selection, keys []wire.MachineSortKey, f func(*machine.Row) error) error {
 	epoch := s.Epoch()
-	for part := range slices.Chunk(places, chunk) {
+	for part := range slices.Chunk(keys, chunk) {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
@@ -62,11 +62,11 @@ func (s *Store) ReadMachines(ctx context.Context, sel store.Selection, places []
 }
 
 // rowsAt reads the given machines in one transaction, skipping any that no longer exist.
-func (s *Store) rowsAt(places []wire.MachinePlace) ([]*machine.Row, error) {
-	rows := make([]*machine.Row, 0, len(places))
+func (s *Store) rowsAt(keys []wire.MachineSortKey) ([]*machine.Row, error) {
+	rows := make([]*machine.Row, 0, len(keys))
 	err := s.db.View(func(t *bbolt.Tx) error {
 		c := t.Bucket(bucketMachine).Cursor()
-		for _, p := range places {
+		for _, p := range keys {
 			k, v := c.Seek([]byte(p.ID))
 			if k == nil || string(k) != p.ID {
 				continue

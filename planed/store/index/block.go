@@ -44,12 +44,12 @@ func (b *block) termsOf(i int) []term {
 	return b.terms[start:b.entries[i].termsEnd]
 }
 
-func (b *block) place(i int) wire.MachinePlace {
-	return wire.MachinePlace{Name: string(b.name(i)), ID: string(b.entries[i].id[:])}
+func (b *block) sortKey(i int) wire.MachineSortKey {
+	return wire.MachineSortKey{Name: string(b.name(i)), ID: string(b.entries[i].id[:])}
 }
 
 // after reports whether entry i comes after p.
-func (b *block) after(i int, p wire.MachinePlace) bool {
+func (b *block) after(i int, p wire.MachineSortKey) bool {
 	if name := b.name(i); string(name) != p.Name {
 		return string(name) > p.Name
 	}

@@ -74,7 +74,7 @@ func (x *Index) insert(r *machine.Row, slot uint32, terms []term) {
 		return
 	}
 
-	n, i := x.seek(wire.MachinePlace{Name: r.Name, ID: r.ID})
+	n, i := x.seek(wire.MachineSortKey{Name: r.Name, ID: r.ID})
 	if len(x.blocks) == 0 {
 		x.blocks = []*block{{}}
 	}
@@ -93,7 +93,7 @@ func (x *Index) insert(r *machine.Row, slot uint32, terms []term) {
 
 // seek returns the block number and position at which the entries after p begin. The position can be the end of
 // the block.
-func (x *Index) seek(p wire.MachinePlace) (n, i int) {
+func (x *Index) seek(p wire.MachineSortKey) (n, i int) {
 	if len(x.blocks) == 0 {
 		return 0, 0
 	}

@@ -74,20 +74,20 @@ func TestIndexAgreesWithRows(t *testing.T) {
 
 		q := Query{Selection: randomSelection(r), LastCheckIn: func(slot uint32) int64 { return max(0, rows[slot].LastCheckIn.UnixMicro()) },
 			Epoch: machine.Epoch{Opened: now.Add(-pick(r, time.Minute, time.Hour)), Alive: pick(r, time.Time{}, now.Add(-5*time.Minute), now.Add(time.Hour))}}
-		var want []wire.MachinePlace
+		var want []wire.MachineSortKey
 		var counts store.Counts
 
 		blocked := 0
 		for _, row := range rows {
 			if q.Selects(row, q.Epoch) {
-				want = append(want, wire.MachinePlace{Name: row.Name, ID: row.ID})
+				want = append(want, wire.MachineSortKey{Name: row.Name, ID: row.ID})
 				counts.Add(row.Traits().State(row.View(q.Policy, q.Epoch, now).Presence), 1)
 				blocked += min(1, len(row.Reported.Blockers))
 			}
 		}
 
-		slices.SortFunc(want, wire.MachinePlace.Compare)
-		got, _ := x.Find(t.Context(), q, wire.MachinePlace{}, 1+r.IntN(200))
+		slices.SortFunc(want, wire.MachineSortKey.Compare)
+		got, _ := x.Find(t.Context(), q, wire.MachineSortKey{}, 1+r.IntN(200))
 		if len(got) > 0 {
 			rest, _ := x.Find(t.Context(), q, got[len(got)-1], len(rows))
 			got = append(got, rest...)
@@ -159,7 +159,7 @@ func BenchmarkMillion(b *testing.B) {
 		"census": func() { x.Census(b.Context(), q, "") },
 		"groups": func() { x.Census(b.Context(), q, "lot") },
 		"labels": func() { x.Labels("rack=", wire.MaxPage) },
-		"names":  func() { x.Find(b.Context(), q, wire.MachinePlace{Name: "node-05"}, wire.MaxPage) },
+		"names":  func() { x.Find(b.Context(), q, wire.MachineSortKey{Name: "node-05"}, wire.MaxPage) },
 	} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {

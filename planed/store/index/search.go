@@ -47,13 +47,13 @@ type search struct {
 	since, now int64 // a machine whose last check-in is between these times is present
 }
 
-// run calls s.visit for each selected entry after the given place.
-func (x *Index) run(ctx context.Context, s *search, after wire.MachinePlace) error {
+// run calls s.visit for each selected entry after the given sort key.
+func (x *Index) run(ctx context.Context, s *search, after wire.MachineSortKey) error {
 	if s.start = cmp.Or(s.Name, s.NamePrefix); s.start == "" && !wire.CanStartMachineID(s.Prefix) {
 		s.start = s.Prefix
 	}
 	if after.Name < s.start {
-		after = wire.MachinePlace{Name: s.start}
+		after = wire.MachineSortKey{Name: s.start}
 	}
 
 	for more := true; more; after, more = x.step(s, after) {
@@ -65,8 +65,8 @@ func (x *Index) run(ctx context.Context, s *search, after wire.MachinePlace) err
 	return nil
 }
 
-// step searches the next blocks. If more is true, the next step must resume after the returned place.
-func (x *Index) step(s *search, after wire.MachinePlace) (last wire.MachinePlace, more bool) {
+// step searches the next blocks. If more is true, the next step must resume after the returned sort key.
+func (x *Index) step(s *search, after wire.MachineSortKey) (last wire.MachineSortKey, more bool) {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
 
@@ -86,7 +86,7 @@ func (x *Index) step(s *search, after wire.MachinePlace) (last wire.MachinePlace
 	}
 
 	b := x.blocks[n-1]
-	return b.place(len(b.entries) - 1), true
+	return b.sortKey(len(b.entries) - 1), true
 }
 
 // lookUp finds the terms that an entry must have, and those that it must not have.
@@ -196,12 +196,12 @@ func containsAll(have, want []term) bool {
 }
 
 // Find implements store.Lists.FindMachines.
-func (x *Index) Find(ctx context.Context, q Query, after wire.MachinePlace, limit int) (found []wire.MachinePlace, err error) {
+func (x *Index) Find(ctx context.Context, q Query, after wire.MachineSortKey, limit int) (found []wire.MachineSortKey, err error) {
 	if limit <= 0 {
 		return nil, nil
 	}
 	err = x.run(ctx, &search{Query: q, visit: func(b *block, i, _ int) bool {
-		found = append(found, b.place(i))
+		found = append(found, b.sortKey(i))
 		return len(found) < limit
 	}}, after)
 	return found, err
@@ -235,7 +235,7 @@ func (x *Index) Census(ctx context.Context, q Query, label string) (store.Census
 
 		group[b.entries[i].traits][presence]++
 		return true
-	}}, wire.MachinePlace{})
+	}}, wire.MachineSortKey{})
 
 	sum := func(group *byState[int]) (counts store.Counts) {
 		for traits := range machine.TraitsLimit {

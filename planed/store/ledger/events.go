@@ -104,7 +104,7 @@ func (s *Ledger) Events(ctx context.Context, ids []string, since, now time.Time)
 			doc.RecordedSince = wire.TimeOf(time.Unix(plane.Began, 0))
 		}
 
-		doc.Events = append(doc.Events, plane.Events(wire.MachinePlace{}, since, now)...)
+		doc.Events = append(doc.Events, plane.Events(wire.MachineSortKey{}, since, now)...)
 		for group := range slices.Chunk(ids, 50) {
 			rows, err := rowsWithHistories(t, group)
 			if err != nil {
@@ -132,7 +132,7 @@ func addHistory(doc *wire.Events, r *machine.Row, log history.Log, since, now ti
 	present := history.ReportOf(r)
 	log.DropStale(present)
 	log.OpenMissing(present, r.LastCheckIn)
-	doc.Events = append(doc.Events, log.Events(wire.MachinePlace{Name: r.Name, ID: r.ID}, since, now)...)
+	doc.Events = append(doc.Events, log.Events(wire.MachineSortKey{Name: r.Name, ID: r.ID}, since, now)...)
 	if log.Dropped > max(0, since.Unix()) {
 		doc.Dropped[r.ID] = wire.Time{Time: time.Unix(log.Dropped, 0)}
 	}

@@ -118,7 +118,7 @@ func (q *search) from() string {
 }
 
 // FindMachines implements store.Lists.
-func (s *Store) FindMachines(ctx context.Context, sel store.Selection, after wire.MachinePlace, limit int) (found []wire.MachinePlace, err error) {
+func (s *Store) FindMachines(ctx context.Context, sel store.Selection, after wire.MachineSortKey, limit int) (found []wire.MachineSortKey, err error) {
 	q := search{Selection: sel, epoch: s.Epoch()}
 	sql := "SELECT name, id" + q.from() + " AND (name, id) > (" + q.text(after.Name) + ", " +
 		q.text(after.ID) + ") ORDER BY name, id LIMIT " + q.number(int64(max(0, limit)))
@@ -130,7 +130,7 @@ func (s *Store) FindMachines(ctx context.Context, sel store.Selection, after wir
 	}
 
 	err = read(ctx, sql, q.in, args{&name, &id}, func() error {
-		found = append(found, wire.MachinePlace{Name: string(name), ID: string(id)})
+		found = append(found, wire.MachineSortKey{Name: string(name), ID: string(id)})
 		return nil
 	})
 

@@ -32,11 +32,11 @@ var (
 const machineColumns = "summary, name, owner, version, labels, blockers, traits, deleted_at, gate, url, trust, rotate_at, staged_at, certified_to, record"
 
 func (t table) insert() string {
-	places := "$1"
+	placeholders := "$1"
 	for n := range strings.Count(t.columns, ",") {
-		places += ", $" + strconv.Itoa(n+2)
+		placeholders += ", $" + strconv.Itoa(n+2)
 	}
-	return "INSERT INTO " + t.name + " (" + t.columns + ") VALUES (" + places + ")"
+	return "INSERT INTO " + t.name + " (" + t.columns + ") VALUES (" + placeholders + ")"
 }
 
 // machineValues returns the values to insert into machineTable.
@@ -223,8 +223,8 @@ func (s *Store) EachMachine(ctx context.Context, f func(*machine.Row) error) err
 }
 
 // ReadMachines implements store.Lists.
-func (s *Store) ReadMachines(ctx context.Context, sel store.Selection, places []wire.MachinePlace, f func(*machine.Row) error) error {
-	for part := range slices.Chunk(places, chunk) {
+func (s *Store) ReadMachines(ctx context.Context, sel store.Selection, keys []wire.MachineSortKey, f func(*machine.Row) error) error {
+	for part := range slices.Chunk(keys, chunk) {
 		var ids [][]byte
 		for _, p := range part {
 			ids = append(ids, []byte(p.ID))

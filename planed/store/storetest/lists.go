@@ -25,7 +25,7 @@ func mustEdit(t *testing.T, s store.Store, id string, ch store.Change) {
 func selected(t *testing.T, s store.Store, sel store.Selection) string {
 	t.Helper()
 	var names []string
-	for after := (wire.MachinePlace{}); ; {
+	for after := (wire.MachineSortKey{}); ; {
 		page, err := s.FindMachines(t.Context(), sel, after, 2)
 		if err != nil || len(page) > 2 {
 			t.Fatal(page, err)
@@ -60,7 +60,7 @@ func selectionFollowsChanges(t *testing.T, f Fixture) {
 	mustEdit(t, s, newBox(t, s, Owner).ID, store.Change{Rename: new("new")})
 
 	old := store.Selection{Labels: wire.Selector{{Key: "env", Value: "old"}}}
-	outdated, err := s.FindMachines(t.Context(), old, wire.MachinePlace{}, 9)
+	outdated, err := s.FindMachines(t.Context(), old, wire.MachineSortKey{}, 9)
 	if err != nil || len(outdated) != 2 {
 		t.Fatal(outdated, err)
 	}

@@ -29,7 +29,7 @@ func AskHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, e
 		}
 
 		if len(m.Replaces) == 0 {
-			c.Stderr.Plain().Printf("The host key of %s%s is not pinned yet:\n  %s\n", what, m.Place, hostkey.Describe(m.Key))
+			c.Stderr.Plain().Printf("The host key of %s%s is not pinned yet:\n  %s\n", what, m.HostKeyID, hostkey.Describe(m.Key))
 		} else {
 			warnOfChangedKey(c, m)
 		}
@@ -59,7 +59,7 @@ func AskHostKey(c *command.Call) func(context.Context, hostkey.SeenKey) (bool, e
 
 func warnOfChangedKey(c *command.Call, m hostkey.SeenKey) {
 	out := c.Stderr.Plain()
-	out.Printf("WARNING: the host key of %s has changed.\nUnless the host was reinstalled, someone may be intercepting your connection.\n", m.Place)
+	out.Printf("WARNING: the host key of %s has changed.\nUnless the host was reinstalled, someone may be intercepting your connection.\n", m.HostKeyID)
 	for _, pin := range m.Replaces {
 		out.Printf("  old: %s %s\n", pin.Type, pin.Fingerprint)
 	}

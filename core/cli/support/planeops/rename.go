@@ -110,13 +110,13 @@ func relabelDeleted(dirs localstate.Dirs, plane *localstate.Plane, former locals
 		return nil
 	}
 
-	places, err := dirs.DeletedPlaces(plane.Team())
+	deletedNames, err := dirs.SuccessorNames(plane.Team())
 	if err != nil {
 		return err
 	}
 
-	for id, place := range places {
-		if place != former.Name {
+	for id, deletedName := range deletedNames {
+		if deletedName != former.Name {
 			continue
 		}
 		if err := plane.Changes().NoteLabels(id, wire.LabelRequest{Set: map[string]string{naming.ReplacedLabel: name}}); err != nil {

@@ -44,18 +44,18 @@ func (r *Release) isReused(m *Machine, former wire.ReleaseMark) bool {
 		return false
 	}
 
-	place, isOurs := r.placeOf(m.Report.FormerID)
+	successor, isOurs := r.successorName(m.Report.FormerID)
 	if !isOurs {
 		return true
 	}
 
 	// A version that is newer than all known ones was lost in a restore, and catching up would downgrade it.
 	isLost := Find(r.Revisions, func(v *Revision) bool { return v.Mark().Number >= former.Number }) == nil
-	return m.Name != "" && m.Name != place && !isLost
+	return m.Name != "" && m.Name != successor && !isLost
 }
 
-// placeOf is like Release.Absent, for any machine of the team.
-func (r *Release) placeOf(id string) (name string, found bool) {
+// successorName is like Release.Absent, for any machine of the team.
+func (r *Release) successorName(id string) (name string, found bool) {
 	for _, m := range r.Machines {
 		if m.ID == id {
 			return cmp.Or(m.Labels[naming.ReplacedLabel], m.Name), true

@@ -54,8 +54,8 @@ func (tm *team) rename(c command) error {
 		}
 	}
 
-	for id, place := range tm.r.Absent {
-		if place == former {
+	for id, successor := range tm.r.Absent {
+		if successor == former {
 			tm.r.Absent[id] = name
 		}
 	}

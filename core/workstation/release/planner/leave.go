@@ -22,9 +22,9 @@ func memberships(r *history.Release) history.Candidates {
 	return r.Candidates()
 }
 
-// knowsPlaceOf reports whether fleet can be sure which versions select a machine. If not, it must not take the machine
+// knowsMembership reports whether fleet can be sure which versions select a machine. If not, it must not take the machine
 // out of the release.
-func (p *Planner) knowsPlaceOf(m *history.Machine) bool {
+func (p *Planner) knowsMembership(m *history.Machine) bool {
 	if len(p.memberships) == 0 || m.IsRetired() {
 		return false
 	}
@@ -41,7 +41,7 @@ func (p *Planner) belongs(m *history.Machine) bool { return p.memberships.Assign
 // longer selects the machine, or it removes the release from a machine that is selected again.
 func (p *Planner) isUnselected(m *history.Machine, o wire.OrderRecord) bool {
 	switch {
-	case !p.knowsPlaceOf(m):
+	case !p.knowsMembership(m):
 		return false
 	case o.Release.Removes():
 		return p.belongs(m) && o.Release.Number == m.Installed(p.r.Name).Number
@@ -53,7 +53,7 @@ func (p *Planner) isUnselected(m *history.Machine, o wire.OrderRecord) bool {
 // mustForget reports whether a machine needs an order to leave the release: it has a version installed, no version
 // selects it any more, and it has no such order yet.
 func (p *Planner) mustForget(m *history.Machine) bool {
-	if m.Installed(p.r.Name).Number == 0 || p.belongs(m) || !p.knowsPlaceOf(m) || keepsLost(p.r, m, nil) {
+	if m.Installed(p.r.Name).Number == 0 || p.belongs(m) || !p.knowsMembership(m) || keepsLost(p.r, m, nil) {
 		return false
 	}
 	if isLeftBehind(p.r, m, p.FormerName) { // fleet rename warns instead

@@ -131,7 +131,7 @@ func readMachines(p *localstate.Plane, report wire.ReleaseReport) (machines []*h
 // readAbsent builds history.Release.Absent from the team's deleted machines, and those in the directory that the plane
 // did not list.
 func readAbsent(client *batch.Client, listed []*history.Machine) (map[string]string, error) {
-	absent, deletedErr := client.Dirs.DeletedPlaces(client.Plane.Team())
+	absent, deletedErr := client.Dirs.SuccessorNames(client.Plane.Team())
 	entries, err := client.Plane.Entries().All()
 	for _, e := range entries {
 		absent[e.ID] = cmp.Or(e.Labels[naming.ReplacedLabel], e.Name)
