@@ -76,13 +76,13 @@ func (c *ownedSSH) SendArchive(ctx context.Context, data string, art *artifact.A
 	return how, err
 }
 
-// meter reports the progress of an upload.
-type meter struct {
+// progressWriter reports the progress of an upload.
+type progressWriter struct {
 	sent, size int64
 	report     func(sent, size int64)
 }
 
-func (m *meter) Write(p []byte) (int, error) {
+func (m *progressWriter) Write(p []byte) (int, error) {
 	m.sent += int64(len(p))
 	m.report(m.sent, m.size)
 	return len(p), nil
@@ -146,7 +146,7 @@ func (c *ownedSSH) completeUpload(ctx context.Context, partial string, f *io.Sec
 		kept -= g.length
 	}
 
-	progress := &meter{kept, f.Size(), c.env.Sent}
+	progress := &progressWriter{kept, f.Size(), c.env.Sent}
 	for _, g := range gaps {
 		_, err := c.RunOK(ctx, hostshell.Script{
 			Body:      fillScript,

@@ -302,7 +302,7 @@ func (a *API) admitAndRun(rt *Route, c *call) error {
 			from = admissionAccounts(c.with, c.who)
 		}
 
-		changes := price(c.body)
+		changes := requestCost(c.body)
 		if rt.Path == wire.PathOrders || rt.Path == wire.PathBatches || rt.Path == wire.PathOrderStops {
 			// Charge an order as a single change, whatever its size. Its encrypted text is not written to the
 			// audit log, and package order already limits the size. The handlers charge for further orders.

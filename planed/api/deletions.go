@@ -15,7 +15,7 @@ func (a *API) removeMany(c *call, req wire.DeletionsRequest) error {
 		return bad("machines must be a list of at most %d machine IDs", wire.MaxDeletions)
 	}
 
-	unpaid := max(0, len(req.Machines)-price(c.body))
+	unpaid := max(0, len(req.Machines)-requestCost(c.body))
 	if wait := a.quota.take(unpaid, a.Store.CountMachines(), accounts(c.with, c.who)); wait > 0 {
 		return &limitedError{wait, "rate limit exceeded: too many changes from this login session, key or user"}
 	}

@@ -71,9 +71,9 @@ func loginAccounts(key, person string) []account {
 	return []account{{name: "key " + key, times: 10}, {name: "person " + person, times: 20}}
 }
 
-// price returns how many credits a request costs. A long body costs more, because the labels and names in it
+// requestCost returns how many credits a request costs. A long body costs more, because the labels and names in it
 // end up in the audit log.
-func price(body []byte) int { return 1 + len(body)>>10 }
+func requestCost(body []byte) int { return 1 + len(body)>>10 }
 
 // take deducts one credit per change from each bucket. If any bucket has too little credit, take deducts
 // nothing and returns how long the caller must wait. "machines" is the current size of the fleet.

@@ -10,4 +10,4 @@ func (l *Lines) Fields() [7]any {
 func (s *Sequence) Fields() [3]any { return [...]any{&s.run, &s.seq, &s.late} }
 
 // Field returns a pointer to the only field of m. See Lines.Fields.
-func (m *Meter) Field() any { return &m.full }
+func (l *RateLimiter) Field() any { return &l.fullAt }

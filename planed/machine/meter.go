@@ -2,10 +2,10 @@ package machine
 
 import "time"
 
-// Meter rate-limits a machine's expensive requests, such as those that write to the store or issue a
+// RateLimiter rate-limits a machine's expensive requests, such as those that write to the store or issue a
 // certificate. Without it, a single machine could fill the disk by rotating its credential in a loop.
 //
-// Every such request has a price. A machine pays from its credit, which is restored evenly over time (the
+// Every such request has a cost. It is charged to the machine's credit, which is restored evenly over time (the
 // generic cell rate algorithm). The unit is Policy.MinGap/4, so the limit scales with the faster check-ins in test
 // labs. With the normal MinGap of 10 seconds:
 //
@@ -15,46 +15,46 @@ import "time"
 //   - The full credit is worth two minutes. That covers an install (check-in, rotate, fetch material, check-in
 //     again), with room for more restarts and rotations right afterwards.
 //
-// The zero Meter has its full credit.
-type Meter struct {
-	full int64 // when the machine will have its full credit again, in microseconds since 1970
+// The zero RateLimiter has its full credit.
+type RateLimiter struct {
+	fullAt int64 // when the machine will have its full credit again, in microseconds since 1970
 }
 
-// Price is the cost of a request, in units of Policy.MinGap/4.
-type Price int64
+// Cost is the cost of a request, in units of Policy.MinGap/4.
+type Cost int64
 
 const (
-	PriceRead       Price = 1 // for a request that fetches material, or repeats a rotation whose answer was lost
-	PriceWrite      Price = 2 // for a request that changes the machine's row, or gets a certificate
-	PriceCredential Price = 5 // for a request that stages a secret or key, and again for the first use of that secret or key
-	PriceUpload     Price = 8 // for a log upload, which has a separate Meter so that it cannot starve check-ins
-	credit          Price = 48
+	CostRead       Cost = 1 // for a request that fetches material, or repeats a rotation whose answer was lost
+	CostWrite      Cost = 2 // for a request that changes the machine's row, or gets a certificate
+	CostCredential Cost = 5 // for a request that stages a secret or key, and again for the first use of that secret or key
+	CostUpload     Cost = 8 // for a log upload, which has a separate RateLimiter so that it cannot starve check-ins
+	maxCredit      Cost = 48
 )
 
-// Take charges the machine for a request. If the credit is too low, Take changes nothing and
+// Charge charges the machine for a request. If the credit is too low, Charge changes nothing and
 // returns how long the machine must wait. gap is the minimum time between two check-ins. If it is
 // 0, there is no limit.
-func (m *Meter) Take(p Price, gap time.Duration, now time.Time) (wait time.Duration) {
+func (l *RateLimiter) Charge(cost Cost, gap time.Duration, now time.Time) (wait time.Duration) {
 	if gap <= 0 {
 		return 0
 	}
 
 	at, unit := now.UnixMicro(), max(1, gap.Microseconds()/4)
-	last := at + int64(credit)*unit
-	if m.full > last { // the clock was set back; do not penalize the machine for that
-		m.full = at
+	last := at + int64(maxCredit)*unit
+	if l.fullAt > last { // the clock was set back; do not penalize the machine for that
+		l.fullAt = at
 	}
 
-	full := max(m.full, at) + int64(p)*unit
+	full := max(l.fullAt, at) + int64(cost)*unit
 	if full > last {
 		return time.Duration(full-last) * time.Microsecond
 	}
 
-	m.full = full
+	l.fullAt = full
 	return 0
 }
 
-// Return refunds what Take charged for a request.
-func (m *Meter) Return(p Price, gap time.Duration) {
-	m.full -= int64(p) * max(1, gap.Microseconds()/4)
+// Refund refunds what Charge charged for a request.
+func (l *RateLimiter) Refund(cost Cost, gap time.Duration) {
+	l.fullAt -= int64(cost) * max(1, gap.Microseconds()/4)
 }

@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-func TestMeterLimitsLastingRate(t *testing.T) {
+func TestRateLimiterLimitsSustainedRate(t *testing.T) {
 	const gap = 10 * time.Second
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	var m Meter
-	steps := []Price{PriceCredential, PriceWrite + PriceCredential} // prices of the two requests of a rotation
+	var m RateLimiter
+	steps := []Cost{CostCredential, CostWrite + CostCredential} // costs of the two requests of a rotation
 
 	done := 0
 	for range int(time.Hour / time.Second) {
-		for m.Take(steps[done%2], gap, now) == 0 {
+		for m.Charge(steps[done%2], gap, now) == 0 {
 			done++
 		}
 		now = now.Add(time.Second)
@@ -23,64 +23,64 @@ func TestMeterLimitsLastingRate(t *testing.T) {
 		t.Errorf("%d rotations in an hour, want one every 30 seconds", n)
 	}
 
-	m.Take(PriceCredential, gap, now)
-	wait := m.Take(PriceCredential, gap, now)
+	m.Charge(CostCredential, gap, now)
+	wait := m.Charge(CostCredential, gap, now)
 	if wait <= 0 || wait > 15*time.Second {
 		t.Fatalf("the wait is %s", wait)
 	}
 
-	if left := m.Take(PriceCredential, gap, now.Add(wait)); left != 0 {
+	if left := m.Charge(CostCredential, gap, now.Add(wait)); left != 0 {
 		t.Errorf("after the wait, %s are left", left)
 	}
 }
 
 // The test simulates the busiest honest machine. Its readiness changes before every check-in, and a person asks it to
 // rotate as often as possible, which is at every second check-in.
-func TestMeterNeverLimitsMachineThatKeepsTheFloor(t *testing.T) {
+func TestRateLimiterNeverLimitsMachineThatKeepsTheFloor(t *testing.T) {
 	const gap = 10 * time.Second
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	var m Meter
+	var m RateLimiter
 
-	pay := func(what string, p Price) {
+	charge := func(what string, p Cost) {
 		t.Helper()
-		if wait := m.Take(p, gap, now); wait != 0 {
+		if wait := m.Charge(p, gap, now); wait != 0 {
 			t.Fatalf("%s must wait for %s", what, wait)
 		}
 	}
 
 	for range 2 { // an install, and an update right after it
-		pay("the first check", PriceWrite)
-		pay("the rotation", PriceCredential)
+		charge("the first check", CostWrite)
+		charge("the rotation", CostCredential)
 		for range 3 {
-			pay("material", PriceRead)
+			charge("material", CostRead)
 		}
 		now = now.Add(gap)
-		pay("the first use", PriceWrite+PriceCredential)
-		pay("the last check", PriceWrite)
+		charge("the first use", CostWrite+CostCredential)
+		charge("the last check", CostWrite)
 	}
 
 	for range 1000 {
 		now = now.Add(gap)
-		pay("a changed check", PriceWrite)
-		pay("material", PriceRead)
+		charge("a changed check", CostWrite)
+		charge("material", CostRead)
 	}
 
 	for range 3 {
-		pay("a rotation", PriceCredential)
+		charge("a rotation", CostCredential)
 		now = now.Add(gap)
-		pay("its first use", PriceWrite+PriceCredential)
+		charge("its first use", CostWrite+CostCredential)
 		now = now.Add(gap)
 	}
 }
 
-func TestMeterSurvivesClockThatIsSetBack(t *testing.T) {
+func TestRateLimiterSurvivesClockThatIsSetBack(t *testing.T) {
 	const gap = 10 * time.Second
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	var m Meter
-	m.Take(PriceWrite, gap, now)
+	var m RateLimiter
+	m.Charge(CostWrite, gap, now)
 	now = now.Add(-10 * time.Minute)
 	for range 3 {
-		if wait := m.Take(PriceWrite, gap, now); wait != 0 {
+		if wait := m.Charge(CostWrite, gap, now); wait != 0 {
 			t.Errorf("the machine must wait for %s", wait)
 		}
 		now = now.Add(gap)

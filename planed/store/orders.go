@@ -37,7 +37,7 @@ type MachineRequest struct {
 	Machine   string
 	Presented machine.Proof
 	At        time.Time
-	Gap       time.Duration // Policy.MinGap, for machine.Meter; 0 disables the rate limit
+	Gap       time.Duration // Policy.MinGap, for machine.RateLimiter; 0 disables the rate limit
 	Interval  time.Duration // Policy.Current
 }
 

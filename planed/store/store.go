@@ -27,7 +27,7 @@
 // # Limits
 //
 // CheckIn, Rotate, Certify, Material, ClaimOrder and ReportOrder limit what one machine can make the plane write
-// or issue (machine.Meter). Above the limit, they return a *LimitError. Only requests with an accepted
+// or issue (machine.RateLimiter). Above the limit, they return a *LimitError. Only requests with an accepted
 // credential are charged, so nobody else can exhaust a machine's rate limit.
 package store
 
@@ -76,7 +76,7 @@ func (e *NewerError) Error() string {
 		e.Path, e.Has, e.Max)
 }
 
-// LimitError means that a machine exceeded its rate limit (see machine.Meter). The request changed nothing.
+// LimitError means that a machine exceeded its rate limit (see machine.RateLimiter). The request changed nothing.
 type LimitError struct{ Wait time.Duration }
 
 func (e *LimitError) Error() string { return "this machine is sending too many requests" }
@@ -96,7 +96,7 @@ func (e *GoneError) Error() string { return "machine " + e.Deleted.Machine + " w
 // only if the body could change the row.
 type CheckIn struct {
 	Machine string
-	Gap     time.Duration // Policy.MinGap, for machine.Meter; 0 disables the rate limit
+	Gap     time.Duration // Policy.MinGap, for machine.RateLimiter; 0 disables the rate limit
 	machine.CheckIn
 	Body func() (*wire.CheckBody, error)
 }
@@ -122,13 +122,13 @@ type Rotation struct {
 	Digest     secret.Digest
 	Join       *machine.Joining // set if the machine uses an admission in advance
 	At         time.Time
-	Gap        time.Duration // Policy.MinGap, for machine.Meter; 0 disables the rate limit
+	Gap        time.Duration // Policy.MinGap, for machine.RateLimiter; 0 disables the rate limit
 }
 
 // Certification is a machine's request for a client certificate.
 type Certification struct {
 	Machine string
-	Gap     time.Duration // Policy.MinGap, for machine.Meter; 0 disables the rate limit
+	Gap     time.Duration // Policy.MinGap, for machine.RateLimiter; 0 disables the rate limit
 	machine.Certification
 }
 

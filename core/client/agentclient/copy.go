@@ -77,7 +77,7 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 		wg.Go(func() { YieldWhileShared(ctx, endpoints, pacing) })
 	}
 
-	var meter CopyMeter
+	var meter ThroughputMeter
 	c.Progress = meter.Before(c.Progress)
 	addLanes := func(add func(net.Conn) error) func() {
 		return func() {
@@ -129,11 +129,11 @@ func YieldWhileShared(ctx context.Context, endpoints []CopyEndpoint, pacing *fil
 	}
 }
 
-// CopyMeter measures the speed of a copy for WidenCopy.
-type CopyMeter struct{ written atomic.Int64 }
+// ThroughputMeter measures the speed of a copy for WidenCopy.
+type ThroughputMeter struct{ written atomic.Int64 }
 
 // Before returns a progress function that feeds the meter and then calls next(), which can be nil.
-func (m *CopyMeter) Before(next func(files, bytes int64)) func(files, bytes int64) {
+func (m *ThroughputMeter) Before(next func(files, bytes int64)) func(files, bytes int64) {
 	return func(files, bytes int64) {
 		m.written.Store(bytes)
 		if next != nil {
@@ -157,7 +157,7 @@ var widenings = []struct {
 
 // awaitFullWindows returns true when the copy moves at least half of what the windows of its connections allow, and false when
 // the context ends.
-func (m *CopyMeter) awaitFullWindows(ctx context.Context, connections int, rtt time.Duration) bool {
+func (m *ThroughputMeter) awaitFullWindows(ctx context.Context, connections int, rtt time.Duration) bool {
 	for {
 		before, began := m.written.Load(), time.Now()
 		if !backoff.Sleep(ctx, max(minSample, 2*rtt)) {
@@ -173,7 +173,7 @@ func (m *CopyMeter) awaitFullWindows(ctx context.Context, connections int, rtt t
 // WidenCopy opens parallel connections ("lanes") while the windows of SSH limit a copy. If the link limits it, lanes would only
 // lengthen the queue in which keystrokes wait. For each lane, WidenCopy dials every agent in `endpoints` and passes the
 // connections to add(). The caller must end the context with the copy.
-func WidenCopy(ctx context.Context, endpoints []CopyEndpoint, meter *CopyMeter, add func([]net.Conn) error) {
+func WidenCopy(ctx context.Context, endpoints []CopyEndpoint, meter *ThroughputMeter, add func([]net.Conn) error) {
 	var rtt time.Duration
 	for _, p := range endpoints {
 		rtt = max(rtt, time.Duration(p.Client.roundTrip.Load())) // from before the copy has filled any queue

@@ -18,7 +18,7 @@ func TestCopyWidensOnlyWhileWindowsLimitIt(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			var meter CopyMeter
+			var meter ThroughputMeter
 			go func() { // this goroutine ends with the context
 				for written := 0; backoff.Sleep(ctx, rtt); written += c.mbit * 1e6 / 8 / 10 {
 					meter.Before(nil)(0, int64(written))

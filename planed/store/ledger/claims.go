@@ -26,7 +26,7 @@ func (s *Ledger) ClaimOrder(ctx context.Context, req store.MachineRequest, c ord
 	if unchanged {
 		next, err := Result(ctx, s.backend.ViewMachine, func(t Reader) (time.Duration, error) { return s.emptyClaim(t, req, c) })
 		if next != 0 && next < max(req.Gap, 2*order.Soon) {
-			// Refund most of the price, so that a machine can follow the invitation but cannot ask without limit.
+			// Refund most of the cost, so that a machine can follow the invitation but cannot ask without limit.
 			s.refund(ctx, req, req.Gap*3/4)
 		}
 		if err != nil || next != 0 {
@@ -34,7 +34,7 @@ func (s *Ledger) ClaimOrder(ctx context.Context, req store.MachineRequest, c ord
 		}
 	}
 
-	return doPaid(ctx, s, req, s.backend.Update, func(t *tx) (out store.OrderOffer, err error) {
+	return transactWithRefund(ctx, s, req, s.backend.Update, func(t *tx) (out store.OrderOffer, err error) {
 		r, standing, err := s.use(t, req.Machine, req.Presented, req.At)
 		out = store.OrderOffer{Standing: standing, Next: order.Every}
 		if err != nil || !accepted(standing) || r.CloneSuspected {
@@ -296,10 +296,10 @@ func (t *tx) barred(o *order.Order, r *machine.Row) (string, error) {
 	return revoked(t, o.Submitter, o.Terms)
 }
 
-// doPaid is like transact, but refunds the request's rate-limit charge if run sets t.refund. It is safe to
+// transactWithRefund is like transact, but refunds the request's rate-limit charge if run sets t.refund. It is safe to
 // refund requests that change an order's state: each order changes state only a few times, and quotas limit the
 // number of orders.
-func doPaid[T any](ctx context.Context, s *Ledger, req store.MachineRequest, in func(context.Context, func(Tx) error) error,
+func transactWithRefund[T any](ctx context.Context, s *Ledger, req store.MachineRequest, in func(context.Context, func(Tx) error) error,
 	run func(*tx) (T, error)) (T, error) {
 	var refund bool
 	out, err := transact(ctx, s, in, func(t *tx) (T, error) {
@@ -319,7 +319,7 @@ func (s *Ledger) refund(ctx context.Context, req store.MachineRequest, gap time.
 		return
 	}
 	s.backend.Visit(ctx, req.Machine, req.At, func(h *Hot) Trace {
-		h.meter.Return(machine.PriceRead, gap)
+		h.rateLimiter.Refund(machine.CostRead, gap)
 		return Trace{}
 	})
 }
@@ -331,7 +331,7 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 		return store.OrderReported{Standing: standing}, err
 	}
 
-	return doPaid(ctx, s, req, s.backend.UpdateMachine, func(t *tx) (out store.OrderReported, err error) {
+	return transactWithRefund(ctx, s, req, s.backend.UpdateMachine, func(t *tx) (out store.OrderReported, err error) {
 		var r *machine.Row
 		r, out.Standing, err = s.use(t, req.Machine, req.Presented, req.At)
 		if err != nil || !accepted(out.Standing) {

@@ -12,28 +12,28 @@ import (
 // Hot holds the parts of a row that a plain check-in needs. It takes about 300 bytes and contains no pointers, so
 // that a hundred thousand of them cost the garbage collector nothing. The zero value accepts no credential.
 type Hot struct {
-	Credential machinecred.Row
-	body       [16]byte
-	instance   [32]byte // instance ID of the agentd run, padded with zeros
-	logs       int64    // this field and the next two: when the action was requested, in Unix milliseconds, or 0
-	Rotate     int64
-	probe      int64
-	Staged     int64 // when the next generation was staged, or 0
-	behind     int64 // when a superseded secret was last presented
-	barred     int64 // when a secret was last presented in place of a required certificate
-	Until      int64 // when the latest certificate expires; 0 without mutual TLS
-	Sequence   machine.Sequence
-	lines      machine.Lines
-	meter      machine.Meter
-	uploads    machine.Meter
-	gate       int64 // version of the gate token that was last presented
-	url        int32 // versions of the URL and the trust roots that the machine reported
-	trust      int32
-	logLines   int32
-	said       bool
-	two        bool // copy of Row.CloneSuspected
-	interval   machine.OwnInterval
-	Orders     Queued
+	Credential    machinecred.Row
+	body          [16]byte
+	instance      [32]byte // instance ID of the agentd run, padded with zeros
+	logs          int64    // this field and the next two: when the action was requested, in Unix milliseconds, or 0
+	Rotate        int64
+	probe         int64
+	Staged        int64 // when the next generation was staged, or 0
+	behind        int64 // when a superseded secret was last presented
+	barred        int64 // when a secret was last presented in place of a required certificate
+	Until         int64 // when the latest certificate expires; 0 without mutual TLS
+	Sequence      machine.Sequence
+	lines         machine.Lines
+	rateLimiter   machine.RateLimiter
+	uploadLimiter machine.RateLimiter
+	gate          int64 // version of the gate token that was last presented
+	url           int32 // versions of the URL and the trust roots that the machine reported
+	trust         int32
+	logLines      int32
+	said          bool
+	two           bool // copy of Row.CloneSuspected
+	interval      machine.OwnInterval
+	Orders        Queued
 }
 
 // Warm updates h from a committed row.
@@ -118,7 +118,7 @@ func (h *Hot) CheckIn(c *store.CheckIn) (out store.CheckInResult, trace Trace, d
 
 	h.lines = lines
 	if !plain {
-		err = h.pay(machine.PriceWrite, out.Standing, c.Gap, c.At)
+		err = h.charge(machine.CostWrite, out.Standing, c.Gap, c.At)
 		trace.Heard = err != nil // a machine whose check-in is refused by the rate limit still counts as present
 		return out, trace, err != nil, err
 	}
@@ -143,12 +143,12 @@ func (h *Hot) refused(standing machinecred.Standing, at time.Time) Trace {
 	return Trace{Heard: standing == machinecred.Revoked}
 }
 
-// pay charges an authenticated request to the machine's rate limit.
-func (h *Hot) pay(p machine.Price, standing machinecred.Standing, gap time.Duration, at time.Time) error {
+// charge charges an authenticated request to the machine's rate limit.
+func (h *Hot) charge(p machine.Cost, standing machinecred.Standing, gap time.Duration, at time.Time) error {
 	if standing == machinecred.Next {
-		p += machine.PriceCredential
+		p += machine.CostCredential
 	}
-	return limit(h.meter.Take(p, gap, at))
+	return limit(h.rateLimiter.Charge(p, gap, at))
 }
 
 func limit(wait time.Duration) error {

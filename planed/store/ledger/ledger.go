@@ -126,7 +126,7 @@ func New(b Backend) *Ledger { return &Ledger{backend: b, used: map[string]tokenU
 // tx is the transaction for one attempt at an operation.
 type tx struct {
 	Tx
-	refund bool        // see doPaid
+	refund bool        // see transactWithRefund
 	cache  *batchCache // nil until the operation needs a batch: see Ledger.batchCacheOf
 }
 

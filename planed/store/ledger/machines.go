@@ -85,11 +85,11 @@ func (s *Ledger) screen(ctx context.Context, id string, at time.Time, judge func
 // Rotate stages the next credential of a machine.
 func (s *Ledger) Rotate(ctx context.Context, rot store.Rotation) (machine.Rotated, error) {
 	standing, err := s.screen(ctx, rot.Machine, rot.At, rot.Presented.Judge, func(h *Hot, standing machinecred.Standing) error {
-		price := machine.PriceCredential
+		cost := machine.CostCredential
 		if secret.Match(rot.Digest, h.Credential.Current, h.Credential.Next) >= 0 {
-			price = machine.PriceRead
+			cost = machine.CostRead
 		}
-		return h.pay(price, standing, rot.Gap, rot.At)
+		return h.charge(cost, standing, rot.Gap, rot.At)
 	})
 	if err != nil || !accepted(standing) {
 		return machine.Rotated{Standing: standing}, err
@@ -130,11 +130,11 @@ func (s *Ledger) Certify(ctx context.Context, c store.Certification) (store.Cert
 	}
 
 	standing, err := s.screen(ctx, c.Machine, c.At, judge, func(h *Hot, standing machinecred.Standing) error {
-		price := machine.PriceWrite
+		cost := machine.CostWrite
 		if trial.Keys != h.Credential.Keys || c.Switch != nil { // the request brings a new key or token
-			price = machine.PriceCredential
+			cost = machine.CostCredential
 		}
-		return h.pay(price, standing, c.Gap, c.At)
+		return h.charge(cost, standing, c.Gap, c.At)
 	})
 	if err != nil || !accepted(standing) {
 		return store.Certified{Rotated: machine.Rotated{Standing: standing}}, err

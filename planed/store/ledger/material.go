@@ -211,7 +211,7 @@ func (s *Ledger) authenticate(
 ) (standing machinecred.Standing, done bool, err error) {
 	standing, err = s.screen(ctx, id, now, presented.Judge, func(h *Hot, standing machinecred.Standing) error {
 		done = standing == machinecred.Current && h.Credential.Proven
-		return h.pay(machine.PriceRead, standing, gap, now)
+		return h.charge(machine.CostRead, standing, gap, now)
 	})
 	return standing, done || !accepted(standing), err
 }

@@ -31,7 +31,7 @@ func (h *Hot) summaryFields() [26]any {
 
 func (h *Hot) pulseFields() [15]any {
 	l, s := h.lines.Fields(), h.Sequence.Fields()
-	return [...]any{&h.behind, &h.barred, h.meter.Field(), h.uploads.Field(), &h.two, s[0], s[1], s[2], l[0], l[1], l[2], l[3], l[4], l[5], l[6]}
+	return [...]any{&h.behind, &h.barred, h.rateLimiter.Field(), h.uploadLimiter.Field(), &h.two, s[0], s[1], s[2], l[0], l[1], l[2], l[3], l[4], l[5], l[6]}
 }
 
 // Summary encodes the fields that Warm sets.
