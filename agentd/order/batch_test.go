@@ -214,7 +214,7 @@ func TestStopEndsPreparation(t *testing.T) {
 	})
 }
 
-func TestMachineAsksSoonOnlyWhileInvited(t *testing.T) {
+func TestMachinePollsFastOnlyWhileAllowed(t *testing.T) {
 	onBench(t, func(b bench) {
 		b.plane.nextS = 0.001
 		b.r.OnCheckIn(true)

@@ -21,23 +21,23 @@ var (
 
 const (
 	// SmallBatch is the size of the largest batch whose machines the plane tells to poll again after Soon, instead of
-	// waiting for their next check-in. The code calls that inviting them.
+	// waiting for their next check-in. The code calls that fast polling.
 	SmallBatch = 10
-	// Soon is how long an invited machine waits between its claims.
+	// Soon is how long a fast-polling machine waits between its claims.
 	Soon = wire.MinNextS * time.Second
-	// InvitedFor is how long the plane keeps inviting a machine after it claimed or finished an order of a small batch.
-	InvitedFor = 2 * time.Minute
-	// InteractiveFor replaces InvitedFor after the order of a user at a terminal, who may read for a while before the next one.
+	// FastPollWindow is how long the plane keeps a machine polling fast after it claimed or finished an order of a small batch.
+	FastPollWindow = 2 * time.Minute
+	// InteractivePollWindow replaces FastPollWindow after the order of a user at a terminal, who may read for a while before the next one.
 	// The machine's claims are then at most InteractiveGap apart.
-	InteractiveFor = 10 * time.Minute
-	InteractiveGap = 5 * time.Second
+	InteractivePollWindow = 10 * time.Minute
+	InteractiveGap        = 5 * time.Second
 	// QuickStep is how long a batch's waiting machines keep polling for a slot after the last one was taken.
 	QuickStep = time.Minute
 )
 
-// InvitedAgainIn returns how long an invited machine waits before it polls again, given the time since its last order.
+// FastPollDelay returns how long a fast-polling machine waits before it polls again, given the time since its last order.
 // The wait grows, because a user who is working on a machine usually sends the next order soon after the last.
-func InvitedAgainIn(sinceLast time.Duration) time.Duration { return max(Soon, sinceLast/10) }
+func FastPollDelay(sinceLast time.Duration) time.Duration { return max(Soon, sinceLast/10) }
 
 // Batch is what the plane knows about the orders that one user has submitted under one ID. Stores keep it in this
 // JSON format.

@@ -10,8 +10,8 @@ import (
 )
 
 // simulate plays a batch whose machines ask after each check-in and when Lines tells them to. It returns when the last
-// order has ended, and how many claims were invited. The first check-ins are spread over "spread".
-func simulate(machines, parallel int, work, spread time.Duration) (took time.Duration, invited int) {
+// order has ended, and how many claims were fast polls. The first check-ins are spread over "spread".
+func simulate(machines, parallel int, work, spread time.Duration) (took time.Duration, fastPolls int) {
 	const interval, tick = 30 * time.Second, 50 * time.Millisecond
 	type box struct {
 		number       uint64
@@ -34,7 +34,7 @@ func simulate(machines, parallel int, work, spread time.Duration) (took time.Dur
 			case took >= b.checkIn:
 				b.checkIn += interval
 			case took >= b.ask:
-				invited++
+				fastPolls++
 			default:
 				return false
 			}
@@ -51,7 +51,7 @@ func simulate(machines, parallel int, work, spread time.Duration) (took time.Dur
 		})
 	}
 
-	return took, invited
+	return took, fastPolls
 }
 
 func TestWaitListLeavesNoSlotIdleAtBoundedCost(t *testing.T) {
@@ -66,13 +66,13 @@ func TestWaitListLeavesNoSlotIdleAtBoundedCost(t *testing.T) {
 		{200, 1, time.Second, 30 * time.Second},
 		{2000, 50, time.Second, 30 * time.Second},
 	} {
-		took, invited := simulate(c.machines, c.parallel, c.work, c.spread)
+		took, fastPolls := simulate(c.machines, c.parallel, c.work, c.spread)
 		steps := time.Duration(c.machines / c.parallel)
 		if goal := c.spread + steps*(c.work+Soon); took > goal {
 			t.Errorf("%+v: the batch takes %s, want at most %s", c, took, goal)
 		}
-		if limit := max(c.parallel, SmallBatch) * int(took/Soon+1) * 5 / 4; invited > limit {
-			t.Errorf("%+v: %d invited claims in %s, want at most %d", c, invited, took, limit)
+		if limit := max(c.parallel, SmallBatch) * int(took/Soon+1) * 5 / 4; fastPolls > limit {
+			t.Errorf("%+v: %d invited claims in %s, want at most %d", c, fastPolls, took, limit)
 		}
 	}
 }

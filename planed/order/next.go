@@ -248,7 +248,7 @@ func LikelyClaim(queue []Entry) Claim {
 // AwaitsSlot reports whether the machine should keep polling between check-ins, because one of its orders may soon get
 // a slot.
 func AwaitsSlot(queue []Entry, c Claim, now time.Time) bool {
-	return Invites(queue, c, now) || nextInLine(queue, c, now) != nil
+	return ShouldFastPoll(queue, c, now) || nextInLine(queue, c, now) != nil
 }
 
 // RetryIn returns how long the machine should wait before it asks for an order again.
@@ -264,9 +264,9 @@ func RetryIn(queue []Entry, now time.Time) time.Duration {
 	return wait
 }
 
-// Invites reports whether the machine should ask again after Soon, because an order of a small, fast batch waits only
+// ShouldFastPoll reports whether the machine should ask again after Soon, because an order of a small, fast batch waits only
 // for its pacing or for its turn.
-func Invites(queue []Entry, c Claim, now time.Time) bool {
+func ShouldFastPoll(queue []Entry, c Claim, now time.Time) bool {
 	for i := range queue {
 		e := &queue[i]
 		if !e.Small || !e.FreesSlotSoon || !e.ready(c, now) {

@@ -85,17 +85,17 @@ func TestNextFollowsTurnsRepairsAndPacing(t *testing.T) {
 	}
 }
 
-func TestOnlyPacingAndTurnOfSmallBatchInvite(t *testing.T) {
+func TestOnlyPacingAndTurnOfSmallBatchCauseFastPolling(t *testing.T) {
 	for list, want := range map[string]bool{
 		"small paced": true, "claimed,small turn": true,
 		"small slow paced": false, "claimed,small slow turn": false,
 		"paced": false, "claimed,turn": false, "small paced tonight": false, "small paced back": false, "claimed small turn": false,
 	} {
 		q := ruledQueue(list)
-		if got := Invites(q, holding(q, ""), now); got != want {
+		if got := ShouldFastPoll(q, holding(q, ""), now); got != want {
 			t.Errorf("%s: %v, want %v", list, got, want)
 		}
-		if Invites(q, holding(q, "disk_floor"), now) {
+		if ShouldFastPoll(q, holding(q, "disk_floor"), now) {
 			t.Errorf("%s: a blocked machine is invited", list)
 		}
 	}

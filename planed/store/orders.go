@@ -141,7 +141,7 @@ type Orders interface {
 	// submitting token or key was removed, and whether the machine has changed owners. In each case, it cancels the
 	// order and tries the next one. A claim that changes nothing needs no write transaction.
 	ClaimOrder(ctx context.Context, r MachineRequest, c order.Claim) (OrderOffer, error)
-	// PollsEvery returns how often an invited machine asks for orders, and order.Every for any other. It only reads.
+	// PollsEvery returns how often a fast-polling machine asks for orders, and order.Every for any other. It only reads.
 	PollsEvery(ctx context.Context, machine string, now time.Time) (time.Duration, error)
 	// ShouldClaim reports whether a check-in that has found CheckInResult.Orders should announce an order: a claim would get or change
 	// something, or the machine would be told to ask again within a minute. It only reads.

@@ -23,16 +23,16 @@ import (
 // relayOrderLife is how long an order that requests a relayed connection waits for its machine before it expires.
 const relayOrderLife = 10 * time.Minute
 
-// Invitation is the result of Invite for one machine.
-type Invitation struct {
+// RelayResult is the result of RequestRelays for one machine.
+type RelayResult struct {
 	Relay *localstate.Relay // nil unless the plane may have the order
 	Err   error
 }
 
-// Invite sends each machine an order to open a relayed connection through a built-in depot, and returns one result per
+// RequestRelays sends each machine an order to open a relayed connection through a built-in depot, and returns one result per
 // machine. It needs only two signatures in total: one for the depot and one for all the orders. It writes no local
 // record of the batch, because these orders cannot be retried.
-func (c *Client) Invite(ctx context.Context, builtIn depot.Location, machines []lookup.Machine) ([]Invitation, error) {
+func (c *Client) RequestRelays(ctx context.Context, builtIn depot.Location, machines []lookup.Machine) ([]RelayResult, error) {
 	id := wire.NewOrderID()
 	job := &Job{FirstOrder: id, Work: orderspec.Work{Argv: []wire.Exact{wire.RelayVerb}, Repair: true, Life: relayOrderLife}}
 	plan := &Plan{by: c, request: Request{Batch: id, About: &wire.BatchAbout{Kind: wire.KindRelay}}}
@@ -48,7 +48,7 @@ func (c *Client) Invite(ctx context.Context, builtIn depot.Location, machines []
 	}
 
 	plan.sendInParts(ctx, ready)
-	results := make([]Invitation, len(addressees))
+	results := make([]RelayResult, len(addressees))
 	for i, a := range addressees {
 		if a.Err == nil || a.lost {
 			results[i].Relay = relays[a]

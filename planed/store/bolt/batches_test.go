@@ -17,7 +17,7 @@ import (
 )
 
 var batchTables = []ledger.Table{ledger.OrderTerms, ledger.HiddenOrders, ledger.OrderStops,
-	ledger.Recalls, ledger.Invited, ledger.Batches, ledger.BatchIDs, ledger.BatchOrders}
+	ledger.Recalls, ledger.FastPolls, ledger.Batches, ledger.BatchIDs, ledger.BatchOrders}
 
 func BenchmarkBatch(b *testing.B) {
 	s, err := Open(filepath.Join(b.TempDir(), "plane.db"), Options{Create: true, Now: storetest.NewClock(storetest.Base).Now})

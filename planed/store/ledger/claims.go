@@ -101,7 +101,7 @@ func pollsForSlot(t Reader, machine string, queue []order.Entry, c order.Claim, 
 // nextClaim returns how long the machine should wait before it asks again.
 func (s *Ledger) nextClaim(t Reader, queue []order.Entry, req store.MachineRequest, c order.Claim) (time.Duration, error) {
 	polls, err := pollsForSlot(t, req.Machine, queue, c, req.At)
-	if err != nil || (polls && order.Invites(queue, c, req.At)) {
+	if err != nil || (polls && order.ShouldFastPoll(queue, c, req.At)) {
 		return order.Soon, err
 	}
 	next := min(order.RetryIn(queue, req.At), pollsEvery(t, req.Machine, req.At))
@@ -272,7 +272,7 @@ func (s *Ledger) handOut(t *tx, r *machine.Row, number uint64, now time.Time, ou
 	events := o.Claim(now)
 	t.Renew(number, now)
 	s.lines.Leave(o)
-	return errors.Join(s.putOrder(t, o, events...), s.invite(t, o, now))
+	return errors.Join(s.putOrder(t, o, events...), s.startFastPoll(t, o, now))
 }
 
 // barred returns a code that says why the order must be withheld from the machine, or "" if it can be delivered.
@@ -443,7 +443,7 @@ func (s *Ledger) applyReport(t *tx, o *order.Order, report *wire.OrderReport, r 
 		if !o.Succeeded() {
 			t.changeHistory(o.Machine, func(log *history.Log) { log.RecordOrder(o) })
 		}
-		err = s.invite(t, o, now)
+		err = s.startFastPoll(t, o, now)
 	case o.WithMachine():
 	case b != nil && b.Closed != "":
 		events = b.Withdraw(o, now)

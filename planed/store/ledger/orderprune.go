@@ -24,7 +24,7 @@ func (s *Ledger) pruneOrders(ctx context.Context, now time.Time) {
 	s.catchUpOpenBatches(ctx, now)
 	s.inGroups(ctx, func(t *tx) (int, error) { return s.dropOrders(t, now) })
 	s.dropTerms(ctx, now)
-	s.inGroups(ctx, func(t *tx) (int, error) { return t.dropInvitations(now) })
+	s.inGroups(ctx, func(t *tx) (int, error) { return t.dropExpiredFastPolls(now) })
 }
 
 // catchUpOpenBatches calls catchUp for each batch that has no result.
@@ -111,14 +111,14 @@ func (s *Ledger) dropOrphan(t *tx, number uint64) error {
 	return nil
 }
 
-// dropInvitations deletes the records in Invited that have no effect any more.
-func (t *tx) dropInvitations(now time.Time) (int, error) {
+// dropExpiredFastPolls deletes the records in FastPolls that have no effect any more.
+func (t *tx) dropExpiredFastPolls(now time.Time) (int, error) {
 	var over [][]byte
-	err := t.Scan(Invited, Range{}, func(k, v []byte) error {
+	err := t.Scan(FastPolls, Range{}, func(k, v []byte) error {
 		if len(over) == perGroup {
 			return errEnough
 		}
-		if invitedIn(k, v, now) == order.Every {
+		if fastPollInterval(k, v, now) == order.Every {
 			over = append(over, bytes.Clone(k))
 		}
 		return nil
@@ -128,7 +128,7 @@ func (t *tx) dropInvitations(now time.Time) (int, error) {
 	}
 
 	for _, k := range over {
-		t.Delete(Invited, k)
+		t.Delete(FastPolls, k)
 	}
 
 	return len(over), nil

@@ -9,23 +9,23 @@ import (
 	"fleet.example/fleet/planed/order"
 )
 
-// interactiveSuffix marks a machine's second record in Invited. A job's order therefore neither extends nor shortens the
+// interactiveSuffix marks a machine's second record in FastPolls. A job's order therefore neither extends nor shortens the
 // polling for a user, and released replicas still find the record that they know.
 const interactiveSuffix = "/interactive"
 
-// invite lets the order's machine ask often for a while, if the order belongs to a small batch.
-func (s *Ledger) invite(t *tx, o *order.Order, now time.Time) error {
+// startFastPoll lets the order's machine ask often for a while, if the order belongs to a small batch.
+func (s *Ledger) startFastPoll(t *tx, o *order.Order, now time.Time) error {
 	b, err := s.batchCacheOf(t).batch(o.Terms.BatchNumber)
 	if b == nil || !b.Small() {
 		return err
 	}
 	put := func(key string, lasts time.Duration) error {
-		return t.Put(Invited, []byte(key), SeqKey(uint64(now.Add(lasts).UnixMilli())))
+		return t.Put(FastPolls, []byte(key), SeqKey(uint64(now.Add(lasts).UnixMilli())))
 	}
-	if err := put(o.Machine, order.InvitedFor); err != nil || !b.Interactive {
+	if err := put(o.Machine, order.FastPollWindow); err != nil || !b.Interactive {
 		return err
 	}
-	return put(o.Machine+interactiveSuffix, order.InteractiveFor)
+	return put(o.Machine+interactiveSuffix, order.InteractivePollWindow)
 }
 
 // PollsEvery implements store.Orders.
@@ -36,21 +36,21 @@ func (s *Ledger) PollsEvery(ctx context.Context, machine string, now time.Time) 
 func pollsEvery(t Reader, machine string, now time.Time) time.Duration {
 	every := order.Every
 	for _, key := range [][]byte{[]byte(machine), []byte(machine + interactiveSuffix)} {
-		every = min(every, invitedIn(key, t.Get(Invited, key), now))
+		every = min(every, fastPollInterval(key, t.Get(FastPolls, key), now))
 	}
 	return every
 }
 
-// invitedIn returns when a record from the table Invited lets the machine ask again, or order.Every if it is not in effect.
+// fastPollInterval returns when a record from the table FastPolls lets the machine ask again, or order.Every if it is not in effect.
 // One that is too far ahead is not, because the clock was set back.
-func invitedIn(key, value []byte, now time.Time) time.Duration {
+func fastPollInterval(key, value []byte, now time.Time) time.Duration {
 	if len(value) != 8 {
 		return order.Every
 	}
 
-	lasts, longest := order.InvitedFor, order.Every
+	lasts, longest := order.FastPollWindow, order.Every
 	if bytes.HasSuffix(key, []byte(interactiveSuffix)) {
-		lasts, longest = order.InteractiveFor, order.InteractiveGap
+		lasts, longest = order.InteractivePollWindow, order.InteractiveGap
 	}
 
 	left := time.UnixMilli(int64(binary.BigEndian.Uint64(value))).Sub(now)
@@ -58,5 +58,5 @@ func invitedIn(key, value []byte, now time.Time) time.Duration {
 		return order.Every
 	}
 
-	return min(order.InvitedAgainIn(lasts-left), longest)
+	return min(order.FastPollDelay(lasts-left), longest)
 }

@@ -36,7 +36,7 @@ const (
 	HiddenOrders Table = "guarded_order" // number → encrypted text of an order that needs batches, in place of SealedOrders
 	OrderStops   Table = "order_stop"    // machine ID and number → encrypted stop, until the machine has it
 	Recalls      Table = "order_recall"  // machine ID and number → order ID, until the machine has said whether the order ran
-	Invited      Table = "order_soon"    // machine ID, with interactiveSuffix or without → until when it may ask for orders often, in Unix milliseconds
+	FastPolls    Table = "order_soon"    // machine ID, with interactiveSuffix or without → until when it may ask for orders often, in Unix milliseconds
 	Batches      Table = "batch"         // number → order.Batch
 	BatchIDs     Table = "batch_id"      // ID, "/" and submitter → number
 	BatchOrders  Table = "batch_order"   // number of the batch and machine ID → number of the current order
@@ -70,7 +70,7 @@ const (
 // Tables lists the tables above.
 var Tables = []Table{Installations, Persons, Keys, RemovedKeys, Sessions, Invitations, Tokens, Approvals, Guesses, Rotations,
 	Logs, LogTexts, Orders, OrderIDs, OpenOrders, SealedOrders, OrderTerms,
-	HiddenOrders, OrderStops, Recalls, Invited, Batches, BatchIDs, BatchOrders, KeyOrigins,
+	HiddenOrders, OrderStops, Recalls, FastPolls, Batches, BatchIDs, BatchOrders, KeyOrigins,
 	BatchAbouts, Releases, ReleaseOrders, JoinTokens, Replacements, KeyLimits, Histories, VersionHealth, RetiredNames, PlaneFacts}
 
 // SeqKey returns the key of an order or audit entry with this number.

@@ -134,7 +134,7 @@ func stopTravelsUntilAcknowledged(t *testing.T, f Fixture) { // R37
 	clean(t, r.s)
 }
 
-func interactiveBatchInvitesLonger(t *testing.T, f Fixture) { // R45
+func interactiveBatchFastPollsLonger(t *testing.T, f Fixture) { // R45
 	r := newRollout(t, f, 1, wire.Pacing{})
 	b := r.boxes[0]
 	typed := &wire.BatchSubmission{ID: "typed", Size: 1, Orders: []wire.OrderSubmission{orderFor(b, "typed")}, Interactive: true}
@@ -144,7 +144,7 @@ func interactiveBatchInvitesLonger(t *testing.T, f Fixture) { // R45
 
 	r.gets(b, "typed")
 	r.exits(b, "typed", 0)
-	until := r.now.Add(order.InteractiveFor)
+	until := r.now.Add(order.InteractivePollWindow)
 	r.now = r.now.Add(time.Minute)
 	r.single(b, "cron", Owner, nil) // it neither shortens nor extends the polling
 	r.gets(b, "cron")
@@ -167,7 +167,7 @@ func interactiveBatchInvitesLonger(t *testing.T, f Fixture) { // R45
 	}
 }
 
-func smallBatchInvitesMachine(t *testing.T, f Fixture) {
+func smallBatchStartsFastPolling(t *testing.T, f Fixture) {
 	r := newRollout(t, f, order.SmallBatch+1, wire.Pacing{Canary: 1})
 	b := r.boxes[0]
 	r.submit(0, r.boxes...)
@@ -185,13 +185,13 @@ func smallBatchInvitesMachine(t *testing.T, f Fixture) {
 	r.gets(b, "small")
 	r.now = r.now.Add(time.Hour)
 	r.exits(b, "small", 0)
-	until := r.now.Add(order.InvitedFor)
+	until := r.now.Add(order.FastPollWindow)
 	req := b.request(r.now)
 	req.Gap = machine.Floor
 
 	claims := 0
 	for req.At.Before(until) {
-		wait := order.InvitedAgainIn(req.At.Sub(r.now)).Truncate(time.Millisecond)
+		wait := order.FastPollDelay(req.At.Sub(r.now)).Truncate(time.Millisecond)
 		for range 2 { // twice as often as the plane allows, which would use up the credit without a refund
 			if offer, err := r.s.ClaimOrder(t.Context(), req, order.Claim{Idle: true}); err != nil || offer.Next.Truncate(time.Millisecond) != wait {
 				t.Fatalf("after %s: %+v, %v", req.At.Sub(r.now), offer, err)
