@@ -16,7 +16,7 @@ type copyRecord struct {
 	ctx       context.Context // identifies the person
 	log       *activitylog.Record
 	direction string
-	paths     map[string]string // by the member's name, or "" for a single source
+	paths     map[string]string // by the item's name, or "" for a single source
 	dir       string            // a group's destination, with a final slash
 
 	mu   sync.Mutex
@@ -28,7 +28,7 @@ type copyEntry struct {
 	written activitylog.Files
 }
 
-// recordCopy records the start of a single source, or prepares to record a group's members. dst can be nil.
+// recordCopy records the start of a single source, or prepares to record a group's items. dst can be nil.
 func recordCopy(ctx context.Context, log *activitylog.Record, req wire.TreeRequest, dst *filecopy.Destination) *copyRecord {
 	c := &copyRecord{ctx: ctx, log: log, direction: "to", paths: map[string]string{}, open: map[string]*copyEntry{}}
 	if req.Op == wire.TreeSend {
@@ -45,14 +45,14 @@ func recordCopy(ctx context.Context, log *activitylog.Record, req wire.TreeReque
 			c.paths[string(m.Name)] = string(m.Path)
 		}
 	default:
-		c.dir = dst.MemberPath("")
+		c.dir = dst.ItemPath("")
 		for _, m := range req.Group.Members {
-			c.paths[string(m.Name)] = dst.MemberPath(string(m.Name))
+			c.paths[string(m.Name)] = dst.ItemPath(string(m.Name))
 		}
 	}
 
 	if req.Group == nil {
-		c.update("", filecopy.MemberBegun)
+		c.update("", filecopy.ItemBegun)
 	}
 	return c
 }
@@ -69,13 +69,13 @@ func (c *copyRecord) entry(name string) *copyEntry {
 }
 
 // update records a source's new state.
-func (c *copyRecord) update(name string, state filecopy.MemberState) {
+func (c *copyRecord) update(name string, state filecopy.ItemState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	entry := c.entry(name)
-	if state != filecopy.MemberBegun {
-		c.log.EndCopy(entry.id, state == filecopy.MemberFinished, &entry.written)
+	if state != filecopy.ItemBegun {
+		c.log.EndCopy(entry.id, state == filecopy.ItemFinished, &entry.written)
 		delete(c.open, name)
 	}
 }

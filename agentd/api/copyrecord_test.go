@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-func TestInterruptedGroupRecordsEachMembersResult(t *testing.T) {
+func TestInterruptedGroupRecordsEachItemsResult(t *testing.T) {
 	group := &wire.TreeGroup{}
 	for _, name := range []wire.Bytes{"arrived", "missing", "interrupted", "unsent"} {
 		group.Members = append(group.Members, wire.TreeMember{Name: name, Path: "/" + name})
@@ -20,10 +20,10 @@ func TestInterruptedGroupRecordsEachMembersResult(t *testing.T) {
 
 	log := &activitylog.Record{Path: t.TempDir() + "/activity"}
 	record := recordCopy(t.Context(), log, wire.TreeRequest{Op: wire.TreeSend, Group: group}, nil)
-	record.update("arrived", filecopy.MemberBegun)
-	record.update("missing", filecopy.MemberRefused)
-	record.update("interrupted", filecopy.MemberBegun)
-	record.update("arrived", filecopy.MemberFinished)
+	record.update("arrived", filecopy.ItemBegun)
+	record.update("missing", filecopy.ItemRefused)
+	record.update("interrupted", filecopy.ItemBegun)
+	record.update("arrived", filecopy.ItemFinished)
 	record.end(false)
 
 	lines, err := os.ReadFile(log.Path)

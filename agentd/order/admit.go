@@ -64,7 +64,7 @@ func (g *Gate) Admit(id string, sealed []byte) (*wire.Order, Origin, error) {
 		return nil, Origin{}, refused(wire.OrderUnreadable)
 	}
 
-	if _, message, err := order.ParseMember(opened); err == nil {
+	if _, message, err := order.ParseLeaf(opened); err == nil {
 		ticket.Evidence = order.Evidence(message, by.Fingerprint, o)
 	}
 	if err := confine(o, by); err != nil {
@@ -124,7 +124,7 @@ func (g *Gate) forKeyOf(sealed []byte) *Gate {
 	return &other
 }
 
-// signedText decrypts a text, and returns it if a signer has signed it, alone or as a member of a batch.
+// signedText decrypts a text, and returns it if a signer has signed it, alone or as a leaf of a batch's hash tree.
 func (g *Gate) signedText(sealed []byte) (text, opened []byte, by wire.Signer, err error) {
 	opened, signature, err := g.Key.Open(sealed)
 	if err != nil {
@@ -132,9 +132,9 @@ func (g *Gate) signedText(sealed []byte) (text, opened []byte, by wire.Signer, e
 	}
 
 	text, message, namespace := opened, opened, wire.NamespaceOrder
-	if order.IsMember(opened) {
+	if order.IsLeaf(opened) {
 		namespace = wire.NamespaceBatch
-		if text, message, err = order.ParseMember(opened); err != nil {
+		if text, message, err = order.ParseLeaf(opened); err != nil {
 			return nil, nil, by, refused(wire.OrderUnreadable)
 		}
 	}

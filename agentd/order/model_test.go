@@ -212,7 +212,7 @@ func (w *world) signInBatch(text []byte) (sealed []byte) {
 	}
 	w.signed[string(text)] = true
 	w.signed[string(b.Message())] = true
-	sealed, _ = json.Marshal(sealedOrder{w.r.Gate.Own.EncryptionKey, b.Member(1), b.Message()})
+	sealed, _ = json.Marshal(sealedOrder{w.r.Gate.Own.EncryptionKey, b.Leaf(1), b.Message()})
 	return sealed
 }
 

@@ -78,11 +78,11 @@ func descendants(root process, all []process, skip func(process) bool) []process
 	return found[1:]
 }
 
-// members returns the processes of the job.
+// jobProcesses returns the processes of the job.
 //
 // Without a service manager, a command can start the agent, which then lives below this session host with all later
 // sessions. These processes are left out, and `spared` reports whether there are any.
-func members(leader int) (job []process, spared bool) {
+func jobProcesses(leader int) (job []process, spared bool) {
 	self, ok := readProcess(os.Getpid())
 	if !ok {
 		return nil, false
@@ -151,7 +151,7 @@ func (p process) signal(sig syscall.Signal) bool {
 // signalOthers signals and continues the job's processes outside the process group `except`. It reports whether it
 // reached any.
 func signalOthers(leader, except int, sig syscall.Signal) (reached bool) {
-	job, _ := members(leader)
+	job, _ := jobProcesses(leader)
 	for _, p := range job {
 		if p.group != except && p.signal(sig) {
 			reached = true
@@ -166,6 +166,6 @@ func anyLeft(leader int, hasChildren bool) bool {
 	if !hasChildren {
 		return false
 	}
-	job, spared := members(leader)
+	job, spared := jobProcesses(leader)
 	return len(job) > 0 || !spared
 }

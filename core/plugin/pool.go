@@ -25,15 +25,15 @@ type Pool struct {
 
 	mu      sync.Mutex
 	closed  bool
-	current map[poolKey]*member // the processes that accept new users
-	running map[*member]bool
+	current map[poolKey]*worker // the processes that accept new users
+	running map[*worker]bool
 	single  map[poolKey]bool // the transports that cannot be shared
 }
 
 type poolKey struct{ path, sha256 string }
 
-// member is a process of a Pool.
-type member struct {
+// worker is a process of a Pool.
+type worker struct {
 	pool *Pool
 	key  poolKey
 
@@ -52,12 +52,12 @@ type member struct {
 // SharedService is one user's access to a service manager plugin.
 type SharedService struct {
 	sdk.ServiceManager
-	member  *member
+	worker  *worker
 	release func() error
 }
 
 // Description returns the plugin's description from the lock file.
-func (s *SharedService) Description() sdk.Description { return s.member.process.Description() }
+func (s *SharedService) Description() sdk.Description { return s.worker.process.Description() }
 
 // Close gives the plugin back to its pool.
 func (s *SharedService) Close() error { return s.release() }
@@ -69,10 +69,10 @@ func (p *Pool) Service(ctx context.Context, name string) (*SharedService, error)
 		return nil, err
 	}
 
-	m, err := p.acquire(ctx, f, func(m *member) error {
+	w, err := p.acquire(ctx, f, func(w *worker) error {
 		s, err := p.Catalog.launchService(ctx, f)
 		if err == nil {
-			m.process, m.service = s.Process, s.ServiceManager
+			w.process, w.service = s.Process, s.ServiceManager
 		}
 		return err
 	})
@@ -80,39 +80,39 @@ func (p *Pool) Service(ctx context.Context, name string) (*SharedService, error)
 		return nil, err
 	}
 
-	return &SharedService{m.service, m, sync.OnceValue(m.release)}, nil
+	return &SharedService{w.service, w, sync.OnceValue(w.release)}, nil
 }
 
 // acquire returns a running process and counts the caller as its user. If there is none, it calls start().
-func (p *Pool) acquire(ctx context.Context, f Found, start func(*member) error) (*member, error) {
+func (p *Pool) acquire(ctx context.Context, f Found, start func(*worker) error) (*worker, error) {
 	for {
-		m, isNew, err := p.join(poolKey{f.Path, f.Entry.SHA256})
+		w, isNew, err := p.join(poolKey{f.Path, f.Entry.SHA256})
 		if err != nil {
 			return nil, err
 		}
 		if isNew {
-			return m, m.start(ctx, start)
+			return w, w.start(ctx, start)
 		}
 
 		select {
-		case <-m.ready:
+		case <-w.ready:
 		case <-ctx.Done():
-			return nil, errors.Join(ctx.Err(), m.release())
+			return nil, errors.Join(ctx.Err(), w.release())
 		}
 
-		if p.accepts(m) && m.works() {
-			return m, nil
+		if p.accepts(w) && w.works() {
+			return w, nil
 		}
 
-		m.retire()
-		_ = m.release() // the process is of no use, so its end does not matter to the caller
-		if m.failure != nil {
-			return nil, m.failure
+		w.retire()
+		_ = w.release() // the process is of no use, so its end does not matter to the caller
+		if w.failure != nil {
+			return nil, w.failure
 		}
 	}
 }
 
-func (p *Pool) join(key poolKey) (m *member, isNew bool, err error) {
+func (p *Pool) join(key poolKey) (w *worker, isNew bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -120,115 +120,115 @@ func (p *Pool) join(key poolKey) (m *member, isNew bool, err error) {
 		return nil, false, errors.New("cannot start a plugin: fleet is exiting")
 	}
 
-	if m := p.current[key]; m != nil {
-		m.users++
-		return m, false, nil
+	if w := p.current[key]; w != nil {
+		w.users++
+		return w, false, nil
 	}
 
 	if p.current == nil {
-		p.current, p.running = map[poolKey]*member{}, map[*member]bool{}
+		p.current, p.running = map[poolKey]*worker{}, map[*worker]bool{}
 		p.single = map[poolKey]bool{}
 	}
 
-	m = &member{pool: p, key: key, ready: make(chan struct{}), users: 1}
-	p.running[m] = true
+	w = &worker{pool: p, key: key, ready: make(chan struct{}), users: 1}
+	p.running[w] = true
 	if !p.single[key] {
-		p.current[key] = m
+		p.current[key] = w
 	}
 
-	return m, true, nil
+	return w, true, nil
 }
 
-func (p *Pool) accepts(m *member) bool {
+func (p *Pool) accepts(w *worker) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.current[m.key] == m
+	return p.current[w.key] == w
 }
 
 // works reports whether a started process can serve another user. A service manager that has missed a deadline may be
 // frozen. A transport misses deadlines whenever a host is down, so hangUp tests it instead.
-func (m *member) works() bool {
-	if m.process == nil || m.process.proc.ended() != "" {
+func (w *worker) works() bool {
+	if w.process == nil || w.process.proc.ended() != "" {
 		return false
 	}
-	return m.service == nil || !m.process.late.Load()
+	return w.service == nil || !w.process.late.Load()
 }
 
-// m.start starts the process. If that fails, it releases the member.
-func (m *member) start(ctx context.Context, start func(*member) error) error {
-	err := start(m)
+// m.start starts the process. If that fails, it releases the worker.
+func (w *worker) start(ctx context.Context, start func(*worker) error) error {
+	err := start(w)
 	if err == nil {
-		close(m.ready)
+		close(w.ready)
 		return nil
 	}
 
 	if ctx.Err() == nil {
-		m.failure = err
+		w.failure = err
 	}
 
-	m.retire()
-	close(m.ready)
-	_ = m.release() // err says more
+	w.retire()
+	close(w.ready)
+	_ = w.release() // err says more
 	return err
 }
 
 // retire keeps new users from the process.
-func (m *member) retire() {
-	p := m.pool
+func (w *worker) retire() {
+	p := w.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.current[m.key] == m {
-		delete(p.current, m.key)
+	if p.current[w.key] == w {
+		delete(p.current, w.key)
 	}
 }
 
 // release removes one user. The last user of a retired process stops it.
-func (m *member) release() error {
-	p := m.pool
+func (w *worker) release() error {
+	p := w.pool
 	p.mu.Lock()
-	m.users--
-	unused, retired := m.users == 0, p.current[m.key] != m
+	w.users--
+	unused, retired := w.users == 0, p.current[w.key] != w
 	if unused && !retired {
-		if m.idle != nil {
-			m.idle.Stop()
+		if w.idle != nil {
+			w.idle.Stop()
 		}
-		m.idle = time.AfterFunc(idleTime, m.stopIfUnused)
+		w.idle = time.AfterFunc(idleTime, w.stopIfUnused)
 	}
 	p.mu.Unlock()
 
 	if unused && retired {
-		return m.stop()
+		return w.stop()
 	}
 
 	return nil
 }
 
-func (m *member) stopIfUnused() {
-	p := m.pool
+func (w *worker) stopIfUnused() {
+	p := w.pool
 	p.mu.Lock()
-	unused := m.users == 0 && p.current[m.key] == m
+	unused := w.users == 0 && p.current[w.key] == w
 	if unused {
-		delete(p.current, m.key)
+		delete(p.current, w.key)
 	}
 	p.mu.Unlock()
 
 	if !unused {
 		return
 	}
-	if err := m.stop(); err != nil {
-		p.Catalog.log().Warn("cannot stop an unused plugin", "file", m.key.path, "error", err)
+	if err := w.stop(); err != nil {
+		p.Catalog.log().Warn("cannot stop an unused plugin", "file", w.key.path, "error", err)
 	}
 }
 
 // m.stop waits for the start, which has a deadline, and then stops the process.
-func (m *member) stop() (err error) {
-	<-m.ready
-	if m.process != nil {
-		err = m.process.Close()
+func (w *worker) stop() (err error) {
+	<-w.ready
+	if w.process != nil {
+		err = w.process.Close()
 	}
-	m.pool.mu.Lock()
-	defer m.pool.mu.Unlock()
-	delete(m.pool.running, m)
+	w.pool.mu.Lock()
+	defer w.pool.mu.Unlock()
+	delete(w.pool.running, w)
 	return err
 }
 
@@ -242,8 +242,8 @@ func (p *Pool) Close() error {
 
 	errs := make([]error, len(all))
 	var stops sync.WaitGroup
-	for i, m := range all {
-		stops.Go(func() { errs[i] = m.stop() })
+	for i, w := range all {
+		stops.Go(func() { errs[i] = w.stop() })
 	}
 
 	stops.Wait()

@@ -20,35 +20,35 @@ func (p *Pool) Transport(ctx context.Context, name string, th sdk.TransportHost)
 		return nil, err
 	}
 
-	m, err := p.acquire(ctx, f, func(m *member) error { return m.startTransport(ctx, f, th) })
+	w, err := p.acquire(ctx, f, func(w *worker) error { return w.startTransport(ctx, f, th) })
 	if err != nil {
 		return nil, err
 	}
-	if m.hosts == nil {
-		return &Transport{Process: m.process, sockets: m.process.dir.path, end: sync.OnceValue(m.release)}, nil
+	if w.hosts == nil {
+		return &Transport{Process: w.process, sockets: w.process.dir.path, end: sync.OnceValue(w.release)}, nil
 	}
 
-	sockets, err := os.MkdirTemp(m.process.dir.path, "c")
+	sockets, err := os.MkdirTemp(w.process.dir.path, "c")
 	if err != nil {
-		m.retire() // a cleaner of temporary files may have removed the directory, and a new process gets a new one
-		return nil, errors.Join(fmt.Errorf("cannot create a directory for the plugin's sockets: %w", err), m.release())
+		w.retire() // a cleaner of temporary files may have removed the directory, and a new process gets a new one
+		return nil, errors.Join(fmt.Errorf("cannot create a directory for the plugin's sockets: %w", err), w.release())
 	}
 
 	id := rand.Text()
-	m.hosts.byConnection.Store(id, th)
-	end := func() error { return errors.Join(m.hangUp(id), rmtree.Remove(sockets), m.release()) }
-	return &Transport{Process: m.process, connection: id, sockets: sockets, end: sync.OnceValue(end)}, nil
+	w.hosts.byConnection.Store(id, th)
+	end := func() error { return errors.Join(w.hangUp(id), rmtree.Remove(sockets), w.release()) }
+	return &Transport{Process: w.process, connection: id, sockets: sockets, end: sync.OnceValue(end)}, nil
 }
 
 // startTransport starts a transport, and asks whether it can be shared. If not, th serves all of its calls.
-func (m *member) startTransport(ctx context.Context, f Found, th sdk.TransportHost) error {
+func (w *worker) startTransport(ctx context.Context, f Found, th sdk.TransportHost) error {
 	hosts := &transportHosts{}
-	t, err := m.pool.Catalog.launchTransport(ctx, f, hosts)
+	t, err := w.pool.Catalog.launchTransport(ctx, f, hosts)
 	if err != nil {
 		return err
 	}
 
-	m.process = t.Process
+	w.process = t.Process
 	asking, cancel := context.WithTimeout(ctx, t.c.Limits.withDefaults().Start)
 	defer cancel()
 
@@ -57,28 +57,28 @@ func (m *member) startTransport(ctx context.Context, f Found, th sdk.TransportHo
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case err == nil && shared:
-		m.hosts = hosts
+		w.hosts = hosts
 		return nil
 	}
 
 	// An older plugin does not know the call. If the plugin is broken instead, Dial reports that.
 	hosts.byConnection.Store("", th)
-	m.pool.mu.Lock()
-	m.pool.single[m.key] = asking.Err() == nil && t.proc.ended() == ""
-	m.pool.mu.Unlock()
+	w.pool.mu.Lock()
+	w.pool.single[w.key] = asking.Err() == nil && t.proc.ended() == ""
+	w.pool.mu.Unlock()
 
-	m.retire()
+	w.retire()
 	return nil
 }
 
 // hangUp tells a shared transport that a connection has ended. A process that does not answer gets no new users.
-func (m *member) hangUp(id string) error {
-	m.hosts.byConnection.Delete(id)
-	ctx, cancel := context.WithTimeout(context.Background(), m.process.c.Limits.withDefaults().Stop)
+func (w *worker) hangUp(id string) error {
+	w.hosts.byConnection.Delete(id)
+	ctx, cancel := context.WithTimeout(context.Background(), w.process.c.Limits.withDefaults().Stop)
 	defer cancel()
-	err := sdk.RemoteHangUp(ctx, m.process.conn, id)
+	err := sdk.RemoteHangUp(ctx, w.process.conn, id)
 	if err != nil {
-		m.retire()
+		w.retire()
 	}
 	if sdk.ConnectionLost(err) {
 		return nil // the connection has ended with the process

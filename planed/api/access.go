@@ -52,7 +52,7 @@ func (a *API) setAccess(c *call, req wire.AccessRequest) error {
 		return bad("role must be owner, operator, member or limited, not %.64q", req.Role)
 	case len(req.Keys) == 0 || len(req.Keys) > store.MaxKeys:
 		return bad(`"keys" must have 1 to %d elements`, store.MaxKeys)
-	case limited && !a.Member.OthersHave(wire.FeatureAccess): // it would take the person for a member
+	case limited && !a.Replica.OthersHave(wire.FeatureAccess): // it would take the person for a member
 		return bad("one of the plane's replicas is too old to support limited users")
 	}
 

@@ -71,9 +71,9 @@ type Config struct {
 	NextCheckIn func(context.Context, time.Duration)
 	// Refused, if set, is called when the plane rejects a machine's check-in because it is overloaded.
 	Refused func()
-	// Member represents this process among the plane's replicas. It is nil if the store does not support
+	// Replica represents this process among the plane's replicas. It is nil if the store does not support
 	// replicas.
-	Member *replica.Member
+	Replica *replica.Instance
 	// Restored keeps people out of a restored plane. It can be nil.
 	Restored *restoremark.Mark
 	// Rollback issues and judges receipts. It can be nil.
@@ -123,8 +123,8 @@ func New(c Config) *API {
 
 	a := &API{Config: c, queueReads: make(chan struct{}, maxQueueReads)}
 	a.nonces = login.Verifier{URL: c.URL, URLs: a.ownURLs, Now: c.Now}
-	if c.Member != nil {
-		a.nonces.Key = c.Member.Board.Key("nonces")
+	if c.Replica != nil {
+		a.nonces.Key = c.Replica.Board.Key("nonces")
 	}
 
 	a.failures = login.Limiter{Now: c.Now}

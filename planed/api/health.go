@@ -46,7 +46,7 @@ func (a *API) unhealthy() error {
 	if h.draining.Load() {
 		return errDraining
 	}
-	if a.Member != nil && !a.Member.Ready() {
+	if a.Replica != nil && !a.Replica.Ready() {
 		return errCutOff
 	}
 	if a.Expiry.Refused(a.Now()) {

@@ -63,7 +63,7 @@ func (a *API) imageRequests(c *call) error {
 	if err != nil {
 		return err
 	}
-	answer := wire.ImageRequests{Sealed: make([][]byte, len(requests)), Gated: a.gateValue() != nil, JoinTokens: a.Member.OthersHave(wire.FeatureJoinTokens)}
+	answer := wire.ImageRequests{Sealed: make([][]byte, len(requests)), Gated: a.gateValue() != nil, JoinTokens: a.Replica.OthersHave(wire.FeatureJoinTokens)}
 	for i, r := range requests {
 		answer.Sealed[i] = r.SealedRequest
 	}

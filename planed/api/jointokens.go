@@ -36,7 +36,7 @@ func (a *API) opensForJoining(rt *Route, c *call, value string) (bool, error) {
 // admissionToken returns the digest of the request's join token. It returns zero if there is none, or if a replica would
 // refuse the token.
 func (a *API) admissionToken(req wire.AdmitRequest) (secret.Digest, error) {
-	if req.JoinTokenDigest == "" || !a.Member.OthersHave(wire.FeatureJoinTokens) {
+	if req.JoinTokenDigest == "" || !a.Replica.OthersHave(wire.FeatureJoinTokens) {
 		return secret.Digest{}, nil
 	}
 	if req.ExpiresS == 0 {

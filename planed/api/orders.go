@@ -401,7 +401,7 @@ func (a *API) reportOrder(c *call) error {
 }
 
 func (a *API) takeReport(c *call, r *wire.OrderReport) error {
-	if r != nil && !a.Member.OthersHave(wire.FeatureProofs) { // see features
+	if r != nil && !a.Replica.OthersHave(wire.FeatureProofs) { // see features
 		r.Proof = wire.ResultProof{}
 	}
 

@@ -37,7 +37,7 @@ func (c *call) giveReceipt() {
 
 // verifyStore keeps a replica from handing out an order in the second between a failover and its next synchronization.
 func (a *API) verifyStore(ctx context.Context) error {
-	if a.Member == nil || a.Rollback == nil {
+	if a.Replica == nil || a.Rollback == nil {
 		return nil
 	}
 	return a.Rollback.VerifyOwn(ctx)

@@ -19,9 +19,9 @@ func (a *API) releases(c *call) error {
 
 	report := wire.ReleaseReport{Latest: order.HighestMarks(found.Releases, found.Orders, now), Machines: []wire.ReleaseMachine{}}
 	report.Promotions = order.Promotions(found.Releases)
-	report.Rings = a.Member.OthersHave(wire.FeatureRings)
-	report.Bases = a.Member.OthersHave(wire.FeatureBases)
-	report.Swaps = a.Member.OthersHave(wire.FeatureSwaps)
+	report.Rings = a.Replica.OthersHave(wire.FeatureRings)
+	report.Bases = a.Replica.OthersHave(wire.FeatureBases)
+	report.Swaps = a.Replica.OthersHave(wire.FeatureSwaps)
 	report.LeftFailing = found.LeftFailing
 
 	orders := map[string][]*order.Order{}

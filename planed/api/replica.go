@@ -25,9 +25,9 @@ func unavailable(err error) bool {
 // may have just started a rotation.
 func (a *API) upToDate(rt *Route, c *call) error {
 	switch {
-	case a.Member == nil:
+	case a.Replica == nil:
 		return nil
-	case !a.Member.Ready():
+	case !a.Replica.Ready():
 		return errCutOff
 	case !rt.Who.gated():
 		return nil
@@ -48,19 +48,19 @@ func (a *API) upToDate(rt *Route, c *call) error {
 
 // refresh waits until this replica has loaded the latest gate token, URL and trust roots from the database.
 func (a *API) refresh(c *call) error {
-	if a.Member == nil {
+	if a.Replica == nil {
 		return nil
 	}
-	return a.Member.Refresh(c.ctx())
+	return a.Replica.Refresh(c.ctx())
 }
 
 // useNonce marks a signed nonce as used. It returns login.ErrNonce if any replica has already accepted it.
 func (a *API) useNonce(c *call, s login.Signed) error {
-	if err := a.nonces.Use(s); err != nil || a.Member == nil {
+	if err := a.nonces.Use(s); err != nil || a.Replica == nil {
 		return err
 	}
 	id, expires := s.ID()
-	first, err := a.Member.Board.FirstUse(c.ctx(), id, expires)
+	first, err := a.Replica.Board.FirstUse(c.ctx(), id, expires)
 	if err != nil {
 		a.nonces.Forget(s)
 	} else if !first {

@@ -19,13 +19,13 @@ func (w *world) replica(dir, name string) *world {
 	board, err := replica.OpenBoard(w.t.Context(), w.store, dir)
 	must(w.t, err)
 	config := w.api.Config
-	config.Member = &replica.Member{
+	config.Replica = &replica.Instance{
 		Board: board, Log: config.Log,
 		CatchUp:  func(context.Context) error { return nil },
 		Describe: func() admin.Replica { return admin.Replica{Name: name} },
 	}
 
-	must(w.t, config.Member.Join(w.t.Context()))
+	must(w.t, config.Replica.Join(w.t.Context()))
 	other := *w
 	other.api = New(config)
 	other.h = other.api.Handler()

@@ -8,10 +8,10 @@
 //   - An outdated data directory changes nothing on the plane. The replica overwrites it with the current
 //     files (see Files) and gate tokens (see gatetoken.SharedSetting).
 //   - A replica never refuses a request based on stale state. It caches the rotation states and reloads them
-//     every second. The API also reloads them before any refusal that depends on them (see Member.Refresh).
+//     every second. The API also reloads them before any refusal that depends on them (see Instance.Refresh).
 //     If the reload fails, the answer is 503.
 //   - A replica that has been unable to read or write the store for ten seconds answers every request with
-//     503 (see Member.Ready). It therefore accepts retired shared settings for at most ten seconds.
+//     503 (see Instance.Ready). It therefore accepts retired shared settings for at most ten seconds.
 //
 // These invariants do not depend on knowing which replicas are alive. That knowledge only decides how long a
 // rotation waits, and which replica sends notifications (see Duty).

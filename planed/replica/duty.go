@@ -12,8 +12,8 @@ import (
 // until it shuts down or stops reporting. It may be replaced without noticing, so it calls Hold before each
 // step of the task. A Duty is not safe for concurrent use.
 type Duty struct {
-	Member *Member
-	Name   string
+	Instance *Instance
+	Name     string
 
 	term int64 // the latest term in which this replica was the leader
 }
@@ -26,12 +26,12 @@ type holder struct {
 // Hold makes this replica the leader if there is no live leader. It returns the term, a number that grows
 // with each change of leader. It returns 0 if another replica leads or the leader is unknown.
 func (d *Duty) Hold(ctx context.Context) (term int64) {
-	me := d.Member.Replicas()[0]
+	me := d.Instance.Replicas()[0]
 	if me.State != admin.ReplicaServing {
 		return 0
 	}
 
-	h, err := Update(ctx, d.Member.Board, "duty/"+d.Name, func(h *holder) bool {
+	h, err := Update(ctx, d.Instance.Board, "duty/"+d.Name, func(h *holder) bool {
 		if h.Process == process(me) || d.alive(ctx, h.Process) {
 			return false
 		}
@@ -49,19 +49,19 @@ func (d *Duty) Hold(ctx context.Context) (term int64) {
 // alive reports whether the replica process "holder" may still be running. It reloads the status reports first,
 // because a recently started process is missing from the cached ones.
 func (d *Duty) alive(ctx context.Context, holder string) bool {
-	reports, _, err := d.Member.reports(ctx)
+	reports, _, err := d.Instance.reports(ctx)
 	return err != nil || slices.ContainsFunc(reports, func(r admin.Replica) bool { return process(r) == holder && r.State == admin.ReplicaServing })
 }
 
 // Load returns the progress that a leader last saved, or nil.
 func (d *Duty) Load(ctx context.Context) ([]byte, error) {
-	r, err := d.Member.Board.read(ctx, "notes/"+d.Name)
+	r, err := d.Instance.Board.read(ctx, "notes/"+d.Name)
 	return r.Value, err
 }
 
 // Save stores the progress of the task. It fails unless this replica is still the leader in the given term.
 func (d *Duty) Save(ctx context.Context, term int64, notes []byte) error {
-	r, err := d.Member.Board.read(ctx, "notes/"+d.Name)
+	r, err := d.Instance.Board.read(ctx, "notes/"+d.Name)
 	if err != nil {
 		return err
 	}
@@ -69,5 +69,5 @@ func (d *Duty) Save(ctx context.Context, term int64, notes []byte) error {
 		return store.ErrChanged
 	}
 	r.Value = notes
-	return d.Member.Board.write(ctx, r)
+	return d.Instance.Board.write(ctx, r)
 }

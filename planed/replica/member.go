@@ -27,9 +27,9 @@ const (
 	prefixReplica = "replica/"
 )
 
-// Member is one running replica. It works in rounds: each round loads changes from the store and publishes
+// Instance is one running replica. It works in rounds: each round loads changes from the store and publishes
 // the replica's status report.
-type Member struct {
+type Instance struct {
 	Board *Board
 	Log   hclog.Logger
 	// CatchUp reloads the replica's cached state from the store.
@@ -53,14 +53,14 @@ type round struct {
 }
 
 // Join performs the first synchronization with the database. Call it before any other method.
-func (m *Member) Join(ctx context.Context) error {
+func (m *Instance) Join(ctx context.Context) error {
 	m.kick, m.next = make(chan struct{}, 1), &round{done: make(chan struct{})}
 	m.reported.Store(new(time.Time))
 	return m.round(ctx)
 }
 
 // Run periodically synchronizes with the database until ctx is done.
-func (m *Member) Run(ctx context.Context) {
+func (m *Instance) Run(ctx context.Context) {
 	sweep := time.NewTicker(time.Minute)
 	defer sweep.Stop()
 
@@ -79,9 +79,9 @@ func (m *Member) Run(ctx context.Context) {
 }
 
 // Leave tells the other replicas that this one has stopped. Call it after Run has returned.
-func (m *Member) Leave(ctx context.Context) error { return m.report(ctx, admin.ReplicaStopped) }
+func (m *Instance) Leave(ctx context.Context) error { return m.report(ctx, admin.ReplicaStopped) }
 
-func (m *Member) round(running context.Context) error {
+func (m *Instance) round(running context.Context) error {
 	ctx, cancel := context.WithTimeout(store.Urgent(running), trustFor)
 	defer cancel()
 	m.mu.Lock()
@@ -109,7 +109,7 @@ func (m *Member) round(running context.Context) error {
 }
 
 // reports returns the latest report of each replica, and a map from replica name to record revision.
-func (m *Member) reports(ctx context.Context) (all []admin.Replica, revisions map[string]int64, err error) {
+func (m *Instance) reports(ctx context.Context) (all []admin.Replica, revisions map[string]int64, err error) {
 	records, err := m.Board.store.Shared(ctx, prefixReplica)
 	revisions = map[string]int64{}
 	for _, record := range records {
@@ -132,7 +132,7 @@ func (m *Member) reports(ctx context.Context) (all []admin.Replica, revisions ma
 }
 
 // report reads the other replicas' status reports and publishes this replica's own.
-func (m *Member) report(ctx context.Context, state string) error {
+func (m *Instance) report(ctx context.Context, state string) error {
 	all, revisions, err := m.reports(ctx)
 	if err != nil {
 		return err
@@ -159,7 +159,7 @@ func (m *Member) report(ctx context.Context, state string) error {
 // process returns an ID for a replica's process. The ID changes when the replica restarts.
 func process(r admin.Replica) string { return fmt.Sprint(r.Name, " ", r.StartedAt.UnixMilli()) }
 
-func (m *Member) self(state string) admin.Replica {
+func (m *Instance) self(state string) admin.Replica {
 	me := m.Describe()
 	me.Features = wire.PlaneFeatures
 	me.State, me.ReportedAt = state, wire.Time{Time: time.Now()}
@@ -172,7 +172,7 @@ func (m *Member) self(state string) admin.Replica {
 }
 
 // OthersHave reports whether each other replica that serves has a feature. m can be nil.
-func (m *Member) OthersHave(feature string) bool {
+func (m *Instance) OthersHave(feature string) bool {
 	if m == nil {
 		return true
 	}
@@ -184,11 +184,11 @@ func (m *Member) OthersHave(feature string) bool {
 }
 
 // Ready reports whether the replica has recently read and written the store. It takes no lock.
-func (m *Member) Ready() bool { return time.Since(*m.reported.Load()) < trustFor }
+func (m *Instance) Ready() bool { return time.Since(*m.reported.Load()) < trustFor }
 
 // Refresh waits until the replica knows everything that the store contained at the time of the call.
 // Concurrent calls share one read. Errors wrap store.ErrStorage.
-func (m *Member) Refresh(ctx context.Context) (err error) {
+func (m *Instance) Refresh(ctx context.Context) (err error) {
 	m.mu.Lock()
 	r := m.next
 	m.mu.Unlock()
@@ -215,7 +215,7 @@ func (m *Member) Refresh(ctx context.Context) (err error) {
 }
 
 // Replicas returns this replica's status, followed by the cached reports of the others, sorted by name.
-func (m *Member) Replicas() []admin.Replica {
+func (m *Instance) Replicas() []admin.Replica {
 	me := m.self(admin.ReplicaServing)
 	me.Self, me.ReportedAt.Time = true, *m.reported.Load()
 

@@ -30,7 +30,7 @@ func (r *outageRecorder) period() time.Duration { return 3 * r.policy.MinGap() }
 func (s *Server) recordOutages(ctx context.Context) {
 	hold := func(context.Context) int64 { return 1 }
 	if s.replica != nil {
-		hold = (&replica.Duty{Member: &s.replica.Member, Name: "events"}).Hold
+		hold = (&replica.Duty{Instance: &s.replica.Instance, Name: "events"}).Hold
 	}
 
 	r := outageRecorder{store: s.store, policy: s.opts.Policy}

@@ -17,7 +17,7 @@ import (
 
 // asReplica holds the Server fields that are used only when the plane runs as a replica on PostgreSQL.
 type asReplica struct {
-	replica.Member
+	replica.Instance
 	files   replica.Files
 	tickets replica.Tickets
 
@@ -37,7 +37,7 @@ func (s *Server) openReplica() error {
 		return err
 	}
 
-	s.replica = &asReplica{Member: replica.Member{Board: board, Log: o.Log, CatchUp: s.catchUp, Describe: s.describe},
+	s.replica = &asReplica{Instance: replica.Instance{Board: board, Log: o.Log, CatchUp: s.catchUp, Describe: s.describe},
 		files: replica.Files{Board: board, Dir: o.Dir, Log: o.Log}}
 	if err := s.replica.files.Offer(ctx); err != nil {
 		return err

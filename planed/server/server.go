@@ -171,15 +171,15 @@ func Start(o *Options) (_ *Server, err error) {
 	}
 
 	var (
-		member  *replica.Member
-		duty    notify.Duty
-		formKey *[32]byte
-		ready   func() bool
+		instance *replica.Instance
+		duty     notify.Duty
+		formKey  *[32]byte
+		ready    func() bool
 	)
 
 	if s.replica != nil {
-		member = &s.replica.Member
-		duty, formKey, ready = &replica.Duty{Member: member, Name: "notify"}, member.Board.Key("forms"), member.Ready
+		instance = &s.replica.Instance
+		duty, formKey, ready = &replica.Duty{Instance: instance, Name: "notify"}, instance.Board.Key("forms"), instance.Ready
 		if err = s.join(); err != nil {
 			return nil, err
 		}
@@ -197,7 +197,7 @@ func Start(o *Options) (_ *Server, err error) {
 	}
 
 	s.api = api.New(api.Config{
-		Gate: s.gate, SignedURL: s.url, Trust: s.trust, Member: member,
+		Gate: s.gate, SignedURL: s.url, Trust: s.trust, Replica: instance,
 		Store: s.store, URL: o.Plane.URL, Policy: o.Policy, Version: o.Version, Log: o.Log, Now: time.Now, RequireTouch: o.RequireTouch,
 		Certificates: s.authority, MTLSURL: o.MTLSURL, CertificateLife: o.CertificateLife,
 		Pages: web.New(web.Config{

@@ -129,20 +129,20 @@ func (p *Pages) groupFailures(ctx context.Context, failed []*order.Order, now ti
 	}
 
 	var causes []cause
-	members := map[cause][]*order.Order{}
+	ordersByCause := map[cause][]*order.Order{}
 	for _, o := range failed {
 		c := cause{o.Submitter, o.BatchOrID(), o.StateAt(now), o.Code, o.Terms.Phase, 0}
 		if o.Exit != nil {
 			c.exit = *o.Exit
 		}
-		if members[c] == nil {
+		if ordersByCause[c] == nil {
 			causes = append(causes, c)
 		}
-		members[c] = append(members[c], o)
+		ordersByCause[c] = append(ordersByCause[c], o)
 	}
 
 	for _, c := range causes[:min(len(causes), cardRows)] {
-		all := members[c]
+		all := ordersByCause[c]
 		first := p.showOrders(ctx, all[:min(len(all), maxNames)], now)
 		var names []string
 		for _, o := range first {

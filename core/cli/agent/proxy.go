@@ -151,7 +151,7 @@ func (p proxyCall) AsOrder(agent wire.MachineAgent) (agentmaint.Order, error) {
 }
 
 // Supersede implements agentmaint.Superseder.
-func (p proxyCall) Supersede(ctx context.Context, ordered []batch.Member) {
+func (p proxyCall) Supersede(ctx context.Context, ordered []batch.Target) {
 	var repaired []string
 	for _, m := range ordered {
 		if m.Err == nil {

@@ -271,8 +271,8 @@ func (p *plane) install(ctx context.Context, name, result string) (*wire.Order, 
 func (k *kiosk) open(sealed []byte) (*wire.Order, order.Ticket, error) {
 	content, _, err := k.orderKey.Open(sealed)
 	text := content
-	if err == nil && order.IsMember(content) {
-		text, _, err = order.ParseMember(content)
+	if err == nil && order.IsLeaf(content) {
+		text, _, err = order.ParseLeaf(content)
 	}
 	if err != nil {
 		return nil, order.Ticket{}, err

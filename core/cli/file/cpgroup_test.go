@@ -44,13 +44,13 @@ func TestGroupSize(t *testing.T) {
 func TestRewindKeepsWhatWasFlushed(t *testing.T) {
 	group := &transfer{}
 	for _, name := range []string{"a", "b", "c", "d", "e"} {
-		group.members = append(group.members, &transfer{src: copyEnd{copyArg: copyArg{path: name}, resolved: name}})
+		group.items = append(group.items, &transfer{src: copyEnd{copyArg: copyArg{path: name}, resolved: name}})
 	}
 
 	for _, attempt := range []struct {
 		name, next string
 		problems   int64
-		members    int
+		items      int
 		kept       int64 // files, and also problems
 	}{
 		{"no checkpoint", "", 0, 5, 0},
@@ -67,8 +67,8 @@ func TestRewindKeepsWhatWasFlushed(t *testing.T) {
 
 		var got wire.Copy
 		group.addTo(&got, filecopy.Result{})
-		if len(group.members) != attempt.members || got.Files != attempt.kept || got.Failed != attempt.kept || len(got.Problems) != int(attempt.kept) {
-			t.Errorf("%s: got %d members and %+v", attempt.name, len(group.members), got)
+		if len(group.items) != attempt.items || got.Files != attempt.kept || got.Failed != attempt.kept || len(got.Problems) != int(attempt.kept) {
+			t.Errorf("%s: got %d members and %+v", attempt.name, len(group.items), got)
 		}
 	}
 }

@@ -32,7 +32,7 @@ func (u uninstall) AsOrder(wire.MachineAgent) (agentmaint.Order, error) {
 // although the order has not failed. A machine removes its agent only after its order has ended, and that can fail.
 // fleet therefore also waits until the agent says that it is being uninstalled, because a deleted machine could not be
 // reached again.
-func (uninstall) Finish(ctx context.Context, o *batch.Client, ordered []batch.Member) error {
+func (uninstall) Finish(ctx context.Context, o *batch.Client, ordered []batch.Target) error {
 	end := time.Now().Add(removedWithin)
 	explainWait := sync.OnceFunc(func() { o.Progress.Notef("waiting up to a minute for the agents to confirm the uninstall") })
 	var left []string

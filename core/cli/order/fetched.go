@@ -54,8 +54,8 @@ func (opts *runOptions) checkDestination(c *command.Call) error {
 
 // storeAfterRun stores the files of the orders that have run. "ran" is the result of following the batch. A failure of
 // the batch counts more than a failure to store its files.
-func storeAfterRun(ctx context.Context, c *command.Call, client *batchcmd.Client, id string, members []batch.Member, dir string, ran error) error {
-	someWait, err := storeEnded(ctx, c, client, id, members, dir)
+func storeAfterRun(ctx context.Context, c *command.Call, client *batchcmd.Client, id string, targets []batch.Target, dir string, ran error) error {
+	someWait, err := storeEnded(ctx, c, client, id, targets, dir)
 	if someWait || err != nil {
 		c.Notef("fleet: to try the depot again later: %s", command.Quote("fleet", "order", "output", id, "--to", dir))
 	}
@@ -73,13 +73,13 @@ func storeAfterRun(ctx context.Context, c *command.Call, client *batchcmd.Client
 	return ran
 }
 
-func storeEnded(ctx context.Context, c *command.Call, client *batchcmd.Client, id string, members []batch.Member, dir string) (someWait bool, _ error) {
+func storeEnded(ctx context.Context, c *command.Call, client *batchcmd.Client, id string, targets []batch.Target, dir string) (someWait bool, _ error) {
 	found, err := client.Find(ctx, id)
 	if err != nil {
 		return false, err
 	}
 
-	orders := ordersOfMembers(found.Orders, members)
+	orders := ordersOfTargets(found.Orders, targets)
 	someWait = slices.ContainsFunc(orders, func(o wire.OrderRecord) bool { return !wire.OrderEnded(o.State) })
 	ended := slices.DeleteFunc(orders, func(o wire.OrderRecord) bool { return o.StartedAt == nil || !wire.OrderEnded(o.State) })
 	if len(ended) == 0 {
@@ -91,14 +91,14 @@ func storeEnded(ctx context.Context, c *command.Call, client *batchcmd.Client, i
 	return someWait, storeOrders(ctx, factory.CallOf(&aside), client.Finder, follow.NewDepot(client.Depot, client.Finder), ended, dir)
 }
 
-// ordersOfMembers keeps the orders for the machines of this run. A repeated batch also has orders for machines that were
+// ordersOfTargets keeps the orders for the machines of this run. A repeated batch also has orders for machines that were
 // deleted since, or are no longer selected.
-func ordersOfMembers(orders []wire.OrderRecord, members []batch.Member) []wire.OrderRecord {
-	isMember := map[string]bool{}
-	for _, m := range members {
-		isMember[m.ID] = true
+func ordersOfTargets(orders []wire.OrderRecord, targets []batch.Target) []wire.OrderRecord {
+	isTarget := map[string]bool{}
+	for _, m := range targets {
+		isTarget[m.ID] = true
 	}
-	return slices.DeleteFunc(orders, func(o wire.OrderRecord) bool { return !isMember[o.Machine] })
+	return slices.DeleteFunc(orders, func(o wire.OrderRecord) bool { return !isTarget[o.Machine] })
 }
 
 // storeFetched runs fleet order output --to.

@@ -197,9 +197,9 @@ func (w *orderWorld) open(s wire.OrderSubmission) *wire.Order {
 	}
 
 	message, namespace := text, wire.NamespaceOrder
-	if order.IsMember(text) {
+	if order.IsLeaf(text) {
 		namespace = wire.NamespaceBatch
-		if text, message, err = order.ParseMember(text); err != nil {
+		if text, message, err = order.ParseLeaf(text); err != nil {
 			w.t.Fatal(err)
 		}
 	}

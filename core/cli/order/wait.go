@@ -59,12 +59,12 @@ func (opts *waitOptions) run(ctx context.Context, c *factory.Call) error {
 		return opts.waitForOrder(ctx, c.Call, finder, found.Orders[0])
 	}
 
-	members := make([]batch.Member, len(found.Orders))
+	targets := make([]batch.Target, len(found.Orders))
 	for i, o := range found.Orders {
-		members[i] = batch.Member{Machine: lookup.Machine{ID: o.Machine, Name: o.MachineName}, Order: o}
+		targets[i] = batch.Target{Machine: lookup.Machine{ID: o.Machine, Name: o.MachineName}, Order: o}
 	}
 
-	report := follow.NewReport(c, follow.MachinesOf(members), true, false)
+	report := follow.NewReport(c, follow.MachinesOf(targets), true, false)
 	watch := follow.Watch{
 		Report:   report,
 		Plane:    finder.Results,
@@ -75,14 +75,14 @@ func (opts *waitOptions) run(ctx context.Context, c *factory.Call) error {
 		Limit:    opts.timeout,
 	}
 
-	if err := watch.Run(ctx, members); err != nil || found.Batch == nil {
+	if err := watch.Run(ctx, targets); err != nil || found.Batch == nil {
 		if b := found.Batch; b != nil && b.About != nil && b.About.Kind == wire.KindRun {
 			adviseCorrection(c.Call, report, found.Name)
 		}
 		return err
 	}
 
-	if missing := found.Batch.Size - len(members); missing > 0 {
+	if missing := found.Batch.Size - len(targets); missing > 0 {
 		c.Notef("fleet: the plane had no orders for %s in this batch", phrase.Count(missing, "more machine", "more machines"))
 		return &command.Exit{Status: fault.Partial}
 	}

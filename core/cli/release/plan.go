@@ -45,7 +45,7 @@ func (opts *planOptions) carryOut(ctx context.Context, c *command.Call, o opened
 
 	sent, err := releasecmd.Apply(ctx, c, plan, opts.yes)
 	if err != nil {
-		return o.client.Abandon(sent.Batch, sent.Members, err)
+		return o.client.Abandon(sent.Batch, sent.Targets, err)
 	}
 
 	return releasecmd.Follow(ctx, o.client, o.book, sent, opts.Following)

@@ -80,7 +80,7 @@ func runRemove(ctx context.Context, c *command.Call, book *release.Book, opts *c
 	}
 
 	told, missed := 0, 0
-	for _, m := range sent.Members {
+	for _, m := range sent.Targets {
 		if m.Err == nil {
 			told++
 			continue

@@ -378,7 +378,7 @@ func (s *syncRun) listOnMachine(ctx context.Context, link localstate.Link) (team
 
 // Finish records the machines whose orders succeeded. That only affects how long a removal waits for their reports, so
 // it ignores errors from the plane.
-func (s *syncRun) Finish(ctx context.Context, client *batch.Client, ordered []batch.Member) error {
+func (s *syncRun) Finish(ctx context.Context, client *batch.Client, ordered []batch.Target) error {
 	machines := map[string]lookup.Machine{}
 	var filter wire.OrderFilter
 	for _, m := range ordered {

@@ -8,14 +8,14 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// A retry must not resend a member that a consumer has moved away, but it must resend one that a power cut has destroyed. The
-// receiver therefore flushes finished members in the background, and only then reports them. Members that finish during one
+// A retry must not resend an item that a consumer has moved away, but it must resend one that a power cut has destroyed. The
+// receiver therefore flushes finished items in the background, and only then reports them. Items that finish during one
 // flush share the next.
 
-// Checkpoint says that a group's leading members are on the disk, except for their reported problems. A retry can omit them.
+// Checkpoint says that a group's leading items are on the disk, except for their reported problems. A retry can omit them.
 type Checkpoint struct {
-	Next     string // the first member that is not included
-	Totals   Result // of the included members
+	Next     string // the first item that is not included
+	Totals   Result // of the included items
 	Problems int64  // how many problems they had; those were reported before any others
 }
 
@@ -77,7 +77,7 @@ type dueCheckpoint struct {
 	dirtied int64
 }
 
-// checkpoints flushes what a receiver has written: finished members in the background, and the rest at the end. It is safe
+// checkpoints flushes what a receiver has written: finished items in the background, and the rest at the end. It is safe
 // for concurrent use.
 type checkpoints struct {
 	dst       *Destination
@@ -110,7 +110,7 @@ func (c *checkpoints) queue(checkpoint Checkpoint, written fileSystems) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	c.own.finishMember()
+	c.own.finishItem()
 	c.due.Checkpoint = checkpoint
 	c.due.written = written
 	c.due.dirtied += c.dirtied.Swap(0)

@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-func TestCheckpointIncludesOnlyFlushedMembers(t *testing.T) {
+func TestCheckpointIncludesOnlyFlushedItems(t *testing.T) {
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		dir := t.TempDir()
 		writeDated(t, dir+"/1/in-the-way")
@@ -44,12 +44,12 @@ func TestCheckpointIncludesOnlyFlushedMembers(t *testing.T) {
 // The kernel reports a failed flush only once, so a retry would succeed without the data.
 func TestFailedFlushOutranksLostConnection(t *testing.T) {
 	x, y := pair(t)
-	lose := func(name string, state MemberState) {
-		if name == "1" && state == MemberBegun {
+	lose := func(name string, state ItemState) {
+		if name == "1" && state == ItemBegun {
 			x.Close()
 		}
 	}
-	r := NewReceiver(t.Context(), y, groupDestination(t, t.TempDir(), 2), ReceiveOptions{Recursive: true, Member: lose})
+	r := NewReceiver(t.Context(), y, groupDestination(t, t.TempDir(), 2), ReceiveOptions{Recursive: true, OnItem: lose})
 	r.checkpoints.unwritten = func(written fileSystems) int64 {
 		<-r.checkpoints.writersIdle // Run has noticed the loss
 		written.close()

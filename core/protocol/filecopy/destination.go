@@ -21,18 +21,18 @@ type Destination struct {
 	dirOnly bool   // the path ended in a slash, so the copy must be a directory
 	as      string // wire.TreeInside or wire.TreeNamed
 
-	members map[string]bool // the names in a group; nil for a single source
+	itemNames map[string]bool // the names in a group; nil for a single source
 }
 
 // Exists reports whether the copy may find files that it can skip.
 func (d *Destination) Exists() bool {
-	for name := range d.members {
+	for name := range d.itemNames {
 		if _, err := statAt(d.dir, name); err == nil {
 			return true
 		}
 	}
 	if d.name == "" {
-		return d.members == nil
+		return d.itemNames == nil
 	}
 
 	_, err := statAt(d.dir, d.name)

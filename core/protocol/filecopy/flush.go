@@ -53,7 +53,7 @@ const (
 type ownEntries struct {
 	mu       sync.Mutex
 	current  entryBatch
-	finished entryBatch // of the members that await a checkpoint
+	finished entryBatch // of the items that await a checkpoint
 	holding  int        // number of held files, including those of a batch that is being flushed
 }
 
@@ -69,8 +69,8 @@ func newEntryBatch() entryBatch {
 	return entryBatch{paths: map[string]bool{".": true}, held: map[string]*os.File{}}
 }
 
-// finishMember moves the current entries to the finished ones.
-func (e *ownEntries) finishMember() {
+// finishItem moves the current entries to the finished ones.
+func (e *ownEntries) finishItem() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
@@ -92,7 +92,7 @@ func (e *ownEntries) takeFinished() entryBatch {
 	return batch
 }
 
-// hold opens a member, if it is a regular file and descriptors are plentiful. The caller holds e.mu.
+// hold opens an item, if it is a regular file and descriptors are plentiful. The caller holds e.mu.
 func (e *ownEntries) hold(dir *os.File, name string) {
 	const concurrentCopies = 4
 	if e.holding >= Lookahead(concurrentCopies) || e.finished.held[name] != nil {

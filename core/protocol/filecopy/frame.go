@@ -39,7 +39,7 @@ const (
 	Query   Type = 'W' // u32 parent, i64 time, u64 size, name: requests the hash of an existing file (see resume.go)
 	Sampled Type = 'V' // the SHA-256 of a file's samples, and then as Query: requests the hash only if the samples match
 	Same    Type = 'S' // u8 1 if the file was announced, and then as Query: the existing file is correct
-	Turn    Type = 'M' // a name, or nothing: the previous member of the group was sent, and this one begins (see turn.go)
+	Turn    Type = 'M' // a name, or nothing: the previous item of the group was sent, and this one begins (see turn.go)
 	Over    Type = 'T' // the whole copy was sent
 )
 
@@ -51,7 +51,7 @@ const (
 	Ack     Type = 'k' // u64 files, u64 bytes: how many the receiver has written so far
 	Got     Type = 'r' // u64 bytes: how many the receiver has read from this connection (see pace.go)
 	Yield   Type = 'y' // u64 1 or 0: the new value of Pacing.Yields
-	Taken   Type = 'm' // no payload: the previous member has arrived, or its problems were reported; answers Turn
+	Taken   Type = 'm' // no payload: the previous item has arrived, or its problems were reported; answers Turn
 	Flushed Type = 'f' // u64 each: files, directories, links, bytes, kept bytes, problems; then a name (see Checkpoint)
 	Done    Type = 'd' // JSON Result; the last frame
 )

@@ -12,17 +12,17 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// numberedMembers returns members named 0, 1 and so on.
-func numberedMembers(n int) (members []wire.TreeMember) {
+// numberedItems returns items named 0, 1 and so on.
+func numberedItems(n int) (items []wire.TreeMember) {
 	for i := range n {
-		members = append(members, wire.TreeMember{Name: wire.Bytes(fmt.Sprint(i))})
+		items = append(items, wire.TreeMember{Name: wire.Bytes(fmt.Sprint(i))})
 	}
-	return members
+	return items
 }
 
-func groupDestination(t *testing.T, dir string, members int) *Destination {
+func groupDestination(t *testing.T, dir string, items int) *Destination {
 	t.Helper()
-	dst, err := OpenGroupDestination(Local{}, dir, numberedMembers(members))
+	dst, err := OpenGroupDestination(Local{}, dir, numberedItems(items))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,19 +57,19 @@ func TestGroupAcceptsOnlyRequestedEntries(t *testing.T) {
 	}
 }
 
-func TestCheckMembers(t *testing.T) {
+func TestCheckItems(t *testing.T) {
 	for _, c := range []struct {
-		name    string
-		members []wire.TreeMember
-		valid   bool
+		name  string
+		items []wire.TreeMember
+		valid bool
 	}{
 		{"none", nil, false},
-		{"at the limit", numberedMembers(wire.MaxTreeMembers), true},
-		{"above the limit", numberedMembers(wire.MaxTreeMembers + 1), false},
+		{"at the limit", numberedItems(wire.MaxTreeMembers), true},
+		{"above the limit", numberedItems(wire.MaxTreeMembers + 1), false},
 		{"duplicate", []wire.TreeMember{{Name: "a"}, {Name: "a"}}, false},
 		{"path", []wire.TreeMember{{Name: "a/b"}}, false},
 	} {
-		if err := checkMembers(c.members); (err == nil) != c.valid {
+		if err := checkItems(c.items); (err == nil) != c.valid {
 			t.Errorf("%s: got %v, want valid=%t", c.name, err, c.valid)
 		}
 	}
@@ -98,7 +98,7 @@ func TestGroupOfFilesNeverFlushesFileSystem(t *testing.T) {
 	})
 }
 
-func TestConsumedMemberDoesNotFlushFileSystem(t *testing.T) {
+func TestConsumedItemDoesNotFlushFileSystem(t *testing.T) {
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		dir := disk.Watch(t.TempDir())
 		write(t, dir+"/backup", "other data", 0o600)
@@ -116,7 +116,7 @@ func TestConsumedMemberDoesNotFlushFileSystem(t *testing.T) {
 	})
 }
 
-func TestMemberNeverFollowsIncompleteFile(t *testing.T) {
+func TestItemNeverFollowsIncompleteFile(t *testing.T) {
 	incomplete := func() frames { return appendID(frames{}.dir(1, 0, "").large(1, 1, "0", 1), End, 1) }
 	for name, sent := range map[string]frames{
 		"small file": incomplete().small(1, "1", "x"),
@@ -132,7 +132,7 @@ func TestMemberNeverFollowsIncompleteFile(t *testing.T) {
 	}
 }
 
-func TestMembersAppearInOrder(t *testing.T) {
+func TestItemsAppearInOrder(t *testing.T) {
 	for name, kinds := range map[string]string{
 		"small files":       strings.Repeat("small ", 40),
 		"in place":          strings.Repeat("small ", 40),
@@ -142,17 +142,17 @@ func TestMembersAppearInOrder(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			from, to := t.TempDir(), t.TempDir()
-			members := numberedMembers(len(strings.Fields(kinds)))
+			items := numberedItems(len(strings.Fields(kinds)))
 			for i, kind := range strings.Fields(kinds) {
-				members[i].Path = wire.Bytes(fmt.Sprint(from, "/", i))
-				createMember(t, string(members[i].Path), kind)
+				items[i].Path = wire.Bytes(fmt.Sprint(from, "/", i))
+				createItem(t, string(items[i].Path), kind)
 			}
 
-			src, err := OpenGroup(members, func(path string) (*Source, error) { return OpenSource(Local{}, path, true) })
+			src, err := OpenGroup(items, func(path string) (*Source, error) { return OpenSource(Local{}, path, true) })
 			if err != nil {
 				t.Fatal(err)
 			}
-			dst := groupDestination(t, to, len(members))
+			dst := groupDestination(t, to, len(items))
 			defer dst.Close()
 
 			checkNext := func(path string) {
@@ -175,14 +175,14 @@ func TestMembersAppearInOrder(t *testing.T) {
 			wg.Go(func() { s.Run() })
 			_, err = r.Run()
 			wg.Wait()
-			if written, _ := os.ReadDir(to); err != nil || len(written) != len(members) {
-				t.Errorf("got %v and %d of %d members", err, len(written), len(members))
+			if written, _ := os.ReadDir(to); err != nil || len(written) != len(items) {
+				t.Errorf("got %v and %d of %d members", err, len(written), len(items))
 			}
 		})
 	}
 }
 
-func createMember(t *testing.T, path, kind string) {
+func createItem(t *testing.T, path, kind string) {
 	t.Helper()
 	switch kind {
 	case "small":

@@ -5,8 +5,8 @@ import (
 	"syscall"
 )
 
-// The lookahead is how many items the sender's walk may queue. An item is a named source, a large file, the end of a directory, or
-// several small files. A copy that skips existing files gets through at most that many items per round trip. However, each item
+// The lookahead is how many tasks the sender's walk may queue. A task is a named source, a large file, the end of a directory, or
+// several small files. A copy that skips existing files gets through at most that many tasks per round trip. However, each task
 // can keep a descriptor open on both sides, so they use the lower of their two limits.
 const (
 	// minLookahead also applies if the other side states no limit.

@@ -80,7 +80,7 @@ func TestSenderAsksAheadWithoutAnswers(t *testing.T) {
 				synctest.Wait()
 				far.Close()
 				wg.Wait()
-				if want := c.want/2 + 1; queries != want { // each directory takes two items
+				if want := c.want/2 + 1; queries != want { // each directory takes two tasks
 					t.Errorf("got %d queries in the first round trip, want %d", queries, want)
 				}
 			})

@@ -30,8 +30,8 @@ func (l *eventLog) add(event string) {
 
 func (l *eventLog) trouble(p Problem) { l.add("problem " + path.Base(string(p.Path))) }
 
-func (l *eventLog) member(name string, state MemberState) {
-	if state == MemberBegun {
+func (l *eventLog) onItem(name string, state ItemState) {
+	if state == ItemBegun {
 		l.add("turn " + name)
 	}
 }
@@ -51,7 +51,7 @@ func sendAndHangUp(conn net.Conn, sent frames, delay time.Duration) {
 	conn.Close()
 }
 
-// A checkpoint counts the problems before it, so an early or missing report would let a retry omit a failed member.
+// A checkpoint counts the problems before it, so an early or missing report would let a retry omit a failed item.
 func TestNameClashIsReportedInItsTurn(t *testing.T) {
 	for name, connected := range map[string]time.Duration{"connected": 2 * time.Second, "connection lost": time.Second / 2} {
 		t.Run(name, func(t *testing.T) {
@@ -65,7 +65,7 @@ func TestNameClashIsReportedInItsTurn(t *testing.T) {
 				var log eventLog
 				x, y := net.Pipe()
 				slowly := func(string) { time.Sleep(time.Second) }
-				r := NewReceiver(t.Context(), y, dst, ReceiveOptions{Trouble: log.trouble, Member: log.member, Written: slowly})
+				r := NewReceiver(t.Context(), y, dst, ReceiveOptions{Trouble: log.trouble, OnItem: log.onItem, Written: slowly})
 				r.names.ignoresCase = func(*os.File) bool { return true }
 
 				go sendAndHangUp(x, frames{}.dir(1, 0, "").turn("a").small(1, "a", "x").turn("A").small(1, "A", "y"), connected)
@@ -90,7 +90,7 @@ func TestTurnWaitsForTreesLastDirectory(t *testing.T) {
 		}
 
 		x, y := net.Pipe()
-		r = NewReceiver(t.Context(), y, dst, ReceiveOptions{Recursive: true, Trouble: reportSlowly, Member: log.member, Written: breakDirectory})
+		r = NewReceiver(t.Context(), y, dst, ReceiveOptions{Recursive: true, Trouble: reportSlowly, OnItem: log.onItem, Written: breakDirectory})
 		lane, y := net.Pipe()
 		if err := r.AddLane(y); err != nil {
 			t.Fatal(err)
@@ -123,7 +123,7 @@ func TestFullDiskEndsInterruptedGroup(t *testing.T) {
 		x.(*net.UnixConn).CloseWrite()
 
 		var log eventLog
-		NewReceiver(t.Context(), y, dst, ReceiveOptions{Member: log.member}).Run()
+		NewReceiver(t.Context(), y, dst, ReceiveOptions{OnItem: log.onItem}).Run()
 		log.require(t, "turn 0")
 		if _, err := os.Stat(dir + "/1"); err == nil {
 			t.Error("the marker appeared without its data")

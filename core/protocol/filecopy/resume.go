@@ -20,7 +20,7 @@ import (
 // With ReceiveOptions.SkipAnyTime, the size is enough, and a skipped file gets the source's time, as a replaced one would.
 // The query for a large file can then include samples. If they differ, neither side hashes the file. Equal samples prove nothing.
 
-// maxQueries is how many queries can be unanswered. It covers the sender's queue, and one item at each of its ends.
+// maxQueries is how many queries can be unanswered. It covers the sender's queue, and one task at each of its ends.
 const maxQueries = (maxLookahead + 2) * handful
 
 // queryFrame is the payload of Query.
@@ -212,7 +212,7 @@ func (r *Receiver) locate(f *fields) (q inQuery, err error) {
 		return q, malformed("unexpected query in directory %d", q.dir)
 	}
 
-	return q, r.checkMember(q.parent, q.name)
+	return q, r.checkItem(q.parent, q.name)
 }
 
 // query handles a Query or Sampled frame. A goroutine answers it, so that a very large file does not stall the connection.

@@ -17,25 +17,25 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// groupOf opens both ends of a group. See createMember for the kinds; after "blocked-", a directory is in the member's way.
+// groupOf opens both ends of a group. See createItem for the kinds; after "blocked-", a directory is in the item's way.
 func groupOf(t *testing.T, kinds string) (*Source, *Destination) {
 	t.Helper()
 	from, to := t.TempDir(), t.TempDir()
-	members := numberedMembers(len(strings.Fields(kinds)))
+	items := numberedItems(len(strings.Fields(kinds)))
 	for i, kind := range strings.Fields(kinds) {
 		kind, isBlocked := strings.CutPrefix(kind, "blocked-")
-		members[i].Path = wire.Bytes(fmt.Sprint(from, "/", i))
-		createMember(t, string(members[i].Path), kind)
+		items[i].Path = wire.Bytes(fmt.Sprint(from, "/", i))
+		createItem(t, string(items[i].Path), kind)
 		if isBlocked {
 			writeDated(t, fmt.Sprint(to, "/", i, "/file"))
 		}
 	}
 
-	src, err := OpenGroup(members, func(path string) (*Source, error) { return OpenSource(Local{}, path, true) })
+	src, err := OpenGroup(items, func(path string) (*Source, error) { return OpenSource(Local{}, path, true) })
 	if err != nil {
 		t.Fatal(err)
 	}
-	dst := groupDestination(t, to, len(members))
+	dst := groupDestination(t, to, len(items))
 	t.Cleanup(func() { dst.Close() })
 	return src, dst
 }
@@ -49,28 +49,28 @@ func runBoth(s *Sender, r *Receiver) error {
 	return errors.Join(sent, received)
 }
 
-// memberLog collects what one side reports.
-type memberLog struct {
+// itemLog collects what one side reports.
+type itemLog struct {
 	mu       sync.Mutex
 	problems []string
-	states   [MemberRefused + 1]string // the names that have reached each state
+	states   [ItemRefused + 1]string // the names that have reached each state
 }
 
-func (l *memberLog) trouble(p Problem) {
+func (l *itemLog) trouble(p Problem) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.problems = append(l.problems, path.Base(string(p.Path)))
 }
 
-func (l *memberLog) member(name string, state MemberState) {
+func (l *itemLog) onItem(name string, state ItemState) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.states[state] += name
 }
 
-func TestProblemsAreInOrderOfMembers(t *testing.T) {
+func TestProblemsAreInOrderOfItems(t *testing.T) {
 	src, dst := groupOf(t, "missing blocked-small missing missing small blocked-small blocked-large missing blocked-small blocked-large")
-	var sender, receiver memberLog
+	var sender, receiver itemLog
 	x, y := pair(t)
 	err := runBoth(NewSender(t.Context(), x, src, SendOptions{Trouble: sender.trouble}),
 		NewReceiver(t.Context(), y, dst, ReceiveOptions{Trouble: receiver.trouble}))
@@ -99,35 +99,35 @@ func (c *stuckConn) Read(p []byte) (int, error) {
 
 func TestInterruptedGroupReportsHowFarItGot(t *testing.T) {
 	src, dst := groupOf(t, "small missing tree link large small large")
-	if err := os.WriteFile(string(src.group.members[4].Path), make([]byte, 6*laneBuffer), 0o600); err != nil {
+	if err := os.WriteFile(string(src.group.items[4].Path), make([]byte, 6*laneBuffer), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
 
-	var sender, receiver memberLog
-	interruptAfterLink := func(name string, state MemberState) {
-		sender.member(name, state)
-		if name == "3" && state == MemberFinished {
+	var sender, receiver itemLog
+	interruptAfterLink := func(name string, state ItemState) {
+		sender.onItem(name, state)
+		if name == "3" && state == ItemFinished {
 			interrupt()
 		}
 	}
 
 	x, y := net.Pipe()
-	err := runBoth(NewSender(ctx, x, src, SendOptions{Member: interruptAfterLink}),
-		NewReceiver(ctx, &stuckConn{y, ctx, BlockSize}, dst, ReceiveOptions{Recursive: true, Member: receiver.member}))
+	err := runBoth(NewSender(ctx, x, src, SendOptions{OnItem: interruptAfterLink}),
+		NewReceiver(ctx, &stuckConn{y, ctx, BlockSize}, dst, ReceiveOptions{Recursive: true, OnItem: receiver.onItem}))
 
-	want := [...]string{MemberBegun: "0234", MemberFinished: "023", MemberRefused: "1"}
+	want := [...]string{ItemBegun: "0234", ItemFinished: "023", ItemRefused: "1"}
 	if err == nil || sender.states != want {
 		t.Errorf("sender: got %q and the error %v, want %q and an error", sender.states, err, want)
 	}
-	want[MemberRefused] = ""
+	want[ItemRefused] = ""
 	if receiver.states != want {
 		t.Errorf("receiver: got %q, want %q", receiver.states, want)
 	}
 }
 
-func TestNextMemberWaitsForSlowFlush(t *testing.T) {
+func TestNextItemWaitsForSlowFlush(t *testing.T) {
 	for _, c := range []struct {
 		name            string
 		yields, relayed bool

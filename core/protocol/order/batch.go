@@ -70,9 +70,9 @@ func NewBatch(texts [][]byte) (*Batch, error) {
 // Message returns the text that the person signs, in the namespace wire.NamespaceBatch.
 func (b *Batch) Message() []byte { return rootMessage(b.root) }
 
-// Member returns text i together with its proof. It is encrypted in place of a text that has a signature of its own.
-func (b *Batch) Member(i int) []byte {
-	out := hex.AppendEncode([]byte(memberPrefix), b.salts[i][:])
+// Leaf returns text i together with its proof. It is encrypted in place of a text that has a signature of its own.
+func (b *Batch) Leaf(i int) []byte {
+	out := hex.AppendEncode([]byte(leafPrefix), b.salts[i][:])
 	for depth, level := range b.levels {
 		sibling := level[i>>depth^1]
 		out = hex.AppendEncode(append(out, ' '), sibling[:])
@@ -80,31 +80,31 @@ func (b *Batch) Member(i int) []byte {
 	return append(append(out, '\n'), b.texts[i]...)
 }
 
-// memberPrefix begins the first line of a member. The salt and the hashes follow in hexadecimal, separated by spaces.
-const memberPrefix = "fleet-batch-member/v1 "
+// leafPrefix begins the first line of an encoded leaf. The salt and the hashes follow in hexadecimal, separated by spaces.
+const leafPrefix = "fleet-batch-member/v1 "
 
-// IsMember reports whether a decrypted text is a member of a batch. Otherwise the signature is for the text alone.
-func IsMember(opened []byte) bool { return bytes.HasPrefix(opened, []byte(memberPrefix)) }
+// IsLeaf reports whether a decrypted text is a leaf of a batch's tree. Otherwise the signature is for the text alone.
+func IsLeaf(opened []byte) bool { return bytes.HasPrefix(opened, []byte(leafPrefix)) }
 
-var errMember = errors.New("the proof that the order belongs to its batch is damaged")
+var errLeaf = errors.New("the proof that the order belongs to its batch is damaged")
 
-// ParseMember returns the text in a member of a batch, and the message that must have a valid signature for that text
+// ParseLeaf returns the text in a leaf of a batch's tree, and the message that must have a valid signature for that text
 // to count as signed.
-func ParseMember(member []byte) (text, message []byte, err error) {
-	line, text, found := bytes.Cut(member, []byte("\n"))
-	proof, isMember := bytes.CutPrefix(line, []byte(memberPrefix))
+func ParseLeaf(leaf []byte) (text, message []byte, err error) {
+	line, text, found := bytes.Cut(leaf, []byte("\n"))
+	proof, isLeaf := bytes.CutPrefix(line, []byte(leafPrefix))
 	words := bytes.SplitN(proof, []byte(" "), 1+treeDepth)
-	if !found || !isMember || len(words) != 1+treeDepth {
-		return nil, nil, errMember
+	if !found || !isLeaf || len(words) != 1+treeDepth {
+		return nil, nil, errLeaf
 	}
 
 	hashes := make([]hash, len(words))
 	for i, word := range words {
 		if len(word) != hex.EncodedLen(sha256.Size) {
-			return nil, nil, errMember
+			return nil, nil, errLeaf
 		}
 		if _, err := hex.Decode(hashes[i][:], word); err != nil {
-			return nil, nil, errMember
+			return nil, nil, errLeaf
 		}
 	}
 

@@ -19,11 +19,11 @@ func batchOf(t testing.TB, n int) *Batch {
 	return b
 }
 
-func TestEveryMemberLeadsToTheSignedMessage(t *testing.T) {
+func TestEveryLeafLeadsToTheSignedMessage(t *testing.T) {
 	for _, n := range []int{1, 2, 3, 7, 64, 65} {
 		b := batchOf(t, n)
 		for i := range n {
-			text, message, err := ParseMember(b.Member(i))
+			text, message, err := ParseLeaf(b.Leaf(i))
 			if err != nil || !bytes.Equal(text, b.texts[i]) || !bytes.Equal(message, b.Message()) {
 				t.Fatalf("member %d of %d: %q, %q, %v", i, n, text, message, err)
 			}
@@ -31,20 +31,20 @@ func TestEveryMemberLeadsToTheSignedMessage(t *testing.T) {
 	}
 }
 
-func TestChangedMemberLeadsToAnotherMessage(t *testing.T) {
+func TestChangedLeafLeadsToAnotherMessage(t *testing.T) {
 	b := batchOf(t, 5)
-	member := b.Member(2)
-	for i := range member {
-		changed := bytes.Clone(member)
+	leaf := b.Leaf(2)
+	for i := range leaf {
+		changed := bytes.Clone(leaf)
 		changed[i] ^= 1
-		if _, message, err := ParseMember(changed); err == nil && bytes.Equal(message, b.Message()) {
+		if _, message, err := ParseLeaf(changed); err == nil && bytes.Equal(message, b.Message()) {
 			t.Fatalf("a change of byte %d is not noticed", i)
 		}
 	}
 }
 
-func TestMemberDoesNotShowSizeOfBatch(t *testing.T) {
-	if one, many := batchOf(t, 1).Member(0), batchOf(t, 1000).Member(999); len(one) != len(many) {
+func TestLeafDoesNotShowSizeOfBatch(t *testing.T) {
+	if one, many := batchOf(t, 1).Leaf(0), batchOf(t, 1000).Leaf(999); len(one) != len(many) {
 		t.Errorf("%d bytes in a batch of one, %d bytes in a batch of 1000", len(one), len(many))
 	}
 	if bytes.Equal(batchOf(t, 2).Message(), batchOf(t, 2).Message()) {
@@ -58,12 +58,12 @@ func TestEmptyBatchIsRefused(t *testing.T) {
 	}
 }
 
-func FuzzParseMember(f *testing.F) {
+func FuzzParseLeaf(f *testing.F) {
 	b := batchOf(f, 3)
-	f.Add(b.Member(1))
-	f.Add([]byte(memberPrefix + "\n"))
-	f.Fuzz(func(t *testing.T, member []byte) {
-		text, message, err := ParseMember(member)
+	f.Add(b.Leaf(1))
+	f.Add([]byte(leafPrefix + "\n"))
+	f.Fuzz(func(t *testing.T, leaf []byte) {
+		text, message, err := ParseLeaf(leaf)
 		if err == nil && bytes.Equal(message, b.Message()) && !bytes.HasPrefix(text, []byte("order 000")) {
 			t.Errorf("%q passes for a member", text)
 		}

@@ -12,7 +12,7 @@ import (
 // Evidence returns a digest that binds a team's record to the order that ran (R52). The machine computes it from the
 // order, and reports it with the result. A reader computes it from the record.
 //
-// "message" is what the signer has signed for the order's batch. The record is a member of the same tree, so no later
+// "message" is what the signer has signed for the order's batch. The record is a leaf of the same tree, so no later
 // record has that message. The plane does not know the message, and so cannot guess the command from the digest.
 //
 // The digest covers only what a record has, so it leaves out the values of variables, and the content of the input and of

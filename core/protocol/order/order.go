@@ -116,7 +116,7 @@ func (a AudienceKey) digest(purpose string, value []byte) string {
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-// Submission encrypts an order for the machine. `text` is the order as it was signed, or a Batch.Member. The order's Audience and
+// Submission encrypts an order for the machine. `text` is the order as it was signed, or a Batch.Leaf. The order's Audience and
 // Recipient must match a.
 func (a AudienceKey) Submission(o *wire.Order, text, signature []byte) (*wire.OrderSubmission, error) {
 	if o.Audience != a.Audience || o.Recipient != a.EncryptionKey {
@@ -162,9 +162,9 @@ func (a AudienceKey) content(o *wire.Order) (string, error) {
 	return a.digest("content", b), err
 }
 
-// SealStop encrypts a stop for the machine. `member` is the stop's Batch.Member.
-func (a AudienceKey) SealStop(s *wire.OrderStop, member, signature []byte) (wire.SealedStop, error) {
-	sealed, err := a.seal(member, signature)
+// SealStop encrypts a stop for the machine. `leaf` is the stop's Batch.Leaf.
+func (a AudienceKey) SealStop(s *wire.OrderStop, leaf, signature []byte) (wire.SealedStop, error) {
+	sealed, err := a.seal(leaf, signature)
 	if err == nil && len(sealed) > wire.MaxSealedStop {
 		err = fmt.Errorf("the encrypted stop request is %d bytes (limit %d)", len(sealed), wire.MaxSealedStop)
 	}

@@ -15,23 +15,23 @@ import (
 // Ticket is what a machine and a submitter both remember of an order, so that the machine can prove its result (R48).
 //
 // The signature covers the order's ID, its digest and the exit code, so it is valid for no other command. The challenge
-// derives from the salt of a batch's member, which is fresh and travels only in the encrypted order. An HMAC with it
+// derives from the salt of the order's leaf, which is fresh and travels only in the encrypted order. An HMAC with it
 // therefore shows the submitter that a key is the machine's, even if an attacker controls the plane and knows the AudienceKey.
 type Ticket struct {
 	Digest    string `json:"digest"`
-	Challenge string `json:"challenge,omitempty"` // empty if the order is no member of a batch
+	Challenge string `json:"challenge,omitempty"` // empty if the order is not part of a batch
 	Evidence  string `json:"evidence,omitempty"`  // see Evidence; only a machine keeps it
 }
 
 // ticketDigits is the length of each value. A journal keeps thousands of tickets in memory, and 128 bits suffice.
 const ticketDigits = 32
 
-// Ticket returns the ticket of an order. "content" is what was encrypted: the order's text, or a Batch.Member.
+// Ticket returns the ticket of an order. "content" is what was encrypted: the order's text, or a Batch.Leaf.
 func (a AudienceKey) Ticket(o *wire.Order, content []byte) (Ticket, error) {
 	digest, err := a.content(o)
 	t := Ticket{Digest: digest[:ticketDigits]}
-	if IsMember(content) {
-		salt, _, _ := bytes.Cut(content[len(memberPrefix):], []byte(" "))
+	if IsLeaf(content) {
+		salt, _, _ := bytes.Cut(content[len(leafPrefix):], []byte(" "))
 		t.Challenge = shortMAC(bytes.ToLower(salt), "fleet-order-challenge")
 	}
 	return t, err

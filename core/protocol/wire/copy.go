@@ -16,7 +16,7 @@ const (
 	TreeReceiveInPlace = "receive-in-place"
 	// TreeGrouped copies the sources in TreeRequest.Group. Older agents refuse it.
 	TreeGrouped = "group"
-	// TreeSendInTurn is TreeSend for TreeGroup.Op. Agents up to 1580ed589 refuse it, because they can cut a member to the size
+	// TreeSendInTurn is TreeSend for TreeGroup.Op. Agents up to 1580ed589 refuse it, because they can cut a source to the size
 	// that it had before its turn.
 	TreeSendInTurn = "send-in-turn"
 	// TreeCheckpoint ends the current attempt to receive a group, and asks how far it got. See HeaderTreeCheckpoint.

@@ -8,8 +8,8 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// Member is one machine in a batch, with its order or the reason why it has none.
-type Member struct {
+// Target is one machine in a batch, with its order or the reason why it has none.
+type Target struct {
 	lookup.Machine
 	Order wire.OrderRecord
 	// Err is set if the machine has no order that can run. Order is then used only for JSON output.

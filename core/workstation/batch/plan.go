@@ -26,8 +26,8 @@ type Request struct {
 	Round     int
 	Pacing    wire.Pacing
 	About     *wire.BatchAbout // can be nil
-	// Members holds the IDs of the machines that the caller knows to be in the batch already.
-	Members map[string]bool
+	// ExistingTargets holds the IDs of the machines that the caller knows to be in the batch already.
+	ExistingTargets map[string]bool
 	// Needs is set if the request requires a plane that supports batches, and names the command or flag for the error
 	// message. If it is empty, an older plane gets the orders one by one.
 	Needs string

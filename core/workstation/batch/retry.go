@@ -75,7 +75,7 @@ func (c *Client) PlanRetry(ctx context.Context, named *Named, opts RetryOptions)
 	if err != nil {
 		return nil, err
 	}
-	retry.Request.Members = choice.members
+	retry.Request.ExistingTargets = choice.existingTargets
 	retry.Unsure = choice.unsure
 	now := time.Now()
 	for _, from := range all {

@@ -131,18 +131,18 @@ func (s sources) ofOrder(o wire.OrderRecord) *source {
 
 // retryChoice is the result of chooseRetry.
 type retryChoice struct {
-	machines map[*source][]wire.MachineSortKey // sorted; no machine is there twice
-	members  map[string]bool                   // the machines that are in the batch
-	unsure   []string                          // the names of the machines on which the order may have run, sorted
+	machines        map[*source][]wire.MachineSortKey // sorted; no machine is there twice
+	existingTargets map[string]bool                   // the machines that are in the batch
+	unsure          []string                          // the names of the machines on which the order may have run, sorted
 }
 
 // chooseRetry picks the machines for the next round: those whose orders need a retry, those that were selected but
 // never got an order, and with --new, those that now match a selector. If several records list a machine, the latest
 // one provides its command.
 func chooseRetry(n *Named, records sources) (retryChoice, error) {
-	choice := retryChoice{machines: map[*source][]wire.MachineSortKey{}, members: map[string]bool{}}
+	choice := retryChoice{machines: map[*source][]wire.MachineSortKey{}, existingTargets: map[string]bool{}}
 	for _, o := range n.whole.Orders {
-		choice.members[o.Machine] = true
+		choice.existingTargets[o.Machine] = true
 	}
 
 	isWhole := n.found.Batch != nil
@@ -175,7 +175,7 @@ func chooseRetry(n *Named, records sources) (retryChoice, error) {
 // addOutsiders adds machines that have no order in the batch yet. If "withMissed" is set, it first adds those that an
 // earlier round selected but could not send an order. It then adds those that newly match a record's selector.
 func (choice *retryChoice) addOutsiders(records []*source, withMissed bool) {
-	taken := maps.Clone(choice.members)
+	taken := maps.Clone(choice.existingTargets)
 	add := func(from *source, machines []wire.MachineSortKey) {
 		for _, m := range machines {
 			if !taken[m.ID] {

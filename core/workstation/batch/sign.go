@@ -34,7 +34,7 @@ func (s signed) content() []byte {
 	if s.tree == nil {
 		return s.text
 	}
-	return s.tree.Member(s.index)
+	return s.tree.Leaf(s.index)
 }
 
 // signOrders builds and signs the orders. One signature covers all agents that support batches, and each older agent
@@ -111,18 +111,18 @@ func (c *Client) signTogether(addressees []*Addressee, what string, touch bool, 
 		return nil
 	}
 
-	var members []*signed
+	var leaves []*signed
 	for _, a := range addressees {
-		members = append(members, &a.signed)
+		leaves = append(leaves, &a.signed)
 	}
 
 	for _, d := range drafts {
-		members = append(members, &d.signed)
+		leaves = append(leaves, &d.signed)
 	}
 
-	texts := make([][]byte, len(members))
-	for i, member := range members {
-		texts[i] = member.text
+	texts := make([][]byte, len(leaves))
+	for i, leaf := range leaves {
+		texts[i] = leaf.text
 	}
 
 	tree, err := order.NewBatch(texts)
@@ -138,8 +138,8 @@ func (c *Client) signTogether(addressees []*Addressee, what string, touch bool, 
 		return err
 	}
 
-	for i, member := range members {
-		*member = signed{tree: tree, index: i, signature: signature}
+	for i, leaf := range leaves {
+		*leaf = signed{tree: tree, index: i, signature: signature}
 	}
 
 	return nil

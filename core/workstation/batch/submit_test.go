@@ -51,7 +51,7 @@ type notes struct{ bytes.Buffer }
 
 func (n *notes) Notef(format string, args ...any)    { fmt.Fprintf(n, format+"\n", args...) }
 func (n *notes) Verbosef(format string, args ...any) { n.Notef(format, args...) }
-func (n *notes) NameFailures([]Member) bool          { return false }
+func (n *notes) NameFailures([]Target) bool          { return false }
 
 // bench is a client with a fake plane. All machines have the same key for orders.
 type bench struct {
@@ -155,7 +155,7 @@ func TestBatchIsSignedOnceAndOlderAgentsGetWhatTheyUnderstand(t *testing.T) {
 		older := slices.Contains(b.older, s.Machine)
 		text, _, err := b.machineKey.Open(s.Sealed)
 		if err == nil && !older {
-			text, _, err = order.ParseMember(text)
+			text, _, err = order.ParseLeaf(text)
 		}
 		if err != nil {
 			t.Fatal(err)

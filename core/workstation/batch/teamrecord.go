@@ -19,9 +19,9 @@ import (
 // teamRecord describes one submitted Job, so that colleagues can see and retry it. A team with a chain stores it on its
 // shelf in the depot, under batches/HASH/RANDOM, encrypted for the team's key:
 //
-//	file = age(member || 0 || signature)
+//	file = age(leaf || 0 || signature)
 //
-// "member" is the record's JSON as a leaf of the hash tree that also holds the orders, so one signature covers them all. The
+// "leaf" is the record's JSON as a leaf of the hash tree that also holds the orders, so one signature covers them all. The
 // Schema field stops a record from being mistaken for an order, and vice versa.
 //
 // A colleague could write a false record for someone else's order, so these invariants apply (R52):
@@ -95,8 +95,8 @@ var errNoRecord = errors.New("it is not a batch record of this team")
 
 // parseRecord parses a decrypted record, and verifies that a current or former member signed it for this team.
 func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
-	member, signature, _ := bytes.Cut(opened, []byte{0})
-	text, message, err := order.ParseMember(member)
+	leaf, signature, _ := bytes.Cut(opened, []byte{0})
+	text, message, err := order.ParseLeaf(leaf)
 	if err != nil {
 		return nil, errNoRecord
 	}

@@ -34,7 +34,7 @@ func signedRecord(t testing.TB, seed byte, change func(*teamRecord)) (opened []b
 		t.Fatal(err)
 	}
 
-	return append(append(tree.Member(0), 0), signature...), ssh.FingerprintSHA256(key.PublicKey())
+	return append(append(tree.Leaf(0), 0), signature...), ssh.FingerprintSHA256(key.PublicKey())
 }
 
 func teamWith(present, former string) *teamdir.View {
@@ -118,8 +118,8 @@ func FuzzParseRecord(f *testing.F) {
 func TestRecordIsBoundToOrderThatRan(t *testing.T) { // R52
 	file, key := signedRecord(t, 1, func(*teamRecord) {})
 	later, _ := signedRecord(t, 1, func(*teamRecord) {})
-	member, _, _ := bytes.Cut(file, []byte{0})
-	_, message, _ := order.ParseMember(member)
+	leaf, _, _ := bytes.Cut(file, []byte{0})
+	_, message, _ := order.ParseLeaf(leaf)
 
 	same := []wire.Exact{"true"}
 	for name, c := range map[string]struct {

@@ -75,10 +75,10 @@ func (p *Plan) listingOnError(machines []*history.Machine) *Plan {
 	apply := p.apply
 	p.apply = func(ctx context.Context) (Sent, error) {
 		sent, err := apply(ctx)
-		if err != nil && len(sent.Members) == 0 {
+		if err != nil && len(sent.Targets) == 0 {
 			notBegun := fault.New(fault.NotYet, wire.StatusNotBegun, "not begun: %s", fault.Of(err).Msg)
 			for _, m := range machines {
-				sent.Members = append(sent.Members, batch.Member{Machine: lookup.Machine{ID: m.ID, Name: m.DisplayName()}, Err: notBegun})
+				sent.Targets = append(sent.Targets, batch.Target{Machine: lookup.Machine{ID: m.ID, Name: m.DisplayName()}, Err: notBegun})
 			}
 		}
 		return sent, err

@@ -44,7 +44,7 @@ func (s *sender) sendRepetition(ctx context.Context, r *history.Release, repeat 
 
 	for i, m := range waiting {
 		o := repeat.Waiting[i].OrderFor(v)
-		sent.Members = append(sent.Members, batch.Member{Machine: m, Order: *o, Earlier: o.StartedAt != nil})
+		sent.Targets = append(sent.Targets, batch.Target{Machine: m, Order: *o, Earlier: o.StartedAt != nil})
 	}
 
 	return sent, err

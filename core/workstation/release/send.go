@@ -22,7 +22,7 @@ import (
 type Sent struct {
 	Version wire.ReleaseMark
 	Batch   string // the batch's name, as the fleet order commands accept it
-	Members []batch.Member
+	Targets []batch.Target
 
 	revision int64 // the number of the version or promotion
 }
@@ -126,12 +126,12 @@ func (s *sender) continueBatch(ctx context.Context, d *planner.Delivery, request
 	request.Batch = live.ID
 	request.Submitter = live.Submitter
 	request.Pacing = live.Pacing
-	request.Members = map[string]bool{}
+	request.ExistingTargets = map[string]bool{}
 	err := s.client.Results.EachOrder(ctx, wire.OrderFilter{Batch: live.ID, Submitter: live.Submitter}, func(o wire.OrderRecord, _ int) error {
-		request.Members[o.Machine] = true
+		request.ExistingTargets[o.Machine] = true
 		return nil
 	})
-	request.Round = planner.RoundFor(live, request.Members, d.Machines)
+	request.Round = planner.RoundFor(live, request.ExistingTargets, d.Machines)
 	return err
 }
 
@@ -194,7 +194,7 @@ func (s *sender) submit(ctx context.Context, ready *prepared) (Sent, error) {
 		sent.Batch = request.Submitter + ":" + sent.Batch
 	}
 	var err error
-	sent.Members, err = s.client.Send(ctx, ready.orders)
+	sent.Targets, err = s.client.Send(ctx, ready.orders)
 	return sent, err
 }
 

@@ -64,7 +64,7 @@ func (b *batchCache) stale() []uint64 {
 
 func batchKey(submitter, id string) []byte { return []byte(id + "/" + submitter) }
 
-func memberKey(batch uint64, machine string) []byte { return append(SeqKey(batch), machine...) }
+func batchOrderKey(batch uint64, machine string) []byte { return append(SeqKey(batch), machine...) }
 
 func decodeBatch(number, v []byte) (*order.Batch, error) {
 	if len(number) != 8 {
@@ -103,7 +103,7 @@ func (b *batchCache) named(submitter, id string) (*order.Batch, error) {
 
 // currentOrder returns a machine's current order in a batch, or nil.
 func currentOrder(t Reader, batch uint64, machine string) (*order.Order, error) {
-	number := t.Get(BatchOrders, memberKey(batch, machine))
+	number := t.Get(BatchOrders, batchOrderKey(batch, machine))
 	if number == nil {
 		return nil, nil
 	}
@@ -356,8 +356,8 @@ func (b *batchCache) describe(orders []*order.Order, now time.Time) error {
 	return nil
 }
 
-// members returns the current order of each machine of a batch.
-func members(t Reader, batch uint64) ([]*order.Order, error) {
+// currentOrders returns the current order of each machine of a batch.
+func currentOrders(t Reader, batch uint64) ([]*order.Order, error) {
 	numbers, err := numbersUnder(t, BatchOrders, SeqKey(batch))
 	if err != nil {
 		return nil, err
@@ -372,7 +372,7 @@ func (b *batchCache) tally(batch *order.Batch, by machine.By, now time.Time) (or
 		return tally, err
 	}
 
-	orders, err := members(b, batch.Number)
+	orders, err := currentOrders(b, batch.Number)
 	if err != nil {
 		return tally, err
 	}

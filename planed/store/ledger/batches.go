@@ -206,7 +206,7 @@ func (s *Ledger) catchUp(ctx context.Context, number uint64, now time.Time) erro
 			return err
 		}
 
-		orders, err := members(t, number)
+		orders, err := currentOrders(t, number)
 		if err != nil {
 			return err
 		}
@@ -287,7 +287,7 @@ func (s *Ledger) emptyBatch(ctx context.Context, number uint64, now time.Time) (
 // endWaiting calls "end" for each waiting order of a batch, in several small transactions. The function returns no
 // events for an order that it leaves alone. endWaiting returns how many orders it has ended.
 func (s *Ledger) endWaiting(ctx context.Context, batch uint64, now time.Time, end func(*order.Batch, *order.Order) []audit.Event) (total int, err error) {
-	waiting, err := view(ctx, s, func(t Reader) ([]*order.Order, error) { return members(t, batch) })
+	waiting, err := view(ctx, s, func(t Reader) ([]*order.Order, error) { return currentOrders(t, batch) })
 	waiting = slices.DeleteFunc(waiting, func(o *order.Order) bool { return o.State != wire.OrderWaiting })
 	for group := range slices.Chunk(waiting, perGroup) {
 		n, err := doFor(ctx, s, func(t *tx) (int, error) { return s.endGroup(t, batch, group, now, end) })

@@ -179,7 +179,7 @@ func (q *orderSearch) sift(t Reader, page []*order.Order) (kept []*order.Order, 
 		}
 		o.Attach(terms)
 		if q.Failed && terms.Retried {
-			retried = append(retried, memberKey(terms.BatchNumber, o.Machine))
+			retried = append(retried, batchOrderKey(terms.BatchNumber, o.Machine))
 		}
 	}
 

@@ -100,7 +100,7 @@ func (s *Ledger) dropOrphan(t *tx, number uint64) error {
 		return err
 	}
 
-	key := memberKey(b.Number, terms.Machine)
+	key := batchOrderKey(b.Number, terms.Machine)
 	current := bytes.Equal(t.Get(BatchOrders, key), SeqKey(number))
 	if current {
 		t.Delete(BatchOrders, key)

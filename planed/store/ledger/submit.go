@@ -130,7 +130,7 @@ func (n *submission) prefetch() (err error) {
 	for _, o := range n.Orders {
 		machines = append(machines, o.Machine)
 		ids = append(ids, orderKey(o.Machine, o.ID))
-		current = append(current, memberKey(n.batch.Number, o.Machine))
+		current = append(current, batchOrderKey(n.batch.Number, o.Machine))
 	}
 
 	if n.rows, err = n.t.Machines(machines); err != nil {
@@ -322,10 +322,10 @@ func (n *submission) store(o *order.Order, sealed []byte) error {
 		}
 	}
 
-	member := memberKey(n.batch.Number, o.Machine)
-	events := n.batch.Add(o, n.BatchSubmission, t.Get(BatchOrders, member) != nil, n.by)
+	targetKey := batchOrderKey(n.batch.Number, o.Machine)
+	events := n.batch.Add(o, n.BatchSubmission, t.Get(BatchOrders, targetKey) != nil, n.by)
 	events = append(events, o.Submitted(n.by))
-	t.Put(BatchOrders, member, number)
+	t.Put(BatchOrders, targetKey, number)
 	t.Put(OrderIDs, orderKey(o.Machine, o.ID), number)
 	if n.batch.Closed == "" {
 		t.Put(sealedTable(o), number, sealed)

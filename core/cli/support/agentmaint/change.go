@@ -51,12 +51,12 @@ type Preparer interface {
 
 // Superseder is a Change that cancels earlier orders, once the plane has accepted its own.
 type Superseder interface {
-	Supersede(ctx context.Context, ordered []batch.Member)
+	Supersede(ctx context.Context, ordered []batch.Target)
 }
 
 // Finisher is a Change that has more to do after fleet has followed its orders.
 type Finisher interface {
-	Finish(ctx context.Context, client *batch.Client, ordered []batch.Member) error
+	Finish(ctx context.Context, client *batch.Client, ordered []batch.Target) error
 }
 
 // Parse checks the flags, and returns the machines that the command line selects.

@@ -33,7 +33,7 @@ func Follow(ctx context.Context, client *batchcmd.Client, book *release.Book, se
 	c := client.Call
 	defer conclude(ctx, c.Call, book, sent)
 
-	if len(sent.Members) == 0 {
+	if len(sent.Targets) == 0 {
 		if !c.WantsJSON() {
 			c.Notef("fleet: no machine needs another order for %s", sent.Version)
 			return nil
@@ -41,23 +41,23 @@ func Follow(ctx context.Context, client *batchcmd.Client, book *release.Book, se
 		how.Detach = true
 	}
 
-	report := follow.NewReport(c, follow.MachinesOf(sent.Members), how.Many || len(sent.Members) > 1, how.Group)
+	report := follow.NewReport(c, follow.MachinesOf(sent.Targets), how.Many || len(sent.Targets) > 1, how.Group)
 	if how.Quiet && !how.Detach {
 		report.Silence()
 	} else {
 		noteExpiry(c.Call, sent)
 	}
 
-	return client.Follow(ctx, report, sent.Batch, sent.Members, how.Detach)
+	return client.Follow(ctx, report, sent.Batch, sent.Targets, how.Detach)
 }
 
 // noteExpiry tells the user when the orders expire. That is usually weeks away, so in a terminal it is shown only with
 // -v.
 func noteExpiry(c *command.Call, sent release.Sent) {
-	i := slices.IndexFunc(sent.Members, func(m batch.Member) bool { return m.Err == nil })
+	i := slices.IndexFunc(sent.Targets, func(m batch.Target) bool { return m.Err == nil })
 	isDetail := command.IsTerminal(c.Stderr) && !cmdflags.GlobalsOf(c).Verbose
 	if i >= 0 && !c.WantsJSON() && !isDetail {
-		c.Notef("the orders expire at %s; after that, fleet release sync queues new ones", sent.Members[i].Order.ExpiresAt.Local().Format(time.DateTime))
+		c.Notef("the orders expire at %s; after that, fleet release sync queues new ones", sent.Targets[i].Order.ExpiresAt.Local().Format(time.DateTime))
 	}
 }
 

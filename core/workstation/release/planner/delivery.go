@@ -83,11 +83,11 @@ func (d *Delivery) dropPacingIfNoneJoined() {
 	}
 }
 
-// RoundFor returns the round in which to add orders for these machines to a batch. "members" holds the IDs of the
+// RoundFor returns the round in which to add orders for these machines to a batch. "targets" holds the IDs of the
 // machines already in it. If the batch is running and all the machines are new to it, they join the current round.
 // Otherwise a new round starts.
-func RoundFor(live *wire.Batch, members map[string]bool, machines []*history.Machine) int {
-	if IsRunning(live) && !slices.ContainsFunc(machines, func(m *history.Machine) bool { return members[m.ID] }) {
+func RoundFor(live *wire.Batch, targets map[string]bool, machines []*history.Machine) int {
+	if IsRunning(live) && !slices.ContainsFunc(machines, func(m *history.Machine) bool { return targets[m.ID] }) {
 		return live.Round
 	}
 	return live.Round + 1

@@ -121,7 +121,7 @@ func (p *Preview) AddUnchanged(selected []*history.Machine) {
 
 // AddOthers adds the rest of the release's machines.
 func (p *Preview) AddOthers(r *history.Release) {
-	for _, m := range p.Unlisted(members(r)) {
+	for _, m := range p.Unlisted(releaseMachines(r)) {
 		p.Add(m, Outcome{Effect: p.unchanged(m), Outside: true})
 	}
 }
@@ -143,9 +143,9 @@ func (p *Preview) unchanged(m *history.Machine) Effect {
 	}
 }
 
-// members returns the machines that have the release installed or should have it. A job cannot read selections, so it
+// releaseMachines returns the machines that have the release installed or should have it. A job cannot read selections, so it
 // gets only the former.
-func members(r *history.Release) []*history.Machine {
+func releaseMachines(r *history.Release) []*history.Machine {
 	all := r.Candidates()
 	return history.Filter(r.Machines, func(m *history.Machine) bool {
 		if m.Installed(r.Name).Version != "" {

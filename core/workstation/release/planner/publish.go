@@ -31,7 +31,7 @@ const CodeDiffers = "version_differs"
 // AddDropped adds the machines that will leave the release once the new version is good. Call it if the version retires
 // all earlier ones: with --only, or in a team that is not upgraded.
 func AddDropped(r *history.Release, plan *Preview, draft Publication) {
-	dropped := plan.Unlisted(members(r))
+	dropped := plan.Unlisted(releaseMachines(r))
 	if len(dropped) == 0 {
 		return
 	}

@@ -12,9 +12,9 @@ import (
 
 // Abandon ends a command that was interrupted before it could follow its orders. It prints the batch's JSON, and
 // returns cause.
-func (w *Watch) Abandon(members []batch.Member, cause error) error {
-	s := w.begin(members)
-	for _, m := range s.members {
+func (w *Watch) Abandon(targets []batch.Target, cause error) error {
+	s := w.begin(targets)
+	for _, m := range s.targets {
 		if m.hasUnfetchedOutput() { // the batch was submitted before
 			m.missing = abandonedOutput(m.Order)
 		}
@@ -44,7 +44,7 @@ func (s *watching) abandon(cause error) error {
 	}
 
 	name := ""
-	for _, m := range s.members {
+	for _, m := range s.targets {
 		if m.MayBeSubmitted() {
 			name = s.Batch
 		}

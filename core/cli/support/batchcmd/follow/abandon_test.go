@@ -31,16 +31,16 @@ func (endless) Print(ctx context.Context, one *fanout.One, _ string) error {
 }
 
 // abandoned returns the document that a watch of the batch "b" prints before end() fails.
-func abandoned(t *testing.T, members []batch.Member, end func(*Watch) error) (doc wire.Results) {
+func abandoned(t *testing.T, targets []batch.Target, end func(*Watch) error) (doc wire.Results) {
 	t.Helper()
 	var out bytes.Buffer
 	c := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(io.Discard), Getenv: func(string) string { return "" }}
 	c.JSON = true
 
-	if end(&Watch{Batch: "b", Report: NewReport(factory.CallOf(c), MachinesOf(members), true, false)}) == nil {
+	if end(&Watch{Batch: "b", Report: NewReport(factory.CallOf(c), MachinesOf(targets), true, false)}) == nil {
 		t.Error("got no error")
 	}
-	if err := json.Unmarshal(out.Bytes(), &doc); err != nil || len(doc.Results) != len(members) {
+	if err := json.Unmarshal(out.Bytes(), &doc); err != nil || len(doc.Results) != len(targets) {
 		t.Fatalf("got %s, error %v; want one document with a result for each machine", &out, err)
 	}
 	return doc
@@ -50,14 +50,14 @@ func TestInterruptMarksPartialOutput(t *testing.T) { // R59
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeFleet(present(1)...)
 		f.end(0, 0)
-		members := []batch.Member{{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]}}
+		targets := []batch.Target{{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]}}
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		doc := abandoned(t, members, func(w *Watch) error {
+		doc := abandoned(t, targets, func(w *Watch) error {
 			w.Plane = f
 			w.Source = endless{}
-			return w.Run(ctx, members)
+			return w.Run(ctx, targets)
 		})
 
 		if got := doc.Results[0]; doc.Batch != "b" || got.OutputMissing == nil || got.Stdout != "half\n" {
@@ -69,32 +69,32 @@ func TestInterruptMarksPartialOutput(t *testing.T) { // R59
 func TestInterruptedResubmissionMarksMissingOutput(t *testing.T) { // R59
 	f := newFakeFleet(present(1)...)
 	f.end(0, 0)
-	members := []batch.Member{
+	targets := []batch.Target{
 		{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]},
 		{Machine: lookup.Machine{ID: "m1", Name: "m1"}, Order: wire.OrderRecord{ID: "b", Machine: "m1", State: wire.OrderWaiting}},
 	}
 
-	doc := abandoned(t, members, func(w *Watch) error { return w.Abandon(members, context.Canceled) })
+	doc := abandoned(t, targets, func(w *Watch) error { return w.Abandon(targets, context.Canceled) })
 	if doc.Results[0].OutputMissing == nil || doc.Results[1].OutputMissing != nil {
 		t.Errorf("got %+v, want output_missing only for the finished order", doc)
 	}
 }
 
 func TestInterruptNamesOnlySubmittedBatch(t *testing.T) { // R59
-	unsent := batch.Member{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Err: context.Canceled}
-	queued := batch.Member{Machine: lookup.Machine{ID: "m1", Name: "m1"}, Order: wire.OrderRecord{ID: "b", Machine: "m1", State: wire.OrderWaiting}}
+	unsent := batch.Target{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Err: context.Canceled}
+	queued := batch.Target{Machine: lookup.Machine{ID: "m1", Name: "m1"}, Order: wire.OrderRecord{ID: "b", Machine: "m1", State: wire.OrderWaiting}}
 
 	for _, c := range []struct {
 		name    string
-		members []batch.Member
+		targets []batch.Target
 		batch   string
 		waiting int
 	}{
-		{"nothing was sent", []batch.Member{unsent}, "", 0},
-		{"a part was sent", []batch.Member{unsent, queued}, "b", 1},
+		{"nothing was sent", []batch.Target{unsent}, "", 0},
+		{"a part was sent", []batch.Target{unsent, queued}, "b", 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			doc := abandoned(t, c.members, func(w *Watch) error { return w.Abandon(c.members, context.Canceled) })
+			doc := abandoned(t, c.targets, func(w *Watch) error { return w.Abandon(c.targets, context.Canceled) })
 			if doc.Batch != c.batch || doc.Waiting != c.waiting || doc.Results[0].Status != wire.StatusNotBegun {
 				t.Errorf("got %+v, want batch %q, %d waiting, and m0 not begun", doc, c.batch, c.waiting)
 			}

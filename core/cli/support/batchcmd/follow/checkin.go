@@ -48,7 +48,7 @@ func (s *watching) noteCheckIn(ctx context.Context, m *watched) {
 	}
 
 	name := s.Report.Label(m.Machine)
-	if len(s.members) == 1 {
+	if len(s.targets) == 1 {
 		s.notef("fleet: waiting for %s to fetch the order (%s)", name, NextCheckIn(row, pollsEvery))
 	} else {
 		s.notef("fleet: machines without SSH fetch the order when they check in (%s: %s)", name, NextCheckIn(row, pollsEvery))

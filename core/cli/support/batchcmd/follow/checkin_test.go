@@ -38,7 +38,7 @@ func TestWatchShowsNextCheckInOnce(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFakeFleet(tc.waitsFor)
-			members := []batch.Member{{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]}}
+			targets := []batch.Target{{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]}}
 			f.after(12*time.Second, func() { f.end(0, 0) })
 			var screen strings.Builder
 			c := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(&screen), Getenv: func(string) string { return "" }, JSON: tc.json}
@@ -46,8 +46,8 @@ func TestWatchShowsNextCheckInOnce(t *testing.T) {
 				c.Stderr = command.NewText(terminal{&screen})
 			}
 
-			w := Watch{Plane: f, Machines: checkedIn{}, Batch: "b", Report: NewReport(factory.CallOf(c), MachinesOf(members), false, false)}
-			if err := w.Run(t.Context(), members); err != nil {
+			w := Watch{Plane: f, Machines: checkedIn{}, Batch: "b", Report: NewReport(factory.CallOf(c), MachinesOf(targets), false, false)}
+			if err := w.Run(t.Context(), targets); err != nil {
 				t.Error(err)
 			}
 

@@ -15,7 +15,7 @@ import (
 // codeOutputStays is the wire.MissingOutput.Code for a machine that neither SSH nor a depot reaches.
 const codeOutputStays = "no_route"
 
-// giveUpOutput records why fleet does not have all output of a member. err is the failure of the last attempt.
+// giveUpOutput records why fleet does not have all output of a target. err is the failure of the last attempt.
 func (s *watching) giveUpOutput(m *watched, err error) {
 	again := outputStep(phrase.OrderName(m.Order)).Sentence()
 	switch {
@@ -24,7 +24,7 @@ func (s *watching) giveUpOutput(m *watched, err error) {
 		if s.SuggestDepot {
 			m.missing.Hint += "\n" + DepotStep.Sentence()
 		}
-		s.noteOutputStays(m.Member)
+		s.noteOutputStays(m.Target)
 	case errors.Is(err, ErrNotUploaded):
 		m.missing = &wire.MissingOutput{Code: "not_uploaded", Message: err.Error(), Hint: again}
 	default:
@@ -33,7 +33,7 @@ func (s *watching) giveUpOutput(m *watched, err error) {
 	}
 }
 
-func (s *watching) noteOutputStays(m batch.Member) {
+func (s *watching) noteOutputStays(m batch.Target) {
 	advice := ""
 	if s.SuggestDepot {
 		advice = "; " + DepotStep.Sentence()
@@ -51,7 +51,7 @@ func (s *watching) noteOutputStays(m batch.Member) {
 func (s *watching) noteMissingOutput() {
 	var firsts []*wire.MissingOutput
 	names := map[string][]string{}
-	for _, m := range s.members {
+	for _, m := range s.targets {
 		isUnwanted := s.Report.OmitsSuccesses() && !m.Order.Failed()
 		if m.missing == nil || m.missing.Code == codeOutputStays || isUnwanted {
 			continue

@@ -60,9 +60,9 @@ func TestMissingOutputIsNamedWithCauseAndCommand(t *testing.T) {
 		var out bytes.Buffer
 		c := &command.Call{Stdout: command.NewText(&out), Stderr: command.NewText(&out), Getenv: func(string) string { return "" }}
 		c.JSONLines = asJSON
-		members := []batch.Member{{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]}}
-		w := Watch{Plane: f, Batch: "b", Source: depotDown{}, Report: NewReport(factory.CallOf(c), MachinesOf(members), true, false)}
-		if err := w.Run(t.Context(), members); err != nil || !strings.Contains(out.String(), want) {
+		targets := []batch.Target{{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]}}
+		w := Watch{Plane: f, Batch: "b", Source: depotDown{}, Report: NewReport(factory.CallOf(c), MachinesOf(targets), true, false)}
+		if err := w.Run(t.Context(), targets); err != nil || !strings.Contains(out.String(), want) {
 			t.Errorf("want %q, got %q and %v", want, out.String(), err)
 		}
 	}
@@ -103,10 +103,10 @@ func TestResultReportsGaps(t *testing.T) { // R39
 			f := newFakeFleet(present(1)...)
 			f.end(0, 0)
 			c := &command.Call{Stdout: command.NewText(io.Discard), Stderr: command.NewText(io.Discard), Getenv: func(string) string { return "" }}
-			members := []batch.Member{{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]}}
-			w := Watch{Plane: f, Batch: "b", Source: source, Report: NewReport(factory.CallOf(c), MachinesOf(members), true, false)}
+			targets := []batch.Target{{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]}}
+			w := Watch{Plane: f, Batch: "b", Source: source, Report: NewReport(factory.CallOf(c), MachinesOf(targets), true, false)}
 
-			err := w.Run(t.Context(), members)
+			err := w.Run(t.Context(), targets)
 			got := w.Report.Results()[0].OutputMissing
 			if err != nil || got == nil || got.Code != code || got.LostBytes != 7 {
 				t.Errorf("got %+v (%v), want code %s and 7 lost bytes", got, err, code)

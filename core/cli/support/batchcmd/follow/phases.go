@@ -75,10 +75,10 @@ func NotePhases(c *command.Call, o wire.OrderRecord) {
 // causeStep returns the hint that shows the output of a failed order or batch.
 func causeStep(name string) remedy.Step { return remedy.Look("to see why", "order", "output", name) }
 
-// printsOutputOf reports whether the user gets the whole output of a member.
+// printsOutputOf reports whether the user gets the whole output of a target.
 func (s *watching) printsOutputOf(m *watched) bool { return s.Source != nil && m.missing == nil }
 
-// exitCause explains the exit code of a member. It has no hint if the output has already shown the cause.
+// exitCause explains the exit code of a target. It has no hint if the output has already shown the cause.
 func (s *watching) exitCause(m *watched) fanout.ExitCause {
 	cause := fanout.ExitCause{Message: phrase.OrderFailure(m.Order)}
 	if !s.printsOutputOf(m) {

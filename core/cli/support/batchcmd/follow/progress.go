@@ -35,7 +35,7 @@ func (s *watching) noteDownload(m *watched) {
 		words += " (" + cause + ")"
 	}
 
-	if len(s.members) <= followedSingly {
+	if len(s.targets) <= followedSingly {
 		s.notef("fleet: %s: %s", name, words)
 	} else if s.firstTime("download " + stuckWords(d.Stuck)) {
 		s.notef("fleet: %s: %s; for the other machines, see fleet order ls --batch %s", name, words, command.Quote(s.Batch))

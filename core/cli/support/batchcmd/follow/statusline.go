@@ -18,12 +18,12 @@ const barWidth = 12
 // showStatus updates the status line. "counts" is as for statusLine.
 func (s *watching) showStatus(counts map[string]int) {
 	elapsed := time.Since(s.began)
-	if s.Report.Prefixed() || len(s.members) != 1 {
+	if s.Report.Prefixed() || len(s.targets) != 1 {
 		s.Report.SetCount(statusLine(s.Report.Counts(), counts, elapsed))
 		return
 	}
 
-	only := s.members[0]
+	only := s.targets[0]
 	doing := activity(only.Order)
 	if only.started && only.Order.State == wire.OrderWaiting && only.Order.Download == nil { // the plane hears of the start later
 		doing = "running"

@@ -49,7 +49,7 @@ func (terminal) TerminalWidth() int { return 80 }
 func watchOne(t *testing.T, isPiped bool) (shown string) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeFleet(wire.OrderWaitsCheckIn)
-		members := []batch.Member{{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]}}
+		targets := []batch.Target{{Machine: lookup.Machine{ID: "m0", Name: "m0"}, Order: f.orders[0]}}
 		f.after(time.Second, func() {
 			f.orders[0].State = wire.OrderRunning
 			f.orders[0].Phase = wire.PhaseVerify
@@ -62,8 +62,8 @@ func watchOne(t *testing.T, isPiped bool) (shown string) {
 			c.Stdout = command.NewText(io.Discard)
 		}
 
-		w := Watch{Plane: f, Batch: "b", Report: NewReport(factory.CallOf(c), MachinesOf(members), false, false)}
-		if err := w.Run(t.Context(), members); err != nil {
+		w := Watch{Plane: f, Batch: "b", Report: NewReport(factory.CallOf(c), MachinesOf(targets), false, false)}
+		if err := w.Run(t.Context(), targets); err != nil {
 			t.Error(err)
 		}
 		shown = screen.String()
