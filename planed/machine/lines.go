@@ -1,56 +1,56 @@
 package machine
 
-// Lines recognizes two machines that share one identity, for example after a disk
+// CloneDetector recognizes two machines that share one identity, for example after a disk
 // was copied. It must not confuse them with one machine that restarts, loses
 // answers or is reverted (R28).
 //
 // Every response to a check-in contains a unique value, the "mark". Each check-in echoes the last mark that the
 // machine received, so a lost response makes it echo the same mark twice. The check-ins from one agentd process
-// thus form a chain, called a "line".
+// thus form a chain.
 //
-// One machine has one line at a time. A restart or a reverted snapshot begins a new line and usually ends the
-// old one. If a check-in was delayed past a restart, the old line continues once. If there are two machines, the
-// check-ins alternate between two lines. After turnsOfTwo such switches without a new line in between, Lines
+// One machine has one chain at a time. A restart or a reverted snapshot begins a new chain and usually ends the
+// old one. If a check-in was delayed past a restart, the old chain continues once. If there are two machines, the
+// check-ins alternate between two chains. After cloneSwitches such switches without a new chain in between, CloneDetector
 // reports two machines.
 //
 // A false alarm is possible in one case: the memory of a machine is reverted to a
 // snapshot from before a restart, and another check-in is delayed past the same
-// restart. The old line then continues twice, with the new line in between. A
+// restart. The old chain then continues twice, with the new chain in between. A
 // person who investigates this finds only one machine.
 //
-// A store may keep Lines in memory only. After a restart, the plane recognizes the lines
+// A store may keep a CloneDetector in memory only. After a restart, the plane recognizes the chains
 // again within a few check-ins.
-type Lines struct {
-	latest, other line
-	turns         uint8
+type CloneDetector struct {
+	latest, other chain
+	switches      uint8
 }
 
-// turnsOfTwo is how many times check-ins must switch between two lines before Lines reports a clone. It is 3 because a
+// cloneSwitches is how many times check-ins must switch between two chains before CloneDetector reports a clone. It is 3 because a
 // single machine can cause two switches, if a check-in that was sent before a restart arrives after the restart.
-const turnsOfTwo = 3
+const cloneSwitches = 3
 
-// line identifies a chain of check-ins (see Lines) by its latest check-in. The zero value means that no check-in has arrived.
-type line struct{ run, mark, echo uint64 }
+// chain identifies a chain of check-ins (see CloneDetector) by its latest check-in. The zero value means that no check-in has arrived.
+type chain struct{ run, mark, echo uint64 }
 
-func (l line) goesOn(run, echo uint64) bool {
-	return l.run == run && echo != 0 && (echo == l.mark || echo == l.echo)
+func (c chain) isContinuedBy(run, echo uint64) bool {
+	return c.run == run && echo != 0 && (echo == c.mark || echo == c.echo)
 }
 
 // Heard records an accepted check-in. "echo" is the mark that the check-in echoed, and "given" is the new mark in the
-// response (see Lines). Heard reports whether two machines appear to share the identity.
-func (l *Lines) Heard(run, echo string, given []byte) bool {
+// response (see CloneDetector). Heard reports whether two machines appear to share the identity.
+func (d *CloneDetector) Heard(run, echo string, given []byte) bool {
 	r, e := sum(run), sum(echo)
-	now := line{r, sum(given), e}
+	now := chain{r, sum(given), e}
 	switch {
-	case l.latest.goesOn(r, e):
-		l.latest = now
+	case d.latest.isContinuedBy(r, e):
+		d.latest = now
 		return false
-	case l.other.goesOn(r, e):
-		l.latest, l.other = now, l.latest
-		l.turns = min(l.turns+1, turnsOfTwo)
-		return l.turns == turnsOfTwo
+	case d.other.isContinuedBy(r, e):
+		d.latest, d.other = now, d.latest
+		d.switches = min(d.switches+1, cloneSwitches)
+		return d.switches == cloneSwitches
 	default:
-		l.latest, l.other, l.turns = now, l.latest, 0
+		d.latest, d.other, d.switches = now, d.latest, 0
 		return false
 	}
 }

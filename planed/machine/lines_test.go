@@ -7,13 +7,13 @@ import (
 	"pgregory.net/rapid"
 )
 
-// agent is one run of agentd, as Lines sees it.
+// agent is one run of agentd, as CloneDetector sees it.
 type agent struct{ run, mark string }
 
 // world creates the marks of the plane and the names of the runs of agentd.
 type world struct {
-	n     int
-	lines Lines
+	n        int
+	detector CloneDetector
 }
 
 func (w *world) next(what string) string {
@@ -24,7 +24,7 @@ func (w *world) next(what string) string {
 // checkIn sends one check-in of the agent a. If lost is true, the answer does not arrive.
 func (w *world) checkIn(a *agent, lost bool) bool {
 	given := w.next("m")
-	two := w.lines.Heard(a.run, a.mark, []byte(given))
+	two := w.detector.Heard(a.run, a.mark, []byte(given))
 	if !lost {
 		a.mark = given
 	}
@@ -33,7 +33,7 @@ func (w *world) checkIn(a *agent, lost bool) bool {
 
 // One machine can lose answers, restart, and either be reverted to a snapshot or send delayed
 // check-ins. This must not look like two machines. The test does not combine a snapshot and a delayed
-// check-in around one restart, because this causes the false alarm that the comment of Lines
+// check-in around one restart, because this causes the false alarm that the comment of CloneDetector
 // describes.
 func TestOneMachineIsNotSuspectedAsClone(t *testing.T) { // R28
 	rapid.Check(t, func(t *rapid.T) {

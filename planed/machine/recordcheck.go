@@ -25,11 +25,11 @@ type CheckIn struct {
 	Presented Proof
 	Mark      wire.CheckHeader
 	Digest    [16]byte // digest of the exact bytes of the body
-	Given     [16]byte // the value that the plane's response asks the machine to echo (see Lines)
+	Given     [16]byte // the value that the plane's response asks the machine to echo (see CloneDetector)
 	At        time.Time
 	// Short is true for a wire.ShortCheck. Only the start of Digest is then known, and only the start of Given is sent.
 	Short bool
-	// Two is true if two machines appear to share this identity (see Lines). Late is true if the check-in arrived
+	// Two is true if two machines appear to share this identity (see CloneDetector). Late is true if the check-in arrived
 	// after a newer one from the same agentd process (see Sequence). The store sets both fields.
 	Two, Late bool
 	// Gate is the version of the presented gate token, 0 for none. Retiring is true if the

@@ -35,7 +35,7 @@
 //   - A machine that must return after its order (see Return) keeps its slot in Batch.Holds, and its success opens no
 //     gate until then. Only the machine's row says whether it has returned, so a check-in knows nothing about batches, and
 //     it does not matter which replica or which version of the agent the check-in comes from.
-//   - Lines only says when a machine asks. It never decides who gets a slot, so losing it costs only time.
+//   - WaitList only says when a machine asks. It never decides who gets a slot, so losing it costs only time.
 //   - Closing a batch is one write. Its waiting orders are cancelled afterwards, in several transactions. If a crash
 //     interrupts that, the next claim of each machine, the next read of the batch or the hourly cleanup does the rest.
 //

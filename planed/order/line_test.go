@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// simulate plays a batch whose machines ask after each check-in and when Lines tells them to. It returns when the last
+// simulate plays a batch whose machines ask after each check-in and when WaitList tells them to. It returns when the last
 // order has ended, and how many claims were fast polls. The first check-ins are spread over "spread".
 func simulate(machines, parallel int, work, spread time.Duration) (took time.Duration, fastPolls int) {
 	const interval, tick = 30 * time.Second, 50 * time.Millisecond
@@ -24,7 +24,7 @@ func simulate(machines, parallel int, work, spread time.Duration) (took time.Dur
 		waiting = append(waiting, &box{uint64(i + 1), time.Duration(random.Int64N(int64(spread))), Every})
 	}
 
-	var lines Lines
+	var waitList WaitList
 	var ends []time.Duration
 	pollers := (&Batch{Pacing: wire.Pacing{Parallel: parallel}}).Pollers()
 	for ; len(waiting)+len(ends) > 0; took += tick {
@@ -41,12 +41,12 @@ func simulate(machines, parallel int, work, spread time.Duration) (took time.Dur
 
 			if len(ends) < parallel {
 				ends = append(ends, took+work)
-				lines.Leave(&Order{Number: b.number})
+				waitList.Leave(&Order{Number: b.number})
 				return true
 			}
 
 			queue := []Entry{{Number: b.number, Gate: wire.OrderWaitsSlot, FreesSlotSoon: true, Pollers: pollers, ExpiresAt: now.Add(time.Hour)}}
-			b.ask = took + lines.Join(queue, Claim{}, now.Add(took))
+			b.ask = took + waitList.Join(queue, Claim{}, now.Add(took))
 			return false
 		})
 	}
@@ -77,12 +77,12 @@ func TestWaitListLeavesNoSlotIdleAtBoundedCost(t *testing.T) {
 	}
 }
 
-func TestLineForgetsMachinesThatStopAsking(t *testing.T) {
-	var lines Lines
+func TestWaitListForgetsMachinesThatStopAsking(t *testing.T) {
+	var waitList WaitList
 	join := func(number uint64, gate string, at time.Time) time.Duration {
-		return lines.Join([]Entry{{Number: number, Gate: gate, FreesSlotSoon: true, Pollers: SmallBatch, ExpiresAt: now.Add(time.Hour)}}, Claim{}, at)
+		return waitList.Join([]Entry{{Number: number, Gate: gate, FreesSlotSoon: true, Pollers: SmallBatch, ExpiresAt: now.Add(time.Hour)}}, Claim{}, at)
 	}
-	for number := range uint64(lineDepth * SmallBatch) {
+	for number := range uint64(waitersPerPoller * SmallBatch) {
 		if wait := join(number, wire.OrderWaitsSlot, now); wait >= time.Minute {
 			t.Fatalf("machine %d must wait for %s", number, wait)
 		}

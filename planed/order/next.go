@@ -83,9 +83,9 @@ func (e *Entry) ready(c Claim, now time.Time) bool {
 	return !e.Claimed && due && !e.superseded() && !c.Refuses(e)
 }
 
-// inLine reports whether the order holds its position in the machine's queue, so that later orders may have to wait for
+// holdsQueuePosition reports whether the order holds its position in the machine's queue, so that later orders may have to wait for
 // it.
-func (e *Entry) inLine(now time.Time) bool {
+func (e *Entry) holdsQueuePosition(now time.Time) bool {
 	return !e.Terms.Repair && !e.early(now) && !e.Expired(now) && !e.superseded()
 }
 
@@ -125,7 +125,7 @@ func Next(queue []Entry, c Claim, now time.Time) int {
 			}
 
 			yieldsTurn := c.Refuses(e) && wire.IsVendorCode(c.Holds)
-			if e.inLine(now) && !yieldsTurn {
+			if e.holdsQueuePosition(now) && !yieldsTurn {
 				used.workspaces[e.WorkspaceDigest] = true
 				used.takeTurn(e, c, now)
 			}
@@ -161,7 +161,7 @@ func occupancyOf(queue []Entry, c Claim, now time.Time) occupancy {
 
 	for i := range queue {
 		e := &queue[i]
-		if e.Claimed && e.inLine(now) {
+		if e.Claimed && e.holdsQueuePosition(now) {
 			used.turn = true
 		}
 		if !e.Claimed || c.Lacks(e) || e.Terms.Relay {
@@ -170,7 +170,7 @@ func occupancyOf(queue []Entry, c Claim, now time.Time) occupancy {
 
 		used.orders = true
 		used.exclusive = used.exclusive || e.excludesOrders()
-		if e.inLine(now) {
+		if e.holdsQueuePosition(now) {
 			used.workspaces[e.WorkspaceDigest] = true
 		}
 	}
@@ -248,7 +248,7 @@ func LikelyClaim(queue []Entry) Claim {
 // AwaitsSlot reports whether the machine should keep polling between check-ins, because one of its orders may soon get
 // a slot.
 func AwaitsSlot(queue []Entry, c Claim, now time.Time) bool {
-	return ShouldFastPoll(queue, c, now) || nextInLine(queue, c, now) != nil
+	return ShouldFastPoll(queue, c, now) || firstAwaitingSlot(queue, c, now) != nil
 }
 
 // RetryIn returns how long the machine should wait before it asks for an order again.

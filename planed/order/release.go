@@ -278,7 +278,7 @@ func Arrange(queue []Entry, now time.Time) {
 	}
 
 	if len(byName) > 1 {
-		lineUp(queue)
+		sortByReleaseAge(queue)
 	}
 	keepFirstSequence(queue, now)
 }
@@ -351,8 +351,8 @@ func (l laterOrders) with(e *Entry, now time.Time) laterOrders {
 	return laterOrders{max(l.highest, mark.Number), l.due, l.suffice || mark.Removes() || (e.superseded() && e.Merit == Good)}
 }
 
-// lineUp sorts each group of consecutive waiting release orders, so that older releases come first.
-func lineUp(queue []Entry) {
+// sortByReleaseAge sorts each group of consecutive waiting release orders, so that older releases come first.
+func sortByReleaseAge(queue []Entry) {
 	for len(queue) > 0 {
 		end := 1
 		for end < len(queue) && canSwap(&queue[0], &queue[end]) {

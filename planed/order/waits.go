@@ -107,10 +107,10 @@ func (e *Entry) precedes(own *Entry, now time.Time) bool {
 	if !e.Claimed && e.Terms.Kind == wire.KindUpdate && e.Terms.AwaitsIdle && own.passesUpdate() {
 		return false // see occupancy.takeTurn
 	}
-	sameLine := own.Terms.InTurn || (own.WorkspaceDigest != Digest{} && e.WorkspaceDigest == own.WorkspaceDigest)
-	before := e.inLine(now) && (e.Claimed || cmp.Or(e.Turn, e.Number) < cmp.Or(own.Turn, own.Number))
+	isSequential := own.Terms.InTurn || (own.WorkspaceDigest != Digest{} && e.WorkspaceDigest == own.WorkspaceDigest)
+	before := e.holdsQueuePosition(now) && (e.Claimed || cmp.Or(e.Turn, e.Number) < cmp.Or(own.Turn, own.Number))
 	excludes := e.Claimed && (e.excludesOrders() || own.excludesOrders())
-	return (sameLine && before) || excludes
+	return (isSequential && before) || excludes
 }
 
 // Explain sets o.Waits for a waiting order in this queue.

@@ -106,7 +106,7 @@ func (s *Ledger) nextClaim(t Reader, queue []order.Entry, req store.MachineReque
 	}
 	next := min(order.RetryIn(queue, req.At), pollsEvery(t, req.Machine, req.At))
 	if polls {
-		next = min(next, s.lines.Join(queue, c, req.At))
+		next = min(next, s.waitLists.Join(queue, c, req.At))
 	}
 	return max(order.Soon, next), nil
 }
@@ -271,7 +271,7 @@ func (s *Ledger) handOut(t *tx, r *machine.Row, number uint64, now time.Time, ou
 	out.Order, out.Sealed = o, bytes.Clone(sealed)
 	events := o.Claim(now)
 	t.Renew(number, now)
-	s.lines.Leave(o)
+	s.waitLists.Leave(o)
 	return errors.Join(s.putOrder(t, o, events...), s.startFastPoll(t, o, now))
 }
 

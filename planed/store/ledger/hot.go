@@ -23,7 +23,7 @@ type Hot struct {
 	barred        int64 // when a secret was last presented in place of a required certificate
 	Until         int64 // when the latest certificate expires; 0 without mutual TLS
 	Sequence      machine.Sequence
-	lines         machine.Lines
+	clones        machine.CloneDetector
 	rateLimiter   machine.RateLimiter
 	uploadLimiter machine.RateLimiter
 	gate          int64 // version of the gate token that was last presented
@@ -44,7 +44,7 @@ func (h *Hot) Warm(r *machine.Row) {
 	h.instance = padded(r.Reported.Instance)
 	h.said = r.Reported.Said != ""
 	if h.two && !r.CloneSuspected {
-		h.lines = machine.Lines{}
+		h.clones = machine.CloneDetector{}
 	}
 
 	h.two = r.CloneSuspected
@@ -106,17 +106,17 @@ func (h *Hot) CheckIn(c *store.CheckIn) (out store.CheckInResult, trace Trace, d
 		return out, trace, true, nil
 	}
 
-	lines := h.lines
-	c.Two = lines.Heard(c.Mark.Instance, c.Mark.Mark, c.GivenMark()) && !h.two
+	clones := h.clones
+	c.Two = clones.Heard(c.Mark.Instance, c.Mark.Mark, c.GivenMark()) && !h.two
 	plain := out.Standing == machinecred.Current && h.Credential.Proven && !c.Two &&
 		h.said && h.instance == padded(c.Mark.Instance) && c.HasBody(h.body) && h.gate == c.Gate
 	if c.Short && !plain {
-		// Leave h.lines as it is. Otherwise, the full check-in would look like a repetition and reveal no clone.
+		// Leave h.clones as it is. Otherwise, the full check-in would look like a repetition and reveal no clone.
 		out.NeedFull = true
 		return out, trace, true, nil
 	}
 
-	h.lines = lines
+	h.clones = clones
 	if !plain {
 		err = h.charge(machine.CostWrite, out.Standing, c.Gap, c.At)
 		trace.Heard = err != nil // a machine whose check-in is refused by the rate limit still counts as present

@@ -114,8 +114,8 @@ type Ledger struct {
 	backend Backend
 	mu      sync.Mutex
 	used    map[string]tokenUse // the last use of each token; FlushTokens writes and removes the entries
-	// lines is the only thing that an operation changes outside its transaction. Doing so twice does no harm.
-	lines order.Lines
+	// waitLists is the only thing that an operation changes outside its transaction. Doing so twice does no harm.
+	waitLists order.WaitList
 
 	suspects suspects
 }

@@ -30,7 +30,7 @@ func (h *Hot) summaryFields() [26]any {
 }
 
 func (h *Hot) pulseFields() [15]any {
-	l, s := h.lines.Fields(), h.Sequence.Fields()
+	l, s := h.clones.Fields(), h.Sequence.Fields()
 	return [...]any{&h.behind, &h.barred, h.rateLimiter.Field(), h.uploadLimiter.Field(), &h.two, s[0], s[1], s[2], l[0], l[1], l[2], l[3], l[4], l[5], l[6]}
 }
 
@@ -62,9 +62,9 @@ func (h *Hot) Unpack(summary, pulse []byte) error {
 	suspected := h.two
 	unpack(summary, s[:])
 
-	// As in Warm, reset the clone detection (machine.Lines) when the machine is no longer a suspected clone.
+	// As in Warm, reset the clone detection (machine.CloneDetector) when the machine is no longer a suspected clone.
 	if suspected && !h.two {
-		h.lines = machine.Lines{}
+		h.clones = machine.CloneDetector{}
 	}
 
 	return nil

@@ -26,7 +26,7 @@
 //   - Check-ins are grouped for up to 20 ms or 256 check-ins. One `SELECT` reads their machines, and one `UPDATE seen …
 //     FROM unnest(…)` records them. If another replica wrote a row in between, that check-in runs again.
 //   - The table `seen` is separate from `machine`, has fillfactor 50 and no index on the time. It also holds what bbolt
-//     keeps in memory: sequence numbers, the lines of clones, and the credit of the machine.
+//     keeps in memory: sequence numbers, clone detection, and the machine's rate limit.
 //   - A check-in with an unchanged body rewrites one row of the table `seen`, within its page, and does not wait for
 //     the disk. A crash of the database can lose the check-in times of the last second. A changed body also rewrites
 //     the machine's row.

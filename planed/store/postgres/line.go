@@ -10,9 +10,9 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// A line is a queue that hands jobs to a single worker in batches. A round trip and a commit cost far more than
+// A jobQueue hands jobs to a single worker in batches. A round trip and a commit cost far more than
 // writing a row, so the jobs in a batch share them.
-type line[T any] struct {
+type jobQueue[T any] struct {
 	pace
 	jobs  chan *job[T]
 	ended chan struct{}
@@ -34,10 +34,10 @@ type job[T any] struct {
 	done  chan struct{}
 }
 
-// startLine starts a worker that calls run for each group. If that call fails, every job in the group gets its
+// startJobQueue starts a worker that calls run for each group. If that call fails, every job in the group gets its
 // error.
-func startLine[T any](ctx context.Context, owner *sync.WaitGroup, p pace, run func(context.Context, []*job[T]) error) *line[T] {
-	l := &line[T]{pace: p, jobs: make(chan *job[T], p.queue), ended: make(chan struct{})}
+func startJobQueue[T any](ctx context.Context, owner *sync.WaitGroup, p pace, run func(context.Context, []*job[T]) error) *jobQueue[T] {
+	l := &jobQueue[T]{pace: p, jobs: make(chan *job[T], p.queue), ended: make(chan struct{})}
 	owner.Go(func() {
 		defer close(l.ended)
 		var next time.Time
@@ -64,7 +64,7 @@ func startLine[T any](ctx context.Context, owner *sync.WaitGroup, p pace, run fu
 }
 
 // gather waits for a job, and collects more until the given time. It refuses jobs that have waited too long.
-func (l *line[T]) gather(ctx context.Context, until time.Time) (group []*job[T]) {
+func (l *jobQueue[T]) gather(ctx context.Context, until time.Time) (group []*job[T]) {
 	// Sleeping in steps is cheaper than waking up for each job.
 	for time.Until(until) > 0 && (l.strict || len(l.jobs) < l.group) {
 		time.Sleep(min(time.Until(until), l.pause/4))
@@ -89,7 +89,7 @@ func (l *line[T]) gather(ctx context.Context, until time.Time) (group []*job[T])
 
 // do queues a job and waits for its result. Cancelling ctx ends the wait, but does not stop a job that has
 // already started.
-func (l *line[T]) do(ctx context.Context, work T) error {
+func (l *jobQueue[T]) do(ctx context.Context, work T) error {
 	j := &job[T]{work: work, ctx: ctx, since: time.Now(), done: make(chan struct{})}
 	select {
 	case l.jobs <- j:

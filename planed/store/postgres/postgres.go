@@ -57,10 +57,10 @@ type Store struct {
 
 	forMachines, forScans chan struct{} // see poolFor
 
-	visits   *line[*visit]
-	updates  *line[func(*tx) error]
-	requests *line[*enroll.Waiting]
-	again    *line[*enroll.Waiting] // requests for readmission, which need no gate token and must not delay the others
+	visits   *jobQueue[*visit]
+	updates  *jobQueue[func(*tx) error]
+	requests *jobQueue[*enroll.Waiting]
+	again    *jobQueue[*enroll.Waiting] // requests for readmission, which need no gate token and must not delay the others
 	networks networks
 	uses     uses
 	status   status
@@ -127,10 +127,10 @@ func Open(ctx context.Context, dsn secret.Text, opts Options) (*Store, error) {
 	work, stop := context.WithCancel(context.Background())
 	s.stop = stop
 	pause := cmp.Or(opts.gatherFor, 20*time.Millisecond)
-	s.visits = startLine(work, &s.workers, pace{queue: 8192, group: 256, pause: pause}, s.visitAll)
-	s.updates = startLine(work, &s.workers, pace{queue: 1024, group: 32}, s.commit)
-	s.requests = startLine(work, &s.workers, pace{queue: 256, group: 8, pause: pause, strict: true}, s.enrollAll)
-	s.again = startLine(work, &s.workers, pace{queue: 256, group: 8, pause: 2 * pause, strict: true}, s.enrollAll)
+	s.visits = startJobQueue(work, &s.workers, pace{queue: 8192, group: 256, pause: pause}, s.visitAll)
+	s.updates = startJobQueue(work, &s.workers, pace{queue: 1024, group: 32}, s.commit)
+	s.requests = startJobQueue(work, &s.workers, pace{queue: 256, group: 8, pause: pause, strict: true}, s.enrollAll)
+	s.again = startJobQueue(work, &s.workers, pace{queue: 256, group: 8, pause: 2 * pause, strict: true}, s.enrollAll)
 	s.networks.forget()
 	s.every(work, enroll.Life, s.networks.forget)
 	if !opts.Offline {
