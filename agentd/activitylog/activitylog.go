@@ -40,11 +40,11 @@ import (
 )
 
 const (
-	// repeatsWithin is how long AddOnce skips an equal activity, and maxRecent how many activities it remembers.
-	repeatsWithin = 10 * time.Minute
+	// repeatWindow is how long AddOnce skips an equal activity, and maxRecent how many activities it remembers.
+	repeatWindow  = 10 * time.Minute
 	maxRecent     = 64
 	maxName       = 128 // bytes
-	syslogWithin  = 100 * time.Millisecond
+	syslogTimeout = 100 * time.Millisecond
 	// authprivInfo is the priority of a line for syslog (RFC 3164, section 4.1.1).
 	authprivInfo = 10<<3 | 6
 )
@@ -123,7 +123,7 @@ func (r *Record) AddOnce(ctx context.Context, a wire.Activity) {
 func (r *Record) isNew(key string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if time.Since(r.recent[key]) < repeatsWithin {
+	if time.Since(r.recent[key]) < repeatWindow {
 		return false
 	}
 	if r.recent == nil || len(r.recent) >= maxRecent {
@@ -202,12 +202,12 @@ func (r *Record) tellSyslog(a wire.Activity) {
 	if r.Syslog == "" {
 		return
 	}
-	conn, err := net.DialTimeout("unixgram", r.Syslog, syslogWithin)
+	conn, err := net.DialTimeout("unixgram", r.Syslog, syslogTimeout)
 	if err != nil {
 		return
 	}
 	defer conn.Close()
-	conn.SetWriteDeadline(time.Now().Add(syslogWithin))
+	conn.SetWriteDeadline(time.Now().Add(syslogTimeout))
 	fmt.Fprintf(conn, "<%d>%s fleet-agent[%d]: %s id=%s person=%q source=%s\n", authprivInfo, a.At.Format(time.Stamp), os.Getpid(),
 		a.Kind, cmp.Or(a.ID, "-"), cmp.Or(a.By.Name, a.By.Key), a.By.Source)
 }

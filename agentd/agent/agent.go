@@ -215,7 +215,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	}()
 
 	rctx, cancel := context.WithCancel(ctx)
-	opening, tried := context.WithTimeout(rctx, journalWithin)
+	opening, tried := context.WithTimeout(rctx, journalOpenTimeout)
 	defer tried()
 
 	a.journalTried = opening.Done()

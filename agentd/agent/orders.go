@@ -19,8 +19,8 @@ import (
 	"fleet.example/fleet/core/system/agentpath"
 )
 
-// journalWithin is how long after the start a request waits for the journal, so that a hung disk does not silence the socket.
-const journalWithin = 10 * time.Second
+// journalOpenTimeout is how long after the start a request waits for the journal, so that a hung disk does not silence the socket.
+const journalOpenTimeout = 10 * time.Second
 
 // runOrders claims and runs orders until the context ends. It calls tried() when the runner exists, or the journal has
 // failed to open.

@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/core/system/agentpath"
 )
 
-// askVersionWithin is how long another version of agentd may take to say whether it knows phases.
-const askVersionWithin = 10 * time.Second
+// versionQueryTimeout is how long another version of agentd may take to say whether it knows phases.
+const versionQueryTimeout = 10 * time.Second
 
 // continueOrders lets the orders go on that a boot has interrupted. It needs neither the plane nor a probe.
 func (a *Agent) continueOrders(j *order.Journal) {
@@ -35,7 +35,7 @@ func (a *Agent) canFinishOrders(artifact string) error {
 	if len(a.sessions.Unfinished()) == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), askVersionWithin)
+	ctx, cancel := context.WithTimeout(context.Background(), versionQueryTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, filepath.Join(a.Dirs.Data, agentpath.VersionsDir, artifact, "agentd"), shim.CarryVerb, orderrun.Question)
 	cmd.Env = []string{}

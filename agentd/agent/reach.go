@@ -28,10 +28,10 @@ import (
 const ReachVerb = "reach"
 
 const (
-	// reachWithin limits the process of ReachVerb.
-	reachWithin = time.Minute
-	// reportWithin is how long Reach waits for the report about the phases.
-	reportWithin = 2 * time.Second
+	// reachTimeout limits the process of ReachVerb.
+	reachTimeout = time.Minute
+	// reportTimeout is how long Reach waits for the report about the phases.
+	reportTimeout = 2 * time.Second
 )
 
 // Reach implements api.Agent.
@@ -50,7 +50,7 @@ func (a *Agent) Reach(ctx context.Context, to wire.OrderReach) error {
 		return err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, reportWithin)
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 
 	r := a.orders.Load()
@@ -69,7 +69,7 @@ func (a *Agent) reachInNewProcess(ctx context.Context, depotArgs ...string) erro
 		}
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, reachWithin)
+	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
 
 	cmd := exec.CommandContext(ctx, filepath.Join(a.programs, "agentd"), append([]string{ReachVerb, a.Dirs.Data}, depotArgs...)...)

@@ -315,14 +315,14 @@ func (a *Agent) Restart() error {
 // new one in time.
 type Trial struct {
 	Artifact string
-	Within   time.Duration // time limit for the first answered check-in; 0 means the default
+	Timeout  time.Duration // time limit for the first answered check-in; 0 means the default
 }
 
 var artifactID = regexp.MustCompile(`^[0-9a-f]{64}$`)
 
 // Update makes agentd re-execute itself as another installed version. The `current` symlink keeps pointing to
 // the old version until the plane has answered a check-in from the new one.
-func (a *Agent) Update(artifact string, within time.Duration) error {
+func (a *Agent) Update(artifact string, timeout time.Duration) error {
 	if !artifactID.MatchString(artifact) {
 		return errors.New("the version must be 64 hexadecimal digits")
 	}
@@ -336,7 +336,7 @@ func (a *Agent) Update(artifact string, within time.Duration) error {
 		return err
 	}
 
-	a.send(action{kind: actionRestart, reason: wire.ReasonUpdate, trial: Trial{artifact, within}})
+	a.send(action{kind: actionRestart, reason: wire.ReasonUpdate, trial: Trial{artifact, timeout}})
 	return nil
 }
 

@@ -22,14 +22,14 @@ const (
 	needLogin  = "login"
 )
 
-// reprobeWithin limits how long a session waits for the probes on a machine that seems to stop at logout.
-const reprobeWithin = 5 * time.Second
+// reprobeTimeout limits how long a session waits for the probes on a machine that seems to stop at logout.
+const reprobeTimeout = 5 * time.Second
 
 // logoutWarning returns a warning if sessions stop at the account's last logout, or "".
 func (a *Agent) logoutWarning(ctx context.Context) string {
 	// Without lingering, the agent has often just started with this login. The user may also have just run the remedy.
 	if mayBeFixed := a.logoutBlocker() != nil && a.lingers(); mayBeFixed || a.mayLackLingering() {
-		ctx, cancel := context.WithTimeout(ctx, reprobeWithin)
+		ctx, cancel := context.WithTimeout(ctx, reprobeTimeout)
 		defer cancel()
 		a.probeNow(ctx) // after a failure, the previous result counts
 	}

@@ -64,7 +64,7 @@ type Agent interface {
 	Stop(reason string) error
 	Start() error
 	Restart() error
-	Update(artifact string, within time.Duration) error
+	Update(artifact string, timeout time.Duration) error
 	Drain(on bool) error
 	Draining() bool
 	Probe(ctx context.Context) error

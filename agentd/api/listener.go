@@ -218,9 +218,9 @@ func (l *Listener) nextInherited() net.Conn {
 }
 
 // waitIdle waits until no request is being read or answered, or until the given time has passed.
-func (l *Listener) waitIdle(within time.Duration) {
+func (l *Listener) waitIdle(timeout time.Duration) {
 	busy := func() bool { return slices.ContainsFunc(l.conns(), (*slotConn).busy) }
-	for end := time.Now().Add(within); busy() && time.Now().Before(end); {
+	for end := time.Now().Add(timeout); busy() && time.Now().Before(end); {
 		time.Sleep(2 * time.Millisecond)
 	}
 }

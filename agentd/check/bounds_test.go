@@ -41,7 +41,7 @@ func TestPlaneCannotSilenceMachine(t *testing.T) { // R9
 		"both":        paced(month, month, 0),
 		"Retry-After": refuse(plane.Refusal{Code: wire.CodeBusy, Status: 503, RetryAfter: 15 * time.Minute}), // the maximum that package plane allows
 	} {
-		within(t, answer, func(l *Loop, p *fake) {
+		withLoop(t, answer, func(l *Loop, p *fake) {
 			time.Sleep(2 * time.Hour)
 			p.set(ok(30)) // the plane is honest again
 			n := len(p.times())
@@ -52,7 +52,7 @@ func TestPlaneCannotSilenceMachine(t *testing.T) { // R9
 		})
 	}
 
-	within(t, paced(30, month, 0), func(l *Loop, p *fake) {
+	withLoop(t, paced(30, month, 0), func(l *Loop, p *fake) {
 		time.Sleep(time.Minute)
 		l.Kick()
 		time.Sleep(15 * time.Minute)
@@ -65,7 +65,7 @@ func TestPlaneCannotSilenceMachine(t *testing.T) { // R9
 func TestPlaneCannotMakeMachineSpin(t *testing.T) { // R9
 	// Only a plane in a test lab sends a test floor, which allows faster check-ins. The first answers have none, so the
 	// machine knows that it is not in a lab, and ignores the test floor in later answers.
-	within(t, ok(30), func(l *Loop, p *fake) {
+	withLoop(t, ok(30), func(l *Loop, p *fake) {
 		time.Sleep(time.Minute)
 		p.set(paced(0.001, 0.001, 0.001))
 		n := len(p.times())
@@ -76,7 +76,7 @@ func TestPlaneCannotMakeMachineSpin(t *testing.T) { // R9
 	})
 
 	// Even in a test lab, check-ins are at least 100 ms apart.
-	within(t, paced(0.001, 0.001, 0.001), func(l *Loop, p *fake) {
+	withLoop(t, paced(0.001, 0.001, 0.001), func(l *Loop, p *fake) {
 		time.Sleep(time.Minute)
 		if n := len(p.times()); n < 300 || n > 601 {
 			t.Errorf("%d checks in a minute in a lab", n)
@@ -87,7 +87,7 @@ func TestPlaneCannotMakeMachineSpin(t *testing.T) { // R9
 // A compromised plane falsely reports every machine as deleted.
 func TestMachineReturnsAfterFalseDeletion(t *testing.T) { // R22
 	gone := refuse(plane.Refusal{Code: wire.CodeRevoked, Status: 410, Machine: "self"})
-	within(t, gone, func(l *Loop, p *fake) {
+	withLoop(t, gone, func(l *Loop, p *fake) {
 		time.Sleep(72 * time.Hour)
 		if n := len(p.times()); !l.Store.Status().Revoked || n > 12 {
 			t.Fatalf("%d checks of a deleted machine in three days", n)
@@ -111,7 +111,7 @@ func TestMachineReturnsAfterFalseDeletion(t *testing.T) { // R22
 		}
 	})
 
-	within(t, gone, func(l *Loop, p *fake) {
+	withLoop(t, gone, func(l *Loop, p *fake) {
 		time.Sleep(31 * 24 * time.Hour)
 		n := len(p.times())
 		time.Sleep(3 * 24 * time.Hour)
@@ -121,7 +121,7 @@ func TestMachineReturnsAfterFalseDeletion(t *testing.T) { // R22
 	})
 
 	// While the plane does not answer, a deleted machine makes only a few check-ins a day.
-	within(t, gone, func(l *Loop, p *fake) {
+	withLoop(t, gone, func(l *Loop, p *fake) {
 		time.Sleep(time.Hour)
 		p.set(refuse(plane.Refusal{Message: "out"}))
 		n := len(p.times())
@@ -135,7 +135,7 @@ func TestMachineReturnsAfterFalseDeletion(t *testing.T) { // R22
 func TestSecondCheckInConfirmsDeletionAfterSlowAnswer(t *testing.T) { // R22
 	gone := refuse(plane.Refusal{Code: wire.CodeRevoked, Status: 410, Machine: "self"})
 	checkIns := func(firstTakes time.Duration) (n int) {
-		within(t, func(i int, c credential.Credential) (*wire.CheckAnswer, error) {
+		withLoop(t, func(i int, c credential.Credential) (*wire.CheckAnswer, error) {
 			if i == 1 {
 				time.Sleep(firstTakes)
 			}
@@ -208,7 +208,7 @@ func TestMachineReturnsAfterFalsePlaneTime(t *testing.T) { // R27
 }
 
 func TestGateTokenIsNotSentToUnprovenURL(t *testing.T) { // R26
-	within(t, ok(30), func(l *Loop, p *fake) {
+	withLoop(t, ok(30), func(l *Loop, p *fake) {
 		var dialed []string
 		l.Dial = func(p credential.Plane, gate *wire.CredentialGate) (Plane, error) {
 			if dialed = append(dialed, p.URL); gate != nil {

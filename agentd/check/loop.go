@@ -25,15 +25,15 @@ const (
 
 	// These constants control how a deleted machine asks the plane whether it is still deleted. It first asks
 	// an hour after agentd starts, because some machines run only a few hours a day. It then asks once a day,
-	// and gives up 30 days after the deletion. Each attempt times out after askAgainWithin.
-	askAgainFirst  = time.Hour
-	askAgainEvery  = 24 * time.Hour
-	askAgainWithin = 15 * time.Minute
-	askAgainFor    = 30 * 24 * time.Hour
-	lastBudget     = 5 * time.Second // time limit for the last check-in before agentd stops
-	workBudget     = time.Minute
-	// firstWithin is how long the first check-in counts as under way. A loop without a credential never makes one.
-	firstWithin = time.Minute
+	// and gives up 30 days after the deletion. Each attempt times out after deletionRecheckTimeout.
+	askAgainFirst          = time.Hour
+	askAgainEvery          = 24 * time.Hour
+	deletionRecheckTimeout = 15 * time.Minute
+	askAgainFor            = 30 * 24 * time.Hour
+	lastBudget             = 5 * time.Second // time limit for the last check-in before agentd stops
+	workBudget             = time.Minute
+	// firstCheckInWindow is how long the first check-in counts as under way. A loop without a credential never makes one.
+	firstCheckInWindow = time.Minute
 )
 
 // Plane is a client for the plane.
@@ -195,7 +195,7 @@ func (l *Loop) Answered() (age time.Duration, ok bool) {
 func (l *Loop) Starting() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.last.At.IsZero() && l.Clock.Elapsed()-l.initElapsed < firstWithin
+	return l.last.At.IsZero() && l.Clock.Elapsed()-l.initElapsed < firstCheckInWindow
 }
 
 // Fresh reports whether the plane has accepted a check-in within the last two intervals plus 20 seconds.
@@ -338,11 +338,11 @@ func (l *Loop) doubtDeletion() {
 
 	switch {
 	case !st.Revoked || now.Before(l.askAgain):
-	case !l.stopped: // the plane did not answer within askAgainWithin
+	case !l.stopped: // the plane did not answer within deletionRecheckTimeout
 		l.stopped, l.askAgain = true, now.Add(askAgainEvery)
 	case now.Sub(st.RevokedAt) < askAgainFor:
 		l.Log.Info("asking the plane again whether this machine was deleted")
-		l.stopped, l.askAgain = false, now.Add(askAgainWithin)
+		l.stopped, l.askAgain = false, now.Add(deletionRecheckTimeout)
 		l.pace, l.revokedAt = newPace(), time.Time{}
 	}
 }

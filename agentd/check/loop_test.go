@@ -91,8 +91,8 @@ func refuse(r plane.Refusal) func(int, credential.Credential) (*wire.CheckAnswer
 	}
 }
 
-// within runs f while a loop is running, in simulated time.
-func within(t *testing.T, answer func(int, credential.Credential) (*wire.CheckAnswer, error), f func(l *Loop, p *fake)) {
+// withLoop runs f while a loop is running, in simulated time.
+func withLoop(t *testing.T, answer func(int, credential.Credential) (*wire.CheckAnswer, error), f func(l *Loop, p *fake)) {
 	t.Helper()
 	dir := t.TempDir()
 	s := credential.Open(credential.Dir(dir))
@@ -126,7 +126,7 @@ func gaps(at []time.Time) []time.Duration {
 }
 
 func TestPlaneSetsInterval(t *testing.T) { // R9
-	within(t, ok(60), func(l *Loop, p *fake) {
+	withLoop(t, ok(60), func(l *Loop, p *fake) {
 		if n := len(p.times()); n != 1 {
 			t.Fatalf("%d checks at the start, want one at once", n)
 		}
@@ -149,7 +149,7 @@ func TestPlaneSetsInterval(t *testing.T) { // R9
 }
 
 func TestCheckInsRespectFloor(t *testing.T) { // R9, R10
-	within(t, ok(1), func(l *Loop, p *fake) { // the plane's interval of 1 s is below the floor
+	withLoop(t, ok(1), func(l *Loop, p *fake) { // the plane's interval of 1 s is below the floor
 		for range 1000 {
 			time.Sleep(100 * time.Millisecond)
 			l.Kick() // agentd does this whenever the readiness changes
@@ -165,7 +165,7 @@ func TestCheckInsRespectFloor(t *testing.T) { // R9, R10
 		return &wire.CheckAnswer{Machine: c.Machine, IntervalS: 2, MinGapS: 1, TestFloorS: 1}, nil
 	}
 
-	within(t, lab, func(l *Loop, p *fake) {
+	withLoop(t, lab, func(l *Loop, p *fake) {
 		time.Sleep(time.Minute)
 		if n := len(p.times()); n < 25 || n > 35 {
 			t.Errorf("%d checks in a minute at a lab's interval of 2 s", n)
@@ -174,7 +174,7 @@ func TestCheckInsRespectFloor(t *testing.T) { // R9, R10
 }
 
 func TestKickCausesImmediateCheckIn(t *testing.T) { // R10
-	within(t, ok(300), func(l *Loop, p *fake) {
+	withLoop(t, ok(300), func(l *Loop, p *fake) {
 		time.Sleep(30 * time.Second)
 		l.Kick()
 		synctest.Wait()
@@ -187,7 +187,7 @@ func TestKickCausesImmediateCheckIn(t *testing.T) { // R10
 func TestCheckInsSpreadAfterOutage(t *testing.T) { // R19, R22
 	after := map[time.Duration]bool{}
 	for range 20 {
-		within(t, ok(60), func(l *Loop, p *fake) {
+		withLoop(t, ok(60), func(l *Loop, p *fake) {
 			p.set(func(int, credential.Credential) (*wire.CheckAnswer, error) {
 				return nil, errors.New("connection refused")
 			})
@@ -223,7 +223,7 @@ func TestCheckInsSpreadAfterOutage(t *testing.T) { // R19, R22
 }
 
 func TestStopIsReportedAfterPause(t *testing.T) { // R11
-	within(t, ok(30), func(l *Loop, p *fake) {
+	withLoop(t, ok(30), func(l *Loop, p *fake) {
 		for _, c := range []struct {
 			pause, took time.Duration
 			reported    bool
@@ -243,7 +243,7 @@ func TestStopIsReportedAfterPause(t *testing.T) { // R11
 }
 
 func TestRetryAfterIsRespectedAndSpread(t *testing.T) { // R19
-	within(t, refuse(plane.Refusal{Code: wire.CodeBusy, Status: 503, RetryAfter: 2 * time.Minute}), func(l *Loop, p *fake) {
+	withLoop(t, refuse(plane.Refusal{Code: wire.CodeBusy, Status: 503, RetryAfter: 2 * time.Minute}), func(l *Loop, p *fake) {
 		time.Sleep(time.Hour)
 		for _, g := range gaps(p.times()) {
 			if g < 2*time.Minute || g > 2*time.Minute+31*time.Second {
@@ -254,7 +254,7 @@ func TestRetryAfterIsRespectedAndSpread(t *testing.T) { // R19
 }
 
 func TestCheckInsEndAfterTwoRevokedAnswersAMinuteApart(t *testing.T) { // R22
-	within(t, refuse(plane.Refusal{Code: wire.CodeRevoked, Status: 410, Machine: "self"}), func(l *Loop, p *fake) {
+	withLoop(t, refuse(plane.Refusal{Code: wire.CodeRevoked, Status: 410, Machine: "self"}), func(l *Loop, p *fake) {
 		l.Kick()
 		time.Sleep(30 * time.Second)
 		l.Kick() // a second `revoked` answer within a minute has no effect
@@ -281,7 +281,7 @@ func TestCheckInsEndAfterTwoRevokedAnswersAMinuteApart(t *testing.T) { // R22
 		"no machine":      {Code: wire.CodeRevoked, Status: 410},
 		"no code":         {Status: 410, Message: "gone"},
 	} {
-		within(t, refuse(r), func(l *Loop, p *fake) {
+		withLoop(t, refuse(r), func(l *Loop, p *fake) {
 			time.Sleep(time.Hour)
 			if l.Store.Status().Revoked || len(p.times()) < 50 {
 				t.Errorf("%s: the checks ended", name)
@@ -289,7 +289,7 @@ func TestCheckInsEndAfterTwoRevokedAnswersAMinuteApart(t *testing.T) { // R22
 		})
 	}
 
-	within(t, func(n int, c credential.Credential) (*wire.CheckAnswer, error) {
+	withLoop(t, func(n int, c credential.Credential) (*wire.CheckAnswer, error) {
 		if n%2 == 0 {
 			return ok(60)(n, c)
 		}
@@ -304,7 +304,7 @@ func TestCheckInsEndAfterTwoRevokedAnswersAMinuteApart(t *testing.T) { // R22
 
 func TestRefusalKeepsCredentialAndInterval(t *testing.T) { // R20, R22
 	for _, code := range []string{wire.CodeUnauthorized, wire.CodeBehind} {
-		within(t, refuse(plane.Refusal{Code: code, Status: 401}), func(l *Loop, p *fake) {
+		withLoop(t, refuse(plane.Refusal{Code: code, Status: 401}), func(l *Loop, p *fake) {
 			time.Sleep(time.Hour)
 			n := len(p.times())
 			if n < 100 || n > 140 {
@@ -318,7 +318,7 @@ func TestRefusalKeepsCredentialAndInterval(t *testing.T) { // R20, R22
 }
 
 func TestLastCheckInHasOwnDeadlineAndIgnoresFloor(t *testing.T) { // R10, R11
-	within(t, ok(60), func(l *Loop, p *fake) {
+	withLoop(t, ok(60), func(l *Loop, p *fake) {
 		p.mu.Lock()
 		p.hang = time.Hour
 		p.mu.Unlock()
@@ -429,7 +429,7 @@ func TestClockStepDuringCheckInDelaysNoCheckIn(t *testing.T) {
 }
 
 func TestCheckInBodySizeIsLimited(t *testing.T) {
-	within(t, ok(60), func(l *Loop, p *fake) {
+	withLoop(t, ok(60), func(l *Loop, p *fake) {
 		var many []wire.Blocker
 		for range 1000 {
 			many = append(many, wire.Blocker{Code: "x", Detail: string(make([]byte, 5000)), Remedy: string(make([]byte, 5000))})

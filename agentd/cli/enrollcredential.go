@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-const fetchGateWithin = 15 * time.Second
+const fetchGateTimeout = 15 * time.Second
 
 // installCredential stores a new credential. A join token opens no check-in, so the machine drops it and fetches the gate
 // token. That request can be the first use of the credential, which must therefore be on the disk before.
@@ -29,7 +29,7 @@ func (e *enrolling) installCredential(ctx context.Context, creds *credential.Sto
 	}
 	defer client.Close()
 
-	ctx, cancel := context.WithTimeout(ctx, fetchGateWithin)
+	ctx, cancel := context.WithTimeout(ctx, fetchGateTimeout)
 	defer cancel()
 
 	creds.SeekGate(ctx, client) // after a failure, the agent does the same when the plane has refused its first check-in

@@ -16,15 +16,15 @@ import (
 )
 
 const (
-	// sudoWithin keeps an unanswered prompt from blocking the enrollment.
-	sudoWithin = 3 * time.Minute
-	// probeWithin limits the wait for the agent's probes.
-	probeWithin = 15 * time.Second
+	// sudoTimeout keeps an unanswered prompt from blocking the enrollment.
+	sudoTimeout = 3 * time.Minute
+	// probeTimeout limits the wait for the agent's probes.
+	probeTimeout = 15 * time.Second
 )
 
 // lingerWithSudo enables lingering as root, which is the only way without polkit. It reports whether that worked.
 func (e *enrolling) lingerWithSudo(ctx context.Context, mayPrompt bool) bool {
-	ctx, cancel := context.WithTimeout(ctx, sudoWithin)
+	ctx, cancel := context.WithTimeout(ctx, sudoTimeout)
 	defer cancel()
 
 	cmd := exec.CommandContext(ctx, "sudo", "loginctl", "enable-linger", strconv.Itoa(e.account.UID))
@@ -60,7 +60,7 @@ func (e *enrolling) surviveLogout(ctx context.Context) *wire.Blocker {
 	}
 
 	// The probes find the causes that lingering does not fix. Running them also clears the agent's own blocker.
-	ctx, cancel := context.WithTimeout(ctx, probeWithin)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 
 	var st wire.AgentStatus

@@ -10,8 +10,8 @@ import (
 	"fleet.example/fleet/core/system/volatile"
 )
 
-// askAboutDiskWithin limits the wait for an agent that hangs.
-const askAboutDiskWithin = 5 * time.Second
+// diskQueryTimeout limits the wait for an agent that hangs.
+const diskQueryTimeout = 5 * time.Second
 
 // refuseLostChange returns an error if the next boot would undo a change to the data directory.
 func refuseLostChange(ctx context.Context, d agentpath.Dirs) error {
@@ -27,7 +27,7 @@ func reportLostRemoval(ctx context.Context, d agentpath.Dirs) error {
 func errIfForgets(ctx context.Context, d agentpath.Dirs, consequence string) error {
 	why := volatile.Reason(d.Data)
 	if why == "" {
-		ctx, cancel := context.WithTimeout(ctx, askAboutDiskWithin)
+		ctx, cancel := context.WithTimeout(ctx, diskQueryTimeout)
 		defer cancel()
 		var s wire.AgentStatus
 		newLocal(d.Runtime).call(ctx, "GET", wire.PathStatus, nil, &s) // without an agent, only the mounts count

@@ -18,7 +18,7 @@ import (
 
 const (
 	maxPlaneDocument = 256 << 10
-	reachWithin      = 10 * time.Second
+	reachTimeout     = 10 * time.Second
 )
 
 func repointCommand() *command.Command {
@@ -67,7 +67,7 @@ func reaches(ctx context.Context, p credential.Plane, via proxy.Setting) bool {
 		return false
 	}
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(ctx, reachWithin)
+	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
 	return client.Reach(ctx) == nil
 }

@@ -34,17 +34,17 @@ import (
 // steps concurrently.
 
 const (
-	// trialWithin is the time limit for a new version's first successful check-in.
-	trialWithin = 90 * time.Second
-	// leaveWithin is how long the overseer waits for a failed version to exit. After that, the overseer kills the
+	// trialTimeout is the time limit for a new version's first successful check-in.
+	trialTimeout = 90 * time.Second
+	// trialExitTimeout is how long the overseer waits for a failed version to exit. After that, the overseer kills the
 	// process, and the service manager starts the version that `current` names.
-	leaveWithin = 10 * time.Second
-	trialEvery  = 200 * time.Millisecond
+	trialExitTimeout = 10 * time.Second
+	trialEvery       = 200 * time.Millisecond
 )
 
 type overseeOptions struct {
 	artifact string
-	within   time.Duration
+	timeout  time.Duration
 	process  int
 }
 
@@ -52,13 +52,13 @@ func overseeCommand() *command.Command {
 	var opts overseeOptions
 	return &command.Command{Name: "oversee", Args: "ARTIFACT", Min: 1, Max: 1, Positional: []*string{&opts.artifact}, Hidden: true,
 		Summary: "wait for a new version to check in, and roll back if it does not",
-		Flags: command.Flags{command.Duration(&opts.within, "within", trialWithin, "how `LONG` to wait"),
+		Flags: command.Flags{command.Duration(&opts.timeout, "within", trialTimeout, "how `LONG` to wait"),
 			command.Int(&opts.process, "process", 0, "process `ID` of the agent, which is the parent of this process")},
 		Run: inDirs(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 			log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Output: printable.Lines(logfile.Open(filepath.Join(d.Data, agentpath.LogFile)))})
 			o := &overseer{dirs: d, artifact: opts.artifact, log: log, mint: newLocal(d.Runtime), agent: opts.process}
-			o.mint.http.Timeout = leaveWithin
-			return o.run(ctx, opts.within)
+			o.mint.http.Timeout = trialExitTimeout
+			return o.run(ctx, opts.timeout)
 		})}
 }
 
@@ -68,8 +68,8 @@ func oversee(d agentpath.Dirs, t agent.Trial, log hclog.Logger) []int {
 	if t.Artifact == "" {
 		return nil
 	}
-	if t.Within == 0 {
-		t.Within = trialWithin
+	if t.Timeout == 0 {
+		t.Timeout = trialTimeout
 	}
 
 	self, err := os.Executable()
@@ -78,7 +78,7 @@ func oversee(d agentpath.Dirs, t agent.Trial, log hclog.Logger) []int {
 		return nil
 	}
 
-	cmd := exec.Command(self, "oversee", t.Artifact, "--within", t.Within.String(),
+	cmd := exec.Command(self, "oversee", t.Artifact, "--within", t.Timeout.String(),
 		"--process", strconv.Itoa(os.Getpid()), "--data", d.Data, "--runtime", d.Runtime)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
@@ -99,8 +99,8 @@ type overseer struct {
 	agent    int
 }
 
-func (o *overseer) run(ctx context.Context, within time.Duration) error {
-	trial, cancel := context.WithTimeout(ctx, within)
+func (o *overseer) run(ctx context.Context, timeout time.Duration) error {
+	trial, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
 	tick := time.NewTicker(trialEvery)
@@ -135,7 +135,7 @@ func (o *overseer) run(ctx context.Context, within time.Duration) error {
 // rollBack asks the agent to restart as the old version, which the `current` symlink still points to. If the
 // agent does not restart, rollBack kills it.
 func (o *overseer) rollBack(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, leaveWithin)
+	ctx, cancel := context.WithTimeout(ctx, trialExitTimeout)
 	defer cancel()
 
 	o.mint.call(ctx, "POST", wire.PathRestart, nil, nil) // ignore the error: the loop below checks whether the agent restarted

@@ -40,9 +40,9 @@ import (
 // The drain is not kept on disk. A drained machine runs no orders, so a power failure between the
 // two parts would otherwise leave the machine unreachable.
 
-// reportWithin is how long `agentd finish-uninstall` waits until the plane has the result of the uninstall
+// reportTimeout is how long `agentd finish-uninstall` waits until the plane has the result of the uninstall
 // order.
-const reportWithin = 5 * time.Minute
+const reportTimeout = 5 * time.Minute
 
 type uninstallOptions struct {
 	acceptLostWork bool
@@ -132,7 +132,7 @@ func (opts *uninstallOptions) uninstallLater(ctx context.Context, d agentpath.Di
 }
 
 func (opts *uninstallOptions) finishUninstall(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
-	wait, cancel := context.WithTimeout(ctx, reportWithin)
+	wait, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 
 	for wait.Err() == nil && orderUnreported(d, c.Getenv(sessionEnv)) {

@@ -18,8 +18,8 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// joinWithin is how long Join tries to reach the plane. At a first boot, the network can come up late.
-const joinWithin = 5 * time.Minute
+// joinTimeout is how long Join tries to reach the plane. At a first boot, the network can come up late.
+const joinTimeout = 5 * time.Minute
 
 // Join uses an admission file. It creates the machine's own secret, and stages it as generation 2 with the credential
 // from the file. That credential is never installed, and the first check-in makes it outdated. Until that check-in, Join can
@@ -38,7 +38,7 @@ func Join(ctx context.Context, p *plane.Client, file *join.Admission, r Request)
 	request := wire.RotateRequest{Generation: 2, Digest: own.Digest().Hex(),
 		Join: &wire.Joining{InstallationDigest: r.Installation.Digest().Hex(), SealedAudienceKey: sealed}}
 
-	ctx, cancel := context.WithTimeout(ctx, joinWithin)
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 
 	pauses := backoff.Pauses{First: time.Second, Limit: 15 * time.Second}
@@ -53,7 +53,7 @@ func Join(ctx context.Context, p *plane.Client, file *join.Admission, r Request)
 			return nil, err
 		}
 		if tries == 0 {
-			r.Notice("%s; retrying for %v", failure, joinWithin)
+			r.Notice("%s; retrying for %v", failure, joinTimeout)
 		}
 		if tries == 1 && r.NetworkHint != "" && !errors.As(failure, new(*plane.Refusal)) {
 			r.Notice("%s", r.NetworkHint)

@@ -41,11 +41,11 @@ func (m machine) initStart() string {
 
 // justBooted reports whether the first process started less than five minutes ago.
 func (m machine) justBooted() bool {
-	const withinS = 300
+	const windowS = 300
 	seconds, _, _ := strings.Cut(m.read("proc/uptime"), " ")
 	uptime, err := strconv.ParseFloat(seconds, 64)
 	ticks, _ := strconv.ParseFloat(m.initStart(), 64) // hidepid hides that process
-	return err == nil && uptime-ticks/100 < withinS
+	return err == nil && uptime-ticks/100 < windowS
 }
 
 // softReboot returns a number that differs after each soft reboot, or 0 before the first one. reboot(8) makes a soft

@@ -167,9 +167,9 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 func askAfter(offer *wire.OrderOffer) time.Duration {
 	switch {
 	case offer.Batches && offer.NextS > 0 && offer.NextS < minAskAfter.Seconds():
-		return within(offer.NextS, soonestAsk, minAskAfter)
+		return clampSeconds(offer.NextS, soonestAsk, minAskAfter)
 	case wire.IsOrderID(offer.ID): // the plane may ignore the report about this order, and offer it again
-		return within(offer.NextS, minAskAfter, maxAskAfter)
+		return clampSeconds(offer.NextS, minAskAfter, maxAskAfter)
 	}
 	return never // an idle machine does not poll; a check-in says when orders are waiting
 }

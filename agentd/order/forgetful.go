@@ -8,10 +8,10 @@ import (
 )
 
 const (
-	// announceWithin is how long the report of a start can delay an order that the journal will remember.
-	announceWithin = 5 * time.Second
-	// confirmWithin is how long any other order waits for the plane's confirmation.
-	confirmWithin = time.Minute
+	// announceTimeout is how long the report of a start can delay an order that the journal will remember.
+	announceTimeout = 5 * time.Second
+	// confirmTimeout is how long any other order waits for the plane's confirmation.
+	confirmTimeout = time.Minute
 )
 
 func (r *Runner) forgets() bool { return r.DiskForgets != nil && r.DiskForgets() }
@@ -27,9 +27,9 @@ func (r *Runner) canContinue(o *wire.Order) error {
 // announceStart reports an order as running before its session exists. Unless the journal will remember the order after
 // a boot, it returns a NotStarted error if the plane has not confirmed the report.
 func (r *Runner) announceStart(ctx context.Context, n Name, remembered bool) error {
-	limit := confirmWithin
+	limit := confirmTimeout
 	if remembered {
-		limit = announceWithin
+		limit = announceTimeout
 	}
 	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -58,6 +58,6 @@ func (r *Runner) confirmStart(ctx context.Context, n Name) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	r.renewAt[n] = time.Now().Add(within(lease.LeaseS/3, lookEvery, maxAskAfter))
+	r.renewAt[n] = time.Now().Add(clampSeconds(lease.LeaseS/3, lookEvery, maxAskAfter))
 	return true
 }

@@ -71,7 +71,7 @@ func (r *Runner) reportResult(ctx context.Context, p Plane, n Name, e Entry) err
 	}
 	r.Journal.Confirm(n, true) // if the write fails and agentd restarts, agentd reports the result again
 	if err == nil && lease.CheckInS > 0 && r.CheckIn != nil {
-		r.checkInAfter(within(lease.CheckInS, 0, minAskAfter))
+		r.checkInAfter(clampSeconds(lease.CheckInS, 0, minAskAfter))
 	}
 	return nil
 }
@@ -124,9 +124,9 @@ func (r *Runner) reportRunning(ctx context.Context, p Plane, n Name) error {
 
 	after := maxAskAfter // time until the next renewal if the plane does not know the order or considers it finished
 	if err == nil && lease.RenewS > 0 {
-		after = within(lease.RenewS, lookEvery, maxRenewAfter)
+		after = clampSeconds(lease.RenewS, lookEvery, maxRenewAfter)
 	} else if err == nil && lease.LeaseS > 0 {
-		after = within(lease.LeaseS/3, lookEvery, maxAskAfter)
+		after = clampSeconds(lease.LeaseS/3, lookEvery, maxAskAfter)
 	} else if err != nil && !rejected(err) {
 		return err
 	}

@@ -400,7 +400,7 @@ func (r *Runner) due() bool {
 	return false
 }
 
-func within(seconds float64, least, most time.Duration) time.Duration {
+func clampSeconds(seconds float64, least, most time.Duration) time.Duration {
 	if !(seconds < most.Seconds()) { // this is also true if seconds is NaN
 		return most
 	}

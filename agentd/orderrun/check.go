@@ -92,12 +92,12 @@ func (c *conductor) verifier() (step string, name wire.Exact) {
 // tryCheck runs the check of a verified version in its lasting form. It returns a warning if only that form fails, and an
 // error if the verification now fails too. A second try keeps one hiccup from costing the machine its check.
 func (c *conductor) tryCheck(ctx context.Context) (warning string, err error) {
-	passes := func() bool { return c.machine.runQuietly(ctx, stepCheck, tryWithin).Exit == 0 }
+	passes := func() bool { return c.machine.runQuietly(ctx, stepCheck, tryTimeout).Exit == 0 }
 	if c.undoing() || c.checks == nil || c.checks.Own == nil || passes() {
 		return "", nil
 	}
 
-	err = c.try(ctx, tryWithin, true)
+	err = c.try(ctx, tryTimeout, true)
 	if err == nil && passes() {
 		return "", nil
 	}

@@ -7,12 +7,12 @@ import (
 	"fleet.example/fleet/agentd/clock"
 )
 
-// firstCheckWithin is how long the carrier waits for agentd's first check-in after a boot.
-const firstCheckWithin = clock.Settle + 10*time.Second
+// firstCheckInTimeout is how long the carrier waits for agentd's first check-in after a boot.
+const firstCheckInTimeout = clock.Settle + 10*time.Second
 
 // clockLag implements machine. It is 0 if agentd does not run, or does not reach the plane.
 func (h *host) clockLag(ctx context.Context) time.Duration {
-	ctx, cancel := context.WithTimeout(ctx, firstCheckWithin)
+	ctx, cancel := context.WithTimeout(ctx, firstCheckInTimeout)
 	defer cancel()
 	for {
 		s, err := h.Status(ctx)

@@ -18,11 +18,11 @@ const (
 	maxBoots = 3
 	// stopsEvery is how often the carrier looks for requests to stop.
 	stopsEvery = 200 * time.Millisecond
-	// shutdownEvery is how often it looks at a shutdown that it waits for, and shutdownWithin is how long it waits.
-	shutdownEvery  = 2 * time.Second
-	shutdownWithin = hostshutdown.Soon + 5*time.Minute
-	// reportWithin is how long a step that can take the machine away waits for the plane to learn of it.
-	reportWithin = 5 * time.Second
+	// shutdownEvery is how often it looks at a shutdown that it waits for, and shutdownTimeout is how long it waits.
+	shutdownEvery   = 2 * time.Second
+	shutdownTimeout = hostshutdown.Soon + 5*time.Minute
+	// reportTimeout is how long a step that can take the machine away waits for the plane to learn of it.
+	reportTimeout = 5 * time.Second
 )
 
 // machine is what the phases act on. The name of a step is wire.PhaseScript, PhaseVerify, PhaseUndo,
@@ -232,7 +232,7 @@ func (c *conductor) notRun(ctx context.Context, code string, why error) {
 // outlast waits while a shutdown is going on, so it usually does not return. It reports whether there was a shutdown
 // that has been called off.
 func (c *conductor) outlast(ctx context.Context, going func() bool) (calledOff bool) {
-	deadline := time.Now().Add(shutdownWithin)
+	deadline := time.Now().Add(shutdownTimeout)
 	for going() {
 		if pause(ctx, shutdownEvery) != nil || time.Now().After(deadline) {
 			return false
@@ -244,7 +244,7 @@ func (c *conductor) outlast(ctx context.Context, going func() bool) (calledOff b
 
 // report gives the plane a chance to learn the phase.
 func (c *conductor) report(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, reportWithin)
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	c.machine.reach(ctx)
 }

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// inhibitedWithin is how long programs can hold a reboot back. The rest of shutdownWithin is for the reboot itself.
-const inhibitedWithin = shutdownWithin - 5*time.Minute
+// inhibitorTimeout is how long programs can hold a reboot back. The rest of shutdownTimeout is for the reboot itself.
+const inhibitorTimeout = shutdownTimeout - 5*time.Minute
 
 func (c *conductor) awaitBoot(ctx context.Context) {
 	if c.Boot != c.boot {
@@ -23,7 +23,7 @@ func (c *conductor) awaitBoot(ctx context.Context) {
 func (c *conductor) reboot(ctx context.Context) error {
 	c.machine.say("waiting for the reboot")
 	c.report(ctx)
-	inTime, cancel := context.WithTimeout(ctx, shutdownWithin)
+	inTime, cancel := context.WithTimeout(ctx, shutdownTimeout)
 	defer cancel()
 
 	going := c.machine.shutdownPending
@@ -36,7 +36,7 @@ func (c *conductor) reboot(ctx context.Context) error {
 
 	c.outlast(inTime, going)
 	if ctx.Err() != nil || going() {
-		return fmt.Errorf("the machine did not reboot within %v", shutdownWithin)
+		return fmt.Errorf("the machine did not reboot within %v", shutdownTimeout)
 	}
 
 	return nil
@@ -45,7 +45,7 @@ func (c *conductor) reboot(ctx context.Context) error {
 // requestReboot waits for the inhibitors, and then requests the reboot. It begins again if the request is refused because
 // a program has taken a lock in between.
 func (c *conductor) requestReboot(ctx context.Context) error {
-	deadline := time.Now().Add(inhibitedWithin)
+	deadline := time.Now().Add(inhibitorTimeout)
 	for c.Starts < maxStarts {
 		inhibited, err := c.awaitInhibitors(ctx, deadline)
 		if err != nil {
@@ -72,7 +72,7 @@ func (c *conductor) awaitInhibitors(ctx context.Context, deadline time.Time) (in
 		case holders == "":
 			return false, nil
 		case !time.Now().Before(deadline):
-			c.machine.say("rebooting after %v, although shutdowns are still blocked by %s", inhibitedWithin, holders)
+			c.machine.say("rebooting after %v, although shutdowns are still blocked by %s", inhibitorTimeout, holders)
 			return true, nil
 		case holders != named:
 			c.machine.say("waiting to reboot because shutdowns are blocked by %s", holders)

@@ -12,15 +12,15 @@ import (
 )
 
 const (
-	// tryEvery is the time between the starts of two tries, and tryWithin limits one try.
-	tryEvery  = 5 * time.Second
-	tryWithin = time.Minute
+	// tryEvery is the time between the starts of two tries, and tryTimeout limits one try.
+	tryEvery   = 5 * time.Second
+	tryTimeout = time.Minute
 	// firstReachPause grows to tryEvery. It is short, because agentd opens its socket a moment after a boot.
 	firstReachPause = 250 * time.Millisecond
 	// bootEvery is how often the carrier asks whether the boot has finished.
 	bootEvery = time.Second
-	// depotWithin is how long the depot has for an answer.
-	depotWithin = 15 * time.Second
+	// depotTimeout is how long the depot has for an answer.
+	depotTimeout = 15 * time.Second
 	// exitUnverified is the exit code of an order whose script has succeeded, and whose reboot or verification has not.
 	exitUnverified = 1
 )
@@ -87,21 +87,21 @@ func (c *conductor) verify(ctx context.Context) {
 // depotWarning returns the warning for a depot that does not answer, or "". That is no reason for an undo, because the
 // machine still gets orders.
 func (c *conductor) depotWarning(ctx context.Context) string {
-	try, cancel := context.WithTimeout(ctx, depotWithin)
+	try, cancel := context.WithTimeout(ctx, depotTimeout)
 	defer cancel()
 	err := c.machine.reachDepot(try)
 	if err == nil || ctx.Err() != nil {
 		return ""
 	}
 	if try.Err() != nil {
-		err = fmt.Errorf("the depot did not respond within %v", depotWithin)
+		err = fmt.Errorf("the depot did not respond within %v", depotTimeout)
 	}
 	c.machine.say("warning: %v", err)
 	return wire.WarningDepotUnreachable
 }
 
 func (c *conductor) prove(ctx context.Context) error {
-	deadline := time.Now().Add(c.within())
+	deadline := time.Now().Add(c.verifyTimeout())
 	if c.phases.Risky() {
 		c.awaitEndOfBoot(ctx)
 	}
@@ -120,17 +120,17 @@ func (c *conductor) prove(ctx context.Context) error {
 		return err
 	}
 
-	return c.reachBy(ctx, time.Now().Add(c.within())) // a change can cut the network late, and nobody could undo it then
+	return c.reachBy(ctx, time.Now().Add(c.verifyTimeout())) // a change can cut the network late, and nobody could undo it then
 }
 
 // awaitEndOfBoot waits until the services have started, because a late one can cut the network. Some boots never finish,
 // so it takes at most half of the time to verify.
 func (c *conductor) awaitEndOfBoot(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, c.within()/2)
+	ctx, cancel := context.WithTimeout(ctx, c.verifyTimeout()/2)
 	defer cancel()
 	for c.machine.booting() {
 		if err := pause(ctx, bootEvery); errors.Is(err, context.DeadlineExceeded) {
-			c.machine.say("boot did not finish within %v; starting verification anyway", c.within()/2)
+			c.machine.say("boot did not finish within %v; starting verification anyway", c.verifyTimeout()/2)
 			return
 		} else if err != nil {
 			return
@@ -138,7 +138,9 @@ func (c *conductor) awaitEndOfBoot(ctx context.Context) {
 	}
 }
 
-func (c *conductor) within() time.Duration { return time.Duration(c.phases.WithinS) * time.Second }
+func (c *conductor) verifyTimeout() time.Duration {
+	return time.Duration(c.phases.WithinS) * time.Second
+}
 
 // disturbed returns an error if the last try does not count.
 func (c *conductor) disturbed(ctx context.Context) error {
@@ -153,7 +155,7 @@ func (c *conductor) reachBy(ctx context.Context, deadline time.Time) error {
 	var failure error
 	for gap := firstReachPause; ; gap = min(2*gap, tryEvery) {
 		began := time.Now()
-		try, cancel := context.WithTimeout(ctx, min(time.Until(deadline), tryWithin))
+		try, cancel := context.WithTimeout(ctx, min(time.Until(deadline), tryTimeout))
 		err := c.machine.reach(try)
 		if failure == nil || try.Err() == nil { // an earlier error says more than the end of the time
 			failure = err
@@ -168,7 +170,7 @@ func (c *conductor) reachBy(ctx context.Context, deadline time.Time) error {
 			return disturbed
 		}
 		if time.Until(deadline) <= 0 {
-			return fmt.Errorf("%w within %v: %w", errUnreached, c.within(), failure)
+			return fmt.Errorf("%w within %v: %w", errUnreached, c.verifyTimeout(), failure)
 		}
 	}
 }
@@ -177,7 +179,7 @@ func (c *conductor) reachBy(ctx context.Context, deadline time.Time) error {
 func (c *conductor) passBy(ctx context.Context, deadline time.Time) error {
 	for {
 		began := time.Now()
-		err := c.try(ctx, max(min(time.Until(deadline), tryWithin), time.Second), false)
+		err := c.try(ctx, max(min(time.Until(deadline), tryTimeout), time.Second), false)
 		if err != nil {
 			pause(ctx, min(tryEvery-time.Since(began), time.Until(deadline)))
 		}
@@ -185,7 +187,7 @@ func (c *conductor) passBy(ctx context.Context, deadline time.Time) error {
 			return disturbed
 		}
 		if time.Until(deadline) <= 0 {
-			return fmt.Errorf("%w within %v: %w", errNotPassed, c.within(), err)
+			return fmt.Errorf("%w within %v: %w", errNotPassed, c.verifyTimeout(), err)
 		}
 	}
 }
@@ -203,7 +205,7 @@ func (c *conductor) soak(ctx context.Context) error {
 			return err
 		}
 		began = time.Now()
-		err := c.try(ctx, tryWithin, true)
+		err := c.try(ctx, tryTimeout, true)
 		if disturbed := c.disturbed(ctx); disturbed != nil {
 			return disturbed
 		}

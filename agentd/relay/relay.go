@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	// firstArrivalWithin is how long a machine that has not reached the depot yet keeps trying. The person is waiting.
-	firstArrivalWithin = 15 * time.Second
-	lookEvery          = time.Second
-	maxConnections     = 64
+	// firstConnectTimeout is how long a machine that has not reached the depot yet keeps trying. The person is waiting.
+	firstConnectTimeout = 15 * time.Second
+	lookEvery           = time.Second
+	maxConnections      = 64
 	// strangerPause is how long a connection without a login keeps its slot, so that a depot cannot keep the machine busy.
 	strangerPause = 10 * time.Second
 )
@@ -125,7 +125,7 @@ func (m *relay) attend(ctx context.Context, end context.CancelCauseFunc) {
 
 	slots := make(chan struct{}, maxConnections)
 	pauses := backoff.Pauses{First: 100 * time.Millisecond, Limit: 3 * time.Second}
-	giveUp := time.Now().Add(firstArrivalWithin)
+	giveUp := time.Now().Add(firstConnectTimeout)
 
 	arrived, logged := false, ""
 	for ctx.Err() == nil {

@@ -155,7 +155,7 @@ func TestRelayReachesOnlyAgentForEightHours(t *testing.T) { // R50
 func TestMachineGivesUpOnDepotThatItNeverReaches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		end, after := begin(t, &fakeMachine{unreached: errors.New("no route")}, newKey())()
-		if end.exit != wire.ExitRelayNoDepot || after > 2*firstArrivalWithin {
+		if end.exit != wire.ExitRelayNoDepot || after > 2*firstConnectTimeout {
 			t.Errorf("ended after %v: %v", after, end)
 		}
 	})

@@ -20,8 +20,8 @@ import (
 // sudo itself: an administrator who has damaged sudoers needs the open shell.
 
 const (
-	sudoAnswerHolds  = time.Minute
-	sudoAnswerWithin = 20 * time.Second
+	sudoAnswerHolds = time.Minute
+	sudoTimeout     = 20 * time.Second
 )
 
 // sudoCheck remembers sudo's last answer about one person. It is safe for concurrent use. A nil sudoCheck allows everything.
@@ -84,7 +84,7 @@ func rulesVersion() string {
 
 // sudoAllows asks as root, which needs no password and raises no alarm.
 func sudoAllows(user string, env []string) bool {
-	ctx, cancel := context.WithTimeout(context.Background(), sudoAnswerWithin)
+	ctx, cancel := context.WithTimeout(context.Background(), sudoTimeout)
 	defer cancel()
 
 	cmd := exec.CommandContext(ctx, "/usr/bin/env", "sudo", "-n", "-l", "-U", user, "-u", "root", "--", "/bin/sh")

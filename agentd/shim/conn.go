@@ -70,7 +70,7 @@ func (s *session) serve(nc net.Conn) {
 			delete(s.conns, c)
 			if c.attached.Load() {
 				s.removeReader(c)
-				s.awaitClient(c.returnsWithin())
+				s.awaitClient(c.reconnectTimeout())
 			}
 			s.updateFocus()
 			s.mu.Unlock()
@@ -359,7 +359,7 @@ func (c *conn) recordAck(offset int64) {
 	if c.request.Tail {
 		c.wakeSender()
 	}
-	if c.request.Terminal && c.returnsWithin() == 0 {
+	if c.request.Terminal && c.reconnectTimeout() == 0 {
 		c.s.terminal.noteLeaving()
 	}
 }

@@ -10,10 +10,10 @@ import (
 // client is gone for good if it says so when it leaves, or if no client has been attached for reconnectWindow.
 
 // awaitClient starts the time in which a client must attach. The caller holds the mutex.
-func (s *session) awaitClient(within time.Duration) {
+func (s *session) awaitClient(timeout time.Duration) {
 	s.stopAwaitingClient()
 	if s.cfg.HangUp && s.cmd != nil && s.exit == nil && s.attached() == 0 {
-		s.hangUpTimer = time.AfterFunc(within, s.hangUp)
+		s.hangUpTimer = time.AfterFunc(timeout, s.hangUp)
 	}
 }
 
@@ -24,9 +24,9 @@ func (s *session) stopAwaitingClient() {
 	}
 }
 
-// returnsWithin says how long the client of a closed connection may take to reconnect. See starter for its last
+// reconnectTimeout says how long the client of a closed connection may take to reconnect. See starter for its last
 // acknowledgement.
-func (c *conn) returnsWithin() time.Duration {
+func (c *conn) reconnectTimeout() time.Duration {
 	if c.acked.Load() == math.MaxInt64 {
 		return 0
 	}

@@ -59,7 +59,7 @@ func (s *session) addReader(a frame.AttachRequest) {
 func (s *session) removeReader(c *conn) {
 	switch {
 	case c.request.Terminal, !s.starter.known, c.request.Client != s.starter.name, s.exit != nil:
-	case c.returnsWithin() == 0, c.silent.Load():
+	case c.reconnectTimeout() == 0, c.silent.Load():
 		s.starter.known = false
 	default:
 		s.starter.startTimer(c.acked.Load(), s.forgetStarter)

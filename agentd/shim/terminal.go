@@ -19,8 +19,8 @@ const (
 	checkpointEvery = 8 << 10
 	// redrawPause is how long a program has to notice a change of the size.
 	redrawPause = 100 * time.Millisecond
-	// echoWithin is how long after a keystroke an alert counts as seen, such as the bell of a failed completion.
-	echoWithin = time.Second
+	// alertSeenWindow is how long after a keystroke an alert counts as seen, such as the bell of a failed completion.
+	alertSeenWindow = time.Second
 	// maxMarks limits terminal.marks while a window is being dragged to another size.
 	maxMarks = 128
 )
@@ -95,7 +95,7 @@ func (t *terminal) scan(record []byte) []query {
 	if t.output.Title != title {
 		t.titleGroup = t.foreground()
 	}
-	if time.Since(t.typedAt) < echoWithin {
+	if time.Since(t.typedAt) < alertSeenWindow {
 		t.output.Alert = ""
 	}
 

@@ -19,8 +19,8 @@ import (
 	"fleet.example/fleet/core/system/filelock"
 )
 
-// teamLockWithin is how long a sync waits for another one.
-const teamLockWithin = time.Minute
+// teamLockTimeout is how long a sync waits for another one.
+const teamLockTimeout = time.Minute
 
 // Change is what a team's list asks of a machine.
 type Change struct {
@@ -104,7 +104,7 @@ func lockTeam(ctx context.Context, data string) (unlock func() error, err error)
 		return nil, err
 	}
 
-	if err := filelock.Wait(ctx, lock, teamLockWithin, 50*time.Millisecond); err != nil {
+	if err := filelock.Wait(ctx, lock, teamLockTimeout, 50*time.Millisecond); err != nil {
 		lock.Close()
 		return nil, fmt.Errorf("cannot lock the signers: %w", err)
 	}

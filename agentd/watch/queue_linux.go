@@ -176,7 +176,7 @@ func (q *queue) next() (n notice, ok bool, err error) {
 func (q *queue) pair(cookie uint32) (n notice, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for i := q.head; i < len(q.list) && i < q.head+pairWithin; i++ {
+	for i := q.head; i < len(q.list) && i < q.head+maxPairDistance; i++ {
 		if n = q.list[i]; n.cookie == cookie && n.mask&unix.IN_MOVED_TO != 0 {
 			q.remove(i)
 			return n, true
@@ -185,9 +185,9 @@ func (q *queue) pair(cookie uint32) (n notice, ok bool) {
 	return notice{}, false
 }
 
-// pairWithin is how many notices are searched for the IN_MOVED_TO that matches an IN_MOVED_FROM. The kernel
+// maxPairDistance is how many notices are searched for the IN_MOVED_TO that matches an IN_MOVED_FROM. The kernel
 // queues the two back to back, so only concurrent events from other CPUs can separate them.
-const pairWithin = 4096
+const maxPairDistance = 4096
 
 func (q *queue) remove(i int) {
 	n := q.list[i]

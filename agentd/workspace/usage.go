@@ -34,10 +34,10 @@ func (m *Manager) Measure(ctx context.Context, list []wire.Workspace, kept []wir
 	end := time.Now().Add(measureTimeout)
 	left := len(list) + len(kept)
 	next := func(w wire.Workspace) *wire.WorkspaceUsage {
-		within, cancel := context.WithTimeout(ctx, time.Until(end)/time.Duration(min(2, left)))
+		timeoutCtx, cancel := context.WithTimeout(ctx, time.Until(end)/time.Duration(min(2, left)))
 		defer cancel()
 		left--
-		return m.measure(within, w)
+		return m.measure(timeoutCtx, w)
 	}
 
 	for i := range list {

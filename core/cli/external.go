@@ -98,7 +98,7 @@ func completeExternal(ctx context.Context, call *command.Call, name string, word
 		return nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, complete.LookUpWithin)
+	ctx, cancel := context.WithTimeout(ctx, complete.LookupTimeout)
 	defer cancel()
 
 	cmd := exec.CommandContext(ctx, "fleet_complete-"+name, words...)

@@ -17,13 +17,13 @@ import (
 //
 // The invariants:
 //
-//   - Completion runs no command, prints no error, and ends within completeWithin.
+//   - Completion runs no command, prints no error, and ends within completionTimeout.
 //   - A candidate is data. Machines and planes choose some candidates, so every candidate passes
 //     offerable(), and is quoted before it enters the command line (see shells.go).
 
 const (
-	// completeWithin is the timeout for computing completions after the Tab key is pressed.
-	completeWithin = time.Second
+	// completionTimeout is the timeout for computing completions after the Tab key is pressed.
+	completionTimeout = time.Second
 	// MaxCandidates limits the number of candidates for one word.
 	MaxCandidates = 1000
 	// maxCandidate limits the length of a candidate, in bytes.
@@ -67,7 +67,7 @@ type completion struct {
 
 // complete returns the candidates for the last word. "words" does not include the program's name.
 func (a *App) complete(ctx context.Context, with Completer, std IO, words []string) completion {
-	ctx, cancel := context.WithTimeout(ctx, completeWithin)
+	ctx, cancel := context.WithTimeout(ctx, completionTimeout)
 	defer cancel()
 
 	std.Stdin, std.Stdout, std.Stderr = strings.NewReader(""), io.Discard, io.Discard

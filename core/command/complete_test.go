@@ -83,7 +83,7 @@ func TestCompletionDoesNotWaitForAStuckSource(t *testing.T) {
 		stuck, began := make(chan []string), time.Now()
 		defer close(stuck)
 		got := answerOf(completing(func(*Call, Slot) []string { return <-stuck }), "words", "run", "")
-		if got != "words\n" || time.Since(began) != completeWithin {
+		if got != "words\n" || time.Since(began) != completionTimeout {
 			t.Errorf("got %q after %s", got, time.Since(began))
 		}
 	})

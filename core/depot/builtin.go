@@ -39,9 +39,9 @@ func (b BuiltIn) Reserve(ctx context.Context, need Need) (Reservation, error) {
 
 func (b BuiltIn) makeRoom(ctx context.Context, path string, need Need) (Room, error) {
 	if need.Touch {
-		within, cancel := context.WithTimeout(ctx, ReserveWithin)
+		probeCtx, cancel := context.WithTimeout(ctx, ReserveTimeout)
 		defer cancel()
-		if _, err := b.Get(within, Object{Slot: RandomSlot(), Stream: Output}); err != nil && !errors.Is(err, ErrMissing) {
+		if _, err := b.Get(probeCtx, Object{Slot: RandomSlot(), Stream: Output}); err != nil && !errors.Is(err, ErrMissing) {
 			return Room{}, err
 		}
 	}
@@ -61,7 +61,7 @@ func (b BuiltIn) makeRoom(ctx context.Context, path string, need Need) (Room, er
 		return Room{}, err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, ReserveWithin)
+	ctx, cancel := context.WithTimeout(ctx, ReserveTimeout)
 	defer cancel()
 
 	room, err := b.do(ctx, request{method: http.MethodPost, path: path, body: [][]byte{body}, limit: maxText})
@@ -103,7 +103,7 @@ func (b BuiltIn) signedForTeam(ctx context.Context, r request, list []byte, sign
 		return nil, err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, sendTeamWithin)
+	ctx, cancel := context.WithTimeout(ctx, sendTeamTimeout)
 	defer cancel()
 
 	r.body = [][]byte{body}
@@ -112,7 +112,7 @@ func (b BuiltIn) signedForTeam(ctx context.Context, r request, list []byte, sign
 
 // FormerKeys returns the fingerprints that the depot refuses because a team has removed them.
 func (b BuiltIn) FormerKeys(ctx context.Context, team string) ([]string, error) {
-	ctx, cancel := context.WithTimeout(ctx, ReserveWithin)
+	ctx, cancel := context.WithTimeout(ctx, ReserveTimeout)
 	defer cancel()
 	text, err := b.do(ctx, request{method: http.MethodGet, path: PathTeam + "/" + team, limit: 1 << 20})
 	return strings.Fields(string(text)), err
@@ -131,7 +131,7 @@ type TeamState struct {
 
 // TeamState asks the depot about the team with this ID.
 func (b BuiltIn) TeamState(ctx context.Context, team string) (state TeamState, err error) {
-	ctx, cancel := context.WithTimeout(ctx, ReserveWithin)
+	ctx, cancel := context.WithTimeout(ctx, ReserveTimeout)
 	defer cancel()
 	text, err := b.do(ctx, request{method: http.MethodGet, path: PathTeam + "/" + team + "/list", limit: 1 << 20})
 	if err != nil {
@@ -141,7 +141,7 @@ func (b BuiltIn) TeamState(ctx context.Context, team string) (state TeamState, e
 	return state, err
 }
 
-const sendTeamWithin = 2 * time.Minute // a step of the lists has about 2 MiB
+const sendTeamTimeout = 2 * time.Minute // a step of the lists has about 2 MiB
 
 type builtInRoom struct {
 	client *Client

@@ -60,8 +60,8 @@ func ParseURL(s string) (string, error) {
 }
 
 const (
-	connectWithin = 10 * time.Second
-	maxText       = 512 // of a refusal or a room, in bytes
+	connectTimeout = 10 * time.Second
+	maxText        = 512 // of a refusal or a room, in bytes
 )
 
 // Errors that a Client returns.
@@ -130,7 +130,7 @@ type Client struct {
 
 // NewClient returns a client, which the caller must close. Without a pin, the system's roots verify the depot.
 func NewClient(url, pin string, route Route) *Client {
-	return newClient(url, pin, route, dialer.Or(&net.Dialer{Timeout: connectWithin}))
+	return newClient(url, pin, route, dialer.Or(&net.Dialer{Timeout: connectTimeout}))
 }
 
 func newClient(url, pin string, route Route, dial dialFunc) *Client {
@@ -179,7 +179,7 @@ func newClient(url, pin string, route Route, dial dialFunc) *Client {
 
 func (r Route) throughCurrentProxy(dial dialFunc) dialFunc {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
-		ctx, cancel := context.WithTimeout(ctx, connectWithin+silentFor)
+		ctx, cancel := context.WithTimeout(ctx, connectTimeout+silentFor)
 		defer cancel()
 		return r.CurrentProxy().Tunnel(dial, r.ProxyRoots)(ctx, network, address)
 	}

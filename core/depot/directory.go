@@ -81,7 +81,7 @@ var ErrNoDirectories = errors.New("depotd is too old to store a team directory; 
 // ReadDirectory returns the next page of the directory of b.Pass. "invitation" is an InvitationName, or "".
 func (b BuiltIn) ReadDirectory(ctx context.Context, after, invitation string) (page DirectoryPage, err error) {
 	query := url.Values{"after": {after}, "invitation": {invitation}}
-	r := request{method: http.MethodGet, path: PathDirectories + b.Pass.Team + "?" + query.Encode(), limit: MaxDeposit + 2*PageBytes, silence: ReserveWithin}
+	r := request{method: http.MethodGet, path: PathDirectories + b.Pass.Team + "?" + query.Encode(), limit: MaxDeposit + 2*PageBytes, silence: ReserveTimeout}
 	text, err := b.Pass.do(ctx, b.Client, r)
 	switch {
 	case missing(err):
@@ -121,7 +121,7 @@ func (b BuiltIn) OwnTeams(ctx context.Context, sign func(message []byte) ([]byte
 	if err != nil {
 		return nil, err
 	}
-	text, err := b.do(ctx, request{method: http.MethodPost, path: PathOwnTeams, body: [][]byte{body}, limit: maxText, silence: ReserveWithin})
+	text, err := b.do(ctx, request{method: http.MethodPost, path: PathOwnTeams, body: [][]byte{body}, limit: maxText, silence: ReserveTimeout})
 	if missing(err) {
 		return nil, ErrNoOwnTeams
 	}

@@ -15,8 +15,8 @@ const PathFetched = "/v1/fetched"
 // StatusFreed is the response to reading or writing fetched files that a user has freed. Machines do not retry after it.
 const StatusFreed = http.StatusGone
 
-// removeWithin allows for deleting FilesLimit bytes from a slow disk.
-const removeWithin = time.Minute
+// removeTimeout allows for deleting FilesLimit bytes from a slow disk.
+const removeTimeout = time.Minute
 
 // ErrCannotFreeFetched means that the built-in depot does not know PathFetched.
 var ErrCannotFreeFetched = errors.New("depotd is too old to free fetched files; upgrade the server with fleet setup --upgrade, or its fleet-plane package")
@@ -39,7 +39,7 @@ func (b BuiltIn) NewFetchedRemover(ctx context.Context, need Need) (FetchedRemov
 
 // Remove deletes a slot's fetched files, and keeps its output. It is safe to repeat.
 func (r FetchedRemover) Remove(ctx context.Context, slot Slot) (freedBytes int64, err error) {
-	ctx, cancel := context.WithTimeout(ctx, removeWithin)
+	ctx, cancel := context.WithTimeout(ctx, removeTimeout)
 	defer cancel()
 
 	header := http.Header{"Authorization": {"Bearer " + r.room.token(RemovalOf(slot.name)).Reveal()}}

@@ -17,7 +17,7 @@ func (b BuiltIn) AcceptInvitation(ctx context.Context, invitation secret.Text, k
 }
 
 func (b BuiltIn) withInvitation(ctx context.Context, invitation secret.Text, r request) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, ReserveWithin)
+	ctx, cancel := context.WithTimeout(ctx, ReserveTimeout)
 	defer cancel()
 	r.header = http.Header{"Authorization": {"Bearer " + invitation.Reveal()}}
 	r.limit = 4 << 20 // it has room for the keys of large teams

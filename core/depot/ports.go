@@ -45,7 +45,7 @@ type PortHistory struct {
 
 // patience returns how long to wait for a step that takes at most "usual" on a fast link.
 func (h *PortHistory) patience(usual time.Duration) time.Duration {
-	return min(max(usual, 2*time.Duration(h.took.Load())), connectWithin)
+	return min(max(usual, 2*time.Duration(h.took.Load())), connectTimeout)
 }
 
 // HasSecondPort reports whether clients also try port 443. On loopback they do not, because no firewall is in the way.
@@ -113,7 +113,7 @@ func (d *portDialer) dial(ctx context.Context, _, address string) (net.Conn, err
 func (d *portDialer) race(ctx context.Context, own, plane *portAttempt) *portAttempt {
 	var running sync.WaitGroup
 	defer running.Wait()
-	ctx, cancel := context.WithTimeout(ctx, connectWithin+silentFor)
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout+silentFor)
 	defer cancel()
 	ended := make(chan *portAttempt, 2)
 	start := func(a, rival *portAttempt) {
@@ -130,9 +130,9 @@ func (d *portDialer) race(ctx context.Context, own, plane *portAttempt) *portAtt
 	}
 
 	start(first, second)
-	result := receiveWithin(ended, d.history.patience(headStart))
+	result := awaitAttempt(ended, d.history.patience(headStart))
 	if result == nil && first.opened.Load() != nil {
-		result = receiveWithin(ended, d.history.patience(stalledAfter))
+		result = awaitAttempt(ended, d.history.patience(stalledAfter))
 	}
 	if result != nil && result.err == nil {
 		return result
@@ -166,7 +166,7 @@ func (d *portDialer) race(ctx context.Context, own, plane *portAttempt) *portAtt
 	return nil
 }
 
-func receiveWithin(ended <-chan *portAttempt, limit time.Duration) *portAttempt {
+func awaitAttempt(ended <-chan *portAttempt, limit time.Duration) *portAttempt {
 	select {
 	case a := <-ended:
 		return a

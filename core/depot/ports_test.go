@@ -98,7 +98,7 @@ func (h *twoPorts) dial(ctx context.Context, _, address string) (net.Conn, error
 		select {
 		case <-ctx.Done():
 			return nil, ctx.Err()
-		case <-time.After(connectWithin):
+		case <-time.After(connectTimeout):
 			return nil, os.ErrDeadlineExceeded
 		}
 	}
@@ -174,7 +174,7 @@ func TestFailureNamesBothPorts(t *testing.T) {
 	}{
 		"depot is down":                   {"refuses", "refuses", CertificateName, 0},
 		"depot is down on a host alone":   {"refuses", "drops", CertificateName, afterRefusal},
-		"firewall":                        {"drops", "drops", CertificateName, headStart + connectWithin},
+		"firewall":                        {"drops", "drops", CertificateName, headStart + connectTimeout},
 		"firewall that accepts":           {"stalls", "stalls", CertificateName, silentFor},
 		"website with a bucket's own key": {"refuses", "works", "s3.example", 0},
 	} {

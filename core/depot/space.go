@@ -105,7 +105,7 @@ func (b BuiltIn) Free(ctx context.Context, r DeleteToken) error {
 }
 
 func (b BuiltIn) manage(ctx context.Context, r request) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, ReserveWithin)
+	ctx, cancel := context.WithTimeout(ctx, ReserveTimeout)
 	defer cancel()
 	text, err := b.do(ctx, r)
 	if missing(err) {

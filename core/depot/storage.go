@@ -42,5 +42,5 @@ type Reservation interface {
 	ObjectURL(Object) (string, error)
 }
 
-// ReserveWithin is how long Reserve waits for each answer of the depot.
-const ReserveWithin = 5 * time.Second
+// ReserveTimeout is how long Reserve waits for each answer of the depot.
+const ReserveTimeout = 5 * time.Second

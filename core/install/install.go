@@ -223,13 +223,13 @@ func (op *installer) match(ctx context.Context) (bool, string, error) {
 	return false, detail, op.env.Links.Save(ctx, l)
 }
 
-// presentWithin limits the wait for a late check-in.
-const presentWithin = 15 * time.Second
+// presenceTimeout limits the wait for a late check-in.
+const presenceTimeout = 15 * time.Second
 
 // awaitPresent returns the plane's record of the machine. If the machine has become absent since its first check-in,
-// awaitPresent waits up to presentWithin for the next check-in. If none arrives, the record shows the machine as absent.
+// awaitPresent waits up to presenceTimeout for the next check-in. If none arrives, the record shows the machine as absent.
 func awaitPresent(ctx context.Context, plane Plane, machine string) (wire.Machine, error) {
-	for end := time.Now().Add(presentWithin); ; {
+	for end := time.Now().Add(presenceTimeout); ; {
 		row, err := plane.Machine(ctx, machine)
 		if err != nil || row.Presence != wire.Absent || time.Now().After(end) {
 			return row, err

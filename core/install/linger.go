@@ -9,13 +9,13 @@ import (
 	"fleet.example/fleet/core/system/hostshell"
 )
 
-// lingerWithin is shorter than the step's timeout, so that an unanswered prompt does not fail the install.
-const lingerWithin = 3 * time.Minute
+// lingerTimeout is shorter than the step's timeout, so that an unanswered prompt does not fail the install.
+const lingerTimeout = 3 * time.Minute
 
 // lingerAsRoot enables lingering through sudo, which may prompt for a password. It uses a second connection, because a
 // connection cannot return from sudo. A failure is not fatal: the install ends with the command to run instead.
 func (op *installer) lingerAsRoot(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, lingerWithin)
+	ctx, cancel := context.WithTimeout(ctx, lingerTimeout)
 	defer cancel()
 
 	env := *op.env

@@ -28,10 +28,10 @@ import (
 //   - The old connection may still be open on the server. Late writes on it are harmless, because they go to
 //     a file that has been replaced.
 const (
-	resumeBlock = ssh.UploadBlock
-	maxStalls   = 3                // give up after this many connections in a row make no progress
-	redialFor   = 30 * time.Second // how long reconnect keeps trying
-	aliveWithin = 5 * time.Second
+	resumeBlock  = ssh.UploadBlock
+	maxStalls    = 3                // give up after this many connections in a row make no progress
+	redialFor    = 30 * time.Second // how long reconnect keeps trying
+	aliveTimeout = 5 * time.Second
 )
 
 // SendArchive uploads the archive. If the connection is lost, it reconnects and resumes the upload.
@@ -53,7 +53,7 @@ func (c *ownedSSH) SendArchive(ctx context.Context, data string, art *artifact.A
 
 	var best int64
 	stalls := 0
-	for n := 2; err != nil && ctx.Err() == nil && !c.CheckAlive(aliveWithin); n++ {
+	for n := 2; err != nil && ctx.Err() == nil && !c.CheckAlive(aliveTimeout); n++ {
 		if stalls == maxStalls {
 			return "", fault.New(fault.Unreachable, "unreachable", "the upload made no progress after %d attempts on new connections: %w", maxStalls, err)
 		}

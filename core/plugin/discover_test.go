@@ -84,7 +84,7 @@ func TestPluginThatOthersCanChangeIsRefused(t *testing.T) { // R40
 			if s := stateOf(t, c, path); s.State != plugin.StateRefused || s.Why == "" {
 				t.Errorf("stateOf(c, path): got %+v, want State = plugin.StateRefused and non-empty Why", s)
 			}
-			_, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
+			_, err := c.LaunchProbe(timeoutContext(t, 30*time.Second), "bad-fine")
 			clear(t, err, plugin.CodeNotTaken, path, "is not allowed to run")
 		})
 	}
@@ -99,7 +99,7 @@ func TestPluginBelowWritableDirectoryIsRefused(t *testing.T) { // R40
 
 	c.InstallDir, c.Dirs[0].Path = deep, deep
 	path := withBad(t, c, "fine")
-	_, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
+	_, err := c.LaunchProbe(timeoutContext(t, 30*time.Second), "bad-fine")
 	clear(t, err, plugin.CodeNotTaken, path, "other accounts can write to "+filepath.Dir(deep))
 
 	// In a directory with the sticky bit, such as /tmp, others can add files but
@@ -108,7 +108,7 @@ func TestPluginBelowWritableDirectoryIsRefused(t *testing.T) { // R40
 		t.Fatal(err)
 	}
 
-	p, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
+	p, err := c.LaunchProbe(timeoutContext(t, 30*time.Second), "bad-fine")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -122,7 +122,7 @@ func TestUnlockedPluginDoesNotRun(t *testing.T) { // R40
 		t.Fatal(err)
 	}
 
-	_, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
+	_, err := c.LaunchProbe(timeoutContext(t, 30*time.Second), "bad-fine")
 	var e *fault.Error
 	if !errors.As(err, &e) || e.Code != plugin.CodeNotTaken || !strings.Contains(e.Hint, "fleet plugin install "+path) {
 		t.Fatalf("unlocked plugin: got %v, want a refusal with a hint to install it", err)
@@ -138,7 +138,7 @@ func TestUnlockedPluginDoesNotRun(t *testing.T) { // R40
 		t.Fatal(err)
 	}
 
-	if _, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine"); !errors.As(err, &e) || e.Code != plugin.CodeNotTaken {
+	if _, err := c.LaunchProbe(timeoutContext(t, 30*time.Second), "bad-fine"); !errors.As(err, &e) || e.Code != plugin.CodeNotTaken {
 		t.Fatalf("LaunchProbe: got %v, want a refusal as not installed", err)
 	}
 }
@@ -159,7 +159,7 @@ func TestUnsupportedProtocolErrorSaysWhatToUpgrade(t *testing.T) { // R41
 			t.Fatal(err)
 		}
 
-		_, err = c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
+		_, err = c.LaunchProbe(timeoutContext(t, 30*time.Second), "bad-fine")
 		clear(t, err, v.code, path, v.speaks)
 		var e *fault.Error
 		if errors.As(err, &e); !strings.Contains(e.Hint, v.hint) {
@@ -180,7 +180,7 @@ func TestPluginsOfUnsafeOrTruncatedLockAreRefused(t *testing.T) { // R40
 		if err := spoil(c); err != nil {
 			t.Fatal(err)
 		}
-		_, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
+		_, err := c.LaunchProbe(timeoutContext(t, 30*time.Second), "bad-fine")
 		var e *fault.Error
 		if !errors.As(err, &e) || e.Code != plugin.CodeNotTaken || !strings.Contains(e.Msg, lock.FileName) {
 			t.Errorf("%s: bad lock file: got %v, want a refusal that names it", name, err)
@@ -203,7 +203,7 @@ func TestInstallLocksPluginAndRemoveUnlocksIt(t *testing.T) { // R40
 	c, d := home(t)
 	withOwn(t, d)
 	src := filepath.Join(built(t), "fleet-probe-acme")
-	p, err := c.Install(within(t, 30*time.Second), src)
+	p, err := c.Install(timeoutContext(t, 30*time.Second), src)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -213,26 +213,26 @@ func TestInstallLocksPluginAndRemoveUnlocksIt(t *testing.T) { // R40
 		t.Errorf("installed plugin: got %+v, error %v; want third-party version 1.0.0 with mode 0755", p, err)
 	}
 
-	run, err := c.LaunchProbe(within(t, 30*time.Second), "acme")
+	run, err := c.LaunchProbe(timeoutContext(t, 30*time.Second), "acme")
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	unlicensed := sdktest.NewHost()
 	unlicensed.Files["/etc/acme"] = ""
-	if found, err := run.Probe(within(t, 30*time.Second), unlicensed); err != nil || len(found) != 1 {
+	if found, err := run.Probe(timeoutContext(t, 30*time.Second), unlicensed); err != nil || len(found) != 1 {
 		t.Errorf("Probe: got found %v, error %v; want 1 entry in found and no error", found, err)
 	}
 
 	run.Close()
-	if _, err := c.Install(within(t, 30*time.Second), src); err != nil {
+	if _, err := c.Install(timeoutContext(t, 30*time.Second), src); err != nil {
 		t.Errorf("installing again: %v", err)
 	}
 
 	if err := c.Remove("probe-acme"); err != nil {
 		t.Error(err)
 	}
-	if _, err := c.LaunchProbe(within(t, 30*time.Second), "acme"); err == nil {
+	if _, err := c.LaunchProbe(timeoutContext(t, 30*time.Second), "acme"); err == nil {
 		t.Error("a removed plugin still runs")
 	}
 
@@ -277,7 +277,7 @@ func TestInstallRefusesOtherFilesAndFirstPartyNames(t *testing.T) { // R40, R41
 		if code == plugin.CodeSlow {
 			c.Limits.Describe = time.Second
 		}
-		_, err := c.Install(within(t, time.Minute), path)
+		_, err := c.Install(timeoutContext(t, time.Minute), path)
 		var e *fault.Error
 		if !errors.As(err, &e) || e.Code != code {
 			t.Errorf("%s: want %s, got %v", path, code, err)
@@ -301,7 +301,7 @@ func TestFirstPartyPluginsPassConformanceChecks(t *testing.T) {
 
 	for _, p := range paths {
 		t.Run(filepath.Base(p), func(t *testing.T) {
-			doc, err := c.Test(within(t, 2*time.Minute), p, plugin.Ground{Host: here(t)})
+			doc, err := c.Test(timeoutContext(t, 2*time.Minute), p, plugin.Ground{Host: here(t)})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -325,7 +325,7 @@ func TestBadPluginsFailConformanceChecks(t *testing.T) {
 	c, d := home(t)
 	c.Limits.Start, c.Limits.Call = 2*time.Second, time.Second
 	for _, way := range []string{"crash", "call-crash", "call-unlisted", "call-undescribed"} {
-		doc, err := c.Test(within(t, time.Minute), withBad(t, c, way), plugin.Ground{Host: here(t)})
+		doc, err := c.Test(timeoutContext(t, time.Minute), withBad(t, c, way), plugin.Ground{Host: here(t)})
 		if err != nil || doc.OK {
 			t.Errorf("%s: Test: got doc %+v, error %v; want doc.OK = false and no error", way, doc, err)
 		}

@@ -31,7 +31,7 @@ func sha(b []byte) string {
 func TestFirstPartyPluginRunsAndCleansUp(t *testing.T) { // R40, R41
 	c, d := home(t)
 	withOwn(t, d)
-	ctx := within(t, 30*time.Second)
+	ctx := timeoutContext(t, 30*time.Second)
 	p, err := c.LaunchProbe(ctx, "host")
 	if err != nil {
 		t.Fatal(err)
@@ -53,7 +53,7 @@ func TestFirstPartyPluginRunsAndCleansUp(t *testing.T) { // R40, R41
 func TestConnectionWorksAfterTransportPluginEnds(t *testing.T) {
 	c, d := home(t)
 	withOwn(t, d)
-	ctx := within(t, 30*time.Second)
+	ctx := timeoutContext(t, 30*time.Second)
 
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -114,7 +114,7 @@ func TestFailedStartGivesOneClearError(t *testing.T) { // R41
 			if f.way == "hang" || f.way == "deaf" {
 				c.Limits.Start = 5 * time.Second // short, but long enough for the plugin's process to start
 			}
-			_, err := c.LaunchProbe(within(t, 30*time.Second), "bad-"+f.way)
+			_, err := c.LaunchProbe(timeoutContext(t, 30*time.Second), "bad-"+f.way)
 			clear(t, err, f.code, path, f.says)
 			nothingLeft(t, d)
 		})
@@ -168,7 +168,7 @@ func TestFailedCallGivesOneClearError(t *testing.T) { // R41
 				c.Limits.Call = time.Second
 			}
 
-			p, err := c.LaunchProbe(within(t, 30*time.Second), "bad-"+f.way)
+			p, err := c.LaunchProbe(timeoutContext(t, 30*time.Second), "bad-"+f.way)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -185,12 +185,12 @@ func TestFailedCallGivesOneClearError(t *testing.T) { // R41
 func probeBad(t *testing.T, c *plugin.Catalog, way string) ([]sdk.Finding, error) {
 	t.Helper()
 	withBad(t, c, way)
-	p, err := c.LaunchProbe(within(t, 30*time.Second), "bad-"+way)
+	p, err := c.LaunchProbe(timeoutContext(t, 30*time.Second), "bad-"+way)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer p.Close()
-	return p.Probe(within(t, 30*time.Second), here(t))
+	return p.Probe(timeoutContext(t, 30*time.Second), here(t))
 }
 
 func TestInvalidFindingsCauseError(t *testing.T) { // R15
@@ -212,7 +212,7 @@ func TestFindingWithBadTextStillBlocks(t *testing.T) { // R15
 func TestUnconfirmedHostRunsOnlyListedCommands(t *testing.T) { // R2
 	c, _ := home(t)
 	withBad(t, c, "call-undescribed")
-	p, err := c.LaunchProbe(within(t, 30*time.Second), "bad-call-undescribed")
+	p, err := c.LaunchProbe(timeoutContext(t, 30*time.Second), "bad-call-undescribed")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -223,7 +223,7 @@ func TestUnconfirmedHostRunsOnlyListedCommands(t *testing.T) { // R2
 	} {
 		h := here(t)
 		h.F.Phase = phase
-		_, err := p.Probe(within(t, 30*time.Second), h)
+		_, err := p.Probe(timeoutContext(t, 30*time.Second), h)
 		if allowed != (err == nil) || !allowed && !errors.Is(err, sdk.ErrDenied) {
 			t.Errorf("phase %q: %v", phase, err)
 		}
@@ -235,7 +235,7 @@ func TestPluginCannotReadStandardInput(t *testing.T) { // R41
 	c, d := home(t)
 	withBad(t, c, "eat")
 
-	p, err := c.LaunchProbe(within(t, 30*time.Second), "bad-eat")
+	p, err := c.LaunchProbe(timeoutContext(t, 30*time.Second), "bad-eat")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -253,7 +253,7 @@ func TestPluginCannotReadStandardInput(t *testing.T) { // R41
 func TestChildProcessesEndWithPlugin(t *testing.T) { // R41
 	c, d := home(t)
 	withBad(t, c, "children")
-	p, err := c.LaunchProbe(within(t, 30*time.Second), "bad-children")
+	p, err := c.LaunchProbe(timeoutContext(t, 30*time.Second), "bad-children")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -349,7 +349,7 @@ func TestPluginsEndWhenHostIsKilled(t *testing.T) { // R41
 				// This plugin died while it was starting, so it did not remove its directory.
 				// The next start of any plugin removes the directory.
 				withOwn(t, d)
-				p, err := c.LaunchProbe(within(t, 30*time.Second), "host")
+				p, err := c.LaunchProbe(timeoutContext(t, 30*time.Second), "host")
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -374,7 +374,7 @@ func TestAlteredPluginDoesNotRun(t *testing.T) { // R40
 	}
 
 	f.Close()
-	_, err = c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
+	_, err = c.LaunchProbe(timeoutContext(t, 30*time.Second), "bad-fine")
 	clear(t, err, plugin.CodeAltered, path, "SHA-256")
 	nothingLeft(t, d)
 }
@@ -384,7 +384,7 @@ func TestPluginRunsFromPrivateCopy(t *testing.T) { // R40
 	c, d := home(t)
 	path := withBad(t, c, "fine")
 
-	p, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
+	p, err := c.LaunchProbe(timeoutContext(t, 30*time.Second), "bad-fine")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -403,7 +403,7 @@ func TestPluginInheritsNoSecretVariables(t *testing.T) { // R40
 	c, d := home(t)
 	withBad(t, c, "fine")
 
-	p, err := c.LaunchProbe(within(t, 30*time.Second), "bad-fine")
+	p, err := c.LaunchProbe(timeoutContext(t, 30*time.Second), "bad-fine")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -417,7 +417,7 @@ func TestPluginInheritsNoSecretVariables(t *testing.T) { // R40
 
 func TestMissingPluginErrorNamesDirectories(t *testing.T) { // R41
 	c, d := home(t)
-	_, err := c.LaunchService(within(t, time.Second), "upstart")
+	_, err := c.LaunchService(timeoutContext(t, time.Second), "upstart")
 	var e *fault.Error
 	if !errors.As(err, &e) || e.Code != plugin.CodeMissing {
 		t.Fatalf("missing plugin: got %v, want plugin.CodeMissing", err)

@@ -34,7 +34,7 @@ func TestOneServiceManagerServesManyMachines(t *testing.T) {
 	var users sync.WaitGroup
 	for range 8 {
 		users.Go(func() {
-			s, err := pool.Service(within(t, time.Minute), "plain")
+			s, err := pool.Service(timeoutContext(t, time.Minute), "plain")
 			if err != nil {
 				t.Error(err)
 				return
@@ -51,15 +51,15 @@ func TestOneServiceManagerServesManyMachines(t *testing.T) {
 
 func TestLateServiceManagerGetsNoNewMachines(t *testing.T) { // R41
 	pool, d := ownPool(t)
-	first, err := pool.Service(within(t, time.Minute), "plain")
+	first, err := pool.Service(timeoutContext(t, time.Minute), "plain")
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	if _, err := first.Detect(within(t, 0), here(t)); err == nil {
+	if _, err := first.Detect(timeoutContext(t, 0), here(t)); err == nil {
 		t.Fatal("a call without time has succeeded")
 	}
-	if _, err := pool.Service(within(t, time.Minute), "plain"); err != nil {
+	if _, err := pool.Service(timeoutContext(t, time.Minute), "plain"); err != nil {
 		t.Fatal(err)
 	}
 	if running := launches(t, d); len(running) != 2 {
@@ -84,7 +84,7 @@ type program struct {
 
 func dialProgram(t *testing.T, pool *plugin.Pool) program {
 	t.Helper()
-	ctx, th := within(t, time.Minute), listener{heard: make(chan string, 8)}
+	ctx, th := timeoutContext(t, time.Minute), listener{heard: make(chan string, 8)}
 	transport, err := pool.Transport(ctx, "proxycommand", th)
 	if err != nil {
 		t.Fatal(err)
@@ -129,7 +129,7 @@ func TestOneTransportServesManyConnections(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for ctx := within(t, time.Minute); ; time.Sleep(10 * time.Millisecond) {
+	for ctx := timeoutContext(t, time.Minute); ; time.Sleep(10 * time.Millisecond) {
 		if _, err := os.Stat("/proc/" + first.pid); err != nil {
 			break
 		}
@@ -151,7 +151,7 @@ func TestDeadTransportIsReplaced(t *testing.T) { // R41
 	}
 
 	exitIsKnown := func() bool {
-		_, _, err := first.transport.Dial(within(t, time.Minute), sdk.Target{})
+		_, _, err := first.transport.Dial(timeoutContext(t, time.Minute), sdk.Target{})
 		return err != nil && fault.Of(err).Code == plugin.CodeCrashed
 	}
 	if !programs.Await(time.Minute, exitIsKnown) {
@@ -165,7 +165,7 @@ func TestDeadTransportIsReplaced(t *testing.T) { // R41
 func TestTransportThatCannotShareGetsProcessForEachConnection(t *testing.T) {
 	pool, d := ownPool(t)
 	for want := 1; want <= 3; want++ {
-		transport, err := pool.Transport(within(t, time.Minute), "direct", sdk.NoTransportHost{})
+		transport, err := pool.Transport(timeoutContext(t, time.Minute), "direct", sdk.NoTransportHost{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -27,7 +27,7 @@ func TestStderrIsLoggedApartAndLimited(t *testing.T) {
 	lines, log := make(lineChannel, 20_000), &programs.Output{}
 	c.Stderr, c.Log = lines, hclog.New(&hclog.LoggerOptions{Output: log, Level: hclog.Debug})
 
-	ctx := within(t, time.Minute)
+	ctx := timeoutContext(t, time.Minute)
 	p, err := c.LaunchProbe(ctx, "bad-call-chatty")
 	if err != nil {
 		t.Fatal(err)

@@ -15,7 +15,7 @@ import (
 // file gets its inode number.
 func runningFile(t *testing.T, c *plugin.Catalog, home string) os.FileInfo {
 	t.Helper()
-	p, err := c.LaunchProbe(within(t, time.Minute), "bad-fine")
+	p, err := c.LaunchProbe(timeoutContext(t, time.Minute), "bad-fine")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,7 +76,7 @@ func TestOneSealedCopyServesManyStarts(t *testing.T) { // R40
 		t.Error("the second start made another copy")
 	}
 	alter(t, path)
-	_, err := c.LaunchProbe(within(t, time.Minute), "bad-fine")
+	_, err := c.LaunchProbe(timeoutContext(t, time.Minute), "bad-fine")
 	clear(t, err, plugin.CodeAltered, path, "SHA-256")
 }
 
@@ -144,7 +144,7 @@ func TestKeptCopyServesLaterProcesses(t *testing.T) { // R40
 
 	t.Run("an altered plugin is refused", func(t *testing.T) {
 		alter(t, path)
-		_, err := later().LaunchProbe(within(t, time.Minute), "bad-fine")
+		_, err := later().LaunchProbe(timeoutContext(t, time.Minute), "bad-fine")
 		clear(t, err, plugin.CodeAltered, path, "SHA-256")
 	})
 }

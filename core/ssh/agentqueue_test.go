@@ -40,7 +40,7 @@ func TestWaitBehindOwnSignaturesDoesNotCount(t *testing.T) { // R32
 		logins, atOnce int
 		list, sign     time.Duration
 		wantFailed     int32
-		wantWithin     time.Duration
+		wantElapsed    time.Duration
 	}{
 		{"many touches", 40, 1, 0, 2 * time.Second, 0, 80 * time.Second},
 		{"slow touches", 3, 1, 0, 40 * time.Second, 0, 120 * time.Second},
@@ -80,8 +80,8 @@ func TestWaitBehindOwnSignaturesDoesNotCount(t *testing.T) { // R32
 				}
 				logins.Wait()
 
-				if took := time.Since(began); failed.Load() != tt.wantFailed || took > tt.wantWithin+queueCheckEvery {
-					t.Errorf("got %d failures after %v, want %d within %v", failed.Load(), took, tt.wantFailed, tt.wantWithin)
+				if took := time.Since(began); failed.Load() != tt.wantFailed || took > tt.wantElapsed+queueCheckEvery {
+					t.Errorf("got %d failures after %v, want %d within %v", failed.Load(), took, tt.wantFailed, tt.wantElapsed)
 				}
 			})
 		})

@@ -58,10 +58,10 @@ const maxQueued = 10 * time.Minute
 
 // timeLeft returns how much longer to wait for the answer to a keepalive. Any arriving data is a sign of life, because on
 // a slow link the answer queues behind a copy.
-func (a *arrivals) timeLeft(asked time.Time, within time.Duration) time.Duration {
+func (a *arrivals) timeLeft(asked time.Time, timeout time.Duration) time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return min(within-time.Since(a.last), maxQueued-time.Since(asked))
+	return min(timeout-time.Since(a.last), maxQueued-time.Since(asked))
 }
 
 // NextArrival returns a channel that is closed when the server sends anything. Until then, all calls

@@ -30,8 +30,8 @@ func (d deafServer) Close() error {
 }
 
 func TestArrivingDataKeepsConnectionAlive(t *testing.T) {
-	const within = 15 * time.Second
-	for dataFor, want := range map[time.Duration]time.Duration{0: within, time.Minute: time.Minute + within, time.Hour: maxQueued} {
+	const timeout = 15 * time.Second
+	for dataFor, want := range map[time.Duration]time.Duration{0: timeout, time.Minute: time.Minute + timeout, time.Hour: maxQueued} {
 		synctest.Test(t, func(t *testing.T) {
 			near, far := net.Pipe()
 			c := &Conn{arrivals: &arrivals{Conn: near}, client: &ssh.Client{Conn: deafServer{closed: make(chan struct{})}}, notef: t.Logf}
@@ -48,7 +48,7 @@ func TestArrivingDataKeepsConnectionAlive(t *testing.T) {
 			})
 
 			began := time.Now()
-			if c.CheckAlive(within) || time.Since(began) != want {
+			if c.CheckAlive(timeout) || time.Since(began) != want {
 				t.Errorf("with data for %v, the connection has lasted %v, want %v", dataFor, time.Since(began), want)
 			}
 		})

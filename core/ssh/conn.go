@@ -410,14 +410,14 @@ func (c *Conn) Done() <-chan struct{} { return c.ended }
 
 // CheckAlive sends a keepalive. It closes the connection and returns false if the server
 // sends nothing at all for the given time.
-func (c *Conn) CheckAlive(within time.Duration) bool {
+func (c *Conn) CheckAlive(timeout time.Duration) bool {
 	answered := make(chan error, 1)
 	go func() { // this goroutine ends when the answer comes or the connection is closed
 		answered <- c.sendKeepalive()
 	}()
 
 	asked := time.Now()
-	for left := within; left > 0; {
+	for left := timeout; left > 0; {
 		select {
 		case err := <-answered:
 			if err != nil {
@@ -425,8 +425,8 @@ func (c *Conn) CheckAlive(within time.Duration) bool {
 			}
 			return err == nil
 		case <-time.After(left):
-			if left = c.arrivals.timeLeft(asked, within); left <= 0 {
-				c.notef("no response from %s within %s, closing the connection", c.Config, within)
+			if left = c.arrivals.timeLeft(asked, timeout); left <= 0 {
+				c.notef("no response from %s within %s, closing the connection", c.Config, timeout)
 				c.timedOut.Store(new(time.Now()))
 			}
 		case <-c.closed:

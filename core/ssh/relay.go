@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	// relayKeyWithin limits the key exchange. The depot may join a stream that the machine has lost, and a new attempt is
+	// relayKeyExchangeTimeout limits the key exchange. The depot may join a stream that the machine has lost, and a new attempt is
 	// then quicker than waiting.
-	relayKeyWithin = 10 * time.Second
+	relayKeyExchangeTimeout = 10 * time.Second
 	// relayKeepalive is shorter than that of a link, because the depot may not pass on the loss of the machine's side.
 	relayKeepalive = 15 * time.Second
 )
@@ -68,7 +68,7 @@ func logInAtRelay(ctx context.Context, stream net.Conn, m *wire.RelayPass, autho
 	defer cancel()
 
 	stop := context.AfterFunc(limited, func() { stream.Close() })
-	stream.SetDeadline(time.Now().Add(relayKeyWithin))
+	stream.SetDeadline(time.Now().Add(relayKeyExchangeTimeout))
 	timed := &rttConn{Conn: buffered(c.arrivals)}
 	conn, channels, requests, err := ssh.NewClientConn(timed, m.Name, conf) // it closes the stream after an error
 	stop()

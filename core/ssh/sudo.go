@@ -32,8 +32,8 @@ import (
 // After BecomeRoot, no script runs in the person's account. The password is sent only after sudo's prompt, and only once,
 // so it reaches neither the shell nor sudo's I/O log.
 
-// sudoWithin leaves time to approve a second factor on a phone.
-const sudoWithin = time.Minute
+// sudoTimeout leaves time to approve a second factor on a phone.
+const sudoTimeout = time.Minute
 
 // rootAccess is how far a connection has come through sudo.
 type rootAccess struct {
@@ -81,7 +81,7 @@ func (c *Conn) BecomeRoot(ctx context.Context, password *wire.SudoPassword) erro
 		return fault.New(fault.HostKey, "host_key_changed", "the host key of %s is not the one you approved to receive your sudo password", c.Config)
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, sudoWithin)
+	ctx, cancel := context.WithTimeout(ctx, sudoTimeout)
 	defer cancel()
 	defer c.endWith(ctx)()
 
@@ -239,7 +239,7 @@ func (c *Conn) StartGateway(ctx context.Context, dirs agentpath.Dirs) error {
 		return nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, sudoWithin)
+	ctx, cancel := context.WithTimeout(ctx, sudoTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { c.client.Close() })()
 

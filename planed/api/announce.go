@@ -6,8 +6,8 @@ import (
 )
 
 const (
-	// announceWithin is how long a check-in waits for the store's word on a machine's queue (R17).
-	announceWithin = time.Second
+	// announceTimeout is how long a check-in waits for the store's word on a machine's queue (R17).
+	announceTimeout = time.Second
 	// maxQueueReads limits how many check-ins read a queue at once.
 	maxQueueReads = 64
 )
@@ -21,7 +21,7 @@ func (a *API) announcesOrder(ctx context.Context, machine string, now time.Time)
 		return true
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, announceWithin)
+	ctx, cancel := context.WithTimeout(ctx, announceTimeout)
 	defer cancel()
 
 	answer := make(chan bool, 1)

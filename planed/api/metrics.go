@@ -321,11 +321,11 @@ func (c *expiries) Collect(ch chan<- prometheus.Metric) {
 		return
 	}
 
-	expired := n.Within[0]
-	ch <- prometheus.MustNewConstMetric(overdueDesc, prometheus.GaugeValue, float64(n.Within[len(expiryBounds)]-expired))
+	expired := n.CountByBound[0]
+	ch <- prometheus.MustNewConstMetric(overdueDesc, prometheus.GaugeValue, float64(n.CountByBound[len(expiryBounds)]-expired))
 	buckets := make(map[float64]uint64, len(expiryBounds))
 	for i, b := range expiryBounds {
-		buckets[b.Seconds()] = n.Within[i]
+		buckets[b.Seconds()] = n.CountByBound[i]
 	}
 	ch <- prometheus.MustNewConstHistogram(expiriesDesc, uint64(n.Machines), n.LeftS, buckets)
 }

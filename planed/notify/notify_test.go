@@ -96,9 +96,9 @@ func (p *plane) end(id, state string, exit *int) {
 }
 
 // expect lets the simulated time pass, and compares the summaries that were sent meanwhile.
-func (p *plane) expect(within time.Duration, want ...string) {
+func (p *plane) expect(wait time.Duration, want ...string) {
 	p.t.Helper()
-	time.Sleep(within)
+	time.Sleep(wait)
 	synctest.Wait()
 	var got []string
 	p.locked(func() { got, p.sent = p.sent, nil })

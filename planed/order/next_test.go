@@ -149,8 +149,8 @@ func TestOrderWaitsForRebootForTenMinutes(t *testing.T) {
 		after  time.Duration
 		want   string
 	}{
-		{wire.ReasonReboot, ReturnWithin, wire.OrderWaitsBoot},
-		{wire.ReasonReboot, ReturnWithin + time.Second, wire.LifecycleStopped},
+		{wire.ReasonReboot, ReturnTimeout, wire.OrderWaitsBoot},
+		{wire.ReasonReboot, ReturnTimeout + time.Second, wire.LifecycleStopped},
 		{wire.ReasonSignal, 0, wire.LifecycleStopped},
 	} {
 		m := &wire.Machine{Lifecycle: wire.MachineLifecycle{State: wire.LifecycleStopped, Reason: &c.reason, Since: wire.TimeOf(now)}}

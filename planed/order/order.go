@@ -158,7 +158,7 @@ func (o *Order) Failed(now time.Time) bool {
 }
 
 // Silent reports whether the machine has the order, but has not reported about it within Lease, or
-// has not returned within ReturnWithin after the order's end.
+// has not returned within ReturnTimeout after the order's end.
 // "opened" is when the plane started. Silence before then is ignored, because the plane could not
 // receive reports. However, an order that was found silent before then stays silent (see Order.Unheard).
 func (o *Order) Silent(now, opened time.Time) bool {
@@ -175,7 +175,7 @@ func (o *Order) Silent(now, opened time.Time) bool {
 }
 
 // Grace returns how much longer than Lease the machine may go without reporting before it counts as silent. An order
-// can reboot the machine, or cut its network until wire.DefaultWithin has passed and the undo has run, and it must keep
+// can reboot the machine, or cut its network until wire.DefaultVerifyTimeout has passed and the undo has run, and it must keep
 // its slot in the batch meanwhile. The store adds the result to the time of each renewal, so that this also works on a
 // replica that does not know about phases.
 //
@@ -183,10 +183,10 @@ func (o *Order) Silent(now, opened time.Time) bool {
 // one.
 func (o *Order) Grace(interval time.Duration) time.Duration {
 	if renewal := o.Renewal(interval); renewal > 0 {
-		return max(wire.DefaultWithin, renewal+interval)
+		return max(wire.DefaultVerifyTimeout, renewal+interval)
 	}
 	if wire.PhaseRank(o.Terms.Phase) >= wire.PhaseRank(wire.PhaseScript) {
-		return wire.DefaultWithin
+		return wire.DefaultVerifyTimeout
 	}
 	return 0
 }

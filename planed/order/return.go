@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// ReturnWithin is how long after the end of an order the plane waits for the machine before it counts as silent.
-	ReturnWithin = 10 * time.Minute
+	// ReturnTimeout is how long after the end of an order the plane waits for the machine before it counts as silent.
+	ReturnTimeout = 10 * time.Minute
 	// calledOffAfter is how long after announcing a shutdown a machine can keep checking in from the same boot, before
 	// the plane assumes that the shutdown was cancelled. An agent announces only shutdowns that are at most 15 minutes
 	// away.
@@ -130,5 +130,5 @@ func (b *Batch) Observe(rows map[string]*machine.Row, now, opened time.Time) (ch
 }
 
 func overdueReturn(ended, now, opened time.Time) bool {
-	return now.Sub(Later(ended, opened)) > ReturnWithin
+	return now.Sub(Later(ended, opened)) > ReturnTimeout
 }

@@ -209,7 +209,7 @@ func (o *Order) waitsFor(m *wire.Machine, now time.Time) (codes []string) {
 
 // rebooting reports whether a machine has stopped for a reboot, and can still be expected back.
 func rebooting(l wire.MachineLifecycle, now time.Time) bool {
-	return l.Reason != nil && *l.Reason == wire.ReasonReboot && l.Since != nil && now.Sub(l.Since.Time) <= ReturnWithin
+	return l.Reason != nil && *l.Reason == wire.ReasonReboot && l.Since != nil && now.Sub(l.Since.Time) <= ReturnTimeout
 }
 
 // Overdue reports whether the order has been waiting, or blocking its machine, for long enough to need attention. Stuck

@@ -39,8 +39,8 @@ import (
 const (
 	// staleAfter is how long the Watch keeps handing out one receipt without reading the store.
 	staleAfter = time.Second
-	// readWithin limits how long a request waits for the Watch.
-	readWithin = 2 * time.Second
+	// readTimeout limits how long a request waits for the Watch.
+	readTimeout = 2 * time.Second
 	// maxJudged limits the receipts that the Watch remembers as harmless.
 	maxJudged = 4096
 )
@@ -106,7 +106,7 @@ func (w *Watch) Judge(ctx context.Context, text, witness string) error {
 		return nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, readWithin)
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 
 	contained, err := w.verify(ctx, r, witness)
@@ -182,7 +182,7 @@ func (w *Watch) Receipt(ctx context.Context) (string, error) {
 
 // Refresh returns a receipt for the current head, after judging the previous one.
 func (w *Watch) Refresh(ctx context.Context) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, readWithin)
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 
 	old := w.latest.Load()

@@ -61,7 +61,7 @@ func endsAfter(t *testing.T, c net.Conn) time.Duration {
 	return time.Since(began)
 }
 
-func within(t *testing.T, what string, got, limit time.Duration) {
+func eventually(t *testing.T, what string, got, limit time.Duration) {
 	t.Helper()
 	if got < limit || got > limit+2*guardEvery {
 		t.Errorf("%s ended after %s, its limit is %s", what, got, limit)
@@ -75,11 +75,11 @@ func ok(w http.ResponseWriter, r *http.Request) { io.Copy(w, r.Body) }
 func TestSilentConnectionIsClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, dial := guardedServer(t, testLimits, http.HandlerFunc(ok))
-		within(t, "a connection that says nothing", endsAfter(t, dial()), testLimits.first)
+		eventually(t, "a connection that says nothing", endsAfter(t, dial()), testLimits.first)
 
 		c := dial()
 		io.WriteString(c, "GET / HTTP/1.1\r\nHost: x\r\nX-Slow: ")
-		within(t, "a request whose headers do not end", endsAfter(t, c), testLimits.first)
+		eventually(t, "a request whose headers do not end", endsAfter(t, c), testLimits.first)
 	})
 }
 
@@ -88,7 +88,7 @@ func TestStalledBodyIsClosed(t *testing.T) {
 		_, dial := guardedServer(t, testLimits, http.HandlerFunc(ok))
 		c := dial()
 		io.WriteString(c, "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\nhalf")
-		within(t, "a request whose body does not end", endsAfter(t, c), testLimits.active)
+		eventually(t, "a request whose body does not end", endsAfter(t, c), testLimits.active)
 	})
 }
 
@@ -101,7 +101,7 @@ func TestUnreadAnswerIsClosed(t *testing.T) {
 			took <- time.Since(began)
 		}))
 		io.WriteString(dial(), "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
-		within(t, "an answer that is not taken", <-took, testLimits.active)
+		eventually(t, "an answer that is not taken", <-took, testLimits.active)
 	})
 }
 
@@ -112,7 +112,7 @@ func TestConnectionOfMachineWithOwnIntervalStaysOpen(t *testing.T) { // R45
 		_, dial := guardedServer(t, l, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { nextCheckIn(r.Context(), 10*time.Minute) }))
 		c := dial()
 		io.WriteString(c, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
-		within(t, "the connection", endsAfter(t, c), 20*time.Minute+30*time.Second)
+		eventually(t, "the connection", endsAfter(t, c), 20*time.Minute+30*time.Second)
 	})
 }
 
@@ -129,7 +129,7 @@ func TestKeptConnectionIsClosedAfterIdleLimit(t *testing.T) {
 			time.Sleep(testLimits.idle - 2*guardEvery)
 		}
 
-		within(t, "an idle connection", endsAfter(t, c)+testLimits.idle-2*guardEvery, testLimits.idle)
+		eventually(t, "an idle connection", endsAfter(t, c)+testLimits.idle-2*guardEvery, testLimits.idle)
 		synctest.Wait()
 
 		g.mu.Lock()

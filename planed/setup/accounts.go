@@ -15,8 +15,8 @@ import (
 	"fleet.example/fleet/core/fault"
 )
 
-// partWithin allows for a large depot on a slow disk.
-const partWithin = 6 * time.Hour
+// partTimeout allows for a large depot on a slow disk.
+const partTimeout = 6 * time.Hour
 
 var programInUnit = regexp.MustCompile(`path=(\S+)`)
 
@@ -37,7 +37,7 @@ func commandAs(ctx context.Context, account *syscall.Credential, argv ...string)
 	cmd.Dir = "/"
 	cmd.Env = []string{}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: account, Setsid: true}
-	cmd.WaitDelay = connectWithin
+	cmd.WaitDelay = connectTimeout
 	return cmd
 }
 

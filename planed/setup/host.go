@@ -25,10 +25,10 @@ import (
 )
 
 const (
-	programWithin = 3 * time.Minute
-	startWithin   = time.Minute
-	connectWithin = 5 * time.Second
-	maxFile       = 1 << 20
+	programTimeout = 3 * time.Minute
+	startTimeout   = time.Minute
+	connectTimeout = 5 * time.Second
+	maxFile        = 1 << 20
 )
 
 // unit is the name of a service of systemd.
@@ -100,7 +100,7 @@ func (u unit) failure(err error) error {
 // An interrupt does not stop the program. systemd would finish a killed systemctl's job anyway, and a failed query would make a
 // running service look stopped.
 func run(ctx context.Context, argv ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), programWithin)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), programTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // out of reach of the terminal's signals
@@ -176,7 +176,7 @@ func tryListen(addr string) error {
 // checkServer returns an error unless the server at an address presents a certificate with this pin for the URL's host. It
 // sends no request. A plane presents its root.
 func checkServer(ctx context.Context, addr, url, pin string, moreProtocols ...string) error {
-	ctx, cancel := context.WithTimeout(ctx, connectWithin)
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 
 	protocols := append([]string{alpn.HTTP, alpn.User, cahint.Any}, moreProtocols...)
@@ -194,9 +194,9 @@ func checkServer(ctx context.Context, addr, url, pin string, moreProtocols ...st
 	return errors.New("a different server responds at that address")
 }
 
-// await calls try() until it succeeds, and otherwise returns its last error after startWithin.
+// await calls try() until it succeeds, and otherwise returns its last error after startTimeout.
 func await(ctx context.Context, try func() error) error {
-	deadline := time.Now().Add(startWithin)
+	deadline := time.Now().Add(startTimeout)
 	for {
 		err := try()
 		if err == nil || time.Now().After(deadline) {

@@ -47,7 +47,7 @@ func settingsFiles(ctx context.Context) []string {
 
 // readAs reads a file with an account's rights, or root's if that is nil. The plane's account can have chosen the path.
 func readAs(ctx context.Context, account *syscall.Credential, path string) (content []byte, err error) {
-	ctx, cancel := context.WithTimeout(ctx, programWithin)
+	ctx, cancel := context.WithTimeout(ctx, programTimeout)
 	defer cancel()
 	err = readFrom(commandAs(ctx, account, "cat", "--", path), func(r io.Reader) (err error) {
 		content, err = io.ReadAll(io.LimitReader(r, maxHostFile+1))

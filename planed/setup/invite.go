@@ -143,7 +143,7 @@ func (s *server) newInvitation(ctx context.Context, signers string, used bool) (
 		return i, atDepot, err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, startWithin)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 
 	if _, err := plane.RecoverOwner(ctx, cmp.Or(s.Owner, s.plane.Owner), false); err != nil {

@@ -202,7 +202,7 @@ func (s *server) sendTestMessage(ctx context.Context, account *syscall.Credentia
 		return err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, startWithin)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 
 	cmd := commandAs(ctx, account, program)

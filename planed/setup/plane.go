@@ -32,7 +32,7 @@ const (
 
 // hasPeople reports whether somebody has logged in to the plane.
 func hasPeople(ctx context.Context) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, startWithin)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 
 	client, err := admin.Dial(PlaneDir, datadir.FileSocket)
@@ -147,7 +147,7 @@ func (s *server) createPlane(ctx context.Context) error {
 		self = planeUnit.localProgram()
 	}
 
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), programWithin) // an interrupt must not leave half a plane
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), programTimeout) // an interrupt must not leave half a plane
 	defer cancel()
 
 	cmd := commandAs(ctx, account, self, "init", "--data", PlaneDir, "--url", s.want.plane, "--owner", cmp.Or(s.Owner, s.DefaultOwner))

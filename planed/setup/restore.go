@@ -76,7 +76,7 @@ func Restore(ctx context.Context, o Options, from RestoreOptions) (*Result, erro
 		r.depotSecret = secret.New("fd_")
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, partWithin)
+	ctx, cancel := context.WithTimeout(ctx, partTimeout)
 	defer cancel()
 
 	err = runSteps(ctx, r.checkPresentPlane, r.checkAuditFile, r.checkDSNFile, s.readLayout, s.checkUnits, s.checkPorts, s.checkInviteFile,

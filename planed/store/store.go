@@ -177,16 +177,16 @@ type Machines interface {
 	// Rotations counts the pending rotations without reading the disk.
 	Rotations(p machine.Policy) Rotations
 	// Certificates returns a histogram of the remaining lifetimes of machine certificates, without reading the
-	// disk. The "within" argument lists the upper bounds of the buckets, in ascending order.
-	Certificates(now time.Time, within []time.Duration) (Certificates, error)
+	// disk. The "bounds" argument lists the upper bounds of the buckets, in ascending order.
+	Certificates(now time.Time, bounds []time.Duration) (Certificates, error)
 }
 
 // Certificates is a histogram of remaining certificate lifetimes. It covers the latest certificate of each
 // machine that uses mutual TLS. An expired certificate has a remaining lifetime of 0.
 type Certificates struct {
-	Machines int
-	LeftS    float64  // the sum of the remaining lifetimes, in seconds; a time.Duration would overflow
-	Within   []uint64 // for each bound, how many certificates have at most this much time left
+	Machines     int
+	LeftS        float64  // the sum of the remaining lifetimes, in seconds; a time.Duration would overflow
+	CountByBound []uint64 // for each bound, how many certificates have at most this much time left
 }
 
 // Rotations holds the numbers of machines whose credential rotation is pending.

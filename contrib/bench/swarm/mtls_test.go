@@ -81,9 +81,9 @@ func TestMoveManyMachinesToMTLSAndBack(t *testing.T) { // R9, R20, R27
 
 	// Move them several times, and kill the plane each time.
 	for _, kind := range []string{wire.KindMTLS, wire.KindBearer, wire.KindMTLS} {
-		within, cancel := context.WithTimeout(ctx, 4*time.Second)
+		timeoutCtx, cancel := context.WithTimeout(ctx, 4*time.Second)
 		askKind(t, client, s, kind)
-		<-within.Done()
+		<-timeoutCtx.Done()
 		cancel()
 		if err := p.Kill(); err != nil {
 			t.Fatal(err)

@@ -72,9 +72,9 @@ func TestRotationSurvivesKilledPlane(t *testing.T) { // R16, R20, R21
 	asked := make([]int64, n)
 	for range 6 {
 		// The kill interrupts some of the requests. The next round repeats them.
-		within, cancel := context.WithTimeout(ctx, 2*time.Second)
-		ask(within, t, p, s, asked)
-		<-within.Done()
+		timeoutCtx, cancel := context.WithTimeout(ctx, 2*time.Second)
+		ask(timeoutCtx, t, p, s, asked)
+		<-timeoutCtx.Done()
 		cancel()
 		if err := p.Kill(); err != nil {
 			t.Fatal(err)

@@ -224,7 +224,7 @@ func (d *documentTeam) sweep(c documentCase, refuses bool) {
 
 // runWithFault checks that a command prints one document. It reports whether the fault came before that document.
 func (d *documentTeam) runWithFault(line string, fault planeFault) bool {
-	ctx, cancel := context.WithTimeout(d.Context(), within/4)
+	ctx, cancel := context.WithTimeout(d.Context(), commandTimeout/4)
 	defer cancel()
 
 	stdout, err := os.Create(d.dir + "/stdout")

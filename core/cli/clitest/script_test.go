@@ -124,11 +124,11 @@ func cmdNow(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Setenv(args[0], time.Now().Format(time.RFC3339Nano))
 }
 
-// within is the time limit for one command in a script.
-const within = 2 * time.Minute
+// commandTimeout is the time limit for one command in a script.
+const commandTimeout = 2 * time.Minute
 
 func do(ts *testscript.TestScript, neg bool, f func(context.Context) error) {
-	ctx, cancel := context.WithTimeout(context.Background(), within)
+	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
 	switch err := f(ctx); {
 	case neg && err == nil:
@@ -224,7 +224,7 @@ func cmdCheckIn(ts *testscript.TestScript, neg bool, args []string) {
 func cmdUntil(ts *testscript.TestScript, neg bool, args []string) {
 	pattern, err := regexp.Compile("(?m)" + args[0])
 	ts.Check(err)
-	if !programs.Await(within, func() bool {
+	if !programs.Await(commandTimeout, func() bool {
 		ts.Check(ts.Exec(args[1], args[2:]...))
 		return pattern.MatchString(ts.ReadFile("stdout"))
 	}) {

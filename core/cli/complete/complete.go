@@ -80,7 +80,7 @@ func wordsAtPlane(
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, LookUpWithin)
+	ctx, cancel := context.WithTimeout(ctx, LookupTimeout)
 	defer cancel()
 	w, err := ask(client, ctx, prefix)
 	if w.More { // the list is incomplete, so add a dummy word to stop the shell from inserting the list's common prefix
@@ -170,6 +170,6 @@ func fitsName(name, typed string) bool {
 	return strings.HasPrefix(name, typed) && (typed != "" || !strings.HasPrefix(name, ".")) && !strings.Contains(name, "/")
 }
 
-// LookUpWithin is the timeout for fetching completions from the plane or another program. It is shorter than
+// LookupTimeout is the timeout for fetching completions from the plane or another program. It is shorter than
 // the overall completion timeout, to leave time for falling back to locally linked machines.
-const LookUpWithin = 700 * time.Millisecond
+const LookupTimeout = 700 * time.Millisecond

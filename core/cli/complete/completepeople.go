@@ -25,7 +25,7 @@ func atPlane(ctx context.Context, c *factory.Call, ask func(context.Context, *lo
 	if err != nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, LookUpWithin)
+	ctx, cancel := context.WithTimeout(ctx, LookupTimeout)
 	defer cancel()
 	ask(ctx, p, client)
 }

@@ -20,8 +20,8 @@ import (
 	"fleet.example/fleet/core/workstation/release/storage"
 )
 
-// copyWithin is how long the reservation for a copy lasts.
-const copyWithin = 24 * time.Hour
+// copyReservationLifetime is how long the reservation for a copy lasts.
+const copyReservationLifetime = 24 * time.Hour
 
 // move is a change from one depot to another.
 type move struct {
@@ -80,7 +80,7 @@ func (m *move) copy(ctx context.Context) error {
 		From: from.Shelf(string(v.Chain.Identity)),
 		To:   to.Shelf(string(v.Chain.Identity)),
 		Reserve: func() (depot.Reservation, error) {
-			need := depot.Need{Until: time.Now().Add(copyWithin), LimitBytes: depot.MaxObject}
+			need := depot.Need{Until: time.Now().Add(copyReservationLifetime), LimitBytes: depot.MaxObject}
 			return batch.Reserve(ctx, batchcmd.Printer(m.call.Call), to, m.key, need)
 		},
 		FreeBytes:    func() int64 { return freeBytes(ctx, to) },

@@ -56,7 +56,7 @@ func isStaticJSON(text []byte) bool {
 	return false
 }
 
-const inventoryWithin = 2 * time.Minute
+const inventoryTimeout = 2 * time.Minute
 
 func readInventory(ctx context.Context, c *command.Call, base install.Options, file string) ([]install.Options, error) {
 	program, err := exec.LookPath("ansible-inventory")
@@ -94,7 +94,7 @@ func acceptExtension(file string) []string {
 
 // runAnsible returns the output of one of Ansible's programs.
 func runAnsible(ctx context.Context, c *command.Call, env []string, program string, args ...string) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, inventoryWithin)
+	ctx, cancel := context.WithTimeout(ctx, inventoryTimeout)
 	defer cancel()
 
 	cmd := exec.CommandContext(ctx, program, args...)

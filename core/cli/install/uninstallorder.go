@@ -15,11 +15,11 @@ import (
 	"fleet.example/fleet/core/workstation/batch"
 )
 
-// removedWithin is how long fleet waits for agents to stop after their order to uninstall has succeeded.
-const removedWithin = time.Minute
+// uninstallTimeout is how long fleet waits for agents to stop after their order to uninstall has succeeded.
+const uninstallTimeout = time.Minute
 
-// usuallyRemovedWithin is how long fleet waits before it says why.
-const usuallyRemovedWithin = 5 * time.Second
+// slowUninstallThreshold is how long fleet waits before it says why.
+const slowUninstallThreshold = 5 * time.Second
 
 func (u uninstall) AsOrder(wire.MachineAgent) (agentmaint.Order, error) {
 	if u.acceptLostWork {
@@ -33,7 +33,7 @@ func (u uninstall) AsOrder(wire.MachineAgent) (agentmaint.Order, error) {
 // fleet therefore also waits until the agent says that it is being uninstalled, because a deleted machine could not be
 // reached again.
 func (uninstall) Finish(ctx context.Context, o *batch.Client, ordered []batch.Target) error {
-	end := time.Now().Add(removedWithin)
+	end := time.Now().Add(uninstallTimeout)
 	explainWait := sync.OnceFunc(func() { o.Progress.Notef("waiting up to a minute for the agents to confirm the uninstall") })
 	var left []string
 
@@ -82,7 +82,7 @@ func awaitUninstall(ctx context.Context, client *planeclient.Client, id string, 
 		if err == nil && m.Lifecycle.State == wire.LifecycleStopped {
 			return m.Lifecycle.Reason != nil && *m.Lifecycle.Reason == wire.ReasonUninstall
 		}
-		if waited := removedWithin - time.Until(end); waited > usuallyRemovedWithin {
+		if waited := uninstallTimeout - time.Until(end); waited > slowUninstallThreshold {
 			explainWait()
 		}
 		if time.Now().After(end) || !backoff.Sleep(ctx, 500*time.Millisecond) {

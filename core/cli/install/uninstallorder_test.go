@@ -19,9 +19,9 @@ func TestShutdownIsNotTakenForUninstall(t *testing.T) {
 		left                   time.Duration
 		uninstalled, explained bool
 	}{
-		{wire.ReasonUninstall, removedWithin, true, false},
-		{wire.ReasonSignal, removedWithin, false, false},
-		{wire.ReasonPerson, removedWithin, false, false},
+		{wire.ReasonUninstall, uninstallTimeout, true, false},
+		{wire.ReasonSignal, uninstallTimeout, false, false},
+		{wire.ReasonPerson, uninstallTimeout, false, false},
 		{"", 0, false, true},
 	} {
 		m := clitest.Machines()[0]

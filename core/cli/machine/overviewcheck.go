@@ -61,7 +61,7 @@ func checkFleet(ctx context.Context, c *factory.Call) (checkResult, error) {
 		return checkResult{}, err
 	}
 
-	s := &overviewReader{call: c, plane: plane, client: client, depotWithin: partWithin}
+	s := &overviewReader{call: c, plane: plane, client: client, depotTimeout: optionalPartTimeout}
 	if err := s.gather(ctx, false); err != nil {
 		return checkResult{}, err
 	}

@@ -23,16 +23,16 @@ import (
 )
 
 const (
-	usageWithin = 2 * time.Second  // how long the overview waits for the depot
-	partWithin  = 10 * time.Second // how long it waits for each other part that it can do without
-	// releasesWithin is longer, because a computer's first look downloads and verifies all versions that nobody has pruned.
-	releasesWithin = time.Minute
+	depotUsageTimeout   = 2 * time.Second  // how long the overview waits for the depot
+	optionalPartTimeout = 10 * time.Second // how long it waits for each other part that it can do without
+	// releasesTimeout is longer, because a computer's first look downloads and verifies all versions that nobody has pruned.
+	releasesTimeout = time.Minute
 )
 
 // overviewReader gathers the facts for the overview.
 type overviewReader struct {
 	advice.Facts
-	depotWithin time.Duration // 0 means usageWithin
+	depotTimeout time.Duration // 0 means depotUsageTimeout
 
 	call   *factory.Call
 	plane  *localstate.Plane
@@ -43,19 +43,19 @@ type overviewReader struct {
 
 func (s *overviewReader) session() team.Session { return factory.TeamSession(s.call, s.plane, "") }
 
-// gather gives the plane only greetWithin for its first answer to a greeting. The other parts have their own time, so that a
+// gather gives the plane only greetTimeout for its first answer to a greeting. The other parts have their own time, so that a
 // slow line causes no false alarm.
 func (s *overviewReader) gather(ctx context.Context, isGreeting bool) error {
 	first := ctx
 	if isGreeting {
 		var cancel context.CancelFunc
-		first, cancel = context.WithTimeout(ctx, greetWithin)
+		first, cancel = context.WithTimeout(ctx, greetTimeout)
 		defer cancel()
 	}
 
 	err := s.askPlane(first)
 	if err != nil && first.Err() != nil && ctx.Err() == nil {
-		return fault.New(fault.Unreachable, fault.CodeOf(err), "the plane did not respond within %s", greetWithin).
+		return fault.New(fault.Unreachable, fault.CodeOf(err), "the plane did not respond within %s", greetTimeout).
 			WithHint("to wait longer, run: fleet overview")
 	}
 	if err != nil {
@@ -162,7 +162,7 @@ func (s *overviewReader) readTeam(ctx context.Context) error {
 
 // readMachines ignores errors, because the steps then name machines by their IDs and lead to fleet show.
 func (s *overviewReader) readMachines(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, partWithin)
+	ctx, cancel := context.WithTimeout(ctx, optionalPartTimeout)
 	defer cancel()
 
 	words := s.Team.MachineWords()
@@ -206,7 +206,7 @@ func (s *overviewReader) readOrders(ctx context.Context, machine, state string) 
 
 // readSecrets reads the tokens that expire and the rotations that wait, as far as the caller may.
 func (s *overviewReader) readSecrets(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, partWithin)
+	ctx, cancel := context.WithTimeout(ctx, optionalPartTimeout)
 	defer cancel()
 
 	if len(s.Overview.Expiring) > 0 {
@@ -223,7 +223,7 @@ func (s *overviewReader) readSecrets(ctx context.Context) {
 }
 
 func (s *overviewReader) readDepot(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, cmp.Or(s.depotWithin, usageWithin))
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(s.depotTimeout, depotUsageTimeout))
 	defer cancel()
 	location, _ := s.call.Factory.DepotLocation() // a command that needs the depot reports bad settings
 	s.HasDepot = location != nil
@@ -234,17 +234,17 @@ func (s *overviewReader) readDepot(ctx context.Context) {
 }
 
 func (s *overviewReader) readReleases(ctx context.Context) {
-	within := partWithin
+	timeout := optionalPartTimeout
 	if s.plane.Team().Mode().InDepot() && s.call.Factory.ExchangeError() == nil { // the depot has just answered
-		within = releasesWithin
+		timeout = releasesTimeout
 	}
-	ctx, cancel := context.WithTimeout(ctx, within)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	s.Releases, s.ReleasesErr = releasecmd.ListIfAny(ctx, s.call, s.plane)
 }
 
 func (s *overviewReader) readImages(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, partWithin)
+	ctx, cancel := context.WithTimeout(ctx, optionalPartTimeout)
 	defer cancel()
 
 	s.Approvals, _ = s.plane.Admissions().BegunApprovals() // fleet approve reports a damaged record

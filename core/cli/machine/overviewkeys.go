@@ -27,7 +27,7 @@ func (s *overviewReader) recordMachineKeys(ctx context.Context) {
 		return
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, partWithin) // the next overview continues
+	ctx, cancel := context.WithTimeout(ctx, optionalPartTimeout) // the next overview continues
 	defer cancel()
 
 	finder := batch.NewFinder(s.plane, s.client, batchcmd.Printer(s.call.Call))

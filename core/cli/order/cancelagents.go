@@ -20,9 +20,9 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// stopWithin is how long fleet order cancel --running waits for the orders to end. It covers the ten seconds between
+// stopTimeout is how long fleet order cancel --running waits for the orders to end. It covers the ten seconds between
 // SIGTERM and SIGKILL.
-const stopWithin = 20 * time.Second
+const stopTimeout = 20 * time.Second
 
 // stopRunning sends a stop for each claimed order, and waits briefly for the machines.
 func stopRunning(ctx context.Context, c *factory.Call, via reach.Reach, client *batch.Client, s *batch.Cancellation) error {
@@ -31,12 +31,12 @@ func stopRunning(ctx context.Context, c *factory.Call, via reach.Reach, client *
 		return err
 	}
 
-	within, cancel := context.WithTimeout(ctx, stopWithin)
+	timeoutCtx, cancel := context.WithTimeout(ctx, stopTimeout)
 	var waking sync.WaitGroup
-	waking.Go(func() { wakeAll(within, c, via, stopping) })
+	waking.Go(func() { wakeAll(timeoutCtx, c, via, stopping) })
 	follower := follow.New(c.Call, client.Results, s.Claimed)
-	err = follower.Until(within, func(o wire.OrderRecord) bool { return o.Silent || s.Refused(o) }, nil)
-	timedOut := within.Err() != nil
+	err = follower.Until(timeoutCtx, func(o wire.OrderRecord) bool { return o.Silent || s.Refused(o) }, nil)
+	timedOut := timeoutCtx.Err() != nil
 	cancel()
 	waking.Wait()
 
@@ -67,8 +67,8 @@ func wakeAll(ctx context.Context, c *factory.Call, via reach.Reach, machines []l
 	group.Wait()
 }
 
-// cancelWithin limits cancelOverSSH, because the machines of waiting orders are often asleep.
-const cancelWithin = 20 * time.Second
+// cancelTimeout limits cancelOverSSH, because the machines of waiting orders are often asleep.
+const cancelTimeout = 20 * time.Second
 
 // cancelOverSSH tells the machines that SSH reaches of their cancelled orders. A cancel is otherwise only a note at the
 // plane, which could still deliver the order (R48). A machine that cannot be told is no error.
@@ -80,7 +80,7 @@ func cancelOverSSH(ctx context.Context, c *factory.Call, via reach.Reach, finder
 		return
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, cancelWithin)
+	ctx, cancel := context.WithTimeout(ctx, cancelTimeout)
 	defer cancel()
 
 	links := follow.NewLinks(via)

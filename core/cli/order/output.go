@@ -105,8 +105,8 @@ func (r outputReader) run(ctx context.Context, c *factory.Call, to string) error
 	return err
 }
 
-// findWithin is how long onMachine waits for the plane before it goes on without it.
-const findWithin = 2 * time.Second
+// findTimeout is how long onMachine waits for the plane before it goes on without it.
+const findTimeout = 2 * time.Second
 
 // onMachine prints the output for MACHINE/ID. If the plane does not say which order the ID stands for, the local
 // record does.
@@ -150,7 +150,7 @@ func (r outputReader) onMachine(ctx context.Context, c *factory.Call, ref batch.
 }
 
 func findOrderBriefly(ctx context.Context, finder *batch.Finder, ref batch.Reference) (wire.OrderRecord, error) {
-	ctx, cancel := context.WithTimeout(ctx, findWithin)
+	ctx, cancel := context.WithTimeout(ctx, findTimeout)
 	defer cancel()
 	return finder.OnMachine(ctx, ref)
 }

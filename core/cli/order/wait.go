@@ -91,21 +91,21 @@ func (opts *waitOptions) run(ctx context.Context, c *factory.Call) error {
 }
 
 func (opts *waitOptions) waitForOrder(ctx context.Context, c *command.Call, finder *batch.Finder, o wire.OrderRecord) error {
-	within := ctx
+	timeoutCtx := ctx
 	if opts.timeout > 0 {
 		var cancel context.CancelFunc
-		within, cancel = context.WithTimeout(ctx, opts.timeout)
+		timeoutCtx, cancel = context.WithTimeout(ctx, opts.timeout)
 		defer cancel()
 	}
 
 	follower := follow.New(c, finder.Results, []wire.OrderRecord{o})
-	err := follower.Await(within, nil)
+	err := follower.Await(timeoutCtx, nil)
 	o = follower.Order(o.Machine)
 	switch {
 	case err == nil:
 	case ctx.Err() != nil:
 		return batch.Interrupted("order", phrase.OrderName(o))
-	case within.Err() != nil:
+	case timeoutCtx.Err() != nil:
 		return fault.New(fault.NotYet, "not_yet", "the order %s did not finish within %v: it is %s", phrase.OrderName(o), opts.timeout, phrase.OrderState(o))
 	default:
 		return err

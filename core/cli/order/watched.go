@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
-// dismissWithin limits how long fleet run spends on dismissing failures.
-const dismissWithin = 5 * time.Second
+// dismissTimeout limits how long fleet run spends on dismissing failures.
+const dismissTimeout = 5 * time.Second
 
 // isWatched reports whether a user sees the results of a plain run as they arrive. Work with phases can leave a machine half
 // changed, and missing files are easy to overlook, so neither is plain.
@@ -42,7 +42,7 @@ func dismissSeen(ctx context.Context, client *planeclient.Client, report *fanout
 		seen = []wire.Dismissal{{Submitter: seen[0].Submitter, Batch: seen[0].Batch}}
 	}
 
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), dismissWithin)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), dismissTimeout)
 	defer cancel()
 
 	for _, dismissal := range seen {

@@ -17,17 +17,17 @@ const signalGrace = 5 * time.Second
 
 const codeTimedOut = "timed_out"
 
-// transferWithin is transfer with the time limit. It fails after the limit even if the command then exits with 0,
+// transferWithTimeout is transfer with the time limit. It fails after the limit even if the command then exits with 0,
 // because the command has not done its work.
-func (r *remoteCommand) transferWithin(ctx context.Context, local agentclient.Attachment) (*frame.ExitStatus, error) {
-	within, stop := context.WithCancel(ctx)
+func (r *remoteCommand) transferWithTimeout(ctx context.Context, local agentclient.Attachment) (*frame.ExitStatus, error) {
+	timeoutCtx, stop := context.WithCancel(ctx)
 	var enforcer sync.WaitGroup
 	expired := false
 
 	enforcer.Go(func() {
 		defer stop()
 		select {
-		case <-within.Done():
+		case <-timeoutCtx.Done():
 			return
 		case <-time.After(time.Until(r.deadline)):
 		}
@@ -38,14 +38,14 @@ func (r *remoteCommand) transferWithin(ctx context.Context, local agentclient.At
 		}
 
 		for _, signal := range []string{"TERM", "KILL"} {
-			grace, cancel := context.WithTimeout(within, signalGrace)
+			grace, cancel := context.WithTimeout(timeoutCtx, signalGrace)
 			r.agent.Signal(grace, r.request.ID, signal) // only the end of the transfer shows that a signal has worked
 			<-grace.Done()
 			cancel()
 		}
 	})
 
-	exit, err := r.transfer(within, local)
+	exit, err := r.transfer(timeoutCtx, local)
 	stop()
 	enforcer.Wait()
 
@@ -53,7 +53,7 @@ func (r *remoteCommand) transferWithin(ctx context.Context, local agentclient.At
 	case !expired || ctx.Err() != nil:
 		return exit, err
 	case r.agent.WasNeverReached():
-		return nil, errNotStartedWithin(r.timeout)
+		return nil, errStartTimeout(r.timeout)
 	case err == nil:
 		return nil, fault.New(fault.NotYet, codeTimedOut, "the command was stopped after %s (--timeout)", r.timeout)
 	}
@@ -63,7 +63,7 @@ func (r *remoteCommand) transferWithin(ctx context.Context, local agentclient.At
 		WithHint("fleet sessions %s --running", command.Quote(r.agent.One.Label()))
 }
 
-func errNotStartedWithin(timeout time.Duration) error {
+func errStartTimeout(timeout time.Duration) error {
 	return fault.New(fault.NotYet, codeTimedOut, "the machine did not respond within %s (--timeout), so the command was not started", timeout)
 }
 
@@ -78,7 +78,7 @@ func (r *execRun) checkNameIsFree(ctx context.Context, agent *reach.Agent, deadl
 	namesake, err := r.opts.name.latest(ctx, agent)
 	switch {
 	case err != nil && r.opts.timeout > 0 && !time.Now().Before(deadline):
-		return errNotStartedWithin(r.opts.timeout)
+		return errStartTimeout(r.opts.timeout)
 	case err == nil && namesake != nil && !sessionEnded(*namesake):
 		return errNameTaken(agent, namesake)
 	}

@@ -82,7 +82,7 @@ func (r *remoteCommand) run(ctx context.Context) error {
 		streams.Client = r.behalf.ClientStreams()
 	}
 	if r.timeout > 0 {
-		return attach.Run(ctx, r.agent, streams, r.transferWithin)
+		return attach.Run(ctx, r.agent, streams, r.transferWithTimeout)
 	}
 
 	return attach.Run(ctx, r.agent, streams, r.transfer)

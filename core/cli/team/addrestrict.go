@@ -59,7 +59,7 @@ func isDepotDown(ctx context.Context, f *factory.Factory) bool {
 	defer d.Close()
 
 	probeFails := func() bool {
-		probe, cancel := context.WithTimeout(ctx, depot.ReserveWithin)
+		probe, cancel := context.WithTimeout(ctx, depot.ReserveTimeout)
 		defer cancel()
 
 		_, err := d.Get(probe, depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output})
@@ -207,7 +207,7 @@ func (r restriction) sendList(ctx context.Context) {
 // that the next overview does not list them.
 func (r restriction) noteRest(ctx context.Context) {
 	isExpected := func(key team.RestrictedKey) bool { return slices.ContainsFunc(key.Machines, r.sync.hasGiven) }
-	for end := time.Now().Add(reportsWithin); ; {
+	for end := time.Now().Add(reportsTimeout); ; {
 		remains, _ := findRemains(ctx, r.call, r.plane) // the sync has reported an unreachable plane
 		if !slices.ContainsFunc(remains.RestrictedKeys, isExpected) || time.Now().After(end) || !backoff.Sleep(ctx, reportPause) {
 			printRestricted(r.call.Stderr, remains.RestrictedKeys)

@@ -20,8 +20,8 @@ import (
 // and could name them all.
 const maxAsked = 16
 
-// forkCheckWithin is how long a silent depot or plane may delay a change to the member list.
-const forkCheckWithin = 3 * time.Second
+// forkCheckTimeout is how long a silent depot or plane may delay a change to the member list.
+const forkCheckTimeout = 3 * time.Second
 
 // fetchLists downloads the member lists that the built-in depot or a linked machine has and this workstation is
 // missing, and adds the valid ones to the team's directory. If the depot or a machine does not respond, it only prints
@@ -142,7 +142,7 @@ func warnOfFork(ctx context.Context, c *factory.Call, p *localstate.Plane) {
 		client = nil // the member list can change without a login, and the depot answers without one
 	}
 
-	asking, cancel := context.WithTimeout(ctx, forkCheckWithin)
+	asking, cancel := context.WithTimeout(ctx, forkCheckTimeout)
 	defer cancel()
 	if fault.CodeOf(teamautosave.CheckMaySeal(asking, c, p, client)) != "team_list_older" {
 		return

@@ -18,7 +18,7 @@ func TestRemovalWaitsOnlyForMachinesThatTookList(t *testing.T) { // R49
 	}{
 		"the report is there":  {0, 0, []string{"asleep"}},
 		"the report is late":   {10 * time.Second, 10 * time.Second, []string{"asleep"}},
-		"the report is absent": {time.Hour, reportsWithin, []string{"asleep", "awake"}},
+		"the report is absent": {time.Hour, reportsTimeout, []string{"asleep", "awake"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -212,8 +212,8 @@ func (r *removeOptions) restoreLabels(ctx context.Context, c *factory.Call, p *l
 	}
 }
 
-// reportsWithin is how long fleet waits for the reports of machines that have just changed their signers.
-const reportsWithin = 20 * time.Second
+// reportsTimeout is how long fleet waits for the reports of machines that have just changed their signers.
+const reportsTimeout = 20 * time.Second
 
 // reportPause is the time between two requests for those reports.
 const reportPause = 500 * time.Millisecond
@@ -225,7 +225,7 @@ func (r *removeOptions) awaitRemains(ctx context.Context, c *factory.Call, p *lo
 }
 
 func (r *removeOptions) awaitReports(ctx context.Context, find func() (team.Remains, error)) (team.Remains, error) {
-	end := time.Now().Add(reportsWithin)
+	end := time.Now().Add(reportsTimeout)
 	for {
 		remains, err := find()
 		if r.Since.IsZero() { // otherwise the list can also have removed the users whom a thief had added

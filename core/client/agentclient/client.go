@@ -234,9 +234,9 @@ func (c *Client) send(ctx context.Context, method, path string, token secret.Tex
 }
 
 // soon sends a request, and cancels it if the response does not start within the given time.
-func (c *Client) soon(req *http.Request, within time.Duration) (*http.Response, error) {
+func (c *Client) soon(req *http.Request, timeout time.Duration) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(req.Context())
-	late := time.AfterFunc(within, func() { cancel(fmt.Errorf("%w in %v", errNoAnswer, within)) })
+	late := time.AfterFunc(timeout, func() { cancel(fmt.Errorf("%w in %v", errNoAnswer, timeout)) })
 	defer late.Stop()
 	resp, err := c.http.Do(req.WithContext(ctx))
 	if err != nil {

@@ -69,8 +69,8 @@ const CodeClockWrong = "clock_wrong"
 // WrongClock returns an error if the plane's time or the dates of its certificate contradict this computer's clock. It needs no
 // login, and returns nil if the plane does not answer.
 func (c *Client) WrongClock(ctx context.Context) error {
-	const within = 3 * time.Second
-	ctx, cancel := context.WithTimeout(ctx, within)
+	const timeout = 3 * time.Second
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
 	resp, err := c.open(ctx, "GET", wire.PathVersion, nil)

@@ -193,13 +193,13 @@ func askLibrary(p profile) (keys, error) {
 	select {
 	case a := <-answered:
 		return a.keys, a.err
-	case <-time.After(awsWithin):
+	case <-time.After(awsTimeout):
 		return keys{}, context.DeadlineExceeded
 	}
 }
 
 const (
-	awsWithin    = 2 * time.Minute // aws may ask for a one-time code
+	awsTimeout   = 2 * time.Minute // aws may ask for a one-time code
 	maxAWSOutput = 64 << 10
 )
 
@@ -212,7 +212,7 @@ func (b *limitedBuffer) Write(p []byte) (int, error) {
 }
 
 func askAWS(getenv func(string) string) (keys, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), awsWithin)
+	ctx, cancel := context.WithTimeout(context.Background(), awsTimeout)
 	defer cancel()
 
 	var stdout, stderr limitedBuffer

@@ -112,7 +112,7 @@ func busy(err error) bool {
 	return refused && refusal.Status != http.StatusNotImplemented && (refusal.Status >= 500 || refusal.Passing())
 }
 
-// Retry makes up to five attempts while the bucket is busy. Its pauses fit into depot.ReserveWithin.
+// Retry makes up to five attempts while the bucket is busy. Its pauses fit into depot.ReserveTimeout.
 func Retry(ctx context.Context, attempt func() error) error {
 	pauses := backoff.Pauses{First: 100 * time.Millisecond, Limit: time.Second}
 	for left := 4; ; left-- {
@@ -145,7 +145,7 @@ func (b *Bucket) reserve(ctx context.Context, need depot.Need) (*reservation, er
 		return nil, fault.New(fault.Refused, "depot_refused", "the S3 credentials expired at %s", end.Local().Format(time.DateTime))
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, depot.ReserveWithin)
+	ctx, cancel := context.WithTimeout(ctx, depot.ReserveTimeout)
 	defer cancel()
 
 	_, err := b.Get(ctx, depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output})

@@ -15,8 +15,8 @@ import (
 // A watched update fails for a probe only if the update is to blame (R4): it changed the probe, and the probe was not
 // failing before. A probe that reports a blocker is working.
 
-// rerunWithin limits an extra run of the probes.
-const rerunWithin = 45 * time.Second
+// rerunTimeout limits an extra run of the probes.
+const rerunTimeout = 45 * time.Second
 
 // probeBaseline describes a machine's probes before an update.
 type probeBaseline struct {
@@ -70,7 +70,7 @@ func (op *updater) checkProbes(ctx context.Context) error {
 
 // rerunProbes returns the agent's status after another run of its probes, or "last" if the agent does not respond in time.
 func (inst *Installation) rerunProbes(ctx context.Context, last wire.AgentStatus) wire.AgentStatus {
-	ctx, cancel := context.WithTimeout(ctx, rerunWithin)
+	ctx, cancel := context.WithTimeout(ctx, rerunTimeout)
 	defer cancel()
 
 	a, err := inst.openAgent(ctx)

@@ -60,8 +60,8 @@ func (w uptimeWatch) run(ctx context.Context, period time.Duration) error {
 	var end time.Time
 	answered := time.Now()
 	for {
-		within, cancel := context.WithTimeout(ctx, unansweredFor)
-		st, err := w.status(within)
+		statusCtx, cancel := context.WithTimeout(ctx, unansweredFor)
+		st, err := w.status(statusCtx)
 		cancel()
 
 		switch {

@@ -130,7 +130,7 @@ func (f *Factory) beforeEdit(ctx context.Context, p *localstate.Plane) error {
 		return nil
 	}
 
-	asking, cancel := context.WithTimeout(ctx, depot.ReserveWithin)
+	asking, cancel := context.WithTimeout(ctx, depot.ReserveTimeout)
 	defer cancel()
 
 	if err := p.Lists().CheckLatestOfTeam(asking, client, nil); err != asking.Err() {

@@ -22,9 +22,9 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// renewWithin is the remaining lifetime below which a job renews its login session, so that the session outlasts a
+// renewalWindow is the remaining lifetime below which a job renews its login session, so that the session outlasts a
 // command that waits for its orders.
-const renewWithin = 6 * time.Hour
+const renewalWindow = 6 * time.Hour
 
 // token returns what the command presents to the plane.
 func (f *Factory) token(p *localstate.Plane, client *planeclient.Client) (secret.Text, error) {
@@ -150,7 +150,7 @@ func (f *Factory) warnOfIgnoredKey(p *localstate.Plane) {
 	}
 }
 
-// sessionLasts reports whether the login session is valid for longer than renewWithin. It asks the plane, because a
+// sessionLasts reports whether the login session is valid for longer than renewalWindow. It asks the plane, because a
 // role change or a restore can end a session early.
 func sessionLasts(c *command.Call, p *localstate.Plane, client *planeclient.Client) (bool, error) {
 	token, err := p.Login().Session()
@@ -161,7 +161,7 @@ func sessionLasts(c *command.Call, p *localstate.Plane, client *planeclient.Clie
 	if fault.CodeOf(err) == wire.CodeLoginRequired {
 		return false, nil
 	}
-	return me.ExpiresAt != nil && time.Until(me.ExpiresAt.Time) > renewWithin, err
+	return me.ExpiresAt != nil && time.Until(me.ExpiresAt.Time) > renewalWindow, err
 }
 
 func logIn(c *command.Call, p *localstate.Plane, client *planeclient.Client, key ssh.Signer) error {

@@ -190,7 +190,7 @@ func (c *Call) Begun() bool {
 // context. "input" says whether the command reads standard input. If Begin fails, the command must not start
 // anything. If the client later cannot write the output, the context is canceled with agentclient.ErrOutput as
 // its cause.
-func (c *Call) Begin(ctx context.Context, input bool) (session string, within context.Context, err error) {
+func (c *Call) Begin(ctx context.Context, input bool) (session string, sessionCtx context.Context, err error) {
 	select {
 	case <-c.ready:
 	case <-c.gone:
@@ -211,7 +211,7 @@ func (c *Call) Begin(ctx context.Context, input bool) (session string, within co
 		return c.Session, ctx, nil
 	}
 
-	within, c.fail = context.WithCancelCause(ctx)
+	sessionCtx, c.fail = context.WithCancelCause(ctx)
 	c.conn.SetWriteDeadline(time.Now().Add(messageTimeout))
 	if _, err := c.conn.Write(answer); err != nil {
 		return "", nil, err
@@ -223,7 +223,7 @@ func (c *Call) Begin(ctx context.Context, input bool) (session string, within co
 		_, err = c.pipe.Write(c.early)
 	}
 
-	return c.Session, within, err
+	return c.Session, sessionCtx, err
 }
 
 // Stream enables streaming of long output: Begin is called automatically once more than maxEarly bytes are

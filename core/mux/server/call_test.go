@@ -257,14 +257,14 @@ func TestBeginFailsAfterClientDisconnects(t *testing.T) {
 
 func TestFailedWriteOfClientEndsContext(t *testing.T) {
 	c := call(t, func(ctx context.Context, c *Call) int {
-		_, within, err := c.Begin(ctx, false)
+		_, sessionCtx, err := c.Begin(ctx, false)
 		if err != nil {
 			t.Error(err)
 			return 1
 		}
 
-		<-within.Done()
-		if err := context.Cause(within); !errors.Is(err, agentclient.ErrOutput) || !errors.Is(err, syscall.ENOSPC) || ctx.Err() != nil {
+		<-sessionCtx.Done()
+		if err := context.Cause(sessionCtx); !errors.Is(err, agentclient.ErrOutput) || !errors.Is(err, syscall.ENOSPC) || ctx.Err() != nil {
 			t.Errorf("Cause: got %v, want ErrOutput wrapping ENOSPC, with the parent context alive", err)
 		}
 

@@ -22,12 +22,12 @@ func Lookahead(running int) int {
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &descriptors); err != nil {
 		return minLookahead
 	}
-	return lookaheadWithin(descriptors.Cur, running)
+	return lookaheadFor(descriptors.Cur, running)
 }
 
-// lookaheadWithin gives the nth copy 1/(16n) of the descriptors, but at least minLookahead.
+// lookaheadFor gives the nth copy 1/(16n) of the descriptors, but at least minLookahead.
 // Without that minimum, even 1,000 shares would add up to less than half.
-func lookaheadWithin(descriptors uint64, running int) int {
+func lookaheadFor(descriptors uint64, running int) int {
 	share := descriptors / 16 / uint64(max(running, 1))
 	return int(max(minLookahead, min(share, maxLookahead)))
 }

@@ -26,7 +26,7 @@ func TestLookaheadFitsDescriptorLimit(t *testing.T) {
 		{"unlimited", math.MaxUint64, 1, maxLookahead},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if got := lookaheadWithin(c.descriptors, c.running); got != c.want {
+			if got := lookaheadFor(c.descriptors, c.running); got != c.want {
 				t.Errorf("got %d, want %d", got, c.want)
 			}
 		})

@@ -9,9 +9,9 @@ import (
 
 // Limits of OrderPhases.
 const (
-	DefaultWithin = 5 * time.Minute
-	DefaultSoak   = 15 * time.Second // see OrderPhases.Soak
-	MaxPhaseTime  = 24 * time.Hour   // of WithinS and of SoakS
+	DefaultVerifyTimeout = 5 * time.Minute
+	DefaultSoak          = 15 * time.Second // see OrderPhases.Soak
+	MaxPhaseTime         = 24 * time.Hour   // of WithinS and of SoakS
 )
 
 // OrderPhases says how a machine proves that an order's command has worked, and how it takes the command back. After

@@ -36,7 +36,7 @@ func (s *Selection) newRun(report *Report, do Do) *run {
 
 // run works on the machines with these indexes, and returns when all work has ended.
 func (r *run) run(ctx context.Context, order []int) {
-	within, cancel := context.WithCancel(ctx)
+	workCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
 	if !r.sel.Spec.OutlivesReader {
@@ -56,8 +56,8 @@ func (r *run) run(ctx context.Context, order []int) {
 		switch {
 		case r.returnsUnreached && r.report.rows[i].machine.Link == nil:
 			r.handBack(i)
-		case r.pacer.awaitSlot() && ctx.Err() == nil && within.Err() == nil:
-			r.pacer.start(func() verdict { return r.work(ctx, within, i) })
+		case r.pacer.awaitSlot() && ctx.Err() == nil && workCtx.Err() == nil:
+			r.pacer.start(func() verdict { return r.work(ctx, workCtx, i) })
 		default:
 			r.notBegun(i)
 		}
@@ -76,8 +76,8 @@ func (r *run) run(ctx context.Context, order []int) {
 	r.report.SetCount("")
 }
 
-// work does the command on machine i. "within" also ends when the command stops by itself.
-func (r *run) work(ctx, within context.Context, i int) verdict {
+// work does the command on machine i. workCtx also ends when the command stops by itself.
+func (r *run) work(ctx, workCtx context.Context, i int) verdict {
 	one, flush := r.report.One(i)
 	if one.LeftOut != nil {
 		r.report.Add(i, r.sel.resultOf(Outcome{}, one.LeftOut))
@@ -91,10 +91,10 @@ func (r *run) work(ctx, within context.Context, i int) verdict {
 	r.mark(i, r.report.Label(one.Machine))
 	defer r.mark(i, "")
 
-	what, err := r.do(within, one)
+	what, err := r.do(workCtx, one)
 	err = cmp.Or(err, flush()) // the output comes before the result
 	switch {
-	case err != nil && ctx.Err() == nil && within.Err() != nil:
+	case err != nil && ctx.Err() == nil && workCtx.Err() != nil:
 		r.report.Add(i, r.sel.resultOf(what, r.errNotBegun()))
 		return uncounted
 	case err != nil && r.returnsUnreached && fault.Of(err).Exit == fault.Unreachable:

@@ -22,7 +22,7 @@ type Behalf interface {
 	// Begin is called just before the session starts. "input" says whether the command reads standard input.
 	// Begin returns the session's ID and context. If the client cannot write the output, the context is
 	// canceled with agentclient.ErrOutput as its cause.
-	Begin(ctx context.Context, input bool) (session string, within context.Context, err error)
+	Begin(ctx context.Context, input bool) (session string, sessionCtx context.Context, err error)
 	// Stderr returns the writer for the session's standard error. fleet's own messages must go to
 	// command.Call.Stderr instead, because the client adds every byte written here to its output offset.
 	Stderr() io.Writer
@@ -48,9 +48,9 @@ func Begin(ctx context.Context, b Behalf, a *Agent, req *wire.SessionRequest) (c
 		return nil, err
 	}
 
-	session, within, err := b.Begin(ctx, req.Stdin)
+	session, sessionCtx, err := b.Begin(ctx, req.Stdin)
 	req.ID = session
-	return within, err
+	return sessionCtx, err
 }
 
 // SameEverywhere reports whether every process reads the same content from path. It returns false for a

@@ -96,14 +96,14 @@ func (t *linked) request(ctx context.Context, h mux.Hello) (conn net.Conn, a *mu
 type loginLimitKey struct{}
 
 type loginLimit struct {
-	within time.Duration
-	err    error
+	timeout time.Duration
+	err     error
 }
 
 // WithLoginLimit returns a context in which a login through sudo fails with err after that time. Other links connect at their first
 // request, which the caller can limit itself. Time at the password prompt does not count.
-func WithLoginLimit(ctx context.Context, within time.Duration, err error) context.Context {
-	return context.WithValue(ctx, loginLimitKey{}, loginLimit{within, err})
+func WithLoginLimit(ctx context.Context, timeout time.Duration, err error) context.Context {
+	return context.WithValue(ctx, loginLimitKey{}, loginLimit{timeout, err})
 }
 
 // limitLogin applies WithLoginLimit to one attempt of passSudo. The caller passes the attempt's error through finish.
@@ -114,7 +114,7 @@ func (t *linked) limitLogin(ctx context.Context) (_ context.Context, finish func
 	}
 
 	ctx, cancel := context.WithCancel(ctx) // a stream that opens in time must outlive the limit
-	timer := time.AfterFunc(limit.within, cancel)
+	timer := time.AfterFunc(limit.timeout, cancel)
 	return ctx, func(err error) error {
 		if !timer.Stop() && err != nil {
 			return limit.err

@@ -26,8 +26,8 @@ const (
 	// MaxHello limits the bytes that accompany a connection. A TLS hello from fleet is under 2 KiB.
 	MaxHello = 8 << 10
 
-	// sendWithin limits the wait for a depot whose queue is full.
-	sendWithin = 5 * time.Second
+	// sendTimeout limits the wait for a depot whose queue is full.
+	sendTimeout = 5 * time.Second
 )
 
 // Send passes conn, and the bytes already read from it, to the listener at path. The caller must still close conn.
@@ -42,7 +42,7 @@ func Send(path string, conn *net.TCPConn, hello []byte) error {
 	}
 	defer depot.Close()
 
-	depot.SetWriteDeadline(time.Now().Add(sendWithin))
+	depot.SetWriteDeadline(time.Now().Add(sendTimeout))
 	to, err := depot.SyscallConn() // WriteMsgUnix rejects connected datagram sockets
 	if err != nil {
 		return err

@@ -6,6 +6,6 @@ import (
 	"unsafe"
 )
 
-func poll(p *pollfd, within time.Duration) {
-	syscall.Syscall(syscall.SYS_POLL, uintptr(unsafe.Pointer(p)), 1, uintptr(within.Milliseconds()))
+func poll(p *pollfd, timeout time.Duration) {
+	syscall.Syscall(syscall.SYS_POLL, uintptr(unsafe.Pointer(p)), 1, uintptr(timeout.Milliseconds()))
 }

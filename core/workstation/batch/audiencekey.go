@@ -17,8 +17,8 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// fetchWithin limits how long fleet waits to fetch one machine's encryption key over SSH.
-const fetchWithin = 30 * time.Second
+// keyFetchTimeout limits how long fleet waits to fetch one machine's encryption key over SSH.
+const keyFetchTimeout = 30 * time.Second
 
 // findAudienceKeys looks up the encryption key of each addressee's machine. It records a failure in that addressee's Err,
 // and returns an error only if ctx is canceled.
@@ -124,7 +124,7 @@ func missingKeySteps(name string, mode teamdir.Mode, hasEntry bool, report wire.
 // connection verifies the machine's SSH account, host key and machine record (R5). On failure, it returns "known"
 // unchanged.
 func (c *Client) fetchAudienceKey(ctx context.Context, m lookup.Machine, known localstate.AudienceKey) (localstate.AudienceKey, error) {
-	ctx, cancel := context.WithTimeout(ctx, fetchWithin)
+	ctx, cancel := context.WithTimeout(ctx, keyFetchTimeout)
 	defer cancel()
 	id, err := c.Agents.Identity(ctx, m)
 	if err != nil {

@@ -27,8 +27,8 @@ import (
 //
 // If anything is unclear or fails, the files stay until they expire.
 
-// freeWithin limits the time that a command spends on freeing files.
-const freeWithin = 10 * time.Second
+// freeTimeout limits the time that a command spends on freeing files.
+const freeTimeout = 10 * time.Second
 
 // FreeFiles deletes from the depot the files that this workstation uploaded for batches that will not need a retry. If
 // "only" is not empty, it considers only that batch.
@@ -173,7 +173,7 @@ func (c *Client) freeOfColleague(ctx context.Context, of *wire.Batch) (freed int
 		return 0, nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, freeWithin)
+	ctx, cancel := context.WithTimeout(ctx, freeTimeout)
 	defer cancel()
 
 	b, err := c.Client.Batch(ctx, of.Submitter, of.ID)
@@ -251,7 +251,7 @@ func (f *Finder) freeUploads(
 	}
 	defer unlock()
 
-	ctx, cancel := context.WithTimeout(ctx, freeWithin)
+	ctx, cancel := context.WithTimeout(ctx, freeTimeout)
 	defer cancel()
 
 	for _, u := range f.Store.Uploads(d) {

@@ -18,9 +18,9 @@ import (
 )
 
 const (
-	// Reading records times out after recallWithin, plus recallPerBatch for each batch.
-	recallWithin   = 30 * time.Second
-	recallPerBatch = 100 * time.Millisecond
+	// Reading records times out after recordReadTimeout, plus recordReadPerBatch for each batch.
+	recordReadTimeout  = 30 * time.Second
+	recordReadPerBatch = 100 * time.Millisecond
 	// maxLimitedRecords limits how many bytes of records a command holds in memory from one limited or removed key, so
 	// that such a key cannot exhaust a colleague's memory.
 	maxLimitedRecords = 64 << 20
@@ -72,7 +72,7 @@ func (m *TeamRecords) loadDirs(ctx context.Context, dirs []string) error {
 		return read
 	})
 
-	ctx, cancel := context.WithTimeout(ctx, recallWithin+time.Duration(len(dirs))*recallPerBatch)
+	ctx, cancel := context.WithTimeout(ctx, recordReadTimeout+time.Duration(len(dirs))*recordReadPerBatch)
 	defer cancel()
 
 	type listedRecord struct {

@@ -16,8 +16,8 @@ const (
 	// recordKeptFor is how long the depot keeps a record after its orders expire. It covers the 30 days for which the
 	// plane keeps a finished order, plus a day for an order that starts just before it expires.
 	recordKeptFor = 31 * 24 * time.Hour
-	// storeWithin is how long a submission waits for the depot to take its records.
-	storeWithin = time.Minute
+	// recordStoreTimeout is how long a submission waits for the depot to take its records.
+	recordStoreTimeout = time.Minute
 )
 
 // recordDraft is a job's team record while it is being signed and uploaded.
@@ -120,7 +120,7 @@ func (p *Plan) storeTeamRecords(ctx context.Context) {
 		return
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, storeWithin)
+	ctx, cancel := context.WithTimeout(ctx, recordStoreTimeout)
 	defer cancel()
 
 	for _, d := range p.drafts {
@@ -139,7 +139,7 @@ func (p *Plan) storeTeamRecords(ctx context.Context) {
 // deleteUnusedTeamRecords deletes the uploaded records that describe no order, because the plane refused the orders or
 // already had them from an earlier submission.
 func (p *Plan) deleteUnusedTeamRecords(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, depot.ReserveWithin)
+	ctx, cancel := context.WithTimeout(ctx, depot.ReserveTimeout)
 	defer cancel()
 	for _, d := range p.drafts {
 		used := slices.ContainsFunc(p.Addressees, func(a *Addressee) bool {

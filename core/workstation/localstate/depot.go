@@ -124,7 +124,7 @@ func (d *Depot) BuiltIn() (builtIn depot.BuiltIn, is bool) {
 
 // Has reports whether the object at a URL can be downloaded from the depot. Use it only for small objects.
 func (d *Depot) Has(ctx context.Context, objectURL string) bool {
-	ctx, cancel := context.WithTimeout(ctx, depot.ReserveWithin)
+	ctx, cancel := context.WithTimeout(ctx, depot.ReserveTimeout)
 	defer cancel()
 	_, err := d.client.Follow(ctx, objectURL)
 	return err == nil

@@ -183,7 +183,7 @@ func (s *sender) dropFiles(ctx context.Context, r *history.Release, files *depot
 	for number := range len(files.MACs) {
 		pieces = append(pieces, history.Object{Name: files.Prefix + strconv.Itoa(number)})
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), depot.ReserveWithin)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), depot.ReserveTimeout)
 	defer cancel()
 	if s.shelf.Remove(ctx, r, pieces) != nil {
 		return errors.New("some of them will remain in the depot for a day")

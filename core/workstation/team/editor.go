@@ -36,9 +36,9 @@ type Editor struct {
 	lock        *os.File
 }
 
-// editWithin is how long a command waits for another command to finish editing the directory. It is long because the
+// editLockTimeout is how long a command waits for another command to finish editing the directory. It is long because the
 // other command may be waiting for the user to touch a security key.
-const editWithin = 2 * time.Minute
+const editLockTimeout = 2 * time.Minute
 
 // Edit locks and reads the team's directory for editing. It fails unless the user's key belongs to a full member and it
 // is clear which member list is current.
@@ -79,7 +79,7 @@ func OpenEditor(ctx context.Context, s Session) (*Editor, error) {
 		return nil, err
 	}
 
-	if err = filelock.Wait(ctx, t.lock, editWithin, 50*time.Millisecond); err == nil {
+	if err = filelock.Wait(ctx, t.lock, editLockTimeout, 50*time.Millisecond); err == nil {
 		err = t.reread(ctx)
 	}
 	if err != nil {

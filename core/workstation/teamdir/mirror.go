@@ -62,9 +62,9 @@ type ledger struct {
 	Settled string `json:"settled"`
 }
 
-// lockWithin is how long a Mirror waits for the ledger's lock. It is long because the holder may be waiting for the
+// ledgerLockTimeout is how long a Mirror waits for the ledger's lock. It is long because the holder may be waiting for the
 // user to touch a security key.
-const lockWithin = 2 * time.Minute
+const ledgerLockTimeout = 2 * time.Minute
 
 // withLedger loads the ledger and calls "run" while holding its lock. "run" must save any changes itself.
 func (m *Mirror) withLedger(ctx context.Context, run func(*ledger) error) error {
@@ -73,7 +73,7 @@ func (m *Mirror) withLedger(ctx context.Context, run func(*ledger) error) error 
 		return err
 	}
 	defer lock.Close()
-	if err := filelock.Wait(ctx, lock, lockWithin, 10*time.Millisecond); err != nil {
+	if err := filelock.Wait(ctx, lock, ledgerLockTimeout, 10*time.Millisecond); err != nil {
 		return err
 	}
 	return run(m.readLedger())

@@ -137,8 +137,8 @@ func (s *Store) Rotations(p machine.Policy) (n store.Rotations) {
 }
 
 // Certificates counts the machine certificates. It locks one shard at a time.
-func (s *Store) Certificates(now time.Time, within []time.Duration) (store.Certificates, error) {
-	out := store.Certificates{Within: make([]uint64, len(within))}
+func (s *Store) Certificates(now time.Time, bounds []time.Duration) (store.Certificates, error) {
+	out := store.Certificates{CountByBound: make([]uint64, len(bounds))}
 	for i := range s.shards {
 		sh := &s.shards[i]
 		sh.mu.Lock()
@@ -151,9 +151,9 @@ func (s *Store) Certificates(now time.Time, within []time.Duration) (store.Certi
 			left := max(0, time.UnixMilli(h.Until).Sub(now))
 			out.Machines++
 			out.LeftS += left.Seconds()
-			for j, bound := range within {
+			for j, bound := range bounds {
 				if left <= bound {
-					out.Within[j]++
+					out.CountByBound[j]++
 				}
 			}
 		}

@@ -30,8 +30,8 @@ type orderStamp struct {
 	submittedAt int64 // in Unix nanoseconds
 }
 
-// scanWithin limits one update of the suspects.
-const scanWithin = 2 * time.Minute
+// scanTimeout limits one update of the suspects.
+const scanTimeout = 2 * time.Minute
 
 // isCleared reports whether a record is deleted, or shows that its order has not gone wrong and never will.
 func isCleared(key, record []byte) bool {
@@ -57,7 +57,7 @@ func stampOf(key, record []byte) orderStamp {
 // current returns the numbers of all orders that may have gone wrong. With "recheck", it drops those that were cleared since.
 func (s *suspects) current(ctx context.Context, backend Backend, recheck bool) ([]uint64, error) {
 	// If the caller gives up during the first scan, the next caller must not have to begin again.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), scanWithin)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), scanTimeout)
 	defer cancel()
 
 	s.mu.Lock()

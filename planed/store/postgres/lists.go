@@ -214,13 +214,13 @@ func (s *Store) Rotations(p machine.Policy) (n store.Rotations) {
 }
 
 // Certificates implements store.Machines.
-func (s *Store) Certificates(now time.Time, within []time.Duration) (store.Certificates, error) {
-	c := store.Certificates{Within: make([]uint64, len(within))}
+func (s *Store) Certificates(now time.Time, bounds []time.Duration) (store.Certificates, error) {
+	c := store.Certificates{CountByBound: make([]uint64, len(bounds))}
 	var q search
 	sql, out := "SELECT count(*), coalesce(sum(greatest(0, certified_to - "+q.number(micros(now))+")), 0)::float8 / 1e6", args{&c.Machines, &c.LeftS}
-	for i, bound := range within {
+	for i, bound := range bounds {
 		sql += ", count(*) FILTER (WHERE certified_to <= " + q.number(micros(now.Add(bound))) + ")"
-		out = append(out, &c.Within[i])
+		out = append(out, &c.CountByBound[i])
 	}
 	err := s.measure(sql+" FROM machine WHERE certified_to <> 0", q.in, out, nil)
 	return c, err

@@ -101,7 +101,7 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	is("a renewal", certify(one, secret.Digest{}, key), machinecred.Current)
 	is("a thief's key", certify(one, secret.Digest{}, thiefs), machinecred.Barred)
 	if n, err := s.Certificates(Base, []time.Duration{time.Hour, 9 * time.Hour}); err != nil ||
-		n.Machines != 1 || n.Within[0] != 0 || n.Within[1] != 1 || n.LeftS != 8*3600 {
+		n.Machines != 1 || n.CountByBound[0] != 0 || n.CountByBound[1] != 1 || n.LeftS != 8*3600 {
 		t.Errorf("%+v", n)
 	}
 

@@ -59,7 +59,7 @@ func (r *rollout) paused() int {
 
 // longAfter moves the time past the wait for a machine, which begins anew when the store is opened.
 func (r *rollout) longAfter() {
-	r.now = order.Later(r.now, r.s.Epoch().Opened).Add(order.ReturnWithin + time.Second)
+	r.now = order.Later(r.now, r.s.Epoch().Opened).Add(order.ReturnTimeout + time.Second)
 }
 
 func rebootingMachineKeepsItsSlot(t *testing.T, f Fixture) {
@@ -86,7 +86,7 @@ func rebootingMachineKeepsItsSlot(t *testing.T, f Fixture) {
 func machineThatStaysDownPausesBatch(t *testing.T, f Fixture) {
 	r, b := startedRollout(t, f, 2, wire.Pacing{Parallel: 1, MaxFailed: 1})
 	r.ends(b[0], 0, true)
-	r.now = r.now.Add(order.ReturnWithin)
+	r.now = r.now.Add(order.ReturnTimeout)
 	r.gets(b[1], "")
 	r.is(wire.BatchActive, "done:1 waiting:1")
 	if r.paused() != 0 {

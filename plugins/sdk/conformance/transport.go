@@ -284,10 +284,10 @@ func (s *suite) jumping(d Dialer, env TransportEnv) {
 			return err
 		}
 
-		within, cancel := context.WithTimeout(ctx, 5*time.Second)
+		timeoutCtx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
 
-		if at := env.Hops.LostAt(within); at != last {
+		if at := env.Hops.LostAt(timeoutCtx); at != last {
 			return fmt.Errorf("jump host %q was lost, but the transport reported %q as lost", last, at)
 		}
 
@@ -308,10 +308,10 @@ func (s *suite) running(d Dialer, env TransportEnv) {
 			return errors.New("the transport returned a connection although the program failed")
 		}
 
-		within, cancel := context.WithTimeout(ctx, 5*time.Second)
+		timeoutCtx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
 
-		if said := env.Hops.Heard(within); !strings.Contains(said, "conformance-word") {
+		if said := env.Hops.Heard(timeoutCtx); !strings.Contains(said, "conformance-word") {
 			return fmt.Errorf("the transport's message %q is missing the program's output", said)
 		}
 		if !strings.Contains(err.Error(), "9") {

@@ -24,19 +24,19 @@ func Until(
 	limit time.Duration,
 	fetch func(context.Context) (wire.Machine, error),
 ) (wire.Machine, error) {
-	within := ctx
+	timeoutCtx := ctx
 	if limit > 0 {
 		var cancel context.CancelFunc
-		within, cancel = context.WithTimeout(ctx, limit)
+		timeoutCtx, cancel = context.WithTimeout(ctx, limit)
 		defer cancel()
 	}
 
 	pauses := backoff.Pauses{First: FirstPause, Limit: LongestPause}
 	for !test(m) {
 		var next wire.Machine
-		err := pauses.Wait(within)
+		err := pauses.Wait(timeoutCtx)
 		if err == nil {
-			next, err = fetch(within)
+			next, err = fetch(timeoutCtx)
 		}
 
 		switch {
@@ -44,7 +44,7 @@ func Until(
 			m = next
 		case ctx.Err() != nil:
 			return m, ctx.Err()
-		case within.Err() != nil:
+		case timeoutCtx.Err() != nil:
 			return m, notYet(m, want, limit)
 		case fault.Of(err).Exit != fault.Unreachable:
 			return m, err

@@ -106,7 +106,7 @@ func (l *lasting) use(ctx context.Context, request func(*target) error) error {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(comeWithin): // net/http does not cancel a dial
+		case <-time.After(arrivalTimeout): // net/http does not cancel a dial
 			return fault.New(fault.Unreachable, wire.CodeNotAtDepot, "waiting for a new relayed connection")
 		case <-r.done:
 		}

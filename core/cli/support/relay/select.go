@@ -18,8 +18,8 @@ import (
 const (
 	// maxFew is how many relays a command opens without asking.
 	maxFew = 10
-	// presenceWithin limits how long the linked machines of a selection wait for the plane's report about the others.
-	presenceWithin = 5 * time.Second
+	// presenceTimeout limits how long the linked machines of a selection wait for the plane's report about the others.
+	presenceTimeout = 5 * time.Second
 )
 
 // findMany implements reach.Reach.FindMany. It offers to log in if the links are not enough.
@@ -114,26 +114,26 @@ func readPresence(ctx context.Context, c *factory.Call, machines []*lookup.Machi
 		return nil, err
 	}
 
-	within, cancel := context.WithTimeout(ctx, presenceWithin)
+	timeoutCtx, cancel := context.WithTimeout(ctx, presenceTimeout)
 	defer cancel()
 
 	presence := map[string]string{}
 	if len(machines) > maxFew {
-		_, err = client.EachMachine(within, wire.MachineFilter{}, func(row wire.Machine, _ int) error {
+		_, err = client.EachMachine(timeoutCtx, wire.MachineFilter{}, func(row wire.Machine, _ int) error {
 			presence[row.ID] = presenceOf(row)
 			return nil
 		})
 	} else {
 		for _, machine := range machines {
 			var row wire.Machine
-			if row, err = client.Machine(within, machine.ID); err != nil {
+			if row, err = client.Machine(timeoutCtx, machine.ID); err != nil {
 				break
 			}
 			presence[machine.ID] = presenceOf(row)
 		}
 	}
 
-	if within.Err() != nil { // a slow plane may still accept orders
+	if timeoutCtx.Err() != nil { // a slow plane may still accept orders
 		return presence, nil
 	}
 

@@ -28,8 +28,8 @@ import (
 const (
 	// askPlaneAfter is how long a connection may take before the plane is asked what has become of the order.
 	askPlaneAfter = 500 * time.Millisecond
-	// comeWithin is how long a machine that has started its relay has to come to the depot.
-	comeWithin = time.Minute
+	// arrivalTimeout is how long a machine that has started its relay has to come to the depot.
+	arrivalTimeout = time.Minute
 	// explainAfter is how long a connection may take before fleet says that it cannot ask the plane. It gives up after
 	// withoutPlane, which leaves time for a second key exchange.
 	explainAfter = 2 * time.Second
@@ -128,11 +128,11 @@ func (t *target) Close() error {
 // connectWhileWatching calls connect(), and ends it early if the plane says that the machine will not come. `first` says
 // that the command has not begun its work.
 func (t *target) connectWhileWatching(ctx context.Context, first bool, connect func(context.Context) error) error {
-	within, cancel := context.WithCancelCause(ctx)
+	connectCtx, cancel := context.WithCancelCause(ctx)
 	var watch sync.WaitGroup
-	watch.Go(func() { cancel(t.watchOrder(within, first)) })
-	err := connect(within)
-	cause := context.Cause(within)
+	watch.Go(func() { cancel(t.watchOrder(connectCtx, first)) })
+	err := connect(connectCtx)
+	cause := context.Cause(connectCtx)
 	cancel(nil)
 
 	watch.Wait()
@@ -160,7 +160,7 @@ func (t *target) readOrderOnce(ctx context.Context, first bool, fromDepot error)
 		return nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, withdrawWithin)
+	ctx, cancel := context.WithTimeout(ctx, withdrawTimeout)
 	defer cancel()
 
 	o, err := batch.NewResults(p, client).Order(ctx, t.relay.Machine, t.relay.Order)
@@ -182,16 +182,16 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 		return t.endedError(errUnused)
 	}
 
-	deadline := began.Add(comeWithin)
+	deadline := began.Add(arrivalTimeout)
 	pauses := backoff.Pauses{First: askPlaneAfter, Limit: 2 * time.Second}
 	var planeErr error
 
 	answered, explained := false, false
-	for within := withdrawWithin; time.Now().Before(deadline); within = withoutPlane {
+	for timeout := withdrawTimeout; time.Now().Before(deadline); timeout = withoutPlane {
 		var o wire.OrderRecord
-		o, planeErr = t.askPlane(ctx, within)
+		o, planeErr = t.askPlane(ctx, timeout)
 		if planeErr == nil && o.State == wire.OrderWaiting && time.Now().Before(o.ExpiresAt.Time) {
-			deadline = time.Now().Add(comeWithin)
+			deadline = time.Now().Add(arrivalTimeout)
 		}
 
 		if why := t.reasonToGiveUp(o, planeErr, first); why != nil {
@@ -226,12 +226,12 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 }
 
 // askPlane reads the relay's order. It connects each time, because the person may have logged in meanwhile.
-func (t *target) askPlane(ctx context.Context, within time.Duration) (wire.OrderRecord, error) {
+func (t *target) askPlane(ctx context.Context, timeout time.Duration) (wire.OrderRecord, error) {
 	p, client, err := t.call.Factory.ConnectUnasked()
 	if err != nil {
 		return wire.OrderRecord{}, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, within)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	o, err := batch.NewResults(p, client).Order(ctx, t.relay.Machine, t.relay.Order)
 	if err != nil && ctx.Err() != nil {

@@ -14,8 +14,8 @@ import (
 // These limit how long a slow depot can delay the removal of a machine or a key. Writing gets longer, because the user
 // may have to touch a security key.
 const (
-	readWithin  = 10 * time.Second
-	writeWithin = 30 * time.Second
+	readTimeout  = 10 * time.Second
+	writeTimeout = 30 * time.Second
 )
 
 // RecordVerdicts calls release.Book.RecordVerdicts if the team has releases. A failure is only a warning, because it must not
@@ -27,13 +27,13 @@ func RecordVerdicts(ctx context.Context, c *factory.Call, signKey string, leavin
 	}
 
 	err = WithClient(c, reach.OverLinks(), signKey, func(client *batchcmd.Client) error {
-		reading, cancel := context.WithTimeout(ctx, readWithin)
+		reading, cancel := context.WithTimeout(ctx, readTimeout)
 		defer cancel()
 		book, err := release.OpenIfAny(reading, client.Batches)
 		if book == nil {
 			return err
 		}
-		writing, cancel := context.WithTimeout(ctx, writeWithin)
+		writing, cancel := context.WithTimeout(ctx, writeTimeout)
 		defer cancel()
 		return book.RecordVerdicts(writing, leaving...)
 	})

@@ -18,7 +18,7 @@ func (s *watching) noteBatchAhead(ctx context.Context, m *watched) {
 		return
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, checkInWithin)
+	ctx, cancel := context.WithTimeout(ctx, checkInLookupTimeout)
 	defer cancel()
 
 	ahead := ""

@@ -15,8 +15,8 @@ type Machines interface {
 	MachineAndPolling(ctx context.Context, id string) (wire.Machine, time.Duration, error)
 }
 
-// checkInWithin limits a request that only explains a wait, because it delays the watch.
-const checkInWithin = 2 * time.Second
+// checkInLookupTimeout limits a request that only explains a wait, because it delays the watch.
+const checkInLookupTimeout = 2 * time.Second
 
 // NextCheckIn says when a machine will learn of a new order. The machine must have checked in before.
 func NextCheckIn(row wire.Machine, pollsEvery time.Duration) string {
@@ -39,7 +39,7 @@ func (s *watching) noteCheckIn(ctx context.Context, m *watched) {
 		return
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, checkInWithin)
+	ctx, cancel := context.WithTimeout(ctx, checkInLookupTimeout)
 	defer cancel()
 
 	row, pollsEvery, err := s.Machines.MachineAndPolling(ctx, m.ID)

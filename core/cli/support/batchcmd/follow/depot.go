@@ -61,14 +61,14 @@ func NewDepot(d *localstate.Depot, f *batch.Finder) *Depot {
 }
 
 const (
-	// uploadWithin is how long fleet waits for an object that should already be there: the first one after an order
+	// uploadTimeout is how long fleet waits for an object that should already be there: the first one after an order
 	// starts, or the next one after it ends.
-	uploadWithin = 15 * time.Second
+	uploadTimeout = 15 * time.Second
 	// settledAfter is how long after an order ends fleet stops waiting for missing output, and reports it immediately.
 	settledAfter = 2 * time.Minute
-	// pieceWithin replaces uploadWithin and settledAfter for fetched files that have begun to arrive, because their
+	// fetchedPieceTimeout replaces uploadTimeout and settledAfter for fetched files that have begun to arrive, because their
 	// objects are large.
-	pieceWithin = 2 * time.Minute
+	fetchedPieceTimeout = 2 * time.Minute
 	// noteFailureAfter is how long fleet waits for an object before it says that the depot fails.
 	noteFailureAfter = 5 * time.Second
 	// recordEvery is how often fleet asks the plane about an order while no output arrives.
@@ -249,11 +249,11 @@ func (d *Depot) Fetched(ctx context.Context, machine, id string) (io.ReadCloser,
 func (d *download) patience() time.Duration {
 	switch {
 	case d.next.Stream == depot.Fetched && d.next.Number > 0:
-		return pieceWithin
+		return fetchedPieceTimeout
 	case !d.arriving && d.record.EndedAt != nil && time.Since(d.record.EndedAt.Time) > settledAfter:
 		return 0
 	}
-	return uploadWithin
+	return uploadTimeout
 }
 
 // read waits for the next object.

@@ -28,15 +28,15 @@ type Source interface {
 }
 
 const (
-	// connectWithin is how long fleet waits for a machine over SSH. The order does not depend on the connection.
-	connectWithin = 4 * time.Second
-	// onlyWayWithin replaces connectWithin if SSH is the only way to get the output. It allows for slow networks: a
+	// connectTimeout is how long fleet waits for a machine over SSH. The order does not depend on the connection.
+	connectTimeout = 4 * time.Second
+	// sshOnlyConnectTimeout replaces connectTimeout if SSH is the only way to get the output. It allows for slow networks: a
 	// login over satellite takes six seconds.
-	onlyWayWithin = 20 * time.Second
-	// answerWithin limits a request to a connected agent. An agent answers a pickup within five seconds.
-	answerWithin = 8 * time.Second
-	// reconnectWithin is how long fleet tries to get the rest of the output after the connection is lost.
-	reconnectWithin = 15 * time.Second
+	sshOnlyConnectTimeout = 20 * time.Second
+	// agentRequestTimeout limits a request to a connected agent. An agent answers a pickup within five seconds.
+	agentRequestTimeout = 8 * time.Second
+	// reconnectTimeout is how long fleet tries to get the rest of the output after the connection is lost.
+	reconnectTimeout = 15 * time.Second
 )
 
 // Links fetches output over SSH from linked machines, and can tell their agents to pick up orders immediately. After a
@@ -150,21 +150,21 @@ func (l *Links) checkWorthTrying(one *fanout.One) error {
 
 // awaitReady waits until the agent is connected. It closes the agent if that fails.
 func awaitReady(ctx context.Context, agent *reach.Agent, isOnlyWay bool) error {
-	limit := connectWithin
+	limit := connectTimeout
 	if isOnlyWay {
-		limit = onlyWayWithin
+		limit = sshOnlyConnectTimeout
 	}
 
-	within, cancel := context.WithTimeout(ctx, limit)
+	timeoutCtx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 
-	err := agent.Ready(within)
+	err := agent.Ready(timeoutCtx)
 	if err == nil {
 		return nil
 	}
 
 	agent.Close()
-	if ctx.Err() == nil && within.Err() != nil {
+	if ctx.Err() == nil && timeoutCtx.Err() != nil {
 		return fault.New(fault.Unreachable, "unreachable", "SSH did not connect within %v", limit)
 	}
 
@@ -179,7 +179,7 @@ func (l *Links) PickUp(ctx context.Context, one *fanout.One, order string) (star
 		return false, err
 	}
 	defer release()
-	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	ctx, cancel := context.WithTimeout(ctx, agentRequestTimeout)
 	defer cancel()
 	session, err := agent.PickUpOrders(ctx, order)
 	return session != "", err
@@ -192,7 +192,7 @@ func (l *Links) Cancel(ctx context.Context, one *fanout.One, order string) error
 		return err
 	}
 	defer release()
-	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	ctx, cancel := context.WithTimeout(ctx, agentRequestTimeout)
 	defer cancel()
 	return agent.CancelOrder(ctx, order)
 }
@@ -204,7 +204,7 @@ func (l *Links) Unblocked(ctx context.Context, one *fanout.One, order string) bo
 		return false
 	}
 	defer release()
-	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	ctx, cancel := context.WithTimeout(ctx, agentRequestTimeout)
 	defer cancel()
 	status, err := agent.Status(ctx)
 	return err == nil && !slices.ContainsFunc(status.Blockers, func(b wire.Blocker) bool { return b.Blocks() && wire.HoldsOrders(b.Code) })
@@ -215,7 +215,7 @@ var ErrNoSession = errors.New("the machine has no output for the order")
 
 // Session returns the session of an order.
 func Session(ctx context.Context, agent *reach.Agent, order string) (wire.Session, error) {
-	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	ctx, cancel := context.WithTimeout(ctx, agentRequestTimeout)
 	defer cancel()
 	list, err := agent.Sessions(ctx)
 	if err != nil {
@@ -247,7 +247,7 @@ func (l *Links) print(ctx context.Context, one *fanout.One, order string, from i
 		Stderr:         one.Err,
 		Terminal:       command.IsTerminal(one.Stdout),
 		StderrTerminal: command.IsTerminal(one.Stderr),
-		Patience:       reconnectWithin,
+		Patience:       reconnectTimeout,
 		Lost: func(from, to int64) {
 			one.Notef("fleet: %d bytes of output are missing, because the machine deleted them", to-from)
 			one.LostBytes += to - from
