@@ -136,7 +136,7 @@ func checkBesideSlowClients(t *testing.T, port, tok string, n int) {
 
 	// The agent soon closes a connection whose request stays incomplete.
 	last := all[len(all)-1]
-	last.SetDeadline(time.Now().Add(patience))
+	last.SetDeadline(time.Now().Add(waitTimeout))
 	done := make(chan struct{})
 	defer close(done)
 

@@ -235,7 +235,7 @@ func (m *machine) waitExit() int {
 	go func() { cmd.Wait(); close(done) }()
 	select {
 	case <-done:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		m.t.Fatal("agentd does not exit")
 	}
 	m.cmd = nil
@@ -250,13 +250,13 @@ func (m *machine) running() bool {
 // a command can take twenty times as long as usual.
 const hangAfter = 5 * time.Minute
 
-// patience limits every wait. It is long because the tests share a busy machine.
-const patience = time.Minute
+// waitTimeout limits every wait. It is long because the tests share a busy machine.
+const waitTimeout = time.Minute
 
 // waitFor calls ok() repeatedly until it returns true.
 func (m *machine) waitFor(what string, ok func() bool) {
 	m.t.Helper()
-	if !programs.Await(patience, ok) {
+	if !programs.Await(waitTimeout, ok) {
 		m.t.Fatalf("timeout while waiting for %s", what)
 	}
 }

@@ -126,7 +126,7 @@ func TestLargeOutputSurvivesLostConnections(t *testing.T) { // R34
 	a := agentclient.Attachment{Stdout: got, Lost: func(from, to int64) { t.Errorf("output from %d to %d is lost", from, to) },
 		Notice: func(string) { notices++ }}
 	for got.at < size/2 { // each attachment starts where the last one ended
-		a.Patience = -1
+		a.ReconnectTimeout = -1
 		exit, at, err := c.Attach(ctx, s.ID, got.at, a)
 		if ctx.Err() != nil || exit != nil || err == nil {
 			t.Fatalf("at %d of %d: %+v, %v (seed %d)", got.at, size, exit, err, seed)
@@ -139,7 +139,7 @@ func TestLargeOutputSurvivesLostConnections(t *testing.T) { // R34
 		}
 	}
 
-	a.Patience = 0
+	a.ReconnectTimeout = 0
 	var exit any
 	for {
 		e, _, err := c.Attach(ctx, s.ID, got.at, a)

@@ -143,7 +143,7 @@ func TestWatchEndsWhenAgentExits(t *testing.T) {
 	m, _, _ := installed(t)
 	m.start()
 
-	err := m.client().Watch(ctx(t), agentclient.Watching{Path: m.root, Shallow: true, Patience: -1}, func(ev wire.WatchEvent) error {
+	err := m.client().Watch(ctx(t), agentclient.Watching{Path: m.root, Shallow: true, ReconnectTimeout: -1}, func(ev wire.WatchEvent) error {
 		if ev.Event != wire.WatchReady {
 			return nil
 		}

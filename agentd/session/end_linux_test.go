@@ -19,7 +19,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-const patience = time.Minute
+const waitTimeout = time.Minute
 
 // agent is a Manager with real session hosts.
 type agent struct {
@@ -77,7 +77,7 @@ func (a *agent) start(o Order, argv ...string) string {
 func (a *agent) startUntilReady(script string) string {
 	a.t.Helper()
 	id := a.start(Order{}, "sh", "-c", script)
-	if !programs.Await(patience, func() bool { return shim.Marked(a.home, "ready") }) {
+	if !programs.Await(waitTimeout, func() bool { return shim.Marked(a.home, "ready") }) {
 		a.t.Fatal("the command does not get ready")
 	}
 	return id
@@ -89,7 +89,7 @@ func (a *agent) outcome(id string) Outcome {
 	for {
 		select {
 		case <-a.ended:
-		case <-time.After(patience):
+		case <-time.After(waitTimeout):
 			a.t.Fatalf("no end is announced: %+v", a.Outcome(id))
 		}
 		if o := a.Outcome(id); o.State != wire.SessionRunning {
@@ -186,7 +186,7 @@ func TestShutdownCutsOffCommand(t *testing.T) {
 	id = a.startUntilReady(trapsTerm)
 	a.NoteShutdown(func(time.Time) bool { return true })
 	kill(a, id, syscall.SIGKILL)
-	if !programs.Await(patience, func() bool { return a.Outcome(id).CutOff == wire.OrderShutDown }) {
+	if !programs.Await(waitTimeout, func() bool { return a.Outcome(id).CutOff == wire.OrderShutDown }) {
 		t.Errorf("outcome: got %+v, want cut off by the shutdown", a.Outcome(id))
 	}
 
@@ -199,7 +199,7 @@ func TestShutdownCutsOffCommand(t *testing.T) {
 		t.Fatal(err)
 	}
 	kill(a, id, syscall.SIGKILL)
-	if !programs.Await(patience, func() bool { return a.Outcome(id).State == wire.SessionGone }) {
+	if !programs.Await(waitTimeout, func() bool { return a.Outcome(id).State == wire.SessionGone }) {
 		t.Errorf("outcome: got %+v, want a session that is gone", a.Outcome(id))
 	}
 }

@@ -23,8 +23,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
-// patience limits every wait. It is much longer than these tests need.
-const patience = time.Minute
+// waitTimeout limits every wait. It is much longer than these tests need.
+const waitTimeout = time.Minute
 
 // sessionHost is a running agentd-shim with one session.
 type sessionHost struct {
@@ -94,7 +94,7 @@ func startSession(t *testing.T, change func(*shim.Config), argv ...string) *sess
 		t.Fatal(err)
 	}
 
-	ready.SetReadDeadline(time.Now().Add(patience))
+	ready.SetReadDeadline(time.Now().Add(waitTimeout))
 	h.ready = bufio.NewReader(ready)
 	if c, err := h.ready.ReadByte(); err != nil || c != '+' {
 		t.Fatalf("the session host reports %q, %v", c, err)
@@ -117,7 +117,7 @@ func (h *sessionHost) dial() net.Conn {
 	if err != nil {
 		h.t.Fatal(err)
 	}
-	nc.SetDeadline(time.Now().Add(patience))
+	nc.SetDeadline(time.Now().Add(waitTimeout))
 	if _, err := nc.Write(frame.Append(nil, frame.Hello, []byte(h.cfg.Token))); err != nil {
 		h.t.Fatal(err)
 	}
@@ -216,7 +216,7 @@ func (c client) followed(t *testing.T) ([]byte, frame.ExitStatus) {
 
 func (h *sessionHost) waitFor(what string, is func() bool) {
 	h.t.Helper()
-	for deadline := time.Now().Add(patience); !is(); {
+	for deadline := time.Now().Add(waitTimeout); !is(); {
 		if time.Now().After(deadline) {
 			h.t.Fatalf("timeout while waiting until %s", what)
 		}
@@ -452,7 +452,7 @@ func TestReplayReportsUnreadableSpool(t *testing.T) {
 		far.Close()
 	}()
 
-	near.SetDeadline(time.Now().Add(patience))
+	near.SetDeadline(time.Now().Add(waitTimeout))
 	if _, err := near.Write(frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{})); err != nil {
 		t.Fatal(err)
 	}
@@ -479,7 +479,7 @@ func TestChildrenCanCleanUpAfterTimeLimit(t *testing.T) {
 		shim.Replay(far, frame.NewReader(far), h.cfg.ID, h.cfg.Dir)
 	}()
 
-	near.SetDeadline(time.Now().Add(patience))
+	near.SetDeadline(time.Now().Add(waitTimeout))
 	if _, err := near.Write(frame.AppendJSON(nil, frame.Attach, frame.AttachRequest{})); err != nil {
 		t.Fatal(err)
 	}

@@ -18,8 +18,8 @@ const (
 	maxOwed = 512
 	// maxCutReply limits the start of a reply that waits for its end, in bytes.
 	maxCutReply = 64 << 10
-	// replyPatience is how long the chosen window can lag behind another window's reply.
-	replyPatience = time.Second
+	// replyTimeout is how long the chosen window can lag behind another window's reply.
+	replyTimeout = time.Second
 )
 
 // sharedQuery is a query that several windows received. input.mu guards it.
@@ -121,7 +121,7 @@ func (f *replyFilter) filter(input []byte) []byte {
 		case size > 0:
 			if q.isUniversal() { // the chosen terminal may ignore any other query
 				q.spare = string(input[at : at+size])
-				time.AfterFunc(replyPatience, q.useSpare)
+				time.AfterFunc(replyTimeout, q.useSpare)
 			}
 			input = slices.Delete(input, at, at+size)
 		case isCut && len(input)-at <= maxCutReply:

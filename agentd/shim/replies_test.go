@@ -111,7 +111,7 @@ func TestWhichWindowAnswers(t *testing.T) { // R34
 		"another one, if it stalls": func(x *standInTest, desktop, laptop *replyingWindow) {
 			x.print(x.t, "\x1b[?u"+askCursor+askCursor)
 			desktop.sends("\x1b[2;2R\x1b[3;1R", "")
-			time.Sleep(replyPatience)
+			time.Sleep(replyTimeout)
 			x.expect("after the wait", "\x1b[2;2R\x1b[3;1R")
 			x.print(x.t, askCursor)
 			desktop.sends(shiftF3, shiftF3)
@@ -121,14 +121,14 @@ func TestWhichWindowAnswers(t *testing.T) { // R34
 			x.print(x.t, askCursor)
 			laptop.reconnect(0)
 			desktop.sends(shiftF3, "")
-			time.Sleep(replyPatience)
+			time.Sleep(replyTimeout)
 			x.expect("after the wait", shiftF3)
 		},
 		"no other, if it ignores an optional query": func(x *standInTest, desktop, laptop *replyingWindow) {
 			x.print(x.t, "\x1b[?u"+askCursor)
 			desktop.sends("\x1b[?1u"+shiftF3, "")
 			laptop.sends(shiftF3, shiftF3)
-			time.Sleep(replyPatience)
+			time.Sleep(replyTimeout)
 			x.expect("after the wait", "")
 		},
 		"a query within a transcript is not owed": func(x *standInTest, desktop, _ *replyingWindow) {

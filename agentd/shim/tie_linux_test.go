@@ -29,7 +29,7 @@ func startTied(t *testing.T, script string) (*sessionHost, *os.File) {
 	}
 	t.Cleanup(func() { pipe.Close() })
 
-	pipe.SetReadDeadline(time.Now().Add(patience))
+	pipe.SetReadDeadline(time.Now().Add(waitTimeout))
 	if _, err := pipe.Read(make([]byte, 1)); err != nil {
 		t.Fatal(err)
 	}

@@ -292,7 +292,7 @@ func (m *typingRun) openWindow() *typingWindow {
 	m.wg.Go(func() {
 		client := agentclient.New(m)
 		defer client.Close()
-		client.Attach(ctx, "s_1", 0, agentclient.Attachment{Stdin: w, Stdout: w, Keyboard: keyboard, Watched: true, Patience: agentclient.Forever})
+		client.Attach(ctx, "s_1", 0, agentclient.Attachment{Stdin: w, Stdout: w, Keyboard: keyboard, Watched: true, ReconnectTimeout: agentclient.Forever})
 	})
 
 	return w

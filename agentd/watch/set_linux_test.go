@@ -36,7 +36,7 @@ func TestStalledReaderGetsOverflow(t *testing.T) { // R35
 		}
 
 		sent += step
-		if !programs.Await(patience, func() bool {
+		if !programs.Await(waitTimeout, func() bool {
 			w.events.mu.Lock()
 			defer w.events.mu.Unlock()
 			full = w.events.unsent >= maxUnsent
@@ -311,7 +311,7 @@ func TestNumberOfWatchesIsLimited(t *testing.T) {
 
 	for _, f := range all { // every reader gets an end or an error
 		for {
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 			b, err := f.r.Next(ctx, nil, 1)
 			cancel()
 			if err != nil && !errors.Is(err, errReplaced) {

@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// patience limits every wait.
-const patience = 60 * time.Second
+// waitTimeout limits every wait.
+const waitTimeout = 60 * time.Second
 
 type fataler interface {
 	Helper()
@@ -44,7 +44,7 @@ type follower struct {
 func (f *follower) next() wire.WatchEvent {
 	f.t.Helper()
 	if len(f.rest) == 0 {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 		defer cancel()
 
 		b, err := f.r.Next(ctx, nil, 64<<10)

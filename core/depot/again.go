@@ -70,5 +70,5 @@ func withIndex(ctx context.Context, room Reservation, route Route, files wire.Or
 
 	writer := writerIn(room, &grant, route)
 	defer writer.Close()
-	return &files, persist(ctx, personPatience, func() error { return writer.Put(ctx, object, data) })
+	return &files, persist(ctx, userStallTimeout, func() error { return writer.Put(ctx, object, data) })
 }

@@ -139,7 +139,7 @@ func (s builtInShelf) Put(ctx context.Context, room Reservation, name string, da
 		return nil
 	}
 
-	err = persist(ctx, personPatience, func() error { return w.putRest(ctx, path, digest, data) })
+	err = persist(ctx, userStallTimeout, func() error { return w.putRest(ctx, path, digest, data) })
 	if errors.Is(err, errCannotContinue) {
 		return ErrNoShelf
 	}

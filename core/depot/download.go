@@ -39,7 +39,7 @@ func (c *Client) followWith(ctx context.Context, objectURL string, header http.H
 	attempt := func() error { return c.resume(ctx, objectURL, &a) }
 	err := attempt()
 	if Progressed(err) {
-		err = persist(ctx, personPatience, attempt)
+		err = persist(ctx, userStallTimeout, attempt)
 	}
 	if err != nil {
 		return nil, err

@@ -10,8 +10,8 @@ import (
 
 // How long a transfer goes on without progress. A person who is present can repeat it.
 const (
-	personPatience  = 2 * time.Minute
-	machinePatience = 15 * time.Minute
+	userStallTimeout    = 2 * time.Minute
+	machineStallTimeout = 15 * time.Minute
 )
 
 // progressed is the error of an attempt that has brought a transfer further than all attempts before it.
@@ -32,14 +32,14 @@ func passing(err error) bool {
 }
 
 // persist repeats an attempt until it succeeds, the depot gives a final answer, or no attempt has made progress for as
-// long as the patience lasts. After progress, the next attempt follows at once.
-func persist(ctx context.Context, patience time.Duration, attempt func() error) error {
+// long as stallTimeout. After progress, the next attempt follows at once.
+func persist(ctx context.Context, stallTimeout time.Duration, attempt func() error) error {
 	pauses := backoff.Pauses{First: 250 * time.Millisecond, Limit: 30 * time.Second}
 	var deadline time.Time
 	for {
 		err := attempt()
 		if deadline.IsZero() || Progressed(err) {
-			deadline = time.Now().Add(patience)
+			deadline = time.Now().Add(stallTimeout)
 		}
 
 		switch {

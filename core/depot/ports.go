@@ -43,8 +43,8 @@ type PortHistory struct {
 	took          atomic.Int64 // a time.Duration, including the TLS handshake
 }
 
-// patience returns how long to wait for a step that takes at most "usual" on a fast link.
-func (h *PortHistory) patience(usual time.Duration) time.Duration {
+// stepTimeout returns how long to wait for a step that takes at most "usual" on a fast link.
+func (h *PortHistory) stepTimeout(usual time.Duration) time.Duration {
 	return min(max(usual, 2*time.Duration(h.took.Load())), connectTimeout)
 }
 
@@ -130,9 +130,9 @@ func (d *portDialer) race(ctx context.Context, own, plane *portAttempt) *portAtt
 	}
 
 	start(first, second)
-	result := awaitAttempt(ended, d.history.patience(headStart))
+	result := awaitAttempt(ended, d.history.stepTimeout(headStart))
 	if result == nil && first.opened.Load() != nil {
-		result = awaitAttempt(ended, d.history.patience(stalledAfter))
+		result = awaitAttempt(ended, d.history.stepTimeout(stalledAfter))
 	}
 	if result != nil && result.err == nil {
 		return result
@@ -149,10 +149,10 @@ func (d *portDialer) race(ctx context.Context, own, plane *portAttempt) *portAtt
 		return result
 	}
 	if result == own && errors.Is(own.err, syscall.ECONNREFUSED) {
-		patience := d.history.patience(afterRefusal)
-		giveUp := time.AfterFunc(patience, func() {
+		timeout := d.history.stepTimeout(afterRefusal)
+		giveUp := time.AfterFunc(timeout, func() {
 			if plane.opened.Load() == nil {
-				d.history.took.Store(int64(patience)) // a firewall on a slow link refuses too, so wait longer next time
+				d.history.took.Store(int64(timeout)) // a firewall on a slow link refuses too, so wait longer next time
 				cancel()
 			}
 		})
@@ -190,7 +190,7 @@ func (d *portDialer) connect(ctx context.Context, a, rival *portAttempt) error {
 	if rivalOpened != nil {
 		select {
 		case <-rival.failed:
-		case <-time.After(d.history.patience(stalledAfter) - time.Since(*rivalOpened)):
+		case <-time.After(d.history.stepTimeout(stalledAfter) - time.Since(*rivalOpened)):
 		case <-ctx.Done():
 			raw.Close()
 			return ctx.Err()

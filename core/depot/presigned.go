@@ -22,12 +22,12 @@ func (c *Client) Ask(ctx context.Context, method, objectURL string) (header http
 }
 
 // Store sends an object to a presigned URL of a bucket, and returns the header of the answer. It repeats an attempt that
-// fails, with the patience that the files of a batch get.
+// fails, with the timeout that the files of a batch get.
 func (c *Client) Store(ctx context.Context, objectURL string, header http.Header, data []byte) (answer http.Header, err error) {
 	w := &Writer{client: c, silence: uploadSilentFor}
 	r := request{method: http.MethodPut, path: objectURL, header: header, body: [][]byte{data}}
 	var final error
-	err = persist(ctx, personPatience, func() (err error) {
+	err = persist(ctx, userStallTimeout, func() (err error) {
 		answer, err = w.sendWhole(ctx, r)
 		if refusal, refused := err.(*Refusal); refused && refusal.Status == http.StatusNotImplemented {
 			final, err = err, nil

@@ -112,7 +112,7 @@ func TestDownloadContinuesAfterSilence(t *testing.T) {
 
 				began := time.Now()
 				data, err := client.Follow(t.Context(), "/")
-				if string(data) != c.want || errors.Is(err, ErrSilent) != (c.want == "") || time.Since(began) > 2*personPatience {
+				if string(data) != c.want || errors.Is(err, ErrSilent) != (c.want == "") || time.Since(began) > 2*userStallTimeout {
 					t.Errorf("got %q and %v after %v", data, err, time.Since(began))
 				}
 			})
@@ -144,7 +144,7 @@ func TestWriterLearnsToWaitForWholeUpload(t *testing.T) {
 			}
 		})
 
-		err := persist(t.Context(), personPatience, func() error { return w.Put(t.Context(), Object{}, data) })
+		err := persist(t.Context(), userStallTimeout, func() error { return w.Put(t.Context(), Object{}, data) })
 		if err != nil || puts.Load() != 2 {
 			t.Errorf("got %v after %d uploads", err, puts.Load())
 		}

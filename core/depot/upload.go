@@ -91,7 +91,7 @@ func (w *Writer) putNew(ctx context.Context, o Object, data []byte) error {
 		}
 		w.mustAsk = true
 	}
-	return persist(ctx, personPatience, func() error { return w.Put(ctx, o, data) })
+	return persist(ctx, userStallTimeout, func() error { return w.Put(ctx, o, data) })
 }
 
 // acceptsSideBySide reports whether the depot can receive several objects of an archive at the same time.
@@ -137,7 +137,7 @@ func (w *Writer) askOffset(ctx context.Context, upload request, size int) (offse
 }
 
 // sendWhole sends an object to a depot that says nothing until it has all of it. A proxy can take the whole object at
-// once and pass it on slowly, which looks like a hang. Each silence therefore makes this writer ten times as patient.
+// once and pass it on slowly, which looks like a hang. Each silence therefore multiplies this writer's timeout by ten.
 func (w *Writer) sendWhole(ctx context.Context, r request) (answer http.Header, err error) {
 	r.silence = w.silence
 	err = w.client.exchange(ctx, r, func(response *http.Response) error {

@@ -233,11 +233,11 @@ func (s *pluginConn) endsWith(err error) {
 // settle waits until the transport plugin has reported why the stream ended. It does not wait if
 // this process has closed the stream.
 func (s *pluginConn) settle() {
-	patience := lostTime
+	timeout := lostTime
 	if s.ended.Load() && s.host.route.Chain.First().ProxyCommand != "" {
-		patience = programTime
+		timeout = programTime
 	}
-	timer := time.NewTimer(patience)
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {
 	case <-s.host.lost:

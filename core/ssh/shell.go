@@ -119,7 +119,7 @@ func (c *Conn) openShellOnce(ctx context.Context, first string) (*shell, error) 
 	ready := mark()
 	err = sh.start(fmt.Sprintf(command, ready, first))
 	if err == nil {
-		defer sh.expect(patience(ctx))()
+		defer sh.expect(readyTimeoutFor(ctx))()
 		err = sh.until(ready)
 	}
 	if err != nil {

@@ -41,8 +41,8 @@ func reportStart(log hclog.Logger) (done func()) {
 	return func() { close(ended); wg.Wait() }
 }
 
-// patiently retries a startup step for as long as it fails with store.ErrBusy.
-func (s *Server) patiently(ctx context.Context, step func(context.Context) error) error {
+// retryWhileBusy retries a startup step for as long as it fails with store.ErrBusy.
+func (s *Server) retryWhileBusy(ctx context.Context, step func(context.Context) error) error {
 	for {
 		err := step(ctx)
 		if !errors.Is(err, store.ErrBusy) || s.replica != nil { // for a replica, Await retries the whole startup

@@ -108,7 +108,7 @@ func TestPassesConformanceChecks(t *testing.T) {
 		tr := &Transport{}
 		env := conformance.TransportEnv{Target: func(host string, port int) sdk.Target {
 			// The transport must wait for a program that fails, but not for a server that sends nothing.
-			tr.silence = patience
+			tr.silence = testTimeout
 			if c, err := net.Dial("tcp", net.JoinHostPort(host, strconv.Itoa(port))); err == nil {
 				c.Close()
 				tr.silence = 0
@@ -128,12 +128,12 @@ func TestPassesConformanceChecks(t *testing.T) {
 	}
 }
 
-// patience replaces the transport's short time limits, which a program can exceed on a busy computer.
-const patience = 30 * time.Second
+// testTimeout replaces the transport's short time limits, which a program can exceed on a busy computer.
+const testTimeout = 30 * time.Second
 
 func start(t *testing.T, command string, timeout time.Duration) (*Transport, *person, net.Conn, error) {
 	t.Helper()
-	tr, p := &Transport{silence: patience, endTime: patience}, newPerson()
+	tr, p := &Transport{silence: testTimeout, endTime: testTimeout}, newPerson()
 	if command == closesAndWaits {
 		tr.endTime = 0 // this program must reach the limit
 	}

@@ -73,7 +73,7 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, l *link, conn net.Conn, 
 		done <- result{client: ssh.NewClient(c, chans, reqs)}
 	}()
 
-	limit := patience(hop)
+	limit := connectTimeoutFor(hop)
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 

@@ -192,7 +192,7 @@ const (
 	loginTime = 60 * time.Second
 )
 
-func patience(hop sdk.Hop) time.Duration {
+func connectTimeoutFor(hop sdk.Hop) time.Duration {
 	if hop.ConnectTimeout > 0 {
 		return hop.ConnectTimeout
 	}
@@ -201,7 +201,7 @@ func patience(hop sdk.Hop) time.Duration {
 
 // through() connects to the next hop by way of `client`, the SSH connection to the previous jump host.
 func through(ctx context.Context, client *ssh.Client, next sdk.Hop) (net.Conn, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, patience(next), fmt.Errorf("no response within %s", patience(next)))
+	ctx, cancel := context.WithTimeoutCause(ctx, connectTimeoutFor(next), fmt.Errorf("no response within %s", connectTimeoutFor(next)))
 	defer cancel()
 	conn, err := client.DialContext(ctx, "tcp", address(next))
 	if err != nil {

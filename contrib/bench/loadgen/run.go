@@ -127,8 +127,8 @@ func (r *run) measure(ctx context.Context, s scenario, rep *report) error {
 // settle waits until all rotations, log requests and orders are finished. If they make no more
 // progress, it gives up and records in rep how many are unfinished.
 func (r *run) settle(ctx context.Context, rep *report) error {
-	patience, least := 3*r.interval+2*time.Minute, math.MaxInt
-	for end := time.Now().Add(patience); ; pause(ctx, max(time.Second, r.interval/5)) {
+	stallTimeout, least := 3*r.interval+2*time.Minute, math.MaxInt
+	for end := time.Now().Add(stallTimeout); ; pause(ctx, max(time.Second, r.interval/5)) {
 		rep.Wrong.Unfinished, rep.MutualTLS = len(r.orders), 0
 		_, err := r.client.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error {
 			if m.Credential.Generation < 2 || m.Credential.NextPending || m.Requests.Rotate != nil || m.Requests.Logs != nil {
@@ -151,7 +151,7 @@ func (r *run) settle(ctx context.Context, rep *report) error {
 			}
 		}
 		if err == nil && rep.Wrong.Unfinished < least {
-			least, end = rep.Wrong.Unfinished, time.Now().Add(patience)
+			least, end = rep.Wrong.Unfinished, time.Now().Add(stallTimeout)
 		}
 		if err == nil && rep.Wrong.Unfinished == 0 || ctx.Err() != nil || time.Now().After(end) {
 			return err

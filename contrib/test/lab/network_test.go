@@ -45,8 +45,8 @@ func plane(t *testing.T, l *lab.Lab) (port string, callers <-chan net.Conn) {
 	return port, out
 }
 
-// A connection that must get no answer is given up after silent. One that must get an answer can take until patient.
-const silent, patient = 700 * time.Millisecond, 30 * time.Second
+// A connection that must get no answer is given up after silent. One that must get an answer can take until answerTimeout.
+const silent, answerTimeout = 700 * time.Millisecond, 30 * time.Second
 
 func dialFrom(local, addr string, timeout time.Duration) error {
 	ip := net.ParseIP(local)
@@ -72,7 +72,7 @@ func TestHostReachesOnlyPlane(t *testing.T) {
 	if from, _, _ := net.SplitHostPort(c.RemoteAddr().String()); from != l.RouterAddr() {
 		t.Errorf("the plane sees the host as %s, want %s", from, l.RouterAddr())
 	}
-	if err := dialFrom("", h.Addr()+":22", patient); err != nil {
+	if err := dialFrom("", h.Addr()+":22", answerTimeout); err != nil {
 		t.Errorf("the operator cannot reach the host: %v", err)
 	}
 	if err := dialFrom(l.PlaneAddr(), h.Addr()+":22", silent); !isTimeout(err) {
@@ -131,14 +131,14 @@ func TestDropRefuseAndRestore(t *testing.T) {
 		t.Errorf("a connection after Drop: got %v, want a timeout", err)
 	}
 	must(t, l.Restore(bound(t, 30*time.Second), h))
-	must(t, dialFrom("", addr, patient))
+	must(t, dialFrom("", addr, answerTimeout))
 
 	must(t, l.Refuse(bound(t, 30*time.Second), h))
-	if err := dialFrom("", addr, patient); !isRefused(err) {
+	if err := dialFrom("", addr, answerTimeout); !isRefused(err) {
 		t.Errorf("a connection after Refuse: got %v, want a refusal", err)
 	}
 	must(t, l.Restore(bound(t, 30*time.Second), h))
-	must(t, dialFrom("", addr, patient))
+	must(t, dialFrom("", addr, answerTimeout))
 }
 
 func TestFlushConntrackBreaksOnlyOpenConnections(t *testing.T) {

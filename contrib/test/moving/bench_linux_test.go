@@ -128,7 +128,7 @@ func (w *world) runAtTerminal(selection ...string) time.Duration {
 		w.t.Fatal(err)
 	}
 	defer terminal.Close()
-	defer time.AfterFunc(patience, func() { cmd.Process.Kill() }).Stop()
+	defer time.AfterFunc(eventTimeout, func() { cmd.Process.Kill() }).Stop()
 
 	screen, _ := io.ReadAll(terminal) // it fails when fleet exits
 	if err := cmd.Wait(); err != nil {

@@ -143,7 +143,7 @@ func (a *agent) submitChanged(id string, change func(*wire.Order)) *job {
 	const script = `echo run >>"$0.ran"; while [ -e "$0.ran" ] && [ ! -e "$0.end" ]; do sleep 0.05; done; exit 3`
 	o := &wire.Order{Schema: wire.SchemaOrderText, ID: id, Machine: machine, Audience: audienceKey.Audience, Recipient: audienceKey.EncryptionKey,
 		Argv:     []wire.Exact{"sh", "-c", script, wire.Exact(j.file)},
-		TimeoutS: int64(patience.Seconds()), SignedAt: wire.HashedTime{Time: time.Now()}, ExpiresAt: wire.HashedTime{Time: time.Now().Add(time.Hour)}}
+		TimeoutS: int64(eventTimeout.Seconds()), SignedAt: wire.HashedTime{Time: time.Now()}, ExpiresAt: wire.HashedTime{Time: time.Now().Add(time.Hour)}}
 	change(o)
 
 	text, err := o.Text()

@@ -282,7 +282,7 @@ func (m *meter) next(t testing.TB) int {
 	select {
 	case cost := <-m.costs:
 		return cost
-	case <-time.After(patience):
+	case <-time.After(eventTimeout):
 		t.Fatal("the machine sends no check")
 		return 0
 	}

@@ -49,8 +49,8 @@ func program(name string) string {
 	return filepath.Join(bin, name)
 }
 
-// patience is the longest time that a test waits for one event. No event should take that long.
-const patience = 3 * time.Minute
+// eventTimeout is the longest time that a test waits for one event. No event should take that long.
+const eventTimeout = 3 * time.Minute
 
 // process is a program that runs until the test ends it.
 type process struct {
@@ -198,7 +198,7 @@ func (w *world) serve() {
 // run starts a program and waits until it ends.
 func (w *world) run(stdin, name string, args ...string) (out, errOut string, exit int) {
 	w.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), eventTimeout)
 	defer cancel()
 
 	if name == "fleet" && w.fleet != "" {
@@ -240,7 +240,7 @@ func (w *world) fails(exit int, words string, args ...string) {
 func (w *world) poll(what string, f func() error) {
 	w.t.Helper()
 	var err error
-	if !programs.Await(patience, func() bool { err = f(); return err == nil }) {
+	if !programs.Await(eventTimeout, func() bool { err = f(); return err == nil }) {
 		w.t.Fatalf("waited for %s: %v", what, err)
 	}
 }

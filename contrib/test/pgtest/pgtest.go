@@ -25,8 +25,8 @@ import (
 )
 
 const (
-	patience = 2 * time.Minute // timeout for a start, a stop or a statement; allows for a busy computer
-	nobody   = 65534
+	operationTimeout = 2 * time.Minute // timeout for a start, a stop or a statement; allows for a busy computer
+	nobody           = 65534
 )
 
 // ErrMissing means that PostgreSQL is not installed.
@@ -166,7 +166,7 @@ func (s *Server) command(ctx context.Context, path string, args ...string) *exec
 }
 
 func (s *Server) run(program, input string, args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), operationTimeout)
 	defer cancel()
 	var stderr strings.Builder
 	cmd := s.command(ctx, filepath.Join(s.bin, program), args...)
@@ -211,7 +211,7 @@ func (s *Server) Restart() error {
 		close(exited)
 	}()
 
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); {
+	for deadline := time.Now().Add(operationTimeout); time.Now().Before(deadline); {
 		select {
 		case <-exited:
 			return fmt.Errorf("PostgreSQL exited during startup: %s", s.Log())
@@ -222,7 +222,7 @@ func (s *Server) Restart() error {
 		}
 	}
 
-	return fmt.Errorf("PostgreSQL did not start within %v: %w: %s", patience, err, s.Log())
+	return fmt.Errorf("PostgreSQL did not start within %v: %w: %s", operationTimeout, err, s.Log())
 }
 
 // Kill ends all processes of the server at once, without a checkpoint. The next start recovers as
@@ -234,7 +234,7 @@ func (s *Server) Kill() {
 	s.process.Signal(syscall.SIGQUIT)
 	select {
 	case <-s.exited:
-	case <-time.After(patience):
+	case <-time.After(operationTimeout):
 		s.process.Kill()
 	}
 }

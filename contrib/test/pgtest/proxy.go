@@ -113,7 +113,7 @@ func (p *Proxy) serve(client net.Conn) {
 	}
 
 	for i := range targets {
-		if server, err := net.DialTimeout("tcp", targets[(turn+i)%len(targets)], patience); err == nil {
+		if server, err := net.DialTimeout("tcp", targets[(turn+i)%len(targets)], operationTimeout); err == nil {
 			p.running.Go(func() { p.forward(server, client, true) })
 			p.forward(client, server, false)
 			return

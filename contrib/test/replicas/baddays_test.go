@@ -46,7 +46,7 @@ func TestOutageOfDatabaseMakesNoMachineAbsent(t *testing.T) { // R19
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t, pgtest.NewServer(t, pgtest.Options{}), patient)
+			w := newWorld(t, pgtest.NewServer(t, pgtest.Options{}), longIntervalFlag)
 			tr := w.startTraffic()
 			quiet := w.admit("quiet")
 			checkedInAt := time.Now()
@@ -73,7 +73,7 @@ func TestOutageOfDatabaseMakesNoMachineAbsent(t *testing.T) { // R19
 // therefore refuses no check-in, and must notice the outage in another way.
 func TestLossOfSynchronousStandbyMakesNoMachineAbsent(t *testing.T) { // R19
 	slow(t)
-	w := newWorld(t, pgtest.NewServer(t, pgtest.Options{}), patient)
+	w := newWorld(t, pgtest.NewServer(t, pgtest.Options{}), longIntervalFlag)
 	quiet := w.admit("quiet")
 	checkedInAt := time.Now()
 	w.sql("ALTER SYSTEM SET synchronous_standby_names = 'away'; SELECT pg_reload_conf();")
@@ -98,7 +98,7 @@ func TestLossOfSynchronousStandbyMakesNoMachineAbsent(t *testing.T) { // R19
 
 func TestFailoverToStreamingStandby(t *testing.T) {
 	slow(t)
-	w := newWorld(t, pgtest.NewServer(t, pgtest.Options{}), patient)
+	w := newWorld(t, pgtest.NewServer(t, pgtest.Options{}), longIntervalFlag)
 	standby := must(w.db.Server.Standby())
 	defer standby.Close()
 
@@ -165,7 +165,7 @@ func TestFailoverToStandbyThatWasBehindIsNoticedAndReplayed(t *testing.T) {
 
 func TestConnectionsBreakInTheMiddleOfStatements(t *testing.T) {
 	slow(t)
-	w := newWorld(t, pgtest.NewDatabase(t), patient)
+	w := newWorld(t, pgtest.NewDatabase(t), longIntervalFlag)
 	tr := w.startTraffic()
 
 	for _, fault := range []struct {
@@ -190,7 +190,7 @@ func TestConnectionsBreakInTheMiddleOfStatements(t *testing.T) {
 
 func TestSerializationErrors(t *testing.T) {
 	slow(t)
-	w := newWorld(t, pgtest.NewDatabase(t), patient)
+	w := newWorld(t, pgtest.NewDatabase(t), longIntervalFlag)
 	failIf := func(condition string) {
 		w.sql(`CREATE OR REPLACE FUNCTION conflict() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS
 			'BEGIN IF ` + condition + ` THEN RAISE serialization_failure; END IF; RETURN NULL; END'`)
@@ -215,7 +215,7 @@ func TestSerializationErrors(t *testing.T) {
 
 func TestNoConnectionIsLeft(t *testing.T) {
 	slow(t)
-	w := newWorld(t, pgtest.NewDatabase(t), patient)
+	w := newWorld(t, pgtest.NewDatabase(t), longIntervalFlag)
 	for _, r := range w.all {
 		r.end(syscall.SIGTERM)
 		w.write(r.dir+".dsn", w.db.DSN()+"&pool_max_conns=2")
@@ -250,7 +250,7 @@ func TestClockOfDatabaseDoesNotMatter(t *testing.T) {
 	for _, offset := range []string{"+3d", "-3d"} {
 		t.Run(offset, func(t *testing.T) {
 			db := pgtest.NewServer(t, pgtest.Options{Env: []string{"LD_PRELOAD=" + library[0], "FAKETIME=" + offset, "FAKETIME_DONT_FAKE_MONOTONIC=1"}})
-			w := newWorld(t, db, patient)
+			w := newWorld(t, db, longIntervalFlag)
 			if w.sql("SELECT abs(current_date - date '"+time.Now().Format(time.DateOnly)+"') >= 2") != "t" {
 				t.Fatal("the clock of the database is right")
 			}
@@ -268,7 +268,7 @@ func TestDiskOfDatabaseIsFull(t *testing.T) {
 		t.Skipf("cannot mount a small disk: %s", out)
 	}
 	t.Cleanup(func() { exec.Command("umount", "-l", disk).Run() })
-	w := newWorld(t, pgtest.NewServer(t, pgtest.Options{Parent: disk}), patient)
+	w := newWorld(t, pgtest.NewServer(t, pgtest.Options{Parent: disk}), longIntervalFlag)
 	tr := w.startTraffic()
 	fill := func() { exec.Command("dd", "if=/dev/zero", "of="+disk+"/ballast", "bs=1M", "count=160").Run() } // dd fails when the disk is full
 

@@ -64,7 +64,7 @@ func (w *mixed) batchIs(id, state, counts string) {
 func TestReleasedReplicaHandsOutNoOrderWithNewRules(t *testing.T) {
 	slow(t)
 	planed := released.Second.Need(t).Planed()
-	w := &mixed{world: newWorldOf(t, planed, pgtest.NewDatabase(t), patient)}
+	w := &mixed{world: newWorldOf(t, planed, pgtest.NewDatabase(t), longIntervalFlag)}
 	w.a.replace(bin + "/planed")
 	w.current, w.old = w.a.url, w.b.url
 
@@ -159,7 +159,7 @@ func TestBatchesContinueAcrossVersions(t *testing.T) { // R42
 	slow(t)
 	released.Each(t, released.Since(released.Third), func(t *testing.T, release released.Release) {
 		planed := release.Need(t).Planed()
-		w := &mixed{world: newWorldOf(t, planed, pgtest.NewDatabase(t), patient)}
+		w := &mixed{world: newWorldOf(t, planed, pgtest.NewDatabase(t), longIntervalFlag)}
 		w.current = w.b.url
 		before := w.startBatch("before")
 		w.a.replace(bin + "/planed")
@@ -205,7 +205,7 @@ func (w *mixed) publish(m *machine, number int64) {
 func TestReleasesWaitForLastReplica(t *testing.T) { // R51
 	slow(t)
 	planed := released.Third.Need(t).Planed()
-	w := &mixed{world: newWorldOf(t, planed, pgtest.NewDatabase(t), patient)}
+	w := &mixed{world: newWorldOf(t, planed, pgtest.NewDatabase(t), longIntervalFlag)}
 	w.current, w.old = w.a.url, w.b.url
 	m := w.admit("kiosk")
 	offered := func() bool {

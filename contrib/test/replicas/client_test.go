@@ -82,7 +82,7 @@ func (w *world) once(url string, r request) answer {
 func (w *world) expect(status int, url string, r request) answer {
 	w.t.Helper()
 	a := w.once(url, r)
-	for deadline := time.Now().Add(patience); a.later() && time.Now().Before(deadline) && w.t.Context().Err() == nil; a = w.once(url, r) {
+	for deadline := time.Now().Add(eventTimeout); a.later() && time.Now().Before(deadline) && w.t.Context().Err() == nil; a = w.once(url, r) {
 		time.Sleep(300 * time.Millisecond)
 	}
 	if a.status != status && w.t.Context().Err() == nil {
@@ -203,8 +203,8 @@ type traffic struct {
 	running sync.WaitGroup
 }
 
-// patient is the flag for planed that makes a machine stay present for the time `silence` after its last check-in.
-const silence, patient = 20 * time.Second, "--check-interval=10s"
+// longIntervalFlag is the flag for planed that makes a machine stay present for the time `silence` after its last check-in.
+const silence, longIntervalFlag = 20 * time.Second, "--check-interval=10s"
 
 func (w *world) startTraffic() *traffic {
 	tr := &traffic{w: w}

@@ -27,7 +27,7 @@ func testRollingUpgradeFromRelease(t *testing.T, release released.Release) {
 		tier.BeforeRelease(t)
 	}
 	old, now := release.Need(t).Planed(), bin+"/planed"
-	w := newWorldOf(t, old, pgtest.NewDatabase(t), patient)
+	w := newWorldOf(t, old, pgtest.NewDatabase(t), longIntervalFlag)
 	tr := w.startTraffic()
 
 	w.a.replace(now)
@@ -54,7 +54,7 @@ func testRollingUpgradeFromRelease(t *testing.T, release released.Release) {
 func TestSignaturesOfResultsWaitForLastReplica(t *testing.T) { // R48
 	slow(t)
 	release := released.Third.Need(t)
-	w := newWorldOf(t, release.Planed(), pgtest.NewDatabase(t), patient)
+	w := newWorldOf(t, release.Planed(), pgtest.NewDatabase(t), longIntervalFlag)
 	m := w.admit("direct")
 	w.a.replace(bin + "/planed")
 	w.a.shows("b: serving, version " + released.Third.Version)

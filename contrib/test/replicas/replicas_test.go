@@ -77,7 +77,7 @@ func TestChangesHoldOnAllReplicasAtOnce(t *testing.T) { // R23, R25
 func TestReplicasShareSecretsThatDatabaseDoesNotReveal(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, pgtest.NewDatabase(t))
-	resuming := &http.Client{Timeout: patience, Transport: &http.Transport{
+	resuming := &http.Client{Timeout: eventTimeout, Transport: &http.Transport{
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true, ServerName: "plane", ClientSessionCache: tls.NewLRUClientSessionCache(1)}}}
 	for i, r := range w.all {
 		resp := must(resuming.Get(r.url + wire.PathVersion))
@@ -133,7 +133,7 @@ func TestWrongSetupIsExplained(t *testing.T) {
 
 func TestPlaneWorksWhileOneReplicaFails(t *testing.T) { // R19, R38
 	slow(t)
-	w := newWorld(t, pgtest.NewDatabase(t), patient)
+	w := newWorld(t, pgtest.NewDatabase(t), longIntervalFlag)
 	tr := w.startTraffic()
 
 	// inTransaction sends a signal to a replica while that replica is writing to the audit log and therefore holds
@@ -170,7 +170,7 @@ func TestPlaneWorksWhileOneReplicaFails(t *testing.T) { // R19, R38
 
 func TestRollingUpgradeToLaterSchema(t *testing.T) {
 	slow(t)
-	w := newWorld(t, pgtest.NewDatabase(t), patient)
+	w := newWorld(t, pgtest.NewDatabase(t), longIntervalFlag)
 	migrations := must(filepath.Abs("../../../planed/store/postgres/migrations"))
 	added := fmt.Sprintf("%s/%04d_later.sql", migrations, len(must(filepath.Glob(migrations+"/*.sql")))+1)
 	w.write(w.dir+"/later.sql", "ALTER TABLE machine ADD COLUMN later bigint;\n")

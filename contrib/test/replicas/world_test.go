@@ -34,8 +34,8 @@ func TestMain(m *testing.M) {
 	}))
 }
 
-// patience is the longest wait for one event. No event should take that long.
-const patience = 3 * time.Minute
+// eventTimeout is the longest wait for one event. No event should take that long.
+const eventTimeout = 3 * time.Minute
 
 // slow marks a test that waits for time-outs of the plane.
 func slow(t *testing.T) {
@@ -165,7 +165,7 @@ func (w *world) run(name string, args ...string) (string, error) {
 		program = filepath.Join(bin, name)
 	}
 
-	ctx, cancel := context.WithTimeout(w.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(w.t.Context(), eventTimeout)
 	defer cancel()
 
 	cmd := exec.CommandContext(ctx, program, args...)
@@ -194,7 +194,7 @@ func (w *world) fails(words string, args ...string) {
 
 func (w *world) await(event string, happened func() bool) {
 	w.t.Helper()
-	for deadline := time.Now().Add(patience); !happened(); time.Sleep(200 * time.Millisecond) {
+	for deadline := time.Now().Add(eventTimeout); !happened(); time.Sleep(200 * time.Millisecond) {
 		if time.Now().After(deadline) || w.t.Failed() {
 			w.t.Fatalf("waited for %s", event)
 		}

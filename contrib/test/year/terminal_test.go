@@ -24,8 +24,8 @@ import (
 )
 
 const (
-	// patience is how long a person waits for a command.
-	patience = 20 * time.Minute
+	// commandTimeout is how long a person waits for a command.
+	commandTimeout = 20 * time.Minute
 	// exitKilled is what a shell reports after SIGKILL.
 	exitKilled = 137
 )
@@ -120,7 +120,7 @@ func (w *world) execute(p *person, line string, killAt int) (r result) {
 		synctest.Wait()
 		r.exit = exitKilled
 		defer w.withoutTrace(p.home, end)
-	case <-time.After(patience):
+	case <-time.After(commandTimeout):
 		w.failf("%s does not end:\n%s", line, screen)
 	}
 

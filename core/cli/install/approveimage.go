@@ -322,11 +322,11 @@ func (a *approval) admit(ctx context.Context, one choice) (string, error) {
 		return "", err
 	}
 
-	patient, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	graceCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(admitGrace, cancel) })()
 
-	answer, err := a.plane.Admit(patient, wire.AdmitRequest{InstallationDigest: one.Installation.Hex(), CredentialDigest: one.Credential.Hex(),
+	answer, err := a.plane.Admit(graceCtx, wire.AdmitRequest{InstallationDigest: one.Installation.Hex(), CredentialDigest: one.Credential.Hex(),
 		Name: one.name, Labels: one.newcomer.labels, Scope: "system"})
 	if err != nil && one.begun != nil { // the earlier attempt may have admitted it
 		return "", err

@@ -31,7 +31,7 @@ func (r outputReader) outputs(finder *batch.Finder) follow.Outputs {
 }
 
 // withDepot prints the output of one order over SSH or from the depot. It reports whether that settles the matter.
-// Otherwise it has printed no output, and the caller tries SSH with all its patience.
+// Otherwise it has printed no output, and the caller tries SSH with the full timeout.
 func (r outputReader) withDepot(ctx context.Context, c *factory.Call, finder *batch.Finder, o wire.OrderRecord) (settled bool, err error) {
 	if r.depot == nil {
 		return false, nil

@@ -66,13 +66,13 @@ func (opts *waitOptions) run(ctx context.Context, c *factory.Call) error {
 
 	report := follow.NewReport(c, follow.MachinesOf(targets), true, false)
 	watch := follow.Watch{
-		Report:   report,
-		Plane:    finder.Results,
-		Machines: finder.Client,
-		Batch:    found.Name,
-		Patient:  true,
-		AsBatch:  opts.asBatch,
-		Limit:    opts.timeout,
+		Report:          report,
+		Plane:           finder.Results,
+		Machines:        finder.Client,
+		Batch:           found.Name,
+		WaitsForStalled: true,
+		AsBatch:         opts.asBatch,
+		Limit:           opts.timeout,
 	}
 
 	if err := watch.Run(ctx, targets); err != nil || found.Batch == nil {

@@ -119,14 +119,14 @@ func (r *remoteCommand) transfer(ctx context.Context, local agentclient.Attachme
 	return exit, err
 }
 
-// unreadPatience is the timeout for terminating a command after fleet's output pipe has been closed.
-const unreadPatience = 10 * time.Second
+// closedPipeTimeout is the timeout for terminating a command after fleet's output pipe has been closed.
+const closedPipeTimeout = 10 * time.Second
 
 // endUnread terminates the remote command after fleet's output pipe has been closed, and returns the exit code
 // that a shell would report for SIGPIPE. It sends SIGTERM instead of SIGPIPE. Many programs ignore SIGPIPE and
 // rely on a write error, but the remote command's writes still succeed.
 func endUnread(ctx context.Context, a *agentclient.Client, id string) (*frame.ExitStatus, error) {
-	ctx, cancel := context.WithTimeout(ctx, unreadPatience)
+	ctx, cancel := context.WithTimeout(ctx, closedPipeTimeout)
 	defer cancel()
 	if _, err := a.Signal(ctx, id, "TERM"); err != nil {
 		var refused *agentclient.Error

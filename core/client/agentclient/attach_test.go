@@ -89,7 +89,7 @@ func TestAttachGivesUpOnUselessConnections(t *testing.T) { // R34
 					}
 				})
 
-				_, _, err := c.Attach(t.Context(), "s_1", 0, Attachment{Patience: time.Second})
+				_, _, err := c.Attach(t.Context(), "s_1", 0, Attachment{ReconnectTimeout: time.Second})
 				if f := fault.Of(err); f == nil || f.Code != "connection_lost" {
 					t.Errorf("err = %v", err)
 				}
@@ -242,7 +242,7 @@ func TestRunSendsInputThatFormerProcessDidNotSend(t *testing.T) { // R34
 func TestRunReturnsIDIfSessionMayExist(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, c := newAgent(t, func(int, net.Conn, *http.Request) {})
-		id, _, err := c.Run(t.Context(), wire.SessionRequest{Argv: []string{"true"}}, Attachment{Machine: "box", Patience: 200 * time.Millisecond})
+		id, _, err := c.Run(t.Context(), wire.SessionRequest{Argv: []string{"true"}}, Attachment{Machine: "box", ReconnectTimeout: 200 * time.Millisecond})
 		if f := fault.Of(err); !wire.IsSessionID(id) || f == nil || f.Code != "connection_lost" || !strings.HasSuffix(f.Hint, "fleet sessions box") {
 			t.Errorf("Run: got %q, error %v; want a session ID and connection_lost with a hint to list sessions", id, err)
 		}
@@ -280,7 +280,7 @@ func TestSlowClientReadsOutputAfterSessionHostHasExited(t *testing.T) { // R34
 			c := New(&left{b: sent, closed: make(chan struct{})})
 			defer c.Close()
 			slow := writes(func([]byte) { time.Sleep(time.Minute) })
-			exit, at, err := c.Attach(t.Context(), "s_1", 0, Attachment{Stdout: slow, Patience: -1})
+			exit, at, err := c.Attach(t.Context(), "s_1", 0, Attachment{Stdout: slow, ReconnectTimeout: -1})
 			if at != total || (exit != nil && err == nil) != (len(sent) == len(whole)) {
 				t.Errorf("%+v at %d, %v", exit, at, err)
 			}
@@ -395,7 +395,7 @@ func TestAttachFrameDoesNotWaitForUpgrade(t *testing.T) {
 		answer := frame.AppendJSON([]byte(upgraded+"\r\n"), frame.Attached, frame.AttachedAnswer{})
 		nc.Write(frame.AppendJSON(answer, frame.Exit, frame.ExitStatus{}))
 	})
-	if _, _, err := c.Attach(t.Context(), "s_1", 0, Attachment{Patience: -1}); err != nil {
+	if _, _, err := c.Attach(t.Context(), "s_1", 0, Attachment{ReconnectTimeout: -1}); err != nil {
 		t.Fatal(err)
 	}
 }

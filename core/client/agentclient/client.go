@@ -137,7 +137,7 @@ func (c *Client) request(ctx context.Context, method, path string, in any, upgra
 		}
 
 		mint = false
-		resp, err := c.send(ctx, method, path, tok, body, upgrade, patience(in))
+		resp, err := c.send(ctx, method, path, tok, body, upgrade, responseTimeout(in))
 		if err != nil {
 			if repeatable(method, in) && !again && connectionEnded(ctx, err) && !errors.Is(err, errNoAnswer) {
 				again = true
@@ -335,14 +335,14 @@ func (c *Client) currentToken(ctx context.Context, renew bool) (secret.Text, err
 func (c *Client) call(ctx context.Context, method, path string, in, out any) error {
 	// Test the connection before a potentially slow request. Also test it if this is the client's first request and
 	// is not safe to repeat, because such a request cannot be retried if the connection turns out to be broken.
-	if patience(in) > callTimeout || (!repeatable(method, in) && !c.answered.Load()) {
+	if responseTimeout(in) > callTimeout || (!repeatable(method, in) && !c.answered.Load()) {
 		if _, err := c.Identity(ctx); err != nil {
 			return err
 		}
 	}
 
 	// This limit covers two attempts and reading the body. Each attempt also has its own limit.
-	ctx, cancel := context.WithTimeout(ctx, 3*patience(in))
+	ctx, cancel := context.WithTimeout(ctx, 3*responseTimeout(in))
 	defer cancel()
 
 	resp, err := c.request(ctx, method, path, in, upgradeTo{})

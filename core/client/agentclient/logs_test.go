@@ -68,7 +68,7 @@ type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
-// WatchSessions reconnects, but gives up after DefaultPatience.
+// WatchSessions reconnects, but gives up after DefaultReconnectTimeout.
 func TestWatchSessionsReconnects(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := &agent{t: t, serve: func(n int, nc net.Conn, r *http.Request) {
@@ -88,7 +88,7 @@ func TestWatchSessionsReconnects(t *testing.T) {
 			return nil
 		})
 
-		if took := time.Since(last); err == nil || lists != 3 || took < DefaultPatience || took > 2*DefaultPatience {
+		if took := time.Since(last); err == nil || lists != 3 || took < DefaultReconnectTimeout || took > 2*DefaultReconnectTimeout {
 			t.Errorf("%v after %v, and %d lists", err, took, lists)
 		}
 		if want := []string{"connection", "reconnected", "connection"}; !slices.Equal(said, want) {

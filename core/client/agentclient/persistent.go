@@ -8,8 +8,8 @@ import (
 
 // persistent runs an open-ended operation, such as a watch. It reconnects when the connection is lost.
 type persistent struct {
-	patience time.Duration     // see Attachment.Patience
-	notice   func(text string) // see Attachment.Notice; can be nil
+	reconnectTimeout time.Duration     // see Attachment.ReconnectTimeout
+	notice           func(text string) // see Attachment.Notice; can be nil
 
 	begun bool      // the agent has answered at least once
 	up    time.Time // when the current connection started; zero while disconnected
@@ -36,7 +36,7 @@ func (p *persistent) connected() {
 // The loop ends when ctx is done, when once() returns a finalError, when the login is refused, or when reconnecting
 // times out. A failure of the very first connection is not retried.
 func (p *persistent) run(ctx context.Context, once func() (useful bool, err error)) error {
-	back := newRedial(p.patience)
+	back := newRedial(p.reconnectTimeout)
 	for {
 		useful, err := once()
 		var final *finalError
@@ -45,7 +45,7 @@ func (p *persistent) run(ctx context.Context, once func() (useful bool, err erro
 			return final.err
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case !p.begun || back.patience < 0 || LoginRefused(err):
+		case !p.begun || back.timeout < 0 || LoginRefused(err):
 			return err
 		}
 

@@ -50,7 +50,7 @@ func (l *Listener) open(ctx context.Context, address string) (_ net.Conn, chosen
 // Serve runs until the context ends. It calls arrived() whenever a new connection is ready for Accept. After
 // a lost connection, Serve listens again at the same address, and tells the person through notice().
 func (l *Listener) Serve(ctx context.Context, notice func(text string), arrived func()) error {
-	p := persistent{patience: Forever, notice: notice}
+	p := persistent{reconnectTimeout: Forever, notice: notice}
 	return p.run(ctx, func() (_ bool, err error) {
 		conn := l.first
 		if l.first = nil; conn == nil {

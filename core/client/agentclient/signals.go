@@ -9,9 +9,9 @@ import (
 	"fleet.example/fleet/core/protocol/wire/frame"
 )
 
-// signalPatience is how long a disconnected client holds a signal for the remote command. If there is still no
+// signalTimeout is how long a disconnected client holds a signal for the remote command. If there is still no
 // connection after that, the signal interrupts the client itself.
-const signalPatience = 5 * time.Second
+const signalTimeout = 5 * time.Second
 
 // pendingSignals holds the signals that the session host has not confirmed.
 //
@@ -57,7 +57,7 @@ func appendSignal(buf []byte, name string) []byte {
 
 // apart handles signals during a connection attempt. The caller closes onItsWay as soon as the request could
 // reach the agent. Until then, a signal cancels the returned context immediately. Afterwards, the signal is
-// queued for the remote command and cancels the context only after signalPatience. The caller must call
+// queued for the remote command and cancels the context only after signalTimeout. The caller must call
 // settled() after the attempt. It stops signal handling and reports whether a signal canceled the context.
 func (f *follower) apart(ctx context.Context, onItsWay <-chan struct{}) (_ context.Context, settled func() bool) {
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -84,7 +84,7 @@ func (f *follower) awaitInterrupt(onItsWay, done <-chan struct{}) bool {
 		var late <-chan time.Time
 		if f.pending.frames() != nil {
 			if f.giveUp.IsZero() {
-				f.giveUp = time.Now().Add(signalPatience)
+				f.giveUp = time.Now().Add(signalTimeout)
 			}
 			late = time.After(time.Until(f.giveUp))
 		}

@@ -56,7 +56,7 @@ func TestSilentAgentEndsRequests(t *testing.T) {
 
 		start := time.Now()
 		_, _, err := c.Run(t.Context(), wire.SessionRequest{}, Attachment{Signals: signals})
-		if !errors.Is(err, ErrUnknown) || time.Since(start) != signalPatience {
+		if !errors.Is(err, ErrUnknown) || time.Since(start) != signalTimeout {
 			t.Errorf("with a signal: %v after %v", err, time.Since(start))
 		}
 

@@ -50,7 +50,7 @@ func (c *Client) LendSSHAgent(ctx context.Context, session, local string) (remot
 	go func() {
 		defer close(ended)
 		answerRequests(ctx, resp.Body, local)
-		p := persistent{begun: true, patience: Forever}
+		p := persistent{begun: true, reconnectTimeout: Forever}
 		p.run(ctx, func() (bool, error) { // no notice here, because the session's stream already reports a lost connection
 			resp, err := open(ctx)
 			if err != nil {

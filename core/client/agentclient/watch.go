@@ -22,8 +22,8 @@ type Watching struct {
 	Initial bool   // report existing files before any changes
 	From    string // continue after the event with this token; if empty, start now
 
-	Patience time.Duration     // see Attachment.Patience
-	Notice   func(text string) // see Attachment.Notice
+	ReconnectTimeout time.Duration     // see Attachment.ReconnectTimeout
+	Notice           func(text string) // see Attachment.Notice
 }
 
 // maxEvent is the maximum size of an event, in bytes. An event contains up to two paths, and JSON can need
@@ -34,7 +34,7 @@ const maxEvent = 128 << 10
 // watch. If the connection is lost, Watch reconnects and continues after the last event. If the agent has already
 // discarded the events that follow, the agent sends the event wire.WatchOverflow.
 func (c *Client) Watch(ctx context.Context, w Watching, each func(wire.WatchEvent) error) error {
-	s := &watcher{client: c, Watching: w, each: each, persistent: persistent{patience: w.Patience, notice: w.Notice}}
+	s := &watcher{client: c, Watching: w, each: each, persistent: persistent{reconnectTimeout: w.ReconnectTimeout, notice: w.Notice}}
 	return s.run(ctx, func() (bool, error) {
 		before := s.From
 		err := s.once(ctx)

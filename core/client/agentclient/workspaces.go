@@ -79,8 +79,8 @@ func (c *Client) UnsavedInWorkspace(ctx context.Context, name string) ([]wire.Un
 
 func workspacePath(name string) string { return wire.PathWorkspaces + "/" + url.PathEscape(name) }
 
-// patience returns how long the client waits for the response to a request with this body.
-func patience(in any) time.Duration {
+// responseTimeout returns how long the client waits for the response to a request with this body.
+func responseTimeout(in any) time.Duration {
 	switch r := in.(type) {
 	case wire.WorkspaceRequest, wire.WorkspaceRemoval:
 		return scriptTimeout

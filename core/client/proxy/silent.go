@@ -15,8 +15,8 @@ var errSilent = errors.New("the proxy accepted the connection, but did not respo
 
 type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
 
-// impatient wraps dial() so that connections to the proxy fail if it sends nothing within answerTimeout.
-func impatient(dial dialFunc, address string) dialFunc {
+// withFirstByteTimeout wraps dial() so that connections to the proxy fail if it sends nothing within answerTimeout.
+func withFirstByteTimeout(dial dialFunc, address string) dialFunc {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := dial(ctx, network, addr)
 		if err != nil || addr != address {

@@ -45,7 +45,7 @@ func (s Setting) Apply(t *http.Transport, planeRoots string) *http.Transport {
 	}
 
 	if via.Scheme != "https" {
-		t.DialContext = impatient(t.DialContext, via.Host)
+		t.DialContext = withFirstByteTimeout(t.DialContext, via.Host)
 		return t
 	}
 
@@ -56,7 +56,7 @@ func (s Setting) Apply(t *http.Transport, planeRoots string) *http.Transport {
 	dial, address, name := t.DialContext, via.Host, via.Hostname()
 	via.Scheme, via.Host = "http", placeholder
 
-	t.DialContext = impatient(func(ctx context.Context, network, addr string) (net.Conn, error) {
+	t.DialContext = withFirstByteTimeout(func(ctx context.Context, network, addr string) (net.Conn, error) {
 		if addr != placeholder {
 			return dial(ctx, network, addr)
 		}

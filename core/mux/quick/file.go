@@ -19,7 +19,7 @@ const sendTime = 10 * time.Second
 var errForeign = errors.New("the socket belongs to another account")
 
 // dial connects to a socket, and verifies that the server runs under the same account. The socket starts with
-// a read timeout (see First), which patient() removes.
+// a read timeout (see First), which clearReadTimeout() removes.
 func dial(path string) (file, error) {
 	fd, err := syscall.Socket(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
 	if err != nil {
@@ -56,8 +56,8 @@ func limit(fd, option int, d time.Duration) error {
 	return syscall.SetsockoptTimeval(fd, syscall.SOL_SOCKET, option, &t)
 }
 
-// patient removes the read timeout.
-func (f file) patient() error { return limit(int(f), syscall.SO_RCVTIMEO, 0) }
+// clearReadTimeout removes the read timeout.
+func (f file) clearReadTimeout() error { return limit(int(f), syscall.SO_RCVTIMEO, 0) }
 
 // width returns the width of a terminal, at least 1. It returns 0 for any other file.
 func width(fd int) int {

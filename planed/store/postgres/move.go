@@ -53,7 +53,7 @@ type Database struct{ s *Store }
 
 // Connect prepares the connections to a plane's database. "origin" identifies the plane.
 func Connect(dsn secret.Text, origin string) (*Database, error) {
-	s, err := connect(dsn, Options{Origin: origin, patient: true})
+	s, err := connect(dsn, Options{Origin: origin, longTimeouts: true})
 	if err != nil {
 		return nil, err
 	}

@@ -31,14 +31,14 @@ type Options struct {
 	// Clock says when records may be deleted for their age. nil means always.
 	Clock *clockjump.Guard
 
-	patient    bool          // allow a minute for a connection, for each statement, and between two statements
-	gatherFor  time.Duration // how long to collect check-ins or approval requests into one batch; 0 means 20 ms
-	migrations []string      // nil means the embedded ones
+	longTimeouts bool          // allow a minute for a connection, for each statement, and between two statements
+	gatherFor    time.Duration // how long to collect check-ins or approval requests into one batch; 0 means 20 ms
+	migrations   []string      // nil means the embedded ones
 }
 
 // allow returns the timeout to use in place of d.
 func (o *Options) allow(d time.Duration) time.Duration {
-	if o.patient {
+	if o.longTimeouts {
 		return max(d, time.Minute)
 	}
 	return d

@@ -25,7 +25,7 @@ func must(t testing.TB, err error) {
 // open opens a store with long timeouts, so that a slow computer causes no errors.
 func open(t testing.TB, dsn string, o Options) *Store {
 	t.Helper()
-	o.patient = true
+	o.longTimeouts = true
 	return openWithTimeouts(t, dsn, o)
 }
 

@@ -45,14 +45,14 @@ func (c Check) Report(t Reporter) {
 	}
 }
 
-// patience is the time limit for one check. Checks that change a machine get stepPatience instead.
+// checkTimeout is the time limit for one check. Checks that change a machine get stepTimeout instead.
 const (
-	patience     = 15 * time.Second
-	stepPatience = 60 * time.Second
+	checkTimeout = 15 * time.Second
+	stepTimeout  = 60 * time.Second
 )
 
-// respawnPatience is how long a service manager may take to restart a crashed agent. launchd waits ten seconds.
-const respawnPatience = 30 * time.Second
+// respawnTimeout is how long a service manager may take to restart a crashed agent. launchd waits ten seconds.
+const respawnTimeout = 30 * time.Second
 
 // suite collects the results of the checks.
 type suite struct {
@@ -66,7 +66,7 @@ func (s skip) Error() string { return string(s) }
 
 // check runs one check with a deadline.
 func (s *suite) check(name string, f func(ctx context.Context) error) {
-	s.checkFor(patience, name, f)
+	s.checkFor(checkTimeout, name, f)
 }
 
 func (s *suite) checkFor(d time.Duration, name string, f func(ctx context.Context) error) {

@@ -246,7 +246,7 @@ func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 	// If a step fails, the later steps are skipped, because they depend on it.
 	ok := true
 	step := func(name string, f func(ctx context.Context) error) {
-		s.checkFor(stepPatience, name, func(ctx context.Context) error {
+		s.checkFor(stepTimeout, name, func(ctx context.Context) error {
 			if !ok {
 				return skip("an earlier step failed")
 			}

@@ -72,7 +72,7 @@ func (s standIns) awaitSession(ctx context.Context, h sdk.Host) error {
 // crash kills the agent, and returns an error unless the service manager starts it again. The service has started
 // twice so far. The process ID comes from the wrapper, because Status may report that of a supervisor.
 func (s standIns) crash(ctx context.Context, h sdk.Host, status func() sdk.Status) error {
-	ctx, cancel := context.WithTimeout(ctx, respawnPatience)
+	ctx, cancel := context.WithTimeout(ctx, respawnTimeout)
 	defer cancel()
 
 	killed := 0 // the number of starts before the crash
@@ -90,7 +90,7 @@ func (s standIns) crash(ctx context.Context, h sdk.Host, status func() sdk.Statu
 		}
 
 		if !pause(ctx) {
-			return fmt.Errorf("the service is not running %v after a crash; the service manager must restart the agent whenever it exits", respawnPatience)
+			return fmt.Errorf("the service is not running %v after a crash; the service manager must restart the agent whenever it exits", respawnTimeout)
 		}
 	}
 }

@@ -38,8 +38,8 @@ type progress struct {
 	text    *atomic.Value // text of the spinner; nil if there is a progress bar
 }
 
-// patience is how long a step must run before its spinner appears.
-const patience = 200 * time.Millisecond
+// spinnerDelay is how long a step must run before its spinner appears.
+const spinnerDelay = 200 * time.Millisecond
 
 // maxText is the maximum number of characters beside a spinner, so that the line fits into 80 columns.
 const maxText = 72
@@ -96,7 +96,7 @@ func (p *progress) notice(format string, args ...any) {
 
 	p.clear()
 	var t *time.Timer
-	t = time.AfterFunc(patience, func() {
+	t = time.AfterFunc(spinnerDelay, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if p.pending == t { // the timer has not been replaced or canceled

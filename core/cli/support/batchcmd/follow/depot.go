@@ -245,8 +245,8 @@ func (d *Depot) Fetched(ctx context.Context, machine, id string) (io.ReadCloser,
 	return depot.Concatenate(ctx, stream.read), nil
 }
 
-// patience returns how long fleet waits for the next object once it is due.
-func (d *download) patience() time.Duration {
+// objectTimeout returns how long fleet waits for the next object once it is due.
+func (d *download) objectTimeout() time.Duration {
 	switch {
 	case d.next.Stream == depot.Fetched && d.next.Number > 0:
 		return fetchedPieceTimeout
@@ -295,7 +295,7 @@ func (d *download) read(ctx context.Context) (body []byte, last bool, err error)
 			return nil, false, ctx.Err()
 		case depot.HasStatus(err, depot.StatusFreed):
 			return nil, false, err
-		case !errors.Is(err, depot.ErrPin) && time.Since(due) < d.patience():
+		case !errors.Is(err, depot.ErrPin) && time.Since(due) < d.objectTimeout():
 		case !missing:
 			return nil, false, err
 		case d.next.Number == 0:

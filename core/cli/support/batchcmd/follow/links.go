@@ -242,12 +242,12 @@ func (l *Links) print(ctx context.Context, one *fanout.One, order string, from i
 	}
 
 	exit, at, err := agent.Attach(ctx, session.ID, from, agentclient.Attachment{
-		Machine:        command.Quote(one.Label()),
-		Stdout:         countedStdout{one},
-		Stderr:         one.Err,
-		Terminal:       command.IsTerminal(one.Stdout),
-		StderrTerminal: command.IsTerminal(one.Stderr),
-		Patience:       reconnectTimeout,
+		Machine:          command.Quote(one.Label()),
+		Stdout:           countedStdout{one},
+		Stderr:           one.Err,
+		Terminal:         command.IsTerminal(one.Stdout),
+		StderrTerminal:   command.IsTerminal(one.Stderr),
+		ReconnectTimeout: reconnectTimeout,
 		Lost: func(from, to int64) {
 			one.Notef("fleet: %d bytes of output are missing, because the machine deleted them", to-from)
 			one.LostBytes += to - from
