@@ -73,8 +73,8 @@ const (
 	// reasonHolds is how long agentd remembers the reason passed to Agent.Stop. If agentd stops within this time,
 	// it reports that reason to the plane.
 	reasonHolds = 2 * time.Minute
-	// recheckEvery is how often agentd measures the capacity, and refreshes the facts and the blockers it detects itself.
-	recheckEvery = 30 * time.Second
+	// recheckInterval is how often agentd measures the capacity, and refreshes the facts and the blockers it detects itself.
+	recheckInterval = 30 * time.Second
 )
 
 // Agent is one run of agentd.
@@ -252,7 +252,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 		}
 	}()
 
-	recheck := time.NewTicker(recheckEvery)
+	recheck := time.NewTicker(recheckInterval)
 	defer recheck.Stop()
 
 	for {
@@ -270,10 +270,10 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 			}
 
 			if a.unwritable.Load() != nil {
-				a.probes.Soon() // each probe run tests whether the disk is writable again
+				a.probes.ProbeSoon() // each probe run tests whether the disk is writable again
 			}
 
-			a.capacity.Soon()
+			a.capacity.MeasureSoon()
 			a.health.Look()
 			a.probes.Recheck()
 			stopfile.Stop(a.Dirs).Persist()
@@ -397,7 +397,7 @@ func (a *Agent) setUp(ctx context.Context) error {
 
 	a.setUpReleases()
 	a.setUpHealth()
-	a.capacity = &capacity.Reader{Measure: a.measure, Crossed: func() { a.probes.Soon() }}
+	a.capacity = &capacity.Reader{Measure: a.measure, Crossed: func() { a.probes.ProbeSoon() }}
 	a.capacity.Init()
 	a.sessions = &session.Manager{Dir: filepath.Join(a.Dirs.Data, agentpath.SessionsDir), Run: a.Dirs.Runtime,
 		Shim: filepath.Join(a.programs, "agentd-shim"), Account: a.Account, Getenv: a.Getenv, Umask: a.Umask,

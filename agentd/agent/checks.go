@@ -49,7 +49,7 @@ func (a *Agent) startCheckIns() *checkInLoop {
 
 	c := &checkInLoop{receipts: receipts, cancel: cancel, done: make(chan struct{}), loop: &check.Loop{
 		Store: a.store, Body: a.checkInBody, Log: a.Log, Changed: func() { a.probes.Recheck() },
-		Skewed: a.probes.Soon, Clock: clock.New(clock.Machine()), Accepted: a.onCheckInAccepted,
+		Skewed: a.probes.ProbeSoon, Clock: clock.New(clock.Machine()), Accepted: a.onCheckInAccepted,
 		Worked: worked, DiskForgets: a.diskForgets, Failed: a.proxyWatch.Failed, SignReadmission: a.signReadmission,
 		Dial: func(p credential.Plane, gate *wire.CredentialGate) (check.Plane, error) {
 			return asWitness(plane.New(p, gate, a.proxy.Load().Setting))
@@ -131,7 +131,7 @@ func (a *Agent) checkInSoon() {
 // whether orders are waiting. It does not block.
 func (a *Agent) onCheckInAccepted(answer *wire.CheckAnswer) {
 	if answer.DiskForgot && !a.forgot.Swap(true) {
-		a.probes.Soon()
+		a.probes.ProbeSoon()
 	}
 	a.logRequests.offer(answer.Requests.Logs, answer.Requests.LogLines)
 	a.probeRequests.offer(answer.Requests.Probe, 0)

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// beatEvery is the longest time between two heartbeats of a working agent.
-	beatEvery = 30 * time.Second
+	// heartbeatInterval is the longest time between two heartbeats of a working agent.
+	heartbeatInterval = 30 * time.Second
 	// hungAfter is how many heartbeats in a row agentd misses before it ends itself. Each takes two intervals, so
 	// systemd's watchdog acts first where there is one.
 	hungAfter = 4
@@ -25,11 +25,11 @@ const (
 // help an agent that waits for its disk, and would end the check-ins that report the machine as present (R17). The
 // heartbeat counts rounds and reads no clock, so a suspend of any length costs at most one round.
 type heartbeat struct {
-	every time.Duration
-	loop  chan<- struct{} // the main loop receives from it whenever it is free
-	disk  func()          // returns once the disk has answered, with or without an error
-	beat  func()
-	hung  func()
+	interval time.Duration
+	loop     chan<- struct{} // the main loop receives from it whenever it is free
+	disk     func()          // returns once the disk has answered, with or without an error
+	beat     func()
+	hung     func()
 
 	diskDone chan struct{} // closed when the last call of disk has returned; nil before the first call
 }
@@ -37,10 +37,10 @@ type heartbeat struct {
 // startHeartbeat starts the heartbeat, and returns the channel for the main loop. stop() waits for the heartbeat's end.
 func (a *Agent) startHeartbeat() (pings <-chan struct{}, stop func()) {
 	loop := make(chan struct{})
-	h := &heartbeat{every: beatEvery, loop: loop, disk: a.touchDisk, hung: crashHung}
+	h := &heartbeat{interval: heartbeatInterval, loop: loop, disk: a.touchDisk, hung: crashHung}
 	h.beat = func() { a.notify(daemon.SdNotifyWatchdog) }
 	if timeout, err := daemon.SdWatchdogEnabled(false); err == nil && timeout > 0 {
-		h.every = min(h.every, timeout/4)
+		h.interval = min(h.interval, timeout/4)
 	}
 
 	ctx, cancel := context.WithCancel(context.Background())
@@ -63,7 +63,7 @@ func (h *heartbeat) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(h.every):
+		case <-time.After(h.interval):
 		}
 
 		if h.loopAnswers(ctx) || !h.diskAnswers(ctx) {
@@ -84,7 +84,7 @@ func (h *heartbeat) loopAnswers(ctx context.Context) bool {
 	select {
 	case h.loop <- struct{}{}:
 	case <-ctx.Done():
-	case <-time.After(h.every):
+	case <-time.After(h.interval):
 		return false
 	}
 	return true
@@ -112,7 +112,7 @@ func (h *heartbeat) diskAnswers(ctx context.Context) bool {
 	case <-done:
 		return true
 	case <-ctx.Done():
-	case <-time.After(h.every / 2):
+	case <-time.After(h.interval / 2):
 	}
 
 	return false

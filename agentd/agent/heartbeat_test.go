@@ -21,7 +21,7 @@ func heartbeatFor(loop chan struct{}, disk func()) (gap time.Duration, hung bool
 		gap = max(gap, time.Since(last))
 		last = time.Now()
 	}
-	h := &heartbeat{every: beatEvery, loop: loop, disk: disk, beat: note, hung: func() { hung = true }}
+	h := &heartbeat{interval: heartbeatInterval, loop: loop, disk: disk, beat: note, hung: func() { hung = true }}
 	h.run(ctx)
 	note()
 	return gap, hung
@@ -36,7 +36,7 @@ func TestWorkingAgentBeatsWithoutTouchingDisk(t *testing.T) {
 			}
 		}()
 		gap, hung := heartbeatFor(loop, func() { t.Error("the heartbeat wrote to the disk") })
-		if hung || gap > beatEvery {
+		if hung || gap > heartbeatInterval {
 			t.Errorf("hung: %v, longest gap: %v", hung, gap)
 		}
 	})

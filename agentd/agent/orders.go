@@ -107,7 +107,7 @@ func (a *Agent) openJournal(ctx context.Context, failed func()) *order.Journal {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(recheckEvery):
+		case <-time.After(recheckInterval):
 		}
 	}
 }

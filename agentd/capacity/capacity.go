@@ -23,8 +23,8 @@ import (
 )
 
 const (
-	busyEvery  = 2 * time.Second  // the time between two measurements while sessions or orders run
-	crossedGap = 15 * time.Second // the shortest time between two calls of Reader.Crossed
+	busyInterval = 2 * time.Second  // the time between two measurements while sessions or orders run
+	crossedGap   = 15 * time.Second // the shortest time between two calls of Reader.Crossed
 )
 
 // Reader keeps the capacity of the machine up to date. It is safe for concurrent use.
@@ -49,8 +49,8 @@ func (r *Reader) Init() { r.soon, r.started = make(chan struct{}, 1), make(chan 
 // Last returns the rounded values, or nil before the first measurement. It never waits.
 func (r *Reader) Last() *wire.Capacity { return r.last.Load() }
 
-// Soon asks for a measurement. It does not wait.
-func (r *Reader) Soon() { poke(r.soon) }
+// MeasureSoon asks for a measurement. It does not wait.
+func (r *Reader) MeasureSoon() { poke(r.soon) }
 
 // WorkStarted makes the Reader measure frequently until all sessions and orders have ended. It does not wait.
 func (r *Reader) WorkStarted() { poke(r.started) }
@@ -66,14 +66,14 @@ func poke(ch chan struct{}) {
 // the machine is idle, to avoid waking the process.
 func (r *Reader) Run(ctx context.Context) {
 	var busy <-chan time.Time
-	r.Soon()
+	r.MeasureSoon()
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-r.started:
 			if busy == nil {
-				busy = time.After(busyEvery)
+				busy = time.After(busyInterval)
 			}
 			continue
 		case <-busy:
@@ -83,7 +83,7 @@ func (r *Reader) Run(ctx context.Context) {
 		r.Read()
 		busy = nil
 		if c := r.Last(); c != nil && c.Sessions+c.Orders > 0 {
-			busy = time.After(busyEvery)
+			busy = time.After(busyInterval)
 		}
 	}
 }

@@ -81,7 +81,7 @@ func TestReaderRestsAfterWorkHasEnded(t *testing.T) {
 		synctest.Wait()
 		sessions.Store(1)
 		r.WorkStarted()
-		if time.Sleep(busyEvery + 1); r.Last().Sessions != 1 {
+		if time.Sleep(busyInterval + 1); r.Last().Sessions != 1 {
 			t.Fatalf("Last: got %v, want 1 session", r.Last())
 		}
 

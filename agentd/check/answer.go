@@ -83,7 +83,7 @@ func (l *Loop) refusal(cred credential.Credential, err error, now time.Time) tim
 				l.Last(wire.ReasonRevoked)
 			}
 
-			l.askAgain = now.Add(askAgainEvery)
+			l.askAgain = now.Add(deletionRecheckInterval)
 			l.mu.Lock()
 			l.stopped = true
 			l.mu.Unlock()

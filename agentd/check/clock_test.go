@@ -78,7 +78,7 @@ func TestCheckInAfterWakeWaitsForClockUpToLimit(t *testing.T) { // R10, R17, R27
 	onHost(t, p, func(h *host, _ *Loop) {
 		time.Sleep(time.Minute)
 		h.change(func() { h.asleep += 8 * time.Hour; h.synced = false })
-		time.Sleep(wakeEvery + time.Second) // long enough for the loop to notice that the host slept
+		time.Sleep(wakeInterval + time.Second) // long enough for the loop to notice that the host slept
 		if n := len(p.times()); n != 1 {
 			t.Errorf("%d checks by a clock that is not synchronized", n)
 		}
@@ -91,7 +91,7 @@ func TestCheckInAfterWakeWaitsForClockUpToLimit(t *testing.T) { // R10, R17, R27
 
 		// If the clock is never synchronized, the check-in waits only for 20 seconds.
 		h.change(func() { h.asleep += time.Hour; h.synced = false })
-		time.Sleep(wakeEvery + 22*time.Second)
+		time.Sleep(wakeInterval + 22*time.Second)
 		if n := len(p.times()); n != 3 {
 			t.Errorf("%d checks after the limit", n)
 		}
@@ -111,7 +111,7 @@ func TestSleepBetweenTwoReadingsIsNoticedBeforeCheckIn(t *testing.T) { // R27
 				}
 			})
 
-			time.Sleep(wakeEvery + time.Second)
+			time.Sleep(wakeInterval + time.Second)
 			if n := len(p.times()); n != 1 {
 				t.Errorf("after a sleep before reading %d: %d checks, want 1", before, n)
 			}
@@ -123,7 +123,7 @@ func TestLastCheckInDoesNotWaitForClock(t *testing.T) { // R11, R27
 	p := &fake{answer: ok(3600)}
 	onHost(t, p, func(h *host, l *Loop) {
 		h.change(func() { h.asleep = time.Hour; h.synced = false })
-		time.Sleep(wakeEvery + time.Second)
+		time.Sleep(wakeInterval + time.Second)
 		before := time.Now()
 		if err := l.Last(wire.ReasonPerson); err != nil || time.Since(before) > time.Second || len(p.times()) != 2 {
 			t.Errorf("%v after %v", err, time.Since(before))
@@ -148,7 +148,7 @@ func TestClockProblemLastsUntilPlaneAnswers(t *testing.T) { // R22, R27, R30
 
 		p.set(ok(60))
 		h.change(func() { h.ahead = time.Hour })
-		time.Sleep(wakeEvery + time.Second)
+		time.Sleep(wakeInterval + time.Second)
 		if s := l.ClockProblem(); s != "" || !l.Status().OK {
 			t.Errorf("ClockProblem: got %q, %+v; want no problem and an OK status", s, l.Status())
 		}

@@ -21,7 +21,7 @@
 //
 // # Sleep and wrong clocks
 //
-// Go timers stop while a machine sleeps, so the loop wakes at least once per wakeEvery to compare the clocks.
+// Go timers stop while a machine sleeps, so the loop wakes at least once per wakeInterval to compare the clocks.
 // After a sleep or a clock step, it closes its connection. It checks in as soon as the clock is
 // synchronized, waiting at most clock.Settle (R27).
 //

@@ -20,18 +20,18 @@ import (
 )
 
 const (
-	wakeEvery = 15 * time.Second
-	idleWait  = time.Hour // how long the loop waits if the machine has no credential or was deleted
+	wakeInterval = 15 * time.Second
+	idleWait     = time.Hour // how long the loop waits if the machine has no credential or was deleted
 
 	// These constants control how a deleted machine asks the plane whether it is still deleted. It first asks
 	// an hour after agentd starts, because some machines run only a few hours a day. It then asks once a day,
 	// and gives up 30 days after the deletion. Each attempt times out after deletionRecheckTimeout.
-	askAgainFirst          = time.Hour
-	askAgainEvery          = 24 * time.Hour
-	deletionRecheckTimeout = 15 * time.Minute
-	askAgainFor            = 30 * 24 * time.Hour
-	lastBudget             = 5 * time.Second // time limit for the last check-in before agentd stops
-	workBudget             = time.Minute
+	askAgainFirst           = time.Hour
+	deletionRecheckInterval = 24 * time.Hour
+	deletionRecheckTimeout  = 15 * time.Minute
+	askAgainFor             = 30 * 24 * time.Hour
+	lastBudget              = 5 * time.Second // time limit for the last check-in before agentd stops
+	workBudget              = time.Minute
 	// firstCheckInWindow is how long the first check-in counts as under way. A loop without a credential never makes one.
 	firstCheckInWindow = time.Minute
 )
@@ -300,7 +300,7 @@ func (l *Loop) await(ctx context.Context) bool {
 			}
 		}
 
-		t := time.NewTimer(min(wait, wakeEvery))
+		t := time.NewTimer(min(wait, wakeInterval))
 		select {
 		case <-ctx.Done():
 			t.Stop()
@@ -339,7 +339,7 @@ func (l *Loop) doubtDeletion() {
 	switch {
 	case !st.Revoked || now.Before(l.askAgain):
 	case !l.stopped: // the plane did not answer within deletionRecheckTimeout
-		l.stopped, l.askAgain = true, now.Add(askAgainEvery)
+		l.stopped, l.askAgain = true, now.Add(deletionRecheckInterval)
 	case now.Sub(st.RevokedAt) < askAgainFor:
 		l.Log.Info("asking the plane again whether this machine was deleted")
 		l.stopped, l.askAgain = false, now.Add(deletionRecheckTimeout)

@@ -368,7 +368,7 @@ func TestClockStepCausesCheckIn(t *testing.T) {
 		jumped = 20 * time.Minute // the machine slept
 		mu.Unlock()
 
-		time.Sleep(2 * wakeEvery)
+		time.Sleep(2 * wakeInterval)
 		if n := len(p.times()); n != 2 || p.closed == 0 {
 			t.Errorf("%d checks, connection dropped %d times", n, p.closed)
 		}
@@ -377,7 +377,7 @@ func TestClockStepCausesCheckIn(t *testing.T) {
 		jumped = -48 * time.Hour // the clock was set back
 		mu.Unlock()
 
-		time.Sleep(2 * wakeEvery)
+		time.Sleep(2 * wakeInterval)
 		if n := len(p.times()); n != 3 {
 			t.Errorf("%d checks after the clock was set back", n)
 		}

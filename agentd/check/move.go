@@ -13,10 +13,10 @@ import (
 
 // askPreviousAfter is the number of consecutive unanswered check-ins after which the machine looks for newer
 // signed statements at the plane's previous URL. It looks again each time the count doubles, but at least once in
-// askPreviousEvery check-ins, so that a long outage does not delay the return.
+// askPreviousInterval check-ins, so that a long outage does not delay the return.
 const (
-	askPreviousAfter = 3
-	askPreviousEvery = 12
+	askPreviousAfter    = 3
+	askPreviousInterval = 12
 )
 
 // countUnanswered counts check-ins that the plane did not answer. Any answer, even a refusal, resets the count.
@@ -30,7 +30,7 @@ func (l *Loop) countUnanswered(err error) {
 	}
 
 	l.unanswered++
-	if n := l.unanswered; n == askPreviousAfter || n == 2*askPreviousAfter || n%askPreviousEvery == 0 {
+	if n := l.unanswered; n == askPreviousAfter || n == 2*askPreviousAfter || n%askPreviousInterval == 0 {
 		l.askPrevious = true
 		poke(l.work)
 	}

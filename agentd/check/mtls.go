@@ -288,8 +288,8 @@ func (l *Loop) bearerUnanswered() {
 	l.MutualTLS.toBearer, l.MutualTLS.certificateRefused = false, false
 }
 
-// renewEvery is the most unanswered check-ins between two renewals.
-const renewEvery = 16
+// maxUnansweredPerRenewal is the most unanswered check-ins between two renewals.
+const maxUnansweredPerRenewal = 16
 
 // refusedCertificate is called after a failed check-in that presented a certificate. It returns the
 // time until the next check-in.
@@ -325,7 +325,7 @@ func (l *Loop) refusedCertificate(a auth, err error, now time.Time) time.Duratio
 	// includes the current URL and any request to switch to a bearer token. Back off, since this does not help if it is merely down.
 	r.unanswered++
 	isPowerOfTwo := r.unanswered&(r.unanswered-1) == 0
-	if r.unanswered > 1 && (isPowerOfTwo || r.unanswered%renewEvery == 0) {
+	if r.unanswered > 1 && (isPowerOfTwo || r.unanswered%maxUnansweredPerRenewal == 0) {
 		l.mu.Lock()
 		r.unreachable = true
 		l.mu.Unlock()

@@ -38,8 +38,8 @@ const (
 	trialTimeout = 90 * time.Second
 	// trialExitTimeout is how long the overseer waits for a failed version to exit. After that, the overseer kills the
 	// process, and the service manager starts the version that `current` names.
-	trialExitTimeout = 10 * time.Second
-	trialEvery       = 200 * time.Millisecond
+	trialExitTimeout  = 10 * time.Second
+	trialPollInterval = 200 * time.Millisecond
 )
 
 type overseeOptions struct {
@@ -103,7 +103,7 @@ func (o *overseer) run(ctx context.Context, timeout time.Duration) error {
 	trial, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	tick := time.NewTicker(trialEvery)
+	tick := time.NewTicker(trialPollInterval)
 	defer tick.Stop()
 
 	for {
@@ -146,7 +146,7 @@ func (o *overseer) rollBack(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(trialEvery):
+		case <-time.After(trialPollInterval):
 		}
 	}
 

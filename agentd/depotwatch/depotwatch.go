@@ -30,8 +30,8 @@ const (
 	// The pause between probes is a quarter of the time since the first failure, within these limits.
 	shortestPause = 20 * time.Second
 	longestPause  = 4 * time.Hour
-	// lookEvery is how often the watcher checks whether a probe is due, while it has a suspicion.
-	lookEvery = 5 * time.Second
+	// pollInterval is how often the watcher checks whether a probe is due, while it has a suspicion.
+	pollInterval = 5 * time.Second
 )
 
 // Watcher tracks whether the depot is reachable. After Init, it is safe for concurrent use.
@@ -139,7 +139,7 @@ func (w *Watcher) Run(ctx context.Context) {
 }
 
 func (w *Watcher) followOutage(ctx context.Context) {
-	for backoff.Sleep(ctx, lookEvery) {
+	for backoff.Sleep(ctx, pollInterval) {
 		w.mu.Lock()
 		current := w.outage
 		if current == nil {

@@ -28,16 +28,16 @@ import (
 	"time"
 )
 
-// Soon is how close a scheduled shutdown must be to count. It covers a reboot that is delayed by some minutes so that
+// PendingWindow is how close a scheduled shutdown must be to count. It covers a reboot that is delayed by some minutes so that
 // its order can report, and leaves the day free for work if a shutdown is scheduled for the night.
-const Soon = 15 * time.Minute
+const PendingWindow = 15 * time.Minute
 
 const (
 	askTimeout = 2 * time.Second
 	maxFile    = 4 << 10
 )
 
-// Pending reports whether the machine is shutting down, or has a shutdown scheduled within Soon. Under systemd it runs
+// Pending reports whether the machine is shutting down, or has a shutdown scheduled within PendingWindow. Under systemd it runs
 // two short programs. If they give no answer, no shutdown is assumed, so that a broken D-Bus does not hold all orders.
 func Pending(now time.Time) bool { return thisMachine().pending(now) }
 
@@ -54,7 +54,7 @@ func thisMachine() machine { return machine{root: "/", ask: output} }
 
 func (m machine) pending(now time.Time) bool {
 	at, scheduled := parseSchedule(m.read("run/systemd/shutdown/scheduled"))
-	if scheduled && at.Sub(now).Abs() <= Soon { // a time long past is left from a shutdown that failed
+	if scheduled && at.Sub(now).Abs() <= PendingWindow { // a time long past is left from a shutdown that failed
 		return true
 	}
 	return m.underway(now)
@@ -85,7 +85,7 @@ func (m machine) underwayWithoutSystemd(now time.Time) bool {
 	}
 	// shutdown(8) forbids logins for the last five minutes. An older file is an administrator's and means no shutdown.
 	for _, name := range []string{"run/nologin", "var/run/nologin", "etc/nologin"} {
-		if st, err := os.Stat(filepath.Join(m.root, name)); err == nil && st.ModTime().Sub(now).Abs() <= Soon {
+		if st, err := os.Stat(filepath.Join(m.root, name)); err == nil && st.ModTime().Sub(now).Abs() <= PendingWindow {
 			return true
 		}
 	}

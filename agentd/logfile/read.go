@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire/logtext"
 )
 
-// pollEvery is how often Print looks for new lines.
-const pollEvery = 200 * time.Millisecond
+// pollInterval is how often Print looks for new lines.
+const pollInterval = 200 * time.Millisecond
 
 // Print writes the last n lines of the log at path to w. It reads only the files, so it works in any
 // process, and also while agentd is down. If follow is set, Print then writes new lines until the
@@ -34,7 +34,7 @@ func Print(ctx context.Context, path string, n int, follow bool, w io.Writer) er
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(pollEvery):
+		case <-time.After(pollInterval):
 			err = at.advance(path, w)
 		}
 	}

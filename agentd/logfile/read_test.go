@@ -15,7 +15,7 @@ func TestPrintFollowsLogIntoNewFile(t *testing.T) {
 		l := Open(path)
 		io.WriteString(l, "one\ntwo\n")
 
-		ctx, cancel := context.WithTimeout(t.Context(), 10*pollEvery)
+		ctx, cancel := context.WithTimeout(t.Context(), 10*pollInterval)
 		defer cancel()
 
 		var out strings.Builder

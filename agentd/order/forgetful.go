@@ -58,6 +58,6 @@ func (r *Runner) confirmStart(ctx context.Context, n Name) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	r.renewAt[n] = time.Now().Add(clampSeconds(lease.LeaseS/3, lookEvery, maxAskAfter))
+	r.renewAt[n] = time.Now().Add(clampSeconds(lease.LeaseS/3, sessionPollInterval, maxAskAfter))
 	return true
 }

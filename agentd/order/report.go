@@ -124,9 +124,9 @@ func (r *Runner) reportRunning(ctx context.Context, p Plane, n Name) error {
 
 	after := maxAskAfter // time until the next renewal if the plane does not know the order or considers it finished
 	if err == nil && lease.RenewS > 0 {
-		after = clampSeconds(lease.RenewS, lookEvery, maxRenewAfter)
+		after = clampSeconds(lease.RenewS, sessionPollInterval, maxRenewAfter)
 	} else if err == nil && lease.LeaseS > 0 {
-		after = clampSeconds(lease.LeaseS/3, lookEvery, maxAskAfter)
+		after = clampSeconds(lease.LeaseS/3, sessionPollInterval, maxAskAfter)
 	} else if err != nil && !rejected(err) {
 		return err
 	}

@@ -24,8 +24,8 @@ const (
 	// maxClaims limits the number of claims after one check-in, in case the plane keeps sending orders that do
 	// not start.
 	maxClaims = 64
-	// lookEvery is the interval at which the runner polls the sessions of running orders.
-	lookEvery = time.Second
+	// sessionPollInterval is the interval at which the runner polls the sessions of running orders.
+	sessionPollInterval = time.Second
 	// lostAfter is how long a newly started agentd waits before it treats a missing session as lost. If the
 	// previous agentd crashed while creating the session, the session may still appear.
 	lostAfter = 15 * time.Second
@@ -227,7 +227,7 @@ func (r *Runner) Run(ctx context.Context) {
 // person can give it work.
 func (r *Runner) nextStep(running bool) <-chan time.Time {
 	if running {
-		return time.After(lookEvery)
+		return time.After(sessionPollInterval)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

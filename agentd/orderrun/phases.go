@@ -16,11 +16,11 @@ const (
 	maxStarts = 3
 	// maxBoots is the number of unplanned boots at which a verification has failed.
 	maxBoots = 3
-	// stopsEvery is how often the carrier looks for requests to stop.
-	stopsEvery = 200 * time.Millisecond
-	// shutdownEvery is how often it looks at a shutdown that it waits for, and shutdownTimeout is how long it waits.
-	shutdownEvery   = 2 * time.Second
-	shutdownTimeout = hostshutdown.Soon + 5*time.Minute
+	// stopPollInterval is how often the carrier looks for requests to stop.
+	stopPollInterval = 200 * time.Millisecond
+	// shutdownPollInterval is how often it looks at a shutdown that it waits for, and shutdownTimeout is how long it waits.
+	shutdownPollInterval = 2 * time.Second
+	shutdownTimeout      = hostshutdown.PendingWindow + 5*time.Minute
 	// reportTimeout is how long a step that can take the machine away waits for the plane to learn of it.
 	reportTimeout = 5 * time.Second
 )
@@ -139,7 +139,7 @@ func untilMoreStops(m machine, tolerated int) (_ context.Context, release func()
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		for pause(ctx, stopsEvery) == nil {
+		for pause(ctx, stopPollInterval) == nil {
 			look()
 		}
 	}()
@@ -234,7 +234,7 @@ func (c *conductor) notRun(ctx context.Context, code string, why error) {
 func (c *conductor) outlast(ctx context.Context, going func() bool) (calledOff bool) {
 	deadline := time.Now().Add(shutdownTimeout)
 	for going() {
-		if pause(ctx, shutdownEvery) != nil || time.Now().After(deadline) {
+		if pause(ctx, shutdownPollInterval) != nil || time.Now().After(deadline) {
 			return false
 		}
 		calledOff = true

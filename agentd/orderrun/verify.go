@@ -12,13 +12,13 @@ import (
 )
 
 const (
-	// tryEvery is the time between the starts of two tries, and tryTimeout limits one try.
-	tryEvery   = 5 * time.Second
-	tryTimeout = time.Minute
-	// firstReachPause grows to tryEvery. It is short, because agentd opens its socket a moment after a boot.
+	// tryInterval is the time between the starts of two tries, and tryTimeout limits one try.
+	tryInterval = 5 * time.Second
+	tryTimeout  = time.Minute
+	// firstReachPause grows to tryInterval. It is short, because agentd opens its socket a moment after a boot.
 	firstReachPause = 250 * time.Millisecond
-	// bootEvery is how often the carrier asks whether the boot has finished.
-	bootEvery = time.Second
+	// bootPollInterval is how often the carrier asks whether the boot has finished.
+	bootPollInterval = time.Second
 	// depotTimeout is how long the depot has for an answer.
 	depotTimeout = 15 * time.Second
 	// exitUnverified is the exit code of an order whose script has succeeded, and whose reboot or verification has not.
@@ -129,7 +129,7 @@ func (c *conductor) awaitEndOfBoot(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, c.verifyTimeout()/2)
 	defer cancel()
 	for c.machine.booting() {
-		if err := pause(ctx, bootEvery); errors.Is(err, context.DeadlineExceeded) {
+		if err := pause(ctx, bootPollInterval); errors.Is(err, context.DeadlineExceeded) {
 			c.machine.say("boot did not finish within %v; starting verification anyway", c.verifyTimeout()/2)
 			return
 		} else if err != nil {
@@ -153,7 +153,7 @@ func (c *conductor) disturbed(ctx context.Context) error {
 // reachBy returns nil as soon as the plane has answered.
 func (c *conductor) reachBy(ctx context.Context, deadline time.Time) error {
 	var failure error
-	for gap := firstReachPause; ; gap = min(2*gap, tryEvery) {
+	for gap := firstReachPause; ; gap = min(2*gap, tryInterval) {
 		began := time.Now()
 		try, cancel := context.WithTimeout(ctx, min(time.Until(deadline), tryTimeout))
 		err := c.machine.reach(try)
@@ -181,7 +181,7 @@ func (c *conductor) passBy(ctx context.Context, deadline time.Time) error {
 		began := time.Now()
 		err := c.try(ctx, max(min(time.Until(deadline), tryTimeout), time.Second), false)
 		if err != nil {
-			pause(ctx, min(tryEvery-time.Since(began), time.Until(deadline)))
+			pause(ctx, min(tryInterval-time.Since(began), time.Until(deadline)))
 		}
 		if disturbed := c.disturbed(ctx); disturbed != nil || err == nil {
 			return disturbed
@@ -201,7 +201,7 @@ func (c *conductor) soak(ctx context.Context) error {
 
 	start := time.Now()
 	for began := start; began.Sub(start) < length; {
-		if err := pause(ctx, min(tryEvery-time.Since(began), length-time.Since(start))); err != nil {
+		if err := pause(ctx, min(tryInterval-time.Since(began), length-time.Since(start))); err != nil {
 			return err
 		}
 		began = time.Now()

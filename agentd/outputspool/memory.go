@@ -30,7 +30,7 @@ func (s *Spool) inMemory() []segment {
 // the amount that a client receives between two acknowledgements. At this limit, keepInMemory deletes
 // acknowledged output. It returns false if that does not make room.
 func (s *Spool) keepInMemory(rec []byte) bool {
-	for m := s.inMemory(); len(m) > 0 && s.end-m[0].start > s.AckEvery()+4*memorySegment; m = s.inMemory() {
+	for m := s.inMemory(); len(m) > 0 && s.end-m[0].start > s.AckInterval()+4*memorySegment; m = s.inMemory() {
 		if s.needsOldest() {
 			return false
 		}

@@ -25,7 +25,7 @@ func TestOutputContinuesInMemoryWhileDiskFails(t *testing.T) { // R34
 
 		var got []byte
 		for len(got) < len(want) {
-			s.Ack(int64(len(got)) - s.AckEvery())
+			s.Ack(int64(len(got)) - s.AckInterval())
 			synctest.Wait()
 			more, _ := readAll(t, c, 1000)
 			if len(more) == 0 {

@@ -56,9 +56,9 @@ const (
 // The spool must hold all those records plus two segments.
 const MinLimit = 512 << 10
 
-// AckEvery returns how many bytes of output a client may receive between acknowledgements. The value is
+// AckInterval returns how many bytes of output a client may receive between acknowledgements. The value is
 // small enough that a command never waits for space while its clients keep up.
-func (s *Spool) AckEvery() int64 { return min(max(s.limit/16, MaxRecord), 1<<20) }
+func (s *Spool) AckInterval() int64 { return min(max(s.limit/16, MaxRecord), 1<<20) }
 
 // brokenDiskTimeout is how long Record retries a write that fails for a reason other than a full disk. After
 // that, Record deletes old output and, if that does not help, discards new output. The timeout applies only if

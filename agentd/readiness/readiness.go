@@ -35,10 +35,10 @@ import (
 )
 
 const (
-	// Every is the time between two runs of the probes.
-	Every = 5 * time.Minute
+	// ProbeInterval is the time between two runs of the probes.
+	ProbeInterval = 5 * time.Minute
 	// firstRetry is the delay before the next run once a probe has found a blocker. The delay doubles after
-	// each run until it reaches the normal interval, `Every`.
+	// each run until it reaches the normal interval, ProbeInterval.
 	firstRetry = 15 * time.Second
 	// numbersFor limits how often a blocker is updated when only a number in its text, such as the free bytes,
 	// has changed. The limit applies to scheduled probe runs. Without it, an idle machine with a warning would
@@ -93,7 +93,7 @@ func (k *Keeper) Init() {
 func (k *Keeper) Run(ctx context.Context) { k.schedule(ctx, k.probe) }
 
 func (k *Keeper) schedule(ctx context.Context, probe func(context.Context)) {
-	retries := backoff.Pauses{First: firstRetry, Limit: Every}
+	retries := backoff.Pauses{First: firstRetry, Limit: ProbeInterval}
 	var done chan struct{}
 	for {
 		k.asked = done != nil
@@ -107,7 +107,7 @@ func (k *Keeper) schedule(ctx context.Context, probe func(context.Context)) {
 			done = nil
 		}
 
-		wait := Every
+		wait := ProbeInterval
 		if k.blocked() {
 			wait = retries.Next()
 		} else {
@@ -168,8 +168,8 @@ func (k *Keeper) Now(ctx context.Context) error {
 	}
 }
 
-// Soon makes the probes run again, because their result has probably changed. It does not wait.
-func (k *Keeper) Soon() {
+// ProbeSoon makes the probes run again, because their result has probably changed. It does not wait.
+func (k *Keeper) ProbeSoon() {
 	select {
 	case k.soon <- struct{}{}:
 	default:

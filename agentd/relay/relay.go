@@ -19,7 +19,7 @@ import (
 const (
 	// firstConnectTimeout is how long a machine that has not reached the depot yet keeps trying. The person is waiting.
 	firstConnectTimeout = 15 * time.Second
-	lookEvery           = time.Second
+	pollInterval        = time.Second
 	maxConnections      = 64
 	// strangerPause is how long a connection without a login keeps its slot, so that a depot cannot keep the machine busy.
 	strangerPause = 10 * time.Second
@@ -90,7 +90,7 @@ func (m *relay) watch(ctx context.Context) error {
 		if m.unusedFor() >= wire.RelayIdle {
 			return &ending{0, "it was idle"}
 		}
-		if !backoff.Sleep(ctx, lookEvery) {
+		if !backoff.Sleep(ctx, pollInterval) {
 			return ctx.Err()
 		}
 	}

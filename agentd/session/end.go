@@ -21,8 +21,8 @@ const shutdownGrace = 5 * time.Second
 // exitKilled is the exit code that a shell reports after SIGKILL.
 const exitKilled = 137
 
-// watchEvery is how often agentd looks at a session whose end no pipe announces.
-const watchEvery = 250 * time.Millisecond
+// pollInterval is how often agentd looks at a session whose end no pipe announces.
+const pollInterval = 250 * time.Millisecond
 
 // Outcome says how far a session has come.
 type Outcome struct {
@@ -197,13 +197,13 @@ func (m *Manager) killLater(r *record) {
 	m.terminating.Delete(r.ID)
 }
 
-// stillRuns waits for watchEvery, and reports whether the session may be running. It returns false if the Manager
+// stillRuns waits for pollInterval, and reports whether the session may be running. It returns false if the Manager
 // shuts down.
 func (m *Manager) stillRuns(id string) bool {
 	select {
 	case <-m.closedChan():
 		return false
-	case <-time.After(watchEvery):
+	case <-time.After(pollInterval):
 	}
 	state := m.Outcome(id).State
 	return state == wire.SessionRunning || state == wire.SessionUnclear
@@ -275,7 +275,7 @@ func (m *Manager) endForShutdown(r *record) {
 	if err != nil && !errors.Is(err, ErrEnded) {
 		m.Log.Warn("cannot end session", "session", r.ID, "error", err)
 	}
-	for m.Outcome(r.ID).State == wire.SessionRunning && backoff.Sleep(ctx, watchEvery) {
+	for m.Outcome(r.ID).State == wire.SessionRunning && backoff.Sleep(ctx, pollInterval) {
 	}
 }
 

@@ -207,7 +207,7 @@ func (c *conn) follow(r *frame.Reader, a frame.AttachRequest) {
 		Oldest:   st.Oldest,
 		End:      st.End,
 		PTY:      c.s.cfg.PTY != nil,
-		AckEvery: c.s.spool.AckEvery(),
+		AckEvery: c.s.spool.AckInterval(),
 	}
 
 	answer.Window = frame.MaxWindow

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// checkpointEvery is the least output between two checkpoints, in bytes.
-	checkpointEvery = 8 << 10
+	// checkpointInterval is the least output between two checkpoints, in bytes.
+	checkpointInterval = 8 << 10
 	// redrawPause is how long a program has to notice a change of the size.
 	redrawPause = 100 * time.Millisecond
 	// alertSeenWindow is how long after a keystroke an alert counts as seen, such as the bell of a failed completion.
@@ -44,7 +44,7 @@ type terminal struct {
 	output      ansi.Tracker
 	scanned     int64        // the offset after the output so far
 	checkpoints []checkpoint // those in the last tailSize bytes, and at least one
-	marks       []checkpoint // for transcripts: one for each markEvery bytes and each new size, back to maxScan
+	marks       []checkpoint // for transcripts: one for each markInterval bytes and each new size, back to maxScan
 	asked       []query      // in the record that scan is reading
 	titleGroup  int          // the foreground process group when the title last changed
 	typedAt     time.Time
@@ -75,13 +75,13 @@ func (t *terminal) scan(record []byte) []query {
 	}
 
 	cut := 0
-	if since := t.scanned - t.checkpoints[len(t.checkpoints)-1].offset; since >= checkpointEvery {
+	if since := t.scanned - t.checkpoints[len(t.checkpoints)-1].offset; since >= checkpointInterval {
 		cut = ansi.Boundary(record)
 		t.advance(record[:cut])
 		if !t.output.InSequence() || since >= tailSize/2 { // a sequence may never end
 			here := checkpoint{t.scanned, t.output.Modes, t.size}
 			t.checkpoints = append(t.checkpoints, here)
-			if here.offset-t.marks[len(t.marks)-1].offset >= markEvery {
+			if here.offset-t.marks[len(t.marks)-1].offset >= markInterval {
 				t.addMark(here)
 			}
 		}
@@ -126,7 +126,7 @@ func (t *terminal) modes() *ansi.Modes {
 // addMark replaces a mark at the same offset. The caller holds the mutex.
 func (t *terminal) addMark(mark checkpoint) {
 	t.marks = slices.DeleteFunc(t.marks, func(old checkpoint) bool {
-		return old.offset == mark.offset || mark.offset-old.offset > maxScan-markEvery
+		return old.offset == mark.offset || mark.offset-old.offset > maxScan-markInterval
 	})
 	t.marks = append(t.marks[max(len(t.marks)+1-maxMarks, 0):], mark)
 	t.requestSave()

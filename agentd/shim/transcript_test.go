@@ -111,11 +111,11 @@ func FuzzSavedScreen(f *testing.F) {
 // BenchmarkLongestTranscript measures the most work that a return to a session can cause.
 func BenchmarkLongestTranscript(b *testing.B) {
 	var log strings.Builder
-	for n := 0; log.Len() < maxScan-markEvery; n++ {
+	for n := 0; log.Len() < maxScan-markInterval; n++ {
 		fmt.Fprintf(&log, "\x1b[32mok\x1b[0m compiled package %d of the project in 0.%03d seconds\r\n", n, n%1000)
 	}
 
-	for name, output := range map[string]string{"spinner": spinner(maxScan - markEvery), "log": log.String()} {
+	for name, output := range map[string]string{"spinner": spinner(maxScan - markInterval), "log": log.String()} {
 		b.Run(name, func(b *testing.B) {
 			r := newRecording(b)
 			r.print(output, false)

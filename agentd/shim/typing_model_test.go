@@ -35,11 +35,11 @@ const (
 
 // typingPlan is one run of a user, a program that echoes, and the link between them.
 type typingPlan struct {
-	AwaitsRelay bool // fleet announces a wait before each attach
-	OneWay      time.Duration
-	TickEvery   time.Duration // the program prints this often, if not 0
-	Lines       []typedLine
-	Outages     []outage
+	AwaitsRelay  bool // fleet announces a wait before each attach
+	OneWay       time.Duration
+	TickInterval time.Duration // the program prints this often, if not 0
+	Lines        []typedLine
+	Outages      []outage
 }
 
 type typedLine struct {
@@ -82,11 +82,11 @@ func drawTypingPlan(r *rapid.T) typingPlan {
 	})
 
 	return typingPlan{
-		AwaitsRelay: rapid.Bool().Draw(r, "awaits a relay"),
-		OneWay:      rapid.SampledFrom([]time.Duration{s / 100, s / 5, s / 2}).Draw(r, "one way"),
-		TickEvery:   rapid.SampledFrom([]time.Duration{0, s, 7 * s, 10 * s}).Draw(r, "tick"),
-		Lines:       rapid.SliceOfN(line, 1, 5).Draw(r, "lines"),
-		Outages:     rapid.SliceOfN(stall, 0, 3).Draw(r, "outages"),
+		AwaitsRelay:  rapid.Bool().Draw(r, "awaits a relay"),
+		OneWay:       rapid.SampledFrom([]time.Duration{s / 100, s / 5, s / 2}).Draw(r, "one way"),
+		TickInterval: rapid.SampledFrom([]time.Duration{0, s, 7 * s, 10 * s}).Draw(r, "tick"),
+		Lines:        rapid.SliceOfN(line, 1, 5).Draw(r, "lines"),
+		Outages:      rapid.SliceOfN(stall, 0, 3).Draw(r, "outages"),
 	}
 }
 
@@ -109,22 +109,22 @@ func TestTypingAcrossOutages(t *testing.T) { // R34
 		plan     typingPlan
 		discards bool
 	}{
-		"stall with output":         {typingPlan{Lines: long, TickEvery: 5 * s, Outages: silence(15*s, recovers)}, false},
-		"long stall with output":    {typingPlan{Lines: long, TickEvery: 5 * s, Outages: silence(45*s, recovers)}, false},
-		"only output stalls":        {typingPlan{Lines: enter, TickEvery: 7 * s, Outages: []outage{{3 * s, 20 * s, false, true, recovers}}}, false},
-		"replaced after 28 seconds": {typingPlan{Lines: long, TickEvery: 5 * s, Outages: silence(28*s, replaced)}, false},
-		"replaced after 31 seconds": {typingPlan{Lines: long, TickEvery: 5 * s, Outages: silence(31*s, replaced)}, true},
+		"stall with output":         {typingPlan{Lines: long, TickInterval: 5 * s, Outages: silence(15*s, recovers)}, false},
+		"long stall with output":    {typingPlan{Lines: long, TickInterval: 5 * s, Outages: silence(45*s, recovers)}, false},
+		"only output stalls":        {typingPlan{Lines: enter, TickInterval: 7 * s, Outages: []outage{{3 * s, 20 * s, false, true, recovers}}}, false},
+		"replaced after 28 seconds": {typingPlan{Lines: long, TickInterval: 5 * s, Outages: silence(28*s, replaced)}, false},
+		"replaced after 31 seconds": {typingPlan{Lines: long, TickInterval: 5 * s, Outages: silence(31*s, replaced)}, true},
 		"idle time is not silence": {typingPlan{
-			Lines:     []typedLine{{After: 25 * s, End: "\r"}},
-			TickEvery: 35 * s,
-			Outages:   []outage{{24 * s, 20 * s, true, true, replaced}},
+			Lines:        []typedLine{{After: 25 * s, End: "\r"}},
+			TickInterval: 35 * s,
+			Outages:      []outage{{24 * s, 20 * s, true, true, replaced}},
 		}, false},
-		"late key in a long silence": {typingPlan{Lines: []typedLine{{After: 90 * s, End: "\r"}}, TickEvery: 35 * s, Outages: silence(90*s, replaced)}, true},
-		"key arrives minutes late":   {typingPlan{Lines: enter, TickEvery: 35 * s, Outages: silence(120*s, recovers)}, true},
+		"late key in a long silence": {typingPlan{Lines: []typedLine{{After: 90 * s, End: "\r"}}, TickInterval: 35 * s, Outages: silence(90*s, replaced)}, true},
+		"key arrives minutes late":   {typingPlan{Lines: enter, TickInterval: 35 * s, Outages: silence(120*s, recovers)}, true},
 		"minutes at an idle shell":   {typingPlan{Lines: enter, Outages: silence(120*s, recovers)}, false},
 		"reset at an idle shell":     {typingPlan{Lines: long, Outages: silence(7*s, breaks)}, false},
-		"reset with output":          {typingPlan{Lines: long, TickEvery: 5 * s, Outages: silence(7*s, breaks)}, true},
-		"reset after a replacement":  {typingPlan{Lines: long, TickEvery: s, Outages: append(silence(2*s, replaced), silence(3*s, breaks)...)}, true},
+		"reset with output":          {typingPlan{Lines: long, TickInterval: 5 * s, Outages: silence(7*s, breaks)}, true},
+		"reset after a replacement":  {typingPlan{Lines: long, TickInterval: s, Outages: append(silence(2*s, replaced), silence(3*s, breaks)...)}, true},
 		"typing ahead of an attach":  {typingPlan{Lines: ahead}, false},
 		"typing ahead of a relay":    {typingPlan{Lines: ahead, AwaitsRelay: true}, true},
 	} {
@@ -242,9 +242,9 @@ func (m *typingRun) print(text string) {
 }
 
 func (m *typingRun) askPeriodically(ctx context.Context) {
-	for m.TickEvery > 0 {
+	for m.TickInterval > 0 {
 		select {
-		case <-time.After(m.TickEvery):
+		case <-time.After(m.TickInterval):
 			m.print("\r\nPush?")
 		case <-ctx.Done():
 			return
@@ -481,7 +481,7 @@ func (m *typingRun) check() error {
 		return fmt.Errorf("a healthy connection was dropped: %d connections for %d windows", len(m.conns), windows)
 	case onlyStalls && !typedAtRelay && m.received != typed:
 		return fmt.Errorf("keys were discarded that ssh would deliver: typed %q, received %q", typed, m.received)
-	case m.TickEvery == 0 && windows == 1 && m.received != typed:
+	case m.TickInterval == 0 && windows == 1 && m.received != typed:
 		return fmt.Errorf("keys were discarded although the user missed nothing: typed %q, received %q", typed, m.received)
 	}
 

@@ -191,8 +191,8 @@ func openSpool(c *Config) (*outputspool.Spool, error) {
 // unfinished reports whether another session host will continue the session after this one.
 func (s *session) unfinished() bool { return s.cfg.Carrier != "" && Unfinished(s.cfg.Dir) }
 
-// flushEvery is how much output of an unfinished session a power cut can take.
-const flushEvery = time.Second
+// flushInterval is how much output of an unfinished session a power cut can take.
+const flushInterval = time.Second
 
 // keepOutput flushes new output of an unfinished session until the channel is closed.
 func (s *session) keepOutput(ended <-chan struct{}) {
@@ -201,7 +201,7 @@ func (s *session) keepOutput(ended <-chan struct{}) {
 		select {
 		case <-ended:
 			return
-		case <-time.After(flushEvery):
+		case <-time.After(flushInterval):
 		}
 		if end := s.spool.State().End; end != flushed {
 			flushed = end

@@ -27,8 +27,8 @@ const (
 	keepOnLowDisk  = 24 * time.Hour
 	keepOnFullDisk = time.Hour
 	// worthFreeing is the least size, in bytes, of work that is deleted to make room.
-	worthFreeing = 1 << 20
-	sweepEvery   = 5 * time.Minute
+	worthFreeing  = 1 << 20
+	sweepInterval = 5 * time.Minute
 )
 
 func keptPath(r *record, keptName string) string {
@@ -154,7 +154,7 @@ func (m *Manager) Free(keptName string) error {
 
 // SweepKept deletes kept directories when they are due, until the context ends.
 func (m *Manager) SweepKept(ctx context.Context) {
-	ticker := time.NewTicker(sweepEvery)
+	ticker := time.NewTicker(sweepInterval)
 	defer ticker.Stop()
 	for {
 		m.sweepKept(ctx, time.Now(), diskOf)

@@ -24,8 +24,8 @@ const (
 
 	StillWaiting byte = 0
 	Joined       byte = 1
-	// WaitingEvery is the interval of StillWaiting.
-	WaitingEvery = 10 * time.Second
+	// StillWaitingInterval is the interval of StillWaiting.
+	StillWaitingInterval = 10 * time.Second
 )
 
 // Party is one side of a relay.
@@ -124,7 +124,7 @@ func (w *Waiting) Join(ctx context.Context) (net.Conn, error) {
 	sign := []byte{StillWaiting}
 	var err error
 	for err == nil && sign[0] == StillWaiting {
-		w.stream.SetReadDeadline(time.Now().Add(2 * WaitingEvery))
+		w.stream.SetReadDeadline(time.Now().Add(2 * StillWaitingInterval))
 		_, err = io.ReadFull(w.stream, sign)
 	}
 

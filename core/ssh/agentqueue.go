@@ -16,8 +16,8 @@ import (
 // that reaches its host counts as a signature, because its ssh may have used the same agent.
 
 const (
-	// queueCheckEvery is how often a waiting request looks at the other requests.
-	queueCheckEvery = time.Second
+	// queuePollInterval is how often a waiting request looks at the other requests.
+	queuePollInterval = time.Second
 	// maxAgentWait limits a request that the ssh-agent ignores while it serves others.
 	maxAgentWait = 10 * time.Minute
 )
@@ -49,7 +49,7 @@ func (q *agentQueue) isBusy() bool {
 		return true
 	}
 	last := q.refused.Load()
-	return last != nil && time.Since(*last) < queueCheckEvery
+	return last != nil && time.Since(*last) < queuePollInterval
 }
 
 func (q *agentQueue) advance() { q.advanced.Store(new(time.Now())) }
@@ -92,7 +92,7 @@ func (w *agentWaiter) await(conn io.Closer, limit time.Duration, request func(),
 		request()
 	}()
 
-	tick := time.NewTicker(queueCheckEvery)
+	tick := time.NewTicker(queuePollInterval)
 	defer tick.Stop()
 
 	for since := began; ; {

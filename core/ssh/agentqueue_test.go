@@ -80,7 +80,7 @@ func TestWaitBehindOwnSignaturesDoesNotCount(t *testing.T) { // R32
 				}
 				logins.Wait()
 
-				if took := time.Since(began); failed.Load() != tt.wantFailed || took > tt.wantElapsed+queueCheckEvery {
+				if took := time.Since(began); failed.Load() != tt.wantFailed || took > tt.wantElapsed+queuePollInterval {
 					t.Errorf("got %d failures after %v, want %d within %v", failed.Load(), took, tt.wantFailed, tt.wantElapsed)
 				}
 			})
@@ -100,7 +100,7 @@ func TestRequestBehindRefusedSignatureIsServed(t *testing.T) {
 		})
 		synctest.Wait()
 
-		if err := second.ask(conn, conn.request(queueCheckEvery/2)); err != nil {
+		if err := second.ask(conn, conn.request(queuePollInterval/2)); err != nil {
 			t.Errorf("got %v, want a response", err)
 		}
 	})

@@ -184,15 +184,15 @@ func signedAsAllowed(c *sshconfig.Config, key ssh.PublicKey) bool {
 // keepaliveTimes returns how often to send a keepalive and how long to wait for the
 // answer. ServerAliveInterval and ServerAliveCountMax can shorten both times but not
 // lengthen them, so a dead connection is always noticed within 45 seconds.
-func keepaliveTimes(c *sshconfig.Config) (every, timeout time.Duration) {
-	every, timeout = keepaliveEvery, keepaliveTimeout
-	if c.ServerAliveInterval > 0 && c.ServerAliveInterval < every {
-		every = c.ServerAliveInterval
-		if wait := every * time.Duration(min(c.ServerAliveCountMax, 100)); wait > 0 {
+func keepaliveTimes(c *sshconfig.Config) (interval, timeout time.Duration) {
+	interval, timeout = keepaliveInterval, keepaliveTimeout
+	if c.ServerAliveInterval > 0 && c.ServerAliveInterval < interval {
+		interval = c.ServerAliveInterval
+		if wait := interval * time.Duration(min(c.ServerAliveCountMax, 100)); wait > 0 {
 			timeout = min(timeout, wait)
 		}
 	}
-	return every, timeout
+	return interval, timeout
 }
 
 // algorithms returns the key exchanges, ciphers and MACs to offer to a host.

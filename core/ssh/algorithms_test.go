@@ -183,9 +183,9 @@ func TestConfigurationMustAllowPublicKeys(t *testing.T) {
 
 func TestKeepaliveIsNeverSlowerThanDefault(t *testing.T) { // R32
 	for what, c := range map[string]struct {
-		interval           time.Duration
-		count              int
-		every, wantTimeout time.Duration
+		interval                  time.Duration
+		count                     int
+		wantInterval, wantTimeout time.Duration
 	}{
 		"not configured":  {0, 3, 30 * time.Second, 15 * time.Second},
 		"quicker":         {5 * time.Second, 2, 5 * time.Second, 10 * time.Second},
@@ -194,9 +194,9 @@ func TestKeepaliveIsNeverSlowerThanDefault(t *testing.T) { // R32
 		"never gives up":  {5 * time.Second, 0, 5 * time.Second, 15 * time.Second},
 		"absurd count":    {time.Second, 1 << 40, time.Second, 15 * time.Second},
 	} {
-		every, timeout := keepaliveTimes(&sshconfig.Config{ServerAliveInterval: c.interval, ServerAliveCountMax: c.count})
-		if every != c.every || timeout != c.wantTimeout {
-			t.Errorf("%s: keepaliveTimes: got every %s, patience %s; want every %v and patience %v", what, every, timeout, c.every, c.wantTimeout)
+		interval, timeout := keepaliveTimes(&sshconfig.Config{ServerAliveInterval: c.interval, ServerAliveCountMax: c.count})
+		if interval != c.wantInterval || timeout != c.wantTimeout {
+			t.Errorf("%s: keepaliveTimes: got every %s, patience %s; want every %v and patience %v", what, interval, timeout, c.wantInterval, c.wantTimeout)
 		}
 	}
 }

@@ -68,8 +68,8 @@ const (
 	// signalTimeout is how long an operation can delay the exit after a signal.
 	signalTimeout = 2 * time.Second
 
-	keepaliveEvery   = 30 * time.Second
-	keepaliveTimeout = 15 * time.Second
+	keepaliveInterval = 30 * time.Second
+	keepaliveTimeout  = 15 * time.Second
 )
 
 // Conn is an SSH connection to one account on one host. Its methods can be called from several
@@ -378,8 +378,8 @@ func (c *Conn) Lost() error {
 
 // keepalive periodically pings the server, and closes the connection if a ping times out.
 func (c *Conn) keepalive() {
-	every, timeout := keepaliveTimes(c.Config)
-	tick := time.NewTicker(every)
+	interval, timeout := keepaliveTimes(c.Config)
+	tick := time.NewTicker(interval)
 	defer tick.Stop()
 
 	for {

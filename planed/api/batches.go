@@ -51,8 +51,8 @@ func (a *API) reportPolling(c *call, machine string) {
 	if c.r.Header.Get(wire.HeaderInteractive) == "" {
 		return
 	}
-	if every, err := a.Store.PollsEvery(c.ctx(), machine, a.Now()); err == nil && every < order.Every {
-		c.w.Header().Set(wire.HeaderPolling, strconv.FormatFloat(every.Seconds(), 'f', 0, 64))
+	if interval, err := a.Store.PollInterval(c.ctx(), machine, a.Now()); err == nil && interval < order.IdlePollInterval {
+		c.w.Header().Set(wire.HeaderPolling, strconv.FormatFloat(interval.Seconds(), 'f', 0, 64))
 	}
 }
 

@@ -63,7 +63,7 @@ func (a *API) enroll(c *call) error {
 	}
 
 	return c.answer(wire.EnrollAnswer{Code: wire.ShowCode(code), URL: a.url() + wire.PathApprovePage, KeepsAudienceKey: len(r.SealedAudienceKey) > 0,
-		ExpiresAt: wire.Time{Time: r.ExpiresAt}, ExpiresS: enroll.Life.Seconds(), PollS: enroll.PollEvery.Seconds()})
+		ExpiresAt: wire.Time{Time: r.ExpiresAt}, ExpiresS: enroll.Life.Seconds(), PollS: enroll.PollInterval.Seconds()})
 }
 
 // poll handles POST /v1/enroll/poll. It returns the same 401 whether the enrollment is expired, denied, already
@@ -81,7 +81,7 @@ func (a *API) poll(c *call) error {
 	case err != nil:
 		return err
 	case p.Machine == "":
-		return c.answer(wire.EnrollPollAnswer{Status: wire.EnrollWaiting, PollS: enroll.PollEvery.Seconds()})
+		return c.answer(wire.EnrollPollAnswer{Status: wire.EnrollWaiting, PollS: enroll.PollInterval.Seconds()})
 	}
 
 	return c.answer(wire.EnrollPollAnswer{Status: wire.EnrollApproved, Machine: p.Machine, Generation: p.Generation, Name: p.Name, Owner: p.Owner,

@@ -231,7 +231,7 @@ func TestFloodFromSameAddressKeepsNoMachineOut(t *testing.T) {
 		for range enroll.MaxPending / 2 {
 			w.enroll(secret.New(""), aReport)
 		}
-		w.clock.Advance(enroll.PollEvery)
+		w.clock.Advance(enroll.PollInterval)
 		if rec := w.do("POST", wire.PathEnrollPoll, early.poll.Reveal(), ""); rec.Code != http.StatusOK {
 			t.Fatalf("the flood removed a machine that polls: %d %s", rec.Code, rec.Body)
 		}

@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	// pingEvery is how long the result of a database ping is cached. Anybody can request /healthz, so the
+	// pingInterval is how long the result of a database ping is cached. Anybody can request /healthz, so the
 	// handler must not query the database every time.
-	pingEvery = time.Second
-	pingFor   = 2 * time.Second
+	pingInterval = time.Second
+	pingFor      = 2 * time.Second
 )
 
 var (
@@ -56,7 +56,7 @@ func (a *API) unhealthy() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 
-	if a.Now().Sub(h.pinged).Abs() >= pingEvery {
+	if a.Now().Sub(h.pinged).Abs() >= pingInterval {
 		// Do not use the request's context. The result is cached, so a client that disconnects would make the
 		// health check fail for all other clients.
 		ctx, cancel := context.WithTimeout(context.Background(), pingFor)

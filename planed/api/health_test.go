@@ -38,7 +38,7 @@ func TestHealthFollowsDatabase(t *testing.T) {
 		metric string
 	}{{nil, 200, "1"}, {store.ErrStorage, 503, "0"}, {nil, 200, "1"}} {
 		db.err = step.err
-		w.clock.Advance(pingEvery)
+		w.clock.Advance(pingInterval)
 		for range 3 {
 			if rec := w.do("GET", wire.PathHealthz, "", ""); rec.Code != step.status || db.pings != i+1 {
 				t.Fatalf("step %d: status %d after %d pings", i, rec.Code, db.pings)

@@ -54,7 +54,7 @@ func (a *API) enrollImage(c *call) error {
 		return err
 	}
 
-	return c.answer(wire.EnrollPollAnswer{Status: wire.EnrollWaiting, PollS: enroll.PollEvery.Seconds()})
+	return c.answer(wire.EnrollPollAnswer{Status: wire.EnrollWaiting, PollS: enroll.PollInterval.Seconds()})
 }
 
 // imageRequests handles GET /v1/enrollments/images.

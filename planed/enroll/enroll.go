@@ -29,7 +29,7 @@
 //
 //   - If N networks flood the table, each keeps about MaxPending ÷ N requests. To remove the
 //     request of a machine that is alone in its network, an attacker needs thousands of networks.
-//   - An attacker can also share the network of a machine. The machine polls every PollEvery. Its
+//   - An attacker can also share the network of a machine. The machine polls every PollInterval. Its
 //     request is removed only if thousands of other requests arrive from that network between two of
 //     its polls. The attacker therefore needs about 750 requests per second.
 //   - A request that a user has viewed is not evicted before it expires, so it cannot disappear during
@@ -40,7 +40,7 @@
 //
 // # Copies of an image
 //
-// A copy of a disk image has no code. It sends its request again every PollEvery, for as long as it takes, and the table
+// A copy of a disk image has no code. It sends its request again every PollInterval, for as long as it takes, and the table
 // keeps the request for ImageLife. An eviction or a restart of the plane therefore hides the machine only until its next
 // request. A user approves it by admitting its credential, so the approval waits in the machine's record, and does not expire.
 // The copy then rotates that credential. A second device with the same keys is told that they are taken.
@@ -76,8 +76,8 @@ const (
 	Relieved   = MaxPending - MaxPending/16 // how many requests remain after an eviction
 	MaxWrong   = 20                         // how many wrong codes one person can enter within Window
 	Window     = time.Hour
-	// PollEvery is the time between two polls of a waiting machine.
-	PollEvery = 5 * time.Second
+	// PollInterval is the time between two polls of a waiting machine.
+	PollInterval = 5 * time.Second
 	// ImageLife is how long a copy of an image counts as waiting after its last request.
 	ImageLife = 2 * time.Minute
 	// Bits is the number of random bits in a code.

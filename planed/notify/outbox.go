@@ -28,8 +28,8 @@ type queued struct {
 const (
 	// maxOutbox limits the queued events. Further ones are noticed again when there is room.
 	maxOutbox = 100
-	// expiryEvery is how often the Notifier looks for certificates and tokens that expire, in rounds.
-	expiryEvery = 6
+	// expiryIntervalRounds is how often the Notifier looks for certificates and tokens that expire, in rounds.
+	expiryIntervalRounds = 6
 )
 
 func (n *Notifier) enqueue(event queued) {
@@ -107,7 +107,7 @@ func (n *Notifier) lastQueued() map[condition]int {
 // reportExpiring queues one event when a certificate or token is about to expire, and one when a certificate has expired.
 func (n *Notifier) reportExpiring(ctx context.Context) error {
 	now := time.Now()
-	if now.Sub(n.expiryRead) < expiryEvery*n.Policy.MinGap() {
+	if now.Sub(n.expiryRead) < expiryIntervalRounds*n.Policy.MinGap() {
 		return nil
 	}
 

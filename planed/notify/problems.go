@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// problemsEvery is how often the Notifier reads the overview, in rounds.
-	problemsEvery = 6
+	// problemsIntervalRounds is how often the Notifier reads the overview, in rounds.
+	problemsIntervalRounds = 6
 	// resolvedAfter is how many rounds a problem must stay away, so that a disk near its limit is reported once.
 	resolvedAfter = 60
 )
@@ -22,7 +22,7 @@ const (
 // reportProblems queues the start and the end of each problem whose kind has no events of its own.
 func (n *Notifier) reportProblems(ctx context.Context) error {
 	now := time.Now()
-	if now.Sub(n.problemsRead) < problemsEvery*n.Policy.MinGap() {
+	if now.Sub(n.problemsRead) < problemsIntervalRounds*n.Policy.MinGap() {
 		return nil
 	}
 	doc, err := n.Overview(ctx)

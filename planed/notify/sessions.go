@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// sessionsEvery is the least time between two notifications about one machine's sessions, in rounds.
-const sessionsEvery = 6
+// sessionsIntervalRounds is the least time between two notifications about one machine's sessions, in rounds.
+const sessionsIntervalRounds = 6
 
 // reportSessions sends a notification when more of a machine's sessions are waiting or unread than were last reported,
 // or when another session has taken the place of one. A lower count is only recorded, because the user has dealt with it.
@@ -74,7 +74,7 @@ func (n *Notifier) reportSessionsOf(ctx context.Context, id string, now time.Tim
 		if n.attempt(ctx, doc, s) {
 			settled = counts
 			settledNotices = notices
-			s = &scheduled{due: now.Add(sessionsEvery * n.Policy.MinGap())}
+			s = &scheduled{due: now.Add(sessionsIntervalRounds * n.Policy.MinGap())}
 		}
 		n.sessionsDue[id] = s
 	}

@@ -10,14 +10,14 @@ import (
 	"fleet.example/fleet/planed/attention"
 )
 
-// stuckEvery is how often the Notifier looks for work that does not proceed, in rounds. That reads every unfinished
+// stuckIntervalRounds is how often the Notifier looks for work that does not proceed, in rounds. That reads every unfinished
 // order.
-const stuckEvery = 6
+const stuckIntervalRounds = 6
 
 // findStuck updates n.stuck, and queues one event for each batch that has paused.
 func (n *Notifier) findStuck(ctx context.Context) error {
 	now := time.Now()
-	if now.Sub(n.stuckRead) < stuckEvery*n.Policy.MinGap() {
+	if now.Sub(n.stuckRead) < stuckIntervalRounds*n.Policy.MinGap() {
 		return nil
 	}
 

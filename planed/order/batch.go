@@ -20,11 +20,11 @@ var (
 )
 
 const (
-	// SmallBatch is the size of the largest batch whose machines the plane tells to poll again after Soon, instead of
+	// SmallBatch is the size of the largest batch whose machines the plane tells to poll again after FastPollInterval, instead of
 	// waiting for their next check-in. The code calls that fast polling.
 	SmallBatch = 10
-	// Soon is how long a fast-polling machine waits between its claims.
-	Soon = wire.MinNextS * time.Second
+	// FastPollInterval is how long a fast-polling machine waits between its claims.
+	FastPollInterval = wire.MinNextS * time.Second
 	// FastPollWindow is how long the plane keeps a machine polling fast after it claimed or finished an order of a small batch.
 	FastPollWindow = 2 * time.Minute
 	// InteractivePollWindow replaces FastPollWindow after the order of a user at a terminal, who may read for a while before the next one.
@@ -37,7 +37,7 @@ const (
 
 // FastPollDelay returns how long a fast-polling machine waits before it polls again, given the time since its last order.
 // The wait grows, because a user who is working on a machine usually sends the next order soon after the last.
-func FastPollDelay(sinceLast time.Duration) time.Duration { return max(Soon, sinceLast/10) }
+func FastPollDelay(sinceLast time.Duration) time.Duration { return max(FastPollInterval, sinceLast/10) }
 
 // Batch is what the plane knows about the orders that one user has submitted under one ID. Stores keep it in this
 // JSON format.

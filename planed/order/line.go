@@ -16,7 +16,7 @@ const (
 	waitersPerPoller = 25
 )
 
-// Pollers returns how many of the batch's waiting machines should poll in each period of Soon: as many as the batch has
+// Pollers returns how many of the batch's waiting machines should poll in each period of FastPollInterval: as many as the batch has
 // slots, but at least SmallBatch and at most maxPollers.
 func (b *Batch) Pollers() int {
 	slots := b.Pacing.Parallel
@@ -27,8 +27,8 @@ func (b *Batch) Pollers() int {
 }
 
 // WaitList spreads out the polling of machines that are waiting for a slot in a paced batch, so that the plane gets about
-// Batch.Pollers claims per Soon, however many machines wait. For example, with 10 pollers, the 100th machine on the list is
-// told to wait for 10 times Soon. A machine joins the list by polling, so an absent one delays nobody.
+// Batch.Pollers claims per FastPollInterval, however many machines wait. For example, with 10 pollers, the 100th machine on the list is
+// told to wait for 10 times FastPollInterval. A machine joins the list by polling, so an absent one delays nobody.
 //
 // A position on the list is only advice on timing, and gives no right to a slot. Each replica keeps its own lists in
 // memory. The zero value is ready to use, and is safe for concurrent use.
@@ -39,12 +39,12 @@ type WaitList struct {
 }
 
 // Join puts a machine on the list if one of its orders is waiting only for a slot that should be free soon, and returns
-// how long it should wait before polling again. It returns Every if there is no such order, or if the list is full.
+// how long it should wait before polling again. It returns IdlePollInterval if there is no such order, or if the list is full.
 func (l *WaitList) Join(queue []Entry, c Claim, now time.Time) time.Duration {
 	if e := firstAwaitingSlot(queue, c, now); e != nil {
 		return l.join(e, now)
 	}
-	return Every
+	return IdlePollInterval
 }
 
 // firstAwaitingSlot returns the first order that is waiting only for a slot, in a batch that should free one soon, or nil.
@@ -72,10 +72,10 @@ func (l *WaitList) join(e *Entry, now time.Time) time.Duration {
 
 	delete(waiters, e.Number)
 	if len(waiters) >= waitersPerPoller*e.Pollers {
-		return Every
+		return IdlePollInterval
 	}
 
-	wait := max(Soon, Soon*time.Duration(len(waiters)+1)/time.Duration(e.Pollers))
+	wait := max(FastPollInterval, FastPollInterval*time.Duration(len(waiters)+1)/time.Duration(e.Pollers))
 	waiters[e.Number] = now.Add(wait)
 	return wait
 }
@@ -88,18 +88,20 @@ func (l *WaitList) Leave(o *Order) {
 }
 
 // sweep forgets the machines that have not asked at their time, or whose time is far ahead because the clock was set
-// back. It does so at most once per Soon.
+// back. It does so at most once per FastPollInterval.
 func (l *WaitList) sweep(now time.Time) {
 	if l.nextPollAt == nil {
 		l.nextPollAt = map[uint64]map[uint64]time.Time{}
 	}
-	if now.Sub(l.sweptAt).Abs() < Soon {
+	if now.Sub(l.sweptAt).Abs() < FastPollInterval {
 		return
 	}
 
 	l.sweptAt = now
 	for batch, waiters := range l.nextPollAt {
-		maps.DeleteFunc(waiters, func(_ uint64, due time.Time) bool { return now.Sub(due) > Soon || due.Sub(now) > time.Minute })
+		maps.DeleteFunc(waiters, func(_ uint64, due time.Time) bool {
+			return now.Sub(due) > FastPollInterval || due.Sub(now) > time.Minute
+		})
 		if len(waiters) == 0 {
 			delete(l.nextPollAt, batch)
 		}

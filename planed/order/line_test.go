@@ -21,7 +21,7 @@ func simulate(machines, parallel int, work, spread time.Duration) (took time.Dur
 	random := rand.New(rand.NewPCG(1, 2))
 	var waiting []*box
 	for i := range machines {
-		waiting = append(waiting, &box{uint64(i + 1), time.Duration(random.Int64N(int64(spread))), Every})
+		waiting = append(waiting, &box{uint64(i + 1), time.Duration(random.Int64N(int64(spread))), IdlePollInterval})
 	}
 
 	var waitList WaitList
@@ -68,10 +68,10 @@ func TestWaitListLeavesNoSlotIdleAtBoundedCost(t *testing.T) {
 	} {
 		took, fastPolls := simulate(c.machines, c.parallel, c.work, c.spread)
 		steps := time.Duration(c.machines / c.parallel)
-		if goal := c.spread + steps*(c.work+Soon); took > goal {
+		if goal := c.spread + steps*(c.work+FastPollInterval); took > goal {
 			t.Errorf("%+v: the batch takes %s, want at most %s", c, took, goal)
 		}
-		if limit := max(c.parallel, SmallBatch) * int(took/Soon+1) * 5 / 4; fastPolls > limit {
+		if limit := max(c.parallel, SmallBatch) * int(took/FastPollInterval+1) * 5 / 4; fastPolls > limit {
 			t.Errorf("%+v: %d invited claims in %s, want at most %d", c, fastPolls, took, limit)
 		}
 	}
@@ -88,13 +88,13 @@ func TestWaitListForgetsMachinesThatStopAsking(t *testing.T) {
 		}
 	}
 
-	if wait := join(999, wire.OrderWaitsSlot, now); wait != Every {
+	if wait := join(999, wire.OrderWaitsSlot, now); wait != IdlePollInterval {
 		t.Errorf("a full line invites a machine after %s", wait)
 	}
-	if wait := join(999, wire.OrderWaitsCanary, now.Add(time.Minute)); wait != Soon {
+	if wait := join(999, wire.OrderWaitsCanary, now.Add(time.Minute)); wait != FastPollInterval {
 		t.Errorf("the only machine that asks must wait for %s", wait)
 	}
-	if wait := join(999, wire.OrderWaitsSilent, now.Add(time.Minute)); wait != Every {
+	if wait := join(999, wire.OrderWaitsSilent, now.Add(time.Minute)); wait != IdlePollInterval {
 		t.Errorf("a paused batch invites a machine after %s", wait)
 	}
 }

@@ -253,7 +253,7 @@ func AwaitsSlot(queue []Entry, c Claim, now time.Time) bool {
 
 // RetryIn returns how long the machine should wait before it asks for an order again.
 func RetryIn(queue []Entry, now time.Time) time.Duration {
-	wait := Every
+	wait := IdlePollInterval
 	for i := range queue {
 		e := &queue[i]
 		left := max(Later(e.RetryAt, e.Terms.NotBefore).Sub(now), e.Terms.Window.opensIn(now))
@@ -264,7 +264,7 @@ func RetryIn(queue []Entry, now time.Time) time.Duration {
 	return wait
 }
 
-// ShouldFastPoll reports whether the machine should ask again after Soon, because an order of a small, fast batch waits only
+// ShouldFastPoll reports whether the machine should ask again after FastPollInterval, because an order of a small, fast batch waits only
 // for its pacing or for its turn.
 func ShouldFastPoll(queue []Entry, c Claim, now time.Time) bool {
 	for i := range queue {

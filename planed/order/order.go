@@ -20,8 +20,8 @@ const (
 	// retryAfter is how long the plane holds back an order after the machine has returned it. Meanwhile,
 	// the machine gets other orders.
 	retryAfter = 30 * time.Second
-	// Every is how often a machine polls for orders when the plane has not announced any.
-	Every = 15 * time.Minute
+	// IdlePollInterval is how often a machine polls for orders when the plane has not announced any.
+	IdlePollInterval = 15 * time.Minute
 )
 
 // Errors returned when an order is submitted or cancelled.

@@ -30,7 +30,7 @@ func (w Window) unknown() bool { return !w.Daily.IsZero() && !w.Known }
 // opensIn returns 0 if the window is open, or if there is none.
 func (w Window) opensIn(now time.Time) time.Duration {
 	if w.unknown() {
-		return Every
+		return IdlePollInterval
 	}
 	return w.Daily.OpensIn(w.local(now))
 }

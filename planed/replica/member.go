@@ -19,10 +19,10 @@ import (
 )
 
 const (
-	roundEvery = time.Second
-	roundGap   = 50 * time.Millisecond // minimum pause between rounds, so Refresh calls cannot flood the store
-	trustFor   = 10 * time.Second      // how long a replica keeps serving after its last successful round
-	listedFor  = time.Hour             // how long planed status lists a replica after its last report
+	roundInterval = time.Second
+	roundGap      = 50 * time.Millisecond // minimum pause between rounds, so Refresh calls cannot flood the store
+	trustFor      = 10 * time.Second      // how long a replica keeps serving after its last successful round
+	listedFor     = time.Hour             // how long planed status lists a replica after its last report
 
 	prefixReplica = "replica/"
 )
@@ -71,7 +71,7 @@ func (m *Instance) Run(ctx context.Context) {
 		case <-sweep.C:
 			m.Board.store.SweepShared(ctx, time.Now()) // ignore errors: the next sweep retries
 		case <-m.kick:
-		case <-time.After(roundEvery):
+		case <-time.After(roundInterval):
 		}
 		m.round(ctx)
 		time.Sleep(roundGap)
@@ -92,7 +92,7 @@ func (m *Instance) round(running context.Context) error {
 	close(r.done)
 
 	err := r.err
-	if err == nil && began.Sub(*m.reported.Load()) >= roundEvery {
+	if err == nil && began.Sub(*m.reported.Load()) >= roundInterval {
 		if err = m.report(ctx, admin.ReplicaServing); err == nil {
 			m.reported.Store(&began)
 		}

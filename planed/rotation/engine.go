@@ -19,9 +19,9 @@ import (
 const ReplicaLives = 30 * time.Second
 
 const (
-	reportEvery = 10 * time.Second
-	idleEvery   = reportEvery
-	passFor     = 30 * time.Second // timeout for one call to Engine.Pass
+	reportInterval = 10 * time.Second
+	idleInterval   = reportInterval
+	passFor        = 30 * time.Second // timeout for one call to Engine.Pass
 )
 
 // Replica is one replica's report on its progress in a rotation.
@@ -194,9 +194,9 @@ func (e *Engine) Run(ctx context.Context) {
 	for {
 		began := time.Now()
 		running := e.Pass(ctx)
-		wait := idleEvery
+		wait := idleInterval
 		if running {
-			wait = max(e.Pause, min(4*time.Since(began), reportEvery)) // back off after a slow pass, to limit load on the store
+			wait = max(e.Pause, min(4*time.Since(began), reportInterval)) // back off after a slow pass, to limit load on the store
 		} else if e.Problem() != "" {
 			wait = time.Second // the state could not be read
 		}
@@ -344,7 +344,7 @@ func (e *Engine) hasProved(s State) bool {
 
 func (e *Engine) report(ctx context.Context, s State, versions []int64) error {
 	now := e.Now()
-	if !s.Running() && now.Sub(e.reported) < reportEvery {
+	if !s.Running() && now.Sub(e.reported) < reportInterval {
 		return nil
 	}
 

@@ -57,7 +57,7 @@ type limits struct {
 	interval func() time.Duration
 }
 
-const guardEvery = 5 * time.Second
+const guardInterval = 5 * time.Second
 
 // keepAliveAfter is how long a connection is silent before the plane sends a TCP keep-alive. A machine with the
 // default interval is never silent for that long, so it pays for none (R45). With a longer interval, the
@@ -275,9 +275,9 @@ func nextCheckIn(ctx context.Context, interval time.Duration) {
 	}
 }
 
-// run checks for timed-out connections at intervals of guardEvery, until ctx is done.
+// run checks for timed-out connections at intervals of guardInterval, until ctx is done.
 func (g *guard) run(ctx context.Context) {
-	t := time.NewTicker(guardEvery)
+	t := time.NewTicker(guardInterval)
 	defer t.Stop()
 	for {
 		select {
@@ -297,7 +297,7 @@ func (g *guard) round() {
 	g.mu.Lock()
 	for d := range g.conns {
 		// Subtract one round, because the connection may have changed state at the very end of round d.since.
-		if time.Duration(n-d.since.Load()-1)*guardEvery >= g.limits.of(http.ConnState(d.state.Load()), time.Duration(d.own.Load())) {
+		if time.Duration(n-d.since.Load()-1)*guardInterval >= g.limits.of(http.ConnState(d.state.Load()), time.Duration(d.own.Load())) {
 			over = append(over, d)
 		}
 	}

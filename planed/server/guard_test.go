@@ -63,7 +63,7 @@ func endsAfter(t *testing.T, c net.Conn) time.Duration {
 
 func eventually(t *testing.T, what string, got, limit time.Duration) {
 	t.Helper()
-	if got < limit || got > limit+2*guardEvery {
+	if got < limit || got > limit+2*guardInterval {
 		t.Errorf("%s ended after %s, its limit is %s", what, got, limit)
 	}
 }
@@ -126,10 +126,10 @@ func TestKeptConnectionIsClosedAfterIdleLimit(t *testing.T) {
 			if n, err := c.Read(answer); err != nil || n == 0 {
 				t.Fatalf("a kept connection ended: %v", err)
 			}
-			time.Sleep(testLimits.idle - 2*guardEvery)
+			time.Sleep(testLimits.idle - 2*guardInterval)
 		}
 
-		eventually(t, "an idle connection", endsAfter(t, c)+testLimits.idle-2*guardEvery, testLimits.idle)
+		eventually(t, "an idle connection", endsAfter(t, c)+testLimits.idle-2*guardInterval, testLimits.idle)
 		synctest.Wait()
 
 		g.mu.Lock()
@@ -176,7 +176,7 @@ func TestNewConnectionIsServedAtConnectionLimit(t *testing.T) {
 			for range g.most {
 				dial()
 			}
-			time.Sleep(2 * guardEvery)
+			time.Sleep(2 * guardInterval)
 		}
 
 		c := dial()
@@ -215,7 +215,7 @@ func TestLongHeadersCountAsSeveralConnections(t *testing.T) {
 		}
 
 		ask()
-		time.Sleep(2 * guardEvery)
+		time.Sleep(2 * guardInterval)
 		for range g.most / 2 {
 			c := dial()
 			go io.WriteString(c, "GET / HTTP/1.1\r\n"+strings.Repeat("a:"+strings.Repeat("x", 35)+"\n", 400)) // Go 1.27 rejects more than 500 lines by itself

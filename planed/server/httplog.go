@@ -8,8 +8,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// warnEvery limits each kind of warning, because anyone can cause them.
-const warnEvery = time.Hour
+// warnInterval limits each kind of warning, because anyone can cause them.
+const warnInterval = time.Hour
 
 // httpLog receives the log lines of net/http, with addresses already removed. Most of these lines
 // report a client that closed its connection.
@@ -37,7 +37,7 @@ func (h *httpLog) Write(p []byte) (int, error) {
 
 func isDue(warned *atomic.Pointer[time.Time]) bool {
 	last := warned.Load()
-	if last != nil && time.Since(*last) < warnEvery {
+	if last != nil && time.Since(*last) < warnInterval {
 		return false
 	}
 	return warned.CompareAndSwap(last, new(time.Now()))

@@ -460,8 +460,8 @@ func (s *Server) attend(ctx context.Context, hup <-chan os.Signal) error {
 	defer sweep.Stop()
 
 	var watchdog <-chan time.Time
-	if every, err := daemon.SdWatchdogEnabled(false); err == nil && every > 0 {
-		t := time.NewTicker(every / 3)
+	if watchdogInterval, err := daemon.SdWatchdogEnabled(false); err == nil && watchdogInterval > 0 {
+		t := time.NewTicker(watchdogInterval / 3)
 		defer t.Stop()
 		watchdog = t.C
 	}

@@ -102,7 +102,7 @@ func TestMetricsPortClosesExcessAndSlowConnections(t *testing.T) {
 	slow := open()
 	io.WriteString(slow, "GET /metrics HTTP/1.1\r\nHost: localhost\r\nX-Slow: ")
 	scrape()
-	for range 2 + s.guard.limits.first/guardEvery {
+	for range 2 + s.guard.limits.first/guardInterval {
 		s.guard.round()
 	}
 	isClosed("a connection without a complete request", slow)

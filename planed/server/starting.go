@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// startReportEvery is how often a starting plane asks systemd for more time.
-const startReportEvery = 5 * time.Second
+// startReportInterval is how often a starting plane asks systemd for more time.
+const startReportInterval = 5 * time.Second
 
 // reportStart keeps extending systemd's startup timeout until "done" is called. Letting the startup time out
 // would not help, because the restarted plane would have to read the same slow disk again.
@@ -33,7 +33,7 @@ func reportStart(log hclog.Logger) (done func()) {
 			case <-ended:
 				daemon.SdNotify(false, "STATUS=")
 				return
-			case <-time.After(startReportEvery):
+			case <-time.After(startReportInterval):
 			}
 		}
 	})

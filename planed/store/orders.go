@@ -141,8 +141,8 @@ type Orders interface {
 	// submitting token or key was removed, and whether the machine has changed owners. In each case, it cancels the
 	// order and tries the next one. A claim that changes nothing needs no write transaction.
 	ClaimOrder(ctx context.Context, r MachineRequest, c order.Claim) (OrderOffer, error)
-	// PollsEvery returns how often a fast-polling machine asks for orders, and order.Every for any other. It only reads.
-	PollsEvery(ctx context.Context, machine string, now time.Time) (time.Duration, error)
+	// PollInterval returns how often a fast-polling machine asks for orders, and order.IdlePollInterval for any other. It only reads.
+	PollInterval(ctx context.Context, machine string, now time.Time) (time.Duration, error)
 	// ShouldClaim reports whether a check-in that has found CheckInResult.Orders should announce an order: a claim would get or change
 	// something, or the machine would be told to ask again within a minute. It only reads.
 	ShouldClaim(ctx context.Context, machine string, now time.Time) (bool, error)

@@ -78,9 +78,9 @@ func (r *run) assign(ctx context.Context) {
 	if r.work == 0 {
 		return
 	}
-	every := time.Duration(float64(r.interval) / (r.work * float64(r.machines)))
+	interval := time.Duration(float64(r.interval) / (r.work * float64(r.machines)))
 	for i := 0; ctx.Err() == nil; i++ {
-		next := time.Now().Add(every)
+		next := time.Now().Add(interval)
 		r.give(ctx, tasks[i%len(tasks)]) // the report counts the failures
 		pause(ctx, time.Until(next))
 	}

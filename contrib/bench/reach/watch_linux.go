@@ -18,10 +18,10 @@ import (
 )
 
 const (
-	notices     = 201
-	burstOf     = 100_000
-	watchLimit  = 5 * time.Minute
-	noticeEvery = 20 * time.Millisecond // pause after a change, so that both sides finish their work on it
+	notices        = 201
+	burstOf        = 100_000
+	watchLimit     = 5 * time.Minute
+	noticeInterval = 20 * time.Millisecond // pause after a change, so that both sides finish their work on it
 )
 
 // watches measures the time until a change on a host is reported on this machine, for single
@@ -126,7 +126,7 @@ func (b *bench) watch(ctx context.Context, what, dir string, rtt time.Duration) 
 		}
 
 		took = append(took, time.Since(began)-rtt/2)
-		time.Sleep(noticeEvery)
+		time.Sleep(noticeInterval)
 	}
 
 	spread(fmt.Sprintf("report of a change, without network delay (round trip %v)", rtt), took)

@@ -22,7 +22,7 @@ import (
 // findInit waits until nspawn has started the host's init, and records the PID of init. It finds init as the child of
 // nspawn that has PID 1 in its own PID namespace.
 func (h *Host) findInit(b *boot, nspawn int, gone <-chan struct{}) {
-	tick := time.NewTicker(pollEvery)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 
 	for {
@@ -99,7 +99,7 @@ func (h *Host) ready(ctx context.Context, boots int) error {
 		return fmt.Errorf("cannot reach host %s: it is off", h.spec.Name)
 	}
 
-	tick := time.NewTicker(pollEvery)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 
 	for {

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-const pollEvery = 10 * time.Millisecond
+const pollInterval = 10 * time.Millisecond
 
 // Poll calls try() until it returns nil. If the context ends first, Poll returns the last error of try(). It pauses
 // longer after a slow call, so that an expensive try() does not take CPU time from the awaited work.
@@ -22,7 +22,7 @@ func Poll(ctx context.Context, try func() error) error {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("%w (%v)", err, context.Cause(ctx))
-		case <-time.After(pollEvery + min(8*time.Since(began), time.Second)):
+		case <-time.After(pollInterval + min(8*time.Since(began), time.Second)):
 		}
 	}
 }

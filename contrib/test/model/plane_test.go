@@ -66,7 +66,7 @@ func newGatedPlane(dir string) (*plane, error) {
 func (p *plane) path() string { return filepath.Join(p.dir, "db"+strconv.Itoa(p.opened)) }
 
 func (p *plane) open(create bool) error {
-	st, err := bolt.Open(p.path(), bolt.Options{Create: create, FlushEvery: 10 * time.Minute})
+	st, err := bolt.Open(p.path(), bolt.Options{Create: create, FlushInterval: 10 * time.Minute})
 	if err != nil {
 		return err
 	}

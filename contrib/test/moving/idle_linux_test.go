@@ -19,7 +19,7 @@ import (
 )
 
 // probePeriod is the mean time between two runs of the probes. The agent adds up to a tenth as jitter.
-const probePeriod = readiness.Every + readiness.Every/20
+const probePeriod = readiness.ProbeInterval + readiness.ProbeInterval/20
 
 // BenchmarkIdleAgent compares the memory and CPU time of two idle agents: the one that `make artifacts` has built, and
 // that of the latest release. The CPU time includes the probes and all other processes that the agent has waited for.

@@ -29,8 +29,8 @@ const (
 	// updateAfter is how long an automatic update waits after a connection opens, so that it does not slow down
 	// the first command.
 	updateAfter = 2 * time.Second
-	// idleCheckEvery is how often the server checks whether a machine with a deferred update has become idle.
-	idleCheckEvery = 10 * time.Second
+	// idleCheckInterval is how often the server checks whether a machine with a deferred update has become idle.
+	idleCheckInterval = 10 * time.Second
 	// updatesAtOnce limits the number of concurrent updates.
 	updatesAtOnce = 2
 )
@@ -219,7 +219,7 @@ func (u *autoUpdater) once(ctx context.Context, in *install.Env, m server.Upkept
 // untilIdle waits until no session runs on the machine. It returns false if the connection
 // ends first.
 func (u *autoUpdater) untilIdle(ctx context.Context, m server.Upkept) bool {
-	for backoff.Sleep(ctx, idleCheckEvery) {
+	for backoff.Sleep(ctx, idleCheckInterval) {
 		if st, err := m.Status(ctx); err == nil && st.Sessions+st.Workspaces+st.Forwards+st.Copies == 0 {
 			return true
 		}

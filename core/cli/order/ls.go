@@ -199,8 +199,8 @@ const (
 	// A part of a list ends after partOrders orders or partBytes bytes. fleet asks the depot once for each part.
 	partOrders = 500
 	partBytes  = 8 << 20
-	// forgetEvery is the number of orders after which a list frees the local records that it has read.
-	forgetEvery = 5000
+	// recordCacheOrders is the number of orders after which a list frees the local records that it has read.
+	recordCacheOrders = 5000
 )
 
 var errLimitReached = errors.New("the list has reached its limit")
@@ -251,7 +251,7 @@ func (l orderList) eachOfPlane(ctx context.Context, visit func(o wire.OrderRecor
 	read := 0
 	selected := func(o wire.OrderRecord, memory int) error {
 		read++
-		if read%forgetEvery == 0 {
+		if read%recordCacheOrders == 0 {
 			l.finder.Store.Forget()
 			local = l.finder.Store.Records()
 		}

@@ -165,8 +165,8 @@ func parseForwards(words []string, reverse bool) (forwardPlan, error) {
 const (
 	// maxForwarded limits the concurrent connections of one fleet forward command.
 	maxForwarded = 512
-	// followEvery is how often fleet checks the connection, and the session named by --session.
-	followEvery = 2 * time.Second
+	// monitorInterval is how often fleet checks the connection, and the session named by --session.
+	monitorInterval = 2 * time.Second
 	// forwardIn is the timeout for connecting to the target.
 	forwardIn = 30 * time.Second
 )
@@ -339,7 +339,7 @@ func (f *forwarding) trouble(err error) {
 
 // follow stops forwarding when the session or the relay ends. If the machine is unreachable, follow keeps waiting.
 func (f *forwarding) follow(ctx context.Context, session string, end context.CancelCauseFunc) {
-	for backoff.Sleep(ctx, followEvery) {
+	for backoff.Sleep(ctx, monitorInterval) {
 		if err := f.whyOver(ctx, session); err != nil {
 			end(err)
 			return

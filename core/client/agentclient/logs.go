@@ -101,7 +101,7 @@ func (l *lastLine) Write(p []byte) (int, error) {
 // WatchSessions requests the list of the machine's sessions at regular intervals, and calls each() with the
 // list. It returns when the context ends or each() fails. If the connection is lost, it reconnects, and
 // reports that through notice().
-func (c *Client) WatchSessions(ctx context.Context, every time.Duration, notice func(string), each func(*wire.Sessions) error) error {
+func (c *Client) WatchSessions(ctx context.Context, interval time.Duration, notice func(string), each func(*wire.Sessions) error) error {
 	p := &persistent{notice: notice}
 	return p.run(ctx, func() (useful bool, err error) {
 		for {
@@ -119,7 +119,7 @@ func (c *Client) WatchSessions(ctx context.Context, every time.Duration, notice 
 			select {
 			case <-ctx.Done():
 				return true, ctx.Err()
-			case <-time.After(every):
+			case <-time.After(interval):
 			}
 		}
 	})

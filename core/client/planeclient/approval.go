@@ -62,7 +62,7 @@ func AwaitApproval(ctx context.Context, p Approver, r ApprovalRequest) (wire.Enr
 	ctx, cancel := context.WithTimeoutCause(ctx, life+ApprovalOvertime, errRanOut)
 	defer cancel()
 
-	every := between(a.PollS)
+	interval := between(a.PollS)
 	failed := false // the last poll got no response
 	for {
 		select {
@@ -71,7 +71,7 @@ func AwaitApproval(ctx context.Context, p Approver, r ApprovalRequest) (wire.Enr
 				return wire.EnrollPollAnswer{}, errRanOut
 			}
 			return wire.EnrollPollAnswer{}, ctx.Err()
-		case <-time.After(every):
+		case <-time.After(interval):
 		}
 
 		got, err := p.PollEnroll(ctx, poll)
@@ -85,7 +85,7 @@ func AwaitApproval(ctx context.Context, p Approver, r ApprovalRequest) (wire.Enr
 		case err == nil:
 			failed = false
 			if got.PollS > 0 {
-				every = between(got.PollS)
+				interval = between(got.PollS)
 			}
 		case ctx.Err() != nil:
 		case errors.As(err, &f) && f.Code == wire.CodeUnauthorized && failed:

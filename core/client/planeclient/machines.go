@@ -43,15 +43,15 @@ func (c *Client) Machine(ctx context.Context, id string) (wire.Machine, error) {
 
 // MachineAndPolling is like Machine, but also returns the time between the machine's polls for orders. That is 0 if it waits
 // for its next check-in, if the plane is too old to tell, and without Options.Interactive.
-func (c *Client) MachineAndPolling(ctx context.Context, id string) (m wire.Machine, pollsEvery time.Duration, err error) {
+func (c *Client) MachineAndPolling(ctx context.Context, id string) (m wire.Machine, pollInterval time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestFor)
 	defer cancel()
 	resp, err := c.open(ctx, "GET", machinePath(id), nil)
 	if err == nil {
-		pollsEvery, _ = time.ParseDuration(resp.Header.Get(wire.HeaderPolling) + "s")
+		pollInterval, _ = time.ParseDuration(resp.Header.Get(wire.HeaderPolling) + "s")
 		err = c.decode(ctx, resp, maxAnswer, &m)
 	}
-	return m, pollsEvery, c.checkMachine(id, m.ID, err)
+	return m, pollInterval, c.checkMachine(id, m.ID, err)
 }
 
 // Rename sets the display name of a machine.

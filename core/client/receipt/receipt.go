@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-const saveEvery = 5 * time.Minute
+const saveInterval = 5 * time.Minute
 
 // Keeper holds one plane's receipt. It is safe for concurrent use. A nil Keeper does nothing.
 type Keeper struct {
@@ -64,7 +64,7 @@ func (k *Keeper) Take(response http.Header) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.latest = text
-	k.isDue = time.Since(k.savedAt) >= saveEvery
+	k.isDue = time.Since(k.savedAt) >= saveInterval
 }
 
 // SaveIfDue calls Save if a receipt arrived at least five minutes after the previous write.

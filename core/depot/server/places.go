@@ -22,8 +22,8 @@ const (
 	// maxWait is how long a party waits for the other one. It can then come again.
 	maxWait = 5 * time.Minute
 	// streamSilence is how long a joined stream can carry nothing. SSH sends keepalives more often.
-	streamSilence    = 2 * time.Minute
-	watchPlacesEvery = 5 * time.Second
+	streamSilence       = 2 * time.Minute
+	watchPlacesInterval = 5 * time.Second
 )
 
 // places holds the relay places that are in use. The zero value is ready, and safe for concurrent use.
@@ -187,7 +187,7 @@ func (p *places) wait(g *guest) (partner *guest, alive bool) {
 			p.mu.Unlock()
 			return partner, alive
 		}
-		g.conn.SetReadDeadline(time.Now().Add(depot.WaitingEvery))
+		g.conn.SetReadDeadline(time.Now().Add(depot.StillWaitingInterval))
 		p.mu.Unlock()
 
 		if !first && send(g.conn, []byte{depot.StillWaiting}) != nil {

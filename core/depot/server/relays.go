@@ -72,7 +72,7 @@ func (s *Server) watchPlaces(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(watchPlacesEvery):
+		case <-time.After(watchPlacesInterval):
 		}
 
 		if s.places.empty() {

@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	sweepEvery     = 10 * time.Minute
+	sweepInterval  = 10 * time.Minute
 	maxConnections = 4096
 )
 
@@ -178,7 +178,7 @@ func (s *Server) sweepUntilDone(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(sweepEvery):
+		case <-time.After(sweepInterval):
 		}
 	}
 }

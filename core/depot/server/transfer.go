@@ -17,8 +17,8 @@ const (
 	// silentFor is how long a request goes on without progress. It is long, because a client notices a hang by itself,
 	// and because a write returns only when much of the kernel's buffer is free.
 	silentFor = 10 * time.Minute
-	// signEvery is the shortest time between two signs that an upload makes progress.
-	signEvery = 5 * time.Second
+	// progressInterval is the shortest time between two signs that an upload makes progress.
+	progressInterval = 5 * time.Second
 )
 
 var errCutOff = refusal{http.StatusRequestTimeout, "the upload was interrupted"}
@@ -211,7 +211,7 @@ func (a *appender) Write(p []byte) (int, error) {
 	n, err := a.file.WriteAt(p, a.upload.size)
 	a.uploads.grow(a.upload, n)
 	a.spooled.Add(int64(n))
-	if time.Since(a.signed) >= signEvery {
+	if time.Since(a.signed) >= progressInterval {
 		a.signed = time.Now()
 		a.client.WriteHeader(http.StatusProcessing)
 	}

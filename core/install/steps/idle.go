@@ -75,8 +75,8 @@ func isRunning(s wire.Session) bool {
 
 const (
 	// workWait limits awaitOnlySessions. It leaves half of an update order's hour for the update.
-	workWait = 30 * time.Minute
-	workPoll = 3 * time.Second
+	workWait         = 30 * time.Minute
+	workPollInterval = 3 * time.Second
 )
 
 // awaitOnlySessions waits while requireOnlySessions would defer an update. The update's own steps report all errors.
@@ -88,7 +88,7 @@ func (inst *Installation) awaitOnlySessions(ctx context.Context, report func(wir
 	if HasCode(err, wire.CodeDeferred) {
 		report(wire.Step{Name: "idle", Status: "waiting", Detail: fault.Of(err).Msg})
 	}
-	for HasCode(err, wire.CodeDeferred) && backoff.Sleep(ctx, workPoll) {
+	for HasCode(err, wire.CodeDeferred) && backoff.Sleep(ctx, workPollInterval) {
 		err = inst.requireOnlySessions(ctx)
 	}
 }

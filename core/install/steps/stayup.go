@@ -13,8 +13,8 @@ const (
 	StepStayUp = "stay-up"
 	// MaxStayUp limits Setup.StayUp, so that the step ends within its time limit.
 	MaxStayUp = 4 * time.Minute
-	// stayUpPoll is how often the agent is asked whether it still runs.
-	stayUpPoll = time.Second
+	// stayUpPollInterval is how often the agent is asked whether it still runs.
+	stayUpPollInterval = time.Second
 	// unansweredFor is how long the agent may fail to answer, for example on a busy machine.
 	unansweredFor = 15 * time.Second
 
@@ -86,7 +86,7 @@ func (w uptimeWatch) run(ctx context.Context, period time.Duration) error {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(stayUpPoll):
+		case <-time.After(stayUpPollInterval):
 		}
 	}
 }

@@ -12,8 +12,8 @@ const (
 	minSleep = 10 * time.Second
 	// aliveTimeout is how long a connection has to respond when it is tested after a suspend.
 	aliveTimeout = 10 * time.Second
-	// refreshEvery leaves a refresh three seconds before the names are too old to use (R56).
-	refreshEvery = 7 * time.Second
+	// refreshInterval leaves a refresh three seconds before the names are too old to use (R56).
+	refreshInterval = 7 * time.Second
 	// refreshPause follows a failed refresh, which may have downloaded changes in vain.
 	refreshPause = time.Minute
 	// refreshFor is how long refreshes continue after a command starts. A shell that stays open needs none.
@@ -24,7 +24,7 @@ const (
 // changed. After a suspend, it tests every connection, because the keepalive timers were paused. It also shuts
 // down a server that is idle or has lost its socket.
 func (s *Server) maintain(ctx context.Context) {
-	tick := time.NewTicker(tickEvery)
+	tick := time.NewTicker(tickInterval)
 	defer tick.Stop()
 
 	clocks := clocks{wall: func() time.Time { return time.Now().Round(0) }}
@@ -60,7 +60,7 @@ func (s *Server) maintain(ctx context.Context) {
 
 // keepNamesFresh calls Config.RefreshNames until ctx ends.
 func (s *Server) keepNamesFresh(ctx context.Context) {
-	tick := time.NewTicker(refreshEvery)
+	tick := time.NewTicker(refreshInterval)
 	defer tick.Stop()
 
 	failedAt := map[string]time.Time{}

@@ -23,7 +23,7 @@ func TestSleepIsDetectedByWallClock(t *testing.T) { // R32
 			{"an hour's sleep", time.Hour, true}, {"the tick after it", 0, false}, {"a clock that is set back", -time.Hour, false},
 			{"a short sleep", 11 * time.Second, true},
 		} {
-			time.Sleep(tickEvery)
+			time.Sleep(tickInterval)
 			jump += step.jump
 			if got := c.slept(); got != step.slept {
 				t.Errorf("%s counts as a sleep: %v", step.what, got)
@@ -74,7 +74,7 @@ func TestNamesAreRefreshedOnlyAfterCommand(t *testing.T) { // R56
 			s.enter(step.clients)
 			time.Sleep(refreshFor)
 			synctest.Wait()
-			if n := refreshes.Swap(0); (n >= int64(refreshFor/refreshEvery)) != step.refreshes || (n > 0) != step.refreshes {
+			if n := refreshes.Swap(0); (n >= int64(refreshFor/refreshInterval)) != step.refreshes || (n > 0) != step.refreshes {
 				t.Errorf("%s: got %d refreshes", step.name, n)
 			}
 		}

@@ -75,7 +75,7 @@ type Config struct {
 	Upkeep func(ctx context.Context, m Upkept)
 	// Matched is called in the background each time a machine's identity is verified (R5). It can be nil.
 	Matched func(h mux.Hello, id wire.Identity)
-	// RefreshNames is called in the background every refreshEvery, for each plane to whose machines a connection is
+	// RefreshNames is called in the background every refreshInterval, for each plane to whose machines a connection is
 	// open. It can be nil.
 	RefreshNames func(ctx context.Context, plane string) error
 	// Outcome is called with the result of every dial. It can be nil.
@@ -105,8 +105,8 @@ const (
 	// The limit for the number of shared SSH connections lies between these two (see connLimit).
 	fewestConns = 256
 	mostConns   = 1024
-	// tickEvery is how often the server checks its connections.
-	tickEvery = 5 * time.Second
+	// tickInterval is how often the server checks its connections.
+	tickInterval = 5 * time.Second
 )
 
 // Server serves clients. Use New to create one.

@@ -22,8 +22,8 @@ const (
 	// maxKept is the maximum number of cached answers. Each takes a few kilobytes. If a command has more hosts,
 	// it runs ssh for nearly all of them.
 	maxKept = 10000
-	// pruneEvery is after how many new answers a process looks for old ones again.
-	pruneEvery = 100
+	// putsPerPrune is after how many new answers a process looks for old ones again.
+	putsPerPrune = 100
 	// abandoned is the age after which a temporary file is assumed to be left over from a crash, and is
 	// removed.
 	abandoned = time.Hour
@@ -96,7 +96,7 @@ func (c *Cache) put(key, text string) error {
 		return fmt.Errorf("cannot write the cache: %w", err)
 	}
 
-	if c.puts.Add(1)%pruneEvery != 1 {
+	if c.puts.Add(1)%putsPerPrune != 1 {
 		return nil
 	}
 

@@ -379,7 +379,7 @@ func TestCacheIsPrivateAndLimited(t *testing.T) {
 	}
 
 	c.limit = 256
-	const answers = 3*pruneEvery + 1
+	const answers = 3*putsPerPrune + 1
 	for i := range answers {
 		if err := c.put(fmt.Sprintf("k%04d", i), "user u\n"); err != nil {
 			t.Fatal(err)

@@ -25,8 +25,8 @@ const (
 	headStart = 300 * time.Millisecond
 	// stallTime is how long a program must run before its output matters. A quick test such as `nc -z` stays silent.
 	stallTime = time.Second
-	// lookEvery is how often fleet examines the output of a running ssh.
-	lookEvery = 50 * time.Millisecond
+	// pollInterval is how often fleet examines the output of a running ssh.
+	pollInterval = 50 * time.Millisecond
 )
 
 // Terminal lets the Match exec programs of one command talk to the user. It is safe for concurrent use.
@@ -206,7 +206,7 @@ func watch(cmd *exec.Cmd, look func(running time.Duration)) error {
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
 
-	tick := time.NewTicker(lookEvery)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
 		select {

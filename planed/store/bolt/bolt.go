@@ -61,8 +61,8 @@ type Options struct {
 	// Offline opens the store for maintenance while the plane is stopped. The store then does not update the time
 	// when the plane was last running. Otherwise, the next start would not see the downtime as an outage, and would
 	// report the machines as absent because they sent no check-ins during it.
-	Offline    bool
-	FlushEvery time.Duration // 0 means 5 s
+	Offline       bool
+	FlushInterval time.Duration // 0 means 5 s
 	// TombstonesFor is how long a tombstone is kept after its credential was last
 	// presented; 0 means 400 days.
 	TombstonesFor time.Duration
@@ -136,8 +136,8 @@ var _ store.Backup = (*Store)(nil)
 // Open opens the store and starts its writer. Only one process at a time can open a
 // store.
 func Open(path string, opts Options) (*Store, error) {
-	if opts.FlushEvery == 0 {
-		opts.FlushEvery = 5 * time.Second
+	if opts.FlushInterval == 0 {
+		opts.FlushInterval = 5 * time.Second
 	}
 	if opts.TombstonesFor == 0 {
 		opts.TombstonesFor = ledger.TombstonesFor
@@ -373,7 +373,7 @@ func (s *Store) flushLoop(ctx context.Context, opened time.Time) {
 	defer watcher.Wait()
 
 	watcher.Go(func() { s.noticePauses(ctx) })
-	tick := time.NewTicker(s.opts.FlushEvery)
+	tick := time.NewTicker(s.opts.FlushInterval)
 	defer tick.Stop()
 
 	prune := time.NewTicker(time.Hour)
@@ -395,7 +395,7 @@ func (s *Store) flushLoop(ctx context.Context, opened time.Time) {
 
 // pausedAfter returns how long the process must have stood still to count as paused. A stopped process, a frozen container
 // and a paused virtual machine hear no check-ins, although both clocks can keep running.
-func (s *Store) pausedAfter() time.Duration { return max(10*time.Second, 2*s.opts.FlushEvery) }
+func (s *Store) pausedAfter() time.Duration { return max(10*time.Second, 2*s.opts.FlushInterval) }
 
 // noticePauses calls Epoch regularly until ctx ends, so that a gap between two calls shows a pause or a jump of the
 // clock. It does nothing else, because a slow disk must not look like a pause.
@@ -417,8 +417,8 @@ func (s *Store) noticePauses(ctx context.Context) {
 	}
 }
 
-// aliveEvery is how often an idle plane records that it is still running.
-const aliveEvery = 30 * time.Second
+// aliveInterval is how often an idle plane records that it is still running.
+const aliveInterval = 30 * time.Second
 
 // Flush saves the last check-in times that are buffered in memory, and records that the plane is still running.
 func (s *Store) Flush(ctx context.Context) error {
@@ -458,7 +458,7 @@ func (s *Store) flushTimes(ctx context.Context) error {
 
 		idle = idle && !some
 		s.status.Lock()
-		recent := now.Sub(s.status.lastFlush) < aliveEvery
+		recent := now.Sub(s.status.lastFlush) < aliveInterval
 		s.status.Unlock()
 
 		if idle && recent && !s.stopping.Load() {

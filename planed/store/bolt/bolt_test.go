@@ -133,7 +133,7 @@ func TestOfflineOpenKeepsEndOfLastRun(t *testing.T) { // R19
 
 func TestTombstoneExpiresAfterLastUse(t *testing.T) { // R23
 	synctest.Test(t, func(t *testing.T) {
-		s, err := Open(filepath.Join(t.TempDir(), "db"), Options{Create: true, FlushEvery: time.Hour, TombstonesFor: 24 * time.Hour})
+		s, err := Open(filepath.Join(t.TempDir(), "db"), Options{Create: true, FlushInterval: time.Hour, TombstonesFor: 24 * time.Hour})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -183,7 +183,7 @@ func TestTombstoneExpiresAfterLastUse(t *testing.T) { // R23
 
 func TestExpiredTokenIsForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, err := Open(filepath.Join(t.TempDir(), "db"), Options{Create: true, FlushEvery: time.Hour})
+		s, err := Open(filepath.Join(t.TempDir(), "db"), Options{Create: true, FlushInterval: time.Hour})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -214,7 +214,7 @@ func TestExpiredTokenIsForgotten(t *testing.T) {
 }
 
 func TestPlainCheckInWritesNothing(t *testing.T) { // R17
-	s := open(t, filepath.Join(t.TempDir(), "db"), Options{Create: true, FlushEvery: time.Hour})
+	s := open(t, filepath.Join(t.TempDir(), "db"), Options{Create: true, FlushInterval: time.Hour})
 	sec := secret.New("fm_")
 	a, err := s.Admit(t.Context(), machine.Admission{By: storetest.Owner, Installation: secret.New("").Digest(), Credential: sec.Digest()}, time.Now())
 	if err != nil {

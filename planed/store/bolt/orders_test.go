@@ -100,7 +100,7 @@ func submitOrder(t *testing.T, s *Store, machine, id string, now time.Time) {
 
 func TestEndedOrderIsForgottenAfter30Days(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, err := Open(filepath.Join(t.TempDir(), "db"), Options{Create: true, FlushEvery: time.Hour})
+		s, err := Open(filepath.Join(t.TempDir(), "db"), Options{Create: true, FlushInterval: time.Hour})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -14,7 +14,7 @@ import (
 func TestChangesAreFlushedBeforeResponse(t *testing.T) { // R26, R55
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		path := filepath.Join(t.TempDir(), "plane.db")
-		s := open(t, path, Options{Create: true, FlushEvery: time.Hour})
+		s := open(t, path, Options{Create: true, FlushInterval: time.Hour})
 		disk.Watch(filepath.Dir(path))
 
 		// A receipt for an audit entry that a power cut can take would look like a rollback.

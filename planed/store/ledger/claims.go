@@ -25,7 +25,7 @@ func (s *Ledger) ClaimOrder(ctx context.Context, req store.MachineRequest, c ord
 
 	if unchanged {
 		next, err := Result(ctx, s.backend.ViewMachine, func(t Reader) (time.Duration, error) { return s.emptyClaim(t, req, c) })
-		if next != 0 && next < max(req.Gap, 2*order.Soon) {
+		if next != 0 && next < max(req.Gap, 2*order.FastPollInterval) {
 			// Refund most of the cost, so that a machine can follow the invitation but cannot ask without limit.
 			s.refund(ctx, req, req.Gap*3/4)
 		}
@@ -36,7 +36,7 @@ func (s *Ledger) ClaimOrder(ctx context.Context, req store.MachineRequest, c ord
 
 	return transactWithRefund(ctx, s, req, s.backend.Update, func(t *tx) (out store.OrderOffer, err error) {
 		r, standing, err := s.use(t, req.Machine, req.Presented, req.At)
-		out = store.OrderOffer{Standing: standing, Next: order.Every}
+		out = store.OrderOffer{Standing: standing, Next: order.IdlePollInterval}
 		if err != nil || !accepted(standing) || r.CloneSuspected {
 			return out, err
 		}
@@ -102,13 +102,13 @@ func pollsForSlot(t Reader, machine string, queue []order.Entry, c order.Claim, 
 func (s *Ledger) nextClaim(t Reader, queue []order.Entry, req store.MachineRequest, c order.Claim) (time.Duration, error) {
 	polls, err := pollsForSlot(t, req.Machine, queue, c, req.At)
 	if err != nil || (polls && order.ShouldFastPoll(queue, c, req.At)) {
-		return order.Soon, err
+		return order.FastPollInterval, err
 	}
-	next := min(order.RetryIn(queue, req.At), pollsEvery(t, req.Machine, req.At))
+	next := min(order.RetryIn(queue, req.At), pollInterval(t, req.Machine, req.At))
 	if polls {
 		next = min(next, s.waitLists.Join(queue, c, req.At))
 	}
-	return max(order.Soon, next), nil
+	return max(order.FastPollInterval, next), nil
 }
 
 // untidy reports whether a claim may have to change the order before it chooses one.

@@ -118,7 +118,7 @@ func (t *tx) dropExpiredFastPolls(now time.Time) (int, error) {
 		if len(over) == perGroup {
 			return errEnough
 		}
-		if fastPollInterval(k, v, now) == order.Every {
+		if fastPollInterval(k, v, now) == order.IdlePollInterval {
 			over = append(over, bytes.Clone(k))
 		}
 		return nil

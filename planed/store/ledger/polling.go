@@ -28,34 +28,34 @@ func (s *Ledger) startFastPoll(t *tx, o *order.Order, now time.Time) error {
 	return put(o.Machine+interactiveSuffix, order.InteractivePollWindow)
 }
 
-// PollsEvery implements store.Orders.
-func (s *Ledger) PollsEvery(ctx context.Context, machine string, now time.Time) (time.Duration, error) {
-	return Result(ctx, s.backend.ViewMachine, func(t Reader) (time.Duration, error) { return pollsEvery(t, machine, now), nil })
+// PollInterval implements store.Orders.
+func (s *Ledger) PollInterval(ctx context.Context, machine string, now time.Time) (time.Duration, error) {
+	return Result(ctx, s.backend.ViewMachine, func(t Reader) (time.Duration, error) { return pollInterval(t, machine, now), nil })
 }
 
-func pollsEvery(t Reader, machine string, now time.Time) time.Duration {
-	every := order.Every
+func pollInterval(t Reader, machine string, now time.Time) time.Duration {
+	interval := order.IdlePollInterval
 	for _, key := range [][]byte{[]byte(machine), []byte(machine + interactiveSuffix)} {
-		every = min(every, fastPollInterval(key, t.Get(FastPolls, key), now))
+		interval = min(interval, fastPollInterval(key, t.Get(FastPolls, key), now))
 	}
-	return every
+	return interval
 }
 
-// fastPollInterval returns when a record from the table FastPolls lets the machine ask again, or order.Every if it is not in effect.
+// fastPollInterval returns when a record from the table FastPolls lets the machine ask again, or order.IdlePollInterval if it is not in effect.
 // One that is too far ahead is not, because the clock was set back.
 func fastPollInterval(key, value []byte, now time.Time) time.Duration {
 	if len(value) != 8 {
-		return order.Every
+		return order.IdlePollInterval
 	}
 
-	lasts, longest := order.FastPollWindow, order.Every
+	lasts, longest := order.FastPollWindow, order.IdlePollInterval
 	if bytes.HasSuffix(key, []byte(interactiveSuffix)) {
 		lasts, longest = order.InteractivePollWindow, order.InteractiveGap
 	}
 
 	left := time.UnixMilli(int64(binary.BigEndian.Uint64(value))).Sub(now)
 	if left <= 0 || left > 2*lasts {
-		return order.Every
+		return order.IdlePollInterval
 	}
 
 	return min(order.FastPollDelay(lasts-left), longest)

@@ -18,8 +18,8 @@ import (
 // The database clock is used only to measure that gap, so it need not be set correctly. If it jumps, the plane
 // records a false outage, which cannot make a machine look absent. All other times come from the replicas.
 const (
-	beatEvery   = 500 * time.Millisecond
-	outageAfter = 2 * time.Second
+	heartbeatInterval = 500 * time.Millisecond
+	outageAfter       = 2 * time.Second
 )
 
 // status is what a replica last learned about the database. It may be stale, so it is never used to deny access.

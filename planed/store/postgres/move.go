@@ -85,8 +85,8 @@ func (d *Database) Status(ctx context.Context, create bool) (Status, error) {
 func (d *Database) Serving(ctx context.Context) (serving bool, err error) {
 	err = d.s.run(ctx, reading, func(t *tx) error {
 		first, clock := t.readEpoch()
-		for n := 0; n < int(answerFor/beatEvery) && clock-first.beat < time.Minute.Microseconds() && !serving; n++ {
-			time.Sleep(beatEvery)
+		for n := 0; n < int(answerFor/heartbeatInterval) && clock-first.beat < time.Minute.Microseconds() && !serving; n++ {
+			time.Sleep(heartbeatInterval)
 			e, _ := t.readEpoch()
 			serving = e.beat != first.beat
 		}

@@ -132,14 +132,14 @@ func Open(ctx context.Context, dsn secret.Text, opts Options) (*Store, error) {
 	s.requests = startJobQueue(work, &s.workers, pace{queue: 256, group: 8, pause: pause, strict: true}, s.enrollAll)
 	s.again = startJobQueue(work, &s.workers, pace{queue: 256, group: 8, pause: 2 * pause, strict: true}, s.enrollAll)
 	s.networks.forget()
-	s.every(work, enroll.Life, s.networks.forget)
+	s.runPeriodically(work, enroll.Life, s.networks.forget)
 	if !opts.Offline {
-		s.every(work, beatEvery, func() { s.beat(work) })
-		s.every(work, time.Second, func() { s.flushUses(work) }) // ignore the error: unwritten counts stay for the next flush
-		s.every(work, 5*time.Second, func() { s.FlushTokens(work) })
+		s.runPeriodically(work, heartbeatInterval, func() { s.beat(work) })
+		s.runPeriodically(work, time.Second, func() { s.flushUses(work) }) // ignore the error: unwritten counts stay for the next flush
+		s.runPeriodically(work, 5*time.Second, func() { s.FlushTokens(work) })
 		opened := s.opts.Now()
 		s.workers.Go(func() { s.expire(work, opened) })
-		s.every(work, time.Hour, func() { s.expire(work, s.opts.Now()) })
+		s.runPeriodically(work, time.Hour, func() { s.expire(work, s.opts.Now()) })
 	}
 
 	return s, nil
@@ -166,7 +166,7 @@ func (s *Store) prepare(ctx context.Context) error {
 	return s.beat(ctx)
 }
 
-func (s *Store) every(ctx context.Context, d time.Duration, f func()) {
+func (s *Store) runPeriodically(ctx context.Context, d time.Duration, f func()) {
 	s.workers.Go(func() {
 		tick := time.NewTicker(d)
 		defer tick.Stop()

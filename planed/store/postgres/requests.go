@@ -147,7 +147,7 @@ func (s *Store) Poll(ctx context.Context, poll secret.Digest, now time.Time) (st
 		var heard int64
 		t.exec(byIndex)
 		t.query(`SELECT true, heard FROM request WHERE poll = $1 AND expires > $2`, args{key, micros(now)}, args{&waits, &heard}, nil)
-		if waits && now.Sub(timeOf(heard)) >= enroll.PollEvery/2 {
+		if waits && now.Sub(timeOf(heard)) >= enroll.PollInterval/2 {
 			t.limit()
 			t.exec(`SELECT set_config('synchronous_commit', 'off', true)`)
 			t.exec(`UPDATE request SET heard = $2 WHERE poll = $1 AND heard = $3`, key, micros(now), heard)

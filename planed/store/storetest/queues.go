@@ -160,8 +160,8 @@ func interactiveBatchFastPollsLonger(t *testing.T, f Fixture) { // R45
 		req.At = req.At.Add(offer.Next)
 	}
 
-	for at, want := range map[time.Time]time.Duration{until.Add(-time.Second): order.InteractiveGap, until: order.Every} {
-		if got, err := r.s.PollsEvery(t.Context(), b.ID, at); got != want || err != nil {
+	for at, want := range map[time.Time]time.Duration{until.Add(-time.Second): order.InteractiveGap, until: order.IdlePollInterval} {
+		if got, err := r.s.PollInterval(t.Context(), b.ID, at); got != want || err != nil {
 			t.Errorf("%s before the end: the machine polls every %s, want %s; error %v", until.Sub(at), got, want, err)
 		}
 	}
@@ -172,12 +172,12 @@ func smallBatchStartsFastPolling(t *testing.T, f Fixture) {
 	b := r.boxes[0]
 	r.submit(0, r.boxes...)
 	r.gets(b, "up")
-	if next := r.offer(r.boxes[1], order.Claim{Idle: true}).Next; next != order.Soon {
+	if next := r.offer(r.boxes[1], order.Claim{Idle: true}).Next; next != order.FastPollInterval {
 		t.Errorf("the first machine that a large batch holds asks again after %s", next)
 	}
 
 	r.exits(b, "up", 0)
-	if next := r.offer(b, order.Claim{Idle: true}).Next; next != order.Every {
+	if next := r.offer(b, order.Claim{Idle: true}).Next; next != order.IdlePollInterval {
 		t.Errorf("after a large batch, the machine asks again after %s", next)
 	}
 
@@ -206,7 +206,7 @@ func smallBatchStartsFastPolling(t *testing.T, f Fixture) {
 	}
 
 	r.now = until
-	if next := r.offer(b, order.Claim{Idle: true}).Next; next != order.Every {
+	if next := r.offer(b, order.Claim{Idle: true}).Next; next != order.IdlePollInterval {
 		t.Errorf("after two minutes, the machine asks again after %s", next)
 	}
 }

@@ -34,8 +34,8 @@ const (
 	// withoutPlane, which leaves time for a second key exchange.
 	explainAfter = 2 * time.Second
 	withoutPlane = 15 * time.Second
-	// useEvery is how often a command uses its relay, so that a forward without connections keeps it open.
-	useEvery = time.Minute
+	// keepAliveInterval is how often a command uses its relay, so that a forward without connections keeps it open.
+	keepAliveInterval = time.Minute
 )
 
 // target is a reach.Target at a relay.
@@ -93,7 +93,7 @@ func (t *target) awaitMachine(ctx context.Context) error {
 }
 
 func (t *target) keepOpen(ctx context.Context) {
-	for backoff.Sleep(ctx, useEvery) {
+	for backoff.Sleep(ctx, keepAliveInterval) {
 		client := agentclient.New(t.Target)
 		client.Identity(ctx) // the command reports what fails
 		client.Close()

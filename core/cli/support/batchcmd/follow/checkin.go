@@ -19,10 +19,10 @@ type Machines interface {
 const checkInLookupTimeout = 2 * time.Second
 
 // NextCheckIn says when a machine will learn of a new order. The machine must have checked in before.
-func NextCheckIn(row wire.Machine, pollsEvery time.Duration) string {
+func NextCheckIn(row wire.Machine, pollInterval time.Duration) string {
 	seconds := max(row.IntervalS-*row.LastCheckAgeS, 1)
-	if pollsEvery > 0 && pollsEvery.Seconds() < seconds {
-		return fmt.Sprintf("next poll within %.0f s", pollsEvery.Seconds())
+	if pollInterval > 0 && pollInterval.Seconds() < seconds {
+		return fmt.Sprintf("next poll within %.0f s", pollInterval.Seconds())
 	}
 	return fmt.Sprintf("next check-in in %.0f s", seconds)
 }
@@ -42,16 +42,16 @@ func (s *watching) noteCheckIn(ctx context.Context, m *watched) {
 	ctx, cancel := context.WithTimeout(ctx, checkInLookupTimeout)
 	defer cancel()
 
-	row, pollsEvery, err := s.Machines.MachineAndPolling(ctx, m.ID)
+	row, pollInterval, err := s.Machines.MachineAndPolling(ctx, m.ID)
 	if err != nil || row.LastCheckAgeS == nil { // a token may be unable to read machines
 		return
 	}
 
 	name := s.Report.Label(m.Machine)
 	if len(s.targets) == 1 {
-		s.notef("fleet: waiting for %s to fetch the order (%s)", name, NextCheckIn(row, pollsEvery))
+		s.notef("fleet: waiting for %s to fetch the order (%s)", name, NextCheckIn(row, pollInterval))
 	} else {
-		s.notef("fleet: machines without SSH fetch the order when they check in (%s: %s)", name, NextCheckIn(row, pollsEvery))
+		s.notef("fleet: machines without SSH fetch the order when they check in (%s: %s)", name, NextCheckIn(row, pollInterval))
 	}
 }
 

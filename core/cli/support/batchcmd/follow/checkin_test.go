@@ -60,13 +60,13 @@ func TestWatchShowsNextCheckInOnce(t *testing.T) {
 
 func TestNoteNamesEarlierOfPollAndCheckIn(t *testing.T) {
 	row := wire.Machine{IntervalS: 30, LastCheckAgeS: new(26.0)}
-	for every, want := range map[time.Duration]string{
+	for interval, want := range map[time.Duration]string{
 		0:               "next check-in in 4 s",
 		2 * time.Second: "next poll within 2 s",
 		5 * time.Second: "next check-in in 4 s",
 	} {
-		if got := NextCheckIn(row, every); got != want {
-			t.Errorf("polling every %v: got %q, want %q", every, got, want)
+		if got := NextCheckIn(row, interval); got != want {
+			t.Errorf("polling every %v: got %q, want %q", interval, got, want)
 		}
 	}
 }

@@ -71,8 +71,8 @@ const (
 	fetchedPieceTimeout = 2 * time.Minute
 	// noteFailureAfter is how long fleet waits for an object before it says that the depot fails.
 	noteFailureAfter = 5 * time.Second
-	// recordEvery is how often fleet asks the plane about an order while no output arrives.
-	recordEvery = 3 * time.Second
+	// recordPollInterval is how often fleet asks the plane about an order while no output arrives.
+	recordPollInterval = 3 * time.Second
 )
 
 // ErrNotUploaded means that the depot lacks all or the rest of a stream.
@@ -312,7 +312,7 @@ func (d *download) read(ctx context.Context) (body []byte, last bool, err error)
 
 // orderRuns reports whether the order is still at work, as far as the plane has said.
 func (d *download) orderRuns(ctx context.Context) bool {
-	if !wire.OrderEnded(d.record.State) && time.Since(d.asked) >= recordEvery {
+	if !wire.OrderEnded(d.record.State) && time.Since(d.asked) >= recordPollInterval {
 		if record, err := d.Plane.Order(ctx, d.record.Machine, d.record.ID); err == nil {
 			d.record = record
 		}

@@ -13,8 +13,8 @@ import (
 
 // fleet abandons a Match exec program only when SSH could add nothing to the result, so it never needs a second attempt.
 
-// resultEvery is how often fleet looks for an order's result while a Match exec program runs.
-const resultEvery = time.Second
+// resultPollInterval is how often fleet looks for an order's result while a Match exec program runs.
+const resultPollInterval = time.Second
 
 // optional marks a connection as optional if the depot may get the order's output.
 func (l *Links) optional(ctx context.Context, one *fanout.One, order string) context.Context {
@@ -27,7 +27,7 @@ func (l *Links) optional(ctx context.Context, one *fanout.One, order string) con
 // awaitResult waits until the order's result is available without SSH. It returns false if ctx ends first, or if the
 // output in the depot has a gap.
 func (l *Links) awaitResult(ctx context.Context, machine, order string) bool {
-	for backoff.Sleep(ctx, resultEvery) {
+	for backoff.Sleep(ctx, resultPollInterval) {
 		switch whole, err := l.Depot.hasWhole(ctx, machine, order); {
 		case whole:
 			l.abandoned.Store(true)
@@ -46,7 +46,7 @@ func (l *Links) canSkip(ctx context.Context, one *fanout.One, order string) bool
 		return false
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, resultEvery)
+	ctx, cancel := context.WithTimeout(ctx, resultPollInterval)
 	defer cancel()
 	whole, _ := l.Depot.hasWhole(ctx, one.ID, order)
 	return whole

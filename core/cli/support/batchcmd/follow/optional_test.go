@@ -25,9 +25,9 @@ func TestMatchExecIsAbandonedOnlyForWholeResult(t *testing.T) {
 		change func(*shelf)
 		want   time.Duration
 	}{
-		{"uploaded", func(*shelf) {}, resultEvery},
+		{"uploaded", func(*shelf) {}, resultPollInterval},
 		{"still running", func(s *shelf) { s.lateBy = time.Minute }, time.Minute},
-		{"ended without starting", func(s *shelf) { s.record.StartedAt, s.objects = nil, nil }, resultEvery},
+		{"ended without starting", func(s *shelf) { s.record.StartedAt, s.objects = nil, nil }, resultPollInterval},
 		{"upload failed", func(s *shelf) { s.objects = nil }, never},
 		{"end is missing", func(s *shelf) { delete(s.objects, 1) }, never},
 		{"gap", func(s *shelf) { s.objects[1] = s.seal(s.slot(), 1, 5, "wo") }, never},

@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	// reconnectEvery is the pause between attempts to reconnect to a machine that an order made unreachable, for
+	// reconnectInterval is the delay between attempts to reconnect to a machine that an order made unreachable, for
 	// example by rebooting it.
-	reconnectEvery = 2 * time.Second
+	reconnectInterval = 2 * time.Second
 	// triesAfterEnd is how many attempts follow the end of such an order. The agent can be back before the SSH server.
 	triesAfterEnd = 3
 )
@@ -39,7 +39,7 @@ func (o Outputs) printAcrossBoots(ctx context.Context, one *fanout.One, order st
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(reconnectEvery):
+		case <-time.After(reconnectInterval):
 		}
 		at, err = o.Links.print(ctx, one, order, at)
 	}
