@@ -13,18 +13,18 @@ const watchdogTimeout = 3 * time.Minute
 
 // heartbeatFor runs a heartbeat for an hour. It returns the longest time without a beat, and whether the agent was
 // found hung.
-func heartbeatFor(loop chan struct{}, disk func()) (gap time.Duration, hung bool) {
+func heartbeatFor(loop chan struct{}, disk func()) (longestSilence time.Duration, hung bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 	defer cancel()
 	last := time.Now()
 	note := func() {
-		gap = max(gap, time.Since(last))
+		longestSilence = max(longestSilence, time.Since(last))
 		last = time.Now()
 	}
 	h := &heartbeat{interval: heartbeatInterval, loop: loop, disk: disk, beat: note, hung: func() { hung = true }}
 	h.run(ctx)
 	note()
-	return gap, hung
+	return longestSilence, hung
 }
 
 func TestWorkingAgentBeatsWithoutTouchingDisk(t *testing.T) {
@@ -35,9 +35,9 @@ func TestWorkingAgentBeatsWithoutTouchingDisk(t *testing.T) {
 			for range loop {
 			}
 		}()
-		gap, hung := heartbeatFor(loop, func() { t.Error("the heartbeat wrote to the disk") })
-		if hung || gap > heartbeatInterval {
-			t.Errorf("hung: %v, longest gap: %v", hung, gap)
+		longestSilence, hung := heartbeatFor(loop, func() { t.Error("the heartbeat wrote to the disk") })
+		if hung || longestSilence > heartbeatInterval {
+			t.Errorf("hung: %v, longest gap: %v", hung, longestSilence)
 		}
 	})
 }
@@ -47,21 +47,21 @@ func TestHungDiskCausesNoRestart(t *testing.T) { // R17, R29
 		back := make(chan struct{})
 		defer close(back)
 		var writes atomic.Int32
-		gap, hung := heartbeatFor(make(chan struct{}), func() {
+		longestSilence, hung := heartbeatFor(make(chan struct{}), func() {
 			writes.Add(1)
 			<-back
 		})
-		if hung || gap > watchdogTimeout/2 || writes.Load() != 1 {
-			t.Errorf("hung: %v, longest gap: %v, waiting writes: %d", hung, gap, writes.Load())
+		if hung || longestSilence > watchdogTimeout/2 || writes.Load() != 1 {
+			t.Errorf("hung: %v, longest gap: %v, waiting writes: %d", hung, longestSilence, writes.Load())
 		}
 	})
 }
 
 func TestHungLoopEndsAgent(t *testing.T) { // R29
 	synctest.Test(t, func(t *testing.T) {
-		gap, hung := heartbeatFor(make(chan struct{}), func() {})
-		if !hung || gap <= watchdogTimeout {
-			t.Errorf("hung: %v, longest gap: %v; want the watchdog to act first, and then the agent itself", hung, gap)
+		longestSilence, hung := heartbeatFor(make(chan struct{}), func() {})
+		if !hung || longestSilence <= watchdogTimeout {
+			t.Errorf("hung: %v, longest gap: %v; want the watchdog to act first, and then the agent itself", hung, longestSilence)
 		}
 	})
 }

@@ -23,8 +23,8 @@ import (
 )
 
 const (
-	busyInterval = 2 * time.Second  // the time between two measurements while sessions or orders run
-	crossedGap   = 15 * time.Second // the shortest time between two calls of Reader.Crossed
+	busyInterval       = 2 * time.Second  // the time between two measurements while sessions or orders run
+	minCrossedInterval = 15 * time.Second // the shortest time between two calls of Reader.Crossed
 )
 
 // Reader keeps the capacity of the machine up to date. It is safe for concurrent use.
@@ -107,7 +107,7 @@ func (r *Reader) Read() {
 	c.MemoryBytes = steadyBytes(before.MemoryBytes, c.MemoryBytes)
 	c.DiskBytes = steadyBytes(before.DiskBytes, c.DiskBytes)
 	r.last.Store(&c)
-	if below != r.floors && time.Since(r.crossedAt) >= crossedGap {
+	if below != r.floors && time.Since(r.crossedAt) >= minCrossedInterval {
 		r.floors, r.crossedAt = below, time.Now()
 		r.Crossed()
 	}

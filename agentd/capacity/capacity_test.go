@@ -50,7 +50,7 @@ func TestCrossedLimitIsReportedWithPauses(t *testing.T) { // R30
 			after time.Duration
 			disk  int64
 			want  int
-		}{{0, 1 << 30, 0}, {0, 100 << 20, 1}, {time.Second, 2 << 30, 1}, {crossedGap, 2 << 30, 2}, {time.Hour, 3 << 30, 2}} {
+		}{{0, 1 << 30, 0}, {0, 100 << 20, 1}, {time.Second, 2 << 30, 1}, {minCrossedInterval, 2 << 30, 2}, {time.Hour, 3 << 30, 2}} {
 			time.Sleep(s.after)
 			c.DiskBytes = s.disk
 			if r.Read(); *crossed != s.want {

@@ -148,9 +148,9 @@ func (l *Loop) noteOffset(at, now time.Time, took time.Duration) {
 		return
 	}
 
-	// Rate-limit the Skewed callback to one call per skewedGap. A skipped call leaves reportedOffset unchanged,
+	// Rate-limit the Skewed callback to one call per minSkewInterval. A skipped call leaves reportedOffset unchanged,
 	// so the next check-in tries again.
-	if since := elapsed - l.skewedElapsed; l.reportedOffset == 0 || l.clockSet || since < 0 || since >= skewedGap {
+	if since := elapsed - l.skewedElapsed; l.reportedOffset == 0 || l.clockSet || since < 0 || since >= minSkewInterval {
 		l.reportedOffset, l.skewedElapsed, l.clockSet = off, elapsed, false
 		l.Skewed()
 	}

@@ -16,15 +16,15 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// paced returns the answer function for a fake plane. Its answers carry the given interval, minimum gap between
-// check-ins, and test floor (the lower minimum gap for test labs), all in seconds.
-func paced(interval, gap, testFloor float64) func(int, credential.Credential) (*wire.CheckAnswer, error) {
+// paced returns the answer function for a fake plane. Its answers carry the given interval, minimum interval between
+// check-ins, and test floor (the lower minimum interval for test labs), all in seconds.
+func paced(interval, minInterval, testFloor float64) func(int, credential.Credential) (*wire.CheckAnswer, error) {
 	return func(_ int, c credential.Credential) (*wire.CheckAnswer, error) {
 		return &wire.CheckAnswer{
 			Machine:    c.Machine,
 			Generation: c.Generation,
 			IntervalS:  interval,
-			MinGapS:    gap,
+			MinGapS:    minInterval,
 			TestFloorS: testFloor,
 			Mark:       "m",
 			PlaneTime:  time.Now(),

@@ -55,7 +55,7 @@ type Loop struct {
 	// result of the last credential write, ClockProblem or CertificateProblem changes.
 	Changed func()
 	// Skewed is called when the clock offset to the plane has changed by more than `offsetMatters` since the
-	// previous call (or from zero, at first). Calls are at least `skewedGap` apart, unless the machine's clock
+	// previous call (or from zero, at first). Calls are at least `minSkewInterval` apart, unless the machine's clock
 	// was set in between. Skewed must not block.
 	Skewed func()
 	// Accepted, if it is not nil, is called with the plane's answer to each accepted check-in. It must
@@ -456,9 +456,9 @@ func (l *Loop) header() wire.CheckHeader {
 // caused by slow answers.
 const offsetMatters = 5 * time.Second
 
-// skewedGap is the minimum time between calls to Skewed. Without it, a compromised plane could make the machine
+// minSkewInterval is the minimum time between calls to Skewed. Without it, a compromised plane could make the machine
 // run its probes after every check-in.
-const skewedGap = time.Minute
+const minSkewInterval = time.Minute
 
 // body returns the body of a check-in, at most wire.MaxCheckBody bytes long. If the presented secret or key was
 // created for a rotation request, the body echoes that request (R16). The plane ignores an echo that matches

@@ -117,7 +117,7 @@ func withLoop(t *testing.T, answer func(int, credential.Credential) (*wire.Check
 	})
 }
 
-func gaps(at []time.Time) []time.Duration {
+func intervals(at []time.Time) []time.Duration {
 	var g []time.Duration
 	for i := 1; i < len(at); i++ {
 		g = append(g, at[i].Sub(at[i-1]))
@@ -132,7 +132,7 @@ func TestPlaneSetsInterval(t *testing.T) { // R9
 		}
 
 		time.Sleep(10 * time.Minute)
-		for _, g := range gaps(p.times()) {
+		for _, g := range intervals(p.times()) {
 			if g < 57*time.Second || g > 63*time.Second {
 				t.Errorf("%v between two checks, want about 60 s", g)
 			}
@@ -154,7 +154,7 @@ func TestCheckInsRespectFloor(t *testing.T) { // R9, R10
 			time.Sleep(100 * time.Millisecond)
 			l.Kick() // agentd does this whenever the readiness changes
 		}
-		for _, g := range gaps(p.times()) {
+		for _, g := range intervals(p.times()) {
 			if g < 10*time.Second {
 				t.Errorf("%v between two checks, want at least 10 s", g)
 			}
@@ -194,7 +194,7 @@ func TestCheckInsSpreadAfterOutage(t *testing.T) { // R19, R22
 			time.Sleep(30 * time.Minute)
 
 			at := p.times()
-			for i, g := range gaps(at)[1:] {
+			for i, g := range intervals(at)[1:] {
 				if g < 10*time.Second || g > 61*time.Second {
 					t.Errorf("check %d was made after %v, want 10 s to 61 s", i, g)
 				}
@@ -209,7 +209,7 @@ func TestCheckInsSpreadAfterOutage(t *testing.T) { // R19, R22
 				t.Fatalf("%d checks in the five minutes after the outage", len(at)-n)
 			}
 
-			g := gaps(at[n:])[0]
+			g := intervals(at[n:])[0]
 			after[g] = true
 			if g < 10*time.Second || g > 70*time.Second {
 				t.Errorf("the first gap after the outage is %v", g)
@@ -245,7 +245,7 @@ func TestStopIsReportedAfterPause(t *testing.T) { // R11
 func TestRetryAfterIsRespectedAndSpread(t *testing.T) { // R19
 	withLoop(t, refuse(plane.Refusal{Code: wire.CodeBusy, Status: 503, RetryAfter: 2 * time.Minute}), func(l *Loop, p *fake) {
 		time.Sleep(time.Hour)
-		for _, g := range gaps(p.times()) {
+		for _, g := range intervals(p.times()) {
 			if g < 2*time.Minute || g > 2*time.Minute+31*time.Second {
 				t.Errorf("%v between two checks, want 2m0s to 2m31s", g)
 			}

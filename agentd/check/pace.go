@@ -17,10 +17,10 @@ const (
 	maxFloor = 15 * time.Minute
 	// minTestFloor is the shortest time between check-ins that a plane in a test lab can allow.
 	minTestFloor = 100 * time.Millisecond
-	// revokedGap is the minimum time between a `revoked` answer and the second one that confirms it. The check-ins
+	// minRevokedInterval is the minimum time between a `revoked` answer and the second one that confirms it. The check-ins
 	// stop only after that confirmation (R22).
-	revokedGap = time.Minute
-	labGap     = 6 // in a test lab, labGap times the minimum time between check-ins replaces revokedGap
+	minRevokedInterval = time.Minute
+	labRevokedFactor   = 6 // in a test lab, labRevokedFactor times the minimum time between check-ins replaces minRevokedInterval
 )
 
 // pace decides when the next check-in is due. It holds the interval from the last
@@ -97,15 +97,15 @@ func (p *pace) refused() time.Duration {
 // doubt returns the time between a first `revoked` answer and the check-in that must confirm it.
 func (p *pace) doubt() time.Duration {
 	if p.testFloor > 0 {
-		return labGap * p.testFloor
+		return labRevokedFactor * p.testFloor
 	}
-	return revokedGap
+	return minRevokedInterval
 }
 
 // settle returns how long a check-in may wait for the clock to be synchronized.
 func (p *pace) settle() time.Duration {
 	if p.testFloor > 0 {
-		return min(clock.Settle, labGap*p.testFloor)
+		return min(clock.Settle, labRevokedFactor*p.testFloor)
 	}
 	return clock.Settle
 }

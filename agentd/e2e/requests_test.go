@@ -155,15 +155,15 @@ func BenchmarkCheckInsWithSlowDisk(b *testing.B) {
 				hangLog(m, p)
 			}
 
-			var gaps []float64
+			var intervals []float64
 			last := nextCheckIns(b, p, 5)[4]
 			for b.Loop() {
 				next := nextCheckIns(b, p, 1)[0]
-				gaps, last = append(gaps, 1000*next.At.Sub(last.At).Seconds()), next
+				intervals, last = append(intervals, 1000*next.At.Sub(last.At).Seconds()), next
 			}
 
-			b.ReportMetric(median(gaps), "ms-median")
-			b.ReportMetric(slices.Max(gaps), "ms-longest")
+			b.ReportMetric(median(intervals), "ms-median")
+			b.ReportMetric(slices.Max(intervals), "ms-longest")
 		})
 	}
 }

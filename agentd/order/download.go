@@ -6,16 +6,16 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// downloadGap is the shortest time between two reports of progress, for all orders together. The plane charges for
+// minDownloadReportInterval is the shortest time between two reports of progress, for all orders together. The plane charges for
 // them, and the machine needs the rest of its credit for check-ins.
-const downloadGap = 5 * time.Second
+const minDownloadReportInterval = 5 * time.Second
 
 // noteDownload makes the runner report a running order again when its download has changed.
 func (r *Runner) noteDownload(n Name, d wire.OrderDownload) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	p := r.progress[n]
-	if d == p.download || d == (wire.OrderDownload{}) || time.Since(r.downloadNoted) < downloadGap {
+	if d == p.download || d == (wire.OrderDownload{}) || time.Since(r.downloadNoted) < minDownloadReportInterval {
 		return
 	}
 	p.download = d

@@ -124,7 +124,7 @@ func recordProgress(dir string, size int64) (tell func(wire.OrderDownload), stop
 
 	recording.Go(func() {
 		began := time.Now()
-		for gap := firstProgress; pause(ctx, gap) == nil; gap = min(max(time.Since(began)/4, shortestProgress), longestProgress) {
+		for delay := firstProgress; pause(ctx, delay) == nil; delay = min(max(time.Since(began)/4, shortestProgress), longestProgress) {
 			mu.Lock()
 			d := latest
 			mu.Unlock()

@@ -153,7 +153,7 @@ func (c *conductor) disturbed(ctx context.Context) error {
 // reachBy returns nil as soon as the plane has answered.
 func (c *conductor) reachBy(ctx context.Context, deadline time.Time) error {
 	var failure error
-	for gap := firstReachPause; ; gap = min(2*gap, tryInterval) {
+	for delay := firstReachPause; ; delay = min(2*delay, tryInterval) {
 		began := time.Now()
 		try, cancel := context.WithTimeout(ctx, min(time.Until(deadline), tryTimeout))
 		err := c.machine.reach(try)
@@ -163,7 +163,7 @@ func (c *conductor) reachBy(ctx context.Context, deadline time.Time) error {
 
 		cancel()
 		if err != nil {
-			pause(ctx, min(gap-time.Since(began), time.Until(deadline)))
+			pause(ctx, min(delay-time.Since(began), time.Until(deadline)))
 		}
 
 		if disturbed := c.disturbed(ctx); disturbed != nil || err == nil {

@@ -226,12 +226,12 @@ func usage(dir string) (n int64) {
 	return n
 }
 
-// sweepGap is the minimum time between two sweeps, because a sweep reads every session. When free space is
-// below lowSpace, urgentGap applies instead, because a command may be blocked until old output is deleted.
+// minSweepInterval is the minimum time between two sweeps, because a sweep reads every session. When free space is
+// below lowSpace, urgentSweepInterval applies instead, because a command may be blocked until old output is deleted.
 const (
-	sweepGap  = 10 * time.Second
-	urgentGap = time.Second
-	lowSpace  = 1 << 30 // free space in bytes
+	minSweepInterval    = 10 * time.Second
+	urgentSweepInterval = time.Second
+	lowSpace            = 1 << 30 // free space in bytes
 	// If fewer than minFree bytes are free, Create deletes old sessions before it starts a new one.
 	minFree = 64 << 20
 )
@@ -246,13 +246,13 @@ func (m *Manager) SweepSoon() {
 
 	m.background.Go(func() {
 		defer m.sweeping.Store(false)
-		gap := sweepGap
+		minInterval := minSweepInterval
 		if n := freeBytes(m.Dir); n >= 0 && n < lowSpace {
-			gap = urgentGap
+			minInterval = urgentSweepInterval
 		}
 
 		select {
-		case <-time.After(time.Until(time.Unix(0, m.lastSweep.Load()).Add(gap))):
+		case <-time.After(time.Until(time.Unix(0, m.lastSweep.Load()).Add(minInterval))):
 		case <-m.closedChan():
 			return
 		}

@@ -70,7 +70,7 @@ func (a *API) certify(c *call) error {
 
 	now := a.Now().Truncate(time.Millisecond)
 	until := now.Add(a.CertificateLife).Truncate(time.Second)
-	did, err := a.Store.Certify(c.ctx(), store.Certification{Machine: id, Gap: a.Policy.MinGap(), Certification: machine.Certification{
+	did, err := a.Store.Certify(c.ctx(), store.Certification{Machine: id, MinInterval: a.Policy.MinInterval(), Certification: machine.Certification{
 		Bearer: bearer, Presented: presented, Key: secret.Digest(asked.Digest), Until: until, At: now, Unreachable: req.Unreachable, Switch: toBearer}})
 	if err != nil {
 		a.metrics.certificates.refused.Inc()

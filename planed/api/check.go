@@ -68,7 +68,7 @@ func (a *API) handleCheckIn(c *call) error {
 	checkIn.Wanted.Trust, checkIn.Spared.Trust = a.now(wire.MaterialTrust).Counted()
 
 	did, err := a.Store.CheckIn(c.ctx(), store.CheckIn{
-		Machine: id, Gap: a.Policy.MinGap(), CheckIn: checkIn,
+		Machine: id, MinInterval: a.Policy.MinInterval(), CheckIn: checkIn,
 		Body: func() (*wire.CheckBody, error) {
 			var b wire.CheckBody
 			return &b, decodeLenient(c.body, &b)
@@ -108,7 +108,7 @@ func (a *API) handleCheckIn(c *call) error {
 	}
 
 	if checkIn.Short && !a.hasNews(c, &did) {
-		pace := wire.ShortPace(interval, a.Policy.MinGap(), a.Policy.TestFloor)
+		pace := wire.ShortPace(interval, a.Policy.MinInterval(), a.Policy.TestFloor)
 		answerShort(c, wire.ShortAnswer{Machine: id, Generation: did.Generation, Mark: checkIn.GivenMark(), PlaneTime: now, Pace: pace})
 		return nil
 	}
@@ -233,7 +233,7 @@ func appendPace(b []byte, p machine.Policy, interval time.Duration) []byte {
 	b = append(b, `,"interval_s":`...)
 	b = appendSeconds(b, interval)
 	b = append(b, `,"min_gap_s":`...)
-	b = appendSeconds(b, p.MinGap())
+	b = appendSeconds(b, p.MinInterval())
 	if p.TestFloor > 0 {
 		b = append(b, `,"test_floor_s":`...)
 		b = appendSeconds(b, p.TestFloor)
@@ -309,7 +309,7 @@ func (a *API) rotate(c *call) error {
 
 	id, by := a.caller(c.r)
 	did, err := a.Store.Rotate(c.ctx(), store.Rotation{
-		Machine: id, Presented: by, Generation: req.Generation, Digest: digest, Join: join, At: a.Now(), Gap: a.Policy.MinGap(),
+		Machine: id, Presented: by, Generation: req.Generation, Digest: digest, Join: join, At: a.Now(), MinInterval: a.Policy.MinInterval(),
 	})
 	if did.Standing == machinecred.Next {
 		a.metrics.confirmed.Inc()

@@ -90,7 +90,7 @@ func (a *API) gateRefused() *wire.GateRefused {
 // longer available, the answer contains the current version number.
 func (a *API) material(c *call) error {
 	id, presented := a.caller(c.r)
-	s, err := a.Store.Material(c.ctx(), id, presented, a.Now(), a.Policy.MinGap())
+	s, err := a.Store.Material(c.ctx(), id, presented, a.Now(), a.Policy.MinInterval())
 	if err != nil {
 		return err
 	}

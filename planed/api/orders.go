@@ -321,7 +321,7 @@ func refusedOrder(err error, machine, id string) error {
 // machineRequest identifies the machine that sent a request about its orders or its log.
 func (a *API) machineRequest(c *call) store.MachineRequest {
 	id, by := a.caller(c.r)
-	return store.MachineRequest{Machine: id, Presented: by, At: a.Now(), Gap: a.Policy.MinGap(), Interval: a.Policy.Current()}
+	return store.MachineRequest{Machine: id, Presented: by, At: a.Now(), MinInterval: a.Policy.MinInterval(), Interval: a.Policy.Current()}
 }
 
 // maxHave is the maximum length of OrderClaim.Have, and also of OrderClaim.Busy.

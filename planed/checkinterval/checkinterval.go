@@ -67,20 +67,20 @@ type Pacer struct {
 // use.
 func (p *Pacer) Refused() { p.refused.Store(true) }
 
-// wanted returns the check-in interval for n machines. The interval grows in multiples of Policy.MinGap, so that
+// wanted returns the check-in interval for n machines. The interval grows in multiples of Policy.MinInterval, so that
 // it does not change with every new machine.
 func (p *Pacer) wanted(n int) time.Duration {
 	if p.Rate == 0 || float64(n) <= float64(p.Rate)*p.Policy.Interval.Seconds() {
 		return p.Policy.Interval
 	}
-	floor := p.Policy.MinGap()
+	floor := p.Policy.MinInterval()
 	steps := math.Ceil(float64(n) / float64(p.Rate) / floor.Seconds())
 	return max(p.Policy.Interval, min(p.Most, time.Duration(steps)*floor))
 }
 
 // Run calls Step repeatedly until ctx ends.
 func (p *Pacer) Run(ctx context.Context) {
-	t := time.NewTicker(max(p.Policy.MinGap()/4, 50*time.Millisecond))
+	t := time.NewTicker(max(p.Policy.MinInterval()/4, 50*time.Millisecond))
 	defer t.Stop()
 	for {
 		select {

@@ -86,7 +86,7 @@ func (r record) after(f facts) record {
 		r.Sent = []sent{{Interval: f.policy.Interval}}
 	}
 	silence := f.policy.SilenceAt(r.longest())
-	r.forgetFuture(f.now.Add(f.policy.MinGap() + time.Minute))
+	r.forgetFuture(f.now.Add(f.policy.MinInterval() + time.Minute))
 
 	// When the plane starts, give machines the same grace period as after overload. They then stay present even
 	// if the plane stops again before their next check-in.

@@ -169,8 +169,8 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 	if o.Policy.TestSilence != 0 && o.Policy.TestFloor == 0 {
 		return nil, fault.Usagef("--test-silence requires --test-floor")
 	}
-	if o.Policy.Interval < o.Policy.MinGap() {
-		return nil, fault.Usagef("--check-interval must be at least %s, not %s", o.Policy.MinGap(), o.Policy.Interval)
+	if o.Policy.Interval < o.Policy.MinInterval() {
+		return nil, fault.Usagef("--check-interval must be at least %s, not %s", o.Policy.MinInterval(), o.Policy.Interval)
 	}
 
 	if opts.checkRateSet || !opts.checkIntervalSet {

@@ -6,8 +6,8 @@ import "time"
 // certificate. Without it, a single machine could fill the disk by rotating its credential in a loop.
 //
 // Every such request has a cost. It is charged to the machine's credit, which is restored evenly over time (the
-// generic cell rate algorithm). The unit is Policy.MinGap/4, so the limit scales with the faster check-ins in test
-// labs. With the normal MinGap of 10 seconds:
+// generic cell rate algorithm). The unit is Policy.MinInterval/4, so the limit scales with the faster check-ins in test
+// labs. With the normal MinInterval of 10 seconds:
 //
 //   - A machine whose readiness changes before every check-in spends credit half as fast as it regains it.
 //   - A rotation costs 30 seconds' worth of credit: the machine stages a secret and then uses it in a check-in.
@@ -20,7 +20,7 @@ type RateLimiter struct {
 	fullAt int64 // when the machine will have its full credit again, in microseconds since 1970
 }
 
-// Cost is the cost of a request, in units of Policy.MinGap/4.
+// Cost is the cost of a request, in units of Policy.MinInterval/4.
 type Cost int64
 
 const (
@@ -32,14 +32,14 @@ const (
 )
 
 // Charge charges the machine for a request. If the credit is too low, Charge changes nothing and
-// returns how long the machine must wait. gap is the minimum time between two check-ins. If it is
+// returns how long the machine must wait. minInterval is the minimum time between two check-ins. If it is
 // 0, there is no limit.
-func (l *RateLimiter) Charge(cost Cost, gap time.Duration, now time.Time) (wait time.Duration) {
-	if gap <= 0 {
+func (l *RateLimiter) Charge(cost Cost, minInterval time.Duration, now time.Time) (wait time.Duration) {
+	if minInterval <= 0 {
 		return 0
 	}
 
-	at, unit := now.UnixMicro(), max(1, gap.Microseconds()/4)
+	at, unit := now.UnixMicro(), max(1, minInterval.Microseconds()/4)
 	last := at + int64(maxCredit)*unit
 	if l.fullAt > last { // the clock was set back; do not penalize the machine for that
 		l.fullAt = at
@@ -55,6 +55,6 @@ func (l *RateLimiter) Charge(cost Cost, gap time.Duration, now time.Time) (wait 
 }
 
 // Refund refunds what Charge charged for a request.
-func (l *RateLimiter) Refund(cost Cost, gap time.Duration) {
-	l.fullAt -= int64(cost) * max(1, gap.Microseconds()/4)
+func (l *RateLimiter) Refund(cost Cost, minInterval time.Duration) {
+	l.fullAt -= int64(cost) * max(1, minInterval.Microseconds()/4)
 }

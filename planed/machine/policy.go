@@ -24,9 +24,9 @@ type Policy struct {
 	own  *Pace // replaces Live in the policy for one machine (see For)
 }
 
-// MinGap is the minimum time between two check-ins. The plane sends it to the
+// MinInterval is the minimum time between two check-ins. The plane sends it to the
 // machines.
-func (p Policy) MinGap() time.Duration {
+func (p Policy) MinInterval() time.Duration {
 	if p.TestFloor > 0 {
 		return p.TestFloor
 	}
@@ -39,13 +39,13 @@ func (p Policy) Silence() time.Duration { return p.SilenceAt(p.Longest()) }
 
 // SilenceAt returns the value of Silence for the given interval.
 func (p Policy) SilenceAt(interval time.Duration) time.Duration {
-	least := cmp.Or(p.TestSilence, 12*p.MinGap())
-	return max(least, 2*interval+2*p.MinGap())
+	least := cmp.Or(p.TestSilence, 12*p.MinInterval())
+	return max(least, 2*interval+2*p.MinInterval())
 }
 
 // Flat returns how long a rotation waits after the last use of the old version before rejecting that version.
 // The wait is long enough for every running machine to check in, even if one check-in is lost.
-func (p Policy) Flat() time.Duration { return 2*p.Longest() + p.MinGap() }
+func (p Policy) Flat() time.Duration { return 2*p.Longest() + p.MinInterval() }
 
 // Epoch describes the plane's most recent downtime. Opened is when the store was opened. Alive is the last time
 // the previous process was known to be running, or zero for a new store. A clock jump, a pause of the process or

@@ -78,9 +78,9 @@ func (n *Notifier) failedBatchOf(ctx context.Context, o *order.Order, now time.T
 // gathers reports whether the event should wait for more results.
 func (n *Notifier) gathers(b *failedBatch, now time.Time) bool {
 	if b.EndedAt != nil {
-		return b.first.Terms.Kind == wire.KindRun && now.Sub(b.EndedAt.Time).Abs() < watchRounds*n.Policy.MinGap()
+		return b.first.Terms.Kind == wire.KindRun && now.Sub(b.EndedAt.Time).Abs() < watchRounds*n.Policy.MinInterval()
 	}
-	return now.Sub(b.first.EndedAt) < gatherRounds*n.Policy.MinGap()
+	return now.Sub(b.first.EndedAt) < gatherRounds*n.Policy.MinInterval()
 }
 
 // summary describes the batch in one line. "first" describes its first failure.

@@ -115,7 +115,7 @@ func (n *Notifier) isOneEvent(why cause, g *group) bool {
 
 // waits reports whether the group should wait for more machines.
 func (n *Notifier) waits(why cause, g *group, now time.Time) bool {
-	longestWait := n.lookAhead() + n.Policy.MinGap()
+	longestWait := n.lookAhead() + n.Policy.MinInterval()
 	if !why.begins {
 		longestWait = 3 * n.Policy.Silence() // after an outage, each machine first finishes its backoff
 	}
@@ -130,13 +130,13 @@ func (n *Notifier) startQuiet(why cause, now time.Time) {
 		return
 	}
 	maps.DeleteFunc(n.quiet, func(_ cause, q quiet) bool { return now.Sub(q.until) > q.length })
-	length := min(max(n.lookAhead(), 2*n.quiet[why].length), longestQuiet*n.Policy.MinGap())
+	length := min(max(n.lookAhead(), 2*n.quiet[why].length), longestQuiet*n.Policy.MinInterval())
 	n.quiet[why] = quiet{now.Add(length), length}
 }
 
 // lookAhead is the time within which machines that went silent together all become absent. A machine that checks in
 // regularly is still present after this time.
-func (n *Notifier) lookAhead() time.Duration { return n.Policy.Longest() + n.Policy.MinGap() }
+func (n *Notifier) lookAhead() time.Duration { return n.Policy.Longest() + n.Policy.MinInterval() }
 
 // countLate returns how many present machines are about to become absent.
 func (n *Notifier) countLate(ctx context.Context, now time.Time) (int, error) {

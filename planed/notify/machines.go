@@ -263,8 +263,8 @@ func (n *Notifier) ripen(ctx context.Context, c condition, s *scheduled, now tim
 func (n *Notifier) untilSettled(row *machine.Row, noticed, now time.Time) time.Duration {
 	policy := n.Policy.For(row.Reported.Interval)
 	settled := noticed.Add(policy.Silence() * 3 / 2)
-	if row.LastCheckIn.Before(settled) || now.Sub(row.LastCheckIn) > policy.Longest()+2*policy.MinGap() {
-		return max(settled.Sub(now), policy.MinGap()/2)
+	if row.LastCheckIn.Before(settled) || now.Sub(row.LastCheckIn) > policy.Longest()+2*policy.MinInterval() {
+		return max(settled.Sub(now), policy.MinInterval()/2)
 	}
 	return 0
 }

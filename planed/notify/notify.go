@@ -136,7 +136,7 @@ func Open(ctx context.Context, c Config) (*Notifier, error) {
 
 // Run sends notifications until ctx ends.
 func (n *Notifier) Run(ctx context.Context) {
-	rounds := time.NewTicker(n.Policy.MinGap())
+	rounds := time.NewTicker(n.Policy.MinInterval())
 	defer rounds.Stop()
 
 	for {

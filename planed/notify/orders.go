@@ -89,7 +89,7 @@ func (n *Notifier) reportOrder(ctx context.Context, e *endedOrder, now time.Time
 		return true, err
 	}
 
-	if terms := found[0].Terms; terms.Kind == wire.KindRun && now.Sub(found[0].EndedAt).Abs() < watchRounds*n.Policy.MinGap() {
+	if terms := found[0].Terms; terms.Kind == wire.KindRun && now.Sub(found[0].EndedAt).Abs() < watchRounds*n.Policy.MinInterval() {
 		return false, nil
 	}
 

@@ -32,9 +32,9 @@ func (n *Notifier) reportOutage(ctx context.Context) (isDown bool) {
 	}
 
 	if o.change == nil {
-		delay := leaderAfter * n.Policy.MinGap()
+		delay := leaderAfter * n.Policy.MinInterval()
 		if wasLeader := now.Sub(o.ledAt) < delay+time.Minute; isDown && !wasLeader {
-			delay = followersAfter * n.Policy.MinGap()
+			delay = followersAfter * n.Policy.MinInterval()
 		}
 		o.change = &scheduled{noticed: now, due: now.Add(delay)}
 	}

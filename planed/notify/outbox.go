@@ -107,7 +107,7 @@ func (n *Notifier) lastQueued() map[condition]int {
 // reportExpiring queues one event when a certificate or token is about to expire, and one when a certificate has expired.
 func (n *Notifier) reportExpiring(ctx context.Context) error {
 	now := time.Now()
-	if now.Sub(n.expiryRead) < expiryIntervalRounds*n.Policy.MinGap() {
+	if now.Sub(n.expiryRead) < expiryIntervalRounds*n.Policy.MinInterval() {
 		return nil
 	}
 

@@ -22,7 +22,7 @@ const (
 // reportProblems queues the start and the end of each problem whose kind has no events of its own.
 func (n *Notifier) reportProblems(ctx context.Context) error {
 	now := time.Now()
-	if now.Sub(n.problemsRead) < problemsIntervalRounds*n.Policy.MinGap() {
+	if now.Sub(n.problemsRead) < problemsIntervalRounds*n.Policy.MinInterval() {
 		return nil
 	}
 	doc, err := n.Overview(ctx)
@@ -56,7 +56,7 @@ func (n *Notifier) reportProblems(ctx context.Context) error {
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(gone)) {
-		if isDue(key, resolvedAfter*n.Policy.MinGap()) {
+		if isDue(key, resolvedAfter*n.Policy.MinInterval()) {
 			n.resolve(key, now)
 		}
 	}

@@ -104,9 +104,9 @@ func (n *Notifier) send(ctx context.Context, doc *wire.Notification, s *schedule
 	}
 
 	n.failure.Store(new(redact.Addresses(err.Error())))
-	n.retry.noteFailure(&s.delivery, n.Policy.MinGap())
+	n.retry.noteFailure(&s.delivery, n.Policy.MinInterval())
 	log := n.Log.With("event", doc.Event, "machine", doc.Machine.ID, "error", n.Failure())
-	if s.isDropped(n.Policy.MinGap()) {
+	if s.isDropped(n.Policy.MinInterval()) {
 		log.Error("the notification program failed too often; dropping the event")
 		return true
 	}

@@ -74,7 +74,7 @@ func (n *Notifier) reportSessionsOf(ctx context.Context, id string, now time.Tim
 		if n.attempt(ctx, doc, s) {
 			settled = counts
 			settledNotices = notices
-			s = &scheduled{due: now.Add(sessionsIntervalRounds * n.Policy.MinGap())}
+			s = &scheduled{due: now.Add(sessionsIntervalRounds * n.Policy.MinInterval())}
 		}
 		n.sessionsDue[id] = s
 	}

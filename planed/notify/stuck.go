@@ -17,7 +17,7 @@ const stuckIntervalRounds = 6
 // findStuck updates n.stuck, and queues one event for each batch that has paused.
 func (n *Notifier) findStuck(ctx context.Context) error {
 	now := time.Now()
-	if now.Sub(n.stuckRead) < stuckIntervalRounds*n.Policy.MinGap() {
+	if now.Sub(n.stuckRead) < stuckIntervalRounds*n.Policy.MinInterval() {
 		return nil
 	}
 

@@ -28,9 +28,9 @@ const (
 	// FastPollWindow is how long the plane keeps a machine polling fast after it claimed or finished an order of a small batch.
 	FastPollWindow = 2 * time.Minute
 	// InteractivePollWindow replaces FastPollWindow after the order of a user at a terminal, who may read for a while before the next one.
-	// The machine's claims are then at most InteractiveGap apart.
-	InteractivePollWindow = 10 * time.Minute
-	InteractiveGap        = 5 * time.Second
+	// The machine's claims are then at most InteractivePollInterval apart.
+	InteractivePollWindow   = 10 * time.Minute
+	InteractivePollInterval = 5 * time.Second
 	// QuickStep is how long a batch's waiting machines keep polling for a slot after the last one was taken.
 	QuickStep = time.Minute
 )

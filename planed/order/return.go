@@ -23,8 +23,8 @@ const (
 )
 
 // CanaryWatch returns how long a canary must stay up after its order ends, before its success counts: 15 seconds, or
-// less in tests. "gap" is machine.Policy.MinGap.
-func CanaryWatch(gap time.Duration) time.Duration { return gap * 3 / 2 }
+// less in tests. minInterval is machine.Policy.MinInterval.
+func CanaryWatch(minInterval time.Duration) time.Duration { return minInterval * 3 / 2 }
 
 // Return says what a machine must do after its order ends, before it frees its slot in the batch: come back from a
 // reboot, or stay up for a while. This stops the rollout of a change that reports success and then kills the machine.
@@ -44,7 +44,7 @@ func bootOf(r *machine.Row) string { return cmp.Or(r.Reported.Boot, r.Reported.I
 
 // Expect sets o.Terms.Return when the machine reports a result. b is nil if the order has no batch. Call it before
 // Batch.Note.
-func (o *Order) Expect(report *wire.OrderReport, r *machine.Row, b *Batch, gap time.Duration) {
+func (o *Order) Expect(report *wire.OrderReport, r *machine.Row, b *Batch, minInterval time.Duration) {
 	o.Terms.Return = Return{}
 	if report.ShutdownPending {
 		o.Terms.Return = Return{Shutdown: true, Boot: bootOf(r), Optional: b == nil || !b.paces()}
@@ -53,8 +53,8 @@ func (o *Order) Expect(report *wire.OrderReport, r *machine.Row, b *Batch, gap t
 	// forever for such a canary.
 	watched := slices.Contains(r.Reported.Answers, wire.FeatureBatches)
 	isCanary := b != nil && b.inCanaries()
-	if watched && isCanary && o.Succeeded() && gap > 0 {
-		o.Terms.Return.UpAt = o.EndedAt.Add(CanaryWatch(gap))
+	if watched && isCanary && o.Succeeded() && minInterval > 0 {
+		o.Terms.Return.UpAt = o.EndedAt.Add(CanaryWatch(minInterval))
 	}
 }
 

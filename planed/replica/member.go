@@ -19,10 +19,10 @@ import (
 )
 
 const (
-	roundInterval = time.Second
-	roundGap      = 50 * time.Millisecond // minimum pause between rounds, so Refresh calls cannot flood the store
-	trustFor      = 10 * time.Second      // how long a replica keeps serving after its last successful round
-	listedFor     = time.Hour             // how long planed status lists a replica after its last report
+	roundInterval    = time.Second
+	minRoundInterval = 50 * time.Millisecond // minimum pause between rounds, so Refresh calls cannot flood the store
+	trustFor         = 10 * time.Second      // how long a replica keeps serving after its last successful round
+	listedFor        = time.Hour             // how long planed status lists a replica after its last report
 
 	prefixReplica = "replica/"
 )
@@ -74,7 +74,7 @@ func (m *Instance) Run(ctx context.Context) {
 		case <-time.After(roundInterval):
 		}
 		m.round(ctx)
-		time.Sleep(roundGap)
+		time.Sleep(minRoundInterval)
 	}
 }
 

@@ -28,7 +28,7 @@ func (s *Server) Status(ctx context.Context) (admin.Status, error) {
 	out := admin.Status{
 		Schema: admin.SchemaStatus, URL: s.url.Current(), Version: o.Version, PID: os.Getpid(),
 		StartedAt: wire.Time{Time: s.started},
-		IntervalS: o.Policy.Current().Seconds(), MinGapS: o.Policy.MinGap().Seconds(), TestFloorS: o.Policy.TestFloor.Seconds(),
+		IntervalS: o.Policy.Current().Seconds(), MinGapS: o.Policy.MinInterval().Seconds(), TestFloorS: o.Policy.TestFloor.Seconds(),
 		Machines: st.Machines, Tombstones: st.Tombstones, Persons: st.Persons, Tokens: st.Tokens,
 		Connections: s.conns.Load(), Keep: o.KeepConnections,
 		StoreBytes: st.SizeBytes, StoreQueued: st.Queued, StoreError: st.WriteError, StoreFlushed: wire.TimeOf(st.LastFlush),

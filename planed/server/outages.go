@@ -24,7 +24,7 @@ type outageRecorder struct {
 }
 
 // period is the time between two rounds, and the shortest outage of the plane that is recorded.
-func (r *outageRecorder) period() time.Duration { return 3 * r.policy.MinGap() }
+func (r *outageRecorder) period() time.Duration { return 3 * r.policy.MinInterval() }
 
 // recordOutages runs until ctx ends. Among replicas, only the leader records.
 func (s *Server) recordOutages(ctx context.Context) {

@@ -34,11 +34,11 @@ type OrderFilter struct {
 
 // MachineRequest identifies the machine that sends an order request or uploads a log.
 type MachineRequest struct {
-	Machine   string
-	Presented machine.Proof
-	At        time.Time
-	Gap       time.Duration // Policy.MinGap, for machine.RateLimiter; 0 disables the rate limit
-	Interval  time.Duration // Policy.Current
+	Machine     string
+	Presented   machine.Proof
+	At          time.Time
+	MinInterval time.Duration // Policy.MinInterval, for machine.RateLimiter; 0 disables the rate limit
+	Interval    time.Duration // Policy.Current
 }
 
 // OrderOffer is the result of ClaimOrder.

@@ -95,8 +95,8 @@ func (e *GoneError) Error() string { return "machine " + e.Deleted.Machine + " w
 // CheckIn is one check-in from a machine. The Body function decodes the request body. It is called at most once, and
 // only if the body could change the row.
 type CheckIn struct {
-	Machine string
-	Gap     time.Duration // Policy.MinGap, for machine.RateLimiter; 0 disables the rate limit
+	Machine     string
+	MinInterval time.Duration // Policy.MinInterval, for machine.RateLimiter; 0 disables the rate limit
 	machine.CheckIn
 	Body func() (*wire.CheckBody, error)
 }
@@ -116,19 +116,19 @@ type CheckInResult struct {
 
 // Rotation is a request to stage the next credential of a machine.
 type Rotation struct {
-	Machine    string
-	Presented  machine.Proof
-	Generation int64
-	Digest     secret.Digest
-	Join       *machine.Joining // set if the machine uses an admission in advance
-	At         time.Time
-	Gap        time.Duration // Policy.MinGap, for machine.RateLimiter; 0 disables the rate limit
+	Machine     string
+	Presented   machine.Proof
+	Generation  int64
+	Digest      secret.Digest
+	Join        *machine.Joining // set if the machine uses an admission in advance
+	At          time.Time
+	MinInterval time.Duration // Policy.MinInterval, for machine.RateLimiter; 0 disables the rate limit
 }
 
 // Certification is a machine's request for a client certificate.
 type Certification struct {
-	Machine string
-	Gap     time.Duration // Policy.MinGap, for machine.RateLimiter; 0 disables the rate limit
+	Machine     string
+	MinInterval time.Duration // Policy.MinInterval, for machine.RateLimiter; 0 disables the rate limit
 	machine.Certification
 }
 
@@ -305,7 +305,7 @@ type SharedSettings interface {
 	// Material authenticates a machine that fetches material, using the machine's current row. Any result other
 	// than Current or Next means that the credential was rejected. A staged credential becomes current on its
 	// first use.
-	Material(ctx context.Context, id string, presented machine.Proof, now time.Time, gap time.Duration) (machinecred.Standing, error)
+	Material(ctx context.Context, id string, presented machine.Proof, now time.Time, minInterval time.Duration) (machinecred.Standing, error)
 	// MachineUsed and CallerUsed record that a request used the old version of a material during a rotation.
 	// MachineUsed is for authenticated machines. CallerUsed is for all other clients, which it groups by API
 	// path.

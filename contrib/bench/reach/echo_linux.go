@@ -14,9 +14,9 @@ import (
 
 const (
 	manyStrokes = 501
-	// strokeGap is the pause after a keystroke. In this time, both sides finish their work on
+	// keystrokeDelay is the pause after a keystroke. In this time, both sides finish their work on
 	// the keystroke, so that the work does not slow down the next measurement.
-	strokeGap = 10 * time.Millisecond
+	keystrokeDelay = 10 * time.Millisecond
 )
 
 // typist types into a program that runs a remote shell in a local terminal.
@@ -51,7 +51,7 @@ func (b *bench) echoes(ctx context.Context, file, host string, rtt time.Duration
 	for n := range strokes {
 		for k := range side {
 			i := (n + k) % 2
-			time.Sleep(strokeGap)
+			time.Sleep(keystrokeDelay)
 			d, err := side[i].stroke()
 			if err != nil {
 				return fmt.Errorf("%s: %w", side[i].cmd.Args[0], err)

@@ -93,9 +93,9 @@ type ShortAnswer struct {
 }
 
 // ShortPace returns the last fields of a ShortAnswer, which are the same for all machines.
-func ShortPace(interval, minGap, testFloor time.Duration) string {
+func ShortPace(interval, minInterval, testFloor time.Duration) string {
 	seconds := func(d time.Duration) string { return strconv.FormatFloat(d.Seconds(), 'f', -1, 64) }
-	pace := seconds(interval) + " " + seconds(minGap)
+	pace := seconds(interval) + " " + seconds(minInterval)
 	if testFloor > 0 {
 		pace += " " + seconds(testFloor)
 	}

@@ -142,7 +142,7 @@ func TestEndedOrderIsForgottenAfter30Days(t *testing.T) {
 func TestMachineRunsManyShortOrders(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "plane.db"), Options{Create: true, Now: func() time.Time { return storetest.Base }})
 	b := orderedBox(t, s, storetest.Base)
-	b.Gap = 10 * time.Second
+	b.MinInterval = 10 * time.Second
 
 	exit := 0
 	for i := range 100 {

@@ -18,16 +18,16 @@ import (
 
 // ClaimOrder implements store.Orders.
 func (s *Ledger) ClaimOrder(ctx context.Context, req store.MachineRequest, c order.Claim) (store.OrderOffer, error) {
-	standing, unchanged, err := s.authenticate(ctx, req.Machine, req.Presented, req.At, req.Gap)
+	standing, unchanged, err := s.authenticate(ctx, req.Machine, req.Presented, req.At, req.MinInterval)
 	if err != nil || !accepted(standing) {
 		return store.OrderOffer{Standing: standing}, err
 	}
 
 	if unchanged {
 		next, err := Result(ctx, s.backend.ViewMachine, func(t Reader) (time.Duration, error) { return s.emptyClaim(t, req, c) })
-		if next != 0 && next < max(req.Gap, 2*order.FastPollInterval) {
+		if next != 0 && next < max(req.MinInterval, 2*order.FastPollInterval) {
 			// Refund most of the cost, so that a machine can follow the invitation but cannot ask without limit.
-			s.refund(ctx, req, req.Gap*3/4)
+			s.refund(ctx, req, req.MinInterval*3/4)
 		}
 		if err != nil || next != 0 {
 			return store.OrderOffer{Standing: standing, Next: next}, err
@@ -308,25 +308,25 @@ func transactWithRefund[T any](ctx context.Context, s *Ledger, req store.Machine
 		return out, err
 	})
 	if err == nil && refund {
-		s.refund(ctx, req, req.Gap)
+		s.refund(ctx, req, req.MinInterval)
 	}
 	return out, err
 }
 
-// refund returns what a read costs a machine at this gap. It ignores errors: a lost refund only delays the machine.
-func (s *Ledger) refund(ctx context.Context, req store.MachineRequest, gap time.Duration) {
-	if gap <= 0 {
+// refund returns what a read costs a machine at this minimum interval. It ignores errors: a lost refund only delays the machine.
+func (s *Ledger) refund(ctx context.Context, req store.MachineRequest, minInterval time.Duration) {
+	if minInterval <= 0 {
 		return
 	}
 	s.backend.Visit(ctx, req.Machine, req.At, func(h *Hot) Trace {
-		h.rateLimiter.Refund(machine.CostRead, gap)
+		h.rateLimiter.Refund(machine.CostRead, minInterval)
 		return Trace{}
 	})
 }
 
 // ReportOrder implements store.Orders.
 func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id string, report *wire.OrderReport) (store.OrderReported, error) {
-	standing, _, err := s.authenticate(ctx, req.Machine, req.Presented, req.At, req.Gap)
+	standing, _, err := s.authenticate(ctx, req.Machine, req.Presented, req.At, req.MinInterval)
 	if err != nil || !accepted(standing) {
 		return store.OrderReported{Standing: standing}, err
 	}
@@ -439,7 +439,7 @@ func (s *Ledger) applyReport(t *tx, o *order.Order, report *wire.OrderReport, r 
 
 	switch {
 	case o.Ended():
-		o.Expect(report, r, b, req.Gap)
+		o.Expect(report, r, b, req.MinInterval)
 		if !o.Succeeded() {
 			t.changeHistory(o.Machine, func(log *history.Log) { log.RecordOrder(o) })
 		}

@@ -118,7 +118,7 @@ func (h *Hot) CheckIn(c *store.CheckIn) (out store.CheckInResult, trace Trace, d
 
 	h.clones = clones
 	if !plain {
-		err = h.charge(machine.CostWrite, out.Standing, c.Gap, c.At)
+		err = h.charge(machine.CostWrite, out.Standing, c.MinInterval, c.At)
 		trace.Heard = err != nil // a machine whose check-in is refused by the rate limit still counts as present
 		return out, trace, err != nil, err
 	}
@@ -144,11 +144,11 @@ func (h *Hot) refused(standing machinecred.Standing, at time.Time) Trace {
 }
 
 // charge charges an authenticated request to the machine's rate limit.
-func (h *Hot) charge(p machine.Cost, standing machinecred.Standing, gap time.Duration, at time.Time) error {
+func (h *Hot) charge(p machine.Cost, standing machinecred.Standing, minInterval time.Duration, at time.Time) error {
 	if standing == machinecred.Next {
 		p += machine.CostCredential
 	}
-	return limit(h.rateLimiter.Charge(p, gap, at))
+	return limit(h.rateLimiter.Charge(p, minInterval, at))
 }
 
 func limit(wait time.Duration) error {

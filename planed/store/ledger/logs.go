@@ -27,7 +27,7 @@ func (s *Ledger) UploadLog(ctx context.Context, u store.LogUpload) (store.LogUpl
 	var open bool // whether a log was requested and this upload is the response
 	standing, err := s.screen(ctx, u.Machine, u.At, u.Presented.Judge, func(h *Hot, _ machinecred.Standing) error {
 		open = h.logs != 0 && h.logs == milli(u.Request)
-		return limit(h.uploadLimiter.Charge(machine.CostUpload, u.Gap, u.At))
+		return limit(h.uploadLimiter.Charge(machine.CostUpload, u.MinInterval, u.At))
 	})
 	if err != nil || !accepted(standing) || !open {
 		return store.LogUploaded{Standing: standing}, err

@@ -89,7 +89,7 @@ func (s *Ledger) Rotate(ctx context.Context, rot store.Rotation) (machine.Rotate
 		if secret.Match(rot.Digest, h.Credential.Current, h.Credential.Next) >= 0 {
 			cost = machine.CostRead
 		}
-		return h.charge(cost, standing, rot.Gap, rot.At)
+		return h.charge(cost, standing, rot.MinInterval, rot.At)
 	})
 	if err != nil || !accepted(standing) {
 		return machine.Rotated{Standing: standing}, err
@@ -134,7 +134,7 @@ func (s *Ledger) Certify(ctx context.Context, c store.Certification) (store.Cert
 		if trial.Keys != h.Credential.Keys || c.Switch != nil { // the request brings a new key or token
 			cost = machine.CostCredential
 		}
-		return h.charge(cost, standing, c.Gap, c.At)
+		return h.charge(cost, standing, c.MinInterval, c.At)
 	})
 	if err != nil || !accepted(standing) {
 		return store.Certified{Rotated: machine.Rotated{Standing: standing}}, err

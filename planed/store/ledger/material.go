@@ -172,10 +172,10 @@ func (s *Ledger) Steer(ctx context.Context, kind string, session secret.Digest, 
 }
 
 // Material verifies the credential of a machine that fetches material.
-func (s *Ledger) Material(ctx context.Context, id string, presented machine.Proof, now time.Time, gap time.Duration) (machinecred.Standing, error) {
+func (s *Ledger) Material(ctx context.Context, id string, presented machine.Proof, now time.Time, minInterval time.Duration) (machinecred.Standing, error) {
 	// Skip the transaction if the row would not change, that is, if the credential is wrong, or is current and
 	// has been used before. Anybody can send a wrong credential, so it must not cost a transaction.
-	if standing, done, err := s.authenticate(ctx, id, presented, now, gap); done || err != nil {
+	if standing, done, err := s.authenticate(ctx, id, presented, now, minInterval); done || err != nil {
 		return standing, err
 	}
 	return doMachine(ctx, s, func(t *tx) (machinecred.Standing, error) {
@@ -207,11 +207,11 @@ func (s *Ledger) use(t *tx, id string, presented machine.Proof, now time.Time) (
 // authenticate verifies a machine's credential, and charges one read to the machine's rate limit. If done is
 // true, no transaction is needed: the credential was refused, or its use does not change the row.
 func (s *Ledger) authenticate(
-	ctx context.Context, id string, presented machine.Proof, now time.Time, gap time.Duration,
+	ctx context.Context, id string, presented machine.Proof, now time.Time, minInterval time.Duration,
 ) (standing machinecred.Standing, done bool, err error) {
 	standing, err = s.screen(ctx, id, now, presented.Judge, func(h *Hot, standing machinecred.Standing) error {
 		done = standing == machinecred.Current && h.Credential.Proven
-		return h.charge(machine.CostRead, standing, gap, now)
+		return h.charge(machine.CostRead, standing, minInterval, now)
 	})
 	return standing, done || !accepted(standing), err
 }

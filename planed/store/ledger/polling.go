@@ -50,7 +50,7 @@ func fastPollInterval(key, value []byte, now time.Time) time.Duration {
 
 	lasts, longest := order.FastPollWindow, order.IdlePollInterval
 	if bytes.HasSuffix(key, []byte(interactiveSuffix)) {
-		lasts, longest = order.InteractivePollWindow, order.InteractiveGap
+		lasts, longest = order.InteractivePollWindow, order.InteractivePollInterval
 	}
 
 	left := time.UnixMilli(int64(binary.BigEndian.Uint64(value))).Sub(now)

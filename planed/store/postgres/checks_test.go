@@ -29,7 +29,7 @@ type box struct {
 	key           secret.Digest
 	seq           uint64
 	body          byte
-	gap           time.Duration
+	minInterval   time.Duration
 }
 
 func admit(t testing.TB, s *Store, n int) (boxes []*box) {
@@ -49,7 +49,7 @@ func (b *box) checkIn(s *Store, at time.Time) (machinecred.Standing, error) {
 	c := machine.CheckIn{Presented: machine.Bearer(b.key), Mark: wire.CheckHeader{Instance: b.run, Seq: b.seq, Mark: b.mark}, Digest: [16]byte{b.body}, At: at}
 	rand.Read(c.Given[:])
 	b.mark = string(c.Given[:])
-	did, err := s.CheckIn(context.Background(), store.CheckIn{Machine: b.id, Gap: b.gap, CheckIn: c,
+	did, err := s.CheckIn(context.Background(), store.CheckIn{Machine: b.id, MinInterval: b.minInterval, CheckIn: c,
 		Body: func() (*wire.CheckBody, error) { return new(storetest.Running()), nil }})
 	return did.Standing, err
 }

@@ -21,7 +21,7 @@ func (b *Box) wish(t *testing.T, s store.Store, kind string, lines int) machine.
 
 func (b *Box) upload(t *testing.T, s store.Store, request time.Time, text string) (store.LogUploaded, error) {
 	return s.UploadLog(t.Context(), store.LogUpload{Request: request,
-		MachineRequest: store.MachineRequest{Machine: b.ID, Presented: machine.Bearer(b.Secret.Digest()), At: Base, Gap: machine.Floor},
+		MachineRequest: store.MachineRequest{Machine: b.ID, Presented: machine.Bearer(b.Secret.Digest()), At: Base, MinInterval: machine.Floor},
 		Content:        func() ([]byte, bool, error) { return []byte(text), false, nil }})
 }
 
@@ -84,7 +84,7 @@ func uploadLimit(t *testing.T, f Fixture) { // R17
 		}
 	}
 
-	did, err := s.CheckIn(t.Context(), store.CheckIn{Machine: b.ID, Gap: machine.Floor,
+	did, err := s.CheckIn(t.Context(), store.CheckIn{Machine: b.ID, MinInterval: machine.Floor,
 		CheckIn: machine.CheckIn{Presented: machine.Bearer(b.Secret.Digest()), Mark: wire.CheckHeader{Instance: "a", Seq: 1}, At: Base},
 		Body:    func() (*wire.CheckBody, error) { return &b.Body, nil }})
 	if err != nil || did.Asked.Logs.IsZero() {

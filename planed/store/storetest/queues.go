@@ -151,16 +151,16 @@ func interactiveBatchFastPollsLonger(t *testing.T, f Fixture) { // R45
 	r.exits(b, "cron", 0)
 
 	req := b.request(r.now)
-	req.Gap = machine.Floor
+	req.MinInterval = machine.Floor
 	for req.At.Before(until) {
 		offer, err := r.s.ClaimOrder(t.Context(), req, order.Claim{Idle: true})
-		if err != nil || offer.Next > order.InteractiveGap {
+		if err != nil || offer.Next > order.InteractivePollInterval {
 			t.Fatalf("%s before the end: %+v, %v", until.Sub(req.At), offer, err)
 		}
 		req.At = req.At.Add(offer.Next)
 	}
 
-	for at, want := range map[time.Time]time.Duration{until.Add(-time.Second): order.InteractiveGap, until: order.IdlePollInterval} {
+	for at, want := range map[time.Time]time.Duration{until.Add(-time.Second): order.InteractivePollInterval, until: order.IdlePollInterval} {
 		if got, err := r.s.PollInterval(t.Context(), b.ID, at); got != want || err != nil {
 			t.Errorf("%s before the end: the machine polls every %s, want %s; error %v", until.Sub(at), got, want, err)
 		}
@@ -187,7 +187,7 @@ func smallBatchStartsFastPolling(t *testing.T, f Fixture) {
 	r.exits(b, "small", 0)
 	until := r.now.Add(order.FastPollWindow)
 	req := b.request(r.now)
-	req.Gap = machine.Floor
+	req.MinInterval = machine.Floor
 
 	claims := 0
 	for req.At.Before(until) {

@@ -29,11 +29,11 @@ func (r *rollout) checksIn(b *Box, boot string, body wire.CheckBody) store.Check
 	return b.send(r.T, r.s, b.Secret, r.now)
 }
 
-// ends reports a result to a plane with the usual gap between check-ins.
+// ends reports a result to a plane with the usual minimum interval between check-ins.
 func (r *rollout) ends(b *Box, code int, shutdown bool) {
 	r.Helper()
 	req := b.request(r.now)
-	req.Gap = machine.Floor
+	req.MinInterval = machine.Floor
 	if _, err := r.s.ReportOrder(r.Context(), req, "up", &wire.OrderReport{State: wire.OrderDone, Exit: &code, ShutdownPending: shutdown}); err != nil {
 		r.Fatal(err)
 	}
