@@ -430,7 +430,7 @@ func (a *API) takeReport(c *call, r *wire.OrderReport) error {
 			out.LeaseS = order.Lease.Seconds()
 			out.RenewS = o.Renewal(did.Interval).Seconds()
 		}
-		if left := o.Terms.Return.UpAt.Sub(from.At); left > 0 {
+		if left := o.Extra.Return.UpAt.Sub(from.At); left > 0 {
 			out.CheckInS = left.Seconds()
 		}
 	}

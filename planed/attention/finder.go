@@ -193,9 +193,9 @@ func (s Finder) FailedBatches(ctx context.Context, from Rows) (orders int, batch
 			batches = append(batches, wire.FailedBatch{
 				Submitter: o.Submitter,
 				ID:        o.BatchOrID(),
-				Single:    o.Terms.Batch == "",
-				Kind:      o.Terms.Kind,
-				Release:   o.Terms.Release,
+				Single:    o.Extra.Batch == "",
+				Kind:      o.Extra.Kind,
+				Release:   o.Extra.Release,
 			})
 		}
 

@@ -39,15 +39,15 @@ func TestPeriodWhoseEndWasMissedIsDropped(t *testing.T) {
 }
 
 func TestFailedUpdateIsEvent(t *testing.T) {
-	till := order.Terms{Release: &wire.ReleaseMark{Name: "till", Version: "v2"}}
+	till := order.Extra{Release: &wire.ReleaseMark{Name: "till", Version: "v2"}}
 	var log Log
 	for _, o := range []order.Order{
-		{State: wire.OrderDone, Exit: new(0), Terms: till},
-		{State: wire.OrderCancelled, Terms: till},
+		{State: wire.OrderDone, Exit: new(0), Extra: till},
+		{State: wire.OrderCancelled, Extra: till},
 		{State: wire.OrderDone, Exit: new(1)},
-		{State: wire.OrderDone, Exit: new(1), Terms: order.Terms{Release: &wire.ReleaseMark{Name: "till"}}},
-		{State: wire.OrderDone, Exit: new(1), Code: wire.OrderUndone, Terms: till},
-		{State: wire.OrderDone, Exit: new(3), Terms: order.Terms{Kind: wire.KindUpdate}},
+		{State: wire.OrderDone, Exit: new(1), Extra: order.Extra{Release: &wire.ReleaseMark{Name: "till"}}},
+		{State: wire.OrderDone, Exit: new(1), Code: wire.OrderUndone, Extra: till},
+		{State: wire.OrderDone, Exit: new(3), Extra: order.Extra{Kind: wire.KindUpdate}},
 	} {
 		log.RecordOrder(&o)
 	}

@@ -59,12 +59,12 @@ func (r Report) agentFails(later Report) bool {
 // RecordOrder adds an order that has just ended, if it has failed to install a version of a release or of the agent.
 func (l *Log) RecordOrder(o *order.Order) {
 	what := "agent"
-	switch mark := o.Terms.Release; {
+	switch mark := o.Extra.Release; {
 	case !o.Failed(o.EndedAt):
 		return
 	case mark != nil && !mark.Removes():
 		what = mark.String()
-	case o.Terms.Kind != wire.KindUpdate:
+	case o.Extra.Kind != wire.KindUpdate:
 		return
 	}
 

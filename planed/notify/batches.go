@@ -34,7 +34,7 @@ type failedBatch struct {
 // failedBatchOf returns the batch of a failed order, or nil if the order is the only one of its batch. It reads each
 // batch only once in a round of the notifier.
 func (n *Notifier) failedBatchOf(ctx context.Context, o *order.Order, now time.Time) (*failedBatch, error) {
-	name := batchName{o.Submitter, o.Terms.Batch}
+	name := batchName{o.Submitter, o.Extra.Batch}
 	if b, read := n.batches[name]; read || name.id == "" {
 		return b, nil
 	}
@@ -63,7 +63,7 @@ func (n *Notifier) failedBatchOf(ctx context.Context, o *order.Order, now time.T
 
 	// An order that has expired has no end until the store has noticed that.
 	failed = slices.DeleteFunc(failed, func(o *order.Order) bool {
-		return o.EndedAt.IsZero() || o.Terms.Round != doc.Round || !o.WentWrong(now) || o.Terms.Resolved
+		return o.EndedAt.IsZero() || o.Extra.Round != doc.Round || !o.WentWrong(now) || o.Extra.Resolved
 	})
 	if len(failed) > 0 {
 		b.first = slices.MinFunc(failed, func(x, y *order.Order) int {
@@ -78,7 +78,7 @@ func (n *Notifier) failedBatchOf(ctx context.Context, o *order.Order, now time.T
 // gathers reports whether the event should wait for more results.
 func (n *Notifier) gathers(b *failedBatch, now time.Time) bool {
 	if b.EndedAt != nil {
-		return b.first.Terms.Kind == wire.KindRun && now.Sub(b.EndedAt.Time).Abs() < watchRounds*n.Policy.MinInterval()
+		return b.first.Extra.Kind == wire.KindRun && now.Sub(b.EndedAt.Time).Abs() < watchRounds*n.Policy.MinInterval()
 	}
 	return now.Sub(b.first.EndedAt) < gatherRounds*n.Policy.MinInterval()
 }

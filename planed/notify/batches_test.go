@@ -22,7 +22,7 @@ func (p *plane) fail(id string) {
 	p.locked(func() {
 		p.batch.Counts.Failed++
 		p.orders = append(p.orders, &order.Order{Number: uint64(len(p.orders)), Machine: "web", ID: id, Submitter: p.batch.Submitter,
-			State: wire.OrderDone, Exit: new(7), EndedAt: time.Now(), Terms: order.Terms{Batch: p.batch.ID, Round: p.batch.Round}})
+			State: wire.OrderDone, Exit: new(7), EndedAt: time.Now(), Extra: order.Extra{Batch: p.batch.ID, Round: p.batch.Round}})
 	})
 }
 
@@ -61,7 +61,7 @@ func TestBatchOfOneMachineIsReportedAsOrder(t *testing.T) {
 
 // selects reports whether the filter selects the order.
 func selects(id, batch string, o *order.Order) bool {
-	return slices.Contains([]string{"", o.ID}, id) && slices.Contains([]string{"", o.Terms.Batch}, batch)
+	return slices.Contains([]string{"", o.ID}, id) && slices.Contains([]string{"", o.Extra.Batch}, batch)
 }
 
 func TestFailureThatUserWatchedIsNotReported(t *testing.T) {
@@ -70,11 +70,11 @@ func TestFailureThatUserWatchedIsNotReported(t *testing.T) {
 			p.locked(func() { p.batch = newBatch(size) })
 			p.fail("typo")
 			p.locked(func() {
-				p.orders[0].Terms.Kind = wire.KindRun
+				p.orders[0].Extra.Kind = wire.KindRun
 				p.batch.EndedAt = wire.TimeOf(time.Now())
 			})
 			p.expect(15 * time.Second)
-			p.locked(func() { p.orders[0].Terms.Resolved = true })
+			p.locked(func() { p.orders[0].Extra.Resolved = true })
 			p.expect(time.Hour)
 		})
 	}
@@ -84,7 +84,7 @@ func TestUnattendedRunIsReported(t *testing.T) {
 	withPlane(t, func(p *plane) {
 		p.locked(func() { p.batch = newBatch(1) })
 		p.fail("a")
-		p.locked(func() { p.orders[0].Terms.Kind = wire.KindRun })
+		p.locked(func() { p.orders[0].Extra.Kind = wire.KindRun })
 		p.expect(30*time.Second, "order a failed on web: exit code 7")
 	})
 }
@@ -93,7 +93,7 @@ func TestFailureAfterDismissalIsReported(t *testing.T) {
 	withPlane(t, func(p *plane) {
 		p.locked(func() { p.batch = newBatch(50) })
 		p.fail("watched")
-		p.locked(func() { p.orders[0].Terms.Resolved = true })
+		p.locked(func() { p.orders[0].Extra.Resolved = true })
 		p.expect(time.Hour)
 		p.fail("laptop")
 		p.expect(3*time.Minute, "batch nightly of dana failed on 2 of 50 machines, first on web: exit code 7")

@@ -89,7 +89,7 @@ func (n *Notifier) reportOrder(ctx context.Context, e *endedOrder, now time.Time
 		return true, err
 	}
 
-	if terms := found[0].Terms; terms.Kind == wire.KindRun && now.Sub(found[0].EndedAt).Abs() < watchRounds*n.Policy.MinInterval() {
+	if extra := found[0].Extra; extra.Kind == wire.KindRun && now.Sub(found[0].EndedAt).Abs() < watchRounds*n.Policy.MinInterval() {
 		return false, nil
 	}
 
@@ -97,7 +97,7 @@ func (n *Notifier) reportOrder(ctx context.Context, e *endedOrder, now time.Time
 	switch {
 	case err != nil:
 		return false, err
-	case batch == nil && found[0].Terms.Resolved:
+	case batch == nil && found[0].Extra.Resolved:
 		return true, nil
 	case batch == nil:
 	case batch.first == nil || batch.first.Number != found[0].Number:

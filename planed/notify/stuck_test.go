@@ -97,7 +97,7 @@ func TestOrderThatPersonStoppedIsNotReported(t *testing.T) {
 		p.locked(func() {
 			for _, code := range []string{wire.OrderStopped, wire.OrderKilled, wire.OrderUndone, wire.OrderUndoFailed} {
 				p.orders = append(p.orders, &order.Order{Machine: "web", ID: code, State: wire.OrderDone, Exit: new(1), Code: code,
-					Terms: order.Terms{Stop: wire.StopAccepted}})
+					Extra: order.Extra{Stop: wire.StopAccepted}})
 			}
 		})
 		p.expect(time.Hour, "order undo_failed failed on web: exit code 1, undo_failed")

@@ -46,7 +46,7 @@ type Batch struct {
 	ID          string      `json:"id"`
 	Submitter   string      `json:"submitter"`
 	Actor       string      `json:"actor,omitempty"` // see wire.Batch
-	NamedAt     time.Time   `json:"named_at"`        // see Terms
+	NamedAt     time.Time   `json:"named_at"`        // see Extra
 	SubmittedAt time.Time   `json:"submitted_at"`
 	Pacing      wire.Pacing `json:"pacing,omitzero"`
 	Size        int         `json:"size"`     // see wire.Batch
@@ -76,7 +76,7 @@ type Batch struct {
 	Worked    bool              `json:"worked,omitempty"`  // an order has succeeded
 	Listed    bool              `json:"listed,omitempty"`  // the last call of Release.Judge recorded the batch as good
 
-	Open   int     `json:"open,omitempty"`   // how many orders have Terms.Open
+	Open   int     `json:"open,omitempty"`   // how many orders have Extra.Open
 	Result *Result `json:"result,omitempty"` // nil while Open is not 0
 }
 
@@ -160,12 +160,12 @@ func (b *Batch) Add(o *Order, s *wire.BatchSubmission, replaces bool, by machine
 	}
 
 	b.Size = max(b.Size, s.Size, b.Machines)
-	o.Terms.Batch = b.ID
-	o.Terms.BatchNumber = b.Number
-	o.Terms.Round = b.Round
-	o.Terms.Kind = b.Kind
-	o.Terms.Release = b.Release
-	o.Terms.NeedsBatches = o.Terms.NeedsBatches || b.Pacing != wire.Pacing{} || b.Release != nil
+	o.Extra.Batch = b.ID
+	o.Extra.BatchNumber = b.Number
+	o.Extra.Round = b.Round
+	o.Extra.Kind = b.Kind
+	o.Extra.Release = b.Release
+	o.Extra.NeedsBatches = o.Extra.NeedsBatches || b.Pacing != wire.Pacing{} || b.Release != nil
 	return events
 }
 
@@ -199,17 +199,17 @@ func (b *Batch) slotIndex(number uint64) int {
 	return slices.IndexFunc(b.ClaimedOrders, func(p Slot) bool { return p.Number == number })
 }
 
-// Note updates the batch's counts and slots, and o.Terms.Open. Call it once after each change to an order's state or
+// Note updates the batch's counts and slots, and o.Extra.Open. Call it once after each change to an order's state or
 // owner.
 func (b *Batch) Note(o *Order, now time.Time) []audit.Event {
 	switch {
-	case o.Terms.Open && o.Ended():
+	case o.Extra.Open && o.Ended():
 		b.Open--
-	case !o.Terms.Open && !o.Ended():
+	case !o.Extra.Open && !o.Ended():
 		b.Open++
 	}
 
-	o.Terms.Open = !o.Ended()
+	o.Extra.Open = !o.Ended()
 	b.Result = nil
 	b.Worked = b.Worked || (b.Release != nil && o.Succeeded())
 	if !slices.Contains(b.Owners, o.Owner) {
@@ -232,8 +232,8 @@ func (b *Batch) Note(o *Order, now time.Time) []audit.Event {
 
 	failed := b.Failed
 	events := b.count(o, now)
-	if o.Ended() && o.Terms.Return != (Return{}) {
-		b.Holds = append(b.Holds, Hold{Number: o.Number, Machine: o.Machine, EndedAt: o.EndedAt, Return: o.Terms.Return,
+	if o.Ended() && o.Extra.Return != (Return{}) {
+		b.Holds = append(b.Holds, Hold{Number: o.Number, Machine: o.Machine, EndedAt: o.EndedAt, Return: o.Extra.Return,
 			Succeeded: o.Succeeded(), Failed: b.Failed > failed})
 	}
 
@@ -241,9 +241,9 @@ func (b *Batch) Note(o *Order, now time.Time) []audit.Event {
 }
 
 // Forget removes an order from the batch after its record was deleted. "current" is true if no retry has replaced it.
-func (b *Batch) Forget(number uint64, terms Terms, current bool) {
+func (b *Batch) Forget(number uint64, extra Extra, current bool) {
 	b.free(number)
-	if terms.Open {
+	if extra.Open {
 		b.Open--
 	}
 	if current {

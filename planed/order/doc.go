@@ -2,7 +2,7 @@
 // functions do no I/O and read no clock, like those of planed/machine. A store reads
 // an Order, calls one method, and writes the Order, its Batch and the returned audit events in one transaction.
 //
-// # Terms
+// # Vocabulary
 //
 // A claim is a machine's request for its next order. A slot lets one order run under a batch's pacing, as with
 // --parallel. A round is one attempt at a batch, and each retry starts a new one. A machine is silent if it has claimed
@@ -49,14 +49,14 @@
 //   - A waiting order is not handed out while its basis conflicts with the machine's row (see Entry.ConflictsWith). That is
 //     also computed at each claim, so undoing the change frees the order. The plane neither changes nor cancels it.
 //   - The plane only spares a machine work. The machine itself refuses a lower number (R51), so a planed that drops
-//     Terms.Release cannot move it back.
+//     Extra.Release cannot move it back.
 //
 // # Running alongside a planed without batches
 //
-// Such a planed can share the database. It takes reports, cancels and expires orders, and writes neither Terms nor a
+// Such a planed can share the database. It takes reports, cancels and expires orders, and writes neither Extra nor a
 // Batch.
 //
-//   - It never hands out an order with Terms.NeedsBatches. The stored RetryAt makes it skip the order. If a machine
+//   - It never hands out an order with Extra.NeedsBatches. The stored RetryAt makes it skip the order. If a machine
 //     gives the order back to that planed, it overwrites RetryAt, but it cannot find the encrypted text, which is in
 //     another table. At worst, it then cancels the order.
 //   - A store compares Batch.ClaimedOrders with the orders' records before it asks Batch.Gate. A result that only such a planed
@@ -64,7 +64,7 @@
 //
 // # Running alongside a planed without holds
 //
-// Such a planed drops Batch.Holds and Terms.Return when it rewrites a record. A result is included in Batch.Succeeded or
+// Such a planed drops Batch.Holds and Extra.Return when it rewrites a record. A result is included in Batch.Succeeded or
 // Batch.Failed immediately, so the batch then continues as if the machine had returned, and no result is lost or counted twice.
 //
 // # Asking for a slot

@@ -19,11 +19,11 @@ func (o *Order) RecordDownload(r *wire.OrderReport) (changed bool) {
 		d.Stuck = machine.Code(d.Stuck)
 	}
 
-	changed = d != o.Terms.Download
-	o.Terms.Download = d
+	changed = d != o.Extra.Download
+	o.Extra.Download = d
 	return changed
 }
 
 func (o *Order) downloads() bool {
-	return o.State == wire.OrderRunning && o.Terms.Phase == wire.PhaseDownload
+	return o.State == wire.OrderRunning && o.Extra.Phase == wire.PhaseDownload
 }

@@ -14,14 +14,14 @@ import (
 // count, unless its undo failed. A successful order counts if files from --fetch are missing.
 func (o *Order) WentWrong(now time.Time) bool {
 	stopped := o.Code == wire.OrderStopped || o.Code == wire.OrderKilled ||
-		(o.Terms.Stop == wire.StopAccepted && (o.Code == wire.OrderUndone || o.Code == wire.OrderUnverified))
-	return o.LacksFiles || (o.Voided() && o.Terms.NeedsDecision) || (o.Failed(now) && !stopped)
+		(o.Extra.Stop == wire.StopAccepted && (o.Code == wire.OrderUndone || o.Code == wire.OrderUnverified))
+	return o.LacksFiles || (o.Voided() && o.Extra.NeedsDecision) || (o.Failed(now) && !stopped)
 }
 
 // Void ends the order for a restore, or for the recovery from a rollback.
 func (o *Order) Void(actor string, now time.Time) []audit.Event {
-	o.Terms.NeedsDecision = !o.Terms.Relay && o.Terms.Release == nil // a sync repeats the orders of a release
-	o.Terms.Machine = o.Machine                                      // as in Dismiss
+	o.Extra.NeedsDecision = !o.Extra.Relay && o.Extra.Release == nil // a sync repeats the orders of a release
+	o.Extra.Machine = o.Machine                                      // as in Dismiss
 	return o.End(wire.OrderPlaneRestored, actor, now)
 }
 
@@ -29,7 +29,7 @@ func (o *Order) Void(actor string, now time.Time) []audit.Event {
 // should still run.
 func (o *Order) Voided() bool { return wire.OrderVoided(o.State, o.Code) }
 
-// CannotGoWrong reports whether the order has ended without a failure, and no late report can change that. It needs no Terms.
+// CannotGoWrong reports whether the order has ended without a failure, and no late report can change that. It needs no Extra.
 func (o *Order) CannotGoWrong() bool {
 	return o.final() && !o.Failed(o.EndedAt) && !o.LacksFiles && !o.Voided()
 }
@@ -40,19 +40,19 @@ func (o *Order) OutdatedOn(r *machine.Row) bool {
 	if r == nil || r.Deleted != nil {
 		return true
 	}
-	mark := o.Terms.Release
+	mark := o.Extra.Release
 	return mark != nil && !o.LacksFiles && slices.ContainsFunc(r.Reported.Releases, func(has wire.MachineRelease) bool {
-		return has.Name == mark.Name && (has.Number > mark.Number || (has.Number == mark.Number && !o.Terms.Repeats))
+		return has.Name == mark.Name && (has.Number > mark.Number || (has.Number == mark.Number && !o.Extra.Repeats))
 	})
 }
 
 // BatchOrID returns the ID of the order's batch, or the order's own ID if it has no batch.
-func (o *Order) BatchOrID() string { return cmp.Or(o.Terms.Batch, o.GivenID()) }
+func (o *Order) BatchOrID() string { return cmp.Or(o.Extra.Batch, o.GivenID()) }
 
 // Dismiss records that a user has seen the failure.
 func (o *Order) Dismiss(by machine.By, now time.Time) audit.Event {
-	o.Terms.Resolved = true
-	o.Terms.Machine = o.Machine // an order that a planed without batches has accepted lacks it
+	o.Extra.Resolved = true
+	o.Extra.Machine = o.Machine // an order that a planed without batches has accepted lacks it
 	return o.event(now, by.Actor, "order.dismiss", "")
 }
 
@@ -64,5 +64,5 @@ func (o *Order) IsSameJob(other *Order) bool {
 // BringsUpToDate reports whether the order updates the agent or the member list. If such an order succeeds, the
 // failures of earlier orders of the same kind no longer matter.
 func (o *Order) BringsUpToDate() bool {
-	return o.Terms.Kind == wire.KindUpdate || wire.IsTeamSync(o.Terms.Kind, o.Terms.Batch)
+	return o.Extra.Kind == wire.KindUpdate || wire.IsTeamSync(o.Extra.Kind, o.Extra.Batch)
 }

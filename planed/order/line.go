@@ -64,10 +64,10 @@ func (l *WaitList) join(e *Entry, now time.Time) time.Duration {
 	defer l.mu.Unlock()
 
 	l.sweep(now)
-	waiters := l.nextPollAt[e.Terms.BatchNumber]
+	waiters := l.nextPollAt[e.Extra.BatchNumber]
 	if waiters == nil {
 		waiters = map[uint64]time.Time{}
-		l.nextPollAt[e.Terms.BatchNumber] = waiters
+		l.nextPollAt[e.Extra.BatchNumber] = waiters
 	}
 
 	delete(waiters, e.Number)
@@ -84,7 +84,7 @@ func (l *WaitList) join(e *Entry, now time.Time) time.Duration {
 func (l *WaitList) Leave(o *Order) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.nextPollAt[o.Terms.BatchNumber], o.Number)
+	delete(l.nextPollAt[o.Extra.BatchNumber], o.Number)
 }
 
 // sweep forgets the machines that have not asked at their time, or whose time is far ahead because the clock was set

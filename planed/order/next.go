@@ -38,17 +38,17 @@ func ClaimOf(c *wire.OrderClaim) Claim {
 func (c *Claim) Lacks(e *Entry) bool { return e.Claimed && !slices.Contains(c.Have, e.ID) }
 
 // Refuses reports whether the machine has said that it cannot start such an order now.
-func (c *Claim) Refuses(e *Entry) bool { return holdsBack(c.Holds, e.Terms) }
+func (c *Claim) Refuses(e *Entry) bool { return holdsBack(c.Holds, e.Extra) }
 
-// holdsBack reports whether the reason that a machine gave for starting no orders applies to an order with these terms.
+// holdsBack reports whether the reason that a machine gave for starting no orders applies to an order with this Extra.
 // For example, a full disk does not block a repair.
-func holdsBack(reason string, t Terms) bool {
+func holdsBack(reason string, extra Extra) bool {
 	switch {
-	case reason == "", t.Relay:
+	case reason == "", extra.Relay:
 		return false
-	case t.Repair:
+	case extra.Repair:
 		return !wire.YieldsToRepair(reason)
-	case wire.IsUpkeepKind(t.Kind):
+	case wire.IsUpkeepKind(extra.Kind):
 		return !wire.IsVendorCode(reason)
 	}
 	return true
@@ -61,7 +61,7 @@ func (e *Entry) Expired(now time.Time) bool { return !e.Claimed && !now.Before(e
 // resolved that yet. lastOrder is the highest order number when the plane noticed. Repairs and changes of signers are never
 // held, because delaying them is the greater risk. An uninstall is held: it may have been cancelled, and cannot be undone.
 func (e *Entry) HeldByRollback(lastOrder uint64) bool {
-	isUrgent := e.Terms.Repair || e.Terms.Kind == wire.KindSigners
+	isUrgent := e.Extra.Repair || e.Extra.Kind == wire.KindSigners
 	return e.Number <= lastOrder && !isUrgent
 }
 
@@ -74,7 +74,7 @@ func (e *Entry) early(now time.Time) bool {
 
 // beforeItsTime reports whether the order waits for its earliest start, or for its window.
 func (e *Entry) beforeItsTime(now time.Time) bool {
-	return !e.Claimed && (now.Before(e.Terms.NotBefore) || e.Terms.Window.opensIn(now) > 0)
+	return !e.Claimed && (now.Before(e.Extra.NotBefore) || e.Extra.Window.opensIn(now) > 0)
 }
 
 // ready reports whether the order waits, and only its batch or other orders can hold it back.
@@ -86,7 +86,7 @@ func (e *Entry) ready(c Claim, now time.Time) bool {
 // holdsQueuePosition reports whether the order holds its position in the machine's queue, so that later orders may have to wait for
 // it.
 func (e *Entry) holdsQueuePosition(now time.Time) bool {
-	return !e.Terms.Repair && !e.early(now) && !e.Expired(now) && !e.superseded()
+	return !e.Extra.Repair && !e.early(now) && !e.Expired(now) && !e.superseded()
 }
 
 // Next returns the index of the entry to deliver to the machine, or -1 if there is none. The queue holds the
@@ -164,7 +164,7 @@ func occupancyOf(queue []Entry, c Claim, now time.Time) occupancy {
 		if e.Claimed && e.holdsQueuePosition(now) {
 			used.turn = true
 		}
-		if !e.Claimed || c.Lacks(e) || e.Terms.Relay {
+		if !e.Claimed || c.Lacks(e) || e.Extra.Relay {
 			continue
 		}
 
@@ -181,7 +181,7 @@ func occupancyOf(queue []Entry, c Claim, now time.Time) occupancy {
 // blocks reports whether the order must wait for other work.
 func (used occupancy) blocks(e *Entry) bool {
 	switch {
-	case e.Terms.Repair:
+	case e.Extra.Repair:
 		return false
 	case used.exclusive, e.excludesOrders() && used.orders, e.Alone && used.sessions:
 		return true
@@ -189,24 +189,24 @@ func (used occupancy) blocks(e *Entry) bool {
 		return true
 	}
 	turnTaken := used.turn || (used.waitingUpdate && !e.passesUpdate())
-	return !e.Claimed && e.Terms.InTurn && turnTaken
+	return !e.Claimed && e.Extra.InTurn && turnTaken
 }
 
 // excludesOrders reports whether the order needs a machine on which no other order is running.
-func (e *Entry) excludesOrders() bool { return e.Alone || e.Terms.Kind == wire.KindUpdate }
+func (e *Entry) excludesOrders() bool { return e.Alone || e.Extra.Kind == wire.KindUpdate }
 
 // passesUpdate reports whether the order may start before an earlier agent update that waits only for sessions (R42).
 // A rollback must not, because it is meant to undo that update. The plane cannot tell a rollback from other upkeep, or
 // from an order without a kind.
 func (e *Entry) passesUpdate() bool {
-	return e.Terms.Release != nil || e.Terms.Kind == wire.KindRun || e.Terms.Kind == wire.KindSigners
+	return e.Extra.Release != nil || e.Extra.Kind == wire.KindRun || e.Extra.Kind == wire.KindSigners
 }
 
 // takeTurn makes later orders wait behind e, which cannot start yet. The exception is an agent update that is waiting
 // only for sessions to end: a forgotten shell can delay it for weeks, so most orders may pass it.
 func (used *occupancy) takeTurn(e *Entry, c Claim, now time.Time) {
 	awaitsSessions := !e.Claimed && e.Alone && !c.Idle && !e.isDelayed(c, now)
-	if e.Terms.Kind == wire.KindUpdate && awaitsSessions {
+	if e.Extra.Kind == wire.KindUpdate && awaitsSessions {
 		used.waitingUpdate = true
 		return
 	}
@@ -216,13 +216,13 @@ func (used *occupancy) takeTurn(e *Entry, c Claim, now time.Time) {
 // Waiting reports whether the plane must look at the machine's queue on each check-in, because there may be an order to
 // announce. It does not know which sessions are running.
 //
-// It is always true if an order with Terms.NeedsBatches is waiting. The time or other machines decide when such an
+// It is always true if an order with Extra.NeedsBatches is waiting. The time or other machines decide when such an
 // order can start, and neither changes this machine's queue.
 func Waiting(queue []Entry) bool {
 	c := Claim{Idle: true, soon: true}
 	for i := range queue {
 		e := &queue[i]
-		if e.Terms.Stop == wire.StopSent || (!e.Claimed && (e.Hidden || e.Terms.NeedsBatches)) {
+		if e.Extra.Stop == wire.StopSent || (!e.Claimed && (e.Hidden || e.Extra.NeedsBatches)) {
 			return true
 		}
 		if e.Claimed {
@@ -238,7 +238,7 @@ func LikelyClaim(queue []Entry) Claim {
 	for i := range queue {
 		if queue[i].Claimed {
 			c.Have = append(c.Have, queue[i].ID)
-		} else if w := queue[i].Terms.Window; w.Known {
+		} else if w := queue[i].Extra.Window; w.Known {
 			c.DayShiftS = w.ShiftS
 		}
 	}
@@ -256,7 +256,7 @@ func RetryIn(queue []Entry, now time.Time) time.Duration {
 	wait := IdlePollInterval
 	for i := range queue {
 		e := &queue[i]
-		left := max(Later(e.RetryAt, e.Terms.NotBefore).Sub(now), e.Terms.Window.opensIn(now))
+		left := max(Later(e.RetryAt, e.Extra.NotBefore).Sub(now), e.Extra.Window.opensIn(now))
 		if !e.Claimed && left > 0 {
 			wait = min(wait, left)
 		}
@@ -272,7 +272,7 @@ func ShouldFastPoll(queue []Entry, c Claim, now time.Time) bool {
 		if !e.Small || !e.FreesSlotSoon || !e.ready(c, now) {
 			continue
 		}
-		if e.Gate != "" || (e.Terms.InTurn && behind(queue, e, now)) {
+		if e.Gate != "" || (e.Extra.InTurn && behind(queue, e, now)) {
 			return true
 		}
 	}

@@ -9,29 +9,29 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// ruledQueue is like queue, and also knows the words for the terms and the batch of an order.
+// ruledQueue is like queue, and also knows the words for the Extra and the batch of an order.
 func ruledQueue(list string) []Entry {
 	all := queue(strings.Split(list, ",")...)
 	for i := range all {
 		e := &all[i]
 		words := strings.Fields(e.ID)
 		e.WorkspaceDigest = Digest{} // queue takes each unknown word for a workspace
-		e.Terms.InTurn = slices.Contains(words, "turn")
-		e.Terms.Repair = slices.Contains(words, "repair")
+		e.Extra.InTurn = slices.Contains(words, "turn")
+		e.Extra.Repair = slices.Contains(words, "repair")
 		for _, kind := range []string{wire.KindUpdate, wire.KindUpkeep, wire.KindRun, wire.KindSigners} {
 			if slices.Contains(words, kind) {
-				e.Terms.Kind = kind
+				e.Extra.Kind = kind
 			}
 		}
 
 		if slices.Contains(words, "release") {
-			e.Terms.Release = &wire.ReleaseMark{Name: "till", Version: "v1", Number: 1}
+			e.Extra.Release = &wire.ReleaseMark{Name: "till", Version: "v1", Number: 1}
 		}
 
 		e.Small = slices.Contains(words, "small")
 		e.FreesSlotSoon = !slices.Contains(words, "slow")
 		if slices.Contains(words, "tonight") {
-			e.Terms.NotBefore = now.Add(time.Minute)
+			e.Extra.NotBefore = now.Add(time.Minute)
 		}
 		if slices.Contains(words, "paced") {
 			e.Gate = wire.OrderWaitsCanary
@@ -122,7 +122,7 @@ func TestOrderBehindPausedBatchSaysSo(t *testing.T) {
 
 func TestGuardSurvivesStorage(t *testing.T) {
 	o := example(1)
-	o.Terms.NeedsBatches = true
+	o.Extra.NeedsBatches = true
 	o.RetryAt = now.Add(time.Second)
 
 	stored := o.Stored()
@@ -136,8 +136,8 @@ func TestGuardSurvivesStorage(t *testing.T) {
 		t.Fatalf("UnmarshalBinary: got %+v, error %v; want Hidden = true and no error", e, err)
 	}
 
-	e.Attach(stored.Terms)
-	stored.Attach(stored.Terms)
+	e.AttachExtra(stored.Extra)
+	stored.AttachExtra(stored.Extra)
 	if !stored.RetryAt.Equal(o.RetryAt) || !e.RetryAt.Equal(o.RetryAt) {
 		t.Errorf("the order is held back until %s, and its entry until %s", stored.RetryAt, e.RetryAt)
 	}

@@ -51,7 +51,7 @@ type Order struct {
 	Exit    *int   `json:"exit,omitempty"`
 	Claims  int64  `json:"claims,omitempty"` // how many times the order was handed out
 	// LacksFiles means that the order has the warning wire.OrderFetchFailed. It lets a search skip all other successes
-	// without reading their Terms.
+	// without reading their Extra.
 	LacksFiles bool `json:"lacks_files,omitempty"`
 
 	SubmittedAt time.Time `json:"submitted_at"`
@@ -65,19 +65,19 @@ type Order struct {
 	Unheard   bool      `json:"-"` // the batch has found the machine silent, and it has not reported since
 	Awaits    string    `json:"-"` // see Return.Awaits; set by the store
 	Retrying  bool      `json:"-"` // a retry is on its way; set by the store for an unresolved failure
-	Terms     Terms     `json:"-"` // stored separately
+	Extra     Extra     `json:"-"` // stored separately
 	Waits     []string  `json:"-"` // why the queue or the batch holds the order back; set by Explain
 }
 
 // New returns a new order. The store must set its number.
 func New(s *wire.OrderSubmission, by machine.By, owner string, now time.Time) *Order {
-	terms := Terms{Machine: s.Machine, InTurn: s.InTurn, Repair: s.Repair, Relay: s.Relay, NotBefore: s.NotBefore.UTC(), NamedAt: Later(now, by.Joined)}
-	terms.Window.Daily = s.Window
-	terms.Basis = s.Basis
-	terms.NeedsBatches = s.InTurn || s.Repair || !s.NotBefore.IsZero() || !s.Window.IsZero()
+	extra := Extra{Machine: s.Machine, InTurn: s.InTurn, Repair: s.Repair, Relay: s.Relay, NotBefore: s.NotBefore.UTC(), NamedAt: Later(now, by.Joined)}
+	extra.Window.Daily = s.Window
+	extra.Basis = s.Basis
+	extra.NeedsBatches = s.InTurn || s.Repair || !s.NotBefore.IsZero() || !s.Window.IsZero()
 
 	return &Order{
-		Terms:           terms,
+		Extra:           extra,
 		Machine:         s.Machine,
 		ID:              s.ID,
 		Submitter:       by.Person,
@@ -103,14 +103,14 @@ func (o *Order) event(now time.Time, actor, action, code string) audit.Event {
 	if action == "order.end" {
 		detail["state"] = o.State
 	}
-	if o.Terms.Batch != "" && o.Terms.Batch != o.ID {
-		detail["batch"] = o.Terms.Batch
+	if o.Extra.Batch != "" && o.Extra.Batch != o.ID {
+		detail["batch"] = o.Extra.Batch
 	}
-	if o.Terms.Actor != "" && o.Terms.Actor != actor {
-		detail["submitted_by"] = o.Terms.Actor
+	if o.Extra.Actor != "" && o.Extra.Actor != actor {
+		detail["submitted_by"] = o.Extra.Actor
 	}
 
-	if o.Terms.Relay {
+	if o.Extra.Relay {
 		detail["kind"] = wire.RelayVerb
 	}
 	if code != "" {
@@ -154,7 +154,7 @@ func (o *Order) Failed(now time.Time) bool {
 	state := o.StateAt(now)
 	finished := wire.OrderEnded(state) && state != wire.OrderCancelled
 	exitedZero := o.Exit != nil && *o.Exit == 0
-	return finished && !exitedZero && !o.Terms.Relay
+	return finished && !exitedZero && !o.Extra.Relay
 }
 
 // Silent reports whether the machine has the order, but has not reported about it within Lease, or
@@ -185,7 +185,7 @@ func (o *Order) Grace(interval time.Duration) time.Duration {
 	if renewal := o.Renewal(interval); renewal > 0 {
 		return max(wire.DefaultVerifyTimeout, renewal+interval)
 	}
-	if wire.PhaseRank(o.Terms.Phase) >= wire.PhaseRank(wire.PhaseScript) {
+	if wire.PhaseRank(o.Extra.Phase) >= wire.PhaseRank(wire.PhaseScript) {
 		return wire.DefaultVerifyTimeout
 	}
 	return 0
@@ -199,7 +199,7 @@ const checkInsPerRenewal = 6
 // phases (wire.OrderLease.RenewS). A soak can take a day, so frequent renewals would undo the savings of a long
 // interval.
 func (o *Order) Renewal(interval time.Duration) time.Duration {
-	if o.Terms.Phase != wire.PhaseSoak {
+	if o.Extra.Phase != wire.PhaseSoak {
 		return 0
 	}
 	return max(Lease/3, checkInsPerRenewal*interval)
@@ -211,7 +211,7 @@ func (o *Order) Claim(now time.Time) []audit.Event {
 	o.Claims++
 	if o.State == wire.OrderWaiting {
 		o.State, o.Blocker, o.ClaimedAt, o.RetryAt = wire.OrderClaimed, "", now.UTC(), time.Time{}
-		o.Terms.Holds = ""
+		o.Extra.Holds = ""
 	}
 	if o.Claims > 1 {
 		return nil
@@ -256,11 +256,11 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 
 		o.StartedAt = time.Time{}
 		o.State, o.Blocker, o.RetryAt = wire.OrderWaiting, machine.Code(r.Code), now.UTC().Add(retryAfter)
-		if r.Code == wire.OrderOutsideWindow && o.Terms.Window.Known {
+		if r.Code == wire.OrderOutsideWindow && o.Extra.Window.Known {
 			o.Blocker = "" // Explain names this reason for as long as it holds
 		}
 
-		o.Terms.Window = o.Terms.Window.withHold(o.Blocker != "", now)
+		o.Extra.Window = o.Extra.Window.withHold(o.Blocker != "", now)
 		if r.Code == wire.CodeClockSkew {
 			o.RetryAt = now.UTC().Add(wire.ClockSkewRetry)
 		}
@@ -275,7 +275,7 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 			o.EndedAt = time.Time{}
 		}
 
-		if changed && o.Terms.Relay {
+		if changed && o.Extra.Relay {
 			events = append(events, o.event(now, "machine:"+o.Machine, "meeting.begin", ""))
 		}
 
@@ -285,8 +285,8 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 			changed = true
 		}
 
-		if wire.PhaseRank(r.Phase) > wire.PhaseRank(o.Terms.Phase) { // for the same reason, the phase only advances
-			o.Terms.Phase = r.Phase
+		if wire.PhaseRank(r.Phase) > wire.PhaseRank(o.Extra.Phase) { // for the same reason, the phase only advances
+			o.Extra.Phase = r.Phase
 			changed = true
 		}
 
@@ -315,12 +315,12 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 	case state == wire.OrderDone:
 		o.Exit = r.Exit
 		if r.Proof.Fits() {
-			o.Terms.Proof = r.Proof
+			o.Extra.Proof = r.Proof
 		}
 
-		o.Terms.Phase = ""
+		o.Extra.Phase = ""
 		if wire.PhaseRank(r.Phase) > 0 {
-			o.Terms.Phase = r.Phase
+			o.Extra.Phase = r.Phase
 		}
 		if r.Code != "" {
 			code = machine.Code(r.Code)
@@ -330,14 +330,14 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 		}
 
 		if r.Warning != "" && o.Exit != nil && *o.Exit == 0 {
-			o.Terms.Warning = machine.Code(r.Warning)
+			o.Extra.Warning = machine.Code(r.Warning)
 			o.LacksFiles = r.Warning == wire.OrderFetchFailed
 		} else if r.Warning != "" {
-			o.Terms.Cause = machine.Code(r.Warning)
+			o.Extra.Cause = machine.Code(r.Warning)
 		}
 
 		if d := r.Download; d != nil {
-			o.Terms.Downloaded = wire.OrderDownload{ReceivedBytes: max(d.ReceivedBytes, 0), SizeBytes: max(d.SizeBytes, 0)}
+			o.Extra.Downloaded = wire.OrderDownload{ReceivedBytes: max(d.ReceivedBytes, 0), SizeBytes: max(d.SizeBytes, 0)}
 		}
 		if o.StartedAt.IsZero() { // the report of the start was lost
 			o.StartedAt = cmp.Or(o.ClaimedAt, now.UTC()) // after a restore, the claim can be lost too
@@ -345,7 +345,7 @@ func (o *Order) Report(r *wire.OrderReport, now time.Time) (changed bool, events
 	}
 
 	if !wire.OrderVoided(state, code) {
-		o.Terms.Resolved = false // nobody has seen this result
+		o.Extra.Resolved = false // nobody has seen this result
 	}
 
 	return true, o.end(state, code, "machine:"+o.Machine, now)
@@ -392,21 +392,21 @@ func (o *Order) Cancel(by machine.By, code string, silent bool, now time.Time) (
 
 // AskToStop records that a user asked to stop an order that its machine has claimed.
 func (o *Order) AskToStop(by machine.By, now time.Time) audit.Event {
-	o.Terms.Stop = wire.StopSent
+	o.Extra.Stop = wire.StopSent
 	return o.event(now, by.Actor, "order.stop", "")
 }
 
 // StopAnswered records the machine's receipt for the stop.
 func (o *Order) StopAnswered(r wire.StopReceipt, now time.Time) []audit.Event {
 	if r.Refused == "" {
-		o.Terms.Stop = wire.StopAccepted
+		o.Extra.Stop = wire.StopAccepted
 		return nil
 	}
-	o.Terms.Stop = machine.Code(r.Refused)
-	if o.Terms.Stop == wire.StopSent { // the plane would announce a stop that it no longer has
-		o.Terms.Stop = wire.OrderRefused
+	o.Extra.Stop = machine.Code(r.Refused)
+	if o.Extra.Stop == wire.StopSent { // the plane would announce a stop that it no longer has
+		o.Extra.Stop = wire.OrderRefused
 	}
-	return []audit.Event{o.event(now, "machine:"+o.Machine, "order.stop_refused", o.Terms.Stop)}
+	return []audit.Event{o.event(now, "machine:"+o.Machine, "order.stop_refused", o.Extra.Stop)}
 }
 
 // View returns what the API shows about the order. m is the order's machine. If m is nil, the result
@@ -417,7 +417,7 @@ func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.O
 		Machine:         o.Machine,
 		MachineName:     name,
 		Submitter:       o.Submitter,
-		Actor:           o.Terms.Actor,
+		Actor:           o.Extra.Actor,
 		State:           o.StateAt(now),
 		Silent:          o.Silent(now, opened),
 		Code:            o.Code,
@@ -428,30 +428,30 @@ func (o *Order) View(m *wire.Machine, name string, now, opened time.Time) wire.O
 		ExpiresAt:       wire.Time{Time: o.ExpiresAt},
 		SizeBytes:       o.Size,
 		Alone:           o.Alone,
-		Batch:           o.Terms.Batch,
-		Retried:         o.Terms.Retried,
-		Repair:          o.Terms.Repair,
-		Relay:           o.Terms.Relay,
-		NotBefore:       wire.TimeOf(o.Terms.NotBefore),
-		Stop:            o.Terms.Stop,
-		ShutdownPending: o.Terms.Return.Shutdown,
+		Batch:           o.Extra.Batch,
+		Retried:         o.Extra.Retried,
+		Repair:          o.Extra.Repair,
+		Relay:           o.Extra.Relay,
+		NotBefore:       wire.TimeOf(o.Extra.NotBefore),
+		Stop:            o.Extra.Stop,
+		ShutdownPending: o.Extra.Return.Shutdown,
 		Awaits:          o.Awaits,
-		Kind:            o.Terms.Kind,
-		Release:         o.Terms.Release,
-		Proof:           o.Terms.Proof,
-		Warning:         o.Terms.Warning,
-		Cause:           o.Terms.Cause,
-		Window:          o.Terms.Window.Daily,
+		Kind:            o.Extra.Kind,
+		Release:         o.Extra.Release,
+		Proof:           o.Extra.Proof,
+		Warning:         o.Extra.Warning,
+		Cause:           o.Extra.Cause,
+		Window:          o.Extra.Window.Daily,
 	}
 
 	if !o.Succeeded() { // an older planed takes a result and leaves the phase as it is
-		v.Phase = o.Terms.Phase
+		v.Phase = o.Extra.Phase
 	}
-	if d := o.Terms.Download; o.downloads() && d.SizeBytes > 0 {
+	if d := o.Extra.Download; o.downloads() && d.SizeBytes > 0 {
 		v.Download = &d
 	}
-	if o.Terms.Downloaded.SizeBytes > 0 {
-		v.Downloaded = new(o.Terms.Downloaded)
+	if o.Extra.Downloaded.SizeBytes > 0 {
+		v.Downloaded = new(o.Extra.Downloaded)
 	}
 
 	switch {

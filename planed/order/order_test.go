@@ -290,7 +290,7 @@ func FuzzEntry(f *testing.F) {
 func TestRelayNeverFails(t *testing.T) { // R50
 	for _, relay := range []bool{false, true} {
 		o := example(1)
-		o.Terms.Relay = relay
+		o.Extra.Relay = relay
 		o.Claim(now)
 		report(t, o, wire.OrderReport{State: wire.OrderDone, Exit: new(wire.ExitRelayStopped)}, wire.OrderDone)
 		shown := wire.OrderRecord{State: o.State, Exit: o.Exit, Relay: relay}

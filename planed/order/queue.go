@@ -27,8 +27,8 @@ type Entry struct {
 	Replaces        Digest
 	Hidden          bool // the stored entry makes a planed without batches skip the order
 
-	// The remaining fields are not encoded. The store sets them from the order's terms and from its batch.
-	Terms         Terms
+	// The remaining fields are not encoded. The store sets them from the order's Extra and from its batch.
+	Extra         Extra
 	Gate          string // see Batch.Gate
 	Closed        bool   // the batch is closed
 	Small         bool   // see Batch.Small
@@ -58,7 +58,7 @@ func digestOf(s string) (d Digest) {
 func (o *Order) Entry() Entry {
 	return Entry{Number: o.Number, ID: o.ID, Submitter: o.Submitter, Claimed: o.State != wire.OrderWaiting, Alone: o.Alone, Size: o.Size,
 		ExpiresAt: o.ExpiresAt, RetryAt: o.RetryAt, WorkspaceDigest: digestOf(o.WorkspaceDigest), Replaces: digestOf(o.Replaces),
-		Hidden: o.Terms.NeedsBatches, Terms: o.Terms}
+		Hidden: o.Extra.NeedsBatches, Extra: o.Extra}
 }
 
 const (

@@ -19,7 +19,7 @@ func TestJobManagesOnlyItsReleaseOnItsMachines(t *testing.T) { // R51
 		{"pilot", "till", "", RankOther},
 	} {
 		o := &Order{Machine: c.machine, Owner: "ci"}
-		o.Terms.Release = &wire.ReleaseMark{Name: c.release, Version: c.version}
+		o.Extra.Release = &wire.ReleaseMark{Name: c.release, Version: c.version}
 		if got := RankOf(job, o); got != c.want {
 			t.Errorf("%+v: got %d", c, got)
 		}

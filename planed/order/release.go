@@ -36,7 +36,7 @@ const (
 // RankOf returns the rank of a user's order for a version.
 func RankOf(by machine.By, o *Order) Rank {
 	switch {
-	case managesMark(by, o.Terms.Release) && by.Publishes.Reaches(o.Machine):
+	case managesMark(by, o.Extra.Release) && by.Publishes.Reaches(o.Machine):
 		return RankManager
 	case by.Owns(o.Owner):
 		return RankOwner
@@ -155,8 +155,8 @@ func HighestMarks(releases []Release, orders []*Order, now time.Time) []wire.Rel
 	}
 
 	for _, o := range orders {
-		if o.Terms.Rank == RankManager && !wire.OrderEnded(o.StateAt(now)) {
-			note(o.Terms.Release)
+		if o.Extra.Rank == RankManager && !wire.OrderEnded(o.StateAt(now)) {
+			note(o.Extra.Release)
 		}
 	}
 
@@ -171,7 +171,7 @@ func HighestMarks(releases []Release, orders []*Order, now time.Time) []wire.Rel
 // ViewLacked returns the machine's orders for versions that it does not have yet, for wire.ReleaseMachine.Orders.
 func ViewLacked(orders []*Order, m *wire.Machine, now, opened time.Time) (lacked []wire.OrderRecord) {
 	for _, o := range orders {
-		if mark := o.Terms.Release; mark.Number > m.Release(mark.Name).Number {
+		if mark := o.Extra.Release; mark.Number > m.Release(mark.Name).Number {
 			lacked = append(lacked, o.viewWithBasis(m, now, opened))
 		}
 	}
@@ -181,7 +181,7 @@ func ViewLacked(orders []*Order, m *wire.Machine, now, opened time.Time) (lacked
 // ViewRepeats returns the machine's orders that reinstall its current version, for wire.ReleaseMachine.Repeats.
 func ViewRepeats(orders []*Order, m *wire.Machine, now, opened time.Time) (repeats []wire.OrderRecord) {
 	for _, o := range orders {
-		if mark := o.Terms.Release; o.Terms.Repeats && mark.Number == m.Release(mark.Name).Number {
+		if mark := o.Extra.Release; o.Extra.Repeats && mark.Number == m.Release(mark.Name).Number {
 			repeats = append(repeats, o.viewWithBasis(m, now, opened))
 		}
 	}
@@ -190,27 +190,27 @@ func ViewRepeats(orders []*Order, m *wire.Machine, now, opened time.Time) (repea
 
 func (o *Order) viewWithBasis(m *wire.Machine, now, opened time.Time) wire.OrderRecord {
 	v := o.View(m, m.Name, now, opened)
-	v.Basis = o.Terms.Basis
+	v.Basis = o.Extra.Basis
 	return v
 }
 
 // HasBasis reports whether the order is waiting and must be compared with its machine's name and labels.
-func (e *Entry) HasBasis() bool { return !e.Claimed && e.Terms.Release != nil && e.Terms.Basis != nil }
+func (e *Entry) HasBasis() bool { return !e.Claimed && e.Extra.Release != nil && e.Extra.Basis != nil }
 
 // ConflictsWith reports whether an order with HasBasis was signed for a name or labels that its machine no longer has.
 func (e *Entry) ConflictsWith(m *machine.Row) bool {
-	t := &e.Terms
+	t := &e.Extra
 	pending := releasestate.Pending{Version: *t.Release, Basis: t.Basis, Window: t.Window.Daily, Repeats: t.Repeats, Selector: t.Selector}
 	return pending.ConflictsWith(m.Name, m.Labels)
 }
 
 // HeedsHealth reports whether the order must wait if its version's health check fails on every machine that has it.
-func (e *Entry) HeedsHealth() bool { return e.isRoutine() && !e.Terms.Basis.Inherited }
+func (e *Entry) HeedsHealth() bool { return e.isRoutine() && !e.Extra.Basis.Inherited }
 
 // isRoutine reports whether a waiting order changes its machine's version, and is not urgent. An order without a basis does
 // not count, because it may be a rollback.
 func (e *Entry) isRoutine() bool {
-	t := &e.Terms
+	t := &e.Extra
 	spreadsVersion := t.Release != nil && !t.Release.Removes() && !t.Repeats
 	return !e.Claimed && spreadsVersion && t.Basis != nil && !t.Basis.Urgent
 }
@@ -262,13 +262,13 @@ func (e *Entry) superseded() bool { return e.Gate == wire.OrderWaitsRelease }
 // canaries are running. The others are marked Replaced, and a removal replaces them all. An order that reinstalls the
 // machine's current version is a repair, so it does not wait for the window or start time of later versions.
 //
-// Orders for different releases are then sorted by Terms.ReleaseSince. None passes an ordinary order, because a user
+// Orders for different releases are then sorted by Extra.ReleaseSince. None passes an ordinary order, because a user
 // may rely on that sequence. An order with RankOther changes places only with its submitter's other orders.
 func Arrange(queue []Entry, now time.Time) {
 	byName := map[string][]*Entry{}
 	for i := range queue {
 		e := &queue[i]
-		if r := e.Terms.Release; r != nil && !e.Expired(now) && (e.Claimed || !e.Closed) {
+		if r := e.Extra.Release; r != nil && !e.Expired(now) && (e.Claimed || !e.Closed) {
 			byName[r.Name] = append(byName[r.Name], e)
 		}
 	}
@@ -300,7 +300,7 @@ func keepFirstSequence(queue []Entry, now time.Time) {
 	for i := range queue {
 		e := &queue[i]
 		e.AwaitsEarlier = e.installsFirst() && slices.ContainsFunc(delayed, func(other *Entry) bool {
-			isEarlier := other.Terms.Release.Name != e.Terms.Release.Name && other.Terms.ReleaseSince < e.Terms.ReleaseSince
+			isEarlier := other.Extra.Release.Name != e.Extra.Release.Name && other.Extra.ReleaseSince < e.Extra.ReleaseSince
 			mustWait := e.isRoutine() || other.Outdated || other.beforeItsTime(now)
 			return isEarlier && canSwap(other, e) && mustWait
 		})
@@ -309,26 +309,26 @@ func keepFirstSequence(queue []Entry, now time.Time) {
 
 // installsFirst reports whether the order is waiting, and is for a release that its machine did not have at submission.
 func (e *Entry) installsFirst() bool {
-	return !e.Claimed && e.Terms.Release != nil && !e.Terms.Release.Removes() && !e.Terms.HadRelease
+	return !e.Claimed && e.Extra.Release != nil && !e.Extra.Release.Removes() && !e.Extra.HadRelease
 }
 
 // supersede takes a machine's orders for one release, and holds or replaces those for which there is a later version.
 // See Arrange.
 func supersede(orders []*Entry, now time.Time) {
 	slices.SortFunc(orders, func(a, b *Entry) int {
-		return cmp.Or(cmp.Compare(b.Terms.Release.Number, a.Terms.Release.Number), cmp.Compare(b.Number, a.Number))
+		return cmp.Or(cmp.Compare(b.Extra.Release.Number, a.Extra.Release.Number), cmp.Compare(b.Number, a.Number))
 	})
 	var ranked laterOrders // those that count against everybody's orders
 
 	own := map[string]laterOrders{}
 	for _, e := range orders {
-		mark, mine := e.Terms.Release, own[e.Submitter]
-		repairsFirst := e.Terms.Repeats && !e.early(now) && mark.Number >= max(ranked.due, mine.due)
+		mark, mine := e.Extra.Release, own[e.Submitter]
+		repairsFirst := e.Extra.Repeats && !e.early(now) && mark.Number >= max(ranked.due, mine.due)
 		if !e.Claimed && !repairsFirst && mark.Number < max(ranked.highest, mine.highest) {
 			e.Gate = wire.OrderWaitsRelease
 			e.Replaced = ranked.suffice || mine.suffice || (e.Merit == Unproven && !mark.Removes())
 		}
-		if e.Terms.Rank == RankOther {
+		if e.Extra.Rank == RankOther {
 			own[e.Submitter] = mine.with(e, now)
 		} else {
 			ranked = ranked.with(e, now)
@@ -344,7 +344,7 @@ type laterOrders struct {
 }
 
 func (l laterOrders) with(e *Entry, now time.Time) laterOrders {
-	mark := e.Terms.Release
+	mark := e.Extra.Release
 	if !e.early(now) && !e.superseded() {
 		l.due = max(l.due, mark.Number)
 	}
@@ -366,7 +366,7 @@ func sortByReleaseAge(queue []Entry) {
 			turns = append(turns, run[i].Number)
 		}
 
-		slices.SortStableFunc(run, func(a, b Entry) int { return cmp.Compare(a.Terms.ReleaseSince, b.Terms.ReleaseSince) })
+		slices.SortStableFunc(run, func(a, b Entry) int { return cmp.Compare(a.Extra.ReleaseSince, b.Extra.ReleaseSince) })
 		for i := range run {
 			run[i].Turn = turns[i]
 		}
@@ -375,10 +375,10 @@ func sortByReleaseAge(queue []Entry) {
 
 func canSwap(a, b *Entry) bool {
 	switch {
-	case a.Claimed, b.Claimed, a.Terms.Release == nil, b.Terms.Release == nil:
+	case a.Claimed, b.Claimed, a.Extra.Release == nil, b.Extra.Release == nil:
 		return false
-	case a.Terms.Rank == RankOther || b.Terms.Rank == RankOther:
-		return a.Terms.Rank == b.Terms.Rank && a.Submitter == b.Submitter
+	case a.Extra.Rank == RankOther || b.Extra.Rank == RankOther:
+		return a.Extra.Rank == b.Extra.Rank && a.Submitter == b.Submitter
 	}
 	return true
 }
@@ -386,10 +386,10 @@ func canSwap(a, b *Entry) bool {
 // ConfirmedBy reports whether the releases that a machine reported with o's result confirm the version that o's
 // submitter claimed. Unlike the plane, the machine reads the version from the signed order.
 func (o *Order) ConfirmedBy(reported []wire.MachineRelease) bool {
-	mark := *o.Terms.Release
+	mark := *o.Extra.Release
 	i := slices.IndexFunc(reported, func(r wire.MachineRelease) bool { return r.Name == mark.Name })
 	if mark.Removes() {
-		return o.Terms.HadRelease && reported != nil && i < 0
+		return o.Extra.HadRelease && reported != nil && i < 0
 	}
 	return i >= 0 && reported[i].ReleaseMark == mark
 }
@@ -397,6 +397,6 @@ func (o *Order) ConfirmedBy(reported []wire.MachineRelease) bool {
 // Outdates reports whether o's success makes a waiting order unnecessary, because that order is for an earlier version
 // of the same release.
 func (o *Order) Outdates(e Entry) bool {
-	own, other := o.Terms.Release, e.Terms.Release
+	own, other := o.Extra.Release, e.Extra.Release
 	return !e.Claimed && other != nil && other.Name == own.Name && other.Number < own.Number
 }

@@ -42,19 +42,19 @@ type Return struct {
 // boot.
 func bootOf(r *machine.Row) string { return cmp.Or(r.Reported.Boot, r.Reported.Instance) }
 
-// Expect sets o.Terms.Return when the machine reports a result. b is nil if the order has no batch. Call it before
+// Expect sets o.Extra.Return when the machine reports a result. b is nil if the order has no batch. Call it before
 // Batch.Note.
 func (o *Order) Expect(report *wire.OrderReport, r *machine.Row, b *Batch, minInterval time.Duration) {
-	o.Terms.Return = Return{}
+	o.Extra.Return = Return{}
 	if report.ShutdownPending {
-		o.Terms.Return = Return{Shutdown: true, Boot: bootOf(r), Optional: b == nil || !b.paces()}
+		o.Extra.Return = Return{Shutdown: true, Boot: bootOf(r), Optional: b == nil || !b.paces()}
 	}
 	// An agent without wire.FeatureBatches does not report that it is being uninstalled, so the plane would wait
 	// forever for such a canary.
 	watched := slices.Contains(r.Reported.Answers, wire.FeatureBatches)
 	isCanary := b != nil && b.inCanaries()
 	if watched && isCanary && o.Succeeded() && minInterval > 0 {
-		o.Terms.Return.UpAt = o.EndedAt.Add(CanaryWatch(minInterval))
+		o.Extra.Return.UpAt = o.EndedAt.Add(CanaryWatch(minInterval))
 	}
 }
 

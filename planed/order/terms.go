@@ -11,10 +11,10 @@ import (
 	"fleet.example/fleet/planed/machine"
 )
 
-// Terms holds the facts about an order that an old planed, from before batches, does not know. Such a planed can share
-// the database, and drops unknown fields when it rewrites an Order, so stores keep the Terms as a separate record, in
+// Extra holds the facts about an order that an old planed, from before batches, does not know. Such a planed can share
+// the database, and drops unknown fields when it rewrites an Order, so stores keep the Extra as a separate record, in
 // this JSON format. They are zero for an order that such a planed accepted.
-type Terms struct {
+type Extra struct {
 	Machine     string `json:"machine,omitempty"`
 	Batch       string `json:"batch,omitempty"` // the ID of the batch
 	BatchNumber uint64 `json:"batch_number,omitempty"`
@@ -85,36 +85,36 @@ type Terms struct {
 }
 
 // Stored returns the order in the form that a store must write. If the order needs batches, it gets a special RetryAt
-// that makes a planed without batches skip it, and the real value moves to its Terms.
+// that makes a planed without batches skip it, and the real value moves to its Extra.
 func (o *Order) Stored() Order {
 	stored := *o
-	stored.Terms.RetryAt = time.Time{}
-	if o.Terms.NeedsBatches && !o.Ended() {
-		stored.Terms.RetryAt = o.RetryAt
+	stored.Extra.RetryAt = time.Time{}
+	if o.Extra.NeedsBatches && !o.Ended() {
+		stored.Extra.RetryAt = o.RetryAt
 		stored.RetryAt = compat.HiddenRetryAt
 	}
 	return stored
 }
 
-// Attach completes an order that was read from a store. It reverses Stored.
-func (o *Order) Attach(t Terms) {
-	o.Terms = t
+// AttachExtra completes an order that was read from a store. It reverses Stored.
+func (o *Order) AttachExtra(extra Extra) {
+	o.Extra = extra
 	if o.RetryAt.Equal(compat.HiddenRetryAt) {
-		o.RetryAt = t.RetryAt
+		o.RetryAt = extra.RetryAt
 	}
 }
 
-// Attach completes an entry that was read from a store.
-func (e *Entry) Attach(t Terms) {
-	e.Terms = t
+// AttachExtra completes an entry that was read from a store.
+func (e *Entry) AttachExtra(extra Extra) {
+	e.Extra = extra
 	if e.Hidden {
-		e.RetryAt = t.RetryAt
+		e.RetryAt = extra.RetryAt
 	}
 }
 
 // Unnoted reports whether the order's batch is out of date, because a planed without batches ended or reopened the
 // order without calling Batch.Note.
-func (o *Order) Unnoted() bool { return o.Terms.BatchNumber != 0 && o.Terms.Open == o.Ended() }
+func (o *Order) Unnoted() bool { return o.Extra.BatchNumber != 0 && o.Extra.Open == o.Ended() }
 
 // Later returns the later of two times, in UTC.
 func Later(a, b time.Time) time.Time {
@@ -131,14 +131,14 @@ func isPerson(by machine.By, name string, at time.Time) bool {
 
 // SubmittedBy reports whether this user submitted the order, and not an earlier user with the same name.
 func (o *Order) SubmittedBy(by machine.By) bool {
-	return isPerson(by, o.Terms.Person(o.Submitter), Later(o.SubmittedAt, o.Terms.NamedAt))
+	return isPerson(by, o.Extra.Person(o.Submitter), Later(o.SubmittedAt, o.Extra.NamedAt))
 }
 
 // Person returns the user whose permissions apply to the order: the colleague who added it, or else the given
 // Order.Submitter.
-func (t Terms) Person(submitter string) string { return cmp.Or(t.Colleague, submitter) }
+func (x Extra) Person(submitter string) string { return cmp.Or(x.Colleague, submitter) }
 
-// actorIn returns the Terms.Actor of an order in the submitter's batch.
+// actorIn returns the Extra.Actor of an order in the submitter's batch.
 func actorIn(submitter string, by machine.By) string {
 	if by.Actor == "person:"+submitter {
 		return ""
@@ -149,16 +149,16 @@ func actorIn(submitter string, by machine.By) string {
 // MoveTo files a new order under the submitter of the batch that it joins, and records who actually submitted it.
 func (o *Order) MoveTo(submitter string, by machine.By) {
 	o.Submitter = submitter
-	o.Terms.Actor = actorIn(submitter, by)
+	o.Extra.Actor = actorIn(submitter, by)
 	if submitter != by.Person {
-		o.Terms.Colleague = by.Person
+		o.Extra.Colleague = by.Person
 	}
 }
 
 // Sees reports whether a user is allowed to see the order, and to cancel it.
 func (o *Order) Sees(by machine.By) bool {
-	return by.ManagesAll() || o.SubmittedBy(by) || isPerson(by, o.Submitter, Later(o.SubmittedAt, o.Terms.NamedAt)) ||
-		(!by.Limited && isPerson(by, o.Owner, Later(o.SubmittedAt, o.Terms.OwnedAt)))
+	return by.ManagesAll() || o.SubmittedBy(by) || isPerson(by, o.Submitter, Later(o.SubmittedAt, o.Extra.NamedAt)) ||
+		(!by.Limited && isPerson(by, o.Owner, Later(o.SubmittedAt, o.Extra.OwnedAt)))
 }
 
 // Signs says which of two users who want the same order ID have a key that the machine trusts: the one whose order has

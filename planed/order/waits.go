@@ -8,25 +8,25 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Holds returns the reason that the machine last gave for starting no orders (Claim.Holds). It is stored in the Terms
+// Holds returns the reason that the machine last gave for starting no orders (Claim.Holds). It is stored in the Extra
 // of the oldest waiting order, so that it disappears with the orders that it explains.
 func Holds(queue []Entry) string {
 	for i := range queue {
-		if e := &queue[i]; !e.Claimed && e.Terms.Holds != "" {
-			return e.Terms.Holds
+		if e := &queue[i]; !e.Claimed && e.Extra.Holds != "" {
+			return e.Extra.Holds
 		}
 	}
 	return ""
 }
 
-// Remember copies what a claim says about the machine into the Terms of its waiting orders: why it starts no orders,
+// Remember copies what a claim says about the machine into the Extra of its waiting orders: why it starts no orders,
 // whether its sessions block one, and its local time. It returns the entries that changed, which the store must write.
 func Remember(queue []Entry, c Claim, now time.Time) (changed []Entry) {
 	before := make([]Window, len(queue))
 	for i := range queue {
 		if e := &queue[i]; !e.Claimed {
-			before[i] = e.Terms.Window
-			e.Terms.Window = e.Terms.Window.after(c)
+			before[i] = e.Extra.Window
+			e.Extra.Window = e.Extra.Window.after(c)
 		}
 	}
 
@@ -38,13 +38,13 @@ func Remember(queue []Entry, c Claim, now time.Time) (changed []Entry) {
 		if e.Claimed {
 			continue
 		}
-		if e.Terms.Window.Known && !now.Before(e.RetryAt) { // until RetryAt, the reason in the machine's report stands
-			e.Terms.Window = e.Terms.Window.withHold(i == held || heldByMachine(queue, e, c, now), now)
+		if e.Extra.Window.Known && !now.Before(e.RetryAt) { // until RetryAt, the reason in the machine's report stands
+			e.Extra.Window = e.Extra.Window.withHold(i == held || heldByMachine(queue, e, c, now), now)
 		}
 
-		if e.Terms.Holds != holds || e.Terms.Window != before[i] || e.Terms.AwaitsIdle != (i == held) {
-			e.Terms.AwaitsIdle = i == held
-			e.Terms.Holds = holds
+		if e.Extra.Holds != holds || e.Extra.Window != before[i] || e.Extra.AwaitsIdle != (i == held) {
+			e.Extra.AwaitsIdle = i == held
+			e.Extra.Holds = holds
 			changed = append(changed, *e)
 		}
 		holds = ""
@@ -61,7 +61,7 @@ func heldByMachine(queue []Entry, own *Entry, c Claim, now time.Time) bool {
 	}
 	i := slices.IndexFunc(queue, func(e Entry) bool { return e.Claimed && e.precedes(own, now) })
 	if i >= 0 {
-		return queue[i].Terms.Release == nil
+		return queue[i].Extra.Release == nil
 	}
 	return c.Refuses(own)
 }
@@ -72,7 +72,7 @@ func heldBySessions(queue []Entry, c Claim, now time.Time) int {
 		return -1
 	}
 	c.Idle = true
-	if i := Next(queue, c, now); i >= 0 && queue[i].Alone && !queue[i].Terms.Repair {
+	if i := Next(queue, c, now); i >= 0 && queue[i].Alone && !queue[i].Extra.Repair {
 		return i
 	}
 	return -1
@@ -101,13 +101,13 @@ func behindPaused(queue []Entry, own *Entry, now time.Time) bool {
 
 // precedes reports whether e must end before another order of the same machine can start.
 func (e *Entry) precedes(own *Entry, now time.Time) bool {
-	if own.Terms.Repair || e.Terms.Relay || e.Number == own.Number {
+	if own.Extra.Repair || e.Extra.Relay || e.Number == own.Number {
 		return false
 	}
-	if !e.Claimed && e.Terms.Kind == wire.KindUpdate && e.Terms.AwaitsIdle && own.passesUpdate() {
+	if !e.Claimed && e.Extra.Kind == wire.KindUpdate && e.Extra.AwaitsIdle && own.passesUpdate() {
 		return false // see occupancy.takeTurn
 	}
-	isSequential := own.Terms.InTurn || (own.WorkspaceDigest != Digest{} && e.WorkspaceDigest == own.WorkspaceDigest)
+	isSequential := own.Extra.InTurn || (own.WorkspaceDigest != Digest{} && e.WorkspaceDigest == own.WorkspaceDigest)
 	before := e.holdsQueuePosition(now) && (e.Claimed || cmp.Or(e.Turn, e.Number) < cmp.Or(own.Turn, own.Number))
 	excludes := e.Claimed && (e.excludesOrders() || own.excludesOrders())
 	return (isSequential && before) || excludes
@@ -122,17 +122,17 @@ func (o *Order) Explain(queue []Entry, now time.Time) {
 	}
 
 	e := &queue[i]
-	if holds := Holds(queue); holdsBack(holds, e.Terms) {
+	if holds := Holds(queue); holdsBack(holds, e.Extra) {
 		o.Waits = append(o.Waits, holds)
 	}
 
-	if !e.Claimed && now.Before(e.Terms.NotBefore) {
+	if !e.Claimed && now.Before(e.Extra.NotBefore) {
 		o.Waits = append(o.Waits, wire.OrderNotBefore)
-	} else if e.beforeItsTime(now) && !e.Terms.Window.unknown() {
+	} else if e.beforeItsTime(now) && !e.Extra.Window.unknown() {
 		o.Waits = append(o.Waits, wire.OrderOutsideWindow)
 	}
 
-	if e.beforeItsTime(now) && e.Terms.Window.missed(now) {
+	if e.beforeItsTime(now) && e.Extra.Window.missed(now) {
 		o.Waits = append(o.Waits, wire.OrderWindowMissed)
 	}
 	if e.RolledBack {
@@ -158,7 +158,7 @@ func (o *Order) Explain(queue []Entry, now time.Time) {
 		o.Waits = append(o.Waits, wire.OrderWaitsPaused)
 	case behind(queue, e, now):
 		o.Waits = append(o.Waits, wire.OrderWaitsTurn)
-	case e.Terms.AwaitsIdle:
+	case e.Extra.AwaitsIdle:
 		o.Waits = append(o.Waits, wire.CodeBusy)
 	}
 }
@@ -189,7 +189,7 @@ func (o *Order) waitsFor(m *wire.Machine, now time.Time) (codes []string) {
 			// Older agents ignore a vendor's blocker, so it is listed only once the machine has given it as the reason
 			// in a claim.
 			holds := wire.HoldsOrders(b.Code) && !wire.IsVendorCode(b.Code)
-			if holds && b.Severity == wire.SeverityBlock && holdsBack(b.Code, o.Terms) {
+			if holds && b.Severity == wire.SeverityBlock && holdsBack(b.Code, o.Extra) {
 				add(b.Code)
 			}
 		}
@@ -216,10 +216,10 @@ func rebooting(l wire.MachineLifecycle, now time.Time) bool {
 // also considers the machine and the reason.
 func (o *Order) Overdue(now time.Time) bool {
 	if o.State == wire.OrderRunning {
-		return o.Code == wire.OrderSurvivors || (o.downloads() && o.Terms.Window.longClosed(now))
+		return o.Code == wire.OrderSurvivors || (o.downloads() && o.Extra.Window.longClosed(now))
 	}
-	since := Later(o.SubmittedAt, o.Terms.NotBefore)
-	isLate := o.Terms.Window.missed(now) || now.Sub(since) >= o.Terms.Window.stuckAfter(since)
+	since := Later(o.SubmittedAt, o.Extra.NotBefore)
+	isLate := o.Extra.Window.missed(now) || now.Sub(since) >= o.Extra.Window.stuckAfter(since)
 	return o.StateAt(now) == wire.OrderWaiting && isLate
 }
 

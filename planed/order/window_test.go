@@ -10,7 +10,7 @@ import (
 func TestOrderIsStuckAfterThreeWindows(t *testing.T) {
 	noon := time.Date(2027, 1, 1, 12, 0, 0, 0, time.UTC)
 	o := Order{State: wire.OrderWaiting, SubmittedAt: noon, ExpiresAt: noon.AddDate(0, 0, 30), Waits: []string{wire.OrderOutsideWindow}}
-	o.Terms.Window.Daily, _ = wire.ParseDailyWindow("02:00-04:00")
+	o.Extra.Window.Daily, _ = wire.ParseDailyWindow("02:00-04:00")
 	for nights, want := range []bool{false, false, false, true} {
 		if got := o.Stuck(&wire.Machine{Presence: wire.Present}, noon.AddDate(0, 0, nights)); got != want {
 			t.Errorf("after %d nights, stuck is %t", nights, got)
@@ -19,7 +19,7 @@ func TestOrderIsStuckAfterThreeWindows(t *testing.T) {
 }
 
 func TestDownloadBeyondItsWindowIsStuck(t *testing.T) {
-	o := Order{State: wire.OrderRunning, Terms: Terms{Phase: wire.PhaseDownload, Window: Window{Daily: "02:00-04:00", Known: true}}}
+	o := Order{State: wire.OrderRunning, Extra: Extra{Phase: wire.PhaseDownload, Window: Window{Daily: "02:00-04:00", Known: true}}}
 	for hour, want := range map[int]bool{3: false, 4: false, 5: true} {
 		if got := o.Stuck(&wire.Machine{Presence: wire.Present}, time.Date(2027, 1, 1, hour, 0, 0, 0, time.UTC)); got != want {
 			t.Errorf("at %d o'clock, stuck is %t", hour, got)
@@ -30,7 +30,7 @@ func TestDownloadBeyondItsWindowIsStuck(t *testing.T) {
 func TestOrderIsStuckAfterThreeSundays(t *testing.T) {
 	friday := time.Date(2027, 1, 1, 12, 0, 0, 0, time.UTC)
 	o := Order{State: wire.OrderWaiting, SubmittedAt: friday, ExpiresAt: friday.AddDate(0, 0, 30), Waits: []string{wire.OrderOutsideWindow}}
-	o.Terms.Window.Daily = "sun 02:00-04:00"
+	o.Extra.Window.Daily = "sun 02:00-04:00"
 	for days, want := range map[int]bool{4: false, 15: false, 16: true} {
 		if got := o.Stuck(&wire.Machine{Presence: wire.Present}, friday.AddDate(0, 0, days)); got != want {
 			t.Errorf("after %d days, stuck is %t", days, got)
@@ -54,15 +54,15 @@ func TestFirstInstallationsKeepTheirSequence(t *testing.T) { // R51
 		now := time.Date(2027, 1, 1, c.hour, 0, 0, 0, time.UTC)
 		var queue []Entry
 		for i, id := range []string{"base", "app", "other"} {
-			terms := Terms{InTurn: true, ReleaseSince: int64(i), Release: &wire.ReleaseMark{Name: id, Version: "v1", Number: 1}}
-			queue = append(queue, Entry{Number: uint64(i + 1), ID: id, ExpiresAt: now.Add(time.Hour), Terms: terms})
+			extra := Extra{InTurn: true, ReleaseSince: int64(i), Release: &wire.ReleaseMark{Name: id, Version: "v1", Number: 1}}
+			queue = append(queue, Entry{Number: uint64(i + 1), ID: id, ExpiresAt: now.Add(time.Hour), Extra: extra})
 		}
 
-		queue[0].Terms.Window = Window{Daily: "02:00-04:00", Known: true}
-		queue[0].Terms.HadRelease = c.hasBase
+		queue[0].Extra.Window = Window{Daily: "02:00-04:00", Known: true}
+		queue[0].Extra.HadRelease = c.hasBase
 		queue[0].Outdated = c.held
-		queue[1].Terms.HadRelease = c.hasApp
-		queue[2].Terms.Release = nil
+		queue[1].Extra.HadRelease = c.hasApp
+		queue[2].Extra.Release = nil
 		Arrange(queue, now)
 		if i := Next(queue, Claim{Idle: true}, now); i < 0 || queue[i].ID != c.want {
 			t.Errorf("%s: got order %d, want %s", name, i, c.want)
@@ -84,8 +84,8 @@ func TestReplacementPassesOnlyItsOwnHealthHold(t *testing.T) { // R53
 		var queue []Entry
 		for i, basis := range []wire.OrderBasis{c.base, c.app} {
 			id := []string{"base", "app"}[i]
-			terms := Terms{InTurn: true, ReleaseSince: int64(i), Release: &wire.ReleaseMark{Name: id, Version: "v1", Number: 1}, Basis: &basis}
-			e := Entry{Number: uint64(i + 1), ID: id, ExpiresAt: now.Add(time.Hour), Terms: terms}
+			extra := Extra{InTurn: true, ReleaseSince: int64(i), Release: &wire.ReleaseMark{Name: id, Version: "v1", Number: 1}, Basis: &basis}
+			e := Entry{Number: uint64(i + 1), ID: id, ExpiresAt: now.Add(time.Hour), Extra: extra}
 			e.Unhealthy = e.HeedsHealth() // both versions fail everywhere
 			queue = append(queue, e)
 		}
@@ -106,33 +106,33 @@ func TestWindowIsMissedOnlyIfTheMachineHeldTheOrder(t *testing.T) {
 	for name, c := range map[string]struct {
 		claims  map[int]Claim // by the hour; the window is open from 2 to 4
 		gate    string
-		running *Terms
+		running *Extra
 		want    bool
 	}{
 		"a forgotten session":           {claims: map[int]Claim{3: session}, want: true},
 		"a blocker":                     {claims: map[int]Claim{3: fullDisk}, want: true},
-		"a hung order":                  {claims: map[int]Claim{3: session}, running: &Terms{}, want: true},
+		"a hung order":                  {claims: map[int]Claim{3: session}, running: &Extra{}, want: true},
 		"a session that ended too late": {claims: map[int]Claim{3: session, 5: idle}, want: true},
 		"a session that ended in time":  {claims: map[int]Claim{2: session, 3: idle}},
 		"a session outside the window":  {claims: map[int]Claim{1: session, 5: session}},
 		"no slot":                       {claims: map[int]Claim{3: session}, gate: wire.OrderWaitsSlot},
 		"a canary":                      {claims: map[int]Claim{3: fullDisk}, gate: wire.OrderWaitsCanary},
-		"an earlier release":            {claims: map[int]Claim{3: {Holds: wire.CodeOrderAlone}}, running: &Terms{Release: &wire.ReleaseMark{}}},
+		"an earlier release":            {claims: map[int]Claim{3: {Holds: wire.CodeOrderAlone}}, running: &Extra{Release: &wire.ReleaseMark{}}},
 	} {
 		at := func(hour int) time.Time { return time.Date(2027, 1, 1, hour, 0, 0, 0, time.UTC) }
 		o := Order{Number: 2, State: wire.OrderWaiting, Alone: true, SubmittedAt: at(0), ExpiresAt: at(100), Waits: []string{wire.OrderOutsideWindow}}
-		o.Terms.Window.Daily = "02:00-04:00"
+		o.Extra.Window.Daily = "02:00-04:00"
 		queue := []Entry{o.Entry()}
 		queue[0].Gate = c.gate
 		if c.running != nil {
-			queue = append(queue, Entry{Number: 1, ID: "first", Claimed: true, Terms: *c.running})
+			queue = append(queue, Entry{Number: 1, ID: "first", Claimed: true, Extra: *c.running})
 		}
 
 		for hour := range 7 {
 			if claim, ok := c.claims[hour]; ok {
 				claim.Have = []string{"first"}
 				for _, e := range Remember(queue, claim, at(hour)) {
-					o.Terms = e.Terms
+					o.Extra = e.Extra
 				}
 				if again := Remember(queue, claim, at(hour).Add(1500*time.Millisecond)); len(again) > 0 {
 					t.Errorf("%s: repeating a claim causes a write", name)
@@ -159,12 +159,12 @@ func TestRepairPassesLaterVersionOnlyUntilThatIsDue(t *testing.T) { // R51
 		now := time.Date(2027, 1, 1, c.hour, 0, 0, 0, time.UTC)
 		var queue []Entry
 		for i, version := range []string{"v1", "v2"} {
-			terms := Terms{HadRelease: true, Rank: RankManager, Release: &wire.ReleaseMark{Name: "app", Version: version, Number: int64(i + 1)}}
-			queue = append(queue, Entry{Number: uint64(i + 1), ID: version, ExpiresAt: now.Add(time.Hour), Terms: terms})
+			extra := Extra{HadRelease: true, Rank: RankManager, Release: &wire.ReleaseMark{Name: "app", Version: version, Number: int64(i + 1)}}
+			queue = append(queue, Entry{Number: uint64(i + 1), ID: version, ExpiresAt: now.Add(time.Hour), Extra: extra})
 		}
 
-		queue[0].Terms.Repeats = c.repairs
-		queue[1].Terms.Window = Window{Daily: "02:00-04:00", Known: true}
+		queue[0].Extra.Repeats = c.repairs
+		queue[1].Extra.Window = Window{Daily: "02:00-04:00", Known: true}
 		Arrange(queue, now)
 		got := ""
 		if i := Next(queue, Claim{Idle: true}, now); i >= 0 {

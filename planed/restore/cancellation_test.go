@@ -20,7 +20,7 @@ type voidedOrder struct {
 func (s *voidedOrder) CancelOrder(context.Context, string, string, string, machine.By, time.Time) (*order.Order, error) {
 	s.cancelled = true
 	o := &order.Order{State: wire.OrderCancelled, Code: wire.OrderPlaneRestored}
-	o.Terms.Retried = s.retried
+	o.Extra.Retried = s.retried
 	return o, nil
 }
 

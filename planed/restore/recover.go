@@ -251,7 +251,7 @@ func repeatCancellation(ctx context.Context, st store.Orders, e wire.AuditEntry)
 		return nil
 	}
 	// A restore, or a recovery from a shorter log, may have voided it first. A dismissal would also cover a retry's failure.
-	if err == nil && o.Voided() && !o.Terms.Retried {
+	if err == nil && o.Voided() && !o.Extra.Retried {
 		_, err = st.DismissOrders(ctx, wire.Dismissal{Submitter: o.Submitter, Batch: o.BatchOrID(), Machine: o.Machine}, by, e.At.Time)
 	}
 	return err

@@ -131,7 +131,7 @@ func (p *Pages) groupFailures(ctx context.Context, failed []*order.Order, now ti
 	var causes []cause
 	ordersByCause := map[cause][]*order.Order{}
 	for _, o := range failed {
-		c := cause{o.Submitter, o.BatchOrID(), o.StateAt(now), o.Code, o.Terms.Phase, 0}
+		c := cause{o.Submitter, o.BatchOrID(), o.StateAt(now), o.Code, o.Extra.Phase, 0}
 		if o.Exit != nil {
 			c.exit = *o.Exit
 		}

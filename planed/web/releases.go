@@ -221,7 +221,7 @@ func (p *Pages) releases(r *http.Request, v visitor) (any, error) {
 	for _, o := range found.Orders {
 		orders[o.Machine] = append(orders[o.Machine], o)
 		if o.StateAt(now) != wire.OrderCancelled {
-			inUse[o.Terms.Release.Name] = true
+			inUse[o.Extra.Release.Name] = true
 		}
 	}
 

@@ -80,8 +80,8 @@ func testReleasedPlanedOpensStoreWithOrders(t *testing.T, release Release) {
 	defer s.Close()
 
 	all, _, err := s.Orders(t.Context(), store.OrderFilter{Limit: 9, Now: now}, by)
-	if err != nil || len(all) != 3 || !all[1].Terms.Resolved || all[0].State != wire.OrderWaiting ||
-		all[0].Terms.Batch != "b" || all[2].State != wire.OrderWaiting {
+	if err != nil || len(all) != 3 || !all[1].Extra.Resolved || all[0].State != wire.OrderWaiting ||
+		all[0].Extra.Batch != "b" || all[2].State != wire.OrderWaiting {
 		t.Errorf("Orders: got all %v, error %v; want a waiting order of batch b, a resolved one and another waiting one", all, err)
 	}
 

@@ -188,7 +188,7 @@ func (h *planeHistory) readPatterns(tx *bbolt.Tx) error {
 
 	h.batch = last(ledger.Batches)
 	h.order = last(ledger.Orders)
-	h.terms = last(ledger.OrderTerms)
+	h.terms = last(ledger.OrderExtras)
 
 	return tx.Bucket([]byte(ledger.Audit)).ForEach(func(_, record []byte) error {
 		e, err := ledger.DecodeEntry(record)
@@ -240,7 +240,7 @@ func (h *planeHistory) addBatch(id string) {
 		h.terms.setText("machine", m.id)
 		h.terms["proof"] = h.prove(m, id)
 		h.put(ledger.Orders, key, h.order.encode())
-		h.put(ledger.OrderTerms, key, h.terms.encode())
+		h.put(ledger.OrderExtras, key, h.terms.encode())
 		h.put(ledger.OrderIDs, []byte(m.id+id), key)
 		h.put(ledger.BatchOrders, append(ledger.SeqKey(first), m.id...), key)
 	}

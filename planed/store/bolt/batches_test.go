@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/planed/store/storetest"
 )
 
-var batchTables = []ledger.Table{ledger.OrderTerms, ledger.HiddenOrders, ledger.OrderStops,
+var batchTables = []ledger.Table{ledger.OrderExtras, ledger.HiddenOrders, ledger.OrderStops,
 	ledger.Recalls, ledger.FastPolls, ledger.Batches, ledger.BatchIDs, ledger.BatchOrders}
 
 func BenchmarkBatch(b *testing.B) {

@@ -44,7 +44,7 @@ func (s *Store) loadOrders(t *bbolt.Tx) error {
 		}
 
 		for _, e := range queue {
-			if at := e.Terms.RenewedAt; !at.IsZero() {
+			if at := e.Extra.RenewedAt; !at.IsZero() {
 				s.orders.renewed[e.Number] = at
 			}
 		}

@@ -116,7 +116,7 @@ func currentOrder(t Reader, batch uint64, machine string) (*order.Order, error) 
 
 // note tells an order's batch that the order has changed.
 func (b *batchCache) note(o *order.Order) ([]audit.Event, error) {
-	batch, err := b.batch(o.Terms.BatchNumber)
+	batch, err := b.batch(o.Extra.BatchNumber)
 	if batch == nil {
 		return nil, err
 	}
@@ -210,7 +210,7 @@ func (b *batchCache) pacedQueue(machine string, now time.Time) ([]order.Entry, e
 
 	var numbers []uint64
 	for i := range queue {
-		if n := queue[i].Terms.BatchNumber; n != 0 {
+		if n := queue[i].Extra.BatchNumber; n != 0 {
 			numbers = append(numbers, n)
 		}
 	}
@@ -218,7 +218,7 @@ func (b *batchCache) pacedQueue(machine string, now time.Time) ([]order.Entry, e
 	b.PrefetchKeys(Batches, numberKeys(numbers))
 	for i := range queue {
 		e := &queue[i]
-		batch, err := b.batch(e.Terms.BatchNumber)
+		batch, err := b.batch(e.Extra.BatchNumber)
 		if err != nil {
 			return nil, err
 		}
@@ -238,7 +238,7 @@ func (b *batchCache) pacedQueue(machine string, now time.Time) ([]order.Entry, e
 		}
 
 		if e.HeedsHealth() {
-			if e.Unhealthy, err = b.heldForHealth(*e.Terms.Release); err != nil {
+			if e.Unhealthy, err = b.heldForHealth(*e.Extra.Release); err != nil {
 				return nil, err
 			}
 		}
@@ -282,14 +282,14 @@ func (b *batchCache) recall(orders []*order.Order, now time.Time) error {
 	occupying := slices.DeleteFunc(slices.Clone(orders), func(o *order.Order) bool { return !o.WithMachine() && o.Awaits == "" })
 	var numbers, batches []uint64
 	for _, o := range occupying {
-		numbers, batches = append(numbers, o.Number), append(batches, o.Terms.BatchNumber)
+		numbers, batches = append(numbers, o.Number), append(batches, o.Extra.BatchNumber)
 	}
 
 	b.PrefetchRenewals(numbers)
 	b.PrefetchKeys(Batches, numberKeys(batches))
 	for _, o := range occupying {
 		o.RenewedAt = b.Renewed(o.Number)
-		batch, err := b.batch(o.Terms.BatchNumber)
+		batch, err := b.batch(o.Extra.BatchNumber)
 		if err != nil {
 			return err
 		}
@@ -308,11 +308,11 @@ func (b *batchCache) recall(orders []*order.Order, now time.Time) error {
 
 // findAwaited sets Order.Awaits.
 func (b *batchCache) findAwaited(orders []*order.Order) error {
-	expected := slices.DeleteFunc(slices.Clone(orders), func(o *order.Order) bool { return o.Terms.Return == order.Return{} })
+	expected := slices.DeleteFunc(slices.Clone(orders), func(o *order.Order) bool { return o.Extra.Return == order.Return{} })
 	rows, err := b.Machines(machinesOf(expected))
 	for _, o := range expected {
 		if r := rows[o.Machine]; r != nil && r.Deleted == nil {
-			o.Awaits = o.Terms.Return.Awaits(r, o.EndedAt)
+			o.Awaits = o.Extra.Return.Awaits(r, o.EndedAt)
 		}
 	}
 	return err
@@ -330,14 +330,14 @@ func (b *batchCache) describe(orders []*order.Order, now time.Time) error {
 		return err
 	}
 
-	withBasis := slices.DeleteFunc(slices.Clone(waiting), func(o *order.Order) bool { return o.Terms.Basis == nil })
+	withBasis := slices.DeleteFunc(slices.Clone(waiting), func(o *order.Order) bool { return o.Extra.Basis == nil })
 	if err := b.loadRows(machinesOf(withBasis)...); err != nil {
 		return err
 	}
 
 	var batches []uint64
 	for _, o := range waiting {
-		batches = append(batches, o.Terms.BatchNumber)
+		batches = append(batches, o.Extra.BatchNumber)
 	}
 
 	b.PrefetchKeys(Batches, numberKeys(batches))

@@ -67,7 +67,7 @@ func (b *batchCache) claimHasWork(machine string, queue []order.Entry, c order.C
 	asked, err := recalled(b, machine)
 	hasChores := len(asked) > 0 || len(b.stale()) > 0
 	work := hasChores || order.Next(queue, c, now) >= 0 || len(order.Remember(queue, c, now)) > 0 ||
-		slices.ContainsFunc(queue, func(e order.Entry) bool { return untidy(&e, c, now) || e.Terms.Stop == wire.StopSent })
+		slices.ContainsFunc(queue, func(e order.Entry) bool { return untidy(&e, c, now) || e.Extra.Stop == wire.StopSent })
 	return work, err
 }
 
@@ -114,7 +114,7 @@ func (s *Ledger) nextClaim(t Reader, queue []order.Entry, req store.MachineReque
 // untidy reports whether a claim may have to change the order before it chooses one.
 func untidy(e *order.Entry, c order.Claim, now time.Time) bool {
 	mustEnd := e.Expired(now) || e.Replaced || (e.Closed && !e.Claimed)
-	lostGuard := e.Terms.NeedsBatches && !e.Hidden
+	lostGuard := e.Extra.NeedsBatches && !e.Hidden
 	return mustEnd || c.Lacks(e) || lostGuard
 }
 
@@ -125,7 +125,7 @@ func (s *Ledger) tidy(t *tx, e *order.Entry, c order.Claim, now time.Time) (chan
 		return false, err
 	}
 
-	b, err := s.batchCacheOf(t).batch(o.Terms.BatchNumber)
+	b, err := s.batchCacheOf(t).batch(o.Extra.BatchNumber)
 	if err != nil {
 		return false, err
 	}
@@ -143,11 +143,11 @@ func (s *Ledger) tidy(t *tx, e *order.Entry, c order.Claim, now time.Time) (chan
 		events = b.Withdraw(o, now)
 	case e.Replaced:
 		events = o.Withdraw(wire.OrderReplaced, "plane", now)
-	case lost && o.Terms.Stop != "":
+	case lost && o.Extra.Stop != "":
 		events = o.Withdraw(wire.OrderStopped, "plane", now)
 	case lost && (c.Refuses(e) || (b != nil && b.Silent(o.Number))):
 		o.TakeBack() // the order has lost its slot, or must not keep it while the machine cannot start it
-	case e.Hidden || !e.Terms.NeedsBatches:
+	case e.Hidden || !e.Extra.NeedsBatches:
 		return false, nil
 	}
 
@@ -197,7 +197,7 @@ func (s *Ledger) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c o
 	}
 
 	for _, e := range order.Remember(queue, c, req.At) {
-		t.putTerms(e.Number, e.Terms)
+		t.putExtra(e.Number, e.Extra)
 	}
 
 	if slices.Contains(r.Reported.Answers, wire.FeatureBatches) { // another agent would never acknowledge a stop
@@ -279,21 +279,21 @@ func (s *Ledger) handOut(t *tx, r *machine.Row, number uint64, now time.Time, ou
 // This check is needed because orders are cancelled only after the change that bars them, and because older planed
 // versions leave them queued.
 func (t *tx) barred(o *order.Order, r *machine.Row) (string, error) {
-	p, ok, err := get[personRecord](t.Tx, Persons, o.Terms.Person(o.Submitter))
+	p, ok, err := get[personRecord](t.Tx, Persons, o.Extra.Person(o.Submitter))
 	switch {
 	case err != nil:
 		return "", err
 	case !ok || p.locked():
 		return wire.OrderPersonLocked, nil
-	case !o.Terms.NamedAt.IsZero() && o.Terms.NamedAt.Before(p.CreatedAt): // a removed person with this name submitted it
+	case !o.Extra.NamedAt.IsZero() && o.Extra.NamedAt.Before(p.CreatedAt): // a removed person with this name submitted it
 		return wire.OrderPersonLocked, nil
-	case o.Owner != r.Owner, o.Terms.Disowned:
+	case o.Owner != r.Owner, o.Extra.Disowned:
 		return wire.OrderOwnerChanged, nil
-	case o.Terms.Stop != "" && o.State == wire.OrderWaiting:
+	case o.Extra.Stop != "" && o.State == wire.OrderWaiting:
 		return wire.OrderStopped, nil
 	}
 
-	return revoked(t, o.Submitter, o.Terms)
+	return revoked(t, o.Submitter, o.Extra)
 }
 
 // transactWithRefund is like transact, but refunds the request's rate-limit charge if run sets t.refund. It is safe to
@@ -365,7 +365,7 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 		}
 
 		// Repeat the announcement of a stop, because a planed without batches drops it when it changes the queue.
-		if out.Changed || answered || (o.WithMachine() && o.Terms.Stop == wire.StopSent) {
+		if out.Changed || answered || (o.WithMachine() && o.Extra.Stop == wire.StopSent) {
 			if err := s.requeue(t, req.Machine); err != nil {
 				return out, err
 			}
@@ -395,8 +395,8 @@ func (t *tx) renew(o *order.Order, now time.Time, interval time.Duration) {
 	if renewal := o.Renewal(interval); renewal > 0 && renewal+interval > order.Lease {
 		lasting = at.UTC()
 	}
-	if !lasting.Equal(o.Terms.RenewedAt) {
-		o.Terms.RenewedAt = lasting
+	if !lasting.Equal(o.Extra.RenewedAt) {
+		o.Extra.RenewedAt = lasting
 		t.putRecords(o)
 	}
 }
@@ -432,7 +432,7 @@ func (s *Ledger) applyReport(t *tx, o *order.Order, report *wire.OrderReport, r 
 		return false, nil
 	}
 
-	b, err := s.batchCacheOf(t).batch(o.Terms.BatchNumber)
+	b, err := s.batchCacheOf(t).batch(o.Extra.BatchNumber)
 	if err != nil {
 		return false, err
 	}
@@ -447,16 +447,16 @@ func (s *Ledger) applyReport(t *tx, o *order.Order, report *wire.OrderReport, r 
 	case o.WithMachine():
 	case b != nil && b.Closed != "":
 		events = b.Withdraw(o, now)
-	case o.Terms.Stop != "":
+	case o.Extra.Stop != "":
 		events = o.Withdraw(wire.OrderStopped, "plane", now)
 	}
 
 	err = errors.Join(err, s.putOrder(t, o, events...))
-	if err == nil && o.Terms.Release != nil && o.Succeeded() {
+	if err == nil && o.Extra.Release != nil && o.Succeeded() {
 		err = s.installed(t, o, report.Releases, now)
 	}
 
-	_, correction := wire.CorrectionOf(o.Terms.Batch)
+	_, correction := wire.CorrectionOf(o.Extra.Batch)
 	if err == nil && (o.BringsUpToDate() || correction > 0) && o.Succeeded() {
 		err = t.resolveFailuresBefore(o, now)
 	}

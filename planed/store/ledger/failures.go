@@ -15,7 +15,7 @@ import (
 
 // unresolved applies store.OrderFilter.Unresolved to failed orders.
 func unresolved(t Reader, failed []*order.Order, now time.Time) (open []*order.Order, err error) {
-	failed = slices.DeleteFunc(failed, func(o *order.Order) bool { return o.Terms.Resolved || !o.WentWrong(now) })
+	failed = slices.DeleteFunc(failed, func(o *order.Order) bool { return o.Extra.Resolved || !o.WentWrong(now) })
 	if len(failed) == 0 {
 		return nil, nil
 	}
@@ -28,8 +28,8 @@ func unresolved(t Reader, failed []*order.Order, now time.Time) (open []*order.O
 	failed = slices.DeleteFunc(failed, func(o *order.Order) bool { return o.OutdatedOn(rows[o.Machine]) })
 	var versions [][]byte
 	for _, o := range failed {
-		if o.Terms.Release != nil {
-			versions = append(versions, versionKey(o.Terms))
+		if o.Extra.Release != nil {
+			versions = append(versions, versionKey(o.Extra))
 		}
 	}
 
@@ -52,14 +52,14 @@ func unresolved(t Reader, failed []*order.Order, now time.Time) (open []*order.O
 // latestAttempt returns the last order that has tried the same work on the machine, which can be o itself. It returns nil if
 // the machine no longer needs the order's version, or if the record of the last attempt is deleted.
 func latestAttempt(t Reader, o *order.Order) (*order.Order, error) {
-	if o.Terms.Release == nil {
-		if o.Terms.Retried {
-			return currentOrder(t, o.Terms.BatchNumber, o.Machine)
+	if o.Extra.Release == nil {
+		if o.Extra.Retried {
+			return currentOrder(t, o.Extra.BatchNumber, o.Machine)
 		}
 		return o, nil
 	}
 
-	number := t.Get(ReleaseOrders, versionKey(o.Terms))
+	number := t.Get(ReleaseOrders, versionKey(o.Extra))
 	if number == nil {
 		return nil, nil
 	}
@@ -75,7 +75,7 @@ func latestAttempt(t Reader, o *order.Order) (*order.Order, error) {
 // resolveFailuresBefore resolves the failed updates of an agent or a list that a later update has made good, and the failures
 // that a batch corrects (see wire.Corrects). Any submitter can claim either, so a limited person's order resolves nothing of others.
 func (t *tx) resolveFailuresBefore(success *order.Order, now time.Time) error {
-	person, _, err := get[personRecord](t, Persons, success.Terms.Person(success.Submitter))
+	person, _, err := get[personRecord](t, Persons, success.Extra.Person(success.Submitter))
 	if err != nil {
 		return err
 	}
@@ -88,10 +88,10 @@ func (t *tx) resolveFailuresBefore(success *order.Order, now time.Time) error {
 	earlier, err := ordersAt(t, slices.DeleteFunc(numbers, func(n uint64) bool { return n >= success.Number }))
 	for _, o := range earlier {
 		counts := person.person("").Role != wire.RoleLimited || o.Submitter == success.Submitter
-		updates := o.BringsUpToDate() && o.Terms.Kind == success.Terms.Kind
-		unresolved := (o.Failed(now) || o.Voided()) && !o.Terms.Resolved
-		if counts && (updates || wire.Corrects(success.Terms.Batch, o.Terms.Batch)) && unresolved {
-			o.Terms.Resolved = true
+		updates := o.BringsUpToDate() && o.Extra.Kind == success.Extra.Kind
+		unresolved := (o.Failed(now) || o.Voided()) && !o.Extra.Resolved
+		if counts && (updates || wire.Corrects(success.Extra.Batch, o.Extra.Batch)) && unresolved {
+			o.Extra.Resolved = true
 			t.putRecords(o)
 		}
 	}
@@ -123,8 +123,8 @@ func (t *tx) resolveEarlierRuns(success *order.Order, now time.Time) error {
 				continue
 			}
 			reachedSuccess = reachedSuccess || (o.Succeeded() && !o.LacksFiles)
-			if o.WentWrong(now) && !o.Terms.Resolved {
-				o.Terms.Resolved = true
+			if o.WentWrong(now) && !o.Extra.Resolved {
+				o.Extra.Resolved = true
 				t.putRecords(o)
 			}
 		}
@@ -182,7 +182,7 @@ func (t *tx) dismiss(numbers []uint64, by machine.By, now time.Time) (int, error
 
 	var events []audit.Event
 	for _, o := range orders {
-		if o.Sees(by) && o.WentWrong(now) && !o.Terms.Resolved {
+		if o.Sees(by) && o.WentWrong(now) && !o.Extra.Resolved {
 			events = append(events, o.Dismiss(by, now))
 			t.putRecords(o)
 		}

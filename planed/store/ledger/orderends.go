@@ -63,7 +63,7 @@ func findOpen(t Reader, is func(order.Entry) bool) (machines []string, err error
 	var page []order.Entry
 	var pageMachines []string
 	sift := func() error {
-		err := attachTerms(t, page)
+		err := attachExtras(t, page)
 		for i, e := range page {
 			if is(e) {
 				machines = append(machines, pageMachines[i])
@@ -180,9 +180,9 @@ func (s *Ledger) transferOrders(t *tx, r *machine.Row, ch store.Change) error {
 
 	return s.changeOrders(t, queue, func(o *order.Order) []audit.Event {
 		o.Owner = r.Owner
-		o.Terms.OwnedAt = order.Later(ch.At, owner.CreatedAt)
+		o.Extra.OwnedAt = order.Later(ch.At, owner.CreatedAt)
 		if !ch.KeepOrders {
-			o.Terms.Disowned = true
+			o.Extra.Disowned = true
 			t.Delete(sealedTable(o), SeqKey(o.Number)) // a planed without batches does not read Disowned
 		}
 		return nil
@@ -190,15 +190,15 @@ func (s *Ledger) transferOrders(t *tx, r *machine.Row, ch store.Change) error {
 }
 
 // revoked returns the code for cancelling an order whose token or key was removed, and otherwise "".
-func revoked(t Reader, submitter string, terms order.Terms) (string, error) {
-	if terms.Token != "" && t.Get(Tokens, []byte(terms.Token)) == nil {
+func revoked(t Reader, submitter string, extra order.Extra) (string, error) {
+	if extra.Token != "" && t.Get(Tokens, []byte(extra.Token)) == nil {
 		return wire.OrderTokenRemoved, nil
 	}
-	if terms.Key == "" {
+	if extra.Key == "" {
 		return "", nil
 	}
-	key, _, err := get[keyRecord](t, Keys, terms.Key)
-	if err != nil || key.Person == terms.Person(submitter) {
+	key, _, err := get[keyRecord](t, Keys, extra.Key)
+	if err != nil || key.Person == extra.Person(submitter) {
 		return "", err
 	}
 	return wire.OrderKeyRemoved, nil
@@ -209,16 +209,16 @@ func revoked(t Reader, submitter string, terms order.Terms) (string, error) {
 func (s *Ledger) endRevoked(ctx context.Context, submitter, actor string, now time.Time) int {
 	selects := func(t Reader) func(order.Entry) bool {
 		return func(e order.Entry) bool {
-			if e.Claimed || (submitter != "" && e.Terms.Person(e.Submitter) != submitter) {
+			if e.Claimed || (submitter != "" && e.Extra.Person(e.Submitter) != submitter) {
 				return false
 			}
-			code, _ := revoked(t, e.Submitter, e.Terms)
+			code, _ := revoked(t, e.Submitter, e.Extra)
 			return code != ""
 		}
 	}
 
 	n, _ := s.endMany(ctx, selects, func(o *order.Order) []audit.Event {
-		if o.Terms.Token != "" {
+		if o.Extra.Token != "" {
 			return o.End(wire.OrderTokenRemoved, actor, now)
 		}
 		return o.End(wire.OrderKeyRemoved, actor, now)

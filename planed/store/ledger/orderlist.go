@@ -99,7 +99,7 @@ func (q *orderSearch) step(t Reader) (page []*order.Order, err error) {
 	return page, nil
 }
 
-// candidates returns the next orders whose own records match the filter. They lack their terms.
+// candidates returns the next orders whose own records match the filter. They lack their extra fields.
 func (q *orderSearch) candidates(t Reader) (page []*order.Order, err error) {
 	own := []byte(`"` + q.by.Person + `"`)
 	enough := max(q.Limit-len(q.found), minCandidates)
@@ -164,29 +164,29 @@ func (q *orderSearch) matches(o *order.Order) bool {
 		(q.EndedSince.IsZero() || (wire.OrderEnded(o.StateAt(q.Now)) && !cmp.Or(o.EndedAt, o.ExpiresAt).Before(q.EndedSince)))
 }
 
-// sift attaches the terms to candidates, and keeps those that the person may see and that the filter selects.
+// sift attaches the extra fields to candidates, and keeps those that the person may see and that the filter selects.
 func (q *orderSearch) sift(t Reader, page []*order.Order) (kept []*order.Order, err error) {
 	var keys, retried [][]byte
 	for _, o := range page {
 		keys = append(keys, SeqKey(o.Number))
 	}
 
-	t.PrefetchKeys(OrderTerms, keys)
+	t.PrefetchKeys(OrderExtras, keys)
 	for _, o := range page {
-		terms, err := termsAt(t, o.Number)
+		extra, err := extraAt(t, o.Number)
 		if err != nil {
 			return nil, err
 		}
-		o.Attach(terms)
-		if q.Failed && terms.Retried {
-			retried = append(retried, batchOrderKey(terms.BatchNumber, o.Machine))
+		o.AttachExtra(extra)
+		if q.Failed && extra.Retried {
+			retried = append(retried, batchOrderKey(extra.BatchNumber, o.Machine))
 		}
 	}
 
 	prefetchTargets(t, BatchOrders, retried)
 	for _, o := range page {
-		if q.Failed && o.Terms.Retried {
-			current, err := currentOrder(t, o.Terms.BatchNumber, o.Machine)
+		if q.Failed && o.Extra.Retried {
+			current, err := currentOrder(t, o.Extra.BatchNumber, o.Machine)
 			if err != nil {
 				return nil, err
 			}
@@ -195,8 +195,8 @@ func (q *orderSearch) sift(t Reader, page []*order.Order) (kept []*order.Order, 
 			}
 		}
 
-		named := q.Submitter == "" || q.Submitter == o.Submitter || q.Submitter == wire.ActorName(o.Terms.Actor, o.Submitter)
-		isStartedRelay := o.Terms.Relay && !o.StartedAt.IsZero()
+		named := q.Submitter == "" || q.Submitter == o.Submitter || q.Submitter == wire.ActorName(o.Extra.Actor, o.Submitter)
+		isStartedRelay := o.Extra.Relay && !o.StartedAt.IsZero()
 		if named && o.Sees(q.by) && (!q.Relays || isStartedRelay) {
 			kept = append(kept, o)
 		}

@@ -23,7 +23,7 @@ func (s *Ledger) pruneOrders(ctx context.Context, now time.Time) {
 	s.endRevoked(ctx, "", "plane", now)
 	s.catchUpOpenBatches(ctx, now)
 	s.inGroups(ctx, func(t *tx) (int, error) { return s.dropOrders(t, now) })
-	s.dropTerms(ctx, now)
+	s.dropOrphanedExtras(ctx, now)
 	s.inGroups(ctx, func(t *tx) (int, error) { return t.dropExpiredFastPolls(now) })
 }
 
@@ -41,13 +41,13 @@ func (s *Ledger) catchUpOpenBatches(ctx context.Context, now time.Time) {
 	s.catchUpAll(ctx, open, now)
 }
 
-// dropTerms deletes the terms of the orders whose records are gone, and takes these orders out of their batches. It is
+// dropOrphanedExtras deletes the extra fields of the orders whose records are gone, and takes these orders out of their batches. It is
 // separate from dropOrders because a planed without batches deletes records, too.
-func (s *Ledger) dropTerms(ctx context.Context, now time.Time) {
-	orphans, _ := view(ctx, s, func(t Reader) ([]uint64, error) { return orphanedTerms(t, now) })
+func (s *Ledger) dropOrphanedExtras(ctx context.Context, now time.Time) {
+	orphans, _ := view(ctx, s, func(t Reader) ([]uint64, error) { return orphanedExtras(t, now) })
 	for group := range slices.Chunk(orphans, perGroup) {
 		s.do(ctx, func(t *tx) error {
-			t.PrefetchKeys(OrderTerms, numberKeys(group))
+			t.PrefetchKeys(OrderExtras, numberKeys(group))
 			for _, number := range group {
 				if err := s.dropOrphan(t, number); err != nil {
 					return err
@@ -58,10 +58,10 @@ func (s *Ledger) dropTerms(ctx context.Context, now time.Time) {
 	}
 }
 
-func orphanedTerms(t Reader, now time.Time) (orphans []uint64, err error) {
+func orphanedExtras(t Reader, now time.Time) (orphans []uint64, err error) {
 	var old []uint64
-	err = each(t, OrderTerms, func(k string, terms order.Terms) error {
-		if age := now.Sub(terms.NamedAt); age >= 0 && age < order.KeptFor { // as in dropOrders
+	err = each(t, OrderExtras, func(k string, extra order.Extra) error {
+		if age := now.Sub(extra.NamedAt); age >= 0 && age < order.KeptFor { // as in dropOrders
 			return errEnough
 		}
 		old = append(old, binary.BigEndian.Uint64([]byte(k)))
@@ -84,29 +84,29 @@ func orphanedTerms(t Reader, now time.Time) (orphans []uint64, err error) {
 }
 
 func (s *Ledger) dropOrphan(t *tx, number uint64) error {
-	terms, err := termsAt(t, number)
+	extra, err := extraAt(t, number)
 	if err != nil {
 		return err
 	}
 
-	t.Delete(OrderTerms, SeqKey(number))
+	t.Delete(OrderExtras, SeqKey(number))
 	t.Delete(HiddenOrders, SeqKey(number))
-	t.unlistVersion(number, terms)
-	t.Delete(OrderStops, openKey(terms.Machine, number))
-	t.Delete(Recalls, openKey(terms.Machine, number))
+	t.unlistVersion(number, extra)
+	t.Delete(OrderStops, openKey(extra.Machine, number))
+	t.Delete(Recalls, openKey(extra.Machine, number))
 
-	b, err := s.batchCacheOf(t).batch(terms.BatchNumber)
+	b, err := s.batchCacheOf(t).batch(extra.BatchNumber)
 	if b == nil {
 		return err
 	}
 
-	key := batchOrderKey(b.Number, terms.Machine)
+	key := batchOrderKey(b.Number, extra.Machine)
 	current := bytes.Equal(t.Get(BatchOrders, key), SeqKey(number))
 	if current {
 		t.Delete(BatchOrders, key)
 	}
 
-	b.Forget(number, terms, current)
+	b.Forget(number, extra, current)
 	t.cache.changed[b.Number] = true
 	return nil
 }
@@ -141,7 +141,7 @@ func waitingOfLocked(t Reader) func(order.Entry) bool {
 		locked[name] = r.locked()
 		return nil
 	})
-	return func(e order.Entry) bool { return !e.Claimed && locked[e.Terms.Person(e.Submitter)] }
+	return func(e order.Entry) bool { return !e.Claimed && locked[e.Extra.Person(e.Submitter)] }
 }
 
 // VoidOrders ends all unfinished orders of a restored store, because they may have been run or cancelled since
@@ -236,17 +236,17 @@ func VerifyOrders(ctx context.Context, t Reader, say func(string, ...any)) error
 	return verifyBatches(ctx, t, say)
 }
 
-// verifyBatches checks that the numbers in each batch agree with the terms of its orders. It does not compare them with
+// verifyBatches checks that the numbers in each batch agree with the extra fields of its orders. It does not compare them with
 // the orders' states, which a planed without batches changes on its own.
 func verifyBatches(ctx context.Context, t Reader, say func(string, ...any)) error {
 	open := map[uint64]int{}
-	err := t.Scan(OrderTerms, Range{}, func(k, v []byte) error {
-		var terms order.Terms
-		if err := json.Unmarshal(v, &terms); err != nil {
+	err := t.Scan(OrderExtras, Range{}, func(k, v []byte) error {
+		var extra order.Extra
+		if err := json.Unmarshal(v, &extra); err != nil {
 			say("cannot read the terms of order %x: %s", k, err)
 		}
-		if terms.Open {
-			open[terms.BatchNumber]++
+		if extra.Open {
+			open[extra.BatchNumber]++
 		}
 		return ctx.Err()
 	})

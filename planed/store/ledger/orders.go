@@ -27,7 +27,7 @@ func QueuedOf(queue []order.Entry) (q Queued) {
 		switch {
 		case !e.Claimed:
 			q.Waiting++
-		case !e.Terms.Relay:
+		case !e.Extra.Relay:
 			q.Claimed++
 		}
 	}
@@ -57,10 +57,10 @@ func numberKeys(numbers []uint64) [][]byte {
 	return keys
 }
 
-// termsAt returns the terms of an order. They are zero if it has none.
-func termsAt(t Reader, number uint64) (order.Terms, error) {
-	terms, _, err := get[order.Terms](t, OrderTerms, string(SeqKey(number)))
-	return terms, err
+// extraAt returns the extra fields of an order. They are zero if it has none.
+func extraAt(t Reader, number uint64) (order.Extra, error) {
+	extra, _, err := get[order.Extra](t, OrderExtras, string(SeqKey(number)))
+	return extra, err
 }
 
 func orderAt(t Reader, number []byte) (*order.Order, error) {
@@ -72,15 +72,15 @@ func orderAt(t Reader, number []byte) (*order.Order, error) {
 	if err != nil {
 		return nil, err
 	}
-	terms, err := termsAt(t, o.Number)
-	o.Attach(terms)
+	extra, err := extraAt(t, o.Number)
+	o.AttachExtra(extra)
 	return o, err
 }
 
 // prefetchOrders prepares calls of orderAt.
 func prefetchOrders(t Reader, keys [][]byte) {
 	t.PrefetchKeys(Orders, keys)
-	t.PrefetchKeys(OrderTerms, keys)
+	t.PrefetchKeys(OrderExtras, keys)
 }
 
 // ordersAt reads orders in a few round trips. It omits those whose records were deleted.
@@ -123,7 +123,7 @@ func orderOf(t Reader, machine, id string) (*order.Order, error) {
 }
 
 // EachOpen calls f for every unfinished order of a machine, the oldest first. If machine is empty, it visits
-// the orders of all machines. The entries lack their terms.
+// the orders of all machines. The entries lack their extra fields.
 func EachOpen(t Reader, machine string, f func(machine string, e order.Entry) error) error {
 	return t.Scan(OpenOrders, Range{Prefix: []byte(machine)}, func(k, v []byte) error {
 		machine, e, err := DecodeOpen(k, v)
@@ -134,15 +134,15 @@ func EachOpen(t Reader, machine string, f func(machine string, e order.Entry) er
 	})
 }
 
-// attachTerms completes entries that EachOpen has read.
-func attachTerms(t Reader, entries []order.Entry) error {
-	t.PrefetchKeys(OrderTerms, entryKeys(entries))
+// attachExtras completes entries that EachOpen has read.
+func attachExtras(t Reader, entries []order.Entry) error {
+	t.PrefetchKeys(OrderExtras, entryKeys(entries))
 	for i := range entries {
-		terms, err := termsAt(t, entries[i].Number)
+		extra, err := extraAt(t, entries[i].Number)
 		if err != nil {
 			return err
 		}
-		entries[i].Attach(terms)
+		entries[i].AttachExtra(extra)
 	}
 	return nil
 }
@@ -155,7 +155,7 @@ func entryKeys(entries []order.Entry) [][]byte {
 	return keys
 }
 
-// QueueOf returns the unfinished orders of a machine with their terms, the oldest first.
+// QueueOf returns the unfinished orders of a machine with their extra fields, the oldest first.
 func QueueOf(t Reader, machine string) (queue []order.Entry, err error) {
 	err = EachOpen(t, machine, func(_ string, e order.Entry) error {
 		queue = append(queue, e)
@@ -164,7 +164,7 @@ func QueueOf(t Reader, machine string) (queue []order.Entry, err error) {
 	if err != nil {
 		return nil, err
 	}
-	return queue, attachTerms(t, queue)
+	return queue, attachExtras(t, queue)
 }
 
 // prefetchQueues prepares calls of QueueOf, and returns the keys of the orders in the queues.
@@ -187,7 +187,7 @@ func prefetchQueues(t Reader, machines []string) (keys [][]byte, err error) {
 		}
 	}
 
-	t.PrefetchKeys(OrderTerms, keys)
+	t.PrefetchKeys(OrderExtras, keys)
 	return keys, nil
 }
 
@@ -212,21 +212,21 @@ func Summarize(t Reader, machine string, queue []order.Entry) (Queued, error) {
 
 // sealedTable returns the table that has the order's encrypted text.
 func sealedTable(o *order.Order) Table {
-	if o.Terms.NeedsBatches {
+	if o.Extra.NeedsBatches {
 		return HiddenOrders
 	}
 	return SealedOrders
 }
 
-// putRecords writes an order and its terms, and nothing that is derived from them.
+// putRecords writes an order and its extra fields, and nothing that is derived from them.
 func (t *tx) putRecords(o *order.Order) {
 	stored := o.Stored()
 	t.Put(Orders, SeqKey(o.Number), mustJSON(stored))
-	t.putTerms(o.Number, stored.Terms)
+	t.putExtra(o.Number, stored.Extra)
 }
 
-func (t *tx) putTerms(number uint64, terms order.Terms) {
-	t.Put(OrderTerms, SeqKey(number), mustJSON(terms))
+func (t *tx) putExtra(number uint64, extra order.Extra) {
+	t.Put(OrderExtras, SeqKey(number), mustJSON(extra))
 }
 
 // putOrder writes an order whose state or owner has changed, and the events of that change. It tells the order's batch.
@@ -255,12 +255,12 @@ func (s *Ledger) putOrder(t *tx, o *order.Order, events ...audit.Event) error {
 
 	t.Delete(sealedTable(o), SeqKey(o.Number))
 	if o.Code == wire.OrderReplaced {
-		t.unlistVersion(o.Number, o.Terms)
+		t.unlistVersion(o.Number, o.Extra)
 	}
 	if was && (o.MayHaveRun() || needsWitness(o)) {
 		t.Put(Recalls, open, []byte(o.ID))
 	}
-	if o.Terms.Stop == wire.StopSent {
+	if o.Extra.Stop == wire.StopSent {
 		t.Delete(OrderStops, open)
 	}
 

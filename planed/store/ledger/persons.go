@@ -124,7 +124,7 @@ func (s *Ledger) ChangePerson(ctx context.Context, c store.PersonChange) (store.
 
 // waitingOf selects the waiting orders of a person.
 func waitingOf(person string) func(order.Entry) bool {
-	return func(e order.Entry) bool { return e.Terms.Person(e.Submitter) == person && !e.Claimed }
+	return func(e order.Entry) bool { return e.Extra.Person(e.Submitter) == person && !e.Claimed }
 }
 
 // lockedOut returns a function that cancels an order because its submitter was locked or removed.

@@ -15,7 +15,7 @@ const interactiveSuffix = "/interactive"
 
 // startFastPoll lets the order's machine ask often for a while, if the order belongs to a small batch.
 func (s *Ledger) startFastPoll(t *tx, o *order.Order, now time.Time) error {
-	b, err := s.batchCacheOf(t).batch(o.Terms.BatchNumber)
+	b, err := s.batchCacheOf(t).batch(o.Extra.BatchNumber)
 	if b == nil || !b.Small() {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 // needsWitness reports whether a rollback of the store would revive an ended order without its machine's knowledge. Such an order
 // is listed in Recalls too. That causes one claim, which drops the record and gives the machine a fresh receipt (R55).
 func needsWitness(o *order.Order) bool {
-	return o.State == wire.OrderCancelled && o.Code != wire.OrderMachineDeleted && !o.Terms.Relay
+	return o.State == wire.OrderCancelled && o.Code != wire.OrderMachineDeleted && !o.Extra.Relay
 }
 
 // recalled returns the numbers of the first orders about which a machine has yet to be asked.

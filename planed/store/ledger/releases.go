@@ -21,22 +21,22 @@ import (
 
 func versionsPrefix(machine, release string) []byte { return []byte(machine + release + "/") }
 
-func versionPrefix(terms order.Terms) []byte {
-	return binary.BigEndian.AppendUint64(versionsPrefix(terms.Machine, terms.Release.Name), uint64(terms.Release.Number))
+func versionPrefix(extra order.Extra) []byte {
+	return binary.BigEndian.AppendUint64(versionsPrefix(extra.Machine, extra.Release.Name), uint64(extra.Release.Number))
 }
 
 // versionKey gives an order with order.RankOther a place of its own, so that it hides no other order.
-func versionKey(terms order.Terms) []byte {
-	if terms.Rank == order.RankOther {
-		return append(versionPrefix(terms), SeqKey(terms.BatchNumber)...)
+func versionKey(extra order.Extra) []byte {
+	if extra.Rank == order.RankOther {
+		return append(versionPrefix(extra), SeqKey(extra.BatchNumber)...)
 	}
-	return versionPrefix(terms)
+	return versionPrefix(extra)
 }
 
 // unlistVersion takes an order out of ReleaseOrders, if it is there.
-func (t *tx) unlistVersion(number uint64, terms order.Terms) {
-	if terms.Release != nil && bytes.Equal(t.Get(ReleaseOrders, versionKey(terms)), SeqKey(number)) {
-		t.Delete(ReleaseOrders, versionKey(terms))
+func (t *tx) unlistVersion(number uint64, extra order.Extra) {
+	if extra.Release != nil && bytes.Equal(t.Get(ReleaseOrders, versionKey(extra)), SeqKey(number)) {
+		t.Delete(ReleaseOrders, versionKey(extra))
 	}
 }
 
@@ -199,23 +199,23 @@ func latestOrders(t Reader) (map[uint64]bool, error) {
 func (n *submission) storeVersion(o *order.Order, events []audit.Event) error {
 	t := n.t
 	if n.since == 0 {
-		r, _, err := get[order.Release](t, Releases, o.Terms.Release.Name)
+		r, _, err := get[order.Release](t, Releases, o.Extra.Release.Name)
 		if err != nil {
 			return err
 		}
 		n.since = r.Since
 	}
 
-	o.Terms.ReleaseSince = n.since
-	o.Terms.Rank = order.RankOf(n.by, o)
-	onDisk := n.rows[o.Machine].VersionOnDisk(o.Terms.Release.Name)
-	o.Terms.HadRelease = onDisk != 0
-	o.Terms.Repeats = onDisk == o.Terms.Release.Number
-	if o.Terms.Basis != nil && n.About != nil && n.About.Ring != nil {
-		o.Terms.Selector = releasestate.SelectorFor(n.About.Ring.Scopes, n.rows[o.Machine].Labels, o.Terms.Basis.Urgent)
+	o.Extra.ReleaseSince = n.since
+	o.Extra.Rank = order.RankOf(n.by, o)
+	onDisk := n.rows[o.Machine].VersionOnDisk(o.Extra.Release.Name)
+	o.Extra.HadRelease = onDisk != 0
+	o.Extra.Repeats = onDisk == o.Extra.Release.Number
+	if o.Extra.Basis != nil && n.About != nil && n.About.Ring != nil {
+		o.Extra.Selector = releasestate.SelectorFor(n.About.Ring.Scopes, n.rows[o.Machine].Labels, o.Extra.Basis.Urgent)
 	}
 
-	t.Put(ReleaseOrders, versionKey(o.Terms), SeqKey(o.Number))
+	t.Put(ReleaseOrders, versionKey(o.Extra), SeqKey(o.Number))
 	if err := n.ledger.putOrder(t, o, events...); err != nil {
 		return err
 	}
@@ -235,13 +235,13 @@ func (n *submission) storeVersion(o *order.Order, events []audit.Event) error {
 // installed cancels and unlists the orders that the success of a release's order has outdated.
 func (s *Ledger) installed(t *tx, o *order.Order, reported []wire.MachineRelease, now time.Time) error {
 	confirmed := o.ConfirmedBy(reported)
-	if !confirmed && (o.Terms.Rank == order.RankOther || !o.Terms.Release.Removes()) {
-		t.unlistVersion(o.Number, o.Terms)
+	if !confirmed && (o.Extra.Rank == order.RankOther || !o.Extra.Release.Removes()) {
+		t.unlistVersion(o.Number, o.Extra)
 		return nil
 	}
 
-	if confirmed && o.Terms.Rank == order.RankManager {
-		if err := t.prove(o.Terms.Release); err != nil {
+	if confirmed && o.Extra.Rank == order.RankManager {
+		if err := t.prove(o.Extra.Release); err != nil {
 			return err
 		}
 	}
@@ -251,9 +251,9 @@ func (s *Ledger) installed(t *tx, o *order.Order, reported []wire.MachineRelease
 		return err
 	}
 
-	own := versionPrefix(o.Terms)
+	own := versionPrefix(o.Extra)
 	var outdated [][]byte
-	err := t.Scan(ReleaseOrders, Range{Prefix: versionsPrefix(o.Machine, o.Terms.Release.Name)}, func(k, _ []byte) error {
+	err := t.Scan(ReleaseOrders, Range{Prefix: versionsPrefix(o.Machine, o.Extra.Release.Name)}, func(k, _ []byte) error {
 		if bytes.Compare(k[:len(own)], own) <= 0 {
 			outdated = append(outdated, bytes.Clone(k))
 		}
@@ -340,8 +340,8 @@ func latestOfVersions(listed []*order.Order, by machine.By) (latest []*order.Ord
 	for _, o := range listed {
 		last := len(latest) - 1
 		switch {
-		case o.Terms.Release == nil, o.Code == wire.OrderReplaced, o.Terms.Rank == order.RankOther && !o.SubmittedBy(by):
-		case last < 0 || !bytes.Equal(versionPrefix(latest[last].Terms), versionPrefix(o.Terms)):
+		case o.Extra.Release == nil, o.Code == wire.OrderReplaced, o.Extra.Rank == order.RankOther && !o.SubmittedBy(by):
+		case last < 0 || !bytes.Equal(versionPrefix(latest[last].Extra), versionPrefix(o.Extra)):
 			latest = append(latest, o)
 		case o.Number > latest[last].Number:
 			latest[last] = o

@@ -70,7 +70,7 @@ func (s *Ledger) stopOrder(t *tx, stop wire.SealedStop, by machine.By, now time.
 		return o, nil
 	}
 
-	o.Terms.Machine = o.Machine // dropOrphan needs it, and an order that a planed without batches has accepted lacks it
+	o.Extra.Machine = o.Machine // dropOrphan needs it, and an order that a planed without batches has accepted lacks it
 	return o, errors.Join(s.putOrder(t, o, events...), s.requeue(t, o.Machine))
 }
 
@@ -78,7 +78,7 @@ func (s *Ledger) stopOrder(t *tx, stop wire.SealedStop, by machine.By, now time.
 func pendingStops(t Reader, machine string, queue []order.Entry) (stops []wire.SealedStop) {
 	for i := range queue {
 		e := &queue[i]
-		if e.Terms.Stop != wire.StopSent || len(stops) == wire.MaxStops {
+		if e.Extra.Stop != wire.StopSent || len(stops) == wire.MaxStops {
 			continue
 		}
 		if sealed := t.Get(OrderStops, openKey(machine, e.Number)); sealed != nil {
@@ -108,7 +108,7 @@ func (t *tx) takeReceipts(req store.MachineRequest, receipts []wire.StopReceipt)
 
 		t.Append(o.StopAnswered(receipt, req.At)...)
 		t.Delete(OrderStops, key)
-		t.putTerms(o.Number, o.Terms)
+		t.putExtra(o.Number, o.Extra)
 		some = true
 	}
 

@@ -37,7 +37,7 @@ type submission struct {
 	by         machine.By
 	now        time.Time
 	batch      *order.Batch // its number is 0 until it has an order
-	token, key string       // see order.Terms
+	token, key string       // see order.Extra
 	last       uint64       // the highest number of an order
 	since      int64        // see order.Release.Since; 0 until an order needs it
 	rows       map[string]*machine.Row
@@ -182,13 +182,13 @@ func (n *submission) add(sub *wire.OrderSubmission) (store.OrderResult, error) {
 	if err != nil {
 		return store.OrderResult{}, err
 	}
-	if previous != nil && (n.Round <= previous.Terms.Round || !wire.OrderEnded(previous.StateAt(n.now))) {
+	if previous != nil && (n.Round <= previous.Extra.Round || !wire.OrderEnded(previous.StateAt(n.now))) {
 		return store.OrderResult{Err: order.ErrInBatch}, nil
 	}
 
 	o := order.New(sub, n.by, r.Owner, n.now)
 	o.MoveTo(n.batch.Submitter, n.by)
-	o.Terms.Token, o.Terms.Key = n.token, n.key
+	o.Extra.Token, o.Extra.Key = n.token, n.key
 
 	err = n.makeRoom(o)
 	if errors.As(err, new(*order.FullError)) {
@@ -301,8 +301,8 @@ func (n *submission) markRetried(number uint64) error {
 	if err != nil {
 		return err
 	}
-	o.Terms.Retried = true
-	n.t.putTerms(number, o.Terms)
+	o.Extra.Retried = true
+	n.t.putExtra(number, o.Extra)
 	return nil
 }
 
@@ -333,7 +333,7 @@ func (n *submission) store(o *order.Order, sealed []byte) error {
 		events = append(events, n.batch.Withdraw(o, n.now)...)
 	}
 
-	if o.Terms.Release != nil {
+	if o.Extra.Release != nil {
 		return n.storeVersion(o, events)
 	}
 

@@ -32,7 +32,7 @@ const (
 	SealedOrders Table = "sealed_order" // number → encrypted text, until the order has ended
 
 	// A planed without batches neither reads nor changes the remaining tables.
-	OrderTerms   Table = "order_terms"   // number → order.Terms
+	OrderExtras  Table = "order_terms"   // number → order.Extra
 	HiddenOrders Table = "guarded_order" // number → encrypted text of an order that needs batches, in place of SealedOrders
 	OrderStops   Table = "order_stop"    // machine ID and number → encrypted stop, until the machine has it
 	Recalls      Table = "order_recall"  // machine ID and number → order ID, until the machine has said whether the order ran
@@ -69,7 +69,7 @@ const (
 
 // Tables lists the tables above.
 var Tables = []Table{Installations, Persons, Keys, RemovedKeys, Sessions, Invitations, Tokens, Approvals, Guesses, Rotations,
-	Logs, LogTexts, Orders, OrderIDs, OpenOrders, SealedOrders, OrderTerms,
+	Logs, LogTexts, Orders, OrderIDs, OpenOrders, SealedOrders, OrderExtras,
 	HiddenOrders, OrderStops, Recalls, FastPolls, Batches, BatchIDs, BatchOrders, KeyOrigins,
 	BatchAbouts, Releases, ReleaseOrders, JoinTokens, Replacements, KeyLimits, Histories, VersionHealth, RetiredNames, PlaneFacts}
 

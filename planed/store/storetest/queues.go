@@ -121,7 +121,7 @@ func stopTravelsUntilAcknowledged(t *testing.T, f Fixture) { // R37
 	if stops := acknowledge("second", wire.OrderSignerUnknown).Stops; len(stops) != 0 || r.tell(b).Orders {
 		t.Errorf("the stop is still offered or announced: %q", stops)
 	}
-	if got := r.orders(store.OrderFilter{ID: "hangs"}, Owner)[0].Terms.Stop; got != wire.OrderSignerUnknown {
+	if got := r.orders(store.OrderFilter{ID: "hangs"}, Owner)[0].Extra.Stop; got != wire.OrderSignerUnknown {
 		t.Errorf("the order's stop is %q", got)
 	}
 
