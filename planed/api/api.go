@@ -454,9 +454,9 @@ func retryAfter(err error) int {
 	return int(math.Ceil(wait.Seconds())) // round up, so that the client does not retry too early
 }
 
-// standing returns the fixed response to a refused credential (R22), and nil if the
+// validityError returns the fixed response to a refused credential (R22), and nil if the
 // credential was accepted.
-func standing(s machinecred.Standing, machine string) error {
+func validityError(s machinecred.Validity, machine string) error {
 	switch s {
 	case machinecred.Current, machinecred.Next:
 		return nil

@@ -77,11 +77,11 @@ func (a *API) certify(c *call) error {
 		return err
 	}
 
-	if did.Standing == machinecred.Next {
+	if did.Validity == machinecred.Next {
 		a.metrics.confirmed.Inc()
 	}
 
-	if err := a.verdict(c, did.Standing, id); err != nil {
+	if err := a.verdict(c, did.Validity, id); err != nil {
 		a.metrics.certificates.refused.Inc()
 		return err
 	}

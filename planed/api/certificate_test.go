@@ -162,7 +162,7 @@ func TestMetricsCountCertificatesByExpiry(t *testing.T) {
 	if did, err := w.store.Certify(t.Context(), store.Certification{
 		Machine:       w.id,
 		Certification: machine.Certification{Bearer: w.key.Digest(), Key: key, Until: w.clock.Now().Add(90 * time.Minute), At: w.clock.Now()},
-	}); err != nil || did.Standing != machinecred.Current {
+	}); err != nil || did.Validity != machinecred.Current {
 		t.Fatalf("Certify: got did %v, error %v; want did.Standing = %v and no error", did, err, machinecred.Current)
 	}
 
@@ -171,7 +171,7 @@ func TestMetricsCountCertificatesByExpiry(t *testing.T) {
 		CheckIn: machine.CheckIn{Presented: machine.Proof{Digest: key, Key: true}, At: w.clock.Now(),
 			Mark: wire.CheckHeader{Instance: "a", Seq: 1}},
 		Body: func() (*wire.CheckBody, error) { return &wire.CheckBody{}, nil },
-	}); err != nil || did.Standing != machinecred.Next {
+	}); err != nil || did.Validity != machinecred.Next {
 		t.Fatalf("Check: got did %v, error %v; want did.Standing = %v and no error", did, err, machinecred.Next)
 	}
 

@@ -75,7 +75,7 @@ func (a *API) handleCheckIn(c *call) error {
 		},
 	})
 
-	c.told = did.Standing == machinecred.Current || did.Standing == machinecred.Next || did.Standing == machinecred.Behind
+	c.told = did.Validity == machinecred.Current || did.Validity == machinecred.Next || did.Validity == machinecred.Behind
 	if err != nil {
 		if !errors.As(err, new(*store.LimitError)) {
 			a.metrics.checkInsFailed.Inc()
@@ -88,13 +88,13 @@ func (a *API) handleCheckIn(c *call) error {
 		return nil
 	}
 
-	a.metrics.checkIns[did.Standing].Inc()
-	switch did.Standing {
+	a.metrics.checkIns[did.Validity].Inc()
+	switch did.Validity {
 	case machinecred.Current:
 	case machinecred.Next:
 		a.metrics.confirmed.Inc()
 	default:
-		return a.verdict(c, did.Standing, id)
+		return a.verdict(c, did.Validity, id)
 	}
 
 	a.metrics.skewed(checkIn.Mark.Clock, now)
@@ -158,13 +158,13 @@ func (a *API) ownInterval(own machine.OwnInterval, by machine.Proof) time.Durati
 	return own.Duration()
 }
 
-// verdict is like standing, for the requests with which a rejected machine tries to return. It records an outdated
+// verdict is like validityError, for the requests with which a rejected machine tries to return. It records an outdated
 // credential. If that fails, the machine's next request repeats it.
-func (a *API) verdict(c *call, s machinecred.Standing, id string) error {
+func (a *API) verdict(c *call, s machinecred.Validity, id string) error {
 	if s == machinecred.Behind || s == machinecred.Barred {
 		a.Store.NoteBehind(c.ctx(), id, a.Policy, a.Now())
 	}
-	return standing(s, id)
+	return validityError(s, id)
 }
 
 // readCheckIn reads what a check-in of either form says about itself.
@@ -311,7 +311,7 @@ func (a *API) rotate(c *call) error {
 	did, err := a.Store.Rotate(c.ctx(), store.Rotation{
 		Machine: id, Presented: by, Generation: req.Generation, Digest: digest, Join: join, At: a.Now(), MinInterval: a.Policy.MinInterval(),
 	})
-	if did.Standing == machinecred.Next {
+	if did.Validity == machinecred.Next {
 		a.metrics.confirmed.Inc()
 	}
 	if did.Staged {
@@ -321,8 +321,8 @@ func (a *API) rotate(c *call) error {
 		return err
 	}
 
-	a.usedBy(c, id, did.Standing)
-	if err := standing(did.Standing, id); err != nil {
+	a.usedBy(c, id, did.Validity)
+	if err := validityError(did.Validity, id); err != nil {
 		return err
 	}
 

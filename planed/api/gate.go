@@ -49,7 +49,7 @@ func (a *API) retiring(rt *Route, c *call) {
 // usedBy attributes a use of the retiring gate token to a machine. Handlers that require a gate token call it
 // after they verify the machine's credential. The check-in handler is the exception, because Store.CheckIn records
 // the use itself.
-func (a *API) usedBy(c *call, id string, s machinecred.Standing) {
+func (a *API) usedBy(c *call, id string, s machinecred.Validity) {
 	if (!c.gate.Retiring && !c.old) || s == machinecred.Unknown || s == machinecred.Revoked {
 		return
 	}

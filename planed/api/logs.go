@@ -47,8 +47,8 @@ func (a *API) takeLog(c *call) (wire.LogReceipt, error) {
 		return wire.LogReceipt{}, err
 	}
 
-	a.usedBy(c, from.Machine, did.Standing)
-	return wire.LogReceipt{Machine: from.Machine, Stored: did.Stored}, standing(did.Standing, from.Machine)
+	a.usedBy(c, from.Machine, did.Validity)
+	return wire.LogReceipt{Machine: from.Machine, Stored: did.Stored}, validityError(did.Validity, from.Machine)
 }
 
 // uploadedLog handles GET /v1/machines/{id}/log.

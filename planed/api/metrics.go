@@ -20,7 +20,7 @@ import (
 // an address.
 type metrics struct {
 	registry       *prometheus.Registry
-	checkIns       [machinecred.Barred + 1]prometheus.Counter // number of check-ins, indexed by machinecred.Standing
+	checkIns       [machinecred.Barred + 1]prometheus.Counter // number of check-ins, indexed by machinecred.Validity
 	checkInsFailed prometheus.Counter
 	staged         prometheus.Counter
 	confirmed      prometheus.Counter
@@ -50,7 +50,7 @@ func newMetrics(st store.Store, p machine.Policy, certificateLife time.Duration,
 	m := &metrics{registry: prometheus.NewRegistry()}
 	checkIns := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "fleet_checks_total", Help: "Check-ins, by the status of the presented credential, such as current, next or unauthorized."}, []string{"standing"})
-	for s, name := range map[machinecred.Standing]string{
+	for s, name := range map[machinecred.Validity]string{
 		machinecred.Unknown: "unauthorized", machinecred.Current: "current", machinecred.Next: "next",
 		machinecred.Behind: "behind", machinecred.Revoked: "revoked", machinecred.Barred: "barred",
 	} {

@@ -350,8 +350,8 @@ func (a *API) claimOrder(c *call) error {
 		return err
 	}
 
-	a.usedBy(c, from.Machine, did.Standing)
-	if err := standing(did.Standing, from.Machine); err != nil {
+	a.usedBy(c, from.Machine, did.Validity)
+	if err := validityError(did.Validity, from.Machine); err != nil {
 		return err
 	}
 
@@ -416,8 +416,8 @@ func (a *API) takeReport(c *call, r *wire.OrderReport) error {
 		return err
 	}
 
-	a.usedBy(c, from.Machine, did.Standing)
-	if err := standing(did.Standing, from.Machine); err != nil {
+	a.usedBy(c, from.Machine, did.Validity)
+	if err := validityError(did.Validity, from.Machine); err != nil {
 		return err
 	}
 

@@ -29,8 +29,8 @@ func (a Advance) Unused() bool { return !a.ExpiresAt.IsZero() }
 
 func (a Advance) expired(now time.Time) bool { return a.Unused() && !now.Before(a.ExpiresAt) }
 
-// refuses reports whether an unused admission keeps a secret with this standing from ordinary requests.
-func (a Advance) refuses(s machinecred.Standing, now time.Time) bool {
+// refuses reports whether an unused admission keeps a secret with this validity from ordinary requests.
+func (a Advance) refuses(s machinecred.Validity, now time.Time) bool {
 	return (a.Unused() && s == machinecred.Current) || (a.expired(now) && s == machinecred.Next)
 }
 
@@ -53,10 +53,10 @@ var ErrOtherRecord = errors.New("this installation is already admitted as anothe
 // Join is like Rotate, for the first request of a machine whose admission is unused.
 func (r *Row) Join(by Proof, generation int64, digest secret.Digest, j Joining, now time.Time) (did Rotated, ev []audit.Event, err error) {
 	if by.Judge(&r.Credential) != machinecred.Current || r.Advance.expired(now) {
-		return Rotated{Standing: machinecred.Unknown}, nil, nil
+		return Rotated{Validity: machinecred.Unknown}, nil, nil
 	}
 
-	did.Standing = machinecred.Current
+	did.Validity = machinecred.Current
 	did.Staged, err = r.Credential.Rotate(generation, digest)
 	if err != nil {
 		return did, nil, err

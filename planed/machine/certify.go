@@ -32,7 +32,7 @@ type Switch struct {
 // audited, because they happen many times a day and would add no information.
 func (r *Row) Certify(c Certification) (did Rotated, ev []audit.Event, err error) {
 	if r.Advance.Unused() {
-		return Rotated{Standing: machinecred.Unknown}, nil, nil
+		return Rotated{Validity: machinecred.Unknown}, nil, nil
 	}
 	if c.Switch != nil {
 		return r.stageSwitch(c)
@@ -40,12 +40,12 @@ func (r *Row) Certify(c Certification) (did Rotated, ev []audit.Event, err error
 
 	keys := r.Credential.Keys
 	var changed bool
-	did.Standing, changed, err = r.Credential.Certify(c.Bearer, c.Presented, c.Key)
-	if err != nil || (did.Standing != machinecred.Current && did.Standing != machinecred.Next) {
+	did.Validity, changed, err = r.Credential.Certify(c.Bearer, c.Presented, c.Key)
+	if err != nil || (did.Validity != machinecred.Current && did.Validity != machinecred.Next) {
 		return did, nil, err
 	}
 
-	if did.Standing == machinecred.Next {
+	if did.Validity == machinecred.Next {
 		r.noteIssued(c.At)
 		r.StagedAt = time.Time{}
 		ev = r.promoted(c.At)
@@ -75,16 +75,16 @@ func (r *Row) switchAsked() time.Time {
 // that the row accepts. Anything else is refused like a wrong secret.
 func (r *Row) stageSwitch(c Certification) (did Rotated, ev []audit.Event, err error) {
 	trial := r.Credential
-	standing, changed, err := trial.Certify(c.Bearer, secret.Digest{}, c.Key)
+	validity, changed, err := trial.Certify(c.Bearer, secret.Digest{}, c.Key)
 	asked := r.switchAsked()
-	if err != nil || standing != machinecred.Current || changed || asked.IsZero() || !asked.Equal(c.Switch.RequestedAt) {
-		return Rotated{Standing: machinecred.Unknown}, nil, err
+	if err != nil || validity != machinecred.Current || changed || asked.IsZero() || !asked.Equal(c.Switch.RequestedAt) {
+		return Rotated{Validity: machinecred.Unknown}, nil, err
 	}
 	if ev, err = r.stage(c.Switch.Generation, c.Switch.Digest, c.At); err != nil {
-		return Rotated{Standing: standing}, nil, err
+		return Rotated{Validity: validity}, nil, err
 	}
 	r.CertifiedTo = c.Until
-	return Rotated{Standing: standing, Staged: len(ev) > 0, Changed: true, SwitchAsked: asked}, ev, nil
+	return Rotated{Validity: validity, Staged: len(ev) > 0, Changed: true, SwitchAsked: asked}, ev, nil
 }
 
 // noteUnreachable records that the machine cannot reach the listener for mutual TLS. As with NoteBehind, the blocker exists only

@@ -64,7 +64,7 @@ func (c *CheckIn) GivenMark() []byte {
 
 // Heard is the result of RecordCheckIn.
 type Heard struct {
-	Standing machinecred.Standing
+	Validity machinecred.Validity
 	Changed  bool // the row must be written
 	Events   []audit.Event
 }
@@ -72,9 +72,9 @@ type Heard struct {
 // RecordCheckIn applies a check-in to the row. If the check-in arrived out of order, RecordCheckIn records only the use of the
 // credential and any evidence of a clone (R12).
 func (r *Row) RecordCheckIn(c CheckIn, body *wire.CheckBody) Heard {
-	standing, events, changed := r.Use(c.Presented, c.At)
-	h := Heard{Standing: standing, Events: events, Changed: changed}
-	if standing != machinecred.Current && standing != machinecred.Next {
+	validity, events, changed := r.Use(c.Presented, c.At)
+	h := Heard{Validity: validity, Events: events, Changed: changed}
+	if validity != machinecred.Current && validity != machinecred.Next {
 		return h
 	}
 

@@ -426,7 +426,7 @@ func (r *Row) Delete(by By, now time.Time) ([]audit.Event, error) {
 // secret or certificate. As in a check-in, presenting a staged generation makes that generation current.
 func (r *Row) Rotate(by Proof, generation int64, digest secret.Digest, now time.Time) (did Rotated, ev []audit.Event, err error) {
 	s, ev, used := r.Use(by, now)
-	did.Standing = s
+	did.Validity = s
 	if s != machinecred.Current && s != machinecred.Next {
 		return did, nil, nil
 	}
@@ -450,7 +450,7 @@ func (r *Row) stage(generation int64, digest secret.Digest, now time.Time) ([]au
 
 // Rotated is the outcome of a machine's request to rotate its credential or to get a certificate.
 type Rotated struct {
-	Standing machinecred.Standing // the credential's standing before the request; Next means that it is now Current
+	Validity machinecred.Validity // the credential's validity before the request; Next means that it is now Current
 	Staged   bool                 // the digest or key was staged by this request
 	Changed  bool                 // the row must be written
 	// SwitchAsked is set by Certify: see wire.CertificateAnswer.SwitchRequestedAt.
@@ -468,7 +468,7 @@ type Proof struct {
 func Bearer(d secret.Digest) Proof { return Proof{Digest: d} }
 
 // Judge classifies the presented secret or certificate against the stored credential r.
-func (p Proof) Judge(r *machinecred.Row) machinecred.Standing {
+func (p Proof) Judge(r *machinecred.Row) machinecred.Validity {
 	if p.Key {
 		return r.JudgeKey(p.Digest)
 	}
@@ -477,7 +477,7 @@ func (p Proof) Judge(r *machinecred.Row) machinecred.Standing {
 
 // Use records that the machine authenticated with p. It is for requests that do not otherwise modify the row.
 // "changed" reports whether the row must be saved.
-func (r *Row) Use(p Proof, now time.Time) (s machinecred.Standing, ev []audit.Event, changed bool) {
+func (r *Row) Use(p Proof, now time.Time) (s machinecred.Validity, ev []audit.Event, changed bool) {
 	if r.Advance.refuses(p.Judge(&r.Credential), now) {
 		return machinecred.Unknown, nil, false
 	}

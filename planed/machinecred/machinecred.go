@@ -105,12 +105,12 @@ type Row struct {
 // Nobody is the placeholder row for an unknown machine ID. It rejects every secret.
 var Nobody Row
 
-// Standing is the result of judging a presented secret or key: whether the row accepts it, and
+// Validity is the result of judging a presented secret or key: whether the row accepts it, and
 // if not, why.
-type Standing int
+type Validity int
 
 const (
-	Unknown Standing = iota // the row does not know the secret or key; the answer is a 401 that does not say why
+	Unknown Validity = iota // the row does not know the secret or key; the answer is a 401 that does not say why
 	Current
 	Next    // the next generation; it is accepted, and its first use makes it the current one
 	Behind  // the secret or key was valid once, but a newer one replaced it
@@ -121,7 +121,7 @@ const (
 // Judge classifies a presented secret by its digest, without modifying the row. If the machine uses mutual TLS,
 // even a correct secret is Barred, unless it is the new secret that the machine staged to switch back to bearer
 // authentication.
-func (r *Row) Judge(presented secret.Digest) Standing {
+func (r *Row) Judge(presented secret.Digest) Validity {
 	s := r.judge(presented)
 	movesToBearer := s == Next && r.Keys.Toward == Bearer
 	if !r.Keys.Mtls || s == Unknown || s == Revoked || movesToBearer {
@@ -130,13 +130,13 @@ func (r *Row) Judge(presented secret.Digest) Standing {
 	return Barred
 }
 
-func (r *Row) judge(presented secret.Digest) Standing {
-	return r.standing(secret.Match(presented, r.Current, r.Next, r.Superseded[0], r.Superseded[1]))
+func (r *Row) judge(presented secret.Digest) Validity {
+	return r.validityOfMatch(secret.Match(presented, r.Current, r.Next, r.Superseded[0], r.Superseded[1]))
 }
 
-// standing converts the index of the matching secret or key to a Standing: 0 is the current one, 1 is
+// validityOfMatch converts the index of the matching secret or key to a Validity: 0 is the current one, 1 is
 // the next, and higher indexes are superseded ones. A negative index means no match.
-func (r *Row) standing(i int) Standing {
+func (r *Row) validityOfMatch(i int) Validity {
 	switch {
 	case i < 0:
 		return Unknown
@@ -151,10 +151,10 @@ func (r *Row) standing(i int) Standing {
 	}
 }
 
-// Use records that a secret was presented and returns the standing that it had before this use. The
+// Use records that a secret was presented and returns the validity that it had before this use. The
 // first use of the next generation makes it the current one. changed reports whether the row must be
 // written.
-func (r *Row) Use(presented secret.Digest) (s Standing, changed bool) {
+func (r *Row) Use(presented secret.Digest) (s Validity, changed bool) {
 	s = r.Judge(presented)
 	switch s {
 	case Next:

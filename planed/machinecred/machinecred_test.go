@@ -46,7 +46,7 @@ func TestMachineIsNeverLockedOutWithBearer(t *testing.T) { // R20, R21
 		}
 
 		// present sends one request. If answered is true, the machine gets the answer.
-		present := func(s secret.Text, answered bool) Standing {
+		present := func(s secret.Text, answered bool) Validity {
 			st, _ := row.Use(s.Digest())
 			if answered && (st == Current || st == Next) {
 				m.accepted(s)
@@ -148,7 +148,7 @@ func TestRowMatchesModel(t *testing.T) { // R20
 		row := Make(secrets[0].Digest())
 		current, staged, deleted := 1, false, false
 
-		want := func(gen int) Standing {
+		want := func(gen int) Validity {
 			switch {
 			case gen > len(secrets), gen < current-Kept:
 				return Unknown

@@ -25,16 +25,16 @@ type Keys struct {
 	Past   secret.Digest // digest of the previous key, which is never certified again
 }
 
-// JudgeKey returns the standing of a certificate with this key. The caller must have verified the
+// JudgeKey returns the validity of a certificate with this key. The caller must have verified the
 // certificate, because JudgeKey compares only its key.
-func (r *Row) JudgeKey(key secret.Digest) Standing {
-	return r.standing(secret.Match(key, r.Keys.Key, r.Keys.Next, r.Keys.Past))
+func (r *Row) JudgeKey(key secret.Digest) Validity {
+	return r.validityOfMatch(secret.Match(key, r.Keys.Key, r.Keys.Next, r.Keys.Past))
 }
 
 // UseKey records that a certificate was presented, as Use does for a secret. The first use of
 // Keys.Next makes it the current key. For a machine that has been using its bearer secret, this also
 // completes the move to mutual TLS.
-func (r *Row) UseKey(key secret.Digest) (s Standing, changed bool) {
+func (r *Row) UseKey(key secret.Digest) (s Validity, changed bool) {
 	s = r.JudgeKey(key)
 	if s != Next {
 		return s, false
@@ -82,7 +82,7 @@ var ErrSuperseded = errors.New("this key was replaced by a newer one")
 // the key that authenticated the connection (zero without a client certificate), and "key" is the key to certify. The
 // caller must have checked that the machine holds the key to certify. If the request is accepted, Certify records the
 // use of the secret, like Use, and stores the key if it is new. If the request is refused, nothing changes.
-func (r *Row) Certify(bearer, presentedKey, key secret.Digest) (s Standing, changed bool, err error) {
+func (r *Row) Certify(bearer, presentedKey, key secret.Digest) (s Validity, changed bool, err error) {
 	s = r.judge(bearer)
 	if s != Current && s != Next {
 		return s, false, nil

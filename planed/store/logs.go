@@ -29,7 +29,7 @@ type LogUpload struct {
 
 // LogUploaded is the outcome of a LogUpload.
 type LogUploaded struct {
-	Standing machinecred.Standing // if it is neither Current nor Next, the upload was refused
+	Validity machinecred.Validity // if it is neither Current nor Next, the upload was refused
 	Stored   bool                 // false if the upload matches no open request
 }
 

@@ -43,7 +43,7 @@ type MachineRequest struct {
 
 // OrderOffer is the result of ClaimOrder.
 type OrderOffer struct {
-	Standing machinecred.Standing // if it is neither Current nor Next, the claim was refused
+	Validity machinecred.Validity // if it is neither Current nor Next, the claim was refused
 	Order    *order.Order         // nil if no order can start now
 	Sealed   []byte               // the encrypted text
 	More     bool                 // another order can start now, too
@@ -76,7 +76,7 @@ type BatchFilter struct {
 
 // OrderReported is the result of ReportOrder.
 type OrderReported struct {
-	Standing machinecred.Standing // if it is neither Current nor Next, the report was refused
+	Validity machinecred.Validity // if it is neither Current nor Next, the report was refused
 	Order    *order.Order         // nil if there is no such order
 	Changed  bool                 // the report changed the state
 	Interval time.Duration        // the time between the check-ins of the machine

@@ -103,7 +103,7 @@ type CheckIn struct {
 
 // CheckInResult contains the values that the plane needs to answer a check-in.
 type CheckInResult struct {
-	Standing   machinecred.Standing
+	Validity   machinecred.Validity
 	Generation int64 // current generation
 	Asked      machine.Asked
 	Toward     machinecred.Kind    // the target credential kind, if a rotation is requested
@@ -147,7 +147,7 @@ type Admitted struct {
 // Machines is the part of a store that handles machines.
 type Machines interface {
 	// CheckIn authenticates and records a check-in. A rejected credential is not an error: the result then has a
-	// Standing other than Current or Next. An error from c.Body is returned unchanged.
+	// Validity other than Current or Next. An error from c.Body is returned unchanged.
 	CheckIn(ctx context.Context, c CheckIn) (CheckInResult, error)
 	// Known reports whether "by" is a current or former credential of the machine, without reading the disk. The
 	// API uses it only to decide whether to read a large request. Methods that change data verify the credential
@@ -305,7 +305,7 @@ type SharedSettings interface {
 	// Material authenticates a machine that fetches material, using the machine's current row. Any result other
 	// than Current or Next means that the credential was rejected. A staged credential becomes current on its
 	// first use.
-	Material(ctx context.Context, id string, presented machine.Proof, now time.Time, minInterval time.Duration) (machinecred.Standing, error)
+	Material(ctx context.Context, id string, presented machine.Proof, now time.Time, minInterval time.Duration) (machinecred.Validity, error)
 	// MachineUsed and CallerUsed record that a request used the old version of a material during a rotation.
 	// MachineUsed is for authenticated machines. CallerUsed is for all other clients, which it groups by API
 	// path.

@@ -25,7 +25,7 @@ type Release struct {
 	Trying bool              // Latest is not good yet, and has not failed
 }
 
-// Machine is the standing of one machine.
+// Machine is the release status of one machine.
 type Machine struct {
 	State string
 	Order *wire.OrderRecord // the one that is on its way or has failed, or nil

@@ -9,44 +9,44 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// standing is what a roster says about one key. The zero value is a key that the roster does not know.
-type standing struct {
+// keyStatus is what a roster says about one key. The zero value is a key that the roster does not know.
+type keyStatus struct {
 	member string
 	admin  bool // of the member
 	former bool
 	rights wire.Signer
 }
 
-func (s standing) counts() bool { return s.member != "" && !s.former }
+func (s keyStatus) counts() bool { return s.member != "" && !s.former }
 
-func (s standing) same(other standing) bool {
+func (s keyStatus) same(other keyStatus) bool {
 	return s.member == other.member && s.admin == other.admin && s.former == other.former && s.rights.SameRights(other.rights)
 }
 
 // narrowed returns the rights that both have.
-func (s standing) narrowed(other standing) standing {
+func (s keyStatus) narrowed(other keyStatus) keyStatus {
 	rights, left := signerfile.Common(s.rights, other.rights)
 	if !s.counts() || !other.counts() || s.member != other.member || !left {
-		return standing{}
+		return keyStatus{}
 	}
-	return standing{member: s.member, admin: s.admin && other.admin, rights: rights}
+	return keyStatus{member: s.member, admin: s.admin && other.admin, rights: rights}
 }
 
-func (r *Roster) standings() map[string]standing {
-	all := map[string]standing{}
+func (r *Roster) keyStatuses() map[string]keyStatus {
+	all := map[string]keyStatus{}
 	for _, f := range r.Former {
-		all[f.Fingerprint] = standing{member: f.Name, former: true}
+		all[f.Fingerprint] = keyStatus{member: f.Name, former: true}
 	}
 	for _, key := range r.Keys() {
-		all[key.Fingerprint] = standing{member: key.Comment, admin: r.Member(key.Comment).Admin, rights: key.Signer}
+		all[key.Fingerprint] = keyStatus{member: key.Comment, admin: r.Member(key.Comment).Admin, rights: key.Signer}
 	}
 	return all
 }
 
 // Within reports whether r gives no right that "other" lacks. That includes the added keys that "other" has removed.
 func (r *Roster) Within(other *Roster) bool {
-	theirs := other.standings()
-	ours := r.standings()
+	theirs := other.keyStatuses()
+	ours := r.keyStatuses()
 	for fingerprint, s := range ours {
 		if s.counts() && !s.same(s.narrowed(theirs[fingerprint])) {
 			return false
@@ -98,16 +98,16 @@ func (c *Chain) IsVoid(accepted, side *Signed) bool {
 // join is Merge for a party that is on no side.
 func (c *Chain) join(sides []*Signed, now time.Time) Roster {
 	base := c.Base(sides...)
-	before := base.standings()
-	merged := base.standings()
+	before := base.keyStatuses()
+	merged := base.keyStatuses()
 
 	changed := map[string]bool{}
 	for _, side := range sides {
 		onlyNarrows := c.isDisowned(base, side, sides)
-		after := side.standings()
+		after := side.keyStatuses()
 		for fingerprint := range before { // a list can also leave a key out without naming it
 			if _, named := after[fingerprint]; !named {
-				after[fingerprint] = standing{}
+				after[fingerprint] = keyStatus{}
 			}
 		}
 
@@ -142,7 +142,7 @@ func (c *Chain) isDisowned(base, side *Signed, sides []*Signed) bool {
 }
 
 // rosterOf names every key of the lists: as a member's, or as a former one.
-func rosterOf(merged map[string]standing, base *Signed, sides []*Signed, now time.Time) (r Roster) {
+func rosterOf(merged map[string]keyStatus, base *Signed, sides []*Signed, now time.Time) (r Roster) {
 	hasLeft := func(name string) bool {
 		return base.Member(name) != nil && slices.ContainsFunc(sides, func(s *Signed) bool { return s.Member(name) == nil })
 	}
@@ -194,9 +194,9 @@ func rosterOf(merged map[string]standing, base *Signed, sides []*Signed, now tim
 // Contested returns the members whom one side of a fork has changed, while the other side has changed them too, or has
 // their signature.
 func (c *Chain) Contested(one, other *Signed) []string {
-	base := c.Base(one, other).standings()
+	base := c.Base(one, other).keyStatuses()
 	changedBy := func(side *Signed) (members []string) {
-		after := side.standings()
+		after := side.keyStatuses()
 		for _, key := range changedKeys(base, after) {
 			members = append(members, cmp.Or(after[key].member, base[key].member))
 		}

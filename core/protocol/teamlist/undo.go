@@ -20,9 +20,9 @@ func (c *Chain) Undo(roster Roster, lists []*Signed, suspect func(*Signed) bool)
 
 		isSuspect := suspect(s) || promoted[s.Signer]
 		was := c.rosterBefore(s)
-		before := was.standings()
+		before := was.keyStatuses()
 
-		after := s.standings()
+		after := s.keyStatuses()
 		for _, key := range changedKeys(before, after) {
 			promoted[key] = isSuspect && (promoted[key] || after[key].admin)
 			if !isSuspect {
@@ -56,7 +56,7 @@ func (c *Chain) rosterBefore(s *Signed) *Roster {
 	return new(c.join(previous, time.Time{}))
 }
 
-func changedKeys(before, after map[string]standing) []string {
+func changedKeys(before, after map[string]keyStatus) []string {
 	all := maps.Clone(before)
 	maps.Copy(all, after)
 	return slices.DeleteFunc(slices.Collect(maps.Keys(all)), func(key string) bool { return before[key].same(after[key]) })
@@ -110,7 +110,7 @@ func (r *Roster) Remove(key Former) {
 // Replace prepares r for parties that hold "other". It names the keys that r lacks as former ones, and the former keys that
 // count in r as returned ones.
 func (r *Roster) Replace(other *Roster, now time.Time) {
-	ours := r.standings()
+	ours := r.keyStatuses()
 	for _, key := range other.Keys() {
 		if _, named := ours[key.Fingerprint]; !named {
 			r.Remove(Former{Name: key.Comment, Fingerprint: key.Fingerprint, At: now})

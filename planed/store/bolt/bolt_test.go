@@ -149,7 +149,7 @@ func TestTombstoneExpiresAfterLastUse(t *testing.T) { // R23
 			t.Fatal(err)
 		}
 
-		present := func() machinecred.Standing {
+		present := func() machinecred.Validity {
 			out, err := s.CheckIn(t.Context(), store.CheckIn{
 				Machine: a.Row.ID,
 				CheckIn: machine.CheckIn{Presented: machine.Bearer(sec.Digest()), At: time.Now()},
@@ -157,7 +157,7 @@ func TestTombstoneExpiresAfterLastUse(t *testing.T) { // R23
 			if err != nil {
 				t.Fatal(err)
 			}
-			return out.Standing
+			return out.Validity
 		}
 
 		time.Sleep(23 * time.Hour)
@@ -228,7 +228,7 @@ func TestPlainCheckInWritesNothing(t *testing.T) { // R17
 		c := store.CheckIn{Machine: a.Row.ID, CheckIn: machine.CheckIn{Presented: machine.Bearer(sec.Digest()), Digest: [16]byte{1}, At: time.Now()}}
 		c.Mark.Instance, c.Mark.Seq = "a", seq
 		c.Body = func() (*wire.CheckBody, error) { decoded++; return &b, nil }
-		if out, err := s.CheckIn(t.Context(), c); err != nil || out.Standing != machinecred.Current {
+		if out, err := s.CheckIn(t.Context(), c); err != nil || out.Validity != machinecred.Current {
 			t.Fatalf("Check: got output %v, error %v; want out.Standing = %v and no error", out, err, machinecred.Current)
 		}
 	}
@@ -273,8 +273,8 @@ func TestPlainCheckInAllocatesNothing(t *testing.T) {
 		seq++
 		c, err := s.CheckIn(t.Context(), store.CheckIn{Machine: did.Row.ID, Body: decode,
 			CheckIn: machine.CheckIn{Presented: machine.Bearer(cred.Digest()), Mark: wire.CheckHeader{Instance: "a", Seq: seq}, At: storetest.Base}})
-		if err != nil || c.Standing != machinecred.Current {
-			t.Fatalf("Check: got Standing %v, error %v; want Standing = %v and no error", c.Standing, err, machinecred.Current)
+		if err != nil || c.Validity != machinecred.Current {
+			t.Fatalf("Check: got Standing %v, error %v; want Standing = %v and no error", c.Validity, err, machinecred.Current)
 		}
 	}
 

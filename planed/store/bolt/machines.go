@@ -30,7 +30,7 @@ func (s *Store) tryCheckInFastPath(c *store.CheckIn) (store.CheckInResult, bool,
 	sh, h := s.hot(c.Machine)
 	defer sh.mu.Unlock()
 	if h == nil {
-		return store.CheckInResult{Standing: c.Presented.Judge(&machinecred.Nobody)}, true, nil
+		return store.CheckInResult{Validity: c.Presented.Judge(&machinecred.Nobody)}, true, nil
 	}
 	out, trace, done, err := h.CheckIn(c)
 	s.note(h.index, trace, c.At)

@@ -18,9 +18,9 @@ import (
 
 // ClaimOrder implements store.Orders.
 func (s *Ledger) ClaimOrder(ctx context.Context, req store.MachineRequest, c order.Claim) (store.OrderOffer, error) {
-	standing, unchanged, err := s.authenticate(ctx, req.Machine, req.Presented, req.At, req.MinInterval)
-	if err != nil || !accepted(standing) {
-		return store.OrderOffer{Standing: standing}, err
+	validity, unchanged, err := s.authenticate(ctx, req.Machine, req.Presented, req.At, req.MinInterval)
+	if err != nil || !accepted(validity) {
+		return store.OrderOffer{Validity: validity}, err
 	}
 
 	if unchanged {
@@ -30,14 +30,14 @@ func (s *Ledger) ClaimOrder(ctx context.Context, req store.MachineRequest, c ord
 			s.refund(ctx, req, req.MinInterval*3/4)
 		}
 		if err != nil || next != 0 {
-			return store.OrderOffer{Standing: standing, Next: next}, err
+			return store.OrderOffer{Validity: validity, Next: next}, err
 		}
 	}
 
 	return transactWithRefund(ctx, s, req, s.backend.Update, func(t *tx) (out store.OrderOffer, err error) {
-		r, standing, err := s.use(t, req.Machine, req.Presented, req.At)
-		out = store.OrderOffer{Standing: standing, Next: order.IdlePollInterval}
-		if err != nil || !accepted(standing) || r.CloneSuspected {
+		r, validity, err := s.use(t, req.Machine, req.Presented, req.At)
+		out = store.OrderOffer{Validity: validity, Next: order.IdlePollInterval}
+		if err != nil || !accepted(validity) || r.CloneSuspected {
 			return out, err
 		}
 		err = s.claimOrder(t, r, req, c, &out)
@@ -45,7 +45,7 @@ func (s *Ledger) ClaimOrder(ctx context.Context, req store.MachineRequest, c ord
 	})
 }
 
-func accepted(s machinecred.Standing) bool { return s == machinecred.Current || s == machinecred.Next }
+func accepted(s machinecred.Validity) bool { return s == machinecred.Current || s == machinecred.Next }
 
 // emptyClaim answers a claim that gets nothing and changes nothing: it returns when the machine should ask again. For
 // any other claim, it returns 0.
@@ -326,15 +326,15 @@ func (s *Ledger) refund(ctx context.Context, req store.MachineRequest, minInterv
 
 // ReportOrder implements store.Orders.
 func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id string, report *wire.OrderReport) (store.OrderReported, error) {
-	standing, _, err := s.authenticate(ctx, req.Machine, req.Presented, req.At, req.MinInterval)
-	if err != nil || !accepted(standing) {
-		return store.OrderReported{Standing: standing}, err
+	validity, _, err := s.authenticate(ctx, req.Machine, req.Presented, req.At, req.MinInterval)
+	if err != nil || !accepted(validity) {
+		return store.OrderReported{Validity: validity}, err
 	}
 
 	return transactWithRefund(ctx, s, req, s.backend.UpdateMachine, func(t *tx) (out store.OrderReported, err error) {
 		var r *machine.Row
-		r, out.Standing, err = s.use(t, req.Machine, req.Presented, req.At)
-		if err != nil || !accepted(out.Standing) {
+		r, out.Validity, err = s.use(t, req.Machine, req.Presented, req.At)
+		if err != nil || !accepted(out.Validity) {
 			return out, err
 		}
 

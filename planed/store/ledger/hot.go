@@ -92,7 +92,7 @@ func (t *Trace) recordCheckIn(versions machine.Versions, c *machine.CheckIn) {
 // false, and the caller must pass c to Ledger.ApplyCheckIn.
 func (h *Hot) CheckIn(c *store.CheckIn) (out store.CheckInResult, trace Trace, done bool, err error) {
 	out = store.CheckInResult{
-		Standing:   c.Presented.Judge(&h.Credential),
+		Validity:   c.Presented.Judge(&h.Credential),
 		Generation: h.Credential.Generation,
 		Asked:      h.asked(),
 		Toward:     h.Credential.Keys.Toward,
@@ -100,15 +100,15 @@ func (h *Hot) CheckIn(c *store.CheckIn) (out store.CheckInResult, trace Trace, d
 		Interval:   h.interval,
 	}
 
-	trace = h.refused(out.Standing, c.At)
-	trace.Used[0] = c.Retiring && (accepted(out.Standing) || out.Standing == machinecred.Behind)
-	if !accepted(out.Standing) {
+	trace = h.refused(out.Validity, c.At)
+	trace.Used[0] = c.Retiring && (accepted(out.Validity) || out.Validity == machinecred.Behind)
+	if !accepted(out.Validity) {
 		return out, trace, true, nil
 	}
 
 	clones := h.clones
 	c.Two = clones.Heard(c.Mark.Instance, c.Mark.Mark, c.GivenMark()) && !h.two
-	plain := out.Standing == machinecred.Current && h.Credential.Proven && !c.Two &&
+	plain := out.Validity == machinecred.Current && h.Credential.Proven && !c.Two &&
 		h.said && h.instance == padded(c.Mark.Instance) && c.HasBody(h.body) && h.gate == c.Gate
 	if c.Short && !plain {
 		// Leave h.clones as it is. Otherwise, the full check-in would look like a repetition and reveal no clone.
@@ -118,7 +118,7 @@ func (h *Hot) CheckIn(c *store.CheckIn) (out store.CheckInResult, trace Trace, d
 
 	h.clones = clones
 	if !plain {
-		err = h.charge(machine.CostWrite, out.Standing, c.MinInterval, c.At)
+		err = h.charge(machine.CostWrite, out.Validity, c.MinInterval, c.At)
 		trace.Heard = err != nil // a machine whose check-in is refused by the rate limit still counts as present
 		return out, trace, err != nil, err
 	}
@@ -132,20 +132,20 @@ func (h *Hot) CheckIn(c *store.CheckIn) (out store.CheckInResult, trace Trace, d
 }
 
 // refused records when a machine presented an old secret, or a secret instead of the required certificate.
-func (h *Hot) refused(standing machinecred.Standing, at time.Time) Trace {
-	switch standing {
+func (h *Hot) refused(validity machinecred.Validity, at time.Time) Trace {
+	switch validity {
 	case machinecred.Behind:
 		h.behind = milli(at)
 	case machinecred.Barred:
 		h.barred = milli(at)
 	}
 	// Record a deleted machine's check-in too, so that its tombstone does not expire while it still sends check-ins.
-	return Trace{Heard: standing == machinecred.Revoked}
+	return Trace{Heard: validity == machinecred.Revoked}
 }
 
 // charge charges an authenticated request to the machine's rate limit.
-func (h *Hot) charge(p machine.Cost, standing machinecred.Standing, minInterval time.Duration, at time.Time) error {
-	if standing == machinecred.Next {
+func (h *Hot) charge(p machine.Cost, validity machinecred.Validity, minInterval time.Duration, at time.Time) error {
+	if validity == machinecred.Next {
 		p += machine.CostCredential
 	}
 	return limit(h.rateLimiter.Charge(p, minInterval, at))

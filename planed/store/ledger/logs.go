@@ -25,17 +25,17 @@ func (r logRecord) expired(now time.Time) bool { return now.Sub(r.UploadedAt).Ab
 // UploadLog implements store.Logs.
 func (s *Ledger) UploadLog(ctx context.Context, u store.LogUpload) (store.LogUploaded, error) {
 	var open bool // whether a log was requested and this upload is the response
-	standing, err := s.screen(ctx, u.Machine, u.At, u.Presented.Judge, func(h *Hot, _ machinecred.Standing) error {
+	validity, err := s.screen(ctx, u.Machine, u.At, u.Presented.Judge, func(h *Hot, _ machinecred.Validity) error {
 		open = h.logs != 0 && h.logs == milli(u.Request)
 		return limit(h.uploadLimiter.Charge(machine.CostUpload, u.MinInterval, u.At))
 	})
-	if err != nil || !accepted(standing) || !open {
-		return store.LogUploaded{Standing: standing}, err
+	if err != nil || !accepted(validity) || !open {
+		return store.LogUploaded{Validity: validity}, err
 	}
 
 	packed, truncated, err := u.Content()
 	if err != nil {
-		return store.LogUploaded{Standing: standing}, err
+		return store.LogUploaded{Validity: validity}, err
 	}
 
 	return doFor(ctx, s, func(t *tx) (out store.LogUploaded, err error) {
@@ -44,8 +44,8 @@ func (s *Ledger) UploadLog(ctx context.Context, u store.LogUpload) (store.LogUpl
 			return out, err
 		}
 
-		standing, events, _ := r.Use(u.Presented, u.At)
-		if out.Standing = standing; !accepted(standing) || !r.AnswerLogs(u.Request) {
+		validity, events, _ := r.Use(u.Presented, u.At)
+		if out.Validity = validity; !accepted(validity) || !r.AnswerLogs(u.Request) {
 			return out, nil
 		}
 

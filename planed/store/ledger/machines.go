@@ -36,9 +36,9 @@ func (s *Ledger) ApplyCheckIn(ctx context.Context, c store.CheckIn, screened sto
 		before := history.ReportOf(r)
 		versions := r.Reported.Releases
 		heard := r.RecordCheckIn(checkIn, body)
-		did = store.CheckInResult{Standing: heard.Standing, Generation: r.Credential.Generation, Asked: r.Asked, Toward: r.Credential.Keys.Toward,
+		did = store.CheckInResult{Validity: heard.Validity, Generation: r.Credential.Generation, Asked: r.Asked, Toward: r.Credential.Keys.Toward,
 			Versions: r.Versions, Orders: screened.Orders, Interval: r.Reported.Interval, Forgot: r.Reported.Forgot}
-		if !accepted(heard.Standing) {
+		if !accepted(heard.Validity) {
 			return did, nil
 		}
 
@@ -70,29 +70,29 @@ func (s *Ledger) ApplyCheckIn(ctx context.Context, c store.CheckIn, screened sto
 
 // screen verifies a credential without a transaction, so that unauthenticated callers cannot keep the writer
 // busy. If the credential is accepted, screen calls charge and returns its error.
-func (s *Ledger) screen(ctx context.Context, id string, at time.Time, judge func(*machinecred.Row) machinecred.Standing,
-	charge func(*Hot, machinecred.Standing) error) (standing machinecred.Standing, err error) {
+func (s *Ledger) screen(ctx context.Context, id string, at time.Time, judge func(*machinecred.Row) machinecred.Validity,
+	charge func(*Hot, machinecred.Validity) error) (validity machinecred.Validity, err error) {
 	var refusal error
 	err = s.backend.Visit(ctx, id, at, func(h *Hot) Trace {
-		if standing, refusal = judge(&h.Credential), nil; accepted(standing) {
-			refusal = charge(h, standing)
+		if validity, refusal = judge(&h.Credential), nil; accepted(validity) {
+			refusal = charge(h, validity)
 		}
-		return h.refused(standing, at)
+		return h.refused(validity, at)
 	})
-	return standing, cmp.Or(err, refusal)
+	return validity, cmp.Or(err, refusal)
 }
 
 // Rotate stages the next credential of a machine.
 func (s *Ledger) Rotate(ctx context.Context, rot store.Rotation) (machine.Rotated, error) {
-	standing, err := s.screen(ctx, rot.Machine, rot.At, rot.Presented.Judge, func(h *Hot, standing machinecred.Standing) error {
+	validity, err := s.screen(ctx, rot.Machine, rot.At, rot.Presented.Judge, func(h *Hot, validity machinecred.Validity) error {
 		cost := machine.CostCredential
 		if secret.Match(rot.Digest, h.Credential.Current, h.Credential.Next) >= 0 {
 			cost = machine.CostRead
 		}
-		return h.charge(cost, standing, rot.MinInterval, rot.At)
+		return h.charge(cost, validity, rot.MinInterval, rot.At)
 	})
-	if err != nil || !accepted(standing) {
-		return machine.Rotated{Standing: standing}, err
+	if err != nil || !accepted(validity) {
+		return machine.Rotated{Validity: validity}, err
 	}
 
 	did, err := s.advance(ctx, rot.Machine, rot.Presented, func(t *tx, r *machine.Row) (machine.Rotated, []audit.Event, error) {
@@ -123,21 +123,21 @@ func (t *tx) join(r *machine.Row, rot store.Rotation) (machine.Rotated, []audit.
 // Certify decides whether the machine gets a certificate, and records the key to certify.
 func (s *Ledger) Certify(ctx context.Context, c store.Certification) (store.Certified, error) {
 	var trial machinecred.Row
-	judge := func(r *machinecred.Row) machinecred.Standing {
+	judge := func(r *machinecred.Row) machinecred.Validity {
 		trial = *r
-		standing, _, _ := trial.Certify(c.Bearer, c.Presented, c.Key)
-		return standing
+		validity, _, _ := trial.Certify(c.Bearer, c.Presented, c.Key)
+		return validity
 	}
 
-	standing, err := s.screen(ctx, c.Machine, c.At, judge, func(h *Hot, standing machinecred.Standing) error {
+	validity, err := s.screen(ctx, c.Machine, c.At, judge, func(h *Hot, validity machinecred.Validity) error {
 		cost := machine.CostWrite
 		if trial.Keys != h.Credential.Keys || c.Switch != nil { // the request brings a new key or token
 			cost = machine.CostCredential
 		}
-		return h.charge(cost, standing, c.MinInterval, c.At)
+		return h.charge(cost, validity, c.MinInterval, c.At)
 	})
-	if err != nil || !accepted(standing) {
-		return store.Certified{Rotated: machine.Rotated{Standing: standing}}, err
+	if err != nil || !accepted(validity) {
+		return store.Certified{Rotated: machine.Rotated{Validity: validity}}, err
 	}
 
 	return s.advance(ctx, c.Machine, machine.Bearer(c.Bearer), func(_ *tx, r *machine.Row) (machine.Rotated, []audit.Event, error) {
@@ -158,7 +158,7 @@ func (s *Ledger) advance(ctx context.Context, id string, by machine.Proof,
 	out, err := doMachine(ctx, s, func(t *tx) (o outcome, err error) {
 		r, err := t.Machine(id)
 		if errors.Is(err, store.ErrNotFound) {
-			o.did.Standing = by.Judge(&machinecred.Nobody)
+			o.did.Validity = by.Judge(&machinecred.Nobody)
 			return o, nil
 		}
 		if err != nil {

@@ -172,21 +172,21 @@ func (s *Ledger) Steer(ctx context.Context, kind string, session secret.Digest, 
 }
 
 // Material verifies the credential of a machine that fetches material.
-func (s *Ledger) Material(ctx context.Context, id string, presented machine.Proof, now time.Time, minInterval time.Duration) (machinecred.Standing, error) {
+func (s *Ledger) Material(ctx context.Context, id string, presented machine.Proof, now time.Time, minInterval time.Duration) (machinecred.Validity, error) {
 	// Skip the transaction if the row would not change, that is, if the credential is wrong, or is current and
 	// has been used before. Anybody can send a wrong credential, so it must not cost a transaction.
-	if standing, done, err := s.authenticate(ctx, id, presented, now, minInterval); done || err != nil {
-		return standing, err
+	if validity, done, err := s.authenticate(ctx, id, presented, now, minInterval); done || err != nil {
+		return validity, err
 	}
-	return doMachine(ctx, s, func(t *tx) (machinecred.Standing, error) {
-		_, standing, err := s.use(t, id, presented, now)
-		return standing, err
+	return doMachine(ctx, s, func(t *tx) (machinecred.Validity, error) {
+		_, validity, err := s.use(t, id, presented, now)
+		return validity, err
 	})
 }
 
 // use verifies a machine's credential and records that it was used. It changes nothing else in the row. If the
 // machine does not exist, the returned row is nil.
-func (s *Ledger) use(t *tx, id string, presented machine.Proof, now time.Time) (*machine.Row, machinecred.Standing, error) {
+func (s *Ledger) use(t *tx, id string, presented machine.Proof, now time.Time) (*machine.Row, machinecred.Validity, error) {
 	r, err := t.Machine(id)
 	if errors.Is(err, store.ErrNotFound) {
 		return nil, presented.Judge(&machinecred.Nobody), nil
@@ -195,25 +195,25 @@ func (s *Ledger) use(t *tx, id string, presented machine.Proof, now time.Time) (
 		return nil, machinecred.Unknown, err
 	}
 
-	standing, events, changed := r.Use(presented, now)
+	validity, events, changed := r.Use(presented, now)
 	if !changed {
-		return r, standing, nil
+		return r, validity, nil
 	}
 
 	t.PutMachine(r)
-	return r, standing, t.Append(events...)
+	return r, validity, t.Append(events...)
 }
 
 // authenticate verifies a machine's credential, and charges one read to the machine's rate limit. If done is
 // true, no transaction is needed: the credential was refused, or its use does not change the row.
 func (s *Ledger) authenticate(
 	ctx context.Context, id string, presented machine.Proof, now time.Time, minInterval time.Duration,
-) (standing machinecred.Standing, done bool, err error) {
-	standing, err = s.screen(ctx, id, now, presented.Judge, func(h *Hot, standing machinecred.Standing) error {
-		done = standing == machinecred.Current && h.Credential.Proven
-		return h.charge(machine.CostRead, standing, minInterval, now)
+) (validity machinecred.Validity, done bool, err error) {
+	validity, err = s.screen(ctx, id, now, presented.Judge, func(h *Hot, validity machinecred.Validity) error {
+		done = validity == machinecred.Current && h.Credential.Proven
+		return h.charge(machine.CostRead, validity, minInterval, now)
 	})
-	return standing, done || !accepted(standing), err
+	return validity, done || !accepted(validity), err
 }
 
 // Count adds a group of machines to a rotation's tally. "moved" is true if the machines have the target version.

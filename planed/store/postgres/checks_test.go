@@ -44,17 +44,17 @@ func admit(t testing.TB, s *Store, n int) (boxes []*box) {
 	return boxes
 }
 
-func (b *box) checkIn(s *Store, at time.Time) (machinecred.Standing, error) {
+func (b *box) checkIn(s *Store, at time.Time) (machinecred.Validity, error) {
 	b.seq++
 	c := machine.CheckIn{Presented: machine.Bearer(b.key), Mark: wire.CheckHeader{Instance: b.run, Seq: b.seq, Mark: b.mark}, Digest: [16]byte{b.body}, At: at}
 	rand.Read(c.Given[:])
 	b.mark = string(c.Given[:])
 	did, err := s.CheckIn(context.Background(), store.CheckIn{Machine: b.id, MinInterval: b.minInterval, CheckIn: c,
 		Body: func() (*wire.CheckBody, error) { return new(storetest.Running()), nil }})
-	return did.Standing, err
+	return did.Validity, err
 }
 
-func (b *box) want(t testing.TB, s *Store, want machinecred.Standing) {
+func (b *box) want(t testing.TB, s *Store, want machinecred.Validity) {
 	t.Helper()
 	if got, err := b.checkIn(s, s.opts.Now()); err != nil || got != want {
 		t.Errorf("standing %d, %v, want %d", got, err, want)

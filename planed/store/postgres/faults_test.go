@@ -64,7 +64,7 @@ func TestConnectionCanBreakAtEveryMessage(t *testing.T) { // R38
 
 	work := func(id string) error {
 		b.body++
-		if standing, err := b.checkIn(s, time.Now()); err != nil || standing != machinecred.Current {
+		if validity, err := b.checkIn(s, time.Now()); err != nil || validity != machinecred.Current {
 			return cmp.Or(err, errors.New("the machine was refused"))
 		}
 		if _, err := s.Machine(t.Context(), b.id); err != nil {
@@ -213,7 +213,7 @@ func TestTombstoneStaysWhileItsMachineChecksIn(t *testing.T) { // R23
 
 	boxes[0].checkIn(s, now.Add(2*time.Hour))
 	s.expire(t.Context(), now.Add(ledger.TombstonesFor+time.Hour))
-	for i, want := range []machinecred.Standing{machinecred.Revoked, machinecred.Unknown, machinecred.Current} {
+	for i, want := range []machinecred.Validity{machinecred.Revoked, machinecred.Unknown, machinecred.Current} {
 		boxes[i].want(t, s, want)
 	}
 

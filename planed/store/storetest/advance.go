@@ -37,10 +37,10 @@ func (j joiner) try(t *testing.T, s store.Store, b *Box, at time.Time) (machine.
 		Join: &machine.Joining{Installation: j.installation.Digest(), SealedAudienceKey: []byte(j.address)}})
 }
 
-func (j joiner) join(t *testing.T, s store.Store, b *Box, at time.Time, want machinecred.Standing) {
+func (j joiner) join(t *testing.T, s store.Store, b *Box, at time.Time, want machinecred.Validity) {
 	t.Helper()
 	did, err := j.try(t, s, b, at)
-	if err != nil || did.Standing != want || did.Joined != (want == machinecred.Current) {
+	if err != nil || did.Validity != want || did.Joined != (want == machinecred.Current) {
 		t.Fatalf("got %+v, %v; want the standing %v", did, err, want)
 	}
 }
@@ -62,18 +62,18 @@ func admissionWorksOnce(t *testing.T, f Fixture) { // R7
 	}
 
 	for name, refused := range map[string]secret.Text{"the file": b.Secret, "the replaced installation": first.own} {
-		if out := b.send(t, s, refused, Base); out.Standing != machinecred.Unknown {
+		if out := b.send(t, s, refused, Base); out.Validity != machinecred.Unknown {
 			t.Errorf("a check with the secret of %s: %+v", name, out)
 		}
 	}
 
-	if out := b.send(t, s, second.own, Base); out.Standing != machinecred.Next {
+	if out := b.send(t, s, second.own, Base); out.Validity != machinecred.Next {
 		t.Fatalf("%+v", out)
 	}
 
 	first.join(t, s, b, Base, machinecred.Behind)
 	b.Instance = "b" // a new run of the agent takes the check-in to the row
-	if out := b.send(t, s, second.own, Base.Add(2*time.Hour)); out.Standing != machinecred.Current {
+	if out := b.send(t, s, second.own, Base.Add(2*time.Hour)); out.Validity != machinecred.Current {
 		t.Fatalf("a used admission has expired: %+v", out)
 	}
 
@@ -105,12 +105,12 @@ func admissionExpires(t *testing.T, f Fixture) { // R7
 	j.join(t, s, b, end, machinecred.Unknown)
 
 	for _, sec := range []secret.Text{b.Secret, j.own} {
-		if out := b.send(t, s, sec, end); out.Standing != machinecred.Unknown {
+		if out := b.send(t, s, sec, end); out.Validity != machinecred.Unknown {
 			t.Errorf("a check after the expiry: %+v", out)
 		}
-		standing, err := s.Material(t.Context(), b.ID, machine.Bearer(sec.Digest()), end, 0)
-		if err != nil || standing != machinecred.Unknown {
-			t.Errorf("a request for material after the expiry: %v, %v", standing, err)
+		validity, err := s.Material(t.Context(), b.ID, machine.Bearer(sec.Digest()), end, 0)
+		if err != nil || validity != machinecred.Unknown {
+			t.Errorf("a request for material after the expiry: %v, %v", validity, err)
 		}
 	}
 

@@ -27,7 +27,7 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 	key, thiefs := secret.Of("key").Digest(), secret.Of("thief's").Digest()
 	seq := uint64(0)
 
-	checkIn := func(by machine.Proof) machinecred.Standing {
+	checkIn := func(by machine.Proof) machinecred.Validity {
 		t.Helper()
 		seq++
 		did, err := s.CheckIn(ctx, store.CheckIn{
@@ -41,10 +41,10 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 			t.Fatal(err)
 		}
 
-		return did.Standing
+		return did.Validity
 	}
 
-	certify := func(bearer, presented, key secret.Digest) machinecred.Standing {
+	certify := func(bearer, presented, key secret.Digest) machinecred.Validity {
 		t.Helper()
 		did, err := s.Certify(ctx, store.Certification{
 			Machine:       id,
@@ -53,7 +53,7 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 		if err != nil && !errors.Is(err, machinecred.ErrSuperseded) {
 			t.Fatal(err)
 		}
-		return did.Standing
+		return did.Validity
 	}
 
 	ask := func(r machinecred.Kind) {
@@ -68,7 +68,7 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 		s = fx.Open(t)
 	}
 
-	is := func(what string, got, want machinecred.Standing) {
+	is := func(what string, got, want machinecred.Validity) {
 		t.Helper()
 		if got != want {
 			t.Errorf("%s: standing %d, want %d", what, got, want)
@@ -78,12 +78,12 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 
 	is("the bearer", checkIn(machine.Bearer(one)), machinecred.Current)
 	is("a first key that no person asked for", certify(one, secret.Digest{}, key), machinecred.Barred)
-	is("an unknown machine", func() machinecred.Standing {
+	is("an unknown machine", func() machinecred.Validity {
 		did, err := s.Certify(ctx, store.Certification{Machine: "m_aaaaaaaaaaaaaaaaaaaaaaaaaa", Certification: machine.Certification{Bearer: one, Key: key}})
 		if err != nil {
 			t.Fatal(err)
 		}
-		return did.Standing
+		return did.Validity
 	}(), machinecred.Unknown)
 
 	ask(machinecred.MutualTLS)
@@ -116,7 +116,7 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 		Generation: 2,
 		Digest:     two,
 		At:         Base,
-	}); err != nil || did.Standing != machinecred.Barred {
+	}); err != nil || did.Validity != machinecred.Barred {
 		t.Error(did, err)
 	}
 

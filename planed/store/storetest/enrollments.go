@@ -178,7 +178,7 @@ func enrollments(t *testing.T, f Fixture) { // R7
 		Machine: did.Row.ID,
 		CheckIn: machine.CheckIn{Presented: machine.Bearer(a.cred.Digest()), Mark: wire.CheckHeader{Instance: "i", Seq: 1}, At: Base},
 		Body:    func() (*wire.CheckBody, error) { b := Running(); return &b, nil },
-	}); err != nil || c.Standing != machinecred.Current {
+	}); err != nil || c.Validity != machinecred.Current {
 		t.Fatal(c, err)
 	}
 

@@ -31,7 +31,7 @@ func gated(t *testing.T, s store.Store, b *Box, version int64, retiring bool, at
 			Retiring:  retiring,
 		},
 		Body: func() (*wire.CheckBody, error) { return &b.Body, nil }})
-	if err != nil || did.Standing != machinecred.Current {
+	if err != nil || did.Validity != machinecred.Current {
 		t.Fatal(did, err)
 	}
 }
@@ -207,7 +207,7 @@ func materialStandings(t *testing.T, f Fixture) { // R20, R26
 	b := newBox(t, s, Owner)
 	next := secret.New("fm_")
 
-	ask := func(id string, key secret.Text, want machinecred.Standing) {
+	ask := func(id string, key secret.Text, want machinecred.Validity) {
 		t.Helper()
 		if got, err := s.Material(t.Context(), id, machine.Bearer(key.Digest()), Base, 0); err != nil || got != want {
 			t.Errorf("standing %v, %v, want %v", got, err, want)

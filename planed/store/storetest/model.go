@@ -24,7 +24,7 @@ type modelBox struct {
 	lastSeen time.Time
 }
 
-func (m *modelBox) want(gen int) machinecred.Standing {
+func (m *modelBox) want(gen int) machinecred.Validity {
 	switch {
 	case gen > len(m.secrets), gen < m.current-machinecred.Kept:
 		return machinecred.Unknown
@@ -93,11 +93,11 @@ func model(t *testing.T, fresh func(t *testing.T) Fixture) { // R20, R23
 				}
 
 				out := m.box.send(t, s, m.secrets[gen-1], now)
-				if out.Standing != m.want(gen) {
-					rt.Fatalf("generation %d of %d: standing %d, want %d", gen, m.current, out.Standing, m.want(gen))
+				if out.Validity != m.want(gen) {
+					rt.Fatalf("generation %d of %d: standing %d, want %d", gen, m.current, out.Validity, m.want(gen))
 				}
 
-				switch out.Standing {
+				switch out.Validity {
 				case machinecred.Next:
 					m.current++
 					m.proven, m.lastSeen = true, now
@@ -110,7 +110,7 @@ func model(t *testing.T, fresh func(t *testing.T) Fixture) { // R20, R23
 				next := secret.New("fm_")
 				did, err := s.Rotate(t.Context(), store.Rotation{Machine: m.box.ID, Presented: machine.Bearer(m.secrets[m.current-1].Digest()),
 					Generation: int64(m.current + 1), Digest: next.Digest(), At: now})
-				if err != nil || did.Standing != m.want(m.current) || did.Staged == m.deleted {
+				if err != nil || did.Validity != m.want(m.current) || did.Staged == m.deleted {
 					rt.Fatal(did, err)
 				}
 				if !m.deleted {

@@ -47,8 +47,8 @@ func (b *Box) request(at time.Time) store.MachineRequest {
 func (b *Box) claim(t *testing.T, s store.Store, at time.Time, have ...string) string {
 	t.Helper()
 	did, err := s.ClaimOrder(t.Context(), b.request(at), order.Claim{Have: have, Idle: len(have) == 0})
-	if err != nil || did.Standing != machinecred.Current {
-		t.Fatal(did.Standing, err)
+	if err != nil || did.Validity != machinecred.Current {
+		t.Fatal(did.Validity, err)
 	}
 	if did.Order == nil {
 		return ""
@@ -63,7 +63,7 @@ func (b *Box) claim(t *testing.T, s store.Store, at time.Time, have ...string) s
 
 func (b *Box) report(t *testing.T, s store.Store, id string, r wire.OrderReport) {
 	t.Helper()
-	if did, err := s.ReportOrder(t.Context(), b.request(Base), id, &r); err != nil || did.Standing != machinecred.Current || did.Order == nil {
+	if did, err := s.ReportOrder(t.Context(), b.request(Base), id, &r); err != nil || did.Validity != machinecred.Current || did.Order == nil {
 		t.Fatal(did, err)
 	}
 }
@@ -150,12 +150,12 @@ func ordersNeedCredential(t *testing.T, f Fixture) { // R13, R20
 	stranger := *b
 	stranger.Secret = secret.New("fm_")
 	if did, err := s.ClaimOrder(t.Context(), stranger.request(Base), order.Claim{Idle: true}); err != nil ||
-		did.Standing != machinecred.Unknown || did.Order != nil {
+		did.Validity != machinecred.Unknown || did.Order != nil {
 		t.Error(did, err)
 	}
 
 	if did, err := s.ReportOrder(t.Context(), stranger.request(Base), "a", &wire.OrderReport{State: wire.OrderInterrupted}); err != nil ||
-		did.Standing != machinecred.Unknown || did.Order != nil {
+		did.Validity != machinecred.Unknown || did.Order != nil {
 		t.Error(did, err)
 	}
 
@@ -177,7 +177,7 @@ func ordersNeedCredential(t *testing.T, f Fixture) { // R13, R20
 	}
 
 	b.Secret = next
-	if did, err := s.ClaimOrder(t.Context(), b.request(Base), order.Claim{Idle: true}); err != nil || did.Standing != machinecred.Next || did.Order == nil {
+	if did, err := s.ClaimOrder(t.Context(), b.request(Base), order.Claim{Idle: true}); err != nil || did.Validity != machinecred.Next || did.Order == nil {
 		t.Error(did, err)
 	}
 

@@ -19,9 +19,9 @@ func rotation(t *testing.T, f Fixture) { // R20
 	b := newBox(t, s, Owner)
 	one, two := b.Secret, secret.New("fm_")
 	b.send(t, s, one, Base)
-	rotate := func(by secret.Text, gen int64, d secret.Digest) (machinecred.Standing, error) {
+	rotate := func(by secret.Text, gen int64, d secret.Digest) (machinecred.Validity, error) {
 		did, err := s.Rotate(t.Context(), store.Rotation{Machine: b.ID, Presented: machine.Bearer(by.Digest()), Generation: gen, Digest: d, At: Base})
-		return did.Standing, err
+		return did.Validity, err
 	}
 
 	if st, err := rotate(secret.New("fm_"), 2, two.Digest()); err != nil || st != machinecred.Unknown {
@@ -37,17 +37,17 @@ func rotation(t *testing.T, f Fixture) { // R20
 	if _, err := rotate(one, 3, secret.New("fm_").Digest()); !errors.Is(err, machinecred.ErrGeneration) {
 		t.Fatal(err)
 	}
-	if out := b.send(t, s, one, Base); out.Standing != machinecred.Current || out.Generation != 1 {
+	if out := b.send(t, s, one, Base); out.Validity != machinecred.Current || out.Generation != 1 {
 		t.Fatal(out)
 	}
-	if out := b.send(t, s, two, Base); out.Standing != machinecred.Next || out.Generation != 2 {
+	if out := b.send(t, s, two, Base); out.Validity != machinecred.Next || out.Generation != 2 {
 		t.Fatal(out)
 	}
 
-	if out := b.send(t, s, two, Base); out.Standing != machinecred.Current || out.Generation != 2 {
+	if out := b.send(t, s, two, Base); out.Validity != machinecred.Current || out.Generation != 2 {
 		t.Fatal(out)
 	}
-	if out := b.send(t, s, one, Base); out.Standing != machinecred.Behind {
+	if out := b.send(t, s, one, Base); out.Validity != machinecred.Behind {
 		t.Fatal(out)
 	}
 	if st, err := rotate(one, 2, secret.New("fm_").Digest()); err != nil || st != machinecred.Behind {

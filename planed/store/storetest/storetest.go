@@ -202,7 +202,7 @@ func life(t *testing.T, f Fixture) { // R23
 
 	at := Base.Add(time.Minute)
 	for i := range 3 {
-		if out := b.send(t, s, b.Secret, at.Add(time.Duration(i)*time.Second)); out.Standing != machinecred.Current || out.Generation != 1 {
+		if out := b.send(t, s, b.Secret, at.Add(time.Duration(i)*time.Second)); out.Validity != machinecred.Current || out.Generation != 1 {
 			t.Fatalf("%+v", out)
 		}
 	}
@@ -210,17 +210,17 @@ func life(t *testing.T, f Fixture) { // R23
 	if r := row(t, s, b.ID); !r.LastCheckIn.Equal(at.Add(2*time.Second)) || r.Reported.Said != wire.SaidRunning {
 		t.Fatalf("%+v", r)
 	}
-	if out := b.send(t, s, secret.New("fm_"), at); out.Standing != machinecred.Unknown {
+	if out := b.send(t, s, secret.New("fm_"), at); out.Validity != machinecred.Unknown {
 		t.Fatalf("%+v", out)
 	}
 
 	stranger := &Box{ID: wire.NewMachineID(), Instance: "a", Body: Running()}
-	if out := stranger.send(t, s, b.Secret, at); out.Standing != machinecred.Unknown {
+	if out := stranger.send(t, s, b.Secret, at); out.Validity != machinecred.Unknown {
 		t.Fatalf("%+v", out)
 	}
 
 	stranger.ID = "not an ID"
-	if out := stranger.send(t, s, b.Secret, at); out.Standing != machinecred.Unknown {
+	if out := stranger.send(t, s, b.Secret, at); out.Validity != machinecred.Unknown {
 		t.Fatalf("%+v", out)
 	}
 
@@ -229,7 +229,7 @@ func life(t *testing.T, f Fixture) { // R23
 		t.Fatal(err)
 	}
 	late := at.Add(2 * time.Hour)
-	if out := b.send(t, s, b.Secret, late); out.Standing != machinecred.Revoked {
+	if out := b.send(t, s, b.Secret, late); out.Validity != machinecred.Revoked {
 		t.Fatalf("%+v", out)
 	}
 	_, err = s.Machine(t.Context(), b.ID)
@@ -281,17 +281,17 @@ func admission(t *testing.T, f Fixture) { // R6, R23
 	}
 
 	b := &Box{ID: id, Instance: "a", Body: Running()}
-	if out := b.send(t, s, first, Base); out.Standing != machinecred.Unknown {
+	if out := b.send(t, s, first, Base); out.Validity != machinecred.Unknown {
 		t.Fatal(out)
 	}
 
-	if out := b.send(t, s, second, Base); out.Standing != machinecred.Current {
+	if out := b.send(t, s, second, Base); out.Validity != machinecred.Current {
 		t.Fatal(out)
 	}
 	if a, err = admit(Owner, third); err != nil || a.Outcome != machinecred.Living || a.Row.ID != id {
 		t.Fatal(a, err)
 	}
-	if out := b.send(t, s, third, Base); out.Standing != machinecred.Unknown {
+	if out := b.send(t, s, third, Base); out.Validity != machinecred.Unknown {
 		t.Fatal(out)
 	}
 
@@ -476,10 +476,10 @@ func reopen(t *testing.T, f Fixture) {
 	if after := row(t, s, b.ID); !reflect.DeepEqual(after, before) {
 		t.Errorf("the row changed when the store was opened again:\n%+v\n%+v", before, after)
 	}
-	if out := dead.send(t, s, dead.Secret, Base); out.Standing != machinecred.Revoked {
+	if out := dead.send(t, s, dead.Secret, Base); out.Validity != machinecred.Revoked {
 		t.Error(out)
 	}
-	if out := b.send(t, s, two, Base); out.Standing != machinecred.Next {
+	if out := b.send(t, s, two, Base); out.Validity != machinecred.Next {
 		t.Error(out)
 	}
 
@@ -488,10 +488,10 @@ func reopen(t *testing.T, f Fixture) {
 	s = f.Open(t)
 	defer s.Close()
 
-	if out := b.send(t, s, b.Secret, Base); out.Standing != machinecred.Behind {
+	if out := b.send(t, s, b.Secret, Base); out.Validity != machinecred.Behind {
 		t.Error("the promotion was lost:", out)
 	}
-	if out := b.send(t, s, two, Base); out.Standing != machinecred.Current {
+	if out := b.send(t, s, two, Base); out.Validity != machinecred.Current {
 		t.Error(out)
 	}
 	clean(t, s)
