@@ -35,7 +35,7 @@ func addEnvironmentD(env []string, dirs ...string) []string {
 // addAssignments appends the KEY=VALUE lines of one file to env. Values may be quoted, and may contain $KEY,
 // ${KEY}, ${KEY:-default} and ${KEY:+alternative}.
 func addAssignments(env []string, text string) []string {
-	room := maxEnv
+	budget := maxEnv
 	for text != "" {
 		line, rest, _ := strings.Cut(text, "\n")
 		k, v, ok := strings.Cut(line, "=")
@@ -47,7 +47,7 @@ func addAssignments(env []string, text string) []string {
 		if v, text = cutValue(text[len(line)-len(v):]); strings.ContainsRune(v, 0) {
 			continue
 		}
-		if v = expand(v, env, &room, 0); room < 0 {
+		if v = expand(v, env, &budget, 0); budget < 0 {
 			break
 		}
 		env = append(env, k+"="+v)
@@ -94,8 +94,8 @@ func cutValue(s string) (value, rest string) {
 // maxNesting limits the depth of ${A:-${B:-…}}. Anything deeper is left unexpanded.
 const maxNesting = 16
 
-// expand replaces the variables in s, and subtracts the length of their values from the byte budget *room.
-func expand(s string, env []string, room *int, depth int) string {
+// expand replaces the variables in s, and subtracts the length of their values from *budget, in bytes.
+func expand(s string, env []string, budget *int, depth int) string {
 	if depth > maxNesting {
 		return s
 	}
@@ -108,10 +108,10 @@ func expand(s string, env []string, room *int, depth int) string {
 		name, operation, _ := strings.Cut(name, ":")
 		v := lookup(env, name)
 		if (strings.HasPrefix(operation, "-") && v == "") || (strings.HasPrefix(operation, "+") && v != "") {
-			return expand(operation[1:], env, room, depth+1)
+			return expand(operation[1:], env, budget, depth+1)
 		}
 
-		if *room -= len(v); *room < 0 {
+		if *budget -= len(v); *budget < 0 {
 			return ""
 		}
 

@@ -200,7 +200,7 @@ func (r *Runner) accept(ctx context.Context, offer *wire.OrderOffer) bool {
 
 	// A blocker comes first, because the other verdicts need the plane's time.
 	err = cmp.Or(r.blocked(o), r.checkRelay(o, by.Signer), checkUntil(by.Signer, s.fetched), r.checkAuthor(o), err,
-		r.checkWindow(o), r.canContinue(o), b.roomFor(o, s.workspaceDigest))
+		r.checkWindow(o), r.canContinue(o), b.checkCapacity(o, s.workspaceDigest))
 	if err != nil {
 		r.warn("did not start order "+o.ID, err)
 		return r.refuse(o.ID, offer.Claim, err)
@@ -233,8 +233,8 @@ func (r *Runner) blocked(o *wire.Order) error {
 	return waits(code)
 }
 
-// roomFor returns a NotStarted error if the order cannot start beside the running ones.
-func (b busy) roomFor(o *wire.Order, workspaceDigest string) error {
+// checkCapacity returns a NotStarted error if the order cannot start beside the running ones.
+func (b busy) checkCapacity(o *wire.Order, workspaceDigest string) error {
 	ordinary := b.orders - b.repairs
 	switch {
 	case o.Relay != nil && b.relays >= maxRelays, o.Relay == nil && o.Repair && b.repairs >= maxRepairs:

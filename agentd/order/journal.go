@@ -22,11 +22,11 @@ const (
 	// comment explains why.
 	rememberAfter = 24 * time.Hour
 	// Once the journal holds more than `manyOrders` entries, it drops each order sooner: one day after that
-	// order expires. At `maxOrders` entries, it accepts only `repairRoom` more repairs. One of them can set a clock that
+	// order expires. At `maxOrders` entries, it accepts only `maxExtraRepairs` more repairs. One of them can set a clock that
 	// keeps the journal from forgetting, or remove the key that has filled it.
-	manyOrders = 4096
-	maxOrders  = 16384
-	repairRoom = 1024
+	manyOrders      = 4096
+	maxOrders       = 16384
+	maxExtraRepairs = 1024
 )
 
 // File stores the journal. After a crash or an error during Create or Replace, it has either the complete
@@ -302,7 +302,7 @@ func (j *Journal) check(o *wire.Order, now Clocks) error {
 
 	limit := maxOrders
 	if o.Repair {
-		limit += repairRoom
+		limit += maxExtraRepairs
 	}
 	if len(j.orders) >= limit {
 		return waits(wire.OrderJournalFull)

@@ -40,8 +40,8 @@ const (
 )
 
 const (
-	// Room is the space for a record's header, in bytes. Callers of Record leave it free before the data.
-	Room = headerLen
+	// Headroom is the space for a record's header, in bytes. Callers of Record leave it free before the data.
+	Headroom = headerLen
 	// MaxRecord is the maximum number of data bytes in one record.
 	MaxRecord = 32 << 10
 
@@ -138,7 +138,7 @@ type Position struct {
 }
 
 // Record appends records of one stream to the spool, without interleaving other output. Each element of recs
-// begins with Room free bytes, which Record overwrites with the header. At most MaxRecord bytes of data follow
+// begins with Headroom free bytes, which Record overwrites with the header. At most MaxRecord bytes of data follow
 // the header. Record returns how many records it has stored, and the end of the last one.
 //
 // Record waits until there is room for the first record. There is no room if the spool has reached its disk or
@@ -152,7 +152,7 @@ func (s *Spool) Record(stream byte, recs ...[]byte) (n int, end Position, err er
 	for n < len(recs) && end.Offset >= 0 {
 		rec := recs[n]
 		rec[0] = stream
-		binary.BigEndian.PutUint32(rec[1:], uint32(len(rec)-Room))
+		binary.BigEndian.PutUint32(rec[1:], uint32(len(rec)-Headroom))
 		if n == 0 {
 			if end, err = s.record(rec); err != nil {
 				return 0, end, err
@@ -203,8 +203,8 @@ func (s *Spool) record(rec []byte) (Position, error) {
 		case (s.drop || removed) && len(s.segs) > 0:
 			s.dropOldest()
 		case s.drop, removed:
-			s.lost += int64(len(rec) - Room)
-			s.end += int64(len(rec) - Room)
+			s.lost += int64(len(rec) - Headroom)
+			s.end += int64(len(rec) - Headroom)
 			return Position{Offset: -1}, nil
 		case s.keepInMemory(rec):
 			return s.position(), nil

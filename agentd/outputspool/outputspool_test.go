@@ -35,7 +35,7 @@ func (s *Spool) next() <-chan struct{} {
 func write(s *Spool, stream byte, data []byte) error {
 	for len(data) > 0 {
 		n := min(len(data), MaxRecord)
-		if _, _, err := s.Record(stream, append(make([]byte, Room), data[:n]...)); err != nil {
+		if _, _, err := s.Record(stream, append(make([]byte, Headroom), data[:n]...)); err != nil {
 			return err
 		}
 		data = data[n:]
@@ -238,7 +238,7 @@ func TestRecordKeepsRecordsTogether(t *testing.T) { // R34
 		wg.Go(func() {
 			var recs [together][]byte
 			for i := range recs {
-				recs[i] = make([]byte, Room+1)
+				recs[i] = make([]byte, Headroom+1)
 			}
 			for range 2000 {
 				if n, _, err := s.Record(stream, recs[:]...); n != together || err != nil {
@@ -274,7 +274,7 @@ func TestRecordReturnsWhatItHasStored(t *testing.T) { // R34
 	const all = 2 * MinLimit / MaxRecord
 	var recs [all][]byte
 	for i := range recs {
-		recs[i] = append(make([]byte, Room), bytes.Repeat([]byte{byte(i)}, MaxRecord)...)
+		recs[i] = append(make([]byte, Headroom), bytes.Repeat([]byte{byte(i)}, MaxRecord)...)
 	}
 
 	n, end, err := s.Record(Stdout, recs[:]...)
@@ -299,7 +299,7 @@ func TestSkipToClosesOldSegment(t *testing.T) {
 	s := create(t, MinLimit, false)
 	s.segSize = 1
 	rec := func(data string) Position {
-		_, at, err := s.Record(Stdout, append(make([]byte, Room), data...))
+		_, at, err := s.Record(Stdout, append(make([]byte, Headroom), data...))
 		if err != nil {
 			t.Fatal(err)
 		}

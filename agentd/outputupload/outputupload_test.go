@@ -140,7 +140,7 @@ func (m *machine) after(d time.Duration, change func()) {
 }
 
 func (m *machine) print(text string) {
-	_, _, err := m.spool.Record(outputspool.Stdout, append(make([]byte, outputspool.Room), text...))
+	_, _, err := m.spool.Record(outputspool.Stdout, append(make([]byte, outputspool.Headroom), text...))
 	must(m.t, err)
 }
 

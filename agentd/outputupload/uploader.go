@@ -40,7 +40,7 @@ type Uploader struct {
 	Paused func() bool
 	// Key returns the machine's signing key, or nil. The function can be nil too.
 	Key func() *machinekey.Key
-	// PlaneNow returns the time by the plane's clock, which says when a room has expired.
+	// PlaneNow returns the time by the plane's clock, which says when a reservation has expired.
 	PlaneNow func() time.Time
 	Log      hclog.Logger
 

@@ -406,9 +406,9 @@ type limitedBuffer struct {
 func (b *limitedBuffer) Bytes() []byte { return b.buf.Bytes() }
 
 func (b *limitedBuffer) Write(p []byte) (int, error) {
-	if room := b.max - b.buf.Len(); len(p) > room {
+	if remaining := b.max - b.buf.Len(); len(p) > remaining {
 		b.over = true
-		b.buf.Write(p[:max(room, 0)])
+		b.buf.Write(p[:max(remaining, 0)])
 		return len(p), nil
 	}
 	return b.buf.Write(p)

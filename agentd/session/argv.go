@@ -25,16 +25,16 @@ func shortenList(list []wire.Session) {
 	}
 }
 
-// shownArgv truncates argv so that its JSON encoding fits into `room` bytes. `cut` reports whether anything was
+// shownArgv truncates argv so that its JSON encoding fits into `budget` bytes. `cut` reports whether anything was
 // removed.
-func shownArgv(argv []string, room int) (shown []string, cut bool) {
+func shownArgv(argv []string, budget int) (shown []string, cut bool) {
 	for _, arg := range argv {
-		b, _ := json.Marshal(arg[:min(len(arg), room)]) // cannot fail for a string
-		if len(b) >= room {
+		b, _ := json.Marshal(arg[:min(len(arg), budget)]) // cannot fail for a string
+		if len(b) >= budget {
 			// JSON escaping expands one byte to at most six.
-			return append(shown, strings.ToValidUTF8(arg[:min(len(arg), room/6)], "")), true
+			return append(shown, strings.ToValidUTF8(arg[:min(len(arg), budget/6)], "")), true
 		}
-		room -= len(b) + len(",")
+		budget -= len(b) + len(",")
 		shown = append(shown, arg)
 	}
 	return shown, false

@@ -12,10 +12,10 @@ import (
 )
 
 // slotSize is the size of one batch slot: a frame header plus a full record of output.
-const slotSize = frame.DataRoom + outputspool.MaxRecord
+const slotSize = frame.DataHeadroom + outputspool.MaxRecord
 
 // batch is a buffer that receives command output in one read and is sent to a client in one write. It is
-// divided into adjacent slots, one per frame. Each slot reserves frame.DataRoom bytes for the frame header.
+// divided into adjacent slots, one per frame. Each slot reserves frame.DataHeadroom bytes for the frame header.
 // Only the last used slot can be partly full, so there are no gaps between the frames.
 type batch struct {
 	buf  []byte
@@ -25,7 +25,7 @@ type batch struct {
 func newBatch(slots int) *batch {
 	b := &batch{buf: make([]byte, slots*slotSize)}
 	for at := 0; at < len(b.buf); at += slotSize {
-		b.data = append(b.data, b.buf[at+frame.DataRoom:at+slotSize])
+		b.data = append(b.data, b.buf[at+frame.DataHeadroom:at+slotSize])
 	}
 	return b
 }
@@ -57,5 +57,5 @@ func (b *batch) read(f *os.File, now bool) (framed []byte, err error) {
 	}
 
 	headers := (n + outputspool.MaxRecord - 1) / outputspool.MaxRecord
-	return b.buf[:n+headers*frame.DataRoom], nil
+	return b.buf[:n+headers*frame.DataHeadroom], nil
 }

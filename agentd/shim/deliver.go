@@ -61,7 +61,7 @@ func (s *session) writeOutput(stream byte, framed []byte) error {
 		var few [maxBatch][]byte
 		recs := few[:0]
 		for at := 0; at < len(framed); at += slotSize {
-			recs = append(recs, framed[at+frame.DataRoom-outputspool.Room:min(at+slotSize, len(framed))])
+			recs = append(recs, framed[at+frame.DataHeadroom-outputspool.Headroom:min(at+slotSize, len(framed))])
 		}
 
 		// If the spool fills up, Record stores only some of the records. Deliver those before calling Record
@@ -74,9 +74,9 @@ func (s *session) writeOutput(stream byte, framed []byte) error {
 		s.lastOutput.Store(time.Now().UnixNano())
 		for _, rec := range recs[:n] {
 			if stream == outputspool.Stdout {
-				s.stdoutBytes.Add(int64(len(rec) - outputspool.Room))
+				s.stdoutBytes.Add(int64(len(rec) - outputspool.Headroom))
 			}
-			for _, q := range s.terminal.scan(rec[outputspool.Room:]) {
+			for _, q := range s.terminal.scan(rec[outputspool.Headroom:]) {
 				s.answer(q)
 			}
 		}
@@ -108,7 +108,7 @@ func (s *session) deliver(stream byte, framed []byte, end outputspool.Position) 
 	}
 
 	records := (len(framed) + slotSize - 1) / slotSize
-	from := end.Offset - int64(len(framed)-records*frame.DataRoom)
+	from := end.Offset - int64(len(framed)-records*frame.DataHeadroom)
 	for i := range records {
 		frame.PutData(framed[i*slotSize:min((i+1)*slotSize, len(framed))], frameOf(stream), max(from, 0)+int64(i)*outputspool.MaxRecord)
 	}
@@ -231,8 +231,8 @@ func (c *conn) catchUp(buf *[]byte) (again, over bool) {
 		if !ok {
 			break
 		}
-		if need := len(b) + frame.DataRoom + len(chunk.Data); need > cap(b) && need > 4<<10 {
-			b = append(make([]byte, 0, writeSize+frame.DataRoom+frame.MaxData), b...) // grow once instead of in steps
+		if need := len(b) + frame.DataHeadroom + len(chunk.Data); need > cap(b) && need > 4<<10 {
+			b = append(make([]byte, 0, writeSize+frame.DataHeadroom+frame.MaxData), b...) // grow once instead of in steps
 		}
 		b = appendChunk(b, chunk)
 	}

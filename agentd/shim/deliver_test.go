@@ -48,7 +48,7 @@ func (s *session) connect(t *testing.T) net.Conn {
 func output(data string) (framed []byte) {
 	for len(data) > 0 {
 		n := min(len(data), outputspool.MaxRecord)
-		framed = append(append(framed, make([]byte, frame.DataRoom)...), data[:n]...)
+		framed = append(append(framed, make([]byte, frame.DataHeadroom)...), data[:n]...)
 		data = data[n:]
 	}
 	return framed

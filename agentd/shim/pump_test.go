@@ -25,7 +25,7 @@ func (s *blockingWriter) writeOutput(_ byte, framed []byte) error {
 	defer s.mu.Unlock()
 	for len(framed) > 0 {
 		rec := framed[:min(len(framed), slotSize)]
-		s.b = append(s.b, rec[frame.DataRoom:]...)
+		s.b = append(s.b, rec[frame.DataHeadroom:]...)
 		framed = framed[len(rec):]
 	}
 	return nil

@@ -36,7 +36,7 @@ func newRecording(t testing.TB) *recording {
 func (r *recording) print(output string, saves bool) {
 	for len(output) > 0 {
 		n := min(len(output), 4093) // a prime, so that records end inside sequences and characters
-		record := append(make([]byte, outputspool.Room), output[:n]...)
+		record := append(make([]byte, outputspool.Headroom), output[:n]...)
 		if _, _, err := r.spool.Record(outputspool.Stdout, record); err != nil {
 			r.t.Fatal(err)
 		}

@@ -10,9 +10,9 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// OfferAgain returns what an order in a new room must say about the files that SendFiles has uploaded, or ErrMissing. It
-// uploads at most an index, because the URLs of a bucket end with their room.
-func OfferAgain(ctx context.Context, storage Storage, room Reservation, route Route, files wire.OrderFiles) (*wire.OrderFiles, error) {
+// OfferAgain returns what an order in a new reservation must say about the files that SendFiles has uploaded, or ErrMissing. It
+// uploads at most an index, because the URLs of a bucket end with their reservation.
+func OfferAgain(ctx context.Context, storage Storage, reservation Reservation, route Route, files wire.OrderFiles) (*wire.OrderFiles, error) {
 	key, err := ParseKey(secret.Of(files.Key))
 	if err != nil {
 		return nil, err
@@ -28,7 +28,7 @@ func OfferAgain(ctx context.Context, storage Storage, room Reservation, route Ro
 		return nil, ErrWrongFiles
 	}
 
-	if objectURL, err := room.ObjectURL(first); err != nil || objectURL == files.Index {
+	if objectURL, err := reservation.ObjectURL(first); err != nil || objectURL == files.Index {
 		return &files, err
 	}
 
@@ -39,7 +39,7 @@ func OfferAgain(ctx context.Context, storage Storage, room Reservation, route Ro
 
 	var index []byte
 	for number, line := range slices.Collect(strings.Lines(string(lines))) {
-		objectURL, err := room.ObjectURL(Object{slot, Files, number})
+		objectURL, err := reservation.ObjectURL(Object{slot, Files, number})
 		if err != nil {
 			return nil, err
 		}
@@ -47,11 +47,11 @@ func OfferAgain(ctx context.Context, storage Storage, room Reservation, route Ro
 		index = fmt.Appendf(index, "%s %s\n", mac, objectURL)
 	}
 
-	return withIndex(ctx, room, route, files, key, index)
+	return withIndex(ctx, reservation, route, files, key, index)
 }
 
 // withIndex uploads a further index of an archive, and returns the description with it.
-func withIndex(ctx context.Context, room Reservation, route Route, files wire.OrderFiles, key *Key, index []byte) (*wire.OrderFiles, error) {
+func withIndex(ctx context.Context, reservation Reservation, route Route, files wire.OrderFiles, key *Key, index []byte) (*wire.OrderFiles, error) {
 	data, err := Object{filesSlot(&files), Index, 0}.Seal([]string{key.Reader()}, index, true)
 	if err != nil {
 		return nil, err
@@ -59,16 +59,16 @@ func withIndex(ctx context.Context, room Reservation, route Route, files wire.Or
 
 	files.IndexSHA256 = sha256Hex(data)
 	object := Object{RandomSlot(), Index, 0} // an object never changes, so each index needs a slot of its own
-	if files.Index, err = room.ObjectURL(object); err != nil {
+	if files.Index, err = reservation.ObjectURL(object); err != nil {
 		return nil, err
 	}
 
-	grant, err := room.Grant(object.Slot, Index)
+	grant, err := reservation.Grant(object.Slot, Index)
 	if err != nil {
 		return nil, err
 	}
 
-	writer := writerIn(room, &grant, route)
+	writer := writerIn(reservation, &grant, route)
 	defer writer.Close()
 	return &files, persist(ctx, userStallTimeout, func() error { return writer.Put(ctx, object, data) })
 }

@@ -20,7 +20,7 @@ type BuiltIn struct {
 	Pass *Pass
 }
 
-// tokenPattern matches a room or a token.
+// tokenPattern matches a signed reservation or a token.
 const tokenPattern = `^[0-9A-Za-z,:+/]+\.[0-9a-f]{64}$`
 
 // Get implements Storage.
@@ -30,50 +30,50 @@ func (b BuiltIn) Get(ctx context.Context, o Object) ([]byte, error) {
 
 // Reserve implements Storage.
 func (b BuiltIn) Reserve(ctx context.Context, need Need) (Reservation, error) {
-	room, err := b.makeRoom(ctx, PathRooms, need)
+	signed, err := b.requestReservation(ctx, PathRooms, need)
 	if err != nil {
 		return nil, err
 	}
-	return &builtInRoom{b.Client, room, need.Until.UTC()}, nil
+	return &builtInReservation{b.Client, signed, need.Until.UTC()}, nil
 }
 
-func (b BuiltIn) makeRoom(ctx context.Context, path string, need Need) (Room, error) {
+func (b BuiltIn) requestReservation(ctx context.Context, path string, need Need) (SignedReservation, error) {
 	if need.Touch {
 		probeCtx, cancel := context.WithTimeout(ctx, ReserveTimeout)
 		defer cancel()
 		if _, err := b.Get(probeCtx, Object{Slot: RandomSlot(), Stream: Output}); err != nil && !errors.Is(err, ErrMissing) {
-			return Room{}, err
+			return SignedReservation{}, err
 		}
 	}
 
-	text, err := json.Marshal(RoomRequest{Pin: b.pin, SignedAt: time.Now().UTC(), Until: need.Until.UTC(), LimitBytes: need.LimitBytes, Urgent: need.Urgent})
+	text, err := json.Marshal(ReservationRequest{Pin: b.pin, SignedAt: time.Now().UTC(), Until: need.Until.UTC(), LimitBytes: need.LimitBytes, Urgent: need.Urgent})
 	if err != nil {
-		return Room{}, err
+		return SignedReservation{}, err
 	}
 
 	signature, err := need.Sign(text)
 	if err != nil {
-		return Room{}, err
+		return SignedReservation{}, err
 	}
 
 	body, err := json.Marshal(SignedRequest{Text: text, Signature: string(signature)})
 	if err != nil {
-		return Room{}, err
+		return SignedReservation{}, err
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, ReserveTimeout)
 	defer cancel()
 
-	room, err := b.do(ctx, request{method: http.MethodPost, path: path, body: [][]byte{body}, limit: maxText})
+	signed, err := b.do(ctx, request{method: http.MethodPost, path: path, body: [][]byte{body}, limit: maxText})
 	if err != nil {
-		return Room{}, err
+		return SignedReservation{}, err
 	}
 
-	if valid, _ := regexp.Match(tokenPattern, room); !valid {
-		return Room{}, errors.New("the depot returned an invalid storage reservation")
+	if valid, _ := regexp.Match(tokenPattern, signed); !valid {
+		return SignedReservation{}, errors.New("the depot returned an invalid storage reservation")
 	}
 
-	return Room{secret.Of(string(room))}, nil
+	return SignedReservation{secret.Of(string(signed))}, nil
 }
 
 // SendTeam gives the depot a team's list. sign() signs a message in wire.NamespaceDepotTeam.
@@ -143,16 +143,16 @@ func (b BuiltIn) TeamState(ctx context.Context, team string) (state TeamState, e
 
 const sendTeamTimeout = 2 * time.Minute // a step of the lists has about 2 MiB
 
-type builtInRoom struct {
+type builtInReservation struct {
 	client *Client
-	room   Room
+	signed SignedReservation
 	until  time.Time
 }
 
-func (r *builtInRoom) Until() time.Time { return r.until }
+func (r *builtInReservation) Until() time.Time { return r.until }
 
-func (r *builtInRoom) Grant(slot Slot, _ ...string) (wire.DepotGrant, error) {
-	return wire.DepotGrant{URL: r.client.url, Pin: r.client.pin, Token: r.room.Token(slot).Reveal(), Until: wire.HashedTime{Time: r.until}}, nil
+func (r *builtInReservation) Grant(slot Slot, _ ...string) (wire.DepotGrant, error) {
+	return wire.DepotGrant{URL: r.client.url, Pin: r.client.pin, Token: r.signed.Token(slot).Reveal(), Until: wire.HashedTime{Time: r.until}}, nil
 }
 
-func (r *builtInRoom) ObjectURL(o Object) (string, error) { return PathObjects + o.Name(), nil }
+func (r *builtInReservation) ObjectURL(o Object) (string, error) { return PathObjects + o.Name(), nil }

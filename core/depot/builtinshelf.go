@@ -100,29 +100,29 @@ func (s builtInShelf) Get(ctx context.Context, name string) ([]byte, error) {
 	return data, err
 }
 
-func (s builtInShelf) ObjectURL(room Reservation, name string) (string, error) {
-	builtIn, is := room.(*builtInRoom)
+func (s builtInShelf) ObjectURL(reservation Reservation, name string) (string, error) {
+	builtIn, is := reservation.(*builtInReservation)
 	if !is {
 		return "", ErrOtherDepot
 	}
 	path := s.id + "/" + name
-	query := url.Values{"token": {builtIn.room.token(ObjectSlot(path)).Reveal()}}
+	query := url.Values{"token": {builtIn.signed.token(ObjectSlot(path)).Reveal()}}
 	return PathShelves + path + "?" + query.Encode(), CheckShelfName(name)
 }
 
-func (s builtInShelf) token(room Reservation) (string, error) {
-	builtIn, is := room.(*builtInRoom)
+func (s builtInShelf) token(reservation Reservation) (string, error) {
+	builtIn, is := reservation.(*builtInReservation)
 	if !is {
 		return "", ErrOtherDepot
 	}
-	return builtIn.room.token(ShelfSlot(s.id)).Reveal(), nil
+	return builtIn.signed.token(ShelfSlot(s.id)).Reveal(), nil
 }
 
 // smallDocument is the size, in bytes, up to which Put first tries without asking what the depot has. That saves a round trip.
 const smallDocument = 128 << 10
 
-func (s builtInShelf) Put(ctx context.Context, room Reservation, name string, data []byte, until time.Time) error {
-	token, err := s.token(room)
+func (s builtInShelf) Put(ctx context.Context, reservation Reservation, name string, data []byte, until time.Time) error {
+	token, err := s.token(reservation)
 	if err = errors.Join(err, CheckShelfObject(name, data)); err != nil {
 		return err
 	}
@@ -147,8 +147,8 @@ func (s builtInShelf) Put(ctx context.Context, room Reservation, name string, da
 	return err
 }
 
-func (s builtInShelf) Delete(ctx context.Context, room Reservation, name string) error {
-	token, err := s.token(room)
+func (s builtInShelf) Delete(ctx context.Context, reservation Reservation, name string) error {
+	token, err := s.token(reservation)
 	if err = errors.Join(err, CheckShelfName(name)); err != nil {
 		return err
 	}

@@ -61,7 +61,7 @@ func ParseURL(s string) (string, error) {
 
 const (
 	connectTimeout = 10 * time.Second
-	maxText        = 512 // of a refusal or a room, in bytes
+	maxText        = 512 // of a refusal or a signed reservation, in bytes
 )
 
 // Errors that a Client returns.

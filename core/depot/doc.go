@@ -33,7 +33,7 @@
 //     Writer.ReplaceOutput, after which the first object has the whole output.
 //  5. Reading needs only the name, which cannot be guessed. Anyone who knows the machine's audience can derive it, and
 //     needs no record of the submission.
-//  6. Writing needs a token for the slot. Tokens derive from a Room, which the depot grants only for a user's SSH
+//  6. Writing needs a token for the slot. Tokens derive from a SignedReservation, which the depot grants only for a user's SSH
 //     signature. A machine gets the token for its own slot, and cannot compute another one. In S3, a POST policy
 //     for the slot's prefix, or a presigned PUT for each object, takes the place of the token, and reading needs a
 //     presigned URL (see package s3).
@@ -60,7 +60,7 @@
 //     can read it. fleet does the same with the files of a batch or a release.
 //   - Presigned PUT makes each order about 3 KiB larger, or 27 KiB with files to fetch. A POST policy needs 1 KiB.
 //   - In a relayed connection, the depot allows five minutes for one wait, and two minutes of silence on a joined stream.
-//   - A submission to the built-in depot costs one more SSH signature, for its Room. Buckets and reading need none.
+//   - A submission to the built-in depot costs one more SSH signature, for its SignedReservation. Buckets and reading need none.
 //   - Live output is delayed by 5% of the order's run time, and is sent every 30 seconds after ten minutes. With presigned
 //     PUT the delay is 25%, and after 40 objects output is sent in pieces of 1 MiB.
 //   - fleet waits for output while the order runs, even if the depot is down. It then waits 15 seconds, or as long as the

@@ -88,9 +88,9 @@ func (a *arrival) receive(response *http.Response) (lost, local error) {
 		}
 	}
 
-	room := int64(MaxObject - a.data.Len())
-	a.data.Grow(int(min(max(response.ContentLength, 0), room)))
-	body := io.LimitReader(response.Body, room)
+	remaining := int64(MaxObject - a.data.Len())
+	a.data.Grow(int(min(max(response.ContentLength, 0), remaining)))
+	body := io.LimitReader(response.Body, remaining)
 
 	buffer := make([]byte, 16<<10)
 	for {

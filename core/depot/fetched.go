@@ -23,18 +23,18 @@ var ErrCannotFreeFetched = errors.New("depotd is too old to free fetched files; 
 
 // FetchedRemover deletes fetched files from the built-in depot. It is safe for concurrent use.
 type FetchedRemover struct {
-	client *Client
-	room   Room
+	client      *Client
+	reservation SignedReservation
 }
 
 // NewFetchedRemover asks for the right to delete fetched files until need.Until. It needs one signature.
 func (b BuiltIn) NewFetchedRemover(ctx context.Context, need Need) (FetchedRemover, error) {
 	need.LimitBytes = 1 // too little for any object
-	room, err := b.makeRoom(ctx, PathFetched, need)
+	reservation, err := b.requestReservation(ctx, PathFetched, need)
 	if missing(err) {
 		err = ErrCannotFreeFetched
 	}
-	return FetchedRemover{b.Client, room}, err
+	return FetchedRemover{b.Client, reservation}, err
 }
 
 // Remove deletes a slot's fetched files, and keeps its output. It is safe to repeat.
@@ -42,7 +42,7 @@ func (r FetchedRemover) Remove(ctx context.Context, slot Slot) (freedBytes int64
 	ctx, cancel := context.WithTimeout(ctx, removeTimeout)
 	defer cancel()
 
-	header := http.Header{"Authorization": {"Bearer " + r.room.token(RemovalOf(slot.name)).Reveal()}}
+	header := http.Header{"Authorization": {"Bearer " + r.reservation.token(RemovalOf(slot.name)).Reveal()}}
 	text, err := r.client.do(ctx, request{method: http.MethodDelete, path: PathFetched + "/" + slot.name, header: header, limit: maxText})
 	if err != nil {
 		return 0, err

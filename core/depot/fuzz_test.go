@@ -34,10 +34,10 @@ func FuzzParsePart(f *testing.F) {
 func FuzzCheckToken(f *testing.F) {
 	key := secret.Of("the depot's secret")
 	slot := SlotOf("audience", "machine", "order", time.Unix(1, 0))
-	valid := roomOf(key, "100,200,SHA256:x,NONCE").Token(slot).Reveal()
+	valid := signReservation(key, "100,200,SHA256:x,NONCE").Token(slot).Reveal()
 	f.Add(valid)
 	f.Add("9" + valid)
-	f.Add(roomOf(key, "100,200,SHA256:x,NONCE").Secret().Reveal())
+	f.Add(signReservation(key, "100,200,SHA256:x,NONCE").Secret().Reveal())
 
 	f.Fuzz(func(t *testing.T, text string) {
 		token := secret.Of(text)

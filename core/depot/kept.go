@@ -24,7 +24,7 @@ import (
 const piecesAtOnce = 4
 
 // KeptFiles describes an archive on a Shelf. Its objects are those of SendFiles. Only the index is missing, because the
-// URLs in it end with a room. A description opens the archive, so it is a secret.
+// URLs in it end with a reservation. A description opens the archive, so it is a secret.
 type KeptFiles struct {
 	wire.OrderFiles
 	Prefix string   `json:"prefix"` // the name of each object on the shelf is this prefix and its number
@@ -39,7 +39,7 @@ func (KeptFiles) Format(f fmt.State, _ rune) { fmt.Fprint(f, "[files]") }
 func (k *KeptFiles) name(number int) string { return fmt.Sprint(k.Prefix, number) }
 
 // KeepFiles uploads an archive to a shelf. After an error, the result names the objects that may have arrived.
-func KeepFiles(ctx context.Context, shelf Shelf, room Reservation, prefix string, archive io.Reader) (*KeptFiles, error) {
+func KeepFiles(ctx context.Context, shelf Shelf, reservation Reservation, prefix string, archive io.Reader) (*KeptFiles, error) {
 	key, err := NewKey()
 	if err != nil {
 		return new(KeptFiles), err
@@ -64,7 +64,7 @@ func KeepFiles(ctx context.Context, shelf Shelf, room Reservation, prefix string
 		k.StoredBytes += int64(len(data))
 		k.MACs = append(k.MACs, macHex(data))
 		uploads.Go(func() error {
-			err := shelf.Put(ctx, room, k.name(number), data, time.Time{})
+			err := shelf.Put(ctx, reservation, k.name(number), data, time.Time{})
 			if err != nil {
 				failed.Store(true)
 			}
@@ -78,33 +78,33 @@ func KeepFiles(ctx context.Context, shelf Shelf, room Reservation, prefix string
 }
 
 // Offer uploads an index with URLs to the archive and its patches, and returns what an order must say about it.
-func (k *KeptFiles) Offer(ctx context.Context, shelf Shelf, room Reservation, route Route, patches []*KeptPatch) (*wire.OrderFiles, error) {
+func (k *KeptFiles) Offer(ctx context.Context, shelf Shelf, reservation Reservation, route Route, patches []*KeptPatch) (*wire.OrderFiles, error) {
 	key, err := ParseKey(secret.Of(k.Key))
 	if err != nil {
 		return nil, err
 	}
 
-	offer, err := k.withURLs(shelf, room)
+	offer, err := k.withURLs(shelf, reservation)
 	if err != nil {
 		return nil, err
 	}
 
 	last := offer
 	for _, patch := range patches {
-		if last.Patch, err = patch.withURLs(shelf, room); err != nil {
+		if last.Patch, err = patch.withURLs(shelf, reservation); err != nil {
 			return nil, err
 		}
 		last = last.Patch
 		last.Base = patch.Base
 	}
 
-	return withIndex(ctx, room, route, k.OrderFiles, key, offer.index())
+	return withIndex(ctx, reservation, route, k.OrderFiles, key, offer.index())
 }
 
-func (k *KeptFiles) withURLs(shelf Shelf, room Reservation) (*Offer, error) {
+func (k *KeptFiles) withURLs(shelf Shelf, reservation Reservation) (*Offer, error) {
 	var lines strings.Builder
 	for number, mac := range k.MACs {
-		objectURL, err := shelf.ObjectURL(room, k.name(number))
+		objectURL, err := shelf.ObjectURL(reservation, k.name(number))
 		if err != nil {
 			return nil, err
 		}

@@ -62,17 +62,17 @@ func ParsePart(body []byte) (Part, error) {
 	}
 
 	part := Part{Offset: int64(offset)}
-	room := uint64(MaxPart)
+	remaining := uint64(MaxPart)
 	for rest := body[n:]; len(rest) > 0; {
 		head, n := binary.Uvarint(rest)
 		size := head >> 1
-		if n <= 0 || size == 0 || size > room || size > uint64(len(rest)-n) {
+		if n <= 0 || size == 0 || size > remaining || size > uint64(len(rest)-n) {
 			return Part{}, errDamaged
 		}
 		rest = rest[n:]
 		part.Pieces = append(part.Pieces, Piece{Stderr: head&1 == 1, Data: rest[:size]})
 		rest = rest[size:]
-		room -= size
+		remaining -= size
 	}
 
 	return part, nil

@@ -45,7 +45,7 @@ func PassSlot(team string) string { return "pass " + team }
 func ObjectSlot(path string) string { return "link " + path }
 
 // PassFor is called by the depot. It returns the token of a pass.
-func (r Room) PassFor(team string) secret.Text { return r.token(PassSlot(team)) }
+func (r SignedReservation) PassFor(team string) secret.Text { return r.token(PassSlot(team)) }
 
 func (p *Pass) header() http.Header {
 	p.mu.Lock()

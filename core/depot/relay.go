@@ -17,7 +17,7 @@ import (
 // A relay place joins the streams of two parties. Each party asks for an HTTP upgrade, and then sends nothing. The
 // depot sends StillWaiting at intervals, and Joined when the other party is there. All further bytes are the other party's.
 const (
-	// PathRelays makes room for relays (POST SignedRequest, as PathRooms, but also in a full depot). Followed by
+	// PathRelays grants a reservation for relays (POST SignedRequest, as PathRooms, but also in a full depot). Followed by
 	// /PLACE/PARTY, it waits at a place (GET, with a bearer token and an upgrade to UpgradeRelay).
 	PathRelays   = "/v1/meetings"
 	UpgradeRelay = "fleet-meeting/1"
@@ -37,33 +37,33 @@ const (
 	Machine Party = "machine"
 )
 
-// RelaySlot returns the name for which a room signs the token of a party. No object has such a slot.
+// RelaySlot returns the name for which a reservation signs the token of a party. No object has such a slot.
 func RelaySlot(place string, p Party) string { return "meeting " + place + " " + string(p) }
 
 // ErrNoRelays means that the depot is older than relays.
 var ErrNoRelays = errors.New("the depot is too old to support relayed connections")
 
-// RelayRoom is the right to open relay places.
-type RelayRoom struct {
+// RelayReservation is the right to open relay places.
+type RelayReservation struct {
 	client *Client
-	room   Room
+	signed SignedReservation
 }
 
-// ReserveRelays makes room for any number of relays that end by need.Until.
-func (b BuiltIn) ReserveRelays(ctx context.Context, need Need) (RelayRoom, error) {
-	need.LimitBytes = 1 // the room's tokens are not for objects
-	room, err := b.makeRoom(ctx, PathRelays, need)
+// ReserveRelays gets a reservation for any number of relays that end by need.Until.
+func (b BuiltIn) ReserveRelays(ctx context.Context, need Need) (RelayReservation, error) {
+	need.LimitBytes = 1 // the reservation's tokens are not for objects
+	signed, err := b.requestReservation(ctx, PathRelays, need)
 	if missing(err) {
 		err = ErrNoRelays
 	}
-	return RelayRoom{b.Client, room}, err
+	return RelayReservation{b.Client, signed}, err
 }
 
 // NewPlace returns the rights of the two parties to a new place. It needs no request.
-func (r RelayRoom) NewPlace() (person, machine wire.RelayPlace) {
+func (r RelayReservation) NewPlace() (person, machine wire.RelayPlace) {
 	name := rand.Text()
 	of := func(p Party) wire.RelayPlace {
-		return wire.RelayPlace{URL: r.client.url, Pin: r.client.pin, Name: name, Token: r.room.token(RelaySlot(name, p)).Reveal()}
+		return wire.RelayPlace{URL: r.client.url, Pin: r.client.pin, Name: name, Token: r.signed.token(RelaySlot(name, p)).Reveal()}
 	}
 	return of(Person), of(Machine)
 }

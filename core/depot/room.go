@@ -13,7 +13,7 @@ import (
 
 // The HTTP paths of the built-in depot. A refusal has a line of text as its body.
 const (
-	// PathRooms makes room (POST SignedRequest, answered with the room's text, see Room.Secret).
+	// PathRooms grants a reservation (POST SignedRequest, answered with its text, see SignedReservation.Secret).
 	PathRooms = "/v1/rooms"
 	// PathTeam stores a team's list (PUT SignedRequest). Followed by /ID, it returns that team's former keys (GET).
 	PathTeam = "/v1/team"
@@ -23,11 +23,11 @@ const (
 	PathOutputs = "/v1/outputs/"
 )
 
-// MaxRoomLife is how long a room of the built-in depot can last.
-const MaxRoomLife = 45 * 24 * time.Hour
+// MaxReservationLifetime is how long a reservation at the built-in depot can last.
+const MaxReservationLifetime = 45 * 24 * time.Hour
 
-// RoomRequest is the text that a person signs, in wire.NamespaceRoom, to make room for one batch.
-type RoomRequest struct {
+// ReservationRequest is the text that a person signs, in wire.NamespaceRoom, to reserve space for one batch.
+type ReservationRequest struct {
 	Pin        string    `json:"pin"` // of the depot, which therefore cannot use the signature at another one
 	SignedAt   time.Time `json:"signed_at"`
 	Until      time.Time `json:"until"`
@@ -35,49 +35,49 @@ type RoomRequest struct {
 	Urgent     bool      `json:"urgent,omitempty"` // see Need
 }
 
-// TeamRequest is the text that a person signs, in wire.NamespaceDepotTeam, to let a team's members make room.
+// TeamRequest is the text that a person signs, in wire.NamespaceDepotTeam, to let a team's members reserve space.
 type TeamRequest struct {
 	Pin  string `json:"pin"`
 	List string `json:"list"` // the text of a signerfile.TeamList
 }
 
-// SignedRequest is a RoomRequest or a TeamRequest with its signature.
+// SignedRequest is a ReservationRequest or a TeamRequest with its signature.
 type SignedRequest struct {
 	Text      json.RawMessage `json:"text"`
 	Signature string          `json:"signature"`
 }
 
-// Terms are what a room allows. They are the readable part of each of its tokens, so the depot stores nothing about a
-// room.
+// Terms are what a reservation allows. They are the readable part of each of its tokens, so the depot stores nothing about a
+// reservation.
 type Terms struct {
 	Until      time.Time
 	LimitBytes int64
 	Signer     string // the fingerprint of the person's key
 }
 
-// Room is the right to write to slots on some terms. It stays on the person's computer.
+// SignedReservation is the right to write to slots on some terms. It stays on the person's computer.
 //
 // Its text is TERMS.KEY, where KEY is an HMAC of TERMS under the depot's secret. A token is TERMS.MAC, where MAC is an
 // HMAC of the slot's name under KEY.
-type Room struct{ text secret.Text }
+type SignedReservation struct{ text secret.Text }
 
-// NewRoom is called by the depot. Each call returns a different room.
-func NewRoom(depotSecret secret.Text, t Terms) Room {
+// NewSignedReservation is called by the depot. Each call returns a different reservation.
+func NewSignedReservation(depotSecret secret.Text, t Terms) SignedReservation {
 	terms := fmt.Sprintf("%d,%d,%s,%s", t.Until.Unix(), t.LimitBytes, t.Signer, rand.Text())
-	return roomOf(depotSecret, terms)
+	return signReservation(depotSecret, terms)
 }
 
-func roomOf(depotSecret secret.Text, terms string) Room {
-	return Room{secret.Of(terms + "." + derive(depotSecret.Reveal(), "room", terms))}
+func signReservation(depotSecret secret.Text, terms string) SignedReservation {
+	return SignedReservation{secret.Of(terms + "." + derive(depotSecret.Reveal(), "room", terms))}
 }
 
-// Secret returns the room's text.
-func (r Room) Secret() secret.Text { return r.text }
+// Secret returns the reservation's text.
+func (r SignedReservation) Secret() secret.Text { return r.text }
 
 // Token returns the right to write to one slot.
-func (r Room) Token(slot Slot) secret.Text { return r.token(slot.name) }
+func (r SignedReservation) Token(slot Slot) secret.Text { return r.token(slot.name) }
 
-func (r Room) token(slot string) secret.Text {
+func (r SignedReservation) token(slot string) secret.Text {
 	terms, key, _ := strings.Cut(r.text.Reveal(), ".")
 	return secret.Of(terms + "." + derive(key, "slot", slot))
 }
@@ -86,7 +86,7 @@ func (r Room) token(slot string) secret.Text {
 // terms may have expired.
 func CheckToken(depotSecret, token secret.Text, slot string) (t Terms, valid bool) {
 	terms, _, _ := strings.Cut(token.Reveal(), ".")
-	want := roomOf(depotSecret, terms).token(slot)
+	want := signReservation(depotSecret, terms).token(slot)
 	if !hmac.Equal([]byte(want.Reveal()), []byte(token.Reveal())) {
 		return Terms{}, false
 	}

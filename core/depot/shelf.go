@@ -12,12 +12,12 @@ import (
 	"filippo.io/age"
 )
 
-// Shelf is the part of a depot where a team keeps named objects that outlive rooms. Its methods are safe for concurrent
+// Shelf is the part of a depot where a team keeps named objects that outlive reservations. Its methods are safe for concurrent
 // use.
 //
 // The shelf adds no protection to the content: callers sign and seal it, and believe neither a name nor a listing.
 // If the built-in depot keeps the team's directory, reading needs a Pass or a URL.
-// Otherwise, everybody who knows the team's identity can list and read the shelf. Writing needs a room from a key that
+// Otherwise, everybody who knows the team's identity can list and read the shelf. Writing needs a reservation from a key that
 // counts in the team's list or is in the depot's file of signers. A key without all rights deletes only what it has put.
 // In a bucket, the credentials alone decide.
 type Shelf interface {
@@ -27,11 +27,11 @@ type Shelf interface {
 	Get(ctx context.Context, name string) ([]byte, error)
 	// Put stores at most MaxObject bytes until a time, or until they are deleted if the time is zero. A name that exists
 	// stays as it is, which is no error. A bucket keeps an expired object until the team's next Put with a time.
-	Put(ctx context.Context, room Reservation, name string, data []byte, until time.Time) error
+	Put(ctx context.Context, reservation Reservation, name string, data []byte, until time.Time) error
 	// Delete removes an object. A missing name is no error.
-	Delete(ctx context.Context, room Reservation, name string) error
-	// ObjectURL is like Reservation.ObjectURL. The URL works at least until the room ends.
-	ObjectURL(room Reservation, name string) (string, error)
+	Delete(ctx context.Context, reservation Reservation, name string) error
+	// ObjectURL is like Reservation.ObjectURL. The URL works at least until the reservation ends.
+	ObjectURL(reservation Reservation, name string) (string, error)
 }
 
 // These begin the names of the records of batches, and of the objects of releases. The name of a release follows.
@@ -55,7 +55,7 @@ const (
 	MaxShelfItems = 1 << 20
 )
 
-// ErrOtherDepot means that a shelf has got the room of another kind of depot.
+// ErrOtherDepot means that a shelf was given a reservation from another kind of depot.
 var ErrOtherDepot = errors.New("the storage reservation belongs to another depot")
 
 // ShelfID returns what stands for a team's identity in a depot: 64 hexadecimal digits.

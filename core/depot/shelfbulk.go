@@ -164,22 +164,22 @@ func (r *bulkRead) readNamed(ctx context.Context, shelf Shelf, name string) (err
 
 // DeleteMany is Shelf.Delete for each name in turn, until one fails. The built-in depot needs one request. It skips the
 // objects that the key may not delete, and then responds with status 403.
-func DeleteMany(ctx context.Context, shelf Shelf, room Reservation, names []string) error {
+func DeleteMany(ctx context.Context, shelf Shelf, reservation Reservation, names []string) error {
 	if builtIn, is := shelf.(builtInShelf); is {
-		if err := builtIn.deleteTogether(ctx, room, names); !missing(err) {
+		if err := builtIn.deleteTogether(ctx, reservation, names); !missing(err) {
 			return err
 		}
 	}
 	for _, name := range names {
-		if err := shelf.Delete(ctx, room, name); err != nil {
+		if err := shelf.Delete(ctx, reservation, name); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s builtInShelf) deleteTogether(ctx context.Context, room Reservation, names []string) error {
-	token, err := s.token(room)
+func (s builtInShelf) deleteTogether(ctx context.Context, reservation Reservation, names []string) error {
+	token, err := s.token(reservation)
 	if err != nil {
 		return err
 	}

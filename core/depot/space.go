@@ -89,12 +89,12 @@ type DeleteToken struct {
 func RemovalOf(slot string) string { return "remove " + slot }
 
 // DeleteTokenFor returns the delete token for a slot. Only the built-in depot gives one.
-func DeleteTokenFor(room Reservation, slot Slot) (r DeleteToken, given bool) {
-	builtIn, given := room.(*builtInRoom)
+func DeleteTokenFor(reservation Reservation, slot Slot) (r DeleteToken, given bool) {
+	builtIn, given := reservation.(*builtInReservation)
 	if !given {
 		return r, false
 	}
-	return DeleteToken{slot.name, builtIn.room.token(RemovalOf(slot.name))}, true
+	return DeleteToken{slot.name, builtIn.signed.token(RemovalOf(slot.name))}, true
 }
 
 // Free removes a slot. It is safe to repeat.

@@ -11,7 +11,7 @@ import (
 type Storage interface {
 	// Get returns an object's bytes, which are not verified yet, or ErrMissing.
 	Get(ctx context.Context, o Object) ([]byte, error)
-	// Reserve makes room for one batch.
+	// Reserve reserves space for one batch.
 	Reserve(ctx context.Context, r Need) (Reservation, error)
 	// Shelf returns the shelf of the team with this identity. It does not use the network.
 	Shelf(team string) Shelf
@@ -19,11 +19,11 @@ type Storage interface {
 	Close()
 }
 
-// Need describes the room that a batch needs.
+// Need describes the reservation that a batch needs.
 type Need struct {
 	Until      time.Time
 	LimitBytes int64 // of each slot
-	Files      bool  // orders will depend on the room, so it must last for all of Reservation.Until
+	Files      bool  // orders will depend on the reservation, so it must last for all of Reservation.Until
 	// Sign signs a message with the person's SSH key, in wire.NamespaceRoom. It is called at most once.
 	Sign func(message []byte) ([]byte, error)
 	// Touch says that a signature needs the person, who must not be asked for a depot that is down.
@@ -32,7 +32,7 @@ type Need struct {
 	Urgent bool
 }
 
-// Reservation is room in a depot. Its methods do not use the network.
+// Reservation is reserved space in a depot. Its methods do not use the network.
 type Reservation interface {
 	// Until returns when the grants and URLs end. That can be earlier than Need.Until.
 	Until() time.Time

@@ -15,17 +15,17 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// openRoom grants everything at a test server.
-type openRoom struct {
+// openReservation grants everything at a test server.
+type openReservation struct {
 	Reservation
 	server *httptest.Server
 }
 
-func (r openRoom) Grant(Slot, ...string) (wire.DepotGrant, error) {
+func (r openReservation) Grant(Slot, ...string) (wire.DepotGrant, error) {
 	return wire.DepotGrant{URL: r.server.URL, Pin: PinOf(r.server.Certificate()), Token: "token"}, nil
 }
 
-func (r openRoom) ObjectURL(o Object) (string, error) {
+func (r openReservation) ObjectURL(o Object) (string, error) {
 	return r.server.URL + PathObjects + o.Name(), nil
 }
 
@@ -60,7 +60,7 @@ func TestUnreadableArchiveCancelsUploads(t *testing.T) {
 	defer cancel()
 
 	archive := io.MultiReader(bytes.NewReader(make([]byte, FilesPiece)), iotest.ErrReader(io.ErrClosedPipe))
-	_, err := SendFiles(ctx, openRoom{server: server}, Route{}, archive, false)
+	_, err := SendFiles(ctx, openReservation{server: server}, Route{}, archive, false)
 	if !errors.Is(err, io.ErrClosedPipe) || ctx.Err() != nil {
 		t.Errorf("got %v (context: %v), want the read error before the deadline", err, ctx.Err())
 	}
@@ -103,7 +103,7 @@ func TestArchiveTakesOneRoundTripPerPiece(t *testing.T) {
 			}
 		}))
 
-		_, err := SendFiles(t.Context(), openRoom{server: server}, Route{}, bytes.NewReader(make([]byte, 5*FilesPiece)), false)
+		_, err := SendFiles(t.Context(), openReservation{server: server}, Route{}, bytes.NewReader(make([]byte, 5*FilesPiece)), false)
 		server.Close()
 		if err != nil || questions != 1 || most != atOnce {
 			t.Errorf("%s: %d extra round trips, %d uploads at once, error %v; want 1 and %d", name, questions, most, err, atOnce)

@@ -26,9 +26,9 @@ func NewWriter(grant *wire.DepotGrant, route Route) *Writer {
 	return &Writer{client: NewClient(grant.URL, grant.Pin, route), grant: grant, silence: uploadSilentFor}
 }
 
-// writerIn is NewWriter for a person's own grant. It uses the open connections of a built-in depot's room.
-func writerIn(room Reservation, grant *wire.DepotGrant, route Route) *Writer {
-	if builtIn, is := room.(*builtInRoom); is {
+// writerIn is NewWriter for a person's own grant. It uses the open connections of a built-in depot's reservation.
+func writerIn(reservation Reservation, grant *wire.DepotGrant, route Route) *Writer {
+	if builtIn, is := reservation.(*builtInReservation); is {
 		return &Writer{client: builtIn.client.Borrow(), grant: grant, silence: uploadSilentFor}
 	}
 	return NewWriter(grant, route)

@@ -243,9 +243,9 @@ func (sh *shell) collect(r *hostshell.Result, mark string, limit int64) error {
 	end := []byte("\n" + mark + " ")
 	var keep []byte // trailing bytes not yet added to r, because they may be the start of the mark
 	take := func(b []byte) {
-		room := limit - int64(len(r.Stdout))
-		if int64(len(b)) > room {
-			b, r.Truncated = b[:max(room, 0)], true
+		remaining := limit - int64(len(r.Stdout))
+		if int64(len(b)) > remaining {
+			b, r.Truncated = b[:max(remaining, 0)], true
 		}
 		r.Stdout = append(r.Stdout, b...)
 	}

@@ -204,9 +204,9 @@ func (d *guarded) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// room returns the connection limit. It allows for "keep" idle connections (--keep-connections) plus headroom
+// maxConns returns the connection limit. It allows for "keep" idle connections (--keep-connections) plus headroom
 // for active requests, and is capped so that spareFiles file descriptors stay free.
-func room(keep int64) int {
+func maxConns(keep int64) int {
 	most := 2*keep + 4096
 	var files syscall.Rlimit
 	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files) == nil {

@@ -263,7 +263,7 @@ func (s *Server) listen(mtls net.Listener) error {
 	o := s.opts
 	errorLog := log.New(redact.Writer{W: &httpLog{log: o.Log}}, "", 0)
 	s.guard = newGuard(limits{first: 20 * time.Second, active: 80 * time.Second, idle: 2 * time.Minute, interval: o.Policy.Longest})
-	s.guard.most, s.guard.shed = room(o.KeepConnections), s.api.ShedConnection
+	s.guard.most, s.guard.shed = maxConns(o.KeepConnections), s.api.ShedConnection
 	s.handshakes = newHandshakes(s.guard.most, s.api.ShedConnection)
 
 	s.public = &http.Server{ // without time-outs, because the guard closes slow connections

@@ -191,7 +191,7 @@ func (b *bench) openPlaces(ctx context.Context, pid int, pin string) error {
 	defer client.Close()
 
 	sign := func(message []byte) ([]byte, error) { return artifact.Sign(message, key, wire.NamespaceRoom) }
-	room, err := depot.BuiltIn{Client: client}.ReserveRelays(ctx, depot.Need{Until: time.Now().Add(time.Hour), Sign: sign})
+	reservation, err := depot.BuiltIn{Client: client}.ReserveRelays(ctx, depot.Need{Until: time.Now().Add(time.Hour), Sign: sign})
 	if err != nil {
 		return err
 	}
@@ -199,7 +199,7 @@ func (b *bench) openPlaces(ctx context.Context, pid int, pin string) error {
 	before := residentBytes(pid)
 	var open []*depot.Waiting
 	for range count {
-		person, machine := room.NewPlace()
+		person, machine := reservation.NewPlace()
 		first, err1 := depot.Arrive(ctx, person, depot.Person, depot.Route{})
 		second, err2 := depot.Arrive(ctx, machine, depot.Machine, depot.Route{})
 		if err := errors.Join(err1, err2); err != nil {

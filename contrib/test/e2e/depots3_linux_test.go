@@ -139,11 +139,11 @@ func openBucket(t *testing.T, location depot.Location) *s3.Bucket {
 
 func checkShelf(t *testing.T, location depot.Location) {
 	bucket := openBucket(t, location)
-	room, err := bucket.Reserve(t.Context(), depot.Need{Until: time.Now().Add(time.Hour)})
+	reservation, err := bucket.Reserve(t.Context(), depot.Need{Until: time.Now().Add(time.Hour)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	shelftest.Run(t, bucket, room, bucket.Client)
+	shelftest.Run(t, bucket, reservation, bucket.Client)
 }
 
 // checkPolicy checks that the server enforces the limits of a grant.
@@ -161,12 +161,12 @@ func checkPolicy(t *testing.T, location depot.Location) {
 		"other slot":     {time.Hour, depot.RandomSlot(), 1, true},
 		"expired":        {-time.Hour, own, 1, true},
 	} {
-		room, err := bucket.Reserve(t.Context(), depot.Need{Until: time.Now().Add(c.life)})
+		reservation, err := bucket.Reserve(t.Context(), depot.Need{Until: time.Now().Add(c.life)})
 		if err != nil {
 			t.Fatal(err)
 		}
 
-		grant, err := room.Grant(own)
+		grant, err := reservation.Grant(own)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -76,11 +76,11 @@ func testReleasedDepotKeepsShelfAndInvitation(t *testing.T, release Release) {
 		if err := d.AcceptInvitation(t.Context(), invited, signerfile.Of(key.PublicKey()).Key); err != nil {
 			return err
 		}
-		room, err := d.Reserve(t.Context(), depot.Need{Until: time.Now().Add(time.Hour), LimitBytes: 1, Sign: sign})
+		reservation, err := d.Reserve(t.Context(), depot.Need{Until: time.Now().Add(time.Hour), LimitBytes: 1, Sign: sign})
 		if err != nil {
 			return err
 		}
-		return d.Shelf("team").Put(t.Context(), room, "kept", []byte("tea"), time.Time{})
+		return d.Shelf("team").Put(t.Context(), reservation, "kept", []byte("tea"), time.Time{})
 	})
 
 	old := exec.CommandContext(t.Context(), depotd, "serve", "--data", dir+"/data",

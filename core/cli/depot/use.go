@@ -192,7 +192,7 @@ func testDepot(ctx context.Context, c *factory.Call, d *localstate.Depot, key ba
 	}
 
 	// Ask for two hours, so that the reservation is still in the future if this clock is an hour behind the depot's.
-	room, err := batch.Reserve(ctx, batchcmd.Printer(c.Call), d, key, depot.Need{Until: time.Now().Add(2 * time.Hour), LimitBytes: depot.MaxObject})
+	reservation, err := batch.Reserve(ctx, batchcmd.Printer(c.Call), d, key, depot.Need{Until: time.Now().Add(2 * time.Hour), LimitBytes: depot.MaxObject})
 	if err != nil {
 		return err
 	}
@@ -206,7 +206,7 @@ func testDepot(ctx context.Context, c *factory.Call, d *localstate.Depot, key ba
 		return err
 	}
 
-	grant, err := room.Grant(object.Slot, object.Stream)
+	grant, err := reservation.Grant(object.Slot, object.Stream)
 	if err != nil {
 		return err
 	}

@@ -38,13 +38,13 @@ func byAge(m *wire.Machine) float64 {
 	return -float64(m.LastCheck.UnixMilli())
 }
 
-// byCapacity puts the machine with the most room first. A machine with unknown capacity comes last.
-func byCapacity(room func(*wire.Capacity) float64) sortKey {
+// byCapacity puts the machine with the most free capacity first. A machine with unknown capacity comes last.
+func byCapacity(available func(*wire.Capacity) float64) sortKey {
 	return func(m *wire.Machine) float64 {
 		if m.Capacity == nil {
 			return math.Inf(-1)
 		}
-		return room(m.Capacity)
+		return available(m.Capacity)
 	}
 }
 

@@ -48,8 +48,8 @@ func (r *reservation) Grant(slot depot.Slot, streams ...string) (wire.DepotGrant
 }
 
 // FormOf returns a grant for an agent that does not know presigned PUT, if the bucket accepts one for a while.
-func FormOf(room depot.Reservation, slot depot.Slot) (grant wire.DepotGrant, accepted bool) {
-	r, isBucket := room.(*reservation)
+func FormOf(reserved depot.Reservation, slot depot.Slot) (grant wire.DepotGrant, accepted bool) {
+	r, isBucket := reserved.(*reservation)
 	if !isBucket || r.bucket.Uploads == Puts {
 		return grant, false
 	}

@@ -21,13 +21,13 @@ func TestPutsMatchLibrarysSignatures(t *testing.T) {
 			}
 			defer b.Close()
 
-			room := &reservation{b, time.Now().Add(time.Hour)}
+			reserved := &reservation{b, time.Now().Add(time.Hour)}
 			o := depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output, Number: depot.OutputPuts - 1}
-			grant, err := room.puts(o.Slot, []string{o.Stream})
+			grant, err := reserved.puts(o.Slot, []string{o.Stream})
 			if err != nil {
 				t.Fatal(err)
 			}
-			want, err := b.signer.PresignedPutObject(t.Context(), location.Bucket, b.prefix()+o.Name(), room.life())
+			want, err := b.signer.PresignedPutObject(t.Context(), location.Bucket, b.prefix()+o.Name(), reserved.life())
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -29,13 +29,13 @@ const formAge = 60 * time.Hour
 // Probe finds out how machines can upload, and stores up to two small objects for that. It prefers forms, which limit the
 // size of an object. A failure that may pass is an error, and decides nothing.
 func (b *Bucket) Probe(ctx context.Context) (Uploads, error) {
-	room, err := b.reserve(ctx, depot.Need{Until: time.Now().Add(2 * time.Hour)})
+	reserved, err := b.reserve(ctx, depot.Need{Until: time.Now().Add(2 * time.Hour)})
 	if err != nil {
 		return "", err
 	}
 
 	form := func(age time.Duration) error {
-		return b.try(ctx, func(slot depot.Slot) (wire.DepotGrant, error) { return room.form(slot, time.Now().Add(-age)) })
+		return b.try(ctx, func(slot depot.Slot) (wire.DepotGrant, error) { return reserved.form(slot, time.Now().Add(-age)) })
 	}
 	if err := form(formAge); !unsupported(err) {
 		return Forms, err
@@ -46,7 +46,7 @@ func (b *Bucket) Probe(ctx context.Context) (Uploads, error) {
 		return "", formErr
 	}
 
-	putErr := b.try(ctx, func(slot depot.Slot) (wire.DepotGrant, error) { return room.puts(slot, []string{depot.Output}) })
+	putErr := b.try(ctx, func(slot depot.Slot) (wire.DepotGrant, error) { return reserved.puts(slot, []string{depot.Output}) })
 	switch {
 	case formErr != nil && unsupported(putErr):
 		return "", fmt.Errorf("the bucket rejected both upload methods: POST: %v; PUT: %w", formErr, putErr)

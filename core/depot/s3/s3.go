@@ -126,11 +126,11 @@ func Retry(ctx context.Context, attempt func() error) error {
 // Reserve implements depot.Storage. It needs no SSH signature. It asks the bucket once, so that a submission learns of
 // a bucket that is down or missing, or of credentials that were revoked.
 func (b *Bucket) Reserve(ctx context.Context, need depot.Need) (depot.Reservation, error) {
-	room, err := b.reserve(ctx, need)
+	reserved, err := b.reserve(ctx, need)
 	if err != nil {
 		return nil, err
 	}
-	return room, nil
+	return reserved, nil
 }
 
 func (b *Bucket) reserve(ctx context.Context, need depot.Need) (*reservation, error) {

@@ -122,7 +122,7 @@ func TestPassingRefusalsAreRepeated(t *testing.T) {
 	}
 }
 
-func TestRoomEndsWithSessionToken(t *testing.T) {
+func TestReservationEndsWithSessionToken(t *testing.T) {
 	need := depot.Need{Until: time.Now().Add(longestLife), Files: true}
 	if _, err := openBehindTLS(t, newStandIn(), "bucket", "AWS_SESSION_TOKEN", "t").Reserve(t.Context(), need); err == nil {
 		t.Error("files depend on a token whose end is unknown")
@@ -130,12 +130,12 @@ func TestRoomEndsWithSessionToken(t *testing.T) {
 
 	end := time.Now().Add(time.Hour).Truncate(time.Second)
 	b := openBehindTLS(t, newStandIn(), "bucket", "AWS_SESSION_TOKEN", "t", "AWS_CREDENTIAL_EXPIRATION", end.Format(time.RFC3339))
-	room, err := b.Reserve(t.Context(), need)
+	reserved, err := b.Reserve(t.Context(), need)
 	must(t, err)
 
-	grant, err := room.Grant(depot.RandomSlot())
-	if err != nil || !room.Until().Equal(end) || grant.Form.Fields["x-amz-security-token"] != "t" {
-		t.Errorf("want a grant with the token until %v, got %v, %v", end, room.Until(), err)
+	grant, err := reserved.Grant(depot.RandomSlot())
+	if err != nil || !reserved.Until().Equal(end) || grant.Form.Fields["x-amz-security-token"] != "t" {
+		t.Errorf("want a grant with the token until %v, got %v, %v", end, reserved.Until(), err)
 	}
 }
 

@@ -125,18 +125,18 @@ func (s *server) check(want Uploads, others ...Uploads) {
 		t.Errorf("want a refusal for a missing bucket, got %v", err)
 	}
 
-	room, err := b.Reserve(t.Context(), depot.Need{Until: time.Now().Add(time.Hour)})
+	reserved, err := b.Reserve(t.Context(), depot.Need{Until: time.Now().Add(time.Hour)})
 	must(t, err)
-	shelftest.Run(t, b, room, b.Client)
+	shelftest.Run(t, b, reserved, b.Client)
 
 	for _, uploads := range append(others, want) {
 		b.Uploads = uploads
-		room, err := b.reserve(t.Context(), depot.Need{Until: time.Now().Add(2 * longestLife)})
+		reserved, err := b.reserve(t.Context(), depot.Need{Until: time.Now().Add(2 * longestLife)})
 		must(t, err)
-		s.carriesFiles(b, room)
+		s.carriesFiles(b, reserved)
 
 		last := depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output, Number: depot.OutputPuts - 1}
-		grant, err := room.Grant(last.Slot, depot.Output)
+		grant, err := reserved.Grant(last.Slot, depot.Output)
 		must(t, err)
 		writer := depot.NewWriter(&grant, depot.Route{})
 		t.Cleanup(writer.Close)
@@ -153,10 +153,10 @@ func (s *server) check(want Uploads, others ...Uploads) {
 }
 
 // carriesFiles uses enough objects for the receiver to fetch some ahead.
-func (s *server) carriesFiles(b *Bucket, room depot.Reservation) {
+func (s *server) carriesFiles(b *Bucket, reserved depot.Reservation) {
 	t := s.t
 	archive := make([]byte, 2*depot.FilesPiece+1)
-	files, err := depot.SendFiles(t.Context(), room, depot.Route{}, bytes.NewReader(archive), false)
+	files, err := depot.SendFiles(t.Context(), reserved, depot.Route{}, bytes.NewReader(archive), false)
 	must(t, err)
 
 	dir, ignore := t.TempDir(), func(wire.OrderDownload) {}

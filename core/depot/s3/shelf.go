@@ -176,8 +176,8 @@ func (s shelf) checkIsObject(ctx context.Context, name string) error {
 	return err
 }
 
-func (s shelf) ObjectURL(room depot.Reservation, name string) (string, error) {
-	r, isBucket := room.(*reservation)
+func (s shelf) ObjectURL(reserved depot.Reservation, name string) (string, error) {
+	r, isBucket := reserved.(*reservation)
 	if !isBucket {
 		return "", depot.ErrOtherDepot
 	}

@@ -18,10 +18,10 @@ import (
 func TestRestoredDepotServesOnlyMachinesAndTheInvitedKey(t *testing.T) { // R54
 	f := newFixture(t)
 	ctx := t.Context()
-	room := f.room(1 << 20)
+	reservation := f.reservation(1 << 20)
 	output := depot.Object{Slot: depot.RandomSlot(), Stream: depot.Output}
-	must(t, f.put(room, output, "some output"))
-	must(t, f.Shelf("team").Put(ctx, room, "version", []byte("v1"), time.Time{}))
+	must(t, f.put(reservation, output, "some output"))
+	must(t, f.Shelf("team").Put(ctx, reservation, "version", []byte("v1"), time.Time{}))
 	var saved bytes.Buffer
 	must(t, Backup(&saved, f.config.Data))
 	if bytes.Contains(saved.Bytes(), []byte("some output")) {
@@ -47,7 +47,7 @@ func TestRestoredDepotServesOnlyMachinesAndTheInvitedKey(t *testing.T) { // R54
 			t.Errorf("want %d, got %v", status, err)
 		}
 	}
-	must(t, f.put(room, output, "late output"))
+	must(t, f.put(reservation, output, "late output"))
 	_, err := f.ClaimRestore(ctx, invite, signerfile.Of(admin.PublicKey()).Key)
 	must(t, err)
 	must(t, reserve(admin))
@@ -55,7 +55,7 @@ func TestRestoredDepotServesOnlyMachinesAndTheInvitedKey(t *testing.T) { // R54
 	refused(http.StatusForbidden, err)
 	refused(http.StatusForbidden, f.EndRestore(ctx, secret.Of("guess")))
 	refused(depot.StatusRestored, reserve(f.signer))
-	refused(depot.StatusRestored, f.Shelf("team").Delete(ctx, room, "version"))
+	refused(depot.StatusRestored, f.Shelf("team").Delete(ctx, reservation, "version"))
 	refused(depot.StatusRestored, f.SendTeam(ctx, nil, need(f.signer, wire.NamespaceDepotTeam, 0, 0).Sign))
 
 	must(t, f.EndRestore(ctx, invite))
@@ -70,7 +70,7 @@ func TestRestoreKeepsTheDepotThatIsThere(t *testing.T) {
 	var own, other bytes.Buffer
 	must(t, Backup(&own, f.config.Data))
 	must(t, Backup(&other, newFixture(t).config.Data))
-	must(t, f.Shelf("team").Put(t.Context(), f.room(1), "newer", []byte("v2"), time.Time{}))
+	must(t, f.Shelf("team").Put(t.Context(), f.reservation(1), "newer", []byte("v2"), time.Time{}))
 	f.stop()
 	if Restore(&other, f.config.Data, secret.Digest{}) == nil {
 		t.Error("restored over another depot")

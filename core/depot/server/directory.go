@@ -200,7 +200,7 @@ func (s *Server) appendPack(team *chainedTeam, signer string, pack *depot.Pack) 
 	}
 
 	limit := int64(depot.MaxDirectory)
-	if !team.Head.IsAdmin(signer) { // a member cannot take the room for her own removal
+	if !team.Head.IsAdmin(signer) { // a member cannot use up the space for her own removal
 		limit -= limit / 4
 	}
 	if total > limit || len(text) > depot.MaxDeposit {

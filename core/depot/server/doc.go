@@ -1,9 +1,9 @@
 // Package server is the built-in depot: an HTTPS server that keeps encrypted objects in a directory until they expire.
-// Package depot describes the objects, the rooms and the tokens.
+// Package depot describes the objects, the reservations and the tokens.
 //
 // # Invariants
 //
-//   - Only a key in the file of signers or in a team's member list makes room. Both are read for each write, so removing a key
+//   - Only a key in the file of signers or in a team's member list gets a reservation. Both are read for each write, so removing a key
 //     also ends the tokens that came from it.
 //   - An invitation in the file of signers stands for one key at most, which counts as a key in that file until a team
 //     removes it.
@@ -17,12 +17,12 @@
 //     A signer who knows a slot's name can free its fetched files. A limited key must also own the slot.
 //   - Files and output leave part of the disk free, and a limited key gets at most half of what it can hold (see capacity.go).
 //   - A slot for a relayed connection joins a holder of the user's token with a holder of the machine's, and nobody else. It exists
-//     only in memory, so the tokens open it again after a restart. Its streams are cut when the room's key or time has ended.
+//     only in memory, so the tokens open it again after a restart. Its streams are cut when the reservation's key or time has ended.
 //   - Only a key in the file of signers or in its team's member list writes to a shelf, whose objects count like files.
 //   - A limited key stores only records and its own releases, fills at most a quarter of the depot, and gets no relayed connection.
 //   - A caller that the depot does not know costs no memory for a large body, and few such callers keep a connection.
 //   - If a team's member list names the depot as its carrier, only that list's present keys read the directory and the shelf, and
-//     the URLs of their rooms. The directory takes a member list only if it continues the depot's, and nothing that is encrypted
+//     the URLs of their reservations. The directory takes a member list only if it continues the depot's, and nothing that is encrypted
 //     under another one. An envelope goes only to the key that it names.
 //   - After Restore, the depot takes the output of machines, and serves only the keys that bring it up to date (package restoremark).
 //   - An expired object is not returned, even if it is still on disk.

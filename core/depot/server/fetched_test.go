@@ -14,11 +14,11 @@ import (
 )
 
 // putOrder stores one object of output and one of fetched files.
-func (f *fixture) putOrder(room depot.Reservation) (output, fetched depot.Object) {
+func (f *fixture) putOrder(reservation depot.Reservation) (output, fetched depot.Object) {
 	output = newObject()
 	fetched = depot.Object{Slot: output.Slot, Stream: depot.Fetched}
-	must(f.t, f.put(room, output, "output"))
-	must(f.t, f.put(room, fetched, "files"))
+	must(f.t, f.put(reservation, output, "output"))
+	must(f.t, f.put(reservation, fetched, "files"))
 	return output, fetched
 }
 
@@ -43,7 +43,7 @@ func TestFreeingFetchedFilesKeepsOutput(t *testing.T) { // R39
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			f := newFixture(t)
-			output, fetched := f.putOrder(f.room(1 << 20))
+			output, fetched := f.putOrder(f.reservation(1 << 20))
 			c.before(f, fetched)
 
 			for _, want := range []int64{depot.Cost(0), 0} {
@@ -64,7 +64,7 @@ func TestFreeingFetchedFilesKeepsOutput(t *testing.T) { // R39
 			wantStatus(t, err, depot.StatusFreed)
 
 			fetched.Number++
-			wantStatus(t, f.put(f.room(1<<20), fetched, "a late piece"), depot.StatusFreed)
+			wantStatus(t, f.put(f.reservation(1<<20), fetched, "a late piece"), depot.StatusFreed)
 		})
 	}
 }

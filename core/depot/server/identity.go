@@ -26,7 +26,7 @@ const identityFile = "identity.pem"
 
 type identity struct {
 	certificate tls.Certificate
-	secret      secret.Text // authenticates rooms; it derives from the private key, so one file is the whole identity
+	secret      secret.Text // authenticates reservations; it derives from the private key, so one file is the whole identity
 }
 
 // loadIdentity reads the depot's identity, which it creates if there is none.

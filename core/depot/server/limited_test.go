@@ -16,21 +16,21 @@ func TestLimitedKeyFillsOnlyItsShare(t *testing.T) { // R52
 	f := newFixture(t)
 	job := newSigner(t)
 	team := f.sendNewTeam(newSigner(t), job)
-	roomOfJob := func() depot.Reservation {
-		room, err := f.Reserve(t.Context(), need(job, wire.NamespaceRoom, time.Hour, f.config.LimitBytes))
+	jobReservation := func() depot.Reservation {
+		reservation, err := f.Reserve(t.Context(), need(job, wire.NamespaceRoom, time.Hour, f.config.LimitBytes))
 		must(t, err)
-		return room
+		return reservation
 	}
 
 	tenth := strings.Repeat("x", int(f.config.LimitBytes/10))
-	must(t, f.put(roomOfJob(), newObject(), tenth))
-	must(t, f.Shelf(team).Put(t.Context(), roomOfJob(), "batches/1", []byte(tenth), time.Time{}))
+	must(t, f.put(jobReservation(), newObject(), tenth))
+	must(t, f.Shelf(team).Put(t.Context(), jobReservation(), "batches/1", []byte(tenth), time.Time{}))
 	f.stop()
 	f.start()
-	wantStatus(t, f.put(roomOfJob(), newObject(), tenth), http.StatusInsufficientStorage)
-	must(t, f.put(f.room(f.config.LimitBytes), newObject(), tenth))
-	must(t, f.Shelf(team).Delete(t.Context(), roomOfJob(), "batches/1"))
-	must(t, f.put(roomOfJob(), newObject(), tenth))
+	wantStatus(t, f.put(jobReservation(), newObject(), tenth), http.StatusInsufficientStorage)
+	must(t, f.put(f.reservation(f.config.LimitBytes), newObject(), tenth))
+	must(t, f.Shelf(team).Delete(t.Context(), jobReservation(), "batches/1"))
+	must(t, f.put(jobReservation(), newObject(), tenth))
 }
 
 func TestLimitedKeyGetsNoRelay(t *testing.T) { // R50
@@ -89,9 +89,9 @@ func TestLimitedKeyRemovesOnlyWhatItStored(t *testing.T) { // R39
 		for name, remove := range removals {
 			t.Run(c.name+"/"+name, func(t *testing.T) {
 				output, fetched := f.putOrder(f.reserveAs(c.creator))
-				room := f.reserveAs(c.laterWriter)
+				reservation := f.reserveAs(c.laterWriter)
 				for number := range 3 { // the first exists already
-					must(t, f.put(room, depot.Object{Slot: output.Slot, Stream: depot.Output, Number: number}, "more"))
+					must(t, f.put(reservation, depot.Object{Slot: output.Slot, Stream: depot.Output, Number: number}, "more"))
 				}
 
 				if err := remove(c.by, output.Slot); c.want {
@@ -119,10 +119,10 @@ func TestDeleteTokenStillWorksAfterKeyIsLimited(t *testing.T) {
 	f := newFixture(t)
 	key := newSigner(t)
 	f.allow(key)
-	room := f.reserveAs(key)
+	reservation := f.reserveAs(key)
 	upload := depot.Object{Slot: depot.RandomSlot(), Stream: depot.Files}
-	must(t, f.put(room, upload, "files"))
-	deletion, _ := depot.DeleteTokenFor(room, upload.Slot)
+	must(t, f.put(reservation, upload, "files"))
+	deletion, _ := depot.DeleteTokenFor(reservation, upload.Slot)
 
 	f.allow(f.signer)
 	f.sendNewTeam(newSigner(t), key)

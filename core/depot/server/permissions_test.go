@@ -259,11 +259,11 @@ func (a attempt) owner() string {
 
 // token derives a token for any slot name, as the holder of a reservation can.
 func (a attempt) token(slot string) string {
-	room := depot.NewRoom(a.server.identity.secret, a.terms(a.kind))
+	reservation := depot.NewSignedReservation(a.server.identity.secret, a.terms(a.kind))
 	if a.kind == "stranger" {
-		room = depot.NewRoom(secret.New(""), a.terms("admin"))
+		reservation = depot.NewSignedReservation(secret.New(""), a.terms("admin"))
 	}
-	terms, key, _ := strings.Cut(room.Secret().Reveal(), ".")
+	terms, key, _ := strings.Cut(reservation.Secret().Reveal(), ".")
 	mac := hmac.New(sha256.New, []byte(key))
 	mac.Write([]byte("slot\x00" + slot))
 	return fmt.Sprintf("%s.%x", terms, mac.Sum(nil))
@@ -272,7 +272,7 @@ func (a attempt) token(slot string) string {
 func (a attempt) anonymous() call { return call{values: []string{a.team.Head.Team}} }
 
 func (a attempt) reservation() call {
-	request := depot.RoomRequest{Pin: a.server.Pin(), SignedAt: time.Now(), Until: a.until, LimitBytes: 1}
+	request := depot.ReservationRequest{Pin: a.server.Pin(), SignedAt: time.Now(), Until: a.until, LimitBytes: 1}
 	return call{body: signedBody(a.t, a.keys[a.kind], wire.NamespaceRoom, request)}
 }
 

@@ -18,18 +18,18 @@ func TestOutputIsFlushedBeforeResponse(t *testing.T) { // R39
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		f := newFixture(t)
 		disk.Watch(f.config.Data)
-		room := f.room(1 << 20)
+		reservation := f.reservation(1 << 20)
 		o := newObject()
 		slot := filepath.Join(f.server.store.slots, filepath.Dir(o.Name()))
 
-		must(t, f.put(room, o, "one"))
+		must(t, f.put(reservation, o, "one"))
 		disk.Require(slot)
 
 		o.Number++
-		must(t, f.put(room, o, "two"))
+		must(t, f.put(reservation, o, "two"))
 		disk.Require(slot)
 
-		grant, err := room.Grant(o.Slot)
+		grant, err := reservation.Grant(o.Slot)
 		must(t, err)
 		writer := depot.NewWriter(&grant, depot.Route{})
 		defer writer.Close()
@@ -45,12 +45,12 @@ func TestRepeatedUploadCompletesFlush(t *testing.T) { // R39
 		slot := filepath.Join(f.server.store.slots, filepath.Dir(o.Name()))
 
 		// The sweep at startup removes a slot that has no record.
-		room := f.room(1 << 20)
-		must(t, f.put(room, depot.Object{Slot: o.Slot, Stream: depot.Output, Number: 1}, "two"))
+		reservation := f.reservation(1 << 20)
+		must(t, f.put(reservation, depot.Object{Slot: o.Slot, Stream: depot.Output, Number: 1}, "two"))
 		disk.Watch(slot)
 		must(t, os.WriteFile(filepath.Join(slot, firstOutput), nil, 0o600))
 
-		must(t, f.put(room, o, "one"))
+		must(t, f.put(reservation, o, "one"))
 		disk.Require(slot)
 	})
 }
@@ -63,10 +63,10 @@ func TestShelfIsFlushedBeforeResponse(t *testing.T) {
 		f.start()
 		disk.Require(f.server.shelves.dir, f.server.store.slots, filepath.Join(f.config.Data, identityFile))
 
-		must(t, f.Shelf("team").Put(t.Context(), f.room(1), "version", []byte("files"), time.Time{}))
+		must(t, f.Shelf("team").Put(t.Context(), f.reservation(1), "version", []byte("files"), time.Time{}))
 		disk.Require(f.server.shelves.dir)
 
-		must(t, f.Shelf("team").Delete(t.Context(), f.room(1), "version"))
+		must(t, f.Shelf("team").Delete(t.Context(), f.reservation(1), "version"))
 		disk.Require(f.server.shelves.dir)
 	})
 }
@@ -88,10 +88,10 @@ func TestWholeOutputIsFlushedBeforeItsPartsAreRemoved(t *testing.T) { // R39
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		f := newFixture(t)
 		disk.Watch(f.config.Data)
-		room := f.room(1 << 20)
+		reservation := f.reservation(1 << 20)
 		first := newObject()
-		must(t, f.put(room, first, "one"))
-		must(t, f.put(room, depot.Object{Slot: first.Slot, Stream: depot.Output, Number: 1}, "two"))
+		must(t, f.put(reservation, first, "one"))
+		must(t, f.put(reservation, depot.Object{Slot: first.Slot, Stream: depot.Output, Number: 1}, "two"))
 
 		s := f.server.store
 		upload := filepath.Join(f.config.Data, "upload")

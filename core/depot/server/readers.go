@@ -106,7 +106,7 @@ func (s *Server) givePass(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	var signed depot.SignedRequest
-	if json.NewDecoder(io.LimitReader(r.Body, maxRoomRequest)).Decode(&signed) != nil {
+	if json.NewDecoder(io.LimitReader(r.Body, maxReservationRequest)).Decode(&signed) != nil {
 		return errNotValid
 	}
 
@@ -123,8 +123,8 @@ func (s *Server) givePass(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	room := depot.NewRoom(s.identity.secret, depot.Terms{Until: s.now().Add(depot.PassLife), Signer: signer})
-	io.WriteString(w, room.PassFor(team.Head.Team).Reveal())
+	reservation := depot.NewSignedReservation(s.identity.secret, depot.Terms{Until: s.now().Add(depot.PassLife), Signer: signer})
+	io.WriteString(w, reservation.PassFor(team.Head.Team).Reveal())
 	return nil
 }
 
@@ -141,7 +141,7 @@ func (s *Server) checkPassRequest(text []byte, team string) error {
 
 func (s *Server) listOwnTeams(w http.ResponseWriter, r *http.Request) error {
 	var signed depot.SignedRequest
-	if json.NewDecoder(io.LimitReader(r.Body, maxRoomRequest)).Decode(&signed) != nil {
+	if json.NewDecoder(io.LimitReader(r.Body, maxReservationRequest)).Decode(&signed) != nil {
 		return errNotValid
 	}
 
@@ -232,7 +232,7 @@ func (s *Server) checkMayRead(r *http.Request) error {
 // mayHavePlainURL reports whether an order from before the team's upgrade can still name an object, without a token.
 func (s *Server) mayHavePlainURL(path string, firstPack label) bool {
 	l, _ := s.shelves.first(path, s.now())
-	return l.Path == path && strings.Contains(path, "/"+depot.Files+".") && l.At.Before(firstPack.At) && s.now().Sub(firstPack.At) < depot.MaxRoomLife
+	return l.Path == path && strings.Contains(path, "/"+depot.Files+".") && l.At.Before(firstPack.At) && s.now().Sub(firstPack.At) < depot.MaxReservationLifetime
 }
 
 // checkSealedUnder refuses an upload that names another list than the depot has (see depot.SealedUnder).

@@ -70,7 +70,7 @@ func (f storedTeam) expect(status int, method, target, pass string, body []byte)
 	return w.Body.String()
 }
 
-func signedBody[T depot.PassRequest | depot.TeamRequest | depot.RoomRequest](t *testing.T, by ssh.Signer, namespace string, request T) []byte {
+func signedBody[T depot.PassRequest | depot.TeamRequest | depot.ReservationRequest](t *testing.T, by ssh.Signer, namespace string, request T) []byte {
 	text, err := json.Marshal(request)
 	must(t, err)
 	signature, err := artifact.Sign(text, by, namespace)
@@ -128,7 +128,7 @@ func TestOnlyCurrentKeysReadTeamStorage(t *testing.T) { // R46
 	reads(http.StatusOK, member)
 	reads(http.StatusUnauthorized, "")
 	terms := depot.Terms{Until: time.Now().Add(time.Hour), Signer: f.first.Signer}
-	reads(http.StatusUnauthorized, depot.NewRoom(f.server.identity.secret, terms).PassFor(rand.Text()).Reveal())
+	reads(http.StatusUnauthorized, depot.NewSignedReservation(f.server.identity.secret, terms).PassFor(rand.Text()).Reveal())
 
 	list := f.first.List
 	list.Members = slices.Delete(slices.Clone(list.Members), 1, 2)

@@ -23,17 +23,17 @@ import (
 
 // reserveAs returns a reservation that lasts an hour.
 func (f *fixture) reserveAs(by ssh.Signer) depot.Reservation {
-	room, err := f.Reserve(f.t.Context(), need(by, wire.NamespaceRoom, time.Hour, f.config.LimitBytes))
+	reservation, err := f.Reserve(f.t.Context(), need(by, wire.NamespaceRoom, time.Hour, f.config.LimitBytes))
 	must(f.t, err)
-	return room
+	return reservation
 }
 
 func TestExpiredKeyStoresNothing(t *testing.T) { // R37, R46
 	f := newStoredTeam(t)
-	room := f.reserveAs(f.job)
-	must(t, f.put(room, newObject(), "in time"))
+	reservation := f.reserveAs(f.job)
+	must(t, f.put(reservation, newObject(), "in time"))
 	f.ahead.Store(int64(11 * time.Minute))
-	wantStatus(t, f.put(room, newObject(), "late"), http.StatusForbidden)
+	wantStatus(t, f.put(reservation, newObject(), "late"), http.StatusForbidden)
 	_, err := f.Reserve(t.Context(), need(f.job, wire.NamespaceRoom, time.Hour, 1))
 	wantStatus(t, err, http.StatusForbidden)
 }
@@ -41,15 +41,15 @@ func TestExpiredKeyStoresNothing(t *testing.T) { // R37, R46
 func TestEveryWriteRequiresItsSlotToken(t *testing.T) { // R37, R39
 	f := newStoredTeam(t)
 	terms := depot.Terms{Until: time.Now().Add(time.Hour), LimitBytes: 1 << 20, Signer: f.first.Signer}
-	room, slot := depot.NewRoom(f.server.identity.secret, terms), depot.RandomSlot()
-	valid := room.Token(slot).Reveal()
+	reservation, slot := depot.NewSignedReservation(f.server.identity.secret, terms), depot.RandomSlot()
+	valid := reservation.Token(slot).Reveal()
 	object := depot.Object{Slot: slot, Stream: depot.Output}.Name()
 	directory, _, _ := strings.Cut(object, "/")
 	for name, token := range map[string]string{
 		"valid":         valid,
 		"missing":       "",
-		"other slot":    room.Token(depot.RandomSlot()).Reveal(),
-		"other depot":   depot.NewRoom(secret.New(""), terms).Token(slot).Reveal(),
+		"other slot":    reservation.Token(depot.RandomSlot()).Reveal(),
+		"other depot":   depot.NewSignedReservation(secret.New(""), terms).Token(slot).Reveal(),
 		"altered terms": "1" + valid,
 	} {
 		for _, path := range []string{depot.PathObjects + object, depot.PathUploads + object, depot.PathOutputs + directory} {
@@ -69,7 +69,7 @@ func TestEveryWriteRequiresItsSlotToken(t *testing.T) { // R37, R39
 func TestRestoreSuspendsPassesRelaysAndInvitations(t *testing.T) { // R54
 	f := newStoredTeam(t)
 	pass := f.askForPass(http.StatusOK, f.member)
-	place, _ := f.relayRoom().NewPlace()
+	place, _ := f.relayReservation().NewPlace()
 	f.expect(http.StatusOK, "GET", f.directory(), pass, nil)
 	must(t, f.server.restored.Set(restoremark.State{Digest: secret.New("fd_").Digest().Hex()}))
 	f.expect(depot.StatusRestored, "GET", f.directory(), pass, nil)
@@ -151,9 +151,9 @@ func TestDepotFilesArePrivate(t *testing.T) {
 
 func TestVersionIsStoredOnlyUnderCurrentList(t *testing.T) { // R46
 	f := newStoredTeam(t)
-	shelf, room := f.Shelf(string(f.first.Digest)), f.reserveAs(f.member)
-	must(t, depot.SealedUnder(shelf, string(f.first.Digest)).Put(t.Context(), room, "a", []byte("x"), time.Time{}))
-	wantStatus(t, depot.SealedUnder(shelf, "other").Put(t.Context(), room, "b", []byte("x"), time.Time{}), http.StatusConflict)
+	shelf, reservation := f.Shelf(string(f.first.Digest)), f.reserveAs(f.member)
+	must(t, depot.SealedUnder(shelf, string(f.first.Digest)).Put(t.Context(), reservation, "a", []byte("x"), time.Time{}))
+	wantStatus(t, depot.SealedUnder(shelf, "other").Put(t.Context(), reservation, "b", []byte("x"), time.Time{}), http.StatusConflict)
 }
 
 func TestRestoreAcceptsOnlyDepotFiles(t *testing.T) { // R54

@@ -11,7 +11,7 @@ import (
 	"fleet.example/fleet/core/depot"
 )
 
-// placeName matches the names that depot.RelayRoom chooses.
+// placeName matches the names that depot.RelayReservation chooses.
 var placeName = regexp.MustCompile(`^[A-Z2-7]{26}$`)
 
 const upgradeAnswer = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: " + depot.UpgradeRelay + "\r\n\r\n"
@@ -35,7 +35,7 @@ func (s *Server) meet(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	if !mayRelay(keys, terms.Signer) { // the tokens can come from any room
+	if !mayRelay(keys, terms.Signer) { // the tokens can come from any reservation
 		return errNoRelay
 	}
 
@@ -64,7 +64,7 @@ func send(conn net.Conn, data []byte) error {
 	return err
 }
 
-// watchPlaces cuts the streams whose room has expired or whose key was removed. When the context ends, it cuts all
+// watchPlaces cuts the streams whose reservation has expired or whose key was removed. When the context ends, it cuts all
 // streams and waits for their requests.
 func (s *Server) watchPlaces(ctx context.Context) {
 	defer s.places.close()

@@ -12,10 +12,10 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-func (f *fixture) relayRoom() depot.RelayRoom {
-	room, err := f.ReserveRelays(f.t.Context(), need(f.signer, wire.NamespaceRoom, time.Hour, 0))
+func (f *fixture) relayReservation() depot.RelayReservation {
+	reservation, err := f.ReserveRelays(f.t.Context(), need(f.signer, wire.NamespaceRoom, time.Hour, 0))
 	must(f.t, err)
-	return room
+	return reservation
 }
 
 func (f *fixture) arrive(place wire.RelayPlace, as depot.Party) (*depot.Waiting, error) {
@@ -50,7 +50,7 @@ func wantRefusal(t *testing.T, err error, status int) {
 
 func TestRelayPlaceJoinsItsPartiesAfterRestart(t *testing.T) { // R50
 	f := newFixture(t)
-	person, machine := f.relayRoom().NewPlace()
+	person, machine := f.relayReservation().NewPlace()
 	_, cut := f.join(person, machine)
 	f.stop()
 	if _, err := cut.Read(make([]byte, 1)); err == nil {
@@ -70,11 +70,11 @@ func TestDepotIsNoOpenRelay(t *testing.T) { // R50
 	f := newFixture(t)
 	_, err := f.ReserveRelays(t.Context(), need(newSigner(t), wire.NamespaceRoom, time.Hour, 0))
 	wantRefusal(t, err, http.StatusForbidden)
-	room := f.relayRoom()
-	person, machine := room.NewPlace()
+	reservation := f.relayReservation()
+	person, machine := reservation.NewPlace()
 	_, err = f.arrive(machine, depot.Person)
 	wantRefusal(t, err, http.StatusForbidden)
-	other, _ := room.NewPlace()
+	other, _ := reservation.NewPlace()
 	other.Name = person.Name
 	_, err = f.arrive(other, depot.Person)
 	wantRefusal(t, err, http.StatusForbidden)

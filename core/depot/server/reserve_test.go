@@ -22,9 +22,9 @@ func TestOnlyMemberOpensReserveOfFullDepot(t *testing.T) { // R53
 	}
 
 	ofMember.Urgent = true
-	room, err := f.Reserve(t.Context(), ofMember)
+	reservation, err := f.Reserve(t.Context(), ofMember)
 	must(t, err)
-	must(t, f.Shelf(team).Put(t.Context(), room, "releases/till/version", []byte("removal"), time.Time{}))
+	must(t, f.Shelf(team).Put(t.Context(), reservation, "releases/till/version", []byte("removal"), time.Time{}))
 }
 
 func TestUsageCountsRealDisk(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	maxRoomRequest = 16 << 10
+	maxReservationRequest = 16 << 10
 	// maxRequestAge is how far the time of a signature can be from the depot's clock.
 	maxRequestAge = time.Hour
 )
@@ -52,7 +52,7 @@ type router interface {
 
 // addRoutes registers all routes. Each needs a row in permissions_test.go, which says exactly who may call it.
 func (s *Server) addRoutes(mux router) {
-	mux.Handle("POST "+depot.PathRooms, s.handle(s.makeRoom))                 // a signer
+	mux.Handle("POST "+depot.PathRooms, s.handle(s.grantReservation))         // a signer
 	mux.Handle("POST "+depot.PathSigners, s.handle(s.acceptInvitation))       // the holder of an invitation
 	mux.Handle("PUT "+depot.PathTeam, s.handle(s.putTeam))                    // a signer with all rights
 	mux.Handle("POST "+depot.PathTeam+"/{id}/chain", s.handle(s.sendChain))   // a signer with all rights in that team
@@ -65,10 +65,10 @@ func (s *Server) addRoutes(mux router) {
 	mux.Handle("DELETE "+depot.PathSlots+"{slot}", s.handle(s.deleteSlot))    // the holder of the slot's delete token; see checkRemover
 	mux.Handle("PUT "+depot.PathUploads+"{name...}", s.uploading(s.inSlot))   // the holder of the slot's token
 	mux.Handle("GET "+depot.PathUploads+"{name...}", s.uploading(s.inSlot))   // the same
-	mux.Handle("POST "+depot.PathRelays, s.handle(s.makeRoom))                // a signer
+	mux.Handle("POST "+depot.PathRelays, s.handle(s.grantReservation))        // a signer
 	mux.Handle("GET "+depot.PathRelays+"/{place}/{party}", s.handle(s.meet))  // the holder of the party's token
 
-	mux.Handle("POST "+depot.PathFetched, s.handle(s.makeRoom))                  // a signer
+	mux.Handle("POST "+depot.PathFetched, s.handle(s.grantReservation))          // a signer
 	mux.Handle("DELETE "+depot.PathFetched+"/{slot}", s.handle(s.deleteFetched)) // a signer; see checkRemover
 
 	mux.Handle("GET "+depot.PathShelves+"{id}", s.handle(s.listShelf))                    // see checkMayRead
@@ -105,9 +105,9 @@ func (s *Server) handle(serve func(http.ResponseWriter, *http.Request) error) ht
 	}
 }
 
-func (s *Server) makeRoom(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) grantReservation(w http.ResponseWriter, r *http.Request) error {
 	var signed depot.SignedRequest
-	if json.NewDecoder(io.LimitReader(r.Body, maxRoomRequest)).Decode(&signed) != nil {
+	if json.NewDecoder(io.LimitReader(r.Body, maxReservationRequest)).Decode(&signed) != nil {
 		return errNotValid
 	}
 
@@ -121,7 +121,7 @@ func (s *Server) makeRoom(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	var request depot.RoomRequest
+	var request depot.ReservationRequest
 	if json.Unmarshal(signed.Text, &request) != nil || request.Pin != s.Pin() {
 		return errSignature
 	}
@@ -135,7 +135,7 @@ func (s *Server) makeRoom(w http.ResponseWriter, r *http.Request) error {
 		return errNoRelay
 	case now.Sub(request.SignedAt).Abs() > maxRequestAge:
 		return errClocks
-	case !request.Until.After(now) || request.Until.Sub(now) > depot.MaxRoomLife || request.LimitBytes <= 0:
+	case !request.Until.After(now) || request.Until.Sub(now) > depot.MaxReservationLifetime || request.LimitBytes <= 0:
 		return refusal{http.StatusBadRequest, "a storage reservation must have a size limit and expire within 45 days"}
 	case request.Urgent && hasRight(keys, signer, func(key wire.Signer) bool { return key.Kind() == wire.SignerFull }):
 		s.store.reserve.open()
@@ -144,8 +144,8 @@ func (s *Server) makeRoom(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	s.log.Info("made room", "signer", signer, "until", request.Until)
-	room := depot.NewRoom(s.identity.secret, depot.Terms{Until: request.Until, LimitBytes: request.LimitBytes, Signer: signer})
-	io.WriteString(w, room.Secret().Reveal())
+	reservation := depot.NewSignedReservation(s.identity.secret, depot.Terms{Until: request.Until, LimitBytes: request.LimitBytes, Signer: signer})
+	io.WriteString(w, reservation.Secret().Reveal())
 	return nil
 }
 

@@ -91,19 +91,19 @@ func need(signer ssh.Signer, namespace string, life time.Duration, limit int64) 
 	return depot.Need{Until: time.Now().Add(life), LimitBytes: limit, Sign: sign}
 }
 
-func (f *fixture) room(limit int64) depot.Reservation {
-	room, err := f.Reserve(f.t.Context(), need(f.signer, wire.NamespaceRoom, time.Hour, limit))
+func (f *fixture) reservation(limit int64) depot.Reservation {
+	reservation, err := f.Reserve(f.t.Context(), need(f.signer, wire.NamespaceRoom, time.Hour, limit))
 	must(f.t, err)
-	return room
+	return reservation
 }
 
-func (f *fixture) put(room depot.Reservation, o depot.Object, data string) error {
-	return f.putWith(room, o.Slot, o, data)
+func (f *fixture) put(reservation depot.Reservation, o depot.Object, data string) error {
+	return f.putWith(reservation, o.Slot, o, data)
 }
 
 // putWith uses the grant for a slot, which may not be the object's.
-func (f *fixture) putWith(room depot.Reservation, slot depot.Slot, o depot.Object, data string) error {
-	grant, err := room.Grant(slot)
+func (f *fixture) putWith(reservation depot.Reservation, slot depot.Slot, o depot.Object, data string) error {
+	grant, err := reservation.Grant(slot)
 	must(f.t, err)
 	grant.URL = f.url // a restart changes the port
 	writer := depot.NewWriter(&grant, depot.Route{})
@@ -120,7 +120,7 @@ func wantStatus(t *testing.T, err error, status int) {
 	}
 }
 
-func TestOnlySignersMakeRoom(t *testing.T) {
+func TestOnlySignersGetReservations(t *testing.T) {
 	f := newFixture(t)
 	for name, c := range map[string]struct {
 		need   depot.Need
@@ -128,7 +128,7 @@ func TestOnlySignersMakeRoom(t *testing.T) {
 	}{
 		"stranger":        {need(newSigner(t), wire.NamespaceRoom, time.Hour, 1), http.StatusForbidden},
 		"other namespace": {need(f.signer, wire.NamespaceLogin, time.Hour, 1), http.StatusBadRequest},
-		"too long":        {need(f.signer, wire.NamespaceRoom, depot.MaxRoomLife+time.Hour, 1), http.StatusBadRequest},
+		"too long":        {need(f.signer, wire.NamespaceRoom, depot.MaxReservationLifetime+time.Hour, 1), http.StatusBadRequest},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := f.Reserve(t.Context(), c.need)
@@ -144,7 +144,7 @@ func TestOnlySignersMakeRoom(t *testing.T) {
 func TestRequestForAnotherDepotIsRefused(t *testing.T) {
 	f := newFixture(t)
 	for pin, status := range map[string]int{f.server.Pin(): http.StatusOK, "sha256:00": http.StatusBadRequest} {
-		text, err := json.Marshal(depot.RoomRequest{Pin: pin, SignedAt: time.Now(), Until: time.Now().Add(time.Hour), LimitBytes: 1})
+		text, err := json.Marshal(depot.ReservationRequest{Pin: pin, SignedAt: time.Now(), Until: time.Now().Add(time.Hour), LimitBytes: 1})
 		must(t, err)
 		signature, err := artifact.Sign(text, f.signer, wire.NamespaceRoom)
 		must(t, err)
@@ -160,26 +160,26 @@ func TestRequestForAnotherDepotIsRefused(t *testing.T) {
 
 func TestTokenWritesOnlyItsSlot(t *testing.T) {
 	f := newFixture(t)
-	room := f.room(1 << 20)
+	reservation := f.reservation(1 << 20)
 	own := newObject()
-	wantStatus(t, f.putWith(room, own.Slot, newObject(), "data"), http.StatusForbidden)
+	wantStatus(t, f.putWith(reservation, own.Slot, newObject(), "data"), http.StatusForbidden)
 	own.Stream = "../../x"
-	if f.put(room, own, "data") == nil {
+	if f.put(reservation, own, "data") == nil {
 		t.Error("the depot has accepted a name with dots")
 	}
 	f.allow(newSigner(t))
-	wantStatus(t, f.put(room, newObject(), "data"), http.StatusForbidden)
+	wantStatus(t, f.put(reservation, newObject(), "data"), http.StatusForbidden)
 }
 
 func TestObjectsSurviveRestartUnchanged(t *testing.T) {
 	f := newFixture(t)
-	room := f.room(1 << 20)
+	reservation := f.reservation(1 << 20)
 	o := newObject()
 	pin := f.server.Pin()
-	must(t, f.put(room, o, "first"))
+	must(t, f.put(reservation, o, "first"))
 	f.stop()
 	f.start()
-	must(t, f.put(room, o, "second"))
+	must(t, f.put(reservation, o, "second"))
 	if data, err := f.Get(t.Context(), o); string(data) != "first" || f.server.Pin() != pin {
 		t.Errorf("want the first content and the same pin, got %q, %v", data, err)
 	}
@@ -191,8 +191,8 @@ func TestObjectsSurviveRestartUnchanged(t *testing.T) {
 
 func TestLimitsHold(t *testing.T) {
 	f := newFixture(t)
-	small := f.room(depot.Cost(1))
-	large := f.room(1 << 30)
+	small := f.reservation(depot.Cost(1))
+	large := f.reservation(1 << 30)
 	o := newObject()
 	must(t, f.put(small, o, "a"))
 	o.Number++
@@ -204,9 +204,9 @@ func TestLimitsHold(t *testing.T) {
 
 func TestExpiredObjectsAreRemoved(t *testing.T) {
 	f := newFixture(t)
-	room := f.room(1 << 20)
+	reservation := f.reservation(1 << 20)
 	o := newObject()
-	must(t, f.put(room, o, "data"))
+	must(t, f.put(reservation, o, "data"))
 	must(t, f.server.store.sweep(f.config.Now()))
 	_, err := f.Get(t.Context(), o)
 	must(t, err)
@@ -215,7 +215,7 @@ func TestExpiredObjectsAreRemoved(t *testing.T) {
 	if _, err := f.Get(t.Context(), o); !errors.Is(err, depot.ErrMissing) {
 		t.Errorf("want no object, got %v", err)
 	}
-	wantStatus(t, f.put(room, newObject(), "late"), http.StatusGone)
+	wantStatus(t, f.put(reservation, newObject(), "late"), http.StatusGone)
 	must(t, f.server.store.sweep(f.config.Now()))
 	if left, _ := filepath.Glob(f.config.Data + "/slots/*"); len(left) > 0 || f.server.store.used.Load() != 0 {
 		t.Errorf("%v and %d bytes are left", left, f.server.store.used.Load())

@@ -23,15 +23,15 @@ import (
 
 func TestShelfConforms(t *testing.T) {
 	f := newFixture(t)
-	shelftest.Run(t, f.BuiltIn, f.room(1), f.Client)
+	shelftest.Run(t, f.BuiltIn, f.reservation(1), f.Client)
 }
 
-func TestShelfOutlivesRoomAndRestartAndCounts(t *testing.T) {
+func TestShelfOutlivesReservationAndRestartAndCounts(t *testing.T) {
 	f := newFixture(t)
-	must(t, f.Shelf("team").Put(t.Context(), f.room(1), "kept", make([]byte, 6<<20), time.Time{}))
-	must(t, f.Shelf("team").Put(t.Context(), f.room(1), "ends", []byte("x"), time.Now().Add(2*time.Hour)))
+	must(t, f.Shelf("team").Put(t.Context(), f.reservation(1), "kept", make([]byte, 6<<20), time.Time{}))
+	must(t, f.Shelf("team").Put(t.Context(), f.reservation(1), "ends", []byte("x"), time.Now().Add(2*time.Hour)))
 
-	err := f.Shelf("team").Put(t.Context(), f.room(1), "more", make([]byte, 5<<20), time.Time{})
+	err := f.Shelf("team").Put(t.Context(), f.reservation(1), "more", make([]byte, 5<<20), time.Time{})
 	if refusal, refused := errors.AsType[*depot.Refusal](err); !refused || refusal.Status != http.StatusInsufficientStorage {
 		t.Errorf("want the last tenth to stay free, got %v", err)
 	}
@@ -99,15 +99,15 @@ func TestOnlyItsTeamWritesToShelf(t *testing.T) { // R52
 		{job, "put", "releases/till2/1", false}, {job, "put", "other", false},
 		{stranger, "delete", "dana", false}, {job, "delete", "dana", false}, {job, "delete", "batches/1", true}, {dana, "delete", "releases/till/2", true},
 	} {
-		room, err := f.Reserve(t.Context(), need(step.by, wire.NamespaceRoom, time.Hour, 1))
+		reservation, err := f.Reserve(t.Context(), need(step.by, wire.NamespaceRoom, time.Hour, 1))
 		must(t, err)
 		if step.do == "put" {
-			err = shelf.Put(t.Context(), room, step.name, []byte("x"), time.Time{})
+			err = shelf.Put(t.Context(), reservation, step.name, []byte("x"), time.Time{})
 		} else {
-			if err := depot.DeleteMany(t.Context(), shelf, room, []string{step.name}); (err == nil) != step.works {
+			if err := depot.DeleteMany(t.Context(), shelf, reservation, []string{step.name}); (err == nil) != step.works {
 				t.Errorf("step %d, in bulk: %v", i, err)
 			}
-			err = shelf.Delete(t.Context(), room, step.name)
+			err = shelf.Delete(t.Context(), reservation, step.name)
 		}
 		if (err == nil) != step.works {
 			t.Errorf("step %d, %s %s: %v", i, step.do, step.name, err)
@@ -127,7 +127,7 @@ func TestJobPrunesPastObjectsThatMemberCopied(t *testing.T) { // R53
 	must(t, err)
 
 	const copied, own = "releases/till/1", "releases/till/2"
-	must(t, shelf.Put(t.Context(), f.room(1), copied, []byte("x"), time.Time{}))
+	must(t, shelf.Put(t.Context(), f.reservation(1), copied, []byte("x"), time.Time{}))
 	must(t, shelf.Put(t.Context(), ofJob, own, []byte("x"), time.Time{}))
 
 	wantStatus(t, depot.DeleteMany(t.Context(), shelf, ofJob, []string{copied, own}), http.StatusForbidden)
@@ -137,7 +137,7 @@ func TestJobPrunesPastObjectsThatMemberCopied(t *testing.T) { // R53
 }
 
 func TestDepotWithoutShelvesIsNamed(t *testing.T) {
-	room := newFixture(t).room(1)
+	reservation := newFixture(t).reservation(1)
 	old := httptest.NewTLSServer(http.NotFoundHandler())
 	defer old.Close()
 
@@ -147,7 +147,7 @@ func TestDepotWithoutShelvesIsNamed(t *testing.T) {
 	shelf := depot.BuiltIn{Client: client}.Shelf("team")
 	_, listErr := shelf.List(t.Context(), "")
 	_, getErr := shelf.Get(t.Context(), "a")
-	for _, err := range []error{listErr, getErr, shelf.Put(t.Context(), room, "a", []byte("x"), time.Time{}), shelf.Delete(t.Context(), room, "a")} {
+	for _, err := range []error{listErr, getErr, shelf.Put(t.Context(), reservation, "a", []byte("x"), time.Time{}), shelf.Delete(t.Context(), reservation, "a")} {
 		if !errors.Is(err, depot.ErrNoShelf) {
 			t.Errorf("want the depot to be too old, got %v", err)
 		}

@@ -96,7 +96,7 @@ func (s *Server) ownKeys(lists []signerfile.TeamList) ([]wire.Signer, error) {
 	return append(keys, restoring...), err
 }
 
-// knownKeys returns the keys that may make room.
+// knownKeys returns the keys that may reserve space.
 func (s *Server) knownKeys() ([]wire.Signer, error) {
 	lists, err := s.teamLists()
 	if err != nil {

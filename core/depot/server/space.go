@@ -41,6 +41,6 @@ func (s *Server) deleteSlot(_ http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	// A slot ends with the room that has created it. The delete token of a room that ends earlier removes nothing.
+	// A slot ends with the reservation that created it. The delete token of a reservation that ends earlier removes nothing.
 	return s.store.removeExpired(slot, terms.Until, by)
 }

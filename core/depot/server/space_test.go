@@ -13,13 +13,13 @@ import (
 
 func TestOnlyDeleteTokenFreesSlot(t *testing.T) {
 	f := newFixture(t)
-	room := f.room(1 << 20)
+	reservation := f.reservation(1 << 20)
 	o, other := newObject(), newObject()
-	must(t, f.put(room, o, "data"))
-	must(t, f.put(room, other, "data"))
-	deletion, _ := depot.DeleteTokenFor(room, o.Slot)
-	otherDeletion, _ := depot.DeleteTokenFor(room, other.Slot)
-	grant, err := room.Grant(o.Slot)
+	must(t, f.put(reservation, o, "data"))
+	must(t, f.put(reservation, other, "data"))
+	deletion, _ := depot.DeleteTokenFor(reservation, o.Slot)
+	otherDeletion, _ := depot.DeleteTokenFor(reservation, other.Slot)
+	grant, err := reservation.Grant(o.Slot)
 	must(t, err)
 	wantStatus(t, f.Free(t.Context(), depot.DeleteToken{Slot: deletion.Slot, Token: secret.Of(grant.Token)}), http.StatusForbidden)
 	wantStatus(t, f.Free(t.Context(), depot.DeleteToken{Slot: deletion.Slot, Token: otherDeletion.Token}), http.StatusForbidden)
@@ -37,23 +37,23 @@ func TestOnlyDeleteTokenFreesSlot(t *testing.T) {
 
 func TestFilesLeaveRoomForOutput(t *testing.T) {
 	f := newFixture(t)
-	room := f.room(1 << 30)
+	reservation := f.reservation(1 << 30)
 	megabyte := strings.Repeat("x", 1<<20)
 	for i := range 10 {
-		must(t, f.put(room, depot.Object{Slot: depot.RandomSlot(), Stream: depot.Files, Number: i}, megabyte))
+		must(t, f.put(reservation, depot.Object{Slot: depot.RandomSlot(), Stream: depot.Files, Number: i}, megabyte))
 	}
 	for _, stream := range []string{depot.Files, depot.Fetched} {
-		wantStatus(t, f.put(room, depot.Object{Slot: depot.RandomSlot(), Stream: stream}, megabyte), http.StatusInsufficientStorage)
+		wantStatus(t, f.put(reservation, depot.Object{Slot: depot.RandomSlot(), Stream: stream}, megabyte), http.StatusInsufficientStorage)
 	}
-	must(t, f.put(f.room(1<<30), newObject(), megabyte))
+	must(t, f.put(f.reservation(1<<30), newObject(), megabyte))
 }
 
 func TestWholeOutputReplacesItsPartsOnce(t *testing.T) {
 	f := newFixture(t)
-	room := f.room(1 << 20)
+	reservation := f.reservation(1 << 20)
 	first := newObject()
 	second := depot.Object{Slot: first.Slot, Stream: depot.Output, Number: 1}
-	grant, err := room.Grant(first.Slot)
+	grant, err := reservation.Grant(first.Slot)
 	must(t, err)
 	writer := depot.NewWriter(&grant, depot.Route{})
 	defer writer.Close()
@@ -63,8 +63,8 @@ func TestWholeOutputReplacesItsPartsOnce(t *testing.T) {
 			t.Errorf("want %q, got %q, %v", content, got, err)
 		}
 	}
-	must(t, f.put(room, first, "one"))
-	must(t, f.put(room, second, "two"))
+	must(t, f.put(reservation, first, "one"))
+	must(t, f.put(reservation, second, "two"))
 	wantStatus(t, writer.ReplaceOutput(t.Context(), depot.RandomSlot(), nil), http.StatusForbidden)
 	wantStatus(t, writer.ReplaceOutput(t.Context(), first.Slot, make([]byte, 9<<10)), http.StatusConflict)
 
@@ -77,7 +77,7 @@ func TestWholeOutputReplacesItsPartsOnce(t *testing.T) {
 	f.server.store.retired.sweep(time.Now().Add(2 * keepPartsFor))
 	want(second, "")
 
-	must(t, f.put(room, second, "two"))
+	must(t, f.put(reservation, second, "two"))
 	wantStatus(t, writer.ReplaceOutput(t.Context(), first.Slot, []byte("other")), http.StatusConflict)
 	f.stop()
 	f.start()

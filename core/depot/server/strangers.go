@@ -150,7 +150,7 @@ func (s *strangers) count(r *http.Request, file *os.File) (_ io.Writer, release 
 // the disk until it is complete.
 func (s *Server) readTeamRequest(r *http.Request) (request depot.TeamRequest, signer string, err error) {
 	body := io.LimitReader(r.Body, maxSigned)
-	if r.ContentLength < 0 || r.ContentLength > maxRoomRequest {
+	if r.ContentLength < 0 || r.ContentLength > maxReservationRequest {
 		file, err := os.CreateTemp(s.store.incoming, "")
 		if err != nil {
 			return request, "", err

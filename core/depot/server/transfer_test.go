@@ -38,7 +38,7 @@ func (f *fixture) behindLink(faults badlink.Faults) *badlink.Link {
 }
 
 func (f *fixture) send(archive []byte) *wire.OrderFiles {
-	files, err := depot.SendFiles(f.t.Context(), f.room(depot.FilesLimit), depot.Route{}, bytes.NewReader(archive), true)
+	files, err := depot.SendFiles(f.t.Context(), f.reservation(depot.FilesLimit), depot.Route{}, bytes.NewReader(archive), true)
 	must(f.t, err)
 	return files
 }
@@ -123,12 +123,12 @@ func TestDownloadContinuesInAnotherProcess(t *testing.T) {
 
 func TestUploadContinuesWithAnotherWriter(t *testing.T) {
 	f := newFixture(t)
-	room := f.room(depot.FilesLimit)
+	reservation := f.reservation(depot.FilesLimit)
 	link := f.behindLink(badlink.Faults{OutageAfter: 3e6})
 	o := newObject()
 
 	data := string(randomBytes(4e6))
-	if err := f.put(room, o, data); !errors.Is(err, depot.ErrUnreachable) {
+	if err := f.put(reservation, o, data); !errors.Is(err, depot.ErrUnreachable) {
 		t.Fatalf("want an outage, got %v", err)
 	}
 
@@ -139,7 +139,7 @@ func TestUploadContinuesWithAnotherWriter(t *testing.T) {
 	}
 
 	for range 2 { // the repetition sends nothing
-		must(t, f.put(room, o, data))
+		must(t, f.put(reservation, o, data))
 	}
 
 	up, _ := link.Bytes()
@@ -166,7 +166,7 @@ func (f *fixture) awaitIdleUploads() {
 func TestUploadTakesOverFromRequestThatHangs(t *testing.T) {
 	f := newFixture(t)
 	o := newObject()
-	grant, err := f.room(depot.FilesLimit).Grant(o.Slot)
+	grant, err := f.reservation(depot.FilesLimit).Grant(o.Slot)
 	must(t, err)
 	data := randomBytes(1e5)
 
@@ -203,17 +203,17 @@ func TestUploadTakesOverFromRequestThatHangs(t *testing.T) {
 
 func TestUploadOfOtherBytesBeginsAgain(t *testing.T) {
 	f := newFixture(t)
-	room := f.room(depot.FilesLimit)
+	reservation := f.reservation(depot.FilesLimit)
 	link := f.behindLink(badlink.Faults{OutageAfter: 1e5})
 
 	o := newObject()
-	if f.put(room, o, string(randomBytes(2e5))) == nil {
+	if f.put(reservation, o, string(randomBytes(2e5))) == nil {
 		t.Fatal("want an outage")
 	}
 
 	link.Set(badlink.Faults{})
 	data := string(randomBytes(2e5))
-	must(t, f.put(room, o, data))
+	must(t, f.put(reservation, o, data))
 	if got, err := f.Get(t.Context(), o); string(got) != data {
 		t.Errorf("got other bytes, and %v", err)
 	}
@@ -288,7 +288,7 @@ func TestArchiveCannotUnpackToMoreThanItsOrderSays(t *testing.T) {
 
 func TestPiecesOfArchiveResumeIndependently(t *testing.T) {
 	f := newFixture(t)
-	room := f.room(depot.FilesLimit)
+	reservation := f.reservation(depot.FilesLimit)
 	link := f.behindLink(badlink.Faults{})
 	slot := newObject().Slot
 
@@ -297,7 +297,7 @@ func TestPiecesOfArchiveResumeIndependently(t *testing.T) {
 		o := depot.Object{Slot: slot, Stream: depot.Files, Number: number}
 		pieces[o] = string(randomBytes(2e6))
 		link.Set(badlink.Faults{OutageAfter: 1e6})
-		if err := f.put(room, o, pieces[o]); !errors.Is(err, depot.ErrUnreachable) {
+		if err := f.put(reservation, o, pieces[o]); !errors.Is(err, depot.ErrUnreachable) {
 			t.Fatalf("want an outage, got %v", err)
 		}
 		f.awaitIdleUploads() // resuming any sooner would discard what is still in the socket's buffer
@@ -305,7 +305,7 @@ func TestPiecesOfArchiveResumeIndependently(t *testing.T) {
 
 	for o, data := range pieces {
 		link.Set(badlink.Faults{})
-		must(t, f.put(room, o, data))
+		must(t, f.put(reservation, o, data))
 		up, _ := link.Bytes()
 		wantAtMost(t, "the rest of "+o.Name(), up, 1e6)
 		if got, err := f.Get(t.Context(), o); string(got) != data {

@@ -29,8 +29,8 @@ const (
 	maxEarly = 32 << 10
 	// maxCollected is how many bytes of output are buffered before they are flushed to the pipe.
 	maxCollected = 256 << 10
-	// frameRoom is the space reserved for a frame header in front of the collected output.
-	frameRoom = 9
+	// frameHeadroom is the space reserved for a frame header in front of the collected output.
+	frameHeadroom = 9
 )
 
 // Call is a command that the mux runs for its client, the program fleet. Package quick describes
@@ -88,7 +88,7 @@ func (s *Server) call(ctx context.Context, h mux.Hello, conn net.Conn) {
 	defer cancel()
 
 	c := &Call{Request: req, id: rand.Text(), server: s, ctx: ctx, conn: conn, pipe: pipe, ready: make(chan struct{}), gone: make(chan struct{}),
-		input: make(chan []byte, 1), spent: make(chan []byte, 1), frame: make([]byte, frameRoom, frameRoom+4096)}
+		input: make(chan []byte, 1), spent: make(chan []byte, 1), frame: make([]byte, frameHeadroom, frameHeadroom+4096)}
 	end := context.AfterFunc(ctx, func() { pipe.Close() }) // unblocks a write if the client has stopped reading
 	defer end()
 
@@ -337,7 +337,7 @@ func (w writer) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if !c.begun && len(c.early)+frameRoom+len(p) > maxEarly {
+	if !c.begun && len(c.early)+frameHeadroom+len(p) > maxEarly {
 		if !c.stream {
 			return 0, errNotBegun
 		}
@@ -364,13 +364,13 @@ func (c *Call) put(kind byte, p []byte) error {
 	}
 
 	for len(p) > 0 {
-		if c.kind != kind || len(c.frame) == frameRoom+maxCollected {
+		if c.kind != kind || len(c.frame) == frameHeadroom+maxCollected {
 			if err := c.flush(); err != nil {
 				return err
 			}
 			c.kind = kind
 		}
-		n := min(len(p), frameRoom+maxCollected-len(c.frame))
+		n := min(len(p), frameHeadroom+maxCollected-len(c.frame))
 		c.frame = append(c.frame, p[:n]...)
 		p = p[n:]
 	}
@@ -391,7 +391,7 @@ func (c *Call) Flush() error {
 
 // flush is like Flush. The caller holds c.mu.
 func (c *Call) flush() error {
-	n := len(c.frame) - frameRoom
+	n := len(c.frame) - frameHeadroom
 	if n == 0 {
 		return nil
 	}
@@ -400,7 +400,7 @@ func (c *Call) flush() error {
 	binary.BigEndian.PutUint64(c.frame[1:], uint64(n))
 	_, err := c.pipe.Write(c.frame)
 
-	c.frame = c.frame[:frameRoom]
+	c.frame = c.frame[:frameHeadroom]
 	if err != nil {
 		return net.ErrClosed // not EPIPE, because EPIPE means that the client cannot write its output
 	}

@@ -260,9 +260,9 @@ type capped struct {
 
 func (c *capped) Write(p []byte) (int, error) {
 	n := len(p)
-	if room := c.max - len(c.b); n > room {
+	if remaining := c.max - len(c.b); n > remaining {
 		c.over = true
-		p = p[:room]
+		p = p[:remaining]
 	}
 	c.b = append(c.b, p...)
 	return n, nil

@@ -166,12 +166,12 @@ func (h *InForce) Update(known Digest) Update {
 }
 
 // Pinned returns the update from which a party starts at the list in force (invariant 5). It has the history, the first
-// list, the list in force, and as many of the lists before that one as fit into "room" bytes.
-func (h *InForce) Pinned(room int) Update {
+// list, the list in force, and as many of the lists before that one as fit into "budget" bytes.
+func (h *InForce) Pinned(budget int) Update {
 	lists := h.Lists()
 	start := len(lists) - 1
-	for ; start > 0 && lists[start-1].File.sizeInUpdate() <= room; start-- {
-		room -= lists[start-1].File.sizeInUpdate()
+	for ; start > 0 && lists[start-1].File.sizeInUpdate() <= budget; start-- {
+		budget -= lists[start-1].File.sizeInUpdate()
 	}
 	u := Update{First: h.Head.Identity(), Head: h.Head.Digest, History: h.chain.history, Additions: h.keyFiles()}
 	u.Lists = []File{h.chain.first.File}

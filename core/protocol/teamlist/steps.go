@@ -8,13 +8,13 @@ import (
 // directStep is the size in bytes of the lists in a step that travels over SSH, or to the depot.
 const directStep = 2 << 20
 
-// Steps returns the steps that bring a party from the list "known" to the one in force. Each has at most "room" bytes of
+// Steps returns the steps that bring a party from the list "known" to the one in force. Each has at most "budget" bytes of
 // lists, or a single list. The party applies them when it then gets Update(h.Head.Digest).
-func (h *InForce) Steps(known Digest, room int) (steps []Update) {
+func (h *InForce) Steps(known Digest, budget int) (steps []Update) {
 	lacking := h.chain.Between(known, h.Head.Digest)
 	for reached := known; len(lacking) > 0; {
 		count := 1
-		for count < len(lacking) && sizeOf(h.chain.withBases(lacking[:count+1], reached)) <= room {
+		for count < len(lacking) && sizeOf(h.chain.withBases(lacking[:count+1], reached)) <= budget {
 			count++
 		}
 

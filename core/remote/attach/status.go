@@ -66,13 +66,13 @@ func (s *StatusLine) drawOnTop(text string) {
 // format shortens the text so that it fits into one row together with the suffix.
 func (s *StatusLine) format(text, suffix string) string {
 	text = printable.Line("fleet: " + s.machine + ": " + text)
-	switch room := command.TerminalWidth(s.call.Stderr) - 1; {
-	case room < 1: // the width is unknown
+	switch width := command.TerminalWidth(s.call.Stderr) - 1; {
+	case width < 1: // the width is unknown
 		return text + suffix
-	case room <= len(suffix):
-		return printable.Fit(text, room)
+	case width <= len(suffix):
+		return printable.Fit(text, width)
 	default:
-		return printable.Fit(text, room-len(suffix)) + suffix
+		return printable.Fit(text, width-len(suffix)) + suffix
 	}
 }
 

@@ -49,8 +49,8 @@ func (l *lines) Write(p []byte) (int, error) {
 			line, whole = p[:i+1], true
 		}
 
-		if room := maxLine - len(l.kept); len(line) > room {
-			line, whole = line[:room], true
+		if remaining := maxLine - len(l.kept); len(line) > remaining {
+			line, whole = line[:remaining], true
 		}
 
 		p = p[len(line):]

@@ -134,7 +134,7 @@ func (s *Screen) scanUTF8(b byte) {
 func (s *Screen) printASCII(output []byte) int {
 	g := s.grid()
 	n := 0
-	for room := min(s.cols-g.cursor.col, len(output)); n < room && isPrintableASCII(output[n]); {
+	for limit := min(s.cols-g.cursor.col, len(output)); n < limit && isPrintableASCII(output[n]); {
 		n++
 	}
 

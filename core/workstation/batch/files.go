@@ -28,9 +28,9 @@ type shipment struct {
 
 // filesFor returns the depot location of a job's --file files, and stores their digest in the job. It skips the upload
 // if the plane already has all the orders, or if an earlier submission of this batch uploaded the same files.
-func (p *Plan) filesFor(ctx context.Context, room depot.Reservation, job *Job, addressees []*Addressee) (*wire.OrderFiles, error) {
+func (p *Plan) filesFor(ctx context.Context, reservation depot.Reservation, job *Job, addressees []*Addressee) (*wire.OrderFiles, error) {
 	if job.KeptFiles != nil {
-		return job.KeptFiles(ctx, room)
+		return job.KeptFiles(ctx, reservation)
 	}
 	if job.Files.Empty() {
 		return nil, errFilesGone(p.request.Batch)
@@ -64,7 +64,7 @@ func (p *Plan) filesFor(ctx context.Context, room depot.Reservation, job *Job, a
 		}
 	}
 
-	return p.sendFiles(ctx, room, job)
+	return p.sendFiles(ctx, reservation, job)
 }
 
 // allSubmitted reports whether the plane already has every addressee's order.
@@ -100,15 +100,15 @@ func keepDigest(work *orderspec.Work, digest string) error {
 	return nil
 }
 
-// recordingRoom wraps a depot reservation so that an upload is recorded locally before any data is sent. If fleet
+// recordingReservation wraps a depot reservation so that an upload is recorded locally before any data is sent. If fleet
 // crashes midway, a later command can then delete the partial upload.
-type recordingRoom struct {
+type recordingReservation struct {
 	depot.Reservation
 	store  *Store
 	upload *Upload
 }
 
-func (r recordingRoom) Grant(slot depot.Slot, streams ...string) (wire.DepotGrant, error) {
+func (r recordingReservation) Grant(slot depot.Slot, streams ...string) (wire.DepotGrant, error) {
 	if deletion, given := depot.DeleteTokenFor(r.Reservation, slot); given {
 		r.upload.Slot = deletion.Slot
 		r.upload.Token = deletion.Token.Reveal()
@@ -117,9 +117,9 @@ func (r recordingRoom) Grant(slot depot.Slot, streams ...string) (wire.DepotGran
 	return r.Reservation.Grant(slot, streams...)
 }
 
-func (p *Plan) sendFiles(ctx context.Context, room depot.Reservation, job *Job) (*wire.OrderFiles, error) {
+func (p *Plan) sendFiles(ctx context.Context, reservation depot.Reservation, job *Job) (*wire.OrderFiles, error) {
 	c := p.by
-	u := &Upload{Batch: p.request.Batch, Submitter: c.Plane.Login().Person(), Depot: c.Depot.Name(), Until: room.Until()}
+	u := &Upload{Batch: p.request.Batch, Submitter: c.Plane.Login().Person(), Depot: c.Depot.Name(), Until: reservation.Until()}
 	p.shipments = append(p.shipments, shipment{Upload: u, job: job, fresh: true})
 
 	archive, done := Archive(job.Files)
@@ -128,7 +128,7 @@ func (p *Plan) sendFiles(ctx context.Context, room depot.Reservation, job *Job) 
 	// Agents gained compression in the same version as releases, so that feature tells whether they can decompress.
 	tooOld := func(a *Addressee) bool { return a.Lacks(wire.FeatureReleases) }
 	compress := p.keepsAbout && !slices.ContainsFunc(p.Addressees, tooOld)
-	files, err := depot.SendFiles(ctx, recordingRoom{room, c.Store, u}, c.Depot.Route, archive, compress)
+	files, err := depot.SendFiles(ctx, recordingReservation{reservation, c.Store, u}, c.Depot.Route, archive, compress)
 	if err != nil {
 		return nil, fmt.Errorf("cannot upload the files: %w", err)
 	}

@@ -19,8 +19,8 @@ const (
 	// fewLists is the size, in bytes, up to which an order simply carries all member lists. Above it, fleet asks the
 	// plane which list each machine already has.
 	fewLists = 16 << 10
-	// envelopeRoom is the overhead, in bytes, of an encrypted order beyond its text, signature and member lists.
-	envelopeRoom = 2 << 10
+	// envelopeOverhead is the overhead, in bytes, of an encrypted order beyond its text, signature and member lists.
+	envelopeOverhead = 2 << 10
 	// maxListsOfUpdate is the most member list data, in bytes, that an order to update the agent carries. Above it, the
 	// order carries none. An old agent cannot accept part of a long chain, so it would refuse the very order that
 	// updates it.
@@ -93,19 +93,19 @@ func withLists(update *teamlist.Update, signature []byte, textSize int) []byte {
 		return signature
 	}
 
-	room := wire.MaxSealedOrder - envelopeRoom - textSize - len(signature)
+	budget := wire.MaxSealedOrder - envelopeOverhead - textSize - len(signature)
 	u := *update
 	kept := 0
 	if len(u.History.Lists) > 0 {
 		kept = 1 // a shortened chain must still include the team's first list
 	}
 
-	for u.Size() > room && len(u.Lists) > 2*kept {
+	for u.Size() > budget && len(u.Lists) > 2*kept {
 		u.Lists = slices.Concat(u.Lists[:kept], u.Lists[kept+(len(u.Lists)-kept+7)/8:])
 	}
 
 	switch {
-	case u.Size() <= room:
+	case u.Size() <= budget:
 	case kept > 0:
 		u = *update
 		u.History = teamlist.History{}

@@ -20,7 +20,7 @@ func TestFullOrderKeepsLatestListsAndNamesHead(t *testing.T) { // R49
 		text := withLists(update, []byte("signature"), textSize)
 		got, err := teamlist.ParseUpdate(text)
 		if err != nil || got.Head != digest || len(got.Lists) == 0 || got.Lists[len(got.Lists)-1][0] != 199 ||
-			len(text)+textSize > wire.MaxSealedOrder-envelopeRoom {
+			len(text)+textSize > wire.MaxSealedOrder-envelopeOverhead {
 			t.Errorf("beside %d bytes, an order has %d lists in %d bytes: %v", textSize, len(got.Lists), len(text), err)
 		}
 	}

@@ -115,13 +115,13 @@ type Plan struct {
 	// addEach).
 	Withheld []*Addressee
 
-	by         *Client
-	request    Request
-	olderPlane bool
-	keepsAbout bool // the plane accepts wire.BatchSubmission.About
-	shipments  []shipment
-	drafts     []*recordDraft
-	noRoom     error // why output cannot go to the depot; reported only if an order is accepted
+	by             *Client
+	request        Request
+	olderPlane     bool
+	keepsAbout     bool // the plane accepts wire.BatchSubmission.About
+	shipments      []shipment
+	drafts         []*recordDraft
+	reservationErr error // why output cannot go to the depot; reported only if an order is accepted
 }
 
 // Prepare looks up each machine's encryption key, agent features, window and per-machine file. It returns an error if
@@ -222,9 +222,9 @@ func (p *Plan) Send(ctx context.Context) error {
 		p.sendInParts(ctx, ready)
 	}
 
-	if p.noRoom != nil && len(withoutError(ready)) > 0 {
-		p.by.Progress.Notef("fleet: %s; this batch's output will stay on the machines", p.noRoom)
-		if depot.IsFull(p.noRoom) {
+	if p.reservationErr != nil && len(withoutError(ready)) > 0 {
+		p.by.Progress.Notef("fleet: %s; this batch's output will stay on the machines", p.reservationErr)
+		if depot.IsFull(p.reservationErr) {
 			p.by.Progress.Notef("fleet: to make room, delete fetched files that you have saved, with fleet order free")
 		}
 	}

@@ -100,7 +100,7 @@ func (c *Client) signRelays(ctx context.Context, builtIn depot.Location, address
 	}
 
 	until := time.Now().Add(wire.RelayLife).UTC().Truncate(time.Second)
-	room, err := ReserveRelays(ctx, c.Progress, c.DepotClient(builtIn), c.Key, until)
+	reservation, err := ReserveRelays(ctx, c.Progress, c.DepotClient(builtIn), c.Key, until)
 	if err != nil {
 		return nil, err
 	}
@@ -109,7 +109,7 @@ func (c *Client) signRelays(ctx context.Context, builtIn depot.Location, address
 	relays := map[*Addressee]*localstate.Relay{}
 	for _, a := range addressees {
 		a.order = orderFor(a, 0, now)
-		if relays[a], err = a.addRelay(room, c.Plane.Login().Person(), until); err != nil {
+		if relays[a], err = a.addRelay(reservation, c.Plane.Login().Person(), until); err != nil {
 			return nil, err
 		}
 	}
@@ -118,22 +118,22 @@ func (c *Client) signRelays(ctx context.Context, builtIn depot.Location, address
 }
 
 // ReserveRelays asks a built-in depot for permission to relay connections until the given time.
-func ReserveRelays(ctx context.Context, progress Printer, client *depot.Client, key Key, until time.Time) (depot.RelayRoom, error) {
+func ReserveRelays(ctx context.Context, progress Printer, client *depot.Client, key Key, until time.Time) (depot.RelayReservation, error) {
 	need, err := signedBy(progress, key, depot.Need{Until: until})
 	if err != nil {
-		return depot.RelayRoom{}, err
+		return depot.RelayReservation{}, err
 	}
-	room, err := depot.BuiltIn{Client: client}.ReserveRelays(ctx, need)
+	reservation, err := depot.BuiltIn{Client: client}.ReserveRelays(ctx, need)
 	if errors.Is(err, depot.ErrNoRelays) {
 		err = fault.New(fault.Refused, "depot_too_old", "%w", err).
 			WithSteps(remedy.Fix("ask the depot's operator to install the new depotd and run systemctl restart depotd"))
 	}
-	return room, localstate.DepotFault(err)
+	return reservation, localstate.DepotFault(err)
 }
 
 // addRelay generates the keys for one relayed connection. It puts the machine's half into the addressee's order, and
 // returns the user's half.
-func (a *Addressee) addRelay(room depot.RelayRoom, person string, until time.Time) (*localstate.Relay, error) {
+func (a *Addressee) addRelay(reservation depot.RelayReservation, person string, until time.Time) (*localstate.Relay, error) {
 	public, private, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		return nil, err
@@ -149,7 +149,7 @@ func (a *Addressee) addRelay(room depot.RelayRoom, person string, until time.Tim
 		return nil, err
 	}
 
-	personPlace, machinePlace := room.NewPlace()
+	personPlace, machinePlace := reservation.NewPlace()
 	a.order.Relay = &wire.OrderRelay{Place: machinePlace, Key: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key))),
 		Authority: certifier.Seed(), Person: person, Until: wire.HashedTime{Time: until}}
 	a.signed.text, err = a.order.Text()

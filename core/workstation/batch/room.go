@@ -62,20 +62,20 @@ func (p *Plan) addDepot(ctx context.Context, addressees []*Addressee) error {
 	}
 
 	withFiles := slices.ContainsFunc(addressees, func(a *Addressee) bool { return a.job.Work.CarriesFiles() })
-	err := p.grantRoom(ctx, addressees, withFiles)
+	err := p.addGrants(ctx, addressees, withFiles)
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case err != nil && withFiles:
 		return fmt.Errorf("%w; nothing was submitted", localstate.DepotFault(err))
 	case err != nil:
-		p.noRoom = err
+		p.reservationErr = err
 	}
 
 	return nil
 }
 
-func (p *Plan) grantRoom(ctx context.Context, addressees []*Addressee, withFiles bool) error {
+func (p *Plan) addGrants(ctx context.Context, addressees []*Addressee, withFiles bool) error {
 	c := p.by
 	latest := slices.MaxFunc(addressees, func(x, y *Addressee) int { return x.order.ExpiresAt.Compare(y.order.ExpiresAt.Time) })
 	wanted := latest.order.ExpiresAt.Time
@@ -88,13 +88,13 @@ func (p *Plan) grantRoom(ctx context.Context, addressees []*Addressee, withFiles
 		return err
 	}
 
-	room, err := c.reserveRoom(ctx, wanted.Add(p.extraFileLife(wanted)), withFiles)
+	reservation, err := c.reserveStorage(ctx, wanted.Add(p.extraFileLife(wanted)), withFiles)
 	if err != nil {
 		return err
 	}
 
 	for _, a := range addressees {
-		if err := a.expireBefore(room.Until()); err != nil {
+		if err := a.expireBefore(reservation.Until()); err != nil {
 			return err
 		}
 	}
@@ -108,11 +108,11 @@ func (p *Plan) grantRoom(ctx context.Context, addressees []*Addressee, withFiles
 	files := map[*Job]*wire.OrderFiles{}
 	for _, a := range addressees {
 		if len(a.job.Work.Files) > 0 && files[a.job] == nil {
-			if files[a.job], err = p.filesFor(ctx, room, a.job, addressees); err != nil {
+			if files[a.job], err = p.filesFor(ctx, reservation, a.job, addressees); err != nil {
 				return err
 			}
 		}
-		grant, err := a.grantIn(room)
+		grant, err := a.grantIn(reservation)
 		if err != nil {
 			return err
 		}
@@ -122,35 +122,35 @@ func (p *Plan) grantRoom(ctx context.Context, addressees []*Addressee, withFiles
 	return nil
 }
 
-// reserveRoom reserves depot storage for orders that expire at the given time. It reuses the command's previous
+// reserveStorage reserves depot storage for orders that expire at the given time. It reuses the command's previous
 // reservation if that is sufficient, so that a command with several batches needs only one touch of a security key for
 // storage.
-func (c *Client) reserveRoom(ctx context.Context, expires time.Time, withFiles bool) (depot.Reservation, error) {
+func (c *Client) reserveStorage(ctx context.Context, expires time.Time, withFiles bool) (depot.Reservation, error) {
 	need := depot.Need{Until: expires.Add(outputLife), LimitBytes: depot.OutputLimit, Files: withFiles, Urgent: c.Urgent}
 	if withFiles {
 		need.LimitBytes += depot.FilesLimit
 	}
 
 	const slack = time.Hour // lets a reservation from earlier in this command still qualify
-	if c.room != nil && need.Until.Before(c.roomNeed.Until.Add(slack)) && need.LimitBytes <= c.roomNeed.LimitBytes && need.Urgent == c.roomNeed.Urgent {
-		return c.room, nil
+	if c.reservation != nil && need.Until.Before(c.reservedNeed.Until.Add(slack)) && need.LimitBytes <= c.reservedNeed.LimitBytes && need.Urgent == c.reservedNeed.Urgent {
+		return c.reservation, nil
 	}
 
-	room, err := Reserve(ctx, c.Progress, c.Depot, c.Key, need)
+	reservation, err := Reserve(ctx, c.Progress, c.Depot, c.Key, need)
 	if err != nil {
 		return nil, err
 	}
 
-	c.room, c.roomNeed = room, need
-	return room, nil
+	c.reservation, c.reservedNeed = reservation, need
+	return reservation, nil
 }
 
-// Room reserves depot storage for files, and for the output of orders that expire by the given time.
-func (c *Client) Room(ctx context.Context, expires time.Time) (depot.Reservation, error) {
+// ReserveForFiles reserves depot storage for files, and for the output of orders that expire by the given time.
+func (c *Client) ReserveForFiles(ctx context.Context, expires time.Time) (depot.Reservation, error) {
 	if err := c.Depot.LearnUploads(ctx, c.Dirs, false); err != nil {
 		return nil, err
 	}
-	return c.reserveRoom(ctx, expires, true)
+	return c.reserveStorage(ctx, expires, true)
 }
 
 // forPuts ends the "too old" error for an agent or plane without wire.FeatureDepotPuts.
@@ -183,18 +183,18 @@ func (c *Client) ableToUpload(addressees []*Addressee) (able []*Addressee, err e
 }
 
 // grantIn returns the URLs that let the machine upload its order's output, and any fetched files.
-func (a *Addressee) grantIn(room depot.Reservation) (wire.DepotGrant, error) {
+func (a *Addressee) grantIn(reservation depot.Reservation) (wire.DepotGrant, error) {
 	o := a.order
 	slot := depot.SlotOf(o.Audience, o.Machine, o.ID, o.ExpiresAt.Time)
 	if a.withoutPuts != nil {
-		if grant, accepted := s3.FormOf(room, slot); accepted {
+		if grant, accepted := s3.FormOf(reservation, slot); accepted {
 			return grant, nil
 		}
 	}
 	if len(a.job.Work.Fetch) > 0 {
-		return room.Grant(slot, depot.Output, depot.Fetched)
+		return reservation.Grant(slot, depot.Output, depot.Fetched)
 	}
-	return room.Grant(slot, depot.Output)
+	return reservation.Grant(slot, depot.Output)
 }
 
 // checkLatestList sets c.lacksList if this workstation is missing a member list, so that the output is not encrypted

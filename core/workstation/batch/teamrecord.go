@@ -137,7 +137,7 @@ func parseRecord(v *teamdir.View, opened []byte) (*teamRecord, error) {
 // RecordExpiry returns when a batch record in the depot expires. If the key cannot read the record, it returns an upper
 // bound.
 func RecordExpiry(v *teamdir.View, key *depot.Key, item depot.ShelfItem, file []byte) time.Time {
-	latest := item.At.Add(depot.MaxRoomLife + recordKeptFor)
+	latest := item.At.Add(depot.MaxReservationLifetime + recordKeptFor)
 	opened, err := key.Open(file)
 	if err != nil {
 		return latest

@@ -32,14 +32,14 @@ type recordDraft struct {
 // extraFileLife returns how much longer than usual the depot must keep the files that a team's batch uploads. A
 // colleague has no other copy of them, so they should stay for as long as the batch can be retried, which is
 // recordKeptFor after its orders expire. The result is smaller if the reservation would otherwise exceed
-// depot.MaxRoomLife.
+// depot.MaxReservationLifetime.
 func (p *Plan) extraFileLife(expires time.Time) time.Duration {
 	uploads := slices.ContainsFunc(p.request.Jobs, func(j Job) bool { return len(j.Work.Files) > 0 && j.KeptFiles == nil })
 	if !uploads || !p.by.Plane.Team().Mode().HasChain() {
 		return 0
 	}
 	const clocksDiffer = 2 * time.Hour
-	return min(recordKeptFor, depot.MaxRoomLife-clocksDiffer-time.Until(expires)) - outputLife
+	return min(recordKeptFor, depot.MaxReservationLifetime-clocksDiffer-time.Until(expires)) - outputLife
 }
 
 // draftTeamRecords prepares an unsigned team record for each job whose orders use the depot. It does nothing unless the
@@ -126,7 +126,7 @@ func (p *Plan) storeTeamRecords(ctx context.Context) {
 	for _, d := range p.drafts {
 		file, err := sealRecord(c.outputReaders(), d.signed)
 		if err == nil {
-			err = c.shelf().Put(ctx, c.room, d.name, file, d.until)
+			err = c.shelf().Put(ctx, c.reservation, d.name, file, d.until)
 		}
 		if err != nil {
 			noteFault(c.Progress, "your team cannot see or retry this batch's command", err)
@@ -146,7 +146,7 @@ func (p *Plan) deleteUnusedTeamRecords(ctx context.Context) {
 			return a.job == d.job && a.order != nil && (a.lost || a.Order.ExpiresAt.Equal(a.order.ExpiresAt.Time))
 		})
 		if d.stored && !used {
-			p.by.shelf().Delete(ctx, p.by.room, d.name) // on an error, the record stays until it expires
+			p.by.shelf().Delete(ctx, p.by.reservation, d.name) // on an error, the record stays until it expires
 		}
 	}
 }

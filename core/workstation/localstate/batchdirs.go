@@ -84,10 +84,10 @@ func (d BatchDir) sweep(now time.Time) error {
 		return cmp.Or(b.ModTime().Compare(a.ModTime()), cmp.Compare(a.Name(), b.Name()))
 	})
 
-	room := int64(submittedBytes)
+	budget := int64(submittedBytes)
 	for i, st := range files {
-		room -= st.Size()
-		if i < maxSubmitted && room >= 0 && now.Sub(st.ModTime()) < submittedFor {
+		budget -= st.Size()
+		if i < maxSubmitted && budget >= 0 && now.Sub(st.ModTime()) < submittedFor {
 			continue
 		}
 		if rerr := os.Remove(d.Path(st.Name())); err == nil && !os.IsNotExist(rerr) {

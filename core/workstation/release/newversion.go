@@ -141,14 +141,14 @@ func (s *sender) storeParts(ctx context.Context, r *history.Release, v *history.
 }
 
 func (s *sender) storeFiles(ctx context.Context, r *history.Release, v *history.Revision, job *batch.Job) error {
-	room, err := s.shelf.Room(ctx)
+	reservation, err := s.shelf.Reserve(ctx)
 	if err != nil {
 		return err
 	}
 
 	work := v.Content
 	archive, done := batch.Archive(job.Files)
-	work.Files, err = depot.KeepFiles(ctx, s.shelf.CachedFiles(), room, history.FilesPrefix(v.Release, v.Number), archive)
+	work.Files, err = depot.KeepFiles(ctx, s.shelf.CachedFiles(), reservation, history.FilesPrefix(v.Release, v.Number), archive)
 
 	done()
 	if err != nil {

@@ -157,13 +157,13 @@ func (s *sender) filesSource(r *history.Release, ready *prepared) func(context.C
 		}
 	}
 
-	return func(ctx context.Context, room depot.Reservation) (*wire.OrderFiles, error) {
+	return func(ctx context.Context, reservation depot.Reservation) (*wire.OrderFiles, error) {
 		files := cmp.Or(uploaded, v.Content.Files) // a new version has its files only after the upload
 		patches := v.Content.Patches()
 		if !ready.hasOwnPatches && files.SizeBytes >= planner.MinPatched {
-			patches = s.withMissingPatches(ctx, r, ready, files, room.Until())
+			patches = s.withMissingPatches(ctx, r, ready, files, reservation.Until())
 		}
-		return files.Offer(ctx, s.shelf.Store, room, s.client.Depot.Route, patches)
+		return files.Offer(ctx, s.shelf.Store, reservation, s.client.Depot.Route, patches)
 	}
 }
 
@@ -195,8 +195,8 @@ type expiringShelf struct {
 	until time.Time
 }
 
-func (s expiringShelf) Put(ctx context.Context, room depot.Reservation, name string, data []byte, _ time.Time) error {
-	return s.Shelf.Put(ctx, room, name, data, s.until)
+func (s expiringShelf) Put(ctx context.Context, reservation depot.Reservation, name string, data []byte, _ time.Time) error {
+	return s.Shelf.Put(ctx, reservation, name, data, s.until)
 }
 
 func (s *sender) noteNoPatch(ready *prepared, base string, size int64, cause error) {
@@ -267,12 +267,12 @@ func (m *patchMaker) makeOne(ctx context.Context, prefix, base string) (_ *depot
 		return nil, err
 	}
 
-	room, err := m.shelf.Room(ctx)
+	reservation, err := m.shelf.Reserve(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	kept, err := depot.KeepFiles(ctx, m.store, room, prefix, made)
+	kept, err := depot.KeepFiles(ctx, m.store, reservation, prefix, made)
 	if err != nil {
 		return nil, errors.Join(err, m.dropFiles(ctx, m.release, kept))
 	}

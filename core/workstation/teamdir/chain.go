@@ -52,10 +52,10 @@ func (n *named) add(name string, f teamlist.File) {
 }
 
 // readAll reads the files in a subdirectory whose names pass "wanted". It returns those that have a valid signature and
-// fit the memory budget "room", and reports the others as problems. It skips duplicates silently.
-func (r *reader) readAll(sub string, wanted func(name string) bool, room *room) (all named) {
+// fit the memory budget, and reports the others as problems. It skips duplicates silently.
+func (r *reader) readAll(sub string, wanted func(name string) bool, budget *budget) (all named) {
 	for _, f := range r.acceptedBefore(sub).files {
-		room.accepted[f.Digest()] = f
+		budget.accepted[f.Digest()] = f
 	}
 
 	found, err := names(r.dir, sub)
@@ -75,7 +75,7 @@ func (r *reader) readAll(sub string, wanted func(name string) bool, room *room) 
 			signer, err = f.Signer()
 		}
 		if err == nil {
-			err = room.take(f, signer)
+			err = budget.take(f, signer)
 		}
 		if err == nil {
 			all.add(name, f)
@@ -302,7 +302,7 @@ func withoutVoid(chain *teamlist.Chain, head *teamlist.Signed, sides []*teamlist
 // readAdditions reads the keys and workstations that members added for themselves, and fills in View.People. It returns
 // the addition files that it found in the directory.
 func (r *reader) readAdditions(head *teamlist.Signed) []teamlist.File {
-	found := r.readAll(PeopleDir, func(string) bool { return true }, newRoom(additionsRoom, &head.Roster, hasFullKey(&head.Roster)))
+	found := r.readAll(PeopleDir, func(string) bool { return true }, newBudget(additionsBudget, &head.Roster, hasFullKey(&head.Roster)))
 	chain := r.next.Chain.chain
 	inCheckout, failures := chain.InForceAt(head, found.files)
 

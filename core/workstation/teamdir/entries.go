@@ -311,7 +311,7 @@ func (r *reader) signedChanges() (signed []acceptedChange, present map[teamlist.
 	}
 
 	present = map[teamlist.Digest]bool{}
-	room := newRoom(changesRoom, &r.next.View.List.Roster, r.counts)
+	budget := newBudget(changesBudget, &r.next.View.List.Roster, r.counts)
 	for _, sub := range []string{SettingsDir, MachinesDir, ImagesDir} {
 		found, err := names(r.dir, sub)
 		if err != nil {
@@ -330,7 +330,7 @@ func (r *reader) signedChanges() (signed []acceptedChange, present map[teamlist.
 				c.Signer, err = f.Signer()
 			}
 			if err == nil && r.hasCounted(c.Signer) {
-				err = room.take(f, c.Signer)
+				err = budget.take(f, c.Signer)
 			}
 
 			switch {

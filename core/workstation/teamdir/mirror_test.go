@@ -123,19 +123,19 @@ func TestOnlyPresentKeysReadShelf(t *testing.T) { // R46
 	identity := string(dana.accepted.View.Chain.Identity)
 	shelf := d.as(mo).Shelf(identity)
 	stranger := depot.BuiltIn{Client: d.client}.Shelf(identity)
-	room, err := d.as(mo).Reserve(ctx, depot.Need{Until: time.Now().Add(time.Hour), LimitBytes: 1, Sign: mo.signIn(wire.NamespaceRoom)})
+	reservation, err := d.as(mo).Reserve(ctx, depot.Need{Until: time.Now().Add(time.Hour), LimitBytes: 1, Sign: mo.signIn(wire.NamespaceRoom)})
 	must(t, err)
-	must(t, shelf.Put(ctx, room, "a/files.1.0", []byte("x"), time.Time{}))
+	must(t, shelf.Put(ctx, reservation, "a/files.1.0", []byte("x"), time.Time{}))
 
 	earlier := dana.accepted.View.ListDigest
 	dana.moveTo(d, mo)
 	const name = "a/files.2.0"
-	if err := depot.SealedUnder(shelf, earlier).Put(ctx, room, name, []byte("x"), time.Time{}); !depot.HasStatus(err, http.StatusConflict) {
+	if err := depot.SealedUnder(shelf, earlier).Put(ctx, reservation, name, []byte("x"), time.Time{}); !depot.HasStatus(err, http.StatusConflict) {
 		t.Errorf("under an earlier list: %v", err)
 	}
 
-	must(t, depot.SealedUnder(shelf, dana.accepted.View.ListDigest).Put(ctx, room, name, []byte("x"), time.Time{}))
-	link, err := shelf.ObjectURL(room, name)
+	must(t, depot.SealedUnder(shelf, dana.accepted.View.ListDigest).Put(ctx, reservation, name, []byte("x"), time.Time{}))
+	link, err := shelf.ObjectURL(reservation, name)
 	must(t, err)
 
 	reads := func(s depot.Shelf, link string) [3]bool {

@@ -9,19 +9,19 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// The memory budgets, in bytes, for each kind of file during one Read (invariant 6). See type room.
+// The memory budgets, in bytes, for each kind of file during one Read (invariant 6). See type budget.
 const (
-	// membersRoom is the budget for all files signed by current full keys. It is far above teamlist.MaxTeamBytes because a team
+	// membersBudget is the budget for all files signed by current full keys. It is far above teamlist.MaxTeamBytes because a team
 	// at that limit must still be able to remove every key, and each removal adds another member list.
-	membersRoom = 160 << 20
-	// reservedRoom is split into one private share for each full key in the member list. The same amount again is split
+	membersBudget = 160 << 20
+	// reservedBudget is split into one private share for each full key in the member list. The same amount again is split
 	// among the removed and limited keys.
-	reservedRoom = 32 << 20
+	reservedBudget = 32 << 20
 	// These budgets are for files that no current full key signed. Removed and limited keys share one budget of this
 	// size, and unknown keys share another.
-	listsRoom     = teamlist.MaxTeamBytes + 4<<20
-	additionsRoom = 4 << 20
-	changesRoom   = 4 * maxChange
+	listsBudget     = teamlist.MaxTeamBytes + 4<<20
+	additionsBudget = 4 << 20
+	changesBudget   = 4 * maxChange
 
 	// maxSignature limits everything in a file after the signed text. The signature does not cover that part, so anyone
 	// could pad it. The limit is ample for the largest RSA key.
@@ -36,12 +36,12 @@ type signedText struct {
 	signer string
 }
 
-// room is a memory budget for signed files, which stops someone from crowding out valid files by flooding the
+// budget limits the memory for signed files, which stops someone from crowding out valid files by flooding the
 // directory.
 //
 // There are three shared pools: for full keys, for removed and limited keys, and for unknown keys. Each key in the
 // member list also has a private share, which it uses once its pool is empty.
-type room struct {
+type budget struct {
 	isMember func(fingerprint string) bool
 	// The remaining budgets, in bytes.
 	shares                     map[string]int // by fingerprint
@@ -51,8 +51,8 @@ type room struct {
 	has      map[signedText]bool
 }
 
-func newRoom(others int, roster *teamlist.Roster, isMember func(fingerprint string) bool) *room {
-	r := &room{isMember: isMember, shares: map[string]int{}, members: membersRoom, former: others, strangers: others,
+func newBudget(others int, roster *teamlist.Roster, isMember func(fingerprint string) bool) *budget {
+	b := &budget{isMember: isMember, shares: map[string]int{}, members: membersBudget, former: others, strangers: others,
 		accepted: map[teamlist.Digest]teamlist.File{}, has: map[signedText]bool{}}
 	var full []teamlist.Key
 
@@ -70,47 +70,47 @@ func newRoom(others int, roster *teamlist.Roster, isMember func(fingerprint stri
 	}
 
 	for _, key := range rest {
-		r.shares[key] = reservedRoom / len(rest)
+		b.shares[key] = reservedBudget / len(rest)
 	}
 
 	for _, key := range full {
-		share := reservedRoom / len(full)
+		share := reservedBudget / len(full)
 		if key.Admin { // an administrator must always have space for one more member list
 			share = max(share, teamlist.MaxFile)
 		}
-		r.shares[key.Fingerprint] = share
+		b.shares[key.Fingerprint] = share
 	}
 
-	return r
+	return b
 }
 
 // take charges a verified file to its signer's budget. It returns an error if the file does not fit or is a duplicate,
 // and the caller must then drop it.
-func (r *room) take(f teamlist.File, signer string) error {
-	share, isNamed := r.shares[signer]
-	common := &r.strangers
-	if r.isMember(signer) {
-		common = &r.members
+func (b *budget) take(f teamlist.File, signer string) error {
+	share, isNamed := b.shares[signer]
+	common := &b.strangers
+	if b.isMember(signer) {
+		common = &b.members
 	} else if isNamed {
-		common = &r.former
+		common = &b.former
 	}
 
 	text := signedText{f.Digest(), signer}
 	switch {
 	case len(f)-len(f.Text()) > maxSignature:
 		return errors.New("its signature is too long")
-	case r.has[text]:
+	case b.has[text]:
 		return errCopy
-	case slices.Equal(r.accepted[text.digest], f):
+	case slices.Equal(b.accepted[text.digest], f):
 	case len(f) <= *common:
 		*common -= len(f)
 	case len(f) <= share:
-		r.shares[signer] -= len(f)
+		b.shares[signer] -= len(f)
 	default:
 		return errors.New("it and the related files together exceed the size limit")
 	}
 
-	r.has[text] = true
+	b.has[text] = true
 	return nil
 }
 
@@ -134,7 +134,7 @@ func (r *reader) readChainLists(was *View) named {
 	isMember := func(fingerprint string) bool {
 		return isFull(fingerprint) || (was.ListDigest == "" && fingerprint == was.Anchor)
 	}
-	return r.readAll(ListsDir, isListName, newRoom(listsRoom, roster, isMember))
+	return r.readAll(ListsDir, isListName, newBudget(listsBudget, roster, isMember))
 }
 
 // pinnedRoster returns the members of the list with this digest, or an empty roster. It reads one file at a time,

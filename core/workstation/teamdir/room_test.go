@@ -18,12 +18,12 @@ func TestPushedFilesHaveLimitedTotal(t *testing.T) { // R46
 
 	genuine := dana.accepted.Chain.inForce.Head.File
 	for name, test := range map[string]struct {
-		file func(i int) teamlist.File
-		room int
+		file   func(i int) teamlist.File
+		budget int
 	}{
 		"unsigned":      {file: func(int) teamlist.File { return teamlist.File(filler) }},
 		"padded copies": {file: func(i int) teamlist.File { return slices.Concat(genuine, []byte(filler[:i<<10])) }},
-		"signed by a stranger": {room: listsRoom, file: func(i int) teamlist.File {
+		"signed by a stranger": {budget: listsBudget, file: func(i int) teamlist.File {
 			f, err := teamlist.Sign([]byte(filler[i:]), stranger)
 			must(t, err)
 			return f
@@ -37,7 +37,7 @@ func TestPushedFilesHaveLimitedTotal(t *testing.T) { // R46
 
 			r := &reader{dir: dir, previous: &Accepted{}, next: &Accepted{}}
 			lists := r.readChainLists(&View{Anchor: string(mo.accepted.View.Chain.Pin)}).files
-			if held := len(slices.Concat(lists...)); held > test.room+2*maxSignature {
+			if held := len(slices.Concat(lists...)); held > test.budget+2*maxSignature {
 				t.Errorf("the reader holds %d bytes", held)
 			}
 			if pinnedList(lists, string(genuine.Digest())) == nil {
@@ -47,7 +47,7 @@ func TestPushedFilesHaveLimitedTotal(t *testing.T) { // R46
 	}
 }
 
-func TestFullRoomBlocksNoRemoval(t *testing.T) { // R46
+func TestExhaustedBudgetBlocksNoRemoval(t *testing.T) { // R46
 	dana, ada, mo := newTeam(t)
 	ada.editList(true, removing(dana.person))
 	before := ada.accepted
@@ -61,20 +61,20 @@ func TestFullRoomBlocksNoRemoval(t *testing.T) { // R46
 		"a new computer":                       {&Accepted{}, []string{mo.fingerprint()}},
 		"accepted lists of a key without room": {before, []string{mo.fingerprint(), dana.fingerprint()}},
 	} {
-		room := newRoom(0, roster, hasFullKey(roster))
-		room.members = 0
+		budget := newBudget(0, roster, hasFullKey(roster))
+		budget.members = 0
 		for _, key := range test.usedUp {
-			room.shares[key] = 0
+			budget.shares[key] = 0
 		}
 
 		r := &reader{dir: ada.dir, previous: test.previous, next: &Accepted{}}
-		if lists := r.readAll(ListsDir, isListName, room); len(lists.files) != 4 {
+		if lists := r.readAll(ListsDir, isListName, budget); len(lists.files) != 4 {
 			t.Errorf("%s: got only %q", name, lists.names)
 		}
 
 		again, err := teamlist.Sign(before.Chain.inForce.Head.File.Text(), ownKey{mo.Signer})
 		must(t, err)
-		if room.take(again, mo.fingerprint()) == nil {
+		if budget.take(again, mo.fingerprint()) == nil {
 			t.Errorf("%s: a key has exceeded its share", name)
 		}
 	}

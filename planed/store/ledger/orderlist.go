@@ -90,9 +90,9 @@ func (q *orderSearch) step(t Reader) (page []*order.Order, err error) {
 		return nil, err
 	}
 
-	if room := q.Limit - len(q.found); len(page) > room {
-		q.next = page[room].Number + 1
-		page = page[:room]
+	if remaining := q.Limit - len(q.found); len(page) > remaining {
+		q.next = page[remaining].Number + 1
+		page = page[:remaining]
 	}
 
 	q.found = append(q.found, page...)

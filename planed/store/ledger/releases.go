@@ -76,7 +76,7 @@ func (t *tx) putAbout(b *order.Batch, about *wire.BatchAbout) error {
 	}
 
 	if !known {
-		if room, err := t.makeRoomForRelease(b.Managed); !room {
+		if hasRoom, err := t.makeRoomForRelease(b.Managed); !hasRoom {
 			return err
 		}
 	}
@@ -86,7 +86,7 @@ func (t *tx) putAbout(b *order.Batch, about *wire.BatchAbout) error {
 }
 
 // makeRoomForRelease applies order.MaxReleases. A managed release makes room only for another one.
-func (t *tx) makeRoomForRelease(managed bool) (room bool, err error) {
+func (t *tx) makeRoomForRelease(managed bool) (hasRoom bool, err error) {
 	var first *order.Release
 	n := 0
 	err = each(t, Releases, func(_ string, r order.Release) error {

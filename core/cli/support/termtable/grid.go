@@ -156,9 +156,9 @@ func (t *Grid) widths(limit int) []int {
 	return widths
 }
 
-// room returns the width to lay the table out for. If the rows would wrap even when fully truncated, it allows two
+// layoutWidth returns the width to lay the table out for. If the rows would wrap even when fully truncated, it allows two
 // lines per row, since truncating names would gain nothing.
-func (t *Grid) room(s Screen) int {
+func (t *Grid) layoutWidth(s Screen) int {
 	if t.width(0) > s.Width {
 		return 2 * s.Width
 	}
@@ -241,7 +241,7 @@ func (t *Grid) Write(s Screen) error {
 		}
 	}
 
-	widths := t.widths(t.room(s))
+	widths := t.widths(t.layoutWidth(s))
 	var b strings.Builder
 	writeRow := func(cells []Cell) {
 		at := 0 // the cursor position; padding is deferred to avoid trailing spaces

@@ -48,7 +48,7 @@ type Copied struct {
 // copying is the state of one Copy.Run.
 type copying struct {
 	Copy
-	room depot.Reservation
+	reservation depot.Reservation
 
 	mu            sync.Mutex
 	left          map[string]int // the number of objects to copy, by release
@@ -134,7 +134,7 @@ func (c *copying) copyAll(ctx context.Context, releases map[string]stages, recor
 	if c.total == 0 {
 		return nil
 	}
-	if c.room, err = c.Reserve(); err != nil {
+	if c.reservation, err = c.Reserve(); err != nil {
 		return err
 	}
 
@@ -204,7 +204,7 @@ func (c *copying) copyObject(ctx context.Context, item depot.ShelfItem) error {
 		}
 	}
 
-	return c.To.Put(ctx, c.room, item.Name, data, until)
+	return c.To.Put(ctx, c.reservation, item.Name, data, until)
 }
 
 func (c *copying) count(item depot.ShelfItem) {

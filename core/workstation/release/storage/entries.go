@@ -293,14 +293,14 @@ func (s *EntrySet) Store(ctx context.Context) error {
 const partBytes = 3 << 20
 
 func inParts[T history.Entry | *wire.OrderEach](all map[string]T, size func(T) int) (parts []map[string]T) {
-	room := 0
+	budget := 0
 	for key, value := range all {
-		if room <= 0 {
+		if budget <= 0 {
 			parts = append(parts, map[string]T{})
-			room = partBytes
+			budget = partBytes
 		}
 		parts[len(parts)-1][key] = value
-		room -= len(key) + size(value)
+		budget -= len(key) + size(value)
 	}
 	return parts
 }

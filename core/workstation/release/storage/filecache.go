@@ -55,8 +55,8 @@ func (c fileCache) Get(ctx context.Context, name string) ([]byte, error) {
 	return data, err
 }
 
-func (c fileCache) Put(ctx context.Context, room depot.Reservation, name string, data []byte, until time.Time) error {
-	err := c.Shelf.Put(ctx, room, name, data, until)
+func (c fileCache) Put(ctx context.Context, reservation depot.Reservation, name string, data []byte, until time.Time) error {
+	err := c.Shelf.Put(ctx, reservation, name, data, until)
 	if err == nil {
 		c.keep(name, data)
 	}

@@ -114,7 +114,7 @@ func WriteDocument[T history.Document](ctx context.Context, s *Shelf, r *history
 
 // WriteText is WriteDocument for a document that is encoded already.
 func (s *Shelf) WriteText(ctx context.Context, r *history.Release, h history.Header, text []byte, what string) error {
-	room, err := s.Room(ctx)
+	reservation, err := s.Reserve(ctx)
 	if err != nil {
 		return err
 	}
@@ -140,7 +140,7 @@ func (s *Shelf) WriteText(ctx context.Context, r *history.Release, h history.Hea
 		store = depot.SealedUnder(store, string(s.Team.Chain.Pin))
 	}
 
-	if err := store.Put(ctx, room, o.Name, file, time.Time{}); err != nil {
+	if err := store.Put(ctx, reservation, o.Name, file, time.Time{}); err != nil {
 		return localstate.DepotFault(fmt.Errorf("cannot store %s: %w", what, err))
 	}
 
@@ -158,12 +158,12 @@ func (s *Shelf) Remove(ctx context.Context, r *history.Release, objects []histor
 		return nil
 	}
 
-	room, err := s.Room(ctx)
+	reservation, err := s.Reserve(ctx)
 	if err != nil {
 		return err
 	}
 
-	if err := depot.DeleteMany(ctx, s.Store, room, namesOfObjects(objects)); err != nil {
+	if err := depot.DeleteMany(ctx, s.Store, reservation, namesOfObjects(objects)); err != nil {
 		return localstate.DepotFault(err)
 	}
 
@@ -176,10 +176,10 @@ func (s *Shelf) Remove(ctx context.Context, r *history.Release, objects []histor
 	return nil
 }
 
-// Room returns a reservation for writing to the depot. The command's batches share it, unless they need a later expiry.
-func (s *Shelf) Room(ctx context.Context) (depot.Reservation, error) {
-	room, err := s.Client.Room(ctx, time.Now().Add(history.OrderLife))
-	return room, localstate.DepotFault(err)
+// Reserve returns a reservation for writing to the depot. The command's batches share it, unless they need a later expiry.
+func (s *Shelf) Reserve(ctx context.Context) (depot.Reservation, error) {
+	reservation, err := s.Client.ReserveForFiles(ctx, time.Now().Add(history.OrderLife))
+	return reservation, localstate.DepotFault(err)
 }
 
 // OwnKey returns the key that signs for this command, with its rights.
