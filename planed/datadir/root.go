@@ -142,11 +142,11 @@ func UseNextRoot(dir string) error {
 	if _, err := Update(dir, func(p *Plane) { p.CAPin = ca.Pin(next) }); err != nil {
 		return err
 	}
-	return tidyRoots(dir, next)
+	return cleanUpRoots(dir, next)
 }
 
-// tidyRoots moves the next root's files to their final names. plane.json must already pin that root.
-func tidyRoots(dir string, root *x509.Certificate) error {
+// cleanUpRoots moves the next root's files to their final names. plane.json must already pin that root.
+func cleanUpRoots(dir string, root *x509.Certificate) error {
 	at := func(name string) string { return filepath.Join(dir, name) }
 	inter, err := certIfAny(dir, fileIntermediate)
 	if err != nil {
@@ -176,7 +176,7 @@ func DropNextRoot(dir string) error {
 	if next, err := NextRoot(dir); err != nil {
 		return err
 	} else if next != nil && ca.Pin(next) == p.CAPin {
-		return tidyRoots(dir, next)
+		return cleanUpRoots(dir, next)
 	}
 
 	issued, err := certIfAny(dir, nextIntermediate)

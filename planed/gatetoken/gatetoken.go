@@ -109,9 +109,9 @@ var errEmpty = errors.New("run planed gate new FILE to create a token")
 // Files holds the tokens that were read from the gate token files.
 type Files struct {
 	primary, secondary *token
-	// untidy is true if the files on disk need cleaning up. Either a crash in Erase left the same token in both
+	// needsCleanup is true if the files on disk need cleaning up. Either a crash in Erase left the same token in both
 	// files, or this replica has not yet written the current tokens to disk.
-	untidy bool
+	needsCleanup bool
 }
 
 func (f Files) tokens() []*token {
@@ -186,7 +186,7 @@ func (g *Gate) Read() (Files, error) {
 	case err != nil:
 		return Files{}, err
 	case secret.Match(f.secondary.value.Digest(), f.primary.value.Digest()) >= 0:
-		f.secondary, f.untidy = nil, true
+		f.secondary, f.needsCleanup = nil, true
 	case f.secondary.version == f.primary.version:
 		return Files{}, fmt.Errorf("cannot use the gate tokens: %s and %s contain different values for version %d", g.primary, g.secondary, f.primary.version)
 	}
@@ -326,7 +326,7 @@ func (g *Gate) Only(version int64) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	h := g.loaded
-	return h.primary != nil && h.primary.version == version && h.secondary == nil && !h.untidy
+	return h.primary != nil && h.primary.version == version && h.secondary == nil && !h.needsCleanup
 }
 
 // explainReadOnly adds a remedy to an EROFS error, which the sandbox of the systemd unit can cause. The remedy

@@ -154,7 +154,7 @@ func (m SharedSetting) edited(s rotation.State, found, held Files) bool {
 		return !m.Replica
 	case found.same(held):
 		return false
-	case held.untidy: // the plane could not write the files, so only the end of a manual rotation counts
+	case held.needsCleanup: // the plane could not write the files, so only the end of a manual rotation counts
 		return found.secondary == nil && found.primary.version == max(s.Version, s.Second)
 	}
 	return true
@@ -207,7 +207,7 @@ func (m SharedSetting) Follow(ctx context.Context, s rotation.State) error {
 	}
 
 	found, _ := m.Read() // unreadable files count as empty
-	reverted := !held.untidy && !found.same(held) && found.hasRetired(s)
+	reverted := !held.needsCleanup && !found.same(held) && found.hasRetired(s)
 	if reverted {
 		m.noteReverted(s, found)
 	} else if want.same(held) {
@@ -215,10 +215,10 @@ func (m SharedSetting) Follow(ctx context.Context, s rotation.State) error {
 	}
 
 	if found.ahead(s) {
-		want.untidy = true // an operator has added a new token, but has not reloaded the plane yet
+		want.needsCleanup = true // an operator has added a new token, but has not reloaded the plane yet
 	} else if err := m.write(want); err != nil {
 		m.Log.Error("cannot write the gate token", "error", err.Error())
-		want.untidy = true
+		want.needsCleanup = true
 	}
 
 	m.Hold(want)

@@ -49,7 +49,7 @@ func (b *Book) syncOne(ctx context.Context, r *history.Release, opts Sync) ([]St
 
 	switch {
 	case opts.Only == nil:
-		err = b.shelf.Tidy(ctx, r, b.depotUsage(ctx))
+		err = b.shelf.CleanUp(ctx, r, b.depotUsage(ctx))
 	case hasMachines: // a new machine often replaces a canary, whose result stops counting once it is deleted
 		err = b.shelf.WriteVerdicts(ctx, r)
 	}

@@ -45,5 +45,5 @@ func (b *Book) Conclude(ctx context.Context, sent Sent) (c Conclusion, _ error) 
 		}
 	}
 
-	return c, fresh.shelf.Tidy(ctx, r, usage)
+	return c, fresh.shelf.CleanUp(ctx, r, usage)
 }

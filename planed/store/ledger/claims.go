@@ -65,9 +65,9 @@ func (s *Ledger) emptyClaim(t Reader, req store.MachineRequest, c order.Claim) (
 // claimHasWork reports whether a claim would get or change something.
 func (b *batchCache) claimHasWork(machine string, queue []order.Entry, c order.Claim, now time.Time) (bool, error) {
 	asked, err := recalled(b, machine)
-	hasChores := len(asked) > 0 || len(b.stale()) > 0
-	work := hasChores || order.Next(queue, c, now) >= 0 || len(order.Remember(queue, c, now)) > 0 ||
-		slices.ContainsFunc(queue, func(e order.Entry) bool { return untidy(&e, c, now) || e.Extra.Stop == wire.StopSent })
+	isCleanupDue := len(asked) > 0 || len(b.stale()) > 0
+	work := isCleanupDue || order.Next(queue, c, now) >= 0 || len(order.Remember(queue, c, now)) > 0 ||
+		slices.ContainsFunc(queue, func(e order.Entry) bool { return needsCleanup(&e, c, now) || e.Extra.Stop == wire.StopSent })
 	return work, err
 }
 
@@ -111,15 +111,15 @@ func (s *Ledger) nextClaim(t Reader, queue []order.Entry, req store.MachineReque
 	return max(order.FastPollInterval, next), nil
 }
 
-// untidy reports whether a claim may have to change the order before it chooses one.
-func untidy(e *order.Entry, c order.Claim, now time.Time) bool {
+// needsCleanup reports whether a claim may have to change the order before it chooses one.
+func needsCleanup(e *order.Entry, c order.Claim, now time.Time) bool {
 	mustEnd := e.Expired(now) || e.Replaced || (e.Closed && !e.Claimed)
 	lostGuard := e.Extra.NeedsBatches && !e.Hidden
 	return mustEnd || c.Lacks(e) || lostGuard
 }
 
-// tidy ends or takes back an order for which untidy is true, if that is due.
-func (s *Ledger) tidy(t *tx, e *order.Entry, c order.Claim, now time.Time) (changed bool, err error) {
+// cleanUp ends or takes back an order for which needsCleanup is true, if that is due.
+func (s *Ledger) cleanUp(t *tx, e *order.Entry, c order.Claim, now time.Time) (changed bool, err error) {
 	o, err := orderAt(t, SeqKey(e.Number))
 	if err != nil {
 		return false, err
@@ -154,17 +154,17 @@ func (s *Ledger) tidy(t *tx, e *order.Entry, c order.Claim, now time.Time) (chan
 	return true, s.putOrder(t, o, events...) // this also restores a guard that a planed without batches has removed
 }
 
-// tidyQueue returns the machine's queue after tidy has run for its orders.
-func (s *Ledger) tidyQueue(t *tx, req store.MachineRequest, c order.Claim) (queue []order.Entry, changed bool, err error) {
+// cleanUpQueue returns the machine's queue after cleanUp has run for its orders.
+func (s *Ledger) cleanUpQueue(t *tx, req store.MachineRequest, c order.Claim) (queue []order.Entry, changed bool, err error) {
 	if queue, err = s.batchCacheOf(t).pacedQueue(req.Machine, req.At); err != nil {
 		return nil, false, err
 	}
 
 	for i := range queue {
-		if !untidy(&queue[i], c, req.At) {
+		if !needsCleanup(&queue[i], c, req.At) {
 			continue
 		}
-		did, err := s.tidy(t, &queue[i], c, req.At)
+		did, err := s.cleanUp(t, &queue[i], c, req.At)
 		if err != nil {
 			return nil, false, err
 		}
@@ -184,7 +184,7 @@ func (s *Ledger) claimOrder(t *tx, r *machine.Row, req store.MachineRequest, c o
 		return err
 	}
 
-	queue, changed, err := s.tidyQueue(t, req, c)
+	queue, changed, err := s.cleanUpQueue(t, req, c)
 	if err != nil {
 		return err
 	}

@@ -68,7 +68,7 @@ func (t *tx) recalls(machine string, c order.Claim) (asked []wire.OrderRecall, d
 
 // recallRunning returns a question for each running order that the claim does not list. The machine may have finished it,
 // and a rollback of the store may have lost the result. The order stays running until the machine answers, so that its batch
-// does not fail meanwhile. If the agent cannot answer, tidy has already ended the order.
+// does not fail meanwhile. If the agent cannot answer, cleanUp has already ended the order.
 func (t *tx) recallRunning(queue []order.Entry, c order.Claim) (asked []wire.OrderRecall, _ error) {
 	for i := range queue {
 		if !c.Lacks(&queue[i]) {

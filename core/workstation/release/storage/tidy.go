@@ -9,9 +9,9 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// Tidy stores any missing verdicts, and then prunes the release. If the depot is too full for the verdicts, it prunes
+// CleanUp stores any missing verdicts, and then prunes the release. If the depot is too full for the verdicts, it prunes
 // first. "usage" can be nil.
-func (s *Shelf) Tidy(ctx context.Context, r *history.Release, usage *depot.Usage) error {
+func (s *Shelf) CleanUp(ctx context.Context, r *history.Release, usage *depot.Usage) error {
 	if !r.IsComplete() {
 		return nil
 	}
