@@ -124,7 +124,7 @@ func New(c Config) *API {
 	a := &API{Config: c, queueReads: make(chan struct{}, maxQueueReads)}
 	a.nonces = login.Verifier{URL: c.URL, URLs: a.ownURLs, Now: c.Now}
 	if c.Replica != nil {
-		a.nonces.Key = c.Replica.Board.Key("nonces")
+		a.nonces.Key = c.Replica.Shared.Key("nonces")
 	}
 
 	a.failures = login.Limiter{Now: c.Now}

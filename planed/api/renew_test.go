@@ -13,9 +13,9 @@ import (
 
 func TestOrderIsRenewedNextToReplicaWithoutProofs(t *testing.T) {
 	w, dir := newWorld(t, machine.Policy{Interval: time.Minute}), t.TempDir()
-	board, err := replica.OpenBoard(t.Context(), w.store, dir)
+	sharedState, err := replica.OpenSharedState(t.Context(), w.store, dir)
 	must(t, err)
-	_, err = replica.Update(t.Context(), board, "replica/old", func(r *admin.Replica) bool {
+	_, err = replica.Update(t.Context(), sharedState, "replica/old", func(r *admin.Replica) bool {
 		*r = admin.Replica{Name: "old", State: admin.ReplicaServing, ReportedAt: wire.Time{Time: time.Now()}}
 		return true
 	})

@@ -60,7 +60,7 @@ func (a *API) useNonce(c *call, s login.Signed) error {
 		return err
 	}
 	id, expires := s.ID()
-	first, err := a.Replica.Board.FirstUse(c.ctx(), id, expires)
+	first, err := a.Replica.Shared.FirstUse(c.ctx(), id, expires)
 	if err != nil {
 		a.nonces.Forget(s)
 	} else if !first {

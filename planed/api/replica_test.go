@@ -16,11 +16,11 @@ import (
 
 // replica returns another API on the same store. Replicas share the key in dir.
 func (w *world) replica(dir, name string) *world {
-	board, err := replica.OpenBoard(w.t.Context(), w.store, dir)
+	sharedState, err := replica.OpenSharedState(w.t.Context(), w.store, dir)
 	must(w.t, err)
 	config := w.api.Config
 	config.Replica = &replica.Instance{
-		Board: board, Log: config.Log,
+		Shared: sharedState, Log: config.Log,
 		CatchUp:  func(context.Context) error { return nil },
 		Describe: func() admin.Replica { return admin.Replica{Name: name} },
 	}

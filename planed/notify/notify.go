@@ -13,7 +13,7 @@
 //   - Messages about one machine keep their order (see send.go), and all share one retry timer (see retry.go).
 //   - An event counts as reported only after the program has succeeded, or has failed for eleven hours. The
 //     file is written at the end of a round. A crash can therefore repeat the events of one round, but it loses none.
-//   - Among several replicas, only the leader sends (see Duty). It saves its state in the store instead of
+//   - Among several replicas, only the leader sends (see Election). It saves its state in the store instead of
 //     the file, and the next leader continues from there.
 //
 // # Timing
@@ -56,23 +56,23 @@ type Store interface {
 	AuditHead(ctx context.Context) (wire.AuditHead, error)
 }
 
-// Duty elects the replica that sends notifications, and stores the Notifier's state. See replica.Duty.
-type Duty interface {
-	Hold(ctx context.Context) (term int64)
+// Election elects the replica that sends notifications, and stores the Notifier's state. See replica.Election.
+type Election interface {
+	TryLead(ctx context.Context) (term int64)
 	Load(ctx context.Context) ([]byte, error)
 	Save(ctx context.Context, term int64, state []byte) error
 }
 
-// Config configures a Notifier. All fields except Duty and Expiry are required.
+// Config configures a Notifier. All fields except Election and ExpiryWatch are required.
 type Config struct {
-	Store  Store
-	Policy machine.Policy
-	File   string        // path of the file that records what has been reported
-	URL    func() string // returns the URL of the plane
-	Send   func(context.Context, *wire.Notification) error
-	Log    hclog.Logger
-	Duty   Duty
-	Expiry *expirywarn.Watch
+	Store    Store
+	Policy   machine.Policy
+	File     string        // path of the file that records what has been reported
+	URL      func() string // returns the URL of the plane
+	Send     func(context.Context, *wire.Notification) error
+	Log      hclog.Logger
+	Election Election
+	Expiry   *expirywarn.Watch
 	// Grouped allows groups of every kind. Without it, a program gets the events that released planes send.
 	Grouped bool
 	// HasDatabase, if set, reports whether this replica can use its database.
@@ -86,7 +86,7 @@ type Notifier struct {
 	Config
 	failure      atomic.Pointer[string]
 	state        state
-	term         int64                      // the leadership term (see Duty.Hold) in which the state was loaded
+	term         int64                      // the leadership term (see Election.TryLead) in which the state was loaded
 	changed      bool                       // the state has unsaved changes
 	waiting      map[condition]*scheduled   // conditions whose start or end has not been reported yet
 	expiryRead   time.Time                  // when reportExpiring last looked
@@ -127,8 +127,8 @@ var asOwner = machine.By{Owner: true}
 // Open returns a Notifier that resumes where the previous one stopped.
 func Open(ctx context.Context, c Config) (*Notifier, error) {
 	n := &Notifier{Config: c, waiting: map[condition]*scheduled{}, quiet: map[cause]quiet{}}
-	if c.Duty != nil {
-		n.onDuty(ctx)
+	if c.Election != nil {
+		n.isLeader(ctx)
 		return n, nil
 	}
 	return n, n.load(ctx)
@@ -148,7 +148,7 @@ func (n *Notifier) Run(ctx context.Context) {
 
 		n.retry.beginRound()
 		n.held = map[string]hold{}
-		if n.reportOutage(ctx) || !n.onDuty(ctx) {
+		if n.reportOutage(ctx) || !n.isLeader(ctx) {
 			continue
 		}
 

@@ -44,7 +44,7 @@ type plane struct {
 	attempts   int
 	grouped    bool
 	noDatabase bool
-	duty       Duty
+	election   Election
 	facts      wire.Overview
 	watch      *expirywarn.Watch
 	has        []wire.MachineRelease // the versions of every machine
@@ -69,7 +69,7 @@ func (p *plane) start() {
 	ctx, cancel := context.WithCancel(p.t.Context())
 	n, err := Open(ctx, Config{Store: p, Policy: machine.Policy{Interval: 30 * time.Second}, File: p.file,
 		URL: func() string { return "https://plane.example" }, Send: p.send, Log: hclog.NewNullLogger(), Expiry: p.watch, Overview: p.overview,
-		Grouped: p.grouped, HasDatabase: p.hasDatabase, Duty: p.duty})
+		Grouped: p.grouped, HasDatabase: p.hasDatabase, Election: p.election})
 	if err != nil {
 		p.t.Fatal(err)
 	}

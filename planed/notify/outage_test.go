@@ -6,19 +6,19 @@ import (
 	"time"
 )
 
-// fixedDuty is a replica that always or never leads.
-type fixedDuty int64
+// fixedElection is a replica that always or never leads.
+type fixedElection int64
 
-func (d fixedDuty) Hold(context.Context) int64              { return int64(d) }
-func (fixedDuty) Load(context.Context) ([]byte, error)      { return nil, nil }
-func (fixedDuty) Save(context.Context, int64, []byte) error { return nil }
+func (d fixedElection) TryLead(context.Context) int64           { return int64(d) }
+func (fixedElection) Load(context.Context) ([]byte, error)      { return nil, nil }
+func (fixedElection) Save(context.Context, int64, []byte) error { return nil }
 
 func TestOutageOfDatabaseIsReported(t *testing.T) {
 	const summary = "a replica of the plane cannot use its database, and rejects all machines and users"
-	for duty, after := range map[fixedDuty]time.Duration{1: time.Minute, 0: 15 * time.Minute} {
+	for election, after := range map[fixedElection]time.Duration{1: time.Minute, 0: 15 * time.Minute} {
 		withPlane(t, func(p *plane) {
 			p.stop()
-			p.duty = duty
+			p.election = election
 			p.start()
 			setDown := func(isDown bool) { p.locked(func() { p.noDatabase = isDown }) }
 			setDown(true) // a failover

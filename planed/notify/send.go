@@ -89,7 +89,7 @@ func (n *Notifier) holdBehind(m message) {
 // attempt sends a notification if this replica is still the leader. If it returns false, the caller must try again in
 // each round.
 func (n *Notifier) attempt(ctx context.Context, doc *wire.Notification, s *scheduled) (done bool) {
-	if !n.retry.allows(&s.delivery) || (n.Duty != nil && n.Duty.Hold(ctx) != n.term) {
+	if !n.retry.allows(&s.delivery) || (n.Election != nil && n.Election.TryLead(ctx) != n.term) {
 		return false
 	}
 	return n.send(ctx, doc, s)

@@ -34,14 +34,14 @@ type state struct {
 // maxState is the maximum size of the state file, in bytes. A million absent machines need 33 MB.
 const maxState = 512 << 20
 
-// onDuty reports whether this replica sends the notifications. If the replica has just become the leader,
-// onDuty first loads the previous leader's state.
-func (n *Notifier) onDuty(ctx context.Context) bool {
-	if n.Duty == nil {
+// isLeader reports whether this replica sends the notifications. If the replica has just become the leader,
+// isLeader first loads the previous leader's state.
+func (n *Notifier) isLeader(ctx context.Context) bool {
+	if n.Election == nil {
 		return true
 	}
 
-	term := n.Duty.Hold(ctx)
+	term := n.Election.TryLead(ctx)
 	if term != 0 && term != n.term {
 		if n.term = term; n.load(ctx) != nil {
 			n.term = 0
@@ -65,8 +65,8 @@ func (n *Notifier) onDuty(ctx context.Context) bool {
 func (n *Notifier) load(ctx context.Context) error {
 	var b []byte
 	last, err := n.Store.AuditHead(ctx)
-	if err == nil && n.Duty != nil {
-		b, err = n.Duty.Load(ctx)
+	if err == nil && n.Election != nil {
+		b, err = n.Election.Load(ctx)
 	}
 	if err != nil {
 		return err
@@ -75,7 +75,7 @@ func (n *Notifier) load(ctx context.Context) error {
 	n.stuckRead = time.Time{}
 	n.state = state{}
 	n.waiting = map[condition]*scheduled{}
-	n.changed = n.Duty != nil && b == nil
+	n.changed = n.Election != nil && b == nil
 	if b == nil {
 		b, err = durable.ReadPrivate(n.File, maxState)
 	}
@@ -120,8 +120,8 @@ func (n *Notifier) save() {
 	}
 
 	b, err := json.Marshal(n.state)
-	if err == nil && n.Duty != nil {
-		if err = n.Duty.Save(context.Background(), n.term, b); err == nil { // must also work during shutdown
+	if err == nil && n.Election != nil {
+		if err = n.Election.Save(context.Background(), n.term, b); err == nil { // must also work during shutdown
 			os.Remove(n.File) // the local file is now stale, and would cause duplicate notifications after a restore
 		}
 	} else if err == nil {

@@ -27,16 +27,16 @@ import (
 // ErrForeign means that this replica's key cannot decrypt a record.
 var ErrForeign = errors.New("the database belongs to another plane, or its replicas use a different " + datadir.FileReplicaKey)
 
-// Board reads and writes the encrypted records that replicas share. It is safe for concurrent use.
-type Board struct {
+// SharedState reads and writes the encrypted records that replicas share. It is safe for concurrent use.
+type SharedState struct {
 	store store.Replicas
 	key   secret.Text
 	aead  cipher.AEAD
 }
 
-// OpenBoard loads the replica encryption key from dir and verifies that the other replicas use the same key.
+// OpenSharedState loads the replica encryption key from dir and verifies that the other replicas use the same key.
 // The first replica to start creates the key.
-func OpenBoard(ctx context.Context, st store.Replicas, dir string) (*Board, error) {
+func OpenSharedState(ctx context.Context, st store.Replicas, dir string) (*SharedState, error) {
 	founded, err := st.Shared(ctx, recordFiles)
 	if err != nil {
 		return nil, err
@@ -62,7 +62,7 @@ func OpenBoard(ctx context.Context, st store.Replicas, dir string) (*Board, erro
 		return nil, refuse(err)
 	}
 
-	b := &Board{store: st, key: secret.Of(string(text))}
+	b := &SharedState{store: st, key: secret.Of(string(text))}
 	if b.aead, err = chacha20poly1305.NewX(b.Key("records")[:]); err != nil {
 		return nil, err
 	}
@@ -77,13 +77,13 @@ func OpenBoard(ctx context.Context, st store.Replicas, dir string) (*Board, erro
 }
 
 // Key derives a key for the given purpose. All replicas derive the same key.
-func (b *Board) Key(purpose string) *[32]byte {
+func (b *SharedState) Key(purpose string) *[32]byte {
 	h := hmac.New(sha256.New, []byte(b.key.Reveal()))
 	h.Write([]byte(purpose))
 	return (*[32]byte)(h.Sum(nil))
 }
 
-func (b *Board) open(r store.Record) ([]byte, error) {
+func (b *SharedState) open(r store.Record) ([]byte, error) {
 	if n := b.aead.NonceSize(); len(r.Value) >= n {
 		if plain, err := b.aead.Open(nil, r.Value[:n], r.Value[n:], []byte(r.Name)); err == nil {
 			return plain, nil
@@ -93,7 +93,7 @@ func (b *Board) open(r store.Record) ([]byte, error) {
 }
 
 // read returns a record with its value decrypted. If the record does not exist, the value is nil.
-func (b *Board) read(ctx context.Context, name string) (store.Record, error) {
+func (b *SharedState) read(ctx context.Context, name string) (store.Record, error) {
 	found, err := b.store.Shared(ctx, name)
 	for _, r := range found {
 		if r.Name == name && err == nil {
@@ -105,7 +105,7 @@ func (b *Board) read(ctx context.Context, name string) (store.Record, error) {
 }
 
 // write encrypts and stores a record. The name is authenticated too, so records cannot be swapped.
-func (b *Board) write(ctx context.Context, r store.Record) error {
+func (b *SharedState) write(ctx context.Context, r store.Record) error {
 	nonce := make([]byte, b.aead.NonceSize())
 	rand.Read(nonce)
 	r.Value = b.aead.Seal(nonce, nonce, r.Value, []byte(r.Name))
@@ -114,7 +114,7 @@ func (b *Board) write(ctx context.Context, r store.Record) error {
 
 // Update changes a record atomically and returns the new value. The callback reports whether it changed the
 // value. If another replica writes first, Update runs the callback again.
-func Update[T any](ctx context.Context, b *Board, name string, change func(*T) bool) (T, error) {
+func Update[T any](ctx context.Context, b *SharedState, name string, change func(*T) bool) (T, error) {
 	for {
 		var v T
 		r, err := b.read(ctx, name)
@@ -135,7 +135,7 @@ func Update[T any](ctx context.Context, b *Board, name string, change func(*T) b
 }
 
 // FirstUse records the use of a nonce, and reports whether this is its first use on any replica.
-func (b *Board) FirstUse(ctx context.Context, use []byte, expires time.Time) (bool, error) {
+func (b *SharedState) FirstUse(ctx context.Context, use []byte, expires time.Time) (bool, error) {
 	const skew = 5 * time.Minute // keep the record after the expiry, because a replica with a slow clock still accepts the nonce
 	err := b.write(ctx, store.Record{Name: "nonce/" + hex.EncodeToString(use), Expires: expires.Add(skew)})
 	if errors.Is(err, store.ErrChanged) {

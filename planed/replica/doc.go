@@ -4,7 +4,7 @@
 // # Invariants
 //
 //   - Reading the database reveals no secret. Records are encrypted with a key that exists only in the data
-//     directories (see Board). A replica of another plane cannot decrypt the records and does not start.
+//     directories (see SharedState). A replica of another plane cannot decrypt the records and does not start.
 //   - An outdated data directory changes nothing on the plane. The replica overwrites it with the current
 //     files (see Files) and gate tokens (see gatetoken.SharedSetting).
 //   - A replica never refuses a request based on stale state. It caches the rotation states and reloads them
@@ -14,7 +14,7 @@
 //     503 (see Instance.Ready). It therefore accepts retired shared settings for at most ten seconds.
 //
 // These invariants do not depend on knowing which replicas are alive. That knowledge only decides how long a
-// rotation waits, and which replica sends notifications (see Duty).
+// rotation waits, and which replica sends notifications (see Election).
 //
 // # Shared secrets
 //

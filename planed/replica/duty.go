@@ -8,10 +8,10 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// Duty elects one replica as the leader for a task, such as sending notifications. The replica stays leader
-// until it shuts down or stops reporting. It may be replaced without noticing, so it calls Hold before each
-// step of the task. A Duty is not safe for concurrent use.
-type Duty struct {
+// Election elects one replica as the leader for a task, such as sending notifications. The replica stays leader
+// until it shuts down or stops reporting. It may be replaced without noticing, so it calls TryLead before each
+// step of the task. An Election is not safe for concurrent use.
+type Election struct {
 	Instance *Instance
 	Name     string
 
@@ -23,15 +23,15 @@ type holder struct {
 	Term    int64  `json:"term"`
 }
 
-// Hold makes this replica the leader if there is no live leader. It returns the term, a number that grows
+// TryLead makes this replica the leader if there is no live leader. It returns the term, a number that grows
 // with each change of leader. It returns 0 if another replica leads or the leader is unknown.
-func (d *Duty) Hold(ctx context.Context) (term int64) {
+func (d *Election) TryLead(ctx context.Context) (term int64) {
 	me := d.Instance.Replicas()[0]
 	if me.State != admin.ReplicaServing {
 		return 0
 	}
 
-	h, err := Update(ctx, d.Instance.Board, "duty/"+d.Name, func(h *holder) bool {
+	h, err := Update(ctx, d.Instance.Shared, "duty/"+d.Name, func(h *holder) bool {
 		if h.Process == process(me) || d.alive(ctx, h.Process) {
 			return false
 		}
@@ -48,26 +48,26 @@ func (d *Duty) Hold(ctx context.Context) (term int64) {
 
 // alive reports whether the replica process "holder" may still be running. It reloads the status reports first,
 // because a recently started process is missing from the cached ones.
-func (d *Duty) alive(ctx context.Context, holder string) bool {
+func (d *Election) alive(ctx context.Context, holder string) bool {
 	reports, _, err := d.Instance.reports(ctx)
 	return err != nil || slices.ContainsFunc(reports, func(r admin.Replica) bool { return process(r) == holder && r.State == admin.ReplicaServing })
 }
 
 // Load returns the progress that a leader last saved, or nil.
-func (d *Duty) Load(ctx context.Context) ([]byte, error) {
-	r, err := d.Instance.Board.read(ctx, "notes/"+d.Name)
+func (d *Election) Load(ctx context.Context) ([]byte, error) {
+	r, err := d.Instance.Shared.read(ctx, "notes/"+d.Name)
 	return r.Value, err
 }
 
 // Save stores the progress of the task. It fails unless this replica is still the leader in the given term.
-func (d *Duty) Save(ctx context.Context, term int64, notes []byte) error {
-	r, err := d.Instance.Board.read(ctx, "notes/"+d.Name)
+func (d *Election) Save(ctx context.Context, term int64, notes []byte) error {
+	r, err := d.Instance.Shared.read(ctx, "notes/"+d.Name)
 	if err != nil {
 		return err
 	}
-	if d.Hold(ctx) != term {
+	if d.TryLead(ctx) != term {
 		return store.ErrChanged
 	}
 	r.Value = notes
-	return d.Instance.Board.write(ctx, r)
+	return d.Instance.Shared.write(ctx, r)
 }

@@ -38,9 +38,9 @@ const recordFiles = "files"
 // In all other cases, the shared files overwrite the local ones. The edition is saved last, so an interrupted
 // update is repeated at the next start.
 type Files struct {
-	Board *Board
-	Dir   string
-	Log   hclog.Logger
+	Shared *SharedState
+	Dir    string
+	Log    hclog.Logger
 	// Taken, if not nil, is called after the files in Dir have been updated from the database.
 	Taken func()
 
@@ -104,7 +104,7 @@ func precedes(local, current []byte) bool {
 func (f *Files) Follow(ctx context.Context) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	r, err := Update(store.Urgent(ctx), f.Board, recordFiles, func(*filesRecord) bool { return false })
+	r, err := Update(store.Urgent(ctx), f.Shared, recordFiles, func(*filesRecord) bool { return false })
 	if err != nil || (f.agreed != nil && f.agreed.equal(r.Current)) {
 		return err
 	}
@@ -138,7 +138,7 @@ func (f *Files) compare(ctx context.Context, rotated bool) error {
 	}
 
 	var unusable error
-	r, err := Update(store.Urgent(ctx), f.Board, recordFiles, func(r *filesRecord) bool {
+	r, err := Update(store.Urgent(ctx), f.Shared, recordFiles, func(r *filesRecord) bool {
 		ahead := r.Current == nil || had.Number > r.Edition.Number
 		if !ahead && had == r.Edition {
 			ahead = rotated || !r.revertedBy(local)

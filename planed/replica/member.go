@@ -30,8 +30,8 @@ const (
 // Instance is one running replica. It works in rounds: each round loads changes from the store and publishes
 // the replica's status report.
 type Instance struct {
-	Board *Board
-	Log   hclog.Logger
+	Shared *SharedState
+	Log    hclog.Logger
 	// CatchUp reloads the replica's cached state from the store.
 	CatchUp func(context.Context) error
 	// Describe returns the report of this replica, without State and ReportedAt.
@@ -69,7 +69,7 @@ func (m *Instance) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-sweep.C:
-			m.Board.store.SweepShared(ctx, time.Now()) // ignore errors: the next sweep retries
+			m.Shared.store.SweepShared(ctx, time.Now()) // ignore errors: the next sweep retries
 		case <-m.kick:
 		case <-time.After(roundInterval):
 		}
@@ -110,11 +110,11 @@ func (m *Instance) round(running context.Context) error {
 
 // reports returns the latest report of each replica, and a map from replica name to record revision.
 func (m *Instance) reports(ctx context.Context) (all []admin.Replica, revisions map[string]int64, err error) {
-	records, err := m.Board.store.Shared(ctx, prefixReplica)
+	records, err := m.Shared.store.Shared(ctx, prefixReplica)
 	revisions = map[string]int64{}
 	for _, record := range records {
 		var r admin.Replica
-		plain, err := m.Board.open(record)
+		plain, err := m.Shared.open(record)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -153,7 +153,7 @@ func (m *Instance) report(ctx context.Context, state string) error {
 		return err
 	}
 
-	return m.Board.write(ctx, mine)
+	return m.Shared.write(ctx, mine)
 }
 
 // process returns an ID for a replica's process. The ID changes when the replica restarts.

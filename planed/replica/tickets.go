@@ -27,7 +27,7 @@ func (t *Tickets) Use(c *tls.Config) {
 
 // Rotate changes the keys if a new period has begun. The next period's key is accepted early, because the
 // replicas do not all switch keys at the same instant. Calls must not overlap.
-func (t *Tickets) Rotate(ctx context.Context, b *Board, now time.Time) error {
+func (t *Tickets) Rotate(ctx context.Context, b *SharedState, now time.Time) error {
 	period := now.UnixNano() / int64(ticketPeriod)
 	if period == t.period {
 		return nil

@@ -19,7 +19,7 @@ func TestTicketWorksOnlyInNeighboringPeriods(t *testing.T) {
 		}
 		defer st.Close()
 
-		board, err := OpenBoard(t.Context(), st, dir)
+		shared, err := OpenSharedState(t.Context(), st, dir)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -28,7 +28,7 @@ func TestTicketWorksOnlyInNeighboringPeriods(t *testing.T) {
 			InsecureSkipVerify: true, ServerName: "plane", ClientSessionCache: tls.NewLRUClientSessionCache(1)}}}
 		resumes := func(at time.Time) bool {
 			var tickets Tickets
-			if err := tickets.Rotate(t.Context(), board, at); err != nil {
+			if err := tickets.Rotate(t.Context(), shared, at); err != nil {
 				t.Fatal(err)
 			}
 

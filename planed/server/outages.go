@@ -30,7 +30,7 @@ func (r *outageRecorder) period() time.Duration { return 3 * r.policy.MinInterva
 func (s *Server) recordOutages(ctx context.Context) {
 	hold := func(context.Context) int64 { return 1 }
 	if s.replica != nil {
-		hold = (&replica.Duty{Instance: &s.replica.Instance, Name: "events"}).Hold
+		hold = (&replica.Election{Instance: &s.replica.Instance, Name: "events"}).TryLead
 	}
 
 	r := outageRecorder{store: s.store, policy: s.opts.Policy}

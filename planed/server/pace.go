@@ -24,7 +24,7 @@ func (s *Server) openPacer() {
 	s.pacer = &checkinterval.Pacer{Policy: o.Policy, Rate: o.CheckInRate, Most: wire.MaxCheckInInterval, Fleet: s.store, Now: time.Now, Log: o.Log,
 		Update: checkinterval.File(filepath.Join(o.Dir, datadir.FilePace))}
 	if s.replica != nil {
-		s.pacer.Update = sharedPace(s.replica.Board, s.pacer.Update)
+		s.pacer.Update = sharedPace(s.replica.Shared, s.pacer.Update)
 	}
 	if o.MTLSListen != "" { // cap the interval, because machines renew their certificates only after a check-in
 		s.pacer.Most = min(s.pacer.Most, o.CertificateLife/4)
@@ -35,10 +35,10 @@ func (s *Server) openPacer() {
 // sharedPace stores the Pacer's state in the database, where all replicas see it. It also keeps a copy in a
 // local file, so that the state survives a migration to another store. File errors are ignored, because the
 // file is only a copy.
-func sharedPace(board *replica.Board, file checkinterval.Update) checkinterval.Update {
+func sharedPace(shared *replica.SharedState, file checkinterval.Update) checkinterval.Update {
 	return func(ctx context.Context, change func([]byte) ([]byte, error)) error {
 		var failed error
-		next, err := replica.Update(store.Urgent(ctx), board, "pace", func(record *[]byte) bool {
+		next, err := replica.Update(store.Urgent(ctx), shared, "pace", func(record *[]byte) bool {
 			old := *record
 			if old == nil {
 				file(ctx, func(kept []byte) ([]byte, error) { *record = kept; return kept, nil })

@@ -32,13 +32,13 @@ func (s *Server) openReplica() error {
 		return err
 	}
 
-	board, err := replica.OpenBoard(ctx, s.store, o.Dir)
+	shared, err := replica.OpenSharedState(ctx, s.store, o.Dir)
 	if err != nil {
 		return err
 	}
 
-	s.replica = &asReplica{Instance: replica.Instance{Board: board, Log: o.Log, CatchUp: s.catchUp, Describe: s.describe},
-		files: replica.Files{Board: board, Dir: o.Dir, Log: o.Log}}
+	s.replica = &asReplica{Instance: replica.Instance{Shared: shared, Log: o.Log, CatchUp: s.catchUp, Describe: s.describe},
+		files: replica.Files{Shared: shared, Dir: o.Dir, Log: o.Log}}
 	if err := s.replica.files.Offer(ctx); err != nil {
 		return err
 	}
@@ -102,7 +102,7 @@ func (s *Server) catchUp(ctx context.Context) error {
 			return err
 		}
 	}
-	return s.replica.tickets.Rotate(ctx, s.replica.Board, time.Now())
+	return s.replica.tickets.Rotate(ctx, s.replica.Shared, time.Now())
 }
 
 func (s *Server) describe() admin.Replica {

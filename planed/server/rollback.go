@@ -14,7 +14,7 @@ import (
 // receiptKey returns the key for rollback.Watch. It is not in the store, so that reading the database reveals no secret.
 func (s *Server) receiptKey() []byte {
 	if s.replica != nil {
-		return s.replica.Board.Key("receipts")[:]
+		return s.replica.Shared.Key("receipts")[:]
 	}
 
 	path := filepath.Join(s.opts.Dir, datadir.FileReceiptKey)

@@ -172,14 +172,14 @@ func Start(o *Options) (_ *Server, err error) {
 
 	var (
 		instance *replica.Instance
-		duty     notify.Duty
+		election notify.Election
 		formKey  *[32]byte
 		ready    func() bool
 	)
 
 	if s.replica != nil {
 		instance = &s.replica.Instance
-		duty, formKey, ready = &replica.Duty{Instance: instance, Name: "notify"}, instance.Board.Key("forms"), instance.Ready
+		election, formKey, ready = &replica.Election{Instance: instance, Name: "notify"}, instance.Shared.Key("forms"), instance.Ready
 		if err = s.join(); err != nil {
 			return nil, err
 		}
@@ -188,7 +188,7 @@ func Start(o *Options) (_ *Server, err error) {
 
 	if o.Notify != "" {
 		s.notifier, err = notify.Open(context.Background(), notify.Config{Store: s.store, Policy: o.Policy, File: filepath.Join(o.Dir, datadir.FileNotified),
-			URL: s.url.Current, Send: notify.Program(o.Notify).Send, Log: o.Log, Duty: duty, Expiry: s.expiry,
+			URL: s.url.Current, Send: notify.Program(o.Notify).Send, Log: o.Log, Election: election, Expiry: s.expiry,
 			Grouped: o.NotifyGroup, HasDatabase: ready,
 			Overview: func(ctx context.Context) (wire.Overview, error) { return s.api.NotifierOverview(ctx) }})
 		if err != nil {
