@@ -93,12 +93,12 @@ const (
 // Listener accepts a limited number of connections. On a UNIX socket, it also checks the peer's UID.
 type Listener struct {
 	rawListener
-	isOwnPeer    func(net.Conn) bool // nil for TCP, which does not identify the peer
-	guarded      bool                // whether to track unauthenticated connections; true for TCP
-	strangers    loopback.Strangers  // TCP connections that have sent no valid token yet
-	slots, extra chan struct{}
-	once         sync.Once
-	closed       chan struct{}
+	isOwnPeer       func(net.Conn) bool           // nil for TCP, which does not identify the peer
+	guarded         bool                          // whether to track unauthenticated connections; true for TCP
+	unauthenticated loopback.UnauthenticatedConns // TCP connections that have sent no valid token yet
+	slots, extra    chan struct{}
+	once            sync.Once
+	closed          chan struct{}
 
 	mu         sync.Mutex
 	inherited  []net.Conn // connections carried across a restart; they have no slot yet
@@ -160,7 +160,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 		l.mu.Unlock()
 
 		if l.guarded {
-			return l.strangers.Guard(out), nil
+			return l.unauthenticated.Guard(out), nil
 		}
 
 		return out, nil
@@ -178,7 +178,7 @@ func (l *Listener) takeSlot() chan struct{} {
 		default:
 		}
 
-		if l.strangers.MakeRoom() {
+		if l.unauthenticated.MakeRoom() {
 			continue
 		}
 

@@ -21,8 +21,8 @@ const (
 	firstConnectTimeout = 15 * time.Second
 	pollInterval        = time.Second
 	maxConnections      = 64
-	// strangerPause is how long a connection without a login keeps its slot, so that a depot cannot keep the machine busy.
-	strangerPause = 10 * time.Second
+	// unauthenticatedDelay is how long a connection without a login keeps its slot, so that a depot cannot keep the machine busy.
+	unauthenticatedDelay = 10 * time.Second
 )
 
 // machine is what a relay needs of the machine on which it runs.
@@ -159,7 +159,7 @@ func (m *relay) attend(ctx context.Context, end context.CancelCauseFunc) {
 
 		serving.Go(func() {
 			if !m.server().serve(ctx, stream) {
-				backoff.Sleep(ctx, strangerPause)
+				backoff.Sleep(ctx, unauthenticatedDelay)
 			}
 			<-slots
 		})

@@ -64,9 +64,9 @@ func newKey() ssh.Signer {
 }
 
 // begin holds a relay. wait() returns how it has ended, and how long it has lasted.
-func begin(t *testing.T, f *fakeMachine, guest ssh.Signer) (wait func() (*ending, time.Duration)) {
+func begin(t *testing.T, f *fakeMachine, clientKey ssh.Signer) (wait func() (*ending, time.Duration)) {
 	f.streams = make(chan net.Conn)
-	m := &relay{session: "s_meeting", life: wire.RelayLife, config: serverConfig(newKey(), guest.PublicKey()), host: f, log: io.Discard}
+	m := &relay{session: "s_meeting", life: wire.RelayLife, config: serverConfig(newKey(), clientKey.PublicKey()), host: f, log: io.Discard}
 	ended := make(chan *ending, 1)
 	began := time.Now()
 	go func() { ended <- m.hold(t.Context()) }()
@@ -105,13 +105,13 @@ func ask(client *ssh.Client, socket, call string) (*http.Response, error) {
 
 func TestOnlyUseKeepsRelayOpen(t *testing.T) { // R50
 	synctest.Test(t, func(t *testing.T) {
-		f, guest := &fakeMachine{}, newKey()
-		wait := begin(t, f, guest)
+		f, clientKey := &fakeMachine{}, newKey()
+		wait := begin(t, f, clientKey)
 		if _, err := f.logIn(newKey()); err == nil {
 			t.Error("a stranger has logged in")
 		}
 
-		client, err := f.logIn(guest)
+		client, err := f.logIn(clientKey)
 		if err == nil {
 			_, err = client.Dial("unix", agentpath.AgentSocket)
 		}
@@ -124,9 +124,9 @@ func TestOnlyUseKeepsRelayOpen(t *testing.T) { // R50
 
 func TestRelayReachesOnlyAgentForEightHours(t *testing.T) { // R50
 	synctest.Test(t, func(t *testing.T) {
-		f, guest := &fakeMachine{}, newKey()
-		wait := begin(t, f, guest)
-		client, err := f.logIn(guest)
+		f, clientKey := &fakeMachine{}, newKey()
+		wait := begin(t, f, clientKey)
+		client, err := f.logIn(clientKey)
 		if err != nil {
 			t.Fatal(err)
 		}

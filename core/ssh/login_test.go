@@ -25,7 +25,7 @@ import (
 
 // agentOf starts an ssh-agent that holds a number of unrelated keys, followed by the
 // keys in files.
-func agentOf(t *testing.T, strangers int, files ...string) string {
+func agentOf(t *testing.T, unrelatedKeys int, files ...string) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("/tmp", "fa")
 	if err != nil {
@@ -51,7 +51,7 @@ func agentOf(t *testing.T, strangers int, files ...string) string {
 	}
 
 	var all []string
-	for i := range strangers {
+	for i := range unrelatedKeys {
 		f := filepath.Join(t.TempDir(), fmt.Sprint(i))
 		keygen(t, "-t", "ed25519", "-N", "", "-f", f)
 		all = append(all, f)

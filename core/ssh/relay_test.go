@@ -20,7 +20,7 @@ func TestDepotCannotAnswerInPlaceOfMachine(t *testing.T) { // R50
 		return signer
 	}
 
-	machine, authority, stranger := newKey(), newKey(), newKey()
+	machine, authority, impostor := newKey(), newKey(), newKey()
 	recorded := strings.TrimSpace(string(ssh.MarshalAuthorizedKey(machine.PublicKey())))
 	for _, c := range []struct {
 		name, recorded string
@@ -29,8 +29,8 @@ func TestDepotCannotAnswerInPlaceOfMachine(t *testing.T) { // R50
 	}{
 		{"recorded key", recorded, machine, authority, true},
 		{"no key is recorded", "", machine, authority, true},
-		{"other authority", "", stranger, stranger, false},
-		{"other key", recorded, stranger, authority, false},
+		{"other authority", "", impostor, impostor, false},
+		{"other key", recorded, impostor, authority, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cert := &ssh.Certificate{

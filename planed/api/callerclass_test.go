@@ -9,7 +9,7 @@ import (
 	"fleet.example/fleet/planed/gatetoken"
 )
 
-func TestStrangersDoNotCountAsRefusedMachines(t *testing.T) { // R19
+func TestUnauthenticatedCallersDoNotCountAsRefusedMachines(t *testing.T) { // R19
 	a, rt := &API{}, &Route{Path: wire.PathCertificate, Who: Sleeper}
 	ctx, hangUp := context.WithCancel(t.Context())
 	c := &call{r: httptest.NewRequestWithContext(ctx, "POST", rt.Path, nil)}

@@ -217,7 +217,7 @@ func TestApproveRequiresTouch(t *testing.T) {
 	}
 }
 
-// A stranger with the same IP address as two machines sends more requests than the plane keeps. A
+// An attacker with the same IP address as two machines sends more requests than the plane keeps. A
 // person can still approve both: the machine that asked before the flood, and the one that asks
 // after it.
 func TestFloodFromSameAddressKeepsNoMachineOut(t *testing.T) {

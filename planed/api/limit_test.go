@@ -76,7 +76,7 @@ func TestMachineCannotRotateFasterThanOncePerInterval(t *testing.T) {
 
 // Only requests with an accepted credential count toward a machine's rate limit. Otherwise, anybody who knows the
 // machine's ID could lock it out.
-func TestStrangersCannotUseUpTheCreditOfAMachine(t *testing.T) {
+func TestUnauthenticatedCallersCannotUseUpMachineCredit(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	wrong := w.id + "." + secret.New("fm_").Reveal()
 	for i := range 200 {

@@ -46,7 +46,7 @@ func headersOnly(t *testing.T, addr, method, path, bearer string, length int64) 
 	return resp
 }
 
-func TestStrangersAreRefusedBeforeTheirBodyIsRead(t *testing.T) {
+func TestUnauthenticatedCallersAreRefusedBeforeTheirBodyIsRead(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	addr, _ := w.served()
 	for _, rt := range Routes {
@@ -133,7 +133,7 @@ func (s *slow) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// Strangers send all but the last byte of many logins. Somebody on a slow link still
+// Unauthenticated callers send all but the last byte of many logins. Somebody on a slow link still
 // gets an answer.
 func TestSlowestBodiesAreGivenUpWhenTheBudgetIsUsed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -152,11 +152,11 @@ func TestSlowestBodiesAreGivenUpWhenTheBudgetIsUsed(t *testing.T) {
 
 		honest := newSlow()
 		send(honest)
-		var strangers []*slow
-		for range 40 { // one stranger every 250 ms, for 10 seconds
+		var unauthenticated []*slow
+		for range 40 { // one unauthenticated caller every 250 ms, for 10 seconds
 			s := newSlow()
 			send(s)
-			strangers = append(strangers, s)
+			unauthenticated = append(unauthenticated, s)
 			for range 30 {
 				s.arrive(500)
 				synctest.Wait()
@@ -181,15 +181,15 @@ func TestSlowestBodiesAreGivenUpWhenTheBudgetIsUsed(t *testing.T) {
 		}
 
 		refused := 0
-		for _, s := range strangers {
+		for _, s := range unauthenticated {
 			if s.Code == http.StatusServiceUnavailable {
 				refused++
 			}
 			s.SetReadDeadline(time.Unix(1, 0))
 		}
 
-		if refused < len(strangers)/2 {
-			t.Errorf("%d of %d strangers were given up", refused, len(strangers))
+		if refused < len(unauthenticated)/2 {
+			t.Errorf("%d of %d strangers were given up", refused, len(unauthenticated))
 		}
 	})
 }
@@ -241,7 +241,7 @@ func TestLargestRequestsFit(t *testing.T) {
 // w64 returns s and 64 more characters.
 func w64(s string) string { return s + strings.Repeat("x", 64) }
 
-// The web pages handle only a few requests at once. Strangers who send forms slowly must not occupy these slots and
+// The web pages handle only a few requests at once. Unauthenticated callers who send forms slowly must not occupy these slots and
 // keep people out.
 func TestPageRunsOnlyWithCompleteForm(t *testing.T) { // R19
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})

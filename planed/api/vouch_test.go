@@ -248,13 +248,13 @@ func TestChangesOfRightsRequireTouch(t *testing.T) {
 	}
 }
 
-// Strangers cannot keep a person out, neither with wrong logins from the person's own
+// Unauthenticated callers cannot keep a person out, neither with wrong logins from the person's own
 // address nor with valid signatures by unknown keys.
-func TestStrangersLockNobodyOut(t *testing.T) {
+func TestUnauthenticatedCallersLockNobodyOut(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
-	own, stranger := newSoftKey(t), newSoftKey(t)
+	own, attacker := newSoftKey(t), newSoftKey(t)
 	w.giveKey("owner", own)
-	early := w.loginRequest(stranger)
+	early := w.loginRequest(attacker)
 
 	limited := 0
 	for range 50 {
@@ -263,8 +263,8 @@ func TestStrangersLockNobodyOut(t *testing.T) {
 		} else if rec.Code != http.StatusUnauthorized {
 			t.Fatalf("POST PathLogin: got status %v, body %v; want status 401", rec.Code, rec.Body)
 		}
-		// The stranger can send the person's public key, because it is no secret.
-		forged := strings.Replace(early, authorized(stranger), authorized(own), 1)
+		// The attacker can send the person's public key, because it is no secret.
+		forged := strings.Replace(early, authorized(attacker), authorized(own), 1)
 		w.do("POST", wire.PathLogin, "", forged)
 	}
 
@@ -276,7 +276,7 @@ func TestStrangersLockNobodyOut(t *testing.T) {
 	}
 
 	// The plane must have stored nothing about the unknown key, not even the used nonce.
-	w.giveKey("member", stranger)
+	w.giveKey("member", attacker)
 	if rec := w.do("POST", wire.PathLogin, "", early); rec.Code != http.StatusOK {
 		t.Error("the nonce of an unknown key was stored:", rec.Code, rec.Body)
 	}

@@ -24,7 +24,7 @@
 //
 // # A full table
 //
-// A machine needs no credential to ask for approval, so a stranger can fill the table. If it is
+// A machine needs no credential to ask for approval, so anyone can fill the table. If it is
 // full, a new request displaces requests from the networks that have sent the most (see Table.Add).
 //
 //   - If N networks flood the table, each keeps about MaxPending ÷ N requests. To remove the
@@ -35,7 +35,7 @@
 //   - A request that a user has viewed is not evicted before it expires, so it cannot disappear during
 //     approval. Viewing a request requires its code, so an attacker cannot protect many requests in this way.
 //
-// The table is the only thing that strangers can fill. A store limits how often it writes the table, and
+// The table is the only thing that unauthenticated callers can fill. A store limits how often it writes the table, and
 // no request waits for the disk.
 //
 // # Copies of an image

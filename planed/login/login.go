@@ -10,14 +10,14 @@
 // in memory only, so a restart invalidates all nonces. Replicas share the key, and record each
 // used nonce in the database.
 //
-// # Strangers
+// # Unauthenticated callers
 //
-// Strangers (unauthenticated callers) must not be able to block a user's login. Public keys are no secret, so
-// a stranger can send any number of requests with a user's key and a bad signature, and any number of
+// Unauthenticated callers must not be able to block a user's login. Public keys are no secret, so
+// anyone can send any number of requests with a user's key and a bad signature, and any number of
 // valid signatures by unknown keys.
 //
 //   - A used nonce is remembered for the key that signed it. The plane marks a nonce as used
-//     (Verifier.Use) only after it has found that the key is known. Strangers therefore fill no table,
+//     (Verifier.Use) only after it has found that the key is known. Unauthenticated callers therefore fill no table,
 //     and one user's logins do not count against another's.
 //   - Failures are counted for each source, but the count only changes how the next
 //     failure is answered. A valid signature by a known key is accepted regardless of the count.

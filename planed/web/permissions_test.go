@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// The kinds of visitor. All but the stranger signed in while they still could.
+// The kinds of visitor. All but the unauthenticated one signed in while they still could.
 const (
 	fullUsers   = "owner operator member "
 	activeUsers = fullUsers + "limited viewer "

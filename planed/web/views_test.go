@@ -127,12 +127,12 @@ func TestOverviewBeginsWithTrouble(t *testing.T) {
 func TestViewsNeedSessionAndEscapeReports(t *testing.T) {
 	s := newSite(t)
 	id := s.running("hidden", "prod", wire.Blocker{Code: "x", Detail: "<script>", Remedy: "<script>"})
-	stranger, dana := s.browser(), s.browser()
+	unauthenticated, dana := s.browser(), s.browser()
 	dana.signIn("dana")
 
 	for path, content := range map[string]string{"/": "hidden", "/machines": "hidden", "/machines/" + id: "The machine suggests: &lt;script&gt;",
 		"/audit": "machine.admit hidden person:dana", "/persons": "mo owner"} {
-		if a := stranger.do("GET", path, nil); a.body != stranger.do("GET", "/approve", nil).body {
+		if a := unauthenticated.do("GET", path, nil); a.body != unauthenticated.do("GET", "/approve", nil).body {
 			t.Errorf("%s shows a stranger more than how to sign in: %s", path, a.body)
 		}
 		dana.do("GET", path, nil).shows(t, 200, content)

@@ -274,7 +274,7 @@ func (p *Pages) visitor(w http.ResponseWriter, r *http.Request, status int) (vis
 
 // signedIn wraps f so that it runs only for a signed-in person. Anybody else gets the sign-in page with the given
 // status. signedIn also limits concurrent requests, because a long page stays in memory until the browser has read
-// it. Only requests from signed-in persons count toward the limit, so strangers cannot exhaust it. A smaller limit
+// it. Only requests from signed-in persons count toward the limit, so unauthenticated clients cannot exhaust it. A smaller limit
 // per person keeps any one person from exhausting it.
 func (p *Pages) signedIn(status int, f func(http.ResponseWriter, *http.Request, visitor)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {

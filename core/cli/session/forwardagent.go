@@ -108,8 +108,8 @@ func (p *agentPort) serve(ctx context.Context, l net.Listener) {
 // closes the oldest one that has not sent a valid token.
 type guardedPort struct {
 	net.Listener
-	slots     chan struct{}
-	strangers loopback.Strangers
+	slots           chan struct{}
+	unauthenticated loopback.UnauthenticatedConns
 }
 
 func (g *guardedPort) Accept() (net.Conn, error) {
@@ -123,7 +123,7 @@ func (g *guardedPort) Accept() (net.Conn, error) {
 			c.Close()
 			continue
 		}
-		return g.strangers.Guard(&slotted{TCPConn: tcp, free: func() { <-g.slots }}), nil
+		return g.unauthenticated.Guard(&slotted{TCPConn: tcp, free: func() { <-g.slots }}), nil
 	}
 }
 
@@ -135,7 +135,7 @@ func (g *guardedPort) enter() bool {
 		case g.slots <- struct{}{}:
 			return true
 		default:
-			if !g.strangers.MakeRoom() {
+			if !g.unauthenticated.MakeRoom() {
 				return false
 			}
 		}

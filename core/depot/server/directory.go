@@ -38,7 +38,7 @@ func (t *chainedTeam) envelopePrefix(invitation, fingerprint string) string {
 var errOtherList = refusal{http.StatusConflict, "it has a different version of the team's member list; run the command again"}
 
 func (s *Server) readDirectory(w http.ResponseWriter, r *http.Request) error {
-	if _, _, err := s.passHolder(r); err != nil { // a stranger does not get the lock
+	if _, _, err := s.passHolder(r); err != nil { // an unauthenticated caller does not get the lock
 		return err
 	}
 

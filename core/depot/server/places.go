@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	// maxGuests limits the streams of all relays. It leaves a quarter of maxConnections to the objects. A relay in use
+	// maxRelayStreams limits the streams of all relays. It leaves a quarter of maxConnections to the objects. A relay in use
 	// has three streams, because the machine waits for a further connection.
-	maxGuests = maxConnections * 3 / 4
-	maxPlaces = 1000
+	maxRelayStreams = maxConnections * 3 / 4
+	maxPlaces       = 1000
 	// maxJoined limits the connections of one relay.
 	maxJoined = 64
 	// maxWait is how long a party waits for the other one. It can then come again.
@@ -28,11 +28,11 @@ const (
 
 // places holds the relay places that are in use. The zero value is ready, and safe for concurrent use.
 type places struct {
-	mu       sync.Mutex
-	byKey    map[placeKey]*place
-	guests   int
-	closed   bool
-	requests sync.WaitGroup
+	mu          sync.Mutex
+	byKey       map[placeKey]*place
+	streamCount int
+	closed      bool
+	requests    sync.WaitGroup
 }
 
 // placeKey includes the signer, so that a person cannot make tokens for the place of another one.
@@ -41,22 +41,22 @@ type placeKey struct{ name, signer string }
 type place struct {
 	key     placeKey
 	until   time.Time
-	guests  []*guest
-	waiting []*guest // all of one party, the earliest first
+	streams []*relayStream
+	waiting []*relayStream // all of one party, the earliest first
 }
 
-// guest is one stream of a party. places.mu guards the fields.
-type guest struct {
+// relayStream is one stream of a party. places.mu guards the fields.
+type relayStream struct {
 	party depot.Party
 	place *place
 	conn  net.Conn // nil until the upgrade
-	// partner is set for the guest that came first. That guest's request copies the bytes, and closes partner.done.
-	partner *guest
+	// partner is set for the stream that came first. That stream's request copies the bytes, and closes partner.done.
+	partner *relayStream
 	done    chan struct{}
 }
 
-// enter counts a guest, unless that exceeds a limit. The caller must then call leave.
-func (p *places) enter(key placeKey, until time.Time, g *guest) error {
+// enter counts a stream, unless that exceeds a limit. The caller must then call remove.
+func (p *places) enter(key placeKey, until time.Time, stream *relayStream) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -64,11 +64,11 @@ func (p *places) enter(key placeKey, until time.Time, g *guest) error {
 	switch {
 	case p.closed:
 		return refusal{http.StatusServiceUnavailable, "it is shutting down"}
-	case p.guests >= maxGuests, at == nil && len(p.byKey) >= maxPlaces:
+	case p.streamCount >= maxRelayStreams, at == nil && len(p.byKey) >= maxPlaces:
 		return refusal{http.StatusServiceUnavailable, "it has too many relayed connections"}
 	case at == nil:
 		at = &place{key: key, until: until}
-	case at.count(g.party) >= limitOf(g.party):
+	case at.count(stream.party) >= limitOf(stream.party):
 		return refusal{http.StatusServiceUnavailable, "too many clients are waiting for this relayed connection"}
 	}
 
@@ -77,9 +77,9 @@ func (p *places) enter(key placeKey, until time.Time, g *guest) error {
 	}
 
 	p.byKey[key] = at
-	g.place = at
-	at.guests = append(at.guests, g)
-	p.guests++
+	stream.place = at
+	at.streams = append(at.streams, stream)
+	p.streamCount++
 	p.requests.Add(1)
 	return nil
 }
@@ -93,38 +93,38 @@ func limitOf(party depot.Party) int {
 }
 
 func (at *place) count(party depot.Party) (n int) {
-	for _, g := range at.guests {
-		if g.party == party {
+	for _, stream := range at.streams {
+		if stream.party == party {
 			n++
 		}
 	}
 	return n
 }
 
-func (p *places) leave(g *guest) {
+func (p *places) leave(stream *relayStream) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	at := g.place
-	at.guests = without(at.guests, g)
-	if len(at.guests) == 0 {
+	at := stream.place
+	at.streams = without(at.streams, stream)
+	if len(at.streams) == 0 {
 		delete(p.byKey, at.key)
 	}
-	p.guests--
+	p.streamCount--
 	p.requests.Done()
 }
 
-func without(guests []*guest, g *guest) []*guest {
-	return slices.DeleteFunc(guests, func(other *guest) bool { return other == g })
+func without(streams []*relayStream, stream *relayStream) []*relayStream {
+	return slices.DeleteFunc(streams, func(other *relayStream) bool { return other == stream })
 }
 
-// attend returns when the guest has waited in vain, or when its joined stream has ended.
-func (p *places) attend(g *guest, conn net.Conn) {
-	if p.arrive(g, conn) {
-		<-g.done
+// attend returns when the stream has waited in vain, or was joined and has ended.
+func (p *places) attend(stream *relayStream, conn net.Conn) {
+	if p.arrive(stream, conn) {
+		<-stream.done
 		return
 	}
 
-	partner, alive := p.wait(g)
+	partner, alive := p.wait(stream)
 	if partner == nil {
 		return
 	}
@@ -140,62 +140,62 @@ func (p *places) attend(g *guest, conn net.Conn) {
 	back.Wait()
 }
 
-// arrive hands the guest to a waiting guest of the other party, and reports whether there was one. A machine replaces
+// arrive hands the stream to a waiting stream of the other party, and reports whether there was one. A machine replaces
 // its earlier stream, whose loss may not have been noticed yet.
-func (p *places) arrive(g *guest, conn net.Conn) (taken bool) {
+func (p *places) arrive(stream *relayStream, conn net.Conn) (taken bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	at := g.place
-	g.conn = conn
+	at := stream.place
+	stream.conn = conn
 	if p.closed {
 		return false
 	}
 
-	if len(at.waiting) > 0 && at.waiting[0].party != g.party {
+	if len(at.waiting) > 0 && at.waiting[0].party != stream.party {
 		first := at.waiting[0]
 		at.waiting = without(at.waiting, first)
-		g.done = make(chan struct{})
-		first.partner = g
+		stream.done = make(chan struct{})
+		first.partner = stream
 		interrupt(first)
 		return true
 	}
 
-	if g.party == depot.Machine && len(at.waiting) > 0 {
+	if stream.party == depot.Machine && len(at.waiting) > 0 {
 		interrupt(at.waiting[0])
 		at.waiting = nil
 	}
 
-	at.waiting = append(at.waiting, g)
+	at.waiting = append(at.waiting, stream)
 	return false
 }
 
-// interrupt makes wait look at the guest again. The caller holds places.mu.
-func interrupt(g *guest) { g.conn.SetReadDeadline(time.Unix(1, 0)) }
+// interrupt makes awaitPartner check the stream again. The caller holds places.mu.
+func interrupt(stream *relayStream) { stream.conn.SetReadDeadline(time.Unix(1, 0)) }
 
-// wait sends signs of life until the guest has a partner, has left, or has waited for too long. It reads from the guest
+// wait sends signs of life until the stream has a partner, has left, or has waited for too long. It reads from the stream
 // only to notice that it has left.
-func (p *places) wait(g *guest) (partner *guest, alive bool) {
+func (p *places) wait(stream *relayStream) (partner *relayStream, alive bool) {
 	end := time.Now().Add(maxWait)
 	alive = true
 	for first := true; ; first = false {
 		p.mu.Lock()
-		stays := alive && slices.Contains(g.place.waiting, g) && time.Now().Before(end)
+		stays := alive && slices.Contains(stream.place.waiting, stream) && time.Now().Before(end)
 		if !stays {
-			g.place.waiting = without(g.place.waiting, g)
-			partner = g.partner
+			stream.place.waiting = without(stream.place.waiting, stream)
+			partner = stream.partner
 			p.mu.Unlock()
 			return partner, alive
 		}
-		g.conn.SetReadDeadline(time.Now().Add(depot.StillWaitingInterval))
+		stream.conn.SetReadDeadline(time.Now().Add(depot.StillWaitingInterval))
 		p.mu.Unlock()
 
-		if !first && send(g.conn, []byte{depot.StillWaiting}) != nil {
+		if !first && send(stream.conn, []byte{depot.StillWaiting}) != nil {
 			alive = false
 			continue
 		}
 
-		_, err := g.conn.Read(make([]byte, 1))
+		_, err := stream.conn.Read(make([]byte, 1))
 		alive = errors.Is(err, os.ErrDeadlineExceeded)
 	}
 }
@@ -203,7 +203,7 @@ func (p *places) wait(g *guest) (partner *guest, alive bool) {
 func (p *places) empty() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.guests == 0
+	return p.streamCount == 0
 }
 
 // cut closes the streams of the places for which ended() returns true.
@@ -215,9 +215,9 @@ func (p *places) cut(ended func(signer string, until time.Time) bool) {
 		if !ended(key.signer, at.until) {
 			continue
 		}
-		for _, g := range at.guests {
-			if g.conn != nil {
-				abort(g.conn)
+		for _, stream := range at.streams {
+			if stream.conn != nil {
+				abort(stream.conn)
 			}
 		}
 	}
@@ -231,7 +231,7 @@ func abort(conn net.Conn) {
 	conn.Close()
 }
 
-// close refuses further guests, cuts all streams, and waits for their requests.
+// close refuses new streams, closes the open ones, and waits for their requests.
 func (p *places) close() {
 	p.mu.Lock()
 	p.closed = true

@@ -176,7 +176,7 @@ func (s *Server) presentKey(r *http.Request, team *chainedTeam, slots ...string)
 		terms, valid := depot.CheckToken(s.identity.secret, token, slot)
 		key, present := teamlist.FindKey(team.Keys, terms.Signer)
 		if valid && present && s.now().Before(terms.Until) && !s.expired(key.Signer) {
-			s.strangers.recognize(r)
+			s.unauthenticated.recognize(r)
 			return key, s.checkRestored(key.Fingerprint)
 		}
 	}

@@ -132,7 +132,7 @@ func TestLimitedKeyGetsQuarterOfSpace(t *testing.T) { // R52
 func TestRelaySlotsAreLimited(t *testing.T) { // R50
 	var p places
 	for i := range 1001 {
-		if err := p.enter(placeKey{name: strconv.Itoa(i)}, time.Time{}, new(guest)); (err == nil) != (i < 1000) {
+		if err := p.enter(placeKey{name: strconv.Itoa(i)}, time.Time{}, new(relayStream)); (err == nil) != (i < 1000) {
 			t.Fatalf("slot %d: got %v", i, err)
 		}
 	}

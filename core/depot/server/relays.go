@@ -39,11 +39,11 @@ func (s *Server) meet(w http.ResponseWriter, r *http.Request) error {
 		return errNoRelay
 	}
 
-	g := &guest{party: party}
-	if err := s.places.enter(placeKey{name, terms.Signer}, terms.Until, g); err != nil {
+	stream := &relayStream{party: party}
+	if err := s.places.enter(placeKey{name, terms.Signer}, terms.Until, stream); err != nil {
 		return err
 	}
-	defer s.places.leave(g)
+	defer s.places.leave(stream)
 
 	conn, _, err := http.NewResponseController(w).Hijack() // a party sends nothing before it is joined
 	if err != nil {
@@ -52,7 +52,7 @@ func (s *Server) meet(w http.ResponseWriter, r *http.Request) error {
 	defer conn.Close()
 
 	if send(conn, []byte(upgradeAnswer)) == nil {
-		s.places.attend(g, conn)
+		s.places.attend(stream, conn)
 	}
 
 	return nil

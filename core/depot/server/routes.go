@@ -126,7 +126,7 @@ func (s *Server) grantReservation(w http.ResponseWriter, r *http.Request) error 
 		return errSignature
 	}
 
-	s.strangers.recognize(r)
+	s.unauthenticated.recognize(r)
 	now := s.now()
 	switch {
 	case !hasRight(keys, signer, func(key wire.Signer) bool { return !key.ViewsOnly() }):
@@ -206,7 +206,7 @@ func (s *Server) authorize(r *http.Request, slot string) (depot.Terms, error) {
 		return terms, refusal{http.StatusForbidden, "the key that reserved this storage is not in the depot's signers file"}
 	}
 
-	s.strangers.recognize(r)
+	s.unauthenticated.recognize(r)
 	return terms, nil
 }
 
@@ -234,7 +234,7 @@ func (s *Server) getObject(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (s *Server) serveObject(w http.ResponseWriter, r *http.Request, content io.ReadSeeker) {
-	s.strangers.recognize(r)
+	s.unauthenticated.recognize(r)
 	w.Header().Set("Content-Type", "application/octet-stream")
 	http.ServeContent(w, r, "", time.Time{}, outgoing{content, newTransfer(w)})
 }

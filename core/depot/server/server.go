@@ -53,8 +53,8 @@ type Server struct {
 	cache    teamCache
 	restored *restoremark.Mark
 
-	strangers strangers
-	shares    shares
+	unauthenticated unauthenticatedConns
+	shares          shares
 
 	changingSigners sync.Mutex
 }
@@ -137,10 +137,10 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 		ReadTimeout:       silentFor, // see transfer
 		WriteTimeout:      silentFor,
 		IdleTimeout:       70 * time.Second,
-		ConnContext:       s.strangers.arrive,
-		ConnState:         s.strangers.noteState,
+		ConnContext:       s.unauthenticated.arrive,
+		ConnState:         s.unauthenticated.noteState,
 		MaxHeaderBytes:    8 << 10,
-		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug), // strangers cause failed handshakes
+		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelDebug), // unauthenticated callers cause failed handshakes
 	}
 
 	ctx, cancel := context.WithCancel(ctx)

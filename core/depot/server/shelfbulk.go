@@ -13,7 +13,7 @@ import (
 )
 
 // namedObjects returns the objects that the body of a request for depot.PathShelfObjects names, each once. It keeps only
-// names that exist, so a stranger's request needs no memory.
+// names that exist, so an unauthenticated request needs no memory.
 func (s *Server) namedObjects(r *http.Request) (named []label, _ error) {
 	seen := map[string]bool{}
 	lines := bufio.NewScanner(r.Body)
@@ -70,7 +70,7 @@ func (s *Server) readManyFromShelf(w http.ResponseWriter, r *http.Request) error
 		return err
 	}
 
-	s.strangers.recognize(r)
+	s.unauthenticated.recognize(r)
 	w.Header().Set("Content-Type", "application/octet-stream")
 	progress := newTransfer(w)
 

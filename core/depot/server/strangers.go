@@ -26,10 +26,10 @@ const (
 	maxUnverified = 2 * maxSigned
 )
 
-// strangers limits what callers cost until the depot knows them (R19). At each limit, the connection that has used it for
+// unauthenticatedConns limits what callers cost until the depot knows them (R19). At each limit, the connection that has used it for
 // the longest time is closed. Refusing the newest one would let a few idle connections lock everybody out. The zero value
 // is ready, and is safe for concurrent use.
-type strangers struct {
+type unauthenticatedConns struct {
 	mu        sync.Mutex
 	arrived   map[net.Conn]*time.Timer // the timer adds the connection to lingering
 	lingering []net.Conn               // the oldest first
@@ -41,7 +41,7 @@ type strangers struct {
 type connKey struct{}
 
 // arrive is an http.Server.ConnContext.
-func (s *strangers) arrive(ctx context.Context, conn net.Conn) context.Context {
+func (s *unauthenticatedConns) arrive(ctx context.Context, conn net.Conn) context.Context {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.arrived == nil {
@@ -57,7 +57,7 @@ func connOf(r *http.Request) net.Conn {
 	return conn
 }
 
-func (s *strangers) linger(conn net.Conn) {
+func (s *unauthenticatedConns) linger(conn net.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.arrived[conn] == nil {
@@ -81,16 +81,16 @@ func cutOff(conn net.Conn) {
 }
 
 // noteState is an http.Server.ConnState.
-func (s *strangers) noteState(conn net.Conn, state http.ConnState) {
+func (s *unauthenticatedConns) noteState(conn net.Conn, state http.ConnState) {
 	if state == http.StateClosed || state == http.StateHijacked {
 		s.forget(conn)
 	}
 }
 
-// recognize says that the caller is not a stranger, for as long as its connection lasts.
-func (s *strangers) recognize(r *http.Request) { s.forget(connOf(r)) }
+// recognize exempts the caller from the limits, for as long as its connection lasts.
+func (s *unauthenticatedConns) recognize(r *http.Request) { s.forget(connOf(r)) }
 
-func (s *strangers) forget(conn net.Conn) {
+func (s *unauthenticatedConns) forget(conn net.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if timer := s.arrived[conn]; timer != nil {
@@ -102,7 +102,7 @@ func (s *strangers) forget(conn net.Conn) {
 
 // unverifiedBody counts the bytes that are written to it.
 type unverifiedBody struct {
-	of   *strangers
+	of   *unauthenticatedConns
 	conn net.Conn
 	file *os.File
 	size int
@@ -134,7 +134,7 @@ func (b *unverifiedBody) Write(p []byte) (int, error) {
 }
 
 // count returns a writer that counts for maxUnverified, until release() is called.
-func (s *strangers) count(r *http.Request, file *os.File) (_ io.Writer, release func()) {
+func (s *unauthenticatedConns) count(r *http.Request, file *os.File) (_ io.Writer, release func()) {
 	b := &unverifiedBody{of: s, conn: connOf(r), file: file}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -158,7 +158,7 @@ func (s *Server) readTeamRequest(r *http.Request) (request depot.TeamRequest, si
 		defer os.Remove(file.Name())
 		defer file.Close()
 
-		counter, release := s.strangers.count(r, file)
+		counter, release := s.unauthenticated.count(r, file)
 		defer release()
 
 		size, err := io.Copy(io.MultiWriter(counter, file), body)
@@ -170,8 +170,8 @@ func (s *Server) readTeamRequest(r *http.Request) (request depot.TeamRequest, si
 		}
 
 		body = io.NewSectionReader(file, 0, size)
-		s.strangers.decoding.Lock()
-		defer s.strangers.decoding.Unlock()
+		s.unauthenticated.decoding.Lock()
+		defer s.unauthenticated.decoding.Unlock()
 	}
 
 	var signed depot.SignedRequest
@@ -183,6 +183,6 @@ func (s *Server) readTeamRequest(r *http.Request) (request depot.TeamRequest, si
 		return request, "", err
 	}
 
-	s.strangers.recognize(r)
+	s.unauthenticated.recognize(r)
 	return request, signer, nil
 }

@@ -20,15 +20,15 @@ func (c *watchedConn) Close() error {
 	return nil
 }
 
-func connect(t *testing.T, s *strangers) *watchedConn {
+func connect(t *testing.T, s *unauthenticatedConns) *watchedConn {
 	c := new(watchedConn)
 	c.request = new(http.Request).WithContext(s.arrive(t.Context(), c))
 	return c
 }
 
-func TestOldestStrangersLoseTheirConnections(t *testing.T) { // R19
+func TestOldestUnauthenticatedConnectionsAreClosed(t *testing.T) { // R19
 	synctest.Test(t, func(t *testing.T) {
-		var s strangers
+		var s unauthenticatedConns
 		known := connect(t, &s)
 		time.Sleep(2 * lingerAfter)
 		s.recognize(known.request)
@@ -50,7 +50,7 @@ func TestOldestStrangersLoseTheirConnections(t *testing.T) { // R19
 }
 
 func TestUnfinishedBodiesDoNotLockOutMember(t *testing.T) { // R19
-	var s strangers
+	var s unauthenticatedConns
 	var all []*watchedConn
 	for range 3 {
 		c := connect(t, &s)

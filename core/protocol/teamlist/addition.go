@@ -78,7 +78,7 @@ type additions struct {
 }
 
 // applyFiles applies the files that count, and returns an error or nil for each file. It goes through the keys that count,
-// so the result does not depend on the order of the files, and it parses no file of a stranger.
+// so the result does not depend on the order of the files, and it parses no file from an unknown key.
 func (a *additions) applyFiles(files []File) []error {
 	failures := make([]error, len(files))
 	bySigner := map[string][]int{}

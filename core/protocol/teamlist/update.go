@@ -12,7 +12,7 @@ import (
 const (
 	// MaxUpdate is the maximum size of the text of an update, in bytes.
 	MaxUpdate = 16 << 20
-	// maxLists and maxAdditions limit the signatures that a stranger's update costs.
+	// maxLists and maxAdditions limit the signatures that an unauthenticated update costs.
 	maxLists     = 4096
 	maxAdditions = 4096
 )

@@ -122,7 +122,7 @@ func TestOnlyPresentKeysReadShelf(t *testing.T) { // R46
 	d := startDepot(dana)
 	identity := string(dana.accepted.View.Chain.Identity)
 	shelf := d.as(mo).Shelf(identity)
-	stranger := depot.BuiltIn{Client: d.client}.Shelf(identity)
+	unauthenticated := depot.BuiltIn{Client: d.client}.Shelf(identity)
 	reservation, err := d.as(mo).Reserve(ctx, depot.Need{Until: time.Now().Add(time.Hour), LimitBytes: 1, Sign: mo.signIn(wire.NamespaceRoom)})
 	must(t, err)
 	must(t, shelf.Put(ctx, reservation, "a/files.1.0", []byte("x"), time.Time{}))
@@ -150,10 +150,10 @@ func TestOnlyPresentKeysReadShelf(t *testing.T) { // R46
 		t.Errorf("a member reads %v, with %d signatures", got, mo.touches)
 	}
 
-	if got := reads(stranger, link+"0"); got != [3]bool{} {
+	if got := reads(unauthenticated, link+"0"); got != [3]bool{} {
 		t.Errorf("a stranger reads %v", got)
 	}
-	if _, err := stranger.Get(ctx, "a/files.1.0"); err != nil {
+	if _, err := unauthenticated.Get(ctx, "a/files.1.0"); err != nil {
 		t.Errorf("the link of an order from before the upgrade: %v", err)
 	}
 

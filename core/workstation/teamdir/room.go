@@ -44,15 +44,15 @@ type signedText struct {
 type budget struct {
 	isMember func(fingerprint string) bool
 	// The remaining budgets, in bytes.
-	shares                     map[string]int // by fingerprint
-	members, former, strangers int
+	shares                           map[string]int // by fingerprint
+	members, former, unknownKeysLeft int
 
 	accepted map[teamlist.Digest]teamlist.File // already in memory, so they are not charged
 	has      map[signedText]bool
 }
 
 func newBudget(others int, roster *teamlist.Roster, isMember func(fingerprint string) bool) *budget {
-	b := &budget{isMember: isMember, shares: map[string]int{}, members: membersBudget, former: others, strangers: others,
+	b := &budget{isMember: isMember, shares: map[string]int{}, members: membersBudget, former: others, unknownKeysLeft: others,
 		accepted: map[teamlist.Digest]teamlist.File{}, has: map[signedText]bool{}}
 	var full []teamlist.Key
 
@@ -88,7 +88,7 @@ func newBudget(others int, roster *teamlist.Roster, isMember func(fingerprint st
 // and the caller must then drop it.
 func (b *budget) take(f teamlist.File, signer string) error {
 	share, isNamed := b.shares[signer]
-	common := &b.strangers
+	common := &b.unknownKeysLeft
 	if b.isMember(signer) {
 		common = &b.members
 	} else if isNamed {

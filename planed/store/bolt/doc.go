@@ -16,7 +16,7 @@
 // Lists use an index in memory (package index), and searches of the audit log use auditTimes. Open builds both
 // from the file. The file contains neither, so an older planed can still safely modify the file.
 //
-// Approval requests are kept in memory, too. Strangers can send any number of them, so the store does not write
+// Approval requests are kept in memory, too. Unauthenticated clients can send any number of them, so the store does not write
 // each one immediately, but flushes them together with the check-in times.
 //
 // All other changes reach the disk before the caller gets a response. One goroutine, the writer, collects

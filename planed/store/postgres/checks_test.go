@@ -143,10 +143,10 @@ func TestPlainCheckInWritesOneRowAndUnauthenticatedNone(t *testing.T) {
 	db := pgtest.NewDatabase(t)
 	s := open(t, db.DSN(), Options{})
 	b := admit(t, s, 1)[0]
-	stranger := box{id: b.id, key: secret.New("").Digest()}
+	unauthenticated := box{id: b.id, key: secret.New("").Digest()}
 	for range 5 {
 		b.want(t, s, machinecred.Current)
-		stranger.want(t, s, machinecred.Unknown)
+		unauthenticated.want(t, s, machinecred.Unknown)
 	}
 	if got := sql(t, db, "SELECT revision, turn FROM machine, seen"); got != "0|5" {
 		t.Errorf("writes to machine and seen: %s", got)

@@ -147,14 +147,14 @@ func ordersNeedCredential(t *testing.T, f Fixture) { // R13, R20
 	join(t, s, "dana", wire.RoleOwner, "SHA256:d")
 	b := newBox(t, s, Owner)
 	submit(t, s, b, "a", Owner, nil)
-	stranger := *b
-	stranger.Secret = secret.New("fm_")
-	if did, err := s.ClaimOrder(t.Context(), stranger.request(Base), order.Claim{Idle: true}); err != nil ||
+	unauthenticated := *b
+	unauthenticated.Secret = secret.New("fm_")
+	if did, err := s.ClaimOrder(t.Context(), unauthenticated.request(Base), order.Claim{Idle: true}); err != nil ||
 		did.Validity != machinecred.Unknown || did.Order != nil {
 		t.Error(did, err)
 	}
 
-	if did, err := s.ReportOrder(t.Context(), stranger.request(Base), "a", &wire.OrderReport{State: wire.OrderInterrupted}); err != nil ||
+	if did, err := s.ReportOrder(t.Context(), unauthenticated.request(Base), "a", &wire.OrderReport{State: wire.OrderInterrupted}); err != nil ||
 		did.Validity != machinecred.Unknown || did.Order != nil {
 		t.Error(did, err)
 	}

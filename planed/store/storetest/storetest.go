@@ -214,13 +214,13 @@ func life(t *testing.T, f Fixture) { // R23
 		t.Fatalf("%+v", out)
 	}
 
-	stranger := &Box{ID: wire.NewMachineID(), Instance: "a", Body: Running()}
-	if out := stranger.send(t, s, b.Secret, at); out.Validity != machinecred.Unknown {
+	unauthenticated := &Box{ID: wire.NewMachineID(), Instance: "a", Body: Running()}
+	if out := unauthenticated.send(t, s, b.Secret, at); out.Validity != machinecred.Unknown {
 		t.Fatalf("%+v", out)
 	}
 
-	stranger.ID = "not an ID"
-	if out := stranger.send(t, s, b.Secret, at); out.Validity != machinecred.Unknown {
+	unauthenticated.ID = "not an ID"
+	if out := unauthenticated.send(t, s, b.Secret, at); out.Validity != machinecred.Unknown {
 		t.Fatalf("%+v", out)
 	}
 

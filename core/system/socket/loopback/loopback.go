@@ -10,7 +10,7 @@
 //     web page, whose host name can be made to resolve to this computer.
 //   - The number of connections is limited, and a connection without a request is closed soon. If
 //     the limit is reached, the server closes the oldest connection that has not sent a valid token
-//     (see Strangers). Idle connections therefore cannot keep other clients out.
+//     (see UnauthenticatedConns). Idle connections therefore cannot keep other clients out.
 //
 // The package does not know which tokens are valid, or what the requests do.
 package loopback
@@ -35,9 +35,9 @@ const (
 	IdleTimeout = 2 * time.Minute
 	// MaxHeader limits the header of a request, in bytes.
 	MaxHeader = 16 << 10
-	// maxStrangers limits the number of unauthenticated connections. Each can use up to half a megabyte of
+	// maxUnauthenticated limits the number of unauthenticated connections. Each can use up to half a megabyte of
 	// memory by sending many short header lines, which net/http stores in a map.
-	maxStrangers = 256
+	maxUnauthenticated = 256
 )
 
 // Refusal is the response to every client without a valid token.
@@ -54,8 +54,8 @@ type Stream interface {
 // server's response with the fixed Refusal text.
 type Conn struct {
 	Stream
-	admitted  atomic.Bool // the client has sent a valid token
-	strangers *Strangers
+	admitted        atomic.Bool // the client has sent a valid token
+	unauthenticated *UnauthenticatedConns
 
 	mu      sync.Mutex
 	refused bool // the Refusal was sent
@@ -63,13 +63,13 @@ type Conn struct {
 
 // Close ends the connection.
 func (c *Conn) Close() error {
-	defer c.strangers.forget(c) // deferred, because c must count toward maxStrangers until it is closed
+	defer c.unauthenticated.forget(c) // deferred, because c must count toward maxUnauthenticated until it is closed
 	return c.Stream.Close()
 }
 
-// Strangers tracks the connections that have not sent a valid token yet. Each port has its own set. The zero
+// UnauthenticatedConns tracks the connections that have not sent a valid token yet. Each port has its own set. The zero
 // value is ready to use.
-type Strangers struct {
+type UnauthenticatedConns struct {
 	mu    sync.Mutex
 	conns list.List // the connections (*Conn), the oldest first
 	at    map[*Conn]*list.Element
@@ -77,28 +77,28 @@ type Strangers struct {
 
 // Guard wraps c in a Conn and tracks it until it is admitted or closed. If too many connections are
 // being tracked, Guard closes the oldest.
-func (s *Strangers) Guard(c Stream) *Conn {
-	g := &Conn{Stream: c, strangers: s}
-	s.mu.Lock()
-	if s.at == nil {
-		s.at = map[*Conn]*list.Element{}
+func (u *UnauthenticatedConns) Guard(c Stream) *Conn {
+	g := &Conn{Stream: c, unauthenticated: u}
+	u.mu.Lock()
+	if u.at == nil {
+		u.at = map[*Conn]*list.Element{}
 	}
-	s.at[g] = s.conns.PushBack(g)
-	full := s.conns.Len() > maxStrangers
-	s.mu.Unlock()
+	u.at[g] = u.conns.PushBack(g)
+	full := u.conns.Len() > maxUnauthenticated
+	u.mu.Unlock()
 
 	if full {
-		s.MakeRoom()
+		u.MakeRoom()
 	}
 
 	return g
 }
 
 // MakeRoom closes the oldest connection without a valid token. It returns false if there is none.
-func (s *Strangers) MakeRoom() bool {
-	s.mu.Lock()
-	first := s.conns.Front()
-	s.mu.Unlock()
+func (u *UnauthenticatedConns) MakeRoom() bool {
+	u.mu.Lock()
+	first := u.conns.Front()
+	u.mu.Unlock()
 	if first == nil {
 		return false
 	}
@@ -106,12 +106,12 @@ func (s *Strangers) MakeRoom() bool {
 	return true
 }
 
-func (s *Strangers) forget(c *Conn) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if e := s.at[c]; e != nil {
-		s.conns.Remove(e)
-		delete(s.at, c)
+func (u *UnauthenticatedConns) forget(c *Conn) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if e := u.at[c]; e != nil {
+		u.conns.Remove(e)
+		delete(u.at, c)
 	}
 }
 
@@ -172,7 +172,7 @@ func Admit(r *http.Request) bool {
 		return false
 	}
 	c.admitted.Store(true)
-	c.strangers.forget(c)
+	c.unauthenticated.forget(c)
 	return true
 }
 
