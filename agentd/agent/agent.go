@@ -471,8 +471,8 @@ func (a *Agent) findings() []wire.Blocker {
 			_, err := os.Stat("/run/systemd/system") // see sd_booted(3)
 			add(wire.CodeClockSkew, wire.SeverityBlock, off, timesync.Remedy(runtime.GOOS, err == nil))
 		}
-		if words := l.CertificateProblem(); words != "" {
-			add("certificate_unusable", wire.SeverityWarn, words,
+		if problem := l.CertificateProblem(); problem != "" {
+			add("certificate_unusable", wire.SeverityWarn, problem,
 				"make the plane's mutual TLS listener reachable (planed serve --mtls-listen, --mtls-url), or run fleet rotate MACHINE --kind bearer")
 		}
 	}

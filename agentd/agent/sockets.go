@@ -65,9 +65,9 @@ func (s *Sockets) Bequeath() {
 
 // Inherited returns the sockets that agentd kept open across a restart, and marks them close-on-exec. `words`
 // is the text that Sockets.String returned before the restart.
-func Inherited(words string) *Sockets {
+func Inherited(encoded string) *Sockets {
 	s := &Sockets{}
-	for _, word := range strings.Fields(words) {
+	for _, word := range strings.Fields(encoded) {
 		name, numbers, _ := strings.Cut(word, "=")
 		var l api.Left
 		for _, n := range strings.Split(numbers, ",") {

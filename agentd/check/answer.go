@@ -161,19 +161,19 @@ func (l *Loop) report(err error, now time.Time, wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	words := ""
+	message := ""
 	if err != nil {
-		words = err.Error()
+		message = err.Error()
 	}
 
 	first := l.last.At.IsZero()
-	changed := words != l.last.Error
+	changed := message != l.last.Error
 	l.lastElapsed = l.Clock.Elapsed()
-	l.last = wire.LastCheck{At: wire.Time{Time: now}, OK: err == nil, Error: words, NextInS: wait.Seconds(), IntervalS: l.pace.interval.Seconds(), URL: l.url}
+	l.last = wire.LastCheck{At: wire.Time{Time: now}, OK: err == nil, Error: message, NextInS: wait.Seconds(), IntervalS: l.pace.interval.Seconds(), URL: l.url}
 
 	switch {
 	case err != nil && changed:
-		l.Log.Warn("check failed", "error", words)
+		l.Log.Warn("check failed", "error", message)
 	case err == nil && (changed || first):
 		l.Log.Info("check succeeded", "interval", l.pace.interval)
 		if l.pace.testFloor > 0 {

@@ -45,7 +45,7 @@ func showProxy(_ context.Context, c *command.Call, d agentpath.Dirs) error {
 	}
 
 	return c.Show(doc, cmp.Or(err, nextErr), func() error {
-		_, err := c.Stdout.Println(doc.Words())
+		_, err := c.Stdout.Println(doc.Describe())
 		return err
 	})
 }
@@ -144,7 +144,7 @@ func (p proxyPlan) apply(ctx context.Context, notef func(string, ...any)) error 
 
 	switch err := p.store(ctx, false); {
 	case err == nil:
-		notef("the machine %s", proxyDoc(p.next, p.dirs).Words())
+		notef("the machine %s", proxyDoc(p.next, p.dirs).Describe())
 	case p.asked || ctx.Err() != nil:
 		return err
 	default:

@@ -23,14 +23,14 @@ type ClockError struct {
 func (e *ClockError) Error() string {
 	if e.Off < 0 {
 		return fmt.Sprintf("the plane's certificate is not valid before %s UTC: this machine's clock is at least %s behind, or the plane's clock is ahead",
-			e.NotBefore.UTC().Format(time.DateTime), words(-e.Off))
+			e.NotBefore.UTC().Format(time.DateTime), describeDuration(-e.Off))
 	}
 	return fmt.Sprintf("the plane's certificate expired at %s UTC: this machine's clock is at least %s ahead, or the certificate was not renewed",
-		e.NotAfter.UTC().Format(time.DateTime), words(e.Off))
+		e.NotAfter.UTC().Format(time.DateTime), describeDuration(e.Off))
 }
 
-// `words` formats a duration for people to read, using years or days if it is long.
-func words(d time.Duration) string {
+// `describeDuration` formats a duration for people to read, using years or days if it is long.
+func describeDuration(d time.Duration) string {
 	const day = 24 * time.Hour
 	switch {
 	case d >= 2*365*day:

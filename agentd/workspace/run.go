@@ -30,9 +30,9 @@ const (
 	maxTail = 4 << 10
 	// maxOut is how many bytes of git's standard output are accepted. It suffices for a list of 200,000 files.
 	maxOut = 32 << 20
-	// lastWords is how long output is still read after the program has ended. Without a limit, a background
+	// outputDrainTimeout is how long output is still read after the program has ended. Without a limit, a background
 	// process that keeps the output open would block run() forever.
-	lastWords = 2 * time.Second
+	outputDrainTimeout = 2 * time.Second
 )
 
 // command describes a program to run.
@@ -63,7 +63,7 @@ func run(ctx context.Context, c command) (out, tail string, err error) {
 	cmd.Stdin = c.input
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	cmd.WaitDelay = lastWords
+	cmd.WaitDelay = outputDrainTimeout
 	var said tailWriter
 
 	head := headWriter{}
@@ -113,7 +113,7 @@ func runScript(cmd *exec.Cmd, output io.Writer) error {
 	}()
 
 	err = cmd.Wait()
-	r.SetReadDeadline(time.Now().Add(lastWords))
+	r.SetReadDeadline(time.Now().Add(outputDrainTimeout))
 	if <-copied == nil {
 		return err
 	}

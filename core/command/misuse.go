@@ -68,8 +68,8 @@ func are(names []string) string {
 	return strings.Join(names[:last], ", ") + " and " + names[last] + " are"
 }
 
-// countWords returns the message for too few or too many arguments.
-func countWords(args []string, c *Command) string {
+// describeArgCount returns the message for too few or too many arguments.
+func describeArgCount(args []string, c *Command) string {
 	n := len(args)
 	switch names := required(c.Args); {
 	case n < c.Min && len(names) >= c.Min:

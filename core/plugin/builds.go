@@ -97,7 +97,7 @@ func (c *Catalog) ReadBuild(b Build) ([]byte, error) {
 	const hint = "install the plugin again with fleet plugin install"
 	program, err := readBounded(b.Path)
 	if err != nil {
-		return nil, c.problem(CodeAltered, b.Path, b.Entry.Description.Version, "cannot be read: %s", words(err)).WithHint(hint)
+		return nil, c.problem(CodeAltered, b.Path, b.Entry.Description.Version, "cannot be read: %s", describeError(err)).WithHint(hint)
 	}
 	if hashOf(program) != b.Entry.SHA256 {
 		return nil, c.problem(CodeAltered, b.Path, b.Entry.Description.Version, "has changed since it was installed").WithHint(hint)

@@ -154,7 +154,7 @@ func (c *Catalog) Discover() ([]Found, []Tried, error) {
 	for _, d := range c.Dirs {
 		entries, readErr := os.ReadDir(d.Path)
 		if readErr != nil {
-			t := Tried{Path: d.Path, Source: d.Source, State: StateRefused, Why: words(readErr)}
+			t := Tried{Path: d.Path, Source: d.Source, State: StateRefused, Why: describeError(readErr)}
 			if errors.Is(readErr, fs.ErrNotExist) {
 				t.State = StateAbsent
 			}
@@ -278,7 +278,7 @@ const hintOurs = "the plugin and all its parent directories must be owned by you
 func runnable(path string) error {
 	st, err := os.Stat(path) // follow symbolic links, because the target is what would run
 	if err != nil {
-		return errors.New(words(err))
+		return errors.New(describeError(err))
 	}
 	if !st.Mode().IsRegular() {
 		return errors.New("not a regular file")
@@ -357,8 +357,8 @@ func ownedByUs(p string, st fs.FileInfo) error {
 	return nil
 }
 
-// words returns an error's text without the path, because callers print the path separately.
-func words(err error) string {
+// describeError returns an error's text without the path, because callers print the path separately.
+func describeError(err error) string {
 	var pe *fs.PathError
 	if errors.As(err, &pe) {
 		return pe.Err.Error()

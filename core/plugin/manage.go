@@ -213,7 +213,7 @@ func (c *Catalog) describeImage(ctx context.Context, path string, img *image) (s
 		return sdk.Description{}, c.problem(CodeSlow, path, "", "did not print its description within %s", allowed).
 			WithHint("check that the file is a fleet plugin")
 	case p.state != nil && len(text) <= sdk.MaxDescription:
-		return sdk.Description{}, c.problem(CodeCrashed, path, "", "did not print its description (%s); %s", p.ended(), lastWords(words.String())).
+		return sdk.Description{}, c.problem(CodeCrashed, path, "", "did not print its description (%s); %s", p.ended(), stderrTail(words.String())).
 			WithHint("check that the file is a fleet plugin; if it is, it might need a newer SDK")
 	}
 

@@ -39,9 +39,9 @@ func (c *Catalog) version() string {
 	return c.Version
 }
 
-// lastWords quotes the most important line of a plugin's standard error, for an error
+// stderrTail quotes the most important line of a plugin's standard error, for an error
 // message.
-func lastWords(stderr string) string {
+func stderrTail(stderr string) string {
 	lines := strings.FieldsFunc(stderr, func(r rune) bool { return r == '\n' || r == '\r' })
 	if len(lines) == 0 {
 		return "it printed no error"

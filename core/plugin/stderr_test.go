@@ -54,7 +54,7 @@ func TestStderrIsLoggedApartAndLimited(t *testing.T) {
 	}
 }
 
-func TestLastWordsReachOnlyTheLocalLog(t *testing.T) {
+func TestFinalStderrReachesOnlyTheLocalLog(t *testing.T) {
 	c, _ := home(t)
 	local, agentLog := &programs.Output{}, &programs.Output{}
 	c.Stderr = local

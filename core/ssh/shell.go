@@ -124,7 +124,7 @@ func (c *Conn) openShellOnce(ctx context.Context, first string) (*shell, error) 
 	}
 	if err != nil {
 		if errors.Is(err, errEnded) {
-			sh.lastWords(ctx)
+			sh.drainStderr(ctx)
 		}
 		sh.close()
 		return nil, c.noShell(ctx, err, sh)
@@ -167,9 +167,9 @@ func (sh *shell) start(line string) (err error) {
 	return err
 }
 
-// lastWords waits for the rest of a program's standard error after the program has exited. The server sends
+// drainStderr waits for the rest of a program's standard error after the program has exited. The server sends
 // that data before it closes standard output, but a separate goroutine may still be reading it.
-func (sh *shell) lastWords(ctx context.Context) {
+func (sh *shell) drainStderr(ctx context.Context) {
 	all := make(chan struct{})
 	go func() { // this goroutine ends with the session, which the caller closes
 		sh.session.Wait()

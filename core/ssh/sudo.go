@@ -129,7 +129,7 @@ func (c *Conn) startSudo(ctx context.Context, sh *shell, password *wire.SudoPass
 		sh.ready.Store(true)
 		return nil
 	case errors.Is(err, errEnded):
-		sh.lastWords(ctx)
+		sh.drainStderr(ctx)
 	}
 
 	said := strings.ReplaceAll(sh.stderr.String(), prompts.mark, "")

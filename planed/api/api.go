@@ -386,7 +386,7 @@ func decodeLenient(body []byte, v any) error {
 
 func decode(d *json.Decoder, v any) error {
 	if err := d.Decode(v); err != nil {
-		return bad("cannot decode the request body: %s", jsonWords(err))
+		return bad("cannot decode the request body: %s", describeJSONError(err))
 	}
 	if _, err := d.Token(); err != io.EOF {
 		return bad("the request body has extra data after the document")
@@ -394,8 +394,8 @@ func decode(d *json.Decoder, v any) error {
 	return nil
 }
 
-// jsonWords shortens a JSON decoding error.
-func jsonWords(err error) string {
+// describeJSONError shortens a JSON decoding error.
+func describeJSONError(err error) string {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return "it is truncated"
 	}

@@ -141,7 +141,7 @@ func (a *API) resolve(c *call, req wire.ResolveRequest) error {
 
 // names handles GET /v1/names.
 func (a *API) names(c *call) error {
-	return c.answerWords(func(ctx context.Context, prefix string, limit int) (names []string, err error) {
+	return c.writeCompletions(func(ctx context.Context, prefix string, limit int) (names []string, err error) {
 		// Start at "-" to skip unnamed machines: it sorts after the empty name and before all others.
 		keys, err := a.Store.FindMachines(ctx, store.Selection{NamePrefix: prefix}, wire.MachineSortKey{Name: "-"}, limit)
 		for _, p := range keys {
@@ -152,10 +152,10 @@ func (a *API) names(c *call) error {
 }
 
 // labels handles GET /v1/labels.
-func (a *API) labels(c *call) error { return c.answerWords(a.Store.Labels) }
+func (a *API) labels(c *call) error { return c.writeCompletions(a.Store.Labels) }
 
-// answerWords sends the words that start with the "prefix" query parameter, in sorted order.
-func (c *call) answerWords(find func(ctx context.Context, prefix string, limit int) ([]string, error)) error {
+// writeCompletions sends the words that start with the "prefix" query parameter, in sorted order.
+func (c *call) writeCompletions(find func(ctx context.Context, prefix string, limit int) ([]string, error)) error {
 	var prefix string
 	if err := parseQuery(c.r.URL.Query(), map[string]*string{"prefix": &prefix}); err != nil {
 		return bad("%s", err)

@@ -136,7 +136,7 @@ func TestOrderTravelsToMachineAndBack(t *testing.T) { // R36, R38, R39
 
 // A laptop that sleeps for months gets a new order every night. The plane refuses the first order
 // that exceeds a limit. Other persons and machines are not affected.
-func TestTooManyOrdersAreRefusedInWords(t *testing.T) {
+func TestTooManyOrdersAreRefusedWithExplanation(t *testing.T) {
 	w := newWorld(t, machine.Policy{Interval: 30 * time.Second})
 	refused := ""
 	for i := 0; refused == "" && i < 1000; i++ {

@@ -34,10 +34,10 @@ func checkDamaged(c *command.Call, damage *store.DamagedError) error {
 	}
 
 	return f.WithHint("%s:\n  planed audit export --data %s %s\n%s:\n  planed restore --data %[2]s --replay-audit %[3]s BACKUP",
-		remainsWords(r), command.Quote(dir), command.Quote(filepath.Join(dir, "saved-audit.jsonl")), rest)
+		describeSalvageable(r), command.Quote(dir), command.Quote(filepath.Join(dir, "saved-audit.jsonl")), rest)
 }
 
-func remainsWords(r store.Remains) string {
+func describeSalvageable(r store.Remains) string {
 	words := fmt.Sprintf("the audit entries %d to %d can be recovered", r.FirstEntry, r.LastEntry)
 	if r.LostEnd {
 		return words + ", but later ones may be lost, including any deletions and locks that they recorded"
@@ -55,7 +55,7 @@ func exportDamaged(c *command.Call, damage *store.DamagedError) error {
 		if r.FirstEntry == 0 {
 			return damage
 		}
-		c.Notef("the store is damaged: %s", remainsWords(r))
+		c.Notef("the store is damaged: %s", describeSalvageable(r))
 		return nil
 	})
 }

@@ -226,16 +226,16 @@ func (e *Engine) Pass(ctx context.Context) (running bool) {
 }
 
 func (e *Engine) said(err error) {
-	words := ""
+	message := ""
 	if err != nil {
-		words = err.Error()
+		message = err.Error()
 	}
 	e.mu.Lock()
-	same := e.problem == words
-	e.problem = words
+	same := e.problem == message
+	e.problem = message
 	e.mu.Unlock()
 	if err != nil && !same {
-		e.Log.Warn("cannot read or advance the state of rotations", "kind", e.Kind, "error", words)
+		e.Log.Warn("cannot read or advance the state of rotations", "kind", e.Kind, "error", message)
 	}
 }
 

@@ -94,7 +94,7 @@ func (s *server) startDepot(ctx context.Context) error {
 		return depotUnit.failure(err)
 	}
 
-	s.Say("depot", "%s at %s, as the service depotd with its own account", startedWords(started), s.want.depot)
+	s.Say("depot", "%s at %s, as the service depotd with its own account", describeStarted(started), s.want.depot)
 	if s.was.depot != "" && s.was.depot != s.want.depot {
 		s.Say("depot", "moved from %s; its users must run: fleet depot use %s --pin %s", s.was.depot, s.want.depot, s.depotPin)
 	}

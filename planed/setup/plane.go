@@ -181,7 +181,7 @@ func (s *server) startPlane(ctx context.Context) error {
 		return err
 	}
 
-	s.Say("plane", "%s at %s, as the service planed with the account %s", startedWords(started), s.want.plane, planeUnit.property(ctx, "User"))
+	s.Say("plane", "%s at %s, as the service planed with the account %s", describeStarted(started), s.want.plane, planeUnit.property(ctx, "User"))
 	return nil
 }
 

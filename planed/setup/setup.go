@@ -312,8 +312,8 @@ func (s *server) tryURLs(ctx context.Context, result *Result) {
 	}
 }
 
-// startedWords returns how to report the result of unit.start.
-func startedWords(started bool) string {
+// describeStarted returns how to report the result of unit.start.
+func describeStarted(started bool) string {
 	if started {
 		return "started"
 	}

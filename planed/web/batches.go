@@ -113,21 +113,21 @@ func inSequence(parts []barPart) []barPart {
 	return parts
 }
 
-// PacingWords describes each limit of the batch's pacing.
-func (b shownBatch) PacingWords() (words []string) {
+// DescribePacing describes each limit of the batch's pacing.
+func (b shownBatch) DescribePacing() (descriptions []string) {
 	add := func(n int, one, several string) {
 		switch {
 		case n == 1:
-			words = append(words, one)
+			descriptions = append(descriptions, one)
 		case n > 1:
-			words = append(words, fmt.Sprintf(several, n))
+			descriptions = append(descriptions, fmt.Sprintf(several, n))
 		}
 	}
 
 	add(b.Pacing.Canary, "1 canary", "%d canaries")
 	add(b.Pacing.Parallel, "1 at a time", "%d at a time")
 	add(b.Pacing.MaxFailed, "stops after 1 failure", "stops after %d failures")
-	return words
+	return descriptions
 }
 
 // batchList is the data for the Batches page.

@@ -230,10 +230,10 @@ func (p *program) ended(until <-chan time.Time) string {
 	if p.state != nil {
 		how = p.state.Error()
 	}
-	return "ended: " + how + p.lastWords()
+	return "ended: " + how + p.stderrTail()
 }
 
-func (p *program) lastWords() string {
+func (p *program) stderrTail() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.last == "" {
@@ -253,18 +253,18 @@ func (p *program) explain(ctx context.Context, err error) error {
 	timer := time.NewTimer(p.endTime)
 	defer timer.Stop()
 
-	var words string
+	var message string
 	select {
 	case <-p.exited:
-		words = "the program " + p.ended(timer.C)
+		message = "the program " + p.ended(timer.C)
 	case <-timer.C:
 		if errors.Is(err, errEnded) || errors.Is(err, syscall.ECONNRESET) {
 			err = errors.New("the program closed its standard output")
 		}
-		words = err.Error() + p.lastWords()
+		message = err.Error() + p.stderrTail()
 	}
 
-	return &unreachable{fmt.Errorf("proxy command %q: %s", p.command, words)}
+	return &unreachable{fmt.Errorf("proxy command %q: %s", p.command, message)}
 }
 
 // unreachable marks an error as sdk.ErrUnreachable without changing its text.

@@ -156,7 +156,7 @@ func start(t *testing.T, command string, timeout time.Duration) (*Transport, *pe
 const closesAndWaits = "sh -c 'exec >&- <&-; exec sleep 60'"
 
 func TestProgramFailureGivesErrorWithCause(t *testing.T) {
-	for what, c := range map[string]struct{ command, words, said string }{
+	for what, c := range map[string]struct{ command, message, said string }{
 		"not found":        {"no-such-program-anywhere", "exit status 127", "not found"},
 		"exits":            {"sh -c 'echo because >&2; exit 9'", `exit status 9; its last output was "because"`, "because\n"},
 		"is killed":        {"sh -c 'kill -9 $$'", "signal: killed", ""},
@@ -164,7 +164,7 @@ func TestProgramFailureGivesErrorWithCause(t *testing.T) {
 	} {
 		_, p, _, err := start(t, c.command, 0)
 		if err == nil || !errors.Is(err, sdk.ErrUnreachable) ||
-			!strings.Contains(err.Error(), strconv.Quote(c.command)) || !strings.Contains(err.Error(), c.words) {
+			!strings.Contains(err.Error(), strconv.Quote(c.command)) || !strings.Contains(err.Error(), c.message) {
 			t.Errorf("%s: start(c.command, 0): got %v, want ErrUnreachable naming the command and the cause", what, err)
 		}
 		if !strings.Contains(p.heard(), c.said) {

@@ -86,7 +86,7 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, l *link, conn net.Conn, 
 				if hung := watched.HungUp(r.err); hung != nil {
 					return nil, hung
 				}
-				return nil, words(r.err)
+				return nil, trimSSHPrefix(r.err)
 			}
 			l.hostKey = accepted
 			return r.client, nil
@@ -114,8 +114,8 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, l *link, conn net.Conn, 
 	}
 }
 
-// words() returns an error without the prefix that the SSH library adds.
-func words(err error) error {
+// trimSSHPrefix() returns an error without the prefix that the SSH library adds.
+func trimSSHPrefix(err error) error {
 	if inner := errors.Unwrap(err); inner != nil {
 		return inner
 	}

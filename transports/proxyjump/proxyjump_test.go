@@ -215,10 +215,10 @@ func TestErrorNamesHopThatFailed(t *testing.T) {
 
 	nowhere := sdk.Hop{ID: "target", Host: "127.0.0.1", Port: int(netip.MustParseAddrPort(addr).Port()), User: "x"}
 	for what, c := range map[string]struct {
-		jumps  []sdk.Hop
-		at     sdk.Hop
-		words  string
-		target sdk.Hop
+		jumps   []sdk.Hop
+		at      sdk.Hop
+		message string
+		target  sdk.Hop
 	}{
 		"login":     {[]sdk.Hop{hops[0], stranger}, stranger, "Permission denied (publickey)", hops[0]},
 		"not there": {hops[:1], hops[0], "refused", nowhere},
@@ -227,7 +227,7 @@ func TestErrorNamesHopThatFailed(t *testing.T) {
 	} {
 		_, _, err := dial(t, o, c.jumps, c.target)
 		if err == nil || !strings.Contains(err.Error(), "jump host "+name(c.at)+": ") ||
-			!strings.Contains(strings.ToLower(err.Error()), strings.ToLower(c.words)) {
+			!strings.Contains(strings.ToLower(err.Error()), strings.ToLower(c.message)) {
 			t.Errorf("%s: dial(o, c.jumps, c.target): got %v, want an error that names the failed jump host and the cause", what, err)
 		}
 	}

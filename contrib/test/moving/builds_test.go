@@ -68,7 +68,7 @@ func (w *buildWorld) jobSends(wantExit int, args ...string) string {
 	return out + errOut
 }
 
-func (w *buildWorld) wantWords(text, words string) {
+func (w *buildWorld) wantText(text, words string) {
 	w.t.Helper()
 	if !strings.Contains(text, words) {
 		w.t.Errorf("want %q in: %s", words, text)
@@ -106,7 +106,7 @@ func (w *buildWorld) wantDownload(machine string, least, most int64) {
 	if d := last.Downloaded; !last.Succeeded() || d == nil || d.ReceivedBytes < least || d.ReceivedBytes > most {
 		w.t.Fatalf("%s: want a success with %d to %d bytes, got %+v", last.ID, least, most, d)
 	}
-	w.wantWords(w.must("fleet", "order", "show", machine+"/"+last.ID), " for 201.7 kB")
+	w.wantText(w.must("fleet", "order", "show", machine+"/"+last.ID), " for 201.7 kB")
 }
 
 func (w *buildWorld) keptArchives(machine string) []string {
@@ -124,7 +124,7 @@ func TestMachinesDownloadOnlyWhatHasChanged(t *testing.T) { // R53
 		t.Helper()
 		writeText(t, w.app, version+string(content))
 		out := w.jobSends(0, machines, "--release", "till="+version)
-		w.wantWords(out, "installed "+version)
+		w.wantText(out, "installed "+version)
 		return out
 	}
 	publish("v1", "--all")
@@ -155,7 +155,7 @@ func TestMachinesDownloadOnlyWhatHasChanged(t *testing.T) { // R53
 	if err := programs.WriteExecutable(w.patchesProgram, []byte("#!/bin/sh\nexec /bin/cat \"$2\"\n")); err != nil {
 		t.Fatal(err)
 	}
-	w.wantWords(publish("v5", "--all"), "the patched archive does not match the one in the order")
+	w.wantText(publish("v5", "--all"), "the patched archive does not match the one in the order")
 	w.wantDownload("shop", whole, 2*whole)
 	w.wantDownload("pilot", whole, 2*whole)
 
@@ -182,9 +182,9 @@ func TestJobFreesItsShareOfDepot(t *testing.T) { // R52
 	t.Parallel()
 	w := newBuildWorld(t, "shop")
 	w.buildOf(3000)
-	w.wantWords(w.jobSends(2, "shop"), "nothing was uploaded")
+	w.wantText(w.jobSends(2, "shop"), "nothing was uploaded")
 	w.buildOf(300)
-	w.wantWords(w.jobSends(9, "shop"), "nothing was uploaded")
+	w.wantText(w.jobSends(9, "shop"), "nothing was uploaded")
 
 	t.Log("spare versions of one release make room for another")
 	w.buildOf(30)
@@ -202,8 +202,8 @@ func TestJobFreesItsShareOfDepot(t *testing.T) { // R52
 		w.jobSends(0, "shop", "--replaces", "app", "--detach")
 	}
 	overview, _, _ := w.run("", "fleet")
-	w.wantWords(overview, "of its share of the depot")
-	w.wantWords(w.must("fleet", "depot", "show"), "share   ci: ")
+	w.wantText(overview, "of its share of the depot")
+	w.wantText(w.must("fleet", "depot", "show"), "share   ci: ")
 }
 
 func TestFinishedOutputTakesOneBlock(t *testing.T) {

@@ -29,7 +29,7 @@ func TestEachMachineGetsItsOwnPatch(t *testing.T) { // R53
 		return w.jobSends(0, machines, "--release", "till="+version)
 	}
 
-	w.wantWords(publish("v1", "--all"), "2 machines download the whole version")
+	w.wantText(publish("v1", "--all"), "2 machines download the whole version")
 	if got := w.lastDownload("daily").Downloaded.ReceivedBytes; got > 400_000 {
 		t.Errorf("the first installation has taken %d bytes", got)
 	}

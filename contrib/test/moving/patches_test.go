@@ -35,7 +35,7 @@ func playPatchSituations(t testing.TB, size int, observe func(w *buildWorld, s p
 
 	byUser("v1")
 	const grant = "fleet team add ci --keep-limits --allow-patches"
-	w.wantWords(byJob("v2"), grant)
+	w.wantText(byJob("v2"), grant)
 	if got := w.lastDownload("dairy").Downloaded.ReceivedBytes; got < int64(size) {
 		t.Errorf("a job without --allow-patches made a patch from a user's files: %d bytes", got)
 	}

@@ -127,7 +127,7 @@ func probeThroughPlane(ctx context.Context, one *fanout.One, limit time.Duration
 
 func probed(one *fanout.One, r wire.MachineReadiness) fanout.Outcome {
 	doc := wire.Probed{Schema: wire.SchemaProbed, Machine: one.ID, State: r.State, Blockers: append([]wire.Blocker{}, r.Blockers...)}
-	return fanout.Outcome{Document: doc, Words: phrase.Clean(phrase.ReadinessWords(r)), Show: func(c *command.Call) error {
+	return fanout.Outcome{Document: doc, Description: phrase.Clean(phrase.DescribeReadiness(r)), Show: func(c *command.Call) error {
 		w, flush := c.Stdout.Buffered()
 		w.Printf("%s  %s\n", one.Label(), r.State)
 		termtable.PrintBlockers(w, one.Label(), one.Call.Factory.HostOf(one.ID), r.Blockers)

@@ -172,5 +172,5 @@ func (p proxyCall) OverSSH(ctx context.Context, one *fanout.One) (fanout.Outcome
 	}
 
 	p.repair.cancelEarlier(ctx, one.ID)
-	return fanout.Outcome{Document: doc, Words: doc.Words()}, nil
+	return fanout.Outcome{Document: doc, Description: doc.Describe()}, nil
 }

@@ -52,11 +52,11 @@ func changeStateOf(ctx context.Context, one *fanout.One, via reach.Reach, change
 		return fanout.Outcome{}, err
 	}
 
-	return fanout.Outcome{Document: status, Words: stateWords(status)}, nil
+	return fanout.Outcome{Document: status, Description: describeState(status)}, nil
 }
 
-// stateWords describes the state of an agent.
-func stateWords(s *wire.AgentStatus) string {
+// describeState describes the state of an agent.
+func describeState(s *wire.AgentStatus) string {
 	if s.Draining {
 		return fmt.Sprintf("draining, %s", phrase.Count(s.Sessions, "session runs", "sessions run"))
 	}

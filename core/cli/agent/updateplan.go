@@ -93,8 +93,8 @@ func (p *updatePlan) step(agent wire.MachineAgent) (versionStep, error) {
 
 var errNoPlatform = errors.New("the machine has not reported its platform")
 
-// words says what a dry run would do to a machine.
-func (p *updatePlan) words(m lookup.Machine) string {
+// describeDryRun says what a dry run would do to a machine.
+func (p *updatePlan) describeDryRun(m lookup.Machine) string {
 	step, err := p.step(p.agents[m.ID])
 	switch {
 	case err == errNoPlatform:
@@ -139,7 +139,7 @@ func withTypedCommand(c *command.Call, hint string) string {
 // Preview says what a dry run would do to a machine, in words and for JSON.
 func (p *updatePlan) Preview(m lookup.Machine) (string, []wire.FieldChange) {
 	step, _ := p.step(p.agents[m.ID])
-	return p.words(m), step.changes()
+	return p.describeDryRun(m), step.changes()
 }
 
 // namedDowngrades limits how many machines the downgrade warning names.

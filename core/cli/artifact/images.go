@@ -59,7 +59,7 @@ func showImages(ctx context.Context, c *factory.Call, p *localstate.Plane) error
 			state = "retired"
 		}
 		doc.Images = append(doc.Images, imageDoc{i.Name, wire.Time{Time: i.Made}, i.By, i.Retired})
-		grid.Add(termtable.Words(i.Name, i.Made.Local().Format(time.DateTime), i.By, state)...)
+		grid.Add(termtable.PlainCells(i.Name, i.Made.Local().Format(time.DateTime), i.By, state)...)
 	}
 
 	if c.WantsJSON() {

@@ -128,7 +128,7 @@ func auditGrid(entries []wire.AuditEntry, names auditNames) *termtable.Grid {
 		for key, value := range e.Detail {
 			detail[key] = printable.Timestamp(value, time.Local)
 		}
-		g.Add(termtable.Words(fmt.Sprint(e.Seq), printable.Time(e.At.Time), show(e.Actor), e.Action,
+		g.Add(termtable.PlainCells(fmt.Sprint(e.Seq), printable.Time(e.At.Time), show(e.Actor), e.Action,
 			strings.TrimPrefix(show(e.Subject), machinePrefix), phrase.Pairs(detail))...)
 	}
 

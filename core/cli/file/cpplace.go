@@ -53,7 +53,7 @@ func (p copyArg) base() string {
 
 // copyArguments parses and checks SRC… and DST. It does not contact any machine.
 func copyArguments(args []string, bySelector, recursive bool) (sources []copyArg, dst copyArg, err error) {
-	sourceWords := args[:len(args)-1]
+	sourceArgs := args[:len(args)-1]
 	dst = parseCopyArg(args[len(args)-1])
 	if bySelector {
 		if dst, err = selectedDestination(dst); err != nil {
@@ -62,7 +62,7 @@ func copyArguments(args []string, bySelector, recursive bool) (sources []copyArg
 	}
 
 	byName := map[string]string{}
-	for _, word := range sourceWords {
+	for _, word := range sourceArgs {
 		src := parseCopyArg(word)
 		if err := checkCopyArgs(src, dst, recursive); err != nil {
 			return nil, dst, err

@@ -58,10 +58,10 @@ func (p *copyProgress) at(files, bytes int64) {
 		if size > 0 {
 			p.bar = p.shown.New(size, mpb.BarStyle().Lbound("[").Filler("=").Tip(">").Padding(" ").Rbound("]"),
 				mpb.BarWidth(36), mpb.BarRemoveOnComplete(), mpb.PrependDecorators(decor.Name("  ")),
-				mpb.AppendDecorators(decor.Any(p.words), decor.Percentage(decor.WC{W: 6})))
+				mpb.AppendDecorators(decor.Any(p.describe), decor.Percentage(decor.WC{W: 6})))
 		} else {
 			p.bar = p.shown.New(0, mpb.SpinnerStyle("|", "/", "-", "\\").PositionLeft(), mpb.BarWidth(4), mpb.BarFillerTrim(),
-				mpb.PrependDecorators(decor.Name("  ")), mpb.AppendDecorators(decor.Any(p.words)))
+				mpb.PrependDecorators(decor.Name("  ")), mpb.AppendDecorators(decor.Any(p.describe)))
 		}
 	}
 
@@ -70,7 +70,7 @@ func (p *copyProgress) at(files, bytes int64) {
 	}
 }
 
-func (p *copyProgress) words(decor.Statistics) string {
+func (p *copyProgress) describe(decor.Statistics) string {
 	bytes, size := p.bytes.Load(), p.size.Load()
 	rate := decor.SizeB1024(float64(bytes) / max(time.Since(p.began).Seconds(), 0.1))
 	if size > 0 {

@@ -195,7 +195,7 @@ func parseHosts(r io.Reader, base install.Options) ([]install.Options, error) {
 	n := 1
 	for ; !list.full() && s.Scan(); n++ {
 		where := fmt.Sprintf("line %d", n)
-		words, err := hostWords(s.Text())
+		words, err := splitHostLine(s.Text())
 		if err != nil {
 			list.refuse(where, err)
 		}
@@ -248,9 +248,9 @@ func checkHost(word string) error {
 	return nil
 }
 
-// hostWords splits a line at white space, and strips quotes and any trailing comment. Backslashes are kept,
+// splitHostLine splits a line at white space, and strips quotes and any trailing comment. Backslashes are kept,
 // because they appear in names such as DOMAIN\name@host.
-func hostWords(line string) (words []string, err error) {
+func splitHostLine(line string) (words []string, err error) {
 	var word strings.Builder
 	var quote, last rune
 	for _, c := range line + " " {

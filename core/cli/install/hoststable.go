@@ -123,7 +123,7 @@ func parseTable(c *command.Call, base install.Options, text []byte) ([]install.O
 			continue // two exports were joined
 		}
 
-		switch words, err := list.rowWords(columns, cells); {
+		switch words, err := list.rowAsFields(columns, cells); {
 		case isHeader(cells):
 			list.refuse(where, errors.New("unexpected second header; all rows must use the columns of the first line"))
 		case err != nil:
@@ -152,8 +152,8 @@ func isHeader(cells []string) bool {
 	return (headings["host"] || headings["address"]) && len(headings) > 1
 }
 
-// rowWords returns a row as the words of a line in fleet's own format, or nil for an empty row.
-func (l *hostList) rowWords(columns, cells []string) ([]string, error) {
+// rowAsFields returns a row as the words of a line in fleet's own format, or nil for an empty row.
+func (l *hostList) rowAsFields(columns, cells []string) ([]string, error) {
 	value := map[string]string{}
 	var options []string
 	for i, cell := range cells {

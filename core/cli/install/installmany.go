@@ -125,10 +125,10 @@ func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options
 	// If the hosts file renames m, --replace must not delete another machine that already has the new name.
 	o.Replace = o.Replace && (o.Name == "" || o.Name == m.Name)
 	what.Changes, err = r.apply(ctx, at.Call, m, o)
-	what.Machine, what.Words = &lookup.Machine{ID: m.ID, Name: m.Name}, o.Host+"  "+m.Presence+changeWords("; changed ", what.Changes)+keptWords(*m, o)
+	what.Machine, what.Description = &lookup.Machine{ID: m.ID, Name: m.Name}, o.Host+"  "+m.Presence+describeChanges("; changed ", what.Changes)+describeKeptLabels(*m, o)
 	noteLeftGroups(at, *m, o)
 	if note := doc.Artifact.Note; note != "" {
-		what.Words += "; " + note
+		what.Description += "; " + note
 	}
 
 	if f := fault.Of(err); f != nil {
@@ -169,7 +169,7 @@ func (r hostsRun) apply(ctx context.Context, c *factory.Call, m *wire.Machine, o
 // linked machines.
 func (r hostsRun) preview(ctx context.Context, at *fanout.One, o install.Options) (fanout.Outcome, error) {
 	if old, moves := r.moves[routeName(o)]; moves {
-		return fanout.Outcome{Words: "would move " + old.Name + " from the account " + old.Account + " to root"}, nil
+		return fanout.Outcome{Description: "would move " + old.Name + " from the account " + old.Account + " to root"}, nil
 	}
 
 	for _, l := range r.byHost[o.Host] {
@@ -198,14 +198,14 @@ func (r hostsRun) preview(ctx context.Context, at *fanout.One, o install.Options
 		noteLeftGroups(at, m, o)
 		changes = append(changes, r.agentChanges(at, m.Agent)...)
 		return fanout.Outcome{
-			Changes: changes,
-			Words:   "already installed as " + m.Name + "; would repeat the install" + changeWords(" and change ", changes) + keptWords(m, o),
+			Changes:     changes,
+			Description: "already installed as " + m.Name + "; would repeat the install" + describeChanges(" and change ", changes) + describeKeptLabels(m, o),
 		}, nil
 	}
 
 	changes := slices.Concat(differences(wire.Machine{}, o))
 	r.noteNamesakes(ctx, at, o.Name)
-	return fanout.Outcome{Changes: changes, Words: "would install" + changeWords(" with ", changes)}, nil
+	return fanout.Outcome{Changes: changes, Description: "would install" + describeChanges(" with ", changes)}, nil
 }
 
 // agentChanges returns how an install would change the version and the plugins of an agent, or notes why it would not.
@@ -263,8 +263,8 @@ func differences(m wire.Machine, o install.Options) (name, labels []wire.FieldCh
 	return name, labels
 }
 
-// changeWords formats the changes as a list that starts with "intro". It returns "" if there are no changes.
-func changeWords(intro string, changes []wire.FieldChange) string {
+// describeChanges formats the changes as a list that starts with "intro". It returns "" if there are no changes.
+func describeChanges(intro string, changes []wire.FieldChange) string {
 	var b strings.Builder
 	for _, c := range changes {
 		b.WriteString(intro + c.Field + "=" + c.To)
@@ -275,8 +275,8 @@ func changeWords(intro string, changes []wire.FieldChange) string {
 	return b.String()
 }
 
-// keptWords lists the machine's labels that the hosts file does not mention.
-func keptWords(m wire.Machine, o install.Options) string {
+// describeKeptLabels lists the machine's labels that the hosts file does not mention.
+func describeKeptLabels(m wire.Machine, o install.Options) string {
 	kept := slices.DeleteFunc(slices.Sorted(maps.Keys(m.Labels)), func(k string) bool { _, listed := o.Labels[k]; return listed })
 	if len(kept) == 0 {
 		return ""

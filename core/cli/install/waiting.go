@@ -172,7 +172,7 @@ func (w waitingCopies) show(c *command.Call) error {
 			state = termtable.Cell{Text: "held: " + one.obstacle, Shade: termtable.Bad}
 		}
 		doc.Waiting = append(doc.Waiting, one.doc())
-		grid.Add(append(termtable.Words(one.Code().Reveal(), cmp.Or(one.Serial, "-"), cmp.Or(one.Model, "-"), one.image), state)...)
+		grid.Add(append(termtable.PlainCells(one.Code().Reveal(), cmp.Or(one.Serial, "-"), cmp.Or(one.Model, "-"), one.image), state)...)
 	}
 
 	if c.WantsJSON() {

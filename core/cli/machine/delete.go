@@ -216,7 +216,7 @@ func (d *deletion) deleteOne(ctx context.Context, one *fanout.One) (fanout.Outco
 		return fanout.Outcome{}, err
 	}
 	d.deleted.Store(one.ID, true)
-	return fanout.Outcome{Words: "deleted", Show: termtable.ShowResult(one.ID, one.Name, "deleted")}, nil
+	return fanout.Outcome{Description: "deleted", Show: termtable.ShowResult(one.ID, one.Name, "deleted")}, nil
 }
 
 func (d *deletion) stillExists(m lookup.Machine) bool {

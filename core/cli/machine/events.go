@@ -182,7 +182,7 @@ func eventGrid(events []wire.Event) *termtable.Grid {
 		if e.Ongoing() {
 			duration += " so far"
 		}
-		grid.Add(termtable.Words(e.At.Shown(), cmp.Or(e.Name, e.Machine, "-"), e.Kind, duration, cmp.Or(e.Detail, "-"))...)
+		grid.Add(termtable.PlainCells(e.At.Shown(), cmp.Or(e.Name, e.Machine, "-"), e.Kind, duration, cmp.Or(e.Detail, "-"))...)
 	}
 	return grid
 }

@@ -167,12 +167,12 @@ func (l *labelling) noteEarlier(one *fanout.One, atPlane map[string]string) erro
 }
 
 func (l *labelling) previewOne(_ context.Context, one *fanout.One) (fanout.Outcome, error) {
-	const words = "would label"
+	const description = "would label"
 	show := func(c *command.Call) error {
-		_, err := c.Stdout.Printf("%s  %s\n", one.Label(), words)
+		_, err := c.Stdout.Printf("%s  %s\n", one.Label(), description)
 		return err
 	}
-	return fanout.Outcome{Words: words, Changes: l.catchUp.Changes(one.ID), Show: show}, nil
+	return fanout.Outcome{Description: description, Changes: l.catchUp.Changes(one.ID), Show: show}, nil
 }
 
 func (l *labelling) labelOne(ctx context.Context, one *fanout.One) (fanout.Outcome, error) {
@@ -195,5 +195,5 @@ func (l *labelling) labelOne(ctx context.Context, one *fanout.One) (fanout.Outco
 		return err
 	}
 
-	return fanout.Outcome{Document: m, Words: "labelled", Show: show}, nil
+	return fanout.Outcome{Document: m, Description: "labelled", Show: show}, nil
 }

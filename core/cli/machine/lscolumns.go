@@ -108,7 +108,7 @@ func columnGrid(columns []column, machines []wire.Machine) *termtable.Grid {
 		g.Head = append(g.Head, c.head())
 	}
 	for i := range machines {
-		g.Add(termtable.Words(columnTexts(columns, &machines[i])...)...)
+		g.Add(termtable.PlainCells(columnTexts(columns, &machines[i])...)...)
 	}
 	return g
 }

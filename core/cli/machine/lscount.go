@@ -95,7 +95,7 @@ func countGrid(columns []column, counts []wire.Count) *termtable.Grid {
 			texts = append(texts, cellText(group.Values[c.name]))
 		}
 		texts = append(texts, strconv.Itoa(group.Machines), strconv.Itoa(group.Present))
-		g.Add(termtable.Words(texts...)...)
+		g.Add(termtable.PlainCells(texts...)...)
 	}
 	return g
 }

@@ -145,7 +145,7 @@ func machineGrid(machines []wire.Machine) *termtable.Grid {
 			termtable.Cell{Text: phrase.MachineName(m.Name, m.ID)},
 			termtable.Cell{Text: m.Presence, Shade: termtable.ShadeOf(m.Presence)},
 			termtable.Cell{Text: phrase.Age(m.LastCheckAgeS)},
-			termtable.Cell{Text: cmp.Or(phrase.AdmissionWords(m.Admission), phrase.LifecycleWords(m.Lifecycle)), Shade: termtable.ShadeOf(m.Lifecycle.State)},
+			termtable.Cell{Text: cmp.Or(phrase.DescribeAdmission(m.Admission), phrase.DescribeLifecycle(m.Lifecycle)), Shade: termtable.ShadeOf(m.Lifecycle.State)},
 			readinessCell(m),
 			termtable.Cell{Text: m.Owner},
 		)
@@ -164,9 +164,9 @@ func readinessCell(m wire.Machine) termtable.Cell {
 		return termtable.Cell{Text: wire.CodeHealthFailing, Shade: termtable.Warning}
 	}
 	if r.State == wire.Ready && m.Presence == wire.Absent { // an old report must not look green
-		return termtable.Cell{Text: phrase.ReadinessWords(r)}
+		return termtable.Cell{Text: phrase.DescribeReadiness(r)}
 	}
-	return termtable.Cell{Text: phrase.ReadinessWords(r), Shade: termtable.ShadeOf(r.State)}
+	return termtable.Cell{Text: phrase.DescribeReadiness(r), Shade: termtable.ShadeOf(r.State)}
 }
 
 // shortID is the length of an abbreviated machine ID in a table. Such a prefix contains 40 random bits.

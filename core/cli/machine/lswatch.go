@@ -79,7 +79,7 @@ func printChange(c *command.Call, layout listLayout, m wire.Machine) error {
 		return c.Print(phrase.About(m.ID, m.Name, m))
 	}
 
-	fields := []string{phrase.MachineName(m.Name, m.ID), m.Presence, phrase.LifecycleWords(m.Lifecycle), m.Readiness.State}
+	fields := []string{phrase.MachineName(m.Name, m.ID), m.Presence, phrase.DescribeLifecycle(m.Lifecycle), m.Readiness.State}
 	if layout.wide {
 		fields = append(fields, layout.wideColumns(m)...)
 	}

@@ -22,7 +22,7 @@ const (
 	checkUnknown
 )
 
-var checkWords = []string{"OK", "WARNING", "CRITICAL", "UNKNOWN"}
+var checkStatusNames = []string{"OK", "WARNING", "CRITICAL", "UNKNOWN"}
 
 // checkResult is what fleet overview --check reports.
 type checkResult struct {
@@ -95,7 +95,7 @@ func worstOf(items []advice.Item) checkResult {
 // lines leaves out the steps, because Nagios takes all that follows a "|" for performance data.
 func (r checkResult) lines() []string {
 	plain := strings.NewReplacer("|", "/", "\n", " ").Replace
-	lines := []string{"FLEET " + checkWords[r.status] + " - " + plain(r.summary)}
+	lines := []string{"FLEET " + checkStatusNames[r.status] + " - " + plain(r.summary)}
 	if r.items != nil {
 		lines[0] += fmt.Sprintf(" | problems=%d", len(r.items))
 	}

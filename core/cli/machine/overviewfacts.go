@@ -165,7 +165,7 @@ func (s *overviewReader) readMachines(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, optionalPartTimeout)
 	defer cancel()
 
-	words := s.Team.MachineWords()
+	words := s.Team.MachinesToLookUp()
 	if names := s.Outdated.Admissions; len(names) > 0 {
 		words = append(words, names[0])
 	}

@@ -89,7 +89,7 @@ func transferOne(ctx context.Context, client *planeclient.Client, links []locals
 
 	m.Schema = wire.SchemaMachine
 	result := "belongs to " + phrase.Clean(m.Owner)
-	return fanout.Outcome{Document: m, Words: result, Show: termtable.ShowResult(one.ID, one.Name, result)}, nil
+	return fanout.Outcome{Document: m, Description: result, Show: termtable.ShowResult(one.ID, one.Name, result)}, nil
 }
 
 // alreadyTransferred returns the machine if it belongs to the person, and else the refusal. A member who repeats the

@@ -122,7 +122,7 @@ func (w *waiter) waitForOne(ctx context.Context, one *fanout.One) (fanout.Outcom
 		_, err := c.Stdout.Printf("%s  %s\n", phrase.MachineName(m.Name, m.ID), states)
 		return err
 	}
-	return fanout.Outcome{Document: m, Words: states, Show: show}, nil
+	return fanout.Outcome{Document: m, Description: states, Show: show}, nil
 }
 
 // probeIfBlocked asks a blocked machine to rerun its probes, and reports whether the request reached the plane. If the

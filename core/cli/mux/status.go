@@ -54,16 +54,16 @@ func showMux(c *command.Call, m *wire.Mux) error {
 
 	for _, w := range m.Connections {
 		for _, u := range w.Updates {
-			c.Notef("%s: %s", u.Machine, printable.Verbatim(updateWords(u))) // the machine may belong to any plane
+			c.Notef("%s: %s", u.Machine, printable.Verbatim(describeUpdate(u))) // the machine may belong to any plane
 		}
 	}
 
 	return nil
 }
 
-// updateWords describes the state of an automatic update.
-func updateWords(u wire.MuxUpdate) string {
-	words := map[string]string{
+// describeUpdate describes the state of an automatic update.
+func describeUpdate(u wire.MuxUpdate) string {
+	description := map[string]string{
 		wire.UpdateAvailable: "runs %s; fleet update installs %s",
 		wire.UpdateDeferred:  "the update from %s to %s is deferred",
 		wire.UpdateRunning:   "is being updated from %s%.0s",
@@ -72,11 +72,11 @@ func updateWords(u wire.MuxUpdate) string {
 		wire.UpdateSkipped:   "is not updated from %s to %s automatically",
 		wire.UpdateFailed:    "cannot be updated from %s to %s",
 	}[u.State]
-	if words == "" {
+	if description == "" {
 		return u.State
 	}
 
-	text := fmt.Sprintf(words, u.From, u.To)
+	text := fmt.Sprintf(description, u.From, u.To)
 	if u.Detail != "" && (u.State == wire.UpdateFailed || u.State == wire.UpdateDeferred || u.State == wire.UpdateSkipped) {
 		text += ": " + u.Detail
 	}

@@ -155,8 +155,8 @@ func storeOrders(ctx context.Context, c *factory.Call, finder *batch.Finder, sou
 		if !isPlainName(name) {
 			return fanout.Outcome{}, errors.New("the plane sent an invalid machine ID")
 		}
-		words, err := storeArchive(ctx, source, one, ids[one.ID], filepath.Join(dir, name))
-		return fanout.Outcome{Words: words}, localstate.DepotFault(err)
+		description, err := storeArchive(ctx, source, one, ids[one.ID], filepath.Join(dir, name))
+		return fanout.Outcome{Description: description}, localstate.DepotFault(err)
 	}
 
 	return fanout.Spec{Counts: "storing the files"}.List().Each(ctx, c, machines, storeOne, nil)
@@ -166,7 +166,7 @@ func storeOrders(ctx context.Context, c *factory.Call, finder *batch.Finder, sou
 func isPlainName(name string) bool { return wire.IsOrderID(name) }
 
 // storeArchive adds one machine's files to its directory. They appear only after the whole archive has arrived.
-func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, order, dir string) (words string, err error) {
+func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, order, dir string) (description string, err error) {
 	if !source.Reaches(one.Machine) {
 		return "", fault.New(fault.Refused, "no_address", "cannot decrypt the fetched files: this workstation does not have the machine's encryption key").
 			WithSteps(
@@ -217,10 +217,10 @@ func storeArchive(ctx context.Context, source *follow.Depot, one *fanout.One, or
 		one.Notef("fleet: links and special files were skipped: %s", strings.Join(contents.Skipped, ", "))
 	}
 
-	words = fmt.Sprintf("%s in %s", phrase.Count(contents.Files, "file", "files"), dir)
+	description = fmt.Sprintf("%s in %s", phrase.Count(contents.Files, "file", "files"), dir)
 	if failed != "" {
-		return "", fmt.Errorf("the machine could not pack all files: %s; stored %s", failed, words)
+		return "", fmt.Errorf("the machine could not pack all files: %s; stored %s", failed, description)
 	}
 
-	return words, nil
+	return description, nil
 }

@@ -104,7 +104,7 @@ func (f freeing) freeMachine(ctx context.Context, one *fanout.One) (fanout.Outco
 	}
 
 	if total == 0 {
-		return fanout.Outcome{Words: "no fetched files in the depot"}, nil
+		return fanout.Outcome{Description: "no fetched files in the depot"}, nil
 	}
-	return fanout.Outcome{Words: fmt.Sprintf("freed %d bytes", total)}, nil
+	return fanout.Outcome{Description: fmt.Sprintf("freed %d bytes", total)}, nil
 }

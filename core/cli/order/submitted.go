@@ -105,7 +105,7 @@ func (s *submitted) result(ctx context.Context, at *fanout.One) (fanout.Outcome,
 		at.Notef("fleet: %s: the order %s was already submitted; its state is %s%s", at.Label(), o.ID, o.State, ranWhen(o))
 	}
 
-	done := fanout.Outcome{Words: o.ID, Show: func(c *command.Call) error {
+	done := fanout.Outcome{Description: o.ID, Show: func(c *command.Call) error {
 		_, err := c.Stdout.Println(o.ID)
 		return err
 	}}

@@ -134,7 +134,7 @@ func ringRow(name string, ring planner.Ring) []termtable.Cell {
 		machines = ring.For.String()
 	}
 	n := ring.Counts
-	return append(termtable.Words(name, good, machines, strconv.Itoa(n.Current)),
+	return append(termtable.PlainCells(name, good, machines, strconv.Itoa(n.Current)),
 		count(n.Behind, termtable.Warning), count(n.Failed, termtable.Bad), count(n.Unhealthy, termtable.Bad),
 		count(n.Ahead, termtable.Warning), count(n.Frozen, termtable.Plain))
 }
@@ -178,12 +178,12 @@ func printRemarks(c *command.Call, caller advice.Caller, r planner.Summary, with
 		if v.For != nil && r.Good != nil && v.For.String() != r.For.String() {
 			what += " for " + v.For.String()
 		}
-		lines = append(lines, phrase.Clean(what+" "+history.StateWords(v.State)+whereToLook(v)))
+		lines = append(lines, phrase.Clean(what+" "+history.DescribeState(v.State)+whereToLook(v)))
 	}
 
 	for _, g := range groupMachines(r) {
 		if withMachines {
-			lines = append(lines, r.Name+": "+g.words+": "+phrase.Names(g.names))
+			lines = append(lines, r.Name+": "+g.description+": "+phrase.Names(g.names))
 		}
 	}
 
@@ -240,8 +240,8 @@ func remedies(caller advice.Caller, r planner.Summary) (lines []string) {
 }
 
 type group struct {
-	words string
-	names []string
+	description string
+	names       []string
 }
 
 // groupMachines returns the machines that are not current, by state and cause.
@@ -252,20 +252,20 @@ func groupMachines(r planner.Summary) (groups []group) {
 			continue
 		}
 
-		words := m.State
+		description := m.State
 		if m.Presence != wire.Present && m.State == releasestate.Behind {
-			words += " and away"
+			description += " and away"
 		}
 		if m.Why != "" {
-			words += " (" + phrase.Clean(m.Why) + ")"
+			description += " (" + phrase.Clean(m.Why) + ")"
 		}
 
-		if _, has := index[words]; !has {
-			index[words] = len(groups)
-			groups = append(groups, group{words: words})
+		if _, has := index[description]; !has {
+			index[description] = len(groups)
+			groups = append(groups, group{description: description})
 		}
 
-		g := &groups[index[words]]
+		g := &groups[index[description]]
 		g.names = append(g.names, phrase.Clean(m.Name))
 	}
 

@@ -73,7 +73,7 @@ func listReported(ctx context.Context, c *factory.Call) error {
 	table := &termtable.Grid{Head: []string{"MACHINE", "PRESENCE", "RELEASE", "STATE"}, Flex: []int{0}}
 	for _, r := range list {
 		for _, m := range r.Machines {
-			table.Add(termtable.Words(m.Name, m.Presence, r.Name+"="+m.Version, m.State)...)
+			table.Add(termtable.PlainCells(m.Name, m.Presence, r.Name+"="+m.Version, m.State)...)
 		}
 	}
 

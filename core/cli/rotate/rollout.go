@@ -320,14 +320,14 @@ func explainUnfinished(c *command.Call, r wire.MaterialRotation, err error) erro
 		return err
 	}
 
-	words := "waiting for " + r.Waiting
+	description := "waiting for " + r.Waiting
 	if blocking := blockingStragglers(r.Stragglers); len(blocking) > 0 {
-		words = "waiting for stragglers: " + stragglerNames(blocking)
+		description = "waiting for stragglers: " + stragglerNames(blocking)
 	}
 	if r.Problem != "" {
-		words = r.Problem
+		description = r.Problem
 	}
 
-	return fault.New(fault.NotYet, "not_yet", "the rotation of the %s is in step %s: %s", materialName(r.Kind), r.Step, phrase.Clean(words)).
+	return fault.New(fault.NotYet, "not_yet", "the rotation of the %s is in step %s: %s", materialName(r.Kind), r.Step, phrase.Clean(description)).
 		WithHint("fleet rotate %s --resume keeps waiting; --leave skips a straggler; --abort returns to the previous version", phrase.RotateVerb(r.Kind))
 }

@@ -129,7 +129,7 @@ func chooseSession(ctx context.Context, c *command.Call, running []wire.Session)
 
 	table := overviewGrid("#")
 	for i, s := range running {
-		table.Add(append(termtable.Words(strconv.Itoa(i+1)), overviewCells(s)...)...)
+		table.Add(append(termtable.PlainCells(strconv.Itoa(i+1)), overviewCells(s)...)...)
 	}
 
 	out := termtable.Of(c)

@@ -321,19 +321,19 @@ func (f *forwarding) trouble(err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	words := ""
+	message := ""
 	if err != nil {
-		words = fault.Of(err).Msg
+		message = fault.Of(err).Msg
 	}
-	if words == f.lastProblem {
+	if message == f.lastProblem {
 		return
 	}
 
-	f.lastProblem = words
-	if f.status != nil && (words == "" || reach.Unreachable(err)) {
-		f.status.Status(words)
-	} else if words != "" {
-		f.call.Notef("fleet: %s: %s", f.name, words)
+	f.lastProblem = message
+	if f.status != nil && (message == "" || reach.Unreachable(err)) {
+		f.status.Status(message)
+	} else if message != "" {
+		f.call.Notef("fleet: %s: %s", f.name, message)
 	}
 }
 

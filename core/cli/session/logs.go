@@ -177,7 +177,7 @@ func requestLog(ctx context.Context, one *fanout.One, plane *planeclient.Client,
 
 	if !opts.wait {
 		m.Schema = wire.SchemaMachine
-		return fanout.Outcome{Document: m, Words: "requested", Show: func(c *command.Call) error {
+		return fanout.Outcome{Document: m, Description: "requested", Show: func(c *command.Call) error {
 			c.Notef("%s: log requested; %s", one.Label(), planeops.WhenAnswered(m))
 			c.Notef("to read the log, run fleet logs %s --uploaded", command.Quote(one.Label()))
 			return nil

@@ -61,7 +61,7 @@ func (r *remoteCommand) startDetached(ctx context.Context) (fanout.Outcome, erro
 		return outcome, err
 	}
 
-	return fanout.Outcome{Document: session, Words: session.ID, Show: printID}, nil
+	return fanout.Outcome{Document: session, Description: session.ID, Show: printID}, nil
 }
 
 // run connects the person's streams and signals to the session, and waits for its end. An exit code other than 0 is

@@ -168,9 +168,9 @@ func (opts *sessionsOptions) print(c *command.Call, done []fanout.Done, many boo
 			continue
 		}
 		for _, s := range list.Sessions {
-			row := termtable.Words(sessionWords(s)...)
+			row := termtable.PlainCells(sessionRow(s)...)
 			if many {
-				row = append(termtable.Words(d.Label()), row...)
+				row = append(termtable.PlainCells(d.Label()), row...)
 			}
 			g.Add(row...)
 		}
@@ -188,7 +188,7 @@ func sessionEnded(s wire.Session) bool {
 	return s.State == wire.SessionExited || s.State == wire.SessionGone
 }
 
-func sessionWords(s wire.Session) []string {
+func sessionRow(s wire.Session) []string {
 	up := (time.Duration(s.UptimeS) * time.Second).String()
 	text := sessionCommand(s) + remarks(s)
 	if s.Alert != "" {
@@ -197,10 +197,10 @@ func sessionWords(s wire.Session) []string {
 	if s.Name != "" {
 		text += " (named " + s.Name + ")"
 	}
-	return []string{s.ID, s.State, exitWord(s), up, fmt.Sprint(s.Clients), cmp.Or(s.Workspace, "-"), text}
+	return []string{s.ID, s.State, describeExit(s), up, fmt.Sprint(s.Clients), cmp.Or(s.Workspace, "-"), text}
 }
 
-func exitWord(s wire.Session) string {
+func describeExit(s wire.Session) string {
 	switch {
 	case s.Exit == nil:
 		return "-"
@@ -223,7 +223,7 @@ func remarks(s wire.Session) (text string) {
 	if s.Person != "" {
 		text += " (by " + s.Person + ")"
 		if s.By.Source == wire.SourceSignature && s.By.Name != s.Person {
-			text += " (that name is claimed; signed by " + personWords(s.By) + ")"
+			text += " (that name is claimed; signed by " + describeActor(s.By) + ")"
 		}
 	} else if s.By.Source == wire.SourceSudo {
 		text += " (by " + s.By.Name + ")"
@@ -298,7 +298,7 @@ func changePrinter(c *command.Call, m lookup.Machine, onlyRunning bool) func(*wi
 				if err := c.Print(m.About(s)); err != nil {
 					return err
 				}
-			} else if _, err := c.Stdout.Println(strings.Join(sessionWords(s), "  ")); err != nil {
+			} else if _, err := c.Stdout.Println(strings.Join(sessionRow(s), "  ")); err != nil {
 				return err
 			}
 		}

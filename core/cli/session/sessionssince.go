@@ -89,8 +89,8 @@ func printActivities(c *command.Call, done []fanout.Done, since time.Time) error
 			if a.Order != "" {
 				text += " (order " + a.Order + ")"
 			}
-			g.Add(termtable.Words(d.Label(), a.At.Local().Format(time.DateTime),
-				personWords(a.By), a.Kind, cmp.Or(a.ID, "-"), resultWords(a), text+fileWords(a))...)
+			g.Add(termtable.PlainCells(d.Label(), a.At.Local().Format(time.DateTime),
+				describeActor(a.By), a.Kind, cmp.Or(a.ID, "-"), describeResult(a), text+describeFiles(a))...)
 		}
 	}
 
@@ -109,8 +109,8 @@ func printActivities(c *command.Call, done []fanout.Done, since time.Time) error
 	return g.Write(termtable.Of(c))
 }
 
-// fileWords lists the files that a copy has written below its target.
-func fileWords(a wire.Activity) string {
+// describeFiles lists the files that a copy has written below its target.
+func describeFiles(a wire.Activity) string {
 	if len(a.Argv) == 0 {
 		return ""
 	}
@@ -133,15 +133,15 @@ func fileWords(a wire.Activity) string {
 	return " (" + strings.Join(names, ", ") + ")"
 }
 
-// personWords puts the mark of a claim first, because a narrow column loses its end.
-func personWords(by wire.Actor) string {
+// describeActor puts the mark of a claim first, because a narrow column loses its end.
+func describeActor(by wire.Actor) string {
 	if by.Source == wire.SourceClaimed {
 		return "claimed:" + by.Name
 	}
 	return cmp.Or(by.Name, by.Key, "-")
 }
 
-func resultWords(a wire.Activity) string {
+func describeResult(a wire.Activity) string {
 	if a.Exit != nil && *a.Exit != 0 {
 		return fmt.Sprintf("%s (%d)", a.Result, *a.Exit)
 	}

@@ -165,9 +165,9 @@ func (a signersAddition) OverSSH(ctx context.Context, one *fanout.One) (fanout.O
 		return fanout.Outcome{}, err
 	}
 	if len(a.keys) > 1 {
-		return fanout.Outcome{Words: "accepts the keys " + signerfile.Names(a.keys)}, nil
+		return fanout.Outcome{Description: "accepts the keys " + signerfile.Names(a.keys)}, nil
 	}
-	return fanout.Outcome{Words: "accepts the key (" + signerfile.Describe(a.keys[0]) + ")"}, nil
+	return fanout.Outcome{Description: "accepts the key (" + signerfile.Describe(a.keys[0]) + ")"}, nil
 }
 
 // keys returns the public keys from the file that --key names. Without --key, it returns

@@ -250,9 +250,9 @@ func printSigners(c *command.Call, done []fanout.Done, many bool) error {
 		}
 
 		for _, s := range doc.Signers {
-			row := termtable.Words(cmp.Or(s.Person, "-"), s.rights(), doc.asOf(), s.Fingerprint, strings.TrimSpace(s.Comment))
+			row := termtable.PlainCells(cmp.Or(s.Person, "-"), s.rights(), doc.asOf(), s.Fingerprint, strings.TrimSpace(s.Comment))
 			if many {
-				row = append(termtable.Words(d.Label()), row...)
+				row = append(termtable.PlainCells(d.Label()), row...)
 			}
 			g.Add(row...)
 		}

@@ -90,7 +90,7 @@ func (r signersRemoval) OverSSH(ctx context.Context, one *fanout.One) (fanout.Ou
 	case err != nil && (missing == 0 || !r.many):
 		return fanout.Outcome{}, err
 	case missing == len(r.fingerprints):
-		return fanout.Outcome{Words: "nothing to remove"}, nil
+		return fanout.Outcome{Description: "nothing to remove"}, nil
 	}
-	return fanout.Outcome{Words: "does not accept " + strings.Join(r.fingerprints, ", ") + " any more"}, nil
+	return fanout.Outcome{Description: "does not accept " + strings.Join(r.fingerprints, ", ") + " any more"}, nil
 }

@@ -50,7 +50,7 @@ func (doc teamDoc) printAccess(c *command.Call) error {
 		if !a.Listed {
 			role, count = "unlisted "+a.Role, "-"
 		}
-		g.Add(termtable.Words(cmp.Or(a.Name, "-"), role, count, cmp.Or(a.Key, "-"), planeCell(a), machinesCell(a), untilCell(a), a.May)...)
+		g.Add(termtable.PlainCells(cmp.Or(a.Name, "-"), role, count, cmp.Or(a.Key, "-"), planeCell(a), machinesCell(a), untilCell(a), a.May)...)
 	}
 
 	if err := g.Write(termtable.Of(c)); err != nil {

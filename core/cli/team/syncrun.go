@@ -358,7 +358,7 @@ func (s *syncRun) overLink(ctx context.Context, link localstate.Link) (fanout.Ou
 	}
 
 	changes := strings.ReplaceAll(strings.TrimSpace(string(out)), "\n", ", ")
-	return fanout.Outcome{Words: cmp.Or(changes, "unchanged")}, err
+	return fanout.Outcome{Description: cmp.Or(changes, "unchanged")}, err
 }
 
 // listOnMachine asks a machine which member list it has, if the chain is too long to send whole. An older agent cannot
@@ -425,7 +425,7 @@ func (s *syncRun) overSSHWithOlderAgent(ctx context.Context, link localstate.Lin
 		return fanout.Outcome{}, agentmaint.AgentTooOld(link, "for --exact, --authorized-keys and limited keys; the other changes were applied")
 	}
 
-	return fanout.Outcome{Words: "has the team's keys; its agent is too old to refuse an older list, or to look at authorized_keys"}, nil
+	return fanout.Outcome{Description: "has the team's keys; its agent is too old to refuse an older list, or to look at authorized_keys"}, nil
 }
 
 const maxWord = 64 << 10 // Linux limits one argument to 128 KiB

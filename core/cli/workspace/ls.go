@@ -101,7 +101,7 @@ func printWorkspaces(c *command.Call, done []fanout.Done, many bool) error {
 		for _, w := range d.Document.(*wire.Workspaces).Workspaces {
 			row := workspaceCells(w)
 			if many {
-				row = append(termtable.Words(d.Label()), row...)
+				row = append(termtable.PlainCells(d.Label()), row...)
 			}
 			g.Add(row...)
 		}
@@ -152,5 +152,5 @@ func workspaceCells(w wire.Workspace) []termtable.Cell {
 		repo += fmt.Sprintf(" +%d", len(w.Repos)-1)
 	}
 
-	return termtable.Words(w.Name, fmt.Sprint(w.Sessions), sizeCell(w.Usage), used, repo, branch, w.Path)
+	return termtable.PlainCells(w.Name, fmt.Sprint(w.Sessions), sizeCell(w.Usage), used, repo, branch, w.Path)
 }

@@ -126,10 +126,10 @@ func TestRefusalsHaveExitCodes(t *testing.T) {
 	})
 
 	for _, tt := range []struct {
-		status int
-		code   string
-		exit   int
-		words  string
+		status   int
+		code     string
+		exit     int
+		wantText string
 	}{
 		{401, "unauthorized", fault.NeedPerson, "session or token"},
 		{403, "forbidden", fault.Refused, "because"},
@@ -144,8 +144,8 @@ func TestRefusalsHaveExitCodes(t *testing.T) {
 	} {
 		status, detail = tt.status, wire.ErrorDetail{Code: tt.code, Message: "because"}
 		_, err := c.Machine(t.Context(), "m_x")
-		if f := fault.Of(err); f == nil || f.Exit != tt.exit || !strings.Contains(f.Msg, tt.words) {
-			t.Errorf(`%d: Machine("m_x"): got %v, want a fault with exit %v and message containing %q`, tt.status, err, tt.exit, tt.words)
+		if f := fault.Of(err); f == nil || f.Exit != tt.exit || !strings.Contains(f.Msg, tt.wantText) {
+			t.Errorf(`%d: Machine("m_x"): got %v, want a fault with exit %v and message containing %q`, tt.status, err, tt.exit, tt.wantText)
 		}
 		if tt.status >= 500 && tt.status != 500 && !strings.Contains(fault.Of(err).Hint, "7 seconds") {
 			t.Errorf("%d: hint %q", tt.status, fault.Of(err).Hint)

@@ -84,9 +84,9 @@ func TestDepotVerifiesChain(t *testing.T) { // R49
 	unchained, seized := flat(second), flat(fork)
 	unchained.Chain = nil
 	seized.TakeOver = true // dana is not in the file of signers
-	for words, list := range map[string]signerfile.TeamList{"newer member list": flat(first), "no signature chain": unchained, "fork": seized} {
-		if err := send(dana, list); err == nil || !strings.Contains(err.Error(), words) {
-			t.Errorf("want %q, got %v", words, err)
+	for wantText, list := range map[string]signerfile.TeamList{"newer member list": flat(first), "no signature chain": unchained, "fork": seized} {
+		if err := send(dana, list); err == nil || !strings.Contains(err.Error(), wantText) {
+			t.Errorf("want %q, got %v", wantText, err)
 		}
 	}
 

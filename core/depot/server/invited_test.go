@@ -30,10 +30,10 @@ func TestInvitationAddsOneSignerWhileItsLineStays(t *testing.T) {
 		_, err := f.Reserve(t.Context(), need(by, wire.NamespaceRoom, time.Hour, 1))
 		return err
 	}
-	refused := func(err error, words string) {
+	refused := func(err error, wantText string) {
 		t.Helper()
-		if err == nil || !strings.Contains(err.Error(), words) {
-			t.Errorf("want %q, got %v", words, err)
+		if err == nil || !strings.Contains(err.Error(), wantText) {
+			t.Errorf("want %q, got %v", wantText, err)
 		}
 	}
 	other := newSigner(t)

@@ -27,10 +27,10 @@ func TestDepotFollowsTeamList(t *testing.T) { // R46
 		_, err := f.Reserve(t.Context(), need(by, wire.NamespaceRoom, time.Hour, depot.MaxObject))
 		return err
 	}
-	refused := func(what string, err error, words string) {
+	refused := func(what string, err error, wantText string) {
 		t.Helper()
-		if err == nil || !strings.Contains(err.Error(), words) {
-			t.Errorf("%s: want %q, got %v", what, words, err)
+		if err == nil || !strings.Contains(err.Error(), wantText) {
+			t.Errorf("%s: want %q, got %v", what, wantText, err)
 		}
 	}
 

@@ -18,9 +18,9 @@ type Upkept struct {
 	Runs  string // the version of the agent
 	// Status returns the status of the agent.
 	Status func(ctx context.Context) (*wire.AgentStatus, error)
-	// Say records the update's progress for status reports. "words" is an optional message for the next client
+	// Say records the update's progress for status reports. "message" is an optional message for the next client
 	// to display.
-	Say func(u wire.MuxUpdate, words string)
+	Say func(u wire.MuxUpdate, message string)
 	// Busy keeps the connection and the server running until done() is called.
 	Busy func() (done func())
 }
@@ -73,13 +73,13 @@ func (k kept) Token(ctx context.Context, renew bool) (secret.Text, error) {
 	return k.agent.ownToken(ctx, renew)
 }
 
-func (g *agent) announce(u wire.MuxUpdate, words string) {
+func (g *agent) announce(u wire.MuxUpdate, message string) {
 	u.Machine, u.At = g.machine, wire.Time{Time: time.Now().UTC()}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.update = &u
-	if words != "" {
-		g.news = words
+	if message != "" {
+		g.news = message
 	}
 }
 

@@ -14,15 +14,15 @@ type Proxy struct {
 	Next string `json:"next,omitempty"`
 }
 
-// Words describes the setting in one line.
-func (p Proxy) Words() string {
+// Describe returns a one-line description of the setting.
+func (p Proxy) Describe() string {
 	if p.Next != "" {
-		return p.currentWords() + "; next setting: " + p.Next
+		return p.describeCurrent() + "; next setting: " + p.Next
 	}
-	return p.currentWords()
+	return p.describeCurrent()
 }
 
-func (p Proxy) currentWords() string {
+func (p Proxy) describeCurrent() string {
 	switch {
 	case !p.Stored:
 		return "no proxy is stored"

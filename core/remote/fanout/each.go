@@ -71,9 +71,9 @@ func (s *Selection) wouldDo(_ context.Context, o *One) (Outcome, error) {
 	if s.Spec.Linked && o.Link == nil && !o.Relayed && !cmdflags.RelayOptionsOf(o.Call.Call).ViaDepot {
 		return Outcome{}, NoDestination(o.Call, o.Machine)
 	}
-	words := "would " + s.Spec.Does
-	return Outcome{Words: words, Show: func(c *command.Call) error {
-		_, err := c.Stdout.Printf("%s  %s\n", o.Label(), words)
+	description := "would " + s.Spec.Does
+	return Outcome{Description: description, Show: func(c *command.Call) error {
+		_, err := c.Stdout.Printf("%s  %s\n", o.Label(), description)
 		return err
 	}}, nil
 }
@@ -121,7 +121,7 @@ func (s *Selection) single(ctx context.Context, c *factory.Call, m lookup.Machin
 	case what.Show != nil:
 		printed = what.Show(c.Call)
 	default:
-		c.Notef("%s: %s", m.Label(), what.Words)
+		c.Notef("%s: %s", m.Label(), what.Description)
 	}
 
 	switch {

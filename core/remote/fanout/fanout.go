@@ -124,8 +124,8 @@ func Alone(c *factory.Call, m lookup.Machine) *One {
 
 // Outcome is the result of the work on one machine.
 type Outcome struct {
-	Document any    // what --json prints for one machine
-	Words    string // the result in words, such as "stopped"
+	Document    any    // what --json prints for one machine
+	Description string // the result as text, such as "stopped"
 	// Exit is the exit code of a remote command. A non-zero value marks the result as failed.
 	Exit int
 	// Status is the "status" field of the JSON result. Only some commands set it.
@@ -138,7 +138,7 @@ type Outcome struct {
 	Machine *lookup.Machine
 	// Printed means that the Do function has already printed the result.
 	Printed bool
-	// Show prints the result of a single machine as text. If it is nil, fleet prints the name and Words on
+	// Show prints the result of a single machine as text. If it is nil, fleet prints the name and Description on
 	// standard error.
 	Show func(c *command.Call) error
 }
@@ -156,10 +156,10 @@ func ExitOutcome(err error) (Outcome, error) {
 	return Outcome{Printed: true}, err
 }
 
-// InWords returns an outcome that is printed in the same form for one machine as for many.
-func InWords(o *One, words string) Outcome {
-	return Outcome{Words: words, Show: func(c *command.Call) error {
-		_, err := c.Stdout.Printf("%s  %s\n", o.Label(), words)
+// TextOutcome returns an outcome that is printed in the same form for one machine as for many.
+func TextOutcome(o *One, description string) Outcome {
+	return Outcome{Description: description, Show: func(c *command.Call) error {
+		_, err := c.Stdout.Printf("%s  %s\n", o.Label(), description)
 		return err
 	}}
 }

@@ -34,7 +34,7 @@ func TestProgressIsShownOnlyOnTerminal(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			return sel.Each(ctx, c, machines(3), func(context.Context, *One) (Outcome, error) { return Outcome{Words: "stopped"}, nil }, nil)
+			return sel.Each(ctx, c, machines(3), func(context.Context, *One) (Outcome, error) { return Outcome{Description: "stopped"}, nil }, nil)
 		})}},
 	}
 

@@ -82,7 +82,7 @@ func mixed(_ context.Context, o *One) (Outcome, error) {
 	case "box-3":
 		return Outcome{Exit: 7}, nil
 	}
-	return Outcome{Document: map[string]string{"state": "stopped"}, Words: "stopped"}, nil
+	return Outcome{Document: map[string]string{"state": "stopped"}, Description: "stopped"}, nil
 }
 
 func TestEveryMachineHasOneResult(t *testing.T) {
@@ -118,7 +118,7 @@ func TestResultsAreSorted(t *testing.T) {
 		fmt.Sscanf(o.Name, "box-%d", &i)
 		<-turn[i+1] // each machine waits for the next one, so the last one ends first
 		close(turn[i])
-		return Outcome{Words: "done"}, nil
+		return Outcome{Description: "done"}, nil
 	}}
 
 	out, _, _ := u.run(t, "--all")
@@ -243,7 +243,7 @@ func TestInterruptStartsNoFurtherMachine(t *testing.T) {
 			<-ctx.Done()
 			return Outcome{}, ctx.Err()
 		}
-		return Outcome{Words: "done"}, nil
+		return Outcome{Description: "done"}, nil
 	}
 
 	out, errOut, exit := u.run(t, "--all --parallel 1")
@@ -287,7 +287,7 @@ func TestErrorOfSingleMachineIsErrorOfCommand(t *testing.T) {
 	}
 
 	u.do = func(context.Context, *One) (Outcome, error) {
-		return Outcome{Document: map[string]int{"x": 1}, Words: "stopped"}, nil
+		return Outcome{Document: map[string]int{"x": 1}, Description: "stopped"}, nil
 	}
 	if out, errOut, exit := u.run(t, "box"); exit != 0 || out != "" || errOut != "box-0: stopped\n" {
 		t.Errorf("exit %d: %s%s", exit, out, errOut)
@@ -395,7 +395,7 @@ func TestLinkedMachinesDoNotWaitForRelayedOnes(t *testing.T) {
 	}
 
 	u := &use{spec: Spec{Does: "drain", Linked: true}, machines: all, do: func(context.Context, *One) (Outcome, error) {
-		return Outcome{Words: "done"}, nil
+		return Outcome{Description: "done"}, nil
 	}}
 	if out, _, _ := u.run(t, "--all --parallel 1"); out != "box-1  done\nbox-3  done\nbox-0  done\nbox-2  done\n" {
 		t.Errorf("want the results of the linked machines first, got:\n%s", out)

@@ -80,7 +80,7 @@ func (r Resolver) ask(ctx context.Context, host string, f Flags, show bool) (*an
 		whileNeeded, stop = untilNotNeeded(ctx)
 	}
 
-	text, words, err := run(whileNeeded, program, args, host)
+	text, errOut, err := run(whileNeeded, program, args, host)
 	stop()
 	if err != nil && isAbandoned(whileNeeded) {
 		return nil, ErrNotNeeded
@@ -89,14 +89,14 @@ func (r Resolver) ask(ctx context.Context, host string, f Flags, show bool) (*an
 		return nil, err
 	}
 
-	trace := parseTrace(words)
+	trace := parseTrace(errOut)
 	if seen.defaults == nil {
 		if seen.defaults, err = r.askDefaults(ctx, program, seen, trace.version); err != nil {
 			return nil, err
 		}
 	}
 
-	a := &answer{dump: parseDump(text), defaults: seen.defaults, origin: "from ssh -G", warnings: said(words)}
+	a := &answer{dump: parseDump(text), defaults: seen.defaults, origin: "from ssh -G", warnings: said(errOut)}
 	if seen.key != "" {
 		a.dump.put("loglevel", seen.defaults.dump.one("loglevel"))
 		seen.why = r.keep(seen, r.readInputs(program, host, f), trace, a, text)
@@ -206,12 +206,12 @@ func parseDefaults(text string) *defaults {
 }
 
 // run runs ssh without a terminal, and returns its standard output and standard error.
-func (r Resolver) run(ctx context.Context, program string, args []string, host string) (out, words string, err error) {
+func (r Resolver) run(ctx context.Context, program string, args []string, host string) (out, errOut string, err error) {
 	return query{r.Person, program, args, host}.run(ctx, askTimeout, runUnattended)
 }
 
 // runAttended is like run, but uses the terminal if there is one.
-func (r Resolver) runAttended(ctx context.Context, program string, args []string, host string) (out, words string, err error) {
+func (r Resolver) runAttended(ctx context.Context, program string, args []string, host string) (out, errOut string, err error) {
 	if terminal := r.Terminal(); terminal != nil {
 		return terminal.run(ctx, query{r.Person, program, args, host})
 	}
@@ -248,7 +248,7 @@ type query struct {
 // runner starts ssh and waits for it.
 type runner func(cmd *exec.Cmd, stderr *limited) error
 
-func (q query) run(ctx context.Context, limit time.Duration, run runner) (out, words string, err error) {
+func (q query) run(ctx context.Context, limit time.Duration, run runner) (out, errOut string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 
@@ -299,8 +299,8 @@ const maxQuoted = 2 << 10
 
 // complaint extracts the error message from ssh's standard error. ssh may print the message and its file
 // position on separate lines.
-func complaint(words, fallback string) string {
-	lines := said(words)
+func complaint(stderr, fallback string) string {
+	lines := said(stderr)
 	switch n := len(lines); {
 	case n == 0:
 		return fallback

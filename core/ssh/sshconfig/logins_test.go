@@ -26,8 +26,8 @@ import (
 	"fleet.example/fleet/transports/proxyjump"
 )
 
-// setUpWords are the shell functions in which the rows describe a login. The user's key is "id".
-const setUpWords = `
+// setUpFunctions are the shell functions in which the rows describe a login. The user's key is "id".
+const setUpFunctions = `
 cfg() { printf '%s\n' "$@" >>config; }
 file() { for f; do cfg "IdentityFile $PWD/$f"; done; }
 gen() { ssh-keygen -q -t ed25519 -N '' -f "$1"; }
@@ -113,7 +113,7 @@ func (l *loginLab) setUp(t *testing.T, keyType, route, script string) string {
 	if err := os.WriteFile(filepath.Join(dir, "config"), []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	l.must(t, dir, "TYPE="+keyType+setUpWords+script+"\ngrep -q IdentityFile config || cfg 'IdentityFile none'")
+	l.must(t, dir, "TYPE="+keyType+setUpFunctions+script+"\ngrep -q IdentityFile config || cfg 'IdentityFile none'")
 	return dir
 }
 

@@ -44,10 +44,10 @@ func TestResultStopsOnlyProgramThatAsksForNoSecret(t *testing.T) {
 			script := "exec 3>" + dir + "/alive <$1; " + c.prepare + `; printf Answer: >&2; read -r word; stty echo; echo "$word" >&3`
 			os.WriteFile(dir+"/program", []byte(script), 0o600)
 			os.WriteFile(dir+"/config", []byte("Match exec \"sh "+dir+"/program "+tty.Name()+"\"\nUser matched\n"), 0o600)
-			lastWords := make(chan []byte, 1)
+			finalInput := make(chan []byte, 1)
 			go func() {
 				text, _ := os.ReadFile(dir + "/alive")
-				lastWords <- text
+				finalInput <- text
 			}()
 
 			ctx, interrupt := context.WithCancel(t.Context())
@@ -92,7 +92,7 @@ func TestResultStopsOnlyProgramThatAsksForNoSecret(t *testing.T) {
 			case c.want == nil:
 				want = "secret\n"
 			}
-			if got := string(<-lastWords); got != want {
+			if got := string(<-finalInput); got != want {
 				t.Errorf("the program read %q, want %q", got, want)
 			}
 		})

@@ -61,7 +61,7 @@ func (t *Terminal) MayShowPrompt() bool { return t != nil && t.slow.Load() }
 var errAsks = errors.New("a Match exec program needs the terminal")
 
 // run is Resolver.run for an ssh that may start programs.
-func (t *Terminal) run(ctx context.Context, q query) (out, words string, err error) {
+func (t *Terminal) run(ctx context.Context, q query) (out, errOut string, err error) {
 	if t.begun.CompareAndSwap(false, true) {
 		defer t.letOthers()
 	} else {
@@ -76,9 +76,9 @@ func (t *Terminal) run(ctx context.Context, q query) (out, words string, err err
 	select {
 	case t.turn <- struct{}{}:
 	default:
-		out, words, err = q.run(ctx, attendedTimeout, runHidden)
+		out, errOut, err = q.run(ctx, attendedTimeout, runHidden)
 		if !errors.Is(err, errAsks) {
-			return out, words, err
+			return out, errOut, err
 		}
 
 		willAsk = true

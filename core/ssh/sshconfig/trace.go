@@ -14,9 +14,9 @@ type trace struct {
 	skipped int      // how many Match exec programs ssh skipped because other criteria did not match
 }
 
-func parseTrace(words string) *trace {
+func parseTrace(stderr string) *trace {
 	t := &trace{}
-	for line := range strings.Lines(words) {
+	for line := range strings.Lines(stderr) {
 		line = strings.TrimRight(line, "\r\n")
 		text, debug := cutLevel(line)
 		if isVersion(text) {
@@ -62,9 +62,9 @@ func isVersion(text string) bool {
 }
 
 // said returns the lines of ssh's standard error that describe a problem.
-func said(words string) []string {
+func said(stderr string) []string {
 	var lines []string
-	for line := range strings.Lines(words) {
+	for line := range strings.Lines(stderr) {
 		line = strings.TrimSpace(line)
 		_, debug := cutLevel(line)
 		routine := strings.HasPrefix(line, "Pseudo-terminal will not be allocated") || strings.Contains(line, ": terminating, ")

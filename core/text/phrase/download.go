@@ -6,17 +6,17 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// DownloadWords describes a download, as in "download 40% of 5.0 MB, stuck: depot_silent".
-func DownloadWords(d wire.OrderDownload) string {
-	words := fmt.Sprintf("%s %d%% of %.1f MB", wire.PhaseDownload, d.Percent(), max(float64(d.SizeBytes)/1e6, 0.1))
+// DescribeDownload describes a download, as in "download 40% of 5.0 MB, stuck: depot_silent".
+func DescribeDownload(d wire.OrderDownload) string {
+	text := fmt.Sprintf("%s %d%% of %.1f MB", wire.PhaseDownload, d.Percent(), max(float64(d.SizeBytes)/1e6, 0.1))
 	if d.Stuck != "" {
-		words += ", stuck: " + d.Stuck
+		text += ", stuck: " + d.Stuck
 	}
-	return words
+	return text
 }
 
-// DownloadedWords describes wire.OrderRecord.Downloaded, or the sum for several orders.
-func DownloadedWords(d wire.OrderDownload) string {
+// DescribeDownloaded describes wire.OrderRecord.Downloaded, or the sum for several orders.
+func DescribeDownloaded(d wire.OrderDownload) string {
 	return fmt.Sprintf("downloaded %s for %s", DecimalSize(d.ReceivedBytes), DecimalSize(d.SizeBytes))
 }
 

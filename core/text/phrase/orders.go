@@ -33,13 +33,13 @@ func OrderState(o wire.OrderRecord) string {
 	}
 
 	if o.Download != nil {
-		why = append([]string{DownloadWords(*o.Download)}, why...)
+		why = append([]string{DescribeDownload(*o.Download)}, why...)
 	} else if o.Phase != "" && o.State == wire.OrderRunning {
 		why = append([]string{o.Phase}, why...)
 	}
 
 	if o.Stop != "" && !wire.OrderEnded(o.State) {
-		why = append(why[:len(why):len(why)], StopWords(o.Stop))
+		why = append(why[:len(why):len(why)], DescribeStop(o.Stop))
 	}
 	if o.Awaits != "" {
 		why = append(why, "awaits "+o.Awaits)
@@ -61,8 +61,8 @@ func OrderTime(o wire.OrderRecord, now time.Time) string {
 	return fmt.Sprintf("%s %s ago, at %s", verb, printable.Age(max(0, now.Sub(at))), printable.Time(at))
 }
 
-// StopWords describes a value of wire.OrderRecord.Stop.
-func StopWords(stop string) string {
+// DescribeStop describes a value of wire.OrderRecord.Stop.
+func DescribeStop(stop string) string {
 	if stop == wire.StopSent || stop == wire.StopAccepted {
 		return "stop " + stop
 	}

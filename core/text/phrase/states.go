@@ -9,8 +9,8 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// AdmissionWords returns the state of an unused admission, or "" if there is none.
-func AdmissionWords(a *wire.MachineAdmission) string {
+// DescribeAdmission returns the state of an unused admission, or "" if there is none.
+func DescribeAdmission(a *wire.MachineAdmission) string {
 	switch {
 	case a == nil:
 		return ""
@@ -20,16 +20,16 @@ func AdmissionWords(a *wire.MachineAdmission) string {
 	return "unused"
 }
 
-// LifecycleWords returns the state of an agent, and the reason if the agent is stopped.
-func LifecycleWords(l wire.MachineLifecycle) string {
+// DescribeLifecycle returns the state of an agent, and the reason if the agent is stopped.
+func DescribeLifecycle(l wire.MachineLifecycle) string {
 	if l.State == wire.LifecycleStopped && l.Reason != nil {
 		return l.State + " (" + *l.Reason + ")"
 	}
 	return l.State
 }
 
-// ReadinessWords summarizes the blockers if the machine is blocked. Otherwise it returns the readiness state.
-func ReadinessWords(r wire.MachineReadiness) string {
+// DescribeReadiness summarizes the blockers if the machine is blocked. Otherwise it returns the readiness state.
+func DescribeReadiness(r wire.MachineReadiness) string {
 	if r.State == wire.Blocked && len(r.Blockers) > 0 {
 		return blockerSummary(r.Blockers)
 	}
@@ -98,13 +98,13 @@ func WhyNoWork(m wire.Machine) string {
 	case m.Presence == wire.Never:
 		return "it has never checked in"
 	case m.Lifecycle.State == wire.LifecycleStopped:
-		return "its agent is " + LifecycleWords(m.Lifecycle)
+		return "its agent is " + DescribeLifecycle(m.Lifecycle)
 	case m.Presence != wire.Present:
 		return "it is absent, and its last check-in was " + Age(m.LastCheckAgeS) + " ago"
 	case m.CloneSuspected:
 		return "two machines appear to share its identity"
 	case m.Readiness.State == wire.Blocked:
-		return "it is blocked by " + ReadinessWords(m.Readiness)
+		return "it is blocked by " + DescribeReadiness(m.Readiness)
 	case !m.Accepting:
 		return "its agent is starting and has not reported its probe results yet"
 	}

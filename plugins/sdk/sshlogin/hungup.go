@@ -23,19 +23,19 @@ const HungUpHint = "too many logins may be in progress (MaxStartups in the serve
 // that the server sent.
 type HungUp struct{ Said string }
 
-// hungUpWords is the start of HungUp's text.
-const hungUpWords = "it hung up before it identified itself"
+// hungUpPrefix is the start of HungUp's text.
+const hungUpPrefix = "it hung up before it identified itself"
 
 func (h *HungUp) Error() string {
 	if h.Said == "" {
-		return hungUpWords
+		return hungUpPrefix
 	}
-	return hungUpWords + " and sent " + strconv.Quote(h.Said)
+	return hungUpPrefix + " and sent " + strconv.Quote(h.Said)
 }
 
 // SaysHungUp reports whether an error message contains HungUp's text. Use it for errors from another process,
 // which arrive as plain strings.
-func SaysHungUp(words string) bool { return strings.Contains(words, hungUpWords) }
+func SaysHungUp(message string) bool { return strings.Contains(message, hungUpPrefix) }
 
 // Retry calls try() up to five times, pausing between attempts. It retries only errors for which hungUp()
 // returns true, and passes each such error to again() before the next attempt.

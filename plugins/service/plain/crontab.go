@@ -53,7 +53,7 @@ func keepNote(ctx context.Context, h sdk.Host, s sdk.Spec, has bool) error {
 
 	r, err := h.Run(ctx, sdk.Command{Argv: []string{"/bin/sh", "-c", body, "sh", notePath(s)}})
 	if err == nil && r.Exit != 0 {
-		err = fmt.Errorf("cannot %s %s: %s", does, notePath(s), words(r))
+		err = fmt.Errorf("cannot %s %s: %s", does, notePath(s), describeFailure(r))
 	}
 
 	return err
@@ -97,7 +97,7 @@ func readCrontab(ctx context.Context, h sdk.Host) ([]string, error) {
 		return nil, nil
 	}
 
-	return nil, fmt.Errorf("%w: crontab -l failed with %s", sdk.ErrUnsupported, words(r))
+	return nil, fmt.Errorf("%w: crontab -l failed with %s", sdk.ErrUnsupported, describeFailure(r))
 }
 
 // saysNone reports whether an error message from "crontab -l" only means that the account has no crontab yet. It
@@ -107,8 +107,8 @@ func saysNone(complaint string) bool {
 	return strings.Contains(c, "no crontab for") || (strings.Contains(c, "no such file") && !strings.Contains(c, "crontabs"))
 }
 
-// words() returns a one-line description of a failed crontab command.
-func words(r sdk.Result) string {
+// describeFailure() returns a one-line description of a failed crontab command.
+func describeFailure(r sdk.Result) string {
 	said := strings.Join(strings.Fields(string(r.Stderr)), " ")
 	if said == "" {
 		said = "no error output"
@@ -196,5 +196,5 @@ func writeCrontab(ctx context.Context, h sdk.Host, lines []string) (failed strin
 		return "", err
 	}
 
-	return words(r), nil
+	return describeFailure(r), nil
 }

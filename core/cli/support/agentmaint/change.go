@@ -111,8 +111,8 @@ func (o *Options) Run(ctx context.Context, c *factory.Call, sel *fanout.Selectio
 	}
 
 	preview := func(_ context.Context, one *fanout.One) (fanout.Outcome, error) {
-		words, changes := planned.Preview(one.Machine)
-		outcome := fanout.InWords(one, words)
+		description, changes := planned.Preview(one.Machine)
+		outcome := fanout.TextOutcome(one, description)
 		outcome.Changes = changes
 		return outcome, nil
 	}

@@ -72,13 +72,13 @@ func (in *Installer) Do(ctx context.Context, one *fanout.One, done string, chang
 		}
 	}
 
-	outcome := fanout.InWords(one, doneWords(done, doc))
+	outcome := fanout.TextOutcome(one, describeResult(done, doc))
 	outcome.Document = doc
 	return outcome, nil
 }
 
-// doneWords returns the result line for one machine. `done` is the text to use if the machine was changed.
-func doneWords(done string, doc *wire.Install) string {
+// describeResult returns the result line for one machine. `done` is the text to use if the machine was changed.
+func describeResult(done string, doc *wire.Install) string {
 	own := slices.DeleteFunc(slices.Clone(doc.Steps), func(s wire.Step) bool {
 		return s.Name == steps.StepStayUp || s.Status == wire.StepWarn
 	})

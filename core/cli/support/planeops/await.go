@@ -59,7 +59,7 @@ func notYet(m wire.Machine, want string, limit time.Duration) error {
 	name := phrase.MachineName(m.Name, m.ID)
 	if m.Lifecycle.State == wire.LifecycleStopped && (want == wire.Ready || want == wire.Present) {
 		return fault.New(fault.NotYet, "not_yet", "after %v, %s is still not %s: its agent is %s",
-			limit, name, want, phrase.Clean(phrase.LifecycleWords(m.Lifecycle))).
+			limit, name, want, phrase.Clean(phrase.DescribeLifecycle(m.Lifecycle))).
 			WithHint("fleet start %s", command.Quote(name))
 	}
 

@@ -34,7 +34,7 @@ func RequireAnswers(ctx context.Context, p *planeclient.Client, id, kind string)
 func WhenAnswered(m wire.Machine) string {
 	switch {
 	case m.Lifecycle.State == wire.LifecycleStopped:
-		return "the agent is " + phrase.Clean(phrase.LifecycleWords(m.Lifecycle)) + " and will respond when it is running again"
+		return "the agent is " + phrase.Clean(phrase.DescribeLifecycle(m.Lifecycle)) + " and will respond when it is running again"
 	case m.Presence != wire.Present:
 		return "the machine has not checked in recently and will respond when it reaches the plane"
 	}

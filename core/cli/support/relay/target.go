@@ -268,11 +268,11 @@ func (t *target) reasonToGiveUp(o wire.OrderRecord, err error, first bool) error
 }
 
 func errAway(m lookup.Machine, state string) error {
-	words := map[string]string{wire.Never: "has never checked in", wire.LifecycleStopped: "is stopped"}[state]
-	if words == "" {
-		words = "is absent"
+	description := map[string]string{wire.Never: "has never checked in", wire.LifecycleStopped: "is stopped"}[state]
+	if description == "" {
+		description = "is absent"
 	}
-	return fault.New(fault.Unreachable, wire.Absent, "%s %s, so it cannot open a relayed connection", m.Label(), words).
+	return fault.New(fault.Unreachable, wire.Absent, "%s %s, so it cannot open a relayed connection", m.Label(), description).
 		WithHint("to queue a command for it: fleet run %s -- CMD", command.Quote(m.Label()))
 }
 
@@ -281,8 +281,8 @@ type ranOut struct{ error }
 
 var errUnused error = ranOut{errors.New("it was idle for five minutes, or reached its eight-hour limit")}
 
-// exitWords explains the exit codes of a relay.
-var exitWords = map[int]string{
+// exitDescriptions explains the exit codes of a relay.
+var exitDescriptions = map[int]string{
 	wire.ExitRelayNoDepot:   "the machine cannot reach the depot",
 	wire.ExitRelayPin:       "the machine reached a server that does not match the depot's pin",
 	wire.ExitRelayRefused:   "the depot refused the machine",
@@ -306,9 +306,9 @@ func (t *target) explainEnd(o wire.OrderRecord) error {
 	case o.State == wire.OrderExpired:
 		return t.endedError(ranOut{errors.New("the machine did not fetch the connection request in time")})
 	case o.Exit != nil && *o.Exit == wire.ExitRelayNoDepot:
-		return t.endedError(ranOut{errors.New(exitWords[*o.Exit])})
-	case o.Exit != nil && exitWords[*o.Exit] != "":
-		return t.endedError(errors.New(exitWords[*o.Exit]))
+		return t.endedError(ranOut{errors.New(exitDescriptions[*o.Exit])})
+	case o.Exit != nil && exitDescriptions[*o.Exit] != "":
+		return t.endedError(errors.New(exitDescriptions[*o.Exit]))
 	}
 
 	if _, err := follow.Exit(o); err != nil {

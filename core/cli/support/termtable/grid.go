@@ -107,8 +107,8 @@ func (t *Grid) Add(cells ...Cell) {
 	t.Rows = append(t.Rows, cells)
 }
 
-// Words converts strings to uncolored cells.
-func Words(texts ...string) []Cell {
+// PlainCells converts strings to uncolored cells.
+func PlainCells(texts ...string) []Cell {
 	out := make([]Cell, len(texts))
 	for i, s := range texts {
 		out[i].Text = s
@@ -263,7 +263,7 @@ func (t *Grid) Write(s Screen) error {
 	}
 
 	if t.above == nil && !s.NoHeader {
-		writeRow(Words(t.Head...))
+		writeRow(PlainCells(t.Head...))
 	}
 
 	for _, r := range t.Rows {

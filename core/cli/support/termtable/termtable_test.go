@@ -25,7 +25,7 @@ func TestHugeRowsAreNeitherHeldNorAlignedTo(t *testing.T) {
 		l := termtable.NewLongList(c, func(rows [][]string) *termtable.Grid {
 			g := &termtable.Grid{Head: []string{"A", "B"}}
 			for _, r := range rows {
-				g.Add(termtable.Words(r...)...)
+				g.Add(termtable.PlainCells(r...)...)
 			}
 			return g
 		})
@@ -71,7 +71,7 @@ func FuzzCleanAndFit(f *testing.F) {
 
 func TestTableThatIsTooWideContinuesBelow(t *testing.T) {
 	g := &termtable.Grid{Head: []string{"NAME", "FIRST", "SECOND", "LABELS"}, Continues: true}
-	g.Add(termtable.Words("web", "one", "two", strings.Repeat("x", 40))...)
+	g.Add(termtable.PlainCells("web", "one", "two", strings.Repeat("x", 40))...)
 	var out strings.Builder
 	g.Write(termtable.Screen{W: &out, Width: 20})
 	if want := "NAME  FIRST  SECOND\nweb   one    two\n\nNAME  LABELS\nweb   xxxxxxxxxxxxx…\n"; out.String() != want {
@@ -89,7 +89,7 @@ func TestTableKeepsNames(t *testing.T) {
 		"if the rows wrap anyway":        {termtable.Grid{Flex: []int{0, 2}}, 20, "web-1000  0123456789  a long note"},
 	} {
 		c.grid.Head = []string{"NAME", "KEY", "NOTE"}
-		c.grid.Add(termtable.Words("web-1000", "0123456789", "a long note")...)
+		c.grid.Add(termtable.PlainCells("web-1000", "0123456789", "a long note")...)
 		var out strings.Builder
 		c.grid.Write(termtable.Screen{W: &out, Width: c.width})
 		if !strings.HasSuffix(out.String(), "\n"+c.want+"\n") {
@@ -100,7 +100,7 @@ func TestTableKeepsNames(t *testing.T) {
 
 func TestNarrowTerminalOmitsOptionalColumnsInSequence(t *testing.T) {
 	g := &termtable.Grid{Head: []string{"NAME", "KEY", "ROLE", "MAY"}, Optional: []int{1, 2}}
-	g.Add(termtable.Words("dana", "SHA256:abcdef", "owner", "all")...)
+	g.Add(termtable.PlainCells("dana", "SHA256:abcdef", "owner", "all")...)
 	for want, s := range map[string]termtable.Screen{
 		"NAME KEY ROLE MAY": {Width: 10, Verbose: true},
 		"NAME ROLE MAY":     {Width: 20},

@@ -8,7 +8,7 @@ import (
 func TestRedrawnTableFitsOnScreen(t *testing.T) {
 	g := Grid{Head: []string{"N"}}
 	for _, row := range []string{"a", "b", "c", "d"} {
-		g.Add(Words(row)...)
+		g.Add(PlainCells(row)...)
 	}
 
 	const whole = "N\na\nb\nc\nd\n"

@@ -31,7 +31,7 @@ func (r *Release) FateOf(mark wire.ReleaseMark, v *Revision) string {
 	case v.State == Undecided:
 		return UndecidedError(v).Msg + "; fleet release ls shows the options"
 	case len(good) == 0:
-		return fmt.Sprintf("%s %s, and %s has no good version", mark, StateWords(v.State), r.Name)
+		return fmt.Sprintf("%s %s, and %s has no good version", mark, DescribeState(v.State), r.Name)
 	}
 
 	what := mark.String()
@@ -47,12 +47,12 @@ func (r *Release) FateOf(mark wire.ReleaseMark, v *Revision) string {
 	switch {
 	case slices.ContainsFunc(r.fallbacksOf(v), func(earlier *Revision) bool { return !IsGood(earlier) || r.CheckAfterGaps(earlier) != nil }):
 		return fmt.Sprintf("%s %s, and an earlier version is lost or undecided; a member with full access can see the next step with: fleet overview",
-			what, StateWords(v.State))
+			what, DescribeState(v.State))
 	case v.Batch != nil && v.Batch.Counts.Succeeded > 0:
-		return fmt.Sprintf("%s %s, but some machines have it; to roll them back to %s: fleet release back %s", what, StateWords(v.State), fallback, r.Name)
+		return fmt.Sprintf("%s %s, but some machines have it; to roll them back to %s: fleet release back %s", what, DescribeState(v.State), fallback, r.Name)
 	}
 
-	return fmt.Sprintf("%s %s; machines that come online or join later get %s", what, StateWords(v.State), fallback)
+	return fmt.Sprintf("%s %s; machines that come online or join later get %s", what, DescribeState(v.State), fallback)
 }
 
 // fallbacksOf returns the versions that machines get instead of "ended", which failed or was cancelled. A job cannot
@@ -71,8 +71,8 @@ func (r *Release) fallbacksOf(ended *Revision) (list []*Revision) {
 	return list
 }
 
-// StateWords returns the phrase for a state, such as "has failed", to follow a version's name in a sentence.
-func StateWords(state string) string {
+// DescribeState returns the phrase for a state, such as "has failed", to follow a version's name in a sentence.
+func DescribeState(state string) string {
 	switch state {
 	case Failed:
 		return "has failed"

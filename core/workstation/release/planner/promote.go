@@ -184,7 +184,7 @@ func checkPromotable(r *history.Release, v *history.Revision) error {
 	why := ""
 	switch {
 	case v.State != history.Good:
-		why = history.StateWords(v.State)
+		why = history.DescribeState(v.State)
 	case v.Number < r.Floor():
 		why = "was superseded by a later version"
 	case !slices.Contains(r.InForce(), v) && history.Find(r.Revisions, func(later *history.Revision) bool { return later.TakesBack == v.Number }) != nil:

@@ -155,8 +155,8 @@ func endsByItself(reason string) bool {
 	return false
 }
 
-// delayWords returns what the user is told, once, about orders that take their time for this reason, or "".
-func delayWords(reason string) string {
+// describeDelay returns what the user is told, once, about orders that take their time for this reason, or "".
+func describeDelay(reason string) string {
 	switch reason {
 	case wire.OrderWaitsCanary:
 		return "the other machines are waiting for the canaries to succeed"

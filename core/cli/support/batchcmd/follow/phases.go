@@ -64,10 +64,10 @@ func (s *watching) notePhase(m *watched) {
 // a successful order's warning. It prints nothing for other orders.
 func NotePhases(c *command.Call, o wire.OrderRecord) {
 	if o.Warning != "" && !c.WantsJSON() {
-		c.Notef("%s: %s", phrase.OrderName(o), warningWords(o.Warning))
+		c.Notef("%s: %s", phrase.OrderName(o), describeWarning(o.Warning))
 	}
-	if words := phrase.OrderFailure(o); words != "" && !c.WantsJSON() {
-		failure := fault.New(fault.Failure, o.Code, "%s", words).WithSteps(causeStep(phrase.OrderName(o)))
+	if description := phrase.OrderFailure(o); description != "" && !c.WantsJSON() {
+		failure := fault.New(fault.Failure, o.Code, "%s", description).WithSteps(causeStep(phrase.OrderName(o)))
 		NoteFailure(c, phrase.OrderName(o), failure)
 	}
 }
@@ -87,8 +87,8 @@ func (s *watching) exitCause(m *watched) fanout.ExitCause {
 	return cause
 }
 
-// warningWords explains wire.OrderRecord.Warning.
-func warningWords(code string) string {
+// describeWarning explains wire.OrderRecord.Warning.
+func describeWarning(code string) string {
 	switch code {
 	case wire.WarningCheckNotKept:
 		return "warning: the --verify script fails without $FLEET_FILES, so the machine will not use it as a health check for this version"

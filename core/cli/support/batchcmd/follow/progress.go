@@ -30,20 +30,20 @@ func (s *watching) noteDownload(m *watched) {
 
 	m.download = now
 	name := s.Report.Label(m.Machine)
-	words := phrase.DownloadWords(*d)
-	if cause := stuckWords(d.Stuck); cause != "" {
-		words += " (" + cause + ")"
+	description := phrase.DescribeDownload(*d)
+	if cause := describeStuck(d.Stuck); cause != "" {
+		description += " (" + cause + ")"
 	}
 
 	if len(s.targets) <= followedSingly {
-		s.notef("fleet: %s: %s", name, words)
-	} else if s.firstTime("download " + stuckWords(d.Stuck)) {
-		s.notef("fleet: %s: %s; for the other machines, see fleet order ls --batch %s", name, words, command.Quote(s.Batch))
+		s.notef("fleet: %s: %s", name, description)
+	} else if s.firstTime("download " + describeStuck(d.Stuck)) {
+		s.notef("fleet: %s: %s; for the other machines, see fleet order ls --batch %s", name, description, command.Quote(s.Batch))
 	}
 }
 
-// stuckWords explains a value of wire.OrderDownload.Stuck, or returns "".
-func stuckWords(code string) string {
+// describeStuck explains a value of wire.OrderDownload.Stuck, or returns "".
+func describeStuck(code string) string {
 	switch code {
 	case wire.StuckUnreachable:
 		return "the machine cannot connect to the depot"
