@@ -99,7 +99,7 @@ func (a *Agent) journalBlocker() *wire.Blocker {
 	if r.Journal.Unused() {
 		return b
 	}
-	if time.Since(*lostAt) > wire.MaxOrderLife {
+	if time.Since(*lostAt) > wire.MaxOrderLifetime {
 		return nil
 	}
 

@@ -38,7 +38,7 @@ func AdoptOneTime(data string, admission *join.Admission, own orderformat.Audien
 	}
 
 	// The machine's clock cannot date the join: it may be in 1970 now, and be set before the orders arrive.
-	until := wire.Time{Time: admission.ExpiresAt.Add(wire.MaxOrderLife + 24*time.Hour)}
+	until := wire.Time{Time: admission.ExpiresAt.Add(wire.MaxOrderLifetime + 24*time.Hour)}
 	content, err := json.Marshal(oneTimeKey{public.AudienceKey.String(), oneTime.Key.Reveal(), own.String(), until})
 	if err == nil {
 		err = durable.WriteFile(filepath.Join(data, agentpath.OneTimeKeyFile), content, 0o600)

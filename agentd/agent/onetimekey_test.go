@@ -30,10 +30,10 @@ func TestOneTimeKeyOutlastsSettingOfClock(t *testing.T) { // R7
 		t.Fatal(err)
 	}
 
-	if _, key := readOneTimeKey(data, own, trueTime.Add(wire.MaxOrderLife)); key == nil {
+	if _, key := readOneTimeKey(data, own, trueTime.Add(wire.MaxOrderLifetime)); key == nil {
 		t.Error("the key is gone before the orders for it have expired")
 	}
-	if _, key := readOneTimeKey(data, own, trueTime.Add(2*wire.MaxOrderLife)); key != nil {
+	if _, key := readOneTimeKey(data, own, trueTime.Add(2*wire.MaxOrderLifetime)); key != nil {
 		t.Error("the key does not expire")
 	}
 }

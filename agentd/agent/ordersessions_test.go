@@ -56,8 +56,8 @@ func TestRelayLastsAtMostEightHours(t *testing.T) { // R50
 		config := readJSON[shim.Config](t, s.sessions.Shim+".json")
 
 		var plan wire.RelayPlan
-		if err := json.Unmarshal(config.Input, &plan); err != nil || plan.Life != want || config.TimeoutS != want.Seconds()+60 {
-			t.Errorf("asked for %v: got %v, a timeout of %v s, error %v", asked, plan.Life, config.TimeoutS, err)
+		if err := json.Unmarshal(config.Input, &plan); err != nil || plan.Lifetime != want || config.TimeoutS != want.Seconds()+60 {
+			t.Errorf("asked for %v: got %v, a timeout of %v s, error %v", asked, plan.Lifetime, config.TimeoutS, err)
 		}
 	}
 }

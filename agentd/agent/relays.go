@@ -17,15 +17,15 @@ import (
 	"fleet.example/fleet/core/system/agentpath"
 )
 
-// relayGrace is how long after its life a relay that has not ended by itself is cut off.
+// relayGrace is how long after its lifetime a relay that has not ended by itself is cut off.
 const relayGrace = time.Minute
 
 // startRelay starts the session that holds a relay. See package agentd/relay, which agentd does not link.
 func (s *orderSessions) startRelay(ctx context.Context, o *wire.Order, id string, begin func() error) error {
 	signer := order.SignerOf(ctx).Fingerprint
 	dirs := s.sessions.Dirs()
-	life := min(wire.RelayLife, o.Relay.Until.Sub(s.planeNow()))
-	if life <= 0 {
+	lifetime := min(wire.RelayLifetime, o.Relay.Until.Sub(s.planeNow()))
+	if lifetime <= 0 {
 		return &order.NotStarted{State: wire.OrderRefused, Code: wire.OrderExpiredCode}
 	}
 
@@ -35,7 +35,7 @@ func (s *orderSessions) startRelay(ctx context.Context, o *wire.Order, id string
 	}
 
 	route := s.route()
-	plan, err := json.Marshal(wire.RelayPlan{OrderRelay: *o.Relay, Life: life, Signer: signer, Data: dirs.Data, Runtime: dirs.Runtime,
+	plan, err := json.Marshal(wire.RelayPlan{OrderRelay: *o.Relay, Lifetime: lifetime, Signer: signer, Data: dirs.Data, Runtime: dirs.Runtime,
 		KeySeed: seed.Reveal(), Audience: o.Audience, Proxy: route.Proxy.URL.Reveal(), NoProxy: route.Proxy.NoProxy, ProxyRoots: route.ProxyRoots})
 	if err != nil {
 		return err
@@ -46,7 +46,7 @@ func (s *orderSessions) startRelay(ctx context.Context, o *wire.Order, id string
 	return notStarted(s.sessions.CreateForOrder(ctx, request, session.Order{
 		ID:      o.ID,
 		Input:   plan,
-		Timeout: life + relayGrace,
+		Timeout: lifetime + relayGrace,
 		Repair:  true,
 		Relay:   &session.Relay{Session: id, Signer: signer, Person: cmp.Or(o.Relay.Person, signer)},
 		Begin:   begin,

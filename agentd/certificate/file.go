@@ -32,7 +32,7 @@ type KeyPair struct {
 	Answers time.Time
 	// URL is the address of the mutual TLS listener. Plane is the URL of the plane that issued the certificate.
 	URL, Plane string
-	// IssuedAt and Expires are times on the plane's clock. Expires is at most maxLife after IssuedAt, even if
+	// IssuedAt and Expires are times on the plane's clock. Expires is at most maxLifetime after IssuedAt, even if
 	// the certificate is valid for longer.
 	IssuedAt, Expires time.Time
 	// TLS is the key and certificate in the form that crypto/tls uses. It is nil until a certificate is issued.
@@ -177,7 +177,7 @@ func (h *KeyPair) with(a wire.CertificateAnswer, plane string) (*KeyPair, error)
 	c.PrivateKey, c.Leaf = h.key, leaf
 	n := *h
 	n.chain, n.URL, n.Plane, n.IssuedAt, n.Expires, n.TLS = a.Chain, a.URL, plane, a.IssuedAt.UTC(), leaf.NotAfter.UTC(), &c
-	if last := n.IssuedAt.Add(maxLife); last.Before(n.Expires) {
+	if last := n.IssuedAt.Add(maxLifetime); last.Before(n.Expires) {
 		n.Expires = last
 	}
 	if n.IssuedAt.Year() < 0 || n.Expires.Year() > 9999 { // the file could not hold these times
@@ -192,9 +192,9 @@ const (
 	maxChain     = 4
 	maxChainText = 32 << 10 // bytes of PEM
 	maxURL       = 300      // bytes
-	// maxLife is the longest that a machine will use one certificate. It is also the longest lifetime that a
+	// maxLifetime is the longest that a machine will use one certificate. It is also the longest lifetime that a
 	// plane can give a certificate (planed serve --certificate-life).
-	maxLife = 48 * time.Hour
+	maxLifetime = 48 * time.Hour
 )
 
 // Request returns a PEM-encoded PKCS #10 certificate request for the key. The request has an empty subject.

@@ -162,10 +162,10 @@ const early = time.Hour
 func (s *Store) Due(h *KeyPair, now time.Time, plane string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	life := h.Expires.Sub(h.IssuedAt)
+	lifetime := h.Expires.Sub(h.IssuedAt)
 	unusable := h.TLS == nil || h == s.spoilt || h.Plane != plane
 	notYetValid := now.Before(h.IssuedAt.Add(-early))
-	renewAt := h.IssuedAt.Add(time.Duration(float64(life) * h.at))
+	renewAt := h.IssuedAt.Add(time.Duration(float64(lifetime) * h.at))
 	return unusable || notYetValid || !now.Before(renewAt)
 }
 

@@ -94,7 +94,7 @@ func newAuthority(t testing.TB) authority {
 	return authority{k}
 }
 
-func (a authority) answer(t testing.TB, h *KeyPair, from time.Time, life time.Duration) wire.CertificateAnswer {
+func (a authority) answer(t testing.TB, h *KeyPair, from time.Time, lifetime time.Duration) wire.CertificateAnswer {
 	t.Helper()
 	text, err := h.Request()
 	if err != nil {
@@ -107,14 +107,14 @@ func (a authority) answer(t testing.TB, h *KeyPair, from time.Time, life time.Du
 		t.Fatal("the certificate request is invalid", err)
 	}
 
-	tmpl := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: from, NotAfter: from.Add(life)}
+	tmpl := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: from, NotAfter: from.Add(lifetime)}
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, r.PublicKey, a.key)
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	return wire.CertificateAnswer{Machine: machine, Chain: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})),
-		URL: "https://plane.example:9443", IssuedAt: from, ExpiresAt: from.Add(life)}
+		URL: "https://plane.example:9443", IssuedAt: from, ExpiresAt: from.Add(lifetime)}
 }
 
 // plane is the plane's record of one machine, with the keys that it accepts.
@@ -322,17 +322,17 @@ func TestCertificateIsUsedForTwoDaysAtMost(t *testing.T) { // R27
 	h, _ := s.Stage(now)
 
 	// Two answers claim too long a lifetime. The first one states a later expiry time than its certificate has, so
-	// the certificate's time applies. The second one has a certificate that is valid for longer than maxLife, so
-	// maxLife applies.
+	// the certificate's time applies. The second one has a certificate that is valid for longer than maxLifetime, so
+	// maxLifetime applies.
 	long := a.answer(t, h, now, 8*time.Hour)
 	long.ExpiresAt = now.Add(century)
-	for life, bad := range map[time.Duration]wire.CertificateAnswer{8 * time.Hour: long, 48 * time.Hour: a.answer(t, h, now, century)} {
+	for lifetime, bad := range map[time.Duration]wire.CertificateAnswer{8 * time.Hour: long, 48 * time.Hour: a.answer(t, h, now, century)} {
 		if _, err := s.Certified(h, bad, "https://plane.example"); err != nil {
 			t.Fatal(err)
 		}
 		for _, s := range []*Store{s, d.open()} {
-			if n := s.Next(); !n.Expires.Equal(now.Add(life)) || !s.Due(n, now.Add(life*6/10), "https://plane.example") {
-				t.Errorf("the certificate is used until %v, want %v", n.Expires, now.Add(life))
+			if n := s.Next(); !n.Expires.Equal(now.Add(lifetime)) || !s.Due(n, now.Add(lifetime*6/10), "https://plane.example") {
+				t.Errorf("the certificate is used until %v, want %v", n.Expires, now.Add(lifetime))
 			}
 		}
 	}

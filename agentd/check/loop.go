@@ -463,9 +463,9 @@ const minSkewInterval = time.Minute
 // body returns the body of a check-in, at most wire.MaxCheckBody bytes long. If the presented secret or key was
 // created for a rotation request, the body echoes that request (R16). The plane ignores an echo that matches
 // none of its requests.
-func (l *Loop) body(a auth, life wire.Lifecycle) []byte {
+func (l *Loop) body(a auth, lifecycle wire.Lifecycle) []byte {
 	b := l.Body()
-	b.Lifecycle, b.CheckURL = life, l.url
+	b.Lifecycle, b.CheckURL = lifecycle, l.url
 	if at := a.answers(); !at.IsZero() {
 		b.Echo.Rotate = &at
 	}
@@ -481,7 +481,7 @@ func (l *Loop) body(a auth, life wire.Lifecycle) []byte {
 
 	out, err := json.Marshal(b)
 	if err != nil || len(out) > wire.MaxCheckBody { // cannot happen, because Body limits the other fields
-		out, _ = json.Marshal(wire.CheckBody{Lifecycle: life})
+		out, _ = json.Marshal(wire.CheckBody{Lifecycle: lifecycle})
 	}
 
 	return out

@@ -40,7 +40,7 @@ type row struct {
 	key, nextKey  []byte // SubjectPublicKeyInfo
 	request       *time.Time
 	kind          string
-	life          time.Duration
+	lifetime      time.Duration
 	down          bool // the mutual TLS listener is down
 	loseMove      bool // lose the answer of the next check-in that changes the credential
 	expiredAlerts int
@@ -225,9 +225,9 @@ func (s side) Certify(_ context.Context, c credential.Credential, req wire.Certi
 	}
 
 	now := time.Now()
-	tmpl := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: now.Add(-time.Hour), NotAfter: now.Add(s.life)}
+	tmpl := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: now.Add(-time.Hour), NotAfter: now.Add(s.lifetime)}
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, r.PublicKey, s.issuer)
-	return &wire.CertificateAnswer{Machine: c.Machine, Generation: s.generation, URL: s.url, IssuedAt: now.Add(s.lie), ExpiresAt: now.Add(s.life),
+	return &wire.CertificateAnswer{Machine: c.Machine, Generation: s.generation, URL: s.url, IssuedAt: now.Add(s.lie), ExpiresAt: now.Add(s.lifetime),
 		Chain: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))}, err
 }
 
@@ -284,7 +284,7 @@ func withMTLS(t *testing.T, f func(r *row, l *Loop, restart func() *Loop)) {
 	}
 
 	synctest.Test(t, func(t *testing.T) {
-		r := &row{t: t, interval: 30, generation: 7, secret: first.Digest(), life: 8 * time.Hour, issuer: issuer, url: "https://p.example:9443"}
+		r := &row{t: t, interval: 30, generation: 7, secret: first.Digest(), lifetime: 8 * time.Hour, issuer: issuer, url: "https://p.example:9443"}
 		var stop func()
 		start := func() *Loop {
 			s := credential.Open(dir)
@@ -394,13 +394,13 @@ func TestMachineWithExpiredCertificateRecovers(t *testing.T) { // R27
 			r.look(func() {
 				r.down, r.checkIns, r.refused = false, 0, 0
 				if clock == "frozen" { // the certificate has expired by the plane's clock, but not by the machine's clock
-					r.life = -time.Minute
+					r.lifetime = -time.Minute
 				}
 			})
 
 			restart()
 			time.Sleep(time.Second)
-			r.look(func() { r.life = 8 * time.Hour })
+			r.look(func() { r.lifetime = 8 * time.Hour })
 			time.Sleep(5 * time.Minute)
 			r.look(func() {
 				if r.checkIns < 5 || !r.mtls || time.Since(r.last) > time.Minute {

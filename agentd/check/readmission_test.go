@@ -65,8 +65,8 @@ func TestOnlyUnauthorizedMachineAsksForReadmission(t *testing.T) { // R57
 		if len(got) < 5 || len(got) > 6 {
 			t.Fatalf("got %d requests in the second hour, want one every ten minutes", len(got))
 		}
-		if left := got[len(got)-1].ExpiresAt.Sub(time.Now().Add(fakeAhead)); left <= time.Hour || left > wire.ReadmissionLife {
-			t.Errorf("by the plane's clock, the last request expires in %v, want nearly %v", left, wire.ReadmissionLife)
+		if left := got[len(got)-1].ExpiresAt.Sub(time.Now().Add(fakeAhead)); left <= time.Hour || left > wire.ReadmissionLifetime {
+			t.Errorf("by the plane's clock, the last request expires in %v, want nearly %v", left, wire.ReadmissionLifetime)
 		}
 
 		p.set(ok(30))

@@ -28,7 +28,7 @@ func (j *Journal) Cancel(n Name, at time.Time) error {
 	}
 	if at.After(was.SignedAt.Time) {
 		j.orders[name] = Entry{State: wire.OrderRefused, Code: wire.OrderStopped, Confirmed: true,
-			SignedAt: wire.Time{Time: at}, ExpiresAt: wire.Time{Time: at.Add(wire.MaxOrderLife)}}
+			SignedAt: wire.Time{Time: at}, ExpiresAt: wire.Time{Time: at.Add(wire.MaxOrderLifetime)}}
 	}
 
 	return j.save()

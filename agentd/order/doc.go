@@ -47,7 +47,7 @@
 //
 // # How long an order is remembered
 //
-// The journal remembers an order until wire.MaxOrderLife plus one day after it was signed. By then, every
+// The journal remembers an order until wire.MaxOrderLifetime plus one day after it was signed. By then, every
 // order that was signed at the same time or earlier has expired. It is not enough to remember an order
 // until it expires, because the journal must also refuse the following orders, which can expire later:
 //

@@ -11,9 +11,9 @@ import (
 
 func TestKeyMustOutlastPreparation(t *testing.T) { // R37, R51
 	for _, asAuthor := range []bool{false, true} {
-		for life, want := range map[time.Duration]bool{3 * time.Hour: true, time.Hour: false} {
+		for lifetime, want := range map[time.Duration]bool{3 * time.Hour: true, time.Hour: false} {
 			onBench(t, func(b bench) {
-				key := wire.Signer{Fingerprint: "ci", Limits: &wire.SignerLimits{Until: wire.Time{Time: b.now.Add(life)}}}
+				key := wire.Signer{Fingerprint: "ci", Limits: &wire.SignerLimits{Until: wire.Time{Time: b.now.Add(lifetime)}}}
 				b.r.Sessions = slowStart{b.world} // takes two hours
 				b.r.Signers = func() ([]wire.Signer, error) { return []wire.Signer{key}, nil }
 				change := func(o *wire.Order) { o.Env = map[string]wire.Exact{wire.AuthorVariable: "ci"} }
@@ -21,7 +21,7 @@ func TestKeyMustOutlastPreparation(t *testing.T) { // R37, R51
 					b.signer, change = key, ordinary
 				}
 				if said := b.hand("a", change); slices.Contains(said, "a running") != want {
-					b.Errorf("key valid for %v, author %t: got requests %q", life, asAuthor, said)
+					b.Errorf("key valid for %v, author %t: got requests %q", lifetime, asAuthor, said)
 				}
 			})
 		}

@@ -397,7 +397,7 @@ func (j *Journal) Forbid(s *wire.OrderStop) error {
 			State:     wire.OrderRefused,
 			Code:      wire.OrderStopped,
 			SignedAt:  wire.Time{Time: latest},
-			ExpiresAt: wire.Time{Time: latest.Add(wire.MaxOrderLife)},
+			ExpiresAt: wire.Time{Time: latest.Add(wire.MaxOrderLifetime)},
 		}
 	}
 
@@ -444,7 +444,7 @@ func (j *Journal) Forget(now time.Time) {
 
 	past := now.Add(-rememberAfter)
 	for n, e := range j.orders {
-		until := e.SignedAt.Add(wire.MaxOrderLife)
+		until := e.SignedAt.Add(wire.MaxOrderLifetime)
 		if len(j.orders) > manyOrders {
 			until = e.ExpiresAt.Time
 		}

@@ -98,11 +98,11 @@ func TestFullJournalForgetsExpiredOrdersOnly(t *testing.T) {
 	w := newWorld(t, 0)
 	j := openJournal(t, w)
 	for i := range maxOrders {
-		life := time.Hour
+		lifetime := time.Hour
 		if i%2 == 0 {
-			life = 10 * 24 * time.Hour
+			lifetime = 10 * 24 * time.Hour
 		}
-		o := w.newOrder("o"+strconv.Itoa(i), life)
+		o := w.newOrder("o"+strconv.Itoa(i), lifetime)
 		j.orders[Name{thisMachine, o.ID}] = Entry{State: wire.OrderDone, SignedAt: wire.Time(o.SignedAt), ExpiresAt: wire.Time(o.ExpiresAt)}
 	}
 

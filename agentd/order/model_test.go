@@ -247,9 +247,9 @@ func (w *world) sign(o *wire.Order) (sealed []byte) {
 	return sealed
 }
 
-func (w *world) newOrder(id string, life time.Duration) *wire.Order {
+func (w *world) newOrder(id string, lifetime time.Duration) *wire.Order {
 	return &wire.Order{Schema: wire.SchemaOrderText, ID: id, Machine: thisMachine, Audience: audience, Recipient: w.r.Gate.Own.EncryptionKey,
-		Argv: []wire.Exact{"true"}, SignedAt: wire.HashedTime{Time: w.now}, ExpiresAt: wire.HashedTime{Time: w.now.Add(life)}}
+		Argv: []wire.Exact{"true"}, SignedAt: wire.HashedTime{Time: w.now}, ExpiresAt: wire.HashedTime{Time: w.now.Add(lifetime)}}
 }
 
 // boot starts agentd.

@@ -93,7 +93,7 @@ func (r *Runner) obey(ctx context.Context, n Name, stop pendingStop) (refusal st
 		return "", nil
 	case stop.SignedAt.After(r.clocks().Plane.Add(wire.MaxOrderAhead)): // the journal would keep it for too long
 		return wire.OrderSignedAhead, nil
-	case !stop.Covers(r.clocks().Earliest().Add(-wire.MaxOrderLife)): // every order that it covers has expired
+	case !stop.Covers(r.clocks().Earliest().Add(-wire.MaxOrderLifetime)): // every order that it covers has expired
 		return wire.OrderExpiredCode, nil
 	}
 

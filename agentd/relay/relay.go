@@ -49,11 +49,11 @@ type ending struct {
 func (e *ending) Error() string { return e.why }
 
 type relay struct {
-	session string
-	life    time.Duration
-	config  *ssh.ServerConfig
-	host    machine
-	log     io.Writer
+	session  string
+	lifetime time.Duration
+	config   *ssh.ServerConfig
+	host     machine
+	log      io.Writer
 
 	mu       sync.Mutex
 	uses     int
@@ -84,7 +84,7 @@ func (m *relay) watch(ctx context.Context) error {
 		}
 
 		// Only the wall clock counts the time in which the machine sleeps, and only the other one cannot be set back.
-		if max(time.Since(began), time.Since(began.Round(0))) >= m.life {
+		if max(time.Since(began), time.Since(began.Round(0))) >= m.lifetime {
 			return &ending{0, "it reached its time limit"}
 		}
 		if m.unusedFor() >= wire.RelayIdle {

@@ -66,7 +66,7 @@ func newKey() ssh.Signer {
 // begin holds a relay. wait() returns how it has ended, and how long it has lasted.
 func begin(t *testing.T, f *fakeMachine, clientKey ssh.Signer) (wait func() (*ending, time.Duration)) {
 	f.streams = make(chan net.Conn)
-	m := &relay{session: "s_meeting", life: wire.RelayLife, config: serverConfig(newKey(), clientKey.PublicKey()), host: f, log: io.Discard}
+	m := &relay{session: "s_meeting", lifetime: wire.RelayLifetime, config: serverConfig(newKey(), clientKey.PublicKey()), host: f, log: io.Discard}
 	ended := make(chan *ending, 1)
 	began := time.Now()
 	go func() { ended <- m.hold(t.Context()) }()
@@ -146,7 +146,7 @@ func TestRelayReachesOnlyAgentForEightHours(t *testing.T) { // R50
 		if answer, err := ask(client, agentpath.MintSocket, "GET "+wire.PathIdentity); err != nil || answer.Header.Get("Seen") != "s_meeting" {
 			t.Errorf("want a request that names the meeting, got %v, %v", answer, err)
 		}
-		if end, after := wait(); after != wire.RelayLife {
+		if end, after := wait(); after != wire.RelayLifetime {
 			t.Errorf("ended after %v: %v", after, end)
 		}
 	})

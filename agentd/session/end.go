@@ -42,27 +42,27 @@ type Outcome struct {
 func (m *Manager) Outcome(id string) Outcome {
 	dir := m.dirOf(id)
 	starting := m.isStarting(id)
-	life := stateOf(dir)
+	state := stateOf(dir)
 	exit, err := shim.ReadExit(dir)
 	o := Outcome{CutOff: shim.ReadCutOff(dir)} // read last, because it is written before the exit record
 
 	result, carried := shim.ReadResult(filepath.Join(dir, shim.ResultFile))
 	switch {
-	case carried && (err == nil || life == shim.Gone): // the carrier's result counts, however its process has ended
+	case carried && (err == nil || state == shim.Gone): // the carrier's result counts, however its process has ended
 		return Outcome{State: wire.SessionExited, Exit: result.Exit, CutOff: result.Code, Phase: result.Phase}
 	case err == nil:
 		o.State, o.Exit = wire.SessionExited, exit.Code
 		if o.CutOff == "" && exit.Signal != "" && shim.Marked(dir, shim.ShutdownFile) {
 			o.CutOff = wire.OrderShutDown
 		}
-	case starting || life == shim.Alive:
+	case starting || state == shim.Alive:
 		o.State = wire.SessionRunning
 		o.Survivors = shim.Marked(dir, shim.SurvivorsFile)
 		o.Phase = shim.ReadPhase(dir)
 		if o.Phase == wire.PhaseDownload {
 			o.Download = shim.ReadDownload(dir, shim.ProgressFile)
 		}
-	case life == shim.Unclear:
+	case state == shim.Unclear:
 		o.State = wire.SessionUnclear
 	case shim.Marked(dir, shim.ShutdownFile) && !m.isOfPerson(id): // the shutdown killed the session host together with the command
 		o.State, o.Exit = wire.SessionExited, exitKilled

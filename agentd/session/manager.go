@@ -193,14 +193,14 @@ func (m *Manager) describe(ctx context.Context, r *record) *wire.Session {
 
 	s.UptimeS = time.Since(r.StartedAt.Time).Seconds()
 	starting := m.isStarting(r.ID)
-	switch life := stateOf(dir); {
-	case life == shim.Alive:
+	switch state := stateOf(dir); {
+	case state == shim.Alive:
 		if info, err := m.query(ctx, r); err == nil {
 			applyInfo(s, info)
 		}
 	case starting:
 		s.State = wire.SessionStarting
-	case life == shim.Gone:
+	case state == shim.Gone:
 		if e, err := shim.ReadExit(dir); err == nil { // the session ended after the first ReadExit
 			s.State, s.Exit, s.LostBytes = wire.SessionExited, &e.SessionExit, e.Lost
 			break

@@ -43,7 +43,7 @@ func (m *Manager) countByWorkspace(sending bool) (map[string]int, error) {
 			continue
 		}
 
-		if life := shim.StateOf(dir); life == shim.Gone && !m.isStarting(id) {
+		if state := shim.StateOf(dir); state == shim.Gone && !m.isStarting(id) {
 			continue
 		}
 

@@ -43,15 +43,15 @@ type Grant struct {
 	By    wire.Actor
 }
 
-// Mint creates a token with the given lifetime. If `life` is 0, it uses defaultLifetime.
-func (s *Set) Mint(life time.Duration, g Grant) (secret.Text, time.Time) {
-	if life <= 0 {
-		life = defaultLifetime
+// Mint creates a token with the given lifetime. If `lifetime` is 0, it uses defaultLifetime.
+func (s *Set) Mint(lifetime time.Duration, g Grant) (secret.Text, time.Time) {
+	if lifetime <= 0 {
+		lifetime = defaultLifetime
 	}
 
 	t := secret.New("fa_")
 	now := time.Now()
-	e := entry{t.Digest(), now.Add(min(life, MaxLifetime)), g}
+	e := entry{t.Digest(), now.Add(min(lifetime, MaxLifetime)), g}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -12,8 +12,8 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// PassLife is how long a pass lasts, unless its key leaves the team earlier.
-const PassLife = 30 * 24 * time.Hour
+// PassLifetime is how long a pass lasts, unless its key leaves the team earlier.
+const PassLifetime = 30 * 24 * time.Hour
 
 // PassRequest is the text that a key signs, in wire.NamespacePass, to get a pass.
 type PassRequest struct {

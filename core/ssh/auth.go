@@ -81,7 +81,7 @@ func (a *auth) signers() ([]ssh.Signer, error) {
 	defer a.mu.Unlock()
 
 	a.files = map[string]keyFile{}
-	defer clear(a.files) // do not keep the key files in memory for the life of the connection
+	defer clear(a.files) // do not keep the key files in memory for the lifetime of the connection
 
 	agentKeys, err := a.agentKeys()
 	if err != nil {

@@ -44,11 +44,11 @@ type Config struct {
 	// RequireTouch makes people touch a security key for each admission and approval.
 	RequireTouch bool
 	// Certificates issues and reads machine certificates. MTLSURL is the URL of the
-	// listener that accepts them, or empty if there is none. CertificateLife is how
+	// listener that accepts them, or empty if there is none. CertificateLifetime is how
 	// long a machine certificate is valid; 0 means the default.
-	Certificates    Authority
-	MTLSURL         string
-	CertificateLife time.Duration
+	Certificates        Authority
+	MTLSURL             string
+	CertificateLifetime time.Duration
 	// Pages maps patterns of http.ServeMux to the web pages.
 	Pages map[string]http.Handler
 	// PagesURL is the URL at which browsers reach the pages. If it is empty, they use the URL of the plane.
@@ -117,8 +117,8 @@ func New(c Config) *API {
 	if c.Keep == nil {
 		c.Keep = func() bool { return true }
 	}
-	if c.CertificateLife == 0 {
-		c.CertificateLife = CertificateLife
+	if c.CertificateLifetime == 0 {
+		c.CertificateLifetime = DefaultCertificateLifetime
 	}
 
 	a := &API{Config: c, queueReads: make(chan struct{}, maxQueueReads)}
@@ -128,7 +128,7 @@ func New(c Config) *API {
 	}
 
 	a.failures = login.Limiter{Now: c.Now}
-	a.metrics = newMetrics(c.Store, c.Policy, c.CertificateLife, c.Now)
+	a.metrics = newMetrics(c.Store, c.Policy, c.CertificateLifetime, c.Now)
 	a.metrics.registry.MustRegister(&problemGauges{api: a})
 	if c.Expiry != nil {
 		a.metrics.registry.MustRegister(expiring{watch: c.Expiry, now: c.Now})

@@ -68,7 +68,7 @@ func newWorld(t testing.TB, policy machine.Policy) *world {
 			Invitation:  inv.Digest(),
 			Session:     sess.Digest(),
 			At:          w.clock.Now(),
-			ExpiresAt:   w.clock.Now().Add(sessionLife),
+			ExpiresAt:   w.clock.Now().Add(sessionLifetime),
 		})
 
 		must(t, err)
@@ -126,7 +126,7 @@ func (w *world) loginAs(person string) {
 		Key:         "k",
 		Session:     sess.Digest(),
 		At:          w.clock.Now(),
-		ExpiresAt:   w.clock.Now().Add(sessionLife),
+		ExpiresAt:   w.clock.Now().Add(sessionLifetime),
 	})
 	must(w.t, err)
 	w.creds[person] = sess.Reveal()

@@ -23,9 +23,9 @@ type Authority interface {
 
 // Default and limits for how long a machine certificate is valid.
 const (
-	CertificateLife    = 8 * time.Hour
-	MaxCertificateLife = 48 * time.Hour
-	MinCertificateLife = time.Hour
+	DefaultCertificateLifetime = 8 * time.Hour
+	MaxCertificateLifetime     = 48 * time.Hour
+	MinCertificateLifetime     = time.Hour
 )
 
 var (
@@ -69,7 +69,7 @@ func (a *API) certify(c *call) error {
 	}
 
 	now := a.Now().Truncate(time.Millisecond)
-	until := now.Add(a.CertificateLife).Truncate(time.Second)
+	until := now.Add(a.CertificateLifetime).Truncate(time.Second)
 	did, err := a.Store.Certify(c.ctx(), store.Certification{Machine: id, MinInterval: a.Policy.MinInterval(), Certification: machine.Certification{
 		Bearer: bearer, Presented: presented, Key: secret.Digest(asked.Digest), Until: until, At: now, Unreachable: req.Unreachable, Switch: toBearer}})
 	if err != nil {

@@ -153,7 +153,7 @@ func (a *API) handleCheckIn(c *call) error {
 // ownInterval limits the interval that a user set for a machine. A machine renews its certificate only after a check-in.
 func (a *API) ownInterval(own machine.OwnInterval, by machine.Proof) time.Duration {
 	if by.Key {
-		return min(own.Duration(), a.CertificateLife/4)
+		return min(own.Duration(), a.CertificateLifetime/4)
 	}
 	return own.Duration()
 }

@@ -32,7 +32,7 @@ func (a *API) enroll(c *call) error {
 	}
 
 	now := a.Now()
-	r := enroll.Request{Report: enroll.Report(req.Report), SealedAudienceKey: req.SealedAudienceKey, At: now, ExpiresAt: now.Add(enroll.Life),
+	r := enroll.Request{Report: enroll.Report(req.Report), SealedAudienceKey: req.SealedAudienceKey, At: now, ExpiresAt: now.Add(enroll.RequestLifetime),
 		From: a.failures.Network(c.r.RemoteAddr)}
 
 	var err error
@@ -63,7 +63,7 @@ func (a *API) enroll(c *call) error {
 	}
 
 	return c.answer(wire.EnrollAnswer{Code: wire.ShowCode(code), URL: a.url() + wire.PathApprovePage, KeepsAudienceKey: len(r.SealedAudienceKey) > 0,
-		ExpiresAt: wire.Time{Time: r.ExpiresAt}, ExpiresS: enroll.Life.Seconds(), PollS: enroll.PollInterval.Seconds()})
+		ExpiresAt: wire.Time{Time: r.ExpiresAt}, ExpiresS: enroll.RequestLifetime.Seconds(), PollS: enroll.PollInterval.Seconds()})
 }
 
 // poll handles POST /v1/enroll/poll. It returns the same 401 whether the enrollment is expired, denied, already
@@ -166,16 +166,16 @@ func (a *API) decide(c *call, d store.Decision) error {
 	return c.answer(out)
 }
 
-// linkLife is how long an unused link to the web pages is valid.
-const linkLife = 2 * time.Minute
+// webLinkLifetime is how long an unused link to the web pages is valid.
+const webLinkLifetime = 2 * time.Minute
 
 // webLink handles POST /v1/web/links.
 func (a *API) webLink(c *call) error {
 	link := secret.New("fl_")
 	now := a.Now()
-	if err := a.Store.MakeLink(c.ctx(), c.by(), c.who.Key, link.Digest(), now, now.Add(linkLife)); err != nil {
+	if err := a.Store.MakeLink(c.ctx(), c.by(), c.who.Key, link.Digest(), now, now.Add(webLinkLifetime)); err != nil {
 		return err
 	}
 	return c.answer(wire.WebLink{Schema: wire.SchemaWebLink, URL: a.url() + wire.PathSignInPage + "?link=" + link.Reveal(),
-		PagesURL: a.PagesURL, ExpiresAt: wire.Time{Time: now.Add(linkLife)}})
+		PagesURL: a.PagesURL, ExpiresAt: wire.Time{Time: now.Add(webLinkLifetime)}})
 }

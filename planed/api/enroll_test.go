@@ -57,7 +57,7 @@ func (w *world) deadCodes() map[string]waiting {
 	w.t.Helper()
 	out := map[string]waiting{}
 	expired := w.enroll(secret.New(""), aReport)
-	w.clock.Advance(enroll.Life)
+	w.clock.Advance(enroll.RequestLifetime)
 
 	used, refused, replaced := w.enroll(secret.New(""), aReport), w.enroll(secret.New(""), aReport), w.enroll(secret.New(""), aReport)
 	if rec := w.codeRequest(wire.PathEnrollmentApprove, w.creds["owner"], used.code); rec.Code != http.StatusOK {

@@ -40,7 +40,7 @@ func (a *API) enrollImage(c *call) error {
 	now := a.Now()
 	unknown := secret.New("").Digest() // no code and no poll secret finds the request
 	r := enroll.Request{Installation: installation, Credential: credential.Digest(), Poll: unknown, SealedRequest: req.Sealed,
-		At: now, ExpiresAt: now.Add(enroll.ImageLife), From: a.failures.Network(c.r.RemoteAddr)}
+		At: now, ExpiresAt: now.Add(enroll.ImageRequestLifetime), From: a.failures.Network(c.r.RemoteAddr)}
 	if m.Machine != "" {
 		// The earlier request would be listed again after the machine's first rotation. An expired one replaces it.
 		r.ExpiresAt = now

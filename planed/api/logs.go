@@ -65,6 +65,6 @@ func (a *API) uploadedLog(c *call) error {
 
 	text, err := logtext.Unpack(log.Packed)
 	return c.answerOr(wire.Log{Schema: wire.SchemaLog, Machine: id, RequestedAt: wire.Time{Time: log.RequestedAt},
-		UploadedAt: wire.Time{Time: log.UploadedAt}, ExpiresAt: wire.Time{Time: log.UploadedAt.Add(wire.LogLife)},
+		UploadedAt: wire.Time{Time: log.UploadedAt}, ExpiresAt: wire.Time{Time: log.UploadedAt.Add(wire.LogLifetime)},
 		Truncated: log.Truncated, Text: string(text)}, err)
 }

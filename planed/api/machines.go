@@ -82,8 +82,8 @@ func (a *API) admit(c *call, req wire.AdmitRequest) error {
 		return bad("service_manager: %s", wire.ErrName)
 	}
 
-	if req.ExpiresS < 0 || req.ExpiresS > wire.MaxAdmissionLife.Seconds() {
-		return bad("expires_s must be from 0 to %.0f", wire.MaxAdmissionLife.Seconds())
+	if req.ExpiresS < 0 || req.ExpiresS > wire.MaxAdmissionLifetime.Seconds() {
+		return bad("expires_s must be from 0 to %.0f", wire.MaxAdmissionLifetime.Seconds())
 	}
 
 	var expires time.Time

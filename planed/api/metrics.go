@@ -46,7 +46,7 @@ var codes = []string{wire.CodeUnauthorized, wire.CodeBehind, wire.CodeRevoked, w
 	wire.CodeNotFound, wire.CodeForbidden, wire.CodeConflict, wire.CodeDeleted, wire.CodeInternal, wire.CodeTouchRequired, wire.CodeSignatureRequired,
 	wire.CodeTooManyOrders}
 
-func newMetrics(st store.Store, p machine.Policy, certificateLife time.Duration, now func() time.Time) *metrics {
+func newMetrics(st store.Store, p machine.Policy, certificateLifetime time.Duration, now func() time.Time) *metrics {
 	m := &metrics{registry: prometheus.NewRegistry()}
 	checkIns := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "fleet_checks_total", Help: "Check-ins, by the status of the presented credential, such as current, next or unauthorized."}, []string{"standing"})
@@ -109,7 +109,7 @@ func newMetrics(st store.Store, p machine.Policy, certificateLife time.Duration,
 	m.uploads.stored, m.uploads.ignored, m.uploads.refused = uploads.WithLabelValues(
 		"stored"), uploads.WithLabelValues("ignored"), uploads.WithLabelValues("refused")
 	m.registry.MustRegister(orders, uploads, &openOrders{st}, checkIns, m.checkInsFailed, rotations, certificates, &pending{st, p},
-		&expiries{st, certificateLife, now}, &census{st, p, now}, m.shed, m.requests, m.refusals, skew, m.gateRefused, retiring,
+		&expiries{st, certificateLifetime, now}, &census{st, p, now}, m.shed, m.requests, m.refusals, skew, m.gateRefused, retiring,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), &stats{st, now})
 	return m
 }
@@ -295,9 +295,9 @@ func (c *steps) collect(ctx context.Context, ch chan<- prometheus.Metric, e *rot
 // expiries collects the remaining lifetimes of machine certificates. If all machines renew their certificates
 // in time, no certificate has much less than half of its lifetime left.
 type expiries struct {
-	store store.Store
-	life  time.Duration
-	now   func() time.Time
+	store    store.Store
+	lifetime time.Duration
+	now      func() time.Time
 }
 
 var (
@@ -315,7 +315,7 @@ func (*expiries) Describe(ch chan<- *prometheus.Desc) {
 }
 
 func (c *expiries) Collect(ch chan<- prometheus.Metric) {
-	overdue := min(time.Hour, c.life/3)
+	overdue := min(time.Hour, c.lifetime/3)
 	n, err := c.store.Certificates(c.now(), append(slices.Clone(expiryBounds), overdue))
 	if err != nil {
 		return

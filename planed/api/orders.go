@@ -50,8 +50,8 @@ func checkSubmission(s *wire.OrderSubmission, now time.Time) error {
 		return bad(`"not_before" must be between 1970 and the expiry of the order`)
 	case !now.Before(s.ExpiresAt.Time):
 		return bad("the order has expired: it was valid until %s, and the time on the plane is %s", s.ExpiresAt, wire.Time{Time: now})
-	case s.ExpiresAt.Sub(now) > wire.MaxOrderLife+time.Hour: // allow an extra hour in case the submitter's clock is fast
-		return bad("the order expires at %s, but an order is valid for at most %d days", s.ExpiresAt, int(wire.MaxOrderLife/(24*time.Hour)))
+	case s.ExpiresAt.Sub(now) > wire.MaxOrderLifetime+time.Hour: // allow an extra hour in case the submitter's clock is fast
+		return bad("the order expires at %s, but an order is valid for at most %d days", s.ExpiresAt, int(wire.MaxOrderLifetime/(24*time.Hour)))
 	}
 
 	return nil

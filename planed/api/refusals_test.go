@@ -60,7 +60,7 @@ func TestPermissionsStartAndExpireOnTime(t *testing.T) { // R7, R8
 	type request func() *httptest.ResponseRecorder
 	const invitation = `{"name":"new","role":"member"}`
 	for name, c := range map[string]struct {
-		life          time.Duration
+		lifetime      time.Duration
 		before, after int
 		prepare       func(*world) request
 	}{
@@ -101,7 +101,7 @@ func TestPermissionsStartAndExpireOnTime(t *testing.T) { // R7, R8
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t, machine.Policy{})
 			send := c.prepare(w)
-			w.clock.Advance(c.life - time.Second)
+			w.clock.Advance(c.lifetime - time.Second)
 			w.expect("a second early", send(), c.before)
 			w.clock.Advance(time.Second)
 			w.expect("on time", send(), c.after)
@@ -109,7 +109,7 @@ func TestPermissionsStartAndExpireOnTime(t *testing.T) { // R7, R8
 	}
 }
 
-func TestTokensAndInvitationsHaveMaximumLife(t *testing.T) { // R8
+func TestTokensAndInvitationsHaveMaximumLifetime(t *testing.T) { // R8
 	w := newWorld(t, machine.Policy{})
 	for extra, status := range []int{http.StatusOK, http.StatusBadRequest} {
 		token := fmt.Sprintf(`{"name":"ci","scopes":["read"],"expires_s":%d}`, 366*86400+extra)

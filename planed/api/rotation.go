@@ -214,7 +214,7 @@ func (a *API) rotationView(ctx context.Context, e *rotation.Engine, s rotation.S
 	}
 
 	doc.Uses.LastAt = wire.TimeOf(f.Last)
-	replicas, err := a.Store.Replicas(ctx, e.Kind, now.Add(-rotation.ReplicaLives))
+	replicas, err := a.Store.Replicas(ctx, e.Kind, now.Add(-rotation.ReplicaTTL))
 	if err != nil {
 		return doc, err
 	}

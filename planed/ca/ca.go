@@ -51,11 +51,11 @@ import (
 )
 
 const (
-	backdate         = 72 * time.Hour
-	rootLife         = 20 * 365 * 24 * time.Hour
-	intermediateLife = 5 * 365 * 24 * time.Hour
-	leafLife         = 14 * 24 * time.Hour
-	leafRenew        = leafLife / 2
+	backdate             = 72 * time.Hour
+	rootLifetime         = 20 * 365 * 24 * time.Hour
+	intermediateLifetime = 5 * 365 * 24 * time.Hour
+	leafLifetime         = 14 * 24 * time.Hour
+	leafRenew            = leafLifetime / 2
 )
 
 // NewKey generates a private key.
@@ -124,7 +124,7 @@ func NewRoot(key crypto.Signer, now time.Time) (*x509.Certificate, error) {
 		// The random number distinguishes two roots in programs that show only the subject.
 		Subject:               pkix.Name{CommonName: cahint.OwnRootName + hex.EncodeToString(serial().Bytes()[:4])},
 		NotBefore:             now.Add(-backdate),
-		NotAfter:              now.Add(rootLife),
+		NotAfter:              now.Add(rootLifetime),
 		BasicConstraintsValid: true, IsCA: true, MaxPathLen: 1,
 		KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}, nil, key.Public(), key)
@@ -136,7 +136,7 @@ func NewIntermediate(root *x509.Certificate, rootKey, key crypto.Signer, now tim
 		SerialNumber:          serial(),
 		Subject:               pkix.Name{CommonName: "fleet intermediate " + hex.EncodeToString(serial().Bytes()[:4])},
 		NotBefore:             now.Add(-backdate),
-		NotAfter:              now.Add(intermediateLife),
+		NotAfter:              now.Add(intermediateLifetime),
 		BasicConstraintsValid: true, IsCA: true, MaxPathLen: 0, MaxPathLenZero: true,
 		KeyUsage:    x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
@@ -150,7 +150,7 @@ func Cross(inter, root *x509.Certificate, rootKey crypto.Signer, now time.Time) 
 		SerialNumber:          serial(),
 		RawSubject:            inter.RawSubject,
 		NotBefore:             now.Add(-backdate),
-		NotAfter:              now.Add(intermediateLife),
+		NotAfter:              now.Add(intermediateLifetime),
 		BasicConstraintsValid: true, IsCA: true, MaxPathLen: 0, MaxPathLenZero: true,
 		KeyUsage:     inter.KeyUsage,
 		ExtKeyUsage:  inter.ExtKeyUsage,
@@ -198,7 +198,7 @@ func (s *Server) Certificate() (*tls.Certificate, error) {
 	defer s.mu.Unlock()
 
 	now := s.Now()
-	if s.leaf != nil && s.leaf.Leaf.NotAfter.Sub(now) > leafLife-leafRenew && now.After(s.leaf.Leaf.NotBefore) {
+	if s.leaf != nil && s.leaf.Leaf.NotAfter.Sub(now) > leafLifetime-leafRenew && now.After(s.leaf.Leaf.NotBefore) {
 		return s.leaf, nil
 	}
 
@@ -243,7 +243,7 @@ func (s *Server) issue(now time.Time) (*tls.Certificate, error) {
 		return nil, err
 	}
 
-	tmpl := s.template("fleet plane", now.Add(-backdate), now.Add(leafLife), x509.ExtKeyUsageServerAuth)
+	tmpl := s.template("fleet plane", now.Add(-backdate), now.Add(leafLifetime), x509.ExtKeyUsageServerAuth)
 	for _, at := range append([]string{s.URL}, s.More...) {
 		u, err := url.Parse(at)
 		if err != nil {

@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-func TestCertificateLifeIsAtMostTwoDays(t *testing.T) { // R27
-	for life, want := range map[time.Duration]bool{time.Hour - 1: false, time.Hour: true, 48 * time.Hour: true, 48*time.Hour + 1: false} {
-		if err := certificateLife(life, 0); (err == nil) != want {
-			t.Errorf("%v: got %v", life, err)
+func TestCertificateLifetimeIsAtMostTwoDays(t *testing.T) { // R27
+	for lifetime, want := range map[time.Duration]bool{time.Hour - 1: false, time.Hour: true, 48 * time.Hour: true, 48*time.Hour + 1: false} {
+		if err := checkCertificateLifetime(lifetime, 0); (err == nil) != want {
+			t.Errorf("%v: got %v", lifetime, err)
 		}
 	}
 }

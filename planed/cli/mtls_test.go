@@ -421,7 +421,7 @@ func TestCertificatesWorkWithOpenSSLAndSPIFFE(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if life := time.Until(c.NotAfter); life > 8*time.Hour || life < 7*time.Hour || time.Since(c.NotBefore) < 50*time.Minute {
+	if lifetime := time.Until(c.NotAfter); lifetime > 8*time.Hour || lifetime < 7*time.Hour || time.Since(c.NotBefore) < 50*time.Minute {
 		t.Errorf("from %v to %v", c.NotBefore, c.NotAfter)
 	}
 }

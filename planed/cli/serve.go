@@ -37,7 +37,7 @@ type serveOptions struct {
 	metricsRemote          bool
 	mtlsListen             string
 	mtlsURL                string
-	certificateLife        time.Duration
+	certificateLifetime    time.Duration
 	checkInterval          time.Duration
 	checkRate              int
 	tlsCert                string
@@ -57,11 +57,11 @@ type serveOptions struct {
 	testSilence            time.Duration
 
 	// These are true if the flag of that name is set.
-	checkIntervalSet   bool
-	checkRateSet       bool
-	notifyGroupSet     bool
-	mtlsURLSet         bool
-	certificateLifeSet bool
+	checkIntervalSet       bool
+	checkRateSet           bool
+	notifyGroupSet         bool
+	mtlsURLSet             bool
+	certificateLifetimeSet bool
 }
 
 func serveCommand(version string) *command.Command {
@@ -124,8 +124,8 @@ func (opts *serveOptions) flags() command.Flags {
 		command.String(&opts.mtlsListen, "mtls-listen", "", "listen on `ADDR` for mutual TLS; load balancers must pass TLS through"),
 		command.String(&opts.mtlsURL, "mtls-url", "",
 			"`URL` at which machines reach --mtls-listen (default: host of the plane's URL, port of ADDR)").SetAnywhere(&opts.mtlsURLSet),
-		command.Duration(&opts.certificateLife, "certificate-life", api.CertificateLife,
-			"machine certificates are valid for `D`").SetAnywhere(&opts.certificateLifeSet),
+		command.Duration(&opts.certificateLifetime, "certificate-life", api.DefaultCertificateLifetime,
+			"machine certificates are valid for `D`").SetAnywhere(&opts.certificateLifetimeSet),
 	}
 
 	replicas := command.Flags{
@@ -194,12 +194,12 @@ func serverOptions(c *command.Call, opts serveOptions, version string) (*server.
 	}
 
 	o.MTLSListen = opts.mtlsListen
-	o.CertificateLife = opts.certificateLife
-	if o.MTLSListen == "" && (opts.mtlsURLSet || opts.certificateLifeSet) {
+	o.CertificateLifetime = opts.certificateLifetime
+	if o.MTLSListen == "" && (opts.mtlsURLSet || opts.certificateLifetimeSet) {
 		return nil, fault.Usagef("--mtls-url and --certificate-life require --mtls-listen")
 	}
 
-	if err := certificateLife(o.CertificateLife, o.Policy.TestFloor); err != nil {
+	if err := checkCertificateLifetime(o.CertificateLifetime, o.Policy.TestFloor); err != nil {
 		return nil, err
 	}
 
@@ -341,15 +341,15 @@ func mtlsURL(given string, plane datadir.Plane) (string, error) {
 	return "", fault.Usagef("--mtls-url must have the same host as %s", plane.URL)
 }
 
-func certificateLife(life, testFloor time.Duration) error {
+func checkCertificateLifetime(lifetime, testFloor time.Duration) error {
 	if testFloor > 0 {
-		if life < time.Second {
-			return fault.Usagef("--certificate-life must be at least 1s, not %s", life)
+		if lifetime < time.Second {
+			return fault.Usagef("--certificate-life must be at least 1s, not %s", lifetime)
 		}
 		return nil
 	}
-	if life < api.MinCertificateLife || life > api.MaxCertificateLife {
-		return fault.Usagef("--certificate-life must be from %s to %s", api.MinCertificateLife, api.MaxCertificateLife)
+	if lifetime < api.MinCertificateLifetime || lifetime > api.MaxCertificateLifetime {
+		return fault.Usagef("--certificate-life must be from %s to %s", api.MinCertificateLifetime, api.MaxCertificateLifetime)
 	}
 	return nil
 }

@@ -52,8 +52,8 @@ const (
 // SharedFiles are the files that are identical on all replicas of a plane. Root keys are never shared.
 var SharedFiles = []string{FilePlane, FileRootCert, fileIntermediate, fileIntermediateKey, FileRoots, nextRoot, nextIntermediate, formerIntermediate}
 
-// InvitationLife is how long an owner's invitation is valid.
-const InvitationLife = 7 * 24 * time.Hour
+// InvitationLifetime is how long an owner's invitation is valid.
+const InvitationLifetime = 7 * 24 * time.Hour
 
 const maxFile = 64 << 10
 
@@ -284,7 +284,7 @@ func makeRoot(dir, keyFile string, now time.Time) (*x509.Certificate, *ecdsa.Pri
 func InviteOwner(ctx context.Context, st store.Principals, dir, owner, actor string, alone bool, now time.Time) (file string, err error) {
 	inv := secret.New("fi_")
 	err = st.Invite(ctx, store.Invitation{
-		Actor: actor, Digest: inv.Digest(), Person: owner, Role: wire.RoleOwner, At: now, ExpiresAt: now.Add(InvitationLife), Alone: alone,
+		Actor: actor, Digest: inv.Digest(), Person: owner, Role: wire.RoleOwner, At: now, ExpiresAt: now.Add(InvitationLifetime), Alone: alone,
 	})
 	if err != nil {
 		return "", err

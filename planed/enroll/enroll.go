@@ -41,7 +41,7 @@
 // # Copies of an image
 //
 // A copy of a disk image has no code. It sends its request again every PollInterval, for as long as it takes, and the table
-// keeps the request for ImageLife. An eviction or a restart of the plane therefore hides the machine only until its next
+// keeps the request for ImageRequestLifetime. An eviction or a restart of the plane therefore hides the machine only until its next
 // request. A user approves it by admitting its credential, so the approval waits in the machine's record, and does not expire.
 // The copy then rotates that credential. A second device with the same keys is told that they are taken.
 //
@@ -71,15 +71,15 @@ import (
 
 // Limits on pending enrollment requests and on wrong approval codes.
 const (
-	Life       = 10 * time.Minute
-	MaxPending = 4096
-	Relieved   = MaxPending - MaxPending/16 // how many requests remain after an eviction
-	MaxWrong   = 20                         // how many wrong codes one person can enter within Window
-	Window     = time.Hour
+	RequestLifetime = 10 * time.Minute
+	MaxPending      = 4096
+	Relieved        = MaxPending - MaxPending/16 // how many requests remain after an eviction
+	MaxWrong        = 20                         // how many wrong codes one person can enter within Window
+	Window          = time.Hour
 	// PollInterval is the time between two polls of a waiting machine.
 	PollInterval = 5 * time.Second
-	// ImageLife is how long a copy of an image counts as waiting after its last request.
-	ImageLife = 2 * time.Minute
+	// ImageRequestLifetime is how long a copy of an image counts as waiting after its last request.
+	ImageRequestLifetime = 2 * time.Minute
 	// Bits is the number of random bits in a code.
 	Bits = 5 * wire.CodeLength
 )

@@ -24,7 +24,7 @@ func (f *flooded) digest() (d secret.Digest) {
 func (f *flooded) add(from Network) *Waiting {
 	f.now = f.now.Add(time.Microsecond)
 	w := &Waiting{
-		Request: Request{Installation: f.digest(), Poll: f.digest(), At: f.now, ExpiresAt: f.now.Add(Life), From: from},
+		Request: Request{Installation: f.digest(), Poll: f.digest(), At: f.now, ExpiresAt: f.now.Add(RequestLifetime), From: from},
 		Code:    f.digest(),
 		Heard:   f.now,
 	}
@@ -79,7 +79,7 @@ func TestTableIsFullOnlyIfPeopleLookedAtAllRequests(t *testing.T) {
 	if f.add(Network{1}) != nil {
 		t.Error("a request was removed although a person has looked at it")
 	}
-	f.now = f.now.Add(Life)
+	f.now = f.now.Add(RequestLifetime)
 	if f.add(Network{1}) == nil {
 		t.Error("expired requests make no room")
 	}

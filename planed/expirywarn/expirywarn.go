@@ -17,12 +17,12 @@ import (
 
 const (
 	day = 24 * time.Hour
-	// notice is how long before the end a warning starts. It is at most a quarter of the whole life, because ACME
+	// notice is how long before the end a warning starts. It is at most a quarter of the whole lifetime, because ACME
 	// clients renew when a third is left.
 	notice = 14 * day
 	// authorityNotice replaces notice for the root and the intermediate, whose renewal needs a key from a safe.
 	authorityNotice = 90 * day
-	// shortToken is the life up to which a token is meant to run out, and causes no warning.
+	// shortToken is the lifetime up to which a token is meant to run out, and causes no warning.
 	shortToken = 2 * day
 )
 

@@ -14,11 +14,11 @@ import (
 
 func TestSoon(t *testing.T) {
 	now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
-	certificate := func(life, left time.Duration) *x509.Certificate {
-		return &x509.Certificate{NotBefore: now.Add(left - life), NotAfter: now.Add(left)}
+	certificate := func(lifetime, left time.Duration) *x509.Certificate {
+		return &x509.Certificate{NotBefore: now.Add(left - lifetime), NotAfter: now.Add(left)}
 	}
-	token := func(name, owner string, life, left time.Duration) store.Token {
-		return store.Token{Name: name, Owner: owner, CreatedAt: now.Add(left - life), ExpiresAt: now.Add(left)}
+	token := func(name, owner string, lifetime, left time.Duration) store.Token {
+		return store.Token{Name: name, Owner: owner, CreatedAt: now.Add(left - lifetime), ExpiresAt: now.Add(left)}
 	}
 
 	w := &Watch{

@@ -51,8 +51,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// nonceLife is how long a nonce is valid.
-const nonceLife = 2 * time.Minute
+// nonceLifetime is how long a nonce is valid.
+const nonceLifetime = 2 * time.Minute
 
 const (
 	maxUsed      = 1 << 17 // nonce uses remembered per key; enough to transfer 100,000 machines at once
@@ -120,7 +120,7 @@ func (v *Verifier) Challenge() wire.ChallengeAnswer {
 	nonce := append(head, v.mac(head)...)
 	return wire.ChallengeAnswer{
 		Nonce:     base64.RawURLEncoding.EncodeToString(nonce),
-		ExpiresAt: wire.Time{Time: now.Add(nonceLife)},
+		ExpiresAt: wire.Time{Time: now.Add(nonceLifetime)},
 	}
 }
 
@@ -314,7 +314,7 @@ func (v *Verifier) open(nonce string) (head [24]byte, expires time.Time, err err
 
 	copy(head[:], raw)
 	made := time.UnixMilli(int64(binary.BigEndian.Uint64(raw)))
-	expires = made.Add(nonceLife)
+	expires = made.Add(nonceLifetime)
 	if now := v.Now(); !now.Before(expires) || made.After(now.Add(time.Minute)) {
 		return head, expires, ErrNonce
 	}

@@ -142,7 +142,7 @@ func TestSignatureWorksForOneNoncePlaneAndPurpose(t *testing.T) { // R37
 	}
 
 	late := request(t, key, v.Challenge().Nonce, plane, wire.NamespaceLogin)
-	*now = now.Add(nonceLife)
+	*now = now.Add(nonceLifetime)
 	if _, err := v.Verify(late); !errors.Is(err, ErrNonce) {
 		t.Fatal("an expired nonce:", err)
 	}
@@ -182,7 +182,7 @@ func TestUsedNoncesAreCountedPerKey(t *testing.T) {
 		t.Fatal("another key is locked out:", err)
 	}
 
-	*now = now.Add(nonceLife)
+	*now = now.Add(nonceLifetime)
 	if err := v.Use(busy); err != nil {
 		t.Fatal("expired nonces count:", err)
 	}

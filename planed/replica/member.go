@@ -122,7 +122,7 @@ func (m *Instance) reports(ctx context.Context) (all []admin.Replica, revisions 
 		if err := json.Unmarshal(plain, &r); err != nil {
 			return nil, nil, err
 		}
-		if r.State == admin.ReplicaServing && time.Since(r.ReportedAt.Time) > rotation.ReplicaLives {
+		if r.State == admin.ReplicaServing && time.Since(r.ReportedAt.Time) > rotation.ReplicaTTL {
 			r.State = admin.ReplicaSilent
 		}
 		all, revisions[r.Name] = append(all, r), record.Revision

@@ -57,7 +57,7 @@
 //
 // # Replicas
 //
-// A replica that is silent for ReplicaLives no longer holds up a step. This is safe, because a
+// A replica that is silent for ReplicaTTL no longer holds up a step. This is safe, because a
 // replica reads the state again before it refuses a value (Engine.CatchUp), and gets missing values
 // from the others (Follower). See package replica.
 //

@@ -15,8 +15,8 @@ import (
 	"fleet.example/fleet/planed/audit"
 )
 
-// ReplicaLives is how long a replica is considered alive after its last report.
-const ReplicaLives = 30 * time.Second
+// ReplicaTTL is how long a replica is considered alive after its last report.
+const ReplicaTTL = 30 * time.Second
 
 const (
 	reportInterval = 10 * time.Second
@@ -362,7 +362,7 @@ func (e *Engine) report(ctx context.Context, s State, versions []int64) error {
 // facts collects the inputs for State.Advance.
 func (e *Engine) facts(ctx context.Context, s State) (Facts, error) {
 	f := Facts{Since: e.Store.Since(), Flat: e.Flat()}
-	replicas, err := e.Store.Replicas(ctx, e.Kind, e.Now().Add(-ReplicaLives))
+	replicas, err := e.Store.Replicas(ctx, e.Kind, e.Now().Add(-ReplicaTTL))
 	if err != nil {
 		return f, err
 	}

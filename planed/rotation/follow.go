@@ -97,7 +97,7 @@ func (e *Engine) Progress() (accepted []int64, waiting string) {
 
 // Withdraw tells the other replicas not to wait for this one. Call it after Run has returned.
 func (e *Engine) Withdraw(ctx context.Context) error {
-	return e.Store.Report(ctx, Replica{ID: e.Replica, Kind: e.Kind, At: e.Now().Add(-2 * ReplicaLives)})
+	return e.Store.Report(ctx, Replica{ID: e.Replica, Kind: e.Kind, At: e.Now().Add(-2 * ReplicaTTL)})
 }
 
 // WaitsFor describes what is blocking the current rotation, as a phrase that follows "waiting for".

@@ -12,34 +12,34 @@ import (
 
 // Options are the settings of planed serve, checked and with defaults filled in.
 type Options struct {
-	Dir             string
-	Replica         string // name of this process among the replicas
-	DSNFile         string // value of --postgres-dsn-file; if empty, the data directory determines the store
-	Plane           datadir.Plane
-	Listen          []string
-	MTLSListen      string
-	MTLSURL         string
-	CertificateLife time.Duration
-	MetricsListen   string
-	MetricsRemote   bool // other hosts can reach MetricsListen
-	Policy          machine.Policy
-	CheckInRate     int // target check-ins per second; 0 keeps the interval fixed
-	CertFile        string
-	KeyFile         string
-	PagesURL        string // a second URL for browsers, or ""
-	PagesCertFile   string
-	PagesKeyFile    string
-	KeepConnections int64
-	DrainDelay      time.Duration
-	GateFile        string
-	GateSecondary   string
-	RequireTouch    bool
-	AuditSink       string
-	Notify          string // path of the notification program, or "" to disable notifications
-	NotifyGroup     bool   // see notify.Config.Grouped
-	ExpectsBackups  bool   // planed setup has made this server, so it needs attention without backups
-	Version         string
-	Log             hclog.Logger
+	Dir                 string
+	Replica             string // name of this process among the replicas
+	DSNFile             string // value of --postgres-dsn-file; if empty, the data directory determines the store
+	Plane               datadir.Plane
+	Listen              []string
+	MTLSListen          string
+	MTLSURL             string
+	CertificateLifetime time.Duration
+	MetricsListen       string
+	MetricsRemote       bool // other hosts can reach MetricsListen
+	Policy              machine.Policy
+	CheckInRate         int // target check-ins per second; 0 keeps the interval fixed
+	CertFile            string
+	KeyFile             string
+	PagesURL            string // a second URL for browsers, or ""
+	PagesCertFile       string
+	PagesKeyFile        string
+	KeepConnections     int64
+	DrainDelay          time.Duration
+	GateFile            string
+	GateSecondary       string
+	RequireTouch        bool
+	AuditSink           string
+	Notify              string // path of the notification program, or "" to disable notifications
+	NotifyGroup         bool   // see notify.Config.Grouped
+	ExpectsBackups      bool   // planed setup has made this server, so it needs attention without backups
+	Version             string
+	Log                 hclog.Logger
 
 	// Listener, if it is not nil, takes the place of Listen. The plane then has no admin socket, so a simulation can run
 	// it without any socket of the system.

@@ -27,7 +27,7 @@ func (s *Server) openPacer() {
 		s.pacer.Update = sharedPace(s.replica.Shared, s.pacer.Update)
 	}
 	if o.MTLSListen != "" { // cap the interval, because machines renew their certificates only after a check-in
-		s.pacer.Most = min(s.pacer.Most, o.CertificateLife/4)
+		s.pacer.Most = min(s.pacer.Most, o.CertificateLifetime/4)
 	}
 	s.pacer.Step(context.Background())
 }

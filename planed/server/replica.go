@@ -110,7 +110,7 @@ func (s *Server) describe() admin.Replica {
 	given := map[bool]string{true: "set", false: "not set"}
 	r := admin.Replica{Name: o.Replica, Version: o.Version, StartedAt: wire.Time{Time: s.started}, Accepts: map[string][]int64{}, Waiting: []string{},
 		Settings: map[string]string{
-			"check-interval": o.Policy.Interval.String(), "test-floor": o.Policy.TestFloor.String(), "certificate-life": o.CertificateLife.String(),
+			"check-interval": o.Policy.Interval.String(), "test-floor": o.Policy.TestFloor.String(), "certificate-life": o.CertificateLifetime.String(),
 			"mtls-url": cmp.Or(o.MTLSURL, given[false]), "gate-token-file": given[o.GateFile != ""], "tls-cert": given[o.CertFile != ""],
 			"check-rate": fmt.Sprint(o.CheckInRate), "require-touch": given[o.RequireTouch], "notify": given[o.Notify != ""],
 		}}

@@ -199,7 +199,7 @@ func Start(o *Options) (_ *Server, err error) {
 	s.api = api.New(api.Config{
 		Gate: s.gate, SignedURL: s.url, Trust: s.trust, Replica: instance,
 		Store: s.store, URL: o.Plane.URL, Policy: o.Policy, Version: o.Version, Log: o.Log, Now: time.Now, RequireTouch: o.RequireTouch,
-		Certificates: s.authority, MTLSURL: o.MTLSURL, CertificateLife: o.CertificateLife,
+		Certificates: s.authority, MTLSURL: o.MTLSURL, CertificateLifetime: o.CertificateLifetime,
 		Pages: web.New(web.Config{
 			Store:        s.store,
 			Policy:       o.Policy,
@@ -391,7 +391,7 @@ func (s *Server) Run(ctx context.Context, hup <-chan os.Signal) error {
 	}
 
 	if s.mtls != nil {
-		o.Log.Info("serving mutual TLS", "url", o.MTLSURL, "life", o.CertificateLife.String())
+		o.Log.Info("serving mutual TLS", "url", o.MTLSURL, "life", o.CertificateLifetime.String())
 		if wire.HostOf(o.MTLSURL) != wire.HostOf(o.Plane.URL) {
 			o.Log.Warn("--mtls-url uses one of the plane's former host names; machines that do not know this name will use the plane's current host name with the port of --mtls-url",
 				"url", o.MTLSURL, "plane", o.Plane.URL)

@@ -23,14 +23,14 @@ func TestStartEnablesChecksInAPI(t *testing.T) { // R26, R54, R55
 	o.GateFile = filepath.Join(o.Dir, "gate")
 	must(t, gatetoken.Make(o.GateFile, 1))
 	o.RequireTouch = true
-	o.CertificateLife = time.Hour
+	o.CertificateLifetime = time.Hour
 	must(t, restoremark.Open(o.Dir).Set(restoremark.State{Digest: secret.New("fi_").Digest().Hex()}))
 
 	a := startServer(t, o).api
 	for name, enabled := range map[string]bool{
 		"gate token":       a.Gate != nil,
 		"touch":            a.RequireTouch,
-		"certificate life": a.CertificateLife == time.Hour,
+		"certificate life": a.CertificateLifetime == time.Hour,
 		"restore lock":     errors.Is(a.Restored.Check(""), restoremark.ErrRestored),
 		"receipts":         a.Rollback != nil && len(a.Rollback.Key) >= 16,
 		"URL":              a.SignedURL != nil,

@@ -137,7 +137,7 @@ func findCurrent(invited invitation.Invitation, signers string) (invitation.AtDe
 // ones expire. Their lines stay if they can stand for somebody's key, which none does until the plane is used.
 func (s *server) newInvitation(ctx context.Context, signers string, used bool) (i invitation.Invitation, atDepot invitation.AtDepot, err error) {
 	i.Servers = &invitation.Servers{DepotSecret: secret.New("fd_")}
-	atDepot = invitation.AtDepot{Digest: i.Servers.DepotSecret.Digest(), ExpiresAt: time.Now().Add(datadir.InvitationLife)}
+	atDepot = invitation.AtDepot{Digest: i.Servers.DepotSecret.Digest(), ExpiresAt: time.Now().Add(datadir.InvitationLifetime)}
 	plane, err := admin.Dial(PlaneDir, datadir.FileSocket)
 	if err != nil {
 		return i, atDepot, err

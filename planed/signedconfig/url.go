@@ -117,7 +117,7 @@ func (u *URL) Follow(ctx context.Context, s rotation.State) error {
 	if u.Reports == nil || !s.Running() || s.Run.Step != wire.StepWiden {
 		return nil
 	}
-	reports, err := u.Reports(ctx, wire.MaterialURL, s.Run.StartedAt.Add(-rotation.ReplicaLives))
+	reports, err := u.Reports(ctx, wire.MaterialURL, s.Run.StartedAt.Add(-rotation.ReplicaTTL))
 	if slices.ContainsFunc(reports, func(r rotation.Replica) bool { return slices.Contains(r.Versions, s.Run.To) }) {
 		u.Heard(u.now.Load().coming)
 	}

@@ -49,7 +49,7 @@ type Logs interface {
 	// ErrLogsFull if the total size would exceed MaxLogBytes. An error from u.Content is returned unchanged.
 	// After an error, the request stays open.
 	UploadLog(ctx context.Context, u LogUpload) (LogUploaded, error)
-	// Log returns a log that is younger than wire.LogLife, or else ErrNoLog. It can also return
+	// Log returns a log that is younger than wire.LogLifetime, or else ErrNoLog. It can also return
 	// machine.ErrNotYours and the errors of Machines.Machine.
 	Log(ctx context.Context, id string, by machine.By, now time.Time) (Log, error)
 }

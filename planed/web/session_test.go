@@ -35,14 +35,14 @@ func TestLimitAppliesToBrowserSession(t *testing.T) { // R46
 func TestBrowserSessionIsNoLoginSession(t *testing.T) { // R8
 	s := newSite(t)
 	now, cookie := s.clock.Now(), secret.New("fw_").Digest()
-	_, err := s.store.SpendLink(t.Context(), s.link("dana").Digest(), cookie, now, now.Add(Life))
+	_, err := s.store.SpendLink(t.Context(), s.link("dana").Digest(), cookie, now, now.Add(SessionLifetime))
 	must(t, err)
 
 	for name, session := range map[string]secret.Digest{"login": s.by["dana"].Session, "browser": cookie, "link": s.link("dana").Digest()} {
 		if _, err := s.store.Principal(t.Context(), session, now); (err == nil) != (name == "login") {
 			t.Errorf("%s, API request: got %v", name, err)
 		}
-		invitation := store.Invitation{Session: session, Digest: secret.Digest{1}, Person: "zoe", Role: wire.RoleOwner, At: now, ExpiresAt: now.Add(Life)}
+		invitation := store.Invitation{Session: session, Digest: secret.Digest{1}, Person: "zoe", Role: wire.RoleOwner, At: now, ExpiresAt: now.Add(SessionLifetime)}
 		if err := s.store.Invite(t.Context(), invitation); (err == nil) != (name == "login") {
 			t.Errorf("%s, invitation: got %v", name, err)
 		}

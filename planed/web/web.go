@@ -105,8 +105,8 @@ type Config struct {
 	Server func(context.Context, machine.By) (wire.Overview, error)
 }
 
-// Life is how long a browser session lasts.
-const Life = time.Hour
+// SessionLifetime is how long a browser session lasts.
+const SessionLifetime = time.Hour
 
 const (
 	cookieSession = "__Host-fleet"
@@ -427,7 +427,7 @@ func (p *Pages) signIn(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	who, err := p.Store.SpendLink(r.Context(), link, session.Digest(), now, now.Add(Life))
+	who, err := p.Store.SpendLink(r.Context(), link, session.Digest(), now, now.Add(SessionLifetime))
 	if err != nil {
 		p.refuseLink(w, err)
 		return
@@ -435,7 +435,7 @@ func (p *Pages) signIn(w http.ResponseWriter, r *http.Request) {
 
 	p.Log.Info("signed in to the web pages", "person", who.Name)
 	p.setCookie(w, cookieForm, "", 0)
-	p.setCookie(w, cookieSession, session.Reveal(), Life)
+	p.setCookie(w, cookieSession, session.Reveal(), SessionLifetime)
 	http.Redirect(w, r, "/", http.StatusSeeOther)
 }
 
@@ -449,11 +449,11 @@ func (p *Pages) signOut(w http.ResponseWriter, r *http.Request, v visitor) {
 	p.show(w, http.StatusOK, page{Title: "Signed out", Form: "how", Message: "You are signed out."})
 }
 
-// setCookie sets a cookie that browsers send only to this host, and never with cross-site requests. If "life" is
+// setCookie sets a cookie that browsers send only to this host, and never with cross-site requests. If "lifetime" is
 // 0, it deletes the cookie.
-func (p *Pages) setCookie(w http.ResponseWriter, name, value string, life time.Duration) {
-	c := &http.Cookie{Name: name, Value: value, Path: "/", Secure: true, HttpOnly: true, SameSite: http.SameSiteStrictMode, MaxAge: int(life / time.Second)}
-	if life == 0 {
+func (p *Pages) setCookie(w http.ResponseWriter, name, value string, lifetime time.Duration) {
+	c := &http.Cookie{Name: name, Value: value, Path: "/", Secure: true, HttpOnly: true, SameSite: http.SameSiteStrictMode, MaxAge: int(lifetime / time.Second)}
+	if lifetime == 0 {
 		c.MaxAge = -1
 	}
 	http.SetCookie(w, c)

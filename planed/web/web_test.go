@@ -174,7 +174,7 @@ func (s *site) waiting(report wire.EnrollReport) string {
 		Poll:         secret.New("fp_").Digest(),
 		Report:       enroll.Report(report),
 		At:           s.clock.Now(),
-		ExpiresAt:    s.clock.Now().Add(enroll.Life),
+		ExpiresAt:    s.clock.Now().Add(enroll.RequestLifetime),
 	}))
 
 	return wire.ShowCode(code)
@@ -447,7 +447,7 @@ func TestLockEndsBrowserSession(t *testing.T) { // R8
 
 	c := s.browser()
 	token = c.signIn("mo")
-	s.clock.Advance(Life)
+	s.clock.Advance(SessionLifetime)
 	if a := c.do("POST", "/approve/decide", url.Values{"token": {token}, "code": {code}, "decision": {"approve"}}); a.StatusCode != 401 {
 		t.Error("the session did not expire:", a.StatusCode)
 	}
@@ -537,7 +537,7 @@ func TestPageIsSameForAllInvalidCodes(t *testing.T) { // R7
 	s := newSite(t)
 	b := s.browser()
 	expired := s.waiting(box)
-	s.clock.Advance(enroll.Life)
+	s.clock.Advance(enroll.RequestLifetime)
 	token := b.signIn("dana")
 
 	used, denied := s.waiting(box), s.waiting(box)

@@ -18,9 +18,9 @@ const (
 )
 
 // handOver passes conn to the host that listens on `socket`. A TCP or UNIX connection is passed as a file
-// descriptor. For other connections, the data is relayed until one end closes or `life` ends. If the error is nil,
+// descriptor. For other connections, the data is relayed until one end closes or `lifetime` ends. If the error is nil,
 // the caller must not use conn anymore. `detached` reports whether the connection works without the plugin.
-func handOver(ctx, life context.Context, socket string, conn net.Conn) (detached bool, err error) {
+func handOver(ctx, lifetime context.Context, socket string, conn net.Conn) (detached bool, err error) {
 	var d net.Dialer
 	c, err := d.DialContext(ctx, "unix", socket)
 	if err != nil {
@@ -48,7 +48,7 @@ func handOver(ctx, life context.Context, socket string, conn net.Conn) (detached
 	}
 
 	go func() { // this goroutine runs until one connection closes
-		stop := context.AfterFunc(life, func() {
+		stop := context.AfterFunc(lifetime, func() {
 			u.Close()
 			conn.Close()
 		})

@@ -93,9 +93,9 @@ func (o *openConnections) add(dial context.Context, id string) (context.Context,
 		o.hangUp = map[string]context.CancelFunc{}
 	}
 
-	life, cancel := context.WithCancel(context.Background())
+	lifetime, cancel := context.WithCancel(context.Background())
 	o.hangUp[id] = cancel
-	return life, nil
+	return lifetime, nil
 }
 
 func (o *openConnections) end(id string) {

@@ -58,8 +58,8 @@ func TestCrontabOfGuideMailsOnlyWhatNeedsPerson(t *testing.T) { // R26
 	w.sh(h, "root", `chmod a+rX /opt/fleet; ln -s /opt/fleet/fleet /usr/local/bin/; rm -f /usr/sbin/sendmail
 printf '#!/bin/sh\ncat >>/home/dana/mail\n' >/usr/sbin/sendmail; chmod 755 /usr/sbin/sendmail`)
 
-	giveToken := func(name, life string) {
-		token := w.must("fleet", "token", "add", name, "--scope", "read,rotate", "--expires", life, "--out", "-")
+	giveToken := func(name, lifetime string) {
+		token := w.must("fleet", "token", "add", name, "--scope", "read,rotate", "--expires", lifetime, "--out", "-")
 		w.sh(h, "dana", "umask 077; printf %s "+quote(token)+" >~/rotator.token")
 	}
 

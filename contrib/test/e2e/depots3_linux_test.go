@@ -151,17 +151,17 @@ func checkPolicy(t *testing.T, location depot.Location) {
 	bucket := openBucket(t, location)
 	own := depot.RandomSlot()
 	for name, c := range map[string]struct {
-		life    time.Duration
-		slot    depot.Slot
-		size    int
-		refused bool
+		lifetime time.Duration
+		slot     depot.Slot
+		size     int
+		refused  bool
 	}{
 		"largest object": {time.Hour, own, depot.MaxObject, false},
 		"too large":      {time.Hour, own, depot.MaxObject + 1, true},
 		"other slot":     {time.Hour, depot.RandomSlot(), 1, true},
 		"expired":        {-time.Hour, own, 1, true},
 	} {
-		reservation, err := bucket.Reserve(t.Context(), depot.Need{Until: time.Now().Add(c.life)})
+		reservation, err := bucket.Reserve(t.Context(), depot.Need{Until: time.Now().Add(c.lifetime)})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -56,7 +56,7 @@ func TestWideningWaitsForEachLiveReplica(t *testing.T) { // R26
 
 	rolls := w.gateReaches(wire.StepRoll).StepAt
 	for _, r := range before.Replicas {
-		if r.ID == "c" && rolls.Sub(r.At.Time) < rotation.ReplicaLives {
+		if r.ID == "c" && rolls.Sub(r.At.Time) < rotation.ReplicaTTL {
 			t.Errorf("c reported at %v, but the rotation went on at %v", r.At, rolls)
 		}
 	}

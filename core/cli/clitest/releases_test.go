@@ -144,7 +144,7 @@ func cmdAsks(ts *testscript.TestScript, neg bool, args []string) {
 		}
 
 		req := wire.Readmission{FormerIdentity: wire.FormerIdentity{Machine: m.id, Generation: 1}, CredentialDigest: m.secret.Digest().Hex(),
-			InstallationDigest: secret.Of(args[0]).Digest().Hex(), ExpiresAt: wire.Time{Time: time.Now().Add(wire.ReadmissionLife)}}
+			InstallationDigest: secret.Of(args[0]).Digest().Hex(), ExpiresAt: wire.Time{Time: time.Now().Add(wire.ReadmissionLifetime)}}
 		if req.Signature, err = join.SignReadmission(m.kiosk.signing, p.url, req); err != nil {
 			return err
 		}

@@ -23,8 +23,8 @@ import (
 // know whether the command succeeded.
 
 const (
-	marksDir = "unfinished-copies" // in the state directory
-	markLife = 30 * 24 * time.Hour
+	marksDir     = "unfinished-copies" // in the state directory
+	markLifetime = 30 * 24 * time.Hour
 	// endSuffix is appended to a mark's content if the copy ran to the end but some files failed.
 	endSuffix = " ended"
 )
@@ -69,7 +69,7 @@ func (m *copyMarks) open(f *factory.Factory) {
 	m.dir = filepath.Join(state, marksDir)
 	entries, _ := os.ReadDir(m.dir) // the first mark creates it
 	for _, e := range entries {
-		if info, err := e.Info(); err == nil && time.Since(info.ModTime()) > markLife {
+		if info, err := e.Info(); err == nil && time.Since(info.ModTime()) > markLifetime {
 			os.Remove(filepath.Join(m.dir, e.Name()))
 		}
 	}

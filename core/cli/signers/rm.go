@@ -78,7 +78,7 @@ func (r signersRemoval) AsOrder(agent wire.MachineAgent) (agentmaint.Order, erro
 	order.Kind = wire.KindSigners
 	order.Repair = agentmaint.IsNewAgent(agent)
 	order.InTurn = false
-	order.Life = wire.MaxOrderLife
+	order.Lifetime = wire.MaxOrderLifetime
 	return order, nil
 }
 

@@ -143,7 +143,7 @@ func stepJob(index int, step teamlist.Update, machines []lookup.Machine) batch.J
 	work := agentmaint.ShellOrder(":").Work
 	work.InTurn = false
 	work.Repair = true
-	work.Life = wire.MaxOrderLife
+	work.Lifetime = wire.MaxOrderLifetime
 	work.Replaces = fmt.Sprintf("team-lists-%d", index+1)
 	return batch.Job{Work: work, Lists: &step, Machines: machines}
 }

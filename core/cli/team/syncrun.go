@@ -447,7 +447,7 @@ func (s *syncRun) orderWith(text []byte) agentmaint.Order {
 	order := agentmaint.ShellOrder(install.SyncSignersOrder, args...)
 	order.Kind = wire.KindSigners
 	order.InTurn = false
-	order.Life = wire.MaxOrderLife
+	order.Lifetime = wire.MaxOrderLifetime
 	return order
 }
 

@@ -36,9 +36,9 @@ type ApprovalRequest struct {
 const (
 	// The plane chooses how often to poll and how long the request is valid. The client clamps both values to
 	// these limits.
-	minPoll = time.Second
-	maxPoll = time.Minute
-	maxLife = time.Hour
+	minPoll            = time.Second
+	maxPoll            = time.Minute
+	maxRequestLifetime = time.Hour
 	// ApprovalOvertime is how long AwaitApproval keeps polling after the request expires, to allow for clock
 	// skew and a late response.
 	ApprovalOvertime = 30 * time.Second
@@ -58,8 +58,8 @@ func AwaitApproval(ctx context.Context, p Approver, r ApprovalRequest) (wire.Enr
 	}
 
 	r.Show(a)
-	life := min(time.Duration(a.ExpiresS*float64(time.Second)), maxLife)
-	ctx, cancel := context.WithTimeoutCause(ctx, life+ApprovalOvertime, errRanOut)
+	lifetime := min(time.Duration(a.ExpiresS*float64(time.Second)), maxRequestLifetime)
+	ctx, cancel := context.WithTimeoutCause(ctx, lifetime+ApprovalOvertime, errRanOut)
 	defer cancel()
 
 	interval := between(a.PollS)

@@ -37,12 +37,12 @@ func SuccessorName(t wire.Token) string {
 	return fmt.Sprintf("%.54s-%s", stem, t.ExpiresAt.UTC().Format("20060102"))
 }
 
-// RenewalCommand replaces a token by one with the same scopes and at least the same life. The successor needs another name,
+// RenewalCommand replaces a token by one with the same scopes and at least the same lifetime. The successor needs another name,
 // because removing the old token would cancel its waiting orders.
 func RenewalCommand(t wire.Token) string {
 	const day = 24 * time.Hour
 	name := SuccessorName(t)
-	const leastDays = 30 // a shorter life would soon cause the next warning
+	const leastDays = 30 // a shorter lifetime would soon cause the next warning
 	days := max(leastDays, int(t.ExpiresAt.Sub(t.CreatedAt.Time).Round(day)/day))
 	return printable.Shell("fleet", "token", "add", name, "--scope", strings.Join(t.Scopes, ","), "--expires", fmt.Sprint(days, "d"), "--out", name+".token")
 }

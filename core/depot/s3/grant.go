@@ -26,14 +26,14 @@ type reservation struct {
 
 func (r *reservation) Until() time.Time { return r.until }
 
-// life returns how long a URL that is signed now must last. The library drops the fraction of a second from the life
+// lifetime returns how long a URL that is signed now must last. The library drops the fraction of a second from the lifetime
 // and from the time of signing.
-func (r *reservation) life() time.Duration {
-	return min(time.Until(r.until)+2*time.Second, longestLife)
+func (r *reservation) lifetime() time.Duration {
+	return min(time.Until(r.until)+2*time.Second, maxURLLifetime)
 }
 
 func (r *reservation) ObjectURL(o depot.Object) (string, error) {
-	objectURL, err := r.bucket.presign(o, r.life())
+	objectURL, err := r.bucket.presign(o, r.lifetime())
 	if err != nil {
 		return "", err
 	}
@@ -103,7 +103,7 @@ func (r *reservation) puts(slot depot.Slot, streams []string) (wire.DepotGrant, 
 	b := r.bucket
 	puts := &wire.DepotPuts{Path: "/" + b.location.Bucket + "/" + b.prefix(), Signatures: map[string][]byte{}}
 
-	sample, err := b.presign(depot.Object{Slot: slot, Stream: depot.Output}, r.life())
+	sample, err := b.presign(depot.Object{Slot: slot, Stream: depot.Output}, r.lifetime())
 	if err != nil {
 		return wire.DepotGrant{}, err
 	}

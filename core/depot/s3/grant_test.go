@@ -27,7 +27,7 @@ func TestPutsMatchLibrarysSignatures(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			want, err := b.signer.PresignedPutObject(t.Context(), location.Bucket, b.prefix()+o.Name(), reserved.life())
+			want, err := b.signer.PresignedPutObject(t.Context(), location.Bucket, b.prefix()+o.Name(), reserved.lifetime())
 			if err != nil {
 				t.Fatal(err)
 			}

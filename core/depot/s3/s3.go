@@ -27,8 +27,8 @@ import (
 	"fleet.example/fleet/core/system/backoff"
 )
 
-// longestLife is how long a presigned URL can be valid.
-const longestLife = 7 * 24 * time.Hour
+// maxURLLifetime is how long a presigned URL can be valid.
+const maxURLLifetime = 7 * 24 * time.Hour
 
 // Bucket implements depot.Storage.
 type Bucket struct {
@@ -84,8 +84,8 @@ func (b *Bucket) prefix() string {
 	return b.location.Prefix + "/"
 }
 
-func (b *Bucket) presign(o depot.Object, life time.Duration) (*url.URL, error) {
-	objectURL, err := b.signer.PresignedGetObject(context.Background(), b.location.Bucket, b.prefix()+o.Name(), life, nil)
+func (b *Bucket) presign(o depot.Object, lifetime time.Duration) (*url.URL, error) {
+	objectURL, err := b.signer.PresignedGetObject(context.Background(), b.location.Bucket, b.prefix()+o.Name(), lifetime, nil)
 	if err != nil {
 		return nil, fmt.Errorf("cannot sign a request for bucket %s: %w", b.location.Bucket, err)
 	}
@@ -156,7 +156,7 @@ func (b *Bucket) reserve(ctx context.Context, need depot.Need) (*reservation, er
 		return nil, err
 	}
 
-	until := time.Now().Add(longestLife)
+	until := time.Now().Add(maxURLLifetime)
 	if need.Until.Before(until) {
 		until = need.Until
 	}

@@ -123,7 +123,7 @@ func TestPassingRefusalsAreRepeated(t *testing.T) {
 }
 
 func TestReservationEndsWithSessionToken(t *testing.T) {
-	need := depot.Need{Until: time.Now().Add(longestLife), Files: true}
+	need := depot.Need{Until: time.Now().Add(maxURLLifetime), Files: true}
 	if _, err := openBehindTLS(t, newStandIn(), "bucket", "AWS_SESSION_TOKEN", "t").Reserve(t.Context(), need); err == nil {
 		t.Error("files depend on a token whose end is unknown")
 	}

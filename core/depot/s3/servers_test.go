@@ -131,7 +131,7 @@ func (s *server) check(want Uploads, others ...Uploads) {
 
 	for _, uploads := range append(others, want) {
 		b.Uploads = uploads
-		reserved, err := b.reserve(t.Context(), depot.Need{Until: time.Now().Add(2 * longestLife)})
+		reserved, err := b.reserve(t.Context(), depot.Need{Until: time.Now().Add(2 * maxURLLifetime)})
 		must(t, err)
 		s.carriesFiles(b, reserved)
 

@@ -50,9 +50,9 @@ func (b *Bucket) kept() string {
 }
 
 // sign returns the URL for a request.
-func (s shelf) sign(method, key string, life time.Duration, query url.Values, header http.Header) (string, error) {
+func (s shelf) sign(method, key string, lifetime time.Duration, query url.Values, header http.Header) (string, error) {
 	b := s.bucket
-	objectURL, err := b.signer.PresignHeader(context.Background(), method, b.location.Bucket, key, life, query, header)
+	objectURL, err := b.signer.PresignHeader(context.Background(), method, b.location.Bucket, key, lifetime, query, header)
 	if err != nil {
 		return "", fmt.Errorf("cannot sign a request for bucket %s: %w", b.location.Bucket, err)
 	}
@@ -184,7 +184,7 @@ func (s shelf) ObjectURL(reserved depot.Reservation, name string) (string, error
 	if err := depot.CheckShelfName(name); err != nil {
 		return "", err
 	}
-	return s.sign(http.MethodGet, s.root+name, r.life(), nil, nil)
+	return s.sign(http.MethodGet, s.root+name, r.lifetime(), nil, nil)
 }
 
 func (s shelf) Put(ctx context.Context, _ depot.Reservation, name string, data []byte, until time.Time) error {

@@ -123,7 +123,7 @@ func (s *Server) givePass(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	reservation := depot.NewSignedReservation(s.identity.secret, depot.Terms{Until: s.now().Add(depot.PassLife), Signer: signer})
+	reservation := depot.NewSignedReservation(s.identity.secret, depot.Terms{Until: s.now().Add(depot.PassLifetime), Signer: signer})
 	io.WriteString(w, reservation.PassFor(team.Head.Team).Reveal())
 	return nil
 }

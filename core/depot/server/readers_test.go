@@ -140,7 +140,7 @@ func TestOnlyCurrentKeysReadTeamStorage(t *testing.T) { // R46
 	f.ahead.Store(int64(11 * time.Minute))
 	reads(http.StatusUnauthorized, job)
 	reads(http.StatusOK, admin)
-	f.ahead.Store(int64(depot.PassLife + time.Minute))
+	f.ahead.Store(int64(depot.PassLifetime + time.Minute))
 	reads(http.StatusUnauthorized, admin)
 }
 
@@ -182,8 +182,8 @@ func TestTeamRequestIsValidForOneDepotAndTeam(t *testing.T) { // R37, R49
 
 func TestReservationRequiresWriterAndLimits(t *testing.T) { // R37
 	f := newStoredTeam(t)
-	reserve := func(by ssh.Signer, life time.Duration, limit int64) error {
-		_, err := f.Reserve(t.Context(), need(by, wire.NamespaceRoom, life, limit))
+	reserve := func(by ssh.Signer, lifetime time.Duration, limit int64) error {
+		_, err := f.Reserve(t.Context(), need(by, wire.NamespaceRoom, lifetime, limit))
 		return err
 	}
 	must(t, reserve(f.job, time.Hour, 1))

@@ -86,9 +86,9 @@ func (f *fixture) start() {
 	}
 }
 
-func need(signer ssh.Signer, namespace string, life time.Duration, limit int64) depot.Need {
+func need(signer ssh.Signer, namespace string, lifetime time.Duration, limit int64) depot.Need {
 	sign := func(message []byte) ([]byte, error) { return artifact.Sign(message, signer, namespace) }
-	return depot.Need{Until: time.Now().Add(life), LimitBytes: limit, Sign: sign}
+	return depot.Need{Until: time.Now().Add(lifetime), LimitBytes: limit, Sign: sign}
 }
 
 func (f *fixture) reservation(limit int64) depot.Reservation {

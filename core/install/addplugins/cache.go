@@ -16,7 +16,7 @@ func Save(a *artifact.Artifact, cache string) (string, error) {
 	parent := filepath.Join(cache, "artifacts")
 	entries, _ := os.ReadDir(parent)
 	for _, e := range entries {
-		if info, err := e.Info(); err == nil && time.Since(info.ModTime()) > wire.MaxOrderLife {
+		if info, err := e.Info(); err == nil && time.Since(info.ModTime()) > wire.MaxOrderLifetime {
 			rmtree.Remove(filepath.Join(parent, e.Name())) // the next call tries again
 		}
 	}

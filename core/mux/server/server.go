@@ -18,7 +18,7 @@
 //   - The server closes a connection if its pins change or if the user logs out.
 //   - Every wait has a deadline, and every buffer and list has a maximum size.
 //
-// # Life of the mux
+// # Lifecycle of the mux
 //
 //   - Same result. The mux declines a command if a variable that libraries read, such as `TZ` or `HTTPS_PROXY`, has
 //     another value in the calling shell than in the mux. It also declines if `--env-file` or `--token-file` is not a

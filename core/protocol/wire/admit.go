@@ -14,7 +14,7 @@ type AdmitRequest struct {
 	ServiceManager     string            `json:"service_manager,omitempty"` // a plugin's name, such as systemd
 	Touch              *Touch            `json:"touch,omitempty"`           // proof that the person touched a security key, if the plane requires it
 	// ExpiresS admits the machine in advance. It must join (see Joining) and check in within this time, which is at most
-	// MaxAdmissionLife. Older planes refuse the field.
+	// MaxAdmissionLifetime. Older planes refuse the field.
 	ExpiresS float64 `json:"expires_s,omitempty"`
 	// JoinTokenDigest is the SHA-256 of a join token for an admission in advance. Older planes refuse the field.
 	JoinTokenDigest string `json:"join_token_digest,omitempty"`
@@ -22,8 +22,8 @@ type AdmitRequest struct {
 	Again *FormerIdentity `json:"again,omitempty"`
 }
 
-// MaxAdmissionLife is the longest time for which a machine can be admitted in advance.
-const MaxAdmissionLife = 90 * 24 * time.Hour
+// MaxAdmissionLifetime is the longest time for which a machine can be admitted in advance.
+const MaxAdmissionLifetime = 90 * 24 * time.Hour
 
 // MachineAdmission describes an admission in advance that no machine has used yet.
 type MachineAdmission struct {

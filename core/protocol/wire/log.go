@@ -12,7 +12,7 @@ const (
 	MaxLog          = 256 << 10 // in bytes, both before and after compression
 	DefaultLogLines = 100
 	MaxLogLines     = 100_000
-	LogLife         = 24 * time.Hour // how long people can read an uploaded log
+	LogLifetime     = 24 * time.Hour // how long people can read an uploaded log
 )
 
 // LogReceipt is the plane's response to a log upload.

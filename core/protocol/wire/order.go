@@ -22,9 +22,9 @@ const (
 	// MaxSealedOrder is the maximum size of an encrypted order in bytes, including the signature and the
 	// encryption overhead.
 	MaxSealedOrder = MaxOrderText + 16<<10
-	// MaxOrderLife is how long an order can remain valid after it is signed. A machine remembers the order's
+	// MaxOrderLifetime is how long an order can remain valid after it is signed. A machine remembers the order's
 	// ID for the same period.
-	MaxOrderLife = 30 * 24 * time.Hour
+	MaxOrderLifetime = 30 * 24 * time.Hour
 	// MaxOrderAhead is how far the clock of the signing computer can be ahead of the plane's clock.
 	MaxOrderAhead = time.Hour
 )
@@ -102,7 +102,7 @@ var (
 	errOrderWindow   = errors.New("the order would expire before its start time")
 	errOrderRepair   = errors.New("a repair order cannot wait for other orders")
 	errOrderRelease  = errors.New("a release order cannot be a repair or replace other orders")
-	errOrderExpiry   = fmt.Errorf("an order must expire after it is signed, and at most %d days later", int(MaxOrderLife/(24*time.Hour)))
+	errOrderExpiry   = fmt.Errorf("an order must expire after it is signed, and at most %d days later", int(MaxOrderLifetime/(24*time.Hour)))
 )
 
 // IsOrderID reports whether s is valid as the ID of an order. Order.Replaces must have the same
@@ -182,7 +182,7 @@ func (o *Order) Check() error {
 		return errOrderInput
 	case o.TimeoutS < 0:
 		return errOrderTimeout
-	case !o.ExpiresAt.After(o.SignedAt.Time) || o.ExpiresAt.Sub(o.SignedAt.Time) > MaxOrderLife:
+	case !o.ExpiresAt.After(o.SignedAt.Time) || o.ExpiresAt.Sub(o.SignedAt.Time) > MaxOrderLifetime:
 		return errOrderExpiry
 	case !o.NotBefore.Before(o.ExpiresAt.Time):
 		return errOrderWindow

@@ -10,13 +10,13 @@ const (
 	PathReadmissions = "/v1/enrollments/again"
 )
 
-// ReadmissionLife is how long a Readmission is valid at most.
-const ReadmissionLife = 3 * time.Hour
+// ReadmissionLifetime is how long a Readmission is valid at most.
+const ReadmissionLifetime = 3 * time.Hour
 
 // ReadmissionExpiry returns the expiry for a new request. It is rounded, so that repeated requests are identical and take
 // few places in the plane's queue. A machine repeats a request only after a check-in, so what remains exceeds MaxCheckInInterval.
 func ReadmissionExpiry(now time.Time) Time {
-	return Time{Time: now.Add(ReadmissionLife).Truncate(time.Hour)}
+	return Time{Time: now.Add(ReadmissionLifetime).Truncate(time.Hour)}
 }
 
 // FormerIdentity is what a plane needs, besides the digests of an AdmitRequest, to recreate a machine.

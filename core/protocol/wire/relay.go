@@ -9,8 +9,8 @@ import (
 const (
 	// RelayIdle is how long a relay lasts after its last use.
 	RelayIdle = 5 * time.Minute
-	// RelayLife is how long a relay lasts at most.
-	RelayLife = 8 * time.Hour
+	// RelayLifetime is how long a relay lasts at most.
+	RelayLifetime = 8 * time.Hour
 	// RelayVerb is the command of a relay's order, and the argument with which fleet-plugins holds a relay.
 	RelayVerb = "meeting"
 	// HeaderRelay has the session of a relay. The relay adds it to each request that it passes to mint.sock.
@@ -25,7 +25,7 @@ type OrderRelay struct {
 	// order, so the certificate proves the host key to a computer that has not recorded it yet.
 	Authority []byte     `json:"authority"`
 	Person    string     `json:"person"` // the signer's name at the plane
-	Until     HashedTime `json:"until"`  // the relay ends at this time, or RelayLife after its start
+	Until     HashedTime `json:"until"`  // the relay ends at this time, or RelayLifetime after its start
 }
 
 // RelayPlace is the right of one party to wait at a place of the built-in depot.
@@ -55,10 +55,10 @@ func (o *Order) validRelay() bool {
 // RelayPlan is what agentd writes to the standard input of the process that holds a relay.
 type RelayPlan struct {
 	OrderRelay
-	Life    time.Duration `json:"life_ns"` // replaces Until, because the machine's clock may be wrong
-	Signer  string        `json:"signer"`  // the fingerprint of the key that has signed the order
-	Data    string        `json:"data"`
-	Runtime string        `json:"runtime"`
+	Lifetime time.Duration `json:"life_ns"` // replaces Until, because the machine's clock may be wrong
+	Signer   string        `json:"signer"`  // the fingerprint of the key that has signed the order
+	Data     string        `json:"data"`
+	Runtime  string        `json:"runtime"`
 	// KeySeed and Audience are what the machine's signing key is derived from.
 	KeySeed  string `json:"key_seed"`
 	Audience string `json:"audience"`

@@ -73,20 +73,20 @@ func TestRetryExpiresWhileDepotHasFiles(t *testing.T) {
 	for name, c := range map[string]struct {
 		upload          *sharedUpload
 		builtIn, chosen bool
-		life            time.Duration
+		lifetime        time.Duration
 		exit            int
 	}{
-		"long enough":       {upload: lasting(30 * day), builtIn: true, life: orderspec.UsualExpiry},
-		"default is cut":    {upload: lasting(7 * day), builtIn: true, life: 6 * day},
+		"long enough":       {upload: lasting(30 * day), builtIn: true, lifetime: orderspec.UsualExpiry},
+		"default is cut":    {upload: lasting(7 * day), builtIn: true, lifetime: 6 * day},
 		"choice is refused": {upload: lasting(7 * day), builtIn: true, chosen: true, exit: fault.Usage},
 		"expired":           {upload: lasting(time.Minute), builtIn: true, exit: fault.NotFound},
-		"bucket":            {upload: lasting(-day), life: orderspec.UsualExpiry},
+		"bucket":            {upload: lasting(-day), lifetime: orderspec.UsualExpiry},
 		"no upload":         {exit: fault.NotFound},
 	} {
-		job := &Job{Work: orderspec.Work{Life: orderspec.UsualExpiry}, ExpiryChosen: c.chosen}
+		job := &Job{Work: orderspec.Work{Lifetime: orderspec.UsualExpiry}, ExpiryChosen: c.chosen}
 		f := fault.Of(job.useSharedFiles(&teamRecord{Upload: c.upload}, c.builtIn, noon))
-		if f == nil && job.Work.Life != c.life || f != nil && f.Exit != c.exit {
-			t.Errorf("%s: the order lasts %v: %v", name, job.Work.Life, f)
+		if f == nil && job.Work.Lifetime != c.lifetime || f != nil && f.Exit != c.exit {
+			t.Errorf("%s: the order lasts %v: %v", name, job.Work.Lifetime, f)
 		}
 	}
 }

@@ -15,8 +15,8 @@ import (
 // The depot may hold the only copy of a fetched file. So unlike uploads, fetched files are freed only when a user asks
 // for it, and only after all the orders that the user named have finished (R39).
 
-// removerLife outlasts the command, and the hour by which the depot's clock may differ.
-const removerLife = 3 * time.Hour
+// removerLifetime outlasts the command, and the hour by which the depot's clock may differ.
+const removerLifetime = 3 * time.Hour
 
 // FinishedAttempts returns the orders that may have uploaded fetched files. For a batch, those include the attempts that
 // a retry replaced. It returns an error unless all orders have finished.
@@ -55,7 +55,7 @@ func (c *Client) FetchedRemover(ctx context.Context) (depot.FetchedRemover, erro
 			WithSteps(remedy.Look("in an S3 bucket, your lifecycle rule deletes them; see", "help", "depot"))
 	}
 
-	need, err := signedBy(c.Progress, c.Key, depot.Need{Until: time.Now().Add(removerLife)})
+	need, err := signedBy(c.Progress, c.Key, depot.Need{Until: time.Now().Add(removerLifetime)})
 	if err != nil {
 		return depot.FetchedRemover{}, err
 	}

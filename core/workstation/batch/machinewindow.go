@@ -134,8 +134,8 @@ func (a *Addressee) work() orderspec.Work {
 // Window returns the window of the machine's order.
 func (a *Addressee) Window() MachineWindow { return MachineWindow{a.work().Window, a.utcOffset} }
 
-// bucketURLLife is how long S3 accepts a signed URL.
-const bucketURLLife = 7 * 24 * time.Hour
+// bucketURLLifetime is how long S3 accepts a signed URL.
+const bucketURLLifetime = 7 * 24 * time.Hour
 
 // checkWindows sets the error of each addressee whose order would expire before its window opens.
 func (p *Plan) checkWindows(now time.Time) {
@@ -149,7 +149,7 @@ func (p *Plan) checkWindows(now time.Time) {
 			continue
 		}
 		if _, builtIn := p.by.Depot.BuiltIn(); !builtIn {
-			a.Err = a.checkOpensBefore(latestExpiry(now.Add(bucketURLLife), now), now, nearerToWindow)
+			a.Err = a.checkOpensBefore(latestExpiry(now.Add(bucketURLLifetime), now), now, nearerToWindow)
 		}
 	}
 }

@@ -39,12 +39,12 @@ func TestWindowMustOpenBeforeBucketURLsExpire(t *testing.T) {
 		now   time.Time
 		hint  string // empty if the machine gets its order
 	}{
-		"files in a bucket":   {bucket, orderspec.Work{Files: files, Life: month}, monday, nearerToWindow},
-		"--fetch to a bucket": {bucket, orderspec.Work{Fetch: []wire.Exact{"log"}, Life: month}, monday, nearerToWindow},
-		"a minute later":      {bucket, orderspec.Work{Files: files, Life: month}, monday.Add(time.Minute), ""},
-		"no files":            {bucket, orderspec.Work{Life: month}, monday, ""},
-		"the built-in depot":  {builtIn, orderspec.Work{Files: files, Life: month}, monday, ""},
-		"an earlier expiry":   {bucket, orderspec.Work{Files: files, Life: time.Hour}, monday, "a later --expires"},
+		"files in a bucket":   {bucket, orderspec.Work{Files: files, Lifetime: month}, monday, nearerToWindow},
+		"--fetch to a bucket": {bucket, orderspec.Work{Fetch: []wire.Exact{"log"}, Lifetime: month}, monday, nearerToWindow},
+		"a minute later":      {bucket, orderspec.Work{Files: files, Lifetime: month}, monday.Add(time.Minute), ""},
+		"no files":            {bucket, orderspec.Work{Lifetime: month}, monday, ""},
+		"the built-in depot":  {builtIn, orderspec.Work{Files: files, Lifetime: month}, monday, ""},
+		"an earlier expiry":   {bucket, orderspec.Work{Files: files, Lifetime: time.Hour}, monday, "a later --expires"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a := &Addressee{job: &Job{Work: test.work}, labelWindow: "sun 02:00-04:00", utcOffset: "+00:00"}

@@ -20,8 +20,8 @@ import (
 	"fleet.example/fleet/core/workstation/lookup"
 )
 
-// relayOrderLife is how long an order that requests a relayed connection waits for its machine before it expires.
-const relayOrderLife = 10 * time.Minute
+// relayOrderLifetime is how long an order that requests a relayed connection waits for its machine before it expires.
+const relayOrderLifetime = 10 * time.Minute
 
 // RelayResult is the result of RequestRelays for one machine.
 type RelayResult struct {
@@ -34,7 +34,7 @@ type RelayResult struct {
 // record of the batch, because these orders cannot be retried.
 func (c *Client) RequestRelays(ctx context.Context, builtIn depot.Location, machines []lookup.Machine) ([]RelayResult, error) {
 	id := wire.NewOrderID()
-	job := &Job{FirstOrder: id, Work: orderspec.Work{Argv: []wire.Exact{wire.RelayVerb}, Repair: true, Life: relayOrderLife}}
+	job := &Job{FirstOrder: id, Work: orderspec.Work{Argv: []wire.Exact{wire.RelayVerb}, Repair: true, Lifetime: relayOrderLifetime}}
 	plan := &Plan{by: c, request: Request{Batch: id, About: &wire.BatchAbout{Kind: wire.KindRelay}}}
 	addressees, err := plan.ableToRelay(ctx, job, machines)
 	if err != nil {
@@ -99,7 +99,7 @@ func (c *Client) signRelays(ctx context.Context, builtIn depot.Location, address
 		return nil, err
 	}
 
-	until := time.Now().Add(wire.RelayLife).UTC().Truncate(time.Second)
+	until := time.Now().Add(wire.RelayLifetime).UTC().Truncate(time.Second)
 	reservation, err := ReserveRelays(ctx, c.Progress, c.DepotClient(builtIn), c.Key, until)
 	if err != nil {
 		return nil, err

@@ -15,8 +15,8 @@ import (
 	"fleet.example/fleet/core/workstation/localstate"
 )
 
-// outputLife is how long a depot accepts and keeps objects after the order's expiry time.
-const outputLife = 7 * 24 * time.Hour
+// outputLifetime is how long a depot accepts and keeps objects after the order's expiry time.
+const outputLifetime = 7 * 24 * time.Hour
 
 // Reserve reserves storage in a depot. It needs at most one signature from the user's key.
 func Reserve(ctx context.Context, progress Printer, d depot.Storage, key Key, need depot.Need) (depot.Reservation, error) {
@@ -88,7 +88,7 @@ func (p *Plan) addGrants(ctx context.Context, addressees []*Addressee, withFiles
 		return err
 	}
 
-	reservation, err := c.reserveStorage(ctx, wanted.Add(p.extraFileLife(wanted)), withFiles)
+	reservation, err := c.reserveStorage(ctx, wanted.Add(p.extraFileLifetime(wanted)), withFiles)
 	if err != nil {
 		return err
 	}
@@ -126,7 +126,7 @@ func (p *Plan) addGrants(ctx context.Context, addressees []*Addressee, withFiles
 // reservation if that is sufficient, so that a command with several batches needs only one touch of a security key for
 // storage.
 func (c *Client) reserveStorage(ctx context.Context, expires time.Time, withFiles bool) (depot.Reservation, error) {
-	need := depot.Need{Until: expires.Add(outputLife), LimitBytes: depot.OutputLimit, Files: withFiles, Urgent: c.Urgent}
+	need := depot.Need{Until: expires.Add(outputLifetime), LimitBytes: depot.OutputLimit, Files: withFiles, Urgent: c.Urgent}
 	if withFiles {
 		need.LimitBytes += depot.FilesLimit
 	}
@@ -257,7 +257,7 @@ func (c *Client) outputReaders() []string {
 }
 
 // latestExpiry returns the latest expiry time for an order whose depot URLs stop working at urlsEnd. It leaves time for
-// transfers: one day, or a seventh of the URLs' remaining life if that is less.
+// transfers: one day, or a seventh of the URLs' remaining lifetime if that is less.
 func latestExpiry(urlsEnd, now time.Time) time.Time {
 	return urlsEnd.Add(-min(24*time.Hour, urlsEnd.Sub(now)/7)).Truncate(time.Second)
 }

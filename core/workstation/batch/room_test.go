@@ -32,11 +32,11 @@ func TestOlderAgentGetsNoPresignedPuts(t *testing.T) {
 func TestOrderWithFilesExpiresBeforeSessionToken(t *testing.T) {
 	end := time.Now().Add(time.Hour)
 	for name, c := range map[string]struct {
-		life            time.Duration
+		lifetime        time.Duration
 		chosen, refused bool
 	}{"default": {7 * 24 * time.Hour, false, false}, "early": {30 * time.Minute, true, false}, "late": {2 * time.Hour, true, true}} {
 		job := &Job{Work: orderspec.Work{Files: ChooseFiles("/a").Names()}, ExpiryChosen: c.chosen}
-		a := &Addressee{job: job, order: &wire.Order{ExpiresAt: wire.HashedTime{Time: time.Now().Add(c.life)}}}
+		a := &Addressee{job: job, order: &wire.Order{ExpiresAt: wire.HashedTime{Time: time.Now().Add(c.lifetime)}}}
 		err := a.expireBefore(end)
 		margin := end.Sub(a.order.ExpiresAt.Time)
 		if (err != nil) != c.refused || err == nil && (margin < 5*time.Minute || margin > 30*time.Minute) {

@@ -132,7 +132,7 @@ func (b *bench) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (b *bench) submit(t *testing.T, script string) (*Plan, error) {
-	work := orderspec.Work{Argv: []wire.Exact{"up.sh"}, Script: []byte(script), InTurn: true, Life: time.Hour}
+	work := orderspec.Work{Argv: []wire.Exact{"up.sh"}, Script: []byte(script), InTurn: true, Lifetime: time.Hour}
 	plan, err := b.Prepare(t.Context(), Request{Batch: "b", Jobs: []Job{{FirstOrder: "b", Work: work, Machines: b.machines}}})
 	if err != nil {
 		t.Fatal(err)

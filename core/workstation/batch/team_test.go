@@ -86,7 +86,7 @@ func TestOrderNamesMemberListAndAuthor(t *testing.T) { // R49, R51
 	a.audienceKey.Audience = "audience"
 	a.audienceKey.EncryptionKey = "key"
 	a.job.FirstOrder = "one"
-	a.job.Work = orderspec.Work{Argv: []wire.Exact{"true"}, Life: time.Hour}
+	a.job.Work = orderspec.Work{Argv: []wire.Exact{"true"}, Lifetime: time.Hour}
 	p.by.Depot = nil
 	if err := p.signOrders(t.Context(), []*Addressee{a}, noon); err != nil {
 		t.Fatal(err)

@@ -29,17 +29,17 @@ type recordDraft struct {
 	stored bool
 }
 
-// extraFileLife returns how much longer than usual the depot must keep the files that a team's batch uploads. A
+// extraFileLifetime returns how much longer than usual the depot must keep the files that a team's batch uploads. A
 // colleague has no other copy of them, so they should stay for as long as the batch can be retried, which is
 // recordKeptFor after its orders expire. The result is smaller if the reservation would otherwise exceed
 // depot.MaxReservationLifetime.
-func (p *Plan) extraFileLife(expires time.Time) time.Duration {
+func (p *Plan) extraFileLifetime(expires time.Time) time.Duration {
 	uploads := slices.ContainsFunc(p.request.Jobs, func(j Job) bool { return len(j.Work.Files) > 0 && j.KeptFiles == nil })
 	if !uploads || !p.by.Plane.Team().Mode().HasChain() {
 		return 0
 	}
 	const clocksDiffer = 2 * time.Hour
-	return min(recordKeptFor, depot.MaxReservationLifetime-clocksDiffer-time.Until(expires)) - outputLife
+	return min(recordKeptFor, depot.MaxReservationLifetime-clocksDiffer-time.Until(expires)) - outputLifetime
 }
 
 // draftTeamRecords prepares an unsigned team record for each job whose orders use the depot. It does nothing unless the

@@ -83,7 +83,7 @@ func (j *Job) hasFilesOf(s *Submission) bool {
 func typedPart(w orderspec.Work) []byte {
 	w.FilesSHA256 = ""
 	w.Until = time.Time{}
-	w.Life = 0
+	w.Lifetime = 0
 	text, _ := json.Marshal(w) // never fails
 	return text
 }

@@ -71,7 +71,7 @@ func optionWords(s *Submission) []string {
 	w.addIf(!work.Window.IsZero(), "--window", work.Window.String())
 	w.addIf(!work.NotBefore.IsZero(), "--not-before", work.NotBefore.UTC().Format(time.RFC3339))
 	w.addIf(!work.Until.IsZero(), "--expires", work.Until.UTC().Format(time.RFC3339))
-	w.addIf(work.Until.IsZero() && work.Life != orderspec.UsualExpiry, "--expires", work.Life.Round(time.Second).String())
+	w.addIf(work.Until.IsZero() && work.Lifetime != orderspec.UsualExpiry, "--expires", work.Lifetime.Round(time.Second).String())
 	return w
 }
 

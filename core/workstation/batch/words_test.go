@@ -20,7 +20,7 @@ func TestEveryFieldOfWorkReachesTheRecord(t *testing.T) {
 	}
 
 	recordOf := func(w orderspec.Work) wire.BatchRecord { return (&teamRecord{Submission: Submission{Work: w}}).shown() }
-	usual := orderspec.Work{Argv: []wire.Exact{"true"}, Life: orderspec.UsualExpiry}
+	usual := orderspec.Work{Argv: []wire.Exact{"true"}, Lifetime: orderspec.UsualExpiry}
 	for field := range reflect.TypeFor[orderspec.Work]().Fields() {
 		work := usual
 		setExample(t, reflect.ValueOf(&work).Elem().FieldByIndex(field.Index))

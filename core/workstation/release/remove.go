@@ -17,7 +17,7 @@ func (b *Book) Remove(ctx context.Context, r *history.Release) (Sent, error) {
 	}
 
 	b.client.Urgent = true
-	work := &history.Body{Work: orderspec.Work{Argv: []wire.Exact{"true"}, InTurn: true, Life: wire.MaxOrderLife}}
+	work := &history.Body{Work: orderspec.Work{Argv: []wire.Exact{"true"}, InTurn: true, Lifetime: wire.MaxOrderLifetime}}
 	v, err := b.sender.newVersion(ctx, r, "", work)
 	if err != nil {
 		return Sent{}, err

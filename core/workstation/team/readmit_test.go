@@ -24,7 +24,7 @@ func TestOnlyEntrysOwnKeyIsReadmitted(t *testing.T) { // R57
 	oneTime, _ := machinekey.Derive(secret.New(""), "one-time")
 
 	request := wire.Readmission{FormerIdentity: wire.FormerIdentity{Machine: id, Generation: 2}, CredentialDigest: "credential",
-		InstallationDigest: "installation", ExpiresAt: wire.Time{Time: now.Add(wire.ReadmissionLife)}}
+		InstallationDigest: "installation", ExpiresAt: wire.Time{Time: now.Add(wire.ReadmissionLifetime)}}
 	signed := func(key *machinekey.Key, url string, change func(*wire.Readmission)) wire.Readmission {
 		req := request
 		change(&req)

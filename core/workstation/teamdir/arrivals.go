@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// ArrivalsLife is how long Arrivals keeps the record of a file after the file was replaced or dropped.
-	ArrivalsLife = 90 * 24 * time.Hour
+	// ArrivalsLifetime is how long Arrivals keeps the record of a file after the file was replaced or dropped.
+	ArrivalsLifetime = 90 * 24 * time.Hour
 	// maxReplaced limits the total size, in bytes, of the replaced files that Arrivals keeps. At the limit it keeps the
 	// oldest ones, so that an attacker cannot push out the files from before a theft by writing many new ones.
 	maxReplaced = 64 << 20
@@ -81,7 +81,7 @@ func (r *Arrivals) prune(now time.Time) {
 		known := r.Files[digest]
 		switch {
 		case known.Until.IsZero():
-		case now.Sub(known.Until) > ArrivalsLife:
+		case now.Sub(known.Until) > ArrivalsLifetime:
 			delete(r.Files, digest)
 			r.Since = slices.MaxFunc([]time.Time{r.Since, known.Until}, time.Time.Compare)
 		case total+len(known.File) > maxReplaced:

@@ -11,8 +11,8 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// InvitationLife is how long an invitation for a full key stays valid.
-const InvitationLife = 7 * 24 * time.Hour
+// InvitationLifetime is how long an invitation for a full key stays valid.
+const InvitationLifetime = 7 * 24 * time.Hour
 
 // partInvitation is stored for each SSH key, so a new invitation replaces the key's previous invitation.
 const partInvitation = "invitation"
@@ -43,7 +43,7 @@ func (w Writer) Invite(keys []Key, reader string, now time.Time) error {
 	for _, key := range keys {
 		i := Invitation{For: key.Fingerprint, Reader: reader}
 		if !key.Limited {
-			i.Until = now.Add(InvitationLife).UTC().Truncate(time.Second)
+			i.Until = now.Add(InvitationLifetime).UTC().Truncate(time.Second)
 		}
 		c.Invitations = append(c.Invitations, i)
 	}

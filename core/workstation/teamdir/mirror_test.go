@@ -181,7 +181,7 @@ func TestInvitationOfPersonEndsAndThatOfJobLasts(t *testing.T) { // R46
 	person := dana.invite(d, "dana")
 	must(t, person.exchange())
 	must(t, job.mirror.Fetch(t.Context()))
-	d.ahead.Store(int64(InvitationLife + time.Minute))
+	d.ahead.Store(int64(InvitationLifetime + time.Minute))
 	if err := person.exchange(); !errors.Is(err, ErrNoDirectoryKey) {
 		t.Errorf("after a week: %v", err)
 	}

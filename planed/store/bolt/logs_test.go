@@ -45,7 +45,7 @@ func TestRemovedLogsMakeRoom(t *testing.T) {
 	upload(store.ErrLogsFull)
 	_, err := s.Edit(ctx, first, store.Change{By: storetest.Owner, At: now, Delete: true})
 	ok(err)
-	now = now.Add(-wire.LogLife)
+	now = now.Add(-wire.LogLifetime)
 	upload(nil)
 	s.prune(ctx, storetest.Base)
 	upload(nil)

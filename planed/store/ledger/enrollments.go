@@ -153,7 +153,7 @@ func (s *Ledger) Decide(ctx context.Context, d store.Decision) (store.Decided, e
 			Generation: did.Row.Credential.Generation,
 			Name:       did.Row.Name,
 			Owner:      did.Row.Owner,
-			ExpiresAt:  d.At.Add(enroll.Life).UTC(),
+			ExpiresAt:  d.At.Add(enroll.RequestLifetime).UTC(),
 		}
 
 		rec.SealedSigner = d.SealedSigner

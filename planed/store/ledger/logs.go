@@ -20,7 +20,9 @@ type logRecord struct {
 
 // expired reports whether the log is too old to keep. A log dated far in the future is treated as expired too,
 // so that a wrong clock cannot preserve it for years.
-func (r logRecord) expired(now time.Time) bool { return now.Sub(r.UploadedAt).Abs() >= wire.LogLife }
+func (r logRecord) expired(now time.Time) bool {
+	return now.Sub(r.UploadedAt).Abs() >= wire.LogLifetime
+}
 
 // UploadLog implements store.Logs.
 func (s *Ledger) UploadLog(ctx context.Context, u store.LogUpload) (store.LogUploaded, error) {

@@ -132,7 +132,7 @@ func Open(ctx context.Context, dsn secret.Text, opts Options) (*Store, error) {
 	s.requests = startJobQueue(work, &s.workers, pace{queue: 256, group: 8, pause: pause, strict: true}, s.enrollAll)
 	s.again = startJobQueue(work, &s.workers, pace{queue: 256, group: 8, pause: 2 * pause, strict: true}, s.enrollAll)
 	s.networks.forget()
-	s.runPeriodically(work, enroll.Life, s.networks.forget)
+	s.runPeriodically(work, enroll.RequestLifetime, s.networks.forget)
 	if !opts.Offline {
 		s.runPeriodically(work, heartbeatInterval, func() { s.beat(work) })
 		s.runPeriodically(work, time.Second, func() { s.flushUses(work) }) // ignore the error: unwritten counts stay for the next flush

@@ -33,7 +33,7 @@ func requestValues(w *enroll.Waiting) args {
 
 // networks maps each client network to a random label, so that nothing derived from an IP address reaches the
 // database (R18). The map cannot grow without limit: approval requests are rate-limited, and the store clears the map
-// at intervals of enroll.Life.
+// at intervals of enroll.RequestLifetime.
 type networks struct {
 	sync.Mutex
 	labels map[enroll.Network]enroll.Network

@@ -43,7 +43,7 @@ func (a applicant) askFrom(t testing.TB, s store.Store, at time.Time, from enrol
 		Report:            wire.EnrollReport{Host: "box", Account: "ops", Scope: "user"},
 		SealedAudienceKey: []byte("address"),
 		At:                at,
-		ExpiresAt:         at.Add(enroll.Life),
+		ExpiresAt:         at.Add(enroll.RequestLifetime),
 		From:              from,
 	})
 }
@@ -101,7 +101,7 @@ func enrollments(t *testing.T, f Fixture) { // R7
 		t.Fatal(p, err)
 	}
 
-	used, denied, expired, replaced := a, apply(t, s, Base), apply(t, s, Base.Add(-enroll.Life)), apply(t, s, Base)
+	used, denied, expired, replaced := a, apply(t, s, Base), apply(t, s, Base.Add(-enroll.RequestLifetime)), apply(t, s, Base)
 	if _, err := decide(denied, Member, false); err != nil {
 		t.Fatal(err)
 	}
@@ -158,7 +158,7 @@ func enrollments(t *testing.T, f Fixture) { // R7
 	if _, err := decide(again, Owner, true); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := poll(again, Base.Add(enroll.Life)); !errors.Is(err, store.ErrNotFound) {
+	if _, err := poll(again, Base.Add(enroll.RequestLifetime)); !errors.Is(err, store.ErrNotFound) {
 		t.Fatal(err)
 	}
 
@@ -363,7 +363,7 @@ func imageRequests(t *testing.T, f Fixture) { // R7
 	for range 2 {
 		unknown := secret.New("").Digest()
 		r := enroll.Request{Installation: a.installation.Digest(), Credential: a.cred.Digest(), Poll: unknown, SealedRequest: []byte("sealed"),
-			At: Base, ExpiresAt: Base.Add(enroll.ImageLife)}
+			At: Base, ExpiresAt: Base.Add(enroll.ImageRequestLifetime)}
 		if err := s.Enroll(ctx, unknown, r); err != nil {
 			t.Fatal(err)
 		}
@@ -384,7 +384,7 @@ func imageRequests(t *testing.T, f Fixture) { // R7
 	}
 
 	wantListed(Base, 1)
-	wantListed(Base.Add(enroll.ImageLife), 0)
+	wantListed(Base.Add(enroll.ImageRequestLifetime), 0)
 	wantMachine(a.cred, "")
 
 	did, err := s.Admit(ctx, machine.Admission{By: Member, Installation: a.installation.Digest(), Credential: a.cred.Digest()}, Base)

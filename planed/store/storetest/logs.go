@@ -60,14 +60,14 @@ func uploads(t *testing.T, f Fixture) { // R16
 		t.Fatal(got)
 	}
 	for _, by := range []machine.By{Member, Owner} {
-		if log, err := s.Log(t.Context(), b.ID, by, Base.Add(wire.LogLife-1)); err != nil || string(log.Packed) != "the log" {
+		if log, err := s.Log(t.Context(), b.ID, by, Base.Add(wire.LogLifetime-1)); err != nil || string(log.Packed) != "the log" {
 			t.Fatal(log, err)
 		}
 	}
 	if _, err := s.Log(t.Context(), b.ID, Other, Base); !errors.Is(err, machine.ErrNotYours) {
 		t.Fatal(err)
 	}
-	if _, err := s.Log(t.Context(), b.ID, Member, Base.Add(wire.LogLife)); !errors.Is(err, store.ErrNoLog) {
+	if _, err := s.Log(t.Context(), b.ID, Member, Base.Add(wire.LogLifetime)); !errors.Is(err, store.ErrNoLog) {
 		t.Fatal(err)
 	}
 }

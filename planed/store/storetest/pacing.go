@@ -84,7 +84,7 @@ func (m *pacingModel) submit(t *rapid.T, boxes []*pacedBox) {
 	for _, b := range boxes {
 		*b = pacedBox{Box: b.Box, order: fmt.Sprint(m.id, ".", m.round), state: wire.OrderWaiting}
 		o := orderFor(b.Box, b.order)
-		o.ExpiresAt.Time = m.now.Add(wire.MaxOrderLife)
+		o.ExpiresAt.Time = m.now.Add(wire.MaxOrderLifetime)
 		sub.Orders = append(sub.Orders, o)
 	}
 	results, err := m.s.SubmitBatch(m.ctx, sub, Owner, m.now)

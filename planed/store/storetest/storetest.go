@@ -42,7 +42,7 @@ func Run(t *testing.T, fresh func(t *testing.T) Fixture) {
 		name string
 		f    func(*testing.T, Fixture)
 	}{
-		{"MachineFromAdmissionToDeletion", life},
+		{"MachineFromAdmissionToDeletion", machineLifecycle},
 		{"AdmissionKeepsWorkingCredential", admission},
 		{"AdmissionInAdvanceWorksOnce", admissionWorksOnce},
 		{"AdmissionInAdvanceExpires", admissionExpires},
@@ -191,7 +191,7 @@ func row(t *testing.T, s store.Store, id string) *machine.Row {
 	return r
 }
 
-func life(t *testing.T, f Fixture) { // R23
+func machineLifecycle(t *testing.T, f Fixture) { // R23
 	s := f.Open(t)
 	defer s.Close()
 

@@ -153,7 +153,7 @@ func Service(ctx context.Context, m sdk.ServiceManager, env ServiceEnv) []Check 
 		return nil
 	})
 
-	life(s, m, env, found)
+	checkLifecycle(s, m, env, found)
 	return s.checks
 }
 
@@ -224,8 +224,8 @@ func renderedWell(r sdk.Rendered, spec sdk.Spec) error {
 	return nil
 }
 
-// life registers, starts, stops and removes the service.
-func life(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
+// checkLifecycle registers, starts, stops and removes the service.
+func checkLifecycle(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.Detection) {
 	h := &watched{Host: env.Host, desc: env.Description, phase: sdk.PhaseChange}
 	standIns := standIns{env.Spec}
 	spec := standIns.wrapped()

@@ -243,7 +243,7 @@ func (w *world) startPlane() {
 	w.write(filepath.Join(p.dir, "clock.json"), fmt.Appendf(nil, `{"trusted": %q}`, time.Now().Format(time.RFC3339)))
 	public := w.network.listen("443")
 	started, err := server.Start(&server.Options{Dir: p.dir, Replica: "a", Plane: w.settings(), GateFile: p.gateFile, Listener: public,
-		MTLSListen: ":" + mtlsPort, MTLSListener: w.network.listen(mtlsPort), MTLSURL: w.settings().URL + ":" + mtlsPort, CertificateLife: time.Hour,
+		MTLSListen: ":" + mtlsPort, MTLSListener: w.network.listen(mtlsPort), MTLSURL: w.settings().URL + ":" + mtlsPort, CertificateLifetime: time.Hour,
 		Policy: pacing, KeepConnections: 100, Version: "1.0.0", Log: noLog})
 	if err != nil {
 		public.Close()

@@ -23,7 +23,7 @@ type lasting struct {
 	opener  *opener
 	current atomic.Pointer[target]
 
-	life     context.Context // ends at Close
+	lifetime context.Context // ends at Close
 	end      context.CancelFunc
 	renewing sync.WaitGroup
 
@@ -40,7 +40,7 @@ type renewal struct {
 
 func newLasting(m *opener, first *target) *lasting {
 	l := &lasting{opener: m}
-	l.life, l.end = context.WithCancel(context.Background())
+	l.lifetime, l.end = context.WithCancel(context.Background())
 	l.current.Store(first)
 	return l
 }
@@ -123,7 +123,7 @@ func (l *lasting) renew(old *target) *renewal {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
-	if l.current.Load() != old || l.life.Err() != nil {
+	if l.current.Load() != old || l.lifetime.Err() != nil {
 		return nil
 	}
 	if r := l.renewal; r != nil && (r.err == nil || isEnded(r.err)) {
@@ -135,7 +135,7 @@ func (l *lasting) renew(old *target) *renewal {
 	l.renewing.Go(func() {
 		defer close(r.done)
 		l.opener.forgetFailures()
-		next, err := l.opener.relayWithLogin(l.life, old.call, old.machine)
+		next, err := l.opener.relayWithLogin(l.lifetime, old.call, old.machine)
 
 		l.mu.Lock()
 		defer l.mu.Unlock()

@@ -51,7 +51,7 @@ func (o *Window) Apply(w *Work, now time.Time) error {
 
 	end := w.Until
 	if end.IsZero() {
-		end = now.Add(w.Life)
+		end = now.Add(w.Lifetime)
 	}
 	if !w.NotBefore.Before(end) {
 		return fault.Usagef("the order would expire at %s, before its start time of %s", end.Format(time.DateTime), w.NotBefore.Format(time.DateTime)).
@@ -90,7 +90,7 @@ func (o *Window) checkPassed(start, now time.Time) error {
 		WithSteps(remedy.Fix("to start now, omit --not-before"))
 }
 
-const maxOrderDays = int(wire.MaxOrderLife / (24 * time.Hour))
+const maxOrderDays = int(wire.MaxOrderLifetime / (24 * time.Hour))
 
 func (o *Window) applyExpiry(w *Work, now time.Time) error {
 	if !o.ExpiresSet {
@@ -98,8 +98,8 @@ func (o *Window) applyExpiry(w *Work, now time.Time) error {
 			return fault.Usagef("the batch's window closed at %s", w.Until.Local().Format(time.DateTime)).
 				WithSteps(remedy.Fix("to open a new window, repeat the command with --expires 1d and optionally --not-before"))
 		}
-		if w.Life == 0 || o.NotBeforeSet {
-			w.Life = min(max(w.NotBefore.Sub(now), 0)+UsualExpiry, wire.MaxOrderLife)
+		if w.Lifetime == 0 || o.NotBeforeSet {
+			w.Lifetime = min(max(w.NotBefore.Sub(now), 0)+UsualExpiry, wire.MaxOrderLifetime)
 		}
 		return nil
 	}
@@ -109,8 +109,8 @@ func (o *Window) applyExpiry(w *Work, now time.Time) error {
 		return fault.Usagef("--expires: %s", err)
 	}
 
-	w.Life = end.Sub(now)
-	if w.Life <= 0 || w.Life > wire.MaxOrderLife {
+	w.Lifetime = end.Sub(now)
+	if w.Lifetime <= 0 || w.Lifetime > wire.MaxOrderLifetime {
 		return fault.Usagef("--expires must be in the future, and at most %dd from now", maxOrderDays)
 	}
 

@@ -19,7 +19,7 @@ func TestNotBeforeHasThreeForms(t *testing.T) {
 	for _, text := range []string{"10h", "2027-01-31 22:00", "2027-01-31T22:00:00", "2027-01-31T20:00:00Z", "2027-01-31T21:00+01:00"} {
 		var w Work
 		err := window(text, "").Apply(&w, noon)
-		if err != nil || w.NotBefore.Sub(noon) != 10*time.Hour || w.Life != 10*time.Hour+UsualExpiry {
+		if err != nil || w.NotBefore.Sub(noon) != 10*time.Hour || w.Lifetime != 10*time.Hour+UsualExpiry {
 			t.Errorf("%q: Apply: got %+v, error %v; want a start in 10 hours with the usual expiry after it", text, w, err)
 		}
 	}
@@ -67,7 +67,7 @@ func TestRetryStaysInWindow(t *testing.T) {
 		t.Errorf("a retry after the window is accepted: %+v", late)
 	}
 
-	if err := window("", "1d").Apply(&late, noon.Add(4*time.Hour)); err != nil || !late.Until.IsZero() || late.Life != 24*time.Hour {
+	if err := window("", "1d").Apply(&late, noon.Add(4*time.Hour)); err != nil || !late.Until.IsZero() || late.Lifetime != 24*time.Hour {
 		t.Errorf("with a new --expires: %+v, %v", late, err)
 	}
 }
@@ -82,7 +82,7 @@ func FuzzWindow(f *testing.F) {
 		if window(notBefore, expires).Apply(&w, noon) != nil {
 			return
 		}
-		if w.Life <= 0 || w.Life > wire.MaxOrderLife || !w.NotBefore.Before(noon.Add(w.Life)) {
+		if w.Lifetime <= 0 || w.Lifetime > wire.MaxOrderLifetime || !w.NotBefore.Before(noon.Add(w.Lifetime)) {
 			t.Errorf("window: got %+v, want a life within the limit that outlasts its start", w)
 		}
 	})

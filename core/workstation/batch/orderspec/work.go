@@ -43,9 +43,9 @@ type Work struct {
 	// GuardFiles is set if a limited key chose the files but another key signs the order. The machine then keeps the
 	// files from changing how the scripts run, as it would in the limited key's own order.
 	GuardFiles bool `json:"guarded,omitempty"`
-	// Until is an expiry time that the user chose. If it is zero, an order expires Life after it is signed.
-	Until time.Time     `json:"until,omitzero"`
-	Life  time.Duration `json:"life_ns,omitempty"`
+	// Until is an expiry time that the user chose. If it is zero, an order expires Lifetime after it is signed.
+	Until    time.Time     `json:"until,omitzero"`
+	Lifetime time.Duration `json:"life_ns,omitempty"`
 }
 
 // FileName is the name under which a file arrives on a machine. It is not a path of this workstation.
@@ -93,7 +93,7 @@ func (w *Work) Order(env map[string]wire.Exact, input []byte, now time.Time) *wi
 		GuardFiles: w.GuardFiles,
 		SignedAt:   wire.HashedTime{Time: now},
 		NotBefore:  wire.HashedTime{Time: w.NotBefore.UTC().Truncate(time.Millisecond)},
-		ExpiresAt:  wire.HashedTime{Time: now.Add(w.Life)},
+		ExpiresAt:  wire.HashedTime{Time: now.Add(w.Lifetime)},
 	}
 
 	if !w.Until.IsZero() {

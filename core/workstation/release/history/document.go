@@ -329,7 +329,7 @@ func (w Body) Digest(v *Revision) ([]byte, error) {
 	w.Work.GuardFiles = false
 	w.Work.NotBefore = time.Time{}
 	w.Work.Until = time.Time{}
-	w.Work.Life = 0
+	w.Work.Lifetime = 0
 	text, err := json.Marshal(w)
 	return orderspec.SlowDigest(strconv.AppendInt([]byte("fleet release "), v.Number, 10), text), err
 }

@@ -239,9 +239,9 @@ func (r *Release) CheckExists() error {
 	return fault.New(fault.NotFound, wire.CodeNotFound, "the team has no release %s", r.Name).WithSteps(remedy.Look("to list the releases", "release", "ls"))
 }
 
-// OrderLife is how long a release's orders wait for their machines, unless --expires is given. If the depot is an S3
+// OrderLifetime is how long a release's orders wait for their machines, unless --expires is given. If the depot is an S3
 // bucket, orders with files expire sooner.
-const OrderLife = wire.MaxOrderLife
+const OrderLifetime = wire.MaxOrderLifetime
 
 // ErrNoVersion returns the error for a version name that the release does not have.
 func (r *Release) ErrNoVersion(version string) error {

@@ -111,7 +111,7 @@ func needsRollback(r *history.Release, m *history.Machine, bad, target *history.
 		}
 	}
 
-	mayBeForgotten := bad.Batch == nil || r.Rights.Now.Sub(time.UnixMilli(bad.Number)) > history.OrderLife
+	mayBeForgotten := bad.Batch == nil || r.Rights.Now.Sub(time.UnixMilli(bad.Number)) > history.OrderLifetime
 	hasResult := slices.ContainsFunc(bad.Signed, func(result history.SignedResult) bool { return result.Machine == m.ID })
 	switch {
 	case m.Installed(r.Name).Number > wanted:

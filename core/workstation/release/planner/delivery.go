@@ -42,7 +42,7 @@ func (d *Delivery) RenewExpiry(now time.Time) {
 	if !work.NotBefore.After(now) {
 		work.NotBefore = time.Time{}
 	}
-	work.Life = history.OrderLife
+	work.Lifetime = history.OrderLifetime
 }
 
 // newCatchUp returns a batch that gives a version to machines that lack it.
@@ -118,7 +118,7 @@ type Options struct {
 func (d *Delivery) TakeOptions(draft Publication, typed orderspec.Work) {
 	d.Content.Work.NotBefore = typed.NotBefore
 	d.Content.Work.Until = typed.Until
-	d.Content.Work.Life = typed.Life
+	d.Content.Work.Lifetime = typed.Lifetime
 	d.Options = draft.Options
 	d.Typed = draft.Machines
 }

@@ -213,7 +213,7 @@ func (p Promotion) Body(r *history.Release, opts PromoteOptions) (*history.Body,
 	work := &d.Content
 	err := opts.Window.Apply(&work.Work, r.Rights.Now)
 	if !opts.Window.ExpiresSet {
-		work.Work.Life = history.OrderLife
+		work.Work.Lifetime = history.OrderLifetime
 	}
 	work.Machines = p.For
 	work.Pacing = opts.Pacing(len(Unfrozen(r, p.Machines, p.Typed)), work.Work.Phases != nil)

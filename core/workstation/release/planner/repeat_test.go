@@ -39,7 +39,7 @@ func TestVersionThatIsGivenAgainAddsOnlyWhatIsMissing(t *testing.T) { // R53
 			r.Latest().Content, r.Latest().Unreadable = nil, history.ErrNoTeamKey
 		}
 
-		window := orderspec.Work{NotBefore: historytest.Now.Add(time.Hour), Until: historytest.Now.Add(2 * time.Hour), Life: time.Minute}
+		window := orderspec.Work{NotBefore: historytest.Now.Add(time.Hour), Until: historytest.Now.Add(2 * time.Hour), Lifetime: time.Minute}
 		typed.Work = window
 		draft := Publication{Options: Options{WithEach: true, ExpiryChosen: true}}
 		got, err := PlanRepetition(r, r.Latest(), draft, &typed, r.Machines, historytest.Now)
@@ -58,7 +58,7 @@ func TestVersionThatIsGivenAgainAddsOnlyWhatIsMissing(t *testing.T) { // R53
 		}
 
 		work := got.Content.Work
-		if work.NotBefore != window.NotBefore || work.Until != window.Until || work.Life != window.Life || !got.WithEach || !got.ExpiryChosen {
+		if work.NotBefore != window.NotBefore || work.Until != window.Until || work.Lifetime != window.Lifetime || !got.WithEach || !got.ExpiryChosen {
 			t.Errorf("%s: the orders lack an option of the command line", name)
 		}
 		if work.Release == nil || *work.Release != r.Mark() {

@@ -69,8 +69,8 @@ func TestOrdersForAdmissionsLastAndNeedNoCanary(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := plan.Deliveries[0].Content; got.Pacing.Canary != canaries || got.Work.Life <= 20*24*time.Hour {
-			t.Errorf("for %s: the pacing %+v, and orders that last %s", historytest.NamesOf(r.Machines), got.Pacing, got.Work.Life)
+		if got := plan.Deliveries[0].Content; got.Pacing.Canary != canaries || got.Work.Lifetime <= 20*24*time.Hour {
+			t.Errorf("for %s: the pacing %+v, and orders that last %s", historytest.NamesOf(r.Machines), got.Pacing, got.Work.Lifetime)
 		}
 		historytest.AddMachine(r, "kiosk", 0)
 	}

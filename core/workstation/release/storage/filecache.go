@@ -18,9 +18,9 @@ import (
 // are ignored.
 
 const (
-	fileCacheDir  = "release-files" // in fleet's cache directory
-	maxFileCache  = 1 << 30         // bytes
-	fileCacheLife = 90 * 24 * time.Hour
+	fileCacheDir      = "release-files" // in fleet's cache directory
+	maxFileCache      = 1 << 30         // bytes
+	fileCacheLifetime = 90 * 24 * time.Hour
 )
 
 type fileCache struct {
@@ -71,7 +71,7 @@ func (c fileCache) keep(name string, data []byte) {
 }
 
 // trim removes the least recently used copies until the cache fits in "limit" bytes, and any that were not used for
-// fileCacheLife.
+// fileCacheLifetime.
 func (c fileCache) trim(limit int64) {
 	entries, _ := os.ReadDir(c.dir)
 	var copies []fs.FileInfo
@@ -84,7 +84,7 @@ func (c fileCache) trim(limit int64) {
 	slices.SortFunc(copies, func(a, b fs.FileInfo) int { return b.ModTime().Compare(a.ModTime()) })
 	for _, info := range copies {
 		limit -= info.Size()
-		if limit < 0 || time.Since(info.ModTime()) > fileCacheLife {
+		if limit < 0 || time.Since(info.ModTime()) > fileCacheLifetime {
 			os.Remove(filepath.Join(c.dir, info.Name()))
 		}
 	}

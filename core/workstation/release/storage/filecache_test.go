@@ -18,7 +18,7 @@ func (forgetfulShelf) Put(context.Context, depot.Reservation, string, []byte, ti
 
 func TestPublisherKeepsItsLatestUploads(t *testing.T) {
 	cache := fileCache{Shelf: forgetfulShelf{}, dir: t.TempDir()}
-	for name, age := range map[string]time.Duration{"new": 0, "older": time.Hour, "expired": 2 * fileCacheLife} {
+	for name, age := range map[string]time.Duration{"new": 0, "older": time.Hour, "expired": 2 * fileCacheLifetime} {
 		if err := cache.Put(t.Context(), nil, name, []byte("x"), time.Time{}); err != nil {
 			t.Fatal(err)
 		}

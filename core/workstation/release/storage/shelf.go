@@ -178,7 +178,7 @@ func (s *Shelf) Remove(ctx context.Context, r *history.Release, objects []histor
 
 // Reserve returns a reservation for writing to the depot. The command's batches share it, unless they need a later expiry.
 func (s *Shelf) Reserve(ctx context.Context) (depot.Reservation, error) {
-	reservation, err := s.Client.ReserveForFiles(ctx, time.Now().Add(history.OrderLife))
+	reservation, err := s.Client.ReserveForFiles(ctx, time.Now().Add(history.OrderLifetime))
 	return reservation, localstate.DepotFault(err)
 }
 
