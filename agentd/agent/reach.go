@@ -56,7 +56,7 @@ func (a *Agent) Reach(ctx context.Context, to wire.OrderReach) error {
 	r := a.orders.Load()
 	paused := r != nil && !r.Report(ctx)
 	if last := loop.Status(); paused || (last != nil && !last.OK) {
-		a.checkInSoon() // the way is open again, but failed check-ins have made the pause long
+		a.checkInSoon() // the way is open again, but failed check-ins have made the delay long
 	}
 
 	return nil

@@ -318,7 +318,7 @@ func (s *Server) handToHost(ctx context.Context, id string, host *session.HostCo
 	defer cancel()
 
 	deadline, _ := ctx.Deadline()
-	pauses := backoff.Pauses{First: time.Millisecond, Limit: 200 * time.Millisecond}
+	delays := backoff.Delays{First: time.Millisecond, Limit: 200 * time.Millisecond}
 	for host != nil {
 		host.SetDeadline(deadline)
 		handed, err := host.HandOver(client, read)
@@ -343,7 +343,7 @@ func (s *Server) handToHost(ctx context.Context, id string, host *session.HostCo
 		if errors.Is(err, os.ErrDeadlineExceeded) {
 			return nil, nil, err
 		}
-		if pauses.Wait(ctx) != nil {
+		if delays.Wait(ctx) != nil {
 			return nil, nil, err
 		}
 

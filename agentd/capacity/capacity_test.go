@@ -42,7 +42,7 @@ func TestValuesFollowSlowChange(t *testing.T) {
 	}
 }
 
-func TestCrossedLimitIsReportedWithPauses(t *testing.T) { // R30
+func TestCrossedLimitIsReportedAtIntervals(t *testing.T) { // R30
 	synctest.Test(t, func(t *testing.T) {
 		c := wire.Capacity{DiskBytes: 2 << 30}
 		r, crossed := reader(&c)

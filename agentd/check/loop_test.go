@@ -222,21 +222,21 @@ func TestCheckInsSpreadAfterOutage(t *testing.T) { // R19, R22
 	}
 }
 
-func TestStopIsReportedAfterPause(t *testing.T) { // R11
+func TestStopIsReportedAfterDelay(t *testing.T) { // R11
 	withLoop(t, ok(30), func(l *Loop, p *fake) {
 		for _, c := range []struct {
-			pause, took time.Duration
+			delay, took time.Duration
 			reported    bool
 		}{{3 * time.Second, 3 * time.Second, true}, {lastBudget, 0, false}} {
 			began, first := time.Now(), len(p.times())+1
 			p.set(func(n int, cred credential.Credential) (*wire.CheckAnswer, error) {
 				if n == first {
-					return nil, &plane.Refusal{Code: wire.CodeBusy, Status: 429, RetryAfter: c.pause}
+					return nil, &plane.Refusal{Code: wire.CodeBusy, Status: 429, RetryAfter: c.delay}
 				}
 				return ok(30)(n, cred)
 			})
 			if err := l.Last(wire.ReasonPerson); (err == nil) != c.reported || time.Since(began) != c.took {
-				t.Errorf("a pause of %s: %v after %s", c.pause, err, time.Since(began))
+				t.Errorf("a pause of %s: %v after %s", c.delay, err, time.Since(began))
 			}
 		}
 	})

@@ -15,8 +15,8 @@ const (
 	// readmitAfter is the number of unauthorized check-ins after which the machine asks for readmission. After the first, it
 	// tries all its credentials, which is enough if it joined before the backup.
 	readmitAfter = 2
-	// maxReadmitPause limits how long a restart of the plane hides the request.
-	maxReadmitPause = 10 * time.Minute
+	// maxReadmitDelay limits how long a restart of the plane hides the request.
+	maxReadmitDelay = 10 * time.Minute
 )
 
 // Readmitter is the part of a plane client that asks for readmission.
@@ -36,7 +36,7 @@ func (r *readmission) isDue(elapsed time.Duration) bool {
 	if r.refusals < readmitAfter || elapsed < r.due {
 		return false
 	}
-	r.due = elapsed + backoff.Doubled(baseFloor, r.asked, maxReadmitPause)
+	r.due = elapsed + backoff.Doubled(baseFloor, r.asked, maxReadmitDelay)
 	r.asked++
 	return true
 }

@@ -476,7 +476,7 @@ func (e *enrolling) awaitFirstCheckIn(ctx context.Context) error {
 
 	agentd := newLocal(e.dirs.Runtime)
 	var last error
-	pauses := backoff.Pauses{First: 50 * time.Millisecond, Limit: time.Second}
+	delays := backoff.Delays{First: 50 * time.Millisecond, Limit: time.Second}
 	for {
 		var st wire.AgentStatus
 		err := agentd.call(ctx, "GET", wire.PathStatus, nil, &st)
@@ -493,7 +493,7 @@ func (e *enrolling) awaitFirstCheckIn(ctx context.Context) error {
 			last = errors.New("no check-in yet")
 		}
 
-		err = pauses.Wait(ctx)
+		err = delays.Wait(ctx)
 		if errors.Is(err, context.DeadlineExceeded) {
 			return fault.New(fault.NotYet, "no_check", "the agent is running but has not checked in: %w", last).
 				WithHint("check that this machine can reach %s; agentd status shows details", e.planeURL)

@@ -27,9 +27,9 @@ import (
 const (
 	warnAfter       = time.Minute
 	warnAfterProbes = 2
-	// The pause between probes is a quarter of the time since the first failure, within these limits.
-	shortestPause = 20 * time.Second
-	longestPause  = 4 * time.Hour
+	// The delay between probes is a quarter of the time since the first failure, within these limits.
+	minProbeDelay = 20 * time.Second
+	maxProbeDelay = 4 * time.Hour
 	// pollInterval is how often the watcher checks whether a probe is due, while it has a suspicion.
 	pollInterval = 5 * time.Second
 )
@@ -54,7 +54,7 @@ type Watcher struct {
 type outage struct {
 	depot         depot.Location
 	began, probed time.Time
-	pause         time.Duration // from "probed" until the next probe
+	probeDelay    time.Duration // from "probed" until the next probe
 	probes        int
 }
 
@@ -71,14 +71,14 @@ func (w *Watcher) Warning() *wire.Blocker {
 // Note records the result of a request to a depot.
 func (w *Watcher) Note(at depot.Location, err error) { w.record(at, err, nil) }
 
-// Retry skips the current pause. Call it when new work needs the depot, because a user may just have fixed the network.
+// Retry skips the current delay. Call it when new work needs the depot, because a user may just have fixed the network.
 func (w *Watcher) Retry(at depot.Location) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.latest = at.URL
 	if w.outage != nil {
 		w.outage.depot = at
-		w.outage.pause = 0
+		w.outage.probeDelay = 0
 	}
 }
 
@@ -94,7 +94,7 @@ func (w *Watcher) record(at depot.Location, err error, probed *outage) {
 	case probed != nil:
 		probed.probes++
 		probed.probed = time.Now()
-		probed.pause = min(max(time.Since(probed.began)/4, shortestPause), longestPause)
+		probed.probeDelay = min(max(time.Since(probed.began)/4, minProbeDelay), maxProbeDelay)
 		if depot.ProxyForbids(err) || (probed.probes >= warnAfterProbes && time.Since(probed.began) >= warnAfter) {
 			w.warning = warningFor(at, err)
 		}
@@ -119,7 +119,7 @@ func (w *Watcher) suspect(at depot.Location) {
 	if w.outage != nil {
 		return
 	}
-	w.outage = &outage{depot: at, began: time.Now(), probed: time.Now(), pause: shortestPause}
+	w.outage = &outage{depot: at, began: time.Now(), probed: time.Now(), probeDelay: minProbeDelay}
 	select {
 	case w.suspected <- struct{}{}:
 	default:
@@ -149,7 +149,7 @@ func (w *Watcher) followOutage(ctx context.Context) {
 		o := *current
 		w.mu.Unlock()
 
-		if time.Since(o.probed) < o.pause || !w.CheckedInSince(o.probed) {
+		if time.Since(o.probed) < o.probeDelay || !w.CheckedInSince(o.probed) {
 			continue
 		}
 		if err := w.Probe(ctx, o.depot); ctx.Err() == nil {

@@ -105,7 +105,7 @@ func TestWarningBeginsAndEndsByItself(t *testing.T) { // R45
 	}
 }
 
-func TestNewWorkSkipsThePause(t *testing.T) {
+func TestNewWorkSkipsTheDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := failingFor(t, 24*time.Hour, 0)
 		time.Sleep(24 * time.Hour)

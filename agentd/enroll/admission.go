@@ -41,7 +41,7 @@ func Join(ctx context.Context, p *plane.Client, file *join.Admission, r Request)
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 
-	pauses := backoff.Pauses{First: time.Second, Limit: 15 * time.Second}
+	delays := backoff.Delays{First: time.Second, Limit: 15 * time.Second}
 	for tries := 0; ; tries++ {
 		failure := p.Rotate(ctx, first, request)
 		if failure == nil {
@@ -59,7 +59,7 @@ func Join(ctx context.Context, p *plane.Client, file *join.Admission, r Request)
 			r.Notice("%s", r.NetworkHint)
 		}
 
-		err := pauses.Wait(ctx)
+		err := delays.Wait(ctx)
 		if errors.Is(err, context.DeadlineExceeded) {
 			return nil, fault.New(fault.Unreachable, "plane_unreachable", "cannot join at %s: %w", file.Plane.URL, failure).
 				WithHint("run the same command again")

@@ -19,7 +19,7 @@ func (h *host) clockLag(ctx context.Context) time.Duration {
 		switch {
 		case err == nil && s.PlaneTime != nil:
 			return max(0, time.Until(s.PlaneTime.Time))
-		case err != nil, s.LastCheck != nil, s.Latched, pause(ctx, time.Second) != nil:
+		case err != nil, s.LastCheck != nil, s.Latched, sleep(ctx, time.Second) != nil:
 			return 0
 		}
 	}
@@ -49,7 +49,7 @@ func (c *conductor) awaitWindow(ctx context.Context) {
 
 	c.machine.say("the window %s has closed, so the command will wait for the next one", c.window)
 	for !open() && time.Now().Before(c.startBy) {
-		if pause(ctx, time.Minute/2) != nil {
+		if sleep(ctx, time.Minute/2) != nil {
 			return
 		}
 	}

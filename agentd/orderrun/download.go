@@ -24,7 +24,7 @@ const (
 	arrivedFile = shim.PhasesDir + "/.arrived"
 )
 
-// Each record of the progress causes a report to the plane. The first one follows after firstProgress. The pause is then
+// Each record of the progress causes a report to the plane. The first one follows after firstProgress. The delay is then
 // a quarter of the time that the download has taken, within the other two limits.
 const (
 	firstProgress    = 3 * time.Second
@@ -124,7 +124,7 @@ func recordProgress(dir string, size int64) (tell func(wire.OrderDownload), stop
 
 	recording.Go(func() {
 		began := time.Now()
-		for delay := firstProgress; pause(ctx, delay) == nil; delay = min(max(time.Since(began)/4, shortestProgress), longestProgress) {
+		for delay := firstProgress; sleep(ctx, delay) == nil; delay = min(max(time.Since(began)/4, shortestProgress), longestProgress) {
 			mu.Lock()
 			d := latest
 			mu.Unlock()

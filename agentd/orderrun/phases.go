@@ -139,7 +139,7 @@ func untilMoreStops(m machine, tolerated int) (_ context.Context, release func()
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		for pause(ctx, stopPollInterval) == nil {
+		for sleep(ctx, stopPollInterval) == nil {
 			look()
 		}
 	}()
@@ -150,8 +150,8 @@ func untilMoreStops(m machine, tolerated int) (_ context.Context, release func()
 	}
 }
 
-// pause returns after the time, or with the cause of the context's end. It does not count sleep.
-func pause(ctx context.Context, d time.Duration) error {
+// sleep returns after the time, or with the cause of the context's end. It does not count sleep.
+func sleep(ctx context.Context, d time.Duration) error {
 	select {
 	case <-ctx.Done():
 	case <-time.After(d):
@@ -234,7 +234,7 @@ func (c *conductor) notRun(ctx context.Context, code string, why error) {
 func (c *conductor) outlast(ctx context.Context, going func() bool) (calledOff bool) {
 	deadline := time.Now().Add(shutdownTimeout)
 	for going() {
-		if pause(ctx, shutdownPollInterval) != nil || time.Now().After(deadline) {
+		if sleep(ctx, shutdownPollInterval) != nil || time.Now().After(deadline) {
 			return false
 		}
 		calledOff = true

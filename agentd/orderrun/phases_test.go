@@ -153,7 +153,7 @@ func (k *kiosk) run(ctx context.Context, step string, limit time.Duration) shim.
 	}
 
 	var r shim.Result
-	pause(job, time.Second/2)
+	sleep(job, time.Second/2)
 	if does := map[string]func(context.Context) int{wire.PhaseScript: k.script, wire.PhaseVerify: k.verify, wire.PhaseUndo: k.undo,
 		stepCheck: k.check, wire.PhaseUndoVerify: k.previousCheck}[step]; does != nil {
 		r.Exit = does(job)
@@ -186,7 +186,7 @@ func (k *kiosk) forget(step string) { delete(k.results, step) }
 func (k *kiosk) reach(ctx context.Context) error {
 	k.op()
 	if k.offline != nil && k.offline() {
-		pause(ctx, 10*time.Second)
+		sleep(ctx, 10*time.Second)
 		return errors.New("no answer")
 	}
 	return nil
@@ -198,7 +198,7 @@ func (k *kiosk) runQuietly(ctx context.Context, step string, limit time.Duration
 
 func (k *kiosk) reachDepot(ctx context.Context) error {
 	if k.depotDown {
-		return pause(ctx, time.Hour)
+		return sleep(ctx, time.Hour)
 	}
 	return nil
 }

@@ -79,7 +79,7 @@ func (c *conductor) awaitInhibitors(ctx context.Context, deadline time.Time) (in
 			named = holders
 		}
 
-		if err := pause(ctx, shutdownPollInterval); err != nil {
+		if err := sleep(ctx, shutdownPollInterval); err != nil {
 			return false, err
 		}
 	}

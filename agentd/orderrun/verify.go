@@ -15,8 +15,8 @@ const (
 	// tryInterval is the time between the starts of two tries, and tryTimeout limits one try.
 	tryInterval = 5 * time.Second
 	tryTimeout  = time.Minute
-	// firstReachPause grows to tryInterval. It is short, because agentd opens its socket a moment after a boot.
-	firstReachPause = 250 * time.Millisecond
+	// firstReachDelay grows to tryInterval. It is short, because agentd opens its socket a moment after a boot.
+	firstReachDelay = 250 * time.Millisecond
 	// bootPollInterval is how often the carrier asks whether the boot has finished.
 	bootPollInterval = time.Second
 	// depotTimeout is how long the depot has for an answer.
@@ -129,7 +129,7 @@ func (c *conductor) awaitEndOfBoot(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, c.verifyTimeout()/2)
 	defer cancel()
 	for c.machine.booting() {
-		if err := pause(ctx, bootPollInterval); errors.Is(err, context.DeadlineExceeded) {
+		if err := sleep(ctx, bootPollInterval); errors.Is(err, context.DeadlineExceeded) {
 			c.machine.say("boot did not finish within %v; starting verification anyway", c.verifyTimeout()/2)
 			return
 		} else if err != nil {
@@ -153,7 +153,7 @@ func (c *conductor) disturbed(ctx context.Context) error {
 // reachBy returns nil as soon as the plane has answered.
 func (c *conductor) reachBy(ctx context.Context, deadline time.Time) error {
 	var failure error
-	for delay := firstReachPause; ; delay = min(2*delay, tryInterval) {
+	for delay := firstReachDelay; ; delay = min(2*delay, tryInterval) {
 		began := time.Now()
 		try, cancel := context.WithTimeout(ctx, min(time.Until(deadline), tryTimeout))
 		err := c.machine.reach(try)
@@ -163,7 +163,7 @@ func (c *conductor) reachBy(ctx context.Context, deadline time.Time) error {
 
 		cancel()
 		if err != nil {
-			pause(ctx, min(delay-time.Since(began), time.Until(deadline)))
+			sleep(ctx, min(delay-time.Since(began), time.Until(deadline)))
 		}
 
 		if disturbed := c.disturbed(ctx); disturbed != nil || err == nil {
@@ -181,7 +181,7 @@ func (c *conductor) passBy(ctx context.Context, deadline time.Time) error {
 		began := time.Now()
 		err := c.try(ctx, max(min(time.Until(deadline), tryTimeout), time.Second), false)
 		if err != nil {
-			pause(ctx, min(tryInterval-time.Since(began), time.Until(deadline)))
+			sleep(ctx, min(tryInterval-time.Since(began), time.Until(deadline)))
 		}
 		if disturbed := c.disturbed(ctx); disturbed != nil || err == nil {
 			return disturbed
@@ -201,7 +201,7 @@ func (c *conductor) soak(ctx context.Context) error {
 
 	start := time.Now()
 	for began := start; began.Sub(start) < length; {
-		if err := pause(ctx, min(tryInterval-time.Since(began), length-time.Since(start))); err != nil {
+		if err := sleep(ctx, min(tryInterval-time.Since(began), length-time.Since(start))); err != nil {
 			return err
 		}
 		began = time.Now()

@@ -17,14 +17,14 @@ import (
 	"fleet.example/fleet/core/system/durable"
 )
 
-// The pause between two looks at a running order is a twentieth of the time since its upload began, within these
+// The delay between two polls of a running order is a twentieth of the time since its upload began, within these
 // limits. A long order thus costs few objects, and a short one only one.
 const (
 	shortestLook = time.Second
 	longestLook  = time.Minute
 )
 
-// longestRetry is the longest pause after a failure.
+// longestRetry is the longest delay after a failure.
 const longestRetry = 5 * time.Minute
 
 // maxSilences is how often a Storage is used again after depot.ErrSilent.
@@ -44,7 +44,7 @@ type job struct {
 
 	checkpoint Checkpoint
 	ended      bool    // the session's output is complete
-	stuck      bool    // the retries have reached their longest pause
+	stuck      bool    // the retries have reached their longest delay
 	storage    Storage // nil until it is needed, and after a failure
 }
 
@@ -76,13 +76,13 @@ func (j *job) run(ctx context.Context) {
 // upload returns when the depot has everything, or when trying again is useless.
 func (j *job) upload(ctx context.Context) error {
 	began := time.Now()
-	retries := backoff.Pauses{First: time.Second, Limit: longestRetry}
+	retries := backoff.Delays{First: time.Second, Limit: longestRetry}
 	failing := false
 	silences := 0
 
-	pause := shortestLook
+	delay := shortestLook
 	for {
-		if err := j.wait(ctx, pause); err != nil {
+		if err := j.wait(ctx, delay); err != nil {
 			return err
 		}
 
@@ -98,7 +98,7 @@ func (j *job) upload(ctx context.Context) error {
 		case err == nil:
 			failing = false
 			retries.Reset()
-			pause = min(max(time.Since(began)/j.lookDivisor(), shortestLook), longestLook)
+			delay = min(max(time.Since(began)/j.lookDivisor(), shortestLook), longestLook)
 			continue
 		case j.PlaneNow().After(j.checkpoint.Depot.Until.Time):
 			return fmt.Errorf("%w: %w", errDeadline, err)
@@ -114,8 +114,8 @@ func (j *job) upload(ctx context.Context) error {
 		}
 
 		failing = true
-		pause = retries.Next()
-		j.stuck = pause == longestRetry
+		delay = retries.Next()
+		j.stuck = delay == longestRetry
 	}
 }
 
@@ -135,9 +135,9 @@ func hopeless(err error) bool {
 	return errors.Is(err, errRemoved)
 }
 
-// wait returns after the pause, or when the session ends.
-func (j *job) wait(ctx context.Context, pause time.Duration) error {
-	timer := time.NewTimer(pause)
+// wait returns after the delay, or when the session ends.
+func (j *job) wait(ctx context.Context, delay time.Duration) error {
+	timer := time.NewTimer(delay)
 	defer timer.Stop()
 
 	for {

@@ -24,18 +24,18 @@ var errSendFull = errors.New("the plane requested a full check-in")
 type shortForm struct {
 	isOpen atomic.Bool // the last response left its connection open
 
-	mu      sync.Mutex
-	offered bool             // the last check-in was accepted, by a plane that knows the short form
-	body    wire.ShortDigest // of that check-in
-	pause   int              // how many more check-ins are sent in full
+	mu            sync.Mutex
+	offered       bool             // the last check-in was accepted, by a plane that knows the short form
+	body          wire.ShortDigest // of that check-in
+	fullRemaining int              // how many more check-ins are sent in full
 }
 
 // use reports whether to try the short form for a check-in with this body.
 func (s *shortForm) use(body wire.ShortDigest) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.pause > 0 {
-		s.pause--
+	if s.fullRemaining > 0 {
+		s.fullRemaining--
 		return false
 	}
 	return s.offered && s.body == body
@@ -44,7 +44,7 @@ func (s *shortForm) use(body wire.ShortDigest) bool {
 func (s *shortForm) failed() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.pause = fullAfterFailure
+	s.fullRemaining = fullAfterFailure
 }
 
 // ended records the outcome of a check-in in either form.

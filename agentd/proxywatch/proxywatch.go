@@ -19,10 +19,10 @@ import (
 	"fleet.example/fleet/core/client/proxy"
 )
 
-// The pause between tests doubles within these limits. A proxy may lock an account after too many failed logins.
+// The delay between tests doubles within these limits. A proxy may lock an account after too many failed logins.
 const (
-	shortestPause = 15 * time.Second
-	longestPause  = 30 * time.Minute
+	minTestDelay = 15 * time.Second
+	maxTestDelay = 30 * time.Minute
 )
 
 // Watcher tests the proxy settings. After Init, it is safe for concurrent use, and only Run blocks.
@@ -58,7 +58,7 @@ func (w *Watcher) Suspect() {
 	signal(w.failed)
 }
 
-// Reset is like Failed, and skips the current pause. Call it when either setting may have changed.
+// Reset is like Failed, and skips the current delay. Call it when either setting may have changed.
 func (w *Watcher) Reset() { signal(w.reset) }
 
 func signal(c chan struct{}) {
@@ -78,15 +78,15 @@ func (w *Watcher) Run(ctx context.Context) {
 		case <-w.reset:
 		}
 
-		for pause, again := shortestPause, true; again; pause = min(2*pause, longestPause) {
+		for delay, again := minTestDelay, true; again; delay = min(2*delay, maxTestDelay) {
 			if again = w.test(ctx); !again {
-				pause = shortestPause // a failure that is not the proxy's fault must not cause a stream of tests
+				delay = minTestDelay // a failure that is not the proxy's fault must not cause a stream of tests
 			}
 
 			select {
 			case <-ctx.Done():
 				return
-			case <-time.After(pause):
+			case <-time.After(delay):
 			case <-w.reset:
 				again = true
 			}

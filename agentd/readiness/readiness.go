@@ -93,7 +93,7 @@ func (k *Keeper) Init() {
 func (k *Keeper) Run(ctx context.Context) { k.schedule(ctx, k.probe) }
 
 func (k *Keeper) schedule(ctx context.Context, probe func(context.Context)) {
-	retries := backoff.Pauses{First: firstRetry, Limit: ProbeInterval}
+	retries := backoff.Delays{First: firstRetry, Limit: ProbeInterval}
 	var done chan struct{}
 	for {
 		k.asked = done != nil

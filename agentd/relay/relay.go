@@ -124,7 +124,7 @@ func (m *relay) attend(ctx context.Context, end context.CancelCauseFunc) {
 	defer serving.Wait()
 
 	slots := make(chan struct{}, maxConnections)
-	pauses := backoff.Pauses{First: 100 * time.Millisecond, Limit: 3 * time.Second}
+	delays := backoff.Delays{First: 100 * time.Millisecond, Limit: 3 * time.Second}
 	giveUp := time.Now().Add(firstConnectTimeout)
 
 	arrived, logged := false, ""
@@ -145,11 +145,11 @@ func (m *relay) attend(ctx context.Context, end context.CancelCauseFunc) {
 				logged = err.Error()
 				fmt.Fprintf(m.log, "%s; trying again\n", logged)
 			}
-			pauses.Wait(ctx)
+			delays.Wait(ctx)
 			continue
 		}
 
-		pauses.Reset()
+		delays.Reset()
 		select {
 		case slots <- struct{}{}:
 		case <-ctx.Done():

@@ -26,7 +26,7 @@ func (m *Manager) dial(ctx context.Context, r *record) (net.Conn, error) {
 
 	dir := m.dirOf(r.ID)
 	asked := false
-	pauses := backoff.Pauses{First: time.Millisecond, Limit: 20 * time.Millisecond}
+	delays := backoff.Delays{First: time.Millisecond, Limit: 20 * time.Millisecond}
 	for {
 		nc, err := hello(ctx, r)
 		absent := errors.Is(err, fs.ErrNotExist)
@@ -42,7 +42,7 @@ func (m *Manager) dial(ctx context.Context, r *record) (net.Conn, error) {
 			}
 		}
 
-		if pauses.Wait(ctx) != nil {
+		if delays.Wait(ctx) != nil {
 			return nil, err
 		}
 	}

@@ -17,8 +17,8 @@ import (
 // The Manager gives it a new one, which appends to the same output.
 
 const (
-	// continuePause is the shortest time between two attempts to continue a session.
-	continuePause = 2 * time.Second
+	// continueDelay is the shortest time between two attempts to continue a session.
+	continueDelay = 2 * time.Second
 	// maxContinued is how often one agentd process continues a session. Without a boot in between, that is necessary only
 	// if something keeps killing the carrier.
 	maxContinued = 10
@@ -105,7 +105,7 @@ func (m *Manager) keepGoing(id string) {
 
 	warned := false
 	for shim.Unfinished(dir) {
-		if shim.StateOf(dir) == shim.Gone && time.Since(tried) >= continuePause {
+		if shim.StateOf(dir) == shim.Gone && time.Since(tried) >= continueDelay {
 			tried = time.Now()
 			switch err := m.continueOnce(id, continued); {
 			case err == nil:

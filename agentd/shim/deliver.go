@@ -19,10 +19,10 @@ import (
 
 // deliverTimeout is how long the command waits for clients to accept one output record. All clients share this time.
 // The short wait lets fast clients get their output straight from memory. After a client has timed out, the command
-// does not wait for it again until lagPause has passed, so slow connections barely delay the command.
+// does not wait for it again until lagRetryDelay has passed, so slow connections barely delay the command.
 const (
 	deliverTimeout = 20 * time.Millisecond
-	lagPause       = time.Second
+	lagRetryDelay  = time.Second
 )
 
 // writeSize is how many bytes of stored output are batched into one write to a client.
@@ -128,7 +128,7 @@ func (c *conn) deliver(framed []byte, at int64, end outputspool.Position, until 
 	select {
 	case o.lock <- struct{}{}:
 	default:
-		if time.Since(time.Unix(0, o.laggedAt.Load())) < lagPause {
+		if time.Since(time.Unix(0, o.laggedAt.Load())) < lagRetryDelay {
 			c.wakeSender()
 			return until
 		}

@@ -36,38 +36,38 @@ type scenario struct {
 	clients        []follower
 }
 
-// burst is output that is written at once, after a pause.
+// burst is output that is written at once, after a delay.
 type burst struct {
-	pause time.Duration
+	delay time.Duration
 	n     int
 }
 
-// follower is a client that connects after a pause. Each time it connects, it uses the next element of `links`.
+// follower is a client that connects after a delay. Each time it connects, it uses the next element of `links`.
 type follower struct {
-	pause time.Duration
+	delay time.Duration
 	fresh bool // it asks only for new output
 	links []link
 }
 
-// link describes how a simulated connection behaves. Its first slowReads reads are slow: each one waits for `pause`
+// link describes how a simulated connection behaves. Its first slowReads reads are slow: each one waits for `delay`
 // and returns at most maxRead bytes. The connection breaks after resetAfter bytes.
 type link struct {
-	pause      time.Duration
+	delay      time.Duration
 	maxRead    int
 	slowReads  int
 	resetAfter int
 }
 
 var (
-	pauses = rapid.SampledFrom([]time.Duration{0, 0, 0, time.Millisecond, deliverTimeout, lagPause, drainTimeout + time.Second})
+	delays = rapid.SampledFrom([]time.Duration{0, 0, 0, time.Millisecond, deliverTimeout, lagRetryDelay, drainTimeout + time.Second})
 	resets = rapid.OneOf(rapid.Just(math.MaxInt), rapid.IntRange(0, 300_000))
 	sizes  = rapid.SampledFrom([]int{1, 7, 100, 5000, outputspool.MaxRecord, 300_000})
 )
 
 func scenarios(r *rapid.T) scenario {
-	pieces := rapid.SliceOfN(rapid.Custom(func(r *rapid.T) burst { return burst{pauses.Draw(r, "pause"), sizes.Draw(r, "n")} }), 0, 12)
+	pieces := rapid.SliceOfN(rapid.Custom(func(r *rapid.T) burst { return burst{delays.Draw(r, "pause"), sizes.Draw(r, "n")} }), 0, 12)
 	links := rapid.SliceOfN(rapid.Custom(func(r *rapid.T) link {
-		return link{pauses.Draw(r, "pause"), sizes.Draw(r, "little"), rapid.IntRange(0, 20).Draw(r, "often"), resets.Draw(r, "whole")}
+		return link{delays.Draw(r, "pause"), sizes.Draw(r, "little"), rapid.IntRange(0, 20).Draw(r, "often"), resets.Draw(r, "whole")}
 	}), 0, 4)
 
 	c := scenario{
@@ -75,7 +75,7 @@ func scenarios(r *rapid.T) scenario {
 		waitForClients: rapid.Bool().Draw(r, "late"),
 		outs:           [2][]burst{pieces.Draw(r, "stdout"), pieces.Draw(r, "stderr")},
 		clients: rapid.SliceOfN(rapid.Custom(func(r *rapid.T) follower {
-			return follower{pauses.Draw(r, "pause"), rapid.Bool().Draw(r, "fresh"), links.Draw(r, "links")}
+			return follower{delays.Draw(r, "pause"), rapid.Bool().Draw(r, "fresh"), links.Draw(r, "links")}
 		}), 1, 4).Draw(r, "clients"),
 	}
 
@@ -104,7 +104,7 @@ func TestEachClientGetsEachByteOnce(t *testing.T) { // R34
 	})
 }
 
-// testTimeout is longer than all pauses together, in simulated time.
+// testTimeout is longer than all delays together, in simulated time.
 const testTimeout = 24 * time.Hour
 
 // run plays the scenario and returns what went wrong.
@@ -162,7 +162,7 @@ func (c *scenario) run(dir string) error {
 func (s *session) write(stream byte, pieces []burst) {
 	at := 0
 	for _, p := range pieces {
-		time.Sleep(p.pause)
+		time.Sleep(p.delay)
 		for left := p.n; left > 0; {
 			data := make([]byte, min(left, maxBatch*outputspool.MaxRecord))
 			for i := range data {
@@ -248,7 +248,7 @@ type machine struct {
 
 // follow runs one client until the session ends.
 func (h *machine) follow(ctx context.Context, f follower) (*received, error) {
-	time.Sleep(f.pause)
+	time.Sleep(f.delay)
 	s := &received{}
 	from := int64(0)
 	if f.fresh {
@@ -380,7 +380,7 @@ type slowConn struct {
 func newSlowConn(c net.Conn, w link, torn *int) *slowConn {
 	l := &slowConn{Conn: c, link: w, breaks: torn, inFlight: make(chan []byte, 4), closed: make(chan struct{})}
 	// Count a connection this slow as broken, because the session host closes it before the handshake is complete.
-	if time.Duration(w.slowReads)*w.pause >= helloTimeout {
+	if time.Duration(w.slowReads)*w.delay >= helloTimeout {
 		*torn++
 	}
 
@@ -406,7 +406,7 @@ func newSlowConn(c net.Conn, w link, torn *int) *slowConn {
 func (l *slowConn) Read(p []byte) (int, error) {
 	if l.slowReads > 0 {
 		l.slowReads--
-		time.Sleep(l.pause)
+		time.Sleep(l.delay)
 		p = p[:min(len(p), l.maxRead)]
 	}
 

@@ -18,7 +18,7 @@ import (
 const (
 	// survivorsAfter is how long a process may take to die after SIGKILL before it counts as a survivor.
 	survivorsAfter = 2 * time.Second
-	// SIGKILL is repeated, because a process can fork while it is looked for. The pause grows from firstRepeat to
+	// SIGKILL is repeated, because a process can fork while it is looked for. The delay grows from firstRepeat to
 	// lastRepeat.
 	firstRepeat = 20 * time.Millisecond
 	lastRepeat  = 5 * time.Second
@@ -178,7 +178,7 @@ func (j *job) wait(from signals, limit time.Duration, report func(progress)) (_ 
 	var reported progress
 	var warned time.Time // when the session host itself got SIGTERM
 	for {
-		now, pause, over := j.advance()
+		now, delay, over := j.advance()
 		if over && now.cause == "" && (len(from.terms) > 0 || time.Since(warned) < shutdownTakes) {
 			now.cause = wire.OrderShutDown
 		}
@@ -191,8 +191,8 @@ func (j *job) wait(from signals, limit time.Duration, report func(progress)) (_ 
 		if over {
 			return *j.exit, now.cause
 		}
-		if pause > 0 {
-			again = time.After(pause)
+		if delay > 0 {
+			again = time.After(delay)
 		}
 
 		select {
@@ -211,9 +211,9 @@ func (j *job) wait(from signals, limit time.Duration, report func(progress)) (_ 
 	}
 }
 
-// advance reaps the processes that have ended, and sends the signals that are due. If `pause` is not 0, it must be
+// advance reaps the processes that have ended, and sends the signals that are due. If `delay` is not 0, it must be
 // called again after that time.
-func (j *job) advance() (_ progress, pause time.Duration, over bool) {
+func (j *job) advance() (_ progress, delay time.Duration, over bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 

@@ -17,8 +17,8 @@ import (
 const (
 	// checkpointInterval is the least output between two checkpoints, in bytes.
 	checkpointInterval = 8 << 10
-	// redrawPause is how long a program has to notice a change of the size.
-	redrawPause = 100 * time.Millisecond
+	// redrawDelay is how long a program has to notice a change of the size.
+	redrawDelay = 100 * time.Millisecond
 	// alertSeenWindow is how long after a keystroke an alert counts as seen, such as the bell of a failed completion.
 	alertSeenWindow = time.Second
 	// maxMarks limits terminal.marks while a window is being dragged to another size.
@@ -208,7 +208,7 @@ func (t *terminal) redraw() {
 
 	t.shrunk = true
 	t.setSize(windowSize{t.size.rows - 1, t.size.cols})
-	time.AfterFunc(redrawPause, func() { // after the session's end, the file is closed and nothing happens
+	time.AfterFunc(redrawDelay, func() { // after the session's end, the file is closed and nothing happens
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.shrunk = false

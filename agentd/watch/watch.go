@@ -22,8 +22,8 @@ const (
 	maxWatches = 32
 	// resumeTimeout is how long a watch keeps running after losing its reader, so that the client can reconnect.
 	resumeTimeout = 2 * time.Minute
-	// restartPause is the delay before retrying a scan that lost events while it was still listing the tree.
-	restartPause = 500 * time.Millisecond
+	// restartDelay is the delay before retrying a scan that lost events while it was still listing the tree.
+	restartDelay = 500 * time.Millisecond
 	// existsInterval is how often to check whether the watched directory still exists. The watch
 	// keeps the directory open, and not every system reports the removal of an open directory.
 	existsInterval = time.Second
@@ -264,7 +264,7 @@ func (w *watch) run(ctx context.Context, first scan, lost bool) {
 			if !t.ready {
 				select {
 				case <-ctx.Done():
-				case <-time.After(restartPause):
+				case <-time.After(restartDelay):
 				}
 			}
 		default:

@@ -54,7 +54,7 @@
 //     then waits 10 and 100 minutes, because a proxy can hide the progress.
 //   - The built-in depot keeps the beginning of an object for three days, or until it restarts. These beginnings can
 //     take an eighth of its size in addition.
-//   - After a failed upload, a machine pauses from a second to five minutes. At a submission, fleet waits 5 seconds for
+//   - After a failed upload, a machine waits from a second to five minutes. At a submission, fleet waits 5 seconds for
 //     the depot.
 //   - Machines compress each object of output and of fetched files from 4 KiB on, if that saves a tenth and all readers
 //     can read it. fleet does the same with the files of a batch or a release.

@@ -34,7 +34,7 @@ func passing(err error) bool {
 // persist repeats an attempt until it succeeds, the depot gives a final answer, or no attempt has made progress for as
 // long as stallTimeout. After progress, the next attempt follows at once.
 func persist(ctx context.Context, stallTimeout time.Duration, attempt func() error) error {
-	pauses := backoff.Pauses{First: 250 * time.Millisecond, Limit: 30 * time.Second}
+	delays := backoff.Delays{First: 250 * time.Millisecond, Limit: 30 * time.Second}
 	var deadline time.Time
 	for {
 		err := attempt()
@@ -46,8 +46,8 @@ func persist(ctx context.Context, stallTimeout time.Duration, attempt func() err
 		case !passing(err) || ctx.Err() != nil || time.Now().After(deadline):
 			return err
 		case Progressed(err):
-			pauses.Reset()
-		case pauses.Wait(ctx) != nil:
+			delays.Reset()
+		case delays.Wait(ctx) != nil:
 			return ctx.Err()
 		}
 	}

@@ -15,7 +15,7 @@ var start = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 // exceed the figure in the package comment.
 func TestGuessedCodesPerHourMatchPackageComment(t *testing.T) { // R7
 	const claimed = 7.5e-8
-	for _, pause := range []time.Duration{0, time.Millisecond, 7 * time.Second, 179 * time.Second, time.Hour - time.Nanosecond} {
+	for _, delay := range []time.Duration{0, time.Millisecond, 7 * time.Second, 179 * time.Second, time.Hour - time.Nanosecond} {
 		var g Guesses
 		var tried []time.Time
 		for now := start; now.Sub(start) < 24*time.Hour && len(tried) < 10000; {
@@ -32,7 +32,7 @@ func TestGuessedCodesPerHourMatchPackageComment(t *testing.T) { // R7
 			if len(g) > MaxWrong {
 				t.Fatalf("%d guesses are kept", len(g))
 			}
-			now = now.Add(pause)
+			now = now.Add(delay)
 		}
 
 		most := 0
@@ -48,9 +48,9 @@ func TestGuessedCodesPerHourMatchPackageComment(t *testing.T) { // R7
 
 		odds := float64(most) * MaxPending / math.Pow(2, Bits)
 		if most > MaxWrong || odds > claimed {
-			t.Errorf("every %s: %d codes within an hour, odds %.2g", pause, most, odds)
+			t.Errorf("every %s: %d codes within an hour, odds %.2g", delay, most, odds)
 		}
-		t.Logf("every %s: at most %d codes within an hour, odds %.2g", pause, most, odds)
+		t.Logf("every %s: at most %d codes within an hour, odds %.2g", delay, most, odds)
 	}
 }
 

@@ -207,7 +207,7 @@ func TestExistingProgramGetsEachMachineAndBacksOffAsAWhole(t *testing.T) {
 		p.expect(13 * time.Minute)
 
 		p.locked(func() {
-			if p.attempts > 11 { // two at first, and one after each pause
+			if p.attempts > 11 { // two at first, and one after each delay
 				t.Errorf("%d attempts in 13 minutes, want at most 11", p.attempts)
 			}
 			p.offline = false

@@ -5,12 +5,12 @@ import "time"
 // The Notifier cannot ask whether the receiver is down or only rejects some messages, so one timer serves both cases:
 //
 //   - A new message is sent immediately. Messages that failed are retried together when the timer fires.
-//   - Once two new messages in a row have failed, the receiver counts as down until it accepts one. Each pause then allows
+//   - Once two new messages in a row have failed, the receiver counts as down until it accepts one. Each delay then allows
 //     one new message, and otherwise the retry that has waited longest.
 
 const (
-	// longestPause limits the timer, in rounds. A retry can take two more rounds to start, which makes two minutes.
-	longestPause = 10
+	// maxDelayRounds limits the timer, in rounds. A retry can take two more rounds to start, which makes two minutes.
+	maxDelayRounds = 10
 	// downAfter is how many new messages must fail in a row before the receiver counts as down.
 	downAfter = 2
 	// A message is dropped when it has failed for keepRounds (over eleven hours), and at least minAttempts times.
@@ -31,10 +31,10 @@ func (d *delivery) isDropped(round time.Duration) bool {
 
 // retryTimer decides which messages may be sent.
 type retryTimer struct {
-	pause       time.Duration
+	delay       time.Duration
 	until       time.Time
 	newFailures int  // of new messages, since the last success
-	probed      bool // a new message has failed in this pause
+	probed      bool // a new message has failed in this delay
 
 	// Failures are numbered, and the following fields hold such numbers.
 	failures    int64 // the latest
@@ -76,18 +76,18 @@ func (t *retryTimer) failedInThisRound(d *delivery) bool { return d.lastFailure 
 
 func (t *retryTimer) noteSuccess() {
 	t.newFailures = 0
-	t.pause = 0
+	t.delay = 0
 }
 
 func (t *retryTimer) noteFailure(d *delivery, round time.Duration) {
 	now := time.Now()
 	isNew := d.failures == 0
 	hasFired := !now.Before(t.until)
-	if hasFired || t.pause == 0 {
-		t.pause = min(2*max(t.pause, round), longestPause*round)
+	if hasFired || t.delay == 0 {
+		t.delay = min(2*max(t.delay, round), maxDelayRounds*round)
 	}
-	if hasFired || !isNew { // the pause follows the last retry, so that retries that time out leave room for other messages
-		t.until = now.Add(t.pause)
+	if hasFired || !isNew { // the delay follows the last retry, so that retries that time out leave room for other messages
+		t.until = now.Add(t.delay)
 	}
 
 	if isNew {

@@ -81,7 +81,7 @@
 // checks in from its old boot after 20 minutes, the shutdown was cancelled. In a batch without pacing, a machine that
 // powers off is not awaited.
 //
-// The machines of a SmallBatch poll after they claim an order, and again after they finish it. The pause starts at 2 seconds,
+// The machines of a SmallBatch poll after they claim an order, and again after they finish it. The delay starts at 2 seconds,
 // and grows to 5 for a user at a terminal, or to 12 for a script or a command with --no-input.
 //
 // # Taken IDs

@@ -20,7 +20,7 @@ import (
 
 const (
 	roundInterval    = time.Second
-	minRoundInterval = 50 * time.Millisecond // minimum pause between rounds, so Refresh calls cannot flood the store
+	minRoundInterval = 50 * time.Millisecond // minimum delay between rounds, so Refresh calls cannot flood the store
 	trustFor         = 10 * time.Second      // how long a replica keeps serving after its last successful round
 	listedFor        = time.Hour             // how long planed status lists a replica after its last report
 

@@ -96,14 +96,14 @@ type SharedSetting interface {
 
 // Engine drives the rotation of one kind of material on this replica, following the State in the store.
 type Engine struct {
-	Kind     string
-	Store    Store
-	Material SharedSetting
-	Replica  string               // this replica's ID
-	Flat     func() time.Duration // how long the old version must go unused before it is rejected; exceeds the longest check-in interval
-	Pause    time.Duration        // delay between calls to Pass while a rotation is running
-	Log      hclog.Logger
-	Now      func() time.Time
+	Kind      string
+	Store     Store
+	Material  SharedSetting
+	Replica   string               // this replica's ID
+	Flat      func() time.Duration // how long the old version must go unused before it is rejected; exceeds the longest check-in interval
+	PassDelay time.Duration        // delay between calls to Pass while a rotation is running
+	Log       hclog.Logger
+	Now       func() time.Time
 
 	kick chan struct{}
 
@@ -196,7 +196,7 @@ func (e *Engine) Run(ctx context.Context) {
 		running := e.Pass(ctx)
 		wait := idleInterval
 		if running {
-			wait = max(e.Pause, min(4*time.Since(began), reportInterval)) // back off after a slow pass, to limit load on the store
+			wait = max(e.PassDelay, min(4*time.Since(began), reportInterval)) // back off after a slow pass, to limit load on the store
 		} else if e.Problem() != "" {
 			wait = time.Second // the state could not be read
 		}

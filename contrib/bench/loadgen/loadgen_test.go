@@ -119,7 +119,7 @@ func silence(r *run, ctx context.Context) error {
 	defer r.swarm.Boot(0)
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
-	for pause(ctx, 100*time.Millisecond) == nil {
+	for sleep(ctx, 100*time.Millisecond) == nil {
 		if m, _ := r.client.Machine(ctx, r.id(0)); m.Presence == wire.Absent {
 			return r.look(ctx)
 		}

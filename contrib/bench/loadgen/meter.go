@@ -109,7 +109,7 @@ func (r *run) record(ctx context.Context, began time.Time) (all []sample) {
 	last := began
 	plane, database := r.site.usage()
 	for ended := false; !ended; {
-		ended = pause(ctx, time.Until(last.Add(r.interval/samplesPerInterval))) != nil
+		ended = sleep(ctx, time.Until(last.Add(r.interval/samplesPerInterval))) != nil
 		s, now := r.meter.take(), time.Now()
 		p, d := r.site.usage()
 		s.AtS, s.LengthS = now.Sub(began).Seconds(), now.Sub(last).Seconds()

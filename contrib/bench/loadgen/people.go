@@ -65,7 +65,7 @@ func (r *run) look(ctx context.Context) error {
 }
 
 func (r *run) watch(ctx context.Context) {
-	for pause(ctx, r.interval/samplesPerInterval/3) == nil {
+	for sleep(ctx, r.interval/samplesPerInterval/3) == nil {
 		r.look(ctx)
 	}
 }
@@ -82,7 +82,7 @@ func (r *run) assign(ctx context.Context) {
 	for i := 0; ctx.Err() == nil; i++ {
 		next := time.Now().Add(interval)
 		r.give(ctx, tasks[i%len(tasks)]) // the report counts the failures
-		pause(ctx, time.Until(next))
+		sleep(ctx, time.Until(next))
 	}
 }
 

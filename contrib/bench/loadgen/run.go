@@ -59,7 +59,7 @@ func play(ctx context.Context, o options, s scenario, progress io.Writer) (_ *re
 	}
 	defer r.swarm.Stop()
 
-	pause(ctx, r.interval)
+	sleep(ctx, r.interval)
 	rep := &report{Scenario: s.name, Machines: r.machines, Replicas: r.replicas, Shared: r.shared, IntervalS: r.interval.Seconds()}
 	if err := r.settle(ctx, rep); err != nil {
 		return nil, err
@@ -105,7 +105,7 @@ func (r *run) measure(ctx context.Context, s scenario, rep *report) error {
 	wg.Go(func() { rep.Samples = r.record(ctx, began) })
 	wg.Go(func() { r.watch(ctx) })
 	wg.Go(func() { r.assign(ctx) })
-	if err := pause(ctx, r.interval); err != nil {
+	if err := sleep(ctx, r.interval); err != nil {
 		return err
 	}
 
@@ -115,7 +115,7 @@ func (r *run) measure(ctx context.Context, s scenario, rep *report) error {
 	}
 
 	rep.EventEndS = time.Since(began).Seconds()
-	if err := pause(ctx, time.Duration(r.intervals)*r.interval); err != nil {
+	if err := sleep(ctx, time.Duration(r.intervals)*r.interval); err != nil {
 		return err
 	}
 
@@ -128,7 +128,7 @@ func (r *run) measure(ctx context.Context, s scenario, rep *report) error {
 // progress, it gives up and records in rep how many are unfinished.
 func (r *run) settle(ctx context.Context, rep *report) error {
 	stallTimeout, least := 3*r.interval+2*time.Minute, math.MaxInt
-	for end := time.Now().Add(stallTimeout); ; pause(ctx, max(time.Second, r.interval/5)) {
+	for end := time.Now().Add(stallTimeout); ; sleep(ctx, max(time.Second, r.interval/5)) {
 		rep.Wrong.Unfinished, rep.MutualTLS = len(r.orders), 0
 		_, err := r.client.EachMachine(ctx, wire.MachineFilter{}, func(m wire.Machine, _ int) error {
 			if m.Credential.Generation < 2 || m.Credential.NextPending || m.Requests.Rotate != nil || m.Requests.Logs != nil {

@@ -25,7 +25,7 @@ var scenarios = []scenario{
 
 func (r *run) interrupt(ctx context.Context, d time.Duration) error {
 	r.site.kill()
-	if err := pause(ctx, d); err != nil {
+	if err := sleep(ctx, d); err != nil {
 		return err
 	}
 	return r.site.start(ctx)
@@ -34,7 +34,7 @@ func (r *run) interrupt(ctx context.Context, d time.Duration) error {
 func (r *run) reboot(ctx context.Context) error {
 	r.swarm.Stop()
 	r.swarm.Boot(r.interval / 10)
-	return pause(ctx, r.interval/10)
+	return sleep(ctx, r.interval/10)
 }
 
 func (r *run) rotateAll(ctx context.Context) error { return r.rotate(ctx, r.machines, "") }
@@ -42,10 +42,10 @@ func (r *run) rotateAll(ctx context.Context) error { return r.rotate(ctx, r.mach
 func (r *run) slowDown(ctx context.Context) error {
 	r.site.proxy.Delay(r.delay)
 	defer r.site.proxy.Heal()
-	return pause(ctx, 3*r.interval)
+	return sleep(ctx, 3*r.interval)
 }
 
-func pause(ctx context.Context, d time.Duration) error {
+func sleep(ctx context.Context, d time.Duration) error {
 	select {
 	case <-ctx.Done():
 	case <-time.After(d):

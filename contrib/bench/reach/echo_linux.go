@@ -14,7 +14,7 @@ import (
 
 const (
 	manyStrokes = 501
-	// keystrokeDelay is the pause after a keystroke. In this time, both sides finish their work on
+	// keystrokeDelay is the delay after a keystroke. In this time, both sides finish their work on
 	// the keystroke, so that the work does not slow down the next measurement.
 	keystrokeDelay = 10 * time.Millisecond
 )

@@ -21,7 +21,7 @@ const (
 	notices        = 201
 	burstOf        = 100_000
 	watchLimit     = 5 * time.Minute
-	noticeInterval = 20 * time.Millisecond // pause after a change, so that both sides finish their work on it
+	noticeInterval = 20 * time.Millisecond // delay after a change, so that both sides finish their work on it
 )
 
 // watches measures the time until a change on a host is reported on this machine, for single

@@ -32,9 +32,9 @@ func Migrate(ctx context.Context, binary, dir, dsn string) (file string, err err
 // busy computer.
 func Retry(ctx context.Context, f func() error) error {
 	err := f()
-	pauses := backoff.Pauses{First: time.Second, Limit: 8 * time.Second}
+	delays := backoff.Delays{First: time.Second, Limit: 8 * time.Second}
 	for n := 1; n < 5 && err != nil; n++ {
-		if pauses.Wait(ctx) != nil {
+		if delays.Wait(ctx) != nil {
 			return err
 		}
 		err = f()

@@ -30,9 +30,9 @@ const (
 	columns               = 112
 	charWidth, lineHeight = 7.8, 17 // in pixels
 	margin                = 16
-	// Pauses between lines are clamped to this range.
-	shortestPause, longestPause = 250 * time.Millisecond, 1500 * time.Millisecond
-	finalPause                  = 8 * time.Second
+	// Delays between lines are clamped to this range.
+	minDelay, maxDelay = 250 * time.Millisecond, 1500 * time.Millisecond
+	finalDelay         = 8 * time.Second
 )
 
 type line struct {
@@ -87,9 +87,9 @@ func record(input io.Reader) (lines []line, err error) {
 		switch {
 		case comments == 1: // the first scene is visible from the start, so that the image never opens blank
 		case isComment:
-			at += longestPause
+			at += maxDelay
 		default:
-			at += min(max(time.Since(previous), shortestPause), longestPause)
+			at += min(max(time.Since(previous), minDelay), maxDelay)
 		}
 
 		previous = time.Now()
@@ -111,7 +111,7 @@ func record(input io.Reader) (lines []line, err error) {
 
 // draw returns an image that shows all lines if the viewer does not animate it.
 func draw(lines []line) string {
-	total := lines[len(lines)-1].at + finalPause
+	total := lines[len(lines)-1].at + finalDelay
 	var svg strings.Builder
 	fmt.Fprintf(&svg, `<svg xmlns="http://www.w3.org/2000/svg" width="%.0f" height="%d" font-family="monospace" font-size="13" xml:space="preserve">`+"\n",
 		columns*charWidth+2*margin, len(lines)*lineHeight+2*margin)

@@ -74,8 +74,8 @@ func BenchmarkFurtherOrder(b *testing.B) {
 
 	var longest time.Duration
 	for b.Loop() {
-		for _, pauseMS := range []time.Duration{0, 300, 1100, 2100, 4700, 9000, 19000} {
-			time.Sleep(pauseMS * time.Millisecond)
+		for _, delayMS := range []time.Duration{0, 300, 1100, 2100, 4700, 9000, 19000} {
+			time.Sleep(delayMS * time.Millisecond)
 			mark := filepath.Join(b.TempDir(), "started")
 			submitted := time.Now()
 			w.must("fleet", "run", "box", "--sign-key", w.key, "--", "touch", mark)

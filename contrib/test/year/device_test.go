@@ -117,7 +117,7 @@ func (d *device) switchOn(n *network) {
 
 	running.Go(func() {
 		for d.id() == "" && d.join(ctx) != nil {
-			if !pause(ctx, 30*time.Second) {
+			if !sleep(ctx, 30*time.Second) {
 				return
 			}
 		}
@@ -138,8 +138,8 @@ func (d *device) switchOff() {
 	}
 }
 
-// pause returns false if the context has ended.
-func pause(ctx context.Context, d time.Duration) bool {
+// sleep returns false if the context has ended.
+func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():
 	case <-time.After(d):

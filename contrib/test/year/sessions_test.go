@@ -128,7 +128,7 @@ func (b *boot) runSession(s *session) {
 	}
 
 	build, err := b.download(s)
-	if !pause(b.ctx, 500*time.Millisecond) {
+	if !sleep(b.ctx, 500*time.Millisecond) {
 		return
 	}
 

@@ -237,7 +237,7 @@ func awaitFirstCheckIn(ctx context.Context, plane keyring.Admitter, m wire.Machi
 	plane.Call.Notef("waiting for %s to check in before sending its releases", m.Name)
 	ctx, cancel := context.WithTimeout(ctx, firstCheckInTimeout)
 	defer cancel()
-	for ; ctx.Err() == nil; pause(ctx, time.Second) {
+	for ; ctx.Err() == nil; sleep(ctx, time.Second) {
 		if now, err := plane.Machine(ctx, m.ID); err == nil && now.Presence != wire.Never {
 			return
 		}

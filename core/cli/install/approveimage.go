@@ -379,7 +379,7 @@ func (a *approval) awaitCheckIns(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, arrivalWait)
 	defer cancel()
 
-	for ; ctx.Err() == nil; pause(ctx, time.Second) {
+	for ; ctx.Err() == nil; sleep(ctx, time.Second) {
 		all := true
 		for i, did := range a.doc.Admitted {
 			if !did.CheckedIn {
@@ -394,7 +394,7 @@ func (a *approval) awaitCheckIns(ctx context.Context) {
 	}
 }
 
-func pause(ctx context.Context, d time.Duration) {
+func sleep(ctx context.Context, d time.Duration) {
 	select {
 	case <-ctx.Done():
 	case <-time.After(d):

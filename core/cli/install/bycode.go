@@ -20,11 +20,11 @@ import (
 // plane admits the machine when a logged-in user approves that code (R7). Every machine is therefore
 // still admitted by a logged-in user (R8).
 type byCode struct {
-	client *planeclient.Client
-	call   *command.Call
-	pause  func() // removes the progress line before a message
-	report wire.EnrollReport
-	got    wire.EnrollPollAnswer
+	client        *planeclient.Client
+	call          *command.Call
+	clearProgress func() // removes the progress line before a message
+	report        wire.EnrollReport
+	got           wire.EnrollPollAnswer
 }
 
 // withoutSession returns the selected plane and an unauthenticated client, so that an install can be approved with a
@@ -61,7 +61,7 @@ func (b *byCode) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnsw
 	approve := "fleet approve "
 	b.got, err = planeclient.AwaitApproval(ctx, b.client, planeclient.ApprovalRequest{Installation: installation, Credential: credential, Report: b.report,
 		Show: func(a wire.EnrollAnswer) {
-			b.pause()
+			b.clearProgress()
 			args := []string{a.Code}
 			if r.Name != "" {
 				args = append(args, "--name", r.Name)
@@ -76,7 +76,7 @@ func (b *byCode) Admit(ctx context.Context, r wire.AdmitRequest) (wire.AdmitAnsw
 			b.call.Notef("code  %s   (or: %s%s)", a.Code, approve, strings.Join(args, " "))
 			b.call.Notef("The code is valid for %d minutes. Waiting …", int(a.ExpiresS/60))
 		},
-		Notice: func(format string, args ...any) { b.pause(); b.call.Notef(format, args...) }})
+		Notice: func(format string, args ...any) { b.clearProgress(); b.call.Notef(format, args...) }})
 	if errors.Is(err, planeclient.ErrNoApprovals) {
 		return wire.AdmitAnswer{}, fault.New(fault.NeedPerson, wire.CodeLoginRequired, "the plane accepts approval requests only with a gate token").
 			WithHint("log in with fleet login %s, or copy an artifact to the machine and run agentd enroll --gate-token-file FILE there",

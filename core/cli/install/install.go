@@ -280,7 +280,7 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 		progress.Silence()
 	}
 	if !loggedIn {
-		installer.Plane = &byCode{client: client, call: c.Call, pause: progress.Done}
+		installer.Plane = &byCode{client: client, call: c.Call, clearProgress: progress.Done}
 	}
 	if c.Interactive() && !c.WantsJSON() {
 		installer.Ask = progress.Ask(c.Call)

@@ -24,14 +24,14 @@ import (
 // question prints the given lines, the last of which is a prompt, and waits for a yes or no answer.
 type question func(ctx context.Context, lines ...string) (bool, error)
 
-// asker returns a function that calls pause() and then prompts the user. It returns nil if the
+// asker returns a function that calls beforePrompt() and then prompts the user. It returns nil if the
 // command must not prompt. "yes" is the value of --yes.
-func asker(c *command.Call, yes bool, pause func()) question {
+func asker(c *command.Call, yes bool, beforePrompt func()) question {
 	if !c.Interactive() || c.WantsJSON() || yes {
 		return nil
 	}
 	return func(ctx context.Context, lines ...string) (bool, error) {
-		pause()
+		beforePrompt()
 		for _, l := range lines[:len(lines)-1] {
 			c.Notef("%s", l)
 		}

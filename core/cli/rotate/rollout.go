@@ -22,7 +22,7 @@ import (
 const (
 	// rolloutWait is the default value for --timeout.
 	rolloutWait = 15 * time.Minute
-	// rolloutPoll is the pause between two requests for the state of a rotation.
+	// rolloutPoll is the delay between two requests for the state of a rotation.
 	rolloutPoll = time.Second
 )
 

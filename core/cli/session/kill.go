@@ -91,12 +91,12 @@ func awaitEnd(ctx context.Context, agent *reach.Agent, session *wire.Session) *w
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 
-	pauses := backoff.Pauses{First: 10 * time.Millisecond, Limit: 200 * time.Millisecond}
+	delays := backoff.Delays{First: 10 * time.Millisecond, Limit: 200 * time.Millisecond}
 	for session.State == wire.SessionRunning {
 		select {
 		case <-ctx.Done():
 			return session
-		case <-time.After(pauses.Next()):
+		case <-time.After(delays.Next()):
 		}
 		if now, err := agent.Session(ctx, session.ID); err == nil {
 			session = now

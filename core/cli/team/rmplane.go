@@ -215,8 +215,8 @@ func (r *removeOptions) restoreLabels(ctx context.Context, c *factory.Call, p *l
 // reportsTimeout is how long fleet waits for the reports of machines that have just changed their signers.
 const reportsTimeout = 20 * time.Second
 
-// reportPause is the time between two requests for those reports.
-const reportPause = 500 * time.Millisecond
+// reportPollDelay is the time between two requests for those reports.
+const reportPollDelay = 500 * time.Millisecond
 
 // awaitRemains returns where the removed keys are still accepted. Machines report their signers a few seconds after a
 // change, so it first waits for reports from those that just received the member list.
@@ -231,7 +231,7 @@ func (r *removeOptions) awaitReports(ctx context.Context, find func() (team.Rema
 		if r.Since.IsZero() { // otherwise the list can also have removed the users whom a thief had added
 			remains.FormerKeys = slices.DeleteFunc(remains.FormerKeys, func(key team.FormerKey) bool { return key.Person != r.Name })
 		}
-		if err != nil || !r.expectsReport(remains) || time.Now().After(end) || !backoff.Sleep(ctx, reportPause) {
+		if err != nil || !r.expectsReport(remains) || time.Now().After(end) || !backoff.Sleep(ctx, reportPollDelay) {
 			return remains, err
 		}
 	}

@@ -61,7 +61,7 @@ func (p *persistent) run(ctx context.Context, once func() (useful bool, err erro
 			return err
 		}
 
-		if err := back.pauses.Wait(ctx); err != nil {
+		if err := back.delays.Wait(ctx); err != nil {
 			return err
 		}
 	}

@@ -112,12 +112,12 @@ func busy(err error) bool {
 	return refused && refusal.Status != http.StatusNotImplemented && (refusal.Status >= 500 || refusal.Passing())
 }
 
-// Retry makes up to five attempts while the bucket is busy. Its pauses fit into depot.ReserveTimeout.
+// Retry makes up to five attempts while the bucket is busy. Its delays fit into depot.ReserveTimeout.
 func Retry(ctx context.Context, attempt func() error) error {
-	pauses := backoff.Pauses{First: 100 * time.Millisecond, Limit: time.Second}
+	delays := backoff.Delays{First: 100 * time.Millisecond, Limit: time.Second}
 	for left := 4; ; left-- {
 		err := attempt()
-		if !busy(err) || left == 0 || pauses.Wait(ctx) != nil {
+		if !busy(err) || left == 0 || delays.Wait(ctx) != nil {
 			return err
 		}
 	}

@@ -158,7 +158,7 @@ func Release(data string) error { return os.Remove(filepath.Join(data, File)) }
 const waitTimeout = 2 * time.Minute
 
 // Wait calls try() every second while another process holds the lock, for up to two minutes. It calls waiting()
-// once, before the first pause.
+// once, before the first delay.
 func Wait(ctx context.Context, try func() error, waiting func()) error {
 	end := time.Now().Add(waitTimeout)
 	for attempt := 1; ; attempt++ {

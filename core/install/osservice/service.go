@@ -309,7 +309,7 @@ func (s *Service) AwaitRunning(ctx context.Context) error {
 	defer cancel()
 
 	var st sdk.Status
-	pauses := backoff.Pauses{First: 50 * time.Millisecond, Limit: time.Second}
+	delays := backoff.Delays{First: 50 * time.Millisecond, Limit: time.Second}
 	for {
 		now, err := s.Manager.Status(ctx, s.Host, s.Spec)
 		if err == nil { // keep the previous status if this call has timed out
@@ -325,6 +325,6 @@ func (s *Service) AwaitRunning(ctx context.Context) error {
 			return s.Failure(ctx, fmt.Sprintf("the agent is not running: its service has state %q, details %q", st.State, st.Detail))
 		}
 
-		pauses.Wait(ctx) // if the context ends, the next round reports the last status
+		delays.Wait(ctx) // if the context ends, the next round reports the last status
 	}
 }

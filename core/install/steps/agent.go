@@ -79,9 +79,9 @@ const checkInTimeout = 45 * time.Second
 // lostAfter is how long agentd may keep reporting that it has no working credential before the install fails.
 const lostAfter = 3 * time.Second
 
-// agentPauses returns the pauses between two questions to an agent that is starting.
-func agentPauses() backoff.Pauses {
-	return backoff.Pauses{First: 20 * time.Millisecond, Limit: time.Second}
+// agentPollDelays returns the delays between polls of an agent that is starting.
+func agentPollDelays() backoff.Delays {
+	return backoff.Delays{First: 20 * time.Millisecond, Limit: time.Second}
 }
 
 // AwaitCheckIn waits until agentd reports a successful check-in that is no older than "after".
@@ -93,7 +93,7 @@ func (inst *Installation) AwaitCheckIn(ctx context.Context, after time.Time) (wi
 	var lost time.Time // when agentd first reported that it has no working credential
 	answered := false
 
-	pauses := agentPauses()
+	delays := agentPollDelays()
 	for {
 		id, why, err := inst.AskAgent(ctx)
 		answered = answered || err == nil
@@ -123,7 +123,7 @@ func (inst *Installation) AwaitCheckIn(ctx context.Context, after time.Time) (wi
 			last = errors.New(why)
 		}
 
-		err = pauses.Wait(ctx)
+		err = delays.Wait(ctx)
 		switch {
 		case err == nil:
 		case !errors.Is(err, context.DeadlineExceeded):
@@ -201,13 +201,13 @@ func (inst *Installation) restartInto(ctx context.Context, request func(context.
 		return err
 	}
 
-	pauses := agentPauses()
+	delays := agentPollDelays()
 	for {
 		now, err := inst.Status(ctx)
 		if err == nil && now.StartedAt != nil && now.StartedAt.After(before.StartedAt.Time) {
 			return nil
 		}
-		if pauses.Wait(ctx) == nil {
+		if delays.Wait(ctx) == nil {
 			continue
 		}
 		if err == nil {

@@ -320,7 +320,7 @@ func (inst *Installation) awaitRestart(ctx context.Context, before wire.AgentSta
 	defer cancel()
 
 	why := "the agent does not respond"
-	for pauses := agentPauses(); ; {
+	for delays := agentPollDelays(); ; {
 		now, err := inst.Status(ctx)
 		switch {
 		case err != nil:
@@ -334,7 +334,7 @@ func (inst *Installation) awaitRestart(ctx context.Context, before wire.AgentSta
 			return nil
 		}
 
-		if pauses.Wait(ctx) != nil {
+		if delays.Wait(ctx) != nil {
 			return errors.New(why)
 		}
 	}

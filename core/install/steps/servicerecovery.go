@@ -117,11 +117,11 @@ func (c *serviceChange) registerRecovery(ctx context.Context, j *journal) error 
 func appears(ctx context.Context, file string) bool {
 	ctx, cancel := context.WithTimeout(ctx, restartTimeout)
 	defer cancel()
-	for pauses := agentPauses(); ; {
+	for delays := agentPollDelays(); ; {
 		if _, err := os.Lstat(file); err == nil {
 			return true
 		}
-		if pauses.Wait(ctx) != nil {
+		if delays.Wait(ctx) != nil {
 			return false
 		}
 	}

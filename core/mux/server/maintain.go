@@ -14,8 +14,8 @@ const (
 	aliveTimeout = 10 * time.Second
 	// refreshInterval leaves a refresh three seconds before the names are too old to use (R56).
 	refreshInterval = 7 * time.Second
-	// refreshPause follows a failed refresh, which may have downloaded changes in vain.
-	refreshPause = time.Minute
+	// refreshRetryDelay follows a failed refresh, which may have downloaded changes in vain.
+	refreshRetryDelay = time.Minute
 	// refreshFor is how long refreshes continue after a command starts. A shell that stays open needs none.
 	refreshFor = 10 * time.Minute
 )
@@ -79,7 +79,7 @@ func (s *Server) keepNamesFresh(ctx context.Context) {
 		}
 
 		for plane := range s.connectedPlanes() {
-			if time.Since(failedAt[plane]) >= refreshPause && s.RefreshNames(ctx, plane) != nil {
+			if time.Since(failedAt[plane]) >= refreshRetryDelay && s.RefreshNames(ctx, plane) != nil {
 				failedAt[plane] = time.Now()
 			}
 		}

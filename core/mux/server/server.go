@@ -153,7 +153,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	for {
 		var c net.Conn
 		if c, err = l.Accept(); err != nil {
-			if ctx.Err() == nil && !errors.Is(err, net.ErrClosed) && s.pause(ctx) {
+			if ctx.Err() == nil && !errors.Is(err, net.ErrClosed) && s.delayAccept(ctx) {
 				continue // Accept failed, for example because no file descriptors are left; current clients are not affected
 			}
 			break
@@ -230,8 +230,8 @@ func (s *Server) end() {
 	}
 }
 
-// pause waits before the server accepts clients again after an error. It returns false if ctx ends.
-func (s *Server) pause(ctx context.Context) bool {
+// delayAccept waits before the server accepts clients again after an error. It returns false if ctx ends.
+func (s *Server) delayAccept(ctx context.Context) bool {
 	select {
 	case <-ctx.Done():
 		return false

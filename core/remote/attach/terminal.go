@@ -78,8 +78,8 @@ func terminal(c *command.Call, at *agentclient.Attachment, detach DetachKey, sho
 	}, nil
 }
 
-// redrawPause is how long a program has to notice a change of the size.
-const redrawPause = 200 * time.Millisecond
+// redrawDelay is how long a program has to notice a change of the size.
+const redrawDelay = 200 * time.Millisecond
 
 // forwardSizes sends the window's size after each change, until done is closed. For a redraw, it takes a row away for a
 // moment, as the session host does after a reconnect.
@@ -94,7 +94,7 @@ func forwardSizes(size func() agentclient.Size, changes <-chan os.Signal, redraw
 		case <-restore:
 		case <-redraws:
 			shrinks = true
-			restore = time.After(redrawPause)
+			restore = time.After(redrawDelay)
 		}
 
 		next := size()

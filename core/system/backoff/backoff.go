@@ -1,4 +1,4 @@
-// Package backoff computes pauses that double from one attempt to the next, up to a limit. It must not know what is
+// Package backoff computes delays that double from one attempt to the next, up to a limit. It must not know what is
 // tried again, or when to give up. A caller that needs jitter adds it.
 package backoff
 
@@ -15,32 +15,32 @@ func Doubled(first time.Duration, n int, limit time.Duration) time.Duration {
 	return first << n
 }
 
-// Pauses is the series First, 2*First, 4*First and so on, in which no pause is longer than Limit. It is not safe for
+// Delays is the series First, 2*First, 4*First and so on, in which no delay is longer than Limit. It is not safe for
 // concurrent use.
-type Pauses struct {
+type Delays struct {
 	First, Limit time.Duration
 
 	taken int
 }
 
-// Next returns the next pause of the series.
-func (p *Pauses) Next() time.Duration {
-	pause := Doubled(p.First, p.taken, p.Limit)
-	if pause < p.Limit {
-		p.taken++
+// Next returns the next delay of the series.
+func (d *Delays) Next() time.Duration {
+	delay := Doubled(d.First, d.taken, d.Limit)
+	if delay < d.Limit {
+		d.taken++
 	}
-	return pause
+	return delay
 }
 
 // Reset starts the series again.
-func (p *Pauses) Reset() { p.taken = 0 }
+func (d *Delays) Reset() { d.taken = 0 }
 
-// Wait sleeps for the next pause. It returns the context's error if the context ends first.
-func (p *Pauses) Wait(ctx context.Context) error {
+// Wait sleeps for the next delay. It returns the context's error if the context ends first.
+func (d *Delays) Wait(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-time.After(p.Next()):
+	case <-time.After(d.Next()):
 		return nil
 	}
 }

@@ -8,15 +8,15 @@ import (
 	"time"
 )
 
-func TestPausesDoubleUpToLimit(t *testing.T) {
-	p := Pauses{First: 50, Limit: 301}
+func TestDelaysDoubleUpToLimit(t *testing.T) {
+	delays := Delays{First: 50, Limit: 301}
 	for range 2 {
 		for i, want := range []time.Duration{50, 100, 200, 301, 301} {
-			if got := p.Next(); got != want {
+			if got := delays.Next(); got != want {
 				t.Errorf("pause %d is %d, want %d", i, got, want)
 			}
 		}
-		p.Reset()
+		delays.Reset()
 	}
 }
 
@@ -32,12 +32,12 @@ func TestWaitEndsWithContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
-		p := Pauses{First: time.Second, Limit: time.Minute}
+		delays := Delays{First: time.Second, Limit: time.Minute}
 		start := time.Now()
-		if err := p.Wait(ctx); err != nil || time.Since(start) != time.Second {
+		if err := delays.Wait(ctx); err != nil || time.Since(start) != time.Second {
 			t.Errorf("first wait: %v after %s", err, time.Since(start))
 		}
-		if err := p.Wait(ctx); !errors.Is(err, context.DeadlineExceeded) || time.Since(start) != 2*time.Second {
+		if err := delays.Wait(ctx); !errors.Is(err, context.DeadlineExceeded) || time.Since(start) != 2*time.Second {
 			t.Errorf("second wait: %v after %s", err, time.Since(start))
 		}
 	})

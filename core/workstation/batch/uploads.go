@@ -75,10 +75,10 @@ func (s *Store) Uploads(d *localstate.Depot) (list []*Upload) {
 func (s *Store) useUploads(ctx context.Context) (unlock func(), err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	pauses := backoff.Pauses{First: 20 * time.Millisecond, Limit: time.Second}
+	delays := backoff.Delays{First: 20 * time.Millisecond, Limit: time.Second}
 	for {
 		unlock, err := s.lockUploads(syscall.LOCK_SH)
-		if !errors.Is(err, syscall.EWOULDBLOCK) || pauses.Wait(ctx) != nil {
+		if !errors.Is(err, syscall.EWOULDBLOCK) || delays.Wait(ctx) != nil {
 			return unlock, err
 		}
 	}

@@ -15,8 +15,8 @@ import (
 const (
 	// NamesFreshFor is how long commands rely on the stored names after the depot has confirmed them (R56).
 	NamesFreshFor = 10 * time.Second
-	// nameCheckPause is how long commands skip the check after it has failed.
-	nameCheckPause = time.Minute
+	// nameCheckRetryDelay is how long commands skip the check after it has failed.
+	nameCheckRetryDelay = time.Minute
 )
 
 // NameCheck records when this workstation last asked the depot for changes to the team's directory. The times are the
@@ -40,7 +40,7 @@ func (d Dirs) NameCheck(v *teamdir.View) NameCheck {
 // IsDue reports whether a command must ask the depot before it relies on a name. With read-only state, it could store
 // neither the answer nor a failure, so it does not ask.
 func (c NameCheck) IsDue() bool {
-	isRecent := touchedWithin(c.passed, NamesFreshFor) || touchedWithin(c.failed, nameCheckPause)
+	isRecent := touchedWithin(c.passed, NamesFreshFor) || touchedWithin(c.failed, nameCheckRetryDelay)
 	return !isRecent && unix.Access(filepath.Dir(c.passed), unix.W_OK) == nil
 }
 

@@ -20,10 +20,10 @@ type jobQueue[T any] struct {
 
 type pace struct {
 	queue, group int // maximum number of jobs in the queue and in one group
-	// pause is how long the worker collects jobs for a group. The worker skips the pause if the group is full or if
+	// gatherDelay is how long the worker collects jobs for a group. The worker skips the delay if the group is full or if
 	// jobs are arriving one at a time.
-	pause  time.Duration
-	strict bool // never skip the pause, so that it acts as a rate limit
+	gatherDelay time.Duration
+	strict      bool // never skip the delay, so that it acts as a rate limit
 }
 
 type job[T any] struct {
@@ -50,7 +50,7 @@ func startJobQueue[T any](ctx context.Context, owner *sync.WaitGroup, p pace, ru
 			start := time.Now()
 			err := run(ctx, group)
 			if next = start; len(group) > 1 || len(l.jobs) > 0 || l.strict {
-				next = start.Add(l.pause)
+				next = start.Add(l.gatherDelay)
 			}
 
 			for _, j := range group {
@@ -67,7 +67,7 @@ func startJobQueue[T any](ctx context.Context, owner *sync.WaitGroup, p pace, ru
 func (l *jobQueue[T]) gather(ctx context.Context, until time.Time) (group []*job[T]) {
 	// Sleeping in steps is cheaper than waking up for each job.
 	for time.Until(until) > 0 && (l.strict || len(l.jobs) < l.group) {
-		time.Sleep(min(time.Until(until), l.pause/4))
+		time.Sleep(min(time.Until(until), l.gatherDelay/4))
 	}
 
 	for len(group) == 0 || (len(group) < l.group && len(l.jobs) > 0) {

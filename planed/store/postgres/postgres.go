@@ -126,11 +126,11 @@ func Open(ctx context.Context, dsn secret.Text, opts Options) (*Store, error) {
 
 	work, stop := context.WithCancel(context.Background())
 	s.stop = stop
-	pause := cmp.Or(opts.gatherFor, 20*time.Millisecond)
-	s.visits = startJobQueue(work, &s.workers, pace{queue: 8192, group: 256, pause: pause}, s.visitAll)
+	gatherDelay := cmp.Or(opts.gatherFor, 20*time.Millisecond)
+	s.visits = startJobQueue(work, &s.workers, pace{queue: 8192, group: 256, gatherDelay: gatherDelay}, s.visitAll)
 	s.updates = startJobQueue(work, &s.workers, pace{queue: 1024, group: 32}, s.commit)
-	s.requests = startJobQueue(work, &s.workers, pace{queue: 256, group: 8, pause: pause, strict: true}, s.enrollAll)
-	s.again = startJobQueue(work, &s.workers, pace{queue: 256, group: 8, pause: 2 * pause, strict: true}, s.enrollAll)
+	s.requests = startJobQueue(work, &s.workers, pace{queue: 256, group: 8, gatherDelay: gatherDelay, strict: true}, s.enrollAll)
+	s.again = startJobQueue(work, &s.workers, pace{queue: 256, group: 8, gatherDelay: 2 * gatherDelay, strict: true}, s.enrollAll)
 	s.networks.forget()
 	s.runPeriodically(work, enroll.RequestLifetime, s.networks.forget)
 	if !opts.Offline {

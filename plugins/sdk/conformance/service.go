@@ -237,7 +237,7 @@ func checkLifecycle(s *suite, m sdk.ServiceManager, env ServiceEnv, found sdk.De
 			if st, err = m.Status(ctx, h, spec); err == nil && slices.Contains(want, st.State) {
 				return st, nil
 			}
-			if !pause(ctx) {
+			if !waitPollDelay(ctx) {
 				return st, errors.Join(fmt.Errorf("the status is %q (%s), not %q", st.State, st.Detail, want), err)
 			}
 		}

@@ -51,7 +51,7 @@ func (s standIns) checkGuard(ctx context.Context, h sdk.Host) error {
 		if strings.Count(string(calls), "starting own\n") >= 2 {
 			return nil
 		}
-		if !pause(ctx) {
+		if !waitPollDelay(ctx) {
 			return errors.New("the service must run `/bin/sh GUARDFILE starting` as Spec.User before each start, as sdk.StartScript does")
 		}
 	}
@@ -63,7 +63,7 @@ func (s standIns) awaitSession(ctx context.Context, h sdk.Host) error {
 		if pid, _, _ := h.ReadFile(ctx, s.file("wrapper.pid"), 0); len(pid) > 0 {
 			return nil
 		}
-		if !pause(ctx) {
+		if !waitPollDelay(ctx) {
 			return errors.New("the service is reported as running, but Spec.Argv was not executed")
 		}
 	}
@@ -89,14 +89,14 @@ func (s standIns) crash(ctx context.Context, h sdk.Host, status func() sdk.Statu
 			return nil
 		}
 
-		if !pause(ctx) {
+		if !waitPollDelay(ctx) {
 			return fmt.Errorf("the service is not running %v after a crash; the service manager must restart the agent whenever it exits", respawnTimeout)
 		}
 	}
 }
 
-// pause waits between two polls. It returns false if ctx is done.
-func pause(ctx context.Context) bool {
+// waitPollDelay waits between two polls. It returns false if ctx is done.
+func waitPollDelay(ctx context.Context) bool {
 	select {
 	case <-ctx.Done():
 		return false

@@ -42,7 +42,7 @@ func SaysHungUp(message string) bool { return strings.Contains(message, hungUpPr
 func Retry(ctx context.Context, try func() error, hungUp func(error) bool, again func(error)) error {
 	for _, wait := range retryWaits {
 		err := try()
-		if err == nil || !hungUp(err) || !pause(ctx, wait) {
+		if err == nil || !hungUp(err) || !sleepWithJitter(ctx, wait) {
 			return err
 		}
 		again(err)
@@ -50,8 +50,8 @@ func Retry(ctx context.Context, try func() error, hungUp func(error) bool, again
 	return try()
 }
 
-// pause waits for about d. It returns false if the context ended.
-func pause(ctx context.Context, d time.Duration) bool {
+// sleepWithJitter waits for about d. It returns false if the context ended.
+func sleepWithJitter(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d/2 + rand.N(d))
 	defer timer.Stop()
 	select {

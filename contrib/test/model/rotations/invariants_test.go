@@ -79,8 +79,8 @@ func (w *world) workstation() *localstate.Plane {
 // settle waits for the running machines, and returns those that do not check in.
 func (w *world) settle() (stranded []*machine) {
 	started := time.Now()
-	for pause := 2 * interval; ; pause = min(2*pause, 30*time.Second) {
-		wait(pause)
+	for delay := 2 * interval; ; delay = min(2*delay, 30*time.Second) {
+		wait(delay)
 		stranded = slices.DeleteFunc(slices.Clone(w.machines), func(m *machine) bool { return !m.host.isOn() || m.host.checksIn() })
 
 		// An agent may have to try each of its credentials. Until its first response, it has the default interval.

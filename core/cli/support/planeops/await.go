@@ -31,10 +31,10 @@ func Until(
 		defer cancel()
 	}
 
-	pauses := backoff.Pauses{First: FirstPause, Limit: LongestPause}
+	delays := backoff.Delays{First: FirstPollDelay, Limit: MaxPollDelay}
 	for !test(m) {
 		var next wire.Machine
-		err := pauses.Wait(timeoutCtx)
+		err := delays.Wait(timeoutCtx)
 		if err == nil {
 			next, err = fetch(timeoutCtx)
 		}
@@ -80,9 +80,9 @@ func notYet(m wire.Machine, want string, limit time.Duration) error {
 	return f
 }
 
-// The pause between two polls starts at FirstPause and grows to LongestPause. Polling faster would not help, because a
+// The delay between two polls starts at FirstPollDelay and grows to MaxPollDelay. Polling faster would not help, because a
 // machine's state changes only when it checks in.
 const (
-	FirstPause   = 200 * time.Millisecond
-	LongestPause = 5 * time.Second
+	FirstPollDelay = 200 * time.Millisecond
+	MaxPollDelay   = 5 * time.Second
 )

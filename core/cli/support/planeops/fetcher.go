@@ -23,9 +23,9 @@ func NewFetcher(client *planeclient.Client, selection *fanout.Selection, machine
 	}
 
 	cache := &machineCache{
-		client:   client,
-		selector: selection.Selector(),
-		pauses:   backoff.Pauses{First: FirstPause, Limit: LongestPause},
+		client:        client,
+		selector:      selection.Selector(),
+		refreshDelays: backoff.Delays{First: FirstPollDelay, Limit: MaxPollDelay},
 	}
 
 	for _, m := range machines {
@@ -42,11 +42,11 @@ type machineCache struct {
 	selector string
 	ids      []string
 
-	mu      sync.Mutex
-	pauses  backoff.Pauses // how long each response is used
-	expires time.Time
-	byID    map[string]wire.Machine
-	err     error // the error of the last request
+	mu            sync.Mutex
+	refreshDelays backoff.Delays // how long each response is used
+	expires       time.Time
+	byID          map[string]wire.Machine
+	err           error // the error of the last request
 }
 
 func (c *machineCache) machine(ctx context.Context, id string) (wire.Machine, error) {
@@ -60,7 +60,7 @@ func (c *machineCache) machine(ctx context.Context, id string) (wire.Machine, er
 		}
 		c.byID = byID
 		c.err = err
-		c.expires = time.Now().Add(c.pauses.Next())
+		c.expires = time.Now().Add(c.refreshDelays.Next())
 	}
 	if c.err != nil {
 		return wire.Machine{}, c.err

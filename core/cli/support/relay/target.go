@@ -83,10 +83,10 @@ func (m *opener) connectAtDepot(ctx context.Context, c *factory.Call, p *localst
 
 // awaitMachine connects, and tries again as long as only the machine is missing.
 func (t *target) awaitMachine(ctx context.Context) error {
-	pauses := backoff.Pauses{First: 50 * time.Millisecond, Limit: 2 * time.Second}
+	delays := backoff.Delays{First: 50 * time.Millisecond, Limit: 2 * time.Second}
 	for {
 		_, err := t.Target.Token(ctx, false)
-		if err == nil || fault.Of(err).Code != wire.CodeNotAtDepot || pauses.Wait(ctx) != nil {
+		if err == nil || fault.Of(err).Code != wire.CodeNotAtDepot || delays.Wait(ctx) != nil {
 			return err
 		}
 	}
@@ -183,7 +183,7 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 	}
 
 	deadline := began.Add(arrivalTimeout)
-	pauses := backoff.Pauses{First: askPlaneAfter, Limit: 2 * time.Second}
+	delays := backoff.Delays{First: askPlaneAfter, Limit: 2 * time.Second}
 	var planeErr error
 
 	answered, explained := false, false
@@ -212,7 +212,7 @@ func (t *target) watchOrder(ctx context.Context, first bool) error {
 			t.opener.notef(t.call.Call, "%s", errWithoutPlane(t.machine, planeErr))
 		}
 
-		if pauses.Wait(ctx) != nil {
+		if delays.Wait(ctx) != nil {
 			return nil
 		}
 	}

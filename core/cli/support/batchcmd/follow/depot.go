@@ -258,7 +258,7 @@ func (d *download) objectTimeout() time.Duration {
 
 // read waits for the next object.
 func (d *download) read(ctx context.Context) (body []byte, last bool, err error) {
-	pauses := backoff.Pauses{First: 25 * time.Millisecond, Limit: 500 * time.Millisecond}
+	delays := backoff.Delays{First: 25 * time.Millisecond, Limit: 500 * time.Millisecond}
 	began := time.Now()
 	due := began
 
@@ -304,7 +304,7 @@ func (d *download) read(ctx context.Context) (body []byte, last bool, err error)
 			return nil, false, fmt.Errorf("the rest is not in the depot: %w", ErrNotUploaded)
 		}
 
-		if err := pauses.Wait(ctx); err != nil {
+		if err := delays.Wait(ctx); err != nil {
 			return nil, false, err
 		}
 	}
