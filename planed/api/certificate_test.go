@@ -153,7 +153,7 @@ func TestMetricsCountCertificatesByExpiry(t *testing.T) {
 	if _, err := w.store.Edit(t.Context(), w.id, store.Change{
 		By:  by,
 		At:  w.clock.Now(),
-		Ask: &machine.Wish{Kind: "rotate", CredentialKind: machinecred.MutualTLS},
+		Ask: &machine.Request{Kind: "rotate", CredentialKind: machinecred.MutualTLS},
 	}); err != nil {
 		t.Fatal(err)
 	}

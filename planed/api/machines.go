@@ -265,6 +265,6 @@ func (a *API) ask(c *call, req wire.AskRequest) error {
 	}
 
 	return a.editAndShow(c, store.Change{
-		Ask: &machine.Wish{Kind: req.Kind, Lines: req.Lines, OlderThan: time.Duration(older * float64(time.Second)), CredentialKind: kind},
+		Ask: &machine.Request{Kind: req.Kind, Lines: req.Lines, OlderThan: time.Duration(older * float64(time.Second)), CredentialKind: kind},
 	})
 }

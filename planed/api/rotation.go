@@ -93,12 +93,12 @@ func (a *API) steer(c *call) error {
 		return err
 	}
 
-	wish, err := a.wish(c, e.Kind, req)
+	change, err := a.parseRotationChange(c, e.Kind, req)
 	if err != nil {
 		return err
 	}
 
-	s, err := e.Steer(c.ctx(), c.with, wish)
+	s, err := e.Steer(c.ctx(), c.with, change)
 	if err != nil {
 		return err
 	}
@@ -106,10 +106,10 @@ func (a *API) steer(c *call) error {
 	return c.answerOr(a.rotationView(c.ctx(), e, s))
 }
 
-type change = func(*rotation.State) ([]audit.Event, error)
+type rotationChange = func(*rotation.State) ([]audit.Event, error)
 
-// wish turns a request into a function that updates the rotation state.
-func (a *API) wish(c *call, kind string, req wire.RotationRequest) (change, error) {
+// parseRotationChange turns a request into a function that updates the rotation state.
+func (a *API) parseRotationChange(c *call, kind string, req wire.RotationRequest) (rotationChange, error) {
 	by, now := c.by().Actor, a.Now()
 	signing, err := a.signing(c, kind, req)
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 // ErrCloneSuspected refuses a scheduled rotation, which would give the identity to whichever copy checks in first.
 var ErrCloneSuspected = errors.New("cannot rotate the credential by age: two hosts appear to share this machine's identity")
 
-// Wish is a request for a machine to run its probes, upload its log or rotate its credential.
-type Wish struct {
+// Request asks a machine to run its probes, upload its log or rotate its credential.
+type Request struct {
 	Kind string
 	// Lines is the number of log lines to upload. 0 means wire.DefaultLogLines.
 	Lines int
@@ -27,20 +27,20 @@ type Wish struct {
 
 // Ask records a request for the machine to pick up at its next check-in (R16). If a pending request of the same
 // kind already covers the new one, Ask keeps the pending request. Otherwise, Ask replaces it.
-func (r *Row) Ask(by By, w Wish, now time.Time) ([]audit.Event, error) {
+func (r *Row) Ask(by By, req Request, now time.Time) ([]audit.Event, error) {
 	if err := r.manages(by); err != nil {
 		return nil, err
 	}
 
 	var at *time.Time
 	var replaces bool
-	switch w.Kind {
+	switch req.Kind {
 	case wire.RequestLogs:
-		at, replaces = &r.Asked.Logs, cmp.Or(w.Lines, wire.DefaultLogLines) > cmp.Or(r.Asked.LogLines, wire.DefaultLogLines)
+		at, replaces = &r.Asked.Logs, cmp.Or(req.Lines, wire.DefaultLogLines) > cmp.Or(r.Asked.LogLines, wire.DefaultLogLines)
 	case wire.RequestProbe:
 		at, replaces = &r.Asked.Probe, true // always replace a pending request: its probes may already have run
 	case wire.RequestRotate:
-		at, replaces = &r.Asked.Rotate, r.elsewhere(w.CredentialKind)
+		at, replaces = &r.Asked.Rotate, r.elsewhere(req.CredentialKind)
 	default:
 		return nil, ErrNoKind
 	}
@@ -49,10 +49,10 @@ func (r *Row) Ask(by By, w Wish, now time.Time) ([]audit.Event, error) {
 		return nil, nil
 	}
 
-	if w.Kind == wire.RequestRotate && w.OlderThan > 0 {
+	if req.Kind == wire.RequestRotate && req.OlderThan > 0 {
 		// If IssuedAt is in the future, the clock was changed. The age of the credential is then unknown, so
 		// treat it as old.
-		if age := now.Sub(r.IssuedAt); age >= 0 && age < w.OlderThan {
+		if age := now.Sub(r.IssuedAt); age >= 0 && age < req.OlderThan {
 			return nil, nil
 		}
 		if r.CloneSuspected {
@@ -65,7 +65,7 @@ func (r *Row) Ask(by By, w Wish, now time.Time) ([]audit.Event, error) {
 	v := now.UTC().Truncate(time.Millisecond)
 	// Give a new rotation request a timestamp after IssuedAt, even if the clock was set back. All completed
 	// requests predate IssuedAt, so the machine cannot mistake the new request for one of them.
-	if earliest := r.IssuedAt.UTC().Truncate(time.Millisecond).Add(time.Millisecond); w.Kind == wire.RequestRotate && v.Before(earliest) {
+	if earliest := r.IssuedAt.UTC().Truncate(time.Millisecond).Add(time.Millisecond); req.Kind == wire.RequestRotate && v.Before(earliest) {
 		v = earliest
 	}
 
@@ -75,14 +75,14 @@ func (r *Row) Ask(by By, w Wish, now time.Time) ([]audit.Event, error) {
 	}
 
 	*at = v
-	if w.Kind == wire.RequestLogs {
-		r.Asked.LogLines = w.Lines
+	if req.Kind == wire.RequestLogs {
+		r.Asked.LogLines = req.Lines
 	}
 
-	detail := map[string]string{"kind": w.Kind}
-	if w.Kind == wire.RequestRotate && w.CredentialKind != machinecred.NoKind {
-		r.Credential.Wish(w.CredentialKind)
-		detail["rung"] = KindName(w.CredentialKind)
+	detail := map[string]string{"kind": req.Kind}
+	if req.Kind == wire.RequestRotate && req.CredentialKind != machinecred.NoKind {
+		r.Credential.RequestKind(req.CredentialKind)
+		detail["rung"] = KindName(req.CredentialKind)
 	}
 
 	return r.events(now, by.Actor, "machine.request", detail), nil
@@ -112,11 +112,11 @@ func (r *Row) Revive(by By, v Revival, now time.Time) ([]audit.Event, error) {
 	}
 
 	if r.CloneSuspected {
-		r.Credential.Wish(cmp.Or(v.Kind, r.Credential.Keys.Toward))
+		r.Credential.RequestKind(cmp.Or(v.Kind, r.Credential.Keys.Toward))
 		return events, nil
 	}
 
-	asked, err := r.Ask(by, Wish{Kind: wire.RequestRotate, CredentialKind: v.Kind}, now)
+	asked, err := r.Ask(by, Request{Kind: wire.RequestRotate, CredentialKind: v.Kind}, now)
 	return append(events, asked...), err
 }
 

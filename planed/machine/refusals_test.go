@@ -11,7 +11,7 @@ import (
 func TestRotationByAgeSkipsSuspectedClone(t *testing.T) { // R28
 	for suspected, want := range map[bool]error{false: nil, true: ErrCloneSuspected} {
 		r := Row{CloneSuspected: suspected}
-		_, err := r.Ask(By{Owner: true}, Wish{Kind: wire.RequestRotate, OlderThan: time.Hour}, time.Now())
+		_, err := r.Ask(By{Owner: true}, Request{Kind: wire.RequestRotate, OlderThan: time.Hour}, time.Now())
 		if !errors.Is(err, want) {
 			t.Errorf("got %v, want %v", err, want)
 		}

@@ -59,9 +59,9 @@ func (r *Row) descend() {
 	r.Keys = Keys{Past: r.Keys.Key}
 }
 
-// Wish records a request to switch the machine to the given credential kind. If this cancels an unfinished
-// switch to mutual TLS, Wish also discards the key that was certified for that switch.
-func (r *Row) Wish(to Kind) {
+// RequestKind records a request to switch the machine to the given credential kind. If this cancels an unfinished
+// switch to mutual TLS, RequestKind also discards the key that was certified for that switch.
+func (r *Row) RequestKind(to Kind) {
 	r.Keys.Toward = to
 	if to == Bearer && !r.Keys.Mtls {
 		r.Keys.Next = secret.Digest{}

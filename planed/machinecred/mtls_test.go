@@ -31,7 +31,7 @@ func TestMachineIsNeverLockedOutWithMutualTLS(t *testing.T) { // R20, R27
 		}
 
 		t.Repeat(map[string]func(*rapid.T){
-			"wish": func(t *rapid.T) { r.Wish(rapid.SampledFrom([]Kind{NoKind, Bearer, MutualTLS}).Draw(t, "kind")) },
+			"wish": func(t *rapid.T) { r.RequestKind(rapid.SampledFrom([]Kind{NoKind, Bearer, MutualTLS}).Draw(t, "kind")) },
 			"key": func(*rapid.T) {
 				if next.IsZero() {
 					next = secret.New("k").Digest()

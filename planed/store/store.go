@@ -203,7 +203,7 @@ type Change struct {
 	At       time.Time
 	Rename   *string
 	Label    *LabelChange
-	Ask      *machine.Wish
+	Ask      *machine.Request
 	Revive   *machine.Revival
 	Transfer *string // name of the new owner, who must exist (ErrNoPerson) and not be locked (ErrLocked)
 	Delete   bool

@@ -81,7 +81,7 @@ func newPlane(t testing.TB, machines int) Options {
 	_, err = s.Edit(ctx, rows[1].ID, store.Change{By: by, At: now, Delete: true})
 	must(t, err)
 
-	_, err = s.Edit(ctx, id, store.Change{By: by, At: now, Ask: &machine.Wish{Kind: wire.RequestLogs}})
+	_, err = s.Edit(ctx, id, store.Change{By: by, At: now, Ask: &machine.Request{Kind: wire.RequestLogs}})
 	must(t, err)
 	_, err = s.UploadLog(ctx, store.LogUpload{MachineRequest: store.MachineRequest{Machine: id, Presented: machine.Bearer(key), At: now},
 		Request: now, Content: func() ([]byte, bool, error) { return []byte("log"), false, nil }})

@@ -337,7 +337,7 @@ func (w *world) ask(b *box) {
 	if r.Credential.Generation > 1 && staged {
 		b.most++
 	}
-	w.edit(b.id, store.Change{Ask: &machine.Wish{Kind: wire.ScopeRotate}})
+	w.edit(b.id, store.Change{Ask: &machine.Request{Kind: wire.ScopeRotate}})
 }
 
 // edit applies a person's change. It does nothing for a deleted machine.

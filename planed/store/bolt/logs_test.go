@@ -28,7 +28,7 @@ func TestRemovedLogsMakeRoom(t *testing.T) {
 		key := secret.New("fm_").Digest()
 		a, err := s.Admit(ctx, machine.Admission{By: storetest.Owner, Installation: secret.New("").Digest(), Credential: key}, now)
 		ok(err)
-		_, err = s.Edit(ctx, a.Row.ID, store.Change{By: storetest.Owner, At: now, Ask: &machine.Wish{Kind: wire.RequestLogs}})
+		_, err = s.Edit(ctx, a.Row.ID, store.Change{By: storetest.Owner, At: now, Ask: &machine.Request{Kind: wire.RequestLogs}})
 		ok(err)
 
 		_, err = s.UploadLog(ctx, store.LogUpload{MachineRequest: store.MachineRequest{Machine: a.Row.ID, Presented: machine.Bearer(key), At: now},

@@ -58,7 +58,7 @@ func credentialKinds(t *testing.T, fx Fixture) { // R23, R27
 
 	ask := func(r machinecred.Kind) {
 		t.Helper()
-		if _, err := s.Edit(ctx, id, store.Change{By: Owner, At: Base, Ask: &machine.Wish{Kind: "rotate", CredentialKind: r}}); err != nil {
+		if _, err := s.Edit(ctx, id, store.Change{By: Owner, At: Base, Ask: &machine.Request{Kind: "rotate", CredentialKind: r}}); err != nil {
 			t.Fatal(err)
 		}
 	}

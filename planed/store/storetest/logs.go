@@ -10,9 +10,9 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-func (b *Box) wish(t *testing.T, s store.Store, kind string, lines int) machine.Asked {
+func (b *Box) sendRequest(t *testing.T, s store.Store, kind string, lines int) machine.Asked {
 	t.Helper()
-	r, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: Base, Ask: &machine.Wish{Kind: kind, Lines: lines}})
+	r, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: Base, Ask: &machine.Request{Kind: kind, Lines: lines}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,11 +36,11 @@ func uploads(t *testing.T, f Fixture) { // R16
 		}
 	}
 	stores(false, b, time.Time{}, "not requested")
-	first := b.wish(t, s, wire.RequestLogs, 50)
-	if got := b.wish(t, s, wire.RequestLogs, 10); got != first {
+	first := b.sendRequest(t, s, wire.RequestLogs, 50)
+	if got := b.sendRequest(t, s, wire.RequestLogs, 10); got != first {
 		t.Fatal("a request for fewer lines was not merged into the pending request:", got)
 	}
-	second := b.wish(t, s, wire.RequestLogs, 500)
+	second := b.sendRequest(t, s, wire.RequestLogs, 500)
 	stores(false, b, first.Logs, "too few lines")
 	stores(false, &Box{ID: b.ID, Secret: newBox(t, s, Other).Secret}, second.Logs, "from another machine")
 
@@ -78,7 +78,7 @@ func uploadLimit(t *testing.T, f Fixture) { // R17
 
 	b := newBox(t, s, Owner)
 	for i := 1; i <= 7; i++ {
-		_, err := b.upload(t, s, b.wish(t, s, wire.RequestLogs, 0).Logs, "log")
+		_, err := b.upload(t, s, b.sendRequest(t, s, wire.RequestLogs, 0).Logs, "log")
 		if errors.As(err, new(*store.LimitError)) != (i == 7) {
 			t.Fatalf("upload %d: %v", i, err)
 		}
@@ -97,7 +97,7 @@ func probeRequests(t *testing.T, f Fixture) { // R16
 	defer s.Close()
 
 	b := newBox(t, s, Owner)
-	first, second := b.wish(t, s, wire.RequestProbe, 0), b.wish(t, s, wire.RequestProbe, 0)
+	first, second := b.sendRequest(t, s, wire.RequestProbe, 0), b.sendRequest(t, s, wire.RequestProbe, 0)
 	b.Body.Echo.Probe = &first.Probe
 	if got := b.send(t, s, b.Secret, Base).Asked; !got.Probe.Equal(second.Probe) {
 		t.Fatal(got)

@@ -87,7 +87,7 @@ func rotationsUnderWay(t *testing.T, f Fixture) { // R16, R20
 
 	ask := func(at time.Time, older time.Duration) time.Time {
 		t.Helper()
-		r, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: at, Ask: &machine.Wish{Kind: "rotate", OlderThan: older}})
+		r, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: at, Ask: &machine.Request{Kind: "rotate", OlderThan: older}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -145,7 +145,7 @@ func rotationsUnderWay(t *testing.T, f Fixture) { // R16, R20
 	c := newBox(t, s, Owner)
 	c.send(t, s, c.Secret, Base)
 
-	r, err := s.Edit(t.Context(), c.ID, store.Change{By: Owner, At: Base.Add(-time.Hour), Ask: &machine.Wish{Kind: "rotate", OlderThan: time.Hour}})
+	r, err := s.Edit(t.Context(), c.ID, store.Change{By: Owner, At: Base.Add(-time.Hour), Ask: &machine.Request{Kind: "rotate", OlderThan: time.Hour}})
 	if err != nil || r.Asked.Rotate.IsZero() {
 		t.Fatal("after the clock was set back, the machine was not asked to rotate:", r, err)
 	}
@@ -165,7 +165,7 @@ func askedAtOnce(t *testing.T, f Fixture) { // R16
 	var all sync.WaitGroup
 	for i := range many {
 		all.Go(func() {
-			r, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: Base.Add(time.Duration(i+1) * time.Second), Ask: &machine.Wish{Kind: "rotate"}})
+			r, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: Base.Add(time.Duration(i+1) * time.Second), Ask: &machine.Request{Kind: "rotate"}})
 			if err != nil {
 				t.Error(err)
 				return
@@ -195,7 +195,7 @@ func requests(t *testing.T, f Fixture) { // R16
 	b.send(t, s, b.Secret, Base)
 	ask := func(kind string, at time.Time) {
 		t.Helper()
-		if _, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: at, Ask: &machine.Wish{Kind: kind}}); err != nil {
+		if _, err := s.Edit(t.Context(), b.ID, store.Change{By: Owner, At: at, Ask: &machine.Request{Kind: kind}}); err != nil {
 			t.Fatal(err)
 		}
 	}

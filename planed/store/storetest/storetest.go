@@ -372,7 +372,7 @@ func ownership(t *testing.T, f Fixture) { // R8, R13
 	for _, ch := range []store.Change{
 		{Rename: &name},
 		{Label: &store.LabelChange{Set: map[string]string{"a": "b"}}},
-		{Ask: &machine.Wish{Kind: kind}},
+		{Ask: &machine.Request{Kind: kind}},
 		{Delete: true},
 	} {
 		ch.At = Base
