@@ -120,7 +120,7 @@ type Agent struct {
 	facts          *facts.Reader
 	health         *health.Keeper
 	releases       *release.Keeper
-	releasesFailed atomic.Bool // the log has the last failure of settleReleases
+	releasesFailed atomic.Bool // the log has the last failure of resolveReleaseAttempts
 	sessions       *session.Manager
 	workspaces     *workspace.Manager
 	orders         atomic.Pointer[order.Runner] // nil until the journal of orders has been opened

@@ -142,7 +142,7 @@ func (a *Agent) onCheckInAccepted(answer *wire.CheckAnswer) {
 
 // measure returns the exact capacity of the machine, and refreshes the facts and the releases. It may block on disk I/O.
 func (a *Agent) measure() (wire.Capacity, error) {
-	a.settleReleases()
+	a.resolveReleaseAttempts()
 	before := a.facts.Last()
 	a.facts.Read()
 	if after := a.facts.Last(); wire.SessionCountsOf(after) != wire.SessionCountsOf(before) || wire.SessionNoticesOf(after) != wire.SessionNoticesOf(before) {

@@ -36,7 +36,7 @@ func (a *Agent) runOrders(ctx context.Context, tried func()) {
 
 	a.readSigners() // a new key signs the report; findings reports an error
 	sessions := &orderSessions{sessions: a.sessions, workspaces: a.workspaces, uploads: a.uploads, route: a.depotRoute, data: a.Dirs.Data,
-		planeNow: a.planeNow, releases: a.releases, checks: releaseChecks{a}, settle: a.settleReleases, depotUses: newDepotOrders(&a.depotWatch)}
+		planeNow: a.planeNow, releases: a.releases, checks: releaseChecks{a}, resolveAttempts: a.resolveReleaseAttempts, depotUses: newDepotOrders(&a.depotWatch)}
 	r := &order.Runner{Journal: j, Sessions: sessions, Dial: a.dialForOrders, Holds: a.holdsOrders,
 		Now: time.Now, Log: a.Log, ShutdownPending: func() bool { return hostshutdown.Pending(time.Now()) }, CheckIn: a.checkInSoon, DiskForgets: a.diskForgets,
 		SigningKey: a.signingKey}
@@ -60,7 +60,7 @@ func (a *Agent) runOrders(ctx context.Context, tried func()) {
 
 	a.orders.Store(r)
 	tried()
-	a.settleReleases()
+	a.resolveReleaseAttempts()
 	if lostAt != nil {
 		a.probes.Recheck()
 	}

@@ -21,18 +21,18 @@ import (
 
 // orderSessions runs orders as sessions. It implements order.Sessions.
 type orderSessions struct {
-	sessions   *session.Manager
-	workspaces *workspace.Manager
-	uploads    *outputupload.Uploader
-	depotUses  *depotOrders
-	route      func() depot.Route
-	data       string // the data directory
-	runtime    string // the runtime directory
-	planeNow   func() time.Time
-	releases   *release.Keeper
-	checks     releaseChecks
-	settle     func() // see Agent.settleReleases
-	openEach   func(sealed []byte) ([]byte, error)
+	sessions        *session.Manager
+	workspaces      *workspace.Manager
+	uploads         *outputupload.Uploader
+	depotUses       *depotOrders
+	route           func() depot.Route
+	data            string // the data directory
+	runtime         string // the runtime directory
+	planeNow        func() time.Time
+	releases        *release.Keeper
+	checks          releaseChecks
+	resolveAttempts func() // see Agent.resolveReleaseAttempts
+	openEach        func(sealed []byte) ([]byte, error)
 
 	rebootStrands func() bool
 }
@@ -212,7 +212,7 @@ func (s *orderSessions) Look(id string) order.Outcome {
 	outcome := s.sessions.Outcome(id)
 	s.depotUses.observe(id, outcome)
 	if outcome.State == wire.SessionExited {
-		s.settle()
+		s.resolveAttempts()
 	}
 	return order.Outcome(outcome)
 }

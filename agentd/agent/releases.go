@@ -28,13 +28,13 @@ func (a *Agent) setUpReleases() {
 	a.releases.ForgetFormer(a.store.Machine())
 }
 
-// settleReleases records the versions whose orders have succeeded.
-func (a *Agent) settleReleases() {
+// resolveReleaseAttempts records the versions whose orders have succeeded.
+func (a *Agent) resolveReleaseAttempts() {
 	r := a.orders.Load()
 	if r == nil {
 		return
 	}
-	err := a.releases.Settle(func(session string) release.Fate { return a.fateOf(session, r.Journal) })
+	err := a.releases.ResolveAttempts(func(session string) release.Fate { return a.fateOf(session, r.Journal) })
 	if failed := err != nil; a.releasesFailed.Swap(failed) != failed && failed {
 		a.Log.Warn("cannot record the machine's releases; trying again", "error", err)
 	}
@@ -65,7 +65,7 @@ func (a *Agent) fateOf(session string, j *order.Journal) release.Fate {
 
 // startRelease is Start for the order of a release (R51).
 func (s *orderSessions) startRelease(ctx context.Context, o *wire.Order, id string, begin func() error) error {
-	s.settle()
+	s.resolveAttempts()
 	switch err := s.releases.Reserve(o, id, s.planeNow()); {
 	case errors.Is(err, release.ErrCurrent):
 		return s.startSession(ctx, nothingToDo(o), id, func(wire.SessionRequest) error {

@@ -23,7 +23,7 @@
 //
 // Go timers stop while a machine sleeps, so the loop wakes at least once per wakeInterval to compare the clocks.
 // After a sleep or a clock step, it closes its connection. It checks in as soon as the clock is
-// synchronized, waiting at most clock.Settle (R27).
+// synchronized, waiting at most clock.MaxSyncWait (R27).
 //
 // If the plane's certificate is not valid by this machine's clock, the only effect
 // is the blocker `clock_skew`. The loop keeps trying, and it checks in

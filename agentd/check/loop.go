@@ -295,7 +295,7 @@ func (l *Loop) await(ctx context.Context) bool {
 
 		wait := l.due.Sub(now)
 		if wait <= 0 {
-			if wait = l.Clock.Hold(l.pace.settle()); wait == 0 {
+			if wait = l.Clock.Hold(l.pace.maxClockSyncWait()); wait == 0 {
 				return ctx.Err() == nil
 			}
 		}

@@ -102,12 +102,12 @@ func (p *pace) doubt() time.Duration {
 	return minRevokedInterval
 }
 
-// settle returns how long a check-in may wait for the clock to be synchronized.
-func (p *pace) settle() time.Duration {
+// maxClockSyncWait returns how long a check-in may wait for the clock to be synchronized.
+func (p *pace) maxClockSyncWait() time.Duration {
 	if p.testFloor > 0 {
-		return min(clock.Settle, labRevokedFactor*p.testFloor)
+		return min(clock.MaxSyncWait, labRevokedFactor*p.testFloor)
 	}
-	return clock.Settle
+	return clock.MaxSyncWait
 }
 
 func (p *pace) spread(from, to time.Duration) time.Duration {

@@ -243,7 +243,7 @@ func runEnroll(ctx context.Context, c *command.Call, opts enrollOptions, version
 		return err
 	}
 
-	if err := e.settleVersion(ctx, bundle); err != nil {
+	if err := e.resolveVersion(ctx, bundle); err != nil {
 		return err
 	}
 	if err := e.switchManager(ctx); err != nil {

@@ -115,7 +115,7 @@ func (o *overseer) run(ctx context.Context, timeout time.Duration) error {
 		case err != nil: // the agent does not answer yet
 		case st.Artifact == o.artifact && st.LastCheck != nil && st.LastCheck.OK:
 			o.log.Info("the new version has checked in", "artifact", o.artifact[:12])
-			return settle(o.dirs.Data, o.artifact)
+			return commitVersion(o.dirs.Data, o.artifact)
 		case st.Artifact != o.artifact:
 			o.log.Warn("the new version exited, and another version is running", "left", o.artifact[:12], "runs", st.Version)
 			return nil
@@ -162,9 +162,9 @@ func (o *overseer) agentExited() bool {
 	return o.agent > 1 && os.Getppid() != o.agent
 }
 
-// settle points `current` at a version that has passed its trial. If agentpath.SkippedVersionFile excludes this version from
-// automatic updates, settle removes that file.
-func settle(data, artifact string) error {
+// commitVersion points `current` at a version that has passed its trial. If agentpath.SkippedVersionFile excludes this version from
+// automatic updates, it removes that file.
+func commitVersion(data, artifact string) error {
 	current, next := filepath.Join(data, agentpath.CurrentLink), filepath.Join(agentpath.VersionsDir, artifact)
 	was, err := os.Readlink(current)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -40,7 +40,7 @@ func TestVersionBecomesCurrentOnlyAfterCheckIn(t *testing.T) { // R4
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			dirs := agentpath.Dirs{Data: t.TempDir()}
-			if err := settle(dirs.Data, "old"); err != nil {
+			if err := commitVersion(dirs.Data, "old"); err != nil {
 				t.Fatal(err)
 			}
 

@@ -94,7 +94,7 @@ func (e *enrolling) updateOlder(ctx context.Context, b *enroll.Bundle) error {
 	}
 	err := e.update(ctx, b)
 	if fault.CodeOf(err) == "stopped" && !stopfile.Stop(e.dirs).Present() {
-		return nil // the service is disabled: startService enables it, and settleVersion then updates it
+		return nil // the service is disabled: startService enables it, and resolveVersion then updates it
 	}
 	return err
 }
@@ -123,9 +123,9 @@ func (e *enrolling) place(b *enroll.Bundle, admitted bool) error {
 	return b.Place(e.dirs.Data, e.signers)
 }
 
-// settleVersion handles a running agent whose version differs from b's. It either updates the agent or explains
+// resolveVersion handles a running agent whose version differs from b's. It either updates the agent or explains
 // why the agent keeps its version.
-func (e *enrolling) settleVersion(ctx context.Context, b *enroll.Bundle) error {
+func (e *enrolling) resolveVersion(ctx context.Context, b *enroll.Bundle) error {
 	var st wire.AgentStatus
 	if err := newLocal(e.dirs.Runtime).call(ctx, "GET", wire.PathStatus, nil, &st); err != nil {
 		return err

@@ -18,11 +18,11 @@
 // # Waiting for a correct clock
 //
 // Invariant: after a boot, a wake-up or a clock step, no connection is opened before the kernel
-// reports a synchronized clock or Settle has passed. It follows that:
+// reports a synchronized clock or MaxSyncWait has passed. It follows that:
 //
-//   - No check-in waits longer than Settle, however often the clock is set: a step during the wait
+//   - No check-in waits longer than MaxSyncWait, however often the clock is set: a step during the wait
 //     does not prolong it. On a machine whose clock is never synchronized, each wait ends after
-//     Settle.
+//     MaxSyncWait.
 //   - While its clock is being corrected, a machine opens no connection. It therefore neither presents a
 //     certificate nor verifies the plane's certificate while the clock is wrong.
 //   - Without such an event, no connection waits.
@@ -43,9 +43,9 @@ import (
 )
 
 const (
-	// Settle is the longest wait for a synchronized clock. Time daemons set the
+	// MaxSyncWait is the longest wait for a synchronized clock. Time daemons set the
 	// clock within seconds after a wake-up.
-	Settle = 20 * time.Second
+	MaxSyncWait = 20 * time.Second
 	// recheck is how often the kernel's synchronization status is polled during a wait.
 	recheck = time.Second
 	// `matters` is the smallest divergence between clocks that is treated as sleep or a clock step. It is large
@@ -152,7 +152,7 @@ func (w *Watch) Slept() bool {
 }
 
 // Hold returns 0 if the caller is allowed to open connections. Otherwise, the caller must wait for the returned
-// time and call Hold again. The total wait never exceeds `most`. Callers pass Settle, or a shorter time in a
+// time and call Hold again. The total wait never exceeds `most`. Callers pass MaxSyncWait, or a shorter time in a
 // test lab.
 func (w *Watch) Hold(most time.Duration) time.Duration {
 	w.mu.Lock()

@@ -31,12 +31,12 @@ func (h *hands) sleep(d time.Duration) {
 // set changes the wall clock by the given time.
 func (h *hands) set(by time.Duration) { h.r.Wall, h.synced = h.r.Wall.Add(by), false }
 
-func settled() *hands {
+func syncedClocks() *hands {
 	return &hands{r: Reading{Wall: time.Unix(1e9, 0), Mono: time.Hour, Boot: 2 * time.Hour}, synced: true}
 }
 
 func TestSleepAndClockStepAreDistinguished(t *testing.T) { // R27
-	h := settled()
+	h := syncedClocks()
 	w := New(h.source())
 	for _, v := range []struct {
 		name string
@@ -60,37 +60,37 @@ func TestSleepAndClockStepAreDistinguished(t *testing.T) { // R27
 }
 
 func TestSmallClockStepDelaysNothing(t *testing.T) {
-	h := settled()
+	h := syncedClocks()
 	w := New(h.source())
 	h.set(9 * time.Second)
-	if c := w.Look(); c.Matters() || w.Hold(Settle) != 0 {
+	if c := w.Look(); c.Matters() || w.Hold(MaxSyncWait) != 0 {
 		t.Errorf("small clock step: got %+v, want it to be ignored", c)
 	}
 }
 
 func TestBootWaitsForClockAndRestartDoesNot(t *testing.T) { // R27
-	h := settled()
+	h := syncedClocks()
 	h.synced = false
-	if d := New(h.source()).Hold(Settle); d != 0 {
+	if d := New(h.source()).Hold(MaxSyncWait); d != 0 {
 		t.Errorf("a restart waits %v", d)
 	}
 
 	h.r.Boot = 15 * time.Second
 	w := New(h.source())
-	if d := w.Hold(Settle); d <= 0 || d > recheck {
+	if d := w.Hold(MaxSyncWait); d <= 0 || d > recheck {
 		t.Errorf("a boot waits %v", d)
 	}
 
 	h.synced = true
-	if d := w.Hold(Settle); d != 0 {
+	if d := w.Hold(MaxSyncWait); d != 0 {
 		t.Errorf("a clock that is right is waited for, %v", d)
 	}
 }
 
-// TestWaitNeverExceedsSettle simulates random clock steps and sleeps.
-func TestWaitNeverExceedsSettle(t *testing.T) { // R27
+// TestWaitNeverExceedsMaxSyncWait simulates random clock steps and sleeps.
+func TestWaitNeverExceedsMaxSyncWait(t *testing.T) { // R27
 	rapid.Check(t, func(t *rapid.T) {
-		h := settled()
+		h := syncedClocks()
 		h.synced = false
 		if rapid.Bool().Draw(t, "boot") {
 			h.r.Boot = time.Second
@@ -107,7 +107,7 @@ func TestWaitNeverExceedsSettle(t *testing.T) { // R27
 			}
 
 			c := w.Look()
-			d := w.Hold(Settle)
+			d := w.Hold(MaxSyncWait)
 			if d < 0 || d > recheck {
 				t.Fatalf("asked to wait %v", d)
 			}
@@ -122,7 +122,7 @@ func TestWaitNeverExceedsSettle(t *testing.T) { // R27
 			}
 
 			h.run(d)
-			if blockedFor += d; blockedFor > Settle {
+			if blockedFor += d; blockedFor > MaxSyncWait {
 				t.Fatalf("held back for %v", blockedFor)
 			}
 		}
@@ -130,7 +130,7 @@ func TestWaitNeverExceedsSettle(t *testing.T) { // R27
 }
 
 func TestClockStepDoesNotChangeElapsed(t *testing.T) {
-	h := settled()
+	h := syncedClocks()
 	w := New(h.source())
 	before := w.Elapsed()
 	h.set(-87600 * time.Hour)

@@ -10,7 +10,7 @@ import "time"
 // Job is a session that has been told to end.
 type Job struct {
 	// Signal sends a signal by its name. It returns false if it should be tried again.
-	Signal func(name string) (settled bool)
+	Signal func(name string) (done bool)
 	// StillRuns waits for a moment, and reports whether the job may be running.
 	StillRuns func() bool
 }

@@ -57,8 +57,8 @@ func (b bench) sessionOf(id string) *session {
 	return nil
 }
 
-// settle lets the runner notice what has happened to its sessions.
-func (b bench) settle() []string {
+// awaitStable lets the runner notice what has happened to its sessions.
+func (b bench) awaitStable() []string {
 	b.r.SessionEnded()
 	synctest.Wait()
 	return b.plane.take()
@@ -129,11 +129,11 @@ func TestMachineAsksAgainWhenBlockerIsGone(t *testing.T) {
 		code := "disk_floor"
 		b.r.Holds = func() string { return code }
 		b.offer(wire.OrderOffer{})
-		if said := b.settle(); said != nil {
+		if said := b.awaitStable(); said != nil {
 			t.Errorf("nothing has changed, but it sends %q", said)
 		}
 		code = ""
-		b.expect(b.settle(), "claim have 0")
+		b.expect(b.awaitStable(), "claim have 0")
 	})
 }
 
@@ -162,9 +162,9 @@ func TestStoppedOrderIsNoSuccess(t *testing.T) {
 		b.expect(b.stop(b.signStop(thisMachine, "a")), "receipt a")
 		s := b.sessionOf("a")
 		s.survivors = true
-		b.expect(b.settle(), "a running survivors")
+		b.expect(b.awaitStable(), "a running survivors")
 		s.state = wire.SessionExited // with exit code 0
-		b.expect(b.settle(), "a done stopped 143")
+		b.expect(b.awaitStable(), "a done stopped 143")
 	})
 }
 
@@ -257,7 +257,7 @@ func TestResultSaysWhetherShutdownIsPending(t *testing.T) {
 			b.r.ShutdownPending = func() bool { return pending }
 			b.expect(b.hand("a", ordinary), "a running")
 			b.sessionOf("a").state = wire.SessionExited
-			b.expect(b.settle(), want)
+			b.expect(b.awaitStable(), want)
 		})
 	}
 }
@@ -269,7 +269,7 @@ func TestCanaryChecksInWhenPlaneAsks(t *testing.T) {
 		b.plane.checkInS = 15
 		b.hand("a", ordinary)
 		b.sessionOf("a").state = wire.SessionExited
-		b.settle()
+		b.awaitStable()
 		ended := time.Now()
 		if after := (<-checkedIn).Sub(ended); after != 15*time.Second {
 			t.Errorf("the machine checks after %s", after)

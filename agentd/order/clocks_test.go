@@ -70,7 +70,7 @@ func TestOneWrongClockMakesJournalForgetNothing(t *testing.T) { // R38
 	onBench(t, func(b bench) {
 		b.hand("old", ordinary)
 		b.sessionOf("old").state = wire.SessionExited
-		b.settle()
+		b.awaitStable()
 
 		for _, c := range []struct {
 			machine, plane time.Duration

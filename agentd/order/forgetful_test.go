@@ -69,7 +69,7 @@ func TestOnlyRepairStartsOnReadOnlyDisk(t *testing.T) { // R38
 		}
 
 		b.readOnly = false
-		b.settle()
+		b.awaitStable()
 		if !strings.Contains(string(b.journal), "/fix") {
 			t.Error("the writable disk has no record of the repair")
 		}

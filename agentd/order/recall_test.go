@@ -18,7 +18,7 @@ func TestMachineTellsRestoredPlaneWhatRan(t *testing.T) {
 
 		b.hand("ran", ordinary)
 		b.sessionOf("ran").state = wire.SessionExited
-		b.settle()
+		b.awaitStable()
 		b.hand("runs", ordinary)
 		b.expect(ask("ran"), "ran done 0")
 		b.expect(ask("runs"), "runs running")

@@ -8,7 +8,7 @@ import (
 )
 
 // firstCheckInTimeout is how long the carrier waits for agentd's first check-in after a boot.
-const firstCheckInTimeout = clock.Settle + 10*time.Second
+const firstCheckInTimeout = clock.MaxSyncWait + 10*time.Second
 
 // clockLag implements machine. It is 0 if agentd does not run, or does not reach the plane.
 func (h *host) clockLag(ctx context.Context) time.Duration {

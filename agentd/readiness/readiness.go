@@ -223,7 +223,7 @@ func (k *Keeper) probe(ctx context.Context) {
 	holding := vendorBlocks(k.byProbe)
 	k.mu.Unlock()
 
-	k.settle()
+	k.mergeBlockers()
 	k.store(holding)
 }
 
@@ -231,7 +231,7 @@ func (k *Keeper) probe(ctx context.Context) {
 // probes.
 func (k *Keeper) Recheck() {
 	k.takeOwn()
-	k.settle()
+	k.mergeBlockers()
 }
 
 // takeOwn refreshes the blockers that agentd itself detects. It holds a lock while calling k.Own, so that an
@@ -250,9 +250,9 @@ func (k *Keeper) takeOwn() {
 	}
 }
 
-// settle merges agentd's own blockers with those from the probes. Existing blockers keep their `Since` timestamps. It
+// mergeBlockers merges agentd's own blockers with those from the probes. Existing blockers keep their `Since` timestamps. It
 // calls k.Changed if the codes or severities have changed, and also after the first run of the probes.
-func (k *Keeper) settle() {
+func (k *Keeper) mergeBlockers() {
 	k.mu.Lock()
 	since := map[string]*wire.Time{}
 	for _, b := range k.blockers {

@@ -77,8 +77,8 @@ func (f Files) linked(release, link string) string {
 	return digest
 }
 
-// settle ends an attempt, and drops the archives that are then neither current nor previous.
-func (f Files) settle(attempt Version, succeeded bool) {
+// resolveAttempt ends an attempt, and drops the archives that are then neither current nor previous.
+func (f Files) resolveAttempt(attempt Version, succeeded bool) {
 	name := attempt.Name
 	dir := filepath.Join(f.dir, name)
 	if succeeded && attempt.Removes() {

@@ -13,7 +13,7 @@ import (
 
 func digestOf(content string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(content))) }
 
-// filesAfter settles one attempt for each word: a letter is an archive, "!" marks a failure, "-" has no files, and "rm" removes.
+// filesAfter resolves one attempt for each word: a letter is an archive, "!" marks a failure, "-" has no files, and "rm" removes.
 func filesAfter(t *testing.T, attempts string) Files {
 	data := t.TempDir()
 	f := FilesIn(data)
@@ -36,7 +36,7 @@ func filesAfter(t *testing.T, attempts string) Files {
 			f.Keep("till", digestOf(content), path)
 		}
 
-		f.settle(Version{ReleaseMark: mark}, !fails)
+		f.resolveAttempt(Version{ReleaseMark: mark}, !fails)
 	}
 
 	return f

@@ -55,7 +55,7 @@ func NoteFormer(data, machine string) error {
 	return durable.WriteFile(filepath.Join(data, formerFile), text, 0o600)
 }
 
-// ForgetFormer forgets the versions that NoteFormer has listed, if the device now has another ID. The next Settle saves that.
+// ForgetFormer forgets the versions that NoteFormer has listed, if the device now has another ID. The next ResolveAttempts saves that.
 // It reports whether Current has changed.
 func (k *Keeper) ForgetFormer(machine string) bool {
 	text, _ := durable.ReadPrivate(filepath.Join(filepath.Dir(k.File), formerFile), maxFile) // most machines have no note

@@ -12,7 +12,7 @@
 //
 // Everything but the checks and Files is in one file, which is replaced as a whole. An attempt is in it, and its check on the disk,
 // before its session is created. The session keeps its own result, so whichever agentd finds an attempt asks the session
-// and settles it. Settling is one write. If that write fails, the memory is right, and Settle tries again. A check is
+// and resolves it. Resolving is one write. If that write fails, the memory is right, and ResolveAttempts tries again. A check is
 // removed only after a file that does not name it has been written.
 package release
 
@@ -231,7 +231,7 @@ func (k *Keeper) Record(name string, check *HealthScript) error {
 	defer k.mu.Unlock()
 
 	attempt := k.doc.Attempts[name]
-	k.unsaved = true // so that Settle removes what a failure leaves
+	k.unsaved = true // so that ResolveAttempts removes what a failure leaves
 	if check != nil && !attempt.Removes() {
 		if err := k.storeCheck(attempt.Session, check); err != nil {
 			return fmt.Errorf("cannot store the release's health check: %w", err)
@@ -251,8 +251,8 @@ func (k *Keeper) Started(name string) {
 	delete(k.starting, name)
 }
 
-// Settle ends the attempts whose sessions have a fate.
-func (k *Keeper) Settle(fate func(session string) Fate) error {
+// ResolveAttempts ends the attempts whose sessions have an outcome.
+func (k *Keeper) ResolveAttempts(fate func(session string) Fate) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
@@ -287,7 +287,7 @@ func (k *Keeper) Settle(fate func(session string) Fate) error {
 			changed = true
 		}
 
-		k.files().settle(attempt, ended != Failed)
+		k.files().resolveAttempt(attempt, ended != Failed)
 		delete(k.doc.Attempts, name)
 		k.unsaved = true
 	}

@@ -25,7 +25,7 @@ func install(k *Keeper, name, version string, number int64) error {
 	}
 	err := k.Record(name, &HealthScript{Script: []byte("true"), Argv: []wire.Exact{"healthy.sh"}})
 	k.Started(name)
-	return errors.Join(err, k.Settle(succeeded))
+	return errors.Join(err, k.ResolveAttempts(succeeded))
 }
 
 func TestConcurrentReleasesKeepTheirChecksUpToLimit(t *testing.T) { // R51
@@ -62,12 +62,12 @@ func TestAttemptHoldsItsReleaseUntilItFails(t *testing.T) { // R51
 	}
 
 	failed := func(string) Fate { return Failed }
-	if err := errors.Join(k.Settle(failed), install(k, "till", "v2", 2)); !errors.Is(err, ErrBusy) {
+	if err := errors.Join(k.ResolveAttempts(failed), install(k, "till", "v2", 2)); !errors.Is(err, ErrBusy) {
 		t.Errorf("before the session exists: %v", err)
 	}
 
 	k.Started("till")
-	if err := errors.Join(k.Settle(failed), install(k, "till", "v2", 2)); err != nil {
+	if err := errors.Join(k.ResolveAttempts(failed), install(k, "till", "v2", 2)); err != nil {
 		t.Errorf("after the failure: %v", err)
 	}
 }
@@ -117,7 +117,7 @@ func TestMachineRepeatsAndLeavesButTakesNoEarlierEntry(t *testing.T) { // R51
 		err := k.Reserve(o, wire.NewSessionID(), time.Now())
 		if err == nil {
 			k.Started("till")
-			err = k.Settle(succeeded)
+			err = k.ResolveAttempts(succeeded)
 		}
 		if !errors.Is(err, c.want) {
 			t.Fatalf("step %d: want %v, got %v", i, c.want, err)
@@ -132,7 +132,7 @@ func TestNewIDForgetsOnlyVersionsWithPerMachineFiles(t *testing.T) { // R51
 		o := &wire.Order{Release: &wire.ReleaseMark{Name: "vpn", Version: "v1", Number: number}, Each: &wire.OrderEach{Digest: fmt.Sprint(number, ".x")}}
 		err := k.Reserve(o, wire.NewSessionID(), time.Now())
 		k.Started("vpn")
-		return errors.Join(err, k.Settle(succeeded))
+		return errors.Join(err, k.ResolveAttempts(succeeded))
 	}
 
 	wantReleases := func(when, machine string, want int, err error) {
@@ -148,7 +148,7 @@ func TestNewIDForgetsOnlyVersionsWithPerMachineFiles(t *testing.T) { // R51
 	wantReleases("after an update", "m_a", 1, installSecret(5))
 	wantReleases("after a failed enrollment", "m_a", 1, NoteFormer(dir, "m_a"))
 	wantReleases("under a new ID", "m_b", 0, nil)
-	wantReleases("after a restart", "m_b", 0, k.Settle(succeeded))
+	wantReleases("after a restart", "m_b", 0, k.ResolveAttempts(succeeded))
 	if got := k.Former(); len(got) != 1 || got[0].Number != 5 {
 		t.Errorf("got the former versions %v, want number 5", got)
 	}
@@ -178,9 +178,9 @@ func TestNewIDForgetsUnnumberedFilesAndRunningOrders(t *testing.T) { // R51
 		o := &wire.Order{Release: &wire.ReleaseMark{Name: "vpn", Version: "v1", Number: 5}, Each: &wire.OrderEach{Digest: c.digest}}
 		err := errors.Join(k.Reserve(o, wire.NewSessionID(), time.Now()), k.Record("vpn", nil))
 		k.Started("vpn")
-		err = errors.Join(err, k.Settle(func(string) Fate { return c.fate }), NoteFormer(dir, "m_a"))
+		err = errors.Join(err, k.ResolveAttempts(func(string) Fate { return c.fate }), NoteFormer(dir, "m_a"))
 		k.ForgetFormer("m_b")
-		if err := errors.Join(err, k.Settle(succeeded)); err != nil || len(k.Current()) != 0 {
+		if err := errors.Join(err, k.ResolveAttempts(succeeded)); err != nil || len(k.Current()) != 0 {
 			t.Errorf("%s: got %v and %v, want no release", name, k.Current(), err)
 		}
 

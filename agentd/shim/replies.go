@@ -71,7 +71,7 @@ func (q *sharedQuery) addTo(list *[]*sharedQuery) {
 	*list = append((*list)[max(len(*list)+1-maxOwed, 0):], q)
 }
 
-// useSpare replaces the chosen window if it has not answered q. It settles the earlier queries too, to keep the replies in order.
+// useSpare replaces the chosen window if it has not answered q. It resolves the earlier queries too, to keep the replies in order.
 func (q *sharedQuery) useSpare() {
 	q.s.input.mu.Lock()
 	defer q.s.input.mu.Unlock()
@@ -139,7 +139,7 @@ func (f *replyFilter) filter(input []byte) []byte {
 	return input
 }
 
-// takeReply settles the oldest query that the start of the input answers. See ansi.Query.Reply for the results.
+// takeReply resolves the oldest query that the start of the input answers. See ansi.Query.Reply for the results.
 func (f *replyFilter) takeReply(input []byte) (_ *sharedQuery, size int, isCut bool) {
 	if input[0] != ansi.Escape {
 		return nil, 0, false

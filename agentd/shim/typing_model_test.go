@@ -192,11 +192,11 @@ func (m *typingRun) play() {
 	time.Sleep(4 * m.OneWay)
 	m.wg.Go(m.causeOutages)
 
-	const settle = 4 * time.Minute // longer than all outages together
+	const recoveryTime = 4 * time.Minute // longer than all outages together
 	for _, line := range m.Lines {
 		time.Sleep(line.After)
 		if line.Reattaches {
-			time.Sleep(settle)
+			time.Sleep(recoveryTime)
 			window.close()
 			window = m.openWindow()
 		}
@@ -212,7 +212,7 @@ func (m *typingRun) play() {
 		m.press(window, line.End)
 	}
 
-	time.Sleep(settle)
+	time.Sleep(recoveryTime)
 	window.close()
 	stop()
 	m.host.input.close()

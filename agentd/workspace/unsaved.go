@@ -175,7 +175,7 @@ func (g *git) countCommits(ctx context.Context, found *wire.UnsavedCheckout, cou
 	}
 
 	counted[own] = true
-	doubt := checkSettled(own)
+	doubt := checkNoRebaseOrMerge(own)
 	refs := []string{"HEAD", "--glob=refs/worktree", "--not", "--branches"}
 	if own == shared {
 		refs = []string{"--exclude=refs/stash", "--exclude=refs/prefetch/*", "--all", "--not"}
@@ -221,8 +221,8 @@ func (g *git) abandonedCommits(ctx context.Context, dir string) (commits []strin
 	return commits
 }
 
-// checkSettled returns an error if a git directory holds state that cannot be counted.
-func checkSettled(gitDir string) error {
+// checkNoRebaseOrMerge returns an error if a git directory holds state that cannot be counted.
+func checkNoRebaseOrMerge(gitDir string) error {
 	for _, state := range []string{"rebase-merge", "rebase-apply", "MERGE_AUTOSTASH"} {
 		if exists(filepath.Join(gitDir, state)) {
 			return errors.New("a rebase or a merge is in progress")

@@ -36,7 +36,7 @@ func openToChange(ctx context.Context, host *search) (*steps.Installation, error
 	if err := inst.LockAndRead(ctx); err != nil {
 		return nil, err
 	}
-	inst.SettleRuntime()
+	inst.ResolveRuntimeDir()
 	return inst, inst.Claim(ctx)
 }
 
@@ -49,7 +49,7 @@ func openToRead(ctx context.Context, host *search) (*steps.Installation, error) 
 	if err := inst.Read(ctx); err != nil {
 		return nil, err
 	}
-	inst.SettleRuntime()
+	inst.ResolveRuntimeDir()
 	return inst, nil
 }
 

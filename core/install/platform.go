@@ -222,7 +222,7 @@ func (op *installer) createAndLock(ctx context.Context) error {
 		}
 	}
 
-	inst.SettleRuntime()
+	inst.ResolveRuntimeDir()
 	inst.Remote.Manager = inst.ManagerName()
 	if err := inst.ReadState(ctx); err != nil {
 		return err

@@ -35,7 +35,7 @@ func (op *installer) registerAndStart(ctx context.Context) (bool, string, error)
 	}
 
 	s := inst.AgentService()
-	if err := s.SettleName(ctx, inst.Remote, inst.Record); err != nil {
+	if err := s.ResolveName(ctx, inst.Remote, inst.Record); err != nil {
 		return false, "", err
 	}
 
@@ -125,7 +125,7 @@ func (op *installer) replaceServiceFiles(ctx context.Context) (replaced bool, er
 	}
 
 	s := inst.AgentService()
-	if err := s.SettleName(ctx, inst.Remote, inst.Record); err != nil || !s.IsRegisteredAs(inst.Record) {
+	if err := s.ResolveName(ctx, inst.Remote, inst.Record); err != nil || !s.IsRegisteredAs(inst.Record) {
 		return false, err
 	}
 
@@ -153,7 +153,7 @@ func (op *installer) replaceServiceFiles(ctx context.Context) (replaced bool, er
 // version keeps running, and the note says why.
 func (op *installer) startTrial(ctx context.Context, s *osservice.Service, renamed bool) (note string, err error) {
 	inst := op.inst
-	// SettleName stops the agent when it renames the service. Restart the agent, because only a running
+	// ResolveName stops the agent when it renames the service. Restart the agent, because only a running
 	// agent can give the new version its trial run.
 	if renamed {
 		if err := s.Manager.Start(ctx, s.Host, s.Spec); err != nil {

@@ -75,7 +75,7 @@ func (op *uninstaller) removeAll(ctx context.Context) error {
 		return steps.AddHint(err, "the service is already removed; to restore it, run: "+op.inst.InstallCommand())
 	}
 
-	if err := op.env.settleKeys(ctx, op.progress, op.inst.Remote, op.inst.Facts.Home, op.link.UninstallAtHost()); err != nil {
+	if err := op.env.reportOrRemoveKeys(ctx, op.progress, op.inst.Remote, op.inst.Facts.Home, op.link.UninstallAtHost()); err != nil {
 		return err
 	}
 
@@ -159,6 +159,6 @@ func openToRemove(ctx context.Context, host *search, onlyScope string) (inst *st
 		return nil, false, err
 	}
 
-	inst.SettleRuntime()
+	inst.ResolveRuntimeDir()
 	return inst, false, inst.Claim(ctx)
 }

@@ -46,16 +46,16 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, erro
 		return p.Doc, err
 	}
 
-	settleKeys := func() error {
+	handleKeys := func() error {
 		again := sshlink.Link{Machine: op.was.Machine, Host: o.Host, SSHArgs: o.SSH.Args()}
 		if o.Sudo {
 			again = again.ThroughSudo()
 		}
-		return e.settleKeys(ctx, p, hostshell.NewRemote(op.conn, op.facts), op.facts.Home, again.UninstallAtHost())
+		return e.reportOrRemoveKeys(ctx, p, hostshell.NewRemote(op.conn, op.facts), op.facts.Home, again.UninstallAtHost())
 	}
 
 	if op.inst == nil {
-		return p.Doc, settleKeys()
+		return p.Doc, handleKeys()
 	}
 
 	err = p.Steps(ctx, []steps.NamedStep{
@@ -70,7 +70,7 @@ func (e *Env) UninstallHost(ctx context.Context, o Options) (*wire.Install, erro
 		err = p.Step(ctx, "files", op.files)
 	}
 	if err == nil {
-		err = settleKeys()
+		err = handleKeys()
 	}
 
 	return p.Doc, cmp.Or(err, op.undeleted)

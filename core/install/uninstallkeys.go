@@ -19,9 +19,9 @@ import (
 // StepKeys is the step of an uninstall that finds colleagues' keys in authorized_keys. It exists only if there are some.
 const StepKeys = "keys"
 
-// settleKeys names or removes the colleagues' keys that fleet has written into the account's authorized_keys. The caller's
+// reportOrRemoveKeys names or removes the colleagues' keys that fleet has written into the account's authorized_keys. The caller's
 // own keys stay, so that the caller can still log in. "again" is the uninstall at this host.
-func (e *Env) settleKeys(ctx context.Context, p *steps.Progress, host *hostshell.Remote, home string, again []string) error {
+func (e *Env) reportOrRemoveKeys(ctx context.Context, p *steps.Progress, host *hostshell.Remote, home string, again []string) error {
 	file := path.Join(home, ".ssh/authorized_keys")
 	content, truncated, err := host.ReadFile(ctx, file, sdk.MaxRead)
 	if err != nil && e.RemoveKeys && !errors.Is(err, fs.ErrNotExist) {

@@ -226,13 +226,13 @@ func (s *pluginConn) Write(b []byte) (int, error) {
 func (s *pluginConn) endsWith(err error) {
 	if !errors.Is(err, os.ErrDeadlineExceeded) {
 		s.ended.Store(true)
-		s.settle()
+		s.awaitLossReport()
 	}
 }
 
-// settle waits until the transport plugin has reported why the stream ended. It does not wait if
+// awaitLossReport waits until the transport plugin has reported why the stream ended. It does not wait if
 // this process has closed the stream.
-func (s *pluginConn) settle() {
+func (s *pluginConn) awaitLossReport() {
 	timeout := lostTime
 	if s.ended.Load() && s.host.route.Chain.First().ProxyCommand != "" {
 		timeout = programTime
@@ -248,7 +248,7 @@ func (s *pluginConn) settle() {
 
 // Lost returns an error that names the hop at which the stream was lost, or nil.
 func (s *pluginConn) Lost() error {
-	s.settle()
+	s.awaitLossReport()
 	return s.host.lostAt()
 }
 

@@ -84,7 +84,7 @@ func (n *Notifier) reportChecksOf(ctx context.Context, id string, now time.Time)
 	delete(n.waiting, c)
 	for detail, passing := range known { // a check that flaps is reported once
 		passing = cmp.Or(passing, now)
-		if _, fails := current[detail]; !fails && now.Sub(passing) < n.settling(unhealthy, false) {
+		if _, fails := current[detail]; !fails && now.Sub(passing) < n.debounceDelay(unhealthy, false) {
 			current[detail] = passing
 		}
 	}

@@ -54,8 +54,8 @@ type condition struct {
 	kind    trouble // exactly one bit
 }
 
-// settling returns how long to wait before reporting that a condition has begun or ended.
-func (n *Notifier) settling(kind trouble, begins bool) time.Duration {
+// debounceDelay returns how long to wait before reporting that a condition has begun or ended.
+func (n *Notifier) debounceDelay(kind trouble, begins bool) time.Duration {
 	switch {
 	case !begins:
 		// A single check-in keeps a machine present for Policy.Silence. Wait longer than that, so that one check-in alone
@@ -238,7 +238,7 @@ func (n *Notifier) ripen(ctx context.Context, c condition, s *scheduled, now tim
 		// Look again from time to time, because the label can change.
 		wait = min(attention.Grace(row, now), n.Policy.Silence())
 	case c.kind == absent:
-		wait = n.untilSettled(row, s.noticed, now)
+		wait = n.timeUntilStable(row, s.noticed, now)
 	case c.kind == blocked && begins:
 		s.detail = blockerCodes(&m)
 	case c.kind == unhealthy && begins:
@@ -257,14 +257,14 @@ func (n *Notifier) ripen(ctx context.Context, c condition, s *scheduled, now tim
 	return nil
 }
 
-// untilSettled returns how long to wait before a machine that is present again can count as returned, or 0 if it does.
+// timeUntilStable returns how long to wait before a machine that is present again can count as returned, or 0 if it does.
 // Presence is not enough, because it outlasts the last check-in by the whole presence limit. The machine must have checked in
-// after the settling time, and must not have missed a check-in since.
-func (n *Notifier) untilSettled(row *machine.Row, noticed, now time.Time) time.Duration {
+// after the debounce delay, and must not have missed a check-in since.
+func (n *Notifier) timeUntilStable(row *machine.Row, noticed, now time.Time) time.Duration {
 	policy := n.Policy.For(row.Reported.Interval)
-	settled := noticed.Add(policy.Silence() * 3 / 2)
-	if row.LastCheckIn.Before(settled) || now.Sub(row.LastCheckIn) > policy.Longest()+2*policy.MinInterval() {
-		return max(settled.Sub(now), policy.MinInterval()/2)
+	stableAt := noticed.Add(policy.Silence() * 3 / 2)
+	if row.LastCheckIn.Before(stableAt) || now.Sub(row.LastCheckIn) > policy.Longest()+2*policy.MinInterval() {
+		return max(stableAt.Sub(now), policy.MinInterval()/2)
 	}
 	return 0
 }

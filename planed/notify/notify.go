@@ -8,7 +8,7 @@
 //     which are saved in a file across restarts. There is therefore no queue of machine events that could
 //     overflow or become outdated.
 //   - A flapping machine is reported once, because a condition is considered over only after it has been clear
-//     for a while (see Notifier.settling). A machine has returned only if it still checks in after that.
+//     for a while (see Notifier.debounceDelay). A machine has returned only if it still checks in after that.
 //   - Machines with the same cause are one event (see groups.go).
 //   - Messages about one machine keep their order (see send.go), and all share one retry timer (see retry.go).
 //   - An event counts as reported only after the program has succeeded, or has failed for eleven hours. The
@@ -84,23 +84,23 @@ type Config struct {
 // Notifier finds events and sends them one after another.
 type Notifier struct {
 	Config
-	failure      atomic.Pointer[string]
-	state        state
-	term         int64                      // the leadership term (see Election.TryLead) in which the state was loaded
-	changed      bool                       // the state has unsaved changes
-	waiting      map[condition]*scheduled   // conditions whose start or end has not been reported yet
-	expiryRead   time.Time                  // when reportExpiring last looked
-	problemsRead time.Time                  // when reportProblems last looked
-	unsettled    map[string]time.Time       // since when a problem has differed from state.Problems, by the same key
-	stuckRead    time.Time                  // when findStuck last looked
-	stuck        []wire.MachineSortKey      // the machines that it found
-	batches      map[batchName]*failedBatch // the batches that were read in this round
-	unchecked    []string                   // the machines that reportChecks looks at next
-	quiet        map[cause]quiet
-	retry        retryTimer
-	held         map[string]hold // by subject, in this round
-	outage       outage
-	sessionsDue  map[string]*scheduled // when reportSessions may send again, by machine ID
+	failure          atomic.Pointer[string]
+	state            state
+	term             int64                      // the leadership term (see Election.TryLead) in which the state was loaded
+	changed          bool                       // the state has unsaved changes
+	waiting          map[condition]*scheduled   // conditions whose start or end has not been reported yet
+	expiryRead       time.Time                  // when reportExpiring last looked
+	problemsRead     time.Time                  // when reportProblems last looked
+	problemChangedAt map[string]time.Time       // since when a problem has differed from state.Problems, by the same key
+	stuckRead        time.Time                  // when findStuck last looked
+	stuck            []wire.MachineSortKey      // the machines that it found
+	batches          map[batchName]*failedBatch // the batches that were read in this round
+	unchecked        []string                   // the machines that reportChecks looks at next
+	quiet            map[cause]quiet
+	retry            retryTimer
+	held             map[string]hold // by subject, in this round
+	outage           outage
+	sessionsDue      map[string]*scheduled // when reportSessions may send again, by machine ID
 }
 
 // scheduled is an event that waits to be sent.

@@ -30,14 +30,14 @@ func (n *Notifier) reportProblems(ctx context.Context) error {
 		return err
 	}
 	n.problemsRead = now
-	earlier := n.unsettled
-	n.unsettled = map[string]time.Time{}
+	earlier := n.problemChangedAt
+	n.problemChangedAt = map[string]time.Time{}
 	isDue := func(key string, delay time.Duration) bool {
 		since := cmp.Or(earlier[key], now)
 		if now.Sub(since) >= delay && len(n.state.Outbox) < maxOutbox {
 			return true
 		}
-		n.unsettled[key] = since
+		n.problemChangedAt[key] = since
 		return false
 	}
 

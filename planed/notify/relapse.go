@@ -68,7 +68,7 @@ func (n *Notifier) relapseOf(c condition, now time.Time) *scheduled {
 	case s == nil, s.relapse:
 		return s
 	case s.failures >= passAfter, s.rejectedBefore:
-		return &scheduled{noticed: now, due: now.Add(n.settling(c.kind, true)), relapse: true}
+		return &scheduled{noticed: now, due: now.Add(n.debounceDelay(c.kind, true)), relapse: true}
 	}
 	return nil
 }
@@ -79,5 +79,5 @@ func (n *Notifier) changeOf(c condition, begins bool, now time.Time) *scheduled 
 	if s != nil && !s.relapse {
 		return s
 	}
-	return &scheduled{noticed: now, due: now.Add(n.settling(c.kind, begins)), rejectedBefore: s != nil}
+	return &scheduled{noticed: now, due: now.Add(n.debounceDelay(c.kind, begins)), rejectedBefore: s != nil}
 }

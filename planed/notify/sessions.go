@@ -65,23 +65,23 @@ func (n *Notifier) reportSessionsOf(ctx context.Context, id string, now time.Tim
 
 	counts := wire.SessionCountsOf(doc.Machine.Facts)
 	reported := n.state.Sessions[id]
-	settled := wire.SessionCounts{Waiting: min(counts.Waiting, reported.Waiting), Unread: min(counts.Unread, reported.Unread)}
+	baseline := wire.SessionCounts{Waiting: min(counts.Waiting, reported.Waiting), Unread: min(counts.Unread, reported.Unread)}
 	notices := wire.SessionNoticesOf(doc.Machine.Facts)
-	settledNotices := min(notices, n.state.SessionNotices[id]) // a restored disk lowers the total
-	if (counts != settled || notices != settledNotices) && !now.Before(s.due) {
+	baselineNotices := min(notices, n.state.SessionNotices[id]) // a restored disk lowers the total
+	if (counts != baseline || notices != baselineNotices) && !now.Before(s.due) {
 		doc.Event = wire.NotifySessions
 		doc.Summary = cmp.Or(doc.Machine.Name, id) + ": " + counts.String()
 		if n.attempt(ctx, doc, s) {
-			settled = counts
-			settledNotices = notices
+			baseline = counts
+			baselineNotices = notices
 			s = &scheduled{due: now.Add(sessionsIntervalRounds * n.Policy.MinInterval())}
 		}
 		n.sessionsDue[id] = s
 	}
 
-	if settled != reported || settledNotices != n.state.SessionNotices[id] {
-		n.state.Sessions[id] = settled
-		n.state.SessionNotices[id] = settledNotices
+	if baseline != reported || baselineNotices != n.state.SessionNotices[id] {
+		n.state.Sessions[id] = baseline
+		n.state.SessionNotices[id] = baselineNotices
 		n.changed = true
 	}
 

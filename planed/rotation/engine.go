@@ -167,7 +167,7 @@ func (e *Engine) reload(ctx context.Context) error {
 			return nil, errMoved
 		}
 		events, err := s.Adopt(primary, secondary, e.Now())
-		s.settleUndone()
+		s.reconcileUndone()
 		return events, err
 	})
 	if err != nil {

@@ -188,7 +188,7 @@ func (s *State) Adopt(primary Holding, secondary *Holding, now time.Time) ([]aud
 		// running rotation.
 		r := s.Run
 		r.EndedAt, r.Outcome = now, wire.RotationAborted
-		s.settle(primary, nil)
+		s.setVersions(primary, nil)
 		return []audit.Event{s.event(now, "local:host", "adopt", map[string]string{"version": num(primary.Version)})}, nil
 	}
 
@@ -205,7 +205,7 @@ func (s *State) Adopt(primary Holding, secondary *Holding, now time.Time) ([]aud
 	}
 
 	if s.Version == 0 { // the plane uses this material for the first time
-		s.settle(primary, secondary)
+		s.setVersions(primary, secondary)
 		return []audit.Event{s.event(now, "local:host", "adopt", map[string]string{"version": num(primary.Version)})}, nil
 	}
 
@@ -222,7 +222,7 @@ func (s *State) Adopt(primary Holding, secondary *Holding, now time.Time) ([]aud
 	}
 
 	before := *s
-	s.settle(primary, secondary)
+	s.setVersions(primary, secondary)
 	if before.Version == s.Version && before.Second == s.Second {
 		return nil, nil
 	}
@@ -259,11 +259,11 @@ func (s *State) adoptOne(only Holding, secondary *Holding, now time.Time) ([]aud
 		}
 	}
 
-	s.settle(only, nil)
+	s.setVersions(only, nil)
 	return []audit.Event{s.event(now, "local:host", "adopt", map[string]string{"version": num(only.Version)})}, nil
 }
 
-func (s *State) settle(primary Holding, secondary *Holding) {
+func (s *State) setVersions(primary Holding, secondary *Holding) {
 	s.Signed = s.signedFor(primary.Version)
 	s.Version, s.Digest = primary.Version, primary.Digest
 	s.Second, s.SecondDigest = 0, secret.Digest{}
@@ -568,7 +568,7 @@ func (s *State) end(now time.Time) []audit.Event {
 
 	s.Second, s.SecondDigest = 0, secret.Digest{}
 	r.EndedAt = now
-	s.settleUndone()
+	s.reconcileUndone()
 	return []audit.Event{s.event(now, "plane", r.Outcome, map[string]string{"version": num(s.Version), "retired": num(retired)})}
 }
 

@@ -37,9 +37,9 @@ func (s *State) Revived() bool {
 	})
 }
 
-// settleUndone keeps the log's versions from being reused, and forgets the log once no retired value is valid. Call it
+// reconcileUndone keeps the log's versions from being reused, and forgets the log once no retired value is valid. Call it
 // only after the files were adopted, which can contain one of those versions.
-func (s *State) settleUndone() {
+func (s *State) reconcileUndone() {
 	if s.Undone == nil {
 		return
 	}

@@ -50,7 +50,7 @@ func TestReplayFindsRevivedValues(t *testing.T) { // R26
 			t.Fatalf("%s: Adopt failed: %v", name, err)
 		}
 
-		s.settleUndone()
+		s.reconcileUndone()
 		redoes := test.revived && test.kind == wire.MaterialGate
 		if s.Revived() != test.revived || s.needsRedo() != redoes || s.Left(wire.PathCheckIn) != redoes {
 			t.Errorf("%s: revived is %v, and needsRedo is %v", name, s.Revived(), s.needsRedo())

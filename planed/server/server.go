@@ -163,7 +163,7 @@ func Start(o *Options) (_ *Server, err error) {
 		shared.SetPolicy(o.Policy)
 	}
 
-	if err = s.settleCertificates(); err != nil {
+	if err = s.choosePresentedCertificates(); err != nil {
 		return nil, err
 	}
 	if err = s.openMaterial(); err != nil {

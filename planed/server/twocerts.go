@@ -27,9 +27,9 @@ func (s *Server) wantsOwnCertificate(hello *tls.ClientHelloInfo) bool {
 	return slices.ContainsFunc(hello.SupportedProtos, s.authority.Current().Answers)
 }
 
-// settleCertificates compares the certificates with those of the plane's last run, and warns if machines may lack theirs.
+// choosePresentedCertificates compares the certificates with those of the plane's last run, and warns if machines may lack theirs.
 // Call it before openMaterial, which gives a new plane its first version of the roots.
-func (s *Server) settleCertificates() error {
+func (s *Server) choosePresentedCertificates() error {
 	o, ctx := s.opts, context.Background()
 	last, err := datadir.LastPresented(o.Dir)
 	if err != nil {

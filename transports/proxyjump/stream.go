@@ -46,9 +46,9 @@ func (r *route) close() {
 	}
 }
 
-// settleTime is how long the plugin waits, after a stream has ended, to see whether the
+// hopLossWindow is how long the plugin waits, after a stream has ended, to see whether the
 // connection to a hop has ended too. If so, the plugin reports that hop as the cause.
-const settleTime = 100 * time.Millisecond
+const hopLossWindow = 100 * time.Millisecond
 
 // r.lost returns the first hop whose connection has ended. That hop is the root cause, because all later hops
 // are reached through it. The last result is false if no connection to a hop has ended, for example if only the
@@ -58,7 +58,7 @@ func (r *route) lost() (sdk.Hop, string, bool) {
 		return sdk.Hop{}, "", false
 	}
 
-	timer := time.NewTimer(settleTime)
+	timer := time.NewTimer(hopLossWindow)
 	defer timer.Stop()
 
 	select {

@@ -61,7 +61,7 @@ func play(ctx context.Context, o options, s scenario, progress io.Writer) (_ *re
 
 	sleep(ctx, r.interval)
 	rep := &report{Scenario: s.name, Machines: r.machines, Replicas: r.replicas, Shared: r.shared, IntervalS: r.interval.Seconds()}
-	if err := r.settle(ctx, rep); err != nil {
+	if err := r.awaitIdle(ctx, rep); err != nil {
 		return nil, err
 	}
 
@@ -87,7 +87,7 @@ func play(ctx context.Context, o options, s scenario, progress io.Writer) (_ *re
 	}
 
 	rep.summarize()
-	err = r.settle(ctx, rep)
+	err = r.awaitIdle(ctx, rep)
 	rep.Orders, rep.Wrong.Doubled = len(r.orders), int(r.swarm.Doubled.Load())
 	return rep, err
 }
@@ -124,9 +124,9 @@ func (r *run) measure(ctx context.Context, s scenario, rep *report) error {
 	return swarm.Retry(ctx, func() error { return r.look(ctx) })
 }
 
-// settle waits until all rotations, log requests and orders are finished. If they make no more
+// awaitIdle waits until all rotations, log requests and orders are finished. If they make no more
 // progress, it gives up and records in rep how many are unfinished.
-func (r *run) settle(ctx context.Context, rep *report) error {
+func (r *run) awaitIdle(ctx context.Context, rep *report) error {
 	stallTimeout, least := 3*r.interval+2*time.Minute, math.MaxInt
 	for end := time.Now().Add(stallTimeout); ; sleep(ctx, max(time.Second, r.interval/5)) {
 		rep.Wrong.Unfinished, rep.MutualTLS = len(r.orders), 0

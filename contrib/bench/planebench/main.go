@@ -155,7 +155,7 @@ func bench(o options) (*result, error) {
 	if err := empty.sendCheckIns(conns, nil, time.Second); err != nil {
 		return nil, err
 	}
-	r.EmptyRSS = settle(empty.pid())
+	r.EmptyRSS = awaitStableMemory(empty.pid())
 	empty.stop()
 
 	full, err := startPlane(o.planed, filepath.Join(dir, "full"), machines, o.orders, nil)
@@ -171,7 +171,7 @@ func bench(o options) (*result, error) {
 	if err := full.each(conns); err != nil {
 		return nil, err
 	}
-	r.FullRSS = settle(full.pid())
+	r.FullRSS = awaitStableMemory(full.pid())
 	r.BytesPerOne = float64(r.FullRSS-r.EmptyRSS) / float64(machines)
 	if st, err := os.Stat(filepath.Join(dir, "full", datadir.FileStore)); err == nil {
 		r.StoreBytes = st.Size()

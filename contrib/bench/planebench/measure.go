@@ -198,8 +198,8 @@ func rowsWritten(db pgtest.Database) (float64, error) {
 	return strconv.ParseFloat(strings.TrimSpace(out), 64)
 }
 
-// settle waits until the anonymous memory of a process is stable, and returns it in bytes.
-func settle(pid int) (last int64) {
+// awaitStableMemory waits until the anonymous memory of a process is stable, and returns it in bytes.
+func awaitStableMemory(pid int) (last int64) {
 	for range 20 {
 		now := swarm.UsageOf(pid).Memory
 		if d := now - last; d > -64<<10 && d < 64<<10 {

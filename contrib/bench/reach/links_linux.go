@@ -71,8 +71,8 @@ func links(ctx context.Context, b *bench) error {
 	return nil
 }
 
-// settleTime is the age from which fleet caches what ssh says about a configuration file.
-const settleTime = 3100 * time.Millisecond
+// minCachedConfigAge is the age from which fleet caches what ssh says about a configuration file.
+const minCachedConfigAge = 3100 * time.Millisecond
 
 // addLinks gives the computer this many links to machines that are down.
 func (c *crowd) addLinks(path string, count int) error {
@@ -104,6 +104,6 @@ func (c *crowd) addLinks(path string, count int) error {
 		return err
 	}
 
-	<-time.After(settleTime)
+	<-time.After(minCachedConfigAge)
 	return nil
 }

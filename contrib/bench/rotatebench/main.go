@@ -107,15 +107,15 @@ func measure(ctx context.Context, n, connections int, interval time.Duration) (*
 	defer client.Close()
 
 	// Every machine replaces its first secret by itself. Wait until all have done so.
-	for settled := false; !settled; {
+	for allRotated := false; !allRotated; {
 		time.Sleep(time.Second)
 		list, err := client.Machines(ctx, wire.MachineFilter{})
 		if err != nil {
 			return nil, err
 		}
-		settled = true
+		allRotated = true
 		for _, m := range list.Machines {
-			settled = settled && m.Credential.Generation == 2
+			allRotated = allRotated && m.Credential.Generation == 2
 		}
 	}
 

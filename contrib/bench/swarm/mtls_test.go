@@ -51,13 +51,13 @@ func TestMoveManyMachinesToMTLSAndBack(t *testing.T) { // R9, R20, R27
 	}
 	defer client.Close()
 
-	settled := func(m wire.Machine) bool {
+	isStable := func(m wire.Machine) bool {
 		return m.Presence == wire.Present && m.Requests.Rotate == nil && !m.Credential.NextPending && m.Credential.Generation > 1
 	}
 	is := func(kind string) func(wire.Machine) bool {
-		return func(m wire.Machine) bool { return settled(m) && m.Credential.Kind == kind }
+		return func(m wire.Machine) bool { return isStable(m) && m.Credential.Kind == kind }
 	}
-	await(t, client, n, settled)
+	await(t, client, n, isStable)
 	s.Mark()
 	watch := watchPresence(t, client)
 

@@ -147,15 +147,15 @@ func (k *killer) round(i int) {
 		}
 	}
 
-	k.settle(what, d.name == "uninstall")
+	k.retryInstall(what, d.name == "uninstall")
 	k.look(what)
 	if k.t.Failed() {
 		k.t.Logf("%s ended with %v: %s", what, err, said.String())
 	}
 }
 
-// k.settle runs `fleet install` until it succeeds, as a person would do after a failure.
-func (k *killer) settle(what string, uninstalled bool) {
+// retryInstall runs `fleet install` until it succeeds, as a person would do after a failure.
+func (k *killer) retryInstall(what string, uninstalled bool) {
 	k.poll(what+": an install to succeed", func() error {
 		r := k.run("fleet", k.installArgs(k.host, "dana", "box", "--json")...)
 		var doc wire.Install

@@ -26,7 +26,7 @@ func (g *moveRun) switchedUnnoticed(b *box, p wire.CredentialPlane) bool {
 	return g.aborted[p.URLVersion] && g.row(b.id).Versions.URL < p.URLVersion
 }
 
-// returnsInTime ends the faults of a machine that an abort has cut off, and measures its outage. Unlike settle, it does not
+// returnsInTime ends the faults of a machine that an abort has cut off, and measures its outage. Unlike healAndConverge, it does not
 // restart an agent that runs, because a restart would end its backoff. It reports whether the machine was cut off.
 func (g *moveRun) returnsInTime(b *box) bool {
 	synctest.Wait()

@@ -175,8 +175,8 @@ func (g *rotating) repeat(steps int, before, holds func(), own actions) {
 	g.r.Repeat(all)
 }
 
-// settle ends all faults and gives the engine time to finish the rotation.
-func (g *rotating) settle(before, holds func()) rotation.State {
+// healAndConverge ends all faults and gives the engine time to finish the rotation.
+func (g *rotating) healAndConverge(before, holds func()) rotation.State {
 	g.heal()
 	for range 60 {
 		before()

@@ -258,14 +258,14 @@ func runGate(r *rapid.T, w *world) {
 		},
 	})
 
-	g.settle()
+	g.healAndConverge()
 }
 
-// settle ends all faults. Then the rotation must end. Every machine, including the excluded ones,
+// healAndConverge ends all faults. Then the rotation must end. Every machine, including the excluded ones,
 // must have the plane's current gate token, and the plane must refuse all other tokens.
-func (g *gateRun) settle() {
+func (g *gateRun) healAndConverge() {
 	w := g.world
-	s := g.rotating.settle(func() {}, g.holds)
+	s := g.rotating.healAndConverge(func() {}, g.holds)
 	for _, b := range w.boxes {
 		st := b.agents[0].store.Status()
 		row := w.row(b.id)

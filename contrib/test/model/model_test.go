@@ -237,11 +237,11 @@ func run(r *rapid.T, w *world) {
 
 	r.Repeat(all)
 	must(w.thief(w.look(), true))
-	settle(r, w)
+	healAndConverge(r, w)
 }
 
-// settle ends all faults. Then every machine must reconnect by itself.
-func settle(r *rapid.T, w *world) {
+// healAndConverge ends all faults. Then every machine must reconnect by itself.
+func healAndConverge(r *rapid.T, w *world) {
 	w.heal()
 	time.Sleep(5 * time.Minute)
 	generations := map[string]int64{}

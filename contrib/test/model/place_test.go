@@ -252,14 +252,14 @@ func runMove(r *rapid.T, w *world) {
 	for _, b := range w.boxes {
 		g.returnsInTime(b)
 	}
-	g.settle()
+	g.healAndConverge()
 }
 
-// settle ends all faults. Then the move must end, and every machine, including the excluded
+// healAndConverge ends all faults. Then the move must end, and every machine, including the excluded
 // ones, must send its check-ins to the plane's URL.
-func (g *moveRun) settle() {
+func (g *moveRun) healAndConverge() {
 	w := g.world
-	s := g.rotating.settle(g.owners, g.holds)
+	s := g.rotating.healAndConverge(g.owners, g.holds)
 	at := w.plane.urlSetting.Current()
 	for _, b := range w.boxes {
 		row, st := w.row(b.id), b.agents[0].store.Status()

@@ -134,14 +134,14 @@ func TestSyncIsOfferedOnlyIfNoneWaits(t *testing.T) {
 		w.passDays(35)
 		w.exits(0, dana, "fleet", "removed key: logger-3  fleet team sync")
 		w.wakeAll()
-		w.settle()
+		w.resolveAndVerify()
 	})
 }
 
 func TestSyncHasConditionIfManyMachinesAreAway(t *testing.T) {
 	playStory(t, func(w *world, dana, mo *person) {
 		w.machineJoins()
-		w.settle()
+		w.resolveAndVerify()
 		for _, m := range w.machines {
 			w.switchOff(m)
 		}
@@ -161,7 +161,7 @@ func TestSyncHasNoConditionIfMachineLacksIt(t *testing.T) {
 		w.wake(w.machines[1])
 		w.exits(0, dana, "fleet", "removed key: logger-2, logger-3  fleet team sync")
 		w.wakeAll()
-		w.settle()
+		w.resolveAndVerify()
 	})
 }
 
@@ -177,7 +177,7 @@ func TestRemovedKeyIsNamedForMachineOutsideTeam(t *testing.T) {
 		w.exits(0, dana, "fleet", "removed key: logger-4", "once logger-4 is in the team: fleet team sync")
 		w.wake(m)
 		w.mustf(dana, "%s", line)
-		w.settle()
+		w.resolveAndVerify()
 	})
 }
 

@@ -80,7 +80,7 @@ func runAgent(ctx context.Context, d *device) (err error) {
 
 	b.uploads.Init()
 	b.releases = &release.Keeper{File: b.path(agentpath.ReleasesFile), Dir: b.path(agentpath.ReleaseChecksDir), Changed: b.reportSoon}
-	b.settleReleases()
+	b.resolveReleases()
 	b.readSigners()
 	b.continueSessions()
 	for _, part := range []func(context.Context){b.loop.Run, b.runner.Run, b.health.Serve, b.uploads.Run} {

@@ -83,19 +83,19 @@ func (w *world) playYear(hands int) {
 		w.dice = rand.New(rand.NewPCG(uint64(w.seed), uint64(i+2))) // one more hint in this run does not change all later events
 		w.play(e)
 		if w.oneIn(4) {
-			w.settle()
+			w.resolveAndVerify()
 		}
 	}
 
 	w.passDays(max(int(time.Until(end)/day), 1))
 	w.wakeAll()
-	w.settle()
+	w.resolveAndVerify()
 	w.play(slips[w.seed%len(slips)])
-	w.settle()
+	w.resolveAndVerify()
 	w.play(restrictions[w.seed%len(restrictions)])
-	w.settle()
+	w.resolveAndVerify()
 	w.play(outages[w.seed%len(outages)])
-	w.settle()
+	w.resolveAndVerify()
 	w.formerPeopleTry()
 }
 

@@ -20,8 +20,8 @@ const (
 	stepsForAll = 12
 )
 
-// settle makes fleet content, and then asks the model.
-func (w *world) settle() {
+// resolveAndVerify makes fleet content, and then asks the model.
+func (w *world) resolveAndVerify() {
 	w.followHints(w.anyone(administrator, member))
 	w.verify()
 }

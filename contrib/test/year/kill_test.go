@@ -62,7 +62,7 @@ func (w *world) killCommand() {
 	for w.killNext {
 		w.anyChange()
 	}
-	w.settle()
+	w.resolveAndVerify()
 }
 
 // killApproval loses the answer with which the plane admits a new machine, and repeats the command. A random kill rarely
@@ -77,7 +77,7 @@ func (w *world) killApproval() {
 	if !w.run(p, line).worked() {
 		w.failf("a killed approval cannot be repeated: %s", line)
 	}
-	w.settle()
+	w.resolveAndVerify()
 }
 
 // cutOffApproval kills an approval as soon as the plane has the machine, and returns the command.

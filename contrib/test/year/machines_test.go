@@ -95,7 +95,7 @@ func (w *world) machineJoins() { w.addMachine(pick(w, []string{coast, moor})) }
 func (w *world) machineJoinsDuringPilot() {
 	w.pilot()
 	w.machineJoins()
-	w.settle()
+	w.resolveAndVerify()
 }
 
 // flashAgain leaves the record of the old disk to fleet's hints.
@@ -171,7 +171,7 @@ func (w *world) machineOversleeps() {
 	w.remove(leaver)
 	w.publishForAll()
 	w.passDays(35)
-	w.settle()
+	w.resolveAndVerify()
 }
 
 // switchOff waits until the plane can know, because it cannot be blamed before.

@@ -62,7 +62,7 @@ func (w *world) labelDuringOutage(p *person, words string) {
 // awaitInWindow lets a new version for one machine wait for that machine's window. The version stays unproven meanwhile.
 func (w *world) awaitInWindow() (*person, *machine, *version) {
 	w.publishForAll()
-	w.settle()
+	w.resolveAndVerify()
 	p, m := w.anyone(administrator, member), pick(w, w.machines)
 	w.mustf(p, "fleet label %s rack=9 %s", m.name, laterWindow())
 	m.labels = append(m.labels, "rack=9")
@@ -95,7 +95,7 @@ func (w *world) rotateDuringOutage() {
 	w.newSecret(m)
 	line := "fleet release sync logger --again " + m.name + w.eachFlag(p)
 	w.duringOutage(p, line, func(r result) bool { return strings.Contains(r.screen, "the per-machine files for "+m.name+" in") })
-	w.settle()
+	w.resolveAndVerify()
 	w.wait(laterWindowOpens)
 	w.versions = append(w.versions, v)
 }

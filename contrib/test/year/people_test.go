@@ -155,5 +155,5 @@ func (w *world) orderFails() {
 	if w.run(w.anyone(administrator, member), "fleet --strict run -l "+allLoggers+" -- restart-logger").worked() {
 		w.failf("fleet reports no failure")
 	}
-	w.settle()
+	w.resolveAndVerify()
 }

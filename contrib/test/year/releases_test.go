@@ -132,7 +132,7 @@ func (w *world) rotateSecret() {
 
 func (w *world) programCrashes() {
 	m := w.awake(allLoggers)
-	w.settle()
+	w.resolveAndVerify()
 	w.crash(m)
-	w.settle()
+	w.resolveAndVerify()
 }

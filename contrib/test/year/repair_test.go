@@ -55,7 +55,7 @@ func TestRepairsNeedNotWaitForTheNight(t *testing.T) { // R51
 		w.rest()
 		w.typeStep(mo, "outside its window")
 		w.requireRunning(m, beta)
-		w.settle()
+		w.resolveAndVerify()
 	})
 }
 
@@ -102,19 +102,19 @@ func TestDeletionOffersUninstallOnlyWhereItIsSafe(t *testing.T) {
 		}
 		w.exits(0, mo, "fleet delete "+retired.name, "fleet uninstall "+retired.id()+" --or-order")
 		w.machines = without(w.machines, retired)
-		w.settle()
+		w.resolveAndVerify()
 	})
 }
 
 func TestDeletionKnowsReplacementThatRestoreHasLost(t *testing.T) {
 	playStory(t, func(w *world, dana, mo *person) {
 		w.machineJoins()
-		w.settle()
+		w.resolveAndVerify()
 		old := w.machines[3].id()
 		w.flash(w.machines[3])
 		w.openServer(w.replaceServer(w.server.backups[0]), []*person{dana, mo})
 		w.exits(0, dana, "fleet delete "+old, "was replaced by")
-		w.settle()
+		w.resolveAndVerify()
 	})
 }
 
@@ -142,9 +142,9 @@ func TestHintsFreeMachineThatHasOnlyLostVersion(t *testing.T) {
 		w.label(moved, moor)
 		w.openServer(w.replaceServer(w.server.backups[0]), []*person{dana, mo})
 		w.wakeAll()
-		w.settle()
+		w.resolveAndVerify()
 		w.remove(mo)
-		w.settle()
+		w.resolveAndVerify()
 	})
 }
 

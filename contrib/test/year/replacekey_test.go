@@ -15,7 +15,7 @@ func TestSoleAdministratorReplacesKey(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			playStory(t, func(w *world, dana, mo *person) {
 				w.remove(mo)
-				w.settle()
+				w.resolveAndVerify()
 				w.switchOff(w.machines[0])
 				w.publish(dana, logger, allLoggers, "")
 				w.rest()
@@ -44,7 +44,7 @@ func TestSoleAdministratorReplacesKey(t *testing.T) {
 				}
 
 				w.machineJoins()
-				w.settle()
+				w.resolveAndVerify()
 			})
 		})
 	}

@@ -30,7 +30,7 @@ func (w *world) requireKept(m *machine, v *version) {
 // restrict gives a machine a label, and the other machines a new version. It returns the version that the machine keeps.
 func (w *world) restrict(m *machine, label string) *version {
 	w.publishForAll()
-	w.settle()
+	w.resolveAndVerify()
 	kept := w.latest(logger)
 	if w.oneIn(2) {
 		w.label(m, label)

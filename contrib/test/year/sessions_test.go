@@ -50,7 +50,7 @@ func (b *boot) Start(ctx context.Context, o *wire.Order, id string, begin func()
 		return b.startSession(id, s, begin)
 	}
 
-	b.settleReleases()
+	b.resolveReleases()
 	err := b.releases.Reserve(o, id, time.Now())
 	if errors.Is(err, release.ErrCurrent) {
 		s.idle = true
@@ -242,8 +242,8 @@ func (d *device) outcome(id string) order.Outcome {
 	return order.Outcome{State: wire.SessionGone}
 }
 
-func (b *boot) settleReleases() {
-	b.noteTrouble(b.releases.Settle(func(id string) release.Fate {
+func (b *boot) resolveReleases() {
+	b.noteTrouble(b.releases.ResolveAttempts(func(id string) release.Fate {
 		switch o := b.outcome(id); {
 		case o.State == wire.SessionRunning:
 			return release.Undecided
@@ -256,7 +256,7 @@ func (b *boot) settleReleases() {
 
 // Look implements order.Sessions.
 func (b *boot) Look(id string) order.Outcome {
-	defer b.settleReleases()
+	defer b.resolveReleases()
 	return b.outcome(id)
 }
 

@@ -69,7 +69,7 @@ func (w *world) typeStaleName() {
 	before := w.machines
 	w.machineRetires()
 	stale := where(before, func(m *machine) bool { return !slices.Contains(w.machines, m) })[0].name
-	w.settle()
+	w.resolveAndVerify()
 	w.publishForAll()
 	p := w.anyone(administrator, member)
 	for _, line := range []string{"release back logger %s", "release back logger --all --except %s", "release sync logger --again %s", "label %s " + pilots} {

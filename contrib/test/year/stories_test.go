@@ -64,7 +64,7 @@ func TestJobPublishesAfterRestoreHasLostItsPilot(t *testing.T) {
 			w.failf("the restore has needed more than one command")
 		}
 		w.machineJoins()
-		w.settle()
+		w.resolveAndVerify()
 		w.publish(w.anyone(job), logger, pilots, "")
 	})
 }
@@ -128,7 +128,7 @@ func TestJobIsToldWhoEndsGap(t *testing.T) {
 		w.typeHint(dana, hint[1])
 		w.typeHint(mo, "fleet release sync tide --accept-gap")
 		w.typeHint(mo, "fleet release rm tide") // only a machine still has it
-		w.settle()
+		w.resolveAndVerify()
 		w.programCrashes()
 	})
 }
@@ -141,7 +141,7 @@ func TestHintsRepeatLostBack(t *testing.T) {
 		w.takeBack()
 		w.restoreFrom(w.server.backups[1], []*person{dana})
 		w.machineJoins()
-		w.settle()
+		w.resolveAndVerify()
 		if w.latest(logger).name == bad {
 			w.failf("new machines get the version that was taken back")
 		}
@@ -157,7 +157,7 @@ func TestHintsRepeatLostBackBesideLostPilot(t *testing.T) {
 		w.restoreFrom(w.server.backups[1], []*person{dana, mo})
 		w.machineJoins()
 		w.flash(w.matching(pilots)[0])
-		w.settle()
+		w.resolveAndVerify()
 	})
 }
 
@@ -174,7 +174,7 @@ func TestHintsRepeatLostBackOfTwoSitesBesideLostPilot(t *testing.T) {
 		w.pilot()
 		w.restoreFrom(w.server.backups[1], []*person{dana, mo})
 		w.flash(w.matching(pilots)[0])
-		w.settle()
+		w.resolveAndVerify()
 	})
 }
 
@@ -186,7 +186,7 @@ func TestLostSecretsComeBeforeLostVersionThatFails(t *testing.T) {
 		w.publish(mo, logger, allLoggers, w.eachFlag(mo))
 		w.openServer(w.replaceServer(w.server.backups[0]), []*person{dana, mo})
 		w.crash(w.machines[0])
-		w.settle()
+		w.resolveAndVerify()
 	})
 }
 
@@ -195,7 +195,7 @@ func TestHintsBringBackLostSecretsBeforeAddingOne(t *testing.T) {
 		w.newSecret(w.machines[0])
 		w.publish(mo, logger, allLoggers, w.eachFlag(mo))
 		w.machineJoins()
-		w.settle()
+		w.resolveAndVerify()
 		w.restoreFrom(w.server.backups[0], []*person{dana, mo})
 		if w.counts["hint: release_each_lost"] == 0 || w.counts["hint: replace"] > 0 {
 			w.failf("fleet has not asked for the lost secret first")
@@ -214,7 +214,7 @@ func TestMachineThatRestoreHasLostNeedsNoSync(t *testing.T) {
 		if r := w.exits(0, dana, "fleet", "not at the plane: "+w.machines[3].name); strings.Contains(r.screen, "team sync") {
 			w.failf("fleet offers a sync, which does not reach the machine")
 		}
-		w.settle()
+		w.resolveAndVerify()
 	})
 }
 
@@ -258,7 +258,7 @@ func TestVersionNeedsLostFirstSecrets(t *testing.T) {
 			w.failf("a version runs without its secrets")
 		}
 		w.publish(dana, tide, coast, w.eachFlag(dana))
-		w.settle()
+		w.resolveAndVerify()
 	})
 }
 

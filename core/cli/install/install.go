@@ -323,7 +323,7 @@ func (opts *installOptions) installOne(ctx context.Context, e *installenv.Env, c
 		opts.catchUp.Add(doc.Machine.ID)
 	}
 
-	return namesakes.settle(ctx, *doc.Machine, o, c.Notef)
+	return namesakes.resolveNameClashes(ctx, *doc.Machine, o, c.Notef)
 }
 
 // suggestAdmit points to fleet admit if an install found no SSH server. The name can be empty.

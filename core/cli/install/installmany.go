@@ -141,7 +141,7 @@ func (r hostsRun) install(ctx context.Context, at *fanout.One, o install.Options
 		r.catchUp.Add(m.ID)
 	}
 
-	return what, r.settle(ctx, *m, o, at.Notef)
+	return what, r.resolveNameClashes(ctx, *m, o, at.Notef)
 }
 
 // apply gives m the name and labels from the hosts file. It returns the changes that it has made.

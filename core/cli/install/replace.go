@@ -59,10 +59,10 @@ func newReplacer(c *factory.Call, p *localstate.Plane, client *planeclient.Clien
 	return replacer{plane: p, client: client, links: planeops.KnownLinks(p), ask: prompt, beforeDelete: record, catchUp: catchUp}
 }
 
-// settle resolves name clashes between the new machine m and existing machines. If m appears to be a reinstall
-// of an existing machine, settle deletes the old record with the user's consent. Other clashes only produce a
+// resolveNameClashes resolves name clashes between the new machine m and existing machines. If m appears to be a reinstall
+// of an existing machine, it deletes the old record with the user's consent. Other clashes only produce a
 // note.
-func (r replacer) settle(ctx context.Context, m wire.Machine, o install.Options, notef func(string, ...any)) (err error) {
+func (r replacer) resolveNameClashes(ctx context.Context, m wire.Machine, o install.Options, notef func(string, ...any)) (err error) {
 	for _, old := range planeops.Namesakes(ctx, r.client, r.links, m.ID, m.Name) {
 		replace := r.precedes(old, m, o)
 		if !replace && o.Replace && o.Host != "" {

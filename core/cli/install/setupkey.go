@@ -16,7 +16,7 @@ import (
 	"fleet.example/fleet/core/text/printable"
 )
 
-// teamKey is the SSH key that becomes the team's only key. It is settled before the server changes.
+// teamKey is the SSH key that becomes the team's only key. It is chosen before the server changes.
 type teamKey struct {
 	keyring.Option // zero if the login will create a key
 	source         *keyring.Source
@@ -55,8 +55,8 @@ func (s *setup) chooseKey(ctx context.Context, account *ssh.Conn, isRerun bool) 
 		err = nil
 	}
 
-	isSettled := named != "" || (isRerun && err == nil)
-	if !isSettled && s.canAsk() && !s.agent.yes {
+	isChosen := named != "" || (isRerun && err == nil)
+	if !isChosen && s.canAsk() && !s.agent.yes {
 		err = s.offerKeys(ctx, chooser, err)
 	}
 	if err != nil {

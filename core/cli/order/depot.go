@@ -30,9 +30,9 @@ func (r outputReader) outputs(finder *batch.Finder) follow.Outputs {
 	return follow.Outputs{Plane: finder.Results, Links: links, Depot: links.Depot}
 }
 
-// withDepot prints the output of one order over SSH or from the depot. It reports whether that settles the matter.
+// withDepot prints the output of one order over SSH or from the depot. It reports whether it handled the order.
 // Otherwise it has printed no output, and the caller tries SSH with the full timeout.
-func (r outputReader) withDepot(ctx context.Context, c *factory.Call, finder *batch.Finder, o wire.OrderRecord) (settled bool, err error) {
+func (r outputReader) withDepot(ctx context.Context, c *factory.Call, finder *batch.Finder, o wire.OrderRecord) (handled bool, err error) {
 	if r.depot == nil {
 		return false, nil
 	}

@@ -88,7 +88,7 @@ func (r outputReader) run(ctx context.Context, c *factory.Call, to string) error
 		return noOutput(o)
 	}
 
-	if settled, err := r.withDepot(ctx, c, finder, o); settled {
+	if handled, err := r.withDepot(ctx, c, finder, o); handled {
 		return err
 	}
 
@@ -129,7 +129,7 @@ func (r outputReader) onMachine(ctx context.Context, c *factory.Call, ref batch.
 
 	switch {
 	case planeErr == nil:
-		if settled, err := r.withDepot(ctx, c, finder, o); settled {
+		if handled, err := r.withDepot(ctx, c, finder, o); handled {
 			return err
 		}
 	case m.Link == nil && r.depot != nil:

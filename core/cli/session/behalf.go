@@ -22,7 +22,7 @@ func (opts *execOptions) fitsMux(c *command.Call) bool {
 // client needs that offset to continue the command if the mux ends.
 func reportToClient(client reach.Behalf, local *agentclient.Attachment) {
 	local.Stderr = client.Stderr()
-	local.Settle = client.Flush
+	local.Flush = client.Flush
 	if noteSkip := local.Skipped; noteSkip != nil {
 		local.Skipped = func(from, to int64) {
 			client.Gap(to - from)

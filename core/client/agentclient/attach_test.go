@@ -325,9 +325,9 @@ func (l *left) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// The client must call Settle before it waits for more output, even if it has already received a part of the next
+// The client must call Flush before it waits for more output, even if it has already received a part of the next
 // frame. Once the fake agent has verified this, it closes the connection, and the client reconnects.
-func TestOutputIsSettledBeforeWaiting(t *testing.T) { // R34
+func TestOutputIsFlushedBeforeWaiting(t *testing.T) { // R34
 	out := &gathering{}
 	_, c := newAgent(t, func(n int, nc net.Conn, _ *http.Request) {
 		nc.Write([]byte(upgraded + wire.HeaderFirst + ": 0\r\n\r\n"))
@@ -346,7 +346,7 @@ func TestOutputIsSettledBeforeWaiting(t *testing.T) { // R34
 		}
 	})
 
-	if _, _, err := c.Attach(t.Context(), "s_1", 0, Attachment{Stdout: out, Settle: out.settle}); err != nil {
+	if _, _, err := c.Attach(t.Context(), "s_1", 0, Attachment{Stdout: out, Flush: out.flush}); err != nil {
 		t.Error(err)
 	}
 	if got := out.written(); got != "one" {
@@ -354,7 +354,7 @@ func TestOutputIsSettledBeforeWaiting(t *testing.T) { // R34
 	}
 }
 
-// gathering is a buffered writer. It writes its buffer when Attachment.Settle is called.
+// gathering is a buffered writer. It writes its buffer when Attachment.Flush is called.
 type gathering struct {
 	mu           sync.Mutex
 	waits, wrote []byte
@@ -367,7 +367,7 @@ func (g *gathering) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (g *gathering) settle() error {
+func (g *gathering) flush() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.wrote, g.waits = append(g.wrote, g.waits...), nil

@@ -59,7 +59,7 @@ func appendSignal(buf []byte, name string) []byte {
 // reach the agent. Until then, a signal cancels the returned context immediately. Afterwards, the signal is
 // queued for the remote command and cancels the context only after signalTimeout. The caller must call
 // settled() after the attempt. It stops signal handling and reports whether a signal canceled the context.
-func (f *follower) apart(ctx context.Context, onItsWay <-chan struct{}) (_ context.Context, settled func() bool) {
+func (f *follower) apart(ctx context.Context, onItsWay <-chan struct{}) (_ context.Context, finish func() bool) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	done, ended := make(chan struct{}), make(chan struct{})
 	go func() { // this goroutine ends when settled() is called

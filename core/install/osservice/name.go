@@ -40,9 +40,9 @@ for d in "${1%/*}"/*; do [ "$d" = "$1" ] || [ ! -e "$d/installation" ] || echo "
 
 const unitTaken = 90
 
-// SettleName sets Spec.Name to a name that no other installation uses. Call it before the service
+// ResolveName sets Spec.Name to a name that no other installation uses. Call it before the service
 // files are written or removed. h gives unrestricted access to the machine, and rec can be nil.
-func (s *Service) SettleName(ctx context.Context, h sdk.Host, rec *wire.ServiceRecord) error {
+func (s *Service) ResolveName(ctx context.Context, h sdk.Host, rec *wire.ServiceRecord) error {
 	data := s.Spec.DataDir
 	s.Spec.Name = RecordedName(data, rec)
 	if s.Spec.Name != serviceName || !agentpath.PerHost(data) {

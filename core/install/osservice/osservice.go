@@ -161,7 +161,7 @@ func run(ctx context.Context, o options, version string, stderr io.Writer) (wire
 		return wire.Registered{Schema: wire.SchemaRegistered, Manager: m.Description().Name}, checkWritable(ctx, m, h.F, s.Spec)
 	}
 
-	if err := s.SettleName(ctx, h, record); err != nil {
+	if err := s.ResolveName(ctx, h, record); err != nil {
 		return wire.Registered{}, err
 	}
 

@@ -13,7 +13,7 @@ import (
 
 // RequireIdle returns an error with the code CodeDeferred while sessions run or a workspace is being changed (R4).
 func (inst *Installation) RequireIdle(ctx context.Context) error {
-	st, err := inst.settledStatus(ctx)
+	st, err := inst.awaitStableStatus(ctx)
 	if err != nil {
 		return err
 	}
@@ -105,20 +105,20 @@ func (inst *Installation) deferForWork(st wire.AgentStatus) error {
 	return nil
 }
 
-// settleTime limits how long an update waits for session hosts to exit after their commands have ended.
-const settleTime = 10 * time.Second
+// sessionExitTimeout limits how long an update waits for session hosts to exit after their commands have ended.
+const sessionExitTimeout = 10 * time.Second
 
-// settledStatus returns agentd's status. agentd counts a session until the session host has saved the exit code,
+// awaitStableStatus returns agentd's status. agentd counts a session until the session host has saved the exit code,
 // which happens shortly after `fleet exec` returns. If the commands of all counted sessions have already ended,
-// settledStatus waits for the count to reach 0.
-func (inst *Installation) settledStatus(ctx context.Context) (wire.AgentStatus, error) {
+// awaitStableStatus waits for the count to reach 0.
+func (inst *Installation) awaitStableStatus(ctx context.Context) (wire.AgentStatus, error) {
 	a, err := inst.openAgent(ctx)
 	if err != nil {
 		return wire.AgentStatus{}, err
 	}
 	defer a.Close()
 
-	for end := time.Now().Add(settleTime); ; {
+	for end := time.Now().Add(sessionExitTimeout); ; {
 		st, err := a.Status(ctx)
 		if err != nil || st.Sessions == 0 || time.Now().After(end) || !allEnded(ctx, a) {
 			return st, err

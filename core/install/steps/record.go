@@ -89,9 +89,9 @@ func (inst *Installation) askPlugins(ctx context.Context) *wire.ServiceRecord {
 	return nil
 }
 
-// SettleRuntime prefers the runtime directory in the service record to the one computed for this login. The
+// ResolveRuntimeDir prefers the runtime directory in the service record to the one computed for this login. The
 // computed directory can vary between logins, but the running agent's sockets are in the recorded one.
-func (inst *Installation) SettleRuntime() {
+func (inst *Installation) ResolveRuntimeDir() {
 	manager := inst.ManagerName()
 	switch {
 	case inst.Scope != agentpath.User:

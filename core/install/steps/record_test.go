@@ -18,7 +18,7 @@ func TestRecordedRuntimeDirectoryWinsWhileUsable(t *testing.T) {
 	} {
 		inst := &Installation{Scope: agentpath.User, Facts: &hostshell.Facts{UID: 7, RunUser: true}, Dirs: agentpath.Dirs{Data: "/data", Runtime: computed},
 			Record: &wire.ServiceRecord{Manager: "systemd", DataDir: x.data, RuntimeDir: x.runtime}}
-		inst.SettleRuntime()
+		inst.ResolveRuntimeDir()
 		if inst.Dirs.Runtime != x.want {
 			t.Errorf("%+v: got %s", x, inst.Dirs.Runtime)
 		}

@@ -122,7 +122,7 @@ func (inst *Installation) Unregister(ctx context.Context) (bool, string, error) 
 	}
 
 	s := inst.AgentService()
-	if err := s.SettleName(ctx, inst.Remote, inst.Record); err != nil {
+	if err := s.ResolveName(ctx, inst.Remote, inst.Record); err != nil {
 		return false, "", err
 	}
 

@@ -271,7 +271,7 @@ func (r *Receiver) write(j blockJob) error {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.writing--
-		r.settled.Broadcast()
+		r.workDone.Broadcast()
 	}()
 	var err error
 	if r.o.Sum.of(j.data) != j.sum {
@@ -295,10 +295,10 @@ func (r *Receiver) write(j blockJob) error {
 		err = refusal(err, pathOf(f.dir, f.to))
 	}
 
-	settle := f.settles(r)
+	canFinalize := f.canFinalize(r)
 	r.mu.Unlock()
-	if err == nil && settle {
-		err = r.settle(f)
+	if err == nil && canFinalize {
+		err = r.finalize(f)
 	}
 	if err != nil {
 		return err
@@ -404,10 +404,10 @@ func (r *Receiver) span(t Type, p []byte) error {
 	}
 	r.bytes += size
 	err = f.done(first, count)
-	settle := f.settles(r)
+	canFinalize := f.canFinalize(r)
 	r.mu.Unlock()
-	if err == nil && settle {
-		err = r.settle(f)
+	if err == nil && canFinalize {
+		err = r.finalize(f)
 	}
 	if err != nil {
 		return err
@@ -447,24 +447,24 @@ func (r *Receiver) ended(t Type, p []byte) error {
 	r.mu.Lock()
 	f.ended = true
 	f.dropped = f.dropped || t == Drop
-	settle := f.settles(r)
+	canFinalize := f.canFinalize(r)
 	r.mu.Unlock()
 
-	if settle {
-		return r.settle(f)
+	if canFinalize {
+		return r.finalize(f)
 	}
 
 	return nil
 }
 
-// settles reports whether a file is complete or has failed. If it returns true, the caller must
-// call settle. The caller holds r.mu.
-func (f *inFile) settles(r *Receiver) bool {
+// canFinalize reports whether a file is complete or has failed. If it returns true, the caller must
+// call finalize. The caller holds r.mu.
+func (f *inFile) canFinalize(r *Receiver) bool {
 	return r.files[f.id] == f && f.ended && f.busy == 0 && (f.next == f.count || f.bad != nil || f.dropped)
 }
 
-// settle gives a complete file its final name, or closes a failed one.
-func (r *Receiver) settle(f *inFile) error {
+// finalize gives a complete file its final name, or closes a failed one.
+func (r *Receiver) finalize(f *inFile) error {
 	err := f.bad
 	if err == nil && !f.dropped {
 		err = f.place()

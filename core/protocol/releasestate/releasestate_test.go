@@ -20,7 +20,7 @@ func TestMachineIsJudgedByVersionAndOrder(t *testing.T) {
 	failed := func(number int64, code string) []wire.OrderRecord {
 		return []wire.OrderRecord{{Release: version(number), State: wire.OrderDone, Code: code, Exit: new(1), StartedAt: new(wire.Time)}}
 	}
-	settled := Release{Latest: *version(2), Good: version(2)}
+	stable := Release{Latest: *version(2), Good: version(2)}
 	trying := Release{Latest: *version(3), Good: version(2), Trying: true}
 
 	bad := Release{Latest: *version(3), Good: version(2)}
@@ -30,12 +30,12 @@ func TestMachineIsJudgedByVersionAndOrder(t *testing.T) {
 		orders  []wire.OrderRecord
 		want    Machine
 	}{
-		"good version":              {settled, has(2), nil, Machine{State: Current}},
-		"failing check":             {settled, sick(2), nil, Machine{State: Unhealthy}},
-		"old version fails a check": {settled, sick(1), nil, Machine{State: Behind, Lacks: true}},
-		"order on its way":          {settled, has(1), order(2, wire.OrderWaiting, ""), Machine{State: Behind}},
-		"order has expired":         {settled, has(1), order(2, wire.OrderRefused, wire.OrderExpiredCode), Machine{State: Behind, Lacks: true}},
-		"order has failed":          {settled, has(1), failed(2, wire.OrderUndone), Machine{State: Failed, Lacks: true}},
+		"good version":              {stable, has(2), nil, Machine{State: Current}},
+		"failing check":             {stable, sick(2), nil, Machine{State: Unhealthy}},
+		"old version fails a check": {stable, sick(1), nil, Machine{State: Behind, Lacks: true}},
+		"order on its way":          {stable, has(1), order(2, wire.OrderWaiting, ""), Machine{State: Behind}},
+		"order has expired":         {stable, has(1), order(2, wire.OrderRefused, wire.OrderExpiredCode), Machine{State: Behind, Lacks: true}},
+		"order has failed":          {stable, has(1), failed(2, wire.OrderUndone), Machine{State: Failed, Lacks: true}},
 		"canary":                    {trying, has(3), nil, Machine{State: Current}},
 		"waits for the canary":      {trying, has(2), order(3, wire.OrderWaiting, ""), Machine{State: Behind}},
 		"has missed the trial":      {trying, has(2), order(3, wire.OrderExpired, ""), Machine{State: Current, Renew: true}},

@@ -271,8 +271,8 @@ const (
 	AwaitsCheckIn = "check" // the order is a canary, and the machine has not shown that it still runs
 )
 
-// Settled reports whether the order has ended, and the plane awaits nothing more from its machine.
-func (o *OrderRecord) Settled() bool { return OrderEnded(o.State) && o.Awaits == "" }
+// IsFinal reports whether the order has ended, and the plane awaits nothing more from its machine.
+func (o *OrderRecord) IsFinal() bool { return OrderEnded(o.State) && o.Awaits == "" }
 
 // OrderVoided reports whether a state and a code mean that a restore, or the recovery from a rollback, cancelled an order.
 func OrderVoided(state, code string) bool {

@@ -26,9 +26,9 @@ const (
 	// maxFile is the maximum file size in bytes.
 	maxFiles = 512
 	maxFile  = 1 << 20
-	// settleTime is the minimum time since the last change to any input file before ssh's output may be cached.
+	// minStableAge is the minimum time since the last change to any input file before ssh's output may be cached.
 	// It exceeds the timestamp resolution of any file system.
-	settleTime = 3 * time.Second
+	minStableAge = 3 * time.Second
 )
 
 // systemFiles determine the libraries that ssh loads, the default SSH port, and the home directories. Not
@@ -340,11 +340,11 @@ func (v *inputs) read(path string) (*scanned, error) {
 	return text, nil
 }
 
-// oldEnough reports whether every file was last changed more than settleTime ago. A newer file could be
+// oldEnough reports whether every file was last changed more than minStableAge ago. A newer file could be
 // modified again without its timestamp changing.
 func (v *inputs) oldEnough(now time.Time) bool {
 	for _, s := range v.stamps {
-		if !s.missing && now.Add(-settleTime).UnixNano() < max(s.ctime, s.mtime) {
+		if !s.missing && now.Add(-minStableAge).UnixNano() < max(s.ctime, s.mtime) {
 			return false
 		}
 	}

@@ -37,9 +37,9 @@ func (c *Cache) scan(path string, now fs.FileInfo) (*scanned, error) {
 		return known, nil
 	}
 
-	settled := c.now().Add(-settleTime).UnixNano()
+	stableBefore := c.now().Add(-minStableAge).UnixNano()
 	text, err := scanFile(path)
-	if err == nil && max(text.stamp.ctime, text.stamp.mtime) <= settled { // a newer file can change and keep its stamp
+	if err == nil && max(text.stamp.ctime, text.stamp.mtime) <= stableBefore { // a newer file can change and keep its stamp
 		if c.scanned == nil || len(c.scanned) >= maxFiles {
 			c.scanned = map[string]*scanned{}
 		}

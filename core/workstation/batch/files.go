@@ -112,7 +112,7 @@ func (r recordingReservation) Grant(slot depot.Slot, streams ...string) (wire.De
 	if deletion, given := depot.DeleteTokenFor(r.Reservation, slot); given {
 		r.upload.Slot = deletion.Slot
 		r.upload.Token = deletion.Token.Reveal()
-		r.store.keepUpload(r.upload) // settleUploads reports a failure
+		r.store.keepUpload(r.upload) // finalizeUploads reports a failure
 	}
 	return r.Reservation.Grant(slot, streams...)
 }
@@ -141,9 +141,9 @@ func (p *Plan) sendFiles(ctx context.Context, reservation depot.Reservation, job
 	return files, keepDigest(&job.Work, files.SHA256)
 }
 
-// settleUploads runs after a submission, whether or not it succeeded. It keeps the uploads that the plane's orders may
+// finalizeUploads runs after a submission, whether or not it succeeded. It keeps the uploads that the plane's orders may
 // refer to, and deletes the new uploads that no order uses.
-func (p *Plan) settleUploads(ctx context.Context) {
+func (p *Plan) finalizeUploads(ctx context.Context) {
 	c := p.by
 	for _, sent := range p.shipments {
 		accepted := 0

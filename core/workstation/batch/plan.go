@@ -204,7 +204,7 @@ func (p *Plan) Send(ctx context.Context) error {
 			return err
 		}
 		defer unlock()
-		defer p.settleUploads(ctx)
+		defer p.finalizeUploads(ctx)
 	}
 
 	now := time.Now().UTC().Truncate(time.Millisecond) // signed orders store times with millisecond precision

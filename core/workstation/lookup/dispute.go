@@ -36,7 +36,7 @@ func CheckPlaneName(ctx context.Context, p *localstate.Plane, client *planeclien
 // no conflict, that record is cleared.
 func CheckLinkName(ctx context.Context, p *localstate.Plane, client *planeclient.Client, l localstate.Link) error {
 	m, err := AtPlane(ctx, client, l.Name, true)
-	settled := err == nil || fault.Of(err).Exit == fault.NotFound || fault.Of(err).Code == "ambiguous"
+	isConclusive := err == nil || fault.Of(err).Exit == fault.NotFound || fault.Of(err).Code == "ambiguous"
 	if err == nil {
 		if err := compare(ctx, p, client, l, m.ID); err != nil {
 			return err
@@ -47,7 +47,7 @@ func CheckLinkName(ctx context.Context, p *localstate.Plane, client *planeclient
 	switch {
 	case !recorded:
 		return nil
-	case settled:
+	case isConclusive:
 		return p.Links().SetDisputes(ctx, map[string]localstate.Dispute{l.Name: {}})
 	}
 

@@ -206,7 +206,7 @@ func exchangeOnce(ctx context.Context, s Session, at depot.Location) (again bool
 	}
 
 	m.tendKeyBackup(ctx, s)
-	return false, m.Settle(ctx, &editor.Accepted.View)
+	return false, m.MarkSynced(ctx, &editor.Accepted.View)
 }
 
 // hasOnlyCheckout reports whether this workstation has no key that could decrypt the depot's copy, and so must rely on

@@ -48,9 +48,9 @@ func isNameOfHost(name, destination string) bool {
 	return name == host || (name == first && notAddress != nil)
 }
 
-// settleNames writes the proposed names into the entries. Names must be unique, so if another machine already uses a
+// resolveNames writes the proposed names into the entries. Names must be unique, so if another machine already uses a
 // proposed name, the entry is left without a name, and the user is told to choose one.
-func (d *draft) settleNames() {
+func (d *draft) resolveNames() {
 	d.dropContestedNames()
 	holders := map[string]string{}
 	for id, m := range d.machines {

@@ -33,7 +33,7 @@ func TestNamesStayUniqueAndClaimsAreMarked(t *testing.T) { // R48
 		d.machines[id] = &teamdir.Machine{ID: id, Name: name}
 	}
 
-	d.settleNames()
+	d.resolveNames()
 	want := map[string]string{"first": "web", "old": "aside", "new": "db", "unnamed": "kiosk-9"}
 	for id, m := range d.machines {
 		if marked := m.Labels[naming.UnconfirmedLabel] != ""; m.Name != want[id] || marked != (id == "unnamed") {
@@ -48,7 +48,7 @@ func TestNameThatIsOfferedTwiceGoesToNeither(t *testing.T) { // R48
 	for id := range d.given {
 		d.machines[id] = &teamdir.Machine{ID: id}
 	}
-	d.settleNames()
+	d.resolveNames()
 	for id, m := range d.machines {
 		if (m.Name != "") != (id == "typed") {
 			t.Errorf("%s has the name %q", id, m.Name)
@@ -86,7 +86,7 @@ func TestNewNameOfEntry(t *testing.T) { // R48
 			d.confirmed["w"] = true
 		}
 
-		d.settleNames()
+		d.resolveNames()
 		if m.Name != test.wantName || m.Labels[naming.UnconfirmedLabel] != test.wantMark {
 			t.Errorf("%s: got %q with %v", name, m.Name, m.Labels)
 		}

@@ -45,7 +45,7 @@ func Pull(ctx context.Context, s Session, v *teamdir.View, isBehind func()) erro
 func isOnlyPulled(dirs localstate.Dirs, v *teamdir.View) bool {
 	state, err := dirs.TeamState(v.List.Team)
 	m := teamdir.Mirror{Ledger: filepath.Join(state, localstate.TeamLedgerFile)}
-	return err == nil && v.Mode().InDepot() && m.IsUnsettled()
+	return err == nil && v.Mode().InDepot() && m.HasFetchedSinceSync()
 }
 
 // keepLinks gives the machines back the links that they had before, with their pins, and reports whether any differed.

@@ -96,7 +96,7 @@ func Save(ctx context.Context, s Session) error {
 		}
 	}
 
-	draft.settleNames()
+	draft.resolveNames()
 	written, writeErr := writeDraft(editor, draft)
 	if err := editor.finishWrite(ctx, writeErr); err != nil {
 		return err

@@ -148,8 +148,8 @@ func (m *Mirror) IsBehind(ctx context.Context) (bool, error) {
 	return len(packs) > 0, err
 }
 
-// Settle records that the depot and this view of the directory are in sync.
-func (m *Mirror) Settle(ctx context.Context, v *View) error {
+// MarkSynced records that the depot and this view of the directory are in sync.
+func (m *Mirror) MarkSynced(ctx context.Context, v *View) error {
 	return m.withLedger(ctx, func(l *ledger) error {
 		l.Settled = v.Stamp
 		if m.Outbox.Len() == 0 {
@@ -159,8 +159,8 @@ func (m *Mirror) Settle(ctx context.Context, v *View) error {
 	})
 }
 
-// IsUnsettled reports whether Fetch has run since the last Settle.
-func (m *Mirror) IsUnsettled() bool {
+// HasFetchedSinceSync reports whether Fetch has run since the last MarkSynced.
+func (m *Mirror) HasFetchedSinceSync() bool {
 	l := m.readLedger()
 	return l.Cursor != "" && l.Settled == ""
 }

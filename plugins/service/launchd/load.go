@@ -18,9 +18,9 @@ const (
 	exitAlready    = 37 // EALREADY: another operation is in progress, possibly the removal of the job
 )
 
-// settle retries try() for as long as it returns again=true. Retries are needed because launchd unloads jobs
-// asynchronously. Shortly after the job's stop timeout, settle gives up and returns the last error.
-func settle(ctx context.Context, s sdk.Spec, try func() (again bool, err error)) error {
+// retryUntilStopTimeout retries try() for as long as it returns again=true. Retries are needed because launchd unloads jobs
+// asynchronously. Shortly after the job's stop timeout, it gives up and returns the last error.
+func retryUntilStopTimeout(ctx context.Context, s sdk.Spec, try func() (again bool, err error)) error {
 	deadline := time.Now().Add(s.StopTimeout + 10*time.Second)
 	for wait := 50 * time.Millisecond; ; wait = min(2*wait, time.Second) {
 		again, err := try()
@@ -38,7 +38,7 @@ func settle(ctx context.Context, s sdk.Spec, try func() (again bool, err error))
 // bootout unloads the job from every launchd domain and waits until it is gone. After a desktop login, the job
 // can be loaded in both the "gui" and the "user" domain.
 func bootout(ctx context.Context, h sdk.Host, s sdk.Spec) error {
-	return settle(ctx, s, func() (bool, error) {
+	return retryUntilStopTimeout(ctx, s, func() (bool, error) {
 		_, d, _, err := loaded(ctx, h, s)
 		if err != nil || d == "" {
 			return false, err
@@ -60,7 +60,7 @@ func bootout(ctx context.Context, h sdk.Host, s sdk.Spec) error {
 
 // bootstrap loads the job into the first domain that accepts it.
 func bootstrap(ctx context.Context, h sdk.Host, f sdk.Facts, s sdk.Spec) error {
-	return settle(ctx, s, func() (again bool, last error) {
+	return retryUntilStopTimeout(ctx, s, func() (again bool, last error) {
 		for _, d := range domains(f, s) {
 			r, err := launchctl(ctx, h, s, "enable", d+"/"+Label(s))
 			if err == nil {

@@ -275,7 +275,7 @@ func (c *pair) arm(data []byte) {
 }
 
 // c.lost reports whether n bytes from the server must be dropped. If so, it restarts the timer that resets the
-// connection: the answer counts as complete once the server has been silent for Profile.Settle.
+// connection: the answer counts as complete once the server has been silent for Profile.QuietPeriod.
 func (c *pair) lost(n int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -286,17 +286,17 @@ func (c *pair) lost(n int) bool {
 
 	c.swallow.add(n)
 	c.proxy.mu.Lock()
-	settle := c.proxy.profile.Settle
+	quietPeriod := c.proxy.profile.QuietPeriod
 	c.proxy.mu.Unlock()
 
-	if settle == 0 {
-		settle = 300 * time.Millisecond
+	if quietPeriod == 0 {
+		quietPeriod = 300 * time.Millisecond
 	}
 
 	if c.quiet == nil {
-		c.quiet = time.AfterFunc(settle, c.reset)
+		c.quiet = time.AfterFunc(quietPeriod, c.reset)
 	} else {
-		c.quiet.Reset(settle)
+		c.quiet.Reset(quietPeriod)
 	}
 
 	return true

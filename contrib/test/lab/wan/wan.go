@@ -30,9 +30,9 @@ type Profile struct {
 	Queue time.Duration
 	// DialTimeout limits the time to connect to the target. The default is 10 s.
 	DialTimeout time.Duration
-	// Settle is how long the server must send nothing before a swallowed answer counts as
+	// QuietPeriod is how long the server must send nothing before a swallowed answer counts as
 	// complete. Then the client's connection is reset. The default is 300 ms.
-	Settle time.Duration
+	QuietPeriod time.Duration
 }
 
 // Direction says which way data goes through the proxy.

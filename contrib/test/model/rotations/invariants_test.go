@@ -76,8 +76,8 @@ func (w *world) workstation() *localstate.Plane {
 	return p
 }
 
-// settle waits for the running machines, and returns those that do not check in.
-func (w *world) settle() (stranded []*machine) {
+// awaitCheckIns waits for the running machines, and returns those that do not check in.
+func (w *world) awaitCheckIns() (stranded []*machine) {
 	started := time.Now()
 	for delay := 2 * interval; ; delay = min(2*delay, 30*time.Second) {
 		wait(delay)
@@ -111,7 +111,7 @@ func (o overview) explains(m *machine) bool {
 }
 
 func (w *world) checkInvariants() overview {
-	stranded := w.settle()
+	stranded := w.awaitCheckIns()
 	o := w.overview()
 	for _, m := range w.machines {
 		switch {
@@ -311,7 +311,7 @@ func (w *world) repairOne(it advice.Item) {
 	default:
 		w.follow(it, "delete")
 		w.install(m)
-		w.settle()
+		w.awaitCheckIns()
 		w.backUp()
 	}
 }

@@ -138,12 +138,12 @@ func (r *Release) CheckUsable(v *Revision) error {
 // IsAborted reports whether fleet release back stopped the version's rollout and marked it as failed or cancelled.
 func (v *Revision) IsAborted() bool { return v.HasEnded() && v.Verdict != nil && v.Verdict.Doc.Aborted }
 
-// EachUnsettled yields, newest first, the revisions whose batches fleet must look up at the plane. To save requests, it
+// EachUnresolved yields, newest first, the revisions whose batches fleet must look up at the plane. To save requests, it
 // skips a revision that was published with rings once two newer revisions of the same ring are good, because stored
 // verdicts are enough for such an old one. It never skips a revision that has a batch and is unproven or undecided.
 //
 // The caller may change the state of the revision that it was just given, and the new state then counts.
-func (r *Release) EachUnsettled(yield func(*Revision) bool) {
+func (r *Release) EachUnresolved(yield func(*Revision) bool) {
 	goodInRing := map[string]int{}
 	for _, v := range r.Revisions {
 		isOld := v.Rings && goodInRing[r.ringKey(v)] >= 2 && v.State != Undecided && v.State != Unproven

@@ -137,7 +137,7 @@ func TestUnsignedRoundBringsNoEarlierVersionBack(t *testing.T) { // R53
 func TestWhichBatchesAreRead(t *testing.T) { // R53
 	question := func(r *history.Release) []int64 {
 		r.Revision(4).Scope = nil
-		return numbers(slices.Collect(r.EachUnsettled))
+		return numbers(slices.Collect(r.EachUnresolved))
 	}
 	ask(t, "v1 good role=kiosk;v2 good role=kiosk;v3 good role=kiosk;v3 good role=kiosk entries", question, map[string]row{
 		"two good ones":     want("[3 2]"),

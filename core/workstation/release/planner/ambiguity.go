@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-// Ambiguity is a history.Clash in a version that catching up would use. A user settles it by promoting that version, or by
+// Ambiguity is a history.Clash in a version that catching up would use. A user resolves it by promoting that version, or by
 // publishing another, because a new revision records which machines its names mean now. Like any new ring, that takes the
 // release from no machine.
 type Ambiguity struct {
@@ -49,12 +49,12 @@ func isDecided(all history.Candidates, v *history.Revision, m *history.Machine) 
 		case other.ClashOn(m) != nil: // only the latest is reported
 			return other.Number > v.Number
 		}
-		return other.Selects(m) || (other.Number > v.Number && settles(other, v, m))
+		return other.Selects(m) || (other.Number > v.Number && resolvesClash(other, v, m))
 	})
 }
 
-// settles reports whether a later revision, which does not select the machine, shows what the user means by a name in v.
-func settles(later, v *history.Revision, m *history.Machine) bool {
+// resolvesClash reports whether a later revision, which does not select the machine, shows what the user means by a name in v.
+func resolvesClash(later, v *history.Revision, m *history.Machine) bool {
 	c := v.ClashOn(m)
 	parts := later.Selection().Parts()
 	mentions := func(name string) bool {
@@ -86,8 +86,8 @@ func describeClash(v *history.Revision, c *history.Clash) string {
 		v.Mark(), verb, c.Name, c.Device)
 }
 
-// settlingSteps returns the commands that settle an ambiguity in either direction, as far as they would work.
-func settlingSteps(r *history.Release, a Ambiguity) (steps []remedy.Step) {
+// resolutionSteps returns the commands that resolve an ambiguity in either direction, as far as they would work.
+func resolutionSteps(r *history.Release, a Ambiguity) (steps []remedy.Step) {
 	c := a.clash
 	for _, meant := range []string{c.Name, c.Device} {
 		typed := selectionMeaning(r, c, meant)
@@ -129,7 +129,7 @@ func selectionMeaning(r *history.Release, c *history.Clash, meant string) *histo
 	return &typed
 }
 
-// isAmbiguous reports whether a version has a name that a user must settle.
+// isAmbiguous reports whether a version has a name that a user must resolve.
 func isAmbiguous(r *history.Release, v *history.Revision) bool {
 	return slices.ContainsFunc(findAmbiguities(r), func(a Ambiguity) bool { return a.mark == v.Mark() })
 }

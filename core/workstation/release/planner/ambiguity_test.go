@@ -38,7 +38,7 @@ func TestAmbiguousNameChangesNothing(t *testing.T) { // R53
 
 	for name, c := range map[string]struct {
 		story, want string
-		settled     []string // the result of each suggested command; nil if nothing is reported
+		resolved    []string // the result of each suggested command; nil if nothing is reported
 	}{
 		"named":                {named + spare, "x=v1", []string{"a=v1 x=v1", "x=v1"}},
 		"excluded":             {excluded + spare, "b=v1 c=v1", []string{"b=v1 c=v1 x=v1", "a=v1 b=v1 c=v1"}},
@@ -69,11 +69,11 @@ func TestAmbiguousNameChangesNothing(t *testing.T) { // R53
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, open := afterCatchUp(c.story)
-			if got != c.want || len(open) != min(1, len(c.settled)) {
+			if got != c.want || len(open) != min(1, len(c.resolved)) {
 				t.Fatalf("got %q and %v, want %q", got, open, c.want)
 			}
 			asStory := strings.NewReplacer("fleet release ", "", "till=", "", "-l ", "", "--except ", "--except=")
-			for i, want := range c.settled {
+			for i, want := range c.resolved {
 				command := open[0].Steps[i].Command
 				if got, left := afterCatchUp(c.story + ";" + asStory.Replace(command) + "; install"); got != want || left != nil {
 					t.Errorf("%s: got %q and %v, want %q", command, got, left, want)
@@ -108,7 +108,7 @@ func TestReinstallKeepsReleaseDespiteAmbiguousName(t *testing.T) { // R53
 	}
 }
 
-func TestSettlingOneNameLiftsNoOtherExclusion(t *testing.T) { // R53
+func TestResolvingOneNameLiftsNoOtherExclusion(t *testing.T) { // R53
 	_, open := afterCatchUp("publish v1 --except=a,b; install; rename a x; join a; rename b y; join b")
 	const want = "fleet release promote till=v1 -l role=kiosk --except x --except y --except b"
 	if len(open) != 2 || open[0].Steps[1].Command != want {

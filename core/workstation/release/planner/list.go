@@ -207,7 +207,7 @@ func addRings(r *history.Release, sum *Summary) (problem error) {
 	sum.Outdated = p.outdatedMachines()
 	sum.Halts = findHalts(r)
 	for _, a := range findAmbiguities(r) {
-		a.Steps = settlingSteps(r, a)
+		a.Steps = resolutionSteps(r, a)
 		sum.Ambiguities = append(sum.Ambiguities, a)
 	}
 

@@ -74,8 +74,8 @@ func ChoosePromotion(r *history.Release, version string, typed *history.Selectio
 			WithSteps(remedy.Look("", "release", "ls", r.Name))
 	}
 
-	settlesName := typed != nil && isAmbiguous(r, v)
-	p.Done = p.For.IsCoveredBy(own) && !settlesName
+	resolvesName := typed != nil && isAmbiguous(r, v)
+	p.Done = p.For.IsCoveredBy(own) && !resolvesName
 	matches, err := p.For.Matcher()
 	if err != nil || p.Done {
 		return p, err

@@ -40,7 +40,7 @@ func judgeReleases(ctx context.Context, s *Shelf, releases []*history.Release) (
 			e.claimed[v] = e.verifyClaim(ctx, v)
 			v.Judgement = r.Judge(v, history.Evidence{Claimed: e.claimed[v]})
 		}
-		for v := range r.EachUnsettled {
+		for v := range r.EachUnresolved {
 			names = append(names, v.BatchName())
 		}
 	}
@@ -59,7 +59,7 @@ func judgeReleases(ctx context.Context, s *Shelf, releases []*history.Release) (
 }
 
 func (e *evidenceReader) judgeWithPlane(ctx context.Context, r *history.Release) error {
-	for v := range r.EachUnsettled {
+	for v := range r.EachUnresolved {
 		found := history.Evidence{Claimed: e.claimed[v]}
 		if err := e.read(ctx, r, v, &found); err != nil {
 			return err
@@ -135,7 +135,7 @@ func (e *evidenceReader) read(ctx context.Context, r *history.Release, v *histor
 			return errEnough
 		}
 
-		neededSuccess := o.Succeeded() && o.Settled() && !hasProofs
+		neededSuccess := o.Succeeded() && o.IsFinal() && !hasProofs
 		neededFailure := o.Failed() && found.Signed.Failures() < max(v.FailureLimit(), 1)
 		isNews := neededSuccess || neededFailure
 		if !isNews || o.Exit == nil {

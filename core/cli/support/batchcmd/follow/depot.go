@@ -64,9 +64,9 @@ const (
 	// uploadTimeout is how long fleet waits for an object that should already be there: the first one after an order
 	// starts, or the next one after it ends.
 	uploadTimeout = 15 * time.Second
-	// settledAfter is how long after an order ends fleet stops waiting for missing output, and reports it immediately.
-	settledAfter = 2 * time.Minute
-	// fetchedPieceTimeout replaces uploadTimeout and settledAfter for fetched files that have begun to arrive, because their
+	// uploadGracePeriod is how long after an order ends fleet stops waiting for missing output, and reports it immediately.
+	uploadGracePeriod = 2 * time.Minute
+	// fetchedPieceTimeout replaces uploadTimeout and uploadGracePeriod for fetched files that have begun to arrive, because their
 	// objects are large.
 	fetchedPieceTimeout = 2 * time.Minute
 	// noteFailureAfter is how long fleet waits for an object before it says that the depot fails.
@@ -250,7 +250,7 @@ func (d *download) objectTimeout() time.Duration {
 	switch {
 	case d.next.Stream == depot.Fetched && d.next.Number > 0:
 		return fetchedPieceTimeout
-	case !d.arriving && d.record.EndedAt != nil && time.Since(d.record.EndedAt.Time) > settledAfter:
+	case !d.arriving && d.record.EndedAt != nil && time.Since(d.record.EndedAt.Time) > uploadGracePeriod:
 		return 0
 	}
 	return uploadTimeout
