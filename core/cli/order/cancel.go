@@ -117,7 +117,7 @@ func freeCancelled(ctx context.Context, client *batch.Client, found *batch.Found
 	}
 }
 
-// cancelVersion signs that the version which a batch has published is not good: see release.Book.SignCancel.
+// cancelVersion signs that the version which a batch has published is not good: see release.Snapshot.SignCancel.
 func cancelVersion(ctx context.Context, c *command.Call, client *batch.Client, b *wire.Batch, cancelled bool) (signed bool) {
 	if b.About == nil || b.About.Release == nil || b.About.Release.Removes() || b.About.CatchesUp {
 		return false
@@ -128,9 +128,9 @@ func cancelVersion(ctx context.Context, c *command.Call, client *batch.Client, b
 		what = "the promotion of " + what
 	}
 
-	book, err := release.Open(ctx, client, b.About.Release.Name)
+	snapshot, err := release.Open(ctx, client, b.About.Release.Name)
 	if err == nil {
-		signed, err = book.SignCancel(ctx, b, cancelled)
+		signed, err = snapshot.SignCancel(ctx, b, cancelled)
 	}
 	if err != nil {
 		c.Notef("fleet: cannot mark %s as not good: %s", what, err)

@@ -81,7 +81,7 @@ func (opts *backOptions) choose(r *history.Release, typed *history.Selection) (p
 }
 
 func runBack(ctx context.Context, c *command.Call, o opened, opts *backOptions) error {
-	r := o.book.Release(opts.name)
+	r := o.snapshot.Release(opts.name)
 	if err := r.CheckExists(); err != nil {
 		return err
 	}
@@ -93,7 +93,7 @@ func runBack(ctx context.Context, c *command.Call, o opened, opts *backOptions) 
 
 	o.client.Batches.DryRun = opts.dryRun
 	if pending := planner.PendingRollback(r, typed, opts.to); pending != nil && opts.window.DailySet {
-		plan, err := o.book.PlanNewWindow(ctx, r, pending, opts.window)
+		plan, err := o.snapshot.PlanNewWindow(ctx, r, pending, opts.window)
 		if err != nil {
 			return err
 		}
@@ -106,7 +106,7 @@ func runBack(ctx context.Context, c *command.Call, o opened, opts *backOptions) 
 		return err
 	}
 
-	plan, err := o.book.PlanBack(ctx, r, rollback, opts.window)
+	plan, err := o.snapshot.PlanBack(ctx, r, rollback, opts.window)
 	if err != nil {
 		return err
 	}

@@ -45,18 +45,18 @@ Variables and input are not written. This command requires a member with full ac
 				return fault.Usagef("VERSION and DIR must not be empty")
 			}
 			return withReleases(ctx, c, via, opts.signKey, []string{name}, func(o opened) error {
-				return runGet(ctx, c.Call, o.book, o.book.Release(name), version, opts)
+				return runGet(ctx, c.Call, o.snapshot, o.snapshot.Release(name), version, opts)
 			})
 		}),
 	}
 }
 
-func runGet(ctx context.Context, c *command.Call, book *release.Book, r *history.Release, version string, opts *getOptions) error {
+func runGet(ctx context.Context, c *command.Call, snapshot *release.Snapshot, r *history.Release, version string, opts *getOptions) error {
 	if err := r.CheckExists(); err != nil {
 		return err
 	}
 
-	mark, err := book.Get(ctx, r, version, opts.dir, opts.entries)
+	mark, err := snapshot.Get(ctx, r, version, opts.dir, opts.entries)
 	if err != nil {
 		return err
 	}

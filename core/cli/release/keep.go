@@ -33,18 +33,18 @@ If you do not trust the version, use fleet release back instead.`,
 		Positional: []*string{&opts.name},
 		Flags:      opts.flags(),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
-			return withReleases(ctx, c, via, opts.signKey, c.Args, func(o opened) error { return runKeep(ctx, c.Call, o.book, opts) })
+			return withReleases(ctx, c, via, opts.signKey, c.Args, func(o opened) error { return runKeep(ctx, c.Call, o.snapshot, opts) })
 		}),
 	}
 }
 
-func runKeep(ctx context.Context, c *command.Call, book *release.Book, opts *changeOptions) error {
-	r := book.Release(opts.name)
+func runKeep(ctx context.Context, c *command.Call, snapshot *release.Snapshot, opts *changeOptions) error {
+	r := snapshot.Release(opts.name)
 	if err := r.CheckExists(); err != nil {
 		return err
 	}
 
-	reasons, err := book.ReasonsToKeep(r)
+	reasons, err := snapshot.ReasonsToKeep(r)
 	if err != nil {
 		return err
 	}
@@ -59,7 +59,7 @@ func runKeep(ctx context.Context, c *command.Call, book *release.Book, opts *cha
 			return err
 		}
 
-		steps, err := book.Keep(ctx, r)
+		steps, err := snapshot.Keep(ctx, r)
 		releasecmd.NoteSteps(c, steps, releasecmd.Noting{Withheld: true})
 		if err != nil {
 			return err

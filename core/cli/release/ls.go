@@ -55,11 +55,11 @@ each machine reported.`,
 		Flags: command.ListFlags(),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
 			err := releasecmd.WithClient(c, via, "", func(client *batchcmd.Client) error {
-				book, err := release.OpenToList(ctx, client.Batches, c.Args...)
+				snapshot, err := release.OpenToList(ctx, client.Batches, c.Args...)
 				if err != nil {
 					return err
 				}
-				return runLs(ctx, c.Call, opened{client, book})
+				return runLs(ctx, c.Call, opened{client, snapshot})
 			})
 			if lacksTeam(c, err) {
 				return listReported(ctx, c)
@@ -70,8 +70,8 @@ each machine reported.`,
 }
 
 func runLs(ctx context.Context, c *command.Call, o opened) error {
-	list, err := o.book.Diagnose(ctx)
-	o.book.NoteLeftOutOfRings(ctx, list)
+	list, err := o.snapshot.Diagnose(ctx)
+	o.snapshot.NoteLeftOutOfRings(ctx, list)
 	switch {
 	case err != nil:
 		return err

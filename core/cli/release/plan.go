@@ -48,7 +48,7 @@ func (opts *planOptions) carryOut(ctx context.Context, c *command.Call, o opened
 		return o.client.Abandon(sent.Batch, sent.Targets, err)
 	}
 
-	return releasecmd.Follow(ctx, o.client, o.book, sent, opts.Following)
+	return releasecmd.Follow(ctx, o.client, o.snapshot, sent, opts.Following)
 }
 
 func printDryRun(c *command.Call, plan *release.Plan, head headline) error {

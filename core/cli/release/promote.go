@@ -64,7 +64,7 @@ with the same output and exit codes.`,
 				return fault.Usagef("specify the version as NAME=VERSION, such as till=v5")
 			}
 			return withReleases(ctx, c, via, opts.signKey, []string{name}, func(o opened) error {
-				return runPromote(ctx, c.Call, o, o.book.Release(name), version, opts)
+				return runPromote(ctx, c.Call, o, o.snapshot.Release(name), version, opts)
 			})
 		}),
 	}
@@ -88,7 +88,7 @@ func runPromote(ctx context.Context, c *command.Call, o opened, r *history.Relea
 	}
 
 	o.client.Batches.DryRun = opts.dryRun
-	plan, err := o.book.PlanPromote(ctx, r, promotion, planner.PromoteOptions{Pacing: opts.pacing.Value, Window: &opts.window, WithEach: opts.withEach})
+	plan, err := o.snapshot.PlanPromote(ctx, r, promotion, planner.PromoteOptions{Pacing: opts.pacing.Value, Window: &opts.window, WithEach: opts.withEach})
 	if err != nil {
 		return err
 	}

@@ -58,17 +58,17 @@ func checkWindow(w orderspec.Window) error { return w.ApplyDaily(new(orderspec.W
 
 // opened has the releases that a command works on.
 type opened struct {
-	client *batchcmd.Client
-	book   *release.Book
+	client   *batchcmd.Client
+	snapshot *release.Snapshot
 }
 
 // withReleases reads the releases with these names, or all, and calls use().
 func withReleases(ctx context.Context, c *factory.Call, via reach.Reach, signKey string, names []string, use func(opened) error) error {
 	return releasecmd.WithClient(c, via, signKey, func(client *batchcmd.Client) error {
-		book, err := release.Open(ctx, client.Batches, names...)
+		snapshot, err := release.Open(ctx, client.Batches, names...)
 		if err != nil {
 			return err
 		}
-		return use(opened{client, book})
+		return use(opened{client, snapshot})
 	})
 }

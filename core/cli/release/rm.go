@@ -56,13 +56,13 @@ orders. Whatever the release installed stays on the machines. fleet does not wai
 		Positional: []*string{&opts.name},
 		Flags:      opts.flags(),
 		Run: factory.Run(func(ctx context.Context, c *factory.Call) error {
-			return withReleases(ctx, c, via, opts.signKey, c.Args, func(o opened) error { return runRemove(ctx, c.Call, o.book, opts) })
+			return withReleases(ctx, c, via, opts.signKey, c.Args, func(o opened) error { return runRemove(ctx, c.Call, o.snapshot, opts) })
 		}),
 	}
 }
 
-func runRemove(ctx context.Context, c *command.Call, book *release.Book, opts *changeOptions) error {
-	r := book.Release(opts.name)
+func runRemove(ctx context.Context, c *command.Call, snapshot *release.Snapshot, opts *changeOptions) error {
+	r := snapshot.Release(opts.name)
 	if err := planner.CheckRemovable(r); err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func runRemove(ctx context.Context, c *command.Call, book *release.Book, opts *c
 		return err
 	}
 
-	sent, err := book.Remove(ctx, r)
+	sent, err := snapshot.Remove(ctx, r)
 	if err != nil && sent.Batch != "" && c.WantsJSON() { // the removal is published
 		return cmp.Or(err, c.Print(newChangeDoc(sent.Version)))
 	}

@@ -133,7 +133,7 @@ func (opts *syncOptions) readAgain(releases []string) error {
 func runSync(ctx context.Context, c *command.Call, client *batchcmd.Client, opts *syncOptions) error {
 	client.DryRun = opts.dryRun
 	client.SkipsCache = opts.AcceptGap
-	book, err := release.Open(ctx, client.Batches, c.Args...)
+	snapshot, err := release.Open(ctx, client.Batches, c.Args...)
 	if err != nil {
 		return err
 	}
@@ -145,7 +145,7 @@ func runSync(ctx context.Context, c *command.Call, client *batchcmd.Client, opts
 	}
 
 	opts.Confirm = func(doubts []string) error { return releasecmd.Confirm(ctx, c, doubts, opts.yes || opts.dryRun) }
-	steps, err := book.Sync(ctx, opts.Sync)
+	steps, err := snapshot.Sync(ctx, opts.Sync)
 	if err != nil && len(steps) == 0 {
 		return err
 	}

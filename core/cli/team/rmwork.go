@@ -84,11 +84,11 @@ func (w *leftWork) findOrders(ctx context.Context, client *batchcmd.Client, reco
 }
 
 func (w *leftWork) findVersions(ctx context.Context, client *batchcmd.Client, keys []string) error {
-	book, err := release.OpenIfAny(ctx, client.Batches)
-	if book == nil {
+	snapshot, err := release.OpenIfAny(ctx, client.Batches)
+	if snapshot == nil {
 		return err
 	}
-	w.versions = book.WorkOf(keys...)
+	w.versions = snapshot.WorkOf(keys...)
 	for _, v := range w.versions {
 		w.waiting = append(w.waiting, v.Waiting...)
 	}
@@ -217,12 +217,12 @@ func (r *removeOptions) keepVersions(ctx context.Context, c *factory.Call, keys 
 	}
 	defer client.Close()
 
-	book, err := release.OpenIfAny(ctx, client.Batches)
-	if book == nil {
+	snapshot, err := release.OpenIfAny(ctx, client.Batches)
+	if snapshot == nil {
 		return nil, err
 	}
 
-	steps, err := book.KeepGood(ctx, keys...)
+	steps, err := snapshot.KeepGood(ctx, keys...)
 	releasecmd.NoteSteps(c.Call, steps, releasecmd.Noting{})
 	if err != nil {
 		return nil, err

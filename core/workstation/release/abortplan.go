@@ -16,9 +16,9 @@ import (
 
 // planAbort plans a rollback that stops the bad version's rollout, and sends orders only to the machines that may have
 // started it. More machines can start before the plan is applied, so it checks again after stopping the rollout.
-func (b *Book) planAbort(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (*Plan, error) {
+func (s *Snapshot) planAbort(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (*Plan, error) {
 	planned := planner.ToRollBack(r, rollback)
-	orders, err := b.planReturnOf(ctx, r, rollback, window, planned)
+	orders, err := s.planReturnOf(ctx, r, rollback, window, planned)
 	if err != nil {
 		return nil, err
 	}
@@ -26,10 +26,10 @@ func (b *Book) planAbort(ctx context.Context, r *history.Release, rollback plann
 	plan := &Plan{Preview: orders.Preview}
 	plan.AddAbort(r, rollback)
 	plan.apply = func(ctx context.Context) (Sent, error) {
-		if err := b.stopRollout(ctx, r, rollback); err != nil {
+		if err := s.stopRollout(ctx, r, rollback); err != nil {
 			return Sent{}, err
 		}
-		if err := b.rereadOrders(ctx, r); err != nil {
+		if err := s.rereadOrders(ctx, r); err != nil {
 			return Sent{}, err
 		}
 
@@ -38,9 +38,9 @@ func (b *Book) planAbort(ctx context.Context, r *history.Release, rollback plann
 			return orders.Apply(ctx)
 		}
 
-		b.client.Progress.Notef("fleet: these machines just started installing %s and will also be rolled back: %s",
+		s.client.Progress.Notef("fleet: these machines just started installing %s and will also be rolled back: %s",
 			rollback.From.Mark(), phrase.Names(history.NamesOf(late)))
-		more, err := b.planReturnOf(ctx, r, rollback, window, slices.Concat(planned, late))
+		more, err := s.planReturnOf(ctx, r, rollback, window, slices.Concat(planned, late))
 		if err != nil {
 			return Sent{}, err
 		}
@@ -52,15 +52,15 @@ func (b *Book) planAbort(ctx context.Context, r *history.Release, rollback plann
 }
 
 // planAbortAndReturn stops the bad version's rollout as planAbort does, but sends orders to all the selected machines.
-func (b *Book) planAbortAndReturn(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (*Plan, error) {
-	plan, err := b.planReturn(ctx, r, rollback, window)
+func (s *Snapshot) planAbortAndReturn(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (*Plan, error) {
+	plan, err := s.planReturn(ctx, r, rollback, window)
 	if err != nil {
 		return nil, err
 	}
 
 	publish := plan.apply
 	plan.apply = func(ctx context.Context) (Sent, error) {
-		if err := b.stopRollout(ctx, r, rollback); err != nil {
+		if err := s.stopRollout(ctx, r, rollback); err != nil {
 			return Sent{}, err
 		}
 		return publish(ctx)
@@ -87,7 +87,7 @@ func (p *Plan) listingOnError(machines []*history.Machine) *Plan {
 }
 
 // planReturnOf is planReturn for some of the rollback's machines.
-func (b *Book) planReturnOf(
+func (s *Snapshot) planReturnOf(
 	ctx context.Context,
 	r *history.Release,
 	rollback planner.Rollback,
@@ -97,25 +97,25 @@ func (b *Book) planReturnOf(
 	if len(machines) == 0 {
 		return emptyPlan(rollback.To.Mark()), nil
 	}
-	return b.planReturn(ctx, r, rollback.LimitedTo(r, machines), window)
+	return s.planReturn(ctx, r, rollback.LimitedTo(r, machines), window)
 }
 
 // stopRollout keeps the rollback's machines from starting the bad version, by cancelling their waiting orders. If the
 // rollback covers all of the version's machines, or the version has already failed or been cancelled, it first calls
 // endVersion.
-func (b *Book) stopRollout(ctx context.Context, r *history.Release, rollback planner.Rollback) error {
+func (s *Snapshot) stopRollout(ctx context.Context, r *history.Release, rollback planner.Rollback) error {
 	bad := rollback.From
 	if verdict, ends := rollback.EndsVersion(r); ends {
-		if err := b.endVersion(ctx, r, bad, verdict); err != nil {
+		if err := s.endVersion(ctx, r, bad, verdict); err != nil {
 			return err
 		}
-		if err := b.rereadOrders(ctx, r); err != nil {
+		if err := s.rereadOrders(ctx, r); err != nil {
 			return err
 		}
 	}
 
 	for _, m := range r.MachinesOf(rollback.For) {
-		if err := b.withdraw(ctx, m, planner.WaitingForVersion(m, bad)...); err != nil {
+		if err := s.withdraw(ctx, m, planner.WaitingForVersion(m, bad)...); err != nil {
 			return err
 		}
 	}
@@ -124,22 +124,22 @@ func (b *Book) stopRollout(ctx context.Context, r *history.Release, rollback pla
 }
 
 // endVersion stores the verdict that marks a version as aborted, and cancels its batch if that is still running.
-func (b *Book) endVersion(ctx context.Context, r *history.Release, bad *history.Revision, verdict history.VerdictDoc) error {
+func (s *Snapshot) endVersion(ctx context.Context, r *history.Release, bad *history.Revision, verdict history.VerdictDoc) error {
 	if !bad.IsAborted() {
-		if err := b.shelf.SignVerdict(ctx, r, bad, verdict); err != nil {
+		if err := s.shelf.SignVerdict(ctx, r, bad, verdict); err != nil {
 			return err
 		}
 	}
 	if live := bad.Batch; live != nil && planner.IsRunning(live) {
-		_, err := b.client.Client.CancelBatch(ctx, live.Submitter, live.ID)
+		_, err := s.client.Client.CancelBatch(ctx, live.Submitter, live.ID)
 		return err
 	}
 	return nil
 }
 
 // rereadOrders updates what the plane says about each machine.
-func (b *Book) rereadOrders(ctx context.Context, r *history.Release) error {
-	report, err := b.client.Results.Releases(ctx)
+func (s *Snapshot) rereadOrders(ctx context.Context, r *history.Release) error {
+	report, err := s.client.Results.Releases(ctx)
 	if err != nil {
 		return err
 	}

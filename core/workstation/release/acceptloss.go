@@ -26,22 +26,22 @@ const forgottenNote = "fleet will discard the lost changes, including any that o
 // AcceptLoss prints the revisions that the depot lost when it was restored from a backup, and records that the releases
 // continue without them. It creates no orders. A gap from before the backup stays open, because the restore does not
 // explain it.
-func (b *Book) AcceptLoss(ctx context.Context, backupAt time.Time) error {
+func (s *Snapshot) AcceptLoss(ctx context.Context, backupAt time.Time) error {
 	accepted := false
-	for _, r := range b.releases {
+	for _, r := range s.releases {
 		switch missing := r.CheckComplete(); {
 		case r.HasRings && r.CheckExists() == nil:
-			if err := b.acceptLoss(ctx, r, backupAt.UnixMilli()); err != nil {
+			if err := s.acceptLoss(ctx, r, backupAt.UnixMilli()); err != nil {
 				return err
 			}
 			accepted = true
 		case missing != nil:
-			b.client.Progress.Notef("%s; for the next step, run: fleet release ls %s", missing, r.Name)
+			s.client.Progress.Notef("%s; for the next step, run: fleet release ls %s", missing, r.Name)
 		}
 	}
 
 	if accepted {
-		b.client.Progress.Notef(forgottenNote)
+		s.client.Progress.Notef(forgottenNote)
 	}
 
 	return nil
@@ -49,33 +49,33 @@ func (b *Book) AcceptLoss(ctx context.Context, backupAt time.Time) error {
 
 // acceptGap closes all gaps of a release. It writes an index even if this workstation sees no gap, because a job may know a
 // lost revision that nobody else has seen.
-func (b *Book) acceptGap(ctx context.Context, r *history.Release) error {
+func (s *Snapshot) acceptGap(ctx context.Context, r *history.Release) error {
 	if !r.HasRings {
 		return fault.Of(r.RequireRings("fleet release sync --accept-gap")).WithSteps(remedy.Fix(history.RepublishHint))
 	}
 	if r.CheckExists() != nil {
-		b.client.Progress.Notef("The depot has no version of %s. If you mistyped the name, fleet release ls shows the correct one.", r.Name)
+		s.client.Progress.Notef("The depot has no version of %s. If you mistyped the name, fleet release ls shows the correct one.", r.Name)
 	}
-	if err := b.acceptLoss(ctx, r, 0); err != nil || b.client.DryRun {
+	if err := s.acceptLoss(ctx, r, 0); err != nil || s.client.DryRun {
 		return err
 	}
-	b.client.Progress.Notef(forgottenNote)
+	s.client.Progress.Notef(forgottenNote)
 	return nil
 }
 
 // acceptLoss closes the gaps whose numbers are at least "from".
-func (b *Book) acceptLoss(ctx context.Context, r *history.Release, from int64) error {
-	if err := cmp.Or(b.shelf.RequireFull(r, "--accept-gap"), b.shelf.CheckMaySeal(ctx)); err != nil { // an outdated member list can also cause a gap
+func (s *Snapshot) acceptLoss(ctx context.Context, r *history.Release, from int64) error {
+	if err := cmp.Or(s.shelf.RequireFull(r, "--accept-gap"), s.shelf.CheckMaySeal(ctx)); err != nil { // an outdated member list can also cause a gap
 		return err
 	}
 
 	for _, line := range r.DescribeLoss(from) {
-		b.client.Progress.Notef("%s", line)
+		s.client.Progress.Notef("%s", line)
 	}
 
-	index := r.IndexWithoutGaps(b.shelf.Header(history.KindIndex, r.Name, r.NextNumber(time.Now())), from)
-	if !b.client.DryRun {
-		if err := storage.WriteDocument(ctx, b.shelf, r, index, "that "+r.Name+" continues from the versions in the depot"); err != nil {
+	index := r.IndexWithoutGaps(s.shelf.Header(history.KindIndex, r.Name, r.NextNumber(time.Now())), from)
+	if !s.client.DryRun {
+		if err := storage.WriteDocument(ctx, s.shelf, r, index, "that "+r.Name+" continues from the versions in the depot"); err != nil {
 			return err
 		}
 	}

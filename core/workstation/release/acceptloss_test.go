@@ -16,7 +16,7 @@ func TestGapOfTeamWithoutRingsNeedsNewVersion(t *testing.T) { // R53
 	if hint := fault.Of(r.CheckComplete()).Hint; strings.Contains(hint, r.AcceptGapStep().Command) {
 		t.Fatalf("the hint is %q", hint)
 	}
-	_, err := (&Book{releases: []*history.Release{r}}).Sync(t.Context(), Sync{AcceptGap: true})
+	_, err := (&Snapshot{releases: []*history.Release{r}}).Sync(t.Context(), Sync{AcceptGap: true})
 	if historytest.CodeOf(err) != "team_not_upgraded" || r.IsComplete() {
 		t.Errorf("sync --accept-gap: %v", err)
 	}

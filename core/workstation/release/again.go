@@ -13,7 +13,7 @@ import (
 )
 
 // prepareAgain restricts a Sync to the machines of --again. With --each, it also stores their new per-machine files.
-func (b *Book) prepareAgain(ctx context.Context, r *history.Release, opts *Sync) error {
+func (s *Snapshot) prepareAgain(ctx context.Context, r *history.Release, opts *Sync) error {
 	machines, err := planner.ChooseAgain(r, *opts.Again, opts.Each != "")
 	if err != nil {
 		return err
@@ -29,14 +29,14 @@ func (b *Book) prepareAgain(ctx context.Context, r *history.Release, opts *Sync)
 	}
 
 	if opts.Each != "" {
-		if err := b.replaceEntries(ctx, r, machines, *opts); err != nil {
+		if err := s.replaceEntries(ctx, r, machines, *opts); err != nil {
 			return err
 		}
 	}
 
 	for _, m := range machines {
 		if m.Lost {
-			b.client.Progress.Notef("%s will not get its per-machine file until its next version, because the depot has lost %s",
+			s.client.Progress.Notef("%s will not get its per-machine file until its next version, because the depot has lost %s",
 				m.DisplayName(), phrase.Clean(m.Has.String()))
 		}
 	}
@@ -46,8 +46,8 @@ func (b *Book) prepareAgain(ctx context.Context, r *history.Release, opts *Sync)
 
 // replaceEntries stores new per-machine files for these machines. It records them as a revision of the release. If the
 // depot later hides them, fleet then sees a gap, instead of sending the old secrets again.
-func (b *Book) replaceEntries(ctx context.Context, r *history.Release, machines []planner.MachineState, opts Sync) error {
-	sets := b.sender.setsOf(ctx, r)
+func (s *Snapshot) replaceEntries(ctx context.Context, r *history.Release, machines []planner.MachineState, opts Sync) error {
+	sets := s.sender.setsOf(ctx, r)
 	archives := map[string][]byte{}
 	var changes planner.EntryChanges
 
@@ -80,53 +80,53 @@ func (b *Book) replaceEntries(ctx context.Context, r *history.Release, machines 
 
 	content, partial := planner.Replace(r, machines, archives)
 	for _, label := range partial {
-		b.client.Progress.Notef("fleet: the other machines with %s keep the previous per-machine file; to update all of them, use --again %[1]s", label)
+		s.client.Progress.Notef("fleet: the other machines with %s keep the previous per-machine file; to update all of them, use --again %[1]s", label)
 	}
 
-	if err := b.storeNewEntries(ctx, r, content); err != nil {
+	if err := s.storeNewEntries(ctx, r, content); err != nil {
 		return err
 	}
 
 	verb := "replaced"
-	if b.client.DryRun {
+	if s.client.DryRun {
 		verb = "would replace"
 	}
 
-	b.noteEntries(r, verb, changed, same)
+	s.noteEntries(r, verb, changed, same)
 	return nil
 }
 
 // storeNewEntries adds a revision that only replaces per-machine files. A dry run adds it in memory only.
-func (b *Book) storeNewEntries(ctx context.Context, r *history.Release, content planner.Replacement) error {
-	revision, err := b.sender.newVersion(ctx, r, content.Like.Version, content.Body())
+func (s *Snapshot) storeNewEntries(ctx context.Context, r *history.Release, content planner.Replacement) error {
+	revision, err := s.sender.newVersion(ctx, r, content.Like.Version, content.Body())
 	if err != nil {
 		return err
 	}
 
 	content.Complete(r, revision)
-	set := b.sender.entriesOf(r, revision)
+	set := s.sender.entriesOf(r, revision)
 	for name, archive := range content.Archives {
 		set.Added[name] = history.Entry{Archive: archive, Digest: rand.Text()}
 	}
 
 	set.ByName = maps.Clone(set.Added)
-	if b.client.DryRun {
+	if s.client.DryRun {
 		r.Revisions = slices.Insert(r.Revisions, 0, revision)
 		return nil
 	}
 
-	if err := b.sender.storeParts(ctx, r, revision, nil); err != nil {
+	if err := s.sender.storeParts(ctx, r, revision, nil); err != nil {
 		return err
 	}
 
-	return b.sender.storeDocument(ctx, r, revision)
+	return s.sender.storeDocument(ctx, r, revision)
 }
 
-func (b *Book) noteEntries(r *history.Release, verb string, changed, same []string) {
+func (s *Snapshot) noteEntries(r *history.Release, verb string, changed, same []string) {
 	if len(changed) > 0 {
-		b.client.Progress.Notef("%s the per-machine files for %s in %s", verb, phrase.Names(changed), r.Name)
+		s.client.Progress.Notef("%s the per-machine files for %s in %s", verb, phrase.Names(changed), r.Name)
 	}
 	if len(same) > 0 {
-		b.client.Progress.Notef("the per-machine files for %s in %s are unchanged", phrase.Names(same), r.Name)
+		s.client.Progress.Notef("the per-machine files for %s in %s are unchanged", phrase.Names(same), r.Name)
 	}
 }

@@ -11,18 +11,18 @@ import (
 
 // PlanBack plans a rollback from planner.ChooseRollback. The user's --window applies only to the orders sent now, and
 // is not stored for machines that catch up later.
-func (b *Book) PlanBack(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (plan *Plan, err error) {
-	if err := b.beginBack(r); err != nil {
+func (s *Snapshot) PlanBack(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (plan *Plan, err error) {
+	if err := s.beginBack(r); err != nil {
 		return nil, err
 	}
 
 	switch rollback.Method(r) {
 	case planner.AbortsAndReturns:
-		plan, err = b.planAbortAndReturn(ctx, r, rollback, window)
+		plan, err = s.planAbortAndReturn(ctx, r, rollback, window)
 	case planner.Aborts:
-		plan, err = b.planAbort(ctx, r, rollback, window)
+		plan, err = s.planAbort(ctx, r, rollback, window)
 	case planner.Returns:
-		plan, err = b.planReturn(ctx, r, rollback, window)
+		plan, err = s.planReturn(ctx, r, rollback, window)
 	}
 	if err != nil {
 		return nil, err
@@ -33,24 +33,24 @@ func (b *Book) PlanBack(ctx context.Context, r *history.Release, rollback planne
 	return plan, nil
 }
 
-func (b *Book) beginBack(r *history.Release) error {
-	b.client.Urgent = true
-	return b.shelf.RequireFull(r, "fleet release back")
+func (s *Snapshot) beginBack(r *history.Release) error {
+	s.client.Urgent = true
+	return s.shelf.RequireFull(r, "fleet release back")
 }
 
 // planReturn plans to publish the earlier version under a new number.
-func (b *Book) planReturn(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (*Plan, error) {
-	v, err := b.sender.newVersion(ctx, r, rollback.To.Version, rollback.Body())
+func (s *Snapshot) planReturn(ctx context.Context, r *history.Release, rollback planner.Rollback, window orderspec.Window) (*Plan, error) {
+	v, err := s.sender.newVersion(ctx, r, rollback.To.Version, rollback.Body())
 	if err != nil {
 		return nil, err
 	}
 
 	d := rollback.Complete(r, v)
-	if err := b.sender.chooseWindow(r, d, window); err != nil {
+	if err := s.sender.chooseWindow(r, d, window); err != nil {
 		return nil, err
 	}
 
-	plan, err := b.sender.planRevision(ctx, r, d)
+	plan, err := s.sender.planRevision(ctx, r, d)
 	if err != nil {
 		return nil, err
 	}
@@ -61,12 +61,12 @@ func (b *Book) planReturn(ctx context.Context, r *history.Release, rollback plan
 
 // PlanNewWindow plans to send an unfinished rollback again with another window. d comes from planner.PendingRollback,
 // and its orders replace the waiting ones.
-func (b *Book) PlanNewWindow(ctx context.Context, r *history.Release, d *planner.Delivery, window orderspec.Window) (*Plan, error) {
-	if err := cmp.Or(b.beginBack(r), b.sender.chooseWindow(r, d, window)); err != nil {
+func (s *Snapshot) PlanNewWindow(ctx context.Context, r *history.Release, d *planner.Delivery, window orderspec.Window) (*Plan, error) {
+	if err := cmp.Or(s.beginBack(r), s.sender.chooseWindow(r, d, window)); err != nil {
 		return nil, err
 	}
 
-	ready, err := b.sender.prepare(ctx, r, d)
+	ready, err := s.sender.prepare(ctx, r, d)
 	if err != nil {
 		return nil, err
 	}
@@ -81,11 +81,11 @@ func (b *Book) PlanNewWindow(ctx context.Context, r *history.Release, d *planner
 			ordered[a.ID] = a.Err == nil
 		}
 		for _, m := range history.Filter(d.Machines, func(m *history.Machine) bool { return ordered[m.ID] }) {
-			if err := b.withdraw(ctx, m, planner.WaitingForVersion(m, d.Version)...); err != nil {
+			if err := s.withdraw(ctx, m, planner.WaitingForVersion(m, d.Version)...); err != nil {
 				return Sent{}, err
 			}
 		}
-		return b.sender.send(ctx, r, ready)
+		return s.sender.send(ctx, r, ready)
 	}
 
 	return plan, nil

@@ -13,9 +13,9 @@ import (
 	"fleet.example/fleet/core/workstation/release/storage"
 )
 
-// Book is a snapshot of a team's releases, read from the depot and the plane when a command starts. Its methods ask
+// Snapshot holds a team's releases, read from the depot and the plane when a command starts. Its methods ask
 // package planner what to do, and then sign and send the result. It is not safe for concurrent use.
-type Book struct {
+type Snapshot struct {
 	client   *batch.Client
 	shelf    *storage.Shelf
 	sender   *sender
@@ -40,20 +40,20 @@ func checkSetUp(client *batch.Client) error {
 }
 
 // Open reads the releases with these names, which need not exist, or all of the team if there are no names.
-func Open(ctx context.Context, client *batch.Client, names ...string) (*Book, error) {
+func Open(ctx context.Context, client *batch.Client, names ...string) (*Snapshot, error) {
 	return open(ctx, client, (*storage.Shelf).Read, names)
 }
 
 // OpenToList is like Open, but stays fast for a release with many unpruned revisions, because it may skip old ones. The
 // caller must therefore not sign or store anything.
-func OpenToList(ctx context.Context, client *batch.Client, names ...string) (*Book, error) {
+func OpenToList(ctx context.Context, client *batch.Client, names ...string) (*Snapshot, error) {
 	return open(ctx, client, (*storage.Shelf).ReadForListing, names)
 }
 
 // reader is a method of storage.Shelf that reads releases.
 type reader func(*storage.Shelf, context.Context, []string) ([]*history.Release, error)
 
-func open(ctx context.Context, client *batch.Client, read reader, names []string) (*Book, error) {
+func open(ctx context.Context, client *batch.Client, read reader, names []string) (*Snapshot, error) {
 	if err := checkSetUp(client); err != nil {
 		return nil, err
 	}
@@ -65,26 +65,26 @@ func open(ctx context.Context, client *batch.Client, read reader, names []string
 	return openOn(ctx, storage.NewShelf(client), read, names)
 }
 
-// reopen reads one release again. It asks the plane and lists the depot as Open does, but reuses the documents that b
+// reopen reads one release again. It asks the plane and lists the depot as Open does, but reuses the documents that s
 // has already verified.
-func (b *Book) reopen(ctx context.Context, name string) (*Book, error) {
-	s := storage.NewShelf(b.client)
-	s.Memory = b.shelf.Memory
-	return openOn(ctx, s, (*storage.Shelf).Read, []string{name})
+func (s *Snapshot) reopen(ctx context.Context, name string) (*Snapshot, error) {
+	shelf := storage.NewShelf(s.client)
+	shelf.Memory = s.shelf.Memory
+	return openOn(ctx, shelf, (*storage.Shelf).Read, []string{name})
 }
 
-func openOn(ctx context.Context, s *storage.Shelf, read reader, names []string) (*Book, error) {
+func openOn(ctx context.Context, s *storage.Shelf, read reader, names []string) (*Snapshot, error) {
 	client := s.Client
 	releases, err := read(s, ctx, names)
 	if err != nil {
 		return nil, err
 	}
 	storage.RememberNumbers(client, releases...)
-	return &Book{client: client, shelf: s, sender: newSender(client, s), releases: releases, named: len(names) > 0}, nil
+	return &Snapshot{client: client, shelf: s, sender: newSender(client, s), releases: releases, named: len(names) > 0}, nil
 }
 
 // OpenIfAny is like Open, but returns nil, without contacting the plane, if the user has no releases.
-func OpenIfAny(ctx context.Context, client *batch.Client) (*Book, error) {
+func OpenIfAny(ctx context.Context, client *batch.Client) (*Snapshot, error) {
 	if !mayHaveReleases(ctx, client) {
 		return nil, nil
 	}
@@ -104,22 +104,22 @@ func mayHaveReleases(ctx context.Context, client *batch.Client) bool {
 
 // depotUsage returns how full the depot is, and caches the result for the other releases. It does not reuse a result
 // that says the depot is crowded, because pruning one release may have freed enough space.
-func (b *Book) depotUsage(ctx context.Context) *depot.Usage {
-	if b.usage == nil || b.usage.IsCrowded() || slices.ContainsFunc(b.usage.Shares, depot.Share.IsCrowded) {
-		b.usage = b.client.DepotUsage(ctx)
+func (s *Snapshot) depotUsage(ctx context.Context) *depot.Usage {
+	if s.usage == nil || s.usage.IsCrowded() || slices.ContainsFunc(s.usage.Shares, depot.Share.IsCrowded) {
+		s.usage = s.client.DepotUsage(ctx)
 	}
-	return b.usage
+	return s.usage
 }
 
 // Release returns a release whose name Open was given. It has no versions if nobody has published it.
-func (b *Book) Release(name string) *history.Release {
-	return b.releases[slices.IndexFunc(b.releases, func(r *history.Release) bool { return r.Name == name })]
+func (s *Snapshot) Release(name string) *history.Release {
+	return s.releases[slices.IndexFunc(s.releases, func(r *history.Release) bool { return r.Name == name })]
 }
 
 // checkNamed returns an error if Open was given a name that no release has.
-func (b *Book) checkNamed() error {
-	for _, r := range b.releases {
-		if err := r.CheckExists(); err != nil && b.named {
+func (s *Snapshot) checkNamed() error {
+	for _, r := range s.releases {
+		if err := r.CheckExists(); err != nil && s.named {
 			return err
 		}
 	}

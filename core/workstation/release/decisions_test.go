@@ -33,9 +33,9 @@ func (n *notes) check(t *testing.T, name, want string) {
 	}
 }
 
-func bookOf(releases ...*history.Release) (*Book, *notes) {
+func snapshotOf(releases ...*history.Release) (*Snapshot, *notes) {
 	printed := new(notes)
-	return &Book{client: &batch.Client{Finder: &batch.Finder{Progress: printed}}, releases: releases}, printed
+	return &Snapshot{client: &batch.Client{Finder: &batch.Finder{Progress: printed}}, releases: releases}, printed
 }
 
 func TestListRejectsUnknownReleaseOnlyIfNamed(t *testing.T) {
@@ -53,13 +53,13 @@ func TestListRejectsUnknownReleaseOnlyIfNamed(t *testing.T) {
 		"all are listed":          {release: historytest.Plain("v1 good", "- good")},
 		"the depot lost it whole": {release: lost, named: true, listed: 1},
 	} {
-		b, _ := bookOf(c.release)
-		b.named = c.named
-		list, err := b.List()
+		s, _ := snapshotOf(c.release)
+		s.named = c.named
+		list, err := s.List()
 		if len(list) != c.listed || historytest.CodeOf(err) != c.wantCode {
 			t.Errorf("%s: List returns %d releases and %v, want %d and the code %q", name, len(list), err, c.listed, c.wantCode)
 		}
-		if err := b.checkNamed(); historytest.CodeOf(err) != c.wantCode {
+		if err := s.checkNamed(); historytest.CodeOf(err) != c.wantCode {
 			t.Errorf("%s: a sync returns %v, want the code %q", name, err, c.wantCode)
 		}
 	}
@@ -100,8 +100,8 @@ func TestDryRunAssumesLabelsOnlyForItsMachines(t *testing.T) {
 	} {
 		r := historytest.WithRings("v1 good role=kiosk")
 		signed := r.MachineNamed("stable").Labels
-		b, _ := bookOf(r)
-		b.AssumeLabels(map[string]bool{"stable": true}, c.change)
+		s, _ := snapshotOf(r)
+		s.AssumeLabels(map[string]bool{"stable": true}, c.change)
 		if got := fmt.Sprint(r.MachineNamed("stable").Labels); got != c.want {
 			t.Errorf("%s: the assumed labels are %s, want %s", name, got, c.want)
 		}
@@ -113,8 +113,8 @@ func TestDryRunAssumesLabelsOnlyForItsMachines(t *testing.T) {
 
 func TestFreezeOfUnknownReleaseWarns(t *testing.T) {
 	for value, want := range map[string]string{"all": "", "till": "", "til": "no release til;", "till.vpn": "no release vpn;"} {
-		b, printed := bookOf(historytest.Plain("v1 good"))
-		b.NoteUnknownFreeze(map[string]string{releasestate.FreezeLabel: value})
+		s, printed := snapshotOf(historytest.Plain("v1 good"))
+		s.NoteUnknownFreeze(map[string]string{releasestate.FreezeLabel: value})
 		printed.check(t, value, want)
 	}
 }
@@ -133,19 +133,19 @@ func TestSyncNamesMachinesThatItCannotHelp(t *testing.T) {
 		"its agent is too old":    {needs: planner.SyncPlan{CannotLeave: []*history.Machine{m}}, want: "a still runs the health check"},
 		"no version is good":      {needs: planner.SyncPlan{NoGood: true}, want: "till has no good version"},
 	} {
-		b, printed := bookOf(historytest.Plain("v1 good"))
-		run := syncRun{Book: b, release: b.releases[0], needs: c.needs}
+		s, printed := snapshotOf(historytest.Plain("v1 good"))
+		run := syncRun{Snapshot: s, release: s.releases[0], needs: c.needs}
 		run.noteLeftAlone(c.moves)
 		printed.check(t, name, c.want)
 	}
 }
 
-// The book has no plane client, so a request would panic.
+// The snapshot has no plane client, so a request would panic.
 func TestDryRunReportsCancellationsWithoutMakingThem(t *testing.T) {
-	b, _ := bookOf(historytest.Plain("v1 good"))
-	b.client.DryRun = true
+	s, _ := snapshotOf(historytest.Plain("v1 good"))
+	s.client.DryRun = true
 	a, other := &history.Machine{Name: "a"}, &history.Machine{Name: "b"}
-	run := syncRun{Book: b, release: b.releases[0]}
+	run := syncRun{Snapshot: s, release: s.releases[0]}
 	run.needs.Cancellations = []planner.Cancellation{{Machine: a}, {Machine: a}, {Machine: other}}
 	run.needs.Missed = []planner.Miss{{Machine: "c"}}
 	steps, err := run.apply(t.Context())

@@ -26,8 +26,8 @@ import (
 
 // Get writes a version's scripts and files into a new or empty directory, and its per-machine files too if withEntries
 // is set. If "version" is empty, it takes the latest good one. It runs nothing, so it also works for a held version.
-func (b *Book) Get(ctx context.Context, r *history.Release, version, dir string, withEntries bool) (wire.ReleaseMark, error) {
-	if err := b.shelf.RequireFull(r, "fleet release get"); err != nil {
+func (s *Snapshot) Get(ctx context.Context, r *history.Release, version, dir string, withEntries bool) (wire.ReleaseMark, error) {
+	if err := s.shelf.RequireFull(r, "fleet release get"); err != nil {
 		return wire.ReleaseMark{}, err
 	}
 
@@ -57,10 +57,10 @@ func (b *Book) Get(ctx context.Context, r *history.Release, version, dir string,
 		if err := writeScripts(v.Content.Work, scratch); err != nil {
 			return err
 		}
-		if err := b.writeFiles(ctx, v, filepath.Join(scratch, "files")); err != nil || !withEntries {
+		if err := s.writeFiles(ctx, v, filepath.Join(scratch, "files")); err != nil || !withEntries {
 			return err
 		}
-		return b.writeEntries(ctx, r, v, scratch)
+		return s.writeEntries(ctx, r, v, scratch)
 	})
 }
 
@@ -115,21 +115,21 @@ func writeScripts(work orderspec.Work, dir string) error {
 	return nil
 }
 
-func (b *Book) writeFiles(ctx context.Context, v *history.Revision, dir string) error {
+func (s *Snapshot) writeFiles(ctx context.Context, v *history.Revision, dir string) error {
 	if v.Files == 0 {
 		return nil
 	}
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
-	_, err := filearchive.Unpack(v.Content.Files.Open(ctx, b.shelf.Store), dir, true)
+	_, err := filearchive.Unpack(v.Content.Files.Open(ctx, s.shelf.Store), dir, true)
 	return localstate.DepotFault(err)
 }
 
 // writeEntries writes the per-machine files that machines get with a version to dir/each, in the layout that --each
 // reads.
-func (b *Book) writeEntries(ctx context.Context, r *history.Release, v *history.Revision, dir string) error {
-	own := b.sender.entriesOf(r, v)
+func (s *Snapshot) writeEntries(ctx context.Context, r *history.Release, v *history.Revision, dir string) error {
+	own := s.sender.entriesOf(r, v)
 	if err := cmp.Or(r.CheckEntries(v), own.ReadEntries(ctx), os.Mkdir(filepath.Join(dir, "each"), 0o700)); err != nil {
 		return err
 	}
@@ -143,7 +143,7 @@ func (b *Book) writeEntries(ctx context.Context, r *history.Release, v *history.
 
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		entry, err := planner.EntryNamed(r, b.sender.setsOf(ctx, r), v, name)
+		entry, err := planner.EntryNamed(r, s.sender.setsOf(ctx, r), v, name)
 		if err == nil && entry.Name == name && orderspec.IsEntryName(name) {
 			err = unpackEntry(entry.Archive, dir, filepath.Join(dir, "each", name))
 		}

@@ -19,8 +19,8 @@ import (
 )
 
 // ReasonsToKeep describes each held or undecided version. It returns an error if the caller cannot keep all of them.
-func (b *Book) ReasonsToKeep(r *history.Release) (reasons []string, err error) {
-	if err := cmp.Or(r.CheckComplete(), b.shelf.RequireFull(r, "fleet release keep")); err != nil {
+func (s *Snapshot) ReasonsToKeep(r *history.Release) (reasons []string, err error) {
+	if err := cmp.Or(r.CheckComplete(), s.shelf.RequireFull(r, "fleet release keep")); err != nil {
 		return nil, err
 	}
 
@@ -32,7 +32,7 @@ func (b *Book) ReasonsToKeep(r *history.Release) (reasons []string, err error) {
 		case !held && !v.CanBeKept():
 			return nil, history.UndecidedError(v)
 		case held:
-			if err := b.requireAdmin(r); err != nil {
+			if err := s.requireAdmin(r); err != nil {
 				return nil, err
 			}
 		}
@@ -49,8 +49,8 @@ func (b *Book) ReasonsToKeep(r *history.Release) (reasons []string, err error) {
 	return reasons, nil
 }
 
-func (b *Book) requireAdmin(r *history.Release) error {
-	own, err := b.shelf.OwnKey(r)
+func (s *Snapshot) requireAdmin(r *history.Release) error {
+	own, err := s.shelf.OwnKey(r)
 	if err == nil && !own.Admin {
 		return fault.New(fault.Refused, wire.CodeForbidden, "only a team administrator can keep a release that is on hold")
 	}
@@ -73,41 +73,41 @@ func quoteCommand(w orderspec.Work) string {
 }
 
 // Keep accepts the versions that ReasonsToKeep has described. It then restores their health checks and waiting orders.
-func (b *Book) Keep(ctx context.Context, r *history.Release) ([]Step, error) {
+func (s *Snapshot) Keep(ctx context.Context, r *history.Release) ([]Step, error) {
 	revisions := r.ToKeep()
 	for _, v := range r.ToDeclareGood() {
-		if err := b.shelf.SignVerdict(ctx, r, v, history.VerdictDoc{State: history.Good, Decided: true}); err != nil {
+		if err := s.shelf.SignVerdict(ctx, r, v, history.VerdictDoc{State: history.Good, Decided: true}); err != nil {
 			return nil, err
 		}
 	}
-	return b.adopt(ctx, r, revisions, nil)
+	return s.adopt(ctx, r, revisions, nil)
 }
 
 // adopt signs these revisions again with the caller's key, wherever they depend on a key that has left the team or is
 // in "leaving". That can affect a revision's verdict, its per-machine files and its own document. adopt then syncs the
 // release, to restart the health checks and replace the waiting orders.
-func (b *Book) adopt(ctx context.Context, r *history.Release, revisions []*history.Revision, leaving []string) ([]Step, error) {
+func (s *Snapshot) adopt(ctx context.Context, r *history.Release, revisions []*history.Revision, leaving []string) ([]Step, error) {
 	kept := map[int64]bool{}
 	for _, v := range revisions {
 		changesAuthor := v.Held != nil || v.IsBy(leaving)
-		if err := b.adoptVerdict(ctx, r, v, changesAuthor, leaving); err != nil {
+		if err := s.adoptVerdict(ctx, r, v, changesAuthor, leaving); err != nil {
 			return nil, err
 		}
 
-		if err := b.adoptEntries(ctx, r, v, leaving); err != nil {
+		if err := s.adoptEntries(ctx, r, v, leaving); err != nil {
 			return nil, err
 		}
 		if !changesAuthor {
 			continue
 		}
-		if err := b.adoptDocument(ctx, r, v); err != nil {
+		if err := s.adoptDocument(ctx, r, v); err != nil {
 			return nil, err
 		}
 
 		kept[v.Mark().Number] = true
 	}
 
-	fresh, err := Open(ctx, b.client, r.Name)
+	fresh, err := Open(ctx, s.client, r.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -115,42 +115,42 @@ func (b *Book) adopt(ctx context.Context, r *history.Release, revisions []*histo
 	return fresh.Sync(ctx, Sync{Request: planner.Request{Kept: kept}})
 }
 
-func (b *Book) adoptVerdict(ctx context.Context, r *history.Release, v *history.Revision, changesAuthor bool, leaving []string) error {
+func (s *Snapshot) adoptVerdict(ctx context.Context, r *history.Release, v *history.Revision, changesAuthor bool, leaving []string) error {
 	if doc, needed := r.VerdictToAdopt(v, changesAuthor, leaving); needed {
-		return b.shelf.SignVerdict(ctx, r, v, doc)
+		return s.shelf.SignVerdict(ctx, r, v, doc)
 	}
 	return nil
 }
 
 // adoptDocument signs a revision again with the caller as its author, and removes the documents with the former
 // signatures.
-func (b *Book) adoptDocument(ctx context.Context, r *history.Release, v *history.Revision) error {
+func (s *Snapshot) adoptDocument(ctx context.Context, r *history.Release, v *history.Revision) error {
 	former := r.ObjectsOf(history.KindVersion, v.Number)
 	doc := r.DocumentToAdopt(v)
-	if err := storage.WriteDocument(ctx, b.shelf, r, doc, v.Mark().String()); err != nil {
+	if err := storage.WriteDocument(ctx, s.shelf, r, doc, v.Mark().String()); err != nil {
 		return err
 	}
 	written := r.Objects[len(r.Objects)-1] // an interrupted command can have written it before
-	return b.shelf.Remove(ctx, r, slices.DeleteFunc(former, func(o history.Object) bool { return o == written }))
+	return s.shelf.Remove(ctx, r, slices.DeleteFunc(former, func(o history.Object) bool { return o == written }))
 }
 
-func (b *Book) adoptEntries(ctx context.Context, r *history.Release, v *history.Revision, leaving []string) error {
+func (s *Snapshot) adoptEntries(ctx context.Context, r *history.Release, v *history.Revision, leaving []string) error {
 	for _, o := range r.EntriesToAdopt(v, leaving) {
 		signer := r.Rights.SignerOf(o)
-		file, err := b.shelf.Store.Get(ctx, o.Name)
+		file, err := s.shelf.Store.Get(ctx, o.Name)
 		if err != nil {
 			return localstate.DepotFault(err)
 		}
 
-		signed, err := storage.OpenDocument[history.Header](b.shelf.Team.Chain.Identity, o, file)
+		signed, err := storage.OpenDocument[history.Header](s.shelf.Team.Chain.Identity, o, file)
 		hasCounted := err == nil && signed.Signer == signer && r.OnceAcceptedEntries(v.SetID, signer)
 		if hasCounted {
-			if err := b.shelf.WriteText(ctx, r, signed.Doc, teamlist.File(file).Text(), "a part of "+v.Mark().String()); err != nil {
+			if err := s.shelf.WriteText(ctx, r, signed.Doc, teamlist.File(file).Text(), "a part of "+v.Mark().String()); err != nil {
 				return err
 			}
 		}
 
-		if err := b.shelf.Remove(ctx, r, []history.Object{o}); err != nil {
+		if err := s.shelf.Remove(ctx, r, []history.Object{o}); err != nil {
 			return err
 		}
 	}
@@ -161,8 +161,8 @@ func (b *Book) adoptEntries(ctx context.Context, r *history.Release, v *history.
 // SignCancel stores a "cancelled" verdict for the version or promotion that this batch publishes, and reports whether
 // that version is now cancelled. "cancelled" says whether this command just cancelled the batch. If it did not,
 // SignCancel acts only on an undecided version.
-func (b *Book) SignCancel(ctx context.Context, live *wire.Batch, cancelled bool) (bool, error) {
-	r := b.Release(live.About.Release.Name)
+func (s *Snapshot) SignCancel(ctx context.Context, live *wire.Batch, cancelled bool) (bool, error) {
+	r := s.Release(live.About.Release.Name)
 	v := history.Find(r.Versions(), func(v *history.Revision) bool { return v.BatchID() == live.ID && v.Submitter == live.Submitter })
 	switch {
 	case v == nil, v.State == history.Failed:
@@ -173,11 +173,11 @@ func (b *Book) SignCancel(ctx context.Context, live *wire.Batch, cancelled bool)
 		return false, nil
 	}
 
-	if err := b.shelf.RequireFull(r, "that"); err != nil {
+	if err := s.shelf.RequireFull(r, "that"); err != nil {
 		return false, err
 	}
 
-	b.client.Urgent = true
-	err := b.shelf.SignVerdict(ctx, r, v, history.VerdictDoc{State: history.Cancelled})
+	s.client.Urgent = true
+	err := s.shelf.SignVerdict(ctx, r, v, history.VerdictDoc{State: history.Cancelled})
 	return err == nil, err
 }

@@ -23,19 +23,19 @@ var errTooMany = errors.New("too many machines are left out")
 // NoteLeftOut warns about machines that a release skips because they match the selection only by the plane's names and
 // labels, not by the signed ones. It ignores errors. To save time, it asks the plane while meanwhile() runs, so
 // meanwhile() must not change the machines.
-func (b *Book) NoteLeftOut(ctx context.Context, name string, s history.Selection, meanwhile func()) {
+func (s *Snapshot) NoteLeftOut(ctx context.Context, name string, selection history.Selection, meanwhile func()) {
 	var names []string
 	var asking sync.WaitGroup
-	asking.Go(func() { names = b.findLeftOut(ctx, name, s) })
+	asking.Go(func() { names = s.findLeftOut(ctx, name, selection) })
 	meanwhile()
 	asking.Wait()
-	b.warnLeftOut(name, names)
+	s.warnLeftOut(name, names)
 }
 
 // findLeftOut returns the names of the machines that NoteLeftOut warns about. It is safe for concurrent use.
-func (b *Book) findLeftOut(ctx context.Context, name string, s history.Selection) []string {
-	machines := b.Release(name).Machines
-	chosen, _ := s.Choose(machines)
+func (s *Snapshot) findLeftOut(ctx context.Context, name string, selection history.Selection) []string {
+	machines := s.Release(name).Machines
+	chosen, _ := selection.Choose(machines)
 	explained := map[string]bool{}
 	for _, m := range machines {
 		explained[m.ID] = m.IsRetired()
@@ -46,7 +46,7 @@ func (b *Book) findLeftOut(ctx context.Context, name string, s history.Selection
 	}
 
 	var names []string
-	_, _ = b.client.Client.EachMachine(ctx, *s.Filter(), func(m wire.Machine, _ int) error {
+	_, _ = s.client.Client.EachMachine(ctx, *selection.Filter(), func(m wire.Machine, _ int) error {
 		if !explained[m.ID] && m.Admission == nil { // an unused admission is not a machine yet
 			names = append(names, strings.Clone(phrase.MachineName(m.Name, m.ID)))
 		}
@@ -59,25 +59,25 @@ func (b *Book) findLeftOut(ctx context.Context, name string, s history.Selection
 	return names
 }
 
-func (b *Book) warnLeftOut(name string, names []string) {
+func (s *Snapshot) warnLeftOut(name string, names []string) {
 	if len(names) > 0 {
-		b.client.Progress.Notef("fleet: %s skips %s, whose labels or names the team has not signed; %s, then see fleet team status",
+		s.client.Progress.Notef("fleet: %s skips %s, whose labels or names the team has not signed; %s, then see fleet team status",
 			name, phrase.Names(names), phrase.PullHint)
 	}
 }
 
 // NoteLeftOutOfRings is NoteLeftOut for every ring of the listed releases. It sends the requests to the plane
 // concurrently.
-func (b *Book) NoteLeftOutOfRings(ctx context.Context, list []planner.Summary) {
+func (s *Snapshot) NoteLeftOutOfRings(ctx context.Context, list []planner.Summary) {
 	var questions errgroup.Group
 	questions.SetLimit(storage.QuestionsAtOnce)
 	leftOut := make([][][]string, len(list)) // by release and ring
 	for i, sum := range list {
-		rings := b.Release(sum.Name).RingSelections()
+		rings := s.Release(sum.Name).RingSelections()
 		leftOut[i] = make([][]string, len(rings))
 		for j, ring := range rings {
 			questions.Go(func() error {
-				leftOut[i][j] = b.findLeftOut(ctx, sum.Name, ring)
+				leftOut[i][j] = s.findLeftOut(ctx, sum.Name, ring)
 				return nil
 			})
 		}
@@ -86,7 +86,7 @@ func (b *Book) NoteLeftOutOfRings(ctx context.Context, list []planner.Summary) {
 	questions.Wait()
 	for i, sum := range list {
 		for _, names := range leftOut[i] {
-			b.warnLeftOut(sum.Name, names)
+			s.warnLeftOut(sum.Name, names)
 		}
 	}
 }

@@ -9,14 +9,14 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// ListIfAny is Book.Diagnose for all releases. It returns nothing if the user has no releases or may not read them.
+// ListIfAny is Snapshot.Diagnose for all releases. It returns nothing if the user has no releases or may not read them.
 func ListIfAny(ctx context.Context, client *batch.Client) (list []planner.Summary, err error) {
 	if !mayHaveReleases(ctx, client) {
 		return nil, nil
 	}
-	b, err := OpenToList(ctx, client)
-	if b != nil {
-		list, err = b.Diagnose(ctx)
+	s, err := OpenToList(ctx, client)
+	if s != nil {
+		list, err = s.Diagnose(ctx)
 	}
 	if errors.Is(err, history.ErrNoTeamKey) {
 		return nil, nil
@@ -25,11 +25,11 @@ func ListIfAny(ctx context.Context, client *batch.Client) (list []planner.Summar
 }
 
 // List describes the releases that were read.
-func (b *Book) List() ([]planner.Summary, error) {
+func (s *Snapshot) List() ([]planner.Summary, error) {
 	list := []planner.Summary{}
-	for _, r := range b.releases {
+	for _, r := range s.releases {
 		if err := r.CheckExists(); err != nil && planner.CheckNotAllLost(r) == nil {
-			if b.named {
+			if s.named {
 				return nil, err
 			}
 			continue
@@ -46,11 +46,11 @@ func (b *Book) List() ([]planner.Summary, error) {
 
 // Diagnose is like List, but also finds out why a sync would not help a machine. That may require downloading
 // per-machine files.
-func (b *Book) Diagnose(ctx context.Context) ([]planner.Summary, error) {
-	list, err := b.List()
+func (s *Snapshot) Diagnose(ctx context.Context) ([]planner.Summary, error) {
+	list, err := s.List()
 	for i := range list {
-		r := b.Release(list[i].Name)
-		planner.Diagnose(r, b.sender.setsOf(ctx, r), &list[i])
+		r := s.Release(list[i].Name)
+		planner.Diagnose(r, s.sender.setsOf(ctx, r), &list[i])
 	}
 	return list, err
 }

@@ -9,8 +9,8 @@ import (
 )
 
 // PlanPromote plans to store a result of ChoosePromotion, and to submit its batch.
-func (b *Book) PlanPromote(ctx context.Context, r *history.Release, p planner.Promotion, opts planner.PromoteOptions) (*Plan, error) {
-	if err := b.shelf.RequireFull(r, "fleet release promote"); err != nil {
+func (s *Snapshot) PlanPromote(ctx context.Context, r *history.Release, p planner.Promotion, opts planner.PromoteOptions) (*Plan, error) {
+	if err := s.shelf.RequireFull(r, "fleet release promote"); err != nil {
 		return nil, err
 	}
 
@@ -25,12 +25,12 @@ func (b *Book) PlanPromote(ctx context.Context, r *history.Release, p planner.Pr
 		return nil, err
 	}
 
-	v, err := b.sender.newVersion(ctx, r, p.Version.Version, work)
+	v, err := s.sender.newVersion(ctx, r, p.Version.Version, work)
 	if err != nil {
 		return nil, err
 	}
 
-	plan, err := b.sender.planRevision(ctx, r, p.Complete(r, v, opts))
+	plan, err := s.sender.planRevision(ctx, r, p.Complete(r, v, opts))
 	if err != nil {
 		return nil, err
 	}

@@ -5,17 +5,17 @@ import "context"
 // RecordVerdicts stores a verdict, signed with this command's key, for each version whose state it has verified.
 // Commands call it before they delete machines or remove the keys in "leaving". Afterward, a deleted machine's results
 // and a removed key's verdicts no longer count, so a good version could lose its proof.
-func (b *Book) RecordVerdicts(ctx context.Context, leaving ...string) error {
-	b.client.Urgent = true
-	for _, r := range b.releases {
+func (s *Snapshot) RecordVerdicts(ctx context.Context, leaving ...string) error {
+	s.client.Urgent = true
+	for _, r := range s.releases {
 		if !r.IsComplete() {
 			continue
 		}
-		if err := b.shelf.WriteVerdicts(ctx, r); err != nil {
+		if err := s.shelf.WriteVerdicts(ctx, r); err != nil {
 			return err
 		}
 		for _, v := range r.RecordedGoodBy(leaving) {
-			if err := b.adoptVerdict(ctx, r, v, false, leaving); err != nil {
+			if err := s.adoptVerdict(ctx, r, v, false, leaving); err != nil {
 				return err
 			}
 		}

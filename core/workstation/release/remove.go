@@ -11,19 +11,19 @@ import (
 
 // Remove removes a release: it stores the removal, sends it to the machines that have or await a version, and deletes
 // the other objects from the depot.
-func (b *Book) Remove(ctx context.Context, r *history.Release) (Sent, error) {
-	if err := b.shelf.RequireFull(r, "fleet release rm"); err != nil {
+func (s *Snapshot) Remove(ctx context.Context, r *history.Release) (Sent, error) {
+	if err := s.shelf.RequireFull(r, "fleet release rm"); err != nil {
 		return Sent{}, err
 	}
 
-	b.client.Urgent = true
+	s.client.Urgent = true
 	work := &history.Body{Work: orderspec.Work{Argv: []wire.Exact{"true"}, InTurn: true, Lifetime: wire.MaxOrderLifetime}}
-	v, err := b.sender.newVersion(ctx, r, "", work)
+	v, err := s.sender.newVersion(ctx, r, "", work)
 	if err != nil {
 		return Sent{}, err
 	}
 
-	plan, err := b.sender.planRevision(ctx, r, planner.NewDelivery(v, planner.StillToRemoveFrom(r, v)))
+	plan, err := s.sender.planRevision(ctx, r, planner.NewDelivery(v, planner.StillToRemoveFrom(r, v)))
 	if err != nil {
 		return Sent{}, err
 	}
@@ -33,5 +33,5 @@ func (b *Book) Remove(ctx context.Context, r *history.Release) (Sent, error) {
 		return sent, err
 	}
 
-	return sent, b.shelf.Remove(ctx, r, append(r.Unneeded([]*history.Revision{v}, []*history.Revision{v}), r.Ignored...))
+	return sent, s.shelf.Remove(ctx, r, append(r.Unneeded([]*history.Revision{v}, []*history.Revision{v}), r.Ignored...))
 }

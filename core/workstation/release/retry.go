@@ -11,9 +11,9 @@ import (
 )
 
 // PlanRetry plans to retry a release's batch, as a new round of that batch.
-func (b *Book) PlanRetry(ctx context.Context, named *batch.Named, opts planner.RetryOptions) (*Plan, error) {
+func (s *Snapshot) PlanRetry(ctx context.Context, named *batch.Named, opts planner.RetryOptions) (*Plan, error) {
 	live := named.Batch()
-	r := b.Release(live.About.Release.Name)
+	r := s.Release(live.About.Release.Name)
 	repeats := map[string]bool{}
 	for _, o := range named.Orders() {
 		repeats[o.Machine] = named.Repeats(o)
@@ -32,15 +32,15 @@ func (b *Book) PlanRetry(ctx context.Context, named *batch.Named, opts planner.R
 		return plan, nil
 	}
 
-	ready, err := b.sender.prepare(ctx, r, d)
+	ready, err := s.sender.prepare(ctx, r, d)
 	if err != nil {
 		return nil, err
 	}
 	if len(ready.frozen) > 0 {
-		b.client.Progress.Notef("fleet: skipping the frozen machines %s", phrase.Names(history.NamesOf(ready.frozen)))
+		s.client.Progress.Notef("fleet: skipping the frozen machines %s", phrase.Names(history.NamesOf(ready.frozen)))
 	}
 
 	plan.AddExceptions(r, d)
-	plan.apply = func(ctx context.Context) (Sent, error) { return b.sender.send(ctx, r, ready) }
+	plan.apply = func(ctx context.Context) (Sent, error) { return s.sender.send(ctx, r, ready) }
 	return plan, nil
 }

@@ -30,22 +30,22 @@ func TestLimitedKeyCannotManageRelease(t *testing.T) { // R53
 	full := wire.Signer{Fingerprint: ssh.FingerprintSHA256(public)}
 	r := &history.Release{Name: "till", Rights: history.Rights{Keys: []teamlist.Key{{Signer: full}}}}
 	client := &batch.Client{Key: publicOnly{public: public}}
-	b := &Book{client: client, shelf: &storage.Shelf{Client: client}, releases: []*history.Release{r}}
-	if err := b.beginBack(r); err != nil {
+	s := &Snapshot{client: client, shelf: &storage.Shelf{Client: client}, releases: []*history.Release{r}}
+	if err := s.beginBack(r); err != nil {
 		t.Fatal(err)
 	}
 
 	r.Rights.Keys[0].OrdersOnly = true
 	r.Rights.Keys[0].Limits = &wire.SignerLimits{Releases: []string{"till"}}
-	errs := map[string]error{"back": b.beginBack(r)}
-	_, errs["promote"] = b.PlanPromote(t.Context(), r, planner.Promotion{}, planner.PromoteOptions{})
-	_, errs["rm"] = b.Remove(t.Context(), r)
-	_, errs["get"] = b.Get(t.Context(), r, "v1", t.TempDir(), false)
-	_, errs["keep"] = b.ReasonsToKeep(r)
+	errs := map[string]error{"back": s.beginBack(r)}
+	_, errs["promote"] = s.PlanPromote(t.Context(), r, planner.Promotion{}, planner.PromoteOptions{})
+	_, errs["rm"] = s.Remove(t.Context(), r)
+	_, errs["get"] = s.Get(t.Context(), r, "v1", t.TempDir(), false)
+	_, errs["keep"] = s.ReasonsToKeep(r)
 
 	client.Finder = &batch.Finder{Plane: statetest.InTeam(t)}
-	errs["--accept-gap"] = b.acceptLoss(t.Context(), r, 0)
-	_, errs["sync"] = b.Sync(t.Context(), Sync{})
+	errs["--accept-gap"] = s.acceptLoss(t.Context(), r, 0)
+	_, errs["sync"] = s.Sync(t.Context(), Sync{})
 	for verb, err := range errs {
 		if fault.CodeOf(err) != wire.CodeForbidden {
 			t.Errorf("%s: got %v", verb, err)
@@ -67,7 +67,7 @@ func TestReleaseIsNotChangedWhileListIsInDoubt(t *testing.T) { // R46
 		t.Errorf("new version: got %v", err)
 	}
 
-	if err := (&Book{client: client, shelf: shelf}).acceptLoss(t.Context(), r, 0); fault.CodeOf(err) != want {
+	if err := (&Snapshot{client: client, shelf: shelf}).acceptLoss(t.Context(), r, 0); fault.CodeOf(err) != want {
 		t.Errorf("--accept-gap: got %v", err)
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"fleet.example/fleet/core/workstation/release/planner"
 )
 
-// Sync has the options of Book.Sync. With Again, Each or AcceptGap, the Book must have one release.
+// Sync has the options of Snapshot.Sync. With Again, Each or AcceptGap, the Snapshot must have one release.
 type Sync struct {
 	planner.Request
 	Each      batch.EachDir // the --each directory, or ""; with Again, its files replace the machines' existing ones
@@ -54,35 +54,35 @@ type Step struct {
 // Sync creates and cancels orders so that each machine gets the version that it should have. It handles the oldest
 // release first, and a failure in one release does not stop the others. In a dry run, the steps say what a real sync
 // would do.
-func (b *Book) Sync(ctx context.Context, opts Sync) ([]Step, error) {
+func (s *Snapshot) Sync(ctx context.Context, opts Sync) ([]Step, error) {
 	if opts.AcceptGap {
-		if err := b.acceptGap(ctx, b.releases[0]); err != nil {
+		if err := s.acceptGap(ctx, s.releases[0]); err != nil {
 			return nil, err
 		}
-	} else if err := b.checkNamed(); err != nil {
+	} else if err := s.checkNamed(); err != nil {
 		return nil, err
 	}
 
-	releases := b.releases
+	releases := s.releases
 	if len(releases) > 0 {
-		if err := b.shelf.RequireFull(releases[0], "catching up"); err != nil {
+		if err := s.shelf.RequireFull(releases[0], "catching up"); err != nil {
 			return nil, err
 		}
 	}
 
 	if opts.Again != nil {
-		if err := b.prepareAgain(ctx, releases[0], &opts); err != nil {
+		if err := s.prepareAgain(ctx, releases[0], &opts); err != nil {
 			return nil, err
 		}
 	} else if opts.Each != "" {
-		if err := b.addEntries(ctx, releases[0], opts); err != nil {
+		if err := s.addEntries(ctx, releases[0], opts); err != nil {
 			return nil, err
 		}
 	}
 
 	steps := []Step{}
 	for _, r := range releases {
-		done, err := b.syncOne(ctx, r, opts)
+		done, err := s.syncOne(ctx, r, opts)
 		steps = append(steps, done...)
 		if ctx.Err() != nil {
 			return steps, ctx.Err()
@@ -96,7 +96,7 @@ func (b *Book) Sync(ctx context.Context, opts Sync) ([]Step, error) {
 }
 
 // addEntries adds the new files from --each to the latest version, and to the other versions that new machines can get.
-func (b *Book) addEntries(ctx context.Context, r *history.Release, opts Sync) error {
+func (s *Snapshot) addEntries(ctx context.Context, r *history.Release, opts Sync) error {
 	versions, err := planner.SetsToExtend(r)
 	if err != nil {
 		return err
@@ -104,29 +104,29 @@ func (b *Book) addEntries(ctx context.Context, r *history.Release, opts Sync) er
 
 	fresh := map[string]history.Entry{}
 	for _, v := range versions[1:] {
-		set := b.sender.entriesOf(r, v)
+		set := s.sender.entriesOf(r, v)
 		if _, err := set.AddMissing(ctx, opts.Each); err != nil {
 			return err
 		}
 		maps.Copy(fresh, set.Added)
 	}
 
-	if err := b.sender.addEntries(ctx, r, versions[0], opts.Each); err != nil {
+	if err := s.sender.addEntries(ctx, r, versions[0], opts.Each); err != nil {
 		return err
 	}
 
-	maps.Copy(fresh, b.sender.entriesOf(r, versions[0]).Added)
+	maps.Copy(fresh, s.sender.entriesOf(r, versions[0]).Added)
 	added := slices.SortedFunc(maps.Keys(fresh), nameset.Compare)
 	verb := "would add"
-	if !b.client.DryRun {
+	if !s.client.DryRun {
 		verb = "added"
-		if err := b.sender.storeEntries(ctx, r); err != nil {
+		if err := s.sender.storeEntries(ctx, r); err != nil {
 			return err
 		}
 	}
 
 	if len(added) > 0 {
-		b.client.Progress.Notef("%s the per-machine files for %s to %s", verb, phrase.Names(added), r.Name)
+		s.client.Progress.Notef("%s the per-machine files for %s to %s", verb, phrase.Names(added), r.Name)
 	}
 
 	return nil
@@ -149,14 +149,14 @@ func (s Step) HasFailed() bool {
 
 // AssumeLabels applies a label change to the machines with these IDs in memory only, so that a dry run of fleet label
 // can show its effect on releases.
-func (b *Book) AssumeLabels(ids map[string]bool, change *wire.LabelRequest) {
-	b.assumed = change
-	b.client.AssumedLabels = map[string]map[string]string{}
-	for _, r := range b.releases {
+func (s *Snapshot) AssumeLabels(ids map[string]bool, change *wire.LabelRequest) {
+	s.assumed = change
+	s.client.AssumedLabels = map[string]map[string]string{}
+	for _, r := range s.releases {
 		for _, m := range r.Machines {
 			if ids[m.ID] {
 				m.Labels = relabelled(m.Labels, change)
-				b.client.AssumedLabels[m.ID] = m.Labels
+				s.client.AssumedLabels[m.ID] = m.Labels
 			}
 		}
 	}
@@ -178,20 +178,20 @@ func relabelled(labels map[string]string, change *wire.LabelRequest) map[string]
 
 // NoteUnknownFreeze warns if a fleet.freeze label names a release that does not exist. With such a typo, the machine
 // would not be frozen.
-func (b *Book) NoteUnknownFreeze(labels map[string]string) {
+func (s *Snapshot) NoteUnknownFreeze(labels map[string]string) {
 	for _, name := range releasestate.FrozenReleases(labels) {
-		if name != releasestate.FreezeAll && !slices.ContainsFunc(b.releases, func(r *history.Release) bool { return r.Name == name }) {
-			b.client.Progress.Notef("fleet: warning: the team has no release %s; %s must be a release name or all", name, releasestate.FreezeLabel)
+		if name != releasestate.FreezeAll && !slices.ContainsFunc(s.releases, func(r *history.Release) bool { return r.Name == name }) {
+			s.client.Progress.Notef("fleet: warning: the team has no release %s; %s must be a release name or all", name, releasestate.FreezeLabel)
 		}
 	}
 }
 
 // NoteRename warns about each release that the renamed machines, given by ID, can still lose.
-func (b *Book) NoteRename(ids map[string]bool, former string) {
-	for _, r := range b.releases {
+func (s *Snapshot) NoteRename(ids map[string]bool, former string) {
+	for _, r := range s.releases {
 		for _, m := range history.Filter(r.Machines, func(m *history.Machine) bool { return ids[m.ID] }) {
 			if warning := planner.RenameWarning(r, m, former); warning != "" {
-				b.client.Progress.Notef("fleet: %s", warning)
+				s.client.Progress.Notef("fleet: %s", warning)
 			}
 		}
 	}

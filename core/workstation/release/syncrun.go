@@ -14,7 +14,7 @@ import (
 
 // syncRun is the sync of one release. It first plans all cancellations and batches, and then applies them.
 type syncRun struct {
-	*Book
+	*Snapshot
 	release *history.Release
 	opts    Sync
 
@@ -25,36 +25,36 @@ type syncRun struct {
 
 // syncOne syncs one release. If planning fails partway, it still applies what was planned, so that a problem in one
 // ring does not stop the other rings.
-func (b *Book) syncOne(ctx context.Context, r *history.Release, opts Sync) ([]Step, error) {
-	s := &syncRun{Book: b, release: r, opts: opts}
-	s.plan.Version.Name = r.Name
-	problem := s.makePlan(ctx)
+func (s *Snapshot) syncOne(ctx context.Context, r *history.Release, opts Sync) ([]Step, error) {
+	run := &syncRun{Snapshot: s, release: r, opts: opts}
+	run.plan.Version.Name = r.Name
+	problem := run.makePlan(ctx)
 	if slices.Contains(opts.ChangedLabels, releasestate.FreezeLabel) {
-		s.plan.Hints = append(s.plan.Hints, planner.RejoinSteps(r, s.needs.Concerned)...)
+		run.plan.Hints = append(run.plan.Hints, planner.RejoinSteps(r, run.needs.Concerned)...)
 	}
 	if opts.Show != nil {
-		opts.Show(&s.plan.Preview)
+		opts.Show(&run.plan.Preview)
 	}
 
-	writes := problem == nil && !b.client.DryRun
-	hasMachines := len(s.needs.Concerned) > 0
+	writes := problem == nil && !s.client.DryRun
+	hasMachines := len(run.needs.Concerned) > 0
 	if writes && hasMachines {
-		problem = b.sender.sealForJobs(ctx, r, s.needs.Concerned)
+		problem = s.sender.sealForJobs(ctx, r, run.needs.Concerned)
 	}
 
-	steps, err := s.apply(ctx)
+	steps, err := run.apply(ctx)
 	if err := cmp.Or(err, problem); err != nil || !writes {
 		return steps, err
 	}
 
 	switch {
 	case opts.Only == nil:
-		err = b.shelf.CleanUp(ctx, r, b.depotUsage(ctx))
+		err = s.shelf.CleanUp(ctx, r, s.depotUsage(ctx))
 	case hasMachines: // a new machine often replaces a canary, whose result stops counting once it is deleted
-		err = b.shelf.WriteVerdicts(ctx, r)
+		err = s.shelf.WriteVerdicts(ctx, r)
 	}
 	if opts.Prunes && err == nil {
-		b.shelf.PruneIfDue(ctx, r)
+		s.shelf.PruneIfDue(ctx, r)
 	}
 
 	return steps, err
@@ -147,12 +147,12 @@ func (s *syncRun) noteLeftAlone(moves map[string]planner.Move) {
 }
 
 // withdraw cancels waiting orders of a machine as outdated, except in a dry run.
-func (b *Book) withdraw(ctx context.Context, m *history.Machine, orders ...wire.OrderRecord) error {
-	if b.client.DryRun {
+func (s *Snapshot) withdraw(ctx context.Context, m *history.Machine, orders ...wire.OrderRecord) error {
+	if s.client.DryRun {
 		return nil
 	}
 	for _, o := range orders {
-		err := b.client.Client.CancelOutdated(ctx, m.ID, o.ID)
+		err := s.client.Client.CancelOutdated(ctx, m.ID, o.ID)
 		if err != nil && !batch.IsConflict(err) { // a conflict means that the machine has just claimed the order
 			return err
 		}

@@ -17,16 +17,16 @@ type Conclusion struct {
 // Conclude runs after a version's batch. It reports the outcome, removes the release from machines that --only left
 // out, stores the verdict and prunes old versions. It reads the release again first, because colleagues may have
 // changed it while the batch ran.
-func (b *Book) Conclude(ctx context.Context, sent Sent) (c Conclusion, _ error) {
+func (s *Snapshot) Conclude(ctx context.Context, sent Sent) (c Conclusion, _ error) {
 	mark := sent.Version
-	if b.Release(mark.Name).Revision(sent.revision) == nil {
+	if s.Release(mark.Name).Revision(sent.revision) == nil {
 		return c, nil
 	}
 
 	var usage *depot.Usage
 	var asking sync.WaitGroup
-	asking.Go(func() { usage = b.client.DepotUsage(ctx) })
-	fresh, err := b.reopen(ctx, mark.Name)
+	asking.Go(func() { usage = s.client.DepotUsage(ctx) })
+	fresh, err := s.reopen(ctx, mark.Name)
 
 	asking.Wait()
 	if err != nil {

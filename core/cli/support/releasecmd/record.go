@@ -18,7 +18,7 @@ const (
 	writeTimeout = 30 * time.Second
 )
 
-// RecordVerdicts calls release.Book.RecordVerdicts if the team has releases. A failure is only a warning, because it must not
+// RecordVerdicts calls release.Snapshot.RecordVerdicts if the team has releases. A failure is only a warning, because it must not
 // prevent the removal of a stolen machine or key.
 func RecordVerdicts(ctx context.Context, c *factory.Call, signKey string, leaving ...string) {
 	p, err := c.Factory.Plane()
@@ -29,13 +29,13 @@ func RecordVerdicts(ctx context.Context, c *factory.Call, signKey string, leavin
 	err = WithClient(c, reach.OverLinks(), signKey, func(client *batchcmd.Client) error {
 		reading, cancel := context.WithTimeout(ctx, readTimeout)
 		defer cancel()
-		book, err := release.OpenIfAny(reading, client.Batches)
-		if book == nil {
+		snapshot, err := release.OpenIfAny(reading, client.Batches)
+		if snapshot == nil {
 			return err
 		}
 		writing, cancel := context.WithTimeout(ctx, writeTimeout)
 		defer cancel()
-		return book.RecordVerdicts(writing, leaving...)
+		return snapshot.RecordVerdicts(writing, leaving...)
 	})
 	if err != nil {
 		c.Notef("fleet: warning: cannot record which versions are good, so fleet may ask you to decide later: %s", fault.Of(err).Msg)

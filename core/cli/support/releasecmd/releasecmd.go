@@ -29,9 +29,9 @@ type Following struct {
 
 // Follow reports on a batch as fleet run does. It then records what has become of the version, removes older ones, and
 // says what the team should do next.
-func Follow(ctx context.Context, client *batchcmd.Client, book *release.Book, sent release.Sent, how Following) error {
+func Follow(ctx context.Context, client *batchcmd.Client, snapshot *release.Snapshot, sent release.Sent, how Following) error {
 	c := client.Call
-	defer conclude(ctx, c.Call, book, sent)
+	defer conclude(ctx, c.Call, snapshot, sent)
 
 	if len(sent.Targets) == 0 {
 		if !c.WantsJSON() {
@@ -61,11 +61,11 @@ func noteExpiry(c *command.Call, sent release.Sent) {
 	}
 }
 
-func conclude(ctx context.Context, c *command.Call, book *release.Book, sent release.Sent) {
+func conclude(ctx context.Context, c *command.Call, snapshot *release.Snapshot, sent release.Sent) {
 	if ctx.Err() != nil {
 		return
 	}
-	end, err := book.Conclude(ctx, sent)
+	end, err := snapshot.Conclude(ctx, sent)
 	NoteSteps(c, end.Steps, Noting{})
 	if err != nil && ctx.Err() == nil {
 		c.Notef("fleet: cannot update %s in the depot: %s; fleet release sync tries again", sent.Version.Name, err)
@@ -92,11 +92,11 @@ func ListIfAny(ctx context.Context, c *factory.Call, p *localstate.Plane) ([]pla
 // finish anyway, and a release with a gap safely stays stopped.
 func AcceptLoss(ctx context.Context, c *factory.Call, signKey string, backupAt time.Time) {
 	err := WithClient(c, reach.OverLinks(), signKey, func(client *batchcmd.Client) error {
-		book, err := release.OpenIfAny(ctx, client.Batches)
-		if book == nil {
+		snapshot, err := release.OpenIfAny(ctx, client.Batches)
+		if snapshot == nil {
 			return err
 		}
-		return book.AcceptLoss(ctx, backupAt)
+		return snapshot.AcceptLoss(ctx, backupAt)
 	})
 	if err != nil {
 		c.Notef("fleet: warning: cannot update the releases: %s; to see what to do next, run: fleet overview", err)
