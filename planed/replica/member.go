@@ -40,11 +40,11 @@ type Instance struct {
 	kick     chan struct{}
 	reported atomic.Pointer[time.Time] // start time of the last round that published a report
 
-	mu      sync.Mutex
-	next    *round          // the upcoming round, which Refresh waits for
-	failure error           // error of the last round, or nil
-	others  []admin.Replica // cached reports of the other replicas
-	twin    time.Time       // when another process last reported under this replica's name
+	mu              sync.Mutex
+	next            *round          // the upcoming round, which Refresh waits for
+	failure         error           // error of the last round, or nil
+	others          []admin.Replica // cached reports of the other replicas
+	duplicateSeenAt time.Time       // when another process last reported under this replica's name
 }
 
 type round struct {
@@ -140,12 +140,12 @@ func (m *Instance) report(ctx context.Context, state string) error {
 
 	me := m.self(state)
 	mine := store.Record{Name: prefixReplica + me.Name, Revision: revisions[me.Name], Expires: me.ReportedAt.Add(listedFor)}
-	twin := !m.reported.Load().IsZero() && slices.ContainsFunc(all, func(r admin.Replica) bool { return r.Name == me.Name && process(r) != process(me) })
+	hasDuplicate := !m.reported.Load().IsZero() && slices.ContainsFunc(all, func(r admin.Replica) bool { return r.Name == me.Name && process(r) != process(me) })
 	others := slices.DeleteFunc(all, func(r admin.Replica) bool { return r.Name == me.Name })
 
 	m.mu.Lock()
-	if m.others = others; twin {
-		m.twin = time.Now()
+	if m.others = others; hasDuplicate {
+		m.duplicateSeenAt = time.Now()
 	}
 	m.mu.Unlock()
 
@@ -165,7 +165,7 @@ func (m *Instance) self(state string) admin.Replica {
 	me.State, me.ReportedAt = state, wire.Time{Time: time.Now()}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if time.Since(m.twin) < trustFor {
+	if time.Since(m.duplicateSeenAt) < trustFor {
 		me.Waiting = append(me.Waiting, "a unique name: another process has the same --replica-name")
 	}
 	return me

@@ -22,8 +22,8 @@ import (
 
 // submitted turns the orders of fleet order submit into results.
 type submitted struct {
-	addressees map[string]*batch.Addressee // by machine ID
-	many       bool
+	pendingByMachine map[string]*batch.PendingOrder // by machine ID
+	many             bool
 
 	// The following fields are set only with --wait.
 	ended    map[string]chan wire.OrderRecord // gets the last record, or is closed if fleet stops waiting
@@ -39,13 +39,13 @@ func (opts *runOptions) submitAndList(ctx context.Context, c *factory.Call, clie
 	}
 
 	sendErr := plan.Send(ctx)
-	s := &submitted{addressees: map[string]*batch.Addressee{}, many: selection.Many()}
+	s := &submitted{pendingByMachine: map[string]*batch.PendingOrder{}, many: selection.Many()}
 	var machines []lookup.Machine
 
 	var orders []wire.OrderRecord
-	for _, e := range plan.Addressees {
+	for _, e := range plan.Pending {
 		e.Err = cmp.Or(e.Err, sendErr)
-		s.addressees[e.ID] = e
+		s.pendingByMachine[e.ID] = e
 		machines = append(machines, e.Machine)
 		if e.Err == nil {
 			orders = append(orders, e.Order)
@@ -96,7 +96,7 @@ func (s *submitted) await(ctx context.Context, follower *follow.Follower) (stop 
 
 // result is the fanout.Do of one machine.
 func (s *submitted) result(ctx context.Context, at *fanout.One) (fanout.Outcome, error) {
-	e := s.addressees[at.ID]
+	e := s.pendingByMachine[at.ID]
 	o := e.Order
 	if o.ID == "" {
 		return fanout.Outcome{}, e.Err

@@ -13,8 +13,8 @@ import (
 
 // offerToFollow warns that an identical batch is unfinished. For a typed command, it then offers to follow that batch. It
 // reports whether the caller should submit the new batch anyway.
-func (opts *runOptions) offerToFollow(ctx context.Context, c *factory.Call, client *batchcmd.Client, twin *batch.Twin) (submit bool, err error) {
-	c.Notef("fleet: warning: batch %s has the same command and is not finished; a second batch would be paced separately", twin.Name)
+func (opts *runOptions) offerToFollow(ctx context.Context, c *factory.Call, client *batchcmd.Client, duplicate *batch.Duplicate) (submit bool, err error) {
+	c.Notef("fleet: warning: batch %s has the same command and is not finished; a second batch would be paced separately", duplicate.Name)
 	if opts.yes || c.NoInput() || c.WantsJSON() {
 		return true, nil
 	}
@@ -25,7 +25,7 @@ func (opts *runOptions) offerToFollow(ctx context.Context, c *factory.Call, clie
 	}
 	defer terminal.Close()
 
-	if !twin.SameFiles {
+	if !duplicate.SameFiles {
 		err := terminal.Agree(ctx, false, "Its files may differ. Start a second batch anyway? [y/N] ")
 		return err == nil, err
 	}
@@ -38,14 +38,14 @@ func (opts *runOptions) offerToFollow(ctx context.Context, c *factory.Call, clie
 		return false, fault.New(fault.Refused, "not_confirmed", "nothing was submitted").WithSteps(remedy.Fix("to start a second batch anyway, add --yes"))
 	}
 	if len(opts.fetch) > 0 {
-		defer noteFetch(ctx, c.Call, client, twin.Name)
+		defer noteFetch(ctx, c.Call, client, duplicate.Name)
 	}
 
 	if opts.detach || (opts.submitOnly && !opts.wait) {
-		_, err := c.Stdout.Println(twin.Name)
+		_, err := c.Stdout.Println(duplicate.Name)
 		return false, err
 	}
 
-	wait := waitOptions{order: twin.Name}
+	wait := waitOptions{order: duplicate.Name}
 	return false, wait.run(ctx, c)
 }

@@ -111,28 +111,28 @@ func (f *Finder) openAdmitted(ctx context.Context, m lookup.Machine, known local
 // markUnjoined drops it from the plan with a message, unless no machine would be left.
 func (p *Plan) markUnjoined(ctx context.Context) {
 	var unused []string
-	remaining := slices.DeleteFunc(slices.Clone(p.Addressees), func(a *Addressee) bool {
-		if !a.older || a.Link != nil {
+	remaining := slices.DeleteFunc(slices.Clone(p.Pending), func(po *PendingOrder) bool {
+		if !po.older || po.Link != nil {
 			return false
 		}
 
-		audienceKey, err := p.by.findAudienceKey(ctx, a.Machine) // findAudienceKeys reports the errors
+		audienceKey, err := p.by.findAudienceKey(ctx, po.Machine) // findAudienceKeys reports the errors
 		notJoined := fault.CodeOf(err) == codeNotJoined
-		if notJoined || (err == nil && p.by.isNewcomer(ctx, a.ID, audienceKey)) {
-			a.older = false
-			a.lacks = nil
-			a.withoutPuts = nil
+		if notJoined || (err == nil && p.by.isNewcomer(ctx, po.ID, audienceKey)) {
+			po.older = false
+			po.lacks = nil
+			po.withoutPuts = nil
 		}
 
-		leftOut := notJoined && (a.job.Filter != nil || a.job.Work.Release != nil)
+		leftOut := notJoined && (po.job.Filter != nil || po.job.Work.Release != nil)
 		if leftOut {
-			unused = append(unused, a.Label())
+			unused = append(unused, po.Label())
 		}
 
 		return leftOut
 	})
 	if len(unused) > 0 && len(remaining) > 0 {
-		p.Addressees = remaining
+		p.Pending = remaining
 		p.by.Progress.Notef("fleet: skipping machines that have not used their admission yet: %s", phrase.Names(unused))
 	}
 }

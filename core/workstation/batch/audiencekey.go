@@ -20,14 +20,14 @@ import (
 // keyFetchTimeout limits how long fleet waits to fetch one machine's encryption key over SSH.
 const keyFetchTimeout = 30 * time.Second
 
-// findAudienceKeys looks up the encryption key of each addressee's machine. It records a failure in that addressee's Err,
+// findAudienceKeys looks up the encryption key of each order's machine. It records a failure in that order's Err,
 // and returns an error only if ctx is canceled.
-func (c *Client) findAudienceKeys(ctx context.Context, addressees []*Addressee) error {
+func (c *Client) findAudienceKeys(ctx context.Context, pending []*PendingOrder) error {
 	var group errgroup.Group
 	group.SetLimit(parallelRequests)
-	for _, a := range addressees {
+	for _, po := range pending {
 		group.Go(func() error {
-			a.audienceKey, a.Err = c.findAudienceKey(ctx, a.Machine)
+			po.audienceKey, po.Err = c.findAudienceKey(ctx, po.Machine)
 			return nil
 		})
 	}

@@ -17,7 +17,7 @@ import (
 //
 // It does nothing if the signing key is limited to specific commands. Such a key may not set variables, and can only
 // sign commands that it could have written itself.
-func (p *Plan) nameAuthors(addressees []*Addressee) error {
+func (p *Plan) nameAuthors(pending []*PendingOrder) error {
 	team := p.by.Plane.Team()
 	if !team.Mode().HasChain() {
 		return nil
@@ -33,12 +33,12 @@ func (p *Plan) nameAuthors(addressees []*Addressee) error {
 		return nil
 	}
 
-	for _, a := range addressees {
-		if author := a.job.Author; author != "" && author != own {
+	for _, po := range pending {
+		if author := po.job.Author; author != "" && author != own {
 			env := map[string]wire.Exact{}
-			maps.Copy(env, a.order.Env)
+			maps.Copy(env, po.order.Env)
 			env[wire.AuthorVariable] = wire.Exact(author)
-			a.order.Env = env
+			po.order.Env = env
 		}
 	}
 

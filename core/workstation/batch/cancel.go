@@ -52,18 +52,18 @@ func (c *Client) SendStops(ctx context.Context, of *Cancellation) (stopping []lo
 		return nil, err
 	}
 
-	addressees, err := c.stopOrders(ctx, machines, of.Claimed)
+	pending, err := c.stopOrders(ctx, machines, of.Claimed)
 	if err != nil {
 		return nil, err
 	}
 
-	for i, a := range addressees {
-		a.Order.Argv = of.Claimed[i].Argv
-		of.Claimed[i] = a.Order
-		if a.Err != nil {
-			of.Unsent[a.ID] = a.Err
-		} else if !a.Order.Silent {
-			stopping = append(stopping, a.Machine)
+	for i, po := range pending {
+		po.Order.Argv = of.Claimed[i].Argv
+		of.Claimed[i] = po.Order
+		if po.Err != nil {
+			of.Unsent[po.ID] = po.Err
+		} else if !po.Order.Silent {
+			stopping = append(stopping, po.Machine)
 		}
 	}
 

@@ -19,8 +19,8 @@ import (
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
-// shipment links a job to the upload that holds its --file files.
-type shipment struct {
+// jobUpload links a job to the upload that holds its --file files.
+type jobUpload struct {
 	*Upload
 	job   *Job
 	fresh bool // no earlier submission has used it
@@ -28,7 +28,7 @@ type shipment struct {
 
 // filesFor returns the depot location of a job's --file files, and stores their digest in the job. It skips the upload
 // if the plane already has all the orders, or if an earlier submission of this batch uploaded the same files.
-func (p *Plan) filesFor(ctx context.Context, reservation depot.Reservation, job *Job, addressees []*Addressee) (*wire.OrderFiles, error) {
+func (p *Plan) filesFor(ctx context.Context, reservation depot.Reservation, job *Job, pending []*PendingOrder) (*wire.OrderFiles, error) {
 	if job.KeptFiles != nil {
 		return job.KeptFiles(ctx, reservation)
 	}
@@ -36,13 +36,13 @@ func (p *Plan) filesFor(ctx context.Context, reservation depot.Reservation, job 
 		return nil, errFilesGone(p.request.Batch)
 	}
 
-	addressees = slices.DeleteFunc(slices.Clone(addressees), func(a *Addressee) bool { return a.job != job })
-	repeated, err := p.allSubmitted(ctx, addressees)
+	pending = slices.DeleteFunc(slices.Clone(pending), func(po *PendingOrder) bool { return po.job != job })
+	repeated, err := p.allSubmitted(ctx, pending)
 	if err != nil {
 		return nil, err
 	}
 
-	earlier := p.lastingUploads(ctx, addressees[0].order.ExpiresAt.Time)
+	earlier := p.lastingUploads(ctx, pending[0].order.ExpiresAt.Time)
 	if repeated || len(earlier) > 0 || job.Work.FilesSHA256 != "" {
 		digest, err := FilesDigest(job.Files)
 		if err != nil {
@@ -59,7 +59,7 @@ func (p *Plan) filesFor(ctx context.Context, reservation depot.Reservation, job 
 
 	for _, u := range earlier {
 		if u.Files.SHA256 == job.Work.FilesSHA256 && p.by.Depot.Has(ctx, u.Files.Index) {
-			p.shipments = append(p.shipments, shipment{Upload: u, job: job})
+			p.uploads = append(p.uploads, jobUpload{Upload: u, job: job})
 			return u.Files, nil
 		}
 	}
@@ -67,14 +67,14 @@ func (p *Plan) filesFor(ctx context.Context, reservation depot.Reservation, job 
 	return p.sendFiles(ctx, reservation, job)
 }
 
-// allSubmitted reports whether the plane already has every addressee's order.
-func (p *Plan) allSubmitted(ctx context.Context, addressees []*Addressee) (bool, error) {
+// allSubmitted reports whether the plane already has every pending order.
+func (p *Plan) allSubmitted(ctx context.Context, pending []*PendingOrder) (bool, error) {
 	has := map[string]bool{}
-	err := p.by.Results.EachOrder(ctx, wire.OrderFilter{ID: addressees[0].order.ID}, func(o wire.OrderRecord, _ int) error {
+	err := p.by.Results.EachOrder(ctx, wire.OrderFilter{ID: pending[0].order.ID}, func(o wire.OrderRecord, _ int) error {
 		has[o.Machine] = true
 		return nil
 	})
-	return !slices.ContainsFunc(addressees, func(a *Addressee) bool { return !has[a.ID] }), err
+	return !slices.ContainsFunc(pending, func(po *PendingOrder) bool { return !has[po.ID] }), err
 }
 
 // lastingUploads returns this batch's earlier uploads that are complete, and that will stay in the depot long enough
@@ -120,14 +120,14 @@ func (r recordingReservation) Grant(slot depot.Slot, streams ...string) (wire.De
 func (p *Plan) sendFiles(ctx context.Context, reservation depot.Reservation, job *Job) (*wire.OrderFiles, error) {
 	c := p.by
 	u := &Upload{Batch: p.request.Batch, Submitter: c.Plane.Login().Person(), Depot: c.Depot.Name(), Until: reservation.Until()}
-	p.shipments = append(p.shipments, shipment{Upload: u, job: job, fresh: true})
+	p.uploads = append(p.uploads, jobUpload{Upload: u, job: job, fresh: true})
 
 	archive, done := Archive(job.Files)
 	defer done()
 
 	// Agents gained compression in the same version as releases, so that feature tells whether they can decompress.
-	tooOld := func(a *Addressee) bool { return a.Lacks(wire.FeatureReleases) }
-	compress := p.keepsAbout && !slices.ContainsFunc(p.Addressees, tooOld)
+	tooOld := func(po *PendingOrder) bool { return po.Lacks(wire.FeatureReleases) }
+	compress := p.keepsAbout && !slices.ContainsFunc(p.Pending, tooOld)
 	files, err := depot.SendFiles(ctx, recordingReservation{reservation, c.Store, u}, c.Depot.Route, archive, compress)
 	if err != nil {
 		return nil, fmt.Errorf("cannot upload the files: %w", err)
@@ -145,18 +145,18 @@ func (p *Plan) sendFiles(ctx context.Context, reservation depot.Reservation, job
 // refer to, and deletes the new uploads that no order uses.
 func (p *Plan) finalizeUploads(ctx context.Context) {
 	c := p.by
-	for _, sent := range p.shipments {
+	for _, sent := range p.uploads {
 		accepted := 0
 		unsure := false // a response was lost, so the plane may have accepted orders
-		for _, a := range p.Addressees {
-			if a.job != sent.job {
+		for _, po := range p.Pending {
+			if po.job != sent.job {
 				continue
 			}
-			if a.Order.ID != "" {
+			if po.Order.ID != "" {
 				accepted++
-				sent.Submitter = a.Order.Submitter
+				sent.Submitter = po.Order.Submitter
 			}
-			unsure = unsure || a.lost
+			unsure = unsure || po.lost
 		}
 
 		var err error

@@ -16,7 +16,7 @@ const maxAskedForKeyEnd = 100
 
 // warnOfKeyEnd warns if the signing key expires within two weeks or has already expired. An unattended job that does
 // not wait for results would otherwise never notice that the machines refuse its orders.
-func (c *Client) warnOfKeyEnd(ctx context.Context, addressees []*Addressee, now time.Time) {
+func (c *Client) warnOfKeyEnd(ctx context.Context, pending []*PendingOrder, now time.Time) {
 	if !c.WarnsOfKey {
 		return
 	}
@@ -27,7 +27,7 @@ func (c *Client) warnOfKeyEnd(ctx context.Context, addressees []*Addressee, now 
 	}
 
 	fingerprint := ssh.FingerprintSHA256(key)
-	until, renew := c.keyEnd(ctx, fingerprint, addressees)
+	until, renew := c.keyEnd(ctx, fingerprint, pending)
 	if until.IsZero() || until.Sub(now) > wire.JobNotice {
 		return
 	}
@@ -40,7 +40,7 @@ func (c *Client) warnOfKeyEnd(ctx context.Context, addressees []*Addressee, now 
 // keyEnd returns when a key expires, and which command set that time. It uses the member list, or for a key outside the
 // team, the earliest expiry that the machines report. The time is zero if the key never expires, or if fleet cannot
 // tell.
-func (c *Client) keyEnd(ctx context.Context, fingerprint string, addressees []*Addressee) (until time.Time, setBy string) {
+func (c *Client) keyEnd(ctx context.Context, fingerprint string, pending []*PendingOrder) (until time.Time, setBy string) {
 	if inForce, _ := c.Plane.Lists().InForce(); inForce != nil {
 		if key, found := teamlist.FindKey(inForce.Keys, fingerprint); found {
 			if key.Limits != nil {
@@ -51,8 +51,8 @@ func (c *Client) keyEnd(ctx context.Context, fingerprint string, addressees []*A
 	}
 
 	var ids []string
-	for _, a := range addressees[:min(len(addressees), maxAskedForKeyEnd)] {
-		ids = append(ids, a.ID)
+	for _, po := range pending[:min(len(pending), maxAskedForKeyEnd)] {
+		ids = append(ids, po.ID)
 	}
 
 	reports, _ := c.Client.Signers(ctx, ids) // a token without the scope read gets none

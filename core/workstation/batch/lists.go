@@ -30,18 +30,18 @@ const (
 // addLists chooses the member lists to attach to each order. It omits those that the plane says the machine already
 // has. The plane gains nothing by lying: the order still names the current list, so a machine that is missing part of
 // the chain refuses it.
-func (p *Plan) addLists(ctx context.Context, entries []*Addressee) error {
+func (p *Plan) addLists(ctx context.Context, pending []*PendingOrder) error {
 	inForce, err := p.by.Plane.Lists().Deliverable()
 	if inForce == nil {
 		return err
 	}
 
-	ids := make([]string, len(entries))
-	for i, e := range entries {
-		ids[i] = e.ID
+	ids := make([]string, len(pending))
+	for i, po := range pending {
+		ids[i] = po.ID
 	}
 
-	if slices.ContainsFunc(entries, p.needsLatestList) {
+	if slices.ContainsFunc(pending, p.needsLatestList) {
 		if err := p.by.Plane.Lists().CheckNotWithheld(ctx, p.by.Client); err != nil {
 			return err
 		}
@@ -61,17 +61,17 @@ func (p *Plan) addLists(ctx context.Context, entries []*Addressee) error {
 	}
 
 	updatesAgent := p.request.About != nil && p.request.About.Kind == wire.KindUpdate
-	for _, e := range entries {
+	for _, po := range pending {
 		var known teamlist.Digest
-		if report := reports[e.ID].Team; report != nil && inForce.Has(teamlist.Digest(report.List)) {
+		if report := reports[po.ID].Team; report != nil && inForce.Has(teamlist.Digest(report.List)) {
 			known = teamlist.Digest(report.List)
 		}
 		if updates[known] == nil {
 			updates[known] = new(inForce.Update(known))
 		}
-		e.lists = cmp.Or(e.job.Lists, updates[known])
-		if updatesAgent && e.lists.Size() > maxListsOfUpdate {
-			e.lists = nil
+		po.lists = cmp.Or(po.job.Lists, updates[known])
+		if updatesAgent && po.lists.Size() > maxListsOfUpdate {
+			po.lists = nil
 		}
 	}
 
@@ -81,9 +81,9 @@ func (p *Plan) addLists(ctx context.Context, entries []*Addressee) error {
 // needsLatestList reports whether an order contains a command that someone else may have written: a release version or
 // a colleague's batch. Before signing it, fleet must be sure that it has the latest member list, which may have removed
 // the author.
-func (p *Plan) needsLatestList(a *Addressee) bool {
-	isOfColleague := a.job.Author != "" && a.job.Author != p.by.Plane.Login().Key()
-	return a.order.Release != nil || isOfColleague
+func (p *Plan) needsLatestList(po *PendingOrder) bool {
+	isOfColleague := po.job.Author != "" && po.job.Author != p.by.Plane.Login().Key()
+	return po.order.Release != nil || isOfColleague
 }
 
 // withLists prepends the member lists to an order's signature. If they would make the order too large, it drops the

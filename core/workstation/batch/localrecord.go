@@ -12,7 +12,7 @@ import (
 // pendingRecord is a job's local record during submission, while the plane's responses may still change it.
 type pendingRecord struct {
 	*LocalRecord
-	addressees []*Addressee
+	pending []*PendingOrder
 	// taken holds the machines for which an earlier record already has an order with the same ID. The plane may keep
 	// that earlier order, so this record claims such a machine only after the plane accepts the new one.
 	taken map[string]bool
@@ -37,14 +37,14 @@ func (p *Plan) keepRecords(now time.Time) []*pendingRecord {
 		}}}
 
 		job.Values.addDigests(&r.Submission)
-		r.addressees = slices.DeleteFunc(slices.Clone(p.Addressees), func(a *Addressee) bool { return a.job != job })
+		r.pending = slices.DeleteFunc(slices.Clone(p.Pending), func(po *PendingOrder) bool { return po.job != job })
 		for _, s := range earlier.Of(r.Batch) {
 			for _, machine := range s.Machines {
 				r.taken[machine] = r.taken[machine] || s.Order == r.Order
 			}
 		}
 
-		r.splitMachines(func(a *Addressee) bool { return a.Err == nil && !r.taken[a.ID] })
+		r.splitMachines(func(po *PendingOrder) bool { return po.Err == nil && !r.taken[po.ID] })
 		p.writeRecord(r)
 		records = append(records, r)
 	}
@@ -56,10 +56,10 @@ func (p *Plan) keepRecords(now time.Time) []*pendingRecord {
 func (p *Plan) correctRecords(records []*pendingRecord) {
 	for _, r := range records {
 		before := r.Submission
-		r.splitMachines(func(a *Addressee) bool { return a.Order.ID != "" || (a.lost && !r.taken[a.ID]) })
-		for _, a := range r.addressees {
-			if a.Order.ID != "" {
-				r.Submitter = a.Order.Submitter // a token may act for another user than the one who logged in
+		r.splitMachines(func(po *PendingOrder) bool { return po.Order.ID != "" || (po.lost && !r.taken[po.ID]) })
+		for _, po := range r.pending {
+			if po.Order.ID != "" {
+				r.Submitter = po.Order.Submitter // a token may act for another user than the one who logged in
 			}
 		}
 		if r.Submitter != before.Submitter || !slices.Equal(r.Machines, before.Machines) {
@@ -69,14 +69,14 @@ func (p *Plan) correctRecords(records []*pendingRecord) {
 }
 
 // splitMachines sorts the record's machines into r.Machines, which have the order, and r.Missed, which do not.
-func (r *pendingRecord) splitMachines(hasOrder func(*Addressee) bool) {
+func (r *pendingRecord) splitMachines(hasOrder func(*PendingOrder) bool) {
 	r.Machines = nil
 	r.Missed = nil
-	for _, a := range r.addressees {
-		if hasOrder(a) {
-			r.Machines = append(r.Machines, a.ID)
+	for _, po := range r.pending {
+		if hasOrder(po) {
+			r.Machines = append(r.Machines, po.ID)
 		} else {
-			r.Missed = append(r.Missed, wire.MachineSortKey{Name: a.Name, ID: a.ID})
+			r.Missed = append(r.Missed, wire.MachineSortKey{Name: po.Name, ID: po.ID})
 		}
 	}
 }

@@ -100,24 +100,24 @@ func (j *Job) hasOwnWindow() bool {
 // readWindowLabels reads each machine's fleet.window label where it applies. It leaves out a machine whose label is
 // invalid.
 func (p *Plan) readWindowLabels() error {
-	for _, a := range p.Addressees {
-		if a.LeftOut != nil || !a.job.hasLabelWindow(a.ID) {
+	for _, po := range p.Pending {
+		if po.LeftOut != nil || !po.job.hasLabelWindow(po.ID) {
 			continue
 		}
 
-		labels, err := p.by.labelsOf(a.ID)
+		labels, err := p.by.labelsOf(po.ID)
 		if err != nil {
 			return err
 		}
 
-		if a.job.hasOwnWindow() {
-			a.overridesLabel = releasestate.OverridesWindow(labels, a.job.Work.Window)
+		if po.job.hasOwnWindow() {
+			po.overridesLabel = releasestate.OverridesWindow(labels, po.job.Work.Window)
 			continue
 		}
 
-		if a.labelWindow, err = releasestate.Window(labels); err != nil {
-			a.LeftOut = fault.New(fault.Refused, CodeWindowUnusable, "no order was created because the machine has an invalid %s", err).
-				WithSteps(remedy.Fix("", "label", a.Label(), releasestate.WindowLabel+"=WINDOW").WithPlaceholder())
+		if po.labelWindow, err = releasestate.Window(labels); err != nil {
+			po.LeftOut = fault.New(fault.Refused, CodeWindowUnusable, "no order was created because the machine has an invalid %s", err).
+				WithSteps(remedy.Fix("", "label", po.Label(), releasestate.WindowLabel+"=WINDOW").WithPlaceholder())
 		}
 	}
 
@@ -125,39 +125,39 @@ func (p *Plan) readWindowLabels() error {
 }
 
 // work returns the job's Work, with the window from this machine's label if it has one.
-func (a *Addressee) work() orderspec.Work {
-	work := a.job.Work
-	work.Window = cmp.Or(a.labelWindow, work.Window)
+func (po *PendingOrder) work() orderspec.Work {
+	work := po.job.Work
+	work.Window = cmp.Or(po.labelWindow, work.Window)
 	return work
 }
 
 // Window returns the window of the machine's order.
-func (a *Addressee) Window() MachineWindow { return MachineWindow{a.work().Window, a.utcOffset} }
+func (po *PendingOrder) Window() MachineWindow { return MachineWindow{po.work().Window, po.utcOffset} }
 
 // bucketURLLifetime is how long S3 accepts a signed URL.
 const bucketURLLifetime = 7 * 24 * time.Hour
 
-// checkWindows sets the error of each addressee whose order would expire before its window opens.
+// checkWindows sets the error of each order that would expire before its window opens.
 func (p *Plan) checkWindows(now time.Time) {
-	for _, a := range withoutError(p.Addressees) {
-		if a.Window().Window.IsZero() {
+	for _, po := range withoutError(p.Pending) {
+		if po.Window().Window.IsZero() {
 			continue
 		}
-		expires := orderFor(a, p.request.Round, now).ExpiresAt.Time
-		a.Err = a.checkOpensBefore(expires, now, "use a later --expires")
-		if a.Err != nil || !a.job.Work.CarriesFiles() {
+		expires := orderFor(po, p.request.Round, now).ExpiresAt.Time
+		po.Err = po.checkOpensBefore(expires, now, "use a later --expires")
+		if po.Err != nil || !po.job.Work.CarriesFiles() {
 			continue
 		}
 		if _, builtIn := p.by.Depot.BuiltIn(); !builtIn {
-			a.Err = a.checkOpensBefore(latestExpiry(now.Add(bucketURLLifetime), now), now, nearerToWindow)
+			po.Err = po.checkOpensBefore(latestExpiry(now.Add(bucketURLLifetime), now), now, nearerToWindow)
 		}
 	}
 }
 
 const nearerToWindow = "an order with files expires when its bucket URLs do, so run the command again closer to the window"
 
-func (a *Addressee) checkOpensBefore(expires, now time.Time, advice string) error {
-	w, notBefore := a.Window(), a.job.Work.NotBefore
+func (po *PendingOrder) checkOpensBefore(expires, now time.Time, advice string) error {
+	w, notBefore := po.Window(), po.job.Work.NotBefore
 	if w.Window.IsZero() || w.mayOpenBetween(laterOf(now, notBefore), expires) {
 		return nil
 	}
@@ -169,9 +169,9 @@ func (a *Addressee) checkOpensBefore(expires, now time.Time, advice string) erro
 // OverriddenWindows returns the names of the machines that may reboot outside their fleet.window label, because the job
 // has its own window.
 func (p *Plan) OverriddenWindows() (names []string) {
-	for _, a := range withoutError(p.Addressees) {
-		if a.overridesLabel {
-			names = append(names, a.Label())
+	for _, po := range withoutError(p.Pending) {
+		if po.overridesLabel {
+			names = append(names, po.Label())
 		}
 	}
 	return names
@@ -181,10 +181,10 @@ func (p *Plan) OverriddenWindows() (names []string) {
 // releases, whose plan already shows that.
 func (p *Plan) noteLabelWindows() {
 	names := map[string][]string{}
-	for _, a := range withoutError(p.Addressees) {
-		if !a.labelWindow.IsZero() && a.job.Work.Release == nil {
-			words := a.Window().Describe(a.job.Work.NotBefore)
-			names[words] = append(names[words], a.Label())
+	for _, po := range withoutError(p.Pending) {
+		if !po.labelWindow.IsZero() && po.job.Work.Release == nil {
+			words := po.Window().Describe(po.job.Work.NotBefore)
+			names[words] = append(names[words], po.Label())
 		}
 	}
 	for _, words := range slices.Sorted(maps.Keys(names)) {

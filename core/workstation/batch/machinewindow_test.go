@@ -47,10 +47,10 @@ func TestWindowMustOpenBeforeBucketURLsExpire(t *testing.T) {
 		"an earlier expiry":   {bucket, orderspec.Work{Files: files, Lifetime: time.Hour}, monday, "a later --expires"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			a := &Addressee{job: &Job{Work: test.work}, labelWindow: "sun 02:00-04:00", utcOffset: "+00:00"}
-			p := &Plan{Addressees: []*Addressee{a}, by: &Client{Depot: test.depot}}
+			po := &PendingOrder{job: &Job{Work: test.work}, labelWindow: "sun 02:00-04:00", utcOffset: "+00:00"}
+			p := &Plan{Pending: []*PendingOrder{po}, by: &Client{Depot: test.depot}}
 			p.checkWindows(test.now)
-			switch f := fault.Of(a.Err); {
+			switch f := fault.Of(po.Err); {
 			case test.hint == "" && f != nil:
 				t.Errorf("want an order, got %v", f)
 			case test.hint != "" && (f == nil || f.Code != CodeWindowUnusable || !strings.Contains(f.Hint, test.hint)):
@@ -63,10 +63,10 @@ func TestWindowMustOpenBeforeBucketURLsExpire(t *testing.T) {
 func TestOlderProgramGetsNoOrderWithoutItsWindow(t *testing.T) {
 	for feature, window := range map[string]wire.DailyWindow{wire.FeatureWindows: "02:00-04:00", wire.FeatureWeekdays: "sun"} {
 		lacks := planeclient.Lacks{feature: true}
-		labelled := &Addressee{job: new(Job), lacks: lacks, labelWindow: window}
-		other := &Addressee{job: labelled.job, lacks: lacks}
-		p := &Plan{Addressees: []*Addressee{labelled, other}}
-		if err := checkAgents(p.Addressees); err != nil || fault.CodeOf(labelled.LeftOut) != tooold.CodeAgent || other.LeftOut != nil {
+		labelled := &PendingOrder{job: new(Job), lacks: lacks, labelWindow: window}
+		other := &PendingOrder{job: labelled.job, lacks: lacks}
+		p := &Plan{Pending: []*PendingOrder{labelled, other}}
+		if err := checkAgents(p.Pending); err != nil || fault.CodeOf(labelled.LeftOut) != tooold.CodeAgent || other.LeftOut != nil {
 			t.Errorf("an agent without %s: %v, %v and %v", feature, err, labelled.LeftOut, other.LeftOut)
 		}
 		if p.markOlder(planeclient.Older{Plane: lacks}, false) == nil {

@@ -38,12 +38,12 @@ var featureNeeds = []featureNeed{
 }
 
 // unmetNeed returns the first row of featureNeeds that this order uses and for which "lacks" returns true, or nil. It
-// returns nil if the addressee has no job.
-func (a *Addressee) unmetNeed(lacks func(feature string) bool) *featureNeed {
-	if a.job == nil {
+// returns nil if the order has no job.
+func (po *PendingOrder) unmetNeed(lacks func(feature string) bool) *featureNeed {
+	if po.job == nil {
 		return nil
 	}
-	work := a.work()
+	work := po.work()
 	for _, need := range featureNeeds {
 		if need.usedBy(&work) && lacks(need.feature) {
 			return &need
@@ -53,13 +53,13 @@ func (a *Addressee) unmetNeed(lacks func(feature string) bool) *featureNeed {
 }
 
 // Lacks reports whether, according to the plane, the machine's agent is missing a feature from wire.OrderFeatures.
-func (a *Addressee) Lacks(feature string) bool { return a.lacks[feature] }
+func (po *PendingOrder) Lacks(feature string) bool { return po.lacks[feature] }
 
 // readOlder asks the plane which features it and the agents are missing, and records that in the plan.
 func (p *Plan) readOlder(ctx context.Context) error {
-	ids := make([]string, len(p.Addressees))
-	for i, a := range p.Addressees {
-		ids[i] = a.ID
+	ids := make([]string, len(p.Pending))
+	for i, po := range p.Pending {
+		ids[i] = po.ID
 	}
 	older, err := p.by.Client.OlderAgents(ctx, ids)
 	olderPlane := fault.CodeOf(err) == planeclient.CodeNoBatches
@@ -76,17 +76,17 @@ func (p *Plan) markOlder(older planeclient.Older, olderPlane bool) error {
 	planeLacks := func(feature string) bool { return olderPlane || older.Plane[feature] }
 	p.keepsAbout = !planeLacks(wire.FeatureReleases)
 
-	for _, a := range p.Addressees {
-		if need := a.unmetNeed(planeLacks); need != nil {
+	for _, po := range p.Pending {
+		if need := po.unmetNeed(planeLacks); need != nil {
 			return tooold.Plane("for " + need.flags + "; nothing was submitted")
 		}
-		a.lacks = older.Agents[a.ID]
-		a.utcOffset = older.UTCOffsets[a.ID]
-		a.older = olderPlane || a.lacks[wire.FeatureBatches]
+		po.lacks = older.Agents[po.ID]
+		po.utcOffset = older.UTCOffsets[po.ID]
+		po.older = olderPlane || po.lacks[wire.FeatureBatches]
 		if older.Plane[wire.FeatureDepotPuts] {
-			a.withoutPuts = tooold.Plane(forPuts)
-		} else if a.lacks[wire.FeatureDepotPuts] {
-			a.withoutPuts = tooold.Agent(a.Label(), forPuts)
+			po.withoutPuts = tooold.Plane(forPuts)
+		} else if po.lacks[wire.FeatureDepotPuts] {
+			po.withoutPuts = tooold.Agent(po.Label(), forPuts)
 		}
 	}
 
@@ -99,19 +99,19 @@ func (c *Client) planeTooOld(needs string) error {
 }
 
 // checkAgents returns an error that names the machines whose agents cannot understand their orders.
-func checkAgents(addressees []*Addressee) error {
+func checkAgents(pending []*PendingOrder) error {
 	var names []string
 	var needs string
-	for _, a := range addressees {
-		switch need := a.unmetNeed(func(feature string) bool { return a.lacks[feature] }); {
+	for _, po := range pending {
+		switch need := po.unmetNeed(func(feature string) bool { return po.lacks[feature] }); {
 		case need != nil && need.leavesOut:
-			a.LeftOut = tooold.Agent(a.Label(), "for "+need.flags)
+			po.LeftOut = tooold.Agent(po.Label(), "for "+need.flags)
 		case need != nil:
-			names = append(names, a.Label())
+			names = append(names, po.Label())
 			needs = need.flags
-		case a.older && a.job.needsNewAgent() != "":
-			names = append(names, a.Label())
-			needs = a.job.needsNewAgent()
+		case po.older && po.job.needsNewAgent() != "":
+			names = append(names, po.Label())
+			needs = po.job.needsNewAgent()
 		}
 	}
 

@@ -49,21 +49,21 @@ func TestWhatOlderProgramsGet(t *testing.T) {
 		"feature that is not used": {job: Job{Work: script}, older: noReleases, want: "script"},
 	} {
 		c.job.Work.Argv = []wire.Exact{"up.sh"}
-		a := &Addressee{Machine: lookup.Machine{ID: "box"}, job: &c.job}
-		plan := Plan{Addressees: []*Addressee{a}}
+		po := &PendingOrder{Machine: lookup.Machine{ID: "box"}, job: &c.job}
+		plan := Plan{Pending: []*PendingOrder{po}}
 		err := plan.markOlder(c.older, c.olderPlane)
 		if err == nil {
-			err = checkAgents(plan.Addressees)
+			err = checkAgents(plan.Pending)
 		}
 
-		o := orderFor(a, 0, noon)
+		o := orderFor(po, 0, noon)
 		got := "command"
 		switch {
 		case err != nil:
 			got = fault.CodeOf(err)
-		case a.LeftOut != nil:
+		case po.LeftOut != nil:
 			got = "left out"
-		case a.older && o.NeedsBatches():
+		case po.older && o.NeedsBatches():
 			got = "unreadable"
 		case len(o.Script) > 0:
 			got = "script"

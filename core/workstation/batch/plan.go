@@ -81,8 +81,8 @@ func (j *Job) Attach(files LocalFiles) {
 	j.Work.Files = files.Names()
 }
 
-// Addressee tracks one machine's order while a request is prepared, signed and submitted.
-type Addressee struct {
+// PendingOrder tracks one machine's order while a request is prepared, signed and submitted.
+type PendingOrder struct {
 	lookup.Machine
 	// Order is the plane's record. Its ID is empty unless the plane has the order.
 	Order wire.OrderRecord
@@ -108,18 +108,18 @@ type Addressee struct {
 
 // Plan is a request that is ready to be signed.
 type Plan struct {
-	// Addressees has one element per machine, in request order. Prepare sets Err if it cannot create an order for the
+	// Pending has one element per machine, in request order. Prepare sets Err if it cannot create an order for the
 	// machine, for example without an encryption key. Send sets Err if submitting fails.
-	Addressees []*Addressee
-	// Withheld holds the machines that were removed from Addressees because they must not receive secrets yet (see
+	Pending []*PendingOrder
+	// Withheld holds the machines that were removed from Pending because they must not receive secrets yet (see
 	// addEach).
-	Withheld []*Addressee
+	Withheld []*PendingOrder
 
 	by             *Client
 	request        Request
 	olderPlane     bool
 	keepsAbout     bool // the plane accepts wire.BatchSubmission.About
-	shipments      []shipment
+	uploads        []jobUpload
 	drafts         []*recordDraft
 	reservationErr error // why output cannot go to the depot; reported only if an order is accepted
 }
@@ -141,7 +141,7 @@ func (c *Client) Prepare(ctx context.Context, r Request) (*Plan, error) {
 			return nil, err
 		}
 		for _, m := range r.Jobs[i].Machines {
-			p.Addressees = append(p.Addressees, &Addressee{Machine: m, job: &r.Jobs[i]})
+			p.Pending = append(p.Pending, &PendingOrder{Machine: m, job: &r.Jobs[i]})
 		}
 	}
 
@@ -158,10 +158,10 @@ func (c *Client) Prepare(ctx context.Context, r Request) (*Plan, error) {
 	if !p.olderPlane {
 		p.markUnjoined(ctx)
 	}
-	if err := checkAgents(p.Addressees); err != nil {
+	if err := checkAgents(p.Pending); err != nil {
 		return nil, c.Plane.Membership().OrPull(fault.Of(err))
 	}
-	if err := c.findAudienceKeys(ctx, p.Addressees); err != nil {
+	if err := c.findAudienceKeys(ctx, p.Pending); err != nil {
 		return nil, err
 	}
 
@@ -183,8 +183,8 @@ func (c *Client) cleanUpFor(ctx context.Context, r Request) {
 // Check returns an error if Send would find an order invalid, such as one that is too large.
 func (p *Plan) Check() error {
 	now := time.Now().UTC().Truncate(time.Millisecond)
-	for _, a := range withoutError(p.Addressees) {
-		if err := orderFor(a, p.request.Round, now).Check(); err != nil {
+	for _, po := range withoutError(p.Pending) {
+		if err := orderFor(po, p.request.Round, now).Check(); err != nil {
 			return fault.Usagef("%w", err)
 		}
 	}
@@ -193,12 +193,12 @@ func (p *Plan) Check() error {
 
 // Send signs the orders and submits them. If it returns an error, nothing was submitted.
 func (p *Plan) Send(ctx context.Context) error {
-	ready := withoutError(p.Addressees)
+	ready := withoutError(p.Pending)
 	if len(ready) == 0 {
 		return nil
 	}
 
-	if slices.ContainsFunc(ready, func(a *Addressee) bool { return len(a.job.Work.Files) > 0 }) {
+	if slices.ContainsFunc(ready, func(po *PendingOrder) bool { return len(po.job.Work.Files) > 0 }) {
 		unlock, err := p.by.Store.useUploads(ctx)
 		if err != nil {
 			return err
@@ -232,9 +232,9 @@ func (p *Plan) Send(ctx context.Context) error {
 	p.correctRecords(records)
 	p.keepTickets(ready, now)
 	p.followRetries(ctx, ready)
-	for _, a := range withoutError(ready) {
-		a.Order.Argv = a.job.Work.Argv
-		a.Err = p.neverRuns(a)
+	for _, po := range withoutError(ready) {
+		po.Order.Argv = po.job.Work.Argv
+		po.Err = p.neverRuns(po)
 	}
 
 	return nil
@@ -242,13 +242,13 @@ func (p *Plan) Send(ctx context.Context) error {
 
 // followRetries handles a user who resubmits a batch that has since been retried. The plane returns the original
 // orders, so followRetries swaps in each machine's latest order, whose result is the one that matters.
-func (p *Plan) followRetries(ctx context.Context, addressees []*Addressee) {
-	retried := map[string]*Addressee{}
+func (p *Plan) followRetries(ctx context.Context, pending []*PendingOrder) {
+	retried := map[string]*PendingOrder{}
 	filter := wire.OrderFilter{Batch: p.request.Batch}
-	for _, a := range withoutError(addressees) {
-		if a.Order.Retried {
-			retried[a.ID] = a
-			filter.Submitter = a.Order.Submitter
+	for _, po := range withoutError(pending) {
+		if po.Order.Retried {
+			retried[po.ID] = po
+			filter.Submitter = po.Order.Submitter
 		}
 	}
 
@@ -258,23 +258,23 @@ func (p *Plan) followRetries(ctx context.Context, addressees []*Addressee) {
 
 	current, err := p.by.Results.Orders(ctx, filter)
 	if err != nil {
-		for _, a := range retried {
-			a.Err = fmt.Errorf("cannot read the retry of the order %s: %w", phrase.OrderName(a.Order), err)
+		for _, po := range retried {
+			po.Err = fmt.Errorf("cannot read the retry of the order %s: %w", phrase.OrderName(po.Order), err)
 		}
 		return
 	}
 
 	for _, o := range current {
-		if a := retried[o.Machine]; a != nil {
-			a.Order = o
+		if po := retried[o.Machine]; po != nil {
+			po.Order = o
 		}
 	}
 }
 
-func withoutError(addressees []*Addressee) (ready []*Addressee) {
-	for _, a := range addressees {
-		if a.Err == nil {
-			ready = append(ready, a)
+func withoutError(pending []*PendingOrder) (ready []*PendingOrder) {
+	for _, po := range pending {
+		if po.Err == nil {
+			ready = append(ready, po)
 		}
 	}
 	return ready
@@ -282,8 +282,8 @@ func withoutError(addressees []*Addressee) (ready []*Addressee) {
 
 // neverRuns returns an error if the plane accepted the submission but the command will not run, for example because an
 // order with the same ID was cancelled earlier.
-func (p *Plan) neverRuns(a *Addressee) error {
-	o := a.Order
+func (p *Plan) neverRuns(po *PendingOrder) error {
+	o := po.Order
 	if o.MayHaveRun() {
 		return MayHaveRun(o)
 	}
@@ -304,7 +304,7 @@ func (p *Plan) neverRuns(a *Addressee) error {
 	}
 
 	why := fmt.Sprintf("batch %s has finished", p.request.Batch)
-	if a.Known {
+	if po.Known {
 		why = "it was already submitted"
 	}
 

@@ -36,35 +36,35 @@ func (c *Client) RequestRelays(ctx context.Context, builtIn depot.Location, mach
 	id := wire.NewOrderID()
 	job := &Job{FirstOrder: id, Work: orderspec.Work{Argv: []wire.Exact{wire.RelayVerb}, Repair: true, Lifetime: relayOrderLifetime}}
 	plan := &Plan{by: c, request: Request{Batch: id, About: &wire.BatchAbout{Kind: wire.KindRelay}}}
-	addressees, err := plan.ableToRelay(ctx, job, machines)
+	pending, err := plan.ableToRelay(ctx, job, machines)
 	if err != nil {
 		return nil, err
 	}
 
-	ready := withoutError(addressees)
+	ready := withoutError(pending)
 	relays, err := c.signRelays(ctx, builtIn, ready)
 	if err != nil {
 		return nil, err
 	}
 
 	plan.sendInParts(ctx, ready)
-	results := make([]RelayResult, len(addressees))
-	for i, a := range addressees {
-		if a.Err == nil || a.lost {
-			results[i].Relay = relays[a]
+	results := make([]RelayResult, len(pending))
+	for i, po := range pending {
+		if po.Err == nil || po.lost {
+			results[i].Relay = relays[po]
 		}
-		results[i].Err = a.Err
-		if a.lost { // replace the usual hint, because --id does not apply here
-			results[i].Err = fault.Of(a.Err).WithSteps(remedy.Fix("run the command again"))
+		results[i].Err = po.Err
+		if po.lost { // replace the usual hint, because --id does not apply here
+			results[i].Err = fault.Of(po.Err).WithSteps(remedy.Fix("run the command again"))
 		}
 	}
 
 	return results, nil
 }
 
-// ableToRelay returns an addressee for each machine, with either its encryption key or the reason why it cannot open a
+// ableToRelay returns a pending order for each machine, with either its encryption key or the reason why it cannot open a
 // relayed connection.
-func (p *Plan) ableToRelay(ctx context.Context, job *Job, machines []lookup.Machine) ([]*Addressee, error) {
+func (p *Plan) ableToRelay(ctx context.Context, job *Job, machines []lookup.Machine) ([]*PendingOrder, error) {
 	older, err := p.by.Client.OlderAgents(ctx, lookup.IDs(machines))
 	if older.Plane[wire.FeatureRelays] || (err != nil && fault.Of(err).Code == planeclient.CodeNoBatches) {
 		return nil, tooold.Plane("for relayed connections")
@@ -74,23 +74,23 @@ func (p *Plan) ableToRelay(ctx context.Context, job *Job, machines []lookup.Mach
 	}
 
 	p.keepsAbout = !older.Plane[wire.FeatureReleases]
-	addressees := make([]*Addressee, len(machines))
+	pending := make([]*PendingOrder, len(machines))
 	for i, m := range machines {
-		addressees[i] = &Addressee{Machine: m, job: job}
+		pending[i] = &PendingOrder{Machine: m, job: job}
 		if older.Agents[m.ID][wire.FeatureRelays] {
 			tooOld := tooold.Agent(m.Label(), "for relayed connections, or has never checked in").
 				WithSteps(remedy.Fix("", "update", m.Label(), "--or-order"))
-			addressees[i].Err = p.by.unlessUnknown(m, tooOld)
+			pending[i].Err = p.by.unlessUnknown(m, tooOld)
 		}
 	}
 
-	return addressees, p.by.findAudienceKeys(ctx, withoutError(addressees))
+	return pending, p.by.findAudienceKeys(ctx, withoutError(pending))
 }
 
-// signRelays creates and signs each addressee's order for a relayed connection. Each connection gets its own slot in
+// signRelays creates and signs each machine's order for a relayed connection. Each connection gets its own slot in
 // the depot and its own keys.
-func (c *Client) signRelays(ctx context.Context, builtIn depot.Location, addressees []*Addressee) (map[*Addressee]*localstate.Relay, error) {
-	if len(addressees) == 0 {
+func (c *Client) signRelays(ctx context.Context, builtIn depot.Location, pending []*PendingOrder) (map[*PendingOrder]*localstate.Relay, error) {
+	if len(pending) == 0 {
 		return nil, nil
 	}
 
@@ -106,15 +106,15 @@ func (c *Client) signRelays(ctx context.Context, builtIn depot.Location, address
 	}
 
 	now := time.Now().UTC().Truncate(time.Millisecond)
-	relays := map[*Addressee]*localstate.Relay{}
-	for _, a := range addressees {
-		a.order = orderFor(a, 0, now)
-		if relays[a], err = a.addRelay(reservation, c.Plane.Login().Person(), until); err != nil {
+	relays := map[*PendingOrder]*localstate.Relay{}
+	for _, po := range pending {
+		po.order = orderFor(po, 0, now)
+		if relays[po], err = po.addRelay(reservation, c.Plane.Login().Person(), until); err != nil {
 			return nil, err
 		}
 	}
 
-	return relays, c.signTogether(addressees, "the relayed connection to", touch)
+	return relays, c.signTogether(pending, "the relayed connection to", touch)
 }
 
 // ReserveRelays asks a built-in depot for permission to relay connections until the given time.
@@ -131,9 +131,9 @@ func ReserveRelays(ctx context.Context, progress Printer, client *depot.Client, 
 	return reservation, localstate.DepotFault(err)
 }
 
-// addRelay generates the keys for one relayed connection. It puts the machine's half into the addressee's order, and
+// addRelay generates the keys for one relayed connection. It puts the machine's half into the order, and
 // returns the user's half.
-func (a *Addressee) addRelay(reservation depot.RelayReservation, person string, until time.Time) (*localstate.Relay, error) {
+func (po *PendingOrder) addRelay(reservation depot.RelayReservation, person string, until time.Time) (*localstate.Relay, error) {
 	public, private, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		return nil, err
@@ -150,9 +150,9 @@ func (a *Addressee) addRelay(reservation depot.RelayReservation, person string, 
 	}
 
 	personPlace, machinePlace := reservation.NewPlace()
-	a.order.Relay = &wire.OrderRelay{Place: machinePlace, Key: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key))),
+	po.order.Relay = &wire.OrderRelay{Place: machinePlace, Key: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key))),
 		Authority: certifier.Seed(), Person: person, Until: wire.HashedTime{Time: until}}
-	a.signed.text, err = a.order.Text()
-	pass := wire.RelayPass{Name: a.Label(), Place: personPlace, Seed: private.Seed(), Authority: authority}
-	return &localstate.Relay{Machine: a.ID, Order: a.order.ID, Until: until, Pass: pass}, err
+	po.signed.text, err = po.order.Text()
+	pass := wire.RelayPass{Name: po.Label(), Place: personPlace, Seed: private.Seed(), Authority: authority}
+	return &localstate.Relay{Machine: po.ID, Order: po.order.ID, Until: until, Pass: pass}, err
 }

@@ -55,14 +55,14 @@ func (c *Client) checkDepot(jobs []Job) error {
 
 // addDepot adds to each order the depot URLs for its output and files. If that fails and no order transfers files, it
 // only saves the error for a later message, because the orders can run without the depot.
-func (p *Plan) addDepot(ctx context.Context, addressees []*Addressee) error {
+func (p *Plan) addDepot(ctx context.Context, pending []*PendingOrder) error {
 	c := p.by
-	if c.Depot == nil || len(addressees) == 0 {
+	if c.Depot == nil || len(pending) == 0 {
 		return nil
 	}
 
-	withFiles := slices.ContainsFunc(addressees, func(a *Addressee) bool { return a.job.Work.CarriesFiles() })
-	err := p.addGrants(ctx, addressees, withFiles)
+	withFiles := slices.ContainsFunc(pending, func(po *PendingOrder) bool { return po.job.Work.CarriesFiles() })
+	err := p.addGrants(ctx, pending, withFiles)
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
@@ -75,16 +75,16 @@ func (p *Plan) addDepot(ctx context.Context, addressees []*Addressee) error {
 	return nil
 }
 
-func (p *Plan) addGrants(ctx context.Context, addressees []*Addressee, withFiles bool) error {
+func (p *Plan) addGrants(ctx context.Context, pending []*PendingOrder, withFiles bool) error {
 	c := p.by
-	latest := slices.MaxFunc(addressees, func(x, y *Addressee) int { return x.order.ExpiresAt.Compare(y.order.ExpiresAt.Time) })
+	latest := slices.MaxFunc(pending, func(x, y *PendingOrder) int { return x.order.ExpiresAt.Compare(y.order.ExpiresAt.Time) })
 	wanted := latest.order.ExpiresAt.Time
 	if err := c.Depot.LearnUploads(ctx, c.Dirs, false); err != nil {
 		return err
 	}
 
-	addressees, err := c.ableToUpload(addressees)
-	if err != nil || len(addressees) == 0 {
+	pending, err := c.ableToUpload(pending)
+	if err != nil || len(pending) == 0 {
 		return err
 	}
 
@@ -93,8 +93,8 @@ func (p *Plan) addGrants(ctx context.Context, addressees []*Addressee, withFiles
 		return err
 	}
 
-	for _, a := range addressees {
-		if err := a.expireBefore(reservation.Until()); err != nil {
+	for _, po := range pending {
+		if err := po.expireBefore(reservation.Until()); err != nil {
 			return err
 		}
 	}
@@ -103,20 +103,20 @@ func (p *Plan) addGrants(ctx context.Context, addressees []*Addressee, withFiles
 		c.Progress.Notef("fleet: the orders will expire at %s, before the S3 credentials do", end.Local().Format(time.DateTime))
 	}
 
-	c.checkLatestList(ctx, addressees)
+	c.checkLatestList(ctx, pending)
 	readers := c.outputReaders()
 	files := map[*Job]*wire.OrderFiles{}
-	for _, a := range addressees {
-		if len(a.job.Work.Files) > 0 && files[a.job] == nil {
-			if files[a.job], err = p.filesFor(ctx, reservation, a.job, addressees); err != nil {
+	for _, po := range pending {
+		if len(po.job.Work.Files) > 0 && files[po.job] == nil {
+			if files[po.job], err = p.filesFor(ctx, reservation, po.job, pending); err != nil {
 				return err
 			}
 		}
-		grant, err := a.grantIn(reservation)
+		grant, err := po.grantIn(reservation)
 		if err != nil {
 			return err
 		}
-		a.order.Depot = &wire.OrderDepot{DepotGrant: grant, Readers: readers, Files: files[a.job], Fetch: a.job.Work.Fetch}
+		po.order.Depot = &wire.OrderDepot{DepotGrant: grant, Readers: readers, Files: files[po.job], Fetch: po.job.Work.Fetch}
 	}
 
 	return nil
@@ -156,23 +156,23 @@ func (c *Client) ReserveForFiles(ctx context.Context, expires time.Time) (depot.
 // forPuts ends the "too old" error for an agent or plane without wire.FeatureDepotPuts.
 const forPuts = "for a bucket without POST policies"
 
-// ableToUpload returns the addressees whose agents can upload to the depot. Some buckets accept only PUT, which older
+// ableToUpload returns the orders whose agents can upload to the depot. Some buckets accept only PUT, which older
 // agents do not support. It prints a message about those machines, or fails if their orders transfer files.
-func (c *Client) ableToUpload(addressees []*Addressee) (able []*Addressee, err error) {
+func (c *Client) ableToUpload(pending []*PendingOrder) (able []*PendingOrder, err error) {
 	if c.Depot.Uploads() != s3.Puts {
-		return addressees, nil
+		return pending, nil
 	}
 
 	var names []string
-	for _, a := range addressees {
+	for _, po := range pending {
 		switch {
-		case a.withoutPuts == nil:
-			able = append(able, a)
-		case a.job.Work.CarriesFiles():
-			return nil, a.withoutPuts
+		case po.withoutPuts == nil:
+			able = append(able, po)
+		case po.job.Work.CarriesFiles():
+			return nil, po.withoutPuts
 		default:
-			names = append(names, a.Label())
-			err = a.withoutPuts
+			names = append(names, po.Label())
+			err = po.withoutPuts
 		}
 	}
 	if err != nil {
@@ -183,15 +183,15 @@ func (c *Client) ableToUpload(addressees []*Addressee) (able []*Addressee, err e
 }
 
 // grantIn returns the URLs that let the machine upload its order's output, and any fetched files.
-func (a *Addressee) grantIn(reservation depot.Reservation) (wire.DepotGrant, error) {
-	o := a.order
+func (po *PendingOrder) grantIn(reservation depot.Reservation) (wire.DepotGrant, error) {
+	o := po.order
 	slot := depot.SlotOf(o.Audience, o.Machine, o.ID, o.ExpiresAt.Time)
-	if a.withoutPuts != nil {
+	if po.withoutPuts != nil {
 		if grant, accepted := s3.FormOf(reservation, slot); accepted {
 			return grant, nil
 		}
 	}
-	if len(a.job.Work.Fetch) > 0 {
+	if len(po.job.Work.Fetch) > 0 {
 		return reservation.Grant(slot, depot.Output, depot.Fetched)
 	}
 	return reservation.Grant(slot, depot.Output)
@@ -200,15 +200,15 @@ func (a *Addressee) grantIn(reservation depot.Reservation) (wire.DepotGrant, err
 // checkLatestList sets c.lacksList if this workstation is missing a member list, so that the output is not encrypted
 // for a team key that a removed member may know. The orders can still be sent, because each machine checks the signer
 // against its own member list.
-func (c *Client) checkLatestList(ctx context.Context, addressees []*Addressee) {
+func (c *Client) checkLatestList(ctx context.Context, pending []*PendingOrder) {
 	// If it is unclear which member list is current (Chain.Withheld), addLists has already returned an error.
 	if v := c.Plane.Team(); c.lacksList || !v.Mode().HasChain() || v.Chain.Withheld {
 		return
 	}
 
-	ids := make([]string, len(addressees))
-	for i, a := range addressees {
-		ids[i] = a.ID
+	ids := make([]string, len(pending))
+	for i, po := range pending {
+		ids[i] = po.ID
 	}
 
 	var err error
@@ -264,20 +264,20 @@ func latestExpiry(urlsEnd, now time.Time) time.Time {
 
 // expireBefore makes sure that an order that transfers files expires before its depot URLs do. It shortens a default
 // expiry, but returns an error if the user chose the expiry.
-func (a *Addressee) expireBefore(urlsEnd time.Time) error {
-	o := a.order
+func (po *PendingOrder) expireBefore(urlsEnd time.Time) error {
+	o := po.order
 	latest := latestExpiry(urlsEnd, time.Now())
-	if !a.job.Work.CarriesFiles() || !o.ExpiresAt.After(latest) {
+	if !po.job.Work.CarriesFiles() || !o.ExpiresAt.After(latest) {
 		return nil
 	}
-	if a.job.ExpiryChosen || !a.job.Work.Until.IsZero() || !o.NotBefore.Before(latest) {
+	if po.job.ExpiryChosen || !po.job.Work.Until.IsZero() || !o.NotBefore.Before(latest) {
 		return fault.Usagef("expiry is too late: orders with files in this depot must expire by %s", latest.Local().Format(time.DateTime)).
 			WithSteps(remedy.Fix("signed S3 URLs last at most seven days, and expire with the session token; choose an earlier --expires and --not-before"))
 	}
 	o.ExpiresAt.Time = latest
-	return a.checkOpensBefore(latest, time.Now(), nearerToWindow)
+	return po.checkOpensBefore(latest, time.Now(), nearerToWindow)
 }
 
 // Uploads reports whether the machine may upload its output to the depot. If the plane already had the order, fleet
 // cannot tell and returns true.
-func (a *Addressee) Uploads() bool { return a.Known || (a.order != nil && a.order.Depot != nil) }
+func (po *PendingOrder) Uploads() bool { return po.Known || (po.order != nil && po.order.Depot != nil) }

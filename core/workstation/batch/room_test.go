@@ -17,14 +17,14 @@ func TestOlderAgentGetsNoPresignedPuts(t *testing.T) {
 	b := newBench(t, 2)
 	b.Depot = &localstate.Depot{Storage: &s3.Bucket{Uploads: s3.Puts}}
 	job := new(Job)
-	addressees := []*Addressee{{Machine: b.machines[0], job: job}, {Machine: b.machines[1], job: job, withoutPuts: tooold.Agent("box1", forPuts)}}
-	if able, err := b.ableToUpload(addressees); err != nil || len(able) != 1 ||
-		able[0] != addressees[0] || !strings.Contains(b.notes.String(), "box1 is too old") {
+	pending := []*PendingOrder{{Machine: b.machines[0], job: job}, {Machine: b.machines[1], job: job, withoutPuts: tooold.Agent("box1", forPuts)}}
+	if able, err := b.ableToUpload(pending); err != nil || len(able) != 1 ||
+		able[0] != pending[0] || !strings.Contains(b.notes.String(), "box1 is too old") {
 		t.Errorf("want one machine and a note, got %d, %v, %q", len(able), err, &b.notes)
 	}
 
 	job.Work.Fetch = []wire.Exact{"log"}
-	if _, err := b.ableToUpload(addressees); err == nil || fault.Of(err).Code != tooold.CodeAgent {
+	if _, err := b.ableToUpload(pending); err == nil || fault.Of(err).Code != tooold.CodeAgent {
 		t.Errorf("want a refusal for an order with files, got %v", err)
 	}
 }
@@ -36,9 +36,9 @@ func TestOrderWithFilesExpiresBeforeSessionToken(t *testing.T) {
 		chosen, refused bool
 	}{"default": {7 * 24 * time.Hour, false, false}, "early": {30 * time.Minute, true, false}, "late": {2 * time.Hour, true, true}} {
 		job := &Job{Work: orderspec.Work{Files: ChooseFiles("/a").Names()}, ExpiryChosen: c.chosen}
-		a := &Addressee{job: job, order: &wire.Order{ExpiresAt: wire.HashedTime{Time: time.Now().Add(c.lifetime)}}}
-		err := a.expireBefore(end)
-		margin := end.Sub(a.order.ExpiresAt.Time)
+		po := &PendingOrder{job: job, order: &wire.Order{ExpiresAt: wire.HashedTime{Time: time.Now().Add(c.lifetime)}}}
+		err := po.expireBefore(end)
+		margin := end.Sub(po.order.ExpiresAt.Time)
 		if (err != nil) != c.refused || err == nil && (margin < 5*time.Minute || margin > 30*time.Minute) {
 			t.Errorf("%s: the order expires %v before the token, %v", name, margin, err)
 		}

@@ -16,8 +16,8 @@ func TestSecretsAreWithheldFromUnconfirmedMachine(t *testing.T) { // R7, R48
 	for flag, job := range map[string]*Job{"--env-file": {SecretEnv: true}, "--each": {Each: each}} {
 		for label, want := range map[string]bool{"site": true, naming.UnconfirmedLabel: false} {
 			c := &Client{Finder: &Finder{Plane: r.plane}, AssumedLabels: map[string]map[string]string{r.machine: {label: "x"}}}
-			a := &Addressee{Machine: lookup.Machine{ID: r.machine, Name: "web"}, job: job}
-			if err := c.addSecrets(a); (err == nil) != want {
+			po := &PendingOrder{Machine: lookup.Machine{ID: r.machine, Name: "web"}, job: job}
+			if err := c.addSecrets(po); (err == nil) != want {
 				t.Errorf("%s, label %s: got %v", flag, label, err)
 			}
 		}

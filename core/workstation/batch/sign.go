@@ -39,21 +39,21 @@ func (s signed) content() []byte {
 
 // signOrders builds and signs the orders. One signature covers all agents that support batches, and each older agent
 // needs its own.
-func (p *Plan) signOrders(ctx context.Context, addressees []*Addressee, now time.Time) error {
-	var together, alone []*Addressee
-	for _, a := range addressees {
-		a.order = orderFor(a, p.request.Round, now)
-		if err := a.order.Check(); err != nil {
+func (p *Plan) signOrders(ctx context.Context, pending []*PendingOrder, now time.Time) error {
+	var together, alone []*PendingOrder
+	for _, po := range pending {
+		po.order = orderFor(po, p.request.Round, now)
+		if err := po.order.Check(); err != nil {
 			return fault.Usagef("%w", err)
 		}
-		if a.older {
-			alone = append(alone, a)
+		if po.older {
+			alone = append(alone, po)
 		} else {
-			together = append(together, a)
+			together = append(together, po)
 		}
 	}
 
-	if err := p.addLists(ctx, addressees); err != nil {
+	if err := p.addLists(ctx, pending); err != nil {
 		return err
 	}
 
@@ -63,17 +63,17 @@ func (p *Plan) signOrders(ctx context.Context, addressees []*Addressee, now time
 		return err
 	}
 
-	if err := p.nameAuthors(addressees); err != nil {
+	if err := p.nameAuthors(pending); err != nil {
 		return err
 	}
 
-	c.warnOfKeyEnd(ctx, addressees, now)
+	c.warnOfKeyEnd(ctx, pending, now)
 	if err := p.addDepot(ctx, together); err != nil {
 		return err
 	}
 
-	for _, a := range addressees {
-		if a.signed.text, err = a.order.Text(); err != nil {
+	for _, po := range pending {
+		if po.signed.text, err = po.order.Text(); err != nil {
 			return fault.Usagef("%w", err)
 		}
 	}
@@ -89,14 +89,14 @@ func (p *Plan) signOrders(ctx context.Context, addressees []*Addressee, now time
 		return err
 	}
 
-	for _, a := range alone {
+	for _, po := range alone {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 		if touch {
-			c.Progress.Notef("touch your security key to sign the order for %s", a.Label())
+			c.Progress.Notef("touch your security key to sign the order for %s", po.Label())
 		}
-		if a.signed.signature, err = c.Key.Sign(a.signed.text, wire.NamespaceOrder); err != nil {
+		if po.signed.signature, err = c.Key.Sign(po.signed.text, wire.NamespaceOrder); err != nil {
 			return err
 		}
 	}
@@ -104,16 +104,16 @@ func (p *Plan) signOrders(ctx context.Context, addressees []*Addressee, now time
 	return ctx.Err()
 }
 
-// signTogether signs all the addressees' texts and the team's records with one signature. "what" completes the prompt
+// signTogether signs all the orders' texts and the team's records with one signature. "what" completes the prompt
 // "touch your security key to sign …".
-func (c *Client) signTogether(addressees []*Addressee, what string, touch bool, drafts ...*recordDraft) error {
-	if len(addressees) == 0 {
+func (c *Client) signTogether(pending []*PendingOrder, what string, touch bool, drafts ...*recordDraft) error {
+	if len(pending) == 0 {
 		return nil
 	}
 
 	var leaves []*signed
-	for _, a := range addressees {
-		leaves = append(leaves, &a.signed)
+	for _, po := range pending {
+		leaves = append(leaves, &po.signed)
 	}
 
 	for _, d := range drafts {
@@ -130,7 +130,7 @@ func (c *Client) signTogether(addressees []*Addressee, what string, touch bool, 
 		return err
 	}
 	if touch {
-		c.Progress.Notef("touch your security key to sign %s %s", what, phrase.Count(len(addressees), "machine", "machines"))
+		c.Progress.Notef("touch your security key to sign %s %s", what, phrase.Count(len(pending), "machine", "machines"))
 	}
 
 	signature, err := c.Key.Sign(tree.Message(), wire.NamespaceBatch)

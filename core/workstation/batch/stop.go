@@ -14,15 +14,15 @@ import (
 // stopOrders asks machines to stop orders that they have already claimed, using one signature for all. machines[i] is
 // the machine of orders[i].
 //
-// It returns one addressee per order, with either the plane's updated record or the reason why no request was sent. An
+// It returns one result per order, with either the plane's updated record or the reason why no request was sent. An
 // old agent or a missing encryption key affects only that machine's order.
-func (c *Client) stopOrders(ctx context.Context, machines []lookup.Machine, orders []wire.OrderRecord) ([]*Addressee, error) {
-	addressees := make([]*Addressee, len(orders))
+func (c *Client) stopOrders(ctx context.Context, machines []lookup.Machine, orders []wire.OrderRecord) ([]*PendingOrder, error) {
+	pending := make([]*PendingOrder, len(orders))
 	for i, o := range orders {
-		addressees[i] = &Addressee{Machine: machines[i], Order: o}
+		pending[i] = &PendingOrder{Machine: machines[i], Order: o}
 	}
 
-	p := &Plan{by: c, Addressees: addressees}
+	p := &Plan{by: c, Pending: pending}
 	if err := p.readOlder(ctx); err != nil {
 		return nil, err
 	}
@@ -30,55 +30,55 @@ func (c *Client) stopOrders(ctx context.Context, machines []lookup.Machine, orde
 		return nil, c.planeTooOld("--running")
 	}
 
-	for _, a := range addressees {
-		if a.older {
-			a.Err = tooold.Agent(a.Label(), "for --running, so the order is still running").
-				WithSteps(remedy.Look("to find its session for fleet kill", "sessions", a.Label()))
+	for _, po := range pending {
+		if po.older {
+			po.Err = tooold.Agent(po.Label(), "for --running, so the order is still running").
+				WithSteps(remedy.Look("to find its session for fleet kill", "sessions", po.Label()))
 		}
 	}
 
-	if err := c.findAudienceKeys(ctx, withoutError(addressees)); err != nil {
+	if err := c.findAudienceKeys(ctx, withoutError(pending)); err != nil {
 		return nil, err
 	}
 
 	now := time.Now().UTC().Truncate(time.Millisecond)
-	ready := withoutError(addressees)
+	ready := withoutError(pending)
 	if err := c.signStops(ready, now); err != nil {
 		return nil, err
 	}
 
 	for part := range slices.Chunk(ready, wire.MaxBatchPart) {
 		if err := c.sendStops(ctx, part, now); err != nil {
-			for _, a := range part {
-				a.Err = err
+			for _, po := range part {
+				po.Err = err
 			}
 		}
 	}
 
-	return addressees, nil
+	return pending, nil
 }
 
-func (a *Addressee) stopText(now time.Time) *wire.OrderStop {
+func (po *PendingOrder) stopText(now time.Time) *wire.OrderStop {
 	return &wire.OrderStop{
 		Schema:   wire.SchemaStopText,
-		Order:    a.Order.ID,
-		Machine:  a.ID,
-		Audience: a.audienceKey.Audience,
+		Order:    po.Order.ID,
+		Machine:  po.ID,
+		Audience: po.audienceKey.Audience,
 		SignedAt: wire.HashedTime{Time: now},
 	}
 }
 
-func (c *Client) signStops(addressees []*Addressee, now time.Time) error {
-	if len(addressees) == 0 {
+func (c *Client) signStops(pending []*PendingOrder, now time.Time) error {
+	if len(pending) == 0 {
 		return nil
 	}
 
-	for _, a := range addressees {
-		text, err := a.stopText(now).Text()
+	for _, po := range pending {
+		text, err := po.stopText(now).Text()
 		if err != nil {
 			return err
 		}
-		a.signed.text = text
+		po.signed.text = text
 	}
 
 	touch, err := c.Key.NeedsTouch()
@@ -86,14 +86,14 @@ func (c *Client) signStops(addressees []*Addressee, now time.Time) error {
 		return err
 	}
 
-	return c.signTogether(addressees, "the request to stop the orders on", touch)
+	return c.signTogether(pending, "the request to stop the orders on", touch)
 }
 
-func (c *Client) sendStops(ctx context.Context, addressees []*Addressee, now time.Time) error {
-	stops := make([]wire.SealedStop, len(addressees))
-	for i, a := range addressees {
+func (c *Client) sendStops(ctx context.Context, pending []*PendingOrder, now time.Time) error {
+	stops := make([]wire.SealedStop, len(pending))
+	for i, po := range pending {
 		var err error
-		if stops[i], err = a.audienceKey.SealStop(a.stopText(now), a.signed.content(), a.signed.signature); err != nil {
+		if stops[i], err = po.audienceKey.SealStop(po.stopText(now), po.signed.content(), po.signed.signature); err != nil {
 			return err
 		}
 	}
@@ -103,10 +103,10 @@ func (c *Client) sendStops(ctx context.Context, addressees []*Addressee, now tim
 		return err
 	}
 
-	for i, a := range addressees {
-		a.Err = c.Client.ResultError(results[i])
-		if a.Err == nil {
-			a.Order = *results[i].Order
+	for i, po := range pending {
+		po.Err = c.Client.ResultError(results[i])
+		if po.Err == nil {
+			po.Order = *results[i].Order
 		}
 	}
 

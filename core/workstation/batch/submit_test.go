@@ -207,9 +207,9 @@ func TestSubmissionThatIsCutOffSaysHowToCompleteIt(t *testing.T) {
 	}
 
 	accepted := len(b.parts[0].Orders)
-	for i, a := range plan.Addressees {
-		if (a.Err == nil) != (i < accepted) || a.Err != nil && !strings.Contains(fault.Of(a.Err).Hint, "--id b") {
-			t.Errorf("machine %d: %v", i, a.Err)
+	for i, po := range plan.Pending {
+		if (po.Err == nil) != (i < accepted) || po.Err != nil && !strings.Contains(fault.Of(po.Err).Hint, "--id b") {
+			t.Errorf("machine %d: %v", i, po.Err)
 		}
 	}
 

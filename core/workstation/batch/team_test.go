@@ -81,21 +81,21 @@ func createTeam(t *testing.T, p *localstate.Plane) (*Client, string) {
 
 func TestOrderNamesMemberListAndAuthor(t *testing.T) { // R49, R51
 	p := &Plan{by: clientInTeam(t)}
-	a := &Addressee{job: &Job{Author: "SHA256:colleague"}}
-	a.ID = wire.NewMachineID()
-	a.audienceKey.Audience = "audience"
-	a.audienceKey.EncryptionKey = "key"
-	a.job.FirstOrder = "one"
-	a.job.Work = orderspec.Work{Argv: []wire.Exact{"true"}, Lifetime: time.Hour}
+	po := &PendingOrder{job: &Job{Author: "SHA256:colleague"}}
+	po.ID = wire.NewMachineID()
+	po.audienceKey.Audience = "audience"
+	po.audienceKey.EncryptionKey = "key"
+	po.job.FirstOrder = "one"
+	po.job.Work = orderspec.Work{Argv: []wire.Exact{"true"}, Lifetime: time.Hour}
 	p.by.Depot = nil
-	if err := p.signOrders(t.Context(), []*Addressee{a}, noon); err != nil {
+	if err := p.signOrders(t.Context(), []*PendingOrder{po}, noon); err != nil {
 		t.Fatal(err)
 	}
 
-	if a.lists == nil || a.lists.Head != p.by.Plane.Team().Chain.Pin {
-		t.Errorf("got lists %v", a.lists)
+	if po.lists == nil || po.lists.Head != p.by.Plane.Team().Chain.Pin {
+		t.Errorf("got lists %v", po.lists)
 	}
-	if got := a.order.Env[wire.AuthorVariable]; got != "SHA256:colleague" {
+	if got := po.order.Env[wire.AuthorVariable]; got != "SHA256:colleague" {
 		t.Errorf("got author %q", got)
 	}
 }
@@ -140,8 +140,8 @@ func TestWithheldListStopsOnlyWorkOfOthers(t *testing.T) { // R46
 			"colleague's command": {author: "SHA256:colleague", want: refusal},
 			"release":             {release: new(wire.ReleaseMark), want: refusal},
 		} {
-			to := &Addressee{job: &Job{Author: work.author}, order: &wire.Order{Release: work.release}}
-			if err := (&Plan{by: c}).addLists(t.Context(), []*Addressee{to}); fault.CodeOf(err) != work.want {
+			to := &PendingOrder{job: &Job{Author: work.author}, order: &wire.Order{Release: work.release}}
+			if err := (&Plan{by: c}).addLists(t.Context(), []*PendingOrder{to}); fault.CodeOf(err) != work.want {
 				t.Errorf("%s: got %v, want code %q", name, err, work.want)
 			}
 		}

@@ -52,12 +52,12 @@ func (p *Plan) draftTeamRecords(now time.Time) error {
 
 	for i := range p.request.Jobs {
 		job := &p.request.Jobs[i]
-		first := slices.IndexFunc(p.Addressees, func(a *Addressee) bool { return a.job == job && a.order != nil && a.order.Depot != nil })
+		first := slices.IndexFunc(p.Pending, func(po *PendingOrder) bool { return po.job == job && po.order != nil && po.order.Depot != nil })
 		if first < 0 {
 			continue
 		}
 
-		m, err := p.teamRecordOf(job, p.Addressees[first].order, now)
+		m, err := p.teamRecordOf(job, p.Pending[first].order, now)
 		if err != nil {
 			return err
 		}
@@ -84,20 +84,20 @@ func (p *Plan) teamRecordOf(job *Job, sample *wire.Order, now time.Time) (*teamR
 	}
 
 	job.Values.addDigests(&m.Submission)
-	for _, sent := range p.shipments {
+	for _, sent := range p.uploads {
 		if sent.job == job {
 			m.Upload = &sharedUpload{Files: *sent.Files, Until: sent.Until, Slot: sent.Slot, Token: sent.Token}
 		}
 	}
 
-	for _, a := range p.Addressees {
-		if a.job != job {
+	for _, po := range p.Pending {
+		if po.job != job {
 			continue
 		}
 
-		selected := selectedMachine{MachineSortKey: wire.MachineSortKey{Name: a.Name, ID: a.ID}}
-		if a.order != nil {
-			ticket, err := a.audienceKey.Ticket(a.order, nil)
+		selected := selectedMachine{MachineSortKey: wire.MachineSortKey{Name: po.Name, ID: po.ID}}
+		if po.order != nil {
+			ticket, err := po.audienceKey.Ticket(po.order, nil)
 			if err != nil {
 				return nil, err
 			}
@@ -142,8 +142,8 @@ func (p *Plan) deleteUnusedTeamRecords(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, depot.ReserveTimeout)
 	defer cancel()
 	for _, d := range p.drafts {
-		used := slices.ContainsFunc(p.Addressees, func(a *Addressee) bool {
-			return a.job == d.job && a.order != nil && (a.lost || a.Order.ExpiresAt.Equal(a.order.ExpiresAt.Time))
+		used := slices.ContainsFunc(p.Pending, func(po *PendingOrder) bool {
+			return po.job == d.job && po.order != nil && (po.lost || po.Order.ExpiresAt.Equal(po.order.ExpiresAt.Time))
 		})
 		if d.stored && !used {
 			p.by.shelf().Delete(ctx, p.by.reservation, d.name) // on an error, the record stays until it expires

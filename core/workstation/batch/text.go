@@ -12,16 +12,16 @@ import (
 )
 
 // orderFor returns the order for one machine, in a form that its agent understands.
-func orderFor(a *Addressee, round int, now time.Time) *wire.Order {
-	work := a.work()
-	o := work.Order(a.job.Values.Env, a.job.Values.Input, now)
-	o.ID = orderspec.OrderID(a.job.FirstOrder, round)
-	o.Machine = a.ID
-	o.Audience = a.audienceKey.Audience
-	o.Recipient = a.audienceKey.EncryptionKey
-	o.InTurn = work.InTurn && !a.older // an older agent does not know the field, so only the plane enforces the sequence
-	o.Each = a.each
-	if a.older && len(o.Script) > 0 {
+func orderFor(po *PendingOrder, round int, now time.Time) *wire.Order {
+	work := po.work()
+	o := work.Order(po.job.Values.Env, po.job.Values.Input, now)
+	o.ID = orderspec.OrderID(po.job.FirstOrder, round)
+	o.Machine = po.ID
+	o.Audience = po.audienceKey.Audience
+	o.Recipient = po.audienceKey.EncryptionKey
+	o.InTurn = work.InTurn && !po.older // an older agent does not know the field, so only the plane enforces the sequence
+	o.Each = po.each
+	if po.older && len(o.Script) > 0 {
 		o.Argv = WrappedScript(work.Script, work.Argv)
 		o.Input = work.Script
 		o.Script = nil

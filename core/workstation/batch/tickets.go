@@ -135,28 +135,28 @@ func (s *Store) submittedAt(machine, batch, id string) (at time.Time) {
 
 // keepTickets stores a ticket for each order that the plane accepted or may have accepted. It then verifies any results
 // that the plane already returned, as happens on a resubmission. Failing to store tickets does not fail the submission.
-func (p *Plan) keepTickets(addressees []*Addressee, now time.Time) {
+func (p *Plan) keepTickets(pending []*PendingOrder, now time.Time) {
 	store := p.by.Store
 	byOrder := map[string]*Tickets{}
-	for _, a := range addressees {
-		id := a.order.ID
-		if a.Order.ID == "" && (!a.lost || store.hasTicket(a.ID, id)) {
+	for _, po := range pending {
+		id := po.order.ID
+		if po.Order.ID == "" && (!po.lost || store.hasTicket(po.ID, id)) {
 			continue
 		}
 
-		ticket, err := a.audienceKey.Ticket(a.order, a.signed.content())
+		ticket, err := po.audienceKey.Ticket(po.order, po.signed.content())
 		if err != nil {
-			a.Err = err
+			po.Err = err
 			continue
 		}
 
-		if a.job.RollsBack {
+		if po.job.RollsBack {
 			ticket.Challenge = ""
 		}
 		if byOrder[id] == nil {
 			byOrder[id] = &Tickets{Order: id, At: now, Machines: map[string]order.Ticket{}}
 		}
-		byOrder[id].Machines[a.ID] = ticket
+		byOrder[id].Machines[po.ID] = ticket
 	}
 
 	for _, tickets := range byOrder {
@@ -165,7 +165,7 @@ func (p *Plan) keepTickets(addressees []*Addressee, now time.Time) {
 		}
 	}
 
-	for _, a := range withoutError(addressees) {
-		a.Err = store.verifyResult(&a.Order)
+	for _, po := range withoutError(pending) {
+		po.Err = store.verifyResult(&po.Order)
 	}
 }

@@ -11,16 +11,16 @@ import (
 	"fleet.example/fleet/core/workstation/batch/orderspec"
 )
 
-// Twin is an unfinished batch with the same command as a new one.
-type Twin struct {
+// Duplicate is an unfinished batch with the same command as a new one.
+type Duplicate struct {
 	Name      string
 	SameFiles bool // its files are known to have the same content, so following it replaces the new batch
 }
 
-// RunningTwin returns an unfinished batch from this workstation with the same command, machines and pacing as a
+// RunningDuplicate returns an unfinished batch from this workstation with the same command, machines and pacing as a
 // paced request, or nil. The plane paces each batch separately, so the two together would exceed the pace. The request must have
-// one job. RunningTwin ignores errors, because submitting reports those that matter.
-func (f *Finder) RunningTwin(ctx context.Context, r Request) *Twin {
+// one job. RunningDuplicate ignores errors, because submitting reports those that matter.
+func (f *Finder) RunningDuplicate(ctx context.Context, r Request) *Duplicate {
 	job := &r.Jobs[0]
 	if r.Pacing == (wire.Pacing{}) || len(job.Machines) < 2 {
 		return nil
@@ -40,7 +40,7 @@ func (f *Finder) RunningTwin(ctx context.Context, r Request) *Twin {
 		name := b.Submitter + ":" + b.ID
 		found, err := f.Find(ctx, name)
 		if err == nil && job.overlaps(found.Orders) {
-			return &Twin{Name: name, SameFiles: slices.ContainsFunc(records.Of(b.ID), func(s *LocalRecord) bool { return job.hasFilesOf(&s.Submission) })}
+			return &Duplicate{Name: name, SameFiles: slices.ContainsFunc(records.Of(b.ID), func(s *LocalRecord) bool { return job.hasFilesOf(&s.Submission) })}
 		}
 	}
 

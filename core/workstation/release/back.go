@@ -77,8 +77,8 @@ func (s *Snapshot) PlanNewWindow(ctx context.Context, r *history.Release, d *pla
 
 	plan.apply = func(ctx context.Context) (Sent, error) {
 		ordered := map[string]bool{}
-		for _, a := range ready.orders.Addressees {
-			ordered[a.ID] = a.Err == nil
+		for _, po := range ready.orders.Pending {
+			ordered[po.ID] = po.Err == nil
 		}
 		for _, m := range history.Filter(d.Machines, func(m *history.Machine) bool { return ordered[m.ID] }) {
 			if err := s.withdraw(ctx, m, planner.WaitingForVersion(m, d.Version)...); err != nil {

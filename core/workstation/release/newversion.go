@@ -67,8 +67,8 @@ func (s *sender) planRevision(ctx context.Context, r *history.Release, d *planne
 func (s *sender) publish(ctx context.Context, r *history.Release, ready *prepared) (Sent, error) {
 	v := ready.Version
 	orders := 0
-	for _, a := range ready.orders.Addressees {
-		if a.Err == nil {
+	for _, po := range ready.orders.Pending {
+		if po.Err == nil {
 			orders++
 		}
 	}

@@ -102,10 +102,10 @@ func (s *sender) findHoldings(r *history.Release, d *planner.Delivery, orders *b
 		}
 	}
 
-	for _, a := range orders.Addressees {
-		if number := installed[a.ID]; a.Err == nil {
-			oldAgent := a.Lacks(wire.FeatureWeekdays) // agents gained patches and weekday windows at the same time
-			found.machines = append(found.machines, planner.Holding{Machine: a.Label(), Number: number, Files: digests[number], OldAgent: oldAgent})
+	for _, po := range orders.Pending {
+		if number := installed[po.ID]; po.Err == nil {
+			oldAgent := po.Lacks(wire.FeatureWeekdays) // agents gained patches and weekday windows at the same time
+			found.machines = append(found.machines, planner.Holding{Machine: po.Label(), Number: number, Files: digests[number], OldAgent: oldAgent})
 		}
 	}
 

@@ -34,16 +34,16 @@ func (p *Plan) addBatch(r *history.Release, ready *prepared) {
 		byID[m.ID] = m
 	}
 
-	for _, a := range ready.orders.Addressees {
-		if a.Err != nil {
-			p.Add(byID[a.ID], planner.Outcome{Effect: skippedFor(a.Err), Err: a.Err})
+	for _, po := range ready.orders.Pending {
+		if po.Err != nil {
+			p.Add(byID[po.ID], planner.Outcome{Effect: skippedFor(po.Err), Err: po.Err})
 		} else {
-			p.Add(byID[a.ID], planner.Outcome{Effect: ready.effectOn(a)})
+			p.Add(byID[po.ID], planner.Outcome{Effect: ready.effectOn(po)})
 		}
 	}
 
-	for _, a := range ready.orders.Withheld {
-		p.Add(byID[a.ID], planner.Outcome{Effect: skippedFor(a.Err)})
+	for _, po := range ready.orders.Withheld {
+		p.Add(byID[po.ID], planner.Outcome{Effect: skippedFor(po.Err)})
 	}
 
 	for _, m := range ready.frozen {
@@ -53,10 +53,10 @@ func (p *Plan) addBatch(r *history.Release, ready *prepared) {
 }
 
 // effectOn describes the order of one machine.
-func (ready *prepared) effectOn(a *batch.Addressee) planner.Effect {
-	e := planner.Effect{Action: ready.Action(), To: ready.Version.Version, Window: a.Window().Window}
+func (ready *prepared) effectOn(po *batch.PendingOrder) planner.Effect {
+	e := planner.Effect{Action: ready.Action(), To: ready.Version.Version, Window: po.Window().Window}
 	if !e.Window.IsZero() {
-		e.Reason = "in the window " + a.Window().Describe(ready.Content.Work.NotBefore)
+		e.Reason = "in the window " + po.Window().Describe(ready.Content.Work.NotBefore)
 	}
 	return e
 }

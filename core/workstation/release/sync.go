@@ -132,13 +132,13 @@ func (s *Snapshot) addEntries(ctx context.Context, r *history.Release, opts Sync
 	return nil
 }
 
-func (s *Step) add(e *batch.Addressee) {
-	if e.Err != nil {
-		s.Missed = append(s.Missed, planner.Miss{Machine: e.Label(), Error: planner.DetailOf(e.Err), MachineRef: wire.RefTo(e.ID, e.Name)})
+func (s *Step) add(po *batch.PendingOrder) {
+	if po.Err != nil {
+		s.Missed = append(s.Missed, planner.Miss{Machine: po.Label(), Error: planner.DetailOf(po.Err), MachineRef: wire.RefTo(po.ID, po.Name)})
 		return
 	}
-	s.Machines = append(s.Machines, e.Label())
-	s.Batch, s.ExpiresAt = e.Order.Batch, e.Order.ExpiresAt
+	s.Machines = append(s.Machines, po.Label())
+	s.Batch, s.ExpiresAt = po.Order.Batch, po.Order.ExpiresAt
 }
 
 // HasFailed reports whether the step has an error, or a machine missed its order for a reason that the user must fix. A

@@ -204,8 +204,8 @@ func (s *syncRun) submit(ctx context.Context, ready *prepared) (Step, error) {
 		}
 	}
 
-	for _, a := range ready.orders.Addressees {
-		step.add(a)
+	for _, po := range ready.orders.Pending {
+		step.add(po)
 	}
 
 	return step, nil
