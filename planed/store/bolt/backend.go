@@ -29,7 +29,7 @@ func (b backend) UpdateMachine(ctx context.Context, f func(ledger.Tx) error) err
 	return b.Update(ctx, f)
 }
 
-func (b backend) Visit(_ context.Context, id string, at time.Time, f func(*ledger.Hot) ledger.Trace) error {
+func (b backend) UpdateHot(_ context.Context, id string, at time.Time, f func(*ledger.Hot) ledger.LazyWrite) error {
 	// Allocate the placeholder for an unknown machine on every call, so that the call takes the same time whether or
 	// not the machine exists (R24).
 	nobody := new(ledger.Hot)
@@ -38,7 +38,7 @@ func (b backend) Visit(_ context.Context, id string, at time.Time, f func(*ledge
 	if h == nil {
 		f(nobody)
 	} else {
-		b.note(h.index, f(&h.Hot), at)
+		b.applyLazyWrite(h.index, f(&h.Hot), at)
 	}
 	return nil
 }

@@ -24,7 +24,7 @@ func (s *Store) CheckIn(ctx context.Context, c store.CheckIn) (store.CheckInResu
 	return s.ApplyCheckIn(ctx, c, out)
 }
 
-// tryCheckInFastPath is the fast path for check-ins that do not modify the machine's row. It bypasses Visit to avoid
+// tryCheckInFastPath is the fast path for check-ins that do not modify the machine's row. It bypasses UpdateHot to avoid
 // allocating.
 func (s *Store) tryCheckInFastPath(c *store.CheckIn) (store.CheckInResult, bool, error) {
 	sh, h := s.hot(c.Machine)
@@ -32,17 +32,17 @@ func (s *Store) tryCheckInFastPath(c *store.CheckIn) (store.CheckInResult, bool,
 	if h == nil {
 		return store.CheckInResult{Validity: c.Presented.Judge(&machinecred.Nobody)}, true, nil
 	}
-	out, trace, done, err := h.CheckIn(c)
-	s.note(h.index, trace, c.At)
+	out, lazy, done, err := h.CheckIn(c)
+	s.applyLazyWrite(h.index, lazy, c.At)
 	return out, done, err
 }
 
-// note records, in memory, when the machine checked in and whether it used a value that is being rotated out.
-func (s *Store) note(index uint32, trace ledger.Trace, at time.Time) {
-	if trace.Heard {
+// applyLazyWrite records, in memory, when the machine checked in and whether it used a value that is being rotated out.
+func (s *Store) applyLazyWrite(index uint32, lazy ledger.LazyWrite, at time.Time) {
+	if lazy.Heard {
 		s.heard(index, at)
 	}
-	for i, used := range trace.Used {
+	for i, used := range lazy.Used {
 		if used {
 			s.uses[i].used(index, at)
 		}
@@ -119,10 +119,10 @@ func (t *tx) Late(id string, mark wire.CheckHeader) bool {
 	return h != nil && h.Sequence.Late(mark.Instance, mark.Seq)
 }
 
-// Note implements ledger.Tx.
-func (t *tx) Note(_ string, trace ledger.Trace, at time.Time) {
+// WriteLazily implements ledger.Tx.
+func (t *tx) WriteLazily(_ string, lazy ledger.LazyWrite, at time.Time) {
 	index := t.slot
-	t.after = append(t.after, func() { t.s.note(index, trace, at) })
+	t.after = append(t.after, func() { t.s.applyLazyWrite(index, lazy, at) })
 }
 
 // CountDeletion implements ledger.Tx.

@@ -318,9 +318,9 @@ func (s *Ledger) refund(ctx context.Context, req store.MachineRequest, minInterv
 	if minInterval <= 0 {
 		return
 	}
-	s.backend.Visit(ctx, req.Machine, req.At, func(h *Hot) Trace {
+	s.backend.UpdateHot(ctx, req.Machine, req.At, func(h *Hot) LazyWrite {
 		h.rateLimiter.Refund(machine.CostRead, minInterval)
-		return Trace{}
+		return LazyWrite{}
 	})
 }
 

@@ -75,14 +75,14 @@ func (h *Hot) Recall(r *machine.Row) {
 // Kinds lists the kinds of material for which the store tracks usage. The order is part of the storage format.
 var Kinds = []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust}
 
-// Trace describes what a store must record about a request, besides its time. A crash may lose this data.
-type Trace struct {
+// LazyWrite describes what a store must record about a request, besides its time. A crash may lose this data.
+type LazyWrite struct {
 	Heard bool    // the request updates the time of the machine's last check-in
 	Used  [3]bool // the machine used the retiring version of a material; indexed like Kinds
 }
 
-// recordCheckIn fills in the trace for a check-in that was accepted and arrived in order.
-func (t *Trace) recordCheckIn(versions machine.Versions, c *machine.CheckIn) {
+// recordCheckIn fills in the lazy write for a check-in that was accepted and arrived in order.
+func (t *LazyWrite) recordCheckIn(versions machine.Versions, c *machine.CheckIn) {
 	t.Heard = true
 	t.Used[1] = c.Wanted.URL != 0 && versions.URL != c.Wanted.URL && versions.URL >= c.Spared.URL
 	t.Used[2] = c.Wanted.Trust != 0 && versions.Trust != c.Wanted.Trust && versions.Trust >= c.Spared.Trust
@@ -90,7 +90,7 @@ func (t *Trace) recordCheckIn(versions machine.Versions, c *machine.CheckIn) {
 
 // CheckIn answers the check-ins that change no row: plain, short and refused ones. For any other check-in, "done" is
 // false, and the caller must pass c to Ledger.ApplyCheckIn.
-func (h *Hot) CheckIn(c *store.CheckIn) (out store.CheckInResult, trace Trace, done bool, err error) {
+func (h *Hot) CheckIn(c *store.CheckIn) (out store.CheckInResult, lazy LazyWrite, done bool, err error) {
 	out = store.CheckInResult{
 		Validity:   c.Presented.Judge(&h.Credential),
 		Generation: h.Credential.Generation,
@@ -100,10 +100,10 @@ func (h *Hot) CheckIn(c *store.CheckIn) (out store.CheckInResult, trace Trace, d
 		Interval:   h.interval,
 	}
 
-	trace = h.refused(out.Validity, c.At)
-	trace.Used[0] = c.Retiring && (accepted(out.Validity) || out.Validity == machinecred.Behind)
+	lazy = h.refused(out.Validity, c.At)
+	lazy.Used[0] = c.Retiring && (accepted(out.Validity) || out.Validity == machinecred.Behind)
 	if !accepted(out.Validity) {
-		return out, trace, true, nil
+		return out, lazy, true, nil
 	}
 
 	clones := h.clones
@@ -113,26 +113,26 @@ func (h *Hot) CheckIn(c *store.CheckIn) (out store.CheckInResult, trace Trace, d
 	if c.Short && !plain {
 		// Leave h.clones as it is. Otherwise, the full check-in would look like a repetition and reveal no clone.
 		out.NeedFull = true
-		return out, trace, true, nil
+		return out, lazy, true, nil
 	}
 
 	h.clones = clones
 	if !plain {
 		err = h.charge(machine.CostWrite, out.Validity, c.MinInterval, c.At)
-		trace.Heard = err != nil // a machine whose check-in is refused by the rate limit still counts as present
-		return out, trace, err != nil, err
+		lazy.Heard = err != nil // a machine whose check-in is refused by the rate limit still counts as present
+		return out, lazy, err != nil, err
 	}
 
 	out.Versions = machine.Versions{URL: int64(h.url), Trust: int64(h.trust)}
 	if !h.Sequence.Late(c.Mark.Instance, c.Mark.Seq) {
-		trace.recordCheckIn(out.Versions, &c.CheckIn)
+		lazy.recordCheckIn(out.Versions, &c.CheckIn)
 	}
 
-	return out, trace, true, nil
+	return out, lazy, true, nil
 }
 
 // refused records when a machine presented an old secret, or a secret instead of the required certificate.
-func (h *Hot) refused(validity machinecred.Validity, at time.Time) Trace {
+func (h *Hot) refused(validity machinecred.Validity, at time.Time) LazyWrite {
 	switch validity {
 	case machinecred.Behind:
 		h.behind = milli(at)
@@ -140,7 +140,7 @@ func (h *Hot) refused(validity machinecred.Validity, at time.Time) Trace {
 		h.barred = milli(at)
 	}
 	// Record a deleted machine's check-in too, so that its tombstone does not expire while it still sends check-ins.
-	return Trace{Heard: validity == machinecred.Revoked}
+	return LazyWrite{Heard: validity == machinecred.Revoked}
 }
 
 // charge charges an authenticated request to the machine's rate limit.

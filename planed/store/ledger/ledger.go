@@ -36,9 +36,9 @@ type Backend interface {
 	Update(ctx context.Context, f func(Tx) error) error
 	// UpdateMachine is like Update, but is meant for operations that usually write only one machine's row.
 	UpdateMachine(ctx context.Context, f func(Tx) error) error
-	// Visit lets f read and change a machine's Hot value, and records the Trace that f returns. For an unknown
-	// machine, f gets the zero value. f can run several times, but not after Visit has returned.
-	Visit(ctx context.Context, id string, at time.Time, f func(*Hot) Trace) error
+	// UpdateHot lets f read and change a machine's Hot value, and records the LazyWrite that f returns. For an unknown
+	// machine, f gets the zero value. f can run several times, but not after UpdateHot has returned.
+	UpdateHot(ctx context.Context, id string, at time.Time, f func(*Hot) LazyWrite) error
 	Epoch() machine.Epoch
 }
 
@@ -82,11 +82,11 @@ type Tx interface {
 
 	// AddMachine writes the row of a new machine, and its record in Installations.
 	AddMachine(r *machine.Row)
-	// PutMachine, Late and Note must be called for the row that Reader.Machine returned most recently. Late
+	// PutMachine, Late and WriteLazily must be called for the row that Reader.Machine returned most recently. Late
 	// reports whether a check-in arrived out of order (see machine.Sequence).
 	PutMachine(r *machine.Row)
 	Late(id string, mark wire.CheckHeader) bool
-	Note(id string, trace Trace, at time.Time)
+	WriteLazily(id string, lazy LazyWrite, at time.Time)
 	// CountDeletion records that a row became a tombstone.
 	CountDeletion()
 	// Owns reports whether a person owns a machine that is not deleted.

@@ -49,9 +49,9 @@ func (s *Ledger) ApplyCheckIn(ctx context.Context, c store.CheckIn, screened sto
 		}
 
 		if !checkIn.Late {
-			var trace Trace
-			trace.recordCheckIn(r.Versions, &checkIn)
-			t.Note(r.ID, trace, c.At)
+			var lazy LazyWrite
+			lazy.recordCheckIn(r.Versions, &checkIn)
+			t.WriteLazily(r.ID, lazy, c.At)
 		}
 
 		return did, t.Append(heard.Events...)
@@ -59,7 +59,7 @@ func (s *Ledger) ApplyCheckIn(ctx context.Context, c store.CheckIn, screened sto
 	if errors.Is(err, store.ErrStorage) || errors.Is(err, store.ErrBusy) {
 		// The transaction failed, but still try to record the time of the check-in. Otherwise the machine would look
 		// absent because of a fault in the plane (R19).
-		s.backend.Visit(ctx, c.Machine, c.At, func(*Hot) Trace { return Trace{Heard: true} })
+		s.backend.UpdateHot(ctx, c.Machine, c.At, func(*Hot) LazyWrite { return LazyWrite{Heard: true} })
 	}
 	if err != nil {
 		return screened, err
@@ -73,7 +73,7 @@ func (s *Ledger) ApplyCheckIn(ctx context.Context, c store.CheckIn, screened sto
 func (s *Ledger) screen(ctx context.Context, id string, at time.Time, judge func(*machinecred.Row) machinecred.Validity,
 	charge func(*Hot, machinecred.Validity) error) (validity machinecred.Validity, err error) {
 	var refusal error
-	err = s.backend.Visit(ctx, id, at, func(h *Hot) Trace {
+	err = s.backend.UpdateHot(ctx, id, at, func(h *Hot) LazyWrite {
 		if validity, refusal = judge(&h.Credential), nil; accepted(validity) {
 			refusal = charge(h, validity)
 		}

@@ -22,17 +22,17 @@ type backend struct{ *Store }
 
 // changes tracks what the ledger's operations have done in a transaction.
 type changes struct {
-	wrote bool          // the current operation has written
-	last  storedMachine // set by the latest call to tx.Machine
-	put   *machine.Row  // the row to write at commit; used only when the ledger lock is not held
-	notes []note
+	wrote      bool          // the current operation has written
+	last       storedMachine // set by the latest call to tx.Machine
+	put        *machine.Row  // the row to write at commit; used only when the ledger lock is not held
+	lazyWrites []queuedLazyWrite
 }
 
-// note holds the arguments of a call to ledger.Tx.Note.
-type note struct {
-	id    string
-	trace ledger.Trace
-	at    time.Time
+// queuedLazyWrite holds the arguments of a call to ledger.Tx.WriteLazily.
+type queuedLazyWrite struct {
+	id   string
+	lazy ledger.LazyWrite
+	at   time.Time
 }
 
 var (
@@ -80,7 +80,7 @@ func (b backend) UpdateMachine(ctx context.Context, f func(ledger.Tx) error) err
 			return errNeedsLock
 		}
 
-		b.uses.note(t.notes)
+		b.uses.addLazyWrites(t.lazyWrites)
 		return nil
 	})
 	if errors.Is(err, errNeedsLock) {
@@ -111,7 +111,7 @@ func (s *Store) commit(ctx context.Context, group []*job[func(*tx) error]) error
 		})
 	}
 	if err == nil {
-		s.uses.note(done.notes)
+		s.uses.addLazyWrites(done.lazyWrites)
 		s.status.saw(done.plane)
 	}
 
@@ -151,10 +151,10 @@ func (t *tx) write(sql string, in ...any) error {
 	return t.exec(sql, in...)
 }
 
-// Note queues writes that record which retiring material the machine used. It does not write the time of the
+// WriteLazily queues writes that record which retiring material the machine used. It does not write the time of the
 // check-in, because Store.CheckIn has already done so.
-func (t *tx) Note(id string, trace ledger.Trace, at time.Time) {
-	t.notes = append(t.notes, note{id, trace, at})
+func (t *tx) WriteLazily(id string, lazy ledger.LazyWrite, at time.Time) {
+	t.lazyWrites = append(t.lazyWrites, queuedLazyWrite{id, lazy, at})
 }
 
 func (t *tx) Get(table ledger.Table, key []byte) (value []byte) {

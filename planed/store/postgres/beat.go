@@ -25,16 +25,16 @@ const (
 // status is what a replica last learned about the database. It may be stale, so it is never used to deny access.
 type status struct {
 	sync.Mutex
-	epoch               epochRow
-	learned             time.Time // when the last heartbeat succeeded, on the real clock
-	clock               time.Time // Options.Now at that moment
-	policy              machine.Policy
-	serving             func() bool // see SetServing; nil means always
-	plane               planeRow
-	changed             chan struct{} // closed when plane.head changes
-	beat, visit, commit outcome
-	stats               store.Stats
-	sized               time.Time // when stats.SizeBytes was read
+	epoch                       epochRow
+	learned                     time.Time // when the last heartbeat succeeded, on the real clock
+	clock                       time.Time // Options.Now at that moment
+	policy                      machine.Policy
+	serving                     func() bool // see SetServing; nil means always
+	plane                       planeRow
+	changed                     chan struct{} // closed when plane.head changes
+	beat, lastHotUpdate, commit outcome
+	stats                       store.Stats
+	sized                       time.Time // when stats.SizeBytes was read
 }
 
 // outcome is the result of the most recent attempt to write a heartbeat, record check-ins or commit.
@@ -112,8 +112,8 @@ func (s *Store) beat(ctx context.Context) error {
 	st := &s.status
 	st.Lock()
 	policy, jumped := st.policy, st.jumped(s.opts.Now())
-	deaf := st.visit.recent() != nil || (st.serving != nil && !st.serving())
-	blocked := slices.ContainsFunc([]outcome{st.beat, st.visit, st.commit}, func(o outcome) bool { return hasCode(o.recent(), "57014") })
+	deaf := st.lastHotUpdate.recent() != nil || (st.serving != nil && !st.serving())
+	blocked := slices.ContainsFunc([]outcome{st.beat, st.lastHotUpdate, st.commit}, func(o outcome) bool { return hasCode(o.recent(), "57014") })
 	st.Unlock()
 
 	if blocked { // a statement ran out of time
@@ -187,7 +187,7 @@ func (s *Store) Epoch() machine.Epoch {
 func (s *Store) Ping(context.Context) error {
 	s.status.Lock()
 	defer s.status.Unlock()
-	return cmp.Or(s.status.beat.err, s.status.visit.recent())
+	return cmp.Or(s.status.beat.err, s.status.lastHotUpdate.recent())
 }
 
 // CountMachines implements store.Machines. Changes by other replicas become visible at the next heartbeat.

@@ -17,33 +17,33 @@ import (
 	"fleet.example/fleet/planed/store/ledger"
 )
 
-// visit holds the arguments of a call to ledger.Backend.Visit.
-type visit struct {
-	note
-	f func(*ledger.Hot) ledger.Trace
+// hotUpdate holds the arguments of a call to ledger.Backend.UpdateHot.
+type hotUpdate struct {
+	queuedLazyWrite
+	f func(*ledger.Hot) ledger.LazyWrite
 }
 
-// Visit ignores ctx, because f must not run after Visit has returned. The wait is still bounded, because the
+// UpdateHot ignores ctx, because f must not run after UpdateHot has returned. The wait is still bounded, because the
 // worker's database calls have timeouts.
-func (b backend) Visit(_ context.Context, id string, at time.Time, f func(*ledger.Hot) ledger.Trace) error {
+func (b backend) UpdateHot(_ context.Context, id string, at time.Time, f func(*ledger.Hot) ledger.LazyWrite) error {
 	if !wire.IsMachineID(id) {
 		f(new(ledger.Hot))
 		return nil
 	}
-	return b.visits.do(context.Background(), &visit{note{id: id, at: at}, f})
+	return b.hotUpdates.do(context.Background(), &hotUpdate{queuedLazyWrite{id: id, at: at}, f})
 }
 
 // CheckIn authenticates and records a check-in.
 func (s *Store) CheckIn(ctx context.Context, c store.CheckIn) (out store.CheckInResult, err error) {
 	var done bool
 	var refusal error
-	err = backend{s}.Visit(ctx, c.Machine, c.At, func(h *ledger.Hot) (trace ledger.Trace) {
-		if out, trace, done, refusal = h.CheckIn(&c); !done {
+	err = backend{s}.UpdateHot(ctx, c.Machine, c.At, func(h *ledger.Hot) (lazy ledger.LazyWrite) {
+		if out, lazy, done, refusal = h.CheckIn(&c); !done {
 			// Record the time of the check-in here rather than in ApplyCheckIn. Writing it there would lock a row that other
 			// check-ins need until ApplyCheckIn commits, and that commit can wait a long time for a standby server.
-			trace.Heard = !h.Sequence.Late(c.Mark.Instance, c.Mark.Seq)
+			lazy.Heard = !h.Sequence.Late(c.Mark.Instance, c.Mark.Seq)
 		}
-		return trace
+		return lazy
 	})
 	if err != nil || done {
 		return out, cmp.Or(err, refusal)
@@ -54,34 +54,34 @@ func (s *Store) CheckIn(ctx context.Context, c store.CheckIn) (out store.CheckIn
 
 // Known implements store.Machines. If the database fails, Known returns true, so that nobody is refused wrongly.
 func (s *Store) Known(id string, by machine.Proof) (known bool) {
-	err := backend{s}.Visit(context.Background(), id, time.Time{}, func(h *ledger.Hot) ledger.Trace {
+	err := backend{s}.UpdateHot(context.Background(), id, time.Time{}, func(h *ledger.Hot) ledger.LazyWrite {
 		known = by.Judge(&h.Credential) != machinecred.Unknown
-		return ledger.Trace{}
+		return ledger.LazyWrite{}
 	})
 	return known || err != nil
 }
 
-// visitAll runs a batch of queued Visit calls. It retries a call if another replica wrote the same row
+// runHotUpdates runs a batch of queued UpdateHot calls. It retries a call if another replica wrote the same row
 // concurrently.
-func (s *Store) visitAll(ctx context.Context, group []*job[*visit]) error {
-	slices.SortStableFunc(group, func(a, b *job[*visit]) int { return strings.Compare(a.work.id, b.work.id) })
+func (s *Store) runHotUpdates(ctx context.Context, group []*job[*hotUpdate]) error {
+	slices.SortStableFunc(group, func(a, b *job[*hotUpdate]) int { return strings.Compare(a.work.id, b.work.id) })
 	for n := 0; n < attempts && len(group) > 0; n++ {
 		var lost map[string]bool
 		err := s.run(ctx, checkInMode, func(t *tx) (err error) {
-			lost, err = t.visit(group)
+			lost, err = t.applyHotUpdates(group)
 			return err
 		})
 
-		if s.status.wrote(&s.status.visit, err); err != nil {
+		if s.status.wrote(&s.status.lastHotUpdate, err); err != nil {
 			return err
 		}
 
-		var again []*job[*visit]
+		var again []*job[*hotUpdate]
 		for _, j := range group {
 			if j.err = nil; lost[j.work.id] {
 				j.err, again = store.ErrBusy, append(again, j)
 			} else {
-				s.uses.note([]note{j.work.note})
+				s.uses.addLazyWrites([]queuedLazyWrite{j.work.queuedLazyWrite})
 			}
 		}
 
@@ -91,7 +91,7 @@ func (s *Store) visitAll(ctx context.Context, group []*job[*visit]) error {
 	return nil
 }
 
-// hotRow holds one machine's state while tx.visit runs.
+// hotRow holds one machine's state while tx.applyHotUpdates runs.
 type hotRow struct {
 	ledger.Hot
 	turn, heard int64
@@ -103,9 +103,9 @@ type hotRow struct {
 // using the cached plan after they have grown.
 const byIndex = `SELECT set_config('enable_seqscan', 'off', true)`
 
-// visit runs a group of visits, which must be sorted by machine ID, and writes the rows that changed. It returns
+// applyHotUpdates runs a group of updates, which must be sorted by machine ID, and writes the rows that changed. It returns
 // the IDs of the machines whose results must be discarded because of a conflict or a damaged row.
-func (t *tx) visit(group []*job[*visit]) (lost map[string]bool, err error) {
+func (t *tx) applyHotUpdates(group []*job[*hotUpdate]) (lost map[string]bool, err error) {
 	ids := make([][]byte, 0, len(group))
 	for i, j := range group {
 		if i == 0 || j.work.id != group[i-1].work.id {
@@ -140,7 +140,7 @@ func (t *tx) visit(group []*job[*visit]) (lost map[string]bool, err error) {
 		if v.id != string(ids[i]) {
 			i++
 		}
-		if v.trace = v.f(&rows[i].Hot); v.trace.Heard {
+		if v.lazy = v.f(&rows[i].Hot); v.lazy.Heard {
 			rows[i].heard, rows[i].touched = micros(v.at), true
 		}
 	}

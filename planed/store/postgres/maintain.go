@@ -44,7 +44,7 @@ func (s *Store) Stats() store.Stats {
 
 	st.stats, st.sized = n, sized
 	n.Queued, n.LastFlush = len(s.updates.jobs), timeOf(st.epoch.alive)
-	if err := cmp.Or(err, st.visit.recent(), st.commit.recent()); err != nil {
+	if err := cmp.Or(err, st.lastHotUpdate.recent(), st.commit.recent()); err != nil {
 		n.WriteError = err.Error()
 	}
 

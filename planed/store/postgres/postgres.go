@@ -57,13 +57,13 @@ type Store struct {
 
 	forMachines, forScans chan struct{} // see poolFor
 
-	visits   *jobQueue[*visit]
-	updates  *jobQueue[func(*tx) error]
-	requests *jobQueue[*enroll.Waiting]
-	again    *jobQueue[*enroll.Waiting] // requests for readmission, which need no gate token and must not delay the others
-	networks networks
-	uses     uses
-	status   status
+	hotUpdates *jobQueue[*hotUpdate]
+	updates    *jobQueue[func(*tx) error]
+	requests   *jobQueue[*enroll.Waiting]
+	again      *jobQueue[*enroll.Waiting] // requests for readmission, which need no gate token and must not delay the others
+	networks   networks
+	uses       uses
+	status     status
 
 	stop    context.CancelFunc
 	workers sync.WaitGroup
@@ -127,7 +127,7 @@ func Open(ctx context.Context, dsn secret.Text, opts Options) (*Store, error) {
 	work, stop := context.WithCancel(context.Background())
 	s.stop = stop
 	gatherDelay := cmp.Or(opts.gatherFor, 20*time.Millisecond)
-	s.visits = startJobQueue(work, &s.workers, pace{queue: 8192, group: 256, gatherDelay: gatherDelay}, s.visitAll)
+	s.hotUpdates = startJobQueue(work, &s.workers, pace{queue: 8192, group: 256, gatherDelay: gatherDelay}, s.runHotUpdates)
 	s.updates = startJobQueue(work, &s.workers, pace{queue: 1024, group: 32}, s.commit)
 	s.requests = startJobQueue(work, &s.workers, pace{queue: 256, group: 8, gatherDelay: gatherDelay, strict: true}, s.enrollAll)
 	s.again = startJobQueue(work, &s.workers, pace{queue: 256, group: 8, gatherDelay: 2 * gatherDelay, strict: true}, s.enrollAll)

@@ -39,9 +39,9 @@ func (u *uses) add(k user, n int64, at time.Time) {
 	u.by[k] = machine.Uses{Count: old.Count + n, Last: timeOf(max(micros(at), micros(old.Last)))}
 }
 
-func (u *uses) note(notes []note) {
+func (u *uses) addLazyWrites(notes []queuedLazyWrite) {
 	for _, n := range notes {
-		for i, used := range n.trace.Used {
+		for i, used := range n.lazy.Used {
 			if used {
 				u.add(user{kind: ledger.Kinds[i], who: n.id}, 1, n.at)
 			}
