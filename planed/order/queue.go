@@ -28,16 +28,16 @@ type Entry struct {
 	Hidden          bool // the stored entry makes a planed without batches skip the order
 
 	// The remaining fields are not encoded. The store sets them from the order's Extra and from its batch.
-	Extra         Extra
-	Gate          string // see Batch.Gate
-	Closed        bool   // the batch is closed
-	Small         bool   // see Batch.Small
-	FreesSlotSoon bool   // see Batch.FreesSlotSoon
-	Pollers       int    // see Batch.Pollers
-	Merit         Merit  // see Batch.Merit
-	Unhealthy     bool   // the order HeedsHealth, and releasestate.Health holds its version
-	Outdated      bool   // see ConflictsWith
-	RolledBack    bool   // see HeldByRollback
+	Extra           Extra
+	Gate            string          // see Batch.Gate
+	Closed          bool            // the batch is closed
+	Small           bool            // see Batch.Small
+	FreesSlotSoon   bool            // see Batch.FreesSlotSoon
+	Pollers         int             // see Batch.Pollers
+	VersionEstimate VersionEstimate // see Batch.VersionEstimate
+	Unhealthy       bool            // the order HeedsHealth, and releasestate.Health holds its version
+	Outdated        bool            // see ConflictsWith
+	RolledBack      bool            // see HeldByRollback
 	// Arrange sets the last three fields.
 	AwaitsEarlier bool   // see keepFirstSequence
 	Replaced      bool   // the order must be cancelled for a later version

@@ -215,28 +215,28 @@ func (e *Entry) isRoutine() bool {
 	return !e.Claimed && spreadsVersion && t.Basis != nil && !t.Basis.Urgent
 }
 
-// Merit is the plane's own estimate of whether a batch's version is good. Workstations do not rely on it: they decide
+// VersionEstimate is the plane's own estimate of whether a batch's version is good. Workstations do not rely on it: they decide
 // from signed results.
-type Merit int
+type VersionEstimate int
 
-// Values of Merit.
+// Values of VersionEstimate.
 const (
-	Unproven Merit = iota
-	OnTrial        // canaries are with their machines
-	Good
+	VersionUnproven VersionEstimate = iota
+	VersionOnTrial                  // canaries are with their machines
+	VersionGood
 )
 
-// Merit returns the merit of a batch that the store has reviewed.
-func (b *Batch) Merit() Merit {
+// VersionEstimate returns the estimate for a batch that the store has reviewed.
+func (b *Batch) VersionEstimate() VersionEstimate {
 	switch {
 	case b.Release == nil, b.Closed != "":
-		return Unproven
+		return VersionUnproven
 	case b.CatchesUp, b.Worked && !b.inCanaries():
-		return Good
+		return VersionGood
 	case len(b.ClaimedOrders)+len(b.Holds) > 0:
-		return OnTrial
+		return VersionOnTrial
 	}
-	return Unproven
+	return VersionUnproven
 }
 
 // Revokes reports whether the batch published a version that succeeded somewhere, and so may have counted as good, but
@@ -326,7 +326,7 @@ func supersede(orders []*Entry, now time.Time) {
 		repairsFirst := e.Extra.Repeats && !e.early(now) && mark.Number >= max(ranked.due, mine.due)
 		if !e.Claimed && !repairsFirst && mark.Number < max(ranked.highest, mine.highest) {
 			e.Gate = wire.OrderWaitsRelease
-			e.Replaced = ranked.suffice || mine.suffice || (e.Merit == Unproven && !mark.Removes())
+			e.Replaced = ranked.suffice || mine.suffice || (e.VersionEstimate == VersionUnproven && !mark.Removes())
 		}
 		if e.Extra.Rank == RankOther {
 			own[e.Submitter] = mine.with(e, now)
@@ -348,7 +348,7 @@ func (l laterOrders) with(e *Entry, now time.Time) laterOrders {
 	if !e.early(now) && !e.superseded() {
 		l.due = max(l.due, mark.Number)
 	}
-	return laterOrders{max(l.highest, mark.Number), l.due, l.suffice || mark.Removes() || (e.superseded() && e.Merit == Good)}
+	return laterOrders{max(l.highest, mark.Number), l.due, l.suffice || mark.Removes() || (e.superseded() && e.VersionEstimate == VersionGood)}
 }
 
 // sortByReleaseAge sorts each group of consecutive waiting release orders, so that older releases come first.

@@ -161,14 +161,14 @@ func (o *Order) Sees(by machine.By) bool {
 		(!by.Limited && isPerson(by, o.Owner, Later(o.SubmittedAt, o.Extra.OwnedAt)))
 }
 
-// Signs says which of two users who want the same order ID have a key that the machine trusts: the one whose order has
+// TrustedSubmitters says which of two users who want the same order ID have a key that the machine trusts: the one whose order has
 // the ID, and the one submitting a new order.
-type Signs struct{ Holder, Newcomer bool }
+type TrustedSubmitters struct{ Holder, Newcomer bool }
 
 // Yields reports whether the order must give up its ID to another user's new order. Any user can submit an order for
 // any machine, even one that will refuse it. Without this rule, they could take the IDs that the machine's real signers
 // need.
-func (o *Order) Yields(by machine.By, signs Signs, now time.Time) bool {
+func (o *Order) Yields(by machine.By, trusted TrustedSubmitters, now time.Time) bool {
 	if o.SubmittedBy(by) || !o.StartedAt.IsZero() {
 		return false
 	}
@@ -177,9 +177,9 @@ func (o *Order) Yields(by machine.By, signs Signs, now time.Time) bool {
 	case wire.OrderRefused:
 		return true
 	case wire.OrderCancelled, wire.OrderExpired:
-		return o.Claims == 0 || !signs.Holder // the machine may have started a signer's order that it has claimed
+		return o.Claims == 0 || !trusted.Holder // the machine may have started a signer's order that it has claimed
 	case wire.OrderWaiting:
-		return !signs.Holder && (signs.Newcomer || o.Sees(by))
+		return !trusted.Holder && (trusted.Newcomer || o.Sees(by))
 	}
 
 	return false

@@ -245,7 +245,7 @@ func (b *batchCache) pacedQueue(machine string, now time.Time) ([]order.Entry, e
 
 		e.Small = batch.Small()
 		e.FreesSlotSoon = batch.FreesSlotSoon(now)
-		e.Merit = batch.Merit()
+		e.VersionEstimate = batch.VersionEstimate()
 		e.Pollers = batch.Pollers()
 
 		e.Closed = batch.Closed != ""

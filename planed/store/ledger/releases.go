@@ -110,7 +110,7 @@ func (t *tx) makeRoomForRelease(managed bool) (hasRoom bool, err error) {
 
 // judgeRelease tells the release of a batch that is about to be written whether the batch is good, if that has changed.
 func (t *tx) judgeRelease(b *order.Batch) error {
-	good := b.Merit() == order.Good
+	good := b.VersionEstimate() == order.VersionGood
 	if good == b.Listed {
 		return nil
 	}

@@ -221,17 +221,17 @@ func (n *submission) yields(holder *order.Order, r *machine.Row) (bool, error) {
 		return false, nil
 	}
 
-	var signs order.Signs
+	var trusted order.TrustedSubmitters
 	for _, fingerprint := range r.Reported.Signers {
 		key, _, err := get[keyRecord](n.t, Keys, fingerprint)
 		if err != nil {
 			return false, err
 		}
-		signs.Holder = signs.Holder || (key.Person == holder.Submitter && holder.Submitter != n.by.Person)
-		signs.Newcomer = signs.Newcomer || key.Person == n.by.Person
+		trusted.Holder = trusted.Holder || (key.Person == holder.Submitter && holder.Submitter != n.by.Person)
+		trusted.Newcomer = trusted.Newcomer || key.Person == n.by.Person
 	}
 
-	return holder.Yields(n.by, signs, n.now), nil
+	return holder.Yields(n.by, trusted, n.now), nil
 }
 
 // closed reports whether the orders of this submission are stored as cancelled.
