@@ -26,14 +26,14 @@ const (
 // pace decides when the next check-in is due. It holds the interval from the last
 // answer and the number of failed check-ins since then.
 type pace struct {
-	interval  time.Duration
-	told      time.Duration // the check-in interval that the plane last requested; 0 before its first answer
-	floor     time.Duration
-	testFloor time.Duration
-	failures  int
-	scattered bool           // the current wait was chosen at random, up to a whole interval
-	kicked    bool           // Loop.Kick has cut the wait short
-	rand      func() float64 // returns a random number in [0, 1)
+	interval             time.Duration
+	lastReceivedInterval time.Duration // the check-in interval that the plane last requested; 0 before its first answer
+	floor                time.Duration
+	testFloor            time.Duration
+	failures             int
+	scattered            bool           // the current wait was chosen at random, up to a whole interval
+	kicked               bool           // Loop.Kick has cut the wait short
+	rand                 func() float64 // returns a random number in [0, 1)
 }
 
 func newPace() pace {
@@ -59,12 +59,12 @@ func (p *pace) answered(a *wire.CheckAnswer, lab bool) time.Duration {
 	}
 
 	p.interval = min(max(p.interval, p.floor), wire.MaxCheckInInterval)
-	grown := p.testFloor == 0 && p.interval > p.told*5/4
+	grown := p.testFloor == 0 && p.interval > p.lastReceivedInterval*5/4
 
 	// If Kick cut a random wait short, choose a random wait again. Machines that boot together finish their
 	// probes and call Kick at the same time, so their check-ins are still in step.
 	p.scattered = p.failures > 0 || grown || (p.scattered && p.kicked)
-	p.failures, p.kicked, p.told = 0, false, p.interval
+	p.failures, p.kicked, p.lastReceivedInterval = 0, false, p.interval
 	if p.scattered {
 		return p.spread(p.floor, p.floor+p.interval)
 	}

@@ -11,7 +11,7 @@ import (
 // Tests then know when that check-in is due.
 func initSteady(l *Loop) {
 	l.Init()
-	l.pace.told = wire.MaxCheckInInterval
+	l.pace.lastReceivedInterval = wire.MaxCheckInInterval
 }
 
 func TestCheckInsSpreadAfterStartAndLongerInterval(t *testing.T) { // R19

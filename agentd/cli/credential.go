@@ -42,9 +42,9 @@ func (opts *credentialInstallOptions) run(ctx context.Context, c *command.Call, 
 
 	// Tell a running agent to use the credential at once. If none is running, agentd reads the
 	// credential when it starts.
-	told := newLocal(d.Runtime).call(ctx, "POST", wire.PathReload, nil, nil) == nil
+	notified := newLocal(d.Runtime).call(ctx, "POST", wire.PathReload, nil, nil) == nil
 	if c.WantsJSON() {
-		return c.Print(installedDoc{schemaInstalled, doc.Machine, doc.Generation, outcome, told})
+		return c.Print(installedDoc{schemaInstalled, doc.Machine, doc.Generation, outcome, notified})
 	}
 
 	sentence := map[string]string{
@@ -75,5 +75,5 @@ type installedDoc struct {
 	Machine    string `json:"machine"`
 	Generation int64  `json:"generation"`
 	Status     string `json:"status"`
-	Told       bool   `json:"agent_told"`
+	AgentTold  bool   `json:"agent_told"`
 }

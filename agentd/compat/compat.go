@@ -38,8 +38,8 @@ type DeafPlane struct{ until time.Time }
 // deafFor is how long a plane is taken not to have been updated.
 const deafFor = time.Hour
 
-// Heard notes wire.OrderOffer.Batches of the plane's latest answer.
-func (p *DeafPlane) Heard(batches bool) {
+// RecordOffer notes wire.OrderOffer.Batches of the plane's latest answer.
+func (p *DeafPlane) RecordOffer(batches bool) {
 	p.until = time.Time{}
 	if !batches {
 		p.until = time.Now().Add(deafFor)

@@ -74,7 +74,7 @@ func (p *orderPlane) send(offers ...wire.OrderOffer) {
 	p.queue, p.OrdersWaiting = append(p.queue, offers...), true
 }
 
-func (p *orderPlane) heard(report string) bool {
+func (p *orderPlane) hasReceived(report string) bool {
 	p.Lock()
 	defer p.Unlock()
 	return slices.Contains(p.reports, report)
@@ -165,13 +165,13 @@ func TestOrderRunsAsSession(t *testing.T) { // R36, R38
 	)
 
 	m.waitFor("the ends of the orders", func() bool {
-		return p.heard("input done 3") && p.heard("slow done timed_out 137") && p.heard("nowhere refused workspace_missing")
+		return p.hasReceived("input done 3") && p.hasReceived("slow done timed_out 137") && p.hasReceived("nowhere refused workspace_missing")
 	})
 	p.send(m.signed(p, a, key, "lost", "sleep 1000", nil))
-	m.waitFor("the start of the last order", func() bool { return p.heard("lost running") })
+	m.waitFor("the start of the last order", func() bool { return p.hasReceived("lost running") })
 	m.awaitSessionOf(t, "lost")
 	m.killSessionHosts()
-	m.waitFor("the loss of its session", func() bool { return p.heard("lost interrupted") })
+	m.waitFor("the loss of its session", func() bool { return p.hasReceived("lost interrupted") })
 
 	all, err := m.client().Sessions(ctx(t))
 	if err != nil {
@@ -242,18 +242,18 @@ func TestHostilePlaneStartsOnlyWhatWasSigned(t *testing.T) { // R37, R38
 	p.send(altered, renamed, good, good)
 	m.waitFor("the answers of the machine", func() bool {
 		for code, offer := range hostile {
-			if !p.heard(offer.ID + " refused " + code) {
+			if !p.hasReceived(offer.ID + " refused " + code) {
 				return false
 			}
 		}
-		return p.heard("altered refused order_unreadable") && p.heard("renamed refused order_unreadable") && p.heard("good done 0")
+		return p.hasReceived("altered refused order_unreadable") && p.hasReceived("renamed refused order_unreadable") && p.hasReceived("good done 0")
 	})
 
 	m.kill()
 	p.forget()
 	m.start()
 	p.send(good)
-	m.waitFor("the same result as before", func() bool { return p.heard("good done 0") })
+	m.waitFor("the same result as before", func() bool { return p.hasReceived("good done 0") })
 
 	m.kill()
 	if err := os.Remove(m.data + "/orders"); err != nil {
@@ -262,7 +262,7 @@ func TestHostilePlaneStartsOnlyWhatWasSigned(t *testing.T) { // R37, R38
 	p.forget()
 	m.start()
 	p.send(good)
-	m.waitFor("the refusal without a journal", func() bool { return p.heard("good refused order_unreadable") })
+	m.waitFor("the refusal without a journal", func() bool { return p.hasReceived("good refused order_unreadable") })
 	if b, err := os.ReadFile(ran); err != nil || string(b) != "good\n" {
 		t.Errorf("these orders ran: %q, %v", b, err)
 	}
@@ -276,7 +276,7 @@ func TestMachineThatWasToldRefusesCancelledOrder(t *testing.T) { // R48
 		t.Fatal(err)
 	}
 	p.send(cancelled)
-	m.waitFor("the refusal", func() bool { return p.heard("late refused stopped") })
+	m.waitFor("the refusal", func() bool { return p.hasReceived("late refused stopped") })
 }
 
 func (p *orderPlane) forget() {
@@ -305,13 +305,13 @@ func TestNothingRunsBesideOrderThatMustRunAlone(t *testing.T) { // R38
 	stop := m.root + "/stop"
 	alone := m.signed(p, a, key, "upgrade", "until [ -e "+stop+" ]; do sleep 0.05; done; exit 4", func(o *wire.Order) { o.Alone = true })
 	p.send(alone)
-	m.waitFor("the order to be given back", func() bool { return p.heard("upgrade waiting order_alone") })
+	m.waitFor("the order to be given back", func() bool { return p.hasReceived("upgrade waiting order_alone") })
 	if _, err := m.client().Signal(ctx(t), s.ID, "KILL"); err != nil {
 		t.Fatal(err)
 	}
 	m.waitForStatus("the end of the session", func(s wire.AgentStatus) bool { return s.Sessions == 0 })
 	p.send(alone)
-	m.waitFor("the start of the order", func() bool { return p.heard("upgrade running") })
+	m.waitFor("the start of the order", func() bool { return p.hasReceived("upgrade running") })
 	m.awaitSessionOf(t, "upgrade")
 
 	// The order continues after agentd was killed, and must still run alone.
@@ -324,7 +324,7 @@ func TestNothingRunsBesideOrderThatMustRunAlone(t *testing.T) { // R38
 	if err := os.WriteFile(stop, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	m.waitFor("the end of the order", func() bool { return p.heard("upgrade done 4") })
+	m.waitFor("the end of the order", func() bool { return p.hasReceived("upgrade done 4") })
 	if _, err := m.client().Create(ctx(t), wire.SessionRequest{Argv: []string{"true"}}); err != nil {
 		t.Error(err)
 	}

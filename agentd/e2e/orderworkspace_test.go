@@ -32,5 +32,5 @@ func TestOrderForCheckoutWithOtherOriginIsRefusedAsFailed(t *testing.T) {
 
 	git(filepath.Join(ws.Path, ws.Repos[0].Dir), "remote", "set-url", "origin", t.TempDir())
 	p.send(m.signed(p, m.orderAudienceKey(), key, "build", "true", func(o *wire.Order) { o.Workspace = "task" }))
-	m.waitFor("the refusal of the order", func() bool { return p.heard("build refused workspace_failed") })
+	m.waitFor("the refusal of the order", func() bool { return p.hasReceived("build refused workspace_failed") })
 }

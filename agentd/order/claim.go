@@ -88,11 +88,11 @@ func (r *Runner) mayClaim() bool {
 	_, shifted := r.dayShift()
 	r.mu.Lock()
 	wanted := shifted || r.announced.Load() || !time.Now().Before(r.askAt)
-	told := r.toldHolds
+	lastSentHolds := r.lastSentHolds
 	oldPlane := r.deafPlane.Likely()
 	r.mu.Unlock()
 
-	if !wanted && told == "" {
+	if !wanted && lastSentHolds == "" {
 		return false
 	}
 
@@ -100,11 +100,11 @@ func (r *Runner) mayClaim() bool {
 	case holds == "":
 		return true
 	case wire.IsVendorCode(holds):
-		return wanted || holds != told
+		return wanted || holds != lastSentHolds
 	case oldPlane, holds == wire.OrderNotProbed && time.Since(r.began) < probesTake:
 		return false
 	default:
-		return wanted || holds != told
+		return wanted || holds != lastSentHolds
 	}
 }
 
@@ -149,9 +149,9 @@ func (r *Runner) claim(ctx context.Context, p Plane) error {
 
 	r.mu.Lock()
 	r.askAt = time.Now().Add(askAfter(offer))
-	r.toldHolds = holds
-	r.toldShift = shift
-	r.deafPlane.Heard(offer.Batches)
+	r.lastSentHolds = holds
+	r.lastSentDayShift = shift
+	r.deafPlane.RecordOffer(offer.Batches)
 	r.mu.Unlock()
 
 	r.takeStops(ctx, offer.Stops)

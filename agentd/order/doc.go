@@ -39,7 +39,7 @@
 // # A journal that does not last
 //
 // A disk can lose the journal's changes at each boot, and a read-only disk takes none. The plane never hands out an
-// order whose start it has heard of, so the machine reports each start between the write and the creation of the session.
+// order whose start it knows of, so the machine reports each start between the write and the creation of the session.
 // A command that reboots at once therefore cannot overtake the report. If the machine knows that its record will not
 // last, the order starts only after the plane has confirmed the report. On such a disk, invariant 2 depends on an honest
 // plane. On a read-only disk, only repairs start. On a full disk, a repair is recorded with the help of package reserve, and

@@ -9,23 +9,23 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// startWatcher is a plane that looks at the machine when it hears of a start.
+// startWatcher is a plane that inspects the machine when it learns of a start.
 type startWatcher struct {
 	*recorder
-	heard func() error
+	onStart func() error
 }
 
 func (p startWatcher) ReportOrder(ctx context.Context, id string, r wire.OrderReport) (*wire.OrderLease, error) {
 	if r.State == wire.OrderRunning {
-		if err := p.heard(); err != nil {
+		if err := p.onStart(); err != nil {
 			return nil, err
 		}
 	}
 	return p.recorder.ReportOrder(ctx, id, r)
 }
 
-func (b bench) onStartReport(heard func() error) {
-	b.r.Dial = func() (Plane, error) { return startWatcher{b.plane, heard}, nil }
+func (b bench) onStartReport(onStart func() error) {
+	b.r.Dial = func() (Plane, error) { return startWatcher{b.plane, onStart}, nil }
 }
 
 func TestStartIsReportedBeforeSessionExists(t *testing.T) { // R38

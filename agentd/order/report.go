@@ -107,7 +107,7 @@ func (r *Runner) reportRunning(ctx context.Context, p Plane, n Name) error {
 	}
 
 	r.mu.Lock()
-	_, told := r.renewAt[n]
+	_, alreadySent := r.renewAt[n]
 	report := wire.OrderReport{State: wire.OrderRunning, Phase: r.progress[n].phase, Download: r.progress[n].reportedDownload()}
 	if r.progress[n].survivors {
 		report.Code = wire.OrderSurvivors
@@ -116,7 +116,7 @@ func (r *Runner) reportRunning(ctx context.Context, p Plane, n Name) error {
 
 	var lease *wire.OrderLease
 	var err error
-	if told {
+	if alreadySent {
 		lease, err = p.RenewOrder(ctx, n.ID)
 	} else {
 		lease, err = p.ReportOrder(ctx, n.ID, report)

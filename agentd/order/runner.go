@@ -127,21 +127,21 @@ type Runner struct {
 	reached   atomic.Bool   // the plane has accepted a check-in since the last failed request began
 	announced atomic.Bool   // the plane may have an order for this machine
 
-	mu            sync.Mutex
-	askAt         time.Time            // when to ask for orders even if the plane has announced none; zero means now
-	starting      map[Name]start       // claimed orders that are not in the journal yet
-	answers       []answer             // reports about orders that did not start
-	renewAt       map[Name]time.Time   // when to renew the claims of running orders
-	progress      map[Name]progress    // what the reports about running orders say
-	downloadNoted time.Time            // see noteDownload
-	stops         map[Name]pendingStop // verified stops that are not carried out yet
-	receipts      []wire.StopReceipt   // for the next claim
-	toldHolds     string               // wire.OrderClaim.Holds of the last claim
-	toldShift     time.Duration        // likewise for DayShiftS
-	deafPlane     compat.DeafPlane
-	checkInTimer  *time.Timer // calls CheckIn; nil until the plane has asked for that
-	steps         stepCount
-	logged        map[string]string // for each log message, the error that was logged last
+	mu               sync.Mutex
+	askAt            time.Time            // when to ask for orders even if the plane has announced none; zero means now
+	starting         map[Name]start       // claimed orders that are not in the journal yet
+	answers          []answer             // reports about orders that did not start
+	renewAt          map[Name]time.Time   // when to renew the claims of running orders
+	progress         map[Name]progress    // what the reports about running orders say
+	downloadNoted    time.Time            // see noteDownload
+	stops            map[Name]pendingStop // verified stops that are not carried out yet
+	receipts         []wire.StopReceipt   // for the next claim
+	lastSentHolds    string               // wire.OrderClaim.Holds of the last claim
+	lastSentDayShift time.Duration        // likewise for DayShiftS
+	deafPlane        compat.DeafPlane
+	checkInTimer     *time.Timer // calls CheckIn; nil until the plane has asked for that
+	steps            stepCount
+	logged           map[string]string // for each log message, the error that was logged last
 }
 
 // start is an order that is being started.

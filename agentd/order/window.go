@@ -30,8 +30,8 @@ func (r *Runner) dayShift() (shift time.Duration, changed bool) {
 	shift = (now.Machine.Sub(now.Plane).Round(time.Second) + time.Duration(zone)*time.Second) % (7 * 24 * time.Hour)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if (shift - r.toldShift).Abs() < clockMatters {
-		return r.toldShift, false
+	if (shift - r.lastSentDayShift).Abs() < clockMatters {
+		return r.lastSentDayShift, false
 	}
 	return shift, true
 }

@@ -71,14 +71,14 @@ type Keeper struct {
 	logged    string                    // the last output that logOutput logged, without its numbers; likewise
 	stored    map[string][]wire.Blocker // the content of storedFile; likewise
 
-	mu       sync.Mutex
-	probed   bool // the probes have run at least once, with or without success
-	told     bool // Changed has been called since the probes first ran
-	byProbe  map[string][]wire.Blocker
-	own      []wire.Blocker
-	ownCodes []string // every blocker code that Own has returned; used only until the probes have run
-	failures failures
-	blockers []wire.Blocker
+	mu          sync.Mutex
+	probed      bool // the probes have run at least once, with or without success
+	hasNotified bool // Changed has been called since the probes first ran
+	byProbe     map[string][]wire.Blocker
+	own         []wire.Blocker
+	ownCodes    []string // every blocker code that Own has returned; used only until the probes have run
+	failures    failures
+	blockers    []wire.Blocker
 }
 
 // Init must be called before any other method.
@@ -284,8 +284,8 @@ func (k *Keeper) mergeBlockers() {
 		same = blockers[i].Code == k.blockers[i].Code && blockers[i].Severity == k.blockers[i].Severity
 	}
 
-	first := k.probed && !k.told // going from "unknown" to "no blockers" is also a change
-	k.told = k.probed
+	first := k.probed && !k.hasNotified // going from "unknown" to "no blockers" is also a change
+	k.hasNotified = k.probed
 	k.blockers = blockers
 	k.mu.Unlock()
 

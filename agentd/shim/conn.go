@@ -267,7 +267,7 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 	absence := time.AfterFunc(awayAfter, func() { c.setAway(true) })
 	defer absence.Stop()
 
-	heardAt := time.Now()
+	lastReceivedAt := time.Now()
 	for {
 		t, p, err := r.Next()
 		if err != nil {
@@ -278,12 +278,12 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 			return nil
 		}
 
-		if c.sleptThroughOutput(heardAt) {
+		if c.sleptThroughOutput(lastReceivedAt) {
 			c.dropped.Store(true)
 			return nil // the client reconnects, and decides whether to resend its keys
 		}
 
-		heardAt = time.Now()
+		lastReceivedAt = time.Now()
 		silence.Reset(reconnectWindow)
 		c.setSilent(false)
 		absence.Reset(awayAfter)
@@ -341,10 +341,10 @@ func (c *conn) receive(r *frame.Reader, w *writer) error {
 
 // sleptThroughOutput reports whether a user's terminal has been gone for longer than any stall, while the program printed.
 // Keys from such a connection can arrive long after the client has given it up.
-func (c *conn) sleptThroughOutput(heardAt time.Time) bool {
+func (c *conn) sleptThroughOutput(lastReceivedAt time.Time) bool {
 	isWindow := c.s.terminal != nil && c.request.Terminal && c.request.Writer != ""
-	isOverdue := c.request.Confirms && time.Since(heardAt) > frame.Heartbeat+frame.MaxStall
-	return isWindow && isOverdue && c.s.lastOutput.Load() > heardAt.UnixNano() && !c.s.hasExited()
+	isOverdue := c.request.Confirms && time.Since(lastReceivedAt) > frame.Heartbeat+frame.MaxStall
+	return isWindow && isOverdue && c.s.lastOutput.Load() > lastReceivedAt.UnixNano() && !c.s.hasExited()
 }
 
 // recordAck records that the client has the output below an offset.

@@ -73,9 +73,9 @@ func (s Step) Run(ctx context.Context, program string, cmd *exec.Cmd) Result {
 	defer context.AfterFunc(ctx, func() { stop.Close() })()
 
 	cmd.Wait()
-	var told Result
-	if json.NewDecoder(result).Decode(&told) == nil {
-		return told
+	var reported Result
+	if json.NewDecoder(result).Decode(&reported) == nil {
+		return reported
 	}
 
 	if r, found := s.Result(); found { // the process was killed between the two

@@ -6,7 +6,7 @@ import (
 )
 
 // These scripts run on whatever agent a machine has when they arrive, which a rollback may have changed
-// since the plane last heard of it. They tell an agent of 1edeeb83 by the exit code 2, with which it refuses the flag
+// since the plane last got its report. They tell an agent of 1edeeb83 by the exit code 2, with which it refuses the flag
 // --number before it changes anything.
 
 // RemoveSignersScript removes signers from the agent in $data. Its arguments are the flag --number and the

@@ -70,10 +70,12 @@ func TestLateServiceManagerGetsNoNewMachines(t *testing.T) { // R41
 // listener is a TransportHost that passes on the output of a ProxyCommand.
 type listener struct {
 	sdk.NoTransportHost
-	heard chan string
+	received chan string
 }
 
-func (l listener) Output(_ context.Context, data []byte) { l.heard <- strings.TrimSpace(string(data)) }
+func (l listener) Output(_ context.Context, data []byte) {
+	l.received <- strings.TrimSpace(string(data))
+}
 
 // program is a connection to a ProxyCommand that echoes its input, and does not end with that input.
 type program struct {
@@ -84,7 +86,7 @@ type program struct {
 
 func dialProgram(t *testing.T, pool *plugin.Pool) program {
 	t.Helper()
-	ctx, th := timeoutContext(t, time.Minute), listener{heard: make(chan string, 8)}
+	ctx, th := timeoutContext(t, time.Minute), listener{received: make(chan string, 8)}
 	transport, err := pool.Transport(ctx, "proxycommand", th)
 	if err != nil {
 		t.Fatal(err)
@@ -100,7 +102,7 @@ func dialProgram(t *testing.T, pool *plugin.Pool) program {
 	t.Cleanup(func() { conn.Close() })
 
 	select {
-	case pid := <-th.heard:
+	case pid := <-th.received:
 		return program{conn, transport, pid}
 	case <-ctx.Done():
 		t.Fatal("the program's output did not reach its own connection")

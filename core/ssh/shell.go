@@ -22,13 +22,13 @@ import (
 
 // shell is a POSIX sh on the host. It reads length-prefixed scripts and runs them one after the other.
 type shell struct {
-	session *ssh.Session
-	in      io.WriteCloser
-	out     *bufio.Reader
-	stderr  tail
-	heard   tail // standard output before the shell is ready
-	ready   atomic.Bool
-	late    atomic.Bool // the shell was not ready in time
+	session       *ssh.Session
+	in            io.WriteCloser
+	out           *bufio.Reader
+	stderr        tail
+	startupOutput tail // standard output before the shell is ready
+	ready         atomic.Bool
+	late          atomic.Bool // the shell was not ready in time
 	// Standard output passes through this pipe. newShell creates it, because close can run at the same time as start.
 	cut     *io.PipeReader
 	feed    *io.PipeWriter
@@ -138,7 +138,7 @@ func newShell(session *ssh.Session, gone func()) *shell {
 	sh := &shell{session: session, gone: gone}
 	sh.cut, sh.feed = io.Pipe()
 	sh.stderr.cond = sync.NewCond(&sh.stderr.mu)
-	sh.heard.cond = sync.NewCond(&sh.heard.mu)
+	sh.startupOutput.cond = sync.NewCond(&sh.startupOutput.mu)
 	session.Stderr = &sh.stderr
 	return sh
 }
@@ -155,7 +155,7 @@ func (sh *shell) start(line string) (err error) {
 	}
 
 	go func() { // this goroutine ends with the channel, or with the connection
-		_, err := io.Copy(sh.feed, sh.hearing(out))
+		_, err := io.Copy(sh.feed, sh.recordStartup(out))
 		sh.feed.CloseWithError(err)
 	}()
 

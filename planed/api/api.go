@@ -158,17 +158,17 @@ func (a *API) Sweep() {
 // call holds the state and buffers for one request. These structs are pooled, so a handler must not keep one
 // after returning.
 type call struct {
-	w        http.ResponseWriter
-	r        *http.Request
-	body     []byte
-	complete bool // the body was read to its end
-	who      store.Principal
-	with     secret.Digest // digest of the session or token
-	gate     gatetoken.Use // the presented gate token
-	leave    func()        // releases the request's concurrency slots; nil if it holds none
-	told     bool          // a known machine sent the request, so do not record an unknown caller with Store.CallerUsed
-	old      bool          // the request was sent to a plane URL that is being retired
-	machine  bool          // the request was assigned to machineClass
+	w             http.ResponseWriter
+	r             *http.Request
+	body          []byte
+	complete      bool // the body was read to its end
+	who           store.Principal
+	with          secret.Digest // digest of the session or token
+	gate          gatetoken.Use // the presented gate token
+	leave         func()        // releases the request's concurrency slots; nil if it holds none
+	useAttributed bool          // a known machine sent the request, so do not record an unknown caller with Store.CallerUsed
+	old           bool          // the request was sent to a plane URL that is being retired
+	machine       bool          // the request was assigned to machineClass
 
 	receipts     *rollback.Watch // set if the caller's receipt was judged, so that it may get a new one
 	freshReceipt bool            // the new receipt must cover the latest change
@@ -240,7 +240,7 @@ func (a *API) serve(rt *Route) http.Handler {
 			a.retiring(rt, c)
 		}
 
-		if c.old && !c.told {
+		if c.old && !c.useAttributed {
 			a.Store.CallerUsed(wire.MaterialURL, rt.Path, a.Now())
 		}
 		if err == nil {

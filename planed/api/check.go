@@ -75,7 +75,7 @@ func (a *API) handleCheckIn(c *call) error {
 		},
 	})
 
-	c.told = did.Validity == machinecred.Current || did.Validity == machinecred.Next || did.Validity == machinecred.Behind
+	c.useAttributed = did.Validity == machinecred.Current || did.Validity == machinecred.Next || did.Validity == machinecred.Behind
 	if err != nil {
 		if !errors.As(err, new(*store.LimitError)) {
 			a.metrics.checkInsFailed.Inc()

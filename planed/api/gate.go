@@ -38,7 +38,7 @@ func (a *API) pass(rt *Route, c *call) (ok bool, err error) {
 // retiring updates the metrics when a request uses the old gate token during a rotation. It also records the
 // use in the store, unless the handler has already attributed it to a known machine.
 func (a *API) retiring(rt *Route, c *call) {
-	if c.told {
+	if c.useAttributed {
 		a.metrics.retiringMachine.Inc()
 		return
 	}
@@ -55,7 +55,7 @@ func (a *API) usedBy(c *call, id string, s machinecred.Validity) {
 	}
 	// Do not record a use of the retiring URL here. That is recorded when one of the machine's check-ins reports the
 	// URL.
-	c.told = true
+	c.useAttributed = true
 	if c.gate.Retiring {
 		a.Store.MachineUsed(wire.MaterialGate, id, a.Now())
 	}

@@ -85,11 +85,11 @@ func TestJobLearnsOfTokenEnd(t *testing.T) {
 	for _, step := range []struct {
 		later  time.Duration
 		status int
-		told   bool
+		warned bool
 	}{{16*day - time.Second, http.StatusOK, false}, {time.Second, http.StatusOK, true}, {14 * day, http.StatusUnauthorized, true}} {
 		w.clock.Advance(step.later)
 		rec := w.do("GET", wire.PathWhoami, value.Reveal(), "")
-		if told := strings.Contains(rec.Header().Get(wire.HeaderTokenEnds), `["read","rotate"]`); rec.Code != step.status || told != step.told {
+		if warned := strings.Contains(rec.Header().Get(wire.HeaderTokenEnds), `["read","rotate"]`); rec.Code != step.status || warned != step.warned {
 			t.Errorf("%+v: got %d %v", step, rec.Code, rec.Header())
 		}
 	}

@@ -47,7 +47,7 @@ func (a *API) rotation(c *call) error {
 	if err != nil {
 		return err
 	}
-	if c.steers(e.Kind) && a.SignedURL != nil && e.Kind == wire.MaterialURL && a.SignedURL.Heard(c.r.Host) {
+	if c.steers(e.Kind) && a.SignedURL != nil && e.Kind == wire.MaterialURL && a.SignedURL.RecordOwnerRequest(c.r.Host) {
 		e.Kick()
 	}
 

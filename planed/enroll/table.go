@@ -13,10 +13,10 @@ import (
 // Waiting is a pending enrollment request, together with the state that a Table tracks for it.
 type Waiting struct {
 	Request
-	Code    secret.Digest
-	Heard   time.Time // time of the last poll, or of the request if there was no poll yet
-	Looked  bool      // a person has viewed the request, so it must not be evicted
-	Decided bool      // the request was approved or denied, and the store is saving that decision
+	Code       secret.Digest
+	LastPollAt time.Time // time of the last poll, or of the request if there was no poll yet
+	Looked     bool      // a person has viewed the request, so it must not be evicted
+	Decided    bool      // the request was approved or denied, and the store is saving that decision
 }
 
 // Table holds the requests that wait for approval: at most MaxPending, and at most one for each
@@ -83,7 +83,7 @@ func (t *Table) Expire(now time.Time) {
 // order to run rarely.
 func (t *Table) relieve(now time.Time) {
 	t.Expire(now)
-	all := slices.SortedFunc(t.All(), func(a, b *Waiting) int { return b.Heard.Compare(a.Heard) })
+	all := slices.SortedFunc(t.All(), func(a, b *Waiting) int { return b.LastPollAt.Compare(a.LastPollAt) })
 	rank := map[*Waiting]int{} // position of a request within its network: 1 for the most recently polled
 
 	counts := map[Network]int{}

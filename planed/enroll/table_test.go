@@ -24,9 +24,9 @@ func (f *flooded) digest() (d secret.Digest) {
 func (f *flooded) add(from Network) *Waiting {
 	f.now = f.now.Add(time.Microsecond)
 	w := &Waiting{
-		Request: Request{Installation: f.digest(), Poll: f.digest(), At: f.now, ExpiresAt: f.now.Add(RequestLifetime), From: from},
-		Code:    f.digest(),
-		Heard:   f.now,
+		Request:    Request{Installation: f.digest(), Poll: f.digest(), At: f.now, ExpiresAt: f.now.Add(RequestLifetime), From: from},
+		Code:       f.digest(),
+		LastPollAt: f.now,
 	}
 	if !f.Add(w) {
 		return nil
@@ -56,7 +56,7 @@ func TestFloodRemovesOnlySilentRequestsOfLargeNetworks(t *testing.T) {
 		share := (MaxPending - MaxPending/16) / networks // how many requests each network keeps
 		for range 3 {
 			flood((share - 2) * networks)
-			near.Heard = f.now // a poll
+			near.LastPollAt = f.now // a poll
 		}
 
 		for name, w := range map[string]*Waiting{"the only one of its network": alone, "one that polls": near, "one that a person has looked at": looked} {

@@ -60,10 +60,10 @@ func isKernelRelease(s string) bool {
 // RecordFacts stores the facts that came with the result of an order, and reports whether the row must be written. It
 // then forgets the digest of the last body, because the row no longer matches that body.
 func (r *Row) RecordFacts(reported map[string]string) bool {
-	heard := facts(reported)
-	if heard == nil || maps.Equal(heard, r.Reported.Facts) {
+	received := facts(reported)
+	if received == nil || maps.Equal(received, r.Reported.Facts) {
 		return false
 	}
-	r.Reported.Facts, r.Reported.Digest = heard, BodyDigest{}
+	r.Reported.Facts, r.Reported.Digest = received, BodyDigest{}
 	return true
 }

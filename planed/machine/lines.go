@@ -36,9 +36,9 @@ func (c chain) isContinuedBy(run, echo uint64) bool {
 	return c.run == run && echo != 0 && (echo == c.mark || echo == c.echo)
 }
 
-// Heard records an accepted check-in. "echo" is the mark that the check-in echoed, and "given" is the new mark in the
-// response (see CloneDetector). Heard reports whether two machines appear to share the identity.
-func (d *CloneDetector) Heard(run, echo string, given []byte) bool {
+// Observe records an accepted check-in. "echo" is the mark that the check-in echoed, and "given" is the new mark in the
+// response (see CloneDetector). Observe reports whether two machines appear to share the identity.
+func (d *CloneDetector) Observe(run, echo string, given []byte) bool {
 	r, e := sum(run), sum(echo)
 	now := chain{r, sum(given), e}
 	switch {

@@ -24,7 +24,7 @@ func (w *world) next(what string) string {
 // checkIn sends one check-in of the agent a. If lost is true, the answer does not arrive.
 func (w *world) checkIn(a *agent, lost bool) bool {
 	given := w.next("m")
-	two := w.detector.Heard(a.run, a.mark, []byte(given))
+	two := w.detector.Observe(a.run, a.mark, []byte(given))
 	if !lost {
 		a.mark = given
 	}

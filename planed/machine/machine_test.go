@@ -22,7 +22,7 @@ func newRow(t *testing.T) (*Row, secret.Digest) {
 }
 
 // hear sends a check-in with a unique digest of its body.
-func hear(t *testing.T, r *Row, d secret.Digest, seq uint64, at time.Time, b wire.CheckBody) Heard {
+func hear(t *testing.T, r *Row, d secret.Digest, seq uint64, at time.Time, b wire.CheckBody) CheckInOutcome {
 	t.Helper()
 	return r.RecordCheckIn(CheckIn{Presented: Bearer(d), Mark: wire.CheckHeader{Instance: "a", Seq: seq}, Digest: [16]byte{byte(seq), 1}, At: at}, &b)
 }

@@ -73,10 +73,10 @@ func (e Epoch) afterParts(seen time.Time, wall, ran time.Duration) Epoch {
 	return Epoch{Opened: seen.Add(wall), Alive: seen.Add(ran)}
 }
 
-// heardUntil returns the time at which a machine's absence timeout starts, normally its last check-in. If the
+// silenceStart returns the time at which a machine's absence timeout starts, normally its last check-in. If the
 // machine was present when the plane went down, the timeout starts when the plane came back, so that an outage
 // does not mark machines absent (R19).
-func (p Policy) heardUntil(last, now time.Time, e Epoch) time.Time {
+func (p Policy) silenceStart(last, now time.Time, e Epoch) time.Time {
 	// A last check-in far in the future means that the clock was set back. One that is only slightly ahead comes
 	// from a concurrent request.
 	future := last.After(now.Add(p.Silence()))
@@ -97,7 +97,7 @@ func (p Policy) Presence(last, now time.Time, e Epoch) (word string, absentSince
 	if last.IsZero() {
 		return wire.Never, time.Time{}
 	}
-	end := p.heardUntil(last, now, e).Add(p.Silence())
+	end := p.silenceStart(last, now, e).Add(p.Silence())
 	if pace := p.pace(); pace != nil {
 		end = pace.adjust(end, last, now, p.Silence())
 	}
@@ -108,8 +108,8 @@ func (p Policy) Presence(last, now time.Time, e Epoch) (word string, absentSince
 }
 
 // Stuck reports whether a machine keeps checking in without completing its credential rotation. "since" is when
-// the rotation was requested or staged, and "heard" is the time of the last check-in. Time since that check-in is
+// the rotation was requested or staged, and lastCheckIn is the time of the last check-in. Time since that check-in is
 // ignored, so going offline does not make a rotation stuck.
-func (p Policy) Stuck(since, heard time.Time) bool {
-	return !since.IsZero() && heard.Sub(since) > p.Silence()
+func (p Policy) Stuck(since, lastCheckIn time.Time) bool {
+	return !since.IsZero() && lastCheckIn.Sub(since) > p.Silence()
 }

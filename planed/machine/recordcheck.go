@@ -62,8 +62,8 @@ func (c *CheckIn) GivenMark() []byte {
 	return c.Given[:]
 }
 
-// Heard is the result of RecordCheckIn.
-type Heard struct {
+// CheckInOutcome is the result of RecordCheckIn.
+type CheckInOutcome struct {
 	Validity machinecred.Validity
 	Changed  bool // the row must be written
 	Events   []audit.Event
@@ -71,9 +71,9 @@ type Heard struct {
 
 // RecordCheckIn applies a check-in to the row. If the check-in arrived out of order, RecordCheckIn records only the use of the
 // credential and any evidence of a clone (R12).
-func (r *Row) RecordCheckIn(c CheckIn, body *wire.CheckBody) Heard {
+func (r *Row) RecordCheckIn(c CheckIn, body *wire.CheckBody) CheckInOutcome {
 	validity, events, changed := r.Use(c.Presented, c.At)
-	h := Heard{Validity: validity, Events: events, Changed: changed}
+	h := CheckInOutcome{Validity: validity, Events: events, Changed: changed}
 	if validity != machinecred.Current && validity != machinecred.Next {
 		return h
 	}

@@ -21,11 +21,11 @@ func releases(reported []wire.MachineRelease) (kept []wire.MachineRelease) {
 
 // RecordReleases is like RecordFacts for wire.OrderReport.Releases.
 func (r *Row) RecordReleases(reported []wire.MachineRelease) bool {
-	heard := releases(reported)
-	if reported == nil || slices.Equal(heard, r.Reported.Releases) {
+	received := releases(reported)
+	if reported == nil || slices.Equal(received, r.Reported.Releases) {
 		return false
 	}
-	r.Reported.Releases, r.Reported.Digest = heard, BodyDigest{}
+	r.Reported.Releases, r.Reported.Digest = received, BodyDigest{}
 	return true
 }
 

@@ -151,13 +151,13 @@ func (p *plane) Machine(_ context.Context, id string) (*machine.Row, error) {
 		return nil, &store.GoneError{Deleted: &wire.Deleted{Machine: id}}
 	}
 
-	told := machine.Reported{Interval: p.own, Blockers: []wire.Blocker{{Code: "disk_floor"}, {Code: "clock_skew", Severity: wire.SeverityWarn}}}
-	told.Releases = p.has
-	told.Facts = map[string]string{wire.FactSessionsWaiting: strconv.Itoa(p.sessions.Waiting), wire.FactSessionsUnread: strconv.Itoa(p.sessions.Unread)}
-	told.Facts[wire.FactSessionNotices] = strconv.Itoa(p.sessionNotices)
+	reported := machine.Reported{Interval: p.own, Blockers: []wire.Blocker{{Code: "disk_floor"}, {Code: "clock_skew", Severity: wire.SeverityWarn}}}
+	reported.Releases = p.has
+	reported.Facts = map[string]string{wire.FactSessionsWaiting: strconv.Itoa(p.sessions.Waiting), wire.FactSessionsUnread: strconv.Itoa(p.sessions.Unread)}
+	reported.Facts[wire.FactSessionNotices] = strconv.Itoa(p.sessionNotices)
 
 	for _, name := range p.checks {
-		told.Blockers = append(told.Blockers, wire.Blocker{
+		reported.Blockers = append(reported.Blockers, wire.Blocker{
 			Code:     wire.CodeHealthFailing,
 			Severity: wire.SeverityWarn,
 			Detail:   "the health check " + name + " fails",
@@ -165,10 +165,10 @@ func (p *plane) Machine(_ context.Context, id string) (*machine.Row, error) {
 	}
 
 	if p.reason != "" {
-		told.Said, told.Reason = wire.SaidStopping, p.reason
+		reported.Said, reported.Reason = wire.SaidStopping, p.reason
 	}
 
-	return &machine.Row{ID: id, Labels: p.labels[id], LastCheckIn: cmp.Or(p.last[id], time.Now()), Reported: told}, nil
+	return &machine.Row{ID: id, Labels: p.labels[id], LastCheckIn: cmp.Or(p.last[id], time.Now()), Reported: reported}, nil
 }
 
 func (p *plane) Epoch() machine.Epoch { return machine.Epoch{} }

@@ -32,10 +32,10 @@ type URL struct {
 	// Reports returns each replica's rotation status. It is nil on a plane without replicas.
 	Reports func(ctx context.Context, kind string, since time.Time) ([]rotation.Replica, error)
 
-	mu    sync.Mutex
-	plane datadir.Plane
-	heard string // host of the new URL, once an owner has reached the plane there
-	now   atomic.Pointer[addresses]
+	mu          sync.Mutex
+	plane       datadir.Plane
+	reachedHost string // host of the new URL, once an owner has reached the plane there
+	now         atomic.Pointer[addresses]
 }
 
 // addresses holds the URLs of the plane and which of them are accepted. It is immutable; an update
@@ -97,17 +97,17 @@ func (u *URL) Judge(host string) (retiring, refused bool) {
 	return sameHost(host, p.retiring), slices.ContainsFunc(p.refused, func(h string) bool { return sameHost(host, h) })
 }
 
-// Heard records that an owner's request arrived through the given host name. It reports whether a URL rotation
+// RecordOwnerRequest records that an owner's request arrived through the given host name. It reports whether a URL rotation
 // was waiting for this proof that the new URL works.
-func (u *URL) Heard(host string) bool {
+func (u *URL) RecordOwnerRequest(host string) bool {
 	p := u.now.Load()
 	if !sameHost(host, p.coming) {
 		return false
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	first := u.heard != p.coming
-	u.heard = p.coming
+	first := u.reachedHost != p.coming
+	u.reachedHost = p.coming
 	return first
 }
 
@@ -119,7 +119,7 @@ func (u *URL) Follow(ctx context.Context, s rotation.State) error {
 	}
 	reports, err := u.Reports(ctx, wire.MaterialURL, s.Run.StartedAt.Add(-rotation.ReplicaTTL))
 	if slices.ContainsFunc(reports, func(r rotation.Replica) bool { return slices.Contains(r.Versions, s.Run.To) }) {
-		u.Heard(u.now.Load().coming)
+		u.RecordOwnerRequest(u.now.Load().coming)
 	}
 	return err
 }
@@ -205,7 +205,7 @@ func (u *URL) Apply(s rotation.State) (versions []int64) {
 		accepted = append(accepted, own[i])
 		if s.Running() && s.Run.Step == wire.StepWiden && h.Version == s.Run.To {
 			// Send machines to the new URL only after an owner has successfully connected to it.
-			if p.coming = hostOf(own[i]); u.heard != p.coming {
+			if p.coming = hostOf(own[i]); u.reachedHost != p.coming {
 				continue
 			}
 		}

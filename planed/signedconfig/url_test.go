@@ -106,7 +106,7 @@ func TestURLRotationSurvivesRestartAtEveryStep(t *testing.T) { // R26
 		if v := u.Apply(st.s); !slices.Equal(v, []int64{1}) {
 			t.Fatal("the new URL is reported as ready before an owner reached it", v)
 		}
-		if u.Heard("c.example") || !u.Heard("B.example:8443") || u.Heard("b.example:8443") {
+		if u.RecordOwnerRequest("c.example") || !u.RecordOwnerRequest("B.example:8443") || u.RecordOwnerRequest("b.example:8443") {
 			t.Fatal("Heard must report only the first request to the new URL")
 		}
 

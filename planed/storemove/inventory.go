@@ -49,7 +49,7 @@ func (v *inventory) watch(d ledger.Dump) ledger.Dump {
 
 func (v *inventory) add(item ledger.Item) error {
 	v.counts[item.Table]++
-	fmt.Fprintf(v.sums[item.Table], "%d %d %d %s%s", item.Heard, len(item.Key), len(item.Value), item.Key, item.Value)
+	fmt.Fprintf(v.sums[item.Table], "%d %d %d %s%s", item.LastCheckIn, len(item.Key), len(item.Value), item.Key, item.Value)
 	switch {
 	case item.Table == ledger.Facts && string(item.Key) == ledger.FactPruned:
 		return json.Unmarshal(item.Value, &v.head)

@@ -88,7 +88,7 @@ func (p *person) Output(_ context.Context, b []byte) {
 
 func (p *person) Lost(_ context.Context, hop, reason string) { p.lost <- hop + ": " + reason }
 
-func (p *person) heard() string {
+func (p *person) receivedOutput() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.said.String()
@@ -167,8 +167,8 @@ func TestProgramFailureGivesErrorWithCause(t *testing.T) {
 			!strings.Contains(err.Error(), strconv.Quote(c.command)) || !strings.Contains(err.Error(), c.message) {
 			t.Errorf("%s: start(c.command, 0): got %v, want ErrUnreachable naming the command and the cause", what, err)
 		}
-		if !strings.Contains(p.heard(), c.said) {
-			t.Errorf("%s: the person saw %q", what, p.heard())
+		if !strings.Contains(p.receivedOutput(), c.said) {
+			t.Errorf("%s: the person saw %q", what, p.receivedOutput())
 		}
 	}
 }

@@ -43,10 +43,10 @@ type link struct {
 	failedAt   int   // the index of the jump host that `failure` is about
 	keyRefused atomic.Bool
 
-	ended   chan struct{}          // closed when the SSH connection has ended
-	why     error                  // valid after `ended` is closed
-	program atomic.Pointer[string] // how the ProxyCommand under the link has ended
-	heard   atomic.Int64           // when data last arrived, in Unix nanoseconds: the wall clock also runs during a suspend
+	ended          chan struct{}          // closed when the SSH connection has ended
+	why            error                  // valid after `ended` is closed
+	program        atomic.Pointer[string] // how the ProxyCommand under the link has ended
+	lastReceivedAt atomic.Int64           // when data last arrived, in Unix nanoseconds: the wall clock also runs during a suspend
 
 	closing sync.Once
 	closed  chan struct{}
@@ -140,8 +140,8 @@ func (l *link) await(ctx context.Context) (usable bool, err error) {
 
 // alive reports whether the jump host still answers. A NAT can forget an idle connection without telling either end.
 func (l *link) alive(ctx context.Context) bool {
-	heard := l.heard.Load()
-	if time.Since(time.Unix(0, heard)).Abs() < freshTime {
+	lastReceived := l.lastReceivedAt.Load()
+	if time.Since(time.Unix(0, lastReceived)).Abs() < freshTime {
 		return !l.hasEnded()
 	}
 
@@ -158,7 +158,7 @@ func (l *link) alive(ctx context.Context) bool {
 	case err := <-answered:
 		return err == nil
 	case <-timer.C:
-		return l.heard.Load() != heard // the answer can queue behind the data of other streams
+		return l.lastReceivedAt.Load() != lastReceived // the answer can queue behind the data of other streams
 	case <-ctx.Done():
 		return false
 	}
@@ -248,16 +248,16 @@ func (l *link) lossReason() string {
 	return "the connection was lost"
 }
 
-// heardConn records in its link when data arrives.
-type heardConn struct {
+// activityConn records in its link when data arrives.
+type activityConn struct {
 	net.Conn
 	link *link
 }
 
-func (c heardConn) Read(b []byte) (int, error) {
+func (c activityConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if n > 0 {
-		c.link.heard.Store(time.Now().UnixNano())
+		c.link.lastReceivedAt.Store(time.Now().UnixNano())
 	}
 	return n, err
 }

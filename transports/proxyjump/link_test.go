@@ -102,7 +102,7 @@ func TestForgottenLoginIsReplaced(t *testing.T) {
 	}
 
 	nat.Forget()
-	first.(*stream).route.links[0].heard.Store(0) // as if the connection had been idle
+	first.(*stream).route.links[0].lastReceivedAt.Store(0) // as if the connection had been idle
 	if _, err := dialBanner(t, tr, o, target); err != nil || len(o.asked) != 2 {
 		t.Errorf("logins at %v: %v", o.asked, err)
 	}

@@ -23,7 +23,7 @@ func (r *route) login(ctx context.Context, hop sdk.Hop, l *link, conn net.Conn, 
 	signer := &signer{th: r.th, hop: hop.ID}
 	defer signer.close()
 
-	watched := &sshlogin.Conn{Conn: heardConn{conn, l}}
+	watched := &sshlogin.Conn{Conn: activityConn{conn, l}}
 	login := &sshlogin.Login{}
 	login.Signers = func() ([]ssh.Signer, error) { return signer.keys(ctx, watched.Binding(login.SessionID())) }
 	keyed, judged := make(chan struct{}), make(chan struct{})

@@ -31,15 +31,15 @@ type operator struct {
 	hosts  map[string]*loopback.Server
 	refuse string // ID of the hop whose host key VerifyHostKey refuses
 
-	mu     sync.Mutex
-	judged []string
-	asked  []string // hops whose ssh-agent was requested
-	lost   []string
-	heard  chan struct{}
+	mu       sync.Mutex
+	judged   []string
+	asked    []string // hops whose ssh-agent was requested
+	lost     []string
+	received chan struct{}
 }
 
 func newOperator(t testing.TB, servers ...*loopback.Server) (*operator, []sdk.Hop) {
-	o := &operator{t: t, hosts: map[string]*loopback.Server{}, heard: make(chan struct{}, 16)}
+	o := &operator{t: t, hosts: map[string]*loopback.Server{}, received: make(chan struct{}, 16)}
 	var hops []sdk.Hop
 	for i, s := range servers {
 		h := sdk.Hop{ID: fmt.Sprintf("hop%d", i), Host: "127.0.0.1", Port: s.Port(), User: s.User()}
@@ -113,7 +113,7 @@ func (o *operator) Lost(_ context.Context, hop, reason string) {
 	o.mu.Lock()
 	o.lost = append(o.lost, hop+": "+reason)
 	o.mu.Unlock()
-	o.heard <- struct{}{}
+	o.received <- struct{}{}
 }
 
 func server(t testing.TB, config string) *loopback.Server {
@@ -253,7 +253,7 @@ func TestLostHopIsReportedBeforeStreamEnds(t *testing.T) { // R41
 	}
 
 	select {
-	case <-o.heard:
+	case <-o.received:
 	default:
 		t.Fatal("the stream ended before the lost hop was reported")
 	}

@@ -72,12 +72,12 @@ func newMachine(id string, i, n int) (*machine.Row, []audit.Event) {
 		body.Readiness.Blockers = []wire.Blocker{{Code: "disk_floor", Detail: "1 % of the disk is free", Remedy: "remove files"}}
 	}
 
-	heard := r.RecordCheckIn(machine.CheckIn{
+	outcome := r.RecordCheckIn(machine.CheckIn{
 		Presented: machine.Bearer(key),
 		Mark:      wire.CheckHeader{Instance: "bench", Seq: 1},
 		Digest:    machine.DigestBody(nil),
 		At:        at,
 	}, body)
 
-	return r, append(events, heard.Events...)
+	return r, append(events, outcome.Events...)
 }

@@ -28,8 +28,8 @@ type Machine struct {
 	Store *credential.Store
 	Certs *certificate.Store
 
-	heard  atomic.Int64 // time of the last answered check-in, in Unix nanoseconds
-	widest atomic.Int64 // longest time between two answered check-ins since Swarm.Mark, in nanoseconds
+	lastCheckIn atomic.Int64 // time of the last answered check-in, in Unix nanoseconds
+	widest      atomic.Int64 // longest time between two answered check-ins since Swarm.Mark, in nanoseconds
 
 	client atomic.Pointer[agent.Client] // the client of the last check-in
 	work   work
@@ -208,7 +208,7 @@ func (s *Swarm) Mark() {
 func (s *Swarm) Widest() time.Duration {
 	var most int64
 	for _, m := range s.Machines {
-		most = max(most, m.widest.Load(), time.Now().UnixNano()-m.heard.Load())
+		most = max(most, m.widest.Load(), time.Now().UnixNano()-m.lastCheckIn.Load())
 	}
 	return time.Duration(most)
 }
@@ -244,7 +244,7 @@ func (c *counted) CheckIn(ctx context.Context, cred credential.Credential, mark 
 
 	c.s.Answered.Add(1)
 	now := time.Now().UnixNano()
-	if last := c.m.heard.Swap(now); last != 0 {
+	if last := c.m.lastCheckIn.Swap(now); last != 0 {
 		c.m.widest.Store(max(c.m.widest.Load(), now-last))
 	}
 

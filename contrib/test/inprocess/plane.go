@@ -165,7 +165,7 @@ func (p *Plane) list(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	out := []wire.Machine{}
 	for i := range p.Machines {
-		p.hear(i)
+		p.simulateCheckIn(i)
 		m := p.Machines[i]
 		match := q.Get("match")
 		if match != "" && !strings.HasPrefix(m.ID, match) && !strings.HasPrefix(m.Name, match) {
@@ -202,7 +202,7 @@ func (p *Plane) find(w http.ResponseWriter, id string) int {
 
 func (p *Plane) one(w http.ResponseWriter, r *http.Request) {
 	if i := p.find(w, r.PathValue("id")); i >= 0 {
-		p.hear(i)
+		p.simulateCheckIn(i)
 		clitest.AnswerJSON(w, p.Machines[i])
 	}
 }
@@ -264,9 +264,9 @@ func (p *Plane) ask(w http.ResponseWriter, r *http.Request) {
 	clitest.AnswerJSON(w, *m)
 }
 
-// hear simulates the next check-in of a machine. If the machine is present and was asked to rotate, it
+// simulateCheckIn simulates the next check-in of a machine. If the machine is present and was asked to rotate, it
 // rotates.
-func (p *Plane) hear(i int) {
+func (p *Plane) simulateCheckIn(i int) {
 	m := &p.Machines[i]
 	diskFull := slices.ContainsFunc(m.Readiness.Blockers, func(b wire.Blocker) bool { return b.Code == "credential_unwritable" })
 	if m.Requests.Rotate != nil && m.Presence == wire.Present && !diskFull {

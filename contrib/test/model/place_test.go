@@ -171,7 +171,7 @@ func (g *moveRun) before(s rotation.State) string {
 func (g *moveRun) owners() {
 	for _, url := range planeURLs {
 		if !g.net.shutDoor(hostOf(url)) {
-			g.plane.urlSetting.Heard(hostOf(url))
+			g.plane.urlSetting.RecordOwnerRequest(hostOf(url))
 		}
 	}
 }

@@ -44,11 +44,11 @@ const maxLate = 6 // maximum number of delayed messages
 
 // network connects the machines to the plane.
 type network struct {
-	mu    sync.Mutex
-	plane *plane
-	fates []fate // how the next requests are treated; all later ones are delivered
-	late  []message
-	heard map[string]message // the last answered check-in of each machine
+	mu          sync.Mutex
+	plane       *plane
+	fates       []fate // how the next requests are treated; all later ones are delivered
+	late        []message
+	lastCheckIn map[string]message // the last answered check-in of each machine
 	// refused counts the check-ins of each machine that the plane refused because of the gate
 	// token, while the machine had no accepted token on its disk.
 	refused map[string]int
@@ -96,7 +96,7 @@ func (n *network) overhear(m message) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if id, _, ok := strings.Cut(strings.TrimPrefix(m.header.Get("Authorization"), "Bearer "), "."); ok && m.path == wire.PathCheckIn {
-		n.heard[id] = m
+		n.lastCheckIn[id] = m
 	}
 }
 
@@ -191,7 +191,7 @@ func newWorld(dir string, boxes int) (*world, error) {
 func worldOf(p *plane, boxes int) *world {
 	w := &world{
 		plane:   p,
-		net:     &network{plane: p, heard: map[string]message{}, refused: map[string]int{}, disks: map[string]*disk{}},
+		net:     &network{plane: p, lastCheckIn: map[string]message{}, refused: map[string]int{}, disks: map[string]*disk{}},
 		secrets: map[string]map[secret.Digest]known{},
 	}
 	for range boxes {
@@ -444,7 +444,7 @@ func (w *world) thief(rows map[string]*machine.Row, rotates bool) error {
 			}
 
 			w.net.mu.Lock()
-			if m, ok := w.net.heard[id]; ok {
+			if m, ok := w.net.lastCheckIn[id]; ok {
 				tries = append(tries, m)
 			}
 			w.net.mu.Unlock()

@@ -210,7 +210,7 @@ func (w *world) startTraffic() *traffic {
 	tr := &traffic{w: w}
 	w.t.Cleanup(tr.running.Wait)
 
-	var heard sync.Map // machine ID → time at which the machine sent its last accepted check-in
+	var lastCheckIn sync.Map // machine ID → time at which the machine sent its last accepted check-in
 	for i := range 2 {
 		m := w.admit(fmt.Sprint("box", i))
 		tr.repeat(func() {
@@ -219,14 +219,14 @@ func (w *world) startTraffic() *traffic {
 			// path.
 			r.body = r.body.(string) + strings.Repeat(" ", i*5000)
 			w.expect(200, w.url, r)
-			heard.Store(m.id, sent)
+			lastCheckIn.Store(m.id, sent)
 		})
 		tr.repeat(func() { w.order(m, fmt.Sprint("job", tr.orders.Add(1)), 0) })
 	}
 
 	tr.repeat(func() {
 		before := map[any]time.Time{}
-		for id, at := range heard.Range {
+		for id, at := range lastCheckIn.Range {
 			before[id] = at.(time.Time)
 		}
 		for _, m := range get[wire.Machines](w, w.url, w.owner.asks("GET "+wire.PathMachines, nil)).Machines {

@@ -88,7 +88,7 @@ func cancelOverSSH(ctx context.Context, c *factory.Call, via reach.Reach, finder
 
 	var group errgroup.Group
 	group.SetLimit(fanout.DefaultParallel)
-	var told atomic.Int64
+	var notified atomic.Int64
 	for i, m := range machines {
 		if !links.Reaches(m) || ctx.Err() != nil {
 			continue
@@ -98,13 +98,13 @@ func cancelOverSSH(ctx context.Context, c *factory.Call, via reach.Reach, finder
 				cmdflags.Verbosef(c.Call, "cannot notify %s: %v", m.Label(), err)
 				return nil
 			}
-			told.Add(1)
+			notified.Add(1)
 			return nil
 		})
 	}
 
 	group.Wait()
-	if n := int(told.Load()); n > 0 && !c.WantsJSON() {
+	if n := int(notified.Load()); n > 0 && !c.WantsJSON() {
 		c.Notef("fleet: notified %d of %s over SSH", n, phrase.Count(len(machines), "machine", "machines"))
 	}
 }

@@ -79,10 +79,10 @@ func runRemove(ctx context.Context, c *command.Call, snapshot *release.Snapshot,
 		return err
 	}
 
-	told, missed := 0, 0
+	notified, missed := 0, 0
 	for _, m := range sent.Targets {
 		if m.Err == nil {
-			told++
+			notified++
 			continue
 		}
 		missed++
@@ -92,7 +92,7 @@ func runRemove(ctx context.Context, c *command.Call, snapshot *release.Snapshot,
 	if c.WantsJSON() {
 		err = c.Print(newChangeDoc(sent.Version))
 	} else {
-		_, err = c.Stdout.Printf("removed %s; %s an order to forget it\n", r.Name, phrase.Count(told, "machine has", "machines have"))
+		_, err = c.Stdout.Printf("removed %s; %s an order to forget it\n", r.Name, phrase.Count(notified, "machine has", "machines have"))
 	}
 
 	if missed > 0 {

@@ -83,9 +83,9 @@ func (g *agent) announce(u wire.MuxUpdate, message string) {
 	}
 }
 
-// told appends the pending message in g.news to the warning. It clears g.news, so that only one client
+// appendNotice appends the pending message in g.news to the warning. It clears g.news, so that only one client
 // gets the message. The caller holds g.mu.
-func (g *agent) told(warning string) string {
+func (g *agent) appendNotice(warning string) string {
 	news := g.news
 	g.news = ""
 	switch {

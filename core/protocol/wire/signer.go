@@ -197,7 +197,7 @@ func (k *SignerKinds) Of(fingerprint string) SignerKind {
 	return SignerFull
 }
 
-// MachineSigners is what a machine last told the plane about its signers. Nobody has verified it.
+// MachineSigners is what a machine last reported to the plane about its signers. Nobody has verified it.
 type MachineSigners struct {
 	Signers []ReportedSigner `json:"signers"`
 	// Incomplete means that the machine may accept other keys too. That is also so before its first check-in.

@@ -74,7 +74,7 @@ func (s *Store) Enroll(_ context.Context, code secret.Digest, r enroll.Request) 
 	if table.Code(code) != nil {
 		return store.ErrExists
 	}
-	if !table.Add(&enroll.Waiting{Request: r, Code: code, Heard: r.At}) {
+	if !table.Add(&enroll.Waiting{Request: r, Code: code, LastPollAt: r.At}) {
 		return store.ErrFull
 	}
 
@@ -158,7 +158,7 @@ func (w *waiting) polled(poll secret.Digest, now time.Time) bool {
 	if r == nil || !r.Waits(now) {
 		return false
 	}
-	r.Heard = now
+	r.LastPollAt = now
 	return true
 }
 

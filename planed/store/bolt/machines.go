@@ -39,8 +39,8 @@ func (s *Store) tryCheckInFastPath(c *store.CheckIn) (store.CheckInResult, bool,
 
 // applyLazyWrite records, in memory, when the machine checked in and whether it used a value that is being rotated out.
 func (s *Store) applyLazyWrite(index uint32, lazy ledger.LazyWrite, at time.Time) {
-	if lazy.Heard {
-		s.heard(index, at)
+	if lazy.UpdatesLastCheckIn {
+		s.setLastCheckIn(index, at)
 	}
 	for i, used := range lazy.Used {
 		if used {
@@ -63,7 +63,7 @@ func (s *Store) Known(id string, by machine.Proof) bool {
 
 // recall fills in the fields of r that are kept in memory instead of in the stored record.
 func (s *Store) recall(r *machine.Row, index uint32) {
-	r.LastCheckIn = s.lastHeard(index)
+	r.LastCheckIn = s.lastCheckIn(index)
 	r.GateUses, r.URLUses, r.TrustUses = s.uses[0].of(index), s.uses[1].of(index), s.uses[2].of(index)
 	sh, h := s.hot(r.ID)
 	defer sh.mu.Unlock()

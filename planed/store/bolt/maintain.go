@@ -206,7 +206,7 @@ func (s *Store) forgotten(t *tx, now time.Time) (gone []string, err error) {
 		sh := &s.shards[i]
 		sh.mu.Lock()
 		for k, at := range sh.at {
-			if h := &sh.slabs[at/perSlab][at%perSlab]; h.Credential.Deleted && old(s.lastHeard(h.index)) {
+			if h := &sh.slabs[at/perSlab][at%perSlab]; h.Credential.Deleted && old(s.lastCheckIn(h.index)) {
 				silent = append(silent, idOf(k))
 			}
 		}

@@ -80,7 +80,7 @@ func (s *Store) Dump(ctx context.Context, f func(ledger.Item) error) error {
 					if err != nil {
 						return err
 					}
-					item.Value, item.Heard = ledger.EncodeMachine(r, 0), int64(wordAt(seen.Get(pageKey(int(slot/perPage))), int(slot%perPage)))
+					item.Value, item.LastCheckIn = ledger.EncodeMachine(r, 0), int64(wordAt(seen.Get(pageKey(int(slot/perPage))), int(slot%perPage)))
 				}
 
 				if err := ctx.Err(); err != nil {
@@ -159,7 +159,7 @@ func (b *builder) add(item ledger.Item) error {
 		if slot%perPage == 0 {
 			b.seen = make([]byte, 8*perPage)
 		}
-		binary.BigEndian.PutUint64(b.seen[8*(slot%perPage):], uint64(item.Heard))
+		binary.BigEndian.PutUint64(b.seen[8*(slot%perPage):], uint64(item.LastCheckIn))
 		b.put(bucketSeen, pageKey(int(slot/perPage)), b.seen)
 		item.Value = ledger.EncodeMachine(r, slot)
 	}

@@ -126,7 +126,7 @@ func (s *Store) Rotations(p machine.Policy) (n store.Rotations) {
 				since = h.Staged
 			}
 
-			if since != 0 && p.Stuck(time.UnixMilli(since), s.lastHeard(h.index)) {
+			if since != 0 && p.Stuck(time.UnixMilli(since), s.lastCheckIn(h.index)) {
 				n.Stuck++
 			}
 		}
@@ -218,13 +218,13 @@ func (p *page) decode(b []byte) {
 	}
 }
 
-// heard records the time of a check-in.
-func (s *Store) heard(index uint32, t time.Time) {
+// setLastCheckIn records the time of a check-in.
+func (s *Store) setLastCheckIn(index uint32, t time.Time) {
 	(*s.pages.Load())[index/perPage].set(uint16(index%perPage), t)
 }
 
-// lastHeard is the time of the last check-in, zero if there was none.
-func (s *Store) lastHeard(index uint32) time.Time {
+// lastCheckIn is the time of the last check-in, zero if there was none.
+func (s *Store) lastCheckIn(index uint32) time.Time {
 	pages := *s.pages.Load()
 	if n := int(index / perPage); n < len(pages) {
 		return pages[n].get(uint16(index % perPage))

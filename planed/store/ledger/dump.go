@@ -25,9 +25,9 @@ const (
 
 // Item is one record of a Dump. Key and Value are valid only during the call that receives them.
 type Item struct {
-	Table      Table
-	Key, Value []byte
-	Heard      int64 // for a machine: its last check-in in microseconds since 1970, or 0
+	Table       Table
+	Key, Value  []byte
+	LastCheckIn int64 // for a machine: its last check-in in microseconds since 1970, or 0
 }
 
 // Dump calls f for every record in a consistent snapshot of a store. It visits Facts, Audit, Machines, Requests

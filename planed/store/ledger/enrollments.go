@@ -46,7 +46,7 @@ func DecodeRequest(key, value []byte) (*enroll.Waiting, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read a request for approval: %s", err)
 	}
-	return &enroll.Waiting{Code: code, Heard: r.At, Request: enroll.Request{Installation: secret.Digest(r.Installation),
+	return &enroll.Waiting{Code: code, LastPollAt: r.At, Request: enroll.Request{Installation: secret.Digest(r.Installation),
 		Credential: secret.Digest(r.Credential), Poll: secret.Digest(r.Poll), Report: r.Report, SealedAudienceKey: r.SealedAudienceKey,
 		SealedRequest: r.SealedRequest, Readmission: r.Readmission, At: r.At, ExpiresAt: r.ExpiresAt}}, nil
 }

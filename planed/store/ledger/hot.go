@@ -77,13 +77,13 @@ var Kinds = []string{wire.MaterialGate, wire.MaterialURL, wire.MaterialTrust}
 
 // LazyWrite describes what a store must record about a request, besides its time. A crash may lose this data.
 type LazyWrite struct {
-	Heard bool    // the request updates the time of the machine's last check-in
-	Used  [3]bool // the machine used the retiring version of a material; indexed like Kinds
+	UpdatesLastCheckIn bool    // the request updates the time of the machine's last check-in
+	Used               [3]bool // the machine used the retiring version of a material; indexed like Kinds
 }
 
 // recordCheckIn fills in the lazy write for a check-in that was accepted and arrived in order.
 func (t *LazyWrite) recordCheckIn(versions machine.Versions, c *machine.CheckIn) {
-	t.Heard = true
+	t.UpdatesLastCheckIn = true
 	t.Used[1] = c.Wanted.URL != 0 && versions.URL != c.Wanted.URL && versions.URL >= c.Spared.URL
 	t.Used[2] = c.Wanted.Trust != 0 && versions.Trust != c.Wanted.Trust && versions.Trust >= c.Spared.Trust
 }
@@ -107,7 +107,7 @@ func (h *Hot) CheckIn(c *store.CheckIn) (out store.CheckInResult, lazy LazyWrite
 	}
 
 	clones := h.clones
-	c.Two = clones.Heard(c.Mark.Instance, c.Mark.Mark, c.GivenMark()) && !h.two
+	c.Two = clones.Observe(c.Mark.Instance, c.Mark.Mark, c.GivenMark()) && !h.two
 	plain := out.Validity == machinecred.Current && h.Credential.Proven && !c.Two &&
 		h.said && h.instance == padded(c.Mark.Instance) && c.HasBody(h.body) && h.gate == c.Gate
 	if c.Short && !plain {
@@ -119,7 +119,7 @@ func (h *Hot) CheckIn(c *store.CheckIn) (out store.CheckInResult, lazy LazyWrite
 	h.clones = clones
 	if !plain {
 		err = h.charge(machine.CostWrite, out.Validity, c.MinInterval, c.At)
-		lazy.Heard = err != nil // a machine whose check-in is refused by the rate limit still counts as present
+		lazy.UpdatesLastCheckIn = err != nil // a machine whose check-in is refused by the rate limit still counts as present
 		return out, lazy, err != nil, err
 	}
 
@@ -140,7 +140,7 @@ func (h *Hot) refused(validity machinecred.Validity, at time.Time) LazyWrite {
 		h.barred = milli(at)
 	}
 	// Record a deleted machine's check-in too, so that its tombstone does not expire while it still sends check-ins.
-	return LazyWrite{Heard: validity == machinecred.Revoked}
+	return LazyWrite{UpdatesLastCheckIn: validity == machinecred.Revoked}
 }
 
 // charge charges an authenticated request to the machine's rate limit.

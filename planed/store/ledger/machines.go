@@ -35,14 +35,14 @@ func (s *Ledger) ApplyCheckIn(ctx context.Context, c store.CheckIn, screened sto
 		checkIn.Late = t.Late(r.ID, c.Mark)
 		before := history.ReportOf(r)
 		versions := r.Reported.Releases
-		heard := r.RecordCheckIn(checkIn, body)
-		did = store.CheckInResult{Validity: heard.Validity, Generation: r.Credential.Generation, Asked: r.Asked, Toward: r.Credential.Keys.Toward,
+		outcome := r.RecordCheckIn(checkIn, body)
+		did = store.CheckInResult{Validity: outcome.Validity, Generation: r.Credential.Generation, Asked: r.Asked, Toward: r.Credential.Keys.Toward,
 			Versions: r.Versions, Orders: screened.Orders, Interval: r.Reported.Interval, Forgot: r.Reported.Forgot}
-		if !accepted(heard.Validity) {
+		if !accepted(outcome.Validity) {
 			return did, nil
 		}
 
-		if heard.Changed {
+		if outcome.Changed {
 			t.PutMachine(r)
 			t.recordReport(r, before, c.At)
 			t.indexHealth(r.ID, versions, r.Reported.Releases)
@@ -54,12 +54,12 @@ func (s *Ledger) ApplyCheckIn(ctx context.Context, c store.CheckIn, screened sto
 			t.WriteLazily(r.ID, lazy, c.At)
 		}
 
-		return did, t.Append(heard.Events...)
+		return did, t.Append(outcome.Events...)
 	})
 	if errors.Is(err, store.ErrStorage) || errors.Is(err, store.ErrBusy) {
 		// The transaction failed, but still try to record the time of the check-in. Otherwise the machine would look
 		// absent because of a fault in the plane (R19).
-		s.backend.UpdateHot(ctx, c.Machine, c.At, func(*Hot) LazyWrite { return LazyWrite{Heard: true} })
+		s.backend.UpdateHot(ctx, c.Machine, c.At, func(*Hot) LazyWrite { return LazyWrite{UpdatesLastCheckIn: true} })
 	}
 	if err != nil {
 		return screened, err

@@ -41,7 +41,7 @@ func (s *Store) CheckIn(ctx context.Context, c store.CheckIn) (out store.CheckIn
 		if out, lazy, done, refusal = h.CheckIn(&c); !done {
 			// Record the time of the check-in here rather than in ApplyCheckIn. Writing it there would lock a row that other
 			// check-ins need until ApplyCheckIn commits, and that commit can wait a long time for a standby server.
-			lazy.Heard = !h.Sequence.Late(c.Mark.Instance, c.Mark.Seq)
+			lazy.UpdatesLastCheckIn = !h.Sequence.Late(c.Mark.Instance, c.Mark.Seq)
 		}
 		return lazy
 	})
@@ -140,7 +140,7 @@ func (t *tx) applyHotUpdates(group []*job[*hotUpdate]) (lost map[string]bool, er
 		if v.id != string(ids[i]) {
 			i++
 		}
-		if v.lazy = v.f(&rows[i].Hot); v.lazy.Heard {
+		if v.lazy = v.f(&rows[i].Hot); v.lazy.UpdatesLastCheckIn {
 			rows[i].heard, rows[i].touched = micros(v.at), true
 		}
 	}

@@ -102,7 +102,7 @@ func (s *Store) Dump(ctx context.Context, f func(ledger.Item) error) error {
 		}
 
 		dump(ledger.Audit, `SELECT seq, entry FROM audit`, nil, args{&seq, &item.Value})
-		dump(ledger.Machines, `SELECT id, record, coalesce(heard, 0) FROM machine LEFT JOIN seen USING (id)`, nil, args{&item.Key, &item.Value, &item.Heard})
+		dump(ledger.Machines, `SELECT id, record, coalesce(heard, 0) FROM machine LEFT JOIN seen USING (id)`, nil, args{&item.Key, &item.Value, &item.LastCheckIn})
 		dump(ledger.Requests, `SELECT code, record FROM request`, nil, args{&item.Key, &item.Value})
 		for _, table := range ledger.Tables {
 			dump(table, `SELECT key, value FROM record WHERE kind = $1`, args{table}, args{&item.Key, &item.Value})

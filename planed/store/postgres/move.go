@@ -238,7 +238,7 @@ func (t *tx) loadItem(item ledger.Item, add func(table, args)) error {
 			t.CountDeletion()
 		}
 		add(machineTable, machineValues(r))
-		add(seenTable, seenValues(r, item.Heard))
+		add(seenTable, seenValues(r, item.LastCheckIn))
 	case item.Table == ledger.Requests:
 		w, err := ledger.DecodeRequest(item.Key, item.Value)
 		if err != nil {

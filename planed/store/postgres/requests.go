@@ -27,7 +27,7 @@ func requestValues(w *enroll.Waiting) args {
 	if w.Readmission != nil {
 		installation = readmissionPrefix + installation
 	}
-	return args{[]byte(w.Code.Hex()), []byte(installation), []byte(w.Poll.Hex()), w.From[:], micros(w.Heard), micros(w.ExpiresAt),
+	return args{[]byte(w.Code.Hex()), []byte(installation), []byte(w.Poll.Hex()), w.From[:], micros(w.LastPollAt), micros(w.ExpiresAt),
 		ledger.EncodeRequest(w.Request)}
 }
 
@@ -63,7 +63,7 @@ func (s *Store) Enroll(ctx context.Context, code secret.Digest, r enroll.Request
 	if r.Readmission != nil {
 		queue = s.again
 	}
-	return queue.do(ctx, &enroll.Waiting{Request: r, Code: code, Heard: r.At})
+	return queue.do(ctx, &enroll.Waiting{Request: r, Code: code, LastPollAt: r.At})
 }
 
 func (s *Store) enrollAll(ctx context.Context, group []*job[*enroll.Waiting]) error {
@@ -119,7 +119,7 @@ func (t *tx) relieve(w *enroll.Waiting) int64 {
 	const queue = `SELECT code, network, heard, expires, looked FROM request WHERE ` + isReadmission + ` = $1 ORDER BY code`
 	t.query(queue, args{w.Readmission != nil}, args{&code, &network, &heard, &expires, &looked}, func() error {
 		d, err := secret.ParseDigest(string(code))
-		old := &enroll.Waiting{Code: d, Heard: timeOf(heard), Looked: looked, Request: enroll.Request{Installation: d, Poll: d, ExpiresAt: timeOf(expires)}}
+		old := &enroll.Waiting{Code: d, LastPollAt: timeOf(heard), Looked: looked, Request: enroll.Request{Installation: d, Poll: d, ExpiresAt: timeOf(expires)}}
 		copy(old.From[:], network)
 		table.Add(old)
 		codes = append(codes, d)

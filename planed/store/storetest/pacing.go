@@ -19,13 +19,13 @@ import (
 // pacedBox is what the pacing model knows about one machine and its current order.
 type pacedBox struct {
 	*Box
-	order   string
-	state   string    // the state that the order must have
-	has     bool      // the machine has received the order
-	heard   time.Time // when the plane last heard that
-	retryAt time.Time
-	excused bool
-	stop    bool // a person has sent a stop
+	order       string
+	state       string    // the state that the order must have
+	has         bool      // the machine has received the order
+	confirmedAt time.Time // when the plane last heard that
+	retryAt     time.Time
+	excused     bool
+	stop        bool // a person has sent a stop
 }
 
 // pacingModel applies the text of wire.Pacing to one batch. It shares no code with package order.
@@ -42,7 +42,7 @@ type pacingModel struct {
 }
 
 func (m *pacingModel) silent(b *pacedBox) bool {
-	return b.state == wire.OrderClaimed && m.now.Sub(b.heard) > order.Lease
+	return b.state == wire.OrderClaimed && m.now.Sub(b.confirmedAt) > order.Lease
 }
 
 // open reports whether the plane may hand out one more order.
@@ -117,7 +117,7 @@ func (m *pacingModel) claim(t *rapid.T, b *pacedBox, lost bool) {
 
 	if want {
 		b.state = wire.OrderClaimed
-		b.heard, b.has = m.now, !lost
+		b.confirmedAt, b.has = m.now, !lost
 	}
 
 	for _, stop := range offer.Stops {
@@ -135,7 +135,7 @@ func (m *pacingModel) report(t *rapid.T, b *pacedBox, r *wire.OrderReport) {
 			t.Fatal(err)
 		}
 	}
-	b.heard = m.now
+	b.confirmedAt = m.now
 }
 
 func (m *pacingModel) exit(t *rapid.T, b *pacedBox, code int) {
