@@ -37,7 +37,7 @@ func checkDamaged(c *command.Call, damage *store.DamagedError) error {
 		describeSalvageable(r), command.Quote(dir), command.Quote(filepath.Join(dir, "saved-audit.jsonl")), rest)
 }
 
-func describeSalvageable(r store.Remains) string {
+func describeSalvageable(r store.Salvageable) string {
 	words := fmt.Sprintf("the audit entries %d to %d can be recovered", r.FirstEntry, r.LastEntry)
 	if r.LostEnd {
 		return words + ", but later ones may be lost, including any deletions and locks that they recorded"

@@ -70,7 +70,7 @@ func lastChange(dir string) (last time.Time) {
 }
 
 // Salvage writes the newest readable audit entries of a damaged store to w, one per line.
-func Salvage(dir string, w io.Writer) (store.Remains, error) {
+func Salvage(dir string, w io.Writer) (store.Salvageable, error) {
 	return bolt.Salvage(filepath.Join(dir, FileStore), w)
 }
 

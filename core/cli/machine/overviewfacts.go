@@ -123,7 +123,7 @@ func (s *overviewReader) readTeam(ctx context.Context) error {
 		return nil
 	}
 
-	remains, err := team.ReportedRemains(ctx, s.session(), s.client)
+	staleAccess, err := team.FindStaleAccess(ctx, s.session(), s.client)
 	if err != nil {
 		return err
 	}
@@ -135,7 +135,7 @@ func (s *overviewReader) readTeam(ctx context.Context) error {
 
 	dirs := s.call.Factory.Dirs
 	s.Team = &advice.Team{
-		Remains:     remains,
+		StaleAccess: staleAccess,
 		Dir:         v.Dir,
 		InGit:       !s.plane.Membership().FollowsDepot() && teamdir.IsInCheckout(v.Dir),
 		ExchangeErr: s.call.Factory.ExchangeError(),

@@ -208,9 +208,9 @@ func (r restriction) sendList(ctx context.Context) {
 func (r restriction) noteRest(ctx context.Context) {
 	isExpected := func(key team.RestrictedKey) bool { return slices.ContainsFunc(key.Machines, r.sync.hasGiven) }
 	for end := time.Now().Add(reportsTimeout); ; {
-		remains, _ := findRemains(ctx, r.call, r.plane) // the sync has reported an unreachable plane
-		if !slices.ContainsFunc(remains.RestrictedKeys, isExpected) || time.Now().After(end) || !backoff.Sleep(ctx, reportPollDelay) {
-			printRestricted(r.call.Stderr, remains.RestrictedKeys)
+		staleAccess, _ := findStaleAccess(ctx, r.call, r.plane) // the sync has reported an unreachable plane
+		if !slices.ContainsFunc(staleAccess.RestrictedKeys, isExpected) || time.Now().After(end) || !backoff.Sleep(ctx, reportPollDelay) {
+			printRestricted(r.call.Stderr, staleAccess.RestrictedKeys)
 			break
 		}
 	}

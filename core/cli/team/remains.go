@@ -11,10 +11,10 @@ import (
 	"fleet.example/fleet/core/workstation/team"
 )
 
-// printRemains prints where removed keys still work. It never truncates the lists of machines, because the user could
+// printStaleAccess prints where removed keys still work. It never truncates the lists of machines, because the user could
 // then wrongly think that the removal is finished.
-func printRemains(out *command.Text, remains team.Remains) {
-	keys := remains.FormerKeys
+func printStaleAccess(out *command.Text, staleAccess team.StaleAccess) {
+	keys := staleAccess.FormerKeys
 	for _, key := range keys {
 		if len(key.Still) > 0 {
 			out.Printf("%s's key %s is still accepted by: %s\n", key.Person, key.Fingerprint, strings.Join(key.Still, ", "))
@@ -55,25 +55,25 @@ func printRemains(out *command.Text, remains team.Remains) {
 		}
 	}
 
-	printRestricted(out, remains.RestrictedKeys)
-	for _, key := range remains.Unexplained {
+	printRestricted(out, staleAccess.RestrictedKeys)
+	for _, key := range staleAccess.Unexplained {
 		out.Printf("the signer %s is not in the member list, but is accepted by: %s\n", key.Fingerprint, strings.Join(key.Machines, ", "))
 	}
 
-	if len(remains.Unexplained) > 0 {
+	if len(staleAccess.Unexplained) > 0 {
 		out.Printf("  remove such signers with fleet team sync --exact, or keep one: fleet team sync --keep %s\n",
-			command.Quote(remains.Unexplained[0].Fingerprint))
+			command.Quote(staleAccess.Unexplained[0].Fingerprint))
 	}
 
-	if len(remains.OtherSide) > 0 {
+	if len(staleAccess.OtherSide) > 0 {
 		out.Printf("these machines have a later member list, are on another side of a fork, or are in another team: %s\n",
-			strings.Join(remains.OtherSide, ", "))
+			strings.Join(staleAccess.OtherSide, ", "))
 		out.Printf("  update your copy of the directory; for a fork, run: fleet team merge\n")
 		out.Printf("  if that list was lost in a restore, do not merge; the administrator who signed it must run: fleet team save --all\n")
 	}
 
-	if len(remains.OlderAgents) > 0 {
-		out.Printf("the agents on these machines are too old to verify member lists: %s\n", strings.Join(remains.OlderAgents, ", "))
+	if len(staleAccess.OlderAgents) > 0 {
+		out.Printf("the agents on these machines are too old to verify member lists: %s\n", strings.Join(staleAccess.OlderAgents, ", "))
 		out.Printf("  run fleet update for them, and then: fleet team sync\n")
 	}
 
@@ -91,22 +91,22 @@ func printRestricted(out *command.Text, keys []team.RestrictedKey) {
 	}
 }
 
-// findRemains asks the plane and the built-in depot where removed keys still work.
-func findRemains(ctx context.Context, c *factory.Call, p *localstate.Plane) (r team.Remains, err error) {
-	if !team.CanRemain(p.Team()) {
+// findStaleAccess asks the plane and the built-in depot where removed keys still work.
+func findStaleAccess(ctx context.Context, c *factory.Call, p *localstate.Plane) (r team.StaleAccess, err error) {
+	if !team.MayHaveStaleAccess(p.Team()) {
 		return r, nil
 	}
 
 	_, client, err := c.Factory.Connect()
 	if err == nil {
-		r, err = team.ReportedRemains(ctx, factory.TeamSession(c, p, ""), client)
+		r, err = team.FindStaleAccess(ctx, factory.TeamSession(c, p, ""), client)
 	}
 
 	switch {
 	case len(p.Team().List.Former) == 0:
 		return r, nil // no removal waits for an answer
 	case err != nil:
-		return team.Remains{}, err
+		return team.StaleAccess{}, err
 	}
 
 	r.FormerKeys = team.WithDepot(ctx, factory.TeamSession(c, p, ""), r.FormerKeys)

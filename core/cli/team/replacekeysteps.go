@@ -269,7 +269,7 @@ func (r *keyReplacement) retireOldKey(ctx context.Context) error {
 		return err
 	}
 
-	remains, err := removal.awaitRemains(ctx, c, r.plane)
+	staleAccess, err := removal.awaitStaleAccess(ctx, c, r.plane)
 	if err != nil {
 		return err
 	}
@@ -279,8 +279,8 @@ func (r *keyReplacement) retireOldKey(ctx context.Context) error {
 	}
 
 	c.Notef("%sThe team now uses the new key for %s. On jump hosts and other servers, replace the key yourself.", commitFirst(r.plane.Team()), r.Member)
-	printRemains(c.Stderr, remains)
-	if remains.Open() {
+	printStaleAccess(c.Stderr, staleAccess)
+	if staleAccess.IsUnresolved() {
 		return &command.Exit{Status: fault.NotYet}
 	}
 

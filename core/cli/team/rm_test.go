@@ -25,15 +25,15 @@ func TestRemovalWaitsOnlyForMachinesThatTookList(t *testing.T) { // R49
 				r := &removeOptions{Removal: team.Removal{Name: "ira"}}
 				r.Sync.noteGiven(lookup.Machine{ID: "m_1", Name: "awake"})
 				start := time.Now()
-				remains, err := r.awaitReports(t.Context(), func() (team.Remains, error) {
+				staleAccess, err := r.awaitReports(t.Context(), func() (team.StaleAccess, error) {
 					key := team.FormerKey{Person: "ira", Still: []string{"asleep"}}
 					if time.Since(start) < c.reportAfter {
 						key.Still = append(key.Still, "awake")
 					}
-					return team.Remains{FormerKeys: []team.FormerKey{key}}, nil
+					return team.StaleAccess{FormerKeys: []team.FormerKey{key}}, nil
 				})
-				if err != nil || !slices.Equal(remains.FormerKeys[0].Still, c.still) {
-					t.Errorf("want the key on %v, got %+v, %v", c.still, remains, err)
+				if err != nil || !slices.Equal(staleAccess.FormerKeys[0].Still, c.still) {
+					t.Errorf("want the key on %v, got %+v, %v", c.still, staleAccess, err)
 				}
 
 				if waited := time.Since(start); waited < c.waits || waited > c.waits+time.Second {
@@ -48,8 +48,8 @@ func TestRemovalWaitsForReportOfAuthorizedKeys(t *testing.T) { // R49
 	r := new(removeOptions)
 	r.Sync.noteGiven(lookup.Machine{ID: "m_1", Name: "synced"})
 	for machine, want := range map[string]bool{"synced": true, "failed": false} {
-		remains := team.Remains{FormerKeys: []team.FormerKey{{Logins: []string{machine}}}}
-		if got := r.expectsReport(remains); got != want {
+		staleAccess := team.StaleAccess{FormerKeys: []team.FormerKey{{Logins: []string{machine}}}}
+		if got := r.expectsReport(staleAccess); got != want {
 			t.Errorf("%s: want %t, got %t", machine, want, got)
 		}
 	}

@@ -54,7 +54,7 @@ func (r *removeOptions) removeAtPlane(ctx context.Context, c *factory.Call, p *l
 }
 
 // endJobToken revokes the token that a colleague created for a removed job and named after it. It leaves a token that
-// is named after a full member, because that token may serve another purpose; findRemains reports it instead.
+// is named after a full member, because that token may serve another purpose; findStaleAccess reports it instead.
 func (r *removeOptions) endJobToken(ctx context.Context, c *command.Call, client *planeclient.Client, persons []wire.Person) error {
 	isLockedJob := func(p wire.Person) bool { return slices.Contains(r.locked, p.Name) && p.Role == wire.RoleLimited }
 	hasToken := func(p wire.Person) bool {
@@ -218,21 +218,21 @@ const reportsTimeout = 20 * time.Second
 // reportPollDelay is the time between two requests for those reports.
 const reportPollDelay = 500 * time.Millisecond
 
-// awaitRemains returns where the removed keys are still accepted. Machines report their signers a few seconds after a
+// awaitStaleAccess returns where the removed keys are still accepted. Machines report their signers a few seconds after a
 // change, so it first waits for reports from those that just received the member list.
-func (r *removeOptions) awaitRemains(ctx context.Context, c *factory.Call, p *localstate.Plane) (team.Remains, error) {
-	return r.awaitReports(ctx, func() (team.Remains, error) { return findRemains(ctx, c, p) })
+func (r *removeOptions) awaitStaleAccess(ctx context.Context, c *factory.Call, p *localstate.Plane) (team.StaleAccess, error) {
+	return r.awaitReports(ctx, func() (team.StaleAccess, error) { return findStaleAccess(ctx, c, p) })
 }
 
-func (r *removeOptions) awaitReports(ctx context.Context, find func() (team.Remains, error)) (team.Remains, error) {
+func (r *removeOptions) awaitReports(ctx context.Context, find func() (team.StaleAccess, error)) (team.StaleAccess, error) {
 	end := time.Now().Add(reportsTimeout)
 	for {
-		remains, err := find()
+		staleAccess, err := find()
 		if r.Since.IsZero() { // otherwise the list can also have removed the users whom a thief had added
-			remains.FormerKeys = slices.DeleteFunc(remains.FormerKeys, func(key team.FormerKey) bool { return key.Person != r.Name })
+			staleAccess.FormerKeys = slices.DeleteFunc(staleAccess.FormerKeys, func(key team.FormerKey) bool { return key.Person != r.Name })
 		}
-		if err != nil || !r.expectsReport(remains) || time.Now().After(end) || !backoff.Sleep(ctx, reportPollDelay) {
-			return remains, err
+		if err != nil || !r.expectsReport(staleAccess) || time.Now().After(end) || !backoff.Sleep(ctx, reportPollDelay) {
+			return staleAccess, err
 		}
 	}
 }
@@ -242,11 +242,11 @@ func (r *removeOptions) awaitReports(ctx context.Context, find func() (team.Rema
 //
 // That includes a key that is still in authorized_keys. The agent reports the new list before the order edits that
 // file, and the sync would have failed if the key had stayed.
-func (r *removeOptions) expectsReport(remains team.Remains) bool {
+func (r *removeOptions) expectsReport(staleAccess team.StaleAccess) bool {
 	canConfirm := func(machine string) bool {
-		return r.Sync.hasGiven(machine) && !slices.Contains(remains.OlderAgents, machine)
+		return r.Sync.hasGiven(machine) && !slices.Contains(staleAccess.OlderAgents, machine)
 	}
-	return slices.ContainsFunc(remains.FormerKeys, func(key team.FormerKey) bool {
+	return slices.ContainsFunc(staleAccess.FormerKeys, func(key team.FormerKey) bool {
 		return slices.ContainsFunc(slices.Concat(key.Still, key.Logins), r.Sync.hasGiven) || slices.ContainsFunc(key.Maybe, canConfirm)
 	})
 }

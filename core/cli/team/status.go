@@ -60,7 +60,7 @@ type teamDoc struct {
 	OwnNames    []string `json:"own_names,omitempty"`   // the machines whose names no user has confirmed
 	// Access is set only by fleet team status.
 	Access []team.Access `json:"access,omitempty"`
-	team.Remains
+	team.StaleAccess
 }
 
 func describeTeam(c *factory.Call, p *localstate.Plane) (teamDoc, error) {
@@ -143,7 +143,7 @@ func runStatus(ctx context.Context, c *factory.Call) error {
 	}
 
 	var planeErr error
-	doc.Remains, planeErr = findRemains(ctx, c, p)
+	doc.StaleAccess, planeErr = findStaleAccess(ctx, c, p)
 	if err := c.Show(doc, nil, func() error { return doc.print(c, p) }); err != nil {
 		return err
 	}
@@ -151,7 +151,7 @@ func runStatus(ctx context.Context, c *factory.Call) error {
 	switch {
 	case planeErr != nil:
 		return fmt.Errorf("cannot determine which machines accept a removed key: %w", planeErr)
-	case doc.Open() || doc.Unstored > 0:
+	case doc.IsUnresolved() || doc.Unstored > 0:
 		return &command.Exit{Status: fault.NotYet}
 	}
 
@@ -205,7 +205,7 @@ func (doc teamDoc) print(c *factory.Call, p *localstate.Plane) error {
 		c.Stdout.Printf("%s\n", advice)
 	}
 
-	printDisputes(c.Call, doc.Remains)
-	printRemains(c.Stdout, doc.Remains)
+	printDisputes(c.Call, doc.StaleAccess)
+	printStaleAccess(c.Stdout, doc.StaleAccess)
 	return nil
 }

@@ -25,16 +25,16 @@ func listAccess(ctx context.Context, c *factory.Call, p *localstate.Plane) ([]te
 		return nil, err
 	}
 
-	var registers team.Registers
+	var records team.AccessRecords
 	_, client, err := c.Factory.Connect()
 	if err == nil {
-		registers, err = team.ReadRegisters(ctx, client, machines)
+		records, err = team.ReadAccessRecords(ctx, client, machines)
 	}
 	if err != nil && fault.CodeOf(err) != wire.CodeForbidden && !c.WantsJSON() {
 		c.Notef("fleet: the table may be missing signers, users and tokens that are not in the member list: %s", fault.Of(err).Msg)
 	}
 
-	return team.ListAccess(p.Team(), machines, registers, time.Now()), nil
+	return team.ListAccess(p.Team(), machines, records, time.Now()), nil
 }
 
 // printAccess prints who can do what, where and until when.

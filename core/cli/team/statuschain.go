@@ -59,7 +59,7 @@ func printChain(c *factory.Call, v *teamdir.View, isLimited bool) {
 }
 
 // printDisputes reports the machines and labels that differ between the plane and the team's entries.
-func printDisputes(c *command.Call, found team.Remains) {
+func printDisputes(c *command.Call, found team.StaleAccess) {
 	if len(found.LabelDisputes)+len(found.NotAtPlane) > 0 {
 		c.Stdout.Printf("The plane and the team's entries differ; %s.\n", phrase.PullHint)
 	}

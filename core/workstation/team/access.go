@@ -47,9 +47,9 @@ type Access struct {
 	PlaneRole string `json:"plane_role,omitempty"`
 }
 
-// Registers holds the plane's records of who has access: its users, its tokens and each machine's signers. A field is
+// AccessRecords holds the plane's records of who has access: its users, its tokens and each machine's signers. A field is
 // empty if the caller may not read it.
-type Registers struct {
+type AccessRecords struct {
 	Persons wire.Persons
 	Tokens  []wire.Token
 	Signers map[string]wire.MachineSigners // by the ID of the machine
@@ -58,7 +58,7 @@ type Registers struct {
 
 // ListAccess returns the access of each key in the member list, followed by any signers, logins and tokens that exist
 // outside the list.
-func ListAccess(v *teamdir.View, machines []teamdir.Machine, r Registers, now time.Time) (all []Access) {
+func ListAccess(v *teamdir.View, machines []teamdir.Machine, r AccessRecords, now time.Time) (all []Access) {
 	machines, _ = Scope{}.Choose(machines) // an empty selector is valid
 	for _, member := range v.People {
 		for _, key := range SignersOf(member) {
@@ -203,7 +203,7 @@ func laterEnd(a, b wire.Time) wire.Time {
 
 // unlistedAtPlane returns the access at the plane that is outside the member list: login keys that belong to no member,
 // open invitations, and unexpired tokens.
-func unlistedAtPlane(v *teamdir.View, r Registers, now time.Time) (all []Access) {
+func unlistedAtPlane(v *teamdir.View, r AccessRecords, now time.Time) (all []Access) {
 	for _, p := range r.Persons.Persons {
 		for _, key := range p.Keys {
 			if holder, _ := v.Holder(key.Fingerprint); holder == nil && !p.Locked {

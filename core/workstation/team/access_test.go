@@ -13,11 +13,11 @@ import (
 )
 
 func TestAccessOfKeysAndLogins(t *testing.T) {
-	var registers Registers
-	registers.Persons.Persons = []wire.Person{account("dana owner dana"), account("stu limited stu old locked"), account("zed member zed")}
-	registers.Signers = map[string]wire.MachineSigners{"m": reportWith("dana", "stu")}
+	var records AccessRecords
+	records.Persons.Persons = []wire.Person{account("dana owner dana"), account("stu limited stu old locked"), account("zed member zed")}
+	records.Signers = map[string]wire.MachineSigners{"m": reportWith("dana", "stu")}
 	var got []string
-	for _, a := range ListAccess(office(), []teamdir.Machine{{ID: "m"}}, registers, time.Now()) {
+	for _, a := range ListAccess(office(), []teamdir.Machine{{ID: "m"}}, records, time.Now()) {
 		got = append(got, strings.TrimSpace(a.Name+" "+a.Role+" "+a.PlaneRole))
 	}
 	want := []string{"dana administrator owner", "dana member", "mo member", "mo limited", "stu limited", "stu signer", "zed person member"}

@@ -84,17 +84,17 @@ func CatchUp(ctx context.Context, s Session, client *planeclient.Client, from Re
 	return u.left, nil
 }
 
-func (u *catchUp) registers(ctx context.Context) (Registers, error) {
+func (u *catchUp) readAccessRecords(ctx context.Context) (AccessRecords, error) {
 	persons, err := u.client.Persons(ctx)
 	if err != nil {
-		return Registers{}, err
+		return AccessRecords{}, err
 	}
 	tokens, err := u.client.Tokens(ctx)
-	return Registers{Persons: persons, Tokens: tokens.Tokens}, err
+	return AccessRecords{Persons: persons, Tokens: tokens.Tokens}, err
 }
 
 func (u *catchUp) removals(ctx context.Context) error {
-	r, err := u.registers(ctx)
+	r, err := u.readAccessRecords(ctx)
 	if err != nil {
 		return err
 	}
@@ -329,7 +329,7 @@ func (u *catchUp) images(ctx context.Context) error {
 }
 
 func (u *catchUp) unlisted(ctx context.Context) error {
-	r, err := u.registers(ctx)
+	r, err := u.readAccessRecords(ctx)
 	u.left.Unlisted = unlistedAtPlane(u.Plane.Team(), r, time.Now())
 	for _, member := range u.Plane.Team().People {
 		if p := personOf(member, r.Persons.Persons); p != nil && p.Role == wire.RoleOwner && !p.Locked && !member.Admin {

@@ -74,15 +74,15 @@ func (s *pageCheck) fileOf(db *bbolt.DB) error {
 
 // Salvage finds the newest audit entries of a damaged file that form a valid chain, and writes them
 // to w, one per line. It does not change the file.
-func Salvage(path string, w io.Writer) (store.Remains, error) {
-	var r store.Remains
+func Salvage(path string, w io.Writer) (store.Salvageable, error) {
+	var r store.Salvageable
 	err := chains(path, &r, func([]byte) {})
 	if err != nil || r.FirstEntry == 0 {
 		return r, err
 	}
 
 	out := bufio.NewWriter(w) // Flush reports any write error
-	var at store.Remains
+	var at store.Salvageable
 	err = chains(path, &at, func(entry []byte) {
 		if at.FirstEntry == r.FirstEntry {
 			out.Write(entry)
@@ -95,7 +95,7 @@ func Salvage(path string, w io.Writer) (store.Remains, error) {
 
 // chains calls f for each audit entry that has a valid hash. Before each call, it updates r to describe the unbroken
 // hash chain that ends with that entry.
-func chains(path string, r *store.Remains, f func(entry []byte)) error {
+func chains(path string, r *store.Salvageable, f func(entry []byte)) error {
 	var head wire.AuditHead
 	s := pageCheck{
 		gap: func(bucket string) { r.LostEnd = r.LostEnd || bucket == string(bucketAudit) },

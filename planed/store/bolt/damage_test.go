@@ -39,7 +39,7 @@ func sample(t testing.TB) (file []byte, last uint64) {
 
 // tryFile checks that opening a file as a store does not crash. If Open refuses the file as damaged, tryFile salvages
 // the audit log, checks the salvaged entries, and returns the result of Salvage. Otherwise it returns nil.
-func tryFile(t *testing.T, file []byte) *store.Remains {
+func tryFile(t *testing.T, file []byte) *store.Salvageable {
 	path := filepath.Join(t.TempDir(), "plane.db")
 	if err := os.WriteFile(path, file, 0o600); err != nil {
 		t.Fatal(err)
