@@ -81,8 +81,8 @@ func descendants(root process, all []process, skip func(process) bool) []process
 // jobProcesses returns the processes of the job.
 //
 // Without a service manager, a command can start the agent, which then lives below this session host with all later
-// sessions. These processes are left out, and `spared` reports whether there are any.
-func jobProcesses(leader int) (job []process, spared bool) {
+// sessions. These processes are left out, and `skippedAgent` reports whether there are any.
+func jobProcesses(leader int) (job []process, skippedAgent bool) {
 	self, ok := readProcess(os.Getpid())
 	if !ok {
 		return nil, false
@@ -106,11 +106,11 @@ func jobProcesses(leader int) (job []process, spared bool) {
 	}
 
 	job = descendants(self, all, func(p process) bool {
-		spared = spared || agents[p.session]
+		skippedAgent = skippedAgent || agents[p.session]
 		return agents[p.session]
 	})
 
-	return job, spared
+	return job, skippedAgent
 }
 
 // servesAgent reports whether p is a running agent or a session host of the installation that this program belongs to.
@@ -166,6 +166,6 @@ func anyLeft(leader int, hasChildren bool) bool {
 	if !hasChildren {
 		return false
 	}
-	job, spared := jobProcesses(leader)
-	return len(job) > 0 || !spared
+	job, skippedAgent := jobProcesses(leader)
+	return len(job) > 0 || !skippedAgent
 }

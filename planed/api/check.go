@@ -64,8 +64,8 @@ func (a *API) handleCheckIn(c *call) error {
 	checkIn.Presented, checkIn.At = by, now
 	checkIn.Given, checkIn.OwnURL = newMark(), a.ownURL
 	checkIn.Gate, checkIn.Retiring = c.gate.Version, c.gate.Retiring
-	checkIn.Wanted.URL, checkIn.Spared.URL = a.now(wire.MaterialURL).Counted()
-	checkIn.Wanted.Trust, checkIn.Spared.Trust = a.now(wire.MaterialTrust).Counted()
+	checkIn.Wanted.URL, checkIn.RollingBack.URL = a.now(wire.MaterialURL).Counted()
+	checkIn.Wanted.Trust, checkIn.RollingBack.Trust = a.now(wire.MaterialTrust).Counted()
 
 	did, err := a.Store.CheckIn(c.ctx(), store.CheckIn{
 		Machine: id, MinInterval: a.Policy.MinInterval(), CheckIn: checkIn,

@@ -185,7 +185,7 @@ func TestDirLimitsItsUseOfTheDisk(t *testing.T) {
 	for _, c := range []struct {
 		free  int64
 		count int
-	}{{spareBytes, Kept}, {0, 1}} {
+	}{{minFreeBytes, Kept}, {0, 1}} {
 		free = c.free
 		if _, err := add(21); !errors.Is(err, syscall.ENOSPC) {
 			t.Fatalf("add(21): got %v, want syscall.ENOSPC", err)

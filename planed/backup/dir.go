@@ -20,8 +20,8 @@ const (
 	Latest = "latest.backup"
 	// Kept is the number of backups in a Dir: a week of nights.
 	Kept = 7
-	// spareBytes stay free on the disk, so that a backup does not stop the plane.
-	spareBytes = 128 << 20
+	// minFreeBytes stay free on the disk, so that a backup does not stop the plane.
+	minFreeBytes = 128 << 20
 
 	nameLayout  = "server-20060102T150405.000Z.backup"
 	partialFile = ".partial"
@@ -95,22 +95,22 @@ func (d Dir) fill(path string, write func(io.Writer) error) error {
 		return err
 	}
 	defer file.Close()
-	buffered := bufio.NewWriterSize(sparing{d, file}, 1<<20)
+	buffered := bufio.NewWriterSize(diskLimitWriter{d, file}, 1<<20)
 	if err := write(buffered); err != nil {
 		return err
 	}
 	return errors.Join(buffered.Flush(), durable.Chmod(file, 0o644), file.Sync())
 }
 
-// sparing is a writer that fails before the disk is full.
-type sparing struct {
+// diskLimitWriter is a writer that fails before the disk is full.
+type diskLimitWriter struct {
 	dir  Dir
 	file *os.File
 }
 
-func (s sparing) Write(p []byte) (int, error) {
-	if free, err := s.dir.Free(s.dir.Path); err == nil && free-int64(len(p)) < spareBytes {
-		return 0, fmt.Errorf("it would leave less than %d MiB free in %s: %w", spareBytes>>20, s.dir.Path, syscall.ENOSPC)
+func (s diskLimitWriter) Write(p []byte) (int, error) {
+	if free, err := s.dir.Free(s.dir.Path); err == nil && free-int64(len(p)) < minFreeBytes {
+		return 0, fmt.Errorf("it would leave less than %d MiB free in %s: %w", minFreeBytes>>20, s.dir.Path, syscall.ENOSPC)
 	}
 	return s.file.Write(p)
 }

@@ -8,9 +8,9 @@
 //   - The interval shrinks while machines are still waiting out the old one. The plane therefore records each
 //     interval before sending it, and derives the presence limit from the longest recorded interval. Once no
 //     replica sends an interval any more, it stays recorded until its presence limit has passed.
-//   - The interval grows, and the longer limit would make absent machines present. See machine.Pace.Lapsed.
+//   - The interval grows, and the longer limit would make absent machines present. See machine.Pace.AbsentBefore.
 //   - An overloaded plane refuses check-ins, often before it knows who sent them. A refusal is therefore treated
-//     as an outage that affects all present machines. See machine.Pace.Spared.
+//     as an outage that affects all present machines. See machine.Pace.Grace.
 //   - The plane restarts, or replicas have different settings. The record of intervals is therefore durable
 //     and shared between replicas.
 //   - The record cannot be written. The plane then uses its copy in memory, and the interval does not grow.

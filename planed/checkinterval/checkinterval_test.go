@@ -166,7 +166,7 @@ func TestRefusedMachinesStayPresent(t *testing.T) { // R19
 	w.want(live, wire.Absent)
 
 	last := w.now
-	overload(2*maxSpared + 2)
+	overload(2*maxGraceFactor + 2)
 	w.want(last, wire.Absent)
 }
 

@@ -12,19 +12,19 @@ import (
 
 const (
 	maxRecord = 64 << 10 // bytes
-	// maxSpared limits how long an overloaded plane delays marking machines absent, as a multiple of the normal
+	// maxGraceFactor limits how long an overloaded plane delays marking machines absent, as a multiple of the normal
 	// timeout. Without this limit, rejecting one check-in a minute would hide dead machines forever. A live machine
 	// attempts at least 15 check-ins before the limit is reached.
-	maxSpared = 10
+	maxGraceFactor = 10
 )
 
 // record is the persistent state of a Pacer. It does not change while the fleet is steady.
 type record struct {
-	Sent   []sent         `json:"sent"`
-	Opened time.Time      `json:"opened"` // start of the latest machine.Epoch
-	Lapsed machine.Cutoff `json:"lapsed,omitzero"`
-	Spared machine.Cutoff `json:"spared,omitzero"`
-	// Down is the plane's total downtime since Spared was set. It is excluded from the maxSpared limit.
+	Sent         []sent         `json:"sent"`
+	Opened       time.Time      `json:"opened"` // start of the latest machine.Epoch
+	AbsentBefore machine.Cutoff `json:"lapsed,omitzero"`
+	Grace        machine.Cutoff `json:"spared,omitzero"`
+	// Down is the plane's total downtime since Grace was set. It is excluded from the maxGraceFactor limit.
 	Down time.Duration `json:"down_ns,omitzero"`
 }
 
@@ -61,7 +61,7 @@ func (r record) longest() (d time.Duration) {
 }
 
 func (r record) pace(interval time.Duration) *machine.Pace {
-	return &machine.Pace{Interval: interval, Longest: r.longest(), Lapsed: r.Lapsed, Spared: r.Spared}
+	return &machine.Pace{Interval: interval, Longest: r.longest(), AbsentBefore: r.AbsentBefore, Grace: r.Grace}
 }
 
 // present returns the cutoff for presence under r: machines that last checked in before the cutoff are absent.
@@ -71,12 +71,12 @@ func (r record) present(f facts) machine.Cutoff {
 	return machine.Cutoff{Check: f.policy.PresentSince(f.now, f.epoch).UTC(), At: f.now}
 }
 
-// spare merges c into r.Spared, the grace period during which machines are not marked absent.
-func (r *record) spare(c machine.Cutoff) {
-	if r.Spared.At.IsZero() || c.Check.Before(r.Spared.Check) {
-		r.Spared.Check = c.Check
+// extendGrace merges c into r.Grace, the grace period during which machines are not marked absent.
+func (r *record) extendGrace(c machine.Cutoff) {
+	if r.Grace.At.IsZero() || c.Check.Before(r.Grace.Check) {
+		r.Grace.Check = c.Check
 	}
-	r.Spared.At = later(r.Spared.At, c.At)
+	r.Grace.At = later(r.Grace.At, c.At)
 }
 
 // after returns the next record, computed from r and the inputs f.
@@ -91,22 +91,22 @@ func (r record) after(f facts) record {
 	// When the plane starts, give machines the same grace period as after overload. They then stay present even
 	// if the plane stops again before their next check-in.
 	if f.epoch.Opened.After(r.Opened) {
-		if up := later(f.epoch.Alive, later(f.stepped, r.Spared.At)); !up.IsZero() {
+		if up := later(f.epoch.Alive, later(f.stepped, r.Grace.At)); !up.IsZero() {
 			r.Down += max(0, f.epoch.Opened.Sub(up))
 		}
 		r.Opened, f.refused = f.epoch.Opened.UTC(), true
-		if f.epoch.Alive.Before(r.Lapsed.At.Add(-time.Minute)) { // the store was restored from an older backup
-			r.Lapsed = machine.Cutoff{}
+		if f.epoch.Alive.Before(r.AbsentBefore.At.Add(-time.Minute)) { // the store was restored from an older backup
+			r.AbsentBefore = machine.Cutoff{}
 		}
 	}
 	if f.refused && !f.empty {
-		r.spare(r.present(f))
-		r.Spared.Check = later(r.Spared.Check, f.now.Add(-r.Down-maxSpared*silence))
-	} else if f.now.Sub(r.Spared.At) > silence {
-		r.Spared, r.Down = machine.Cutoff{}, 0
+		r.extendGrace(r.present(f))
+		r.Grace.Check = later(r.Grace.Check, f.now.Add(-r.Down-maxGraceFactor*silence))
+	} else if f.now.Sub(r.Grace.At) > silence {
+		r.Grace, r.Down = machine.Cutoff{}, 0
 	}
 	if f.policy.SilenceAt(f.interval) > silence {
-		r.Lapsed = r.present(f)
+		r.AbsentBefore = r.present(f)
 	}
 
 	kept := []sent{{Interval: f.interval}}
@@ -119,8 +119,8 @@ func (r record) after(f facts) record {
 		}
 
 		since := s.Ended
-		if r.Spared.Check.Before(s.Ended) { // a machine whose check-ins were rejected may still use the old interval
-			since = later(since, r.Spared.At)
+		if r.Grace.Check.Before(s.Ended) { // a machine whose check-ins were rejected may still use the old interval
+			since = later(since, r.Grace.At)
 		}
 
 		known := slices.ContainsFunc(kept, func(k sent) bool { return k.Interval == s.Interval })
@@ -134,7 +134,7 @@ func (r record) after(f facts) record {
 
 // forgetFuture clears each time in r that is later than limit. Such a time means that the clock was set back.
 func (r *record) forgetFuture(limit time.Time) {
-	for _, c := range []*machine.Cutoff{&r.Lapsed, &r.Spared} {
+	for _, c := range []*machine.Cutoff{&r.AbsentBefore, &r.Grace} {
 		if c.At.After(limit) {
 			*c = machine.Cutoff{}
 		}

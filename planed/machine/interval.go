@@ -53,16 +53,16 @@ func (p Policy) For(own OwnInterval) Policy {
 	interval := own.Duration()
 	mine := Pace{Interval: max(interval, p.Current()), Longest: max(interval, p.Longest())}
 	if shared := p.pace(); shared != nil {
-		mine.Lapsed, mine.Spared = shared.Lapsed, shared.Spared
+		mine.AbsentBefore, mine.Grace = shared.AbsentBefore, shared.Grace
 	}
 
 	// The cutoffs were computed for the plane's limit. A machine with a longer one was present for longer.
 	silence := p.SilenceAt(interval)
-	if earliest := mine.Lapsed.At.Add(-silence); earliest.Before(mine.Lapsed.Check) {
-		mine.Lapsed.Check = earliest
+	if earliest := mine.AbsentBefore.At.Add(-silence); earliest.Before(mine.AbsentBefore.Check) {
+		mine.AbsentBefore.Check = earliest
 	}
 
-	mine.Spared.Check = mine.Spared.Check.Add(-max(0, silence-p.Silence()))
+	mine.Grace.Check = mine.Grace.Check.Add(-max(0, silence-p.Silence()))
 	p.own = &mine
 	return p
 }

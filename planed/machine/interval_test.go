@@ -31,8 +31,8 @@ func TestOwnLimitHoldsWhenPlaneChangesItsPace(t *testing.T) { // R9, R19
 		present, absent int // minutes since the last check-in
 	}{
 		"steady":       {present: 20, absent: 21},
-		"limit raised": {pace: Pace{Longest: time.Hour, Lapsed: Cutoff{Check: ago(12), At: ago(10)}}, present: 30, absent: 31},
-		"overload":     {pace: Pace{Spared: Cutoff{Check: ago(62), At: ago(1)}}, present: 80, absent: 83},
+		"limit raised": {pace: Pace{Longest: time.Hour, AbsentBefore: Cutoff{Check: ago(12), At: ago(10)}}, present: 30, absent: 31},
+		"overload":     {pace: Pace{Grace: Cutoff{Check: ago(62), At: ago(1)}}, present: 80, absent: 83},
 		"outage":       {epoch: Epoch{Opened: ago(15), Alive: ago(60)}, present: 80, absent: 81},
 	} {
 		c.pace.Interval = 30 * time.Second

@@ -7,17 +7,17 @@ import "time"
 type Pace struct {
 	Interval time.Duration // the interval that this plane sends to machines
 	Longest  time.Duration // the longest interval that a machine may still be using
-	// Lapsed prevents absent machines from appearing present again when the timeout (Policy.Silence) is raised.
-	// Lapsed.At is when the timeout was raised. Machines that last checked in before Lapsed.Check had already
+	// AbsentBefore prevents absent machines from appearing present again when the timeout (Policy.Silence) is raised.
+	// AbsentBefore.At is when the timeout was raised. Machines that last checked in before AbsentBefore.Check had already
 	// timed out.
-	Lapsed Cutoff
-	// Spared keeps machines present while an overloaded plane refuses their check-ins. It applies to machines that
-	// last checked in at or after Spared.Check. Their silence is measured from Spared.At, the time of the latest
+	AbsentBefore Cutoff
+	// Grace keeps machines present while an overloaded plane refuses their check-ins. It applies to machines that
+	// last checked in at or after Grace.Check. Their silence is measured from Grace.At, the time of the latest
 	// refusal.
-	Spared Cutoff
+	Grace Cutoff
 }
 
-// Cutoff holds the two times that define Pace.Lapsed or Pace.Spared. At is when the adjustment of presence was made.
+// Cutoff holds the two times that define Pace.AbsentBefore or Pace.Grace. At is when the adjustment of presence was made.
 // Check is compared with a machine's last check-in, to decide whether the adjustment applies to that machine. The zero
 // value has no effect.
 type Cutoff struct {
@@ -25,18 +25,18 @@ type Cutoff struct {
 	At    time.Time `json:"at"`
 }
 
-// adjust applies p.Lapsed and p.Spared to "end", the time at which a machine would otherwise become absent.
+// adjust applies p.AbsentBefore and p.Grace to "end", the time at which a machine would otherwise become absent.
 func (p *Pace) adjust(end, last, now time.Time, silence time.Duration) time.Time {
-	// Ignore p.Lapsed if it lies in the future. The clock was then set back, and even new check-ins would look too
+	// Ignore p.AbsentBefore if it lies in the future. The clock was then set back, and even new check-ins would look too
 	// old.
-	if last.Before(p.Lapsed.Check) && now.After(p.Lapsed.At) {
-		if end.After(p.Lapsed.At) {
-			return p.Lapsed.At
+	if last.Before(p.AbsentBefore.Check) && now.After(p.AbsentBefore.At) {
+		if end.After(p.AbsentBefore.At) {
+			return p.AbsentBefore.At
 		}
 		return end
 	}
-	if spared := p.Spared.At.Add(silence); spared.After(end) && !last.Before(p.Spared.Check) && !last.After(now) {
-		return spared
+	if graceEnd := p.Grace.At.Add(silence); graceEnd.After(end) && !last.Before(p.Grace.Check) && !last.After(now) {
+		return graceEnd
 	}
 	return end
 }

@@ -37,10 +37,10 @@ type CheckIn struct {
 	Gate     int64
 	Retiring bool
 	// Wanted holds the versions that machines should have during a rotation of the URL or trust roots. It is 0 at
-	// other times. If a check-in reports a different version, that counts as a use of the old version. Spared is set
+	// other times. If a check-in reports a different version, that counts as a use of the old version. RollingBack is set
 	// only during a rollback, and holds the version that is being rolled back. A machine with a lower version needs
 	// no update, so its check-ins do not count as uses.
-	Wanted, Spared Versions
+	Wanted, RollingBack Versions
 	// OwnURL reports whether a URL belongs to the plane. The plane removes network addresses from reported text
 	// (R18), except in such URLs. If OwnURL is nil, the plane removes all addresses.
 	OwnURL func(url string) bool

@@ -43,11 +43,11 @@ type States interface {
 
 // Now describes the version of one material that machines should hold at present.
 type Now struct {
-	Version  int64
-	Signed   rotation.Signed // the statement to fetch, or zero if there is none
-	Changing bool            // a rotation is running
-	Retires  bool            // a rotation is phasing out another version
-	Spared   int64           // during a rollback, machines on versions below this one need no update
+	Version     int64
+	Signed      rotation.Signed // the statement to fetch, or zero if there is none
+	Changing    bool            // a rotation is running
+	Retires     bool            // a rotation is phasing out another version
+	RollingBack int64           // during a rollback, machines on versions below this one need no update
 }
 
 // Want returns the version that a machine should fetch. ok is false if the machine
@@ -59,19 +59,19 @@ func (n *Now) Want(has int64) (version int64, ok bool) {
 	return n.Version, true
 }
 
-// Counted returns the values for machine.CheckIn.Wanted and Spared: the target version, and the lowest version
+// Counted returns the values for machine.CheckIn.Wanted and RollingBack: the target version, and the lowest version
 // that the rotation is phasing out. Both are 0 if no version is being phased out.
-func (n *Now) Counted() (wanted, spared int64) {
+func (n *Now) Counted() (wanted, rollingBack int64) {
 	if n == nil || !n.Retires {
 		return 0, 0
 	}
-	return n.Version, n.Spared
+	return n.Version, n.RollingBack
 }
 
 func nowOf(s rotation.State) *Now {
 	n := &Now{Version: s.Target(), Signed: s.Given(), Changing: s.Running(), Retires: s.Retiring() != 0}
 	if s.Running() && s.Run.Back {
-		n.Spared = s.Run.To
+		n.RollingBack = s.Run.To
 	}
 	return n
 }

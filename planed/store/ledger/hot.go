@@ -84,8 +84,8 @@ type LazyWrite struct {
 // recordCheckIn fills in the lazy write for a check-in that was accepted and arrived in order.
 func (t *LazyWrite) recordCheckIn(versions machine.Versions, c *machine.CheckIn) {
 	t.UpdatesLastCheckIn = true
-	t.Used[1] = c.Wanted.URL != 0 && versions.URL != c.Wanted.URL && versions.URL >= c.Spared.URL
-	t.Used[2] = c.Wanted.Trust != 0 && versions.Trust != c.Wanted.Trust && versions.Trust >= c.Spared.Trust
+	t.Used[1] = c.Wanted.URL != 0 && versions.URL != c.Wanted.URL && versions.URL >= c.RollingBack.URL
+	t.Used[2] = c.Wanted.Trust != 0 && versions.Trust != c.Wanted.Trust && versions.Trust >= c.RollingBack.Trust
 }
 
 // CheckIn answers the check-ins that change no row: plain, short and refused ones. For any other check-in, "done" is
