@@ -64,7 +64,7 @@ func (a releaseChecks) forCarrier(ctx context.Context, o *wire.Order, req wire.S
 
 	checks := &orderrun.Checks{EachDir: wire.Exact(a.releases.EachDir(req.ID))}
 	if own := a.of(o, req); own != nil {
-		checks.Own = a.lastingForm(ctx, req.ID, own)
+		checks.Own = a.permanentForm(ctx, req.ID, own)
 	}
 
 	for _, v := range a.releases.Current() {
@@ -87,23 +87,23 @@ func (a releaseChecks) adopt(o *wire.Order, signer wire.Signer) {
 	}
 }
 
-// lastingForm has the variables and the directory of the check's order, but not the order's files.
-func (a releaseChecks) lastingForm(ctx context.Context, session string, c *release.HealthScript) *orderrun.VerifyScript {
+// permanentForm has the variables and the directory of the check's order, but not the order's files.
+func (a releaseChecks) permanentForm(ctx context.Context, session string, c *release.HealthScript) *orderrun.VerifyScript {
 	dir := a.Account.Expand(string(c.Dir))
 	if !filepath.IsAbs(dir) {
 		dir = filepath.Join(a.Account.Home, dir)
 	}
 
-	lasting := &orderrun.VerifyScript{Script: c.Script, Path: wire.Exact(a.releases.ScriptPath(session, c)), Argv: c.Argv, Dir: wire.Exact(dir)}
+	permanent := &orderrun.VerifyScript{Script: c.Script, Path: wire.Exact(a.releases.ScriptPath(session, c)), Argv: c.Argv, Dir: wire.Exact(dir)}
 	for _, variable := range a.checkEnviron(ctx) {
-		lasting.Env = append(lasting.Env, wire.Exact(variable))
+		permanent.Env = append(permanent.Env, wire.Exact(variable))
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(c.Env)) {
-		lasting.Env = append(lasting.Env, wire.Exact(name)+"="+c.Env[name])
+		permanent.Env = append(permanent.Env, wire.Exact(name)+"="+c.Env[name])
 	}
 
-	return lasting
+	return permanent
 }
 
 // load returns the check of a version, or an order.NotStarted error if the check must not start.
@@ -115,7 +115,7 @@ func (a releaseChecks) load(ctx context.Context, v release.Version) (*orderrun.V
 	if err != nil {
 		return nil, err
 	}
-	return a.lastingForm(ctx, v.Session, &c), nil
+	return a.permanentForm(ctx, v.Session, &c), nil
 }
 
 // all returns the health checks of the current versions.

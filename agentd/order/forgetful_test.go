@@ -40,7 +40,7 @@ func TestStartIsReportedBeforeSessionExists(t *testing.T) { // R38
 	})
 }
 
-func TestOnlyLastingJournalStartsOrderWithoutConfirmation(t *testing.T) { // R38
+func TestOnlyPermanentJournalStartsOrderWithoutConfirmation(t *testing.T) { // R38
 	for name, c := range map[string]struct{ forgets, readOnly, starts bool }{
 		"lasting":   {starts: true},
 		"forgetful": {forgets: true},

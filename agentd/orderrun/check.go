@@ -89,7 +89,7 @@ func (c *conductor) verifier() (step string, name wire.Exact) {
 	return wire.PhaseVerify, c.phases.Verify.Name
 }
 
-// tryCheck runs the check of a verified version in its lasting form. It returns a warning if only that form fails, and an
+// tryCheck runs the check of a verified version in its permanent form. It returns a warning if only that form fails, and an
 // error if the verification now fails too. A second try keeps one hiccup from costing the machine its check.
 func (c *conductor) tryCheck(ctx context.Context) (warning string, err error) {
 	passes := func() bool { return c.machine.runQuietly(ctx, stepCheck, tryTimeout).Exit == 0 }

@@ -28,7 +28,7 @@ func TestUndoOfRelease(t *testing.T) { // R47
 	})
 }
 
-func TestCheckIsTriedInItsLastingForm(t *testing.T) { // R51
+func TestCheckIsTriedInItsPermanentForm(t *testing.T) { // R51
 	for failures, warning := range []string{"", "", wire.WarningCheckNotKept} {
 		onKiosk(t, "alone", func(t *testing.T, k *kiosk) {
 			k.checks = &Checks{Own: &VerifyScript{}}

@@ -12,11 +12,11 @@ import (
 func TestLatchIsFlushed(t *testing.T) { // R29
 	flushtest.Run(t, func(disk *flushtest.Disk) {
 		dir := disk.Watch(t.TempDir())
-		latch := Latch{lasting: dir + "/latch", temporary: t.TempDir() + "/latch"}
+		latch := Latch{permanentPath: dir + "/latch", temporary: t.TempDir() + "/latch"}
 		if err := latch.Set(); err != nil {
 			t.Fatal(err)
 		}
-		disk.Require(latch.lasting)
+		disk.Require(latch.permanentPath)
 
 		if err := latch.Clear(); err != nil {
 			t.Fatal(err)
@@ -27,7 +27,7 @@ func TestLatchIsFlushed(t *testing.T) { // R29
 
 func TestLatchOnFullDiskIsFlushed(t *testing.T) { // R29
 	flushtest.Run(t, func(disk *flushtest.Disk) {
-		latch := Latch{lasting: disk.Watch(t.TempDir()) + "/latch"}
+		latch := Latch{permanentPath: disk.Watch(t.TempDir()) + "/latch"}
 		var usual syscall.Rlimit
 		if err := syscall.Getrlimit(syscall.RLIMIT_FSIZE, &usual); err != nil {
 			t.Fatal(err)
@@ -37,14 +37,14 @@ func TestLatchOnFullDiskIsFlushed(t *testing.T) { // R29
 		if err := syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Max: usual.Max}); err != nil {
 			t.Fatal(err)
 		}
-		err := latch.write(latch.lasting)
+		err := latch.write(latch.permanentPath)
 		if err := errors.Join(err, syscall.Setrlimit(syscall.RLIMIT_FSIZE, &usual)); err != nil {
 			t.Fatal(err)
 		}
 
-		if content, _ := os.ReadFile(latch.lasting); len(content) > 0 {
+		if content, _ := os.ReadFile(latch.permanentPath); len(content) > 0 {
 			t.Errorf("got %q, want an empty latch", content)
 		}
-		disk.Require(latch.lasting)
+		disk.Require(latch.permanentPath)
 	})
 }

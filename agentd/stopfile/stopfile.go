@@ -23,8 +23,8 @@ import (
 
 // Latch is a flag that is on while its file exists in either the data directory or the fallback directory.
 type Latch struct {
-	dirs                     agentpath.Dirs
-	lasting, temporary, word string
+	dirs                           agentpath.Dirs
+	permanentPath, temporary, word string
 }
 
 // Stop returns the latch that keeps the agent stopped.
@@ -39,8 +39,8 @@ func at(d agentpath.Dirs, name, word string) Latch {
 
 // Set turns the latch on.
 func (l Latch) Set() error {
-	err := l.write(l.lasting)
-	if err == nil || exists(l.lasting) {
+	err := l.write(l.permanentPath)
+	if err == nil || exists(l.permanentPath) {
 		return nil
 	}
 	if _, unusable := installation.PrepareFallback(l.dirs); unusable != nil || l.write(l.temporary) != nil {
@@ -61,7 +61,7 @@ func (l Latch) write(path string) error {
 // Clear turns the latch off.
 func (l Latch) Clear() error {
 	// Remove the temporary file first. A concurrent Persist then finds it missing and undoes its own write.
-	for _, path := range []string{l.temporary, l.lasting} {
+	for _, path := range []string{l.temporary, l.permanentPath} {
 		if path == l.temporary && installation.CheckPrivate(filepath.Dir(path)) != nil {
 			continue // a file in a directory that is not private is not a latch, and must not prevent a start
 		}
@@ -73,11 +73,11 @@ func (l Latch) Clear() error {
 }
 
 // Present reports whether the latch is on. If the directories cannot be read, it assumes that the latch is off.
-func (l Latch) Present() bool { return l.inFallback() || exists(l.lasting) }
+func (l Latch) Present() bool { return l.inFallback() || exists(l.permanentPath) }
 
 // Temporary reports whether the latch exists only in the fallback directory, which a reboot empties.
 // The service manager does not see such a latch.
-func (l Latch) Temporary() bool { return l.inFallback() && !exists(l.lasting) }
+func (l Latch) Temporary() bool { return l.inFallback() && !exists(l.permanentPath) }
 
 // inFallback reports whether the latch file exists in the fallback directory. It ignores a file owned by another
 // account, because the directory may be under /tmp, where anyone can create files.
@@ -88,8 +88,8 @@ func (l Latch) inFallback() bool {
 
 // Persist moves a temporary latch to the data directory if that directory has become writable.
 func (l Latch) Persist() {
-	if l.Temporary() && l.write(l.lasting) == nil && os.IsNotExist(os.Remove(l.temporary)) {
-		durable.Remove(l.lasting) // the temporary file is gone, so a person has cleared the latch meanwhile: undo the write
+	if l.Temporary() && l.write(l.permanentPath) == nil && os.IsNotExist(os.Remove(l.temporary)) {
+		durable.Remove(l.permanentPath) // the temporary file is gone, so a person has cleared the latch meanwhile: undo the write
 	}
 }
 

@@ -62,8 +62,8 @@ func (w *Watch) Soon(ctx context.Context, by machine.By, now time.Time) ([]wire.
 	tokens, err := w.Tokens(ctx)
 	for _, t := range tokens {
 		visible := by.Owner || t.Owner == by.Person
-		lasting := t.ExpiresAt.Sub(t.CreatedAt) > shortToken
-		if visible && lasting && now.Before(t.ExpiresAt) && ends(t.CreatedAt, t.ExpiresAt, now, notice) {
+		isLongLived := t.ExpiresAt.Sub(t.CreatedAt) > shortToken
+		if visible && isLongLived && now.Before(t.ExpiresAt) && ends(t.CreatedAt, t.ExpiresAt, now, notice) {
 			soon = append(soon, wire.Expiry{Kind: wire.ExpiryToken, Name: t.Name, ExpiresAt: wire.Time{Time: t.ExpiresAt}})
 		}
 	}

@@ -84,13 +84,13 @@ func (f *invitationFile) explain(c *command.Call) {
 		c.Notef("Commit and push the directory, and send %s the file. With a checkout in ./team, %[1]s runs:", f.member)
 		c.Notef("  fleet team use team --invite-file %s", name)
 		variables += " FLEET_TEAM=team"
-	case f.content.Lasting:
+	case f.content.Reusable:
 		c.Notef("Send %s the file. %[1]s runs:\n  fleet login --invite-file %s", f.member, name)
 	default:
 		c.Notef("The file works once and expires after a week. On the new workstation, %s runs:\n  fleet login --invite-file %s", f.member, name)
 	}
 
-	if f.content.Lasting {
+	if f.content.Reusable {
 		c.Notef("For a job, set these variables instead:\n  %s", variables)
 	}
 }

@@ -92,7 +92,7 @@ func readJobInvitation(value string) (_ *invitation.Invitation, err error) {
 		return nil, fault.Usagef("cannot read %s: %w", describeInvitation(value), err)
 	case invited.Secret.Empty():
 		return nil, fault.Usagef("%s is empty; a pipe can be read by only one command", describeInvitation(value))
-	case !invited.Lasting:
+	case !invited.Reusable:
 		return nil, fault.Usagef("%s is not an invitation for a limited key", describeInvitation(value)).WithSteps(logIn)
 	}
 

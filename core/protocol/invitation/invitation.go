@@ -37,8 +37,8 @@ type Invitation struct {
 	Key secret.Text
 	// Directory is set, together with Key and TeamPin, if the depot keeps the team's directory.
 	Directory *Directory
-	// Lasting is true for the file of a limited key, which works again and again.
-	Lasting bool
+	// Reusable is true for the file of a limited key, which works again and again.
+	Reusable bool
 	// SSHKeys has the fingerprints of the keys that the invitation is for. They only help to find the key: the servers decide.
 	SSHKeys []string
 	// Replaces is the fingerprint of the person's key that the login removes from the team, or "".
@@ -66,7 +66,7 @@ const (
 	wordDepotSecret = "depot-secret"
 	wordDepotPin    = "depot-pin"
 	wordKey         = "key"
-	wordLastingKey  = "lasting-key"
+	wordReusableKey = "lasting-key"
 	wordTeam        = "team"
 	wordSSHKey      = "ssh-key"
 	wordReplaces    = "replaces"
@@ -77,8 +77,8 @@ const (
 func (i Invitation) Format() secret.Text {
 	lines := []string{i.Secret.Reveal()}
 	add := func(word, value string) { lines = append(lines, word+" "+value) }
-	if i.Lasting {
-		add(wordLastingKey, i.Key.Reveal())
+	if i.Reusable {
+		add(wordReusableKey, i.Key.Reveal())
 	} else if !i.Key.Empty() {
 		add(wordKey, i.Key.Reveal())
 	}
@@ -150,14 +150,14 @@ func Parse(text []byte) (i Invitation, err error) {
 
 var errMalformed = errors.New("it is truncated or malformed")
 
-// parseTeam sets Key, Lasting and Directory. The team's pin follows them, so it shows that they are complete.
+// parseTeam sets Key, Reusable and Directory. The team's pin follows them, so it shows that they are complete.
 func (i *Invitation) parseTeam(words []string) error {
-	i.Lasting = slices.Contains(words, wordLastingKey)
-	if !i.Lasting && !slices.Contains(words, wordKey) {
+	i.Reusable = slices.Contains(words, wordReusableKey)
+	if !i.Reusable && !slices.Contains(words, wordKey) {
 		return nil
 	}
 
-	i.Key = secret.Of(cmp.Or(valueOf(words, wordLastingKey), valueOf(words, wordKey)))
+	i.Key = secret.Of(cmp.Or(valueOf(words, wordReusableKey), valueOf(words, wordKey)))
 	if i.Key.Empty() || i.TeamPin == "" {
 		return errMalformed
 	}

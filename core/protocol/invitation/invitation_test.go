@@ -39,7 +39,7 @@ func TestInvitationOfSetupIsWholeOrRefused(t *testing.T) {
 	}
 }
 
-var ofJob = Invitation{Secret: example.Secret, TeamPin: example.TeamPin, Key: secret.Of("AGE-SECRET-KEY-1"), Lasting: true,
+var ofJob = Invitation{Secret: example.Secret, TeamPin: example.TeamPin, Key: secret.Of("AGE-SECRET-KEY-1"), Reusable: true,
 	Directory: &Directory{Team: strings.Repeat("A", 26), Depot: ofSetup.Servers.Depot, DepotPin: ofSetup.Servers.DepotPin}}
 
 func TestInvitationOfTeamIsWholeOrRefused(t *testing.T) {

@@ -22,7 +22,7 @@ var valueLength = map[string]int{
 	wordDepotPin:    pinLength,
 	wordDepotSecret: secretLength,
 	wordKey:         ageKeyLength,
-	wordLastingKey:  ageKeyLength,
+	wordReusableKey: ageKeyLength,
 	wordTeam:        teamIDLength,
 	wordSSHKey:      fingerprintLength,
 	wordReplaces:    fingerprintLength,

@@ -1,7 +1,7 @@
 // Package volatile finds out from Linux's table of mounts whether the next boot will undo the changes to a directory.
 //
 // It reports only what it can see: a file system in memory, or an overlay whose upper layer is in memory. The overlay of
-// a container has its upper layer outside the container, and counts as lasting. The package changes nothing, and must
+// a container has its upper layer outside the container, and counts as persistent. The package changes nothing, and must
 // not know what the directory contains.
 package volatile
 
@@ -18,8 +18,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Lasting is the source name of a tmpfs whose content something else keeps across boots: mount -t tmpfs fleet-lasting DIR.
-const Lasting = "fleet-lasting"
+// PersistentSource is the source name of a tmpfs whose content something else keeps across boots: mount -t tmpfs fleet-lasting DIR.
+const PersistentSource = "fleet-lasting"
 
 // Reason says why dir will lose its changes at the next boot. It returns "" if nothing shows that.
 func Reason(dir string) string {
@@ -77,7 +77,7 @@ func (s system) bootsWithOverlay() bool {
 func (m mount) inMemory() bool {
 	ramDisk := strings.HasPrefix(m.source, "/dev/zram") || strings.HasPrefix(m.source, "/dev/ram")
 	ramFS := m.kind == "tmpfs" || m.kind == "ramfs" || m.kind == "rootfs"
-	return ramDisk || (ramFS && m.source != Lasting)
+	return ramDisk || (ramFS && m.source != PersistentSource)
 }
 
 // upperDir returns the directory that takes an overlay's changes, or "".

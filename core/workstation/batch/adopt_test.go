@@ -69,18 +69,18 @@ func TestWhatRetryRepeatsForAnotherKey(t *testing.T) { // R52
 
 func TestRetryExpiresWhileDepotHasFiles(t *testing.T) {
 	const day = 24 * time.Hour
-	lasting := func(d time.Duration) *sharedUpload { return &sharedUpload{Until: noon.Add(d)} }
+	keptFor := func(d time.Duration) *sharedUpload { return &sharedUpload{Until: noon.Add(d)} }
 	for name, c := range map[string]struct {
 		upload          *sharedUpload
 		builtIn, chosen bool
 		lifetime        time.Duration
 		exit            int
 	}{
-		"long enough":       {upload: lasting(30 * day), builtIn: true, lifetime: orderspec.UsualExpiry},
-		"default is cut":    {upload: lasting(7 * day), builtIn: true, lifetime: 6 * day},
-		"choice is refused": {upload: lasting(7 * day), builtIn: true, chosen: true, exit: fault.Usage},
-		"expired":           {upload: lasting(time.Minute), builtIn: true, exit: fault.NotFound},
-		"bucket":            {upload: lasting(-day), lifetime: orderspec.UsualExpiry},
+		"long enough":       {upload: keptFor(30 * day), builtIn: true, lifetime: orderspec.UsualExpiry},
+		"default is cut":    {upload: keptFor(7 * day), builtIn: true, lifetime: 6 * day},
+		"choice is refused": {upload: keptFor(7 * day), builtIn: true, chosen: true, exit: fault.Usage},
+		"expired":           {upload: keptFor(time.Minute), builtIn: true, exit: fault.NotFound},
+		"bucket":            {upload: keptFor(-day), lifetime: orderspec.UsualExpiry},
 		"no upload":         {exit: fault.NotFound},
 	} {
 		job := &Job{Work: orderspec.Work{Lifetime: orderspec.UsualExpiry}, ExpiryChosen: c.chosen}

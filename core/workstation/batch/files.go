@@ -42,7 +42,7 @@ func (p *Plan) filesFor(ctx context.Context, reservation depot.Reservation, job 
 		return nil, err
 	}
 
-	earlier := p.lastingUploads(ctx, pending[0].order.ExpiresAt.Time)
+	earlier := p.reusableUploads(ctx, pending[0].order.ExpiresAt.Time)
 	if repeated || len(earlier) > 0 || job.Work.FilesSHA256 != "" {
 		digest, err := FilesDigest(job.Files)
 		if err != nil {
@@ -77,9 +77,9 @@ func (p *Plan) allSubmitted(ctx context.Context, pending []*PendingOrder) (bool,
 	return !slices.ContainsFunc(pending, func(po *PendingOrder) bool { return !has[po.ID] }), err
 }
 
-// lastingUploads returns this batch's earlier uploads that are complete, and that will stay in the depot long enough
+// reusableUploads returns this batch's earlier uploads that are complete, and that will stay in the depot long enough
 // for an order that expires at the given time.
-func (p *Plan) lastingUploads(ctx context.Context, expires time.Time) []*Upload {
+func (p *Plan) reusableUploads(ctx context.Context, expires time.Time) []*Upload {
 	list := slices.DeleteFunc(p.by.Store.Uploads(p.by.Depot), func(u *Upload) bool {
 		return u.Batch != p.request.Batch || u.Files == nil || expires.After(latestExpiry(u.Until, time.Now()))
 	})

@@ -34,8 +34,8 @@ func Invite(ctx context.Context, s Session, name string, fingerprints []string) 
 
 	// Only limited keys get a reusable invitation, because a full member's invitation decrypts the team's private key.
 	full := slices.DeleteFunc(slices.Clone(keys), func(key teamdir.Key) bool { return key.Limited })
-	invited.Lasting = len(full) == 0
-	if !invited.Lasting {
+	invited.Reusable = len(full) == 0
+	if !invited.Reusable {
 		keys = full
 	}
 
@@ -43,7 +43,7 @@ func Invite(ctx context.Context, s Session, name string, fingerprints []string) 
 		invited.SSHKeys = append(invited.SSHKeys, key.Fingerprint)
 	}
 
-	if !invited.Lasting && !v.Mode().InDepot() {
+	if !invited.Reusable && !v.Mode().InDepot() {
 		return invited, nil
 	}
 
@@ -107,8 +107,8 @@ func FetchInvited(ctx context.Context, s Session, invited invitation.Invitation,
 		return err
 	}
 
-	m.Pass.Token = secret.Text{}         // a stored pass may belong to a different SSH key
-	m.Pass.RenewsFirst = invited.Lasting // only for jobs: a user would have to touch a security key even if the depot is down
+	m.Pass.Token = secret.Text{}          // a stored pass may belong to a different SSH key
+	m.Pass.RenewsFirst = invited.Reusable // only for jobs: a user would have to touch a security key even if the depot is down
 	if err = m.Fetch(ctx); errors.Is(err, teamdir.ErrNoDirectoryKey) {
 		return fault.New(fault.Refused, "invitation_ended", "the invitation is already used, replaced, expired or for another SSH key").
 			WithSteps(remedy.Fix("ask an administrator to create a new one with", "team", "add", "NAME", "--key", "FILE", "--invite", "FILE").WithPlaceholder())
@@ -124,7 +124,7 @@ func FetchInvited(ctx context.Context, s Session, invited invitation.Invitation,
 // interrupted login can be repeated.
 func Redeem(ctx context.Context, s Session, invited invitation.Invitation) error {
 	v := s.Plane.Team()
-	if err := s.Dirs.KeepInvitationKey(v.List.Team, invited.Key); err != nil || invited.Lasting || invited.Directory == nil {
+	if err := s.Dirs.KeepInvitationKey(v.List.Team, invited.Key); err != nil || invited.Reusable || invited.Directory == nil {
 		return err
 	}
 

@@ -76,7 +76,7 @@ type part struct{ machine, name string }
 // needsAdmin reports whether only an administrator may sign the change. That is so if it sets the plane or depot,
 // distrusts a key, or invites a limited key.
 func (c *change) needsAdmin() bool {
-	if slices.ContainsFunc(c.Invitations, Invitation.isLasting) {
+	if slices.ContainsFunc(c.Invitations, Invitation.isReusable) {
 		return true
 	}
 	return len(c.Distrusts) > 0 || (c.Settings != nil && slices.ContainsFunc(c.Settings.Parts, func(name string) bool { return name != partLogins }))

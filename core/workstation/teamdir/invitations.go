@@ -27,7 +27,7 @@ type Invitation struct {
 	Until time.Time `toml:"until,omitempty"`
 }
 
-func (i Invitation) isLasting() bool { return i.Until.IsZero() }
+func (i Invitation) isReusable() bool { return i.Until.IsZero() }
 
 func (i Invitation) check() error {
 	//lint:ignore SA1019 released programs accept only X25519 keys
@@ -83,7 +83,7 @@ func (a *Accepted) openInvitations(now time.Time) (open []Invitation) {
 		person, key := a.View.Holder(i.For)
 		author, _ := a.View.Holder(c.Signer)
 		mayInvite := isFull(c.Signer) && (author.Admin || author == person)
-		isOpenForJob := key != nil && key.Limited && i.isLasting()
+		isOpenForJob := key != nil && key.Limited && i.isReusable()
 
 		isOpenForPerson := now.Before(i.Until) && isFull(i.For) && mayInvite
 		if isOpenForJob || isOpenForPerson {
@@ -97,7 +97,7 @@ func (a *Accepted) openInvitations(now time.Time) (open []Invitation) {
 // JobReader returns the public age key of a limited key's current invitation, or "" if none is recorded.
 func (a *Accepted) JobReader(fingerprint string, now time.Time) string {
 	for _, i := range a.openInvitations(now) {
-		if i.For == fingerprint && i.isLasting() {
+		if i.For == fingerprint && i.isReusable() {
 			return i.Reader
 		}
 	}
@@ -118,7 +118,7 @@ func (a *Accepted) envelopes(ring *keyRing, served []string, now time.Time) (env
 
 		var public []string
 		for _, list := range a.Chain.inForce.Lists() {
-			if i.isLasting() {
+			if i.isReusable() {
 				public = append(public, list.DirectoryKey)
 			} else {
 				public = append(public, list.Key)

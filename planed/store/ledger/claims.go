@@ -391,12 +391,12 @@ func (s *Ledger) ReportOrder(ctx context.Context, req store.MachineRequest, id s
 func (t *tx) renew(o *order.Order, now time.Time, interval time.Duration) {
 	at := now.Add(o.Grace(interval))
 	t.Renew(o.Number, at)
-	var lasting time.Time
+	var storedRenewal time.Time
 	if renewal := o.Renewal(interval); renewal > 0 && renewal+interval > order.Lease {
-		lasting = at.UTC()
+		storedRenewal = at.UTC()
 	}
-	if !lasting.Equal(o.Extra.RenewedAt) {
-		o.Extra.RenewedAt = lasting
+	if !storedRenewal.Equal(o.Extra.RenewedAt) {
+		o.Extra.RenewedAt = storedRenewal
 		t.putRecords(o)
 	}
 }

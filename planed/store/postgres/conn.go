@@ -218,11 +218,11 @@ func (t *tx) start() {
 		case outdated:
 			return &failure{cause: errReadOnly, lost: true}
 		case oldest > len(o.migrations):
-			return &failure{cause: &store.NewerError{Path: "the database", Has: oldest, Max: len(o.migrations)}, final: true}
+			return &failure{cause: &store.NewerError{Path: "the database", Has: oldest, Max: len(o.migrations)}, isPermanent: true}
 		case origin != "" && o.Origin != "" && origin != o.Origin:
-			return &failure{cause: ErrForeign, final: true}
+			return &failure{cause: ErrForeign, isPermanent: true}
 		case p.State != Live && !t.s.moving:
-			return &failure{cause: p.State.Err(), final: p.State == Empty || p.State == Left}
+			return &failure{cause: p.State.Err(), isPermanent: p.State == Empty || p.State == Left}
 		}
 
 		return nil

@@ -33,10 +33,10 @@ var (
 // failure is a database error. It matches store.ErrStorage. Its text contains neither the connection string nor
 // an address.
 type failure struct {
-	cause error
-	code  string // the SQLSTATE, if the server answered
-	lost  bool   // the connection is unusable, and the others to this server probably are too
-	final bool   // retrying later will not help
+	cause       error
+	code        string // the SQLSTATE, if the server answered
+	lost        bool   // the connection is unusable, and the others to this server probably are too
+	isPermanent bool   // retrying later will not help
 }
 
 func (f *failure) Error() string   { return f.cause.Error() }
@@ -65,15 +65,15 @@ func failed(err error) error {
 	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
 		if e.Code == "08P01" && strings.HasPrefix(e.Message, "unsupported startup parameter") {
 			return &failure{
-				code:  e.Code,
-				final: true,
-				cause: fmt.Errorf("PgBouncer reports: %s; remove it from the connection string, and set it with ALTER ROLE … SET", redact.Addresses(e.Message)),
+				code:        e.Code,
+				isPermanent: true,
+				cause:       fmt.Errorf("PgBouncer reports: %s; remove it from the connection string, and set it with ALTER ROLE … SET", redact.Addresses(e.Message)),
 			}
 		}
 		class := e.Code[:min(2, len(e.Code))]
 		return &failure{cause: fmt.Errorf("the database reports: %s (SQLSTATE %s)%s", redact.Addresses(e.Message), e.Code, remedies[e.Code]), code: e.Code,
-			lost:  e.Code == "25006" || strings.HasPrefix(e.Code, "57P"),    // read-only, or shutting down
-			final: slices.Contains([]string{"28", "3D", "3F", "42"}, class)} // bad login, database, schema or privileges
+			lost:        e.Code == "25006" || strings.HasPrefix(e.Code, "57P"),    // read-only, or shutting down
+			isPermanent: slices.Contains([]string{"28", "3D", "3F", "42"}, class)} // bad login, database, schema or privileges
 	}
 
 	why := "the connection failed"
@@ -82,9 +82,9 @@ func failed(err error) error {
 	case errors.Is(err, context.Canceled):
 		return &failure{cause: context.Canceled}
 	case errors.As(err, new(pgx.ScanArgError)):
-		return &failure{cause: errors.New("the database has an unexpected table layout"), final: true}
+		return &failure{cause: errors.New("the database has an unexpected table layout"), isPermanent: true}
 	case errors.As(err, new(*tls.CertificateVerificationError)):
-		return &failure{cause: errors.New("the database's certificate is not trusted"), final: true}
+		return &failure{cause: errors.New("the database's certificate is not trusted"), isPermanent: true}
 	case errors.As(err, new(*net.DNSError)):
 		why = "cannot resolve its host name"
 	case errors.As(err, &errno):
@@ -109,9 +109,9 @@ func hasCode(err error, codes ...string) bool {
 // an idle-in-transaction timeout.
 func conflict(err error) bool { return hasCode(err, "40001", "40P01", "25P03") }
 
-// lasting unwraps a permanent failure, so that it no longer matches store.ErrStorage and callers do not retry.
-func lasting(err error) error {
-	if f, ok := errors.AsType[*failure](err); ok && f.final {
+// unwrapPermanent unwraps a permanent failure, so that it no longer matches store.ErrStorage and callers do not retry.
+func unwrapPermanent(err error) error {
+	if f, ok := errors.AsType[*failure](err); ok && f.isPermanent {
 		return f.cause
 	}
 	return err

@@ -121,7 +121,7 @@ func Open(ctx context.Context, dsn secret.Text, opts Options) (*Store, error) {
 
 	if err := s.prepare(ctx); err != nil {
 		s.disconnect()
-		return nil, lasting(err)
+		return nil, unwrapPermanent(err)
 	}
 
 	work, stop := context.WithCancel(context.Background())

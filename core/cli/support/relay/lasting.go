@@ -17,9 +17,9 @@ import (
 	"fleet.example/fleet/core/secret"
 )
 
-// lasting is the reach.Target of a command at a depot. While a person attends, it replaces a relay that has run out, as
+// reconnectingTarget is the reach.Target of a command at a depot. While a person attends, it replaces a relay that has run out, as
 // happens while a laptop sleeps. It is safe for concurrent use.
-type lasting struct {
+type reconnectingTarget struct {
 	opener  *opener
 	current atomic.Pointer[target]
 
@@ -35,35 +35,35 @@ type lasting struct {
 // person, and all requests share it.
 type renewal struct {
 	done chan struct{}
-	err  error // set under lasting.mu, before done is closed
+	err  error // set under reconnectingTarget.mu, before done is closed
 }
 
-func newLasting(m *opener, first *target) *lasting {
-	l := &lasting{opener: m}
+func newReconnectingTarget(m *opener, first *target) *reconnectingTarget {
+	l := &reconnectingTarget{opener: m}
 	l.lifetime, l.end = context.WithCancel(context.Background())
 	l.current.Store(first)
 	return l
 }
 
 // Relayed marks the target for reach.IsRelayed.
-func (l *lasting) Relayed() {}
+func (l *reconnectingTarget) Relayed() {}
 
 // AnnouncedWait is called by reach.AnnouncedWait.
-func (l *lasting) AnnouncedWait() bool { return l.opener.announced.Load() }
+func (l *reconnectingTarget) AnnouncedWait() bool { return l.opener.announced.Load() }
 
 // ConnState is called by agentclient.StateOf.
-func (l *lasting) ConnState(ctx context.Context) wire.ConnState {
+func (l *reconnectingTarget) ConnState(ctx context.Context) wire.ConnState {
 	return agentclient.StateOf(ctx, l.current.Load().Target)
 }
 
 // Attend is called by reach.Agent.Attend.
-func (l *lasting) Attend(p reach.Person) { l.opener.person.Store(&p) }
+func (l *reconnectingTarget) Attend(p reach.Person) { l.opener.person.Store(&p) }
 
-func (l *lasting) ID() string   { return l.current.Load().ID() }
-func (l *lasting) Name() string { return l.current.Load().Name() }
+func (l *reconnectingTarget) ID() string   { return l.current.Load().ID() }
+func (l *reconnectingTarget) Name() string { return l.current.Load().Name() }
 
 // Dial implements reach.Target.
-func (l *lasting) Dial(ctx context.Context) (conn net.Conn, err error) {
+func (l *reconnectingTarget) Dial(ctx context.Context) (conn net.Conn, err error) {
 	err = l.use(ctx, func(t *target) (err error) {
 		conn, err = t.Dial(ctx)
 		return err
@@ -72,7 +72,7 @@ func (l *lasting) Dial(ctx context.Context) (conn net.Conn, err error) {
 }
 
 // Token implements reach.Target.
-func (l *lasting) Token(ctx context.Context, renew bool) (token secret.Text, err error) {
+func (l *reconnectingTarget) Token(ctx context.Context, renew bool) (token secret.Text, err error) {
 	err = l.use(ctx, func(t *target) (err error) {
 		token, err = t.Token(ctx, renew)
 		return err
@@ -81,12 +81,12 @@ func (l *lasting) Token(ctx context.Context, renew bool) (token secret.Text, err
 }
 
 // Control implements reach.Target.
-func (l *lasting) Control(_ context.Context, verb string) (*wire.AgentStatus, error) {
+func (l *reconnectingTarget) Control(_ context.Context, verb string) (*wire.AgentStatus, error) {
 	return nil, fault.New(fault.Refused, wire.CodeForbidden, "cannot %s the agent over a relayed connection", verb)
 }
 
 // Close implements reach.Target.
-func (l *lasting) Close() error {
+func (l *reconnectingTarget) Close() error {
 	l.mu.Lock()
 	l.end()
 	l.mu.Unlock()
@@ -95,7 +95,7 @@ func (l *lasting) Close() error {
 }
 
 // use makes a request at the current relay, and again at a new one if needed.
-func (l *lasting) use(ctx context.Context, request func(*target) error) error {
+func (l *reconnectingTarget) use(ctx context.Context, request func(*target) error) error {
 	t := l.current.Load()
 	err := request(t)
 	if l.opener.person.Load() == nil || !(hasRunOut(err) || needsLogin(err)) {
@@ -119,7 +119,7 @@ func (l *lasting) use(ctx context.Context, request func(*target) error) error {
 }
 
 // renew returns the attempt that replaces a relay, or nil if there is nothing to wait for.
-func (l *lasting) renew(old *target) *renewal {
+func (l *reconnectingTarget) renew(old *target) *renewal {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
