@@ -40,7 +40,7 @@ func TestRelayEndsWithItsPermission(t *testing.T) { // R50
 		}
 		// Without a lifetime, the relay ends immediately, with exit code 0 unless the machine objects.
 		m := &relay{host: &host{plan: wire.RelayPlan{Data: data, Runtime: t.TempDir(), Signer: key.Fingerprint}}}
-		if end := m.watch(t.Context()).(*ending); end.exit != c.want {
+		if end := m.watch(t.Context()).(*exitReason); end.exit != c.want {
 			t.Errorf("%s: got exit code %d (%v), want %d", name, end.exit, end, c.want)
 		}
 	}

@@ -32,7 +32,7 @@ type machine interface {
 	// dial connects to agentpath.AgentSocket or agentpath.MintSocket.
 	dial(ctx context.Context, name string) (net.Conn, error)
 	// objection returns why the relay must end now, or nil.
-	objection() *ending
+	objection() *exitReason
 }
 
 // waiting is a depot.Waiting.
@@ -40,13 +40,13 @@ type waiting interface {
 	Join(ctx context.Context) (net.Conn, error)
 }
 
-// ending says why a relay ends.
-type ending struct {
+// exitReason says why a relay ends.
+type exitReason struct {
 	exit int
 	why  string
 }
 
-func (e *ending) Error() string { return e.why }
+func (e *exitReason) Error() string { return e.why }
 
 type relay struct {
 	session  string
@@ -61,7 +61,7 @@ type relay struct {
 }
 
 // hold returns when the relay has ended and all its streams are closed.
-func (m *relay) hold(ctx context.Context) *ending {
+func (m *relay) hold(ctx context.Context) *exitReason {
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	m.lastUsed = time.Now()
@@ -69,10 +69,10 @@ func (m *relay) hold(ctx context.Context) *ending {
 	watching.Go(func() { end(m.watch(ctx)) })
 	m.attend(ctx, end)
 	watching.Wait()
-	if e, isEnding := errors.AsType[*ending](context.Cause(ctx)); isEnding {
+	if e, isExitReason := errors.AsType[*exitReason](context.Cause(ctx)); isExitReason {
 		return e
 	}
-	return &ending{0, "it received a signal"}
+	return &exitReason{0, "it received a signal"}
 }
 
 // watch returns why the relay must end.
@@ -85,10 +85,10 @@ func (m *relay) watch(ctx context.Context) error {
 
 		// Only the wall clock counts the time in which the machine sleeps, and only the other one cannot be set back.
 		if max(time.Since(began), time.Since(began.Round(0))) >= m.lifetime {
-			return &ending{0, "it reached its time limit"}
+			return &exitReason{0, "it reached its time limit"}
 		}
 		if m.unusedFor() >= wire.RelayIdle {
-			return &ending{0, "it was idle"}
+			return &exitReason{0, "it was idle"}
 		}
 		if !backoff.Sleep(ctx, pollInterval) {
 			return ctx.Err()
@@ -166,13 +166,13 @@ func (m *relay) attend(ctx context.Context, end context.CancelCauseFunc) {
 	}
 }
 
-// unreached returns the ending of a relay whose depot the machine has never reached.
-func unreached(err error) *ending {
+// unreached returns the exit reason of a relay whose depot the machine has never reached.
+func unreached(err error) *exitReason {
 	switch {
 	case errors.Is(err, depot.ErrPin):
-		return &ending{wire.ExitRelayPin, err.Error()}
+		return &exitReason{wire.ExitRelayPin, err.Error()}
 	case errors.As(err, new(*depot.Refusal)):
-		return &ending{wire.ExitRelayRefused, err.Error()}
+		return &exitReason{wire.ExitRelayRefused, err.Error()}
 	}
-	return &ending{wire.ExitRelayNoDepot, err.Error()}
+	return &exitReason{wire.ExitRelayNoDepot, err.Error()}
 }

@@ -26,7 +26,7 @@ type fakeMachine struct {
 }
 
 func (f *fakeMachine) arrive(context.Context) (waiting, error) { return f, f.unreached }
-func (f *fakeMachine) objection() *ending                      { return nil }
+func (f *fakeMachine) objection() *exitReason                  { return nil }
 
 func (f *fakeMachine) Join(ctx context.Context) (net.Conn, error) {
 	select {
@@ -64,13 +64,13 @@ func newKey() ssh.Signer {
 }
 
 // begin holds a relay. wait() returns how it has ended, and how long it has lasted.
-func begin(t *testing.T, f *fakeMachine, clientKey ssh.Signer) (wait func() (*ending, time.Duration)) {
+func begin(t *testing.T, f *fakeMachine, clientKey ssh.Signer) (wait func() (*exitReason, time.Duration)) {
 	f.streams = make(chan net.Conn)
 	m := &relay{session: "s_meeting", lifetime: wire.RelayLifetime, config: serverConfig(newKey(), clientKey.PublicKey()), host: f, log: io.Discard}
-	ended := make(chan *ending, 1)
+	ended := make(chan *exitReason, 1)
 	began := time.Now()
 	go func() { ended <- m.hold(t.Context()) }()
-	return func() (*ending, time.Duration) { return <-ended, time.Since(began) }
+	return func() (*exitReason, time.Duration) { return <-ended, time.Since(began) }
 }
 
 func (f *fakeMachine) logIn(key ssh.Signer) (*ssh.Client, error) {

@@ -56,7 +56,7 @@ func everythingWrong(caller advice.Caller, host string) *advice.Facts {
 	}
 
 	key := "SHA256:" + strings.Repeat("A", 43)
-	f.Team = &advice.Team{Forked: true, Unsealed: 1, Ending: []team.KeyEnd{{Name: "stu", Until: wire.Time{Time: f.Now}}}}
+	f.Team = &advice.Team{Forked: true, Unsealed: 1, ExpiringKeys: []team.KeyExpiry{{Name: "stu", Until: wire.Time{Time: f.Now}}}}
 	f.Team.StaleAccess = team.StaleAccess{OtherSide: names, Contested: map[string][]string{"db": {troubledID, "m_new"}},
 		NotInTeam: box, OlderAgents: names, NotAtPlane: []string{troubledID}, Forgotten: []string{"m_forgottenaaaaaaa"}, Revived: []string{troubledID},
 		FormerKeys:    []team.FormerKey{{Person: "ira", Fingerprint: key, Still: names, Logins: names, Plane: "ira"}},

@@ -124,7 +124,7 @@ func (sh *shell) result(end string, limit int64) (r *hostshell.Result, err error
 
 // scriptText returns shell commands that run the script's body and supply its standard input.
 func scriptText(s hostshell.Script) string {
-	body := "(\n" + hostshell.Endings + s.Body + "\n)"
+	body := "(\n" + hostshell.SignalTraps + s.Body + "\n)"
 	switch {
 	case s.Stdin != nil:
 		// Input that the script does not read is dropped. Otherwise the shell would read
@@ -182,7 +182,7 @@ func (c *Conn) runAlone(ctx context.Context, s hostshell.Script, limit int64) (*
 	}
 	defer sh.close()
 
-	end, err := sh.send("(\n"+hostshell.Endings+s.Body+"\n)", s.Args)
+	end, err := sh.send("(\n"+hostshell.SignalTraps+s.Body+"\n)", s.Args)
 	if err != nil {
 		return nil, c.lost(ctx, err, sh)
 	}

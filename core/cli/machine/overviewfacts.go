@@ -135,14 +135,14 @@ func (s *overviewReader) readTeam(ctx context.Context) error {
 
 	dirs := s.call.Factory.Dirs
 	s.Team = &advice.Team{
-		StaleAccess: staleAccess,
-		Dir:         v.Dir,
-		InGit:       !s.plane.Membership().FollowsDepot() && teamdir.IsInCheckout(v.Dir),
-		ExchangeErr: s.call.Factory.ExchangeError(),
-		Unsaved:     len(unsaved),
-		Unstored:    team.Unstored(dirs, v),
-		Ignored:     v.Problems,
-		Ending:      team.EndingSoon(v, time.Now()),
+		StaleAccess:  staleAccess,
+		Dir:          v.Dir,
+		InGit:        !s.plane.Membership().FollowsDepot() && teamdir.IsInCheckout(v.Dir),
+		ExchangeErr:  s.call.Factory.ExchangeError(),
+		Unsaved:      len(unsaved),
+		Unstored:     team.Unstored(dirs, v),
+		Ignored:      v.Problems,
+		ExpiringKeys: team.ExpiringKeys(v, time.Now()),
 	}
 
 	for _, former := range v.List.Former {

@@ -304,7 +304,7 @@ func (c *Client) accept(resp *http.Response) error {
 	}
 
 	if resp.StatusCode == http.StatusOK {
-		if token, ends := endingToken(resp.Header); ends && c.auto && c.tokenEnds != nil {
+		if token, ends := expiringToken(resp.Header); ends && c.auto && c.tokenEnds != nil {
 			c.tokenEnds(token)
 		}
 		if resp.Header.Get(wire.HeaderRootReplaced) != "" && c.rootReplaced != nil {
@@ -457,7 +457,7 @@ func (c *Client) refused(resp *http.Response, d wire.ErrorDetail) error {
 			e.Msg = "the plane " + c.url + " does not accept this token: it is unknown or has expired"
 			e.Hint = "fleet token add NAME --scope read --expires 30d --out FILE"
 		}
-		if token, ended := endingToken(resp.Header); ended && c.auto {
+		if token, ended := expiringToken(resp.Header); ended && c.auto {
 			e.Msg = "the plane " + c.url + " does not accept this token: " + token.Name + " expired at " + token.ExpiresAt.Shown()
 			e.Hint = RenewalHint(token)
 		}

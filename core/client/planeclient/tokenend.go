@@ -16,8 +16,8 @@ import (
 // maxTokenEnds limits wire.HeaderTokenEnds, in bytes.
 const maxTokenEnds = 1 << 10
 
-// endingToken returns the token that wire.HeaderTokenEnds describes. Its name and scopes are safe to print in a command.
-func endingToken(h http.Header) (t wire.Token, found bool) {
+// expiringToken returns the token that wire.HeaderTokenEnds describes. Its name and scopes are safe to print in a command.
+func expiringToken(h http.Header) (t wire.Token, found bool) {
 	text := h.Get(wire.HeaderTokenEnds)
 	if text == "" || len(text) > maxTokenEnds || json.Unmarshal([]byte(text), &t) != nil {
 		return t, false

@@ -19,12 +19,12 @@ func TestHintForExpiredTokenRepeatsScopes(t *testing.T) {
 	}
 }
 
-func FuzzEndingToken(f *testing.F) {
+func FuzzExpiringToken(f *testing.F) {
 	f.Add(endedToken)
 	f.Add(`{"name":"a;b","scopes":["read"]}`)
 	f.Add(`{"name":"a","scopes":["$(b)"]}`)
 	f.Fuzz(func(t *testing.T, text string) {
-		token, found := endingToken(http.Header{wire.HeaderTokenEnds: {text}})
+		token, found := expiringToken(http.Header{wire.HeaderTokenEnds: {text}})
 		if hint := RenewalHint(token); found && strings.ContainsAny(hint, ";$`&|<>\n\x1b") {
 			t.Errorf("the hint is %q", hint)
 		}

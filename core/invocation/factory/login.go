@@ -282,7 +282,7 @@ func explainRefusal(f *fault.Error, p *localstate.Plane, fingerprint string) err
 		return f.WithSteps(remedy.Fix("the key " + fingerprint + " is not in the team; an administrator can grant it access with fleet team add"))
 	case key.Expired(time.Now()):
 		return f.WithSteps(remedy.Fix("the key expired at " + key.Limits.Until.Shown() + "; to extend it, an administrator can run").
-			WithLine(team.EndOf(p.Team(), key).ExtendCommand(time.Now().AddDate(0, 1, 0))))
+			WithLine(team.ExpiryOf(p.Team(), key).ExtendCommand(time.Now().AddDate(0, 1, 0))))
 	default: // the administrator may still have the file of the first invitation
 		return f.WithSteps(remedy.Fix("the team may have revoked your access; if not, an administrator can run",
 			"team", "add", key.Comment, "--invite", key.Comment+"-"+time.Now().Format(time.DateOnly)+".invite"))

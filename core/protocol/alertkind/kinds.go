@@ -25,7 +25,7 @@ var Kinds = []Kind{
 	{Name: "rotation_undone", describe: undoneRotations},
 	{Name: "gate_reverted", describe: gateReverted},
 	{Name: "expiring", Notice: OwnEvents, count: func(doc *wire.Overview) int { return len(doc.Expiring) }},
-	{Name: KeyEnds, Notice: StartOnly, describe: endingKeys},
+	{Name: KeyEnds, Notice: StartOnly, describe: describeExpiringKeys},
 
 	{Name: wire.ConcernBehind, Critical: true, Notice: OwnEvents,
 		Machines: &Machines{Title: "Outdated credentials", State: "rejected for an outdated credential", Blocker: wire.ConcernBehind}},
@@ -156,7 +156,7 @@ func gateReverted(doc *wire.Overview, _ time.Time) []Problem {
 			"systemctl reload planed"))
 }
 
-func endingKeys(doc *wire.Overview, _ time.Time) (all []Problem) {
+func describeExpiringKeys(doc *wire.Overview, _ time.Time) (all []Problem) {
 	for _, key := range doc.ExpiringKeys {
 		all = append(all, Problem{
 			Subject: key.Person + "/" + key.Until.UTC().Format(time.RFC3339),

@@ -26,7 +26,7 @@ func (Local) Run(ctx context.Context, s Script) (*Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(s.Timeout, DefaultTimeout))
 	defer cancel()
 
-	cmd := exec.CommandContext(ctx, "/bin/sh", append([]string{"-c", Endings + s.Body, "sh"}, s.Args...)...)
+	cmd := exec.CommandContext(ctx, "/bin/sh", append([]string{"-c", SignalTraps + s.Body, "sh"}, s.Args...)...)
 	cmd.Dir = "/" // an uninstall can remove the working directory of this process
 	if cmd.Stdin = s.Stdin; s.Stdin == nil {
 		cmd.Stdin = bytes.NewReader(s.Input)

@@ -100,7 +100,7 @@ func (h *Remote) asRoot(s Script) (Script, error) {
 	case sdk.PrivilegeRoot:
 		return s, nil
 	case sdk.PrivilegeSudo:
-		s.Args = append([]string{Endings + s.Body}, s.Args...)
+		s.Args = append([]string{SignalTraps + s.Body}, s.Args...)
 		s.Body = `b=$1; shift; exec sudo -n -- sh -c "$b" sh "$@"`
 		return s, nil
 	}

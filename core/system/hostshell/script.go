@@ -68,9 +68,9 @@ func (r *Result) Err() error {
 	return errors.New(text)
 }
 
-// Endings makes a script run its EXIT trap when the connection is lost. Otherwise the script's next write
+// SignalTraps makes a script run its EXIT trap when the connection is lost. Otherwise the script's next write
 // would kill the shell and leave temporary files behind.
-const Endings = "trap 'exit 129' HUP; trap 'exit 141' PIPE; trap 'exit 143' TERM\n"
+const SignalTraps = "trap 'exit 129' HUP; trap 'exit 141' PIPE; trap 'exit 143' TERM\n"
 
 // Quote quotes a word for POSIX sh.
 func Quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }

@@ -74,7 +74,7 @@ func Check(text string) error {
 // NewReader returns a reader that decodes text in constant memory. The reader delivers each line as soon as its
 // LF arrives. It returns ErrEncoding for damaged UTF-16.
 func NewReader(saved io.Reader) io.Reader {
-	return &reader{in: bufio.NewReader(&ending{in: saved})}
+	return &reader{in: bufio.NewReader(&stickyErrReader{src: saved})}
 }
 
 type reader struct {
@@ -140,16 +140,16 @@ func (r *reader) skip(s string) bool {
 	return true
 }
 
-// ending wraps a reader and repeats its first error on every later read. A terminal reports EOF only once, and
+// stickyErrReader wraps a reader and repeats its first error on every later read. A terminal reports EOF only once, and
 // bufio.Reader.Peek would otherwise swallow it.
-type ending struct {
-	in  io.Reader
+type stickyErrReader struct {
+	src io.Reader
 	err error
 }
 
-func (e *ending) Read(p []byte) (n int, _ error) {
+func (e *stickyErrReader) Read(p []byte) (n int, _ error) {
 	if e.err == nil {
-		n, e.err = e.in.Read(p)
+		n, e.err = e.src.Read(p)
 	}
 	return n, e.err
 }
@@ -157,9 +157,9 @@ func (e *ending) Read(p []byte) (n int, _ error) {
 // IsBackup reports whether a file's name is one that editors, patch and package managers give to an old or unfinished
 // version, or that a person gives to a file to turn it off. Code that reads all files of a directory skips these.
 func IsBackup(name string) bool {
-	endings := []string{"~", ",", ",v", ".bak", ".old", ".orig", ".rej", ".save", ".swp", ".tmp", ".cfsaved", ".disabled", ".distrib",
+	suffixes := []string{"~", ",", ",v", ".bak", ".old", ".orig", ".rej", ".save", ".swp", ".tmp", ".cfsaved", ".disabled", ".distrib",
 		".rpmnew", ".rpmorig", ".rpmsave", ".pacnew", ".pacsave", ".apk-new"}
 	extension := filepath.Ext(name)
 	return strings.HasPrefix(name, "#") || strings.HasPrefix(extension, ".dpkg-") || strings.HasPrefix(extension, ".ucf-") ||
-		slices.ContainsFunc(endings, func(ending string) bool { return strings.HasSuffix(name, ending) })
+		slices.ContainsFunc(suffixes, func(suffix string) bool { return strings.HasSuffix(name, suffix) })
 }

@@ -21,7 +21,7 @@ func asUTF8(in *bufio.Reader) *bufio.Reader {
 		}
 		ascii := func(i int) bool { return unit(i) > 0 && unit(i) < utf8.RuneSelf }
 		if unit(0) == 0xfeff || (ascii(0) && ascii(1)) {
-			return bufio.NewReader(&ending{in: &utf16Reader{in: in, order: order}})
+			return bufio.NewReader(&stickyErrReader{src: &utf16Reader{in: in, order: order}})
 		}
 	}
 

@@ -176,7 +176,7 @@ func unlistedSigners(v *teamdir.View, machines []teamdir.Machine, reports map[st
 				a.May = "what the machine allows"
 			}
 
-			a.Until = laterEnd(a.Until, end)
+			a.Until = laterExpiry(a.Until, end)
 			a.Machines = append(a.Machines, m.Label())
 			found[s] = a
 		}
@@ -193,8 +193,8 @@ func isWidened(listed, reported wire.SignerKind) bool {
 	return slices.Index(narrowestFirst, reported) > slices.Index(narrowestFirst, listed)
 }
 
-// laterEnd returns the later of two expiry times. The zero time means "never expires".
-func laterEnd(a, b wire.Time) wire.Time {
+// laterExpiry returns the later of two expiry times. The zero time means "never expires".
+func laterExpiry(a, b wire.Time) wire.Time {
 	if timeGain(a.Time, b.Time) == "" {
 		return a
 	}
@@ -225,22 +225,22 @@ func unlistedAtPlane(v *teamdir.View, r AccessRecords, now time.Time) (all []Acc
 	return all
 }
 
-// EndingSoon returns the keys that expire within two weeks, earliest first. v can be nil.
-func EndingSoon(v *teamdir.View, now time.Time) (ending []KeyEnd) {
+// ExpiringKeys returns the keys that expire within two weeks, earliest first. v can be nil.
+func ExpiringKeys(v *teamdir.View, now time.Time) (expiring []KeyExpiry) {
 	if v == nil {
 		return nil
 	}
 	for _, key := range v.List.Keys() {
 		if left := key.End().Sub(now); left > 0 && left <= wire.JobNotice {
-			ending = append(ending, EndOf(v, key))
+			expiring = append(expiring, ExpiryOf(v, key))
 		}
 	}
-	slices.SortStableFunc(ending, func(a, b KeyEnd) int { return a.Until.Compare(b.Until.Time) })
-	return ending
+	slices.SortStableFunc(expiring, func(a, b KeyExpiry) int { return a.Until.Compare(b.Until.Time) })
+	return expiring
 }
 
-// KeyEnd says when a member's key expires.
-type KeyEnd struct {
+// KeyExpiry says when a member's key expires.
+type KeyExpiry struct {
 	Name  string    `json:"name"`
 	Key   string    `json:"key"` // a fingerprint
 	Until wire.Time `json:"until"`
@@ -249,14 +249,14 @@ type KeyEnd struct {
 	OneOfSeveral bool `json:"-"`
 }
 
-// EndOf describes when a key in the member list expires. The key must have an expiry time.
-func EndOf(v *teamdir.View, key teamlist.Key) KeyEnd {
+// ExpiryOf describes when a key in the member list expires. The key must have an expiry time.
+func ExpiryOf(v *teamdir.View, key teamlist.Key) KeyExpiry {
 	differs := func(other teamlist.Key) bool { return other.Comment == key.Comment && !other.End().Equal(key.End()) }
-	return KeyEnd{key.Comment, key.Fingerprint, key.Limits.Until, slices.ContainsFunc(v.List.Keys(), differs)}
+	return KeyExpiry{key.Comment, key.Fingerprint, key.Limits.Until, slices.ContainsFunc(v.List.Keys(), differs)}
 }
 
 // ExtendCommand returns the shell command that extends the key's validity until the given day.
-func (k KeyEnd) ExtendCommand(day time.Time) string {
+func (k KeyExpiry) ExtendCommand(day time.Time) string {
 	words := []string{"fleet", "team", "add", k.Name, "--until", day.Format(time.DateOnly)}
 	if k.OneOfSeveral {
 		words = append(words, "--key", k.Key)

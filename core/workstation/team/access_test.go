@@ -77,7 +77,7 @@ func TestMachineWidensKey(t *testing.T) {
 	}
 }
 
-func TestKeysThatEndSoon(t *testing.T) {
+func TestExpiringKeys(t *testing.T) {
 	now := time.Date(2027, 6, 1, 0, 0, 0, 0, time.UTC)
 	endsIn := func(word string, days int) string {
 		key := signerOf(word)
@@ -92,7 +92,7 @@ func TestKeysThatEndSoon(t *testing.T) {
 		{Name: "ben", Keys: []string{endsIn("ben", 2)}},
 	}
 
-	got := EndingSoon(v, now)
+	got := ExpiringKeys(v, now)
 	if len(got) != 2 || got[0].OneOfSeveral || got[1].Key != fp("soon") || !got[1].OneOfSeveral {
 		t.Errorf("got %+v", got)
 	}

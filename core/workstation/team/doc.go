@@ -43,7 +43,7 @@
 //	only listed work  another command, script, release, ...   GainWork
 //	no patches        --allow-patches                         GainPatches
 //	--on              no --on, or another machine             GainAllMachines, GainMachines
-//	--until           no --until, or a later date             GainNoEnd, GainTime
+//	--until           no --until, or a later date             GainNoExpiry, GainTime
 //	any limit         no limit                                GainMember
 //	no --admin        --admin                                 GainAdmin
 //

@@ -99,18 +99,18 @@ func (u *catchUp) removals(ctx context.Context) error {
 		return err
 	}
 	for _, person := range r.Persons.Persons {
-		if err := u.end(ctx, person.Name, planEnding(u.Plane.Team(), person, r.Tokens)); err != nil {
+		if err := u.revoke(ctx, person.Name, planRevocations(u.Plane.Team(), person, r.Tokens)); err != nil {
 			return fmt.Errorf("cannot repeat a removal for %s: %w", person.Name, err)
 		}
 	}
 	return nil
 }
 
-// end revokes the access that planEnding listed for a plane user: it locks the user, or deletes their tokens and keys.
+// revoke revokes the access that planRevocations listed for a plane user: it locks the user, or deletes their tokens and keys.
 //
-// The keys go last, so that an interrupted run can be repeated. planEnding revokes all of a user's tokens when it finds
+// The keys go last, so that an interrupted run can be repeated. planRevocations revokes all of a user's tokens when it finds
 // that the user has a removed key. If the keys went first, a second run would find none, and leave the tokens working.
-func (u *catchUp) end(ctx context.Context, person string, e ending) error {
+func (u *catchUp) revoke(ctx context.Context, person string, e revocations) error {
 	if e.lock {
 		if _, err := u.client.LockPerson(ctx, person); err != nil {
 			return err

@@ -12,17 +12,17 @@ import (
 	"fleet.example/fleet/core/workstation/teamdir"
 )
 
-// ending lists the access that a restored plane must revoke from one user.
-type ending struct {
+// revocations lists the access that a restored plane must revoke from one user.
+type revocations struct {
 	lock   bool
 	keys   []string // fingerprints
 	tokens []string
 }
 
-// planEnding works out what a user at a restored plane must lose because of the team's removals. A user who loses a key
+// planRevocations works out what a user at a restored plane must lose because of the team's removals. A user who loses a key
 // also loses all tokens, which may have been on the same stolen workstation. A token that is named after a removed job
 // is revoked too.
-func planEnding(v *teamdir.View, person wire.Person, tokens []wire.Token) (e ending) {
+func planRevocations(v *teamdir.View, person wire.Person, tokens []wire.Token) (e revocations) {
 	if person.Locked {
 		return e
 	}
@@ -30,7 +30,7 @@ func planEnding(v *teamdir.View, person wire.Person, tokens []wire.Token) (e end
 	var former []string
 	for _, f := range v.List.Former {
 		if IsLeaver(v, f.Name, person) {
-			return ending{lock: true}
+			return revocations{lock: true}
 		}
 		former = append(former, f.Fingerprint)
 	}

@@ -32,17 +32,17 @@ func TestRestoredPlaneRepeatsRemovals(t *testing.T) { // R54
 	for name, test := range map[string]struct {
 		atPlane string
 		token   wire.Token
-		want    ending
+		want    revocations
 	}{
-		"has left":                     {"ira member ira", wire.Token{}, ending{lock: true}},
-		"is locked":                    {"ira member ira locked", wire.Token{}, ending{}},
-		"loses a key":                  {"mo member mo ira", token("own", "mo", 1), ending{keys: []string{fp("ira")}, tokens: []string{"own"}}},
-		"own token":                    {"mo member mo", token("own", "mo", 1), ending{}},
-		"token of a removed job":       {"mo member mo", token("ira", "mo", 1), ending{tokens: []string{"ira"}}},
-		"token from after the removal": {"mo member mo", token("ira", "mo", 200), ending{}},
-		"token of another owner":       {"mo member mo", token("ira", "dana", 1), ending{}},
+		"has left":                     {"ira member ira", wire.Token{}, revocations{lock: true}},
+		"is locked":                    {"ira member ira locked", wire.Token{}, revocations{}},
+		"loses a key":                  {"mo member mo ira", token("own", "mo", 1), revocations{keys: []string{fp("ira")}, tokens: []string{"own"}}},
+		"own token":                    {"mo member mo", token("own", "mo", 1), revocations{}},
+		"token of a removed job":       {"mo member mo", token("ira", "mo", 1), revocations{tokens: []string{"ira"}}},
+		"token from after the removal": {"mo member mo", token("ira", "mo", 200), revocations{}},
+		"token of another owner":       {"mo member mo", token("ira", "dana", 1), revocations{}},
 	} {
-		if got := planEnding(office(), account(test.atPlane), []wire.Token{test.token}); !reflect.DeepEqual(got, test.want) {
+		if got := planRevocations(office(), account(test.atPlane), []wire.Token{test.token}); !reflect.DeepEqual(got, test.want) {
 			t.Errorf("%s: got %+v", name, got)
 		}
 	}

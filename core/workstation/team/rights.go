@@ -49,14 +49,14 @@ const (
 	GainPatches     Gain = "read the files that others publish in its releases"
 	GainAllMachines Gain = "work on all machines"
 	GainMachines    Gain = "work on more machines"
-	GainNoEnd       Gain = "keep access with no expiry date"
+	GainNoExpiry    Gain = "keep access with no expiry date"
 	GainTime        Gain = "keep access longer"
 )
 
 // DropsLimit reports whether the gain removes a limit altogether. This can happen by accident, when an administrator
 // re-adds a key and forgets a flag such as --until.
 func (g Gain) DropsLimit() bool {
-	return slices.Contains([]Gain{GainMember, GainAnything, GainAllMachines, GainNoEnd}, g)
+	return slices.Contains([]Gain{GainMember, GainAnything, GainAllMachines, GainNoExpiry}, g)
 }
 
 // RightsChange has the keys of one member before and after a change of the list.
@@ -204,7 +204,7 @@ func timeGain(before, after time.Time) Gain {
 	case before.IsZero():
 		return ""
 	case after.IsZero():
-		return GainNoEnd
+		return GainNoExpiry
 	case after.After(before):
 		return GainTime
 	}

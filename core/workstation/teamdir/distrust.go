@@ -37,7 +37,7 @@ type ListChange struct{ Was, Next *teamlist.Signed }
 // PlanDistrust plans the removal of stolen keys when the time of the theft is unknown. It discards the SSH links and
 // host key pins that those keys signed, and keeps their other changes. "roster" is the team without the keys.
 func (a *Accepted) PlanDistrust(roster teamlist.Roster) *Distrust {
-	d := &Distrust{Roster: roster, keys: a.endingKeys(&roster)}
+	d := &Distrust{Roster: roster, keys: a.revokedKeys(&roster)}
 	var adopted, dropped []part
 	for _, p := range a.partsWhere(d.vouchesFor) {
 		switch p.name {
@@ -103,7 +103,7 @@ func (a *Accepted) PlanDistrustSince(roster teamlist.Roster, arrivals *Arrivals,
 	d.Roster.Replace(&head.Roster, now)
 	d.Lists = a.listsWhere(func(s *teamlist.Signed) bool { return isStolen(s.Signer) && !isLate(s) })
 
-	d.keys = append(a.endingKeys(&d.Roster), hidden...)
+	d.keys = append(a.revokedKeys(&d.Roster), hidden...)
 	isDropped := func(c acceptedChange) bool {
 		return slices.Contains(d.keys, c.Signer) && arrivals.isAfter(c.Digest, since)
 	}
@@ -158,9 +158,9 @@ func (c ListChange) adds(matches func(fingerprint string) bool) bool {
 
 func (d *Distrust) vouchesFor(c acceptedChange) bool { return slices.Contains(d.keys, c.by) }
 
-// endingKeys returns the full keys that lose the right to sign changes when "next" becomes the member list. That
+// revokedKeys returns the full keys that lose the right to sign changes when "next" becomes the member list. That
 // includes keys that were added with one of them.
-func (a *Accepted) endingKeys(next *teamlist.Roster) (keys []string) {
+func (a *Accepted) revokedKeys(next *teamlist.Roster) (keys []string) {
 	isFull := hasFullKey(next)
 	for _, key := range a.Chain.inForce.Keys {
 		staysAdded := key.AddedWith != "" && !slices.Contains(keys, key.AddedWith) && !next.IsFormer(key.Fingerprint)

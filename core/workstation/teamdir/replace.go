@@ -74,7 +74,7 @@ func (w Writer) followLists(roster teamlist.Roster, trust bool, previous ...*tea
 	}
 
 	var keys listKeys
-	if len(previous) > 1 || endsFullKey(was.inForce, &roster) {
+	if len(previous) > 1 || revokesFullKey(was.inForce, &roster) {
 		if keys, err = renewKeys(&list); err != nil {
 			return replaced, err
 		}
@@ -126,10 +126,10 @@ func (w Writer) checkRoster(roster *teamlist.Roster) error {
 	return nil
 }
 
-// endsFullKey reports whether the next member list removes or limits a key whose holder may know the team key. If so,
+// revokesFullKey reports whether the next member list removes or limits a key whose holder may know the team key. If so,
 // the team needs a new team key. Every newly removed key counts, even one that this workstation has never seen, because
 // a member may have added it as a full key.
-func endsFullKey(was *teamlist.InForce, next *teamlist.Roster) bool {
+func revokesFullKey(was *teamlist.InForce, next *teamlist.Roster) bool {
 	keys := next.Keys()
 	for _, key := range was.Head.Keys() {
 		if now, stays := teamlist.FindKey(keys, key.Fingerprint); key.Kind() == wire.SignerFull && (!stays || now.Kind() != wire.SignerFull) {

@@ -110,7 +110,7 @@ func (s *Ledger) removeKey(t *tx, c store.PersonChange, out *store.PersonChanged
 
 // dropKey removes c.RemoveKey without further checks.
 func (s *Ledger) dropKey(t *tx, c store.PersonChange) (store.PersonChanged, error) {
-	e, err := t.endings(c.Name, c.RemoveKey, false, time.Time{})
+	e, err := t.collectRevocations(c.Name, c.RemoveKey, false, time.Time{})
 	if err != nil {
 		return store.PersonChanged{}, err
 	}
@@ -120,7 +120,7 @@ func (s *Ledger) dropKey(t *tx, c store.PersonChange) (store.PersonChanged, erro
 	t.Delete(Keys, []byte(c.RemoveKey))
 	t.Delete(KeyLimits, []byte(c.RemoveKey))
 	t.Delete(KeyOrigins, []byte(c.RemoveKey))
-	return e.changed(), s.end(t, c, e, "person.key_remove")
+	return e.summary(), s.revoke(t, c, e, "person.key_remove")
 }
 
 func (t *tx) rememberRemoved(c store.PersonChange) error {

@@ -237,7 +237,7 @@ func (s *Ledger) lock(t *tx, c store.PersonChange, p personRecord, out *store.Pe
 
 // lockNow is like lock, but does not check that another owner can log in.
 func (s *Ledger) lockNow(t *tx, c store.PersonChange, p personRecord, out *store.PersonChanged) error {
-	e, err := t.endings(c.Name, "", true, time.Time{})
+	e, err := t.collectRevocations(c.Name, "", true, time.Time{})
 	if err != nil {
 		return err
 	}
@@ -249,9 +249,9 @@ func (s *Ledger) lockNow(t *tx, c store.PersonChange, p personRecord, out *store
 
 	p.LockedAt, p.LockedBy = c.At.UTC(), c.By.Actor
 	t.Put(Persons, []byte(c.Name), mustJSON(p))
-	*out = e.changed()
+	*out = e.summary()
 	out.Distrusted = fingerprints(keys)
-	return s.end(t, c, e, "person.lock")
+	return s.revoke(t, c, e, "person.lock")
 }
 
 // lockOthers makes the invitation the only way to log in as an owner. It locks all other owners and removes the
@@ -334,16 +334,16 @@ func (s *Ledger) unlock(t *tx, c store.PersonChange, p personRecord, out *store.
 
 	t.Delete(Guesses, []byte(c.Name)) // reset the count of wrong enrollment codes, which a thief may have entered
 	if !p.locked() {
-		e, err := t.endings(c.Name, "", true, c.Since)
+		e, err := t.collectRevocations(c.Name, "", true, c.Since)
 		if err != nil {
 			return err
 		}
 		e.sessions = nil // the sessions of the removed keys have already ended, and the others stay
-		out.Tokens, out.Invitations = e.names, len(e.invitations)
-		if len(e.names)+len(e.invitations) == 0 {
+		out.Tokens, out.Invitations = e.tokenNames, len(e.invitations)
+		if len(e.tokenNames)+len(e.invitations) == 0 {
 			return nil
 		}
-		return s.end(t, c, e, "person.unlock")
+		return s.revoke(t, c, e, "person.unlock")
 	}
 
 	p.LockedAt, p.LockedBy = time.Time{}, ""
@@ -367,7 +367,7 @@ func (s *Ledger) removePerson(t *tx, c store.PersonChange, out *store.PersonChan
 		return store.ErrOwnsMachines
 	}
 
-	e, err := t.endings(c.Name, "", true, time.Time{})
+	e, err := t.collectRevocations(c.Name, "", true, time.Time{})
 	if err != nil {
 		return err
 	}
@@ -389,9 +389,9 @@ func (s *Ledger) removePerson(t *tx, c store.PersonChange, out *store.PersonChan
 	}
 
 	t.Delete(Persons, []byte(c.Name))
-	*out = e.changed()
+	*out = e.summary()
 	out.Distrusted = fingerprints(keys)
-	return s.end(t, c, e, "person.remove")
+	return s.revoke(t, c, e, "person.remove")
 }
 
 func fingerprints(keys []store.Key) (all []string) {
@@ -403,34 +403,34 @@ func fingerprints(keys []store.Key) (all []string) {
 
 // uninvite voids the invitation for a person who never logged in.
 func (s *Ledger) uninvite(t *tx, c store.PersonChange, out *store.PersonChanged) error {
-	e, err := t.endings(c.Name, "", true, time.Time{})
+	e, err := t.collectRevocations(c.Name, "", true, time.Time{})
 	if err != nil {
 		return err
 	}
 	if len(e.invitations) == 0 {
 		return store.ErrNoPerson
 	}
-	*out = e.changed()
-	return s.end(t, c, e, "person.uninvite")
+	*out = e.summary()
+	return s.revoke(t, c, e, "person.uninvite")
 }
 
-// endings are the sessions, tokens and invitations that end when a person is locked
+// revocations are the sessions, tokens and invitations that end when a person is locked
 // or removed, or when a key is removed.
-type endings struct {
+type revocations struct {
 	sessions, tokens, invitations []string
-	names                         []string          // names of the tokens
+	tokenNames                    []string          // names of the tokens
 	detail                        map[string]string // further details for the audit log
 }
 
-func (e *endings) changed() store.PersonChanged {
-	return store.PersonChanged{Sessions: len(e.sessions), Tokens: e.names, Invitations: len(e.invitations)}
+func (e *revocations) summary() store.PersonChanged {
+	return store.PersonChanged{Sessions: len(e.sessions), Tokens: e.tokenNames, Invitations: len(e.invitations)}
 }
 
-// endings collects a person's sessions for revocation, or only those opened with "key" if it is not empty. If
+// collectRevocations collects a person's sessions for revocation, or only those opened with "key" if it is not empty. If
 // "everything" is true, it also collects what an attacker may have created with a stolen session: the person's
 // tokens from "since" onward, and all invitations to or from the person.
-func (t *tx) endings(person, key string, everything bool, since time.Time) (*endings, error) {
-	e := &endings{}
+func (t *tx) collectRevocations(person, key string, everything bool, since time.Time) (*revocations, error) {
+	e := &revocations{}
 	err := each(t.Tx, Sessions, func(k string, r sessionRecord) error {
 		if r.Person == person && (key == "" || r.Key == key) {
 			e.sessions = append(e.sessions, k)
@@ -443,7 +443,7 @@ func (t *tx) endings(person, key string, everything bool, since time.Time) (*end
 
 	err = each(t.Tx, Tokens, func(k string, r tokenRecord) error {
 		if r.Owner == person && !r.CreatedAt.Before(since) {
-			e.tokens, e.names = append(e.tokens, k), append(e.names, r.Name)
+			e.tokens, e.tokenNames = append(e.tokens, k), append(e.tokenNames, r.Name)
 		}
 		return nil
 	})
@@ -451,7 +451,7 @@ func (t *tx) endings(person, key string, everything bool, since time.Time) (*end
 		return e, err
 	}
 
-	slices.Sort(e.names)
+	slices.Sort(e.tokenNames)
 	return e, each(t.Tx, Invitations, func(k string, r invitationRecord) error {
 		if r.Person == person || r.By == "person:"+person {
 			e.invitations = append(e.invitations, k)
@@ -460,8 +460,8 @@ func (t *tx) endings(person, key string, everything bool, since time.Time) (*end
 	})
 }
 
-// end deletes the sessions, tokens and invitations in e, and records this in the audit log.
-func (s *Ledger) end(t *tx, c store.PersonChange, e *endings, action string) error {
+// revoke deletes the sessions, tokens and invitations in e, and records this in the audit log.
+func (s *Ledger) revoke(t *tx, c store.PersonChange, e *revocations, action string) error {
 	detail := map[string]string{}
 	maps.Copy(detail, e.detail)
 	if c.RemoveKey != "" {
@@ -482,7 +482,7 @@ func (s *Ledger) end(t *tx, c store.PersonChange, e *endings, action string) err
 	}
 
 	events := []audit.Event{(*change)(&c).event(action, detail)}
-	for _, name := range e.names {
+	for _, name := range e.tokenNames {
 		events = append(events, audit.Event{At: c.At, Actor: c.By.Actor, Action: "token.delete", Subject: "token:" + name,
 			Detail: map[string]string{"because": action}})
 	}

@@ -17,9 +17,9 @@ func (s *Ledger) setRole(t *tx, c store.PersonChange, p personRecord, out *store
 		}
 	}
 
-	e := &endings{}
+	e := &revocations{}
 	if c.Role != wire.RoleOwner { // an open invitation could raise the role, even if the role stays the same
-		all, err := t.endings(c.Name, "", true, time.Time{})
+		all, err := t.collectRevocations(c.Name, "", true, time.Time{})
 		if err != nil {
 			return err
 		}
@@ -31,7 +31,7 @@ func (s *Ledger) setRole(t *tx, c store.PersonChange, p personRecord, out *store
 
 		if c.Role == wire.RoleLimited {
 			e.tokens = all.tokens
-			e.names = all.names
+			e.tokenNames = all.tokenNames
 		}
 	}
 
@@ -42,6 +42,6 @@ func (s *Ledger) setRole(t *tx, c store.PersonChange, p personRecord, out *store
 	e.detail = map[string]string{"role": c.Role, "from": p.Role}
 	p.Role = c.Role
 	t.Put(Persons, []byte(c.Name), mustJSON(p))
-	*out = e.changed()
-	return s.end(t, c, e, "person.role")
+	*out = e.summary()
+	return s.revoke(t, c, e, "person.role")
 }
