@@ -34,14 +34,14 @@ func (a *Agent) resolveReleaseAttempts() {
 	if r == nil {
 		return
 	}
-	err := a.releases.ResolveAttempts(func(session string) release.Fate { return a.fateOf(session, r.Journal) })
+	err := a.releases.ResolveAttempts(func(session string) release.Outcome { return a.outcomeOf(session, r.Journal) })
 	if failed := err != nil; a.releasesFailed.Swap(failed) != failed && failed {
 		a.Log.Warn("cannot record the machine's releases; trying again", "error", err)
 	}
 }
 
-// fateOf leaves a missing session to the runner, because it can still appear after a crash.
-func (a *Agent) fateOf(session string, j *order.Journal) release.Fate {
+// outcomeOf leaves a missing session to the runner, because it can still appear after a crash.
+func (a *Agent) outcomeOf(session string, j *order.Journal) release.Outcome {
 	switch o := a.sessions.Outcome(session); {
 	case o.State == wire.SessionExited && o.Exit == 0 && o.CutOff == "":
 		if a.sessions.Warning(session) == wire.WarningCheckNotKept {

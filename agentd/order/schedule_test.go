@@ -64,19 +64,19 @@ func (p *honestPlane) checkedIn() bool { return order.Waiting(p.queue()) }
 // send delivers a request, delays it, or loses it or its answer.
 func (p *honestPlane) send(request func()) error {
 	p.op()
-	fate := p.rng.IntN(20)
+	outcome := p.rng.IntN(20)
 	switch {
 	case p.works:
-	case fate == 0:
+	case outcome == 0:
 		return errNetwork
-	case fate == 1:
+	case outcome == 1:
 		p.late = append(p.late, request)
 		return errNetwork
 	}
 
 	request()
 	p.op()
-	if !p.works && fate == 2 {
+	if !p.works && outcome == 2 {
 		return errNetwork
 	}
 

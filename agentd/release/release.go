@@ -71,12 +71,12 @@ type document struct {
 	Former map[string]Version `json:"former,omitempty"`
 }
 
-// Fate says what has become of a session.
-type Fate int
+// Outcome says what has become of a session.
+type Outcome int
 
-// Values of Fate.
+// Values of Outcome.
 const (
-	Undecided Fate = iota
+	Undecided Outcome = iota
 	Succeeded
 	SucceededWithoutCheck // see wire.WarningCheckNotKept
 	Failed
@@ -252,7 +252,7 @@ func (k *Keeper) Started(name string) {
 }
 
 // ResolveAttempts ends the attempts whose sessions have an outcome.
-func (k *Keeper) ResolveAttempts(fate func(session string) Fate) error {
+func (k *Keeper) ResolveAttempts(outcomeOf func(session string) Outcome) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
@@ -266,7 +266,7 @@ func (k *Keeper) ResolveAttempts(fate func(session string) Fate) error {
 			continue
 		}
 
-		ended := fate(attempt.Session)
+		ended := outcomeOf(attempt.Session)
 		if ended != Undecided && slices.Contains(k.former, attempt.Session) {
 			if ended != Failed {
 				k.doc.Former[name] = attempt

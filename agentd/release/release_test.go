@@ -16,7 +16,7 @@ func newKeeper(dir string) *Keeper {
 	return &Keeper{File: filepath.Join(dir, "releases.json"), Dir: filepath.Join(dir, "checks"), Changed: func() {}}
 }
 
-func succeeded(string) Fate { return Succeeded }
+func succeeded(string) Outcome { return Succeeded }
 
 // install runs the order of a version, which succeeds.
 func install(k *Keeper, name, version string, number int64) error {
@@ -61,7 +61,7 @@ func TestAttemptHoldsItsReleaseUntilItFails(t *testing.T) { // R51
 		t.Fatal(err)
 	}
 
-	failed := func(string) Fate { return Failed }
+	failed := func(string) Outcome { return Failed }
 	if err := errors.Join(k.ResolveAttempts(failed), install(k, "till", "v2", 2)); !errors.Is(err, ErrBusy) {
 		t.Errorf("before the session exists: %v", err)
 	}
@@ -167,8 +167,8 @@ func TestNewIDForgetsOnlyVersionsWithPerMachineFiles(t *testing.T) { // R51
 
 func TestNewIDForgetsUnnumberedFilesAndRunningOrders(t *testing.T) { // R51
 	for name, c := range map[string]struct {
-		digest string
-		fate   Fate // at the enrollment
+		digest  string
+		outcome Outcome // at the enrollment
 	}{
 		"unnumbered file": {"x", Succeeded},
 		"running order":   {"5.x", Undecided},
@@ -178,7 +178,7 @@ func TestNewIDForgetsUnnumberedFilesAndRunningOrders(t *testing.T) { // R51
 		o := &wire.Order{Release: &wire.ReleaseMark{Name: "vpn", Version: "v1", Number: 5}, Each: &wire.OrderEach{Digest: c.digest}}
 		err := errors.Join(k.Reserve(o, wire.NewSessionID(), time.Now()), k.Record("vpn", nil))
 		k.Started("vpn")
-		err = errors.Join(err, k.ResolveAttempts(func(string) Fate { return c.fate }), NoteFormer(dir, "m_a"))
+		err = errors.Join(err, k.ResolveAttempts(func(string) Outcome { return c.outcome }), NoteFormer(dir, "m_a"))
 		k.ForgetFormer("m_b")
 		if err := errors.Join(err, k.ResolveAttempts(succeeded)); err != nil || len(k.Current()) != 0 {
 			t.Errorf("%s: got %v and %v, want no release", name, k.Current(), err)

@@ -14,8 +14,8 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// census is a Prometheus collector that counts machines by state.
-type census struct {
+// machineStatsCollector is a Prometheus collector that counts machines by state.
+type machineStatsCollector struct {
 	store  store.Lists
 	policy machine.Policy
 	now    func() time.Time
@@ -33,17 +33,17 @@ var (
 		"Machines that have a blocker of any severity, by blocker code. Only the most frequent codes are listed.", []string{"code"}, nil)
 )
 
-func (*census) Describe(ch chan<- *prometheus.Desc) {
+func (*machineStatsCollector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- presenceDesc
 	ch <- stateDesc
 	ch <- blockerDesc
 }
 
-func (c *census) Collect(ch chan<- prometheus.Metric) {
+func (c *machineStatsCollector) Collect(ch chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 
-	n, err := c.store.Census(ctx, store.Selection{Policy: c.policy, Now: c.now()}, "")
+	n, err := c.store.MachineStats(ctx, store.Selection{Policy: c.policy, Now: c.now()}, "")
 	if err != nil {
 		ch <- prometheus.NewInvalidMetric(presenceDesc, err)
 		return

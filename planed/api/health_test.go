@@ -21,8 +21,8 @@ type pinged struct {
 
 func (p *pinged) Ping(context.Context) error { p.pings++; return p.err }
 
-func (p *pinged) Census(context.Context, store.Selection, string) (store.Census, error) {
-	return store.Census{}, p.err
+func (p *pinged) MachineStats(context.Context, store.Selection, string) (store.MachineStats, error) {
+	return store.MachineStats{}, p.err
 }
 
 func TestHealthFollowsDatabase(t *testing.T) {

@@ -109,7 +109,7 @@ func newMetrics(st store.Store, p machine.Policy, certificateLifetime time.Durat
 	m.uploads.stored, m.uploads.ignored, m.uploads.refused = uploads.WithLabelValues(
 		"stored"), uploads.WithLabelValues("ignored"), uploads.WithLabelValues("refused")
 	m.registry.MustRegister(orders, uploads, &openOrders{st}, checkIns, m.checkInsFailed, rotations, certificates, &pending{st, p},
-		&expiries{st, certificateLifetime, now}, &census{st, p, now}, m.shed, m.requests, m.refusals, skew, m.gateRefused, retiring,
+		&expiries{st, certificateLifetime, now}, &machineStatsCollector{st, p, now}, m.shed, m.requests, m.refusals, skew, m.gateRefused, retiring,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), &stats{st, now})
 	return m
 }

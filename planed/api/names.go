@@ -43,11 +43,11 @@ func (a *API) match(c *call, f filter, doc *wire.Machines) error {
 			return len(found) > 0
 		})
 	case len(keys) == maxCandidates:
-		census, err := a.Store.Census(c.ctx(), sel, "")
+		stats, err := a.Store.MachineStats(c.ctx(), sel, "")
 		if err != nil {
 			return err
 		}
-		doc.More = max(0, census.All-maxCandidates)
+		doc.More = max(0, stats.All-maxCandidates)
 	}
 
 	slices.SortFunc(keys, byID)

@@ -56,13 +56,13 @@ func (a *API) addMachines(ctx context.Context, by machine.By, doc *wire.Overview
 	all := a.selection()
 	all.Now = finder.Now
 
-	census, err := a.Store.Census(ctx, all, "")
+	stats, err := a.Store.MachineStats(ctx, all, "")
 	if err != nil {
 		return err
 	}
 
-	doc.Machines = wire.MachineCounts(census.Counts)
-	if doc.Concerns, err = finder.Concerns(ctx, a.Store, census, wire.OverviewNames); err != nil {
+	doc.Machines = wire.MachineCounts(stats.Counts)
+	if doc.Concerns, err = finder.Concerns(ctx, a.Store, stats, wire.OverviewNames); err != nil {
 		return err
 	}
 
@@ -81,7 +81,7 @@ func (a *API) addMachines(ctx context.Context, by machine.By, doc *wire.Overview
 
 	// Like its count, this list includes the machines that are allowed to be silent.
 	all.Lifecycle = wire.LifecycleUnknown
-	doc.Silent, err = a.Store.FindMachines(ctx, all, wire.MachineSortKey{}, min(census.Silent, wire.OverviewNames))
+	doc.Silent, err = a.Store.FindMachines(ctx, all, wire.MachineSortKey{}, min(stats.Silent, wire.OverviewNames))
 	return err
 }
 

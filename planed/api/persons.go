@@ -90,8 +90,8 @@ func (a *API) person(c *call) error {
 }
 
 func (a *API) ownedBy(c *call, person string) (int, error) {
-	census, err := a.Store.Census(c.ctx(), store.Selection{Owner: person}, "")
-	return census.All, err
+	stats, err := a.Store.MachineStats(c.ctx(), store.Selection{Owner: person}, "")
+	return stats.All, err
 }
 
 func (a *API) lockPerson(c *call) error {

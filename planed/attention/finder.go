@@ -36,15 +36,15 @@ func (s Finder) selection(sel store.Selection) store.Selection {
 }
 
 // Concerns returns each kind of concern that a machine has, with up to "names" machines. The result is never nil. The
-// census must count all machines.
-func (s Finder) Concerns(ctx context.Context, lists store.Lists, census store.Census, names int) ([]wire.Concern, error) {
-	inState := map[string]int{wire.ConcernSilent: census.Silent, wire.ConcernDown: census.Stopped, wire.ConcernBlocked: census.Blocked,
-		wire.ConcernClone: census.Clones, wire.ConcernNever: census.Never}
+// stats must count all machines.
+func (s Finder) Concerns(ctx context.Context, lists store.Lists, stats store.MachineStats, names int) ([]wire.Concern, error) {
+	inState := map[string]int{wire.ConcernSilent: stats.Silent, wire.ConcernDown: stats.Stopped, wire.ConcernBlocked: stats.Blocked,
+		wire.ConcernClone: stats.Clones, wire.ConcernNever: stats.Never}
 	concerns := []wire.Concern{}
 	for _, kind := range Indexed {
 		atMost := inState[kind.Name]
 		if code := kind.Machines.Blocker; code != "" {
-			atMost = census.Blockers[code]
+			atMost = stats.Blockers[code]
 		}
 		if atMost == 0 {
 			continue

@@ -75,12 +75,12 @@ func TestOnlyUnexcusedMachinesNeedAttention(t *testing.T) {
 	}
 
 	finder := attention.Finder{Orders: s, Policy: machine.Policy{Interval: 30 * time.Second}, By: storetest.Owner, Now: now}
-	census, err := s.Census(ctx, store.Selection{Policy: finder.Policy, Now: now}, "")
+	stats, err := s.MachineStats(ctx, store.Selection{Policy: finder.Policy, Now: now}, "")
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	concerns, err := finder.Concerns(ctx, s, census, 1)
+	concerns, err := finder.Concerns(ctx, s, stats, 1)
 	var got []string
 	for _, c := range concerns {
 		got = append(got, fmt.Sprint(c.Kind, " ", c.Count, " ", c.First[0].Name))

@@ -211,7 +211,7 @@ type cutOff struct {
 
 func (c cutOff) Epoch() machine.Epoch { return machine.Epoch{Opened: c.now, Alive: c.since} }
 
-func TestLastingTroubleHidesNoDeadMachine(t *testing.T) { // R19
+func TestPersistentProblemHidesNoDeadMachine(t *testing.T) { // R19
 	w := newWorld(t, 60_000, 1000)
 	last := w.now
 	w.machines = 10

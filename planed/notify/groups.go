@@ -14,7 +14,7 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// Machines whose trouble has the same cause are reported as one event.
+// Machines whose problem has the same cause are reported as one event.
 //
 // The first machine with a cause is reported without delay. Further ones wait for a quiet period, and are then reported
 // together. The period doubles while the cause keeps spreading.
@@ -34,7 +34,7 @@ const (
 
 // cause is what the machines of one event have in common.
 type cause struct {
-	kind   trouble
+	kind   problem
 	begins bool
 	detail string // the codes of the blockers, or the names of the failing checks
 }

@@ -129,8 +129,8 @@ func (p *plane) restartGrouped() {
 	p.start()
 }
 
-// spread gives machines some trouble, one after the other.
-func (p *plane) spread(t trouble, over time.Duration, ids []string) {
+// spread gives machines a problem, one after the other.
+func (p *plane) spread(t problem, over time.Duration, ids []string) {
 	for _, id := range ids {
 		p.set(id, t)
 		time.Sleep(over / time.Duration(len(ids)))
@@ -139,7 +139,7 @@ func (p *plane) spread(t trouble, over time.Duration, ids []string) {
 
 func TestOneCauseIsOneEvent(t *testing.T) {
 	for _, c := range []struct {
-		trouble      trouble
+		problem      problem
 		begins, ends string
 	}{
 		{blocked, "are blocked (disk_floor)", "are no longer blocked"},
@@ -152,9 +152,9 @@ func TestOneCauseIsOneEvent(t *testing.T) {
 			p.locked(func() { p.checks = []string{"db"} })
 			const format = "200 machines %s: k000, k001, k002 and 197 more"
 			all := p.kiosks(200)
-			p.spread(c.trouble, 0, all)
+			p.spread(c.problem, 0, all)
 			p.expect(time.Hour, fmt.Sprintf(format, c.begins))
-			if c.trouble == unhealthy {
+			if c.problem == unhealthy {
 				p.locked(func() { p.checks = []string{"db", "till"} })
 				p.expect(time.Hour, fmt.Sprintf(format, "have another warning health_failing (till)"))
 			}

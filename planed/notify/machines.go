@@ -15,11 +15,11 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// trouble is a bit set of a machine's problems. The bit values are stored in Config.File.
-type trouble uint8
+// problem is a bit set of a machine's problems. The bit values are stored in Config.File.
+type problem uint8
 
 const (
-	absent trouble = 1 << iota
+	absent problem = 1 << iota
 	blocked
 	cloned
 	versionFailed
@@ -30,16 +30,16 @@ const (
 	furtherCheck
 )
 
-// topic returns message.topic for one kind of trouble.
-func (t trouble) topic() trouble {
+// topic returns message.topic for one kind of problem.
+func (t problem) topic() problem {
 	if t == furtherCheck {
 		return unhealthy
 	}
 	return t
 }
 
-// kinds maps each kind of trouble to the selection that finds the affected machines. Notifier.stuck has the rest.
-var kinds = map[trouble]store.Selection{
+// kinds maps each kind of problem to the selection that finds the affected machines. Notifier.stuck has the rest.
+var kinds = map[problem]store.Selection{
 	absent:        {Presence: wire.Absent},
 	blocked:       attention.Candidates(wire.ConcernBlocked),
 	cloned:        attention.Candidates(wire.ConcernClone),
@@ -48,14 +48,14 @@ var kinds = map[trouble]store.Selection{
 	depotBlocked:  attention.Candidates(wire.ConcernDepot),
 }
 
-// condition is one kind of trouble on one machine.
+// condition is one kind of problem on one machine.
 type condition struct {
 	machine string
-	kind    trouble // exactly one bit
+	kind    problem // exactly one bit
 }
 
 // debounceDelay returns how long to wait before reporting that a condition has begun or ended.
-func (n *Notifier) debounceDelay(kind trouble, begins bool) time.Duration {
+func (n *Notifier) debounceDelay(kind problem, begins bool) time.Duration {
 	switch {
 	case !begins:
 		// A single check-in keeps a machine present for Policy.Silence. Wait longer than that, so that one check-in alone
@@ -70,7 +70,7 @@ func (n *Notifier) debounceDelay(kind trouble, begins bool) time.Duration {
 // compare finds the machine problems that have begun or ended since they were last reported, and stores them in
 // n.waiting.
 func (n *Notifier) compare(ctx context.Context, now time.Time) error {
-	current := map[string]trouble{}
+	current := map[string]problem{}
 	for id := range n.state.Reported {
 		current[id] = 0
 	}
@@ -92,7 +92,7 @@ func (n *Notifier) compare(ctx context.Context, now time.Time) error {
 
 	waiting := map[condition]*scheduled{}
 	for id, has := range current {
-		known := anyTrouble
+		known := anyProblem
 		if has&absent != 0 {
 			known &^= blocked | versionFailed | unhealthy | depotBlocked // report no change of an absent machine's blockers, because they are outdated
 		}

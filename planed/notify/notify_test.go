@@ -29,7 +29,7 @@ type plane struct {
 	stop func()
 
 	mu         sync.Mutex
-	trouble    map[string]trouble
+	problems   map[string]problem
 	orders     []*order.Order // each has one audit entry
 	batch      wire.Batch     // the batch of those orders that have one
 	refuse     string         // sending fails for this machine
@@ -57,7 +57,7 @@ type plane struct {
 
 func withPlane(t *testing.T, test func(*plane)) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &plane{t: t, file: filepath.Join(t.TempDir(), "notified.json"), trouble: map[string]trouble{"web": 0, "db": 0},
+		p := &plane{t: t, file: filepath.Join(t.TempDir(), "notified.json"), problems: map[string]problem{"web": 0, "db": 0},
 			last: map[string]time.Time{}, labels: map[string]map[string]string{}}
 		p.start()
 		defer func() { p.stop() }()
@@ -89,7 +89,7 @@ func (p *plane) locked(f func()) {
 	f()
 }
 
-func (p *plane) set(id string, t trouble) { p.locked(func() { p.trouble[id] = t }) }
+func (p *plane) set(id string, t problem) { p.locked(func() { p.problems[id] = t }) }
 
 func (p *plane) end(id, state string, exit *int) {
 	p.locked(func() { p.orders = append(p.orders, &order.Order{Machine: "web", ID: id, State: state, Exit: exit}) })
@@ -128,7 +128,7 @@ func (p *plane) FindMachines(_ context.Context, sel store.Selection, _ wire.Mach
 		return []wire.MachineSortKey{{ID: "web"}}, nil
 	}
 
-	for id, t := range p.trouble {
+	for id, t := range p.problems {
 		if last, silent := p.last[id]; silent && sel.Now.Sub(last) > sel.Policy.Silence() {
 			t |= absent
 		}
@@ -147,7 +147,7 @@ func (p *plane) Machine(_ context.Context, id string) (*machine.Row, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	if _, ok := p.trouble[id]; !ok {
+	if _, ok := p.problems[id]; !ok {
 		return nil, &store.GoneError{Deleted: &wire.Deleted{Machine: id}}
 	}
 
@@ -226,7 +226,7 @@ func TestFlappingMachineIsReportedOnce(t *testing.T) {
 		p.expect(time.Hour, "web has returned")
 		p.set("web", absent|blocked)
 		p.expect(time.Hour, "web is absent")
-		p.locked(func() { delete(p.trouble, "web") })
+		p.locked(func() { delete(p.problems, "web") })
 		p.expect(time.Hour) // deleting an absent machine must not be reported as its return
 	})
 }

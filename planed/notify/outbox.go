@@ -18,9 +18,9 @@ type queued struct {
 	Expiry  *wire.Expiry       `json:"expiry,omitempty"`
 	Batch   *wire.Batch        `json:"batch,omitempty"`
 	Kind    string             `json:"kind,omitempty"`
-	// Machines has the IDs of the whole group, and Topic their trouble. Released planes save neither.
+	// Machines has the IDs of the whole group, and Topic their problem. Released planes save neither.
 	Machines []string `json:"machines,omitempty"`
-	Topic    trouble  `json:"topic,omitempty"`
+	Topic    problem  `json:"topic,omitempty"`
 	scheduled
 	done bool
 }
@@ -39,7 +39,7 @@ func (n *Notifier) enqueue(event queued) {
 }
 
 // concerns returns the subjects and the topic of the event's message.
-func (q *queued) concerns() (subjects []string, topic trouble) {
+func (q *queued) concerns() (subjects []string, topic problem) {
 	switch {
 	case q.Machines != nil:
 		return q.Machines, q.Topic
@@ -50,9 +50,9 @@ func (q *queued) concerns() (subjects []string, topic trouble) {
 		if len(subjects) < q.Group.Count {
 			subjects = append(subjects, everyMachine)
 		}
-		return subjects, anyTrouble
+		return subjects, anyProblem
 	case q.Kind != "":
-		return []string{q.Kind}, anyTrouble
+		return []string{q.Kind}, anyProblem
 	}
 
 	return []string{q.Event}, 0

@@ -59,7 +59,7 @@ func TestLastMessageAboutEachMachineIsTrue(t *testing.T) {
 }
 
 func (p *plane) randomStep(random *rand.Rand, machines []string) {
-	state := []trouble{0, 0, absent, blocked, unhealthy, blocked | unhealthy}[random.IntN(6)]
+	state := []problem{0, 0, absent, blocked, unhealthy, blocked | unhealthy}[random.IntN(6)]
 	switch random.IntN(8) {
 	case 0, 1:
 		p.spread(state, 0, machines[random.IntN(3):])
@@ -76,10 +76,10 @@ func (p *plane) randomStep(random *rand.Rand, machines []string) {
 	}
 }
 
-// checkBeliefs replays the accepted messages, and compares what they say with the machines. Trouble may be repeated
+// checkBeliefs replays the accepted messages, and compares what they say with the machines. A problem may be repeated
 // only after the recovery in between was rejected passAfter times.
 func (p *plane) checkBeliefs() {
-	believed := map[string]trouble{}
+	believed := map[string]problem{}
 	rejected := map[condition]int{}
 	for _, doc := range p.tried {
 		isAccepted := slices.Contains(p.accepted, doc)
@@ -111,7 +111,7 @@ func (p *plane) checkBeliefs() {
 		}
 	}
 
-	for id, actual := range p.trouble {
+	for id, actual := range p.problems {
 		if actual == absent { // nothing else is known about an absent machine
 			believed[id] &= absent
 		}

@@ -8,18 +8,18 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// A recovery that the receiver keeps rejecting must not hide the machine's next trouble. After passAfter failures, that
-// trouble is sent anyway, and the outdated recovery is withdrawn. It is withdrawn only once the trouble is sent, so the
-// last message about a machine stays true. A recovery never withdraws a report of trouble.
+// A recovery that the receiver keeps rejecting must not hide the machine's next problem. After passAfter failures, that
+// problem is sent anyway, and the outdated recovery is withdrawn. It is withdrawn only once the problem is sent, so the
+// last message about a machine stays true. A recovery never withdraws a report of a problem.
 
-// isRecovery reports whether the event says that a group's trouble has ended, and all its machines are known.
+// isRecovery reports whether the event says that a group's problem has ended, and all its machines are known.
 func (q *queued) isRecovery() bool {
 	recoveries := []string{wire.NotifyManyReturned, wire.NotifyManyUnblocked, wire.NotifyManyRecovered}
 	return q.Machines != nil && q.Group != nil && slices.Contains(recoveries, q.Event)
 }
 
-// withdrawRecoveries takes machines whose trouble was just sent out of the unsent recoveries among the earlier events.
-func withdrawRecoveries(earlier []queued, topic trouble, machines ...string) {
+// withdrawRecoveries takes machines whose problem was just sent out of the unsent recoveries among the earlier events.
+func withdrawRecoveries(earlier []queued, topic problem, machines ...string) {
 	relapsed := map[string]bool{}
 	for _, id := range machines {
 		relapsed[id] = true

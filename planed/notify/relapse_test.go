@@ -7,12 +7,12 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-func TestRejectedRecoveryHidesNoTrouble(t *testing.T) {
+func TestRejectedRecoveryHidesNoProblem(t *testing.T) {
 	const oneWarning = "k000 has the warning health_failing"
 	for _, c := range []struct {
 		name               string
 		machines, relapsed int
-		trouble            string
+		problem            string
 		recoveries         []string // once the receiver accepts them
 	}{
 		{"one of a group", 3, 1, oneWarning, []string{"2 machines no longer have the warning health_failing: k001, k002"}},
@@ -32,7 +32,7 @@ func TestRejectedRecoveryHidesNoTrouble(t *testing.T) {
 				p.spread(0, 0, kiosks)
 				p.expect(20 * time.Minute)
 				p.spread(unhealthy, 0, kiosks[:c.relapsed])
-				p.expect(2*time.Minute, c.trouble)
+				p.expect(2*time.Minute, c.problem)
 
 				p.reject()
 				p.expect(time.Hour, c.recoveries...)

@@ -17,15 +17,15 @@ const (
 	passAfter = 3
 	// everyMachine is the subject of a group whose machines are not all known.
 	everyMachine = "*"
-	// anyTrouble is the topic of a message that any other about its subject may contradict.
-	anyTrouble = ^trouble(0)
+	// anyProblem is the topic of a message that any other about its subject may contradict.
+	anyProblem = ^problem(0)
 )
 
 // message is an event that is ready to be sent.
 type message struct {
 	*scheduled
 	subjects   []string // machine IDs, or the kind of a problem
-	topic      trouble  // two messages about a subject can contradict each other only if their topics overlap
+	topic      problem  // two messages about a subject can contradict each other only if their topics overlap
 	isRecovery bool     // of a group; see relapse.go
 	// send returns true if the message no longer waits.
 	send func() (done bool, err error)
@@ -34,9 +34,9 @@ type message struct {
 // hold says which messages about a subject must wait for the rest of the round.
 type hold struct {
 	all    bool
-	topics trouble
+	topics problem
 	// outdated has the topics of rejected recoveries. They hold back only messages whose topic is unknown.
-	outdated trouble
+	outdated problem
 }
 
 // sendInOrder sends messages, oldest first, for at most roundLimit.
@@ -60,10 +60,10 @@ func (n *Notifier) sendInOrder(ctx context.Context, messages []message) error {
 	return nil
 }
 
-func (n *Notifier) isHeld(subjects []string, topic trouble) bool {
+func (n *Notifier) isHeld(subjects []string, topic problem) bool {
 	return n.held[everyMachine].all || slices.ContainsFunc(subjects, func(subject string) bool {
 		h := n.held[subject]
-		return h.all || h.topics&topic != 0 || (topic == anyTrouble && h.outdated != 0)
+		return h.all || h.topics&topic != 0 || (topic == anyProblem && h.outdated != 0)
 	})
 }
 
@@ -71,7 +71,7 @@ func (n *Notifier) isHeld(subjects []string, topic trouble) bool {
 func (n *Notifier) holdBehind(m message) {
 	// Any failure in this round counts, because a receiver that seems down gets only one retry per round.
 	keepsFailing := m.failures >= passAfter && n.retry.failures > n.retry.beforeRound
-	followsRejected := n.isHeld(m.subjects, anyTrouble) && !n.isHeld(m.subjects, 0)
+	followsRejected := n.isHeld(m.subjects, anyProblem) && !n.isHeld(m.subjects, 0)
 	isStuckToo := m.failures > 0 || n.isHeld(m.subjects, m.topic)
 	mayBePassed := keepsFailing || (followsRejected && isStuckToo)
 	for _, subject := range m.subjects {

@@ -14,7 +14,7 @@ import (
 
 // state is the content of Config.File.
 type state struct {
-	Reported map[string]trouble `json:"reported"` // by machine ID
+	Reported map[string]problem `json:"reported"` // by machine ID
 	Audit    uint64             `json:"audit"`    // the last audit entry that was read
 	Orders   []endedOrder       `json:"orders"`
 	// An older planed ignores the following fields.
@@ -90,7 +90,7 @@ func (n *Notifier) load(ctx context.Context) error {
 	}
 
 	if n.state.Reported == nil {
-		n.state.Reported = map[string]trouble{}
+		n.state.Reported = map[string]problem{}
 	}
 	if n.state.Checks == nil {
 		n.state.Checks = map[string]knownChecks{}

@@ -14,7 +14,7 @@ import (
 func (p *plane) OverdueOrders(_ context.Context, _ store.Selection, _ machine.By, f func(*order.Order, *machine.Row)) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for id, t := range p.trouble {
+	for id, t := range p.problems {
 		if t&stuck != 0 {
 			f(&order.Order{State: wire.OrderRunning, Code: wire.OrderSurvivors}, &machine.Row{ID: id, LastCheckIn: time.Now()})
 		}
@@ -61,7 +61,7 @@ func TestStuckMachineIsReportedOnce(t *testing.T) {
 }
 
 func TestWarningsAndRecoveriesAreReported(t *testing.T) {
-	for kind, code := range map[trouble]string{versionFailed: wire.CodeVersionFailed, unhealthy: wire.CodeHealthFailing, depotBlocked: wire.CodeDepotBlocked} {
+	for kind, code := range map[problem]string{versionFailed: wire.CodeVersionFailed, unhealthy: wire.CodeHealthFailing, depotBlocked: wire.CodeDepotBlocked} {
 		withPlane(t, func(p *plane) {
 			p.set("web", kind)
 			p.expect(time.Hour, "web has the warning "+code)

@@ -58,8 +58,8 @@ type target interface {
 	rotation.Store
 }
 
-// fate records what has happened to a machine since the backup.
-type fate struct {
+// machineOutcome records what has happened to a machine since the backup.
+type machineOutcome struct {
 	admitted  bool // the machine was admitted or readmitted, so the backup lacks its credential
 	promoted  int
 	deleted   bool
@@ -71,7 +71,7 @@ type fate struct {
 type replay struct {
 	st        target
 	out       *Replayed
-	machines  map[string]*fate
+	machines  map[string]*machineOutcome
 	materials map[string]*rotation.State
 	order     []string
 	removed   map[string]bool // names of removed persons; later entries with such a name are about somebody else
@@ -90,7 +90,7 @@ func newReplay(st target, r *Report) *replay {
 		Lost:       []Lost{},
 		NotApplied: []NotApplied{},
 	}
-	return &replay{st: st, out: r.Replayed, machines: map[string]*fate{}, materials: map[string]*rotation.State{}, removed: map[string]bool{},
+	return &replay{st: st, out: r.Replayed, machines: map[string]*machineOutcome{}, materials: map[string]*rotation.State{}, removed: map[string]bool{},
 		unfinished: map[string]*UnfinishedOrder{}}
 }
 
@@ -105,10 +105,10 @@ func (p *replay) finish(ctx context.Context, now time.Time) error {
 	return p.name(ctx)
 }
 
-func (p *replay) fate(id string) *fate {
+func (p *replay) outcomeFor(id string) *machineOutcome {
 	f := p.machines[id]
 	if f == nil {
-		f = &fate{}
+		f = &machineOutcome{}
 		p.machines[id] = f
 		p.order = append(p.order, id)
 	}
@@ -147,15 +147,15 @@ func (p *replay) apply(ctx context.Context, e wire.AuditEntry) error {
 
 func (p *replay) machine(ctx context.Context, e wire.AuditEntry, id string, by machine.By) error {
 	if strings.HasPrefix(e.Action, "credential.") || e.Action == "machine.request" || e.Action == "machine.clone_suspected" {
-		p.fate(id).credential(e)
+		p.outcomeFor(id).credential(e)
 	}
 
 	switch e.Action {
 	case "machine.admit", "machine.readmit":
-		f := p.fate(id)
+		f := p.outcomeFor(id)
 		f.admitted, f.promoted = true, 0
 	case "credential.promote":
-		p.fate(id).promoted++
+		p.outcomeFor(id).promoted++
 	case "machine.transfer":
 		to := e.Detail["owner"]
 		_, err := p.st.Edit(ctx, id, store.Change{By: by, At: e.At.Time, Transfer: &to})
@@ -165,7 +165,7 @@ func (p *replay) machine(ctx context.Context, e wire.AuditEntry, id string, by m
 		}
 		return p.unknown(err)
 	case "machine.delete":
-		p.fate(id).deleted = true
+		p.outcomeFor(id).deleted = true
 		_, err := p.st.Edit(ctx, id, store.Change{By: by, At: e.At.Time, Delete: true})
 		if err == nil {
 			p.out.Deleted = append(p.out.Deleted, id)

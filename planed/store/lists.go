@@ -21,9 +21,9 @@ type Lists interface {
 	// ReadMachines calls f for each machine in keys, in order. It skips machines that no longer match sel. No
 	// transaction or lock is held while f runs.
 	ReadMachines(ctx context.Context, sel Selection, keys []wire.MachineSortKey, f func(*machine.Row) error) error
-	// Census counts the selected machines. If label is not empty, it also counts them for each
+	// MachineStats counts the selected machines. If label is not empty, it also counts them for each
 	// value of this label.
-	Census(ctx context.Context, sel Selection, label string) (Census, error)
+	MachineStats(ctx context.Context, sel Selection, label string) (MachineStats, error)
 	// Labels returns up to limit completions for prefix, sorted. If prefix contains "=", they are existing
 	// labels in the form KEY=VALUE. Otherwise, they are existing label keys.
 	Labels(ctx context.Context, prefix string, limit int) ([]string, error)
@@ -70,22 +70,22 @@ func (s *Selection) SelectsState(st machine.State) bool {
 
 func allows(want, have string) bool { return want == "" || want == have }
 
-// MaxGroups limits the length of Census.Groups and of Census.Blockers.
+// MaxGroups limits the length of MachineStats.Groups and of MachineStats.Blockers.
 const MaxGroups = 1000
 
-// Census holds statistics on the selected machines.
-type Census struct {
+// MachineStats holds statistics on the selected machines.
+type MachineStats struct {
 	Counts
 	// Blockers maps each blocker code, including warnings, to the number of machines that report it.
 	Blockers map[string]int
-	// Groups has the counts for each value of the label passed to Lists.Census. Rest counts the machines that are in
+	// Groups has the counts for each value of the label passed to Lists.MachineStats. Rest counts the machines that are in
 	// no group, because they lack the label or because their value did not fit within the limit of MaxGroups groups.
 	Groups map[string]*Counts
 	Rest   Counts
 }
 
 // AddBlocker counts n machines with this presence under one of their machine.Row.BlockerCodes.
-func (c *Census) AddBlocker(code, presence string, n int) {
+func (c *MachineStats) AddBlocker(code, presence string, n int) {
 	fits := len(c.Blockers) < MaxGroups || c.Blockers[code] > 0
 	if fits && code != machine.TermSessions && machine.ShowsBlocker(code, presence) {
 		c.Blockers[code] += n

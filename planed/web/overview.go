@@ -68,14 +68,14 @@ func (p *Pages) overview(r *http.Request, v visitor) (_ any, err error) {
 	}
 
 	all := p.selection(store.Selection{})
-	census, err := p.Store.Census(ctx, all, out.By)
+	stats, err := p.Store.MachineStats(ctx, all, out.By)
 	if err != nil {
 		return nil, err
 	}
 
-	out.Counts = census.Counts
+	out.Counts = stats.Counts
 	finder := attention.Finder{Orders: p.Store, Policy: p.Policy, By: v.by(), Now: all.Now}
-	if err := p.addConcerns(ctx, out, finder, census); err != nil {
+	if err := p.addConcerns(ctx, out, finder, stats); err != nil {
 		return nil, err
 	}
 
@@ -111,7 +111,7 @@ func (p *Pages) overview(r *http.Request, v visitor) (_ any, err error) {
 		return nil, err
 	}
 
-	out.Groups, err = p.groups(ctx, census, out.By)
+	out.Groups, err = p.groups(ctx, stats, out.By)
 	return out, err
 }
 
@@ -166,8 +166,8 @@ func (p *Pages) serverProblems(ctx context.Context, v visitor) (all []alertkind.
 	return all, err
 }
 
-func (p *Pages) addConcerns(ctx context.Context, out *overviewPage, finder attention.Finder, census store.Census) error {
-	concerns, err := finder.Concerns(ctx, p.Store, census, cardRows)
+func (p *Pages) addConcerns(ctx context.Context, out *overviewPage, finder attention.Finder, stats store.MachineStats) error {
+	concerns, err := finder.Concerns(ctx, p.Store, stats, cardRows)
 	if err != nil {
 		return err
 	}
@@ -221,7 +221,7 @@ func (p *Pages) stragglers(ctx context.Context) (map[string][]wire.Machine, erro
 }
 
 // groups returns one card per label value, up to maxGroups, and one more for all other machines.
-func (p *Pages) groups(ctx context.Context, census store.Census, key string) (cards []card, _ error) {
+func (p *Pages) groups(ctx context.Context, stats store.MachineStats, key string) (cards []card, _ error) {
 	add := func(title, selector string, count int) error {
 		labels, err := wire.ParseSelector(selector)
 		if err != nil || count == 0 {
@@ -232,10 +232,10 @@ func (p *Pages) groups(ctx context.Context, census store.Census, key string) (ca
 		return err
 	}
 
-	values := slices.Sorted(maps.Keys(census.Groups))
-	title, others, rest := "All", []string{}, census.All
+	values := slices.Sorted(maps.Keys(stats.Groups))
+	title, others, rest := "All", []string{}, stats.All
 	for _, value := range values[:min(len(values), maxGroups)] {
-		count := census.Groups[value].All
+		count := stats.Groups[value].All
 		if err := add(key+"="+value, key+"="+value, count); err != nil {
 			return nil, err
 		}

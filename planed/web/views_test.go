@@ -55,7 +55,7 @@ func (s *site) running(name, env string, blockers ...wire.Blocker) string {
 	return id
 }
 
-// smallFleet adds a silent machine, a blocked one, one with a failed order, and some without trouble.
+// smallFleet adds a silent machine, a blocked one, one with a failed order, and some without problems.
 func (s *site) smallFleet() {
 	s.t.Helper()
 	s.running("kiosk-2", "shop")
@@ -102,7 +102,7 @@ func (a answer) shows(t *testing.T, status int, phrases ...string) {
 	}
 }
 
-func TestOverviewBeginsWithTrouble(t *testing.T) {
+func TestOverviewBeginsWithProblems(t *testing.T) {
 	s := newSite(t)
 	b := s.browser()
 	b.signIn("dana")

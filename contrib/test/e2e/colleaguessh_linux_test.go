@@ -13,8 +13,8 @@ import (
 	"fleet.example/fleet/contrib/test/lab"
 )
 
-// TestColleaguesSSHCausesNoTrouble has an agent in dana's account, which mo and a job cannot log in to at first.
-func TestColleaguesSSHCausesNoTrouble(t *testing.T) { // R2, R50
+// TestColleaguesSSHCausesNoProblem has an agent in dana's account, which mo and a job cannot log in to at first.
+func TestColleaguesSSHCausesNoProblem(t *testing.T) { // R2, R50
 	t.Parallel()
 	w := newWorld(t)
 	h := w.host(lab.HostSpec{Accounts: []lab.Account{{Name: "dana"}, {Name: "erin"}}, Also: []lab.Server{{Port: 2222}}})

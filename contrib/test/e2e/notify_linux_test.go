@@ -56,7 +56,7 @@ func receiveMail(c *textproto.Conn, to io.Writer) {
 
 // Both example scripts, mail.sh and webhook.sh, run under the plane's hardened unit and report the events of a real
 // agent.
-func TestOperatorHearsOfTroubleByMailAndWebhook(t *testing.T) {
+func TestOperatorIsNotifiedOfProblemsByMailAndWebhook(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	smtp, hook, got := w.inbox()

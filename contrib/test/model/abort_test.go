@@ -40,7 +40,7 @@ func (g *moveRun) returnsInTime(b *box) bool {
 	}
 	g.plane.setDown(false)
 	g.net.mu.Lock()
-	g.net.fates, g.net.doors = nil, map[string]bool{hostOf(p.URL): gone}
+	g.net.outcomes, g.net.doors = nil, map[string]bool{hostOf(p.URL): gone}
 	g.net.mu.Unlock()
 	g.harm(b, func(d *disk) { d.full = false })
 	if b.reap(); len(b.agents) == 0 {
@@ -101,7 +101,7 @@ func runAbort(r *rapid.T, w *world) {
 	}).Draw(r, "unreachable")
 	shut(down)
 	if rapid.Bool().Draw(r, "only one request arrives") { // after that refusal, the machine presents its previous credential
-		w.spoil(append([]fate{deliver}, slices.Repeat([]fate{dropRequest}, 5000)...))
+		w.spoil(append([]outcome{deliver}, slices.Repeat([]outcome{dropRequest}, 5000)...))
 	}
 	w.start(b)
 	time.Sleep(time.Duration(rapid.IntRange(0, 120).Draw(r, "minutes")) * time.Minute)

@@ -58,9 +58,9 @@ func (w *world) harm(b *box, f func(*disk)) {
 	f(b.disk)
 }
 
-func (w *world) spoil(fates []fate) {
+func (w *world) spoil(outcomes []outcome) {
 	w.net.mu.Lock()
-	w.net.fates = fates
+	w.net.outcomes = outcomes
 	w.net.mu.Unlock()
 }
 
@@ -68,7 +68,7 @@ func (w *world) spoil(fates []fate) {
 func (w *world) heal() {
 	w.plane.setDown(false)
 	w.net.mu.Lock()
-	w.net.fates, w.net.late, w.net.doors = nil, nil, map[string]bool{}
+	w.net.outcomes, w.net.late, w.net.doors = nil, nil, map[string]bool{}
 	w.net.mu.Unlock()
 	for _, b := range w.boxes {
 		w.harm(b, func(d *disk) { d.full, d.unread = false, false })
@@ -156,7 +156,7 @@ func (g *rotating) repeat(steps int, before, holds func(), own actions) {
 		"bad network": func(r *rapid.T) {
 			// The network does not delay messages here, because a delayed check-in from an earlier run of agentd would
 			// look as if the machine had been restored from a snapshot.
-			bad := []fate{deliver, dropRequest, dropAnswer, hang}
+			bad := []outcome{deliver, dropRequest, dropAnswer, hang}
 			g.spoil(rapid.SliceOfN(rapid.SampledFrom(bad), 1, 8).Draw(r, "fates"))
 		},
 		"asleep": func(r *rapid.T) { g.some(r).killAll() },

@@ -187,7 +187,7 @@ func run(r *rapid.T, w *world) {
 			w.ask(w.some(r))
 		},
 		"bad network": func(r *rapid.T) {
-			f := rapid.SliceOfN(rapid.Map(rapid.IntRange(0, int(fates)-1), func(n int) fate { return fate(n) }), 1, 6).Draw(r, "fates")
+			f := rapid.SliceOfN(rapid.Map(rapid.IntRange(0, int(numOutcomes)-1), func(n int) outcome { return outcome(n) }), 1, 6).Draw(r, "fates")
 			w.spoil(f)
 		},
 		"a delayed message arrives": func(r *rapid.T) {

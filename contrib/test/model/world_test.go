@@ -27,17 +27,17 @@ import (
 	"fleet.example/fleet/planed/store"
 )
 
-// fate is what the network does with one request.
-type fate int
+// outcome is what the network does with one request.
+type outcome int
 
 const (
-	deliver      fate = iota
-	dropRequest       // the request is lost
-	dropAnswer        // the response is lost
-	delayRequest      // the request arrives after later ones
-	duplicate         // the request arrives, and a copy of it arrives later
-	hang              // the response arrives after the client has given up
-	fates
+	deliver      outcome = iota
+	dropRequest          // the request is lost
+	dropAnswer           // the response is lost
+	delayRequest         // the request arrives after later ones
+	duplicate            // the request arrives, and a copy of it arrives later
+	hang                 // the response arrives after the client has given up
+	numOutcomes
 )
 
 const maxLate = 6 // maximum number of delayed messages
@@ -46,7 +46,7 @@ const maxLate = 6 // maximum number of delayed messages
 type network struct {
 	mu          sync.Mutex
 	plane       *plane
-	fates       []fate // how the next requests are treated; all later ones are delivered
+	outcomes    []outcome // how the next requests are treated; all later ones are delivered
 	late        []message
 	lastCheckIn map[string]message // the last answered check-in of each machine
 	// refused counts the check-ins of each machine that the plane refused because of the gate
@@ -62,14 +62,14 @@ func (n *network) shutDoor(host string) bool {
 	return n.doors[host]
 }
 
-func (n *network) fate() fate {
+func (n *network) nextOutcome() outcome {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if len(n.fates) == 0 {
+	if len(n.outcomes) == 0 {
 		return deliver
 	}
-	f := n.fates[0]
-	n.fates = n.fates[1:]
+	f := n.outcomes[0]
+	n.outcomes = n.outcomes[1:]
 	return f
 }
 
@@ -115,7 +115,7 @@ func (c conn) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 
 	m := message{r.Method, r.URL.Path, r.Header.Clone(), body, r.URL.Host}
-	f := c.fate()
+	f := c.nextOutcome()
 	if !c.process.alive() || f == dropRequest || c.shutDoor(m.host) {
 		return nil, errNetwork
 	}

@@ -135,7 +135,7 @@ func (b *boot) readSigners() {
 	b.readingSigners.Lock()
 	defer b.readingSigners.Unlock()
 	fingerprints, kinds, err := agent.ReportSigners(b.data, filepath.Dir(b.data), b.store.Machine(), b.runner.SigningKey)
-	b.noteTrouble(err)
+	b.noteProblem(err)
 	b.signers.Store(&wire.CheckBody{Signers: fingerprints, SignerKinds: kinds})
 	b.reportSoon()
 }

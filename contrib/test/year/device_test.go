@@ -78,7 +78,7 @@ type device struct {
 	programs map[string]program // by release
 	sessions map[string]*session
 	glitch   bool  // the next script of a person fails
-	trouble  error // the simulation cannot go on
+	problem  error // the simulation cannot go on
 }
 
 func (d *device) locked(f func()) {
@@ -102,8 +102,8 @@ func (d *device) console() (code string) {
 	return code
 }
 
-func (d *device) noteTrouble(err error) {
-	d.locked(func() { d.trouble = errors.Join(d.trouble, err) })
+func (d *device) noteProblem(err error) {
+	d.locked(func() { d.problem = errors.Join(d.problem, err) })
 }
 
 func (d *device) switchOn(n *network) {
@@ -121,7 +121,7 @@ func (d *device) switchOn(n *network) {
 				return
 			}
 		}
-		d.noteTrouble(runAgent(ctx, d))
+		d.noteProblem(runAgent(ctx, d))
 	})
 
 	d.stop = func() {

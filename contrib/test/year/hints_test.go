@@ -67,7 +67,7 @@ func (w *world) followHints(p *person) (steps int) {
 func (s *sitting) ask() []advice.Item {
 	s.rest()
 	for _, d := range s.devices {
-		d.locked(func() { s.check(d.trouble) })
+		d.locked(func() { s.check(d.problem) })
 	}
 
 	screen := s.run(s.person, "fleet").screen

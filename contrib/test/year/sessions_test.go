@@ -55,7 +55,7 @@ func (b *boot) Start(ctx context.Context, o *wire.Order, id string, begin func()
 	if errors.Is(err, release.ErrCurrent) {
 		s.idle = true
 		if !signer.Confined() {
-			b.noteTrouble(b.releases.SetAuthor(o.Release.Name, author))
+			b.noteProblem(b.releases.SetAuthor(o.Release.Name, author))
 		}
 		return b.startSession(id, s, begin)
 	}
@@ -84,16 +84,16 @@ func (b *boot) startSession(id string, s *session, begin func() error) error {
 			return &order.NotStarted{State: wire.OrderRefused, Code: wire.OrderEachUnreadable}
 		}
 		s.secret, err = onlyFile(bytes.NewReader(archive))
-		b.noteTrouble(err)
+		b.noteProblem(err)
 	}
 
 	if err := begin(); err != nil {
 		return err
 	}
 
-	b.noteTrouble(os.Mkdir(s.dir, 0o700))
+	b.noteProblem(os.Mkdir(s.dir, 0o700))
 	if ticket := outputupload.CheckpointFor(s.order); ticket != nil {
-		b.noteTrouble(os.WriteFile(filepath.Join(s.dir, shim.UploadFile), ticket, 0o600))
+		b.noteProblem(os.WriteFile(filepath.Join(s.dir, shim.UploadFile), ticket, 0o600))
 	}
 
 	b.locked(func() { b.sessions[id] = s })
@@ -200,7 +200,7 @@ func (b *boot) actOut(s *session, build string) order.Outcome {
 			return order.Outcome{Exit: 1}
 		}
 	default:
-		b.noteTrouble(fmt.Errorf("the simulation cannot act out %q", argv))
+		b.noteProblem(fmt.Errorf("the simulation cannot act out %q", argv))
 	}
 
 	return order.Outcome{}
@@ -224,7 +224,7 @@ func (b *boot) syncSigners(args []string) error {
 
 	exact := strings.Contains(args[end+1], "--exact")
 	number, err := strconv.ParseInt(strings.TrimPrefix(args[end+2], "--number="), 10, 64)
-	b.noteTrouble(err)
+	b.noteProblem(err)
 	defer b.readSigners()
 
 	return signers.UnderList(b.ctx, b.data, list, signers.Number(number), func(change signers.Change) error {
@@ -243,7 +243,7 @@ func (d *device) outcome(id string) order.Outcome {
 }
 
 func (b *boot) resolveReleases() {
-	b.noteTrouble(b.releases.ResolveAttempts(func(id string) release.Fate {
+	b.noteProblem(b.releases.ResolveAttempts(func(id string) release.Outcome {
 		switch o := b.outcome(id); {
 		case o.State == wire.SessionRunning:
 			return release.Undecided

@@ -259,7 +259,7 @@ func watchRotation(
 		defer cancel()
 	}
 
-	var lastStep, trouble string // what was printed last
+	var lastStep, lastProblem string // what was printed last
 	for {
 		if step := stepLine(r); step != lastStep && r.State == wire.RotationRunning {
 			lastStep = step
@@ -291,14 +291,14 @@ func watchRotation(
 		switch {
 		case err == nil:
 			r = next
-			trouble = ""
+			lastProblem = ""
 		case ctx.Err() != nil:
 			return r, context.Cause(ctx)
 		case fault.Of(err).Exit != fault.Unreachable && fault.Of(err).Code != wire.CodeBusy:
 			return r, err
-		case err.Error() != trouble:
-			trouble = err.Error()
-			c.Notef("%s; trying again", trouble)
+		case err.Error() != lastProblem:
+			lastProblem = err.Error()
+			c.Notef("%s; trying again", lastProblem)
 		}
 	}
 }

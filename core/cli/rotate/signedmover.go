@@ -75,10 +75,10 @@ type signedMover struct {
 	plane    *localstate.Plane
 	client   *planeclient.Client
 
-	signed    *wire.Statement     // the statement that this command has signed, if any
-	movedTo   string              // the confirmed URL, once the rotation is done
-	newClient *planeclient.Client // client for the new URL
-	trouble   string              // the last problem with the new URL that was printed
+	signed      *wire.Statement     // the statement that this command has signed, if any
+	movedTo     string              // the confirmed URL, once the rotation is done
+	newClient   *planeclient.Client // client for the new URL
+	lastProblem string              // the last problem with the new URL that was printed
 }
 
 func (s *signedMover) kind() string { return s.material }
@@ -264,16 +264,16 @@ func (s *signedMover) observe(ctx context.Context, r wire.MaterialRotation) {
 		}
 		s.call.Notef("fleet now uses the plane at %s", r.Value)
 	case r.State == wire.RotationRunning && r.Step == wire.StepWiden && !r.Back:
-		trouble := ""
+		problem := ""
 		if !s.isConfirmed(r.ToValue) {
-			trouble = "you have not confirmed that URL; if it belongs to your plane, run fleet rotate url --to " + command.Quote(r.ToValue)
+			problem = "you have not confirmed that URL; if it belongs to your plane, run fleet rotate url --to " + command.Quote(r.ToValue)
 		} else if err := s.reach(ctx, r.ToValue); err != nil && ctx.Err() == nil {
-			trouble = err.Error()
+			problem = err.Error()
 		}
-		if trouble != "" && trouble != s.trouble {
-			s.call.Notef("the rotation is waiting until this workstation can reach the plane at %s: %s", r.ToValue, trouble)
+		if problem != "" && problem != s.lastProblem {
+			s.call.Notef("the rotation is waiting until this workstation can reach the plane at %s: %s", r.ToValue, problem)
 		}
-		s.trouble = trouble
+		s.lastProblem = problem
 	}
 }
 

@@ -269,7 +269,7 @@ func (f *forwarding) accept(ctx context.Context, l net.Listener, target string) 
 			if ctx.Err() != nil {
 				return
 			}
-			f.trouble(err) // Accept failed, for example because too many files are open; existing connections continue
+			f.reportProblem(err) // Accept failed, for example because too many files are open; existing connections continue
 			select {
 			case <-ctx.Done():
 				return
@@ -281,7 +281,7 @@ func (f *forwarding) accept(ctx context.Context, l net.Listener, target string) 
 		select {
 		case f.slots <- struct{}{}:
 		default:
-			f.trouble(fmt.Errorf("too many open connections (limit %d)", maxForwarded))
+			f.reportProblem(fmt.Errorf("too many open connections (limit %d)", maxForwarded))
 			conn.Close()
 			continue
 		}
@@ -304,20 +304,20 @@ func (f *forwarding) pass(ctx context.Context, conn net.Conn, dial func(context.
 	cancel()
 	if err != nil {
 		if ctx.Err() == nil {
-			f.trouble(err)
+			f.reportProblem(err)
 		}
 		return
 	}
 
-	f.trouble(nil)
+	f.reportProblem(nil)
 	stopFar := context.AfterFunc(ctx, func() { far.Close() })
 	defer stopFar()
 	defer far.Close()
 	socket.Splice(conn, far)
 }
 
-// trouble prints a problem, unless it is the same as the last printed one.
-func (f *forwarding) trouble(err error) {
+// reportProblem prints a problem, unless it is the same as the last printed one.
+func (f *forwarding) reportProblem(err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 

@@ -104,12 +104,12 @@ func (f *forwarding) reverse(ctx context.Context, s reverseSpec, machine string,
 			if conn, err := l.Accept(ctx); err == nil {
 				f.pass(ctx, conn, s.dial)
 			} else if ctx.Err() == nil {
-				f.trouble(err)
+				f.reportProblem(err)
 			}
 		})
 	}
 
-	notice := func(text string) { f.trouble(errors.New(text)) }
+	notice := func(text string) { f.reportProblem(errors.New(text)) }
 	if f.status != nil {
 		notice = f.status.Status
 	}

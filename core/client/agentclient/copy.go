@@ -25,11 +25,11 @@ type Copy struct {
 	Codec filecopy.NewCodec
 	// Accepted, unless it is nil, gets the agent's answer before anything is written.
 	Accepted func(TreeAnswer)
-	// Trouble is called for each file or directory that is not copied. Progress is called with the number of
+	// OnProblem is called for each file or directory that is not copied. Progress is called with the number of
 	// files and bytes written so far. Both functions must be safe for concurrent use.
-	Trouble  func(filecopy.Problem)
-	Progress func(files, bytes int64)
-	Flushed  filecopy.CheckpointFunc
+	OnProblem func(filecopy.Problem)
+	Progress  func(files, bytes int64)
+	Flushed   filecopy.CheckpointFunc
 }
 
 // CopyOutcome is the result of Copy.Run.
@@ -89,7 +89,7 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 
 	if c.Source != nil {
 		var s *filecopy.Sender
-		s = filecopy.NewSender(ctx, conn, c.Source, filecopy.SendOptions{Sum: sum, Trouble: c.Trouble, Progress: c.Progress,
+		s = filecopy.NewSender(ctx, conn, c.Source, filecopy.SendOptions{Sum: sum, OnProblem: c.OnProblem, Progress: c.Progress,
 			Skip: a.Resumes || (a.Skips && a.Exists), Samples: a.Samples, Lookahead: a.Lookahead, Codec: c.Codec, Pacing: pacing,
 			Revise: a.Revises, Flushed: c.Flushed, WantsLanes: addLanes(func(lane net.Conn) error { return s.AddLane(lane) })})
 		o.Result, err = s.Run()
@@ -98,7 +98,7 @@ func (c Copy) Run(ctx context.Context, client *Client) (o CopyOutcome, err error
 
 	var r *filecopy.Receiver
 	r = filecopy.NewReceiver(ctx, conn, c.Destination, filecopy.ReceiveOptions{Sum: sum, Recursive: req.Recursive, Resume: req.Resume,
-		Skip: a.Skips, Codec: c.Codec, Pacing: pacing, AwaitsSender: true, InPlace: c.InPlace, Trouble: c.Trouble, Progress: c.Progress,
+		Skip: a.Skips, Codec: c.Codec, Pacing: pacing, AwaitsSender: true, InPlace: c.InPlace, OnProblem: c.OnProblem, Progress: c.Progress,
 		Flushed: c.Flushed, WantsLanes: addLanes(func(lane net.Conn) error { return r.AddLane(lane) })})
 	o.Result, err = r.Run()
 	return o, err

@@ -105,7 +105,7 @@ func (a attempt) run(t testing.TB) (o outcome) {
 		Resume:      a.again,
 		InPlace:     a.inPlace,
 		SkipAnyTime: a.anyTime,
-		Trouble: func(p Problem) {
+		OnProblem: func(p Problem) {
 			mu.Lock()
 			defer mu.Unlock()
 			o.problems = append(o.problems, p)
@@ -492,7 +492,7 @@ func TestFileThatChangesIsNotCopied(t *testing.T) {
 		once.Do(func() { write(t, dir+"/from", "shorter", 0o600) })
 	}}
 	s := NewSender(context.Background(), changing, src, SendOptions{})
-	r := NewReceiver(context.Background(), y, dst, ReceiveOptions{Trouble: func(p Problem) { problems = append(problems, p) }})
+	r := NewReceiver(context.Background(), y, dst, ReceiveOptions{OnProblem: func(p Problem) { problems = append(problems, p) }})
 	var wg sync.WaitGroup
 	wg.Go(func() { s.Run() })
 

@@ -58,15 +58,15 @@ const (
 
 // Both sides send these frames.
 const (
-	Trouble Type = 'P' // JSON Problem: a file or directory that is not copied
-	Noop    Type = 'N' // no payload; shows that the connection still works
+	ProblemReport Type = 'P' // JSON Problem: a file or directory that is not copied
+	Noop          Type = 'N' // no payload; shows that the connection still works
 )
 
 // A Go frame contains one of these verdicts.
 const (
 	Send    = 0 // send the content
 	There   = 1 // the file is already there; only older receivers send this, and only after wire.TreeRequest.Again
-	Refused = 2 // the file cannot be copied; a Trouble frame contains the reason
+	Refused = 2 // the file cannot be copied; a ProblemReport frame contains the reason
 )
 
 const (

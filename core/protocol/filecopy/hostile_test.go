@@ -66,7 +66,7 @@ func (f frames) receivedAt(t *testing.T, dst *Destination, o ReceiveOptions) (Re
 
 	x, y := pair(t)
 	var problems []Problem
-	o.Trouble = func(p Problem) { problems = append(problems, p) }
+	o.OnProblem = func(p Problem) { problems = append(problems, p) }
 	r := NewReceiver(context.Background(), y, dst, o)
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -307,7 +307,7 @@ func TestInvalidFramesOfReceiverEndTheCopy(t *testing.T) {
 		"oversized":          {byte(Ack), 0xff, 0, 0, 0},
 		"truncated":          {byte(Ack), 0, 0},
 		"a negative number":  appendAck(nil, -1, 0),
-		"trouble that is no": appendRaw(nil, Trouble, []byte("{")),
+		"trouble that is no": appendRaw(nil, ProblemReport, []byte("{")),
 	} {
 		t.Run(name, func(t *testing.T) {
 			src, err := OpenSource(Local{}, dir+"/from", false)
@@ -390,7 +390,7 @@ func TestRelayForwardsCopyAndRefusesInvalidFrames(t *testing.T) {
 		t.Errorf("%+v, %v, %v, %v", result, err, sent, received)
 	}
 
-	for _, bad := range [][]byte{{byte(Small), 0xff, 0, 0, 0}, appendRaw(nil, Trouble, []byte("{")), {}} {
+	for _, bad := range [][]byte{{byte(Small), 0xff, 0, 0, 0}, appendRaw(nil, ProblemReport, []byte("{")), {}} {
 		a, b := pair(t)
 		c, d := pair(t)
 		wg.Go(func() { a.Write(bad); a.Close() })

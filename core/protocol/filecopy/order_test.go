@@ -28,7 +28,7 @@ func (l *eventLog) add(event string) {
 	l.events = append(l.events, event)
 }
 
-func (l *eventLog) trouble(p Problem) { l.add("problem " + path.Base(string(p.Path))) }
+func (l *eventLog) onProblem(p Problem) { l.add("problem " + path.Base(string(p.Path))) }
 
 func (l *eventLog) onItem(name string, state ItemState) {
 	if state == ItemBegun {
@@ -65,7 +65,7 @@ func TestNameClashIsReportedInItsTurn(t *testing.T) {
 				var log eventLog
 				x, y := net.Pipe()
 				slowly := func(string) { time.Sleep(time.Second) }
-				r := NewReceiver(t.Context(), y, dst, ReceiveOptions{Trouble: log.trouble, OnItem: log.onItem, Written: slowly})
+				r := NewReceiver(t.Context(), y, dst, ReceiveOptions{OnProblem: log.onProblem, OnItem: log.onItem, Written: slowly})
 				r.names.ignoresCase = func(*os.File) bool { return true }
 
 				go sendAndHangUp(x, frames{}.dir(1, 0, "").turn("a").small(1, "a", "x").turn("A").small(1, "A", "y"), connected)
@@ -86,11 +86,11 @@ func TestTurnWaitsForTreesLastDirectory(t *testing.T) {
 		breakDirectory := func(string) { r.dirs[2].fd.Close() }
 		reportSlowly := func(p Problem) {
 			time.Sleep(time.Second)
-			log.trouble(p)
+			log.onProblem(p)
 		}
 
 		x, y := net.Pipe()
-		r = NewReceiver(t.Context(), y, dst, ReceiveOptions{Recursive: true, Trouble: reportSlowly, OnItem: log.onItem, Written: breakDirectory})
+		r = NewReceiver(t.Context(), y, dst, ReceiveOptions{Recursive: true, OnProblem: reportSlowly, OnItem: log.onItem, Written: breakDirectory})
 		lane, y := net.Pipe()
 		if err := r.AddLane(y); err != nil {
 			t.Fatal(err)

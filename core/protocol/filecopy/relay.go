@@ -11,8 +11,8 @@ import (
 
 // RelayOptions holds Relay's callbacks. They must be safe for concurrent use.
 type RelayOptions struct {
-	Trouble  func(Problem)            // called for each file or directory that is not copied
-	Progress func(files, bytes int64) // called with the number of files and bytes written so far
+	OnProblem func(Problem)            // called for each file or directory that is not copied
+	Progress  func(files, bytes int64) // called with the number of files and bytes written so far
 	// WantsLanes is called once, when the sender announces the first file that is large enough to
 	// be copied faster over additional connections.
 	WantsLanes func()
@@ -100,8 +100,8 @@ type relaying struct {
 
 func (y *relaying) fromSender(t Type, p []byte) error {
 	switch t {
-	case Trouble:
-		return y.trouble(p)
+	case ProblemReport:
+		return y.handleProblem(p)
 	case Large:
 		f, err := parseLarge(p)
 		if err == nil && f.size >= lanesFrom && !y.wanted && y.o.WantsLanes != nil {
@@ -116,8 +116,8 @@ func (y *relaying) fromSender(t Type, p []byte) error {
 
 func (y *relaying) fromReceiver(t Type, p []byte) error {
 	switch t {
-	case Trouble:
-		return y.trouble(p)
+	case ProblemReport:
+		return y.handleProblem(p)
 	case Flushed:
 		return y.o.Flushed.hear(p)
 	case Ack:
@@ -141,13 +141,13 @@ func (y *relaying) fromReceiver(t Type, p []byte) error {
 	return nil
 }
 
-func (y *relaying) trouble(p []byte) error {
+func (y *relaying) handleProblem(p []byte) error {
 	var problem Problem
 	if len(p) > maxDoc || json.Unmarshal(p, &problem) != nil {
 		return malformed("problem report is not JSON")
 	}
-	if y.o.Trouble != nil {
-		y.o.Trouble(problem)
+	if y.o.OnProblem != nil {
+		y.o.OnProblem(problem)
 	}
 	return nil
 }

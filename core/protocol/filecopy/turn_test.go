@@ -56,7 +56,7 @@ type itemLog struct {
 	states   [ItemRefused + 1]string // the names that have reached each state
 }
 
-func (l *itemLog) trouble(p Problem) {
+func (l *itemLog) onProblem(p Problem) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.problems = append(l.problems, path.Base(string(p.Path)))
@@ -72,8 +72,8 @@ func TestProblemsAreInOrderOfItems(t *testing.T) {
 	src, dst := groupOf(t, "missing blocked-small missing missing small blocked-small blocked-large missing blocked-small blocked-large")
 	var sender, receiver itemLog
 	x, y := pair(t)
-	err := runBoth(NewSender(t.Context(), x, src, SendOptions{Trouble: sender.trouble}),
-		NewReceiver(t.Context(), y, dst, ReceiveOptions{Trouble: receiver.trouble}))
+	err := runBoth(NewSender(t.Context(), x, src, SendOptions{OnProblem: sender.onProblem}),
+		NewReceiver(t.Context(), y, dst, ReceiveOptions{OnProblem: receiver.onProblem}))
 
 	want := strings.Fields("0 1 2 3 5 6 7 8 9")
 	if err != nil || !slices.Equal(sender.problems, want) || !slices.Equal(receiver.problems, want) {

@@ -10,8 +10,8 @@ import (
 
 // Conclusion is the outcome of a version after its batch has finished.
 type Conclusion struct {
-	Fate  string // a sentence, which can be empty
-	Steps []Step // for the machines that have left the release
+	Outcome string // a sentence, which can be empty
+	Steps   []Step // for the machines that have left the release
 }
 
 // Conclude runs after a version's batch. It reports the outcome, removes the release from machines that --only left
@@ -36,7 +36,7 @@ func (s *Snapshot) Conclude(ctx context.Context, sent Sent) (c Conclusion, _ err
 	r := fresh.Release(mark.Name)
 	v := r.Revision(sent.revision)
 	if !mark.Removes() {
-		c.Fate = r.FateOf(mark, v)
+		c.Outcome = r.DescribeOutcome(mark, v)
 	}
 
 	if others := planner.Displaced(r, v); len(others) > 0 {

@@ -35,7 +35,7 @@ func NewLabelDispute(entry localstate.TeamEntry, atPlane map[string]string) Labe
 
 // LabelDisputes returns every machine whose labels differ between the plane and the team.
 func LabelDisputes(ctx context.Context, p *localstate.Plane, client *planeclient.Client) ([]LabelDispute, error) {
-	found, err := takeCensus(ctx, p, client)
+	found, err := compareMachines(ctx, p, client)
 	return found.disputes, err
 }
 

@@ -25,9 +25,9 @@ func (s *Store) FindMachines(ctx context.Context, sel store.Selection, after wir
 	return s.listed.Find(ctx, s.query(sel), after, limit)
 }
 
-// Census implements store.Lists.
-func (s *Store) Census(ctx context.Context, sel store.Selection, label string) (store.Census, error) {
-	return s.listed.Census(ctx, s.query(sel), label)
+// MachineStats implements store.Lists.
+func (s *Store) MachineStats(ctx context.Context, sel store.Selection, label string) (store.MachineStats, error) {
+	return s.listed.MachineStats(ctx, s.query(sel), label)
 }
 
 // Labels implements store.Lists.

@@ -96,7 +96,7 @@ func TestIndexAgreesWithRows(t *testing.T) {
 		if !slices.Equal(got, want) {
 			t.Fatalf("%+v: found %d machines, want %d", q, len(got), len(want))
 		}
-		if c, _ := x.Census(t.Context(), q, "rack"); c.Counts != counts || c.Blockers["disk"] != blocked || len(c.Groups) > store.MaxGroups {
+		if c, _ := x.MachineStats(t.Context(), q, "rack"); c.Counts != counts || c.Blockers["disk"] != blocked || len(c.Groups) > store.MaxGroups {
 			t.Fatalf("%+v: counted %+v and %v in %d groups, want %+v and %d", q, c.Counts, c.Blockers, len(c.Groups), counts, blocked)
 		}
 	}
@@ -130,7 +130,7 @@ func TestSearchFindsUnchangedMachinesWhileOthersChange(t *testing.T) {
 
 	q := Query{Selection: store.Selection{Owner: "ola"}, LastCheckIn: func(uint32) int64 { return 0 }}
 	for range 50 {
-		if c, err := x.Census(t.Context(), q, ""); err != nil || c.All != stable {
+		if c, err := x.MachineStats(t.Context(), q, ""); err != nil || c.All != stable {
 			t.Fatalf(`Census(q, ""): got All %v, error %v; want All = %v and no error`, c.All, err, stable)
 		}
 	}
@@ -156,8 +156,8 @@ func BenchmarkMillion(b *testing.B) {
 	size := heap() - before
 	q := Query{Selection: store.Selection{Now: now}, LastCheckIn: func(slot uint32) int64 { return checkIns[slot] }}
 	for name, run := range map[string]func(){
-		"census": func() { x.Census(b.Context(), q, "") },
-		"groups": func() { x.Census(b.Context(), q, "lot") },
+		"census": func() { x.MachineStats(b.Context(), q, "") },
+		"groups": func() { x.MachineStats(b.Context(), q, "lot") },
 		"labels": func() { x.Labels("rack=", wire.MaxPage) },
 		"names":  func() { x.Find(b.Context(), q, wire.MachineSortKey{Name: "node-05"}, wire.MaxPage) },
 	} {

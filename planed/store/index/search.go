@@ -207,9 +207,9 @@ func (x *Index) Find(ctx context.Context, q Query, after wire.MachineSortKey, li
 	return found, err
 }
 
-// Census implements store.Lists.Census.
-func (x *Index) Census(ctx context.Context, q Query, label string) (store.Census, error) {
-	c := store.Census{Blockers: map[string]int{}, Groups: map[string]*store.Counts{}}
+// MachineStats implements store.Lists.MachineStats.
+func (x *Index) MachineStats(ctx context.Context, q Query, label string) (store.MachineStats, error) {
+	c := store.MachineStats{Blockers: map[string]int{}, Groups: map[string]*store.Counts{}}
 	groups, rest := map[string]*byState[int]{}, new(byState[int])
 	err := x.run(ctx, &search{Query: q, visit: func(b *block, i, presence int) bool {
 		group := rest

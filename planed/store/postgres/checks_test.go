@@ -169,7 +169,7 @@ func TestOnlyOutageOfWholePlaneStopsSilence(t *testing.T) { // R19
 
 	want := func(presence string) {
 		t.Helper()
-		n, err := s.Census(t.Context(), store.Selection{Presence: presence, Policy: policy, Now: clock.Now()}, "")
+		n, err := s.MachineStats(t.Context(), store.Selection{Presence: presence, Policy: policy, Now: clock.Now()}, "")
 		if got, _ := policy.Presence(b.row(t, s).LastCheckIn, clock.Now(), s.Epoch()); got != presence || n.All != 1 {
 			t.Fatalf("the machine is %s, want %s; the census selects %d, %v", got, presence, n.All, err)
 		}

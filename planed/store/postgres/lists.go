@@ -137,9 +137,9 @@ func (s *Store) FindMachines(ctx context.Context, sel store.Selection, after wir
 	return found, err
 }
 
-// Census implements store.Lists.
-func (s *Store) Census(ctx context.Context, sel store.Selection, label string) (store.Census, error) {
-	c := store.Census{Blockers: map[string]int{}, Groups: map[string]*store.Counts{}}
+// MachineStats implements store.Lists.
+func (s *Store) MachineStats(ctx context.Context, sel store.Selection, label string) (store.MachineStats, error) {
+	c := store.MachineStats{Blockers: map[string]int{}, Groups: map[string]*store.Counts{}}
 	q := search{Selection: sel, epoch: s.Epoch()}
 	group := "NULL::bytea"
 	if label != "" {

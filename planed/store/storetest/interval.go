@@ -25,10 +25,10 @@ func ownInterval(t *testing.T, f Fixture) { // R9
 	expect := func(minutes int, want string) {
 		t.Helper()
 		sel := store.Selection{Presence: want, Policy: policy, Now: at(minutes)}
-		census, err := s.Census(t.Context(), sel, "")
+		stats, err := s.MachineStats(t.Context(), sel, "")
 		shown := row(t, s, b.ID).View(policy, s.Epoch(), sel.Now).Presence
-		if listed := selected(t, s, sel); err != nil || shown != want || listed != "box" || census.All != 1 {
-			t.Errorf("minute %d: want %s; the machine is %s, the list is %q, and the count is %d: %v", minutes, want, shown, listed, census.All, err)
+		if listed := selected(t, s, sel); err != nil || shown != want || listed != "box" || stats.All != 1 {
+			t.Errorf("minute %d: want %s; the machine is %s, the list is %q, and the count is %d: %v", minutes, want, shown, listed, stats.All, err)
 		}
 	}
 

@@ -105,7 +105,7 @@ func selectionFollowsChanges(t *testing.T, f Fixture) {
 			}
 		}
 
-		c, err := s.Census(t.Context(), store.Selection{Now: now}, "env")
+		c, err := s.MachineStats(t.Context(), store.Selection{Now: now}, "env")
 		if err != nil || c.Counts != (store.Counts{All: 5, Present: 3, Absent: 1, Never: 1, Silent: 1, Blocked: 1, Accepting: 2}) ||
 			len(c.Groups) != 2 || c.Groups["prod"].Blocked != 1 || c.Groups["test"].Silent != 1 || c.Rest.All != 2 || c.Blockers["disk_floor"] != 1 {
 			t.Errorf("%+v, %v", c, err)
@@ -187,10 +187,10 @@ func behindMarksOnlyAbsent(t *testing.T, f Fixture) { // R22
 		}
 
 		all := store.Selection{Policy: policy, Now: last.Add(step.shownAfter)}
-		census, err := s.Census(t.Context(), all, "")
+		stats, err := s.MachineStats(t.Context(), all, "")
 		view := row(t, s, b.ID).View(policy, s.Epoch(), all.Now)
 		all.Blocker = wire.ConcernBehind
-		found, counted, listed := selected(t, s, all) != "", census.Blockers[all.Blocker] == 1, len(view.Readiness.Blockers) == 1
+		found, counted, listed := selected(t, s, all) != "", stats.Blockers[all.Blocker] == 1, len(view.Readiness.Blockers) == 1
 		if got := [3]bool{found, counted, listed}; err != nil || got != [3]bool{step.shown, step.shown, step.shown} {
 			t.Errorf("%s: found, counted and listed are %v: %v", step.name, got, err)
 		}

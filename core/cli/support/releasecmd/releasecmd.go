@@ -70,8 +70,8 @@ func conclude(ctx context.Context, c *command.Call, snapshot *release.Snapshot, 
 	if err != nil && ctx.Err() == nil {
 		c.Notef("fleet: cannot update %s in the depot: %s; fleet release sync tries again", sent.Version.Name, err)
 	}
-	if end.Fate != "" && !c.WantsJSON() {
-		c.Notef("%s", end.Fate)
+	if end.Outcome != "" && !c.WantsJSON() {
+		c.Notef("%s", end.Outcome)
 	}
 }
 

@@ -32,13 +32,13 @@ func TestAcceptedLossExcusesNoOtherRevision(t *testing.T) { // R53
 	}
 }
 
-func TestGapOfAnotherRingDoesNotChangeFate(t *testing.T) {
+func TestGapOfAnotherRingDoesNotChangeOutcome(t *testing.T) {
 	for ring, isConcerned := range map[string]bool{"ring=beta": false, "role=kiosk": true} {
 		r := historytest.WithRings("v1 good role=kiosk", "v2 good ring=beta", "v3 good ring=beta", "v4 failed "+ring)
-		before := r.FateOf(r.Mark(), r.Latest())
+		before := r.DescribeOutcome(r.Mark(), r.Latest())
 		r.Gaps = []history.Gap{{Number: 2}}
 		r.Revision(3).Lost = []int64{2}
-		if after := r.FateOf(r.Mark(), r.Latest()); (after != before) != isConcerned {
+		if after := r.DescribeOutcome(r.Mark(), r.Latest()); (after != before) != isConcerned {
 			t.Errorf("%s: FateOf: got %s, want a change only if the gap concerns this machine", ring, after)
 		}
 	}

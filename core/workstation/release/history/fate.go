@@ -10,10 +10,10 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// FateOf returns the sentence that a command prints after its batch, saying what became of the version, such as "app=v2
+// DescribeOutcome returns the sentence that a command prints after its batch, saying what became of the version, such as "app=v2
 // has failed; machines that come online or join later get v1". It returns "" if the release is empty or has a gap. v is
 // nil if the depot no longer has the revision.
-func (r *Release) FateOf(mark wire.ReleaseMark, v *Revision) string {
+func (r *Release) DescribeOutcome(mark wire.ReleaseMark, v *Revision) string {
 	good := slices.DeleteFunc(r.InForce(), func(v *Revision) bool { return !IsGood(v) })
 	switch {
 	case r.Latest() == nil, !r.IsComplete():

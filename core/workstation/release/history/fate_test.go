@@ -8,9 +8,9 @@ import (
 	"fleet.example/fleet/core/workstation/release/history"
 )
 
-func TestFateOfVersion(t *testing.T) { // R53
+func TestDescribeOutcome(t *testing.T) { // R53
 	question := func(r *history.Release) string {
-		words := strings.Fields(r.FateOf(r.Revision(2).Mark(), r.Revision(2)))
+		words := strings.Fields(r.DescribeOutcome(r.Revision(2).Mark(), r.Revision(2)))
 		return strings.Join(words[:6], " ")
 	}
 
