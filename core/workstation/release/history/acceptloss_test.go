@@ -25,7 +25,7 @@ func TestAcceptedLossExcusesNoOtherRevision(t *testing.T) { // R53
 		if c.hides {
 			r.Revisions = r.Revisions[1:]
 		}
-		r.Gaps = r.FindGaps([]history.Sighting{{By: "pilot", Mark: wire.ReleaseMark{Name: r.Name, Number: c.seen}}}, wire.ReleaseReport{})
+		r.Gaps = r.FindGaps([]history.VersionMention{{Source: "pilot", Mark: wire.ReleaseMark{Name: r.Name, Number: c.seen}}}, wire.ReleaseReport{})
 		if r.IsComplete() == c.isStopped {
 			t.Errorf("%s: the gaps are %v", name, r.Gaps)
 		}
@@ -47,7 +47,7 @@ func TestGapOfAnotherRingDoesNotChangeOutcome(t *testing.T) {
 func TestRestoreExcusesNoUnseenRevisionBeforeBackup(t *testing.T) { // R53
 	r := historytest.WithRings("v1 good role=kiosk")
 	r.Indexes = []history.IndexDoc{r.IndexWithoutGaps(history.Header{Number: 20}, 10)}
-	r.Gaps = r.FindGaps([]history.Sighting{{By: "this workstation", Mark: wire.ReleaseMark{Name: r.Name, Number: 5}}}, wire.ReleaseReport{})
+	r.Gaps = r.FindGaps([]history.VersionMention{{Source: "this workstation", Mark: wire.ReleaseMark{Name: r.Name, Number: 5}}}, wire.ReleaseReport{})
 	if r.IsComplete() {
 		t.Error("a colleague who knows the revision sees no gap")
 	}

@@ -32,35 +32,35 @@ type facts struct {
 // wasProved reports whether the version was good at some time.
 func (f facts) wasProved() bool { return f.canariesSucceeded || f.recordedGood }
 
-// inquiry collects the facts about one version.
-type inquiry struct {
+// versionFacts collects the facts about one version.
+type versionFacts struct {
 	Evidence
 	r *Release
 	v *Revision
 }
 
-func (q inquiry) facts() facts {
+func (vf versionFacts) collect() facts {
 	f := facts{
-		needsNoProof:      !q.v.HasBatch(),
-		canariesSucceeded: q.provedAtPlane() || q.provedByJob(),
-		recordedGood:      q.v.Verdict.says(Good),
-		recordedEnd:       q.recordedEnd(),
-		resultsForgotten:  q.batchForgotten() || q.Batch.Counts.Succeeded == 0,
-		seemsProved:       q.seemsProved(),
+		needsNoProof:      !vf.v.HasBatch(),
+		canariesSucceeded: vf.provedAtPlane() || vf.provedByJob(),
+		recordedGood:      vf.v.Verdict.says(Good),
+		recordedEnd:       vf.recordedEnd(),
+		resultsForgotten:  vf.batchForgotten() || vf.Batch.Counts.Succeeded == 0,
+		seemsProved:       vf.seemsProved(),
 	}
 
-	if verdict := q.v.Verdict; verdict != nil {
-		f.keptByMember = verdict.Doc.Decided && verdict.covers(q.round())
-		f.recorderIsMember = q.r.TrustOf(verdict.Signer) == Full
+	if verdict := vf.v.Verdict; verdict != nil {
+		f.keptByMember = verdict.Doc.Decided && verdict.covers(vf.round())
+		f.recorderIsMember = vf.r.TrustOf(verdict.Signer) == Full
 	}
 
 	proved := f.wasProved()
-	f.failureSigned = q.failureSigned(proved)
-	f.endReported = q.endReported(proved)
+	f.failureSigned = vf.failureSigned(proved)
+	f.endReported = vf.endReported(proved)
 	if proved {
-		f.endHidden = q.endHidden()
+		f.endHidden = vf.endHidden()
 	} else {
-		f.oldJobEnd = q.oldJobEnd()
+		f.oldJobEnd = vf.oldJobEnd()
 	}
 
 	return f
@@ -77,71 +77,71 @@ func (e Evidence) round() int {
 }
 
 // provedAtPlane reports whether enough of the results that the plane holds are successes signed by machines.
-func (q inquiry) provedAtPlane() bool {
-	needed := q.v.ProofsNeeded()
-	if q.round() > 0 && q.Orders > 0 {
-		needed = min(needed, q.Orders) // a retry can have fewer orders than the version has canaries
+func (vf versionFacts) provedAtPlane() bool {
+	needed := vf.v.ProofsNeeded()
+	if vf.round() > 0 && vf.Orders > 0 {
+		needed = min(needed, vf.Orders) // a retry can have fewer orders than the version has canaries
 	}
-	return q.Signed.Successes() >= needed
+	return vf.Signed.Successes() >= needed
 }
 
 // provedByJob reports whether the verdict of the publishing job contains enough signed successes to make the version
 // good. It returns false if a member has marked the same round of the batch, or a later round, as failed or cancelled.
-func (q inquiry) provedByJob() bool {
-	if q.Claimed.Successes() < q.v.ProofsNeeded() {
+func (vf versionFacts) provedByJob() bool {
+	if vf.Claimed.Successes() < vf.v.ProofsNeeded() {
 		return false
 	}
-	overruled := q.memberHasEnded() && q.v.Verdict.covers(q.v.Claim.Doc.Round)
+	overruled := vf.memberHasEnded() && vf.v.Verdict.covers(vf.v.Claim.Doc.Round)
 	return !overruled
 }
 
 // memberHasEnded reports whether a member's verdict says that the version failed or was cancelled, in any round. It
 // ignores a verdict whose key has since been limited, because that key can still write to the depot, and may have
 // backdated the verdict.
-func (q inquiry) memberHasEnded() bool {
-	return q.v.Verdict.saysEnded() && !q.r.Rights.WasNarrowed(q.v.Verdict.Signer)
+func (vf versionFacts) memberHasEnded() bool {
+	return vf.v.Verdict.saysEnded() && !vf.r.Rights.WasNarrowed(vf.v.Verdict.Signer)
 }
 
-func (q inquiry) recordedEnd() string {
-	retried := !q.v.Verdict.covers(q.round())
-	if q.batchForgotten() {
-		retried = q.provedByJob() // only the job's verdict can still show a retry
+func (vf versionFacts) recordedEnd() string {
+	retried := !vf.v.Verdict.covers(vf.round())
+	if vf.batchForgotten() {
+		retried = vf.provedByJob() // only the job's verdict can still show a retry
 	}
-	if !q.memberHasEnded() || retried {
+	if !vf.memberHasEnded() || retried {
 		return ""
 	}
-	return q.v.Verdict.Doc.State
+	return vf.v.Verdict.Doc.State
 }
 
 // jobReportsEnd reports whether the job's verdict says that the latest round failed or was cancelled.
-func (q inquiry) jobReportsEnd() bool {
-	round := q.round()
-	if q.v.Verdict.says(Good) {
-		round = max(round, q.v.Verdict.Doc.Round)
+func (vf versionFacts) jobReportsEnd() bool {
+	round := vf.round()
+	if vf.v.Verdict.says(Good) {
+		round = max(round, vf.v.Verdict.Doc.Round)
 	}
-	return q.v.Claim.saysEnded() && q.v.Claim.covers(round)
+	return vf.v.Claim.saysEnded() && vf.v.Claim.covers(round)
 }
 
 // planeReportsFailure reports whether failures have stopped the batch, or the batch has ended with nothing but failures.
-func (q inquiry) planeReportsFailure(proved bool) bool {
+func (vf versionFacts) planeReportsFailure(proved bool) bool {
 	switch {
-	case q.batchForgotten():
+	case vf.batchForgotten():
 		return false
-	case q.Batch.State == wire.BatchFailed:
+	case vf.Batch.State == wire.BatchFailed:
 		return true
 	case proved: // the plane may have forgotten the successes
 		return false
 	}
-	return q.Batch.State == wire.BatchDone && q.Batch.Counts.Succeeded == 0 && q.Failure
+	return vf.Batch.State == wire.BatchDone && vf.Batch.Counts.Succeeded == 0 && vf.Failure
 }
 
 // failureSigned reports whether the job or the plane says that the version failed, and results that machines signed
 // confirm it.
-func (q inquiry) failureSigned(proved bool) bool {
-	if q.jobReportsEnd() && q.v.isEndedBy(q.Claimed, q.v.Claim.Doc.Round, proved) {
+func (vf versionFacts) failureSigned(proved bool) bool {
+	if vf.jobReportsEnd() && vf.v.isEndedBy(vf.Claimed, vf.v.Claim.Doc.Round, proved) {
 		return true
 	}
-	return q.planeReportsFailure(proved) && q.v.isEndedBy(q.Signed, q.round(), proved)
+	return vf.planeReportsFailure(proved) && vf.v.isEndedBy(vf.Signed, vf.round(), proved)
 }
 
 // isEndedBy reports whether the signed results of one round mean that the version failed. Until the canaries succeed,
@@ -154,38 +154,38 @@ func (v *Revision) isEndedBy(signed Results, round int, proved bool) bool {
 	return v.FailureLimit() > 0 && signed.Failures() >= v.FailureLimit()
 }
 
-func (q inquiry) endReported(proved bool) bool {
-	endedByNarrowedKey := q.v.Verdict.saysEnded() && !q.memberHasEnded()
+func (vf versionFacts) endReported(proved bool) bool {
+	endedByNarrowedKey := vf.v.Verdict.saysEnded() && !vf.memberHasEnded()
 	switch {
-	case endedByNarrowedKey && q.v.Verdict.covers(q.round()):
+	case endedByNarrowedKey && vf.v.Verdict.covers(vf.round()):
 		return true
-	case q.batchForgotten():
-		return q.jobReportsEnd()
+	case vf.batchForgotten():
+		return vf.jobReportsEnd()
 	}
-	return q.Batch.State == wire.BatchCancelled || q.planeReportsFailure(proved)
+	return vf.Batch.State == wire.BatchCancelled || vf.planeReportsFailure(proved)
 }
 
 // oldJobEnd returns Failed or Cancelled if the publishing job's verdict says so and the plane no longer has the batch,
 // and otherwise "". It applies only to versions without rings, because older versions of fleet stored no results in a
 // job's verdict, so there is nothing to verify.
-func (q inquiry) oldJobEnd() string {
-	if !q.v.Rings && q.batchForgotten() && q.jobReportsEnd() {
-		return q.v.Claim.Doc.State
+func (vf versionFacts) oldJobEnd() string {
+	if !vf.v.Rings && vf.batchForgotten() && vf.jobReportsEnd() {
+		return vf.v.Claim.Doc.State
 	}
 	return ""
 }
 
-func (q inquiry) endHidden() bool {
-	if !q.batchForgotten() || q.jobReportsEnd() {
+func (vf versionFacts) endHidden() bool {
+	if !vf.batchForgotten() || vf.jobReportsEnd() {
 		return false // the batch or the job's verdict shows what has happened
 	}
 
-	lastVerdict := Later(q.v.Verdict.signedAt(), q.v.Claim.signedAt()).UnixMilli()
-	for _, other := range q.r.Revisions {
+	lastVerdict := Later(vf.v.Verdict.signedAt(), vf.v.Claim.signedAt()).UnixMilli()
+	for _, other := range vf.r.Revisions {
 		if other.Number <= lastVerdict {
 			break
 		}
-		if len(other.Ended) > 0 && slices.Contains(other.Ended, q.v.Number) && q.mayReportEnd(other.Signer) {
+		if len(other.Ended) > 0 && slices.Contains(other.Ended, vf.v.Number) && vf.mayReportEnd(other.Signer) {
 			return true
 		}
 	}
@@ -193,36 +193,36 @@ func (q inquiry) endHidden() bool {
 	return false
 }
 
-// mayReportEnd reports whether to believe a revision that this key signed, when its Ended field says that q.v failed or
+// mayReportEnd reports whether to believe a revision that this key signed, when its Ended field says that vf.v failed or
 // was cancelled. A member may say that about any version, but a job only about its own. Otherwise a job could block
 // other users' versions.
-func (q inquiry) mayReportEnd(signer string) bool {
-	isMember := q.r.Rights.WasFull(signer) && !q.r.Rights.WasNarrowed(signer)
-	return isMember || signer == q.v.Signer
+func (vf versionFacts) mayReportEnd(signer string) bool {
+	isMember := vf.r.Rights.WasFull(signer) && !vf.r.Rights.WasNarrowed(signer)
+	return isMember || signer == vf.v.Signer
 }
 
-func (q inquiry) seemsProved() bool {
-	v := q.v
+func (vf versionFacts) seemsProved() bool {
+	v := vf.v
 	namesAsGood := func(other *Revision) bool { return other.LastGood == v.Number }
 	switch {
-	case q.memberHasEnded(): // the version is being retried, and needs new proof anyway
+	case vf.memberHasEnded(): // the version is being retried, and needs new proof anyway
 		return false
-	case v.Verdict.says(Good), v.Claim.says(Good), slices.ContainsFunc(q.r.Revisions, namesAsGood):
+	case v.Verdict.says(Good), v.Claim.says(Good), slices.ContainsFunc(vf.r.Revisions, namesAsGood):
 		return true
-	case q.batchForgotten():
-		return q.installations() > 0
+	case vf.batchForgotten():
+		return vf.installations() > 0
 	case v.Promotes != 0: // the pilots already had the version, so installations say nothing about its promotion
 		return false
 	}
 
 	// After a retry, the plane no longer shows the earlier round's results. Members and jobs store a verdict before
 	// they retry, but a user with only a token cannot, so installed machines may be the only sign that it was good.
-	unrecordedRetry := q.round() > 0 && v.Claim == nil
-	return unrecordedRetry && !q.Success && q.installations() >= v.ProofsNeeded()
+	unrecordedRetry := vf.round() > 0 && v.Claim == nil
+	return unrecordedRetry && !vf.Success && vf.installations() >= v.ProofsNeeded()
 }
 
 // installations counts the machines that have the version.
-func (q inquiry) installations() int {
-	mark := q.v.Mark()
-	return len(Filter(q.r.Machines, func(m *Machine) bool { return m.Installed(mark.Name).Number == mark.Number }))
+func (vf versionFacts) installations() int {
+	mark := vf.v.Mark()
+	return len(Filter(vf.r.Machines, func(m *Machine) bool { return m.Installed(mark.Name).Number == mark.Number }))
 }

@@ -30,38 +30,40 @@ func IsAhead(number int64, now time.Time) bool {
 	return number > now.Add(wire.MaxOrderAhead).UnixMilli()
 }
 
-// Sighting is evidence from outside the depot that a version exists. By names the source.
-type Sighting struct {
-	By   string
-	Mark wire.ReleaseMark
+// VersionMention is evidence from outside the depot that a version exists. Source says who mentions it.
+type VersionMention struct {
+	Source string
+	Mark   wire.ReleaseMark
 }
 
-// Sightings lists the versions that this workstation remembers, that machines report, and that the plane knows, in that
+// VersionMentions lists the versions that this workstation remembers, that machines report, and that the plane knows, in that
 // order. It drops those with an invalid name or a number too far in the future.
-func Sightings(remembered map[string]int64, machines []*Machine, report wire.ReleaseReport, now time.Time) (all []Sighting) {
+func VersionMentions(remembered map[string]int64, machines []*Machine, report wire.ReleaseReport, now time.Time) (all []VersionMention) {
 	for name, number := range remembered {
-		all = append(all, Sighting{"this workstation", wire.ReleaseMark{Name: name, Number: number}})
+		all = append(all, VersionMention{"this workstation", wire.ReleaseMark{Name: name, Number: number}})
 	}
 
 	for _, m := range machines {
 		for _, has := range m.Report.Has {
-			all = append(all, Sighting{m.DisplayName(), has.ReleaseMark})
+			all = append(all, VersionMention{m.DisplayName(), has.ReleaseMark})
 			if has.Entry > has.Number {
-				all = append(all, Sighting{m.DisplayName(), wire.ReleaseMark{Name: has.Name, Number: has.Entry}})
+				all = append(all, VersionMention{m.DisplayName(), wire.ReleaseMark{Name: has.Name, Number: has.Entry}})
 			}
 		}
 	}
 
 	for _, mark := range slices.Concat(report.Latest, report.Promotions) {
-		all = append(all, Sighting{"the plane", mark})
+		all = append(all, VersionMention{"the plane", mark})
 	}
 
-	return slices.DeleteFunc(all, func(s Sighting) bool { return wire.CheckReleaseName(s.Mark.Name) != nil || IsAhead(s.Mark.Number, now) })
+	return slices.DeleteFunc(all, func(mention VersionMention) bool {
+		return wire.CheckReleaseName(mention.Mark.Name) != nil || IsAhead(mention.Mark.Number, now)
+	})
 }
 
-// FindGaps returns the revisions that are missing from the depot although a sighting, another revision or an index
+// FindGaps returns the revisions that are missing from the depot although a mention, another revision or an index
 // refers to them. The latest comes first.
-func (r *Release) FindGaps(seen []Sighting, report wire.ReleaseReport) (gaps []Gap) {
+func (r *Release) FindGaps(mentions []VersionMention, report wire.ReleaseReport) (gaps []Gap) {
 	known := map[int64]bool{}
 	chainedFrom := r.Head() // without rings, fleet removes earlier versions and leaves no index
 	for _, v := range r.Revisions {
@@ -78,9 +80,9 @@ func (r *Release) FindGaps(seen []Sighting, report wire.ReleaseReport) (gaps []G
 		known[number] = true
 	}
 
-	for _, s := range seen {
-		if s.Mark.Name == r.Name && (s.Mark.Number > chainedFrom || r.hasUnknownKey(s.Mark.Number)) {
-			note(s.Mark.Number, s.By)
+	for _, mention := range mentions {
+		if mention.Mark.Name == r.Name && (mention.Mark.Number > chainedFrom || r.hasUnknownKey(mention.Mark.Number)) {
+			note(mention.Mark.Number, mention.Source)
 		}
 	}
 
@@ -102,9 +104,9 @@ func (r *Release) FindGaps(seen []Sighting, report wire.ReleaseReport) (gaps []G
 	}
 
 	for i, g := range gaps {
-		for _, s := range seen {
-			if s.Mark.Name == r.Name && s.Mark.Number == g.Number {
-				gaps[i].version = cmp.Or(gaps[i].version, s.Mark.Version)
+		for _, mention := range mentions {
+			if mention.Mark.Name == r.Name && mention.Mark.Number == g.Number {
+				gaps[i].version = cmp.Or(gaps[i].version, mention.Mark.Version)
 			}
 		}
 	}

@@ -45,7 +45,7 @@ type Release struct {
 // number than they have.
 type Revision struct {
 	VersionDoc
-	Judgement
+	VersionStatus
 	Signer  string
 	Verdict *SignedVerdict      // the latest verdict of a full member, or nil
 	Claim   *SignedVerdict      // the latest verdict of the job that published the version, or nil

@@ -11,8 +11,8 @@ const (
 	Undecided = "undecided" // it appears to have ended, or to have been good, but no signature confirms that
 )
 
-// Judgement is the state of a version.
-type Judgement struct {
+// VersionStatus is the state of a version.
+type VersionStatus struct {
 	State string
 	Batch *wire.Batch // nil if the plane does not have it
 	// VouchedBy is the signer of the verdict, if the version is good only because of that verdict, and otherwise "".
@@ -23,14 +23,14 @@ type Judgement struct {
 }
 
 // Judge collects the facts about a version, and decides its state.
-func (r *Release) Judge(v *Revision, found Evidence) Judgement {
-	f := inquiry{found, r, v}.facts()
+func (r *Release) Judge(v *Revision, found Evidence) VersionStatus {
+	f := versionFacts{found, r, v}.collect()
 	state, vouched := decideState(f)
-	j := Judgement{State: state, Batch: found.Batch, Proved: f.wasProved(), Signed: found.Signed}
+	status := VersionStatus{State: state, Batch: found.Batch, Proved: f.wasProved(), Signed: found.Signed}
 	if vouched {
-		j.VouchedBy = v.Verdict.Signer
+		status.VouchedBy = v.Verdict.Signer
 	}
-	return j
+	return status
 }
 
 // decideState implements the table of states in the package comment: the first rule that applies wins. "vouched" means
@@ -93,7 +93,7 @@ func decideState(f facts) (state string, vouched bool) {
 func (r *Release) JudgePromotions() {
 	for _, v := range r.Revisions {
 		if v.promotesBadVersion() && !v.HasEnded() {
-			v.Judgement = Judgement{State: v.Base.State}
+			v.VersionStatus = VersionStatus{State: v.Base.State}
 		}
 	}
 }

@@ -31,7 +31,7 @@ func (events given) trial() *trial {
 	for _, happen := range events {
 		happen(tr)
 	}
-	tr.v.Judgement = r.Judge(tr.v, tr.found)
+	tr.v.VersionStatus = r.Judge(tr.v, tr.found)
 	return tr
 }
 
@@ -208,7 +208,7 @@ func TestWhoRecordsVerdict(t *testing.T) { // R53
 	succeeded := planeHas(wire.BatchDone, 0, 0, 0)
 	failed := planeHas(wire.BatchFailed, 0, 1, 1)
 	promoting := func(state string) func(*trial) {
-		return func(tr *trial) { tr.v.Base = &history.Revision{Judgement: history.Judgement{State: state}} }
+		return func(tr *trial) { tr.v.Base = &history.Revision{VersionStatus: history.VersionStatus{State: state}} }
 	}
 
 	for name, c := range map[string]struct {

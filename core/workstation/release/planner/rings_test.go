@@ -121,7 +121,7 @@ func TestOnlyMemberTakesMachinesOutOfRelease(t *testing.T) { // R53
 			historytest.WithKey(r, job, teamlist.Key{Signer: wire.Signer{Fingerprint: "job"}})
 		}, false},
 		"an unsigned cancel": {"only", func(r *history.Release) {
-			r.Latest().Judgement = history.Judgement{State: history.Undecided, Proved: true}
+			r.Latest().VersionStatus = history.VersionStatus{State: history.Undecided, Proved: true}
 		}, false},
 	} {
 		r := historytest.WithRings("v4 good role=kiosk old", "v5 good ring=beta "+c.kind)

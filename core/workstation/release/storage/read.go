@@ -51,7 +51,7 @@ func (s *Shelf) Read(ctx context.Context, names []string) ([]*history.Release, e
 	}
 
 	now := time.Now()
-	seen := history.Sightings(remembered, machines, report, now)
+	seen := history.VersionMentions(remembered, machines, report, now)
 	objects = slices.DeleteFunc(objects, func(o history.Object) bool { return history.IsAhead(o.Number, now) })
 	if len(names) == 0 {
 		names = namesIn(objects, seen)
@@ -92,7 +92,7 @@ func (s *Shelf) Read(ctx context.Context, names []string) ([]*history.Release, e
 	return releases, nil
 }
 
-func namesIn(objects []history.Object, seen []history.Sighting) []string {
+func namesIn(objects []history.Object, seen []history.VersionMention) []string {
 	names := map[string]bool{}
 	for _, o := range objects {
 		names[o.Release] = true

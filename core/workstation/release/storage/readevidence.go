@@ -38,7 +38,7 @@ func judgeReleases(ctx context.Context, s *Shelf, releases []*history.Release) (
 	for _, r := range releases {
 		for _, v := range r.Revisions {
 			e.claimed[v] = e.verifyClaim(ctx, v)
-			v.Judgement = r.Judge(v, history.Evidence{Claimed: e.claimed[v]})
+			v.VersionStatus = r.Judge(v, history.Evidence{Claimed: e.claimed[v]})
 		}
 		for v := range r.EachUnresolved {
 			names = append(names, v.BatchName())
@@ -64,7 +64,7 @@ func (e *evidenceReader) judgeWithPlane(ctx context.Context, r *history.Release)
 		if err := e.read(ctx, r, v, &found); err != nil {
 			return err
 		}
-		v.Judgement = r.Judge(v, found)
+		v.VersionStatus = r.Judge(v, found)
 	}
 	r.JudgePromotions()
 	return nil

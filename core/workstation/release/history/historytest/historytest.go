@@ -83,7 +83,7 @@ func Plain(versions ...string) *history.Release {
 			continue
 		}
 
-		v.Judgement = history.Judgement{State: words[1], Batch: &wire.Batch{ID: v.BatchID()}}
+		v.VersionStatus = history.VersionStatus{State: words[1], Batch: &wire.Batch{ID: v.BatchID()}}
 		r.SetBody(v, history.Body{
 			Work:     orderspec.Work{Argv: []wire.Exact{"deploy"}},
 			Pacing:   wire.Pacing{Canary: 1},
@@ -173,7 +173,7 @@ func WithRings(revisions ...string) *history.Release {
 		r.AddRevision(history.SignedDoc[history.VersionDoc]{Doc: doc, Signer: "member"})
 		v := r.Revisions[0]
 		v.Base = r.Revision(v.Promotes)
-		v.Judgement = history.Judgement{State: words[1], Batch: &wire.Batch{ID: v.BatchID()}}
+		v.VersionStatus = history.VersionStatus{State: words[1], Batch: &wire.Batch{ID: v.BatchID()}}
 		r.SetBody(v, history.Body{Work: orderspec.Work{Argv: []wire.Exact{"deploy"}}, Machines: history.Selection{Selector: words[2]}})
 	}
 
