@@ -274,7 +274,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 			}
 
 			a.capacity.MeasureSoon()
-			a.health.Look()
+			a.health.PollDir()
 			a.probes.Recheck()
 			stopfile.Stop(a.Dirs).Persist()
 			stopfile.Drain(a.Dirs).Persist()

@@ -19,7 +19,7 @@ import (
 	"fleet.example/fleet/core/system/agentpath"
 )
 
-// trialPoll is how often a version on trial looks whether it has become current.
+// trialPoll is how often a version on trial checks whether it has become current.
 const trialPoll = 2 * time.Second
 
 // keepGuard repairs the guard's script, and applies this version's service files if nobody has, as after an update by a

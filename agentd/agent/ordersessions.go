@@ -207,8 +207,8 @@ func notStarted(err error) error {
 	return err
 }
 
-// Look implements order.Sessions. A version is therefore recorded before the result of its order is.
-func (s *orderSessions) Look(id string) order.Outcome {
+// Poll implements order.Sessions. A version is therefore recorded before the result of its order is.
+func (s *orderSessions) Poll(id string) order.Outcome {
 	outcome := s.sessions.Outcome(id)
 	s.depotUses.observe(id, outcome)
 	if outcome.State == wire.SessionExited {

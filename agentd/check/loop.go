@@ -265,13 +265,13 @@ func (l *Loop) Run(ctx context.Context) {
 // await returns true when a check-in is due, and false when the context ended.
 func (l *Loop) await(ctx context.Context) bool {
 	for {
-		// Read the time before calling Look. Otherwise, if the machine slept right after Look, the next check-in would
+		// Read the time before calling Poll. Otherwise, if the machine slept right after Look, the next check-in would
 		// start without waiting for the clock to be synchronized.
 		now := l.Now()
 		// Compare the clocks before every wait, in case the wall clock was set during the last check-in. A check-in takes
 		// up to 30 seconds, and a machine often sets its clock soon after booting. If the clock was set back,
 		// l.started is in the future, and the next check-in would wait until then.
-		if c := l.Clock.Look(); c.Matters() {
+		if c := l.Clock.Poll(); c.Matters() {
 			l.Log.Info("the machine slept or its clock was set", "slept", c.Slept.Round(time.Second), "stepped", c.Stepped.Round(time.Second))
 			if l.client != nil {
 				l.client.Close()

@@ -91,7 +91,7 @@ type Watch struct {
 	since      time.Duration // monotonic time at which the wait for clock sync began; valid only if `awaitsSync`
 }
 
-// New returns a Watch and takes the initial reading, which the first call to Look compares against.
+// New returns a Watch and takes the initial reading, which the first call to Poll compares against.
 func New(src Source) *Watch {
 	w := &Watch{src: src, last: src.Read()}
 	if b := w.last.Boot; b > 0 && b < fresh {
@@ -124,8 +124,8 @@ func (c Change) Matters() bool {
 	return c.Slept > matters || c.Stepped > matters || c.Stepped < -matters
 }
 
-// Look reads the clocks and reports any sleep or clock step since the previous reading.
-func (w *Watch) Look() Change {
+// Poll reads the clocks and reports any sleep or clock step since the previous reading.
+func (w *Watch) Poll() Change {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
@@ -147,7 +147,7 @@ func (w *Watch) Look() Change {
 
 // Slept reports whether the machine has slept since the previous reading. Without a boot clock, a step forward counts too.
 func (w *Watch) Slept() bool {
-	c := w.Look()
+	c := w.Poll()
 	return c.Slept > matters || (c.Stepped > matters && w.src.Read().Boot == 0)
 }
 

@@ -51,7 +51,7 @@ func TestSleepAndClockStepAreDistinguished(t *testing.T) { // R27
 			Change{Slept: time.Hour, Stepped: -time.Hour}},
 	} {
 		v.move()
-		if got := w.Look(); got != v.want {
+		if got := w.Poll(); got != v.want {
 			t.Errorf("%s: Look: got %+v, want %+v", v.name, got, v.want)
 		} else if got.Matters() != (v.want != Change{}) {
 			t.Errorf("%s matters: %t", v.name, got.Matters())
@@ -63,7 +63,7 @@ func TestSmallClockStepDelaysNothing(t *testing.T) {
 	h := syncedClocks()
 	w := New(h.source())
 	h.set(9 * time.Second)
-	if c := w.Look(); c.Matters() || w.Hold(MaxSyncWait) != 0 {
+	if c := w.Poll(); c.Matters() || w.Hold(MaxSyncWait) != 0 {
 		t.Errorf("small clock step: got %+v, want it to be ignored", c)
 	}
 }
@@ -106,7 +106,7 @@ func TestWaitNeverExceedsMaxSyncWait(t *testing.T) { // R27
 				h.sleep(time.Duration(rapid.Int64Range(0, 1e15).Draw(t, "sleep")))
 			}
 
-			c := w.Look()
+			c := w.Poll()
 			d := w.Hold(MaxSyncWait)
 			if d < 0 || d > recheck {
 				t.Fatalf("asked to wait %v", d)

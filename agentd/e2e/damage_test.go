@@ -208,7 +208,7 @@ func TestRunningAgentWritesDamagedJournalAgain(t *testing.T) { // R38
 		if how == "flipped" { // the file can keep its size and its time
 			m.terminate()
 		} else {
-			m.cmd.Process.Signal(syscall.SIGHUP) // saves the wait for the next regular look
+			m.cmd.Process.Signal(syscall.SIGHUP) // saves the wait for the next regular poll
 			m.waitForStatus("the warning", func(s wire.AgentStatus) bool { return reports(s, "file_repaired") })
 		}
 

@@ -157,12 +157,12 @@ func (f *Files) Stat(p string, follow bool) (*wire.FileInfo, error) {
 		return nil, err
 	}
 
-	look := f.Tree.Lstat
+	stat := f.Tree.Lstat
 	if follow {
-		look = f.Tree.Stat
+		stat = f.Tree.Stat
 	}
 
-	st, err := look(at)
+	st, err := stat(at)
 	if err != nil {
 		return nil, refusal(err, at)
 	}

@@ -132,7 +132,7 @@ func TestHangingChecksDelayNoOtherAndDoNotPileUp(t *testing.T) { // R17
 	})
 }
 
-func TestMachineWithoutChecksWaitsForLook(t *testing.T) {
+func TestMachineWithoutChecksWaitsForPoll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMachine(t)
 		m.write("till", "critical")
@@ -141,9 +141,9 @@ func TestMachineWithoutChecksWaitsForLook(t *testing.T) {
 			t.Error("the keeper has worked by itself")
 		}
 
-		m.Look()
+		m.PollDir()
 		m.after(0)
-		m.Look() // this must not shorten the minute
+		m.PollDir() // this must not shorten the minute
 		m.after(time.Minute)
 		m.Now(t.Context())
 		m.after(0, "till")

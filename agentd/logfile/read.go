@@ -12,7 +12,7 @@ import (
 	"fleet.example/fleet/core/protocol/wire/logtext"
 )
 
-// pollInterval is how often Print looks for new lines.
+// pollInterval is how often Print polls for new lines.
 const pollInterval = 200 * time.Millisecond
 
 // Print writes the last n lines of the log at path to w. It reads only the files, so it works in any

@@ -297,7 +297,7 @@ func (r *Runner) start(ctx context.Context, o *wire.Order, n Name, s start) {
 		err = nil
 	} else {
 		if written {
-			r.Journal.Abandon(n) // if this cannot write the journal, look() writes it later
+			r.Journal.Abandon(n) // if this cannot write the journal, pollSessions() writes it later
 			r.mu.Lock()
 			delete(r.renewAt, n)
 			r.mu.Unlock()

@@ -171,7 +171,7 @@ func (w *world) Start(_ context.Context, o *wire.Order, id string, begin func() 
 	return nil
 }
 
-func (w *world) Look(id string) Outcome {
+func (w *world) Poll(id string) Outcome {
 	s := w.sessions[id]
 	if s == nil {
 		return Outcome{State: wire.SessionGone}

@@ -55,7 +55,7 @@ func (r *Runner) PickUp(ctx context.Context, id string) (session string) {
 	return ""
 }
 
-// Report makes the runner look at its sessions and report what has changed. It returns when the runner has done so, or
+// Report makes the runner poll its sessions and report what has changed. It returns when the runner has done so, or
 // when the context ends. It returns false at once if the runner sends nothing before the next check-in.
 func (r *Runner) Report(ctx context.Context) (sends bool) {
 	r.init()

@@ -62,7 +62,7 @@ type Sessions interface {
 	// if begin() returns nil. The error wraps ErrUnclear if the session may exist. After any other error,
 	// the session does not exist and never will.
 	Start(ctx context.Context, o *wire.Order, session string, begin func() error) error
-	Look(session string) Outcome
+	Poll(session string) Outcome
 	// Stop makes the session's whole job end soon, also if agentd exits meanwhile. An order with phases starts its undo
 	// instead, and ends at the second stop. A repetition with the same time of signing changes nothing.
 	Stop(ctx context.Context, session string, signedAt time.Time) error
@@ -192,7 +192,7 @@ func (r *Runner) OnCheckIn(announced bool) {
 // Pause suspends the runner's requests until the plane accepts another check-in (see Runner.OnCheckIn).
 func (r *Runner) Pause() { r.reached.Store(false) }
 
-// SessionEnded makes the runner look at its sessions now. It never blocks.
+// SessionEnded makes the runner poll its sessions now. It never blocks.
 func (r *Runner) SessionEnded() {
 	r.init()
 	r.poke()
@@ -240,7 +240,7 @@ func (r *Runner) nextStep(running bool) <-chan time.Time {
 // step runs one iteration of the runner's loop. It reports whether any order is still running.
 func (r *Runner) step(ctx context.Context) (running bool) {
 	r.obeyStops(ctx)
-	running = r.look()
+	running = r.pollSessions()
 	if !r.due() {
 		return running
 	}
@@ -309,15 +309,15 @@ func (r *Runner) exchange(ctx context.Context, p Plane) error {
 	return errTooMany
 }
 
-// look finds out which orders have ended, and records their results in the journal. It reports whether any
+// pollSessions finds out which orders have ended, and records their results in the journal. It reports whether any
 // order is still running.
-func (r *Runner) look() (running bool) {
+func (r *Runner) pollSessions() (running bool) {
 	for n, e := range r.orders() {
 		if e.State != wire.OrderRunning {
 			continue
 		}
 
-		switch o := r.Sessions.Look(e.Session); {
+		switch o := r.Sessions.Poll(e.Session); {
 		case o.State == wire.SessionExited:
 			if o.CutOff != "" && o.Exit == 0 {
 				o.Exit = wire.ExitCutOff // programs that do not know the code must not see a success
@@ -367,7 +367,7 @@ func (r *Runner) noteProgress(n Name, o Outcome) {
 }
 
 func (r *Runner) end(n Name, how Ending) {
-	r.Journal.End(n, how) // if this cannot write the journal, look() writes it later
+	r.Journal.End(n, how) // if this cannot write the journal, pollSessions() writes it later
 	r.Log.Info("an order ended", "order", n.ID, "state", how.State)
 	r.mu.Lock()
 	delete(r.renewAt, n)

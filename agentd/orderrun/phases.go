@@ -16,9 +16,9 @@ const (
 	maxStarts = 3
 	// maxBoots is the number of unplanned boots at which a verification has failed.
 	maxBoots = 3
-	// stopPollInterval is how often the carrier looks for requests to stop.
+	// stopPollInterval is how often the carrier polls for requests to stop.
 	stopPollInterval = 200 * time.Millisecond
-	// shutdownPollInterval is how often it looks at a shutdown that it waits for, and shutdownTimeout is how long it waits.
+	// shutdownPollInterval is how often it polls a shutdown that it waits for, and shutdownTimeout is how long it waits.
 	shutdownPollInterval = 2 * time.Second
 	shutdownTimeout      = hostshutdown.PendingWindow + 5*time.Minute
 	// reportTimeout is how long a step that can take the machine away waits for the plane to learn of it.
@@ -129,18 +129,18 @@ func (c *conductor) untilStopped() (_ context.Context, release func()) {
 // untilMoreStops returns a context that ends when there are more requests to stop than `tolerated`.
 func untilMoreStops(m machine, tolerated int) (_ context.Context, release func()) {
 	ctx, cancel := context.WithCancelCause(context.Background())
-	look := func() {
+	poll := func() {
 		if len(m.stops()) > tolerated {
 			cancel(errStopped)
 		}
 	}
 
-	look()
+	poll()
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		for sleep(ctx, stopPollInterval) == nil {
-			look()
+			poll()
 		}
 	}()
 

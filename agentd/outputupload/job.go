@@ -20,8 +20,8 @@ import (
 // The delay between two polls of a running order is a twentieth of the time since its upload began, within these
 // limits. A long order thus costs few objects, and a short one only one.
 const (
-	shortestLook = time.Second
-	longestLook  = time.Minute
+	minPollInterval = time.Second
+	maxPollInterval = time.Minute
 )
 
 // longestRetry is the longest delay after a failure.
@@ -80,7 +80,7 @@ func (j *job) upload(ctx context.Context) error {
 	failing := false
 	silences := 0
 
-	delay := shortestLook
+	delay := minPollInterval
 	for {
 		if err := j.wait(ctx, delay); err != nil {
 			return err
@@ -98,7 +98,7 @@ func (j *job) upload(ctx context.Context) error {
 		case err == nil:
 			failing = false
 			retries.Reset()
-			delay = min(max(time.Since(began)/j.lookDivisor(), shortestLook), longestLook)
+			delay = min(max(time.Since(began)/j.pollDivisor(), minPollInterval), maxPollInterval)
 			continue
 		case j.PlaneNow().After(j.checkpoint.Depot.Until.Time):
 			return fmt.Errorf("%w: %w", errDeadline, err)
@@ -119,8 +119,8 @@ func (j *job) upload(ctx context.Context) error {
 	}
 }
 
-// lookDivisor makes the looks rarer for an order that has a fixed number of objects.
-func (j *job) lookDivisor() time.Duration {
+// pollDivisor makes the polls rarer for an order that has a fixed number of objects.
+func (j *job) pollDivisor() time.Duration {
 	if j.checkpoint.Depot.Puts != nil {
 		return 4
 	}

@@ -9,15 +9,15 @@ import (
 
 func TestOutputEndsWithinPresignedObjects(t *testing.T) {
 	for name, c := range map[string]struct {
-		perLook int64
+		perPoll int64
 		whole   bool
 	}{"a line at each look": {80, true}, "20 MiB": {20 << 20 / 1000, true}, "too much": {1 << 20, false}} {
 		var checkpoint Checkpoint
 		checkpoint.Depot.Puts = new(wire.DepotPuts)
 		var end, sent int64
-		for look := 1; !checkpoint.Next.Last; look++ {
-			end = int64(min(look, 1000)) * c.perLook
-			if !checkpoint.fix(0, end, look >= 1000) {
+		for poll := 1; !checkpoint.Next.Last; poll++ {
+			end = int64(min(poll, 1000)) * c.perPoll
+			if !checkpoint.fix(0, end, poll >= 1000) {
 				continue
 			}
 			next := checkpoint.Next

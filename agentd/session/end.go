@@ -21,7 +21,7 @@ const shutdownGrace = 5 * time.Second
 // exitKilled is the exit code that a shell reports after SIGKILL.
 const exitKilled = 137
 
-// pollInterval is how often agentd looks at a session whose end no pipe announces.
+// pollInterval is how often agentd polls a session whose end no pipe announces.
 const pollInterval = 250 * time.Millisecond
 
 // Outcome says how far a session has come.

@@ -246,7 +246,7 @@ func (j *job) advance() (_ progress, delay time.Duration, over bool) {
 
 	overdue := time.Since(j.killAt)
 	if overdue < 0 {
-		return now, min(-overdue, lookAgain), false
+		return now, min(-overdue, maxPollInterval), false
 	}
 
 	j.signalAll(unix.SIGKILL)

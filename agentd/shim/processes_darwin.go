@@ -12,8 +12,8 @@ import (
 // process groups, such as that of timeout(1), but no process that has called setsid. The kernel does not reuse the
 // command's PID while its session has a member, and a job ends as soon as it has none.
 
-// lookAgain is the longest pause between two looks at a job that is ending. No signal announces its end.
-const lookAgain = 50 * time.Millisecond
+// maxPollInterval is the longest delay between two polls of a job that is ending. No signal announces its end.
+const maxPollInterval = 50 * time.Millisecond
 
 // adoptOrphans does nothing.
 func adoptOrphans() {}

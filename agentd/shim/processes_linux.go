@@ -15,8 +15,8 @@ import (
 // can therefore leave the tree below the session host. A session host accepts another session only if it has no child
 // (see Main), so the tree holds the current job and no earlier one.
 
-// lookAgain is the longest pause between two looks at a job that is ending. SIGCHLD announces its end anyway.
-const lookAgain = KillAfter
+// maxPollInterval is the longest delay between two polls of a job that is ending. SIGCHLD announces its end anyway.
+const maxPollInterval = KillAfter
 
 // adoptOrphans makes this process a subreaper.
 func adoptOrphans() { unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }

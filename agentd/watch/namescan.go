@@ -80,14 +80,14 @@ func (l *nameScan) run(ctx context.Context, t *reporter) error {
 		err = t.reportReady()
 	}
 
-	looks := time.NewTicker(existsInterval)
-	defer looks.Stop()
+	pollTicker := time.NewTicker(existsInterval)
+	defer pollTicker.Stop()
 
 	for err == nil {
 		select {
 		case <-ctx.Done():
 			err = ctx.Err()
-		case <-looks.C:
+		case <-pollTicker.C:
 			if err = l.target.checkExists(); err == nil {
 				err = l.listBlocked()
 			}

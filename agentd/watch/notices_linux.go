@@ -33,8 +33,8 @@ func (l *treeScan) run(ctx context.Context, t *reporter) error {
 		err = t.reportReady()
 	}
 
-	looks := time.NewTicker(existsInterval)
-	defer looks.Stop()
+	pollTicker := time.NewTicker(existsInterval)
+	defer pollTicker.Stop()
 
 	for err == nil {
 		n, ok, failed := l.queue.next()
@@ -52,7 +52,7 @@ func (l *treeScan) run(ctx context.Context, t *reporter) error {
 		case <-ctx.Done():
 			err = ctx.Err()
 		case <-l.queue.arrived:
-		case <-looks.C:
+		case <-pollTicker.C:
 			err = l.target.checkExists()
 		}
 	}

@@ -16,7 +16,7 @@ import (
 // that reaches its host counts as a signature, because its ssh may have used the same agent.
 
 const (
-	// queuePollInterval is how often a waiting request looks at the other requests.
+	// queuePollInterval is how often a waiting request polls the other requests.
 	queuePollInterval = time.Second
 	// maxAgentWait limits a request that the ssh-agent ignores while it serves others.
 	maxAgentWait = 10 * time.Minute

@@ -235,7 +235,7 @@ func (n *Notifier) ripen(ctx context.Context, c condition, s *scheduled, now tim
 	var wait time.Duration
 	switch m := row.View(n.Policy, n.Store.Epoch(), now); {
 	case c.kind == absent && begins:
-		// Look again from time to time, because the label can change.
+		// Poll from time to time, because the label can change.
 		wait = min(attention.Grace(row, now), n.Policy.Silence())
 	case c.kind == absent:
 		wait = n.timeUntilStable(row, s.noticed, now)

@@ -18,7 +18,7 @@
 //
 // # Timing
 //
-// The plane looks for events every ten seconds, and for stuck orders, paused batches and its own problems every minute.
+// The plane polls for events every ten seconds, and for stuck orders, paused batches and its own problems every minute.
 // The delays for machines are longer if the check-in interval is above 50 seconds. An expired order is reported within an
 // hour.
 //
@@ -89,10 +89,10 @@ type Notifier struct {
 	term             int64                      // the leadership term (see Election.TryLead) in which the state was loaded
 	changed          bool                       // the state has unsaved changes
 	waiting          map[condition]*scheduled   // conditions whose start or end has not been reported yet
-	expiryRead       time.Time                  // when reportExpiring last looked
-	problemsRead     time.Time                  // when reportProblems last looked
+	expiryRead       time.Time                  // when reportExpiring last polled
+	problemsRead     time.Time                  // when reportProblems last polled
 	problemChangedAt map[string]time.Time       // since when a problem has differed from state.Problems, by the same key
-	stuckRead        time.Time                  // when findStuck last looked
+	stuckRead        time.Time                  // when findStuck last polled
 	stuck            []wire.MachineSortKey      // the machines that it found
 	batches          map[batchName]*failedBatch // the batches that were read in this round
 	unchecked        []string                   // the machines that reportChecks looks at next

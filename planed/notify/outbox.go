@@ -28,7 +28,7 @@ type queued struct {
 const (
 	// maxOutbox limits the queued events. Further ones are noticed again when there is room.
 	maxOutbox = 100
-	// expiryIntervalRounds is how often the Notifier looks for certificates and tokens that expire, in rounds.
+	// expiryIntervalRounds is how often the Notifier polls for certificates and tokens that expire, in rounds.
 	expiryIntervalRounds = 6
 )
 

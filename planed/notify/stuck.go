@@ -10,7 +10,7 @@ import (
 	"fleet.example/fleet/planed/attention"
 )
 
-// stuckIntervalRounds is how often the Notifier looks for work that does not proceed, in rounds. That reads every unfinished
+// stuckIntervalRounds is how often the Notifier polls for work that does not proceed, in rounds. That reads every unfinished
 // order.
 const stuckIntervalRounds = 6
 

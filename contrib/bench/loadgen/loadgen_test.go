@@ -121,7 +121,7 @@ func silence(r *run, ctx context.Context) error {
 	defer cancel()
 	for sleep(ctx, 100*time.Millisecond) == nil {
 		if m, _ := r.client.Machine(ctx, r.id(0)); m.Presence == wire.Absent {
-			return r.look(ctx)
+			return r.pollOverview(ctx)
 		}
 	}
 	return ctx.Err()

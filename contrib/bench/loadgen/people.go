@@ -52,9 +52,9 @@ func (r *run) command(ctx context.Context, f func(*planeclient.Client) error) er
 	return err
 }
 
-// look asks the plane for the states of the machines. All machines are running and none is a clone, so each
+// pollOverview asks the plane for the states of the machines. All machines are running and none is a clone, so each
 // machine reported as absent or as a clone is a mistake by the plane.
-func (r *run) look(ctx context.Context) error {
+func (r *run) pollOverview(ctx context.Context) error {
 	return r.command(ctx, func(c *planeclient.Client) error {
 		o, err := c.Overview(ctx)
 		if err == nil {
@@ -66,7 +66,7 @@ func (r *run) look(ctx context.Context) error {
 
 func (r *run) watch(ctx context.Context) {
 	for sleep(ctx, r.interval/samplesPerInterval/3) == nil {
-		r.look(ctx)
+		r.pollOverview(ctx)
 	}
 }
 

@@ -121,7 +121,7 @@ func (r *run) measure(ctx context.Context, s scenario, rep *report) error {
 
 	// The plane must answer at the end. Otherwise, the report could show no wrong machine states just because the
 	// plane was unreachable.
-	return swarm.Retry(ctx, func() error { return r.look(ctx) })
+	return swarm.Retry(ctx, func() error { return r.pollOverview(ctx) })
 }
 
 // awaitIdle waits until all rotations, log requests and orders are finished. If they make no more

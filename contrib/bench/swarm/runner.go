@@ -116,7 +116,7 @@ func (s *sessions) set(session string, o order.Outcome) {
 	state.outcomes[session] = o
 }
 
-func (s *sessions) Look(session string) order.Outcome {
+func (s *sessions) Poll(session string) order.Outcome {
 	state := &s.machine.orders
 	state.mu.Lock()
 	defer state.mu.Unlock()

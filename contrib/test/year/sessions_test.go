@@ -254,8 +254,8 @@ func (b *boot) resolveReleases() {
 	}))
 }
 
-// Look implements order.Sessions.
-func (b *boot) Look(id string) order.Outcome {
+// Poll implements order.Sessions.
+func (b *boot) Poll(id string) order.Outcome {
 	defer b.resolveReleases()
 	return b.outcome(id)
 }

@@ -25,7 +25,7 @@ import (
 const (
 	depotUsageTimeout   = 2 * time.Second  // how long the overview waits for the depot
 	optionalPartTimeout = 10 * time.Second // how long it waits for each other part that it can do without
-	// releasesTimeout is longer, because a computer's first look downloads and verifies all versions that nobody has pruned.
+	// releasesTimeout is longer, because a workstation's first read downloads and verifies all versions that nobody has pruned.
 	releasesTimeout = time.Minute
 )
 

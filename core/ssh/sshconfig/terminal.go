@@ -122,7 +122,7 @@ func (t *Terminal) runVisible(ctx context.Context, cmd *exec.Cmd, stderr *limite
 	modes := watchModes(ctx, t.output)
 	defer t.slow.Store(false)
 	err := watch(cmd, func(running time.Duration) {
-		modes.look()
+		modes.poll()
 		t.slow.Store(running >= headStart)
 		asks := looksLikeQuestion(programOutput(stderr.String()))
 		if !asks && running >= headStart {
@@ -197,8 +197,8 @@ func waitsForUser(screen, stderr string, running time.Duration) bool {
 	return running >= askTimeout && (screen != "" || stderr != "")
 }
 
-// watch runs cmd, and calls look regularly until it ends.
-func watch(cmd *exec.Cmd, look func(running time.Duration)) error {
+// watch runs cmd, and calls poll regularly until it ends.
+func watch(cmd *exec.Cmd, poll func(running time.Duration)) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
@@ -213,7 +213,7 @@ func watch(cmd *exec.Cmd, look func(running time.Duration)) error {
 		case err := <-ended:
 			return err
 		case <-tick.C:
-			look(time.Since(start))
+			poll(time.Since(start))
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 // fleet abandons a Match exec program only when SSH could add nothing to the result, so it never needs a second attempt.
 
-// resultPollInterval is how often fleet looks for an order's result while a Match exec program runs.
+// resultPollInterval is how often fleet polls for an order's result while a Match exec program runs.
 const resultPollInterval = time.Second
 
 // optional marks a connection as optional if the depot may get the order's output.
