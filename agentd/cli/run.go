@@ -125,7 +125,7 @@ func run(ctx context.Context, c *command.Call, opts runOptions, version string) 
 		crashguard.ForgetCrashes(d.Data)
 		// The restarted agentd must start with the same umask.
 		syscall.Umask(umask)
-		os.Setenv(childrenEnv, bequeathed(append(a.Children, oversee(d, a.Trial, log)...)))
+		os.Setenv(childrenEnv, bequeathed(append(a.Children, startUpdateMonitor(d, a.Trial, log)...)))
 		groups, _ := json.Marshal(a.Groups)
 		os.Setenv(groupsEnv, string(groups))
 		os.Setenv(socketsEnv, a.Sockets.String())

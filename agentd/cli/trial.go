@@ -27,16 +27,16 @@ import (
 // An update is provisional until the new version has checked in with the plane.
 //
 // The running agent execs the new version while the `current` symlink still points to the old one. A separate
-// process, the overseer, runs the old version and waits until the plane has answered a check-in from the new one.
-// Only then does the overseer switch `current`. A crash or power cut before that point therefore brings back
-// the old version, which is known to work. If the new version runs but never checks in, the overseer rolls
+// process, the update monitor, runs the old version and waits until the plane has answered a check-in from the new one.
+// Only then does the monitor switch `current`. A crash or power cut before that point therefore brings back
+// the old version, which is known to work. If the new version runs but never checks in, the monitor rolls
 // back, even if no person is connected (R4). The program that requested the update may safely take the same
 // steps concurrently.
 
 const (
 	// trialTimeout is the time limit for a new version's first successful check-in.
 	trialTimeout = 90 * time.Second
-	// trialExitTimeout is how long the overseer waits for a failed version to exit. After that, the overseer kills the
+	// trialExitTimeout is how long the update monitor waits for a failed version to exit. After that, it kills the
 	// process, and the service manager starts the version that `current` names.
 	trialExitTimeout  = 10 * time.Second
 	trialPollInterval = 200 * time.Millisecond
@@ -56,15 +56,15 @@ func overseeCommand() *command.Command {
 			command.Int(&opts.process, "process", 0, "process `ID` of the agent, which is the parent of this process")},
 		Run: inDirs(func(ctx context.Context, c *command.Call, d agentpath.Dirs) error {
 			log := hclog.New(&hclog.LoggerOptions{Name: "agentd", Output: printable.Lines(logfile.Open(filepath.Join(d.Data, agentpath.LogFile)))})
-			o := &overseer{dirs: d, artifact: opts.artifact, log: log, mint: newLocal(d.Runtime), agent: opts.process}
+			o := &updateMonitor{dirs: d, artifact: opts.artifact, log: log, mint: newLocal(d.Runtime), agent: opts.process}
 			o.mint.http.Timeout = trialExitTimeout
 			return o.run(ctx, opts.timeout)
 		})}
 }
 
-// oversee starts the process that monitors the new version after an update, and returns its PID. If that
+// startUpdateMonitor starts the process that monitors the new version after an update, and returns its PID. If that
 // process cannot start, the update continues, and monitoring is left to the program that requested the update.
-func oversee(d agentpath.Dirs, t agent.Trial, log hclog.Logger) []int {
+func startUpdateMonitor(d agentpath.Dirs, t agent.Trial, log hclog.Logger) []int {
 	if t.Artifact == "" {
 		return nil
 	}
@@ -89,9 +89,9 @@ func oversee(d agentpath.Dirs, t agent.Trial, log hclog.Logger) []int {
 	return []int{cmd.Process.Pid}
 }
 
-// overseer monitors the new version after an update and rolls back if it fails. The overseer runs as a separate
+// updateMonitor monitors the new version after an update and rolls back if it fails. It runs as a separate
 // process, from the old version's executable.
-type overseer struct {
+type updateMonitor struct {
 	dirs     agentpath.Dirs
 	artifact string
 	log      hclog.Logger
@@ -99,7 +99,7 @@ type overseer struct {
 	agent    int
 }
 
-func (o *overseer) run(ctx context.Context, timeout time.Duration) error {
+func (o *updateMonitor) run(ctx context.Context, timeout time.Duration) error {
 	trial, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
@@ -134,7 +134,7 @@ func (o *overseer) run(ctx context.Context, timeout time.Duration) error {
 
 // rollBack asks the agent to restart as the old version, which the `current` symlink still points to. If the
 // agent does not restart, rollBack kills it.
-func (o *overseer) rollBack(ctx context.Context) error {
+func (o *updateMonitor) rollBack(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, trialExitTimeout)
 	defer cancel()
 
@@ -158,7 +158,7 @@ func (o *overseer) rollBack(ctx context.Context) error {
 }
 
 // agentExited reports whether this process has a new parent. The agent's process ID may then have been reused.
-func (o *overseer) agentExited() bool {
+func (o *updateMonitor) agentExited() bool {
 	return o.agent > 1 && os.Getppid() != o.agent
 }
 

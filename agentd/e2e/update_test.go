@@ -180,7 +180,7 @@ func TestUpdateThatDoesNotRunIsRolledBack(t *testing.T) { // R4
 		before := m.status()
 
 		// Only the version that hangs reaches its time limit. For the others, a short limit could end just after
-		// the old version has started, and the overseer would then restart agentd during the next update.
+		// the old version has started, and the update monitor would then restart agentd during the next update.
 		req := wire.UpdateRequest{Artifact: id}
 		if digit == "f" {
 			req.WithinS = 1
@@ -205,7 +205,7 @@ func TestUpdateThatDoesNotRunIsRolledBack(t *testing.T) { // R4
 	}
 }
 
-func TestOverseerEndsWhenAgentExitsDuringTrial(t *testing.T) { // R4
+func TestUpdateMonitorEndsWhenAgentExitsDuringTrial(t *testing.T) { // R4
 	t.Parallel()
 	m, p, _ := installed(t)
 	m.start()

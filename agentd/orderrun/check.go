@@ -77,7 +77,7 @@ func (h *host) keepEntry() error {
 
 // verifier returns the step that verifies now and the name of its script, or "" if reaching the plane suffices. The
 // script of a new version cannot judge the previous version.
-func (c *conductor) verifier() (step string, name wire.Exact) {
+func (c *phaseRunner) verifier() (step string, name wire.Exact) {
 	switch {
 	case c.undoing() && c.checks != nil && c.checks.Previous != nil:
 		return wire.PhaseUndoVerify, "the previous version's health check"
@@ -91,7 +91,7 @@ func (c *conductor) verifier() (step string, name wire.Exact) {
 
 // tryCheck runs the check of a verified version in its permanent form. It returns a warning if only that form fails, and an
 // error if the verification now fails too. A second try keeps one hiccup from costing the machine its check.
-func (c *conductor) tryCheck(ctx context.Context) (warning string, err error) {
+func (c *phaseRunner) tryCheck(ctx context.Context) (warning string, err error) {
 	passes := func() bool { return c.machine.runQuietly(ctx, stepCheck, tryTimeout).Exit == 0 }
 	if c.undoing() || c.checks == nil || c.checks.Own == nil || passes() {
 		return "", nil

@@ -26,7 +26,7 @@ func (h *host) clockLag(ctx context.Context) time.Duration {
 }
 
 // deadline returns the time on the machine's clock at which either clock reaches c.startBy (R37).
-func (c *conductor) deadline(ctx context.Context) time.Time {
+func (c *phaseRunner) deadline(ctx context.Context) time.Time {
 	return c.startBy.Add(-c.machine.clockLag(ctx))
 }
 
@@ -38,7 +38,7 @@ func (h *host) zone() *time.Location { return clock.Zone() }
 
 // awaitWindow waits for the next window if the download, or a time without power, has outlasted the one in which the
 // order has started. Giving up would lose the download, so a slow connection would never get the files.
-func (c *conductor) awaitWindow(ctx context.Context) {
+func (c *phaseRunner) awaitWindow(ctx context.Context) {
 	open := func() bool {
 		now := time.Now().In(c.machine.zone())
 		return c.window.Open(now) || c.window.Open(now.Add(-windowGrace))

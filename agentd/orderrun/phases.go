@@ -72,8 +72,8 @@ type state struct {
 	Cause  string `json:"cause,omitempty"`  // see wire.OrderRecord.Cause
 }
 
-// conductor takes an order through its phases.
-type conductor struct {
+// phaseRunner takes an order through its phases.
+type phaseRunner struct {
 	state
 	machine machine
 	phases  *wire.OrderPhases // nil if the order has only files
@@ -86,15 +86,15 @@ type conductor struct {
 	result *shim.Result // nil until the order has ended
 }
 
-// conduct returns the result of the order. It returns nil if the order has no phases, and its command is due.
-func (c *conductor) conduct() *shim.Result {
+// run returns the result of the order. It returns nil if the order has no phases, and its command is due.
+func (c *phaseRunner) run() *shim.Result {
 	for c.result == nil && (c.phases != nil || c.Phase == wire.PhaseDownload) {
 		c.runPhase()
 	}
 	return c.result
 }
 
-func (c *conductor) runPhase() {
+func (c *phaseRunner) runPhase() {
 	ctx, release := c.untilStopped()
 	defer release()
 
@@ -112,13 +112,15 @@ func (c *conductor) runPhase() {
 	}
 }
 
-func (c *conductor) undoing() bool { return wire.PhaseRank(c.Phase) >= wire.PhaseRank(wire.PhaseUndo) }
+func (c *phaseRunner) undoing() bool {
+	return wire.PhaseRank(c.Phase) >= wire.PhaseRank(wire.PhaseUndo)
+}
 
 var errStopped = errors.New("a user stopped the order")
 
 // untilStopped returns the context of the current phase. The first request to stop ends the phases before the undo, and
 // the second one ends the others.
-func (c *conductor) untilStopped() (_ context.Context, release func()) {
+func (c *phaseRunner) untilStopped() (_ context.Context, release func()) {
 	tolerated := 0
 	if c.undoing() {
 		tolerated = 1
@@ -160,21 +162,21 @@ func sleep(ctx context.Context, d time.Duration) error {
 }
 
 // enter begins another phase.
-func (c *conductor) enter(phase string) {
+func (c *phaseRunner) enter(phase string) {
 	c.Phase = phase
 	c.Starts = 0
 	c.keep()
 }
 
 // keep saves a state whose loss is safe.
-func (c *conductor) keep() {
+func (c *phaseRunner) keep() {
 	if err := c.machine.save(c.state); err != nil {
 		c.machine.say("cannot record the phase %s: %v", c.Phase, err)
 	}
 }
 
 // download brings the files, and then waits until the command can begin.
-func (c *conductor) download(ctx context.Context) {
+func (c *phaseRunner) download(ctx context.Context) {
 	inTime := ctx
 	if !c.startBy.IsZero() { // a download that cannot be used any more only costs data
 		var cancel func()
@@ -195,7 +197,7 @@ func (c *conductor) download(ctx context.Context) {
 }
 
 // mayBegin waits for the window and for a pending shutdown, and ends the order if its command must not begin any more.
-func (c *conductor) mayBegin(ctx context.Context) bool {
+func (c *phaseRunner) mayBegin(ctx context.Context) bool {
 	c.awaitWindow(ctx)
 	c.outlast(ctx, c.machine.shutdownPending)
 	expired := !c.startBy.IsZero() && time.Until(c.deadline(ctx)) <= 0
@@ -212,7 +214,7 @@ func (c *conductor) mayBegin(ctx context.Context) bool {
 }
 
 // notRun ends an order that has changed nothing.
-func (c *conductor) notRun(ctx context.Context, code string, why error) {
+func (c *phaseRunner) notRun(ctx context.Context, code string, why error) {
 	c.result = &shim.Result{Exit: ExitNotRun, Code: code, Phase: c.Phase}
 	if failure, ok := errors.AsType[*cannotStart](why); ok {
 		c.result.Exit = failure.exit()
@@ -231,7 +233,7 @@ func (c *conductor) notRun(ctx context.Context, code string, why error) {
 
 // outlast waits while a shutdown is going on, so it usually does not return. It reports whether there was a shutdown
 // that has been called off.
-func (c *conductor) outlast(ctx context.Context, going func() bool) (calledOff bool) {
+func (c *phaseRunner) outlast(ctx context.Context, going func() bool) (calledOff bool) {
 	deadline := time.Now().Add(shutdownTimeout)
 	for going() {
 		if sleep(ctx, shutdownPollInterval) != nil || time.Now().After(deadline) {
@@ -243,20 +245,20 @@ func (c *conductor) outlast(ctx context.Context, going func() bool) (calledOff b
 }
 
 // report gives the plane a chance to learn the phase.
-func (c *conductor) report(ctx context.Context) {
+func (c *phaseRunner) report(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	c.machine.reach(ctx)
 }
 
 // noteStart records that the phase starts its step or requests its reboot once more.
-func (c *conductor) noteStart() error {
+func (c *phaseRunner) noteStart() error {
 	c.Starts++
 	c.Boot = c.boot
 	return c.machine.save(c.state)
 }
 
-func (c *conductor) script(ctx context.Context) {
+func (c *phaseRunner) script(ctx context.Context) {
 	r, known := c.machine.lastResult(wire.PhaseScript)
 	switch {
 	case c.Starts == 0:
@@ -283,7 +285,7 @@ func (c *conductor) script(ctx context.Context) {
 	}
 }
 
-func (c *conductor) undo(ctx context.Context) {
+func (c *phaseRunner) undo(ctx context.Context) {
 	r, known := c.machine.lastResult(wire.PhaseUndo)
 	if c.Starts == 0 || !known {
 		c.outlast(ctx, c.machine.shutdownUnderway)
@@ -329,7 +331,7 @@ func stepError(what string, r shim.Result) error {
 }
 
 // afterChange goes on after a script or an undo that has succeeded. `reboot` is the phase in which it waits for a boot.
-func (c *conductor) afterChange(reboot string) {
+func (c *phaseRunner) afterChange(reboot string) {
 	if c.phases.Reboot || c.machine.shutdownPending() {
 		c.enter(reboot)
 	} else {
@@ -337,7 +339,7 @@ func (c *conductor) afterChange(reboot string) {
 	}
 }
 
-func (c *conductor) enterVerification() {
+func (c *phaseRunner) enterVerification() {
 	c.Boot = c.boot
 	c.Boots = 0
 	if c.undoing() {
@@ -350,7 +352,7 @@ func (c *conductor) enterVerification() {
 }
 
 // fail starts the undo, or ends the order.
-func (c *conductor) fail(ctx context.Context, exit int, why error) {
+func (c *phaseRunner) fail(ctx context.Context, exit int, why error) {
 	stopped := ctx.Err() != nil
 	if stopped {
 		why = errStopped
@@ -383,7 +385,7 @@ func (c *conductor) fail(ctx context.Context, exit int, why error) {
 }
 
 // end ends an order that has failed.
-func (c *conductor) end(code, line string) {
+func (c *phaseRunner) end(code, line string) {
 	c.machine.say("%s", line)
 	c.result = &shim.Result{Exit: c.Exit, Code: code, Phase: c.Failed, Warning: c.Cause}
 }

@@ -67,15 +67,15 @@ func onKiosk(t *testing.T, name string, test func(t *testing.T, k *kiosk)) {
 	})
 }
 
-// finish starts a conductor after each boot, until the order has a result.
+// finish starts a phaseRunner after each boot, until the order has a result.
 func (k *kiosk) finish() (result *shim.Result) {
 	for result == nil {
-		result = k.conductUntilDown()
+		result = k.runUntilDown()
 	}
 	return result
 }
 
-func (k *kiosk) conductUntilDown() *shim.Result {
+func (k *kiosk) runUntilDown() *shim.Result {
 	defer func() {
 		if cause := recover(); cause == (down{}) {
 			k.boots++
@@ -87,9 +87,9 @@ func (k *kiosk) conductUntilDown() *shim.Result {
 		}
 	}()
 
-	c := conductor{state: k.saved, machine: k, phases: &k.phases, timeout: k.timeout, startBy: k.startBy, boot: fmt.Sprint(k.boots),
+	c := phaseRunner{state: k.saved, machine: k, phases: &k.phases, timeout: k.timeout, startBy: k.startBy, boot: fmt.Sprint(k.boots),
 		window: k.window, checks: k.checks}
-	return c.conduct()
+	return c.run()
 }
 
 // expect finishes the order. `want` is its exit code, its code and the phase that has failed.
@@ -606,7 +606,7 @@ func TestOrderGoesOnAfterPowerCutAtAnyMoment(t *testing.T) { // R38, R47
 
 				var r *shim.Result
 				for r == nil {
-					r = k.conductUntilDown()
+					r = k.runUntilDown()
 					if k.ops == at {
 						cutIn[k.saved.Phase] = true
 					}

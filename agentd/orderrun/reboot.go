@@ -9,7 +9,7 @@ import (
 // inhibitorTimeout is how long programs can hold a reboot back. The rest of shutdownTimeout is for the reboot itself.
 const inhibitorTimeout = shutdownTimeout - 5*time.Minute
 
-func (c *conductor) awaitBoot(ctx context.Context) {
+func (c *phaseRunner) awaitBoot(ctx context.Context) {
 	if c.Boot != c.boot {
 		c.machine.say("the machine has booted")
 	} else if err := c.reboot(ctx); err != nil {
@@ -20,7 +20,7 @@ func (c *conductor) awaitBoot(ctx context.Context) {
 }
 
 // reboot waits for the machine to go down. It returns nil only if a shutdown that a script has requested is called off.
-func (c *conductor) reboot(ctx context.Context) error {
+func (c *phaseRunner) reboot(ctx context.Context) error {
 	c.machine.say("waiting for the reboot")
 	c.report(ctx)
 	inTime, cancel := context.WithTimeout(ctx, shutdownTimeout)
@@ -44,7 +44,7 @@ func (c *conductor) reboot(ctx context.Context) error {
 
 // requestReboot waits for the inhibitors, and then requests the reboot. It begins again if the request is refused because
 // a program has taken a lock in between.
-func (c *conductor) requestReboot(ctx context.Context) error {
+func (c *phaseRunner) requestReboot(ctx context.Context) error {
 	deadline := time.Now().Add(inhibitorTimeout)
 	for c.Starts < maxStarts {
 		inhibited, err := c.awaitInhibitors(ctx, deadline)
@@ -64,7 +64,7 @@ func (c *conductor) requestReboot(ctx context.Context) error {
 }
 
 // awaitInhibitors returns when no program blocks a shutdown, or at the deadline. It reports whether one still does.
-func (c *conductor) awaitInhibitors(ctx context.Context, deadline time.Time) (inhibited bool, _ error) {
+func (c *phaseRunner) awaitInhibitors(ctx context.Context, deadline time.Time) (inhibited bool, _ error) {
 	named := ""
 	for {
 		holders := c.machine.inhibitors()

@@ -47,7 +47,7 @@ func causeOf(failure error) string {
 }
 
 // verify runs a verification with its soak. It returns without a change of the phase if both must begin again.
-func (c *conductor) verify(ctx context.Context) {
+func (c *phaseRunner) verify(ctx context.Context) {
 	if c.Boot != c.boot {
 		c.Boot = c.boot
 		c.Boots++
@@ -86,7 +86,7 @@ func (c *conductor) verify(ctx context.Context) {
 
 // depotWarning returns the warning for a depot that does not answer, or "". That is no reason for an undo, because the
 // machine still gets orders.
-func (c *conductor) depotWarning(ctx context.Context) string {
+func (c *phaseRunner) depotWarning(ctx context.Context) string {
 	try, cancel := context.WithTimeout(ctx, depotTimeout)
 	defer cancel()
 	err := c.machine.reachDepot(try)
@@ -100,7 +100,7 @@ func (c *conductor) depotWarning(ctx context.Context) string {
 	return wire.WarningDepotUnreachable
 }
 
-func (c *conductor) prove(ctx context.Context) error {
+func (c *phaseRunner) prove(ctx context.Context) error {
 	deadline := time.Now().Add(c.verifyTimeout())
 	if c.phases.Risky() {
 		c.awaitEndOfBoot(ctx)
@@ -125,7 +125,7 @@ func (c *conductor) prove(ctx context.Context) error {
 
 // awaitEndOfBoot waits until the services have started, because a late one can cut the network. Some boots never finish,
 // so it takes at most half of the time to verify.
-func (c *conductor) awaitEndOfBoot(ctx context.Context) {
+func (c *phaseRunner) awaitEndOfBoot(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, c.verifyTimeout()/2)
 	defer cancel()
 	for c.machine.booting() {
@@ -138,12 +138,12 @@ func (c *conductor) awaitEndOfBoot(ctx context.Context) {
 	}
 }
 
-func (c *conductor) verifyTimeout() time.Duration {
+func (c *phaseRunner) verifyTimeout() time.Duration {
 	return time.Duration(c.phases.WithinS) * time.Second
 }
 
 // disturbed returns an error if the last try does not count.
-func (c *conductor) disturbed(ctx context.Context) error {
+func (c *phaseRunner) disturbed(ctx context.Context) error {
 	if ctx.Err() == nil && c.machine.slept() {
 		return errSlept
 	}
@@ -151,7 +151,7 @@ func (c *conductor) disturbed(ctx context.Context) error {
 }
 
 // reachBy returns nil as soon as the plane has answered.
-func (c *conductor) reachBy(ctx context.Context, deadline time.Time) error {
+func (c *phaseRunner) reachBy(ctx context.Context, deadline time.Time) error {
 	var failure error
 	for delay := firstReachDelay; ; delay = min(2*delay, tryInterval) {
 		began := time.Now()
@@ -176,7 +176,7 @@ func (c *conductor) reachBy(ctx context.Context, deadline time.Time) error {
 }
 
 // passBy returns nil as soon as the verification has passed.
-func (c *conductor) passBy(ctx context.Context, deadline time.Time) error {
+func (c *phaseRunner) passBy(ctx context.Context, deadline time.Time) error {
 	for {
 		began := time.Now()
 		err := c.try(ctx, max(min(time.Until(deadline), tryTimeout), time.Second), false)
@@ -194,7 +194,7 @@ func (c *conductor) passBy(ctx context.Context, deadline time.Time) error {
 
 // soak returns nil if every try has passed, the last one at the end of the soak. It can take a day, so a try that passes
 // writes nothing to the disk and sends nothing (R45).
-func (c *conductor) soak(ctx context.Context) error {
+func (c *phaseRunner) soak(ctx context.Context) error {
 	length := c.phases.Soak()
 	c.machine.say("soaking for %v", length)
 	c.enter(wire.PhaseSoak)
@@ -218,7 +218,7 @@ func (c *conductor) soak(ctx context.Context) error {
 }
 
 // try runs the script that verifies, if the order has one.
-func (c *conductor) try(ctx context.Context, limit time.Duration, quietly bool) error {
+func (c *phaseRunner) try(ctx context.Context, limit time.Duration, quietly bool) error {
 	step, name := c.verifier()
 	if step == "" {
 		return nil

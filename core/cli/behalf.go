@@ -14,7 +14,7 @@ import (
 )
 
 // runFor implements mux.RunFor.
-func runFor(ctx context.Context, client reach.Behalf, p sshconfig.Person, args []string, std command.IO) int {
+func runFor(ctx context.Context, client reach.MuxClient, p sshconfig.Person, args []string, std command.IO) int {
 	all := commands(installenv.Build{}, reach.ForClient(client, p))
 	runForClient(client, all)
 	app := program(std.Getenv, "", all)
@@ -32,7 +32,7 @@ var errDeclined = errors.New("the mux does not run this command")
 
 // runForClient wraps each command so that, inside the mux, it obeys its Mux field: whether the mux may run it, and at
 // which point the mux takes over from the client.
-func runForClient(client reach.Behalf, commands []*command.Command) {
+func runForClient(client reach.MuxClient, commands []*command.Command) {
 	for _, cmd := range commands {
 		runForClient(client, cmd.Sub)
 		runForClient(client, cmd.Verbs)

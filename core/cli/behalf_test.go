@@ -52,7 +52,7 @@ func TestOnlyListedCommandsDeclareMux(t *testing.T) {
 }
 
 // idleClient is a client of the mux that accepts every command.
-type idleClient struct{ reach.Behalf }
+type idleClient struct{ reach.MuxClient }
 
 func (idleClient) Stream() {}
 

@@ -33,8 +33,8 @@ type TestCheckDoc struct {
 	Detail string `json:"detail"`
 }
 
-// Ground is the machine on which a plugin is tested.
-type Ground struct {
+// TestHost is the machine on which a plugin is tested.
+type TestHost struct {
 	Name string // the host name as the person typed it; empty for this machine
 	Host sdk.Host
 	// Service prepares the machine for a test service, and Clean removes everything that the test left behind. If
@@ -55,8 +55,8 @@ type Ground struct {
 
 // Test runs the conformance tests for the plugin at path. The plugin does not have to be
 // in a lock file, because the person named it explicitly.
-func (c *Catalog) Test(ctx context.Context, path string, g Ground) (TestDoc, error) {
-	doc := TestDoc{Schema: schemaPluginTest, File: path, Host: g.Name, OK: true, Checks: []TestCheckDoc{}}
+func (c *Catalog) Test(ctx context.Context, path string, host TestHost) (TestDoc, error) {
+	doc := TestDoc{Schema: schemaPluginTest, File: path, Host: host.Name, OK: true, Checks: []TestCheckDoc{}}
 	add := func(checks ...conformance.Check) {
 		for _, k := range checks {
 			t := TestCheckDoc{Name: k.Name, Status: "ok", Detail: k.Detail}
@@ -97,7 +97,7 @@ func (c *Catalog) Test(ctx context.Context, path string, g Ground) (TestDoc, err
 		return doc, ctx.Err()
 	}
 
-	end, err := c.tryOut(ctx, f, g, add, outcome)
+	end, err := c.tryOut(ctx, f, host, add, outcome)
 	if !outcome("the plugin starts in time", err) {
 		return doc, ctx.Err()
 	}
@@ -108,7 +108,7 @@ func (c *Catalog) Test(ctx context.Context, path string, g Ground) (TestDoc, err
 
 // tryOut starts the plugin and runs the checks for that kind of plugin. The returned function stops the plugin.
 func (c *Catalog) tryOut(
-	ctx context.Context, f Found, g Ground, add func(...conformance.Check), outcome func(string, error) bool,
+	ctx context.Context, f Found, host TestHost, add func(...conformance.Check), outcome func(string, error) bool,
 ) (end func() error, err error) {
 	d := f.Entry.Description
 	switch f.Kind {
@@ -117,10 +117,10 @@ func (c *Catalog) tryOut(
 		if err != nil {
 			return nil, err
 		}
-		add(conformance.Probe(ctx, probe, conformance.ProbeEnv{Description: d, Host: g.Host})...)
+		add(conformance.Probe(ctx, probe, conformance.ProbeEnv{Description: d, Host: host.Host})...)
 		return probe.endsByItself, nil
 	case sdk.KindTransport:
-		return c.tryTransport(ctx, f, g, add, outcome)
+		return c.tryTransport(ctx, f, host, add, outcome)
 	}
 
 	s, err := c.launchService(ctx, f)
@@ -128,15 +128,15 @@ func (c *Catalog) tryOut(
 		return nil, err
 	}
 
-	facts, err := g.Host.Facts(ctx)
+	facts, err := host.Host.Facts(ctx)
 	if err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
 
-	env := conformance.ServiceEnv{Host: g.Host, Facts: facts, Spec: exampleSpec(ctx, s, facts)}
-	if g.Service != nil {
-		env, err = g.Service(ctx, s)
-		defer func() { outcome("the plugin leaves nothing behind", cleanUp(ctx, s, env, g.Clean)) }()
+	env := conformance.ServiceEnv{Host: host.Host, Facts: facts, Spec: exampleSpec(ctx, s, facts)}
+	if host.Service != nil {
+		env, err = host.Service(ctx, s)
+		defer func() { outcome("the plugin leaves nothing behind", cleanUp(ctx, s, env, host.Clean)) }()
 		if !outcome("the machine is ready for a test service", err) {
 			return s.endsByItself, nil
 		}
@@ -156,15 +156,15 @@ type Hops interface {
 
 // tryTransport tests each connection method in the transport's Description.Ways.
 func (c *Catalog) tryTransport(
-	ctx context.Context, f Found, g Ground, add func(...conformance.Check), outcome func(string, error) bool,
+	ctx context.Context, f Found, host TestHost, add func(...conformance.Check), outcome func(string, error) bool,
 ) (end func() error, err error) {
-	if err := CheckOptions(f.Entry.Description, g.Options); err != nil {
+	if err := CheckOptions(f.Entry.Description, host.Options); err != nil {
 		return nil, err
 	}
 
 	var hops Hops
-	if g.Hops != nil {
-		if hops, err = g.Hops(); err != nil {
+	if host.Hops != nil {
+		if hops, err = host.Hops(); err != nil {
 			return nil, err
 		}
 	}
@@ -198,10 +198,10 @@ func (c *Catalog) tryTransport(
 		case way == sdk.WayJumps && hops != nil:
 			prefix = "through jump hosts: "
 			complete = func(t *sdk.Target) { t.Jumps = hops.Hops() }
-		case way == sdk.WayProgram && hops != nil && g.Relay != nil:
+		case way == sdk.WayProgram && hops != nil && host.Relay != nil:
 			prefix = "through a program: "
 			complete = func(t *sdk.Target) {
-				t.Proxy = sdk.Proxy{Command: g.Relay(t.Hop.Host, t.Hop.Port), Environ: os.Environ(), Dir: "/"}
+				t.Proxy = sdk.Proxy{Command: host.Relay(t.Hop.Host, t.Hop.Port), Environ: os.Environ(), Dir: "/"}
 			}
 		default:
 			add(conformance.Check{Name: "connecting with " + way, OK: true, Skipped: true, Detail: "this connection method cannot be tested here"})
@@ -216,14 +216,14 @@ func (c *Catalog) tryTransport(
 			}
 		}
 
-		checks := conformance.Transport(ctx, dialer{t, g.Options}, env)
+		checks := conformance.Transport(ctx, dialer{t, host.Options}, env)
 		for i := range checks {
 			checks[i].Name = prefix + checks[i].Name
 		}
 
 		add(checks...)
-		if g.Reach != nil {
-			outcome(prefix+"SSH works over the connection", g.Reach(ctx, completed{dialer{t, g.Options}, complete}))
+		if host.Reach != nil {
+			outcome(prefix+"SSH works over the connection", host.Reach(ctx, completed{dialer{t, host.Options}, complete}))
 		}
 	}
 

@@ -301,7 +301,7 @@ func TestFirstPartyPluginsPassConformanceChecks(t *testing.T) {
 
 	for _, p := range paths {
 		t.Run(filepath.Base(p), func(t *testing.T) {
-			doc, err := c.Test(timeoutContext(t, 2*time.Minute), p, plugin.Ground{Host: here(t)})
+			doc, err := c.Test(timeoutContext(t, 2*time.Minute), p, plugin.TestHost{Host: here(t)})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -325,7 +325,7 @@ func TestBadPluginsFailConformanceChecks(t *testing.T) {
 	c, d := home(t)
 	c.Limits.Start, c.Limits.Call = 2*time.Second, time.Second
 	for _, way := range []string{"crash", "call-crash", "call-unlisted", "call-undescribed"} {
-		doc, err := c.Test(timeoutContext(t, time.Minute), withBad(t, c, way), plugin.Ground{Host: here(t)})
+		doc, err := c.Test(timeoutContext(t, time.Minute), withBad(t, c, way), plugin.TestHost{Host: here(t)})
 		if err != nil || doc.OK {
 			t.Errorf("%s: Test: got doc %+v, error %v; want doc.OK = false and no error", way, doc, err)
 		}

@@ -20,7 +20,7 @@ import (
 // RunFor runs a command line for a client process, using the mux's connections, and returns the exit code. args, std
 // and p are the client's arguments, streams and SSH environment. If it returns without calling Begin, the client must
 // run the command itself.
-type RunFor func(ctx context.Context, client reach.Behalf, p sshconfig.Person, args []string, std command.IO) int
+type RunFor func(ctx context.Context, client reach.MuxClient, p sshconfig.Person, args []string, std command.IO) int
 
 // commands runs command lines on behalf of the "fleet" launcher, using this process's connections.
 type commands struct {

@@ -99,7 +99,7 @@ func testHere(ctx context.Context, e *installenv.Env, path string, options map[s
 		return plugin.TestDoc{}, err
 	}
 	facts.Phase, facts.DataDir = sdk.PhaseUnconfirmed, facts.Home
-	return e.Catalog.Test(ctx, path, plugin.Ground{Host: &localhost.Host{F: facts}, Hops: jumpHosts, Relay: relay, Options: options})
+	return e.Catalog.Test(ctx, path, plugin.TestHost{Host: &localhost.Host{F: facts}, Hops: jumpHosts, Relay: relay, Options: options})
 }
 
 // testThere tests a plugin on a machine over SSH.
@@ -128,7 +128,7 @@ func testThere(ctx context.Context, e *installenv.Env, path string, o install.Op
 	}
 	defer t.Close()
 
-	return e.Catalog.Test(ctx, path, plugin.Ground{
+	return e.Catalog.Test(ctx, path, plugin.TestHost{
 		Name: o.Host, Host: t.Host(), Hops: jumpHosts, Relay: relay, Options: options,
 		Service: func(ctx context.Context, m *plugin.Service) (env conformance.ServiceEnv, err error) {
 			if err := t.FitScope(ctx, m); err != nil {

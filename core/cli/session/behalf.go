@@ -20,7 +20,7 @@ func (opts *execOptions) fitsMux(c *command.Call) bool {
 
 // reportToClient lets the client of the mux count every byte of the session's output, including the missing ones. The
 // client needs that offset to continue the command if the mux ends.
-func reportToClient(client reach.Behalf, local *agentclient.Attachment) {
+func reportToClient(client reach.MuxClient, local *agentclient.Attachment) {
 	local.Stderr = client.Stderr()
 	local.Flush = client.Flush
 	if noteSkip := local.Skipped; noteSkip != nil {

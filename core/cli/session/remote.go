@@ -21,8 +21,8 @@ type remoteCommand struct {
 	agent    *reach.Agent
 	request  wire.SessionRequest
 	sshAgent sshAgentFlag
-	// behalf is set if the mux runs the command for the process that the person started.
-	behalf reach.Behalf
+	// muxClient is set if the mux runs the command for the process that the person started.
+	muxClient reach.MuxClient
 	// resume is set if this process continues a command that the mux has started.
 	resume resumePoint
 	// timeout is the command's time limit, or 0.
@@ -39,8 +39,8 @@ func newRemoteCommand(agent *reach.Agent, request wire.SessionRequest, sshAgent 
 
 // startDetached starts the session without attaching to it. The outcome is the session ID.
 func (r *remoteCommand) startDetached(ctx context.Context) (fanout.Outcome, error) {
-	if r.behalf != nil {
-		if _, err := reach.Begin(ctx, r.behalf, r.agent, &r.request); err != nil {
+	if r.muxClient != nil {
+		if _, err := reach.Begin(ctx, r.muxClient, r.agent, &r.request); err != nil {
 			return fanout.Outcome{}, err
 		}
 	}
@@ -78,8 +78,8 @@ func (r *remoteCommand) run(ctx context.Context) error {
 		DetachKey: r.detachKey,
 	}
 
-	if r.behalf != nil {
-		streams.Client = r.behalf.ClientStreams()
+	if r.muxClient != nil {
+		streams.Client = r.muxClient.ClientStreams()
 	}
 	if r.timeout > 0 {
 		return attach.Run(ctx, r.agent, streams, r.transferWithTimeout)
@@ -96,12 +96,12 @@ func (r *remoteCommand) transfer(ctx context.Context, local agentclient.Attachme
 	}
 	r.resume.apply(&local)
 	sessionCtx := ctx
-	if r.behalf != nil {
+	if r.muxClient != nil {
 		var err error
-		if sessionCtx, err = reach.Begin(ctx, r.behalf, r.agent, &r.request); err != nil {
+		if sessionCtx, err = reach.Begin(ctx, r.muxClient, r.agent, &r.request); err != nil {
 			return nil, err
 		}
-		reportToClient(r.behalf, &local)
+		reportToClient(r.muxClient, &local)
 	}
 	stopSSHAgent, err := r.sshAgent.lend(sessionCtx, r.agent, r.request.ID, r.request.Env)
 	if err != nil {

@@ -10,10 +10,10 @@ import (
 	"fleet.example/fleet/core/protocol/wire"
 )
 
-// Behalf represents the client process on whose behalf the mux runs a command (see package
+// MuxClient represents the client process on whose behalf the mux runs a command (see package
 // quick). Until Begin succeeds, the mux must not start a session or change anything. If
 // the mux ends after Begin, the client can continue the command by itself.
-type Behalf interface {
+type MuxClient interface {
 	Connector
 	// Connected reports whether the mux has an open SSH connection to the host with this alias.
 	Connected(alias string) bool
@@ -40,15 +40,15 @@ type Behalf interface {
 }
 
 // Begin connects to the agent, and then tells the client process that the session starts now.
-func Begin(ctx context.Context, b Behalf, a *Agent, req *wire.SessionRequest) (context.Context, error) {
+func Begin(ctx context.Context, client MuxClient, a *Agent, req *wire.SessionRequest) (context.Context, error) {
 	if err := a.Ready(ctx); err != nil {
 		return nil, err
 	}
-	if err := b.SetMachine(a.Target.ID()); err != nil {
+	if err := client.SetMachine(a.Target.ID()); err != nil {
 		return nil, err
 	}
 
-	session, sessionCtx, err := b.Begin(ctx, req.Stdin)
+	session, sessionCtx, err := client.Begin(ctx, req.Stdin)
 	req.ID = session
 	return sessionCtx, err
 }

@@ -44,7 +44,7 @@ func (s *server) checkName(ctx context.Context, c *factory.Call, word string) er
 	if before.ID == "" || before.ID == word {
 		return nil
 	}
-	if s.behalf != nil {
+	if s.muxClient != nil {
 		return errNamesUnchecked
 	}
 

@@ -34,7 +34,7 @@ type server struct {
 	resolver  func(*factory.Factory) sshconfig.Resolver
 	resolving sync.Once
 	shared    sshconfig.Resolver // see server.resolverFor
-	behalf    Behalf             // set only when the mux itself runs the command for a client
+	muxClient MuxClient          // set only when the mux itself runs the command for a client
 	early     atomic.Pointer[earlyLink]
 
 	mu    sync.Mutex
@@ -68,8 +68,8 @@ func (s *server) take(ctx context.Context, c *factory.Call) (Connector, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.behalf != nil {
-		return s.behalf, nil
+	if s.muxClient != nil {
+		return s.muxClient, nil
 	}
 
 	if s.host == nil {
@@ -98,7 +98,7 @@ func (s *server) leave() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if s.behalf != nil {
+	if s.muxClient != nil {
 		return nil
 	}
 
@@ -128,7 +128,7 @@ func (s *server) link(ctx context.Context, c *factory.Call, m lookup.Machine) (_
 		return nil, err
 	}
 
-	if m.Link.Sudo() && s.behalf == nil && !sudo.IsQuiet(ctx) {
+	if m.Link.Sudo() && s.muxClient == nil && !sudo.IsQuiet(ctx) {
 		t.passSudo(ctx)
 	}
 
@@ -143,8 +143,8 @@ func (s *server) newLinked(ctx context.Context, c *factory.Call, m lookup.Machin
 	}
 
 	l := m.Link
-	if s.behalf != nil {
-		if d, err := sshconfig.ParseDestination(l.Host); err != nil || !s.behalf.Connected(d.Host) {
+	if s.muxClient != nil {
+		if d, err := sshconfig.ParseDestination(l.Host); err != nil || !s.muxClient.Connected(d.Host) {
 			return nil, errors.New("there is no connection to " + l.Host)
 		}
 	}
@@ -161,7 +161,7 @@ func (s *server) newLinked(ctx context.Context, c *factory.Call, m lookup.Machin
 	}
 
 	questions := ""
-	if route.First().ProxyCommand != "" && s.behalf == nil && !sudo.IsQuiet(ctx) {
+	if route.First().ProxyCommand != "" && s.muxClient == nil && !sudo.IsQuiet(ctx) {
 		if questions, err = c.Factory.QuestionSocket(); err != nil {
 			return nil, err
 		}
@@ -189,7 +189,7 @@ func (s *server) newLinked(ctx context.Context, c *factory.Call, m lookup.Machin
 	if sshconfig.IsOptional(ctx) {
 		hello.Banners = sshconfig.BannersNever
 	}
-	if s.behalf == nil {
+	if s.muxClient == nil {
 		hello.Stderr = c.Stderr.Raw()
 	}
 
@@ -433,11 +433,11 @@ func (t *linked) Close() error {
 
 // ForClient returns the Reach for a command that the mux runs for a client process. It uses only the connections
 // that the mux has open. p is the client's SSH environment.
-func ForClient(b Behalf, p sshconfig.Person) Reach {
-	s := &server{behalf: b, resolver: func(f *factory.Factory) sshconfig.Resolver {
+func ForClient(client MuxClient, p sshconfig.Person) Reach {
+	s := &server{muxClient: client, resolver: func(f *factory.Factory) sshconfig.Resolver {
 		r := unattended(f)
 		r.Person = &p
 		return r
 	}}
-	return Reach{Find: fanout.Linked, CheckName: s.checkName, Open: s.link, OpenRelay: s.meet, Behalf: b}
+	return Reach{Find: fanout.Linked, CheckName: s.checkName, Open: s.link, OpenRelay: s.meet, MuxClient: client}
 }

@@ -49,8 +49,8 @@ type Reach struct {
 	Open func(ctx context.Context, c *factory.Call, m lookup.Machine) (Target, error)
 	// OpenRelay is like Open, for a machine that waits at a depot. Package relay calls it.
 	OpenRelay func(ctx context.Context, c *factory.Call, m lookup.Machine, pass *wire.RelayPass) (Target, error)
-	// Behalf is set only when the mux runs a command for another fleet process. It represents that process.
-	Behalf Behalf
+	// MuxClient is set only when the mux runs a command for another fleet process. It represents that process.
+	MuxClient MuxClient
 }
 
 // Select returns the machines of a selection, for a command that connects to them.
